@@ -43,8 +43,8 @@ settings.register_profile(
 settings.register_profile("explore", deadline=None, max_examples=1_000, print_blob=True)
 settings.load_profile(PROFILE)
 if PROFILE == "ci":
-    none = providers.Constants()
-    providers._get_local_constants = lambda: none
+    no_constants = providers.Constants()
+    providers._get_local_constants = lambda: no_constants
 
 # Tests run many commands in one process, so build the command tree only once.
 testing._get_command = cache(testing._get_command)
@@ -73,9 +73,9 @@ async def browsers() -> AsyncIterator[Browsers]:
     from tests.portal.browsers import Browsers
 
     async with async_playwright() as playwright:
-        started = Browsers(playwright)
-        yield started
-        await started.end()
+        shared_browsers = Browsers(playwright)
+        yield shared_browsers
+        await shared_browsers.end()
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -83,7 +83,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if BROWSERS in getattr(item, "fixturenames", ()):
             item.add_marker(pytest.mark.asyncio(loop_scope="session"), append=False)
-    items.sort(key=lambda item: (-_allowed_s(item), _shares(item)))
+    items.sort(key=lambda item: (-_allowed_s(item), _uses_shared_cluster(item)))
 
 
 @pytest.hookimpl(wrapper=True)
@@ -109,9 +109,13 @@ def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> 
     try:
         return (yield)
     finally:
-        if nextitem is not None and _shares(item):
+        if nextitem is not None and _uses_shared_cluster(item):
             network = item._fixtureinfo.name2fixturedefs[NETWORK][-1]
-            if not _shares(nextitem) or _allowed_s(nextitem) > _allowed_s(item) or _has_advanced(network):
+            if (
+                not _uses_shared_cluster(nextitem)
+                or _allowed_s(nextitem) > _allowed_s(item)
+                or _has_advanced(network)
+            ):
                 network.finish(item._request)
 
 
@@ -123,7 +127,7 @@ def _has_advanced(network: pytest.FixtureDef[SharedCluster]) -> bool:
     return cluster is not None and (cluster.folder / CLOCK_FILE).exists()
 
 
-def _shares(item: pytest.Item) -> bool:
+def _uses_shared_cluster(item: pytest.Item) -> bool:
     return NETWORK in getattr(item, "fixturenames", ())
 
 

@@ -59,7 +59,7 @@ class HeightContext:
 
     @property
     def owes_certificate(self) -> bool:
-        """Whether the parent changed state that only this height's header certifies."""
+        """Whether this height needs a block, even an empty one, to certify the state that the parent block produced."""
         return self.height == CERTIFYING_HEIGHT or self.parent.batches_root != EMPTY_ROOT
 
     @property
@@ -68,7 +68,7 @@ class HeightContext:
         return self.parent.time_ms + HEARTBEAT_MS
 
     def primary(self, view: int) -> bytes:
-        """The key of the primary of `view`."""
+        """Return the key of the validator that is the primary in this view."""
         return primary(self.validators, self.height, attempt(view), self.parent.primary, self.parent_lost)
 
     def may_be_empty(self, time_ms: int) -> bool:
@@ -98,7 +98,7 @@ def make_block(context: HeightContext, batches: list[bytes], time_ms: int, propo
     return Block(header, batches)
 
 
-def contradiction(block: Block, context: HeightContext) -> str | None:
+def conflicting_field(block: Block, context: HeightContext) -> str | None:
     """Return the header field that conflicts with this replica's chain and state, or None.
 
     A conflicting proposal is invalid. A conflicting *certified* block means that this replica's state is wrong.
@@ -106,10 +106,10 @@ def contradiction(block: Block, context: HeightContext) -> str | None:
     header = block.header
     if header.primary not in context.validators:
         return "primary"
-    expected = make_block(context, block.batches, header.time_ms, header.primary).header
-    for name in header.__struct_fields__:
-        if getattr(header, name) != getattr(expected, name):
-            return name
+    expected_header = make_block(context, block.batches, header.time_ms, header.primary).header
+    for field_name in header.__struct_fields__:
+        if getattr(header, field_name) != getattr(expected_header, field_name):
+            return field_name
     if header.time_ms <= context.parent.time_ms:
         return "time_ms"
     if not block.batches and not context.may_be_empty(header.time_ms):
@@ -121,7 +121,9 @@ TOO_EARLY: Final = "its time lies beyond the clock bound"
 TOO_LATE: Final = "its time lies too far in the past"
 
 
-def untimely(block: Block, context: HeightContext, wall_ms: int, config: ReplicaConfig) -> str | None:
+def timestamp_rejection(
+    block: Block, context: HeightContext, wall_ms: int, config: ReplicaConfig
+) -> str | None:
     """Return why a new proposal's timestamp is unacceptable now, or None. Re-proposals and certified blocks are
     exempt.
 
@@ -141,7 +143,7 @@ def proposal_time(context: HeightContext, wall_ms: int) -> int:
     return max(wall_ms, context.parent.time_ms + 1)
 
 
-def objection(
+def rejection_reason(
     pre_prepare: PrePrepare, context: HeightContext, wall_ms: int, config: ReplicaConfig
 ) -> str | None:
     """Return why the replica must not vote for this verified proposal now, or None.
@@ -150,11 +152,11 @@ def objection(
     its sender as proposer and have a timestamp that agrees with this replica's clock.
     """
     block, justification = pre_prepare.block, pre_prepare.justification
-    field = contradiction(block, context)
+    field = conflicting_field(block, context)
     if field is not None:
         return f"its proposal contradicts the chain in {field}"
     if justification is not None and justification.certificate is not None:
         return None
     if block.header.primary != pre_prepare.sender:
         return "its new proposal names another validator as proposer"
-    return untimely(block, context, wall_ms, config)
+    return timestamp_rejection(block, context, wall_ms, config)

@@ -72,32 +72,32 @@ class Quote:
     signature: bytes
 
 
-def quotes(message: Message) -> Iterator[Quote]:
+def embedded_votes(message: Message) -> Iterator[Quote]:
     """Yield the votes embedded in a message. `verify_message` has already checked their signatures."""
     match message:
         case PrePrepare(_, view, _, _, justification) if justification is not None:
             for claim in justification.claims:
-                said = claim_hash(claim.prepared)
-                yield Quote(VoteKind.VIEW_CHANGE, view, claim.validator, said, claim.signature)
+                claim_digest = claim_hash(claim.prepared)
+                yield Quote(VoteKind.VIEW_CHANGE, view, claim.validator, claim_digest, claim.signature)
             if justification.certificate is not None:
-                yield from _prepares(justification.certificate)
+                yield from _embedded_prepares(justification.certificate)
         case ViewChange() if message.prepared is not None:
-            yield from _prepares(message.prepared.certificate)
+            yield from _embedded_prepares(message.prepared.certificate)
         case Decided():
-            yield from quoted_seals(message.certificate)
+            yield from embedded_commits(message.certificate)
 
 
-def quoted_seals(certificate: CommitCertificate) -> Iterator[Quote]:
+def embedded_commits(certificate: CommitCertificate) -> Iterator[Quote]:
     """Yield the commit votes in a commit certificate."""
     block_hash = Digest(certificate.block_hash)
     for seal in certificate.seals:
         yield Quote(VoteKind.COMMIT, certificate.view, seal.validator, block_hash, seal.signature)
 
 
-def _prepares(certificate: PreparedCertificate) -> Iterator[Quote]:
+def _embedded_prepares(certificate: PreparedCertificate) -> Iterator[Quote]:
     block_hash = Digest(certificate.block_hash)
-    for one in certificate.signatures:
-        yield Quote(VoteKind.PREPARE, certificate.view, one.validator, block_hash, one.signature)
+    for prepare in certificate.signatures:
+        yield Quote(VoteKind.PREPARE, certificate.view, prepare.validator, block_hash, prepare.signature)
 
 
 def vote_kind(message: Signed) -> VoteKind:
@@ -112,48 +112,48 @@ def vote_kind(message: Signed) -> VoteKind:
 
 
 def content(message: Signed) -> Digest:
-    """The 32 bytes that must not differ between two messages of one kind, height, view and sender."""
+    """Return the 32 bytes that must be equal in all messages with the same kind, height, view and sender."""
     if isinstance(message, ViewChange):
         return claim_hash(prepared_at(message.prepared))
     return Digest(message.block_hash)
 
 
-def vote_digest(kind: VoteKind, chain_id: bytes, height: int, view: int, signed: bytes) -> Digest:
+def vote_digest(kind: VoteKind, chain_id: bytes, height: int, view: int, vote_content: bytes) -> Digest:
     """Return the digest that a vote of this kind and content signs."""
     match kind:
         case VoteKind.PREPARE:
-            return prepare_digest(chain_id, height, view, signed)
+            return prepare_digest(chain_id, height, view, vote_content)
         case VoteKind.COMMIT:
-            return seal_digest(chain_id, height, view, signed)
+            return seal_digest(chain_id, height, view, vote_content)
         case VoteKind.VIEW_CHANGE:
-            return view_change_digest(chain_id, height, view, signed)
+            return view_change_digest(chain_id, height, view, vote_content)
 
 
-def make_evidence(one: Signed, other: Signed) -> Evidence:
+def make_evidence(first_vote: Signed, second_vote: Signed) -> Evidence:
     """Build evidence from two conflicting verified messages. Raises ValueError if they do not conflict."""
-    kind = vote_kind(one)
-    if (kind, one.height, one.view, one.sender) != (
-        vote_kind(other),
-        other.height,
-        other.view,
-        other.sender,
-    ) or content(one) == content(other):
+    kind = vote_kind(first_vote)
+    if (kind, first_vote.height, first_vote.view, first_vote.sender) != (
+        vote_kind(second_vote),
+        second_vote.height,
+        second_vote.view,
+        second_vote.sender,
+    ) or content(first_vote) == content(second_vote):
         raise ValueError("the two messages do not contradict each other")
-    return _evidence(one, content(other), other.signature)
+    return _build_evidence(first_vote, content(second_vote), second_vote.signature)
 
 
-def against_quote(said: Signed | None, quote: Quote) -> Evidence | None:
+def evidence_against_quote(direct_vote: Signed | None, quote: Quote) -> Evidence | None:
     """Return evidence if an embedded vote conflicts with the same validator's direct vote of that kind, height and
     view.
     """
-    if said is None or content(said) == quote.content:
+    if direct_vote is None or content(direct_vote) == quote.content:
         return None
-    return _evidence(said, quote.content, quote.signature)
+    return _build_evidence(direct_vote, quote.content, quote.signature)
 
 
-def _evidence(one: Signed, other: Digest, signature: bytes) -> Evidence:
-    first, second = sorted(((content(one), one.signature), (other, signature)))
-    return Evidence(vote_kind(one), one.height, one.view, one.sender, *first, *second)
+def _build_evidence(vote: Signed, other_content: Digest, other_signature: bytes) -> Evidence:
+    first, second = sorted(((content(vote), vote.signature), (other_content, other_signature)))
+    return Evidence(vote_kind(vote), vote.height, vote.view, vote.sender, *first, *second)
 
 
 def verify_evidence(evidence: Evidence, chain_id: bytes, verify: Verify = crypto.verify) -> None:
@@ -162,11 +162,11 @@ def verify_evidence(evidence: Evidence, chain_id: bytes, verify: Verify = crypto
     The caller must check that `validator` was in the validator set at `height`.
     """
     if evidence.first >= evidence.second:
-        raise Refused("evidence.invalid", "the two contents are equal, or not in order")
-    for signed, signature in (
+        raise Refused("evidence.invalid", "the two signed values are equal or are not sorted")
+    for vote_content, signature in (
         (evidence.first, evidence.first_signature),
         (evidence.second, evidence.second_signature),
     ):
-        digest = vote_digest(VoteKind(evidence.kind), chain_id, evidence.height, evidence.view, signed)
+        digest = vote_digest(VoteKind(evidence.kind), chain_id, evidence.height, evidence.view, vote_content)
         if not verify(evidence.validator, digest, signature):
             raise Refused("evidence.invalid", "a signature does not verify")

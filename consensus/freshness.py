@@ -68,10 +68,10 @@ def sign_newest(key: SigningKey, chain_id: bytes, nonce: bytes, height: int, tim
     return Newest(nonce, key.public, height, time_ms, signature)
 
 
-def is_signed(answer: Newest, chain_id: bytes, verify: Verify = crypto.verify) -> bool:
+def is_signed(response: Newest, chain_id: bytes, verify: Verify = crypto.verify) -> bool:
     """Return whether the response has a valid signature from its validator for this chain."""
-    digest = _digest(chain_id, answer.nonce, answer.validator, answer.height, answer.time_ms)
-    return verify(answer.validator, digest, answer.signature)
+    digest = _digest(chain_id, response.nonce, response.validator, response.height, response.time_ms)
+    return verify(response.validator, digest, response.signature)
 
 
 def _digest(chain_id: bytes, nonce: bytes, validator: bytes, height: int, time_ms: int) -> crypto.Digest:
@@ -80,43 +80,44 @@ def _digest(chain_id: bytes, nonce: bytes, validator: bytes, height: int, time_m
     )
 
 
-def needed_height(heights: Mapping[bytes, int], sets: Sequence[ValidatorSet]) -> int | None:
+def needed_height(heights: Mapping[bytes, int], validator_sets: Sequence[ValidatorSet]) -> int | None:
     """Return the height that a node must reach to have every block decided before its request.
 
     This is the lowest height above which a quorum of each set has sent no commit vote, or None if too few have
     responded. `heights` is keyed by validator key.
     """
-    needed = 0
-    for validators in sets:
-        claimed = sorted(heights[key] for key in validators.keys if key in heights)
-        if len(claimed) < validators.quorum:
+    required_height = 0
+    for validators in validator_sets:
+        claimed_heights = sorted(heights[key] for key in validators.keys if key in heights)
+        if len(claimed_heights) < validators.quorum:
             return None
-        needed = max(needed, claimed[validators.quorum - 1])
-    return needed
+        required_height = max(required_height, claimed_heights[validators.quorum - 1])
+    return required_height
 
 
-def middle(values: Iterable[int]) -> tuple[int, int]:
+def median_range(values: Iterable[int]) -> tuple[int, int]:
     """Return the lower and upper median.
 
     For a quorum's clocks, honest clocks bound both values. Raises ValueError if there are no values.
     """
-    ordered = sorted(values)
-    if not ordered:
+    sorted_values = sorted(values)
+    if not sorted_values:
         raise ValueError("cannot take the median of no values")
-    return ordered[(len(ordered) - 1) // 2], ordered[len(ordered) // 2]
+    return sorted_values[(len(sorted_values) - 1) // 2], sorted_values[len(sorted_values) // 2]
 
 
-def corrected(own_ms: int, earliest_ms: int, latest_ms: int) -> int:
+def corrected_time(local_ms: int, earliest_ms: int, latest_ms: int) -> int:
     """Return the local time if it agrees with the quorum's median, and otherwise the median."""
-    if own_ms < earliest_ms - CLOCKS_AGREE_MS:
+    if local_ms < earliest_ms - CLOCKS_AGREE_MS:
         return earliest_ms
-    return latest_ms if own_ms > latest_ms + CLOCKS_AGREE_MS else own_ms
+    return latest_ms if local_ms > latest_ms + CLOCKS_AGREE_MS else local_ms
 
 
 @dataclass(frozen=True, slots=True)
 class Apart:
-    """The skew of the local clock: it is `ahead_ms` ahead (negative if behind) of `clocks` out of `validators`
-    validators.
+    """The local clock's skew from the clocks of other validators.
+
+    It is `ahead_ms` ahead of `clocks` of the `validators` validators. A negative value means that it is behind.
     """
 
     ahead_ms: int
@@ -124,15 +125,15 @@ class Apart:
     validators: int
 
     def __str__(self) -> str:
-        side = "ahead of" if self.ahead_ms > 0 else "behind"
-        apart_s = (abs(self.ahead_ms) + 500) // 1000
-        return f"this clock is {apart_s} s {side} {self.clocks} of {self.validators} validators"
+        direction = "ahead of" if self.ahead_ms > 0 else "behind"
+        skew_s = (abs(self.ahead_ms) + 500) // 1000
+        return f"this clock is {skew_s} s {direction} {self.clocks} of {self.validators} validators"
 
 
-def apart(ahead_ms: Sequence[int], validators: int) -> Apart | None:
+def clock_skew(ahead_ms: Sequence[int], validators: int) -> Apart | None:
     """Return the local clock's skew from other validators, or None unless a majority shows the same skew."""
-    for side in (1, -1):
-        far = [one for one in ahead_ms if one * side > CLOCK_WRONG_MS]
-        if 2 * len(far) > len(ahead_ms):
-            return Apart(middle(far)[0], len(far), validators)
+    for sign in (1, -1):
+        large_skews_ms = [skew_ms for skew_ms in ahead_ms if skew_ms * sign > CLOCK_WRONG_MS]
+        if 2 * len(large_skews_ms) > len(ahead_ms):
+            return Apart(median_range(large_skews_ms)[0], len(large_skews_ms), validators)
     return None

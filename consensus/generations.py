@@ -77,11 +77,11 @@ def lineage(plans: Iterable[RecoveryPlan]) -> tuple[RecoveryPlan, ...]:
 
     The latest generation prevails. An earlier plan stays in force only if the next plan's base block descends from it.
     """
-    kept: list[RecoveryPlan] = []
-    for plan in sorted(plans, key=lambda one: one.generation, reverse=True):
-        if not kept or plan.generation <= kept[-1].base_generation:
-            kept.append(plan)
-    return tuple(reversed(kept))
+    plans_in_force: list[RecoveryPlan] = []
+    for plan in sorted(plans, key=lambda plan: plan.generation, reverse=True):
+        if not plans_in_force or plan.generation <= plans_in_force[-1].base_generation:
+            plans_in_force.append(plan)
+    return tuple(reversed(plans_in_force))
 
 
 def admits(plans: Sequence[RecoveryPlan], height: int, generation: int) -> bool:

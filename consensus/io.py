@@ -59,10 +59,10 @@ class Started:
 
 @dataclass(frozen=True, slots=True)
 class MessageReceived:
-    """A message of the replica's height or the next, verified with the validators **of the message's height**.
+    """A verified message for the replica's height or the next height.
 
-    The host verifies it first, off the event loop where that takes long. What it cannot verify, because the height is
-    another, becomes `PeerHeight`.
+    The host verifies it against the validators **of the message's height**, off the event loop if that is slow. The
+    host cannot verify a message for any other height, and passes `PeerHeight` instead.
     """
 
     message: VerifiedMessage
@@ -81,8 +81,11 @@ class PeerHeight:
 
 @dataclass(frozen=True, slots=True)
 class ProposalBuilt:
-    """Answers BuildProposal. `batches`: at most BLOCK_BATCHES_MAX digests of distinct verified batches that this
-    node holds and that are not yet committed, or none. The machine makes the header."""
+    """The response to BuildProposal, from which the state machine builds the header.
+
+    `batches` holds at most BLOCK_BATCHES_MAX digests of distinct, verified, uncommitted batches that this node stores.
+    It may be empty.
+    """
 
     height: int
     view: int
@@ -98,7 +101,7 @@ class BatchesHeld:
 
 @dataclass(frozen=True, slots=True)
 class WorkPending:
-    """Whether this node holds uncommitted verified batches, or transactions that will form one."""
+    """An input that says whether this node has uncommitted work: verified batches, or transactions for a batch."""
 
     pending: bool
 
@@ -199,7 +202,7 @@ class SendDecided:
 
 @dataclass(frozen=True, slots=True)
 class SetTimer:
-    """Give TimerFired(kind) once monotonic time reaches `at_ms`. Replaces the timer of this kind."""
+    """Ask the host to pass TimerFired(kind) when monotonic time reaches `at_ms`. It replaces any timer of this kind."""
 
     kind: TimerKind
     at_ms: int
@@ -207,7 +210,7 @@ class SetTimer:
 
 @dataclass(frozen=True, slots=True)
 class CancelTimer:
-    """Forget the timer of this kind."""
+    """Ask the host to cancel the timer of this kind."""
 
     kind: TimerKind
 
@@ -238,7 +241,7 @@ class HoldBatches:
 
 @dataclass(frozen=True, slots=True)
 class Decide:
-    """The block is final and its batches are present.
+    """An effect that tells the host that a block is final and its batches are present.
 
     The host executes it, commits it in one synced write, and responds with Advanced.
     """

@@ -35,7 +35,7 @@ from consilium.ledger.errors import PeerFault, Refused
 from consilium.ledger.validators import VALIDATORS_MAX, ValidatorSet
 
 MESSAGE_BYTES_MAX: Final = 24 * 1024
-"""The largest is a justified pre-prepare of 60 validators; it fits one frame."""
+"""The largest message is a justified pre-prepare with 60 validators. It fits in one frame."""
 
 _PREPARE_TAG: Final = Tag("consilium/prepare/1")
 _VIEW_CHANGE_TAG: Final = Tag("consilium/view-change/1")
@@ -43,7 +43,10 @@ _CLAIM_TAG: Final = Tag("consilium/claim/1")
 
 
 class PreparedCertificate(codec.Wire, frozen=True):
-    """Exactly a quorum of prepare signatures of one view, sorted by validator; the primary's is its pre-prepare's."""
+    """Exactly a quorum of prepare signatures for one view, sorted by validator.
+
+    The primary contributes the signature of its pre-prepare.
+    """
 
     view: codec.Uint
     block_hash: codec.Bytes32
@@ -51,7 +54,7 @@ class PreparedCertificate(codec.Wire, frozen=True):
 
 
 class Prepared(codec.Wire, frozen=True):
-    """A prepared block with its certificate. A later primary must propose it again."""
+    """A prepared block with its certificate. The primary of a later view must propose this block again."""
 
     certificate: PreparedCertificate
     block: Block
@@ -65,7 +68,7 @@ class PreparedAt(codec.Wire, frozen=True):
 
 
 class Claim(codec.Wire, frozen=True):
-    """One validator's view change, reduced to what it signed."""
+    """The signed fields of one validator's view change message."""
 
     validator: Annotated[int, msgspec.Meta(ge=0, lt=VALIDATORS_MAX)]
     prepared: PreparedAt | None
@@ -73,7 +76,11 @@ class Claim(codec.Wire, frozen=True):
 
 
 class Justification(codec.Wire, frozen=True):
-    """Exactly a quorum of claims, sorted by validator, and the certificate of the highest one among them, if any."""
+    """The proof that permits a proposal after a view change.
+
+    It holds exactly a quorum of view change claims, sorted by validator, and the certificate of the highest prepared
+    block among them, if there is one.
+    """
 
     claims: Annotated[list[Claim], msgspec.Meta(min_length=1, max_length=VALIDATORS_MAX)]
     certificate: PreparedCertificate | None
@@ -122,7 +129,10 @@ class Commit(codec.Wire, frozen=True, tag=3):
 
 
 class ViewChange(codec.Wire, frozen=True, tag=4):
-    """`sender` has left all views below `view`, and gives the highest block it had prepared, with the proof."""
+    """A message stating that `sender` has left all views below `view`.
+
+    It carries the highest block that the sender had prepared, with its certificate.
+    """
 
     height: codec.Uint
     view: codec.Uint
@@ -132,7 +142,7 @@ class ViewChange(codec.Wire, frozen=True, tag=4):
 
 
 class Decided(codec.Wire, frozen=True, tag=5):
-    """A decided block with its certificate, for a replica that is one height or a few behind. Signed by no sender."""
+    """A decided block with its certificate, for a replica that is a few heights behind. The sender does not sign it."""
 
     block: Block
     certificate: CommitCertificate
@@ -152,7 +162,7 @@ class _Envelope(codec.Wire, frozen=True):
 
 
 def encode_message(message: Message) -> bytes:
-    """The message's canonical bytes, at most MESSAGE_BYTES_MAX."""
+    """Return the message's canonical encoding, which has at most MESSAGE_BYTES_MAX bytes."""
     return codec.encode(_Envelope(message))
 
 
@@ -220,9 +230,10 @@ def sign_view_change(
 
 
 class VerifiedMessage:
-    """A message all of whose signatures, nested ones too, were checked against the set with `validators_hash`.
+    """A message whose signatures have all been verified, including those embedded in it.
 
-    Only `verify_message` makes one.
+    `validators_hash` identifies the validator set that they were checked against. Only `verify_message` creates
+    instances.
     """
 
     __slots__ = ("message", "validators_hash")
@@ -295,9 +306,9 @@ def _verify_pre_prepare(
         verify_justification(
             message.justification, chain_id, message.height, message.view, validators, verify
         )
-        required = message.justification.certificate
-        if required is not None and required.block_hash != message.block_hash:
-            raise PeerFault("the pre-prepare proposes another block than its justification demands")
+        required_certificate = message.justification.certificate
+        if required_certificate is not None and required_certificate.block_hash != message.block_hash:
+            raise PeerFault("the pre-prepare does not propose the block that its justification requires")
 
 
 def _verify_view_change(
@@ -325,7 +336,7 @@ def verify_prepared_certificate(
     certificate: PreparedCertificate, chain_id: bytes, height: int, validators: ValidatorSet, verify: Verify
 ) -> None:
     """Check that the certificate has exactly a quorum of valid, sorted prepare signatures. Raises PeerFault."""
-    _check_indexes([s.validator for s in certificate.signatures], validators)
+    _check_indexes([signature.validator for signature in certificate.signatures], validators)
     digest = prepare_digest(chain_id, height, certificate.view, certificate.block_hash)
     for signature in certificate.signatures:
         if not verify(validators.keys[signature.validator], digest, signature.signature):
@@ -346,28 +357,28 @@ def verify_justification(
     no effect (docs/internals/consensus.md, "View change"). Raises PeerFault.
     """
     _check_indexes([claim.validator for claim in justification.claims], validators)
-    highest: PreparedAt | None = None
+    highest_prepared: PreparedAt | None = None
     for claim in justification.claims:
         if claim.prepared is not None:
             if claim.prepared.view >= view:
                 raise PeerFault("a claim's prepared view is not earlier than the new view")
             if generation_of(claim.prepared.view) != generation_of(view):
                 raise PeerFault("a claim's prepared view belongs to an earlier generation")
-            if highest is None or claim.prepared.view > highest.view:
-                highest = claim.prepared
+            if highest_prepared is None or claim.prepared.view > highest_prepared.view:
+                highest_prepared = claim.prepared
     certificate = justification.certificate
-    if highest is None:
+    if highest_prepared is None:
         if certificate is not None:
             raise PeerFault("the justification has a certificate that no claim names")
-    elif certificate is None or certificate.view != highest.view:
-        raise PeerFault("the highest claim comes without its certificate")
+    elif certificate is None or certificate.view != highest_prepared.view:
+        raise PeerFault("the justification lacks the certificate of its highest claim")
     else:
         for claim in justification.claims:
-            named = claim.prepared
+            prepared = claim.prepared
             if (
-                named is not None
-                and named.view == highest.view
-                and named.block_hash != certificate.block_hash
+                prepared is not None
+                and prepared.view == highest_prepared.view
+                and prepared.block_hash != certificate.block_hash
             ):
                 raise PeerFault("the highest claims name different blocks")
     for claim in justification.claims:
@@ -381,7 +392,7 @@ def verify_justification(
 def _check_indexes(indexes: list[int], validators: ValidatorSet) -> None:
     if len(indexes) != validators.quorum:
         raise PeerFault(f"found {len(indexes)} signatures, but exactly {validators.quorum} are required")
-    if any(later <= earlier for earlier, later in itertools.pairwise(indexes)):
-        raise PeerFault("signatures are not sorted by validator, or one signs twice")
+    if any(next_index <= previous_index for previous_index, next_index in itertools.pairwise(indexes)):
+        raise PeerFault("the signatures are not sorted by validator, or a validator signed twice")
     if indexes[-1] >= validators.n:
         raise PeerFault(f"validator index {indexes[-1]} is out of range for {validators.n} validators")

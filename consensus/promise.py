@@ -58,7 +58,7 @@ class Promise(codec.Wire, frozen=True):
         return generation_of(self.votes.view)
 
     def proposal(self, block_hash: bytes) -> Block | None:
-        """The kept block with this hash."""
+        """Return the stored proposal with this hash, or None."""
         for block in self.proposals:
             if block.hash == block_hash:
                 return block
@@ -86,40 +86,44 @@ def no_promise(height: int, generation: int = 0) -> Promise:
 
 
 def promise_prepare(promise: Promise, view: int, block: Block) -> Promise:
-    """Vote for `block` in `view`, as its primary or after its pre-prepare. Raises InvariantBroken."""
+    """Record a prepare vote for `block` in `view`, as primary or as backup. Raises InvariantBroken."""
     votes = promise.votes
     if view < votes.view or (view == votes.view and votes.prepare is not None):
-        raise InvariantBroken(f"a second prepare at height {votes.height}, view {view}")
-    changed = votes.changed and view == votes.view
-    said = Votes(votes.height, view, changed, block.hash, None, votes.prepared)
-    return _with_proposals(promise, said, block)
+        raise InvariantBroken(f"cannot send a second prepare at height {votes.height}, view {view}")
+    sent_view_change = votes.changed and view == votes.view
+    new_votes = Votes(votes.height, view, sent_view_change, block.hash, None, votes.prepared)
+    return _with_proposals(promise, new_votes, block)
 
 
 def promise_commit(promise: Promise, certificate: PreparedCertificate) -> Promise:
     """Record a commit vote for the block prepared in the current view. Raises InvariantBroken."""
     votes = promise.votes
     if (certificate.view, certificate.block_hash) != (votes.view, votes.prepare) or votes.commit is not None:
-        raise InvariantBroken(f"a commit that contradicts the prepare at height {votes.height}")
-    said = Votes(votes.height, votes.view, votes.changed, votes.prepare, certificate.block_hash, certificate)
-    return _with_proposals(promise, said, None)
+        raise InvariantBroken(f"the commit vote contradicts the prepare vote at height {votes.height}")
+    new_votes = Votes(
+        votes.height, votes.view, votes.changed, votes.prepare, certificate.block_hash, certificate
+    )
+    return _with_proposals(promise, new_votes, None)
 
 
 def promise_view_change(promise: Promise, view: int) -> Promise:
-    """Leave every view below `view`. Raises InvariantBroken."""
+    """Record a view change, which leaves every view below `view`. Raises InvariantBroken."""
     votes = promise.votes
     if view <= votes.view:
-        raise InvariantBroken(f"a view change back to view {view} at height {votes.height}")
-    said = Votes(votes.height, view, True, None, None, votes.prepared)
-    return _with_proposals(promise, said, None)
+        raise InvariantBroken(f"cannot change back to view {view} at height {votes.height}")
+    new_votes = Votes(votes.height, view, True, None, None, votes.prepared)
+    return _with_proposals(promise, new_votes, None)
 
 
 def _with_proposals(promise: Promise, votes: Votes, block: Block | None) -> Promise:
-    named = [votes.prepare, votes.prepared.block_hash if votes.prepared is not None else None]
-    kept: list[Block] = []
-    for candidate in [*([block] if block is not None else []), *promise.proposals]:
-        if candidate.hash in named and all(candidate.hash != other.hash for other in kept):
-            kept.append(candidate)
-    return Promise(votes, kept)
+    referenced_hashes = [votes.prepare, votes.prepared.block_hash if votes.prepared is not None else None]
+    proposals: list[Block] = []
+    for proposal in [*([block] if block is not None else []), *promise.proposals]:
+        if proposal.hash in referenced_hashes and all(
+            proposal.hash != retained_proposal.hash for retained_proposal in proposals
+        ):
+            proposals.append(proposal)
+    return Promise(votes, proposals)
 
 
 def decode_votes(raw: bytes) -> Votes:

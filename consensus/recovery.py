@@ -38,7 +38,7 @@ class Approval(codec.Wire, frozen=True):
 
 
 class Confirmation(codec.Wire, frozen=True):
-    """An institution's statement that it has entered the lost period's revocations and erasures again."""
+    """An institution's signed statement that it has resubmitted the revocations and erasures that a recovery lost."""
 
     validator: Validator
     signature: codec.Bytes64
@@ -54,31 +54,34 @@ class Recovery(codec.Wire, frozen=True):
 
     @property
     def may_have_lost_blocks(self) -> bool:
-        """Whether the validators that are not witnesses could have decided a block above the base."""
+        """Whether blocks may have been lost, because the non-witness validators could have decided one above the base."""
         validators = ValidatorSet(self.validators)
-        return validators.n - sum(one.witness for one in self.approvals) >= validators.quorum
+        return validators.n - sum(approval.witness for approval in self.approvals) >= validators.quorum
 
     @property
     def confirmed_by(self) -> list[bytes]:
         """The institutions that have confirmed."""
-        return [one.validator.institution for one in self.confirmations]
+        return [confirmation.validator.institution for confirmation in self.confirmations]
 
     def is_approved_by(self, validators: ValidatorSet) -> bool:
         """Return whether the approvals include a quorum of this set."""
-        return sum(one.validator in validators for one in self.approvals) >= validators.quorum
+        return sum(approval.validator in validators for approval in self.approvals) >= validators.quorum
 
     def holds_releases(self, institution: bytes | None, current: ValidatorSet) -> bool:
-        """Return whether this institution's custodian must release nothing.
+        """Return whether this institution's custodian must withhold all records after the recovery.
 
         The hold ends once a quorum has confirmed, including the institution itself if it was a validator.
         """
         if not self.may_have_lost_blocks:
             return False
-        confirmed = self.confirmed_by
-        if institution not in confirmed and any(one.institution == institution for one in self.validators):
+        confirmed_institutions = self.confirmed_by
+        if institution not in confirmed_institutions and any(
+            validator.institution == institution for validator in self.validators
+        ):
             return True
         return all(
-            sum(one.institution in confirmed for one in validators.validators) < validators.quorum
+            sum(validator.institution in confirmed_institutions for validator in validators.validators)
+            < validators.quorum
             for validators in (ValidatorSet(self.validators), current)
         )
 
@@ -132,35 +135,50 @@ def verify_recovery(recovery: Recovery, chain_id: bytes, verify: Verify = crypto
     except ValueError as error:
         raise PeerFault(f"the recovery has an invalid validator set: {error}") from None
     if validators.hash != plan.validators_hash:
-        raise PeerFault("the recovery lists another validator set than its plan names")
-    signers = [one.validator for one in recovery.approvals]
+        raise PeerFault("the recovery's validator set does not match its plan")
+    signers = [approval.validator for approval in recovery.approvals]
     if len({*signers}) != len(signers) or not all(key in validators for key in signers):
         raise PeerFault("the recovery has a repeated approval, or one from outside its validator set")
     if not recovery.is_approved_by(validators):
         raise PeerFault(f"the recovery has {len(signers)} approvals, but needs {validators.quorum}")
     for approval in recovery.approvals:
         verify_approval(plan, approval, verify)
-    for one in recovery.confirmations:
-        if not verify(one.validator.key, _CONFIRMATION_TAG.digest(plan.hash), one.signature):
+    for confirmation in recovery.confirmations:
+        if not verify(
+            confirmation.validator.key, _CONFIRMATION_TAG.digest(plan.hash), confirmation.signature
+        ):
             raise PeerFault("the confirmation of a recovery has an invalid signature")
 
 
-def merge(known: Recovery | None, other: Recovery, current: ValidatorSet) -> Recovery:
+def merge(
+    stored_recovery: Recovery | None, new_recovery: Recovery, current_validators: ValidatorSet
+) -> Recovery:
     """Add the signatures of a verified certificate to those that are known for the same plan.
 
     Each validator has one approval, and each institution one confirmation. A confirmation needs a key of the
     plan's set or of the current set, because institutions often replace their keys after an incident.
     """
-    approvals = {one.validator: one for one in (*other.approvals, *(known.approvals if known else ()))}
-    confirmations = {one.validator.institution: one for one in (known.confirmations if known else ())}
-    for one in other.confirmations:
-        earlier = confirmations.get(one.validator.institution)
-        is_authorised = one.validator in other.validators or one.validator in current.validators
-        if is_authorised and (earlier is None or earlier.validator not in other.validators):
-            confirmations[one.validator.institution] = one
+    approvals = {
+        approval.validator: approval
+        for approval in (*new_recovery.approvals, *(stored_recovery.approvals if stored_recovery else ()))
+    }
+    confirmations = {
+        confirmation.validator.institution: confirmation
+        for confirmation in (stored_recovery.confirmations if stored_recovery else ())
+    }
+    for confirmation in new_recovery.confirmations:
+        stored_confirmation = confirmations.get(confirmation.validator.institution)
+        is_authorised = (
+            confirmation.validator in new_recovery.validators
+            or confirmation.validator in current_validators.validators
+        )
+        if is_authorised and (
+            stored_confirmation is None or stored_confirmation.validator not in new_recovery.validators
+        ):
+            confirmations[confirmation.validator.institution] = confirmation
     return Recovery(
-        other.plan,
-        other.validators,
+        new_recovery.plan,
+        new_recovery.validators,
         [approvals[key] for key in sorted(approvals)],
         [confirmations[institution] for institution in sorted(confirmations)][:CONFIRMATIONS_MAX],
     )

@@ -39,16 +39,16 @@ from consilium.ledger.crypto import Verify
 from consilium.ledger.errors import PeerFault, Refused
 from consilium.ledger.validators import ValidatorSet
 
-SAID_MAX: Final = 16
+REPORTED_VOTES_MAX: Final = 16
 """The number of the requester's latest votes in a response. One is enough to prove that its log is stale."""
-SHOWN_HEIGHTS: Final = 8
+SEARCHED_HEIGHTS: Final = 8
 """The number of recent certificates that are searched for the requester's commit signatures."""
 SILENT_HEIGHTS: Final = 2
 """The maximum number of heights above the newest certified block at which any vote can exist."""
 NEVER: Final = codec.UINT_MAX
 """The voting floor of a replica that has not yet completed the restart check."""
 REQUEST_BYTES_MAX: Final = 32
-STATUS_BYTES_MAX: Final = HEADER_BYTES_MAX + CERTIFICATE_BYTES_MAX + SAID_MAX * 160 + 64
+STATUS_BYTES_MAX: Final = HEADER_BYTES_MAX + CERTIFICATE_BYTES_MAX + REPORTED_VOTES_MAX * 160 + 64
 
 
 class Said(codec.Wire, frozen=True):
@@ -78,44 +78,48 @@ class Status(codec.Wire, frozen=True):
     header: Header
     certificate: CommitCertificate | None
     remembers: bool
-    said: Annotated[list[Said], msgspec.Meta(max_length=SAID_MAX)]
+    said: Annotated[list[Said], msgspec.Meta(max_length=REPORTED_VOTES_MAX)]
 
 
 # Collecting the requester's votes
 
 
-def said_in(message: Signed) -> Said:
+def compact_vote(message: Signed) -> Said:
     """Return the compact form of a signed vote."""
     return Said(vote_kind(message), message.height, message.view, content(message), message.signature)
 
 
-def said_in_seals(certificate: CommitCertificate, place: int | None) -> list[Said]:
-    """Extract the requester's commit vote from a certificate. `place` is its index in that height's validator set."""
+def commit_votes_in(certificate: CommitCertificate, validator_index: int | None) -> list[Said]:
+    """Extract the requester's commit vote from a certificate. `validator_index` is its index in that height's validator set."""
     return [
         Said(VoteKind.COMMIT, certificate.height, certificate.view, certificate.block_hash, seal.signature)
         for seal in certificate.seals
-        if seal.validator == place
+        if seal.validator == validator_index
     ]
 
 
-def said_in_prepared(certificate: PreparedCertificate, height: int, place: int | None) -> list[Said]:
+def prepare_votes_in(
+    certificate: PreparedCertificate, height: int, validator_index: int | None
+) -> list[Said]:
     """Extract the requester's prepare vote from a prepared certificate, which survives a restart of its holder."""
     return [
         Said(VoteKind.PREPARE, height, certificate.view, certificate.block_hash, signature.signature)
         for signature in certificate.signatures
-        if signature.validator == place
+        if signature.validator == validator_index
     ]
 
 
-def latest(said: Iterable[Said]) -> list[Said]:
-    """The latest SAID_MAX different votes, the latest first."""
-    different = dict.fromkeys(said)
-    ordered = sorted(different, key=lambda one: (*_position(one), one.kind, one.content), reverse=True)
-    return ordered[:SAID_MAX]
+def latest_votes(votes: Iterable[Said]) -> list[Said]:
+    """Return the latest REPORTED_VOTES_MAX distinct votes, newest first."""
+    distinct_votes = dict.fromkeys(votes)
+    newest_first = sorted(
+        distinct_votes, key=lambda vote: (*_position(vote), vote.kind, vote.content), reverse=True
+    )
+    return newest_first[:REPORTED_VOTES_MAX]
 
 
 def _position(vote: Said | Votes) -> tuple[int, int, int]:
-    """Return the generation, height and view, which is the order in which a validator votes."""
+    """Return a vote's sort key: its generation, height and view. A validator casts its votes in this order."""
     return generation_of(vote.view), vote.height, vote.view
 
 
@@ -123,30 +127,32 @@ def _position(vote: Said | Votes) -> tuple[int, int, int]:
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class VerifiedStatus:
     """A validator's verified restart status: its tip height, the requester's votes that it knows, and whether its own
     log is intact.
     """
 
     tip: int
-    said: tuple[Said, ...] = ()
-    remembers: bool = True
+    votes: tuple[Said, ...] = ()
+    has_vote_log: bool = True
 
-    def after(self, earlier: Answer | None) -> Answer:
+    def merged_with(self, earlier_status: VerifiedStatus | None) -> VerifiedStatus:
         """Return this status merged with the votes that the same validator reported earlier."""
-        if earlier is None:
+        if earlier_status is None:
             return self
-        return Answer(self.tip, tuple(latest([*self.said, *earlier.said])), self.remembers)
+        return VerifiedStatus(
+            self.tip, tuple(latest_votes([*self.votes, *earlier_status.votes])), self.has_vote_log
+        )
 
 
 def verify_status(
     status: Status,
-    asker: bytes,
+    requester: bytes,
     chain_id: bytes,
-    sets: Sequence[ValidatorSet],
+    validator_sets: Sequence[ValidatorSet],
     verify: Verify = crypto.verify,
-) -> Answer | None:
-    """Verify a status response. `sets` holds the validator set that signed the requester's tip and the next two sets.
+) -> VerifiedStatus | None:
+    """Verify a status response. `validator_sets` holds the validator set that signed the requester's tip and the next two sets.
 
     Return None if another set signed the peer's tip; the requester must then catch up and retry. An older block
     from one of these sets is accepted at any height. Raises PeerFault for a response that no honest peer would
@@ -155,44 +161,46 @@ def verify_status(
     header, certificate = status.header, status.certificate
     if header.chain_id != chain_id:
         raise PeerFault("the status belongs to another chain")
-    for one in status.said:
-        digest = vote_digest(VoteKind(one.kind), chain_id, one.height, one.view, one.content)
-        if not verify(asker, digest, one.signature):
+    for vote in status.said:
+        digest = vote_digest(VoteKind(vote.kind), chain_id, vote.height, vote.view, vote.content)
+        if not verify(requester, digest, vote.signature):
             raise PeerFault("the status contains a vote that the requester never made")
     if (certificate is None) != (header.height == 0):
         raise PeerFault("the status has a tip that is not certified")
     if certificate is not None:
-        known = next((one for one in sets if one.hash == header.validators_hash), None)
-        if known is None:
+        signing_set = next(
+            (validators for validators in validator_sets if validators.hash == header.validators_hash), None
+        )
+        if signing_set is None:
             return None
         try:
-            check_certified(header, certificate, known, verify)
+            check_certified(header, certificate, signing_set, verify)
         except Refused as refusal:
             raise PeerFault(f"invalid status: {refusal}") from None
-    return Answer(header.height, tuple(status.said), status.remembers)
+    return VerifiedStatus(header.height, tuple(status.said), status.remembers)
 
 
-def covers(promise: Promise | None, said: Said) -> bool:
+def covers(promise: Promise | None, vote: Said) -> bool:
     """Return whether the vote log contains this vote or has advanced past its height and view."""
     if promise is None:
         return False
-    votes = promise.votes
-    if _position(said) < _position(votes):
+    logged_votes = promise.votes
+    if _position(vote) < _position(logged_votes):
         return True
-    if _position(said) > _position(votes):
+    if _position(vote) > _position(logged_votes):
         return False
-    match VoteKind(said.kind):
+    match VoteKind(vote.kind):
         case VoteKind.PREPARE:
-            return votes.prepare == said.content
+            return logged_votes.prepare == vote.content
         case VoteKind.COMMIT:
-            return votes.commit == said.content
+            return logged_votes.commit == vote.content
         case VoteKind.VIEW_CHANGE:
             # After a commit vote, the log no longer records what was prepared when the view changed.
-            claimed = claim_hash(prepared_at(promise.prepared))
-            return votes.changed and (votes.commit is not None or claimed == said.content)
+            logged_claim = claim_hash(prepared_at(promise.prepared))
+            return logged_votes.changed and (logged_votes.commit is not None or logged_claim == vote.content)
 
 
-class Memory(Enum):
+class VoteLogState(Enum):
     """The condition of the vote log after a restart."""
 
     INTACT = "intact"
@@ -207,35 +215,38 @@ class Memory(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The replica may vote from height `floor` on. `top` is the newest certified height that was shown."""
+    """The result of the restart check. The replica may vote from height `floor`.
 
-    memory: Memory
+    `top` is the highest certified height that any peer reported.
+    """
+
+    memory: VoteLogState
     floor: int
     top: int
 
 
 def judge(
-    promise: Promise | None, answers: Mapping[bytes, Answer], sets: Sequence[ValidatorSet]
+    promise: Promise | None, statuses: Mapping[bytes, VerifiedStatus], validator_sets: Sequence[ValidatorSet]
 ) -> Verdict | None:
     """Compute the voting floor, or return None until a quorum of each validator set has responded.
 
-    `answers` is keyed by validator key and includes the requester's own status. `sets` holds the sets of the
+    `statuses` is keyed by validator key and includes the requester's own status. `validator_sets` holds the sets of the
     current and next height. Responses from non-validators and from validators that lost their logs can only raise
     the floor. The latter count towards the quorum only in a new network.
     """
-    top = max((answer.tip for answer in answers.values()), default=0)
-    said = [one for answer in answers.values() for one in answer.said]
-    founding = promise is None and top == 0 and not said
-    counted = [key for key, answer in answers.items() if answer.remembers or founding]
-    for validators in sets:
-        if sum(1 for key in validators.keys if key in counted) < validators.quorum:
+    highest_tip = max((status.tip for status in statuses.values()), default=0)
+    reported_votes = [vote for status in statuses.values() for vote in status.votes]
+    is_new_network = promise is None and highest_tip == 0 and not reported_votes
+    counted_keys = [key for key, status in statuses.items() if status.has_vote_log or is_new_network]
+    for validators in validator_sets:
+        if sum(1 for key in validators.keys if key in counted_keys) < validators.quorum:
             return None
-    if founding:
-        return Verdict(Memory.FOUNDING, 1, top)
-    if promise is not None and all(covers(promise, one) for one in said):
+    if is_new_network:
+        return Verdict(VoteLogState.FOUNDING, 1, highest_tip)
+    if promise is not None and all(covers(promise, vote) for vote in reported_votes):
         # Never vote again on a certified height. A truncated chain first catches up with its own vote log.
-        return Verdict(Memory.INTACT, max(top + 1, promise.height), top)
-    silent = [top + SILENT_HEIGHTS, *(one.height for one in said)]
+        return Verdict(VoteLogState.INTACT, max(highest_tip + 1, promise.height), highest_tip)
+    abstain_heights = [highest_tip + SILENT_HEIGHTS, *(vote.height for vote in reported_votes)]
     if promise is None:
-        return Verdict(Memory.LOST, max(silent) + 1, top)
-    return Verdict(Memory.STALE, max(*silent, promise.height) + 1, top)
+        return Verdict(VoteLogState.LOST, max(abstain_heights) + 1, highest_tip)
+    return Verdict(VoteLogState.STALE, max(*abstain_heights, promise.height) + 1, highest_tip)

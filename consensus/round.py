@@ -12,7 +12,7 @@ from consilium.consensus.context import HeightContext
 from consilium.consensus.limits import FAILURES_MAX
 from consilium.consensus.messages import Decided, Justification
 from consilium.consensus.promise import Promise, no_promise
-from consilium.consensus.votes import VoteBook
+from consilium.consensus.votes import VoteTallies
 from consilium.ledger.block import Block, CommitCertificate
 from consilium.ledger.errors import InvariantBroken
 
@@ -56,27 +56,27 @@ class Round:
     """
 
     context: HeightContext
-    book: VoteBook
+    tallies: VoteTallies
     promise: Promise
     failures: int
     opened_ms: int
-    """Monotonic time at which it began."""
+    """The monotonic time at which this height began."""
     view: int
     phase: Phase = Phase.AWAITING
     proposal: Proposal | None = None
-    building: bool = False
+    is_building: bool = False
     """Whether a BuildProposal request is outstanding in this view."""
-    committed: CommitCertificate | None = None
+    commit_certificate: CommitCertificate | None = None
     """The certificate assembled from received commit votes. The block may still be unknown."""
     decided: Decided | None = None
-    announced: bool = False
-    """Decide was given to the host."""
-    held: dict[bytes, None] = field(default_factory=dict)
-    heard: bytes | None = None
+    is_announced: bool = False
+    """Whether the replica has sent the Decide effect to the host."""
+    available_blocks: dict[bytes, None] = field(default_factory=dict)
+    last_voter: bytes | None = None
     """The validator that voted most recently at this height."""
-    resent: bool = False
-    reported: dict[tuple[bytes, str], None] = field(default_factory=dict)
-    """Each fault of each validator is reported once a height."""
+    has_resent: bool = False
+    reported_faults: dict[tuple[bytes, str], None] = field(default_factory=dict)
+    """The faults that were already reported. The replica reports each validator's fault once per height."""
 
     @property
     def block_hash(self) -> bytes | None:
@@ -87,41 +87,50 @@ class Round:
         """Look up a block by hash in the current proposal, the vote log and the received messages."""
         if self.proposal is not None and self.proposal.block.hash == block_hash:
             return self.proposal.block
-        return self.promise.proposal(block_hash) or self.book.block(block_hash)
+        return self.promise.proposal(block_hash) or self.tallies.block(block_hash)
 
     def holds(self, block: Block) -> bool:
-        """Whether every batch of the block is here."""
-        return not block.batches or block.hash in self.held
+        """Return whether this node has every batch of the block."""
+        return not block.batches or block.hash in self.available_blocks
 
     def enter(self, view: int, phase: Phase) -> None:
-        """Start a view afresh."""
+        """Enter a view, and discard the proposal of the previous one."""
         self.failures = min(self.failures + view - self.view, FAILURES_MAX)
         self.view = view
         self.phase = phase
         self.proposal = None
-        self.building = False
+        self.is_building = False
 
 
 def open_round(
-    context: HeightContext, kept: Promise | None, own_key: bytes | None, failures: int, opened_ms: int
+    context: HeightContext,
+    stored_promise: Promise | None,
+    own_key: bytes | None,
+    failures: int,
+    opened_ms: int,
 ) -> Round:
     """Create the state for a new height, resuming from the vote log if it has that height and generation.
 
     Raises InvariantBroken if the log is inconsistent.
     """
     promise = no_promise(context.height, context.generation)
-    if kept is not None and (kept.generation, kept.height) == (context.generation, context.height):
-        promise = kept
-    said = promise.votes
-    here = Round(context, VoteBook(context.validators), promise, failures, opened_ms, view=said.view)
+    if stored_promise is not None and (stored_promise.generation, stored_promise.height) == (
+        context.generation,
+        context.height,
+    ):
+        promise = stored_promise
+    own_votes = promise.votes
+    round_state = Round(
+        context, VoteTallies(context.validators), promise, failures, opened_ms, view=own_votes.view
+    )
     for block in promise.proposals:
-        here.held[block.hash] = None
-    if said.prepare is not None:
-        voted = promise.proposal(said.prepare)
-        if voted is None:
+        round_state.available_blocks[block.hash] = None
+    if own_votes.prepare is not None:
+        voted_block = promise.proposal(own_votes.prepare)
+        if voted_block is None:
             raise InvariantBroken("the vote log references a proposal that it does not contain")
-        here.proposal = Proposal(voted, own=context.primary(said.view) == own_key)
-        here.phase = Phase.PREPARING if said.commit is None else Phase.COMMITTING
-    elif said.changed:
-        here.phase = Phase.CHANGING
-    return here
+        round_state.proposal = Proposal(voted_block, own=context.primary(own_votes.view) == own_key)
+        round_state.phase = Phase.PREPARING if own_votes.commit is None else Phase.COMMITTING
+    elif own_votes.changed:
+        round_state.phase = Phase.CHANGING
+    return round_state

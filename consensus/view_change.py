@@ -1,9 +1,9 @@
-"""What a new primary must propose, and how it proves it.
+"""Determine which block a new primary must propose after a view change, and build the justification for it.
 
-The new primary picks a quorum of view changes for its view. If any of them had prepared a block, the one prepared in
-the highest view must be proposed again, unchanged; else the primary is free. Any quorum is safe: it shares an honest
-validator with the quorum that decided, if one did, and that validator's claim is at least as high as the decision
-(docs/internals/consensus.md, "View change").
+The new primary picks a quorum of view changes for its view. If any of them contains a prepared block, the primary must
+re-propose the block from the highest view unchanged. Otherwise, it may propose any block. Any quorum is safe: if a
+block was decided, the quorum shares an honest validator with the deciding quorum, and that validator's claim is from
+the deciding view or a later one (docs/internals/consensus.md, "View change").
 
 Source: Castro & Liskov 1999, §4.4; for the form of the proof, QBFT (arXiv 2002.03613).
 """
@@ -28,36 +28,36 @@ class Mandate:
     block: Block | None
 
 
-def mandate(changes: list[tuple[int, ViewChange]], quorum: int) -> Mandate | None:
+def mandate(view_changes: list[tuple[int, ViewChange]], quorum: int) -> Mandate | None:
     """Build a justification from a view's verified view changes and their validator indexes, or return None without a
     quorum.
 
     View changes with the highest prepared blocks are preferred, because re-proposing a prepared block wastes no
     work.
     """
-    if len(changes) < quorum:
+    if len(view_changes) < quorum:
         return None
-    ranked = sorted(changes, key=_rank)[:quorum]
+    ranked_changes = sorted(view_changes, key=_rank)[:quorum]
     claims = [
-        Claim(index, prepared_at(change.prepared), change.signature)
-        for index, change in sorted(ranked, key=lambda entry: entry[0])
+        Claim(index, prepared_at(view_change.prepared), view_change.signature)
+        for index, view_change in sorted(ranked_changes, key=lambda indexed_change: indexed_change[0])
     ]
-    highest = ranked[0][1].prepared
-    if highest is None:
+    highest_prepared = ranked_changes[0][1].prepared
+    if highest_prepared is None:
         return Mandate(Justification(claims, None), None)
-    return Mandate(Justification(claims, highest.certificate), highest.block)
+    return Mandate(Justification(claims, highest_prepared.certificate), highest_prepared.block)
 
 
-def _rank(entry: tuple[int, ViewChange]) -> tuple[int, int]:
-    index, change = entry
-    return (-1 - change.prepared.certificate.view if change.prepared is not None else 0, index)
+def _rank(indexed_change: tuple[int, ViewChange]) -> tuple[int, int]:
+    index, view_change = indexed_change
+    return (-1 - view_change.prepared.certificate.view if view_change.prepared is not None else 0, index)
 
 
 def view_timeout_ms(config: ReplicaConfig, failures: int) -> int:
     """Return the capped exponential view timeout after `failures` failed views (docs/internals/consensus.md)."""
-    timeout, (times, parts) = config.view_timeout_ms, VIEW_TIMEOUT_GROWTH
+    timeout_ms, (numerator, denominator) = config.view_timeout_ms, VIEW_TIMEOUT_GROWTH
     for _ in range(failures):
-        timeout = timeout * times // parts
-        if timeout >= config.view_timeout_max_ms:
+        timeout_ms = timeout_ms * numerator // denominator
+        if timeout_ms >= config.view_timeout_max_ms:
             return config.view_timeout_max_ms
-    return timeout
+    return timeout_ms

@@ -10,7 +10,14 @@ from __future__ import annotations
 
 from typing import Generic, TypeVar
 
-from consilium.consensus.evidence import Evidence, Quote, VoteKind, against_quote, content, make_evidence
+from consilium.consensus.evidence import (
+    Evidence,
+    Quote,
+    VoteKind,
+    content,
+    evidence_against_quote,
+    make_evidence,
+)
 from consilium.consensus.limits import VOTES_PER_VALIDATOR_MAX
 from consilium.consensus.messages import (
     Commit,
@@ -40,46 +47,46 @@ class Tally(Generic[_M]):
         index = self._validators.index(vote.sender)
         if index is None:
             return None
-        votes = self._votes[index]
-        known = votes.get(vote.view)
-        if known is not None:
-            return make_evidence(known, vote) if content(known) != content(vote) else None
-        votes[vote.view] = vote
-        if len(votes) > VOTES_PER_VALIDATOR_MAX:
-            del votes[min(votes)]
+        votes_by_view = self._votes[index]
+        earlier_vote = votes_by_view.get(vote.view)
+        if earlier_vote is not None:
+            return make_evidence(earlier_vote, vote) if content(earlier_vote) != content(vote) else None
+        votes_by_view[vote.view] = vote
+        if len(votes_by_view) > VOTES_PER_VALIDATOR_MAX:
+            del votes_by_view[min(votes_by_view)]
         return None
 
-    def at(self, view: int) -> list[tuple[int, _M]]:
-        """The votes of a view, each with its validator's index, sorted by it."""
+    def in_view(self, view: int) -> list[tuple[int, _M]]:
+        """Return the votes of a view, each paired with its validator's index, in index order."""
         return [(index, votes[view]) for index, votes in enumerate(self._votes) if view in votes]
 
-    def of(self, index: int, view: int) -> _M | None:
-        """This validator's vote in this view."""
+    def vote_of(self, index: int, view: int) -> _M | None:
+        """Return this validator's vote in this view, or None."""
         return self._votes[index].get(view)
 
-    def highest(self) -> list[int]:
+    def highest_views(self) -> list[int]:
         """Return the highest view of each validator that has voted."""
         return [max(votes) for votes in self._votes if votes]
 
-    def every(self) -> list[_M]:
-        """All kept votes, by validator, then in the order they came."""
+    def all_votes(self) -> list[_M]:
+        """Return all stored votes, ordered by validator and then by arrival."""
         return [vote for votes in self._votes for vote in votes.values()]
 
 
-class VoteBook:
-    """All verified messages of one height that still matter."""
+class VoteTallies:
+    """The tallies of each kind of verified vote at one height."""
 
-    __slots__ = ("changes", "commits", "pre_prepares", "prepares", "validators")
+    __slots__ = ("commits", "pre_prepares", "prepares", "validators", "view_changes")
 
     def __init__(self, validators: ValidatorSet) -> None:
         self.validators = validators
         self.pre_prepares: Tally[PrePrepare] = Tally(validators)
         self.prepares: Tally[Prepare] = Tally(validators)
         self.commits: Tally[Commit] = Tally(validators)
-        self.changes: Tally[ViewChange] = Tally(validators)
+        self.view_changes: Tally[ViewChange] = Tally(validators)
 
     def add(self, message: Signed) -> Evidence | None:
-        """Count a message whose signature and, for a pre-prepare, whose sender's turn was checked."""
+        """Count a verified message. For a pre-prepare, the caller must have checked that its sender is the primary."""
         match message:
             case PrePrepare(height, view, sender, block, _, signature):
                 self.pre_prepares.add(message)
@@ -89,68 +96,70 @@ class VoteBook:
             case Commit():
                 return self.commits.add(message)
             case ViewChange():
-                return self.changes.add(message)
+                return self.view_changes.add(message)
 
-    def against(self, quote: Quote) -> Evidence | None:
+    def check_quote(self, quote: Quote) -> Evidence | None:
         """Return evidence if an embedded vote conflicts with the validator's directly received vote."""
         match quote.kind:
             case VoteKind.PREPARE:
-                return against_quote(self.prepares.of(quote.validator, quote.view), quote)
+                return evidence_against_quote(self.prepares.vote_of(quote.validator, quote.view), quote)
             case VoteKind.COMMIT:
-                return against_quote(self.commits.of(quote.validator, quote.view), quote)
+                return evidence_against_quote(self.commits.vote_of(quote.validator, quote.view), quote)
             case VoteKind.VIEW_CHANGE:
-                return against_quote(self.changes.of(quote.validator, quote.view), quote)
+                return evidence_against_quote(self.view_changes.vote_of(quote.validator, quote.view), quote)
 
     def pre_prepare(self, view: int, primary: bytes) -> PrePrepare | None:
         """The first pre-prepare that this primary sent for the view."""
         index = self.validators.index(primary)
-        return None if index is None else self.pre_prepares.of(index, view)
+        return None if index is None else self.pre_prepares.vote_of(index, view)
 
     def votes_of(self, validator: bytes) -> list[Prepare | Commit | ViewChange]:
         """Return all stored votes of a validator. A pre-prepare is returned as a prepare."""
         index = self.validators.index(validator)
         if index is None:
             return []
-        tallies = (self.prepares, self.commits, self.changes)
-        return [vote for tally in tallies for vote in tally.every() if vote.sender == validator]
+        tallies = (self.prepares, self.commits, self.view_changes)
+        return [vote for tally in tallies for vote in tally.all_votes() if vote.sender == validator]
 
-    def prepared(self, view: int, block_hash: bytes) -> PreparedCertificate | None:
-        """The certificate, once a quorum prepared this block in this view."""
-        signatures = _quorum(self.prepares.at(view), block_hash, self.validators.quorum)
+    def prepared_certificate(self, view: int, block_hash: bytes) -> PreparedCertificate | None:
+        """Return the prepared certificate if a quorum has prepared this block in this view, or None."""
+        signatures = _quorum_signatures(self.prepares.in_view(view), block_hash, self.validators.quorum)
         return None if signatures is None else PreparedCertificate(view, block_hash, signatures)
 
-    def committed(self, height: int, view: int, block_hash: bytes) -> CommitCertificate | None:
+    def commit_certificate(self, height: int, view: int, block_hash: bytes) -> CommitCertificate | None:
         """Return the commit certificate if a quorum sent commit votes for this block in this view."""
-        seals = _quorum(self.commits.at(view), block_hash, self.validators.quorum)
+        seals = _quorum_signatures(self.commits.in_view(view), block_hash, self.validators.quorum)
         return None if seals is None else CommitCertificate(height, view, block_hash, seals)
 
     def preparers(self, block_hash: bytes) -> list[bytes]:
         """Return the validators that prepared this block in any view, and therefore hold its batches."""
-        keys: dict[bytes, None] = {}
-        for vote in self.prepares.every():
+        preparer_keys: dict[bytes, None] = {}
+        for vote in self.prepares.all_votes():
             if vote.block_hash == block_hash:
-                keys[vote.sender] = None
-        return list(keys)
+                preparer_keys[vote.sender] = None
+        return list(preparer_keys)
 
     def block(self, block_hash: bytes) -> Block | None:
-        """The block with this hash, if a kept pre-prepare or view change carries it."""
-        for pre_prepare in self.pre_prepares.every():
+        """Return the block with this hash if a stored pre-prepare or view change carries it, or None."""
+        for pre_prepare in self.pre_prepares.all_votes():
             if pre_prepare.block.hash == block_hash:
                 return pre_prepare.block
-        for change in self.changes.every():
-            if change.prepared is not None and change.prepared.certificate.block_hash == block_hash:
-                return change.prepared.block
+        for view_change in self.view_changes.all_votes():
+            if view_change.prepared is not None and view_change.prepared.certificate.block_hash == block_hash:
+                return view_change.prepared.block
         return None
 
-    def wanted(self, count: int) -> int:
+    def requested_view(self, count: int) -> int:
         """Return the highest view that at least `count` validators have requested or exceeded, or 0."""
-        views = sorted(self.changes.highest(), reverse=True)
+        views = sorted(self.view_changes.highest_views(), reverse=True)
         return views[count - 1] if len(views) >= count else 0
 
 
-def _quorum(
+def _quorum_signatures(
     votes: list[tuple[int, Prepare]] | list[tuple[int, Commit]], block_hash: bytes, quorum: int
 ) -> list[Seal] | None:
-    """Exactly a quorum of signatures for the block, of the lowest validators, sorted; or None."""
-    agreeing = [Seal(index, vote.signature) for index, vote in votes if vote.block_hash == block_hash]
-    return agreeing[:quorum] if len(agreeing) >= quorum else None
+    """Return exactly a quorum of signatures for the block, from the lowest validator indexes, or None if too few."""
+    matching_signatures = [
+        Seal(index, vote.signature) for index, vote in votes if vote.block_hash == block_hash
+    ]
+    return matching_signatures[:quorum] if len(matching_signatures) >= quorum else None

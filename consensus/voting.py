@@ -23,49 +23,61 @@ from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import InvariantBroken
 
 
-def view_change(here: Round, key: SigningKey) -> ViewChange:
-    """The view change to the current view."""
-    return sign_view_change(key, here.context.chain_id, here.context.height, here.view, here.promise.prepared)
+def view_change(round_state: Round, key: SigningKey) -> ViewChange:
+    """Return this replica's signed view change to the current view."""
+    return sign_view_change(
+        key,
+        round_state.context.chain_id,
+        round_state.context.height,
+        round_state.view,
+        round_state.promise.prepared,
+    )
 
 
-def prepare(here: Round, key: SigningKey) -> PrePrepare | Prepare:
+def prepare(round_state: Round, key: SigningKey) -> PrePrepare | Prepare:
     """Return the prepare vote for the proposal, or the pre-prepare if this replica is the primary.
 
     A restarted primary can resend its pre-prepare only in view 0, because justifications are not persisted. In
     later views it sends a prepare, which has the same signature.
     """
-    proposal = _proposal(here)
-    if proposal.own and (attempt(here.view) == 0 or proposal.justification is not None):
-        return sign_pre_prepare(key, here.context.chain_id, here.view, proposal.block, proposal.justification)
-    return sign_prepare(key, here.context.chain_id, here.context.height, here.view, proposal.block.hash)
+    proposal = _proposal(round_state)
+    if proposal.own and (attempt(round_state.view) == 0 or proposal.justification is not None):
+        return sign_pre_prepare(
+            key, round_state.context.chain_id, round_state.view, proposal.block, proposal.justification
+        )
+    return sign_prepare(
+        key, round_state.context.chain_id, round_state.context.height, round_state.view, proposal.block.hash
+    )
 
 
-def commit(here: Round, key: SigningKey) -> Commit:
+def commit(round_state: Round, key: SigningKey) -> Commit:
     """Return the commit vote for the proposal."""
-    block_hash = _proposal(here).block.hash
-    return sign_commit(key, here.context.chain_id, here.context.height, here.view, block_hash)
+    block_hash = _proposal(round_state).block.hash
+    return sign_commit(
+        key, round_state.context.chain_id, round_state.context.height, round_state.view, block_hash
+    )
 
 
-def everything(here: Round, key: SigningKey) -> list[Signed]:
+def logged_votes(round_state: Round, key: SigningKey) -> list[Signed]:
     """Return every vote that the vote log records for the current view.
 
     After a commit vote, the view change is omitted. It claimed what was prepared *before* this view, which the log
     has since overwritten. The proposal brings any waiting replica into the view.
     """
-    votes = here.promise.votes
-    if votes.view != here.view:
+    votes = round_state.promise.votes
+    if votes.view != round_state.view:
         return []
-    said: list[Signed] = []
+    messages: list[Signed] = []
     if votes.changed and votes.commit is None:
-        said.append(view_change(here, key))
+        messages.append(view_change(round_state, key))
     if votes.prepare is not None:
-        said.append(prepare(here, key))
+        messages.append(prepare(round_state, key))
     if votes.commit is not None:
-        said.append(commit(here, key))
-    return said
+        messages.append(commit(round_state, key))
+    return messages
 
 
-def _proposal(here: Round) -> Proposal:
-    if here.proposal is None:
+def _proposal(round_state: Round) -> Proposal:
+    if round_state.proposal is None:
         raise InvariantBroken("cannot vote without a proposal")
-    return here.proposal
+    return round_state.proposal

@@ -21,15 +21,15 @@ _LINGER_NOT: Final = struct.pack("ii", 1, 0)
 _ENDINGS: Final = (aiohttp.WSMsgType.CLOSE, aiohttp.WSMsgType.CLOSING, aiohttp.WSMsgType.CLOSED)
 
 
-def sanitise_about(about: str) -> str:
+def sanitise_about(capabilities: str) -> str:
     """Truncate a peer's capability string, or discard it unless it is printable ASCII, because it may be logged or
     displayed.
     """
-    return about[:ABOUT_CHARS_MAX] if about.isascii() and about.isprintable() else ""
+    return capabilities[:ABOUT_CHARS_MAX] if capabilities.isascii() and capabilities.isprintable() else ""
 
 
 class Socket(Protocol):
-    """What aiohttp's two websockets have in common."""
+    """The methods that aiohttp's client and server WebSockets have in common."""
 
     async def receive(self) -> Any: ...
 
@@ -45,13 +45,15 @@ class Socket(Protocol):
 class Connection:
     """A websocket whose TLS handshake is done."""
 
-    def __init__(self, socket: Socket, about: str = "", release: Callable[[], object] = lambda: None) -> None:
-        """`about` is the peer's capability string. `release` frees aiohttp's resources other than the WebSocket."""
+    def __init__(
+        self, socket: Socket, capabilities: str = "", release: Callable[[], object] = lambda: None
+    ) -> None:
+        """`capabilities` is the peer's capability string. `release` frees aiohttp's resources other than the WebSocket."""
         self._socket = socket
         self._release = release
-        self.about: str = sanitise_about(about)
+        self.about: str = sanitise_about(capabilities)
         # Get it now, because asyncio's TLS transport cannot return it after closing.
-        self._raw = socket.get_extra_info("socket")
+        self._raw_socket = socket.get_extra_info("socket")
 
     async def receive(self) -> bytes | None:
         """Return the next frame, or None for a heartbeat.
@@ -73,7 +75,10 @@ class Connection:
         raise PeerFault(f"unexpected websocket message of type {message.type!r}", GARBAGE_WEIGHT)
 
     async def send(self, frame: bytes) -> None:
-        """Send a frame; waits while the peer does not read. OSError or aiohttp.ClientError at the end."""
+        """Send a frame, and wait while the peer is not reading.
+
+        Raises OSError or aiohttp.ClientError if the connection has ended.
+        """
         await self._socket.send_bytes(frame)
 
     async def beat(self) -> None:
@@ -89,12 +94,12 @@ class Connection:
 
         With `reset`, unsent bytes are discarded, including those in the kernel.
         """
-        if self._raw is None:
+        if self._raw_socket is None:
             return
         try:
             if reset:
-                self._raw.setsockopt(sockets.SOL_SOCKET, sockets.SO_LINGER, _LINGER_NOT)
-            self._raw.shutdown(sockets.SHUT_RDWR)
+                self._raw_socket.setsockopt(sockets.SOL_SOCKET, sockets.SO_LINGER, _LINGER_NOT)
+            self._raw_socket.shutdown(sockets.SHUT_RDWR)
         except OSError:
             return  # The socket is already closed.
 

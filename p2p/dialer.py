@@ -35,15 +35,15 @@ class Dialer:
         self,
         chain_id: bytes,
         policy: MeshPolicy,
-        about: str = "",
-        absences: OutageLog | None = None,
+        capabilities: str = "",
+        outage_log: OutageLog | None = None,
         traces: Sequence[aiohttp.TraceConfig] = (),
     ) -> None:
-        """`absences` receives dial failures, and `traces` observe the requests."""
+        """`outage_log` receives dial failures, and `traces` observe the requests."""
         self._chain_id = chain_id
         self._policy = policy
-        self._headers = {ABOUT_HEADER: about} if about else {}
-        self._absences = absences or OutageLog()
+        self._headers = {ABOUT_HEADER: capabilities} if capabilities else {}
+        self._outage_log = outage_log or OutageLog()
         self.duplicates = 0
         """The number of times that a peer rejected this node as already connected."""
         tracing = aiohttp.TraceConfig()
@@ -62,7 +62,7 @@ class Dialer:
         )
 
     async def close(self) -> None:
-        """End every connection."""
+        """Close all of the dialler's connections."""
         await self._session.close()
 
     async def dial(
@@ -73,25 +73,27 @@ class Dialer:
         Raises PeerFault if the authenticated peer violates the protocol.
         """
         connection: Connection | None = None
-        welcomed = False
+        is_welcomed = False
         try:
             async with asyncio.timeout(self._policy.dial_timeout_s):
-                connected = await self._connect(address, context)
-                upgraded = _UPGRADED.get()
-                if upgraded is None:
-                    raise RuntimeError("`_note_upgrade` was not awaited on the way")
-                connection = Connection(connected, upgraded.headers.get(ABOUT_HEADER, ""), upgraded.close)
-                if tls.peer_key(connected.get_extra_info("ssl_object")) != key:
-                    self._absences.unreached("p2p.wrong_key", key, address=str(address), expected=key.hex())
+                websocket = await self._connect(address, context)
+                upgrade_response = _UPGRADED.get()
+                if upgrade_response is None:
+                    raise RuntimeError("`_note_upgrade` did not run during the WebSocket upgrade")
+                connection = Connection(
+                    websocket, upgrade_response.headers.get(ABOUT_HEADER, ""), upgrade_response.close
+                )
+                if tls.peer_key(websocket.get_extra_info("ssl_object")) != key:
+                    self._outage_log.unreached("p2p.wrong_key", key, address=str(address), expected=key.hex())
                     return None
-                welcomed = await self._greet(connection, key, lane)
-                return connection if welcomed else None
+                is_welcomed = await self._greet(connection, key, lane)
+                return connection if is_welcomed else None
         except TimeoutError:
-            self._absences.unreached(DIAL_FAILED, key, address=str(address), error="timeout")
+            self._outage_log.unreached(DIAL_FAILED, key, address=str(address), error="timeout")
         except (OSError, aiohttp.ClientError) as error:
-            self._absences.unreached(DIAL_FAILED, key, address=str(address), error=_reason(error))
+            self._outage_log.unreached(DIAL_FAILED, key, address=str(address), error=_failure_reason(error))
         finally:
-            if connection is not None and not welcomed:
+            if connection is not None and not is_welcomed:
                 connection.hang_up(reset=True)
                 await connection.finish(self._policy.close_timeout_s)
         return None
@@ -115,25 +117,25 @@ class Dialer:
         raw = await connection.receive()
         if raw is None:
             raise PeerFault("the peer sent a heartbeat before its welcome", GARBAGE_WEIGHT)
-        answer = read_welcome(raw)
-        if answer.verdict == Verdict.ACCEPTED:
-            if answer.version != PROTOCOL_VERSION or answer.chain_id != self._chain_id:
+        welcome_message = read_welcome(raw)
+        if welcome_message.verdict == Verdict.ACCEPTED:
+            if welcome_message.version != PROTOCOL_VERSION or welcome_message.chain_id != self._chain_id:
                 raise PeerFault("the peer's welcome names another chain or protocol version", GARBAGE_WEIGHT)
             return True
-        if answer.verdict == Verdict.DUPLICATE:
+        if welcome_message.verdict == Verdict.DUPLICATE:
             self.duplicates += 1
         else:
-            self._absences.unreached(
+            self._outage_log.unreached(
                 "p2p.not_welcome",
                 key,
-                verdict=answer.verdict,
-                version=answer.version,
-                chain=answer.chain_id.hex(),
+                verdict=welcome_message.verdict,
+                version=welcome_message.version,
+                chain=welcome_message.chain_id.hex(),
             )
         return False
 
 
-def _reason(error: Exception) -> str:
+def _failure_reason(error: Exception) -> str:
     """Return a readable reason for a failed connection. aiohttp's messages contain object addresses, and TLS errors do
     not explain key-based identity.
     """
@@ -144,10 +146,10 @@ def _reason(error: Exception) -> str:
         error, aiohttp.ClientConnectorCertificateError | ssl.SSLCertVerificationError
     ) or isinstance(cause, ssl.SSLCertVerificationError):
         return OTHER_NODE
-    number = cause.errno if isinstance(cause, OSError) else None
-    if isinstance(cause, socket.gaierror) or number is None or number <= 0:
+    error_number = cause.errno if isinstance(cause, OSError) else None
+    if isinstance(cause, socket.gaierror) or error_number is None or error_number <= 0:
         return (cause.strerror if isinstance(cause, OSError) else None) or str(cause)
-    return os.strerror(number)
+    return os.strerror(error_number)
 
 
 def _hung_up(error: Exception) -> bool:
@@ -162,11 +164,11 @@ def _hung_up(error: Exception) -> bool:
     )
 
 
-async def _note_upgrade(_: object, __: object, ended: aiohttp.TraceRequestEndParams) -> None:
+async def _note_upgrade(_: object, __: object, request_end: aiohttp.TraceRequestEndParams) -> None:
     """Capture the upgrade response, which aiohttp's WebSocket does not expose. This runs in the dialling task."""
-    _UPGRADED.set(ended.response)
+    _UPGRADED.set(request_end.response)
 
 
 async def _refuse_redirect(*_: object) -> NoReturn:
-    """A peer must not make this node send requests elsewhere."""
+    """Reject HTTP redirects, so that a peer cannot make this node send requests to another address."""
     raise aiohttp.ClientPayloadError("a peer answered with a redirect")

@@ -45,7 +45,7 @@ class Lane(enum.IntEnum):
 
 
 class Message(NamedTuple):
-    """One whole message."""
+    """A complete message, before it is split into frames or after it is reassembled."""
 
     kind: int
     body: bytes
@@ -55,18 +55,20 @@ class Chunker:
     """Splits messages into frames. Use one per channel and connection, because messages are numbered."""
 
     def __init__(self) -> None:
-        self._number = 0
+        self._message_number = 0
 
     def frames(self, kind: int, body: bytes) -> Iterator[bytes]:
-        """The frames of one message, in order. Consume them all before the next message."""
-        number = self._number
-        self._number = (number + 1) % _NUMBERS
+        """Yield the frames of one message in order. The caller must consume them all before the next message."""
+        message_number = self._message_number
+        self._message_number = (message_number + 1) % _NUMBERS
         view = memoryview(body)
-        chunks = max(1, -(-len(body) // CHUNK_BYTES_MAX))
-        for index in range(chunks):
-            flags = LAST if index == chunks - 1 else 0
+        chunk_count = max(1, -(-len(body) // CHUNK_BYTES_MAX))
+        for index in range(chunk_count):
+            flags = LAST if index == chunk_count - 1 else 0
             start = index * CHUNK_BYTES_MAX
-            yield b"".join((_HEADER.pack(kind, flags, index, number), view[start : start + CHUNK_BYTES_MAX]))
+            yield b"".join(
+                (_HEADER.pack(kind, flags, index, message_number), view[start : start + CHUNK_BYTES_MAX])
+            )
 
 
 class Reassembler:
@@ -74,41 +76,45 @@ class Reassembler:
 
     def __init__(self, limits: Mapping[int, int]) -> None:
         self._limits = limits
-        self._number = 0
+        self._message_number = 0
         self._kind = 0
         self._chunks: list[bytes] = []
         self._bytes = 0
 
     @property
     def held_bytes(self) -> int:
-        """Bytes of the message that is still incomplete."""
+        """The number of bytes received so far for the incomplete message."""
         return self._bytes
 
     def feed(self, frame: bytes) -> Message | None:
         """Add a frame, and return the message that it completes, if any. Raises PeerFault for an unexpected frame."""
         if not HEADER_BYTES <= len(frame) <= FRAME_BYTES_MAX:
-            raise _garbage(f"a frame of {len(frame)} bytes; allowed are {HEADER_BYTES} to {FRAME_BYTES_MAX}")
-        kind, flags, index, number = _HEADER.unpack_from(frame)
+            raise _garbage(f"the frame has {len(frame)} bytes; expected {HEADER_BYTES} to {FRAME_BYTES_MAX}")
+        kind, flags, index, message_number = _HEADER.unpack_from(frame)
         limit = self._limits.get(kind)
         if limit is None:
-            raise _garbage(f"a frame of unknown kind {kind}")
+            raise _garbage(f"the frame has the unknown kind {kind}")
         if flags & ~LAST:
-            raise _garbage(f"a frame with unknown flags {flags:#04x}")
-        if number != self._number or index != len(self._chunks) or (index and kind != self._kind):
+            raise _garbage(f"the frame has the unknown flags {flags:#04x}")
+        if (
+            message_number != self._message_number
+            or index != len(self._chunks)
+            or (index and kind != self._kind)
+        ):
             raise _garbage(
-                f"a frame out of place: message {number} chunk {index} of kind {kind}, "
-                f"where message {self._number} chunk {len(self._chunks)} was due"
+                f"an out-of-order frame: message {message_number} chunk {index} of kind {kind}, "
+                f"where message {self._message_number} chunk {len(self._chunks)} was due"
             )
         chunk = frame[HEADER_BYTES:]
-        last = bool(flags & LAST)
-        if not last and len(chunk) != CHUNK_BYTES_MAX:
-            raise _garbage(f"a chunk of {len(chunk)} bytes, not the last and not full")
+        is_last = bool(flags & LAST)
+        if not is_last and len(chunk) != CHUNK_BYTES_MAX:
+            raise _garbage(f"the chunk has {len(chunk)} bytes, but only the last chunk may be short")
         if index and not chunk:
-            raise _garbage("an empty chunk that ends a message")
+            raise _garbage("the last chunk of a non-empty message is empty")
         # A chunk that is not the last implies at least one more byte.
-        if self._bytes + len(chunk) + (not last) > limit:
-            raise _garbage(f"a message of kind {kind} beyond its limit of {limit} bytes")
-        if not last:
+        if self._bytes + len(chunk) + (not is_last) > limit:
+            raise _garbage(f"a message of kind {kind} exceeds its limit of {limit} bytes")
+        if not is_last:
             self._kind = kind
             self._chunks.append(chunk)
             self._bytes += len(chunk)
@@ -116,7 +122,7 @@ class Reassembler:
         body = b"".join((*self._chunks, chunk)) if self._chunks else chunk
         self._chunks.clear()
         self._bytes = 0
-        self._number = (number + 1) % _NUMBERS
+        self._message_number = (message_number + 1) % _NUMBERS
         return Message(kind, body)
 
 
@@ -127,7 +133,7 @@ def check_limits(limits: Mapping[int, int]) -> dict[int, int]:
             raise ValueError(f"a message kind must be between 0 and {KIND_MAX}, not {kind}")
         if not 0 <= limit <= MESSAGE_BYTES_MAX:
             raise ValueError(
-                f"the limit of kind {kind} is {limit} bytes; possible are 0 to {MESSAGE_BYTES_MAX}"
+                f"the limit of kind {kind} is {limit} bytes; it must be 0 to {MESSAGE_BYTES_MAX}"
             )
     return dict(limits)
 

@@ -32,7 +32,7 @@ class Verdict(enum.IntEnum):
 
 
 class Hello(codec.Wire, frozen=True):
-    """Sent by the node that dials."""
+    """The first message on a connection, which the dialling node sends."""
 
     version: codec.Uint
     chain_id: codec.Bytes32
@@ -40,7 +40,7 @@ class Hello(codec.Wire, frozen=True):
 
 
 class Welcome(codec.Wire, frozen=True):
-    """The answer of the node that was dialled."""
+    """The listening node's response to a hello."""
 
     version: codec.Uint
     chain_id: codec.Bytes32
@@ -48,12 +48,12 @@ class Welcome(codec.Wire, frozen=True):
 
 
 def hello(chain_id: bytes, lane: Lane) -> bytes:
-    """The bytes of this node's hello."""
+    """Encode this node's hello."""
     return codec.encode(Hello(PROTOCOL_VERSION, chain_id, int(lane)))
 
 
 def welcome(chain_id: bytes, verdict: Verdict) -> bytes:
-    """The bytes of this node's answer."""
+    """Encode this node's response to a hello."""
     return codec.encode(Welcome(PROTOCOL_VERSION, chain_id, int(verdict)))
 
 

@@ -22,7 +22,7 @@ from consilium.p2p.outage_log import DialFailure
 from consilium.p2p.policy import Address, MeshPolicy
 from consilium.p2p.tls import Credentials
 
-VISITORS_MAX: Final = 64
+INVITEES_MAX: Final = 64
 VISIT_S: Final = 10.0
 """The time limit from the welcome to the response."""
 
@@ -35,61 +35,63 @@ class InviteeGate:
 
     def __init__(self) -> None:
         self.keys: frozenset[bytes] = frozenset()
-        self._attend: Attend | None = None
-        self._here: set[bytes] = set()
+        self._handler: Attend | None = None
+        self._active_keys: set[bytes] = set()
 
-    def expect(self, keys: Collection[bytes], attend: Attend) -> None:
+    def expect(self, keys: Collection[bytes], handler: Attend) -> None:
         """Replace the accepted invitee keys. Raises ValueError for too many keys or a malformed one."""
-        if len(keys) > VISITORS_MAX or any(len(key) != KEY_BYTES for key in keys):
+        if len(keys) > INVITEES_MAX or any(len(key) != KEY_BYTES for key in keys):
             raise ValueError(
-                f"got {len(keys)} invitee keys; expected at most {VISITORS_MAX}, each of {KEY_BYTES} bytes"
+                f"got {len(keys)} invitee keys; expected at most {INVITEES_MAX}, each of {KEY_BYTES} bytes"
             )
         self.keys = frozenset(keys)
-        self._attend = attend
+        self._handler = handler
 
     async def receive(self, key: bytes, connection: Connection) -> None:
         """Serve one request from an accepted invitee, with at most one at a time per key."""
-        attend = self._attend
-        if attend is None or key in self._here or key not in self.keys:
+        handler = self._handler
+        if handler is None or key in self._active_keys or key not in self.keys:
             connection.hang_up(reset=False)
             return
-        self._here.add(key)
+        self._active_keys.add(key)
         try:
             async with asyncio.timeout(VISIT_S):
-                await connection.send(await attend(key, await _frame(connection)))
+                await connection.send(await handler(key, await _receive_frame(connection)))
                 await connection.close()
         except (TimeoutError, OSError, aiohttp.ClientError, PeerFault, Refused):
             connection.hang_up(reset=False)
         finally:
-            self._here.discard(key)
+            self._active_keys.discard(key)
 
 
 class InviteeRequestFailed(Exception):
-    """The node rejected the invitee or did not respond. `event` is the log event, and `said` holds its fields."""
+    """The node rejected the invitee or did not respond. `event` is the log event, and `fields` holds its fields."""
 
-    def __init__(self, event: str, said: dict[str, Any]) -> None:
-        super().__init__(str(said.get("error") or said.get("reason") or event))
+    def __init__(self, event: str, fields: dict[str, Any]) -> None:
+        super().__init__(str(fields.get("error") or fields.get("reason") or event))
         self.event = event
-        self.said = said
+        self.fields = fields
 
 
-async def visit(key: SigningKey, chain_id: bytes, host: bytes, address: Address, frame: bytes) -> bytes:
-    """Send `frame` as the invitee with this key to the node with the key `host`, and return its response.
+async def visit(key: SigningKey, chain_id: bytes, host_key: bytes, address: Address, frame: bytes) -> bytes:
+    """Send `frame` as the invitee with this key to the node with the key `host_key`, and return its response.
 
     Raises InviteeRequestFailed.
     """
     if len(frame) > FRAME_BYTES_MAX:
         raise ValueError(f"a frame of {len(frame)} bytes; the limit is {FRAME_BYTES_MAX}")
-    policy, reason = MeshPolicy(), DialFailure()
-    dialer = Dialer(chain_id, policy, absences=reason)
+    policy, dial_failure = MeshPolicy(), DialFailure()
+    dialer = Dialer(chain_id, policy, outage_log=dial_failure)
     try:
-        connection = await dialer.dial(host, address, Credentials(key).client_context(host), Lane.BULK)
+        connection = await dialer.dial(
+            host_key, address, Credentials(key).client_context(host_key), Lane.BULK
+        )
         if connection is None:
-            raise InviteeRequestFailed(reason.event, reason.said)
+            raise InviteeRequestFailed(dial_failure.event, dial_failure.fields)
         try:
             async with asyncio.timeout(VISIT_S):
                 await connection.send(frame)
-                return await _frame(connection)
+                return await _receive_frame(connection)
         finally:
             connection.hang_up(reset=False)
             await connection.finish(policy.close_timeout_s)
@@ -101,7 +103,7 @@ async def visit(key: SigningKey, chain_id: bytes, host: bytes, address: Address,
         await dialer.close()
 
 
-async def _frame(connection: Connection) -> bytes:
+async def _receive_frame(connection: Connection) -> bytes:
     while (raw := await connection.receive()) is None:
         pass  # Skip heartbeats.
     return raw

@@ -1,7 +1,7 @@
 """Accept TCP connections and upgrade them to WebSockets for authenticated keys.
 
-Connections are accepted manually (`door`) rather than with `create_server`, for three reasons. Each gets the
-current TLS context, so membership can change. Handshakes are limited before they cost anything, by host (`places`)
+Connections are accepted manually (`PortListener`) rather than with `create_server`, for three reasons. Each gets the
+current TLS context, so membership can change. Handshakes are limited before they cost anything, by host (`_slots`)
 and later by key. One deadline covers everything from TCP to welcome. At the limit, a new connection evicts an
 unauthenticated one, and a key over its own limit is closed immediately. An honest node redials.
 
@@ -35,7 +35,7 @@ from consilium.runtime.net.abort import abort_transport
 from consilium.runtime.net.connection_slots import ConnectionSlots
 from consilium.runtime.net.listener import PortListener
 
-FAILURES_SAID_EVERY_S: Final = 10.0
+FAILURE_LOG_INTERVAL_S: Final = 10.0
 """The minimum interval between logged handshake failures. All failures are counted."""
 REQUEST_LINE_BYTES_MAX: Final = 1_024
 REQUEST_HEADERS_MAX: Final = 32
@@ -44,7 +44,7 @@ _log = structlog.get_logger("consilium.p2p")
 
 
 Serve = Callable[[], Awaitable[None]]
-"""Runs a welcomed link until it ends."""
+"""A function that runs an accepted link until it ends."""
 
 
 @dataclass(frozen=True)
@@ -59,7 +59,7 @@ class Host:
     Returns None if the peer was declined, and raises PeerFault for a malformed hello.
     """
     fault: Callable[[bytes, PeerFault], None]
-    """Score a peer."""
+    """Penalises a peer for a protocol violation."""
 
 
 class _Admission:
@@ -69,7 +69,7 @@ class _Admission:
         loop = asyncio.get_running_loop()
         self.authorized: asyncio.Future[None] = loop.create_future()
         self.socket: asyncio.Future[web.WebSocketResponse] = loop.create_future()
-        self.over = asyncio.Event()
+        self.finished = asyncio.Event()
         self.about = ""
 
 
@@ -83,23 +83,23 @@ class Listener:
         host: Host,
         policy: MeshPolicy,
         metrics: MeshMetrics,
-        about: str = "",
+        capabilities: str = "",
     ) -> None:
-        self._about = about
+        self._capabilities = capabilities
         self._context = context
         self._host = host
         self._policy = policy
         self._metrics = metrics
         self._silent_until_s = 0.0
-        self._unsaid = 0
+        self._suppressed_count = 0
         self._admissions: dict[object, _Admission] = {}
-        self._places: ConnectionSlots[asyncio.Task[None]] = ConnectionSlots(
+        self._slots: ConnectionSlots[asyncio.Task[None]] = ConnectionSlots(
             policy.handshakes_max, policy.handshakes_per_host_max, policy.handshakes_fair, random.choice
         )
         self._handshakes: Counter[bytes] = Counter()
         """The number of handshakes in progress per key."""
         self._tasks: set[asyncio.Task[None]] = set()
-        self._untouched: set[sockets.socket] = set()
+        self._unclaimed_sockets: set[sockets.socket] = set()
         """Accepted sockets whose tasks have not started. A task that is cancelled before it starts closes nothing."""
         self._server = web.Server(
             self._upgrade,
@@ -110,51 +110,51 @@ class Listener:
             max_headers=REQUEST_HEADERS_MAX,
             read_bufsize=FRAME_BYTES_MAX,
         )
-        self._door = PortListener("p2p", address.host, address.port)
-        self.port: int = self._door.port
+        self._port_listener = PortListener("p2p", address.host, address.port)
+        self.port: int = self._port_listener.port
 
     async def run(self, group: asyncio.TaskGroup) -> None:
         """Accept until cancelled; each connection is a task of the group."""
-        await self._door.run(partial(self._let_in, group))
+        await self._port_listener.run(partial(self._accept, group))
 
-    def _let_in(self, group: asyncio.TaskGroup, raw: sockets.socket, host: str) -> None:
-        self._untouched.add(raw)
-        task = group.create_task(self._admit(raw, host), name="p2p.admit")
+    def _accept(self, group: asyncio.TaskGroup, raw_socket: sockets.socket, host: str) -> None:
+        self._unclaimed_sockets.add(raw_socket)
+        task = group.create_task(self._admit(raw_socket, host), name="p2p.admit")
         self._tasks.add(task)
-        task.add_done_callback(partial(self._admitted, raw))
-        if (displaced := self._places.enter(host, task)) is not None:
+        task.add_done_callback(partial(self._on_task_done, raw_socket))
+        if (evicted_task := self._slots.enter(host, task)) is not None:
             self._metrics.handshakes_displaced += 1
-            displaced.cancel()
+            evicted_task.cancel()
 
     def cancel(self) -> None:
-        """Give up every connection that was accepted."""
+        """Cancel the task of every accepted connection."""
         for task in self._tasks:
             task.cancel()
 
     async def close(self) -> None:
-        """Stop listening, and end what aiohttp still holds. All tasks have ended before."""
-        self._door.close()
+        """Stop listening, and close the connections that aiohttp still holds. All tasks must have ended first."""
+        self._port_listener.close()
         await self._server.shutdown(self._policy.close_timeout_s)
 
-    def _admitted(self, raw: sockets.socket, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, raw_socket: sockets.socket, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
-        self._places.leave(task)
-        if raw in self._untouched:
-            self._untouched.discard(raw)
-            raw.close()
+        self._slots.leave(task)
+        if raw_socket in self._unclaimed_sockets:
+            self._unclaimed_sockets.discard(raw_socket)
+            raw_socket.close()
 
-    def _failed(self, event: str, host: str, reason: str) -> None:
+    def _record_failure(self, event: str, host: str, reason: str) -> None:
         """Count a failed handshake, and log it with a rate limit so that unknown hosts cannot fill the disk."""
         self._metrics.handshake_failures += 1
         now_s = asyncio.get_running_loop().time()
         if now_s < self._silent_until_s:
-            self._unsaid += 1
+            self._suppressed_count += 1
             return
-        _log.warning(event, host=host, reason=reason, unsaid=self._unsaid)
-        self._silent_until_s, self._unsaid = now_s + FAILURES_SAID_EVERY_S, 0
+        _log.warning(event, host=host, reason=reason, unsaid=self._suppressed_count)
+        self._silent_until_s, self._suppressed_count = now_s + FAILURE_LOG_INTERVAL_S, 0
 
-    async def _admit(self, raw: sockets.socket, host: str) -> None:
-        self._untouched.discard(raw)
+    async def _admit(self, raw_socket: sockets.socket, host: str) -> None:
+        self._unclaimed_sockets.discard(raw_socket)
         admission = _Admission()
         protocol = self._server()
         self._admissions[protocol] = admission
@@ -165,15 +165,15 @@ class Listener:
             try:
                 async with asyncio.timeout(self._policy.handshake_timeout_s):
                     transport, _ = await asyncio.get_running_loop().connect_accepted_socket(
-                        lambda: protocol, raw, ssl=self._context()
+                        lambda: protocol, raw_socket, ssl=self._context()
                     )
                     key = tls.peer_key(transport.get_extra_info("ssl_object"))
-                    self._leave_place()
+                    self._release_slot()
                     serve = await self._greet(key, admission)
             except (TimeoutError, OSError, aiohttp.ClientError) as error:
-                self._failed("p2p.handshake_failed", host, str(error) or "timeout")
+                self._record_failure("p2p.handshake_failed", host, str(error) or "timeout")
             except PeerFault as fault:
-                self._failed("p2p.handshake_refused", host, fault.reason)
+                self._record_failure("p2p.handshake_refused", host, fault.reason)
                 if key is not None:
                     self._host.fault(key, fault)
             if serve is not None:
@@ -182,7 +182,7 @@ class Listener:
             del self._admissions[protocol]
             admission.authorized.cancel()
             admission.socket.cancel()
-            admission.over.set()
+            admission.finished.set()
             abort_transport(transport)
 
     async def _greet(self, key: bytes, admission: _Admission) -> Serve | None:
@@ -208,7 +208,7 @@ class Listener:
                 del self._handshakes[key]
 
     async def _upgrade(self, request: web.BaseRequest) -> web.StreamResponse:
-        """aiohttp's handler: one websocket per connection, and nothing else."""
+        """Handle aiohttp's request by upgrading it to a WebSocket. A connection may make only this one request."""
         admission = self._admissions.get(request.protocol)
         if admission is None or admission.socket.done():
             raise web.HTTPBadRequest
@@ -227,8 +227,8 @@ class Listener:
             decode_text=False,
         )
         admission.about = request.headers.get(ABOUT_HEADER, "")
-        if self._about:
-            response.headers[ABOUT_HEADER] = self._about
+        if self._capabilities:
+            response.headers[ABOUT_HEADER] = self._capabilities
         try:
             await response.prepare(request)
         except web.HTTPException:
@@ -239,10 +239,10 @@ class Listener:
             raise
         if not admission.socket.done():
             admission.socket.set_result(response)
-            await admission.over.wait()
+            await admission.finished.wait()
         return response
 
-    def _leave_place(self) -> None:
+    def _release_slot(self) -> None:
         """Release this connection's handshake slot once its key is known, so that it cannot be evicted."""
         if (task := asyncio.current_task()) is not None:
-            self._places.leave(task)
+            self._slots.leave(task)

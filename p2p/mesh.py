@@ -35,7 +35,7 @@ from consilium.p2p.invitees import Attend, InviteeGate
 from consilium.p2p.listener import Host, Listener, Serve
 from consilium.p2p.metrics import MeshMetrics, PeerStatus
 from consilium.p2p.outage_log import OutageLog
-from consilium.p2p.peer import Link, Peer, Port
+from consilium.p2p.peer import Channel, Link, Peer
 from consilium.p2p.policy import Address, MeshPolicy
 from consilium.p2p.tls import Credentials
 
@@ -75,7 +75,7 @@ class Mesh:
         maximum body size of each message kind. `about` is the ASCII capability string that this node advertises.
         """
         if len(chain_id) != CHAIN_ID_BYTES:
-            raise ValueError(f"a chain id has {CHAIN_ID_BYTES} bytes, not {len(chain_id)}")
+            raise ValueError(f"a chain id must have {CHAIN_ID_BYTES} bytes, not {len(chain_id)}")
         if sanitise_about(about) != about:
             raise ValueError(
                 f"the node description has {len(about)} characters; it must be at most {ABOUT_CHARS_MAX} of ASCII"
@@ -84,15 +84,15 @@ class Mesh:
         self.about = about
         self.policy = policy or MeshPolicy()
         self.metrics = MeshMetrics()
-        self._absences = OutageLog()
-        self._visitors = InviteeGate()
+        self._outage_log = OutageLog()
+        self._invitees = InviteeGate()
         self._chain_id = chain_id
         self._limits = check_limits(limits)
         self._handler = handler
         self._listen = listen
         self._credentials = Credentials(key)
         self._server_context: ssl.SSLContext | None = None
-        self._members = self._checked(members)
+        self._members = self._check_members(members)
         self._peers: dict[bytes, Peer] = {}
         self._tasks: dict[bytes, list[asyncio.Task[None]]] = {}
         self._changed = asyncio.Event()
@@ -107,15 +107,17 @@ class Mesh:
     async def start(self) -> None:
         """Start listening and dialling. Raises OSError if the address cannot be bound."""
         if self._main is not None:
-            raise RuntimeError("a mesh starts once")
+            raise RuntimeError("the mesh was already started")
         host = Host(authorize=self._admitted, greet=self._greet, fault=self.fault)
         self._listener = Listener(self._listen, self._context, host, self.policy, self.metrics, self.about)
-        self._dialer = Dialer(self._chain_id, self.policy, self.about, self._absences)
+        self._dialer = Dialer(self._chain_id, self.policy, self.about, self._outage_log)
         started = asyncio.Event()
-        self._main = asyncio.create_task(self._live(self._listener, self._dialer, started), name="p2p.mesh")
-        waiter = asyncio.create_task(started.wait())
-        await asyncio.wait({self._main, waiter}, return_when=asyncio.FIRST_COMPLETED)
-        waiter.cancel()
+        self._main = asyncio.create_task(
+            self._run_main(self._listener, self._dialer, started), name="p2p.mesh"
+        )
+        start_waiter = asyncio.create_task(started.wait())
+        await asyncio.wait({self._main, start_waiter}, return_when=asyncio.FIRST_COMPLETED)
+        start_waiter.cancel()
         if self._main.done():
             await self._main
 
@@ -133,20 +135,20 @@ class Mesh:
 
     @property
     def port(self) -> int:
-        """The TCP port that is listened on; the system's choice when port 0 was asked for."""
+        """The TCP port that the mesh listens on. The system chooses it if the configured port is 0."""
         if self._listener is None:
             raise RuntimeError("the mesh was not started")
         return self._listener.port
 
-    async def _live(self, listener: Listener, dialer: Dialer, started: asyncio.Event) -> None:
+    async def _run_main(self, listener: Listener, dialer: Dialer, started: asyncio.Event) -> None:
         try:
             async with asyncio.TaskGroup() as group:
                 self._group = group
-                accepting = group.create_task(listener.run(group), name="p2p.accept")
+                accept_task = group.create_task(listener.run(group), name="p2p.accept")
                 self.set_members(self._members)
                 started.set()
                 await self._stopping.wait()
-                accepting.cancel()
+                accept_task.cancel()
                 for key in list(self._peers):
                     self._remove(key, "stopping", reset=False)
                 listener.cancel()
@@ -169,7 +171,9 @@ class Mesh:
         return peer is not None and self._put(peer, message, lane)
 
     def broadcast(self, kind: int, body: bytes, lane: Lane) -> int:
-        """Queue a message for every connected peer; returns for how many. ValueError as `send`."""
+        """Queue a message for every connected peer, and return the number of those peers. Raises ValueError like
+        `send`.
+        """
         message = self._message(kind, body)
         return sum(self._put(peer, message, lane) for peer in self._peers.values())
 
@@ -183,8 +187,8 @@ class Mesh:
 
     @staticmethod
     def _put(peer: Peer, message: Message, lane: Lane) -> bool:
-        port = peer.ports[lane]
-        return port.link is not None and port.outbox.put(message)
+        channel = peer.channels[lane]
+        return channel.link is not None and channel.outbox.put(message)
 
     # Status
 
@@ -193,7 +197,7 @@ class Mesh:
         return frozenset(key for key, peer in self._peers.items() if peer.connected)
 
     def peers(self) -> list[PeerStatus]:
-        """Every other member, sorted by key."""
+        """Return the status of every other member, sorted by key."""
         now_s = asyncio.get_running_loop().time()
         return [self._peers[key].status(now_s) for key in sorted(self._peers)]
 
@@ -215,14 +219,14 @@ class Mesh:
             await self._changed.wait()
 
     def _notify(self) -> None:
-        changed, self._changed = self._changed, asyncio.Event()
-        changed.set()
+        change_event, self._changed = self._changed, asyncio.Event()
+        change_event.set()
 
     # Control
 
     def set_members(self, members: Mapping[bytes, Address | None]) -> None:
         """Replace the member list, and immediately disconnect removed members."""
-        self._members = self._checked(members)
+        self._members = self._check_members(members)
         self._server_context = None
         if self._group is None:
             return
@@ -235,18 +239,18 @@ class Mesh:
                 peer.away_at_s = asyncio.get_running_loop().time()
                 self._peers[key] = peer
                 self._tasks[key] = [
-                    self._group.create_task(task)
-                    for port in peer.ports
-                    for task in (self._work(peer, port), self._keep(peer, port))
+                    self._group.create_task(coroutine)
+                    for channel in peer.channels
+                    for coroutine in (self._work(peer, channel), self._keep(peer, channel))
                 ]
             elif peer.address != address:
                 peer.address = address
                 peer.wake()
         self._notify()
 
-    def expect(self, visitors: Collection[bytes], attend: Attend) -> None:
-        """Allow holders of these one-time keys to send one request to `attend` and receive its response."""
-        self._visitors.expect(visitors, attend)
+    def expect(self, invitee_keys: Collection[bytes], handler: Attend) -> None:
+        """Allow holders of these one-time keys to send one request to `handler` and receive its response."""
+        self._invitees.expect(invitee_keys, handler)
         self._server_context = None
 
     def fault(self, key: bytes, fault: PeerFault) -> None:
@@ -262,14 +266,14 @@ class Mesh:
             peer.disconnect("banned", reset=True)
         self._notify()
 
-    def _checked(self, members: Mapping[bytes, Address | None]) -> dict[bytes, Address | None]:
-        others = {key: address for key, address in members.items() if key != self.key}
-        if len(others) > self.policy.peers_max:
-            raise ValueError(f"{len(others)} peers; the limit is {self.policy.peers_max}")
-        for key in others:
+    def _check_members(self, members: Mapping[bytes, Address | None]) -> dict[bytes, Address | None]:
+        other_members = {key: address for key, address in members.items() if key != self.key}
+        if len(other_members) > self.policy.peers_max:
+            raise ValueError(f"{len(other_members)} peers; the limit is {self.policy.peers_max}")
+        for key in other_members:
             if len(key) != KEY_BYTES:
-                raise ValueError(f"a member's key has {KEY_BYTES} bytes, not {len(key)}")
-        return others
+                raise ValueError(f"a member's key must have {KEY_BYTES} bytes, not {len(key)}")
+        return other_members
 
     def _remove(self, key: bytes, reason: str, *, reset: bool) -> None:
         peer = self._peers.pop(key)
@@ -279,16 +283,16 @@ class Mesh:
 
     # peers' tasks
 
-    async def _work(self, peer: Peer, port: Port) -> None:
+    async def _work(self, peer: Peer, channel: Channel) -> None:
         """Deliver one channel's messages to the handler, subject to its rate limit."""
-        handled = 0
+        handled_count = 0
         while True:
-            kind, body = await port.inbox.get()
+            kind, body = await channel.inbox.get()
             if not self._authorized(peer.key):
                 continue
-            wait_s = port.limiter.reserve()
-            handled += 1
-            if wait_s or handled % MESSAGES_PER_TURN_MAX == 0:
+            wait_s = channel.limiter.reserve()
+            handled_count += 1
+            if wait_s or handled_count % MESSAGES_PER_TURN_MAX == 0:
                 await asyncio.sleep(wait_s)
             try:
                 await self._handler(peer.key, kind, body)
@@ -300,43 +304,43 @@ class Mesh:
                     PeerFault(f"this node rejected the peer's message: {refusal.code}", REFUSED_WEIGHT),
                 )
 
-    async def _keep(self, peer: Peer, port: Port) -> None:
+    async def _keep(self, peer: Peer, channel: Channel) -> None:
         """Keep one channel connected by dialling the peer."""
         loop = asyncio.get_running_loop()
         redial, failures = self.policy.redial, 0
         context = self._credentials.client_context(peer.key)
         grace_s = self.policy.grace_s if self.key > peer.key else 0.0
         while True:
-            await port.vacant.wait()
-            port.wake.clear()
+            await channel.vacant.wait()
+            channel.wake.clear()
             if peer.address is None:
-                await port.wake.wait()
+                await channel.wake.wait()
                 failures = 0
                 continue
             wait_s = peer.score.banned_s(loop.time()) or grace_s
-            if wait_s and (await _woken(port, wait_s) or not port.vacant.is_set()):
+            if wait_s and (await _woken(channel, wait_s) or not channel.vacant.is_set()):
                 continue
             began_s = loop.time()
-            await self._dial(peer, port, peer.address, context)
+            await self._dial(peer, channel, peer.address, context)
             if loop.time() - began_s > self.policy.stable_s:
                 failures = 0
             failures += 1
-            if await _woken(port, redial.delay_s(failures)):
+            if await _woken(channel, redial.delay_s(failures)):
                 failures = 0
 
-    async def _dial(self, peer: Peer, port: Port, address: Address, context: ssl.SSLContext) -> None:
+    async def _dial(self, peer: Peer, channel: Channel, address: Address, context: ssl.SSLContext) -> None:
         """Dial once and, on success, serve the link until it ends."""
         if self._dialer is None or not self._authorized(peer.key):
             return
         try:
-            connection = await self._dialer.dial(peer.key, address, context, port.lane)
+            connection = await self._dialer.dial(peer.key, address, context, channel.lane)
         except PeerFault as fault:
             self.fault(peer.key, fault)
             connection = None
         if connection is None:
             self.metrics.dial_failures += 1
             return
-        link = Link(connection, port, initiator=self.key, limits=self._limits, policy=self.policy)
+        link = Link(connection, channel, initiator=self.key, limits=self._limits, policy=self.policy)
         if self._authorized(peer.key) and peer.adopt(link):
             peer.about = connection.about
             await self._serve(peer, link)
@@ -345,20 +349,20 @@ class Mesh:
             await connection.finish(self.policy.close_timeout_s)
 
     async def _greet(self, key: bytes, connection: Connection) -> Serve | None:
-        """Answer the hello of a peer that dialled, whose key is known and authorized."""
+        """Respond to the hello of a peer that dialled this node with a known, authorised key."""
         raw = await connection.receive()
         if raw is None:
             raise PeerFault("the peer sent a heartbeat before its hello", GARBAGE_WEIGHT)
         hello = read_hello(raw)
         verdict = evaluate_hello(hello, self._chain_id)
         peer = self._peers.get(key)
-        if peer is None and key in self._visitors.keys:
+        if peer is None and key in self._invitees.keys:
             await connection.send(welcome(self._chain_id, verdict))
-            return partial(self._visitors.receive, key, connection) if verdict is Verdict.ACCEPTED else None
+            return partial(self._invitees.receive, key, connection) if verdict is Verdict.ACCEPTED else None
         if peer is None or not self._authorized(key):
             return None
-        port = peer.ports[hello.lane]
-        link = Link(connection, port, initiator=key, limits=self._limits, policy=self.policy)
+        channel = peer.channels[hello.lane]
+        link = Link(connection, channel, initiator=key, limits=self._limits, policy=self.policy)
         if verdict is Verdict.ACCEPTED and not peer.adopt(link):
             verdict = Verdict.DUPLICATE
         try:
@@ -377,10 +381,10 @@ class Mesh:
         """Run an adopted link until it ends."""
         loop = asyncio.get_running_loop()
         self.metrics.connects += 1
-        self.metrics.reconnects += link.port.links > 1
+        self.metrics.reconnects += link.channel.links > 1
         if peer.connected and peer.connected_at_s is None:
             peer.connected_at_s = loop.time()
-            self._absences.back(peer.key)
+            self._outage_log.back(peer.key)
         self._notify()
         reason = "cancelled"
         try:
@@ -393,7 +397,7 @@ class Mesh:
             peer.release(link)
             if not peer.connected:
                 if peer.connected_at_s is not None:
-                    self._absences.gone(peer.key, link.port.lane.name, reason)
+                    self._outage_log.gone(peer.key, link.channel.lane.name, reason)
                     peer.away_at_s = loop.time()
                 peer.connected_at_s = None
             self._notify()
@@ -405,20 +409,20 @@ class Mesh:
 
     def _admitted(self, key: bytes) -> bool:
         """Return whether this key may connect, as a member or an invitee."""
-        return key in self._visitors.keys or self._authorized(key)
+        return key in self._invitees.keys or self._authorized(key)
 
     def _context(self) -> ssl.SSLContext:
         """Return the current TLS context for incoming connections."""
         if self._server_context is None:
-            self._server_context = self._credentials.server_context({*self._members, *self._visitors.keys})
+            self._server_context = self._credentials.server_context({*self._members, *self._invitees.keys})
         return self._server_context
 
 
-async def _woken(port: Port, timeout_s: float) -> bool:
+async def _woken(channel: Channel, timeout_s: float) -> bool:
     """Wait up to the timeout, and return whether a change calls for an immediate redial."""
     try:
         async with asyncio.timeout(timeout_s):
-            await port.wake.wait()
+            await channel.wake.wait()
     except TimeoutError:
         return False
     return True

@@ -21,7 +21,7 @@ class LaneMetrics:
     dropped: int = 0
     """Queued messages that were never sent, because the vote channel was full or the peer disconnected."""
     refused: int = 0
-    """Messages that `send` refused: the bulk outbox was full."""
+    """The number of messages that `send` rejected because the bulk outbox was full."""
 
 
 @dataclass
@@ -48,7 +48,7 @@ class MeshMetrics:
 
 @dataclass(frozen=True)
 class PeerStatus:
-    """One peer, as this node sees it now."""
+    """The current status of one peer, as this node sees it."""
 
     key: bytes
     address: Address | None
@@ -63,7 +63,7 @@ class PeerStatus:
     score: float
     """0 for a peer without faults. Faults lower it and time restores it. At -penalty_max, the peer is banned."""
     banned_s: float
-    """Seconds until the peer may connect again; 0 when it may."""
+    """The seconds until the peer's ban ends, or 0 if it is not banned."""
     bytes_in: int
     bytes_out: int
     outbox_bytes: int

@@ -8,7 +8,7 @@ An idle side sends an unsolicited pong every `beat_s` (RFC 6455 section 5.5.3). 
 neither looks dead nor times out its peers. A peer that accepts no data for `stall_timeout_s` is closed too, because
 its outbox uses local memory.
 
-One timer per link (`Pulse`) tracks all three, because setting a timeout per frame would cost more than handling a
+One timer per link (`LinkTimer`) tracks all three, because setting a timeout per frame would cost more than handling a
 vote.
 """
 
@@ -34,11 +34,11 @@ FRAMES_PER_TURN_MAX: Final = 32
 """The number of frames read before yielding to the event loop."""
 
 
-LAST_LOOK_S: Final = 0.05
+TIMEOUT_CONFIRM_S: Final = 0.05
 """The delay before a timeout is confirmed. If this process was paused, the peer's pending data is read first."""
 
 
-class Port:
+class Channel:
     """One channel of one peer: its queues and its current link, if any."""
 
     def __init__(self, lane: Lane, policy: MeshPolicy, metrics: LaneMetrics) -> None:
@@ -67,38 +67,38 @@ class Port:
 class LinkTimer:
     """A link's heartbeat and timeout timer.
 
-    `reading_s` and `sending_s` are the loop times at which a pending read or write began, or None. `beat` is called
-    after `beat_s` without sending, and `ended` with the reason if the peer times out.
+    `reading_s` and `sending_s` are the loop times at which a pending read or write began, or None. `on_beat` is called
+    after `beat_s` without sending, and `on_timeout` with the reason if the peer times out.
     """
 
     __slots__ = (
-        "_beat",
-        "_doubted",
-        "_ended",
+        "_is_confirming",
+        "_last_sent_s",
         "_loop",
+        "_on_beat",
+        "_on_timeout",
         "_policy",
-        "_said_s",
         "_timer",
         "reading_s",
         "sending_s",
     )
 
     def __init__(
-        self, policy: MeshPolicy, beat: Callable[[], object], ended: Callable[[str], object]
+        self, policy: MeshPolicy, on_beat: Callable[[], object], on_timeout: Callable[[str], object]
     ) -> None:
         self._policy = policy
-        self._beat = beat
-        self._ended = ended
+        self._on_beat = on_beat
+        self._on_timeout = on_timeout
         self._loop = asyncio.get_running_loop()
-        self._said_s = self._loop.time()
+        self._last_sent_s = self._loop.time()
         self.reading_s: float | None = None
         self.sending_s: float | None = None
         self._timer: asyncio.TimerHandle | None = None
-        self._doubted = False
+        self._is_confirming = False
 
     def start(self) -> None:
         """Start the timer."""
-        self._look()
+        self._check_deadlines()
 
     def stop(self) -> None:
         """Stop the timer."""
@@ -117,48 +117,48 @@ class LinkTimer:
     def sent(self) -> None:
         """Record the end of a write."""
         if self.sending_s is not None:
-            self._said_s = self.sending_s
+            self._last_sent_s = self.sending_s
         self.sending_s = None
 
-    def _look(self) -> None:
+    def _check_deadlines(self) -> None:
         policy, now_s = self._policy, self._loop.time()
-        silent_s = (now_s if self.reading_s is None else self.reading_s) + policy.silence_timeout_s
-        stalled_s = (now_s if self.sending_s is None else self.sending_s) + policy.stall_timeout_s
-        if silent_s <= now_s or stalled_s <= now_s:
-            if not self._doubted:
-                self._doubted = True
-                self._timer = self._loop.call_later(LAST_LOOK_S, self._look)
+        silence_deadline_s = (now_s if self.reading_s is None else self.reading_s) + policy.silence_timeout_s
+        stall_deadline_s = (now_s if self.sending_s is None else self.sending_s) + policy.stall_timeout_s
+        if silence_deadline_s <= now_s or stall_deadline_s <= now_s:
+            if not self._is_confirming:
+                self._is_confirming = True
+                self._timer = self._loop.call_later(TIMEOUT_CONFIRM_S, self._check_deadlines)
                 return
             self._timer = None
-            self._ended("silent" if silent_s <= now_s else "stalled")
+            self._on_timeout("silent" if silence_deadline_s <= now_s else "stalled")
             return
-        self._doubted = False
-        if self._said_s + policy.beat_s <= now_s:
-            self._said_s = now_s
-            self._beat()
-        due_s = min(silent_s, stalled_s, self._said_s + policy.beat_s)
-        self._timer = self._loop.call_at(due_s, self._look)
+        self._is_confirming = False
+        if self._last_sent_s + policy.beat_s <= now_s:
+            self._last_sent_s = now_s
+            self._on_beat()
+        due_s = min(silence_deadline_s, stall_deadline_s, self._last_sent_s + policy.beat_s)
+        self._timer = self._loop.call_at(due_s, self._check_deadlines)
 
 
 class Link:
-    """One websocket, from welcome to end. `initiator` is the key of the node that dialled."""
+    """One WebSocket connection to a peer, after the handshake. `initiator` is the key of the node that dialled."""
 
     def __init__(
         self,
         connection: Connection,
-        port: Port,
+        channel: Channel,
         *,
         initiator: bytes,
         limits: Mapping[int, int],
         policy: MeshPolicy,
     ) -> None:
         self.initiator = initiator
-        self.port = port
+        self.channel = channel
         self._connection = connection
         self._policy = policy
         self._reassembler = Reassembler(limits)
         self._closing = asyncio.get_running_loop().create_future()
-        self._pulse = LinkTimer(policy, self._beat, self._gone)
+        self._timer = LinkTimer(policy, self._beat, self._close_on_timeout)
         self._beat_due = False
 
     def close(self, reason: str, *, reset: bool) -> None:
@@ -171,12 +171,12 @@ class Link:
         """Read and write until the link ends, and return the reason. Raises PeerFault for a malformed frame."""
         reader = asyncio.create_task(self._read())
         writer = asyncio.create_task(self._write())
-        self._pulse.start()
+        self._timer.start()
         try:
             await asyncio.wait({reader, writer, self._closing}, return_when=asyncio.FIRST_COMPLETED)
         finally:
-            self._pulse.stop()
-            by_us = self._closing.done() and not (reader.done() or writer.done())
+            self._timer.stop()
+            closed_locally = self._closing.done() and not (reader.done() or writer.done())
             self.close("ended", reset=reader.done() or writer.done())
             reader.cancel()
             writer.cancel()
@@ -184,47 +184,47 @@ class Link:
                 await asyncio.wait({reader, writer})
             finally:  # Release the connection even if cancelled a second time.
                 await self._connection.finish(self._policy.close_timeout_s)
-        if by_us:  # After a local close, the tasks' results are irrelevant.
+        if closed_locally:  # After a local close, the tasks' results are irrelevant.
             return str(self._closing.result())
-        ended = [task for task in (reader, writer) if not task.cancelled()]
-        for task in ended:
+        finished_tasks = [task for task in (reader, writer) if not task.cancelled()]
+        for task in finished_tasks:
             if (error := task.exception()) is not None:
                 raise error
-        return ended[0].result() if ended else str(self._closing.result())
+        return finished_tasks[0].result() if finished_tasks else str(self._closing.result())
 
     def _beat(self) -> None:
         self._beat_due = True
-        self.port.outbox.nudge()
+        self.channel.outbox.nudge()
 
-    def _gone(self, reason: str) -> None:
+    def _close_on_timeout(self, reason: str) -> None:
         self.close(reason, reset=True)
 
     async def _read(self) -> str:
-        port, pulse, receive = self.port, self._pulse, self._connection.receive
-        frames = 0
+        channel, timer, receive = self.channel, self._timer, self._connection.receive
+        frame_count = 0
         while True:
-            pulse.wait_to_read()
+            timer.wait_to_read()
             try:
                 frame = await receive()
             except (OSError, aiohttp.ClientError) as error:
                 return f"lost: {error}"
-            pulse.reading_s = None
+            timer.reading_s = None
             if frame is None:
                 continue  # This was a heartbeat.
-            port.metrics.frames_in += 1
-            port.metrics.bytes_in += len(frame)
-            port.bytes_in += len(frame)
+            channel.metrics.frames_in += 1
+            channel.metrics.bytes_in += len(frame)
+            channel.bytes_in += len(frame)
             message = self._reassembler.feed(frame)
             if message is not None:
-                port.metrics.messages_in += 1
-                await port.inbox.put(message)
-            frames += 1
-            if frames % FRAMES_PER_TURN_MAX == 0:
+                channel.metrics.messages_in += 1
+                await channel.inbox.put(message)
+            frame_count += 1
+            if frame_count % FRAMES_PER_TURN_MAX == 0:
                 await asyncio.sleep(0)
 
     async def _write(self) -> str:
-        chunker, pulse = Chunker(), self._pulse
-        outbox = self.port.outbox
+        chunker, timer = Chunker(), self._timer
+        outbox = self.channel.outbox
         try:
             while not self._closing.done():
                 message = outbox.take()
@@ -233,9 +233,9 @@ class Link:
                     await self._write_message(chunker, message)
                 elif self._beat_due:
                     self._beat_due = False
-                    pulse.wait_to_send()
+                    timer.wait_to_send()
                     await self._connection.beat()
-                    pulse.sent()
+                    timer.sent()
                 else:
                     await outbox.ready()
         except (OSError, aiohttp.ClientError) as error:
@@ -243,27 +243,27 @@ class Link:
         return "closed"
 
     async def _write_message(self, chunker: Chunker, message: Message) -> None:
-        port, pulse = self.port, self._pulse
+        channel, timer = self.channel, self._timer
         for frame in chunker.frames(message.kind, message.body):
-            pulse.wait_to_send()
+            timer.wait_to_send()
             await self._connection.send(frame)
-            pulse.sent()
-            port.metrics.frames_out += 1
-            port.metrics.bytes_out += len(frame)
-            port.bytes_out += len(frame)
-            if port.lane is Lane.BULK:
+            timer.sent()
+            channel.metrics.frames_out += 1
+            channel.metrics.bytes_out += len(frame)
+            channel.bytes_out += len(frame)
+            if channel.lane is Lane.BULK:
                 await asyncio.sleep(0)  # Yield, so that a long message does not delay votes.
-        port.metrics.messages_out += 1
+        channel.metrics.messages_out += 1
 
 
 class Peer:
-    """One member of the network, connected or not."""
+    """The state of another network member, whether or not it is connected."""
 
     def __init__(self, key: bytes, address: Address | None, policy: MeshPolicy, metrics: MeshMetrics) -> None:
         self.key = key
         self.address = address
         self.score = Score(policy)
-        self.ports = tuple(Port(lane, policy, metrics.lane(lane)) for lane in Lane)
+        self.channels = tuple(Channel(lane, policy, metrics.lane(lane)) for lane in Lane)
         self.connected_at_s: float | None = None
         self.away_at_s: float | None = None
         self.about = ""
@@ -271,12 +271,12 @@ class Peer:
     @property
     def connected(self) -> bool:
         """Whether both channels are open."""
-        return all(port.link is not None for port in self.ports)
+        return all(channel.link is not None for channel in self.channels)
 
     def wake(self) -> None:
         """Trigger an immediate dial of any unconnected channel."""
-        for port in self.ports:
-            port.wake.set()
+        for channel in self.channels:
+            channel.wake.set()
 
     def adopt(self, link: Link) -> bool:
         """Install a link for its channel. Return False if a preferred link exists.
@@ -284,33 +284,33 @@ class Peer:
         Both ends choose the same link in any order. If different ends dialled, the lower key's link wins. If the
         same end dialled, the newer wins, because that end considered the older one dead.
         """
-        port = link.port
-        current = port.link
-        if current is not None:
-            if current.initiator != link.initiator and current.initiator < link.initiator:
+        channel = link.channel
+        existing_link = channel.link
+        if existing_link is not None:
+            if existing_link.initiator != link.initiator and existing_link.initiator < link.initiator:
                 return False
-            current.close("replaced", reset=False)
-        port.link = link
-        port.links += 1
-        port.vacant.clear()
+            existing_link.close("replaced", reset=False)
+        channel.link = link
+        channel.links += 1
+        channel.vacant.clear()
         return True
 
     def release(self, link: Link) -> bool:
         """Clear the channel after its link ends. Return False if another link has replaced it."""
-        port = link.port
-        if port.link is not link:
+        channel = link.channel
+        if channel.link is not link:
             return False
-        port.link = None
-        port.outbox.clear()
-        port.vacant.set()
+        channel.link = None
+        channel.outbox.clear()
+        channel.vacant.set()
         return True
 
     def disconnect(self, reason: str, *, reset: bool) -> None:
-        """End all links, and forget what was received and not yet handled."""
-        for port in self.ports:
-            port.inbox.clear()
-            if port.link is not None:
-                port.link.close(reason, reset=reset)
+        """Close all links, and discard the received messages that are not yet handled."""
+        for channel in self.channels:
+            channel.inbox.clear()
+            if channel.link is not None:
+                channel.link.close(reason, reset=reset)
 
     def status(self, now_s: float) -> PeerStatus:
         """Return the peer's status for operators."""
@@ -323,8 +323,8 @@ class Peer:
             away_s=0.0 if self.connected or self.away_at_s is None else now_s - self.away_at_s,
             score=self.score.value(now_s),
             banned_s=self.score.banned_s(now_s),
-            bytes_in=sum(port.bytes_in for port in self.ports),
-            bytes_out=sum(port.bytes_out for port in self.ports),
-            outbox_bytes=sum(port.outbox.held_bytes for port in self.ports),
-            reconnects=sum(max(0, port.links - 1) for port in self.ports),
+            bytes_in=sum(channel.bytes_in for channel in self.channels),
+            bytes_out=sum(channel.bytes_out for channel in self.channels),
+            outbox_bytes=sum(channel.outbox.held_bytes for channel in self.channels),
+            reconnects=sum(max(0, channel.links - 1) for channel in self.channels),
         )

@@ -14,14 +14,16 @@ PROTOCOL_VERSION: Final = 2
 It increases if either changes, so that incompatible nodes do not connect.
 """
 TRANSPORT_BYTES_MAX: Final = 2 * 1024 * 1024
-"""What aiohttp, TLS and asyncio may buffer for one websocket, both directions: 512 KiB of unread frames and a
-read of 256 KiB beyond them, 256 KiB between two waits for the writer and 512 KiB of TLS behind it.
+"""The most bytes that aiohttp, TLS and asyncio may buffer for one WebSocket, in both directions together.
+
+Incoming data takes 512 KiB of unread frames and one further read of 256 KiB. Outgoing data takes 256 KiB between two
+waits for the writer, and 512 KiB in the TLS layer.
 """
 
 
 @dataclass(frozen=True)
 class Address:
-    """Where a node listens: a host name or IP literal, and a TCP port."""
+    """A node's listening address: a host name or IP literal, and a TCP port."""
 
     host: str
     port: int
@@ -54,7 +56,7 @@ class MeshPolicy:
     dial_timeout_s: float = 5.0
     handshake_timeout_s: float = 5.0
     handshakes_max: int = 128
-    """The limit of concurrent unauthenticated handshakes (see `places`)."""
+    """The limit of concurrent unauthenticated handshakes (see `ConnectionSlots`)."""
     handshakes_per_host_max: int = 48
     handshakes_fair: int = 4
     """A host with at most this many handshakes is within its fair share."""
@@ -93,5 +95,5 @@ class MeshPolicy:
         Each channel has an outbox, an inbox, transport buffers, and up to four messages: being split, waiting for
         inbox space, being reassembled, and being handled.
         """
-        boxes = sum(lane.outbox_bytes_max + lane.inbox_bytes_max for lane in (self.votes, self.bulk))
-        return boxes + len(Lane) * (4 * message_bytes_max + TRANSPORT_BYTES_MAX)
+        queue_bytes = sum(lane.outbox_bytes_max + lane.inbox_bytes_max for lane in (self.votes, self.bulk))
+        return queue_bytes + len(Lane) * (4 * message_bytes_max + TRANSPORT_BYTES_MAX)

@@ -30,7 +30,7 @@ class Outbox:
 
     @property
     def held_bytes(self) -> int:
-        """Bytes of all bodies in the queue."""
+        """The total size of the queued message bodies, in bytes."""
         return self._bytes
 
     def __len__(self) -> int:
@@ -54,7 +54,7 @@ class Outbox:
         return True
 
     def take(self) -> Message | None:
-        """The oldest message, or None."""
+        """Remove and return the oldest message, or None if the queue is empty."""
         if not self._queue:
             self._ready.clear()
             return None
@@ -65,7 +65,7 @@ class Outbox:
         return message
 
     async def ready(self) -> None:
-        """Wait until there is a message, or until `nudge`."""
+        """Wait until a message is queued or `nudge` is called."""
         await self._ready.wait()
 
     def nudge(self) -> None:
@@ -73,7 +73,7 @@ class Outbox:
         self._ready.set()
 
     def clear(self) -> None:
-        """Drop everything: the peer is gone."""
+        """Drop all messages, because the peer has disconnected."""
         self._metrics.dropped += len(self._queue)
         self._queue.clear()
         self._bytes = 0
@@ -93,7 +93,7 @@ class Inbox:
 
     @property
     def held_bytes(self) -> int:
-        """Bytes of all bodies in the queue."""
+        """The total size of the queued message bodies, in bytes."""
         return self._bytes
 
     def __len__(self) -> int:
@@ -109,7 +109,7 @@ class Inbox:
         self._ready.set()
 
     async def get(self) -> Message:
-        """The oldest message, as soon as there is one."""
+        """Wait for a message, then remove and return the oldest one."""
         while not self._queue:
             self._ready.clear()
             await self._ready.wait()

@@ -29,7 +29,7 @@ class Score:
         return -self._decayed(now_s)
 
     def banned_s(self, now_s: float) -> float:
-        """Seconds until the ban ends; 0 when there is none."""
+        """Return the seconds until the ban ends, or 0 if the peer is not banned."""
         return max(0.0, self._banned_until_s - now_s) if self._bans else 0.0
 
     def fault(self, weight: int, now_s: float) -> bool:
@@ -49,5 +49,5 @@ class Score:
         return True
 
     def _decayed(self, now_s: float) -> float:
-        forgiven = (now_s - self._penalty_at_s) * self._policy.recovery_per_s
-        return max(0.0, self._penalty - forgiven)
+        recovered_points = (now_s - self._penalty_at_s) * self._policy.recovery_per_s
+        return max(0.0, self._penalty - recovered_points)

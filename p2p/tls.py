@@ -49,8 +49,9 @@ SERIAL_BYTES: Final = 16
 NOT_BEFORE: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 NOT_AFTER: Final = datetime.datetime(9999, 12, 31, 23, 59, 59, tzinfo=datetime.UTC)
 ORGANIZATION: Final = "Consilium node"
-"""In the leaf's subject only: an issuer's name must differ from the subject's, or OpenSSL takes the leaf for
-an anchor.
+"""The organisation name, which appears only in the leaf certificate's subject.
+
+The subject must differ from the issuer, or OpenSSL treats the leaf as a trust anchor.
 """
 
 _SERIAL = Tag("consilium.p2p.certificate.serial")
@@ -59,7 +60,7 @@ _ANCHOR_SIGNER: Final = Ed25519PrivateKey.from_private_bytes(bytes(SEED_BYTES))
 
 
 def node_name(key: bytes) -> x509.Name:
-    """The subject of a node's anchor: its key in hex, which is the 64 characters that a common name may have."""
+    """Return the subject of a node's anchor: its key in hexadecimal, which fills a common name's 64 characters."""
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, key.hex())])
 
 
@@ -75,7 +76,7 @@ def anchor_certificate(key: bytes) -> bytes:
 
 
 def leaf_certificate(key: SigningKey) -> bytes:
-    """The certificate (DER) that a node shows: issued by its own name, for and with its own key."""
+    """Return the DER certificate that a node presents. The node issues it for its own key and signs it with that key."""
     issuer = node_name(key.public)
     subject = x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, ORGANIZATION), *issuer])
     builder = (
@@ -91,7 +92,7 @@ def leaf_certificate(key: SigningKey) -> bytes:
 
 
 def certificate_key(certificate: bytes) -> bytes:
-    """The raw 32-byte Ed25519 key in a certificate (DER). PeerFault when there is none."""
+    """Return the raw 32-byte Ed25519 key in a DER certificate. Raises PeerFault if it has none."""
     if len(certificate) > CERTIFICATE_BYTES_MAX:
         raise PeerFault(f"a certificate of {len(certificate)} bytes; the limit is {CERTIFICATE_BYTES_MAX}")
     try:
@@ -124,50 +125,52 @@ class Credentials:
 
     def __init__(self, key: SigningKey) -> None:
         self._chain = _pem(leaf_certificate(key))
-        self._private = Ed25519PrivateKey.from_private_bytes(key.seed)
+        self._private_key = Ed25519PrivateKey.from_private_bytes(key.seed)
 
     def server_context(self, keys: Iterable[bytes]) -> ssl.SSLContext:
-        """For accepting: demands a certificate, and trusts the anchors of these keys."""
+        """Create a context for incoming connections, which requires a certificate from one of these keys."""
         context = self._context(ssl.PROTOCOL_TLS_SERVER, keys)
         context.num_tickets = 0
         return context
 
     def client_context(self, key: bytes) -> ssl.SSLContext:
-        """For dialling one peer: trusts the anchor of this key only."""
+        """Create a context for dialling one peer, which trusts only that peer's key."""
         return self._context(ssl.PROTOCOL_TLS_CLIENT, (key,))
 
     def _context(self, protocol: int, keys: Iterable[bytes]) -> ssl.SSLContext:
         context = ssl.SSLContext(protocol)
-        context.check_hostname = False  # the key is the name
+        context.check_hostname = False  # A peer is identified by its key.
         context.verify_mode = ssl.CERT_REQUIRED
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         context.maximum_version = ssl.TLSVersion.TLSv1_3
         anchors = b"".join([anchor_certificate(key) for key in keys])
         if anchors:
             context.load_verify_locations(cadata=anchors)
-        with _key_file(self._private, self._chain) as (path, password):
+        with _key_file(self._private_key, self._chain) as (path, password):
             context.load_cert_chain(path, password=password)
         return context
 
 
 @contextmanager
-def _key_file(private: Ed25519PrivateKey, chain: bytes) -> Iterator[tuple[str, bytes | None]]:
+def _key_file(private_key: Ed25519PrivateKey, certificate_pem: bytes) -> Iterator[tuple[str, bytes | None]]:
     """Provide a temporary key file for `load_cert_chain`, which cannot read a key from memory.
 
     On Linux, it is an anonymous in-memory file. Elsewhere, it has mode 0600 and is encrypted with a random password
     that never leaves this process.
     """
     if hasattr(os, "memfd_create") and Path("/proc/self/fd").is_dir():
-        plain = private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+        key_pem = private_key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
         with os.fdopen(os.memfd_create("consilium-tls"), "wb") as file:
-            file.write(chain + plain)
+            file.write(certificate_pem + key_pem)
             file.flush()
             yield f"/proc/self/fd/{file.fileno()}", None
         return
     password = secrets.token_hex(KEY_BYTES).encode("ascii")
-    sealed = private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, BestAvailableEncryption(password))
+    encrypted_key_pem = private_key.private_bytes(
+        Encoding.PEM, PrivateFormat.PKCS8, BestAvailableEncryption(password)
+    )
     with tempfile.NamedTemporaryFile(prefix="consilium-tls-") as file:  # created with mode 0600
-        file.write(chain + sealed)
+        file.write(certificate_pem + encrypted_key_pem)
         file.flush()
         yield file.name, password
 

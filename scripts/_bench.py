@@ -42,7 +42,7 @@ from scripts.benchmark import (  # noqa: E402
     written,
 )
 
-COUNTED = (
+POSITIVE_OPTIONS = (
     "times",
     "nodes",
     "rounds",
@@ -78,19 +78,33 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     rounds.add_options(
         commands.add_parser("cluster", help="a cluster under load: throughput, latency, CPU, memory")
     )
-    _peers(commands.add_parser("peers", help="CPU time per transaction, compared with CometBFT"))
-    _overload(commands.add_parser("overload", help="throughput under several times the peak load"))
-    _steady(commands.add_parser("steady", help="whether memory reaches a plateau while the state grows"))
-    _steps(commands.add_parser("steps", help="CPU time of each stage of transaction processing"))
-    _rpc(commands.add_parser("rpc", help="reading: status, state with proof, receipts, decisions"))
-    _access(commands.add_parser("access", help="from a request to plaintext: decisions, releases, the log"))
+    _add_peers_options(commands.add_parser("peers", help="CPU time per transaction, compared with CometBFT"))
+    _add_overload_options(
+        commands.add_parser("overload", help="throughput under several times the peak load")
+    )
+    _add_steady_options(
+        commands.add_parser("steady", help="whether memory reaches a plateau while the state grows")
+    )
+    _add_steps_options(commands.add_parser("steps", help="CPU time of each stage of transaction processing"))
+    _add_rpc_options(
+        commands.add_parser("rpc", help="reading: status, state with proof, receipts, decisions")
+    )
+    _add_access_options(
+        commands.add_parser("access", help="from a request to plaintext: decisions, releases, the log")
+    )
     bulk.options(commands.add_parser("bulk", help="loading many patients with `records import`"))
-    _fhir(commands.add_parser("fhir", help="the FHIR endpoint, compared with a reference server"))
-    _files(commands.add_parser("files", help="one large file, killed half-way: time and peak memory"))
+    _add_fhir_options(commands.add_parser("fhir", help="the FHIR endpoint, compared with a reference server"))
+    _add_files_options(
+        commands.add_parser("files", help="one large file, killed half-way: time and peak memory")
+    )
     repair.options(commands.add_parser("repair", help="refilling a wiped vault, and verifying a full one"))
-    _portal(commands.add_parser("portal", help="page load times in the portal"))
-    _sync(commands.add_parser("sync", help="catching up: by blocks, and by a snapshot of the state"))
-    _observers(commands.add_parser("observers", help="what observers cost the validators that they follow"))
+    _add_portal_options(commands.add_parser("portal", help="page load times in the portal"))
+    _add_sync_options(
+        commands.add_parser("sync", help="catching up: by blocks, and by a snapshot of the state")
+    )
+    _add_observers_options(
+        commands.add_parser("observers", help="what observers cost the validators that they follow")
+    )
     devices.options(commands.add_parser("devices", help="many home devices, with realistic faults"))
     genomes.options(commands.add_parser("genomes", help="a whole-genome VCF: time and peak memory"))
     claims.options(commands.add_parser("claims", help="one large X12 file of claims, sent over HTTP"))
@@ -101,7 +115,7 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     for command in commands.choices.values():
         command.add_argument("--json", action="store_true", help="print one JSON object")
     options = parser.parse_args(arguments)
-    for name in COUNTED:
+    for name in POSITIVE_OPTIONS:
         if getattr(options, name, 1) < 1:
             commands.choices[options.command].error(f"--{name}: at least 1")
     if getattr(options, "seconds", 1) <= 0:
@@ -110,11 +124,11 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
         if getattr(options, name, 0) < 0:
             commands.choices[options.command].error(f"--{name.replace('_', '-')}: at least 0")
     if options.command == "cluster" and not 0 <= options.dead < options.nodes:
-        commands.choices["cluster"].error(f"--dead: 0 to {options.nodes - 1}, of so many nodes")
+        commands.choices["cluster"].error(f"--dead: 0 to {options.nodes - 1}, which is one less than --nodes")
     return options
 
 
-def _peers(parser: argparse.ArgumentParser) -> None:
+def _add_peers_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--rounds", type=int, default=5, help="rounds, each measuring both systems (default 5)")
     add("--seconds", type=float, default=5.0, help="length of a window under full load (default 5)")
@@ -128,7 +142,7 @@ def _peers(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def _overload(parser: argparse.ArgumentParser) -> None:
+def _add_overload_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--rounds", type=int, default=3, help="rounds, each measuring peak and overload (default 3)")
     add("--seconds", type=float, default=10.0, help="length of a window (default 10)")
@@ -136,7 +150,7 @@ def _overload(parser: argparse.ArgumentParser) -> None:
     add("--batch", type=int, default=64, help="transactions in one call (default 64)")
 
 
-def _steady(parser: argparse.ArgumentParser) -> None:
+def _add_steady_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--nodes", type=int, default=1, help="validators (default 1, whose state grows fastest)")
     add("--rounds", type=int, default=12, help="windows, without a pause between them (default 12)")
@@ -159,7 +173,7 @@ def _steady(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def _steps(parser: argparse.ArgumentParser) -> None:
+def _add_steps_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--patients", type=int, default=32, help="patients whose records are anchored (default 32)"
     )
@@ -169,18 +183,18 @@ def _steps(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--operations", type=int, default=1, help="operations in a transaction (default 1)")
     parser.add_argument("--blocks", type=int, default=10, help="blocks that are measured (default 10)")
     parser.add_argument(
-        "--fill", type=int, default=30_000, help="transactions in the chain before (default 30,000)"
+        "--fill", type=int, default=30_000, help="transactions committed before measuring (default 30,000)"
     )
 
 
-def _rpc(parser: argparse.ArgumentParser) -> None:
+def _add_rpc_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--seconds", type=float, default=3.0, help="duration for each kind of query (default 3)"
     )
     parser.add_argument("--clients", type=int, default=8, help="connections (default 8)")
 
 
-def _sync(parser: argparse.ArgumentParser) -> None:
+def _add_sync_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add(
         "--seconds",
@@ -188,7 +202,7 @@ def _sync(parser: argparse.ArgumentParser) -> None:
         default=10.0,
         help="duration of peak load to catch up with (default 10; 0: none)",
     )
-    add("--warm-up", type=float, default=3.0, help="load before it is counted, in seconds (default 3)")
+    add("--warm-up", type=float, default=3.0, help="seconds of load before measuring begins (default 3)")
     add("--clients", type=int, default=16, help="WebSocket clients at the peak (default 16)")
     add("--expected", type=float, default=3_000.0, help="an upper bound on the peak, in tx/s (default 3,000)")
     add("--rate", type=float, default=500.0, help="live load while catching up, in tx/s (default 500)")
@@ -202,7 +216,7 @@ def _sync(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def _observers(parser: argparse.ArgumentParser) -> None:
+def _add_observers_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--observers", type=int, default=8, help="number of observers (default 8)")
     add("--rate", type=float, default=150.0, help="sustained load in tx/s (default 150)")
@@ -210,7 +224,7 @@ def _observers(parser: argparse.ArgumentParser) -> None:
     add("--seconds", type=float, default=15.0, help="length of a window (default 15)")
 
 
-def _fhir(parser: argparse.ArgumentParser) -> None:
+def _add_fhir_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--charts", type=int, default=5, help="charts to open for the first time (default 5)")
     add("--records", type=int, default=500, help="records in each of those charts (default 500)")
@@ -237,14 +251,14 @@ def _fhir(parser: argparse.ArgumentParser) -> None:
     add("--rate", type=float, default=340.0, help="resources offered a second; 0: no limit (default 340)")
 
 
-def _files(parser: argparse.ArgumentParser) -> None:
+def _add_files_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--megabytes", type=int, default=2_000, help="file size (default 2,000)")
     parser.add_argument(
         "--folder", type=Path, help="a folder with room for six times the file size (default: TMPDIR)"
     )
 
 
-def _portal(parser: argparse.ArgumentParser) -> None:
+def _add_portal_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--records", type=int, default=1_000, help="records in the patient's chart (default 1,000)")
     add("--chart", help="a FHIR bundle whose summary is timed (default: 1,145 generated resources)")
@@ -252,9 +266,13 @@ def _portal(parser: argparse.ArgumentParser) -> None:
     add("--rounds", type=int, default=5, help="visits (default 5)")
 
 
-def _access(parser: argparse.ArgumentParser) -> None:
+def _add_access_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("--waits", action="store_true", help="only what people wait for: a chart, an import, `records read`")
+    add(
+        "--waits",
+        action="store_true",
+        help="measure only user-facing delays: a chart, an import, `records read`",
+    )
     add("--patients", type=int, default=40, help="patients in the ward (default 40; a full round: 200)")
     add("--records", type=int, default=100, help="records for each patient (default 100; a full round: 500)")
     add("--denied", type=float, default=0.05, help="share of patients who permit nothing (default 0.05)")
@@ -281,53 +299,53 @@ def main() -> int:
         options.relay = bool(options.delay_ms) and not delays.enter_namespace()
         if options.plot is not None:
             report.require_plots()
-        found = asyncio.run(rounds.run(options, progress))
+        measurements = asyncio.run(rounds.run(options, progress))
         if options.plot is not None:
-            report.plot(found, options.plot)
+            report.plot(measurements, options.plot)
     elif options.command == "peers":
         reason = cometbft.missing()
         if reason is not None:
             print(json.dumps({"left_out": reason}) if options.json else f"left out: {reason}")
             return 0
-        found = asyncio.run(peers.run(options, progress))
+        measurements = asyncio.run(peers.run(options, progress))
     elif options.command == "overload":
-        found = asyncio.run(overload.run(options, progress))
+        measurements = asyncio.run(overload.run(options, progress))
     elif options.command == "steady":
-        found = asyncio.run(steady.run(options, progress))
+        measurements = asyncio.run(steady.run(options, progress))
     elif options.command == "sync":
-        found = asyncio.run(sync.run(options, progress))
+        measurements = asyncio.run(sync.run(options, progress))
     elif options.command == "observers":
-        found = asyncio.run(observers.run(options, progress))
+        measurements = asyncio.run(observers.run(options, progress))
     elif options.command == "files":
-        found = asyncio.run(files.run(options, progress))
+        measurements = asyncio.run(files.run(options, progress))
     elif options.command == "repair":
-        found = asyncio.run(repair.run(options, progress))
+        measurements = asyncio.run(repair.run(options, progress))
     elif options.command == "fhir":
-        found = asyncio.run((written if options.write else fhir).run(options, progress))
+        measurements = asyncio.run((written if options.write else fhir).run(options, progress))
     elif options.command == "portal":
-        found = asyncio.run(portal.run(options, progress))
+        measurements = asyncio.run(portal.run(options, progress))
     elif options.command == "access":
-        found = asyncio.run(access.run(options, progress))
+        measurements = asyncio.run(access.run(options, progress))
     elif options.command == "bulk":
-        found = asyncio.run(bulk.run(options, progress))
+        measurements = asyncio.run(bulk.run(options, progress))
     elif options.command == "devices":
-        found = asyncio.run(devices.run(options, progress))
+        measurements = asyncio.run(devices.run(options, progress))
     elif options.command == "genomes":
-        found = asyncio.run(genomes.run(options, progress))
+        measurements = asyncio.run(genomes.run(options, progress))
     elif options.command == "claims":
-        found = asyncio.run(claims.run(options, progress))
+        measurements = asyncio.run(claims.run(options, progress))
     elif options.command == "advice":
-        found = asyncio.run(advice.run(options, progress))
+        measurements = asyncio.run(advice.run(options, progress))
     elif options.command == "patients":
-        found = asyncio.run(patients.run(options, progress))
+        measurements = asyncio.run(patients.run(options, progress))
     elif options.command == "steps":
-        found = steps.run(options, progress)
+        measurements = steps.run(options, progress)
     else:
-        found = asyncio.run(rpc.run(options, progress))
-    if options.json or "median" not in found:
-        print(json.dumps(found, indent=2))
+        measurements = asyncio.run(rpc.run(options, progress))
+    if options.json or "median" not in measurements:
+        print(json.dumps(measurements, indent=2))
     else:
-        report.show(options.command, found)
+        report.show(options.command, measurements)
     return 0
 
 

@@ -43,10 +43,10 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
         prog="scripts/cases", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument(
-        "folder", type=Path, metavar="DIR", help="with cases.json, and the files that it names"
+        "folder", type=Path, metavar="DIR", help="a folder with cases.json and its input files"
     )
-    parser.add_argument("--only", nargs="+", metavar="CASE", help="these cases, by their ids")
-    parser.add_argument("--json", action="store_true", help="one JSON object on standard output")
+    parser.add_argument("--only", nargs="+", metavar="CASE", help="replay only the cases with these ids")
+    parser.add_argument("--json", action="store_true", help="print one JSON object on standard output")
     parser.add_argument(
         "--speed",
         action="store_true",
@@ -69,36 +69,41 @@ def adapters() -> dict[str, type[Adapter]]:
     return {name: plugins.installed()[name].module("tests.replay").Replay for name in names}
 
 
-def choose(about: Mapping[str, Any], known: Mapping[str, type[Adapter]]) -> type[Adapter] | str:
-    """Return the adapter for a case file, combined if it names several applications, or the reason why none fits."""
-    taking = [adapter for adapter in known.values() if adapter.takes(about)]
-    if taking:
-        return taking[0] if len(taking) == 1 else shared(taking)
-    said = f"application {about['application']!r}" if "application" in about else "no application is named"
+def choose(metadata: Mapping[str, Any], adapters_by_name: Mapping[str, type[Adapter]]) -> type[Adapter] | str:
+    """Return the adapter for a case file, or an error message if no adapter accepts it.
+
+    If the file names several applications, their adapters are combined.
+    """
+    matching_adapters = [adapter for adapter in adapters_by_name.values() if adapter.takes(metadata)]
+    if matching_adapters:
+        return matching_adapters[0] if len(matching_adapters) == 1 else shared(matching_adapters)
+    subject = (
+        f"application {metadata['application']!r}" if "application" in metadata else "no application is named"
+    )
     return (
-        f"{said}, and no adapter takes it; adapters: {', '.join(known) or 'none'} "
+        f"{subject}, and no adapter takes it; adapters: {', '.join(adapters_by_name) or 'none'} "
         + "(src/consilium/applications/NAME/tests/replay.py)"
     )
 
 
 def read(
-    options: argparse.Namespace, known: Mapping[str, type[Adapter]]
+    options: argparse.Namespace, adapters_by_name: Mapping[str, type[Adapter]]
 ) -> tuple[list[KnownCase], type[Adapter]]:
     """Return the selected cases and their adapter. Raises BadFolder."""
-    about, raw = read_folder(options.folder)
-    named = [(name_of(one, place), one) for place, one in enumerate(raw)]
-    if unknown := set(options.only or ()) - {name for name, _ in named}:
-        raise BadFolder(f"--only {min(unknown)}: no such case in {options.folder}")
-    adapter = choose(about, known)
-    reading = Adapter if isinstance(adapter, str) else adapter
+    metadata, raw_cases = read_folder(options.folder)
+    named_cases = [(name_of(raw_case, index), raw_case) for index, raw_case in enumerate(raw_cases)]
+    if unknown_ids := set(options.only or ()) - {name for name, _ in named_cases}:
+        raise BadFolder(f"--only {min(unknown_ids)}: no such case in {options.folder}")
+    adapter = choose(metadata, adapters_by_name)
+    adapter_class = Adapter if isinstance(adapter, str) else adapter
     cases = [
-        read_case(options.folder, about, name, one, reading)
-        for name, one in named
+        read_case(options.folder, metadata, name, raw_case, adapter_class)
+        for name, raw_case in named_cases
         if options.only is None or name in options.only
     ]
     if isinstance(adapter, str):
         cases = [replace(case, trouble=adapter) for case in cases]
-    return cases, reading
+    return cases, adapter_class
 
 
 def main() -> int:
@@ -116,15 +121,17 @@ def main() -> int:
         if options.json:
             print(json.dumps({"error": str(error)}))
         return BAD_INPUT
-    done = complete(replay(cases, adapter, progress, options.keep))
-    value = report.as_json(done.outcomes)
-    if options.speed and done.large_seconds:
-        value["speed"] = speed.compare_with_cluster(done.large_steps / done.large_seconds, progress)
+    replay_result = complete(replay(cases, adapter, progress, options.keep))
+    json_report = report.as_json(replay_result.outcomes)
+    if options.speed and replay_result.large_seconds:
+        json_report["speed"] = speed.compare_with_cluster(
+            replay_result.large_steps / replay_result.large_seconds, progress
+        )
     if options.json:
-        print(json.dumps(value, indent=2, ensure_ascii=False))
+        print(json.dumps(json_report, indent=2, ensure_ascii=False))
     else:
-        report.show(value, Console(width=None if sys.stdout.isatty() else WIDTH))
-    return ALL_AGREE if value["agree"] == value["cases"] else DIFFERENT
+        report.show(json_report, Console(width=None if sys.stdout.isatty() else WIDTH))
+    return ALL_AGREE if json_report["agree"] == json_report["cases"] else DIFFERENT
 
 
 if __name__ == "__main__":

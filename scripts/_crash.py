@@ -41,7 +41,7 @@ from scripts.crash_matrix.wiretap import Wiretap  # noqa: E402
 
 NODES = 4
 WRITE_BUFFER_BYTES = 256 * 1024
-"""Small, so that stores have tables to damage, and compactions to be killed in."""
+"""A small buffer makes the stores write tables and compact often, so that faults can hit both."""
 PROGRESS_EVERY = 10
 TAP_TIMEOUT_S = 20.0
 
@@ -57,17 +57,17 @@ def parse() -> argparse.Namespace:
     parser.add_argument(
         "--minutes", type=float, default=0.0, help="stop after this time, even if cycles remain"
     )
-    parser.add_argument("--json", action="store_true", help="one JSON object on standard output")
+    parser.add_argument("--json", action="store_true", help="print one JSON object on standard output")
     return parser.parse_args()
 
 
 async def run(arguments: argparse.Namespace) -> Report:
     """Create a cluster, run the cycles, stop the cluster and audit its disks."""
     report = Report()
-    began_s = time.monotonic()
+    started_s = time.monotonic()
     key = SigningKey(secrets.token_bytes(32))
-    with Reservation(1) as reserved:
-        address = Address("127.0.0.1", reserved.ports[0])
+    with Reservation(1) as reservation:
+        address = Address("127.0.0.1", reservation.ports[0])
         settings: dict[str, dict[str, Any]] = {
             "storage": {"write_buffer_bytes": WRITE_BUFFER_BYTES},
             "log": {"level": "warning"},
@@ -86,18 +86,18 @@ async def run(arguments: argparse.Namespace) -> Report:
                 write_peers(
                     config.peers_path, [*config.p2p.peers, Peer(key=Hex32(key.public), address=str(address))]
                 )
-            reserved.yield_to_nodes()
+            reservation.yield_to_nodes()
             try:
                 for node in cluster.nodes:  # Nodes read their list of allowed peers at start-up.
                     await fleet.kill(node.index)
                     fleet.launch(node.index)
-                await asyncio.gather(*(fleet.healthy(node.index) for node in cluster.nodes))
+                await asyncio.gather(*(fleet.wait_healthy(node.index) for node in cluster.nodes))
                 async with Wiretap(key, cluster.genesis.chain_id, address.port, members) as tap:
-                    await tap.hears_all(TAP_TIMEOUT_S)
+                    await tap.wait_connected(TAP_TIMEOUT_S)
                     load = Load(fleet, arguments.seed)
                     async with load:
                         matrix = Matrix(fleet, load, tap, report, arguments.seed, arguments.kinds)
-                        await cycles(matrix, arguments, began_s)
+                        await cycles(matrix, arguments, started_s)
                     # The fleet runs the nodes, so the cluster does not know which are up.
                     await fleet.cluster.wait_height(await fleet.head(), fleet.up())
                     report.votes_heard = tap.ballots.votes
@@ -106,7 +106,7 @@ async def run(arguments: argparse.Namespace) -> Report:
             finally:
                 await fleet.end()
     await asyncio.to_thread(audit, cluster.nodes, cluster.genesis.chain_id, load.acknowledged, report)
-    report.seconds = time.monotonic() - began_s
+    report.seconds = time.monotonic() - started_s
     if arguments.folder is None and report.good:
         shutil.rmtree(folder.parent)
     else:
@@ -114,20 +114,20 @@ async def run(arguments: argparse.Namespace) -> Report:
     return report
 
 
-async def cycles(matrix: Matrix, arguments: argparse.Namespace, began_s: float) -> None:
+async def cycles(matrix: Matrix, arguments: argparse.Namespace, started_s: float) -> None:
     """Run cycles until all are done, the time is up, or a node fails to restart."""
     for number in range(1, arguments.cycles + 1):
-        if arguments.minutes and time.monotonic() - began_s > 60 * arguments.minutes:
+        if arguments.minutes and time.monotonic() - started_s > 60 * arguments.minutes:
             return
         try:
             await matrix.cycle()
-        except Exception as error:  # noqa: BLE001  # said in the report, which is why it is made
+        except Exception as error:  # noqa: BLE001  # any failure must appear in the report
             matrix.report.violated(f"cycle {number}: {type(error).__name__}: {error}")
             return
         if number % PROGRESS_EVERY == 0:
             report = matrix.report
             print(
-                f"{number} cycles in {time.monotonic() - began_s:.0f} s: {report.kills} kills, "
+                f"{number} cycles in {time.monotonic() - started_s:.0f} s: {report.kills} kills, "
                 f"{len(report.violations)} violations",
                 file=sys.stderr,
                 flush=True,

@@ -87,36 +87,36 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="scripts/docs", description=__doc__.splitlines()[0])
     parser.add_argument("--check", action="store_true", help="report outdated files without changing them")
     options = parser.parse_args(arguments)
-    shown: set[str] = set()
-    stale: list[str] = []
+    seen_tables: set[str] = set()
+    stale_paths: list[str] = []
     try:
         for path in pages():
             text = path.read_text(encoding="utf-8")
-            new, names = rewritten(text, path)
-            shown |= names
-            if new != text:
-                stale.append(str(path.relative_to(ROOT)))
+            new_text, table_names = regenerate_tables(text, path)
+            seen_tables |= table_names
+            if new_text != text:
+                stale_paths.append(str(path.relative_to(ROOT)))
                 if not options.check:
-                    path.write_text(new, encoding="utf-8")
-        for name, write in FILES.items():
+                    path.write_text(new_text, encoding="utf-8")
+        for name, generate in FILES.items():
             path = ROOT / name
-            new = write()
-            if not path.exists() or path.read_text(encoding="utf-8") != new:
-                stale.append(name)
+            new_text = generate()
+            if not path.exists() or path.read_text(encoding="utf-8") != new_text:
+                stale_paths.append(name)
                 if not options.check:
-                    path.write_text(new, encoding="utf-8")
-        for name in sorted(TABLES.keys() - shown):
+                    path.write_text(new_text, encoding="utf-8")
+        for name in sorted(TABLES.keys() - seen_tables):
             raise InvalidMarker(
                 f"no page shows the table {name!r}: add `<!-- written by scripts/docs: {name} -->`"
             )
     except InvalidMarker as error:
         print(f"error: {error}", file=sys.stderr)
         return 1
-    for name in stale:
+    for name in stale_paths:
         print(f"{name}: out of date" if options.check else f"{name}: written")
-    if stale and options.check:
+    if stale_paths and options.check:
         print("what to do: run scripts/docs, and commit what it writes", file=sys.stderr)
-    return int(bool(stale and options.check))
+    return int(bool(stale_paths and options.check))
 
 
 def pages() -> Iterator[Path]:
@@ -127,34 +127,36 @@ def pages() -> Iterator[Path]:
     yield from sorted((ROOT / "src/consilium/sdk").glob("*.py"))
 
 
-def rewritten(text: str, path: Path) -> tuple[str, set[str]]:
+def regenerate_tables(text: str, path: Path) -> tuple[str, set[str]]:
     """Return a file's text with regenerated tables, and the names of those tables. Raises InvalidMarker."""
-    name = path.relative_to(ROOT)
+    relative_path = path.relative_to(ROOT)
     lines: list[str] = []
-    shown: set[str] = set()
-    open_mark = ""
+    table_names: set[str] = set()
+    open_table = ""
     for number, line in enumerate(text.removesuffix("\n").split("\n"), 1):
-        mark = BEGIN.fullmatch(line)
-        if mark is not None:
-            if open_mark:
-                raise InvalidMarker(f"{name}:{number}: {open_mark!r} has no end before this line")
-            open_mark = mark["name"]
-            if open_mark not in TABLES:
-                raise InvalidMarker(f"{name}:{number}: no table {open_mark!r}; there are {', '.join(TABLES)}")
-            shown.add(open_mark)
-            between = "\n" if line.startswith("<!--") else ""
-            lines += [line, f"{between}{_linked(TABLES[open_mark](), path)}{between}"]
-        elif line in END and open_mark:
-            open_mark = ""
-        if not open_mark:
+        begin_marker = BEGIN.fullmatch(line)
+        if begin_marker is not None:
+            if open_table:
+                raise InvalidMarker(f"{relative_path}:{number}: {open_table!r} has no end before this line")
+            open_table = begin_marker["name"]
+            if open_table not in TABLES:
+                raise InvalidMarker(
+                    f"{relative_path}:{number}: no table {open_table!r}; there are {', '.join(TABLES)}"
+                )
+            table_names.add(open_table)
+            padding = "\n" if line.startswith("<!--") else ""
+            lines += [line, f"{padding}{_relativise_links(TABLES[open_table](), path)}{padding}"]
+        elif line in END and open_table:
+            open_table = ""
+        if not open_table:
             lines.append(line)
-    if open_mark:
-        raise InvalidMarker(f"{name}: {open_mark!r} has no end")
-    return "\n".join(lines) + "\n", shown
+    if open_table:
+        raise InvalidMarker(f"{relative_path}: {open_table!r} has no end")
+    return "\n".join(lines) + "\n", table_names
 
 
-def _linked(table: str, path: Path) -> str:
-    """Make links that start at the project's root relative to the page."""
+def _relativise_links(table: str, path: Path) -> str:
+    """Rewrite links that start at the project root so that they are relative to the page."""
     return LINK.sub(lambda link: f"]({os.path.relpath(ROOT / link[1], path.parent)})", table)
 
 

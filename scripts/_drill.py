@@ -44,9 +44,9 @@ from tests.cluster.upgrade_fixtures import forget_later_sections  # noqa: E402
 from tests.s3_mock import Store, s3_mock  # noqa: E402
 
 WRITE_PAUSE_S = 1.0
-STORE_AWAY_S = 5.0
-STORE_AWAY_FULL_S = 600.0
-PROMISED_S = 5.0
+STORE_OUTAGE_S = 5.0
+STORE_OUTAGE_FULL_S = 600.0
+PAUSE_LIMIT_S = 5.0
 WIDTH = 110
 
 
@@ -65,10 +65,12 @@ class Record:
         return {
             "older_program": self.older,
             "acknowledged": self.acknowledged,
-            "longest_pause_s": round(max((act.pause_s for act in self.transcript.acts), default=0.0), 2),
+            "longest_pause_s": round(
+                max((scenario.pause_s for scenario in self.transcript.acts), default=0.0), 2
+            ),
             "seconds": round(self.seconds, 1),
             "problems": self.problems,
-            "acts": [act.as_json() for act in self.transcript.acts],
+            "acts": [scenario.as_json() for scenario in self.transcript.acts],
         }
 
 
@@ -77,16 +79,16 @@ def parse() -> argparse.Namespace:
         prog="scripts/drill", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     names = [name for name in ACTS if name != AFTER_UPGRADE]
-    parser.add_argument("--only", nargs="+", choices=names, metavar="ACT", help=f"of: {'; '.join(names)}")
-    parser.add_argument("--full", action="store_true", help="the object store is away for ten minutes")
+    parser.add_argument("--only", nargs="+", choices=names, metavar="ACT", help=f"from: {'; '.join(names)}")
+    parser.add_argument("--full", action="store_true", help="take the object store offline for ten minutes")
     parser.add_argument(
         "--pause-max",
         type=float,
-        default=PROMISED_S,
+        default=PAUSE_LIMIT_S,
         metavar="SECONDS",
-        help="how long commits may pause (default %(default)s, which is promised)",
+        help="how long commits may pause (default %(default)s, the documented limit)",
     )
-    parser.add_argument("--json", action="store_true", help="one JSON value on standard output")
+    parser.add_argument("--json", action="store_true", help="print one JSON value on standard output")
     return parser.parse_args()
 
 
@@ -94,81 +96,83 @@ def configure(cluster: LocalCluster, store: Store) -> None:
     """Write configurations in the first release's format. node-0 keeps its envelopes in an object store."""
     for node in cluster.nodes:
         forget_later_sections(node)
-    first = cluster.nodes[0]
-    files.create_secret(first.path / "s3.secret", "secret")
+    first_node = cluster.nodes[0]
+    files.create_secret(first_node.path / "s3.secret", "secret")
     change_config(
-        first.path / CONFIG_FILE,
+        first_node.path / CONFIG_FILE,
         {"s3.bucket": "envelopes", "s3.endpoint": store.url, "s3.access_key_id": "key"},
     )
 
 
 async def run(arguments: argparse.Namespace) -> Record:
     """Run all selected scenarios in order on one network."""
-    began_s = time.monotonic()
-    with tempfile.TemporaryDirectory(prefix="consilium-drill-") as above:
-        record = Record(Transcript(Path(above) / "network"))
+    started_s = time.monotonic()
+    with tempfile.TemporaryDirectory(prefix="consilium-drill-") as work_folder:
+        record = Record(Transcript(Path(work_folder) / "network"))
         try:
-            await play(arguments, Path(above), record)
-        except Exception as error:  # noqa: BLE001  # said in the record, such as that a node died
+            await play(arguments, Path(work_folder), record)
+        except Exception as error:  # noqa: BLE001  # the record reports any failure, such as a node crash
             record.problems.append(f"{type(error).__name__}: {error}")
-    record.seconds = time.monotonic() - began_s
+    record.seconds = time.monotonic() - started_s
     return record
 
 
-async def play(arguments: argparse.Namespace, above: Path, record: Record) -> None:
+async def play(arguments: argparse.Namespace, work_folder: Path, record: Record) -> None:
     """Create the network, start the load, run the scenarios, and verify every acknowledged transaction."""
-    chosen, transcript = arguments.only or list(ACTS), record.transcript
+    scenario_names, transcript = arguments.only or list(ACTS), record.transcript
     async with AsyncExitStack() as stack:
-        older = set(range(4)) if UPGRADE in chosen else set[int]()
-        if older and await asyncio.to_thread(programs.install_older, above):
+        old_release_nodes = set(range(4)) if UPGRADE in scenario_names else set[int]()
+        if old_release_nodes and await asyncio.to_thread(programs.install_older, work_folder):
             record.older = f"commit {programs.RELEASED}"
             stack.enter_context(mock.patch.object(ceremony, "first_rules", list))
         store = stack.enter_context(s3_mock())
-        program = (str(above / programs.OLDER), "node", "start")
+        program = (str(work_folder / programs.OLDER), "node", "start")
         cluster = LocalCluster(
             4,
             transcript.folder,
-            program=lambda node: program if node.index in older else processes.PROGRAM,
-            prepare=lambda made: configure(made, store),
+            program=lambda node: program if node.index in old_release_nodes else processes.PROGRAM,
+            prepare=lambda new_cluster: configure(new_cluster, store),
         )
         await stack.enter_async_context(cluster)
         readers = [
             await stack.enter_async_context(Reader(cluster, keeper, reader))
             for keeper, reader in ((0, 1), (2, 3))
         ]
-        away_s = STORE_AWAY_FULL_S if arguments.full else STORE_AWAY_S
+        outage_s = STORE_OUTAGE_FULL_S if arguments.full else STORE_OUTAGE_S
         async with Load(cluster, range(4), WRITE_PAUSE_S) as load:
-            drill = Drill(cluster, load, readers, store, transcript, older, away_s)
+            drill = Drill(cluster, load, readers, store, transcript, old_release_nodes, outage_s)
             try:
-                for name in chosen:
+                for name in scenario_names:
                     await drill.play(name)
-            except Exception as error:  # noqa: BLE001  # said in the record, which is why it is made
+            except Exception as error:  # noqa: BLE001  # the record must report every failure
                 transcript.acts[-1].ended_s = time.monotonic()
                 record.problems.append(f"{transcript.acts[-1].name}: {type(error).__name__}: {error}")
-        for act in transcript.acts:
-            act.judge([at for at, _ in load.acknowledged], readers)
-            if act.pause_s > arguments.pause_max:
-                record.problems.append(f"{act.name}: commits paused for {act.pause_s:.1f} s")
+        for scenario in transcript.acts:
+            scenario.judge([acknowledged_s for acknowledged_s, _ in load.acknowledged], readers)
+            if scenario.pause_s > arguments.pause_max:
+                record.problems.append(f"{scenario.name}: commits paused for {scenario.pause_s:.1f} s")
         record.acknowledged = len(load.acknowledged)
-        record.problems += await audit.missing(cluster, [identifier for _, identifier in load.acknowledged])
+        record.problems += await audit.missing(
+            cluster, [transaction_id for _, transaction_id in load.acknowledged]
+        )
 
 
 def show(record: Record) -> None:
     """Print the outcome as a table."""
-    head = ("act", "seconds", "commits", "longest pause, s", "reads", "refused")
+    headings = ("act", "seconds", "commits", "longest pause, s", "reads", "refused")
     rows = [
         (
-            act.name,
-            f"{act.ended_s - act.began_s:.0f}",
-            act.commits,
-            f"{act.pause_s:.1f}",
-            act.reads,
-            act.reads_refused,
+            scenario.name,
+            f"{scenario.ended_s - scenario.began_s:.0f}",
+            scenario.commits,
+            f"{scenario.pause_s:.1f}",
+            scenario.reads,
+            scenario.reads_refused,
         )
-        for act in record.transcript.acts
+        for scenario in record.transcript.acts
     ]
     console = Console(width=WIDTH)
-    console.print(table("What people noticed", head, rows))
+    console.print(table("What people noticed", headings, rows))
     console.print(
         f"{record.acknowledged} transactions acknowledged; {record.seconds:.0f} s; "
         f"the older program: {record.older}"

@@ -26,8 +26,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-TO_DEVELOP = ("requirements/dev.lock",)
-TO_RUN = ("requirements/run.lock", "requirements/build.lock")
+DEVELOPMENT_LOCKS = ("requirements/dev.lock",)
+RUNTIME_LOCKS = ("requirements/run.lock", "requirements/build.lock")
 """The locks for running the product. The second is needed to install the project itself."""
 RUN_SUFFIX = "-run"
 SOURCES = ROOT / "src" / "consilium"
@@ -40,7 +40,7 @@ NEVER_IMPORTED = (
 OLDEST, NEWEST = (3, 11), (3, 14)
 """The range of Python versions that the locks support."""
 REDIRECTING_SETTINGS = ("PIP_USER", "PIP_TARGET", "PIP_PREFIX", "PIP_ROOT", "PIP_REQUIRE_HASHES")
-"""Settings of pip that would send packages elsewhere, or refuse to install the project itself."""
+"""The pip settings that would install packages elsewhere, or make pip refuse to install the project itself."""
 INSTALLER = "uv"
 SETTINGS_OF_UV = {
     "index-url": "UV_DEFAULT_INDEX",
@@ -59,9 +59,9 @@ class CannotBuild(Exception):
 
 def main(arguments: list[str]) -> int:
     folder = Path(os.environ.get("CONSILIUM_VENV") or ROOT / ".venv").absolute()
-    locks = TO_DEVELOP
-    if arguments == ["run"] and not _is_current(folder, TO_DEVELOP):
-        folder, locks = folder.with_name(folder.name + RUN_SUFFIX), TO_RUN
+    locks = DEVELOPMENT_LOCKS
+    if arguments == ["run"] and not _is_current(folder, DEVELOPMENT_LOCKS):
+        folder, locks = folder.with_name(folder.name + RUN_SUFFIX), RUNTIME_LOCKS
     try:
         if not _is_current(folder, locks):
             folder.parent.mkdir(parents=True, exist_ok=True)
@@ -81,22 +81,22 @@ def main(arguments: list[str]) -> int:
 def _is_current(folder: Path, locks: Sequence[str]) -> bool:
     stamp = folder / STAMP
     python = folder / "bin" / "python"
-    if not (stamp.is_file() and os.access(python, os.X_OK) and _is_as_named(folder)):
+    if not (stamp.is_file() and os.access(python, os.X_OK) and _has_requested_python(folder)):
         return False
     return stamp.read_text() == _fingerprint(folder, locks)
 
 
-def _is_as_named(folder: Path) -> bool:
+def _has_requested_python(folder: Path) -> bool:
     """Return whether the environment's Python version matches CONSILIUM_PYTHON, if that is set."""
     if not os.environ.get("CONSILIUM_PYTHON"):
         return True
-    settings = folder / "pyvenv.cfg"
-    return settings.is_file() and "\nversion = {}.{}.".format(*sys.version_info) in settings.read_text()
+    config_path = folder / "pyvenv.cfg"
+    return config_path.is_file() and "\nversion = {}.{}.".format(*sys.version_info) in config_path.read_text()
 
 
 def _fingerprint(folder: Path, locks: Sequence[str]) -> str:
     """Hash everything that the environment depends on: locks, project metadata, paths, this script and the Python."""
-    state = hashlib.sha256()
+    hasher = hashlib.sha256()
     sources = [
         *(ROOT / lock for lock in locks),
         ROOT / "pyproject.toml",
@@ -105,9 +105,9 @@ def _fingerprint(folder: Path, locks: Sequence[str]) -> str:
     ]
     for source in sources:
         content = source.read_bytes() if source.is_file() else b""
-        state.update(len(content).to_bytes(8, "big") + content)
-    state.update(f"{ROOT}\0{folder}".encode())
-    return state.hexdigest() + "\n"
+        hasher.update(len(content).to_bytes(8, "big") + content)
+    hasher.update(f"{ROOT}\0{folder}".encode())
+    return hasher.hexdigest() + "\n"
 
 
 @contextmanager
@@ -116,7 +116,7 @@ def _locked(path: Path) -> Iterator[None]:
         try:
             fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            _say("another script is building the environment; waiting for it")
+            _log("another script is building the environment; waiting for it")
             fcntl.flock(handle, fcntl.LOCK_EX)
         yield
 
@@ -124,20 +124,22 @@ def _locked(path: Path) -> Iterator[None]:
 def _build(folder: Path, locks: Sequence[str]) -> None:
     (folder / STAMP).unlink(missing_ok=True)
     python = folder / "bin" / "python"
-    if not (_is_usable(python) and _is_as_named(folder)):
+    if not (_is_usable(python) and _has_requested_python(folder)):
         if folder.exists() and any(folder.iterdir()) and not (folder / "pyvenv.cfg").is_file():
-            raise CannotBuild(f"{folder} is no virtual environment: empty it, or set CONSILIUM_VENV")
-        _say(f"making {folder} with Python {sys.version.split()[0]}")
+            raise CannotBuild(f"{folder} is not a virtual environment: empty it, or set CONSILIUM_VENV")
+        _log(f"making {folder} with Python {sys.version.split()[0]}")
         venv.EnvBuilder(with_pip=True, clear=True, symlinks=True).create(folder)
-    pinned = sum(line[:1].isalnum() for lock in locks for line in (ROOT / lock).read_text().splitlines())
-    _say(f"installing some {pinned} packages, as locked")
+    package_count = sum(
+        line[:1].isalnum() for lock in locks for line in (ROOT / lock).read_text().splitlines()
+    )
+    _log(f"installing some {package_count} packages, as locked")
     _install(python, [ROOT / lock for lock in locks])
-    _say("installing the project, and compiling")
+    _log("installing the project, and compiling")
     _pip(python, "--no-compile", "--no-deps", "--no-build-isolation", "-e", str(ROOT))
     _compile(python, folder)
-    unfinished = folder / f"{STAMP}.{os.getpid()}"
-    unfinished.write_text(_fingerprint(folder, locks))
-    unfinished.replace(folder / STAMP)
+    temporary_stamp = folder / f"{STAMP}.{os.getpid()}"
+    temporary_stamp.write_text(_fingerprint(folder, locks))
+    temporary_stamp.replace(folder / STAMP)
 
 
 def _compile(python: Path, folder: Path) -> None:
@@ -145,18 +147,18 @@ def _compile(python: Path, folder: Path) -> None:
 
     Without cached bytecode, four nodes that start together on two cores miss their start-up timeout.
     """
-    places = [
+    directories = [
         *folder.glob("lib/python*/site-packages"),
         *(path for path in SOURCES.iterdir() if path.is_dir()),
     ]
     command = [str(python), "-I", "-m", "compileall", "-q", "-q", "-j", "0", "-x", NEVER_IMPORTED]
-    command += map(str, places)
+    command += map(str, directories)
     # Files that are not valid in this Python version are skipped silently.
     subprocess.run(command, stderr=subprocess.DEVNULL, check=False)
 
 
 def _is_usable(python: Path) -> bool:
-    """Whether the environment's own Python still runs, and is of a version that fits."""
+    """Return whether the environment's Python still runs and has a supported version."""
     check = f"import sys, pip; sys.exit(not {OLDEST} <= sys.version_info[:2] <= {NEWEST})"
     if not os.access(python, os.X_OK):
         return False
@@ -164,18 +166,20 @@ def _is_usable(python: Path) -> bool:
 
 
 def _install(python: Path, locks: Sequence[Path]) -> None:
-    """Install what the locks name: with the uv that they name, else with pip."""
+    """Install the locked packages with the pinned version of uv, or with pip if uv fails."""
     requirements = [part for lock in locks for part in ("-r", str(lock))]
     if not _uv(python, locks, requirements):
-        _say("uv cannot install them here: pip does it, which takes a minute longer")
+        _log("uv failed, so pip installs the packages, which takes about a minute longer")
         _pip(python, "--no-compile", "--require-hashes", *requirements)
 
 
 def _uv(python: Path, locks: Sequence[Path], requirements: Sequence[str]) -> bool:
     """Install uv and then the locked packages. Return False on failure; uv prints its own errors."""
-    with tempfile.NamedTemporaryFile("w", suffix=".txt") as alone:
-        alone.write(next(filter(None, (_locked_lines(lock.read_text(), INSTALLER) for lock in locks)), ""))
-        alone.flush()
+    with tempfile.NamedTemporaryFile("w", suffix=".txt") as uv_requirements:
+        uv_requirements.write(
+            next(filter(None, (_locked_lines(lock.read_text(), INSTALLER) for lock in locks)), "")
+        )
+        uv_requirements.flush()
         try:
             _pip(
                 python,
@@ -185,7 +189,7 @@ def _uv(python: Path, locks: Sequence[Path], requirements: Sequence[str]) -> boo
                 "--only-binary",
                 ":all:",
                 "-r",
-                alone.name,
+                uv_requirements.name,
             )
         except CannotBuild:
             return False
@@ -199,22 +203,24 @@ def _uv(python: Path, locks: Sequence[Path], requirements: Sequence[str]) -> boo
 
 def _locked_lines(lock: str, name: str) -> str:
     """Return a package's entry in a lock file: its version and hashes."""
-    found = re.search(rf"^{name}==(?:.*\\\n)*.*", lock, re.MULTILINE)
-    return found[0] + "\n" if found else ""
+    match = re.search(rf"^{name}==(?:.*\\\n)*.*", lock, re.MULTILINE)
+    return match[0] + "\n" if match else ""
 
 
 def _settings_of_uv(python: Path) -> dict[str, str]:
     """Return the environment with pip's index settings translated for uv. Existing uv settings take precedence."""
     command = [str(python), "-I", "-m", "pip", "config", "list"]
-    told = subprocess.run(command, capture_output=True, text=True, check=False).stdout
+    pip_config = subprocess.run(command, capture_output=True, text=True, check=False).stdout
     settings = {}
     for line in sorted(
-        told.splitlines(), key=lambda line: line.startswith(":env:")
+        pip_config.splitlines(), key=lambda line: line.startswith(":env:")
     ):  # Environment variables override files.
-        place, _, value = line.partition("=")
-        name = SETTINGS_OF_UV.get(place.rpartition(".")[2])
-        if name is not None:
-            settings[name] = ("," if name == "UV_FIND_LINKS" else " ").join(ast.literal_eval(value).split())
+        setting_key, _, value = line.partition("=")
+        uv_variable = SETTINGS_OF_UV.get(setting_key.rpartition(".")[2])
+        if uv_variable is not None:
+            settings[uv_variable] = ("," if uv_variable == "UV_FIND_LINKS" else " ").join(
+                ast.literal_eval(value).split()
+            )
     return {**settings, **os.environ}
 
 
@@ -235,16 +241,16 @@ def _pip(python: Path, *arguments: str) -> None:
     settings["PIP_DISABLE_PIP_VERSION_CHECK"] = "1"
     with subprocess.Popen(
         command, env=settings, stdout=subprocess.PIPE, text=True, errors="replace"
-    ) as running:
-        done = 0
-        for line in running.stdout or ():
+    ) as process:
+        collected_count = 0
+        for line in process.stdout or ():
             if line.startswith("Collecting "):
-                done += 1
-                _show(f"{done}: {line.split()[1].split('=')[0]}")
+                collected_count += 1
+                _show(f"{collected_count}: {line.split()[1].split('=')[0]}")
             elif line.startswith("Installing "):
                 _show("unpacking")
         _show("")
-    if running.returncode != 0:
+    if process.returncode != 0:
         raise CannotBuild(
             "pip could not install the locked packages (see its message above). Check the network, or point "
             "PIP_INDEX_URL or PIP_FIND_LINKS at a mirror. If pip tried to compile a package: wheels exist "
@@ -258,7 +264,7 @@ def _show(step: str) -> None:
         print(f"\r\033[K{step[:70]}", end="", file=sys.stderr, flush=True)
 
 
-def _say(text: str) -> None:
+def _log(text: str) -> None:
     print(f"environment: {text}", file=sys.stderr, flush=True)
 
 

@@ -59,19 +59,19 @@ def build(destination: Path, default_target: Path) -> None:
     if shutil.which("cargo") is None:
         raise CargoMissing("cargo is not on PATH (https://rustup.rs provides it)")
     target = Path(os.environ.get("CARGO_TARGET_DIR") or default_target).absolute()
-    unfinished = destination.with_suffix(f".{os.getpid()}.so")
+    temporary_path = destination.with_suffix(f".{os.getpid()}.so")
     try:
         target.mkdir(parents=True, exist_ok=True)
         with (target / "consilium.lock").open("a") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
-            shutil.copy(_compile(target), unfinished)
-        _run([sys.executable, "-I", "-c", LOAD, str(unfinished)], "this Python cannot load the library")
+            shutil.copy(_compile(target), temporary_path)
+        _run([sys.executable, "-I", "-c", LOAD, str(temporary_path)], "this Python cannot load the library")
         # Renaming keeps the old file intact for the processes that have loaded it.
-        unfinished.replace(destination)
+        temporary_path.replace(destination)
     except OSError as error:
         raise CannotBuild(str(error)) from error
     finally:
-        unfinished.unlink(missing_ok=True)
+        temporary_path.unlink(missing_ok=True)
 
 
 def _compile(target: Path) -> Path:
@@ -79,7 +79,7 @@ def _compile(target: Path) -> Path:
     options = ["--release", "--locked", "--quiet", "--target-dir", str(target)]
     stamp, digest = target / "consilium-sources", source_digest()
     if not stamp.is_file() or stamp.read_text() != digest:
-        # cargo compares modification times, so it would take another checkout's newer build for this one's.
+        # cargo compares modification times, so it could mistake another checkout's newer build for ours.
         stamp.unlink(missing_ok=True)
         _run(["cargo", "clean", *options, "--package", "consilium-compiled"], "cargo failed")
     is_mac = sys.platform == "darwin"

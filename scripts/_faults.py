@@ -33,15 +33,15 @@ def parse() -> argparse.Namespace:
         prog="scripts/faults", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     names = [fault.name for fault in FAULTS]
-    parser.add_argument("--only", nargs="+", choices=names, metavar="FAULT", help=f"of {', '.join(names)}")
-    parser.add_argument("--short", action="store_true", help="a few cases, in half a minute")
-    parser.add_argument("--json", action="store_true", help="one JSON value on standard output")
+    parser.add_argument("--only", nargs="+", choices=names, metavar="FAULT", help=f"from {', '.join(names)}")
+    parser.add_argument("--short", action="store_true", help="run only a few cases, in half a minute")
+    parser.add_argument("--json", action="store_true", help="print one JSON value on standard output")
     return parser.parse_args()
 
 
 async def run(arguments: argparse.Namespace) -> list[Row]:
     """Run the selected cases in order on one cluster."""
-    chosen = [
+    selected_faults = [
         fault
         for fault in FAULTS
         if (arguments.only is None or fault.name in arguments.only)
@@ -49,21 +49,23 @@ async def run(arguments: argparse.Namespace) -> list[Row]:
     ]
     rows: list[Row] = []
     async with LocalCluster(4, settings={"log": {"level": "warning"}}) as cluster, Matrix(cluster) as matrix:
-        for fault in chosen:
-            for when, case in (("running", fault.running), ("starting", fault.starting)):
+        for fault in selected_faults:
+            for phase, case in (("running", fault.running), ("starting", fault.starting)):
                 if case is None:
                     continue
-                row = await matrix.run(fault, when)
+                row = await matrix.run(fault, phase)
                 rows.append(row)
-                said = row.failed or "holds"
-                print(f"{fault.name}, {when}: {row.reads or 'goes on'}; {said}", file=sys.stderr, flush=True)
+                verdict = row.failed or "holds"
+                print(
+                    f"{fault.name}, {phase}: {row.reads or 'goes on'}; {verdict}", file=sys.stderr, flush=True
+                )
     return rows
 
 
 def main() -> int:
     arguments = parse()
     if not system_faults.available:
-        print("these faults are played by the system: on Linux on x86-64 or arm64 only", file=sys.stderr)
+        print("fault injection needs Linux on x86-64 or arm64", file=sys.stderr)
         return 2
     configure_logging("error", "console")
     rows = asyncio.run(run(arguments))
@@ -82,8 +84,8 @@ def main() -> int:
             )
             for row in rows
         ]
-        head = ("fault", "when", "it reads", "what to do", "commits", "back, s", "holds")
-        Console(width=WIDTH).print(table("One node of four", head, cells))
+        headings = ("fault", "when", "it reads", "what to do", "commits", "back, s", "holds")
+        Console(width=WIDTH).print(table("One node of four", headings, cells))
     return 1 if any(row.failed for row in rows) else 0
 
 

@@ -1,11 +1,11 @@
-"""Make small faults, one at a time, in a copy of the project, and show that the suites notice every one.
+"""Run mutation tests: inject one small fault at a time into a copy of the project, and check that a suite fails.
 
-    scripts/mutants --json                  the faults chosen by hand, and 32 drawn by seed 1
-    scripts/mutants --hand 3 --random 3     a few of each, those drawn by the same seed
-    scripts/mutants --only "ring"           by part of a name
-    scripts/mutants --list                  all names, and where
+    scripts/mutants --json                  all listed mutants, and 32 random ones from seed 1
+    scripts/mutants --hand 3 --random 3     three of each kind, selected by the same seed
+    scripts/mutants --only "ring"           mutants whose name contains this text
+    scripts/mutants --list                  list the mutants and their locations
 
-Exits 1 where a fault survives, 2 where the suites fail without any.
+The exit status is 1 if a mutant survives, and 2 if the suites fail without any mutant.
 """
 
 from __future__ import annotations
@@ -54,9 +54,9 @@ def parse() -> argparse.Namespace:
         "--random", type=int, default=32, metavar="N", help="number of random faults (default 32)"
     )
     parser.add_argument("--seed", type=int, default=1, help="seed of the random faults (default 1)")
-    parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="copies at a time")
+    parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="number of parallel jobs")
     parser.add_argument("--json", action="store_true", help="print one JSON object")
-    parser.add_argument("--list", action="store_true", help="print the faults, and make none")
+    parser.add_argument("--list", action="store_true", help="list the faults without testing them")
     return parser.parse_args()
 
 
@@ -70,103 +70,116 @@ def suites_of(mutant: Mutant) -> tuple[Suite, ...]:
     return (tests("named test", mutant.test),) if mutant.test else suites_for(mutant.file)
 
 
-def judge(ground: Ground, mutant: Mutant) -> MutantResult:
+def run_mutant(project_copy: Ground, mutant: Mutant) -> MutantResult:
     """Apply a mutant, run suites until one fails, and restore the file."""
-    started = time.monotonic()
-    whole = ground.read(mutant.file)
-    ground.write(mutant.file, mutant.faulty)
+    started_s = time.monotonic()
+    original_source = project_copy.read(mutant.file)
+    project_copy.write(mutant.file, mutant.faulty)
     try:
         for suite in suites_of(mutant):
-            run = ground.run(suite)
-            if run.failed:
-                return MutantResult(mutant, suite.name, run.killer, run.hung, time.monotonic() - started)
+            suite_run = project_copy.run(suite)
+            if suite_run.failed:
+                return MutantResult(
+                    mutant, suite.name, suite_run.killer, suite_run.hung, time.monotonic() - started_s
+                )
     finally:
-        ground.write(mutant.file, whole)
-    return MutantResult(mutant, "", "", False, time.monotonic() - started)
+        project_copy.write(mutant.file, original_source)
+    return MutantResult(mutant, "", "", False, time.monotonic() - started_s)
 
 
-def baseline_failures(ground: Ground, mutants: list[Mutant]) -> list[str]:
+def baseline_failures(project_copy: Ground, mutants: list[Mutant]) -> list[str]:
     """Return the failures that the suites have without any mutant."""
-    named = sorted({mutant.test for mutant in mutants if mutant.test})
+    named_tests = sorted({mutant.test for mutant in mutants if mutant.test})
     suites = all_of([suite for mutant in mutants if not mutant.test for suite in suites_of(mutant)])
-    runs = [ground.run(suite) for suite in [*([tests("named tests", *named)] if named else []), *suites]]
+    runs = [
+        project_copy.run(suite)
+        for suite in [*([tests("named tests", *named_tests)] if named_tests else []), *suites]
+    ]
     return [f"{run.killer}\n{run.output}" for run in runs if run.failed]
 
 
-def run_mutants(mutants: list[Mutant], grounds: list[Ground]) -> list[MutantResult]:
+def run_mutants(mutants: list[Mutant], project_copies: list[Ground]) -> list[MutantResult]:
     """Test the mutants in parallel, one in each copy of the project."""
-    free: queue.Queue[Ground] = queue.Queue()
-    for ground in grounds:
-        free.put(ground)
+    idle_copies: queue.Queue[Ground] = queue.Queue()
+    for project_copy in project_copies:
+        idle_copies.put(project_copy)
 
-    def one(mutant: Mutant) -> MutantResult:
-        ground = free.get()
+    def run_in_idle_copy(mutant: Mutant) -> MutantResult:
+        project_copy = idle_copies.get()
         try:
-            fate = judge(ground, mutant)
+            mutant_result = run_mutant(project_copy, mutant)
         finally:
-            free.put(ground)
-        how = f"{fate.suite}{', hung' if fate.hung else ''}: {fate.killer}" if fate.suite else "SURVIVED"
-        print(f"{describe_mutant(mutant)}\n    {how}", file=sys.stderr, flush=True)
-        return fate
+            idle_copies.put(project_copy)
+        verdict = (
+            f"{mutant_result.suite}{', hung' if mutant_result.hung else ''}: {mutant_result.killer}"
+            if mutant_result.suite
+            else "SURVIVED"
+        )
+        print(f"{describe_mutant(mutant)}\n    {verdict}", file=sys.stderr, flush=True)
+        return mutant_result
 
-    with ThreadPoolExecutor(len(grounds)) as pool:
-        return list(pool.map(one, mutants))
+    with ThreadPoolExecutor(len(project_copies)) as pool:
+        return list(pool.map(run_in_idle_copy, mutants))
 
 
-def summary(fates: list[MutantResult], drawn: Drawn, seed: int, seconds: float) -> dict[str, Any]:
-    dead = [fate for fate in fates if fate.suite]
-    origins = {
+def summary(
+    mutant_results: list[MutantResult], random_sample: Drawn, seed: int, seconds: float
+) -> dict[str, Any]:
+    killed_results = [outcome for outcome in mutant_results if outcome.suite]
+    counts_by_origin = {
         origin: {
-            "mutants": sum(fate.mutant.origin == origin for fate in fates),
-            "killed": sum(fate.mutant.origin == origin for fate in dead),
+            "mutants": sum(outcome.mutant.origin == origin for outcome in mutant_results),
+            "killed": sum(outcome.mutant.origin == origin for outcome in killed_results),
         }
         for origin in ("hand", "random")
     }
     return {
-        "mutants": len(fates),
-        "killed": len(dead),
-        "survived": [describe_mutant(fate.mutant) for fate in fates if not fate.suite],
-        "by_origin": origins,
-        "by_suite": dict(sorted(Counter(fate.suite for fate in dead).items())),
-        "hung": sum(fate.hung for fate in dead),
-        "equivalent": drawn.equivalent,
+        "mutants": len(mutant_results),
+        "killed": len(killed_results),
+        "survived": [describe_mutant(outcome.mutant) for outcome in mutant_results if not outcome.suite],
+        "by_origin": counts_by_origin,
+        "by_suite": dict(sorted(Counter(outcome.suite for outcome in killed_results).items())),
+        "hung": sum(outcome.hung for outcome in killed_results),
+        "equivalent": random_sample.equivalent,
         "seed": seed,
-        "places_to_draw_from": drawn.places,
-        "named_tests": {fate.mutant.test: fate.mutant.name for fate in dead if fate.mutant.test},
+        "places_to_draw_from": random_sample.places,
+        "named_tests": {
+            outcome.mutant.test: outcome.mutant.name for outcome in killed_results if outcome.mutant.test
+        },
         "seconds": round(seconds, 1),
     }
 
 
 def main() -> int:
     arguments = parse()
-    started = time.monotonic()
-    chosen_by_hand = by_hand(ROOT)
+    started_s = time.monotonic()
+    listed_mutants = by_hand(ROOT)
     if arguments.hand is not None:
-        chosen_by_hand.sort(key=lambda mutant: lot(arguments.seed, mutant.name))
-        del chosen_by_hand[arguments.hand :]
-    drawn = at_random(ROOT, arguments.random, arguments.seed)
-    mutants = chosen([*chosen_by_hand, *drawn.mutants], arguments.only)
+        listed_mutants.sort(key=lambda mutant: lot(arguments.seed, mutant.name))
+        del listed_mutants[arguments.hand :]
+    random_sample = at_random(ROOT, arguments.random, arguments.seed)
+    mutants = chosen([*listed_mutants, *random_sample.mutants], arguments.only)
     if arguments.list:
-        print("\n".join(f"{one.origin}: {describe_mutant(one)}" for one in mutants))
+        print("\n".join(f"{mutant.origin}: {describe_mutant(mutant)}" for mutant in mutants))
         return 0
     if not mutants:
-        print("no fault has such a name", file=sys.stderr)
+        print("no mutant matches --only", file=sys.stderr)
         return 2
     with ExitStack() as stack:
-        count = max(1, min(arguments.jobs, len(mutants)))
-        grounds = [stack.enter_context(Ground()) for _ in range(count)]
-        failed = baseline_failures(grounds[0], mutants)
-        if failed:
-            print("the suites fail without any fault:\n" + "\n".join(failed), file=sys.stderr)
+        job_count = max(1, min(arguments.jobs, len(mutants)))
+        project_copies = [stack.enter_context(Ground()) for _ in range(job_count)]
+        failures = baseline_failures(project_copies[0], mutants)
+        if failures:
+            print("the suites fail without any fault:\n" + "\n".join(failures), file=sys.stderr)
             return 2
-        fates = run_mutants(mutants, grounds)
-    result = summary(fates, drawn, arguments.seed, time.monotonic() - started)
+        mutant_results = run_mutants(mutants, project_copies)
+    report = summary(mutant_results, random_sample, arguments.seed, time.monotonic() - started_s)
     if arguments.json:
-        print(json.dumps(result, indent=2))
+        print(json.dumps(report, indent=2))
     else:
-        for name, value in result.items():
+        for name, value in report.items():
             print(f"{name}: {value}")
-    return 1 if result["survived"] else 0
+    return 1 if report["survived"] else 0
 
 
 if __name__ == "__main__":

@@ -22,43 +22,43 @@ STYLES: Final = re.compile(r"@font-face \{.*?\}\n", re.DOTALL)
 ENDS_WITH: Final = "Three things to try"
 
 
-def run(*words: str) -> str:
+def run(*command: str) -> str:
     """Run a command in a pseudo-terminal, and return its output."""
-    ours, theirs = pty.openpty()
+    master_fd, child_fd = pty.openpty()
     environment = {**os.environ, "COLUMNS": str(COLUMNS), "TERM": "xterm-256color"}
-    with subprocess.Popen(words, stdout=theirs, stderr=subprocess.DEVNULL, env=environment) as process:
-        os.close(theirs)
-        shown = b""
+    with subprocess.Popen(command, stdout=child_fd, stderr=subprocess.DEVNULL, env=environment) as process:
+        os.close(child_fd)
+        output = b""
         while True:
             try:
-                more = os.read(ours, 65_536)
+                chunk = os.read(master_fd, 65_536)
             except OSError:  # A pseudo-terminal signals the end of output this way.
                 break
-            if not more:
+            if not chunk:
                 break
-            shown += more
-    os.close(ours)
+            output += chunk
+    os.close(master_fd)
     if process.returncode:
-        raise SystemExit(f"{' '.join(words)} ended with status {process.returncode}")
-    return shown.decode().replace("\r\n", "\n")
+        raise SystemExit(f"{' '.join(command)} ended with status {process.returncode}")
+    return output.decode().replace("\r\n", "\n")
 
 
-def draw(shown: str) -> str:
+def draw(output: str) -> str:
     """Render terminal output as SVG."""
     console = Console(record=True, width=COLUMNS, file=io.StringIO(), force_terminal=True)
-    console.print(Text.from_ansi(f"$ consilium demo\n\n{shown}"))
+    console.print(Text.from_ansi(f"$ consilium demo\n\n{output}"))
     return STYLES.sub("", console.export_svg(title="consilium demo", unique_id="demo"))
 
 
 def main() -> None:
-    """Run the demo, remove it again, and write docs/demo.svg."""
+    """Run the demo, delete its network, and write docs/demo.svg."""
     argparse.ArgumentParser(prog="scripts/picture", description=main.__doc__).parse_args()
     with tempfile.TemporaryDirectory(prefix="consilium-") as folder:
-        place = ("--folder", str(Path(folder, "demo")))
-        story = run("consilium", "demo", *place)
-        run("consilium", "demo", "--stop", *place)
-    story = story.partition(ENDS_WITH)[0].rpartition("\n\n")[0]
-    PICTURE.write_text(draw(story) + "\n", encoding="utf-8")
+        folder_option = ("--folder", str(Path(folder, "demo")))
+        output = run("consilium", "demo", *folder_option)
+        run("consilium", "demo", "--stop", *folder_option)
+    output = output.partition(ENDS_WITH)[0].rpartition("\n\n")[0]
+    PICTURE.write_text(draw(output) + "\n", encoding="utf-8")
     print(f"{PICTURE}: written")
 
 

@@ -31,7 +31,7 @@ REGRESSIONS = ROOT / "tests" / "simulation" / "regressions.txt"
 STORY_LINES = 120
 CHUNK = 5
 """The number of schedules that a worker process receives at a time."""
-AHEAD = 3
+CHUNKS_PER_WORKER = 3
 """The number of chunks that are queued for each worker process."""
 REPLAYS_AT_ONCE = 200
 REPLAY_TIMEOUT_S = 1_200
@@ -68,7 +68,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="processes")
     parser.add_argument("--replay-every", type=int, default=50, help="run every Nth schedule twice; 0: none")
     parser.add_argument("--json", action="store_true", help="print one JSON object")
-    parser.add_argument("--verbose", action="store_true", help="print all that happened (for one schedule)")
+    parser.add_argument("--verbose", action="store_true", help="print the full event log (for one schedule)")
     parser.add_argument("--traces", action="store_true", help=argparse.SUPPRESS)
     return parser.parse_args()
 
@@ -85,7 +85,7 @@ class Summary:
 
     schedules: int = 0
     heights: list[int] = field(default_factory=list)
-    under_faults: list[int] = field(default_factory=list)
+    heights_under_faults: list[int] = field(default_factory=list)
     view_changes: list[int] = field(default_factory=list)
     recovery_ms: list[int] = field(default_factory=list)
     transactions: int = 0
@@ -99,18 +99,18 @@ class Summary:
     attackers: Counter[str] = field(default_factory=Counter)
     acts: Counter[str] = field(default_factory=Counter)
     failed: list[dict[str, Any]] = field(default_factory=list)
-    again: dict[Task, str] = field(default_factory=dict)
-    """The traces of those schedules that are to be run again."""
+    replay_traces: dict[Task, str] = field(default_factory=dict)
+    """The traces of the schedules that will be replayed to check determinism."""
 
-    def add(self, outcome: Outcome, replay_every: int, alone: bool) -> None:
+    def add(self, outcome: Outcome, replay_every: int, is_only_schedule: bool) -> None:
         """Add one schedule's outcome."""
         if replay_every and self.schedules % replay_every == 0:
-            self.again[outcome.seed, outcome.nodes, outcome.recovery] = outcome.trace
+            self.replay_traces[outcome.seed, outcome.nodes, outcome.recovery] = outcome.trace
         self.schedules += 1
         self.heights.append(outcome.heights)
         self.stalled_at_founding += outcome.stalled_at_founding
         if not outcome.stalled_at_founding:
-            self.under_faults.append(outcome.heights_under_faults)
+            self.heights_under_faults.append(outcome.heights_under_faults)
         self.view_changes.append(outcome.view_changes)
         self.recovery_ms.append(outcome.recovery_ms)
         self.transactions += outcome.transactions
@@ -123,13 +123,13 @@ class Summary:
         self.attackers += outcome.attackers
         self.acts += outcome.acts
         if outcome.violation is not None:
-            failed = {"seed": outcome.seed, "nodes": outcome.nodes, "violation": outcome.violation}
-            self.failed.append(failed)
+            failure = {"seed": outcome.seed, "nodes": outcome.nodes, "violation": outcome.violation}
+            self.failed.append(failure)
             print(f"VIOLATION {outcome.violation}\n  replay: {outcome.command}", file=sys.stderr)
-            if alone:
+            if is_only_schedule:
                 print("\n".join(outcome.story[-STORY_LINES:]), file=sys.stderr)
 
-    def report(self, seconds: float, different: list[Task]) -> dict[str, Any]:
+    def report(self, seconds: float, diverged_tasks: list[Task]) -> dict[str, Any]:
         """Return the summary to print."""
 
         def median(values: list[int]) -> float:
@@ -140,13 +140,13 @@ class Summary:
             "violations": len(self.failed),
             "excluded": 0,
             "stalled_at_founding": self.stalled_at_founding,
-            "replayed": len(self.again),
-            "replayed_identically": len(self.again) - len(different),
+            "replayed": len(self.replay_traces),
+            "replayed_identically": len(self.replay_traces) - len(diverged_tasks),
             "schedules_per_second": round(self.schedules / seconds, 2),
             "schedules_by_nodes": {str(nodes): self.by_nodes[nodes] for nodes in sorted(self.by_nodes)},
             "median_heights": median(self.heights),
-            "median_heights_under_faults": median(self.under_faults),
-            "min_heights_under_faults": min(self.under_faults, default=0),
+            "median_heights_under_faults": median(self.heights_under_faults),
+            "min_heights_under_faults": min(self.heights_under_faults, default=0),
             "median_view_changes": median(self.view_changes),
             "median_recovery_ms": median(self.recovery_ms),
             "max_recovery_ms": max(self.recovery_ms, default=0),
@@ -168,13 +168,13 @@ def run(task: Task, story: bool = False) -> Outcome:
     return outcome
 
 
-def several(tasks: list[Task]) -> list[Outcome]:
+def run_chunk(tasks: list[Task]) -> list[Outcome]:
     outcomes = [run(task) for task in tasks]
     gc.collect()  # Garbage collection is off while a schedule runs.
     return outcomes
 
 
-def calm() -> None:
+def freeze_garbage_collector() -> None:
     """Exclude a new process's long-lived objects from garbage collection."""
     gc.collect()
     gc.freeze()
@@ -182,22 +182,22 @@ def calm() -> None:
 
 def run_all(tasks: Iterator[Task], deadline: float | None, at_least: int, jobs: int) -> Iterator[Outcome]:
     """Run schedules in `jobs` processes: all of them, or until the deadline has passed and `at_least` have run."""
-    given = 0
-    running: set[Future[list[Outcome]]] = set()
-    with ProcessPoolExecutor(jobs, initializer=calm) as pool:
+    submitted_count = 0
+    pending_futures: set[Future[list[Outcome]]] = set()
+    with ProcessPoolExecutor(jobs, initializer=freeze_garbage_collector) as pool:
         while True:
-            while len(running) < jobs * AHEAD:
-                if deadline is not None and time.monotonic() >= deadline and given >= at_least:
+            while len(pending_futures) < jobs * CHUNKS_PER_WORKER:
+                if deadline is not None and time.monotonic() >= deadline and submitted_count >= at_least:
                     break
                 chunk = list(islice(tasks, CHUNK))
                 if not chunk:
                     break
-                given += len(chunk)
-                running.add(pool.submit(several, chunk))
-            if not running:
+                submitted_count += len(chunk)
+                pending_futures.add(pool.submit(run_chunk, chunk))
+            if not pending_futures:
                 return
-            done, running = wait(running, return_when=FIRST_COMPLETED)
-            for future in done:
+            finished_futures, pending_futures = wait(pending_futures, return_when=FIRST_COMPLETED)
+            for future in finished_futures:
                 yield from future.result()
 
 
@@ -205,11 +205,11 @@ def replay(tasks: list[Task], traces: dict[Task, str], jobs: int) -> list[Task]:
     """Run the schedules again in processes with another hash seed; return those whose trace differs."""
     hash_seed = "7" if os.environ.get("PYTHONHASHSEED") != "7" else "8"
     environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
-    parts = [tasks[at : at + REPLAYS_AT_ONCE] for at in range(0, len(tasks), REPLAYS_AT_ONCE)]
-    if len(parts) == 1 and len(tasks) > jobs:
-        parts = [tasks[at::jobs] for at in range(jobs)]
-    different: list[Task] = []
-    for start in range(0, len(parts), jobs):
+    batches = [tasks[offset : offset + REPLAYS_AT_ONCE] for offset in range(0, len(tasks), REPLAYS_AT_ONCE)]
+    if len(batches) == 1 and len(tasks) > jobs:
+        batches = [tasks[offset::jobs] for offset in range(jobs)]
+    diverged_tasks: list[Task] = []
+    for start in range(0, len(batches), jobs):
         processes = [
             subprocess.Popen(
                 [sys.executable, __file__, "--traces"],
@@ -218,56 +218,64 @@ def replay(tasks: list[Task], traces: dict[Task, str], jobs: int) -> list[Task]:
                 stdout=subprocess.PIPE,
                 text=True,
             )
-            for _ in parts[start : start + jobs]
+            for _ in batches[start : start + jobs]
         ]
-        for process, part in zip(processes, parts[start : start + jobs], strict=True):
+        for process, batch in zip(processes, batches[start : start + jobs], strict=True):
             if process.stdin is not None:
-                process.stdin.write("".join(f"{seed} {nodes} {recovery}\n" for seed, nodes, recovery in part))
+                process.stdin.write(
+                    "".join(f"{seed} {nodes} {recovery}\n" for seed, nodes, recovery in batch)
+                )
                 process.stdin.close()
-        for process, part in zip(processes, parts[start : start + jobs], strict=True):
-            printed = process.stdout.read().split() if process.stdout is not None else []
+        for process, batch in zip(processes, batches[start : start + jobs], strict=True):
+            replayed_traces = process.stdout.read().split() if process.stdout is not None else []
             process.wait(REPLAY_TIMEOUT_S)
-            printed += [""] * (len(part) - len(printed))
-            different += [task for task, trace in zip(part, printed, strict=False) if traces[task] != trace]
-    return different
+            replayed_traces += [""] * (len(batch) - len(replayed_traces))
+            diverged_tasks += [
+                task for task, trace in zip(batch, replayed_traces, strict=False) if traces[task] != trace
+            ]
+    return diverged_tasks
 
 
 def main() -> int:
     arguments = parse()
     if arguments.traces:
         return traces()
-    first, _, last = arguments.seeds.partition("..")
-    named = [(*one, False) for one in regressions()] if arguments.regressions else []
-    seeds = range(int(first), int(last or first) + 1) if arguments.minutes is None else count(int(first))
+    first_seed, _, last_seed = arguments.seeds.partition("..")
+    regression_tasks = [(*regression, False) for regression in regressions()] if arguments.regressions else []
+    seeds = (
+        range(int(first_seed), int(last_seed or first_seed) + 1)
+        if arguments.minutes is None
+        else count(int(first_seed))
+    )
     if arguments.verbose:
         return show([(seed, nodes, arguments.recovery) for seed in seeds for nodes in arguments.nodes])
-    started = time.monotonic()
+    started_s = time.monotonic()
     summary = Summary()
     if arguments.regressions:
-        for outcome in run_all(iter(named), None, 0, arguments.jobs):
-            summary.add(outcome, arguments.replay_every, alone=False)
+        for outcome in run_all(iter(regression_tasks), None, 0, arguments.jobs):
+            summary.add(outcome, arguments.replay_every, is_only_schedule=False)
     if not arguments.regressions or arguments.minutes is not None:
-        deadline = None if arguments.minutes is None else started + arguments.minutes * 60
+        deadline = None if arguments.minutes is None else started_s + arguments.minutes * 60
         tasks = ((seed, nodes, arguments.recovery) for seed in seeds for nodes in arguments.nodes)
-        alone = isinstance(seeds, range) and len(seeds) * len(arguments.nodes) == 1
+        is_only_schedule = isinstance(seeds, range) and len(seeds) * len(arguments.nodes) == 1
         for outcome in run_all(tasks, deadline, arguments.at_least, arguments.jobs):
-            summary.add(outcome, arguments.replay_every, alone)
-    seconds = time.monotonic() - started
-    different = replay(list(summary.again), summary.again, arguments.jobs)
-    for seed, nodes, _ in different:
+            summary.add(outcome, arguments.replay_every, is_only_schedule)
+    seconds = time.monotonic() - started_s
+    diverged_tasks = replay(list(summary.replay_traces), summary.replay_traces, arguments.jobs)
+    for seed, nodes, _ in diverged_tasks:
         print(f"NOT REPLAYED IDENTICALLY: seed {seed}, {nodes} nodes", file=sys.stderr)
-    report = summary.report(seconds, different)
+    report = summary.report(seconds, diverged_tasks)
     if arguments.json:
         print(json.dumps(report, indent=2))
     else:
         for name, value in report.items():
             print(f"{name}: {value}")
-    return 1 if summary.failed or different else 0
+    return 1 if summary.failed or diverged_tasks else 0
 
 
 def traces() -> int:
     """Read lines of the form "seed nodes [True]", run each schedule, and print its trace."""
-    calm()
+    freeze_garbage_collector()
     for line in sys.stdin:
         seed, nodes, *recovery = line.split()
         print(run((int(seed), int(nodes), recovery == ["True"])).trace, flush=True)
@@ -276,13 +284,13 @@ def traces() -> int:
 
 
 def show(tasks: list[Task]) -> int:
-    failed = 0
+    failure_count = 0
     for task in tasks:
         outcome = run(task, story=True)
-        failed += outcome.violation is not None
+        failure_count += outcome.violation is not None
         print("\n".join(outcome.story))
         print(f"seed {outcome.seed}, {outcome.nodes} nodes: {outcome.violation or 'holds'}")
-    return 1 if failed else 0
+    return 1 if failure_count else 0
 
 
 if __name__ == "__main__":

@@ -54,8 +54,8 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
 
 def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Files) -> str:
     """Translate a page's links. A link to a source file becomes plain text, because the site has no source files."""
-    here = page.file.src_uri
-    source = _outside_pages().get(here, f"docs/{here}")
+    page_path = page.file.src_uri
+    source = _outside_pages().get(page_path, f"docs/{page_path}")
 
     def translate(link: re.Match[str]) -> str:
         if link[2] is None:
@@ -67,7 +67,7 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
             target += "/README.md"
         if files.get_file_from_path(_site_path(target)) is None:
             return link[1].strip("![]")
-        return f"{link[1]}({posixpath.relpath(_site_path(target), posixpath.dirname(here) or '.')}{link[3] or ''})"
+        return f"{link[1]}({posixpath.relpath(_site_path(target), posixpath.dirname(page_path) or '.')}{link[3] or ''})"
 
     return LINK.sub(translate, markdown)
 
@@ -89,21 +89,24 @@ def _sdk_pages() -> Iterator[tuple[str, str]]:
     """Yield the path and text of one page for each SDK module, core class and the contract API."""
     for name in (*sdk.SUBJECTS, *plugins.names()):
         yield f"api/{name}.md", f"# sdk.{name}\n\n::: {getattr(sdk, name).__name__}\n"
-    for item in (sdk.connect, sdk.Session, sdk.RpcClient, sdk.Wallet, sdk.EventCursor, sdk.Refused):
-        yield f"api/_{item.__name__}.md", f"# sdk.{item.__name__}\n\n::: {item.__module__}.{item.__name__}\n"
+    for sdk_object in (sdk.connect, sdk.Session, sdk.RpcClient, sdk.Wallet, sdk.EventCursor, sdk.Refused):
+        yield (
+            f"api/_{sdk_object.__name__}.md",
+            f"# sdk.{sdk_object.__name__}\n\n::: {sdk_object.__module__}.{sdk_object.__name__}\n",
+        )
     yield "api/_contracts.md", "# Writing contracts\n\n" + "\n\n".join(f"::: {name}" for name in CONTRACT_API)
 
 
-def _expand(entries: Any, pages: list[str]) -> list[Any]:
+def _expand(nav_entries: Any, pages: list[str]) -> list[Any]:
     """Replace each navigation entry that ends in a slash with the pages in that folder."""
-    expanded: list[Any] = []
-    for entry in [entries] if isinstance(entries, str) else entries:
-        if isinstance(entry, dict):
-            ((title, below),) = entry.items()
-            is_page = isinstance(below, str) and not below.endswith("/")
-            expanded.append(entry if is_page else {title: _expand(below, pages)})
-        elif entry.endswith("/"):
-            expanded += [page for page in pages if page.startswith(entry)]
+    expanded_entries: list[Any] = []
+    for nav_entry in [nav_entries] if isinstance(nav_entries, str) else nav_entries:
+        if isinstance(nav_entry, dict):
+            ((title, children),) = nav_entry.items()
+            is_page = isinstance(children, str) and not children.endswith("/")
+            expanded_entries.append(nav_entry if is_page else {title: _expand(children, pages)})
+        elif nav_entry.endswith("/"):
+            expanded_entries += [page for page in pages if page.startswith(nav_entry)]
         else:
-            expanded.append(entry)
-    return expanded
+            expanded_entries.append(nav_entry)
+    return expanded_entries

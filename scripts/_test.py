@@ -50,10 +50,10 @@ def main(arguments: list[str]) -> int:
 def _split_revision(arguments: list[str]) -> tuple[str, list[str]]:
     """Return the revision that follows `--changed`, by default HEAD, and the arguments for pytest."""
     index = [argument.partition("=")[0] for argument in arguments].index(CHANGED)
-    revision, following = arguments[index].partition("=")[2], arguments[index + 1 :]
-    if not revision and following and not following[0].startswith("-"):
-        revision, *following = following
-    return revision or "HEAD", [*arguments[:index], *following]
+    revision, later_arguments = arguments[index].partition("=")[2], arguments[index + 1 :]
+    if not revision and later_arguments and not later_arguments[0].startswith("-"):
+        revision, *later_arguments = later_arguments
+    return revision or "HEAD", [*arguments[:index], *later_arguments]
 
 
 def _run_changed(tiers: list[str], revision: str, arguments: list[str]) -> int:
@@ -70,9 +70,11 @@ def _run_changed(tiers: list[str], revision: str, arguments: list[str]) -> int:
         return PASSED
     selections = {path: changes.selection_for(path) for path in paths}
     for reason in dict.fromkeys(selection.reason for selection in selections.values()):
-        causes = [path for path in paths if selections[path].reason == reason]
-        others = f" and {len(causes) - PATHS_SHOWN_MAX} more" if len(causes) > PATHS_SHOWN_MAX else ""
-        print(f"Changed: {', '.join(causes[:PATHS_SHOWN_MAX])}{others}\n  {reason}")
+        reason_paths = [path for path in paths if selections[path].reason == reason]
+        more_text = (
+            f" and {len(reason_paths) - PATHS_SHOWN_MAX} more" if len(reason_paths) > PATHS_SHOWN_MAX else ""
+        )
+        print(f"Changed: {', '.join(reason_paths[:PATHS_SHOWN_MAX])}{more_text}\n  {reason}")
     plan = changes.paths_by_tier(selections.values())
     plan = {tier: targets for tier, targets in plan.items() if not tiers or tier in tiers}
     for tier, targets in plan.items():
@@ -105,7 +107,7 @@ def _install_conformance_tools() -> None:
 
 
 def _run_tiers(paths_by_tier: dict[str, list[str]], arguments: list[str]) -> int:
-    """Run each tier on its paths, or whole if it has none. Only an interrupt stops the later tiers."""
+    """Run each tier on its paths, or run all of its tests if it has no paths. Only an interrupt stops later tiers."""
     started_s = time.monotonic()
     statuses: list[int] = []
     with tempfile.TemporaryDirectory() as folder:
@@ -138,8 +140,8 @@ def _summary(reports: list[Path], seconds: float) -> str:
     for report in reports:
         for case in ElementTree.parse(report).iter("testcase"):
             counts.update({child.tag for child in case} & {"failure", "error", "skipped"} or {"passed"})
-    words = {"failure": "failed", "passed": "passed", "skipped": "skipped", "error": "errors"}
-    parts = [f"{counts[tag]} {word}" for tag, word in words.items() if counts[tag]]
+    labels_by_tag = {"failure": "failed", "passed": "passed", "skipped": "skipped", "error": "errors"}
+    parts = [f"{counts[tag]} {label}" for tag, label in labels_by_tag.items() if counts[tag]]
     text = f" {', '.join(parts) or 'no tests ran'} in {seconds:.2f}s "
     return text.center(shutil.get_terminal_size().columns, "=")
 

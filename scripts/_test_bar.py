@@ -15,19 +15,19 @@ WIDTH = 30
 
 
 class Bar:
-    """Counts the tests of one run, here or on the workers of xdist."""
+    """A progress bar that counts the tests of one run, whether they run in this process or on xdist workers."""
 
     def __init__(self, terminal: Any) -> None:
         self._terminal = terminal
         self._started_s = time.monotonic()
-        self._total = self._done = self._failed = 0
+        self._total_count = self._finished_count = self._failed_count = 0
 
     def pytest_collection_finish(self, session: pytest.Session) -> None:
-        self._total = len(session.items)
+        self._total_count = len(session.items)
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_xdist_node_collection_finished(self, node: Any, ids: list[str]) -> None:
-        self._total = len(ids)
+        self._total_count = len(ids)
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_report_teststatus(self, report: Any) -> tuple[str, str, str] | None:
@@ -36,30 +36,30 @@ class Bar:
             return None
         if report.failed:
             return "failed" if report.when == "call" else "error", "", ""
-        return ("skipped" if report.skipped else "passed") if self._is_last_word(report) else "", "", ""
+        return ("skipped" if report.skipped else "passed") if self._is_final_report(report) else "", "", ""
 
     @pytest.hookimpl(trylast=True)
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if report.failed:
-            self._failed += 1
+            self._failed_count += 1
             self._terminal.write(f"\r\033[K{report.nodeid}: failed\n", red=True)
         if report.when == "teardown":
-            self._done += 1
+            self._finished_count += 1
             self._terminal.write(f"\r\033[K{self._line()}", flush=True)
 
     def pytest_sessionfinish(self) -> None:
         self._terminal.write("\r\033[K")
 
     def _line(self) -> str:
-        full = WIDTH * self._done // max(1, self._total)
+        filled_width = WIDTH * self._finished_count // max(1, self._total_count)
         spent_s = time.monotonic() - self._started_s
-        left_s = spent_s * (self._total - self._done) / self._done
-        failed = f", {self._failed} failed" if self._failed else ""
-        bar = "#" * full + "." * (WIDTH - full)
-        return f"[{bar}] {self._done} of {self._total}{failed}, {left_s // 60:.0f}:{left_s % 60:02.0f} left"
+        remaining_s = spent_s * (self._total_count - self._finished_count) / self._finished_count
+        failed_text = f", {self._failed_count} failed" if self._failed_count else ""
+        bar = "#" * filled_width + "." * (WIDTH - filled_width)
+        return f"[{bar}] {self._finished_count} of {self._total_count}{failed_text}, {remaining_s // 60:.0f}:{remaining_s % 60:02.0f} left"
 
     @staticmethod
-    def _is_last_word(report: Any) -> bool:
+    def _is_final_report(report: Any) -> bool:
         return report.when == "call" or report.skipped
 
 

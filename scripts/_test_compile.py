@@ -19,16 +19,16 @@ CHUNK = 8
 
 
 def main(arguments: list[str]) -> None:
-    """Compile the tests in the folders that are named."""
+    """Compile the tests in the folders that the command line names."""
     compile_tests([Path(argument).absolute() for argument in arguments])
 
 
 def compile_tests(folders: Sequence[Path]) -> None:
     """Compile the tests that have no cached bytecode. pytest reports any that fail to compile."""
-    missing = [path for path in _tests(folders) if not _kept(path).exists()]
-    if missing:
+    uncompiled_paths = [path for path in _tests(folders) if not _cache_path(path).exists()]
+    if uncompiled_paths:
         with ProcessPoolExecutor(mp_context=get_context("spawn")) as processes:
-            list(processes.map(_compile, missing, chunksize=CHUNK))
+            list(processes.map(_compile, uncompiled_paths, chunksize=CHUNK))
 
 
 def _tests(folders: Sequence[Path]) -> Iterator[Path]:
@@ -37,18 +37,18 @@ def _tests(folders: Sequence[Path]) -> Iterator[Path]:
             yield from sorted(folder.rglob(name))
 
 
-def _kept(path: Path) -> Path:
+def _cache_path(path: Path) -> Path:
     return rewrite.get_cache_dir(path) / f"{path.stem}{rewrite.PYC_TAIL}"
 
 
 def _compile(path: Path) -> None:
-    kept = _kept(path)
+    cache_path = _cache_path(path)
     try:
         source_hash, code = rewrite._rewrite_test(path, None)
     except (SyntaxError, ValueError):
         return
-    kept.parent.mkdir(exist_ok=True)
-    rewrite._write_pyc(None, code, source_hash, kept)
+    cache_path.parent.mkdir(exist_ok=True)
+    rewrite._write_pyc(None, code, source_hash, cache_path)
 
 
 if __name__ == "__main__":

@@ -36,24 +36,24 @@ def parse() -> argparse.Namespace:
         nargs="+",
         default=[0],
         metavar="PLACE",
-        help="whose twin takes part (default 0)",
+        help="indexes of the validators that get a twin (default 0)",
     )
     parser.add_argument("--cuts", type=int, default=0, help="how many views may be cut short too (default 0)")
-    parser.add_argument("--states-max", type=int, default=400_000, help="joint states kept at each depth")
+    parser.add_argument("--states-max", type=int, default=400_000, help="limit on global states per depth")
     parser.add_argument(
-        "--heal-max", type=int, default=400_000, help="last states from which progress is demanded"
+        "--heal-max", type=int, default=400_000, help="limit on final states checked for progress"
     )
-    parser.add_argument("--plain", type=int, default=50, help="scenarios run plainly too, and compared")
+    parser.add_argument("--plain", type=int, default=50, help="scenarios to cross-check without merging")
     parser.add_argument(
         "--samples", type=int, default=0, help="draw this many random scenarios instead of searching all"
     )
-    parser.add_argument("--ways", type=int, default=2, help="parts of a division, in samples (default 2)")
-    parser.add_argument("--seed", type=int, default=1, help="of samples and of comparisons (default 1)")
+    parser.add_argument("--ways", type=int, default=2, help="partitions per view in samples (default 2)")
+    parser.add_argument("--seed", type=int, default=1, help="seed of samples and cross-checks (default 1)")
     parser.add_argument("--replay", metavar="SCENARIO", help="run one scenario, and print its steps")
     parser.add_argument("--json", action="store_true", help="print one JSON object")
     arguments = parser.parse_args()
     if len(set(arguments.twinned)) != len(arguments.twinned) or max(arguments.twinned) >= arguments.nodes:
-        parser.error("--twinned names different places below --nodes")
+        parser.error("--twinned needs distinct validator indexes that are less than --nodes")
     if arguments.nodes + len(arguments.twinned) > 10:
         parser.error("at most ten hosts: scenarios are written with one digit each")
     return arguments
@@ -64,13 +64,13 @@ def main() -> int:
     # The search keeps millions of small acyclic objects, so cycle collection would take most of the time.
     gc.disable()
     if arguments.replay:
-        ran = run_plainly(council_of(arguments), read(arguments.replay))
-        print("\n".join(ran.story))
-        return 1 if ran.violation else 0
-    started, cpu = time.monotonic(), time.process_time()
-    summary = sampled(arguments) if arguments.samples else walked(arguments)
-    summary["seconds"] = round(time.monotonic() - started, 1)
-    summary["cpu_seconds"] = round(time.process_time() - cpu, 1)
+        outcome = run_plainly(council_of(arguments), read(arguments.replay))
+        print("\n".join(outcome.story))
+        return 1 if outcome.violation else 0
+    started_s, cpu_started_s = time.monotonic(), time.process_time()
+    summary = sample_scenarios(arguments) if arguments.samples else search_all(arguments)
+    summary["seconds"] = round(time.monotonic() - started_s, 1)
+    summary["cpu_seconds"] = round(time.process_time() - cpu_started_s, 1)
     if arguments.json:
         print(json.dumps(summary, indent=2))
     else:
@@ -83,95 +83,95 @@ def council_of(arguments: argparse.Namespace) -> Council:
     return Council(arguments.nodes, tuple(arguments.twinned))
 
 
-def walked(arguments: argparse.Namespace) -> dict[str, object]:
+def search_all(arguments: argparse.Namespace) -> dict[str, object]:
     walk = Walk(council_of(arguments), arguments.cuts, arguments.states_max)
     for _ in range(arguments.views):
         depth = walk.deepen()
-        covered = "complete" if depth.complete else f"limited to {depth.states} by --states-max"
+        coverage = "complete" if depth.complete else f"limited to {depth.states} by --states-max"
         print(
             f"{depth.views} views: {sum(depth.scenarios)} scenarios, {depth.found} states, {depth.merged} merged, "
-            f"{depth.halves} halves run, {covered}",
+            f"{depth.halves} halves run, {coverage}",
             file=sys.stderr,
             flush=True,
         )
-    healed, heal_views, _ = walk.heal(arguments.heal_max)
-    plain, different = compared(arguments, walk)
+    healed_states, heal_views, _ = walk.heal(arguments.heal_max)
+    compared_count, mismatch_count = cross_check(arguments, walk)
     for failure in walk.failures[:FAILURES_SHOWN]:
         report(arguments, failure.views, failure.violation)
-    last = walk.depths[-1]
+    last_depth = walk.depths[-1]
     return {
         "nodes": arguments.nodes,
         "twinned": arguments.twinned,
         "views": arguments.views,
-        "scenarios": sum(last.scenarios),
-        "scenarios_by_cuts": last.scenarios,
+        "scenarios": sum(last_depth.scenarios),
+        "scenarios_by_cuts": last_depth.scenarios,
         "violations": len(walk.failures),
-        "heights_decided": last.heights,
+        "heights_decided": last_depth.heights,
         "states": [depth.found for depth in walk.depths],
         "kept": [depth.states for depth in walk.depths],
         "merged": [depth.merged for depth in walk.depths],
         "halves_run": [depth.halves for depth in walk.depths],
-        "complete": last.complete,
-        "healed_states": healed,
+        "complete": last_depth.complete,
+        "healed_states": healed_states,
         "healed_within_views": heal_views,
         "equivocations_seen": walk.council.equivocations,
-        "plain": plain,
-        "different": different,
+        "plain": compared_count,
+        "different": mismatch_count,
         "result": walk.trace,
     }
 
 
-def compared(arguments: argparse.Namespace, walk: Walk) -> tuple[int, int]:
+def cross_check(arguments: argparse.Namespace, walk: Walk) -> tuple[int, int]:
     """Run scenarios without merging. Return how many ran, and how many ended in a state that the search missed."""
-    chance = random.Random(arguments.seed)
-    known = {state.portrait for state in walk.layer}
-    divisions = two_way(len(walk.council.keys))
+    rng = random.Random(arguments.seed)
+    reached_states = {state.portrait for state in walk.layer}
+    partitions = two_way(len(walk.council.keys))
     count = arguments.plain if walk.depths[-1].complete and not walk.failures else 0
-    different = 0
+    mismatch_count = 0
     for _ in range(count):
-        cut_views = chance.sample(range(arguments.views), min(arguments.cuts, arguments.views))
-        views: list[View] = [(chance.choice(divisions), Cut.WHOLE) for _ in range(arguments.views)]
+        cut_views = rng.sample(range(arguments.views), min(arguments.cuts, arguments.views))
+        views: list[View] = [(rng.choice(partitions), Cut.WHOLE) for _ in range(arguments.views)]
         for index in cut_views:
-            views[index] = (views[index][0], chance.choice(CUTS))
-        ran = run_plainly(council_of(arguments), views, heal=False)
-        if ran.violation is not None or ran.portrait not in known:
-            different += 1
-            report(arguments, views, ran.violation or "the walk did not reach where this scenario ends")
-    return count, different
+            views[index] = (views[index][0], rng.choice(CUTS))
+        outcome = run_plainly(council_of(arguments), views, heal=False)
+        if outcome.violation is not None or outcome.portrait not in reached_states:
+            mismatch_count += 1
+            report(arguments, views, outcome.violation or "the search missed this scenario's final state")
+    return count, mismatch_count
 
 
-def sampled(arguments: argparse.Namespace) -> dict[str, object]:
-    chance = random.Random(arguments.seed)
+def sample_scenarios(arguments: argparse.Namespace) -> dict[str, object]:
+    rng = random.Random(arguments.seed)
     council = council_of(arguments)
-    runs: list[Ran] = []
+    outcomes: list[Ran] = []
     trace = hashlib.sha256()
     for _ in range(arguments.samples):
-        views = draw(len(council.keys), arguments.views, arguments.ways, chance)
-        ran = run_plainly(council, views)
-        runs.append(ran)
-        trace.update("\n".join(ran.story).encode())
-        if ran.violation is not None:
-            report(arguments, views, ran.violation)
+        views = draw(len(council.keys), arguments.views, arguments.ways, rng)
+        outcome = run_plainly(council, views)
+        outcomes.append(outcome)
+        trace.update("\n".join(outcome.story).encode())
+        if outcome.violation is not None:
+            report(arguments, views, outcome.violation)
     return {
         "nodes": arguments.nodes,
         "twinned": arguments.twinned,
         "views": arguments.views,
         "ways": arguments.ways,
         "seed": arguments.seed,
-        "scenarios": len(runs),
-        "violations": sum(ran.violation is not None for ran in runs),
-        "heights_decided": max(ran.decided for ran in runs),
-        "states": len({ran.portrait for ran in runs}),
+        "scenarios": len(outcomes),
+        "violations": sum(outcome.violation is not None for outcome in outcomes),
+        "heights_decided": max(outcome.decided for outcome in outcomes),
+        "states": len({outcome.portrait for outcome in outcomes}),
         "merged": 0,
         "complete": False,
-        "healed_within_views": max(ran.healed_views for ran in runs),
+        "healed_within_views": max(outcome.healed_views for outcome in outcomes),
         "equivocations_seen": council.equivocations,
         "result": trace.hexdigest(),
     }
 
 
 def report(arguments: argparse.Namespace, views: list[View] | tuple[View, ...], violation: str) -> None:
-    twinned = " ".join(str(place) for place in arguments.twinned)
+    twinned = " ".join(str(index) for index in arguments.twinned)
     print(
         f"VIOLATION {violation}\n  replay: scripts/twins --nodes {arguments.nodes} --twinned {twinned} "
         f"--replay {write(views)}",

@@ -1,4 +1,4 @@
-"""Unpacks an archive that this project made, on every Python that it supports."""
+"""Unpack a tar archive that this project created, on any supported Python version."""
 
 from __future__ import annotations
 

@@ -16,17 +16,17 @@ from pathlib import Path
 
 def modifiers(folder: Path) -> dict[str, list[str]]:
     """Return the paths of the modifier elements of each resource type."""
-    found = {}
+    paths_by_type = {}
     for path in sorted(folder.glob("StructureDefinition-*.json")):
         definition = json.loads(path.read_text("utf-8"))
         if definition["kind"] == "resource" and definition.get("derivation") == "specialization":
-            found[definition["id"]] = [
+            paths_by_type[definition["id"]] = [
                 element["path"].partition(".")[2]
                 for element in definition["snapshot"]["element"]
                 if element.get("isModifier")
                 and not element["path"].endswith((".implicitRules", ".modifierExtension"))
             ]
-    return {name: paths for name, paths in found.items() if paths}
+    return {name: paths for name, paths in paths_by_type.items() if paths}
 
 
 if __name__ == "__main__":

@@ -42,48 +42,58 @@ def _resources(folder: Path, *names: str) -> list[dict[str, Any]]:
 
 
 def _codes(concepts: list[dict[str, Any]]) -> list[str]:
-    found: list[str] = []
+    codes: list[str] = []
     for concept in concepts:
-        found.append(concept["code"])
-        found.extend(_codes(concept.get("concept", [])))
-    return found
+        codes.append(concept["code"])
+        codes.extend(_codes(concept.get("concept", [])))
+    return codes
 
 
-def _value_set(url: str, sets: dict[str, Any], systems: dict[str, Any]) -> dict[str, list[str]] | None:
-    """The codes of a value set by system, or None where the definitions do not list them all."""
-    found: dict[str, list[str]] = {}
-    compose = sets.get(url, {}).get("compose")
+def _value_set(
+    url: str, sets_by_url: dict[str, Any], systems_by_url: dict[str, Any]
+) -> dict[str, list[str]] | None:
+    """Return a value set's codes by system, or None if the definitions do not list them all."""
+    codes_by_system: dict[str, list[str]] = {}
+    compose = sets_by_url.get(url, {}).get("compose")
     if compose is None or "exclude" in compose:
         return None
     for include in compose["include"]:
         if "filter" in include or "system" not in include:
             return None
-        concepts = include.get("concept") or systems.get(include["system"], {}).get("concept")
+        concepts = include.get("concept") or systems_by_url.get(include["system"], {}).get("concept")
         if not concepts:
             return None
-        found.setdefault(include["system"], []).extend(_codes(concepts))
-    return {system: sorted(set(codes)) for system, codes in sorted(found.items())}
+        codes_by_system.setdefault(include["system"], []).extend(_codes(concepts))
+    return {system: sorted(set(codes)) for system, codes in sorted(codes_by_system.items())}
 
 
 def _type_codes(element: dict[str, Any]) -> list[str]:
     if "contentReference" in element:
         return [element["contentReference"].removeprefix("#")]
     codes = []
-    for kind in element["type"]:
-        code = kind["code"]
+    for element_type in element["type"]:
+        code = element_type["code"]
         if code.startswith("http://hl7.org/fhirpath/"):
-            named = [x["valueUrl"] for x in kind.get("extension", []) if x["url"] == FHIR_TYPE]
-            code = "id" if element["path"] == "Resource.id" else named[0]
+            type_urls = [
+                extension["valueUrl"]
+                for extension in element_type.get("extension", [])
+                if extension["url"] == FHIR_TYPE
+            ]
+            code = "id" if element["path"] == "Resource.id" else type_urls[0]
         codes.append(element["path"] if code in ("BackboneElement", "Element") else code)
     return codes
 
 
 def derive(folder: Path) -> dict[str, Any]:
-    sets = {r["url"]: r for r in _resources(folder, "valuesets.json") if r["resourceType"] == "ValueSet"}
-    systems = {
-        r["url"]: r
-        for r in _resources(folder, "valuesets.json", "v3-codesystems.json", "v2-tables.json")
-        if r["resourceType"] == "CodeSystem"
+    sets_by_url = {
+        resource["url"]: resource
+        for resource in _resources(folder, "valuesets.json")
+        if resource["resourceType"] == "ValueSet"
+    }
+    systems_by_url = {
+        resource["url"]: resource
+        for resource in _resources(folder, "valuesets.json", "v3-codesystems.json", "v2-tables.json")
+        if resource["resourceType"] == "CodeSystem"
     }
     types: dict[str, Any] = {}
     value_sets: dict[str, Any] = {}
@@ -100,23 +110,28 @@ def derive(folder: Path) -> dict[str, Any]:
             if not owner:
                 base = definition.get("baseDefinition", "").removeprefix(PROFILE) or None
                 kind = "resource" if definition["kind"] == "resource" else "complex"
-                entry = {"base": base, "kind": kind, "abstract": definition["abstract"], "elements": {}}
-                types[element["path"]] = entry
+                type_definition = {
+                    "base": base,
+                    "kind": kind,
+                    "abstract": definition["abstract"],
+                    "elements": {},
+                }
+                types[element["path"]] = type_definition
                 continue
             codes = _type_codes(element)
             if codes == [element["path"]]:
                 base = element["type"][0]["code"]
-                entry = {"base": base, "kind": "backbone", "abstract": False, "elements": {}}
-                types[element["path"]] = entry
+                type_definition = {"base": base, "kind": "backbone", "abstract": False, "elements": {}}
+                types[element["path"]] = type_definition
             if element["base"]["path"] != element["path"]:
                 continue  # An inherited element is listed under the type that defines it.
-            bound = None
+            value_set_name = None
             if element.get("binding", {}).get("strength") == "required":
                 url = element["binding"]["valueSet"].split("|")[0]
-                codes_by_system = _value_set(url, sets, systems)
+                codes_by_system = _value_set(url, sets_by_url, systems_by_url)
                 if codes_by_system is not None:
-                    bound = url.removeprefix(VALUE_SET)
-                    value_sets[bound] = codes_by_system
+                    value_set_name = url.removeprefix(VALUE_SET)
+                    value_sets[value_set_name] = codes_by_system
             targets = sorted(
                 {
                     target.removeprefix(PROFILE)
@@ -126,7 +141,7 @@ def derive(folder: Path) -> dict[str, Any]:
                 }
             )
             maximum = 0 if element["max"] == "*" else int(element["max"])
-            types[owner]["elements"][name] = [codes, element["min"], maximum, bound, targets]
+            types[owner]["elements"][name] = [codes, element["min"], maximum, value_set_name, targets]
     return {"version": VERSION, "types": types, "value_sets": dict(sorted(value_sets.items()))}
 
 
@@ -134,7 +149,8 @@ def main() -> None:
     table = derive(Path(sys.argv[1]))
     for part in ("types", "value_sets"):  # One entry per line keeps diffs readable.
         rows = [
-            f"{json.dumps(k)}:{json.dumps(v, separators=(',', ':'))}" for k, v in sorted(table[part].items())
+            f"{json.dumps(name)}:{json.dumps(definition, separators=(',', ':'))}"
+            for name, definition in sorted(table[part].items())
         ]
         table[part] = ",\n".join(rows)
     sys.stdout.write(

@@ -33,7 +33,7 @@ from consilium.formats.fhir import definitions
 PROJECT = Path(__file__).resolve().parent.parent
 OUTPUT = PROJECT / "src" / "consilium" / "gateway" / "search"
 COMMON = "Resource"
-REFERRED_TO = (
+REFERENCED_TYPES = (
     "Device",
     "Endpoint",
     "HealthcareService",
@@ -71,7 +71,7 @@ A value of another type, such as an age in a date search, does not match.
 """
 
 SWAPPED = "http://hl7.org/fhir/SearchParameter/DocumentReference-relationship"
-"""HL7 gives its two components each other's expression."""
+"""A composite parameter whose two component expressions are swapped in HL7's definition."""
 
 _FORM = re.compile(r"(?P<path>%?\w+(?:\.[a-z]\w*)*)(?:\.ofType\((?P<type>\w+)\))?(?P<rest>(?:\.\w+)*)")
 _AS = re.compile(r" as (\w+)|\.as\((\w+)\)")
@@ -85,7 +85,10 @@ Paths = dict[str, str]
 def main(folder: Path) -> None:
     """Write the three generated search definition files."""
     compartment = _read(folder / "CompartmentDefinition-patient.json")
-    types = {one["code"] for one in compartment["resource"] if one.get("param")} | {"Patient", *REFERRED_TO}
+    types = {resource["code"] for resource in compartment["resource"] if resource.get("param")} | {
+        "Patient",
+        *REFERENCED_TYPES,
+    }
     rows = [
         row
         for row in map(_read, sorted(folder.glob("SearchParameter-*.json")))
@@ -94,9 +97,9 @@ def main(folder: Path) -> None:
     ]
     _write(OUTPUT / "parameters_r4.json", _parameters(types, rows))
     _write(OUTPUT / "summaries_r4.json", {name: _summary(folder, name) for name in types})
-    told = ("base", "code", "component", "expression", "type")
-    words = {row["url"]: {name: row[name] for name in told if name in row} for row in rows}
-    _write(TESTS / "hl7_parameters.json", words)
+    copied_fields = ("base", "code", "component", "expression", "type")
+    hl7_definitions = {row["url"]: {name: row[name] for name in copied_fields if name in row} for row in rows}
+    _write(TESTS / "hl7_parameters.json", hl7_definitions)
 
 
 def _read(path: Path) -> Any:
@@ -110,7 +113,7 @@ def _write(path: Path, value: Any) -> None:
 
 def _summary(folder: Path, name: str) -> list[str]:
     elements = _read(folder / f"StructureDefinition-{name}.json")["snapshot"]["element"]
-    paths = [one["path"].partition(".")[2] for one in elements if one.get("isSummary")]
+    paths = [element["path"].partition(".")[2] for element in elements if element.get("isSummary")]
     return [path for path in paths if path]
 
 
@@ -125,91 +128,99 @@ def _parameters(types: set[str], rows: list[dict[str, Any]]) -> dict[str, Any]:
 
 
 def _parameter(row: dict[str, Any], base: str, by_url: dict[str, Any]) -> dict[str, Any]:
-    parts = [part.strip() for part in row["expression"].split(" | ")]
-    mine = [part for part in parts if re.match(rf"\(*{base}\b", part)]
+    alternatives = [part.strip() for part in row["expression"].split(" | ")]
+    base_expressions = [part for part in alternatives if re.match(rf"\(*{base}\b", part)]
     paths: Paths = {}
     targets = set()
-    for part in mine:
+    for part in base_expressions:
         target = _TARGET.search(part)
         if target:
             targets.add(target["target"])
-        paths |= _compiled(_TARGET.sub("", part), base)
+        paths |= _compile(_TARGET.sub("", part), base)
     if not paths:
         raise ValueError(f"{row['url']} has no expression for {base}")
-    found: dict[str, Any] = {"type": row["type"], "paths": paths}
+    parameter: dict[str, Any] = {"type": row["type"], "paths": paths}
     if targets:
-        found["targets"] = sorted(targets)
+        parameter["targets"] = sorted(targets)
     if row["type"] == "composite":
-        expressions = [one["expression"] for one in row["component"]]
+        expressions = [component["expression"] for component in row["component"]]
         if row["url"] == SWAPPED:
             expressions.reverse()
-        found["components"] = [
-            _searched(
-                {"type": by_url[one["definition"]]["type"], "paths": _component(expression, base, paths)}
+        parameter["components"] = [
+            _comparable_only(
+                {
+                    "type": by_url[component["definition"]]["type"],
+                    "paths": _component(expression, base, paths),
+                }
             )
-            for one, expression in zip(row["component"], expressions, strict=True)
+            for component, expression in zip(row["component"], expressions, strict=True)
         ]
-        return found
-    return _searched(found)
+        return parameter
+    return _comparable_only(parameter)
 
 
-def _searched(parameter: dict[str, Any]) -> dict[str, Any]:
+def _comparable_only(parameter: dict[str, Any]) -> dict[str, Any]:
     """Keep only the paths whose data types the parameter compares."""
-    compared = COMPARED[parameter["type"]]
-    paths = {path: kind for path, kind in parameter["paths"].items() if kind in compared}
+    comparable_types = COMPARED[parameter["type"]]
+    paths = {
+        path: data_type for path, data_type in parameter["paths"].items() if data_type in comparable_types
+    }
     if not paths:
         raise ValueError(f"no path has a comparable type in the search parameter {parameter}")
     return parameter | {"paths": paths}
 
 
-def _component(expression: str, base: str, within: Paths) -> Paths:
-    """The paths of one part of a composite."""
-    found: Paths = {}
+def _component(expression: str, base: str, parent_paths: Paths) -> Paths:
+    """Return the JSON paths of one component of a composite search parameter."""
+    paths: Paths = {}
     for part in expression.split(" | "):
         if part.startswith("%resource."):
-            of_resource = _compiled(part.replace("%resource", base), base)
-            found |= {f"/{path}": data_type for path, data_type in of_resource.items()}
+            resource_paths = _compile(part.replace("%resource", base), base)
+            paths |= {f"/{path}": data_type for path, data_type in resource_paths.items()}
         else:
-            for data_type in within.values():
-                found |= _compiled(f"{data_type.rpartition('.')[2]}.{part}", data_type)
-    return found
+            for data_type in parent_paths.values():
+                paths |= _compile(f"{data_type.rpartition('.')[2]}.{part}", data_type)
+    return paths
 
 
-def _compiled(expression: str, base: str) -> Paths:
+def _compile(expression: str, base: str) -> Paths:
     """Compile a FHIRPath expression into JSON paths, each with its data type. The expression starts at `base`."""
     expression = _AS.sub(r".ofType(\1\2)", expression)
     exists = _EXISTS.fullmatch(expression)
     if exists:
         return {f"{exists['member']}!": "boolean"}
     condition = _CONDITION.search(expression)
-    form = _FORM.fullmatch(re.sub(r"^\((.*\))\)", r"\1", _CONDITION.sub("", expression)))
-    if form is None:
+    match = _FORM.fullmatch(re.sub(r"^\((.*\))\)", r"\1", _CONDITION.sub("", expression)))
+    if match is None:
         raise ValueError(f"unsupported FHIRPath expression: {expression}")
-    _, *members = form["path"].split(".")
-    ways = {"": base}
+    _, *members = match["path"].split(".")
+    paths = {"": base}
     for position, member in enumerate(members):
-        chosen = form["type"] if position == len(members) - 1 else None
-        ways = _step(ways, member, chosen)
-    for member in form["rest"].split(".")[1:]:
-        ways = _step(ways, member, None)
+        chosen_type = match["type"] if position == len(members) - 1 else None
+        paths = _step(paths, member, chosen_type)
+    for member in match["rest"].split(".")[1:]:
+        paths = _step(paths, member, None)
     if condition:
-        return {f"{path}[{condition['member']}={condition['value']}]": kind for path, kind in ways.items()}
-    return ways
+        return {
+            f"{path}[{condition['member']}={condition['value']}]": data_type
+            for path, data_type in paths.items()
+        }
+    return paths
 
 
-def _step(ways: Paths, member: str, chosen: str | None) -> Paths:
+def _step(paths: Paths, member: str, chosen_type: str | None) -> Paths:
     """Extend the paths by one member. A choice element yields each of its types, or only the chosen one."""
-    further: Paths = {}
-    for path, data_type in ways.items():
+    extended_paths: Paths = {}
+    for path, data_type in paths.items():
         members = definitions.types()[data_type].members
         for name, element in members.items():
             if element.name in (member, f"{member}[x]") and (
-                chosen is None or element.type.lower() == chosen.lower()
+                chosen_type is None or element.type.lower() == chosen_type.lower()
             ):
-                further[f"{path}.{name}".removeprefix(".")] = element.type
-    if not further:
-        raise ValueError(f"no element {member} exists in the FHIR types {sorted(set(ways.values()))}")
-    return further
+                extended_paths[f"{path}.{name}".removeprefix(".")] = element.type
+    if not extended_paths:
+        raise ValueError(f"no element {member} exists in the FHIR types {sorted(set(paths.values()))}")
+    return extended_paths
 
 
 if __name__ == "__main__":

@@ -2,10 +2,10 @@
 """Measure the accuracy of sensitivity classification, and print the table of docs/concepts/classification.md.
 
     scripts/measure_classes.py          the table
-    scripts/measure_classes.py --missed what it counts as missed, one a line
+    scripts/measure_classes.py --missed the misclassified entries, one per line
     scripts/measure_classes.py DIR...   how the FHIR bundles of these folders are divided into classes
 
-Over the real classifier, each entry as a record of its own. The lists lie in `tests/data` and are model-labelled:
+It runs the real classifier on each entry as a separate record. The lists are in `tests/data` and are model-labelled:
 
 - codes of public lists that must have their class, once by the code alone and once with the name that the list gives it
   (the names are read from `sensitivity/codes.tsv` below CONSILIUM_TEST_DATA, and left out where that is absent);
@@ -99,23 +99,23 @@ def read_list(path: Path) -> Iterator[Row]:
 
 def listed_codes(codes_file: Path | None) -> Shares:
     """Measure recall by topic on the listed codes, with their display names if `codes_file` is given."""
-    names = {}
+    display_names = {}
     if codes_file is not None:
         for row in read_list(codes_file):
-            names[row["expected_class"], row["system"], row["code"]] = row["display"]
+            display_names[row["expected_class"], row["system"], row["code"]] = row["display"]
     rows = [row for row in read_list(LISTS / "sensitivity_marks.tsv") if row["mark"] == "must"]
     resources = []
     for row in rows:
-        name = names.get((row["expected_class"], row["system"], row["code"]), "")
+        name = display_names.get((row["expected_class"], row["system"], row["code"]), "")
         resource_type = _RESOURCE_OF.get(row["system"], "Condition")
         resources.append(_resource(resource_type, name, row["system"], row["code"]))
-    return _caught(rows, resources, lambda row: f"{row['system']}|{row['code']}")
+    return _recall_by_topic(rows, resources, lambda row: f"{row['system']}|{row['code']}")
 
 
 def unseen_names(part: str) -> Shares:
     """Measure recall by topic on sensitive entries whose codes are in no table."""
     rows = [row for row in read_list(LISTS / "unseen_entries.tsv") if row["part"] == part]
-    return _caught(rows, [_entry(row) for row in rows], lambda row: row["text"])
+    return _recall_by_topic(rows, [_entry(row) for row in rows], lambda row: row["text"])
 
 
 def ordinary_entries(part: str) -> Share:
@@ -134,16 +134,22 @@ def codes_file() -> Path | None:
     return path if path.is_file() else None
 
 
-def _caught(rows: list[Row], resources: list[dict[str, Any]], name: Any) -> Shares:
-    shares: dict[str, Share] = defaultdict(Share)
-    for row, names in zip(rows, _classes(resources), strict=True):
-        kind = row["kind"]
-        shares[kind].add(CLASS_OF.get(kind, kind) in names, f"{kind}: {name(row)} ({', '.join(names)})")
-    return shares
+def _recall_by_topic(rows: list[Row], resources: list[dict[str, Any]], describe_row: Any) -> Shares:
+    shares_by_topic: dict[str, Share] = defaultdict(Share)
+    for row, class_names in zip(rows, _classes(resources), strict=True):
+        topic = row["kind"]
+        shares_by_topic[topic].add(
+            CLASS_OF.get(topic, topic) in class_names,
+            f"{topic}: {describe_row(row)} ({', '.join(class_names)})",
+        )
+    return shares_by_topic
 
 
 def _classes(resources: Iterable[dict[str, Any]]) -> list[tuple[str, ...]]:
-    return [one.names for one in classify([SourcedResource(None, resource) for resource in resources])]
+    return [
+        classification.names
+        for classification in classify([SourcedResource(None, resource) for resource in resources])
+    ]
 
 
 def _entry(row: Row) -> dict[str, Any]:
@@ -163,43 +169,45 @@ def _resource(resource_type: str, name: str, system: str, code: str) -> dict[str
 
 def table() -> str:
     """Generate the accuracy table of docs/concepts/classification.md."""
-    alone, named = listed_codes(None), listed_codes(codes_file())
+    by_code_only, with_names = listed_codes(None), listed_codes(codes_file())
     unseen = {part: unseen_names(part) for part in PARTS}
     lines = [
         "| | codes of the lists, alone | with their names | unseen codes, by name | of these held back |",
         "| --- | --- | --- | --- | --- |",
     ]
-    for kind in KINDS:
-        held, tuned = (unseen[part].get(kind, Share()) for part in ("held", "tuned"))
-        both = Share(held.hits + tuned.hits, held.others + tuned.others)
+    for topic in KINDS:
+        held_out, tuning = (unseen[part].get(topic, Share()) for part in ("held", "tuned"))
+        combined = Share(held_out.hits + tuning.hits, held_out.others + tuning.others)
         lines.append(
-            f"| {kind} | {alone.get(kind, Share())} | {named.get(kind, Share())} | {both} | {held} |"
+            f"| {topic} | {by_code_only.get(topic, Share())} | {with_names.get(topic, Share())} | {combined} | {held_out} |"
         )
-    tuned, held = (ordinary_entries(part) for part in PARTS)
+    tuning, held_out = (ordinary_entries(part) for part in PARTS)
     lines += ["", "| ordinary entries that stay general | |", "| --- | --- |"]
-    lines += [f"| used for tuning | {tuned} |", f"| held back | {held} |"]
+    lines += [f"| used for tuning | {tuning} |", f"| held back | {held_out} |"]
     return "\n".join(lines)
 
 
 def divided(folder: Path) -> str:
     """Return a table row with the number of records in each category for a folder's bundles."""
-    counted: Counter[str] = Counter()
-    records, allergies = 0, Share()
+    records_by_class: Counter[str] = Counter()
+    record_count, allergies = 0, Share()
     for path in sorted(folder.glob("*.json")):
         try:
             entries = json.loads(path.read_bytes()).get("entry", [])
         except ValueError:  # The file is a test case for invalid input.
             continue
-        sourced = [
-            SourcedResource(one.get("fullUrl"), one["resource"]) for one in entries if "resource" in one
+        resources = [
+            SourcedResource(bundle_entry.get("fullUrl"), bundle_entry["resource"])
+            for bundle_entry in entries
+            if "resource" in bundle_entry
         ]
-        records += len(sourced)
-        for one, found in zip(sourced, classify(sourced), strict=True):
-            counted.update(found.names)
-            if one.resource.get("resourceType") == "AllergyIntolerance":
-                allergies.add(found.names == ("general",), path.name)
-    classes = ", ".join(f"{name} {count}" for name, count in counted.most_common())
-    return f"| {folder.name} | {records} | {classes} | {allergies} |"
+        record_count += len(resources)
+        for sourced_resource, classification in zip(resources, classify(resources), strict=True):
+            records_by_class.update(classification.names)
+            if sourced_resource.resource.get("resourceType") == "AllergyIntolerance":
+                allergies.add(classification.names == ("general",), path.name)
+    classes = ", ".join(f"{name} {count}" for name, count in records_by_class.most_common())
+    return f"| {folder.name} | {record_count} | {classes} | {allergies} |"
 
 
 def missed() -> Iterator[str]:
@@ -211,7 +219,7 @@ def missed() -> Iterator[str]:
 
 
 if __name__ == "__main__":
-    folders = [Path(one) for one in sys.argv[1:] if one != "--missed"]
+    folders = [Path(argument) for argument in sys.argv[1:] if argument != "--missed"]
     if folders:
         print(
             "| bundles of | records | classes | allergies in the general class |\n| --- | --- | --- | --- |"

@@ -20,10 +20,12 @@ from pathlib import Path
 from typing import IO, Final
 
 RING_BYTES_MAX: Final = 4 * 1024**3
-"""Six times the buckets of ten million keys: one in 400 is overwritten before it changes again."""
+"""This is six times the size of the buckets of ten million keys. One bucket in 400 is overwritten before it changes
+again.
+"""
 FREE_PARTS: Final = 10
 """The file uses at most 1/FREE_PARTS of the disk's available space."""
-PLACES: Final = 4_194_301
+INDEX_ENTRIES: Final = 4_194_301
 """The number of 8-byte index entries. It is prime, so that positions differing in any nibble spread evenly."""
 LENGTH_BITS: Final = 11
 """The number of low bits of an index entry that hold the length. The rest hold the offset."""
@@ -42,27 +44,29 @@ class BucketRing:
         self._index = array("Q")
         self._end = self._size = 0
 
-    def get(self, place: bytes) -> bytes | None:
+    def get(self, position: bytes) -> bytes | None:
         """Return the cached bucket for a trie position, or None. The caller must verify its hash."""
-        if self._file is None or not (entry := self._index[int.from_bytes(place) % PLACES]):
+        if self._file is None or not (index_entry := self._index[int.from_bytes(position) % INDEX_ENTRIES]):
             return None
         try:
-            return os.pread(self._file.fileno(), entry & (1 << LENGTH_BITS) - 1, entry >> LENGTH_BITS)
+            return os.pread(
+                self._file.fileno(), index_entry & (1 << LENGTH_BITS) - 1, index_entry >> LENGTH_BITS
+            )
         except OSError:
             return None
 
     def put_all(self, buckets: Mapping[bytes, bytes]) -> None:
         """Cache buckets by trie position, overwriting the oldest entries."""
         try:
-            at = self._append(b"".join(buckets.values()))
+            offset = self._append(b"".join(buckets.values()))
         except OSError:
             self.close()
             return
-        if at is not None:
+        if offset is not None:
             index = self._index
-            for place, bucket in buckets.items():
-                index[int.from_bytes(place) % PLACES] = at << LENGTH_BITS | len(bucket)
-                at += len(bucket)
+            for position, bucket in buckets.items():
+                index[int.from_bytes(position) % INDEX_ENTRIES] = offset << LENGTH_BITS | len(bucket)
+                offset += len(bucket)
 
     def close(self) -> None:
         """Release the file. The next write starts a new one."""
@@ -70,21 +74,21 @@ class BucketRing:
             self._file.close()
         self._file, self._index, self._end, self._size = None, array("Q"), 0, 0
 
-    def _append(self, joined: bytes) -> int | None:
+    def _append(self, bucket_bytes: bytes) -> int | None:
         """Append bytes and return their offset, or None if they do not fit."""
-        free = shutil.disk_usage(self._folder).free
-        if free < self._size:  # The disk is filling up, and the stores have priority.
+        free_bytes = shutil.disk_usage(self._folder).free
+        if free_bytes < self._size:  # The disk is filling up, and the stores have priority.
             self.close()
-        limit = min(self._bytes_max, (free + self._size) // FREE_PARTS)
-        if len(joined) > limit:
+        limit_bytes = min(self._bytes_max, (free_bytes + self._size) // FREE_PARTS)
+        if len(bucket_bytes) > limit_bytes:
             return None
         if self._file is None:
             self._file = tempfile.TemporaryFile(buffering=0, dir=self._folder)  # noqa: SIM115 - until `close`
-            self._index = array("Q", [0]) * PLACES
+            self._index = array("Q", [0]) * INDEX_ENTRIES
             if hasattr(os, "posix_fadvise"):  # Disable read-ahead, which would waste I/O on kilobyte reads.
                 os.posix_fadvise(self._file.fileno(), 0, 0, os.POSIX_FADV_RANDOM)
-        at = self._end if self._end + len(joined) <= limit else 0
-        os.pwrite(self._file.fileno(), joined, at)
-        self._end = at + len(joined)
+        offset = self._end if self._end + len(bucket_bytes) <= limit_bytes else 0
+        os.pwrite(self._file.fileno(), bucket_bytes, offset)
+        self._end = offset + len(bucket_bytes)
         self._size = max(self._size, self._end)
-        return at
+        return offset

@@ -39,11 +39,11 @@ class GenerationCache:
 
     def put(self, key: bytes, value: bytes | None) -> None:
         """Cache a value, replacing any earlier one."""
-        replaced = self.young.get(key, key)
-        if replaced is key:
+        old_value = self.young.get(key, key)
+        if old_value is key:
             self._young_bytes += len(key) + ENTRY_OVERHEAD_BYTES
-        elif replaced is not None:
-            self._young_bytes -= len(replaced)
+        elif old_value is not None:
+            self._young_bytes -= len(old_value)
         self.young[key] = value
         if value is not None:
             self._young_bytes += len(value)
@@ -52,12 +52,16 @@ class GenerationCache:
 
     def put_all(self, keys: Sequence[bytes], values: Sequence[bytes | None]) -> None:
         """Cache a block's values, whose keys must be distinct. The size limit may be exceeded by one block."""
-        young = self.young
-        before = len(young)
-        sizes = sum(map(len, filter(None, values))) - sum(map(len, filter(None, map(young.get, keys))))
-        young.update(zip(keys, values, strict=True))
-        added = len(young) - before
-        self._young_bytes += sizes + added * (ENTRY_OVERHEAD_BYTES + (len(keys[0]) if added else 0))
+        young_generation = self.young
+        old_count = len(young_generation)
+        growth_bytes = sum(map(len, filter(None, values))) - sum(
+            map(len, filter(None, map(young_generation.get, keys)))
+        )
+        young_generation.update(zip(keys, values, strict=True))
+        added_count = len(young_generation) - old_count
+        self._young_bytes += growth_bytes + added_count * (
+            ENTRY_OVERHEAD_BYTES + (len(keys[0]) if added_count else 0)
+        )
         if self._young_bytes > self._half_bytes:
             self._old, self.young, self._young_bytes = self.young, {}, 0
 

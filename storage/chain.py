@@ -34,7 +34,7 @@ from consilium.storage.events import (
     read_events_of,
     read_events_of_kinds,
 )
-from consilium.storage.height import TIP_BYTES_MAX, SeenAt, Tip, height_writes, place_in, seen_in
+from consilium.storage.height import TIP_BYTES_MAX, SeenAt, Tip, decode_position, height_writes, seen_in
 from consilium.storage.kv import KeyValue, Write, get_without_compaction
 from consilium.storage.recent_events import RecentEvents
 from consilium.storage.snapshot import StateSnapshot
@@ -68,7 +68,7 @@ class ChainStore:
         """
         self._store = store
         self.chain_id = chain_id
-        self._applying = threading.Lock()
+        self._write_lock = threading.Lock()
         self._recent_events = RecentEvents()
         self._validators: ValidatorSet | None = None
         """A cache of the last requested validator set, which rarely changes."""
@@ -81,14 +81,14 @@ class ChainStore:
                 value_cache_bytes=value_cache_bytes,
                 ring=ring,
             )
-            self._tip = self._checked_tip()
-        except InvariantBroken as broken:
-            raise faults.damage(broken) from broken
+            self._tip = self._load_tip()
+        except InvariantBroken as error:
+            raise faults.damage(error) from error
         except Refused as refusal:
             if refusal.code.startswith("chain."):  # a row of the tip is missing
                 raise Refused("store.corrupt", str(refusal)) from None
             raise
-        self._lowest = pruning.lowest_kept(store)
+        self._lowest_unpruned = pruning.lowest_kept(store)
         self._base = pruning.base_of(store)
 
     # ---- writing
@@ -98,7 +98,7 @@ class ChainStore:
 
         The caller passes the update to `commit` or discards it.
         """
-        with self._applying:
+        with self._write_lock:
             return self._state.prepare(outcome.changes)
 
     def commit(
@@ -121,7 +121,7 @@ class ChainStore:
             update = self.prepare(outcome)
         writes, tip = height_writes(block, batches, outcome, update.root_hash, self._tip.history)
         writes.append((schema.at_height(schema.CERTIFICATE, block.height), codec.encode(certificate)))
-        with self._applying:
+        with self._write_lock:
             writes += self._state.writes(block.height, outcome.changes, update)
             self._store.write(writes, sync=sync)
             self._state.committed(outcome.changes, update)
@@ -136,9 +136,9 @@ class ChainStore:
 
     def warm(self) -> None:
         """Scan a little more of the state, as each commit does. A concurrent `commit` waits a few milliseconds."""
-        with self._applying:
+        with self._write_lock:
             if not self._state.is_warm:
-                self._state.learn()
+                self._state.preload()
 
     def prune(self, keep_blocks: int, heights_max: int = pruning.PRUNE_HEIGHTS_MAX) -> int:
         """Prune the payload of heights more than `keep_blocks` below the tip and outside the replay window.
@@ -146,10 +146,10 @@ class ChainStore:
         Return the number of heights pruned, at most `heights_max`, or 0 if none is due. It may run concurrently
         with `commit`, but not with itself. See `storage.pruning`.
         """
-        tip, first = self._tip, self._lowest
+        tip, first_height = self._tip, self._lowest_unpruned
         writes: list[Write] = []
-        height = first
-        while height <= min(tip.height - keep_blocks, first + heights_max - 1):
+        height = first_height
+        while height <= min(tip.height - keep_blocks, first_height + heights_max - 1):
             block = self.block(height)
             if block.header.time_ms + VALIDITY_MAX_MS >= tip.time_ms:
                 break
@@ -157,16 +157,16 @@ class ChainStore:
             height += 1
         if writes:
             # Raise the limit first, so that no reader sees a partly pruned height.
-            self._lowest = height
+            self._lowest_unpruned = height
             self._store.write([*writes, *pruning.lowest_writes(height)], sync=False)
-        return height - first
+        return height - first_height
 
     # ---- reading the chain
 
     @property
     def lowest_whole(self) -> int:
         """The lowest height above genesis whose batches and receipts have not been pruned."""
-        return self._lowest
+        return self._lowest_unpruned
 
     @property
     def base(self) -> int:
@@ -183,8 +183,8 @@ class ChainStore:
 
     def block(self, height: int) -> Block:
         """Return the block at a height. Raises Refused `chain.unknown_height` if it is outside the chain."""
-        raw = self._at(schema.BLOCK, height)
-        return _stored(raw, Block, BLOCK_BYTES_MAX)
+        raw = self._read_row(schema.BLOCK, height)
+        return _decode_stored(raw, Block, BLOCK_BYTES_MAX)
 
     def header(self, height: int) -> Header:
         """Return the header at a height. Raises Refused `chain.unknown_height` if it is outside the chain."""
@@ -197,31 +197,33 @@ class ChainStore:
         """
         if height == 0:
             return None
-        return _stored(self._at(schema.CERTIFICATE, height), CommitCertificate, CERTIFICATE_BYTES_MAX)
+        return _decode_stored(
+            self._read_row(schema.CERTIFICATE, height), CommitCertificate, CERTIFICATE_BYTES_MAX
+        )
 
     def batches(self, height: int) -> list[bytes]:
         """Return a block's encoded, signed batches in block order.
 
         Raises Refused `chain.unknown_height`, `chain.height_pruned`.
         """
-        self._at(schema.BLOCK, height)
+        self._read_row(schema.BLOCK, height)
         prefix = schema.at_height(schema.BATCH, height)
-        found = [raw for _, raw in self._store.iterate(prefix)]
-        if 0 < height < self._lowest:
-            raise self._pruned(height)
-        return found
+        raw_batches = [raw for _, raw in self._store.iterate(prefix)]
+        if 0 < height < self._lowest_unpruned:
+            raise self._pruned_error(height)
+        return raw_batches
 
     def batch(self, digest: bytes) -> bytes | None:
         """Return the committed batch with this digest, or None if it is unknown or pruned."""
-        place = self._store.get(schema.BATCH_PLACE + digest)
-        return None if place is None else self._store.get(schema.BATCH + place)
+        batch_position = self._store.get(schema.BATCH_PLACE + digest)
+        return None if batch_position is None else self._store.get(schema.BATCH + batch_position)
 
     def leaves(self, height: int) -> list[bytes]:
         """Return the encoded receipt leaves that a block's execution produced.
 
         Raises Refused `chain.unknown_height`, `chain.height_pruned`.
         """
-        leaves: list[bytes] = _leaves_decoder.decode(self._at(schema.LEAVES, height))
+        leaves: list[bytes] = _leaves_decoder.decode(self._read_row(schema.LEAVES, height))
         return leaves
 
     def transactions(self, height: int) -> SeenAt:
@@ -229,7 +231,7 @@ class ChainStore:
 
         Raises Refused `chain.unknown_height`, `chain.height_pruned`.
         """
-        return seen_in(schema.at_height(schema.SEEN, height), self._at(schema.SEEN, height))
+        return seen_in(schema.at_height(schema.SEEN, height), self._read_row(schema.SEEN, height))
 
     def height_of(self, block_hash: bytes) -> int | None:
         """Return the height of the committed block with this hash, or None."""
@@ -241,26 +243,26 @@ class ChainStore:
         before `base`.
         """
         raw = get_without_compaction(self._store, schema.TRANSACTION + transaction)
-        return None if raw is None else place_in(raw)
+        return None if raw is None else decode_position(raw)
 
     def seen_since(self, time_ms: int) -> Iterator[SeenAt]:
         """Yield transaction ids from blocks after `time_ms`, newest first, to rebuild the replay window at startup."""
         for key, row in self._store.iterate(schema.SEEN, reverse=True):
-            seen = seen_in(key, row)
-            if seen.time_ms <= time_ms:
+            block_transactions = seen_in(key, row)
+            if block_transactions.time_ms <= time_ms:
                 return
-            yield seen
+            yield block_transactions
 
     def validators(self, validators_hash: bytes) -> ValidatorSet:
         """Return the validator set with this hash. Raises InvariantBroken if the store does not have it."""
-        known = self._validators
-        if known is not None and known.hash == validators_hash:
-            return known
+        cached_set = self._validators
+        if cached_set is not None and cached_set.hash == validators_hash:
+            return cached_set
         raw = self._store.get(schema.VALIDATORS + validators_hash)
         if raw is None:
             raise InvariantBroken(f"the validator set {validators_hash.hex()[:16]} is not in the store")
-        known = self._validators = ValidatorSet(_validators_decoder.decode(raw))
-        return known
+        cached_set = self._validators = ValidatorSet(_validators_decoder.decode(raw))
+        return cached_set
 
     def set_changes(self, after: int, before: int) -> list[int]:
         """Return the heights strictly between the bounds at which the validator set changes, in ascending order."""
@@ -344,9 +346,9 @@ class ChainStore:
         Raises like `events`.
         """
         self._check_after_base(after)
-        tip = self._tip.height
-        recent = self._recent_events.of_kinds(after, limit, kinds, tip)
-        return recent or read_events_of_kinds(self._store, after, limit, kinds, tip)
+        tip_height = self._tip.height
+        cached_page = self._recent_events.of_kinds(after, limit, kinds, tip_height)
+        return cached_page or read_events_of_kinds(self._store, after, limit, kinds, tip_height)
 
     def events_of(self, subject: bytes, after: Place, limit: int) -> list[tuple[Place, Event]]:
         """Like `events`, but only for one 16-byte subject id."""
@@ -359,24 +361,29 @@ class ChainStore:
 
     # --- internals ----------------------------------------------------------------------------------------------------
 
-    def _up_to_tip(self, found: list[tuple[Place, Event]]) -> list[tuple[Place, Event]]:
-        """Drop the events of a block that another thread is committing.
+    def _up_to_tip(self, positioned_events: list[tuple[Place, Event]]) -> list[tuple[Place, Event]]:
+        """Drop the events of a block that another thread is still committing.
 
-        They are on disk a moment before `state` includes the block, so a follower could not look up what they name.
+        They reach the disk just before `state` includes the block, so a reader could not yet look up the state entries
+        that they refer to.
         """
-        height = self._tip.height
-        return [one for one in found if one[0].height <= height]
+        tip_height = self._tip.height
+        return [
+            positioned_event
+            for positioned_event in positioned_events
+            if positioned_event[0].height <= tip_height
+        ]
 
-    def _at(self, kind: bytes, height: int) -> bytes:
-        """Return the row that is stored for a height under the key prefix `kind`, such as the block.
+    def _read_row(self, key_prefix: bytes, height: int) -> bytes:
+        """Return the row that is stored for a height under the key prefix `key_prefix`, such as the block.
 
         Raises Refused if the height is pruned or outside the chain, and InvariantBroken if the row should exist
         but is missing.
         """
-        raw = self._store.get(schema.at_height(kind, height)) if height >= 0 else None
+        raw = self._store.get(schema.at_height(key_prefix, height)) if height >= 0 else None
         if raw is None:
-            if 0 < height < self._lowest and kind != schema.BLOCK:
-                raise self._pruned(height)
+            if 0 < height < self._lowest_unpruned and key_prefix != schema.BLOCK:
+                raise self._pruned_error(height)
             if 0 <= height <= self._tip.height:
                 raise InvariantBroken(f"a part of height {height} is not in the store")
             raise Refused("chain.unknown_height", f"height {height}; the tip is {self._tip.height}")
@@ -390,8 +397,10 @@ class ChainStore:
         """Take a snapshot of the state at the tip. Call this between commits, and close the result."""
         return self._state.snapshot(self._tip.height)
 
-    def _pruned(self, height: int) -> Refused:
-        return Refused("chain.height_pruned", f"height {height}; blocks are kept from {self._lowest} on")
+    def _pruned_error(self, height: int) -> Refused:
+        return Refused(
+            "chain.height_pruned", f"height {height}; blocks are kept from {self._lowest_unpruned} on"
+        )
 
     def _history_node(self, position: NodePosition) -> bytes:
         raw = self._store.get(schema.history_key(position))
@@ -413,35 +422,35 @@ class ChainStore:
             raise InvariantBroken(f"the certificate given for block {header.height} is for another block")
         if outcome.height != header.height or len(batches) != len(block.batches):
             raise InvariantBroken(
-                f"the outcome or the batches given for block {header.height} are not its own"
+                f"the outcome or the batches given for block {header.height} belong to another block"
             )
-        own = (tip.state_root, tip.receipts_root, tip.history.root(), tip.next_validators_hash)
-        certified = (
+        local_roots = (tip.state_root, tip.receipts_root, tip.history.root(), tip.next_validators_hash)
+        certified_roots = (
             header.state_root,
             header.receipts_root,
             header.history_root,
             header.next_validators_hash,
         )
-        for name, mine, theirs in zip(
-            ("state", "receipts", "history", "validators"), own, certified, strict=True
+        for root_name, local_root, certified_root in zip(
+            ("state", "receipts", "history", "validators"), local_roots, certified_roots, strict=True
         ):
-            if mine != theirs:
+            if local_root != certified_root:
                 raise Contradicted(
-                    f"the certified header {header.height} has the {name} root {theirs.hex()}, and this node has "
-                    f"{mine.hex()} after height {tip.height}: its state is not the network's"
+                    f"the certified header {header.height} has the {root_name} root {certified_root.hex()}, and this node has "
+                    f"{local_root.hex()} after height {tip.height}: its state is not the network's"
                 )
 
-    def _checked_tip(self) -> Tip:
+    def _load_tip(self) -> Tip:
         raw = self._store.get(schema.TIP)
         if raw is None:
             raise InvariantBroken("the store has no tip")
-        tip = _stored(raw, Tip, TIP_BYTES_MAX)
+        tip = _decode_stored(raw, Tip, TIP_BYTES_MAX)
         raw_block = self._store.get(schema.at_height(schema.BLOCK, tip.height))
         if raw_block is None:
             raise InvariantBroken(f"the store has no block at its tip {tip.height}")
-        header = _stored(raw_block, Block, BLOCK_BYTES_MAX).header
+        header = _decode_stored(raw_block, Block, BLOCK_BYTES_MAX).header
         if header.chain_id != self.chain_id:
-            raise Refused("store.wrong_chain", f"the store is of chain {header.chain_id.hex()[:16]}")
+            raise Refused("store.wrong_chain", f"the store belongs to chain {header.chain_id.hex()[:16]}")
         if (
             header.hash != tip.block_hash
             or tip.history.count != tip.height + 1
@@ -473,9 +482,9 @@ def create_chain(store: KeyValue, block: Block, outcome: Outcome, validators: Va
     return tip
 
 
-def _stored(raw: bytes, kind: type[_T], bytes_max: int) -> _T:
+def _decode_stored(raw: bytes, value_type: type[_T], bytes_max: int) -> _T:
     """Decode a value from the store. Raises InvariantBroken if it is corrupt."""
     try:
-        return codec.decode(raw, kind, bytes_max)
+        return codec.decode(raw, value_type, bytes_max)
     except Refused as refusal:
-        raise InvariantBroken(f"a stored {kind.__name__} is damaged: {refusal}") from refusal
+        raise InvariantBroken(f"a stored {value_type.__name__} is damaged: {refusal}") from refusal

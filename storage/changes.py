@@ -28,11 +28,11 @@ def sort_changes(changes: Sequence[Change]) -> SortedChanges:
     if compiled.loops is not None:
         with suppress(compiled.loops.Irregular):
             return SortedChanges(*compiled.loops.sort_changes(changes))
-    by_path = dict(zip(KEY_TAG.digests([key for key, _ in changes]), changes, strict=True))
-    if len(by_path) != len(changes):
+    changes_by_path = dict(zip(KEY_TAG.digests([key for key, _ in changes]), changes, strict=True))
+    if len(changes_by_path) != len(changes):
         raise ValueError("a key is changed twice in one block")
-    paths = sorted(by_path)
-    keys, values = [by_path[path][0] for path in paths], [by_path[path][1] for path in paths]
+    paths = sorted(changes_by_path)
+    keys, values = [changes_by_path[path][0] for path in paths], [changes_by_path[path][1] for path in paths]
     writes: list[Write] = [
         (schema.STATE + path, None if value is None else schema.state_row(key, value))
         for path, key, value in zip(paths, keys, values, strict=True)

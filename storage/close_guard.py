@@ -12,11 +12,11 @@ import threading
 class CloseGuard:
     """A context manager to enter for each call. Once `closed` is set, entering fails."""
 
-    __slots__ = ("_inside", "_left", "closed")
+    __slots__ = ("_active_calls", "_call_ended", "closed")
 
     def __init__(self) -> None:
-        self._left = threading.Condition(threading.Lock())
-        self._inside: list[None] = []
+        self._call_ended = threading.Condition(threading.Lock())
+        self._active_calls: list[None] = []
         """One entry per active call.
 
         List operations are atomic, and a lock would cost more than reading a row. A caller registers before
@@ -26,23 +26,23 @@ class CloseGuard:
 
     def __enter__(self) -> None:
         """Enter the guard. Raises GuardClosed if it is closed."""
-        self._inside.append(None)
+        self._active_calls.append(None)
         if self.closed:
             self.__exit__()
             raise GuardClosed
 
     def __exit__(self, *exception: object) -> None:
-        self._inside.pop()
+        self._active_calls.pop()
         if self.closed:
-            with self._left:
-                self._left.notify_all()
+            with self._call_ended:
+                self._call_ended.notify_all()
 
     def close(self) -> None:
         """Reject new calls and wait for active ones. Calling this from inside the guard deadlocks."""
-        with self._left:
+        with self._call_ended:
             self.closed = True
-            while self._inside:
-                self._left.wait()
+            while self._active_calls:
+                self._call_ended.wait()
 
 
 class GuardClosed(Exception):

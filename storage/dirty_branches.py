@@ -38,38 +38,44 @@ class DirtyBranches:
     Only one thread may commit, but any thread may call `copy`.
     """
 
-    def __init__(self, heights: int, found: DirtySnapshot) -> None:
-        """No branch stays dirty for more than `heights` heights."""
-        self._stride = max(1, heights // TURNS)
-        self._groups: list[dict[bytes, bytes | None]] = [{} for _ in range(heights // self._stride)]
+    def __init__(self, dirty_heights_max: int, recovered_branches: DirtySnapshot) -> None:
+        """Create a buffer in which no branch stays dirty for more than `dirty_heights_max` heights."""
+        self._stride = max(1, dirty_heights_max // TURNS)
+        self._groups: list[dict[bytes, bytes | None]] = [{} for _ in range(dirty_heights_max // self._stride)]
         self._lock = threading.Lock()
-        self.height = found.height
-        self._deepest = 0
-        self._add(found.branches)
+        self.height = recovered_branches.height
+        self._max_depth = 0
+        self._add(recovered_branches.branches)
 
-    def get(self, place: bytes, missing: bytes) -> bytes | None:
+    def get(self, position: bytes, missing: bytes) -> bytes | None:
         """Return the unwritten branch at a trie position, or the sentinel `missing` if there is none."""
-        return self._groups[self._turn_of(place)].get(place, missing)
+        return self._groups[self._group_of(position)].get(position, missing)
 
-    def due(self, height: int, changed: Branches) -> Branches:
+    def due(self, height: int, changed_branches: Branches) -> Branches:
         """Return the trie branches to flush to disk at this height.
 
-        `changed` holds the branches that its block changed.
+        `changed_branches` holds the branches that its block changed.
         """
-        due: dict[bytes, bytes | None] = {}
-        if turns := self._turns_at(height, changed):
-            for turn in turns:
-                due.update(self._groups[turn])
-            due.update({place: node for place, node in changed.items() if self._turn_of(place) in turns})
-        return due
+        due_branches: dict[bytes, bytes | None] = {}
+        if due_groups := self._groups_due_at(height, changed_branches):
+            for group_index in due_groups:
+                due_branches.update(self._groups[group_index])
+            due_branches.update(
+                {
+                    position: node
+                    for position, node in changed_branches.items()
+                    if self._group_of(position) in due_groups
+                }
+            )
+        return due_branches
 
-    def committed(self, height: int, changed: Branches) -> None:
+    def committed(self, height: int, changed_branches: Branches) -> None:
         """Record a height's changes, and clear the branches that it wrote."""
-        turns = self._turns_at(height, changed)
+        due_groups = self._groups_due_at(height, changed_branches)
         with self._lock:
-            self._add(changed)
-            for turn in turns:
-                self._groups[turn] = {}
+            self._add(changed_branches)
+            for group_index in due_groups:
+                self._groups[group_index] = {}
             self.height = height
 
     def copy(self, path: bytes | None = None) -> DirtySnapshot:
@@ -80,27 +86,27 @@ class DirtyBranches:
                 for group in self._groups:
                     branches.update(group)
             else:
-                for depth in range(min(self._deepest + 1, DEPTH_MAX)):
-                    place = trie_nodes.node_key(depth, path)
-                    if place in (group := self._groups[self._turn_of(place)]):
-                        branches[place] = group[place]
+                for depth in range(min(self._max_depth + 1, DEPTH_MAX)):
+                    position = trie_nodes.node_key(depth, path)
+                    if position in (group := self._groups[self._group_of(position)]):
+                        branches[position] = group[position]
             return DirtySnapshot(self.height, branches)
 
     def _add(self, branches: Branches) -> None:
-        groups, turns = self._groups, len(self._groups)
+        groups, group_count = self._groups, len(self._groups)
         for (
-            place,
+            position,
             node,
-        ) in branches.items():  # This loop inlines `_turn_of`, because it runs for every branch.
-            groups[place[len(place) >> 1] % turns][place] = node
+        ) in branches.items():  # This loop inlines `_group_of`, because it runs for every branch.
+            groups[position[len(position) >> 1] % group_count][position] = node
         if branches:
-            self._deepest = max(self._deepest, max(branches)[0])
+            self._max_depth = max(self._max_depth, max(branches)[0])
 
-    def _turn_of(self, place: bytes) -> int:
-        return place[len(place) >> 1] % len(self._groups)
+    def _group_of(self, position: bytes) -> int:
+        return position[len(position) >> 1] % len(self._groups)
 
-    def _turns_at(self, height: int, changed: Branches) -> range:
-        if height == 0 or sum(map(len, self._groups)) + len(changed) > WAITING_BRANCHES_MAX:
+    def _groups_due_at(self, height: int, changed_branches: Branches) -> range:
+        if height == 0 or sum(map(len, self._groups)) + len(changed_branches) > WAITING_BRANCHES_MAX:
             return range(len(self._groups))
-        turn = height // self._stride % len(self._groups)
-        return range(0) if height % self._stride else range(turn, turn + 1)
+        group_index = height // self._stride % len(self._groups)
+        return range(0) if height % self._stride else range(group_index, group_index + 1)

@@ -46,10 +46,13 @@ class Place:
 
 def event_writes(height: int, events: Sequence[Event]) -> list[Write]:
     """Return the writes that store and index a height's events."""
-    rows, index = _event_rows(events)
+    rows, subject_rows = _event_rows(events)
     return [
-        *((schema.event_key(height, number * EVENTS_PER_ROW), row) for number, row in enumerate(rows)),
-        *((schema.subject_key(subject, height), row) for subject, row in index),
+        *(
+            (schema.event_key(height, row_number * EVENTS_PER_ROW), row)
+            for row_number, row in enumerate(rows)
+        ),
+        *((schema.subject_key(subject, height), row) for subject, row in subject_rows),
     ]
 
 
@@ -58,99 +61,106 @@ def _event_rows(events: Sequence[Event]) -> tuple[list[bytes], list[tuple[bytes,
     if compiled.loops is not None:
         with suppress(compiled.loops.Irregular):
             return compiled.loops.event_rows(events, EVENTS_PER_ROW)
-    encoded = list(map(codec.encode, events))
+    encoded_events = list(map(codec.encode, events))
     rows = [
-        msgspec.msgpack.encode(encoded[first : first + EVENTS_PER_ROW])
-        for first in range(0, len(encoded), EVENTS_PER_ROW)
+        msgspec.msgpack.encode(encoded_events[first_index : first_index + EVENTS_PER_ROW])
+        for first_index in range(0, len(encoded_events), EVENTS_PER_ROW)
     ]
-    about: defaultdict[bytes, dict[int, None]] = defaultdict(dict)
+    indexes_by_subject: defaultdict[bytes, dict[int, None]] = defaultdict(dict)
     for index, event in enumerate(events):
         for subject in event.subjects:
-            about[subject][index] = None
-    return rows, [(subject, struct.pack(f">{len(indexes)}I", *indexes)) for subject, indexes in about.items()]
+            indexes_by_subject[subject][index] = None
+    return rows, [
+        (subject, struct.pack(f">{len(indexes)}I", *indexes))
+        for subject, indexes in indexes_by_subject.items()
+    ]
 
 
 def read_events(store: KeyValueReader, after: Place, limit: int) -> list[tuple[Place, Event]]:
     """Return the events after a cursor, in order. `Place(height, -1)` precedes every event of that height."""
-    following = _following(after)
-    start = schema.event_key(following.height, following.index - following.index % EVENTS_PER_ROW)
-    found: list[tuple[Place, Event]] = []
+    next_position = _position_after(after)
+    start_key = schema.event_key(
+        next_position.height, next_position.index - next_position.index % EVENTS_PER_ROW
+    )
+    positioned_events: list[tuple[Place, Event]] = []
     limit = min(limit, EVENTS_READ_MAX)
-    for key, row in store.iterate(schema.EVENT, start=start):
-        height, first = schema.height_in(key), int.from_bytes(key[9:13], "big")
-        for index, raw in enumerate(_row_decoder.decode(row), first):
-            if len(found) >= limit:
-                return found
-            place = Place(height, index)
-            if place >= following:
-                found.append((place, _event_in(raw)))
-    return found
+    for key, row in store.iterate(schema.EVENT, start=start_key):
+        height, first_index = schema.height_in(key), int.from_bytes(key[9:13], "big")
+        for index, raw in enumerate(_row_decoder.decode(row), first_index):
+            if len(positioned_events) >= limit:
+                return positioned_events
+            position = Place(height, index)
+            if position >= next_position:
+                positioned_events.append((position, _decode_event(raw)))
+    return positioned_events
 
 
 def read_events_of_kinds(
-    store: KeyValueReader, after: Place, limit: int, kinds: Iterable[str], tip: int
+    store: KeyValueReader, after: Place, limit: int, kinds: Iterable[str], tip_height: int
 ) -> tuple[list[Event], Place]:
-    """Scan the next `limit` events up to the height `tip`, and return those of the given kinds with the last scanned
+    """Scan the next `limit` events up to the height `tip_height`, and return those of the given kinds with the last scanned
     position, or the cursor if there are none left. Other kinds are not decoded.
     """
-    following, upto = _following(after), after
-    begins = tuple(_EVENT_HEAD + codec.encode(kind) for kind in kinds)
-    start = schema.event_key(following.height, following.index - following.index % EVENTS_PER_ROW)
-    found: list[Event] = []
-    left = min(limit, EVENTS_READ_MAX)
-    for key, row in store.iterate(schema.EVENT, start=start):
-        height, first = schema.height_in(key), int.from_bytes(key[9:13], "big")
-        if height > tip:
+    next_position, last_scanned = _position_after(after), after
+    kind_prefixes = tuple(_EVENT_HEAD + codec.encode(kind) for kind in kinds)
+    start_key = schema.event_key(
+        next_position.height, next_position.index - next_position.index % EVENTS_PER_ROW
+    )
+    matching_events: list[Event] = []
+    remaining_count = min(limit, EVENTS_READ_MAX)
+    for key, row in store.iterate(schema.EVENT, start=start_key):
+        height, first_index = schema.height_in(key), int.from_bytes(key[9:13], "big")
+        if height > tip_height:
             break
-        skipped = following.index - first if height == following.height else 0
-        events = _row_decoder.decode(row)[max(0, skipped) :][:left]
-        first += max(0, skipped)
-        found += [_event_in(raw) for raw in events if raw.startswith(begins)]
-        if events:
-            upto = Place(height, first + len(events) - 1)
-        left -= len(events)
-        if left <= 0:
+        skip_count = next_position.index - first_index if height == next_position.height else 0
+        raw_events = _row_decoder.decode(row)[max(0, skip_count) :][:remaining_count]
+        first_index += max(0, skip_count)
+        matching_events += [_decode_event(raw) for raw in raw_events if raw.startswith(kind_prefixes)]
+        if raw_events:
+            last_scanned = Place(height, first_index + len(raw_events) - 1)
+        remaining_count -= len(raw_events)
+        if remaining_count <= 0:
             break
-    return found, upto
+    return matching_events, last_scanned
 
 
 def read_events_of(
     store: KeyValueReader, subject: bytes, after: Place, limit: int
 ) -> list[tuple[Place, Event]]:
     """Like `read_events`, but only for one 16-byte subject id."""
-    found: list[tuple[Place, Event]] = []
+    positioned_events: list[tuple[Place, Event]] = []
     limit = min(limit, EVENTS_READ_MAX)
-    held, row = b"", list[bytes]()
-    for place in _places_of(store, subject, _following(after)):
-        if len(found) >= limit:
+    loaded_row_key, row = b"", list[bytes]()
+    for position in _subject_positions(store, subject, _position_after(after)):
+        if len(positioned_events) >= limit:
             break
-        first = place.index - place.index % EVENTS_PER_ROW
-        key = schema.event_key(place.height, first)
-        if key != held:
+        first_index = position.index - position.index % EVENTS_PER_ROW
+        key = schema.event_key(position.height, first_index)
+        if key != loaded_row_key:
             raw = store.get(key)
-            held, row = key, [] if raw is None else _row_decoder.decode(raw)
-        if place.index - first >= len(row):
-            raise InvariantBroken(f"the event {place} is indexed and not in the store")
-        found.append((place, _event_in(row[place.index - first])))
-    return found
+            loaded_row_key, row = key, [] if raw is None else _row_decoder.decode(raw)
+        if position.index - first_index >= len(row):
+            raise InvariantBroken(f"the event {position} is in the index but missing from the store")
+        positioned_events.append((position, _decode_event(row[position.index - first_index])))
+    return positioned_events
 
 
-def _places_of(store: KeyValueReader, subject: bytes, following: Place) -> Iterator[Place]:
+def _subject_positions(store: KeyValueReader, subject: bytes, start_position: Place) -> Iterator[Place]:
     prefix = schema.SUBJECT + subject
-    for key, row in store.iterate(prefix, start=schema.subject_key(subject, following.height)):
+    for key, row in store.iterate(prefix, start=schema.subject_key(subject, start_position.height)):
         height = int.from_bytes(key[len(prefix) :], "big")
-        for at in range(0, len(row), _INDEX_BYTES):
-            place = Place(height, int.from_bytes(row[at : at + _INDEX_BYTES], "big"))
-            if place >= following:
-                yield place
+        for offset in range(0, len(row), _INDEX_BYTES):
+            position = Place(height, int.from_bytes(row[offset : offset + _INDEX_BYTES], "big"))
+            if position >= start_position:
+                yield position
 
 
-def _event_in(raw: bytes) -> Event:
+def _decode_event(raw: bytes) -> Event:
     try:
         return _event_decoder.decode(raw)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise InvariantBroken(f"a stored Event is damaged: {error}") from error
 
 
-def _following(cursor: Place) -> Place:
+def _position_after(cursor: Place) -> Place:
     return Place(cursor.height, cursor.index + 1) if cursor.height >= 0 else Place(0, 0)

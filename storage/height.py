@@ -49,8 +49,8 @@ def height_writes(
     """Return a height's writes, except its certificate and state, and the new tip."""
     height, block_hash = block.height, block.hash
     height_bytes = height.to_bytes(8, "big")
-    grown, completed = history.grow(merkle.leaf_hash(block_hash))
-    ids = [transaction.id for transaction in outcome.transactions]
+    new_history, completed_nodes = history.grow(merkle.leaf_hash(block_hash))
+    transaction_ids = [transaction.id for transaction in outcome.transactions]
     next_validators = outcome.next_validators
     tip = Tip(
         height=height,
@@ -59,13 +59,13 @@ def height_writes(
         state_root=state_root,
         receipts_root=outcome.receipts_root,
         next_validators_hash=next_validators.hash,
-        history=grown,
+        history=new_history,
     )
     writes: list[Write] = [
         (schema.BLOCK + height_bytes, codec.encode(block)),
         (schema.HEIGHT_OF + block_hash, height_bytes),
         (schema.LEAVES + height_bytes, codec.encode(list(outcome.leaves))),
-        (schema.SEEN + height_bytes, block.header.time_ms.to_bytes(8, "big") + b"".join(ids)),
+        (schema.SEEN + height_bytes, block.header.time_ms.to_bytes(8, "big") + b"".join(transaction_ids)),
         (schema.VALIDATORS + next_validators.hash, codec.encode(list(next_validators.validators))),
         (schema.TIP, codec.encode(tip)),
     ]
@@ -74,18 +74,21 @@ def height_writes(
     for index, (digest, raw) in enumerate(zip(block.batches, batches, strict=True)):
         key = schema.batch_key(height, index)
         writes += [(key, raw), (schema.BATCH_PLACE + digest, key[1:])]
-    writes += [(schema.TRANSACTION + one, _PLACE.pack(height, index)) for index, one in enumerate(ids)]
+    writes += [
+        (schema.TRANSACTION + transaction_id, _PLACE.pack(height, index))
+        for index, transaction_id in enumerate(transaction_ids)
+    ]
     writes += event_writes(height, outcome.events)
-    writes += [(schema.history_key(position), node) for position, node in completed]
+    writes += [(schema.history_key(position), node) for position, node in completed_nodes]
     return writes, tip
 
 
-def place_in(raw: bytes) -> Place:
+def decode_position(raw: bytes) -> Place:
     """Decode a stored height and index."""
     return Place(int.from_bytes(raw[:8], "big"), int.from_bytes(raw[8:12], "big"))
 
 
 def seen_in(key: bytes, row: bytes) -> SeenAt:
     """Decode a `schema.SEEN` row, which holds a block's time and transaction ids."""
-    ids = tuple(row[at : at + 32] for at in range(8, len(row), 32))
-    return SeenAt(schema.height_in(key), int.from_bytes(row[:8], "big"), ids)
+    transaction_ids = tuple(row[offset : offset + 32] for offset in range(8, len(row), 32))
+    return SeenAt(schema.height_in(key), int.from_bytes(row[:8], "big"), transaction_ids)

@@ -27,21 +27,21 @@ class IsolatedStore:
         """Return the value of `key`, or None. Raises Refused `vault.unavailable`, or StoreFailed if it is damaged."""
         try:
             return self._store.get(key)
-        except StoreFailed as failed:
-            if failed.code == "store.corrupt" and self._has_copies:
+        except StoreFailed as error:
+            if error.code == "store.corrupt" and self._has_copies:
                 raise
-            raise self._unavailable(failed) from None
+            raise self._unavailable(error) from None
 
     def iterate(
         self, prefix: bytes, *, start: bytes | None = None, reverse: bool = False, limit: int | None = None
     ) -> Iterator[tuple[bytes, bytes]]:
         """Iterate like `KeyValue.iterate`. Raises Refused `vault.unavailable`."""
-        with self._told():
+        with self._translate_failures():
             yield from self._store.iterate(prefix, start=start, reverse=reverse, limit=limit)
 
     def write(self, writes: Sequence[Write], *, sync: bool) -> None:
         """Write like `KeyValue.write`. Raises Refused `vault.unavailable`."""
-        with self._told():
+        with self._translate_failures():
             self._store.write(writes, sync=sync)
 
     def snapshot(self) -> Snapshot:
@@ -55,7 +55,7 @@ class IsolatedStore:
 
     def purge(self, prefixes: Sequence[bytes]) -> bool:
         """Purge like `KeyValue.purge`. Raises Refused `vault.unavailable`."""
-        with self._told():
+        with self._translate_failures():
             return self._store.purge(prefixes)
 
     def close(self) -> None:
@@ -63,13 +63,13 @@ class IsolatedStore:
         self._store.close()
 
     @contextmanager
-    def _told(self) -> Iterator[None]:
+    def _translate_failures(self) -> Iterator[None]:
         try:
             yield
-        except StoreFailed as failed:
-            raise self._unavailable(failed) from None
+        except StoreFailed as error:
+            raise self._unavailable(error) from None
 
-    def _unavailable(self, failed: StoreFailed) -> Refused:
-        self.failure = self.failure or f"{failed.code}: {failed}"
+    def _unavailable(self, error: StoreFailed) -> Refused:
+        self.failure = self.failure or f"{error.code}: {error}"
         # Remote callers see this error, so only the node's status includes the path.
-        return Refused("vault.unavailable", f"{failed.code}, on the disk below the node's vault")
+        return Refused("vault.unavailable", f"{error.code} on the disk that holds the node's vault")

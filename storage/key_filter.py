@@ -31,7 +31,7 @@ EVERYTHING: Final = b"\xff" * 33
 _LOW: Final = tuple(1 << (byte & 15) | 1 << 16 + (byte >> 4) for byte in range(256))
 _HIGH: Final = tuple(bits << 32 for bits in _LOW)
 """Two bytes of a key's hash select one bit in each quarter of its word."""
-_PLACE: Final = struct.Struct(">26xBBI")
+_HASH_TAIL: Final = struct.Struct(">26xBBI")
 """The end of the hash selects the bits and word, because its start is constant within a range of the store."""
 
 
@@ -60,19 +60,20 @@ class KeyFilter:
         """Return whether the key is certainly absent from the state."""
         if path >= self.upto:  # Check this first, because the writer adds keys before it advances `upto`.
             return False
-        low, high, number = _PLACE.unpack(path)
+        low_byte, high_byte, word_selector = _HASH_TAIL.unpack(path)
         # Read the mask before the table. If another thread doubles it in between, the first half is still valid.
-        bits, word = _LOW[low] | _HIGH[high], number & self._mask
-        is_absent: bool = self._table[word] & bits != bits
+        bits, word_index = _LOW[low_byte] | _HIGH[high_byte], word_selector & self._mask
+        is_absent: bool = self._table[word_index] & bits != bits
         return is_absent
 
     def may_have(self, paths: Sequence[bytes]) -> list[int]:
         """Return the indexes of the hashes that may be present. Call this only from the writer thread."""
-        table, mask, upto = self._table, self._mask, self.upto
+        table, mask, loaded_up_to = self._table, self._mask, self.upto
         return [
-            at
-            for at, (low, high, number) in enumerate(_places(paths))
-            if table[number & mask] & (bits := _LOW[low] | _HIGH[high]) == bits or paths[at] >= upto
+            index
+            for index, (low_byte, high_byte, word_selector) in enumerate(_hash_tails(paths))
+            if table[word_selector & mask] & (bits := _LOW[low_byte] | _HIGH[high_byte]) == bits
+            or paths[index] >= loaded_up_to
         ]
 
     def note(self, paths: Sequence[bytes]) -> None:
@@ -80,8 +81,8 @@ class KeyFilter:
         self._count += len(paths)
         self.make_room(self._count)
         table, mask = self._table, self._mask
-        for low, high, number in _places(paths):
-            table[number & mask] |= _LOW[low] | _HIGH[high]
+        for low_byte, high_byte, word_selector in _hash_tails(paths):
+            table[word_selector & mask] |= _LOW[low_byte] | _HIGH[high_byte]
 
     def make_room(self, keys: int) -> None:
         """Grow the filter for this many keys. Growing early duplicates fewer bits."""
@@ -98,5 +99,5 @@ def new_key_filter(bytes_min: int = FILTER_BYTES_MIN, bytes_max: int = FILTER_BY
     return KeyFilter(bytes_min, bytes_max)
 
 
-def _places(paths: Sequence[bytes]) -> Iterator[tuple[int, int, int]]:
-    return _PLACE.iter_unpack(b"".join(paths))
+def _hash_tails(paths: Sequence[bytes]) -> Iterator[tuple[int, int, int]]:
+    return _HASH_TAIL.iter_unpack(b"".join(paths))

@@ -90,16 +90,16 @@ def get_without_compaction(reader: KeyValueReader, key: bytes) -> bytes | None:
     LevelDB counts each `get` that misses a table and compacts it after a thousand, at about 200 MB of work. Evenly
     spread keys would trigger that endlessly. Iterator seeks are not counted.
     """
-    for found, value in reader.iterate(key, limit=1):
-        if found == key:
+    for stored_key, value in reader.iterate(key, limit=1):
+        if stored_key == key:
             return value
     return None
 
 
 def prefix_end(prefix: bytes) -> bytes | None:
     """Return the smallest key that sorts after all keys with this prefix, or None if there is no such key."""
-    stripped = prefix.rstrip(b"\xff")
-    return stripped[:-1] + bytes((stripped[-1] + 1,)) if stripped else None
+    stripped_prefix = prefix.rstrip(b"\xff")
+    return stripped_prefix[:-1] + bytes((stripped_prefix[-1] + 1,)) if stripped_prefix else None
 
 
 class _MemoryReader:
@@ -117,9 +117,9 @@ class _MemoryReader:
     def iterate(
         self, prefix: bytes, *, start: bytes | None = None, reverse: bool = False, limit: int | None = None
     ) -> Iterator[tuple[bytes, bytes]]:
-        end = prefix_end(prefix)
+        end_key = prefix_end(prefix)
         low = bisect_left(self._keys, prefix)
-        high = len(self._keys) if end is None else bisect_left(self._keys, end)
+        high = len(self._keys) if end_key is None else bisect_left(self._keys, end_key)
         if start is not None and not reverse:
             low = max(low, bisect_left(self._keys, start))
         if start is not None and reverse:
@@ -151,31 +151,31 @@ class MemorySnapshot(_MemoryReader):
 class MemoryKV(_MemoryReader):
     """An in-memory store for tests and the simulator. Setting `fail_next_write` makes all further writes fail."""
 
-    __slots__ = ("_changing", "_durable", "_failed", "_unsynced", "fail_next_write")
+    __slots__ = ("_durable", "_has_failed", "_unsynced", "_write_lock", "fail_next_write")
 
     def __init__(self, values: dict[bytes, bytes] | None = None) -> None:
-        start = dict(values or {})
-        super().__init__(start, sorted(start))
-        self._durable = dict(start)
+        initial_values = dict(values or {})
+        super().__init__(initial_values, sorted(initial_values))
+        self._durable = dict(initial_values)
         self._unsynced: list[list[Write]] = []
-        self._failed = False
-        self._changing = Lock()
+        self._has_failed = False
+        self._write_lock = Lock()
         """Makes batches atomic with respect to snapshots in other threads."""
         self.fail_next_write = False
 
     def write(self, writes: Sequence[Write], *, sync: bool) -> None:
-        if self.fail_next_write or self._failed:
-            self._failed = True
-            raise InvariantBroken("the store in memory was told to fail")
+        if self.fail_next_write or self._has_failed:
+            self._has_failed = True
+            raise InvariantBroken("the in-memory store simulated a write failure")
         batch = list(writes)
         self._unsynced.append(batch)
-        with self._changing:
-            self._change(batch)
+        with self._write_lock:
+            self._apply(batch)
         if sync:
             _replay(self._durable, self._unsynced)
             self._unsynced.clear()
 
-    def _change(self, batch: Sequence[Write]) -> None:
+    def _apply(self, batch: Sequence[Write]) -> None:
         for key, value in batch:
             if value is None:
                 if self._values.pop(key, None) is not None:
@@ -186,7 +186,7 @@ class MemoryKV(_MemoryReader):
                 self._values[key] = value
 
     def snapshot(self) -> MemorySnapshot:
-        with self._changing:
+        with self._write_lock:
             return MemorySnapshot(dict(self._values), list(self._keys))
 
     def size_bytes(self, prefix: bytes) -> int:

@@ -43,36 +43,39 @@ OPEN_FILES_MIN: Final = 74
 """LevelDB's minimum: 64 tables and 10 other files. Open tables are memory-mapped."""
 BLOOM_FILTER_BITS: Final = 10
 DAMAGED_FILE: Final = "damaged"
-"""A marker file that records detected corruption, because the store may still open until the same row is read again.
+"""The name of a marker file that records detected corruption.
+
+Without it, a damaged store could open and run until it reads the damaged row again.
 """
 PURGE_PASSES: Final = 2
 PURGE_MARK: Final = b"\xff" * 8
 """A suffix that sorts after every key under a purged prefix."""
 
 
-def _give_back(folder: Path) -> None:
-    """If running as root, give files that LevelDB created back to the folder's owner, who could not open the store
-    otherwise.
+def _restore_ownership(folder: Path) -> None:
+    """If the process runs as root, transfer the files that LevelDB created to the folder's owner.
+
+    Otherwise, that user could no longer open the store.
     """
     if os.geteuid() != 0:
         return
     with suppress(OSError):
-        owner = folder.stat()
-        for path in folder.iterdir() if owner.st_uid != 0 else ():
+        folder_stat = folder.stat()
+        for path in folder.iterdir() if folder_stat.st_uid != 0 else ():
             if path.lstat().st_uid == 0:
-                os.chown(path, owner.st_uid, owner.st_gid, follow_symlinks=False)
+                os.chown(path, folder_stat.st_uid, folder_stat.st_gid, follow_symlinks=False)
 
 
-def _prepare(folder: Path, *, create: bool) -> None:
+def _prepare_folder(folder: Path, *, create: bool) -> None:
     """Check that the folder holds a store, or create it empty if `create` is set."""
     with disk_errors.translate_disk_errors(folder):
-        found = names_in(folder)
+        file_names = names_in(folder)
         if create:
-            if found:
+            if file_names:
                 raise Refused("store.exists", f"{folder} is not empty")
             folder.mkdir(parents=True, exist_ok=True)
-        elif "CURRENT" not in found:
-            if any(name.endswith(".ldb") or name.startswith("MANIFEST-") for name in found):
+        elif "CURRENT" not in file_names:
+            if any(name.endswith(".ldb") or name.startswith("MANIFEST-") for name in file_names):
                 raise Refused("store.corrupt", f"{folder} holds tables but no CURRENT file")
             raise Refused("store.missing", f"no store in {folder}{unmounted(folder)}")
 
@@ -122,105 +125,105 @@ def text_of(error: Exception) -> str:
     )
 
 
-def _halt(folder: Path, doing: str, error: Exception) -> StoreFailed:
+def _store_failure(folder: Path, activity: str, error: Exception) -> StoreFailed:
     text = text_of(error)
     code = disk_errors.code_in(text)
     if code is None:
         code = "store.corrupt"
         with suppress(OSError):
             (folder / DAMAGED_FILE).touch()
-    return StoreFailed(code, f"the store in {folder} failed while {doing}: {text}")
+    return StoreFailed(code, f"the store in {folder} failed while {activity}: {text}")
 
 
-def _closed(folder: Path) -> InvariantBroken:
+def _closed_error(folder: Path) -> InvariantBroken:
     return InvariantBroken(f"the store in {folder} is closed")
 
 
-def _seek_first_row(rows: Any, prefix: bytes, start: bytes | None, *, reverse: bool) -> None:
+def _seek_first_row(iterator: Any, prefix: bytes, start: bytes | None, *, reverse: bool) -> None:
     """Position a raw iterator at the first row of a scan, or outside the prefix if the scan is empty."""
     if not reverse:
-        rows.seek(max(prefix, start or b""))
+        iterator.seek(max(prefix, start or b""))
         return
-    after = prefix_end(prefix)
-    if start is not None and (after is None or start < after):
-        after = start + b"\0"
-    if after is not None:
-        rows.seek(after)
-    if after is not None and rows.valid():
-        rows.prev()
+    end_key = prefix_end(prefix)
+    if start is not None and (end_key is None or start < end_key):
+        end_key = start + b"\0"
+    if end_key is not None:
+        iterator.seek(end_key)
+    if end_key is not None and iterator.valid():
+        iterator.prev()
     else:
-        rows.seek_to_last()
+        iterator.seek_to_last()
 
 
 class _Handles(dict[int, Any]):
-    """The open iterators and snapshots by identity. `opened` counts all that were ever opened."""
+    """The open iterators and snapshots by identity. `opened_count` counts every handle ever opened."""
 
-    __slots__ = ("opened",)
+    __slots__ = ("opened_count",)
 
     def __init__(self) -> None:
         super().__init__()
-        self.opened = 0
+        self.opened_count = 0
 
-    def note(self, handle: Any) -> None:
+    def register(self, handle: Any) -> None:
         """Register an open handle."""
-        self.opened += 1
+        self.opened_count += 1
         self[id(handle)] = handle
 
 
 class _LevelReader:
     """A reader for a LevelDB database or one of its snapshots, which have the same methods."""
 
-    __slots__ = ("_gate", "_handles", "_source", "folder")
+    __slots__ = ("_close_guard", "_handles", "_source", "folder")
 
-    def __init__(self, source: Any, folder: Path, gate: CloseGuard, handles: _Handles) -> None:
+    def __init__(self, source: Any, folder: Path, close_guard: CloseGuard, handles: _Handles) -> None:
         self._source = source
-        self._gate = gate
+        self._close_guard = close_guard
         self._handles = handles
         """The open iterators and snapshots, which must be closed before LevelDB."""
         self.folder = folder
 
     def get(self, key: bytes) -> bytes | None:
         try:
-            with self._gate:
+            with self._close_guard:
                 value: bytes | None = self._source.get(key, verify_checksums=True)
         except GuardClosed:
-            raise _closed(self.folder) from None
+            raise _closed_error(self.folder) from None
         except engine.Error as error:
-            raise _halt(self.folder, "reading", error) from error
+            raise _store_failure(self.folder, "reading", error) from error
         return value
 
     def iterate(
         self, prefix: bytes, *, start: bytes | None = None, reverse: bool = False, limit: int | None = None
     ) -> Iterator[tuple[bytes, bytes]]:
         try:
-            with self._gate:
+            with self._close_guard:
                 # Only the raw iterator always reports errors. The other mistakes a corrupt last block for the end.
-                rows = self._source.raw_iterator(verify_checksums=True, fill_cache=False)
-                self._handles.note(rows)
+                iterator = self._source.raw_iterator(verify_checksums=True, fill_cache=False)
+                self._handles.register(iterator)
             try:
-                step = rows.prev if reverse else rows.next
+                advance = iterator.prev if reverse else iterator.next
                 for index in itertools.count() if limit is None else range(limit):
                     # Enter the guard per row, so that a slow reader does not block closing.
-                    with self._gate:
+                    with self._close_guard:
                         if index:
-                            step()
+                            advance()
                         else:
-                            _seek_first_row(rows, prefix, start, reverse=reverse)
-                        row = rows.item() if rows.valid() else None
+                            _seek_first_row(iterator, prefix, start, reverse=reverse)
+                        row = iterator.item() if iterator.valid() else None
                     if row is None or not row[0].startswith(prefix):
                         return
                     yield row
             finally:
-                self._let_go(rows)
+                self._release(iterator)
         except GuardClosed:
-            raise _closed(self.folder) from None
+            raise _closed_error(self.folder) from None
         except engine.Error as error:
-            raise _halt(self.folder, "reading", error) from error
+            raise _store_failure(self.folder, "reading", error) from error
 
-    def _let_go(self, handle: Any) -> None:
+    def _release(self, handle: Any) -> None:
         """Close an iterator or a snapshot, unless the store did so when it was closed."""
         try:
-            with self._gate:
+            with self._close_guard:
                 self._handles.pop(id(handle), None)
                 handle.close()
         except GuardClosed:
@@ -233,7 +236,7 @@ class LevelSnapshot(_LevelReader):
     __slots__ = ()
 
     def close(self) -> None:
-        self._let_go(self._source)
+        self._release(self._source)
 
     def __enter__(self) -> LevelSnapshot:
         return self
@@ -245,7 +248,7 @@ class LevelSnapshot(_LevelReader):
 class LevelKV(_LevelReader):
     """A LevelDB key-value store in its own folder. Writes block and release the GIL, so call them from a thread."""
 
-    __slots__ = ("_failed", "_folder_lock", "_write_lock")
+    __slots__ = ("_failure_code", "_folder_lock", "_write_lock")
 
     def __init__(
         self,
@@ -261,7 +264,7 @@ class LevelKV(_LevelReader):
         Raises Refused `store.missing`, `store.exists` (when creating), `store.locked`, `store.corrupt`, and the
         codes of `runtime.disk_errors`.
         """
-        _prepare(folder, create=create)
+        _prepare_folder(folder, create=create)
         self._folder_lock = lock_folder(folder)
         try:
             source = _open(
@@ -272,24 +275,24 @@ class LevelKV(_LevelReader):
             raise
         super().__init__(source, folder, CloseGuard(), _Handles())
         self._write_lock = threading.Lock()
-        self._failed = ""
+        self._failure_code = ""
         """The error code of the failure that stopped all writes."""
 
     def write(self, writes: Sequence[Write], *, sync: bool) -> None:
         with self._write_lock:
-            if self._failed:
+            if self._failure_code:
                 raise StoreFailed(
-                    self._failed, f"the store in {self.folder} failed before: nothing more is written to it"
+                    self._failure_code, f"the store in {self.folder} rejects writes after an earlier failure"
                 )
             try:
-                with self._gate:
+                with self._close_guard:
                     self._write(writes, sync)
             except GuardClosed:
-                raise _closed(self.folder) from None
+                raise _closed_error(self.folder) from None
             except engine.Error as error:
-                halt = _halt(self.folder, "writing", error)
-                self._failed = halt.code
-                raise halt from error
+                failure = _store_failure(self.folder, "writing", error)
+                self._failure_code = failure.code
+                raise failure from error
 
     def _write(self, writes: Sequence[Write], sync: bool) -> None:
         batch = self._source.write_batch(sync=sync)
@@ -303,40 +306,42 @@ class LevelKV(_LevelReader):
 
     def snapshot(self) -> LevelSnapshot:
         try:
-            with self._gate:
+            with self._close_guard:
                 source = self._source.snapshot()
-                self._handles.note(source)
-                return LevelSnapshot(source, self.folder, self._gate, self._handles)
+                self._handles.register(source)
+                return LevelSnapshot(source, self.folder, self._close_guard, self._handles)
         except GuardClosed:
-            raise _closed(self.folder) from None
+            raise _closed_error(self.folder) from None
 
     def size_bytes(self, prefix: bytes) -> int:
         try:
-            with self._gate:
+            with self._close_guard:
                 return int(self._source.approximate_size(prefix, prefix_end(prefix) or b"\xff" * 64))
         except GuardClosed:
-            raise _closed(self.folder) from None
+            raise _closed_error(self.folder) from None
 
     def compact(self, prefix: bytes) -> None:
         try:
-            with self._gate:
+            with self._close_guard:
                 self._source.compact_range(start=prefix, stop=prefix_end(prefix))
         except GuardClosed:
-            raise _closed(self.folder) from None
+            raise _closed_error(self.folder) from None
 
     def purge(self, prefixes: Sequence[bytes]) -> bool:
         """Purge in two passes. LevelDB does not rewrite a bottom-level table that holds both a row and its deletion,
         so new deletion markers above it force the rewrite.
         """
-        still = not self._handles
-        opened = self._handles.opened
+        had_no_readers = not self._handles
+        opened_before = self._handles.opened_count
         for _ in range(PURGE_PASSES):
-            marks = [(mark, None) for prefix in prefixes for mark in (prefix, prefix + PURGE_MARK)]
-            self.write(marks, sync=False)
+            deletion_markers = [
+                (marker_key, None) for prefix in prefixes for marker_key in (prefix, prefix + PURGE_MARK)
+            ]
+            self.write(deletion_markers, sync=False)
             for prefix in prefixes:
                 self.compact(prefix)
         # A concurrent reader may have kept old files open or old rows alive.
-        return still and not self._handles and opened == self._handles.opened
+        return had_no_readers and not self._handles and opened_before == self._handles.opened_count
 
     def check(self) -> int:
         """Read the whole store, verify every checksum, and return the number of keys.
@@ -347,18 +352,18 @@ class LevelKV(_LevelReader):
         try:
             for _ in self.iterate(b""):
                 count += 1
-        except InvariantBroken as broken:
-            raise disk_errors.damage(broken) from broken
+        except InvariantBroken as error:
+            raise disk_errors.damage(error) from error
         return count
 
     def close(self) -> None:
         """Wait for active reads and writes, then close. Later calls raise an error."""
-        self._gate.close()
+        self._close_guard.close()
         for handle in self._handles.values():
             handle.close()
         self._handles.clear()
         self._source.close()
         if self._folder_lock >= 0:
-            _give_back(self.folder)
+            _restore_ownership(self.folder)
             os.close(self._folder_lock)
             self._folder_lock = -1

@@ -29,21 +29,21 @@ _POLYNOMIAL: Final = 0x82F63B78
 class _Fragment(NamedTuple):
     """The part of a log record that lies in one block of the log file."""
 
-    at: int
+    offset: int
     checksum: int
     content: bytes
     """The fragment's type byte followed by its data."""
 
     @property
     def end(self) -> int:
-        return self.at + _HEAD.size + len(self.content) - 1
+        return self.offset + _HEAD.size + len(self.content) - 1
 
     @property
     def kind(self) -> int:
         return self.content[0]
 
     @property
-    def begins(self) -> bool:
+    def starts_record(self) -> bool:
         """Whether this fragment starts a log record."""
         return self.kind in _FIRST
 
@@ -58,94 +58,103 @@ def cut(folder: Path) -> int:
 
 def _cut(path: Path) -> int:
     size = path.stat().st_size
-    record: list[_Fragment] = []
+    last_record: list[_Fragment] = []
     """The fragments of the last record."""
     with path.open("rb") as file:
         for fragment in _fragments(file):
-            if fragment.begins:
-                record = []
-            record.append(fragment)
-        stop = record[-1].end if record else 0
-        if not _is_unwritten(file, stop, size) or _begins_behind(file, stop):
+            if fragment.starts_record:
+                last_record = []
+            last_record.append(fragment)
+        last_record_end = last_record[-1].end if last_record else 0
+        if not _is_unwritten(file, last_record_end, size) or _has_later_record(file, last_record_end):
             return 0
-    end = stop
-    wrong = next((one for one in record if _checksum(one.content) != one.checksum), None)
-    if wrong is not None and _has_hole(wrong):
-        end = record[0].at
-    if end < size:
+    new_size = last_record_end
+    damaged_fragment = next(
+        (fragment for fragment in last_record if _checksum(fragment.content) != fragment.checksum), None
+    )
+    if damaged_fragment is not None and _has_hole(damaged_fragment):
+        new_size = last_record[0].offset
+    if new_size < size:
         with path.open("r+b") as file:
-            file.truncate(end)
+            file.truncate(new_size)
             os.fsync(file.fileno())
-    return size - end
+    return size - new_size
 
 
 def _fragments(file: BinaryIO) -> Iterator[_Fragment]:
     """Yield the log's fragments up to the first invalid position."""
-    start = 0
+    block_start = 0
     while block := file.read(BLOCK_BYTES):
-        at = 0
-        while at + _HEAD.size <= len(block):
-            fragment = _fragment(block, at, start)
+        offset = 0
+        while offset + _HEAD.size <= len(block):
+            fragment = _parse_fragment(block, offset, block_start)
             if fragment is None:
                 return
             yield fragment
-            at = fragment.end - start
-        start += len(block)
+            offset = fragment.end - block_start
+        block_start += len(block)
 
 
-def _fragment(block: bytes, at: int, start: int) -> _Fragment | None:
-    """Parse the fragment at an offset in the block that begins at `start`."""
-    if at + _HEAD.size > len(block):
+def _parse_fragment(block: bytes, offset: int, block_start: int) -> _Fragment | None:
+    """Parse the fragment at an offset in the block that begins at `block_start`."""
+    if offset + _HEAD.size > len(block):
         return None
-    checksum, length, kind = _HEAD.unpack_from(block, at)
-    if (length, kind) == (0, 0) or at + _HEAD.size + length > len(block):
+    checksum, length, kind = _HEAD.unpack_from(block, offset)
+    if (length, kind) == (0, 0) or offset + _HEAD.size + length > len(block):
         return None
-    return _Fragment(start + at, checksum, block[at + _HEAD.size - 1 : at + _HEAD.size + length])
+    return _Fragment(
+        block_start + offset, checksum, block[offset + _HEAD.size - 1 : offset + _HEAD.size + length]
+    )
 
 
-def _is_unwritten(file: BinaryIO, at: int, size: int) -> bool:
+def _is_unwritten(file: BinaryIO, offset: int, size: int) -> bool:
     """Return whether the file is all zeros from this offset to the end of its page."""
-    file.seek(at)
-    return not any(file.read(min(size - at, PAGE_BYTES - at % PAGE_BYTES)))
+    file.seek(offset)
+    return not any(file.read(min(size - offset, PAGE_BYTES - offset % PAGE_BYTES)))
 
 
-def _begins_behind(file: BinaryIO, at: int) -> bool:
+def _has_later_record(file: BinaryIO, offset: int) -> bool:
     """Return whether a record begins after the hole, which means that the hole is in previously written data."""
-    start = at - at % BLOCK_BYTES
-    file.seek(start)
-    at -= start
+    block_start = offset - offset % BLOCK_BYTES
+    file.seek(block_start)
+    offset -= block_start
     while block := file.read(BLOCK_BYTES):
-        while (rest := _fragment(block, at, start)) is not None and rest.kind in _REST:
-            at = rest.end - start
-        if any(_begins_at(block, place) for place in _places(block, at)):
+        while (
+            continuation := _parse_fragment(block, offset, block_start)
+        ) is not None and continuation.kind in _REST:
+            offset = continuation.end - block_start
+        if any(
+            _starts_record_at(block, candidate_offset)
+            for candidate_offset in _candidate_offsets(block, offset)
+        ):
             return True
-        start, at = start + len(block), 0
+        block_start, offset = block_start + len(block), 0
     return False
 
 
-def _places(block: bytes, at: int) -> Iterator[int]:
-    """Yield the offsets from `at` onwards at which a record may begin, judging only by the type byte."""
+def _candidate_offsets(block: bytes, offset: int) -> Iterator[int]:
+    """Yield the offsets from `offset` onwards at which a record may begin, judging only by the type byte."""
     for kind in _FIRST:
-        place = block.find(kind, at + _HEAD.size - 1)
-        while place >= 0:
-            yield place - _HEAD.size + 1
-            place = block.find(kind, place + 1)
+        type_offset = block.find(kind, offset + _HEAD.size - 1)
+        while type_offset >= 0:
+            yield type_offset - _HEAD.size + 1
+            type_offset = block.find(kind, type_offset + 1)
 
 
-def _begins_at(block: bytes, at: int) -> bool:
-    found = _fragment(block, at, 0)
-    if found is None or (found.kind == _FIRST_PIECE and found.end < BLOCK_BYTES):
+def _starts_record_at(block: bytes, offset: int) -> bool:
+    fragment = _parse_fragment(block, offset, 0)
+    if fragment is None or (fragment.kind == _FIRST_PIECE and fragment.end < BLOCK_BYTES):
         return False
-    return _checksum(found.content) == found.checksum
+    return _checksum(fragment.content) == fragment.checksum
 
 
 def _has_hole(fragment: _Fragment) -> bool:
     """Return whether one of the fragment's pages was never written. Systems write whole pages."""
-    begin = fragment.at + _HEAD.size - 1
-    first = -begin % PAGE_BYTES
+    content_offset = fragment.offset + _HEAD.size - 1
+    first_page_offset = -content_offset % PAGE_BYTES
     return any(
-        not any(fragment.content[page : page + PAGE_BYTES])
-        for page in range(first, len(fragment.content), PAGE_BYTES)
+        not any(fragment.content[page_offset : page_offset + PAGE_BYTES])
+        for page_offset in range(first_page_offset, len(fragment.content), PAGE_BYTES)
     )
 
 
@@ -158,10 +167,10 @@ def _checksum(content: bytes) -> int:
     return ((crc >> 15 | crc << 17) + _MASK_DELTA) & 0xFFFFFFFF
 
 
-def _row(value: int) -> int:
+def _crc_table_entry(crc: int) -> int:
     for _ in range(8):
-        value = value >> 1 ^ (_POLYNOMIAL if value & 1 else 0)
-    return value
+        crc = crc >> 1 ^ (_POLYNOMIAL if crc & 1 else 0)
+    return crc
 
 
-_TABLE: Final = tuple(map(_row, range(256)))
+_TABLE: Final = tuple(map(_crc_table_entry, range(256)))

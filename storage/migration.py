@@ -18,7 +18,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.execution import Event
 from consilium.ledger.merkle import MountainRange
 from consilium.ledger.trie_nodes import NodeRef, node_key
-from consilium.ledger.trie_parts import packed
+from consilium.ledger.trie_parts import pack_prefix
 from consilium.storage import schema
 from consilium.storage.events import STORED_EVENT_BYTES_MAX, event_writes
 from consilium.storage.height import TIP_BYTES_MAX, Tip
@@ -45,52 +45,59 @@ Step = Callable[[KeyValueReader, int], Iterator[Batch]]
 """A migration to the next format, starting at a given height."""
 
 
-class Kind(NamedTuple):
+class StoreKind(NamedTuple):
     """A store type's current format, and its migration steps keyed by source format."""
 
     format: int
     steps: Mapping[int, Step]
 
-    def leads_from(self, found: int) -> bool:
-        """Return whether a store in format `found` can be migrated to the current format."""
-        return found <= self.format and all(number in self.steps for number in range(found, self.format))
+    def can_migrate_from(self, stored_format: int) -> bool:
+        """Return whether a store in format `stored_format` can be migrated to the current format."""
+        return stored_format <= self.format and all(
+            format_version in self.steps for format_version in range(stored_format, self.format)
+        )
 
 
-def migrate(store: KeyValue, progress: Progress = lambda done, total: None, kind: str = "chain") -> list[int]:
+def migrate(
+    store: KeyValue, progress: Progress = lambda completed_count, total: None, kind: str = "chain"
+) -> list[int]:
     """Migrate a store of a type in KINDS to the current format. Return the formats that it passed through, oldest
     first.
 
     Raises Refused `store.newer_format`, `store.older_format` if there is no migration path, or `store.corrupt`.
     """
     formats: list[int] = []
-    present, steps = KINDS[kind]
-    tip = _height_of_tip(store) if kind == "chain" else 0
-    while (position := _position(store, present)) is not None:
-        found, reached = position
-        step = steps.get(found)
+    current_format, steps = KINDS[kind]
+    tip_height = _height_of_tip(store) if kind == "chain" else 0
+    while (position := _resume_point(store, current_format)) is not None:
+        source_format, resume_height = position
+        step = steps.get(source_format)
         if step is None:
-            raise Refused("store.older_format", f"{kind}: nothing leads from format {found} to {found + 1}")
-        formats.append(found)
-        store.write(_marks(found, reached), sync=True)
-        for batch in step(store, reached):
-            store.write([*batch.writes, *_marks(found, batch.height + 1)], sync=False)
-            progress(batch.height, tip)
+            raise Refused(
+                "store.older_format",
+                f"{kind}: no migration from format {source_format} to {source_format + 1}",
+            )
+        formats.append(source_format)
+        store.write(_progress_writes(source_format, resume_height), sync=True)
+        for batch in step(store, resume_height):
+            store.write([*batch.writes, *_progress_writes(source_format, batch.height + 1)], sync=False)
+            progress(batch.height, tip_height)
         store.write([(schema.MIGRATING, None)], sync=True)
     return formats
 
 
-def _position(store: KeyValueReader, present: int) -> tuple[int, int] | None:
+def _resume_point(store: KeyValueReader, current_format: int) -> tuple[int, int] | None:
     """Return the next step's source format and starting height, or None if the store is current."""
     raw = store.get(schema.MIGRATING)
     if raw is not None:
-        found = int.from_bytes(raw[:4], "big")
-        if found >= present:
+        source_format = int.from_bytes(raw[:4], "big")
+        if source_format >= current_format:
             raise Refused(
-                "store.newer_format", f"a newer program is bringing the store to format {found + 1}"
+                "store.newer_format", f"a newer program is migrating the store to format {source_format + 1}"
             )
-        return found, int.from_bytes(raw[4:12], "big")
+        return source_format, int.from_bytes(raw[4:12], "big")
     try:
-        schema.check_format(store, present)
+        schema.check_format(store, current_format)
     except Refused as refusal:
         if refusal.code != "store.older_format":
             raise
@@ -98,9 +105,9 @@ def _position(store: KeyValueReader, present: int) -> tuple[int, int] | None:
     return None
 
 
-def _marks(found: int, height: int) -> list[Write]:
-    place = found.to_bytes(4, "big") + height.to_bytes(8, "big")
-    return [(schema.FORMAT, schema.format_bytes(found + 1)), (schema.MIGRATING, place)]
+def _progress_writes(source_format: int, height: int) -> list[Write]:
+    progress_row = source_format.to_bytes(4, "big") + height.to_bytes(8, "big")
+    return [(schema.FORMAT, schema.format_bytes(source_format + 1)), (schema.MIGRATING, progress_row)]
 
 
 def _height_of_tip(store: KeyValueReader) -> int:
@@ -109,22 +116,22 @@ def _height_of_tip(store: KeyValueReader) -> int:
     return 0
 
 
-def _side_by_side(store: KeyValueReader, first: int) -> Iterator[Batch]:
+def _pack_event_rows(store: KeyValueReader, first_height: int) -> Iterator[Batch]:
     """Migrate format 1, which had one row per event and one per subject of each event, to packed event rows.
 
     e height:u64 index:u32 -> Event        l subject:16 height:u64 index:u32 -> nothing
     """
     writes: list[Write] = []
     events: list[Event] = []
-    height, begun = -1, 0
-    for key, row in store.iterate(schema.EVENT, start=schema.event_key(first, 0)):
+    height, heights_in_batch = -1, 0
+    for key, row in store.iterate(schema.EVENT, start=schema.event_key(first_height, 0)):
         if schema.height_in(key) != height:
             writes += event_writes(height, events)
             events = []
-            if begun == HEIGHTS_PER_BATCH:
+            if heights_in_batch == HEIGHTS_PER_BATCH:
                 yield Batch(writes, height)
-                writes, begun = [], 0
-            height, begun = schema.height_in(key), begun + 1
+                writes, heights_in_batch = [], 0
+            height, heights_in_batch = schema.height_in(key), heights_in_batch + 1
         try:
             event = codec.decode(row, Event, STORED_EVENT_BYTES_MAX)
         except Refused as refusal:
@@ -134,7 +141,7 @@ def _side_by_side(store: KeyValueReader, first: int) -> Iterator[Batch]:
         for subject in event.subjects:
             writes.append((schema.SUBJECT + subject + key[1:], None))
     writes += event_writes(height, events)
-    yield Batch(writes, max(height, first))
+    yield Batch(writes, max(height, first_height))
 
 
 OLD_TIP_FORMAT: Final = 2
@@ -154,7 +161,7 @@ class OldTip(codec.Wire, frozen=True):
     history: MountainRange
 
 
-def _in_place(store: KeyValueReader, first: int) -> Iterator[Batch]:
+def _convert_trie_nodes(store: KeyValueReader, first_height: int) -> Iterator[Batch]:
     """Migrate format 2, which stored each trie node under the height that wrote it, to one row per branch.
 
     n version:u64 depth:u8 nibbles -> 0x00 pairs, or 0x01 bitmap:u16 hashes:32 versions:u64 sizes:u8 (0: a branch)
@@ -165,60 +172,67 @@ def _in_place(store: KeyValueReader, first: int) -> Iterator[Batch]:
     raw = store.get(schema.TIP)
     if raw is None:
         raise Refused("store.corrupt", "the store has no tip")
-    if first == 0:
+    if first_height == 0:
         try:
-            old = codec.decode(raw, OldTip, TIP_BYTES_MAX)
+            old_tip = codec.decode(raw, OldTip, TIP_BYTES_MAX)
         except Refused as refusal:
             raise Refused("store.corrupt", f"cannot decode the chain tip: {refusal}") from None
-        fields = {name: getattr(old, name) for name in Tip.__struct_fields__}
+        fields = {name: getattr(old_tip, name) for name in Tip.__struct_fields__}
         writes: list[Write] = [(schema.TIP, codec.encode(Tip(**fields)))]
         root = None
-        if old.state_version is not None:
-            branch = _taken_over(store, b"", old.state_version, writes)
-            root = NodeRef(old.state_root, branch)
-        writes.append((schema.at_height(schema.ROOT, old.height), schema.root_row(root)))
+        if old_tip.state_version is not None:
+            is_branch = _convert_branches(store, b"", old_tip.state_version, writes)
+            root = NodeRef(old_tip.state_root, is_branch)
+        writes.append((schema.at_height(schema.ROOT, old_tip.height), schema.root_row(root)))
         yield Batch(writes, 0)
-    tip = _height_of_tip(store)
+    tip_height = _height_of_tip(store)
     writes = []
-    for kind in (schema.OLD_NODE, schema.OLD_STALE, schema.UNDO, schema.ROOT):
-        for key, _ in store.iterate(kind):
-            if kind != schema.ROOT or schema.height_in(key) < tip:
+    for key_prefix in (schema.OLD_NODE, schema.OLD_STALE, schema.UNDO, schema.ROOT):
+        for key, _ in store.iterate(key_prefix):
+            if key_prefix != schema.ROOT or schema.height_in(key) < tip_height:
                 writes.append((key, None))
             if len(writes) == DELETED_PER_BATCH:
                 yield Batch(writes, 0)
                 writes = []
-    yield Batch(writes, tip)
+    yield Batch(writes, tip_height)
 
 
-def _taken_over(store: KeyValueReader, prefix: bytes, version: int, writes: list[Write]) -> bool:
+def _convert_branches(store: KeyValueReader, prefix: bytes, version: int, writes: list[Write]) -> bool:
     """Add writes that convert the format 2 branches at and below a prefix. Return whether its node is a branch."""
-    place = node_key(len(prefix), packed(prefix))
-    node = store.get(schema.OLD_NODE + version.to_bytes(8, "big") + place)
-    count = int.from_bytes(node[1:3], "big").bit_count() if node else 0
-    if not node or (node[0] and len(node) != 3 + 41 * count):
+    position = node_key(len(prefix), pack_prefix(prefix))
+    node = store.get(schema.OLD_NODE + version.to_bytes(8, "big") + position)
+    child_count = int.from_bytes(node[1:3], "big").bit_count() if node else 0
+    if not node or (node[0] and len(node) != 3 + 41 * child_count):
         raise Refused(
             "store.corrupt",
-            f"the trie node at {place.hex()}, written at height {version}, is missing or malformed",
+            f"the trie node at {position.hex()}, written at height {version}, is missing or malformed",
         )
     if node[0] == 0:
         return False
-    below, at = 0, 3 + 32 * count
+    branch_bitmap, version_offset = 0, 3 + 32 * child_count
     for slot in range(16):
         if int.from_bytes(node[1:3], "big") >> slot & 1:
-            child = prefix + bytes((slot,))
-            if not node[3 + 40 * count + (at - 3 - 32 * count) // 8]:
-                _taken_over(store, child, int.from_bytes(node[at : at + 8], "big"), writes)
-                below |= 1 << slot
-            at += 8
-    writes.append((schema.BRANCH + place, node[1 : 3 + 32 * count] + below.to_bytes(2, "big")))
+            child_prefix = prefix + bytes((slot,))
+            if not node[3 + 40 * child_count + (version_offset - 3 - 32 * child_count) // 8]:
+                _convert_branches(
+                    store,
+                    child_prefix,
+                    int.from_bytes(node[version_offset : version_offset + 8], "big"),
+                    writes,
+                )
+                branch_bitmap |= 1 << slot
+            version_offset += 8
+    writes.append(
+        (schema.BRANCH + position, node[1 : 3 + 32 * child_count] + branch_bitmap.to_bytes(2, "big"))
+    )
     return True
 
 
-STEPS: Final[dict[int, Step]] = {1: _side_by_side, 2: _in_place}
+STEPS: Final[dict[int, Step]] = {1: _pack_event_rows, 2: _convert_trie_nodes}
 """The chain store's migration steps."""
-KINDS: Final[dict[str, Kind]] = {
-    "chain": Kind(schema.STORE_FORMAT, STEPS),
-    "vault": Kind(schema.VAULT_FORMAT, {}),
-    "shares": Kind(schema.SHARES_FORMAT, {}),
+KINDS: Final[dict[str, StoreKind]] = {
+    "chain": StoreKind(schema.STORE_FORMAT, STEPS),
+    "vault": StoreKind(schema.VAULT_FORMAT, {}),
+    "shares": StoreKind(schema.SHARES_FORMAT, {}),
 }
 """The store types, keyed by folder name."""

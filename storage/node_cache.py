@@ -28,29 +28,29 @@ class NodeCache:
 
     def put_all(self, nodes: compiled.ChangedNodes) -> None:
         """Add or replace nodes. A None value removes the node."""
-        held, get = self._nodes, self.get
-        count, grown = len(held), 0
+        cached_nodes, get = self._nodes, self.get
+        old_count, growth_bytes = len(cached_nodes), 0
         # Use one pass, so that the second access to each entry hits the CPU cache.
-        for place, node in nodes.items():
+        for position, node in nodes.items():
             if node is None:
-                grown -= len(held.pop(place, b""))
+                growth_bytes -= len(cached_nodes.pop(position, b""))
             else:
-                grown += len(node) - len(get(place, b""))
-                held[place] = node
-        self.bytes_held += grown + (len(held) - count) * ENTRY_OVERHEAD_BYTES
+                growth_bytes += len(node) - len(get(position, b""))
+                cached_nodes[position] = node
+        self.bytes_held += growth_bytes + (len(cached_nodes) - old_count) * ENTRY_OVERHEAD_BYTES
 
     def evict(self, bytes_max: int) -> dict[bytes, bytes]:
         """Evict the oldest nodes until the cache fits in `bytes_max`, and return them."""
-        oldest: dict[bytes, bytes] = {}
+        evicted_nodes: dict[bytes, bytes] = {}
         if self.bytes_held > bytes_max:
-            for place, node in self._nodes.items():
-                oldest[place] = node
+            for position, node in self._nodes.items():
+                evicted_nodes[position] = node
                 self.bytes_held -= len(node) + ENTRY_OVERHEAD_BYTES
                 if self.bytes_held <= bytes_max - bytes_max // EVICTED_PARTS:
                     break
-            for place in oldest:
-                del self._nodes[place]
-        return oldest
+            for position in evicted_nodes:
+                del self._nodes[position]
+        return evicted_nodes
 
     def __len__(self) -> int:
         return len(self._nodes)

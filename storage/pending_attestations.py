@@ -31,21 +31,23 @@ class PendingErasures:
     def add(self, erasure: bytes) -> None:
         """Durably record a 16-byte erasure id. This is idempotent."""
         with self._lock:
-            known = self._noted(erasure)
+            was_pending = self._is_pending(erasure)
             self._store.write([(schema.ERASURE_OWED + erasure, b"")], sync=True)
-            self._count += 0 if known else 1
+            self._count += 0 if was_pending else 1
 
-    def some(self) -> list[bytes]:
+    def pending_ids(self) -> list[bytes]:
         """Return up to OWED_READ_MAX pending erasure ids in order."""
         return [key[1:] for key, _ in self._store.iterate(schema.ERASURE_OWED, limit=OWED_READ_MAX)]
 
-    def strike(self, erasures: Sequence[bytes]) -> None:
+    def remove(self, erasures: Sequence[bytes]) -> None:
         """Remove erasures that have been attested."""
         with self._lock:
-            struck = [one for one in dict.fromkeys(erasures) if self._noted(one)]
-            if struck:
-                self._store.write([(schema.ERASURE_OWED + one, None) for one in struck], sync=False)
-                self._count -= len(struck)
+            pending_erasures = [erasure for erasure in dict.fromkeys(erasures) if self._is_pending(erasure)]
+            if pending_erasures:
+                self._store.write(
+                    [(schema.ERASURE_OWED + erasure, None) for erasure in pending_erasures], sync=False
+                )
+                self._count -= len(pending_erasures)
 
-    def _noted(self, erasure: bytes) -> bool:
+    def _is_pending(self, erasure: bytes) -> bool:
         return self._store.get(schema.ERASURE_OWED + erasure) is not None

@@ -30,9 +30,9 @@ from consilium.runtime.files import names_in, unmounted
 
 RING_SLOTS: Final = 8
 SLOT_BYTES: Final = 16 * 1024
-NAMED_MAX: Final = 2
+REFERENCED_MAX: Final = 2
 """The maximum number of proposals that one height's votes reference: the last voted for and the last prepared."""
-PROPOSAL_SLOTS: Final = NAMED_MAX + 2
+PROPOSAL_SLOTS: Final = REFERENCED_MAX + 2
 PROPOSAL_BYTES_MAX: Final = 80 * 1024 * 1024
 
 _VOTES_MAGIC: Final = b"cnslvot1"
@@ -41,7 +41,7 @@ _PROPOSAL_MAGIC: Final = b"cnslprp1"
 _CHECKSUM_BYTES: Final = 32
 _VOTES_HEAD: Final = struct.Struct(">8s32sQIB")  # magic, owner, sequence, length of the votes, how many names
 _PROPOSAL_HEAD: Final = struct.Struct(">8s32sQI32s")  # magic, owner, sequence, length of the proposal, name
-VOTES_BYTES_MAX: Final = SLOT_BYTES - _VOTES_HEAD.size - NAMED_MAX * 32 - _CHECKSUM_BYTES
+VOTES_BYTES_MAX: Final = SLOT_BYTES - _VOTES_HEAD.size - REFERENCED_MAX * 32 - _CHECKSUM_BYTES
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,32 +75,32 @@ class Promises(Protocol):
 class MemoryVoteLog:
     """An in-memory vote log for the simulator, in which every completed write survives a crash."""
 
-    __slots__ = ("kept", "votes")
+    __slots__ = ("proposals", "votes")
 
     def __init__(self) -> None:
         self.votes: bytes | None = None
-        self.kept: dict[bytes, bytes] = {}
+        self.proposals: dict[bytes, bytes] = {}
 
     def load(self) -> SavedVotes:
-        return SavedVotes(self.votes, dict(self.kept))
+        return SavedVotes(self.votes, dict(self.proposals))
 
     def holds(self, name: bytes) -> bool:
-        return name in self.kept
+        return name in self.proposals
 
     def keep(self, name: bytes, proposal: bytes) -> None:
-        self.kept[name] = proposal
+        self.proposals[name] = proposal
 
     def save(self, votes: bytes, named: Sequence[bytes] = ()) -> None:
-        _check_named(named, self.kept)
+        _check_references(named, self.proposals)
         self.votes = votes
-        self.kept = {name: self.kept[name] for name in named}
+        self.proposals = {name: self.proposals[name] for name in named}
 
 
 @dataclass(frozen=True, slots=True)
-class _Saved:
+class _VoteRecord:
     sequence: int
     votes: bytes
-    named: tuple[bytes, ...]
+    proposal_names: tuple[bytes, ...]
 
 
 class PromiseStore:
@@ -129,23 +129,26 @@ class PromiseStore:
         try:
             self._sync_all()
             self._proposals = [self._read_proposal(slot) for slot in range(PROPOSAL_SLOTS)]
-            self._last = self._read_votes()
+            self._last_record = self._read_votes()
         except BaseException:
             self.close()
             raise
-        self._proposal_sequence = max((kept[0] for kept in self._proposals if kept is not None), default=0)
+        self._proposal_sequence = max(
+            (stored_proposal[0] for stored_proposal in self._proposals if stored_proposal is not None),
+            default=0,
+        )
 
     def load(self) -> SavedVotes:
-        if self._last is None:
+        if self._last_record is None:
             return SavedVotes(None, {})
         proposals = {}
-        for name in self._last.named:
+        for name in self._last_record.proposal_names:
             slot = self._slot_of(name)
-            raw = None if slot is None else self._read_proposal(slot, with_bytes=True)
-            if raw is None:
+            stored_proposal = None if slot is None else self._read_proposal(slot, with_bytes=True)
+            if stored_proposal is None:
                 raise self._corrupt(f"the vote log references the damaged proposal {name.hex()[:16]}")
-            proposals[name] = raw[2]
-        return SavedVotes(self._last.votes, proposals)
+            proposals[name] = stored_proposal[2]
+        return SavedVotes(self._last_record.votes, proposals)
 
     def holds(self, name: bytes) -> bool:
         return self._slot_of(name) is not None
@@ -160,9 +163,13 @@ class PromiseStore:
         with self._lock:
             if self.holds(name):
                 return
-            named = self._last.named if self._last is not None else ()
-            free = [slot for slot, kept in enumerate(self._proposals) if kept is None or kept[1] not in named]
-            slot = min(free, key=lambda free_slot: (self._proposals[free_slot] or (0,))[0])
+            referenced_names = self._last_record.proposal_names if self._last_record is not None else ()
+            free_slots = [
+                slot
+                for slot, stored_proposal in enumerate(self._proposals)
+                if stored_proposal is None or stored_proposal[1] not in referenced_names
+            ]
+            slot = min(free_slots, key=lambda free_slot: (self._proposals[free_slot] or (0,))[0])
             self._proposal_sequence += 1
             self._proposals[slot] = None
             head = _PROPOSAL_HEAD.pack(
@@ -180,14 +187,17 @@ class PromiseStore:
         if len(votes) > VOTES_BYTES_MAX:
             raise Refused("promise.oversized", f"votes of {len(votes)} bytes; the limit is {VOTES_BYTES_MAX}")
         with self._lock:
-            _check_named(named, [kept[1] for kept in self._proposals if kept is not None])
-            sequence = 1 if self._last is None else self._last.sequence + 1
+            _check_references(
+                named,
+                [stored_proposal[1] for stored_proposal in self._proposals if stored_proposal is not None],
+            )
+            sequence = 1 if self._last_record is None else self._last_record.sequence + 1
             record = _VOTES_HEAD.pack(_VOTES_MAGIC, self._owner, sequence, len(votes), len(named))
             record += b"".join(named) + votes
             record += hashlib.sha256(record).digest()
-            at = sequence % RING_SLOTS * SLOT_BYTES
-            self._write(0, [(record, at), (record, at + RING_SLOTS * SLOT_BYTES)])
-            self._last = _Saved(sequence, votes, tuple(named))
+            offset = sequence % RING_SLOTS * SLOT_BYTES
+            self._write(0, [(record, offset), (record, offset + RING_SLOTS * SLOT_BYTES)])
+            self._last_record = _VoteRecord(sequence, votes, tuple(named))
 
     def close(self) -> None:
         """Close the files. Closing twice is allowed."""
@@ -195,20 +205,20 @@ class PromiseStore:
             os.close(descriptor)
         self._descriptors = []
 
-    def _write(self, file: int, pieces: Sequence[tuple[bytes, int]]) -> None:
+    def _write(self, file_index: int, pieces: Sequence[tuple[bytes, int]]) -> None:
         """Write (data, offset) pairs and sync.
 
         After a failure the file's contents are unknown, so all later writes fail.
         """
         if self._failure is not None:
             raise self._failure  # The node may halt on this error, so it must report the original cause.
-        descriptor = self._descriptors[file]
+        descriptor = self._descriptors[file_index]
         try:
             for piece, offset in pieces:
                 view = memoryview(piece)
                 while view:
-                    written = os.pwrite(descriptor, view, offset)
-                    view, offset = view[written:], offset + written
+                    written_bytes = os.pwrite(descriptor, view, offset)
+                    view, offset = view[written_bytes:], offset + written_bytes
             os.fdatasync(descriptor)
         except OSError as error:
             self._failure = disk_errors.failed(self.folder, "writing a vote, so it was not sent", error)
@@ -224,49 +234,57 @@ class PromiseStore:
             raise refusal or disk_errors.failed(self.folder, "syncing", error) from error
 
     def _slot_of(self, name: bytes) -> int | None:
-        for slot, kept in enumerate(self._proposals):
-            if kept is not None and kept[1] == name:
+        for slot, stored_proposal in enumerate(self._proposals):
+            if stored_proposal is not None and stored_proposal[1] == name:
                 return slot
         return None
 
-    def _read_votes(self) -> _Saved | None:
+    def _read_votes(self) -> _VoteRecord | None:
         raw = self._read(0, 2 * RING_SLOTS * SLOT_BYTES + 1, 0)
         if len(raw) != 2 * RING_SLOTS * SLOT_BYTES:
-            raise self._corrupt(f"the file of votes has {len(raw)} bytes")
-        copies = [raw[at : at + SLOT_BYTES] for at in range(0, len(raw), SLOT_BYTES)]
-        self._require_known(copies)
-        best: list[_Saved | None] = []
+            raise self._corrupt(f"the vote file has an invalid size of {len(raw)} bytes")
+        copies = [raw[offset : offset + SLOT_BYTES] for offset in range(0, len(raw), SLOT_BYTES)]
+        self._require_known_format(copies)
+        records_by_slot: list[_VoteRecord | None] = []
         for slot in range(RING_SLOTS):
-            readings = [self._parse_votes(copies[slot + half * RING_SLOTS], slot) for half in (0, 1)]
-            whole = [reading for reading in readings if reading is not None]
-            best.append(max(whole, key=lambda saved: saved.sequence, default=None))
-        last = max((saved for saved in best if saved is not None), key=lambda s: s.sequence, default=None)
-        newest = last.sequence if last is not None else 0
-        torn = (newest + 1) % RING_SLOTS
-        for slot, saved in enumerate(best):
+            parsed_copies = [self._parse_votes(copies[slot + half * RING_SLOTS], slot) for half in (0, 1)]
+            intact_records = [record for record in parsed_copies if record is not None]
+            records_by_slot.append(max(intact_records, key=lambda record: record.sequence, default=None))
+        last_record = max(
+            (record for record in records_by_slot if record is not None),
+            key=lambda record: record.sequence,
+            default=None,
+        )
+        newest_sequence = last_record.sequence if last_record is not None else 0
+        torn_slot = (newest_sequence + 1) % RING_SLOTS
+        for slot, record in enumerate(records_by_slot):
             # The sequence that this slot held last, as of save `newest`.
-            expected = newest - (newest - slot) % RING_SLOTS
-            if slot == torn or (saved is not None and saved.sequence == expected):
+            expected_sequence = newest_sequence - (newest_sequence - slot) % RING_SLOTS
+            if slot == torn_slot or (record is not None and record.sequence == expected_sequence):
                 continue
-            both = copies[slot] + copies[slot + RING_SLOTS]
-            if expected > 0 or any(both):
+            both_copies = copies[slot] + copies[slot + RING_SLOTS]
+            if expected_sequence > 0 or any(both_copies):
                 raise self._corrupt(f"slot {slot} of the vote log has no intact copy")
-        return last
+        return last_record
 
-    def _require_known(self, copies: Sequence[bytes]) -> None:
+    def _require_known_format(self, copies: Sequence[bytes]) -> None:
         """Reject a vote log in a newer format explicitly, so that it is not set aside as damaged."""
-        stem, digits = _VOTES_MAGIC[:-1], slice(len(_VOTES_MAGIC) - 1, len(_VOTES_MAGIC))
-        versions = {int(one[digits]) for one in copies if one.startswith(stem) and one[digits].isdigit()}
-        newest = max(versions, default=0)
-        if newest > _VOTES_VERSION and versions.isdisjoint(range(_VOTES_VERSION + 1)):
-            raise Refused("store.newer_format", f"{self.folder}: its votes have format {newest}")
+        magic_prefix, version_slice = _VOTES_MAGIC[:-1], slice(len(_VOTES_MAGIC) - 1, len(_VOTES_MAGIC))
+        versions = {
+            int(slot_copy[version_slice])
+            for slot_copy in copies
+            if slot_copy.startswith(magic_prefix) and slot_copy[version_slice].isdigit()
+        }
+        newest_version = max(versions, default=0)
+        if newest_version > _VOTES_VERSION and versions.isdisjoint(range(_VOTES_VERSION + 1)):
+            raise Refused("store.newer_format", f"{self.folder}: its votes have format {newest_version}")
 
-    def _parse_votes(self, raw: bytes, slot: int) -> _Saved | None:
-        magic, owner, sequence, length, names = _VOTES_HEAD.unpack_from(raw)
-        end = _VOTES_HEAD.size + names * 32 + length
+    def _parse_votes(self, raw: bytes, slot: int) -> _VoteRecord | None:
+        magic, owner, sequence, length, name_count = _VOTES_HEAD.unpack_from(raw)
+        end = _VOTES_HEAD.size + name_count * 32 + length
         if (
             magic != _VOTES_MAGIC
-            or names > NAMED_MAX
+            or name_count > REFERENCED_MAX
             or length > VOTES_BYTES_MAX
             or sequence % RING_SLOTS != slot
         ):
@@ -277,9 +295,11 @@ class PromiseStore:
             raise Refused(
                 "promise.wrong_key", f"{self.folder} holds the vote log of another validator or chain"
             )
-        at = _VOTES_HEAD.size
-        named = tuple(raw[at + 32 * i : at + 32 * i + 32] for i in range(names))
-        return _Saved(sequence, raw[at + 32 * names : end], named)
+        offset = _VOTES_HEAD.size
+        proposal_names = tuple(
+            raw[offset + 32 * index : offset + 32 * index + 32] for index in range(name_count)
+        )
+        return _VoteRecord(sequence, raw[offset + 32 * name_count : end], proposal_names)
 
     def _read_proposal(self, slot: int, *, with_bytes: bool = False) -> tuple[int, bytes, bytes] | None:
         """Return a slot's sequence number, name and optionally its proposal, or None if it is incomplete."""
@@ -296,9 +316,9 @@ class PromiseStore:
             return None
         return sequence, name, raw if with_bytes else b""
 
-    def _read(self, file: int, length: int, offset: int) -> bytes:
+    def _read(self, file_index: int, length: int, offset: int) -> bytes:
         try:
-            return os.pread(self._descriptors[file], length, offset)
+            return os.pread(self._descriptors[file_index], length, offset)
         except OSError as error:
             refusal = disk_errors.refusal_of(error, self.folder)
             raise refusal or self._corrupt(f"it cannot be read: {error}") from error
@@ -307,8 +327,8 @@ class PromiseStore:
         return Refused("promise.corrupt", f"{self.folder}: {detail}")
 
 
-def _check_named(named: Sequence[bytes], held: object) -> None:
-    if len(named) > NAMED_MAX or any(name not in held for name in named):  # type: ignore[operator]
+def _check_references(referenced_names: Sequence[bytes], stored_names: object) -> None:
+    if len(referenced_names) > REFERENCED_MAX or any(name not in stored_names for name in referenced_names):  # type: ignore[operator]
         raise InvariantBroken("the votes reference too many proposals, or one that is not stored")
 
 
@@ -349,7 +369,7 @@ def _open_files(folder: Path) -> list[int]:
             raise Refused("store.locked", f"{folder} is in use") from None
         if isinstance(error, FileNotFoundError):
             code = "promise.corrupt" if descriptors else "promise.missing"
-            raise Refused(code, f"{error.filename} is not there{unmounted(folder)}") from None
+            raise Refused(code, f"{error.filename} does not exist{unmounted(folder)}") from None
         raise (
             disk_errors.refusal_of(error, folder) or Refused("promise.corrupt", f"{folder}: {error}")
         ) from None

@@ -47,8 +47,8 @@ def prune_writes(store: KeyValueReader, block: Block) -> list[Write]:
         (schema.at_height(schema.LEAVES, height), None),
         (schema.at_height(schema.SEEN, height), None),
     ]
-    for place, digest in enumerate(block.batches):
-        key = schema.batch_key(height, place)
+    for index, digest in enumerate(block.batches):
+        key = schema.batch_key(height, index)
         writes.append((key, None))
         if store.get(schema.BATCH_PLACE + digest) == key[1:]:
             writes.append((schema.BATCH_PLACE + digest, None))

@@ -15,7 +15,7 @@ from consilium.ledger.execution import Event
 from consilium.storage.events import EVENTS_READ_MAX, Place
 
 RECENT_BYTES_MAX: Final = 16 * 1024 * 1024
-"""This holds a few seconds of events at full load. A service that is further behind reads the store."""
+"""The cache's size limit, enough for a few seconds of events at full load. Slower services read the store."""
 OVERHEAD_BYTES: Final = 320
 """Python's approximate memory overhead for an event or a height."""
 
@@ -45,21 +45,27 @@ class RecentEvents:
             self._bytes -= self._heights.pop(height + 1 - len(self._heights)).size_bytes
 
     def of_kinds(
-        self, after: Place, limit: int, kinds: Iterable[str], tip: int
+        self, after: Place, limit: int, kinds: Iterable[str], tip_height: int
     ) -> tuple[list[Event], Place] | None:
-        """Answer like `events.read_events_of_kinds`, or return None if a height is not in memory."""
-        wanted, found, upto = frozenset(kinds), list[Event](), after
-        left, first = min(limit, EVENTS_READ_MAX), after.index + 1
-        for height in range(after.height, tip + 1):
-            held = self._heights.get(height)
-            if held is None:
+        """Return the same result as `events.read_events_of_kinds`, or None if a required height is not in memory."""
+        wanted_kinds, matching_events, last_scanned = frozenset(kinds), list[Event](), after
+        remaining_count, first_index = min(limit, EVENTS_READ_MAX), after.index + 1
+        for height in range(after.height, tip_height + 1):
+            cached_height = self._heights.get(height)
+            if cached_height is None:
                 return None
-            end = min(len(held.events), first + left)
-            if end > first:
-                if not wanted.isdisjoint(held.distinct_kinds):
-                    found += compress(held.events[first:end], map(wanted.__contains__, held.kinds[first:end]))
-                upto, left = Place(height, end - 1), left - (end - first)
-            if left <= 0:
+            end_index = min(len(cached_height.events), first_index + remaining_count)
+            if end_index > first_index:
+                if not wanted_kinds.isdisjoint(cached_height.distinct_kinds):
+                    matching_events += compress(
+                        cached_height.events[first_index:end_index],
+                        map(wanted_kinds.__contains__, cached_height.kinds[first_index:end_index]),
+                    )
+                last_scanned, remaining_count = (
+                    Place(height, end_index - 1),
+                    remaining_count - (end_index - first_index),
+                )
+            if remaining_count <= 0:
                 break
-            first = 0
-        return found, upto
+            first_index = 0
+        return matching_events, last_scanned

@@ -19,12 +19,12 @@ from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.storage import schema
 from consilium.storage.kv import KeyValue
 
-PLACES_MAX: Final = 65_536
+POSITIONS_MAX: Final = 65_536
 """The maximum number of records per verdict."""
 ROWS_MAX: Final = 65_536
 """The journal's row limit. At the limit, releases stop until rows are attested and their windows have closed."""
-_PLACES_BYTES_MAX: Final = PLACES_MAX // 8
-_ROW_BYTES_MAX: Final = _PLACES_BYTES_MAX + 64
+_BITMASK_BYTES_MAX: Final = POSITIONS_MAX // 8
+_ROW_BYTES_MAX: Final = _BITMASK_BYTES_MAX + 64
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -46,7 +46,7 @@ class ReleaseNote:
 
     key: ReleaseKey
     epoch: int
-    places: tuple[int, ...]
+    positions: tuple[int, ...]
     released_ms: int
     valid_until: int
 
@@ -65,7 +65,7 @@ class _Row(codec.Wire, frozen=True):
     """A journal row. `places` is a little-endian bitmask of positions, and `told` counts the attested records."""
 
     epoch: codec.Uint
-    places: Annotated[bytes, msgspec.Meta(max_length=_PLACES_BYTES_MAX)]
+    places: Annotated[bytes, msgspec.Meta(max_length=_BITMASK_BYTES_MAX)]
     released_ms: codec.Uint
     valid_until: codec.Uint
     told: codec.Uint
@@ -81,7 +81,7 @@ class ReleaseJournal:
     def __init__(self, store: KeyValue) -> None:
         self._store = store
         self._lock = threading.Lock()
-        self._untold: dict[ReleaseKey, int] = {}
+        self._unattested_since_ms: dict[ReleaseKey, int] = {}
         """The local time in milliseconds since which each verdict is unattested.
 
         After a restart, it is its last release time.
@@ -89,105 +89,109 @@ class ReleaseJournal:
         self._count = 0
         for key, raw in store.iterate(schema.RELEASED):
             self._count += 1
-            row = _row(raw)
+            row = _decode_row(raw)
             if row.told < row.records:
-                self._untold[_key_of(key)] = row.released_ms
+                self._unattested_since_ms[_decode_key(key)] = row.released_ms
 
     def note(self, notes: Sequence[ReleaseNote]) -> None:
         """Durably journal releases in one write. Raises Refused `custodian.untold` if the journal is full."""
         if not notes:
             return
         with self._lock:
-            rows = {one.key: self._store.get(_key(one.key)) for one in notes}
-            fresh = sum(1 for raw in rows.values() if raw is None)
-            if self._count + fresh > ROWS_MAX:
+            raw_rows = {note.key: self._store.get(_encode_key(note.key)) for note in notes}
+            new_row_count = sum(1 for raw in raw_rows.values() if raw is None)
+            if self._count + new_row_count > ROWS_MAX:
                 raise Refused("custodian.untold", f"the release journal is full ({self._count} rows)")
-            if len(rows) != len(notes):
+            if len(raw_rows) != len(notes):
                 raise ValueError("the same verdict appears twice in one call")
-            changed = {one.key: _merged(rows[one.key], one) for one in notes}
-            self._store.write([(_key(key), codec.encode(row)) for key, row in changed.items()], sync=True)
-            self._count += fresh
-            for key, row in changed.items():
+            updated_rows = {note.key: _merge_note(raw_rows[note.key], note) for note in notes}
+            self._store.write(
+                [(_encode_key(key), codec.encode(row)) for key, row in updated_rows.items()], sync=True
+            )
+            self._count += new_row_count
+            for key, row in updated_rows.items():
                 if row.told < row.records:
-                    self._untold.setdefault(key, row.released_ms)
+                    self._unattested_since_ms.setdefault(key, row.released_ms)
 
     @property
     def waiting(self) -> int:
         """The number of verdicts with unattested releases."""
-        return len(self._untold)
+        return len(self._unattested_since_ms)
 
     @property
     def waiting_since_ms(self) -> int | None:
         """The local time of the oldest unattested release, or None if there is none."""
         with self._lock:
-            return min(self._untold.values(), default=None)
+            return min(self._unattested_since_ms.values(), default=None)
 
-    def untold(self, limit: int) -> list[PendingRelease]:
+    def unattested(self, limit: int) -> list[PendingRelease]:
         """Return up to `limit` unattested releases, oldest first."""
         with self._lock:
-            found = []
-            for key in list(self._untold)[:limit]:
+            releases = []
+            for key in list(self._unattested_since_ms)[:limit]:
                 row = self._get(key)
-                found.append(PendingRelease(key, row.epoch, row.records, row.released_ms))
-            return found
+                releases.append(PendingRelease(key, row.epoch, row.records, row.released_ms))
+            return releases
 
-    def told(self, known: Iterable[PendingRelease]) -> None:
+    def mark_attested(self, releases: Iterable[PendingRelease]) -> None:
         """Mark releases as attested. This is not synced, because attesting again is idempotent."""
         with self._lock:
             writes = []
-            for one in known:
-                row = self._get(one.key)
-                row = msgspec.structs.replace(row, told=max(row.told, one.records))
-                writes.append((_key(one.key), codec.encode(row)))
+            for release in releases:
+                row = self._get(release.key)
+                row = msgspec.structs.replace(row, told=max(row.told, release.records))
+                writes.append((_encode_key(release.key), codec.encode(row)))
                 if row.told >= row.records:
-                    self._untold.pop(one.key, None)
+                    self._unattested_since_ms.pop(release.key, None)
             self._store.write(writes, sync=False)
 
     def forget(self, before_ms: int) -> int:
         """Delete fully attested rows whose windows ended before this time, and return how many."""
         with self._lock:
-            ended = [
+            expired_keys = [
                 key
                 for key, raw in self._store.iterate(schema.RELEASED)
-                if (row := _row(raw)).told >= row.records and row.valid_until < before_ms
+                if (row := _decode_row(raw)).told >= row.records and row.valid_until < before_ms
             ]
-            self._store.write([(key, None) for key in ended], sync=False)
-            self._count -= len(ended)
-            return len(ended)
+            self._store.write([(key, None) for key in expired_keys], sync=False)
+            self._count -= len(expired_keys)
+            return len(expired_keys)
 
     def _get(self, key: ReleaseKey) -> _Row:
-        raw = self._store.get(_key(key))
+        raw = self._store.get(_encode_key(key))
         if raw is None:
             raise InvariantBroken("an unattested release is missing from its store")
-        return _row(raw)
+        return _decode_row(raw)
 
 
-def _merged(raw_row: bytes | None, note: ReleaseNote) -> _Row:
-    known = None if raw_row is None else _row(raw_row)
-    places = 0 if known is None else int.from_bytes(known.places, "little")
-    before = places
-    for place in note.places:
-        if not 0 <= place < PLACES_MAX:
-            raise ValueError(f"record position {place} is out of range; the limit is {PLACES_MAX}")
-        places |= 1 << place
-    raw = places.to_bytes((places.bit_length() + 7) // 8, "little")
-    if known is None:
-        return _Row(note.epoch, raw, note.released_ms, note.valid_until, 0)
+def _merge_note(raw_row: bytes | None, note: ReleaseNote) -> _Row:
+    stored_row = None if raw_row is None else _decode_row(raw_row)
+    bitmask = 0 if stored_row is None else int.from_bytes(stored_row.places, "little")
+    old_bitmask = bitmask
+    for position in note.positions:
+        if not 0 <= position < POSITIONS_MAX:
+            raise ValueError(f"record position {position} is out of range; the limit is {POSITIONS_MAX}")
+        bitmask |= 1 << position
+    raw_bitmask = bitmask.to_bytes((bitmask.bit_length() + 7) // 8, "little")
+    if stored_row is None:
+        return _Row(note.epoch, raw_bitmask, note.released_ms, note.valid_until, 0)
     # Only new records advance the time, because a refetch is the same disclosure.
-    released_ms = known.released_ms if places == before else max(known.released_ms, note.released_ms)
-    return msgspec.structs.replace(known, places=raw, released_ms=released_ms)
+    released_ms = (
+        stored_row.released_ms if bitmask == old_bitmask else max(stored_row.released_ms, note.released_ms)
+    )
+    return msgspec.structs.replace(stored_row, places=raw_bitmask, released_ms=released_ms)
 
 
-def _row(raw: bytes) -> _Row:
+def _decode_row(raw: bytes) -> _Row:
     try:
         return codec.decode(raw, _Row, _ROW_BYTES_MAX)
     except Refused:
         raise InvariantBroken("the store of shares holds a malformed release row") from None
 
 
-def _key(key: ReleaseKey) -> bytes:
+def _encode_key(key: ReleaseKey) -> bytes:
     return schema.release_key(key.transaction, key.operation, key.verdict)
 
 
-def _key_of(raw: bytes) -> ReleaseKey:
+def _decode_key(raw: bytes) -> ReleaseKey:
     return ReleaseKey(raw[1:33], int.from_bytes(raw[33:35], "big"), int.from_bytes(raw[35:37], "big"))

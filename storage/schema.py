@@ -116,9 +116,9 @@ OWN_READING: Final = b"L"  # sequence:u64 -> client.readings.LoggedReading
 OWN_READING_OF: Final = b"M"  # patient:16 + number:u64 -> sequence:u64 of the log entry about this patient
 
 
-def at_height(kind: bytes, height: int) -> bytes:
-    """Return the database key for a height, under the key prefix `kind`."""
-    return kind + height.to_bytes(8, "big")
+def at_height(key_prefix: bytes, height: int) -> bytes:
+    """Return the database key for a height, under the key prefix `key_prefix`."""
+    return key_prefix + height.to_bytes(8, "big")
 
 
 def height_in(key: bytes) -> int:
@@ -126,9 +126,9 @@ def height_in(key: bytes) -> int:
     return int.from_bytes(key[1:9], "big")
 
 
-def batch_key(height: int, place: int) -> bytes:
-    """Return the database key of the batch at index `place` in a block."""
-    return BATCH + height.to_bytes(8, "big") + place.to_bytes(2, "big")
+def batch_key(height: int, index: int) -> bytes:
+    """Return the database key of the batch at index `index` in a block."""
+    return BATCH + height.to_bytes(8, "big") + index.to_bytes(2, "big")
 
 
 def event_key(height: int, index: int) -> bytes:
@@ -161,9 +161,9 @@ def history_key(position: NodePosition) -> bytes:
     return HISTORY + position.level.to_bytes(1, "big") + position.number.to_bytes(8, "big")
 
 
-def format_bytes(number: int) -> bytes:
+def format_bytes(format_version: int) -> bytes:
     """Encode a format version as the value of the FORMAT key."""
-    return number.to_bytes(4, "big")
+    return format_version.to_bytes(4, "big")
 
 
 class PartRow(NamedTuple):
@@ -203,8 +203,8 @@ def state_of(row: bytes) -> tuple[bytes, bytes]:
     return row[1 : 1 + row[0]], row[1 + row[0] :]
 
 
-def check_format(store: KeyValueReader, known: int, key: bytes = FORMAT) -> None:
-    """Check that the store's format version equals `known`, the version that this program supports.
+def check_format(store: KeyValueReader, supported_format: int, key: bytes = FORMAT) -> None:
+    """Check that the store's format version equals `supported_format`, the version that this program supports.
 
     Raises:
         Refused: `store.newer_format` if the version is higher, `store.older_format` if it is lower or a migration
@@ -213,13 +213,19 @@ def check_format(store: KeyValueReader, known: int, key: bytes = FORMAT) -> None
     raw = store.get(key)
     if raw is None or len(raw) != 4:
         raise Refused("store.corrupt", "the store's format version is missing or malformed")
-    found = int.from_bytes(raw, "big")
-    if found > known:
-        raise Refused("store.newer_format", f"the store has format {found}; this program knows {known}")
+    stored_format = int.from_bytes(raw, "big")
+    if stored_format > supported_format:
+        raise Refused(
+            "store.newer_format",
+            f"the store has format {stored_format}; this program knows {supported_format}",
+        )
     if key == FORMAT and store.get(MIGRATING) is not None:
-        raise Refused("store.older_format", "its migration was interrupted")
-    if found < known:
-        raise Refused("store.older_format", f"the store has format {found}; this program reads {known}")
+        raise Refused("store.older_format", "the store's migration was interrupted")
+    if stored_format < supported_format:
+        raise Refused(
+            "store.older_format",
+            f"the store has format {stored_format}; this program reads {supported_format}",
+        )
 
 
 def reading_key(sequence: int) -> bytes:

@@ -17,19 +17,19 @@ SCRUB_KEYS_MAX: Final = 256
 SCRUB_NOTES_MAX: Final = 100_000
 
 
-def scrub(store: KeyValue, kinds: Sequence[bytes]) -> bool:
+def scrub(store: KeyValue, key_prefixes: Sequence[bytes]) -> bool:
     """Compact the key ranges recorded under `schema.DELETED`, so that their bytes leave the disk. This is slow.
 
-    If there are more than SCRUB_KEYS_MAX ranges, compact everything under the key prefixes `kinds` instead. Return
+    If there are more than SCRUB_KEYS_MAX ranges, compact everything under the key prefixes `key_prefixes` instead. Return
     False if a concurrent reader interfered or recorded ranges remain.
     """
-    notes = [key for key, _ in store.iterate(schema.DELETED, limit=SCRUB_NOTES_MAX)]
-    if not notes:
+    marker_keys = [key for key, _ in store.iterate(schema.DELETED, limit=SCRUB_NOTES_MAX)]
+    if not marker_keys:
         return True
-    places = [key[len(schema.DELETED) :] for key in notes]
-    if not store.purge(places if len(places) <= SCRUB_KEYS_MAX else kinds):
+    deleted_prefixes = [key[len(schema.DELETED) :] for key in marker_keys]
+    if not store.purge(deleted_prefixes if len(deleted_prefixes) <= SCRUB_KEYS_MAX else key_prefixes):
         return False
-    store.write([(key, None) for key in notes], sync=True)
+    store.write([(key, None) for key in marker_keys], sync=True)
     return not unscrubbed(store)
 
 

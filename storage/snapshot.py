@@ -20,7 +20,7 @@ from consilium.ledger.snapshot import (
     StateRow,
 )
 from consilium.ledger.trie_nodes import NodeRef, children_of, node_key
-from consilium.ledger.trie_parts import find, packed, starts_with
+from consilium.ledger.trie_parts import find, pack_prefix, starts_with
 from consilium.storage import schema
 from consilium.storage.kv import Snapshot
 from consilium.storage.trie import TrieAt
@@ -34,7 +34,7 @@ class StateSnapshot:
         self.height = height
         self._snapshot = snapshot
         self._lock = threading.Lock()
-        self._readers = 0
+        self._reader_count = 0
         self._closed = False
         self._root = root
         self._nodes = nodes
@@ -50,10 +50,10 @@ class StateSnapshot:
             ref = find(self._nodes, self._root, prefix)
             if ref is None:
                 return None
-            rows = self._rows(prefix, whole=not ref.branch)
+            rows = self._rows(prefix, is_bucket=not ref.branch)
             if rows is not None:
                 return RowsPart(rows)
-            children = children_of(self._nodes.branch(node_key(len(prefix), packed(prefix))))
+            children = children_of(self._nodes.branch(node_key(len(prefix), pack_prefix(prefix))))
             bitmap = sum(1 << slot for slot, _ in children)
             return BranchPart(bitmap, b"".join([child.hash for _, child in children]))
 
@@ -61,33 +61,33 @@ class StateSnapshot:
         """Release the snapshot once no reader is using it."""
         with self._lock:
             self._closed = True
-            if self._readers:
+            if self._reader_count:
                 return
         self._snapshot.close()
 
-    def _rows(self, prefix: bytes, *, whole: bool) -> list[StateRow] | None:
+    def _rows(self, prefix: bytes, *, is_bucket: bool) -> list[StateRow] | None:
         """Return the rows under a prefix, or None if they exceed a part's limits.
 
-        A bucket (`whole`) is always returned.
+        A bucket (`is_bucket`) is always returned.
         """
-        start = schema.STATE + packed(prefix)
-        found: list[StateRow] = []
-        size = 0
-        for key, row in self._snapshot.iterate(start[: 1 + len(prefix) // 2], start=start):
+        start_key = schema.STATE + pack_prefix(prefix)
+        state_rows: list[StateRow] = []
+        size_bytes = 0
+        for key, row in self._snapshot.iterate(start_key[: 1 + len(prefix) // 2], start=start_key):
             if not starts_with(key[1:], prefix):
                 break
-            size += len(row)
-            if not whole and (len(found) == PART_ROWS_MAX or size > PART_ROWS_BYTES):
+            size_bytes += len(row)
+            if not is_bucket and (len(state_rows) == PART_ROWS_MAX or size_bytes > PART_ROWS_BYTES):
                 return None
-            found.append(StateRow(*schema.state_of(row)))
-        return found
+            state_rows.append(StateRow(*schema.state_of(row)))
+        return state_rows
 
     @contextmanager
     def _reading(self) -> Iterator[None]:
         with self._lock:
             if self._closed:
                 raise Refused("snapshot.unknown", f"the snapshot of height {self.height} was released")
-            self._readers += 1
+            self._reader_count += 1
         try:
             yield
         finally:
@@ -95,7 +95,7 @@ class StateSnapshot:
 
     def _leave(self) -> None:
         with self._lock:
-            self._readers -= 1
-            last = self._closed and not self._readers
-        if last:
+            self._reader_count -= 1
+            is_last_reader = self._closed and not self._reader_count
+        if is_last_reader:
             self._snapshot.close()

@@ -21,7 +21,7 @@ from consilium.ledger.merkle import MountainRange
 from consilium.ledger.snapshot import Certified, CheckedRows, certificate_below
 from consilium.ledger.transaction import VALIDITY_MAX_MS
 from consilium.ledger.trie_nodes import BRANCH_HEAD, NodeRef
-from consilium.ledger.trie_parts import Node, build, join, packed, starts_with
+from consilium.ledger.trie_parts import Node, build, join, pack_prefix, starts_with
 from consilium.ledger.trie_proof import EMPTY_STATE_ROOT, key_hash, value_hash
 from consilium.storage import schema
 from consilium.storage.height import Tip, height_writes
@@ -75,10 +75,10 @@ class Staging:
 
     # ---- the state
 
-    def has_part(self, prefix: bytes, expected: bytes) -> bool:
+    def has_part(self, prefix: bytes, expected_hash: bytes) -> bool:
         """Return whether the subtree at a prefix is already downloaded and has the expected hash."""
         row = self._store.get(schema.SYNC_PART + prefix)
-        return row is not None and schema.part_of(row).subtree.hash == expected
+        return row is not None and schema.part_of(row).subtree.hash == expected_hash
 
     def get(self, key: bytes) -> bytes | None:
         """Return a state value, or None if it is absent or not yet downloaded."""
@@ -87,22 +87,22 @@ class Staging:
 
     def put_branch(self, prefix: bytes, slots: Sequence[int]) -> None:
         """Record a verified branch at a prefix, deleting conflicting parts from an earlier snapshot."""
-        own = schema.SYNC_PART + prefix
-        if self._store.get(own) is not None:
-            self._forget(own)
+        part_key = schema.SYNC_PART + prefix
+        if self._store.get(part_key) is not None:
+            self._delete_part(part_key)
         for slot in range(16):
             if slot not in slots:
                 self._clear(prefix + bytes((slot,)))
 
-    def put_rows(self, prefix: bytes, checked: CheckedRows) -> None:
+    def put_rows(self, prefix: bytes, checked_rows: CheckedRows) -> None:
         """Store the verified rows under a prefix."""
         self._clear(prefix)
         writes: list[Write] = [
             (schema.STATE + path, schema.state_row(row.key, row.value))
-            for path, row in zip(checked.paths, checked.rows, strict=True)
+            for path, row in zip(checked_rows.paths, checked_rows.rows, strict=True)
         ]
-        writes += [_branch_row(node) for node in checked.nodes]
-        row = schema.PartRow(checked.subtree, len(checked.rows))
+        writes += [_branch_row(node) for node in checked_rows.nodes]
+        row = schema.PartRow(checked_rows.subtree, len(checked_rows.rows))
         writes.append((schema.SYNC_PART + prefix, schema.part_row(row)))
         self._store.write(writes, sync=False)
         self._parts += 1
@@ -110,9 +110,9 @@ class Staging:
 
     def _clear(self, prefix: bytes) -> None:
         for key, _ in list(self._store.iterate(schema.SYNC_PART + prefix)):
-            self._forget(key)
+            self._delete_part(key)
 
-    def _forget(self, key: bytes) -> None:
+    def _delete_part(self, key: bytes) -> None:
         """Delete a downloaded part's rows and branches. The subtree is rebuilt to find the keys of its branches."""
         raw = self._store.get(key)
         if raw is None:
@@ -120,12 +120,12 @@ class Staging:
         prefix, part = key[1:], schema.part_of(raw)
         pairs = []
         writes: list[Write] = [(key, None)]
-        start = schema.STATE + packed(prefix)
-        for stored, row in self._store.iterate(start[: 1 + len(prefix) // 2], start=start):
-            if not starts_with(stored[1:], prefix):
+        start_key = schema.STATE + pack_prefix(prefix)
+        for row_key, row in self._store.iterate(start_key[: 1 + len(prefix) // 2], start=start_key):
+            if not starts_with(row_key[1:], prefix):
                 break
-            pairs.append((stored[1:], value_hash(schema.state_of(row)[1])))
-            writes.append((stored, None))
+            pairs.append((row_key[1:], value_hash(schema.state_of(row)[1])))
+            writes.append((row_key, None))
         if pairs:
             _, nodes = build(pairs, prefix)
             writes += [(schema.BRANCH + key, None) for key, _ in nodes]
@@ -141,13 +141,13 @@ class Staging:
 
         Raises Refused `snapshot.wrong_chain` if the blocks descend from a different genesis.
         """
-        height, expected = certified.height, certified.header.parent
+        height, expected_hash = certified.height, certified.header.parent
         while height > 0:
             low = next((low for low, high in self._runs if low <= height <= high), None)
-            if low is None or self.block(height).hash != expected:
-                return MissingBlock(height, expected)
-            height, expected = low - 1, self.block(low).header.parent
-        if expected != self._genesis.hash:
+            if low is None or self.block(height).hash != expected_hash:
+                return MissingBlock(height, expected_hash)
+            height, expected_hash = low - 1, self.block(low).header.parent
+        if expected_hash != self._genesis.hash:
             raise Refused("snapshot.wrong_chain", "the snapshot's blocks start from a different genesis")
         return None
 
@@ -161,9 +161,9 @@ class Staging:
             if header.next_validators_hash != header.validators_hash:
                 writes.append((schema.SET_CHANGE + height, b""))
         low, high = blocks[0].height, blocks[-1].height
-        above = next((run for run in self._runs if run[0] == high + 1), None)
-        kept = [run for run in self._runs if run != above and not low <= run[0] <= run[1] <= high]
-        self._runs = sorted([*kept, (low, high if above is None else above[1])])
+        run_above = next((run for run in self._runs if run[0] == high + 1), None)
+        other_runs = [run for run in self._runs if run != run_above and not low <= run[0] <= run[1] <= high]
+        self._runs = sorted([*other_runs, (low, high if run_above is None else run_above[1])])
         writes.append((schema.SYNC_RUNS, msgspec.msgpack.encode(self._runs)))
         self._store.write(writes, sync=False)
 
@@ -173,13 +173,15 @@ class Staging:
             return self._genesis
         raw = self._store.get(schema.at_height(schema.BLOCK, height))
         if raw is None:
-            raise InvariantBroken(f"block {height} is not in the store that is being made")
+            raise InvariantBroken(
+                f"block {height} is missing from the store that the snapshot sync is building"
+            )
         return codec.decode(raw, Block, BLOCK_BYTES_MAX)
 
     def contains(self, block_hash: bytes, certified: Certified) -> bool:
         """Return whether a header is the snapshot's certified header or one of its ancestors."""
-        known = self._store.get(schema.HEIGHT_OF + block_hash) is not None
-        return known or block_hash in (certified.header.hash, self._genesis.hash)
+        is_stored = self._store.get(schema.HEIGHT_OF + block_hash) is not None
+        return is_stored or block_hash in (certified.header.hash, self._genesis.hash)
 
     # --- the replay window --------------------------------------------------------------------------------------------
 
@@ -188,26 +190,28 @@ class Staging:
 
         All blocks must already be downloaded.
         """
-        following = certified.header
+        next_header = certified.header
         since_ms = self.block(certified.height).header.time_ms - VALIDITY_MAX_MS
         for height in range(certified.height, 0, -1):
             header = self.block(height).header
             if header.time_ms <= since_ms:
                 return
             if self._store.get(schema.at_height(schema.SEEN, height)) is None:
-                yield height, following.receipts_root
-            following = header
+                yield height, next_header.receipts_root
+            next_header = header
 
-    def put_leaves(self, heights: Sequence[tuple[int, Sequence[bytes], Sequence[bytes]]]) -> None:
+    def put_leaves(self, leaves_per_height: Sequence[tuple[int, Sequence[bytes], Sequence[bytes]]]) -> None:
         """Store the verified receipt leaves and transaction ids of several heights."""
         writes: list[Write] = []
-        for height, leaves, ids in heights:
-            place = height.to_bytes(8, "big")
+        for height, leaves, transaction_ids in leaves_per_height:
+            height_bytes = height.to_bytes(8, "big")
             time_ms = self.block(height).header.time_ms
-            writes.append((schema.LEAVES + place, codec.encode(list(leaves))))
-            writes.append((schema.SEEN + place, time_ms.to_bytes(8, "big") + b"".join(ids)))
-            for index, identifier in enumerate(ids):
-                writes.append((schema.TRANSACTION + identifier, place + index.to_bytes(4, "big")))
+            writes.append((schema.LEAVES + height_bytes, codec.encode(list(leaves))))
+            writes.append(
+                (schema.SEEN + height_bytes, time_ms.to_bytes(8, "big") + b"".join(transaction_ids))
+            )
+            for index, transaction_id in enumerate(transaction_ids):
+                writes.append((schema.TRANSACTION + transaction_id, height_bytes + index.to_bytes(4, "big")))
         self._store.write(writes, sync=False)
 
     # --- finishing ----------------------------------------------------------------------------------------------------
@@ -220,20 +224,20 @@ class Staging:
         if self.wanted_block(certified) is not None or next(self.wanted_leaves(certified), None) is not None:
             raise Refused("snapshot.invalid", "the snapshot is incomplete")
         height, header = certified.height, certified.header
-        own = self.block(height)
+        tip_block = self.block(height)
         writes: list[Write] = []
-        root = self._root(writes)
+        root = self._join_parts(writes)
         if (EMPTY_STATE_ROOT if root is None else root.hash) != header.state_root:
             raise Refused("snapshot.invalid", "the snapshot's parts do not match the certified state root")
-        genesis, _ = height_writes(self._genesis, [], self._outcome, EMPTY_STATE_ROOT, MountainRange())
-        writes = [row for row in genesis if row[0] != schema.TIP] + writes
-        history = self._history(height)
+        genesis_writes, _ = height_writes(self._genesis, [], self._outcome, EMPTY_STATE_ROOT, MountainRange())
+        writes = [row for row in genesis_writes if row[0] != schema.TIP] + writes
+        history = self._build_history(height)
         if history.root() != header.history_root:
             raise Refused("snapshot.invalid", "the snapshot's blocks do not match the certified history root")
         tip = Tip(
             height=height,
-            block_hash=own.hash,
-            time_ms=own.header.time_ms,
+            block_hash=tip_block.hash,
+            time_ms=tip_block.header.time_ms,
             state_root=header.state_root,
             receipts_root=header.receipts_root,
             next_validators_hash=header.next_validators_hash,
@@ -242,7 +246,7 @@ class Staging:
         writes.append((schema.at_height(schema.ROOT, height), schema.root_row(root)))
         for validators in certified.sets:
             writes.append((schema.VALIDATORS + validators.hash, codec.encode(list(validators.validators))))
-        for certificate in (*certified.certificates, certificate_below(certified, own.header)):
+        for certificate in (*certified.certificates, certificate_below(certified, tip_block.header)):
             if certificate.height <= height:
                 key = schema.at_height(schema.CERTIFICATE, certificate.height)
                 writes.append((key, codec.encode(certificate)))
@@ -257,31 +261,35 @@ class Staging:
         self._store.write(writes, sync=True)
         return tip
 
-    def _root(self, writes: list[Write]) -> NodeRef | None:
+    def _join_parts(self, writes: list[Write]) -> NodeRef | None:
         """Join the parts into the whole trie, adding the branches above them to `writes`."""
-        level: dict[bytes, NodeRef] = {}
+        subtrees_by_prefix: dict[bytes, NodeRef] = {}
         for key, row in self._store.iterate(schema.SYNC_PART):
-            level[key[1:]] = schema.part_of(row).subtree
-        if not level or (b"" in level and level[b""].hash == EMPTY_STATE_ROOT):
+            subtrees_by_prefix[key[1:]] = schema.part_of(row).subtree
+        if not subtrees_by_prefix or (
+            b"" in subtrees_by_prefix and subtrees_by_prefix[b""].hash == EMPTY_STATE_ROOT
+        ):
             return None
-        for depth in range(max(map(len, level)), 0, -1):
-            above: dict[bytes, list[tuple[int, NodeRef]]] = {}
-            for prefix in sorted(prefix for prefix in level if len(prefix) == depth):
-                above.setdefault(prefix[:-1], []).append((prefix[-1], level.pop(prefix)))
-            for prefix, children in above.items():
-                if prefix in level:
+        for depth in range(max(map(len, subtrees_by_prefix)), 0, -1):
+            children_by_parent: dict[bytes, list[tuple[int, NodeRef]]] = {}
+            for prefix in sorted(prefix for prefix in subtrees_by_prefix if len(prefix) == depth):
+                children_by_parent.setdefault(prefix[:-1], []).append(
+                    (prefix[-1], subtrees_by_prefix.pop(prefix))
+                )
+            for prefix, children in children_by_parent.items():
+                if prefix in subtrees_by_prefix:
                     raise InvariantBroken("two parts of the state overlap")
-                level[prefix], node = join(children, prefix)
+                subtrees_by_prefix[prefix], node = join(children, prefix)
                 writes.append(_branch_row(node))
-        return level[b""]
+        return subtrees_by_prefix[b""]
 
-    def _history(self, height: int) -> MountainRange:
+    def _build_history(self, height: int) -> MountainRange:
         """Build and store the Merkle mountain range over all headers up to `height`."""
         history = MountainRange()
         writes: list[Write] = []
-        for below in range(height + 1):
-            history, completed = history.grow(merkle.leaf_hash(self.block(below).hash))
-            writes += [(schema.history_key(position), node) for position, node in completed]
+        for header_height in range(height + 1):
+            history, completed_nodes = history.grow(merkle.leaf_hash(self.block(header_height).hash))
+            writes += [(schema.history_key(position), node) for position, node in completed_nodes]
             if len(writes) >= HISTORY_BATCH:
                 self._store.write(writes, sync=False)
                 writes = []
@@ -290,5 +298,5 @@ class Staging:
 
 
 def _branch_row(node: Node) -> Write:
-    place, branch = node
-    return schema.BRANCH + place, branch[len(BRANCH_HEAD) :]
+    position, branch = node
+    return schema.BRANCH + position, branch[len(BRANCH_HEAD) :]

@@ -46,9 +46,9 @@ HEIGHTS_CACHED_MAX: Final = 16
 """The number of heights whose undo data and moves are cached, at about 1 MB each for a large block."""
 ROW_BYTES: Final = 150
 """The approximate size of a state row, used to estimate the number of keys."""
-LEARNT_PER_COMMIT: Final = 2_048
+PRELOADED_PER_COMMIT: Final = 2_048
 """The number of existing keys that each commit loads into the caches after startup, in about 5 ms."""
-LEARNT_PER_CHANGE: Final = 16
+PRELOADED_PER_CHANGE: Final = 16
 """Extra keys loaded per changed key. One random lookup costs as much as scanning fifty keys."""
 
 _MISSING: Final = b"missing"
@@ -72,16 +72,16 @@ class StateStore:
         self._proof_heights = proof_heights
         self._trie = TrieStore(store, proof_heights, node_cache_bytes, ring)
         self._values = GenerationCache(value_cache_bytes)
-        self._known = new_key_filter()
+        self._key_filter = new_key_filter()
         if self._trie.root is None:  # The state is empty, so there are no keys to load.
-            self._known.upto = EVERYTHING
+            self._key_filter.upto = EVERYTHING
         else:
-            self._known.make_room(store.size_bytes(schema.STATE) // ROW_BYTES)
-        self._cut: list[tuple[bytes, bytes]] = []
-        self._epoch = 0
-        self._block: tuple[Sequence[Change], SortedChanges] | None = None
+            self._key_filter.make_room(store.size_bytes(schema.STATE) // ROW_BYTES)
+        self._carried_rows: list[tuple[bytes, bytes]] = []
+        self._commit_count = 0
+        self._sorted_cache: tuple[Sequence[Change], SortedChanges] | None = None
         """The current block's changes and their sorted form, which is needed three times."""
-        self._new: list[bytes] = []
+        self._new_paths: list[bytes] = []
         self._lock = threading.Lock()
         self._undos: dict[int, Undo] = {}
         self._moves: dict[int, Moves] = {}
@@ -89,7 +89,7 @@ class StateStore:
     @property
     def height(self) -> int:
         """The height of the current state, or -1 before genesis."""
-        return self._trie.waiting.height
+        return self._trie.dirty.height
 
     @property
     def root(self) -> NodeRef | None:
@@ -98,67 +98,67 @@ class StateStore:
 
     def get(self, key: bytes) -> bytes | None:
         """Return the current value of `key`, or None."""
-        path = self._known.locate(key)
-        return None if path is None else self._stored(path, key)
+        path = self._key_filter.locate(key)
+        return None if path is None else self._read_value(path, key)
 
-    def _stored(self, path: bytes, key: bytes) -> bytes | None:
+    def _read_value(self, path: bytes, key: bytes) -> bytes | None:
         value = self._values.young.get(path, _MISSING)
         if value is not _MISSING:
             return value
         with self._lock:  # A commit takes this lock too, so stale values cannot overwrite its own.
-            epoch = self._epoch
+            commit_count = self._commit_count
             value = self._values.get(path, _MISSING)
         if value is _MISSING:
             value = _value_in(get_without_compaction(self._store, schema.STATE + path), key)
             with self._lock:
                 # If a commit happened in the meantime, this value may be stale.
-                if epoch == self._epoch:
+                if commit_count == self._commit_count:
                     self._values.put(path, value)
         return value
 
     def prepare(self, changes: Sequence[Change]) -> PreparedTrie:
         """Compute a block's trie update without writing anything. This may be called before the block is decided."""
-        block = self._sorted(changes)
-        return self._trie.prepare(block.paths, block.value_hashes)
+        sorted_changes = self._sorted_changes(changes)
+        return self._trie.prepare(sorted_changes.paths, sorted_changes.value_hashes)
 
     def writes(self, height: int, changes: Sequence[Change], update: PreparedTrie) -> list[Write]:
         """Return the state's writes and deletions for a height, to include in that height's write batch."""
-        block = self._sorted(changes)
-        paths, before = block.paths, dict[bytes, bytes | None].fromkeys(block.paths)
-        for at in self._known.may_have(paths):
-            before[paths[at]] = self._stored(paths[at], block.keys[at])
-        self._new = [path for path, value in before.items() if value is None]
-        writes = block.writes + self._trie.writes(height, update)
+        sorted_changes = self._sorted_changes(changes)
+        paths, old_values = sorted_changes.paths, dict[bytes, bytes | None].fromkeys(sorted_changes.paths)
+        for index in self._key_filter.may_have(paths):
+            old_values[paths[index]] = self._read_value(paths[index], sorted_changes.keys[index])
+        self._new_paths = [path for path, value in old_values.items() if value is None]
+        writes = sorted_changes.writes + self._trie.writes(height, update)
         if height > 0:  # Genesis has no earlier state to restore.
-            writes.append((schema.at_height(schema.UNDO, height), msgspec.msgpack.encode(before)))
-        oldest = height - self._proof_heights
-        if oldest > 0:  # Delete the history that only expired heights need.
-            writes.append((schema.at_height(schema.MOVES, oldest), None))
-            writes.append((schema.at_height(schema.UNDO, oldest), None))
-            writes.append((schema.at_height(schema.ROOT, oldest - 1), None))
+            writes.append((schema.at_height(schema.UNDO, height), msgspec.msgpack.encode(old_values)))
+        expired_height = height - self._proof_heights
+        if expired_height > 0:  # Delete the history that only expired heights need.
+            writes.append((schema.at_height(schema.MOVES, expired_height), None))
+            writes.append((schema.at_height(schema.UNDO, expired_height), None))
+            writes.append((schema.at_height(schema.ROOT, expired_height - 1), None))
         return writes
 
     def committed(self, changes: Sequence[Change], update: PreparedTrie) -> None:
         """Update the caches after a height's batch is durable, so that reads see it."""
-        block = self._sorted(changes)
-        self._known.note(self._new)
+        sorted_changes = self._sorted_changes(changes)
+        self._key_filter.note(self._new_paths)
         self._trie.committed(update)
         with self._lock:
-            self._epoch += 1
-            self._values.put_all(block.paths, block.values)
-            self._block, self._new = None, []
+            self._commit_count += 1
+            self._values.put_all(sorted_changes.paths, sorted_changes.values)
+            self._sorted_cache, self._new_paths = None, []
         if not self.is_warm:
-            self.learn(LEARNT_PER_COMMIT + LEARNT_PER_CHANGE * len(changes))
+            self.preload(PRELOADED_PER_COMMIT + PRELOADED_PER_CHANGE * len(changes))
 
     def root_at(self, height: int, source: KeyValueReader | None = None) -> NodeRef | None:
         """Return the trie's root after a height. Raises Refused `chain.height_pruned`, `chain.unknown_height`."""
         reader = source if source is not None else self._store
         row = reader.get(schema.at_height(schema.ROOT, height))
         if row is None:
-            tip = last_height(reader)
-            code = "chain.unknown_height" if height > tip else "chain.height_pruned"
+            tip_height = last_height(reader)
+            code = "chain.unknown_height" if height > tip_height else "chain.height_pruned"
             raise Refused(
-                code, f"height {height}; the tip is {tip}, and {self._proof_heights} heights are kept"
+                code, f"height {height}; the tip is {tip_height}, and {self._proof_heights} heights are kept"
             )
         return schema.root_of(row)
 
@@ -182,88 +182,98 @@ class StateStore:
         Raises Refused `chain.height_pruned`, `chain.unknown_height`.
         """
         path = KEY_TAG.digest_of(key)
-        waiting = self._trie.waiting.copy(path)
+        dirty_branches = self._trie.dirty.copy(path)
         with self._store.snapshot() as snapshot:
             root = self.root_at(height, snapshot)
-            proof = trie.prove_hash(self.trie_at(height, snapshot, waiting, path), root, path)
+            proof = trie.prove_hash(self.trie_at(height, snapshot, dirty_branches, path), root, path)
             return self._values_at([key], height, snapshot)[0], proof
 
     @property
-    def waiting(self) -> DirtySnapshot:
+    def dirty_branches(self) -> DirtySnapshot:
         """A copy of the trie's unwritten branches. Get it before taking a snapshot of the store."""
-        return self._trie.waiting.copy()
+        return self._trie.dirty.copy()
 
     def trie_at(
-        self, height: int, snapshot: KeyValueReader, waiting: DirtySnapshot, path: bytes | None = None
+        self, height: int, snapshot: KeyValueReader, dirty_branches: DirtySnapshot, path: bytes | None = None
     ) -> TrieAt:
         """Return the trie at a retained height, from a store snapshot and the unwritten branches copied before it.
 
         `path` restricts it to one key.
         """
-        return TrieAt(height, snapshot, waiting, TrieHistoryReaders(self._moves_of, self._undo_of), path)
+        return TrieAt(
+            height, snapshot, dirty_branches, TrieHistoryReaders(self._moves_of, self._undo_of), path
+        )
 
     def snapshot(self, height: int) -> StateSnapshot:
         """Take a snapshot of the state at the tip's height. The caller must close it."""
-        waiting = self.waiting
-        held = self._store.snapshot()
+        dirty_branches = self.dirty_branches
+        store_snapshot = self._store.snapshot()
         try:
             return StateSnapshot(
-                held, height, self.root_at(height, held), self.trie_at(height, held, waiting)
+                store_snapshot,
+                height,
+                self.root_at(height, store_snapshot),
+                self.trie_at(height, store_snapshot, dirty_branches),
             )
         except BaseException:
-            held.close()
+            store_snapshot.close()
             raise
 
     def rows(self, after: bytes = b"", limit: int | None = None) -> Iterator[tuple[bytes, bytes, bytes]]:
         """Yield the current state as (key hash, key, value) in key hash order, starting after the hash `after`."""
-        start = schema.STATE + after + (b"\x00" if after else b"")
-        for stored, row in self._store.iterate(schema.STATE, start=start, limit=limit):
-            yield stored[1:], row[1 : 1 + row[0]], row[1 + row[0] :]
+        start_key = schema.STATE + after + (b"\x00" if after else b"")
+        for row_key, row in self._store.iterate(schema.STATE, start=start_key, limit=limit):
+            yield row_key[1:], row[1 : 1 + row[0]], row[1 + row[0] :]
 
     @property
     def is_warm(self) -> bool:
         """Whether all pre-existing keys have been loaded into the key filter."""
-        return self._known.upto == EVERYTHING
+        return self._key_filter.upto == EVERYTHING
 
-    def learn(self, count: int = LEARNT_PER_COMMIT) -> None:
+    def preload(self, count: int = PRELOADED_PER_COMMIT) -> None:
         """Load more pre-existing keys and their buckets into the caches.
 
         Do not run this concurrently with `prepare`, or between `writes` and `committed`, because a key could be
         missed.
         """
-        found = list(self._store.iterate(schema.STATE, start=schema.STATE + self._known.upto, limit=count))
-        paths = [stored[1:] for stored, _ in found]
-        self._known.note(paths)
-        self._known.upto = paths[-1] if len(paths) == count else EVERYTHING
+        loaded_rows = list(
+            self._store.iterate(schema.STATE, start=schema.STATE + self._key_filter.upto, limit=count)
+        )
+        paths = [row_key[1:] for row_key, _ in loaded_rows]
+        self._key_filter.note(paths)
+        self._key_filter.upto = paths[-1] if len(paths) == count else EVERYTHING
         # Carry over the end of the last run, so that the bucket that it split is complete in this one.
-        run = [*self._cut, *found]
-        self._cut = [] if self.is_warm else run[-BUCKET_KEYS_MAX - 1 : -1]
-        self._trie.learn([stored[1:] for stored, _ in run], [row[1 + row[0] :] for _, row in run])
+        consecutive_rows = [*self._carried_rows, *loaded_rows]
+        self._carried_rows = [] if self.is_warm else consecutive_rows[-BUCKET_KEYS_MAX - 1 : -1]
+        self._trie.preload(
+            [row_key[1:] for row_key, _ in consecutive_rows],
+            [row[1 + row[0] :] for _, row in consecutive_rows],
+        )
 
     def _values_at(self, keys: Sequence[bytes], height: int, snapshot: KeyValueReader) -> list[bytes | None]:
-        left = {KEY_TAG.digest_of(key): key for key in keys}
-        found: dict[bytes, bytes | None] = {}
-        for later in range(height + 1, last_height(snapshot) + 1):
-            if not left:
+        unresolved_keys = {KEY_TAG.digest_of(key): key for key in keys}
+        values_by_key: dict[bytes, bytes | None] = {}
+        for later_height in range(height + 1, last_height(snapshot) + 1):
+            if not unresolved_keys:
                 break
-            overwritten = self._undo_of(later, snapshot).values
-            for path in [path for path in left if path in overwritten]:
-                found[left.pop(path)] = overwritten[path]
-        for path, key in left.items():
-            found[key] = _value_in(get_without_compaction(snapshot, schema.STATE + path), key)
-        return [found[key] for key in keys]
+            overwritten_values = self._undo_of(later_height, snapshot).values
+            for path in [path for path in unresolved_keys if path in overwritten_values]:
+                values_by_key[unresolved_keys.pop(path)] = overwritten_values[path]
+        for path, key in unresolved_keys.items():
+            values_by_key[key] = _value_in(get_without_compaction(snapshot, schema.STATE + path), key)
+        return [values_by_key[key] for key in keys]
 
     def _undo_of(self, height: int, snapshot: KeyValueReader) -> Undo:
-        return _remembered(self._undos, height, snapshot, _read_undo)
+        return _read_cached(self._undos, height, snapshot, _read_undo)
 
     def _moves_of(self, height: int, snapshot: KeyValueReader) -> Moves:
-        return _remembered(self._moves, height, snapshot, read_moves)
+        return _read_cached(self._moves, height, snapshot, read_moves)
 
-    def _sorted(self, changes: Sequence[Change]) -> SortedChanges:
-        block = self._block
-        if block is None or block[0] is not changes:
-            block = self._block = changes, sort_changes(changes)
-        return block[1]
+    def _sorted_changes(self, changes: Sequence[Change]) -> SortedChanges:
+        cached_changes = self._sorted_cache
+        if cached_changes is None or cached_changes[0] is not changes:
+            cached_changes = self._sorted_cache = changes, sort_changes(changes)
+        return cached_changes[1]
 
 
 class StateAt:
@@ -284,17 +294,17 @@ class StateAt:
         return self._state.values_at(keys, self.height)
 
 
-def _remembered(
-    held: dict[int, _T], height: int, source: KeyValueReader, read: Callable[[int, KeyValueReader], _T]
+def _read_cached(
+    cache: dict[int, _T], height: int, source: KeyValueReader, read: Callable[[int, KeyValueReader], _T]
 ) -> _T:
     """Read a height's immutable data through a small cache."""
-    found = held.get(height)
-    if found is None:
-        found = read(height, source)
-        if len(held) >= HEIGHTS_CACHED_MAX:
-            held.clear()
-        held[height] = found
-    return found
+    height_data = cache.get(height)
+    if height_data is None:
+        height_data = read(height, source)
+        if len(cache) >= HEIGHTS_CACHED_MAX:
+            cache.clear()
+        cache[height] = height_data
+    return height_data
 
 
 def _read_undo(height: int, source: KeyValueReader) -> Undo:

@@ -90,12 +90,13 @@ class TrieStore:
         height = last_height(store)
         row = store.get(schema.at_height(schema.ROOT, height)) if height >= 0 else b""
         self.root = schema.root_of(row or b"")
-        self._old_buckets: bytes | None = schema.BUCKET
+        self._obsolete_start_key: bytes | None = schema.BUCKET
         """The key from which obsolete bucket rows may remain."""
-        self.waiting = DirtyBranches(
-            min(schema.BRANCH_HEIGHTS_MAX, proof_heights), DirtySnapshot(height, self._recovered(height))
+        self.dirty = DirtyBranches(
+            min(schema.BRANCH_HEIGHTS_MAX, proof_heights),
+            DirtySnapshot(height, self._recover_branches(height)),
         )
-        self._written = height
+        self._written_height = height
 
     # --- at the tip, for the thread that applies blocks ---------------------------------------------------------------
 
@@ -103,10 +104,10 @@ class TrieStore:
         """Compute the update for ascending key hashes and their value hashes, without changing the trie."""
         if compiled.loops is not None and self._has_native_caches:
             with suppress(compiled.loops.Irregular):
-                after, branches, buckets, moves = compiled.loops.apply_sorted(
+                new_root, branches, buckets, moves = compiled.loops.apply_sorted(
                     self, trie.kind_of(self.root), paths, value_hashes, (self._branches, self._buckets)
                 )
-                return PreparedTrie(trie.root_after(self.root, after), branches, buckets, moves)
+                return PreparedTrie(trie.root_after(self.root, new_root), branches, buckets, moves)
         update = trie.apply_sorted(self, self.root, paths, value_hashes)
         return PreparedTrie(
             update.root, update.branches, update.buckets, msgspec.msgpack.encode(update.moves)
@@ -116,8 +117,8 @@ class TrieStore:
         """Return the branch (inner node) at a trie position. Raises InvariantBroken if it is missing."""
         node = self._branches.get(key)
         if node is None:
-            waits = self.waiting.get(key, _MISSING)
-            node = waits if waits is not _MISSING else _branch_in(self._store, key)
+            dirty_branch = self.dirty.get(key, _MISSING)
+            node = dirty_branch if dirty_branch is not _MISSING else _branch_in(self._store, key)
             if node is None:
                 raise InvariantBroken(f"the state trie's branch {key.hex()} is not in the store")
             self._branches.put_all({key: node})
@@ -128,31 +129,36 @@ class TrieStore:
 
         Raises InvariantBroken if the position has no rows.
         """
-        return self._buckets.get(key) or self._kept_bucket(key) or _bucket_in(self._store, key, {})
+        return self._buckets.get(key) or self._ring_bucket(key) or _bucket_in(self._store, key, {})
 
-    def _kept_bucket(self, key: bytes) -> bytes | None:
+    def _ring_bucket(self, key: bytes) -> bytes | None:
         """Return the bucket from the on-disk ring, if it still matches its parent's hash."""
         node = None if self._ring is None else self._ring.get(key)
         if node is None or self.root is None:
             return None
-        expected = self.root.hash
+        expected_hash = self.root.hash
         if key != trie_nodes.ROOT_KEY:
-            expected = trie_nodes.child_hash(self.branch(trie_nodes.parent_key(key)), trie_nodes.slot_of(key))
-        return node if sha256(node).digest() == expected else None
+            expected_hash = trie_nodes.child_hash(
+                self.branch(trie_nodes.parent_key(key)), trie_nodes.slot_of(key)
+            )
+        return node if sha256(node).digest() == expected_hash else None
 
     def writes(self, height: int, update: PreparedTrie) -> list[Write]:
         """Return the trie's writes for a height, to include in that height's write batch."""
-        due, head = self.waiting.due(height, update.branches), len(BRANCH_HEAD)
+        due_branches, head_bytes = self.dirty.due(height, update.branches), len(BRANCH_HEAD)
         writes: list[Write] = [
-            (schema.BRANCH + key, None if (node := due[key]) is None else node[head:]) for key in sorted(due)
+            (schema.BRANCH + key, None if (node := due_branches[key]) is None else node[head_bytes:])
+            for key in sorted(due_branches)
         ]
-        self._written = height
+        self._written_height = height
         writes.append((schema.at_height(schema.ROOT, height), schema.root_row(update.root)))
-        if self._old_buckets is not None:
-            rows = self._store.iterate(schema.BUCKET, start=self._old_buckets, limit=OLD_BUCKETS_PER_COMMIT)
-            old = [key for key, _ in rows]
-            writes += [(key, None) for key in old]
-            self._old_buckets = old[-1] if old else None
+        if self._obsolete_start_key is not None:
+            rows = self._store.iterate(
+                schema.BUCKET, start=self._obsolete_start_key, limit=OLD_BUCKETS_PER_COMMIT
+            )
+            obsolete_keys = [key for key, _ in rows]
+            writes += [(key, None) for key in obsolete_keys]
+            self._obsolete_start_key = obsolete_keys[-1] if obsolete_keys else None
         if height > 0:  # Genesis has no earlier trie to restore.
             writes.append((schema.at_height(schema.MOVES, height), update.moves))
         return writes
@@ -160,63 +166,63 @@ class TrieStore:
     def committed(self, update: PreparedTrie) -> None:
         """Update the caches after the batch from the last `writes` call is durable."""
         self.root = update.root
-        self.waiting.committed(self._written, update.branches)
+        self.dirty.committed(self._written_height, update.branches)
         self._branches.put_all(update.branches)
         self._buckets.put_all(update.buckets)
         self._evict()
 
-    def learn(self, paths: Sequence[bytes], values: Sequence[bytes]) -> None:
+    def preload(self, paths: Sequence[bytes], values: Sequence[bytes]) -> None:
         """Cache the buckets that lie entirely within a run of state rows."""
         if self.root is None or not paths:
             return
         pairs = list(map(bytes.__add__, paths, VALUE_TAG.digests(values)))
         buckets: dict[bytes, bytes] = {}
-        below = [(trie_nodes.ROOT_KEY, self.root, 0, len(paths))]
-        while below:
-            key, ref, low, high = below.pop()
+        pending_nodes = [(trie_nodes.ROOT_KEY, self.root, 0, len(paths))]
+        while pending_nodes:
+            key, ref, low, high = pending_nodes.pop()
             if not ref.branch:
                 node = BUCKET_HEAD + b"".join(pairs[low:high])
                 if sha256(node).digest() == ref.hash:
                     buckets[key] = node
                 continue
-            places = trie_nodes.child_keys(key)
+            child_positions = trie_nodes.child_keys(key)
             for slot, child in trie_nodes.children_of(self.branch(key)):
-                end = bisect_right(paths, _bounds(places[slot])[1], low, high)
+                end = bisect_right(paths, _bounds(child_positions[slot])[1], low, high)
                 if end > low:
-                    below.append((places[slot], child, low, end))
+                    pending_nodes.append((child_positions[slot], child, low, end))
                 low = end
         self._buckets.put_all(buckets)
         self._evict()
 
     def _evict(self) -> None:
         self._branches.evict(self._cache_bytes // BRANCHES_OF_CACHE)
-        oldest = self._buckets.evict(self._cache_bytes - self._branches.bytes_held)
-        if oldest and self._ring is not None:
-            self._ring.put_all(oldest)
+        evicted_buckets = self._buckets.evict(self._cache_bytes - self._branches.bytes_held)
+        if evicted_buckets and self._ring is not None:
+            self._ring.put_all(evicted_buckets)
 
-    def _recovered(self, tip: int) -> dict[bytes, bytes | None]:
+    def _recover_branches(self, tip_height: int) -> dict[bytes, bytes | None]:
         """Rebuild the branches that recent heights changed by replaying their moves, even if they were already
         written.
         """
-        last: dict[bytes, bytes] = {}
-        for height in range(max(1, tip - schema.BRANCH_HEIGHTS_MAX + 1), tip + 1):
+        latest_moves: dict[bytes, bytes] = {}
+        for height in range(max(1, tip_height - schema.BRANCH_HEIGHTS_MAX + 1), tip_height + 1):
             # Heights before a snapshot or migration have no moves, because both write all branches.
-            last |= read_moves(height, self._store)
-        found: dict[bytes, dict[int, NodeRef]] = {}
-        for key, move in last.items():
-            parent = trie_nodes.parent_key(key)
-            children = found.get(parent)
+            latest_moves |= read_moves(height, self._store)
+        children_by_parent: dict[bytes, dict[int, NodeRef]] = {}
+        for key, move in latest_moves.items():
+            parent_key = trie_nodes.parent_key(key)
+            children = children_by_parent.get(parent_key)
             if children is None:
-                children = found[parent] = dict(_children_in(self._store, parent))
-            _set(children, trie_nodes.slot_of(key), trie_nodes.moved_to(move))
+                children = children_by_parent[parent_key] = dict(_children_in(self._store, parent_key))
+            _set_child(children, trie_nodes.slot_of(key), trie_nodes.moved_to(move))
         branches: dict[bytes, bytes | None] = {}
-        for key, children in found.items():
+        for key, children in children_by_parent.items():
             node = trie_nodes.branch_of(sorted(children.items())) if children else None
             ref = self.root if key == trie_nodes.ROOT_KEY else None
-            if key in last:
-                ref = trie_nodes.moved_to(last[key])
-            stands = ref is not None and ref.branch
-            if (node is not None) != stands or (node and ref and trie_nodes.branch_hash(node) != ref.hash):
+            if key in latest_moves:
+                ref = trie_nodes.moved_to(latest_moves[key])
+            is_branch = ref is not None and ref.branch
+            if (node is not None) != is_branch or (node and ref and trie_nodes.branch_hash(node) != ref.hash):
                 raise InvariantBroken(f"the state trie's branch {key.hex()} does not fit its parent")
             branches[key] = node
         return branches
@@ -225,51 +231,64 @@ class TrieStore:
 class TrieAt:
     """A `ledger.trie` node reader for a past height, backed by a store snapshot.
 
-    `waiting` must be copied before the snapshot is taken. A position that no later height changed has its current
+    `dirty_branches` must be copied before the snapshot is taken. A position that no later height changed has its current
     node. There may be hundreds of later heights of a megabyte each, so with `path` only the moves along that key
     are kept, and undo data is read one height at a time.
     """
 
-    __slots__ = ("_above", "_forth", "_later", "_snapshot", "_undo", "_waiting")
+    __slots__ = (
+        "_dirty_branches",
+        "_later_heights",
+        "_moves_to_replay",
+        "_moves_to_revert",
+        "_snapshot",
+        "_undo",
+    )
 
     def __init__(
         self,
         height: int,
         snapshot: KeyValueReader,
-        waiting: DirtySnapshot,
-        later: TrieHistoryReaders,
+        dirty_branches: DirtySnapshot,
+        history: TrieHistoryReaders,
         path: bytes | None = None,
     ) -> None:
         self._snapshot = snapshot
-        self._waiting = waiting.branches
-        self._undo = later.undo
-        self._above = range(last_height(snapshot), height, -1)
-        since = range(waiting.height + 1, height + 1)
-        self._later = [_along(path, later.moves(above, snapshot)) for above in self._above]
-        self._forth = [_along(path, later.moves(above, snapshot)) for above in since]
+        self._dirty_branches = dirty_branches.branches
+        self._undo = history.undo
+        self._later_heights = range(last_height(snapshot), height, -1)
+        heights_since_copy = range(dirty_branches.height + 1, height + 1)
+        self._moves_to_revert = [
+            _moves_on_path(path, history.moves(move_height, snapshot)) for move_height in self._later_heights
+        ]
+        self._moves_to_replay = [
+            _moves_on_path(path, history.moves(move_height, snapshot)) for move_height in heights_since_copy
+        ]
 
     def branch(self, key: bytes) -> bytes:
         """Return the branch (inner node) at a trie position at this height.
 
         Raises InvariantBroken if it is missing.
         """
-        node = self._waiting.get(key, _MISSING)
+        node = self._dirty_branches.get(key, _MISSING)
         if node is _MISSING:
             node = _branch_in(self._snapshot, key)
-        if self._later or self._forth:
-            places = trie_nodes.child_keys(key)
+        if self._moves_to_revert or self._moves_to_replay:
+            child_positions = trie_nodes.child_keys(key)
             if node is not None and not any(
-                child in moves for moves in (*self._forth, *self._later) for child in places
+                child_position in moves
+                for moves in (*self._moves_to_replay, *self._moves_to_revert)
+                for child_position in child_positions
             ):
                 return node
             children = dict(trie_nodes.children_of(node)) if node is not None else {}
-            for slot, child in enumerate(places):
-                for moves in self._forth:
-                    if child in moves:
-                        _set(children, slot, trie_nodes.moved_to(moves[child]))
-                for moves in self._later:
-                    if child in moves:
-                        _set(children, slot, trie_nodes.moved_from(moves[child]))
+            for slot, child_position in enumerate(child_positions):
+                for moves in self._moves_to_replay:
+                    if child_position in moves:
+                        _set_child(children, slot, trie_nodes.moved_to(moves[child_position]))
+                for moves in self._moves_to_revert:
+                    if child_position in moves:
+                        _set_child(children, slot, trie_nodes.moved_from(moves[child_position]))
             node = trie_nodes.branch_of(sorted(children.items())) if children else None
         if node is None:
             raise InvariantBroken(f"the state trie's branch {key.hex()} is not in the store")
@@ -280,13 +299,13 @@ class TrieAt:
 
         Raises InvariantBroken if it has no rows.
         """
-        before: dict[bytes, bytes | None] = {}
+        old_values: dict[bytes, bytes | None] = {}
         low, high = _bounds(key)
-        for above in self._above:
-            undo = self._undo(above, self._snapshot)
-            inside = undo.paths[bisect_left(undo.paths, low) : bisect_right(undo.paths, high)]
-            before.update({path: undo.values[path] for path in inside})
-        return _bucket_in(self._snapshot, key, before)
+        for later_height in self._later_heights:
+            undo = self._undo(later_height, self._snapshot)
+            bucket_paths = undo.paths[bisect_left(undo.paths, low) : bisect_right(undo.paths, high)]
+            old_values.update({path: undo.values[path] for path in bucket_paths})
+        return _bucket_in(self._snapshot, key, old_values)
 
 
 def last_height(reader: KeyValueReader) -> int:
@@ -305,23 +324,27 @@ def read_moves(height: int, source: KeyValueReader) -> Moves:
     return MappingProxyType(_moves_decoder.decode(raw) if raw is not None else {})
 
 
-def _along(path: bytes | None, moves: Moves) -> Moves:
+def _moves_on_path(path: bytes | None, moves: Moves) -> Moves:
     """Filter moves to the children of the branches on a path.
 
     A changed branch always appears in its parent's moves.
     """
     if path is None:
         return moves
-    found: dict[bytes, bytes] = {}
+    path_moves: dict[bytes, bytes] = {}
     depth, key = 0, trie_nodes.ROOT_KEY
-    while depth < DEPTH_MAX and (depth == 0 or key in found):
-        found.update((child, moves[child]) for child in trie_nodes.child_keys(key) if child in moves)
+    while depth < DEPTH_MAX and (depth == 0 or key in path_moves):
+        path_moves.update(
+            (child_position, moves[child_position])
+            for child_position in trie_nodes.child_keys(key)
+            if child_position in moves
+        )
         depth += 1
         key = trie_nodes.node_key(depth, path)
-    return found
+    return path_moves
 
 
-def _set(children: dict[int, NodeRef], slot: int, ref: NodeRef | None) -> None:
+def _set_child(children: dict[int, NodeRef], slot: int, ref: NodeRef | None) -> None:
     if ref is None:
         children.pop(slot, None)
     else:
@@ -340,23 +363,23 @@ def _children_in(source: KeyValueReader, key: bytes) -> list[tuple[int, NodeRef]
 
 def _bounds(key: bytes) -> tuple[bytes, bytes]:
     """Return the lowest and highest key hash under a trie position."""
-    packed = key[1:]
-    last = packed[:-1] + bytes((packed[-1] | 15,)) if key[0] & 1 else packed
-    return packed.ljust(32, b"\x00"), last.ljust(32, b"\xff")
+    packed_nibbles = key[1:]
+    highest_prefix = packed_nibbles[:-1] + bytes((packed_nibbles[-1] | 15,)) if key[0] & 1 else packed_nibbles
+    return packed_nibbles.ljust(32, b"\x00"), highest_prefix.ljust(32, b"\xff")
 
 
-def _bucket_in(source: KeyValueReader, key: bytes, before: Mapping[bytes, bytes | None]) -> bytes:
-    """Rebuild the bucket at a position from state rows, using the earlier values in `before`."""
+def _bucket_in(source: KeyValueReader, key: bytes, old_values: Mapping[bytes, bytes | None]) -> bytes:
+    """Rebuild the bucket at a position from state rows, using the earlier values in `old_values`."""
     low, high = _bounds(key)
-    beyond = schema.STATE + high
+    last_row_key = schema.STATE + high
     values: dict[bytes, bytes] = {}
-    for stored, row in source.iterate(schema.STATE + low[: key[0] >> 1], start=schema.STATE + low):
-        if stored > beyond:
+    for row_key, row in source.iterate(schema.STATE + low[: key[0] >> 1], start=schema.STATE + low):
+        if row_key > last_row_key:
             break
-        path = stored[1:]
-        if path not in before:
+        path = row_key[1:]
+        if path not in old_values:
             values[path] = row[1 + row[0] :]
-    values.update({path: value for path, value in before.items() if value is not None})
+    values.update({path: value for path, value in old_values.items() if value is not None})
     if not values:
         raise InvariantBroken(f"the state trie's bucket {key.hex()} has no rows in the store")
     return bucket_of(sorted(zip(values, VALUE_TAG.digests(list(values.values())), strict=True)))

@@ -30,7 +30,9 @@ ANY_KEY = b"\x00"
 
 
 def check_chain(
-    chain: ChainStore, genesis: Header, progress: Callable[[int, int], None] = lambda done, total: None
+    chain: ChainStore,
+    genesis: Header,
+    progress: Callable[[int, int], None] = lambda checked_count, total: None,
 ) -> None:
     """Verify the chain store, reporting `progress(done, total)` in headers.
 
@@ -38,14 +40,16 @@ def check_chain(
     """
     tip = chain.tip
     if chain.header(0) != genesis:
-        raise Refused("store.wrong_chain", "its first block is not this network's genesis")
+        raise Refused("store.wrong_chain", "the store's first block is not this network's genesis")
     parent = genesis
     for height in range(1, tip.height + 1):
         header = chain.header(height)
         if header.height != height or header.parent != parent.hash:
             raise Refused("store.corrupt", f"block {height} does not follow block {height - 1}")
         if header.validators_hash != parent.next_validators_hash:
-            raise Refused("store.corrupt", f"block {height} names other validators than its parent")
+            raise Refused(
+                "store.corrupt", f"block {height} does not have the validator set that its parent names"
+            )
         parent = header
         if height % PROGRESS_EVERY == 0:
             progress(height, tip.height)
@@ -60,7 +64,7 @@ def check_chain(
         except Refused as refusal:
             raise Refused("store.corrupt", f"the tip's certificate: {refusal}") from None
     if state_root(_pairs(chain)) != tip.state_root:
-        raise Refused("store.corrupt", "the values of the state do not give the tip's state root")
+        raise Refused("store.corrupt", "the stored state does not match the tip's state root")
     if tip.height > chain.base:
         value, proof = chain.prove(ANY_KEY, tip.height - 1)
         if not verify_state(parent.state_root, ANY_KEY, value, proof):
@@ -70,7 +74,7 @@ def check_chain(
 def _pairs(chain: ChainStore) -> Iterator[bytes]:
     for path, key, value in chain.state_rows():
         if key_hash(key) != path:
-            raise Refused("store.corrupt", "a value of the state is stored by another key's hash")
+            raise Refused("store.corrupt", "a state value is stored under the hash of a different key")
         yield path + value_hash(value)
 
 
@@ -84,36 +88,42 @@ class _Subtree(NamedTuple):
 
 def state_root(pairs: Iterable[bytes]) -> bytes:
     """Compute the state root from sorted 64-byte (key hash, value hash) pairs. Source: docs/reference/state.md."""
-    bytes_of_path = groupby(pairs, key=lambda pair: pair[0])
-    seconds = ((first, _subtree(b"".join(group), 2)) for first, group in bytes_of_path)
-    firsts = [
-        (nibble, _join([(first & 15, subtree) for first, subtree in group]))
-        for nibble, group in groupby(seconds, key=lambda item: item[0] >> 4)
+    pairs_by_first_byte = groupby(pairs, key=lambda pair: pair[0])
+    second_level = ((first_byte, _subtree(b"".join(group), 2)) for first_byte, group in pairs_by_first_byte)
+    first_level = [
+        (nibble, _join([(first_byte & 15, subtree) for first_byte, subtree in group]))
+        for nibble, group in groupby(second_level, key=lambda byte_and_subtree: byte_and_subtree[0] >> 4)
     ]
-    whole = _join(firsts)
-    if not whole.keys:
+    root_subtree = _join(first_level)
+    if not root_subtree.keys:
         return EMPTY_STATE_ROOT
-    return _hash_of(whole)
+    return _hash_of(root_subtree)
 
 
 def _subtree(pairs: bytes, depth: int) -> _Subtree:
-    keys = len(pairs) // PAIR_BYTES
-    if keys <= BUCKET_KEYS_MAX:
-        return _Subtree(keys, pairs, b"")
+    key_count = len(pairs) // PAIR_BYTES
+    if key_count <= BUCKET_KEYS_MAX:
+        return _Subtree(key_count, pairs, b"")
     shift = 0 if depth & 1 else 4
-    slots: list[list[bytes]] = [[] for _ in range(16)]
-    for at in range(0, len(pairs), PAIR_BYTES):
-        slots[pairs[at + (depth >> 1)] >> shift & 15].append(pairs[at : at + PAIR_BYTES])
-    return _join([(slot, _subtree(b"".join(below), depth + 1)) for slot, below in enumerate(slots) if below])
+    pairs_by_slot: list[list[bytes]] = [[] for _ in range(16)]
+    for offset in range(0, len(pairs), PAIR_BYTES):
+        pairs_by_slot[pairs[offset + (depth >> 1)] >> shift & 15].append(pairs[offset : offset + PAIR_BYTES])
+    return _join(
+        [
+            (slot, _subtree(b"".join(slot_pairs), depth + 1))
+            for slot, slot_pairs in enumerate(pairs_by_slot)
+            if slot_pairs
+        ]
+    )
 
 
 def _join(children: list[tuple[int, _Subtree]]) -> _Subtree:
-    keys = sum(child.keys for _, child in children)
-    if keys <= BUCKET_KEYS_MAX:
-        return _Subtree(keys, b"".join(child.pairs for _, child in children), b"")
+    key_count = sum(child.keys for _, child in children)
+    if key_count <= BUCKET_KEYS_MAX:
+        return _Subtree(key_count, b"".join(child.pairs for _, child in children), b"")
     bitmap = sum(1 << slot for slot, _ in children)
     hashes = b"".join(_hash_of(child) for _, child in children)
-    return _Subtree(keys, b"", BRANCH_TAG.digest(bitmap.to_bytes(2, "big"), hashes))
+    return _Subtree(key_count, b"", BRANCH_TAG.digest(bitmap.to_bytes(2, "big"), hashes))
 
 
 def _hash_of(subtree: _Subtree) -> bytes:

@@ -40,9 +40,11 @@ class ApplicationJobs:
     def status(self) -> dict[str, Any]:
         """Return the `applications` section of `NodeApi.status`."""
         problems = [
-            {"code": one.code, "detail": one.words} for some in self._problems.values() for one in some
+            {"code": problem.code, "detail": problem.words}
+            for job_problems in self._problems.values()
+            for problem in job_problems
         ]
-        return {"problems": problems, "warning": "; ".join(one["detail"] for one in problems)}
+        return {"problems": problems, "warning": "; ".join(problem["detail"] for problem in problems)}
 
     async def _repeat(self, name: str) -> None:
         plugin, context = plugins.installed()[name], self._context
@@ -53,14 +55,14 @@ class ApplicationJobs:
             if (now_ms := context.clock_ms()) < due_ms:
                 return
             due_ms = now_ms + INTERVAL_MS
-            in_force = await asyncio.to_thread(rules.in_force, context.state(), now_ms)
+            active_contracts = await asyncio.to_thread(rules.in_force, context.state(), now_ms)
             problems: Sequence[Refused] = ()
-            if any(contract.name == name for contract in in_force):
+            if any(contract.name == name for contract in active_contracts):
                 run = await asyncio.to_thread(plugin.attribute, str(plugin.manifest.node_job), "run")
                 problems = await run(context)
-            reported = {problem.code for problem in self._problems.get(name, ())}
+            reported_codes = {problem.code for problem in self._problems.get(name, ())}
             for problem in problems:
-                if problem.code not in reported:
+                if problem.code not in reported_codes:
                     _log.warning(problem.code, reason=problem.detail)
             self._problems[name] = problems
 

@@ -26,9 +26,9 @@ from consilium.node.recovery.coordinator import (
     CAPABILITY as RECOVERS,
     KINDS as RECOVERY_KINDS,
 )
-from consilium.node.services.private_data.forwarding import KINDS as LETTER_KINDS, PASSES_ON as LETTERS
+from consilium.node.services.private_data.forwarding import CAPABILITY as LETTERS, KINDS as LETTER_KINDS
 from consilium.node.services.private_data.peer_messages import LIMITS as LETTER_LIMITS
-from consilium.node.services.proxy.forwarding import KINDS as CALL_KINDS, PASSES_ON as CALLS
+from consilium.node.services.proxy.forwarding import CAPABILITY as CALLS, KINDS as CALL_KINDS
 from consilium.node.services.proxy.peer_messages import LIMITS as CALL_LIMITS
 from consilium.node.sync.snapshots import KINDS as SNAPSHOT_KINDS
 from consilium.p2p.mesh import Address, Mesh, MeshPolicy
@@ -81,16 +81,16 @@ async def dispatch(
         with own_threads(AGREEMENT):
             await kernel.coordinator.handle(peer, kind, body)
     elif kind in ENVELOPE_KINDS:
-        with supervisor.apart("envelope serving", MEANT_FOR_PEERS):
+        with supervisor.isolate("envelope serving", MEANT_FOR_PEERS):
             await services.custody.handle(peer, kind, body)
     elif kind in LETTER_KINDS:
-        with supervisor.apart("private data requests from peers", MEANT_FOR_PEERS):
+        with supervisor.isolate("private data requests from peers", MEANT_FOR_PEERS):
             services.institution.letters.handle(peer, kind, body)
     elif kind in CALL_KINDS:
-        with supervisor.apart("calls from peers", MEANT_FOR_PEERS):
+        with supervisor.isolate("calls from peers", MEANT_FOR_PEERS):
             services.calls.handle(peer, kind, body)
     elif kind in SNAPSHOT_KINDS:
-        with supervisor.apart("snapshot serving", MEANT_FOR_PEERS), own_threads("snapshots"):
+        with supervisor.isolate("snapshot serving", MEANT_FOR_PEERS), own_threads("snapshots"):
             await kernel.snapshots.handle(peer, kind, body)
     else:
         if kind == Kind.TIP:

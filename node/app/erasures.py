@@ -19,9 +19,13 @@ def apply_erasure(database: Database, chain: ChainStore, institution: bytes, pat
     Raises:
         Refused: `database.*`.
     """
-    if (stones := ERASED_PATIENTS.get(chain.state, patient)) is not None:
-        retained = plugins.retained_schemas(retained_by(chain.state, institution, patient), chain.tip.time_ms)
-        identity_erasure.apply_erasure(database, plugins.schemas(), institution, patient, stones, retained)
+    if (tombstones := ERASED_PATIENTS.get(chain.state, patient)) is not None:
+        retained_schemas = plugins.retained_schemas(
+            retained_by(chain.state, institution, patient), chain.tip.time_ms
+        )
+        identity_erasure.apply_erasure(
+            database, plugins.schemas(), institution, patient, tombstones, retained_schemas
+        )
 
 
 def reapply_erasures(database: Database, chain: ChainStore, institution: bytes) -> int:

@@ -20,13 +20,13 @@ TIMEOUT_S: Final = 1.0
 
 def is_alive(port: int) -> bool:
     """Return whether a node responds on this local port, over IPv4 or IPv6 and HTTP or HTTPS."""
-    unchecked = ssl.create_default_context()
-    unchecked.check_hostname = False
-    unchecked.verify_mode = ssl.CERT_NONE
+    unverified_context = ssl.create_default_context()
+    unverified_context.check_hostname = False
+    unverified_context.verify_mode = ssl.CERT_NONE
     for host in HOSTS:
         for connection in (
             http.client.HTTPConnection(host, port, timeout=TIMEOUT_S),
-            http.client.HTTPSConnection(host, port, timeout=TIMEOUT_S, context=unchecked),
+            http.client.HTTPSConnection(host, port, timeout=TIMEOUT_S, context=unverified_context),
         ):
             try:
                 connection.request("GET", "/livez")

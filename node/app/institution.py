@@ -55,53 +55,53 @@ class Institution:
     def __init__(
         self,
         config: Config,
-        parts: NodeResources,
+        resources: NodeResources,
         *,
         peers: Peers,
         submitter: Submitter | None,
         freshness: Freshness,
         metrics: Metrics,
         next_block: Callable[[], asyncio.Event],
-        about: Callable[[bytes], str],
+        peer_capabilities: Callable[[bytes], str],
     ) -> None:
-        executor, store = parts.executor, parts.executor.store
-        key = parts.key.public
-        self._config, self._wallet, self._chain = config, parts.wallet, store
-        self.database = None if parts.wallet is None else LazyDatabase(config, parts.wallet)
+        executor, store = resources.executor, resources.executor.store
+        key = resources.key.public
+        self._config, self._wallet, self._chain = config, resources.wallet, store
+        self.database = None if resources.wallet is None else LazyDatabase(config, resources.wallet)
         self._summaries: SummaryService | None = None
-        if parts.wallet is not None:
+        if resources.wallet is not None:
             self._summaries = SummaryService(
                 folder=config.data_dir / "emergency",
-                wallet=parts.wallet,
+                wallet=resources.wallet,
                 chain_id=store.chain_id,
                 tip=lambda: store.tip,
                 state=lambda: store.state,
-                clock=parts.clock,
+                clock=resources.clock,
                 idle_ms=lambda: freshness.idle_ms,
             )
         self.patients = PatientIndexService(
             folder=config.data_dir / PATIENTS_FOLDER,
-            wallet=parts.wallet,
+            wallet=resources.wallet,
             database=self.database,
             chain_id=store.chain_id,
             state=lambda: store.state,
-            clock=parts.clock,
+            clock=resources.clock,
             questions_per_day=config.patients.questions_per_day,
         )
         self._retention = (
             None
-            if parts.wallet is None
-            else RetentionExpiry(store, parts.wallet.identity, self._erase_from_database)
+            if resources.wallet is None
+            else RetentionExpiry(store, resources.wallet.identity, self._erase_from_database)
         )
         self.custody = Custody(
             key=key,
-            wallet=parts.wallet,
+            wallet=resources.wallet,
             executor=executor,
-            stores=parts.custody,
+            stores=resources.custody,
             peers=peers,
             submitter=submitter,
-            clear_beside=self._clear,
-            erase_patient=None if parts.wallet is None else self._erase_patient,
+            clear_other_stores=self._remove_expired,
+            erase_patient=None if resources.wallet is None else self._erase_patient,
             limits=CustodyLimits(
                 config.storage.unanchored_grace_s * 1_000,
                 config.custodian.release_staleness_max_ms,
@@ -109,62 +109,67 @@ class Institution:
             ),
             freshness=freshness,
             next_block=next_block,
-            about=about,
+            describe_peer=peer_capabilities,
             metrics=metrics,
-            clock_ms=parts.clock,
+            clock_ms=resources.clock,
         )
-        self._letters = parts.custody.letters
-        desk = PrivateDataService(
+        self._private_data_index = resources.custody.letters
+        private_data_service = PrivateDataService(
             chain_id=store.chain_id,
             ledger=LedgerReader(store),
             kinds=lambda: letter_kinds(store),
             vault=self.custody.vault,
-            index=self._letters,
-            clock=parts.clock,
+            index=self._private_data_index,
+            clock=resources.clock,
             confirm=freshness.confirm,
             next_block=next_block,
         )
         self.letters = PrivateDataForwarder(
-            desk, peers, about, lambda: {one.key for one in executor.context.validators.validators}
+            private_data_service,
+            peers,
+            peer_capabilities,
+            lambda: {validator.key for validator in executor.context.validators.validators},
         )
-        self._letter_sweep = PrivateDataSweep(
+        self._private_data_sweep = PrivateDataSweep(
             chain=store,
             time_ms=lambda: store.tip.time_ms,
             kinds=lambda: letter_kinds(store),
             vault=self.custody.vault,
-            index=self._letters,
-            current=lambda: self.custody.current,
+            index=self._private_data_index,
+            is_current=lambda: self.custody.current,
         )
-        metrics.letters(lambda: self._letters.totals)
+        metrics.letters(lambda: self._private_data_index.totals)
         self.oversight = Oversight(
             key=key,
             tip=lambda: store.tip,
             state=lambda: store.state,
             validators=lambda: executor.context.validators,
             reaches_quorum=lambda: reaches_quorum(executor, key, peers.connected()),
-            desk=self._summaries,
+            summary_service=self._summaries,
             submitter=submitter,
-            counted=metrics.emergencies.looked,
+            on_alarms=metrics.emergencies.record_alarms,
         )
         self.own_records: LocalReadService | None = None
         self._committer: ReadingsCommitter | None = None
-        if parts.wallet is not None and submitter is not None:
-            institution = parts.wallet.identity
+        if resources.wallet is not None and submitter is not None:
+            institution = resources.wallet.identity
             self.own_records = LocalReadService(
-                log=OwnReadingLog(parts.shares_disk, institution, readings.log_of(store.state, institution)),
-                wallet=parts.wallet,
+                log=OwnReadingLog(
+                    resources.shares_disk, institution, readings.log_of(store.state, institution)
+                ),
+                wallet=resources.wallet,
                 chain_id=store.chain_id,
                 state=lambda: store.state,
                 vault=self.custody.vault,
-                clock=parts.clock,
+                clock=resources.clock,
             )
             self._committer = ReadingsCommitter(
-                desk=self.own_records,
+                read_service=self.own_records,
                 tip_ms=lambda: store.tip.time_ms,
                 state=lambda: store.state,
                 submitter=submitter,
-                clock_ms=parts.clock,
-                counted=metrics.own_readings,
+                clock_ms=resources.clock,
+                on_backlog=metrics.own_readings,
             )
 
         self.patient_data: PatientDataService | None = None
@@ -177,9 +182,9 @@ class Institution:
                 envelope=self.custody.vault.get,
                 chain_id=store.chain_id,
                 state=lambda: store.state,
-                clock=parts.clock,
+                clock=resources.clock,
             )
-            self._notifications = NotificationService(config, self.database, store, parts.clock)
+            self._notifications = NotificationService(config, self.database, store, resources.clock)
             self.patient_requests = PatientRequests(
                 reads=self.own_records,
                 database=self.database,
@@ -187,52 +192,54 @@ class Institution:
                 notifications=self._notifications,
                 chain_id=store.chain_id,
                 state=lambda: store.state,
-                clock=parts.clock,
+                clock=resources.clock,
             )
 
         self.jobs = ApplicationJobs(
-            NodeContext(lambda: store.state, parts.clock, None if submitter is None else submitter.submit)
+            NodeContext(lambda: store.state, resources.clock, None if submitter is None else submitter.submit)
         )
         self.staff: StaffDirectory | None = None
-        if parts.wallet is not None:
+        if resources.wallet is not None:
             self.staff = StaffDirectory(
                 names=StaffNames(config.folder, self._collect_staff_names),
-                wallet=parts.wallet,
+                wallet=resources.wallet,
                 chain=store,
                 chain_id=store.chain_id,
                 readings=None if self.own_records is None else self.own_records.log,
-                clock=parts.clock,
+                clock=resources.clock,
             )
 
     def own_readings(self) -> dict[str, Any]:
         """Return the commit progress of the local read log, for `NodeApi.status`."""
         return {} if self._committer is None else self._committer.status()
 
-    def letters_kept(self) -> dict[str, int]:
+    def private_data_totals(self) -> dict[str, int]:
         """Return the count and size of stored private data, for `NodeApi.status`."""
-        return self._letters.totals._asdict()
+        return self._private_data_index.totals._asdict()
 
     def parts(self) -> dict[str, Callable[[], Awaitable[None]]]:
         """Return the background tasks by name. Each can fail independently."""
-        running = {
+        tasks_by_name = {
             **self.custody.parts(),
             **self.jobs.parts(),
             "oversight": self.oversight.run,
             "private data forwarding": self.letters.run,
-            "private data sweep": self._letter_sweep.run,
+            "private data sweep": self._private_data_sweep.run,
         }
         if self._committer is not None:
-            running["local read log committer"] = self._committer.run
+            tasks_by_name["local read log committer"] = self._committer.run
         if self._notifications is not None:
-            running |= self._notifications.parts()
+            tasks_by_name |= self._notifications.parts()
         if self._retention is not None:
-            running["retention expiry"] = self._retention.run
+            tasks_by_name["retention expiry"] = self._retention.run
         if self.database is not None:
-            running["claimed accounts"] = ClaimedAccounts(self._chain, self.database).run
-        return running
+            tasks_by_name["claimed accounts"] = ClaimedAccounts(self._chain, self.database).run
+        return tasks_by_name
 
     def _collect_staff_names(self) -> None:
-        """Add the staff whom gateways on other machines have enrolled. After a failure, their names stay queued."""
+        """Add the names of staff who were enrolled by gateways on other machines. After a failure, the names stay
+        queued.
+        """
         if self.database is not None and self._config.database.url:
             from consilium.database import new_staff
 
@@ -246,7 +253,7 @@ class Institution:
             self._retention.watch(patient)
 
     def _erase_from_database(self, patient: bytes) -> None:
-        """Apply a patient's erasure to the database, into which this first moves an earlier release's files."""
+        """Erase a patient from the institution's database. Files from an earlier release are first migrated into it."""
         # A node starts without the database's libraries.
         from consilium.node.app.erasures import apply_erasure
 
@@ -255,10 +262,10 @@ class Institution:
         if self.database is not None and self._wallet is not None:
             apply_erasure(self.database(), self._chain, self._wallet.identity, patient)
 
-    def _clear(self) -> None:
+    def _remove_expired(self) -> None:
         """Remove erased patients' emergency summaries, expired deposits, and expired entries of the lookup log."""
         if self._summaries is not None:
-            self._summaries.forget()
+            self._summaries.delete_withdrawn()
         self.patients.expire(self._chain.tip.time_ms)
         if self.patient_data is not None:
             self.patient_data.expire()
@@ -266,6 +273,6 @@ class Institution:
 
 def letter_kinds(store: ChainStore) -> Sequence[LetterKind]:
     """Return the private data types of all contracts. Inactive contracts are included, because their state remains."""
-    in_force = plugins.rulebook().at(store.state, store.tip.time_ms).contracts
-    known = {one.name: one for one in (*plugins.contracts(), *in_force)}
-    return [kind for one in known.values() for kind in one.letters]
+    active_contracts = plugins.rulebook().at(store.state, store.tip.time_ms).contracts
+    contracts_by_name = {contract.name: contract for contract in (*plugins.contracts(), *active_contracts)}
+    return [kind for contract in contracts_by_name.values() for kind in contract.letters]

@@ -77,7 +77,7 @@ class Kernel:
     waiters: CommitWaiters
     submissions: Submissions
     submitter: Submitter | None
-    """None without the institution's wallet, as are `reporter` and `joining`."""
+    """The submitter of this institution's transactions. Like `reporter` and `joining`, it is None without a wallet."""
     reporter: EvidenceReporter | None
     joining: Joining | None
 
@@ -94,7 +94,7 @@ def build_kernel(
 ) -> Kernel:
     """Build the kernel in dependency order. It calls `on_commit` after each block, and `on_broken` if a read fails."""
     executor, store, clock, key = resources.executor, resources.executor.store, resources.clock, resources.key
-    validates = config.node.role == "validator"
+    is_validator = config.node.role == "validator"
     loop = asyncio.get_running_loop()
     peers, broadcasts = BulkLane(mesh), Broadcasts(mesh, executor)
     checker, read_throttle = Checker(config.node.checking_processes), ReadThrottle()
@@ -102,33 +102,33 @@ def build_kernel(
     vote_log = VoteLogWriter(resources.stores.promises, partial(metrics.synced, "promise"))
     mempool, replica = make_mempool(config, resources), make_replica(config, resources)
 
-    # Agreement: from a peer's message to a committed block.
+    # These parts run consensus, from a peer's message to a committed block.
     freshness = Freshness(
         key=key,
-        validates=validates,
+        is_validator=is_validator,
         executor=executor,
         replica=replica,
         outlet=mesh,
-        about=mesh.about_peer,
-        remembers=lambda: restart.remembers,
+        peer_capabilities=mesh.about_peer,
+        has_vote_log=lambda: restart.remembers,
         clock_ms=clock.host_ms,
         test_ahead_ms=resources.test_ahead_ms,
         staleness_max_ms=config.custodian.release_staleness_max_ms,
-        hold=lambda: recovery.hold(),
+        hold_reason=lambda: recovery.hold(),
     )
     clock.follow(freshness.time.now_ms)
     synchroniser = Synchroniser(
         peers=peers,
         context=lambda: executor.context,
         deliver=inbox.deliver,
-        held=mempool.batch,
+        find_batch=mempool.batch,
         observer=key.public if config.node.role == "observer" else None,
     )
     driver = Driver(
         replica=replica,
         executor=executor,
         mempool=mempool,
-        keeper=vote_log,
+        vote_log=vote_log,
         outlet=broadcasts,
         clock=lambda: Now(int(loop.time() * 1000), clock()),
         inbox=inbox,
@@ -157,42 +157,42 @@ def build_kernel(
         submitter = Submitter(resources.wallet, store.chain_id, submissions, lambda: store.tip.time_ms, clock)
         reporter = EvidenceReporter(key.public, evidence, submitter, executor)
 
-    # When this validator may vote.
+    # These parts decide when this validator may vote.
     restart: Restart = Restart(
         key=key.public,
-        validates=validates,
-        promise=resources.promise,
+        validates=is_validator,
+        vote_log=resources.promise,
         executor=executor,
         replica=replica,
-        outlet=mesh,
+        sender=mesh,
         inbox=inbox,
         synchroniser=synchroniser,
-        keeper=vote_log,
+        persister=vote_log,
         submitter=submitter,
     )
     rule_watch = RuleWatch(
         key=key.public,
-        book=plugins.rulebook(),
+        rulebook=plugins.rulebook(),
         state=lambda: store.state,
         tip_ms=lambda: store.tip.time_ms,
         validators=lambda: executor.context.validators,
-        submitter=submitter if validates else None,
+        submitter=submitter if is_validator else None,
         stop_voting=lambda: inbox.vote_from(NEVER),
     )
-    if submitter is not None and validates:
+    if submitter is not None and is_validator:
         joining = Joining(key, submitter, executor, synchroniser, restart)
 
     # Recovery from a lost quorum, and from blocks that peers have pruned.
     coordinator = RecoveryCoordinator(
         key=key,
-        validates=validates,
+        validates=is_validator,
         state=resources.recovery,
         store=RecoveryFile(config.data_dir),
         executor=executor,
         replica=replica,
         restart=restart,
-        outlet=mesh,
-        about=mesh.about_peer,
+        sender=mesh,
+        capabilities_of=mesh.about_peer,
         clock_ms=clock,
     )
     recovery: RecoveryService = RecoveryService(
@@ -212,7 +212,7 @@ def build_kernel(
         executor=executor,
         synchroniser=synchroniser,
         peers=peers,
-        broken=on_broken,
+        on_broken=on_broken,
         read_throttle=read_throttle,
     )
     return Kernel(

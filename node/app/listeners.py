@@ -40,7 +40,7 @@ from consilium.node.witnessing.routes import CheckpointRoutes
 
 @dataclass(frozen=True, slots=True)
 class Listeners:
-    """The three ways in which a client's call reaches the RPC methods."""
+    """The three entry points through which a client's call reaches the RPC methods."""
 
     rpc: RpcServer
     portal: RpcServer | None
@@ -60,7 +60,7 @@ def build_listeners(
     """Build the listeners without starting them. They call `on_broken` if a request meets a damaged store."""
     store, wallet, vault = resources.executor.store, resources.wallet, services.custody.vault
     service = _build_service(config, resources, kernel, services, status)
-    at_portal = portal_methods(resources.clock)
+    portal_rpc_methods = portal_methods(resources.clock)
     encrypted_calls = None
     if wallet is not None:
         encrypted_calls = EncryptedCallHandler(
@@ -69,7 +69,7 @@ def build_listeners(
             METHODS,
             metrics=metrics,
             on_broken=on_broken,
-            portal_methods=at_portal,
+            portal_methods=portal_rpc_methods,
         )
 
     def vault_free_bytes() -> int:
@@ -101,7 +101,7 @@ def build_listeners(
             streams=routes,
             refuses_outdated=(config.folder / REFUSE_OUTDATED_FILE).exists(),
         ),
-        portal_listener(service, config.rpc, at_portal, routes, metrics, on_broken),
+        portal_listener(service, config.rpc, portal_rpc_methods, routes, metrics, on_broken),
         encrypted_calls,
     )
 
@@ -124,7 +124,7 @@ def _build_service(
         clock_ms=resources.clock,
     )
     signaling = SignalingService(
-        own=None if wallet is None else wallet.identity,
+        institution=None if wallet is None else wallet.identity,
         is_first=lambda: services.calls.is_first,
         chain_id=store.chain_id,
         state=lambda: store.state,

@@ -1,4 +1,4 @@
-"""Track which nodes may connect to this one, and what they are called."""
+"""Track which nodes may connect to this node, and their display names."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from consilium.node.app.startup import (
     NodeResources,
 )
 from consilium.node.consensus.key_grace import ReplacedKeyGrace
-from consilium.node.consensus.member_names import voted_ever
+from consilium.node.consensus.member_names import names_from_state
 from consilium.node.consensus.membership import (
     LEDGER_MEMBERS_MAX,
     members,
@@ -57,18 +57,18 @@ class Members:
         """Return the names of this node and its peers by key."""
         return {**self.names, self._key: self._name}
 
-    def update_names(self, voted: Mapping[bytes, str]) -> None:
+    def update_names(self, voted_names: Mapping[bytes, str]) -> None:
         """Update node names, following key rotations. Configured names take precedence over names from votes."""
         state = self._executor.store.state
-        self.names.update({key: name for key, name in voted.items() if not self.names.get(key)})
+        self.names.update({key: name for key, name in voted_names.items() if not self.names.get(key)})
         self.names.update({newest_key(state, key): name for key, name in self.names.items()})
         register_log_names(self.all_names())
 
     def admit(self, mesh: Mesh) -> None:
-        """Tell the mesh who may connect now."""
-        current = members(self._executor, self._peers)
+        """Update the mesh's list of the nodes that may connect."""
+        current_members = members(self._executor, self._peers)
         now_s = asyncio.get_running_loop().time()
-        mesh.set_members(self._grace.admitted(current, self._executor.store.state, now_s))
+        mesh.set_members(self._grace.admitted_peers(current_members, self._executor.store.state, now_s))
 
     def expire_replaced_keys(self, mesh: Mesh) -> None:
         """Remove the replaced keys whose grace period has ended."""
@@ -84,7 +84,7 @@ class Members:
         await periodically(NAMES_EVERY_S, read)
 
     async def _voted_names(self) -> dict[bytes, str]:
-        current = await asyncio.to_thread(members, self._executor, self._peers)
-        if all(self.names.get(key) for key in current.keys() - {self._key}):
+        current_members = await asyncio.to_thread(members, self._executor, self._peers)
+        if all(self.names.get(key) for key in current_members.keys() - {self._key}):
             return {}  # This is the usual case, and avoids scanning the whole state.
-        return dict(await search(self._executor.store, lambda rows: voted_ever(rows).items()))
+        return dict(await search(self._executor.store, lambda rows: names_from_state(rows).items()))

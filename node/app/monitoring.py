@@ -55,7 +55,7 @@ def build_status(
             "wallet": lambda: {} if wallet is None else wallet.status(),
             "replication": services.custody.durability.status,
             "repair": services.custody.repair_status,
-            "letters": institution.letters_kept,
+            "letters": institution.private_data_totals,
             "evidence": lambda: kernel.evidence.seen,
             "voting": kernel.restart.status,
             "recovery": kernel.recovery.status,
@@ -71,7 +71,7 @@ def build_status(
             "clock": kernel.freshness.status,
             "invitations": services.invitations.status,
             "joining": services.admission.status,
-            "standing": partial(_standing, services),
+            "standing": partial(_non_voting_status, services),
             "portal": shown_at(config),
         },
         clock_ms=resources.clock,
@@ -80,26 +80,30 @@ def build_status(
     )
 
 
-def _standing(services: Services) -> dict[str, Any]:
+def _non_voting_status(services: Services) -> dict[str, Any]:
     """Return why this node does not vote, if it does not. A joining node prefers the status from its inviter."""
-    standing, admission = services.validator_status, services.admission
-    if services.duplicate_key_watch.told:
-        return {"removed": False, "doubled": True, "reason": services.duplicate_key_watch.told}
-    progress = admission.status() or standing.told if standing.told else admission.open()
-    reason = standing.told if standing.is_removed else progress
-    return {"removed": standing.is_removed, "doubled": False, "reason": reason}
+    validator_status, admission = services.validator_status, services.admission
+    if services.duplicate_key_watch.warning:
+        return {"removed": False, "doubled": True, "reason": services.duplicate_key_watch.warning}
+    progress = (
+        admission.status() or validator_status.reason
+        if validator_status.reason
+        else admission.pending_status()
+    )
+    reason = validator_status.reason if validator_status.is_removed else progress
+    return {"removed": validator_status.is_removed, "doubled": False, "reason": reason}
 
 
 def register_metrics(metrics: Metrics, kernel: Kernel, services: Services, status: NodeStatus) -> None:
     """Register the metrics that are read on each scrape."""
-    metrics.at(status.executor.store.tip.height)
+    metrics.set_height(status.executor.store.tip.height)
     metrics.watch(kernel.mesh.metrics, lambda: kernel.driver.view_changes)
     metrics.syncing(kernel.snapshots.status)
     metrics.disks(lambda: services.housekeeper.usage)
     metrics.ending(lambda: services.expiry.soon, services.expiry.left_s)
     metrics.checking(kernel.checker)
     metrics.rules(kernel.rule_watch)
-    metrics.beside(lambda: len(status.failing()), lambda: log_state().dropped)
+    metrics.register_failures(lambda: len(status.failing()), lambda: log_state().dropped)
     metrics.backups(services.backups.ages_s, services.backups.lacks_target)
     metrics.sections(status.sections)
     metrics.clock(kernel.freshness.status)
@@ -107,8 +111,10 @@ def register_metrics(metrics: Metrics, kernel: Kernel, services: Services, statu
 
 def count_commit(metrics: Metrics, commit: Commit) -> None:
     """Update the metrics for a committed block."""
-    executed = len(commit.outcome.transactions)
-    metrics.committed(commit.block.height, {"executed": executed, "skipped": len(commit.outcome.skipped)})
+    executed_count = len(commit.outcome.transactions)
+    metrics.committed(
+        commit.block.height, {"executed": executed_count, "skipped": len(commit.outcome.skipped)}
+    )
     metrics.executed(commit.execute_s)
     metrics.emergencies.committed(commit.outcome.events)
     metrics.synced("chain", commit.store_s)
@@ -117,8 +123,8 @@ def count_commit(metrics: Metrics, commit: Commit) -> None:
 
 def sample_kernel(metrics: Metrics, kernel: Kernel, services: Services) -> None:
     """Check the connections to the other validators, and update the gauges."""
-    services.quorum_watch.look()
-    services.duplicate_key_watch.look(kernel.mesh.displaced, len(kernel.mesh.peers()))
+    services.quorum_watch.check()
+    services.duplicate_key_watch.check(kernel.mesh.displaced, len(kernel.mesh.peers()))
     metrics.peers(len(kernel.mesh.connected()))
     metrics.mempool(kernel.mempool.transaction_count, kernel.mempool.bytes_held)
     metrics.view(attempt(kernel.replica.view))

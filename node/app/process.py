@@ -17,7 +17,7 @@ from consilium.config.reload import ConfigReloader
 from consilium.node.app.wiring import run_node
 from consilium.p2p.mesh import Mesh
 from consilium.runtime.logging.setup import configure_logging, log_uncaught, reopen_log
-from consilium.runtime.signals import Deadline, heard, until_eof
+from consilium.runtime.signals import Deadline, handle_signals, until_eof
 from consilium.runtime.threads import ComponentExecutor, share_heap, share_interpreter
 
 HALTED_STATUS: Final = 4
@@ -41,16 +41,16 @@ def run_in_foreground(config: Config, *, stop_on_eof: bool = False, mesh: type[M
         stop, loop, reloads = asyncio.Event(), asyncio.get_running_loop(), ConfigReloader(config)
         loop.set_default_executor(ComponentExecutor())
 
-        def on_loop(what: Callable[[], object]) -> None:
+        def on_loop(callback: Callable[[], object]) -> None:
             with contextlib.suppress(RuntimeError):  # The loop is closed, so the node has stopped.
-                loop.call_soon_threadsafe(what)
+                loop.call_soon_threadsafe(callback)
 
-        def end() -> None:
+        def on_stop_signal() -> None:
             deadline.begin()
             _log.info("node.stopping")
             on_loop(stop.set)
 
-        def renew() -> None:
+        def on_reload_signal() -> None:
             reopen_log()
             on_loop(reloads.wanted.set)
 
@@ -58,7 +58,9 @@ def run_in_foreground(config: Config, *, stop_on_eof: bool = False, mesh: type[M
             deadline.begin()
             stop.set()
 
-        with heard({signal.SIGINT: end, signal.SIGTERM: end, signal.SIGHUP: renew}):
+        with handle_signals(
+            {signal.SIGINT: on_stop_signal, signal.SIGTERM: on_stop_signal, signal.SIGHUP: on_reload_signal}
+        ):
             if stop_on_eof:
                 loop.add_reader(sys.stdin.fileno(), until_eof, loop, at_eof)
             await run_node(config, stop, mesh=mesh, reloads=reloads)

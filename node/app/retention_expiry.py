@@ -31,29 +31,29 @@ class RetentionExpiry:
         self._chain = chain
         self._institution = institution
         self._erase = erase
-        self._ends: dict[bytes, list[int]] = {}
+        self._ends_by_patient: dict[bytes, list[int]] = {}
         self._is_loaded = False
 
     def watch(self, patient: bytes) -> None:
-        """Schedule the ends of an erased patient's retention periods. It blocks."""
-        if ends := retention_rules.retained_by(self._chain.state, self._institution, patient):
-            self._ends[patient] = sorted(ends.values())
+        """Schedule an erasure for the end of each retention period that applies to an erased patient. This call blocks."""
+        if ends_by_rule := retention_rules.retained_by(self._chain.state, self._institution, patient):
+            self._ends_by_patient[patient] = sorted(ends_by_rule.values())
 
     def round(self) -> None:
-        """Erase what is due. It blocks, and raises what `erase` raises."""
+        """Erase the data whose retention periods have ended. This call blocks, and errors from `erase` propagate."""
         if not self._is_loaded and retention_rules.RULES.get(self._chain.state) is not None:
             for _, key, _ in self._chain.state_rows():
                 if key[:1] == keys.ERASED_PATIENT:
                     self.watch(key[1:])
             self._is_loaded = True
         now_ms = self._chain.tip.time_ms
-        for patient, ends in self._ends.copy().items():
-            if ends and ends[0] <= now_ms:
+        for patient, end_times_ms in self._ends_by_patient.copy().items():
+            if end_times_ms and end_times_ms[0] <= now_ms:
                 self._erase(patient)
-                ends[:] = [one for one in ends if one > now_ms]
+                end_times_ms[:] = [end_ms for end_ms in end_times_ms if end_ms > now_ms]
 
     async def run(self) -> None:
-        """Run until cancelled. A round that the database refuses is logged and retried."""
+        """Erase expired data periodically until cancelled. A database error is logged, and the erasure is retried."""
 
         def report(failure: Failure) -> None:
             _log.warning(failure.error.code, reason=failure.error.detail)

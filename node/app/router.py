@@ -22,7 +22,7 @@ from consilium.ledger import codec
 from consilium.ledger.batch import open_batch
 from consilium.ledger.errors import PeerFault, Refused
 from consilium.ledger.validators import VALIDATORS_MAX
-from consilium.node.consensus.censorship import TAKEN_EVERY_HEIGHTS
+from consilium.node.consensus.censorship import ACCEPT_EVERY_HEIGHTS
 from consilium.node.consensus.driver import Driver
 from consilium.node.consensus.executor import Executor
 from consilium.node.consensus.inbox import Inbox
@@ -35,7 +35,7 @@ from consilium.node.sync.synchroniser import Synchroniser
 from consilium.runtime.threads import in_verification_thread
 
 FORGED_WEIGHT: Final = 50
-ATTACHED_PARTS: Final = 16
+NON_VALIDATOR_DIVISOR: Final = 16
 """A non-validator's mempool quota is a validator's quota divided by this."""
 SPENT_REST_SHARE: Final = 4.0
 """After verifying a batch with nothing left to execute, pause its sender's channel for this multiple of the time
@@ -81,26 +81,26 @@ class Router:
         self._synchroniser = synchroniser
         self._peers = peers
         self._read_throttle = read_throttle or ReadThrottle()
-        self._checking: set[bytes] = set()
+        self._verifying_digests: set[bytes] = set()
         """The batches being verified, at most one per peer.
 
         A proposal often triggers a request for one of them, and the duplicate arrives before verification ends.
         """
-        self._passed_on: dict[bytes, int] = {}
+        self._forward_heights: dict[bytes, int] = {}
         """The height at which each validator last forwarded another node's batch."""
 
     async def handle(self, peer: bytes, kind: int, body: bytes) -> None:
-        """Handle one message. Raises PeerFault or Refused where the peer is at fault."""
+        """Handle one peer message. Raises PeerFault or Refused if the peer is at fault."""
         match kind:
             case Kind.CONSENSUS:
-                await self._consensus(peer, body)
+                await self._handle_consensus(peer, body)
             case Kind.TIP:
                 tip = codec.decode(body, Tip, LIMITS[Kind.TIP])
                 self._synchroniser.hint(peer, tip.height)
                 if peer in self._executor.context.validators:  # Non-validators request what they lack.
-                    self._inbox.peer_at(peer, tip.height + 1)
+                    self._inbox.report_peer_height(peer, tip.height + 1)
             case Kind.BATCH:
-                await self._batch(peer, body)
+                await self._handle_batch(peer, body)
             case Kind.BATCH_REQUEST:
                 await self._serve_batches(peer, body)
             case Kind.BLOCKS_REQUEST:
@@ -110,21 +110,21 @@ class Router:
             case _:
                 raise PeerFault(f"unexpected message kind {kind}", FORGED_WEIGHT)
 
-    async def _consensus(self, peer: bytes, body: bytes) -> None:
+    async def _handle_consensus(self, peer: bytes, body: bytes) -> None:
         message = decode_message(body)
         validators = self._executor.validators_at(message.height)
         if validators is None:
-            self._inbox.peer_at(peer, message.height)
+            self._inbox.report_peer_height(peer, message.height)
             return
         if _is_light(message):
-            verified = verify_message(message, self._executor.context.chain_id, validators)
+            verified_message = verify_message(message, self._executor.context.chain_id, validators)
         else:
-            verified = await in_verification_thread(
+            verified_message = await in_verification_thread(
                 verify_message, message, self._executor.context.chain_id, validators
             )
-        await self._inbox.receive(MessageReceived(verified))
+        await self._inbox.receive(MessageReceived(verified_message))
 
-    async def _batch(self, peer: bytes, body: bytes) -> None:
+    async def _handle_batch(self, peer: bytes, body: bytes) -> None:
         if self._mempool.holds(body):
             return  # This is a duplicate, so skip hashing it.
         try:
@@ -136,9 +136,9 @@ class Router:
                 )
         except Refused as refusal:
             raise PeerFault(str(refusal), FORGED_WEIGHT) from None
-        if digest in self._checking or self._mempool.batch(digest) is not None:
+        if digest in self._verifying_digests or self._mempool.batch(digest) is not None:
             return
-        passed_on = False
+        is_forwarded = False
         if not self._mempool.is_wanted(digest):
             if self._mempool.was_decided(digest):
                 return  # It was queued during catch-up. Verifying it would keep the node behind.
@@ -149,55 +149,63 @@ class Router:
                     # This is not a fault: a lagging former validator may still forward its batches.
                     await asyncio.sleep(SPENT_REST_S_MAX)
                     return
-                if not self._may_pass_on(peer):
+                if not self._may_forward(peer):
                     return
-                passed_on = True
-            elif not self._mempool.may_add(batch.author, len(body), self._parts_of(batch.author)):
+                is_forwarded = True
+            elif not self._mempool.may_add(batch.author, len(body), self._quota_divisor(batch.author)):
                 return  # Its author resends it once blocks have freed space.
         began_s = asyncio.get_running_loop().time()
-        self._checking.add(digest)
+        self._verifying_digests.add(digest)
         try:
-            verified = await self._checker.batch(batch, digest, body)
+            verified_batch = await self._checker.batch(batch, digest, body)
         except Refused as refusal:
-            raise PeerFault(f"a batch with a bad transaction: {refusal}", FORGED_WEIGHT) from None
+            raise PeerFault(f"the batch has an invalid transaction: {refusal}", FORGED_WEIGHT) from None
         finally:
-            self._checking.discard(digest)
+            self._verifying_digests.discard(digest)
         if not self._mempool.is_wanted(digest):
-            if is_spent(verified, self._executor.context.parent.time_ms, self._executor.seen):
+            if is_spent(verified_batch, self._executor.context.parent.time_ms, self._executor.seen):
                 # Two nodes may batch the same transactions legitimately. Slow down a peer that keeps doing so.
-                taken_s = asyncio.get_running_loop().time() - began_s
-                if taken_s > 0:
-                    await asyncio.sleep(min(taken_s * SPENT_REST_SHARE, SPENT_REST_S_MAX))
+                elapsed_s = asyncio.get_running_loop().time() - began_s
+                if elapsed_s > 0:
+                    await asyncio.sleep(min(elapsed_s * SPENT_REST_SHARE, SPENT_REST_S_MAX))
                 return
-            if passed_on:
-                self._mempool.make_room(verified.author, len(body), self._parts_of(verified.author))
-            if not self._mempool.may_add(verified.author, len(body), self._parts_of(verified.author)):
+            if is_forwarded:
+                self._mempool.make_room(
+                    verified_batch.author, len(body), self._quota_divisor(verified_batch.author)
+                )
+            if not self._mempool.may_add(
+                verified_batch.author, len(body), self._quota_divisor(verified_batch.author)
+            ):
                 return
         try:
-            added = self._mempool.add_batch(verified, self._executor.context.height, first=passed_on)
+            was_added = self._mempool.add_batch(
+                verified_batch, self._executor.context.height, first=is_forwarded
+            )
         except Refused as refusal:  # The batch exceeds the weight limit, which no honest node allows.
             raise PeerFault(str(refusal), FORGED_WEIGHT) from None
-        if added:
+        if was_added:
             self._driver.batch_arrived()
 
-    def _may_pass_on(self, peer: bytes) -> bool:
+    def _may_forward(self, peer: bytes) -> bool:
         """Rate-limit the batches that a validator forwards before it alleges censorship.
 
         A forwarded batch is proposed first and always gets space. Otherwise an author could keep its quota here
         full and have this node deposed for a batch that it never stored or had queued behind hundreds.
         """
         height = self._executor.context.height
-        last = self._passed_on.get(peer)
-        if last is not None and height < last + TAKEN_EVERY_HEIGHTS:
+        last_height = self._forward_heights.get(peer)
+        if last_height is not None and height < last_height + ACCEPT_EVERY_HEIGHTS:
             return False
-        if last is None and len(self._passed_on) >= VALIDATORS_MAX:  # validators of earlier sets
-            self._passed_on.clear()
-        self._passed_on[peer] = height
+        if (
+            last_height is None and len(self._forward_heights) >= VALIDATORS_MAX
+        ):  # Drop the validators of earlier sets.
+            self._forward_heights.clear()
+        self._forward_heights[peer] = height
         return True
 
-    def _parts_of(self, author: bytes) -> int:
+    def _quota_divisor(self, author: bytes) -> int:
         """Return the divisor of an author's mempool quota. Observers and candidates get a smaller share."""
-        return 1 if author in self._executor.context.validators else ATTACHED_PARTS
+        return 1 if author in self._executor.context.validators else NON_VALIDATOR_DIVISOR
 
     async def _serve_batches(self, peer: bytes, body: bytes) -> None:
         for digest in dict.fromkeys(codec.decode(body, BatchRequest, LIMITS[Kind.BATCH_REQUEST]).digests):
@@ -214,12 +222,12 @@ class Router:
     async def _serve_blocks(self, peer: bytes, body: bytes) -> None:
         request = codec.decode(body, BlocksRequest, LIMITS[Kind.BLOCKS_REQUEST])
 
-        def answer(blocks: bytes | None) -> None:
+        def send_blocks(blocks: bytes | None) -> None:
             if blocks is not None:
                 self._peers.send(peer, Kind.BLOCKS, blocks)
 
-        read = self._executor.encoded_blocks
+        read_blocks = self._executor.encoded_blocks
         if peer in self._executor.context.validators:
-            answer(await self._read_throttle.for_validator(read, request.first, request.count))
+            send_blocks(await self._read_throttle.for_validator(read_blocks, request.first, request.count))
         else:
-            await self._read_throttle.for_other(answer, read, request.first, request.count)
+            await self._read_throttle.for_other(send_blocks, read_blocks, request.first, request.count)

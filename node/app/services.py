@@ -60,7 +60,7 @@ class Services:
     ) -> None:
         config, executor, store = current_config(), resources.executor, resources.executor.store
         key, mesh = resources.key.public, kernel.mesh
-        validates = config.node.role == "validator"
+        is_validator = config.node.role == "validator"
         institution_id = None if resources.wallet is None else resources.wallet.identity
 
         def validators() -> ValidatorSet:
@@ -71,7 +71,7 @@ class Services:
             lambda: connected_validator_count(executor, key, mesh.connected()),
             lambda: describe_absent_validators(executor, key, mesh.connected(), members.names),
             validators,
-            validates=validates,
+            validates=is_validator,
         )
         self.duplicate_key_watch = DuplicateKeyWatch()
         self.key_watch = node_key.KeyWatch(config, key, executor)
@@ -84,8 +84,8 @@ class Services:
             reload=reload_peers,
         )
         self.admission = AdmissionPoller(config, resources.wallet)
-        self.validator_status = ValidatorStatusTracker(key, executor, validates=validates)
-        self.validator_status.look()
+        self.validator_status = ValidatorStatusTracker(key, executor, validates=is_validator)
+        self.validator_status.refresh()
         self.institution = Institution(
             config,
             resources,
@@ -94,7 +94,7 @@ class Services:
             freshness=kernel.freshness,
             metrics=metrics,
             next_block=lambda: kernel.waiters.next_block,
-            about=mesh.about_peer,
+            peer_capabilities=mesh.about_peer,
         )
         self.custody = self.institution.custody
         self.backups = BackupService(config, resources.stores, self.institution.database)
@@ -116,7 +116,7 @@ class Services:
     def tasks(self) -> dict[str, Callable[[], Awaitable[None]]]:
         """Return the tasks that the supervisor restarts after a failure, by the name that the status shows."""
         kernel = self._kernel
-        optional: dict[str, _BackgroundTask | None] = {
+        optional_tasks: dict[str, _BackgroundTask | None] = {
             "institution's wallet": self._resources.wallet,
             "expiry watch": self.expiry,
             "licence watch": self.licences,
@@ -130,7 +130,7 @@ class Services:
             "checkpoint publisher": self.checkpoints if self.checkpoints.is_enabled else None,
         }
         return {
-            **{name: task.run for name, task in optional.items() if task is not None},
+            **{name: task.run for name, task in optional_tasks.items() if task is not None},
             **self.institution.parts(),
             "backup journal": self.backups.ship_journal,
             "erasures after a restore": partial(

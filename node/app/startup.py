@@ -74,7 +74,7 @@ class NodeResources:
         return 0 if self.test_clock is None else self.test_clock.ahead_ms
 
 
-def open_parts(config: Config, open_them: OpenStores, stack: ExitStack) -> NodeResources:
+def open_parts(config: Config, open_node_stores: OpenStores, stack: ExitStack) -> NodeResources:
     """Open a node's files; `stack` closes them. Raises Refused `config.*`, `store.*`, `promise.*`, `wallet.*`,
     `clock.*`, `recovery.*`, `classification.bad_table`."""
     table_of(config)  # Report a mistake in the table now, rather than during the next import.
@@ -82,26 +82,26 @@ def open_parts(config: Config, open_them: OpenStores, stack: ExitStack) -> NodeR
     node_key.finish(config)
     key = load_node_key(config.key_path)
     wallet = InstitutionWallet.of(config) if config.custodian.wallet_file else None
-    stores = open_them(config, promise_owner(genesis.chain_id, key.public), stack)
+    stores = open_node_stores(config, promise_owner(genesis.chain_id, key.public), stack)
     # Open the stores first, because they give the clearest error for a wrong genesis file.
     test_clock = node_clock(config, genesis.chain_id)
     vault_disk = IsolatedStore(FilteredStore(stores.vault))
     shares_disk = IsolatedStore(stores.shares, has_copies=False)
     clock = NodeClock(test_clock or wall_ms)
-    promise, promised = recall(stores.promises, genesis.chain_id)
+    promise, logged_batches = recall(stores.promises, genesis.chain_id)
     ring = stack.enter_context(closing(BucketRing(config.data_dir)))
     chain = ChainStore(
         stores.chain, genesis.chain_id, node_cache_bytes=config.storage.trie_cache_bytes, ring=ring
     )
-    recoveries = RecoveryFile(config.data_dir)
-    plans = recoveries.load().plans
+    recovery_file = RecoveryFile(config.data_dir)
+    plans = recovery_file.load().plans
     try:
         recovery.require_follows(chain, plans)
     except Refused as refusal:
         note_contradiction(config, f"{refusal.code}: {refusal.detail}")
         raise
-    promise = recovery.resume_vote_log(recoveries, promise, VoteLogWriter(stores.promises))
-    recovery.rewind_indexes(recoveries, chain, AnchorIndex(vault_disk).rewind)
+    promise = recovery.resume_vote_log(recovery_file, promise, VoteLogWriter(stores.promises))
+    recovery.rewind_indexes(recovery_file, chain, AnchorIndex(vault_disk).rewind)
     return NodeResources(
         genesis=genesis,
         clock=clock,
@@ -111,9 +111,9 @@ def open_parts(config: Config, open_them: OpenStores, stack: ExitStack) -> NodeR
         wallet=wallet,
         stores=stores,
         executor=Executor(chain, plugins.rulebook(), plans),
-        recovery=recoveries.load(),
+        recovery=recovery_file.load(),
         promise=promise,
-        promised=promised,
+        promised=logged_batches,
         vault_disk=vault_disk,
         shares_disk=shares_disk,
         custody=CustodyStores(
@@ -126,24 +126,26 @@ def open_parts(config: Config, open_them: OpenStores, stack: ExitStack) -> NodeR
     )
 
 
-def make_mempool(config: Config, parts: NodeResources) -> Mempool:
+def make_mempool(config: Config, resources: NodeResources) -> Mempool:
     """Create the mempool, preloaded with the vote log's batches, which peers may request."""
     section = config.mempool
     limits = MempoolLimits(section.transactions_max, section.bytes_max)
     # Start at a unique sequence number, so that rebatching the same transactions gives a new digest.
-    first = wall_ns() // 1_000
-    pool = Mempool(parts.key, parts.genesis.chain_id, limits, first, parts.executor.weigh)
-    refill(pool, parts.executor, parts.promise, parts.promised)
+    first_sequence = wall_ns() // 1_000
+    pool = Mempool(
+        resources.key, resources.genesis.chain_id, limits, first_sequence, resources.executor.weigh
+    )
+    refill(pool, resources.executor, resources.promise, resources.promised)
     return pool
 
 
-def make_replica(config: Config, parts: NodeResources) -> Replica:
+def make_replica(config: Config, resources: NodeResources) -> Replica:
     """Create the consensus replica from the chain tip and the vote log."""
     section = config.consensus
     return Replica(
-        parts.key if config.node.role == "validator" else None,
-        parts.executor.context,
-        parts.promise,
+        resources.key if config.node.role == "validator" else None,
+        resources.executor.context,
+        resources.promise,
         ReplicaConfig(
             view_timeout_ms=section.view_timeout_ms,
             view_timeout_max_ms=section.view_timeout_max_ms,
@@ -162,7 +164,7 @@ def snapshot_settings(config: Config) -> SnapshotSettings:
         interval_ms=config.storage.snapshot_every_s * 1_000,
         may_fetch=config.sync.mode != "blocks",
         gap_blocks=config.sync.snapshot_gap,
-        new_below_height=disk.LITTLE_HEIGHTS,
+        new_below_height=disk.SHORT_CHAIN_HEIGHTS,
         # An institution lists its patients' records and consents from events, which a snapshot does not contain.
         needs_history=wallet_path(config).exists(),
         trusted_header=bytes.fromhex(trusted_header) if trusted_header else None,
@@ -170,7 +172,7 @@ def snapshot_settings(config: Config) -> SnapshotSettings:
 
 
 def staging_folder(config: Config) -> StagingFolder:
-    """Return the operations on the folder into which this node fetches a snapshot."""
+    """Return the functions that check, open, complete and drop the folder into which this node downloads a snapshot."""
     return StagingFolder(
         exists=partial(disk.is_staging, config),
         open=partial(disk.open_staging, config),
@@ -180,7 +182,7 @@ def staging_folder(config: Config) -> StagingFolder:
 
 
 def refill(
-    pool: Mempool, executor: Executor, promise: Promise | None, promised: Sequence[VerifiedBatch]
+    pool: Mempool, executor: Executor, promise: Promise | None, logged_batches: Sequence[VerifiedBatch]
 ) -> None:
     """Load the batches of the vote log's proposals into a new mempool, because peers that missed them will ask for
     them.
@@ -188,9 +190,9 @@ def refill(
     context = executor.context
     if promise is None or promise.height < context.height:
         return
-    pool.pin(promised, promise.height)
-    for batch in promised:
-        spent = is_spent(batch, context.parent.time_ms, executor.seen)
-        light = pool.weight(batch) <= BATCH_WEIGHT_MAX
-        if light and not spent and pool.may_add(batch.author, len(batch.raw)):
+    pool.pin(logged_batches, promise.height)
+    for batch in logged_batches:
+        is_batch_spent = is_spent(batch, context.parent.time_ms, executor.seen)
+        is_within_weight = pool.weight(batch) <= BATCH_WEIGHT_MAX
+        if is_within_weight and not is_batch_spent and pool.may_add(batch.author, len(batch.raw)):
             pool.add_batch(batch, context.height)

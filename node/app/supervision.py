@@ -20,9 +20,9 @@ from consilium.runtime.logging.throttle import LogThrottle
 from consilium.runtime.retry import RESTART
 from consilium.runtime.threads import own_threads
 
-WELL_AFTER_S: Final = 30.0
+RECOVERED_AFTER_S: Final = 30.0
 """A restarted task counts as recovered after running this long."""
-PASSES_AFTER_S: Final = 300.0
+CALL_FAILURE_TTL_S: Final = 300.0
 """How long a failed call stays in the status."""
 REASON_CHARS_MAX: Final = 500
 
@@ -32,13 +32,13 @@ _log = structlog.get_logger("consilium.node")
 class _Failure:
     """The failure record of one component.
 
-    `times` counts failures since it last worked. A `passing` record tracks failed calls rather than a task, and
-    expires.
+    `count` is the number of failures since the component last worked. If `is_transient` is set, the record tracks
+    failed calls rather than a task, and it expires.
     """
 
-    def __init__(self, passing: bool) -> None:
-        self.passing = passing
-        self.times = 0
+    def __init__(self, is_transient: bool) -> None:
+        self.is_transient = is_transient
+        self.count = 0
         self.since_s = self.last_s = monotonic_s()
         self.reason = ""
 
@@ -54,82 +54,93 @@ class Supervisor:
         """Return the failing components with their reason and duration, for `NodeApi.status`."""
         now_s = monotonic_s()
         return [
-            {"part": part, "reason": one.reason, "times": one.times, "for_s": int(now_s - one.since_s)}
-            for part, one in sorted(self._current().items())
+            {
+                "part": part,
+                "reason": failure.reason,
+                "times": failure.count,
+                "for_s": int(now_s - failure.since_s),
+            }
+            for part, failure in sorted(self._active_failures().items())
         ]
 
-    def _current(self) -> dict[str, _Failure]:
-        gone_s = monotonic_s() - PASSES_AFTER_S
-        return {part: one for part, one in self._failures.items() if not one.passing or one.last_s > gone_s}
+    def _active_failures(self) -> dict[str, _Failure]:
+        expired_before_s = monotonic_s() - CALL_FAILURE_TTL_S
+        return {
+            part: failure
+            for part, failure in self._failures.items()
+            if not failure.is_transient or failure.last_s > expired_before_s
+        }
 
-    async def keep(
+    async def supervise(
         self, part: str, run: Callable[[], Awaitable[None]], *, halts: bool = False, ends: bool = False
     ) -> None:
         """Run a task until cancelled, restarting it after failures.
 
         With `halts`, an inconsistency stops the node. With `ends`, the task may finish normally.
         """
-        failures = 0
+        failure_count = 0
         with own_threads(part):
             while True:
                 began_s = monotonic_s()
-                well = asyncio.get_running_loop().call_later(WELL_AFTER_S, self.works, part)
+                recovery_timer = asyncio.get_running_loop().call_later(
+                    RECOVERED_AFTER_S, self.mark_healthy, part
+                )
                 try:
                     await run()
                     if ends:
                         return
                     raise InvariantBroken(f"the {part} stopped unexpectedly")
-                except Exception as error:  # noqa: BLE001 - the border that keeps it from agreement; it is logged and said
-                    found = sole_error(error)
-                    if halts and isinstance(found, InvariantBroken) and is_contradiction(found):
-                        raise found from None
-                    failures = 1 if monotonic_s() - began_s > WELL_AFTER_S else failures + 1
-                    wait_s = RESTART.delay_s(failures)
-                    self.failed(part, found, wait_s)
+                except Exception as error:  # noqa: BLE001 - it is logged and must not reach consensus
+                    cause = sole_error(error)
+                    if halts and isinstance(cause, InvariantBroken) and is_contradiction(cause):
+                        raise cause from None
+                    failure_count = 1 if monotonic_s() - began_s > RECOVERED_AFTER_S else failure_count + 1
+                    wait_s = RESTART.delay_s(failure_count)
+                    self.record_failure(part, cause, wait_s)
                 finally:
-                    well.cancel()
+                    recovery_timer.cancel()
                 await asyncio.sleep(wait_s)
 
     @contextlib.contextmanager
-    def apart(self, part: str, passes: tuple[type[Exception], ...] = ()) -> Iterator[None]:
+    def isolate(self, part: str, propagated: tuple[type[Exception], ...] = ()) -> Iterator[None]:
         """Isolate an optional call from consensus by logging its errors.
 
-        Exceptions in `passes` propagate to the caller.
+        Exceptions in `propagated` propagate to the caller.
         """
         try:
             yield
-        except passes:
+        except propagated:
             raise
         except Exception as error:  # noqa: BLE001 - as above
-            self.failed(part, error)
+            self.record_failure(part, error)
 
-    def failed(self, part: str, error: BaseException, again_s: float | None = None) -> None:
-        """Record a failed task that restarts in `again_s`, or a failed call. Logging is rate-limited."""
-        failure = self._failures.setdefault(part, _Failure(passing=again_s is None))
-        failure.times += 1
+    def record_failure(self, part: str, error: BaseException, restart_in_s: float | None = None) -> None:
+        """Record a failed task that restarts in `restart_in_s`, or a failed call. Logging is rate-limited."""
+        failure = self._failures.setdefault(part, _Failure(is_transient=restart_in_s is None))
+        failure.count += 1
         failure.last_s = monotonic_s()
         failure.reason = _reason(error)
-        if (unsaid := self._throttle.due((part, type(error)))) is not None:
+        if (suppressed_count := self._throttle.due((part, type(error)))) is not None:
             _log.error(
                 "node.part_failed",
                 part=part,
                 reason=failure.reason,
-                unsaid=unsaid,
+                unsaid=suppressed_count,
                 exc_info=None if isinstance(error, Refused | OSError) else error,
             )
 
-    def works(self, part: str) -> None:
+    def mark_healthy(self, part: str) -> None:
         """Mark a component as healthy."""
         if self._failures.pop(part, None) is not None:
             _log.info("node.part_recovered", part=part)
 
 
-def is_contradiction(broken: InvariantBroken) -> bool:
+def is_contradiction(error: InvariantBroken) -> bool:
     """Return whether the error means that stored data is wrong, as opposed to temporarily unreadable."""
-    return not broken.code.startswith("store.") or broken.code == "store.corrupt"
+    return not error.code.startswith("store.") or error.code == "store.corrupt"
 
 
 def _reason(error: BaseException) -> str:
-    said = str(error)
-    named = said if isinstance(error, Refused | InvariantBroken) else f"{type(error).__name__}: {said}"
-    return named[:REASON_CHARS_MAX]
+    message = str(error)
+    reason = message if isinstance(error, Refused | InvariantBroken) else f"{type(error).__name__}: {message}"
+    return reason[:REASON_CHARS_MAX]

@@ -34,12 +34,12 @@ class Tasks:
         self._supervisor = supervisor
         self._broken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
-    def on_broken(self, broken: InvariantBroken) -> None:
+    def on_broken(self, error: InvariantBroken) -> None:
         """Handle a fault raised while serving a request. Only an inconsistency halts the node."""
-        if not is_contradiction(broken):
-            self._supervisor.failed("chain reads", broken)
+        if not is_contradiction(error):
+            self._supervisor.record_failure("chain reads", error)
         elif not self._broken.done():
-            self._broken.set_exception(broken)
+            self._broken.set_exception(error)
 
     async def run(
         self,
@@ -50,7 +50,7 @@ class Tasks:
         stop: asyncio.Event,
     ) -> None:
         """Run until `stop` is set or the node must restart. Raises the error of a task that halts the node."""
-        agreement: dict[str, Callable[[], Awaitable[None]]] = {
+        consensus_tasks: dict[str, Callable[[], Awaitable[None]]] = {
             "driver": kernel.driver.run,
             "synchroniser": kernel.synchroniser.run,
             "mesh": kernel.mesh.run,
@@ -59,18 +59,21 @@ class Tasks:
             "tick": tick,
             "broken": self._until_broken,
         }
-        keep = self._supervisor.keep
-        restarts = [
-            asyncio.create_task(keep("snapshots", kernel.snapshots.run, halts=True, ends=True)),
-            asyncio.create_task(keep("node's key", services.key_watch.run, ends=True)),
-            asyncio.create_task(keep("recovery", kernel.coordinator.run, halts=True, ends=True)),
+        supervise = self._supervisor.supervise
+        restart_triggers = [
+            asyncio.create_task(supervise("snapshots", kernel.snapshots.run, halts=True, ends=True)),
+            asyncio.create_task(supervise("node's key", services.key_watch.run, ends=True)),
+            asyncio.create_task(supervise("recovery", kernel.coordinator.run, halts=True, ends=True)),
         ]
         tasks = [
-            *restarts,
-            *(asyncio.create_task(_for_agreement(run), name=name) for name, run in agreement.items()),
+            *restart_triggers,
+            *(
+                asyncio.create_task(_run_consensus_task(run), name=name)
+                for name, run in consensus_tasks.items()
+            ),
             # It scans the chain store for corruption, which must halt consensus.
-            asyncio.create_task(keep("housekeeper", services.housekeeper.run, halts=True)),
-            *(asyncio.create_task(keep(name, run)) for name, run in supervised.items()),
+            asyncio.create_task(supervise("housekeeper", services.housekeeper.run, halts=True)),
+            *(asyncio.create_task(supervise(name, run)) for name, run in supervised.items()),
             asyncio.create_task(stop.wait(), name="stop"),
         ]
         try:
@@ -90,14 +93,14 @@ class Tasks:
                     "node.halted", reason=str(error), height=self._resources.executor.store.tip.height
                 )
                 raise error
-        if not stop.is_set() and all(task.cancelled() for task in restarts):
+        if not stop.is_set() and all(task.cancelled() for task in restart_triggers):
             raise InvariantBroken("a task of the node stopped unexpectedly")
 
     async def _until_broken(self) -> None:
         await self._broken
 
 
-async def _for_agreement(run: Callable[[], Awaitable[None]]) -> None:
+async def _run_consensus_task(run: Callable[[], Awaitable[None]]) -> None:
     """Run a consensus task with its dedicated thread pool."""
     with own_threads(AGREEMENT):
         await run()

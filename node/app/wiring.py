@@ -38,7 +38,7 @@ from consilium.node.app.startup import (
 from consilium.node.app.supervision import Supervisor
 from consilium.node.app.tasks import Tasks
 from consilium.node.consensus.executor import Commit
-from consilium.node.consensus.member_names import voted_now
+from consilium.node.consensus.member_names import names_from_events
 from consilium.node.consensus.membership import (
     may_change_members,
 )
@@ -71,7 +71,7 @@ async def run_node(
             resources = await asyncio.to_thread(open_parts, config, stores, stack)
             node = _Node(config, resources, mesh, reloads)
             config = await node.run(stop)
-        if (height := node.another_key_from) is not None:
+        if (height := node.key_switch_height) is not None:
             await asyncio.to_thread(node_key.begin, config, height)
         if stop.is_set():
             return
@@ -100,7 +100,7 @@ class _Node:
             mesh,
             members,
             metrics,
-            on_commit=self._committed,
+            on_commit=self._on_commit,
             on_broken=self._tasks.on_broken,
         )
         self._services = services = Services(
@@ -121,7 +121,7 @@ class _Node:
         register_metrics(metrics, kernel, services, self._status)
 
     @property
-    def another_key_from(self) -> int | None:
+    def key_switch_height(self) -> int | None:
         """The height from which the ledger replaces this node's key with its pending key."""
         return self._services.key_watch.due_height
 
@@ -166,61 +166,63 @@ class _Node:
     async def _receive(self, peer: bytes, kind: int, body: bytes) -> None:
         await dispatch(self._kernel, self._services, self._supervisor, peer, kind, body)
 
-    async def _answer_call(self, sealed: bytes) -> bytes | None:
+    async def _answer_call(self, encrypted_call: bytes) -> bytes | None:
         handler = self._listeners.encrypted_calls
-        return None if handler is None else await handler.answer(sealed)
+        return None if handler is None else await handler.answer(encrypted_call)
 
     def _rpc_status(self) -> Any:
         return self._listeners.rpc.status()
 
-    def _committed(self, commit: Commit) -> None:
+    def _on_commit(self, commit: Commit) -> None:
         """Notify the node's parts of a committed block."""
         kernel, services = self._kernel, self._services
-        apart = partial(self._supervisor.apart, passes=(InvariantBroken,))
-        with apart("commit notification"):
+        isolate = partial(self._supervisor.isolate, propagated=(InvariantBroken,))
+        with isolate("commit notification"):
             kernel.submissions.committed(commit)
         if may_change_members(commit):
             self._members.admit(kernel.mesh)
-            self._members.update_names(voted_now(commit.outcome.events, self._resources.executor.store.state))
+            self._members.update_names(
+                names_from_events(commit.outcome.events, self._resources.executor.store.state)
+            )
             services.key_watch.members_changed()
-            services.validator_status.look()
+            services.validator_status.refresh()
             if kernel.joining is not None:
                 kernel.joining.members_changed()
-        with apart("snapshot creation"):
+        with isolate("snapshot creation"):
             kernel.snapshots.committed(commit)
         kernel.broadcasts.committed()
-        with apart("metrics"):
+        with isolate("metrics"):
             kernel.freshness.committed()
             count_commit(self._metrics, commit)
 
     async def _tick(self) -> None:
         async def tick() -> None:
             self._kernel.driver.tick()
-            self._kernel.broadcasts.say_tip()
+            self._kernel.broadcasts.announce_tip()
             self._members.expire_replaced_keys(self._kernel.mesh)
-            with self._supervisor.apart("metrics"):
+            with self._supervisor.isolate("metrics"):
                 sample_kernel(self._metrics, self._kernel, self._services)
 
         await periodically(TICK_S, tick, wait_first=True)
 
     # Configuration reloads
 
-    async def _reload(self, fresh: Config) -> None:
+    async def _reload(self, new_config: Config) -> None:
         """Apply the reloadable settings (`reloading.NODE`) of a new configuration."""
-        self._config = msgspec.structs.replace(self._config, rpc=fresh.rpc)
-        self._apply_peers(fresh)
-        await self._listeners.rpc.take(fresh.rpc)
+        self._config = msgspec.structs.replace(self._config, rpc=new_config.rpc)
+        self._apply_peers(new_config)
+        await self._listeners.rpc.take(new_config.rpc)
         if self._listeners.portal is not None:
-            await self._listeners.portal.take(fresh.rpc)
+            await self._listeners.portal.take(new_config.rpc)
 
     async def _reload_peers(self) -> Config:
         """Reload the peer addresses from the configuration file."""
-        fresh = await asyncio.to_thread(load_config, self._config.folder / CONFIG_FILE)
-        self._apply_peers(fresh)
-        return fresh
+        new_config = await asyncio.to_thread(load_config, self._config.folder / CONFIG_FILE)
+        self._apply_peers(new_config)
+        return new_config
 
-    def _apply_peers(self, fresh: Config) -> None:
-        p2p = msgspec.structs.replace(self._config.p2p, peers=fresh.p2p.peers)
+    def _apply_peers(self, new_config: Config) -> None:
+        p2p = msgspec.structs.replace(self._config.p2p, peers=new_config.p2p.peers)
         self._config = msgspec.structs.replace(self._config, p2p=p2p)
-        self._members.configure(fresh.p2p.peers)
+        self._members.configure(new_config.p2p.peers)
         self._members.admit(self._kernel.mesh)

@@ -40,16 +40,26 @@ from consilium.node.stores.disk import Stores, read_genesis
 
 DAY_MS: Final = 86_400_000
 SPARSE_RATIO: Final = 4
-"""If a backup uses less than a quarter of a pack's bytes, the next one moves its items, so that the pack can expire."""
+"""The threshold for repacking. If a backup uses less than a quarter of a pack's bytes, the next backup moves the pack's
+items, so that the pack can expire.
+"""
 
 
 def set_up(config: Config, database: Database, target: str, recovery_key: Path) -> bool:
-    """Prepare a target and configure it. Create the recovery key unless its file exists, and return whether it did."""
+    """Prepare a backup target and add it to the configuration.
+
+    Create the recovery key if its file does not exist, and return whether a new key was created.
+    """
     if not target.startswith(S3_SCHEME):
         target = str(Path(target).absolute())
     for path in (recovery_key, *([] if target.startswith(S3_SCHEME) else [Path(target)])):
-        if any(path.resolve().is_relative_to(own.resolve()) for own in (config.folder, config.data_dir)):
-            raise Refused("cli.bad_value", f"{path} would be lost with the node's folder; name another place")
+        if any(
+            path.resolve().is_relative_to(node_folder.resolve())
+            for node_folder in (config.folder, config.data_dir)
+        ):
+            raise Refused(
+                "cli.bad_value", f"{path} would be lost with the node's folder; choose another location"
+            )
     if recovery_key.resolve().is_relative_to(Path(target).resolve()):
         raise Refused("cli.bad_value", f"{recovery_key} must not be stored with the backups that it decrypts")
     config = msgspec.structs.replace(config, backup=msgspec.structs.replace(config.backup, target=target))
@@ -76,43 +86,46 @@ def set_up(config: Config, database: Database, target: str, recovery_key: Path) 
 
 
 def create_backup(
-    config: Config, database: Database, opened: Stores, clock: Callable[[], int], progress: Progress
+    config: Config, database: Database, node_stores: Stores, clock: Callable[[], int], progress: Progress
 ) -> dict[str, Any]:
     """Take a backup of stores that may be in use, replace the key store's copy, and apply the retention period."""
     with backup_lock(config), open_repository(config) as repository:
         schemas = plugins.schemas()
         shipper = journal.Shipper(repository, database, schemas, clock)
-        owners = Owners(database, opened.chain, opened.vault, opened.shares)
+        owners = Owners(database, node_stores.chain, node_stores.vault, node_stores.shares)
         owners.destroy_unused_keys()
-        destroyed = database.keys.destroyed()
-        earlier = repository.backups()
+        destroyed_keys = database.keys.destroyed()
+        earlier_backups = repository.backups()
         status = read_status(config.data_dir)
         with ExitStack() as stack:
             index = stack.enter_context(closing(open_index(workspace(config) / "index")))
-            reusable = _reusable_packs(repository, earlier) - {*status.damaged}
-            writer = PackWriter(repository, index, reusable, destroyed, progress)
+            reusable_packs = _reusable_packs(repository, earlier_backups) - {*status.damaged}
+            writer = PackWriter(repository, index, reusable_packs, destroyed_keys, progress)
             with journal_lock(config):  # No later segment may hold values that are older than the snapshot.
                 segment = shipper.ship(always_writes_head=True)
-                reading = stack.enter_context(ExitStack())
-                snapshot = reading.enter_context(database.read())
+                snapshot_stack = stack.enter_context(ExitStack())
+                snapshot = snapshot_stack.enter_context(database.read())
                 snapshot.execute(POSITION.select()).all()  # The first read fixes the snapshot.
             time_ms = clock()
             chain, vault, shares = (
-                stack.enter_context(store.snapshot()) for store in (opened.chain, opened.vault, opened.shares)
+                stack.enter_context(store.snapshot())
+                for store in (node_stores.chain, node_stores.vault, node_stores.shares)
             )
             height = tip_of(chain).height
             definitions = tables.save_tables(writer, snapshot, schemas)
-            reading.close()  # An open snapshot keeps the database from reclaiming space.
-            saved_keys = keys_digest(config)
+            snapshot_stack.close()  # An open snapshot keeps the database from reclaiming space.
+            saved_keys_digest = keys_digest(config)
             folders.save_files(writer, config, owners)
             stores.save_vault(writer, vault, owners)
             stores.save_shares(writer, shares, owners)
             stores.save_chain(writer, chain, height)
             packs = writer.finish()
-        copy = key_store.save_key_store(repository, database.keys, segment, lambda _: progress(writer.items))
-        number = 1 + max([*earlier, int(status.newest or 0)])
+        key_store_copy = key_store.save_key_store(
+            repository, database.keys, segment, lambda _: progress(writer.items)
+        )
+        backup_number = 1 + max([*earlier_backups, int(status.newest or 0)])
         manifest = Manifest(
-            number,
+            backup_number,
             time_ms,
             read_genesis(config).chain_id,
             height,
@@ -120,21 +133,23 @@ def create_backup(
             packs,
             repository.seal(definitions),
         )
-        repository.write(manifest_name(number), manifest)
-        update_status(config.data_dir, newest=str(number), newest_ms=time_ms, keys=saved_keys)
-        key_store.destroy_other_copies(repository, copy, segment)
+        repository.write(manifest_name(backup_number), manifest)
+        update_status(config.data_dir, newest=str(backup_number), newest_ms=time_ms, keys=saved_keys_digest)
+        key_store.destroy_other_copies(repository, key_store_copy, segment)
         journal.prune(repository, segment)
-        database.keys.forget_destroyed(destroyed)
-        expired = _expired(repository, earlier, time_ms - config.backup.keep_days * DAY_MS, status.verified)
-        _delete(repository, expired)
+        database.keys.forget_destroyed(destroyed_keys)
+        expired_backups = _expired_backups(
+            repository, earlier_backups, time_ms - config.backup.keep_days * DAY_MS, status.verified
+        )
+        _delete(repository, expired_backups)
         return {
-            "backup": number,
+            "backup": backup_number,
             "time_ms": time_ms,
             "height": height,
             "items": writer.items,
             "items_written": writer.written,
             "bytes_written": repository.written_bytes,
-            "expired": expired,
+            "expired": expired_backups,
         }
 
 
@@ -152,31 +167,39 @@ def delete_backup(config: Config, backup: int) -> None:
             update_status(config.data_dir, verified="", verified_ms=0)
 
 
-def _reusable_packs(repository: Repository, earlier: Sequence[int]) -> set[str]:
-    last = repository.read_intact(manifest_name(earlier[-1]), Manifest, {}) if earlier else None
-    sparse = {use.name for use in (last.packs if last else ()) if use.live_size * SPARSE_RATIO < use.size}
-    return {*repository.target.names(PACKS)} - sparse
+def _reusable_packs(repository: Repository, earlier_backups: Sequence[int]) -> set[str]:
+    last_manifest = (
+        repository.read_intact(manifest_name(earlier_backups[-1]), Manifest, {}) if earlier_backups else None
+    )
+    sparse_packs = {
+        pack_use.name
+        for pack_use in (last_manifest.packs if last_manifest else ())
+        if pack_use.live_size * SPARSE_RATIO < pack_use.size
+    }
+    return {*repository.target.names(PACKS)} - sparse_packs
 
 
-def _expired(repository: Repository, earlier: Sequence[int], before_ms: int, verified: str) -> list[int]:
-    """Return the backups from before a time, except the newest verified one."""
-    expired = []
-    for backup in earlier:
+def _expired_backups(
+    repository: Repository, earlier_backups: Sequence[int], before_ms: int, verified_backup: str
+) -> list[int]:
+    """Return the backups that are older than `before_ms`, except the newest verified backup."""
+    expired_backups = []
+    for backup in earlier_backups:
         manifest = repository.read_intact(manifest_name(backup), Manifest, {})
         if manifest is not None and manifest.time_ms >= before_ms:
             break
-        if manifest is not None and str(backup) != verified:
-            expired.append(backup)
-    return expired
+        if manifest is not None and str(backup) != verified_backup:
+            expired_backups.append(backup)
+    return expired_backups
 
 
 def _delete(repository: Repository, backups: Collection[int]) -> None:
     """Delete manifests, and then all unused packs. If a manifest is damaged, its packs are unknown and all are kept."""
     repository.target.delete([manifest_name(backup) for backup in backups])
-    unused = {*repository.target.names(PACKS)}
+    unused_packs = {*repository.target.names(PACKS)}
     for backup in repository.backups():
         manifest = repository.read_intact(manifest_name(backup), Manifest, {})
         if manifest is None:
             return
-        unused -= {use.name for use in manifest.packs}
-    repository.target.delete(sorted(unused))
+        unused_packs -= {pack_use.name for pack_use in manifest.packs}
+    repository.target.delete(sorted(unused_packs))

@@ -32,14 +32,19 @@ from consilium.runtime import files
 
 CHUNK_BYTES: Final = 1024 * 1024
 EXTERNAL_FOLDER: Final = "external"
-"""The folder, in a backup and after a restore, of the files that the configuration names outside the node's folder."""
+"""The name of the folder that holds the configured files from outside the node's folder, in a backup and after a
+restore.
+"""
 
 Chunk: TypeAlias = tuple[bytes, int, int, bytes]
 """A file's relative path and mode, and the offset and bytes of one of its chunks."""
 
 _SQLITE_MAGIC: Final = b"SQLite format 3\x00"
 _PROCESS_FILE: Final = re.compile(r".*\.(log(\.[0-9]+)?|pid)")
-"""Logs and process ids. They are left out only at the top, because an application's store may use such names."""
+"""Matches log and process id files.
+
+They are excluded only at the top level, because an application's store may use such names.
+"""
 _TEMPORARY_FILE: Final = re.compile(r"\..*\.[0-9a-f]{8}")
 _SQLITE_COMPANION: Final = re.compile(r"(.+)-(wal|shm|journal)")
 _PATIENT_NAME: Final = re.compile(r"([0-9a-f]{32})([-.].*)?")
@@ -59,41 +64,51 @@ _NOT_IN_DATA: Final = (
 
 
 def save_files(writer: PackWriter, config: Config, owners: Owners) -> None:
-    """Add the files. One that is named after a patient is encrypted under that patient's key."""
-    folder, data = config.folder, config.data_dir
-    stores = [data, folder / layout.FOLDER, *(data / name for name in disk.FOLDERS)]
+    """Add the node's files to a backup. A file that is named after a patient is encrypted with that patient's key."""
+    folder, data_dir = config.folder, config.data_dir
+    stores = [data_dir, folder / layout.FOLDER, *(data_dir / name for name in disk.FOLDERS)]
     # A store that was set aside, such as `shares.damaged`, may hold an old vote log or erased patients' keys.
-    excluded = [path for store in stores for path in store.parent.glob(f"{store.name}.*") if path.is_dir()]
-    excluded += [path for path in folder.iterdir() if _PROCESS_FILE.fullmatch(path.name) and path.is_file()]
-    excluded += [folder / layout.FOLDER, folder / layout.ID_FILE]
-    excluded += [*(data / name for name in _NOT_IN_DATA), folder / config.backup.target]
-    seen = {path.resolve() for path in (folder, data, *excluded)}
-    found = {path.relative_to(folder): path for path in _walk(folder, seen, set(excluded))}
-    found |= {
+    excluded_paths = [
+        path for store in stores for path in store.parent.glob(f"{store.name}.*") if path.is_dir()
+    ]
+    excluded_paths += [
+        path for path in folder.iterdir() if _PROCESS_FILE.fullmatch(path.name) and path.is_file()
+    ]
+    excluded_paths += [folder / layout.FOLDER, folder / layout.ID_FILE]
+    excluded_paths += [*(data_dir / name for name in _NOT_IN_DATA), folder / config.backup.target]
+    visited_folders = {path.resolve() for path in (folder, data_dir, *excluded_paths)}
+    paths_by_name = {
+        path.relative_to(folder): path for path in _walk(folder, visited_folders, set(excluded_paths))
+    }
+    paths_by_name |= {
         Path(EXTERNAL_FOLDER, key): path for key, path in external_files(config).items() if path.is_file()
     }
     # A restore reads the first section before it has the patients' keys, and the second one afterwards.
     writer.begin(Section.FOLDER)
-    for name, path in found.items():
+    for name, path in paths_by_name.items():
         if _patient_of(path, owners) is None:
             _save_file(writer, config, name, path, owners)
     writer.begin(Section.DATA)
-    for name, path in found.items():
+    for name, path in paths_by_name.items():
         if _patient_of(path, owners) is not None:
             _save_file(writer, config, "folder" / name, path, owners)
-    for path in _walk(data, seen, set(excluded)) if data.resolve() != folder.resolve() else ():
-        _save_file(writer, config, "data" / path.relative_to(data), path, owners)
+    for path in (
+        _walk(data_dir, visited_folders, set(excluded_paths))
+        if data_dir.resolve() != folder.resolve()
+        else ()
+    ):
+        _save_file(writer, config, "data" / path.relative_to(data_dir), path, owners)
 
 
 def external_files(config: Config) -> dict[str, Path]:
     """Return the files that the configuration names outside the node's folder, by setting."""
-    named = {
+    paths_by_setting = {
         f"{section}.{key}": Path(os.path.normpath(config.folder / value))
         for section in SECTIONS
         for key, value in msgspec.structs.asdict(getattr(config, section)).items()
         if value and isinstance(value, str) and (key.endswith("_file") or key in _OTHER_FILE_SETTINGS)
     }
-    return {key: path for key, path in named.items() if not path.is_relative_to(config.folder)}
+    return {key: path for key, path in paths_by_setting.items() if not path.is_relative_to(config.folder)}
 
 
 def restore_files(reader: PackReader, section: Section, roots: dict[str, Path]) -> None:
@@ -123,16 +138,16 @@ def restore_files(reader: PackReader, section: Section, roots: dict[str, Path]) 
         files.sync_folder(folder)
 
 
-def _walk(folder: Path, seen: set[Path], excluded: set[Path]) -> Iterator[Path]:
+def _walk(folder: Path, visited_folders: set[Path], excluded: set[Path]) -> Iterator[Path]:
     """Yield the regular files below a folder. It follows symbolic links, and enters each folder once."""
     for name in sorted(files.names_in(folder)):
         path = folder / name
         if path in excluded or name in files.NAMES_OF_DISKS:
             continue
         if path.is_dir():
-            if path.resolve() not in seen:
-                seen.add(path.resolve())
-                yield from _walk(path, seen, excluded)
+            if path.resolve() not in visited_folders:
+                visited_folders.add(path.resolve())
+                yield from _walk(path, visited_folders, excluded)
         elif path.is_file() and not _is_transient(path):
             yield path
 
@@ -155,13 +170,13 @@ def _save_file(writer: PackWriter, config: Config, name: Path, path: Path, owner
         # A file that only its group shares with the owner becomes private, because the group may not exist later.
         mode = path.stat().st_mode
         mode = mode & (0o755 if mode & 0o004 else 0o700) | 0o600
-        with _consistent(path, workspace.workspace(config) / "copy") as file:
+        with _open_consistent(path, workspace.workspace(config) / "copy") as file:
             offset = 0
             while (content := file.read(CHUNK_BYTES)) or not offset:
                 if not offset and content.startswith((backup_format.MAGIC, RECOVERY_PREFIX.encode())):
                     return  # An older backup would preserve erased data, and the recovery key belongs offline.
-                place = msgspec.msgpack.encode((os.fsencode(name), mode, offset))
-                if not writer.keep(writer.fingerprint(place), content):
+                chunk_id = msgspec.msgpack.encode((os.fsencode(name), mode, offset))
+                if not writer.keep(writer.fingerprint(chunk_id), content):
                     if patient is not None and (key := key or owners.of_file(patient)) is None:
                         return
                     writer.add((os.fsencode(name), mode, offset, content), key, is_chunk=offset > 0)
@@ -173,7 +188,7 @@ def _save_file(writer: PackWriter, config: Config, name: Path, path: Path, owner
 
 
 @contextmanager
-def _consistent(path: Path, copy: Path) -> Iterator[BinaryIO]:
+def _open_consistent(path: Path, copy_path: Path) -> Iterator[BinaryIO]:
     """Open a file. For an SQLite database, open a copy that includes its write-ahead log."""
     with path.open("rb") as file:
         if file.read(len(_SQLITE_MAGIC)) != _SQLITE_MAGIC:
@@ -181,16 +196,16 @@ def _consistent(path: Path, copy: Path) -> Iterator[BinaryIO]:
             yield file
             return
     try:
-        copy.unlink(missing_ok=True)
+        copy_path.unlink(missing_ok=True)
         with (
             closing(sqlite3.connect(f"{path.resolve().as_uri()}?mode=rw", uri=True)) as source,
-            closing(sqlite3.connect(copy)) as destination,
+            closing(sqlite3.connect(copy_path)) as destination,
         ):
             source.execute(
                 "SELECT count(*) FROM sqlite_master"
             )  # Fail if it is locked; `backup` would wait forever.
             source.backup(destination)
-        with copy.open("rb") as file:
+        with copy_path.open("rb") as file:
             yield file
     finally:
-        copy.unlink(missing_ok=True)
+        copy_path.unlink(missing_ok=True)

@@ -24,7 +24,7 @@ from consilium.ledger.errors import Refused
 from consilium.node.backup.key_store import KeyPart, journal_keys_name, load_keys
 from consilium.node.backup.packs import PACK_BYTES, Item
 from consilium.node.backup.repository import JOURNAL, JOURNAL_HEAD, Repository, encode, open_repository
-from consilium.node.backup.tables import key_of_rows, typed
+from consilium.node.backup.tables import convert_row, key_of_rows
 from consilium.node.backup.workspace import journal_lock
 from consilium.runtime.clock import wall_ms
 
@@ -57,9 +57,9 @@ class Segment(msgspec.Struct, frozen=True):
 
 
 class Head(msgspec.Struct, frozen=True):
-    """The number of the last segment, and the time up to which the journal has all changes.
+    """The journal's head: the number of the last segment, and the time up to which the journal has all changes.
 
-    `written_rows` is the content of the table of that name.
+    `written_rows` counts the rows ever written to each table that the journal does not cover.
     """
 
     segment: int
@@ -68,7 +68,7 @@ class Head(msgspec.Struct, frozen=True):
 
 
 class Shipper:
-    """Ships a database's changes. The caller must hold the journal lock."""
+    """Uploads a database's changes to the backup target as journal segments. The caller must hold the journal lock."""
 
     def __init__(
         self,
@@ -86,31 +86,31 @@ class Shipper:
         self._versions = {table.name: schema.version for schema in schemas for table in schema.tables}
 
     def ship(self, *, always_writes_head: bool = False) -> int:
-        """Ship all waiting changes, and return the number of the last segment."""
+        """Upload all waiting changes to the backup target, and return the number of the last segment."""
         self._ensure_recording()
         is_partial = True
         while is_partial:
             time_ms = self._clock()
             with self._database.read() as snapshot:
                 position = snapshot.execute(POSITION.select()).one()
-                notes, changes, is_partial = self._read_changes(snapshot)
-                counts = written_rows(snapshot)
+                change_markers, changes, is_partial = self._read_changes(snapshot)
+                row_counts = written_rows(snapshot)
             segment: int = position.segment
-            is_idle = not notes and not position.has_gap
+            is_idle = not change_markers and not position.has_gap
             is_outdated = (
-                counts != self._head.written_rows and time_ms - self._head.time_ms >= COUNTS_EVERY_MS
+                row_counts != self._head.written_rows and time_ms - self._head.time_ms >= COUNTS_EVERY_MS
             )
             if is_idle and not (always_writes_head or is_outdated):
                 break
             # If the target's disk has been unmounted, the writes would succeed in the empty mount point.
             self._repository.require_owner(self._database.keys.database_id)
             if is_idle:
-                self._write_head(Head(segment, time_ms, counts))
+                self._write_head(Head(segment, time_ms, row_counts))
                 break
             segment += 1
             self._write_segment(segment, changes, follows_gap=position.has_gap, is_partial=is_partial)
-            self._write_head(Head(segment, time_ms, counts))
-            self._acknowledge(notes, segment, is_partial=is_partial)
+            self._write_head(Head(segment, time_ms, row_counts))
+            self._acknowledge(change_markers, segment, is_partial=is_partial)
         return segment
 
     def _write_head(self, head: Head) -> None:
@@ -123,30 +123,34 @@ class Shipper:
             position = snapshot.execute(POSITION.select()).first()
             if position is not None and journal.is_recording(snapshot, self._tables.values()):
                 return
-        last = max([last_segment(self._repository), position.segment if position else 0])
+        last_number = max([last_segment(self._repository), position.segment if position else 0])
         with self._database.write() as transaction:
             journal.create_triggers(transaction, self._tables.values())
             rounds = position.rounds if position else 0
-            transaction.upsert(POSITION, {"id": 1, "segment": last, "rounds": rounds, "has_gap": True})
+            transaction.upsert(POSITION, {"id": 1, "segment": last_number, "rounds": rounds, "has_gap": True})
 
     def _read_changes(self, snapshot: DatabaseTransaction) -> tuple[list[sa.Row[Any]], list[Change], bool]:
-        """Return the notes and changes for one segment, and whether more are waiting."""
+        """Return the markers of changed rows and the changes for one segment, and whether more are waiting."""
         # A restore must meet an erasure no later than its deletions, so the erasures are shipped first.
-        some, is_erasure = CHANGES.select().limit(SEGMENT_CHANGES_MAX + 1), CHANGES.c.source == ERASURES.name
-        notes = [note for which in (is_erasure, ~is_erasure) for note in snapshot.execute(some.where(which))]
+        query, is_erasure = CHANGES.select().limit(SEGMENT_CHANGES_MAX + 1), CHANGES.c.source == ERASURES.name
+        change_markers = [
+            marker
+            for condition in (is_erasure, ~is_erasure)
+            for marker in snapshot.execute(query.where(condition))
+        ]
         changes: list[Change] = []
         size = 0
-        for number, note in enumerate(notes):
-            if number == SEGMENT_CHANGES_MAX or size >= PACK_BYTES:
-                return notes[:number], changes, True
-            if (table := self._tables.get(note.source)) is None:
+        for index, marker in enumerate(change_markers):
+            if index == SEGMENT_CHANGES_MAX or size >= PACK_BYTES:
+                return change_markers[:index], changes, True
+            if (table := self._tables.get(marker.source)) is None:
                 continue  # Its application has been removed. The next backup includes the table.
-            names = [column.name for column in table.primary_key]
-            key = dict(zip(names, journal.primary_key_of(table, note.row_key), strict=True))
+            key_columns = [column.name for column in table.primary_key]
+            key = dict(zip(key_columns, journal.primary_key_of(table, marker.row_key), strict=True))
             row = snapshot.execute(table.select().filter_by(**key)).first()
             changes.append((table.name, key, False) if row is None else (table.name, row._asdict(), True))
             size += len(encode(changes[-1]))
-        return notes, changes, False
+        return change_markers, changes, False
 
     def _write_segment(
         self, number: int, changes: Sequence[Change], *, follows_gap: bool, is_partial: bool
@@ -173,13 +177,19 @@ class Shipper:
         segment = Segment(follows_gap, is_partial, bool(patients), versions, repository.seal(items))
         repository.write(segment_name(number), segment)
 
-    def _acknowledge(self, notes: Sequence[sa.Row[Any]], segment: int, *, is_partial: bool) -> None:
-        """Delete the shipped notes, except those whose rows have changed again."""
-        shipped = CHANGES.delete().where(*(column == sa.bindparam(f"{column.name}_") for column in CHANGES.c))
+    def _acknowledge(self, change_markers: Sequence[sa.Row[Any]], segment: int, *, is_partial: bool) -> None:
+        """Delete the shipped change markers, except those whose rows have changed again."""
+        delete_statement = CHANGES.delete().where(
+            *(column == sa.bindparam(f"{column.name}_") for column in CHANGES.c)
+        )
         with self._database.write() as transaction:
-            if notes:
+            if change_markers:
                 transaction.execute(
-                    shipped, [{f"{name}_": value for name, value in note._asdict().items()} for note in notes]
+                    delete_statement,
+                    [
+                        {f"{name}_": value for name, value in marker._asdict().items()}
+                        for marker in change_markers
+                    ],
                 )
             rounds = POSITION.c.rounds + (0 if is_partial else 1)
             transaction.execute(POSITION.update().values(segment=segment, rounds=rounds, has_gap=False))
@@ -240,11 +250,11 @@ class JournalReader:
         head = self._read(JOURNAL_HEAD, Head)
         if head is not None:
             self.time_ms, self.written_rows = head.time_ms, head.written_rows
-        present = [number for number in _segments(self.repository) if number > self.after]
-        previous = self.after
-        for number in present:
-            self._note_missing(previous + 1, number - 1)
-            previous = number
+        segment_numbers = [number for number in _segments(self.repository) if number > self.after]
+        previous_number = self.after
+        for number in segment_numbers:
+            self._note_missing(previous_number + 1, number - 1)
+            previous_number = number
             if (segment := self._read(segment_name(number), Segment)) is None:
                 continue
             if segment.follows_gap:
@@ -252,7 +262,7 @@ class JournalReader:
             self.is_partial = segment.is_partial
             has_keys = segment.has_keys and number > self.keys_until
             yield segment, self._read(journal_keys_name(number), KeyPart) if has_keys else None
-        self._note_missing(previous + 1, head.segment if head else 0)
+        self._note_missing(previous_number + 1, head.segment if head else 0)
 
     def _note_missing(self, first: int, last: int) -> None:
         if first <= last:
@@ -269,8 +279,8 @@ def replay(
     versions: Mapping[str, int],
     schemas: Sequence[StoreSchema],
 ) -> int:
-    """Apply every usable segment, also after a gap, and return the number of changes."""
-    repository, applied = reader.repository, 0
+    """Apply every usable journal segment, including those after a gap, and return the number of changes."""
+    repository, applied_count = reader.repository, 0
     for segment, keys in reader.segments():
         if keys is not None:
             load_keys(repository, database.keys.backend, keys)
@@ -287,13 +297,16 @@ def replay(
                 reader.gaps.append(
                     "some changes are encrypted with keys that are newer than the backup's wallet"
                 )
-        usable = [change for change in changes if versions.get(change[0]) == segment.versions[change[0]]]
-        if len(usable) < len(changes):
+        usable_changes = [
+            change for change in changes if versions.get(change[0]) == segment.versions[change[0]]
+        ]
+        if len(usable_changes) < len(changes):
             reader.gaps.append("some changes belong to tables that the backup has in another version")
-        _repeat_erasures(reader, database, usable, versions, schemas)
+        _repeat_erasures(reader, database, usable_changes, versions, schemas)
         with database.write() as transaction:
             rows = [
-                (tables[name], typed(tables[name], values.items()), exists) for name, values, exists in usable
+                (tables[name], convert_row(tables[name], values.items()), exists)
+                for name, values, exists in usable_changes
             ]
             # All deletions come first, because a value of a unique column may have moved to another row.
             for table, values, _ in rows:
@@ -303,10 +316,10 @@ def replay(
             for table, values, exists in rows:
                 if exists and not transaction.insert_new(table, values):
                     reader.gaps.append(f"a change conflicts with another row of {table.name}")
-        applied += len(usable)
+        applied_count += len(usable_changes)
     if reader.is_partial:
         reader.gaps.append("the node had not finished shipping its last changes")
-    return applied
+    return applied_count
 
 
 def _repeat_erasures(
@@ -320,33 +333,42 @@ def _repeat_erasures(
 
     The erasure hooks find some rows and keys through the patient's record numbers, which the segment deletes.
     """
-    erased = [values["account"] for name, values, exists in changes if exists and name == ERASURES.name]
-    if not erased:
+    erased_accounts = [
+        values["account"] for name, values, exists in changes if exists and name == ERASURES.name
+    ]
+    if not erased_accounts:
         return
-    stored = [schema for schema in schemas if any(table.name in versions for table in schema.tables)]
-    if any(versions.get(table.name) != schema.version for schema in stored for table in schema.tables):
+    stored_schemas = [schema for schema in schemas if any(table.name in versions for table in schema.tables)]
+    if any(
+        versions.get(table.name) != schema.version for schema in stored_schemas for table in schema.tables
+    ):
         reader.gaps.append("an erasure cannot be repeated in tables of another version")
         return
-    for schema in stored:
+    for schema in stored_schemas:
         database.prepare(schema, legacy_paths=())  # A restore that fails must not have destroyed any file.
-    for account in erased:
+    for account in erased_accounts:
         try:
             with database.read() as transaction:
                 patient = transaction.decrypt(account)
-            database.erase(patient, stored)
+            database.erase(patient, stored_schemas)
         except Refused as refusal:
             if refusal.code not in ("database.wallet_outdated", "database.erased", "database.damaged"):
                 raise
             reader.gaps.append(f"an erasure could not be repeated ({refusal.code})")
 
 
-def prune(repository: Repository, until: int) -> None:
-    """Delete the segments that the newest backup includes. A deletion in them would reveal an erased patient's row."""
-    repository.target.delete([segment_name(one) for one in _segments(repository) if one <= until], shred=True)
+def prune(repository: Repository, last_included: int) -> None:
+    """Delete the journal segments that the newest backup already includes.
+
+    A deletion that is recorded in one of them could otherwise reveal an erased patient's row.
+    """
+    repository.target.delete(
+        [segment_name(number) for number in _segments(repository) if number <= last_included], shred=True
+    )
 
 
 def last_segment(repository: Repository) -> int:
-    """Return the highest segment number that the target has seen."""
+    """Return the highest journal segment number that was written to the backup target."""
     head = repository.read_intact(JOURNAL_HEAD, Head, {})
     return max([*_segments(repository), head.segment if head else 0])
 

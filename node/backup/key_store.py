@@ -1,6 +1,7 @@
-"""The target's copy of the key store. Each backup replaces it. All backups depend on it, so each part has a spare.
+"""Save and restore the backup target's copy of the key store.
 
-Once a destroyed key is in no object below `keys/`, no backup can decrypt that patient's items.
+Each backup replaces this copy. All backups depend on it, so each part is stored twice. Once no object below `keys/`
+contains a destroyed key, no backup can decrypt that patient's items.
 """
 
 from __future__ import annotations
@@ -30,9 +31,10 @@ _JOURNAL_NAME: Final = re.compile(rf"{KEYS}/journal-([0-9]{{1,18}})")
 
 
 class KeyPart(msgspec.Struct, frozen=True):
-    """A part of a copy, or the keys of one journal segment. A copy has the keys of all segments up to `journal`.
+    """One part of the key store's backup copy, or the keys of one journal segment.
 
-    `keys` counts the patients' keys in this part and the earlier ones.
+    A copy includes the keys of all segments up to `journal`. `keys` counts the patients' keys in this part and the
+    earlier ones.
     """
 
     journal: int
@@ -46,49 +48,54 @@ def journal_keys_name(segment: int) -> str:
     return f"{KEYS}/journal-{segment:012d}"
 
 
-def save_key_store(repository: Repository, keys: KeyStore, journal: int, progress: Progress) -> int:
-    """Write a new copy, read it back, and return its number.
+def save_key_store(repository: Repository, key_store: KeyStore, last_segment: int, progress: Progress) -> int:
+    """Write a new copy of the key store to the backup target, read it back, and return the copy's number.
 
     Raises Refused `backup.keys_lost` if the key store has lost keys, because the new copy would destroy them for good.
     """
-    copies = _copies(repository)
-    copy = 1 + max(copies, default=0)
-    last_parts = (_read_either(repository, *last, {}) for last in sorted(copies.items(), reverse=True))
-    expected = next((last.keys for last in last_parts if last is not None and last.is_last), 0)
+    last_part_by_copy = _copies(repository)
+    copy_number = 1 + max(last_part_by_copy, default=0)
+    last_parts = (
+        _read_either(repository, *copy_and_part, {})
+        for copy_and_part in sorted(last_part_by_copy.items(), reverse=True)
+    )
+    expected_keys = next(
+        (last_part.keys for last_part in last_parts if last_part is not None and last_part.is_last), 0
+    )
     query = PATIENT_KEYS.select().order_by(PATIENT_KEYS.c.patient).limit(KEYS_PER_PART)
-    after = b""
-    for part in count():
+    after_patient = b""
+    for part_number in count():
         # Each page is a read of its own, because a long snapshot would delay the destruction of keys.
-        with keys.backend.connection() as connection:
-            page = connection.execute(query.where(PATIENT_KEYS.c.patient > after)).all()
+        with key_store.backend.connection() as connection:
+            page = connection.execute(query.where(PATIENT_KEYS.c.patient > after_patient)).all()
             rows = {PATIENT_KEYS.name: [row._asdict() for row in page]}
-            if part == 0:
+            if part_number == 0:
                 rows[DATABASE_KEY.name] = [row._asdict() for row in connection.execute(DATABASE_KEY.select())]
         is_last = len(page) < KEYS_PER_PART
-        total = part * KEYS_PER_PART + len(page)
-        if is_last and total + len(keys.destroyed()) < expected:
+        key_count = part_number * KEYS_PER_PART + len(page)
+        if is_last and key_count + len(key_store.destroyed()) < expected_keys:
             raise Refused(
-                "backup.keys_lost", f"the key store has {total} keys, and its backup has {expected}"
+                "backup.keys_lost", f"the key store has {key_count} keys, and its backup has {expected_keys}"
             )
-        value = KeyPart(journal, is_last, total, repository.seal(rows))
-        for name in _part_names(copy, part):
-            repository.write(name, value)
+        key_part = KeyPart(last_segment, is_last, key_count, repository.seal(rows))
+        for name in _part_names(copy_number, part_number):
+            repository.write(name, key_part)
             repository.read(name, KeyPart)
-        progress(part)
+        progress(part_number)
         if is_last:
             break
-        after = page[-1].patient
-    return copy
+        after_patient = page[-1].patient
+    return copy_number
 
 
-def destroy_other_copies(repository: Repository, copy: int, journal: int) -> None:
-    """Destroy the older copies, and the keys of the journal segments up to `journal`."""
+def destroy_other_copies(repository: Repository, copy_number: int, last_segment: int) -> None:
+    """Destroy the older copies, and the keys of the journal segments up to `last_segment`."""
 
     def is_current(name: str) -> bool:
-        if part := _PART_NAME.fullmatch(name):
-            return int(part[1]) == copy
-        segment = _JOURNAL_NAME.fullmatch(name)
-        return segment is not None and int(segment[1]) > journal
+        if part_match := _PART_NAME.fullmatch(name):
+            return int(part_match[1]) == copy_number
+        segment_match = _JOURNAL_NAME.fullmatch(name)
+        return segment_match is not None and int(segment_match[1]) > last_segment
 
     repository.target.delete(
         [name for name in repository.target.names(KEYS) if not is_current(name)], shred=True
@@ -96,25 +103,30 @@ def destroy_other_copies(repository: Repository, copy: int, journal: int) -> Non
 
 
 def read_parts(repository: Repository, damage: dict[str, str] | None = None) -> Iterator[KeyPart]:
-    """Yield the parts of the newest copy that was finished, and add its damaged objects to `damage`.
+    """Yield the parts of the newest complete copy of the key store, and add its damaged objects to `damage`.
 
-    Raises Refused `backup.missing` or `backup.damaged` if both a part and its spare are.
+    Raises Refused `backup.missing` or `backup.damaged` if neither a part nor its spare copy can be read.
     """
-    copies = _copies(repository)
+    last_part_by_copy = _copies(repository)
     # An interrupted backup leaves an unfinished copy next to the one that it was going to replace.
-    while len(copies) > 1 and not _is_finished(repository, newest := max(copies), copies[newest]):
-        del copies[newest]
-    copy = max(copies, default=1)
-    for number in count():
-        found = _read_either(repository, copy, number, {} if damage is None else damage)
-        part = found or repository.read(_part_names(copy, number)[0], KeyPart)
+    while len(last_part_by_copy) > 1 and not _is_finished(
+        repository, newest_copy := max(last_part_by_copy), last_part_by_copy[newest_copy]
+    ):
+        del last_part_by_copy[newest_copy]
+    copy_number = max(last_part_by_copy, default=1)
+    for part_number in count():
+        intact_part = _read_either(repository, copy_number, part_number, {} if damage is None else damage)
+        part = intact_part or repository.read(_part_names(copy_number, part_number)[0], KeyPart)
         yield part
         if part.is_last:
             return
 
 
 def database_id_of(repository: Repository) -> str:
-    """Return the id of the target's database. If its identity is damaged, the recovery key finds the id here."""
+    """Return the id of the database that the backup target belongs to.
+
+    If the target's identity object is damaged, read the id from the key store's copy, which needs the recovery key.
+    """
     try:
         return repository.identity().database_id
     except Refused as refusal:
@@ -124,50 +136,56 @@ def database_id_of(repository: Repository) -> str:
     return str(rows[DATABASE_KEY.name][0]["database_id"])
 
 
-def restore_key_store(repository: Repository, keys: Backend) -> int:
+def restore_key_store(repository: Repository, key_backend: Backend) -> int:
     """Load the newest copy into an empty key store, and return the last journal segment whose keys it includes."""
-    keys.create()
-    with keys.transaction(write=True) as connection:
+    key_backend.create()
+    with key_backend.transaction(write=True) as connection:
         METADATA.create_all(connection)
-    journal = 0
+    last_segment = 0
     for part in read_parts(repository):
-        load_keys(repository, keys, part)
-        journal = part.journal
-    return journal
+        load_keys(repository, key_backend, part)
+        last_segment = part.journal
+    return last_segment
 
 
-def load_keys(repository: Repository, keys: Backend, part: KeyPart) -> None:
+def load_keys(repository: Repository, key_backend: Backend, part: KeyPart) -> None:
     """Insert a part's keys. A patient's newer key replaces one that was destroyed after the copy was made."""
-    with keys.transaction(write=True) as connection:
+    with key_backend.transaction(write=True) as connection:
         for name, rows in repository.unseal(part.sealed, KeyRows).items():
             table: sa.Table = METADATA.tables[name]
-            statement = keys.insert(table)
-            changed = {
+            statement = key_backend.insert(table)
+            updated_columns = {
                 column.name: statement.excluded[column.name] for column in table.c if not column.primary_key
             }
             if rows:
                 connection.execute(
-                    statement.on_conflict_do_update(index_elements=list(table.primary_key), set_=changed),
+                    statement.on_conflict_do_update(
+                        index_elements=list(table.primary_key), set_=updated_columns
+                    ),
                     rows,
                 )
 
 
 def _copies(repository: Repository) -> dict[int, int]:
-    """Return the highest part number of each copy."""
+    """Return the highest part number of each key store copy at the target, by copy number."""
     matches = map(_PART_NAME.fullmatch, repository.target.names(KEYS))
     return {int(match[1]): int(match[2]) for match in matches if match}
 
 
-def _is_finished(repository: Repository, copy: int, part: int) -> bool:
-    last = _read_either(repository, copy, part, {})
-    return last is not None and last.is_last
+def _is_finished(repository: Repository, copy_number: int, part_number: int) -> bool:
+    last_part = _read_either(repository, copy_number, part_number, {})
+    return last_part is not None and last_part.is_last
 
 
-def _read_either(repository: Repository, copy: int, part: int, damage: dict[str, str]) -> KeyPart | None:
-    first, spare = (repository.read_intact(name, KeyPart, damage) for name in _part_names(copy, part))
-    return first or spare
+def _read_either(
+    repository: Repository, copy_number: int, part_number: int, damage: dict[str, str]
+) -> KeyPart | None:
+    primary, spare = (
+        repository.read_intact(name, KeyPart, damage) for name in _part_names(copy_number, part_number)
+    )
+    return primary or spare
 
 
-def _part_names(copy: int, part: int) -> tuple[str, str]:
-    name = f"{KEYS}/{copy:08d}-{part:06d}"
+def _part_names(copy_number: int, part_number: int) -> tuple[str, str]:
+    name = f"{KEYS}/{copy_number:08d}-{part_number:06d}"
     return name, name + _SPARE

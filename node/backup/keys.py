@@ -48,7 +48,9 @@ class BackupKeys(NamedTuple):
         try:
             return boxes.open_sealed(boxes.BoxKey(self.recipient, self.secret), ciphertext)
         except Refused:
-            raise Refused("backup.wrong_key", "the backup is encrypted to another recovery key") from None
+            raise Refused(
+                "backup.wrong_key", "the backup was encrypted with a different recovery key"
+            ) from None
 
 
 def create_recovery_key(path: Path) -> None:
@@ -60,11 +62,11 @@ def load_recovery_key(path: Path) -> BackupKeys:
     """Read a recovery key. Its file's mode is not checked, because removable media often have no modes."""
     text = files.read_bounded(path, files.SECRET_FILE_BYTES_MAX).decode("ascii", "replace")
     seed = _parse(path, text, RECOVERY_PREFIX, KEY_BYTES)
-    encryption, signing = (
+    encryption_seed, signing_seed = (
         hmac.digest(seed, f"consilium/backup/2/{purpose}".encode(), "sha256")
         for purpose in ("encryption", "signing")
     )
-    return BackupKeys(boxes.box_key_of(encryption).public, signing, encryption)
+    return BackupKeys(boxes.box_key_of(encryption_seed).public, signing_seed, encryption_seed)
 
 
 def save_backup_key(path: Path, keys: BackupKeys) -> None:

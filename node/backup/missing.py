@@ -1,4 +1,4 @@
-"""List the records and key shares that the ledger assigns to this institution, and that its stores lack.
+"""List the records and key shares that the ledger assigns to this institution, but that its stores lack.
 
 After a restore, these are the ones that were written since the backup and that no other node has supplied.
 """
@@ -21,19 +21,24 @@ def list_missing(
     stores: Stores, state: StateReader, institution: bytes, progress: Callable[[int], None]
 ) -> dict[str, Any]:
     """Read the index of all anchored records, and return the first LISTED_MAX missing items and their total."""
-    items, total = [], 0
-    for total, item in enumerate(_missing(stores, state, institution, progress), 1):
+    missing_records, total = [], 0
+    for total, missing_record in enumerate(_find_missing(stores, state, institution, progress), 1):
         if total <= LISTED_MAX:
-            items.append(item)
-    return {"total": total, "missing": sorted(items, key=lambda one: (one["patient"], one["time_ms"]))}
+            missing_records.append(missing_record)
+    return {
+        "total": total,
+        "missing": sorted(
+            missing_records, key=lambda missing_record: (missing_record["patient"], missing_record["time_ms"])
+        ),
+    }
 
 
-def _missing(
+def _find_missing(
     stores: Stores, state: StateReader, institution: bytes, progress: Callable[[int], None]
 ) -> Iterator[dict[str, Any]]:
-    for number, (key, identifier) in enumerate(stores.vault.iterate(schema.ANCHORED), 1):
-        if number % PROGRESS_RECORDS == 0:
-            progress(number)
+    for scanned_count, (key, identifier) in enumerate(stores.vault.iterate(schema.ANCHORED), 1):
+        if scanned_count % PROGRESS_RECORDS == 0:
+            progress(scanned_count)
         record = records.RECORDS.get(state, identifier)
         if record is None or record.envelope != key[1:] or records.is_erased(state, record):
             continue
@@ -42,21 +47,21 @@ def _missing(
         holders = {record.author, *custodians}
         if institution not in holders:
             continue
-        patient, lacks = records.patient_of(state, record), []
+        patient, missing_parts = records.patient_of(state, record), []
         if stores.vault.get(schema.ENVELOPE_SIZE + record.envelope) is None:
-            lacks.append("envelope")
+            missing_parts.append("envelope")
         if (
             institution in custodians
             and stores.shares.get(schema.share_key(record.compartment, record.epoch)) is None
             and not tombstones.shares_erased(state, patient, record.compartment, record.epoch)
         ):
-            lacks.append("key share")
-        bundle = records.BUNDLES.get(state, record.author, record.bundle) if lacks else None
+            missing_parts.append("key share")
+        bundle = records.BUNDLES.get(state, record.author, record.bundle) if missing_parts else None
         if bundle is not None and bundle.complete:
             yield {
                 "patient": patient.hex(),
                 "record": identifier.hex(),
                 "time_ms": record.anchored_ms,
-                "lacks": lacks,
+                "lacks": missing_parts,
                 "other_holders": len(holders) - 1,
             }

@@ -22,7 +22,7 @@ SCHEMA: Final = StoreSchema("backup")
 ITEM_KEYS: Final = SCHEMA.table(
     "item_keys", sa.Column("item", sa.LargeBinary, primary_key=True), journaled=True
 )
-"""The rows of the vault and the share store that have a key of their own."""
+"""The rows of the vault and the share store that are encrypted under a per-item key."""
 
 
 class NewestState:
@@ -38,10 +38,10 @@ class NewestState:
 
 
 class Owners:
-    """Finds or creates keys. A result of None means that the item has been erased and must be left out.
+    """Finds or creates the key with which a backup encrypts each item.
 
-    It reads the live stores and not their snapshots, so that it never creates a key after the erasure that should
-    destroy it.
+    A result of None means that the item has been erased and must be left out. The class reads the live stores instead
+    of their snapshots, so that it never creates a key after the erasure that should destroy it.
     """
 
     def __init__(
@@ -62,11 +62,12 @@ class Owners:
     def of_share(self, row_key: bytes) -> Key | None:
         """Return the key for a row of the share store."""
         compartment, epoch = row_key[1:-8], int.from_bytes(row_key[-8:], "big")
-        known = records.COMPARTMENTS.get(self._state, compartment)
-        if known is None:
+        stored_compartment = records.COMPARTMENTS.get(self._state, compartment)
+        if stored_compartment is None:
             return self._of_item(row_key)
         return self._of_patient(
-            known.patient, lambda: tombstones.shares_erased(self._state, known.patient, compartment, epoch)
+            stored_compartment.patient,
+            lambda: tombstones.shares_erased(self._state, stored_compartment.patient, compartment, epoch),
         )
 
     def is_patient(self, identity: bytes) -> bool:
@@ -78,18 +79,18 @@ class Owners:
         return self._of_patient(patient, lambda: tombstones.patient_erased(self._state, patient))
 
     def destroy_unused_keys(self) -> None:
-        """Destroy the keys of their own of the items that have been deleted."""
+        """Destroy the per-item keys of the items that have been deleted."""
         with self._database.read() as transaction:
-            gone = [
+            deleted_row_keys = [
                 row.item
                 for page in transaction.pages(ITEM_KEYS)
                 for row in page
                 if (self._shares if row.item.startswith(schema.SHARE) else self._vault).get(row.item) is None
             ]
-        for item in gone:
-            self._database.keys.destroy(self._item_ref(item))
+        for row_key in deleted_row_keys:
+            self._database.keys.destroy(self._item_ref(row_key))
             with self._database.write() as transaction:
-                transaction.execute(ITEM_KEYS.delete().where(ITEM_KEYS.c.item == item))
+                transaction.execute(ITEM_KEYS.delete().where(ITEM_KEYS.c.item == row_key))
 
     def _of_patient(self, patient: bytes, is_erased: Callable[[], bool]) -> Key | None:
         if is_erased():

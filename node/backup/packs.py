@@ -33,7 +33,7 @@ from consilium.storage.kv import Write
 from consilium.storage.leveldb import DAMAGED_FILE, LevelKV
 
 PACK_BYTES: Final = 8 * 1024 * 1024
-"""A pack is closed when it has passed this size."""
+"""The size in bytes beyond which a pack is closed and a new one is started."""
 PACK_ITEMS_MAX: Final = 32_768
 INDEX_BUFFER_BYTES: Final = 8 * 1024 * 1024
 PROGRESS_ITEMS: Final = 1_024
@@ -41,7 +41,8 @@ PROGRESS_ITEMS: Final = 1_024
 Progress: TypeAlias = Callable[[int], None]
 """Receives the number of items processed so far. It may pause or cancel the work."""
 Item: TypeAlias = tuple[bool, bool, bytes]
-"""Whether an item is encrypted under a patient's key, whether it is a further chunk of another item, and its bytes."""
+"""One item of a pack: whether it is encrypted with a patient's key, whether it continues another item, and its bytes.
+"""
 
 _ENTRY: Final = struct.Struct(">16s16sIIII")
 """An index entry: the fingerprint, the pack, its item count and size, and the item's position and size.
@@ -82,13 +83,13 @@ class PackWriter:
         self._repository, self._index, self._progress = repository, index, progress
         self._reusable, self._destroyed = reusable, destroyed
         self._hasher = hashlib.blake2b(key=repository.keys.signing_seed, digest_size=16, person=b"index")
-        self._used: dict[bytes, tuple[Section, int, bytearray]] = {}
+        self._uses_by_pack: dict[bytes, tuple[Section, int, bytearray]] = {}
         self._live_sizes: Counter[bytes] = Counter()
         self._section = Section.FOLDER
         self._items: list[Item] = []
         self._entries: list[tuple[bytes, bytes, bytes]] = []
         self._bytes = 0
-        self._missed = (b"", b"")
+        self._pending_item = (b"", b"")
         self.items = 0
         self.written = 0
 
@@ -104,25 +105,29 @@ class PackWriter:
         return hasher.digest()
 
     def keep(self, name: bytes, version: bytes) -> bool:
-        """Refer to the stored copy of an item. Return False if the target does not have this version."""
+        """Reuse an item's stored copy in this backup. Return False if the target does not have this version of it."""
         self.items += 1
         if self.items % PROGRESS_ITEMS == 0:
             self._progress(self.items)
-        self._missed = name, fingerprint = bytes((self._section,)) + name, self.fingerprint(version)
-        entry = self._index.get(name)
-        if entry is None or not entry.startswith(fingerprint) or entry[_ENTRY.size :] in self._destroyed:
+        self._pending_item = name, fingerprint = bytes((self._section,)) + name, self.fingerprint(version)
+        index_entry = self._index.get(name)
+        if (
+            index_entry is None
+            or not index_entry.startswith(fingerprint)
+            or index_entry[_ENTRY.size :] in self._destroyed
+        ):
             return False
-        _, pack, *place = _ENTRY.unpack_from(entry)
-        if pack not in self._used and pack_name(pack) not in self._reusable:
+        _, pack, *location = _ENTRY.unpack_from(index_entry)
+        if pack not in self._uses_by_pack and pack_name(pack) not in self._reusable:
             return False
-        self._use(pack, *place)
+        self._mark_used(pack, *location)
         return True
 
     def add(self, value: object, key: Key | None = None, *, is_chunk: bool = False) -> None:
-        """Store the item that `keep` has just declined, under a patient's key if one is given."""
+        """Store the item for which `keep` has just returned False, encrypted with a patient's key if one is given."""
         raw = encode(value)
         self._items.append((key is not None, is_chunk, key.encrypt(raw) if key else raw))
-        self._entries.append((*self._missed, key.id if key else b""))
+        self._entries.append((*self._pending_item, key.id if key else b""))
         self._bytes += len(self._items[-1][2])
         self.written += 1
         if self._bytes >= PACK_BYTES or len(self._items) == PACK_ITEMS_MAX:
@@ -131,38 +136,38 @@ class PackWriter:
     def finish(self) -> list[PackUse]:
         """Write the last pack, drop the index entries that this backup does not use, and return its packs."""
         self._flush()
-        uses = {
-            pack: PackUse(pack, section, size, self._live_sizes[pack], bytes(live))
-            for pack, (section, size, live) in self._used.items()
+        uses_by_pack = {
+            pack: PackUse(pack, section, size, self._live_sizes[pack], bytes(live_bitmap))
+            for pack, (section, size, live_bitmap) in self._uses_by_pack.items()
         }
-        stale: list[Write] = []
-        for number, (name, entry) in enumerate(self._index.iterate(b""), 1):
-            _, pack, _, _, position, _ = _ENTRY.unpack_from(entry)
-            if pack not in uses or not uses[pack].has(position):
-                stale.append((name, None))
-            if number % PACK_ITEMS_MAX == 0:
-                self._index.write(stale, sync=False)
-                stale.clear()
+        stale_deletions: list[Write] = []
+        for scanned_count, (name, index_entry) in enumerate(self._index.iterate(b""), 1):
+            _, pack, _, _, position, _ = _ENTRY.unpack_from(index_entry)
+            if pack not in uses_by_pack or not uses_by_pack[pack].has(position):
+                stale_deletions.append((name, None))
+            if scanned_count % PACK_ITEMS_MAX == 0:
+                self._index.write(stale_deletions, sync=False)
+                stale_deletions.clear()
                 self._progress(self.items)
-        self._index.write(stale, sync=True)
-        return list(uses.values())
+        self._index.write(stale_deletions, sync=True)
+        return list(uses_by_pack.values())
 
-    def _use(self, pack: bytes, count: int, pack_size: int, position: int, size: int) -> None:
-        if pack not in self._used:
-            self._used[pack] = self._section, pack_size, bytearray((count + 7) // 8)
+    def _mark_used(self, pack: bytes, item_count: int, pack_size: int, position: int, size: int) -> None:
+        if pack not in self._uses_by_pack:
+            self._uses_by_pack[pack] = self._section, pack_size, bytearray((item_count + 7) // 8)
         self._live_sizes[pack] += size
-        self._used[pack][2][position >> 3] |= 1 << (position & 7)
+        self._uses_by_pack[pack][2][position >> 3] |= 1 << (position & 7)
 
     def _flush(self) -> None:
         if not self._items:
             return
-        pack, count = secrets.token_bytes(16), len(self._items)
+        pack, item_count = secrets.token_bytes(16), len(self._items)
         self._repository.write(pack_name(pack), Pack(self._repository.seal(self._items)))
         writes: list[Write] = []
         for position, (name, fingerprint, key_id) in enumerate(self._entries):
-            place = count, self._bytes, position, len(self._items[position][2])
-            writes.append((name, _ENTRY.pack(fingerprint, pack, *place) + key_id))
-            self._use(pack, *place)
+            location = item_count, self._bytes, position, len(self._items[position][2])
+            writes.append((name, _ENTRY.pack(fingerprint, pack, *location) + key_id))
+            self._mark_used(pack, *location)
         self._index.write(writes, sync=False)
         self._items, self._entries, self._bytes = [], [], 0
         self._progress(self.items)
@@ -190,35 +195,35 @@ class PackReader:
     def read(self, section: Section, kind: Any) -> Iterator[list[Any]]:
         """Yield a section's items, one pack at a time and in no particular order."""
         decoder = msgspec.msgpack.Decoder(kind)
-        for use in self._manifest.packs:
-            if use.section == section:
-                values = [decoder.decode(raw) for raw in self._plaintexts(use)]
-                self._count += len(values)
+        for pack_use in self._manifest.packs:
+            if pack_use.section == section:
+                items = [decoder.decode(raw) for raw in self._plaintexts(pack_use)]
+                self._count += len(items)
                 self._progress(self._count)
-                yield values
+                yield items
 
-    def _plaintexts(self, use: PackUse) -> Iterator[bytes]:
+    def _plaintexts(self, pack_use: PackUse) -> Iterator[bytes]:
         try:
-            pack = self._repository.read(use.name, Pack)
+            pack = self._repository.read(pack_use.name, Pack)
         except Refused as refusal:
             if not (self._skips_damaged and is_damage(refusal)):
                 raise
-            self.skipped.append((use.section, refusal.detail))
+            self.skipped.append((pack_use.section, refusal.detail))
             return
-        keys: dict[bytes, Key | None] = {}
+        keys_by_id: dict[bytes, Key | None] = {}
         for position, (is_encrypted, is_chunk, raw) in enumerate(
             self._repository.unseal(pack.sealed, list[Item])
         ):
-            if not use.has(position):
+            if not pack_use.has(position):
                 continue
             if not is_encrypted:
                 yield raw
                 continue
             if self.keys is None:
                 raise RuntimeError("restore the key store before the patients' items")
-            if (key_id := key_id_of(raw)) not in keys:
-                keys[key_id] = self.keys.by_id(key_id)
-            if (key := keys[key_id]) is None:
-                self.erased[use.section] += not is_chunk
+            if (key_id := key_id_of(raw)) not in keys_by_id:
+                keys_by_id[key_id] = self.keys.by_id(key_id)
+            if (key := keys_by_id[key_id]) is None:
+                self.erased[pack_use.section] += not is_chunk
             else:
                 yield key.decrypt(raw)

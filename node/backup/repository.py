@@ -40,7 +40,7 @@ _T = TypeVar("_T")
 
 
 class Section(IntEnum):
-    """The parts of an institution. A pack holds items of one section."""
+    """The sections of an institution's backup. A pack holds items of only one section."""
 
     FOLDER = 1
     DATA = 2
@@ -57,7 +57,7 @@ class Identity(msgspec.Struct, frozen=True):
 
 
 class Pack(msgspec.Struct, frozen=True):
-    """A list of items. It never changes, and several backups share it."""
+    """An immutable list of backup items, which several backups can share."""
 
     sealed: bytes
 
@@ -85,7 +85,11 @@ class PackUse(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Manifest(msgspec.Struct, frozen=True):
-    """One backup. `journal` is the last segment that it includes, and `sealed` describes the database's tables."""
+    """The manifest of one backup.
+
+    `journal` is the last journal segment that the backup includes, and `sealed` is the encrypted description of the
+    database's tables.
+    """
 
     id: int
     time_ms: int
@@ -132,7 +136,7 @@ class Repository:
         body = encode(value)
         if _BODY_START + len(body) > OBJECT_BYTES_MAX:
             raise Refused("codec.oversized", f"{name} would have more than {OBJECT_BYTES_MAX} bytes")
-        self.target.put(name, _HEADER + self._signing.sign(_signed(name, body)) + body)
+        self.target.put(name, _HEADER + self._signing.sign(_digest_to_sign(name, body)) + body)
         self.written_bytes += _BODY_START + len(body)
 
     def read(self, name: str, kind: type[_T]) -> _T:
@@ -142,7 +146,7 @@ class Repository:
             raise Refused("backup.missing", f"{name} is missing from {self.target}")
         body = memoryview(raw)[_BODY_START:]
         is_signed = len(raw) > _BODY_START and verify(
-            self._signing.public, _signed(name, body), raw[len(_HEADER) : _BODY_START]
+            self._signing.public, _digest_to_sign(name, body), raw[len(_HEADER) : _BODY_START]
         )
         if name == IDENTITY and raw.startswith(MAGIC) and raw[len(MAGIC) : len(_HEADER)] > bytes((VERSION,)):
             raise Refused("backup.newer_version", f"{self.target} has format version {raw[len(MAGIC)]}")
@@ -165,7 +169,7 @@ class Repository:
         return self.keys.encrypt(encode(value))
 
     def unseal(self, sealed: bytes, kind: type[_T]) -> _T:
-        """Reverse `seal`, which needs the recovery key."""
+        """Decrypt and decode the output of `seal`. This needs the recovery key."""
         return msgspec.msgpack.decode(self.keys.decrypt(sealed), type=kind)
 
     def identity(self) -> Identity:
@@ -184,7 +188,7 @@ class Repository:
             raise
 
     def _has_signed_a_backup(self) -> bool:
-        return any(self.read_intact(manifest_name(one), Manifest, {}) for one in self.backups())
+        return any(self.read_intact(manifest_name(backup_id), Manifest, {}) for backup_id in self.backups())
 
     def require_owner(self, database_id: str) -> None:
         """Check that the target belongs to this database. Raises Refused `backup.*`."""
@@ -216,5 +220,5 @@ def open_repository(config: Config, keys: BackupKeys | None = None) -> Iterator[
         yield Repository(target, keys)
 
 
-def _signed(name: str, body: bytes | memoryview) -> Digest:
+def _digest_to_sign(name: str, body: bytes | memoryview) -> Digest:
     return _TAG.digest(hashlib.sha256(body).digest(), name.encode())

@@ -71,11 +71,11 @@ class Restore:
         self._manifest = repository.manifest(backups[-1] if backup_id is None else backup_id)
         self._reader = PackReader(repository, self._manifest, progress, skips_damaged=skips_damaged)
         self._notes: list[str] = []
-        self._missing: list[bytes] = []
-        self._lost: dict[str, int] = {}
+        self._missing_envelopes: list[bytes] = []
+        self._lost_rows_by_table: dict[str, int] = {}
         self._journal: dict[str, Any] | None = None
 
-    def everything(
+    def restore_all(
         self, folder: Path, settings: Mapping[str, str], *, keeps_database: bool = False
     ) -> dict[str, Any]:
         """Restore into an empty folder and an empty database, with some settings changed. Return the report.
@@ -96,7 +96,7 @@ class Restore:
             on_failure.pop_all()
         return self._report()
 
-    def only(self, config: Config, section: Section) -> dict[str, Any]:
+    def restore_section(self, config: Config, section: Section) -> dict[str, Any]:
         """Restore the missing database, data folder, vault or share store of a stopped node. Return the report."""
         with folder_lock(config.data_dir / disk.CHAIN_FOLDER), ExitStack() as on_failure:
             if disk.read_genesis(config).chain_id != self._manifest.chain_id:
@@ -117,25 +117,25 @@ class Restore:
         return self._report()
 
     def _restore_folder(self, folder: Path, settings: Mapping[str, str]) -> Config:
-        staging = folder / backup.RESTORING_FOLDER
-        folders.restore_files(self._reader, Section.FOLDER, {"": staging})
+        staging_folder = folder / backup.RESTORING_FOLDER
+        folders.restore_files(self._reader, Section.FOLDER, {"": staging_folder})
         if self._reader.skipped:
             raise Refused(
                 "backup.damaged", f"{self._reader.skipped[0][1]}, and it holds the node's own files"
             )
-        for path in staging.iterdir():
+        for path in staging_folder.iterdir():
             path.rename(folder / (UNFINISHED_CONFIG if path.name == CONFIG_FILE else path.name))
-        staging.rmdir()
+        staging_folder.rmdir()
         config_file = folder / UNFINISHED_CONFIG
         change_config(config_file, settings)
         for setting, path in folders.external_files(load_config(config_file)).items():
-            copy = Path(folders.EXTERNAL_FOLDER, setting)
+            copy_path = Path(folders.EXTERNAL_FOLDER, setting)
             if path.exists():
-                (folder / copy).unlink(missing_ok=True)
-            elif (folder / copy).exists():
-                change_config(config_file, {setting: str(copy)})
+                (folder / copy_path).unlink(missing_ok=True)
+            elif (folder / copy_path).exists():
+                change_config(config_file, {setting: str(copy_path)})
                 self._notes.append(
-                    f"{path} does not exist, so {setting} now names its copy, {folder / copy}."
+                    f"{path} does not exist, so {setting} now names its copy, {folder / copy_path}."
                 )
         with suppress(OSError):  # The folder is missing, or it holds copies that are in use.
             (folder / folders.EXTERNAL_FOLDER).rmdir()
@@ -150,16 +150,16 @@ class Restore:
 
     def _restore_data(self, config: Config, roots: dict[str, Path]) -> None:
         """Restore the chain, the vault, the shares and the files below these roots."""
-        work = config.data_dir / backup.RESTORING_FOLDER
-        work.mkdir(0o700, parents=True)
+        staging_folder = config.data_dir / backup.RESTORING_FOLDER
+        staging_folder.mkdir(0o700, parents=True)
         folders.restore_files(self._reader, Section.DATA, roots)
         for section in stores.FOLDERS:
-            stores.restore_store(self._reader, section, work)
+            stores.restore_store(self._reader, section, staging_folder)
         if any(section == Section.CHAIN for section, _ in self._reader.skipped):
-            shutil.rmtree(work / disk.CHAIN_FOLDER)
-            disk.begin_chain(work / disk.CHAIN_FOLDER, disk.read_genesis(config))
+            shutil.rmtree(staging_folder / disk.CHAIN_FOLDER)
+            disk.begin_chain(staging_folder / disk.CHAIN_FOLDER, disk.read_genesis(config))
             self._notes.append("The chain is damaged in the backup, so the node fetches it from its peers.")
-        self._missing = backup.install_stores(config, work)
+        self._missing_envelopes = backup.install_stores(config, staging_folder)
 
     def _restore_store(self, config: Config, section: Section) -> None:
         name = stores.FOLDERS[section]
@@ -167,49 +167,65 @@ class Restore:
             raise Refused(
                 "store.exists", f"{config.data_dir / name} exists; if it is damaged, rename it first"
             )
-        work = config.data_dir / backup.RESTORING_FOLDER
-        shutil.rmtree(work, ignore_errors=True)
+        staging_folder = config.data_dir / backup.RESTORING_FOLDER
+        shutil.rmtree(staging_folder, ignore_errors=True)
         try:
-            stores.restore_store(self._reader, section, work)
-            (work / name).rename(config.data_dir / name)
+            stores.restore_store(self._reader, section, staging_folder)
+            (staging_folder / name).rename(config.data_dir / name)
             files.sync_folder(config.data_dir)
         finally:
-            shutil.rmtree(work, ignore_errors=True)
+            shutil.rmtree(staging_folder, ignore_errors=True)
 
     def _restore_database(self, config: Config, on_failure: ExitStack) -> Database:
         """Restore the key store and the tables, replay the journal, and return the open database."""
         repository, schemas, wallet = self._repository, plugins.schemas(), open_wallet(config)
         definitions = repository.unseal(self._manifest.sealed, list[tables.StoreDefinition])
-        data, keys = backends_of(config, config.database.url)
-        for backend in (data, keys):
+        data_backend, key_backend = backends_of(config, config.database.url)
+        for backend in (data_backend, key_backend):
             on_failure.enter_context(closing(backend))
             _require_empty(backend)
-        for backend in (data, keys):
-            on_failure.callback(_empty, backend)
-        data.create()
-        with data.transaction(write=True) as connection:
-            created = tables.create_tables(connection, definitions, schemas)
-        keys_until = key_store.restore_key_store(repository, keys)
+        for backend in (data_backend, key_backend):
+            on_failure.callback(_clear_database, backend)
+        data_backend.create()
+        with data_backend.transaction(write=True) as connection:
+            created_tables = tables.create_tables(connection, definitions, schemas)
+        keys_until = key_store.restore_key_store(repository, key_backend)
         database = Database(
-            data, KeyStore(keys, owner_secret_of(wallet), wallet), config.folder, config, wallet
+            data_backend,
+            KeyStore(key_backend, owner_secret_of(wallet), wallet),
+            config.folder,
+            config,
+            wallet,
         )
         self._reader.keys = database.keys
-        tables.restore_rows(self._reader, database, definitions, created)
+        tables.restore_rows(self._reader, database, definitions, created_tables)
         with database.read() as snapshot:
-            restored = journal.written_rows(snapshot)
+            restored_counts = journal.written_rows(snapshot)
         reader = journal.JournalReader(repository, self._manifest.journal, keys_until)
         stored_versions = {table.name: store.version for store in definitions for table in store.tables}
-        changes = (
-            0 if self._skips_journal else journal.replay(reader, database, created, stored_versions, schemas)
+        change_count = (
+            0
+            if self._skips_journal
+            else journal.replay(reader, database, created_tables, stored_versions, schemas)
         )
         gaps = [*reader.damage.values(), *sorted({*reader.gaps})]
         gaps += ["the operator has marked it as incomplete"] if self._distrusts_journal else []
         gaps += ["it was not replayed"] if self._skips_journal else []
         if any(section == Section.DATABASE for section, _ in self._reader.skipped):
             gaps.append("rows of the backup are damaged")
-        self._journal = {"complete": not gaps, "until_ms": reader.time_ms, "changes": changes, "gaps": gaps}
-        lost = {table: rows - restored.get(table, 0) for table, rows in sorted(reader.written_rows.items())}
-        self._lost = {table: rows for table, rows in lost.items() if rows > 0}
+        self._journal = {
+            "complete": not gaps,
+            "until_ms": reader.time_ms,
+            "changes": change_count,
+            "gaps": gaps,
+        }
+        lost_by_table = {
+            table: row_count - restored_counts.get(table, 0)
+            for table, row_count in sorted(reader.written_rows.items())
+        }
+        self._lost_rows_by_table = {
+            table: row_count for table, row_count in lost_by_table.items() if row_count > 0
+        }
         for schema in schemas:
             versions.upgrade(database, schema)
         config.data_dir.mkdir(0o700, parents=True, exist_ok=True)
@@ -230,20 +246,20 @@ class Restore:
             "time_ms": self._manifest.time_ms,
             "height": self._manifest.height,
             "journal": self._journal,
-            "lost_changes": self._lost,
+            "lost_changes": self._lost_rows_by_table,
             "erased": {name: self._reader.erased[section] for section, name in _ITEM_NAMES.items()},
-            "missing_envelopes": [digest.hex() for digest in self._missing],
+            "missing_envelopes": [digest.hex() for digest in self._missing_envelopes],
             "skipped": [f"{section.name.lower()}: {detail}" for section, detail in self._reader.skipped],
             "notes": self._notes,
         }
 
 
 def _claim_empty(folder: Path, on_failure: ExitStack) -> None:
-    """Require an empty or missing folder, and empty it again after a failure."""
-    if found := sorted({*files.names_in(folder)} - files.NAMES_OF_DISKS):
+    """Check that a folder is empty or missing, and arrange for it to be emptied again if the restore fails."""
+    if existing_names := sorted({*files.names_in(folder)} - files.NAMES_OF_DISKS):
         raise Refused(
             "store.exists",
-            f"{folder} holds {', '.join(found[:5])}; name an empty folder, or restore one store with --only",
+            f"{folder} holds {', '.join(existing_names[:5])}; name an empty folder, or restore one store with --only",
         )
     if not folder.exists():
         folder.mkdir(0o700, parents=True)
@@ -260,15 +276,15 @@ def _claim_empty(folder: Path, on_failure: ExitStack) -> None:
 
 def _require_empty(backend: Backend) -> None:
     if isinstance(backend, SqliteBackend):
-        if found := sorted(backend.path.parent.glob(f"{backend.path.name}*")):
-            raise Refused("backup.not_empty", f"{found[0]} exists")
+        if existing_files := sorted(backend.path.parent.glob(f"{backend.path.name}*")):
+            raise Refused("backup.not_empty", f"{existing_files[0]} exists")
         return
     with backend.connection() as connection:
         if names := sa.inspect(connection).get_table_names(backend.schema):
             raise Refused("backup.not_empty", f"{backend.name} has the table {names[0]}")
 
 
-def _empty(backend: Backend) -> None:
+def _clear_database(backend: Backend) -> None:
     """Remove what a failed restore wrote to a database that was empty."""
     if isinstance(backend, SqliteBackend):
         backend.close()

@@ -1,4 +1,4 @@
-"""Take backups on request, because only the node can read its open stores, and ship the journal.
+"""Take backups on request, and upload the change journal. The node does this because only it can read its open stores.
 
     POST /backups           take a backup
     POST /backups/verify    verify the backups
@@ -60,8 +60,8 @@ class BackupService:
         self._is_current: Callable[[], bool] = lambda: False
         self._verified_ms = 0
         self._covered_ms: int | None = None
-        self._lacks_keys = ""
-        self._not_configured = ""
+        self._missing_keys_warning = ""
+        self._unconfigured_warning = ""
         self._shipped_s = monotonic_s()
         self._reconfigured = asyncio.Event()
 
@@ -84,25 +84,27 @@ class BackupService:
     def status(self) -> dict[str, Any]:
         """Return the `backup` section of `NodeApi.status`."""
         is_configured = bool(self._config.backup.target)
-        overdue = backup_status.overdue(self._covered_ms if is_configured else None, wall_ms())
+        overdue_warning = backup_status.overdue(self._covered_ms if is_configured else None, wall_ms())
         return {
             "configured": is_configured,
             "verified_ms": self._verified_ms or None,
-            "warning": (overdue or self._lacks_keys) if is_configured else self._not_configured,
+            "warning": (overdue_warning or self._missing_keys_warning)
+            if is_configured
+            else self._unconfigured_warning,
         }
 
     def lacks_target(self) -> bool:
         """Return whether the status warns that backups are not set up."""
-        return not self._config.backup.target and bool(self._not_configured)
+        return not self._config.backup.target and bool(self._unconfigured_warning)
 
     async def watch_status(self) -> None:
-        """Follow the status file, which commands also write."""
+        """Reread the backup status file periodically, because CLI commands also write to it."""
         await periodically(STATUS_EVERY_S, lambda: asyncio.to_thread(self._read_status))
 
     async def finish_restore(
         self, is_current: Callable[[], bool], reapply_erasures: Callable[[], object]
     ) -> None:
-        """Apply the ledger's erasures to restored or migrated rows: at once, and when the node has caught up."""
+        """Apply the ledger's erasures to restored or migrated rows, both immediately and after the node has caught up."""
         self._is_current = is_current
         marker = self._config.data_dir / backup_status.RESTORED_FILE
 
@@ -110,12 +112,12 @@ class BackupService:
             return is_current()
 
         async def reapply_if_requested() -> Pause | None:
-            if (request := await asyncio.to_thread(_version_of, marker)) is None:
+            if (marker_version := await asyncio.to_thread(_version_of, marker)) is None:
                 return None
             await asyncio.to_thread(reapply_erasures)
             await CAUGHT_UP_POLL.poll(has_caught_up)
             await asyncio.to_thread(reapply_erasures)
-            if await asyncio.to_thread(_version_of, marker) != request:
+            if await asyncio.to_thread(_version_of, marker) != marker_version:
                 return Pause(0)  # Another process has imported more files meanwhile.
             await asyncio.to_thread(marker.unlink)
             _log.info("backup.erasures_reapplied")
@@ -124,7 +126,7 @@ class BackupService:
         await periodically(STATUS_EVERY_S, reapply_if_requested)
 
     async def ship_journal(self) -> None:
-        """Ship the journal while a target is configured."""
+        """Upload the change journal to the backup target for as long as one is configured."""
         while True:
             config = self._config
             if not config.backup.target or self._database is None:
@@ -164,45 +166,45 @@ class BackupService:
 
     def _turn_off(self) -> None:
         """Remove the journal's triggers if backups were configured before."""
-        status = self._config.data_dir / backup_status.FILE
-        if self._database is not None and backup_status.read_status(status.parent).newest:
+        status_file = self._config.data_dir / backup_status.FILE
+        if self._database is not None and backup_status.read_status(status_file.parent).newest:
             from consilium.node.backup.journal import stop_recording
 
             stop_recording(self._database(), plugins.schemas())
-            status.unlink()
+            status_file.unlink()
 
     def _open_database(self) -> Database:
         if self._database is None:
-            raise Refused("backup.not_configured", "the node has no institution's wallet")
+            raise Refused("backup.not_configured", "the node has no institution wallet")
         return self._database()
 
     def _read_status(self) -> None:
         self._verified_ms = backup_status.read_status(self._config.data_dir).verified_ms
         self._covered_ms = backup_status.verified_or_configured_ms(self._config)
-        self._lacks_keys = backup_status.lacks_keys(self._config)
-        self._not_configured = backup_status.not_configured(self._config, wall_ms())
+        self._missing_keys_warning = backup_status.lacks_keys(self._config)
+        self._unconfigured_warning = backup_status.not_configured(self._config, wall_ms())
 
     def _create(self, config: Config, progress: Callable[[int], None]) -> dict[str, Any]:
         from consilium.node.backup.create import create_backup
 
-        result = create_backup(config, self._open_database(), self._stores, wall_ms, progress)
+        report = create_backup(config, self._open_database(), self._stores, wall_ms, progress)
         self._read_status()
-        _log.info("backup.created", backup=result["backup"], bytes=result["bytes_written"])
-        return result
+        _log.info("backup.created", backup=report["backup"], bytes=report["bytes_written"])
+        return report
 
     def _verify(self, config: Config, progress: Callable[[int], None]) -> dict[str, Any]:
         from consilium.node.backup.verify import verify_backups
 
-        result = verify_backups(config, progress)
+        report = verify_backups(config, progress)
         self._read_status()
-        return result
+        return report
 
     def _list_missing(self, _: Config, progress: Callable[[int], None]) -> dict[str, Any]:
         from consilium.node.backup.missing import list_missing
         from consilium.node.backup.owners import NewestState
 
         if (wallet := self._open_database().wallet) is None:
-            raise Refused("backup.not_configured", "the node has no institution's wallet")
+            raise Refused("backup.not_configured", "the node has no institution wallet")
         if not self._is_current():
             raise Refused("vault.behind", "the node has not caught up yet")
         return list_missing(self._stores, NewestState(self._stores.chain), wallet.identity, progress)
@@ -235,17 +237,17 @@ class BackupService:
     ) -> dict[str, Any]:
         try:
             # The operator may have set a new target or key. Replacing the configuration reopens the journal.
-            fresh = await asyncio.to_thread(load_config, self._config.folder / CONFIG_FILE)
+            new_config = await asyncio.to_thread(load_config, self._config.folder / CONFIG_FILE)
             if not self._config.backup.target:
                 self._shipped_s = monotonic_s()
-            self._config = msgspec.structs.replace(self._config, backup=fresh.backup)
-            if fresh.backup.target:
+            self._config = msgspec.structs.replace(self._config, backup=new_config.backup)
+            if new_config.backup.target:
                 self._reconfigured.set()
             return {"result": await asyncio.to_thread(work, self._config, pace)}
         except Refused as refusal:
             failure = refusal
-        except InvariantBroken as broken:
-            failure = disk_errors.damage(broken)
+        except InvariantBroken as invariant_error:
+            failure = disk_errors.damage(invariant_error)
         except OSError as error:
             failure = disk_errors.refusal_of(error) or Refused("backup.unreachable", str(error))
         _log.warning("backup.failed", code=failure.code, reason=failure.detail)
@@ -260,8 +262,8 @@ class _Pace:
         self.cancelled = threading.Event()
         self._cpu_s: float | None = None
 
-    def __call__(self, done: int) -> None:
-        self.done = done
+    def __call__(self, done_count: int) -> None:
+        self.done = done_count
         used_s = 0.0 if self._cpu_s is None else thread_cpu_s() - self._cpu_s
         if self.cancelled.wait(min(used_s, PAUSE_MAX_S)):
             raise Refused("rpc.shutting_down", "the backup was cancelled")

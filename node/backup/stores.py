@@ -19,7 +19,7 @@ from consilium.node.stores import disk
 from consilium.storage import pruning, schema
 from consilium.storage.kv import KeyValueReader
 from consilium.storage.leveldb import LevelKV
-from consilium.storage.shares import PLACE_END
+from consilium.storage.shares import SHARE_KEY_BYTES
 from consilium.storage.vault.port import Totals
 from consilium.storage.vault.rows import row_in, totals_write
 
@@ -36,16 +36,27 @@ Rows: TypeAlias = list[tuple[bytes, bytes]]
 def save_chain(writer: PackWriter, chain: KeyValueReader, height: int) -> None:
     """Add a snapshot of the chain, whose tip is at `height`."""
     writer.begin(Section.CHAIN)
-    first = min(height, max(pruning.lowest_kept(chain), pruning.base_of(chain) + 1))
+    first_height = min(height, max(pruning.lowest_kept(chain), pruning.base_of(chain) + 1))
     store_format = chain.get(schema.FORMAT) or b""
     # The next block commits to a block's contents and results, so it identifies their version.
-    for key, following in chain.iterate(schema.BLOCK, start=schema.at_height(schema.BLOCK, first + 1)):
-        at = schema.height_in(key) - 1
-        if at < height and not writer.keep(schema.at_height(b"\x00", at), store_format + following):
-            writer.add([row for kind in _BLOCK_CONTENTS for row in chain.iterate(schema.at_height(kind, at))])
+    for key, next_block in chain.iterate(
+        schema.BLOCK, start=schema.at_height(schema.BLOCK, first_height + 1)
+    ):
+        block_height = schema.height_in(key) - 1
+        if block_height < height and not writer.keep(
+            schema.at_height(b"\x00", block_height), store_format + next_block
+        ):
+            writer.add(
+                [
+                    row
+                    for kind in _BLOCK_CONTENTS
+                    for row in chain.iterate(schema.at_height(kind, block_height))
+                ]
+            )
     for kind in _BLOCK_CONTENTS:
         _save_rows(
-            writer, itertools.takewhile(lambda row: schema.height_in(row[0]) < first, chain.iterate(kind))
+            writer,
+            itertools.takewhile(lambda row: schema.height_in(row[0]) < first_height, chain.iterate(kind)),
         )
         _save_rows(writer, chain.iterate(kind, start=schema.at_height(kind, height)))
     _save_rows(writer, _rows_except(chain, _BLOCK_CONTENTS))
@@ -56,11 +67,11 @@ def save_vault(writer: PackWriter, vault: KeyValueReader, owners: Owners) -> Non
     writer.begin(Section.VAULT)
     for name, metadata in vault.iterate(schema.ENVELOPE_SIZE):
         digest = name[1:]
-        owner = cache(partial(owners.of_envelope, digest))
-        if not writer.keep(name, metadata) and (key := owner()) is not None:
+        get_owner_key = cache(partial(owners.of_envelope, digest))
+        if not writer.keep(name, metadata) and (key := get_owner_key()) is not None:
             writer.add([(name, metadata), *vault.iterate(schema.ENVELOPE + digest)], key)
         for piece in row_in(metadata).piece_keys():
-            if not writer.keep(piece, digest) and (key := owner()) is not None:
+            if not writer.keep(piece, digest) and (key := get_owner_key()) is not None:
                 writer.add(list(vault.iterate(piece)), key, is_chunk=True)
     _save_rows(writer, _rows_except(vault, (schema.ENVELOPE_SIZE, schema.ENVELOPE, schema.PIECE)))
 
@@ -71,27 +82,33 @@ def save_shares(writer: PackWriter, shares: KeyValueReader, owners: Owners) -> N
     for name, share in itertools.chain(shares.iterate(schema.SHARE), shares.iterate(schema.STAGED_SHARE)):
         if (
             not writer.keep(name, share)
-            and (key := owners.of_share(schema.SHARE + name[1:PLACE_END])) is not None
+            and (key := owners.of_share(schema.SHARE + name[1:SHARE_KEY_BYTES])) is not None
         ):
             writer.add([(name, share)], key)
-    for name, handed in shares.iterate(schema.HANDED_KEY):
-        if handed and not writer.keep(name, handed) and (key := owners.of_envelope(name[1:])) is not None:
-            writer.add([(name, handed)], key)
+    for name, handed_key in shares.iterate(schema.HANDED_KEY):
+        if (
+            handed_key
+            and not writer.keep(name, handed_key)
+            and (key := owners.of_envelope(name[1:])) is not None
+        ):
+            writer.add([(name, handed_key)], key)
     _save_rows(writer, _rows_except(shares, (schema.SHARE, schema.STAGED_SHARE, schema.HANDED_KEY)))
 
 
-def restore_store(reader: PackReader, section: Section, work: Path) -> None:
-    """Write a section's rows to a new store below `work`."""
-    envelopes = size = 0
-    with closing(LevelKV(work / FOLDERS[section], create=True)) as store:
+def restore_store(reader: PackReader, section: Section, staging_folder: Path) -> None:
+    """Write a section's rows to a new store below `staging_folder`."""
+    envelope_count = total_bytes = 0
+    with closing(LevelKV(staging_folder / FOLDERS[section], create=True)) as store:
         for items in reader.read(section, Rows):
             rows = [row for item in items for row in item]
             store.write(rows, sync=False)
             if section == Section.VAULT:
                 sizes = [row_in(value).size for key, value in rows if key.startswith(schema.ENVELOPE_SIZE)]
-                envelopes, size = envelopes + len(sizes), size + sum(sizes)
+                envelope_count, total_bytes = envelope_count + len(sizes), total_bytes + sum(sizes)
         # The stored totals also count the envelopes that have been erased since.
-        store.write([totals_write(Totals(envelopes, size))] if section == Section.VAULT else [], sync=True)
+        store.write(
+            [totals_write(Totals(envelope_count, total_bytes))] if section == Section.VAULT else [], sync=True
+        )
 
 
 def _save_rows(writer: PackWriter, rows: Iterable[tuple[bytes, bytes]]) -> None:

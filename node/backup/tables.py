@@ -59,7 +59,7 @@ class TableDefinition(msgspec.Struct, frozen=True):
 
 
 class StoreDefinition(msgspec.Struct, frozen=True):
-    """A store as it was when the backup was taken."""
+    """The definition of a database store at the time of the backup."""
 
     name: str
     version: int
@@ -86,17 +86,19 @@ def create_tables(
     connection: sa.Connection, stores: Sequence[StoreDefinition], schemas: Sequence[StoreSchema]
 ) -> dict[str, sa.Table]:
     """Create the backup's tables in their recorded versions, and return them by name."""
-    declared = {(schema.name, schema.version): schema for schema in schemas}
+    declared_schemas = {(schema.name, schema.version): schema for schema in schemas}
     tables: dict[str, sa.Table] = {}
     for store in stores:
-        schema = declared.get((store.name, store.version))
+        schema = declared_schemas.get((store.name, store.version))
         metadata = sa.MetaData() if schema is None else schema.metadata
         for definition in store.tables:
             if definition.name not in metadata.tables:
                 _declare(metadata, definition)
         metadata.create_all(connection)
         tables |= metadata.tables
-    versions = [{"name": one.name, "version": one.version, "written_by": one.written_by} for one in stores]
+    versions = [
+        {"name": store.name, "version": store.version, "written_by": store.written_by} for store in stores
+    ]
     connection.execute(STORES.insert(), versions)
     return tables
 
@@ -105,18 +107,20 @@ def restore_rows(
     reader: PackReader, database: Database, stores: Sequence[StoreDefinition], tables: Mapping[str, sa.Table]
 ) -> None:
     """Insert the backup's rows into the tables from `create_tables`."""
-    columns = {table.name: [one.name for one in table.columns] for store in stores for table in store.tables}
+    columns = {
+        table.name: [column.name for column in table.columns] for store in stores for table in store.tables
+    }
     for rows in reader.read(Section.DATABASE, Row):
-        by_table: dict[str, list[dict[str, Any]]] = defaultdict(list)
+        rows_by_table: dict[str, list[dict[str, Any]]] = defaultdict(list)
         for name, values in rows:
-            by_table[name].append(typed(tables[name], zip(columns[name], values, strict=True)))
+            rows_by_table[name].append(convert_row(tables[name], zip(columns[name], values, strict=True)))
         with database.write() as transaction:
-            for name, batch in by_table.items():
+            for name, batch in rows_by_table.items():
                 # This bypasses the count of written rows, which is restored too.
                 transaction.connection.execute(tables[name].insert(), batch)
 
 
-def typed(table: sa.Table, values: Iterable[tuple[str, Any]]) -> dict[str, Any]:
+def convert_row(table: sa.Table, values: Iterable[tuple[str, Any]]) -> dict[str, Any]:
     """Convert decoded values to their columns' types. MessagePack has no dates or decimals."""
     return {
         name: value
@@ -158,8 +162,11 @@ def _save_rows(writer: PackWriter, snapshot: DatabaseTransaction, table: sa.Tabl
 def _stored_tables(
     snapshot: DatabaseTransaction, schemas: Sequence[StoreSchema]
 ) -> list[tuple[sa.Row[Any], list[sa.Table]]]:
-    """Return each store in the database with its tables. Those that no installed program declares are reflected."""
-    declared = {name: table for schema in schemas for name, table in schema.metadata.tables.items()}
+    """Return each store in the database with its tables.
+
+    If no installed program declares a store, its table definitions are read from the database.
+    """
+    declared_tables = {name: table for schema in schemas for name, table in schema.metadata.tables.items()}
     stores = {row.name: row for row in snapshot.execute(STORES.select())}
     for schema in schemas:
         if stores[schema.name].version != schema.version:
@@ -167,55 +174,65 @@ def _stored_tables(
     tables = {schema.name: schema.tables for schema in schemas}
     for name in sa.inspect(snapshot.connection).get_table_names():
         owners = [store for store in stores if name.startswith(f"{store}_")]
-        if owners and name not in declared:
-            reflected = sa.Table(name, sa.MetaData(), autoload_with=snapshot.connection)
-            tables.setdefault(max(owners, key=len), []).append(reflected)
+        if owners and name not in declared_tables:
+            reflected_table = sa.Table(name, sa.MetaData(), autoload_with=snapshot.connection)
+            tables.setdefault(max(owners, key=len), []).append(reflected_table)
     return [(row, tables.get(name, [])) for name, row in stores.items()]
 
 
 def _define(connection: sa.Connection, table: sa.Table) -> TableDefinition:
     inspector = sa.inspect(connection)
-    stored = {column["name"]: column for column in inspector.get_columns(table.name)}
+    stored_columns = {column["name"]: column for column in inspector.get_columns(table.name)}
     columns = []
     for name in table.c.keys():  # noqa: SIM118 (iterating over `table.c` yields the columns)
-        default = _LITERAL.fullmatch(stored[name].get("default") or "")
-        kind = type(stored[name]["type"].as_generic()).__name__
+        default = _LITERAL.fullmatch(stored_columns[name].get("default") or "")
+        type_name = type(stored_columns[name]["type"].as_generic()).__name__
         columns.append(
-            ColumnDefinition(name, kind, stored[name]["nullable"], default[1] if default else None)
+            ColumnDefinition(
+                name, type_name, stored_columns[name]["nullable"], default[1] if default else None
+            )
         )
     indexes = [
-        IndexDefinition(one["name"] or "", one["column_names"], unique=True)
-        for one in inspector.get_unique_constraints(table.name)
+        IndexDefinition(constraint["name"] or "", constraint["column_names"], unique=True)
+        for constraint in inspector.get_unique_constraints(table.name)
     ]
     for index in inspector.get_indexes(table.name):
         if "duplicates_constraint" not in index:
             options = index.get("dialect_options", {})
-            where = next((str(value) for key, value in options.items() if key.endswith("_where")), None)
+            condition = next((str(value) for key, value in options.items() if key.endswith("_where")), None)
             names = [name for name in index["column_names"] if name]
-            indexes.append(IndexDefinition(index["name"] or "", names, bool(index["unique"]), where))
+            indexes.append(IndexDefinition(index["name"] or "", names, bool(index["unique"]), condition))
     return TableDefinition(table.name, columns, [column.name for column in table.primary_key], indexes)
 
 
 def _declare(metadata: sa.MetaData, table: TableDefinition) -> None:
-    items: list[sa.schema.SchemaItem] = [
+    schema_items: list[sa.schema.SchemaItem] = [
         sa.Column(
-            one.name,
-            getattr(sa.types, one.type)(),
-            nullable=one.nullable,
-            server_default=None if one.default is None else sa.text(one.default),
+            column.name,
+            getattr(sa.types, column.type)(),
+            nullable=column.nullable,
+            server_default=None if column.default is None else sa.text(column.default),
             autoincrement=False,
         )
-        for one in table.columns
+        for column in table.columns
     ]
     for index in table.indexes:
-        where = None if index.where is None else sa.text(index.where)
-        items.append(
+        condition = None if index.where is None else sa.text(index.where)
+        schema_items.append(
             sa.Index(
-                index.name, *index.columns, unique=index.unique, sqlite_where=where, postgresql_where=where
+                index.name,
+                *index.columns,
+                unique=index.unique,
+                sqlite_where=condition,
+                postgresql_where=condition,
             )
             if index.name
             else sa.UniqueConstraint(*index.columns)
         )
     sa.Table(
-        table.name, metadata, *items, sa.PrimaryKeyConstraint(*table.primary_key), implicit_returning=False
+        table.name,
+        metadata,
+        *schema_items,
+        sa.PrimaryKeyConstraint(*table.primary_key),
+        implicit_returning=False,
     )

@@ -1,4 +1,4 @@
-"""The places that hold backups: a folder, or an S3-compatible bucket. Both store named objects atomically."""
+"""The backup targets: a folder, or an S3-compatible bucket. Both store named objects atomically."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def open_target(section: BackupSection, folder: Path) -> Target:
         addressing=section.addressing,
         ca_file=str(folder / section.ca_file) if section.ca_file else "",
     )
-    with _reaching(section.target):
+    with _translate_errors(section.target):
         return BucketTarget(Bucket(address), section.target)
 
 
@@ -68,14 +68,14 @@ class FolderTarget:
 
     def put(self, name: str, raw: bytes) -> None:
         path = self._root / name
-        with _reaching(self):
+        with _translate_errors(self):
             if not path.parent.exists() and path.parent != self._root:
                 path.parent.mkdir(0o700, exist_ok=True)
                 files.sync_folder(self._root)
             files.write_atomically(path, raw, files.SECRET_MODE)
 
     def get(self, name: str) -> bytes | None:
-        with _reaching(self):
+        with _translate_errors(self):
             try:
                 with (self._root / name).open("rb") as file:
                     return file.read(min(os.fstat(file.fileno()).st_size, OBJECT_BYTES_MAX))
@@ -83,14 +83,14 @@ class FolderTarget:
                 return None
 
     def names(self, folder: str) -> list[str]:
-        with _reaching(self):
+        with _translate_errors(self):
             return sorted(f"{folder}/{name}" for name in files.names_in(self._root / folder))
 
     def delete(self, names: Sequence[str], *, shred: bool = False) -> None:
         from consilium.database.legacy import destroy
 
         paths = [self._root / name for name in names]
-        with _reaching(self):
+        with _translate_errors(self):
             for path in paths:
                 if shred:
                     destroy(path)
@@ -112,20 +112,20 @@ class BucketTarget:
         return self._url
 
     def put(self, name: str, raw: bytes) -> None:
-        with _reaching(self):
+        with _translate_errors(self):
             self._bucket.put({name: raw})
 
     def get(self, name: str) -> bytes | None:
-        with _reaching(self):
+        with _translate_errors(self):
             pieces = self._bucket.read(name, READ_BYTES)
             return None if pieces is None else b"".join(islice(pieces, OBJECT_BYTES_MAX // READ_BYTES))
 
     def names(self, folder: str) -> list[str]:
-        with _reaching(self):
+        with _translate_errors(self):
             return sorted(self._bucket.names(f"{folder}/"))
 
     def delete(self, names: Sequence[str], *, shred: bool = False) -> None:
-        with _reaching(self):
+        with _translate_errors(self):
             for refusal in (self._bucket.purge if shred else self._bucket.delete)(names).values():
                 raise refusal
 
@@ -134,7 +134,7 @@ class BucketTarget:
 
 
 @contextmanager
-def _reaching(target: object) -> Iterator[None]:
+def _translate_errors(target: object) -> Iterator[None]:
     try:
         yield
     except OSError as error:

@@ -29,48 +29,50 @@ from consilium.node.backup.repository import (
 from consilium.node.backup.workspace import backup_lock
 
 
-def verify_backups(config: Config, progress: Progress, recovery: BackupKeys | None = None) -> dict[str, Any]:
+def verify_backups(
+    config: Config, progress: Progress, recovery_keys: BackupKeys | None = None
+) -> dict[str, Any]:
     """Read every object that a backup needs and check its signature. With the recovery key, also decrypt it.
 
     Record the newest backup as verified if it is restorable with its journal. `problems` in the result lists every
     damaged or missing object.
     """
-    with backup_lock(config), open_repository(config, recovery) as repository:
+    with backup_lock(config), open_repository(config, recovery_keys) as repository:
         repository.identity()
-        known = read_status(config.data_dir).newest
-        numbers = sorted({*repository.backups(), *([int(known)] if known else [])})
-        damage = {} if numbers else {MANIFESTS: f"{repository.target} has no backup yet"}
-        checked: set[str] = set()
-        intact, newest = [], None
-        for number in numbers:
-            newest = repository.read_intact(manifest_name(number), Manifest, damage)
-            if newest is not None:
-                names = {use.name for use in newest.packs}
-                for name in sorted(names - checked):
-                    _check_sealed(repository, repository.read_intact(name, Pack, damage))
-                    checked.add(name)
-                    progress(len(checked))
-                intact += [] if names & damage.keys() else [number]
-        keys_until = _verify_key_store(repository, damage) if numbers else None
-        intact = [] if keys_until is None else intact
+        recorded_newest = read_status(config.data_dir).newest
+        backup_ids = sorted({*repository.backups(), *([int(recorded_newest)] if recorded_newest else [])})
+        damage = {} if backup_ids else {MANIFESTS: f"{repository.target} has no backup yet"}
+        checked_packs: set[str] = set()
+        intact_ids, manifest = [], None
+        for backup_id in backup_ids:
+            manifest = repository.read_intact(manifest_name(backup_id), Manifest, damage)
+            if manifest is not None:
+                pack_names = {pack_use.name for pack_use in manifest.packs}
+                for name in sorted(pack_names - checked_packs):
+                    _check_decryptable(repository, repository.read_intact(name, Pack, damage))
+                    checked_packs.add(name)
+                    progress(len(checked_packs))
+                intact_ids += [] if pack_names & damage.keys() else [backup_id]
+        keys_until = _verify_key_store(repository, damage) if backup_ids else None
+        intact_ids = [] if keys_until is None else intact_ids
         gaps: list[str] = []
-        if newest is not None and keys_until is not None:
-            reader = JournalReader(repository, newest.journal, keys_until)
+        if manifest is not None and keys_until is not None:
+            reader = JournalReader(repository, manifest.journal, keys_until)
             for segment, _ in reader.segments():
-                _check_sealed(repository, segment)
-                progress(len(checked))
+                _check_decryptable(repository, segment)
+                progress(len(checked_packs))
             damage |= reader.damage
             gaps = sorted({*reader.gaps})
             if (
-                newest.id in intact
+                manifest.id in intact_ids
                 and not reader.damage
                 and not any(name.startswith(KEYS) for name in damage)
             ):
-                update_status(config.data_dir, verified=str(newest.id), verified_ms=newest.time_ms)
+                update_status(config.data_dir, verified=str(manifest.id), verified_ms=manifest.time_ms)
         update_status(config.data_dir, damaged=tuple(damage))
         return {
-            "intact": intact,
-            "damaged": [number for number in numbers if number not in intact],
+            "intact": intact_ids,
+            "damaged": [backup_id for backup_id in backup_ids if backup_id not in intact_ids],
             "problems": list(damage.values()),
             "journal_gaps": gaps,
         }
@@ -94,8 +96,8 @@ def backup_state(config: Config, database: Database) -> dict[str, Any]:
     status = read_status(config.data_dir)
     database.prepare(SCHEMA)
     with database.read() as snapshot:
-        changes = snapshot.execute(sa.select(sa.func.count()).select_from(CHANGES)).scalar_one()
-        recording = is_recording(snapshot, journaled_tables(plugins.schemas()).values())
+        change_count = snapshot.execute(sa.select(sa.func.count()).select_from(CHANGES)).scalar_one()
+        has_triggers = is_recording(snapshot, journaled_tables(plugins.schemas()).values())
     return {
         "target": config.backup.target,
         "newest": int(status.newest) if status.newest else None,
@@ -104,25 +106,25 @@ def backup_state(config: Config, database: Database) -> dict[str, Any]:
         "verified_ms": status.verified_ms or None,
         "damaged_objects": len(status.damaged),
         "erasures_waiting": len(database.keys.destroyed()),
-        "journal_recording": recording,
-        "changes_waiting": changes,
+        "journal_recording": has_triggers,
+        "changes_waiting": change_count,
     }
 
 
 def _verify_key_store(repository: Repository, damage: dict[str, str]) -> int | None:
     """Return the last journal segment whose keys are in the key store's copy, or None if that copy is unusable."""
-    journal = None
+    last_segment = None
     try:
         for part in key_store.read_parts(repository, damage):
-            _check_sealed(repository, part)
-            journal = part.journal
+            _check_decryptable(repository, part)
+            last_segment = part.journal
     except Refused as refusal:
         if not is_damage(refusal):
             raise
         return None
-    return journal
+    return last_segment
 
 
-def _check_sealed(repository: Repository, value: Any) -> None:
-    if value is not None and repository.keys.secret is not None:
-        repository.keys.decrypt(value.sealed)
+def _check_decryptable(repository: Repository, backup_object: Any) -> None:
+    if backup_object is not None and repository.keys.secret is not None:
+        repository.keys.decrypt(backup_object.sealed)

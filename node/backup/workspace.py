@@ -1,4 +1,6 @@
-"""The folder `data/backup`, which holds the index and the locks. Losing it only makes the next backup a full one."""
+"""Manage the folder `data/backup`, which holds the backup index and locks. If it is lost, the next backup is a full
+one.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +30,7 @@ def workspace(config: Config) -> Path:
 
 @contextmanager
 def backup_lock(config: Config) -> Iterator[None]:
-    """Exclude other backups, verifications and deletions. Raises Refused `backup.busy`."""
+    """Hold the lock that excludes other backups, verifications and deletions. Raises Refused `backup.busy`."""
     try:
         descriptor = lock_folder(workspace(config))
     except Refused as refusal:
@@ -40,7 +42,7 @@ def backup_lock(config: Config) -> Iterator[None]:
 
 
 def journal_lock(config: Config) -> AbstractContextManager[None]:
-    """Wait until no other thread or process ships the journal, and exclude them."""
+    """Wait for the journal lock and hold it, so that no other thread or process uploads the journal."""
     folder = workspace(config) / "journal"
     folder.mkdir(0o700, exist_ok=True)
     return exclusive_folder_lock(folder)

@@ -28,63 +28,67 @@ _log = structlog.get_logger("consilium.driver")
 
 
 class BatchFetcher:
-    """Fetches a block's batches, and calls `held` with the block hash once all are in the mempool."""
+    """Fetches a block's batches, and calls `on_complete` with the block hash once all are in the mempool."""
 
-    def __init__(self, mempool: Mempool, outlet: MeshSender, held: Callable[[bytes], None]) -> None:
+    def __init__(self, mempool: Mempool, outlet: MeshSender, on_complete: Callable[[bytes], None]) -> None:
         self._mempool = mempool
         self._outlet = outlet
-        self._held = held
-        self._wanted: HoldBatches | None = None
+        self._on_complete = on_complete
+        self._request: HoldBatches | None = None
         self._retry: asyncio.TimerHandle | None = None
 
-    def start(self, wanted: HoldBatches) -> None:
+    def start(self, request: HoldBatches) -> None:
         """Start fetching this block's batches, replacing any previous request."""
         self.clear()
-        self._wanted = wanted
-        self._ask()
+        self._request = request
+        self._request_missing()
 
     def arrived(self) -> None:
-        """A batch came into the pool."""
-        self._look()
+        """Check whether the block is complete, after a batch has been added to the mempool."""
+        self._check_missing()
 
     def clear(self) -> None:
         """Stop fetching, because the height was decided or the node is stopping."""
-        self._wanted = None
+        self._request = None
         if self._retry is not None:
             self._retry.cancel()
             self._retry = None
 
-    def _ask(self) -> None:
-        """Ask the first connected peer of the list; each repetition asks the next one."""
+    def _request_missing(self) -> None:
+        """Request the missing batches from the first connected peer in the list. Each retry asks the next peer."""
         self._retry = None
-        missing = self._look()
-        wanted = self._wanted
-        if wanted is None:
+        missing_digests = self._check_missing()
+        request = self._request
+        if request is None:
             return
-        self._mempool.want(missing)
-        connected = self._outlet.connected()
-        order = [p for p in wanted.peers if p in connected] + sorted(
-            p for p in connected if p not in wanted.peers
+        self._mempool.want(missing_digests)
+        connected_peers = self._outlet.connected()
+        ordered_peers = [peer for peer in request.peers if peer in connected_peers] + sorted(
+            peer for peer in connected_peers if peer not in request.peers
         )
-        if order:
-            turn = self._mempool.asked(missing[0])
-            body = codec.encode(BatchRequest(missing))
-            self._outlet.send(order[turn % len(order)], Kind.BATCH_REQUEST, body, Lane.BULK)
-        self._retry = asyncio.get_running_loop().call_later(BATCH_RETRY_S, self._ask)
+        if ordered_peers:
+            attempt = self._mempool.request_count(missing_digests[0])
+            body = codec.encode(BatchRequest(missing_digests))
+            self._outlet.send(
+                ordered_peers[attempt % len(ordered_peers)], Kind.BATCH_REQUEST, body, Lane.BULK
+            )
+        self._retry = asyncio.get_running_loop().call_later(BATCH_RETRY_S, self._request_missing)
 
-    def _look(self) -> list[bytes]:
+    def _check_missing(self) -> list[bytes]:
         """Return the missing batches. Stop fetching if there are none or the block is too large."""
-        wanted = self._wanted
-        if wanted is None:
+        request = self._request
+        if request is None:
             return []
-        digests = wanted.block.batches
-        missing = self._mempool.missing(digests)
-        held = tuple(batch for digest in digests if (batch := self._mempool.batch(digest)) is not None)
-        if not payload_within_limits(held, sum(map(self._mempool.weight, held))):
-            _log.warning("proposal.oversized", height=wanted.block.height, batches=len(digests))
-            self._mempool.unwant(missing)
+        digests = request.block.batches
+        missing_digests = self._mempool.missing(digests)
+        available_batches = tuple(
+            batch for digest in digests if (batch := self._mempool.batch(digest)) is not None
+        )
+        if not payload_within_limits(available_batches, sum(map(self._mempool.weight, available_batches))):
+            _log.warning("proposal.oversized", height=request.block.height, batches=len(digests))
+            self._mempool.unwant(missing_digests)
             self.clear()
-        elif not missing:
+        elif not missing_digests:
             self.clear()
-            self._held(wanted.block.hash)
-        return missing
+            self._on_complete(request.block.hash)
+        return missing_digests

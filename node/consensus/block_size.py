@@ -16,11 +16,11 @@ from typing import Final
 from consilium.ledger.block import BLOCK_TRANSACTIONS_MAX
 
 TARGET_S: Final = 0.2
-"""A third of the default view timeout."""
+"""The target time for executing and writing a block, which is a third of the default view timeout."""
 TRANSACTIONS_MIN: Final = 128
-COUNTS_FROM: Final = 32
+SAMPLE_TRANSACTIONS_MIN: Final = 32
 """Blocks with fewer transactions are too noisy for the cost estimate."""
-MEMORY: Final = 4
+SMOOTHING_BLOCKS: Final = 4
 """The smoothing window of the cost estimate, in blocks."""
 
 
@@ -28,19 +28,21 @@ class BlockSizeTarget:
     """A moving estimate of how many transactions a block should contain."""
 
     def __init__(self) -> None:
-        self._each_s: float | None = None
+        self._transaction_cost_s: float | None = None
 
     def committed(self, transactions: int, seconds: float) -> None:
         """Record the time taken to execute and write a block."""
-        if transactions < COUNTS_FROM:
+        if transactions < SAMPLE_TRANSACTIONS_MIN:
             return
-        each_s = seconds / transactions
-        known_s = self._each_s if self._each_s is not None else each_s
-        self._each_s = known_s + (each_s - known_s) / MEMORY
+        measured_cost_s = seconds / transactions
+        previous_cost_s = (
+            self._transaction_cost_s if self._transaction_cost_s is not None else measured_cost_s
+        )
+        self._transaction_cost_s = previous_cost_s + (measured_cost_s - previous_cost_s) / SMOOTHING_BLOCKS
 
     @property
     def transactions_max(self) -> int:
         """How many transactions the next block should have at most."""
-        if not self._each_s:
+        if not self._transaction_cost_s:
             return BLOCK_TRANSACTIONS_MAX
-        return max(TRANSACTIONS_MIN, min(BLOCK_TRANSACTIONS_MAX, int(TARGET_S / self._each_s)))
+        return max(TRANSACTIONS_MIN, min(BLOCK_TRANSACTIONS_MAX, int(TARGET_S / self._transaction_cost_s)))

@@ -1,11 +1,11 @@
-"""Report block time that is ahead of the clock, which remains after most validators' clocks ran fast."""
+"""Report if block time is ahead of the clock. This happens after most validators' clocks have run fast."""
 
 from __future__ import annotations
 
 from typing import Any, Final
 
 AHEAD_MS_MAX: Final = 60_000
-"""Beyond this, commands refuse durations that count from block time."""
+"""How far block time may be ahead of the clock before commands reject durations that count from block time."""
 
 
 def block_time_status(tip_ms: int, now_ms: int) -> dict[str, Any]:

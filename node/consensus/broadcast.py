@@ -25,7 +25,7 @@ class Broadcasts:
     def __init__(self, mesh: MeshSender, executor: Executor) -> None:
         self._mesh = mesh
         self._executor = executor
-        self._announcing: asyncio.TimerHandle | None = None
+        self._announce_timer: asyncio.TimerHandle | None = None
 
     def send(self, peer_key: bytes, kind: int, body: bytes, lane: Lane = Lane.BULK) -> bool:
         """Forward to `Mesh.send`."""
@@ -36,27 +36,29 @@ class Broadcasts:
         return self._mesh.connected()
 
     def broadcast(self, kind: int, body: bytes, lane: Lane) -> int:
-        """Queue a message for every connected validator; returns for how many."""
+        """Queue a message for every connected validator, and return the number of validators for which it was queued."""
         return sum(self._mesh.send(key, kind, body, lane) for key in self.voters())
 
-    def say_tip(self) -> None:
+    def announce_tip(self) -> None:
         """Announce the chain tip to all peers."""
         self._mesh.broadcast(Kind.TIP, self._executor.encoded_tip(), Lane.VOTES)
 
     def committed(self) -> None:
         """Schedule an announcement of the new tip to non-voting peers."""
-        if self._announcing is None:
-            self._announcing = asyncio.get_running_loop().call_later(ANNOUNCE_S, self._announce)
+        if self._announce_timer is None:
+            self._announce_timer = asyncio.get_running_loop().call_later(ANNOUNCE_S, self._announce)
 
     def _announce(self) -> None:
-        self._announcing = None
-        voting, body = self.voters(), self._executor.encoded_tip()
+        self._announce_timer = None
+        voter_keys, body = self.voters(), self._executor.encoded_tip()
         for key in sorted(self._mesh.connected()):  # Sort, so that runs are reproducible.
-            if key not in voting:
+            if key not in voter_keys:
                 self._mesh.send(key, Kind.TIP, body, Lane.VOTES)
 
     def voters(self) -> dict[bytes, None]:
         """Return the known validators of this height and the next."""
-        now = self._executor.context
-        following = self._executor.validators_at(now.height + 1)
-        return dict.fromkeys((*now.validators.keys, *(following.keys if following is not None else ())))
+        context = self._executor.context
+        next_validators = self._executor.validators_at(context.height + 1)
+        return dict.fromkeys(
+            (*context.validators.keys, *(next_validators.keys if next_validators is not None else ()))
+        )

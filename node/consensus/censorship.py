@@ -14,77 +14,78 @@ from consilium.consensus.context import HeightContext
 from consilium.consensus.limits import CENSORED_HEIGHTS
 from consilium.node.mempool.pool import Mempool
 
-PASS_ON_HEIGHTS: Final = 16
+FORWARD_HEIGHTS: Final = 16
 """A batch is forwarded after this many heights. A primary that ignores it for as many again is censoring."""
-PASS_ON_EVERY_HEIGHTS: Final = 8
+FORWARD_EVERY_HEIGHTS: Final = 8
 """The minimum number of heights between batches forwarded to a primary."""
-TAKEN_EVERY_HEIGHTS: Final = 2
+ACCEPT_EVERY_HEIGHTS: Final = 2
 """The minimum number of heights between forwarded batches accepted from a validator.
 
 It allows for height differences.
 """
-LOOK_EVERY_HEIGHTS: Final = 4
+CHECK_EVERY_HEIGHTS: Final = 4
 """All nodes check for censorship at multiples of this height.
 
 With clock-based checks, their view change requests might not overlap within CENSORED_HEIGHTS.
 """
 UNDECIDED_HEIGHTS_MAX: Final = (
-    2 * PASS_ON_HEIGHTS + PASS_ON_EVERY_HEIGHTS + 2 * LOOK_EVERY_HEIGHTS + CENSORED_HEIGHTS
+    2 * FORWARD_HEIGHTS + FORWARD_EVERY_HEIGHTS + 2 * CHECK_EVERY_HEIGHTS + CENSORED_HEIGHTS
 )
-"""A primary that withholds a batch loses its turn within this many heights after honest validators received it, which
-is less than its term. docs/internals/consensus.md, "Primary", and docs/concepts/privacy.md, "Revoking", guarantee
-this.
+"""The bound, in heights, on how long a primary can withhold a batch that honest validators have received.
+
+The primary then loses its turn, before its term would end. docs/internals/consensus.md, "Primary", and
+docs/concepts/privacy.md, "Revoking", guarantee this.
 """
 
 
 class CensorshipWatch:
     """Detects censorship by the primary.
 
-    `pass_on(peer, raw)` queues a batch for a peer and returns whether it succeeded.
+    `forward(peer, raw)` queues a batch for a peer and returns whether it succeeded.
     """
 
-    def __init__(self, key: bytes, mempool: Mempool, pass_on: Callable[[bytes, bytes], bool]) -> None:
+    def __init__(self, key: bytes, mempool: Mempool, forward: Callable[[bytes, bytes], bool]) -> None:
         self._key = key
         self._mempool = mempool
-        self._pass_on = pass_on
-        self._late: bytes | None = None
-        self._shown: dict[bytes, int] = {}
+        self._forward = forward
+        self._overdue_digest: bytes | None = None
+        self._received_heights: dict[bytes, int] = {}
         """The height at which each primary received the overdue batch."""
-        self._sent: dict[bytes, int] = {}
+        self._forward_heights: dict[bytes, int] = {}
         """The height at which a batch was last forwarded to each validator."""
 
-    def look(self, context: HeightContext, last: int = 0) -> bytes | None:
+    def check(self, context: HeightContext, previous_height: int = 0) -> bytes | None:
         """Return the digest of a batch that the current primary is censoring, if any.
 
-        Call this once a second, and after commits with `last` set. It then checks only if a check height was
+        Call this once a second, and after commits with `previous_height` set. It then checks only if a check height was
         crossed.
         """
-        if last // LOOK_EVERY_HEIGHTS == context.height // LOOK_EVERY_HEIGHTS:
+        if previous_height // CHECK_EVERY_HEIGHTS == context.height // CHECK_EVERY_HEIGHTS:
             return None
-        late = self._mempool.waiting_since(context.height, PASS_ON_HEIGHTS)
-        if late != self._late:
-            self._late, self._shown = late, {}
+        overdue_digest = self._mempool.waiting_since(context.height, FORWARD_HEIGHTS)
+        if overdue_digest != self._overdue_digest:
+            self._overdue_digest, self._received_heights = overdue_digest, {}
         primary = context.primary(0)
-        if late is None or primary == self._key:
+        if overdue_digest is None or primary == self._key:
             return None
-        self._show(late, primary, context)
-        since = self._shown.get(primary)
-        if since is None or context.height - since < PASS_ON_HEIGHTS:
+        self._forward_to(overdue_digest, primary, context)
+        received_height = self._received_heights.get(primary)
+        if received_height is None or context.height - received_height < FORWARD_HEIGHTS:
             return None
-        self._show(late, context.primary(1), context)
-        return late
+        self._forward_to(overdue_digest, context.primary(1), context)
+        return overdue_digest
 
-    def _show(self, late: bytes, primary: bytes, context: HeightContext) -> None:
-        batch = self._mempool.batch(late)
-        if batch is None or primary in self._shown or primary == self._key:
+    def _forward_to(self, overdue_digest: bytes, primary: bytes, context: HeightContext) -> None:
+        batch = self._mempool.batch(overdue_digest)
+        if batch is None or primary in self._received_heights or primary == self._key:
             return
-        last = self._sent.get(primary)
+        last_height = self._forward_heights.get(primary)
         if batch.author != primary:  # The primary already has its own batches.
-            if last is not None and context.height < last + PASS_ON_EVERY_HEIGHTS:
+            if last_height is not None and context.height < last_height + FORWARD_EVERY_HEIGHTS:
                 return
-            if not self._pass_on(primary, batch.raw):
+            if not self._forward(primary, batch.raw):
                 return
-            if len(self._sent) >= 2 * context.validators.n:  # validators of earlier sets
-                self._sent.clear()
-            self._sent[primary] = context.height
-        self._shown[primary] = context.height
+            if len(self._forward_heights) >= 2 * context.validators.n:  # Drop the validators of earlier sets.
+                self._forward_heights.clear()
+            self._forward_heights[primary] = context.height
+        self._received_heights[primary] = context.height

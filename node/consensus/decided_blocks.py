@@ -30,18 +30,18 @@ from consilium.node.peers.messages import DecidedBlock
 
 FAULT_WEIGHT: Final = 50
 
-Held = Callable[[bytes], VerifiedBatch | None]
+BatchLookup = Callable[[bytes], VerifiedBatch | None]
 """Looks up an already verified batch by digest, to avoid verifying it twice."""
 
 
-def nothing_held(digest: bytes) -> VerifiedBatch | None:
+def no_known_batch(digest: bytes) -> VerifiedBatch | None:
     """Return None for every digest, for callers that hold no batches."""
     return None
 
 
 @dataclass(frozen=True, slots=True)
 class VerifiedDecision:
-    """A block with everything in it checked: ready to be committed."""
+    """A decided block whose contents have been verified, so that it can be committed."""
 
     block: Block
     certificate: CommitCertificate
@@ -50,50 +50,52 @@ class VerifiedDecision:
     """The hash of the validator set that the certificate was verified against, or empty if it is unverified."""
 
 
-def open_decided(decided: DecidedBlock, chain_id: bytes, held: Held = nothing_held) -> VerifiedDecision:
+def open_decided(
+    decided_block: DecidedBlock, chain_id: bytes, find_batch: BatchLookup = no_known_batch
+) -> VerifiedDecision:
     """Verify a block's structure, batches and client signatures, but not its certificate or position in the chain.
 
     This verifies every transaction, so use a thread. Raises PeerFault for an invalid block.
     """
-    block = decided.block
+    block = decided_block.block
     try:
         check_block_form(block)
         if block.header.chain_id != chain_id:
             raise PeerFault("the block belongs to another chain", FAULT_WEIGHT)
-        if len(decided.batches) != len(block.batches):
-            raise PeerFault("the batches are not those of the block", FAULT_WEIGHT)
+        if len(decided_block.batches) != len(block.batches):
+            raise PeerFault("the batches do not match the block's digests", FAULT_WEIGHT)
         batches = tuple(
-            _verified(raw, held(digest), chain_id)
-            for digest, raw in zip(block.batches, decided.batches, strict=True)
+            _verify_or_reuse(raw, find_batch(digest), chain_id)
+            for digest, raw in zip(block.batches, decided_block.batches, strict=True)
         )
     except Refused as refusal:
         raise PeerFault(f"a decided block failed verification: {refusal}", FAULT_WEIGHT) from None
     if [batch.digest for batch in batches] != block.batches:
-        raise PeerFault("the batches are not those of the block", FAULT_WEIGHT)
-    return VerifiedDecision(block, decided.certificate, batches)
+        raise PeerFault("the batches do not match the block's digests", FAULT_WEIGHT)
+    return VerifiedDecision(block, decided_block.certificate, batches)
 
 
-def open_some(
-    blocks: Sequence[DecidedBlock], chain_id: bytes, held: Held, validators: ValidatorSet
+def open_until_fault(
+    blocks: Sequence[DecidedBlock], chain_id: bytes, find_batch: BatchLookup, validators: ValidatorSet
 ) -> tuple[list[VerifiedDecision], PeerFault | None]:
     """Run `open_decided` on blocks until the first fault, and return the results and that fault.
 
     Certificates from the given set are verified too, to save time later.
     """
-    found: list[VerifiedDecision] = []
-    for decided in blocks:
+    decisions: list[VerifiedDecision] = []
+    for decided_block in blocks:
         try:
-            one = open_decided(decided, chain_id, held)
+            decision = open_decided(decided_block, chain_id, find_batch)
         except PeerFault as fault:
-            return found, fault
-        if one.block.header.validators_hash == validators.hash:
+            return decisions, fault
+        if decision.block.header.validators_hash == validators.hash:
             try:
-                check_certified(one.block.header, one.certificate, validators)
+                check_certified(decision.block.header, decision.certificate, validators)
             except Refused as refusal:
-                return found, PeerFault(f"a decided block failed verification: {refusal}", FAULT_WEIGHT)
-            one = replace(one, sealers=validators.hash)
-        found.append(one)
-    return found, None
+                return decisions, PeerFault(f"a decided block failed verification: {refusal}", FAULT_WEIGHT)
+            decision = replace(decision, sealers=validators.hash)
+        decisions.append(decision)
+    return decisions, None
 
 
 def sealed_by(decision: VerifiedDecision, validators: ValidatorSet) -> bool:
@@ -109,7 +111,7 @@ def check_run(decisions: Sequence[VerifiedDecision], context: HeightContext) -> 
 
     The run also ends at a block that a recovery discarded. That is not a fault, because the peer may not know yet.
     """
-    found: list[VerifiedDecision] = []
+    valid_decisions: list[VerifiedDecision] = []
     parent, validators = context.parent, context.validators
     for decision in decisions:
         if not context.admits(decision.block.height, certified_in(decision.certificate)):
@@ -117,20 +119,20 @@ def check_run(decisions: Sequence[VerifiedDecision], context: HeightContext) -> 
         try:
             _check_decided(decision, parent, validators)
         except PeerFault:
-            if found:
+            if valid_decisions:
                 break
             raise
-        found.append(decision)
+        valid_decisions.append(decision)
         parent = decision.block.header
         if parent.next_validators_hash != validators.hash:
             break
-    return found
+    return valid_decisions
 
 
 def _check_decided(decision: VerifiedDecision, parent: Header, validators: ValidatorSet) -> None:
     header = decision.block.header
     if header.height != parent.height + 1 or header.parent != parent.hash:
-        raise PeerFault(f"the block does not follow ours at height {parent.height}", FAULT_WEIGHT)
+        raise PeerFault(f"the block does not extend this chain at height {parent.height}", FAULT_WEIGHT)
     if sealed_by(decision, validators):
         return
     try:
@@ -140,17 +142,17 @@ def _check_decided(decision: VerifiedDecision, parent: Header, validators: Valid
 
 
 def verify_decided(
-    decided: DecidedBlock, context: HeightContext, held: Held = nothing_held
+    decided_block: DecidedBlock, context: HeightContext, find_batch: BatchLookup = no_known_batch
 ) -> VerifiedDecision:
     """Fully verify one block at the context's height. Raises PeerFault."""
-    verified = check_run([open_decided(decided, context.chain_id, held)], context)
-    if not verified:
+    decisions = check_run([open_decided(decided_block, context.chain_id, find_batch)], context)
+    if not decisions:
         raise PeerFault("a recovery discarded the block")
-    return verified[0]
+    return decisions[0]
 
 
-def _verified(raw: bytes, held: VerifiedBatch | None, chain_id: bytes) -> VerifiedBatch:
-    return held if held is not None and held.raw == raw else verify_batch(raw, chain_id)
+def _verify_or_reuse(raw: bytes, known_batch: VerifiedBatch | None, chain_id: bytes) -> VerifiedBatch:
+    return known_batch if known_batch is not None and known_batch.raw == raw else verify_batch(raw, chain_id)
 
 
 def payload_within_limits(batches: tuple[VerifiedBatch, ...], weight: int) -> bool:

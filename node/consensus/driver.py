@@ -64,12 +64,12 @@ SEAL_DELAY_S: Final = 0.004
 """The minimum interval between creating batches. The first batch is created immediately."""
 SEAL_SHARE: Final = 0.4
 SEAL_DELAY_S_MAX: Final = 0.1
-"""Under load, the interval is SEAL_SHARE of the last commit time, up to this limit.
+"""The longest interval between creating batches. Under load, the interval is SEAL_SHARE of the last commit's duration.
 
 Transactions would wait for their block anyway, and a batch costs each validator as much as three transactions.
 """
 BACKLOG_TRANSACTIONS: Final = 256
-"""If this many transactions are already in batches, even the first batch waits for half that interval.
+"""The backlog of batched transactions from which even the first new batch waits for half the batching interval.
 
 The clients of one block submit again almost together, and their transactions then share a batch.
 """
@@ -91,7 +91,7 @@ class Driver:
         replica: Replica,
         executor: Executor,
         mempool: Mempool,
-        keeper: VoteLogPersister,
+        vote_log: VoteLogPersister,
         outlet: MeshSender,
         clock: Clock,
         inbox: Inbox,
@@ -103,7 +103,7 @@ class Driver:
         self._replica = replica
         self._executor = executor
         self._mempool = mempool
-        self._keeper = keeper
+        self._vote_log = vote_log
         self._outlet = outlet
         self._clock = clock
         self._on_commit = on_commit
@@ -112,18 +112,18 @@ class Driver:
         self._synchroniser = synchroniser
         self._evidence = evidence
         self._timers: dict[TimerKind, asyncio.TimerHandle] = {}
-        self._sealing: asyncio.TimerHandle | None = None
+        self._seal_timer: asyncio.TimerHandle | None = None
         self._sealed_s = 0.0
         self._commit_took_s = 0.0
         self._proposal_delay = ProposalDelay()
-        self._building: asyncio.TimerHandle | None = None
+        self._build_timer: asyncio.TimerHandle | None = None
         self._batch_fetcher = BatchFetcher(mempool, outlet, self._batches_held)
         self._censorship_watch = CensorshipWatch(
             mempool.key, mempool, lambda peer, raw: outlet.send(peer, Kind.BATCH, raw, Lane.BULK)
         )
         self._lagging_peers = LaggingPeers(executor, outlet, inbox.fail)
-        self._work_told = False
-        self._demanded = (0, 0)
+        self._signalled_has_work = False
+        self._last_view_change = (0, 0)
         self.view_changes = 0
         """The number of distinct view changes that this node has requested."""
 
@@ -131,16 +131,16 @@ class Driver:
 
     def work_arrived(self) -> None:
         """Schedule the batching of newly admitted transactions."""
-        if self._sealing is None:
+        if self._seal_timer is None:
             loop = asyncio.get_running_loop()
             delay_s = max(self._seal_delay_s, min(SEAL_DELAY_S_MAX, SEAL_SHARE * self._commit_took_s))
-            batched = self._mempool.transaction_count - self._mempool.pending_count
-            earliest_s = loop.time() + (delay_s / 2 if batched >= BACKLOG_TRANSACTIONS else 0.0)
-            self._sealing = loop.call_at(max(earliest_s, self._sealed_s + delay_s), self._seal)
+            batched_count = self._mempool.transaction_count - self._mempool.pending_count
+            earliest_s = loop.time() + (delay_s / 2 if batched_count >= BACKLOG_TRANSACTIONS else 0.0)
+            self._seal_timer = loop.call_at(max(earliest_s, self._sealed_s + delay_s), self._seal)
 
     def batch_arrived(self) -> None:
-        """A batch was added to the mempool: a proposal may have waited for it."""
-        self._tell_work()
+        """Handle a batch that was added to the mempool, because a proposal may be waiting for it."""
+        self._signal_work()
         self._batch_fetcher.arrived()
 
     def tick(self) -> None:
@@ -148,80 +148,86 @@ class Driver:
         self._mempool.forget_expired(self._executor.context.parent.time_ms)
         for batch in self._mempool.overdue():
             self._outlet.broadcast(Kind.BATCH, batch.raw, Lane.BULK)
-        self._look_for_censorship()
+        self._check_censorship()
         if self._mempool.pending_count:
             self.work_arrived()
-        self._tell_work()
+        self._signal_work()
 
     # The loop
 
     async def run(self) -> None:
         """Run until cancelled, or until an inconsistency raises InvariantBroken."""
         try:
-            self._work_told = self._mempool.has_work
+            self._signalled_has_work = self._mempool.has_work
             await self._perform(self._replica.step(Started(), self._clock()))
-            if self._work_told:
+            if self._signalled_has_work:
                 await self._step(WorkPending(True))
-            steps = 0
+            step_count = 0
             while True:
-                item = await self._inbox.next()
-                if isinstance(item, Delivery):
-                    await self._take(item)
+                next_input = await self._inbox.next()
+                if isinstance(next_input, Delivery):
+                    await self._commit_delivery(next_input)
                 else:
-                    await self._step(item)
-                steps += 1
-                if steps % STEPS_PER_TURN == 0:
+                    await self._step(next_input)
+                step_count += 1
+                if step_count % STEPS_PER_TURN == 0:
                     await asyncio.sleep(0)
         finally:
             self._end()
 
-    async def _take(self, delivery: Delivery) -> None:
-        new = [one for one in delivery.decisions if one.block.height >= self._executor.context.height]
+    async def _commit_delivery(self, delivery: Delivery) -> None:
+        new_decisions = [
+            decision
+            for decision in delivery.decisions
+            if decision.block.height >= self._executor.context.height
+        ]
         try:
-            if new and new[0].block.height == self._executor.context.height:
-                await self._commit(new)
+            if new_decisions and new_decisions[0].block.height == self._executor.context.height:
+                await self._commit(new_decisions)
         except BaseException:
-            delivery.refuse()
+            delivery.reject()
             raise
-        delivery.committed()
+        delivery.mark_committed()
 
-    async def _stand_still(self, missing: Refused) -> NoReturn:
+    async def _stop_consensus(self, missing_rules: Refused) -> NoReturn:
         """Stop taking part in consensus until cancelled. The node keeps serving its existing data."""
-        _log.critical("rules.stands_still", height=self._executor.context.height, missing=missing.detail)
-        self._rest()
+        _log.critical(
+            "rules.stands_still", height=self._executor.context.height, missing=missing_rules.detail
+        )
+        self._cancel_pending()
         while True:
             await self._inbox.next()
 
-    def _rest(self) -> None:
+    def _cancel_pending(self) -> None:
         """Cancel all timers and pending work."""
         for kind in list(self._timers):
             self._cancel_timer(kind)
-        for waiting in (self._sealing, self._building):
-            if waiting is not None:
-                waiting.cancel()
+        for timer in (self._seal_timer, self._build_timer):
+            if timer is not None:
+                timer.cancel()
         self._batch_fetcher.clear()
         self._lagging_peers.cancel()
 
     def _end(self) -> None:
         """Cancel pending work and fail the callers that are waiting on the inbox."""
-        self._rest()
+        self._cancel_pending()
         self._inbox.close()
 
-    async def _step(self, item: Input) -> None:
-        await self._perform(self._replica.step(item, self._clock()))
+    async def _step(self, replica_input: Input) -> None:
+        await self._perform(self._replica.step(replica_input, self._clock()))
 
     async def _perform(self, effects: Iterable[Effect]) -> None:
         """Perform effects in order, but commit a decision last.
 
         The commit starts the next height's timers, which later effects of the old height would otherwise cancel.
         """
-        decided: Decide | None = None
+        decision: Decide | None = None
         for effect in effects:
             match effect:
                 case Persist(promise):
-                    await in_thread(self._keeper.keep, promise, self._mempool.batch)
+                    await in_thread(self._vote_log.keep, promise, self._mempool.batch)
                 case Broadcast(message):
-                    self._count(message)
+                    self._count_view_change(message)
                     self._outlet.broadcast(Kind.CONSENSUS, encode_message(message), Lane.VOTES)
                 case SendTo(peer, message):
                     self._outlet.send(peer, Kind.CONSENSUS, encode_message(message), Lane.VOTES)
@@ -234,54 +240,65 @@ class Driver:
                 case HoldBatches():
                     self._batch_fetcher.start(effect)
                 case Decide():
-                    decided = effect
+                    decision = effect
                 case CatchUp(height, hint):
                     self._synchroniser.hint(hint, height)
                 case SendDecided(peer, height):
-                    self._lagging_peers.show(peer, height)
+                    self._lagging_peers.reply(peer, height)
                 case Report(fault):
                     self._report(fault)
-        if decided is not None:
-            held = [self._mempool.batch(digest) for digest in decided.block.batches]
-            batches = tuple(batch for batch in held if batch is not None)
-            await self._commit([VerifiedDecision(decided.block, decided.certificate, batches)])
+        if decision is not None:
+            pool_batches = [self._mempool.batch(digest) for digest in decision.block.batches]
+            batches = tuple(batch for batch in pool_batches if batch is not None)
+            await self._commit([VerifiedDecision(decision.block, decision.certificate, batches)])
 
     # Effects
 
     async def _commit(self, decisions: Sequence[VerifiedDecision]) -> None:
-        before, loop = self._executor.contracts, asyncio.get_running_loop()
+        previous_contracts, loop = self._executor.contracts, asyncio.get_running_loop()
         began_s = loop.time()
         commits = await in_thread(self._executor.commit_all, decisions)
         self._commit_took_s = loop.time() - began_s
-        for one, done in zip(decisions, commits, strict=False):
-            header, pool = one.block.header, self._mempool
-            postponed = done.outcome.postponed
-            included = [t.id for batch in one.batches for t in batch.transactions if t.id not in postponed]
-            pool.committed(one.block.batches, included, header.height, header.time_ms, self._executor.seen)
-            pool.take_back(one.batches, postponed, header.time_ms)
-            self._on_commit(done)
-        if self._executor.contracts is not before:
+        for decision, commit in zip(decisions, commits, strict=False):
+            header, pool = decision.block.header, self._mempool
+            postponed_ids = commit.outcome.postponed
+            included_ids = [
+                transaction.id
+                for batch in decision.batches
+                for transaction in batch.transactions
+                if transaction.id not in postponed_ids
+            ]
+            pool.committed(
+                decision.block.batches, included_ids, header.height, header.time_ms, self._executor.seen
+            )
+            pool.readmit_postponed(decision.batches, postponed_ids, header.time_ms)
+            self._on_commit(commit)
+        if self._executor.contracts is not previous_contracts:
             self._mempool.weigh_anew(self._executor.context.parent.time_ms)
         if self._executor.missing is not None:
-            await self._stand_still(self._executor.missing)
+            await self._stop_consensus(self._executor.missing)
         self._batch_fetcher.clear()
-        if self._building is not None:
-            self._building.cancel()
-            self._building = None
-        self._proposal_delay.committed(loop.time())
-        self._work_told = self._mempool.has_work
-        await self._step(Advanced(self._executor.context, self._work_told, decisions[-1].certificate))
-        self._look_for_censorship(decisions[0].block.height)
+        if self._build_timer is not None:
+            self._build_timer.cancel()
+            self._build_timer = None
+        self._proposal_delay.record_commit(loop.time())
+        self._signalled_has_work = self._mempool.has_work
+        await self._step(
+            Advanced(self._executor.context, self._signalled_has_work, decisions[-1].certificate)
+        )
+        self._check_censorship(decisions[0].block.height)
         if self._mempool.pending_count:
             self.work_arrived()
 
-    def _look_for_censorship(self, last: int = 0) -> None:
-        if (late := self._censorship_watch.look(self._executor.context, last)) is not None:
-            self._inbox.signal(("censored",), Censored(late))
+    def _check_censorship(self, previous_height: int = 0) -> None:
+        if (
+            censored_digest := self._censorship_watch.check(self._executor.context, previous_height)
+        ) is not None:
+            self._inbox.signal(("censored",), Censored(censored_digest))
 
     def _build(self, height: int, view: int) -> None:
-        if self._building is not None:
-            self._building.cancel()
+        if self._build_timer is not None:
+            self._build_timer.cancel()
         loop = asyncio.get_running_loop()
         wait_s = (
             self._proposal_delay.wait_s(loop.time(), self._mempool.transaction_count)
@@ -289,21 +306,21 @@ class Driver:
             else 0.0
         )
         if wait_s > 0:
-            self._building = loop.call_later(wait_s, self._built, height, view)
+            self._build_timer = loop.call_later(wait_s, self._finish_proposal, height, view)
         else:
-            self._built(height, view)
+            self._finish_proposal(height, view)
 
-    def _built(self, height: int, view: int) -> None:
-        self._building = None
+    def _finish_proposal(self, height: int, view: int) -> None:
+        self._build_timer = None
         self._seal()
-        self._proposal_delay.begun(asyncio.get_running_loop().time())
+        self._proposal_delay.record_proposal(asyncio.get_running_loop().time())
         batches = tuple(self._mempool.choose(self._executor.block_size.transactions_max))
         self._inbox.signal(("built", height, view), ProposalBuilt(height, view, batches))
 
     def _seal(self) -> None:
-        if self._sealing is not None:
-            self._sealing.cancel()
-            self._sealing = None
+        if self._seal_timer is not None:
+            self._seal_timer.cancel()
+            self._seal_timer = None
         for _ in range(SEALS_AT_ONCE_MAX):
             batch = self._mempool.seal(self._executor.context.height)
             if batch is None:
@@ -312,19 +329,22 @@ class Driver:
             self._outlet.broadcast(Kind.BATCH, batch.raw, Lane.BULK)
         else:
             self.work_arrived()
-        self._tell_work()
+        self._signal_work()
 
-    def _tell_work(self) -> None:
-        if (pending := self._mempool.has_work) != self._work_told:
-            self._work_told = pending
-            self._inbox.signal(("work",), WorkPending(pending))
+    def _signal_work(self) -> None:
+        if (has_work := self._mempool.has_work) != self._signalled_has_work:
+            self._signalled_has_work = has_work
+            self._inbox.signal(("work",), WorkPending(has_work))
 
     def _batches_held(self, block_hash: bytes) -> None:
         self._inbox.signal(("held", block_hash), BatchesHeld(block_hash))
 
-    def _count(self, message: Message) -> None:
-        if isinstance(message, ViewChange) and (demanded := (message.height, message.view)) > self._demanded:
-            self._demanded = demanded
+    def _count_view_change(self, message: Message) -> None:
+        if (
+            isinstance(message, ViewChange)
+            and (height_and_view := (message.height, message.view)) > self._last_view_change
+        ):
+            self._last_view_change = height_and_view
             self.view_changes += 1
 
     def _report(self, fault: object) -> None:

@@ -11,13 +11,13 @@ from typing import Final
 
 import structlog
 
-WITHIN_LOOKS: Final = 20
+WINDOW_CHECKS: Final = 20
 PER_PEER_MIN: Final = 10
-"""The number of displacements per peer, within WITHIN_LOOKS seconds, that indicates a duplicate.
+"""The number of displacements per peer, within WINDOW_CHECKS seconds, that indicates a duplicate.
 
 A network failure causes about 6, and a duplicate node 20 or more.
 """
-TOLD: Final = (
+DUPLICATE_WARNING: Final = (
     "peers are connected to another node with this node's key. Stop one of the two permanently. `consilium "
     "doctor` finds the other node if it runs on this machine"
 )
@@ -26,16 +26,16 @@ _log = structlog.get_logger("consilium.node")
 
 
 class DuplicateKeyWatch:
-    """Detects a duplicate node. `told` holds the warning, and is empty if there is none."""
+    """Detects a duplicate node. `warning` holds the message for the operator, and is empty if there is no duplicate."""
 
     def __init__(self) -> None:
-        self._counts: deque[int] = deque(maxlen=WITHIN_LOOKS)
-        self.told = ""
+        self._counts: deque[int] = deque(maxlen=WINDOW_CHECKS)
+        self.warning = ""
 
-    def look(self, displaced: int, peers: int) -> None:
+    def check(self, displaced_count: int, peer_count: int) -> None:
         """Check for a duplicate. Call this about once a second with `Mesh.displaced` and the number of peers."""
-        self._counts.append(displaced)
-        is_doubled = peers > 0 and displaced - self._counts[0] >= PER_PEER_MIN * peers
-        if is_doubled and not self.told:
-            _log.error("key.doubled", reason=TOLD)
-        self.told = TOLD if is_doubled else ""
+        self._counts.append(displaced_count)
+        is_duplicated = peer_count > 0 and displaced_count - self._counts[0] >= PER_PEER_MIN * peer_count
+        if is_duplicated and not self.warning:
+            _log.error("key.doubled", reason=DUPLICATE_WARNING)
+        self.warning = DUPLICATE_WARNING if is_duplicated else ""

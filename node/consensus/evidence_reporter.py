@@ -33,7 +33,7 @@ FINAL: Final = (
     "governance.not_validator",
     "identity.suspended",
 )
-"""The result codes that end the retries. Evidence for the height in progress is retried."""
+"""The result codes after which a report is not retried. Evidence for the height in progress is retried."""
 
 _log = structlog.get_logger("consilium.evidence")
 
@@ -44,7 +44,7 @@ class EvidenceQueue:
     def __init__(self, key: bytes) -> None:
         self._key = key
         self._waiting: asyncio.Queue[Evidence] = asyncio.Queue(maxsize=QUEUED_MAX)
-        self._known: dict[tuple[bytes, int, int], None] = {}
+        self._queued_ids: dict[tuple[bytes, int, int], None] = {}
         self.seen = 0
         """The number of equivocations that this node has observed."""
 
@@ -53,12 +53,12 @@ class EvidenceQueue:
         is full.
         """
         self.seen += 1
-        name = (evidence.validator, evidence.height, evidence.kind)
-        if evidence.validator == self._key or name in self._known or self._waiting.full():
+        evidence_id = (evidence.validator, evidence.height, evidence.kind)
+        if evidence.validator == self._key or evidence_id in self._queued_ids or self._waiting.full():
             return False
-        if len(self._known) >= KNOWN_MAX:
-            del self._known[next(iter(self._known))]
-        self._known[name] = None
+        if len(self._queued_ids) >= KNOWN_MAX:
+            del self._queued_ids[next(iter(self._queued_ids))]
+        self._queued_ids[evidence_id] = None
         self._waiting.put_nowait(evidence)
         return True
 
@@ -87,18 +87,18 @@ class EvidenceReporter:
         self._retry = Retry(attempts=TRIES_MAX, first_s=pause_s)
 
     async def run(self) -> None:
-        """Submit what is queued, one after the other, until cancelled."""
+        """Submit the queued evidence, one report at a time, until cancelled."""
         while True:
             evidence = await self._queue.next()
-            if await asyncio.to_thread(self._told, evidence):
+            if await asyncio.to_thread(self._is_on_ledger, evidence):
                 continue
-            await asyncio.sleep(self._turn(evidence.validator) * self._turn_s)
+            await asyncio.sleep(self._reporting_position(evidence.validator) * self._turn_s)
             await self._submit(evidence)
 
     async def _submit(self, evidence: Evidence) -> None:
         code = ""
         async for _ in self._retry.schedule():
-            if await asyncio.to_thread(self._told, evidence):
+            if await asyncio.to_thread(self._is_on_ledger, evidence):
                 return
             report = operation("governance.report_evidence", ballot.ReportEvidence(evidence))
             code = await self._submitter.submit(report)
@@ -106,8 +106,8 @@ class EvidenceReporter:
                 break
         _log.info("evidence.reported", validator=evidence.validator.hex(), height=evidence.height, code=code)
 
-    def _told(self, evidence: Evidence) -> bool:
-        """Return whether the ledger has this evidence or the maximum against this validator.
+    def _is_on_ledger(self, evidence: Evidence) -> bool:
+        """Return whether the ledger already has this evidence, or has reached its limit of faults for this validator.
 
         This stops a persistent equivocator from making others fill blocks with rejected reports.
         """
@@ -115,11 +115,13 @@ class EvidenceReporter:
         faults = ballot.FAULTS.get(state, evidence.validator)
         if faults is not None and faults.count >= ballot.FAULTS_MAX:
             return True
-        place = (evidence.validator, evidence.height.to_bytes(8, "big"), bytes((evidence.kind,)))
-        return ballot.PROVED_FAULTS.get(state, *place) is not None
+        fault_key_parts = (evidence.validator, evidence.height.to_bytes(8, "big"), bytes((evidence.kind,)))
+        return ballot.PROVED_FAULTS.get(state, *fault_key_parts) is not None
 
-    def _turn(self, accused: bytes) -> int:
-        """How many others report before this node."""
-        order = sorted(one for one in (*self._executor.context.validators.keys, self._key) if one != accused)
-        first = sum(1 for one in order if one < accused)
-        return (order.index(self._key) - first) % len(order)
+    def _reporting_position(self, accused: bytes) -> int:
+        """Return how many other validators report before this node does."""
+        reporter_keys = sorted(
+            key for key in (*self._executor.context.validators.keys, self._key) if key != accused
+        )
+        first_index = sum(1 for key in reporter_keys if key < accused)
+        return (reporter_keys.index(self._key) - first_index) % len(reporter_keys)

@@ -48,7 +48,7 @@ class Commit:
 
 
 class SeenWindow:
-    """Ids of the transactions that blocks included within the validity window, oldest forgotten first."""
+    """The ids of the transactions that blocks included within the validity window. The oldest are dropped first."""
 
     __slots__ = ("_blocks", "_ids")
 
@@ -88,13 +88,13 @@ class Executor:
         self._rules = rules
         self.seen = SeenWindow()
         self.block_size = BlockSizeTarget()
-        window = list(store.seen_since(store.tip.time_ms - VALIDITY_MAX_MS))
-        for seen in reversed(window):
-            self.seen.add(seen.time_ms, seen.ids)
+        seen_blocks = list(store.seen_since(store.tip.time_ms - VALIDITY_MAX_MS))
+        for seen_block in reversed(seen_blocks):
+            self.seen.add(seen_block.time_ms, seen_block.ids)
         self._contracts = rules.at(store.state, store.tip.time_ms)
         self.missing: Refused | None = None
         """The error that blocks execution if this program lacks a contract version that the next block needs."""
-        self._heights = self._follow(store.tip, store.certificate(store.tip.height))
+        self._heights = self._context_after(store.tip, store.certificate(store.tip.height))
         self._authorised: tuple[Tip, set[tuple[bytes, bytes]]] = store.tip, set()
         """A cache of the (sender, key) pairs that are authorised at a tip."""
 
@@ -104,12 +104,12 @@ class Executor:
         return self._contracts
 
     def weigh(self, operation: Operation) -> int:
-        """What an operation costs in the next block (`ledger.weight`)."""
+        """Return an operation's weight in the next block (`ledger.weight`)."""
         return self._contracts.weight(operation)
 
     @property
     def context(self) -> HeightContext:
-        """The height that is being decided."""
+        """The context of the height that is being decided."""
         return self._heights[0]
 
     def commit_all(self, decisions: Sequence[VerifiedDecision]) -> list[Commit]:
@@ -118,12 +118,14 @@ class Executor:
         If a contract version is missing, only the earlier blocks are written, possibly without a sync. A crash
         leaves a prefix of whole blocks. Raises InvariantBroken like `commit`.
         """
-        last, done = len(decisions) - 1, list[Commit]()
-        for number, one in enumerate(decisions):
+        last_index, commits = len(decisions) - 1, list[Commit]()
+        for index, decision in enumerate(decisions):
             if self.missing is not None:
                 break
-            done.append(self.commit(one.block, one.certificate, one.batches, sync=number == last))
-        return done
+            commits.append(
+                self.commit(decision.block, decision.certificate, decision.batches, sync=index == last_index)
+            )
+        return commits
 
     def commit(
         self,
@@ -133,17 +135,17 @@ class Executor:
         *,
         sync: bool = True,
     ) -> Commit:
-        """Execute a decided block on the tip and write all of it in one batch, durable on return where `sync`.
+        """Execute a decided block on the tip and write it in one batch. With `sync`, the write is durable on return.
 
-        Raises Refused `rules.missing` where this program cannot execute it, and InvariantBroken where the block
-        contradicts this node's chain or state, or the disk fails.
+        Raises Refused `rules.missing` if this program cannot execute the block, and InvariantBroken if the block
+        contradicts this node's chain or state, or if the disk fails.
         """
         if self.missing is not None:
             raise Refused(self.missing.code, self.missing.detail)
-        context, following = self._heights
+        context, next_validators = self._heights
         if [batch.digest for batch in batches] != block.batches:
-            raise InvariantBroken(f"block {block.height} is to be committed without its batches")
-        started = stopwatch_s()
+            raise InvariantBroken(f"cannot commit block {block.height} without its batches")
+        started_s = stopwatch_s()
         outcome = execute(
             chain_id=context.chain_id,
             height=block.height,
@@ -152,29 +154,29 @@ class Executor:
             state=self.store.state,
             seen=self.seen.ids,
             contracts=self._contracts,
-            validators=following,
+            validators=next_validators,
             ancestor=self._ancestor,
         )
         update = self.store.prepare(outcome)
-        executed = stopwatch_s()
-        raws = [batch.raw for batch in batches]
-        tip = self.store.commit(block, certificate, raws, outcome, update, sync)
-        stored = stopwatch_s()
+        executed_s = stopwatch_s()
+        raw_batches = [batch.raw for batch in batches]
+        tip = self.store.commit(block, certificate, raw_batches, outcome, update, sync)
+        stored_s = stopwatch_s()
         self.seen.add(block.header.time_ms, [transaction.id for transaction in outcome.transactions])
         try:
             self._contracts = self._rules.at(self.store.state, tip.time_ms)
         except Refused as refusal:
             self.missing = refusal
-        self._heights = self._follow(tip, certificate)
-        self.block_size.committed(len(outcome.transactions), stored - started)
-        return Commit(context, block, outcome, tip, executed - started, stored - executed)
+        self._heights = self._context_after(tip, certificate)
+        self.block_size.committed(len(outcome.transactions), stored_s - started_s)
+        return Commit(context, block, outcome, tip, executed_s - started_s, stored_s - executed_s)
 
     def rehearse(self, transaction: Verified[Transaction], time_ms: int) -> Outcome:
         """Dry-run a transaction alone in the next block at this block time, without storing anything.
 
         Blocks on disk I/O.
         """
-        context, following = self._heights
+        context, next_validators = self._heights
         return execute(
             chain_id=context.chain_id,
             height=context.height,
@@ -183,7 +185,7 @@ class Executor:
             state=self.store.state_at(context.height - 1),
             seen=(),
             contracts=self._contracts,
-            validators=following,
+            validators=next_validators,
             ancestor=self._ancestor,
         )
 
@@ -193,37 +195,37 @@ class Executor:
         Admission checks this so that unknown senders cannot fill blocks with rejected transactions. Execution
         repeats the check authoritatively.
         """
-        value, (tip, authorised) = transaction.value, self._authorised
+        signed_transaction, (tip, authorised_pairs) = transaction.value, self._authorised
         if tip is not self.store.tip:
-            tip, authorised = self._authorised = self.store.tip, set()
-        if (value.sender, value.key) in authorised:
+            tip, authorised_pairs = self._authorised = self.store.tip, set()
+        if (signed_transaction.sender, signed_transaction.key) in authorised_pairs:
             return
         context = OperationContext(
             state=Overlay(self.store.state),
             height=self.context.height,
             time_ms=tip.time_ms,
             chain_id=self.context.chain_id,
-            sender=value.sender,
-            key=value.key,
+            sender=signed_transaction.sender,
+            key=signed_transaction.key,
             transaction=transaction.id,
         )
         self._contracts.authorise(context)
-        authorised.add((value.sender, value.key))
+        authorised_pairs.add((signed_transaction.sender, signed_transaction.key))
 
     def validators_at(self, height: int) -> ValidatorSet | None:
         """Return the validator set of the current or next height, or None for any other height."""
-        context, following = self._heights
+        context, next_validators = self._heights
         if height == context.height:
             return context.validators
-        return following if height == context.height + 1 else None
+        return next_validators if height == context.height + 1 else None
 
     def coming_validators(self) -> tuple[ValidatorSet, ValidatorSet]:
         """Return the validator sets of the next block and the one after it."""
-        context, following = self._heights
-        return context.validators, following if following is not None else context.validators
+        context, next_validators = self._heights
+        return context.validators, next_validators if next_validators is not None else context.validators
 
     def encoded_tip(self) -> bytes:
-        """The `Tip` message of the newest committed block."""
+        """Return the encoded `Tip` message for the newest committed block."""
         tip = self.store.tip
         return codec.encode(messages.Tip(tip.height, tip.block_hash))
 
@@ -235,35 +237,37 @@ class Executor:
         if max(1, first) < self.store.lowest_whole:
             return codec.encode(Blocks([]))
         blocks: list[DecidedBlock] = []
-        size = 0
-        last = min(self.store.tip.height, first + min(count, BLOCKS_PER_RESPONSE_MAX) - 1)
-        for height in range(max(self.store.lowest_whole, first), last + 1):
+        total_bytes = 0
+        last_height = min(self.store.tip.height, first + min(count, BLOCKS_PER_RESPONSE_MAX) - 1)
+        for height in range(max(self.store.lowest_whole, first), last_height + 1):
             try:
                 certificate = self.store.certificate(height)
                 batches = self.store.batches(height)
-            except Refused:  # pruned since the range was made
+            except Refused:  # The block was pruned after the range was computed.
                 break
             if certificate is None:
                 break
-            decided = DecidedBlock(self.store.block(height), certificate, batches)
-            size += decided_bytes(decided)
-            if blocks and size > BLOCKS_RESPONSE_BYTES:
+            decided_block = DecidedBlock(self.store.block(height), certificate, batches)
+            total_bytes += decided_bytes(decided_block)
+            if blocks and total_bytes > BLOCKS_RESPONSE_BYTES:
                 break  # one block alone may be larger; it always fits the limit of the message
-            blocks.append(decided)
+            blocks.append(decided_block)
         return codec.encode(Blocks(blocks)) if blocks else None
 
     def decided(self, height: int) -> Decided | None:
-        """A committed block with its certificate, and without its batches, or None where there is none to show."""
+        """Return a committed block with its certificate but without its batches, or None if it has no certificate here."""
         certificate = self.store.certificate(height) if 1 <= height <= self.store.tip.height else None
         return None if certificate is None else Decided(self.store.block(height), certificate)
 
     def _ancestor(self, height: int) -> bytes | None:
-        tip = self.store.tip.height
-        if not max(0, tip + 1 - ANCESTORS_MAX) <= height <= tip:
+        tip_height = self.store.tip.height
+        if not max(0, tip_height + 1 - ANCESTORS_MAX) <= height <= tip_height:
             return None
         return self.store.header(height).hash
 
-    def _follow(self, tip: Tip, certificate: CommitCertificate | None) -> tuple[HeightContext, ValidatorSet]:
+    def _context_after(
+        self, tip: Tip, certificate: CommitCertificate | None
+    ) -> tuple[HeightContext, ValidatorSet]:
         parent = self.store.header(tip.height)
         context = HeightContext(
             height=tip.height + 1,

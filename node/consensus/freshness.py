@@ -49,7 +49,7 @@ SPACING_S: Final = 0.01
 """The minimum interval between requests. Callers that arrive in between share the next one."""
 FIRST_RELEASE_SPACING_S: Final = 0.06
 """The interval if a first-release validator is queried, because it answers a peer at most every 50 ms."""
-LOOK_S: Final = 1.0
+CLOCK_CHECK_S: Final = 1.0
 """The interval between checks for a jump of the local clock."""
 ASK_EVERY_S: Final = 10.0
 """The interval between time requests, which keeps an idle network cheap."""
@@ -59,20 +59,20 @@ JUMP_MS: Final = 1_000
 WITNESSES_S: Final = 1.0
 WITNESSED_MAX: Final = 8
 """The maximum number of concurrent freshness requests from clients."""
-PASSED_MAX: Final = 256
-PASS_ON_EVERY_S: Final = 0.05
+FORWARDED_MAX: Final = 256
+FORWARD_EVERY_S: Final = 0.05
 """The minimum interval between forwarding one peer's requests."""
 NONCE_BYTES: Final = 16
 FORGED_WEIGHT: Final = 50
 
 
 @dataclass(slots=True)
-class _Question:
+class _PendingRequest:
     nonce: bytes
     asked_s: float
     heights: dict[bytes, int] = field(default_factory=dict)
-    signed: list[Newest] = field(default_factory=list)
-    heard: asyncio.Event = field(default_factory=asyncio.Event)
+    responses: list[Newest] = field(default_factory=list)
+    changed: asyncio.Event = field(default_factory=asyncio.Event)
 
 
 class CompletedFreshnessCheck(NamedTuple):
@@ -85,48 +85,48 @@ class CompletedFreshnessCheck(NamedTuple):
 class Freshness:
     """Runs freshness checks on one event loop. Any thread may call `time.now_ms` and `require`.
 
-    `about` returns a peer's advertised capabilities. `remembers` returns whether this validator's vote log is
-    intact. `clock_ms` is the host clock, and `test_ahead_ms` is a test network's offset within it. `hold` returns the
-    reason why a recovery forbids releases, or an empty string.
+    `peer_capabilities` returns a peer's advertised capabilities. `has_vote_log` returns whether this validator's vote
+    log is intact. `clock_ms` is the host clock, and `test_ahead_ms` is a test network's offset within it. `hold_reason`
+    returns the reason why a recovery forbids releases, or an empty string.
     """
 
     def __init__(
         self,
         *,
         key: SigningKey,
-        validates: bool,
+        is_validator: bool,
         executor: Executor,
         replica: Replica,
         outlet: MeshSender,
-        about: Callable[[bytes], str],
-        remembers: Callable[[], bool],
+        peer_capabilities: Callable[[bytes], str],
+        has_vote_log: Callable[[], bool],
         clock_ms: Callable[[], int],
         test_ahead_ms: Callable[[], int] = lambda: 0,
         staleness_max_ms: int = 60_000,
-        hold: Callable[[], str] = lambda: "",
+        hold_reason: Callable[[], str] = lambda: "",
     ) -> None:
-        self._hold = hold
+        self._hold_reason = hold_reason
         self._key = key
-        self._validates = validates
+        self._is_validator = is_validator
         self._executor = executor
         self._replica = replica
         self._outlet = outlet
-        self._about = about
-        self._remembers = remembers
+        self._peer_capabilities = peer_capabilities
+        self._has_vote_log = has_vote_log
         self._clock_ms = clock_ms
         self._staleness_max_s = staleness_max_ms / 1000
         self._loop = asyncio.get_running_loop()
         self.time = QuorumClock(clock_ms, test_ahead_ms, self._loop.time)
-        self._open: dict[bytes, _Question] = {}
-        self._upcoming: asyncio.Task[CompletedFreshnessCheck | None] | None = None
-        self._asking: set[asyncio.Task[CompletedFreshnessCheck | None]] = set()
+        self._pending_by_nonce: dict[bytes, _PendingRequest] = {}
+        self._next_check: asyncio.Task[CompletedFreshnessCheck | None] | None = None
+        self._check_tasks: set[asyncio.Task[CompletedFreshnessCheck | None]] = set()
         self._asked_s = float("-inf")
         self._block_s = self._loop.time()
-        self._outsiders = asyncio.Semaphore(WITNESSED_MAX)
-        self._passed: dict[bytes, bytes] = {}
+        self._client_slots = asyncio.Semaphore(WITNESSED_MAX)
+        self._requesters_by_nonce: dict[bytes, bytes] = {}
         """The nonces of forwarded requests, mapped to the peer that sent them."""
-        self._passed_at: dict[bytes, float] = {}
-        self._heard: tuple[int, int] = (0, 0)
+        self._forwarded_s_by_peer: dict[bytes, float] = {}
+        self._last_tally: tuple[int, int] = (0, 0)
         self.confirmed: CompletedFreshnessCheck | None = None
         """The most recent successful freshness check."""
 
@@ -138,25 +138,25 @@ class Freshness:
         Raises Refused `custodian.stale` if too few validators respond or blocks are still missing, and
         `recovery.unconfirmed` if decided blocks may have been lost.
         """
-        if self._upcoming is None:
-            self._upcoming = self._loop.create_task(self._ask(), name="newest")
-            self._asking.add(self._upcoming)
-            self._upcoming.add_done_callback(self._asking.discard)
-        confirmed = await asyncio.shield(self._upcoming)
+        if self._next_check is None:
+            self._next_check = self._loop.create_task(self._run_check(), name="newest")
+            self._check_tasks.add(self._next_check)
+            self._next_check.add_done_callback(self._check_tasks.discard)
+        completed_check = await asyncio.shield(self._next_check)
         self._require_no_hold()
-        if confirmed is None:
-            raise Refused("custodian.stale", self._why())
+        if completed_check is None:
+            raise Refused("custodian.stale", self._stale_reason())
 
     def require(self, height: int) -> None:
         """Raise Refused `custodian.stale` unless a recent freshness check covers reading the chain at this height."""
         self._require_no_hold()
-        confirmed = self.confirmed
+        last_check = self.confirmed
         if (
-            confirmed is None
-            or height < confirmed.height
-            or self._loop.time() - confirmed.asked_s > self._staleness_max_s
+            last_check is None
+            or height < last_check.height
+            or self._loop.time() - last_check.asked_s > self._staleness_max_s
         ):
-            raise Refused("custodian.stale", self._why())
+            raise Refused("custodian.stale", self._stale_reason())
 
     async def witnesses(self, nonce: bytes) -> list[Newest]:
         """Collect validators' signed responses to a client's nonce, including this node's.
@@ -164,29 +164,29 @@ class Freshness:
         A custodian without a node needs them, because it trusts no single node.
         """
         self._require_no_hold()
-        async with self._outsiders:
-            question = _Question(nonce, self._loop.time())
-            if nonce in self._open or nonce in self._passed:
+        async with self._client_slots:
+            pending_request = _PendingRequest(nonce, self._loop.time())
+            if nonce in self._pending_by_nonce or nonce in self._requesters_by_nonce:
                 return []
-            self._open[nonce] = question
+            self._pending_by_nonce[nonce] = pending_request
             try:
-                if self._votes():
-                    self._take(question, self._own_answer(nonce))
-                self._send(question)
+                if self._counts_itself():
+                    self._record_response(pending_request, self._own_answer(nonce))
+                self._send(pending_request)
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(WITNESSES_S):
-                        while len(question.signed) < self._executor.context.validators.quorum:
-                            question.heard.clear()
-                            await question.heard.wait()
-                return list(question.signed)
+                        while len(pending_request.responses) < self._executor.context.validators.quorum:
+                            pending_request.changed.clear()
+                            await pending_request.changed.wait()
+                return list(pending_request.responses)
             finally:
-                del self._open[nonce]
+                del self._pending_by_nonce[nonce]
 
     def committed(self) -> None:
         """Wake pending checks after a new block."""
         self._block_s = self._loop.time()
-        for question in self._open.values():
-            question.heard.set()
+        for pending_request in self._pending_by_nonce.values():
+            pending_request.changed.set()
 
     @property
     def confirmed_height(self) -> int | None:
@@ -196,7 +196,7 @@ class Freshness:
     @property
     def may_be_confirmed(self) -> bool:
         """Whether any connected peer can answer or forward a freshness request."""
-        return any(map(self._knows, self._outlet.connected()))
+        return any(map(self._supports_requests, self._outlet.connected()))
 
     @property
     def idle_ms(self) -> int:
@@ -204,40 +204,43 @@ class Freshness:
         return int((self._loop.time() - self._block_s) * 1000)
 
     def status(self) -> dict[str, Any]:
-        """For `NodeApi.status`. `confirmed_age_ms`: since a quorum last confirmed that this node has all blocks."""
-        confirmed, found = self.confirmed, self.time.apart
-        age_s = None if confirmed is None else self._loop.time() - confirmed.asked_s
+        """Return the `clock` section of `NodeApi.status`.
+
+        `confirmed_age_ms` is the time since a quorum last confirmed that this node has all blocks.
+        """
+        last_check, clock_skew = self.confirmed, self.time.skew
+        age_s = None if last_check is None else self._loop.time() - last_check.asked_s
         return {
             "time_ms": self.time.now_ms(),
             "quorum": self.time.is_known,
-            "ahead_ms": 0 if found is None else found.ahead_ms,
+            "ahead_ms": 0 if clock_skew is None else clock_skew.ahead_ms,
             "confirmed_age_ms": None if age_s is None else int(age_s * 1000),
-            "note": "" if found is None else str(found),
+            "note": "" if clock_skew is None else str(clock_skew),
         }
 
     def _require_no_hold(self) -> None:
-        if reason := self._hold():
+        if reason := self._hold_reason():
             raise Refused("recovery.unconfirmed", reason)
 
-    def _why(self) -> str:
-        answered, needed = self._heard
+    def _stale_reason(self) -> str:
+        response_count, required_height = self._last_tally
         validators, height = self._executor.context.validators, self._executor.store.tip.height
-        if answered < validators.quorum:
-            why = f"{answered} of {len(validators)} validators answered, but {validators.quorum} are required"
+        if response_count < validators.quorum:
+            reason = f"{response_count} of {len(validators)} validators answered, but {validators.quorum} are required"
         else:
-            why = f"this node has blocks up to {height}, but a quorum of validators has reached {needed}"
-        return why if self.time.apart is None else f"{why}; {self.time.apart}"
+            reason = f"this node has blocks up to {height}, but a quorum of validators has reached {required_height}"
+        return reason if self.time.skew is None else f"{reason}; {self.time.skew}"
 
-    # Asking
+    # Sending requests
 
     async def run(self) -> None:
         """Track the quorum's time and report local clock skew, until cancelled."""
-        asked_ms, due_s = 0, float("-inf")
+        last_offset_ms, due_s = 0, float("-inf")
         try:
             while True:
-                own_ms = self.time.host_ahead_ms
-                if self._loop.time() >= due_s or abs(own_ms - asked_ms) > JUMP_MS:
-                    asked_ms = own_ms
+                host_offset_ms = self.time.host_ahead_ms
+                if self._loop.time() >= due_s or abs(host_offset_ms - last_offset_ms) > JUMP_MS:
+                    last_offset_ms = host_offset_ms
                     # Callers that need a confirmation get the error themselves.
                     with contextlib.suppress(Refused):
                         await self.confirm()
@@ -245,146 +248,163 @@ class Freshness:
                     await asyncio.sleep(LATE_S)
                     self._learn_time()
                     due_s = self._loop.time() + (0 if self.confirmed is None else ASK_EVERY_S)
-                await asyncio.sleep(LOOK_S)
+                await asyncio.sleep(CLOCK_CHECK_S)
         finally:
-            for task in list(self._asking):
+            for task in list(self._check_tasks):
                 task.cancel()
 
     def _learn_time(self) -> None:
         context = self._executor.context
-        self.time.learn(context.validators, self._validators(), counts_itself=self._votes())
+        self.time.recompute(context.validators, self._validators(), counts_itself=self._counts_itself())
 
-    async def _ask(self) -> CompletedFreshnessCheck | None:
+    async def _run_check(self) -> CompletedFreshnessCheck | None:
         """Send a request and wait for a quorum and the required blocks. Return None on timeout."""
-        connected = self._outlet.connected()
-        all_know = all(self._knows(peer) for peer in self._validators() if peer in connected)
-        spacing_s = SPACING_S if all_know else FIRST_RELEASE_SPACING_S
+        connected_peers = self._outlet.connected()
+        all_support_requests = all(
+            self._supports_requests(peer) for peer in self._validators() if peer in connected_peers
+        )
+        spacing_s = SPACING_S if all_support_requests else FIRST_RELEASE_SPACING_S
         await asyncio.sleep(max(0.0, self._asked_s + spacing_s - self._loop.time()))
-        self._upcoming = None
+        self._next_check = None
         self._asked_s = self._loop.time()
-        question = _Question(secrets.token_bytes(NONCE_BYTES), self._asked_s)
-        self._open[question.nonce] = question
+        pending_request = _PendingRequest(secrets.token_bytes(NONCE_BYTES), self._asked_s)
+        self._pending_by_nonce[pending_request.nonce] = pending_request
         try:
-            while (left_s := question.asked_s + TIMEOUT_S - self._loop.time()) > 0:
-                self._send(question)
+            while (remaining_s := pending_request.asked_s + TIMEOUT_S - self._loop.time()) > 0:
+                self._send(pending_request)
                 try:
-                    async with asyncio.timeout(min(left_s, ASK_AGAIN_S)):
-                        return await self._settled(question)
+                    async with asyncio.timeout(min(remaining_s, ASK_AGAIN_S)):
+                        return await self._wait_until_fresh(pending_request)
                 except TimeoutError:
                     pass
             return None
         finally:
-            self._loop.call_later(LATE_S, self._open.pop, question.nonce, None)
+            self._loop.call_later(LATE_S, self._pending_by_nonce.pop, pending_request.nonce, None)
 
-    async def _settled(self, question: _Question) -> CompletedFreshnessCheck:
+    async def _wait_until_fresh(self, pending_request: _PendingRequest) -> CompletedFreshnessCheck:
         while True:
-            question.heard.clear()
-            heights = dict(question.heights)
-            if self._votes():
+            pending_request.changed.clear()
+            heights = dict(pending_request.heights)
+            if self._counts_itself():
                 heights[self._key.public] = self._replica.sealed_height
-            needed = needed_height(heights, self._executor.coming_validators())
-            self._heard = len(heights), needed or 0
-            if needed is not None and self._executor.store.tip.height >= needed:
-                found = CompletedFreshnessCheck(question.asked_s, needed)
-                if self.confirmed is None or found.asked_s > self.confirmed.asked_s:
-                    self.confirmed = found
-                return found
-            await question.heard.wait()
+            required_height = needed_height(heights, self._executor.coming_validators())
+            self._last_tally = len(heights), required_height or 0
+            if required_height is not None and self._executor.store.tip.height >= required_height:
+                completed_check = CompletedFreshnessCheck(pending_request.asked_s, required_height)
+                if self.confirmed is None or completed_check.asked_s > self.confirmed.asked_s:
+                    self.confirmed = completed_check
+                return completed_check
+            await pending_request.changed.wait()
 
-    def _send(self, question: _Question) -> None:
-        """Ask the validators that have not answered; others too, where a quorum is out of reach."""
-        connected, validators = self._outlet.connected(), self._validators()
-        near = [peer for peer in validators if peer in connected and peer not in question.heights]
-        reaches = len([peer for peer in validators if peer in connected]) + self._votes()
-        is_near = reaches >= self._executor.context.validators.quorum
-        request = codec.encode(NewestRequest(question.nonce, 0 if is_near else HOPS_MAX))
-        for peer in near if is_near else sorted(connected):
-            if self._knows(peer):
+    def _send(self, pending_request: _PendingRequest) -> None:
+        """Send the request to the validators that have not answered, or to all peers if a quorum is not reachable."""
+        connected_peers, validators = self._outlet.connected(), self._validators()
+        unanswered_validators = [
+            peer for peer in validators if peer in connected_peers and peer not in pending_request.heights
+        ]
+        reachable_count = (
+            len([peer for peer in validators if peer in connected_peers]) + self._counts_itself()
+        )
+        reaches_quorum = reachable_count >= self._executor.context.validators.quorum
+        request = codec.encode(NewestRequest(pending_request.nonce, 0 if reaches_quorum else HOPS_MAX))
+        for peer in unanswered_validators if reaches_quorum else sorted(connected_peers):
+            if self._supports_requests(peer):
                 self._outlet.send(peer, Kind.NEWEST_REQUEST, request, Lane.VOTES)
-            elif peer in near:
-                status = codec.encode(StatusRequest(question.nonce))
+            elif peer in unanswered_validators:
+                status = codec.encode(StatusRequest(pending_request.nonce))
                 self._outlet.send(peer, Kind.STATUS_REQUEST, status, Lane.VOTES)
 
     def _validators(self) -> list[bytes]:
-        """The other validators."""
+        """Return the keys of the other validators of this height and the next."""
         keys = dict.fromkeys(
             key for validators in self._executor.coming_validators() for key in validators.keys
         )
         return [key for key in keys if key != self._key.public]
 
-    def _knows(self, peer: bytes) -> bool:
-        return ASKABLE in self._about(peer).split()
+    def _supports_requests(self, peer: bytes) -> bool:
+        return ASKABLE in self._peer_capabilities(peer).split()
 
-    def _votes(self) -> bool:
+    def _counts_itself(self) -> bool:
         """Return whether this node's own response counts towards the quorum."""
-        return self._validates and self._key.public in self._executor.context.validators and self._remembers()
+        return (
+            self._is_validator
+            and self._key.public in self._executor.context.validators
+            and self._has_vote_log()
+        )
 
     # Messages
 
     async def handle(self, peer: bytes, kind: int, body: bytes) -> None:
-        """A message of one of KINDS. Raises PeerFault or Refused where the peer is at fault."""
+        """Handle a message whose kind is in KINDS. Raises PeerFault or Refused if the peer is at fault."""
         if kind == Kind.NEWEST_REQUEST:
             self._answer(peer, codec.decode(body, NewestRequest, NEWEST_REQUEST_BYTES_MAX))
             return
-        answer = codec.decode(body, Newest, NEWEST_BYTES_MAX)
-        question = self._open.get(answer.nonce)
-        if question is None:
-            asker = self._passed.get(answer.nonce)
-            if asker is not None:
-                self._outlet.send(asker, Kind.NEWEST, body, Lane.VOTES)
-        elif is_signed(answer, self._executor.context.chain_id):
-            if answer.validator not in question.heights:
-                self.time.hear(answer.validator, answer.time_ms, question.asked_s)
-            self._take(question, answer)
-        elif answer.validator == peer:
+        response = codec.decode(body, Newest, NEWEST_BYTES_MAX)
+        pending_request = self._pending_by_nonce.get(response.nonce)
+        if pending_request is None:
+            requester = self._requesters_by_nonce.get(response.nonce)
+            if requester is not None:
+                self._outlet.send(requester, Kind.NEWEST, body, Lane.VOTES)
+        elif is_signed(response, self._executor.context.chain_id):
+            if response.validator not in pending_request.heights:
+                self.time.record(response.validator, response.time_ms, pending_request.asked_s)
+            self._record_response(pending_request, response)
+        elif response.validator == peer:
             raise PeerFault("the freshness response has an invalid signature", FORGED_WEIGHT)
 
-    def _take(self, question: _Question, answer: Newest) -> None:
-        if answer.validator not in question.heights:
-            question.signed.append(answer)
-        question.heights[answer.validator] = answer.height
-        question.heard.set()
+    def _record_response(self, pending_request: _PendingRequest, response: Newest) -> None:
+        if response.validator not in pending_request.heights:
+            pending_request.responses.append(response)
+        pending_request.heights[response.validator] = response.height
+        pending_request.changed.set()
 
     def take_status(self, peer: bytes, body: bytes) -> bool:
         """Handle a first-release validator's status, and return whether it matched a request.
 
         Raises Refused `codec.*`.
         """
-        if not self._open:
+        if not self._pending_by_nonce:
             return False
         status = codec.decode(body, Status, STATUS_BYTES_MAX)
-        question = self._open.get(status.nonce)
-        if question is not None and status.remembers:
-            question.heights[peer] = status.header.height
-            question.heard.set()
-        return question is not None
+        pending_request = self._pending_by_nonce.get(status.nonce)
+        if pending_request is not None and status.remembers:
+            pending_request.heights[peer] = status.header.height
+            pending_request.changed.set()
+        return pending_request is not None
 
     def _answer(self, peer: bytes, request: NewestRequest) -> None:
-        if self._votes():
-            answer = self._own_answer(request.nonce)
-            self._outlet.send(peer, Kind.NEWEST, codec.encode(answer), Lane.VOTES)
+        if self._counts_itself():
+            response = self._own_answer(request.nonce)
+            self._outlet.send(peer, Kind.NEWEST, codec.encode(response), Lane.VOTES)
         if request.hops:
-            self._pass_on(peer, request)
+            self._forward(peer, request)
 
     def _own_answer(self, nonce: bytes) -> Newest:
         chain_id, height = self._executor.context.chain_id, self._replica.sealed_height
         return sign_newest(self._key, chain_id, nonce, height, self._clock_ms())
 
-    def _pass_on(self, peer: bytes, request: NewestRequest) -> None:
+    def _forward(self, peer: bytes, request: NewestRequest) -> None:
         """Forward a request to the validators, or to all peers if a quorum is not directly reachable."""
         now_s = self._loop.time()
-        if request.nonce in self._open or now_s < self._passed_at.get(peer, 0.0) + PASS_ON_EVERY_S:
+        if (
+            request.nonce in self._pending_by_nonce
+            or now_s < self._forwarded_s_by_peer.get(peer, 0.0) + FORWARD_EVERY_S
+        ):
             return
-        if len(self._passed) >= PASSED_MAX:
-            del self._passed[next(iter(self._passed))]
-        if len(self._passed_at) >= PASSED_MAX:
-            self._passed_at.clear()
-        self._passed_at[peer] = now_s
-        self._passed[request.nonce] = peer
-        connected, validators = self._outlet.connected(), self._validators()
-        near = [one for one in validators if one in connected]
-        is_near = len(near) + self._votes() >= self._executor.context.validators.quorum
-        further = codec.encode(NewestRequest(request.nonce, 0 if is_near else request.hops - 1))
-        for one in near if is_near else sorted(connected):
-            if one != peer and self._knows(one):
-                self._outlet.send(one, Kind.NEWEST_REQUEST, further, Lane.VOTES)
+        if len(self._requesters_by_nonce) >= FORWARDED_MAX:
+            del self._requesters_by_nonce[next(iter(self._requesters_by_nonce))]
+        if len(self._forwarded_s_by_peer) >= FORWARDED_MAX:
+            self._forwarded_s_by_peer.clear()
+        self._forwarded_s_by_peer[peer] = now_s
+        self._requesters_by_nonce[request.nonce] = peer
+        connected_peers, validators = self._outlet.connected(), self._validators()
+        connected_validators = [validator for validator in validators if validator in connected_peers]
+        reaches_quorum = (
+            len(connected_validators) + self._counts_itself() >= self._executor.context.validators.quorum
+        )
+        forwarded_request = codec.encode(
+            NewestRequest(request.nonce, 0 if reaches_quorum else request.hops - 1)
+        )
+        for recipient in connected_validators if reaches_quorum else sorted(connected_peers):
+            if recipient != peer and self._supports_requests(recipient):
+                self._outlet.send(recipient, Kind.NEWEST_REQUEST, forwarded_request, Lane.VOTES)

@@ -27,17 +27,17 @@ class Delivery:
     """Consecutive blocks from catch-up, with a future that resolves once they are committed."""
 
     decisions: Sequence[VerifiedDecision]
-    done: asyncio.Future[None]
+    commit_future: asyncio.Future[None]
 
-    def committed(self) -> None:
+    def mark_committed(self) -> None:
         """Report that all the blocks are committed."""
-        if not self.done.done():
-            self.done.set_result(None)
+        if not self.commit_future.done():
+            self.commit_future.set_result(None)
 
-    def refuse(self) -> None:
+    def reject(self) -> None:
         """Fail the delivery, because the driver has stopped."""
-        if not self.done.done():
-            self.done.set_exception(InvariantBroken("the driver has ended"))
+        if not self.commit_future.done():
+            self.commit_future.set_exception(InvariantBroken("the driver has ended"))
 
 
 class Inbox:
@@ -47,7 +47,7 @@ class Inbox:
         self._messages: asyncio.Queue[MessageReceived | Delivery] = asyncio.Queue(maxsize=MESSAGES_QUEUED_MAX)
         self._signals: dict[Signal, Input] = {}
         self._wake = asyncio.Event()
-        self._failed: BaseException | None = None
+        self._failure: BaseException | None = None
         self._closed = False
 
     async def receive(self, message: MessageReceived) -> None:
@@ -56,28 +56,28 @@ class Inbox:
         self._wake.set()
 
     async def deliver(self, decisions: Sequence[VerifiedDecision]) -> None:
-        """Queue verified blocks that follow each other, and wait until they are committed, or found to be old.
+        """Queue consecutive verified blocks, and wait until they are committed or turn out to be committed already.
 
-        Raises InvariantBroken where the driver ends before.
+        Raises InvariantBroken if the driver stops first.
         """
         delivery = Delivery(decisions, asyncio.get_running_loop().create_future())
         await self._messages.put(delivery)
         self._wake.set()
         if self._closed:
-            self._turn_away()
-        await delivery.done
+            self._reject_deliveries()
+        await delivery.commit_future
 
-    def peer_at(self, peer: bytes, height: int) -> None:
-        """A peer works at this height."""
+    def report_peer_height(self, peer: bytes, height: int) -> None:
+        """Signal that a peer is working at this height."""
         self.signal(("peer", peer), PeerHeight(peer, height))
 
     def vote_from(self, floor: int) -> None:
-        """The replica may vote from this height on."""
+        """Signal that the replica may vote from this height on."""
         self.signal(("floor",), VoteFloor(floor))
 
-    def signal(self, name: Signal, item: Input) -> None:
+    def signal(self, name: Signal, signal_input: Input) -> None:
         """Queue a local signal, replacing any pending signal with the same name."""
-        self._signals[name] = item
+        self._signals[name] = signal_input
         self._wake.set()
 
     def withdraw(self, name: Signal) -> None:
@@ -86,14 +86,14 @@ class Inbox:
 
     def fail(self, error: BaseException) -> None:
         """Make the driver fail with the error of a task that it depends on."""
-        self._failed = error
+        self._failure = error
         self._wake.set()
 
     async def next(self) -> Input | Delivery:
         """Wait for and return the next input. Raises the error passed to `fail`."""
         while True:
-            if self._failed is not None:
-                raise self._failed
+            if self._failure is not None:
+                raise self._failure
             if self._signals:
                 return self._signals.pop(next(iter(self._signals)))
             if not self._messages.empty():
@@ -104,10 +104,10 @@ class Inbox:
     def close(self) -> None:
         """Close the inbox and fail all pending deliveries."""
         self._closed = True
-        self._turn_away()
+        self._reject_deliveries()
 
-    def _turn_away(self) -> None:
+    def _reject_deliveries(self) -> None:
         while not self._messages.empty():
-            item = self._messages.get_nowait()
-            if isinstance(item, Delivery):
-                item.refuse()
+            queued_input = self._messages.get_nowait()
+            if isinstance(queued_input, Delivery):
+                queued_input.reject()

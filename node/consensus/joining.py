@@ -43,7 +43,7 @@ class Joining:
         self._wake.set()
 
     def members_changed(self) -> None:
-        """A candidate may have been accepted."""
+        """Wake the task, because a candidate may have been accepted."""
         self._wake.set()
 
     async def run(self) -> None:
@@ -52,27 +52,27 @@ class Joining:
             await self._wake.wait()
             self._wake.clear()
             while await asyncio.to_thread(self._is_candidate):
-                if self._follows():
-                    ready = await asyncio.to_thread(self._ready)
-                    _log.info("joining.ready", code=await self._submitter.submit(ready))
+                if self._is_caught_up():
+                    ready_operation = await asyncio.to_thread(self._ready_operation)
+                    _log.info("joining.ready", code=await self._submitter.submit(ready_operation))
                 await asyncio.sleep(PAUSE_S)
 
-    def _follows(self) -> bool:
+    def _is_caught_up(self) -> bool:
         """Return whether the restart check is complete and the node has caught up."""
-        best = self._synchroniser.best_known
-        caught_up = not self._synchroniser.catching_up and best <= self._executor.context.height
+        best_height = self._synchroniser.best_known
+        caught_up = not self._synchroniser.catching_up and best_height <= self._executor.context.height
         return self._restart.verdict is not None and caught_up
 
     def _is_candidate(self) -> bool:
         tip_ms = self._executor.store.tip.time_ms
         return any(
-            one.key == self._key.public
-            and one.institution == self._submitter.institution
-            and tip_ms < one.expires_ms
-            for one in ballot.candidates(self._executor.store.state)
+            candidate.key == self._key.public
+            and candidate.institution == self._submitter.institution
+            and tip_ms < candidate.expires_ms
+            for candidate in ballot.candidates(self._executor.store.state)
         )
 
-    def _ready(self) -> Operation:
+    def _ready_operation(self) -> Operation:
         tip = self._executor.store.tip
         digest = ballot.ready_digest(
             chain_id=self._executor.context.chain_id,

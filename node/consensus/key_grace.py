@@ -13,7 +13,7 @@ from consilium.contracts.network.ballot import newest_key
 from consilium.ledger.state import StateReader
 from consilium.p2p.mesh import Address
 
-PARTING_S: Final = 10.0
+GRACE_PERIOD_S: Final = 10.0
 
 
 class ReplacedKeyGrace:
@@ -21,19 +21,21 @@ class ReplacedKeyGrace:
 
     def __init__(self, members: Iterable[bytes]) -> None:
         self._members = list(members)
-        self._until_s: dict[bytes, float] = {}
+        self._deadlines_s: dict[bytes, float] = {}
 
-    def admitted(
+    def admitted_peers(
         self, members: Mapping[bytes, Address | None], state: StateReader, now_s: float
     ) -> dict[bytes, Address | None]:
         """Return the current members plus the keys in their grace period, which are accepted but not dialled."""
-        self._until_s = {key: until_s for key, until_s in self._until_s.items() if now_s < until_s}
+        self._deadlines_s = {
+            key: deadline_s for key, deadline_s in self._deadlines_s.items() if now_s < deadline_s
+        }
         for key in self._members:
             if key not in members and newest_key(state, key) != key:
-                self._until_s[key] = now_s + PARTING_S
+                self._deadlines_s[key] = now_s + GRACE_PERIOD_S
         self._members = list(members)
-        return {**dict.fromkeys(self._until_s), **members}
+        return {**dict.fromkeys(self._deadlines_s), **members}
 
     def is_due(self, now_s: float) -> bool:
         """Return whether any grace period has expired."""
-        return any(until_s <= now_s for until_s in self._until_s.values())
+        return any(deadline_s <= now_s for deadline_s in self._deadlines_s.values())

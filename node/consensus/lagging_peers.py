@@ -17,52 +17,52 @@ from consilium.node.consensus.ports import MeshSender
 from consilium.node.peers.messages import Kind
 from consilium.p2p.frame import Lane
 
-SERVES_AT_ONCE_MAX: Final = 16
+CONCURRENT_REPLIES_MAX: Final = 16
 """The maximum number of concurrent replies. Peers beyond it are served on their next message."""
-PEERS_SHOWN_MAX: Final = 256
+TRACKED_PEERS_MAX: Final = 256
 
 
 class LaggingPeers:
-    """Replies to lagging peers on one event loop. `failed` receives any error from a reply task."""
+    """Replies to lagging peers on one event loop. `on_error` receives any error from a reply task."""
 
     def __init__(
-        self, executor: Executor, outlet: MeshSender, failed: Callable[[BaseException], None]
+        self, executor: Executor, sender: MeshSender, on_error: Callable[[BaseException], None]
     ) -> None:
         self._executor = executor
-        self._outlet = outlet
-        self._failed = failed
+        self._sender = sender
+        self._on_error = on_error
         self.tasks: set[asyncio.Task[None]] = set()
-        self.shown: dict[bytes, int] = {}
+        self.sent_heights: dict[bytes, int] = {}
         """The height of the last certificate sent to each peer."""
 
-    def show(self, peer: bytes, height: int) -> None:
+    def reply(self, peer: bytes, height: int) -> None:
         """Reply to a peer that is working at an already decided height."""
-        if len(self.tasks) >= SERVES_AT_ONCE_MAX:
+        if len(self.tasks) >= CONCURRENT_REPLIES_MAX:
             return
-        first = height == self._executor.context.height - 1 and self.shown.get(peer) != height
-        if first:
-            if len(self.shown) >= PEERS_SHOWN_MAX:
-                self.shown.clear()
-            self.shown[peer] = height
-        task = asyncio.create_task(self._send(peer, height, certificate_alone=first))
+        is_first_reply = height == self._executor.context.height - 1 and self.sent_heights.get(peer) != height
+        if is_first_reply:
+            if len(self.sent_heights) >= TRACKED_PEERS_MAX:
+                self.sent_heights.clear()
+            self.sent_heights[peer] = height
+        task = asyncio.create_task(self._send(peer, height, certificate_only=is_first_reply))
         self.tasks.add(task)
-        task.add_done_callback(self._done)
+        task.add_done_callback(self._on_task_done)
 
     def cancel(self) -> None:
         """Cancel pending replies at shutdown."""
         for task in self.tasks:
             task.cancel()
 
-    def _done(self, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self.tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
-            self._failed(error)
+            self._on_error(error)
 
-    async def _send(self, peer: bytes, height: int, *, certificate_alone: bool) -> None:
-        if certificate_alone:
-            decided = await asyncio.to_thread(self._executor.decided, height)
-            if decided is not None:
-                self._outlet.send(peer, Kind.CONSENSUS, encode_message(decided), Lane.VOTES)
+    async def _send(self, peer: bytes, height: int, *, certificate_only: bool) -> None:
+        if certificate_only:
+            decided_message = await asyncio.to_thread(self._executor.decided, height)
+            if decided_message is not None:
+                self._sender.send(peer, Kind.CONSENSUS, encode_message(decided_message), Lane.VOTES)
             return
         # The peer must request the blocks itself, because unsolicited blocks are discarded.
-        self._outlet.send(peer, Kind.TIP, self._executor.encoded_tip(), Lane.VOTES)
+        self._sender.send(peer, Kind.TIP, self._executor.encoded_tip(), Lane.VOTES)

@@ -15,26 +15,26 @@ from consilium.ledger.execution import EVENT_BYTES_MAX, Event
 from consilium.ledger.state import StateReader
 
 
-def voted_now(events: Iterable[Event], state: StateReader) -> dict[bytes, str]:
+def names_from_events(events: Iterable[Event], state: StateReader) -> dict[bytes, str]:
     """Return the names, by validator key, of the members that a block's votes admitted."""
-    found: dict[bytes, str] = {}
+    names_by_key: dict[bytes, str] = {}
     for event in events:
         if event.kind in (ballot.VOTED.name, ballot.PROPOSED.name):
-            counted = codec.decode(event.data, ballot.VoteCounted, EVENT_BYTES_MAX)
-            found.update(_named(ballot.PROPOSALS.get(state, counted.proposal)))
-    return found
+            vote_event = codec.decode(event.data, ballot.VoteCounted, EVENT_BYTES_MAX)
+            names_by_key.update(_admitted_name(ballot.PROPOSALS.get(state, vote_event.proposal)))
+    return names_by_key
 
 
-def voted_ever(rows: Iterator[tuple[bytes, bytes, bytes]]) -> dict[bytes, str]:
+def names_from_state(rows: Iterator[tuple[bytes, bytes, bytes]]) -> dict[bytes, str]:
     """Return the names, by validator key, of all admitted members in these state rows."""
-    found: dict[bytes, str] = {}
+    names_by_key: dict[bytes, str] = {}
     for _, key, value in rows:
         if key[:1] == keys.PROPOSAL:
-            found.update(_named(ballot.PROPOSALS.decode(value)))
-    return found
+            names_by_key.update(_admitted_name(ballot.PROPOSALS.decode(value)))
+    return names_by_key
 
 
-def _named(proposal: ballot.Proposal | None) -> dict[bytes, str]:
+def _admitted_name(proposal: ballot.Proposal | None) -> dict[bytes, str]:
     if proposal is None or proposal.outcome != "accepted":
         return {}
     change = proposal.change

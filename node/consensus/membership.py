@@ -15,8 +15,8 @@ from consilium.node.consensus.executor import Commit, Executor
 from consilium.p2p.mesh import Address
 from consilium.runtime.logging.console import SENTENCES
 
-NAMED_MAX: Final = 6
-UNNAMED_CHARS: Final = 12
+LISTED_NAMES_MAX: Final = 6
+KEY_PREFIX_CHARS: Final = 12
 GOVERNANCE: Final = "governance."
 LEDGER_MEMBERS_MAX: Final = 2 * VALIDATORS_MAX + ballot.CANDIDATES_MAX
 """The most members that the ledger can name: two validator sets and all candidates."""
@@ -35,30 +35,35 @@ class ConfiguredPeer(Protocol):
     def port(self) -> int: ...
 
 
-def members(executor: Executor, configured: Sequence[ConfiguredPeer]) -> dict[bytes, Address | None]:
-    """Keys, each with the address to dial where the configuration has one. Reads state: call it from a thread."""
+def members(executor: Executor, configured_peers: Sequence[ConfiguredPeer]) -> dict[bytes, Address | None]:
+    """Return the key of each peer that may connect, with its address if the configuration has one.
+
+    This function reads state, so call it in a thread.
+    """
     context, state = executor.context, executor.store.state
-    known: dict[bytes, Address | None] = dict.fromkeys(context.validators.keys)
-    following = executor.validators_at(context.height + 1)
-    if following is not None:
-        known.update(dict.fromkeys(following.keys))
+    addresses_by_key: dict[bytes, Address | None] = dict.fromkeys(context.validators.keys)
+    next_validators = executor.validators_at(context.height + 1)
+    if next_validators is not None:
+        addresses_by_key.update(dict.fromkeys(next_validators.keys))
     tip_ms = executor.store.tip.time_ms
-    known.update({one.key: None for one in ballot.candidates(state) if tip_ms < one.expires_ms})
-    for peer in configured:
+    addresses_by_key.update(
+        {candidate.key: None for candidate in ballot.candidates(state) if tip_ms < candidate.expires_ms}
+    )
+    for peer in configured_peers:
         key = bytes(peer.key)
-        if key not in known:
+        if key not in addresses_by_key:
             key = newest_key(state, key)
-        if key in known or ballot.RETIRED.get(state, key) is None:
-            known[key] = Address(peer.host, peer.port)
-    return known
+        if key in addresses_by_key or ballot.RETIRED.get(state, key) is None:
+            addresses_by_key[key] = Address(peer.host, peer.port)
+    return addresses_by_key
 
 
 def reaches_quorum(executor: Executor, key: bytes, connected: frozenset[bytes]) -> bool:
-    """Whether a node with this key is connected to so many validators that, with itself, they can decide."""
+    """Return whether the node with this key and its connected validators together form a quorum."""
     return connected_validator_count(executor, key, connected) >= executor.context.validators.quorum
 
 
-def needed(validators: ValidatorSet, *, validates: bool) -> int:
+def validators_needed(validators: ValidatorSet, *, validates: bool) -> int:
     """Return how many validators a node must reach, including itself.
 
     An observer needs only one, and most validators do not know its key.
@@ -67,33 +72,50 @@ def needed(validators: ValidatorSet, *, validates: bool) -> int:
 
 
 def connected_validator_count(executor: Executor, key: bytes, connected: frozenset[bytes]) -> int:
-    """How many validators of the present height are connected, this node among them."""
-    return sum(1 for one in executor.context.validators.keys if one == key or one in connected)
+    """Return how many validators of the current height are connected, including this node."""
+    return sum(
+        1
+        for validator_key in executor.context.validators.keys
+        if validator_key == key or validator_key in connected
+    )
 
 
 def describe_absent_validators(
     executor: Executor, key: bytes, connected: frozenset[bytes], names: Mapping[bytes, str]
 ) -> str:
     """Return a phrase that lists the disconnected validators, by institution name if it is known."""
-    away = [one for one in executor.context.validators.keys if one != key and one not in connected]
-    told = [names.get(one) or f"node {one.hex()[:UNNAMED_CHARS]}…" for one in away]
-    if len(told) > NAMED_MAX:
-        told[NAMED_MAX:] = [f"{len(told) - NAMED_MAX} others"]
-    return " and ".join(filter(None, (", ".join(told[:-1]), *told[-1:])))
+    absent_keys = [
+        validator_key
+        for validator_key in executor.context.validators.keys
+        if validator_key != key and validator_key not in connected
+    ]
+    labels = [
+        names.get(validator_key) or f"node {validator_key.hex()[:KEY_PREFIX_CHARS]}…"
+        for validator_key in absent_keys
+    ]
+    if len(labels) > LISTED_NAMES_MAX:
+        labels[LISTED_NAMES_MAX:] = [f"{len(labels) - LISTED_NAMES_MAX} others"]
+    return " and ".join(filter(None, (", ".join(labels[:-1]), *labels[-1:])))
 
 
 def quorum_wait_message(
-    whom: str, reachable: int, validators: ValidatorSet, *, validates: bool = True
+    absent_names: str, reachable: int, validators: ValidatorSet, *, validates: bool = True
 ) -> str:
     """Return a message that says which validators the node is waiting for."""
-    known = len(validators.validators)
+    validator_count = len(validators.validators)
     return SENTENCES["node.waiting"].format(
-        whom=whom, reachable=reachable, validators=known, needed=needed(validators, validates=validates)
+        whom=absent_names,
+        reachable=reachable,
+        validators=validator_count,
+        needed=validators_needed(validators, validates=validates),
     )
 
 
 def may_change_members(commit: Commit) -> bool:
-    """Whether a committed block may have changed who the members are: by a decision, or by one that takes effect."""
+    """Return whether a committed block may have changed the membership.
+
+    That is the case if the block has a governance event or changes the validator set.
+    """
     header = commit.block.header
     if header.validators_hash != header.next_validators_hash:
         return True

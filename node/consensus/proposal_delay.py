@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from typing import Final
 
-SHARE: Final = 0.25
+DELAY_FRACTION: Final = 0.25
 WAIT_S_MIN: Final = 0.004
 WAIT_S_MAX: Final = 0.02
-"""A thirtieth of the view timeout."""
+"""The longest delay of a proposal, which is a thirtieth of the view timeout."""
 ENOUGH_TRANSACTIONS: Final = 64
 """A proposal with this many transactions is not delayed."""
 
@@ -22,22 +22,22 @@ class ProposalDelay:
 
     def __init__(self) -> None:
         self._committed_s: float | None = None
-        self._begun_s: float | None = None
-        self._took_s = 0.0
+        self._proposed_s: float | None = None
+        self._block_duration_s = 0.0
 
-    def begun(self, now_s: float) -> None:
+    def record_proposal(self, now_s: float) -> None:
         """Record that this node sent a proposal."""
-        self._begun_s = now_s
+        self._proposed_s = now_s
 
-    def committed(self, now_s: float) -> None:
+    def record_commit(self, now_s: float) -> None:
         """Record that a block was committed."""
-        if self._begun_s is not None:
-            self._took_s = now_s - self._begun_s
-        self._begun_s, self._committed_s = None, now_s
+        if self._proposed_s is not None:
+            self._block_duration_s = now_s - self._proposed_s
+        self._proposed_s, self._committed_s = None, now_s
 
-    def wait_s(self, now_s: float, transactions: int) -> float:
+    def wait_s(self, now_s: float, transaction_count: int) -> float:
         """Return how long to delay a proposal with this many pending transactions, or 0."""
-        if self._committed_s is None or transactions >= ENOUGH_TRANSACTIONS:
+        if self._committed_s is None or transaction_count >= ENOUGH_TRANSACTIONS:
             return 0.0
-        due_s = self._committed_s + min(WAIT_S_MAX, max(WAIT_S_MIN, self._took_s * SHARE))
+        due_s = self._committed_s + min(WAIT_S_MAX, max(WAIT_S_MIN, self._block_duration_s * DELAY_FRACTION))
         return max(0.0, due_s - now_s)

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import structlog
 
-from consilium.consensus.freshness import Apart, apart, corrected, middle
+from consilium.consensus.freshness import Apart, clock_skew, corrected_time, median_range
 from consilium.ledger.validators import ValidatorSet
 
 _log = structlog.get_logger("consilium.clock")
@@ -37,51 +37,64 @@ class QuorumClock:
         self._host_ms = host_ms
         self._monotonic_s = monotonic_s
         self._test_ahead_ms = test_ahead_ms
-        self._clocks: dict[bytes, _Reading] = {}
-        self._middle: tuple[_Reading, _Reading] | None = None
-        self.apart: Apart | None = None
+        self._readings: dict[bytes, _Reading] = {}
+        self._median_readings: tuple[_Reading, _Reading] | None = None
+        self.skew: Apart | None = None
         """The local clock's skew, if it is large enough to report."""
 
     def now_ms(self) -> int:
-        """Milliseconds since 1970."""
-        own_ms, found = self._host_ms(), self._middle
-        return own_ms if found is None else corrected(own_ms, *self._read(found))
+        """Return the corrected time in milliseconds since 1970."""
+        local_ms, median_readings = self._host_ms(), self._median_readings
+        return (
+            local_ms
+            if median_readings is None
+            else corrected_time(local_ms, *self._extrapolate(median_readings))
+        )
 
     @property
     def is_known(self) -> bool:
         """Whether a quorum has reported its time."""
-        return self._middle is not None
+        return self._median_readings is not None
 
     @property
     def host_ahead_ms(self) -> int:
         """The host clock's offset from the monotonic clock. It changes if the host clock jumps."""
         return self._host_ms() - self._monotonic_ms()
 
-    def hear(self, validator: bytes, time_ms: int, asked_s: float) -> None:
+    def record(self, validator: bytes, time_ms: int, requested_s: float) -> None:
         """Record a validator's clock, assuming that it was read halfway through the round trip."""
-        read_ms = int((asked_s + self._monotonic_s()) * 500)
-        self._clocks[validator] = _Reading(time_ms - read_ms, self._test_ahead_ms())
+        read_ms = int((requested_s + self._monotonic_s()) * 500)
+        self._readings[validator] = _Reading(time_ms - read_ms, self._test_ahead_ms())
 
-    def learn(self, validators: ValidatorSet, known: Collection[bytes], *, counts_itself: bool) -> None:
-        """Recompute the quorum's time and the local skew, and discard readings from validators not in `known`."""
-        self._clocks = {key: one for key, one in self._clocks.items() if key in known}
-        others = [one for key, one in self._clocks.items() if key in validators]
-        own, test_ms = _Reading(self.host_ahead_ms, self._test_ahead_ms()), self._test_ahead_ms()
-        counted = [*others, own] if counts_itself else others
-        if len(counted) >= validators.quorum:
-            found = middle(one.ahead_ms + test_ms - one.test_ms for one in counted)
-            self._middle = _Reading(found[0], test_ms), _Reading(found[1], test_ms)
-        now_ms, before = self._host_ms(), self.apart
-        self.apart = apart([now_ms - time_ms for time_ms in self._read(others)], len(validators))
-        if self.apart is not None and (before is None or before.clocks != self.apart.clocks):
-            _log.warning("clock.apart", note=str(self.apart), ahead_ms=self.apart.ahead_ms)
-        elif self.apart is None and before is not None:
+    def recompute(
+        self, validators: ValidatorSet, known_keys: Collection[bytes], *, counts_itself: bool
+    ) -> None:
+        """Recompute the quorum's time and the local skew, and discard readings from validators not in `known_keys`."""
+        self._readings = {key: reading for key, reading in self._readings.items() if key in known_keys}
+        peer_readings = [reading for key, reading in self._readings.items() if key in validators]
+        local_reading, test_ms = _Reading(self.host_ahead_ms, self._test_ahead_ms()), self._test_ahead_ms()
+        quorum_readings = [*peer_readings, local_reading] if counts_itself else peer_readings
+        if len(quorum_readings) >= validators.quorum:
+            median_offsets_ms = median_range(
+                reading.ahead_ms + test_ms - reading.test_ms for reading in quorum_readings
+            )
+            self._median_readings = (
+                _Reading(median_offsets_ms[0], test_ms),
+                _Reading(median_offsets_ms[1], test_ms),
+            )
+        now_ms, previous_skew = self._host_ms(), self.skew
+        self.skew = clock_skew(
+            [now_ms - time_ms for time_ms in self._extrapolate(peer_readings)], len(validators)
+        )
+        if self.skew is not None and (previous_skew is None or previous_skew.clocks != self.skew.clocks):
+            _log.warning("clock.apart", note=str(self.skew), ahead_ms=self.skew.ahead_ms)
+        elif self.skew is None and previous_skew is not None:
             _log.info("clock.agrees")
 
-    def _read(self, clocks: Collection[_Reading]) -> list[int]:
+    def _extrapolate(self, readings: Collection[_Reading]) -> list[int]:
         """Extrapolate clock readings to the present."""
         now_ms = self._monotonic_ms() + self._test_ahead_ms()
-        return [clock.ahead_ms + now_ms - clock.test_ms for clock in clocks]
+        return [reading.ahead_ms + now_ms - reading.test_ms for reading in readings]
 
     def _monotonic_ms(self) -> int:
         return int(self._monotonic_s() * 1000)

@@ -11,17 +11,20 @@ from typing import Final
 import structlog
 
 from consilium.ledger.validators import ValidatorSet
-from consilium.node.consensus.membership import needed
+from consilium.node.consensus.membership import validators_needed
 from consilium.runtime.clock import monotonic_s
 
-PATIENCE_S: Final = 3.0
+WARNING_DELAY_S: Final = 3.0
 """The delay before the first warning. Nodes that start together connect within it."""
 
 _log = structlog.get_logger("consilium.node")
 
 
 class QuorumWatch:
-    """`reachable` counts the validators that this node reaches, itself among them; `absent` names the others."""
+    """Logs when the node loses or regains a quorum.
+
+    `reachable` counts the validators that this node reaches, including itself. `absent` names the others.
+    """
 
     def __init__(
         self,
@@ -37,21 +40,25 @@ class QuorumWatch:
         self._validators = validators
         self._clock = clock
         self._validates = validates
-        self._since_s: float | None = None
-        self._said: int | None = None
+        self._waiting_since_s: float | None = None
+        self._logged_count: int | None = None
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Check the quorum and log any change. Call this about once a second."""
-        reachable, validators = self._reachable(), self._validators()
-        least = needed(validators, validates=self._validates)
-        about = {"reachable": reachable, "validators": len(validators.validators), "needed": least}
-        if reachable >= least:
-            if self._said is not None:
-                _log.info("node.deciding", **about)
-            self._since_s = self._said = None
+        reachable_count, validators = self._reachable(), self._validators()
+        needed_count = validators_needed(validators, validates=self._validates)
+        log_fields = {
+            "reachable": reachable_count,
+            "validators": len(validators.validators),
+            "needed": needed_count,
+        }
+        if reachable_count >= needed_count:
+            if self._logged_count is not None:
+                _log.info("node.deciding", **log_fields)
+            self._waiting_since_s = self._logged_count = None
             return
-        if self._since_s is None:
-            self._since_s = self._clock()
-        if reachable != self._said and self._clock() - self._since_s >= PATIENCE_S:
-            self._said = reachable
-            _log.warning("node.waiting", whom=self._absent(), **about)
+        if self._waiting_since_s is None:
+            self._waiting_since_s = self._clock()
+        if reachable_count != self._logged_count and self._clock() - self._waiting_since_s >= WARNING_DELAY_S:
+            self._logged_count = reachable_count
+            _log.warning("node.waiting", whom=self._absent(), **log_fields)

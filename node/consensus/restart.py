@@ -22,20 +22,20 @@ from consilium.consensus.promise import Promise, no_promise
 from consilium.consensus.replica import Replica
 from consilium.consensus.restart import (
     REQUEST_BYTES_MAX,
-    SHOWN_HEIGHTS,
+    SEARCHED_HEIGHTS,
     STATUS_BYTES_MAX,
-    Answer,
-    Memory,
     Said,
     Status,
     StatusRequest,
     Verdict,
+    VerifiedStatus,
+    VoteLogState,
+    commit_votes_in,
+    compact_vote,
     covers,
     judge,
-    latest,
-    said_in,
-    said_in_prepared,
-    said_in_seals,
+    latest_votes,
+    prepare_votes_in,
     verify_status,
 )
 from consilium.contracts.network import ballot
@@ -43,7 +43,7 @@ from consilium.contracts.registry import operation
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.validators import ValidatorSet
-from consilium.node.consensus.decided_blocks import nothing_held
+from consilium.node.consensus.decided_blocks import no_known_batch
 from consilium.node.consensus.executor import Executor
 from consilium.node.consensus.inbox import Inbox
 from consilium.node.consensus.ports import (
@@ -58,7 +58,7 @@ from consilium.storage.chain import ChainStore
 
 KINDS: Final = (Kind.STATUS_REQUEST, Kind.STATUS)
 
-ASK_EVERY_S: Final = 0.25
+REQUEST_INTERVAL_S: Final = 0.25
 GRACE_S: Final = 0.5
 """Extra time for connected validators to respond after a quorum has, in case only one of them saw a vote.
 
@@ -66,8 +66,8 @@ Safety depends only on the quorum.
 """
 RETURN_PAUSE_S: Final = 1.0
 NONCE_BYTES: Final = 16
-ANSWER_EVERY_S: Final = 0.05
-"""A peer is answered at most so often."""
+RESPONSE_INTERVAL_S: Final = 0.05
+"""The minimum time between two responses to the same peer."""
 
 _log = structlog.get_logger("consilium.restart")
 
@@ -84,30 +84,30 @@ class Restart:
         *,
         key: bytes,
         validates: bool,
-        promise: Promise | None,
+        vote_log: Promise | None,
         executor: Executor,
         replica: Replica,
-        outlet: MeshSender,
+        sender: MeshSender,
         inbox: Inbox,
         synchroniser: BlockSynchroniser,
-        keeper: VoteLogPersister,
+        persister: VoteLogPersister,
         submitter: InstitutionSubmitter | None,
     ) -> None:
         self._key = key
         self._validates = validates
-        self._promise = promise
+        self._vote_log = vote_log
         self._executor = executor
         self._replica = replica
-        self._outlet = outlet
+        self._sender = sender
         self._inbox = inbox
         self._synchroniser = synchroniser
-        self._keeper = keeper
+        self._persister = persister
         self._submitter = submitter
         self._nonce = secrets.token_bytes(NONCE_BYTES)
-        self._answers: dict[bytes, Answer] = {}
-        self._heard = asyncio.Event()
-        self._patient_until_s: float | None = None
-        self._founding: Verdict | None = None
+        self._answers: dict[bytes, VerifiedStatus] = {}
+        self._response_received = asyncio.Event()
+        self._grace_deadline_s: float | None = None
+        self._founding_verdict: Verdict | None = None
         self._answered_at: dict[bytes, float] = {}
         self.verdict: Verdict | None = None
         """The result of the check, or None while it is running."""
@@ -131,10 +131,10 @@ class Restart:
         if not self._validates or self._key not in context.validators:
             return ""
         if self.verdict is None:
-            needed = context.validators.quorum
-            counted = sum(answer.remembers for answer in self._answers.values())
+            quorum = context.validators.quorum
+            intact_count = sum(answer.has_vote_log for answer in self._answers.values())
             return (
-                f"just started: {counted} of {needed} validators with an intact vote log, including this "
+                f"just started: {intact_count} of {quorum} validators with an intact vote log, including this "
                 "one, have answered"
             )
         if context.height < self.verdict.floor:
@@ -146,111 +146,113 @@ class Restart:
     @property
     def remembers(self) -> bool:
         """Whether this validator has a vote log and its chain has reached that log's height."""
-        return self._remembers(self._executor.store.tip.height)
+        return self._has_reliable_log(self._executor.store.tip.height)
 
     @property
     def trusts_vote_log(self) -> bool:
-        """Whether this validator `remembers`, and no peer has reported a vote that its log lacks."""
-        said = [one for answer in self._answers.values() for one in answer.said]
+        """Whether `remembers` is true, and no peer has reported a vote that is missing from this validator's vote log."""
+        reported_votes = [vote for answer in self._answers.values() for vote in answer.votes]
         return self.remembers and (
-            self.verdict is not None or all(covers(self._promise, one) for one in said)
+            self.verdict is not None or all(covers(self._vote_log, vote) for vote in reported_votes)
         )
 
     async def run(self) -> None:
         """Run the restart check and get the validator voting again, then idle until cancelled."""
         if self._validates:
-            await self._compare()
+            await self._run_check()
         await asyncio.Event().wait()
 
-    async def _compare(self) -> None:
-        while (verdict := await self._judge()) is None or self._may_hear_more():
-            self._heard.clear()
-            self._ask()
+    async def _run_check(self) -> None:
+        while (verdict := await self._compute_verdict()) is None or self._should_wait_longer():
+            self._response_received.clear()
+            self._request_statuses()
             try:
-                async with asyncio.timeout(ASK_EVERY_S):
-                    await self._heard.wait()
+                async with asyncio.timeout(REQUEST_INTERVAL_S):
+                    await self._response_received.wait()
             except TimeoutError:
                 pass
         self.verdict = verdict
         _log.info("restart.memory", memory=verdict.memory.value, floor=verdict.floor, top=verdict.top)
-        if self._promise is None:
+        if self._vote_log is None:
             # Write an empty vote log entry now. Otherwise a validator that never got to vote would look as if it
             # had lost its disk at the next start, and would abstain.
-            empty = no_promise(verdict.floor, self._executor.context.generation)
-            await asyncio.to_thread(self._keeper.keep, empty, nothing_held)
+            empty_vote_log = no_promise(verdict.floor, self._executor.context.generation)
+            await asyncio.to_thread(self._persister.keep, empty_vote_log, no_known_batch)
         self._inbox.vote_from(verdict.floor)
-        if self._submitter is not None and verdict.memory in (Memory.STALE, Memory.LOST):
-            await self._end_silence(verdict, self._submitter)
+        if self._submitter is not None and verdict.memory in (VoteLogState.STALE, VoteLogState.LOST):
+            await self._report_lost_vote_log(verdict, self._submitter)
 
-    # Asking
+    # Sending status requests
 
-    def _ask(self) -> None:
+    def _request_statuses(self) -> None:
         body = codec.encode(StatusRequest(self._nonce))
-        for peer in self._unheard(forgetful=True):
-            self._outlet.send(peer, Kind.STATUS_REQUEST, body, Lane.VOTES)
+        for peer in self._pending_peers(include_uncounted=True):
+            self._sender.send(peer, Kind.STATUS_REQUEST, body, Lane.VOTES)
 
-    def _unheard(self, *, forgetful: bool = False) -> list[bytes]:
+    def _pending_peers(self, *, include_uncounted: bool = False) -> list[bytes]:
         """Return the connected validators that have not responded.
 
-        With `forgetful`, include those whose response did not count, because they may have recovered.
+        With `include_uncounted`, include those whose response did not count, because they may have recovered.
         """
-        asked = dict.fromkeys(
+        validator_keys = dict.fromkeys(
             key for validators in self._executor.coming_validators() for key in validators.keys
         )
-        connected = self._outlet.connected()
-        unheard = []
-        for peer in asked:
+        connected = self._sender.connected()
+        pending_peers = []
+        for peer in validator_keys:
             answer = self._answers.get(peer)
-            if peer in connected and (answer is None or (forgetful and not answer.remembers)):
-                unheard.append(peer)
-        return unheard
+            if peer in connected and (answer is None or (include_uncounted and not answer.has_vote_log)):
+                pending_peers.append(peer)
+        return pending_peers
 
-    def _may_hear_more(self) -> bool:
+    def _should_wait_longer(self) -> bool:
         """Return whether to wait briefly for more responses after reaching a quorum."""
         now_s = asyncio.get_running_loop().time()
-        if self._patient_until_s is None:
-            self._patient_until_s = now_s + GRACE_S
-        return now_s < self._patient_until_s and bool(self._unheard())
+        if self._grace_deadline_s is None:
+            self._grace_deadline_s = now_s + GRACE_S
+        return now_s < self._grace_deadline_s and bool(self._pending_peers())
 
     async def handle(self, peer: bytes, kind: int, body: bytes) -> None:
-        """A message of one of KINDS. Raises PeerFault or Refused where the peer is at fault."""
+        """Handle a message of one of KINDS. Raises PeerFault or Refused if the peer is at fault."""
         if kind == Kind.STATUS:
-            await self._take(peer, body)
+            await self._handle_status(peer, body)
         else:
-            await self._answer(peer, body)
+            await self._handle_request(peer, body)
 
-    async def _take(self, peer: bytes, body: bytes) -> None:
+    async def _handle_status(self, peer: bytes, body: bytes) -> None:
         status = codec.decode(body, Status, STATUS_BYTES_MAX)
         if status.nonce != self._nonce or self.verdict is not None:
             return
         context = self._executor.context
         if not context.admits(status.header.height, certified_in(status.certificate)):
             return  # A recovery discarded the peer's tip.
-        answer = await asyncio.to_thread(verify_status, status, self._key, context.chain_id, self._believed())
+        answer = await asyncio.to_thread(
+            verify_status, status, self._key, context.chain_id, self._trusted_validator_sets()
+        )
         self._synchroniser.hint(peer, status.header.height)
         if answer is not None:
-            answer = Answer(answer.tip, self._current_votes(answer.said), answer.remembers)
-            self._answers[peer] = answer.after(self._answers.get(peer))
-            self._heard.set()
+            answer = VerifiedStatus(answer.tip, self._current_votes(answer.votes), answer.has_vote_log)
+            self._answers[peer] = answer.merged_with(self._answers.get(peer))
+            self._response_received.set()
 
-    async def _judge(self) -> Verdict | None:
-        status = await asyncio.to_thread(self._status, self._nonce, self._key, [])
+    async def _compute_verdict(self) -> Verdict | None:
+        status = await asyncio.to_thread(self._build_status, self._nonce, self._key, [])
         # The requester always counts itself, because the safety argument treats it as one of the faulty nodes.
-        self._answers[self._key] = Answer(status.header.height, self._current_votes(status.said))
-        verdict = judge(self._promise, self._answers, self._executor.coming_validators())
-        if any(answer.said for answer in self._answers.values()):
+        self._answers[self._key] = VerifiedStatus(status.header.height, self._current_votes(status.said))
+        verdict = judge(self._vote_log, self._answers, self._executor.coming_validators())
+        if any(answer.votes for answer in self._answers.values()):
             return verdict
         # A quorum that knew no block and no vote from this validator is conclusive. Blocks decided during the grace
         # period say nothing about its vote log.
-        if verdict is not None and verdict.memory is Memory.FOUNDING:
-            self._founding = verdict
-        return self._founding or verdict
+        if verdict is not None and verdict.memory is VoteLogState.FOUNDING:
+            self._founding_verdict = verdict
+        return self._founding_verdict or verdict
 
-    def _current_votes(self, said: Iterable[Said]) -> tuple[Said, ...]:
+    def _current_votes(self, votes: Iterable[Said]) -> tuple[Said, ...]:
         """Drop the votes of generations that a recovery has ended."""
-        return tuple(one for one in said if generation_of(one.view) >= self._executor.context.generation)
+        return tuple(vote for vote in votes if generation_of(vote.view) >= self._executor.context.generation)
 
-    def _believed(self) -> tuple[ValidatorSet, ...]:
+    def _trusted_validator_sets(self) -> tuple[ValidatorSet, ...]:
         """Return the validator sets that can certify a peer's tip: the upcoming sets and the one that signed the local
         tip. If the set changes at the next height, no tip is signed by the new set, and the chain may be unable to
         continue without this node.
@@ -261,55 +263,62 @@ class Restart:
             store.validators(store.header(store.tip.height).validators_hash),
         )
 
-    async def _end_silence(self, verdict: Verdict, submitter: InstitutionSubmitter) -> None:
-        returned = operation("governance.returned", ballot.Returned(self._key))
+    async def _report_lost_vote_log(self, verdict: Verdict, submitter: InstitutionSubmitter) -> None:
+        returned_operation = operation("governance.returned", ballot.Returned(self._key))
         while (context := self._executor.context).height < verdict.floor:
             if context.height > verdict.top and self._key in context.validators:
-                code = await submitter.submit(returned)
+                code = await submitter.submit(returned_operation)
                 _log.info("restart.returned", code=code, floor=verdict.floor)
             await asyncio.sleep(RETURN_PAUSE_S)
 
-    # Answering
+    # Answering status requests
 
-    async def _answer(self, peer: bytes, body: bytes) -> None:
-        """Show a peer this node's tip and what it knows of the peer's votes. Raises Refused for bad bytes."""
+    async def _handle_request(self, peer: bytes, body: bytes) -> None:
+        """Send a peer this node's tip and the peer's votes that this node has seen.
+
+        Raises Refused if the request is malformed.
+        """
         request = codec.decode(body, StatusRequest, REQUEST_BYTES_MAX)
         now_s = asyncio.get_running_loop().time()
-        if now_s < self._answered_at.get(peer, -ANSWER_EVERY_S) + ANSWER_EVERY_S:
+        if now_s < self._answered_at.get(peer, -RESPONSE_INTERVAL_S) + RESPONSE_INTERVAL_S:
             return
         self._answered_at[peer] = now_s
-        heard = [said_in(message) for message in self._replica.heard_from(peer)]
-        status = await asyncio.to_thread(self._status, request.nonce, peer, heard)
-        self._outlet.send(peer, Kind.STATUS, codec.encode(status), Lane.VOTES)
+        received_votes = [compact_vote(message) for message in self._replica.votes_from(peer)]
+        status = await asyncio.to_thread(self._build_status, request.nonce, peer, received_votes)
+        self._sender.send(peer, Kind.STATUS, codec.encode(status), Lane.VOTES)
 
-    def _status(self, nonce: bytes, of: bytes, heard: list[Said]) -> Status:
-        """Build a status with the tip and the votes of `of` from received messages, the vote log and recent
+    def _build_status(self, nonce: bytes, validator_key: bytes, received_votes: list[Said]) -> Status:
+        """Build a status with the tip and the votes of `validator_key` from received messages, the vote log and recent
         certificates.
         """
         store = self._executor.store
         height = store.tip.height
-        said = list(heard)
-        if self._promise is not None and self._promise.votes.prepared is not None:
-            place = self._place(store, of, self._promise.height)
-            said += said_in_prepared(self._promise.votes.prepared, self._promise.height, place)
-        for shown in range(max(1, height - SHOWN_HEIGHTS + 1), height + 1):
+        votes = list(received_votes)
+        if self._vote_log is not None and self._vote_log.votes.prepared is not None:
+            validator_index = self._validator_index(store, validator_key, self._vote_log.height)
+            votes += prepare_votes_in(self._vote_log.votes.prepared, self._vote_log.height, validator_index)
+        for certified_height in range(max(1, height - SEARCHED_HEIGHTS + 1), height + 1):
             try:
-                certificate = store.certificate(shown)
+                certificate = store.certificate(certified_height)
             except Refused:  # pruned meanwhile
                 continue
             if certificate is not None:
-                said += said_in_seals(certificate, self._place(store, of, shown))
-        remembers = self._remembers(height)
-        return Status(nonce, store.header(height), store.certificate(height), remembers, latest(said))
+                votes += commit_votes_in(
+                    certificate, self._validator_index(store, validator_key, certified_height)
+                )
+        has_vote_log = self._has_reliable_log(height)
+        return Status(
+            nonce, store.header(height), store.certificate(height), has_vote_log, latest_votes(votes)
+        )
 
-    def _remembers(self, tip: int) -> bool:
+    def _has_reliable_log(self, tip_height: int) -> bool:
         """Return whether this node's vote log is reliable and its chain has reached that log's height."""
-        if self.verdict is not None and self.verdict.memory is not Memory.INTACT:
-            return tip + 1 >= self.verdict.floor
-        return self._promise is not None and tip + 1 >= self._promise.height
+        if self.verdict is not None and self.verdict.memory is not VoteLogState.INTACT:
+            return tip_height + 1 >= self.verdict.floor
+        return self._vote_log is not None and tip_height + 1 >= self._vote_log.height
 
-    def _place(self, store: ChainStore, key: bytes, height: int) -> int | None:
-        """The index of a validator at a height whose set this chain names."""
+    def _validator_index(self, store: ChainStore, key: bytes, height: int) -> int | None:
+        """Return a validator's index at a height, or None if it is not in that height's set or the set is unknown."""
         if height <= store.tip.height:
             return store.validators(store.header(height).validators_hash).index(key)
         validators = self._executor.validators_at(height)

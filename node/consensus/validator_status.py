@@ -29,30 +29,33 @@ _log = structlog.get_logger("consilium.node")
 class ValidatorStatusTracker:
     """Tracks this node's validator status.
 
-    `told` explains why it does not vote, and is empty for a voter or an observer.
+    `reason` explains why it does not vote, and is empty for a voter or an observer.
     """
 
     def __init__(self, key: bytes, executor: Executor, *, validates: bool) -> None:
         self._key = key
         self._executor = executor
         self._validates = validates
-        self.told = ""
+        self.reason = ""
         self.is_removed = False
 
-    def look(self) -> None:
+    def refresh(self) -> None:
         """Reload the status from state. Call this at startup and after membership changes."""
         state = self._executor.store.state
-        before, self.told, self.is_removed = self.told, "", False
+        previous_reason, self.reason, self.is_removed = self.reason, "", False
         # A key rotation is not a removal, because the validator continues with its newest key.
         if not self._validates or newest_key(state, self._key) in governance.next_validators(
             state, self._executor.context.validators
         ):
             return
         tip_ms = self._executor.store.tip.time_ms
-        if any(one.key == self._key and tip_ms < one.expires_ms for one in ballot.candidates(state)):
+        if any(
+            candidate.key == self._key and tip_ms < candidate.expires_ms
+            for candidate in ballot.candidates(state)
+        ):
             return
-        retired = ballot.RETIRED.get(state, self._key)
-        self.is_removed = retired is not None
-        self.told = UNKNOWN if retired is None else REMOVED.format(height=retired.height)
-        if self.is_removed and self.told != before:
-            _log.error("node.removed", reason=self.told)
+        retirement = ballot.RETIRED.get(state, self._key)
+        self.is_removed = retirement is not None
+        self.reason = UNKNOWN if retirement is None else REMOVED.format(height=retirement.height)
+        if self.is_removed and self.reason != previous_reason:
+            _log.error("node.removed", reason=self.reason)

@@ -52,9 +52,9 @@ from consilium.ledger.block import Header
 from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
-from consilium.node.custody.release_page import Page, from_place, place_of
+from consilium.node.custody.release_page import Page, decode_position, encode_position
 from consilium.storage.releases import ReleaseJournal
-from consilium.storage.shares import WALLET, Staged
+from consilium.storage.shares import WALLET, StagedShare
 from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
 
 SHARES_CACHED_MAX: Final = 4_096
@@ -66,15 +66,15 @@ class Ledger(Protocol):
     """The chain data that the custodian reads. Methods block, so call them in a thread."""
 
     def tip(self) -> Header:
-        """The newest committed header."""
+        """Return the newest committed header."""
         ...
 
     def tip_state(self) -> StateReader:
-        """State after the newest block."""
+        """Return the state after the newest block."""
         ...
 
     def certified_state(self) -> StateReader:
-        """State whose root the newest header certifies."""
+        """Return the state whose root the newest header certifies."""
         ...
 
     def certified(self, key: bytes) -> bytes | None:
@@ -82,7 +82,7 @@ class Ledger(Protocol):
         ...
 
     def records_in(self, patient: bytes, compartment: bytes) -> Iterable[bytes]:
-        """Ids of the records anchored in a compartment, oldest first."""
+        """Return the ids of the records anchored in a compartment, oldest first."""
         ...
 
 
@@ -103,11 +103,11 @@ class Received(Protocol):
 
     def handed_key(self, digest: bytes) -> bytes | None: ...
 
-    def staged(self, place: tuple[bytes, int] | None = None) -> list[Staged]: ...
+    def staged(self, epoch_id: tuple[bytes, int] | None = None) -> list[StagedShare]: ...
 
-    def stage(self, shares: Sequence[Staged]) -> None: ...
+    def stage(self, shares: Sequence[StagedShare]) -> None: ...
 
-    def settle(self, adopted: Sequence[Staged], dropped: Sequence[Staged]) -> None: ...
+    def settle(self, adopted: Sequence[StagedShare], dropped: Sequence[StagedShare]) -> None: ...
 
 
 class Envelopes(Protocol):
@@ -137,34 +137,40 @@ class ShareCache:
     """A thread-safe in-memory cache of decrypted key shares. The eraser also removes entries from it."""
 
     def __init__(self) -> None:
-        self._opened: dict[tuple[bytes, int], ShareParcel] = {}
+        self._shares: dict[tuple[bytes, int], ShareParcel] = {}
         self._deposits: dict[tuple[bytes, int], tuple[bytes, bytes]] = {}
         """The encrypted form of the shares that were deposited, and the public key that each was encrypted to."""
         self._lock = threading.Lock()
 
-    def deposited(self, place: tuple[bytes, int], sealed: bytes, public: bytes) -> ShareParcel | None:
+    def deposited(
+        self, epoch_id: tuple[bytes, int], ciphertext: bytes, public_key: bytes
+    ) -> ShareParcel | None:
         """Return the cached share if it was deposited as exactly these bytes, encrypted to this key."""
         with self._lock:
-            return self._opened.get(place) if self._deposits.get(place) == (sealed, public) else None
+            return (
+                self._shares.get(epoch_id)
+                if self._deposits.get(epoch_id) == (ciphertext, public_key)
+                else None
+            )
 
     def get(self, compartment: bytes, epoch: int) -> ShareParcel | None:
         """Return a cached share, or None."""
-        return self._opened.get((compartment, epoch))
+        return self._shares.get((compartment, epoch))
 
     def remember(
         self, compartment: bytes, epoch: int, parcel: ShareParcel, deposit: tuple[bytes, bytes] = (b"", b"")
     ) -> None:
         """Cache a share, evicting the oldest if the cache is full. `deposit` is what `deposited` compares."""
         with self._lock:
-            if len(self._opened) >= SHARES_CACHED_MAX:
-                oldest = next(iter(self._opened))
-                del self._opened[oldest], self._deposits[oldest]
-            self._opened[compartment, epoch], self._deposits[compartment, epoch] = parcel, deposit
+            if len(self._shares) >= SHARES_CACHED_MAX:
+                oldest_epoch_id = next(iter(self._shares))
+                del self._shares[oldest_epoch_id], self._deposits[oldest_epoch_id]
+            self._shares[compartment, epoch], self._deposits[compartment, epoch] = parcel, deposit
 
     def forget(self, compartment: bytes, epoch: int) -> None:
         """Remove an erased share from the cache."""
         with self._lock:
-            self._opened.pop((compartment, epoch), None)
+            self._shares.pop((compartment, epoch), None)
             self._deposits.pop((compartment, epoch), None)
 
 
@@ -185,9 +191,9 @@ class Custodian:
         journal: ReleaseJournal,
         staleness_max_ms: int,
         clock_ms: Callable[[], int],
-        opened: ShareCache | None = None,
+        share_cache: ShareCache | None = None,
         require_current: Callable[[int], None] | None = None,
-        received: Received | None = None,
+        received_store: Received | None = None,
         suspect_share: Callable[[bytes, int], None] = lambda compartment, epoch: None,
     ) -> None:
         """`require_current` rejects a tip that a quorum has not recently confirmed.
@@ -199,15 +205,15 @@ class Custodian:
         self._chain_id = chain_id
         self._ledger = ledger
         self._shares = shares
-        self._received = received
+        self._received_store = received_store
         self._suspect_share = suspect_share
         self._envelopes = envelopes
         # Check once, because a runtime protocol check takes longer than reading an envelope.
-        self._pieces = envelopes if isinstance(envelopes, EnvelopesInPieces) else None
+        self._chunked_vault = envelopes if isinstance(envelopes, EnvelopesInPieces) else None
         self._journal = journal
         self._staleness_max_ms = staleness_max_ms
         self._clock_ms = clock_ms
-        self._opened = ShareCache() if opened is None else opened
+        self._share_cache = ShareCache() if share_cache is None else share_cache
         self._require_current = require_current or self._require_recent
 
     def deposit(self, *parcels: bytes) -> None:
@@ -217,52 +223,74 @@ class Custodian:
         `WalletShare` is staged for the next re-sharing. Raises Refused `custodian.not_ours`, and the errors of
         `sharing.verify_key_share`.
         """
-        new = [(parcel, *found) for parcel in parcels if (found := self._new_share(parcel)) is not None]
-        if new:
-            self._shares.put_shares({(one.key.compartment, one.key.epoch): parcel for parcel, one, _ in new})
-        for parcel, one, public in new:
-            self._opened.remember(one.key.compartment, one.key.epoch, one, (parcel, public))
+        new_shares = [
+            (parcel, *verified_share)
+            for parcel in parcels
+            if (verified_share := self._verify_deposit(parcel)) is not None
+        ]
+        if new_shares:
+            self._shares.put_shares(
+                {(share.key.compartment, share.key.epoch): parcel for parcel, share, _ in new_shares}
+            )
+        for parcel, share, public_key in new_shares:
+            self._share_cache.remember(share.key.compartment, share.key.epoch, share, (parcel, public_key))
 
-    def _new_share(self, parcel: bytes) -> tuple[ShareParcel, bytes] | None:
+    def _verify_deposit(self, parcel: bytes) -> tuple[ShareParcel, bytes] | None:
         """Verify a deposit. If its share must be stored, return it and the public key that it was encrypted to."""
         if len(parcel) > PARCEL_BYTES_MAX + boxes.BOX_OVERHEAD_BYTES:
-            raise Refused("codec.oversized", f"an encrypted key share has at most {PARCEL_BYTES_MAX} bytes")
-        raw, pair = boxes.open_sealed_with_pair(self._wallet.encryption, parcel)
-        deposited = wallet_shares.decode_deposit(raw)
-        if isinstance(deposited, wallet_shares.WalletShare):
-            self._stage(deposited)
+            raise Refused(
+                "codec.oversized", f"an encrypted key share may have at most {PARCEL_BYTES_MAX} bytes"
+            )
+        plaintext, key_pair = boxes.open_sealed_with_pair(self._wallet.encryption, parcel)
+        deposited_share = wallet_shares.decode_deposit(plaintext)
+        if isinstance(deposited_share, wallet_shares.WalletShare):
+            self._stage(deposited_share)
             return None
-        claimed = deposited.key
-        place = (claimed.compartment, claimed.epoch)
-        epoch = self._epoch(*place)
-        if self._is_replaced(claimed, epoch):
+        claimed_key = deposited_share.key
+        epoch_id = (claimed_key.compartment, claimed_key.epoch)
+        epoch = self._epoch(*epoch_id)
+        if self._is_replaced(claimed_key, epoch):
             return None
-        opened = sharing.verify_key_share(deposited, *self._assigned_in(epoch, *place), test_points=False)
-        if self._opened.get(*place) == opened and self._contains(self._shares.share(*place), opened):
+        verified_share = sharing.verify_key_share(
+            deposited_share, *self._assignment_in(epoch, *epoch_id), test_points=False
+        )
+        if self._share_cache.get(*epoch_id) == verified_share and self._matches_share(
+            self._shares.share(*epoch_id), verified_share
+        ):
             return None  # Deposits are unauthenticated, so a duplicate must not cost a write.
-        return opened, pair.public
+        return verified_share, key_pair.public
 
     def _stage(self, share: wallet_shares.WalletShare) -> None:
-        """Keep a wallet's share next to the stored one, replacing any that a wallet delivered earlier."""
-        place = share.parcel.key.compartment, share.parcel.key.epoch
-        wallet_shares.verify_wallet_share(share, self._assigned(*place)[0])
-        self._shares.share(*place)  # This checks that the epoch is not erased.
-        if self._received is None:
+        """Stage a key share from a patient's wallet beside the stored share, replacing any earlier share from a wallet."""
+        epoch_id = share.parcel.key.compartment, share.parcel.key.epoch
+        wallet_shares.verify_wallet_share(share, self._assignment(*epoch_id)[0])
+        self._shares.share(*epoch_id)  # This checks that the epoch is not erased.
+        if self._received_store is None:
             return
-        earlier = [one for one in self._received.staged(place) if one.sender == WALLET]
+        earlier_shares = [
+            staged_share
+            for staged_share in self._received_store.staged(epoch_id)
+            if staged_share.sender == WALLET
+        ]
         expires_ms = self._ledger.tip().time_ms + WALLET_SHARE_MS
-        recent = [one for one in earlier if one.expires_ms > expires_ms - WALLET_SHARE_MS // 2]
-        if any(self._contains(one.parcel, share.parcel) for one in recent):
+        recent_shares = [
+            staged_share
+            for staged_share in earlier_shares
+            if staged_share.expires_ms > expires_ms - WALLET_SHARE_MS // 2
+        ]
+        if any(
+            self._matches_share(staged_share.encrypted_share, share.parcel) for staged_share in recent_shares
+        ):
             return
-        sealed = boxes.seal_to(self._wallet.encryption.public, codec.encode(share.parcel))
-        self._received.settle([], earlier)
-        self._received.stage([Staged(*place, WALLET, expires_ms, sealed)])
-        self._suspect_share(*place)
+        ciphertext = boxes.seal_to(self._wallet.encryption.public, codec.encode(share.parcel))
+        self._received_store.settle([], earlier_shares)
+        self._received_store.stage([StagedShare(*epoch_id, WALLET, expires_ms, ciphertext)])
+        self._suspect_share(*epoch_id)
 
-    def _contains(self, sealed: bytes | None, parcel: ShareParcel) -> bool:
+    def _matches_share(self, ciphertext: bytes | None, parcel: ShareParcel) -> bool:
         """Return whether a stored share is undamaged and equal to `parcel`."""
         try:
-            return boxes.open_sealed(self._wallet.encryption, sealed or b"") == codec.encode(parcel)
+            return boxes.open_sealed(self._wallet.encryption, ciphertext or b"") == codec.encode(parcel)
         except Refused:
             return False
 
@@ -271,10 +299,12 @@ class Custodian:
 
         Raises Refused `consent.unknown`, and the errors of `open_conditions`.
         """
-        granted = CONSENTS.get(self._ledger.tip_state(), consent)
-        if granted is None or granted.obligations is None:
+        stored_consent = CONSENTS.get(self._ledger.tip_state(), consent)
+        if stored_consent is None or stored_consent.obligations is None:
             raise Refused("consent.unknown", f"no consent {consent.hex()} with conditions is committed here")
-        open_conditions(sealed, granted.obligations, self._chain_id, [consent], self._wallet.encryption)
+        open_conditions(
+            sealed, stored_consent.obligations, self._chain_id, [consent], self._wallet.encryption
+        )
 
     def release(
         self,
@@ -295,11 +325,11 @@ class Custodian:
         `custodian.not_ours`, `custodian.no_share`, `custodian.no_conditions`, `vault.*`, or a code of
         `access.still_stands`.
         """
-        decision, state, now_ms = self._obeyed(transaction, operation, signature)
+        decision, state, now_ms = self._validate_request(transaction, operation, signature)
         page = Page(envelope_bytes_max=envelope_bytes_max, proofs=proofs)
         self._fill_page(page, decision, state, now_ms, start)
         page.refuse_empty(start)
-        return self._given(page, transaction, operation, decision, now_ms)
+        return self._journal_and_encrypt(page, transaction, operation, decision, now_ms)
 
     def release_file(
         self, transaction: bytes, operation: int, signature: bytes, identifier: bytes
@@ -309,39 +339,41 @@ class Custodian:
         Only the envelope's head is checked here, because the partial decryption depends on it. The reader verifies
         the chunks against the anchor.
         """
-        decision, state, now_ms = self._obeyed(transaction, operation, signature)
-        record, erased = records.known_record(state, identifier)
+        decision, state, now_ms = self._validate_request(transaction, operation, signature)
+        record, is_erased = records.known_record(state, identifier)
         problem = Refused(
             "access.not_allowed", f"the access decision does not cover record {identifier.hex()}"
         )
         for index, verdict in enumerate(decision.verdicts):
             if record is None or not access.opens(verdict, record, identifier):
                 continue
-            ended = access.still_stands(state, decision, verdict, now_ms)
-            if ended is not None:
-                problem = Refused(ended)
+            denial_code = access.still_stands(state, decision, verdict, now_ms)
+            if denial_code is not None:
+                problem = Refused(denial_code)
                 continue
-            if erased:
+            if is_erased:
                 raise Refused("erasure.erased", f"record {identifier.hex()}")
             page = Page()
-            if not self._keeps(record, page.kept):
+            if not self._is_custodian_of(record, page.custody_by_epoch):
                 raise Refused("custodian.not_ours", f"record {identifier.hex()}")
-            head, size = self._head(record)
+            head, size = self._read_head(record)
             context = Context(self._chain_id, identifier, record.compartment, record.epoch, record.author)
             conditions = self._conditions(state, decision, verdict, now_ms)
             if not self._permits(record, head, context, decision, verdict, state, now_ms, conditions):
                 continue
-            partial = make_partial(self._share(record.compartment, record.epoch), head, context)
-            named = enumerate(islice(self._named(verdict), RELEASED_RECORDS_MAX))
-            place = next((place for place, one in named if one == identifier), None)
-            if place is None:
+            partial = make_partial(self._load_share(record.compartment, record.epoch), head, context)
+            indexed_ids = enumerate(islice(self._record_ids(verdict), RELEASED_RECORDS_MAX))
+            position = next(
+                (position for position, record_id in indexed_ids if record_id == identifier), None
+            )
+            if position is None:
                 continue
-            page.add(index, place, record.epoch, RecordPartial(identifier, partial), b"")
-            given = self._given(page, transaction, operation, decision, now_ms)
-            return ReleasedFile(given.sealed_partials, record.envelope, size)
+            page.add(index, position, record.epoch, RecordPartial(identifier, partial), b"")
+            released_page = self._journal_and_encrypt(page, transaction, operation, decision, now_ms)
+            return ReleasedFile(released_page.sealed_partials, record.envelope, size)
         raise problem
 
-    def _obeyed(
+    def _validate_request(
         self, transaction: bytes, operation: int, signature: bytes
     ) -> tuple[Decision, StateReader, int]:
         """Validate a release request, and return its decision, the state to check it against, and the time."""
@@ -354,22 +386,24 @@ class Custodian:
         if not verify(decision.key, release_digest(self._chain_id, transaction, operation), signature):
             raise Refused("custodian.bad_signature")
         if not any(verdict.allow for verdict in decision.verdicts):
-            raise Refused("custodian.nothing_allowed", ", ".join(v.basis for v in decision.verdicts))
+            raise Refused(
+                "custodian.nothing_allowed", ", ".join(verdict.basis for verdict in decision.verdicts)
+            )
         # Honour revocations since the decision, even if the next header has not certified them yet.
         now_ms, state = max(now_ms, tip.time_ms), self._ledger.tip_state()
-        problem = identity.standing(state, self._wallet.identity)
-        if problem is not None:
-            raise Refused(problem, "this custodian would not be able to attest the release")
+        error_code = identity.standing(state, self._wallet.identity)
+        if error_code is not None:
+            raise Refused(error_code, "this custodian would not be able to attest the release")
         return decision, state, now_ms
 
-    def _given(
+    def _journal_and_encrypt(
         self, page: Page, transaction: bytes, operation: int, decision: Decision, now_ms: int
     ) -> Released:
         """Journal a page, and return it encrypted for the requester."""
         self._journal.note(list(page.notes(transaction, operation, decision, now_ms)))
-        answer = Release(RELEASE_VERSION, transaction, tuple(page.partials))
-        sealed = seal_release(answer, decision.ephemeral)
-        return Released(sealed, tuple(page.envelopes), tuple(page.withheld), page.next)
+        release = Release(RELEASE_VERSION, transaction, tuple(page.partials))
+        encrypted_release = seal_release(release, decision.ephemeral)
+        return Released(encrypted_release, tuple(page.envelopes), tuple(page.withheld), page.next)
 
     @property
     def compartments(self) -> int:
@@ -399,56 +433,61 @@ class Custodian:
         return access.DECISIONS.decode(raw)
 
     def _fill_page(self, page: Page, decision: Decision, state: StateReader, now_ms: int, start: int) -> None:
-        first, offset = from_place(start)
-        for index, verdict in enumerate(decision.verdicts[first:], first):
-            begin, offset = offset, 0
+        first_verdict, offset = decode_position(start)
+        for index, verdict in enumerate(decision.verdicts[first_verdict:], first_verdict):
+            start_position, offset = offset, 0
             if not verdict.allow:
                 continue
-            problem = access.still_stands(state, decision, verdict, now_ms)
-            if problem is not None:
-                page.withhold(index, None, Refused(problem))
+            denial_code = access.still_stands(state, decision, verdict, now_ms)
+            if denial_code is not None:
+                page.withhold(index, None, Refused(denial_code))
                 continue
             try:
-                if not self._fill(page, index, begin, decision, state, now_ms):
+                if not self._add_verdict(page, index, start_position, decision, state, now_ms):
                     break
             except Refused as refusal:
                 page.withhold(index, None, refusal)
 
-    def _fill(
-        self, page: Page, index: int, begin: int, decision: Decision, state: StateReader, now_ms: int
+    def _add_verdict(
+        self, page: Page, index: int, start_position: int, decision: Decision, state: StateReader, now_ms: int
     ) -> bool:
-        """Add a verdict's records to the page from position `begin`. Return False if the page is full.
+        """Add a verdict's records to the page from position `start_position`. Return False if the page is full.
 
         Raises Refused if the whole verdict cannot be served here.
         """
         verdict = decision.verdicts[index]
-        named = islice(self._named(verdict), begin, RELEASED_RECORDS_MAX)
+        record_ids = islice(self._record_ids(verdict), start_position, RELEASED_RECORDS_MAX)
         try:
             conditions = self._conditions(state, decision, verdict, now_ms)
         except Refused:
             # Only the patient's custodians get the conditions, so their absence elsewhere is not an error.
-            entries = (records.RECORDS.get(state, identifier) for identifier in named)
-            if any(entry is not None and self._keeps(entry, page.kept) for entry in entries):
+            stored_records = (records.RECORDS.get(state, identifier) for identifier in record_ids)
+            if any(
+                record is not None and self._is_custodian_of(record, page.custody_by_epoch)
+                for record in stored_records
+            ):
                 raise
             return True
-        for place, identifier in enumerate(named, begin):
+        for position, identifier in enumerate(record_ids, start_position):
             fits = not page.is_full()
             if fits:
-                page.looked += 1
+                page.examined_count += 1
                 try:
-                    fits = self._add(page, index, place, identifier, decision, state, now_ms, conditions)
+                    fits = self._add_record(
+                        page, index, position, identifier, decision, state, now_ms, conditions
+                    )
                 except Refused as refusal:
                     page.withhold(index, identifier, refusal)
             if not fits:
-                page.next = place_of(index, place)
+                page.next = encode_position(index, position)
                 return False
         return True
 
-    def _add(
+    def _add_record(
         self,
         page: Page,
         index: int,
-        place: int,
+        position: int,
         identifier: bytes,
         decision: Decision,
         state: StateReader,
@@ -459,59 +498,59 @@ class Custodian:
 
         Raises Refused if the record cannot be released.
         """
-        if _is_of_others(state, identifier, page.kept):
+        if _is_held_elsewhere(state, identifier, page.custody_by_epoch):
             return True
         verdict = decision.verdicts[index]
-        record, erased = records.known_record(state, identifier)
+        record, is_erased = records.known_record(state, identifier)
         if record is None or not access.opens(verdict, record, identifier):
             return True
-        if not self._keeps(record, page.kept):
+        if not self._is_custodian_of(record, page.custody_by_epoch):
             return True
-        if erased and verdict.records is None:
+        if is_erased and verdict.records is None:
             return True  # A compartment-wide verdict silently omits erased records.
-        if erased:
+        if is_erased:
             raise Refused("erasure.erased", f"record {identifier.hex()}")
         context = Context(self._chain_id, identifier, record.compartment, record.epoch, record.author)
         try:
-            envelope = self._whole(record.envelope, page.envelope_bytes_max)
+            envelope = self._read_envelope(record.envelope, page.envelope_bytes_max)
         except Refused as refusal:
             if refusal.code == "vault.oversized" and conditions is not None:
                 # Never mention a record that the patient's conditions withhold, whatever its size.
-                head, _ = self._head(record)
+                head, _ = self._read_head(record)
                 if not self._permits(record, head, context, decision, verdict, state, now_ms, conditions):
                     return True
             raise
         if envelope is None or envelope_digest(envelope) != record.envelope:
-            raise Refused("vault.unknown", f"the envelope of record {identifier.hex()}")
+            raise Refused("vault.unknown", f"the envelope of record {identifier.hex()} is missing")
         if not page.has_room(len(envelope)):
             return False
         head = parse_anchored(envelope, context, record.anchor).head
         if not self._permits(record, head, context, decision, verdict, state, now_ms, conditions):
             return True
-        epoch = record.compartment, record.epoch
-        if epoch not in page.shares:
-            page.shares[epoch] = self._share(*epoch)
-        partial = make_partial(page.shares[epoch], head, context, with_proof=page.proofs)
-        page.add(index, place, record.epoch, RecordPartial(identifier, partial), envelope)
+        epoch_id = record.compartment, record.epoch
+        if epoch_id not in page.shares:
+            page.shares[epoch_id] = self._load_share(*epoch_id)
+        partial = make_partial(page.shares[epoch_id], head, context, with_proof=page.proofs)
+        page.add(index, position, record.epoch, RecordPartial(identifier, partial), envelope)
         return True
 
-    def _whole(self, digest: bytes, bytes_max: int) -> bytes | None:
+    def _read_envelope(self, digest: bytes, bytes_max: int) -> bytes | None:
         """Read a whole envelope. Raises Refused `vault.oversized` if it must be streamed, and the vault's errors."""
-        if self._pieces is not None:
-            size = self._pieces.size(digest)
+        if self._chunked_vault is not None:
+            size = self._chunked_vault.size(digest)
             if size is not None and size > bytes_max:
-                raise Refused("vault.oversized", f"{size} bytes: read it as a file")
+                raise Refused("vault.oversized", f"the envelope has {size} bytes; stream it as a file")
         return self._envelopes.get(digest)
 
-    def _head(self, record: records.Record) -> tuple[EnvelopeHead, int]:
+    def _read_head(self, record: records.Record) -> tuple[EnvelopeHead, int]:
         """Return an envelope's head and total length. Raises Refused `vault.unknown`, `vault.oversized`."""
-        if self._pieces is None:
+        if self._chunked_vault is None:
             raise Refused("vault.oversized", "this custodian's vault does not support streaming")
-        size = self._pieces.size(record.envelope)
-        beginning = self._pieces.piece(record.envelope, 0)
-        if size is None or beginning is None:
+        size = self._chunked_vault.size(record.envelope)
+        first_chunk = self._chunked_vault.piece(record.envelope, 0)
+        if size is None or first_chunk is None:
             raise Refused("vault.unknown", f"the envelope {record.envelope.hex()}")
-        return split_head((beginning,)).head, size
+        return split_head((first_chunk,)).head, size
 
     def _permits(
         self,
@@ -528,7 +567,7 @@ class Custodian:
         if conditions is None:
             return True
         header = open_header_as_custodian(
-            head, context, self._wallet.encryption, self._handed(record.envelope)
+            head, context, self._wallet.encryption, self._handed_key(record.envelope)
         )
         facts = facts_of(context.author, header.fields)
         return access.permits_record(state, decision, verdict, now_ms, facts, conditions)
@@ -540,88 +579,105 @@ class Custodian:
 
         Raises Refused `custodian.no_conditions` if they are not stored here, so that the release fails closed.
         """
-        owed = access.owed_conditions(state, decision, verdict, now_ms)
-        if not owed:
+        consents_by_digest = access.owed_conditions(state, decision, verdict, now_ms)
+        if not consents_by_digest:
             return None
-        opened: dict[bytes, Conditions] = {}
-        for digest, consents in owed.items():
+        conditions_by_digest: dict[bytes, Conditions] = {}
+        for digest, consents in consents_by_digest.items():
             raw = self._envelopes.get(digest)
             if raw is None:
                 raise Refused("custodian.no_conditions", digest.hex())
-            opened[digest] = open_conditions(
-                raw, digest, self._chain_id, consents, self._wallet.encryption, self._handed(digest)
+            conditions_by_digest[digest] = open_conditions(
+                raw, digest, self._chain_id, consents, self._wallet.encryption, self._handed_key(digest)
             )
-        return opened
+        return conditions_by_digest
 
-    def _handed(self, digest: bytes) -> bytes | None:
-        return None if self._received is None else self._received.handed_key(digest)
+    def _handed_key(self, digest: bytes) -> bytes | None:
+        return None if self._received_store is None else self._received_store.handed_key(digest)
 
-    def _keeps(self, record: records.Record, known: dict[tuple[bytes, int], bool]) -> bool:
+    def _is_custodian_of(
+        self, record: records.Record, custody_by_epoch: dict[tuple[bytes, int], bool]
+    ) -> bool:
         """Return whether this institution is a custodian of the record's compartment and epoch."""
-        place = (record.compartment, record.epoch)
-        if place not in known:
-            number = records.epoch_bytes(record.epoch)
-            epoch = records.EPOCHS.get(self._ledger.certified_state(), record.compartment, number)
-            known[place] = epoch is not None and self._wallet.identity in epoch.custodians
-        return known[place]
+        epoch_id = (record.compartment, record.epoch)
+        if epoch_id not in custody_by_epoch:
+            encoded_epoch = records.epoch_bytes(record.epoch)
+            epoch = records.EPOCHS.get(self._ledger.certified_state(), record.compartment, encoded_epoch)
+            custody_by_epoch[epoch_id] = epoch is not None and self._wallet.identity in epoch.custodians
+        return custody_by_epoch[epoch_id]
 
-    def _named(self, verdict: Verdict) -> Iterable[bytes]:
+    def _record_ids(self, verdict: Verdict) -> Iterable[bytes]:
         if verdict.records is not None:
             return verdict.records
         if verdict.patient is None or verdict.compartment is None:
             return ()
         return self._ledger.records_in(verdict.patient, verdict.compartment)
 
-    def _share(self, compartment: bytes, epoch: int) -> ShareParcel:
+    def _load_share(self, compartment: bytes, epoch: int) -> ShareParcel:
         """Return the share of the certified sharing, which may still be staged right after a re-sharing."""
-        key, index = self._assigned(compartment, epoch)
-        cached = self._opened.get(compartment, epoch)
-        if cached is not None and cached.key == key:
-            return cached
-        stored = self._shares.share(compartment, epoch)  # This also checks that the share may be used.
-        parcels = [stored] if self._received is None else self._received.candidates(compartment, epoch)
+        key, index = self._assignment(compartment, epoch)
+        cached_share = self._share_cache.get(compartment, epoch)
+        if cached_share is not None and cached_share.key == key:
+            return cached_share
+        stored_share = self._shares.share(compartment, epoch)  # This also checks that the share may be used.
+        parcels = (
+            [stored_share]
+            if self._received_store is None
+            else self._received_store.candidates(compartment, epoch)
+        )
         for parcel in filter(None, parcels):
             try:
-                opened = sharing.decrypt_key_share(parcel, self._wallet.encryption, key, index)
+                decrypted_share = sharing.decrypt_key_share(parcel, self._wallet.encryption, key, index)
             except Refused as refusal:
                 if refusal.code in ("sealing.bad_share", "sealing.wrong_key"):
                     continue  # It belongs to another generation, or it is damaged.
                 raise
-            self._opened.remember(compartment, epoch, opened)
-            return opened
+            self._share_cache.remember(compartment, epoch, decrypted_share)
+            return decrypted_share
         self._suspect_share(compartment, epoch)
         raise Refused("custodian.no_share", f"compartment {compartment.hex()} epoch {epoch}")
 
-    def _assigned(self, compartment: bytes, number: int) -> tuple[CompartmentKey, int]:
+    def _assignment(self, compartment: bytes, epoch_number: int) -> tuple[CompartmentKey, int]:
         """Return an epoch's key and this custodian's index, from committed state and never from a depositor."""
-        return self._assigned_in(self._epoch(compartment, number), compartment, number)
+        return self._assignment_in(self._epoch(compartment, epoch_number), compartment, epoch_number)
 
-    def _assigned_in(
-        self, epoch: records.Epoch | None, compartment: bytes, number: int
+    def _assignment_in(
+        self, epoch: records.Epoch | None, compartment: bytes, epoch_number: int
     ) -> tuple[CompartmentKey, int]:
         if epoch is None or self._wallet.identity not in epoch.custodians:
-            raise Refused("custodian.not_ours", f"compartment {compartment.hex()} epoch {number}")
-        key = CompartmentKey(self._chain_id, compartment, number, tuple(epoch.commitments))
+            raise Refused("custodian.not_ours", f"compartment {compartment.hex()} epoch {epoch_number}")
+        key = CompartmentKey(self._chain_id, compartment, epoch_number, tuple(epoch.commitments))
         return key, epoch.custodians.index(self._wallet.identity) + 1
 
-    def _is_replaced(self, claimed: CompartmentKey, epoch: records.Epoch | None) -> bool:
-        if epoch is None or epoch.point != claimed.point or tuple(epoch.commitments) == claimed.commitments:
+    def _is_replaced(self, claimed_key: CompartmentKey, epoch: records.Epoch | None) -> bool:
+        if (
+            epoch is None
+            or epoch.point != claimed_key.point
+            or tuple(epoch.commitments) == claimed_key.commitments
+        ):
             return False
-        return sharings.generation(self._ledger.certified_state(), claimed.compartment, claimed.epoch) > 0
+        return (
+            sharings.generation(self._ledger.certified_state(), claimed_key.compartment, claimed_key.epoch)
+            > 0
+        )
 
-    def _epoch(self, compartment: bytes, number: int) -> records.Epoch | None:
-        if number > records.EPOCH_MAX:
+    def _epoch(self, compartment: bytes, epoch_number: int) -> records.Epoch | None:
+        if epoch_number > records.EPOCH_MAX:
             return None
-        return records.EPOCHS.get(self._ledger.certified_state(), compartment, records.epoch_bytes(number))
+        return records.EPOCHS.get(
+            self._ledger.certified_state(), compartment, records.epoch_bytes(epoch_number)
+        )
 
 
-def _is_of_others(state: StateReader, identifier: bytes, kept: dict[tuple[bytes, int], bool]) -> bool:
+def _is_held_elsewhere(
+    state: StateReader, identifier: bytes, custody_by_epoch: dict[tuple[bytes, int], bool]
+) -> bool:
     """Return whether a record is in a compartment already known to be held elsewhere.
 
     This is the common case for a custodian of sensitive categories only, and needs one state read where
     `known_record` needs several.
     """
-    if all(kept.values()):
+    if all(custody_by_epoch.values()):
         return False
     record = records.RECORDS.get(state, identifier)
-    return record is not None and kept.get((record.compartment, record.epoch)) is False
+    return record is not None and custody_by_epoch.get((record.compartment, record.epoch)) is False

@@ -41,10 +41,13 @@ from consilium.storage.vault.port import EnvelopeStore
 from consilium.storage.vault.private_data import PrivateDataIndex
 
 KINDS: Final = (*ENVELOPE_KINDS, *REPAIR_KINDS)
-LOOK_S: Final = 2.0
+CHECK_INTERVAL_S: Final = 2.0
 """The interval between checks for changes in the stored key shares."""
 PAUSE_PER_COUNT_S: Final = 100
-"""The pause for each second that a count took. A count reads every share, and a bulk load keeps adding more."""
+"""The pause in seconds for each second spent counting the key shares.
+
+A count reads every share, and a bulk load keeps adding more.
+"""
 
 __all__: Final = ["KINDS", "Custody", "CustodyLimits", "CustodyStores"]
 
@@ -78,7 +81,7 @@ class CustodyLimits:
 class Custody:
     """The node's custody facade. Other components use `vault` and `custodian`, which is None without a wallet.
 
-    `key` is this node's key. `clear_beside` removes erased patients' data from other stores, such as emergency
+    `key` is this node's key. `clear_other_stores` removes erased patients' data from other stores, such as emergency
     summaries. `erase_patient` applies a whole patient's erasure to the institution's database.
     """
 
@@ -91,18 +94,18 @@ class Custody:
         stores: CustodyStores,
         peers: Peers,
         submitter: InstitutionSubmitter | None,
-        clear_beside: Callable[[], object],
+        clear_other_stores: Callable[[], object],
         limits: CustodyLimits,
         metrics: Metrics,
         clock_ms: Callable[[], int],
         freshness: FreshnessCheck,
         erase_patient: Callable[[bytes], object] | None = None,
         next_block: Callable[[], asyncio.Event] = asyncio.Event,
-        about: Callable[[bytes], str] = lambda peer: "",
+        describe_peer: Callable[[bytes], str] = lambda peer: "",
     ) -> None:
         chain, anchors = executor.store, AnchorIndex(stores.index)
         institution = None if wallet is None else wallet.identity
-        opened = ShareCache()
+        share_cache = ShareCache()
         self._metrics = metrics
         self._freshness = freshness
         self._eraser = Eraser(
@@ -111,10 +114,10 @@ class Custody:
             vault=stores.vault,
             shares=stores.shares,
             index=anchors,
-            owed=PendingErasures(stores.index),
+            pending_erasures=PendingErasures(stores.index),
             submitter=submitter,
-            forget_share=opened.forget,
-            clear_beside=clear_beside,
+            forget_share=share_cache.forget,
+            clear_other_stores=clear_other_stores,
             erase_patient=erase_patient,
         )
         self._replicator = Replicator(
@@ -129,9 +132,9 @@ class Custody:
             eraser=self._eraser,
             key=key,
             freshness=freshness,
-            is_letter=stores.letters.has_envelope,
+            is_private_data=stores.letters.has_envelope,
             next_block=next_block,
-            about=about,
+            capabilities_of=describe_peer,
             holds_share=self.holds_share,
         )
         self.durability = Durability(
@@ -144,7 +147,7 @@ class Custody:
         guard = ErasureGuard(anchors, lambda: chain.state, lambda: self._replicator.current)
         self.vault: EnvelopeStore = GuardedVault(stores.vault, guard)
         self.custodian: Custodian | None = None
-        self._readable_alone = SingleShareCounter(stores.shares, lambda: chain.state)
+        self._single_share_counter = SingleShareCounter(stores.shares, lambda: chain.state)
         self._release_reporter: ReleaseReporter | None = None
         if wallet is not None:
             self.custodian = Custodian(
@@ -156,12 +159,12 @@ class Custody:
                 journal=stores.releases,
                 staleness_max_ms=limits.staleness_max_ms,
                 clock_ms=clock_ms,
-                opened=opened,
+                share_cache=share_cache,
                 require_current=freshness.require,
-                received=stores.shares,
+                received_store=stores.shares,
                 suspect_share=self._suspect_share,
             )
-            metrics.owing(self.custodian, lambda: self.unattested, clock_ms)
+            metrics.register_unattested(self.custodian, lambda: self.unattested, clock_ms)
         self._repair: Repair | None = None
         if wallet is not None and submitter is not None:
             self._repair = Repair(
@@ -174,14 +177,14 @@ class Custody:
                 submitter=submitter,
                 is_current=lambda: self.current,
                 confirm=freshness.confirm,
-                cache=opened,
+                cache=share_cache,
                 is_lost=self._replicator.repair.is_lost,
                 policy=limits.repair,
             )
             metrics.repair(self.repair_status)
         if submitter is not None:
             self._release_reporter = ReleaseReporter(
-                stores.releases, submitter, clock_ms, told=metrics.attested
+                stores.releases, submitter, clock_ms, on_attested=metrics.attested
             )
 
     @property
@@ -210,9 +213,9 @@ class Custody:
         return self._eraser.problem
 
     @property
-    def alone(self) -> int:
+    def single_share_count(self) -> int:
         """The number of compartments that this custodian can decrypt without other custodians."""
-        return self._readable_alone.count
+        return self._single_share_counter.count
 
     def holds_share(self, compartment: bytes, epoch: int) -> bool:
         """Return whether this node has a share of an epoch's current sharing. Blocks on disk I/O."""
@@ -242,7 +245,7 @@ class Custody:
         """Record the outcome of a release request: "ok" or an error code."""
         self._metrics.released(outcome)
         if self._release_reporter is not None:
-            self._release_reporter.look()
+            self._release_reporter.wake()
 
     async def confirm(self) -> None:
         """Confirm before a release that this node has every decided block. Raises Refused `custodian.stale`."""
@@ -250,10 +253,10 @@ class Custody:
 
     async def witnesses(self, nonce: bytes) -> list[bytes]:
         """Return validators' signed and encoded freshness responses, for custodians without a node."""
-        return [codec.encode(one) for one in await self._freshness.witnesses(nonce)]
+        return [codec.encode(witness) for witness in await self._freshness.witnesses(nonce)]
 
     async def handle(self, peer: bytes, kind: int, body: bytes) -> None:
-        """A message of one of KINDS. Raises PeerFault or Refused where the peer is at fault."""
+        """Handle a message of one of KINDS. Raises PeerFault or Refused if the peer is at fault."""
         if kind not in REPAIR_KINDS:
             await self._replicator.handle(peer, kind, body)
         elif self._repair is not None:
@@ -273,7 +276,7 @@ class Custody:
             parts["share repair"] = self._repair.run
             parts["repair requests from peers"] = self._repair.exchange.requests.run
         if self.custodian is not None:
-            parts["share counter"] = self._readable_alone.run
+            parts["share counter"] = self._single_share_counter.run
         return parts
 
 
@@ -291,18 +294,20 @@ class SingleShareCounter:
 
         async def recount() -> None:
             if self._shares.changes != self._counted_changes:
-                await asyncio.to_thread(self.look)
+                await asyncio.to_thread(self.recount)
 
-        await periodically(LOOK_S, recount, rest_factor=PAUSE_PER_COUNT_S)
+        await periodically(CHECK_INTERVAL_S, recount, rest_factor=PAUSE_PER_COUNT_S)
 
-    def look(self) -> None:
+    def recount(self) -> None:
         """Recount if the stored shares have changed. Blocks on disk I/O."""
         if self._shares.changes == self._counted_changes:
             return
         self._counted_changes = self._shares.changes
         state = self._state()
-        found = (
-            (compartment, records.EPOCHS.get(state, compartment, records.epoch_bytes(number)))
-            for compartment, number in self._shares.kept()
+        epochs = (
+            (compartment, records.EPOCHS.get(state, compartment, records.epoch_bytes(epoch_number)))
+            for compartment, epoch_number in self._shares.stored_epochs()
         )
-        self.count = len({one for one, epoch in found if epoch is not None and epoch.threshold == 1})
+        self.count = len(
+            {compartment for compartment, epoch in epochs if epoch is not None and epoch.threshold == 1}
+        )

@@ -16,11 +16,11 @@ from consilium.node.custody.resharing.dependents import dependents
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.chain import ChainStore
 from consilium.storage.vault.anchors import AnchorIndex
-from consilium.storage.vault.port import EnvelopeStore, is_whole
+from consilium.storage.vault.port import EnvelopeStore, is_intact
 
 WAIT_S: Final = 2.0
 """How long one call waits for a scan."""
-KEPT_S: Final = 10.0
+RESULT_TTL_S: Final = 10.0
 """A result that no caller collects is dropped after this time, so that a later caller gets fresh counts."""
 SCANS_MAX: Final = 4
 
@@ -61,7 +61,9 @@ class DependencyScans:
                 raise Refused("rpc.busy", f"{SCANS_MAX} scans for dependencies are running")
             scan = self._scans[institution] = asyncio.create_task(self._scan(institution))
             scan.add_done_callback(
-                lambda done: done.get_loop().call_later(KEPT_S, self._forget, institution, done)
+                lambda finished_scan: finished_scan.get_loop().call_later(
+                    RESULT_TTL_S, self._forget, institution, finished_scan
+                )
             )
         await asyncio.wait([scan], timeout=WAIT_S)
         if not scan.done():
@@ -74,33 +76,37 @@ class DependencyScans:
             del self._scans[institution]
 
     async def _scan(self, institution: bytes) -> Dependencies:
-        found = await dependents(self._chain, institution, self._validators())
-        has_moved = institution == self._institution and not found.epochs
-        return Dependencies(*found, await self._unfetched() if has_moved else None)
+        dependent_counts = await dependents(self._chain, institution, self._validators())
+        has_moved = institution == self._institution and not dependent_counts.epochs
+        return Dependencies(*dependent_counts, await self._count_unfetched() if has_moved else None)
 
-    async def _unfetched(self) -> int:
+    async def _count_unfetched(self) -> int:
         """Return how many of this node's envelopes are not durable yet, and are missing on one of their custodians."""
-        count, after = 0, b""
-        while page := await asyncio.to_thread(self._index.anchored, after, RECORDS_PER_CALL_MAX):
-            after = page[-1][0]
-            custodians = await in_vault_thread(self._custodian_counts, page)
-            answers = await self._durability.of(list(custodians)) if custodians else []
-            short = {
-                one.record
-                for one in answers
-                if one.status == ANCHORED and one.holders < custodians[one.record]
+        count, cursor = 0, b""
+        while page := await asyncio.to_thread(self._index.anchored, cursor, RECORDS_PER_CALL_MAX):
+            cursor = page[-1][0]
+            custodian_counts = await in_vault_thread(self._custodian_counts, page)
+            durabilities = await self._durability.of(list(custodian_counts)) if custodian_counts else []
+            under_replicated = {
+                durability.record
+                for durability in durabilities
+                if durability.status == ANCHORED and durability.holders < custodian_counts[durability.record]
             }
             # The custodians can never fetch an envelope that is damaged here.
             count += await in_vault_thread(
-                self._count_intact, [digest for digest, record in page if record in short]
+                self._count_intact, [digest for digest, record in page if record in under_replicated]
             )
         return count
 
     def _count_intact(self, digests: list[bytes]) -> int:
-        return sum(is_whole(self._vault, digest) for digest in digests)
+        return sum(is_intact(self._vault, digest) for digest in digests)
 
     def _custodian_counts(self, page: list[tuple[bytes, bytes]]) -> dict[bytes, int]:
         """Return the number of custodians of each record in the page whose envelope this node holds."""
         lookup = HolderLookup(self._chain.state)
-        held = ((record, lookup.of(record)) for digest, record in page if self._vault.has(digest))
-        return {record: len(holders.placement.custodians) for record, holders in held if holders is not None}
+        held_records = ((record, lookup.of(record)) for digest, record in page if self._vault.has(digest))
+        return {
+            record: len(holders.placement.custodians)
+            for record, holders in held_records
+            if holders is not None
+        }

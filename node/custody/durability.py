@@ -61,60 +61,93 @@ class Durability:
         self._replicator = replicator
         self._calls = Bulkhead(VAULT, "rpc.busy")
         self._network = self._read_network()
-        self._whole_s = monotonic_s()
-        """When nothing was last under-replicated, apart from envelopes that waited for their first attempt."""
+        self._fully_replicated_s = monotonic_s()
+        """The last monotonic time at which no record was under-replicated.
+
+        Envelopes that were still waiting for their first fetch attempt do not count.
+        """
 
     async def run(self) -> None:
         """Follow the replication factor and the membership until cancelled."""
 
         async def refresh() -> None:
             self._network = await asyncio.to_thread(self._read_network)
-            if not self._short() and self._replicator.missing <= self._replicator.repair.untried:
-                self._whole_s = monotonic_s()
+            if (
+                not self._count_under_replicated()
+                and self._replicator.missing <= self._replicator.repair.untried
+            ):
+                self._fully_replicated_s = monotonic_s()
 
         await periodically(REFRESH_S, refresh, wait_first=True)
 
     async def of(self, identifiers: Sequence[bytes]) -> list[RecordDurability]:
         """Ask the custodians of at most HOLDINGS_RECORDS_MAX records what they hold."""
-        network, found, erased = await self._calls.run(self._read_records, identifiers)
-        asked = {one for holders in found.values() for one in holders.institutions} & network.active
-        answers = await asyncio.gather(*(self._holdings_of(one, list(found.values())) for one in asked))
-        held = dict(zip(asked, answers, strict=True))
+        network, holders_by_record, erased_ids = await self._calls.run(self._read_records, identifiers)
+        institutions = {
+            institution for holders in holders_by_record.values() for institution in holders.institutions
+        } & network.active
+        replies = await asyncio.gather(
+            *(
+                self._query_holdings(institution, list(holders_by_record.values()))
+                for institution in institutions
+            )
+        )
+        holdings_by_institution = dict(zip(institutions, replies, strict=True))
 
         def durability(identifier: bytes) -> RecordDurability:
-            if identifier not in found:
-                return RecordDurability(Hex16(identifier), ERASED if identifier in erased else UNKNOWN, 0, 0)
-            holders = found[identifier]
-            said = {one: held[one].get(identifier) for one in holders.institutions if one in held}
-            custodians = [said.get(one) for one in holders.placement.custodians]
-            count = sum(one is not None and one.size is not None and one.has_share for one in custodians)
-            needed = replication.holders_needed(holders.placement.threshold, network.factor)
-            is_lost = bool(said) and all(one is not None and one.size is None for one in said.values())
+            if identifier not in holders_by_record:
+                return RecordDurability(
+                    Hex16(identifier), ERASED if identifier in erased_ids else UNKNOWN, 0, 0
+                )
+            holders = holders_by_record[identifier]
+            holdings = {
+                institution: holdings_by_institution[institution].get(identifier)
+                for institution in holders.institutions
+                if institution in holdings_by_institution
+            }
+            custodian_holdings = [holdings.get(custodian) for custodian in holders.placement.custodians]
+            holder_count = sum(
+                holding is not None and holding.size is not None and holding.has_share
+                for holding in custodian_holdings
+            )
+            needed_count = replication.holders_needed(holders.placement.threshold, network.factor)
+            is_lost = bool(holdings) and all(
+                holding is not None and holding.size is None for holding in holdings.values()
+            )
             return RecordDurability(
-                Hex16(identifier), DURABLE if count >= needed else ANCHORED, count, needed, is_lost
+                Hex16(identifier),
+                DURABLE if holder_count >= needed_count else ANCHORED,
+                holder_count,
+                needed_count,
+                is_lost,
             )
 
         return [durability(identifier) for identifier in identifiers]
 
     def status(self) -> dict[str, Any]:
         """Describe the replication of the records that belong on this node. This needs no disk access."""
-        network, verification, short = self._network, self._replicator.verification, self._short()
-        missing, total = self._replicator.missing, verification.placements.total()
+        network, verification, under_replicated = (
+            self._network,
+            self._replicator.verification,
+            self._count_under_replicated(),
+        )
+        missing_count, total = self._replicator.missing, verification.placements.total()
         return {
             "factor": network.factor,
             "members": len(network.members),
             "replicated": network.is_replicated,
             "records": total,
-            "under_replicated": max(missing, min(total, short + missing)),
-            "missing": missing,
-            "overdue": bool(short or missing) and monotonic_s() - self._whole_s >= OVERDUE_S,
+            "under_replicated": max(missing_count, min(total, under_replicated + missing_count)),
+            "missing": missing_count,
+            "overdue": bool(under_replicated or missing_count)
+            and monotonic_s() - self._fully_replicated_s >= OVERDUE_S,
             "fetched": self._replicator.repair.fetched,
             "verified_ms": verification.finished_ms,
             "verification_s": verification.duration_s,
-            "note": "; ".join(_notes(network, short, missing)),
+            "note": "; ".join(_notes(network, under_replicated, missing_count)),
         }
 
-    def _short(self) -> int:
+    def _count_under_replicated(self) -> int:
         """Return how many of this node's records have too few reachable custodians for the factor.
 
         If the network has too few members to replicate, only records with a split key count, because the loss of
@@ -132,11 +165,16 @@ class Durability:
         )
 
     def _read_network(self) -> _Network:
-        state, institutions = self._chain.state, {one.institution for one in self._validators().validators}
+        state, institutions = (
+            self._chain.state,
+            {validator.institution for validator in self._validators().validators},
+        )
         return _Network(
             replication.factor(state, self._chain.tip.time_ms),
             frozenset(replication.members(state, institutions)),
-            frozenset(one for one in institutions if identity.standing(state, one) is None),
+            frozenset(
+                institution for institution in institutions if identity.standing(state, institution) is None
+            ),
         )
 
     def _read_records(
@@ -144,38 +182,45 @@ class Durability:
     ) -> tuple[_Network, dict[bytes, Holders], set[bytes]]:
         """Return the network, the visible records and the erased ones. An incomplete bundle's records are neither."""
         state = self._chain.state
-        lookup, found, erased = HolderLookup(state), {}, set()
+        lookup, holders_by_record, erased_ids = HolderLookup(state), {}, set()
         for identifier in identifiers:
             record, is_erased = records.known_record(state, identifier)
             if is_erased:
-                erased.add(identifier)
+                erased_ids.add(identifier)
             elif record is not None and (holders := lookup.of(identifier)) is not None:
-                found[identifier] = holders
-        return self._read_network(), found, erased
+                holders_by_record[identifier] = holders
+        return self._read_network(), holders_by_record, erased_ids
 
-    async def _holdings_of(self, institution: bytes, found: Sequence[Holders]) -> dict[bytes, Holding]:
-        """Return, by record, the best that one of the institution's nodes holds. It is empty if none answers."""
+    async def _query_holdings(
+        self, institution: bytes, record_holders: Sequence[Holders]
+    ) -> dict[bytes, Holding]:
+        """Return the most complete holding that any of the institution's nodes reports for each record.
+
+        The result is empty if no node answers.
+        """
         transfer = self._replicator.transfer
-        asked = [one for one in found if one.includes(institution)]
-        answers = await asyncio.gather(
+        assigned_records = [holders for holders in record_holders if holders.includes(institution)]
+        replies = await asyncio.gather(
             *(
-                transfer.ask(peer, asked, envelopes=False, within_s=ANSWER_TIMEOUT_S)
-                for peer, runs in transfer.connected().items()
-                if runs == institution and transfer.takes_batches(peer)
+                transfer.ask(peer, assigned_records, with_envelopes=False, within_s=ANSWER_TIMEOUT_S)
+                for peer, peer_institution in transfer.connected().items()
+                if peer_institution == institution and transfer.supports_batches(peer)
             )
         )
         if institution == self._institution and self._replicator.current:
-            pairs = [(one.identifier, one.digest) for one in asked]
-            answers.append(await self._own_holdings(pairs))
-        said = [pair for holdings in answers for pair in zip(asked, holdings or (), strict=False)]
-        said.sort(key=lambda pair: (pair[1].size is not None, pair[1].has_share))
-        return {one.identifier: holding for one, holding in said}
+            record_digests = [(holders.identifier, holders.digest) for holders in assigned_records]
+            replies.append(await self._own_holdings(record_digests))
+        holding_pairs = [
+            pair for holdings in replies for pair in zip(assigned_records, holdings or (), strict=False)
+        ]
+        holding_pairs.sort(key=lambda pair: (pair[1].size is not None, pair[1].has_share))
+        return {holders.identifier: holding for holders, holding in holding_pairs}
 
-    async def _own_holdings(self, pairs: Sequence[tuple[bytes, bytes]]) -> list[Holding] | None:
+    async def _own_holdings(self, record_digests: Sequence[tuple[bytes, bytes]]) -> list[Holding] | None:
         """Return what this node holds, or None if its object store does not answer."""
         try:
             async with asyncio.timeout(ANSWER_TIMEOUT_S if self._replicator.is_remote else None):
-                return await self._calls.run(self._replicator.transfer.confirm, pairs)
+                return await self._calls.run(self._replicator.transfer.confirm, record_digests)
         except TimeoutError:
             return None
         except Refused as refusal:
@@ -184,17 +229,17 @@ class Durability:
             return None
 
 
-def _notes(network: _Network, short: int, missing: int) -> list[str]:
+def _notes(network: _Network, under_replicated: int, missing_count: int) -> list[str]:
     notes = []
     if network.factor < replication.FACTOR_MIN:
         notes.append("records are not replicated: the factor is 1, by vote or before protocol version 5")
     elif not network.is_replicated:
-        count = len(network.members)
+        member_count = len(network.members)
         notes.append(
-            f"records are not replicated: that needs 3 custodian institutions, and the network has {count}"
+            f"records are not replicated: that needs 3 custodian institutions, and the network has {member_count}"
         )
-    if short:
-        notes.append(f"{short} records have too few reachable custodians")
-    if missing:
-        notes.append(f"{missing} envelopes are missing or damaged on this node")
+    if under_replicated:
+        notes.append(f"{under_replicated} records have too few reachable custodians")
+    if missing_count:
+        notes.append(f"{missing_count} envelopes are missing or damaged on this node")
     return notes

@@ -28,10 +28,10 @@ from consilium.node.custody.peer_messages import HOLDINGS_RECORDS_MAX
 from consilium.runtime.clock import monotonic_s
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import in_vault_thread
-from consilium.storage.vault.port import PIECE_BYTES, EnvelopeStore, is_whole
+from consilium.storage.vault.port import PIECE_BYTES, EnvelopeStore, is_intact
 
-WANTED_MAX: Final = 30_000
-"""The limit of the queue. The oldest entry makes room, and the next verification pass finds it again."""
+QUEUED_MAX: Final = 30_000
+"""The queue's size limit. A full queue drops its oldest entry, which the next verification pass finds again."""
 BATCHES_AT_ONCE: Final = 4
 STREAMS_AT_ONCE: Final = 2
 BACKOFF: Final = Retry(first_s=0.1, max_s=5.0)
@@ -40,26 +40,32 @@ RETRY_POLL_S: Final = 0.1
 FRUITLESS_PAUSE_S: Final = 0.05
 """The pause after a batch that no peer could serve, which limits the cost of envelopes that are lost everywhere."""
 EARLIER_RELEASE_DELAY_S: Final = 2.0
-"""An earlier release penalises a request for a record that it has not committed yet, so it is asked this much later."""
+"""The extra delay before this node requests an envelope from a peer that runs an earlier software release.
+
+Such a peer penalises a request for a record that it has not committed yet.
+"""
 SILENT_PEER_S: Final = 60.0
-"""How long a peer that did not answer is asked last."""
+"""How long a peer that failed to answer stays at the end of the list of peers to ask."""
 LOST_AFTER_S: Final = 10.0
-"""How long all validators must deny having an envelope before it counts as lost, because one may be a block behind."""
+"""How long all validators must deny having an envelope before the envelope counts as lost.
+
+The delay is needed because a validator may be a block behind.
+"""
 
 _log = structlog.get_logger("consilium.replication")
 
 
 @dataclass(slots=True)
-class _Wanted:
-    """A queued envelope. If `streams` names peers, it waits for a worker that fetches it from them in chunks."""
+class _QueuedEnvelope:
+    """A queued envelope. If `stream_peers` names peers, it waits for a worker that fetches it from them in chunks."""
 
     holders: Holders
     added_s: float
     due_s: float = 0.0
     failures: int = 0
-    is_taken: bool = False
+    is_in_progress: bool = False
     was_absent: bool = False
-    streams: list[bytes] = field(default_factory=list)
+    stream_peers: list[bytes] = field(default_factory=list)
     denied_by: set[bytes] = field(default_factory=set)
     """The peers that lacked the envelope in the current attempt."""
     denied_since_s: float = math.inf
@@ -83,8 +89,8 @@ class EnvelopeRepair:
         self._state = state
         self._vault = vault
         self._transfer = transfer
-        self._wanted: dict[bytes, _Wanted] = {}
-        self._streaming: dict[bytes, _Wanted] = {}
+        self._queue: dict[bytes, _QueuedEnvelope] = {}
+        self._streaming: dict[bytes, _QueuedEnvelope] = {}
         """The queued envelopes that wait to be fetched in chunks, so that their workers need not scan the queue."""
         self._changed = asyncio.Event()
         self._silent_until_s: dict[bytes, float] = {}
@@ -96,12 +102,12 @@ class EnvelopeRepair:
     @property
     def queued(self) -> int:
         """The number of envelopes in the queue."""
-        return len(self._wanted)
+        return len(self._queue)
 
     @property
     def untried(self) -> int:
         """The number of queued envelopes that wait for their first attempt in a batch."""
-        return sum(not one.failures and not one.streams for one in self._wanted.values())
+        return sum(not pending.failures and not pending.stream_peers for pending in self._queue.values())
 
     @property
     def lost(self) -> int:
@@ -118,202 +124,217 @@ class EnvelopeRepair:
 
     def is_queued(self, digest: bytes) -> bool:
         """Return whether an envelope is known to be missing or damaged. Any thread may call this."""
-        return digest in self._wanted
+        return digest in self._queue
 
-    def add(self, missing: Iterable[Holders]) -> None:
+    def add(self, missing_records: Iterable[Holders]) -> None:
         """Queue envelopes for fetching."""
         now_s = monotonic_s()
-        for holders in missing:
-            if (known := self._wanted.get(holders.digest)) is not None:
-                known.holders = holders
+        for holders in missing_records:
+            if (pending := self._queue.get(holders.digest)) is not None:
+                pending.holders = holders
                 continue
-            if len(self._wanted) >= WANTED_MAX:
-                self._finish([next(one for one in self._wanted.values() if not one.is_taken)])
+            if len(self._queue) >= QUEUED_MAX:
+                self._dequeue([next(queued for queued in self._queue.values() if not queued.is_in_progress)])
                 self.dropped += 1
-            self._wanted[holders.digest] = _Wanted(holders, now_s)
+            self._queue[holders.digest] = _QueuedEnvelope(holders, now_s)
             self._changed.set()
 
     def has_room(self, count: int) -> bool:
         """Return whether the queue can take `count` more envelopes without dropping one that it has not tried yet."""
-        return self.queued + count <= WANTED_MAX or self.untried + count <= WANTED_MAX
+        return self.queued + count <= QUEUED_MAX or self.untried + count <= QUEUED_MAX
 
     async def run(self) -> None:
         """Fetch until cancelled. Only a local fault ends the task."""
         async with asyncio.TaskGroup() as group:
-            for streams in [False] * BATCHES_AT_ONCE + [True] * STREAMS_AT_ONCE:
-                group.create_task(self._work(streams=streams))
+            for is_streaming in [False] * BATCHES_AT_ONCE + [True] * STREAMS_AT_ONCE:
+                group.create_task(self._work(is_streaming=is_streaming))
 
     async def drain(self) -> None:
         """Make one attempt for every queued envelope, whether it is due or not."""
-        waiting = [one for one in self._wanted.values() if not one.is_taken]
-        for start in range(0, len(waiting), HOLDINGS_RECORDS_MAX):
-            await self._attempt(waiting[start : start + HOLDINGS_RECORDS_MAX], math.inf)
-        for one in waiting:
-            if one.streams:
-                await self._attempt([one], math.inf)
+        idle_envelopes = [pending for pending in self._queue.values() if not pending.is_in_progress]
+        for start in range(0, len(idle_envelopes), HOLDINGS_RECORDS_MAX):
+            await self._attempt(idle_envelopes[start : start + HOLDINGS_RECORDS_MAX], math.inf)
+        for pending in idle_envelopes:
+            if pending.stream_peers:
+                await self._attempt([pending], math.inf)
 
-    async def _work(self, *, streams: bool) -> None:
+    async def _work(self, *, is_streaming: bool) -> None:
         while True:
             now_s = monotonic_s()
-            due = (
-                one
-                for one in (self._streaming if streams else self._wanted).values()
-                if one.due_s <= now_s and not one.is_taken and bool(one.streams) == streams
+            due_envelopes = (
+                pending
+                for pending in (self._streaming if is_streaming else self._queue).values()
+                if pending.due_s <= now_s
+                and not pending.is_in_progress
+                and bool(pending.stream_peers) == is_streaming
             )
-            if taken := list(islice(due, 1 if streams else HOLDINGS_RECORDS_MAX)):
-                before = self.fetched
-                await self._attempt(taken, now_s)
-                if self.fetched == before:
+            if batch := list(islice(due_envelopes, 1 if is_streaming else HOLDINGS_RECORDS_MAX)):
+                fetched_before = self.fetched
+                await self._attempt(batch, now_s)
+                if self.fetched == fetched_before:
                     await asyncio.sleep(FRUITLESS_PAUSE_S)
                 continue
             self._changed.clear()
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(RETRY_POLL_S if self._wanted else None):
+                async with asyncio.timeout(RETRY_POLL_S if self._queue else None):
                     await self._changed.wait()
 
-    async def _attempt(self, taken: Sequence[_Wanted], now_s: float) -> None:
+    async def _attempt(self, batch: Sequence[_QueuedEnvelope], now_s: float) -> None:
         """Try to fetch a batch, or one envelope that waits to be streamed, and schedule the failures for a retry."""
-        for one in taken:
-            one.is_taken, one.denied_by = True, set()
+        for pending in batch:
+            pending.is_in_progress, pending.denied_by = True, set()
         try:
-            if len(taken) == 1 and taken[0].streams:
-                await self._stream(taken[0])
+            if len(batch) == 1 and batch[0].stream_peers:
+                await self._stream(batch[0])
             else:
-                await self._fetch_batch(taken, now_s)
+                await self._fetch_batch(batch, now_s)
         except Refused as refusal:
             if refusal.code not in ("vault.unavailable", "vault.deleted"):
                 raise
             _log.debug("vault.not_stored", reason=str(refusal))
         finally:
-            left = [one for one in taken if self._wanted.get(one.holders.digest) is one]
-            self._note_losses(left)
-            for one in left:
-                one.is_taken = False
-                if one.streams:
-                    self._streaming[one.holders.digest] = one
+            unfetched = [pending for pending in batch if self._queue.get(pending.holders.digest) is pending]
+            self._note_losses(unfetched)
+            for pending in unfetched:
+                pending.is_in_progress = False
+                if pending.stream_peers:
+                    self._streaming[pending.holders.digest] = pending
                     self._changed.set()
                 else:
-                    self._streaming.pop(one.holders.digest, None)
-                    one.failures += 1
-                    one.due_s = monotonic_s() + BACKOFF.delay_s(one.failures)
+                    self._streaming.pop(pending.holders.digest, None)
+                    pending.failures += 1
+                    pending.due_s = monotonic_s() + BACKOFF.delay_s(pending.failures)
 
-    def _note_losses(self, attempted: Sequence[_Wanted]) -> None:
-        others, now_s = self._other_validators(), monotonic_s()
-        for one in attempted:
-            is_denied = not one.streams and others <= one.denied_by
-            one.denied_since_s = min(one.denied_since_s, now_s) if is_denied else math.inf
-            if now_s - one.denied_since_s >= LOST_AFTER_S:
-                self._lost.add(one.holders.identifier)
+    def _note_losses(self, attempted_envelopes: Sequence[_QueuedEnvelope]) -> None:
+        other_validators, now_s = self._other_validators(), monotonic_s()
+        for pending in attempted_envelopes:
+            is_denied = not pending.stream_peers and other_validators <= pending.denied_by
+            pending.denied_since_s = min(pending.denied_since_s, now_s) if is_denied else math.inf
+            if now_s - pending.denied_since_s >= LOST_AFTER_S:
+                self._lost.add(pending.holders.identifier)
             else:
-                self._lost.discard(one.holders.identifier)
+                self._lost.discard(pending.holders.identifier)
 
-    async def _fetch_batch(self, taken: Sequence[_Wanted], now_s: float) -> None:
-        if retried := [one for one in taken if one.failures]:
-            self._finish(await in_vault_thread(self._obsolete, retried))
-        connected = self._transfer.connected()
-        authored = Counter(one.holders.record.author for one in taken)
-        self._silent_until_s = {key: s for key, s in self._silent_until_s.items() if s > monotonic_s()}
-        order = sorted(
-            connected, key=lambda key: (key in self._silent_until_s, -authored[connected[key] or b""])
+    async def _fetch_batch(self, batch: Sequence[_QueuedEnvelope], now_s: float) -> None:
+        if retried_envelopes := [pending for pending in batch if pending.failures]:
+            self._dequeue(await in_vault_thread(self._find_obsolete, retried_envelopes))
+        institutions_by_peer = self._transfer.connected()
+        counts_by_author = Counter(pending.holders.record.author for pending in batch)
+        self._silent_until_s = {
+            peer_key: until_s for peer_key, until_s in self._silent_until_s.items() if until_s > monotonic_s()
+        }
+        ordered_peers = sorted(
+            institutions_by_peer,
+            key=lambda peer_key: (
+                peer_key in self._silent_until_s,
+                -counts_by_author[institutions_by_peer[peer_key] or b""],
+            ),
         )
-        for holds in (True, False):
-            for peer in order:
-                asked = [
-                    one
-                    for one in taken
-                    if one.holders.digest in self._wanted and one.holders.includes(connected[peer]) == holds
+        for is_holder in (True, False):
+            for peer in ordered_peers:
+                peer_batch = [
+                    pending
+                    for pending in batch
+                    if pending.holders.digest in self._queue
+                    and pending.holders.includes(institutions_by_peer[peer]) == is_holder
                 ]
-                if self._transfer.takes_batches(peer):
-                    await self._ask(peer, asked)
-                elif holds:
-                    for one in asked:
-                        if now_s - one.added_s >= EARLIER_RELEASE_DELAY_S:
-                            one.streams.append(peer)
+                if self._transfer.supports_batches(peer):
+                    await self._fetch_from_peer(peer, peer_batch)
+                elif is_holder:
+                    for pending in peer_batch:
+                        if now_s - pending.added_s >= EARLIER_RELEASE_DELAY_S:
+                            pending.stream_peers.append(peer)
 
-    async def _ask(self, peer: bytes, asked: Sequence[_Wanted]) -> None:
+    async def _fetch_from_peer(self, peer: bytes, batch: Sequence[_QueuedEnvelope]) -> None:
         """Store the small envelopes that one peer has, and note which large ones it has."""
-        while asked:
-            found = await self._transfer.ask(peer, [one.holders for one in asked], envelopes=True)
-            if not found:
+        while batch:
+            holdings = await self._transfer.ask(
+                peer, [pending.holders for pending in batch], with_envelopes=True
+            )
+            if not holdings:
                 self._silent_until_s[peer] = monotonic_s() + SILENT_PEER_S
                 return
-            answered = list(zip(asked, found, strict=False))
-            asked = asked[len(found) :]
-            for one, holding in answered:
+            holding_pairs = list(zip(batch, holdings, strict=False))
+            batch = batch[len(holdings) :]
+            for pending, holding in holding_pairs:
                 if holding.size is None:
-                    one.denied_by.add(peer)
+                    pending.denied_by.add(peer)
                 elif not holding.envelope:
-                    one.streams.append(peer)
-            received = [(one, holding.envelope) for one, holding in answered if holding.envelope]
-            if not received:
+                    pending.stream_peers.append(peer)
+            received_envelopes = [
+                (pending, holding.envelope) for pending, holding in holding_pairs if holding.envelope
+            ]
+            if not received_envelopes:
                 continue
-            stored = await in_vault_thread(self._store, received)
-            if stored is None:
+            stored_count = await in_vault_thread(self._store, received_envelopes)
+            if stored_count is None:
                 self._transfer.blame(
-                    peer, Refused("vault.damaged", "an envelope in a batch has another digest")
+                    peer, Refused("vault.damaged", "an envelope in a batch has the wrong digest")
                 )
                 return
-            self._finish([one for one, _ in received])
-            self.fetched += stored
-            _log.debug("vault.fetched", envelopes=stored, peer=peer.hex())
+            self._dequeue([pending for pending, _ in received_envelopes])
+            self.fetched += stored_count
+            _log.debug("vault.fetched", envelopes=stored_count, peer=peer.hex())
 
-    def _store(self, received: Sequence[tuple[_Wanted, bytes]]) -> int | None:
+    def _store(self, received_envelopes: Sequence[tuple[_QueuedEnvelope, bytes]]) -> int | None:
         """Store the envelopes that are not erased, and return their number, or None if a digest is wrong."""
-        if any(envelope_digest(envelope) != one.holders.digest for one, envelope in received):
+        if any(
+            envelope_digest(envelope) != pending.holders.digest for pending, envelope in received_envelopes
+        ):
             return None
         lookup = HolderLookup(self._state())
-        kept = [
-            (one.holders.digest, envelope)
-            for one, envelope in received
-            if not lookup.is_erased(one.holders) and not self._vault.erased(one.holders.digest)
+        unerased_envelopes = [
+            (pending.holders.digest, envelope)
+            for pending, envelope in received_envelopes
+            if not lookup.is_erased(pending.holders) and not self._vault.erased(pending.holders.digest)
         ]
-        self._vault.put_many(kept)
-        return len(kept)
+        self._vault.put_many(unerased_envelopes)
+        return len(unerased_envelopes)
 
-    async def _stream(self, one: _Wanted) -> None:
-        peers, one.streams = one.streams, []
-        if await in_vault_thread(self._obsolete, [one]):
-            self._finish([one])
+    async def _stream(self, pending: _QueuedEnvelope) -> None:
+        peers, pending.stream_peers = pending.stream_peers, []
+        if await in_vault_thread(self._find_obsolete, [pending]):
+            self._dequeue([pending])
             return
         for peer in peers:
             try:
-                if await self._transfer.stream(peer, one.holders):
-                    self._finish([one])
+                if await self._transfer.stream(peer, pending.holders):
+                    self._dequeue([pending])
                     self.fetched += 1
-                    _log.info("vault.fetched", digest=one.holders.digest.hex(), peer=peer.hex())
+                    _log.info("vault.fetched", digest=pending.holders.digest.hex(), peer=peer.hex())
                     return
             except Refused as refusal:
                 if refusal.code in ("vault.unavailable", "vault.deleted"):
                     raise
                 self._transfer.blame(peer, refusal)
 
-    def _obsolete(self, wanted: Sequence[_Wanted]) -> list[_Wanted]:
+    def _find_obsolete(self, batch: Sequence[_QueuedEnvelope]) -> list[_QueuedEnvelope]:
         """Return the entries that were erased, or whose envelope a client has delivered since they were queued.
 
         A lost record that a new version has replaced is also dropped, and only tried again once in each pass.
         """
         state = self._state()
         return [
-            one
-            for one in wanted
-            if self._vault.erased(one.holders.digest)
-            or self._has_arrived(one)
-            or (one.failures >= REPLACED_ATTEMPTS_MAX and _is_replaced(state, one.holders.identifier))
+            pending
+            for pending in batch
+            if self._vault.erased(pending.holders.digest)
+            or self._has_arrived(pending)
+            or (pending.failures >= REPLACED_ATTEMPTS_MAX and _is_replaced(state, pending.holders.identifier))
         ]
 
-    def _has_arrived(self, one: _Wanted) -> bool:
-        size = self._vault.size(one.holders.digest)
-        one.was_absent |= size is None
+    def _has_arrived(self, pending: _QueuedEnvelope) -> bool:
+        size = self._vault.size(pending.holders.digest)
+        pending.was_absent |= size is None
         if size is None or size > PIECE_BYTES:  # A large damaged envelope is not read again at every attempt.
-            return size is not None and one.was_absent
-        return is_whole(self._vault, one.holders.digest)
+            return size is not None and pending.was_absent
+        return is_intact(self._vault, pending.holders.digest)
 
-    def _finish(self, done: Iterable[_Wanted]) -> None:
-        for one in done:
-            one.streams = []
-            self._wanted.pop(one.holders.digest, None)
-            self._streaming.pop(one.holders.digest, None)
-            self._lost.discard(one.holders.identifier)
+    def _dequeue(self, finished_envelopes: Iterable[_QueuedEnvelope]) -> None:
+        for pending in finished_envelopes:
+            pending.stream_peers = []
+            self._queue.pop(pending.holders.digest, None)
+            self._streaming.pop(pending.holders.digest, None)
+            self._lost.discard(pending.holders.identifier)
 
 
 def _is_replaced(state: StateReader, record: bytes) -> bool:

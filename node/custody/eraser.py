@@ -49,7 +49,7 @@ WAITING: Final = (
     *sorted(database_errors.CODES),
 )
 """The errors that pause attestation until the operator fixes them. The node keeps running."""
-SETTLED: Final = ("ok", "erasure.attested_already")
+ATTESTED_CODES: Final = ("ok", "erasure.attested_already")
 
 _log = structlog.get_logger("consilium.eraser")
 
@@ -57,9 +57,9 @@ _log = structlog.get_logger("consilium.eraser")
 class Shares(Protocol):
     """The key share operations that erasure needs."""
 
-    def places(self, compartment: bytes) -> list[int]: ...
+    def epochs_of(self, compartment: bytes) -> list[int]: ...
 
-    def kept(self) -> Iterator[tuple[bytes, int]]: ...
+    def stored_epochs(self) -> Iterator[tuple[bytes, int]]: ...
 
     def erase(self, compartment: bytes, epoch: int) -> bool: ...
 
@@ -74,7 +74,7 @@ class Eraser:
     """Applies and attests erasures. Synchronous methods block on disk I/O, so call them in a thread.
 
     `institution` is None for an observer, and nothing is attested without a `submitter`. `forget_share` evicts a
-    share from memory. `clear_beside` removes erased patients' data from other stores, such as emergency summaries.
+    share from memory. `clear_other_stores` removes erased patients' data from other stores, such as emergency summaries.
     `erase_patient` applies a whole patient's erasure to the institution's database.
     """
 
@@ -86,10 +86,10 @@ class Eraser:
         vault: EnvelopeStore,
         shares: Shares,
         index: AnchorIndex,
-        owed: PendingErasures,
+        pending_erasures: PendingErasures,
         submitter: OperationSubmitter | None = None,
         forget_share: Callable[[bytes, int], None] = lambda compartment, epoch: None,
-        clear_beside: Callable[[], object] = lambda: None,
+        clear_other_stores: Callable[[], object] = lambda: None,
         erase_patient: Callable[[bytes], object] | None = None,
     ) -> None:
         self._institution = institution
@@ -97,12 +97,12 @@ class Eraser:
         self._vault = vault
         self._shares = shares
         self._index = index
-        self._owed = owed
+        self._pending_erasures = pending_erasures
         self._submitter = submitter
         self._forget_share = forget_share
-        self._clear_beside = clear_beside
+        self._clear_other_stores = clear_other_stores
         self._erase_patient = erase_patient
-        self._erased, self._scrubbed = 1, 0
+        self._erased_count, self._scrubbed_count = 1, 0
         """Counters of erasures and of scrubbed erasures. They start unequal, in case a crash interrupted a scrub."""
         self._rounds = 0
         self._failures = 0
@@ -111,24 +111,28 @@ class Eraser:
 
     # ---- destroying
 
-    def apply(self, told: Erased) -> None:
+    def apply(self, erasure_event: Erased) -> None:
         """Delete everything that an executed erasure names or covers."""
-        digests = list(told.envelopes)
-        if told.records is None:
-            digests += self._covered(told.patient)
-            if told.compartment is None:
-                digests += self._beside(told.patient)
-                self._erased += 1  # Other stores may hold data about a patient who has no records.
-        count = self.destroy(digests)
-        shares = self._erase_shares(told)
-        erasure = ERASURES.get(self._chain.state, told.erasure)
+        digests = list(erasure_event.envelopes)
+        if erasure_event.records is None:
+            digests += self._erased_digests(erasure_event.patient)
+            if erasure_event.compartment is None:
+                digests += self._condition_digests(erasure_event.patient)
+                self._erased_count += 1  # Other stores may hold data about a patient who has no records.
+        envelope_count = self.destroy(digests)
+        share_count = self._erase_shares(erasure_event)
+        erasure = ERASURES.get(self._chain.state, erasure_event.erasure)
         # The database may know a patient for whom this institution holds no record and owes no attestation.
         concerns_database = (
-            self._erase_patient is not None and told.records is None and told.compartment is None
+            self._erase_patient is not None
+            and erasure_event.records is None
+            and erasure_event.compartment is None
         )
         if erasure is not None and (self._institution in erasure.missing or concerns_database):
-            self._owed.add(told.erasure)
-        _log.info("vault.erased", erasure=told.erasure.hex(), envelopes=count, shares=shares)
+            self._pending_erasures.add(erasure_event.erasure)
+        _log.info(
+            "vault.erased", erasure=erasure_event.erasure.hex(), envelopes=envelope_count, shares=share_count
+        )
 
     def destroy(self, digests: Sequence[bytes]) -> int:
         """Permanently delete envelopes, and return how many were stored here."""
@@ -136,88 +140,102 @@ class Eraser:
         for start in range(0, len(digests), ERASED_AT_ONCE):
             count += self._vault.erase(digests[start : start + ERASED_AT_ONCE])
             self._shares.erase_handed_keys(digests[start : start + ERASED_AT_ONCE])
-            self._erased += 1
+            self._erased_count += 1
         return count
 
     def sweep(self) -> None:
         """Delete every indexed envelope that the state marks as erased."""
-        state, after = self._chain.state, b""
-        while page := self._index.anchored(after, INDEX_PAGE):
-            after = page[-1][0]
-            found = [(digest, records.RECORDS.get(state, identifier)) for digest, identifier in page]
-            self.destroy([one for one, record in found if record and records.is_erased(state, record)])
+        state, cursor = self._chain.state, b""
+        while page := self._index.anchored(cursor, INDEX_PAGE):
+            cursor = page[-1][0]
+            digest_records = [(digest, records.RECORDS.get(state, identifier)) for digest, identifier in page]
+            self.destroy(
+                [digest for digest, record in digest_records if record and records.is_erased(state, record)]
+            )
 
-    def _covered(self, patient: bytes) -> Iterator[bytes]:
+    def _erased_digests(self, patient: bytes) -> Iterator[bytes]:
         """Yield the digests of the patient's erased records that this node may hold."""
         state = self._chain.state
-        for identifier in self._recorded(patient):
+        for identifier in self._record_ids(patient):
             record = records.RECORDS.get(state, identifier)
             if record is None or record.envelope == tombstones.BLANK or not records.is_erased(state, record):
                 continue
             if records.patient_of(state, record) == patient:
                 yield record.envelope
 
-    def _recorded(self, patient: bytes) -> Iterator[bytes]:
-        """Ids of the patient's records."""
+    def _record_ids(self, patient: bytes) -> Iterator[bytes]:
+        """Yield the ids of the patient's records."""
         if self._chain.base:
-            opened = records.PATIENTS.get(self._chain.state, patient)
-            for compartment in opened.compartments if opened is not None else []:
+            patient_state = records.PATIENTS.get(self._chain.state, patient)
+            for compartment in patient_state.compartments if patient_state is not None else []:
                 yield from self._index.in_compartment(compartment)
         for event in self._events(patient):
             if event.kind == records.ANCHORED.name:
                 yield codec.decode(event.data, records.Anchored, EVENT_BYTES_MAX).record
 
-    def _beside(self, patient: bytes) -> Iterator[bytes]:
+    def _condition_digests(self, patient: bytes) -> Iterator[bytes]:
         """Yield the digests of an erased patient's encrypted consent conditions."""
         if self._chain.base:
             for _, key, value in self._chain.state_rows():
-                known = consent.CONSENTS.decode(value) if key[:1] == keys.CONSENT else None
-                if known is not None and known.patient == patient and known.obligations is not None:
-                    yield known.obligations
+                stored_consent = consent.CONSENTS.decode(value) if key[:1] == keys.CONSENT else None
+                if (
+                    stored_consent is not None
+                    and stored_consent.patient == patient
+                    and stored_consent.obligations is not None
+                ):
+                    yield stored_consent.obligations
         for event in self._events(patient):
             if event.kind == consent.GRANTED.name:
-                granted = codec.decode(event.data, consent.GrantConsent, EVENT_BYTES_MAX)
-                if granted.patient == patient and granted.obligations is not None:
-                    yield granted.obligations
+                grant = codec.decode(event.data, consent.GrantConsent, EVENT_BYTES_MAX)
+                if grant.patient == patient and grant.obligations is not None:
+                    yield grant.obligations
 
     def _events(self, patient: bytes) -> Iterator[Event]:
         """Yield the events about the patient. Events before the chain's base snapshot are not available."""
-        base = self._chain.base
-        place = Place(base, EVENT_INDEX_LAST) if base else BEFORE_ALL
-        while found := self._chain.events_of(patient, place, EVENTS_PAGE):
-            place = found[-1][0]
-            yield from (event for _, event in found)
+        base_height = self._chain.base
+        cursor = Place(base_height, EVENT_INDEX_LAST) if base_height else BEFORE_ALL
+        while page := self._chain.events_of(patient, cursor, EVENTS_PAGE):
+            cursor = page[-1][0]
+            yield from (event for _, event in page)
 
-    def _erase_shares(self, told: Erased) -> int:
-        if told.records is not None:
+    def _erase_shares(self, erasure_event: Erased) -> int:
+        if erasure_event.records is not None:
             return 0
         state = self._chain.state
-        if told.compartment is not None:
-            compartments = [told.compartment]
+        if erasure_event.compartment is not None:
+            compartments = [erasure_event.compartment]
         else:
-            opened = records.PATIENTS.get(state, told.patient)
-            compartments = opened.compartments if opened is not None else []
-        places = [(one, epoch) for one in compartments for epoch in self._shares.places(one)]
-        return self._destroy_shares(places)
+            patient_state = records.PATIENTS.get(state, erasure_event.patient)
+            compartments = patient_state.compartments if patient_state is not None else []
+        epoch_ids = [
+            (compartment, epoch)
+            for compartment in compartments
+            for epoch in self._shares.epochs_of(compartment)
+        ]
+        return self._destroy_shares(epoch_ids)
 
     def _sweep_shares(self) -> None:
         """Delete every key share that the state marks as erased.
 
         The share store may be older than the vault, which holds the chain position.
         """
-        self._destroy_shares(self._shares.kept())
-        if self._rounds == 0 and (stale := list(filter(self._vault.erased, self._shares.handed_digests()))):
-            self._shares.erase_handed_keys(stale)
-            self._erased += 1
+        self._destroy_shares(self._shares.stored_epochs())
+        if self._rounds == 0 and (
+            stale_digests := list(filter(self._vault.erased, self._shares.handed_digests()))
+        ):
+            self._shares.erase_handed_keys(stale_digests)
+            self._erased_count += 1
 
-    def _destroy_shares(self, places: Iterable[tuple[bytes, int]]) -> int:
+    def _destroy_shares(self, epoch_ids: Iterable[tuple[bytes, int]]) -> int:
         state, count = self._chain.state, 0
-        for compartment, epoch in places:
-            known = records.COMPARTMENTS.get(state, compartment)
-            if known is None or not tombstones.shares_erased(state, known.patient, compartment, epoch):
+        for compartment, epoch in epoch_ids:
+            compartment_state = records.COMPARTMENTS.get(state, compartment)
+            if compartment_state is None or not tombstones.shares_erased(
+                state, compartment_state.patient, compartment, epoch
+            ):
                 continue
             count += self._shares.erase(compartment, epoch)
-            self._erased += 1
+            self._erased_count += 1
             self._forget_share(compartment, epoch)
         return count
 
@@ -226,7 +244,7 @@ class Eraser:
     @property
     def unattested(self) -> int:
         """The number of erasures that are applied but not yet attested. This needs no disk access."""
-        return self._owed.waiting
+        return self._pending_erasures.waiting
 
     @property
     def problem(self) -> str:
@@ -242,59 +260,75 @@ class Eraser:
         self._undeleted = None
         if self._rounds % SHARES_ROUNDS == 0:
             self._sweep_shares()
-        owed = self._owed.some()
+        pending_ids = self._pending_erasures.pending_ids()
         self._rounds += 1
-        erased = self._erased
-        if not owed and erased == self._scrubbed and self._rounds % IDLE_ROUNDS:
+        erased_count = self._erased_count
+        if not pending_ids and erased_count == self._scrubbed_count and self._rounds % IDLE_ROUNDS:
             return []  # Data that was only replaced or garbage-collected can wait.
-        self._clear_beside()
-        self._erase_patients(owed)
-        clean = self._shares.scrub()  # Scrub shares first, because a remote vault may be unavailable.
+        self._clear_other_stores()
+        self._erase_patients(pending_ids)
+        shares_scrubbed = (
+            self._shares.scrub()
+        )  # Scrub shares first, because a remote vault may be unavailable.
         try:
-            if not self._vault.scrub() or not clean:
+            if not self._vault.scrub() or not shares_scrubbed:
                 return []
-            self._scrubbed = erased
+            self._scrubbed_count = erased_count
         except Undeleted as undeleted:
-            if not clean:
+            if not shares_scrubbed:
                 raise
             self._undeleted = undeleted
-            owed = [one for one in owed if not self._covers_any(one, undeleted.digests)]
-        done = [one for one in owed if not self._is_missing(one)]
-        self._owed.strike(done)
-        return [one for one in owed if one not in done]
+            pending_ids = [
+                erasure_id
+                for erasure_id in pending_ids
+                if not self._covers_any(erasure_id, undeleted.digests)
+            ]
+        attested_ids = [erasure_id for erasure_id in pending_ids if not self._needs_attestation(erasure_id)]
+        self._pending_erasures.remove(attested_ids)
+        return [erasure_id for erasure_id in pending_ids if erasure_id not in attested_ids]
 
     def _covers_any(self, erasure: bytes, digests: frozenset[bytes]) -> bool:
         """Return whether an erasure may cover one of these envelopes."""
-        known = ERASURES.get(self._chain.state, erasure)
-        if known is None:
+        erasure_state = ERASURES.get(self._chain.state, erasure)
+        if erasure_state is None:
             return True
-        if known.records is None:
-            beside = self._beside(known.patient) if known.compartment is None else ()
+        if erasure_state.records is None:
+            condition_digests = (
+                self._condition_digests(erasure_state.patient) if erasure_state.compartment is None else ()
+            )
             # The event of an earlier erasure of single records names envelopes that the state no longer has.
-            earlier = (one for told in self._carried(known.patient) for one in told.envelopes)
-            if known.compartment is None and not digests.isdisjoint(earlier):
+            earlier_digests = (
+                digest
+                for erasure_event in self._erasure_events(erasure_state.patient)
+                for digest in erasure_event.envelopes
+            )
+            if erasure_state.compartment is None and not digests.isdisjoint(earlier_digests):
                 return True
-            return not digests.isdisjoint([*self._covered(known.patient), *beside])
-        for told in self._carried(known.patient):
-            if told.erasure == erasure:
-                return not digests.isdisjoint(told.envelopes)
+            return not digests.isdisjoint([*self._erased_digests(erasure_state.patient), *condition_digests])
+        for erasure_event in self._erasure_events(erasure_state.patient):
+            if erasure_event.erasure == erasure:
+                return not digests.isdisjoint(erasure_event.envelopes)
         # The event precedes the chain's base snapshot, so only the index can rule an envelope out.
-        return any(self._index.record_of(digest) in (None, *known.records) for digest in digests)
+        return any(self._index.record_of(digest) in (None, *erasure_state.records) for digest in digests)
 
-    def _carried(self, patient: bytes) -> Iterator[Erased]:
+    def _erasure_events(self, patient: bytes) -> Iterator[Erased]:
         for event in self._events(patient):
             if event.kind == CARRIED.name:
                 yield codec.decode(event.data, Erased, EVENT_BYTES_MAX)
 
     def _erase_patients(self, erasures: Sequence[bytes]) -> None:
-        for known in (ERASURES.get(self._chain.state, one) for one in erasures):
-            is_whole = known is not None and known.records is None and known.compartment is None
-            if known is not None and is_whole and self._erase_patient is not None:
-                self._erase_patient(known.patient)
+        for erasure_state in (ERASURES.get(self._chain.state, erasure_id) for erasure_id in erasures):
+            is_whole_patient = (
+                erasure_state is not None
+                and erasure_state.records is None
+                and erasure_state.compartment is None
+            )
+            if erasure_state is not None and is_whole_patient and self._erase_patient is not None:
+                self._erase_patient(erasure_state.patient)
 
-    def _is_missing(self, erasure: bytes) -> bool:
-        known = ERASURES.get(self._chain.state, erasure)
-        return known is not None and self._institution in known.missing
+    def _needs_attestation(self, erasure: bytes) -> bool:
+        erasure_state = ERASURES.get(self._chain.state, erasure)
+        return erasure_state is not None and self._institution in erasure_state.missing
 
     async def run(self) -> None:
         """Run until cancelled. Only a local fault ends the task."""
@@ -304,18 +338,18 @@ class Eraser:
 
     async def _pause(self) -> None:
         """Wait for the next round. A new erasure ends the longer pause that follows a failure."""
-        before, extra_s = self._erased, BACKOFF.delay_s(self._failures + 1) - BACKOFF.first_s
+        erased_before, extra_s = self._erased_count, BACKOFF.delay_s(self._failures + 1) - BACKOFF.first_s
 
-        async def has_new() -> bool:
-            return self._erased != before
+        async def has_new_erasure() -> bool:
+            return self._erased_count != erased_before
 
         await asyncio.sleep(BACKOFF.first_s)
-        await Retry(first_s=BACKOFF.first_s, within_s=extra_s).poll(has_new)
+        await Retry(first_s=BACKOFF.first_s, within_s=extra_s).poll(has_new_erasure)
 
     async def round(self) -> None:
         """Scrub deleted data, and attest the completed erasures."""
         try:
-            ready = await in_vault_thread(self.settle)
+            completed_erasures = await in_vault_thread(self.settle)
         except Refused as refusal:
             if refusal.code not in WAITING:
                 raise
@@ -327,10 +361,10 @@ class Eraser:
             self._note_problem(self._undeleted)
         if self._submitter is None:
             return
-        for erasure in ready:
+        for erasure in completed_erasures:
             code = await self._submitter.submit(operation("erasure.attest", AttestErasure(erasure)))
-            if code in SETTLED:
-                await asyncio.to_thread(self._owed.strike, [erasure])
+            if code in ATTESTED_CODES:
+                await asyncio.to_thread(self._pending_erasures.remove, [erasure])
                 _log.info("erasure.attested", erasure=erasure.hex())
             else:
                 _log.warning("erasure.not_attested", erasure=erasure.hex(), code=code)
@@ -348,14 +382,21 @@ def recall_erasures(chain: ChainStore, eraser: Eraser) -> None:
 
     This scans the whole state, so use a thread.
     """
-    found: list[Erased] = []
+    erasure_events: list[Erased] = []
     for _, key, value in chain.state_rows():
         if key[:1] == keys.ERASURE:
-            known = ERASURES.decode(value)
-            if known.carried_out_ms is not None:
-                found.append(
-                    Erased(key[1:], known.patient, known.records, [], known.compartment, known.epoch)
+            erasure_state = ERASURES.decode(value)
+            if erasure_state.carried_out_ms is not None:
+                erasure_events.append(
+                    Erased(
+                        key[1:],
+                        erasure_state.patient,
+                        erasure_state.records,
+                        [],
+                        erasure_state.compartment,
+                        erasure_state.epoch,
+                    )
                 )
     eraser.sweep()
-    for told in found:
-        eraser.apply(told)
+    for erasure_event in erasure_events:
+        eraser.apply(erasure_event)

@@ -30,19 +30,19 @@ class ErasureGuard:
     current: Callable[[], bool]
 
     def is_erased(self, digest: bytes) -> bool:
-        """Whether the state says that the record of this envelope is erased."""
+        """Return whether the state marks this envelope's record as erased."""
         identifier = self.index.record_of(digest)
         record = records.RECORDS.get(self.state(), identifier) if identifier is not None else None
         return record is not None and records.is_erased(self.state(), record)
 
-    def require_given(self, digest: bytes) -> None:
+    def require_servable(self, digest: bytes) -> None:
         """Check that an envelope may be served. Raises Refused `vault.behind`, `vault.deleted`."""
         if self.index.record_of(digest) is None:
             return
         self.require_current()
-        self.require_taken(digest)
+        self.require_storable(digest)
 
-    def require_taken(self, digest: bytes) -> None:
+    def require_storable(self, digest: bytes) -> None:
         """Check that an envelope may be stored. Raises Refused `vault.deleted`."""
         if self.is_erased(digest):
             raise Refused("vault.deleted", digest.hex())
@@ -54,10 +54,10 @@ class ErasureGuard:
 
     def require_share(self, compartment: bytes, epoch: int) -> None:
         """Check that a key share may be stored or used. Raises Refused `erasure.erased`."""
-        known = records.COMPARTMENTS.get(self.state(), compartment)
-        if known is None:
+        compartment_state = records.COMPARTMENTS.get(self.state(), compartment)
+        if compartment_state is None:
             return
-        if tombstones.shares_erased(self.state(), known.patient, compartment, epoch):
+        if tombstones.shares_erased(self.state(), compartment_state.patient, compartment, epoch):
             raise Refused("erasure.erased", f"compartment {compartment.hex()} epoch {epoch}")
 
 
@@ -81,36 +81,36 @@ class GuardedVault:
 
     def put_many(self, envelopes: Sequence[tuple[bytes, bytes]]) -> None:
         for digest, _ in envelopes:
-            self._guard.require_taken(digest)
+            self._guard.require_storable(digest)
         self._vault.put_many(envelopes)
 
     def receive(self, digest: bytes) -> Incoming:
-        self._guard.require_taken(digest)
+        self._guard.require_storable(digest)
         return self._vault.receive(digest)
 
     def resume(self, digest: bytes) -> Incoming:
-        self._guard.require_taken(digest)
+        self._guard.require_storable(digest)
         return self._vault.resume(digest)
 
     def received(self, digest: bytes) -> int:
         return self._vault.received(digest)
 
     def get(self, digest: bytes) -> bytes | None:
-        self._guard.require_given(digest)
+        self._guard.require_servable(digest)
         envelope = self._vault.get(digest)
         if envelope is None:
             self._require_not_erased(digest)
         return envelope
 
     def read(self, digest: bytes) -> Iterator[bytes] | None:
-        self._guard.require_given(digest)
+        self._guard.require_servable(digest)
         pieces = self._vault.read(digest)
         if pieces is None:
             self._require_not_erased(digest)
         return pieces
 
     def piece(self, digest: bytes, number: int) -> bytes | None:
-        self._guard.require_given(digest)
+        self._guard.require_servable(digest)
         return self._vault.piece(digest, number)
 
     def size(self, digest: bytes) -> int | None:

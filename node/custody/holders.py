@@ -12,7 +12,7 @@ from consilium.contracts.records import records, tombstones
 from consilium.ledger.state import Overlay, StateReader
 
 # This skips the canonical encoding check, because this node wrote the data and checksums protect it.
-_record_in: Final = msgspec.msgpack.Decoder(records.Record)
+_record_decoder: Final = msgspec.msgpack.Decoder(records.Record)
 
 
 class Holders(msgspec.Struct, frozen=True, gc=False):
@@ -38,11 +38,11 @@ class Holders(msgspec.Struct, frozen=True, gc=False):
 
 
 class HolderLookup:
-    """Answers for one page of records, which often share compartments. Its methods block on disk I/O."""
+    """Looks up holders for one page of records, with a cache per compartment. Its methods block on disk I/O."""
 
     def __init__(self, state: StateReader) -> None:
         self._state = state
-        self._cached = Overlay(state)
+        self._cached_state = Overlay(state)
         self._placements: dict[tuple[bytes, int], Placement] = {}
         self._erased: dict[tuple[bytes, int, bytes], bool] = {}
 
@@ -51,12 +51,12 @@ class HolderLookup:
         raw = self._state.get(keys.RECORD + identifier)
         if raw is None:
             return None
-        record = _record_in.decode(raw)
-        place = record.compartment, record.epoch
-        placement = self._placements.get(place)
+        record = _record_decoder.decode(raw)
+        epoch_id = record.compartment, record.epoch
+        placement = self._placements.get(epoch_id)
         if placement is None:
             epoch = records.EPOCHS.get(self._state, record.compartment, records.epoch_bytes(record.epoch))
-            placement = self._placements[place] = (
+            placement = self._placements[epoch_id] = (
                 Placement((), 1) if epoch is None else Placement(tuple(epoch.custodians), epoch.threshold)
             )
         return Holders(identifier, record, placement)
@@ -65,10 +65,10 @@ class HolderLookup:
         """Return whether the ledger has erased the record."""
         record = holders.record
         if record.also or record.envelope == tombstones.BLANK:
-            return records.is_erased(self._cached, record)
+            return records.is_erased(self._cached_state, record)
         # Nothing else decides for a record that is in one compartment and was not erased individually.
-        key = record.compartment, record.epoch, record.author
-        erased = self._erased.get(key)
-        if erased is None:
-            erased = self._erased[key] = records.is_erased(self._cached, record)
-        return erased
+        cache_key = record.compartment, record.epoch, record.author
+        is_erased = self._erased.get(cache_key)
+        if is_erased is None:
+            is_erased = self._erased[cache_key] = records.is_erased(self._cached_state, record)
+        return is_erased

@@ -27,15 +27,15 @@ class LedgerReader:
         self._index = index
 
     def tip(self) -> Header:
-        """The newest committed header."""
+        """Return the newest committed header."""
         return self._store.header(self._store.tip.height)
 
     def tip_state(self) -> StateReader:
-        """State after the newest block."""
+        """Return the state after the newest block."""
         return self._store.state
 
     def certified_state(self) -> StateReader:
-        """State whose root the newest header certifies."""
+        """Return the state whose root the newest header certifies."""
         return self._store.certified_state
 
     def certified(self, key: bytes) -> bytes | None:
@@ -43,32 +43,30 @@ class LedgerReader:
 
         Raises Contradicted if the local state differs, so that a diverged node releases nothing.
         """
-        tip = self._store.tip.height
-        if tip == 0:
+        tip_height = self._store.tip.height
+        if tip_height == 0:
             return None
-        value, proof = self._store.prove(key, tip - 1)
-        if not verify_state(self._store.header(tip).state_root, key, value, proof):
+        value, proof = self._store.prove(key, tip_height - 1)
+        if not verify_state(self._store.header(tip_height).state_root, key, value, proof):
             raise Contradicted("this node's state is not the one that the newest header certifies")
         return value
 
     def records_in(self, patient: bytes, compartment: bytes) -> Iterator[bytes]:
-        """Ids of the records anchored in a compartment, oldest first, a page of events at a time.
+        """Yield the ids of the records anchored in a compartment, oldest first, reading the events page by page.
 
-        Raises Refused `chain.before_snapshot` on a chain that began with a snapshot whose records are not listed yet.
+        Raises Refused `chain.before_snapshot` if the chain began with a snapshot whose records are not indexed yet.
         """
-        after = Place(-1, -1)
+        cursor = Place(-1, -1)
         if self._store.base:
-            after = Place(self._store.base, EVENT_INDEX_LAST)
-            if self._index is None or self._index.followed() < after:
-                raise Refused(
-                    "chain.before_snapshot", "the records that the snapshot anchors are being listed"
-                )
+            cursor = Place(self._store.base, EVENT_INDEX_LAST)
+            if self._index is None or self._index.followed() < cursor:
+                raise Refused("chain.before_snapshot", "this node is still indexing the snapshot's records")
             yield from self._index.in_compartment(compartment)
-        while page := self._store.events_of(patient, after, EVENTS_PAGE):
-            after = page[-1][0]
+        while page := self._store.events_of(patient, cursor, EVENTS_PAGE):
+            cursor = page[-1][0]
             for _, event in page:
                 if event.kind != records.ANCHORED.name:
                     continue
-                anchored = codec.decode(event.data, records.Anchored, EVENT_BYTES_MAX)
-                if anchored.compartment == compartment:
-                    yield anchored.record
+                anchor_event = codec.decode(event.data, records.Anchored, EVENT_BYTES_MAX)
+                if anchor_event.compartment == compartment:
+                    yield anchor_event.record

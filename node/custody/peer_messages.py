@@ -13,7 +13,10 @@ from consilium.storage.vault.port import PIECE_BYTES, STREAM_BYTES_MAX
 
 HOLDINGS_RECORDS_MAX: Final = 256
 HOLDINGS_BYTES_MAX: Final = 2 * PIECE_BYTES + 32 * HOLDINGS_RECORDS_MAX
-"""An answer ends once it has PIECE_BYTES of envelopes, and none of them is larger than that."""
+"""The size limit of a holdings response.
+
+A response ends once it holds PIECE_BYTES of envelopes, and no envelope in it is larger than PIECE_BYTES.
+"""
 
 REPAIR_BYTES_MAX: Final = 1024 * 1024
 

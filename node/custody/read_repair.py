@@ -17,23 +17,23 @@ class ReportingEnvelopes:
 
     def get(self, digest: bytes) -> bytes | None:
         """See `EnvelopeStore.get`."""
-        return self._reported(digest, lambda: self._vault.get(digest))
+        return self._read_or_report(digest, lambda: self._vault.get(digest))
 
     def piece(self, digest: bytes, number: int) -> bytes | None:
         """See `EnvelopeStore.piece`."""
-        return self._reported(digest, lambda: self._vault.piece(digest, number))
+        return self._read_or_report(digest, lambda: self._vault.piece(digest, number))
 
     def size(self, digest: bytes) -> int | None:
         """See `EnvelopeStore.size`."""
         return self._vault.size(digest)
 
-    def _reported(self, digest: bytes, read: Callable[[], bytes | None]) -> bytes | None:
+    def _read_or_report(self, digest: bytes, read: Callable[[], bytes | None]) -> bytes | None:
         try:
-            found = read()
+            content = read()
         except Refused as refusal:
             if refusal.code == "vault.damaged":
                 self._suspect(digest)
             raise
-        if found is None:
+        if content is None:
             self._suspect(digest)
-        return found
+        return content

@@ -22,7 +22,7 @@ from typing import Final, NamedTuple, Protocol
 
 from consilium.client.rpc.results import Released
 from consilium.client.session import Session
-from consilium.consensus.freshness import NEWEST_BYTES_MAX, Newest, is_signed, middle, needed_height
+from consilium.consensus.freshness import NEWEST_BYTES_MAX, Newest, is_signed, median_range, needed_height
 from consilium.contracts.people.identity import IDENTITIES
 from consilium.ledger import codec
 from consilium.ledger.block import Header
@@ -42,7 +42,7 @@ TIPS_MIN: Final = 2
 """The number of nodes that must return a certified header, because a single node could withhold the newest."""
 NODE_TIMEOUT_S: Final = 3.0
 """A node that does not respond within this time is skipped and moved to the end of the list."""
-LOOK_S: Final = 0.05
+POLL_INTERVAL_S: Final = 0.05
 """The polling interval for nodes that lack a block which a quorum has."""
 NONCE_BYTES: Final = 16
 RELEASE_TIMEOUT_S: Final = 60.0
@@ -55,7 +55,7 @@ class StateSource(Protocol):
     """The part of `client.rpc.RpcClient` that this custodian uses."""
 
     async def state_receipt(self, key: bytes, height: int | None = None, since: int | None = None) -> bytes:
-        """A receipt that a key held its value, or none, as of `height` (None: the newest certified)."""
+        """Return a receipt that proves a key's value, or its absence, at `height` (None: the newest certified)."""
         ...
 
 
@@ -111,7 +111,9 @@ class _View:
     def get(self, key: bytes) -> bytes | None:
         if key not in self.values:
             if len(self.values) >= KEYS_MAX:
-                raise Refused("custodian.unlisted", f"it takes more than {KEYS_MAX} entries of state")
+                raise Refused(
+                    "custodian.unlisted", f"the release needs more than {KEYS_MAX} entries of state"
+                )
             self.values[key] = self.fetch(key, self.header)
         return self.values[key]
 
@@ -149,13 +151,13 @@ class ReceiptCustodian:
         self._institution = institution
         self._build = build
         self._trusted = trusted
-        self._newest: Header | None = None
+        self._newest_header: Header | None = None
         self._validators = genesis.validator_set
         """The validator set that signed the newest header seen."""
         self._sealed_height = 0
         self._must_be_confirmed = False
         """Set once a quorum has answered a freshness request, which shows that the network supports them."""
-        self._one_at_a_time = asyncio.Lock()
+        self._release_lock = asyncio.Lock()
 
     async def status(self) -> dict[str, str]:
         """Return this custodian's institution, which a reader uses to choose among its custodians."""
@@ -174,17 +176,17 @@ class ReceiptCustodian:
 
         Also raises Refused `custodian.too_few_nodes`, `custodian.fork`, `custodian.unlisted`, `receipt.*`, `rpc.*`.
         """
-        async with self._one_at_a_time:
-            header, agreed_ms = await self._confirmed()
+        async with self._release_lock:
+            header, agreed_ms = await self._confirmed_header()
             loop = asyncio.get_running_loop()
-            until_s = loop.time() + RELEASE_TIMEOUT_S
+            deadline_s = loop.time() + RELEASE_TIMEOUT_S
 
-            def fetch(key: bytes, at: Header) -> bytes | None:
-                asked = asyncio.run_coroutine_threadsafe(self._value(key, at), loop)
+            def fetch(key: bytes, at_header: Header) -> bytes | None:
+                future = asyncio.run_coroutine_threadsafe(self._fetch_value(key, at_header), loop)
                 try:
-                    return asked.result(max(0.0, until_s - loop.time()))
+                    return future.result(max(0.0, deadline_s - loop.time()))
                 except TimeoutError:
-                    asked.cancel()
+                    future.cancel()
                     raise Refused("rpc.timeout", "no node returned the state proofs in time") from None
 
             custodian = self._build(_View(header, fetch, agreed_ms))
@@ -192,117 +194,126 @@ class ReceiptCustodian:
                 custodian.release, transaction, operation, signature, start, envelope_bytes_max, proofs
             )
 
-    async def _confirmed(self) -> tuple[Header, int | None]:
+    async def _confirmed_header(self) -> tuple[Header, int | None]:
         """Return the newest certified header and the quorum's time, which is None if too few validators support
         freshness requests. Raises Refused `custodian.stale` if the nodes are behind the quorum.
         """
-        attempts = Retry(first_s=LOOK_S, within_s=NODE_TIMEOUT_S).schedule()
+        attempts = Retry(first_s=POLL_INTERVAL_S, within_s=NODE_TIMEOUT_S).schedule()
         header = await self._tip()
-        answers = await self._witnesses()
-        heights = {key: one.height for key, one in answers.items()}
-        needed = needed_height(heights, (self._validators,))
-        if needed is None:
+        responses = await self._witnesses()
+        heights = {key: response.height for key, response in responses.items()}
+        quorum_height = needed_height(heights, (self._validators,))
+        if quorum_height is None:
             if not self._must_be_confirmed:
                 return header, None
             quorum = self._validators.quorum
-            raise Refused("custodian.stale", f"{len(answers)} validators answered, but {quorum} are required")
+            raise Refused(
+                "custodian.stale", f"{len(responses)} validators answered, but {quorum} are required"
+            )
         self._must_be_confirmed = True
-        while header.height < needed:
+        while header.height < quorum_height:
             if not await attempts.pause():
                 raise Refused(
-                    "custodian.stale", f"the nodes show block {header.height}, a quorum has {needed}"
+                    "custodian.stale",
+                    f"the nodes have block {header.height}, but a quorum has {quorum_height}",
                 )
             header = await self._tip()
-        return header, middle(answers[key].time_ms for key in self._validators.keys if key in answers)[0]
+        return header, median_range(
+            responses[key].time_ms for key in self._validators.keys if key in responses
+        )[0]
 
     async def _witnesses(self) -> dict[bytes, Newest]:
         """Collect freshness responses through all nodes, keeping each validator's highest."""
         nonce = secrets.token_bytes(NONCE_BYTES)
 
         async def ask(node: StateSource) -> list[Newest]:
-            newest = getattr(node, "newest", None)
-            if newest is None:
+            request_newest = getattr(node, "newest", None)
+            if request_newest is None:
                 return []
             try:
                 async with asyncio.timeout(NODE_TIMEOUT_S):
-                    return [codec.decode(raw, Newest, NEWEST_BYTES_MAX) for raw in await newest(nonce)]
+                    return [
+                        codec.decode(raw, Newest, NEWEST_BYTES_MAX) for raw in await request_newest(nonce)
+                    ]
             except (Refused, TimeoutError):
                 return []
 
-        found: dict[bytes, Newest] = {}
-        for one in itertools.chain(*await asyncio.gather(*map(ask, self._nodes))):
-            known = found.get(one.validator)
+        responses_by_validator: dict[bytes, Newest] = {}
+        for response in itertools.chain(*await asyncio.gather(*map(ask, self._nodes))):
+            best_response = responses_by_validator.get(response.validator)
             if (
-                one.nonce != nonce
-                or one.validator not in self._validators
-                or (known and known.height >= one.height)
+                response.nonce != nonce
+                or response.validator not in self._validators
+                or (best_response and best_response.height >= response.height)
             ):
                 continue
-            if is_signed(one, self._genesis.chain_id):
-                found[one.validator] = one
-        return found
+            if is_signed(response, self._genesis.chain_id):
+                responses_by_validator[response.validator] = response
+        return responses_by_validator
 
     async def _tip(self) -> Header:
         """Return the newest certified header from the nodes. The height never decreases."""
         key = IDENTITIES.key(self._institution)
-        heard = await asyncio.gather(*(self._shown(node, key) for node in self._nodes))
-        headers = [one for one in heard if one is not None]
+        responses = await asyncio.gather(*(self._fetch_header(node, key) for node in self._nodes))
+        headers = [header for header in responses if header is not None]
         if len(headers) < TIPS_MIN:
             raise Refused(
                 "custodian.too_few_nodes",
                 f"{len(headers)} of {len(self._nodes)} nodes responded, but {TIPS_MIN} are required",
             )
-        if self._newest is not None:
-            headers.append(self._newest)
-        by_height: dict[int, Header] = {}
-        for one in headers:
-            if by_height.setdefault(one.height, one) != one:
-                raise Refused("custodian.fork", f"height {one.height}")
-        self._newest = by_height[max(by_height)]
-        return self._newest
+        if self._newest_header is not None:
+            headers.append(self._newest_header)
+        headers_by_height: dict[int, Header] = {}
+        for header in headers:
+            if headers_by_height.setdefault(header.height, header) != header:
+                raise Refused("custodian.fork", f"height {header.height}")
+        self._newest_header = headers_by_height[max(headers_by_height)]
+        return self._newest_header
 
-    async def _shown(self, node: StateSource, key: bytes) -> Header | None:
+    async def _fetch_header(self, node: StateSource, key: bytes) -> Header | None:
         """Return the header of a node's newest state proof, or None if it returns no valid proof."""
         try:
             async with asyncio.timeout(NODE_TIMEOUT_S):
                 raw = await node.state_receipt(key, None, self._since)
-            return self._proved(raw, key)[0]
+            return self._verify_state_receipt(raw, key)[0]
         except (Refused, TimeoutError):
             return None
 
-    async def _value(self, key: bytes, at: Header) -> bytes | None:
-        """What a key held in the state that the header commits to, from the first node that proves it."""
-        last = Refused("custodian.too_few_nodes", "no node proved an entry of state")
+    async def _fetch_value(self, key: bytes, at_header: Header) -> bytes | None:
+        """Return a key's value in the state that the header commits to, from the first node that proves it."""
+        last_error = Refused("custodian.too_few_nodes", "no node returned a valid state proof")
         for node in list(self._nodes):
             try:
                 async with asyncio.timeout(NODE_TIMEOUT_S):
-                    raw = await node.state_receipt(key, at.height - 1, self._since)
-                header, value = self._proved(raw, key)
+                    raw = await node.state_receipt(key, at_header.height - 1, self._since)
+                header, value = self._verify_state_receipt(raw, key)
             except TimeoutError:
-                last = Refused("rpc.timeout", f"a node returned no state proof within {NODE_TIMEOUT_S:g} s")
+                last_error = Refused(
+                    "rpc.timeout", f"a node returned no state proof within {NODE_TIMEOUT_S:g} s"
+                )
             except Refused as refusal:
-                last = refusal
+                last_error = refusal
             else:
-                if header == at:
+                if header == at_header:
                     return value
-                if header.height == at.height:
-                    raise Refused("custodian.fork", f"height {at.height}")
+                if header.height == at_header.height:
+                    raise Refused("custodian.fork", f"height {at_header.height}")
             self._nodes.remove(node)
             self._nodes.append(node)
-        raise last
+        raise last_error
 
     @property
     def _since(self) -> int | None:
         return None if self._trusted is None else self._trusted.height
 
-    def _proved(self, raw: bytes, key: bytes) -> tuple[Header, bytes | None]:
-        """The header and the value of a receipt of this key. Raises Refused `receipt.*`, `codec.*`."""
-        trusted = None if self._trusted is None else self._trusted.block_hash
-        proved = verify_receipt(raw, self._genesis, trusted)
+    def _verify_state_receipt(self, raw: bytes, key: bytes) -> tuple[Header, bytes | None]:
+        """Verify a receipt for this key, and return its header and value. Raises Refused `receipt.*`, `codec.*`."""
+        trusted_hash = None if self._trusted is None else self._trusted.block_hash
+        proven_fact = verify_receipt(raw, self._genesis, trusted_hash)
         receipt = decode_receipt(raw)
-        if proved.kind != "state" or proved.key != key:
+        if proven_fact.kind != "state" or proven_fact.key != key:
             raise Refused("receipt.invalid", "the receipt proves a different fact from the requested one")
         validators = validators_of(receipt, self._genesis)
         if validators is not None and receipt.top.height >= self._sealed_height:
             self._validators, self._sealed_height = validators, receipt.top.height
-        return receipt.header, proved.value
+        return receipt.header, proven_fact.value

@@ -24,18 +24,18 @@ from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
 PAGE_BYTES_MAX: Final = 4 * 1024 * 1024
 """The limit of envelope bytes in a page. A larger envelope gets a page of its own."""
 PAGE_PARTIALS_MAX: Final = 512
-PAGE_PLACES_MAX: Final = 4_096
+PAGE_POSITIONS_MAX: Final = 4_096
 """The number of positions examined per page. A page can therefore be empty without being the last."""
 
 
-def place_of(verdict: int, offset: int) -> int:
+def encode_position(verdict_index: int, offset: int) -> int:
     """Encode a verdict index and a record offset as one position."""
-    return verdict * RELEASED_RECORDS_MAX + offset
+    return verdict_index * RELEASED_RECORDS_MAX + offset
 
 
-def from_place(place: int) -> tuple[int, int]:
+def decode_position(position: int) -> tuple[int, int]:
     """Decode a position into its verdict index and record offset."""
-    return divmod(place, RELEASED_RECORDS_MAX)
+    return divmod(position, RELEASED_RECORDS_MAX)
 
 
 @dataclass
@@ -46,7 +46,7 @@ class Page:
     envelopes: list[bytes] = field(default_factory=list)
     withheld: list[Withheld] = field(default_factory=list)
     next: int | None = None
-    kept: dict[tuple[bytes, int], bool] = field(default_factory=dict)
+    custody_by_epoch: dict[tuple[bytes, int], bool] = field(default_factory=dict)
     """A cache of whether this institution is the custodian of each (compartment, epoch)."""
     envelope_bytes_max: int = ENVELOPE_BYTES_MAX
     """A larger envelope is only listed, and the reader streams it."""
@@ -54,15 +54,15 @@ class Page:
     """Whether the partial decryptions carry proofs."""
     shares: dict[tuple[bytes, int], ShareParcel] = field(default_factory=dict)
     """The key share of each (compartment, epoch), which is looked up once for a page."""
-    looked: int = 0
+    examined_count: int = 0
     _bytes: int = 0
-    _places: dict[int, tuple[int, list[int]]] = field(default_factory=dict)
+    _offsets_by_verdict: dict[int, tuple[int, list[int]]] = field(default_factory=dict)
 
     def is_full(self) -> bool:
         """Return whether the page has reached any of its limits."""
         return (
             len(self.partials) >= PAGE_PARTIALS_MAX
-            or self.looked >= PAGE_PLACES_MAX
+            or self.examined_count >= PAGE_POSITIONS_MAX
             or self._bytes >= PAGE_BYTES_MAX
         )
 
@@ -70,28 +70,30 @@ class Page:
         """Return whether an envelope of this size fits. The first always does."""
         return not self.envelopes or self._bytes + size <= PAGE_BYTES_MAX
 
-    def add(self, verdict: int, offset: int, epoch: int, partial: RecordPartial, envelope: bytes) -> None:
+    def add(
+        self, verdict_index: int, offset: int, epoch: int, partial: RecordPartial, envelope: bytes
+    ) -> None:
         """Release a record."""
         self.partials.append(partial)
         self.envelopes.append(envelope)
         self._bytes += len(envelope)
-        self._places.setdefault(verdict, (epoch, []))[1].append(offset)
+        self._offsets_by_verdict.setdefault(verdict_index, (epoch, []))[1].append(offset)
 
-    def withhold(self, verdict: int, record: bytes | None, refusal: Refused) -> None:
+    def withhold(self, verdict_index: int, record: bytes | None, refusal: Refused) -> None:
         """Record why a verdict, or one of its records, is not released."""
-        self.withheld.append(Withheld(verdict, record, refusal.code, refusal.detail))
+        self.withheld.append(Withheld(verdict_index, record, refusal.code, refusal.detail))
 
     def notes(
         self, transaction: bytes, operation: int, decision: Decision, now_ms: int
     ) -> Iterator[ReleaseNote]:
         """Yield the journal entries to write before the page is sent."""
-        for verdict, (epoch, offsets) in self._places.items():
+        for verdict_index, (epoch, offsets) in self._offsets_by_verdict.items():
             yield ReleaseNote(
-                ReleaseKey(transaction, operation, verdict),
+                ReleaseKey(transaction, operation, verdict_index),
                 epoch,
                 tuple(offsets),
                 now_ms,
-                decision.verdicts[verdict].valid_until,
+                decision.verdicts[verdict_index].valid_until,
             )
 
     def refuse_empty(self, start: int) -> None:
@@ -101,8 +103,8 @@ class Page:
         """
         if start or self.next is not None or self.partials:
             return
-        codes = {one.code for one in self.withheld}
+        codes = {withheld_record.code for withheld_record in self.withheld}
         if len(codes) == 1 and codes != {"vault.oversized"}:
             raise Refused(self.withheld[0].code, self.withheld[0].detail)
-        if not codes and self.kept and not any(self.kept.values()):
-            raise Refused("custodian.not_ours", "none of the records is in a compartment kept here")
+        if not codes and self.custody_by_epoch and not any(self.custody_by_epoch.values()):
+            raise Refused("custodian.not_ours", "this institution is not a custodian of any of the records")

@@ -30,9 +30,9 @@ GATHER_S: Final = 1.0
 """How long releases are collected into a batch."""
 BACKOFF: Final = Retry(first_s=2.0, max_s=60.0)
 FORGET_EVERY_S: Final = 300.0
-KEPT_MS: Final = 60 * 60 * 1000
+RETENTION_MS: Final = 60 * 60 * 1000
 """How long journal rows are kept after their window ends, for inspection."""
-HOPELESS: Final = (
+PERMANENT_ERRORS: Final = (
     "disclosure.no_decision",
     "disclosure.not_allowed",
     "disclosure.not_the_custodian",
@@ -45,7 +45,7 @@ _log = structlog.get_logger("consilium.releases")
 
 
 class ReleaseReporter:
-    """A background task that attests journalled releases. Call `look` from the event loop."""
+    """A background task that attests journalled releases. Call `wake` from the event loop."""
 
     def __init__(
         self,
@@ -53,83 +53,83 @@ class ReleaseReporter:
         submitter: OperationSubmitter,
         clock_ms: Callable[[], int],
         *,
-        told: Callable[[str, int], None] = lambda outcome, count: None,
+        on_attested: Callable[[str, int], None] = lambda outcome, count: None,
         sleep: Callable[[float], Awaitable[None]] = asyncio.sleep,
     ) -> None:
         self._journal = journal
         self._submitter = submitter
         self._clock_ms = clock_ms
-        self._told = told
+        self._on_attested = on_attested
         self._sleep = sleep
         self._wake = asyncio.Event()
         if journal.waiting:
             self._wake.set()
 
-    def look(self) -> None:
+    def wake(self) -> None:
         """Wake the task after a release."""
         self._wake.set()
 
     async def run(self) -> None:
         """Attest pending releases and prune old journal rows, until cancelled."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._tell_all(), name="release attestation")
-            group.create_task(self._forget(), name="release journal pruning")
+            group.create_task(self._attest_continuously(), name="release attestation")
+            group.create_task(self._prune_journal(), name="release journal pruning")
 
-    async def _tell_all(self) -> None:
+    async def _attest_continuously(self) -> None:
         failures = 0
         while True:
             await self._wake.wait()
             self._wake.clear()
             await self._sleep(GATHER_S)
             while self._journal.waiting:
-                failures = 0 if await self.tell() else failures + 1
+                failures = 0 if await self.attest_batch() else failures + 1
                 if failures:
                     await self._sleep(BACKOFF.delay_s(failures))
 
-    async def tell(self) -> bool:
+    async def attest_batch(self) -> bool:
         """Attest the oldest pending releases in one transaction. Return False after a temporary failure."""
-        batch = await asyncio.to_thread(self._journal.untold, ATTESTATIONS_MAX)
+        batch = await asyncio.to_thread(self._journal.unattested, ATTESTATIONS_MAX)
         if not batch:
             return True
-        code = await self._say(batch)
-        if code not in HOPELESS:
+        code = await self._submit_batch(batch)
+        if code not in PERMANENT_ERRORS:
             return code == OK
-        heard = True
-        for one in batch:
-            single = code if len(batch) == 1 else await self._say([one])
-            if single in HOPELESS:
+        all_settled = True
+        for release in batch:
+            release_code = code if len(batch) == 1 else await self._submit_batch([release])
+            if release_code in PERMANENT_ERRORS:
                 _log.error(
                     "release.untellable",
-                    code=single,
-                    transaction=one.key.transaction.hex(),
-                    operation=one.key.operation,
-                    verdict=one.key.verdict,
+                    code=release_code,
+                    transaction=release.key.transaction.hex(),
+                    operation=release.key.operation,
+                    verdict=release.key.verdict,
                 )
-                await asyncio.to_thread(self._journal.told, [one])
-            heard = heard and (single == OK or single in HOPELESS)
-        return heard
+                await asyncio.to_thread(self._journal.mark_attested, [release])
+            all_settled = all_settled and (release_code == OK or release_code in PERMANENT_ERRORS)
+        return all_settled
 
-    async def _say(self, batch: Sequence[PendingRelease]) -> str:
+    async def _submit_batch(self, batch: Sequence[PendingRelease]) -> str:
         releases = [
             AttestedRelease(
-                transaction=one.key.transaction,
-                operation=one.key.operation,
-                verdict=one.key.verdict,
-                epoch=one.epoch,
-                records=one.records,
-                released_ms=one.released_ms,
+                transaction=release.key.transaction,
+                operation=release.key.operation,
+                verdict=release.key.verdict,
+                epoch=release.epoch,
+                records=release.records,
+                released_ms=release.released_ms,
             )
-            for one in batch
+            for release in batch
         ]
         code = await self._submitter.submit(operation("disclosure.attest", AttestReleases(releases)))
         if code == OK:
-            await asyncio.to_thread(self._journal.told, batch)
+            await asyncio.to_thread(self._journal.mark_attested, batch)
         else:
             _log.warning("releases.not_told", code=code, releases=len(batch))
-        self._told(code, len(batch))
+        self._on_attested(code, len(batch))
         return code
 
-    async def _forget(self) -> None:
+    async def _prune_journal(self) -> None:
         await periodically(
-            FORGET_EVERY_S, lambda: asyncio.to_thread(self._journal.forget, self._clock_ms() - KEPT_MS)
+            FORGET_EVERY_S, lambda: asyncio.to_thread(self._journal.forget, self._clock_ms() - RETENTION_MS)
         )

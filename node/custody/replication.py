@@ -29,7 +29,7 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX
 from consilium.ledger.validators import ValidatorSet
-from consilium.node.custody.envelope_repair import WANTED_MAX, EnvelopeRepair
+from consilium.node.custody.envelope_repair import QUEUED_MAX, EnvelopeRepair
 from consilium.node.custody.envelope_transfer import KINDS as KINDS, EnvelopeTransfer
 from consilium.node.custody.eraser import (
     Eraser,
@@ -47,12 +47,12 @@ from consilium.storage.events import EVENT_INDEX_LAST
 from consilium.storage.vault.anchors import AnchoredInState, AnchorIndex
 from consilium.storage.vault.port import EnvelopeStore
 
-FOLLOWED: Final = (records.ANCHORED.name, sharings.RESHARED.name, erasure_types.CARRIED.name)
+FOLLOWED_EVENTS: Final = (records.ANCHORED.name, sharings.RESHARED.name, erasure_types.CARRIED.name)
 EVENTS_PAGE: Final = 4_000
 STATE_PAGE: Final = 2_000
 COLLECT_DIGESTS: Final = 1_000
 COLLECT_ANCHORS_MAX: Final = 4 * COLLECT_DIGESTS
-"""The anchors that a step of garbage collection scans. It looks up the envelopes beyond them individually."""
+"""The most anchors that one garbage collection step scans. The step looks up any further envelopes individually."""
 SUSPECTS_MAX: Final = 1_000
 PAUSE_S: Final = 2.0
 """The longest wait for a block, and the interval between steps of garbage collection."""
@@ -69,22 +69,22 @@ CLOCKS_APART_MS_MAX: Final = 60_000
 _log = structlog.get_logger("consilium.replication")
 
 # This skips the canonical encoding check, because this node wrote the data and checksums protect it.
-_anchored_in: Final = msgspec.msgpack.Decoder(records.Anchored)
+_anchored_decoder: Final = msgspec.msgpack.Decoder(records.Anchored)
 
 
 def follow_state(chain: ChainStore, index: AnchorIndex) -> None:
     """Index every record in state. This scans the whole state, so use a thread."""
-    after = b""
-    while page := list(chain.state_rows(after, STATE_PAGE)):
-        after = page[-1][0]
-        found = []
+    cursor = b""
+    while page := list(chain.state_rows(cursor, STATE_PAGE)):
+        cursor = page[-1][0]
+        anchors = []
         for _, key, _ in page:
             record = records.RECORDS.get(chain.state, key[1:]) if key[:1] == keys.RECORD else None
             if record is not None and record.envelope != tombstones.BLANK:
-                found.append(
+                anchors.append(
                     AnchoredInState(record.envelope, key[1:], record.compartment, record.anchored_ms)
                 )
-        index.follow_state(found)
+        index.follow_state(anchors)
 
 
 class FreshnessCheck(Protocol):
@@ -116,8 +116,8 @@ class FreshnessCheck(Protocol):
 class Replicator:
     """Keeps the vault in step with the chain.
 
-    `institution` is None for an observer. Private data, which `is_letter` identifies, is collected elsewhere.
-    `next_block` returns an event that is set at the next commit. `about` and `holds_share` are as in
+    `institution` is None for an observer. Private data, which `is_private_data` identifies, is collected elsewhere.
+    `next_block` returns an event that is set at the next commit. `capabilities_of` and `holds_share` are as in
     `EnvelopeTransfer`.
     """
 
@@ -135,13 +135,13 @@ class Replicator:
         eraser: Eraser,
         key: bytes,
         freshness: FreshnessCheck | None = None,
-        is_letter: Callable[[bytes], bool] = lambda digest: False,
+        is_private_data: Callable[[bytes], bool] = lambda digest: False,
         next_block: Callable[[], asyncio.Event] = asyncio.Event,
-        about: Callable[[bytes], str] = lambda peer: "",
+        capabilities_of: Callable[[bytes], str] = lambda peer: "",
         holds_share: Callable[[bytes, int], bool] = lambda compartment, epoch: False,
     ) -> None:
         self._freshness = freshness
-        self._is_letter = is_letter
+        self._is_private_data = is_private_data
         self._next_block = next_block
         self._institution = institution
         self._chain = chain
@@ -158,17 +158,17 @@ class Replicator:
         self._current = False
         self._answered = asyncio.Event()
         """Set when a quorum has first announced its height."""
-        self._reached: int | None = None
+        self._target_height: int | None = None
         """The lowest height that a quorum has announced since startup."""
-        self._collected = b""
+        self._collection_cursor = b""
         self._suspects: deque[bytes] = deque(maxlen=SUSPECTS_MAX)
         self.transfer = EnvelopeTransfer(
             state=lambda: chain.state,
             vault=vault,
             validators=validators,
             peers=peers,
-            current=lambda: self._current,
-            about=about,
+            is_current=lambda: self._current,
+            capabilities_of=capabilities_of,
             holds_share=holds_share,
             suspect=self.suspect,
             needs_repair=lambda digest: self.repair.is_queued(digest),
@@ -197,7 +197,7 @@ class Replicator:
 
     async def run(self) -> None:
         """Follow the chain until cancelled. Only a local fault ends the task."""
-        told, collected_s = "", monotonic_s()
+        logged_reason, collected_s = "", monotonic_s()
         while True:
             next_block = self._next_block()
             try:
@@ -205,13 +205,13 @@ class Replicator:
                 if monotonic_s() - collected_s >= PAUSE_S:
                     collected_s = monotonic_s()
                     await in_vault_thread(self._collect)
-                told = ""
+                logged_reason = ""
             except Refused as refusal:
                 if refusal.code != "vault.unavailable":
                     raise
-                if refusal.detail != told:
+                if refusal.detail != logged_reason:
                     _log.warning("vault.unavailable", reason=refusal.detail)
-                told = refusal.detail
+                logged_reason = refusal.detail
             await asyncio.sleep(FOLLOW_GAP_S)
             await _any_of(next_block, self._answered)
             self._answered.clear()
@@ -224,12 +224,16 @@ class Replicator:
         await in_vault_thread(self._collect)
 
     async def _catch_up(self) -> None:
-        tip, waiting = self._chain.tip, QUEUE_WAIT.schedule()
-        while (found := await asyncio.to_thread(self._follow)) is not None:
-            self.verification.count_new(found.own)
-            while self._current and not self.repair.has_room(len(found.missing)) and await waiting.pause():
+        tip, wait_schedule = self._chain.tip, QUEUE_WAIT.schedule()
+        while (findings := await asyncio.to_thread(self._follow)) is not None:
+            self.verification.count_new(findings.assigned)
+            while (
+                self._current
+                and not self.repair.has_room(len(findings.missing))
+                and await wait_schedule.pause()
+            ):
                 pass
-            self.repair.add(found.missing)
+            self.repair.add(findings.missing)
         self._current = self._current or self._is_current(tip.height, tip.time_ms)
         if self._suspects:
             self.repair.add(await in_vault_thread(self._examine_suspects))
@@ -250,10 +254,10 @@ class Replicator:
         """Record a peer's announced height."""
         if not self._current and peer in self._validators():
             self._tips[peer] = height
-            if self._reached is None and self._claimed(0) is not None:
+            if self._target_height is None and self._quorum_height(0) is not None:
                 self._answered.set()  # Wake the task, because reads are rejected until the node is current.
 
-    def _is_current(self, followed: int, time_ms: int) -> bool:
+    def _is_current(self, followed_height: int, time_ms: int) -> bool:
         """Return whether the node has caught up.
 
         Announced heights are untrusted, so only a height backed by an honest validator counts. The lowest since
@@ -261,26 +265,28 @@ class Replicator:
         observers cannot run a freshness check, and accepts a block whose time is after startup.
         """
         freshness = self._freshness
-        may_ask = freshness is not None and freshness.may_be_confirmed
-        if not may_ask and time_ms > self._began_ms + CLOCKS_APART_MS_MAX:
+        can_check_freshness = freshness is not None and freshness.may_be_confirmed
+        if not can_check_freshness and time_ms > self._began_ms + CLOCKS_APART_MS_MAX:
             return True
-        claimed = None if freshness is None else freshness.confirmed_height
-        if claimed is None:
-            claimed = self._claimed(followed)
-        if claimed is not None:
-            self._reached = claimed if self._reached is None else min(claimed, self._reached)
-        return self._reached is not None and followed >= self._reached
+        quorum_height = None if freshness is None else freshness.confirmed_height
+        if quorum_height is None:
+            quorum_height = self._quorum_height(followed_height)
+        if quorum_height is not None:
+            self._target_height = (
+                quorum_height if self._target_height is None else min(quorum_height, self._target_height)
+            )
+        return self._target_height is not None and followed_height >= self._target_height
 
-    def _claimed(self, followed: int) -> int | None:
-        """Return the height that a quorum supports, counting this node at `followed`, or None if too few have
+    def _quorum_height(self, followed_height: int) -> int | None:
+        """Return the height that a quorum supports, counting this node at `followed_height`, or None if too few have
         announced.
         """
         validators = self._validators()
         tips = {peer: tip for peer, tip in self._tips.items() if peer in validators}
         if self._key in validators:
-            tips[self._key] = followed
-        highest = sorted(tips.values(), reverse=True)
-        return highest[validators.f] if len(highest) >= validators.quorum else None
+            tips[self._key] = followed_height
+        sorted_heights = sorted(tips.values(), reverse=True)
+        return sorted_heights[validators.f] if len(sorted_heights) >= validators.quorum else None
 
     @property
     def is_remote(self) -> bool:
@@ -300,83 +306,103 @@ class Replicator:
 
     def _follow(self) -> Findings | None:
         """Process one page of events, after first indexing a base snapshot's state. Return None at the tip."""
-        base = Place(self._chain.base, EVENT_INDEX_LAST)
-        if self._chain.base and self._index.followed() < base:
+        base_position = Place(self._chain.base, EVENT_INDEX_LAST)
+        if self._chain.base and self._index.followed() < base_position:
             follow_state(self._chain, self._index)
             recall_erasures(self._chain, self._eraser)
-            self._index.follow([], base)
+            self._index.follow([], base_position)
             return Findings([], [])
-        followed = self._index.followed()
-        page, upto = self._chain.events_of_kinds(followed, EVENTS_PAGE, FOLLOWED)
-        if upto == followed:
+        followed_position = self._index.followed()
+        page, end_position = self._chain.events_of_kinds(followed_position, EVENTS_PAGE, FOLLOWED_EVENTS)
+        if end_position == followed_position:
             return None
         lookup = HolderLookup(self._chain.state)
-        anchored: list[Holders] = []
-        gained: list[Holders] = []
+        anchored_records: list[Holders] = []
+        gained_records: list[Holders] = []
         for event in page:
             if event.kind == erasure_types.CARRIED.name:
                 self._eraser.apply(codec.decode(event.data, erasure_types.Erased, EVENT_BYTES_MAX))
                 continue
             if event.kind == sharings.RESHARED.name:
                 self.verification.recount_soon()
-                if len(gained) < WANTED_MAX:  # The next verification pass finds the others.
-                    gained += self._gained(
+                if len(gained_records) < QUEUED_MAX:  # The next verification pass finds the others.
+                    gained_records += self._gained_records(
                         lookup, codec.decode(event.data, sharings.Reshared, EVENT_BYTES_MAX)
                     )
                 continue
-            holders = lookup.of(_anchored_in.decode(event.data).record)
+            holders = lookup.of(_anchored_decoder.decode(event.data).record)
             if holders is not None and holders.record.envelope != tombstones.BLANK:
-                anchored.append(holders)
-        self._index.follow([(one.record.envelope, one.identifier) for one in anchored], upto)
-        self.verification.note_arrivals(len(anchored))
-        own = [one for one in anchored if one.includes(self._institution)]
-        found = self.verification.examine(lookup, own, reads=False)
-        return Findings(found.own, [*gained, *found.missing])
-
-    def _gained(self, lookup: HolderLookup, reshared: sharings.Reshared) -> list[Holders]:
-        """Return the records whose envelopes this institution lacks after re-sharing has made it a custodian."""
-        known = records.COMPARTMENTS.get(self._chain.state, reshared.compartment)
-        if known is None or self._institution not in reshared.added:
-            return []
-        listed = LedgerReader(self._chain, self._index).records_in(known.patient, reshared.compartment)
-        found = (
-            one for one in map(lookup.of, listed) if one is not None and one.record.epoch == reshared.epoch
+                anchored_records.append(holders)
+        self._index.follow(
+            [
+                (record_holders.record.envelope, record_holders.identifier)
+                for record_holders in anchored_records
+            ],
+            end_position,
         )
-        return self.verification.examine(lookup, found, reads=False).missing
+        self.verification.note_arrivals(len(anchored_records))
+        assigned_records = [
+            record_holders
+            for record_holders in anchored_records
+            if record_holders.includes(self._institution)
+        ]
+        findings = self.verification.examine(lookup, assigned_records, reads_content=False)
+        return Findings(findings.assigned, [*gained_records, *findings.missing])
+
+    def _gained_records(self, lookup: HolderLookup, reshared: sharings.Reshared) -> list[Holders]:
+        """Return the records whose envelopes this institution lacks after re-sharing has made it a custodian."""
+        compartment = records.COMPARTMENTS.get(self._chain.state, reshared.compartment)
+        if compartment is None or self._institution not in reshared.added:
+            return []
+        record_ids = LedgerReader(self._chain, self._index).records_in(
+            compartment.patient, reshared.compartment
+        )
+        epoch_records = (
+            holders
+            for holders in map(lookup.of, record_ids)
+            if holders is not None and holders.record.epoch == reshared.epoch
+        )
+        return self.verification.examine(lookup, epoch_records, reads_content=False).missing
 
     def _examine_suspects(self) -> list[Holders]:
         lookup = HolderLookup(self._chain.state)
         digests = {self._suspects.popleft() for _ in range(len(self._suspects))}
-        found = [lookup.of(one) for one in map(self._index.record_of, digests) if one is not None]
-        known = [one for one in found if one is not None and one.digest in digests]
-        return self.verification.examine(lookup, known, reads=True).missing
+        looked_up_holders = [
+            lookup.of(record_id) for record_id in map(self._index.record_of, digests) if record_id is not None
+        ]
+        suspect_records = [
+            holders for holders in looked_up_holders if holders is not None and holders.digest in digests
+        ]
+        return self.verification.examine(lookup, suspect_records, reads_content=True).missing
 
     def _collect(self) -> None:
         """Delete the unanchored envelopes that are older than the grace period."""
-        page = self._vault.digests(self._collected, COLLECT_DIGESTS)
-        self._collected = page[-1][0] if len(page) == COLLECT_DIGESTS else b""
-        latest_ms = self._clock_ms() - self._grace_ms
-        anchored = self._index.between(page[0][0], page[-1][0], COLLECT_ANCHORS_MAX) if page else set()
-        unneeded = [
+        page = self._vault.digests(self._collection_cursor, COLLECT_DIGESTS)
+        self._collection_cursor = page[-1][0] if len(page) == COLLECT_DIGESTS else b""
+        cutoff_ms = self._clock_ms() - self._grace_ms
+        anchored_digests = (
+            self._index.between(page[0][0], page[-1][0], COLLECT_ANCHORS_MAX) if page else set()
+        )
+        unanchored_digests = [
             digest
             for digest, _ in page
-            if digest not in anchored
+            if digest not in anchored_digests
             and self._index.record_of(digest) is None
-            and not self._is_letter(digest)
-            and (self._vault.came_ms(digest) or latest_ms) < latest_ms
+            and not self._is_private_data(digest)
+            and (self._vault.came_ms(digest) or cutoff_ms) < cutoff_ms
             and self._is_record(digest)
         ]
-        if unneeded:
-            _log.info("vault.collected", envelopes=self._vault.forget(unneeded))
+        if unanchored_digests:
+            _log.info("vault.collected", envelopes=self._vault.forget(unanchored_digests))
 
     def _is_record(self, digest: bytes) -> bool:
         """Return whether the envelope is an encrypted record. The vault also holds other encrypted data."""
-        beginning = self._vault.piece(digest, 0) or b""
+        first_chunk = self._vault.piece(digest, 0) or b""
         try:
-            end = head_length(beginning)
-            if end is None:
+            head_end = head_length(first_chunk)
+            if head_end is None:
                 return False
-            parse_head(beginning[HEAD_LENGTH_BYTES:end])
+            parse_head(first_chunk[HEAD_LENGTH_BYTES:head_end])
         except Refused:
             return False
         return True
@@ -384,9 +410,9 @@ class Replicator:
 
 async def _any_of(*events: asyncio.Event) -> None:
     """Wait until one of the events is set, or for PAUSE_S."""
-    waiting = [asyncio.create_task(event.wait()) for event in events]
+    wait_tasks = [asyncio.create_task(event.wait()) for event in events]
     try:
-        await asyncio.wait(waiting, timeout=PAUSE_S, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait(wait_tasks, timeout=PAUSE_S, return_when=asyncio.FIRST_COMPLETED)
     finally:
-        for task in waiting:
+        for task in wait_tasks:
             task.cancel()

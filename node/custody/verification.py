@@ -24,7 +24,7 @@ from consilium.runtime.clock import monotonic_s
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.vault.anchors import AnchorIndex
-from consilium.storage.vault.port import EnvelopeStore, is_whole
+from consilium.storage.vault.port import EnvelopeStore, is_intact
 
 STEP_DIGESTS: Final = 1_000
 STEP_BYTES: Final = 16 * 1024 * 1024
@@ -47,7 +47,7 @@ _log = structlog.get_logger("consilium.replication")
 class Findings(NamedTuple):
     """The examined records that belong here, and those of them whose envelope is missing or damaged."""
 
-    own: list[Holders]
+    assigned: list[Holders]
     missing: list[Holders]
 
 
@@ -72,11 +72,11 @@ class Verification:
         self._eraser = eraser
         self._repair = repair
         self._clock_ms = clock_ms
-        self._after = b""
-        self._reads = False
-        self._counting: Counter[Placement] = Counter()
-        self._unfound = 0
-        """How many envelopes the queue had dropped before this pass that the pass has not found again."""
+        self._cursor = b""
+        self._reads_content = False
+        self._pass_placements: Counter[Placement] = Counter()
+        self._dropped_unseen = 0
+        """The number of envelopes that the repair queue dropped before this pass and that this pass has yet to find."""
         self._is_outdated = self._is_recounting = False
         self.placements: Counter[Placement] = Counter()
         """The records that belong here: those of the last complete pass, and those anchored since."""
@@ -85,22 +85,24 @@ class Verification:
         self.duration_s: float | None = None
         """How long the last pass took, with the pauses between its steps."""
         self._began_s = 0.0
-        self._arrived = 0
+        self._arrival_count = 0
 
     @property
     def unqueued(self) -> int:
         """The approximate number of missing envelopes that do not fit in the repair queue."""
-        return self._unfound + self._repair.dropped
+        return self._dropped_unseen + self._repair.dropped
 
     def note_arrivals(self, count: int) -> None:
         """Note new anchors of any custodian, because a pass reads them all. Any thread may call this."""
-        self._arrived += count
+        self._arrival_count += count
 
-    def count_new(self, anchored: Sequence[Holders]) -> None:
+    def count_new(self, anchored_records: Sequence[Holders]) -> None:
         """Count newly anchored records that belong here."""
-        self.placements.update(one.placement for one in anchored)
-        if self._after:
-            self._counting.update(one.placement for one in anchored if one.digest <= self._after)
+        self.placements.update(holders.placement for holders in anchored_records)
+        if self._cursor:
+            self._pass_placements.update(
+                holders.placement for holders in anchored_records if holders.digest <= self._cursor
+            )
 
     @property
     def is_complete(self) -> bool:
@@ -111,11 +113,11 @@ class Verification:
         """Shorten the rest before the next pass, because custodians have changed. Any thread may call this."""
         self._is_outdated = True
 
-    async def run(self, current: Callable[[], bool]) -> None:
+    async def run(self, is_current: Callable[[], bool]) -> None:
         """Verify until cancelled, once the node has caught up. Only a local fault ends the task."""
         busy_s = 0.0
         while True:
-            if not current() or self._repair.untried > UNTRIED_MAX:
+            if not is_current() or self._repair.untried > UNTRIED_MAX:
                 await asyncio.sleep(POLL_S)
                 continue
             began_s = monotonic_s()
@@ -126,11 +128,11 @@ class Verification:
                     raise
                 await asyncio.sleep(REST_S_MIN)
                 continue
-            taken_s = monotonic_s() - began_s
-            busy_s += taken_s
-            if self._after:
+            step_s = monotonic_s() - began_s
+            busy_s += step_s
+            if self._cursor:
                 await asyncio.sleep(
-                    taken_s * (READING_PAUSE_FACTOR if self._reads else PRESENCE_PAUSE_FACTOR)
+                    step_s * (READING_PAUSE_FACTOR if self._reads_content else PRESENCE_PAUSE_FACTOR)
                 )
             else:
                 await self._rest(busy_s)
@@ -138,36 +140,40 @@ class Verification:
 
     async def step(self) -> None:
         """Verify the next page of anchors, and queue the envelopes that are missing or damaged."""
-        if not self._after:
+        if not self._cursor:
             self._began_s = monotonic_s()
-            self._unfound, self._repair.dropped = self.unqueued, 0
-            self._reads = self.is_complete and not self._unfound and not self._vault.remote
+            self._dropped_unseen, self._repair.dropped = self.unqueued, 0
+            self._reads_content = self.is_complete and not self._dropped_unseen and not self._vault.remote
             self._is_recounting, self._is_outdated = self._is_outdated, False
-        found, self._after = await in_vault_thread(self._examine_page)
-        self._repair.add(found.missing)
-        self._unfound = max(0, self._unfound - len(found.missing))
-        self._counting.update(one.placement for one in found.own)
-        if not self._after:
+        findings, self._cursor = await in_vault_thread(self._examine_page)
+        self._repair.add(findings.missing)
+        self._dropped_unseen = max(0, self._dropped_unseen - len(findings.missing))
+        self._pass_placements.update(holders.placement for holders in findings.assigned)
+        if not self._cursor:
             self.duration_s = monotonic_s() - self._began_s
-            self.placements, self._counting = self._counting, Counter()
-            self._unfound, self._is_recounting, self.finished_ms = 0, False, self._clock_ms()
+            self.placements, self._pass_placements = self._pass_placements, Counter()
+            self._dropped_unseen, self._is_recounting, self.finished_ms = 0, False, self._clock_ms()
 
-    def examine(self, lookup: HolderLookup, found: Iterable[Holders], *, reads: bool) -> Findings:
+    def examine(
+        self, lookup: HolderLookup, record_holders: Iterable[Holders], *, reads_content: bool
+    ) -> Findings:
         """Check records against the vault, and delete the envelopes of erased ones. Blocks on disk I/O."""
-        findings, erased = Findings([], []), []
-        for one in found:
-            if lookup.is_erased(one):
-                erased += [one.digest] if self._vault.has(one.digest) else []
-            elif one.includes(self._institution):
-                findings.own.append(one)
-                is_good = self._vault.has(one.digest) and (not reads or self._is_whole(one.digest))
-                if not is_good and not self._vault.erased(one.digest):
-                    findings.missing.append(one)
-        self._eraser.destroy(erased)
+        findings, erased_digests = Findings([], []), []
+        for holders in record_holders:
+            if lookup.is_erased(holders):
+                erased_digests += [holders.digest] if self._vault.has(holders.digest) else []
+            elif holders.includes(self._institution):
+                findings.assigned.append(holders)
+                is_intact = self._vault.has(holders.digest) and (
+                    not reads_content or self._is_whole(holders.digest)
+                )
+                if not is_intact and not self._vault.erased(holders.digest):
+                    findings.missing.append(holders)
+        self._eraser.destroy(erased_digests)
         return findings
 
     async def _rest(self, busy_s: float) -> None:
-        began_s, self._arrived = monotonic_s(), 0
+        began_s, self._arrival_count = monotonic_s(), 0
 
         async def is_due() -> bool:
             rested_s = monotonic_s() - began_s
@@ -175,7 +181,7 @@ class Verification:
                 return True
             if self._is_outdated:
                 return rested_s >= busy_s * READING_PAUSE_FACTOR
-            is_loading = self._arrived > rested_s * BULK_RECORDS_PER_S and not self._repair.dropped
+            is_loading = self._arrival_count > rested_s * BULK_RECORDS_PER_S and not self._repair.dropped
             return rested_s >= busy_s * REST_FACTOR and not is_loading
 
         await asyncio.sleep(REST_S_MIN)
@@ -183,24 +189,29 @@ class Verification:
 
     def _examine_page(self) -> tuple[Findings, bytes]:
         """Return the findings, and the digest after which the pass continues, which is empty at its end."""
-        page = self._index.anchored(self._after, STEP_DIGESTS)
-        after = page[-1][0] if len(page) == STEP_DIGESTS else b""
-        lookup, unread = HolderLookup(self._state()), STEP_BYTES
-        found, blanked = [], []
+        page = self._index.anchored(self._cursor, STEP_DIGESTS)
+        next_cursor = page[-1][0] if len(page) == STEP_DIGESTS else b""
+        lookup, remaining_bytes = HolderLookup(self._state()), STEP_BYTES
+        record_holders, erased_digests = [], []
         for digest, identifier in page:
             holders = lookup.of(identifier)
             if holders is not None and holders.digest == digest:
-                found.append(holders)
+                record_holders.append(holders)
             elif holders is not None and lookup.is_erased(holders) and not self._vault.erased(digest):
-                blanked.append(digest)  # The erasure of a single record removes its digest from the state.
-            if self._reads and (unread := unread - (self._vault.size(digest) or 0)) < 0:
-                after = digest
+                erased_digests.append(
+                    digest
+                )  # The erasure of a single record removes its digest from the state.
+            if (
+                self._reads_content
+                and (remaining_bytes := remaining_bytes - (self._vault.size(digest) or 0)) < 0
+            ):
+                next_cursor = digest
                 break
-        self._eraser.destroy(blanked)
-        return self.examine(lookup, found, reads=self._reads), after
+        self._eraser.destroy(erased_digests)
+        return self.examine(lookup, record_holders, reads_content=self._reads_content), next_cursor
 
     def _is_whole(self, digest: bytes) -> bool:
-        whole = is_whole(self._vault, digest)
+        whole = is_intact(self._vault, digest)
         if not whole:
             _log.error("vault.damaged", digest=digest.hex())
         return whole

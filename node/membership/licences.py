@@ -20,7 +20,7 @@ from consilium.runtime.periodic import periodically
 from consilium.storage.chain import ChainStore
 from consilium.storage.events import EVENT_INDEX_LAST, Place
 
-LOOK_EVERY_S: Final = 2.0
+CHECK_EVERY_S: Final = 2.0
 EVENTS_PAGE: Final = 4_096
 REASONS: Final = {
     "credential.expired": "has expired",
@@ -43,66 +43,75 @@ class LicenceWatch:
         self._names = names
         self._licences: dict[bytes, set[bytes]] = {}
         """The ids of each institution's licences."""
-        self._followed = Place(0, EVENT_INDEX_LAST)
+        self._cursor = Place(0, EVENT_INDEX_LAST)
         self._lapsed: list[dict[str, str]] = []
 
     def status(self) -> dict[str, Any]:
         """Return the `licences` section of `NodeApi.status`."""
-        lapsed = self._lapsed
+        lapsed_members = self._lapsed
         warning = "; ".join(
-            f"the licence of {one['name'] or one['institution']} {one['reason']}" for one in lapsed
+            f"the licence of {member['name'] or member['institution']} {member['reason']}"
+            for member in lapsed_members
         )
-        return {"lapsed": lapsed, "warning": warning}
+        return {"lapsed": lapsed_members, "warning": warning}
 
     async def run(self) -> None:
         """Scan the state once, and then follow new licences until cancelled."""
         await self.scan()
-        await periodically(LOOK_EVERY_S, lambda: asyncio.to_thread(self.look))
+        await periodically(CHECK_EVERY_S, lambda: asyncio.to_thread(self.check))
 
     async def scan(self) -> None:
         """Find the existing licences."""
-        self._followed = Place(self._chain.tip.height, EVENT_INDEX_LAST)
+        self._cursor = Place(self._chain.tip.height, EVENT_INDEX_LAST)
         for licence, subject in await search(self._chain, self._licences_in):
             self._licences.setdefault(subject, set()).add(licence)
 
-    def look(self) -> None:
-        """Read the licences that were issued since the last call, and judge all members. Blocks on disk I/O."""
+    def check(self) -> None:
+        """Read the licences that were issued since the last call, and check all members. Blocks on disk I/O."""
         while True:
-            page, upto = self._chain.events_of_kinds(self._followed, EVENTS_PAGE, [credentials.ISSUED.name])
+            page, next_cursor = self._chain.events_of_kinds(
+                self._cursor, EVENTS_PAGE, [credentials.ISSUED.name]
+            )
             for event in page:
-                issued = codec.decode(event.data, credentials.IssueCredential, EVENT_BYTES_MAX)
-                if self._is_relevant(issued.kind, issued.subject):
-                    self._licences.setdefault(issued.subject, set()).add(issued.credential)
-            if upto == self._followed:
+                issue_event = codec.decode(event.data, credentials.IssueCredential, EVENT_BYTES_MAX)
+                if self._is_relevant(issue_event.kind, issue_event.subject):
+                    self._licences.setdefault(issue_event.subject, set()).add(issue_event.credential)
+            if next_cursor == self._cursor:
                 break
-            self._followed = upto
+            self._cursor = next_cursor
         names = self._names()
-        members = {one.institution: names.get(one.key, "") for one in self._validators().validators}
+        members = {
+            validator.institution: names.get(validator.key, "") for validator in self._validators().validators
+        }
         self._lapsed = [
             {"name": name, "institution": member.hex(), "reason": reason}
             for member, name in members.items()
-            if (reason := self._lapse(member))
+            if (reason := self._lapse_reason(member))
         ]
 
-    def _lapse(self, member: bytes) -> str:
+    def _lapse_reason(self, member: bytes) -> str:
         """Return why the member's newest licence is invalid if it has no valid one, or an empty string."""
         state, time_ms = self._chain.state, self._chain.tip.time_ms
         problems = []
         for licence in self._licences.get(member, ()):
-            known = credentials.CREDENTIALS.get(state, licence)
+            credential = credentials.CREDENTIALS.get(state, licence)
             problem = credentials.problem_of(state, licence, member, credentials.LICENCE, time_ms)
             if problem is None:
                 return ""
-            problems.append((0 if known is None else known.issued_ms, REASONS.get(problem, "is invalid")))
+            problems.append(
+                (0 if credential is None else credential.issued_ms, REASONS.get(problem, "is invalid"))
+            )
         return max(problems)[1] if problems else ""
 
     def _licences_in(self, rows: Iterator[Row]) -> Iterator[tuple[bytes, bytes]]:
         for _, key, value in rows:
             if key[:1] == keys.CREDENTIAL:
-                one = credentials.CREDENTIALS.decode(value)
-                if self._is_relevant(one.kind, one.subject):
-                    yield key[1:], one.subject
+                credential = credentials.CREDENTIALS.decode(value)
+                if self._is_relevant(credential.kind, credential.subject):
+                    yield key[1:], credential.subject
 
     def _is_relevant(self, kind: str, subject: bytes) -> bool:
-        known = identity.IDENTITIES.get(self._chain.state, subject) if kind == credentials.LICENCE else None
-        return known is not None and known.kind == identity.INSTITUTION
+        subject_identity = (
+            identity.IDENTITIES.get(self._chain.state, subject) if kind == credentials.LICENCE else None
+        )
+        return subject_identity is not None and subject_identity.kind == identity.INSTITUTION

@@ -46,23 +46,23 @@ def filled_block(
     author that least recently led an overweight block (`led_at`) goes first, because the end of such a block is
     postponed.
     """
-    by_author: dict[bytes, deque[tuple[VerifiedBatch, int]]] = {}
-    for waiting in batches:
-        by_author.setdefault(waiting[0].author, deque()).append(waiting)
-    if by_author:
-        leader = min(by_author, key=lambda author: led_at.get(author, -1))
-        by_author = {leader: by_author.pop(leader), **by_author}
-    chosen: list[bytes] = []
+    queues_by_author: dict[bytes, deque[tuple[VerifiedBatch, int]]] = {}
+    for weighted_batch in batches:
+        queues_by_author.setdefault(weighted_batch[0].author, deque()).append(weighted_batch)
+    if queues_by_author:
+        leader = min(queues_by_author, key=lambda author: led_at.get(author, -1))
+        queues_by_author = {leader: queues_by_author.pop(leader), **queues_by_author}
+    chosen_digests: list[bytes] = []
     budget = Budget(
         BLOCK_PAYLOAD_BYTES_MAX, max(transactions_max, BATCH_TRANSACTIONS_MAX), PROPOSED_WEIGHT_MAX
     )
-    turns = deque(by_author.values())
-    while turns and len(chosen) < BLOCK_BATCHES_MAX:
-        queue = turns.popleft()
+    author_queues = deque(queues_by_author.values())
+    while author_queues and len(chosen_digests) < BLOCK_BATCHES_MAX:
+        queue = author_queues.popleft()
         batch, weight = queue.popleft()
         if not budget.take(len(batch.raw), len(batch.transactions), weight):
             continue  # Skip this author, because its later batches must not overtake this one.
-        chosen.append(batch.digest)
+        chosen_digests.append(batch.digest)
         if queue:
-            turns.append(queue)
-    return chosen
+            author_queues.append(queue)
+    return chosen_digests

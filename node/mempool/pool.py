@@ -31,10 +31,10 @@ from consilium.ledger.weight import (
 from consilium.node.mempool.packing import Budget, filled_block
 
 BATCH_ENVELOPE_BYTES: Final = 512
-"""Room for a batch's own fields and the lengths of its transactions' encodings."""
+"""The bytes reserved for a batch's own fields and for the length prefixes of its transactions."""
 TRANSACTION_PREFIX_BYTES: Final = 5
 WANTED_MAX: Final = 1_024
-"""The limit of requested batch digests. The oldest request is dropped beyond it."""
+"""The maximum number of outstanding batch requests. Beyond this limit, the pool drops the oldest request."""
 WANTED_BEFORE_MAX: Final = 4_096
 """The number of earlier requests that are remembered, so that a late response is not treated as a fault."""
 DECIDED_MAX: Final = 4_096
@@ -62,13 +62,16 @@ class MempoolLimits:
     retry_after_ms: int = 250
 
 
-def is_spent(batch: VerifiedBatch, tip_time_ms: int, seen: Container[bytes]) -> bool:
-    """Whether executing the batch after the tip would do nothing: all of it was included before, or has expired."""
-    return all(t.value.valid_until <= tip_time_ms or t.id in seen for t in batch.transactions)
+def is_spent(batch: VerifiedBatch, tip_time_ms: int, included_ids: Container[bytes]) -> bool:
+    """Return whether every transaction in the batch is already included or has expired."""
+    return all(
+        transaction.value.valid_until <= tip_time_ms or transaction.id in included_ids
+        for transaction in batch.transactions
+    )
 
 
 @dataclass(slots=True)
-class _Held:
+class _PooledBatch:
     """A batch in the pool."""
 
     batch: VerifiedBatch
@@ -104,12 +107,12 @@ class Mempool:
         self._sequence = first_sequence
         self._pending: OrderedDict[bytes, Verified[Transaction]] = OrderedDict()
         self._pending_bytes = 0
-        self._batches: OrderedDict[bytes, _Held] = OrderedDict()
+        self._batches: OrderedDict[bytes, _PooledBatch] = OrderedDict()
         """By digest, the oldest first."""
         self._authors: dict[bytes, _Author] = {}
-        self._known: dict[bytes, int] = {}
+        self._expiry_by_id: dict[bytes, int] = {}
         """The `valid_until` of each held transaction, by id. An object per transaction would slow down admission."""
-        self._holders: dict[bytes, int] = {}
+        self._reference_counts: dict[bytes, int] = {}
         """The reference count of each transaction that is held more than once."""
         self._wanted: OrderedDict[bytes, int] = OrderedDict()
         self._wanted_before: OrderedDict[bytes, None] = OrderedDict()
@@ -121,15 +124,17 @@ class Mempool:
 
     # Admission
 
-    def admit(self, transaction: Verified[Transaction], tip_time_ms: int, *, again: bool = False) -> None:
-        """Admit a verified transaction. With `again`, admit it even if a batch holds it, because that batch may be
+    def admit(
+        self, transaction: Verified[Transaction], tip_time_ms: int, *, is_resubmission: bool = False
+    ) -> None:
+        """Admit a verified transaction. With `is_resubmission`, admit it even if a batch holds it, because that batch may be
         stalled.
 
         Raises Refused: expired, too_far_ahead, duplicate, too_heavy, mempool.full.
         """
         check_time(transaction.value, tip_time_ms)
         require_light(weight_of(transaction.value, self._weigh))
-        if transaction.id in (self._pending if again else self._known):
+        if transaction.id in (self._pending if is_resubmission else self._expiry_by_id):
             raise Refused("transaction.duplicate", "the transaction is already in the mempool")
         if (
             len(self._pending) >= self._limits.pending_transactions_max
@@ -149,20 +154,20 @@ class Mempool:
             return None
         if self._author(self.key).transactions >= SEALED_AHEAD_MAX:
             return None
-        chosen: list[Verified[Transaction]] = []
-        total = 0
+        chosen_transactions: list[Verified[Transaction]] = []
+        total_weight = 0
         budget = Budget(BATCH_BYTES_MAX - BATCH_ENVELOPE_BYTES, BATCH_TRANSACTIONS_MAX, BATCH_WEIGHT_MAX)
         for transaction in self._pending.values():
             weight = weight_of(transaction.value, self._weigh)
             if not budget.take(len(transaction.raw) + TRANSACTION_PREFIX_BYTES, 1, weight):
                 break
-            chosen.append(transaction)
-            total += weight
+            chosen_transactions.append(transaction)
+            total_weight += weight
         self._sequence += 1
-        batch = seal_batch(self._key, self._chain_id, self._sequence, chosen)
-        for transaction in chosen:
+        batch = seal_batch(self._key, self._chain_id, self._sequence, chosen_transactions)
+        for transaction in chosen_transactions:
             self._drop_pending(transaction.id)
-        self._add(batch, height, total)
+        self._add(batch, height, total_weight)
         return batch
 
     # Batches
@@ -193,9 +198,13 @@ class Mempool:
 
     def make_room(self, author: bytes, batch_bytes: int, parts: int = 1) -> None:
         """Drop a peer's newest batches until an older, forwarded one fits."""
-        own = [d for d, h in self._batches.items() if h.batch.author == author and d not in self._wanted]
-        while own and author != self.key and not self._has_room(author, batch_bytes, parts):
-            self._drop_batch(own.pop())
+        author_digests = [
+            digest
+            for digest, pooled in self._batches.items()
+            if pooled.batch.author == author and digest not in self._wanted
+        ]
+        while author_digests and author != self.key and not self._has_room(author, batch_bytes, parts):
+            self._drop_batch(author_digests.pop())
 
     def may_add(self, author: bytes, batch_bytes: int, parts: int = 1) -> bool:
         """Return whether a batch would fit its author's quota, divided by `parts`.
@@ -213,9 +222,9 @@ class Mempool:
         self._pinned_height = height
 
     def batch(self, digest: bytes) -> VerifiedBatch | None:
-        """A batch that is held, or None."""
-        held = self._batches.get(digest)
-        return held.batch if held is not None else self._pinned.get(digest)
+        """Return the batch with this digest, or None if the pool does not have it."""
+        pooled = self._batches.get(digest)
+        return pooled.batch if pooled is not None else self._pinned.get(digest)
 
     def weigh_anew(self, tip_time_ms: int) -> None:
         """Recompute weights after a protocol upgrade and drop what is too heavy.
@@ -225,24 +234,24 @@ class Mempool:
         for identifier, transaction in list(self._pending.items()):
             if weight_of(transaction.value, self._weigh) > TRANSACTION_WEIGHT_MAX:
                 self._drop_pending(identifier)
-        for digest, held in list(self._batches.items()):
-            held.weight = batch_weight(held.batch.transactions, self._weigh)
-            if held.weight > BATCH_WEIGHT_MAX:
+        for digest, pooled in list(self._batches.items()):
+            pooled.weight = batch_weight(pooled.batch.transactions, self._weigh)
+            if pooled.weight > BATCH_WEIGHT_MAX:
                 self._drop_batch(digest)
-                if held.batch.author == self.key:
-                    self._admit_first(held.batch.transactions, tip_time_ms)
+                if pooled.batch.author == self.key:
+                    self._admit_first(pooled.batch.transactions, tip_time_ms)
 
     def weight(self, batch: VerifiedBatch) -> int:
         """Return a batch's static weight, which is cached for batches in the pool."""
-        held = self._batches.get(batch.digest)
-        return held.weight if held is not None else batch_weight(batch.transactions, self._weigh)
+        pooled = self._batches.get(batch.digest)
+        return pooled.weight if pooled is not None else batch_weight(batch.transactions, self._weigh)
 
     def holds(self, raw: bytes) -> bool:
         """Return whether a batch with exactly these bytes is held, without hashing them."""
-        return any(held.batch.raw == raw for held in self._batches.values())
+        return any(pooled.batch.raw == raw for pooled in self._batches.values())
 
     def missing(self, digests: Iterable[bytes]) -> list[bytes]:
-        """Those of the digests that are not held."""
+        """Return the digests whose batches are not in the pool."""
         return [digest for digest in digests if digest not in self._batches and digest not in self._pinned]
 
     def want(self, digests: Iterable[bytes]) -> None:
@@ -257,12 +266,12 @@ class Mempool:
         for digest in digests:
             self._unwant(digest)
 
-    def asked(self, digest: bytes) -> int:
-        """How often the digest was wanted before."""
+    def request_count(self, digest: bytes) -> int:
+        """Return how many times the batch was requested before its latest request."""
         return self._wanted.get(digest, 0)
 
     def is_wanted(self, digest: bytes) -> bool:
-        """Whether a proposal waits for it."""
+        """Return whether a proposal is waiting for this batch."""
         return digest in self._wanted
 
     def was_wanted(self, digest: bytes) -> bool:
@@ -270,7 +279,7 @@ class Mempool:
         return digest in self._wanted_before
 
     def was_decided(self, digest: bytes) -> bool:
-        """Whether a block had this batch not long ago."""
+        """Return whether a recent block included this batch."""
         return digest in self._decided
 
     def overdue(self) -> list[VerifiedBatch]:
@@ -278,17 +287,21 @@ class Mempool:
 
         The backoff matters because batches wait a second or two under load, and resending does not speed them up.
         """
-        own = [held for held in self._batches.values() if held.batch.author == self._key.public]
-        for place, held in enumerate(own):
-            held.ticks = held.ticks + 1 if place < OVERDUE_MAX else -1
+        local_batches = [
+            pooled for pooled in self._batches.values() if pooled.batch.author == self._key.public
+        ]
+        for position, pooled in enumerate(local_batches):
+            pooled.ticks = pooled.ticks + 1 if position < OVERDUE_MAX else -1
         return [
-            held.batch for held in own if held.ticks >= OVERDUE_TICKS and held.ticks & (held.ticks - 1) == 0
+            pooled.batch
+            for pooled in local_batches
+            if pooled.ticks >= OVERDUE_TICKS and pooled.ticks & (pooled.ticks - 1) == 0
         ]
 
     def choose(self, transactions_max: int = BLOCK_TRANSACTIONS_MAX) -> list[bytes]:
-        """Digests for the next block (`packing.filled_block`)."""
-        waiting = ((held.batch, held.weight) for held in self._batches.values())
-        return filled_block(waiting, self._led_at, transactions_max)
+        """Return the batch digests for the next block (`packing.filled_block`)."""
+        weighted_batches = ((pooled.batch, pooled.weight) for pooled in self._batches.values())
+        return filled_block(weighted_batches, self._led_at, transactions_max)
 
     def committed(
         self,
@@ -296,14 +309,14 @@ class Mempool:
         transactions: Iterable[bytes],
         height: int,
         tip_time_ms: int,
-        seen: Container[bytes],
+        included_ids: Container[bytes],
     ) -> None:
         """Clean up after a commit.
 
         Drop the block's batches and transactions, guests, outstanding requests, and batches whose transactions are
-        all included (`seen`) or expired.
+        all included (`included_ids`) or expired.
         """
-        oldest = self._oldest()
+        oldest_by_author = self._oldest()
         for digest in batches:
             self._drop_batch(digest)
             self._decided[digest] = None
@@ -311,37 +324,43 @@ class Mempool:
             self._decided.popitem(last=False)
         for identifier in filter(self._pending.__contains__, transactions):
             self._drop_pending(identifier)
-        for digest, held in list(self._batches.items()):
-            if held.is_guest or is_spent(held.batch, tip_time_ms, seen):
+        for digest, pooled in list(self._batches.items()):
+            if pooled.is_guest or is_spent(pooled.batch, tip_time_ms, included_ids):
                 self._drop_batch(digest)
-        for author, first in oldest.items():
-            if first.batch.digest not in self._batches and author in self._authors:
+        for author, oldest_batch in oldest_by_author.items():
+            if oldest_batch.batch.digest not in self._batches and author in self._authors:
                 self._authors[author].served_at = height
         for digest in list(self._wanted):
             self._unwant(digest)
         if height >= self._pinned_height:
             self._pinned = {}
 
-    def take_back(
-        self, batches: Sequence[VerifiedBatch], postponed: Collection[bytes], tip_time_ms: int
+    def readmit_postponed(
+        self, batches: Sequence[VerifiedBatch], postponed_ids: Collection[bytes], tip_time_ms: int
     ) -> None:
         """Readmit postponed local transactions at the front of the queue, and record which author led their block."""
-        if batches and postponed:
+        if batches and postponed_ids:
             self._led_at.pop(batches[0].author, None)
             self._led_at[batches[0].author] = tip_time_ms
             if len(self._led_at) > LEADERS_MAX:
                 del self._led_at[next(iter(self._led_at))]
         for batch in reversed(batches):
             if batch.author == self.key:
-                again = [one for one in batch.transactions if one.id in postponed]
-                self._admit_first(again, tip_time_ms)
+                postponed_transactions = [
+                    transaction for transaction in batch.transactions if transaction.id in postponed_ids
+                ]
+                self._admit_first(postponed_transactions, tip_time_ms)
 
     def forget_expired(self, tip_time_ms: int) -> list[bytes]:
         """Drop pending transactions that can no longer be included. Returns their ids."""
-        expired = [i for i, t in self._pending.items() if t.value.valid_until <= tip_time_ms]
-        for identifier in expired:
+        expired_ids = [
+            transaction_id
+            for transaction_id, transaction in self._pending.items()
+            if transaction.value.valid_until <= tip_time_ms
+        ]
+        for identifier in expired_ids:
             self._drop_pending(identifier)
-        return expired
+        return expired_ids
 
     def waiting_since(self, height: int, heights: int) -> bytes | None:
         """Return the digest of a batch that primaries are skipping, if any.
@@ -349,9 +368,9 @@ class Mempool:
         It is its author's oldest, and none of that author's oldest batches has been decided for `heights` heights.
         A long queue is not censorship.
         """
-        for author, first in self._oldest().items():
-            if height - max(first.came_at, self._authors[author].served_at) >= heights:
-                return first.batch.digest
+        for author, oldest_batch in self._oldest().items():
+            if height - max(oldest_batch.came_at, self._authors[author].served_at) >= heights:
+                return oldest_batch.batch.digest
         return None
 
     # Statistics
@@ -363,7 +382,7 @@ class Mempool:
 
     @property
     def has_work(self) -> bool:
-        """Whether something waits to be decided."""
+        """Whether any batch is waiting to be decided."""
         return bool(self._batches)
 
     @property
@@ -383,26 +402,26 @@ class Mempool:
 
     @property
     def batch_count(self) -> int:
-        """Batches held, of all authors."""
+        """The number of batches in the pool, from all authors."""
         return len(self._batches)
 
     @property
     def transaction_count(self) -> int:
-        """Distinct transactions held."""
-        return len(self._known)
+        """The number of distinct transactions in the pool."""
+        return len(self._expiry_by_id)
 
     @property
     def bytes_held(self) -> int:
-        """Bytes of everything that waits."""
+        """The total size of the pending transactions and the batches, in bytes."""
         return self._pending_bytes + sum(author.batch_bytes for author in self._authors.values())
 
     def knows(self, identifier: bytes) -> bool:
-        """Whether a transaction with this id is pending or in a batch."""
-        return identifier in self._known
+        """Return whether a transaction with this id is pending or in a batch."""
+        return identifier in self._expiry_by_id
 
     def valid_until(self, identifier: bytes) -> int | None:
-        """The end of validity (block time, ms) of a transaction that is held, or None."""
-        return self._known.get(identifier)
+        """Return a transaction's expiry as a block time in milliseconds, or None if it is not in the pool."""
+        return self._expiry_by_id.get(identifier)
 
     # Internal bookkeeping
 
@@ -410,15 +429,15 @@ class Mempool:
         """Readmit transactions at the front of the queue, in their original order."""
         for transaction in reversed(transactions):
             with contextlib.suppress(Refused):  # The transaction has expired, or the pool is full.
-                self.admit(transaction, tip_time_ms, again=True)
+                self.admit(transaction, tip_time_ms, is_resubmission=True)
                 self._pending.move_to_end(transaction.id, last=False)
 
-    def _oldest(self) -> dict[bytes, _Held]:
+    def _oldest(self) -> dict[bytes, _PooledBatch]:
         """Return each author's oldest batch."""
-        oldest: dict[bytes, _Held] = {}
-        for held in self._batches.values():
-            oldest.setdefault(held.batch.author, held)
-        return oldest
+        oldest_by_author: dict[bytes, _PooledBatch] = {}
+        for pooled in self._batches.values():
+            oldest_by_author.setdefault(pooled.batch.author, pooled)
+        return oldest_by_author
 
     def _unwant(self, digest: bytes) -> None:
         if self._wanted.pop(digest, None) is None:
@@ -431,36 +450,38 @@ class Mempool:
         """Return an author's usage, for reading only."""
         return self._authors.get(author) or _Author()
 
-    def _has_room(self, author: bytes, more_bytes: int, parts: int = 1) -> bool:
+    def _has_room(self, author: bytes, extra_bytes: int, parts: int = 1) -> bool:
         count_max = max(1, self._limits.batches_per_author_max // parts)
         bytes_max = self._limits.batch_bytes_per_author_max // parts
-        held = self._author(author)
-        return held.batches < count_max and held.batch_bytes + more_bytes <= bytes_max
+        usage = self._author(author)
+        return usage.batches < count_max and usage.batch_bytes + extra_bytes <= bytes_max
 
     def _add(self, batch: VerifiedBatch, height: int, weight: int, *, is_guest: bool = False) -> None:
-        self._batches[batch.digest] = _Held(batch, weight, height, is_guest)
-        author = self._authors.setdefault(batch.author, _Author())
-        author.batches += 1
-        author.batch_bytes += len(batch.raw)
-        author.transactions += len(batch.transactions)
-        expiries: dict[bytes, int] = {one.id: one.value.valid_until for one in batch.transactions}
-        if len(expiries) == len(batch.transactions) and self._known.keys().isdisjoint(expiries):
-            self._known.update(expiries)
+        self._batches[batch.digest] = _PooledBatch(batch, weight, height, is_guest)
+        usage = self._authors.setdefault(batch.author, _Author())
+        usage.batches += 1
+        usage.batch_bytes += len(batch.raw)
+        usage.transactions += len(batch.transactions)
+        expiries: dict[bytes, int] = {
+            transaction.id: transaction.value.valid_until for transaction in batch.transactions
+        }
+        if len(expiries) == len(batch.transactions) and self._expiry_by_id.keys().isdisjoint(expiries):
+            self._expiry_by_id.update(expiries)
             return
         for transaction in batch.transactions:
             self._hold(transaction)
 
     def _drop_batch(self, digest: bytes) -> None:
-        held = self._batches.pop(digest, None)
-        if held is None:
+        pooled = self._batches.pop(digest, None)
+        if pooled is None:
             return
-        batch, author = held.batch, self._authors[held.batch.author]
-        author.batches -= 1
-        author.batch_bytes -= len(batch.raw)
-        author.transactions -= len(batch.transactions)
-        if not author.batches:
+        batch, usage = pooled.batch, self._authors[pooled.batch.author]
+        usage.batches -= 1
+        usage.batch_bytes -= len(batch.raw)
+        usage.transactions -= len(batch.transactions)
+        if not usage.batches:
             del self._authors[batch.author]
-        release = self._release if self._holders else self._known.pop
+        release = self._release if self._reference_counts else self._expiry_by_id.pop
         for transaction in batch.transactions:
             release(transaction.id)
 
@@ -471,14 +492,14 @@ class Mempool:
             self._release(identifier)
 
     def _hold(self, transaction: Verified[Transaction]) -> None:
-        if transaction.id in self._known:
-            self._holders[transaction.id] = self._holders.get(transaction.id, 1) + 1
+        if transaction.id in self._expiry_by_id:
+            self._reference_counts[transaction.id] = self._reference_counts.get(transaction.id, 1) + 1
         else:
-            self._known[transaction.id] = transaction.value.valid_until
+            self._expiry_by_id[transaction.id] = transaction.value.valid_until
 
     def _release(self, identifier: bytes) -> None:
-        holders = self._holders.pop(identifier, 1)
-        if holders == 1:
-            del self._known[identifier]
-        elif holders > 2:
-            self._holders[identifier] = holders - 1
+        reference_count = self._reference_counts.pop(identifier, 1)
+        if reference_count == 1:
+            del self._expiry_by_id[identifier]
+        elif reference_count > 2:
+            self._reference_counts[identifier] = reference_count - 1

@@ -26,25 +26,28 @@ Small requests spread across processes and keep urgent ones from waiting.
 """
 
 
-def answer_all(asked: BinaryIO, answers: BinaryIO) -> None:
+def answer_all(request_stream: BinaryIO, response_stream: BinaryIO) -> None:
     """Answer requests until the input ends. Raises ValueError for a malformed request."""
-    while len(head := asked.read(COUNT_BYTES)) == COUNT_BYTES:
-        count = int.from_bytes(head, "big")
+    while len(count_prefix := request_stream.read(COUNT_BYTES)) == COUNT_BYTES:
+        count = int.from_bytes(count_prefix, "big")
         if not 1 <= count <= CLAIMS_MAX:
             raise ValueError(f"a request must have 1 to {CLAIMS_MAX} signatures, but has {count}")
-        claims = asked.read(count * CLAIM_BYTES)
+        claims = request_stream.read(count * CLAIM_BYTES)
         if len(claims) < count * CLAIM_BYTES:
             return
-        answers.write(verify_claims(claims))
-        answers.flush()
+        response_stream.write(verify_claims(claims))
+        response_stream.flush()
 
 
 def main() -> None:
     """Run until the node exits. Signals to the process group are ignored, because the node stops this process."""
-    for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, signal.SIG_IGN)
-    with contextlib.suppress(ConnectionError), open(sys.stdin.fileno(), "wb", 0, closefd=False) as answers:
-        answer_all(sys.stdin.buffer, answers)
+    for signal_number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(signal_number, signal.SIG_IGN)
+    with (
+        contextlib.suppress(ConnectionError),
+        open(sys.stdin.fileno(), "wb", 0, closefd=False) as response_stream,
+    ):
+        answer_all(sys.stdin.buffer, response_stream)
 
 
 if __name__ == "__main__":

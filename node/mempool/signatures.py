@@ -30,8 +30,8 @@ from consilium.ledger.transaction import (
     Opened,
     Transaction,
     Verified,
+    mark_verified,
     open_transaction,
-    verify_found,
     verify_transactions,
 )
 from consilium.node.mempool.signature_process import (
@@ -46,18 +46,18 @@ from consilium.runtime.threads import entered, in_verification_thread
 PROGRAM: Final = (sys.executable, "-P", "-m", "consilium.node.mempool.signature_process")
 INLINE_TRANSACTIONS_MAX: Final = 2
 """Up to this many transactions are verified on the event loop, which is faster than a round trip."""
-ASKED_AHEAD: Final = 2 * CLAIMS_MAX
+IN_FLIGHT_CLAIMS_MAX: Final = 2 * CLAIMS_MAX
 """The number of claims in flight per process. The rest is queued here, so that urgent work can go first."""
 BATCHES_SHARE: Final = 3
 """The number of batch claims verified per client claim under contention, so that a flood of batches cannot starve
 clients.
 """
-OPENED_PER_TURN_BYTES: Final = 128 * 1024
+DECODED_PER_TURN_BYTES: Final = 128 * 1024
 """The bytes decoded (a millisecond or two of work) before yielding to the event loop.
 
 Batches and client submissions have separate budgets.
 """
-OPENED_EACH_BYTES: Final = 128
+DECODE_OVERHEAD_BYTES: Final = 128
 """The fixed cost added per transaction, because rejecting an empty one takes time too."""
 ANSWER_TIMEOUT_S: Final = 20.0
 """A process that does not respond for this long is replaced. The limit is generous because its core may be busy."""
@@ -92,33 +92,33 @@ class _Process(asyncio.Protocol):
         self._loop = asyncio.get_running_loop()
         self._idle = idle
         self._transport: asyncio.WriteTransport | None = None
-        self._asked: deque[_VerifyRequest] = deque()
+        self._pending_requests: deque[_VerifyRequest] = deque()
         self.claims = 0
         """The number of outstanding claims."""
-        self._found = b""
-        self._heard_s = 0.0
+        self._buffer = b""
+        self._last_response_s = 0.0
         self.lost = asyncio.Event()
 
     def ask(self, piece: _VerifyRequest) -> None:
         """Send a request. Its future gets the result or a `_Lost` error."""
         if self._transport is None or self.lost.is_set():
-            _lose(piece)
+            _fail_request(piece)
             return
-        if not self._asked:
-            self._heard_s = self._loop.time()
-        self._asked.append(piece)
+        if not self._pending_requests:
+            self._last_response_s = self._loop.time()
+        self._pending_requests.append(piece)
         self.claims += piece.size
         self._transport.write(piece.size.to_bytes(COUNT_BYTES, "big") + piece.claims)
 
     @property
     def has_room(self) -> bool:
         """Whether the process can take another request."""
-        return self.claims < ASKED_AHEAD and not self.lost.is_set()
+        return self.claims < IN_FLIGHT_CLAIMS_MAX and not self.lost.is_set()
 
     @property
     def silent_s(self) -> float:
         """The seconds since the process last responded while it had outstanding requests."""
-        return self._loop.time() - self._heard_s if self._asked else 0.0
+        return self._loop.time() - self._last_response_s if self._pending_requests else 0.0
 
     def abort(self) -> None:
         """Close the connection."""
@@ -132,27 +132,27 @@ class _Process(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Resolve outstanding requests in order."""
-        self._heard_s = self._loop.time()
+        self._last_response_s = self._loop.time()
         if data.translate(None, ANSWERS):  # An invalid byte makes the response boundaries unknown.
             self.abort()
             return
-        found = self._found + data
-        while self._asked and len(found) >= (count := self._asked[0].size):
-            answer = self._asked.popleft().answer
+        result_bytes = self._buffer + data
+        while self._pending_requests and len(result_bytes) >= (count := self._pending_requests[0].size):
+            future = self._pending_requests.popleft().answer
             self.claims -= count
-            if not answer.done():
-                answer.set_result(found[:count])
-            found = found[count:]
-        self._found = found
-        if found and not self._asked:  # The process sent more results than were requested.
+            if not future.done():
+                future.set_result(result_bytes[:count])
+            result_bytes = result_bytes[count:]
+        self._buffer = result_bytes
+        if result_bytes and not self._pending_requests:  # The process sent more results than were requested.
             self.abort()
         self._idle()
 
     def connection_lost(self, error: Exception | None) -> None:
         """Notify pending callers that the verifier process has disconnected."""
         self.lost.set()
-        while self._asked:
-            _lose(self._asked.popleft())
+        while self._pending_requests:
+            _fail_request(self._pending_requests.popleft())
 
 
 class _DecodeBudget:
@@ -161,22 +161,22 @@ class _DecodeBudget:
     def __init__(self) -> None:
         self._spent_bytes = 0
 
-    async def opened(self, raws: Sequence[bytes], chain_id: bytes) -> list[Opened | Refused]:
+    async def decode(self, raw_transactions: Sequence[bytes], chain_id: bytes) -> list[Opened | Refused]:
         """Decode raw transactions within the budget, and return each one or its error."""
-        found: list[Opened | Refused] = []
-        for raw in raws:
-            while self._spent_bytes >= OPENED_PER_TURN_BYTES:  # noqa: ASYNC110 - it waits for a turn of the loop
+        decoded: list[Opened | Refused] = []
+        for raw in raw_transactions:
+            while self._spent_bytes >= DECODED_PER_TURN_BYTES:  # noqa: ASYNC110 - it waits for a turn of the loop
                 await asyncio.sleep(0)
             if not self._spent_bytes:
-                asyncio.get_running_loop().call_soon(self._end)
-            self._spent_bytes += len(raw) + OPENED_EACH_BYTES
+                asyncio.get_running_loop().call_soon(self._reset)
+            self._spent_bytes += len(raw) + DECODE_OVERHEAD_BYTES
             try:
-                found.append(open_transaction(raw, chain_id))
+                decoded.append(open_transaction(raw, chain_id))
             except Refused as refusal:
-                found.append(refusal)
-        return found
+                decoded.append(refusal)
+        return decoded
 
-    def _end(self) -> None:
+    def _reset(self) -> None:
         self._spent_bytes = 0
 
 
@@ -188,9 +188,9 @@ class Checker:
 
     def __init__(self, processes: int = 0) -> None:
         self._processes = processes
-        self._alive: list[_Process] = []
+        self._running_processes: list[_Process] = []
         self._batches: deque[_VerifyRequest] = deque()
-        self._others: deque[_VerifyRequest] = deque()
+        self._client_requests: deque[_VerifyRequest] = deque()
         self._batch_turns, self._other_turns = _DecodeBudget(), _DecodeBudget()
         self._ahead = 0
         """The number of batch claims served ahead of waiting client claims, net of the clients' share."""
@@ -198,100 +198,118 @@ class Checker:
     @property
     def process_count(self) -> int:
         """The number of running verifier processes."""
-        return len(self._alive)
+        return len(self._running_processes)
 
     async def run(self) -> None:
         """Keep the processes running, until cancelled."""
         async with asyncio.TaskGroup() as group:
             for _ in range(self._processes):
-                group.create_task(self._keep_one())
+                group.create_task(self._supervise_process())
             await asyncio.Event().wait()
 
     async def transactions(
-        self, raws: Sequence[bytes], chain_id: bytes
+        self, raw_transactions: Sequence[bytes], chain_id: bytes
     ) -> list[Verified[Transaction] | Refused]:
         """Verify raw transactions, and return each one or its error."""
-        return await self._verified(raws, chain_id, self._others, self._other_turns)
+        return await self._verified(raw_transactions, chain_id, self._client_requests, self._other_turns)
 
     async def batch(self, batch: Batch, digest: Digest, raw: bytes) -> VerifiedBatch:
         """Verify the result of `open_batch`, like `ledger.batch.verify_opened`. Raises Refused.
 
         Batches have priority, because the next block may need them.
         """
-        verified: list[Verified[Transaction]] = []
-        answers = await self._verified(batch.transactions, batch.chain_id, self._batches, self._batch_turns)
-        for one in answers:
-            if isinstance(one, Refused):
-                raise one
-            verified.append(one)
-        return batch_of(batch, digest, raw, verified)
+        verified_transactions: list[Verified[Transaction]] = []
+        outcomes = await self._verified(batch.transactions, batch.chain_id, self._batches, self._batch_turns)
+        for outcome in outcomes:
+            if isinstance(outcome, Refused):
+                raise outcome
+            verified_transactions.append(outcome)
+        return batch_of(batch, digest, raw, verified_transactions)
 
     async def _verified(
-        self, raws: Sequence[bytes], chain_id: bytes, queue: deque[_VerifyRequest], turns: _DecodeBudget
+        self,
+        raw_transactions: Sequence[bytes],
+        chain_id: bytes,
+        queue: deque[_VerifyRequest],
+        budget: _DecodeBudget,
     ) -> list[Verified[Transaction] | Refused]:
-        if len(raws) <= INLINE_TRANSACTIONS_MAX:
-            return verify_transactions(raws, chain_id)
-        if not self._alive:
-            return await in_verification_thread(verify_transactions, raws, chain_id)
-        opened = await turns.opened(raws, chain_id)
-        decoded = [one for one in opened if isinstance(one, Opened)]
-        claims = [one.claim for one in decoded]
-        pieces = [b"".join(claims[at : at + CLAIMS_MAX]) for at in range(0, len(claims), CLAIMS_MAX)]
-        results = await self._check(pieces, queue)
-        if results.count(1) == len(opened):
-            return [verify_found(one, True) for one in decoded]
-        good = iter(results)
-        return [one if isinstance(one, Refused) else _found(one, bool(next(good))) for one in opened]
+        if len(raw_transactions) <= INLINE_TRANSACTIONS_MAX:
+            return verify_transactions(raw_transactions, chain_id)
+        if not self._running_processes:
+            return await in_verification_thread(verify_transactions, raw_transactions, chain_id)
+        decode_outcomes = await budget.decode(raw_transactions, chain_id)
+        decoded = [transaction for transaction in decode_outcomes if isinstance(transaction, Opened)]
+        claims = [transaction.claim for transaction in decoded]
+        claim_groups = [
+            b"".join(claims[start : start + CLAIMS_MAX]) for start in range(0, len(claims), CLAIMS_MAX)
+        ]
+        validity_bytes = await self._check(claim_groups, queue)
+        if validity_bytes.count(1) == len(decode_outcomes):
+            return [mark_verified(transaction, True) for transaction in decoded]
+        validity_flags = iter(validity_bytes)
+        return [
+            transaction
+            if isinstance(transaction, Refused)
+            else _verified_or_error(transaction, bool(next(validity_flags)))
+            for transaction in decode_outcomes
+        ]
 
-    async def _check(self, claims: Sequence[bytes], queue: deque[_VerifyRequest]) -> bytes:
+    async def _check(self, claim_groups: Sequence[bytes], queue: deque[_VerifyRequest]) -> bytes:
         """Verify groups of claims, and return one result byte per claim."""
-        if not self._alive:
-            return await in_verification_thread(verify_claims, b"".join(claims))
-        pieces = [_VerifyRequest(one, asyncio.get_running_loop().create_future()) for one in claims]
-        queue.extend(pieces)
-        self._hand_out()
+        if not self._running_processes:
+            return await in_verification_thread(verify_claims, b"".join(claim_groups))
+        requests = [
+            _VerifyRequest(claim_group, asyncio.get_running_loop().create_future())
+            for claim_group in claim_groups
+        ]
+        queue.extend(requests)
+        self._dispatch()
         try:
-            answers = await asyncio.gather(*(piece.answer for piece in pieces), return_exceptions=True)
+            answers = await asyncio.gather(*(request.answer for request in requests), return_exceptions=True)
         except asyncio.CancelledError:
-            for piece in pieces:
+            for request in requests:
                 with contextlib.suppress(ValueError):  # The request was already sent.
-                    queue.remove(piece)
+                    queue.remove(request)
             raise
         return b"".join(
             [
                 answer
                 if isinstance(answer, bytes)
-                else await in_verification_thread(verify_claims, piece.claims)
-                for piece, answer in zip(pieces, answers, strict=True)
+                else await in_verification_thread(verify_claims, request.claims)
+                for request, answer in zip(requests, answers, strict=True)
             ]
         )
 
-    def _hand_out(self) -> None:
+    def _dispatch(self) -> None:
         """Send queued requests to the least loaded process while any has capacity."""
-        while self._batches or self._others:
-            process = min((one for one in self._alive if one.has_room), key=_owed, default=None)
+        while self._batches or self._client_requests:
+            process = min(
+                (verifier for verifier in self._running_processes if verifier.has_room),
+                key=_outstanding_claims,
+                default=None,
+            )
             if process is None:
                 return
-            piece = self._next()
-            if not piece.answer.done():  # The caller may have been cancelled.
-                process.ask(piece)
+            request = self._next()
+            if not request.answer.done():  # The caller may have been cancelled.
+                process.ask(request)
 
     def _next(self) -> _VerifyRequest:
         """Return the next queued request, preferring batches unless clients are due their share."""
-        if self._others and (not self._batches or self._ahead >= BATCHES_SHARE * CLAIMS_MAX):
-            piece = self._others.popleft()
-            self._ahead = max(0, self._ahead - BATCHES_SHARE * piece.size)
-            return piece
-        piece = self._batches.popleft()
-        self._ahead = self._ahead + piece.size if self._others else 0
-        return piece
+        if self._client_requests and (not self._batches or self._ahead >= BATCHES_SHARE * CLAIMS_MAX):
+            request = self._client_requests.popleft()
+            self._ahead = max(0, self._ahead - BATCHES_SHARE * request.size)
+            return request
+        request = self._batches.popleft()
+        self._ahead = self._ahead + request.size if self._client_requests else 0
+        return request
 
-    async def _keep_one(self) -> None:
+    async def _supervise_process(self) -> None:
         failures = 1
         while True:
             began_s = monotonic_s()
             try:
-                await self._attend()
+                await self._run_process()
             except (
                 OSError,
                 RuntimeError,
@@ -301,39 +319,39 @@ class Checker:
             failures = 1 if monotonic_s() - began_s >= STABLE_S else failures + 1
             await asyncio.sleep(RESTART.delay_s(failures))
 
-    async def _attend(self) -> None:
+    async def _run_process(self) -> None:
         """Start a verifier process, and monitor it until it exits or stalls.
 
         Raises OSError, RuntimeError or SubprocessError if it cannot start.
         """
-        own, other = socket.socketpair()
-        with own, other:
-            async with entered(partial(_running, other.fileno())):
-                other.close()
-                own.setblocking(False)
-                process = _Process(self._hand_out)
+        node_socket, child_socket = socket.socketpair()
+        with node_socket, child_socket:
+            async with entered(partial(_running, child_socket.fileno())):
+                child_socket.close()
+                node_socket.setblocking(False)
+                process = _Process(self._dispatch)
                 try:
-                    await asyncio.get_running_loop().create_connection(lambda: process, sock=own)
-                    self._alive.append(process)
-                    self._hand_out()
+                    await asyncio.get_running_loop().create_connection(lambda: process, sock=node_socket)
+                    self._running_processes.append(process)
+                    self._dispatch()
                     while not process.lost.is_set() and process.silent_s < ANSWER_TIMEOUT_S:
                         await _until(process.lost, POLL_S)
                     _log.warning("checking.process_lost", silent_s=round(process.silent_s, 1))
                 finally:
-                    if process in self._alive:
-                        self._alive.remove(process)
+                    if process in self._running_processes:
+                        self._running_processes.remove(process)
                     process.abort()
-                    while not self._alive and (queue := self._batches or self._others):
-                        _lose(queue.popleft())
+                    while not self._running_processes and (queue := self._batches or self._client_requests):
+                        _fail_request(queue.popleft())
 
 
-def _owed(process: _Process) -> int:
+def _outstanding_claims(process: _Process) -> int:
     return process.claims
 
 
-def _lose(piece: _VerifyRequest) -> None:
-    if not piece.answer.done():
-        piece.answer.set_exception(_Lost())
+def _fail_request(request: _VerifyRequest) -> None:
+    if not request.answer.done():
+        request.answer.set_exception(_Lost())
 
 
 @contextlib.contextmanager
@@ -350,9 +368,9 @@ def _running(stream: int) -> Iterator[None]:
             process.kill()
 
 
-def _found(opened: Opened, good: bool) -> Verified[Transaction] | Refused:
+def _verified_or_error(transaction: Opened, is_valid: bool) -> Verified[Transaction] | Refused:
     try:
-        return verify_found(opened, good)
+        return mark_verified(transaction, is_valid)
     except Refused as refusal:
         return refusal
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from consilium.node.metrics.descriptions import named
+from consilium.node.metrics.descriptions import describe
 
 
 class BackupCollector(Collector):
@@ -20,11 +20,11 @@ class BackupCollector(Collector):
         self._ages_s = ages_s
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
-        backup = GaugeMetricFamily(*named("consilium_backup_age_seconds"))
-        journal = GaugeMetricFamily(*named("consilium_backup_journal_age_seconds"))
+        backup = GaugeMetricFamily(*describe("consilium_backup_age_seconds"))
+        journal = GaugeMetricFamily(*describe("consilium_backup_journal_age_seconds"))
         if (ages_s := self._ages_s()) is not None:
             backup.add_metric([], ages_s[0])
             journal.add_metric([], ages_s[1])
         yield backup
         yield journal
-        yield GaugeMetricFamily(*named("consilium_backup_not_configured"), value=int(self._lacks_target()))
+        yield GaugeMetricFamily(*describe("consilium_backup_not_configured"), value=int(self._lacks_target()))

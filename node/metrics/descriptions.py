@@ -121,6 +121,6 @@ SERIES: Final[dict[str, str]] = {
 """The help texts, in the order of the reference page."""
 
 
-def named(series: str) -> tuple[str, str]:
+def describe(series: str) -> tuple[str, str]:
     """Return a series' name and help text, as the arguments of a Prometheus collector."""
     return series, SERIES[series]

@@ -19,7 +19,7 @@ from prometheus_client.registry import Collector
 
 from consilium.node.custody.local_reads.committer import ReadBacklog
 from consilium.node.metrics.backups import BackupCollector
-from consilium.node.metrics.descriptions import named
+from consilium.node.metrics.descriptions import describe
 from consilium.node.metrics.emergency import EmergencyMetrics
 from consilium.node.metrics.repair import RepairCollector
 from consilium.node.metrics.replication import ReplicationCollector
@@ -46,16 +46,16 @@ _log = structlog.get_logger("consilium.metrics")
 class _SafeCollector(Collector):
     """A collector wrapper that logs failures, so that one failing collector does not break the scrape."""
 
-    def __init__(self, inner: Collector) -> None:
-        self._inner = inner
+    def __init__(self, collector: Collector) -> None:
+        self._collector = collector
 
     def collect(self) -> Iterator[Metric]:
         try:
-            found = list(self._inner.collect())
+            metrics = list(self._collector.collect())
         except Exception as error:  # noqa: BLE001 - a figure that cannot be had takes none of the others along; it is logged
             _log.warning("metrics.missing", error=f"{type(error).__name__}: {error}")
             return
-        yield from found
+        yield from metrics
 
 
 class _MeshCollector(Collector):
@@ -77,16 +77,16 @@ class _MeshCollector(Collector):
             ("consilium_peer_handshakes_failed", mesh.handshakes_refused + mesh.handshake_failures),
             ("consilium_peer_handshakes_displaced", mesh.handshakes_displaced),
         ):
-            yield CounterMetricFamily(*named(name), value=value)
-        sent = CounterMetricFamily(*named("consilium_peer_bytes"), labels=["lane", "direction"])
-        lost = CounterMetricFamily(*named("consilium_peer_messages_dropped"), labels=["lane"])
+            yield CounterMetricFamily(*describe(name), value=value)
+        bytes_metric = CounterMetricFamily(*describe("consilium_peer_bytes"), labels=["lane", "direction"])
+        dropped_metric = CounterMetricFamily(*describe("consilium_peer_messages_dropped"), labels=["lane"])
         for lane in Lane:
-            name, counted = lane.name.lower(), mesh.lane(lane)
-            sent.add_metric([name, "in"], counted.bytes_in)
-            sent.add_metric([name, "out"], counted.bytes_out)
-            lost.add_metric([name], counted.dropped + counted.refused)
-        yield sent
-        yield lost
+            name, lane_counters = lane.name.lower(), mesh.lane(lane)
+            bytes_metric.add_metric([name, "in"], lane_counters.bytes_in)
+            bytes_metric.add_metric([name, "out"], lane_counters.bytes_out)
+            dropped_metric.add_metric([name], lane_counters.dropped + lane_counters.refused)
+        yield bytes_metric
+        yield dropped_metric
 
 
 class _SyncCollector(Collector):
@@ -105,7 +105,7 @@ class _SyncCollector(Collector):
             ("consilium_sync_blocks", fetching.get("blocks", 0)),
             ("consilium_sync_refused", fetching.get("refused", 0)),
         ):
-            yield GaugeMetricFamily(*named(name), value=value)
+            yield GaugeMetricFamily(*describe(name), value=value)
 
 
 class _ExpiryCollector(Collector):
@@ -116,11 +116,11 @@ class _ExpiryCollector(Collector):
         self._left_s = left_s
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
-        yield GaugeMetricFamily(*named("consilium_ending_soon"), value=self._soon())
-        left = GaugeMetricFamily(*named("consilium_ends_in_seconds"), labels=["what"])
-        for what, value in self._left_s().items():
-            left.add_metric([what], value)
-        yield left
+        yield GaugeMetricFamily(*describe("consilium_ending_soon"), value=self._soon())
+        expiry_metric = GaugeMetricFamily(*describe("consilium_ends_in_seconds"), labels=["what"])
+        for kind, seconds_left in self._left_s().items():
+            expiry_metric.add_metric([kind], seconds_left)
+        yield expiry_metric
 
 
 class _Disks(Collector):
@@ -132,8 +132,8 @@ class _Disks(Collector):
     def collect(self) -> Iterator[GaugeMetricFamily]:
         usage = self._usage()
         if "free" in usage:  # It is absent before the first measurement, or if measuring failed.
-            yield GaugeMetricFamily(*named("consilium_disk_free_bytes"), value=usage["free"])
-            yield GaugeMetricFamily(*named("consilium_disk_warning"), value=int(bool(usage["warning"])))
+            yield GaugeMetricFamily(*describe("consilium_disk_free_bytes"), value=usage["free"])
+            yield GaugeMetricFamily(*describe("consilium_disk_warning"), value=int(bool(usage["warning"])))
 
 
 class MissingRulesSource(Protocol):
@@ -150,7 +150,7 @@ class _MissingRulesCollector(Collector):
         self._watch = watch
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
-        yield GaugeMetricFamily(*named("consilium_rules_missing"), value=len(self._watch.missing))
+        yield GaugeMetricFamily(*describe("consilium_rules_missing"), value=len(self._watch.missing))
 
 
 class _FailureCollector(Collector):
@@ -161,8 +161,8 @@ class _FailureCollector(Collector):
         self._lines_dropped = lines_dropped
 
     def collect(self) -> Iterator[GaugeMetricFamily | CounterMetricFamily]:
-        yield GaugeMetricFamily(*named("consilium_parts_failing"), value=self._failing())
-        yield CounterMetricFamily(*named("consilium_log_lines_dropped"), value=self._lines_dropped())
+        yield GaugeMetricFamily(*describe("consilium_parts_failing"), value=self._failing())
+        yield CounterMetricFamily(*describe("consilium_log_lines_dropped"), value=self._lines_dropped())
 
 
 class _Clock(Collector):
@@ -173,10 +173,10 @@ class _Clock(Collector):
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
         status = self._status()
-        yield GaugeMetricFamily(*named("consilium_clock_ahead_seconds"), value=status["ahead_ms"] / 1000)
+        yield GaugeMetricFamily(*describe("consilium_clock_ahead_seconds"), value=status["ahead_ms"] / 1000)
         confirmed_ms = status["confirmed_age_ms"]
         if confirmed_ms is not None:
-            yield GaugeMetricFamily(*named("consilium_confirmed_age_seconds"), value=confirmed_ms / 1000)
+            yield GaugeMetricFamily(*describe("consilium_confirmed_age_seconds"), value=confirmed_ms / 1000)
 
 
 class UnattestedReleases(Protocol):
@@ -200,14 +200,14 @@ class _AttestationCollector(Collector):
         self._clock_ms = clock_ms
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
-        waiting, since_ms = self._releases.untold, self._releases.untold_since_ms
+        unattested_count, since_ms = self._releases.untold, self._releases.untold_since_ms
         age_s = 0.0 if since_ms is None else max(0, self._clock_ms() - since_ms) / 1000
         for name, value in (
-            ("consilium_releases_untold", waiting),
+            ("consilium_releases_untold", unattested_count),
             ("consilium_releases_untold_age_seconds", age_s),
             ("consilium_erasures_unattested", self._unattested()),
         ):
-            yield GaugeMetricFamily(*named(name), value=value)
+            yield GaugeMetricFamily(*describe(name), value=value)
 
 
 class _PrivateDataCollector(Collector):
@@ -218,8 +218,8 @@ class _PrivateDataCollector(Collector):
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
         totals = self._totals()
-        yield GaugeMetricFamily(*named("consilium_letters"), value=totals.letters)
-        yield GaugeMetricFamily(*named("consilium_letter_bytes"), value=totals.bytes)
+        yield GaugeMetricFamily(*describe("consilium_letters"), value=totals.letters)
+        yield GaugeMetricFamily(*describe("consilium_letter_bytes"), value=totals.bytes)
 
 
 class VerifierPool(Protocol):
@@ -240,50 +240,54 @@ class Metrics:
         self._network()
         self._service()
         self.emergencies = EmergencyMetrics(self.registry)
-        self._uncommitted = Gauge(*named("consilium_own_readings_uncommitted"), registry=self.registry)
-        self._readings_alarm = Gauge(*named("consilium_own_readings_alarm"), registry=self.registry)
+        self._uncommitted = Gauge(*describe("consilium_own_readings_uncommitted"), registry=self.registry)
+        self._readings_alarm = Gauge(*describe("consilium_own_readings_alarm"), registry=self.registry)
 
-    def own_readings(self, owed: ReadBacklog) -> None:
+    def own_readings(self, backlog: ReadBacklog) -> None:
         """Record the backlog of uncommitted local reads."""
-        self._uncommitted.set(owed.count)
-        self._readings_alarm.set(int(owed.is_overdue or bool(owed.damage)))
+        self._uncommitted.set(backlog.count)
+        self._readings_alarm.set(int(backlog.is_overdue or bool(backlog.damage)))
 
     def _chain(self) -> None:
         registry = self.registry
-        self._height = Gauge(*named("consilium_height"), registry=registry)
-        self._view = Gauge(*named("consilium_view"), registry=registry)
-        self._blocks = Counter(*named("consilium_blocks"), registry=registry)
-        self._transactions = Counter(*named("consilium_transactions"), ["outcome"], registry=registry)
+        self._height = Gauge(*describe("consilium_height"), registry=registry)
+        self._view = Gauge(*describe("consilium_view"), registry=registry)
+        self._blocks = Counter(*describe("consilium_blocks"), registry=registry)
+        self._transactions = Counter(*describe("consilium_transactions"), ["outcome"], registry=registry)
         self._block_transactions = Histogram(
-            *named("consilium_block_transactions"), buckets=_COUNTS, registry=registry
+            *describe("consilium_block_transactions"), buckets=_COUNTS, registry=registry
         )
         self._execute = Histogram(
-            *named("consilium_block_execute_seconds"), buckets=_FAST_S, registry=registry
+            *describe("consilium_block_execute_seconds"), buckets=_FAST_S, registry=registry
         )
         self._fsync = Histogram(
-            *named("consilium_fsync_seconds"), ["store"], buckets=_FAST_S, registry=registry
+            *describe("consilium_fsync_seconds"), ["store"], buckets=_FAST_S, registry=registry
         )
-        self._commit = Histogram(*named("consilium_commit_seconds"), buckets=_SLOW_S, registry=registry)
+        self._commit = Histogram(*describe("consilium_commit_seconds"), buckets=_SLOW_S, registry=registry)
 
     def _network(self) -> None:
         registry = self.registry
-        self._peers = Gauge(*named("consilium_peers_connected"), registry=registry)
+        self._peers = Gauge(*describe("consilium_peers_connected"), registry=registry)
 
     def _service(self) -> None:
         registry = self.registry
-        self._checking = Gauge(*named("consilium_checking_processes"), registry=registry)
-        self._mempool = Gauge(*named("consilium_mempool_transactions"), registry=registry)
-        self._mempool_bytes = Gauge(*named("consilium_mempool_bytes"), registry=registry)
-        self._refused = Counter(*named("consilium_refused"), ["code"], registry=registry)
-        self._releases = Counter(*named("consilium_releases"), ["outcome"], registry=registry)
-        self._attestations = Counter(*named("consilium_release_attestations"), ["outcome"], registry=registry)
-        self._lag = Histogram(*named("consilium_event_loop_lag_seconds"), buckets=_LAG_S, registry=registry)
-        self._rpc = Histogram(
-            *named("consilium_rpc_seconds"), ["method", "outcome"], buckets=_SLOW_S, registry=registry
+        self._checking = Gauge(*describe("consilium_checking_processes"), registry=registry)
+        self._mempool = Gauge(*describe("consilium_mempool_transactions"), registry=registry)
+        self._mempool_bytes = Gauge(*describe("consilium_mempool_bytes"), registry=registry)
+        self._refused = Counter(*describe("consilium_refused"), ["code"], registry=registry)
+        self._releases = Counter(*describe("consilium_releases"), ["outcome"], registry=registry)
+        self._attestations = Counter(
+            *describe("consilium_release_attestations"), ["outcome"], registry=registry
         )
-        self._rpc_connections = Gauge(*named("consilium_rpc_connections"), registry=registry)
-        self._subscriptions = Gauge(*named("consilium_rpc_subscriptions"), registry=registry)
-        self._slow_subscribers = Counter(*named("consilium_rpc_slow_subscribers"), registry=registry)
+        self._lag = Histogram(
+            *describe("consilium_event_loop_lag_seconds"), buckets=_LAG_S, registry=registry
+        )
+        self._rpc = Histogram(
+            *describe("consilium_rpc_seconds"), ["method", "outcome"], buckets=_SLOW_S, registry=registry
+        )
+        self._rpc_connections = Gauge(*describe("consilium_rpc_connections"), registry=registry)
+        self._subscriptions = Gauge(*describe("consilium_rpc_subscriptions"), registry=registry)
+        self._slow_subscribers = Counter(*describe("consilium_rpc_slow_subscribers"), registry=registry)
 
     def committed(self, height: int, outcomes: dict[str, int]) -> None:
         """Record a committed block. `outcomes` counts its executed and skipped transactions."""
@@ -293,7 +297,7 @@ class Metrics:
         for outcome, count in outcomes.items():
             self._child(self._transactions, outcome).inc(count)
 
-    def at(self, height: int) -> None:
+    def set_height(self, height: int) -> None:
         """Set the height after startup or a snapshot sync."""
         self._height.set(height)
 
@@ -303,43 +307,43 @@ class Metrics:
 
     def watch(self, mesh: MeshMetrics, view_changes: Callable[[], int]) -> None:
         """Register the mesh and view change counters. Call this once."""
-        self._show(_MeshCollector(mesh, view_changes))
+        self._register(_MeshCollector(mesh, view_changes))
 
     def syncing(self, status: Callable[[], dict[str, Any]]) -> None:
         """Register the snapshot metrics. Call this once."""
-        self._show(_SyncCollector(status))
+        self._register(_SyncCollector(status))
 
     def disks(self, usage: Callable[[], Mapping[str, Any]]) -> None:
         """Register the disk metrics. Call this once."""
-        self._show(_Disks(usage))
+        self._register(_Disks(usage))
 
     def ending(self, soon: Callable[[], int], left_s: Callable[[], Mapping[str, float]]) -> None:
         """Register the expiry metrics. Call this once."""
-        self._show(_ExpiryCollector(soon, left_s))
+        self._register(_ExpiryCollector(soon, left_s))
 
-    def owing(
+    def register_unattested(
         self, releases: UnattestedReleases, unattested: Callable[[], int], clock_ms: Callable[[], int]
     ) -> None:
         """Register the metrics for unattested releases and erasures. Call this once."""
-        self._show(_AttestationCollector(releases, unattested, clock_ms))
+        self._register(_AttestationCollector(releases, unattested, clock_ms))
 
     def replication(self, status: Callable[[], dict[str, Any]]) -> None:
         """Register the metrics of record replication. Call this once."""
-        self._show(ReplicationCollector(status))
+        self._register(ReplicationCollector(status))
 
     def repair(self, status: Callable[[], dict[str, Any]]) -> None:
         """Register the metrics of key share repair. Call this once."""
-        self._show(RepairCollector(status))
+        self._register(RepairCollector(status))
 
     def letters(self, totals: Callable[[], PrivateDataTotals]) -> None:
         """Register the private data metrics. Call this once."""
-        self._show(_PrivateDataCollector(totals))
+        self._register(_PrivateDataCollector(totals))
 
     def backups(
         self, ages_s: Callable[[], tuple[float, float] | None], lacks_target: Callable[[], bool]
     ) -> None:
         """Register the ages of the newest verified backup and of the journal. Call this once."""
-        self._show(BackupCollector(ages_s, lacks_target))
+        self._register(BackupCollector(ages_s, lacks_target))
 
     def checking(self, checker: VerifierPool) -> None:
         """Register the count of signature verifier processes."""
@@ -347,21 +351,21 @@ class Metrics:
 
     def sections(self, sections: Mapping[str, Callable[[], Any]]) -> None:
         """Register the gauges that are read from the status sections. Call this once."""
-        self._show(SectionCollector(sections))
+        self._register(SectionCollector(sections))
 
     def clock(self, status: Callable[[], dict[str, Any]]) -> None:
         """Register the clock metrics. Call this once."""
-        self._show(_Clock(status))
+        self._register(_Clock(status))
 
     def rules(self, watch: MissingRulesSource) -> None:
         """Register the count of missing contract versions. Call this once."""
-        self._show(_MissingRulesCollector(watch))
+        self._register(_MissingRulesCollector(watch))
 
-    def beside(self, failing: Callable[[], int], lines_dropped: Callable[[], int]) -> None:
+    def register_failures(self, failing: Callable[[], int], lines_dropped: Callable[[], int]) -> None:
         """Register the counts of failing components and dropped log lines. Call this once."""
-        self._show(_FailureCollector(failing, lines_dropped))
+        self._register(_FailureCollector(failing, lines_dropped))
 
-    def _show(self, collector: Collector) -> None:
+    def _register(self, collector: Collector) -> None:
         self.registry.register(_SafeCollector(collector))
 
     def executed(self, seconds: float) -> None:
@@ -423,15 +427,15 @@ class Metrics:
         The Prometheus client's own lookup is slower than counting.
         """
         key = parent, *labels
-        found = self._children.get(key)
-        if found is None:
-            found = self._children[key] = parent.labels(*labels)
-        return found
+        series = self._children.get(key)
+        if series is None:
+            series = self._children[key] = parent.labels(*labels)
+        return series
 
     def value(self, name: str, **labels: str) -> float:
         """Return a sample's current value, or 0 if it does not exist yet."""
         return self.registry.get_sample_value(name, labels) or 0.0
 
     def exposition(self) -> bytes:
-        """All series in Prometheus' text format."""
+        """Return all series in the Prometheus text format."""
         return generate_latest(self.registry)

@@ -8,7 +8,7 @@ from typing import Any
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from consilium.node.metrics.descriptions import named
+from consilium.node.metrics.descriptions import describe
 
 
 class RepairCollector(Collector):
@@ -19,6 +19,6 @@ class RepairCollector(Collector):
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
         status = self._status()
-        yield GaugeMetricFamily(*named("consilium_shares_missing"), value=status["missing_shares"])
-        yield GaugeMetricFamily(*named("consilium_resharings_pending"), value=status["moving"])
-        yield GaugeMetricFamily(*named("consilium_repairs_pending"), value=status["pending"])
+        yield GaugeMetricFamily(*describe("consilium_shares_missing"), value=status["missing_shares"])
+        yield GaugeMetricFamily(*describe("consilium_resharings_pending"), value=status["moving"])
+        yield GaugeMetricFamily(*describe("consilium_repairs_pending"), value=status["pending"])

@@ -8,7 +8,7 @@ from typing import Any
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from consilium.node.metrics.descriptions import named
+from consilium.node.metrics.descriptions import describe
 
 
 class ReplicationCollector(Collector):
@@ -19,9 +19,9 @@ class ReplicationCollector(Collector):
 
     def collect(self) -> Iterator[Metric]:
         status = self._status()
-        yield GaugeMetricFamily(*named("consilium_replicated"), value=status["replicated"])
+        yield GaugeMetricFamily(*describe("consilium_replicated"), value=status["replicated"])
         yield GaugeMetricFamily(
-            *named("consilium_records_under_replicated"), value=status["under_replicated"]
+            *describe("consilium_records_under_replicated"), value=status["under_replicated"]
         )
-        yield GaugeMetricFamily(*named("consilium_envelopes_missing"), value=status["missing"])
-        yield CounterMetricFamily(*named("consilium_envelopes_fetched"), value=status["fetched"])
+        yield GaugeMetricFamily(*describe("consilium_envelopes_missing"), value=status["missing"])
+        yield CounterMetricFamily(*describe("consilium_envelopes_fetched"), value=status["fetched"])

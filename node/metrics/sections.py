@@ -8,7 +8,7 @@ from typing import Any, Final
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from consilium.node.metrics.descriptions import named
+from consilium.node.metrics.descriptions import describe
 
 _GAUGES: Final[Mapping[str, tuple[str, Callable[[Any], float]]]] = {
     "consilium_block_time_ahead_seconds": ("block_time", lambda section: section["ahead_ms"] / 1000),
@@ -26,5 +26,5 @@ class SectionCollector(Collector):
         self._sections = sections
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
-        for name, (section, value) in _GAUGES.items():
-            yield GaugeMetricFamily(*named(name), value=value(self._sections[section]()))
+        for name, (section, read_value) in _GAUGES.items():
+            yield GaugeMetricFamily(*describe(name), value=read_value(self._sections[section]()))

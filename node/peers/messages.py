@@ -114,10 +114,15 @@ class DecidedBlock(codec.Wire, frozen=True):
     ]
 
 
-def decided_bytes(decided: DecidedBlock) -> int:
+def decided_bytes(decided_block: DecidedBlock) -> int:
     """Return an upper bound on a block's size in a response."""
-    batches = sum(len(raw) + LENGTH_BYTES for raw in decided.batches)
-    return len(codec.encode(decided.block)) + len(codec.encode(decided.certificate)) + batches + LENGTH_BYTES
+    batches_bytes = sum(len(raw) + LENGTH_BYTES for raw in decided_block.batches)
+    return (
+        len(codec.encode(decided_block.block))
+        + len(codec.encode(decided_block.certificate))
+        + batches_bytes
+        + LENGTH_BYTES
+    )
 
 
 class Blocks(codec.Wire, frozen=True):

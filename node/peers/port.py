@@ -15,11 +15,11 @@ class Peers(Protocol):
     """Sends bulk messages to connected peers and reports their faults."""
 
     def connected(self) -> frozenset[bytes]:
-        """Keys of the members that are connected now."""
+        """Return the keys of the members that are connected now."""
         ...
 
     def send(self, peer: bytes, kind: int, body: bytes) -> bool:
-        """Queue a message. False where the peer is not connected, or its outbox is full."""
+        """Queue a message. Return False if the peer is not connected or its outbox is full."""
         ...
 
     def fault(self, peer: bytes, fault: PeerFault) -> None:

@@ -27,7 +27,7 @@ UNSENT: Final = bytes(NONCE_BYTES)
 
 
 class PeerRequest(codec.Wire, frozen=True):
-    """The first field of every request. The response repeats it."""
+    """The base class of peer requests. Its nonce is the first field of every request, and the response repeats it."""
 
     nonce: codec.Bytes16
 
@@ -49,76 +49,78 @@ class RequestFormat(Generic[_Ask]):
 class PeerRequests(Generic[_Ask]):
     """Sends and serves peer requests of one type.
 
-    `answered` handles incoming ones, and declines by returning None or raising Refused. `at_once` limits
-    concurrency in total, and `of_peer` per peer.
+    `handler` handles incoming ones, and declines by returning None or raising Refused. `total_max` limits
+    concurrency in total, and `per_peer_max` per peer.
     """
 
     def __init__(
         self,
         wire_format: RequestFormat[_Ask],
         peers: Peers,
-        answered: Callable[[bytes, _Ask], Awaitable[bytes | None]],
+        handler: Callable[[bytes, _Ask], Awaitable[bytes | None]],
         *,
-        at_once: int,
-        of_peer: int,
+        total_max: int,
+        per_peer_max: int,
     ) -> None:
         self._format = wire_format
         self._peers = peers
-        self._answered = answered
-        self._at_once = at_once
-        self._of_peer = of_peer
-        self._open: dict[bytes, tuple[bytes, asyncio.Future[bytes | None]]] = {}
-        self._asked: asyncio.Queue[tuple[bytes, _Ask]] = asyncio.Queue(at_once)
-        self._asking: Counter[bytes] = Counter()
+        self._handler = handler
+        self._total_max = total_max
+        self._per_peer_max = per_peer_max
+        self._outstanding: dict[bytes, tuple[bytes, asyncio.Future[bytes | None]]] = {}
+        self._incoming: asyncio.Queue[tuple[bytes, _Ask]] = asyncio.Queue(total_max)
+        self._incoming_counts: Counter[bytes] = Counter()
         """The number of pending incoming requests per peer."""
-        self._room: WeakValueDictionary[bytes, asyncio.Semaphore] = WeakValueDictionary()
+        self._semaphores: WeakValueDictionary[bytes, asyncio.Semaphore] = WeakValueDictionary()
         """The semaphore that limits outgoing requests to each peer."""
 
-    async def put(self, peer: bytes, question: _Ask, within_s: float) -> bytes | None:
+    async def put(self, peer: bytes, request: _Ask, timeout_s: float) -> bytes | None:
         """Send a request to a peer. Return None if it declines or times out."""
-        room = self._room.get(peer)
-        if room is None:
-            room = self._room[peer] = asyncio.Semaphore(self._of_peer)
+        semaphore = self._semaphores.get(peer)
+        if semaphore is None:
+            semaphore = self._semaphores[peer] = asyncio.Semaphore(self._per_peer_max)
         nonce = secrets.token_bytes(NONCE_BYTES)
-        waiting: asyncio.Future[bytes | None] = asyncio.get_running_loop().create_future()
+        reply_future: asyncio.Future[bytes | None] = asyncio.get_running_loop().create_future()
         try:
-            async with asyncio.timeout(within_s), room:
-                self._open[nonce] = peer, waiting
-                body = codec.encode(msgspec.structs.replace(question, nonce=nonce))
-                return await waiting if self._peers.send(peer, self._format.request_kind, body) else None
+            async with asyncio.timeout(timeout_s), semaphore:
+                self._outstanding[nonce] = peer, reply_future
+                body = codec.encode(msgspec.structs.replace(request, nonce=nonce))
+                return await reply_future if self._peers.send(peer, self._format.request_kind, body) else None
         except TimeoutError:
             return None
         finally:
-            self._open.pop(nonce, None)
+            self._outstanding.pop(nonce, None)
 
     async def run(self) -> None:
         """Answer peers, until cancelled."""
         async with asyncio.TaskGroup() as group:
-            for _ in range(self._at_once):
-                group.create_task(self._say())
+            for _ in range(self._total_max):
+                group.create_task(self._serve())
 
     def handle(self, peer: bytes, kind: int, body: bytes) -> None:
         """Handle a peer's request or response. Raises Refused if it is malformed."""
         if kind == self._format.request_kind:
-            ask = codec.decode(body, self._format.request, self._format.limits[kind])
-            if self._asking[peer] < self._of_peer and not self._asked.full():
-                self._asking[peer] += 1
-                self._asked.put_nowait((peer, ask))
+            request = codec.decode(body, self._format.request, self._format.limits[kind])
+            if self._incoming_counts[peer] < self._per_peer_max and not self._incoming.full():
+                self._incoming_counts[peer] += 1
+                self._incoming.put_nowait((peer, request))
             return
-        answer = codec.decode(body, self._format.response, self._format.limits[kind])
-        asked, waiting = self._open.get(answer.nonce, (b"", None))
-        if waiting is not None and asked == peer and not waiting.done():
-            waiting.set_result(answer.sealed)
+        response = codec.decode(body, self._format.response, self._format.limits[kind])
+        recipient, reply_future = self._outstanding.get(response.nonce, (b"", None))
+        if reply_future is not None and recipient == peer and not reply_future.done():
+            reply_future.set_result(response.sealed)
 
-    async def _say(self) -> None:
+    async def _serve(self) -> None:
         while True:
-            peer, ask = await self._asked.get()
+            peer, request = await self._incoming.get()
             try:
-                said = await self._answered(peer, ask)
+                response_body = await self._handler(peer, request)
             except Refused:
-                said = None
+                response_body = None
             finally:
-                self._asking[peer] -= 1
+                self._incoming_counts[peer] -= 1
             self._peers.send(
-                peer, self._format.response_kind, codec.encode(self._format.response(ask.nonce, said))
+                peer,
+                self._format.response_kind,
+                codec.encode(self._format.response(request.nonce, response_body)),
             )

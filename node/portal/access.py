@@ -32,7 +32,9 @@ STAFF_PREFIXES: Final = (keys.REVIEWS, keys.OPENINGS, keys.UNFOUNDED, keys.GLASS
 PART_ALIGNMENT_BYTES: Final = 8
 
 _CREDENTIAL_KINDS: Final = frozenset({"credential.issued", "credential.revoked"})
-_SHARED_KINDS: Final = frozenset(one for one in default_registry().events if not one.startswith("erasure."))
+_SHARED_KINDS: Final = frozenset(
+    kind for kind in default_registry().events if not kind.startswith("erasure.")
+)
 
 
 class Credentials(NamedTuple):
@@ -49,10 +51,10 @@ def verify_token(token: str, chain_id: bytes, clock: NodeClock) -> Credentials:
     key, time, signature = token.split(".")
     if clock.apart_ms(int(time)) > TOKEN_AGE_MS_MAX:
         raise Refused("portal.unauthorised", "the token has expired, or this device's clock is wrong")
-    public = bytes.fromhex(key)
-    if not verify(public, token_digest(chain_id, public, int(time)), bytes.fromhex(signature)):
+    public_key = bytes.fromhex(key)
+    if not verify(public_key, token_digest(chain_id, public_key, int(time)), bytes.fromhex(signature)):
         raise Refused("portal.unauthorised", "the token's signature is invalid")
-    return Credentials(public, clock())
+    return Credentials(public_key, clock())
 
 
 def may_read_state(credentials: Credentials, key: bytes, state: StateReader) -> bool:
@@ -64,13 +66,16 @@ def may_read_state(credentials: Credentials, key: bytes, state: StateReader) -> 
     if key.startswith(keys.IDENTITY):
         return True
     start = keys.APPLICATION_PREFIX_BYTES if key.startswith(keys.APPLICATION) else 1
-    parts = [key[at : at + ID_BYTES] for at in range(start, len(key) - ID_BYTES + 1, PART_ALIGNMENT_BYTES)]
-    patients = [one for one in parts if _kind(state, one) == identity.PATIENT]
+    possible_ids = [
+        key[offset : offset + ID_BYTES]
+        for offset in range(start, len(key) - ID_BYTES + 1, PART_ALIGNMENT_BYTES)
+    ]
+    patients = [identifier for identifier in possible_ids if _kind(state, identifier) == identity.PATIENT]
     if not patients and not key.startswith(STAFF_PREFIXES):
         return True
     caller = _caller(state, credentials)
     return _is_staff(state, caller, credentials) or any(
-        _acts_for(state, caller, one, credentials) for one in patients
+        _acts_for(state, caller, patient, credentials) for patient in patients
     )
 
 
@@ -90,17 +95,21 @@ def may_read_events(
     )
 
 
-def _kind(state: StateReader, who: bytes | None) -> str | None:
-    known = None if who is None else identity.IDENTITIES.get(state, who)
-    return None if known is None else known.kind
+def _kind(state: StateReader, identifier: bytes | None) -> str | None:
+    stored_identity = None if identifier is None else identity.IDENTITIES.get(state, identifier)
+    return None if stored_identity is None else stored_identity.kind
 
 
 def _caller(state: StateReader, credentials: Credentials) -> bytes | None:
     """Return the identity for which the key may sign. A suspended or erased patient still sees their own history."""
-    entry = None if credentials.key is None else identity.KEYS.get(state, credentials.key)
-    if entry is None or entry.revoked_ms is not None:
+    key_entry = None if credentials.key is None else identity.KEYS.get(state, credentials.key)
+    if key_entry is None or key_entry.revoked_ms is not None:
         return None
-    return entry.identity if entry.not_after is None or credentials.time_ms < entry.not_after else None
+    return (
+        key_entry.identity
+        if key_entry.not_after is None or credentials.time_ms < key_entry.not_after
+        else None
+    )
 
 
 def _is_staff(state: StateReader, caller: bytes | None, credentials: Credentials) -> bool:
@@ -111,8 +120,12 @@ def _is_staff(state: StateReader, caller: bytes | None, credentials: Credentials
 
 
 def _acts_for(state: StateReader, caller: bytes | None, subject: bytes, credentials: Credentials) -> bool:
-    known = None if caller is None else identity.IDENTITIES.get(state, caller)
-    if caller is None or known is None or known.kind not in (identity.PATIENT, identity.GUEST):
+    caller_identity = None if caller is None else identity.IDENTITIES.get(state, caller)
+    if (
+        caller is None
+        or caller_identity is None
+        or caller_identity.kind not in (identity.PATIENT, identity.GUEST)
+    ):
         return False
     time_ms = credentials.time_ms
     if caller == subject or death.executor_access(state, caller, subject, time_ms) is not None:
@@ -120,7 +133,7 @@ def _acts_for(state: StateReader, caller: bytes | None, subject: bytes, credenti
     if vital_status.has_died(state, subject, time_ms) or vital_status.has_died(state, caller, time_ms):
         return False
     return (
-        (known.kind == identity.GUEST and known.sponsor == subject)
+        (caller_identity.kind == identity.GUEST and caller_identity.sponsor == subject)
         or representation.capacity_of(state, caller, subject, time_ms) is not None
         or (
             identity.standing(state, caller) is None

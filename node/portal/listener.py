@@ -93,11 +93,11 @@ def _guarded(method: Method, rule: Rule, clock: NodeClock) -> Method:
             raise Refused("portal.unauthorised", method.name)
         return await method.handler(context, params)
 
-    kinds = [
-        msgspec.defstruct(kind.__name__, [("token", Token, "")], bases=(kind,))
-        for kind in get_args(method.params) or (method.params,)
+    params_types = [
+        msgspec.defstruct(params_type.__name__, [("token", Token, "")], bases=(params_type,))
+        for params_type in get_args(method.params) or (method.params,)
     ]
-    return replace(method, params=reduce(or_, kinds), handler=handler)
+    return replace(method, params=reduce(or_, params_types), handler=handler)
 
 
 def portal_listener(
@@ -108,7 +108,7 @@ def portal_listener(
     metrics: Metrics,
     on_broken: Callable[[InvariantBroken], None],
 ) -> RpcServer | None:
-    """Return the listener with the public ones of `routes`, or None if it is disabled."""
+    """Return the portal listener, which serves only the public routes, or None if it is disabled."""
     if not rpc.portal_port:
         return None
     return RpcServer(
@@ -118,6 +118,6 @@ def portal_listener(
         metrics=metrics,
         on_broken=on_broken,
         methods=methods,
-        streams=[one for one in routes if one.is_public],
+        streams=[route for route in routes if route.is_public],
         serves_metrics=False,
     )

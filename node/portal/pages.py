@@ -102,21 +102,21 @@ class Pages:
             return web.Response(status=404, text=MISSING, headers=headers)
         if not path.is_file():
             return web.Response(status=404, text="There is no such page.\n", headers=headers)
-        kept = "public, max-age=31536000, immutable" if name.startswith(HASHED) else "no-cache"
-        headers |= {"Cache-Control": kept, "Content-Type": TYPES[path.suffix]}
+        cache_control = "public, max-age=31536000, immutable" if name.startswith(HASHED) else "no-cache"
+        headers |= {"Cache-Control": cache_control, "Content-Type": TYPES[path.suffix]}
         if name == FILE:
             headers["Content-Disposition"] = f'attachment; filename="{FILE}"'
         return _File(path, headers=headers)
 
     async def _headers(self) -> dict[str, str]:
-        parts = urlsplit(await asyncio.to_thread(self._endpoint))
-        also = f" {parts.scheme}://{parts.netloc}" if parts.netloc else ""
-        return {**HEADERS, "Content-Security-Policy": f"{'; '.join(POLICY)}{also}"}
+        endpoint_url = urlsplit(await asyncio.to_thread(self._endpoint))
+        extra_origin = f" {endpoint_url.scheme}://{endpoint_url.netloc}" if endpoint_url.netloc else ""
+        return {**HEADERS, "Content-Security-Policy": f"{'; '.join(POLICY)}{extra_origin}"}
 
     async def _about(self, request: web.Request) -> web.StreamResponse:
         headers = {"Cache-Control": "no-cache", "X-Content-Type-Options": "nosniff"}
-        told = msgspec.json.encode({"endpoint": await asyncio.to_thread(self._endpoint)})
-        return web.Response(body=told, content_type="application/json", headers=headers)
+        body = msgspec.json.encode({"endpoint": await asyncio.to_thread(self._endpoint)})
+        return web.Response(body=body, content_type="application/json", headers=headers)
 
     async def _network(self, request: web.Request) -> web.StreamResponse:
         headers = {"Cache-Control": "no-cache", "X-Content-Type-Options": "nosniff"}
@@ -131,30 +131,30 @@ class _File(web.FileResponse):
 
 
 def is_built(folder: Path = BUILT) -> bool:
-    """Whether the pages are there."""
+    """Return whether the portal's built files exist."""
     return (folder / INDEX).is_file()
 
 
 def single_file(folder: Path = BUILT) -> bytes:
-    """The pages as one file. Raises Refused `portal.missing`."""
+    """Return the single-file build of the portal. Raises Refused `portal.missing`."""
     if not is_built(folder):
         raise Refused("portal.missing", str(folder))
     return (folder / FILE).read_bytes()
 
 
-def require_same(saved: Path, folder: Path = BUILT) -> str:
+def require_same(saved_path: Path, folder: Path = BUILT) -> str:
     """Check that a saved page matches this version, and return its SHA-256.
 
     Raises Refused `portal.other_page`, `portal.missing`, `cli.unreadable`.
     """
     page = single_file(folder)
     try:
-        with saved.open("rb") as file:
-            found = file.read(len(page) + 1)
+        with saved_path.open("rb") as file:
+            saved_page = file.read(len(page) + 1)
     except OSError as error:
-        raise Refused("cli.unreadable", f"{saved}: {error.strerror}") from None
-    if found != page:
-        raise Refused("portal.other_page", str(saved))
+        raise Refused("cli.unreadable", f"{saved_path}: {error.strerror}") from None
+    if saved_page != page:
+        raise Refused("portal.other_page", str(saved_path))
     return hashlib.sha256(page).hexdigest()
 
 
@@ -162,7 +162,7 @@ def shown_at(config: Config) -> Callable[[], str]:
     """Return a function that gives the portal's main address, or an empty string if the portal is not built."""
 
     @cache
-    def found() -> str:
+    def main_address() -> str:
         return next(iter(addresses(config)), "") if is_built() else ""
 
-    return found
+    return main_address

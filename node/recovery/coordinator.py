@@ -49,7 +49,10 @@ NOTICE_EVERY_S: Final = 1.0
 CERTIFICATES_EVERY_S: Final = 0.5
 """The minimum interval between sending the certificates to one peer."""
 AHEAD_S_MAX: Final = 3_600
-"""A validator follows another's generation only this far beyond its own clock, so that none can use up the numbers."""
+"""How far another validator's generation number may be ahead of this node's clock for this node to follow it.
+
+The limit prevents any validator from exhausting the generation numbers.
+"""
 
 _DIGEST_TAG: Final = Tag("consilium/recovery-digest/1")
 
@@ -59,7 +62,7 @@ _log = structlog.get_logger("consilium.recovery")
 class RecoveryCoordinator:
     """Runs this node's part of a recovery. Use it from one event loop.
 
-    `state` is the content of `store` at startup. `about` returns a peer's advertised capabilities.
+    `state` is the content of `store` at startup. `capabilities_of` returns a peer's advertised capabilities.
     """
 
     def __init__(
@@ -72,8 +75,8 @@ class RecoveryCoordinator:
         executor: Executor,
         replica: Replica,
         restart: Restart,
-        outlet: MeshSender,
-        about: Callable[[bytes], str],
+        sender: MeshSender,
+        capabilities_of: Callable[[bytes], str],
         clock_ms: Callable[[], int],
     ) -> None:
         self._key = key
@@ -82,10 +85,10 @@ class RecoveryCoordinator:
         self._executor = executor
         self._replica = replica
         self._restart = restart
-        self._outlet = outlet
-        self._about = about
+        self._sender = sender
+        self._capabilities_of = capabilities_of
         self._clock_ms = clock_ms
-        self._changing = asyncio.Lock()
+        self._state_lock = asyncio.Lock()
         self._wake = asyncio.Event()
         self._restart_due = False
         self._sent_at: dict[bytes, float] = {}
@@ -100,38 +103,48 @@ class RecoveryCoordinator:
     @property
     def notices(self) -> dict[bytes, Notice]:
         """The latest notice of each connected validator, including this one."""
-        validators, connected = self._executor.context.validators, self._outlet.connected()
-        known = {key: one for key, one in self._notices.items() if key in connected and key in validators}
-        return {**known, self._key.public: self._notice()} if self._is_validator else known
+        validators, connected = self._executor.context.validators, self._sender.connected()
+        peer_notices = {
+            key: notice for key, notice in self._notices.items() if key in connected and key in validators
+        }
+        return {**peer_notices, self._key.public: self._notice()} if self._is_validator else peer_notices
 
     @property
     def unconfirmed(self) -> list[Recovery]:
-        """The recoveries because of which this node's custodian releases nothing."""
-        current = self._executor.context.validators
-        return [one for one in self.state.recoveries if one.holds_releases(self._institution, current)]
+        """The unconfirmed recoveries that prevent this node's custodian from releasing records."""
+        validators = self._executor.context.validators
+        return [
+            recovery
+            for recovery in self.state.recoveries
+            if recovery.holds_releases(self._institution, validators)
+        ]
 
     @property
     def confirmation_due(self) -> bool:
         """Whether a recovery may have lost blocks, and this validator's institution has not confirmed it."""
         return self._is_validator and any(
-            one.may_have_lost_blocks and self._institution not in one.confirmed_by
-            for one in self.state.recoveries
+            recovery.may_have_lost_blocks and self._institution not in recovery.confirmed_by
+            for recovery in self.state.recoveries
         )
 
     @property
     def voters(self) -> int:
         """The number of connected validators, including this one, that have not reported that they cannot vote."""
-        connected, notices = {*self._outlet.connected(), self._key.public}, self.notices
-        silent = {key for key, one in notices.items() if one.pending is not None or not one.remembers}
-        return sum(key in connected and key not in silent for key in self._executor.context.validators.keys)
+        connected, notices = {*self._sender.connected(), self._key.public}, self.notices
+        non_voters = {
+            key for key, notice in notices.items() if notice.pending is not None or not notice.remembers
+        }
+        return sum(
+            key in connected and key not in non_voters for key in self._executor.context.validators.keys
+        )
 
     @property
     def is_halted(self) -> bool:
         """Whether lost vote logs or approvals of a recovery leave too few voters. Founders have no vote log yet."""
         context = self._executor.context
         is_affected = any(
-            one.pending is not None or (not one.remembers and context.parent.height > 0)
-            for one in self.notices.values()
+            notice.pending is not None or (not notice.remembers and context.parent.height > 0)
+            for notice in self.notices.values()
         )
         return is_affected and self.voters < context.validators.quorum
 
@@ -160,7 +173,7 @@ class RecoveryCoordinator:
         Raises:
             Refused: `recovery.refused` if the node is not a validator, or if `block_hash` is no longer its tip.
         """
-        async with self._changing:
+        async with self._state_lock:
             context, consent = self._executor.context, self.state.consent
             if not self._is_validator:
                 raise Refused("recovery.refused", "this node is not a validator")
@@ -168,13 +181,13 @@ class RecoveryCoordinator:
                 raise Refused("recovery.refused", "this node is still applying an earlier recovery")
             if context.parent.hash != block_hash:
                 raise Refused("recovery.refused", f"this node has reached block {context.parent.height}")
-            distrusted = distrust_vote_log or (
+            is_distrusted = distrust_vote_log or (
                 consent is not None and consent.pending and not consent.witness
             )
-            used = max(context.generation, 0 if consent is None else consent.plan.generation)
-            plan = self._plan(max(self._clock_ms() // 1000, used + 1))
+            last_generation = max(context.generation, 0 if consent is None else consent.plan.generation)
+            plan = self._plan(max(self._clock_ms() // 1000, last_generation + 1))
             self._replica.suspend()
-            await self._consent(plan, witness=not distrusted and self._is_witness(plan))
+            await self._save_approval(plan, witness=not is_distrusted and self._is_witness(plan))
         await self._advance()
 
     async def confirm(self) -> None:
@@ -183,7 +196,7 @@ class RecoveryCoordinator:
         Raises:
             Refused: `recovery.refused` if the node is not a validator.
         """
-        async with self._changing:
+        async with self._state_lock:
             if not self._is_validator:
                 raise Refused("recovery.refused", "this node is not a validator")
             for recovery in self.state.recoveries:
@@ -203,34 +216,37 @@ class RecoveryCoordinator:
                     await self._wake.wait()
 
     def _announce(self) -> None:
-        body, connected = codec.encode(self._notice()), self._outlet.connected()
-        self._notices = {key: one for key, one in self._notices.items() if key in connected}
-        self._sent_at = {key: at for key, at in self._sent_at.items() if key in connected}
+        body, connected = codec.encode(self._notice()), self._sender.connected()
+        self._notices = {key: notice for key, notice in self._notices.items() if key in connected}
+        self._sent_at = {key: sent_s for key, sent_s in self._sent_at.items() if key in connected}
         for peer in sorted(connected):
-            if CAPABILITY in self._about(peer).split():
-                self._outlet.send(peer, Kind.RECOVERY_NOTICE, body, Lane.VOTES)
+            if CAPABILITY in self._capabilities_of(peer).split():
+                self._sender.send(peer, Kind.RECOVERY_NOTICE, body, Lane.VOTES)
 
     def _notice(self) -> Notice:
-        pending, signed = self.state.pending, None
-        if pending is not None:
-            signed = SignedPlan(pending.plan, approve(self._key, pending.plan, witness=pending.witness))
-        return Notice(not self._is_validator or self._restart.remembers, signed, self._digest())
+        pending_consent, signed_plan = self.state.pending, None
+        if pending_consent is not None:
+            signed_plan = SignedPlan(
+                pending_consent.plan,
+                approve(self._key, pending_consent.plan, witness=pending_consent.witness),
+            )
+        return Notice(not self._is_validator or self._restart.remembers, signed_plan, self._digest())
 
     def _digest(self) -> bytes:
         parts = [
             part
-            for one in self.state.recoveries
+            for recovery in self.state.recoveries
             for part in (
-                one.plan.hash,
-                *(approval.validator for approval in one.approvals),
-                *one.confirmed_by,
+                recovery.plan.hash,
+                *(approval.validator for approval in recovery.approvals),
+                *recovery.confirmed_by,
             )
         ]
         return _DIGEST_TAG.digest(b"".join(parts))
 
     async def _advance(self) -> None:
         """Take the steps that the chain and the peers' notices allow."""
-        async with self._changing:
+        async with self._state_lock:
             if self._restart_due:
                 return
             await self._renew_confirmations()
@@ -240,9 +256,9 @@ class RecoveryCoordinator:
             if self._has_outlived(consent):
                 await self._save(replace(self.state, consent=None))
                 self._restart_due = consent.pending
-            elif (later := self._later_plan(consent)) is not None:
+            elif (later_plan := self._later_plan(consent)) is not None:
                 self._replica.suspend()
-                await self._consent(later, witness=consent.witness)
+                await self._save_approval(later_plan, witness=consent.witness)
             await self._certify()
 
     def _has_outlived(self, consent: Consent) -> bool:
@@ -258,32 +274,36 @@ class RecoveryCoordinator:
 
     def _later_plan(self, consent: Consent) -> RecoveryPlan | None:
         """Return the latest plan that a peer has approved for the same base, if this validator can still follow."""
-        own = consent.plan
-        if self._executor.context.parent.hash != own.block_hash:
+        own_plan = consent.plan
+        if self._executor.context.parent.hash != own_plan.block_hash:
             return None
         if not consent.pending and not (
-            self._restart.remembers and self._replica.sealed_height == own.height
+            self._restart.remembers and self._replica.sealed_height == own_plan.height
         ):
             return None  # The recovery is complete, and the next block may already be decided.
-        latest = max(self._clock_ms() // 1000 + AHEAD_S_MAX, self._executor.context.generation + AHEAD_S_MAX)
+        generation_max = max(
+            self._clock_ms() // 1000 + AHEAD_S_MAX, self._executor.context.generation + AHEAD_S_MAX
+        )
         generations = [
-            signed.plan.generation
+            signed_plan.plan.generation
             for notice in self.notices.values()
-            if (signed := notice.pending) is not None
-            and replace(signed.plan, generation=own.generation) == own
-            and own.generation < signed.plan.generation <= latest
+            if (signed_plan := notice.pending) is not None
+            and replace(signed_plan.plan, generation=own_plan.generation) == own_plan
+            and own_plan.generation < signed_plan.plan.generation <= generation_max
         ]
-        return replace(own, generation=max(generations)) if generations else None
+        return replace(own_plan, generation=max(generations)) if generations else None
 
     async def _certify(self) -> None:
         """Adopt the pending plan if a quorum has approved it."""
-        pending, validators = self.state.pending, self._executor.context.validators
-        if pending is None or pending.plan.validators_hash != validators.hash:
+        pending_consent, validators = self.state.pending, self._executor.context.validators
+        if pending_consent is None or pending_consent.plan.validators_hash != validators.hash:
             return
-        signed = [one.pending for one in self.notices.values() if one.pending is not None]
-        approvals = [one.approval for one in signed if one.plan == pending.plan]
+        signed_plans = [notice.pending for notice in self.notices.values() if notice.pending is not None]
+        approvals = [
+            signed_plan.approval for signed_plan in signed_plans if signed_plan.plan == pending_consent.plan
+        ]
         if len(approvals) >= validators.quorum:
-            await self._adopt(Recovery(pending.plan, list(validators.validators), approvals, []))
+            await self._adopt(Recovery(pending_consent.plan, list(validators.validators), approvals, []))
 
     def _plan(self, generation: int) -> RecoveryPlan:
         context = self._executor.context
@@ -313,7 +333,7 @@ class RecoveryCoordinator:
             and not self.lacks_certificate
         )
 
-    async def _consent(self, plan: RecoveryPlan, *, witness: bool) -> None:
+    async def _save_approval(self, plan: RecoveryPlan, *, witness: bool) -> None:
         await self._save(replace(self.state, consent=Consent(plan, witness, True)))
         _log.warning("recovery.approved", generation=plan.generation, height=plan.height, witness=witness)
 
@@ -327,23 +347,27 @@ class RecoveryCoordinator:
     async def _adopt(self, recovery: Recovery) -> None:
         """Store a trusted certificate, or the signatures that it adds to a known one."""
         state, plan, context = self.state, recovery.plan, self._executor.context
-        known = {one.plan.generation: one for one in state.recoveries}
-        earlier = known.get(plan.generation)
-        if earlier is not None and earlier.plan != plan:
+        recoveries_by_generation = {
+            known_recovery.plan.generation: known_recovery for known_recovery in state.recoveries
+        }
+        stored_recovery = recoveries_by_generation.get(plan.generation)
+        if stored_recovery is not None and stored_recovery.plan != plan:
             return
-        merged = merge(earlier, recovery, context.validators)
+        merged_recovery = merge(stored_recovery, recovery, context.validators)
         is_new = plan.generation > context.generation
         if is_new:
             self._replica.suspend()
-            merged = self._with_own_testimony(merged)
-        known[plan.generation] = merged
-        plans = lineage(one.plan for one in known.values())[-RECOVERIES_MAX:]
+            merged_recovery = self._with_own_testimony(merged_recovery)
+        recoveries_by_generation[plan.generation] = merged_recovery
+        plans = lineage(known_recovery.plan for known_recovery in recoveries_by_generation.values())[
+            -RECOVERIES_MAX:
+        ]
         if not is_new and not follows(self._executor.store, plans):
             return  # The chain itself shows that a later recovery replaced this one.
-        recoveries = [known[one.generation] for one in plans]
+        recoveries = [recoveries_by_generation[lineage_plan.generation] for lineage_plan in plans]
         if recoveries != state.recoveries:
             await self._save(replace(state, recoveries=recoveries))
-            if earlier is None and plan in plans:
+            if stored_recovery is None and plan in plans:
                 # An older recovery that the chain has already passed changes nothing but the hold.
                 store = self._executor.store
                 is_ahead = plan.generation > certified_in(store.certificate(store.tip.height))
@@ -353,11 +377,11 @@ class RecoveryCoordinator:
     def _with_own_testimony(self, recovery: Recovery) -> Recovery:
         """Add this validator as a witness of a certified plan, which can show that no block was lost."""
         plan, consent = recovery.plan, self.state.consent
-        distrusted = consent is not None and not consent.witness
-        if distrusted or not self._is_validator or not self._is_witness(plan):
+        is_distrusted = consent is not None and not consent.witness
+        if is_distrusted or not self._is_validator or not self._is_witness(plan):
             return recovery
-        own = replace(recovery, approvals=[approve(self._key, plan, witness=True)])
-        return merge(recovery, own, self._executor.context.validators)
+        own_testimony = replace(recovery, approvals=[approve(self._key, plan, witness=True)])
+        return merge(recovery, own_testimony, self._executor.context.validators)
 
     def _trusts(self, recovery: Recovery) -> bool:
         """Return whether a verified certificate's signers have authority over this node.
@@ -368,7 +392,7 @@ class RecoveryCoordinator:
         context, plan, plans = self._executor.context, recovery.plan, self.state.plans
         if plan in plans or recovery.is_approved_by(context.validators):
             return True
-        if plan.generation not in (context.generation, *(one.base_generation for one in plans)):
+        if plan.generation not in (context.generation, *(known_plan.base_generation for known_plan in plans)):
             return False
         try:
             self._executor.store.validators(plan.validators_hash)
@@ -387,9 +411,13 @@ class RecoveryCoordinator:
         if not self._is_validator:
             return
         for recovery in self.state.recoveries:
-            own = [one for one in recovery.confirmations if one.validator.institution == self._institution]
+            own_confirmations = [
+                confirmation
+                for confirmation in recovery.confirmations
+                if confirmation.validator.institution == self._institution
+            ]
             signers = (*recovery.validators, *self._executor.context.validators.validators)
-            if any(one.validator not in signers for one in own):
+            if any(confirmation.validator not in signers for confirmation in own_confirmations):
                 await self._add_confirmation(recovery)
 
     # Messages
@@ -397,29 +425,29 @@ class RecoveryCoordinator:
     async def handle(self, peer: bytes, kind: int, body: bytes) -> None:
         """Handle a message of one of KINDS. Raises PeerFault or Refused if the peer is at fault."""
         if kind == Kind.RECOVERY_NOTICE:
-            await self._take_notice(peer, codec.decode(body, Notice, NOTICE_BYTES_MAX))
+            await self._handle_notice(peer, codec.decode(body, Notice, NOTICE_BYTES_MAX))
             return
         recovery = codec.decode(body, Recovery, RECOVERY_BYTES_MAX)
         if recovery in self.state.recoveries or not self._trusts(recovery):
             return
         await asyncio.to_thread(verify_recovery, recovery, self._executor.context.chain_id)
-        async with self._changing:
+        async with self._state_lock:
             if not self._restart_due:
                 await self._adopt(recovery)
 
-    async def _take_notice(self, peer: bytes, notice: Notice) -> None:
+    async def _handle_notice(self, peer: bytes, notice: Notice) -> None:
         now_s = asyncio.get_running_loop().time()
         if notice.digest != self._digest() and now_s >= self._sent_at.get(peer, 0.0) + CERTIFICATES_EVERY_S:
             self._sent_at[peer] = now_s
             for recovery in reversed(self.state.recoveries):
-                self._outlet.send(peer, Kind.RECOVERY, codec.encode(recovery), Lane.VOTES)
+                self._sender.send(peer, Kind.RECOVERY, codec.encode(recovery), Lane.VOTES)
         if peer not in self._executor.context.validators or notice == self._notices.get(peer):
             return
-        signed = notice.pending
-        if signed is not None:
-            verify_approval(signed.plan, replace(signed.approval, validator=peer))
+        signed_plan = notice.pending
+        if signed_plan is not None:
+            verify_approval(signed_plan.plan, replace(signed_plan.approval, validator=peer))
             notice = replace(
-                notice, pending=replace(signed, approval=replace(signed.approval, validator=peer))
+                notice, pending=replace(signed_plan, approval=replace(signed_plan.approval, validator=peer))
             )
         self._notices[peer] = notice
         await self._advance()

@@ -19,7 +19,7 @@ from consilium.node.recovery.coordinator import RecoveryCoordinator
 from consilium.runtime.periodic import periodically
 
 REQUESTS_EVERY_S: Final = 0.5
-UNNAMED_CHARS: Final = 16
+KEY_PREFIX_CHARS: Final = 16
 
 _log = structlog.get_logger("consilium.recovery")
 
@@ -46,7 +46,7 @@ class RecoveryService:
         self._data_dir = data_dir
         self._names = names
         self._peer_tips = peer_tips
-        self._refused: dict[str, str] | None = None
+        self._last_refusal: dict[str, str] | None = None
 
     async def run(self) -> None:
         """Carry out the operator's requests until cancelled."""
@@ -56,12 +56,12 @@ class RecoveryService:
         request = await asyncio.to_thread(requests.take, self._data_dir)
         if request is not None:
             try:
-                await self._carry_out(request)
+                await self._execute(request)
             except Refused as refusal:
                 _log.warning("recovery.refused", reason=refusal.detail)
-                self._refused = {"id": request.id, "reason": refusal.detail}
+                self._last_refusal = {"id": request.id, "reason": refusal.detail}
 
-    async def _carry_out(self, request: requests.Request) -> None:
+    async def _execute(self, request: requests.Request) -> None:
         if request.generation != self._executor.context.generation:
             raise Refused("recovery.refused", "another recovery has been completed since the request")
         if request.action == "confirm":
@@ -73,8 +73,8 @@ class RecoveryService:
         """Return why the custodian must release nothing, or an empty string. Any thread may call this."""
         unconfirmed = self._coordinator.unconfirmed
         if unconfirmed:
-            since_ms = min(one.plan.time_ms for one in unconfirmed)
-            until_ms = max(one.plan.generation for one in unconfirmed) * 1000
+            since_ms = min(recovery.plan.time_ms for recovery in unconfirmed)
+            until_ms = max(recovery.plan.generation for recovery in unconfirmed) * 1000
             return (
                 f"a recovery may have lost blocks from {_utc(since_ms)} to {_utc(until_ms)}: no record is released "
                 "until the operators confirm that they have entered that period's revocations and erasures again"
@@ -87,38 +87,48 @@ class RecoveryService:
         """Return the `recovery` section of `NodeApi.status`. Validators and peers are listed by name."""
         context, notices, tips = self._executor.context, self._coordinator.notices, self._peer_tips()
         state = self._coordinator.state
-        pending = None if state.pending is None else state.pending.plan
-        signed = {key: one.pending.plan for key, one in notices.items() if one.pending is not None}
-        lost = [key for key, one in notices.items() if not one.remembers]
-        present = [key for key in context.validators.keys if key in tips or key == self._key]
+        pending_plan = None if state.pending is None else state.pending.plan
+        plans_by_key = {
+            key: notice.pending.plan for key, notice in notices.items() if notice.pending is not None
+        }
+        lost_log_keys = [key for key, notice in notices.items() if not notice.remembers]
+        connected_keys = [key for key in context.validators.keys if key in tips or key == self._key]
         section = {
             "generation": context.generation,
             "halted": self._coordinator.is_halted,
-            "lost_vote_logs": self._named(lost),
-            "absent": self._named(key for key in context.validators.keys if key not in present),
-            "unheard": self._named(key for key in present if key not in notices),
-            "ahead": self._named(key for key, tip in tips.items() if tip > context.parent.height),
-            "approved_height": None if pending is None else pending.height,
-            "approved_by": self._named(key for key, plan in signed.items() if plan == pending),
+            "lost_vote_logs": self._display_names(lost_log_keys),
+            "absent": self._display_names(
+                key for key in context.validators.keys if key not in connected_keys
+            ),
+            "unheard": self._display_names(key for key in connected_keys if key not in notices),
+            "ahead": self._display_names(key for key, tip in tips.items() if tip > context.parent.height),
+            "approved_height": None if pending_plan is None else pending_plan.height,
+            "approved_by": self._display_names(
+                key for key, plan in plans_by_key.items() if plan == pending_plan
+            ),
             "quorum": context.validators.quorum,
             "latest": self._describe(state.recoveries[-1]) if state.recoveries else None,
-            "may_have_lost_blocks": any(one.may_have_lost_blocks for one in state.recoveries),
+            "may_have_lost_blocks": any(recovery.may_have_lost_blocks for recovery in state.recoveries),
             "lost_after": [
-                {"generation": one.plan.generation, "height": one.plan.height}
-                for one in state.recoveries
-                if one.may_have_lost_blocks
+                {"generation": recovery.plan.generation, "height": recovery.plan.height}
+                for recovery in state.recoveries
+                if recovery.may_have_lost_blocks
             ],
             "confirmation_due": self._coordinator.confirmation_due,
-            "refused": self._refused,
+            "refused": self._last_refusal,
             "warning": self.hold(),
         }
-        return {**section, "problem": _problem(section, self._coordinator.voters, self._named(signed))}
+        return {
+            **section,
+            "problem": _problem(section, self._coordinator.voters, self._display_names(plans_by_key)),
+        }
 
     def _describe(self, recovery: Recovery) -> dict[str, Any]:
-        plan, confirmed = recovery.plan, recovery.confirmed_by
+        plan, confirmed_institutions = recovery.plan, recovery.confirmed_by
         validators = ValidatorSet(recovery.validators).validators
-        keys = {
-            one.institution: one.key for one in (*validators, *self._executor.context.validators.validators)
+        keys_by_institution = {
+            validator.institution: validator.key
+            for validator in (*validators, *self._executor.context.validators.validators)
         }
         return {
             "height": plan.height,
@@ -126,15 +136,17 @@ class RecoveryService:
             "from_ms": plan.time_ms,
             "until_ms": plan.generation * 1000,
             "may_have_lost_blocks": recovery.may_have_lost_blocks,
-            "confirmed_by": self._named(keys.get(institution, institution) for institution in confirmed),
+            "confirmed_by": self._display_names(
+                keys_by_institution.get(institution, institution) for institution in confirmed_institutions
+            ),
         }
 
-    def _named(self, keys: Iterable[bytes]) -> list[str]:
+    def _display_names(self, keys: Iterable[bytes]) -> list[str]:
         names = self._names()
-        return sorted(names.get(key) or key.hex()[:UNNAMED_CHARS] for key in keys)
+        return sorted(names.get(key) or key.hex()[:KEY_PREFIX_CHARS] for key in keys)
 
 
-def _problem(section: Mapping[str, Any], voting: int, approving: list[str]) -> str:
+def _problem(section: Mapping[str, Any], voter_count: int, approving_names: list[str]) -> str:
     """Return why the chain or this validator has stopped and what to do, or an empty string."""
     if section["approved_height"] is not None:
         return (
@@ -146,14 +158,14 @@ def _problem(section: Mapping[str, Any], voting: int, approving: list[str]) -> s
         return ""
     causes = {
         "lost vote logs": section["lost_vote_logs"],
-        "approving a recovery": approving,
+        "approving a recovery": approving_names,
         "not connected": section["absent"],
     }
-    why = "; ".join(f"{cause}: {', '.join(names)}" for cause, names in causes.items() if names)
-    wait = "start the other nodes, and if that is not enough, " if section["absent"] else ""
+    causes_text = "; ".join(f"{cause}: {', '.join(names)}" for cause, names in causes.items() if names)
+    first_step = "start the other nodes, and if that is not enough, " if section["absent"] else ""
     return (
-        f"the chain has halted, because {voting} validators can vote and {section['quorum']} are needed ({why}): "
-        f"{wait}every operator runs `consilium network recover DIR`"
+        f"the chain has halted, because {voter_count} validators can vote and {section['quorum']} are needed ({causes_text}): "
+        f"{first_step}every operator runs `consilium network recover DIR`"
     )
 
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from consilium.consensus.generations import RecoveryPlan, admits, certified_in
 from consilium.consensus.promise import Promise, no_promise
 from consilium.ledger.errors import Refused
-from consilium.node.consensus.decided_blocks import nothing_held
+from consilium.node.consensus.decided_blocks import no_known_batch
 from consilium.node.consensus.ports import VoteLogPersister
 from consilium.node.recovery.state import RecoveryStore
 from consilium.storage.chain import ChainStore
@@ -52,7 +52,7 @@ def require_follows(chain: ChainStore, plans: tuple[RecoveryPlan, ...]) -> None:
 
 
 def resume_vote_log(
-    store: RecoveryStore, promise: Promise | None, keeper: VoteLogPersister
+    store: RecoveryStore, vote_log: Promise | None, persister: VoteLogPersister
 ) -> Promise | None:
     """Return the vote log entry to start with, after starting a new log if this validator's plan was certified.
 
@@ -61,18 +61,18 @@ def resume_vote_log(
     """
     state = store.load()
     if not state.plans:
-        return promise
+        return vote_log
     plan, consent = state.plans[-1], state.pending
-    is_older = promise is None or promise.generation < plan.generation
+    is_older = vote_log is None or vote_log.generation < plan.generation
     if consent is not None and consent.plan.generation <= plan.generation:
         if consent.plan == plan and is_older:
-            promise, is_older = no_promise(plan.height + 1, plan.generation), False
-            keeper.keep(promise, nothing_held)
+            vote_log, is_older = no_promise(plan.height + 1, plan.generation), False
+            persister.keep(vote_log, no_known_batch)
         store.save(replace(state, consent=replace(consent, pending=False) if consent.plan == plan else None))
-    if promise is not None and is_older and promise.height > plan.height + 1:
+    if vote_log is not None and is_older and vote_log.height > plan.height + 1:
         # Votes for discarded blocks would silence the validator until the new chain reached their height.
-        return promise if promise == no_promise(promise.height, promise.generation) else None
-    return promise
+        return vote_log if vote_log == no_promise(vote_log.height, vote_log.generation) else None
+    return vote_log
 
 
 def rewind_indexes(store: RecoveryStore, chain: ChainStore, rewind: Callable[[Place], None]) -> None:
@@ -81,8 +81,8 @@ def rewind_indexes(store: RecoveryStore, chain: ChainStore, rewind: Callable[[Pl
     `rewind` must durably move each index of events back to the given position.
     """
     state = store.load()
-    passed = min(state.rewound, certified_in(chain.certificate(chain.tip.height)))
-    new = [plan for plan in state.plans if plan.generation > passed]
-    if new:
-        rewind(Place(min(plan.height for plan in new), EVENT_INDEX_LAST))
-        store.save(replace(state, rewound=new[-1].generation))
+    passed_generation = min(state.rewound, certified_in(chain.certificate(chain.tip.height)))
+    new_plans = [plan for plan in state.plans if plan.generation > passed_generation]
+    if new_plans:
+        rewind(Place(min(plan.height for plan in new_plans), EVENT_INDEX_LAST))
+        store.save(replace(state, rewound=new_plans[-1].generation))

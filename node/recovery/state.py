@@ -49,7 +49,7 @@ class RecoveryState(codec.Wire, frozen=True):
     @property
     def plans(self) -> tuple[RecoveryPlan, ...]:
         """The lineage of certified plans, oldest first."""
-        return tuple(one.plan for one in self.recoveries)
+        return tuple(recovery.plan for recovery in self.recoveries)
 
     @property
     def pending(self) -> Consent | None:

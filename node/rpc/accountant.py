@@ -52,36 +52,41 @@ class Accountant:
         `chain.before_snapshot`.
         """
         tip = self.store.tip
-        certified = self.store.certified_state
-        asked = disclosures.CONSULTATIONS.get(certified, transaction, access.operation_bytes(operation))
-        if asked is None:
+        certified_state = self.store.certified_state
+        consultation = disclosures.CONSULTATIONS.get(
+            certified_state, transaction, access.operation_bytes(operation)
+        )
+        if consultation is None:
             raise Refused("accounting.unknown", f"{transaction.hex()} operation {operation}")
-        if not verify(asked.key, accounting_digest(self.chain_id, transaction, operation), signature):
+        if not verify(consultation.key, accounting_digest(self.chain_id, transaction, operation), signature):
             raise Refused("accounting.bad_signature")
         state = self.store.state
-        problem = disclosures.consultation_problem(state, asked, max(self.clock_ms(), tip.time_ms))
+        problem = disclosures.consultation_problem(state, consultation, max(self.clock_ms(), tip.time_ms))
         if problem is not None:
             raise Refused(problem)
-        found = self.store.events_of(
-            asked.patient, Place(after.height, after.index), min(limit, EVENTS_PER_PAGE)
+        events = self.store.events_of(
+            consultation.patient, Place(after.height, after.index), min(limit, EVENTS_PER_PAGE)
         )
         rows = [
-            AccountingRow(line.number, place.height, *_shown(line, asked, state))
-            for place, event in found
+            AccountingRow(line.number, position.height, *_visible_entry(line, consultation, state))
+            for position, event in events
             if event.kind in accounting.KINDS
             for line in accounting.lines_of(event)
             # Custodians and readers are also subjects of other patients' events.
-            if line.patient == asked.patient
+            if line.patient == consultation.patient
         ]
-        last = Cursor(found[-1][0].height, found[-1][0].index) if found else after
-        return AccountingPage(tuple(rows), last, len(found) < min(limit, EVENTS_PER_PAGE))
+        next_cursor = Cursor(events[-1][0].height, events[-1][0].index) if events else after
+        return AccountingPage(tuple(rows), next_cursor, len(events) < min(limit, EVENTS_PER_PAGE))
 
 
-def _shown(line: Line, asked: Consultation, state: StateReader) -> tuple[bytes, bytes | None]:
+def _visible_entry(line: Line, consultation: Consultation, state: StateReader) -> tuple[bytes, bytes | None]:
     """Return an entry's digest, and its bytes if the consultation's basis allows them to be seen."""
     digest = accounting.line_digest(line)
-    if asked.basis == accounting.REPRESENTATIVE:
-        places = [records.COMPARTMENTS.get(state, one) for one in accounting.compartments_of(line)]
-        if not all(place is not None and place.general for place in places):
+    if consultation.basis == accounting.REPRESENTATIVE:
+        compartments = [
+            records.COMPARTMENTS.get(state, compartment_id)
+            for compartment_id in accounting.compartments_of(line)
+        ]
+        if not all(compartment is not None and compartment.general for compartment in compartments):
             return digest, None
     return digest, codec.encode(line)

@@ -97,7 +97,7 @@ class NodeApi(Protocol):
         """The signaling service."""
         ...
 
-    async def open_own(self, asked: LocalAccessRequest) -> bytes:
+    async def open_own(self, request: LocalAccessRequest) -> bytes:
         """Log a practitioner's local read of the institution's records, then return their encrypted data keys.
 
         Raises Refused `readings.not_yours`, and the errors of `LocalReadService.open`.
@@ -145,7 +145,7 @@ class NodeApi(Protocol):
         ...
 
     async def own_readings(
-        self, patient: bytes, key: bytes, asked_ms: int, signature: bytes, after: int
+        self, patient: bytes, key: bytes, request_ms: int, signature: bytes, after: int
     ) -> tuple[bytes, list[ProvedReading]]:
         """Return the institution's id and its local read log entries about the patient who signed the request.
 
@@ -153,7 +153,7 @@ class NodeApi(Protocol):
         """
         ...
 
-    async def staff_names(self, asked: StaffNamesRequest) -> SignedNames:
+    async def staff_names(self, request: StaffNamesRequest) -> SignedNames:
         """Return the names of the institution's staff that the requester is entitled to see.
 
         Raises Refused `staff.*`, `identity.*`.
@@ -223,7 +223,7 @@ class NodeApi(Protocol):
         ...
 
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
-        """The value under a state key at the newest certified height, and that height."""
+        """Return the value under a state key at the newest certified height, and that height."""
         ...
 
     async def require_understood(self, key: bytes) -> None:
@@ -252,7 +252,7 @@ class NodeApi(Protocol):
         ...
 
     async def transaction_receipt(self, transaction: bytes, since: int | None = None) -> bytes:
-        """A receipt that a transaction is in a block."""
+        """Return a receipt that proves that a transaction is in a block."""
         ...
 
     async def extend_receipt(self, receipt: bytes, to_height: int | None, since: int | None = None) -> bytes:
@@ -265,25 +265,27 @@ class NodeApi(Protocol):
     async def events(
         self, after: Cursor, limit: int, kinds: frozenset[str] | None, subject: bytes | None
     ) -> list[EventAt]:
-        """Events of committed blocks after the cursor, in order, at most `limit`."""
+        """Return at most `limit` events of committed blocks after the cursor, in order."""
         ...
 
     def subscribe(
         self, after: Cursor, kinds: frozenset[str] | None, subject: bytes | None
     ) -> AsyncIterator[EventAt]:
-        """All events after the cursor, those of the past first, then new ones as they are committed: none missed, none
-        twice. The iterator pulls from the store, so a slow reader holds no memory here."""
+        """Yield every event after the cursor exactly once: first the past events, then new ones as they are committed.
+
+        The iterator pulls from the store, so a slow reader uses no memory on the node.
+        """
         ...
 
     async def put_envelopes(self, envelopes: Sequence[bytes]) -> list[bytes]:
-        """Store envelopes durably; returns their digests. For the node's own institution only."""
+        """Store envelopes durably, and return their digests. Only the node's own institution may call this."""
         ...
 
     async def get_envelope(self, digest: bytes) -> bytes:
-        """An envelope by digest, for the node's own institution only. Raises Refused `vault.unknown`."""
+        """Return an envelope by its digest, to the node's own institution only. Raises Refused `vault.unknown`."""
         ...
 
-    async def deposit_share(self, parcel: bytes, *more: bytes) -> None:
+    async def deposit_share(self, parcel: bytes, *more_parcels: bytes) -> None:
         """Store shares of compartments' keys, encrypted for this institution."""
         ...
 

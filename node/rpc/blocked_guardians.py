@@ -48,13 +48,17 @@ def _is_blocked_guardian(state: StateReader, sender: bytes, patient: bytes, time
     """Return whether the patient's denial covers general records, the only ones that a guardian can erase."""
     if representation.capacity_of(state, sender, patient, time_ms) != representation.GUARDIAN:
         return False
-    signed = (
-        granted
-        for _, granted in consent.consents_between(state, patient, sender)
-        if granted.granted_by == patient and consent.stands(state, granted)
+    patient_consents = (
+        stored_consent
+        for _, stored_consent in consent.consents_between(state, patient, sender)
+        if stored_consent.granted_by == patient and consent.stands(state, stored_consent)
     )
-    if not any(provision.effect == consent.DENY for granted in signed for provision in granted.provisions):
+    if not any(
+        provision.effect == consent.DENY
+        for stored_consent in patient_consents
+        for provision in stored_consent.provisions
+    ):
         return False  # One guardian cannot suspend another.
-    denied = denied_compartments(state, sender, patient, REPRESENTATIVE_PURPOSE, time_ms)
-    compartments = (records.COMPARTMENTS.get(state, compartment) for compartment in denied)
+    denied_ids = denied_compartments(state, sender, patient, REPRESENTATIVE_PURPOSE, time_ms)
+    compartments = (records.COMPARTMENTS.get(state, compartment) for compartment in denied_ids)
     return any(compartment is not None and compartment.general for compartment in compartments)

@@ -13,9 +13,9 @@ from typing import Final, Protocol
 
 from consilium.runtime.clock import monotonic_s
 
-CALLS_KEPT: Final = 64
+HTTP_RESERVED_SLOTS: Final = 64
 """Extra slots beyond the limit for plain HTTP connections."""
-OWN_KEPT: Final = 32
+OWN_RESERVED_SLOTS: Final = 32
 """Further extra slots for the institution's own clients."""
 
 
@@ -40,7 +40,7 @@ class Client:
     """For a WebSocket, returns since when it has had no calls or subscriptions, or None while it has."""
 
     def idle_s(self) -> float | None:
-        """Since when it is idle; None while it is not."""
+        """Return the monotonic time since which the connection has been idle, or None while it is busy."""
         if self.quiet_since_s is not None:
             return self.quiet_since_s()
         return None if self.running else self.idle_since_s
@@ -65,14 +65,14 @@ class Clients:
         self, connection: Connection, close: Callable[[], None], *, is_own: bool, is_socket: bool
     ) -> Client | None:
         """Return a connection's client, allocating a slot if necessary, or None if no slot is available."""
-        known = self._clients.pop(connection, None)
-        others = self._others()
-        if others >= self.clients_max and self._send_away():
-            others -= 1
-        kept = (0 if is_socket else CALLS_KEPT) + (OWN_KEPT if is_own else 0)
-        if others >= self.clients_max + kept:
+        existing_client = self._clients.pop(connection, None)
+        other_count = self._count_connected()
+        if other_count >= self.clients_max and self._evict_idle():
+            other_count -= 1
+        reserved_slots = (0 if is_socket else HTTP_RESERVED_SLOTS) + (OWN_RESERVED_SLOTS if is_own else 0)
+        if other_count >= self.clients_max + reserved_slots:
             return None
-        client = known or Client(is_own, close)
+        client = existing_client or Client(is_own, close)
         client.is_own = client.is_own or is_own
         self._clients[connection] = client
         return client
@@ -85,23 +85,25 @@ class Clients:
         if client is not None:
             client.quiet_since_s, client.close = quiet_since_s, close
 
-    def _others(self) -> int:
-        """How many are connected."""
+    def _count_connected(self) -> int:
+        """Return the number of open connections."""
         if len(self._clients) >= self.clients_max:
             self._clients = {
-                one: client for one, client in self._clients.items() if one.transport is not None
+                connection: client
+                for connection, client in self._clients.items()
+                if connection.transport is not None
             }
         return len(self._clients)
 
-    def _send_away(self) -> bool:
-        idle = [
-            (client.is_own, since_s, place)
-            for place, client in enumerate(self._clients.values())
+    def _evict_idle(self) -> bool:
+        idle_clients = [
+            (client.is_own, since_s, index)
+            for index, client in enumerate(self._clients.values())
             if (since_s := client.idle_s()) is not None
         ]
-        if not idle:
+        if not idle_clients:
             return False
-        _, _, place = min(idle)
-        connection = list(self._clients)[place]
+        _, _, index = min(idle_clients)
+        connection = list(self._clients)[index]
         self._clients.pop(connection).close()
         return True

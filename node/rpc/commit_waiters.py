@@ -22,21 +22,21 @@ from consilium.runtime.retry import RetryLater
 
 WAITING_MAX: Final = 40_000
 """The limit of transactions awaited at once."""
-SAID_MAX: Final = 1_024
+REJECTION_MESSAGES_MAX: Final = 1_024
 """The number of recent rejection messages that are kept. Clients read them immediately or never."""
 NEVER_MS: Final = 2**63
 
-Taker = Callable[[bytes, Committed | str], None]
+OutcomeCallback = Callable[[bytes, Committed | str], None]
 
 
 class _Entry:
-    """`until` is the end of the transaction's validity, None where it is not known here."""
+    """The callbacks that wait for one transaction. `until` is the transaction's expiry, or None if it is unknown."""
 
     __slots__ = ("takers", "until")
 
     def __init__(self, until: int | None) -> None:
         self.until = until
-        self.takers: list[Taker] = []
+        self.takers: list[OutcomeCallback] = []
 
 
 class CommitWaiters:
@@ -50,96 +50,106 @@ class CommitWaiters:
         """Set at the next block or at shutdown. Each block has a new event, so get it before reading the chain."""
         self.closed: str | None = None
         """The error code for new callers after shutdown."""
-        self._said: dict[bytes, str] = {}
+        self._rejection_messages: dict[bytes, str] = {}
 
     def __len__(self) -> int:
         return len(self._entries)
 
-    def add(self, transaction: bytes, until: int | None, take: Taker) -> None:
-        """Register `take` for a transaction's outcome. Raises Refused `rpc.busy`, or the code passed to `close`."""
+    def add(self, transaction: bytes, valid_until: int | None, callback: OutcomeCallback) -> None:
+        """Register `callback` for a transaction's outcome. Raises Refused `rpc.busy`, or the code passed to `close`."""
         if self.closed is not None:
             raise Refused(self.closed)
-        entry = self._entries.get(transaction)
-        if entry is None:
+        waiter = self._entries.get(transaction)
+        if waiter is None:
             if len(self._entries) >= WAITING_MAX:
-                raise RetryLater("rpc.busy", "too many clients wait for transactions", BUSY_RETRY_MS)
-            entry = self._entries[transaction] = _Entry(until)
-            self._expires_ms = min(self._expires_ms, until or NEVER_MS)
-        entry.takers.append(take)
+                raise RetryLater("rpc.busy", "too many clients are awaiting commits", BUSY_RETRY_MS)
+            waiter = self._entries[transaction] = _Entry(valid_until)
+            self._expires_ms = min(self._expires_ms, valid_until or NEVER_MS)
+        waiter.takers.append(callback)
 
-    def drop(self, transaction: bytes, take: Taker) -> None:
+    def drop(self, transaction: bytes, callback: OutcomeCallback) -> None:
         """Unregister a callback, if it has not been called yet."""
-        entry = self._entries.get(transaction)
-        if entry is not None and take in entry.takers:
-            entry.takers.remove(take)
-            if not entry.takers:
+        waiter = self._entries.get(transaction)
+        if waiter is not None and callback in waiter.takers:
+            waiter.takers.remove(callback)
+            if not waiter.takers:
                 del self._entries[transaction]
 
-    def said(self, transaction: bytes) -> str:
+    def rejection_message(self, transaction: bytes) -> str:
         """Return the contract's error message for a recently rejected transaction."""
-        return self._said.get(transaction, "")
+        return self._rejection_messages.get(transaction, "")
 
     def committed(self, commit: Commit) -> None:
         """Notify the waiters of transactions that this block decided or that expired by its time."""
         self._wake()
-        self._said.update((refused, refusal.detail) for refused, refusal in commit.outcome.refusals)
-        while len(self._said) > SAID_MAX:
-            del self._said[next(iter(self._said))]
-        entries = self._entries
-        if not entries:
+        self._rejection_messages.update(
+            (transaction_id, refusal.detail) for transaction_id, refusal in commit.outcome.refusals
+        )
+        while len(self._rejection_messages) > REJECTION_MESSAGES_MAX:
+            del self._rejection_messages[next(iter(self._rejection_messages))]
+        waiters = self._entries
+        if not waiters:
             return
         height, time_ms, outcome = commit.block.height, commit.block.header.time_ms, commit.outcome
         for index, (transaction, raw) in enumerate(zip(outcome.transactions, outcome.leaves, strict=True)):
-            if transaction.id in entries:
+            if transaction.id in waiters:
                 leaf = codec.decode(raw, ReceiptLeaf, LEAF_BYTES_MAX)
-                found = Committed(
-                    transaction.id, height, index, time_ms, leaf, False, self.said(transaction.id)
+                committed_transaction = Committed(
+                    transaction.id,
+                    height,
+                    index,
+                    time_ms,
+                    leaf,
+                    False,
+                    self.rejection_message(transaction.id),
                 )
-                self._tell(transaction.id, found)
-        for skipped, code in outcome.skipped:
+                self._notify(transaction.id, committed_transaction)
+        for skipped_id, code in outcome.skipped:
             if code not in ("transaction.duplicate", POSTPONED):
-                self._tell(skipped, code)
+                self._notify(skipped_id, code)
         if time_ms >= self._expires_ms:
-            for identifier, entry in list(entries.items()):
-                if entry.until is not None and entry.until <= time_ms:
-                    self._tell(identifier, "transaction.expired")
-            self._expires_ms = min((entry.until or NEVER_MS for entry in entries.values()), default=NEVER_MS)
+            for identifier, waiter in list(waiters.items()):
+                if waiter.until is not None and waiter.until <= time_ms:
+                    self._notify(identifier, "transaction.expired")
+            self._expires_ms = min(
+                (waiter.until or NEVER_MS for waiter in waiters.values()), default=NEVER_MS
+            )
 
     def close(self, code: str) -> None:
         """Fail all current and future waiters with this code."""
         self.closed = code
         self._wake()
         for identifier in list(self._entries):
-            self._tell(identifier, code)
+            self._notify(identifier, code)
 
     def _wake(self) -> None:
-        came, self.next_block = self.next_block, asyncio.Event()
-        came.set()
+        block_event, self.next_block = self.next_block, asyncio.Event()
+        block_event.set()
 
-    def _tell(self, transaction: bytes, became: Committed | str) -> None:
-        entry = self._entries.pop(transaction, None)
-        if entry is not None:
-            for take in entry.takers:
-                take(transaction, became)
+    def _notify(self, transaction: bytes, outcome: Committed | str) -> None:
+        waiter = self._entries.pop(transaction, None)
+        if waiter is not None:
+            for callback in waiter.takers:
+                callback(transaction, outcome)
 
 
 class OutcomeCollector:
     """Collects the outcomes of several transactions.
 
-    `done` is set once none is `missing`; `found` holds those committed.
+    `done` is set once none is `missing`; `included_by_id` holds those committed.
     """
 
-    __slots__ = ("done", "found", "missing")
+    __slots__ = ("done", "included_by_id", "missing")
 
     def __init__(self) -> None:
         self.missing: dict[bytes, None] = {}
-        self.found: dict[bytes, Committed] = {}
+        self.included_by_id: dict[bytes, Committed] = {}
         self.done = asyncio.Event()
 
-    def take(self, transaction: bytes, became: Committed | str) -> None:
+    def take(self, transaction: bytes, outcome: Committed | str) -> None:
         """Record that a transaction was committed or never will be."""
         self.missing.pop(transaction, None)
-        if isinstance(became, Committed):
-            self.found[transaction] = became
+        if isinstance(outcome, Committed):
+            self.included_by_id[transaction] = outcome
         if not self.missing:
             self.done.set()

@@ -49,7 +49,7 @@ ANSWER_BYTES_MAX: Final = 32 * 1024 * 1024
 INLINE_BYTES_MAX: Final = 64 * 1024
 """A longer message is parsed in a thread."""
 BUSY_RETRY_MS: Final = 250
-KEPT_SHARE: Final = 8
+RESERVE_DIVISOR: Final = 8
 MESSAGE_CHARS_MAX: Final = 1_000
 
 _log = structlog.get_logger("rpc")
@@ -67,7 +67,7 @@ class Subscriber(Protocol):
         ...
 
     async def unsubscribe(self, subscription: str) -> bool:
-        """End one; False where there is none of that name."""
+        """End a subscription. Return False if there is no subscription with this name."""
         ...
 
 
@@ -141,30 +141,30 @@ class Dispatcher:
             message = await asyncio.to_thread(parse, raw, self.batch_requests_max)
         else:
             message = parse(raw, self.batch_requests_max)
-        running = asyncio.Semaphore(BATCH_PARALLEL)
-        budget = ANSWER_BYTES_MAX
+        semaphore = asyncio.Semaphore(BATCH_PARALLEL)
+        remaining_bytes = ANSWER_BYTES_MAX
 
-        async def one(item: Call | ErrorResponse) -> Response | None:
-            nonlocal budget
-            if isinstance(item, ErrorResponse):
+        async def answer_call(call: Call | ErrorResponse) -> Response | None:
+            nonlocal remaining_bytes
+            if isinstance(call, ErrorResponse):
                 self._metrics.rpc_call("-", "malformed", 0.0)
-                return item
-            async with running:
+                return call
+            async with semaphore:
                 refusal = refuse
-                if refusal is None and budget <= 0:
+                if refusal is None and remaining_bytes <= 0:
                     refusal = Refused(
                         "rpc.answer_too_large", f"the batch's answers exceed {ANSWER_BYTES_MAX} bytes"
                     )
-                response = refusal_response(refusal, item.id) if refusal else await self._run(item, caller)
+                response = refusal_response(refusal, call.id) if refusal else await self._run(call, caller)
             if isinstance(response, ResultResponse):
-                budget -= len(response.result)
-            return None if item.notification else response
+                remaining_bytes -= len(response.result)
+            return None if call.notification else response
 
         if not message.batch:
-            answers = [await one(message.items[0])]
+            answers = [await answer_call(message.items[0])]
         else:
             async with asyncio.TaskGroup() as group:
-                tasks = [group.create_task(one(item)) for item in message.items]
+                tasks = [group.create_task(answer_call(call)) for call in message.items]
             answers = [task.result() for task in tasks]
         return encode_answer([answer for answer in answers if answer is not None], message.batch)
 
@@ -175,7 +175,7 @@ class Dispatcher:
             self._metrics.rpc_call("-", "unknown", 0.0)
             detail = f"there is no {quoted(call.method)}; `rpc.discover` lists the methods"
             return fault_response(METHOD_NOT_FOUND, detail, call.id)
-        started = monotonic_s()
+        started_s = monotonic_s()
         outcome = "ok"
         try:
             self._admit(method, caller)
@@ -200,15 +200,15 @@ class Dispatcher:
                 Refused("rpc.timeout", f"{method.name} took over {method.timeout_s} s"), call.id
             )
         except Exception as error:  # noqa: BLE001 - the border where the specification wants -32603; it is logged
-            if (disk := disk_errors.refusal_of(error)) is not None:
-                outcome = disk.code
-                _log.error(disk.code, method=method.name, reason=disk.detail)
+            if (disk_refusal := disk_errors.refusal_of(error)) is not None:
+                outcome = disk_refusal.code
+                _log.error(disk_refusal.code, method=method.name, reason=disk_refusal.detail)
                 # Only the operator should see the file path.
-                return refusal_response(Refused(disk.code), call.id)
+                return refusal_response(Refused(disk_refusal.code), call.id)
             outcome = "rpc.internal"
             return self._internal(method.name, error, call)
         finally:
-            self._metrics.rpc_call(method.name, outcome, monotonic_s() - started)
+            self._metrics.rpc_call(method.name, outcome, monotonic_s() - started_s)
 
     def _admit(self, method: Method, caller: Caller) -> None:
         if method.privileged and not caller.privileged:
@@ -217,8 +217,8 @@ class Dispatcher:
             raise Refused(
                 "rpc.websocket_needed", f"{method.name} streams events, which plain HTTP does not support"
             )
-        kept = 0 if method.waits else self.in_flight_max // KEPT_SHARE
-        if self._in_flight >= self.in_flight_max + kept:
+        reserved_slots = 0 if method.waits else self.in_flight_max // RESERVE_DIVISOR
+        if self._in_flight >= self.in_flight_max + reserved_slots:
             raise RetryLater("rpc.busy", f"{self._in_flight} calls are running on this node", BUSY_RETRY_MS)
 
     def _internal(self, name: str, error: Exception, call: Call) -> ErrorResponse:
@@ -234,27 +234,30 @@ class Dispatcher:
 def usage(params: Any) -> str:
     """Format a method's parameter names on one line, for messages and documentation."""
     if isinstance(params, UnionType):
-        return " or ".join(usage(kind) for kind in get_args(params))
+        return " or ".join(usage(params_type) for params_type in get_args(params))
     config = params.__struct_config__
-    shown = [f'{config.tag_field} = "{config.tag}"'] if config.tag_field else []
+    labels = [f'{config.tag_field} = "{config.tag}"'] if config.tag_field else []
     for field in msgspec.structs.fields(params):
-        shown.append(f"`{field.encode_name}`" if field.required else f"`{field.encode_name}` (optional)")
-    return "(" + ", ".join(shown) + ")" if shown else "no parameters"
+        labels.append(f"`{field.encode_name}`" if field.required else f"`{field.encode_name}` (optional)")
+    return "(" + ", ".join(labels) + ")" if labels else "no parameters"
 
 
-def _params(kind: Any, given: dict[str, Any] | list[Any]) -> Any:
+def _params(params_type: Any, arguments: dict[str, Any] | list[Any]) -> Any:
     """Convert named or positional parameters to their Struct. Raises msgspec.ValidationError."""
-    if isinstance(given, list):
-        if isinstance(kind, UnionType):
+    if isinstance(arguments, list):
+        if isinstance(params_type, UnionType):
             raise msgspec.ValidationError("Expected parameters by name, in an object")
-        names = kind.__struct_encode_fields__
-        if len(given) > len(names):
+        names = params_type.__struct_encode_fields__
+        if len(arguments) > len(names):
             raise msgspec.ValidationError(
-                f"{len(given)} positional parameters; at most {len(names)} are taken"
+                f"{len(arguments)} positional parameters; at most {len(names)} are taken"
             )
-        given = dict(zip(names, given, strict=False))
-    return from_json_value(given, kind)
+        arguments = dict(zip(names, arguments, strict=False))
+    return from_json_value(arguments, params_type)
 
 
 def _printable(text: str) -> str:
-    return "".join(c if c.isprintable() else "\N{REPLACEMENT CHARACTER}" for c in text[:MESSAGE_CHARS_MAX])
+    return "".join(
+        character if character.isprintable() else "\N{REPLACEMENT CHARACTER}"
+        for character in text[:MESSAGE_CHARS_MAX]
+    )

@@ -50,8 +50,8 @@ class ListParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def list_documents(context: Context, params: ListParams) -> Any:
-    found = await acts.find(context.api, bytes(params.publisher))
-    return DocumentsResult([_value(one.digest, one.about) for one in found])
+    documents = await acts.find(context.api, bytes(params.publisher))
+    return DocumentsResult([_value(document.digest, document.about) for document in documents])
 
 
 LIST: Final = Method(
@@ -89,36 +89,36 @@ class DocumentRoutes:
             self._running -= 1
 
     async def _answer(self, request: web.Request, digest: bytes) -> web.StreamResponse:
-        about = await asyncio.to_thread(lambda: served(self._store.certified_state, digest))
-        headers = headers_of(digest, about)
+        document = await asyncio.to_thread(lambda: served(self._store.certified_state, digest))
+        headers = headers_of(digest, document)
         if any(tag.value in (digest.hex(), "*") for tag in request.if_none_match or ()):
             return web.Response(status=304, headers=headers)
-        headers[hdrs.CONTENT_LENGTH] = str(about.size)
+        headers[hdrs.CONTENT_LENGTH] = str(document.size)
         if request.method == hdrs.METH_HEAD:
             return web.Response(headers=headers)
-        return await send(request, self._pieces(digest, about), self._on_broken, headers)
+        return await send(request, self._pieces(digest, document), self._on_broken, headers)
 
-    def _pieces(self, digest: bytes, about: Document) -> Iterator[bytes]:
+    def _pieces(self, digest: bytes, document: Document) -> Iterator[bytes]:
         """Yield a document's chunks. Raises Refused if it is withdrawn or times out, which aborts the connection."""
-        end = monotonic_s() + DOWNLOAD_TIMEOUT_S
-        for place in places(about.publisher, digest, about.size):
-            found = piece(self._store.certified_state, place)
-            if not found:
+        deadline_s = monotonic_s() + DOWNLOAD_TIMEOUT_S
+        for state_key in places(document.publisher, digest, document.size):
+            chunk = piece(self._store.certified_state, state_key)
+            if not chunk:
                 raise Refused("documents.withdrawn", digest.hex())
-            if monotonic_s() > end:
+            if monotonic_s() > deadline_s:
                 raise Refused("rpc.timeout", f"a download may take {DOWNLOAD_TIMEOUT_S:g} s")
-            yield found
+            yield chunk
 
 
-def headers_of(digest: bytes, about: Document) -> dict[str, str]:
+def headers_of(digest: bytes, document: Document) -> dict[str, str]:
     """Return the headers that make a browser save an untrusted file.
 
     Names contain only letters, digits, dots and hyphens.
     """
-    file = f"{about.name}-{about.version}{ENDINGS[about.media_type]}"
+    file_name = f"{document.name}-{document.version}{ENDINGS[document.media_type]}"
     return {
-        "Content-Type": about.media_type,
-        "Content-Disposition": f'attachment; filename="{file}"',
+        "Content-Type": document.media_type,
+        "Content-Disposition": f'attachment; filename="{file_name}"',
         "X-Content-Type-Options": "nosniff",
         "Content-Security-Policy": "default-src 'none'; frame-ancestors 'none'; sandbox",
         "Cache-Control": f"public, max-age={CACHED_S}",
@@ -135,15 +135,15 @@ def _refused(refusal: Refused) -> web.Response:
     return response
 
 
-def _value(digest: bytes, about: Document) -> DocumentValue:
+def _value(digest: bytes, document: Document) -> DocumentValue:
     return DocumentValue(
         Hex32(digest),
-        Hex16(about.publisher),
-        about.name,
-        about.version,
-        about.media_type,
-        about.size,
-        None if about.replaces is None else Hex32(about.replaces),
-        about.published_ms,
-        about.withdrawn_ms,
+        Hex16(document.publisher),
+        document.name,
+        document.version,
+        document.media_type,
+        document.size,
+        None if document.replaces is None else Hex32(document.replaces),
+        document.published_ms,
+        document.withdrawn_ms,
     )

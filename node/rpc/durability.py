@@ -18,7 +18,7 @@ class DurabilityParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def durability(context: Context, params: DurabilityParams) -> Any:
-    return DurabilityResult(await context.api.durability([bytes(one) for one in params.records]))
+    return DurabilityResult(await context.api.durability([bytes(record_id) for record_id in params.records]))
 
 
 DURABILITY: Final = Method(

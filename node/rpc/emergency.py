@@ -42,23 +42,25 @@ class OpenParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def alarms(context: Context, _: Empty) -> Any:
-    found = await context.api.desk.alarms()
+    current_alarms = await context.api.desk.alarms()
     return values.AlarmsValue(
-        time_ms=found.time_ms,
+        time_ms=current_alarms.time_ms,
         institutions=[
             values.OwedValue(
-                institution=Hex16(owed.institution),
-                open=owed.open,
-                overdue=[values.OverdueValue(Hex16(one.glass), one.due_ms) for one in owed.overdue],
-                uncounted=owed.uncounted,
-                told=owed.told,
-                late=owed.late,
+                institution=Hex16(backlog.institution),
+                open=backlog.open,
+                overdue=[
+                    values.OverdueValue(Hex16(review.glass), review.due_ms) for review in backlog.overdue
+                ],
+                uncounted=backlog.uncounted,
+                told=backlog.reported,
+                late=backlog.late,
             )
-            for owed in found.institutions
+            for backlog in current_alarms.institutions
         ],
-        unreported=found.unreported,
-        is_overdue=found.is_overdue,
-        is_damaged=found.is_damaged,
+        unreported=current_alarms.unreported,
+        is_overdue=current_alarms.is_overdue,
+        is_damaged=current_alarms.is_damaged,
     )
 
 
@@ -69,14 +71,17 @@ async def deposit(context: Context, params: DepositParams) -> Any:
 
 async def open_(context: Context, params: OpenParams) -> Any:
     signers = [
-        Signer(bytes(one.identity), bytes(one.credential), bytes(one.key), bytes(one.signature))
-        for one in params.persons
+        Signer(bytes(person.identity), bytes(person.credential), bytes(person.key), bytes(person.signature))
+        for person in params.persons
     ]
-    handed = await context.api.desk.open_summary(
+    released_summary = await context.api.desk.open_summary(
         bytes(params.patient), params.reason, params.opened_ms, signers
     )
     return values.OpenedValue(
-        handed.envelope, codec.encode(handed.entry), Hex32(handed.institution_key), Hex64(handed.signature)
+        released_summary.envelope,
+        codec.encode(released_summary.entry),
+        Hex32(released_summary.institution_key),
+        Hex64(released_summary.signature),
     )
 
 

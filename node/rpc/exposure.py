@@ -21,10 +21,12 @@ class ExposedParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def exposed(context: Context, params: ExposedParams) -> Any:
-    patients, last = await context.api.exposed_patients(
+    patients, next_cursor = await context.api.exposed_patients(
         bytes(params.institution), params.until_ms, bytes(params.after or b"")
     )
-    return ExposedPage([Hex16(one) for one in patients], None if last is None else Hex32(last))
+    return ExposedPage(
+        [Hex16(patient) for patient in patients], None if next_cursor is None else Hex32(next_cursor)
+    )
 
 
 EXPOSED: Final = Method(

@@ -48,17 +48,19 @@ class StatusHistory:
         self._samples: deque[Sample] = deque(maxlen=SAMPLES_MAX)
 
     def restore(self, samples: Sequence[Sample], now_ms: int) -> None:
-        """Take over an earlier run's samples. One from the future would block `record`, so it is dropped."""
-        self._samples.extend(one for one in samples if one.time_ms <= now_ms)
+        """Load an earlier run's samples. A sample from the future would block `record`, so it is dropped."""
+        self._samples.extend(sample for sample in samples if sample.time_ms <= now_ms)
 
     def record(self, time_ms: int, status: Mapping[str, Any]) -> None:
         """Add a sample from a report of `node.status`."""
-        last = self._samples[-1] if self._samples else None
-        if last is not None and time_ms <= last.time_ms:
+        last_sample = self._samples[-1] if self._samples else None
+        if last_sample is not None and time_ms <= last_sample.time_ms:
             return  # The clock was set back, and a plot needs ascending times.
         validators = status["validators"]
-        keys = tuple(one["key"] for one in validators)
-        highest = max([status["height"], *(one["height"] for one in validators if one["connected"])])
+        keys = tuple(validator["key"] for validator in validators)
+        highest_height = max(
+            [status["height"], *(validator["height"] for validator in validators if validator["connected"])]
+        )
         self._samples.append(
             Sample(
                 time_ms,
@@ -66,14 +68,16 @@ class StatusHistory:
                 max(0, time_ms - status["tip_time_ms"]),
                 status["mempool"]["transactions"],
                 status["replication"].get("under_replicated", 0),
-                last.validators if last is not None and last.validators == keys else keys,
-                tuple(_lag(one, highest) for one in validators),
+                last_sample.validators
+                if last_sample is not None and last_sample.validators == keys
+                else keys,
+                tuple(_lag(validator, highest_height) for validator in validators),
             )
         )
 
     def since(self, time_ms: int) -> list[Sample]:
         """Return the samples from a time on, oldest first."""
-        return [one for one in self._samples if one.time_ms >= time_ms]
+        return [sample for sample in self._samples if sample.time_ms >= time_ms]
 
 
 class HistoryFile:
@@ -90,52 +94,59 @@ class HistoryFile:
         samples: list[Sample] = []
         with suppress(OSError, ValueError, msgspec.DecodeError), self._path.open("rb") as file:
             for line in file:
-                one = msgspec.json.decode(line, type=Sample)
-                one = one._replace(validators=one.validators or (samples[-1].validators if samples else ()))
-                if len(one.lags) != len(one.validators) or (samples and one.time_ms <= samples[-1].time_ms):
+                sample = msgspec.json.decode(line, type=Sample)
+                sample = sample._replace(
+                    validators=sample.validators or (samples[-1].validators if samples else ())
+                )
+                if len(sample.lags) != len(sample.validators) or (
+                    samples and sample.time_ms <= samples[-1].time_ms
+                ):
                     break
-                samples.append(one)
+                samples.append(sample)
         return samples
 
     def save(self, samples: Sequence[Sample]) -> None:
         """Store the samples of a history that are not in the file yet. Raises OSError."""
-        last, self._last = self._last, None
-        if last is None or self._appended >= SAMPLES_MAX:
+        last_saved, self._last = self._last, None
+        if last_saved is None or self._appended >= SAMPLES_MAX:
             write_atomically(self._path, _lines(samples, ()))
             self._appended = 0
         else:
-            new = [one for one in samples if one.time_ms > last.time_ms]
+            new_samples = [sample for sample in samples if sample.time_ms > last_saved.time_ms]
             with self._path.open("ab") as file:
-                file.write(_lines(new, last.validators))
-            self._appended += len(new)
+                file.write(_lines(new_samples, last_saved.validators))
+            self._appended += len(new_samples)
         self._last = samples[-1] if samples else None
 
 
 def _lines(samples: Sequence[Sample], validators: tuple[str, ...]) -> bytes:
     """Encode samples. A line omits the validators if they are those of the line before."""
     lines = []
-    for one in samples:
+    for sample in samples:
         lines.append(
-            msgspec.json.encode(one._replace(validators=()) if one.validators == validators else one)
+            msgspec.json.encode(sample._replace(validators=()) if sample.validators == validators else sample)
         )
-        validators = one.validators
+        validators = sample.validators
     return b"".join(line + b"\n" for line in lines)
 
 
-def _lag(validator: Mapping[str, Any], highest: int) -> int | None:
-    """A peer that has just connected has not reported a height yet, so its lag is unknown."""
-    is_known = validator["connected"] and (validator["height"] or not highest)
-    return highest - validator["height"] if is_known else None
+def _lag(validator: Mapping[str, Any], highest_height: int) -> int | None:
+    """Return how many blocks a validator trails the highest one, or None if its height is unknown.
+
+    A peer that has just connected has not reported a height yet.
+    """
+    is_known = validator["connected"] and (validator["height"] or not highest_height)
+    return highest_height - validator["height"] if is_known else None
 
 
 def points_of(samples: Sequence[Sample]) -> list[dict[str, Any]]:
     """Merge samples into at most POINTS_MAX points. Each has the worst values, so that a short outage stays visible."""
-    size = max(1, -(-len(samples) // POINTS_MAX))
+    samples_per_point = max(1, -(-len(samples) // POINTS_MAX))
     points = []
-    for start in range(0, len(samples), size):
-        times_ms = [one.time_ms for one in samples[max(0, start - 1) : start + size]]
-        follows_gap = any(later - earlier > GAP_MS for earlier, later in pairwise(times_ms))
-        points.append(_merged(samples[start : start + size]) | {"follows_gap": follows_gap})
+    for start in range(0, len(samples), samples_per_point):
+        times_ms = [sample.time_ms for sample in samples[max(0, start - 1) : start + samples_per_point]]
+        follows_gap = any(later_ms - earlier_ms > GAP_MS for earlier_ms, later_ms in pairwise(times_ms))
+        points.append(_merged(samples[start : start + samples_per_point]) | {"follows_gap": follows_gap})
     return points
 
 
@@ -143,14 +154,14 @@ def _merged(samples: Sequence[Sample]) -> dict[str, Any]:
     lags: dict[str, int | None] = {}
     for sample in samples:
         for key, lag in zip(sample.validators, sample.lags, strict=True):
-            known = lags.get(key, 0)
-            lags[key] = None if known is None or lag is None else max(known, lag)
+            worst_lag = lags.get(key, 0)
+            lags[key] = None if worst_lag is None or lag is None else max(worst_lag, lag)
     return {
         "time_ms": samples[-1].time_ms,
         "height": samples[-1].height,
-        "block_age_ms": max(one.block_age_ms for one in samples),
-        "pending": max(one.pending for one in samples),
-        "under_replicated": max(one.under_replicated for one in samples),
-        "connected": min(sum(lag is not None for lag in one.lags) for one in samples),
+        "block_age_ms": max(sample.block_age_ms for sample in samples),
+        "pending": max(sample.pending for sample in samples),
+        "under_replicated": max(sample.under_replicated for sample in samples),
+        "connected": min(sum(lag is not None for lag in sample.lags) for sample in samples),
         "lags": lags,
     }

@@ -47,19 +47,21 @@ async def resolve(context: Context, params: ResolveParams) -> Any:
     subject = parse_subject(params.did, chain_id)
     answer: dict[str, Any] = {}
     for _ in range(READS_MAX):
-        read = _Reading(context.api)
-        identity = subject if isinstance(subject, bytes) else await _owner(read, subject)
-        known = await read.value(IDENTITIES, identity)
-        if known is None:
+        reader = _StateReader(context.api)
+        identity = subject if isinstance(subject, bytes) else await _owner(reader, subject)
+        stored_identity = await reader.value(IDENTITIES, identity)
+        if stored_identity is None:
             raise Refused("identity.unknown", params.did)
-        shift = await _shift(read, identity, known)
-        answer = resolution(chain_id, identity, known, shift, min(read.heights), params.did)
-        if len(read.heights) == 1:
+        session_keys = await _session_keys(reader, identity, stored_identity)
+        answer = resolution(
+            chain_id, identity, stored_identity, session_keys, min(reader.heights), params.did
+        )
+        if len(reader.heights) == 1:
             break
     return answer
 
 
-class _Reading:
+class _StateReader:
     """Reads certified state and records the heights that it saw."""
 
     def __init__(self, api: NodeApi) -> None:
@@ -72,22 +74,22 @@ class _Reading:
         return None if raw is None else slot.decode(raw)
 
 
-async def _owner(read: _Reading, named: DidKey) -> bytes:
-    entry = await read.value(KEYS, named.key) if named.kind is KeyKind.ED25519 else None
-    if entry is None or entry.revoked_ms is not None:
-        raise Refused("identity.unknown", str(named))
-    return entry.identity
+async def _owner(reader: _StateReader, did_key: DidKey) -> bytes:
+    key_entry = await reader.value(KEYS, did_key.key) if did_key.kind is KeyKind.ED25519 else None
+    if key_entry is None or key_entry.revoked_ms is not None:
+        raise Refused("identity.unknown", str(did_key))
+    return key_entry.identity
 
 
-async def _shift(read: _Reading, identity: bytes, known: Identity) -> list[ShiftKey]:
+async def _session_keys(reader: _StateReader, identity: bytes, stored_identity: Identity) -> list[ShiftKey]:
     """Return the session keys that are not revoked. The document gives their expiry times for the caller to check."""
-    sessions = await read.value(SESSIONS, identity) if known.kind == "practitioner" else None
-    found: list[ShiftKey] = []
+    sessions = await reader.value(SESSIONS, identity) if stored_identity.kind == "practitioner" else None
+    session_keys: list[ShiftKey] = []
     for key in sessions.keys if sessions is not None else ():
-        entry: KeyEntry | None = await read.value(KEYS, key)
-        if entry is not None and entry.revoked_ms is None and entry.not_after is not None:
-            found.append(ShiftKey(key, entry.not_after))
-    return found
+        key_entry: KeyEntry | None = await reader.value(KEYS, key)
+        if key_entry is not None and key_entry.revoked_ms is None and key_entry.not_after is not None:
+            session_keys.append(ShiftKey(key, key_entry.not_after))
+    return session_keys
 
 
 RESOLVE: Final = Method(

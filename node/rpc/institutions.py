@@ -32,7 +32,7 @@ from consilium.node.rpc.api import NodeApi
 from consilium.node.rpc.dispatch import Caller, Context, Dispatcher, Method
 from consilium.node.rpc.jsonrpc import encode_answer, refusal_response
 
-ANSWERED: Final = frozenset(
+ALLOWED_METHODS: Final = frozenset(
     {
         CARRY,
         "custodian.conditions",
@@ -93,23 +93,23 @@ ASK: Final = Method(
 
 async def ask_from_portal(context: Context, params: AskParams) -> Any:
     """Forward a call, and tell its recipient to apply the portal listener's rules."""
-    if len(marked := FROM_PORTAL + params.sealed) > CALL_BYTES_MAX:
+    if len(prefixed_call := FROM_PORTAL + params.sealed) > CALL_BYTES_MAX:
         raise Refused("rpc.request_too_large", f"at most {CALL_BYTES_MAX - len(FROM_PORTAL)} bytes")
-    return await ask(context, AskParams(params.institution, marked))
+    return await ask(context, AskParams(params.institution, prefixed_call))
 
 
 ASK_FROM_PORTAL: Final = replace(ASK, handler=ask_from_portal)
 
 
 class EncryptedCallHandler:
-    """Decrypts calls with the key that `own` returns, dispatches them to `methods`, and encrypts the responses.
+    """Decrypts calls with the key that `get_key` returns, dispatches them to `methods`, and encrypts the responses.
 
     A call that came through a portal listener is dispatched to `portal_methods` instead.
     """
 
     def __init__(
         self,
-        own: Callable[[], BoxKey],
+        get_key: Callable[[], BoxKey],
         api: NodeApi,
         methods: dict[str, Method],
         *,
@@ -117,11 +117,11 @@ class EncryptedCallHandler:
         on_broken: Callable[[InvariantBroken], None],
         portal_methods: Mapping[str, Method] | None = None,
     ) -> None:
-        self._own = own
+        self._get_key = get_key
         self._dispatcher, self._portal_dispatcher = (
             Dispatcher(
                 api,
-                {name: method for name, method in table.items() if name in ANSWERED},
+                {name: method for name, method in table.items() if name in ALLOWED_METHODS},
                 metrics=metrics,
                 in_flight_max=RUNNING_MAX,
                 batch_requests_max=1,
@@ -137,12 +137,14 @@ class EncryptedCallHandler:
         """
         dispatcher = self._portal_dispatcher if sealed.startswith(FROM_PORTAL) else self._dispatcher
         sealed = sealed.removeprefix(FROM_PORTAL)
-        own = addressed_key(self._own(), sealed)
-        reply, call = open_call(own, sealed)
-        said = await dispatcher.answer(call, Caller(privileged=False, passed_on=True))
-        if said is None:
+        own_key = addressed_key(self._get_key(), sealed)
+        reply_key, call = open_call(own_key, sealed)
+        response = await dispatcher.answer(call, Caller(privileged=False, passed_on=True))
+        if response is None:
             return None
-        if len(said) > ANSWER_BYTES_MAX - SEAL_BYTES:
-            refusal = Refused("rpc.answer_too_large", f"{len(said)} bytes; ask for less at a time")
-            said = encode_answer([refusal_response(refusal, None)], batch=False) or b""
-        return await asyncio.to_thread(seal_answer, own, reply, said)
+        if len(response) > ANSWER_BYTES_MAX - SEAL_BYTES:
+            refusal = Refused(
+                "rpc.answer_too_large", f"{len(response)} bytes is too large; request less data"
+            )
+            response = encode_answer([refusal_response(refusal, None)], batch=False) or b""
+        return await asyncio.to_thread(seal_answer, own_key, reply_key, response)

@@ -34,7 +34,7 @@ REFUSED: Final = -32000
 
 DEPTH_MAX: Final = 16
 TOKENS_MAX: Final = 40_000
-"""Strings, brackets, braces, commas and colons in one message: what its tree of values can grow from."""
+"""The maximum number of strings, brackets, braces, commas and colons in a message, which bounds its parsed size."""
 ID_CHARS_MAX: Final = 128
 ID_ABSOLUTE_MAX: Final = 2**63 - 1
 METHOD_CHARS_MAX: Final = 64
@@ -134,43 +134,43 @@ def refusal_data(refusal: Refused) -> ErrorData:
 def parse(raw: bytes, batch_requests_max: int) -> Message:
     """Parse a body or frame. This never raises; invalid items become error responses in the result."""
     try:
-        value = _read(raw)
+        document = _read(raw)
     except Fault as fault:
         return Message((fault_response(fault.code, fault.detail, None),), batch=False)
-    if not isinstance(value, list):
-        return Message((_call(value),), batch=False)
-    if not value:
+    if not isinstance(document, list):
+        return Message((_call(document),), batch=False)
+    if not document:
         return Message((fault_response(INVALID_REQUEST, "the batch is empty", None),), batch=False)
-    if len(value) > batch_requests_max:
-        detail = f"a batch of {len(value)} requests; at most {batch_requests_max} are allowed: send several batches"
+    if len(document) > batch_requests_max:
+        detail = f"a batch of {len(document)} requests; at most {batch_requests_max} are allowed: send several batches"
         return Message((fault_response(INVALID_REQUEST, detail, None),), batch=False)
-    return Message(tuple(_call(item) for item in value), batch=True)
+    return Message(tuple(_call(request) for request in document), batch=True)
 
 
 def encode_answer(responses: list[Response], batch: bool) -> bytes | None:
-    """The bytes to send back, or None where only notifications came."""
+    """Return the bytes to send back, or None if the message contained only notifications."""
     if not responses:
         return None
     return encode_json(responses if batch else responses[0])
 
 
 def encode_notification(method: str, params: Any) -> bytes:
-    """A notification from the node."""
+    """Encode a notification from the node."""
     return encode_json({"jsonrpc": "2.0", "method": method, "params": params})
 
 
 def quoted(text: str) -> str:
     """Quote untrusted text for an error message, truncated and escaped."""
-    shown = ascii(text[:QUOTED_CHARS_MAX])
-    return shown if len(text) <= QUOTED_CHARS_MAX else f"{shown}…"
+    escaped = ascii(text[:QUOTED_CHARS_MAX])
+    return escaped if len(text) <= QUOTED_CHARS_MAX else f"{escaped}…"
 
 
 def _read(raw: bytes) -> Any:
-    _bound(raw)
+    _check_limits(raw)
     try:
-        value = json.loads(raw.decode("utf-8"), object_pairs_hook=_object, parse_constant=_constant)
+        document = json.loads(raw.decode("utf-8"), object_pairs_hook=_object, parse_constant=_constant)
         if b"\\" in raw and _SURROGATE.search(raw):
-            json.dumps(value, ensure_ascii=False).encode("utf-8")
+            json.dumps(document, ensure_ascii=False).encode("utf-8")
     except json.JSONDecodeError as error:
         detail = (
             f"{error.msg} (line {error.lineno}, column {error.colno})" if raw.strip() else "the body is empty"
@@ -182,12 +182,12 @@ def _read(raw: bytes) -> Any:
         raise Fault(PARSE_ERROR, "a string has half of a surrogate pair") from None
     except (ValueError, RecursionError) as error:
         raise Fault(PARSE_ERROR, str(error)) from None
-    return value
+    return document
 
 
-def _bound(raw: bytes) -> None:
-    marks = raw.translate(None, _NO_MARKS)
-    if len(marks) <= TOKENS_MAX and marks.count(b"[") + marks.count(b"{") <= DEPTH_MAX:
+def _check_limits(raw: bytes) -> None:
+    punctuation = raw.translate(None, _NO_MARKS)
+    if len(punctuation) <= TOKENS_MAX and punctuation.count(b"[") + punctuation.count(b"{") <= DEPTH_MAX:
         return  # Most messages are within the limits even if punctuation inside strings is counted.
     depth = 0
     for count, match in enumerate(_STRUCTURE.finditer(raw)):
@@ -200,15 +200,16 @@ def _bound(raw: bytes) -> None:
             depth -= 1
         if count >= TOKENS_MAX:
             raise Fault(
-                INVALID_REQUEST, f"more than {TOKENS_MAX} strings, brackets, commas and colons: send several"
+                INVALID_REQUEST,
+                f"more than {TOKENS_MAX} strings, brackets, commas and colons: split the message",
             )
 
 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     members = dict(pairs)
     if len(members) != len(pairs):
-        (twice, _), *_ = Counter(name for name, _ in pairs).most_common(1)
-        raise ValueError(f"the member {quoted(twice)} appears twice in an object")
+        (duplicate_name, _), *_ = Counter(name for name, _ in pairs).most_common(1)
+        raise ValueError(f"the member {quoted(duplicate_name)} appears twice in an object")
     return members
 
 
@@ -216,32 +217,32 @@ def _constant(name: str) -> NoReturn:
     raise ValueError(f"{name} is not a JSON value")
 
 
-def _call(value: Any) -> Call | ErrorResponse:
-    if not isinstance(value, dict):
-        return fault_response(INVALID_REQUEST, "a request is an object, or a batch of objects", None)
-    identifier = value.get("id")
+def _call(request: Any) -> Call | ErrorResponse:
+    if not isinstance(request, dict):
+        return fault_response(INVALID_REQUEST, "a request must be an object or a batch of objects", None)
+    identifier = request.get("id")
     if isinstance(identifier, bool) or not isinstance(identifier, str | int | None):
-        return fault_response(INVALID_REQUEST, "`id` is a string, a whole number, or null", None)
+        return fault_response(INVALID_REQUEST, "`id` must be a string, an integer or null", None)
     if isinstance(identifier, str) and len(identifier) > ID_CHARS_MAX:
         return fault_response(INVALID_REQUEST, f"`id` has more than {ID_CHARS_MAX} characters", None)
     if isinstance(identifier, int) and abs(identifier) > ID_ABSOLUTE_MAX:
         return fault_response(INVALID_REQUEST, f"`id` is beyond {ID_ABSOLUTE_MAX}", None)
-    problem = _problem(value)
+    problem = _problem(request)
     if problem:
         return fault_response(INVALID_REQUEST, problem, identifier)
-    params = value.get("params", {})
-    return Call(value["method"], params, identifier, notification="id" not in value)
+    params = request.get("params", {})
+    return Call(request["method"], params, identifier, notification="id" not in request)
 
 
-def _problem(value: dict[str, Any]) -> str:
-    if value.get("jsonrpc") != "2.0":
+def _problem(request: dict[str, Any]) -> str:
+    if request.get("jsonrpc") != "2.0":
         return '`jsonrpc` must be "2.0"'
-    method = value.get("method")
+    method = request.get("method")
     if not isinstance(method, str):
         return "`method` must be a string"
     if len(method) > METHOD_CHARS_MAX:
         return f"`method` has more than {METHOD_CHARS_MAX} characters"
-    if not isinstance(value.get("params", {}), dict | list):
+    if not isinstance(request.get("params", {}), dict | list):
         return "`params` must be an object or an array; omit it if there are none"
-    unknown = next((name for name in value if name not in _MEMBERS), None)
-    return f"unknown member {quoted(unknown)}" if unknown is not None else ""
+    unknown_member = next((name for name in request if name not in _MEMBERS), None)
+    return f"unknown member {quoted(unknown_member)}" if unknown_member is not None else ""

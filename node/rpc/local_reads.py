@@ -51,24 +51,26 @@ async def list_(context: Context, params: ListParams) -> Any:
 
 
 async def open_(context: Context, params: OpenParams) -> Any:
-    asked = LocalAccessRequest(
+    request = LocalAccessRequest(
         patient=bytes(params.patient),
         reader=bytes(params.reader),
         reader_key=bytes(params.reader_key),
         purpose=params.purpose,
-        records=tuple(bytes(one) for one in params.records),
+        records=tuple(bytes(record_id) for record_id in params.records),
         read_ms=params.read_ms,
         ephemeral=bytes(params.ephemeral),
         signature=bytes(params.signature),
     )
-    return values.SealedKeysValue(await context.api.open_own(asked))
+    return values.SealedKeysValue(await context.api.open_own(request))
 
 
 async def lines(context: Context, params: LinesParams) -> Any:
-    institution, found = await context.api.own_readings(
+    institution, proved_entries = await context.api.own_readings(
         bytes(params.patient), bytes(params.key), params.asked_ms, bytes(params.signature), params.after
     )
-    return values.LinesValue(Hex16(institution), [codec.encode(one) for one in found])
+    return values.LinesValue(
+        Hex16(institution), [codec.encode(proved_entry) for proved_entry in proved_entries]
+    )
 
 
 ROWS: Final = (

@@ -108,13 +108,13 @@ async def genesis(context: Context, _: Empty) -> Any:
 
 
 async def submit(context: Context, params: SubmitParams) -> Any:
-    answers = await context.api.submit(params.transactions)
-    return values.SubmitResult([_submission(answer) for answer in answers])
+    submissions = await context.api.submit(params.transactions)
+    return values.SubmitResult([_submission(submission) for submission in submissions])
 
 
 async def commit(context: Context, params: CommitParams) -> Any:
-    answers = await context.api.settle(params.transactions, params.timeout_ms / 1_000)
-    return values.CommitResult([_settled(answer) for answer in answers])
+    outcomes = await context.api.settle(params.transactions, params.timeout_ms / 1_000)
+    return values.CommitResult([_settled(outcome) for outcome in outcomes])
 
 
 async def wait(context: Context, params: WaitParams) -> Any:
@@ -132,17 +132,19 @@ async def transaction(context: Context, params: TransactionParams) -> Any:
 
 
 async def block(context: Context, params: BlockParams) -> Any:
-    stored = await context.api.block(params.height)
-    header = stored.block.header
-    shown: dict[str, Any] = {name: getattr(header, name) for name in header.__struct_fields__}
-    shown = {name: Hex32(value) if isinstance(value, bytes) else value for name, value in shown.items()}
+    stored_block = await context.api.block(params.height)
+    header = stored_block.block.header
+    header_fields: dict[str, Any] = {name: getattr(header, name) for name in header.__struct_fields__}
+    header_fields = {
+        name: Hex32(value) if isinstance(value, bytes) else value for name, value in header_fields.items()
+    }
     return values.BlockValue(
         height=header.height,
         hash=Hex32(header.hash),
-        header=msgspec.convert(shown, values.HeaderValue),
-        transactions=[Hex32(identifier) for identifier in stored.transactions],
-        block=codec.encode(stored.block),
-        certificate=None if stored.certificate is None else codec.encode(stored.certificate),
+        header=msgspec.convert(header_fields, values.HeaderValue),
+        transactions=[Hex32(identifier) for identifier in stored_block.transactions],
+        block=codec.encode(stored_block.block),
+        certificate=None if stored_block.certificate is None else codec.encode(stored_block.certificate),
     )
 
 
@@ -179,10 +181,10 @@ async def extend(context: Context, params: ExtendParams) -> Any:
 async def events(context: Context, params: EventsParams) -> Any:
     after = cursor_of(params.after)
     subject = None if params.subject is None else bytes(params.subject)
-    found = await context.api.events(after, params.limit, _kinds(params.kinds), subject)
-    last = found[-1].cursor if found else after
+    page = await context.api.events(after, params.limit, _kinds(params.kinds), subject)
+    next_cursor = page[-1].cursor if page else after
     return values.EventsResult(
-        [_event_at(item) for item in found], CursorText(last), len(found) >= params.limit
+        [_event_at(event_at) for event_at in page], CursorText(next_cursor), len(page) >= params.limit
     )
 
 
@@ -221,7 +223,7 @@ async def conditions(context: Context, params: ConditionsParams) -> Any:
 
 
 async def release(context: Context, params: ReleaseParams) -> Any:
-    handed = await context.api.release(
+    released_page = await context.api.release(
         bytes(params.transaction),
         params.operation,
         bytes(params.signature),
@@ -229,17 +231,22 @@ async def release(context: Context, params: ReleaseParams) -> Any:
         params.envelope_bytes_max,
         params.proofs,
     )
-    withheld = [
+    withheld_values = [
         values.WithheldValue(
-            one.verdict, None if one.record is None else Hex16(one.record), one.code, one.detail
+            withheld_record.verdict,
+            None if withheld_record.record is None else Hex16(withheld_record.record),
+            withheld_record.code,
+            withheld_record.detail,
         )
-        for one in handed.withheld
+        for withheld_record in released_page.withheld
     ]
-    return values.ReleaseValue(handed.sealed_partials, list(handed.envelopes), withheld, handed.next)
+    return values.ReleaseValue(
+        released_page.sealed_partials, list(released_page.envelopes), withheld_values, released_page.next
+    )
 
 
 async def piece(context: Context, params: PieceParams) -> Any:
-    handed = await context.api.release_piece(
+    released_chunk = await context.api.release_piece(
         bytes(params.transaction),
         params.operation,
         bytes(params.signature),
@@ -247,7 +254,7 @@ async def piece(context: Context, params: PieceParams) -> Any:
         params.start,
         params.bytes_max,
     )
-    return values.PieceValue(handed.sealed_partials, handed.size, handed.data)
+    return values.PieceValue(released_chunk.sealed_partials, released_chunk.size, released_chunk.data)
 
 
 async def accounting(context: Context, params: AccountingParams) -> Any:
@@ -280,16 +287,16 @@ def _kinds(kinds: list[str] | None) -> frozenset[str] | None:
     return None if kinds is None else frozenset(kinds)
 
 
-def _event_at(item: EventAt) -> values.EventAtValue:
-    return values.EventAtValue(CursorText(item.cursor), values.event_value(item.event))
+def _event_at(event_at: EventAt) -> values.EventAtValue:
+    return values.EventAtValue(CursorText(event_at.cursor), values.event_value(event_at.event))
 
 
-def _submission(answer: Submission) -> values.SubmissionValue:
-    identifier = None if answer.id is None else Hex32(answer.id)
-    if answer.code is None:
+def _submission(submission: Submission) -> values.SubmissionValue:
+    identifier = None if submission.id is None else Hex32(submission.id)
+    if submission.code is None:
         return values.SubmissionValue(identifier, accepted=True)
     return values.SubmissionValue(
-        identifier, False, _error(answer.code, answer.detail, answer.retry_after_ms)
+        identifier, False, _error(submission.code, submission.detail, submission.retry_after_ms)
     )
 
 
@@ -298,10 +305,12 @@ def _error(code: str, detail: str, retry_after_ms: int | None) -> values.ErrorDa
     return msgspec.structs.replace(refusal_data(Refused(code, detail)), retry_after_ms=retry_after_ms)
 
 
-def _settled(answer: SubmitOutcome) -> values.SettledValue:
-    shown = _submission(answer.submission)
-    committed = None if answer.committed is None else committed_value(answer.committed)
-    return values.SettledValue(shown.id, shown.accepted, shown.error, committed)
+def _settled(outcome: SubmitOutcome) -> values.SettledValue:
+    submission_value = _submission(outcome.submission)
+    committed = None if outcome.committed is None else committed_value(outcome.committed)
+    return values.SettledValue(
+        submission_value.id, submission_value.accepted, submission_value.error, committed
+    )
 
 
 _ROWS: Final = (

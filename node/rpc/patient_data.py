@@ -71,13 +71,13 @@ def _signed(params: LogParams | DataParams | DepositParams) -> Signed:
 
 async def log(context: Context, params: LogParams) -> Any:
     disclosure = codec.decode(params.disclosure, Disclosure, DISCLOSURE_BYTES_MAX)
-    patients = [bytes(one) for one in params.patients]
+    patients = [bytes(patient) for patient in params.patients]
     return LoggedValue(await context.api.log_disclosure(disclosure, patients, _signed(params)))
 
 
 async def data(context: Context, params: DataParams) -> Any:
-    chosen = params.consultation if params.part == "research" else params.consent
-    selector = None if chosen is None else bytes(chosen)
+    selected_id = params.consultation if params.part == "research" else params.consent
+    selector = None if selected_id is None else bytes(selected_id)
     return await context.api.patient_data(
         bytes(params.patient), params.part, params.after, bytes(params.ephemeral), _signed(params), selector
     )

@@ -69,14 +69,19 @@ class TakeParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     place: Hex32
 
 
-def signed_lookup(value: values.QuestionValue) -> SignedLookup:
+def signed_lookup(question: values.QuestionValue) -> SignedLookup:
     """Convert a request's authentication for the service."""
-    return SignedLookup(bytes(value.asker), bytes(value.key), value.time_ms, bytes(value.signature))
+    return SignedLookup(
+        bytes(question.asker), bytes(question.key), question.time_ms, bytes(question.signature)
+    )
 
 
-def line_values(lines: list[LookupLogEntry]) -> list[values.LineValue]:
+def line_values(log_entries: list[LookupLogEntry]) -> list[values.LineValue]:
     """Convert log entries for a response."""
-    return [values.LineValue(one.at_ms, Hex16(one.institution), Hex16(one.asker)) for one in lines]
+    return [
+        values.LineValue(log_entry.at_ms, Hex16(log_entry.institution), Hex16(log_entry.asker))
+        for log_entry in log_entries
+    ]
 
 
 async def key(context: Context, _: Empty) -> Any:
@@ -89,10 +94,10 @@ async def install_key(context: Context, params: InstallParams) -> Any:
 
 
 async def part(context: Context, params: PartParams) -> Any:
-    made = await context.api.patients.part(
+    tag_part = await context.api.patients.part(
         signed_lookup(params.question), bytes(params.key), bytes(params.point)
     )
-    return values.PartValue(made.index, Hex32(made.point), Hex64(made.proof))
+    return values.PartValue(tag_part.index, Hex32(tag_part.point), Hex64(tag_part.proof))
 
 
 async def look(context: Context, params: LookParams) -> Any:

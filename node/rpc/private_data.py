@@ -45,8 +45,8 @@ async def leave(context: Context, params: LeaveParams) -> Any:
 
 
 async def fetch(context: Context, params: FetchParams) -> Any:
-    found = await context.api.letters.fetch(_request(params.request), bytes(params.reply_to))
-    return LetterValue(found.sealed, found.tries_left)
+    fetched_data = await context.api.letters.fetch(_request(params.request), bytes(params.reply_to))
+    return LetterValue(fetched_data.sealed, fetched_data.tries_left)
 
 
 ROWS: Final = (

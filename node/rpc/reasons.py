@@ -29,18 +29,18 @@ async def reasons(context: Context, params: ReasonsParams) -> Any:
 async def _reason(api: NodeApi, record: Hex16) -> dict[str, Any]:
     """Return the write basis of one record. `author` is null if the record is unknown."""
     raw, _ = await api.state(RECORDS.key(record))
-    known = None if raw is None else RECORDS.decode(raw)
-    if known is None:
+    stored_record = None if raw is None else RECORDS.decode(raw)
+    if stored_record is None:
         return {"record": record, "author": None}
-    raw, _ = await api.state(WRITTEN.key(known.author, known.bundle))
-    written = None if raw is None else WRITTEN.decode(raw)
+    raw, _ = await api.state(WRITTEN.key(stored_record.author, stored_record.bundle))
+    write_basis = None if raw is None else WRITTEN.decode(raw)
     return {
         "record": record,
-        "author": Hex16(known.author),
-        "confirmed": None if written is None else written.is_confirmed,
-        "hidden": written is not None and written.is_hidden,
-        "reason": None if written is None else written.reason,
-        "why": describe_written(written),
+        "author": Hex16(stored_record.author),
+        "confirmed": None if write_basis is None else write_basis.is_confirmed,
+        "hidden": write_basis is not None and write_basis.is_hidden,
+        "reason": None if write_basis is None else write_basis.reason,
+        "why": describe_written(write_basis),
     }
 
 

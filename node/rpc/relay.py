@@ -21,8 +21,8 @@ class CarryParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def carry(context: Context, params: CarryParams) -> Any:
-    acts = [RelayedOperation(one.operation, bytes(one.key), one.body) for one in params.acts]
-    return committed_value(await context.api.carrying.carry(bytes(params.chain_id), acts))
+    operations = [RelayedOperation(act.operation, bytes(act.key), act.body) for act in params.acts]
+    return committed_value(await context.api.carrying.carry(bytes(params.chain_id), operations))
 
 
 CARRYING: Final = Method(

@@ -57,30 +57,33 @@ class ReleasedFiles:
             return await self._answer(request)
         except Refused as refusal:
             return refused(refusal)
-        except InvariantBroken as broken:
-            self._on_broken(broken)
+        except InvariantBroken as error:
+            self._on_broken(error)
             return refused(Refused("rpc.internal", "the disk failed"))
         finally:
             self._running -= 1
 
     async def _answer(self, request: web.Request) -> web.StreamResponse:
-        named = request.match_info
-        record = bytes.fromhex(named["record"])
-        released = await self._release(
-            bytes.fromhex(named["transaction"]), int(named["operation"]), _signature(request), record
+        path_params = request.match_info
+        record = bytes.fromhex(path_params["record"])
+        released_file = await self._release(
+            bytes.fromhex(path_params["transaction"]),
+            int(path_params["operation"]),
+            _signature(request),
+            record,
         )
-        start, end = _range(request, released.size)
+        start, end = _range(request, released_file.size)
         headers = {
             **BYTES,
-            PARTIAL_HEADER: released.sealed_partials.hex(),
+            PARTIAL_HEADER: released_file.sealed_partials.hex(),
             hdrs.CACHE_CONTROL: "no-store",
             hdrs.CONTENT_LENGTH: str(end - start),
-            hdrs.CONTENT_RANGE: f"bytes {start}-{end - 1}/{released.size}",
+            hdrs.CONTENT_RANGE: f"bytes {start}-{end - 1}/{released_file.size}",
         }
         _log.info("vault.released", record=record.hex(), start=start, end=end)
-        pieces = part_of(self._vault, released.envelope, start, end)
+        chunks = part_of(self._vault, released_file.envelope, start, end)
         status = 206 if hdrs.RANGE in request.headers else 200
-        return await send(request, pieces, self._on_broken, headers, in_vault_thread, status)
+        return await send(request, chunks, self._on_broken, headers, in_vault_thread, status)
 
 
 def part_of(vault: EnvelopeStore, envelope: bytes, start: int, end: int) -> Iterator[bytes]:
@@ -89,19 +92,19 @@ def part_of(vault: EnvelopeStore, envelope: bytes, start: int, end: int) -> Iter
     Raises Refused if the envelope is erased during the download, which aborts the connection.
     """
     while start < end:
-        number, offset = divmod(start, PIECE_BYTES)
-        part = (vault.piece(envelope, number) or b"")[offset : offset + end - start]
-        if not part:
+        chunk_index, offset = divmod(start, PIECE_BYTES)
+        chunk = (vault.piece(envelope, chunk_index) or b"")[offset : offset + end - start]
+        if not chunk:
             raise Refused("vault.deleted", envelope.hex())
-        yield part
-        start += len(part)
+        yield chunk
+        start += len(chunk)
 
 
 def _signature(request: web.Request) -> bytes:
-    given = request.headers.get(SIGNATURE_HEADER, "")
+    header_value = request.headers.get(SIGNATURE_HEADER, "")
     try:
-        if len(given) == SIGNATURE_CHARS:
-            return bytes.fromhex(given)
+        if len(header_value) == SIGNATURE_CHARS:
+            return bytes.fromhex(header_value)
     except ValueError:
         pass
     raise Refused(
@@ -112,10 +115,10 @@ def _signature(request: web.Request) -> bytes:
 def _range(request: web.Request, size: int) -> tuple[int, int]:
     """Return the requested byte range. Raises Refused `rpc.invalid_params` if it is outside the envelope."""
     try:
-        wanted = request.http_range
+        requested_range = request.http_range
     except ValueError:
-        wanted = slice(-1, None)
-    start, end = wanted.start or 0, min(size, wanted.stop or size)
+        requested_range = slice(-1, None)
+    start, end = requested_range.start or 0, min(size, requested_range.stop or size)
     if not 0 <= start < end:
         raise Refused("rpc.invalid_params", f"Range: not satisfiable for an envelope of {size} bytes")
     return start, end

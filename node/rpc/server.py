@@ -67,7 +67,7 @@ _log = structlog.get_logger("rpc")
 
 
 class RpcServer:
-    """The RPC of one node. `start` listens and returns the port; `stop` lets running calls finish for a while."""
+    """A node's RPC server. `start` listens and returns the port, and `stop` gives running calls time to finish."""
 
     def __init__(
         self,
@@ -101,13 +101,16 @@ class RpcServer:
         self._closing: set[asyncio.Task[None]] = set()
         self._clients = Clients(section.connections_max)
         self._runner: web.AppRunner | None = None
-        self._entrance: HttpListener | None = None
+        self._listener: HttpListener | None = None
         self._certificate: Certificate | None = None
-        self._watching: asyncio.Task[None] | None = None
+        self._certificate_watch: asyncio.Task[None] | None = None
         self.port = 0
 
     async def start(self) -> int:
-        """Listen, and return the port. Raises OSError where the address is taken, Refused for bad TLS files."""
+        """Start listening, and return the port.
+
+        Raises OSError if the address is in use, or Refused if the TLS files are invalid.
+        """
         app = web.Application(middlewares=[self._guard], client_max_size=self._section.body_bytes_max)
         app.router.add_post(PATH, self._post)
         app.router.add_get(PATH, self._socket, allow_head=False)
@@ -117,11 +120,11 @@ class RpcServer:
         if self._serves_metrics:
             app.router.add_get("/metrics", self._exposition)
         for route in self._streams:
-            handler = route.handler if route.is_public else self._for_the_institution(route.handler)
+            handler = route.handler if route.is_public else self._require_token(route.handler)
             app.router.add_route(route.method, route.path, handler)
         for path in dict.fromkeys(route.path for route in self._streams if route.is_public):
             app.router.add_options(path, self._preflight)
-        app.on_response_prepare.append(_open_to_origin)
+        app.on_response_prepare.append(_add_cors_headers)
         self._runner = web.AppRunner(
             app,
             access_log=None,
@@ -132,46 +135,48 @@ class RpcServer:
         await self._runner.setup()
         server = self._runner.server
         if server is None:
-            raise RuntimeError("aiohttp made no server")
+            raise RuntimeError("aiohttp did not create a server")
         section = self._section
         if section.tls_certificate:
-            self._show(Certificate(section.tls_certificate, section.tls_key))
-        self._entrance = HttpListener(server, section.host, section.port, self._certificate)
-        self._entrance.open()
-        self.port = self._entrance.port
+            self._use_certificate(Certificate(section.tls_certificate, section.tls_key))
+        self._listener = HttpListener(server, section.host, section.port, self._certificate)
+        self._listener.open()
+        self.port = self._listener.port
         return self.port
 
     async def take(self, section: RpcSection) -> None:
         """Apply the keys in `RPC_RELOADABLE_KEYS` without closing open connections. If the new certificate does not
         load, the server keeps the current one (see `Certificate`), or stays on plain HTTP."""
-        chain, key = section.tls_certificate, section.tls_key
-        if not chain:
-            self._show(None)
+        chain_file, key_file = section.tls_certificate, section.tls_key
+        if not chain_file:
+            self._use_certificate(None)
         elif self._certificate is not None:
-            await asyncio.to_thread(self._certificate.take, chain, key)
+            await asyncio.to_thread(self._certificate.take, chain_file, key_file)
         else:
             try:
-                self._show(await asyncio.to_thread(Certificate, chain, key))
+                self._use_certificate(await asyncio.to_thread(Certificate, chain_file, key_file))
             except Refused as refusal:
-                _log.warning("rpc.certificate_not_taken", files=(chain, key), problem=refusal.detail)
-                chain, key = "", ""
-        taken = {name: getattr(section, name) for name in RPC_RELOADABLE_KEYS}
+                _log.warning(
+                    "rpc.certificate_not_taken", files=(chain_file, key_file), problem=refusal.detail
+                )
+                chain_file, key_file = "", ""
+        reloaded_settings = {name: getattr(section, name) for name in RPC_RELOADABLE_KEYS}
         self._section = msgspec.structs.replace(
-            self._section, **{**taken, "tls_certificate": chain, "tls_key": key}
+            self._section, **{**reloaded_settings, "tls_certificate": chain_file, "tls_key": key_file}
         )
         self._clients.clients_max = section.connections_max
         self._dispatcher.in_flight_max = section.in_flight_max
         self._dispatcher.batch_requests_max = section.batch_requests_max
 
-    def _show(self, certificate: Certificate | None) -> None:
+    def _use_certificate(self, certificate: Certificate | None) -> None:
         """Use this certificate for new connections, or plain HTTP if it is None."""
-        if self._watching is not None:
-            self._watching.cancel()
-        self._certificate, self._watching = certificate, None
+        if self._certificate_watch is not None:
+            self._certificate_watch.cancel()
+        self._certificate, self._certificate_watch = certificate, None
         if certificate is not None:
-            self._watching = asyncio.create_task(certificate.watch(), name="rpc.certificate")
-        if self._entrance is not None:
-            self._entrance.certificate = certificate
+            self._certificate_watch = asyncio.create_task(certificate.watch(), name="rpc.certificate")
+        if self._listener is not None:
+            self._listener.certificate = certificate
 
     def status(self) -> dict[str, Any]:
         """Return the number of `connections`, and in `certificate` any reason why the certificate files are not in
@@ -184,16 +189,18 @@ class RpcServer:
         }
 
     async def stop(self) -> None:
-        """Accept nothing more, tell subscribers, let running calls finish within SHUTDOWN_TIMEOUT_S, close."""
-        entrance, self._entrance = self._entrance, None
-        if entrance is not None:
-            await entrance.close()
-        if self._watching is not None:
-            self._watching.cancel()
-        closing = [
+        """Stop accepting connections, notify subscribers, and close once running calls end or SHUTDOWN_TIMEOUT_S
+        passes.
+        """
+        listener, self._listener = self._listener, None
+        if listener is not None:
+            await listener.close()
+        if self._certificate_watch is not None:
+            self._certificate_watch.cancel()
+        close_calls = [
             session.close("rpc.shutting_down", "", WSCloseCode.GOING_AWAY) for session in self._sessions
         ]
-        await asyncio.gather(*closing, return_exceptions=True)
+        await asyncio.gather(*close_calls, return_exceptions=True)
         if self._runner is not None:
             await self._runner.cleanup()
         self._runner = None
@@ -201,8 +208,8 @@ class RpcServer:
     @web.middleware
     async def _guard(self, request: web.Request, handler: _Handler) -> web.StreamResponse:
         """Apply the connection limit and the host and origin checks to every request."""
-        if self._entrance is not None:
-            self._entrance.heard(request.protocol)
+        if self._listener is not None:
+            self._listener.record_request(request.protocol)
         server = self._runner.server if self._runner is not None else None
         if self._serves_metrics:
             self._metrics.rpc_connections(len(server.connections) if server is not None else 0)
@@ -212,7 +219,7 @@ class RpcServer:
             response.force_close()
             return response
         with client:
-            return await self._checked(request, handler)
+            return await self._check_and_handle(request, handler)
 
     def _client(self, request: web.Request) -> Client | None:
         """Return the request's client, or None if no connection slot is available."""
@@ -224,7 +231,7 @@ class RpcServer:
             is_socket=hdrs.UPGRADE in request.headers,
         )
 
-    async def _checked(self, request: web.Request, handler: _Handler) -> web.StreamResponse:
+    async def _check_and_handle(self, request: web.Request, handler: _Handler) -> web.StreamResponse:
         if request.path in PROBES:
             return await handler(request)
         try:
@@ -233,9 +240,9 @@ class RpcServer:
                 request[ORIGIN] = origin
         except Refused as refusal:
             return _refusal(refusal, 403)
-        return await self._written(request, await handler(request))
+        return await self._write_response(request, await handler(request))
 
-    async def _written(self, request: web.Request, response: web.StreamResponse) -> web.StreamResponse:
+    async def _write_response(self, request: web.Request, response: web.StreamResponse) -> web.StreamResponse:
         """Write the response with a timeout, so that a client that does not read cannot hold memory."""
         if isinstance(response, web.WebSocketResponse):
             return response
@@ -271,16 +278,18 @@ class RpcServer:
         return {f"{scheme}://{request.host.strip().lower()}" for scheme in schemes}
 
     def _privileged(self, request: web.Request) -> bool:
-        scheme, _, given = request.headers.get(hdrs.AUTHORIZATION, "").partition(" ")
-        return scheme.lower() == "bearer" and hmac.compare_digest(given.strip().encode(), self._token)
+        scheme, _, presented_token = request.headers.get(hdrs.AUTHORIZATION, "").partition(" ")
+        return scheme.lower() == "bearer" and hmac.compare_digest(
+            presented_token.strip().encode(), self._token
+        )
 
-    def _for_the_institution(self, handler: _Handler) -> _Handler:
-        async def checked(request: web.Request) -> web.StreamResponse:
+    def _require_token(self, handler: _Handler) -> _Handler:
+        async def guarded_handler(request: web.Request) -> web.StreamResponse:
             if not self._privileged(request):
                 return _refusal(Refused("rpc.unauthorised", f"{request.path} needs the node's token"), 401)
             return await handler(request)
 
-        return checked
+        return guarded_handler
 
     async def _post(self, request: web.Request) -> web.StreamResponse:
         if request.content_type != "application/json" or hdrs.CONTENT_ENCODING in request.headers:
@@ -321,7 +330,7 @@ class RpcServer:
             upgrade.headers[hdrs.UPGRADE] = "websocket"
             return upgrade
         transport = request.transport
-        if self._entrance is None or transport is None:
+        if self._listener is None or transport is None:
             return _refusal(RetryLater("rpc.shutting_down", "", BUSY_RETRY_MS), 503)
         await socket.prepare(request)
         session = Session(
@@ -336,22 +345,24 @@ class RpcServer:
             slow_timeout_s=self._section.slow_subscriber_timeout_ms / 1_000,
         )
         self._sessions.add(session)
-        self._clients.follow(request.protocol, lambda: session.quiet_since_s, lambda: self._end(session))
+        self._clients.follow(
+            request.protocol, lambda: session.quiet_since_s, lambda: self._close_idle(session)
+        )
         try:
             await session.run()
         finally:
             self._sessions.discard(session)
         return socket
 
-    def _end(self, session: Session) -> None:
+    def _close_idle(self, session: Session) -> None:
         """Close an idle WebSocket to free its slot."""
-        closing = asyncio.create_task(
+        close_task = asyncio.create_task(
             session.close(
                 "rpc.busy", "the idle connection was closed to free its slot", WSCloseCode.TRY_AGAIN_LATER
             )
         )
-        self._closing.add(closing)
-        closing.add_done_callback(self._closing.discard)
+        self._closing.add(close_task)
+        close_task.add_done_callback(self._closing.discard)
 
     async def _preflight(self, request: web.Request) -> web.StreamResponse:
         headers = {
@@ -382,7 +393,7 @@ def _full() -> web.Response:
 
 
 def _is_loopback(address: str | None) -> bool:
-    """Whether a caller is a program of this machine."""
+    """Return whether the caller is a program on this machine."""
     return address is not None and ipaddress.ip_address(address.partition("%")[0]).is_loopback
 
 
@@ -393,7 +404,7 @@ def _refusal(refusal: Refused, status: int) -> web.Response:
     )
 
 
-async def _open_to_origin(request: web.Request, response: web.StreamResponse) -> None:
+async def _add_cors_headers(request: web.Request, response: web.StreamResponse) -> None:
     """Add CORS headers for an allowlisted origin, including on streamed responses."""
     origin = request.get(ORIGIN)
     if origin is not None:

@@ -159,16 +159,18 @@ class Service:
         """The signaling service."""
         return self._rooms
 
-    async def open_own(self, asked: LocalAccessRequest) -> bytes:
+    async def open_own(self, request: LocalAccessRequest) -> bytes:
         """See `NodeApi.open_own`."""
-        return await self._vault_calls.run(self._require_own_records().open, asked)
+        return await self._vault_calls.run(self._require_own_records().open, request)
 
     async def own_readings(
-        self, patient: bytes, key: bytes, asked_ms: int, signature: bytes, after: int
+        self, patient: bytes, key: bytes, request_ms: int, signature: bytes, after: int
     ) -> tuple[bytes, list[ProvedReading]]:
         """See `NodeApi.own_readings`."""
-        desk = self._require_own_records()
-        return desk.institution, await asyncio.to_thread(desk.lines, patient, key, asked_ms, signature, after)
+        read_service = self._require_own_records()
+        return read_service.institution, await asyncio.to_thread(
+            read_service.lines, patient, key, request_ms, signature, after
+        )
 
     async def log_disclosure(self, disclosure: Disclosure, patients: list[bytes], signed: Signed) -> int:
         """See `NodeApi.log_disclosure`."""
@@ -237,18 +239,18 @@ class Service:
         """See `NodeApi.exposed_patients`."""
         return await asyncio.to_thread(exposed_page, self._store, institution, until_ms, after)
 
-    async def staff_names(self, asked: StaffNamesRequest) -> SignedNames:
+    async def staff_names(self, request: StaffNamesRequest) -> SignedNames:
         """See `NodeApi.staff_names`."""
         if self._staff is None:
             raise Refused("staff.none")
-        return await self._staff_calls.run(self._staff.names, asked)
+        return await self._staff_calls.run(self._staff.names, request)
 
     def status(self) -> dict[str, Any]:
         """See `NodeApi.status`."""
         return self._status.status()
 
     def healthy(self) -> tuple[bool, str]:
-        """Whether the node serves and follows the chain."""
+        """Return whether the node is serving and following the chain. See `NodeApi.healthy`."""
         return self._status.healthy()
 
     async def submit(self, transactions: Sequence[bytes]) -> list[Submission]:
@@ -316,25 +318,25 @@ class Service:
         self, after: Cursor, limit: int, kinds: frozenset[str] | None, subject: bytes | None
     ) -> list[EventAt]:
         """See `NodeApi.events`. A search that is repeated, also after a timeout, skips what it has ruled out."""
-        found: list[EventAt] = []
+        events: list[EventAt] = []
         read = asyncio.to_thread if subject is None else self._subject_reads.run
         position = after
-        while len(found) < limit:
-            query = (found[-1].cursor if found else after, kinds, subject)
+        while len(events) < limit:
+            query = (events[-1].cursor if events else after, kinds, subject)
             position = max(position, self._searched.get(query, position))
-            size = EVENTS_PAGE if kinds is not None else min(limit - len(found), EVENTS_PAGE)
-            page = await read(partial(self._page, position, subject, size))
-            matching = [item for item in page if kinds is None or item.event.kind in kinds]
-            found += matching
-            if len(page) < size:
+            page_size = EVENTS_PAGE if kinds is not None else min(limit - len(events), EVENTS_PAGE)
+            page = await read(partial(self._page, position, subject, page_size))
+            matching_events = [event_at for event_at in page if kinds is None or event_at.event.kind in kinds]
+            events += matching_events
+            if len(page) < page_size:
                 break
             position = page[-1].cursor
-            if not matching:
+            if not matching_events:
                 self._searched.pop(query, None)
                 self._searched[query] = position
                 if len(self._searched) > SEARCHES_MAX:
                     del self._searched[next(iter(self._searched))]
-        return found[:limit]
+        return events[:limit]
 
     async def subscribe(
         self, after: Cursor, kinds: frozenset[str] | None, subject: bytes | None
@@ -343,9 +345,9 @@ class Service:
         while True:
             next_block = self._waiters.next_block
             page = await asyncio.to_thread(self._page, after, subject, STREAM_PAGE)
-            for item in page:
-                if kinds is None or item.event.kind in kinds:
-                    yield item
+            for event_at in page:
+                if kinds is None or event_at.event.kind in kinds:
+                    yield event_at
             if page:
                 after = page[-1].cursor
             elif self._waiters.closed is not None:
@@ -364,9 +366,9 @@ class Service:
             raise Refused("vault.unknown", digest.hex())
         return envelope
 
-    async def deposit_share(self, parcel: bytes, *more: bytes) -> None:
+    async def deposit_share(self, parcel: bytes, *more_parcels: bytes) -> None:
         """See `NodeApi.deposit_share`."""
-        await asyncio.to_thread(self._require_custodian().deposit, parcel, *more)
+        await asyncio.to_thread(self._require_custodian().deposit, parcel, *more_parcels)
 
     async def deposit_conditions(self, consent: bytes, sealed: bytes) -> None:
         """See `NodeApi.deposit_conditions`."""
@@ -398,25 +400,25 @@ class Service:
     ) -> ReleasedFile:
         """See `Custodian.release_file`."""
         try:
-            custodian = await self._knowing(transaction)
-            released = await self._vault_calls.run(
+            custodian = await self._synced_custodian(transaction)
+            released_file = await self._vault_calls.run(
                 custodian.release_file, transaction, operation, signature, record
             )
         except Refused as refusal:
             self._custody.released(refusal.code)
             raise
         self._custody.released("ok")
-        return released
+        return released_file
 
     async def release_piece(
         self, transaction: bytes, operation: int, signature: bytes, record: bytes, start: int, bytes_max: int
     ) -> ReleasedPiece:
         """See `NodeApi.release_piece`."""
-        released = await self.release_file(transaction, operation, signature, record)
-        end = min(start + bytes_max, released.size)
-        pieces = part_of(self._custody.vault, released.envelope, start, end)
+        released_file = await self.release_file(transaction, operation, signature, record)
+        end = min(start + bytes_max, released_file.size)
+        chunks = part_of(self._custody.vault, released_file.envelope, start, end)
         return ReleasedPiece(
-            released.sealed_partials, released.size, await self._vault_calls.run(b"".join, pieces)
+            released_file.sealed_partials, released_file.size, await self._vault_calls.run(b"".join, chunks)
         )
 
     async def dependencies(self, institution: bytes) -> Dependencies | None:
@@ -442,12 +444,12 @@ class Service:
         envelope_bytes_max: int,
         proofs: bool,
     ) -> Released:
-        custodian = await self._knowing(transaction)
+        custodian = await self._synced_custodian(transaction)
         return await self._vault_calls.run(
             custodian.release, transaction, operation, signature, start, envelope_bytes_max, proofs
         )
 
-    async def _knowing(self, transaction: bytes) -> Custodian:
+    async def _synced_custodian(self, transaction: bytes) -> Custodian:
         """Return the custodian once this node has certified the decision and confirmed that it has every block."""
         custodian = self._require_custodian()
         try:
@@ -457,7 +459,7 @@ class Service:
             if refusal.code != "rpc.timeout":
                 raise
             raise Refused(
-                "custodian.no_decision", f"not certified here within {RELEASE_WAIT_S:g} s"
+                "custodian.no_decision", f"the decision was not certified here within {RELEASE_WAIT_S:g} s"
             ) from None
         await self._custody.confirm()
         return custodian
@@ -470,19 +472,19 @@ class Service:
         )
 
     def _page(self, after: Cursor, subject: bytes | None, size: int) -> list[EventAt]:
-        place = Place(after.height, max(-1, min(after.index, EVENT_INDEX_LAST)))
+        start = Place(after.height, max(-1, min(after.index, EVENT_INDEX_LAST)))
         limit = min(size, EVENTS_PAGE)
         rows = (
-            self._store.events(place, limit)
+            self._store.events(start, limit)
             if subject is None
-            else self._store.events_of(subject, place, limit)
+            else self._store.events_of(subject, start, limit)
         )
-        return [EventAt(Cursor(at.height, at.index), event) for at, event in rows]
+        return [EventAt(Cursor(position.height, position.index), event) for position, event in rows]
 
     def _put_envelopes(self, envelopes: list[bytes]) -> list[bytes]:
-        named = [(digest_of_sealed(envelope), envelope) for envelope in envelopes]
-        self._custody.vault.put_many(named)
-        return [digest for digest, _ in named]
+        digest_pairs = [(digest_of_sealed(envelope), envelope) for envelope in envelopes]
+        self._custody.vault.put_many(digest_pairs)
+        return [digest for digest, _ in digest_pairs]
 
     def _require_custodian(self) -> Custodian:
         if self._custody.custodian is None:

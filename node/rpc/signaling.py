@@ -33,24 +33,33 @@ class RelaysParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     call: RoomCall
 
 
-def _asked(context: Context, call: RoomCall) -> SignalingRequest:
+def _request_of(context: Context, call: RoomCall) -> SignalingRequest:
     signature, passed_on = bytes(call.signature), context.caller.passed_on
     return SignalingRequest(bytes(call.thing), bytes(call.key), call.time_ms, signature, passed_on)
 
 
 async def say(context: Context, params: SayParams) -> Any:
-    return values.SayValue(await context.api.rooms.say(_asked(context, params.call), params.text))
+    return values.SayValue(await context.api.rooms.say(_request_of(context, params.call), params.text))
 
 
 async def hear(context: Context, params: HearParams) -> Any:
-    found = await context.api.rooms.hear(_asked(context, params.call), params.after_ms)
-    texts = [values.SaidValue(one.time_ms, one.text, Hex64(one.signature)) for one in found.texts]
-    return values.HeardValue(texts, found.again_ms)
+    poll_result = await context.api.rooms.hear(_request_of(context, params.call), params.after_ms)
+    texts = [
+        values.SaidValue(message.time_ms, message.text, Hex64(message.signature))
+        for message in poll_result.texts
+    ]
+    return values.HeardValue(texts, poll_result.again_ms)
 
 
 async def relays(context: Context, params: RelaysParams) -> Any:
-    given = await context.api.rooms.relays(_asked(context, params.call))
-    return values.RelaysValue(list(given.urls), given.username, given.credential, given.until_ms, given.only)
+    turn_relays = await context.api.rooms.relays(_request_of(context, params.call))
+    return values.RelaysValue(
+        list(turn_relays.urls),
+        turn_relays.username,
+        turn_relays.credential,
+        turn_relays.until_ms,
+        turn_relays.only,
+    )
 
 
 ROWS: Final = (

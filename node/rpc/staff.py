@@ -25,20 +25,20 @@ class NamesParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def names(context: Context, params: NamesParams) -> Any:
-    asked = StaffNamesRequest(
+    request = StaffNamesRequest(
         asker=bytes(params.asker),
         key=bytes(params.key),
-        patients=tuple(bytes(one) for one in params.patients),
-        practitioners=tuple(bytes(one) for one in params.practitioners),
+        patients=tuple(bytes(patient) for patient in params.patients),
+        practitioners=tuple(bytes(practitioner) for practitioner in params.practitioners),
         asked_ms=params.asked_ms,
         signature=bytes(params.signature),
     )
-    said = await context.api.staff_names(asked)
+    signed_names = await context.api.staff_names(request)
     return NamesValue(
-        Hex16(said.institution),
-        [NameValue(Hex16(one.practitioner), one.name) for one in said.names],
-        Hex32(said.key),
-        Hex64(said.signature),
+        Hex16(signed_names.institution),
+        [NameValue(Hex16(staff_name.practitioner), staff_name.name) for staff_name in signed_names.names],
+        Hex32(signed_names.key),
+        Hex64(signed_names.signature),
     )
 
 

@@ -25,20 +25,20 @@ class StateReads:
 
     def __init__(self, store: ChainStore) -> None:
         self._store = store
-        self._open: _Group | None = None
+        self._open_group: _Group | None = None
 
     async def get(self, key: bytes) -> tuple[bytes | None, int]:
         """Return a key's certified value and its height. Store errors propagate."""
-        if self._open is None or len(self._open.keys) >= KEYS_TOGETHER_MAX:
+        if self._open_group is None or len(self._open_group.keys) >= KEYS_TOGETHER_MAX:
             keys: list[bytes] = []
-            self._open = _Group(keys, asyncio.create_task(self._read(keys)))
-        group, place = self._open, len(self._open.keys)
+            self._open_group = _Group(keys, asyncio.create_task(self._read(keys)))
+        group, index = self._open_group, len(self._open_group.keys)
         group.keys.append(key)
-        return (await asyncio.shield(group.reading))[place]
+        return (await asyncio.shield(group.reading))[index]
 
     async def _read(self, keys: list[bytes]) -> list[tuple[bytes | None, int]]:
-        if self._open is not None and self._open.keys is keys:
-            self._open = None
+        if self._open_group is not None and self._open_group.keys is keys:
+            self._open_group = None
         return await asyncio.to_thread(self._values, keys)
 
     def _values(self, keys: Sequence[bytes]) -> list[tuple[bytes | None, int]]:

@@ -17,8 +17,8 @@ from consilium.node.consensus.executor import Executor
 from consilium.node.consensus.membership import (
     connected_validator_count,
     describe_absent_validators,
-    needed,
     quorum_wait_message,
+    validators_needed,
 )
 from consilium.node.consensus.ports import BlockSynchroniser
 from consilium.node.custody.custody import Custody
@@ -126,20 +126,20 @@ class NodeStatus:
 
     def failing(self) -> list[dict[str, Any]]:
         """Return each `part` that is failing or about to fail, with its `reason`."""
-        found: list[dict[str, Any]] = self._sections()["failing"]
-        return found
+        failures: list[dict[str, Any]] = self._sections()["failing"]
+        return failures
 
     def _sections(self) -> dict[str, Any]:
         """Collect all sections, and copy their problems into `failing` so that there is one place to look."""
         sections = {"vault": self._vault, "custodian": self._custodian, **self.sections}
-        said = {name: _section_or_error(section) for name, section in sections.items()}
-        troubled = [
+        section_values = {name: _section_or_error(section) for name, section in sections.items()}
+        problems = [
             {"part": name, "reason": reason}
-            for name, section in said.items()
+            for name, section in section_values.items()
             if isinstance(section, dict)
             if (reason := next((section[kind] for kind in PROBLEMS if section.get(kind)), None))
         ]
-        return {**said, "failing": [*said.get("failing", ()), *troubled]}
+        return {**section_values, "failing": [*section_values.get("failing", ()), *problems]}
 
     def healthy(self) -> tuple[bool, str]:
         """Return whether the node is serving and following the chain, with the reason if not.
@@ -148,26 +148,28 @@ class NodeStatus:
         """
         context, synchroniser = self.executor.context, self.synchroniser
         if self.executor.missing is not None:
-            return False, _lacking(self.executor.missing.detail)
-        if missing := self.sections["sync"]().get("missing_rules"):
-            return False, _lacking(missing)
-        standing = self.sections["standing"]()
-        if standing["removed"] or standing["doubled"]:
-            return False, str(standing["reason"])
+            return False, _missing_rules_message(self.executor.missing.detail)
+        if missing_rules := self.sections["sync"]().get("missing_rules"):
+            return False, _missing_rules_message(missing_rules)
+        validator_status = self.sections["standing"]()
+        if validator_status["removed"] or validator_status["doubled"]:
+            return False, str(validator_status["reason"])
         if synchroniser.catching_up:
             return False, f"catching up: at {context.height - 1} of {synchroniser.best_known}"
         connected = self.mesh.connected()
-        reachable = connected_validator_count(self.executor, self.node.key, connected)
+        reachable_count = connected_validator_count(self.executor, self.node.key, connected)
         validates = self.node.role == "validator"
-        if reachable < needed(context.validators, validates=validates):
-            if standing["reason"]:
-                return False, str(standing["reason"])  # Peers do not accept this node yet.
-            whom = describe_absent_validators(self.executor, self.node.key, connected, self.names)
-            return False, quorum_wait_message(whom, reachable, context.validators, validates=validates)
-        if halted := self.sections.get("recovery", dict)().get("problem"):
-            return False, str(halted)
-        if silent := self.sections["voting"]()["silent"]:
-            return False, str(silent)
+        if reachable_count < validators_needed(context.validators, validates=validates):
+            if validator_status["reason"]:
+                return False, str(validator_status["reason"])  # Peers do not accept this node yet.
+            absent_names = describe_absent_validators(self.executor, self.node.key, connected, self.names)
+            return False, quorum_wait_message(
+                absent_names, reachable_count, context.validators, validates=validates
+            )
+        if halt_reason := self.sections.get("recovery", dict)().get("problem"):
+            return False, str(halt_reason)
+        if silence_reason := self.sections["voting"]()["silent"]:
+            return False, str(silence_reason)
         age_ms = self.sections["clock"]()["confirmed_age_ms"]
         if age_ms is not None and age_ms > UNCONFIRMED_MS:
             return False, f"for {age_ms // 1000} s no quorum has confirmed that this node has every block"
@@ -175,10 +177,12 @@ class NodeStatus:
         if tip.height and self.clock_ms() - tip.time_ms > STALE_TIP_MS:
             return False, STALE + self._clocks_apart() + self._other_programs()
         warnings = (self.sections.get(name, dict)().get("warning") for name in WARNING_SECTIONS)
-        later = (
-            str(standing["reason"]) or "; ".join(filter(None, warnings)) or self.sections["ending"]()["note"]
+        other_warning = (
+            str(validator_status["reason"])
+            or "; ".join(filter(None, warnings))
+            or self.sections["ending"]()["note"]
         )
-        return True, self.sections["storage"]().get("warning", "") or later
+        return True, self.sections["storage"]().get("warning", "") or other_warning
 
     def _clocks_apart(self) -> str:
         """Return a hint about clock skew, which can prevent agreement on a block."""
@@ -187,21 +191,26 @@ class NodeStatus:
 
     def _other_programs(self) -> str:
         """Return a hint if peers' contracts have the same names but different code, which can stall the chain."""
-        own = self.mesh.about
-        found = {name for peer in self.mesh.peers() if peer.connected for name in differing(own, peer.about)}
-        if not found:
+        own_program = self.mesh.about
+        differing_contracts = {
+            name
+            for peer in self.mesh.peers()
+            if peer.connected
+            for name in differing(own_program, peer.about)
+        }
+        if not differing_contracts:
             return ""
-        return f"; other nodes' programs have another {', '.join(sorted(found))}: install the same program on all"
+        return f"; peers run different code for {', '.join(sorted(differing_contracts))}: use the same program on all"
 
     def _peers(self) -> list[dict[str, Any]]:
         """Describe each peer. `program` lists the contracts that it advertised, and is empty for the first release."""
-        own = self.mesh.about
+        own_program = self.mesh.about
         return [
             {
                 "name": self.names.get(peer.key, ""),
                 "key": peer.key.hex(),
                 "connected": peer.connected,
-                "program": "same" if peer.about == own else peer.about,
+                "program": "same" if peer.about == own_program else peer.about,
             }
             for peer in self.mesh.peers()
         ]
@@ -210,7 +219,7 @@ class NodeStatus:
         """Describe each validator. `height` is self-reported, and `away_s` is how long it has been disconnected."""
         connected = {*self.mesh.connected(), self.node.key}
         names = {**self.names, self.node.key: self.node.name}
-        away = {peer.key: int(peer.away_s) for peer in self.mesh.peers()}
+        away_s_by_key = {peer.key: int(peer.away_s) for peer in self.mesh.peers()}
         height = self.executor.store.tip.height
         return [
             {
@@ -218,7 +227,7 @@ class NodeStatus:
                 "key": validator.key.hex(),
                 "institution": validator.institution.hex(),
                 "connected": validator.key in connected,
-                **({} if validator.key in connected else {"away_s": away.get(validator.key, 0)}),
+                **({} if validator.key in connected else {"away_s": away_s_by_key.get(validator.key, 0)}),
                 "height": height
                 if validator.key == self.node.key
                 else self.synchroniser.tip_of(validator.key),
@@ -230,16 +239,18 @@ class NodeStatus:
         """Describe the vault. `problem` is present only if there is one."""
         vault = self.custody.vault
         totals, problem = vault.totals(), vault.problem
-        said = {"envelopes": totals.envelopes, "bytes": totals.bytes}
-        return {**said, "problem": problem} if problem else said
+        section = {"envelopes": totals.envelopes, "bytes": totals.bytes}
+        return {**section, "problem": problem} if problem else section
 
     def _custodian(self) -> dict[str, Any]:
         custodian = self.custody.custodian
         if custodian is None:
             return {"enabled": False}
-        alone, since_ms = self.custody.alone, custodian.untold_since_ms
+        single_share_count, since_ms = self.custody.single_share_count, custodian.untold_since_ms
         age_ms = None if since_ms is None else max(0, self.clock_ms() - since_ms)
-        notes = ["this custodian can read alone"] if alone else []
+        notes = (
+            ["this custodian can decrypt some records without other custodians"] if single_share_count else []
+        )
         if age_ms is not None and age_ms >= UNTOLD_LONG_MS:
             notes.append("releases wait to be attested")
         if self.custody.unattested and self.custody.erasing_problem:
@@ -247,7 +258,7 @@ class NodeStatus:
         return {
             "enabled": True,
             "compartments": custodian.compartments,
-            "alone": alone,
+            "alone": single_share_count,
             "untold": custodian.untold,
             "untold_age_ms": age_ms,
             "unattested": self.custody.unattested,
@@ -269,5 +280,5 @@ def _section_or_error(section: Callable[[], Any]) -> Any:
         return {"error": f"{type(error).__name__}: {error}"}
 
 
-def _lacking(rules: str) -> str:
+def _missing_rules_message(rules: str) -> str:
     return f"the network runs rules that this program lacks: {rules}; install a version that has them"

@@ -73,11 +73,11 @@ class BackupStream:
     """The HTTP route that streams backups, one at a time."""
 
     def __init__(
-        self, make: Callable[[], Iterator[bytes]], on_broken: Callable[[InvariantBroken], None]
+        self, make_backup: Callable[[], Iterator[bytes]], on_broken: Callable[[InvariantBroken], None]
     ) -> None:
-        self._make = make
+        self._make_backup = make_backup
         self._on_broken = on_broken
-        self._free = asyncio.Semaphore(BACKUPS_AT_ONCE)
+        self._slots = asyncio.Semaphore(BACKUPS_AT_ONCE)
 
     @property
     def routes(self) -> tuple[Route, ...]:
@@ -85,10 +85,10 @@ class BackupStream:
         return (Route("GET", BACKUP_PATH, self._get),)
 
     async def _get(self, request: web.Request) -> web.StreamResponse:
-        async with self._free:
+        async with self._slots:
             # A backup exposes all of the node's data, so log every download.
             _log.warning("backup.handed_out", by=request.remote)
-            return await send(request, self._make(), self._on_broken)
+            return await send(request, self._make_backup(), self._on_broken)
 
 
 class VaultStreams:
@@ -104,7 +104,7 @@ class VaultStreams:
         self._vault = vault
         self._on_broken = on_broken
         self._free_bytes = free_bytes
-        self._free = asyncio.Semaphore(STREAMS_AT_ONCE)
+        self._slots = asyncio.Semaphore(STREAMS_AT_ONCE)
 
     @property
     def routes(self) -> tuple[Route, ...]:
@@ -113,36 +113,36 @@ class VaultStreams:
             Route("PUT", VAULT_PATH, self._put),
             Route("GET", VAULT_PATH, self._get),
             Route("GET", f"{VAULT_PATH}/received", self._received),
-            Route("GET", "/vault", self._room),
+            Route("GET", "/vault", self._capacity),
         )
 
-    async def _room(self, request: web.Request) -> web.StreamResponse:
-        free = await asyncio.to_thread(self._free_bytes)
+    async def _capacity(self, request: web.Request) -> web.StreamResponse:
+        free_bytes = await asyncio.to_thread(self._free_bytes)
         return web.json_response(
-            {"envelope_bytes_max": STREAM_BYTES_MAX, "free": max(0, free - FREE_BYTES_MIN)}
+            {"envelope_bytes_max": STREAM_BYTES_MAX, "free": max(0, free_bytes - FREE_BYTES_MIN)}
         )
 
     async def _received(self, request: web.Request) -> web.StreamResponse:
         digest = bytes.fromhex(request.match_info["digest"])
         size = await in_vault_thread(self._vault.size, digest)
-        here = await in_vault_thread(self._vault.received, digest) if size is None else size
-        return web.json_response({"bytes": here, "whole": size is not None})
+        received_bytes = await in_vault_thread(self._vault.received, digest) if size is None else size
+        return web.json_response({"bytes": received_bytes, "whole": size is not None})
 
     async def _get(self, request: web.Request) -> web.StreamResponse:
         digest = bytes.fromhex(request.match_info["digest"])
-        async with self._free:
+        async with self._slots:
             try:
-                pieces = await in_vault_thread(self._vault.read, digest)
+                chunks = await in_vault_thread(self._vault.read, digest)
             except Refused as refusal:
                 return refused(refusal)
-            if pieces is None:
+            if chunks is None:
                 return refused(Refused("vault.unknown", digest.hex()))
             _log.info("vault.handed_out", digest=digest.hex(), by=request.remote)
-            return await send(request, pieces, self._on_broken, thread=in_vault_thread)
+            return await send(request, chunks, self._on_broken, thread=in_vault_thread)
 
     async def _put(self, request: web.Request) -> web.StreamResponse:
         digest = bytes.fromhex(request.match_info["digest"])
-        async with self._free:
+        async with self._slots:
             try:
                 size = await self._receive(request, digest)
             except Refused as refusal:
@@ -152,43 +152,48 @@ class VaultStreams:
             except ConnectionError:
                 # The client disconnected mid-upload. Do not log a stack trace.
                 return web.Response(status=400)
-            except InvariantBroken as broken:
-                self._on_broken(broken)
+            except InvariantBroken as error:
+                self._on_broken(error)
                 return refused(Refused("rpc.internal", "the disk failed"))
         return web.json_response({"digest": digest.hex(), "bytes": size}, status=201)
 
     async def _receive(self, request: web.Request, digest: bytes) -> int:
-        part = _part(request)
-        if part is None:
-            return await self._take(request, digest, self._vault.receive)
-        if part.size > STREAM_BYTES_MAX:
-            raise Refused("vault.oversized", f"{part.size} bytes; the limit is {STREAM_BYTES_MAX}")
-        free = max(0, await asyncio.to_thread(self._free_bytes) - FREE_BYTES_MIN)
-        if part.size - part.start > free:
-            raise Refused("vault.no_room", f"{part.size - part.start} bytes are needed, but {free} are free")
-        return await self._take(request, digest, self._vault.resume, part.start)
+        upload_range = _part(request)
+        if upload_range is None:
+            return await self._store_upload(request, digest, self._vault.receive)
+        if upload_range.size > STREAM_BYTES_MAX:
+            raise Refused("vault.oversized", f"{upload_range.size} bytes; the limit is {STREAM_BYTES_MAX}")
+        free_bytes = max(0, await asyncio.to_thread(self._free_bytes) - FREE_BYTES_MIN)
+        if upload_range.size - upload_range.start > free_bytes:
+            raise Refused(
+                "vault.no_room",
+                f"{upload_range.size - upload_range.start} bytes are needed, but {free_bytes} are free",
+            )
+        return await self._store_upload(request, digest, self._vault.resume, upload_range.start)
 
-    async def _take(
+    async def _store_upload(
         self, request: web.Request, digest: bytes, begin: Callable[[bytes], Incoming], start: int = 0
     ) -> int:
         buffer = bytearray()
         async with entered(lambda: begin(digest), in_vault_thread) as incoming:
             if incoming.size != start:
-                raise Refused("rpc.invalid_params", f"Content-Range: {incoming.size} bytes are here")
-            checked = start > 0
+                raise Refused(
+                    "rpc.invalid_params", f"Content-Range: {incoming.size} bytes have been received so far"
+                )
+            is_head_valid = start > 0
             while True:
                 async with asyncio.timeout(PIECE_TIMEOUT_S):
-                    piece = await request.content.readany()
-                buffer += piece
-                if not checked:
-                    checked = _is_envelope(buffer)
-                if piece and (not checked or len(buffer) < BUFFER_BYTES):
+                    chunk = await request.content.readany()
+                buffer += chunk
+                if not is_head_valid:
+                    is_head_valid = _is_envelope(buffer)
+                if chunk and (not is_head_valid or len(buffer) < BUFFER_BYTES):
                     continue
-                if not checked:
+                if not is_head_valid:
                     raise Refused("sealing.damaged", "the envelope ends before its head does")
                 await in_vault_thread(incoming.write, bytes(buffer))
                 buffer.clear()
-                if not piece:
+                if not chunk:
                     return await in_vault_thread(incoming.finish)
 
 
@@ -201,24 +206,24 @@ class _Part(NamedTuple):
 
 def _part(request: web.Request) -> _Part | None:
     """Parse the Content-Range header, or return None if it is absent. Raises Refused `rpc.invalid_params`."""
-    given = request.headers.get(hdrs.CONTENT_RANGE)
-    if given is None:
+    header_value = request.headers.get(hdrs.CONTENT_RANGE)
+    if header_value is None:
         return None
-    matched = _CONTENT_RANGE.fullmatch(given)
-    if matched is None or not int(matched[1]) <= int(matched[2]) == int(matched[3]) - 1:
-        raise Refused("rpc.invalid_params", "Content-Range: bytes N-M/SIZE, up to the end")
-    return _Part(int(matched[1]), int(matched[3]))
+    match = _CONTENT_RANGE.fullmatch(header_value)
+    if match is None or not int(match[1]) <= int(match[2]) == int(match[3]) - 1:
+        raise Refused("rpc.invalid_params", "Content-Range must be bytes N-M/SIZE, with M = SIZE - 1")
+    return _Part(int(match[1]), int(match[3]))
 
 
-def _is_envelope(beginning: bytearray) -> bool:
+def _is_envelope(prefix: bytearray) -> bool:
     """Return True if the data starts with a valid envelope head, or False if it is too short to tell.
 
     Raises Refused `sealing.*`, `codec.*`.
     """
-    end = head_length(bytes(beginning[:HEAD_LENGTH_BYTES]))
-    if end is None or len(beginning) < end:
+    head_end = head_length(bytes(prefix[:HEAD_LENGTH_BYTES]))
+    if head_end is None or len(prefix) < head_end:
         return False
-    parse_head(bytes(beginning[HEAD_LENGTH_BYTES:end]))
+    parse_head(bytes(prefix[HEAD_LENGTH_BYTES:head_end]))
     return True
 
 
@@ -226,13 +231,18 @@ def refused(refusal: Refused) -> web.Response:
     """Return an error as JSON with the matching HTTP status."""
     status = _STATUSES.get(refusal.code, 400)
     entry = refusal.entry
-    said = {"code": refusal.code, "detail": refusal.detail, "cause": entry.cause, "remedy": entry.remedy}
-    return web.json_response({"error": said}, status=status)
+    error_body = {
+        "code": refusal.code,
+        "detail": refusal.detail,
+        "cause": entry.cause,
+        "remedy": entry.remedy,
+    }
+    return web.json_response({"error": error_body}, status=status)
 
 
 async def send(
     request: web.Request,
-    pieces: Iterator[bytes],
+    chunks: Iterator[bytes],
     on_broken: Callable[[InvariantBroken], None],
     headers: Mapping[str, str] = BYTES,
     thread: InThread = asyncio.to_thread,
@@ -242,19 +252,19 @@ async def send(
     response = web.StreamResponse(status=status, headers=headers)
     try:
         await response.prepare(request)
-        while (piece := await thread(lambda: next(pieces, None))) is not None:
+        while (chunk := await thread(lambda: next(chunks, None))) is not None:
             async with asyncio.timeout(PIECE_TIMEOUT_S):
-                await response.write(piece)
+                await response.write(chunk)
         async with asyncio.timeout(PIECE_TIMEOUT_S):
             await response.write_eof()
     except (TimeoutError, ConnectionError, Refused) as error:
         _log.warning("stream.cut", path=request.path, reason=type(error).__name__)
         abort_transport(request.transport)
-    except InvariantBroken as broken:
+    except InvariantBroken as broken_invariant:
         abort_transport(request.transport)
-        on_broken(broken)
+        on_broken(broken_invariant)
     finally:
-        close = getattr(pieces, "close", None)
+        close = getattr(chunks, "close", None)
         if close is not None:
             await thread(close)
     return response

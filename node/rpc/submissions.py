@@ -25,7 +25,7 @@ from consilium.node.mempool.signatures import Checker
 from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc.api import SubmitOutcome
 from consilium.node.rpc.blocked_guardians import refuse_blocked_erasure
-from consilium.node.rpc.commit_waiters import CommitWaiters, OutcomeCollector, Taker
+from consilium.node.rpc.commit_waiters import CommitWaiters, OutcomeCallback, OutcomeCollector
 from consilium.node.rpc.latency import Latency
 from consilium.storage.chain import ChainStore, Place
 
@@ -55,7 +55,7 @@ class Submissions:
         self._driver = driver
         self._checker = checker
         self._waiters = waiters
-        self._refused = metrics.refused
+        self._count_refused = metrics.refused
         self._latency = Latency(metrics.commit_latency)
         self._checking = 0
         """The number of transactions being verified, for which mempool space is reserved."""
@@ -70,22 +70,28 @@ class Submissions:
     async def submit(self, transactions: Sequence[bytes]) -> list[Submission]:
         """See `NodeApi.submit`."""
         # Reject the overflow before verifying it, so that a flood cannot slow down other clients.
-        room = max(0, self._mempool.room - self._checking)
-        taken = list(transactions[:room])
-        self._checking += len(taken)
+        free_slots = max(0, self._mempool.room - self._checking)
+        accepted_transactions = list(transactions[:free_slots])
+        self._checking += len(accepted_transactions)
         try:
-            verified = await self._checker.transactions(taken, self._store.chain_id)
+            verifications = await self._checker.transactions(accepted_transactions, self._store.chain_id)
         finally:
-            self._checking -= len(taken)
-        answers = [self._admit(one) for one in verified]
-        if beyond := len(transactions) - len(taken):
-            answers += [
-                self._turned_away(None, Refused("mempool.full", "the transaction was not processed"), beyond)
-            ] * beyond
-        if admitted := [answer.id for answer in answers if answer.code is None and answer.id is not None]:
-            self._latency.admitted(*admitted)
+            self._checking -= len(accepted_transactions)
+        submissions = [self._admit(verification) for verification in verifications]
+        if overflow_count := len(transactions) - len(accepted_transactions):
+            submissions += [
+                self._reject(
+                    None, Refused("mempool.full", "the transaction was not processed"), overflow_count
+                )
+            ] * overflow_count
+        if admitted_ids := [
+            submission.id
+            for submission in submissions
+            if submission.code is None and submission.id is not None
+        ]:
+            self._latency.admitted(*admitted_ids)
             self._driver.work_arrived()
-        return answers
+        return submissions
 
     def _admit(self, verified: Verified[Transaction] | Refused) -> Submission:
         identifier = None if isinstance(verified, Refused) else verified.id
@@ -98,96 +104,111 @@ class Submissions:
             refuse_blocked_erasure(verified.value, self._store.state, self._store.tip.time_ms)
             self._mempool.admit(verified, self._store.tip.time_ms)
         except Refused as refusal:
-            return self._turned_away(identifier, refusal)
+            return self._reject(identifier, refusal)
         self._admitted[verified.id] = verified.value.valid_until
         if len(self._admitted) > ADMITTED_MAX:
             self._admitted.popitem(last=False)
         return Submission(identifier, None, "")
 
-    def _turned_away(self, identifier: bytes | None, refusal: Refused, count: int = 1) -> Submission:
-        self._refused(refusal.code, count)
-        retry = self._mempool.retry_after_ms if refusal.code == "mempool.full" else None
-        return Submission(identifier, refusal.code, refusal.detail or refusal.entry.cause, retry)
+    def _reject(self, identifier: bytes | None, refusal: Refused, count: int = 1) -> Submission:
+        self._count_refused(refusal.code, count)
+        retry_after_ms = self._mempool.retry_after_ms if refusal.code == "mempool.full" else None
+        return Submission(identifier, refusal.code, refusal.detail or refusal.entry.cause, retry_after_ms)
 
     async def wait(self, transaction: bytes, timeout_s: float, certified: bool) -> Committed:
         """See `NodeApi.wait`."""
         try:
             async with asyncio.timeout(timeout_s):
-                found = await self._decided(transaction)
-                while certified and self._store.tip.height <= found.height:
+                committed_transaction = await self._wait_for_outcome(transaction)
+                while certified and self._store.tip.height <= committed_transaction.height:
                     if self._waiters.closed is not None:
                         raise Refused(self._waiters.closed)
                     await self._waiters.next_block.wait()
         except TimeoutError:
             raise Refused("rpc.timeout", f"transaction {transaction.hex()} within {timeout_s:g} s") from None
-        return dataclasses.replace(found, certified=self._store.tip.height > found.height)
+        return dataclasses.replace(
+            committed_transaction, certified=self._store.tip.height > committed_transaction.height
+        )
 
     async def settle(self, transactions: Sequence[bytes], timeout_s: float) -> list[SubmitOutcome]:
         """See `NodeApi.settle`."""
-        gathering = OutcomeCollector()
-        take = gathering.take  # Bind the method once, so that it can be identified for removal.
-        answers = await self.submit(transactions)
+        collector = OutcomeCollector()
+        callback = collector.take  # Bind the method once, so that it can be identified for removal.
+        submissions = await self.submit(transactions)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
-                await self._gather(answers, gathering, take)
-        for identifier in gathering.missing:
-            self._waiters.drop(identifier, take)
+                await self._gather(submissions, collector, callback)
+        for identifier in collector.missing:
+            self._waiters.drop(identifier, callback)
         return [
-            SubmitOutcome(one, gathering.found.get(one.id) if one.id is not None else None) for one in answers
+            SubmitOutcome(
+                submission, collector.included_by_id.get(submission.id) if submission.id is not None else None
+            )
+            for submission in submissions
         ]
 
-    async def _gather(self, answers: Sequence[Submission], gathering: OutcomeCollector, take: Taker) -> None:
+    async def _gather(
+        self, submissions: Sequence[Submission], collector: OutcomeCollector, callback: OutcomeCallback
+    ) -> None:
         # There is no await between admission and this loop, so no commit can be missed.
-        for answer in answers:
-            if answer.id is not None and answer.code is None:
-                gathering.missing[answer.id] = None
-                self._waiters.add(answer.id, self._mempool.valid_until(answer.id), take)
-        for answer in answers:
-            if answer.id is not None and answer.code == "transaction.duplicate":
+        for submission in submissions:
+            if submission.id is not None and submission.code is None:
+                collector.missing[submission.id] = None
+                self._waiters.add(submission.id, self._mempool.valid_until(submission.id), callback)
+        for submission in submissions:
+            if submission.id is not None and submission.code == "transaction.duplicate":
                 with contextlib.suppress(Refused):
-                    gathering.found[answer.id] = await self._decided(answer.id)
-        if gathering.missing:
-            await gathering.done.wait()
+                    collector.included_by_id[submission.id] = await self._wait_for_outcome(submission.id)
+        if collector.missing:
+            await collector.done.wait()
 
-    async def _decided(self, transaction: bytes) -> Committed:
+    async def _wait_for_outcome(self, transaction: bytes) -> Committed:
         """Wait for and return a transaction's outcome. Raises Refused if it can no longer be included."""
-        decided: asyncio.Future[Committed | str] = asyncio.get_running_loop().create_future()
+        outcome_future: asyncio.Future[Committed | str] = asyncio.get_running_loop().create_future()
 
-        def take(_: bytes, became: Committed | str) -> None:
-            if not decided.done():
-                decided.set_result(became)
+        def on_outcome(_: bytes, outcome: Committed | str) -> None:
+            if not outcome_future.done():
+                outcome_future.set_result(outcome)
 
         valid_until = self._mempool.valid_until(transaction) or self._admitted.get(transaction)
-        self._waiters.add(transaction, valid_until, take)
-        is_over = valid_until is not None and valid_until <= self._store.tip.time_ms
+        self._waiters.add(transaction, valid_until, on_outcome)
+        is_expired = valid_until is not None and valid_until <= self._store.tip.time_ms
         try:
             # The pool may still hold a transaction that another batch included, so check the chain first.
-            if is_over or transaction in self._executor.seen or not self._mempool.knows(transaction):
+            if is_expired or transaction in self._executor.seen or not self._mempool.knows(transaction):
                 # Look it up after registering the callback, so that a commit in between is not missed.
-                place = await asyncio.to_thread(self._store.place_of, transaction)
-                if place is not None:
-                    return await asyncio.to_thread(self._committed_at, transaction, place)
-            if is_over:  # No later commit would report the expiry.
+                position = await asyncio.to_thread(self._store.place_of, transaction)
+                if position is not None:
+                    return await asyncio.to_thread(self._committed_at, transaction, position)
+            if is_expired:  # No later commit would report the expiry.
                 raise Refused("transaction.expired", transaction.hex())
-            became = await decided
+            outcome = await outcome_future
         finally:
-            self._waiters.drop(transaction, take)
-        if isinstance(became, str):
-            raise Refused(became, transaction.hex())
-        return became
+            self._waiters.drop(transaction, on_outcome)
+        if isinstance(outcome, str):
+            raise Refused(outcome, transaction.hex())
+        return outcome
 
     async def transaction(self, transaction: bytes) -> Committed:
         """See `NodeApi.transaction`."""
-        place = await asyncio.to_thread(self._store.place_of, transaction)
-        if place is None:
-            unknown = "chain.before_snapshot" if self._store.base else "transaction.unknown"
-            raise Refused(unknown, transaction.hex())
-        return await asyncio.to_thread(self._committed_at, transaction, place)
+        position = await asyncio.to_thread(self._store.place_of, transaction)
+        if position is None:
+            error_code = "chain.before_snapshot" if self._store.base else "transaction.unknown"
+            raise Refused(error_code, transaction.hex())
+        return await asyncio.to_thread(self._committed_at, transaction, position)
 
-    def _committed_at(self, transaction: bytes, place: Place) -> Committed:
+    def _committed_at(self, transaction: bytes, position: Place) -> Committed:
         """Read a committed transaction's outcome. Blocks on disk I/O."""
-        leaf = codec.decode(self._store.leaves(place.height)[place.index], ReceiptLeaf, LEAF_BYTES_MAX)
-        header = self._store.header(place.height)
-        certified = self._store.tip.height > place.height
-        said = self._waiters.said(transaction)
-        return Committed(transaction, place.height, place.index, header.time_ms, leaf, certified, said)
+        leaf = codec.decode(self._store.leaves(position.height)[position.index], ReceiptLeaf, LEAF_BYTES_MAX)
+        header = self._store.header(position.height)
+        is_certified = self._store.tip.height > position.height
+        rejection_message = self._waiters.rejection_message(transaction)
+        return Committed(
+            transaction,
+            position.height,
+            position.index,
+            header.time_ms,
+            leaf,
+            is_certified,
+            rejection_message,
+        )

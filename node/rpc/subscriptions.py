@@ -44,7 +44,7 @@ HEARTBEAT_S: Final = 20.0
 """The ping interval. A peer that does not respond is disconnected."""
 CLOSE_TIMEOUT_S: Final = 5.0
 """The time that a dropped peer has to read the close reason."""
-LAST_WORD_TIMEOUT_S: Final = 0.1
+DROP_NOTICE_TIMEOUT_S: Final = 0.1
 SEND_BUFFER_BYTES: Final = 256 * 1024
 """The kernel's send buffer size. By default, Linux grows it to several megabytes for a peer that does not read."""
 BUSY_RETRY_MS: Final = 100
@@ -96,25 +96,32 @@ class Session:
         self._slow_timeout_s = slow_timeout_s
         self._requests: set[asyncio.Task[None]] = set()
         self._subscriptions: dict[str, _Subscription] = {}
-        self._named = 0
+        self._last_id = 0
         self._closing: asyncio.Task[None] | None = None
-        self._asked_s = monotonic_s()
+        self._last_request_s = monotonic_s()
 
     @property
     def quiet_since_s(self) -> float | None:
         """The monotonic time since which the connection has had no calls or subscriptions, or None while it has."""
-        return None if self._requests or self._subscriptions else self._asked_s
+        return None if self._requests or self._subscriptions else self._last_request_s
 
     async def run(self) -> None:
         """Serve until the peer or the node closes. Every task of the session has ended when this returns."""
-        plain = self._transport.get_extra_info("socket")
-        if plain is not None:
-            plain.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES)
+        raw_socket = self._transport.get_extra_info("socket")
+        if raw_socket is not None:
+            raw_socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES)
         try:
             with contextlib.suppress(ConnectionError):  # The answer to a ping could not be written.
                 await self._receive()
         finally:
-            tasks = [*self._requests, *(s.task for s in self._subscriptions.values() if s.task is not None)]
+            tasks = [
+                *self._requests,
+                *(
+                    subscription.task
+                    for subscription in self._subscriptions.values()
+                    if subscription.task is not None
+                ),
+            ]
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
@@ -136,29 +143,29 @@ class Session:
         """Open a subscription. Raises Refused if the connection has reached its limit."""
         if len(self._subscriptions) >= self._subscriptions_max:
             raise Refused(
-                "rpc.too_many_subscriptions", f"{self._subscriptions_max} are open on this connection"
+                "rpc.too_many_subscriptions", f"{self._subscriptions_max} subscriptions are already open"
             )
         start = self._newest() if after == NOW else Cursor.parse(after)
-        self._named += 1
-        subscription = _Subscription(str(self._named), start, kinds, subject)
+        self._last_id += 1
+        subscription = _Subscription(str(self._last_id), start, kinds, subject)
         self._subscriptions[subscription.name] = subscription
         subscription.task = asyncio.create_task(self._pump(subscription))
         return subscription
 
     async def end(self, name: str) -> bool:
         """End a subscription, after which none of its events is sent. Return False if it does not exist."""
-        found = self._subscriptions.pop(name, None)
-        if found is None or found.task is None:
+        subscription = self._subscriptions.pop(name, None)
+        if subscription is None or subscription.task is None:
             return False
-        found.task.cancel()
-        await asyncio.gather(found.task, return_exceptions=True)
+        subscription.task.cancel()
+        await asyncio.gather(subscription.task, return_exceptions=True)
         return True
 
     async def _receive(self) -> None:
         async for message in self._connection:
-            self._asked_s = monotonic_s()
+            self._last_request_s = monotonic_s()
             if message.type is not WSMsgType.TEXT:
-                await self.close("rpc.invalid_request", "text frames only", WSCloseCode.UNSUPPORTED_DATA)
+                await self.close("rpc.invalid_request", "send only text frames", WSCloseCode.UNSUPPORTED_DATA)
                 return
             refuse: Refused | None = None
             if len(self._requests) >= self._in_flight_max:
@@ -187,9 +194,9 @@ class Session:
         events = self._api.subscribe(subscription.after, subscription.kinds, subscription.subject)
         code, detail = "rpc.shutting_down", ""
         try:
-            async for found in events:
-                await self._send(_notice(subscription.name, found))
-                subscription.after = found.cursor
+            async for event_at in events:
+                await self._send(_notice(subscription.name, event_at))
+                subscription.after = event_at.cursor
         except SocketClosed:
             return
         except Refused as refusal:
@@ -225,7 +232,7 @@ class Session:
 
     async def _close(self, code: str, detail: str, close_code: int) -> None:
         with contextlib.suppress(TimeoutError, ConnectionError):
-            async with asyncio.timeout(LAST_WORD_TIMEOUT_S):
+            async with asyncio.timeout(DROP_NOTICE_TIMEOUT_S):
                 for subscription in list(self._subscriptions.values()):
                     await self._connection.send_frame(_dropped(subscription, code, detail), WSMsgType.TEXT)
         with contextlib.suppress(TimeoutError, ConnectionError):
@@ -251,8 +258,8 @@ class _Subscriber:
         return await self._session.end(subscription)
 
 
-def _notice(name: str, found: EventAt) -> bytes:
-    notice = EventNotice(name, CursorText(found.cursor), event_value(found.event))
+def _notice(name: str, event_at: EventAt) -> bytes:
+    notice = EventNotice(name, CursorText(event_at.cursor), event_value(event_at.event))
     return encode_notification("events.event", notice)
 
 

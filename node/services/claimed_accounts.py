@@ -38,7 +38,7 @@ class ClaimedAccounts:
         self._chain = chain
         self._database = database
         self._cursor: Place | None = None
-        self._scanned: bytes | None = b""
+        self._scan_cursor: bytes | None = b""
         """The position of the state scan, or None once it has ended."""
 
     async def run(self) -> None:
@@ -55,18 +55,23 @@ class ClaimedAccounts:
     def step(self) -> bool:
         """Examine one page of events and one of state, and return whether more are waiting. This blocks."""
         if self._cursor is None or self._cursor.height < self._chain.base:
-            self._cursor, self._scanned = Place(self._chain.tip.height, EVENT_INDEX_LAST), b""
-        events, upto = self._chain.events_of_kinds(self._cursor, EVENTS_READ_MAX, (takeover.COMPLETED.name,))
+            self._cursor, self._scan_cursor = Place(self._chain.tip.height, EVENT_INDEX_LAST), b""
+        events, next_cursor = self._chain.events_of_kinds(
+            self._cursor, EVENTS_READ_MAX, (takeover.COMPLETED.name,)
+        )
         for event in events:
             self._drop_secrets(event.subjects[0])
-        is_behind, self._cursor = upto.height < self._chain.tip.height and upto != self._cursor, upto
-        if self._scanned is not None:
-            rows = list(self._chain.state_rows(self._scanned, PAGE))
+        is_behind, self._cursor = (
+            next_cursor.height < self._chain.tip.height and next_cursor != self._cursor,
+            next_cursor,
+        )
+        if self._scan_cursor is not None:
+            rows = list(self._chain.state_rows(self._scan_cursor, PAGE))
             for _, key, value in rows:
                 if key[:1] == keys.ACCOUNT and ACCOUNTS.decode(value).generation:
                     self._drop_secrets(key[1:])
-            self._scanned = rows[-1][0] if len(rows) == PAGE else None
-        return is_behind or self._scanned is not None
+            self._scan_cursor = rows[-1][0] if len(rows) == PAGE else None
+        return is_behind or self._scan_cursor is not None
 
     def _drop_secrets(self, patient: bytes) -> None:
         if not self._database.was_created:
@@ -74,13 +79,13 @@ class ClaimedAccounts:
         from consilium.database.managed_wallets import ManagedWallets
 
         def is_revoked(key: bytes) -> bool:
-            entry = identity.KEYS.get(self._chain.state, key)
-            return entry is not None and entry.revoked_ms is not None
+            key_entry = identity.KEYS.get(self._chain.state, key)
+            return key_entry is not None and key_entry.revoked_ms is not None
 
-        opened = records.PATIENTS.get(self._chain.state, patient)
+        patient_state = records.PATIENTS.get(self._chain.state, patient)
         try:
             if ManagedWallets(self._database()).drop_secrets(
-                patient, [] if opened is None else opened.compartments, is_revoked
+                patient, [] if patient_state is None else patient_state.compartments, is_revoked
             ):
                 _log.info("wallets.secrets_dropped")
         except Refused as refusal:

@@ -26,9 +26,9 @@ from consilium.runtime.rate_limit import RateLimiter
 from consilium.storage.vault.port import EnvelopeStore
 
 UPLOAD_BYTES_PER_DAY_MAX: Final = 200_000_000
-"""The limit for one sender at one node."""
+"""The maximum number of bytes that one sender may upload to one node per day."""
 UPLOAD_COST_BYTES_MIN: Final = 100_000
-"""A smaller envelope counts as this much, which limits the number of uploads too."""
+"""The minimum size that an upload counts against the daily limit, so that the number of uploads is limited too."""
 
 
 class PatientRequests:
@@ -45,7 +45,7 @@ class PatientRequests:
         state: Callable[[], StateReader],
         clock: NodeClock,
     ) -> None:
-        """`vault` is None on an observer, from which custodians do not fetch envelopes."""
+        """Create the service. `vault` is None on an observer, because custodians do not fetch envelopes from observers."""
         self._reads = reads
         self._database = database
         self._vault = vault
@@ -53,14 +53,14 @@ class PatientRequests:
         self._chain_id = chain_id
         self._state = state
         self._clock = clock
-        self._uploaded = RateLimiter(UPLOAD_BYTES_PER_DAY_MAX, DAY_MS)
-        self._uploaded_lock = Lock()
+        self._upload_limiter = RateLimiter(UPLOAD_BYTES_PER_DAY_MAX, DAY_MS)
+        self._upload_lock = Lock()
 
     def answer(self, method: str, request: calls.SignedRequest) -> msgspec.Struct:
         """Verify a request, and carry it out. Raises Refused `readings.*`, `identity.*`, or the method's errors."""
         patient, key = bytes(request.patient), bytes(request.key)
-        entry = identity.KEYS.get(self._state(), key)
-        sender = patient if entry is None else entry.identity
+        key_entry = identity.KEYS.get(self._state(), key)
+        sender = patient if key_entry is None else key_entry.identity
         digest = calls.request_digest(
             self._chain_id, self._reads.institution, method, patient, request.body, request.asked_ms
         )
@@ -80,8 +80,8 @@ class PatientRequests:
         if capacity not in (representation.PATIENT, representation.GUARDIAN):
             raise Refused("corrections.cannot_request", "only the patient or a guardian may ask")
         is_new = method == calls.REQUEST_CORRECTION
-        asked = _decode(request.body, calls.NewCorrectionRequest) if is_new else None
-        return self._corrections(patient, sender, asked)
+        new_request = _decode(request.body, calls.NewCorrectionRequest) if is_new else None
+        return self._handle_corrections(patient, sender, new_request)
 
     def _notify(self, patient: bytes, sender: bytes) -> calls.Accepted:
         if identity.require(self._state(), sender).kind != identity.INSTITUTION:
@@ -96,45 +96,47 @@ class PatientRequests:
             raise Refused("records.cannot_contribute", patient.hex())
         self._require_not_erased(patient)
         envelope.parse(raw)  # The vault collects only unanchored data that has the form of a record.
-        with self._uploaded_lock:
-            wait_s = self._uploaded.take(sender, max(len(raw), UPLOAD_COST_BYTES_MIN))
+        with self._upload_lock:
+            wait_s = self._upload_limiter.take(sender, max(len(raw), UPLOAD_COST_BYTES_MIN))
         if wait_s:
             raise Refused("uploads.too_much", f"try again in {math.ceil(wait_s / 60)} minutes")
         self._vault.put_many([(envelope.envelope_digest(raw), raw)])
         return calls.Accepted()
 
-    def _corrections(
-        self, patient: bytes, sender: bytes, asked: calls.NewCorrectionRequest | None
+    def _handle_corrections(
+        self, patient: bytes, sender: bytes, new_request: calls.NewCorrectionRequest | None
     ) -> calls.CorrectionRequests:
         """Store a new request, if there is one. Return all requests, of which a guardian sees only their own."""
         # A node starts without the database's libraries.
         from consilium.ingest.review import correction_requests
         from consilium.ingest.review.store import ReviewQueue
 
-        if asked is None and not self._database.was_created:
+        if new_request is None and not self._database.was_created:
             return calls.CorrectionRequests([])
         queue = ReviewQueue(self._database())
-        if asked is not None:
+        if new_request is not None:
             with queue.database.write():
                 # This check holds the write lock, so that no request can follow the deletion of the patient's rows.
                 self._require_not_erased(patient)
-                self._require_correctable(bytes.fromhex(asked.record), patient, sender)
-                correction_requests.hold(queue, patient, sender, asked)
+                self._require_correctable(bytes.fromhex(new_request.record), patient, sender)
+                correction_requests.hold(queue, patient, sender, new_request)
         with queue.database.read() as transaction:
-            found = correction_requests.requests_of(transaction, patient)
+            requests = correction_requests.requests_of(transaction, patient)
         return calls.CorrectionRequests(
-            [one for one in found if sender == patient or one.requester == sender.hex()]
+            [request for request in requests if sender == patient or request.requester == sender.hex()]
         )
 
     def _require_correctable(self, record: bytes, patient: bytes, sender: bytes) -> None:
         state = self._state()
-        known = records.visible_record(state, record)
-        place = None if known is None else records.COMPARTMENTS.get(state, known.compartment)
-        if known is None or place is None or place.patient != patient:
+        record_entry = records.visible_record(state, record)
+        compartment = (
+            None if record_entry is None else records.COMPARTMENTS.get(state, record_entry.compartment)
+        )
+        if record_entry is None or compartment is None or compartment.patient != patient:
             raise Refused("corrections.unknown_record", record.hex())
-        if known.author != self._reads.institution:
+        if record_entry.author != self._reads.institution:
             raise Refused("corrections.cannot_request", "another author wrote this record")
-        if sender != patient and not place.general:
+        if sender != patient and not compartment.general:
             raise Refused("corrections.cannot_request", "a guardian cannot read sensitive records")
 
     def _require_not_erased(self, patient: bytes) -> None:

@@ -36,13 +36,13 @@ class Submitter:
         self,
         wallet: Wallet,
         chain_id: bytes,
-        entrance: TransactionAdmission,
+        admission: TransactionAdmission,
         tip_ms: Callable[[], int],
         clock_ms: Callable[[], int],
     ) -> None:
         self._wallet = wallet
         self._chain_id = chain_id
-        self._entrance = entrance
+        self._admission = admission
         self._tip_ms = tip_ms
         self._clock_ms = clock_ms
 
@@ -65,7 +65,7 @@ class Submitter:
 
     async def _submit(self, operation: Operation, key: SigningKey) -> str:
         tip_ms = self._tip_ms()
-        signed = sign_transaction(
+        transaction = sign_transaction(
             key,
             chain_id=self._chain_id,
             sender=self._wallet.identity,
@@ -73,11 +73,11 @@ class Submitter:
             valid_until=min(max(self._clock_ms(), tip_ms) + VALIDITY_MS, tip_ms + VALIDITY_MAX_MS),
             operations=[operation],
         )
-        (answer,) = await self._entrance.submit([signed.raw])
-        if answer.code is not None:
-            return answer.code
+        (submission,) = await self._admission.submit([transaction.raw])
+        if submission.code is not None:
+            return submission.code
         try:
-            committed = await self._entrance.wait(signed.id, SUBMIT_TIMEOUT_S, certified=False)
+            committed = await self._admission.wait(transaction.id, SUBMIT_TIMEOUT_S, certified=False)
         except Refused as refusal:
             return refusal.code
         return committed.leaf.code

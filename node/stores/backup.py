@@ -54,20 +54,22 @@ _FOLDERS: Final = (disk.CHAIN_FOLDER, disk.VAULT_FOLDER, disk.SHARES_FOLDER)
 Progress = Callable[[str, int], None]
 
 
-def backup(opened: Stores, genesis: Genesis, key: SigningKey, now_ms: int) -> Iterator[bytes]:
+def backup(stores: Stores, genesis: Genesis, key: SigningKey, now_ms: int) -> Iterator[bytes]:
     """Yield a backup of these stores, which may be written to concurrently. It blocks, so iterate in a thread.
 
     Raises InvariantBroken if the disk fails. Close the generator to release the snapshots.
     """
     with ExitStack() as stack:
-        chain = stack.enter_context(opened.chain.snapshot())
-        others = [stack.enter_context(store.snapshot()) for store in (opened.vault, opened.shares)]
-        sources = [chain, *others]
-        formats = [_format_of(source, name) for source, name in zip(sources, STORES, strict=True)]
+        chain = stack.enter_context(stores.chain.snapshot())
+        custody_snapshots = [stack.enter_context(store.snapshot()) for store in (stores.vault, stores.shares)]
+        snapshots = [chain, *custody_snapshots]
+        formats = [_format_of(snapshot, name) for snapshot, name in zip(snapshots, STORES, strict=True)]
         tip = tip_of(chain)
         head = Head(genesis.chain_id, key.public, tip.height, tip.block_hash, now_ms, formats)
         yield from write_backup(
-            head, ((place, source.iterate(b"")) for place, source in enumerate(sources)), key
+            head,
+            ((store_index, snapshot.iterate(b"")) for store_index, snapshot in enumerate(snapshots)),
+            key,
         )
 
 
@@ -75,11 +77,11 @@ def backup_stopped(config: Config, now_ms: int) -> Iterator[bytes]:
     """Yield a backup of a stopped node. Raises Refused `store.locked` if it is running, `store.*`, `config.*`."""
     genesis, key = disk.read_genesis(config), load_node_key(config.key_path)
     with ExitStack() as stack:
-        opened = disk.open_stores(config, promise_owner(genesis.chain_id, key.public), stack)
-        yield from backup(opened, genesis, key, now_ms)
+        stores = disk.open_stores(config, promise_owner(genesis.chain_id, key.public), stack)
+        yield from backup(stores, genesis, key, now_ms)
 
 
-def restore(config: Config, source: BinaryIO, progress: Progress = lambda what, done: None) -> Summary:
+def restore(config: Config, source: BinaryIO, progress: Progress = lambda unit, count: None) -> Summary:
     """Restore this node's own backup into its empty data folder. This blocks for a long time.
 
     On failure it leaves nothing behind, and raises Refused `backup.*`, `store.exists`, `store.corrupt`,
@@ -90,38 +92,48 @@ def restore(config: Config, source: BinaryIO, progress: Progress = lambda what, 
     _require_vacant(config.data_dir)
     reader = BackupReader(source)
     _check_head(reader.head, genesis, key)
-    work, is_new = config.data_dir / RESTORING_FOLDER, not config.data_dir.exists()
-    shutil.rmtree(work, ignore_errors=True)  # Remove the remains of a killed restore.
+    staging_folder, is_new_folder = config.data_dir / RESTORING_FOLDER, not config.data_dir.exists()
+    shutil.rmtree(staging_folder, ignore_errors=True)  # Remove the remains of a killed restore.
     try:
-        summary = _write_stores(work, reader, progress)
-        missing = install_stores(config, work, summary.head, progress)
+        summary = _write_stores(staging_folder, reader, progress)
+        missing_envelopes = install_stores(config, staging_folder, summary.head, progress)
     finally:
-        shutil.rmtree(work, ignore_errors=True)
-        if is_new:
+        shutil.rmtree(staging_folder, ignore_errors=True)
+        if is_new_folder:
             with suppress(OSError):  # The folder is not empty if the restore succeeded.
                 config.data_dir.rmdir()
-    return replace(summary, missing=missing)
+    return replace(summary, missing=missing_envelopes)
 
 
 def install_stores(
-    config: Config, work: Path, head: Head | None = None, progress: Progress = lambda what, done: None
+    config: Config,
+    staging_folder: Path,
+    head: Head | None = None,
+    progress: Progress = lambda unit, count: None,
 ) -> list[bytes]:
-    """Migrate and verify the restored stores in `work`, add an empty vote log, and move them into the data folder.
+    """Migrate and verify the stores in `staging_folder`, add an empty vote log, and move them into the data folder.
 
     Return the digests of the envelopes that are missing or damaged. They do not fail the restore, because an erasure
     since the backup deletes objects from a bucket, and the node fetches the others from their replicas.
     """
     genesis, key = disk.read_genesis(config), load_node_key(config.key_path)
-    disk.migrate_folders(work, lambda done, _: progress("heights rewritten", done))
-    missing = _check_restored(config, work, genesis, head, progress)
-    if missing and head is not None and not config.s3.bucket:  # A backup file must contain all its envelopes.
-        raise Refused("store.corrupt", f"{len(missing)} envelopes are damaged, {missing[0].hex()} first")
-    PromiseStore(work / disk.PROMISE_FOLDER, promise_owner(genesis.chain_id, key.public), create=True).close()
-    _put_in_place(work, config)
-    return missing
+    disk.migrate_folders(staging_folder, lambda count, _: progress("heights rewritten", count))
+    missing_envelopes = _check_restored(config, staging_folder, genesis, head, progress)
+    if (
+        missing_envelopes and head is not None and not config.s3.bucket
+    ):  # A backup file must contain all its envelopes.
+        raise Refused(
+            "store.corrupt",
+            f"{len(missing_envelopes)} envelopes are damaged, including {missing_envelopes[0].hex()}",
+        )
+    PromiseStore(
+        staging_folder / disk.PROMISE_FOLDER, promise_owner(genesis.chain_id, key.public), create=True
+    ).close()
+    _put_in_place(staging_folder, config)
+    return missing_envelopes
 
 
-def check_stores(config: Config, progress: Progress = lambda what, done: None) -> dict[str, int | str]:
+def check_stores(config: Config, progress: Progress = lambda unit, count: None) -> dict[str, int | str]:
     """Verify all of a stopped node's stores. Return the tip's height and hash, and the counts of rows, envelopes and
     shares.
 
@@ -131,27 +143,32 @@ def check_stores(config: Config, progress: Progress = lambda what, done: None) -
     with ExitStack() as stack:
         disk.open_stores(config, promise_owner(genesis.chain_id, key.public), stack)
     with ExitStack() as stack:
-        levels = [LevelKV(config.data_dir / folder) for folder in _FOLDERS]
-        for level in levels:
-            stack.callback(level.close)
-        rows = [level.check() for level in levels]
-        found = _check_contents(config, levels, genesis, progress)
-    if damaged := found.damaged:
-        raise Refused("store.corrupt", f"{len(damaged)} envelopes are damaged, {damaged[0].hex()} first")
+        stores = [LevelKV(config.data_dir / folder) for folder in _FOLDERS]
+        for store in stores:
+            stack.callback(store.close)
+        row_counts = [store.check() for store in stores]
+        contents = _check_contents(config, stores, genesis, progress)
+    if damaged_envelopes := contents.damaged:
+        raise Refused(
+            "store.corrupt",
+            f"{len(damaged_envelopes)} envelopes are damaged, including {damaged_envelopes[0].hex()}",
+        )
     return {
-        "height": found.tip.height,
-        "tip_hash": found.tip.block_hash.hex(),
-        "rows": rows[0],
-        "envelopes": found.envelopes,
-        "shares": found.shares,
+        "height": contents.tip.height,
+        "tip_hash": contents.tip.block_hash.hex(),
+        "rows": row_counts[0],
+        "envelopes": contents.envelopes,
+        "shares": contents.shares,
     }
 
 
 def _format_of(store: KeyValueReader, name: str) -> int:
     """Return a store's format version, which may be an older one. Raises Refused `store.*` if it is mid-migration."""
-    found = int.from_bytes(store.get(schema.FORMAT) or b"", "big")
-    schema.check_format(store, found if KINDS[name].leads_from(found) else KINDS[name].format)
-    return found
+    stored_format = int.from_bytes(store.get(schema.FORMAT) or b"", "big")
+    schema.check_format(
+        store, stored_format if KINDS[name].can_migrate_from(stored_format) else KINDS[name].format
+    )
+    return stored_format
 
 
 def tip_of(chain: KeyValueReader) -> Tip | OldTip:
@@ -165,41 +182,45 @@ def tip_of(chain: KeyValueReader) -> Tip | OldTip:
 
 def _require_vacant(data_dir: Path) -> None:
     if data_dir.exists():
-        found = sorted({*names_in(data_dir)} - {PORTS_FILE, HISTORY_FILE, RESTORING_FOLDER, *NAMES_OF_DISKS})
-        if found:
+        existing_names = sorted(
+            {*names_in(data_dir)} - {PORTS_FILE, HISTORY_FILE, RESTORING_FOLDER, *NAMES_OF_DISKS}
+        )
+        if existing_names:
             raise Refused(
                 "store.exists",
-                f"{data_dir} holds {', '.join(found)}, which may be newer than the backup; to replace one store and "
+                f"{data_dir} holds {', '.join(existing_names)}, which may be newer than the backup; to replace one store and "
                 'keep the rest, follow "Damaged store" in docs/guides/operators/runbook.md',
             )
 
 
 def _check_head(head: Head, genesis: Genesis, key: SigningKey) -> None:
     if head.chain_id != genesis.chain_id:
-        raise Refused("backup.wrong_chain", f"the backup is of chain {head.chain_id.hex()[:16]}")
+        raise Refused("backup.wrong_chain", f"the backup belongs to chain {head.chain_id.hex()[:16]}")
     if head.node != key.public:
-        raise Refused("backup.wrong_node", f"the backup is of node {head.node.hex()[:16]}")
-    for name, found in zip(STORES, head.formats, strict=True):
-        known = KINDS[name]
-        if not known.leads_from(found):
-            code = "store.newer_format" if found > known.format else "store.older_format"
-            raise Refused(code, f"its {name} has format {found}; this program has {known.format}")
+        raise Refused("backup.wrong_node", f"the backup belongs to node {head.node.hex()[:16]}")
+    for name, backup_format in zip(STORES, head.formats, strict=True):
+        store_kind = KINDS[name]
+        if not store_kind.can_migrate_from(backup_format):
+            code = "store.newer_format" if backup_format > store_kind.format else "store.older_format"
+            raise Refused(
+                code, f"the backup's {name} has format {backup_format}; this program has {store_kind.format}"
+            )
 
 
-def _write_stores(work: Path, reader: BackupReader, progress: Progress) -> Summary:
+def _write_stores(staging_folder: Path, reader: BackupReader, progress: Progress) -> Summary:
     with ExitStack() as stack:
-        opened: list[KeyValue] = []
+        stores: list[KeyValue] = []
         for folder in _FOLDERS:
-            level = LevelKV(work / folder, create=True)
-            stack.callback(level.close)
-            opened.append(level)
-        done = 0
-        for place, rows in reader.rows():
+            new_store = LevelKV(staging_folder / folder, create=True)
+            stack.callback(new_store.close)
+            stores.append(new_store)
+        row_count = 0
+        for store_index, rows in reader.rows():
             writes: list[Write] = list(rows)
-            opened[place].write(writes, sync=False)
-            done += len(rows)
-            progress("rows", done)
-        for store in opened:
+            stores[store_index].write(writes, sync=False)
+            row_count += len(rows)
+            progress("rows", row_count)
+        for store in stores:
             store.write([], sync=True)
     if reader.summary is None:
         raise InvariantBroken("a backup was read to its end but has no summary")
@@ -207,22 +228,22 @@ def _write_stores(work: Path, reader: BackupReader, progress: Progress) -> Summa
 
 
 def _check_restored(
-    config: Config, work: Path, genesis: Genesis, head: Head | None, progress: Progress
+    config: Config, staging_folder: Path, genesis: Genesis, head: Head | None, progress: Progress
 ) -> list[bytes]:
     """Open the restored stores, check that this program supports the network's contracts, and verify the contents."""
     with ExitStack() as stack:
-        levels = [LevelKV(work / folder) for folder in _FOLDERS]
-        for level in levels:
-            stack.callback(level.close)
-        chain = ChainStore(levels[0], genesis.chain_id)
+        stores = [LevelKV(staging_folder / folder) for folder in _FOLDERS]
+        for store in stores:
+            stack.callback(store.close)
+        chain = ChainStore(stores[0], genesis.chain_id)
         tip = chain.tip
         if head is not None and (tip.height, tip.block_hash) != (head.height, head.tip_hash):
-            raise Refused("backup.damaged", "its chain does not end where its head says")
+            raise Refused("backup.damaged", "the chain's tip does not match the backup's header")
         try:
             plugins.rulebook().at(chain.state, tip.time_ms)
-        except InvariantBroken as broken:
-            raise disk_errors.damage(broken) from None
-        return _check_contents(config, levels, genesis, progress).damaged
+        except InvariantBroken as error:
+            raise disk_errors.damage(error) from None
+        return _check_contents(config, stores, genesis, progress).damaged
 
 
 class _Contents(NamedTuple):
@@ -238,31 +259,33 @@ class _Contents(NamedTuple):
 
 
 def _check_contents(
-    config: Config, levels: Sequence[LevelKV], genesis: Genesis, progress: Progress
+    config: Config, stores: Sequence[LevelKV], genesis: Genesis, progress: Progress
 ) -> _Contents:
     """Verify the open chain, vault and share stores."""
-    counted = 0
+    envelope_count = 0
 
-    def count(done: int) -> None:
-        nonlocal counted
-        counted = done
-        progress("envelopes", done)
+    def report_count(checked_count: int) -> None:
+        nonlocal envelope_count
+        envelope_count = checked_count
+        progress("envelopes", checked_count)
 
-    chain = ChainStore(levels[0], genesis.chain_id)
+    chain = ChainStore(stores[0], genesis.chain_id)
     try:
-        verify.check_chain(chain, genesis_block(genesis).header, lambda done, _: progress("headers", done))
-    except InvariantBroken as broken:
-        raise disk_errors.damage(broken) from None
+        verify.check_chain(
+            chain, genesis_block(genesis).header, lambda header_count, _: progress("headers", header_count)
+        )
+    except InvariantBroken as error:
+        raise disk_errors.damage(error) from None
     with ExitStack() as stack:
-        envelopes = disk.open_envelopes(config, levels[1], stack)
-        damaged = check_all(envelopes, count)
-    return _Contents(chain.tip, counted, ShareVault(levels[2]).share_count(), damaged)
+        envelopes = disk.open_envelopes(config, stores[1], stack)
+        damaged_envelopes = check_all(envelopes, report_count)
+    return _Contents(chain.tip, envelope_count, ShareVault(stores[2]).share_count(), damaged_envelopes)
 
 
-def _put_in_place(work: Path, config: Config) -> None:
-    for folder in (work, *(path for path in work.iterdir() if path.is_dir())):
+def _put_in_place(staging_folder: Path, config: Config) -> None:
+    for folder in (staging_folder, *(path for path in staging_folder.iterdir() if path.is_dir())):
         sync_folder(folder)
     (config.data_dir / PORTS_FILE).unlink(missing_ok=True)
-    work.rename(config.data_dir / disk.RESTORED_FOLDER)
+    staging_folder.rename(config.data_dir / disk.RESTORED_FOLDER)
     sync_folder(config.data_dir)
     disk.install_restored(config)

@@ -29,7 +29,7 @@ STORES: Final = ("chain", "vault", "shares")
 KEY_BYTES_MAX: Final = 1024
 VALUE_BYTES_MAX: Final = 65 * 1024 * 1024
 ROWS_BYTES: Final = 1024 * 1024
-"""A frame of rows is closed when it has passed this; one large value may take it to FRAME_BYTES_MAX."""
+"""A frame of rows is closed once it exceeds this size. One large value may take it to FRAME_BYTES_MAX."""
 ROWS_MAX: Final = 65_536
 FRAME_BYTES_MAX: Final = ROWS_BYTES + VALUE_BYTES_MAX + KEY_BYTES_MAX + 1024
 _LENGTH_BYTES: Final = 4
@@ -94,81 +94,81 @@ def write_backup(
     digest = hashlib.sha256()
     counts = [0] * len(STORES)
 
-    def framed(content: Content) -> bytes:
+    def encode_frame(content: Content) -> bytes:
         raw = codec.encode(_Frame(content))
-        piece = len(raw).to_bytes(_LENGTH_BYTES, "big") + raw
-        digest.update(piece)
-        return piece
+        frame = len(raw).to_bytes(_LENGTH_BYTES, "big") + raw
+        digest.update(frame)
+        return frame
 
-    start = MAGIC + bytes((BACKUP_VERSION,))
-    digest.update(start)
-    yield start + framed(head)
+    preamble = MAGIC + bytes((BACKUP_VERSION,))
+    digest.update(preamble)
+    yield preamble + encode_frame(head)
     for store, rows in stores:
-        for part in _parts(rows):
-            counts[store] += len(part)
-            yield framed(Rows(store, part))
-    total = digest.digest()
-    yield framed(End(counts, total, key.sign(_signed(head, counts, total))))
+        for frame_rows in _split_rows(rows):
+            counts[store] += len(frame_rows)
+            yield encode_frame(Rows(store, frame_rows))
+    content_digest = digest.digest()
+    yield encode_frame(End(counts, content_digest, key.sign(_signing_digest(head, counts, content_digest))))
 
 
 class BackupReader:
     """Reads one backup. `head` is available immediately, and `summary` after `rows` has been consumed."""
 
     def __init__(self, source: BinaryIO) -> None:
-        """Raises Refused `backup.malformed`, `backup.newer_version`."""
+        """Read the backup's header. Raises Refused `backup.malformed`, `backup.newer_version`."""
         self._source = source
         self._digest = hashlib.sha256()
-        start = source.read(len(MAGIC) + 1)
-        if len(start) != len(MAGIC) + 1 or start[:-1] != MAGIC:
+        preamble = source.read(len(MAGIC) + 1)
+        if len(preamble) != len(MAGIC) + 1 or preamble[:-1] != MAGIC:
             raise Refused("backup.malformed", "the file is not a backup of a node")
-        if start[-1] > BACKUP_VERSION:
+        if preamble[-1] > BACKUP_VERSION:
             raise Refused(
-                "backup.newer_version", f"it has version {start[-1]}; this program knows {BACKUP_VERSION}"
+                "backup.newer_version", f"it has version {preamble[-1]}; this program knows {BACKUP_VERSION}"
             )
-        if start[-1] != BACKUP_VERSION:
-            raise Refused("backup.malformed", f"there is no version {start[-1]}")
-        self._digest.update(start)
-        head = self._next()
+        if preamble[-1] != BACKUP_VERSION:
+            raise Refused("backup.malformed", f"the file has the unknown format version {preamble[-1]}")
+        self._digest.update(preamble)
+        head = self._read_frame()
         if not isinstance(head, Head):
-            raise Refused("backup.malformed", "it does not begin with its head")
+            raise Refused("backup.malformed", "the backup does not begin with a header")
         self.head = head
         self.summary: Summary | None = None
 
     def rows(self) -> Iterator[tuple[int, list[tuple[bytes, bytes]]]]:
         """Yield (index in STORES, rows) in order. Raises Refused `backup.malformed`, `backup.damaged`."""
         counts = [0] * len(STORES)
-        last = (0, b"")
+        last_position = (0, b"")
         while True:
-            before = self._digest.digest()
-            content = self._next()
+            content_digest = self._digest.digest()
+            content = self._read_frame()
             if isinstance(content, End):
                 break
             if not isinstance(content, Rows):
-                raise Refused("backup.malformed", "it has a second head")
+                raise Refused("backup.malformed", "the backup has a second header")
             for key, _ in content.rows:
-                if (content.store, key) <= last:
-                    raise Refused("backup.malformed", "its rows are not in order")
-                last = (content.store, key)
+                if (content.store, key) <= last_position:
+                    raise Refused("backup.malformed", "the backup's rows are not in order")
+                last_position = (content.store, key)
             counts[content.store] += len(content.rows)
             yield content.store, content.rows
         if self._source.read(1):
-            raise Refused("backup.malformed", "data follows its end")
-        if content.digest != before or content.rows != counts:
-            raise Refused("backup.damaged", "its digest does not match its contents")
-        if not verify(self.head.node, _signed(self.head, counts, before), content.signature):
-            raise Refused("backup.damaged", "its signature is not by the node that it names")
+            raise Refused("backup.malformed", "data follows the backup's last frame")
+        if content.digest != content_digest or content.rows != counts:
+            raise Refused("backup.damaged", "the backup's digest does not match its contents")
+        if not verify(self.head.node, _signing_digest(self.head, counts, content_digest), content.signature):
+            raise Refused("backup.damaged", "the backup is not signed by the node in its header")
         self.summary = Summary(self.head, dict(zip(STORES, counts, strict=True)))
 
-    def _next(self) -> Content:
+    def _read_frame(self) -> Content:
         prefix = self._source.read(_LENGTH_BYTES)
         length = int.from_bytes(prefix, "big")
         if len(prefix) != _LENGTH_BYTES:
-            raise Refused("backup.malformed", "it ends too early")
+            raise Refused("backup.malformed", "the backup is truncated")
         if length > FRAME_BYTES_MAX:
-            raise Refused("backup.malformed", f"it has an oversized frame of {length} bytes")
+            raise Refused("backup.malformed", f"the backup has an oversized frame of {length} bytes")
         raw = self._source.read(length)
         if len(raw) != length:
-            raise Refused("backup.malformed", "it ends too early")
+            raise Refused("backup.malformed", "the backup is truncated")
         self._digest.update(prefix)
         self._digest.update(raw)
         try:
@@ -177,19 +177,19 @@ class BackupReader:
             raise Refused("backup.malformed", str(refusal)) from None
 
 
-def _parts(rows: Iterable[tuple[bytes, bytes]]) -> Iterator[list[tuple[bytes, bytes]]]:
-    part: list[tuple[bytes, bytes]] = []
+def _split_rows(rows: Iterable[tuple[bytes, bytes]]) -> Iterator[list[tuple[bytes, bytes]]]:
+    frame_rows: list[tuple[bytes, bytes]] = []
     size = 0
     for key, value in rows:
-        part.append((key, value))
+        frame_rows.append((key, value))
         size += len(key) + len(value)
-        if size >= ROWS_BYTES or len(part) == ROWS_MAX:
-            yield part
-            part, size = [], 0
-    if part:
-        yield part
+        if size >= ROWS_BYTES or len(frame_rows) == ROWS_MAX:
+            yield frame_rows
+            frame_rows, size = [], 0
+    if frame_rows:
+        yield frame_rows
 
 
-def _signed(head: Head, counts: list[int], digest: bytes) -> Digest:
-    numbers = b"".join(count.to_bytes(8, "big") for count in counts)
-    return _TAG.digest(head.chain_id, head.node, numbers, digest)
+def _signing_digest(head: Head, counts: list[int], digest: bytes) -> Digest:
+    encoded_counts = b"".join(count.to_bytes(8, "big") for count in counts)
+    return _TAG.digest(head.chain_id, head.node, encoded_counts, digest)

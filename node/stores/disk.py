@@ -60,7 +60,7 @@ SYNCED_FOLDER: Final = "chain.synced"
 """A completed staging store, ready to replace the chain."""
 RENEWING_FOLDER: Final = "chain.renewing"
 """The staging folder for a reset chain, so that a full disk leaves the old chain in place."""
-OUTLIVED: Final = "before-snapshot"
+SUPERSEDED_SUFFIX: Final = "before-snapshot"
 """The suffix of an intact chain that a snapshot replaced."""
 RESTORED_FOLDER: Final = "restored"
 """The verified stores from a backup, ready to be moved into place."""
@@ -73,11 +73,11 @@ VAULT_BUFFER_BYTES: Final = 4 * 1024 * 1024
 SHARES_BUFFER_BYTES: Final = 1024 * 1024
 AUTHORITIES_BYTES_MAX: Final = 1024 * 1024
 ASIDE_MAX: Final = 64
-LITTLE_HEIGHTS: Final = 1_000
+SHORT_CHAIN_HEIGHTS: Final = 1_000
 
 
 def read_genesis(config: Config) -> Genesis:
-    """The network's genesis document. Raises Refused `config.*`, `genesis.malformed`."""
+    """Read the network's genesis document. Raises Refused `config.*`, `genesis.malformed`."""
     return genesis_from_json(read_edited(config.genesis_path, GENESIS_BYTES_MAX))
 
 
@@ -87,11 +87,11 @@ def init_stores(config: Config) -> None:
     On failure it removes what it created, so it can be retried. Raises Refused `store.exists`, `rules.missing`,
     `genesis.malformed`, `config.*`, and the codes of `runtime.disk_errors`.
     """
-    made = [config.data_dir / name for name in FOLDERS if not names_in(config.data_dir / name)]
+    new_folders = [config.data_dir / name for name in FOLDERS if not names_in(config.data_dir / name)]
     try:
         _make_stores(config)
     except BaseException:
-        for folder in made:
+        for folder in new_folders:
             shutil.rmtree(folder, ignore_errors=True)
         raise
 
@@ -105,7 +105,7 @@ def require_stores(config: Config) -> None:
 def _make_stores(config: Config) -> None:
     genesis = read_genesis(config)
     key = load_node_key(config.key_path)
-    outcome = _first_outcome(genesis)
+    outcome = _genesis_outcome(genesis)
     folder = config.data_dir
     with ExitStack() as stack:
         chain = LevelKV(folder / CHAIN_FOLDER, create=True)
@@ -135,10 +135,10 @@ def replace_lost_stores(config: Config) -> list[str]:
     """
     install_restored(config)
     require_stores(config)
-    lost = [name for name in (VAULT_FOLDER, SHARES_FOLDER) if not names_in(config.data_dir / name)]
-    for name in lost:
+    lost_stores = [name for name in (VAULT_FOLDER, SHARES_FOLDER) if not names_in(config.data_dir / name)]
+    for name in lost_stores:
         _make_custody_store(config, name)
-    return lost
+    return lost_stores
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,9 +152,9 @@ class Stores:
 
 
 def open_stores(config: Config, owner: bytes, stack: ExitStack) -> Stores:
-    """Open a node's stores; `stack` closes them. `owner` is `promise_owner`'s.
+    """Open a node's stores, and register them with `stack` for closing. `owner` is the result of `promise_owner`.
 
-    Raises Refused `store.*`, `promise.*`: `store.wrong_chain` where the genesis file is not the one of the chain.
+    Raises Refused `store.*` or `promise.*`, such as `store.wrong_chain` if the genesis file does not match the chain.
     """
     folder = config.data_dir
     section = config.storage
@@ -212,7 +212,7 @@ def open_envelopes(
 
 
 def _check_authorities(path: Path) -> None:
-    """Raises Refused `config.*` where the file has no certificates."""
+    """Raise Refused `config.*` if the file contains no certificates."""
     text = read_edited(path, AUTHORITIES_BYTES_MAX).decode("ascii", "replace")
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=text)
@@ -224,7 +224,7 @@ OpenStores = Callable[[Config, bytes, ExitStack], Stores]
 
 
 def renew_stores(
-    config: Config, *, even_if_sound: bool = False, progress: Progress = lambda done, total: None
+    config: Config, *, even_if_sound: bool = False, progress: Progress = lambda checked_count, total: None
 ) -> list[Path]:
     """Reset a damaged chain or vote log, so that the node resynchronises from its peers. Return the folders set aside.
 
@@ -238,36 +238,36 @@ def renew_stores(
     """
     genesis = read_genesis(config)
     owner = promise_owner(genesis.chain_id, load_node_key(config.key_path).public)
-    _first_outcome(genesis)  # Report missing rules before anything is set aside.
+    _genesis_outcome(genesis)  # Report missing rules before anything is set aside.
     install_restored(config)
     require_stores(config)
-    chain = config.data_dir / CHAIN_FOLDER
-    sound = _is_sound(config, chain, genesis, None if even_if_sound else progress)
-    promise = config.data_dir / PROMISE_FOLDER
+    chain_folder = config.data_dir / CHAIN_FOLDER
+    is_sound = _is_sound(config, chain_folder, genesis, None if even_if_sound else progress)
+    vote_log_folder = config.data_dir / PROMISE_FOLDER
     try:
-        PromiseStore(promise, owner).close()
+        PromiseStore(vote_log_folder, owner).close()
     except Refused as refusal:
         if refusal.code not in ("promise.corrupt", "promise.missing"):
             raise
-        aside = _set_aside(promise)
-        PromiseStore(promise, owner, create=True).close()
-        if sound:
-            return aside
+        set_aside_folders = _set_aside(vote_log_folder)
+        PromiseStore(vote_log_folder, owner, create=True).close()
+        if is_sound:
+            return set_aside_folders
     else:
-        aside = []
-        if sound:
-            raise Refused("store.sound", f"{chain}: all of it was read, and nothing is damaged")
-    fresh = config.data_dir / RENEWING_FOLDER
-    shutil.rmtree(fresh, ignore_errors=True)
+        set_aside_folders = []
+        if is_sound:
+            raise Refused("store.sound", f"{chain_folder}: the whole store was read, and nothing is damaged")
+    new_chain_folder = config.data_dir / RENEWING_FOLDER
+    shutil.rmtree(new_chain_folder, ignore_errors=True)
     try:
-        begin_chain(fresh, genesis)
-        with folder_lock(chain):
-            aside += _set_aside(chain)
-        fresh.rename(chain)
+        begin_chain(new_chain_folder, genesis)
+        with folder_lock(chain_folder):
+            set_aside_folders += _set_aside(chain_folder)
+        new_chain_folder.rename(chain_folder)
     finally:
-        shutil.rmtree(fresh, ignore_errors=True)
+        shutil.rmtree(new_chain_folder, ignore_errors=True)
     sync_folder(config.data_dir)
-    return aside
+    return set_aside_folders
 
 
 def note_contradiction(config: Config, reason: str) -> None:
@@ -281,7 +281,7 @@ def note_contradiction(config: Config, reason: str) -> None:
 
 def begin_chain(folder: Path, genesis: Genesis) -> None:
     """Create a chain store that holds only the genesis block."""
-    outcome = _first_outcome(genesis)
+    outcome = _genesis_outcome(genesis)
     store = LevelKV(folder, create=True)
     try:
         create_chain(store, genesis_block(genesis), outcome, genesis.validator_set)
@@ -289,25 +289,25 @@ def begin_chain(folder: Path, genesis: Genesis) -> None:
         store.close()
 
 
-def _is_sound(config: Config, chain: Path, genesis: Genesis, progress: Progress | None) -> bool:
+def _is_sound(config: Config, chain_folder: Path, genesis: Genesis, progress: Progress | None) -> bool:
     """Read the whole chain store and return whether it is intact.
 
     Without `progress`, only check its network and return False. Raises Refused like `renew_stores`.
     """
-    if not chain.exists():
+    if not chain_folder.exists():
         return False  # It was moved or removed. An unmounted disk would leave an empty folder.
-    if {CONTRADICTED_FILE, DAMAGED_FILE} & {*names_in(chain)}:
+    if {CONTRADICTED_FILE, DAMAGED_FILE} & {*names_in(chain_folder)}:
         return False
     try:
-        store = LevelKV(chain)
+        store = LevelKV(chain_folder)
         try:
             _require_genesis(config, store)
             if progress is None:
                 return False
             store.check()
             verify.check_chain(ChainStore(store, genesis.chain_id), genesis_block(genesis).header, progress)
-        except InvariantBroken as broken:
-            raise disk_errors.damage(broken) from None
+        except InvariantBroken as error:
+            raise disk_errors.damage(error) from None
         finally:
             store.close()
     except Refused as refusal:
@@ -323,20 +323,20 @@ def _require_genesis(config: Config, chain: KeyValue) -> None:
     """
     raw = chain.get(schema.at_height(schema.BLOCK, 0))
     try:
-        own = codec.decode(raw or b"", Block, BLOCK_BYTES_MAX).header.chain_id
+        stored_chain_id = codec.decode(raw or b"", Block, BLOCK_BYTES_MAX).header.chain_id
     except Refused:
-        return  # `ChainStore` says what is missing or damaged
-    named = read_genesis(config).chain_id
-    if own != named:
+        return  # `ChainStore` reports what is missing or damaged
+    genesis_chain_id = read_genesis(config).chain_id
+    if stored_chain_id != genesis_chain_id:
         raise Refused(
             "store.wrong_chain",
-            f"{config.genesis_path} defines chain {named.hex()[:16]}; {config.data_dir} belongs to chain "
-            f"{own.hex()[:16]}",
+            f"{config.genesis_path} defines chain {genesis_chain_id.hex()[:16]}; {config.data_dir} belongs to chain "
+            f"{stored_chain_id.hex()[:16]}",
         )
 
 
 def migrate_stores(config: Config, progress: Progress) -> dict[str, list[int]]:
-    """Bring a stopped node's chain, vault and shares to their present formats. Returns the formats that each had.
+    """Migrate a stopped node's chain, vault and shares to the current formats. Return the formats that each had.
 
     Raises Refused `store.*`: `store.locked` while the node runs, `store.newer_format`, `store.older_format`.
     """
@@ -371,7 +371,7 @@ def request_staging(config: Config) -> None:
 
 
 def is_staging(config: Config) -> bool:
-    """Whether a snapshot is wanted, or half fetched."""
+    """Return whether a snapshot sync has been requested or is partly done."""
     return (config.data_dir / SYNCING_FOLDER).exists()
 
 
@@ -416,38 +416,38 @@ def install_restored(config: Config) -> None:
 
     Raises Refused `store.exists` if another store has appeared there.
     """
-    restored = config.data_dir / RESTORED_FOLDER
-    if not restored.exists():
+    restored_folder = config.data_dir / RESTORED_FOLDER
+    if not restored_folder.exists():
         return
-    for name in names_in(restored):
+    for name in names_in(restored_folder):
         if names_in(config.data_dir / name):
             raise Refused(
                 "store.exists",
-                f"{config.data_dir / name} is not empty, and {restored} holds a store of the same name",
+                f"{config.data_dir / name} is not empty, and {restored_folder} holds a store of the same name",
             )
-    for name in names_in(restored):
-        (restored / name).rename(config.data_dir / name)
+    for name in names_in(restored_folder):
+        (restored_folder / name).rename(config.data_dir / name)
     sync_folder(config.data_dir)
-    restored.rmdir()
+    restored_folder.rmdir()
 
 
 def install_synced(config: Config) -> None:
     """Replace the chain with a completed snapshot store, if there is one. This also completes an interrupted move.
 
-    The old chain is set aside, or deleted if it is shorter than LITTLE_HEIGHTS. Raises Refused `store.locked`.
+    The old chain is set aside, or deleted if it is shorter than SHORT_CHAIN_HEIGHTS. Raises Refused `store.locked`.
     """
-    synced, chain = config.data_dir / SYNCED_FOLDER, config.data_dir / CHAIN_FOLDER
-    if not synced.exists():
+    synced_folder, chain_folder = config.data_dir / SYNCED_FOLDER, config.data_dir / CHAIN_FOLDER
+    if not synced_folder.exists():
         return
-    if _holds_little(chain):
-        shutil.rmtree(chain)
-    with folder_lock(chain):
-        _set_aside(chain, OUTLIVED)
-    synced.rename(chain)
+    if _is_short_chain(chain_folder):
+        shutil.rmtree(chain_folder)
+    with folder_lock(chain_folder):
+        _set_aside(chain_folder, SUPERSEDED_SUFFIX)
+    synced_folder.rename(chain_folder)
     sync_folder(config.data_dir)
 
 
-def _first_outcome(genesis: Genesis) -> Outcome:
+def _genesis_outcome(genesis: Genesis) -> Outcome:
     """Execute genesis, and check that this program supports its contracts.
 
     Raises Refused `rules.missing`, `genesis.malformed`.
@@ -459,7 +459,7 @@ def _first_outcome(genesis: Genesis) -> Outcome:
     return outcome
 
 
-def _holds_little(folder: Path) -> bool:
+def _is_short_chain(folder: Path) -> bool:
     """Return whether an intact chain is short enough to delete, like that of a node that has just joined."""
     try:
         store = LevelKV(folder)
@@ -468,21 +468,26 @@ def _holds_little(folder: Path) -> bool:
             raise
         return False
     try:
-        long = store.get(schema.at_height(schema.BLOCK, LITTLE_HEIGHTS)) is not None
-        return store.get(schema.TIP) is not None and not long
+        is_long = store.get(schema.at_height(schema.BLOCK, SHORT_CHAIN_HEIGHTS)) is not None
+        return store.get(schema.TIP) is not None and not is_long
     finally:
         store.close()
 
 
-def _set_aside(folder: Path, why: str = "damaged") -> list[Path]:
+def _set_aside(folder: Path, reason: str = "damaged") -> list[Path]:
     """Rename a folder by appending the reason and the first free number."""
     if not folder.exists():
         return []
     numbers = range(1, ASIDE_MAX + 1)
-    free = next(
-        (p for n in numbers if not (p := folder.with_name(f"{folder.name}.{why}-{n}")).exists()), None
+    free_path = next(
+        (
+            path
+            for number in numbers
+            if not (path := folder.with_name(f"{folder.name}.{reason}-{number}")).exists()
+        ),
+        None,
     )
-    if free is None:
-        raise Refused("store.exists", f"{ASIDE_MAX} copies of {folder} are kept already; move them away")
-    folder.rename(free)
-    return [free]
+    if free_path is None:
+        raise Refused("store.exists", f"{ASIDE_MAX} copies of {folder} already exist; move them elsewhere")
+    folder.rename(free_path)
+    return [free_path]

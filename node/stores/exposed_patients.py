@@ -17,8 +17,8 @@ def exposed_page(
         for _, key, value in rows
         if key.startswith(prefix)
         and any(
-            exposure.is_exposed(state, one, institution, until_ms)
-            for one in records.PATIENTS.decode(value).compartments
+            exposure.is_exposed(state, compartment, institution, until_ms)
+            for compartment in records.PATIENTS.decode(value).compartments
         )
     ]
     return patients, rows[-1][0] if len(rows) == PAGE_ROWS else None

@@ -49,8 +49,8 @@ class Housekeeper:
         self._keep_blocks = keep_blocks
         self._vault_failure = vault_failure
         self._write_buffer_bytes = write_buffer_bytes
-        self._scrubbed = b""
-        self._measuring = Bulkhead("disk", "rpc.timeout", timeout_s=MEASURE_TIMEOUT_S, waiting_max=1)
+        self._next_scrub_key = b""
+        self._measure_pool = Bulkhead("disk", "rpc.timeout", timeout_s=MEASURE_TIMEOUT_S, waiting_max=1)
         self.usage: Mapping[str, Any] = {}
 
     async def run(self) -> None:
@@ -61,7 +61,7 @@ class Housekeeper:
             # A failed measurement (too many open files, no permission, a hung disk) only loses the figures.
             try:
                 self._warn(
-                    await self._measuring.run(
+                    await self._measure_pool.run(
                         measure,
                         self._chain,
                         self._store,
@@ -94,30 +94,30 @@ class Housekeeper:
         self.usage = usage
 
     def _scrub(self) -> None:
-        """Read some rows, in order, from where the last round ended; every read verifies its checksum."""
+        """Read some rows in order, starting where the last round ended. Every read verifies its checksum."""
         size = 0
-        for key, value in self._store.iterate(b"", start=self._scrubbed or None, limit=SCRUB_ROWS):
+        for key, value in self._store.iterate(b"", start=self._next_scrub_key or None, limit=SCRUB_ROWS):
             size += len(key) + len(value)
-            self._scrubbed = key + b"\x00"
+            self._next_scrub_key = key + b"\x00"
             if size > SCRUB_BYTES:
                 return
         if size == 0:
-            self._scrubbed = b""
+            self._next_scrub_key = b""
 
     async def _prune(self) -> None:
-        forgotten = 0
+        pruned_heights = 0
         while count := await asyncio.to_thread(self._chain.prune, self._keep_blocks):
-            forgotten += count
-        if forgotten:
-            _log.info("chain.pruned", heights=forgotten, lowest=self._chain.lowest_whole)
+            pruned_heights += count
+        if pruned_heights:
+            _log.info("chain.pruned", heights=pruned_heights, lowest=self._chain.lowest_whole)
 
 
 def measure(
     chain: ChainStore, store: KeyValue, data_dir: Path, keep_blocks: int, write_buffer_bytes: int = 0
 ) -> dict[str, Any]:
     """Measure disk usage. The `chain` breakdown by kind is approximate: it excludes LevelDB's write-ahead log."""
-    merging = CompactionSettings(data_dir / CHAIN_FOLDER, write_buffer_bytes)
-    space = check_disk_space([data_dir, *(data_dir / name for name in FOLDERS)], merging)
+    compaction = CompactionSettings(data_dir / CHAIN_FOLDER, write_buffer_bytes)
+    space = check_disk_space([data_dir, *(data_dir / name for name in FOLDERS)], compaction)
     return {
         "chain": {
             kind: sum(store.size_bytes(prefix) for prefix in prefixes)
@@ -134,11 +134,11 @@ def measure(
 
 def folder_bytes(folder: Path) -> int:
     """Return the total size of a folder's files, ignoring any that are deleted during the count."""
-    total = 0
+    total_bytes = 0
     with os.scandir(folder) as entries:
         for entry in entries:
             try:
-                total += entry.stat(follow_symlinks=False).st_size
+                total_bytes += entry.stat(follow_symlinks=False).st_size
             except FileNotFoundError:
                 continue
-    return total
+    return total_bytes

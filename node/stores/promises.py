@@ -39,34 +39,34 @@ def promise_owner(chain_id: bytes, key: bytes) -> Digest:
 class VoteLogWriter:
     """Writes vote log entries for the driver. It blocks on a sync, so call it in a thread.
 
-    `synced` is called in that thread with the duration in seconds.
+    `on_synced` is called in that thread with the duration in seconds.
     """
 
-    def __init__(self, promises: Promises, synced: Callable[[float], None] | None = None) -> None:
+    def __init__(self, promises: Promises, on_synced: Callable[[float], None] | None = None) -> None:
         self._promises = promises
-        self._synced = synced
+        self._on_synced = on_synced
 
     def keep(self, promise: Promise, batches: Callable[[bytes], VerifiedBatch | None]) -> None:
         """Durably store a vote log entry. Raises InvariantBroken if one of its batches is not available."""
-        started = stopwatch_s()
-        names: list[bytes] = []
+        started_s = stopwatch_s()
+        block_hashes: list[bytes] = []
         for block in promise.proposals:
-            name = block.hash
-            names.append(name)
-            if self._promises.holds(name):
+            block_hash = block.hash
+            block_hashes.append(block_hash)
+            if self._promises.holds(block_hash):
                 continue
-            raws: list[bytes] = []
+            raw_batches: list[bytes] = []
             for digest in block.batches:
                 batch = batches(digest)
                 if batch is None:
                     raise InvariantBroken(
-                        f"cannot log a vote for block {name.hex()[:16]} without its batches"
+                        f"cannot log a vote for block {block_hash.hex()[:16]} without its batches"
                     )
-                raws.append(batch.raw)
-            self._promises.keep(name, codec.encode(_KeptProposal(block, raws)))
-        self._promises.save(codec.encode(promise.votes), names)
-        if self._synced is not None:
-            self._synced(stopwatch_s() - started)
+                raw_batches.append(batch.raw)
+            self._promises.keep(block_hash, codec.encode(_KeptProposal(block, raw_batches)))
+        self._promises.save(codec.encode(promise.votes), block_hashes)
+        if self._on_synced is not None:
+            self._on_synced(stopwatch_s() - started_s)
 
 
 def recall(promises: Promises, chain_id: bytes) -> tuple[Promise | None, list[VerifiedBatch]]:
@@ -74,22 +74,27 @@ def recall(promises: Promises, chain_id: bytes) -> tuple[Promise | None, list[Ve
 
     Raises Refused `promise.corrupt` if the stored data is invalid.
     """
-    kept = promises.load()
-    if kept.votes is None:
+    stored_entry = promises.load()
+    if stored_entry.votes is None:
         return None, []
     blocks: list[Block] = []
-    batches: dict[bytes, VerifiedBatch] = {}
+    batches_by_digest: dict[bytes, VerifiedBatch] = {}
     try:
-        votes = decode_votes(kept.votes)
-        for name, raw in kept.proposals.items():
+        votes = decode_votes(stored_entry.votes)
+        for block_hash, raw in stored_entry.proposals.items():
             proposal = codec.decode(raw, _KeptProposal, PROPOSAL_BYTES_MAX)
-            held = [verify_batch(batch, chain_id) for batch in proposal.batches]
-            if proposal.block.hash != name or [batch.digest for batch in held] != proposal.block.batches:
-                raise Refused("promise.corrupt", f"proposal {name.hex()[:16]} is not kept with its batches")
+            proposal_batches = [verify_batch(batch, chain_id) for batch in proposal.batches]
+            if (
+                proposal.block.hash != block_hash
+                or [batch.digest for batch in proposal_batches] != proposal.block.batches
+            ):
+                raise Refused(
+                    "promise.corrupt", f"proposal {block_hash.hex()[:16]} does not match its batches"
+                )
             blocks.append(proposal.block)
-            batches.update((batch.digest, batch) for batch in held)
+            batches_by_digest.update((batch.digest, batch) for batch in proposal_batches)
     except Refused as refusal:
         if refusal.code == "promise.corrupt":
             raise
         raise Refused("promise.corrupt", str(refusal)) from None
-    return Promise(votes, blocks), list(batches.values())
+    return Promise(votes, blocks), list(batches_by_digest.values())

@@ -42,23 +42,23 @@ class ReceiptBuilder:
     def __init__(self, store: ChainStore, genesis: Genesis) -> None:
         self._store = store
         self._genesis = genesis
-        self._changes: dict[int, SetChange] = {}
+        self._changes_by_height: dict[int, SetChange] = {}
 
     def transaction(self, transaction: bytes, since: int | None = None) -> bytes:
         """Build a receipt that a transaction is in a block.
 
         Raises Refused `transaction.unknown`, `chain.before_snapshot`, and the errors of `state` for `since`.
         """
-        place = self._place(transaction)
-        header = self._store.header(place.height)
-        digests = self._store.block(place.height).batches
-        batch_index, batch, index = self._find(transaction, place.height)
-        signed = batch.transactions[index]
+        position = self._position_of(transaction)
+        header = self._store.header(position.height)
+        digests = self._store.block(position.height).batches
+        batch_index, batch, index = self._find(transaction, position.height)
+        raw_transaction = batch.transactions[index]
         statement = TransactionStatement(
-            transaction=signed,
+            transaction=raw_transaction,
             author=batch.author,
             sequence=batch.sequence,
-            in_batch=merkle_path(signed, inclusion_proof(batch.transactions, index)),
+            in_batch=merkle_path(raw_transaction, inclusion_proof(batch.transactions, index)),
             in_block=merkle_path(digests[batch_index], inclusion_proof(digests, batch_index)),
         )
         return self._receipt(statement, header, None, since)
@@ -68,14 +68,14 @@ class ReceiptBuilder:
 
         Raises Refused `transaction.unknown`, `receipt.not_certified`, and the errors of `state` for `since`.
         """
-        place = self._place(transaction)
-        header = self._certifying(place.height)
-        leaves = self._store.leaves(place.height)
-        _, batch, index = self._find(transaction, place.height)
+        position = self._position_of(transaction)
+        header = self._certifying_header(position.height)
+        leaves = self._store.leaves(position.height)
+        _, batch, index = self._find(transaction, position.height)
         statement = VerdictStatement(
             transaction=batch.transactions[index],
-            leaf=leaves[place.index],
-            in_block=merkle_path(leaves[place.index], inclusion_proof(leaves, place.index)),
+            leaf=leaves[position.index],
+            in_block=merkle_path(leaves[position.index], inclusion_proof(leaves, position.index)),
         )
         return self._receipt(statement, header, None, since)
 
@@ -86,7 +86,7 @@ class ReceiptBuilder:
         `receipt.too_many_changes`.
         """
         height = self._store.tip.height - 1 if height is None else height
-        header = self._certifying(height)
+        header = self._certifying_header(height)
         value, proof = self._store.prove(key, height)
         return self._receipt(StateStatement(key, value, proof), header, None, since)
 
@@ -104,28 +104,30 @@ class ReceiptBuilder:
                 "receipt.wrong_chain", f"the receipt belongs to chain {header.chain_id.hex()[:16]}…"
             )
         if header.height > self._store.tip.height or self._store.header(header.height) != header:
-            raise Refused("receipt.invalid", f"its header at {header.height} is not this chain's")
+            raise Refused("receipt.invalid", f"the header at height {header.height} is not in this chain")
         if to_height is None:
             to_height = self._store.tip.height if since is None else max(since, header.height)
         if to_height < header.height:
-            raise Refused("receipt.cannot_extend", f"its header is at {header.height}, above {to_height}")
-        extended = self._receipt(receipt.statement, header, to_height, since)
-        trusted = None if since is None else self._store.header(since).hash
-        verify_receipt(extended, self._genesis, trusted)
-        return extended
+            raise Refused(
+                "receipt.cannot_extend", f"the receipt is at height {header.height}, above {to_height}"
+            )
+        extended_receipt = self._receipt(receipt.statement, header, to_height, since)
+        trusted_hash = None if since is None else self._store.header(since).hash
+        verify_receipt(extended_receipt, self._genesis, trusted_hash)
+        return extended_receipt
 
-    def _place(self, transaction: bytes) -> Place:
-        place = self._store.place_of(transaction)
-        if place is None and self._store.base:
+    def _position_of(self, transaction: bytes) -> Place:
+        position = self._store.place_of(transaction)
+        if position is None and self._store.base:
             raise Refused(
                 "chain.before_snapshot",
-                f"{transaction.hex()}; transactions are known after {self._store.base}",
+                f"{transaction.hex()}; this node has only the transactions after height {self._store.base}",
             )
-        if place is None:
+        if position is None:
             raise Refused("transaction.unknown", transaction.hex())
-        return place
+        return position
 
-    def _certifying(self, height: int) -> Header:
+    def _certifying_header(self, height: int) -> Header:
         if not 0 <= height < self._store.tip.height:
             raise Refused("receipt.not_certified", f"height {height}; the tip is {self._store.tip.height}")
         return self._store.header(height + 1)
@@ -134,10 +136,13 @@ class ReceiptBuilder:
         """Return the index of the batch that holds a transaction, the batch, and the transaction's index in it."""
         for batch_index, raw in enumerate(self._store.batches(height)):
             batch = codec.decode(raw, Batch, BATCH_BYTES_MAX)
-            for index, signed in enumerate(batch.transactions):
-                if transaction_id(codec.decode(signed, Transaction, TRANSACTION_BYTES_MAX)) == transaction:
+            for index, raw_transaction in enumerate(batch.transactions):
+                if (
+                    transaction_id(codec.decode(raw_transaction, Transaction, TRANSACTION_BYTES_MAX))
+                    == transaction
+                ):
                     return batch_index, batch, index
-        raise InvariantBroken(f"transaction {transaction.hex()} is indexed at {height}, and not there")
+        raise InvariantBroken(f"transaction {transaction.hex()} is indexed at {height}, but is not there")
 
     def _receipt(
         self, statement: Statement, header: Header, to_height: int | None, since: int | None
@@ -145,11 +150,11 @@ class ReceiptBuilder:
         """Encode a receipt that ends at `to_height`, by default the statement's own or a later trusted one."""
         if to_height is None:
             to_height = header.height if since is None else max(header.height, since)
-        top, extension = header, None
+        top_header, extension = header, None
         if to_height != header.height:
-            top = self._store.header(to_height)
+            top_header = self._store.header(to_height)
             proof = self._store.history_proof(header.height, to_height)
-            extension = Extension(top, merkle_path(header.hash, proof))
+            extension = Extension(top_header, merkle_path(header.hash, proof))
         if since is not None and since > to_height:
             raise Refused("receipt.cannot_extend", f"the trusted header is at {since}, above {to_height}")
         sealing, start = None, None
@@ -170,14 +175,14 @@ class ReceiptBuilder:
         return sealing_at(self._store, height)
 
     def _set_changes(self, after: int, before: int) -> list[SetChange]:
-        """The changes strictly between two heights, oldest first."""
+        """Return the validator set changes strictly between two heights, oldest first."""
         heights = self._store.set_changes(after, before)
         if len(heights) > SET_CHANGES_MAX:
             raise Refused("receipt.too_many_changes", f"{len(heights)} changes; at most {SET_CHANGES_MAX}")
         for height in heights:
-            if height not in self._changes:
-                self._changes[height] = self._set_change(height)
-        return [self._changes[height] for height in heights]
+            if height not in self._changes_by_height:
+                self._changes_by_height[height] = self._set_change(height)
+        return [self._changes_by_height[height] for height in heights]
 
     def _set_change(self, height: int) -> SetChange:
         return set_change_at(self._store, height)
@@ -185,21 +190,21 @@ class ReceiptBuilder:
 
 def merkle_path(leaf: bytes, proof: InclusionProof) -> MerklePath:
     """Convert an inclusion proof to the receipt format, which has direction bits instead of an index and size."""
-    running, place, last, left = leaf_hash(leaf), proof.index, proof.size - 1, 0
+    running_hash, index, last_index, left_bits = leaf_hash(leaf), proof.index, proof.size - 1, 0
     for level, sibling in enumerate(proof.path):
-        while place == last and not place & 1:  # levels where this node rose without a sibling
-            place, last = place >> 1, last >> 1
-        if place & 1 and sibling != running:  # With an equal sibling, the right side is canonical.
-            left |= 1 << level
-        running = node_hash(sibling, running) if place & 1 else node_hash(running, sibling)
-        place, last = place >> 1, last >> 1
-    return MerklePath(left, list(proof.path))
+        while index == last_index and not index & 1:  # levels where this node rose without a sibling
+            index, last_index = index >> 1, last_index >> 1
+        if index & 1 and sibling != running_hash:  # With an equal sibling, the right side is canonical.
+            left_bits |= 1 << level
+        running_hash = node_hash(sibling, running_hash) if index & 1 else node_hash(running_hash, sibling)
+        index, last_index = index >> 1, last_index >> 1
+    return MerklePath(left_bits, list(proof.path))
 
 
 def sealing_of(certificate: CommitCertificate) -> Sealing:
-    """A certificate in the form that receipts have."""
-    sealers = sum(1 << seal.validator for seal in certificate.seals)
-    return Sealing(certificate.view, sealers, b"".join(seal.signature for seal in certificate.seals))
+    """Convert a commit certificate to the compact form that receipts use."""
+    signer_bits = sum(1 << seal.validator for seal in certificate.seals)
+    return Sealing(certificate.view, signer_bits, b"".join(seal.signature for seal in certificate.seals))
 
 
 def sealing_at(store: ChainStore, height: int) -> Sealing:
@@ -213,18 +218,18 @@ def sealing_at(store: ChainStore, height: int) -> Sealing:
 def set_change_at(store: ChainStore, height: int) -> SetChange:
     """Return the validator set change in the header at `height`. Raises Refused `chain.*`."""
     header = store.header(height)
-    before = store.validators(header.validators_hash)
-    following = store.validators(header.next_validators_hash)
-    return set_change(header, sealing_at(store, height), before, following)
+    old_set = store.validators(header.validators_hash)
+    new_set = store.validators(header.next_validators_hash)
+    return set_change(header, sealing_at(store, height), old_set, new_set)
 
 
-def set_change(header: Header, sealing: Sealing, before: ValidatorSet, following: ValidatorSet) -> SetChange:
+def set_change(header: Header, sealing: Sealing, old_set: ValidatorSet, new_set: ValidatorSet) -> SetChange:
     """Express a validator set change as removed indexes and added validators."""
-    kept = frozenset(following.validators)
-    there = frozenset(before.validators)
+    new_validators = frozenset(new_set.validators)
+    old_validators = frozenset(old_set.validators)
     return SetChange(
         header,
         sealing,
-        [place for place, validator in enumerate(before.validators) if validator not in kept],
-        [validator for validator in following.validators if validator not in there],
+        [index for index, validator in enumerate(old_set.validators) if validator not in new_validators],
+        [validator for validator in new_set.validators if validator not in old_validators],
     )

@@ -44,7 +44,7 @@ def with_log_position(entry: _E, institution: bytes, sequence: int, previous: by
 
 
 def signed(entry: Entry, key: SigningKey) -> tuple[bytes, bytes]:
-    """The institution's key, and its signature of the entry."""
+    """Return the institution's public key and its signature of the entry."""
     return key.public, key.sign(entry.hash)
 
 
@@ -53,19 +53,19 @@ def version_of(raw: bytes) -> int | None:
     return codec.leading_version(raw[1:])  # Skip the outer array's header. The entry is its first element.
 
 
-def newer(raw: bytes, sequence: int, known: int) -> str:
-    """Return an error message if a stored entry has a newer version than `known`, or else an empty string."""
+def newer_version_problem(raw: bytes, sequence: int, supported_version: int) -> str:
+    """Return an error message if a stored entry has a newer version than `supported_version`, or else an empty string."""
     version = version_of(raw)
-    if version is None or version <= known:
+    if version is None or version <= supported_version:
         return ""
-    return f"entry {sequence} is of version {version}: a newer program wrote it, and this one knows {known}"
+    return f"entry {sequence} has version {version}: a newer program wrote it, and this one knows {supported_version}"
 
 
-def entry_problem(logged: Logged, institution: bytes, sequence: int, previous: bytes) -> str:
+def entry_problem(signed_entry: Logged, institution: bytes, sequence: int, previous: bytes) -> str:
     """Return why an entry is invalid at this position in the log, or an empty string."""
-    entry = logged.entry
+    entry = signed_entry.entry
     if (entry.sequence, entry.previous, entry.institution) != (sequence, previous, institution):
-        return f"entry {sequence} does not follow from the one before"
-    if not verify(logged.institution_key, entry.hash, logged.signature):
-        return f"entry {sequence} is not signed"
+        return f"entry {sequence} is not chained to the previous entry"
+    if not verify(signed_entry.institution_key, entry.hash, signed_entry.signature):
+        return f"entry {sequence} has no valid signature"
     return ""

@@ -16,9 +16,9 @@ FREE_BYTES_LOW: Final = 2 * 1024 * 1024 * 1024
 A busy network writes a few gigabytes a day, so this leaves hours.
 """
 MERGED_TABLES_MAX: Final = 12
-"""LevelDB compacts level 0 from four tables and lets it grow to twelve.
+"""The most tables that a level 0 compaction merges. LevelDB starts at four tables and allows up to twelve.
 
-Each is the size of the write buffer, and all are rewritten before any is deleted.
+Each table has the size of the write buffer, and all are rewritten before any is deleted.
 """
 FREE_FILES_LOW: Final = 1_000
 MIB: Final = 1024 * 1024
@@ -40,31 +40,31 @@ class CompactionSettings(NamedTuple):
     def room_bytes(self, device: int) -> int:
         """Return the space that a compaction needs on a device."""
         try:
-            is_its = self.folder.stat().st_dev == device
+            is_on_device = self.folder.stat().st_dev == device
         except OSError:
-            is_its = True  # The folder does not exist yet, and may be created on this device.
-        return MERGED_TABLES_MAX * self.write_buffer_bytes if is_its else 0
+            is_on_device = True  # The folder does not exist yet, and may be created on this device.
+        return MERGED_TABLES_MAX * self.write_buffer_bytes if is_on_device else 0
 
 
-def check_disk_space(folders: Iterable[Path], chain: CompactionSettings | None = None) -> Space:
+def check_disk_space(folders: Iterable[Path], compaction: CompactionSettings | None = None) -> Space:
     """Check the disks that hold these folders. An inaccessible disk causes a warning."""
-    seen: set[int] = set()
-    free: list[int] = []
+    seen_devices: set[int] = set()
+    free_bytes: list[int] = []
     warnings: list[str] = []
     for folder in folders:
         try:
-            device, system = folder.stat().st_dev, os.statvfs(folder)
+            device, filesystem = folder.stat().st_dev, os.statvfs(folder)
         except OSError as error:
             warnings.append(f"{folder}: {error.strerror}")
             continue
-        if device in seen:
+        if device in seen_devices:
             continue
-        seen.add(device)
-        free.append(system.f_bavail * system.f_frsize)
-        if system.f_flag & os.ST_RDONLY:
-            warnings.append(f"the disk of {folder} can only be read")
-        elif free[-1] < FREE_BYTES_LOW + (0 if chain is None else chain.room_bytes(device)):
-            warnings.append(f"the disk of {folder} is nearly full: {free[-1] // MIB} MiB are free")
-        elif system.f_files and system.f_favail < FREE_FILES_LOW:
-            warnings.append(f"the disk of {folder} has room for {system.f_favail} more files only")
-    return Space(min(free, default=0), "; ".join(warnings))
+        seen_devices.add(device)
+        free_bytes.append(filesystem.f_bavail * filesystem.f_frsize)
+        if filesystem.f_flag & os.ST_RDONLY:
+            warnings.append(f"the disk of {folder} is read-only")
+        elif free_bytes[-1] < FREE_BYTES_LOW + (0 if compaction is None else compaction.room_bytes(device)):
+            warnings.append(f"the disk of {folder} is nearly full: {free_bytes[-1] // MIB} MiB are free")
+        elif filesystem.f_files and filesystem.f_favail < FREE_FILES_LOW:
+            warnings.append(f"the disk of {folder} has room for {filesystem.f_favail} more files only")
+    return Space(min(free_bytes, default=0), "; ".join(warnings))

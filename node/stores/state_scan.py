@@ -27,19 +27,19 @@ _T = TypeVar("_T")
 
 async def search(chain: ChainStore, pick: Callable[[Iterator[Row]], Iterable[_T]]) -> list[_T]:
     """Apply `pick` to each page of state rows in a thread, and return all results."""
-    found: list[_T] = []
+    matches: list[_T] = []
 
     def read(after: bytes) -> tuple[bytes | None, float]:
         began_s = thread_cpu_s()
         page = list(chain.state_rows(after, PAGE_ROWS))
-        found.extend(pick(iter(page)))
+        matches.extend(pick(iter(page)))
         return page[-1][0] if len(page) == PAGE_ROWS else None, thread_cpu_s() - began_s
 
     after: bytes | None = b""
-    pages = 0
+    page_count = 0
     while after is not None:
-        after, took_s = await asyncio.to_thread(read, after)
-        pages += 1
-        if pages > UNRESTED_PAGES:
-            await asyncio.sleep(REST_FACTOR * took_s)
-    return found
+        after, cpu_s = await asyncio.to_thread(read, after)
+        page_count += 1
+        if page_count > UNRESTED_PAGES:
+            await asyncio.sleep(REST_FACTOR * cpu_s)
+    return matches

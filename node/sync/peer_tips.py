@@ -28,7 +28,7 @@ class PeerTip:
 
     tip: int = 0
     failures: int = 0
-    again_s: float = 0.0
+    retry_at_s: float = 0.0
     """The event loop time before which the peer is not asked."""
     turn: int = 0
     """The number of the last request sent to the peer."""
@@ -52,74 +52,79 @@ class PeerTips:
         self._requests = 0
         self.peers: dict[bytes, PeerTip] = {}
 
-    def hear(self, peer: bytes, height: int) -> None:
+    def record_claim(self, peer: bytes, height: int) -> None:
         """Record a peer's claimed height. A lower claim than before is ignored."""
-        known = self.peers.get(peer)
-        if known is None:
-            if len(self.peers) >= PEERS_MAX and not self._forget_one():
+        peer_tip = self.peers.get(peer)
+        if peer_tip is None:
+            if len(self.peers) >= PEERS_MAX and not self._evict_disconnected():
                 return
-            known = self.peers[peer] = PeerTip()
-        known.tip = max(height, known.tip)
+            peer_tip = self.peers[peer] = PeerTip()
+        peer_tip.tip = max(height, peer_tip.tip)
 
-    def _forget_one(self) -> bool:
+    def _evict_disconnected(self) -> bool:
         """Evict one disconnected peer, and return whether there was one."""
         connected = self._connected()
-        gone = next((peer for peer in self.peers if peer not in connected), None)
-        if gone is not None:
-            del self.peers[gone]
-        return gone is not None
+        disconnected_peer = next((peer for peer in self.peers if peer not in connected), None)
+        if disconnected_peer is not None:
+            del self.peers[disconnected_peer]
+        return disconnected_peer is not None
 
     @property
     def corroborated(self) -> int:
         """The highest tip that f+1 validators claim, so that at least one is honest."""
         validators = self._context().validators
-        tips = sorted((one.tip for key, one in self.peers.items() if key in validators), reverse=True)
+        tips = sorted(
+            (peer_tip.tip for key, peer_tip in self.peers.items() if key in validators), reverse=True
+        )
         return tips[validators.f] if len(tips) > validators.f else 0
 
     @property
     def best(self) -> int:
         """The highest tip that any peer claims."""
-        return max((one.tip for one in self.peers.values()), default=0)
+        return max((peer_tip.tip for peer_tip in self.peers.values()), default=0)
 
-    def failed(self, peer: bytes, first: int) -> None:
-        """Back off a peer that failed to serve the block at `first`."""
-        known = self.peers.get(peer)
-        if known is None:
+    def failed(self, peer: bytes, height: int) -> None:
+        """Back off a peer that failed to serve the block at `height`."""
+        peer_tip = self.peers.get(peer)
+        if peer_tip is None:
             return
-        known.again_s = asyncio.get_running_loop().time() + BACKOFF.delay_s(known.failures + 1)
-        known.failures = min(known.failures + 1, FAILURES_MAX)
-        known.tip = first - 1  # Discard the part of the claim that it could not serve.
+        peer_tip.retry_at_s = asyncio.get_running_loop().time() + BACKOFF.delay_s(peer_tip.failures + 1)
+        peer_tip.failures = min(peer_tip.failures + 1, FAILURES_MAX)
+        peer_tip.tip = height - 1  # Discard the part of the claim that it could not serve.
 
     def succeeded(self, peer: bytes) -> None:
         """Reset a peer's failure count."""
         if peer in self.peers:
             self.peers[peer].failures = 0
 
-    def next_peer(self, wanted: int, but: Collection[bytes] = ()) -> bytes | None:
+    def next_peer(self, height: int, excluded_peers: Collection[bytes] = ()) -> bytes | None:
         """Choose the next available peer that claims the height, in round-robin order, so that a slow peer delays only
         once.
         """
         connected, now_s = self._connected(), asyncio.get_running_loop().time()
-        candidates = [
+        available_peers = [
             key
-            for key, one in self.peers.items()
-            if one.tip >= wanted and key in connected and one.again_s <= now_s and key not in but
+            for key, peer_tip in self.peers.items()
+            if peer_tip.tip >= height
+            and key in connected
+            and peer_tip.retry_at_s <= now_s
+            and key not in excluded_peers
         ]
-        votes_last = self._observer is not None
-        chosen = min(
-            candidates,
-            key=lambda key: (votes_last and not self._is_observer(key), self.peers[key].turn),
+        prefers_observers = self._observer is not None
+        chosen_peer = min(
+            available_peers,
+            key=lambda key: (prefers_observers and not self._is_observer(key), self.peers[key].turn),
             default=None,
         )
-        if chosen is not None:
+        if chosen_peer is not None:
             self._requests += 1
-            self.peers[chosen].turn = self._requests
-        return chosen
+            self.peers[chosen_peer].turn = self._requests
+        return chosen_peer
 
     def observers_before(self) -> int:
         """Return the number of connected observers whose keys sort before this node's key."""
-        own = self._observer or b""
-        return sum(1 for key in self._connected() if self._is_observer(key) and key < own)
+        own_key = self._observer or b""
+        return sum(1 for key in self._connected() if self._is_observer(key) and key < own_key)
 
     def _is_observer(self, key: bytes) -> bool:
         return key not in self._context().validators

@@ -23,23 +23,23 @@ class ReadThrottle:
 
     def __init__(self, rest_share: float = REST_SHARE) -> None:
         self._rest_share = rest_share
-        self._validators = asyncio.Semaphore(VALIDATORS_AT_ONCE)
-        self._others = asyncio.Lock()
+        self._validator_slots = asyncio.Semaphore(VALIDATORS_AT_ONCE)
+        self._non_validator_lock = asyncio.Lock()
 
     async def for_validator(self, read: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
         """Read for a validator."""
-        async with self._validators:
+        async with self._validator_slots:
             return await asyncio.to_thread(read, *args, **kwargs)
 
     async def for_other(
         self, answer: Callable[[_T], object], read: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs
     ) -> None:
         """Read for a non-validator, pass the result to `answer`, and pause."""
-        async with self._others:
+        async with self._non_validator_lock:
             # Use the loop's clock, so that the pause is deterministic under simulated time.
             clock = asyncio.get_running_loop().time
             started_s = clock()
-            result = await asyncio.to_thread(read, *args, **kwargs)
-            taken_s = clock() - started_s
-            answer(result)
-            await asyncio.sleep(taken_s * self._rest_share)
+            response = await asyncio.to_thread(read, *args, **kwargs)
+            duration_s = clock() - started_s
+            answer(response)
+            await asyncio.sleep(duration_s * self._rest_share)

@@ -55,44 +55,44 @@ class Requests:
 
     def __init__(self, send: Send) -> None:
         self._send = send
-        self._open: dict[Key, asyncio.Future[Any]] = {}
-        self._late: dict[Key, int] = {}
+        self._pending: dict[Key, asyncio.Future[Any]] = {}
+        self._late_counts: dict[Key, int] = {}
         """The number of responses that may still arrive for each abandoned request."""
 
     async def offer(self, peer: bytes, height: int | None, timeout_s: float) -> SnapshotOffer | None:
         """Request a peer's snapshot manifest. Return None if it does not respond."""
-        answer: SnapshotOffer | None = await self._ask(
+        response: SnapshotOffer | None = await self._ask(
             (peer, Kind.SNAPSHOT_OFFER, height), Kind.SNAPSHOT_REQUEST, SnapshotRequest(height), timeout_s
         )
-        return answer
+        return response
 
     async def part(self, peer: bytes, request: PartRequest, timeout_s: float) -> PartAnswer | None:
-        """A part of the state; None where the peer does not answer."""
+        """Request a part of the state. Return None if the peer does not respond."""
         key = (peer, Kind.PART, (request.height, request.prefix))
-        answer: PartAnswer | None = await self._ask(key, Kind.PART_REQUEST, request, timeout_s)
-        return answer
+        response: PartAnswer | None = await self._ask(key, Kind.PART_REQUEST, request, timeout_s)
+        return response
 
     async def run(self, peer: bytes, request: RunRequest, timeout_s: float) -> RunAnswer | None:
-        """A run of blocks; None where the peer does not answer."""
+        """Request a range of consecutive blocks. Return None if the peer does not respond."""
         key = (peer, Kind.RUN, request.last)
-        answer: RunAnswer | None = await self._ask(key, Kind.RUN_REQUEST, request, timeout_s)
-        return answer
+        response: RunAnswer | None = await self._ask(key, Kind.RUN_REQUEST, request, timeout_s)
+        return response
 
     async def leaves(self, peer: bytes, request: LeavesRequest, timeout_s: float) -> LeavesAnswer | None:
-        """Receipt leaves of some heights; None where the peer does not answer."""
+        """Request the receipt leaves of a range of heights. Return None if the peer does not respond."""
         key = (peer, Kind.LEAVES, request.last)
-        answer: LeavesAnswer | None = await self._ask(key, Kind.LEAVES_REQUEST, request, timeout_s)
-        return answer
+        response: LeavesAnswer | None = await self._ask(key, Kind.LEAVES_REQUEST, request, timeout_s)
+        return response
 
     async def _ask(self, key: Key, kind: Kind, request: codec.Wire, timeout_s: float) -> Any:
-        if key in self._open:
+        if key in self._pending:
             return None
-        answer = self._open[key] = asyncio.get_running_loop().create_future()
+        response_future = self._pending[key] = asyncio.get_running_loop().create_future()
         try:
             if not self._send(key[0], kind, codec.encode(request)):
                 return None
             async with asyncio.timeout(timeout_s):
-                return await answer
+                return await response_future
         except TimeoutError:
             self._expect_late(key)
             return None
@@ -100,27 +100,27 @@ class Requests:
             self._expect_late(key)  # The caller was cancelled, so a late response is not the peer's fault.
             raise
         finally:
-            del self._open[key]
+            del self._pending[key]
 
     def _expect_late(self, key: Key) -> None:
-        if len(self._late) >= LATE_MAX:
-            self._late.clear()
-        self._late[key] = self._late.get(key, 0) + 1
+        if len(self._late_counts) >= LATE_MAX:
+            self._late_counts.clear()
+        self._late_counts[key] = self._late_counts.get(key, 0) + 1
 
     async def take(self, peer: bytes, kind: int, body: bytes) -> None:
         """Handle a response. Raises PeerFault if it is malformed or unsolicited."""
         shape = SHAPES[kind]
         try:
-            answer = await in_verification_thread(codec.decode, body, shape.type, LIMITS[kind])
+            response = await in_verification_thread(codec.decode, body, shape.type, LIMITS[kind])
         except Refused as refusal:
             raise PeerFault(str(refusal), FAULT_WEIGHT) from None
-        key = (peer, kind, shape.request(answer))
-        waiting = self._open.get(key)
-        if waiting is not None and not waiting.done():
-            waiting.set_result(answer)
-        elif waiting is not None and waiting.cancelled():
+        key = (peer, kind, shape.request(response))
+        response_future = self._pending.get(key)
+        if response_future is not None and not response_future.done():
+            response_future.set_result(response)
+        elif response_future is not None and response_future.cancelled():
             pass  # The request has just timed out.
-        elif self._late.get(key):
-            self._late[key] -= 1
+        elif self._late_counts.get(key):
+            self._late_counts[key] -= 1
         else:
             raise PeerFault("the peer sent an unsolicited response", UNASKED_WEIGHT)

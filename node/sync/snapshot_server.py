@@ -47,7 +47,7 @@ from consilium.storage.snapshot import StateSnapshot
 
 KINDS: Final = (Kind.SNAPSHOT_REQUEST, Kind.PART_REQUEST, Kind.RUN_REQUEST, Kind.LEAVES_REQUEST)
 SNAPSHOTS_KEPT: Final = 2
-"""An old one may be in use while a new one is taken."""
+"""More than one snapshot is kept, because a peer may be fetching an old one while a new one is taken."""
 
 _log = structlog.get_logger("consilium.snapshots")
 
@@ -63,21 +63,21 @@ class SnapshotServer:
         store: ChainStore,
         send: Send,
         every_ms: int,
-        broken: Callable[[InvariantBroken], None],
+        on_broken: Callable[[InvariantBroken], None],
         read_throttle: ReadThrottle | None = None,
     ) -> None:
         self._store = store
         self._send = send
         self._every_ms = every_ms
-        self._broken = broken
-        self._held: list[StateSnapshot] = []
+        self._on_broken = on_broken
+        self._snapshots: list[StateSnapshot] = []
         self._manifests: dict[int, bytes] = {}
         self._read_throttle = read_throttle or ReadThrottle()
 
     @property
     def heights(self) -> list[int]:
         """The heights of the held snapshots, in ascending order."""
-        return [snapshot.height for snapshot in self._held]
+        return [snapshot.height for snapshot in self._snapshots]
 
     def committed(self, commit: Commit) -> None:
         """Take a snapshot if one is due and the block is still the tip.
@@ -87,104 +87,106 @@ class SnapshotServer:
         header = commit.block.header
         if not self._every_ms or header.height != self._store.tip.height:
             return
-        if self._held:
+        if self._snapshots:
             period = header.time_ms // self._every_ms
             if period == self._store.header(header.height - 1).time_ms // self._every_ms:
                 return
-        self._held.append(self._store.snapshot())
+        self._snapshots.append(self._store.snapshot())
         _log.info("snapshot.taken", height=header.height)
-        while len(self._held) > SNAPSHOTS_KEPT:
-            gone = self._held.pop(0)
-            self._manifests.pop(gone.height, None)
-            gone.close()
+        while len(self._snapshots) > SNAPSHOTS_KEPT:
+            oldest_snapshot = self._snapshots.pop(0)
+            self._manifests.pop(oldest_snapshot.height, None)
+            oldest_snapshot.close()
 
     def close(self) -> None:
         """Release all snapshots."""
-        for snapshot in self._held:
+        for snapshot in self._snapshots:
             snapshot.close()
-        self._held.clear()
+        self._snapshots.clear()
 
     async def handle(self, peer: bytes, kind: int, body: bytes) -> None:
         """Handle a request of one of KINDS. Raises Refused if it is malformed."""
         match kind:
             case Kind.SNAPSHOT_REQUEST:
-                asked = codec.decode(body, SnapshotRequest, LIMITS[kind])
-                await self._answer(peer, Kind.SNAPSHOT_OFFER, lambda: self._offer(asked.height))
+                snapshot_request = codec.decode(body, SnapshotRequest, LIMITS[kind])
+                await self._answer(
+                    peer, Kind.SNAPSHOT_OFFER, lambda: self._read_offer(snapshot_request.height)
+                )
             case Kind.PART_REQUEST:
-                part = codec.decode(body, PartRequest, LIMITS[kind])
-                await self._answer(peer, Kind.PART, lambda: self._part(part))
+                part_request = codec.decode(body, PartRequest, LIMITS[kind])
+                await self._answer(peer, Kind.PART, lambda: self._read_part(part_request))
             case Kind.RUN_REQUEST:
-                run = codec.decode(body, RunRequest, LIMITS[kind])
-                await self._answer(peer, Kind.RUN, lambda: self._run(run))
+                run_request = codec.decode(body, RunRequest, LIMITS[kind])
+                await self._answer(peer, Kind.RUN, lambda: self._read_blocks(run_request))
             case _:
-                leaves = codec.decode(body, LeavesRequest, LIMITS[kind])
-                await self._answer(peer, Kind.LEAVES, lambda: self._leaves(leaves))
+                leaves_request = codec.decode(body, LeavesRequest, LIMITS[kind])
+                await self._answer(peer, Kind.LEAVES, lambda: self._read_leaves(leaves_request))
 
     async def _answer(self, peer: bytes, kind: Kind, read: Callable[[], bytes]) -> None:
         try:
             await self._read_throttle.for_other(lambda body: self._send(peer, kind, body), read)
-        except InvariantBroken as broken:
-            self._broken(broken)
+        except InvariantBroken as error:
+            self._on_broken(error)
 
     # ---- in a thread
 
-    def _offer(self, asked: int | None) -> bytes:
-        found = None
-        for snapshot in list(self._held):
-            # Only once the next header certifies it.
-            if snapshot.height < self._store.tip.height and asked in (None, snapshot.height):
-                found = self._manifest(snapshot.height)
-        return codec.encode(SnapshotOffer(asked, found))
+    def _read_offer(self, requested_height: int | None) -> bytes:
+        manifest = None
+        for snapshot in list(self._snapshots):
+            # A snapshot is offered only once the next header certifies it.
+            if snapshot.height < self._store.tip.height and requested_height in (None, snapshot.height):
+                manifest = self._manifest(snapshot.height)
+        return codec.encode(SnapshotOffer(requested_height, manifest))
 
     def _manifest(self, height: int) -> bytes | None:
-        known = self._manifests.get(height)
-        if known is None:
+        encoded_manifest = self._manifests.get(height)
+        if encoded_manifest is None:
             try:
-                known = codec.encode(make_manifest(self._store, height))
+                encoded_manifest = codec.encode(make_manifest(self._store, height))
             except Refused as refusal:
                 _log.warning("snapshot.not_offered", height=height, reason=str(refusal))
                 return None
-            if len(known) > MANIFEST_BYTES_MAX:
+            if len(encoded_manifest) > MANIFEST_BYTES_MAX:
                 _log.warning("snapshot.not_offered", height=height, reason="its manifest is too long")
                 return None
-            self._manifests[height] = known
-        return known
+            self._manifests[height] = encoded_manifest
+        return encoded_manifest
 
-    def _part(self, asked: PartRequest) -> bytes:
+    def _read_part(self, request: PartRequest) -> bytes:
         part = None
-        for snapshot in list(self._held):
-            if snapshot.height == asked.height and is_prefix(asked.prefix):
+        for snapshot in list(self._snapshots):
+            if snapshot.height == request.height and is_prefix(request.prefix):
                 try:
-                    part = snapshot.part(asked.prefix)
-                except Refused:  # closed a moment ago
+                    part = snapshot.part(request.prefix)
+                except Refused:  # The snapshot has just been closed.
                     break
-        return codec.encode(PartAnswer(asked.height, asked.prefix, part))
+        return codec.encode(PartAnswer(request.height, request.prefix, part))
 
-    def _run(self, asked: RunRequest) -> bytes:
+    def _read_blocks(self, request: RunRequest) -> bytes:
         blocks: list[Block] = []
         size = 0
-        if 1 <= asked.last <= self._store.tip.height:
-            for height in range(asked.last, max(0, asked.last - asked.count), -1):
+        if 1 <= request.last <= self._store.tip.height:
+            for height in range(request.last, max(0, request.last - request.count), -1):
                 block = self._store.block(height)
                 size += len(codec.encode(block))
                 if blocks and size > BLOCKS_BYTES_MAX - 16 * len(blocks):
                     break
                 blocks.append(block)
-        return codec.encode(RunAnswer(asked.last, blocks[::-1]))
+        return codec.encode(RunAnswer(request.last, blocks[::-1]))
 
-    def _leaves(self, asked: LeavesRequest) -> bytes:
-        heights: list[list[bytes]] = []
+    def _read_leaves(self, request: LeavesRequest) -> bytes:
+        leaves_per_height: list[list[bytes]] = []
         size = 0
-        for height in range(asked.last, max(0, asked.last - asked.count), -1):
+        for height in range(request.last, max(0, request.last - request.count), -1):
             try:
                 leaves = self._store.leaves(height)
             except Refused:
                 break
             size += sum(len(leaf) + 8 for leaf in leaves) + 8
-            if size > (LEAVES_ANSWER_BYTES if heights else LEAVES_BYTES_MAX):
+            if size > (LEAVES_ANSWER_BYTES if leaves_per_height else LEAVES_BYTES_MAX):
                 break
-            heights.append(leaves)
-        return codec.encode(LeavesAnswer(asked.last, heights))
+            leaves_per_height.append(leaves)
+        return codec.encode(LeavesAnswer(request.last, leaves_per_height))
 
 
 def make_manifest(store: ChainStore, height: int) -> Manifest:
@@ -196,7 +198,7 @@ def make_manifest(store: ChainStore, height: int) -> Manifest:
     heights = store.set_changes(0, height + 2)
     if len(heights) > SET_CHANGES_MAX:
         raise Refused("receipt.too_many_changes", f"{len(heights)} changes; at most {SET_CHANGES_MAX}")
-    changes = [set_change_at(store, changed) for changed in heights]
+    changes = [set_change_at(store, change_height) for change_height in heights]
     return Manifest(
         SNAPSHOT_VERSION,
         height,

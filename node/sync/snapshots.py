@@ -36,7 +36,7 @@ from consilium.storage.kv import KeyValue
 from consilium.storage.staging import Staging
 
 KINDS: Final = (*snapshot_server.KINDS, *SHAPES)
-LOOK_S: Final = 1.0
+POLL_INTERVAL_S: Final = 1.0
 HEAD_START_S: Final = 60.0
 """How long to look for a requested snapshot before falling back to blocks."""
 RULES_PAUSE_S: Final = 3_600.0
@@ -44,7 +44,7 @@ RULES_PAUSE_S: Final = 3_600.0
 
 The application may be deactivated by then.
 """
-NEW_S: Final = 60.0
+NEW_NODE_PERIOD_S: Final = 60.0
 """The period after startup in which a node with a short chain may choose a snapshot because it is far behind."""
 
 _log = structlog.get_logger("consilium.snapshots")
@@ -93,7 +93,7 @@ class Snapshots:
         executor: Executor,
         synchroniser: Synchroniser,
         peers: Peers,
-        broken: Callable[[InvariantBroken], None],
+        on_broken: Callable[[InvariantBroken], None],
         read_throttle: ReadThrottle | None = None,
     ) -> None:
         self._settings = settings
@@ -105,15 +105,19 @@ class Snapshots:
         self._synchroniser = synchroniser
         self._peers = peers
         self._requests = Requests(peers.send)
-        self._server = SnapshotServer(executor.store, peers.send, settings.interval_ms, broken, read_throttle)
-        self._fetching: StateSync | None = None
-        self._missing = ""
+        self._server = SnapshotServer(
+            executor.store, peers.send, settings.interval_ms, on_broken, read_throttle
+        )
+        self._state_sync: StateSync | None = None
+        self._missing_rules = ""
         """The unsupported contracts that made the last snapshot unusable."""
-        self._chosen = False
-        self._head_start = False
+        self._is_snapshot_chosen = False
+        self._has_head_start = False
         is_new = executor.store.tip.height < settings.new_below_height and not executor.store.base
         self._new_until_s = (
-            asyncio.get_running_loop().time() + NEW_S if is_new and not settings.needs_history else 0.0
+            asyncio.get_running_loop().time() + NEW_NODE_PERIOD_S
+            if is_new and not settings.needs_history
+            else 0.0
         )
 
     def committed(self, commit: Commit) -> None:
@@ -121,7 +125,7 @@ class Snapshots:
         self._server.committed(commit)
 
     async def handle(self, peer: bytes, kind: int, body: bytes) -> None:
-        """A message of one of KINDS. Raises PeerFault or Refused where the peer is at fault."""
+        """Handle a peer message whose kind is in KINDS. Raises PeerFault or Refused if the peer is at fault."""
         if kind in snapshot_server.KINDS:
             await self._server.handle(peer, kind, body)
         else:
@@ -129,12 +133,12 @@ class Snapshots:
 
     def status(self) -> dict[str, Any]:
         """Return the held snapshots and the progress of any fetch, for `NodeApi.status`."""
-        fetching = self._fetching
+        state_sync = self._state_sync
         return {
             "base_height": self._executor.store.base,
             "snapshots": self._server.heights,
-            "fetching": None if fetching is None else fetching.status(),
-            "missing_rules": self._missing,
+            "fetching": None if state_sync is None else state_sync.status(),
+            "missing_rules": self._missing_rules,
         }
 
     def close(self) -> None:
@@ -143,15 +147,15 @@ class Snapshots:
 
     async def run(self) -> None:
         """Run until a snapshot has been fetched and the node must restart on it."""
-        requested = self._folder.exists()
-        if requested:
+        is_requested = self._folder.exists()
+        if is_requested:
             self._give_head_start()
         while True:
-            async for _ in Retry(first_s=LOOK_S).schedule():
-                if requested or self._needed():
+            async for _ in Retry(first_s=POLL_INTERVAL_S).schedule():
+                if is_requested or self._is_snapshot_needed():
                     break
             try:
-                if await self._fetch(requested):
+                if await self._fetch(is_requested):
                     await in_thread(self._folder.complete)
                     return
             except Refused as refusal:
@@ -160,41 +164,41 @@ class Snapshots:
                 await self._wait_for_rules(refusal)
                 continue
             # Blocks turned out to be available, or no peer serves the offered snapshot.
-            requested = False
+            is_requested = False
             await in_thread(self._folder.drop)
 
     async def _wait_for_rules(self, refusal: Refused) -> None:
         """Resume block sync and keep the fetched data, then wait before retrying."""
-        self._missing = refusal.detail
+        self._missing_rules = refusal.detail
         _log.error("state_sync.rules_missing", missing=refusal.detail, remedy=refusal.entry.remedy)
-        self._head_start = False
-        self._lose()
+        self._has_head_start = False
+        self._on_snapshot_lost()
         await asyncio.sleep(RULES_PAUSE_S)
-        self._missing = ""
+        self._missing_rules = ""
 
-    async def _fetch(self, requested: bool) -> bool:
-        def hopeless() -> bool:
-            return self._fetching is not None and self._fetching.hopeless
+    async def _fetch(self, is_requested: bool) -> bool:
+        def is_hopeless() -> bool:
+            return self._state_sync is not None and self._state_sync.hopeless
 
-        _log.info("state_sync.started", height=self._executor.store.tip.height, requested=requested)
+        _log.info("state_sync.started", height=self._executor.store.tip.height, requested=is_requested)
         store = await in_thread(self._folder.open)
         try:
             outcome = await in_thread(execute_genesis, self._genesis, MemoryState(), self._genesis_contracts)
-            self._fetching = StateSync(
+            self._state_sync = StateSync(
                 genesis=self._genesis,
                 staging=await in_thread(Staging, store, genesis_block(self._genesis), outcome),
                 requests=self._requests,
                 peers=self._peers,
-                above=lambda: self._executor.store.tip.height,
-                needed=lambda: (requested and not hopeless()) or self._needed(),
-                chosen=self._choose,
-                lost=self._lose,
-                trusted=self._settings.trusted_header,
+                local_height=lambda: self._executor.store.tip.height,
+                is_needed=lambda: (is_requested and not is_hopeless()) or self._is_snapshot_needed(),
+                on_chosen=self._on_snapshot_chosen,
+                on_lost=self._on_snapshot_lost,
+                trusted_hash=self._settings.trusted_header,
                 rules=self._rules,
             )
-            return await self._fetching.run()
+            return await self._state_sync.run()
         finally:
-            self._fetching = None
+            self._state_sync = None
             await in_thread(store.close)
 
     def _give_head_start(self) -> None:
@@ -202,32 +206,32 @@ class Snapshots:
 
         It resumes if no peer offers one in time.
         """
-        self._head_start = True
+        self._has_head_start = True
         self._pause_blocks()
         asyncio.get_running_loop().call_later(HEAD_START_S, self._end_head_start)
 
     def _end_head_start(self) -> None:
-        self._head_start = False
+        self._has_head_start = False
         self._pause_blocks()
 
-    def _choose(self) -> None:
-        self._chosen = True
+    def _on_snapshot_chosen(self) -> None:
+        self._is_snapshot_chosen = True
         self._pause_blocks()
 
-    def _lose(self) -> None:
+    def _on_snapshot_lost(self) -> None:
         """Resume block sync until another snapshot is chosen, so that a peer that offers one but does not serve it
         cannot stall the node.
         """
-        self._chosen = False
+        self._is_snapshot_chosen = False
         self._pause_blocks()
 
     def _pause_blocks(self) -> None:
-        self._synchroniser.pause(self._chosen or self._head_start)
+        self._synchroniser.pause(self._is_snapshot_chosen or self._has_head_start)
 
-    def _needed(self) -> bool:
+    def _is_snapshot_needed(self) -> bool:
         settings, synchroniser = self._settings, self._synchroniser
         if not settings.may_fetch:
             return False
-        gap = synchroniser.best_known - self._executor.store.tip.height
-        new = asyncio.get_running_loop().time() < self._new_until_s
-        return synchroniser.starved or (new and gap > settings.gap_blocks)
+        gap_blocks = synchroniser.best_known - self._executor.store.tip.height
+        is_new = asyncio.get_running_loop().time() < self._new_until_s
+        return synchroniser.starved or (is_new and gap_blocks > settings.gap_blocks)

@@ -60,7 +60,7 @@ class _GoneError(Exception):
 
 @dataclass(slots=True)
 class _Target:
-    """The snapshot that is fetched, and who offered it."""
+    """The snapshot that is being fetched, and the peers that offered it."""
 
     certified: Certified
     sources: list[bytes]
@@ -70,32 +70,32 @@ class _Target:
 class _PartQueue:
     """The work queue of state parts, with the number in progress."""
 
-    wanted: list[tuple[bytes, bytes]]
-    busy: int = 0
+    pending_parts: list[tuple[bytes, bytes]]
+    active_count: int = 0
     changed: asyncio.Condition = field(default_factory=asyncio.Condition)
 
     async def take(self) -> tuple[bytes, bytes] | None:
-        """The next wanted part; None when all are here."""
+        """Return the next part to fetch, or None when all parts have been fetched."""
         async with self.changed:
-            while not self.wanted and self.busy:
+            while not self.pending_parts and self.active_count:
                 await self.changed.wait()
-            if not self.wanted:
+            if not self.pending_parts:
                 return None
-            self.busy += 1
-            return self.wanted.pop()
+            self.active_count += 1
+            return self.pending_parts.pop()
 
-    async def done(self, more: list[tuple[bytes, bytes]]) -> None:
-        """Finish a part and queue the parts in `more`, which include the part itself if it failed."""
+    async def done(self, next_parts: list[tuple[bytes, bytes]]) -> None:
+        """Finish a part and queue the parts in `next_parts`, which include the part itself if it failed."""
         async with self.changed:
-            self.busy -= 1
-            self.wanted += more
+            self.active_count -= 1
+            self.pending_parts += next_parts
             self.changed.notify_all()
 
 
 class StateSync:
     """One snapshot synchronisation.
 
-    `trusted` is an optional header hash that the blocks must contain. `rules` holds the contract versions that this
+    `trusted_hash` is an optional header hash that the blocks must contain. `rules` holds the contract versions that this
     program supports, and the snapshot must not need others.
     """
 
@@ -106,39 +106,39 @@ class StateSync:
         staging: Staging,
         requests: Requests,
         peers: Peers,
-        above: Callable[[], int] = lambda: 0,
-        needed: Callable[[], bool] = lambda: True,
-        chosen: Callable[[], None] = lambda: None,
-        lost: Callable[[], None] = lambda: None,
-        trusted: bytes | None = None,
+        local_height: Callable[[], int] = lambda: 0,
+        is_needed: Callable[[], bool] = lambda: True,
+        on_chosen: Callable[[], None] = lambda: None,
+        on_lost: Callable[[], None] = lambda: None,
+        trusted_hash: bytes | None = None,
         rules: Rules | None = None,
     ) -> None:
         self._genesis = genesis
         self._staging = staging
         self._requests = requests
         self._peers = peers
-        self._above = above
-        """Returns the local height. Only higher snapshots are useful."""
-        self._needed = needed
-        self._chosen = chosen
-        self._lost = lost
+        self._local_height = local_height
+        """A function that returns the local height. Only snapshots above that height are useful."""
+        self._is_needed = is_needed
+        self._on_chosen = on_chosen
+        self._on_lost = on_lost
         """Called if the chosen snapshot yielded nothing, so that another may be chosen."""
-        self._trusted = trusted
+        self._trusted_hash = trusted_hash
         self._rules = rules
-        self._writing = asyncio.Lock()
-        self._failed: dict[bytes, int] = {}
+        self._write_lock = asyncio.Lock()
+        self._failures_by_peer: dict[bytes, int] = {}
         self._turn = 0
         self._rounds = 0
         """The number of offer rounds, used to rotate through the peers."""
         self._target: _Target | None = None
         self._phase = "asking"
-        self._receipts = 0
-        self._fruitless = 0
+        self._missing_receipts = 0
+        self._fruitless_attempts = 0
         self.refused = 0
         """The number of rejected pieces and manifests."""
 
     def status(self) -> dict[str, Any]:
-        """For `NodeApi.status`."""
+        """Return the progress of the synchronisation, for `NodeApi.status`."""
         progress, target = self._staging.progress, self._target
         return {
             "phase": self._phase,
@@ -147,14 +147,14 @@ class StateSync:
             "parts": progress.parts,
             "keys": progress.keys,
             "blocks": progress.blocks,
-            "receipts": self._receipts,
+            "receipts": self._missing_receipts,
             "refused": self.refused,
         }
 
     @property
     def hopeless(self) -> bool:
         """Whether several consecutive snapshots have yielded nothing."""
-        return self._fruitless >= FRUITLESS_MAX
+        return self._fruitless_attempts >= FRUITLESS_MAX
 
     async def run(self) -> bool:
         """Fetch until the staged store is a complete chain store. Return False if the snapshot is no longer needed or
@@ -167,8 +167,8 @@ class StateSync:
             target = self._target = await self._choose()
             if target is None:
                 break
-            self._chosen()
-            before = self._staging.progress
+            self._on_chosen()
+            previous_progress = self._staging.progress
             try:
                 self._phase = "state"
                 await self._fetch_state(target)
@@ -188,76 +188,84 @@ class StateSync:
                 _log.info("state_sync.finished", height=target.certified.height)
                 return True
             self._phase = "asking"
-            self._fruitless = self._fruitless + 1 if self._staging.progress == before else 0
-            if self._fruitless:
-                self._lost()
-            self._failed = {peer: count // 2 for peer, count in self._failed.items()}
+            self._fruitless_attempts = (
+                self._fruitless_attempts + 1 if self._staging.progress == previous_progress else 0
+            )
+            if self._fruitless_attempts:
+                self._on_lost()
+            self._failures_by_peer = {peer: count // 2 for peer, count in self._failures_by_peer.items()}
         return False
 
-    def _finish(self, certified: Certified) -> None:
-        if self._trusted is not None and not self._staging.contains(self._trusted, certified):
-            raise Refused("snapshot.untrusted", f"it does not contain the header {self._trusted.hex()}")
+    def _finish(self, manifest: Certified) -> None:
+        if self._trusted_hash is not None and not self._staging.contains(self._trusted_hash, manifest):
+            raise Refused("snapshot.untrusted", f"the snapshot lacks the header {self._trusted_hash.hex()}")
         if self._rules is not None:
-            self._rules.at(self._staging, self._staging.block(certified.height).header.time_ms)
-        self._staging.finish(certified)
+            self._rules.at(self._staging, self._staging.block(manifest.height).header.time_ms)
+        self._staging.finish(manifest)
 
     # ---- choosing
 
     async def _choose(self) -> _Target | None:
         attempts = Retry(first_s=RETRY_S).schedule()
-        while (self._target is not None and not self.hopeless) or self._needed():
-            offered = await self._offers(None)
-            if offered:
-                best = max(offered, key=lambda height: self._rank(height, offered[height].sources))
-                target = offered[best]
+        while (self._target is not None and not self.hopeless) or self._is_needed():
+            offers_by_height = await self._collect_offers(None)
+            if offers_by_height:
+                best_height = max(
+                    offers_by_height, key=lambda height: self._rank(height, offers_by_height[height].sources)
+                )
+                target = offers_by_height[best_height]
                 # Other peers may hold this snapshot in addition to the one that they offered.
-                more = (await self._offers(best, frozenset(target.sources))).get(best)
-                target.sources += [] if more is None else more.sources
-                _log.info("state_sync.chosen", height=best, sources=len(target.sources))
+                other_offer = (await self._collect_offers(best_height, frozenset(target.sources))).get(
+                    best_height
+                )
+                target.sources += [] if other_offer is None else other_offer.sources
+                _log.info("state_sync.chosen", height=best_height, sources=len(target.sources))
                 return target
             await attempts.pause()
         return None
 
     def _rank(self, height: int, sources: list[bytes]) -> tuple[int, int]:
         """Rank a snapshot by its reliable sources, then its height, so that no single peer decides what is fetched."""
-        good = sum(1 for peer in sources if not self._failed.get(peer))
-        return min(good, ENOUGH_SOURCES), height
+        reliable_count = sum(1 for peer in sources if not self._failures_by_peer.get(peer))
+        return min(reliable_count, ENOUGH_SOURCES), height
 
-    async def _offers(self, height: int | None, but: frozenset[bytes] = frozenset()) -> dict[int, _Target]:
+    async def _collect_offers(
+        self, height: int | None, excluded_peers: frozenset[bytes] = frozenset()
+    ) -> dict[int, _Target]:
         """Return the peers' valid snapshot offers by height."""
-        peers = sorted(self._peers.connected() - but)
+        peers = sorted(self._peers.connected() - excluded_peers)
         if len(peers) > PEERS_ASKED_MAX:
-            first = self._rounds * PEERS_ASKED_MAX % len(peers)
-            peers = (peers[first:] + peers[:first])[:PEERS_ASKED_MAX]
+            start_index = self._rounds * PEERS_ASKED_MAX % len(peers)
+            peers = (peers[start_index:] + peers[:start_index])[:PEERS_ASKED_MAX]
         self._rounds += height is None
-        found: dict[int, _Target] = {}
-        for peer, certified in zip(
-            peers, await asyncio.gather(*(self._offer(peer, height) for peer in peers)), strict=True
+        offers_by_height: dict[int, _Target] = {}
+        for peer, manifest in zip(
+            peers, await asyncio.gather(*(self._request_offer(peer, height) for peer in peers)), strict=True
         ):
-            if certified is None or certified.height <= self._above():
+            if manifest is None or manifest.height <= self._local_height():
                 continue
-            target = found.setdefault(certified.height, _Target(certified, []))
+            target = offers_by_height.setdefault(manifest.height, _Target(manifest, []))
             target.sources.append(peer)
-        return found
+        return offers_by_height
 
-    async def _offer(self, peer: bytes, height: int | None) -> Certified | None:
-        answer = await self._requests.offer(peer, height, OFFER_TIMEOUT_S)
-        if answer is None or answer.manifest is None:
+    async def _request_offer(self, peer: bytes, height: int | None) -> Certified | None:
+        response = await self._requests.offer(peer, height, OFFER_TIMEOUT_S)
+        if response is None or response.manifest is None:
             return None
         try:
-            certified = await in_verification_thread(_proved, answer.manifest, self._genesis)
+            manifest = await in_verification_thread(_verify_manifest, response.manifest, self._genesis)
         except Refused as refusal:
             self._refuse(peer, refusal)
             return None
-        if height not in (None, certified.height):
-            self._refuse(peer, Refused("snapshot.invalid", "the manifest is of another height"))
+        if height not in (None, manifest.height):
+            self._refuse(peer, Refused("snapshot.invalid", "the manifest is for another height"))
             return None
-        return certified
+        return manifest
 
     def _refuse(self, peer: bytes, refusal: Refused) -> None:
         """Record a rejected piece, and penalise the peer unless it only runs another version."""
         self.refused += 1
-        self._failed[peer] = self._failed.get(peer, 0) + 1
+        self._failures_by_peer[peer] = self._failures_by_peer.get(peer, 0) + 1
         _log.warning("state_sync.refused", peer=peer.hex(), reason=str(refusal))
         if refusal.code != "snapshot.wrong_version":
             self._peers.fault(peer, PeerFault(str(refusal), FAULT_WEIGHT))
@@ -265,124 +273,135 @@ class StateSync:
     # ---- the state
 
     async def _fetch_state(self, target: _Target) -> None:
-        board = _PartQueue([(b"", bytes(target.certified.header.state_root))])
+        queue = _PartQueue([(b"", bytes(target.certified.header.state_root))])
         try:
             async with asyncio.TaskGroup() as group:
                 for peer in target.sources:
                     for _ in range(REQUESTS_PER_PEER):
-                        group.create_task(self._work(peer, target.certified.height, board))
-        except ExceptionGroup as failed:  # Python 3.11.2 wraps what an `except*` raises
-            broken, others = failed.split(InvariantBroken)
-            if broken is None or others is not None:
+                        group.create_task(self._fetch_parts_from(peer, target.certified.height, queue))
+        except ExceptionGroup as error_group:  # Python 3.11.2 wraps what an `except*` raises
+            invariant_errors, other_errors = error_group.split(InvariantBroken)
+            if invariant_errors is None or other_errors is not None:
                 raise
-            raise InvariantBroken(str(broken.exceptions[0])) from broken
-        if board.wanted:
+            raise InvariantBroken(str(invariant_errors.exceptions[0])) from invariant_errors
+        if queue.pending_parts:
             raise _GoneError
 
-    async def _work(self, peer: bytes, height: int, board: _PartQueue) -> None:
-        """Fetch parts from one peer, until there are none or it does not give them."""
+    async def _fetch_parts_from(self, peer: bytes, height: int, queue: _PartQueue) -> None:
+        """Fetch parts from one peer, until none remain or the peer fails too often."""
         failures = 0
-        while failures < FAILURES_MAX and (piece := await board.take()) is not None:
-            more: list[tuple[bytes, bytes]] | None = None
+        while failures < FAILURES_MAX and (part := await queue.take()) is not None:
+            child_parts: list[tuple[bytes, bytes]] | None = None
             try:
-                more = await self._part(peer, height, *piece)
+                child_parts = await self._fetch_part(peer, height, *part)
             except Refused as refusal:
                 self._refuse(peer, refusal)
                 failures = FAILURES_MAX
             finally:
-                await board.done([piece] if more is None else more)
-            if more is not None:
+                await queue.done([part] if child_parts is None else child_parts)
+            if child_parts is not None:
                 failures = 0
                 continue
             failures += 1
-            self._failed[peer] = self._failed.get(peer, 0) + 1
+            self._failures_by_peer[peer] = self._failures_by_peer.get(peer, 0) + 1
             if failures < FAILURES_MAX:
                 await asyncio.sleep(FAILURE_PAUSE_S * failures)
 
-    async def _part(
-        self, peer: bytes, height: int, prefix: bytes, expected: bytes
+    async def _fetch_part(
+        self, peer: bytes, height: int, prefix: bytes, expected_hash: bytes
     ) -> list[tuple[bytes, bytes]] | None:
         """Fetch one part and return the child parts to fetch next, or None if the peer did not serve it.
 
         Raises Refused for invalid data.
         """
-        async with self._writing:
-            if await in_thread(self._staging.has_part, prefix, expected):
+        async with self._write_lock:
+            if await in_thread(self._staging.has_part, prefix, expected_hash):
                 return []
-        answer = await self._requests.part(peer, PartRequest(height, prefix), PIECE_TIMEOUT_S)
-        if answer is None or answer.part is None:
+        response = await self._requests.part(peer, PartRequest(height, prefix), PIECE_TIMEOUT_S)
+        if response is None or response.part is None:
             return None
-        if isinstance(answer.part, BranchPart):
-            children = check_branch(answer.part, expected)
-            async with self._writing:
+        if isinstance(response.part, BranchPart):
+            children = check_branch(response.part, expected_hash)
+            async with self._write_lock:
                 await in_thread(self._staging.put_branch, prefix, [slot for slot, _ in children])
-            return [(prefix + bytes((slot,)), below) for slot, below in children]
-        rows = await in_verification_thread(check_rows, answer.part, prefix, expected)
-        async with self._writing:
+            return [(prefix + bytes((slot,)), child_hash) for slot, child_hash in children]
+        rows = await in_verification_thread(check_rows, response.part, prefix, expected_hash)
+        async with self._write_lock:
             await in_thread(self._staging.put_rows, prefix, rows)
         return []
 
     # ---- blocks and receipts
 
-    async def _fetch_blocks(self, certified: Certified) -> None:
-        while (wanted := await in_thread(self._staging.wanted_block, certified)) is not None:
-            await self._from_anybody(self._run, wanted)
+    async def _fetch_blocks(self, manifest: Certified) -> None:
+        while (missing_block := await in_thread(self._staging.wanted_block, manifest)) is not None:
+            await self._fetch_from_any_peer(self._fetch_block_run, missing_block)
 
-    async def _run(self, peer: bytes, wanted: MissingBlock) -> bool:
-        answer = await self._requests.run(peer, RunRequest(wanted.height, BLOCKS_MAX), PIECE_TIMEOUT_S)
-        if answer is None or not answer.blocks:
+    async def _fetch_block_run(self, peer: bytes, missing_block: MissingBlock) -> bool:
+        response = await self._requests.run(
+            peer, RunRequest(missing_block.height, BLOCKS_MAX), PIECE_TIMEOUT_S
+        )
+        if response is None or not response.blocks:
             return False
-        await in_verification_thread(check_run, answer.blocks, wanted.height, wanted.hash)
-        await in_thread(self._staging.put_run, answer.blocks)
+        await in_verification_thread(check_run, response.blocks, missing_block.height, missing_block.hash)
+        await in_thread(self._staging.put_run, response.blocks)
         return True
 
-    async def _fetch_leaves(self, certified: Certified) -> None:
-        wanted = await in_thread(lambda: list(self._staging.wanted_leaves(certified)))
-        empty = [(height, (), ()) for height, root in wanted if root == EMPTY_ROOT]
-        await in_thread(self._staging.put_leaves, empty)
-        wanted = [item for item in wanted if item[1] != EMPTY_ROOT]
-        while wanted:
-            self._receipts = len(wanted)
-            del wanted[: await self._from_anybody(self._leaves, wanted)]
-        self._receipts = 0
+    async def _fetch_leaves(self, manifest: Certified) -> None:
+        missing_roots = await in_thread(lambda: list(self._staging.wanted_leaves(manifest)))
+        empty_rows = [(height, (), ()) for height, root in missing_roots if root == EMPTY_ROOT]
+        await in_thread(self._staging.put_leaves, empty_rows)
+        missing_roots = [
+            height_and_root for height_and_root in missing_roots if height_and_root[1] != EMPTY_ROOT
+        ]
+        while missing_roots:
+            self._missing_receipts = len(missing_roots)
+            del missing_roots[: await self._fetch_from_any_peer(self._fetch_leaves_from, missing_roots)]
+        self._missing_receipts = 0
 
-    async def _leaves(self, peer: bytes, wanted: list[tuple[int, bytes]]) -> int:
-        """Fetch receipt leaves, and return how many of the leading wanted heights were stored."""
-        last = wanted[0][0]
-        run = next((n for n, (height, _) in enumerate(wanted) if height != last - n), len(wanted))
-        run = min(run, LEAVES_HEIGHTS_MAX)
-        answer = await self._requests.leaves(peer, LeavesRequest(last, run), PIECE_TIMEOUT_S)
-        if answer is None or not answer.heights:
+    async def _fetch_leaves_from(self, peer: bytes, missing_roots: list[tuple[int, bytes]]) -> int:
+        """Fetch receipt leaves, and return how many heights at the start of `missing_roots` were stored."""
+        last_height = missing_roots[0][0]
+        run_length = next(
+            (offset for offset, (height, _) in enumerate(missing_roots) if height != last_height - offset),
+            len(missing_roots),
+        )
+        run_length = min(run_length, LEAVES_HEIGHTS_MAX)
+        response = await self._requests.leaves(peer, LeavesRequest(last_height, run_length), PIECE_TIMEOUT_S)
+        if response is None or not response.heights:
             return 0
-        taken = wanted[: min(run, len(answer.heights))]
-        ids = await in_verification_thread(_ids_of, answer.heights, [root for _, root in taken])
+        served_roots = missing_roots[: min(run_length, len(response.heights))]
+        ids_per_height = await in_verification_thread(
+            _ids_of, response.heights, [root for _, root in served_roots]
+        )
         rows = [
-            (height, leaves, found)
-            for (height, _), leaves, found in zip(taken, answer.heights, ids, strict=False)
+            (height, leaves, transaction_ids)
+            for (height, _), leaves, transaction_ids in zip(
+                served_roots, response.heights, ids_per_height, strict=False
+            )
         ]
         await in_thread(self._staging.put_leaves, rows)
         return len(rows)
 
-    async def _from_anybody(self, ask: Callable[[bytes, Any], Any], wanted: Any) -> int:
+    async def _fetch_from_any_peer(self, fetch: Callable[[bytes, Any], Any], missing_data: Any) -> int:
         """Ask peers in turn until one serves the data. Raises _GoneError if none does."""
         peers = sorted(self._peers.connected())
         for _ in peers:
             self._turn += 1
             peer = peers[self._turn % len(peers)]
-            if self._failed.get(peer, 0) > FAILURES_MAX and len(peers) > 1 and self._turn % 4:
+            if self._failures_by_peer.get(peer, 0) > FAILURES_MAX and len(peers) > 1 and self._turn % 4:
                 continue
             try:
-                if got := await ask(peer, wanted):
-                    return int(got)
-                self._failed[peer] = self._failed.get(peer, 0) + 1
+                if stored_count := await fetch(peer, missing_data):
+                    return int(stored_count)
+                self._failures_by_peer[peer] = self._failures_by_peer.get(peer, 0) + 1
             except Refused as refusal:
                 self._refuse(peer, refusal)
         raise _GoneError
 
 
-def _proved(raw: bytes, genesis: Genesis) -> Certified:
+def _verify_manifest(raw: bytes, genesis: Genesis) -> Certified:
     return check_manifest(decode_manifest(raw), genesis)
 
 
-def _ids_of(heights: list[list[bytes]], roots: list[bytes]) -> list[list[bytes]]:
-    return [check_leaves(leaves, root) for leaves, root in zip(heights, roots, strict=False)]
+def _ids_of(leaves_per_height: list[list[bytes]], roots: list[bytes]) -> list[list[bytes]]:
+    return [check_leaves(leaves, root) for leaves, root in zip(leaves_per_height, roots, strict=False)]

@@ -21,7 +21,7 @@ from consilium.node.consensus.decided_blocks import (
     FAULT_WEIGHT,
     VerifiedDecision,
     check_run,
-    open_some,
+    open_until_fault,
     sealed_by,
 )
 from consilium.node.peers.messages import (
@@ -41,16 +41,19 @@ HEDGE_S: Final = 1.0
 """The delay before a request is also sent to another peer."""
 UNCORROBORATED_HEDGE_S: Final = 0.25
 """The hedging delay for an uncorroborated height, so that a false claim cannot stall the node."""
-PATIENCE_S_MIN: Final = 0.001
+WAIT_S_MIN: Final = 0.001
 """The minimum wait, because the clock may read slightly before a deadline."""
 REQUESTS_MAX: Final = 3
-"""Peers that are asked for the same blocks at a time."""
+"""The number of peers that may be asked for the same blocks at the same time."""
 OWED_MAX: Final = 512
 ECHOES_MAX: Final = 3
 """The number of duplicate responses that are dropped without penalty, because the network may duplicate messages."""
 UNASKED_WEIGHT: Final = 20
 GRACE_S: Final = 0.3
-"""How long a replica that is one block behind waits for its votes before it asks: usually they are on their way."""
+"""How long a replica that is one block behind waits for that block's votes before it requests the block.
+
+The votes are usually already in transit.
+"""
 RELAYS: Final = 2
 RELAY_GRACE_S: Final = 0.02
 AHEAD_MAX: Final = 1
@@ -83,33 +86,33 @@ class Synchroniser:
         peers: Peers,
         context: Callable[[], HeightContext],
         deliver: Callable[[Sequence[VerifiedDecision]], Awaitable[None]],
-        held: Callable[[bytes], VerifiedBatch | None] = lambda _: None,
+        find_batch: Callable[[bytes], VerifiedBatch | None] = lambda _: None,
         observer: bytes | None = None,
     ) -> None:
         self._peers = peers
         self._context = context
         self._deliver = deliver
-        self._held = held
+        self._find_batch = find_batch
         self._observer = observer
         self._peer_tips = PeerTips(peers.connected, context, observer)
         self._wake = asyncio.Event()
-        self._asked: dict[bytes, asyncio.Future[bytes]] = {}
+        self._pending_by_peer: dict[bytes, asyncio.Future[bytes]] = {}
         """The future for each outstanding request, by peer."""
-        self._owed: dict[bytes, int] = {}
+        self._late_counts: dict[bytes, int] = {}
         """The number of responses that may still arrive from each peer for abandoned requests."""
-        self._echoes: dict[bytes, int] = {}
+        self._duplicates_allowed: dict[bytes, int] = {}
         """The number of duplicate responses still tolerated from each peer."""
-        self._late: tuple[bytes, bytes] | None = None
+        self._late_response: tuple[bytes, bytes] | None = None
         """One buffered late response and its sender."""
-        self._chasing = False
-        self._fetching: asyncio.Task[None] | None = None
+        self._is_fetching = False
+        self._fetch_task: asyncio.Task[None] | None = None
         self._paused = False
         self._pruned: tuple[int, float] | None = None
         """The height that a peer reported as pruned, and when. It is cleared on progress."""
 
     def hint(self, peer: bytes, height: int) -> None:
         """Record a peer's unverified claim to have decided `height`."""
-        self._peer_tips.hear(peer, height)
+        self._peer_tips.record_claim(peer, height)
         if height >= self._context().height:
             self._wake.set()
 
@@ -119,17 +122,17 @@ class Synchroniser:
 
     def offer(self, peer: bytes, body: bytes) -> None:
         """Accept a peer's response with blocks. Raises PeerFault if it is unsolicited."""
-        asked = self._asked.pop(peer, None)
-        if asked is not None and not asked.done():
-            asked.set_result(body)
-        elif asked is not None or peer in self._owed:
-            if (owed := self._owed.pop(peer, 1) - 1) > 0:
-                self._owed[peer] = owed
-            if self._late is None and not self._asked:
-                self._late = (peer, body)
+        response_future = self._pending_by_peer.pop(peer, None)
+        if response_future is not None and not response_future.done():
+            response_future.set_result(body)
+        elif response_future is not None or peer in self._late_counts:
+            if (late_count := self._late_counts.pop(peer, 1) - 1) > 0:
+                self._late_counts[peer] = late_count
+            if self._late_response is None and not self._pending_by_peer:
+                self._late_response = (peer, body)
                 self._wake.set()
-        elif (echoes := self._echoes.get(peer, 0)) > 0:
-            self._echoes[peer] = echoes - 1
+        elif (duplicates_allowed := self._duplicates_allowed.get(peer, 0)) > 0:
+            self._duplicates_allowed[peer] = duplicates_allowed - 1
         else:
             raise PeerFault("the peer sent unsolicited blocks", UNASKED_WEIGHT)
 
@@ -140,13 +143,13 @@ class Synchroniser:
 
     def tip_of(self, peer: bytes) -> int:
         """Return a peer's claimed height, or 0 if it has made no claim."""
-        known = self._peer_tips.peers.get(peer)
-        return 0 if known is None else known.tip
+        peer_tip = self._peer_tips.peers.get(peer)
+        return 0 if peer_tip is None else peer_tip.tip
 
     @property
     def catching_up(self) -> bool:
-        """Whether the network is ahead by more than the height that is being decided, and stays so for a while."""
-        return (self._chasing or self._paused) and self.best_known > self._context().height
+        """Whether this node is fetching or paused, and the network is beyond the height that the node is deciding."""
+        return (self._is_fetching or self._paused) and self.best_known > self._context().height
 
     @property
     def starved(self) -> bool:
@@ -154,8 +157,8 @@ class Synchroniser:
 
         One faulty peer cannot fake a higher height, or keep this true while the chain grows.
         """
-        needed = self._context().height
-        if self._pruned is None or self._pruned[0] != needed or self.best_known < needed:
+        next_height = self._context().height
+        if self._pruned is None or self._pruned[0] != next_height or self.best_known < next_height:
             return False
         return asyncio.get_running_loop().time() - self._pruned[1] > STARVED_AFTER_S
 
@@ -164,28 +167,30 @@ class Synchroniser:
         while True:
             await self._wake.wait()
             self._wake.clear()
-            if self._late is not None:
-                (peer, body), self._late = self._late, None
-                await self._hand_on(peer, await self._open(peer, await self._decode(peer, body)))
+            if self._late_response is not None:
+                (peer, body), self._late_response = self._late_response, None
+                await self._verify_and_deliver(
+                    peer, await self._verify_blocks(peer, await self._decode(peer, body))
+                )
             if self._peer_tips.best >= self._context().height and not self._paused:
-                await self._chase()
+                await self._catch_up()
 
     # ---- following
 
-    async def _chase(self) -> None:
-        start = self._context().height
+    async def _catch_up(self) -> None:
+        start_height = self._context().height
         await asyncio.sleep(self._grace_s())
-        if self._context().height > start and self._peer_tips.best <= self._context().height:
+        if self._context().height > start_height and self._peer_tips.best <= self._context().height:
             return
-        self._chasing = True
+        self._is_fetching = True
         try:
             while not self._paused and await self._follow():
                 pass
         finally:
             # Do not await here, because a simulated kill closes coroutines where they are.
-            self._chasing = False
-            if self._fetching is not None:
-                self._fetching.cancel()
+            self._is_fetching = False
+            if self._fetch_task is not None:
+                self._fetch_task.cancel()
 
     def _grace_s(self) -> float:
         """Return the delay before fetching.
@@ -203,42 +208,42 @@ class Synchroniser:
         Return whether to continue.
         """
         runs: asyncio.Queue[_Run] = asyncio.Queue(maxsize=AHEAD_MAX)
-        first = self._context().height
-        fetching = self._fetching = asyncio.create_task(self._fetch(first, runs))
-        while (run := await _next(runs, fetching)) is not None and not self._paused:
+        first_height = self._context().height
+        fetch_task = self._fetch_task = asyncio.create_task(self._fetch(first_height, runs))
+        while (run := await _next_run(runs, fetch_task)) is not None and not self._paused:
             if not await self._commit(run):
                 self._peer_tips.failed(run.peer, run.first)
-                fetching.cancel()
-                await asyncio.gather(fetching, return_exceptions=True)
+                fetch_task.cancel()
+                await asyncio.gather(fetch_task, return_exceptions=True)
                 return True
-        return self._context().height > first
+        return self._context().height > first_height
 
-    async def _fetch(self, first: int, runs: asyncio.Queue[_Run]) -> None:
-        """Request successive runs of blocks from `first`, and start verifying each."""
-        checking: list[asyncio.Task[list[VerifiedDecision]]] = []
+    async def _fetch(self, first_height: int, runs: asyncio.Queue[_Run]) -> None:
+        """Request successive runs of blocks from `first_height`, and start verifying each."""
+        check_tasks: list[asyncio.Task[list[VerifiedDecision]]] = []
         try:
-            while (answer := await self._ask(first)) is not None:
-                peer, body = answer
+            while (response := await self._ask(first_height)) is not None:
+                peer, body = response
                 blocks = await self._decode(peer, body)
-                if body == NO_BLOCKS and (self._pruned is None or self._pruned[0] != first):
-                    self._pruned = (first, asyncio.get_running_loop().time())
-                last = _last_of(blocks, first)
-                if last < first:
-                    await runs.put(_Run(peer, first, None))
+                if body == NO_BLOCKS and (self._pruned is None or self._pruned[0] != first_height):
+                    self._pruned = (first_height, asyncio.get_running_loop().time())
+                last_height = _last_of(blocks, first_height)
+                if last_height < first_height:
+                    await runs.put(_Run(peer, first_height, None))
                     return
-                checking = [one for one in checking if not one.done()]
-                checking.append(asyncio.create_task(self._open(peer, blocks)))
-                await runs.put(_Run(peer, first, checking[-1]))
-                first = last + 1
+                check_tasks = [task for task in check_tasks if not task.done()]
+                check_tasks.append(asyncio.create_task(self._verify_blocks(peer, blocks)))
+                await runs.put(_Run(peer, first_height, check_tasks[-1]))
+                first_height = last_height + 1
         except asyncio.CancelledError:
-            for one in checking:
-                one.cancel()
+            for task in check_tasks:
+                task.cancel()
             raise
 
     async def _commit(self, run: _Run) -> bool:
         """Commit a run, and return whether the chain advanced, from this run or otherwise."""
         if run.checking is not None:
-            await self._hand_on(run.peer, await run.checking)
+            await self._verify_and_deliver(run.peer, await run.checking)
         if self._context().height <= run.first:
             return False
         self._peer_tips.succeeded(run.peer)
@@ -247,54 +252,65 @@ class Synchroniser:
 
     # ---- asking
 
-    async def _ask(self, first: int) -> tuple[bytes, bytes] | None:
-        """Return the first peer to respond with blocks from `first` and its response, or None if no peer has them."""
-        request = codec.encode(BlocksRequest(first, BLOCKS_PER_RESPONSE_MAX))
+    async def _ask(self, first_height: int) -> tuple[bytes, bytes] | None:
+        """Return the first peer to respond with blocks from `first_height` and its response, or None if no peer has them."""
+        request = codec.encode(BlocksRequest(first_height, BLOCKS_PER_RESPONSE_MAX))
         loop = asyncio.get_running_loop()
-        asked: dict[bytes, tuple[asyncio.Future[bytes], float]] = {}
+        requests_by_peer: dict[bytes, tuple[asyncio.Future[bytes], float]] = {}
         try:
             while True:
-                peer = self._peer_tips.next_peer(first, asked) if len(asked) < REQUESTS_MAX else None
+                peer = (
+                    self._peer_tips.next_peer(first_height, requests_by_peer)
+                    if len(requests_by_peer) < REQUESTS_MAX
+                    else None
+                )
                 if peer is not None:
-                    answer: asyncio.Future[bytes] = loop.create_future()
-                    asked[peer] = (answer, loop.time() + RESPONSE_TIMEOUT_S)
-                    self._asked[peer] = answer
-                    self._echoes[peer] = ECHOES_MAX
+                    new_future: asyncio.Future[bytes] = loop.create_future()
+                    requests_by_peer[peer] = (new_future, loop.time() + RESPONSE_TIMEOUT_S)
+                    self._pending_by_peer[peer] = new_future
+                    self._duplicates_allowed[peer] = ECHOES_MAX
                     if not self._peers.send(peer, Kind.BLOCKS_REQUEST, request):
-                        del self._asked[peer]  # No response is expected.
-                        answer.cancel()
-                        self._peer_tips.failed(peer, first)
-                        del asked[peer]
+                        del self._pending_by_peer[peer]  # No response is expected.
+                        new_future.cancel()
+                        self._peer_tips.failed(peer, first_height)
+                        del requests_by_peer[peer]
                         continue
-                if not asked:
+                if not requests_by_peer:
                     return None
-                patience_s = HEDGE_S if first <= self.best_known else UNCORROBORATED_HEDGE_S
-                until_s = min(loop.time() + patience_s, *(until_s for _, until_s in asked.values()))
+                hedge_s = HEDGE_S if first_height <= self.best_known else UNCORROBORATED_HEDGE_S
+                until_s = min(loop.time() + hedge_s, *(until_s for _, until_s in requests_by_peer.values()))
                 await asyncio.wait(
-                    {one for one, _ in asked.values()},
-                    timeout=max(PATIENCE_S_MIN, until_s - loop.time()),
+                    {response_future for response_future, _ in requests_by_peer.values()},
+                    timeout=max(WAIT_S_MIN, until_s - loop.time()),
                     return_when=asyncio.FIRST_COMPLETED,
                 )
-                answered = next((peer for peer, (one, _) in asked.items() if one.done()), None)
-                for peer, (one, deadline_s) in list(asked.items()):
-                    if peer == answered:
-                        return peer, one.result()
+                responder = next(
+                    (
+                        peer
+                        for peer, (response_future, _) in requests_by_peer.items()
+                        if response_future.done()
+                    ),
+                    None,
+                )
+                for peer, (response_future, deadline_s) in list(requests_by_peer.items()):
+                    if peer == responder:
+                        return peer, response_future.result()
                     # If another peer responded first, treat this one as slow.
-                    if answered is not None or loop.time() >= deadline_s:
-                        self._peer_tips.failed(peer, first)
+                    if responder is not None or loop.time() >= deadline_s:
+                        self._peer_tips.failed(peer, first_height)
                         self._give_up(peer)
-                        del asked[peer]
+                        del requests_by_peer[peer]
         finally:
-            for peer in asked:
+            for peer in requests_by_peer:
                 self._give_up(peer)
 
     def _give_up(self, peer: bytes) -> None:
         """Stop waiting for a peer's response. A late one is not a fault."""
-        if self._asked.pop(peer, None) is not None:
-            owed = self._owed.pop(peer, 0) + 1
-            if len(self._owed) >= OWED_MAX:
-                del self._owed[next(iter(self._owed))]
-            self._owed[peer] = owed
+        if self._pending_by_peer.pop(peer, None) is not None:
+            late_count = self._late_counts.pop(peer, 0) + 1
+            if len(self._late_counts) >= OWED_MAX:
+                del self._late_counts[next(iter(self._late_counts))]
+            self._late_counts[peer] = late_count
 
     # ---- checking
 
@@ -305,29 +321,33 @@ class Synchroniser:
             self._peers.fault(peer, PeerFault(str(refusal), FAULT_WEIGHT))
             return []
 
-    async def _open(self, peer: bytes, blocks: list[DecidedBlock]) -> list[VerifiedDecision]:
+    async def _verify_blocks(self, peer: bytes, blocks: list[DecidedBlock]) -> list[VerifiedDecision]:
         """Run the stateless checks on blocks in threads, up to the first fault."""
         context = self._context()
-        wanted = [decided for decided in blocks if decided.block.height >= context.height]
-        opened = await asyncio.gather(
+        new_blocks = [
+            decided_block for decided_block in blocks if decided_block.block.height >= context.height
+        ]
+        group_results = await asyncio.gather(
             *(
-                in_verification_thread(open_some, some, context.chain_id, self._held, context.validators)
-                for some in _shares(wanted)
+                in_verification_thread(
+                    open_until_fault, group, context.chain_id, self._find_batch, context.validators
+                )
+                for group in _split_blocks(new_blocks)
             )
         )
         decisions: list[VerifiedDecision] = []
-        for some, fault in opened:
-            decisions += some
+        for group_decisions, fault in group_results:
+            decisions += group_decisions
             if fault is not None:
                 self._peers.fault(peer, fault)
                 break
         return decisions
 
-    async def _hand_on(self, peer: bytes, decisions: Sequence[VerifiedDecision]) -> None:
+    async def _verify_and_deliver(self, peer: bytes, decisions: Sequence[VerifiedDecision]) -> None:
         """Verify certificates and commit the blocks that extend the local chain. Others are ignored."""
         while run := _consecutive(decisions, (context := self._context()).height):
             try:
-                if all(sealed_by(one, context.validators) for one in run):
+                if all(sealed_by(decision, context.validators) for decision in run):
                     run = check_run(run, context)
                 else:
                     run = await in_verification_thread(check_run, run, context)
@@ -339,55 +359,55 @@ class Synchroniser:
                 return
 
 
-async def _next(runs: asyncio.Queue[_Run], fetching: asyncio.Task[None]) -> _Run | None:
+async def _next_run(runs: asyncio.Queue[_Run], fetch_task: asyncio.Task[None]) -> _Run | None:
     """Return the next run, or None if there are no more. Raises any error from the fetch task."""
     if runs.empty():
-        getting = asyncio.create_task(runs.get())
+        get_task = asyncio.create_task(runs.get())
         try:
-            await asyncio.wait({getting, fetching}, return_when=asyncio.FIRST_COMPLETED)
-            if getting.done():
-                return getting.result()
+            await asyncio.wait({get_task, fetch_task}, return_when=asyncio.FIRST_COMPLETED)
+            if get_task.done():
+                return get_task.result()
         finally:
-            getting.cancel()
+            get_task.cancel()
         if runs.empty():
-            fetching.result()
+            fetch_task.result()
             return None
     return runs.get_nowait()
 
 
-def _last_of(blocks: Sequence[DecidedBlock], first: int) -> int:
-    """Return the highest height reached from `first` without a gap, or `first` - 1 if that block is absent."""
-    for decided in blocks:
-        if decided.block.height > first:
+def _last_of(blocks: Sequence[DecidedBlock], next_height: int) -> int:
+    """Return the highest height reached from `next_height` without a gap, or `next_height` - 1 if that block is absent."""
+    for decided_block in blocks:
+        if decided_block.block.height > next_height:
             break
-        first += decided.block.height == first
-    return first - 1
+        next_height += decided_block.block.height == next_height
+    return next_height - 1
 
 
-def _shares(blocks: Sequence[DecidedBlock]) -> list[list[DecidedBlock]]:
+def _split_blocks(blocks: Sequence[DecidedBlock]) -> list[list[DecidedBlock]]:
     """Split blocks into ordered groups that are large enough to justify a thread."""
-    shares: list[list[DecidedBlock]] = []
+    groups: list[list[DecidedBlock]] = []
     size = CHECK_BYTES
-    for decided in blocks:
+    for decided_block in blocks:
         if size >= CHECK_BYTES:
-            shares.append([])
+            groups.append([])
             size = 0
-        shares[-1].append(decided)
-        size += sum(map(len, decided.batches))
-    return shares
+        groups[-1].append(decided_block)
+        size += sum(map(len, decided_block.batches))
+    return groups
 
 
 def _consecutive(decisions: Sequence[VerifiedDecision], height: int) -> list[VerifiedDecision]:
-    """Those from `height` on that follow each other, up to the limit of what is committed together."""
-    found: list[VerifiedDecision] = []
-    transactions = 0
-    for one in decisions:
-        if one.block.height != height + len(found):
-            if one.block.height > height + len(found):
+    """Return the consecutive decisions from `height` on, up to the limit of transactions committed together."""
+    run: list[VerifiedDecision] = []
+    transaction_count = 0
+    for decision in decisions:
+        if decision.block.height != height + len(run):
+            if decision.block.height > height + len(run):
                 break
             continue
-        transactions += sum(len(batch.transactions) for batch in one.batches)
-        if found and transactions > TOGETHER_TRANSACTIONS_MAX:
+        transaction_count += sum(len(batch.transactions) for batch in decision.batches)
+        if run and transaction_count > TOGETHER_TRANSACTIONS_MAX:
             break
-        found.append(one)
-    return found
+        run.append(decision)
+    return run

@@ -37,8 +37,8 @@ class Entry(NamedTuple):
     @property
     def file_name(self) -> str:
         """The name of the checkpoint's file."""
-        marks = "-cosigned" * self.is_cosigned + "-timestamped" * self.is_timestamped
-        return f"{self.size}-{self.time_ms}{marks}.json"
+        suffixes = "-cosigned" * self.is_cosigned + "-timestamped" * self.is_timestamped
+        return f"{self.size}-{self.time_ms}{suffixes}.json"
 
 
 class Archive:
@@ -51,18 +51,18 @@ class Archive:
     def load(self) -> None:
         """Build the index. If a crash left two files for one size, the more complete one is used."""
         matches = filter(None, map(_NAME.fullmatch, names_in(self._folder)))
-        found = [Entry(int(one[1]), int(one[2]), bool(one[3]), bool(one[4])) for one in matches]
-        found.sort(key=lambda one: (one.size, one.is_cosigned + one.is_timestamped))
-        self.entries = tuple({one.size: one for one in found}.values())
+        entries = [Entry(int(match[1]), int(match[2]), bool(match[3]), bool(match[4])) for match in matches]
+        entries.sort(key=lambda entry: (entry.size, entry.is_cosigned + entry.is_timestamped))
+        self.entries = tuple({entry.size: entry for entry in entries}.values())
 
     def after(self, size: int) -> tuple[Entry, ...]:
         """Return the entries that are larger than `size`."""
         entries = self.entries
-        return entries[bisect_right(entries, size, key=lambda one: one.size) :]
+        return entries[bisect_right(entries, size, key=lambda entry: entry.size) :]
 
     def at(self, size: int) -> Entry | None:
         """Return the entry of this size, if there is one."""
-        return next((one for one in self.after(size - 1)[:1] if one.size == size), None)
+        return next((entry for entry in self.after(size - 1)[:1] if entry.size == size), None)
 
     def read(self, entry: Entry) -> Publication:
         """Read a checkpoint. Raises Refused `config.*` or `witness.malformed` if its file is missing or damaged."""
@@ -78,14 +78,21 @@ class Archive:
         """Store a checkpoint in place of any other of its size, and thin out old checkpoints."""
         self._folder.mkdir(exist_ok=True)
         write_atomically(self._folder / entry.file_name, msgspec.json.encode(publication))
-        before = self.entries
-        self.entries = _thinned(sorted([*(one for one in before if one.size != entry.size), entry]))
-        for removed in set(before) - set(self.entries):
-            (self._folder / removed.file_name).unlink(missing_ok=True)
+        old_entries = self.entries
+        self.entries = _thinned(
+            sorted([*(old_entry for old_entry in old_entries if old_entry.size != entry.size), entry])
+        )
+        for removed_entry in set(old_entries) - set(self.entries):
+            (self._folder / removed_entry.file_name).unlink(missing_ok=True)
 
 
 def _thinned(entries: list[Entry]) -> tuple[Entry, ...]:
-    """Keep the recent entries. Of older ones, keep those with a timestamp, and each day's last cosigned one."""
-    old, recent = entries[:-RECENT_KEPT], entries[-RECENT_KEPT:]
-    daily = set({one.time_ms // DAY_MS: one for one in old if one.is_cosigned}.values())
-    return (*(one for one in old if one.is_timestamped or one in daily), *recent)
+    """Return the entries to keep: the recent ones, those with a timestamp, and each day's last cosigned one."""
+    old_entries, recent_entries = entries[:-RECENT_KEPT], entries[-RECENT_KEPT:]
+    daily_entries = set(
+        {entry.time_ms // DAY_MS: entry for entry in old_entries if entry.is_cosigned}.values()
+    )
+    return (
+        *(entry for entry in old_entries if entry.is_timestamped or entry in daily_entries),
+        *recent_entries,
+    )

@@ -72,7 +72,7 @@ class Publisher:
         await self.load()
         interval_ms = self._section.interval_ms
         wait_ms = min(COMMIT_WAIT_MS, interval_ms // 2)
-        async with open_session(None, keeps=False) as http:
+        async with open_session(None, keep_alive=False) as http:
             requests = Requests(http, self._store.consistency_proof, self._section.timeout_ms / 1000)
 
             async def publish() -> Pause:
@@ -85,8 +85,8 @@ class Publisher:
         """Read the archive's index, and the times of the last successes."""
         await asyncio.to_thread(self.archive.load)
         entries = self.archive.entries
-        self._cosigned_ms = max((one.time_ms for one in entries if one.is_cosigned), default=None)
-        self._timestamped_ms = max((one.time_ms for one in entries if one.is_timestamped), default=None)
+        self._cosigned_ms = max((entry.time_ms for entry in entries if entry.is_cosigned), default=None)
+        self._timestamped_ms = max((entry.time_ms for entry in entries if entry.is_timestamped), default=None)
 
     async def publish(self, requests: Requests, time_ms: int) -> None:
         """Publish the checkpoint of the headers up to a time. A failure appears in the status."""
@@ -105,15 +105,21 @@ class Publisher:
     async def _publish(self, requests: Requests, time_ms: int, errors: dict[str, str]) -> list[str]:
         policy = await asyncio.to_thread(self._read_policy)
         checkpoint = await asyncio.to_thread(self._sign, time_ms)
-        asked = [] if policy is None else [one for one in policy.witnesses.values() if one.url]
-        answers = await asyncio.gather(*(_cosignature(requests, one, checkpoint, errors) for one in asked))
-        checkpoint = checkpoint.with_signatures(*filter(None, answers))
+        witnesses = (
+            [] if policy is None else [witness for witness in policy.witnesses.values() if witness.url]
+        )
+        cosignatures = await asyncio.gather(
+            *(_cosignature(requests, witness, checkpoint, errors) for witness in witnesses)
+        )
+        checkpoint = checkpoint.with_signatures(*filter(None, cosignatures))
         is_cosigned = policy is not None and policy.cosigned(checkpoint) is not None
         warnings = []
         if policy is not None and not is_cosigned:
             causes = ", ".join(f"{name}: {problem}" for name, problem in sorted(errors.items()))
-            since = _since(self._cosigned_ms)
-            warnings.append(f"no quorum of witnesses has signed {since} ({causes or 'too few have a URL'})")
+            since_text = _since(self._cosigned_ms)
+            warnings.append(
+                f"no quorum of witnesses has signed {since_text} ({causes or 'too few have a URL'})"
+            )
         timestamp = None
         try:
             timestamp = await self._timestamp(requests, checkpoint, time_ms)
@@ -123,7 +129,7 @@ class Publisher:
         if is_cosigned or timestamp is not None:
             entry = Entry(checkpoint.size, time_ms, is_cosigned, timestamp is not None)
             await asyncio.to_thread(
-                self._keep, entry, Publication(checkpoint.size, str(checkpoint), timestamp)
+                self._store_publication, entry, Publication(checkpoint.size, str(checkpoint), timestamp)
             )
         self._cosigned_ms = time_ms if is_cosigned else self._cosigned_ms
         self._timestamped_ms = self._timestamped_ms if timestamp is None else time_ms
@@ -154,17 +160,28 @@ class Publisher:
         roots = await asyncio.to_thread(read_bounded, path, CERTIFICATES_BYTES_MAX)
         return await requests.timestamp(section.timestamp_url, roots, checkpoint)
 
-    def _keep(self, entry: Entry, new: Publication) -> None:
+    def _store_publication(self, entry: Entry, publication: Publication) -> None:
         """Store a publication. If the chain has not grown, keep the earlier signatures, which prove an earlier time."""
-        known = self.archive.at(entry.size)
-        old = None if known is None else self.archive.read(known)
-        if known is not None and old is not None and _body(old) == _body(new):
-            is_cosigned, timestamp = known.is_cosigned or entry.is_cosigned, old.timestamp or new.timestamp
-            if (is_cosigned, timestamp) == (known.is_cosigned, old.timestamp):
+        old_entry = self.archive.at(entry.size)
+        old_publication = None if old_entry is None else self.archive.read(old_entry)
+        if (
+            old_entry is not None
+            and old_publication is not None
+            and _body(old_publication) == _body(publication)
+        ):
+            is_cosigned, timestamp = (
+                old_entry.is_cosigned or entry.is_cosigned,
+                old_publication.timestamp or publication.timestamp,
+            )
+            if (is_cosigned, timestamp) == (old_entry.is_cosigned, old_publication.timestamp):
                 return
             entry = entry._replace(is_cosigned=is_cosigned, is_timestamped=timestamp is not None)
-            new = Publication(new.size, old.checkpoint if known.is_cosigned else new.checkpoint, timestamp)
-        self.archive.store(entry, new)
+            publication = Publication(
+                publication.size,
+                old_publication.checkpoint if old_entry.is_cosigned else publication.checkpoint,
+                timestamp,
+            )
+        self.archive.store(entry, publication)
 
 
 async def _cosignature(

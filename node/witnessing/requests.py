@@ -58,8 +58,8 @@ class Requests:
                 "witness.inconsistent", f"the witness has cosigned another history of size {old_size}"
             )
         _require_ok(status)
-        answered = checkpoint.with_signatures(*parse_signatures(decode_text(body)))
-        signature = answered.signature_of(witness.key)
+        cosigned_checkpoint = checkpoint.with_signatures(*parse_signatures(decode_text(body)))
+        signature = cosigned_checkpoint.signature_of(witness.key)
         if signature is None:
             raise Refused("witness.bad_signature", "the response has no signature by the key in the policy")
         _require_recent(1000 * cosignature_time_s(signature))

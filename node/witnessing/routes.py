@@ -63,14 +63,18 @@ class CheckpointRoutes:
 
     def _newest(self, _: web.Request) -> bytes | None:
         entries = self._archive.entries
-        entry = max(entries, key=lambda one: (one.is_cosigned, one.size), default=None)
+        entry = max(
+            entries, key=lambda stored_entry: (stored_entry.is_cosigned, stored_entry.size), default=None
+        )
         return None if entry is None else self._archive.read(entry).checkpoint.encode()
 
     def _page(self, request: web.Request) -> bytes:
         entries = self._archive.after(parse_number(request.query.get("after", "0")))
         page = entries[:PUBLICATIONS_PER_PAGE]
-        following = page[-1].size if len(entries) > len(page) else None
-        return msgspec.json.encode(PublicationsPage([self._archive.read(one) for one in page], following))
+        next_cursor = page[-1].size if len(entries) > len(page) else None
+        return msgspec.json.encode(
+            PublicationsPage([self._archive.read(entry) for entry in page], next_cursor)
+        )
 
     def _proof(self, request: web.Request) -> bytes | None:
         height = parse_number(request.match_info["height"])

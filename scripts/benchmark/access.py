@@ -44,9 +44,9 @@ from consilium.ledger.crypto import SigningKey
 from consilium.ledger.receipt import verify_receipt
 from consilium.testkit.local_cluster import LocalCluster
 from scripts.benchmark import ceiling, waits
-from scripts.benchmark.probe import glance
-from scripts.benchmark.report import given
-from scripts.benchmark.rounds import at
+from scripts.benchmark.probe import sample_cluster
+from scripts.benchmark.report import option_values
+from scripts.benchmark.rounds import percentile
 from scripts.benchmark.workload import bundle_of
 
 PURPOSE: Final = "TREAT"
@@ -77,28 +77,28 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
     """Run the benchmark, and return its figures."""
     async with LocalCluster(4) as cluster, aiohttp.ClientSession() as http:
         meter = _Meter(cluster, http)
-        found: dict[str, Any] = {"verifies_per_s": ceiling.measure().verifies_per_s}
-        found["waits"] = await waits.measure(cluster, http, options.repeats, progress)
+        figures: dict[str, Any] = {"verifies_per_s": ceiling.measure().verifies_per_s}
+        figures["waits"] = await waits.measure(cluster, http, options.repeats, progress)
         if options.waits:
-            return {"options": given(options), "median": found}
+            return {"options": option_values(options), "median": figures}
         progress(f"{options.patients} patients, {options.records} records each")
-        found["setup"] = await meter.of(lambda: _admit_all(cluster, options))
+        figures["setup"] = await meter.measure(lambda: _admit_all(cluster, options))
         charts = meter.result
-        found["decisions"] = await meter.of(lambda: _decisions(cluster, charts, options))
+        figures["decisions"] = await meter.measure(lambda: _decisions(cluster, charts, options))
         progress("ward round")
-        found["ward"] = await meter.of(lambda: _ward(cluster, charts))
-        allowed = next(chart for chart in charts if chart.allowed)
+        figures["ward"] = await meter.measure(lambda: _ward(cluster, charts))
+        allowed_chart = next(chart for chart in charts if chart.allowed)
         progress("one chart")
-        found["chart"] = await meter.of(lambda: _chart(cluster, allowed, options))
+        figures["chart"] = await meter.measure(lambda: _chart(cluster, allowed_chart, options))
         progress("one record")
-        found["path"] = await meter.of(lambda: _path(cluster, allowed, options))
-        found["line"] = await meter.of(lambda: _line(cluster, allowed, options))
+        figures["path"] = await meter.measure(lambda: _path(cluster, allowed_chart, options))
+        figures["line"] = await meter.measure(lambda: _log_entry_delay(cluster, allowed_chart, options))
         progress("a grant over a long chart")
-        found["grant"] = await meter.of(lambda: _grant(cluster, options))
-    found["partials"] = _partials()
+        figures["grant"] = await meter.measure(lambda: _grant(cluster, options))
+    figures["partials"] = _partials()
     return {
-        "options": given(options),
-        "median": found,
+        "options": option_values(options),
+        "median": figures,
     }
 
 
@@ -110,25 +110,28 @@ class _Meter:
         self._http = http
         self.result: Any = None
 
-    async def of(self, phase: Callable[[], Awaitable[tuple[dict[str, Any], Any]]]) -> dict[str, Any]:
+    async def measure(self, phase: Callable[[], Awaitable[tuple[dict[str, Any], Any]]]) -> dict[str, Any]:
         nodes = list(range(self._cluster.size))
-        before = await glance(self._cluster, self._http, nodes)
+        snapshot_before = await sample_cluster(self._cluster, self._http, nodes)
         figures, self.result = await phase()
-        after = await glance(self._cluster, self._http, nodes)
+        snapshot_after = await sample_cluster(self._cluster, self._http, nodes)
         return {
             **figures,
-            "seconds": after.at_s - before.at_s,
-            "nodes_cpu_s": sum(after.cpu_s.values()) - sum(before.cpu_s.values()),
-            "custodian_cpu_s": after.cpu_s[HOME] - before.cpu_s[HOME],
-            "reader_cpu_s": after.own_cpu_s - before.own_cpu_s,
+            "seconds": snapshot_after.at_s - snapshot_before.at_s,
+            "nodes_cpu_s": sum(snapshot_after.cpu_s.values()) - sum(snapshot_before.cpu_s.values()),
+            "custodian_cpu_s": snapshot_after.cpu_s[HOME] - snapshot_before.cpu_s[HOME],
+            "reader_cpu_s": snapshot_after.own_cpu_s - snapshot_before.own_cpu_s,
         }
 
 
-def _latency(took_s: Sequence[float]) -> dict[str, float | None]:
-    ordered = sorted(took_s)
+def _latency(durations_s: Sequence[float]) -> dict[str, float | None]:
+    sorted_s = sorted(durations_s)
     return {
-        "count": len(ordered),
-        **{f"p{name}_ms": _ms(at(ordered, fraction)) for name, fraction in (("50", 0.5), ("95", 0.95))},
+        "count": len(sorted_s),
+        **{
+            f"p{name}_ms": _ms(percentile(sorted_s, fraction))
+            for name, fraction in (("50", 0.5), ("95", 0.95))
+        },
     }
 
 
@@ -142,16 +145,16 @@ def _ms(seconds: float | None) -> float | None:
 async def _admit_all(
     cluster: LocalCluster, options: argparse.Namespace
 ) -> tuple[dict[str, Any], list[Chart]]:
-    room = asyncio.Semaphore(IMPORTS_AT_ONCE)
-    denied = round(options.patients * options.denied)
+    semaphore = asyncio.Semaphore(IMPORTS_AT_ONCE)
+    denied_count = round(options.patients * options.denied)
 
-    async def one(number: int) -> Chart:
-        async with room:
-            return await _admit(cluster, options.records, allowed=number >= denied)
+    async def admit_patient(number: int) -> Chart:
+        async with semaphore:
+            return await _admit(cluster, options.records, allowed=number >= denied_count)
 
-    charts = await asyncio.gather(*(one(number) for number in range(options.patients)))
-    last = await cluster.commit(HOME)
-    await cluster.wait_height(last.height + 1)
+    charts = await asyncio.gather(*(admit_patient(number) for number in range(options.patients)))
+    last_commit = await cluster.commit(HOME)
+    await cluster.wait_height(last_commit.height + 1)
     return {"patients": len(charts), "records": sum(len(chart.records) for chart in charts)}, list(charts)
 
 
@@ -168,18 +171,18 @@ async def _patient(cluster: LocalCluster) -> Session:
     home, patient = cluster.session(HOME), Wallet.create("patient")
     await recording.enrol(home, "patient", patient)
     owner = cluster.session(HOME, patient)
-    await recording.open_compartments(owner, patient, home.identity, lambda kept: None)
+    await recording.open_compartments(owner, patient, home.identity, lambda wallet: None)
     return owner
 
 
 async def _permit(owner: Session, reader: bytes) -> int:
-    """Consent for treatment. Returns the bytes of the signed transaction."""
+    """Grant the reader consent for treatment, and return the size of the signed transaction in bytes."""
     now_ms = int(time.time() * 1000)
     _, committed = await consent.grant(
         owner, reader, [PURPOSE], not_before_ms=now_ms - HOUR_MS, not_after_ms=now_ms + 24 * HOUR_MS
     )
-    proved = await owner.rpc.wait(committed.id, certified=True)
-    receipt = await owner.rpc.transaction_receipt(proved.id)
+    certified_commit = await owner.rpc.wait(committed.id, certified=True)
+    receipt = await owner.rpc.transaction_receipt(certified_commit.id)
     transaction = verify_receipt(receipt, owner.genesis).transaction
     if transaction is None:
         raise RuntimeError("a transaction's receipt holds no transaction")
@@ -193,42 +196,44 @@ async def _decisions(
     cluster: LocalCluster, charts: Sequence[Chart], options: argparse.Namespace
 ) -> tuple[dict[str, Any], None]:
     """Measure requests per second in a closed loop, then verdicts per second with the most compartments per request."""
-    took: list[float] = []
-    end = time.perf_counter() + options.seconds
+    durations_s: list[float] = []
+    deadline_s = time.perf_counter() + options.seconds
 
-    async def ask(place: int) -> None:
-        session = cluster.session(place % cluster.size)
-        while time.perf_counter() < end:
-            begun = time.perf_counter()
-            chart = charts[len(took) % len(charts)]
+    async def send_requests(client_index: int) -> None:
+        session = cluster.session(client_index % cluster.size)
+        while time.perf_counter() < deadline_s:
+            started_s = time.perf_counter()
+            chart = charts[len(durations_s) % len(charts)]
             await reading.request(session, PURPOSE, compartments=[chart.compartment])
-            took.append(time.perf_counter() - begun)
+            durations_s.append(time.perf_counter() - started_s)
 
-    begun = time.perf_counter()
-    await asyncio.gather(*(ask(place) for place in range(options.clients)))
-    alone_s = time.perf_counter() - begun
-    named = [chart.compartment for chart in charts][: access.COMPARTMENTS_PER_REQUEST_MAX]
-    begun, rounds = time.perf_counter(), 0
-    while time.perf_counter() - begun < options.seconds / 2 or not rounds:
+    started_s = time.perf_counter()
+    await asyncio.gather(*(send_requests(client_index) for client_index in range(options.clients)))
+    single_phase_s = time.perf_counter() - started_s
+    compartment_ids = [chart.compartment for chart in charts][: access.COMPARTMENTS_PER_REQUEST_MAX]
+    started_s, rounds = time.perf_counter(), 0
+    while time.perf_counter() - started_s < options.seconds / 2 or not rounds:
         sessions = (cluster.session(index) for index in range(cluster.size))
-        await asyncio.gather(*(reading.request(one, PURPOSE, compartments=named) for one in sessions))
+        await asyncio.gather(
+            *(reading.request(session, PURPOSE, compartments=compartment_ids) for session in sessions)
+        )
         rounds += 1
-    many_s = time.perf_counter() - begun
+    batch_phase_s = time.perf_counter() - started_s
     return {
-        "requests_per_s": len(took) / alone_s,
-        "request_to_certified": _latency(took),
-        "verdicts_per_s_many_to_a_request": rounds * cluster.size * len(named) / many_s,
+        "requests_per_s": len(durations_s) / single_phase_s,
+        "request_to_certified": _latency(durations_s),
+        "verdicts_per_s_many_to_a_request": rounds * cluster.size * len(compartment_ids) / batch_phase_s,
     }, None
 
 
 async def _read(
     session: Session, custodian: Any, ids: Sequence[bytes], *, certified: bool = True
 ) -> tuple[reading.Asked, int]:
-    """Request one slice of records and decrypt those that are allowed. Return the request and their number."""
-    asked = await reading.request(session, PURPOSE, record_ids=ids, certified=certified)
-    if not any(verdict.allow for verdict in asked.decision.verdicts):
-        return asked, 0
-    return asked, len(await reading.fetch(session, asked, custodian))
+    """Request a slice of records and decrypt the allowed ones. Return the request and how many were decrypted."""
+    access_request = await reading.request(session, PURPOSE, record_ids=ids, certified=certified)
+    if not any(verdict.allow for verdict in access_request.decision.verdicts):
+        return access_request, 0
+    return access_request, len(await reading.fetch(session, access_request, custodian))
 
 
 async def _ward(cluster: LocalCluster, charts: Sequence[Chart]) -> tuple[dict[str, Any], None]:
@@ -236,22 +241,22 @@ async def _ward(cluster: LocalCluster, charts: Sequence[Chart]) -> tuple[dict[st
     session, custodian = cluster.session(READER), cluster.clients[HOME]
     slices_s: list[float] = []
     charts_s: list[float] = []
-    opened = denied = 0
+    opened_count = denied_count = 0
     for chart in charts:
-        chart_begun = time.perf_counter()
+        chart_started_s = time.perf_counter()
         for start in range(0, len(chart.records), access.RECORDS_PER_REQUEST_MAX):
-            begun = time.perf_counter()
-            part = chart.records[start : start + access.RECORDS_PER_REQUEST_MAX]
-            _, count = await _read(session, custodian, part)
-            opened, denied = opened + count, denied + len(part) - count
+            started_s = time.perf_counter()
+            record_ids = chart.records[start : start + access.RECORDS_PER_REQUEST_MAX]
+            _, count = await _read(session, custodian, record_ids)
+            opened_count, denied_count = opened_count + count, denied_count + len(record_ids) - count
             if count:
-                slices_s.append(time.perf_counter() - begun)
+                slices_s.append(time.perf_counter() - started_s)
         if chart.allowed:
-            charts_s.append(time.perf_counter() - chart_begun)
+            charts_s.append(time.perf_counter() - chart_started_s)
     return {
-        "records_opened": opened,
-        "records_denied": denied,
-        "records_per_s": opened / sum(slices_s) if slices_s else None,
+        "records_opened": opened_count,
+        "records_denied": denied_count,
+        "records_per_s": opened_count / sum(slices_s) if slices_s else None,
         "slice_to_plaintext": _latency(slices_s),
         "chart_to_plaintext": _latency(charts_s),
     }, None
@@ -261,16 +266,16 @@ async def _chart(
     cluster: LocalCluster, chart: Chart, options: argparse.Namespace
 ) -> tuple[dict[str, Any], None]:
     session, custodian = cluster.session(READER), cluster.clients[HOME]
-    took: list[float] = []
+    durations_s: list[float] = []
     for _ in range(options.repeats):
-        begun = time.perf_counter()
-        parts = [
+        started_s = time.perf_counter()
+        record_slices = [
             chart.records[start : start + access.RECORDS_PER_REQUEST_MAX]
             for start in range(0, len(chart.records), access.RECORDS_PER_REQUEST_MAX)
         ]
-        await asyncio.gather(*(_read(session, custodian, part) for part in parts))
-        took.append(time.perf_counter() - begun)
-    return {"records": len(chart.records), "request_to_plaintext": _latency(took)}, None
+        await asyncio.gather(*(_read(session, custodian, record_ids) for record_ids in record_slices))
+        durations_s.append(time.perf_counter() - started_s)
+    return {"records": len(chart.records), "request_to_plaintext": _latency(durations_s)}, None
 
 
 async def _path(
@@ -278,56 +283,60 @@ async def _path(
 ) -> tuple[dict[str, Any], None]:
     """Time single-record reads, with and without the receipt check that a custodian without a node would need."""
     session, custodian = cluster.session(READER), cluster.clients[HOME]
-    full: list[float] = []
-    receipt: list[float] = []
-    decided: list[float] = []
+    full_node_s: list[float] = []
+    with_receipt_s: list[float] = []
+    decision_s: list[float] = []
     for _ in range(options.repeats * 2):
-        begun = time.perf_counter()
-        asked = await reading.request(session, PURPOSE, record_ids=chart.records[:1], certified=False)
-        decided.append(time.perf_counter() - begun)
-        await reading.fetch(session, asked, custodian)
-        full.append(time.perf_counter() - begun)
-        begun = time.perf_counter()
-        asked = await reading.request(session, PURPOSE, record_ids=chart.records[:1])
-        proof = await session.rpc.verdict_receipt(asked.transaction)
+        started_s = time.perf_counter()
+        access_request = await reading.request(
+            session, PURPOSE, record_ids=chart.records[:1], certified=False
+        )
+        decision_s.append(time.perf_counter() - started_s)
+        await reading.fetch(session, access_request, custodian)
+        full_node_s.append(time.perf_counter() - started_s)
+        started_s = time.perf_counter()
+        access_request = await reading.request(session, PURPOSE, record_ids=chart.records[:1])
+        proof = await session.rpc.verdict_receipt(access_request.transaction)
         verify_receipt(proof, cluster.genesis)
-        await reading.fetch(session, asked, custodian)
-        receipt.append(time.perf_counter() - begun)
+        await reading.fetch(session, access_request, custodian)
+        with_receipt_s.append(time.perf_counter() - started_s)
     return {
-        "request_to_decided": _latency(decided),
-        "full_node_to_plaintext": _latency(full),
-        "receipt_then_plaintext": _latency(receipt),
+        "request_to_decided": _latency(decision_s),
+        "full_node_to_plaintext": _latency(full_node_s),
+        "receipt_then_plaintext": _latency(with_receipt_s),
     }, None
 
 
-async def _line(
+async def _log_entry_delay(
     cluster: LocalCluster, chart: Chart, options: argparse.Namespace
 ) -> tuple[dict[str, Any], None]:
     """Time the interval from the reader's plaintext until a third node reports the release."""
     session, custodian = cluster.session(READER), cluster.clients[HOME]
-    told: asyncio.Queue[tuple[bytes, float]] = asyncio.Queue(maxsize=4_096)
-    listening = asyncio.create_task(_listen(cluster, chart.owner.identity, told))
-    took: list[float] = []
+    releases: asyncio.Queue[tuple[bytes, float]] = asyncio.Queue(maxsize=4_096)
+    listener = asyncio.create_task(_listen(cluster, chart.owner.identity, releases))
+    durations_s: list[float] = []
     try:
         for _ in range(options.repeats):
-            asked, _ = await _read(session, custodian, chart.records[:1])
+            access_request, _ = await _read(session, custodian, chart.records[:1])
             read_s = time.perf_counter()
             while True:
-                request, at_s = await asyncio.wait_for(told.get(), 60)
-                if request == asked.transaction:
+                request_id, at_s = await asyncio.wait_for(releases.get(), 60)
+                if request_id == access_request.transaction:
                     break
-            took.append(max(0.0, at_s - read_s))
+            durations_s.append(max(0.0, at_s - read_s))
     finally:
-        listening.cancel()
-    return {"plaintext_to_line": _latency(took)}, None
+        listener.cancel()
+    return {"plaintext_to_line": _latency(durations_s)}, None
 
 
-async def _listen(cluster: LocalCluster, patient: bytes, told: asyncio.Queue[tuple[bytes, float]]) -> None:
+async def _listen(
+    cluster: LocalCluster, patient: bytes, releases: asyncio.Queue[tuple[bytes, float]]
+) -> None:
     stream = cluster.clients[WITNESS].subscribe(None, [accounting.RELEASED.name], patient)
-    async for item in stream:
-        for line in accounting.lines_of(item.event):
-            if isinstance(line.content, accounting.Released):
-                await told.put((line.content.request, time.perf_counter()))
+    async for ledger_event in stream:
+        for log_entry in accounting.lines_of(ledger_event.event):
+            if isinstance(log_entry.content, accounting.Released):
+                await releases.put((log_entry.content.request, time.perf_counter()))
 
 
 async def _grant(cluster: LocalCluster, options: argparse.Namespace) -> tuple[dict[str, Any], None]:
@@ -335,30 +344,32 @@ async def _grant(cluster: LocalCluster, options: argparse.Namespace) -> tuple[di
     owner, home = await _patient(cluster), cluster.session(HOME)
     imported = await recording.import_records(home, owner.identity, [Payload(b"{}", HEADER)])
     await home.rpc.wait(imported.transactions[-1], certified=True)
-    known = await home.state(records.RECORDS, imported.records[0])
-    if known is None:
+    record = await home.state(records.RECORDS, imported.records[0])
+    if record is None:
         raise RuntimeError("a record that was just anchored is missing from the state")
-    left = options.long_chart - 1
-    while left > 0:
-        count = min(left, records.BUNDLE_RECORDS_MAX)
+    remaining_count = options.long_chart - 1
+    while remaining_count > 0:
+        count = min(remaining_count, records.BUNDLE_RECORDS_MAX)
         ids = [new_id() for _ in range(count)]
-        anchors = bundle_of(ids, imported.compartment, anchor=known.anchor, envelope=known.envelope)
-        for part in slices(anchors):
-            await home.submit(part)
-        left -= count
-    begun = time.perf_counter()
-    size = await _permit(owner, cluster.session(READER).identity)
-    granted_s = time.perf_counter() - begun
-    begun = time.perf_counter()
-    asked = await reading.request(cluster.session(READER), PURPOSE, compartments=[imported.compartment])
-    if not asked.allowed:
+        anchors = bundle_of(ids, imported.compartment, anchor=record.anchor, envelope=record.envelope)
+        for operations in slices(anchors):
+            await home.submit(operations)
+        remaining_count -= count
+    started_s = time.perf_counter()
+    transaction_bytes = await _permit(owner, cluster.session(READER).identity)
+    granted_s = time.perf_counter() - started_s
+    started_s = time.perf_counter()
+    access_request = await reading.request(
+        cluster.session(READER), PURPOSE, compartments=[imported.compartment]
+    )
+    if not access_request.allowed:
         raise RuntimeError("the granted consent does not permit access")
     return {
         "records": options.long_chart,
         "transactions": 1,
-        "transaction_bytes": size,
+        "transaction_bytes": transaction_bytes,
         "grant_to_certified_ms": granted_s * 1e3,
-        "request_to_certified_ms": (time.perf_counter() - begun) * 1e3,
+        "request_to_certified_ms": (time.perf_counter() - started_s) * 1e3,
     }, None
 
 
@@ -368,18 +379,20 @@ def _partials() -> dict[str, float]:
     key = sharing.CompartmentKey(os.urandom(32), new_id(), 0, secret.commitments)
     context = Context(key.chain_id, new_id(), key.compartment, 0, new_id())
     author = sealing.AuthorKeys(SigningKey(os.urandom(32)), group.multiply_base(group.random_scalar()))
-    sealed = sealing.seal(bytes(RECORD_BYTES), context, key.point, author, (new_box_key().public,), HEADER)
-    head = parse(sealed.envelope).head
-    parcel = sharing.ShareParcel(1, key, secret.shares[0])
-    begun = time.thread_time()
-    made = [release.make_partial(parcel, head, context) for _ in range(PARTIALS)]
-    made_s = time.thread_time() - begun
-    begun = time.thread_time()
-    for one in made:
-        release.partial_is_valid(one, head, context, key)
-    checked_s = time.thread_time() - begun
+    encrypted_record = sealing.seal(
+        bytes(RECORD_BYTES), context, key.point, author, (new_box_key().public,), HEADER
+    )
+    head = parse(encrypted_record.envelope).head
+    key_share = sharing.ShareParcel(1, key, secret.shares[0])
+    started_s = time.thread_time()
+    partials = [release.make_partial(key_share, head, context) for _ in range(PARTIALS)]
+    compute_s = time.thread_time() - started_s
+    started_s = time.thread_time()
+    for partial in partials:
+        release.partial_is_valid(partial, head, context, key)
+    verify_s = time.thread_time() - started_s
     return {
-        "made_per_s_and_core": PARTIALS / made_s,
-        "made_us": made_s / PARTIALS * 1e6,
-        "checked_us": checked_s / PARTIALS * 1e6,
+        "made_per_s_and_core": PARTIALS / compute_s,
+        "made_us": compute_s / PARTIALS * 1e6,
+        "checked_us": verify_s / PARTIALS * 1e6,
     }

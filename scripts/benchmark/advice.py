@@ -20,8 +20,8 @@ from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic.patients import generate_bundle
-from scripts.benchmark.report import given
-from scripts.benchmark.rounds import at
+from scripts.benchmark.report import option_values
+from scripts.benchmark.rounds import percentile
 from tests.cluster.application_gateway import Caller, gateway_of
 from tests.unit.formats.decision_support import examples
 
@@ -40,38 +40,42 @@ def options(parser: argparse.ArgumentParser) -> None:
     add("--calls", type=int, default=100, help="timed calls of each hook (default 100)")
 
 
-async def run(chosen: argparse.Namespace, progress: Callable[[str], None]) -> dict[str, Any]:
+async def run(arguments: argparse.Namespace, progress: Callable[[str], None]) -> dict[str, Any]:
     """Call each hook in turn. Raises SystemExit if the allergy and the genetic result are not reported."""
     async with LocalCluster(4, settings=QUIET) as cluster:
-        patient = await _patient(cluster, chosen.records)
-        await asyncio.to_thread(_load_tables, cluster.nodes[SOUTH].path, chosen.lines)
-        progress(f"North has recorded a chart of {chosen.records} records")
+        patient = await _patient(cluster, arguments.records)
+        await asyncio.to_thread(_load_tables, cluster.nodes[SOUTH].path, arguments.lines)
+        progress(f"North has recorded a chart of {arguments.records} records")
         async with gateway_of(cluster, SOUTH) as gateway:
-            ehr, begun_s = await gateway.service(scope="system/*.rs"), time.perf_counter()
+            ehr, started_s = await gateway.service(scope="system/*.rs"), time.perf_counter()
             for _ in range(OPEN_ATTEMPTS):
                 if "allergy" in (await _call(ehr, "patient-view", patient))[1]:
                     break
-            figures: dict[str, Any] = {"open_ms": 1000 * (time.perf_counter() - begun_s)}
+            figures: dict[str, Any] = {"open_ms": 1000 * (time.perf_counter() - started_s)}
             for hook in ("order-sign", "order-select", "patient-view"):
-                calls = [await _call(ehr, hook, patient) for _ in range(chosen.calls)]
-                expected = {"allergy"} if hook == "patient-view" else {"allergy", "gene"}
-                if not all(expected <= kinds for _, kinds in calls):
-                    raise SystemExit(f"error: {hook} did not report {sorted(expected)}")
-                took = sorted(1000 * seconds for seconds, _ in calls)
-                figures[f"{hook}_ms"] = {"p50": at(took, 0.5), "p99": at(took, 0.99), "max": took[-1]}
-    return {"options": given(chosen), "median": figures}
+                calls = [await _call(ehr, hook, patient) for _ in range(arguments.calls)]
+                expected_kinds = {"allergy"} if hook == "patient-view" else {"allergy", "gene"}
+                if not all(expected_kinds <= kinds for _, kinds in calls):
+                    raise SystemExit(f"error: {hook} did not report {sorted(expected_kinds)}")
+                durations_ms = sorted(1000 * seconds for seconds, _ in calls)
+                figures[f"{hook}_ms"] = {
+                    "p50": percentile(durations_ms, 0.5),
+                    "p99": percentile(durations_ms, 0.99),
+                    "max": durations_ms[-1],
+                }
+    return {"options": option_values(arguments), "median": figures}
 
 
 async def _patient(cluster: LocalCluster, records: int) -> str:
     """Record a chart with a penicillin allergy and a CYP2C19 result at North, and share it with South."""
     bundle, wallets = json.loads(generate_bundle(1, records)), [Wallet.create("Ada", "patient")]
     subject = {"reference": bundle["entry"][0]["fullUrl"]}
-    for one in (
+    for resource in (
         examples.allergy(patient=subject),
         examples.phenotype("CYP2C19", "Poor Metabolizer", subject=subject),
     ):
-        request = {"method": "POST", "url": one["resourceType"]}
-        bundle["entry"].append({"fullUrl": uuid.uuid4().urn, "resource": one, "request": request})
+        request = {"method": "POST", "url": resource["resourceType"]}
+        bundle["entry"].append({"fullUrl": uuid.uuid4().urn, "resource": resource, "request": request})
     raw = json.dumps(bundle).encode()
     await sdk.fhir.import_bundle(
         cluster.session(NORTH), wallets[0], raw, cluster.clients[:3], save=wallets.append
@@ -85,14 +89,16 @@ async def _patient(cluster: LocalCluster, records: int) -> str:
 
 
 def _load_tables(node: Path, lines: int) -> None:
-    generated = (f"rxnorm|{one % 2_000},rxnorm|{one // 7},moderate,Generated.\n" for one in range(lines))
-    tables = (examples.INTERACTIONS + "".join(generated), examples.DRUG_GENES, examples.SCHEDULE)
+    generated_rows = (
+        f"rxnorm|{index % 2_000},rxnorm|{index // 7},moderate,Generated.\n" for index in range(lines)
+    )
+    tables = (examples.INTERACTIONS + "".join(generated_rows), examples.DRUG_GENES, examples.SCHEDULE)
     with TemporaryDirectory(prefix="consilium-advice-") as folder:
         for number, text in enumerate(tables):
             (path := Path(folder) / f"table-{number}.csv").write_text(text, "utf-8")
-            done = CliRunner().invoke(app, ["terminology", "load", str(path), "--node", str(node)])
-            if done.exit_code:
-                raise SystemExit(done.output)
+            invocation = CliRunner().invoke(app, ["terminology", "load", str(path), "--node", str(node)])
+            if invocation.exit_code:
+                raise SystemExit(invocation.output)
 
 
 async def _call(ehr: Caller, hook: str, patient: str) -> tuple[float, set[str]]:
@@ -104,10 +110,10 @@ async def _call(ehr: Caller, hook: str, patient: str) -> tuple[float, set[str]]:
         "draftOrders": {"resourceType": "Bundle", "entry": entries},
         "selections": ["MedicationRequest/0", "MedicationRequest/1"],
     }
-    begun_s = time.perf_counter()
+    started_s = time.perf_counter()
     reply = await ehr.post(
         f"/cds-services/{hook}", {"hook": hook, "hookInstance": str(uuid.uuid4()), "context": context}
     )
     if reply.status != 200:
         raise SystemExit(f"error: {hook}: {reply.text[:2000]}")
-    return time.perf_counter() - begun_s, {one["source"]["topic"]["code"] for one in reply.json["cards"]}
+    return time.perf_counter() - started_s, {card["source"]["topic"]["code"] for card in reply.json["cards"]}

@@ -57,25 +57,27 @@ def cores() -> int:
 def measure(seconds: float = MEASURED_S) -> Ceiling:
     """Verify signatures on all cores for this long. Verification releases the GIL, so threads use all cores."""
     key, secret = bindings.crypto_sign_seed_keypair(bytes(range(32)))
-    signed = bindings.crypto_sign(os.urandom(MESSAGE_BYTES), secret)
+    signed_message = bindings.crypto_sign(os.urandom(MESSAGE_BYTES), secret)
     counts, cpu_s = [0] * cores(), [0.0] * cores()
-    end = time.perf_counter() + seconds
+    deadline_s = time.perf_counter() + seconds
 
-    def check(place: int) -> None:
-        done, begun_s = 0, time.thread_time()
-        while time.perf_counter() < end:
+    def verify_loop(thread_index: int) -> None:
+        verified_count, started_s = 0, time.thread_time()
+        while time.perf_counter() < deadline_s:
             for _ in range(BURST):
-                bindings.crypto_sign_open(signed, key)
-            done += BURST
-        counts[place], cpu_s[place] = done, time.thread_time() - begun_s
+                bindings.crypto_sign_open(signed_message, key)
+            verified_count += BURST
+        counts[thread_index], cpu_s[thread_index] = verified_count, time.thread_time() - started_s
 
-    started = time.perf_counter()
-    threads = [threading.Thread(target=check, args=(place,)) for place in range(len(counts))]
+    started_s = time.perf_counter()
+    threads = [
+        threading.Thread(target=verify_loop, args=(thread_index,)) for thread_index in range(len(counts))
+    ]
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join()
-    took_s = time.perf_counter() - started
+    took_s = time.perf_counter() - started_s
     total = sum(counts)
     return Ceiling(len(counts), total / took_s, sum(cpu_s) / total * 1e6, sha256_us())
 
@@ -106,20 +108,20 @@ class SpeedProbe:
 
     def _sample(self) -> None:
         key, secret = bindings.crypto_sign_seed_keypair(bytes(range(32)))
-        signed = bindings.crypto_sign(os.urandom(MESSAGE_BYTES), secret)
+        signed_message = bindings.crypto_sign(os.urandom(MESSAGE_BYTES), secret)
         while not self._samples_us or not self._stop.wait(SAMPLE_INTERVAL_S):
             times_s = []
             for _ in range(SAMPLE_BURST):
-                begun_s = time.thread_time()
-                bindings.crypto_sign_open(signed, key)
-                times_s.append(time.thread_time() - begun_s)
+                started_s = time.thread_time()
+                bindings.crypto_sign_open(signed_message, key)
+                times_s.append(time.thread_time() - started_s)
             self._samples_us.append(statistics.median(times_s) * 1e6)  # The median ignores cold caches.
 
 
 def sha256_us(count: int = 20_000) -> float:
     """Measure the microseconds that SHA-256 takes for 64 bytes, the smallest input that the state trie hashes."""
     data = bytes(64)
-    started = time.perf_counter()
+    started_s = time.perf_counter()
     for _ in range(count):
         hashlib.sha256(data).digest()
-    return (time.perf_counter() - started) / count * 1e6
+    return (time.perf_counter() - started_s) / count * 1e6

@@ -1,4 +1,4 @@
-"""A chain without a network: one validator that decides blocks alone, on a real store. For steps and queries."""
+"""A single-validator chain on a real store, without a network, for the benchmarks of processing steps and queries."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class LoneChain:
     def __init__(self, folder: Path, wrap: type[KeyValue] | None = None) -> None:
         self.key = SigningKey(os.urandom(32))
         self.wallet = Wallet.create("institution", "institution")
-        self.other = Wallet.create("another", "institution")
+        self.second_wallet = Wallet.create("another", "institution")
         """A second custodian, because sensitive records always need more than one."""
         start_ms = time.time_ns() // 1_000_000
         self.genesis = Genesis(
@@ -54,7 +54,10 @@ class LoneChain:
             start_ms,
             [Validator(self.key.public, self.wallet.identity)],
             [
-                *(operation("identity.found", _founding(one)) for one in (self.wallet, self.other)),
+                *(
+                    operation("identity.found", _founding(wallet))
+                    for wallet in (self.wallet, self.second_wallet)
+                ),
                 *first_rules(),
             ],
         )
@@ -79,21 +82,29 @@ class LoneChain:
             operations=operations,
         )
 
-    def settle_in(self, patients: int = PATIENTS) -> None:
+    def enrol_patients(self, patients: int = PATIENTS) -> None:
         """Enrol patients and open their compartments."""
         wallets = [Wallet.create("patient") for _ in range(patients)]
-        for first in range(0, patients, PATIENTS):
-            self.decide([self.sign([self._enrolment(one) for one in wallets[first : first + PATIENTS]])])
-        for one in wallets:
-            fresh = sorted((os.urandom(ID_BYTES), code) for code in CLASSES)
-            new = [self._compartment(identifier, code) for identifier, code in fresh]
-            opening = operation("records.open_compartments", records.OpenCompartments(one.identity, new))
-            self.decide([self.sign([opening], one)])
-            self.compartments += [identifier for identifier, code in fresh if code == GENERAL]
+        for offset in range(0, patients, PATIENTS):
+            self.decide(
+                [self.sign([self._enrolment(wallet) for wallet in wallets[offset : offset + PATIENTS]])]
+            )
+        for wallet in wallets:
+            ids_and_classes = sorted((os.urandom(ID_BYTES), code) for code in CLASSES)
+            new_compartments = [
+                self._compartment(compartment_id, code) for compartment_id, code in ids_and_classes
+            ]
+            open_operation = operation(
+                "records.open_compartments", records.OpenCompartments(wallet.identity, new_compartments)
+            )
+            self.decide([self.sign([open_operation], wallet)])
+            self.compartments += [
+                compartment_id for compartment_id, code in ids_and_classes if code == GENERAL
+            ]
 
-    def anchoring(self, place: int, count: int = 1) -> Verified[Transaction]:
+    def anchoring(self, index: int, count: int = 1) -> Verified[Transaction]:
         """Build a transaction that anchors a bundle of `count` records."""
-        compartment = self.compartments[place % len(self.compartments)]
+        compartment = self.compartments[index % len(self.compartments)]
         return self.sign(bundle_of([os.urandom(ID_BYTES) for _ in range(count)], compartment))
 
     def seal(self, transactions: Sequence[Verified[Transaction]]) -> VerifiedBatch:
@@ -115,33 +126,37 @@ class LoneChain:
             raise ValueError(
                 f"{len(transactions)} transactions exceed the block limit of {BLOCK_TRANSACTIONS_MAX}"
             )
-        batches = [self.seal(transactions[at : at + BATCH]) for at in range(0, len(transactions), BATCH)]
+        batches = [
+            self.seal(transactions[offset : offset + BATCH]) for offset in range(0, len(transactions), BATCH)
+        ]
         block, certificate = self.block(batches)
-        done = self.executor.commit(block, certificate, batches)
-        refused = [leaf for leaf in done.outcome.leaves if b"\xa2ok" not in leaf]
-        if refused or done.outcome.skipped:
+        commit = self.executor.commit(block, certificate, batches)
+        rejected_leaves = [leaf for leaf in commit.outcome.leaves if b"\xa2ok" not in leaf]
+        if rejected_leaves or commit.outcome.skipped:
             raise RuntimeError(
-                f"{len(refused)} transactions were rejected and {len(done.outcome.skipped)} were skipped"
+                f"{len(rejected_leaves)} transactions were rejected and {len(commit.outcome.skipped)} were skipped"
             )
-        return done
+        return commit
 
-    def _compartment(self, identifier: bytes, code: int) -> records.NewCompartment:
-        held = [one.identity for one in (self.wallet, self.other)][: 1 if code == GENERAL else 2]
-        secret = make_compartment(threshold=len(held), custodians=len(held))
+    def _compartment(self, compartment_id: bytes, class_code: int) -> records.NewCompartment:
+        custodian_ids = [wallet.identity for wallet in (self.wallet, self.second_wallet)][
+            : 1 if class_code == GENERAL else 2
+        ]
+        secret = make_compartment(threshold=len(custodian_ids), custodians=len(custodian_ids))
         return records.NewCompartment(
-            identifier, code == GENERAL, os.urandom(32), list(secret.commitments), held
+            compartment_id, class_code == GENERAL, os.urandom(32), list(secret.commitments), custodian_ids
         )
 
-    def _enrolment(self, newcomer: Wallet) -> Operation:
+    def _enrolment(self, patient: Wallet) -> Operation:
         digest = identity.enrolment_digest(
             chain_id=self.chain_id,
             sponsor=self.wallet.identity,
             kind="patient",
-            key=newcomer.signing.public,
-            encryption_key=newcomer.encryption_public,
+            key=patient.signing.public,
+            encryption_key=patient.encryption_public,
         )
-        proof = newcomer.signing.sign(digest)
-        body = identity.Enrol("patient", newcomer.signing.public, newcomer.encryption_public, proof)
+        proof = patient.signing.sign(digest)
+        body = identity.Enrol("patient", patient.signing.public, patient.encryption_public, proof)
         return operation("identity.enrol", body)
 
 

@@ -1,4 +1,4 @@
-"""Run CometBFT's driver, which is outside the project (`PEERS`) and needs Go."""
+"""Run the CometBFT benchmark driver, which is in the folder `PEERS` outside the project and needs Go."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ RUN_MAX_S: Final = 900.0
 def missing() -> str | None:
     """Return why CometBFT cannot run here, or None if it can."""
     if not (PEERS / NAME / "run").is_file():
-        return f"{PEERS / NAME} is not there (CONSILIUM_PEERS names another folder)"
+        return f"{PEERS / NAME} does not exist (set CONSILIUM_PEERS to use another folder)"
     if _go() is None:
         return f"Go is neither on PATH nor in {GO}"
     return None
@@ -85,24 +85,24 @@ async def measure(
             f"{NAME} ended with {process.returncode}: {errors.decode(errors='replace')[-1_000:]}"
         )
     progress((errors + output).decode(errors="replace").strip())
-    result: dict[str, Any] = json.loads(output)
-    return result
+    figures: dict[str, Any] = json.loads(output)
+    return figures
 
 
 def _copy_with_fresh_keys(target: Path) -> Path:
     """Copy the driver to `target`, and change its load so that no key repeats. The nodes stay the same."""
-    load = (PEERS / NAME / "load.go").read_text(encoding="utf-8")
-    if load.count(REPEATED_KEYS) != 1:
+    load_source = (PEERS / NAME / "load.go").read_text(encoding="utf-8")
+    if load_source.count(REPEATED_KEYS) != 1:
         raise RuntimeError(f"{PEERS / NAME / 'load.go'} does not create its keys with `{REPEATED_KEYS}`")
     target.mkdir(parents=True, exist_ok=True)
     for source in filter(Path.is_file, (PEERS / NAME).iterdir()):
         shutil.copyfile(source, target / source.name)
-    (target / "load.go").write_text(load.replace(REPEATED_KEYS, FRESH_KEYS), encoding="utf-8")
+    (target / "load.go").write_text(load_source.replace(REPEATED_KEYS, FRESH_KEYS), encoding="utf-8")
     (target / "run").chmod(0o700)
     return target
 
 
 def _go() -> str | None:
     """Return the folder that has Go."""
-    found = shutil.which("go") or shutil.which("go", path=str(GO))
-    return None if found is None else str(Path(found).parent)
+    go_path = shutil.which("go") or shutil.which("go", path=str(GO))
+    return None if go_path is None else str(Path(go_path).parent)

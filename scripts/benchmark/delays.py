@@ -14,7 +14,7 @@ from typing import Final
 
 from consilium.testkit.local_cluster import LocalCluster
 
-INSIDE: Final = "CONSILIUM_BENCH_NAMESPACE"
+NAMESPACE_VARIABLE: Final = "CONSILIUM_BENCH_NAMESPACE"
 _BAND: Final = "1:3"
 
 
@@ -23,16 +23,19 @@ def enter_namespace() -> bool:
 
     Return False if that is impossible.
     """
-    if os.environ.get(INSIDE):
+    if os.environ.get(NAMESPACE_VARIABLE):
         subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
         return True
     if not all(shutil.which(tool) for tool in ("unshare", "ip", "tc")):
         return False
     namespace = ["unshare", "--map-root-user", "--net"]
     queues = ("root handle 1: prio", f"parent {_BAND} netem delay 1ms")
-    attempt = " && ".join(f"tc qdisc add dev lo {queue}" for queue in queues)
-    if subprocess.run([*namespace, "sh", "-c", attempt], capture_output=True, check=False).returncode == 0:
-        os.environ[INSIDE] = "1"
+    netem_check = " && ".join(f"tc qdisc add dev lo {queue}" for queue in queues)
+    if (
+        subprocess.run([*namespace, "sh", "-c", netem_check], capture_output=True, check=False).returncode
+        == 0
+    ):
+        os.environ[NAMESPACE_VARIABLE] = "1"
         os.execvp(namespace[0], [*namespace, sys.executable, *sys.argv])
     return False
 
@@ -65,13 +68,13 @@ def set_delay(cluster: LocalCluster, one_way_ms: float) -> None:
 
 
 def _delay_band(one_way_ms: float) -> None:
-    """A band of the loopback whose packets are delayed; filters choose which."""
+    """Create a traffic band on the loopback interface that delays packets. Filters decide which packets enter it."""
     _tc("qdisc", "add", "dev", "lo", "root", "handle", "1:", "prio", "bands", "3", "priomap", *["0"] * 16)
     netem = ["netem", "limit", "100000", "delay", f"{one_way_ms}ms"]
     _tc("qdisc", "add", "dev", "lo", "parent", _BAND, "handle", "30:", *netem)
 
 
 def _tc(*arguments: str) -> None:
-    done = subprocess.run(["tc", *arguments], capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        raise RuntimeError(f"tc {' '.join(arguments)}: {done.stderr.strip()}")
+    process = subprocess.run(["tc", *arguments], capture_output=True, text=True, check=False)
+    if process.returncode != 0:
+        raise RuntimeError(f"tc {' '.join(arguments)}: {process.stderr.strip()}")

@@ -32,53 +32,63 @@ from consilium.testkit.local_cluster import LocalCluster
 from scripts.benchmark import ceiling
 
 QUIET: Final = {"log": {"level": "warning"}}
-A_DAY: Final = 288
+READINGS_PER_DAY: Final = 288
 """The daily readings of a glucose sensor."""
 
 
 def options(parser: argparse.ArgumentParser) -> None:
     """Add the command's options."""
     add = parser.add_argument
-    add("--devices", type=int, default=10_000, help="one reading each in five minutes (default 10,000)")
-    add("--minutes", type=int, default=10, help="of the test network (default 10)")
+    add(
+        "--devices",
+        type=int,
+        default=10_000,
+        help="devices, each reporting every five minutes (default 10,000)",
+    )
+    add("--minutes", type=int, default=10, help="simulated minutes (default 10)")
     add("--charts", type=int, default=20, help="patients whose day goes into their chart (default 20)")
-    add("--seed", default="1", help="draws the faults (default 1)")
+    add("--seed", default="1", help="seed of the random faults (default 1)")
 
 
-async def run(chosen: argparse.Namespace, progress: Callable[[str], None]) -> dict[str, Any]:
+async def run(arguments: argparse.Namespace, progress: Callable[[str], None]) -> dict[str, Any]:
     """Run the device benchmark on four validators."""
-    best = ceiling.measure()
-    with tempfile.TemporaryDirectory(prefix="consilium-devices-") as name:
+    baseline = ceiling.measure()
+    with tempfile.TemporaryDirectory(prefix="consilium-devices-") as folder_name:
         async with LocalCluster(4, settings=QUIET) as cluster:
-            session, scales = cluster.session(0), SubmissionMeter(cluster.session(0).rpc)
+            session, meter = cluster.session(0), SubmissionMeter(cluster.session(0).rpc)
 
             async def pass_time(ms: int) -> None:
-                before = scales.bytes
+                bytes_before = meter.bytes
                 await cluster.pass_time(seconds=ms / 1000)
-                scales.bytes = before  # Transactions that only trigger the next block do not count.
+                meter.bytes = bytes_before  # Transactions that only trigger the next block do not count.
 
-            found = await simulate(
-                session, Path(name), Size(chosen.devices, chosen.minutes), chosen.seed, pass_time, progress
+            simulation = await simulate(
+                session,
+                Path(folder_name),
+                Size(arguments.devices, arguments.minutes),
+                arguments.seed,
+                pass_time,
+                progress,
             )
-            anchored_bytes = scales.bytes
-            charts = await days(cluster, Path(name), chosen.charts, scales, progress)
-    per_s = found.messages / found.taking_s
+            anchored_bytes = meter.bytes
+            chart_figures = await record_days(cluster, Path(folder_name), arguments.charts, meter, progress)
+    messages_per_s = simulation.messages / simulation.taking_s
     figures = {
-        "messages": found.messages,
-        "wrong": len(found.wrong),
-        "messages_per_s": per_s,
-        "needed_per_s": chosen.devices / EVERY_MINUTES / 60,
-        "devices_in_time": per_s * EVERY_MINUTES * 60,
-        "messages_to_ceiling": per_s / best.verifies_per_s,
-        "anchoring_s_a_minute": found.anchoring_s / chosen.minutes,
-        "roots": found.roots,
-        "chain_bytes_a_root": anchored_bytes / max(1, found.roots),
-        "chain_bytes_a_message": anchored_bytes / found.messages,
-        "book_bytes_a_message": found.book_bytes / found.messages,
+        "messages": simulation.messages,
+        "wrong": len(simulation.wrong),
+        "messages_per_s": messages_per_s,
+        "needed_per_s": arguments.devices / EVERY_MINUTES / 60,
+        "devices_in_time": messages_per_s * EVERY_MINUTES * 60,
+        "messages_to_ceiling": messages_per_s / baseline.verifies_per_s,
+        "anchoring_s_a_minute": simulation.anchoring_s / arguments.minutes,
+        "roots": simulation.roots,
+        "chain_bytes_a_root": anchored_bytes / max(1, simulation.roots),
+        "chain_bytes_a_message": anchored_bytes / simulation.messages,
+        "book_bytes_a_message": simulation.book_bytes / simulation.messages,
         "memory_mb": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024,
-        **charts,
+        **chart_figures,
     }
-    return {"rounds": [figures], "median": figures, "examples": list(found.wrong[:10])}
+    return {"rounds": [figures], "median": figures, "examples": list(simulation.wrong[:10])}
 
 
 class SubmissionMeter:
@@ -88,49 +98,49 @@ class SubmissionMeter:
         self.bytes = 0
         submit = client.submit
 
-        async def weigh(transactions: Sequence[bytes]) -> list[Submission]:
+        async def count_and_submit(transactions: Sequence[bytes]) -> list[Submission]:
             self.bytes += sum(map(len, transactions))
             return await submit(transactions)
 
-        setattr(client, "submit", weigh)  # noqa: B010 - an instance's own, for this run
+        setattr(client, "submit", count_and_submit)  # noqa: B010 - patches only this client instance
 
 
-async def days(
-    cluster: LocalCluster, folder: Path, count: int, scales: SubmissionMeter, progress: Callable[[str], None]
+async def record_days(
+    cluster: LocalCluster, folder: Path, count: int, meter: SubmissionMeter, progress: Callable[[str], None]
 ) -> dict[str, float]:
     """Record one day of device readings, one every five minutes, for the given number of patients."""
     session = cluster.session(0)
     patients = [await _patient(cluster, number) for number in range(count)]
     progress(f"{count} patients are enrolled")
     midnight_ms = session.clock_ms // DAY_MS * DAY_MS - DAY_MS
-    async with DeviceDatabase(folder / "charts.sqlite") as book:
-        owner = await book.owner(session.identity)
-        await book.change(partial(_bind, patients=patients))
+    async with DeviceDatabase(folder / "charts.sqlite") as database:
+        owner = await database.owner(session.identity)
+        await database.change(partial(_bind, patients=patients))
         for number in range(count):
-            await book.take(list(_day(number, midnight_ms)), session.clock_ms)
-        begun_s, before, light = time.perf_counter(), time.process_time(), scales.bytes
-        done = await record_due(session, book, owner, session.clock_ms + DAY_MS)
-        took_s = time.perf_counter() - begun_s
-    kept = [one for one in done if one.refusal is None]
+            await database.take(list(_day(number, midnight_ms)), session.clock_ms)
+        started_s, cpu_before_s, bytes_before = time.perf_counter(), time.process_time(), meter.bytes
+        day_results = await record_due(session, database, owner, session.clock_ms + DAY_MS)
+        took_s = time.perf_counter() - started_s
+    recorded_days = [day_result for day_result in day_results if day_result.refusal is None]
     return {
-        "days_recorded": len(kept),
-        "days_per_s": len(kept) / took_s,
-        "chain_bytes_a_day": (scales.bytes - light) / max(1, len(kept)),
-        "cpu_ms_a_day": (time.process_time() - before) * 1000 / max(1, len(kept)),
+        "days_recorded": len(recorded_days),
+        "days_per_s": len(recorded_days) / took_s,
+        "chain_bytes_a_day": (meter.bytes - bytes_before) / max(1, len(recorded_days)),
+        "cpu_ms_a_day": (time.process_time() - cpu_before_s) * 1000 / max(1, len(recorded_days)),
     }
 
 
 async def _patient(cluster: LocalCluster, number: int) -> bytes:
     session, wallet = cluster.session(0), Wallet.create(f"patient {number}", "patient")
     await records.enrol(session, "patient", wallet)
-    own = cluster.session(0, wallet)
-    await records.open_compartments(own, wallet, session.identity, lambda _: None)
+    patient_session = cluster.session(0, wallet)
+    await records.open_compartments(patient_session, wallet, session.identity, lambda _: None)
     return wallet.identity
 
 
 def _bind(file: Any, patients: Sequence[bytes]) -> None:
-    for number, who in enumerate(patients):
-        assignments.bind(file, device_names.new_device(file, (f"sensor {number}",)), Binding(who, 0), 0)
+    for number, patient in enumerate(patients):
+        assignments.bind(file, device_names.new_device(file, (f"sensor {number}",)), Binding(patient, 0), 0)
 
 
 def _day(number: int, midnight_ms: int) -> Sequence[Reading]:
@@ -139,9 +149,9 @@ def _day(number: int, midnight_ms: int) -> Sequence[Reading]:
         Reading(
             device=(f"sensor {number}",),
             run=1,
-            number=place,
-            taken_ms=midnight_ms + place * 300_000,
+            number=reading_number,
+            taken_ms=midnight_ms + reading_number * 300_000,
             values=values,
         )
-        for place in range(A_DAY)
+        for reading_number in range(READINGS_PER_DAY)
     ]

@@ -32,8 +32,8 @@ from consilium.client.wallet import Wallet
 from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic.patients import generate_bundle
 from scripts import _portal
-from scripts.benchmark.report import given
-from scripts.benchmark.rounds import at
+from scripts.benchmark.report import option_values
+from scripts.benchmark.rounds import percentile
 from tests.cluster.endpoint import endpoint_of
 
 ROOT: Final = Path(__file__).resolve().parents[2]
@@ -49,47 +49,49 @@ Progress = Callable[[str], None]
 
 async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]:
     """Run the benchmark, and return its figures."""
-    progress("the packages of the reference server")
+    progress("installing the packages of the reference server")
     _portal.install(folder=REFERENCE)
-    found: dict[str, Any] = {"open_ms": await _opened(options, progress)}
+    results: dict[str, Any] = {"open_ms": await _measure_first_open(options, progress)}
     with TemporaryDirectory(prefix="consilium-fhir-") as folder:
         file = Path(folder) / "resources.ndjson"
-        ours = (sys.executable, "-m", "scripts.benchmark.opened", str(options.resources))
-        async with _process(ours, ROOT) as server:
+        endpoint_command = (sys.executable, "-m", "scripts.benchmark.opened", str(options.resources))
+        async with _process(endpoint_command, ROOT) as server:
             progress(f"endpoint: {options.resources} resources")
             chart = await server.resources()
-            found["endpoint"] = await _measured(server, chart, options)
-        file.write_text("".join(f"{json.dumps(one)}\n" for one in chart), "utf-8")
+            results["endpoint"] = await _measure_server(server, chart, options)
+        file.write_text("".join(f"{json.dumps(resource)}\n" for resource in chart), "utf-8")
         async with _process((str(_portal.node()), "server.mjs", str(file)), REFERENCE) as server:
             progress("reference")
-            server.patient = next(one["id"] for one in chart if one["resourceType"] == "Patient")
-            found["reference"] = await _measured(server, chart, options)
-    found["ratio"] = {
-        what: {name: value / found["reference"][what][name] for name, value in figures.items()}
-        for what, figures in found["endpoint"].items()
+            server.patient = next(
+                resource["id"] for resource in chart if resource["resourceType"] == "Patient"
+            )
+            results["reference"] = await _measure_server(server, chart, options)
+    results["ratio"] = {
+        metric: {name: value / results["reference"][metric][name] for name, value in figures.items()}
+        for metric, figures in results["endpoint"].items()
     }
-    return {"options": given(options), "median": found}
+    return {"options": option_values(options), "median": results}
 
 
-async def _opened(options: argparse.Namespace, progress: Progress) -> dict[str, float]:
+async def _measure_first_open(options: argparse.Namespace, progress: Progress) -> dict[str, float]:
     """Measure the time to open a chart for the first time."""
     async with LocalCluster(4) as cluster:
-        lee = Wallet.create("Lee", "practitioner")
-        await sdk.records.enrol(cluster.session(CLINIC), "practitioner", lee)
+        practitioner = Wallet.create("Lee", "practitioner")
+        await sdk.records.enrol(cluster.session(CLINIC), "practitioner", practitioner)
         progress(f"open: {options.charts} charts of {options.records} records")
         patients = [await _chart(cluster, seed, options.records) for seed in range(options.charts)]
-        async with endpoint_of(cluster, CLINIC, lee.identity) as endpoint:
+        async with endpoint_of(cluster, CLINIC, practitioner.identity) as endpoint:
             server = _Server(endpoint.http, endpoint.url, endpoint.token)
-            return _latency([await server.timed(f"Patient/{one}") for one in patients])
+            return _latency([await server.timed(f"Patient/{patient_id}") for patient_id in patients])
 
 
 async def _chart(cluster: LocalCluster, seed: int, records: int) -> str:
     """Create a patient with records at the hospital and a consent for the clinic. Return the patient's ID."""
-    kept: list[Wallet] = []
+    saved_wallets: list[Wallet] = []
     patient, home = Wallet.create(f"patient {seed}", "patient"), cluster.session(HOSPITAL)
     bundle = generate_bundle(seed, records)
-    await sdk.fhir.import_bundle(home, patient, bundle, cluster.clients[:3], save=kept.append)
-    owner = cluster.session(HOSPITAL, kept[-1])
+    await sdk.fhir.import_bundle(home, patient, bundle, cluster.clients[:3], save=saved_wallets.append)
+    owner = cluster.session(HOSPITAL, saved_wallets[-1])
     await sdk.consent.grant(
         owner,
         cluster.session(CLINIC).identity,
@@ -110,71 +112,83 @@ class _Server:
         self.patient = patient
 
     async def get(self, path: str) -> bytes:
-        async with self._http.get(f"{self._url}/{path}", headers=self._headers) as answer:
-            raw = await answer.read()
-            if answer.status != 200:
-                raise RuntimeError(f"{path}: {answer.status} {raw[:500]!r}")
+        async with self._http.get(f"{self._url}/{path}", headers=self._headers) as response:
+            raw = await response.read()
+            if response.status != 200:
+                raise RuntimeError(f"{path}: {response.status} {raw[:500]!r}")
             return raw
 
     async def timed(self, path: str) -> float:
-        began = time.perf_counter()
+        started_s = time.perf_counter()
         await self.get(path)
-        return time.perf_counter() - began
+        return time.perf_counter() - started_s
 
     async def resources(self) -> list[dict[str, Any]]:
         """Return all FHIR resources of the chart."""
         bundle = json.loads(await self.get(f"Patient/{self.patient}/$everything"))
-        return [one["resource"] for one in bundle["entry"] if one["search"]["mode"] == "match"]
+        return [
+            bundle_entry["resource"]
+            for bundle_entry in bundle["entry"]
+            if bundle_entry["search"]["mode"] == "match"
+        ]
 
 
-async def _measured(
+async def _measure_server(
     server: _Server, chart: Sequence[dict[str, Any]], options: argparse.Namespace
 ) -> dict[str, dict[str, float]]:
-    drawn = random.Random(1)
-    places = [f"{one['resourceType']}/{one['id']}" for one in chart]
+    rng = random.Random(1)
+    resource_paths = [f"{resource['resourceType']}/{resource['id']}" for resource in chart]
 
     async def client(seconds: float) -> list[float]:
-        took, until_s = [], time.perf_counter() + seconds
+        durations_s, until_s = [], time.perf_counter() + seconds
         while time.perf_counter() < until_s:
-            took.append(await server.timed(drawn.choice(places)))
-        return took
+            durations_s.append(await server.timed(rng.choice(resource_paths)))
+        return durations_s
 
     await client(1.0)
-    read = await asyncio.gather(*(client(options.seconds) for _ in range(options.clients)))
-    asked = _searches(chart, server.patient, drawn)
-    await server.get(asked[0])
-    searched, until_s = [], time.perf_counter() + options.seconds
-    for path in asked[1:]:
-        searched.append(await server.timed(path))
+    read_durations_s = await asyncio.gather(*(client(options.seconds) for _ in range(options.clients)))
+    search_paths = _searches(chart, server.patient, rng)
+    await server.get(search_paths[0])
+    search_durations_s, until_s = [], time.perf_counter() + options.seconds
+    for path in search_paths[1:]:
+        search_durations_s.append(await server.timed(path))
         if time.perf_counter() > until_s:
             break
-    return {"read_ms": _latency([one for took in read for one in took]), "search_ms": _latency(searched)}
+    return {
+        "read_ms": _latency([duration_s for durations_s in read_durations_s for duration_s in durations_s]),
+        "search_ms": _latency(search_durations_s),
+    }
 
 
-def _searches(chart: Sequence[dict[str, Any]], patient: str, drawn: random.Random) -> list[str]:
-    """By patient, code and date, each of which finds something."""
-    dated = [
-        one
-        for one in chart
-        if one["resourceType"] == "Observation" and "effectiveDateTime" in one and one["code"].get("coding")
+def _searches(chart: Sequence[dict[str, Any]], patient: str, rng: random.Random) -> list[str]:
+    """Return random searches by patient, code and date, each of which matches at least one observation."""
+    observations = [
+        observation
+        for observation in chart
+        if observation["resourceType"] == "Observation"
+        and "effectiveDateTime" in observation
+        and observation["code"].get("coding")
     ]
-    found = []
+    search_paths = []
     for _ in range(SEARCHES):
-        one = drawn.choice(dated)
-        code = one["code"]["coding"][0]
-        asked = {
+        observation = rng.choice(observations)
+        code = observation["code"]["coding"][0]
+        query = {
             "patient": f"Patient/{patient}",
             "code": f"{code['system']}|{code['code']}",
-            "date": f"ge{one['effectiveDateTime'][:10]}",
+            "date": f"ge{observation['effectiveDateTime'][:10]}",
             "_count": "20",
         }
-        found.append(f"Observation?{urlencode(asked)}")
-    return found
+        search_paths.append(f"Observation?{urlencode(query)}")
+    return search_paths
 
 
-def _latency(took_s: Sequence[float]) -> dict[str, float]:
-    ordered = sorted(took_s)
-    return {"p50": 1000 * (at(ordered, 0.5) or 0.0), "p99": 1000 * (at(ordered, 0.99) or 0.0)}
+def _latency(durations_s: Sequence[float]) -> dict[str, float]:
+    sorted_s = sorted(durations_s)
+    return {
+        "p50": 1000 * (percentile(sorted_s, 0.5) or 0.0),
+        "p99": 1000 * (percentile(sorted_s, 0.99) or 0.0),
+    }
 
 
 @asynccontextmanager
@@ -182,9 +196,11 @@ async def _process(command: Sequence[str], folder: Path) -> AsyncIterator[_Serve
     """Run a server that prints its address, for the duration of the block."""
     process = subprocess.Popen(command, cwd=folder, stdin=subprocess.PIPE, stdout=subprocess.PIPE)  # noqa: ASYNC220
     try:
-        told = json.loads(await asyncio.to_thread(process.stdout.readline) if process.stdout else b"")
+        server_info = json.loads(await asyncio.to_thread(process.stdout.readline) if process.stdout else b"")
         async with aiohttp.ClientSession() as http:
-            yield _Server(http, told["url"], told.get("token", ""), told.get("patient", ""))
+            yield _Server(
+                http, server_info["url"], server_info.get("token", ""), server_info.get("patient", "")
+            )
     finally:
         process.terminate()
         process.wait()

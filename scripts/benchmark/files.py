@@ -33,7 +33,7 @@ from consilium.node.stores.housekeeping import folder_bytes
 from consilium.storage.leveldb import LevelKV
 from consilium.storage.vault.disk import Vault
 from consilium.testkit.local_cluster import LocalCluster
-from scripts.benchmark.report import given
+from scripts.benchmark.report import option_values
 
 CUSTODIAN: Final = 0
 AUTHOR: Final = 1
@@ -50,16 +50,19 @@ Progress = Callable[[str], None]
 async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]:
     """Run the benchmark, and return its figures."""
     size = options.megabytes * 1_000_000
-    with TemporaryDirectory(prefix="consilium-files-", dir=options.folder) as made:
-        folder = Path(made)
+    with TemporaryDirectory(prefix="consilium-files-", dir=options.folder) as folder_name:
+        folder = Path(folder_name)
         original = folder / "study.dcm"
         progress(f"a file of {size} bytes")
         digest = await asyncio.to_thread(_fill, original, size)
         async with LocalCluster(4, folder / "cluster") as cluster:
-            return {"options": given(options), **await _moved(cluster, original, size, digest, progress)}
+            return {
+                "options": option_values(options),
+                **await _measure_transfers(cluster, original, size, digest, progress),
+            }
 
 
-async def _moved(
+async def _measure_transfers(
     cluster: LocalCluster, original: Path, size: int, digest: str, progress: Progress
 ) -> dict[str, Any]:
     patient = Wallet.create("patient", "patient")
@@ -77,56 +80,70 @@ async def _moved(
         not_after_ms=now_ms + 24 * HOUR_MS,
     )
     await cluster.wait_height((await cluster.commit()).height)
-    found: dict[str, Any] = {"idle_mib": _peaks(cluster)}
+    figures: dict[str, Any] = {"idle_mib": _peaks(cluster)}
 
-    def vault(node: int) -> int:
+    def vault_bytes(node: int) -> int:
         return folder_bytes(cluster.nodes[node].config().data_dir / VAULT_FOLDER)
 
-    node = [str(one.path) for one in cluster.nodes]
-    send = ["records", "send", str(original), "--node", node[AUTHOR], "--patient", patient.identity.hex()]
+    node_paths = [str(cluster_node.path) for cluster_node in cluster.nodes]
+    send_arguments = [
+        "records",
+        "send",
+        str(original),
+        "--node",
+        node_paths[AUTHOR],
+        "--patient",
+        patient.identity.hex(),
+    ]
     progress("send, killed half-way")
-    found["send_killed"] = await run_command(send, lambda: vault(AUTHOR) > size // 2)
+    figures["send_killed"] = await run_command(send_arguments, lambda: vault_bytes(AUTHOR) > size // 2)
     progress("send, called again")
-    found["send_again"] = await run_command(send)
-    record, envelope = (bytes.fromhex(found["send_again"]["said"][name]) for name in ("record", "envelope"))
+    figures["send_again"] = await run_command(send_arguments)
+    record, envelope = (bytes.fromhex(figures["send_again"]["said"][name]) for name in ("record", "envelope"))
     progress("the custodian fetches it, killed half-way")
-    started = time.monotonic()
-    await _until(lambda: vault(CUSTODIAN) > size // 2)
+    started_s = time.monotonic()
+    await _until(lambda: vault_bytes(CUSTODIAN) > size // 2)
     await cluster.kill(CUSTODIAN)
     await cluster.restart(CUSTODIAN)
-    await _kept(cluster, envelope)
-    found["fetched_s"] = time.monotonic() - started
-    found["fetched_mib"] = _peaks(cluster)
+    await _wait_for_envelope(cluster, envelope)
+    figures["fetched_s"] = time.monotonic() - started_s
+    figures["fetched_mib"] = _peaks(cluster)
     progress("the custodian loses it, and fetches it again")
     await cluster.stop_node(CUSTODIAN)
-    await asyncio.to_thread(_lose, cluster.nodes[CUSTODIAN].config().data_dir / VAULT_FOLDER, envelope)
+    await asyncio.to_thread(
+        _delete_envelope, cluster.nodes[CUSTODIAN].config().data_dir / VAULT_FOLDER, envelope
+    )
     await cluster.restart(CUSTODIAN)
-    started = time.monotonic()
-    await _kept(cluster, envelope)
-    found["fetched_again_s"] = time.monotonic() - started
-    chart = original.with_name("chart")
-    read = ["records", "read", "--node", node[READER], "--custodian", node[CUSTODIAN]]
-    read += ["--record", record.hex(), "--out", str(chart)]
-    part = chart / f"{record.hex()}.bin.part"
+    started_s = time.monotonic()
+    await _wait_for_envelope(cluster, envelope)
+    figures["fetched_again_s"] = time.monotonic() - started_s
+    chart_folder = original.with_name("chart")
+    read_arguments = ["records", "read", "--node", node_paths[READER], "--custodian", node_paths[CUSTODIAN]]
+    read_arguments += ["--record", record.hex(), "--out", str(chart_folder)]
+    partial_file = chart_folder / f"{record.hex()}.bin.part"
     progress("read, killed half-way")
-    found["read_killed"] = await run_command(read, lambda: part.exists() and part.stat().st_size > size // 2)
-    found["left"] = sorted(one.name for one in chart.iterdir())
-    found["there"] = part.stat().st_size
+    figures["read_killed"] = await run_command(
+        read_arguments, lambda: partial_file.exists() and partial_file.stat().st_size > size // 2
+    )
+    figures["left"] = sorted(path.name for path in chart_folder.iterdir())
+    figures["there"] = partial_file.stat().st_size
     progress("read, called again")
-    found["read_again"] = await run_command(read)
-    (told,) = found["read_again"]["said"]["records"]
-    found["same"] = told["sha256"] == digest == await asyncio.to_thread(_sha256, Path(told["file"]))
-    found["left_after"] = sorted(one.name for one in chart.iterdir())
-    found["decisions"] = len(await history.accesses_of(home.rpc, patient.identity))
-    found["nodes_mib"] = _peaks(cluster)
-    return found
+    figures["read_again"] = await run_command(read_arguments)
+    (record_output,) = figures["read_again"]["said"]["records"]
+    figures["same"] = (
+        record_output["sha256"] == digest == await asyncio.to_thread(_sha256, Path(record_output["file"]))
+    )
+    figures["left_after"] = sorted(path.name for path in chart_folder.iterdir())
+    figures["decisions"] = len(await history.accesses_of(home.rpc, patient.identity))
+    figures["nodes_mib"] = _peaks(cluster)
+    return figures
 
 
 async def run_command(
     arguments: Sequence[str], kill_when: Callable[[], bool] | None = None
 ) -> dict[str, Any]:
     """Run a `consilium` command, and return its duration, peak memory and output."""
-    started = time.monotonic()
+    started_s = time.monotonic()
     process = subprocess.Popen([*COMMAND, *arguments, "--json"], stdout=subprocess.PIPE)  # noqa: ASYNC220
     if kill_when is not None:
         await _until(lambda: kill_when() or process.poll() is not None)
@@ -135,13 +152,13 @@ async def run_command(
         await asyncio.to_thread(process.communicate)
         if process.returncode != -signal.SIGKILL:
             raise RuntimeError(f"{arguments[1]} exited before it could be killed: {process.returncode}")
-        return {"seconds": time.monotonic() - started, "peak_mib": peak_mib}
+        return {"seconds": time.monotonic() - started_s, "peak_mib": peak_mib}
     raw = await asyncio.to_thread(process.stdout.read) if process.stdout else b""
     _, status, usage = await asyncio.to_thread(os.wait4, process.pid, 0)
     if status:
         raise RuntimeError(f"{arguments[1]} failed: {raw.decode()}")
     return {
-        "seconds": time.monotonic() - started,
+        "seconds": time.monotonic() - started_s,
         "peak_mib": usage.ru_maxrss // 1_024,
         "said": json.loads(raw),
     }
@@ -149,35 +166,35 @@ async def run_command(
 
 async def _until(check: Callable[[], bool]) -> None:
     async with asyncio.timeout(TIMEOUT_S):
-        while not await asyncio.to_thread(check):  # noqa: ASYNC110  # other processes tell nobody
+        while not await asyncio.to_thread(check):  # noqa: ASYNC110  # other processes must be polled
             await asyncio.sleep(POLL_S)
 
 
-async def _kept(cluster: LocalCluster, envelope: bytes) -> None:
-    """Wait until the custodian has the envelope whole."""
+async def _wait_for_envelope(cluster: LocalCluster, envelope: bytes) -> None:
+    """Wait until the custodian has received the complete envelope."""
     node = cluster.nodes[CUSTODIAN]
     async with asyncio.timeout(TIMEOUT_S):
         while not (await received_of(node.url(), envelope, node.token())).whole:  # noqa: ASYNC110
             await asyncio.sleep(POLL_S)
 
 
-def _lose(folder: Path, envelope: bytes) -> None:
+def _delete_envelope(folder: Path, envelope: bytes) -> None:
     store = LevelKV(folder)
     Vault(store, envelope_digest, hasher=envelope_hasher).forget([envelope])
     store.close()
 
 
 def _peaks(cluster: LocalCluster) -> list[int | None]:
-    """Peak memory of each node since it was started, in MiB."""
+    """Return the peak memory of each node since it was started, in MiB."""
     return [None if (pid := cluster.pid(index)) is None else _peak(pid) for index in range(cluster.size)]
 
 
 def _peak(pid: int) -> int | None:
     try:
-        found = re.search(r"VmHWM:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text(encoding="ascii"))
+        match = re.search(r"VmHWM:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text(encoding="ascii"))
     except OSError:
         return None
-    return None if found is None else int(found[1]) // 1_024
+    return None if match is None else int(match[1]) // 1_024
 
 
 def _fill(path: Path, size: int) -> str:

@@ -25,7 +25,7 @@ from scripts.benchmark.files import run_command
 
 PASSPHRASE: Final = "the passphrase of a benchmark"
 CALLS: Final = 4_096
-"""The number of different calls from which the lines are drawn."""
+"""The number of distinct variant calls from which the VCF's lines are drawn."""
 
 
 def options(parser: argparse.ArgumentParser) -> None:
@@ -33,29 +33,31 @@ def options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--lines", type=int, default=5_000_000, help="lines in the VCF (default 5,000,000)")
 
 
-async def run(chosen: argparse.Namespace, progress: Callable[[str], None]) -> dict[str, Any]:
+async def run(arguments: argparse.Namespace, progress: Callable[[str], None]) -> dict[str, Any]:
     """Call, import and export a generated genome on a network of one node."""
     os.environ[PASSPHRASE_VARIABLE] = PASSPHRASE
-    with tempfile.TemporaryDirectory(prefix="consilium-genomes-") as name:
-        vcf, wallet, key, out = (
-            f"{name}/{file}" for file in ("genome.vcf", "wallet", "key.pub", "genome.c4gh")
+    with tempfile.TemporaryDirectory(prefix="consilium-genomes-") as folder_name:
+        vcf, wallet, key, export_path = (
+            f"{folder_name}/{file}" for file in ("genome.vcf", "wallet", "key.pub", "genome.c4gh")
         )
-        found: dict[str, Any] = {"vcf_bytes": await asyncio.to_thread(_write_files, Path(name), chosen.lines)}
+        figures: dict[str, Any] = {
+            "vcf_bytes": await asyncio.to_thread(_write_files, Path(folder_name), arguments.lines)
+        }
         async with LocalCluster(1) as cluster:
             patient, node = await demo_actors.patient(cluster.session(0)), str(cluster.nodes[0].path)
             await asyncio.to_thread(
                 wallets.save, patient.wallet, Path(wallet), PASSPHRASE, wallets.Cost(1, 8 * 1024)
             )
             commands = {
-                "call": (vcf, "--panel", name),
-                "import": (vcf, "--panel", name, "--patient", patient.identity.hex(), "--node", node),
-                "export": ("--to", key, "--out", out, "--wallet", wallet, "--node", node),
+                "call": (vcf, "--panel", folder_name),
+                "import": (vcf, "--panel", folder_name, "--patient", patient.identity.hex(), "--node", node),
+                "export": ("--to", key, "--out", export_path, "--wallet", wallet, "--node", node),
             }
-            for command, words in commands.items():
+            for command, command_arguments in commands.items():
                 progress(f"genomes {command}")
                 await cluster.wait_level()
-                found[command] = await run_command(("genomes", command, *words))
-    return found
+                figures[command] = await run_command(("genomes", command, *command_arguments))
+    return figures
 
 
 def _write_files(folder: Path, lines: int) -> int:
@@ -63,21 +65,24 @@ def _write_files(folder: Path, lines: int) -> int:
     for name, text in sample.PANEL_FILES.items():
         (folder / name).write_text(text)
     library("crypt4gh.keys.c4gh").generate(folder / "key.sec", folder / "key.pub", None, None)
-    noise, step = random.Random(1), sum(CHROMOSOME_LENGTHS.values()) // lines
-    calls = [_call(noise) for _ in range(CALLS)]
+    rng, step = random.Random(1), sum(CHROMOSOME_LENGTHS.values()) // lines
+    calls = [_call(rng) for _ in range(CALLS)]
     with (folder / "genome.vcf").open("w") as file:
         file.write(sample.HEADER)
         for chromosome, length in CHROMOSOME_LENGTHS.items():
             file.writelines(
-                f"{chromosome}\t{at}\t{noise.choice(calls)}" for at in range(1, length, max(step, 1))
+                f"{chromosome}\t{position}\t{rng.choice(calls)}"
+                for position in range(1, length, max(step, 1))
             )
         return file.tell()
 
 
-def _call(noise: random.Random) -> str:
+def _call(rng: random.Random) -> str:
     """Return the columns after POS, with the fields that GATK writes."""
-    ref, alt = noise.sample("ACGT", 2)
-    first, second, quality = noise.randint(8, 30), noise.randint(8, 30), noise.randint(100, 999)
-    info = f"AC=1;AF=0.5;AN=2;DP={first + second};FS={noise.random():.3f};MQ=60;QD={noise.uniform(2, 30):.2f}"
-    values = f"0/1:{first},{second}:{first + second}:99:{quality},0,{noise.randint(100, 999)}"
+    ref, alt = rng.sample("ACGT", 2)
+    ref_depth, alt_depth, quality = rng.randint(8, 30), rng.randint(8, 30), rng.randint(100, 999)
+    info = (
+        f"AC=1;AF=0.5;AN=2;DP={ref_depth + alt_depth};FS={rng.random():.3f};MQ=60;QD={rng.uniform(2, 30):.2f}"
+    )
+    values = f"0/1:{ref_depth},{alt_depth}:{ref_depth + alt_depth}:99:{quality},0,{rng.randint(100, 999)}"
     return f".\t{ref}\t{alt}\t{quality}\tPASS\t{info}\tGT:AD:DP:GQ:PL\t{values}\n"

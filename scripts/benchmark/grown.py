@@ -41,7 +41,7 @@ KEYS_PER_BLOCK: Final = 20_000
 PROGRESS_BLOCKS: Final = 50
 VALUE_BYTES: Final = 120
 PREFIX: Final = b"\xff"
-"""No contract's keys begin with it."""
+"""The prefix of synthetic keys, which no contract uses."""
 
 
 def key_of(number: int) -> bytes:
@@ -58,9 +58,11 @@ def grow(cluster: LocalCluster, keys: int, progress: Callable[[str], None]) -> N
     """Write a state with the given number of keys to the stores of all founding nodes."""
     # Each block gets one range of key hashes, so no trie node is computed twice and LevelDB merges nothing.
     ranges = [array("L") for _ in range(0, keys, KEYS_PER_BLOCK)]
-    for low in range(0, keys, KEYS_PER_BLOCK):
-        paths = KEY_TAG.digests(list(map(key_of, range(low, min(keys, low + KEYS_PER_BLOCK)))))
-        for number, path in enumerate(paths, low):
+    for first_number in range(0, keys, KEYS_PER_BLOCK):
+        paths = KEY_TAG.digests(
+            list(map(key_of, range(first_number, min(keys, first_number + KEYS_PER_BLOCK))))
+        )
+        for number, path in enumerate(paths, first_number):
             ranges[int.from_bytes(path[:4]) * len(ranges) >> 32].append(number)
 
     def changes_of(block: int) -> list[Change]:
@@ -77,37 +79,41 @@ def authorise_keys(cluster: LocalCluster, keys: Sequence[Sequence[SigningKey]]) 
     The rules give an institution only a few keys, but nodes check one of these exactly like any other key.
     """
     changes: list[Change] = []
-    for index, own in enumerate(keys):
-        entry = codec.encode(identity.KeyEntry(cluster.institution(index).identity, 0, None))
-        changes += [(identity.KEYS.key(key.public), entry) for key in own]
+    for index, node_keys in enumerate(keys):
+        key_entry = codec.encode(identity.KeyEntry(cluster.institution(index).identity, 0, None))
+        changes += [(identity.KEYS.key(key.public), key_entry) for key in node_keys]
     blocks = -(-len(changes) // KEYS_PER_BLOCK)
     _prefill(cluster, blocks, lambda block: changes[block::blocks])
 
 
 def _prefill(cluster: LocalCluster, full_blocks: int, changes_of: Callable[[int], list[Change]]) -> None:
-    first = cluster.nodes[0].config()
-    folder = first.data_dir / CHAIN_FOLDER
+    first_config = cluster.nodes[0].config()
+    folder = first_config.data_dir / CHAIN_FOLDER
     kv = LevelKV(folder)
     try:
         store = ChainStore(kv, cluster.genesis.chain_id)
         executor = Executor(store, plugins.rulebook())
-        signing = {key.public: key for key in (load_node_key(n.config().key_path) for n in cluster.nodes)}
+        signing_keys = {
+            key.public: key for key in (load_node_key(node.config().key_path) for node in cluster.nodes)
+        }
         # End with empty blocks, because start-up replays the last heights and these blocks are unrealistically
         # large.
         blocks = full_blocks + BRANCH_HEIGHTS_MAX
         # Use past times, so that block time continues from here, outside the replay protection window.
         at_ms = max(cluster.genesis.time_ms + 1, time.time_ns() // 1_000_000 - blocks)
         for number in range(blocks):
-            _decide(executor, signing, at_ms + number, changes_of(number) if number < full_blocks else [])
-        nothing_said = no_promise(executor.context.height)
+            _decide(
+                executor, signing_keys, at_ms + number, changes_of(number) if number < full_blocks else []
+            )
+        empty_vote_log = no_promise(executor.context.height)
     finally:
         kv.close()
     for node in cluster.nodes:
         config = node.config()
         owner = promise_owner(cluster.genesis.chain_id, load_node_key(config.key_path).public)
-        promises = PromiseStore(config.data_dir / PROMISE_FOLDER, owner)
-        promises.save(codec.encode(nothing_said.votes), [])
-        promises.close()
+        vote_log = PromiseStore(config.data_dir / PROMISE_FOLDER, owner)
+        vote_log.save(codec.encode(empty_vote_log.votes), [])
+        vote_log.close()
     for node in cluster.nodes[1:]:
         target = node.config().data_dir / CHAIN_FOLDER
         shutil.rmtree(target)
@@ -115,13 +121,13 @@ def _prefill(cluster: LocalCluster, full_blocks: int, changes_of: Callable[[int]
 
 
 def _decide(
-    executor: Executor, signing: Mapping[bytes, SigningKey], at_ms: int, changes: list[Change]
+    executor: Executor, signing_keys: Mapping[bytes, SigningKey], at_ms: int, changes: list[Change]
 ) -> None:
     context = executor.context
     block = make_block(context, [], at_ms, context.primary(0))
     seals = [
-        Seal(place, sign_seal(signing[key], context.chain_id, block.height, 0, block.hash))
-        for place, key in enumerate(context.validators.keys[: context.validators.quorum])
+        Seal(validator_index, sign_seal(signing_keys[key], context.chain_id, block.height, 0, block.hash))
+        for validator_index, key in enumerate(context.validators.keys[: context.validators.quorum])
     ]
     outcome = Outcome(
         height=block.height,
@@ -135,4 +141,4 @@ def _decide(
     )
     certificate = CommitCertificate(block.height, 0, block.hash, seals)
     tip = executor.store.commit(block, certificate, [], outcome)
-    executor._heights = executor._follow(tip, certificate)
+    executor._heights = executor._context_after(tip, certificate)

@@ -43,29 +43,29 @@ class Tally:
     answers: list[CompletedCall] = field(default_factory=list)
     codes: dict[str, int] = field(default_factory=dict)
     lost: int = 0
-    """Calls whose connection broke: their transactions may be committed all the same."""
+    """The number of calls whose connection broke. Their transactions may still have been committed."""
     failed: int = 0
     """Transactions that the ledger rejected. They would make the measurement meaningless."""
 
-    def take(self, due_s: float, raw: bytes, count: int) -> int:
+    def record(self, due_s: float, raw: bytes, count: int) -> int:
         """Record the response to a call with `count` transactions. Return how many of them were not accepted."""
         committed = raw.count(_ACCEPTED)
         if raw.count(_OK) != committed:
             self.failed += committed - raw.count(_OK)
         if committed != count:
-            self._name_refusals(raw, count)
+            self._count_error_codes(raw, count)
         self.answers.append(CompletedCall(due_s, time.perf_counter(), committed, count - committed))
         return count - committed
 
-    def _name_refusals(self, raw: bytes, count: int) -> None:
-        answer = json.loads(raw)
-        if "error" in answer:
-            code = answer["error"]["data"]["code"]
+    def _count_error_codes(self, raw: bytes, count: int) -> None:
+        response = json.loads(raw)
+        if "error" in response:
+            code = response["error"]["data"]["code"]
             self.codes[code] = self.codes.get(code, 0) + count
             return
-        for one in answer["result"]["results"]:
-            if "committed" not in one:
-                code = one.get("error", {}).get("code", "undecided")
+        for submission in response["result"]["results"]:
+            if "committed" not in submission:
+                code = submission.get("error", {}).get("code", "undecided")
                 self.codes[code] = self.codes.get(code, 0) + 1
 
 
@@ -80,8 +80,8 @@ class Client:
         self._requests = iter(requests)
         self._next = next(self._requests, None)
         self._tally = tally
-        self._number = 0
-        self._waiting: dict[int, tuple[float, int]] = {}
+        self._last_call_id = 0
+        self._pending_calls: dict[int, tuple[float, int]] = {}
 
     @property
     def exhausted(self) -> bool:
@@ -91,21 +91,21 @@ class Client:
     async def closed(self, stop: asyncio.Event) -> None:
         """Send calls one at a time until `stop`, reconnecting if necessary."""
         while not stop.is_set() and not self.exhausted:
-            asked = False
+            is_awaiting_reply = False
             try:
                 async with self._connect() as socket:
                     while not stop.is_set() and not self.exhausted:
-                        request = self._take()
-                        due_s, asked = time.perf_counter(), True
+                        request = self._take_request()
+                        due_s, is_awaiting_reply = time.perf_counter(), True
                         await socket.send_str(self._frame(request))
                         message = await socket.receive()
                         if message.type is not aiohttp.WSMsgType.TEXT:
                             raise ConnectionError("closed")
-                        asked = False
-                        if self._tally.take(due_s, message.data, request.count):
+                        is_awaiting_reply = False
+                        if self._tally.record(due_s, message.data, request.count):
                             await asyncio.sleep(REFUSAL_PAUSE_S)
             except (aiohttp.ClientError, OSError):
-                self._tally.lost += asked  # a node that is down is dialled again and again
+                self._tally.lost += is_awaiting_reply  # a failed reconnection is not a lost call
                 await asyncio.sleep(RECONNECT_S)
 
     async def open(self, stop: asyncio.Event, every_s: float, first_s: float) -> None:
@@ -117,12 +117,12 @@ class Client:
         await self.paced(stop, lambda: every_s, first_s)
 
     async def paced(self, stop: asyncio.Event, every_s: Callable[[], float], first_s: float) -> None:
-        """Behave like `open`, but call `every_s` for each interval."""
+        """Send calls on a schedule like `open`, but get the length of each interval from the function `every_s`."""
         try:
             await self._open(stop, every_s, first_s)
         finally:
-            self._tally.lost += len(self._waiting)
-            self._waiting.clear()
+            self._tally.lost += len(self._pending_calls)
+            self._pending_calls.clear()
 
     async def _open(self, stop: asyncio.Event, every_s: Callable[[], float], due_s: float) -> None:
         async with self._connect() as socket:
@@ -131,17 +131,17 @@ class Client:
                 wait_s = due_s - time.perf_counter()
                 if wait_s > 0:
                     await asyncio.sleep(wait_s)
-                request = self._take()
+                request = self._take_request()
                 text = self._frame(request)
-                self._waiting[self._number] = (due_s, request.count)
+                self._pending_calls[self._last_call_id] = (due_s, request.count)
                 await socket.send_str(text)
                 due_s += every_s()
-            while self._waiting and not reader.done():
+            while self._pending_calls and not reader.done():
                 await asyncio.wait([reader], timeout=RECONNECT_S)
             reader.cancel()
             await asyncio.gather(reader, return_exceptions=True)
 
-    def _take(self) -> Request:
+    def _take_request(self) -> Request:
         request, self._next = self._next, next(self._requests, None)
         if request is None:
             raise IndexError("all prepared calls were used")
@@ -153,14 +153,14 @@ class Client:
         )
 
     def _frame(self, request: Request) -> str:
-        self._number += 1
-        return f'{request.frame},"timeout_ms":{CALL_TIMEOUT_MS}}},"id":{self._number}}}'
+        self._last_call_id += 1
+        return f'{request.frame},"timeout_ms":{CALL_TIMEOUT_MS}}},"id":{self._last_call_id}}}'
 
     async def _read(self, socket: aiohttp.ClientWebSocketResponse[bool]) -> None:
         async for message in socket:
             if message.type is not aiohttp.WSMsgType.TEXT:
                 break
             raw = message.data
-            number = int(raw[raw.rindex(b'"id":') + 5 :].split(b",")[0].rstrip(b"}"))
-            due_s, count = self._waiting.pop(number)
-            self._tally.take(due_s, raw, count)
+            call_id = int(raw[raw.rindex(b'"id":') + 5 :].split(b",")[0].rstrip(b"}"))
+            due_s, count = self._pending_calls.pop(call_id)
+            self._tally.record(due_s, raw, count)

@@ -1,7 +1,7 @@
 """Serve the FHIR endpoint with a large chart loaded, in its own process: `python -m scripts.benchmark.opened 10000`.
 
-It prints where it is, and ends with its standard input. The chart comes from memory, and not from a network, so that
-what is measured is reading and searching alone.
+The process prints its address, and exits when its standard input closes. The chart is held in memory and no network is
+involved, so the benchmark measures only reading and searching.
 """
 
 from __future__ import annotations

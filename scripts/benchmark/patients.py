@@ -32,10 +32,10 @@ from consilium.database.layout import DATA_FILE, FOLDER, KEYS_FILE
 from consilium.database.schema import PATIENT
 from consilium.testkit.local_cluster import LocalCluster
 from scripts.benchmark import probe
-from scripts.benchmark.report import given
+from scripts.benchmark.report import option_values
 from tests.cluster.endpoint import Endpoint, endpoint_of
 
-FEW: Final = 1_000
+SMALL_PATIENT_COUNT: Final = 1_000
 RATIO_MAX: Final = 1.5
 MEMORY_MIB_MAX: Final = 500
 ANCHOR_TIMEOUT_S: Final = 120.0
@@ -47,63 +47,79 @@ QUIET: Final = {"log": {"level": "warning"}}
 def options(parser: argparse.ArgumentParser) -> None:
     """Add the command's options."""
     add = parser.add_argument
-    add("--patients", type=int, default=1_000_000, help="in the large database (default 1,000,000)")
+    add("--patients", type=int, default=1_000_000, help="patients in the large database (default 1,000,000)")
     add("--repeats", type=int, default=20, help="measured patients at each institution (default 20)")
 
 
-async def run(chosen: argparse.Namespace, progress: Callable[[str], None]) -> dict[str, Any]:
+async def run(arguments: argparse.Namespace, progress: Callable[[str], None]) -> dict[str, Any]:
     """Run the benchmark, and return its figures."""
     async with LocalCluster(4, settings=QUIET) as cluster, AsyncExitStack() as stack:
-        model = _Institution(cluster, 2)
-        async with AsyncExitStack() as briefly:
-            await model.start(briefly)
-            await model.enrol(0)
-        few, many = both = _Institution(cluster, 0), _Institution(cluster, 1)
-        for one in (model, *both):
-            stack.enter_context(one.database)
-        began_s = time.perf_counter()
-        for one, count in ((few, FEW), (many, chosen.patients)):
+        template = _Institution(cluster, 2)
+        async with AsyncExitStack() as template_stack:
+            await template.start(template_stack)
+            await template.enrol(0)
+        small_institution, large_institution = institutions = (
+            _Institution(cluster, 0),
+            _Institution(cluster, 1),
+        )
+        for institution in (template, *institutions):
+            stack.enter_context(institution.database)
+        started_s = time.perf_counter()
+        for institution, count in (
+            (small_institution, SMALL_PATIENT_COUNT),
+            (large_institution, arguments.patients),
+        ):
             progress(f"generating {count:,} patients")
-            await asyncio.to_thread(populate, one.database, model.database, model.accounts[0], count)
-            await one.start(stack)
-            await one.enrol(0)  # The first request loads the FHIR definitions.
-        setup_s = time.perf_counter() - began_s
+            await asyncio.to_thread(
+                populate, institution.database, template.database, template.accounts[0], count
+            )
+            await institution.start(stack)
+            await institution.enrol(0)  # The first request loads the FHIR definitions.
+        setup_s = time.perf_counter() - started_s
         for step in (_Institution.enrol, _Institution.record, _Institution.find, _Institution.erase):
             progress(f"measuring: {step.__name__}")
-            for number in range(1, chosen.repeats + 1):
-                for one in both if number % 2 else reversed(both):
-                    await one.measure(step, number)
-        figures: dict[str, Any] = {"few": few.figures(), "many": many.figures()}
+            for number in range(1, arguments.repeats + 1):
+                for institution in institutions if number % 2 else reversed(institutions):
+                    await institution.measure(step, number)
+        figures: dict[str, Any] = {"few": small_institution.figures(), "many": large_institution.figures()}
         ratios = {name: figures["many"][name] / value for name, value in figures["few"].items() if value}
-        memory_mib = max(many.memory_bytes) / 2**20
-        size = sum(file.stat().st_size for file in (many.database.folder / FOLDER).iterdir())
-    figures |= {"ratio": ratios, "gateway_mib": memory_mib, "database_mib": size / 2**20, "setup_s": setup_s}
+        memory_mib = max(large_institution.memory_bytes) / 2**20
+        database_bytes = sum(
+            file.stat().st_size for file in (large_institution.database.folder / FOLDER).iterdir()
+        )
+    figures |= {
+        "ratio": ratios,
+        "gateway_mib": memory_mib,
+        "database_mib": database_bytes / 2**20,
+        "setup_s": setup_s,
+    }
     summary = (
         f"The largest ratio is {max(ratios.values()):.2f} (target: at most {RATIO_MAX}). "
         f"The gateway used {memory_mib:.0f} MiB (target: under {MEMORY_MIB_MAX})."
     )
-    return {"options": given(chosen), "median": figures, "summary": summary}
+    return {"options": option_values(arguments), "median": figures, "summary": summary}
 
 
-def populate(database: Database, model: Database, patient: bytes, count: int) -> None:
-    """Fill a new SQLite database with `count` copies of the rows and the key that a patient has in `model`."""
+def populate(database: Database, template: Database, patient: bytes, count: int) -> None:
+    """Fill a new SQLite database with `count` copies of the rows and the key that a patient has in `template`."""
     tables = [table for schema in plugins.schemas() for table in schema.tables if PATIENT in table.c]
     for schema in plugins.schemas():
-        for one in (database, model):
-            one.prepare(schema)
-    ref = model.patient_ref(patient)
-    for name, backend, some in (
-        (DATA_FILE, model.backend, tables),
-        (KEYS_FILE, model.keys.backend, [PATIENT_KEYS]),
+        for each_database in (database, template):
+            each_database.prepare(schema)
+    patient_ref = template.patient_ref(patient)
+    for name, backend, file_tables in (
+        (DATA_FILE, template.backend, tables),
+        (KEYS_FILE, template.keys.backend, [PATIENT_KEYS]),
     ):
         with backend.connection() as source:
-            rows = {
-                table: source.execute(table.select().where(table.c[PATIENT] == ref)).all() for table in some
+            rows_by_table = {
+                table: source.execute(table.select().where(table.c[PATIENT] == patient_ref)).all()
+                for table in file_tables
             }
-        _copy_rows(database.folder / FOLDER / name, rows, count)
+        _copy_rows(database.folder / FOLDER / name, rows_by_table, count)
 
 
-def _copy_rows(file: Path, rows: dict[sa.Table, Any], count: int) -> None:
+def _copy_rows(file: Path, rows_by_table: dict[sa.Table, Any], count: int) -> None:
     """Insert copies of rows in the order of their keys, which takes a fraction of the time of random order."""
     with closing(sqlite3.connect(file, isolation_level=None)) as target:
         for setting in ("synchronous = OFF", "temp_store = MEMORY", "secure_delete = OFF"):
@@ -114,20 +130,22 @@ def _copy_rows(file: Path, rows: dict[sa.Table, Any], count: int) -> None:
         target.execute("BEGIN")
         target.executemany("INSERT INTO prefixes VALUES (?)", prefixes)
         target.execute("COMMIT")
-        for table, originals in rows.items():
-            indexed = {column.name for index in table.indexes for column in index.columns}
-            is_hash = [
-                isinstance(one.type, sa.LargeBinary)
-                and (one.primary_key or one.unique or one.name in indexed)
-                for one in table.columns
+        for table, original_rows in rows_by_table.items():
+            indexed_names = {column.name for index in table.indexes for column in index.columns}
+            hash_flags = [
+                isinstance(column.type, sa.LargeBinary)
+                and (column.primary_key or column.unique or column.name in indexed_names)
+                for column in table.columns
             ]
-            columns = ", ".join("CAST(prefix || ? AS BLOB)" if one else "?" for one in is_hash)
-            for row in originals:
+            column_expressions = ", ".join(
+                "CAST(prefix || ? AS BLOB)" if is_hash_column else "?" for is_hash_column in hash_flags
+            )
+            for row in original_rows:
                 values = [
-                    value[PREFIX_BYTES:] if one and value else value
-                    for one, value in zip(is_hash, row, strict=True)
+                    value[PREFIX_BYTES:] if is_hash_column and value else value
+                    for is_hash_column, value in zip(hash_flags, row, strict=True)
                 ]
-                target.execute(f"INSERT INTO {table.name} SELECT {columns} FROM prefixes", values)
+                target.execute(f"INSERT INTO {table.name} SELECT {column_expressions} FROM prefixes", values)
         target.execute("PRAGMA wal_checkpoint(TRUNCATE)")
     os.sync()  # The measured commits must not wait for these writes.
 
@@ -140,7 +158,7 @@ class _Institution:
         self.database = open_database(cluster.nodes[index].config(), cluster.session(index).wallet)
         self.accounts: dict[int, bytes] = {}
         self.memory_bytes: list[int] = []
-        self._took_s: dict[str, list[float]] = defaultdict(list)
+        self._durations_s: dict[str, list[float]] = defaultdict(list)
         self._cpu_s: dict[str, list[float]] = defaultdict(list)
         self._endpoint: Endpoint
 
@@ -148,41 +166,51 @@ class _Institution:
         """Start the gateway."""
         practitioner = Wallet.create("Kim", "practitioner")
         await sdk.records.enrol(self._cluster.session(self._index), "practitioner", practitioner)
-        started = endpoint_of(self._cluster, self._index, practitioner.identity)
-        self._endpoint = await stack.enter_async_context(started)
+        endpoint_context = endpoint_of(self._cluster, self._index, practitioner.identity)
+        self._endpoint = await stack.enter_async_context(endpoint_context)
 
     async def measure(self, step: Callable[[_Institution, int], Awaitable[None]], number: int) -> None:
         """Run a step for a patient, and note its duration and the gateway's CPU time and memory."""
-        before, began_s = probe.usage(self._endpoint.process.pid), time.perf_counter()
+        usage_before, started_s = probe.usage(self._endpoint.process.pid), time.perf_counter()
         await step(self, number)
-        self._took_s[step.__name__].append(time.perf_counter() - began_s)
-        after = probe.usage(self._endpoint.process.pid)
-        self._cpu_s[step.__name__].append(after.cpu_s - before.cpu_s)
-        self.memory_bytes.append(after.rss_bytes)
+        self._durations_s[step.__name__].append(time.perf_counter() - started_s)
+        usage_after = probe.usage(self._endpoint.process.pid)
+        self._cpu_s[step.__name__].append(usage_after.cpu_s - usage_before.cpu_s)
+        self.memory_bytes.append(usage_after.rss_bytes)
 
     def figures(self) -> dict[str, float]:
         """Return each step's median duration, and the gateway's mean CPU time for enrolling and recording."""
-        durations = {f"{name}_ms": 1_000 * statistics.median(took) for name, took in self._took_s.items()}
+        durations = {
+            f"{name}_ms": 1_000 * statistics.median(durations_s)
+            for name, durations_s in self._durations_s.items()
+        }
         return durations | {
             f"{name}_cpu_ms": 1_000 * statistics.mean(self._cpu_s[name]) for name in ("enrol", "record")
         }
 
     async def enrol(self, number: int) -> None:
         """Send a new patient with one result, and wait until both are on the ledger."""
-        urls = [f"urn:uuid:{number:08d}-0000-4000-8000-00000000000{last}" for last in (1, 2)]
+        urls = [f"urn:uuid:{number:08d}-0000-4000-8000-00000000000{suffix}" for suffix in (1, 2)]
         entries = [
-            {"fullUrl": url, "resource": one, "request": {"method": "POST", "url": one["resourceType"]}}
-            for url, one in zip(urls, (_patient(number), _pulse(urls[0], 60)), strict=True)
+            {
+                "fullUrl": url,
+                "resource": resource,
+                "request": {"method": "POST", "url": resource["resourceType"]},
+            }
+            for url, resource in zip(urls, (_patient(number), _pulse(urls[0], 60)), strict=True)
         ]
-        answer = await self._post("", {"resourceType": "Bundle", "type": "transaction", "entry": entries})
-        patient, result = (one["response"]["location"].partition("/_history")[0] for one in answer["entry"])
+        response = await self._post("", {"resourceType": "Bundle", "type": "transaction", "entry": entries})
+        patient, observation = (
+            bundle_entry["response"]["location"].partition("/_history")[0]
+            for bundle_entry in response["entry"]
+        )
         self.accounts[number] = bytes.fromhex(patient.partition("/")[2])
-        await self._anchored(result)
+        await self._wait_until_anchored(observation)
 
     async def record(self, number: int) -> None:
         """Send a result for a known patient, and wait until it is on the ledger."""
-        answer = await self._post("Observation", _pulse(f"Patient/{self.accounts[number].hex()}", 61))
-        await self._anchored(f"Observation/{answer['id']}")
+        response = await self._post("Observation", _pulse(f"Patient/{self.accounts[number].hex()}", 61))
+        await self._wait_until_anchored(f"Observation/{response['id']}")
 
     async def find(self, number: int) -> None:
         """Find a patient by record number and demographics."""
@@ -205,13 +233,13 @@ class _Institution:
             "Prefer": "return=representation",
         }
         address = f"{self._endpoint.url}/{path}".rstrip("/")
-        async with self._endpoint.http.post(address, headers=headers, data=json.dumps(resource)) as answer:
-            body = await answer.read()
-        if answer.status not in (200, 201):
-            raise RuntimeError(f"{path}: {answer.status} {body[:500]!r}")
+        async with self._endpoint.http.post(address, headers=headers, data=json.dumps(resource)) as response:
+            body = await response.read()
+        if response.status not in (200, 201):
+            raise RuntimeError(f"{path}: {response.status} {body[:500]!r}")
         return json.loads(body)
 
-    async def _anchored(self, reference: str) -> None:
+    async def _wait_until_anchored(self, reference: str) -> None:
         async with asyncio.timeout(ANCHOR_TIMEOUT_S):
             while True:
                 status = (await self._endpoint.get(f"{reference}/$anchor"))["parameter"][0]["valueCode"]

@@ -37,14 +37,14 @@ from consilium.testkit.synthetic.patients import generate_bundle
 from scripts import _portal
 from scripts.benchmark import ceiling
 from scripts.benchmark.access import Progress
-from scripts.benchmark.report import given
+from scripts.benchmark.report import option_values
 from scripts.benchmark.rounds import median
 from tests.cluster.endpoint import endpoint_of, gateway_command
 
 HEADER: Final = HeaderFields("Observation", "", "application/fhir+json")
 CUSTODIANS: Final = 3
 IMPORTED_AT_ONCE: Final = 500
-LOOKS_AT_ONCE: Final = 250
+LOG_ENTRIES_AT_ONCE: Final = 250
 """The number of access log entries that one transaction creates."""
 CHART_RESOURCES: Final = 1_145
 RECORD_TARGET_MS: Final = 3.5
@@ -58,13 +58,13 @@ SUMMARY: Final = (
 )
 """Matches once the summary shows medications, and its allergies are complete."""
 PASSPHRASE: Final = "a sentence of several words"
-SEEN: Final = """
+FIRST_PAINT_SCRIPT: Final = """
 () => performance.getEntriesByType("paint").find((one) => one.name === "first-contentful-paint")?.startTime
 """
-TRAVELLED: Final = """
+BYTES_LOADED_SCRIPT: Final = """
 () => performance.getEntries().reduce((sum, one) => sum + (one.encodedBodySize ?? 0), 0)
 """
-TURNED: Final = """
+PAGE_TIMING_SCRIPT: Final = """
 async ([name, first]) => {
   const began = performance.now();
   const until = async (isThere) => {
@@ -88,18 +88,20 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
         async with LocalCluster(4) as cluster:
             progress(f"{options.records} records, {options.lines} lines")
             wallet = await _patient(cluster, options)
-            file = Path(folder) / "my.wallet"
-            file.write_bytes(wallet.sealed(PASSPHRASE))
-            charted = await _charted_patient(cluster, options.chart)
-            charted_file = Path(folder) / "charted.wallet"
-            charted_file.write_bytes(charted.sealed(PASSPHRASE))
-            rounds = await _rounds(cluster, (file, charted_file), charted.identity.hex(), options, progress)
-    return {"options": given(options), "rounds": rounds, "median": median(rounds)}
+            wallet_file = Path(folder) / "my.wallet"
+            wallet_file.write_bytes(wallet.sealed(PASSPHRASE))
+            chart_wallet = await _charted_patient(cluster, options.chart)
+            chart_wallet_file = Path(folder) / "charted.wallet"
+            chart_wallet_file.write_bytes(chart_wallet.sealed(PASSPHRASE))
+            rounds = await _rounds(
+                cluster, (wallet_file, chart_wallet_file), chart_wallet.identity.hex(), options, progress
+            )
+    return {"options": option_values(options), "rounds": rounds, "median": median(rounds)}
 
 
 async def _rounds(
     cluster: LocalCluster,
-    files: tuple[Path, Path],
+    wallet_files: tuple[Path, Path],
     patient: str,
     options: argparse.Namespace,
     progress: Progress,
@@ -109,18 +111,18 @@ async def _rounds(
     async with async_playwright() as playwright:
         browser = await playwright.chromium.launch(executable_path=_browser_program(), args=["--disable-gpu"])
         for number in range(options.rounds):
-            found = await _visit(browser, address, files[0])
+            figures = await _visit(browser, address, wallet_files[0])
             verify_cpu_us = (await asyncio.to_thread(ceiling.measure, ceiling.MEASURED_S / 2)).verify_cpu_us
-            found["verify_cpu_us"] = verify_cpu_us
-            found["chart_target_ms"] = ceiling.scaled(RECORD_TARGET_MS * options.records, verify_cpu_us)
+            figures["verify_cpu_us"] = verify_cpu_us
+            figures["chart_target_ms"] = ceiling.scaled(RECORD_TARGET_MS * options.records, verify_cpu_us)
             async with endpoint_of(cluster, CLINIC, None, {"demo": "true"}):
                 clinic = _address(cluster, CLINIC)
-                found["summary_ms"], found["summary_all_ms"] = await _open_chart(browser, clinic, patient)
-                found["summary_again_ms"], _ = await _open_chart(browser, clinic, patient)
-            found["home_ms"], found["home_all_ms"] = await _open_home(browser, address, files[1])
-            ratio = round(found["chart_ms"] / found["chart_target_ms"], 2)
+                figures["summary_ms"], figures["summary_all_ms"] = await _open_chart(browser, clinic, patient)
+                figures["summary_again_ms"], _ = await _open_chart(browser, clinic, patient)
+            figures["home_ms"], figures["home_all_ms"] = await _open_home(browser, address, wallet_files[1])
+            ratio = round(figures["chart_ms"] / figures["chart_target_ms"], 2)
             rounds.append(
-                {name: round(value) for name, value in found.items()} | {"chart_ratio_to_target": ratio}
+                {name: round(value) for name, value in figures.items()} | {"chart_ratio_to_target": ratio}
             )
             progress(f"round {number + 1}: {rounds[-1]}")
         await browser.close()
@@ -128,23 +130,27 @@ async def _rounds(
 
 
 async def _patient(cluster: LocalCluster, options: argparse.Namespace) -> Wallet:
-    ward = cluster.session(0)
-    newcomer = cluster.session(0, Wallet.create("Ada", "patient"))
-    wallet = await open_chart(ward, newcomer, lambda _: None, cluster.clients[:CUSTODIANS])
+    hospital = cluster.session(0)
+    patient_session = cluster.session(0, Wallet.create("Ada", "patient"))
+    wallet = await open_chart(hospital, patient_session, lambda _: None, cluster.clients[:CUSTODIANS])
     payloads = [Payload(_weight(number), HEADER) for number in range(options.records)]
-    for at in range(0, len(payloads), IMPORTED_AT_ONCE):
-        await recording.import_records(ward, wallet.identity, payloads[at : at + IMPORTED_AT_ONCE])
-    look = operation("disclosure.consult", ConsultAccounting(wallet.identity, None))
-    for _ in range(0, options.lines, LOOKS_AT_ONCE):
-        await cluster.session(1).submit([look] * LOOKS_AT_ONCE)
+    for offset in range(0, len(payloads), IMPORTED_AT_ONCE):
+        await recording.import_records(
+            hospital, wallet.identity, payloads[offset : offset + IMPORTED_AT_ONCE]
+        )
+    consult_operation = operation("disclosure.consult", ConsultAccounting(wallet.identity, None))
+    for _ in range(0, options.lines, LOG_ENTRIES_AT_ONCE):
+        await cluster.session(1).submit([consult_operation] * LOG_ENTRIES_AT_ONCE)
     return wallet
 
 
 async def _charted_patient(cluster: LocalCluster, path: str | None) -> Wallet:
     """Import a chart, and let a clinician of another institution read it."""
     bundle = await asyncio.to_thread(Path(path).read_bytes) if path else generate_bundle(3, CHART_RESOURCES)
-    newcomer = cluster.session(0, Wallet.create("Ben", "patient"))
-    wallet = await open_chart(cluster.session(0), newcomer, lambda _: None, cluster.clients[:CUSTODIANS])
+    new_patient_session = cluster.session(0, Wallet.create("Ben", "patient"))
+    wallet = await open_chart(
+        cluster.session(0), new_patient_session, lambda _: None, cluster.clients[:CUSTODIANS]
+    )
     patient = cluster.session(0, wallet)
     await sdk.fhir.import_bundle(cluster.session(0), patient.wallet, bundle, cluster.clients)
     clinic = cluster.institution(CLINIC).identity
@@ -175,20 +181,22 @@ def _weight(number: int) -> bytes:
     ).encode()
 
 
-async def _visit(browser: Browser, address: str, file: Path) -> dict[str, float]:
+async def _visit(browser: Browser, address: str, wallet_file: Path) -> dict[str, float]:
     context = await browser.new_context(locale="en-GB", viewport={"width": 1200, "height": 900})
     page = await context.new_page()
     await page.goto(f"{address}/#/wallet")
     await page.locator("h1").wait_for()
-    found = {
-        "first_view_ms": await page.evaluate(SEEN),
-        "first_view_kb": await page.evaluate(TRAVELLED) / 1e3,
+    figures = {
+        "first_view_ms": await page.evaluate(FIRST_PAINT_SCRIPT),
+        "first_view_kb": await page.evaluate(BYTES_LOADED_SCRIPT) / 1e3,
     }
-    await _unlock(page, file)
-    found["newest_ms"], found["chart_ms"] = await page.evaluate(TURNED, ["records", "cs-entry summary"])
-    _, found["log_ms"] = await page.evaluate(TURNED, ["access", ".verified"])
+    await _unlock(page, wallet_file)
+    figures["newest_ms"], figures["chart_ms"] = await page.evaluate(
+        PAGE_TIMING_SCRIPT, ["records", "cs-entry summary"]
+    )
+    _, figures["log_ms"] = await page.evaluate(PAGE_TIMING_SCRIPT, ["access", ".verified"])
     await context.close()
-    return found
+    return figures
 
 
 async def _unlock(page: Page, file: Path) -> None:
@@ -204,7 +212,7 @@ async def _open_home(browser: Browser, address: str, file: Path) -> list[float]:
         page = await context.new_page()
         await page.goto(f"{address}/#/wallet")
         await _unlock(page, file)
-        return list(await page.evaluate(TURNED, ["home", SUMMARY]))
+        return list(await page.evaluate(PAGE_TIMING_SCRIPT, ["home", SUMMARY]))
 
 
 async def _open_chart(browser: Browser, address: str, patient: str) -> list[float]:
@@ -215,4 +223,4 @@ async def _open_chart(browser: Browser, address: str, patient: str) -> list[floa
         await page.get_by_label("Log in as").select_option(label=CLINICIAN)
         await page.get_by_role("button", name="Log in").click()
         await page.get_by_role("button", name="Open the chart").wait_for()
-        return list(await page.evaluate(TURNED, [f"chart/{patient}", SUMMARY]))
+        return list(await page.evaluate(PAGE_TIMING_SCRIPT, [f"chart/{patient}", SUMMARY]))

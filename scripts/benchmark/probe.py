@@ -50,47 +50,51 @@ class ClusterSample:
     thread_cpu_s: Mapping[str, float] = field(default_factory=dict)
     """The CPU time of all nodes together, by group of threads."""
 
-    def grown(self, earlier: ClusterSample, name: str) -> dict[int, float]:
+    def increase(self, earlier: ClusterSample, name: str) -> dict[int, float]:
         """Return each node's increase in a counter since an earlier sample. Name the counter with its labels, as in
         /metrics.
         """
         return {
-            node: found.get(name, 0.0) - earlier.series.get(node, {}).get(name, 0.0)
-            for node, found in self.series.items()
+            node: node_series.get(name, 0.0) - earlier.series.get(node, {}).get(name, 0.0)
+            for node, node_series in self.series.items()
         }
 
     def histogram(self, earlier: ClusterSample, name: str, label: str = "") -> list[tuple[float, float]]:
         """Return a cumulative histogram of all nodes' observations since `earlier`, as (upper bound in seconds,
         count).
         """
-        totals: dict[float, float] = {}
-        for node, found in self.series.items():
-            for key, value in found.items():
-                bound = _BOUND.search(key)
-                if key.startswith(f"{name}_bucket{{") and label in key and bound is not None:
-                    before = earlier.series.get(node, {}).get(key, 0.0)
-                    totals[float(bound[1])] = totals.get(float(bound[1]), 0.0) + value - before
-        return sorted(totals.items())
+        counts_by_bound: dict[float, float] = {}
+        for node, node_series in self.series.items():
+            for key, value in node_series.items():
+                bound_match = _BOUND.search(key)
+                if key.startswith(f"{name}_bucket{{") and label in key and bound_match is not None:
+                    earlier_count = earlier.series.get(node, {}).get(key, 0.0)
+                    counts_by_bound[float(bound_match[1])] = (
+                        counts_by_bound.get(float(bound_match[1]), 0.0) + value - earlier_count
+                    )
+        return sorted(counts_by_bound.items())
 
 
-async def glance(cluster: LocalCluster, session: aiohttp.ClientSession, nodes: list[int]) -> ClusterSample:
+async def sample_cluster(
+    cluster: LocalCluster, session: aiohttp.ClientSession, nodes: list[int]
+) -> ClusterSample:
     """Take a snapshot of these nodes' resource use and metrics."""
     texts = await asyncio.gather(*(_metrics(cluster, session, node) for node in nodes))
-    used = {node: usage(pid) for node in nodes if (pid := cluster.pid(node)) is not None}
-    own = psutil.Process().cpu_times()
-    series = {node: _parsed(text) for node, text in zip(nodes, texts, strict=True)}
+    usage_by_node = {node: usage(pid) for node in nodes if (pid := cluster.pid(node)) is not None}
+    own_times = psutil.Process().cpu_times()
+    series = {node: _parse_metrics(text) for node, text in zip(nodes, texts, strict=True)}
     return ClusterSample(
         time.perf_counter(),
-        {node: one.cpu_s for node, one in used.items()},
-        {node: one.rss_bytes for node, one in used.items()},
-        {node: one.private_bytes for node, one in used.items()},
+        {node: node_usage.cpu_s for node, node_usage in usage_by_node.items()},
+        {node: node_usage.rss_bytes for node, node_usage in usage_by_node.items()},
+        {node: node_usage.private_bytes for node, node_usage in usage_by_node.items()},
         series,
-        own.user + own.system,
+        own_times.user + own_times.system,
         thread_cpu_s([pid for node in nodes if (pid := cluster.pid(node)) is not None]),
     )
 
 
-def family(pid: int) -> list[psutil.Process]:
+def process_tree(pid: int) -> list[psutil.Process]:
     """Return a process and its descendants, such as a node's signature verifiers. Raises psutil.NoSuchProcess."""
     process = psutil.Process(pid)
     return [process, *process.children(recursive=True)]
@@ -99,12 +103,12 @@ def family(pid: int) -> list[psutil.Process]:
 def usage(pid: int) -> Usage:
     """Return the resource use of a process and its descendants. Raises psutil.NoSuchProcess."""
     cpu_s, rss_bytes, private_bytes = 0.0, 0, 0
-    for one in family(pid):
-        with one.oneshot():
-            times = one.cpu_times()
+    for process in process_tree(pid):
+        with process.oneshot():
+            times = process.cpu_times()
             cpu_s += times.user + times.system
-            rss_bytes += one.memory_info().rss
-            private_bytes += _private_bytes(one.pid)
+            rss_bytes += process.memory_info().rss
+            private_bytes += _private_bytes(process.pid)
     return Usage(cpu_s, rss_bytes, private_bytes)
 
 
@@ -113,30 +117,30 @@ def thread_cpu_s(pids: Iterable[int]) -> dict[str, float]:
 
     LevelDB's compaction thread has the name of the thread that started it, which is usually the commit thread.
     """
-    total: defaultdict[str, float] = defaultdict(float)
+    cpu_s_by_group: defaultdict[str, float] = defaultdict(float)
     for pid in pids:
-        for process in family(pid):
+        for process in process_tree(pid):
             for thread in process.threads():
                 with suppress(OSError):
                     name = Path(f"/proc/{process.pid}/task/{thread.id}/comm").read_text(encoding="utf-8")
                     group = (
                         "event_loop" if thread.id == pid else _THREAD_GROUPS.get(name.strip(), "background")
                     )
-                    total[group if process.pid == pid else "signatures"] += (
+                    cpu_s_by_group[group if process.pid == pid else "signatures"] += (
                         thread.user_time + thread.system_time
                     )
-    return dict(total)
+    return dict(cpu_s_by_group)
 
 
 def cpu_s(cluster: LocalCluster, nodes: Iterable[int]) -> float:
     """Return the total CPU seconds that the nodes have used. Raises RuntimeError if one of them is not running."""
-    total = 0.0
+    total_s = 0.0
     for node in nodes:
         pid = cluster.pid(node)
         if pid is None:
             raise RuntimeError(f"node {node} is not running")
-        total += usage(pid).cpu_s
-    return total
+        total_s += usage(pid).cpu_s
+    return total_s
 
 
 def _private_bytes(pid: int) -> int:
@@ -144,8 +148,8 @@ def _private_bytes(pid: int) -> int:
         status = Path(f"/proc/{pid}/status").read_text(encoding="ascii", errors="replace")
     except OSError:
         return 0
-    found = _PRIVATE.search(status)
-    return int(found[1]) * 1024 if found else 0
+    match = _PRIVATE.search(status)
+    return int(match[1]) * 1024 if match else 0
 
 
 async def _metrics(cluster: LocalCluster, session: aiohttp.ClientSession, node: int) -> str:
@@ -153,7 +157,7 @@ async def _metrics(cluster: LocalCluster, session: aiohttp.ClientSession, node: 
         return await response.text()
 
 
-def _parsed(text: str) -> Series:
+def _parse_metrics(text: str) -> Series:
     return {
         name if not labels else f"{name}{{{labels}}}": float(value)
         for name, labels, value in _LINE.findall(text)
@@ -167,12 +171,14 @@ def quantile(histogram: list[tuple[float, float]], fraction: float) -> float | N
     total = histogram[-1][1] if histogram else 0.0
     if total <= 0:
         return None
-    wanted = fraction * total
-    low, below = 0.0, 0.0
-    for bound, upto in histogram:
-        if upto >= wanted:
+    target_rank = fraction * total
+    lower_bound, count_below = 0.0, 0.0
+    for bound, cumulative_count in histogram:
+        if cumulative_count >= target_rank:
             if bound == float("inf"):
-                return low
-            return low + (bound - low) * (wanted - below) / (upto - below if upto > below else 1.0)
-        low, below = bound, upto
-    return low
+                return lower_bound
+            return lower_bound + (bound - lower_bound) * (target_rank - count_below) / (
+                cumulative_count - count_below if cumulative_count > count_below else 1.0
+            )
+        lower_bound, count_below = bound, cumulative_count
+    return lower_bound

@@ -37,7 +37,9 @@ class Relay:
         self._process = subprocess.Popen(
             command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         )
-        dial_through(cluster.nodes, {(one, two): port for one, two, port in json.loads(self._line())})
+        dial_through(
+            cluster.nodes, {(source, target): port for source, target, port in json.loads(self._read_line())}
+        )
 
     def set_delay(self, one_way_ms: float) -> None:
         """Set the one-way delay between all nodes. This call blocks."""
@@ -45,7 +47,7 @@ class Relay:
             raise RuntimeError("the latency proxy is not running")
         self._process.stdin.write(f"{one_way_ms / 1e3}\n")
         self._process.stdin.flush()
-        self._line()
+        self._read_line()
 
     def close(self) -> None:
         """Stop the process by closing its input. This call blocks."""
@@ -56,7 +58,7 @@ class Relay:
                 self._process.kill()
                 self._process.communicate()
 
-    def _line(self) -> str:
+    def _read_line(self) -> str:
         if self._process is None or self._process.stdout is None:
             raise RuntimeError("the latency proxy is not running")
         ready, _, _ = select.select([self._process.stdout], [], [], ANSWER_TIMEOUT_S)
@@ -66,7 +68,7 @@ class Relay:
         return line
 
 
-async def _carry(p2p_ports: list[int]) -> None:
+async def _run_proxy(p2p_ports: list[int]) -> None:
     network = Network(p2p_ports)
     await network.start()
     print(json.dumps([[*pair, port] for pair, port in network.ports.items()]), flush=True)
@@ -77,5 +79,5 @@ async def _carry(p2p_ports: list[int]) -> None:
 
 
 if __name__ == "__main__":
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for the benchmark, with which its input ends
-    asyncio.run(_carry([int(port) for port in sys.argv[1:]]))
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the proxy exits when the benchmark closes stdin
+    asyncio.run(_run_proxy([int(port) for port in sys.argv[1:]]))

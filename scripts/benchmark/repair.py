@@ -17,7 +17,7 @@ from consilium.client.wallet import Wallet
 from consilium.node.stores.disk import VAULT_FOLDER, replace_lost_stores
 from consilium.runtime.retry import Retry
 from consilium.testkit.local_cluster import LocalCluster
-from scripts.benchmark.report import given
+from scripts.benchmark.report import option_values
 
 AUTHOR: Final = 0
 CHART_RECORDS: Final = 1_000
@@ -42,27 +42,27 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
     """Run the benchmark, and return its figures."""
     async with LocalCluster(4) as cluster:
         progress(f"writing {options.records} records")
-        written = await _write(cluster, options.records, options.bytes)
+        record_ids = await _write(cluster, options.records, options.bytes)
         rpc = cluster.clients[AUTHOR]
-        await durability.wait_until_durable(rpc, written, TIMEOUT_S)
+        await durability.wait_until_durable(rpc, record_ids, TIMEOUT_S)
         started_s = time.monotonic()
-        await durability.durability_of(rpc, written)
-        confirmed_per_s = len(written) / (time.monotonic() - started_s)
+        await durability.durability_of(rpc, record_ids)
+        confirmed_per_s = len(record_ids) / (time.monotonic() - started_s)
         rounds = []
         for number in range(1, options.rounds + 1):
             progress(f"round {number}: wiping the vault")
-            rounds.append(await _refill(cluster, len(written)))
+            rounds.append(await _refill(cluster, len(record_ids)))
         progress("waiting for a pass that checks presence, and for one that reads")
-        passes = await _passes(cluster, len(written))
-        await durability.wait_until_durable(rpc, written, TIMEOUT_S)
-    median = {name: statistics.median(one[name] for one in rounds) for name in rounds[0]}
-    figures = {**median, "confirmed_durable_per_s": confirmed_per_s, **passes}
-    return {"options": given(options), "rounds": rounds, "median": figures}
+        pass_figures = await _passes(cluster, len(record_ids))
+        await durability.wait_until_durable(rpc, record_ids, TIMEOUT_S)
+    median = {name: statistics.median(round_figures[name] for round_figures in rounds) for name in rounds[0]}
+    figures = {**median, "confirmed_durable_per_s": confirmed_per_s, **pass_figures}
+    return {"options": option_values(options), "rounds": rounds, "median": figures}
 
 
 async def _write(cluster: LocalCluster, count: int, size: int) -> list[bytes]:
     home = cluster.session(AUTHOR)
-    written: list[bytes] = []
+    record_ids: list[bytes] = []
     for start in range(0, count, CHART_RECORDS):
         patient = Wallet.create("patient", "patient")
         await records.enrol(home, "patient", patient)
@@ -72,8 +72,8 @@ async def _write(cluster: LocalCluster, count: int, size: int) -> list[bytes]:
         payloads = [
             records.Payload(os.urandom(size), HEADER) for _ in range(min(CHART_RECORDS, count - start))
         ]
-        written += (await records.import_records(home, patient.identity, payloads)).records
-    return written
+        record_ids += (await records.import_records(home, patient.identity, payloads)).records
+    return record_ids
 
 
 async def _refill(cluster: LocalCluster, count: int) -> dict[str, float]:
@@ -89,12 +89,20 @@ async def _refill(cluster: LocalCluster, count: int) -> dict[str, float]:
 
 
 async def _passes(cluster: LocalCluster, count: int) -> dict[str, float]:
-    """Return the duration of the first two passes after a start, with their pauses, projected to a large network."""
+    """Time the first two verification passes after a restart, including their pauses.
+
+    Return their rates, and their projected durations on a large network.
+    """
     await cluster.stop_node(AUTHOR)
     await cluster.restart(AUTHOR)
     figures, ended_ms = {}, None
     for name in ("presence", "reading"):
-        status = await _until(cluster, lambda said, ms=ended_ms: said["replication"]["verified_ms"] != ms)
+        status = await _until(
+            cluster,
+            lambda node_status, previous_ms=ended_ms: (
+                node_status["replication"]["verified_ms"] != previous_ms
+            ),
+        )
         ended_ms, seconds = status["replication"]["verified_ms"], status["replication"]["verification_s"]
         figures[f"{name}_anchors_per_s"] = count / seconds
         figures[f"{name}_hours_for_100_million"] = PROJECTED_ANCHORS / count * seconds / 3_600

@@ -26,8 +26,8 @@ from consilium.testkit.local_cluster import LocalCluster
 from scripts.benchmark import ceiling, delays, grown, probe
 from scripts.benchmark.load import Client, Tally
 from scripts.benchmark.relay import Relay
-from scripts.benchmark.report import given
-from scripts.benchmark.workload import Request, Signer, settle_in
+from scripts.benchmark.report import option_values
+from scripts.benchmark.workload import Request, Signer, set_up_institutions
 
 POOL_SPARE: Final = 1.5
 """The factor by which more transactions are signed than a round is expected to use."""
@@ -43,14 +43,14 @@ Progress = Callable[[str], None]
 class Window:
     """The measurements of one time window. `heights` has the lowest height of the live nodes at its start and end."""
 
-    begun: probe.ClusterSample
-    ended: probe.ClusterSample
+    start_sample: probe.ClusterSample
+    end_sample: probe.ClusterSample
     heights: tuple[int, int]
     tally: Tally
     samples: list[tuple[float, int]] = field(default_factory=list)
-    """(seconds since the window began, transactions answered since the warm-up began), again and again."""
+    """Periodic samples of (seconds since the window began, transactions committed since the warm-up began)."""
     killed_s: float | None = None
-    """When a node was killed (s, monotonic)."""
+    """The monotonic time at which a node was killed, in seconds."""
 
 
 class Bench:
@@ -63,28 +63,28 @@ class Bench:
         self._relay = relay
         self._options = options
         self._progress = progress
-        self._live = list(range(cluster.size))
+        self._live_nodes = list(range(cluster.size))
         self._expected_tps = 0.0
 
     async def run(self) -> dict[str, Any]:
-        """Warm up, run the rounds, and give all figures with their medians."""
+        """Warm up, run the rounds, and return all figures with their medians."""
         options, cluster = self._options, self._cluster
         self._progress("enrolling patients")
-        self._signer = Signer(cluster.session(0), await settle_in(cluster), options.operations)
+        self._signer = Signer(cluster.session(0), await set_up_institutions(cluster), options.operations)
         for _ in range(options.dead):
-            await self._kill(self._live[-1])
+            await self._kill(self._live_nodes[-1])
         rounds = []
         connector = aiohttp.TCPConnector(limit=0)
         async with aiohttp.ClientSession(connector=connector) as session:
             self._session = session
             for number in range(options.rounds):
                 if options.loads:
-                    self._options = _with(options, options.loads[number])
+                    self._options = _override(options, options.loads[number])
                 self._signer.fresh_keys = [iter(keys) for keys in fresh_keys(self._options)]
-                delayed = options.delay_ms > 0 and number % 2 == 1
+                is_delayed = options.delay_ms > 0 and number % 2 == 1
                 if options.delay_ms:
-                    await asyncio.to_thread(self._delay, options.delay_ms if delayed else 0.0)
-                rounds.append(await self._round(number, delayed))
+                    await asyncio.to_thread(self._delay, options.delay_ms if is_delayed else 0.0)
+                rounds.append(await self._round(number, is_delayed))
         return summary(options, rounds, self._signer.transaction_bytes)
 
     def _delay(self, one_way_ms: float) -> None:
@@ -95,44 +95,48 @@ class Bench:
 
     async def _round(self, number: int, delayed: bool) -> dict[str, Any]:
         options = self._options
-        before = await asyncio.to_thread(ceiling.measure, options.ceiling_s)
-        expected = self._expected_tps or FIRST_GUESS * before.tps(self._cluster.size)
-        pools = await self._prepare(number, expected)
+        ceiling_before = await asyncio.to_thread(ceiling.measure, options.ceiling_s)
+        expected_tps = self._expected_tps or FIRST_GUESS * ceiling_before.tps(self._cluster.size)
+        pools = await self._prepare(number, expected_tps)
         gc.collect()
         gc.freeze()
         self._progress(f"round {number + 1} of {options.rounds}: load")
         window = await self._measure(pools, number)
         gc.unfreeze()
-        after = await asyncio.to_thread(ceiling.measure, options.ceiling_s)
-        counted = await self._count(window)
-        found = figures(options.operations, window, counted, before, after)
-        found["delayed"] = delayed
-        self._expected_tps = max(expected / 2, found["committed_tps"])
+        ceiling_after = await asyncio.to_thread(ceiling.measure, options.ceiling_s)
+        block_counts = await self._count(window)
+        round_figures = figures(options.operations, window, block_counts, ceiling_before, ceiling_after)
+        round_figures["delayed"] = delayed
+        self._expected_tps = max(expected_tps / 2, round_figures["committed_tps"])
         self._progress(
-            f"round {number + 1}: {found['committed_tps']:,.0f} tx/s, {found['ratio_to_ceiling']:.3f} of the ceiling"
+            f"round {number + 1}: {round_figures['committed_tps']:,.0f} tx/s, {round_figures['ratio_to_ceiling']:.3f} of the ceiling"
         )
-        return found
+        return round_figures
 
     async def _prepare(self, number: int, expected_tps: float) -> list[tuple[int, list[Request]]]:
-        """For each client, its node and its calls."""
+        """Sign the transactions for one round. Return each client's target node and its prepared calls."""
         options = self._options
-        tip_ms = int((await self._cluster.clients[self._live[0]].status())["tip_time_ms"])
+        tip_ms = int((await self._cluster.clients[self._live_nodes[0]].status())["tip_time_ms"])
         self._signer.begin(tip_ms)
-        clients = options.clients
+        client_count = options.clients
         seconds = options.warm_up + options.seconds
         if options.rate:
-            each = options.rate * seconds / clients * 1.05
+            per_client_count = options.rate * seconds / client_count * 1.05
         elif options.pool:
-            each = options.pool / clients
+            per_client_count = options.pool / client_count
         else:
-            each = expected_tps * POOL_SPARE * seconds / clients
-        each = max(options.batch, int(each / options.batch + 1) * options.batch)
-        self._progress(f"round {number + 1} of {options.rounds}: signing {each * clients:,} transactions")
-        nodes = [options.submit_to] if options.submit_to is not None else self._live
+            per_client_count = expected_tps * POOL_SPARE * seconds / client_count
+        per_client_count = max(options.batch, int(per_client_count / options.batch + 1) * options.batch)
+        self._progress(
+            f"round {number + 1} of {options.rounds}: signing {per_client_count * client_count:,} transactions"
+        )
+        nodes = [options.submit_to] if options.submit_to is not None else self._live_nodes
         pools = []
-        for client in range(clients):
-            node = nodes[client % len(nodes)]
-            pools.append((node, await asyncio.to_thread(self._signer.requests, node, each, options.batch)))
+        for client_index in range(client_count):
+            node = nodes[client_index % len(nodes)]
+            pools.append(
+                (node, await asyncio.to_thread(self._signer.requests, node, per_client_count, options.batch))
+            )
         return pools
 
     async def _measure(self, pools: list[tuple[int, list[Request]]], number: int) -> Window:
@@ -145,20 +149,20 @@ class Bench:
         if options.rate:
             every_s = options.batch * len(clients) / options.rate
             loops = [
-                client.open(stop, every_s, first_s + every_s * place / len(clients))
-                for place, client in enumerate(clients)
+                client.open(stop, every_s, first_s + every_s * client_index / len(clients))
+                for client_index, client in enumerate(clients)
             ]
         else:
             loops = [client.closed(stop) for client in clients]
         tasks = [asyncio.create_task(loop) for loop in loops]
         try:
             return await self._watch(clients, tally, number, stop, tasks)
-        finally:  # also where somebody stops the program: the session closes next
+        finally:  # cancel the clients even on Ctrl-C, because the session closes next
             for task in tasks:
                 task.cancel()
-            for ended_with in await asyncio.gather(*tasks, return_exceptions=True):
-                if isinstance(ended_with, Exception):
-                    self._progress(f"a client ended early: {ended_with!r}")
+            for task_outcome in await asyncio.gather(*tasks, return_exceptions=True):
+                if isinstance(task_outcome, Exception):
+                    self._progress(f"a client ended early: {task_outcome!r}")
 
     async def _watch(
         self,
@@ -168,59 +172,69 @@ class Bench:
         stop: asyncio.Event,
         tasks: list[asyncio.Task[None]],
     ) -> Window:
-        """The warm-up and the window; then `stop` is set, and answers that are due are awaited."""
+        """Run the warm-up and the measured window. Then set `stop`, and wait for the outstanding responses."""
         options = self._options
         await asyncio.sleep(options.warm_up)
-        begun, low = await self._look()
+        start_sample, start_height = await self._take_sample()
         killed_s, victim = None, None
         samples: list[tuple[float, int]] = []
-        while (passed := time.perf_counter() - begun.at_s) < options.seconds:
-            if options.kill != "none" and killed_s is None and passed > options.seconds / 2:
+        while (elapsed_s := time.perf_counter() - start_sample.at_s) < options.seconds:
+            if options.kill != "none" and killed_s is None and elapsed_s > options.seconds / 2:
                 killed_s, victim = await self._kill_midway()
-            await asyncio.sleep(min(SAMPLE_S, max(0.0, options.seconds - passed)))
-            samples.append((time.perf_counter() - begun.at_s, sum(a.committed for a in tally.answers)))
+            await asyncio.sleep(min(SAMPLE_S, max(0.0, options.seconds - elapsed_s)))
+            samples.append(
+                (time.perf_counter() - start_sample.at_s, sum(call.committed for call in tally.answers))
+            )
             if all(client.exhausted for client in clients):
                 self._progress("the prepared transactions ran out: give more with --pool")
                 break
-        ended, high = await self._look()
+        end_sample, end_height = await self._take_sample()
         stop.set()
         await asyncio.wait(tasks, timeout=DRAIN_S)
         if victim is not None and number + 1 < options.rounds:
             await self._cluster.restart(victim)
-            self._live = sorted([*self._live, victim])
-        return Window(begun, ended, (low, high), tally, samples, killed_s)
+            self._live_nodes = sorted([*self._live_nodes, victim])
+        return Window(start_sample, end_sample, (start_height, end_height), tally, samples, killed_s)
 
-    async def _look(self) -> tuple[probe.ClusterSample, int]:
-        heights = await asyncio.gather(*(self._cluster.height(node) for node in self._live))
-        return await probe.glance(self._cluster, self._session, self._live), min(heights)
+    async def _take_sample(self) -> tuple[probe.ClusterSample, int]:
+        heights = await asyncio.gather(*(self._cluster.height(node) for node in self._live_nodes))
+        return await probe.sample_cluster(self._cluster, self._session, self._live_nodes), min(heights)
 
     async def _kill_midway(self) -> tuple[float, int]:
-        """Kill the primary, or another node. Returns when (s, monotonic), and which."""
-        status = await self._cluster.clients[self._live[0]].status()
-        nodes = [await self._cluster.clients[node].status() for node in self._live]
+        """Kill the primary or another node, as the options say. Return the monotonic time in seconds and the node."""
+        status = await self._cluster.clients[self._live_nodes[0]].status()
+        statuses = [await self._cluster.clients[node].status() for node in self._live_nodes]
         primary = next(
-            node for node, one in zip(self._live, nodes, strict=True) if one["node_id"] == status["primary"]
+            node
+            for node, node_status in zip(self._live_nodes, statuses, strict=True)
+            if node_status["node_id"] == status["primary"]
         )
-        victim = primary if self._options.kill == "primary" else next(n for n in self._live if n != primary)
+        victim = (
+            primary
+            if self._options.kill == "primary"
+            else next(node for node in self._live_nodes if node != primary)
+        )
         killed_s = time.perf_counter()
         await self._kill(victim)
         return killed_s, victim
 
     async def _kill(self, node: int) -> None:
-        self._live.remove(node)
+        self._live_nodes.remove(node)
         await self._cluster.kill(node)
 
     async def _count(self, window: Window) -> list[int]:
         """Return the transaction count of each block in the window, and check that all nodes have the same blocks."""
-        low, high = window.heights
-        await self._cluster.wait_height(high, self._live)
+        start_height, end_height = window.heights
+        await self._cluster.wait_height(end_height, self._live_nodes)
         counts = []
-        for height in range(low + 1, high + 1):
-            block = await self._cluster.clients[self._live[0]].block(height)
+        for height in range(start_height + 1, end_height + 1):
+            block = await self._cluster.clients[self._live_nodes[0]].block(height)
             counts.append(len(block.transactions))
-        hashes = {(await self._cluster.clients[node].block(high)).block.hash for node in self._live}
+        hashes = {
+            (await self._cluster.clients[node].block(end_height)).block.hash for node in self._live_nodes
+        }
         if len(hashes) != 1:
-            raise RuntimeError(f"nodes have different blocks at height {high}")
+            raise RuntimeError(f"nodes have different blocks at height {end_height}")
         return counts
 
 
@@ -228,74 +242,87 @@ def figures(
     operations: int,
     window: Window,
     counts: list[int],
-    before: ceiling.Ceiling,
-    after: ceiling.Ceiling,
+    ceiling_before: ceiling.Ceiling,
+    ceiling_after: ceiling.Ceiling,
 ) -> dict[str, Any]:
     """Compute one round's figures from the transaction counts of its blocks.
 
     Times are in milliseconds and CPU time is in microseconds per transaction, unless a name says otherwise. The
     ceiling counts only the nodes that are alive at the end of the window.
     """
-    begun, ended = window.begun, window.ended
-    nodes = len(ended.cpu_s)
-    seconds = ended.at_s - begun.at_s
+    start_sample, end_sample = window.start_sample, window.end_sample
+    node_count = len(end_sample.cpu_s)
+    seconds = end_sample.at_s - start_sample.at_s
     committed = sum(counts)
-    at_best = (before.tps(nodes) + after.tps(nodes)) / 2
-    answered = [a for a in window.tally.answers if begun.at_s <= a.done_s <= ended.at_s]
-    latencies = sorted((a.done_s - a.due_s) * 1e3 for a in answered for _ in range(a.committed))
-    per_tx = 1e6 / committed if committed else 0.0
-    verify_us = (before.verify_cpu_us + after.verify_cpu_us) / 2
-    cpu = {node: (ended.cpu_s[node] - begun.cpu_s.get(node, 0.0)) * per_tx for node in ended.cpu_s}
-    lag = ended.histogram(begun, "consilium_event_loop_lag_seconds")
-    fsync = ended.histogram(begun, "consilium_fsync_seconds", 'store="chain"')
-    execute = ended.histogram(begun, "consilium_block_execute_seconds")
-    wire = {
-        f"{lane}_{way}": sum(
-            ended.grown(begun, f'consilium_peer_bytes_total{{direction="{way}",lane="{lane}"}}').values()
+    ceiling_tps = (ceiling_before.tps(node_count) + ceiling_after.tps(node_count)) / 2
+    answered_calls = [
+        call for call in window.tally.answers if start_sample.at_s <= call.done_s <= end_sample.at_s
+    ]
+    latencies = sorted(
+        (call.done_s - call.due_s) * 1e3 for call in answered_calls for _ in range(call.committed)
+    )
+    us_per_tx_factor = 1e6 / committed if committed else 0.0
+    verify_us = (ceiling_before.verify_cpu_us + ceiling_after.verify_cpu_us) / 2
+    cpu_us_by_node = {
+        node: (end_sample.cpu_s[node] - start_sample.cpu_s.get(node, 0.0)) * us_per_tx_factor
+        for node in end_sample.cpu_s
+    }
+    lag_histogram = end_sample.histogram(start_sample, "consilium_event_loop_lag_seconds")
+    fsync_histogram = end_sample.histogram(start_sample, "consilium_fsync_seconds", 'store="chain"')
+    execute_histogram = end_sample.histogram(start_sample, "consilium_block_execute_seconds")
+    wire_bytes = {
+        f"{lane}_{direction}": sum(
+            end_sample.increase(
+                start_sample, f'consilium_peer_bytes_total{{direction="{direction}",lane="{lane}"}}'
+            ).values()
         )
         for lane in ("votes", "bulk")
-        for way in ("in", "out")
+        for direction in ("in", "out")
     }
-    found: dict[str, Any] = {
+    round_figures: dict[str, Any] = {
         "seconds": seconds,
         "committed_tps": committed / seconds,
-        "answered_tps": sum(one.committed + one.refused for one in answered) / seconds,
+        "answered_tps": sum(call.committed + call.refused for call in answered_calls) / seconds,
         "committed_ops": committed * operations / seconds,
         "latency_ms": {
-            name: at(latencies, share) for name, share in (("p50", 0.5), ("p95", 0.95), ("p99", 0.99))
+            name: percentile(latencies, share) for name, share in (("p50", 0.5), ("p95", 0.95), ("p99", 0.99))
         },
-        "verify_ceiling_tps": at_best,
-        "verify_ceiling_before_after": [before.tps(nodes), after.tps(nodes)],
-        "ratio_to_ceiling": committed / seconds / at_best,
+        "verify_ceiling_tps": ceiling_tps,
+        "verify_ceiling_before_after": [ceiling_before.tps(node_count), ceiling_after.tps(node_count)],
+        "ratio_to_ceiling": committed / seconds / ceiling_tps,
         "ratio_by_cpu": by_cpu(
-            nodes * verify_us, [*cpu.values(), (ended.own_cpu_s - begun.own_cpu_s) * per_tx]
+            node_count * verify_us,
+            [*cpu_us_by_node.values(), (end_sample.own_cpu_s - start_sample.own_cpu_s) * us_per_tx_factor],
         ),
         "verify_cpu_us": verify_us,
         "cpu_us_per_transaction": {
-            "nodes": {f"node-{node}": value for node, value in cpu.items()},
-            "node_mean": statistics.fmean(cpu.values()) if cpu else None,
-            "load_generator": (ended.own_cpu_s - begun.own_cpu_s) * per_tx,
+            "nodes": {f"node-{node}": value for node, value in cpu_us_by_node.items()},
+            "node_mean": statistics.fmean(cpu_us_by_node.values()) if cpu_us_by_node else None,
+            "load_generator": (end_sample.own_cpu_s - start_sample.own_cpu_s) * us_per_tx_factor,
         },
         "checks_per_transaction": {
-            group: (spent_s - begun.thread_cpu_s.get(group, 0.0)) * per_tx / nodes / verify_us
-            for group, spent_s in sorted(ended.thread_cpu_s.items())
+            group: (spent_s - start_sample.thread_cpu_s.get(group, 0.0))
+            * us_per_tx_factor
+            / node_count
+            / verify_us
+            for group, spent_s in sorted(end_sample.thread_cpu_s.items())
         },
-        "rss_mib": {f"node-{node}": value / 2**20 for node, value in ended.rss_bytes.items()},
-        "private_mib": {f"node-{node}": value / 2**20 for node, value in ended.private_bytes.items()},
-        "event_loop_lag_ms_p99": scaled(probe.quantile(lag, 0.99)),
+        "rss_mib": {f"node-{node}": value / 2**20 for node, value in end_sample.rss_bytes.items()},
+        "private_mib": {f"node-{node}": value / 2**20 for node, value in end_sample.private_bytes.items()},
+        "event_loop_lag_ms_p99": to_ms(probe.quantile(lag_histogram, 0.99)),
         "chain_write_ms": {
-            "p50": scaled(probe.quantile(fsync, 0.5)),
-            "p99": scaled(probe.quantile(fsync, 0.99)),
+            "p50": to_ms(probe.quantile(fsync_histogram, 0.5)),
+            "p99": to_ms(probe.quantile(fsync_histogram, 0.99)),
         },
         "execute_ms": {
-            "p50": scaled(probe.quantile(execute, 0.5)),
-            "p99": scaled(probe.quantile(execute, 0.99)),
+            "p50": to_ms(probe.quantile(execute_histogram, 0.5)),
+            "p99": to_ms(probe.quantile(execute_histogram, 0.99)),
         },
-        "views_demanded": max(ended.grown(begun, "consilium_view_changes_total").values()),
+        "views_demanded": max(end_sample.increase(start_sample, "consilium_view_changes_total").values()),
         "blocks_per_s": len(counts) / seconds,
         "transactions_per_block": committed / len(counts) if counts else 0.0,
         "wire_bytes_per_transaction": {
-            name: value / committed if committed else 0.0 for name, value in wire.items()
+            name: value / committed if committed else 0.0 for name, value in wire_bytes.items()
         },
         "refused": dict(sorted(window.tally.codes.items())),
         "failed": window.tally.failed,
@@ -303,8 +330,8 @@ def figures(
         "sampled": window.samples,
     }
     if window.killed_s is not None:
-        found |= failover(window)
-    return found
+        round_figures |= failover(window)
+    return round_figures
 
 
 def by_cpu(checks_us: float, spent_us: list[float]) -> float | None:
@@ -317,22 +344,26 @@ def by_cpu(checks_us: float, spent_us: list[float]) -> float | None:
 
 def failover(window: Window) -> dict[str, Any]:
     """Return the time from the kill to the next response, and to the first commit of a call that was sent after it."""
-    killed = window.killed_s or 0.0
-    later = [a.done_s for a in window.tally.answers if a.done_s > killed]
-    # What was on its way at the kill does not count: the first answer to a call that left after it does.
-    fresh = [a.done_s for a in window.tally.answers if a.due_s > killed and a.committed]
+    killed_s = window.killed_s or 0.0
+    later_responses_s = [call.done_s for call in window.tally.answers if call.done_s > killed_s]
+    # Calls that were in flight at the kill are ignored. Only calls sent after the kill count.
+    new_commits_s = [call.done_s for call in window.tally.answers if call.due_s > killed_s and call.committed]
     return {
-        "next_answer_ms": (min(later) - killed) * 1e3 if later else None,
-        "next_commit_ms": (min(fresh) - killed) * 1e3 if fresh else None,
+        "next_answer_ms": (min(later_responses_s) - killed_s) * 1e3 if later_responses_s else None,
+        "next_commit_ms": (min(new_commits_s) - killed_s) * 1e3 if new_commits_s else None,
     }
 
 
-def at(ordered: list[float], fraction: float) -> float | None:
+def percentile(sorted_values: list[float], fraction: float) -> float | None:
     """Return a quantile of sorted values (nearest rank, rounded up), or None if there are no values."""
-    return ordered[min(len(ordered) - 1, int(fraction * len(ordered)))] if ordered else None
+    return (
+        sorted_values[min(len(sorted_values) - 1, int(fraction * len(sorted_values)))]
+        if sorted_values
+        else None
+    )
 
 
-def scaled(seconds: float | None) -> float | None:
+def to_ms(seconds: float | None) -> float | None:
     """Convert seconds to milliseconds."""
     return None if seconds is None else seconds * 1e3
 
@@ -341,43 +372,50 @@ def summary(
     options: argparse.Namespace, rounds: list[dict[str, Any]], transaction_bytes: int
 ) -> dict[str, Any]:
     """Return the results of all rounds with the median of every figure."""
-    result: dict[str, Any] = {
-        "options": given(options),
+    results: dict[str, Any] = {
+        "options": option_values(options),
         "transaction_bytes": transaction_bytes,
         "rounds": rounds,
         "median": median(rounds),
     }
     if options.delay_ms:
-        plain = median([one for one in rounds if not one["delayed"]])
-        slow = median([one for one in rounds if one["delayed"]])
-        result["median_without_delay"], result["median_with_delay"] = plain, slow
-        if slow and plain:
-            result["delayed_to_plain"] = slow["ratio_to_ceiling"] / plain["ratio_to_ceiling"]
-    return result
+        undelayed_median = median([round_figures for round_figures in rounds if not round_figures["delayed"]])
+        delayed_median = median([round_figures for round_figures in rounds if round_figures["delayed"]])
+        results["median_without_delay"], results["median_with_delay"] = undelayed_median, delayed_median
+        if delayed_median and undelayed_median:
+            results["delayed_to_plain"] = (
+                delayed_median["ratio_to_ceiling"] / undelayed_median["ratio_to_ceiling"]
+            )
+    return results
 
 
 def median(rounds: list[dict[str, Any]]) -> dict[str, Any]:
     """Return the median of each figure of the first round, over all rounds that have that figure."""
-    found: dict[str, Any] = {}
+    medians: dict[str, Any] = {}
     for name in rounds[0] if rounds else {}:
-        values = [one[name] for one in rounds if one.get(name) is not None]
+        values = [round_figures[name] for round_figures in rounds if round_figures.get(name) is not None]
         if values and all(isinstance(value, dict) for value in values):
-            found[name] = median(values)
-        elif values and all(isinstance(v, int | float) and not isinstance(v, bool) for v in values):
-            found[name] = statistics.median(values)
-    return found
+            medians[name] = median(values)
+        elif values and all(
+            isinstance(value, int | float) and not isinstance(value, bool) for value in values
+        ):
+            medians[name] = statistics.median(values)
+    return medians
 
 
-def _with(options: argparse.Namespace, changed: Mapping[str, float]) -> argparse.Namespace:
-    return argparse.Namespace(**{**vars(options), **changed})
+def _override(options: argparse.Namespace, overrides: Mapping[str, float]) -> argparse.Namespace:
+    return argparse.Namespace(**{**vars(options), **overrides})
 
 
 def fresh_keys(options: argparse.Namespace) -> list[list[SigningKey]]:
-    """Return, for each node, enough keys to sign each transaction of one round with another, or no lists."""
+    """Return, for each node, enough keys to give every transaction of a round its own key.
+
+    Return an empty list if the option `fresh_keys` is off.
+    """
     if not options.fresh_keys:
         return []
-    each = -(-options.clients // options.nodes) * (options.pool // options.clients + options.batch)
-    return [[_key(node, number) for number in range(each)] for node in range(options.nodes)]
+    keys_per_node = -(-options.clients // options.nodes) * (options.pool // options.clients + options.batch)
+    return [[_key(node, number) for number in range(keys_per_node)] for node in range(options.nodes)]
 
 
 @cache
@@ -397,7 +435,7 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
         if options.relay:
             relay.prepare(cluster)
         for load in options.loads:
-            if keys := fresh_keys(_with(options, load)):
+            if keys := fresh_keys(_override(options, load)):
                 grown.authorise_keys(cluster, keys)
 
     try:
@@ -407,29 +445,33 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
         await asyncio.to_thread(relay.close)
 
 
-async def one_round(progress: Progress, **changed: float) -> dict[str, Any]:
+async def one_round(progress: Progress, **overrides: float) -> dict[str, Any]:
     """Run one round on a new cluster with these options, and return its figures. Raises like `run_loads`."""
-    return (await run_loads(progress, [{}], **changed))[0]
+    return (await run_loads(progress, [{}], **overrides))[0]
 
 
 async def run_loads(
-    progress: Progress, loads: Sequence[Mapping[str, float]], **changed: float
+    progress: Progress, loads: Sequence[Mapping[str, float]], **overrides: float
 ) -> list[dict[str, Any]]:
-    """Run a round for each load on one new cluster, and return their figures. A load changes some options further.
+    """Run one round for each load on a new cluster, and return their figures. Each load overrides some options.
 
     Raises RuntimeError if nothing was committed, or if the ledger rejected transactions, because rejections are
     cheaper.
     """
     parser = argparse.ArgumentParser()
     add_options(parser)
-    parser.set_defaults(rounds=len(loads), loads=loads, **changed)
-    measured: list[dict[str, Any]] = (await run(parser.parse_args([]), progress))["rounds"]
-    for found in measured:
-        if found["failed"] or not found["committed_tps"] or found["latency_ms"]["p50"] is None:
+    parser.set_defaults(rounds=len(loads), loads=loads, **overrides)
+    measured_rounds: list[dict[str, Any]] = (await run(parser.parse_args([]), progress))["rounds"]
+    for round_figures in measured_rounds:
+        if (
+            round_figures["failed"]
+            or not round_figures["committed_tps"]
+            or round_figures["latency_ms"]["p50"] is None
+        ):
             raise RuntimeError(
-                f"{found['committed_tps']:.0f} tx/s were committed, and {found['failed']} failed"
+                f"{round_figures['committed_tps']:.0f} tx/s were committed, and {round_figures['failed']} failed"
             )
-    return measured
+    return measured_rounds
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:

@@ -23,9 +23,9 @@ from consilium.contracts.records import records
 from consilium.ledger.receipt import verify_receipt
 from consilium.testkit.local_cluster import LocalCluster
 from scripts.benchmark import ceiling
-from scripts.benchmark.report import given
-from scripts.benchmark.rounds import at
-from scripts.benchmark.workload import ID_BYTES, bundle_of, settle_in
+from scripts.benchmark.report import option_values
+from scripts.benchmark.rounds import percentile
+from scripts.benchmark.workload import ID_BYTES, bundle_of, set_up_institutions
 
 RECORDS: Final = 256
 TRANSACTIONS: Final = 16
@@ -35,96 +35,112 @@ RECEIPTS_CHECKED: Final = 500
 async def run(options: argparse.Namespace, progress: Callable[[str], None]) -> dict[str, Any]:
     """Run the benchmark, and return its figures."""
     async with LocalCluster(4) as cluster:
-        progress("committing what is asked for")
-        asked = await _prepared(cluster)
+        progress("committing the data to query")
+        query_set = await _prepare_queries(cluster)
         await cluster.wait_height(await cluster.height(0))
-        found: dict[str, Any] = {"verifies_per_s": ceiling.measure().verifies_per_s}
+        figures: dict[str, Any] = {"verifies_per_s": ceiling.measure().verifies_per_s}
         connector = aiohttp.TCPConnector(limit=0)
         async with aiohttp.ClientSession(connector=connector) as session:
-            for name, calls in asked.queries.items():
+            for name, calls in query_set.queries.items():
                 progress(name)
-                found[name] = await _asked(session, f"{cluster.nodes[0].url()}/rpc", calls, options)
+                figures[name] = await _measure_queries(
+                    session, f"{cluster.nodes[0].url()}/rpc", calls, options
+                )
         progress("receipts offline")
         rpc = cluster.clients[0]
         receipts = {
-            "receipt_of_a_decision": await rpc.verdict_receipt(asked.transactions[0]),
-            "receipt_of_state": await rpc.state_receipt(records.RECORDS.key(asked.records[0])),
+            "receipt_of_a_decision": await rpc.verdict_receipt(query_set.transactions[0]),
+            "receipt_of_state": await rpc.state_receipt(records.RECORDS.key(query_set.records[0])),
         }
         for name, raw in receipts.items():
-            found[f"{name}_checked_offline"] = _checked(raw, cluster)
+            figures[f"{name}_checked_offline"] = _measure_receipt_checks(raw, cluster)
         return {
-            "options": given(options),
-            "median": found,
+            "options": option_values(options),
+            "median": figures,
         }
 
 
-class _Asked:
-    """What is asked: for each kind of query, its calls (method and parameters), taken in turn."""
+class _QuerySet:
+    """The queries to measure. Each kind has a list of calls (method and parameters) that the clients cycle through."""
 
-    def __init__(self, transactions: Sequence[bytes], found: Sequence[bytes]) -> None:
+    def __init__(self, transactions: Sequence[bytes], record_ids: Sequence[bytes]) -> None:
         self.transactions = transactions
-        self.records = found
-        keys = [records.RECORDS.key(record).hex() for record in found]
+        self.records = record_ids
+        keys = [records.RECORDS.key(record).hex() for record in record_ids]
         self.queries: dict[str, list[tuple[str, dict[str, Any]]]] = {
             "status": [("node.status", {})],
-            "decision": [("transaction.get", {"id": one.hex()}) for one in transactions],
+            "decision": [
+                ("transaction.get", {"id": transaction_id.hex()}) for transaction_id in transactions
+            ],
             "state": [("state.get", {"key": key}) for key in keys],
             "state_with_proof": [("receipt.get", {"kind": "state", "key": key}) for key in keys],
-            "receipt": [("receipt.get", {"kind": "verdict", "transaction": t.hex()}) for t in transactions],
+            "receipt": [
+                ("receipt.get", {"kind": "verdict", "transaction": transaction_id.hex()})
+                for transaction_id in transactions
+            ],
         }
 
 
-async def _prepared(cluster: LocalCluster) -> _Asked:
-    institutions = await settle_in(cluster, patients=1)
+async def _prepare_queries(cluster: LocalCluster) -> _QuerySet:
+    institutions = await set_up_institutions(cluster, patients=1)
     session: Session = cluster.session(0)
     transactions: list[bytes] = []
-    found: list[bytes] = []
-    each = RECORDS // TRANSACTIONS
+    record_ids: list[bytes] = []
+    records_per_transaction = RECORDS // TRANSACTIONS
     for _ in range(TRANSACTIONS):
-        ids = [os.urandom(ID_BYTES) for _ in range(each)]
+        ids = [os.urandom(ID_BYTES) for _ in range(records_per_transaction)]
         operations = bundle_of(ids, institutions[0].compartments[0])
         transactions.append((await session.submit(operations, certified=True)).id)
-        found += ids
-    return _Asked(transactions, found)
+        record_ids += ids
+    return _QuerySet(transactions, record_ids)
 
 
-async def _asked(
+async def _measure_queries(
     session: aiohttp.ClientSession,
     url: str,
     calls: Sequence[tuple[str, dict[str, Any]]],
     options: argparse.Namespace,
 ) -> dict[str, float | None]:
-    """Queries per second, and latency in ms."""
+    """Send the calls from several clients, and return the queries per second and the latency in milliseconds."""
     frames = [
         json.dumps({"jsonrpc": "2.0", "id": 1, "method": method, "params": params})
         for method, params in calls
     ]
-    took: list[float] = []
-    end = time.perf_counter() + options.seconds
+    latencies_ms: list[float] = []
+    deadline_s = time.perf_counter() + options.seconds
 
-    async def ask(first: int) -> None:
+    async def run_client(first_index: int) -> None:
         async with session.ws_connect(url, compress=0, decode_text=False) as socket:
-            for frame in itertools.islice(itertools.cycle(frames), first, None):
-                started = time.perf_counter()
+            for frame in itertools.islice(itertools.cycle(frames), first_index, None):
+                started_s = time.perf_counter()
                 await socket.send_str(frame)
-                answer = (await socket.receive()).data
-                took.append((time.perf_counter() - started) * 1e3)
-                if b'"result"' not in answer:
-                    raise RuntimeError(f"refused: {answer[:300]!r}")
-                if time.perf_counter() >= end:
+                response = (await socket.receive()).data
+                latencies_ms.append((time.perf_counter() - started_s) * 1e3)
+                if b'"result"' not in response:
+                    raise RuntimeError(f"refused: {response[:300]!r}")
+                if time.perf_counter() >= deadline_s:
                     return
 
-    started = time.perf_counter()
-    await asyncio.gather(*(ask(place * len(frames) // options.clients) for place in range(options.clients)))
-    seconds = time.perf_counter() - started
-    took.sort()
-    return {"per_s": len(took) / seconds, "p50_ms": at(took, 0.5), "p99_ms": at(took, 0.99)}
+    started_s = time.perf_counter()
+    await asyncio.gather(
+        *(
+            run_client(client_index * len(frames) // options.clients)
+            for client_index in range(options.clients)
+        )
+    )
+    seconds = time.perf_counter() - started_s
+    latencies_ms.sort()
+    return {
+        "per_s": len(latencies_ms) / seconds,
+        "p50_ms": percentile(latencies_ms, 0.5),
+        "p99_ms": percentile(latencies_ms, 0.99),
+    }
 
 
-def _checked(raw: bytes, cluster: LocalCluster) -> dict[str, float]:
-    """Receipts checked per second on one core, with the genesis document alone."""
-    started = time.thread_time()
+def _measure_receipt_checks(raw: bytes, cluster: LocalCluster) -> dict[str, float]:
+    """Measure how many receipts one core verifies per second, using only the genesis document."""
+    started_s = time.thread_time()
     for _ in range(RECEIPTS_CHECKED):
         verify_receipt(raw, cluster.genesis)
-    spent = time.thread_time() - started
-    return {"per_s_and_core": RECEIPTS_CHECKED / spent, "bytes": len(raw)}
+    spent_s = time.thread_time() - started_s
+    return {"per_s_and_core": RECEIPTS_CHECKED / spent_s, "bytes": len(raw)}

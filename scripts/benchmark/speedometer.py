@@ -15,7 +15,7 @@ from nacl import bindings
 
 SAMPLE_EVERY_S: Final = 0.25
 CHECKS: Final = 16
-"""Of a sample: some 0.4 % of a core."""
+"""The number of verifications in one sample, which uses about 0.4% of a core."""
 RECENT_SAMPLES: Final = 20
 
 
@@ -41,7 +41,7 @@ class Speedometer:
 
     def _sample(self) -> None:
         bindings.crypto_sign_open(self._signed, self._key)  # brings its tables into the processor's cache
-        began_s = time.thread_time()
+        started_s = time.thread_time()
         for _ in range(CHECKS):
             bindings.crypto_sign_open(self._signed, self._key)
-        self.samples_us.append((time.thread_time() - began_s) / CHECKS * 1e6)
+        self.samples_us.append((time.thread_time() - started_s) / CHECKS * 1e6)

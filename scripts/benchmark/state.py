@@ -1,8 +1,9 @@
 """Measure the cost of changing a state key as the state grows: trie updates, LevelDB writes and bytes written.
 
-`scripts/bench state --json`. Blocks of so many changed keys are applied to a state of so many keys in LevelDB, as the
-node does it: `prepare`, `writes`, one synced write, `committed`. Times are this thread's CPU (what the machine's other
-work does not touch) and the wall's; SHA-256 of 300 bytes is measured in the same run, since a trie is mostly hashing.
+Run it with `scripts/bench state --json`. It applies blocks of `--changes` changed keys to a LevelDB state of `--keys`
+keys, in the node's own steps: `prepare`, `writes`, one synced write, and `committed`. It reports wall time and this
+thread's CPU time, which other work on the machine does not affect. It also times SHA-256 of 300 bytes, because updating
+a trie is mostly hashing.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ BUILD_CHANGES: Final = 20_000
 KEY_BYTES: Final = 33
 VALUE_BYTES: Final = 120
 NEW_SHARE: Final = 0.25
-"""Of the changes of a block: keys that the state had not."""
+"""The fraction of a block's changes that add new keys."""
 HASHED_BYTES: Final = 300
 PROOFS: Final = 200
 
@@ -50,11 +51,11 @@ class Costs:
 
 def sha256_us(rounds: int = 20_000) -> float:
     """Measure the microseconds that SHA-256 takes for HASHED_BYTES on this machine."""
-    piece = bytes(HASHED_BYTES)
-    began_s = time.thread_time()
+    message = bytes(HASHED_BYTES)
+    started_s = time.thread_time()
     for _ in range(rounds):
-        hashlib.sha256(piece).digest()
-    return (time.thread_time() - began_s) / rounds * 1e6
+        hashlib.sha256(message).digest()
+    return (time.thread_time() - started_s) / rounds * 1e6
 
 
 class Bench:
@@ -64,7 +65,7 @@ class Bench:
         self._kv = LevelKV(folder, create=True)
         self._ring = BucketRing(folder)
         self._state = StateStore(self._kv, ring=self._ring)
-        self._chance = random.Random(seed)
+        self._rng = random.Random(seed)
         self._height = 0
         self.keys = 0
 
@@ -76,49 +77,49 @@ class Bench:
     def grow(self, keys: int) -> None:
         """Add new keys until the state has the requested size."""
         while self.keys < keys:
-            self._apply([self._fresh() for _ in range(min(BUILD_CHANGES, keys - self.keys))], None)
+            self._apply([self._new_key_change() for _ in range(min(BUILD_CHANGES, keys - self.keys))], None)
 
     def measure(self, blocks: int, changes: int) -> Costs:
         """Measure blocks like those of a busy network, which add some keys and mostly update existing ones."""
         costs = Costs([], [], [], [], [])
         for _ in range(blocks):
-            fresh = int(changes * NEW_SHARE)
-            old = self._chance.sample(range(self.keys), changes - fresh)
-            block = [(_key(number), self._chance.randbytes(VALUE_BYTES)) for number in old]
-            self._apply([*block, *(self._fresh() for _ in range(fresh))], costs)
+            new_count = int(changes * NEW_SHARE)
+            existing_numbers = self._rng.sample(range(self.keys), changes - new_count)
+            block = [(_key(number), self._rng.randbytes(VALUE_BYTES)) for number in existing_numbers]
+            self._apply([*block, *(self._new_key_change() for _ in range(new_count))], costs)
         return costs
 
     def proof_us(self) -> float:
         """Measure the elapsed microseconds for the proof of a random key."""
-        began_s = time.perf_counter()
+        started_s = time.perf_counter()
         for _ in range(PROOFS):
-            self._state.prove(_key(self._chance.randrange(self.keys)), self._height)
-        return (time.perf_counter() - began_s) / PROOFS * 1e6
+            self._state.prove(_key(self._rng.randrange(self.keys)), self._height)
+        return (time.perf_counter() - started_s) / PROOFS * 1e6
 
-    def _fresh(self) -> tuple[bytes, bytes]:
+    def _new_key_change(self) -> tuple[bytes, bytes]:
         self.keys += 1
-        return _key(self.keys - 1), self._chance.randbytes(VALUE_BYTES)
+        return _key(self.keys - 1), self._rng.randbytes(VALUE_BYTES)
 
     def _apply(self, block: Sequence[Change], costs: Costs | None) -> None:
         self._height += 1
         for key, value in block:
             if value is not None:
                 self._state.get(key)  # contracts have read what they change
-        wall = time.perf_counter()
-        start = time.thread_time()
+        wall_started_s = time.perf_counter()
+        started_s = time.thread_time()
         update = self._state.prepare(block)
-        prepared = time.thread_time()
+        prepared_s = time.thread_time()
         writes = self._state.writes(self._height, block, update)
-        rows = time.thread_time()
+        rows_built_s = time.thread_time()
         self._kv.write(writes, sync=True)
-        written = time.thread_time()
+        written_s = time.thread_time()
         self._state.committed(block, update)
-        done = time.thread_time()
+        committed_s = time.thread_time()
         if costs is not None:
-            costs.trie_s.append(prepared - start)
-            costs.rows_s.append(rows - prepared + done - written)
-            costs.write_s.append(written - rows)
-            costs.wall_s.append(time.perf_counter() - wall)
+            costs.trie_s.append(prepared_s - started_s)
+            costs.rows_s.append(rows_built_s - prepared_s + committed_s - written_s)
+            costs.write_s.append(written_s - rows_built_s)
+            costs.wall_s.append(time.perf_counter() - wall_started_s)
             costs.bytes.append(sum(len(key) + len(value or b"") for key, value in writes))
 
 
@@ -128,14 +129,16 @@ def _key(number: int) -> bytes:
 
 def run(sizes: Sequence[int], blocks: int, changes: int, folder: Path | None = None) -> dict[str, Any]:
     """Measure each state size in turn, using one store."""
-    found = []
-    with tempfile.TemporaryDirectory(dir=folder) as made:
-        bench = Bench(Path(made) / "state", seed=1)
+    figures_by_size = []
+    with tempfile.TemporaryDirectory(dir=folder) as folder_name:
+        bench = Bench(Path(folder_name) / "state", seed=1)
         try:
             for size in sizes:
                 bench.grow(size)
                 bench.measure(blocks // 4, changes)  # Warm the caches.
-                found.append(_figures(size, changes, bench.measure(blocks, changes), bench.proof_us()))
+                figures_by_size.append(
+                    _figures(size, changes, bench.measure(blocks, changes), bench.proof_us())
+                )
         finally:
             bench.close()
     return {
@@ -143,7 +146,7 @@ def run(sizes: Sequence[int], blocks: int, changes: int, folder: Path | None = N
         "blocks": blocks,
         "value_bytes": VALUE_BYTES,
         "new_share": NEW_SHARE,
-        "sizes": found,
+        "sizes": figures_by_size,
     }
 
 
@@ -151,32 +154,32 @@ def _figures(size: int, changes: int, costs: Costs, proof_us: float) -> dict[str
     def per_key(values: Sequence[float]) -> float:
         return round(statistics.median(values) / changes * 1e6, 2)
 
-    sha = sha256_us()
-    cpu = [sum(parts) for parts in zip(costs.trie_s, costs.rows_s, costs.write_s, strict=True)]
+    hash_us = sha256_us()
+    cpu_s = [sum(parts) for parts in zip(costs.trie_s, costs.rows_s, costs.write_s, strict=True)]
     return {
         "keys": size,
         "trie_us_per_key": per_key(costs.trie_s),
         "rows_us_per_key": per_key(costs.rows_s),
         "write_us_per_key": per_key(costs.write_s),
-        "total_us_per_key": per_key(cpu),
+        "total_us_per_key": per_key(cpu_s),
         "wall_us_per_key": per_key(costs.wall_s),
         "bytes_per_key": round(statistics.median(costs.bytes) / changes),
         "proof_us": round(proof_us, 1),
-        "sha256_us": round(sha, 3),
-        "total_in_sha256": round(per_key(cpu) / sha, 1),
+        "sha256_us": round(hash_us, 3),
+        "total_in_sha256": round(per_key(cpu_s) / hash_us, 1),
     }
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the state benchmark from the command line, and print its results."""
     parser = argparse.ArgumentParser(prog="scripts/bench state", description=(__doc__ or "").splitlines()[0])
-    sizes = " ".join(f"{size:,}" for size in KEYS)
+    default_sizes = " ".join(f"{size:,}" for size in KEYS)
     parser.add_argument(
         "--keys",
         type=int,
         nargs="+",
         default=list(KEYS),
-        help=f"sizes of the state, growing (default {sizes})",
+        help=f"sizes of the state, growing (default {default_sizes})",
     )
     parser.add_argument(
         "--changes", type=int, default=CHANGES, help=f"keys that a block changes (default {CHANGES:,})"
@@ -188,16 +191,18 @@ def main(arguments: Sequence[str] | None = None) -> int:
         "--folder", type=Path, help="where to put the store (default: the system's temporary folder)"
     )
     parser.add_argument("--json", action="store_true", help="print one JSON object")
-    given = parser.parse_args(arguments)
-    if min(given.blocks, given.changes) < 1:
+    options = parser.parse_args(arguments)
+    if min(options.blocks, options.changes) < 1:
         parser.error("--blocks and --changes: at least 1")
-    if given.changes > min(given.keys):
-        parser.error(f"--changes: a state of {min(given.keys):,} keys has no {given.changes:,} to change")
-    found = run(given.keys, given.blocks, given.changes, given.folder)
-    if given.json:
-        print(json.dumps(found, indent=2))
+    if options.changes > min(options.keys):
+        parser.error(
+            f"--changes: a state of {min(options.keys):,} keys is too small for {options.changes:,} changes"
+        )
+    results = run(options.keys, options.blocks, options.changes, options.folder)
+    if options.json:
+        print(json.dumps(results, indent=2))
     else:
-        for figures in found["sizes"]:
+        for figures in results["sizes"]:
             print(", ".join(f"{name} {value}" for name, value in figures.items()))
     return 0
 

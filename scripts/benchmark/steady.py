@@ -28,10 +28,10 @@ from consilium.runtime.clock import wall_ms
 from consilium.testkit.local_cluster import LocalCluster
 from scripts.benchmark import grown, probe, rounds
 from scripts.benchmark.load import Client, Tally
-from scripts.benchmark.report import given
-from scripts.benchmark.rounds import Progress, at
+from scripts.benchmark.report import option_values
+from scripts.benchmark.rounds import Progress, percentile
 from scripts.benchmark.speedometer import Speedometer
-from scripts.benchmark.workload import Request, Signer, settle_in
+from scripts.benchmark.workload import Request, Signer, set_up_institutions
 
 CLIENTS: Final = 32
 PREFILLED_KEYS: Final = 5_000_000
@@ -45,20 +45,22 @@ CLOCK_SPEED_MAX: Final = 10.0
 WARM_POLL_S: Final = 1.0
 WARM_MAX_S: Final = 3_600.0
 KEYS_PER_TRANSACTION: Final = 3
-"""A record, its bundle, and why it was written."""
+"""Each transaction adds a key for the record, one for its bundle, and one for the reason it was written."""
 
 
 async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]:
     """Run the benchmark, and return its figures."""
-    machine = Speedometer()
-    measuring = asyncio.create_task(machine.run())
+    speedometer = Speedometer()
+    sampling_task = asyncio.create_task(speedometer.run())
     try:
-        return await _steady(options, progress, machine)
+        return await _steady(options, progress, speedometer)
     finally:
-        measuring.cancel()
+        sampling_task.cancel()
 
 
-async def _steady(options: argparse.Namespace, progress: Progress, machine: Speedometer) -> dict[str, Any]:
+async def _steady(
+    options: argparse.Namespace, progress: Progress, speedometer: Speedometer
+) -> dict[str, Any]:
     prefill = partial(grown.grow, keys=options.prefilled, progress=progress)
     windows: list[dict[str, Any]] = []
     settings = {"storage": {"trie_cache_bytes": options.trie_cache * 2**20}} if options.trie_cache else {}
@@ -67,13 +69,13 @@ async def _steady(options: argparse.Namespace, progress: Progress, machine: Spee
     clock_speed = min(CLOCK_SPEED_MAX, max(1.0, VALIDITY_MAX_MS / 1_000 / third_s))
     async with LocalCluster(options.nodes, settings=settings, prepare=prepare) as cluster:
         warm_s = await _until_warm(cluster)
-        async with _loaded(cluster, options.batch, machine, options.rate, clock_speed) as load:
+        async with _running_load(cluster, options.batch, speedometer, options.rate, clock_speed) as load:
             load.keys = options.prefilled
             for number in range(1, options.rounds + 1):
                 windows.append(await load.window(options.seconds))
                 progress(f"window {number} of {options.rounds}: {windows[-1]}")
     return {
-        "options": given(options),
+        "options": option_values(options),
         "warm_after_s": warm_s,
         "clock_speed": clock_speed,
         "clients_lost": load.lost,
@@ -83,45 +85,55 @@ async def _steady(options: argparse.Namespace, progress: Progress, machine: Spee
 
 
 def plateau(windows: Sequence[dict[str, Any]]) -> dict[str, Any]:
-    """Apply the module's rule. `plateau` is None if the run was too short to tell."""
-    third = len(windows) // 3
-    if not third:
+    """Decide whether memory reached a plateau, as the module docstring defines it.
+
+    The result's `plateau` is None if the run was too short to tell.
+    """
+    third_length = len(windows) // 3
+    if not third_length:
         return {"plateau": None, "summary": "No verdict: the rule needs at least three windows."}
-    middle, last = windows[-2 * third : -third], windows[-third:]
-    before_mib, after_mib = (max(one["peak_private_mib"] for one in part) for part in (middle, last))
+    middle_windows, last_windows = windows[-2 * third_length : -third_length], windows[-third_length:]
+    before_mib, after_mib = (
+        max(window["peak_private_mib"] for window in period) for period in (middle_windows, last_windows)
+    )
     if not before_mib:
         return {"plateau": None, "summary": "No verdict: this system does not report private memory."}
-    growth, keys_growth = after_mib / before_mib - 1, last[-1]["keys"] / max(1, middle[-1]["keys"]) - 1
-    reached = None if keys_growth < KEYS_GROWTH_MIN else growth <= GROWTH_MAX
+    growth, keys_growth = (
+        after_mib / before_mib - 1,
+        last_windows[-1]["keys"] / max(1, middle_windows[-1]["keys"]) - 1,
+    )
+    has_plateau = None if keys_growth < KEYS_GROWTH_MIN else growth <= GROWTH_MAX
     verdict = {True: "Memory reached a plateau", False: "Memory is still growing", None: "No verdict"}[
-        reached
+        has_plateau
     ]
     return {
-        "plateau": reached,
+        "plateau": has_plateau,
         "summary": f"{verdict}: a node's peak was {before_mib:,.0f} MiB in the middle third and {after_mib:,.0f} MiB "
-        f"in the last ({growth:+.1%}; at most {GROWTH_MAX:+.0%}), while the state grew to {last[-1]['keys']:,} keys "
+        f"in the last ({growth:+.1%}; at most {GROWTH_MAX:+.0%}), while the state grew to {last_windows[-1]['keys']:,} keys "
         f"({keys_growth:+.1%}; at least {KEYS_GROWTH_MIN:+.0%}).",
     }
 
 
 async def _until_warm(cluster: LocalCluster) -> float:
-    """Wait until every node has read the state that it began with. Returns how long that took."""
-    began_s = time.perf_counter()
+    """Wait until every node has loaded its initial state, and return the seconds that this took."""
+    started_s = time.perf_counter()
     async with asyncio.timeout(WARM_MAX_S):
         for client in cluster.clients:
-            while not (await client.status())["storage"].get("warm"):  # noqa: ASYNC110 - nobody is told
+            while not (await client.status())["storage"].get("warm"):  # noqa: ASYNC110 - this needs polling
                 await asyncio.sleep(WARM_POLL_S)
-    return time.perf_counter() - began_s
+    return time.perf_counter() - started_s
 
 
 class _Load:
-    """What clients see of a cluster, one window after the other."""
+    """Generates a continuous load on a cluster, and measures it in consecutive time windows."""
 
-    def __init__(self, cluster: LocalCluster, session: aiohttp.ClientSession, machine: Speedometer) -> None:
+    def __init__(
+        self, cluster: LocalCluster, session: aiohttp.ClientSession, speedometer: Speedometer
+    ) -> None:
         self._cluster = cluster
         self._session = session
-        self._machine = machine
-        self._begun: probe.ClusterSample | None = None
+        self._speedometer = speedometer
+        self._last_sample: probe.ClusterSample | None = None
         self.tally = Tally()
         self.keys = self.offered = 0
         self._ahead_ms = 0
@@ -143,66 +155,66 @@ class _Load:
 
     async def window(self, seconds: float) -> dict[str, Any]:
         """Measure the load for the next `seconds`, and return the figures."""
-        nodes, samples = list(range(self._cluster.size)), len(self._machine.samples_us)
-        begun = self._begun or await probe.glance(self._cluster, self._session, nodes)
+        nodes, sample_count = list(range(self._cluster.size)), len(self._speedometer.samples_us)
+        start_sample = self._last_sample or await probe.sample_cluster(self._cluster, self._session, nodes)
         pids, peak_bytes = [pid for pid in map(self._cluster.pid, nodes) if pid is not None], 0
-        while time.perf_counter() < begun.at_s + seconds:
+        while time.perf_counter() < start_sample.at_s + seconds:
             await asyncio.sleep(SAMPLE_S)
             peak_bytes = max(peak_bytes, *(probe.usage(pid).private_bytes for pid in pids))
-        ended = self._begun = await probe.glance(self._cluster, self._session, nodes)
-        found = figures(begun, ended, self.tally, self.keys)
-        found["peak_private_mib"] = max(found["private_mib"], peak_bytes / 2**20)
-        found["resident_mib"] = max(ended.rss_bytes.values()) / 2**20
-        found["offered_tps"] = self.offered / (ended.at_s - begun.at_s)
-        found["check_us"] = statistics.fmean(self._machine.samples_us[samples - 1 :])
+        end_sample = self._last_sample = await probe.sample_cluster(self._cluster, self._session, nodes)
+        window_figures = figures(start_sample, end_sample, self.tally, self.keys)
+        window_figures["peak_private_mib"] = max(window_figures["private_mib"], peak_bytes / 2**20)
+        window_figures["resident_mib"] = max(end_sample.rss_bytes.values()) / 2**20
+        window_figures["offered_tps"] = self.offered / (end_sample.at_s - start_sample.at_s)
+        window_figures["check_us"] = statistics.fmean(self._speedometer.samples_us[sample_count - 1 :])
         self.tally.answers.clear()
-        self.keys, self.offered, self.tally.failed = found["keys"], 0, 0
+        self.keys, self.offered, self.tally.failed = window_figures["keys"], 0, 0
         heights = await asyncio.gather(*map(self._cluster.height, nodes))
-        return {**found, "heights_apart": max(heights) - min(heights)}
+        return {**window_figures, "heights_apart": max(heights) - min(heights)}
 
 
 @asynccontextmanager
-async def _loaded(
-    cluster: LocalCluster, batch: int, machine: Speedometer, rate: float, clock_speed: float
+async def _running_load(
+    cluster: LocalCluster, batch: int, speedometer: Speedometer, rate: float, clock_speed: float
 ) -> AsyncIterator[_Load]:
     """Offer `rate` transactions a second. If it is 0, each client sends a call as soon as its last is answered."""
-    signer, stop = Signer(cluster.session(0), await settle_in(cluster), 1), asyncio.Event()
+    signer, stop = Signer(cluster.session(0), await set_up_institutions(cluster), 1), asyncio.Event()
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as session:
-        load, first_s = _Load(cluster, session, machine), time.perf_counter()
-        offering = [asyncio.create_task(load.speed_up_clock(clock_speed))]
-        for place in range(CLIENTS):
-            node = place % cluster.size
+        load, first_s = _Load(cluster, session, speedometer), time.perf_counter()
+        tasks = [asyncio.create_task(load.speed_up_clock(clock_speed))]
+        for client_index in range(CLIENTS):
+            node = client_index % cluster.size
             url = f"{cluster.nodes[node].url()}/rpc"
             client = Client(session, url, load.requests(signer, node, batch), load.tally)
-            offer = (
-                client.paced(stop, lambda: batch * CLIENTS / rate, first_s + place * batch / rate)
+            client_loop = (
+                client.paced(stop, lambda: batch * CLIENTS / rate, first_s + client_index * batch / rate)
                 if rate
                 else client.closed(stop)
             )
-            offering.append(asyncio.create_task(offer))
+            tasks.append(asyncio.create_task(client_loop))
         try:
             yield load
         finally:
-            for task in offering:
+            for task in tasks:
                 task.cancel()
-            ended = await asyncio.gather(*offering, return_exceptions=True)
-            load.lost = [repr(one) for one in ended if isinstance(one, Exception)]
+            task_outcomes = await asyncio.gather(*tasks, return_exceptions=True)
+            load.lost = [repr(outcome) for outcome in task_outcomes if isinstance(outcome, Exception)]
 
 
 def figures(
-    begun: probe.ClusterSample, ended: probe.ClusterSample, tally: Tally, keys_before: int
+    start_sample: probe.ClusterSample, end_sample: probe.ClusterSample, tally: Tally, keys_before: int
 ) -> dict[str, Any]:
     """Compute the figures of one time window. A transaction counts if it succeeded and the receiving node stored it
     durably.
     """
-    committed = sum(one.committed for one in tally.answers) - tally.failed
-    latencies = sorted((one.done_s - one.due_s) * 1e3 for one in tally.answers if one.committed)
-    cpu_s = statistics.fmean(ended.cpu_s[node] - begun.cpu_s[node] for node in ended.cpu_s)
+    committed = sum(call.committed for call in tally.answers) - tally.failed
+    latencies = sorted((call.done_s - call.due_s) * 1e3 for call in tally.answers if call.committed)
+    cpu_s = statistics.fmean(end_sample.cpu_s[node] - start_sample.cpu_s[node] for node in end_sample.cpu_s)
     return {
         "keys": keys_before + KEYS_PER_TRANSACTION * committed,
-        "committed_tps": committed / (ended.at_s - begun.at_s),
-        "not_committed": sum(one.refused for one in tally.answers) + tally.failed,
-        "latency_ms": {"p50": at(latencies, 0.5), "p99": at(latencies, 0.99)},
+        "committed_tps": committed / (end_sample.at_s - start_sample.at_s),
+        "not_committed": sum(call.refused for call in tally.answers) + tally.failed,
+        "latency_ms": {"p50": percentile(latencies, 0.5), "p99": percentile(latencies, 0.99)},
         "node_cpu_us": cpu_s / committed * 1e6 if committed else None,
-        "private_mib": max(ended.private_bytes.values()) / 2**20,
+        "private_mib": max(end_sample.private_bytes.values()) / 2**20,
     }

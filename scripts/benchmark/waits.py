@@ -1,15 +1,15 @@
 """Measure three waiting times that users experience. `scripts/bench access --waits` measures only these.
 
-- *import*: `consilium records import` of a FHIR bundle about a new patient, from the prompt to the prompt;
-- *chart*: another institution's program reads all of such a patient (`charts.read_chart`), sensitive records too;
-- *read*: `consilium records read` of one record at that institution, from the prompt to the prompt.
+- *import*: the whole command `consilium records import`, for a FHIR bundle about a new patient.
+- *chart*: `charts.read_chart` at another institution, for all of such a patient's records, even sensitive ones.
+- *read*: the whole command `consilium records read`, for one record at that institution.
 
-The commands are processes of their own, with the arguments of the README. Their wallets have passphrases that a program
-drew, which are not stretched as those of people are. Each is done once before it counts.
+The commands run as separate processes, with the arguments from the README. Their wallets have generated passphrases,
+which skip the key stretching that people's passphrases get. Each operation runs once as a warm-up.
 
-`p50_in_checks` is the ratio to the machine: so many signatures it checks, on all cores, in the time of the wait.
-`cpu_in_checks` is the same for the CPU time of client and nodes together, which other programs hardly change.
-`target_ms` is the target, scaled by the time of one verification. It is met if `ratio_to_target` is at most 1.
+`p50_in_checks` is the number of signatures that the machine verifies on all cores during the wait. `cpu_in_checks` is
+the same ratio for the CPU time of the client and the nodes, which other programs hardly change. `target_ms` is the
+target, scaled by the time of one verification. It is met if `ratio_to_target` is at most 1.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from consilium.runtime.files import read_secret
 from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.synthetic.patients import generate_bundle
 from scripts.benchmark import ceiling
-from scripts.benchmark.probe import glance
+from scripts.benchmark.probe import sample_cluster
 
 PURPOSE: Final = "TREAT"
 HOME: Final = 0
@@ -49,7 +49,7 @@ READ_TARGET_MS: Final = 350
 DAY_MS: Final = 86_400_000
 COMMAND_TIMEOUT_S: Final = 120.0
 PAUSE_S: Final = 0.25
-"""Between two waits, for what nodes do afterwards: its CPU time counts, and it does not hold up the next."""
+"""The pause between runs, so that the nodes' follow-up work is counted but does not delay the next run."""
 PROGRAM: Final = Path(sys.executable).with_name("consilium")
 
 
@@ -57,79 +57,94 @@ async def measure(
     cluster: LocalCluster, http: aiohttp.ClientSession, repeats: int, progress: Callable[[str], None]
 ) -> dict[str, Any]:
     """Measure the three waits repeatedly."""
-    with TemporaryDirectory(prefix="consilium-waits-") as made:
-        folder = Path(made)
+    with TemporaryDirectory(prefix="consilium-waits-") as folder_name:
+        folder = Path(folder_name)
         files = [
             await asyncio.to_thread(_export, folder, seed, IMPORT_RECORDS) for seed in range(1, repeats + 2)
         ]
         progress(f"a chart of {CHART_RECORDS} records")
-        taken = await _import(cluster, await asyncio.to_thread(_export, folder, 0, CHART_RECORDS))
-        patient = await _permit(cluster, Path(taken["wallet"]))
-        chart = await _timed(cluster, http, repeats, lambda _: _chart(cluster, patient))
+        import_result = await _import(cluster, await asyncio.to_thread(_export, folder, 0, CHART_RECORDS))
+        patient = await _permit(cluster, Path(import_result["wallet"]))
+        chart_figures = await _timed(cluster, http, repeats, lambda _: _chart(cluster, patient))
         progress("records read")
-        record = taken["records"][taken["compartments"].index(taken["compartment"])]
-        read = await _timed(cluster, http, repeats, lambda at: _read(cluster, record, folder / f"read-{at}"))
+        record_id = import_result["records"][
+            import_result["compartments"].index(import_result["compartment"])
+        ]
+        read_figures = await _timed(
+            cluster, http, repeats, lambda index: _read(cluster, record_id, folder / f"read-{index}")
+        )
         progress(f"records import, {IMPORT_RECORDS} records")
-        imported = await _timed(cluster, http, repeats, lambda at: _import(cluster, files[at]))
+        import_figures = await _timed(cluster, http, repeats, lambda index: _import(cluster, files[index]))
     return {
         "chart": {
             "records": CHART_RECORDS,
-            "sensitive": taken["sensitive"],
-            **with_target(chart, CHART_TARGET_MS),
+            "sensitive": import_result["sensitive"],
+            **with_target(chart_figures, CHART_TARGET_MS),
         },
-        "import": {"records": IMPORT_RECORDS, **with_target(imported, IMPORT_TARGET_MS)},
-        "read": {"records": 1, **with_target(read, READ_TARGET_MS)},
+        "import": {"records": IMPORT_RECORDS, **with_target(import_figures, IMPORT_TARGET_MS)},
+        "read": {"records": 1, **with_target(read_figures, READ_TARGET_MS)},
     }
 
 
 def figures(
-    took_s: list[float], client_cpu_s: float, nodes_cpu_s: float, machine: list[ceiling.Ceiling]
+    durations_s: list[float], client_cpu_s: float, nodes_cpu_s: float, baselines: list[ceiling.Ceiling]
 ) -> dict[str, float]:
     """Return the figures for one wait, from several timings, their total CPU time and the machine's baseline."""
-    verifies_per_s = statistics.mean(one.verifies_per_s for one in machine)
-    verify_cpu_s = statistics.mean(one.verify_cpu_us for one in machine) / 1e6
+    verifies_per_s = statistics.mean(baseline.verifies_per_s for baseline in baselines)
+    verify_cpu_s = statistics.mean(baseline.verify_cpu_us for baseline in baselines) / 1e6
     return {
-        "p50_ms": statistics.median(took_s) * 1e3,
-        "least_ms": min(took_s) * 1e3,
-        "most_ms": max(took_s) * 1e3,
-        "client_cpu_ms": client_cpu_s / len(took_s) * 1e3,
-        "nodes_cpu_ms": nodes_cpu_s / len(took_s) * 1e3,
+        "p50_ms": statistics.median(durations_s) * 1e3,
+        "least_ms": min(durations_s) * 1e3,
+        "most_ms": max(durations_s) * 1e3,
+        "client_cpu_ms": client_cpu_s / len(durations_s) * 1e3,
+        "nodes_cpu_ms": nodes_cpu_s / len(durations_s) * 1e3,
         "verifies_per_s": verifies_per_s,
         "verify_cpu_us": verify_cpu_s * 1e6,
-        "p50_in_checks": statistics.median(took_s) * verifies_per_s,
-        "cpu_in_checks": (client_cpu_s + nodes_cpu_s) / len(took_s) / verify_cpu_s,
+        "p50_in_checks": statistics.median(durations_s) * verifies_per_s,
+        "cpu_in_checks": (client_cpu_s + nodes_cpu_s) / len(durations_s) / verify_cpu_s,
     }
 
 
-def with_target(found: dict[str, float], reference_ms: float) -> dict[str, float]:
+def with_target(wait_figures: dict[str, float], reference_ms: float) -> dict[str, float]:
     """Add a target to a wait's figures, scaled from the reference machine to the measured one."""
-    target_ms = ceiling.scaled(reference_ms, found["verify_cpu_us"])
-    return {**found, "target_ms": target_ms, "ratio_to_target": found["p50_ms"] / target_ms}
+    target_ms = ceiling.scaled(reference_ms, wait_figures["verify_cpu_us"])
+    return {**wait_figures, "target_ms": target_ms, "ratio_to_target": wait_figures["p50_ms"] / target_ms}
 
 
 async def _timed(
-    cluster: LocalCluster, http: aiohttp.ClientSession, repeats: int, act: Callable[[int], Awaitable[object]]
+    cluster: LocalCluster,
+    http: aiohttp.ClientSession,
+    repeats: int,
+    operation: Callable[[int], Awaitable[object]],
 ) -> dict[str, float]:
     nodes = list(range(cluster.size))
-    await act(repeats)
+    await operation(repeats)
     await asyncio.sleep(PAUSE_S)
-    machine = [await asyncio.to_thread(ceiling.measure, ceiling.MEASURED_S / 2)]
-    before, before_s = await glance(cluster, http, nodes), _client_cpu_s()
-    took_s = []
+    baselines = [await asyncio.to_thread(ceiling.measure, ceiling.MEASURED_S / 2)]
+    snapshot_before, client_cpu_before_s = await sample_cluster(cluster, http, nodes), _client_cpu_s()
+    durations_s = []
     for number in range(repeats):
-        begun = time.perf_counter()
-        await act(number)
-        took_s.append(time.perf_counter() - begun)
+        started_s = time.perf_counter()
+        await operation(number)
+        durations_s.append(time.perf_counter() - started_s)
         await asyncio.sleep(PAUSE_S)
-    client_cpu_s, after = _client_cpu_s() - before_s, await glance(cluster, http, nodes)
-    machine.append(await asyncio.to_thread(ceiling.measure, ceiling.MEASURED_S / 2))
-    return figures(took_s, client_cpu_s, sum(after.cpu_s.values()) - sum(before.cpu_s.values()), machine)
+    client_cpu_s, snapshot_after = (
+        _client_cpu_s() - client_cpu_before_s,
+        await sample_cluster(cluster, http, nodes),
+    )
+    baselines.append(await asyncio.to_thread(ceiling.measure, ceiling.MEASURED_S / 2))
+    return figures(
+        durations_s,
+        client_cpu_s,
+        sum(snapshot_after.cpu_s.values()) - sum(snapshot_before.cpu_s.values()),
+        baselines,
+    )
 
 
 def _client_cpu_s() -> float:
     """Return the CPU time of this process and its finished commands, which excludes the running nodes."""
-    commands = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return time.process_time() + commands.ru_utime + commands.ru_stime
+    children_usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return time.process_time() + children_usage.ru_utime + children_usage.ru_stime
 
 
 def _export(folder: Path, seed: int, records: int) -> Path:
@@ -138,9 +153,11 @@ def _export(folder: Path, seed: int, records: int) -> Path:
     return path
 
 
-async def _permit(cluster: LocalCluster, kept: Path) -> bytes:
-    """The patient whose wallet this is lets the reader read everything. Returns the id."""
-    owner = cluster.session(HOME, wallets.load(kept, read_secret(kept.with_name(PASSPHRASE_FILE))))
+async def _permit(cluster: LocalCluster, wallet_path: Path) -> bytes:
+    """Grant the reader access to all records of the patient who owns this wallet, and return the patient's id."""
+    owner = cluster.session(
+        HOME, wallets.load(wallet_path, read_secret(wallet_path.with_name(PASSPHRASE_FILE)))
+    )
     _, committed = await consent.grant(
         owner,
         cluster.session(READER).identity,
@@ -159,25 +176,25 @@ async def _chart(cluster: LocalCluster, patient: bytes) -> None:
 
 
 async def _import(cluster: LocalCluster, file: Path) -> dict[str, Any]:
-    node, patients = cluster.nodes[HOME].path, file.with_name("patients")
-    said = await _command("records", "import", file, "--node", node, "--patients", patients)
-    taken: dict[str, Any] = said[0]
-    if taken["known"]:
-        raise RuntimeError(f"{taken['known']} records of {file.name} were skipped as duplicates")
-    return taken
+    node, patients_folder = cluster.nodes[HOME].path, file.with_name("patients")
+    output = await _command("records", "import", file, "--node", node, "--patients", patients_folder)
+    import_result: dict[str, Any] = output[0]
+    if import_result["known"]:
+        raise RuntimeError(f"{import_result['known']} records of {file.name} were skipped as duplicates")
+    return import_result
 
 
-async def _read(cluster: LocalCluster, record: str, out: Path) -> None:
-    said = await _command(
-        "records", "read", "--node", cluster.nodes[READER].path, "--record", record, "--out", out
+async def _read(cluster: LocalCluster, record: str, output_folder: Path) -> None:
+    output = await _command(
+        "records", "read", "--node", cluster.nodes[READER].path, "--record", record, "--out", output_folder
     )
-    if len(said["records"]) != 1:
-        raise RuntimeError(f"{len(said['records'])} records were read in place of one")
+    if len(output["records"]) != 1:
+        raise RuntimeError(f"{len(output['records'])} records were read in place of one")
 
 
 async def _command(*arguments: str | Path) -> Any:
-    """What a command answers, once it has ended."""
-    # An installed package has its bytecode. An edited working copy writes it in the run that does not count.
+    """Run a `consilium` command with `--json`, and return its parsed output."""
+    # An installed package has its bytecode. An edited working copy writes it during the warm-up run.
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
     process = await asyncio.create_subprocess_exec(
         PROGRAM,
@@ -189,11 +206,11 @@ async def _command(*arguments: str | Path) -> Any:
     )
     try:
         async with asyncio.timeout(COMMAND_TIMEOUT_S):
-            said, _ = await process.communicate()
+            stdout, _ = await process.communicate()
     finally:
         if process.returncode is None:
             process.kill()
             await process.wait()
     if process.returncode:
-        raise RuntimeError(f"records {arguments[1]} failed: {said.decode()}")
-    return json.loads(said)
+        raise RuntimeError(f"records {arguments[1]} failed: {stdout.decode()}")
+    return json.loads(stdout)

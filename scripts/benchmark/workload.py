@@ -1,9 +1,9 @@
 """The benchmark workload: real operations, signed in advance. Each transaction is submitted once.
 
-It is what a network does most: an institution anchors records of its patients. A transaction with k operations
-is one bundle of k records. Its state reads and writes, its events and its receipts are those of an import. Envelopes
-are no part of the load: all records of an institution name one and the same, which its vault holds, so that nodes find
-complete what they look for.
+The workload is a network's most common one: an institution anchors records of its patients. A transaction with k
+operations is one bundle of k records, and has the same state reads, writes, events and receipts as an import. Envelopes
+are not part of the load. All records of an institution refer to a single envelope in its vault, so that the nodes find
+no envelope missing.
 """
 
 from __future__ import annotations
@@ -56,8 +56,10 @@ def bundle_of(
     anchor: bytes | None = None,
     envelope: bytes | None = None,
 ) -> list[Operation]:
-    """The operations that anchor records with these ids (16 bytes each) as one bundle. Anchor and envelope (digests of
-    32 bytes) are the same for all, or drawn for each."""
+    """Return the operations that anchor records with these 16-byte ids as one bundle.
+
+    If the 32-byte digest `anchor` or `envelope` is given, all records share it. Otherwise each gets a random one.
+    """
     bundle = os.urandom(ID_BYTES)
     return [
         operation(
@@ -78,32 +80,36 @@ def bundle_of(
     ]
 
 
-async def settle_in(cluster: LocalCluster, patients: int = PATIENTS_PER_INSTITUTION) -> list[Institution]:
+async def set_up_institutions(
+    cluster: LocalCluster, patients: int = PATIENTS_PER_INSTITUTION
+) -> list[Institution]:
     """Enrol patients of every institution and open their compartments."""
-    return await asyncio.gather(*(_settled(cluster, index, patients) for index in range(cluster.size)))
+    return await asyncio.gather(
+        *(_set_up_institution(cluster, index, patients) for index in range(cluster.size))
+    )
 
 
-async def _settled(cluster: LocalCluster, index: int, patients: int) -> Institution:
+async def _set_up_institution(cluster: LocalCluster, index: int, patients: int) -> Institution:
     session = cluster.session(index)
-    own = []
+    compartments = []
     for _ in range(patients):
         patient = Wallet.create("patient")
         await recording.enrol(session, "patient", patient)
-        patients_own = cluster.session(index, patient)
-        await recording.open_compartments(patients_own, patient, session.identity, lambda wallet: None)
+        patient_session = cluster.session(index, patient)
+        await recording.open_compartments(patient_session, patient, session.identity, lambda wallet: None)
         compartment, _, _ = await recording.general_compartment(session, patient.identity)
-        own.append(compartment)
+        compartments.append(compartment)
     header = HeaderFields("Observation", "bench", "application/fhir+json")
     imported = await recording.import_records(session, patient.identity, [recording.Payload(b"{}", header)])
     await session.rpc.wait(imported.transactions[-1], certified=True)
     record = await session.state(records.RECORDS, imported.records[0])
     if record is None:
         raise RuntimeError("a record that was just anchored is missing from the state")
-    return Institution(session.wallet, record.envelope, tuple(own))
+    return Institution(session.wallet, record.envelope, tuple(compartments))
 
 
 class Signer:
-    """Makes transactions for one chain, valid until shortly before the latest time that is allowed."""
+    """Signs transactions for one chain, with an expiry just short of the maximum that the ledger allows."""
 
     def __init__(self, session: Session, institutions: Sequence[Institution], operations: int) -> None:
         self._chain_id = session.chain_id
@@ -112,37 +118,40 @@ class Signer:
         self.valid_until = 0
         self.transaction_bytes = 0
         self.fresh_keys: list[Iterator[SigningKey]] = []
-        """For each institution, keys that sign one transaction each. Without them, its wallet signs all."""
+        """Single-use signing keys for each institution. If there are none, its wallet signs every transaction."""
 
     def begin(self, tip_time_ms: int) -> None:
         """Start a round at this block time."""
         self.valid_until = tip_time_ms + VALIDITY_MAX_MS - VALIDITY_MARGIN_MS
 
-    def requests(self, institution: int, count: int, per_request: int) -> list[Request]:
+    def requests(self, institution_index: int, count: int, per_request: int) -> list[Request]:
         """Sign transactions of one institution, and group them into calls of `per_request` each."""
-        made = []
-        for first in range(0, count, per_request):
-            raws = [
-                self._signed(institution, place) for place in range(first, min(count, first + per_request))
+        prepared_requests = []
+        for offset in range(0, count, per_request):
+            raw_transactions = [
+                self._sign_transaction(institution_index, index)
+                for index in range(offset, min(count, offset + per_request))
             ]
-            texts = b'","'.join(base64.b64encode(raw) for raw in raws).decode("ascii")
+            texts = b'","'.join(base64.b64encode(raw) for raw in raw_transactions).decode("ascii")
             frame = f'{{"jsonrpc":"2.0","method":"transaction.commit","params":{{"transactions":["{texts}"]'
-            made.append(Request(frame, len(raws), len(raws) * self._operations))
-        return made
+            prepared_requests.append(
+                Request(frame, len(raw_transactions), len(raw_transactions) * self._operations)
+            )
+        return prepared_requests
 
-    def _signed(self, institution: int, place: int) -> bytes:
-        own = self._institutions[institution]
-        signed = sign_transaction(
-            next(self.fresh_keys[institution]) if self.fresh_keys else own.wallet.signing,
+    def _sign_transaction(self, institution_index: int, index: int) -> bytes:
+        sender = self._institutions[institution_index]
+        transaction = sign_transaction(
+            next(self.fresh_keys[institution_index]) if self.fresh_keys else sender.wallet.signing,
             chain_id=self._chain_id,
-            sender=own.wallet.identity,
+            sender=sender.wallet.identity,
             nonce=os.urandom(ID_BYTES),
             valid_until=self.valid_until,
             operations=bundle_of(
                 [os.urandom(ID_BYTES) for _ in range(self._operations)],
-                own.compartments[place % len(own.compartments)],
-                envelope=own.envelope,
+                sender.compartments[index % len(sender.compartments)],
+                envelope=sender.envelope,
             ),
         )
-        self.transaction_bytes = len(signed.raw)
-        return signed.raw
+        self.transaction_bytes = len(transaction.raw)
+        return transaction.raw

@@ -32,8 +32,8 @@ from consilium.runtime.net.ports import Reservation
 from consilium.runtime.retry import Retry
 from consilium.testkit.local_cluster import LocalCluster
 from scripts.benchmark import ceiling, probe
-from scripts.benchmark.report import given
-from scripts.benchmark.rounds import at
+from scripts.benchmark.report import option_values
+from scripts.benchmark.rounds import percentile
 from tests.cluster.endpoint import Endpoint, endpoint_of
 
 FEW_PATIENTS: Final = 20
@@ -54,41 +54,46 @@ Send = Callable[[int, int], Awaitable[None]]
 async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]:
     """Run the benchmark, and return its figures."""
     slowness = ceiling.scaled(1.0, ceiling.measure(0.3).verify_cpu_us)
-    found: dict[str, Any] = {}
+    figures: dict[str, Any] = {}
     async with LocalCluster(4) as cluster:
-        kim = Wallet.create("Kim", "practitioner")
-        await sdk.records.enrol(cluster.session(0), "practitioner", kim)
-        with Reservation(1) as held:
-            port = held.ports[0]
-            held.yield_to_nodes()
+        practitioner = Wallet.create("Kim", "practitioner")
+        await sdk.records.enrol(cluster.session(0), "practitioner", practitioner)
+        with Reservation(1) as reservation:
+            port = reservation.ports[0]
+            reservation.yield_to_nodes()
             async with endpoint_of(
-                cluster, 0, kim.identity, mllp_port=str(port), recorder_process="true"
+                cluster, 0, practitioner.identity, mllp_port=str(port), recorder_process="true"
             ) as endpoint:
                 hospital = _Hospital(cluster, endpoint)
                 await hospital.connect(port, options.senders)
                 progress(f"enrolling {options.patients} patients")
                 await hospital.admit(options.patients, is_read=options.read_written)
-                found["read_alone_ms"] = _latency(
+                figures["read_alone_ms"] = _latency(
                     await hospital.read(asyncio.ensure_future(asyncio.sleep(1)))
                 )
-                for kind, patients in _scenarios(options):
-                    progress(f"{kind}, {patients} patients")
-                    send, each = (hospital.post, 1) if kind == "fhir" else (hospital.report, RESULT_RESOURCES)
-                    rate = options.rate / slowness / each
-                    found[f"{kind}_{patients}"] = await hospital.measure(
+                for protocol, patients in _scenarios(options):
+                    progress(f"{protocol}, {patients} patients")
+                    send, resources_per_write = (
+                        (hospital.post, 1) if protocol == "fhir" else (hospital.report, RESULT_RESOURCES)
+                    )
+                    rate = options.rate / slowness / resources_per_write
+                    figures[f"{protocol}_{patients}"] = await hospital.measure(
                         send, patients, options.write_seconds, rate
                     )
                 hospital.disconnect()
-    return {"options": given(options), "median": found}
+    return {"options": option_values(options), "median": figures}
 
 
 def _scenarios(options: argparse.Namespace) -> list[tuple[str, int]]:
     counts = {"one": 1, "few": min(FEW_PATIENTS, options.patients), "many": options.patients}
-    return [(kind, counts[count]) for kind, _, count in (one.partition("-") for one in options.writes)]
+    return [
+        (protocol, counts[size_name])
+        for protocol, _, size_name in (scenario.partition("-") for scenario in options.writes)
+    ]
 
 
 def _pulse(patient: str, number: int) -> bytes:
-    value = {
+    observation = {
         "resourceType": "Observation",
         "status": "final",
         "code": {"coding": [{"system": "http://loinc.org", "code": "8867-4"}]},
@@ -96,19 +101,19 @@ def _pulse(patient: str, number: int) -> bytes:
         "effectiveDateTime": "2026-01-01T00:00:00Z",
         "valueInteger": number,
     }
-    return json.dumps(value).encode()
+    return json.dumps(observation).encode()
 
 
 def _result(patient: int, number: int) -> bytes:
     """Return an MLLP frame with one laboratory result for an order of its own."""
-    taken = time.strftime("%Y%m%d%H%M", time.gmtime(1_700_000_000 + 60 * (number % 1_000_000)))
+    timestamp = time.strftime("%Y%m%d%H%M", time.gmtime(1_700_000_000 + 60 * (number % 1_000_000)))
     segments = (
-        f"MSH|^~\\&|LAB|KH|EHR|KH|{taken}00+0000||ORU^R01^ORU_R01|{number}|P|2.5.1",
+        f"MSH|^~\\&|LAB|KH|EHR|KH|{timestamp}00+0000||ORU^R01^ORU_R01|{number}|P|2.5.1",
         f"PID|1||{100_000 + patient}^^^KH&1.2.276.0.99999.1&ISO^MR||Meyer^Alex||19580303|M",
-        f"OBR|1|P{number}|F{number}|57021-8^CBC^LN|||{taken}+0000||||||||||||||||||F",
+        f"OBR|1|P{number}|F{number}|57021-8^CBC^LN|||{timestamp}+0000||||||||||||||||||F",
         "OBX|1|NM|718-7^Hemoglobin^LN||13.2|g/dL^^UCUM|12-16|N|||F",
     )
-    return b"\x0b" + "".join(f"{one}\r" for one in segments).encode() + b"\x1c\r"
+    return b"\x0b" + "".join(f"{segment}\r" for segment in segments).encode() + b"\x1c\r"
 
 
 class _Hospital:
@@ -124,7 +129,7 @@ class _Hospital:
         }
         self._streams: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
         self._patients: list[str] = []
-        self._read: list[str] = []
+        self._read_paths: list[str] = []
         self._numbers = itertools.count(1)
         self._cursor = BEFORE_ALL
 
@@ -143,56 +148,65 @@ class _Hospital:
             f"{self._endpoint.url}/Observation",
             _pulse(self._patients[patient], next(self._numbers)),
         )
-        async with self._endpoint.http.post(address, headers=self._headers, data=raw) as answer:
-            body = await answer.read()
-            if answer.status != 201:
-                raise RuntimeError(f"{answer.status} {body[:500]!r}")
+        async with self._endpoint.http.post(address, headers=self._headers, data=raw) as response:
+            body = await response.read()
+            if response.status != 201:
+                raise RuntimeError(f"{response.status} {body[:500]!r}")
 
     async def report(self, sender: int, patient: int) -> None:
         """Send a result message, and wait for its acknowledgement."""
         reader, writer = self._streams[sender]
         writer.write(_result(patient, next(self._numbers)))
-        if b"MSA|AA|" not in (answer := await reader.readuntil(b"\x1c\r")):
-            raise RuntimeError(repr(answer))
+        if b"MSA|AA|" not in (acknowledgment := await reader.readuntil(b"\x1c\r")):
+            raise RuntimeError(repr(acknowledgment))
 
     async def admit(self, patients: int, *, is_read: bool) -> None:
-        """Create patients with one result each, and open some charts. `is_read` makes them the first written ones."""
+        """Create patients with one result each, and open some charts for the readers.
+
+        If `is_read` is true, the readers get the charts that are being written. Otherwise they get other charts.
+        """
         for patient in range(patients + READ_CHARTS):
             await self.report(0, patient)
             if patient in (READ_CHARTS - 1, patients - 1, patients + READ_CHARTS - 1):
-                await self._drained()
-                self._patients += await self._recorded()
+                await self._wait_until_drained()
+                self._patients += await self._count_new_records()
         await self.open(self._patients[:READ_CHARTS] if is_read else self._patients[-READ_CHARTS:])
 
     async def open(self, accounts: Sequence[str]) -> None:
         """Open the charts that the readers read."""
         for account in accounts:
             chart = await self._endpoint.get(f"Patient/{account}/$everything")
-            found = [one["resource"] for one in chart["entry"] if one["search"]["mode"] == "match"]
-            self._read += [f"{one['resourceType']}/{one['id']}" for one in found]
+            resources = [
+                bundle_entry["resource"]
+                for bundle_entry in chart["entry"]
+                if bundle_entry["search"]["mode"] == "match"
+            ]
+            self._read_paths += [f"{resource['resourceType']}/{resource['id']}" for resource in resources]
 
-    async def _drained(self) -> None:
+    async def _wait_until_drained(self) -> None:
         """Wait until the queue is empty."""
         config = self._cluster.nodes[0].config()
-        data, key_store = backends_of(config, config.database.url)
+        data_store, key_store = backends_of(config, config.database.url)
         try:
             backlog = await DRAINING.poll(
-                lambda: asyncio.to_thread(backlog_in, data), lambda one: not one.pending
+                lambda: asyncio.to_thread(backlog_in, data_store), lambda state: not state.pending
             )
         finally:
-            data.close()
+            data_store.close()
             key_store.close()
         if backlog.pending:
             raise RuntimeError(f"{backlog.pending} writes are still pending")
         if backlog.review.open:
             raise RuntimeError(f"writes were held for review: {backlog.review.kinds}")
 
-    async def _recorded(self) -> dict[str, int]:
+    async def _count_new_records(self) -> dict[str, int]:
         """Return the number of records that the ledger has gained for each patient since the last call."""
         counts: dict[str, int] = {}
-        async for one in events_of(self._cluster.clients[0], [records.COMPLETED.name], None, self._cursor):
-            self._cursor, patient = one.cursor, one.event.subjects[0].hex()
-            completed = codec.decode(one.event.data, records.Completed, EVENT_BYTES_MAX)
+        async for ledger_event in events_of(
+            self._cluster.clients[0], [records.COMPLETED.name], None, self._cursor
+        ):
+            self._cursor, patient = ledger_event.cursor, ledger_event.event.subjects[0].hex()
+            completed = codec.decode(ledger_event.event.data, records.Completed, EVENT_BYTES_MAX)
             counts[patient] = counts.get(patient, 0) + completed.count
         return counts
 
@@ -200,69 +214,76 @@ class _Hospital:
         gateway = psutil.Process(self._endpoint.process.pid)
         return {
             "gateway": sum(gateway.cpu_times()[:2]),
-            "recorder": sum(sum(one.cpu_times()[:2]) for one in gateway.children()),
+            "recorder": sum(sum(child.cpu_times()[:2]) for child in gateway.children()),
             "nodes": probe.cpu_s(self._cluster, range(len(self._cluster.nodes))),
             "clients": time.process_time(),
         }
 
     async def measure(self, send: Send, patients: int, seconds: float, rate: float) -> dict[str, Any]:
         """Send `rate` writes a second (0: as many as are accepted), and wait until the ledger has all of them."""
-        before, began, turns = self._cpu_s(), time.perf_counter(), itertools.count()
-        took: list[float] = []
+        cpu_before_s, started_s, turns = self._cpu_s(), time.perf_counter(), itertools.count()
+        write_durations_s: list[float] = []
 
         async def sender(number: int) -> None:
             for turn in turns:
-                due_s = max(began + turn / rate if rate else 0.0, time.perf_counter())
-                if due_s - began >= seconds:
+                due_s = max(started_s + turn / rate if rate else 0.0, time.perf_counter())
+                if due_s - started_s >= seconds:
                     return
                 await asyncio.sleep(due_s - time.perf_counter())
                 await send(number, turn % patients)
-                took.append(time.perf_counter() - due_s)
+                write_durations_s.append(time.perf_counter() - due_s)
 
         async def write() -> float:
             await asyncio.gather(*map(sender, range(len(self._streams))))
-            written_s = time.perf_counter() - began
-            await self._drained()
+            written_s = time.perf_counter() - started_s
+            await self._wait_until_drained()
             return written_s
 
-        writing = asyncio.ensure_future(write())
-        with ceiling.SpeedProbe() as machine:
-            read = await self.read(writing)
-        slowness = ceiling.scaled(1.0, machine.verify_cpu_us)
-        written_s, anchored_s, after = await writing, time.perf_counter() - began, self._cpu_s()
-        count = sum((await self._recorded()).values())
-        if count < len(took):
-            raise RuntimeError(f"{len(took)} writes were accepted, but the ledger has {count} records")
+        write_task = asyncio.ensure_future(write())
+        with ceiling.SpeedProbe() as speed_probe:
+            read_durations_s = await self.read(write_task)
+        slowness = ceiling.scaled(1.0, speed_probe.verify_cpu_us)
+        written_s, anchored_s, cpu_after_s = await write_task, time.perf_counter() - started_s, self._cpu_s()
+        record_count = sum((await self._count_new_records()).values())
+        if record_count < len(write_durations_s):
+            raise RuntimeError(
+                f"{len(write_durations_s)} writes were accepted, but the ledger has {record_count} records"
+            )
         return {
-            "accepted_a_second": count / written_s,
-            "anchored_a_second": count / anchored_s,
-            "verify_cpu_us": machine.verify_cpu_us,
+            "accepted_a_second": record_count / written_s,
+            "anchored_a_second": record_count / anchored_s,
+            "verify_cpu_us": speed_probe.verify_cpu_us,
             "target": {
                 "anchored_a_second": TARGET_A_SECOND / slowness,
                 "read_p99_ms": TARGET_READ_P99_MS * slowness,
             },
             "drained_s": anchored_s - written_s,
-            "accepted_ms": _latency(took),
-            "read_ms": _latency(read),
-            "cpu_ms_a_resource": {name: 1000 * (after[name] - before[name]) / count for name in after},
+            "accepted_ms": _latency(write_durations_s),
+            "read_ms": _latency(read_durations_s),
+            "cpu_ms_a_resource": {
+                name: 1000 * (cpu_after_s[name] - cpu_before_s[name]) / record_count for name in cpu_after_s
+            },
         }
 
     async def read(self, until: asyncio.Future[Any]) -> list[float]:
         """Read individual resources from the open charts, and return the time of each read."""
-        took: list[float] = []
+        durations_s: list[float] = []
 
-        async def client(place: int) -> None:
+        async def client(path_index: int) -> None:
             while not until.done():
-                place = (place + 7) % len(self._read)
-                asked_s = time.perf_counter()
-                await self._endpoint.get(self._read[place])
-                took.append(time.perf_counter() - asked_s)
+                path_index = (path_index + 7) % len(self._read_paths)
+                started_s = time.perf_counter()
+                await self._endpoint.get(self._read_paths[path_index])
+                durations_s.append(time.perf_counter() - started_s)
                 await asyncio.sleep(READ_PAUSE_S)
 
         await asyncio.gather(*map(client, range(READERS)))
-        return took
+        return durations_s
 
 
-def _latency(took_s: Sequence[float]) -> dict[str, float]:
-    ordered = sorted(took_s)
-    return {"p50": 1000 * (at(ordered, 0.5) or 0.0), "p99": 1000 * (at(ordered, 0.99) or 0.0)}
+def _latency(durations_s: Sequence[float]) -> dict[str, float]:
+    sorted_s = sorted(durations_s)
+    return {
+        "p50": 1000 * (percentile(sorted_s, 0.5) or 0.0),
+        "p99": 1000 * (percentile(sorted_s, 0.99) or 0.0),
+    }

@@ -24,13 +24,13 @@ def audit(nodes: list[NodeFolder], chain_id: bytes, acknowledged: Acknowledged, 
     report.acknowledged_envelopes = len(acknowledged.envelopes)
     chains: list[list[bytes]] = []
     for node in nodes:
-        data = node.config().data_dir
-        chains.append(_chain(node.name, data / CHAIN_FOLDER, chain_id, acknowledged, report))
-        _vault(node, data / VAULT_FOLDER, acknowledged, report)
-    shortest = min(len(chain) for chain in chains)
-    report.blocks = shortest
+        data_dir = node.config().data_dir
+        chains.append(_chain(node.name, data_dir / CHAIN_FOLDER, chain_id, acknowledged, report))
+        _vault(node, data_dir / VAULT_FOLDER, acknowledged, report)
+    common_length = min(len(chain) for chain in chains)
+    report.blocks = common_length
     for node, chain in zip(nodes, chains, strict=True):
-        for height in range(shortest):
+        for height in range(common_length):
             if chain[height] != chains[0][height]:
                 report.violated(f"{node.name} has another block at height {height}: a fork")
                 break
@@ -39,16 +39,16 @@ def audit(nodes: list[NodeFolder], chain_id: bytes, acknowledged: Acknowledged, 
 def _chain(
     name: str, folder: Path, chain_id: bytes, acknowledged: Acknowledged, report: Report
 ) -> list[bytes]:
-    level = LevelKV(folder)
+    database = LevelKV(folder)
     try:
-        level.check()
-        store = ChainStore(level, chain_id)
-        top = max(acknowledged.commits.values(), default=0)
-        if store.tip.height < top:
-            report.violated(f"{name} ended at height {store.tip.height}, below {top}")
+        database.check()
+        store = ChainStore(database, chain_id)
+        highest_acknowledged = max(acknowledged.commits.values(), default=0)
+        if store.tip.height < highest_acknowledged:
+            report.violated(f"{name} ended at height {store.tip.height}, below {highest_acknowledged}")
         for transaction, height in acknowledged.commits.items():
-            place = store.place_of(transaction)
-            if height <= store.tip.height and (place is None or place.height != height):
+            location = store.place_of(transaction)
+            if height <= store.tip.height and (location is None or location.height != height):
                 report.lost_commits += 1
                 report.violated(f"{name} lost {transaction.hex()}, acknowledged at height {height}")
         return [store.header(height).hash for height in range(store.tip.height + 1)]
@@ -56,19 +56,19 @@ def _chain(
         report.violated(f"{name}: {refusal}")
         return []
     finally:
-        level.close()
+        database.close()
 
 
 def _vault(node: NodeFolder, folder: Path, acknowledged: Acknowledged, report: Report) -> None:
-    level = LevelKV(folder)
+    database = LevelKV(folder)
     try:
-        vault = Vault(level, envelope_digest)
+        vault = Vault(database, envelope_digest)
         for index, digest in acknowledged.envelopes:
             if index == node.index and not _is_readable(vault, digest):
                 report.lost_envelopes += 1
                 report.violated(f"{node.name} lost the envelope {digest.hex()}")
     finally:
-        level.close()
+        database.close()
 
 
 def _is_readable(vault: Vault, digest: bytes) -> bool:

@@ -20,16 +20,16 @@ def newest_log(store: Path) -> Path | None:
     return logs[-1] if logs else None
 
 
-def cut_tail(store: Path, chance: random.Random) -> str | None:
+def cut_tail(store: Path, rng: random.Random) -> str | None:
     """Truncate the newest log file, to simulate a power failure before the disk flushed its cache."""
     log = newest_log(store)
     if log is None:
         return None
     size = log.stat().st_size
-    cut = chance.randint(1, min(size, TAIL_BYTES_MAX))
+    cut_bytes = rng.randint(1, min(size, TAIL_BYTES_MAX))
     with log.open("r+b") as file:
-        file.truncate(size - cut)
-    return f"{cut} of {size} bytes cut from {log.name}"
+        file.truncate(size - cut_bytes)
+    return f"{cut_bytes} of {size} bytes cut from {log.name}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,9 +52,9 @@ class Flip:
         return f"byte {self.at} of {self.path.name}"
 
 
-def flip_bit(path: Path, chance: random.Random) -> Flip:
+def flip_bit(path: Path, rng: random.Random) -> Flip:
     """Flip one bit of a file."""
-    flip = Flip(path, chance.randrange(path.stat().st_size), 1 << chance.randrange(8))
+    flip = Flip(path, rng.randrange(path.stat().st_size), 1 << rng.randrange(8))
     flip.flip()
     return flip
 
@@ -67,24 +67,24 @@ def table_files(store: Path) -> list[Path]:
 def is_damaged(store: Path) -> str | None:
     """Read a stopped store in full, and return the error, or None if every checksum is valid."""
     try:
-        level = LevelKV(store)
+        database = LevelKV(store)
         try:
-            level.check()
+            database.check()
         finally:
-            level.close()
+            database.close()
     except Refused as refusal:
         return refusal.code
     return None
 
 
 def copy_folder(source: Path, target: Path) -> Path:
-    """Back up a stopped store, so that `put_back` can restore it."""
+    """Back up a stopped store, so that `restore_folder` can restore it."""
     shutil.rmtree(target, ignore_errors=True)
     shutil.copytree(source, target)
     return target
 
 
-def put_back(copy: Path, target: Path) -> None:
+def restore_folder(backup: Path, target: Path) -> None:
     """Restore a damaged store from its backup."""
     shutil.rmtree(target)
-    copy.rename(target)
+    backup.rename(target)

@@ -18,7 +18,7 @@ from scripts.crash_matrix.runner import fork_node
 from scripts.crash_matrix.strike import STRIKE_FILE, Strike
 
 START_TIMEOUT_S: Final = 900.0
-"""A node whose store was lost starts with a whole chain to fetch, on a machine that is busy with its peers."""
+"""The timeout is long because a node that lost its store must fetch the whole chain on a busy machine."""
 END_TIMEOUT_S: Final = 15.0
 
 
@@ -27,19 +27,19 @@ class Fleet:
 
     def __init__(self, cluster: LocalCluster) -> None:
         self.cluster = cluster
-        self._run: dict[int, tuple[BaseProcess, ProcessMark]] = {}
-        self._down: set[int] = set()
+        self._processes: dict[int, tuple[BaseProcess, ProcessMark]] = {}
+        self._stopped_nodes: set[int] = set()
 
     def up(self) -> list[int]:
         """Return the nodes that are expected to be running."""
-        return [index for index in range(self.cluster.size) if index not in self._down]
+        return [index for index in range(self.cluster.size) if index not in self._stopped_nodes]
 
-    def strikable(self, index: int) -> bool:
+    def has_fault_injection(self, index: int) -> bool:
         """Return whether this node runs with fault injection."""
-        return index in self._run
+        return index in self._processes
 
     def folder(self, index: int) -> Path:
-        """A node's folder."""
+        """Return a node's folder."""
         return self.cluster.nodes[index].path
 
     def log_since(self, index: int, offset: int) -> str:
@@ -54,35 +54,35 @@ class Fleet:
 
     async def kill(self, index: int) -> None:
         """Kill a node with SIGKILL, and wait until its process has exited."""
-        self._down.add(index)
-        if index not in self._run:
+        self._stopped_nodes.add(index)
+        if index not in self._processes:
             await self.cluster.kill(index)
             return
-        process, _ = self._run.pop(index)
+        process, _ = self._processes.pop(index)
         await self._reap(index, process)
 
     async def arm(self, index: int, strike: Strike) -> None:
         """Arm a fault in a node that runs with fault injection."""
         (self.folder(index) / STRIKE_FILE).write_bytes(msgspec.json.encode(strike))
-        self._run[index][1].send(signal.SIGUSR1)
+        self._processes[index][1].send(signal.SIGUSR1)
 
     async def wait_death(self, index: int, timeout_s: float) -> int | None:
         """Wait for a node with an injected fault to exit. Return its status (negative for a signal), or None on
         timeout.
         """
-        process, _ = self._run[index]
+        process, _ = self._processes[index]
         await asyncio.to_thread(process.join, timeout_s)
         if process.exitcode is None:
             return None
-        self._down.add(index)
-        del self._run[index]
+        self._stopped_nodes.add(index)
+        del self._processes[index]
         await self._reap(index, process)
         return process.exitcode
 
     async def start_product(self, index: int) -> None:
         """Start a node as `consilium node start` does; wait until it is healthy."""
         await self.cluster.restart(index, START_TIMEOUT_S)
-        self._down.discard(index)
+        self._stopped_nodes.discard(index)
 
     def launch(self, index: int, strike: Strike | None = None) -> None:
         """Start a node with fault injection. If a fault is given, it is armed from the start."""
@@ -91,25 +91,25 @@ class Fleet:
         if strike is not None:
             (node.path / STRIKE_FILE).write_bytes(msgspec.json.encode(strike))
         process = fork_node(node.path, armed=strike is not None)
-        self._run[index] = process, processes.mark_of(process.pid or 0)
+        self._processes[index] = process, processes.mark_of(process.pid or 0)
 
-    async def healthy(self, index: int) -> None:
-        """Wait until a launched node serves. Raises Refused `cluster.node_died`, TimeoutError."""
+    async def wait_healthy(self, index: int) -> None:
+        """Wait until a launched node is healthy. Raises Refused `cluster.node_died` or TimeoutError."""
         async with asyncio.timeout(START_TIMEOUT_S):
-            await clusters.wait_healthy(self.cluster.nodes[index], self._run[index][1])
-        self._down.discard(index)
+            await clusters.wait_healthy(self.cluster.nodes[index], self._processes[index][1])
+        self._stopped_nodes.discard(index)
 
     async def stop(self, index: int) -> None:
         """Stop a fault-injection node gracefully, as an operator would."""
-        self._down.add(index)
-        process, _ = self._run.pop(index)
+        self._stopped_nodes.add(index)
+        process, _ = self._processes.pop(index)
         process.terminate()
         await asyncio.to_thread(process.join, END_TIMEOUT_S)
         await self._reap(index, process)
 
     async def end(self) -> None:
         """Stop all nodes that run with fault injection."""
-        for index in list(self._run):
+        for index in list(self._processes):
             await self.stop(index)
 
     async def head(self) -> int:

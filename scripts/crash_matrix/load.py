@@ -33,9 +33,9 @@ class Acknowledged:
     """Everything that nodes acknowledged as durable, and that must therefore survive."""
 
     commits: dict[bytes, int] = field(default_factory=dict)
-    """Transaction id -> height."""
+    """The block height of each acknowledged transaction, by transaction id."""
     envelopes: list[tuple[int, bytes]] = field(default_factory=list)
-    """(node, digest)."""
+    """The node index and the digest of each acknowledged envelope."""
 
 
 class Load:
@@ -44,7 +44,7 @@ class Load:
     def __init__(self, fleet: Fleet, seed: int) -> None:
         self.acknowledged = Acknowledged()
         self._fleet = fleet
-        self._chance = random.Random(seed)
+        self._rng = random.Random(seed)
         self._sessions = [fleet.cluster.session(index) for index in range(fleet.cluster.size)]
         self._patients: dict[int, Wallet] = {}
         self._ending = asyncio.Event()
@@ -75,7 +75,7 @@ class Load:
             committed = await session.submit([operation])
         self.acknowledged.commits[committed.id] = committed.height
 
-    def died(self) -> None:
+    def raise_if_failed(self) -> None:
         """Re-raise the exception of a failed worker, if there is one."""
         for task in self._tasks:
             if task.done():
@@ -85,10 +85,10 @@ class Load:
         turn = 0
         while not self._ending.is_set():
             turn += 1
-            up = self._fleet.up()
-            if up:
-                index = self._chance.choice(up)
-                # The node that serves may be the one that dies; and in between there may be no quorum.
+            running_nodes = self._fleet.up()
+            if running_nodes:
+                index = self._rng.choice(running_nodes)
+                # Errors are expected, because this node may be killed or the quorum may be lost.
                 with contextlib.suppress(Refused, TimeoutError, aiohttp.ClientError, OSError):
                     await self.commit(index)
                     if turn % ENVELOPE_EVERY == 0:
@@ -100,8 +100,8 @@ class Load:
     async def _put(self, index: int) -> None:
         session = self._sessions[index]
         context = Context(session.chain_id, new_id(), new_id(), 0, session.identity)
-        sealed = seal(
-            self._chance.randbytes(PAYLOAD_BYTES),
+        encrypted_record = seal(
+            self._rng.randbytes(PAYLOAD_BYTES),
             context,
             self._point,
             session.wallet.author_keys,
@@ -109,11 +109,11 @@ class Load:
             HeaderFields("Binary", "crash", "application/octet-stream"),
         )
         async with asyncio.timeout(COMMIT_TIMEOUT_S):
-            await session.rpc.put_envelopes([sealed.envelope])
-        self.acknowledged.envelopes.append((index, sealed.digest))
+            await session.rpc.put_envelopes([encrypted_record.envelope])
+        self.acknowledged.envelopes.append((index, encrypted_record.digest))
 
     async def _open(self, index: int, patient: Wallet) -> Wallet:
         cluster, session = self._fleet.cluster, self._sessions[index]
         owner = Session(cluster.clients[index], cluster.genesis, patient)
         async with asyncio.timeout(COMMIT_TIMEOUT_S):
-            return await records.open_compartments(owner, patient, session.identity, lambda kept: None)
+            return await records.open_compartments(owner, patient, session.identity, lambda wallet: None)

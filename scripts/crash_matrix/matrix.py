@@ -1,7 +1,8 @@
 """The crash cycles. Each stops a node, may damage its disk, restarts it and checks the invariants.
 
-One cycle takes down one node of four (`power`: all of them) while clients work, and ends when that node has reached the
-head that the others had when it was back. So the chain never stops for long, and a cycle costs about a start.
+A cycle takes down one of the four nodes (the `power` cycle takes down all) while clients keep working. It ends when the
+restarted node reaches the height that the others had at its restart. The chain therefore never stops for long, and a
+cycle takes about as long as a node's start-up.
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ def stopped_with(log: str, codes: tuple[str, ...], folder: Path) -> bool:
 
 
 class Matrix:
-    """Runs cycles on a fleet under load, and reports."""
+    """Runs crash cycles on a fleet under load, and records the outcomes in a report."""
 
     def __init__(
         self, fleet: Fleet, load: Load, tap: Wiretap, report: Report, seed: int, kinds: list[str]
@@ -74,9 +75,9 @@ class Matrix:
         self._load = load
         self._tap = tap
         self.report = report
-        self._chance = random.Random(seed)
+        self._rng = random.Random(seed)
         # Other draws depend on timing and file sizes. A separate generator keeps a seed's cycles the same in each run.
-        self._schedule = random.Random(seed)
+        self._schedule_rng = random.Random(seed)
         self._kinds = [
             kind for kind in kinds if system_faults.available or kind not in ("no-space", "no-sync")
         ]
@@ -84,10 +85,10 @@ class Matrix:
 
     async def cycle(self) -> None:
         """Run one crash and restart cycle. Raise an exception only if the run cannot continue."""
-        self._load.died()
-        kind = self._schedule.choices(self._kinds, [KINDS[kind] for kind in self._kinds])[0]
-        victim = self._schedule.randrange(self._fleet.cluster.size)
-        if kind in ("strike", "no-space", "no-sync") and not self._fleet.strikable(victim):
+        self._load.raise_if_failed()
+        kind = self._schedule_rng.choices(self._kinds, [KINDS[kind] for kind in self._kinds])[0]
+        victim = self._schedule_rng.randrange(self._fleet.cluster.size)
+        if kind in ("strike", "no-space", "no-sync") and not self._fleet.has_fault_injection(victim):
             kind = "kill"
         self.report.cycles += 1
         self.report.count(self.report.by_kind, kind)
@@ -97,50 +98,48 @@ class Matrix:
             case "strike":
                 await self._strike(victim)
             case "early":
-                await self._early(victim)
+                await self._kill_during_catch_up(victim)
             case "power":
                 await self._power()
                 return
             case "tail":
                 await self._kill(victim)
-                damage.cut_tail(self._store(victim, CHAIN_FOLDER), self._chance)
+                damage.cut_tail(self._store(victim, CHAIN_FOLDER), self._rng)
             case "no-space" | "no-sync":
                 await self._disk_fails(victim, kind)
             case _:
                 await self._flip(victim, kind)
-        await self._back(victim)
+        await self._restart(victim)
 
     # --- ways to go down --------------------------------------------------------------------------------------------
 
     async def _kill(self, victim: int) -> None:
-        await asyncio.sleep(self._chance.uniform(RUN_MIN_S, RUN_MAX_S))
+        await asyncio.sleep(self._rng.uniform(RUN_MIN_S, RUN_MAX_S))
         await self._fleet.kill(victim)
         self.report.kills += 1
 
     async def _strike(self, victim: int) -> None:
-        """Let it kill itself just before or just after an effect on its disk; every pair of the two in turn."""
+        """Make the node kill itself just before or after a disk operation, cycling through all such combinations."""
         if not self._plans:
             self._plans = [(effect, action) for effect in EFFECTS for action in ("kill-before", "kill-after")]
-            self._chance.shuffle(self._plans)
+            self._rng.shuffle(self._plans)
         effect, action = self._plans.pop()
-        nth = self._chance.randint(1, STRIKE_NTH_MAX if effect.startswith(("chain", "promise")) else 2)
+        nth = self._rng.randint(1, STRIKE_NTH_MAX if effect.startswith(("chain", "promise")) else 2)
         await self._fleet.arm(victim, Strike(effect, nth, action))
         await self._await_strike(victim, f"{action} {effect}")
 
-    async def _early(self, victim: int) -> None:
-        """Kill it, and once more while it catches up."""
+    async def _kill_during_catch_up(self, victim: int) -> None:
+        """Kill the node, restart it, and kill it again while it catches up."""
         await self._kill(victim)
-        nth = self._chance.randint(1, EARLY_NTH_MAX)
-        action: Action = self._chance.choice(("kill-before", "kill-after"))
+        nth = self._rng.randint(1, EARLY_NTH_MAX)
+        action: Action = self._rng.choice(("kill-before", "kill-after"))
         self._fleet.launch(victim, Strike("any", nth, action))
         await self._await_strike(victim, f"{action} while catching up")
 
     async def _await_strike(self, victim: int, name: str) -> None:
         status = await self._fleet.wait_death(victim, STRIKE_TIMEOUT_S)
         if status is None:
-            await self._fleet.kill(
-                victim
-            )  # nothing did that effect so often in the time: a kill like any other
+            await self._fleet.kill(victim)  # the fault did not trigger in time, so this is an ordinary kill
         else:
             self.report.count(self.report.strikes, name)
             if status != SIGKILLED:
@@ -149,24 +148,24 @@ class Matrix:
 
     async def _power(self) -> None:
         """Kill all nodes, as in a power cut."""
-        await asyncio.sleep(self._chance.uniform(RUN_MIN_S, RUN_MAX_S))
+        await asyncio.sleep(self._rng.uniform(RUN_MIN_S, RUN_MAX_S))
         nodes = list(range(self._fleet.cluster.size))
         await asyncio.gather(*(self._fleet.kill(index) for index in nodes))
         self.report.kills += len(nodes)
         for index in nodes:
             self._fleet.launch(index)
-        began_s = time.monotonic()
-        await asyncio.gather(*(self._fleet.healthy(index) for index in nodes))
-        head = await self._fleet.head()
+        started_s = time.monotonic()
+        await asyncio.gather(*(self._fleet.wait_healthy(index) for index in nodes))
+        head_height = await self._fleet.head()
         for index in nodes:
-            await self._reach(index, head, began_s)
+            await self._wait_for_head(index, head_height, started_s)
 
     async def _disk_fails(self, victim: int, kind: str) -> None:
-        """Syncs or writes fail from an effect on: the node halts, says why, and writes nothing more."""
-        effect = self._chance.choice(EFFECTS[:4])
+        """Make the node's syncs or writes start to fail. Check that it halts, names the cause and writes no more."""
+        effect = self._rng.choice(EFFECTS[:4])
         action: Action = "no-space" if kind == "no-space" else "no-sync"
         offset = self._fleet.log_size(victim)
-        await self._fleet.arm(victim, Strike(effect, self._chance.randint(1, 3), action))
+        await self._fleet.arm(victim, Strike(effect, self._rng.randint(1, 3), action))
         status = await self._fleet.wait_death(victim, HALT_TIMEOUT_S)
         if status is None:
             await self._fleet.kill(victim)
@@ -187,55 +186,63 @@ class Matrix:
     # --- damage -----------------------------------------------------------------------------------------------------
 
     async def _flip(self, victim: int, kind: str) -> None:
-        """Flip a bit while it is down: it is refused, or halts when it reads it, or never reads it."""
+        """Flip a bit in a stopped node's store, and restart the node.
+
+        The node must refuse to start, halt when it reads the damage, or never read it.
+        """
         await self._kill(victim)
-        name = {"flip-chain": CHAIN_FOLDER, "flip-vault": VAULT_FOLDER, "flip-promise": PROMISE_FOLDER}[kind]
-        store = self._store(victim, name)
-        copy = damage.copy_folder(store, store.with_name("copy-" + name))
+        store_name = {"flip-chain": CHAIN_FOLDER, "flip-vault": VAULT_FOLDER, "flip-promise": PROMISE_FOLDER}[
+            kind
+        ]
+        store = self._store(victim, store_name)
+        backup = damage.copy_folder(store, store.with_name("copy-" + store_name))
         target = self._target(store, kind)
-        where = damage.flip_bit(target, self._chance)
-        offset, votes = self._fleet.log_size(victim), self._votes_of(victim)
+        flipped_bit = damage.flip_bit(target, self._rng)
+        offset, vote_count = self._fleet.log_size(victim), self._votes_of(victim)
         self._fleet.launch(victim)
         try:
-            await self._fleet.healthy(victim)
+            await self._fleet.wait_healthy(victim)
             await self._fleet.cluster.wait_height(await self._fleet.head(), [victim], HALT_TIMEOUT_S)
         except (Refused, TimeoutError):
             status = await self._fleet.wait_death(victim, HALT_TIMEOUT_S)
-            await self._detected(victim, kind, f"{where}: status {status}", status, offset, votes)
-            if kind == "flip-chain" and self._chance.random() < RESYNC_SHARE:
+            await self._check_detection(
+                victim, kind, f"{flipped_bit}: status {status}", status, offset, vote_count
+            )
+            if kind == "flip-chain" and self._rng.random() < RESYNC_SHARE:
                 await asyncio.to_thread(renew_stores, self._fleet.cluster.nodes[victim].config())
                 self.report.resynced += 1
-                shutil.rmtree(copy)
+                shutil.rmtree(backup)
             else:
-                damage.put_back(copy, store)
+                damage.restore_folder(backup, store)
             return
         await self._fleet.stop(victim)
-        shutil.rmtree(copy)
-        latent = await asyncio.to_thread(damage.is_damaged, store) if kind != "flip-promise" else None
+        shutil.rmtree(backup)
+        latent_error = await asyncio.to_thread(damage.is_damaged, store) if kind != "flip-promise" else None
         self.report.count(
-            self.report.corruption, f"{kind}: {'not read, found by a full check' if latent else 'harmless'}"
+            self.report.corruption,
+            f"{kind}: {'not read, found by a full check' if latent_error else 'harmless'}",
         )
-        if latent and kind == "flip-chain":
+        if latent_error and kind == "flip-chain":
             await asyncio.to_thread(renew_stores, self._fleet.cluster.nodes[victim].config())
             self.report.resynced += 1
-        elif latent:
-            where.flip()  # No other node has these envelopes.
+        elif latent_error:
+            flipped_bit.flip()  # No other node has these envelopes.
             if damage.is_damaged(store) is not None:
-                self._violated(victim, f"the vault stays damaged without {where}")
+                self._violated(victim, f"the vault stays damaged without {flipped_bit}")
 
-    async def _detected(
-        self, victim: int, kind: str, text: str, status: int | None, offset: int, votes: int
+    async def _check_detection(
+        self, victim: int, kind: str, description: str, status: int | None, offset: int, vote_count: int
     ) -> None:
         log = self._fleet.log_since(victim, offset)
         if status is None:
             await self._fleet.kill(victim)
-            self._violated(victim, f"{text}: neither served nor ended: {log[-500:]}")
+            self._violated(victim, f"{description}: the node neither became healthy nor exited: {log[-500:]}")
         elif status not in (STATUS_REFUSED, STATUS_BROKEN) or not stopped_with(
             log, DAMAGE_CODES, self._fleet.folder(victim)
         ):
-            self._violated(victim, f"{text}, and the damage is not named: {log[-500:]}")
-        elif status == STATUS_REFUSED and self._votes_of(victim) != votes:
-            self._violated(victim, f"{text}: voted on a store that it refused")
+            self._violated(victim, f"{description}, and the damage is not named: {log[-500:]}")
+        elif status == STATUS_REFUSED and self._votes_of(victim) != vote_count:
+            self._violated(victim, f"{description}: voted on a store that it refused")
         else:
             outcome = "refused at the start" if status == STATUS_REFUSED else "halted when read"
             self.report.count(self.report.corruption, f"{kind}: {outcome}")
@@ -245,42 +252,42 @@ class Matrix:
             return store / "votes"
         log = damage.newest_log(store)
         files = damage.table_files(store) + sorted(store.glob("MANIFEST-*"))
-        if log is not None and self._chance.random() < 0.5:
+        if log is not None and self._rng.random() < 0.5:
             return log
-        return self._chance.choice(files)
+        return self._rng.choice(files)
 
     # --- coming back ------------------------------------------------------------------------------------------------
 
-    async def _back(self, victim: int) -> None:
-        began_s = time.monotonic()
+    async def _restart(self, victim: int) -> None:
+        started_s = time.monotonic()
         try:
-            if self._chance.random() < RUNNER_SHARE:
+            if self._rng.random() < RUNNER_SHARE:
                 self._fleet.launch(victim)
-                await self._fleet.healthy(victim)
+                await self._fleet.wait_healthy(victim)
             else:
                 await self._fleet.start_product(victim)
         except (Refused, TimeoutError) as error:
             self.report.restarts += 1
             self._violated(victim, f"did not come back: {error}")
             raise
-        await self._reach(victim, await self._fleet.head(), began_s)
+        await self._wait_for_head(victim, await self._fleet.head(), started_s)
 
-    async def _reach(self, victim: int, head: int, began_s: float) -> None:
+    async def _wait_for_head(self, victim: int, head_height: int, started_s: float) -> None:
         self.report.restarts += 1
         try:
-            await self._fleet.cluster.wait_height(head, [victim], HEAD_TIMEOUT_S)
+            await self._fleet.cluster.wait_height(head_height, [victim], HEAD_TIMEOUT_S)
         except TimeoutError as error:
             self._violated(victim, f"did not reach the head: {error}")
             raise
         self.report.restarts_at_head += 1
-        self.report.catch_up_s.append(time.monotonic() - began_s)
+        self.report.catch_up_s.append(time.monotonic() - started_s)
 
     def _store(self, index: int, name: str) -> Path:
         return self._fleet.cluster.nodes[index].config().data_dir / name
 
     def _votes_of(self, index: int) -> int:
         key = self._fleet.cluster.nodes[index].card().node_key
-        return self._tap.ballots.said_by.get(bytes(key), 0)
+        return self._tap.ballots.votes_by_sender.get(bytes(key), 0)
 
     def _violated(self, victim: int, text: str) -> None:
         self.report.violated(f"cycle {self.report.cycles}, node-{victim}: {text}")

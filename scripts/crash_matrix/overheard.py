@@ -23,24 +23,24 @@ from consilium.p2p.mesh import Mesh
 class VoteBroadcastingMesh(Mesh):
     """A mesh that copies every vote to all peers."""
 
-    _last = b""
+    _last_vote = b""
 
     def send(self, peer_key: bytes, kind: int, body: bytes, lane: Lane) -> bool:
         """Send a message, and also broadcast it once if it is a vote."""
-        sent = super().send(peer_key, kind, body, lane)
-        if kind == Kind.CONSENSUS and body != self._last:
-            self._last = body
-            for other in self.connected():
-                if other != peer_key:
-                    super().send(other, kind, body, lane)
-        return sent
+        was_sent = super().send(peer_key, kind, body, lane)
+        if kind == Kind.CONSENSUS and body != self._last_vote:
+            self._last_vote = body
+            for other_peer in self.connected():
+                if other_peer != peer_key:
+                    super().send(other_peer, kind, body, lane)
+        return was_sent
 
 
 if __name__ == "__main__":
-    # A node that halts names what broke, and ends with the status of that, as the command does.
+    # Like the real command, a node that halts reports the error and exits with that error's status.
     try:
         with reporting(as_json=False):
             settings = load_config(Path(sys.argv[1]) / CONFIG_FILE, {})
             run_in_foreground(settings, stop_on_eof="--stop-on-eof" in sys.argv, mesh=VoteBroadcastingMesh)
-    except typer.Exit as ended:
-        sys.exit(ended.exit_code)
+    except typer.Exit as exit_request:
+        sys.exit(exit_request.exit_code)

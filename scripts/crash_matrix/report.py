@@ -15,7 +15,7 @@ class Report:
     kills: int = 0
     by_kind: dict[str, int] = field(default_factory=dict)
     strikes: dict[str, int] = field(default_factory=dict)
-    """Strikes that hit, by action and effect."""
+    """The number of injected faults that triggered, by action and disk operation."""
     corruption: dict[str, int] = field(default_factory=dict)
     """What became of flipped bits: refused at the start, halted when read, found by a full check, or harmless."""
     restarts: int = 0
@@ -52,14 +52,16 @@ class Report:
 
     def as_json(self) -> dict[str, Any]:
         """Return the report for `--json`, with the restart times summarised as median, 95th percentile and maximum."""
-        value = asdict(self)
-        times = sorted(value.pop("catch_up_s"))
-        if times:
-            value["restart_to_head_s"] = {
-                "median": round(statistics.median(times), 3),
-                "p95": round(times[min(len(times) - 1, int(0.95 * len(times)))], 3),
-                "max": round(times[-1], 3),
+        fields = asdict(self)
+        catch_up_times_s = sorted(fields.pop("catch_up_s"))
+        if catch_up_times_s:
+            fields["restart_to_head_s"] = {
+                "median": round(statistics.median(catch_up_times_s), 3),
+                "p95": round(
+                    catch_up_times_s[min(len(catch_up_times_s) - 1, int(0.95 * len(catch_up_times_s)))], 3
+                ),
+                "max": round(catch_up_times_s[-1], 3),
             }
-        value["seconds"] = round(self.seconds, 1)
-        value["good"] = self.good
-        return value
+        fields["seconds"] = round(self.seconds, 1)
+        fields["good"] = self.good
+        return fields

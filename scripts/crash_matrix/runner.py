@@ -1,8 +1,8 @@
 """Run one node as `consilium node start` does, but with fault injection in its stores.
 
-Nodes are forked from a server that has imported everything once: a start then costs what the node does, not what
-Python loads. SIGUSR1 arms the strike in the node's folder. Exit status as the product's: 0 it was stopped, 1 refused,
-4 it must not go on.
+Nodes are forked from a server that has already imported everything, so a start does not wait for Python's imports.
+SIGUSR1 arms the fault that is described in the node's folder. The exit status is the same as the product's: 0 after a
+normal stop, 1 if the node refuses to start, and 4 if it halts on a broken invariant.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from consilium.node.stores.disk import (
 from consilium.runtime.logging.setup import configure_logging
 from consilium.testkit.cluster.processes import LOG_FILE
 from scripts.crash_matrix.overheard import VoteBroadcastingMesh
-from scripts.crash_matrix.strike import FaultInjector, struck
+from scripts.crash_matrix.strike import FaultInjector, with_fault_injection
 
 STATUS_REFUSED: Final = 1
 STATUS_BROKEN: Final = 4
@@ -40,7 +40,7 @@ _server.set_forkserver_preload([__name__])
 
 
 def fork_node(folder: Path, *, armed: bool) -> BaseProcess:
-    """Start a node. It ends with this program, however that ends."""
+    """Start a node in a child process, which exits when this program does, even after a crash."""
     process = _server.Process(target=_node, args=(str(folder), armed), daemon=True)
     process.start()
     return process
@@ -56,23 +56,23 @@ def _node(folder_name: str, armed: bool) -> None:
     os.setpgid(0, 0)
     status = _run(folder, armed)
     sys.stderr.flush()
-    os._exit(status)  # what a node leaves behind is tested, not how a fork of a server says farewell
+    os._exit(status)  # skip the forked interpreter's clean-up, because only the node's files matter
 
 
 def _run(folder: Path, armed: bool) -> int:
-    striker = FaultInjector(folder)
+    injector = FaultInjector(folder)
     if armed:
-        striker.arm()
+        injector.arm()
 
-    def open_struck(config: Config, owner: bytes, stack: ExitStack) -> Stores:
-        return struck(open_stores(config, owner, stack), striker)
+    def open_faulty_stores(config: Config, owner: bytes, stack: ExitStack) -> Stores:
+        return with_fault_injection(open_stores(config, owner, stack), injector)
 
     async def serve(config: Config) -> None:
         stop = asyncio.Event()
         loop = asyncio.get_running_loop()
         loop.add_signal_handler(signal.SIGTERM, stop.set)
-        loop.add_signal_handler(signal.SIGUSR1, striker.arm)
-        await run_node(config, stop, open_struck, mesh=VoteBroadcastingMesh)
+        loop.add_signal_handler(signal.SIGUSR1, injector.arm)
+        await run_node(config, stop, open_faulty_stores, mesh=VoteBroadcastingMesh)
 
     try:
         config = load_config(folder / CONFIG_FILE)
@@ -81,7 +81,7 @@ def _run(folder: Path, armed: bool) -> int:
     except Refused as refusal:
         print(f"refused: {refusal}", file=sys.stderr, flush=True)
         return STATUS_REFUSED
-    except InvariantBroken as broken:
-        print(f"halted: {broken.code}: {broken}", file=sys.stderr, flush=True)
+    except InvariantBroken as error:
+        print(f"halted: {error.code}: {error}", file=sys.stderr, flush=True)
         return STATUS_BROKEN
     return 0

@@ -26,7 +26,7 @@ STRIKE_FILE: Final = "strike.json"
 EFFECTS: Final = ("chain.write", "promise.keep", "promise.save", "vault.write", "shares.write")
 Action = Literal["kill-before", "kill-after", "no-space", "no-sync"]
 LATE_TEXT: Final = "written after a failed write"
-"""What the log says of a disk that was written to again after it had failed. It must never say so."""
+"""The log message for a write that follows a failed write. A correct node never causes it."""
 
 
 class Strike(msgspec.Struct, frozen=True):
@@ -43,7 +43,7 @@ class DiskOperation(NamedTuple):
     """A disk operation in progress: the fault to inject, and whether its store had already failed."""
 
     strike: Strike | None
-    late: bool
+    follows_failure: bool
 
 
 class FaultInjector:
@@ -53,26 +53,26 @@ class FaultInjector:
         self._path = folder / STRIKE_FILE
         self._lock = threading.Lock()
         self._strike: Strike | None = None
-        self._left = 0
-        self._failed: set[str] = set()
+        self._remaining_operations = 0
+        self._failed_stores: set[str] = set()
         """The stores whose write or sync has failed. A store may still write without syncing until it next syncs."""
 
     def arm(self) -> None:
         """Read the fault to inject from the folder, and start counting disk operations."""
         strike = msgspec.json.decode(self._path.read_bytes(), type=Strike)
         with self._lock:
-            self._strike, self._left = strike, strike.nth
+            self._strike, self._remaining_operations = strike, strike.nth
 
     def before(self, effect: str) -> DiskOperation:
         """Register the start of a disk operation, and determine whether to inject the fault into it."""
         with self._lock:
-            begun = DiskOperation(None, _store_of(effect) in self._failed)
+            operation = DiskOperation(None, _store_of(effect) in self._failed_stores)
             strike = self._strike
             if strike is None or strike.effect not in ("any", effect):
-                return begun
-            self._left -= 1
-            if self._left != 0:
-                return begun
+                return operation
+            self._remaining_operations -= 1
+            if self._remaining_operations != 0:
+                return operation
             self._strike = None
         match strike.action:
             case "kill-before":
@@ -81,96 +81,96 @@ class FaultInjector:
                 system_faults.fill_disk()
             case "no-sync":
                 system_faults.fail_syncs()
-        return DiskOperation(strike, begun.late)
+        return DiskOperation(strike, operation.follows_failure)
 
     @contextmanager
     def watching(self, effect: str) -> Iterator[None]:
         """Wrap a disk operation: inject the armed fault, record a failure, and report a write that follows a
         failure."""
-        begun = self.before(effect)
+        operation = self.before(effect)
         try:
             yield
         except InvariantBroken:
             with self._lock:
-                self._failed.add(_store_of(effect))
+                self._failed_stores.add(_store_of(effect))
             raise
-        self.after(effect, begun)
+        self.after(effect, operation)
 
-    def after(self, effect: str, begun: DiskOperation) -> None:
+    def after(self, effect: str, operation: DiskOperation) -> None:
         """Register that a disk operation returned without an exception."""
-        if begun.strike is not None and begun.strike.action == "kill-after":
+        if operation.strike is not None and operation.strike.action == "kill-after":
             os.kill(os.getpid(), signal.SIGKILL)
-        if begun.late:
+        if operation.follows_failure:
             os.write(2, f"crash: {effect} {LATE_TEXT}\n".encode())
 
 
 class FaultInjectingStore:
     """A key-value store wrapper that injects faults into writes."""
 
-    def __init__(self, inner: KeyValue, effect: str, striker: FaultInjector) -> None:
-        self._inner = inner
+    def __init__(self, store: KeyValue, effect: str, injector: FaultInjector) -> None:
+        self._wrapped = store
         self._effect = effect
-        self._striker = striker
+        self._injector = injector
 
     def get(self, key: bytes) -> bytes | None:
-        return self._inner.get(key)
+        return self._wrapped.get(key)
 
     def iterate(
         self, prefix: bytes, *, start: bytes | None = None, reverse: bool = False, limit: int | None = None
     ) -> Iterator[tuple[bytes, bytes]]:
-        return self._inner.iterate(prefix, start=start, reverse=reverse, limit=limit)
+        return self._wrapped.iterate(prefix, start=start, reverse=reverse, limit=limit)
 
     def write(self, writes: Sequence[Write], *, sync: bool) -> None:
-        with self._striker.watching(self._effect):
-            self._inner.write(writes, sync=sync)
+        with self._injector.watching(self._effect):
+            self._wrapped.write(writes, sync=sync)
 
     def snapshot(self) -> Snapshot:
-        return self._inner.snapshot()
+        return self._wrapped.snapshot()
 
     def size_bytes(self, prefix: bytes) -> int:
-        return self._inner.size_bytes(prefix)
+        return self._wrapped.size_bytes(prefix)
 
     def compact(self, prefix: bytes) -> None:
-        self._inner.compact(prefix)
+        self._wrapped.compact(prefix)
 
     def purge(self, prefixes: Sequence[bytes]) -> bool:
-        return self._inner.purge(prefixes)
+        return self._wrapped.purge(prefixes)
 
     def close(self) -> None:
-        self._inner.close()
+        self._wrapped.close()
 
 
 class FaultInjectingVoteLog:
     """A vote log wrapper that injects faults into writes."""
 
-    def __init__(self, inner: Promises, striker: FaultInjector) -> None:
-        self._inner = inner
-        self._striker = striker
+    def __init__(self, vote_log: Promises, injector: FaultInjector) -> None:
+        self._wrapped = vote_log
+        self._injector = injector
 
     def load(self) -> SavedVotes:
-        return self._inner.load()
+        return self._wrapped.load()
 
     def holds(self, name: bytes) -> bool:
-        return self._inner.holds(name)
+        return self._wrapped.holds(name)
 
     def keep(self, name: bytes, proposal: bytes) -> None:
-        with self._striker.watching("promise.keep"):
-            self._inner.keep(name, proposal)
+        with self._injector.watching("promise.keep"):
+            self._wrapped.keep(name, proposal)
 
     def save(self, votes: bytes, named: Sequence[bytes] = ()) -> None:
-        with self._striker.watching("promise.save"):
-            self._inner.save(votes, named)
+        with self._injector.watching("promise.save"):
+            self._wrapped.save(votes, named)
 
 
 def _store_of(effect: str) -> str:
     return effect.partition(".")[0]
 
 
-def struck(stores: Stores, striker: FaultInjector) -> Stores:
+def with_fault_injection(stores: Stores, injector: FaultInjector) -> Stores:
     """Wrap a node's stores so that they share one fault injector."""
     return Stores(
-        chain=FaultInjectingStore(stores.chain, "chain.write", striker),
-        promises=FaultInjectingVoteLog(stores.promises, striker),
-        vault=FaultInjectingStore(stores.vault, "vault.write", striker),
-        shares=FaultInjectingStore(stores.shares, "shares.write", striker),
+        chain=FaultInjectingStore(stores.chain, "chain.write", injector),
+        promises=FaultInjectingVoteLog(stores.promises, injector),
+        vault=FaultInjectingStore(stores.vault, "vault.write", injector),
+        shares=FaultInjectingStore(stores.shares, "shares.write", injector),
     )

@@ -1,7 +1,7 @@
 """Make the kernel fail this process's syncs or writes with the real errors of a failing or full disk.
 
-A seccomp filter answers for the chosen system calls, on every thread, from the moment it is installed until the process
-ends. It cannot be taken back, as little as a disk that died. Source: seccomp(2), Linux UAPI linux/filter.h.
+A seccomp filter makes the chosen system calls fail, on every thread, until the process exits. The filter cannot be
+removed. Source: seccomp(2), Linux UAPI linux/filter.h.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _FIRST_ARGUMENT_AT: Final = 16
 _STANDARD_STREAMS: Final = 2
 
 available: Final = sys.platform == "linux" and platform.machine() in _NUMBERS
-"""Whether this machine can play these faults."""
+"""Whether these faults can be injected on this machine."""
 
 
 class _Program(ctypes.Structure):
@@ -60,7 +60,7 @@ def fill_disk() -> None:
     fail_writes(errno.ENOSPC)
 
 
-def fail_writes(number: int) -> None:
+def fail_writes(error_number: int) -> None:
     """Make all later write and pwrite calls fail with this error, except on the standard streams."""
     _, write, pwrite, _, _ = _numbers()
     _install(
@@ -70,7 +70,7 @@ def fail_writes(number: int) -> None:
             (_JUMP_EQUAL, 0, 3, write),
             (_LOAD_WORD, 0, 0, _FIRST_ARGUMENT_AT),
             (_JUMP_GREATER, 0, 1, _STANDARD_STREAMS),
-            (_RETURN, 0, 0, _RET_ERRNO | number),
+            (_RETURN, 0, 0, _RET_ERRNO | error_number),
             (_RETURN, 0, 0, _RET_ALLOW),
         ]
     )
@@ -78,7 +78,7 @@ def fail_writes(number: int) -> None:
 
 def _numbers() -> tuple[int, int, int, int, int]:
     if not available:
-        raise OSError("these faults are played by seccomp, on Linux on x86-64 or arm64 only")
+        raise OSError("these faults need seccomp on Linux on x86-64 or arm64")
     return _NUMBERS[platform.machine()]
 
 
@@ -86,9 +86,11 @@ def _install(instructions: list[tuple[int, int, int, int]]) -> None:
     code = b"".join(struct.pack("HBBI", *instruction) for instruction in instructions)
     buffer = ctypes.create_string_buffer(code, len(code))
     program = _Program(len(instructions), ctypes.cast(buffer, ctypes.c_void_p))
-    system = ctypes.CDLL(None, use_errno=True)
-    if system.prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0:
+    libc = ctypes.CDLL(None, use_errno=True)
+    if libc.prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0:
         raise OSError(ctypes.get_errno(), "prctl")
-    number = _numbers()[0]
-    if system.syscall(number, _SECCOMP_SET_MODE_FILTER, _SECCOMP_FILTER_FLAG_TSYNC, ctypes.byref(program)):
+    seccomp_number = _numbers()[0]
+    if libc.syscall(
+        seccomp_number, _SECCOMP_SET_MODE_FILTER, _SECCOMP_FILTER_FLAG_TSYNC, ctypes.byref(program)
+    ):
         raise OSError(ctypes.get_errno(), "seccomp")

@@ -35,15 +35,15 @@ class Ballots:
 
     def __init__(self) -> None:
         self.votes = 0
-        self.said_by: dict[bytes, int] = {}
+        self.votes_by_sender: dict[bytes, int] = {}
         """The number of votes observed from each validator."""
         self.contradictions: list[str] = []
-        self._said: dict[int, dict[tuple[bytes, str, int], bytes]] = {}
-        self._committed: dict[int, dict[bytes, int]] = {}
+        self._votes_by_height: dict[int, dict[tuple[bytes, str, int], bytes]] = {}
+        self._commit_views: dict[int, dict[bytes, int]] = {}
         self._claims: dict[int, list[tuple[bytes, int, int]]] = {}
-        self._highest = 0
+        self._highest_height = 0
 
-    def hear(self, sender: bytes, message: Message) -> None:
+    def record(self, sender: bytes, message: Message) -> None:
         """Record one message from `sender`."""
         match message:
             case PrePrepare(height, view, author) | Prepare(height, view, author):
@@ -52,56 +52,56 @@ class Ballots:
             case Commit(height, view, author, block_hash):
                 if author == sender:
                     self._vote(sender, "commit", height, view, block_hash)
-                    self._committed_in(sender, height, view)
+                    self._record_commit(sender, height, view)
             case ViewChange(height, view, author, prepared):
                 if author == sender:
                     self._vote(sender, "view change", height, view, claim_hash(prepared_at(prepared)))
-                    claimed = prepared.certificate.view if prepared is not None else -1
-                    self._claimed(sender, height, view, claimed)
+                    claimed_view = prepared.certificate.view if prepared is not None else -1
+                    self._record_claim(sender, height, view, claimed_view)
 
-    def _vote(self, sender: bytes, kind: str, height: int, view: int, what: bytes) -> None:
-        said = self._said.setdefault(height, {})
-        before = said.get((sender, kind, view))
-        if before is None:
-            said[sender, kind, view] = what
+    def _vote(self, sender: bytes, kind: str, height: int, view: int, vote_hash: bytes) -> None:
+        height_votes = self._votes_by_height.setdefault(height, {})
+        earlier_hash = height_votes.get((sender, kind, view))
+        if earlier_hash is None:
+            height_votes[sender, kind, view] = vote_hash
             self.votes += 1
-            self.said_by[sender] = self.said_by.get(sender, 0) + 1
-        elif before != what:
+            self.votes_by_sender[sender] = self.votes_by_sender.get(sender, 0) + 1
+        elif earlier_hash != vote_hash:
             self._contradiction(
                 f"{sender.hex()[:8]}: two of {kind} at height {height}, view {view}: "
-                f"{before.hex()[:16]} and {what.hex()[:16]}"
+                f"{earlier_hash.hex()[:16]} and {vote_hash.hex()[:16]}"
             )
-        if height > self._highest:
-            self._highest = height
+        if height > self._highest_height:
+            self._highest_height = height
             if height % FORGET_EVERY == 0:
                 self._forget(height - HEIGHTS_KEPT)
 
-    def _committed_in(self, sender: bytes, height: int, view: int) -> None:
-        highest = self._committed.setdefault(height, {})
-        highest[sender] = max(view, highest.get(sender, -1))
-        for claimant, changed_to, claimed in self._claims.get(height, []):
-            self._compare(claimant, height, changed_to, claimed)
+    def _record_commit(self, sender: bytes, height: int, view: int) -> None:
+        views_by_sender = self._commit_views.setdefault(height, {})
+        views_by_sender[sender] = max(view, views_by_sender.get(sender, -1))
+        for claimant, new_view, claimed_view in self._claims.get(height, []):
+            self._compare(claimant, height, new_view, claimed_view)
 
-    def _claimed(self, sender: bytes, height: int, view: int, claimed: int) -> None:
-        self._claims.setdefault(height, []).append((sender, view, claimed))
-        self._compare(sender, height, view, claimed)
+    def _record_claim(self, sender: bytes, height: int, view: int, claimed_view: int) -> None:
+        self._claims.setdefault(height, []).append((sender, view, claimed_view))
+        self._compare(sender, height, view, claimed_view)
 
-    def _compare(self, sender: bytes, height: int, changed_to: int, claimed: int) -> None:
-        committed = self._committed.get(height, {}).get(sender, -1)
-        if claimed < committed < changed_to:
+    def _compare(self, sender: bytes, height: int, new_view: int, claimed_view: int) -> None:
+        commit_view = self._commit_views.get(height, {}).get(sender, -1)
+        if claimed_view < commit_view < new_view:
             self._contradiction(
-                f"{sender.hex()[:8]}: sealed at height {height} in view {committed}, and went to view {changed_to} "
-                f"with a claim of view {claimed}"
+                f"{sender.hex()[:8]}: sealed at height {height} in view {commit_view}, and went to view {new_view} "
+                f"with a claim of view {claimed_view}"
             )
 
     def _contradiction(self, text: str) -> None:
         if text not in self.contradictions:
             self.contradictions.append(text)
 
-    def _forget(self, below: int) -> None:
-        for height in [height for height in self._said if height < below]:
-            self._said.pop(height)
-            self._committed.pop(height, None)
+    def _forget(self, min_height: int) -> None:
+        for height in [height for height in self._votes_by_height if height < min_height]:
+            self._votes_by_height.pop(height)
+            self._commit_views.pop(height, None)
             self._claims.pop(height, None)
 
 
@@ -112,14 +112,14 @@ class Wiretap:
         self, key: SigningKey, chain_id: bytes, port: int, members: Mapping[bytes, Address | None]
     ) -> None:
         self.ballots = Ballots()
-        self._nodes = len(members)
+        self._node_count = len(members)
         self._mesh = Mesh(
             key=key,
             chain_id=chain_id,
             members=members,
             listen=Address("127.0.0.1", port),
             limits=LIMITS,
-            handler=self._heard,
+            handler=self._on_message,
             policy=MeshPolicy(backoff_max_s=0.3),
         )
 
@@ -130,11 +130,11 @@ class Wiretap:
     async def __aexit__(self, *_: object) -> None:
         await self._mesh.stop()
 
-    async def hears_all(self, timeout_s: float) -> None:
+    async def wait_connected(self, timeout_s: float) -> None:
         """Wait until every node is connected. Raises TimeoutError."""
         async with asyncio.timeout(timeout_s):
-            await self._mesh.until(lambda: len(self._mesh.connected()) == self._nodes)
+            await self._mesh.until(lambda: len(self._mesh.connected()) == self._node_count)
 
-    async def _heard(self, peer: bytes, kind: int, body: bytes) -> None:
+    async def _on_message(self, peer: bytes, kind: int, body: bytes) -> None:
         if kind == Kind.CONSENSUS:
-            self.ballots.hear(peer, decode_message(body))
+            self.ballots.record(peer, decode_message(body))

@@ -10,30 +10,32 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.receipt import verify_receipt
 from consilium.testkit.local_cluster import LocalCluster
 
-ASKED_AT_ONCE: Final = 8
+CONCURRENT_REQUESTS: Final = 8
 FINAL_TIMEOUT_S: Final = 60.0
 
 
 async def missing(cluster: LocalCluster, acknowledged: Sequence[bytes]) -> list[str]:
     """Describe the transactions that a node lacks or cannot prove, one per line."""
-    # The header after a block proves it.
-    last = await cluster.commit(0, FINAL_TIMEOUT_S)
-    last = await cluster.commit(0, FINAL_TIMEOUT_S)
-    await cluster.wait_height(last.height, range(cluster.size), timeout_s=FINAL_TIMEOUT_S)
-    found = await asyncio.gather(*(_missing(cluster, index, acknowledged) for index in range(cluster.size)))
-    return [line for lines in found for line in lines]
+    # A block is proved by the next block's header, so commit twice more.
+    last_commit = await cluster.commit(0, FINAL_TIMEOUT_S)
+    last_commit = await cluster.commit(0, FINAL_TIMEOUT_S)
+    await cluster.wait_height(last_commit.height, range(cluster.size), timeout_s=FINAL_TIMEOUT_S)
+    problems_by_node = await asyncio.gather(
+        *(_missing(cluster, index, acknowledged) for index in range(cluster.size))
+    )
+    return [problem for node_problems in problems_by_node for problem in node_problems]
 
 
 async def _missing(cluster: LocalCluster, index: int, acknowledged: Sequence[bytes]) -> list[str]:
-    client, waiting, lines = cluster.clients[index], list(acknowledged), list[str]()
+    client, unchecked_ids, problems = cluster.clients[index], list(acknowledged), list[str]()
 
-    async def ask() -> None:
-        while waiting:
-            identifier = waiting.pop()
+    async def check_receipts() -> None:
+        while unchecked_ids:
+            transaction_id = unchecked_ids.pop()
             try:
-                verify_receipt(await client.transaction_receipt(identifier), cluster.genesis)
+                verify_receipt(await client.transaction_receipt(transaction_id), cluster.genesis)
             except Refused as refusal:
-                lines.append(f"node-{index} has no receipt of {identifier.hex()}: {refusal}")
+                problems.append(f"node-{index} has no receipt of {transaction_id.hex()}: {refusal}")
 
-    await asyncio.gather(*(ask() for _ in range(ASKED_AT_ONCE)))
-    return lines
+    await asyncio.gather(*(check_receipts() for _ in range(CONCURRENT_REQUESTS)))
+    return problems

@@ -1,5 +1,4 @@
-"""Who uses the network meanwhile: clients that write (`tests.cluster.load`), and institutions that read each other's
-records."""
+"""The institutions that read each other's records during the drill. The writers are in `tests.cluster.load`."""
 
 from __future__ import annotations
 
@@ -29,9 +28,9 @@ class Reader:
     reader: int
     records: Sequence[bytes] = ()
     reads_s: list[float] = field(default_factory=list)
-    """When a record was read (monotonic seconds)."""
+    """The monotonic time of each successful read, in seconds."""
     refused: list[tuple[float, str]] = field(default_factory=list)
-    """When it was not, and why."""
+    """The time and the error code of each failed read."""
 
     async def __aenter__(self) -> Reader:
         author, patient = self.cluster.session(self.keeper), Wallet.create("patient", "patient")
@@ -58,19 +57,19 @@ class Reader:
         if isinstance(outcome, Exception):
             raise outcome
 
-    async def once(self) -> None:
+    async def read_once(self) -> None:
         """Request access and read the record. Raises Refused, TimeoutError, or ValueError if the content is wrong."""
         session = self.cluster.session(self.reader)
         async with asyncio.timeout(READ_TIMEOUT_S):
-            asked = await sdk.reading.request(session, "TREAT", record_ids=self.records)
-            (opened,) = await sdk.reading.fetch(session, asked, self.cluster.clients[self.keeper])
-        if opened.payload != RAW:
+            access_request = await sdk.reading.request(session, "TREAT", record_ids=self.records)
+            (record,) = await sdk.reading.fetch(session, access_request, self.cluster.clients[self.keeper])
+        if record.payload != RAW:
             raise ValueError(f"node-{self.keeper} returned a record with the wrong content")
 
     async def _read(self) -> None:
         while True:
             try:
-                await self.once()
+                await self.read_once()
                 self.reads_s.append(time.monotonic())
             except Refused as refusal:
                 self.refused.append((time.monotonic(), refusal.code))

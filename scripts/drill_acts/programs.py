@@ -1,7 +1,7 @@
 """Install the releases that the drill's nodes run as separate commands: `older/bin/consilium` and `consilium`.
 
-The older one is the first release, out of this checkout's history. Where that is not to be had, it is this program
-under another name, and the record says so.
+The older one is the first release, taken from this checkout's git history. If the history lacks it, the current program
+is installed under that name, and the drill's report says so.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ OLDER: Final = "older/bin/consilium"
 
 
 def install_older(folder: Path) -> bool:
-    """Put the older program in place below `folder`. Returns whether it is the first release."""
+    """Install the older program under `folder`. Return True if it really is the first release."""
     archive = subprocess.run(["git", "archive", RELEASED], cwd=ROOT, capture_output=True, check=False)
     source = ROOT / "src"
     if archive.returncode == 0:
-        with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as packed:
-            unpack(packed, folder / "older")
+        with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as tar_file:
+            unpack(tar_file, folder / "older")
         source = folder / "older" / "src"
         for package in (source / "consilium").iterdir():  # once, and not by each node
             if package.is_dir():

@@ -28,8 +28,8 @@ class Act:
     name: str
     began_s: float
     ended_s: float = 0.0
-    typed: list[dict[str, str]] = field(default_factory=list)
-    """Each with `command` and `seen`."""
+    commands: list[dict[str, str]] = field(default_factory=list)
+    """The commands that ran. Each has the keys `command` and `seen` (its output)."""
     commits: int = 0
     pause_s: float = 0.0
     """The longest time between two commits."""
@@ -39,12 +39,16 @@ class Act:
     def judge(self, acknowledged_s: Sequence[float], readers: Sequence[Reader]) -> None:
         """Count the acknowledgements and reads that happened during this scenario."""
         for reader in readers:
-            self.reads += sum(self.began_s <= at <= self.ended_s for at in reader.reads_s)
-            self.reads_refused += sum(self.began_s <= at <= self.ended_s for at, _ in reader.refused)
-        within = [at for at in acknowledged_s if self.began_s <= at <= self.ended_s]
-        self.commits = len(within)
-        before = max((at for at in acknowledged_s if at < self.began_s), default=self.began_s)
-        self.pause_s = max(later - at for at, later in pairwise([before, *within, self.ended_s]))
+            self.reads += sum(self.began_s <= time_s <= self.ended_s for time_s in reader.reads_s)
+            self.reads_refused += sum(self.began_s <= time_s <= self.ended_s for time_s, _ in reader.refused)
+        commit_times_s = [time_s for time_s in acknowledged_s if self.began_s <= time_s <= self.ended_s]
+        self.commits = len(commit_times_s)
+        previous_commit_s = max(
+            (time_s for time_s in acknowledged_s if time_s < self.began_s), default=self.began_s
+        )
+        self.pause_s = max(
+            next_s - time_s for time_s, next_s in pairwise([previous_commit_s, *commit_times_s, self.ended_s])
+        )
 
     def as_json(self) -> dict[str, Any]:
         return {
@@ -54,7 +58,7 @@ class Act:
             "longest_pause_s": round(self.pause_s, 2),
             "reads": self.reads,
             "reads_refused": self.reads_refused,
-            "transcript": self.typed,
+            "transcript": self.commands,
         }
 
 
@@ -67,31 +71,33 @@ class Transcript:
 
     def begin(self, name: str) -> Act:
         """Start recording the next scenario."""
-        act = Act(name, time.monotonic())
-        self.acts.append(act)
+        scenario = Act(name, time.monotonic())
+        self.acts.append(scenario)
         self._show(f"\n== {name}")
-        return act
+        return scenario
 
     def remark(self, text: str) -> None:
         """Record a note about an event that involves no command."""
-        self.wrote(f"# {text}", "")
+        self.record_command(f"# {text}", "")
 
-    def wrote(self, command: str, seen: str) -> None:
+    def record_command(self, command: str, output: str) -> None:
         """Record a command that the drill ran without a shell, and its result."""
-        self.acts[-1].typed.append({"command": command, "seen": seen})
+        self.acts[-1].commands.append({"command": command, "seen": output})
         self._show(f"$ {command}" if not command.startswith("#") else command)
-        lines = seen.splitlines()
+        lines = output.splitlines()
         for line in lines[:LINES_SHOWN]:
             self._show(f"  {line}")
         if len(lines) > LINES_SHOWN:
             self._show(f"  … {len(lines) - LINES_SHOWN} more lines")
 
-    async def type(self, command: str, *, expected: int | None = 0) -> str:
-        """Run a command line, and return what it said. Raises RuntimeError where it ends with another status; None
-        takes any."""
-        words = shlex.split(command, comments=True)
+    async def type(self, command: str, *, expected_status: int | None = 0) -> str:
+        """Run a command line, record it, and return its output.
+
+        Raises RuntimeError if the exit status is not `expected_status`. Pass None to accept any status.
+        """
+        arguments = shlex.split(command, comments=True)
         process = await asyncio.create_subprocess_exec(
-            *words,
+            *arguments,
             cwd=self.folder,
             env={**os.environ, CLOCK_VARIABLE: str(self.folder / CLOCK_FILE), "COLUMNS": "110"},
             stdin=asyncio.subprocess.DEVNULL,
@@ -105,11 +111,11 @@ class Transcript:
             if process.returncode is None:
                 process.kill()
                 await process.wait()
-        said = output.decode(errors="replace").rstrip()
-        self.wrote(command, said)
-        if expected is not None and process.returncode != expected:
-            raise RuntimeError(f"{command}: status {process.returncode}\n{said}")
-        return said
+        output_text = output.decode(errors="replace").rstrip()
+        self.record_command(command, output_text)
+        if expected_status is not None and process.returncode != expected_status:
+            raise RuntimeError(f"{command}: status {process.returncode}\n{output_text}")
+        return output_text
 
     def _show(self, line: str) -> None:
         print(line, file=sys.stderr, flush=True)

@@ -37,7 +37,7 @@ class FaultTarget:
         return self.folder / "data"
 
 
-Mend = Callable[[], None]
+Repair = Callable[[], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,94 +51,94 @@ class Fault:
 
     name: str
     code: str
-    running: Callable[[FaultTarget], Mend] | None = None
-    starting: Callable[[FaultTarget], Mend] | None = None
+    running: Callable[[FaultTarget], Repair] | None = None
+    starting: Callable[[FaultTarget], Repair] | None = None
     program: str = "none"
     may_go_on: bool = False
     """Whether a running node may also survive the fault."""
     goes_on: bool = False
     """Whether the node must keep committing and report the fault in its status."""
     is_short: bool = False
-    """Whether the short form has it."""
+    """Whether `scripts/faults --short` includes the fault."""
 
 
 def _nothing() -> None:
     """Do nothing: a new process does not inherit the injected fault."""
 
 
-def _answered(name: str) -> Callable[[FaultTarget], Mend]:
+def _syscall_injector(name: str) -> Callable[[FaultTarget], Repair]:
     """Return a function that injects the named system call fault into the running process."""
 
-    def bring(place: FaultTarget) -> Mend:
-        (place.folder / FAULT_FILE).write_text(name, "utf-8")
-        if place.child is not None:
-            place.child.mark.send(signal.SIGUSR1)
+    def inject(target: FaultTarget) -> Repair:
+        (target.folder / FAULT_FILE).write_text(name, "utf-8")
+        if target.child is not None:
+            target.child.mark.send(signal.SIGUSR1)
         return _nothing
 
-    return bring
+    return inject
 
 
 def _system(name: str, code: str, *, may_go_on: bool = False, is_short: bool = False) -> Fault:
     return Fault(
         name,
         code,
-        running=_answered(name),
-        starting=lambda place: _nothing,
+        running=_syscall_injector(name),
+        starting=lambda target: _nothing,
         program=name,
         may_go_on=may_go_on,
         is_short=is_short,
     )
 
 
-def _other_owner(place: FaultTarget) -> Mend:
+def _other_owner(target: FaultTarget) -> Repair:
     """Give the data to another user, as a command run as root would. Without root, remove the permissions instead."""
     if os.geteuid() != 0:
-        place.data.chmod(0)
-        return lambda: place.data.chmod(0o700)
-    own = place.data.stat()
+        target.data.chmod(0)
+        return lambda: target.data.chmod(0o700)
+    original_stat = target.data.stat()
 
-    def give(user: int) -> None:
-        for path in (place.data, *place.data.rglob("*")):
+    def change_owner(user: int) -> None:
+        for path in (target.data, *target.data.rglob("*")):
             os.chown(path, user, -1)
 
-    mode = own.st_mode & 0o777
-    place.data.chmod(0o700)
-    give(NOBODY)
+    mode = original_stat.st_mode & 0o777
+    target.data.chmod(0o700)
+    change_owner(NOBODY)
 
-    def mend() -> None:
-        give(own.st_uid)
-        place.data.chmod(mode)
+    def repair() -> None:
+        change_owner(original_stat.st_uid)
+        target.data.chmod(mode)
 
-    return mend
-
-
-def _not_mounted(place: FaultTarget) -> Mend:
-    away = place.data.with_name("data.away")
-    place.data.rename(away)
-    place.data.mkdir()
-
-    def mend() -> None:
-        shutil.rmtree(place.data)
-        away.rename(place.data)
-
-    return mend
+    return repair
 
 
-def _genesis(change: Callable[[bytes], bytes]) -> Callable[[FaultTarget], Mend]:
-    def bring(place: FaultTarget) -> Mend:
-        path = place.folder / "genesis.json"
-        own = path.read_bytes()
-        path.write_bytes(change(own))
+def _not_mounted(target: FaultTarget) -> Repair:
+    moved_folder = target.data.with_name("data.away")
+    target.data.rename(moved_folder)
+    target.data.mkdir()
 
-        def mend() -> None:
-            path.write_bytes(own)
+    def repair() -> None:
+        shutil.rmtree(target.data)
+        moved_folder.rename(target.data)
 
-        return mend
-
-    return bring
+    return repair
 
 
-def _of_another_network(own: bytes) -> bytes:
+def _genesis(change: Callable[[bytes], bytes]) -> Callable[[FaultTarget], Repair]:
+    def inject(target: FaultTarget) -> Repair:
+        path = target.folder / "genesis.json"
+        original_genesis = path.read_bytes()
+        path.write_bytes(change(original_genesis))
+
+        def repair() -> None:
+            path.write_bytes(original_genesis)
+
+        return repair
+
+    return inject
+
+
+def _of_another_network(original_genesis: bytes) -> bytes:
     from consilium.testkit.cluster.folder import GENESIS_FILE, create_cluster
 
     with tempfile.TemporaryDirectory() as folder:
@@ -146,35 +146,33 @@ def _of_another_network(own: bytes) -> bytes:
         return (Path(folder) / "other" / GENESIS_FILE).read_bytes()
 
 
-def _power(place: FaultTarget) -> Mend:
+def _power(target: FaultTarget) -> Repair:
     """Kill the process, and leave unwritten space at the end of its logs."""
-    if place.child is not None:
-        place.child.mark.send(signal.SIGKILL)
-        place.child.process.wait()
+    if target.child is not None:
+        target.child.mark.send(signal.SIGKILL)
+        target.child.process.wait()
     for name in (CHAIN_FOLDER, VAULT_FOLDER):
-        log = max((place.data / name).glob("*.log"), key=lambda path: path.stat().st_size)
+        log = max((target.data / name).glob("*.log"), key=lambda path: path.stat().st_size)
         with log.open("ab") as file:
             file.write(bytes(TAIL_BYTES))
     return _nothing
 
 
-def _silent_store(place: FaultTarget) -> Mend:
+def _silent_store(target: FaultTarget) -> Repair:
     """Point the node at an object store that accepts connections but never responds."""
-    silent = socket.create_server(("127.0.0.1", 0))
-    path, secret = place.folder / CONFIG_FILE, place.folder / "s3.secret"
-    own = path.read_text("utf-8")
+    silent_server = socket.create_server(("127.0.0.1", 0))
+    path, secret = target.folder / CONFIG_FILE, target.folder / "s3.secret"
+    original_config = path.read_text("utf-8")
     create_secret(secret, "secret")
-    section = (
-        f'[s3]\nbucket = "b"\nendpoint = "http://127.0.0.1:{silent.getsockname()[1]}"\naccess_key_id = "k"'
-    )
-    path.write_text(own.replace("[s3]", section), "utf-8")
+    section = f'[s3]\nbucket = "b"\nendpoint = "http://127.0.0.1:{silent_server.getsockname()[1]}"\naccess_key_id = "k"'
+    path.write_text(original_config.replace("[s3]", section), "utf-8")
 
-    def mend() -> None:
-        path.write_text(own, "utf-8")
+    def repair() -> None:
+        path.write_text(original_config, "utf-8")
         secret.unlink()
-        silent.close()
+        silent_server.close()
 
-    return mend
+    return repair
 
 
 FAULTS: Final = (
@@ -188,8 +186,12 @@ FAULTS: Final = (
     Fault("other owner", "store.no_rights", starting=_other_owner, program="other owner"),
     Fault("not mounted", "store.missing", starting=_not_mounted, is_short=True),
     Fault("genesis of another network", "store.wrong_chain", starting=_genesis(_of_another_network)),
-    Fault("damaged genesis", "genesis.malformed", starting=_genesis(lambda own: own[: len(own) // 2])),
+    Fault(
+        "damaged genesis",
+        "genesis.malformed",
+        starting=_genesis(lambda genesis: genesis[: len(genesis) // 2]),
+    ),
     Fault("power loss", "", running=_power),
     Fault("silent object store", "", starting=_silent_store, goes_on=True),
-    Fault("wrong clock", "", running=_answered("wrong clock"), goes_on=True),
+    Fault("wrong clock", "", running=_syscall_injector("wrong clock"), goes_on=True),
 )

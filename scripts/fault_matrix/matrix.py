@@ -20,16 +20,18 @@ from consilium.testkit.cluster import folder as clusters, processes
 from consilium.testkit.cluster.processes import Child
 from consilium.testkit.local_cluster import LocalCluster
 from scripts.fault_matrix import struck_node
-from scripts.fault_matrix.faults import Fault, FaultTarget, Mend
+from scripts.fault_matrix.faults import Fault, FaultTarget, Repair
 
 VICTIM: Final = 3
 END_TIMEOUT_S: Final = 60.0
-GOES_ON_S: Final = 3.0
-SAYS_TIMEOUT_S: Final = 90.0
+SURVIVAL_S: Final = 3.0
+REPORT_TIMEOUT_S: Final = 90.0
 START_TIMEOUT_S: Final = 60.0
-COSTLY: Final = re.compile(r"store\.corrupt|resync|empty store|begin.{0,20}anew|rm -r", re.IGNORECASE)
-"""Advice that costs an institution what it has."""
-_SAID: Final = re.compile(r"^error: ([a-z_]+\.[a-z_]+): (.*)$", re.MULTILINE)
+DESTRUCTIVE_ADVICE: Final = re.compile(
+    r"store\.corrupt|resync|empty store|begin.{0,20}anew|rm -r", re.IGNORECASE
+)
+"""Matches advice that would make an institution lose its data."""
+_ERROR_LINE: Final = re.compile(r"^error: ([a-z_]+\.[a-z_]+): (.*)$", re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,9 +46,9 @@ class Row:
     says: str
     advice: str
     commits: int
-    """Made by the other three meanwhile."""
+    """The number of commits that the other three nodes made during the fault."""
     back_s: float
-    """From the new start until the node is healthy and has all that was acknowledged."""
+    """The seconds from the restart until the node is healthy and has every acknowledged transaction."""
     failed: str
 
     def as_json(self) -> dict[str, Any]:
@@ -71,87 +73,99 @@ class Matrix:
     async def __aexit__(self, *exception: object) -> None:
         await self._stop()
 
-    async def run(self, fault: Fault, when: str) -> Row:
+    async def run(self, fault: Fault, phase: str) -> Row:
         """Inject one fault into a running or starting node, record the error, repair the fault, and check that the
         node recovers.
         """
         offset = self._log_size()
-        failed = ""
-        if when == "running":
+        failure = ""
+        if phase == "running":
             await self._commit(VICTIM)
-            bring = fault.running
+            inject = fault.running
         else:
             await self._stop()
-            bring = fault.starting
-        if bring is None:
-            raise ValueError(f"the fault {fault.name} cannot be injected while the node is {when}")
-        mend = await asyncio.to_thread(bring, FaultTarget(self._node.path, self._child))
-        if when == "starting":
+            inject = fault.starting
+        if inject is None:
+            raise ValueError(f"the fault {fault.name} cannot be injected while the node is {phase}")
+        repair = await asyncio.to_thread(inject, FaultTarget(self._node.path, self._child))
+        if phase == "starting":
             self._launch(fault.program)
         if fault.goes_on:
-            return await self._goes_on(fault, when, mend)
-        commits, ended = await self._others_commit(fault, when)
-        said = self._log_since(offset)
-        found = _SAID.search(said)
-        reads, says = (found[1], found[2]) if found else ("", "")
-        advice = said.rpartition("what to do: ")[2].strip() if found else ""
-        if not ended and not (fault.may_go_on and when == "running"):
-            failed = "the node neither ended nor said why"
-        elif ended and reads != fault.code:
-            failed = f"expected {fault.code or 'no message'}"
-        elif COSTLY.search(advice):
-            failed = "the advice costs the institution its data"
+            return await self._check_survival(fault, phase, repair)
+        commits, has_exited = await self._commit_until_exit(fault, phase)
+        log_text = self._log_since(offset)
+        match = _ERROR_LINE.search(log_text)
+        error_code, error_message = (match[1], match[2]) if match else ("", "")
+        advice = log_text.rpartition("what to do: ")[2].strip() if match else ""
+        if not has_exited and not (fault.may_go_on and phase == "running"):
+            failure = "the node neither exited nor reported the fault"
+        elif has_exited and error_code != fault.code:
+            failure = f"expected {fault.code or 'no message'}"
+        elif DESTRUCTIVE_ADVICE.search(advice):
+            failure = "the advice costs the institution its data"
         await self._stop()
-        await asyncio.to_thread(mend)
-        began_s = time.monotonic()
+        await asyncio.to_thread(repair)
+        started_s = time.monotonic()
         try:
             await self._start()
-            await self._has_everything()
+            await self._check_acknowledged()
         except (Refused, TimeoutError) as error:
-            failed = failed or f"not back: {error}"
-        took_s = time.monotonic() - began_s
-        return Row(fault.name, when, reads, says, advice, commits, round(took_s, 1), failed)
+            failure = failure or f"not back: {error}"
+        recovery_s = time.monotonic() - started_s
+        return Row(
+            fault.name, phase, error_code, error_message, advice, commits, round(recovery_s, 1), failure
+        )
 
-    async def _goes_on(self, fault: Fault, when: str, mend: Mend) -> Row:
+    async def _check_survival(self, fault: Fault, phase: str, repair: Repair) -> Row:
         """Check that the node keeps committing until its status reports the fault, then repair the fault."""
-        commits, says, failed = 0, "", ""
+        commits, problem_text, failure = 0, "", ""
         try:
-            async with asyncio.timeout(SAYS_TIMEOUT_S):
-                await self._healthy()
-                while not says:
+            async with asyncio.timeout(REPORT_TIMEOUT_S):
+                await self._wait_healthy()
+                while not problem_text:
                     await self._commit(VICTIM)
                     commits += 1
                     status = await self._cluster.clients[VICTIM].status()
-                    says = status["vault"].get("problem", "") or status["clock"]["note"]
+                    problem_text = status["vault"].get("problem", "") or status["clock"]["note"]
         except (Refused, TimeoutError) as error:
-            failed = f"it stopped committing, or did not report the fault: {error}"
+            failure = f"it stopped committing, or did not report the fault: {error}"
         await self._stop()
-        await asyncio.to_thread(mend)
-        began_s = time.monotonic()
+        await asyncio.to_thread(repair)
+        started_s = time.monotonic()
         await self._start()
-        await self._has_everything()
+        await self._check_acknowledged()
         return Row(
-            fault.name, when, "status", says, "", commits, round(time.monotonic() - began_s, 1), failed
+            fault.name,
+            phase,
+            "status",
+            problem_text,
+            "",
+            commits,
+            round(time.monotonic() - started_s, 1),
+            failure,
         )
 
-    async def _others_commit(self, fault: Fault, when: str) -> tuple[int, bool]:
-        """Commit by way of the others until the node has ended, at least once after that. Says whether it did."""
-        began_s, commits = time.monotonic(), 0
-        limit_s = GOES_ON_S if fault.may_go_on and when == "running" else END_TIMEOUT_S
+    async def _commit_until_exit(self, fault: Fault, phase: str) -> tuple[int, bool]:
+        """Commit through the other nodes until the faulty node has exited, and once more after that.
+
+        Return the number of commits, and whether the node exited before the time limit.
+        """
+        started_s, commits = time.monotonic(), 0
+        limit_s = SURVIVAL_S if fault.may_go_on and phase == "running" else END_TIMEOUT_S
         while True:
-            ended = self._child is None or self._child.process.poll() is not None
+            has_exited = self._child is None or self._child.process.poll() is not None
             await self._commit(commits % VICTIM)
             commits += 1
-            if ended or time.monotonic() - began_s > limit_s:
-                return commits, ended
+            if has_exited or time.monotonic() - started_s > limit_s:
+                return commits, has_exited
 
     async def _commit(self, index: int) -> None:
         self._acknowledged.append((await self._cluster.commit(index)).id)
 
-    async def _has_everything(self) -> None:
+    async def _check_acknowledged(self) -> None:
         await self._cluster.wait_height(await self._cluster.height(0), [VICTIM])
-        for identifier in self._acknowledged:
-            await self._cluster.clients[VICTIM].transaction(identifier)
+        for transaction_id in self._acknowledged:
+            await self._cluster.clients[VICTIM].transaction(transaction_id)
         await self._commit(VICTIM)
 
     def _launch(self, fault: str = "none") -> None:
@@ -166,9 +180,9 @@ class Matrix:
 
     async def _start(self) -> None:
         self._launch()
-        await self._healthy()
+        await self._wait_healthy()
 
-    async def _healthy(self) -> None:
+    async def _wait_healthy(self) -> None:
         if self._child is not None:
             async with asyncio.timeout(START_TIMEOUT_S):
                 await clusters.wait_healthy(self._node, self._child.mark)

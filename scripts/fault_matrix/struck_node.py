@@ -1,7 +1,7 @@
 """Run `consilium node start` with system calls that fail, either from the start or after SIGUSR1.
 
-The first argument says how from the start: a name of FAULTS, or `none`. At the signal the file `fault` in the node's
-folder says it.
+The first argument names the fault to inject at start-up: a key of FAULTS, or `none`. On SIGUSR1, the process reads the
+name of a fault from the file `fault` in the node's folder.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ _OVERRIDES: Final = (1, 2)  # CAP_DAC_OVERRIDE, CAP_DAC_READ_SEARCH
 
 
 def _few_files() -> None:
-    """No more files than are open, and from the start hardly any."""
-    used = len(os.listdir("/proc/self/fd")) - 1
-    resource.setrlimit(resource.RLIMIT_NOFILE, (max(used, FEW_FILES), max(used, FEW_FILES)))
+    """Limit open files to the number that are open now, or to FEW_FILES if that is larger."""
+    open_count = len(os.listdir("/proc/self/fd")) - 1
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max(open_count, FEW_FILES), max(open_count, FEW_FILES)))
 
 
 def _jump_ahead() -> None:
-    """The host's clock is eight hours ahead."""
+    """Make this process's clock run eight hours ahead."""
     true_ns = time.time_ns
     time.time_ns = lambda: true_ns() + CLOCK_AHEAD_NS
 
@@ -52,14 +52,14 @@ FAULTS: Final[dict[str, Callable[[], None]]] = {
     "open files": _few_files,
     "wrong clock": _jump_ahead,
 }
-"""What the system answers from then on, until the process ends."""
+"""The function that injects each fault. A fault lasts until the process exits."""
 
 
 def _drop_overrides() -> None:
-    """Be root no more as far as files are concerned: the next program that is executed minds whose they are."""
-    system = ctypes.CDLL(None, use_errno=True)
+    """Drop root's right to ignore file permissions, so that the next executed program must obey them."""
+    libc = ctypes.CDLL(None, use_errno=True)
     for capability in _OVERRIDES:
-        system.prctl(_PR_CAPBSET_DROP, capability, 0, 0, 0)
+        libc.prctl(_PR_CAPBSET_DROP, capability, 0, 0, 0)
 
 
 def main() -> None:

@@ -15,8 +15,8 @@ from scripts.known_answers.reading import ACCEPT, EITHER, REFUSE, Asked
 
 CODE_WORDS_MAX: Final = 3
 TOLERANCE: Final = 1e-9
-TOLERATED: Final = "tolerance"
-"""What a file calls it."""
+TOLERANCE_KEY: Final = "tolerance"
+"""The key under which a case file sets its own tolerance."""
 NOTHING: Final = "nothing"
 
 
@@ -45,59 +45,63 @@ class StepOutcome:
         return f"{REFUSE} {self.code} (by the {self.by})" if self.by else ACCEPT
 
 
-def judge(asked: Asked, answer: StepOutcome) -> str:
+def judge(expectation: Asked, outcome: StepOutcome) -> str:
     """Return the expected answer if the actual one differs from it, or an empty string."""
-    expected = asked.verdict if asked.why is None else f"{asked.verdict} {asked.why}"
-    if answer.failed or asked.verdict not in (answer.verdict, EITHER):
-        return expected
-    if answer.by and asked.why is not None and asked.why not in answer.whys:
-        return expected
-    if asked.answer is not None and next(differences(asked.answer, answer.told), None):
-        return str(asked.answer)
+    expected_text = (
+        expectation.verdict if expectation.why is None else f"{expectation.verdict} {expectation.why}"
+    )
+    if outcome.failed or expectation.verdict not in (outcome.verdict, EITHER):
+        return expected_text
+    if outcome.by and expectation.why is not None and expectation.why not in outcome.whys:
+        return expected_text
+    if expectation.answer is not None and next(differences(expectation.answer, outcome.told), None):
+        return str(expectation.answer)
     return ""
 
 
 def differences(
-    expected: Any, told: Any, path: str = "", tolerance: float = TOLERANCE
+    expected: Any, actual: Any, path: str = "", tolerance: float = TOLERANCE
 ) -> Iterator[tuple[str, Any, Any]]:
     """Yield the path, expected value and actual value of each difference. Extra actual values are ignored.
 
     A `tolerance` in the file applies to the numbers at its level and below.
     """
     if isinstance(expected, Mapping):
-        said = expected.get(TOLERATED)
-        tolerance = said if isinstance(said, float) else tolerance
-        for key, value in expected.items():
-            known = told.get(key) if isinstance(told, Mapping) else None
-            if key != TOLERATED or tolerance is not said:
-                yield from differences(value, known, f"{path}.{key}" if path else str(key), tolerance)
-    elif isinstance(expected, list) and isinstance(told, list | tuple) and len(told) == len(expected):
-        for place, value in enumerate(expected):
-            yield from differences(value, told[place], f"{path}[{place}]", tolerance)
-    elif not _is_sentence(expected) and not _same(expected, told, tolerance):
-        yield path, expected, NOTHING if told is None else _shown(told)
+        stated_tolerance = expected.get(TOLERANCE_KEY)
+        tolerance = stated_tolerance if isinstance(stated_tolerance, float) else tolerance
+        for key, expected_value in expected.items():
+            actual_value = actual.get(key) if isinstance(actual, Mapping) else None
+            if key != TOLERANCE_KEY or tolerance is not stated_tolerance:
+                yield from differences(
+                    expected_value, actual_value, f"{path}.{key}" if path else str(key), tolerance
+                )
+    elif isinstance(expected, list) and isinstance(actual, list | tuple) and len(actual) == len(expected):
+        for index, expected_value in enumerate(expected):
+            yield from differences(expected_value, actual[index], f"{path}[{index}]", tolerance)
+    elif not _is_sentence(expected) and not _same(expected, actual, tolerance):
+        yield path, expected, NOTHING if actual is None else _to_json(actual)
 
 
-def _shown(told: Any) -> Any:
-    """What is known, as JSON has it: of several words for the same, all."""
-    if isinstance(told, frozenset):
-        return " or ".join(sorted(map(str, told)))
-    if isinstance(told, Mapping):
-        return {key: _shown(value) for key, value in told.items()}
-    return [_shown(one) for one in told] if isinstance(told, list | tuple) else told
+def _to_json(actual: Any) -> Any:
+    """Convert an actual answer to JSON. A set of equivalent words becomes one text, joined with "or"."""
+    if isinstance(actual, frozenset):
+        return " or ".join(sorted(map(str, actual)))
+    if isinstance(actual, Mapping):
+        return {key: _to_json(value) for key, value in actual.items()}
+    return [_to_json(element) for element in actual] if isinstance(actual, list | tuple) else actual
 
 
-def _same(expected: Any, told: Any, tolerance: float) -> bool:
-    if isinstance(told, frozenset):
-        return expected in told
-    if isinstance(expected, bool) or isinstance(told, bool) or not isinstance(expected, int | float):
-        return bool(expected == told and isinstance(expected, bool) == isinstance(told, bool))
-    return isinstance(told, int | float) and math.isclose(
-        expected, told, rel_tol=TOLERANCE, abs_tol=tolerance
+def _same(expected: Any, actual: Any, tolerance: float) -> bool:
+    if isinstance(actual, frozenset):
+        return expected in actual
+    if isinstance(expected, bool) or isinstance(actual, bool) or not isinstance(expected, int | float):
+        return bool(expected == actual and isinstance(expected, bool) == isinstance(actual, bool))
+    return isinstance(actual, int | float) and math.isclose(
+        expected, actual, rel_tol=TOLERANCE, abs_tol=tolerance
     )
 
 
 def _is_sentence(value: Any) -> bool:
     if isinstance(value, list):
-        return bool(value) and all(_is_sentence(one) for one in value)
+        return bool(value) and all(_is_sentence(element) for element in value)
     return isinstance(value, str) and any(len(part.split()) > CODE_WORDS_MAX for part in value.split(": "))

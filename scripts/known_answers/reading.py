@@ -25,26 +25,26 @@ from consilium.testkit.cases import Adapter, Case, NotReplayable, Step
 
 CASES_FILE: Final = "cases.json"
 LARGE_STEPS: Final = 500
-LINES: Final = (".ndjson", ".jsonl")
+LINE_SUFFIXES: Final = (".ndjson", ".jsonl")
 ACCEPT, REFUSE, EITHER = "accept", "refuse", "either"
-TIMES: Final = ("at", "arrived")
+TIME_FIELDS: Final = ("at", "arrived")
 """Fields in which a step says when it happened."""
-ASKED: Final = ("regime", "kind", "by", "read")
+ADAPTER_FIELDS: Final = ("regime", "kind", "by", "read")
 """Fields of a case that an adapter sees."""
-ABOUT: Final = (
+RESERVED_FIELDS: Final = (
     *("id", "title", "situation", "files", "steps", "expect", "expect_all_but", "why", "final", "refused"),
     *("refused_by_reason", "verdict_by", "rule", "rules", "source", "note"),
 )
-"""Fields of a case that neither ask nor tell a fact, or are read by themselves. All others are facts."""
+"""Fields of a case that are descriptive or are parsed separately. The remaining fields are expected facts."""
 STEP_ANSWERS: Final = ("expect", "why", "answer", "source_says", "http")
-WORDS: Final = ("answer", "accepted", "reader", "how", "why")
-"""What `expect` says in sentences, for people."""
+PROSE_FIELDS: Final = ("answer", "accepted", "reader", "how", "why")
+"""The fields of `expect` that explain a case to people, and are not compared as facts."""
 _AS: Final = re.compile(r"\s*(?:accepted|refused) as ", re.IGNORECASE)
 _RANGE: Final = re.compile(r"(\d+)(?: to (\d+))?(?: \(\d+\))?", re.ASCII)
 
 
 class BadFolder(Exception):
-    """There is nothing to replay; the message says what to do."""
+    """The folder has no cases that can be replayed. The message says how to fix it."""
 
 
 @dataclass(frozen=True)
@@ -84,7 +84,7 @@ def read_folder(folder: Path) -> tuple[dict[str, Any], list[Any]]:
     try:
         document = json.loads(path.read_text("utf-8-sig"))
     except (ValueError, RecursionError) as error:
-        raise BadFolder(f"{path}: no JSON: {error}") from None
+        raise BadFolder(f"{path}: invalid JSON: {error}") from None
     if not isinstance(document, dict) or not isinstance(document.get("cases"), list):
         raise BadFolder(f'{path}: expected an object with a list of cases: {{"cases": […]}}')
     cases = document.pop("cases")
@@ -93,108 +93,120 @@ def read_folder(folder: Path) -> tuple[dict[str, Any], list[Any]]:
     return document, cases
 
 
-def name_of(raw: Any, place: int) -> str:
+def name_of(raw_case: Any, position: int) -> str:
     """Return a case's name: its id, or else its position in the list."""
-    return str(raw["id"]) if isinstance(raw, dict) and raw.get("id") else f"case {place}, without an id"
+    return (
+        str(raw_case["id"])
+        if isinstance(raw_case, dict) and raw_case.get("id")
+        else f"case {position}, without an id"
+    )
 
 
 def read_case(
-    folder: Path, about: Mapping[str, Any], name: str, raw: Any, adapter: type[Adapter]
+    folder: Path, metadata: Mapping[str, Any], name: str, raw_case: Any, adapter: type[Adapter]
 ) -> KnownCase:
     """Parse a case for replay. If it cannot be replayed, the result has the reason."""
     try:
-        if not isinstance(raw, dict):
+        if not isinstance(raw_case, dict):
             raise NotReplayable("expected an object")
         return (
-            _second_form(folder, about, name, raw, adapter)
-            if "input" in raw
-            else _first_form(folder, about, name, raw, adapter)
+            _second_form(folder, metadata, name, raw_case, adapter)
+            if "input" in raw_case
+            else _first_form(folder, metadata, name, raw_case, adapter)
         )
-    except (NotReplayable, Refused) as trouble:
-        return KnownCase(name, trouble=str(trouble))
+    except (NotReplayable, Refused) as error:
+        return KnownCase(name, trouble=str(error))
 
 
 def _first_form(
-    folder: Path, about: Mapping[str, Any], name: str, raw: Mapping[str, Any], adapter: type[Adapter]
+    folder: Path, metadata: Mapping[str, Any], name: str, raw_case: Mapping[str, Any], adapter: type[Adapter]
 ) -> KnownCase:
-    case = _case(folder, about, raw, _names(raw.get("files", [])))
-    facts = {key: value for key, value in raw.items() if key not in (*ASKED, *ABOUT)}
-    final = raw.get("final", {})
-    facts |= final if isinstance(final, Mapping) else {"final": final}
-    if "steps" in raw:
-        steps = _objects(raw["steps"], "steps")
-        asked = [_asked(case, number, one) for number, one in enumerate(steps)]
-        return KnownCase(name, asked, facts)
-    found = adapter.steps(case)
-    if found is not None and any("expect" in one for one in found):
-        return KnownCase(name, [_asked(case, number, one) for number, one in enumerate(found)], facts)
-    if found is None and ("refused" in raw or _has_lines(case)):
-        found = _lines(case) if _has_lines(case) else _longest(_json(case, case.files[0]))
-    if found is not None:
-        asked = _numbered(case, found, 0, _refused(raw.get("refused", []), codes=True))
-        return KnownCase(name, asked, facts)
-    verdict, why = _verdict(raw), raw.get("why")
-    asked = [Asked(Step(case, number, {"file": file})) for number, file in enumerate(case.files)]
-    if not asked:
+    case = _case(folder, metadata, raw_case, _names(raw_case.get("files", [])))
+    facts = {key: value for key, value in raw_case.items() if key not in (*ADAPTER_FIELDS, *RESERVED_FIELDS)}
+    final_state = raw_case.get("final", {})
+    facts |= final_state if isinstance(final_state, Mapping) else {"final": final_state}
+    if "steps" in raw_case:
+        steps = _objects(raw_case["steps"], "steps")
+        expectations = [_parse_step(case, number, raw_step) for number, raw_step in enumerate(steps)]
+        return KnownCase(name, expectations, facts)
+    raw_steps = adapter.steps(case)
+    if raw_steps is not None and any("expect" in raw_step for raw_step in raw_steps):
+        return KnownCase(
+            name, [_parse_step(case, number, raw_step) for number, raw_step in enumerate(raw_steps)], facts
+        )
+    if raw_steps is None and ("refused" in raw_case or _has_lines(case)):
+        raw_steps = _lines(case) if _has_lines(case) else _longest(_json(case, case.files[0]))
+    if raw_steps is not None:
+        expectations = _number_steps(
+            case, raw_steps, 0, _parse_rejections(raw_case.get("refused", []), has_codes=True)
+        )
+        return KnownCase(name, expectations, facts)
+    verdict, reason = _verdict(raw_case), raw_case.get("why")
+    expectations = [Asked(Step(case, number, {"file": file})) for number, file in enumerate(case.files)]
+    if not expectations:
         raise NotReplayable("it has neither steps nor files")
-    return KnownCase(name, [*asked[:-1], replace(asked[-1], verdict=verdict, why=why)], facts)
+    return KnownCase(
+        name, [*expectations[:-1], replace(expectations[-1], verdict=verdict, why=reason)], facts
+    )
 
 
 def _second_form(
-    folder: Path, about: Mapping[str, Any], name: str, raw: Mapping[str, Any], adapter: type[Adapter]
+    folder: Path, metadata: Mapping[str, Any], name: str, raw_case: Mapping[str, Any], adapter: type[Adapter]
 ) -> KnownCase:
-    expect = raw.get("expect", {})
+    expect = raw_case.get("expect", {})
     if not isinstance(expect, dict):
         raise NotReplayable("expect: expected an object")
-    case = _case(folder, about, raw, _names(raw["input"]))
-    refused: dict[int, str | None] = {}
+    case = _case(folder, metadata, raw_case, _names(raw_case["input"]))
+    reasons_by_step: dict[int, str | None] = {}
     facts: dict[str, Any] = {}
-    verdicts: dict[str, str] = {}
+    verdicts_by_file: dict[str, str] = {}
     for key, value in expect.items():
         if file := next((file for file in case.files if file.endswith(f"/{key}")), None):
-            verdicts[file], _ = _answer(value)
+            verdicts_by_file[file], _ = _answer(value)
         elif key.startswith("refused"):
-            refused |= _refused(value, codes=False)
+            reasons_by_step |= _parse_rejections(value, has_codes=False)
         elif key == "after" and isinstance(value, dict):
             facts |= value
-        elif key not in WORDS:
+        elif key not in PROSE_FIELDS:
             facts[key] = value
-    found = adapter.steps(case)
-    if found is None and len(case.files) == 1:
+    raw_steps = adapter.steps(case)
+    if raw_steps is None and len(case.files) == 1:
         if _has_lines(case):
-            found = _lines(case)
-            heading = len(found) > 1 and not set(found[0]) & set(found[1])
-            if heading:
-                case, found = replace(case, setting=found[0]), found[1:]
+            raw_steps = _lines(case)
+            has_heading = len(raw_steps) > 1 and not set(raw_steps[0]) & set(raw_steps[1])
+            if has_heading:
+                case, raw_steps = replace(case, setting=raw_steps[0]), raw_steps[1:]
         elif case.files[0].endswith(".json"):
             document = _json(case, case.files[0])
             if isinstance(document, dict) and isinstance(document.get("steps"), list):
-                found = _objects(document.pop("steps"), "steps")
+                raw_steps = _objects(document.pop("steps"), "steps")
                 case = replace(case, setting=document)
-            elif refused:
-                found = _longest(document)
-    if found is not None:
-        return KnownCase(name, _numbered(case, found, 1, refused), facts)
-    if refused:
+            elif reasons_by_step:
+                raw_steps = _longest(document)
+    if raw_steps is not None:
+        return KnownCase(name, _number_steps(case, raw_steps, 1, reasons_by_step), facts)
+    if reasons_by_step:
         raise NotReplayable(f"its adapter does not say what the steps of {' '.join(case.files)} are")
-    verdict, told = _answer(expect.get("answer"))
-    verdicts = {case.files[-1]: verdict} | verdicts
-    asked = [
-        Asked(Step(case, number, {"file": file}), verdicts.get(file, ACCEPT))
+    verdict, answer_facts = _answer(expect.get("answer"))
+    verdicts_by_file = {case.files[-1]: verdict} | verdicts_by_file
+    expectations = [
+        Asked(Step(case, number, {"file": file}), verdicts_by_file.get(file, ACCEPT))
         for number, file in enumerate(case.files, 1)
     ]
-    return KnownCase(name, asked, facts | told)
+    return KnownCase(name, expectations, facts | answer_facts)
 
 
-def _case(folder: Path, about: Mapping[str, Any], raw: Mapping[str, Any], files: Sequence[str]) -> Case:
-    case = Case(folder, about, {key: raw[key] for key in ASKED if key in raw}, files)
-    found: list[str] = []
+def _case(
+    folder: Path, metadata: Mapping[str, Any], raw_case: Mapping[str, Any], files: Sequence[str]
+) -> Case:
+    case = Case(folder, metadata, {key: raw_case[key] for key in ADAPTER_FIELDS if key in raw_case}, files)
+    file_names: list[str] = []
     for name in files:
-        within = sorted((folder / name).rglob("*")) if (folder / name).is_dir() else []
-        found += [str(path.relative_to(folder)) for path in within if path.is_file()] or [name]
-    for name in found:
+        folder_paths = sorted((folder / name).rglob("*")) if (folder / name).is_dir() else []
+        file_names += [str(path.relative_to(folder)) for path in folder_paths if path.is_file()] or [name]
+    for name in file_names:
         case.find(name)
-    return replace(case, files=found)
+    return replace(case, files=file_names)
 
 
 def _names(value: Any) -> list[str]:
@@ -204,24 +216,41 @@ def _names(value: Any) -> list[str]:
     return names
 
 
-def _asked(case: Case, number: int, raw: Mapping[str, Any]) -> Asked:
-    said = {key: value for key, value in raw.items() if key not in STEP_ANSWERS}
-    why = raw.get("why")
-    return Asked(Step(case, number, said, _time_ms(said)), _verdict(raw), why, raw.get("answer"))
+def _parse_step(case: Case, number: int, raw_step: Mapping[str, Any]) -> Asked:
+    step_fields = {key: value for key, value in raw_step.items() if key not in STEP_ANSWERS}
+    reason = raw_step.get("why")
+    return Asked(
+        Step(case, number, step_fields, _time_ms(step_fields)),
+        _verdict(raw_step),
+        reason,
+        raw_step.get("answer"),
+    )
 
 
-def _numbered(
-    case: Case, found: Sequence[Mapping[str, Any]], first: int, refused: Mapping[int, str | None]
+def _number_steps(
+    case: Case,
+    raw_steps: Sequence[Mapping[str, Any]],
+    first_number: int,
+    reasons_by_step: Mapping[int, str | None],
 ) -> list[Asked]:
-    """Steps as a file of the case has them, by their own numbers (`n`) or counted from `first`."""
-    asked = []
-    for place, said in enumerate(found, first):
-        number = said["n"] if isinstance(said.get("n"), int) else place
-        verdict = REFUSE if number in refused else ACCEPT
-        asked.append(Asked(Step(case, number, said, _time_ms(said)), verdict, refused.get(number)))
-    if unknown := set(refused) - {one.step.number for one in asked}:
-        raise NotReplayable(f"refused names step {min(unknown)}, which {' '.join(case.files)} does not have")
-    return asked
+    """Pair each step of an input file with its expected verdict.
+
+    A step's number is its field `n`, or else its position counted from `first_number`.
+    """
+    expectations = []
+    for position, step_fields in enumerate(raw_steps, first_number):
+        number = step_fields["n"] if isinstance(step_fields.get("n"), int) else position
+        verdict = REFUSE if number in reasons_by_step else ACCEPT
+        expectations.append(
+            Asked(
+                Step(case, number, step_fields, _time_ms(step_fields)), verdict, reasons_by_step.get(number)
+            )
+        )
+    if unknown_numbers := set(reasons_by_step) - {expectation.step.number for expectation in expectations}:
+        raise NotReplayable(
+            f"refused names step {min(unknown_numbers)}, which {' '.join(case.files)} does not have"
+        )
+    return expectations
 
 
 def _verdict(raw: Mapping[str, Any]) -> str:
@@ -231,76 +260,83 @@ def _verdict(raw: Mapping[str, Any]) -> str:
     return str(verdict)
 
 
-def _answer(said: Any) -> tuple[str, dict[str, Any]]:
+def _answer(answer: Any) -> tuple[str, dict[str, Any]]:
     """Derive a verdict from the first word of a sentence. Any other answer is a fact to compare.
 
     In `accepted as FHIR; refused as a registration`, the last clause applies.
     """
-    text = str(said or "accepted")
-    last = [part for part in text.split(";") if _AS.match(part)][-1:]
-    word = (last or [text])[0].split()[0].strip(",;:.").lower()
+    text = str(answer or "accepted")
+    last_clauses = [part for part in text.split(";") if _AS.match(part)][-1:]
+    word = (last_clauses or [text])[0].split()[0].strip(",;:.").lower()
     if word in ("accepted", "refused"):
         return (ACCEPT if word == "accepted" else REFUSE), {}
-    return EITHER, {"answer": said}
+    return EITHER, {"answer": answer}
 
 
-def _refused(value: Any, *, codes: bool) -> dict[int, str | None]:
-    """The numbers of the steps to be refused, with the reason where reasons are `codes`: from `{"4": …}`,
-    `{"1 to 96 (96)": …}`, `[[115, "used-up"], …]` or `[{"event": 910, "why": …}, …]`."""
-    found: dict[int, str | None] = {}
-    for one in value.items() if isinstance(value, dict) else value if isinstance(value, list) else ():
-        numbers, why = _entry(one)
-        found |= dict.fromkeys(numbers, str(why) if codes and why is not None else None)
-    return found
+def _parse_rejections(value: Any, *, has_codes: bool) -> dict[int, str | None]:
+    """Return the numbers of the steps that must be rejected, each with its reason code if `has_codes` is true.
+
+    The accepted forms are `{"4": …}`, `{"1 to 96 (96)": …}`, `[[115, "used-up"], …]` and `[{"event": 910, "why": …},
+    …]`.
+    """
+    reasons_by_step: dict[int, str | None] = {}
+    for rejection in value.items() if isinstance(value, dict) else value if isinstance(value, list) else ():
+        numbers, reason = _parse_rejection(rejection)
+        reasons_by_step |= dict.fromkeys(numbers, str(reason) if has_codes and reason is not None else None)
+    return reasons_by_step
 
 
-def _entry(one: Any) -> tuple[Sequence[int], Any]:
-    if isinstance(one, dict):
-        why = one.get("why")
-        one = next((value for key, value in one.items() if key != "why"), None)
-    elif isinstance(one, list | tuple) and len(one) == 2:
-        one, why = one
+def _parse_rejection(rejection: Any) -> tuple[Sequence[int], Any]:
+    if isinstance(rejection, dict):
+        reason = rejection.get("why")
+        rejection = next((value for key, value in rejection.items() if key != "why"), None)
+    elif isinstance(rejection, list | tuple) and len(rejection) == 2:
+        rejection, reason = rejection
     else:
-        why = None
-    matched = _RANGE.fullmatch(str(one))
-    if matched is None:
-        raise NotReplayable(f"refused: {str(one)[:100]!r} is no number of a step")
-    return range(int(matched[1]), int(matched[2] or matched[1]) + 1), why
+        reason = None
+    match = _RANGE.fullmatch(str(rejection))
+    if match is None:
+        raise NotReplayable(f"refused: {str(rejection)[:100]!r} is not a step number")
+    return range(int(match[1]), int(match[2] or match[1]) + 1), reason
 
 
 # --- files ------------------------------------------------------------------------------------------------------------
 
 
 def _has_lines(case: Case) -> bool:
-    return len(case.files) == 1 and case.files[0].endswith(LINES)
+    return len(case.files) == 1 and case.files[0].endswith(LINE_SUFFIXES)
 
 
 def _lines(case: Case) -> list[Mapping[str, Any]]:
     name = case.files[0]
     lines = [line for line in case.read(name).splitlines() if line.strip()]
-    return _objects([_parsed(line, f"{name}, line {place}") for place, line in enumerate(lines)], name)
+    return _objects([_parse_json(line, f"{name}, line {index}") for index, line in enumerate(lines)], name)
 
 
 def _json(case: Case, name: str) -> Any:
-    return _parsed(case.read(name), name)
+    return _parse_json(case.read(name), name)
 
 
-def _parsed(raw: bytes, where: str) -> Any:
+def _parse_json(raw: bytes, location: str) -> Any:
     try:
         return json.loads(raw.decode("utf-8-sig"))
     except (ValueError, RecursionError) as error:
-        raise NotReplayable(f"{where}: no JSON: {error}") from None
+        raise NotReplayable(f"{location}: invalid JSON: {error}") from None
 
 
-def _objects(value: Any, where: str) -> list[Mapping[str, Any]]:
-    if not isinstance(value, list) or not value or not all(isinstance(one, dict) for one in value):
-        raise NotReplayable(f"{where}: expected a list of objects, one at least")
+def _objects(value: Any, location: str) -> list[Mapping[str, Any]]:
+    if not isinstance(value, list) or not value or not all(isinstance(element, dict) for element in value):
+        raise NotReplayable(f"{location}: expected a list of at least one object")
     return value
 
 
 def _longest(document: Any) -> list[Mapping[str, Any]]:
-    """The steps of a large document that is one object: its longest list of objects."""
-    lists = [one for one in _lists(document) if one and all(isinstance(entry, dict) for entry in one)]
+    """Return the longest list of objects in a JSON document, which is taken to be its steps."""
+    lists = [
+        candidate_list
+        for candidate_list in _lists(document)
+        if candidate_list and all(isinstance(element, dict) for element in candidate_list)
+    ]
     if not lists:
         raise NotReplayable("the file has no list of steps")
     return max(lists, key=len)
@@ -310,18 +346,20 @@ def _lists(value: Any, depth: int = 4) -> Iterator[list[Any]]:
     if isinstance(value, list):
         yield value
     elif isinstance(value, dict) and depth:
-        for one in value.values():
-            yield from _lists(one, depth - 1)
+        for child in value.values():
+            yield from _lists(child, depth - 1)
 
 
-def _time_ms(said: Mapping[str, Any]) -> int | None:
-    given = next((said[key] for key in TIMES if isinstance(said.get(key), str)), None)
-    if given is None:
+def _time_ms(step_fields: Mapping[str, Any]) -> int | None:
+    time_text = next((step_fields[key] for key in TIME_FIELDS if isinstance(step_fields.get(key), str)), None)
+    if time_text is None:
         return None
     try:
-        return milliseconds(given)
+        return milliseconds(time_text)
     except ValueError:
-        raise NotReplayable(f"{given[:100]!r} is no time: expected 2026-03-02T09:20:00+00:00") from None
+        raise NotReplayable(
+            f"{time_text[:100]!r} is not a time: expected 2026-03-02T09:20:00+00:00"
+        ) from None
 
 
 def milliseconds(text: str) -> int:

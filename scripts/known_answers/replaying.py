@@ -25,20 +25,23 @@ from scripts.known_answers.reading import Asked, KnownCase
 
 DAY_MS: Final = 86_400_000
 LEAD_MS: Final = 60_000
-"""So long before the first step a network begins: it takes a while to start."""
+"""How long before the first step a network's clock begins, which leaves time for the network to start."""
 QUIET: Final = {"log": {"level": "warning"}}
 STEP_TIMEOUT_S: Final = 600.0
 """A step may wait for a whole file's other steps, as a remittance waits for its claims."""
 SPEAKERS: Final = {"client": "client", "ledger": "ledger", "reader": "other"}
-"""Who refused, in the words of the answer."""
+"""The name that the report uses for each origin of an error."""
 
 Progress = Callable[[str], None]
 
 
 @dataclass
 class Outcome:
-    """What became of a case. `answers` are those of its steps, in order; `differing` says what is otherwise than
-    expected; `trouble` why it could not be replayed."""
+    """The result of replaying one case.
+
+    `answers` has the outcome of each step in order, `differing` lists the deviations from the expected answers, and
+    `trouble` says why the case could not be replayed.
+    """
 
     case: KnownCase
     answers: list[tuple[Step, StepOutcome]] = field(default_factory=list)
@@ -62,29 +65,32 @@ async def replay(
     keep: Path | None = None,
     open_network: Callable[..., AbstractAsyncContextManager[LocalCluster]] = LocalCluster,
 ) -> Replayed:
-    """Replay the cases, on as many networks as it takes. With `keep`, their folders stay there."""
+    """Replay the small cases on one network, and each large case on its own.
+
+    If `keep` is given, the networks' folders are left in it.
+    """
     outcomes = {case: Outcome(case, trouble=case.trouble) for case in cases}
-    done = Replayed(list(outcomes.values()))
-    ready = [case for case in cases if case.asked and not case.trouble]
-    small = [case for case in ready if not case.is_large]
-    groups = ([small] if small else []) + [[case] for case in ready if case.is_large]
+    replayed = Replayed(list(outcomes.values()))
+    ready_cases = [case for case in cases if case.asked and not case.trouble]
+    small_cases = [case for case in ready_cases if not case.is_large]
+    groups = ([small_cases] if small_cases else []) + [[case] for case in ready_cases if case.is_large]
     for number, group in enumerate(groups):
-        timed = in_time([outcomes[case] for case in group], adapter)
-        if not timed:
+        timed_steps = in_time([outcomes[case] for case in group], adapter)
+        if not timed_steps:
             continue
-        steps = sum(len(case.asked) for case in group)
-        progress(f"network {number + 1} of {len(groups)}: {len(group)} cases, {steps} steps")
+        step_count = sum(len(case.asked) for case in group)
+        progress(f"network {number + 1} of {len(groups)}: {len(group)} cases, {step_count} steps")
         folder = None if keep is None else keep / f"network-{number}"
-        begins_ms = max(0, timed[0][0] - LEAD_MS)
-        opened = open_network(
+        begins_ms = max(0, timed_steps[0][0] - LEAD_MS)
+        network = open_network(
             adapter.nodes, folder, keep=folder is not None, settings=QUIET, begins_ms=begins_ms
         )
-        async with opened as cluster:
-            seconds = await _on_one_network(cluster, timed, adapter, progress)
+        async with network as cluster:
+            seconds = await _on_one_network(cluster, timed_steps, adapter, progress)
         if group[0].is_large:
-            done.large_steps += steps
-            done.large_seconds += seconds
-    return done
+            replayed.large_steps += step_count
+            replayed.large_seconds += seconds
+    return replayed
 
 
 def in_time(outcomes: Iterable[Outcome], adapter: type[Adapter]) -> list[tuple[int, Outcome, Asked]]:
@@ -93,26 +99,30 @@ def in_time(outcomes: Iterable[Outcome], adapter: type[Adapter]) -> list[tuple[i
     A step with no time, or an earlier one, follows the previous step. Steps before a case's first time happen at
     that time.
     """
-    timed: list[tuple[int | None, Outcome, Asked]] = []
+    timed_steps: list[tuple[int | None, Outcome, Asked]] = []
     for outcome in outcomes:
         try:
-            said = [_time_ms(asked.step, adapter) for asked in outcome.case.asked]
-        except (NotReplayable, Refused) as trouble:
-            outcome.trouble = str(trouble)
+            step_times_ms = [_time_ms(expectation.step, adapter) for expectation in outcome.case.asked]
+        except (NotReplayable, Refused) as error:
+            outcome.trouble = str(error)
             continue
-        at_ms = next((one for one in said if one is not None), None)
-        for asked, own_ms in zip(outcome.case.asked, said, strict=True):
-            at_ms = own_ms if at_ms is None else max(at_ms, own_ms or 0)
-            timed.append((at_ms, outcome, asked))
-    known = [at_ms for at_ms, _, _ in timed if at_ms is not None]
-    first_ms = min(known, default=time.time_ns() // 1_000_000)
+        at_ms = next((time_ms for time_ms in step_times_ms if time_ms is not None), None)
+        for expectation, step_ms in zip(outcome.case.asked, step_times_ms, strict=True):
+            at_ms = step_ms if at_ms is None else max(at_ms, step_ms or 0)
+            timed_steps.append((at_ms, outcome, expectation))
+    known_times_ms = [at_ms for at_ms, _, _ in timed_steps if at_ms is not None]
+    first_ms = min(known_times_ms, default=time.time_ns() // 1_000_000)
     return sorted(
-        ((first_ms if at is None else at, case, asked) for at, case, asked in timed), key=lambda one: one[0]
+        (
+            (first_ms if step_ms is None else step_ms, outcome, expectation)
+            for step_ms, outcome, expectation in timed_steps
+        ),
+        key=lambda timed_step: timed_step[0],
     )
 
 
 def moments(
-    timed: Sequence[tuple[int, Outcome, Asked]], adapter: type[Adapter]
+    timed_steps: Sequence[tuple[int, Outcome, Asked]], adapter: type[Adapter]
 ) -> Iterator[list[tuple[int, Outcome, Asked]]]:
     """Group the steps that run together, at the time of the last of them.
 
@@ -120,16 +130,18 @@ def moments(
     """
     group: list[tuple[int, Outcome, Asked]] = []
     until_ms = 0
-    for one in timed:
-        at_ms, outcome, asked = one
+    for timed_step in timed_steps:
+        at_ms, outcome, expectation = timed_step
         if group and at_ms >= until_ms:
             yield group
             group = []
         lasts_ms = at_ms + 1
         if outcome.case.is_large:
-            lasts_ms = adapter.lasts_ms(replace(asked.step, at_ms=at_ms)) or (at_ms // DAY_MS + 1) * DAY_MS
+            lasts_ms = (
+                adapter.lasts_ms(replace(expectation.step, at_ms=at_ms)) or (at_ms // DAY_MS + 1) * DAY_MS
+            )
         until_ms = min(until_ms, lasts_ms) if group else lasts_ms
-        group.append(one)
+        group.append(timed_step)
     if group:
         yield group
 
@@ -140,38 +152,38 @@ def _time_ms(step: Step, adapter: type[Adapter]) -> int | None:
 
 async def _on_one_network(
     cluster: LocalCluster,
-    timed: Sequence[tuple[int, Outcome, Asked]],
+    timed_steps: Sequence[tuple[int, Outcome, Asked]],
     adapter: type[Adapter],
     progress: Progress,
 ) -> float:
-    """Returns how many seconds the steps took."""
-    within = list({id(outcome): outcome for _, outcome, _ in timed}.values())
+    """Replay the steps on one cluster, and return how many seconds they took."""
+    outcomes = list({id(outcome): outcome for _, outcome, _ in timed_steps}.values())
     for client in cluster.clients[1:]:  # A step at one node must see the earlier steps at the others.
         client.share_writes(cluster.clients[0])
-    acting = adapter(cluster)
+    replayer = adapter(cluster)
     try:
-        await acting.begin([outcome.case.asked[0].step.case for outcome in within])
-        return await _replay(cluster, acting, timed, within, progress)
+        await replayer.begin([outcome.case.asked[0].step.case for outcome in outcomes])
+        return await _replay(cluster, replayer, timed_steps, outcomes, progress)
     finally:
-        await acting.end()
+        await replayer.end()
 
 
 async def _replay(
     cluster: LocalCluster,
-    acting: Adapter,
-    timed: Sequence[tuple[int, Outcome, Asked]],
-    within: Sequence[Outcome],
+    replayer: Adapter,
+    timed_steps: Sequence[tuple[int, Outcome, Asked]],
+    outcomes: Sequence[Outcome],
     progress: Progress,
 ) -> float:
-    began = time.monotonic()
-    for steps in moments(timed, type(acting)):
-        await _reach(cluster, steps[-1][0] // acting.whole_ms * acting.whole_ms)
+    started_s = time.monotonic()
+    for steps in moments(timed_steps, type(replayer)):
+        await _reach(cluster, steps[-1][0] // replayer.whole_ms * replayer.whole_ms)
         progress(f"{time.strftime('%Y-%m-%d', time.gmtime(steps[-1][0] / 1000))}: {len(steps)} steps")
-        await _run_concurrently(acting, steps)
-    seconds = time.monotonic() - began
-    for outcome in within:
+        await _run_concurrently(replayer, steps)
+    seconds = time.monotonic() - started_s
+    for outcome in outcomes:
         if not outcome.trouble:
-            await _compare_facts(acting, outcome)
+            await _compare_facts(replayer, outcome)
     return seconds
 
 
@@ -183,71 +195,73 @@ async def _reach(cluster: LocalCluster, time_ms: int) -> None:
         await cluster.pass_time(seconds=max(0, missing_ms) / 1000)
 
 
-async def _run_concurrently(acting: Adapter, steps: Sequence[tuple[int, Outcome, Asked]]) -> None:
+async def _run_concurrently(replayer: Adapter, steps: Sequence[tuple[int, Outcome, Asked]]) -> None:
     """Run steps on one entity in order, and steps on different entities concurrently."""
-    places = asyncio.Semaphore(acting.at_once)
-    things: dict[Hashable, list[tuple[Outcome, Asked]]] = defaultdict(list)
-    for at_ms, outcome, asked in steps:
-        things[acting.thing(asked.step)].append(
-            (outcome, replace(asked, step=replace(asked.step, at_ms=at_ms)))
+    semaphore = asyncio.Semaphore(replayer.at_once)
+    steps_by_entity: dict[Hashable, list[tuple[Outcome, Asked]]] = defaultdict(list)
+    for at_ms, outcome, expectation in steps:
+        steps_by_entity[replayer.thing(expectation.step)].append(
+            (outcome, replace(expectation, step=replace(expectation.step, at_ms=at_ms)))
         )
 
-    async def one_after_the_other(chain: Sequence[tuple[Outcome, Asked]]) -> None:
-        async with places:
-            for outcome, asked in chain:
+    async def run_in_order(chain: Sequence[tuple[Outcome, Asked]]) -> None:
+        async with semaphore:
+            for outcome, expectation in chain:
                 if not outcome.trouble:
-                    await _step(acting, outcome, asked)
+                    await _step(replayer, outcome, expectation)
 
-    await asyncio.gather(*(one_after_the_other(chain) for chain in things.values()))
+    await asyncio.gather(*(run_in_order(chain) for chain in steps_by_entity.values()))
 
 
-async def _step(acting: Adapter, outcome: Outcome, asked: Asked) -> None:
+async def _step(replayer: Adapter, outcome: Outcome, expectation: Asked) -> None:
     try:
-        answer = await _answer(acting, asked.step)
-    except NotReplayable as trouble:
-        outcome.trouble = f"step {asked.step.number}: {trouble}"
+        answer = await _answer(replayer, expectation.step)
+    except NotReplayable as error:
+        outcome.trouble = f"step {expectation.step.number}: {error}"
         return
-    outcome.answers.append((asked.step, answer))
-    if expected := judge(asked, answer):
-        outcome.differing.append({"step": asked.step.number, "expected": expected, "answered": str(answer)})
+    outcome.answers.append((expectation.step, answer))
+    if expected := judge(expectation, answer):
+        outcome.differing.append(
+            {"step": expectation.step.number, "expected": expected, "answered": str(answer)}
+        )
 
 
-async def _answer(acting: Adapter, step: Step) -> StepOutcome:
+async def _answer(replayer: Adapter, step: Step) -> StepOutcome:
     """Run a step. An error code that the adapter knows is a verdict, and any other error is a failure."""
     try:
         async with asyncio.timeout(STEP_TIMEOUT_S):
-            return StepOutcome(told=await acting.act(step))
+            return StepOutcome(told=await replayer.act(step))
     except NotReplayable:
         raise
     except Refused as refusal:
-        whys = acting.whys.get(refusal.code)
-        if whys is None:
+        reason_codes = replayer.whys.get(refusal.code)
+        if reason_codes is None:
             return StepOutcome(failed=str(refusal))
-        return StepOutcome(SPEAKERS[refused_by(refusal)], refusal.code, whys)
+        return StepOutcome(SPEAKERS[refused_by(refusal)], refusal.code, reason_codes)
     except Exception as error:  # noqa: BLE001 - a fault in one case is reported, and ends none of the others
         return StepOutcome(failed=_fault(error))
 
 
-async def _compare_facts(acting: Adapter, outcome: Outcome) -> None:
+async def _compare_facts(replayer: Adapter, outcome: Outcome) -> None:
     case: Case = outcome.case.asked[0].step.case
     if not outcome.case.facts:
         return
     try:
-        known = await acting.known(case)
-    except NotReplayable as trouble:
-        outcome.trouble = str(trouble)
+        actual_facts = await replayer.final_state(case)
+    except NotReplayable as replay_error:
+        outcome.trouble = str(replay_error)
     except Exception as error:  # noqa: BLE001 - as above
         outcome.differing.append(
             {"fact": "", "expected": "an answer", "answered": f"failed: {_fault(error)}"}
         )
     else:
         outcome.differing += [
-            {"fact": path, "expected": expected, "answered": told}
-            for path, expected, told in differences(outcome.case.facts, known)
+            {"fact": path, "expected": expected, "answered": actual}
+            for path, expected, actual in differences(outcome.case.facts, actual_facts)
         ]
 
 
 def _fault(error: Exception) -> str:
     """Describe an exception and its location, for the adapter's author."""
-    where = traceback.extract_tb(error.__traceback__)[-1]
-    return f"{type(error).__name__}: {error} ({Path(where.filename).name}, line {where.lineno})"
+    frame = traceback.extract_tb(error.__traceback__)[-1]
+    return f"{type(error).__name__}: {error} ({Path(frame.filename).name}, line {frame.lineno})"

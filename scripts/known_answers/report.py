@@ -12,46 +12,58 @@ from scripts.known_answers.replaying import Outcome
 
 
 def as_json(outcomes: Sequence[Outcome]) -> dict[str, Any]:
-    """Return the report as JSON. `agree` and the two lists add up to `cases`. `refusals` says who rejected which
-    step.
+    """Return the report as JSON.
+
+    The count `agree` and the lengths of `differ` and `not_replayable` add up to `cases`. `refusals` says which party
+    rejected which step.
     """
-    replayed = [one for one in outcomes if not one.trouble]
+    replayed_outcomes = [outcome for outcome in outcomes if not outcome.trouble]
     refusals = [
-        {"case": one.case.id, "step": step.number, "by": answer.by, "code": answer.code}
-        for one in replayed
-        for step, answer in one.answers
+        {"case": outcome.case.id, "step": step.number, "by": answer.by, "code": answer.code}
+        for outcome in replayed_outcomes
+        for step, answer in outcome.answers
         if answer.by
     ]
     return {
         "cases": len(outcomes),
-        "steps": sum(len(one.case.asked) for one in outcomes),
-        "agree": sum(not one.differing for one in replayed),
-        "differ": [{"case": one.case.id, "differences": one.differing} for one in replayed if one.differing],
-        "not_replayable": [{"case": one.case.id, "reason": one.trouble} for one in outcomes if one.trouble],
+        "steps": sum(len(outcome.case.asked) for outcome in outcomes),
+        "agree": sum(not outcome.differing for outcome in replayed_outcomes),
+        "differ": [
+            {"case": outcome.case.id, "differences": outcome.differing}
+            for outcome in replayed_outcomes
+            if outcome.differing
+        ],
+        "not_replayable": [
+            {"case": outcome.case.id, "reason": outcome.trouble} for outcome in outcomes if outcome.trouble
+        ],
         "refused_by": {
-            who: sum(one["by"] == who for one in refusals) for who in ("client", "ledger", "other")
+            party: sum(refusal["by"] == party for refusal in refusals)
+            for party in ("client", "ledger", "other")
         },
         "refusals": refusals,
     }
 
 
-def show(value: dict[str, Any], console: Console) -> None:
+def show(report: dict[str, Any], console: Console) -> None:
     """Print the differences, one per line, and the totals."""
     rows: list[tuple[object, ...]] = [
-        (one["case"], _where(difference), difference["expected"], difference["answered"])
-        for one in value["differ"]
-        for difference in one["differences"]
+        (case_report["case"], _where(difference), difference["expected"], difference["answered"])
+        for case_report in report["differ"]
+        for difference in case_report["differences"]
     ]
-    rows += [(one["case"], "not replayable", "", one["reason"]) for one in value["not_replayable"]]
+    rows += [
+        (case_report["case"], "not replayable", "", case_report["reason"])
+        for case_report in report["not_replayable"]
+    ]
     if rows:
         console.print(table("", ("case", "where", "expected", "answered"), rows))
-    refused = ", ".join(f"{count} by the {who}" for who, count in value["refused_by"].items())
+    refusal_summary = ", ".join(f"{count} by the {party}" for party, count in report["refused_by"].items())
     console.print(
-        f"{value['cases']} cases, {value['steps']} steps: {value['agree']} agree, {len(value['differ'])} differ, "
-        f"{len(value['not_replayable'])} cannot be replayed. Refused: {refused or 'nothing'}."
+        f"{report['cases']} cases, {report['steps']} steps: {report['agree']} agree, {len(report['differ'])} differ, "
+        f"{len(report['not_replayable'])} cannot be replayed. Refused: {refusal_summary or 'nothing'}."
     )
-    if "speed" in value:
-        speed = value["speed"]
+    if "speed" in report:
+        speed = report["speed"]
         console.print(
             f"{speed['steps_per_second']} steps a second; a cluster commits {speed['committed_per_second']} "
             f"transactions a second: {speed['ratio']}"

@@ -8,7 +8,7 @@ from typing import Any, ClassVar, Final
 
 from consilium.testkit.cases import Adapter, Case, Network, NotReplayable, Step
 
-_WHOSE: Final = "whose"
+_ADAPTER_KEY: Final = "whose"
 """The key in `Case.notes` that holds the adapter which replays the case."""
 
 
@@ -17,10 +17,10 @@ def shared(adapters: Sequence[type[Adapter]]) -> type[Adapter]:
 
     class Shared(_Shared):
         among = tuple(adapters)
-        whys: ClassVar = _together([one.whys for one in adapters])
-        whole_ms = max(one.whole_ms for one in adapters)
-        at_once = min(one.at_once for one in adapters)
-        nodes = max(one.nodes for one in adapters)
+        whys: ClassVar = _merge_reason_codes([adapter.whys for adapter in adapters])
+        whole_ms = max(adapter.whole_ms for adapter in adapters)
+        at_once = min(adapter.at_once for adapter in adapters)
+        nodes = max(adapter.nodes for adapter in adapters)
 
     return Shared
 
@@ -30,7 +30,7 @@ class _Shared(Adapter):
 
     def __init__(self, network: Network) -> None:
         super().__init__(network)
-        self._acting: dict[type[Adapter], Adapter] = {}
+        self._running_adapters: dict[type[Adapter], Adapter] = {}
 
     @classmethod
     def steps(cls, case: Case) -> Sequence[Mapping[str, Any]] | None:
@@ -40,57 +40,57 @@ class _Shared(Adapter):
         reasons = []
         for adapter in cls.among:
             try:
-                found = adapter.steps(case)
-            except NotReplayable as reason:
-                reasons.append(str(reason))
+                raw_steps = adapter.steps(case)
+            except NotReplayable as error:
+                reasons.append(str(error))
             else:
-                case.notes[_WHOSE] = adapter
-                return found
+                case.notes[_ADAPTER_KEY] = adapter
+                return raw_steps
         raise NotReplayable("; ".join(dict.fromkeys(reasons)))
 
     @classmethod
     def time_ms(cls, step: Step) -> int | None:
-        return _whose(cls, step.case).time_ms(step)
+        return _adapter_for(cls, step.case).time_ms(step)
 
     @classmethod
     def lasts_ms(cls, step: Step) -> int | None:
-        return _whose(cls, step.case).lasts_ms(step)
+        return _adapter_for(cls, step.case).lasts_ms(step)
 
     @classmethod
     def thing(cls, step: Step) -> Hashable:
-        return _whose(cls, step.case).thing(step)
+        return _adapter_for(cls, step.case).thing(step)
 
     async def begin(self, cases: Sequence[Case]) -> None:
         """Group the test cases by the adapter that replays them, and initialise each of those adapters."""
-        theirs: dict[type[Adapter], list[Case]] = defaultdict(list)
+        cases_by_adapter: dict[type[Adapter], list[Case]] = defaultdict(list)
         for case in cases:
-            theirs[_whose(type(self), case)].append(case)
-        for adapter, some in theirs.items():
-            self._acting[adapter] = adapter(self.network)
-            await self._acting[adapter].begin(some)
+            cases_by_adapter[_adapter_for(type(self), case)].append(case)
+        for adapter, adapter_cases in cases_by_adapter.items():
+            self._running_adapters[adapter] = adapter(self.network)
+            await self._running_adapters[adapter].begin(adapter_cases)
 
     async def end(self) -> None:
-        for one in self._acting.values():
-            await one.end()
+        for adapter in self._running_adapters.values():
+            await adapter.end()
 
     async def act(self, step: Step) -> Mapping[str, Any] | str | None:
-        return await self._acting[_whose(type(self), step.case)].act(step)
+        return await self._running_adapters[_adapter_for(type(self), step.case)].act(step)
 
-    async def known(self, case: Case) -> Mapping[str, Any]:
-        return await self._acting[_whose(type(self), case)].known(case)
+    async def final_state(self, case: Case) -> Mapping[str, Any]:
+        return await self._running_adapters[_adapter_for(type(self), case)].final_state(case)
 
 
-def _whose(shared: type[_Shared], case: Case) -> type[Adapter]:
+def _adapter_for(combined_adapter: type[_Shared], case: Case) -> type[Adapter]:
     """Return a case's adapter, choosing it first if the case's steps were inline in `cases.json`."""
-    if _WHOSE not in case.notes:
-        shared.steps(case)
-    found: type[Adapter] = case.notes[_WHOSE]
-    return found
+    if _ADAPTER_KEY not in case.notes:
+        combined_adapter.steps(case)
+    adapter: type[Adapter] = case.notes[_ADAPTER_KEY]
+    return adapter
 
 
-def _together(all_whys: Sequence[Mapping[str, Collection[str]]]) -> dict[str, frozenset[str]]:
-    codes: dict[str, frozenset[str]] = defaultdict(frozenset)
-    for whys in all_whys:
-        for code, words in whys.items():
-            codes[code] |= frozenset(words)
-    return dict(codes)
+def _merge_reason_codes(reason_maps: Sequence[Mapping[str, Collection[str]]]) -> dict[str, frozenset[str]]:
+    reasons_by_code: dict[str, frozenset[str]] = defaultdict(frozenset)
+    for reason_map in reason_maps:
+        for code, reasons in reason_map.items():
+            reasons_by_code[code] |= frozenset(reasons)
+    return dict(reasons_by_code)

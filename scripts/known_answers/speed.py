@@ -14,14 +14,16 @@ OPTIONS: Final = ("cluster", "--rounds", "2", "--seconds", "5", "--json")
 
 
 def compare_with_cluster(steps_per_second: float, progress: Callable[[str], None]) -> dict[str, float | None]:
-    """Runs `scripts/bench cluster`. Where the machine was too busy to commit anything, there is no ratio. Raises
-    CalledProcessError."""
+    """Run `scripts/bench cluster`, and compare the replay rate with its throughput.
+
+    The ratio is None if the machine was too busy to commit anything. Raises CalledProcessError.
+    """
     progress(f"scripts/bench {' '.join(OPTIONS)}")
-    done = subprocess.run([sys.executable, BENCH, *OPTIONS], stdout=subprocess.PIPE, check=True)
-    found: dict[str, Any] = json.loads(done.stdout)
-    committed = float(found["median"]["committed_tps"])
+    process = subprocess.run([sys.executable, BENCH, *OPTIONS], stdout=subprocess.PIPE, check=True)
+    results: dict[str, Any] = json.loads(process.stdout)
+    committed_tps = float(results["median"]["committed_tps"])
     return {
         "steps_per_second": round(steps_per_second, 1),
-        "committed_per_second": round(committed, 1),
-        "ratio": round(steps_per_second / committed, 3) if committed else None,
+        "committed_per_second": round(committed_tps, 1),
+        "ratio": round(steps_per_second / committed_tps, 3) if committed_tps else None,
     }

@@ -35,14 +35,14 @@ def members(api: ModuleType, name: str) -> tuple[str, ...] | None:
         return None
     if name in api.MODULE_MEMBERS:
         return tuple(api.MODULE_MEMBERS[name])
-    defined = []
+    defined_names = []
     for node in _tree(exported).body:
         match node:
             case ast.FunctionDef(name=member) | ast.AsyncFunctionDef(name=member) | ast.ClassDef(name=member):
-                defined.append(member)
+                defined_names.append(member)
             case ast.Assign(targets=[ast.Name(id=member)]) | ast.AnnAssign(target=ast.Name(id=member)):
-                defined.append(member)
-    return tuple(sorted(member for member in defined if not member.startswith("_")))
+                defined_names.append(member)
+    return tuple(sorted(member for member in defined_names if not member.startswith("_")))
 
 
 def _section(api: ModuleType) -> str:
@@ -58,8 +58,8 @@ def _section(api: ModuleType) -> str:
 
 def _row(api: ModuleType, name: str, module: str) -> tuple[str, str, str]:
     exported = getattr(api, name)
-    if (allowed := members(api, name)) is not None:
-        kind, module = f"module with {code(allowed)}", exported.__name__
+    if (allowed_members := members(api, name)) is not None:
+        kind, module = f"module with {code(allowed_members)}", exported.__name__
     elif inspect.isfunction(exported):
         prefix = "async " if inspect.iscoroutinefunction(exported) else ""
         kind = f"{prefix}function of {code(inspect.signature(exported).parameters) or 'no arguments'}"

@@ -31,7 +31,7 @@ from consilium.contracts.registry import CONTRACTS
 from consilium.ledger.transaction import Transaction
 
 HEAD: Final = "// Written by scripts/docs from the program's own types: never edited by hand.\n"
-FURTHER: Final[dict[str, type[msgspec.Struct]]] = {
+OFF_CHAIN_TYPES: Final[dict[str, type[msgspec.Struct]]] = {
     "Transaction": Transaction,
     "Line": accounting.Line,
     "ClassMap": classes.ClassMap,
@@ -57,28 +57,30 @@ FURTHER: Final[dict[str, type[msgspec.Struct]]] = {
 
 def shapes() -> str:
     """Generate the definitions of all types, operations, events and state that a client encodes or decodes."""
-    found = ShapeBuilder()
+    builder = ShapeBuilder()
     operations, events, state = {}, {}, {}
     contracts: tuple[Contract, ...] = (*CONTRACTS, *plugins.contracts())
-    named = {prefix: name.lower() for name, prefix in vars(keys).items() if isinstance(prefix, bytes)}
-    for name, kind in FURTHER.items():
-        found.name(kind, name)
+    names_by_prefix = {
+        prefix: name.lower() for name, prefix in vars(keys).items() if isinstance(prefix, bytes)
+    }
+    for name, kind in OFF_CHAIN_TYPES.items():
+        builder.name(kind, name)
     for contract in contracts:
         for spec in contract.operations:
-            result = None if spec.result is None else found.name(spec.result)
-            operations[spec.name] = [found.name(spec.body), result]
+            result = None if spec.result is None else builder.name(spec.result)
+            operations[spec.name] = [builder.name(spec.body), result]
         for event in contract.events:
-            events[event.name] = found.name(event.data)
+            events[event.name] = builder.name(event.data)
         for slot in contract.slots:
-            kind = found.name(slot.kind)
-            about = [slot.prefix.hex(), list(slot.parts), kind]
-            state.setdefault(named.get(slot.prefix, kind.lower()), about)
-            if slot.prefix not in named:
-                # The short name is another application's as soon as that keeps the same kind of thing.
-                state.setdefault(f"{contract.name}.{kind.lower().rpartition('.')[2]}", about)
+            kind = builder.name(slot.kind)
+            slot_description = [slot.prefix.hex(), list(slot.parts), kind]
+            state.setdefault(names_by_prefix.get(slot.prefix, kind.lower()), slot_description)
+            if slot.prefix not in names_by_prefix:
+                # Add a qualified name too, because another application may claim the same short name.
+                state.setdefault(f"{contract.name}.{kind.lower().rpartition('.')[2]}", slot_description)
     return HEAD + "".join(
-        f"\n// {said}\nexport const {name} = {{\n{''.join(_rows(table))}}};\n"
-        for name, said, table in (
+        f"\n// {comment}\nexport const {name} = {{\n{''.join(_rows(table))}}};\n"
+        for name, comment, table in (
             ("operations", "By an operation's name: the types of its body and of its result.", operations),
             ("events", "By an event's kind: the type of its data.", events),
             (
@@ -86,9 +88,13 @@ def shapes() -> str:
                 "By what is kept: the prefix of its keys, the widths of their parts, the value's type.",
                 state,
             ),
-            ("types", "By a type's name: its fields, in their order.", found.types()),
-            ("tags", "What a structure begins with, where it is one of several.", found.tags),
-            ("defaults", "What a field has that is not given; else null, where that may be.", found.defaults),
+            ("types", "By a type's name: its fields, in their order.", builder.types()),
+            ("tags", "What a structure begins with, where it is one of several.", builder.tags),
+            (
+                "defaults",
+                "What a field has that is not given; else null, where that may be.",
+                builder.defaults,
+            ),
         )
     )
 
@@ -96,8 +102,8 @@ def shapes() -> str:
 def refusals() -> str:
     """Generate the cause and remedy of every error code."""
     texts = {code: [entry.cause, entry.remedy] for code, entry in sorted(load_all().items())}
-    said = "By a refusal's code: the cause, and what to do."
-    return f"{HEAD}\n// {said}\nexport default {{\n{''.join(_rows(texts))}}};\n"
+    comment = "By a refusal's code: the cause, and what to do."
+    return f"{HEAD}\n// {comment}\nexport default {{\n{''.join(_rows(texts))}}};\n"
 
 
 def _rows(table: dict[str, Any]) -> Iterator[str]:

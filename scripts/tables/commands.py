@@ -11,7 +11,7 @@ from consilium.cli import help_index as descriptions
 from consilium.cli.main import app
 from scripts.tables.markdown import code, prose, table
 
-OF_ALL: Final = ("--help", "--json", "--long", "--node", "--passphrase-file", "--yes")
+COMMON_OPTIONS: Final = ("--help", "--json", "--long", "--node", "--passphrase-file", "--yes")
 """Options that nearly every command takes. The page mentions them once."""
 
 
@@ -20,47 +20,48 @@ def every() -> str:
     rows = []
     for path, command in _commands(typer.main.get_command(app)):
         parameters = sorted(
-            command.params, key=lambda one: (one.param_type_name != "argument", not one.required)
+            command.params,
+            key=lambda parameter: (parameter.param_type_name != "argument", not parameter.required),
         )
-        takes = " ".join((*path, *filter(None, map(_taken, parameters))))
+        usage = " ".join((*path, *filter(None, map(_format_parameter, parameters))))
         sentence = (command.help or "").split("\n\n")[0].partition(". ")[0].rstrip(".")
-        rows.append((f"`{takes}`", prose(sentence + ".")))
+        rows.append((f"`{usage}`", prose(sentence + ".")))
     return table(("command", "what it does"), rows)
 
 
 def groups() -> str:
     """Return a table of the command groups, followed by the top-level commands."""
     root: Any = typer.main.get_command(app)
-    alone = [name for name, command in root.commands.items() if not hasattr(command, "commands")]
+    top_level_commands = [name for name, command in root.commands.items() if not hasattr(command, "commands")]
     rows = [
         (f"`{name}`", code(command.commands), prose(command.help or ""))
         for name, command in root.commands.items()
         if hasattr(command, "commands")
     ]
-    return table(("group", "commands", "purpose"), [*rows, ("", code(alone), "")])
+    return table(("group", "commands", "purpose"), [*rows, ("", code(top_level_commands), "")])
 
 
 def described() -> str:
     """Return the index that help and shell completion use."""
-    return descriptions.written(descriptions.every(typer.main.get_command(app)))
+    return descriptions.serialise(descriptions.describe_all(typer.main.get_command(app)))
 
 
 def _commands(command: Any, path: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], Any]]:
-    inner = getattr(command, "commands", None)
-    if inner is None:
+    subcommands = getattr(command, "commands", None)
+    if subcommands is None:
         yield path, command
         return
-    for name, one in inner.items():
-        yield from _commands(one, (*path, name))
+    for name, subcommand in subcommands.items():
+        yield from _commands(subcommand, (*path, name))
 
 
-def _taken(parameter: Any) -> str:
+def _format_parameter(parameter: Any) -> str:
     """Format an argument by its name, or an option by its longest flag. Optional ones are in brackets."""
     if parameter.param_type_name == "argument":
-        shown = (parameter.metavar or parameter.name).upper().strip("[.]") + "…" * (parameter.nargs == -1)
+        label = (parameter.metavar or parameter.name).upper().strip("[.]") + "…" * (parameter.nargs == -1)
     else:
-        shown = max((*parameter.opts,), key=len)
-        if shown in OF_ALL:
+        label = max((*parameter.opts,), key=len)
+        if label in COMMON_OPTIONS:
             return ""
-        shown += "…" if parameter.multiple else ""
-    return shown if parameter.required else f"[{shown}]"
+        label += "…" if parameter.multiple else ""
+    return label if parameter.required else f"[{label}]"

@@ -20,13 +20,13 @@ def page() -> str:
     )
 
 
-def _keys(kind: type[Section]) -> str:
-    hints = get_type_hints(kind, include_extras=True)
+def _keys(section_type: type[Section]) -> str:
+    hints = get_type_hints(section_type, include_extras=True)
     rows = []
-    for field in msgspec.structs.fields(kind):
+    for field in msgspec.structs.fields(section_type):
         default = field.default_factory() if callable(field.default_factory) else field.default
-        told, bounds = _told(field.name, hints[field.name])
-        rows.append((f"`{field.name}`", _default(field.name, default), bounds, prose(told)))
+        description, bounds = _describe_key(field.name, hints[field.name])
+        rows.append((f"`{field.name}`", _default(field.name, default), bounds, prose(description)))
     return table(("key", "default", "bounds", "what"), rows)
 
 
@@ -38,21 +38,21 @@ def _default(name: str, value: Any) -> str:
     return f"`{value:_}`" + (f" ({size})" if size[-1] == "B" else "")
 
 
-def _told(name: str, hint: Any) -> tuple[str, str]:
+def _describe_key(name: str, hint: Any) -> tuple[str, str]:
     """Return a key's description and bounds from its type annotations."""
-    sentence, least, most = "", None, None
+    description, minimum, maximum = "", None, None
     for meta in hint.__metadata__:
-        sentence = meta.description or sentence
-        least = meta.ge if meta.ge is not None else least
-        most = meta.le if meta.le is not None else most
-    inner = get_args(hint)[0]
-    if get_origin(inner) is Literal:
-        return sentence, code(get_args(inner))
-    if least is None:
-        return sentence, ""
-    if most is None:
-        return sentence, f"at least {_number(name, least)}"
-    return sentence, f"{_number(name, least)} to {_number(name, most)}"
+        description = meta.description or description
+        minimum = meta.ge if meta.ge is not None else minimum
+        maximum = meta.le if meta.le is not None else maximum
+    base_type = get_args(hint)[0]
+    if get_origin(base_type) is Literal:
+        return description, code(get_args(base_type))
+    if minimum is None:
+        return description, ""
+    if maximum is None:
+        return description, f"at least {_number(name, minimum)}"
+    return description, f"{_number(name, minimum)} to {_number(name, maximum)}"
 
 
 def _number(name: str, value: int) -> str:

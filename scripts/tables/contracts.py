@@ -30,11 +30,14 @@ from consilium.ledger import codec
 from scripts.tables.handlers import outcomes
 from scripts.tables.markdown import code, prose, table
 
-OF_ALL: Final = frozenset(outcomes(identity.authorise).refusals)
+COMMON_ERRORS: Final = frozenset(outcomes(identity.authorise).refusals)
 """Errors that every operation can raise before it runs. The page lists them once."""
 LIMIT: Final = re.compile(r"\b[A-Z]+(?:_[A-Z]+)+\b")
-TIMES: Final = (("days", 86_400_000), ("hours", 3_600_000), ("minutes", 60_000), ("seconds", 1_000))
-PLACES: Final = {Rank.TAKES_RIGHTS: "Runs first in its block.", Rank.USES_RIGHTS: "Runs last in its block."}
+TIME_UNITS: Final = (("days", 86_400_000), ("hours", 3_600_000), ("minutes", 60_000), ("seconds", 1_000))
+RANK_NOTES: Final = {
+    Rank.TAKES_RIGHTS: "Runs first in its block.",
+    Rank.USES_RIGHTS: "Runs last in its block.",
+}
 
 
 # --- operations -----------------------------------------------------------------------------------------------------
@@ -47,7 +50,9 @@ def operations() -> str:
 
 def application(name: str) -> str:
     """Return an application's operations and the reasons for its on-chain fields, for its README."""
-    (contract,) = (one for one in plugins.contracts() if one.name == name)
+    (contract,) = (
+        installed_contract for installed_contract in plugins.contracts() if installed_contract.name == name
+    )
     if not contract.operations:
         return "The contract has no operations, and stores nothing on the chain."
     return "\n".join(map(_operation, contract.operations)) + "\n\n" + _reasons([contract])
@@ -64,45 +69,51 @@ def application_names() -> str:
 
 def _section(contract: Contract) -> str:
     """Return a contract's section. Its module's docstring must begin with `Title: description`."""
-    modules = [sys.modules[spec.handler.__module__] for spec in contract.operations]
-    bodies = [sys.modules[spec.body.__module__] for spec in contract.operations]
+    handler_modules = [sys.modules[spec.handler.__module__] for spec in contract.operations]
+    body_modules = [sys.modules[spec.body.__module__] for spec in contract.operations]
 
-    def declaring(found: list[ModuleType]) -> list[ModuleType]:
-        return [one for one in found if getattr(getattr(one, "CONTRACT", None), "name", "") == contract.name]
+    def declaring(modules_to_search: list[ModuleType]) -> list[ModuleType]:
+        return [
+            module
+            for module in modules_to_search
+            if getattr(getattr(module, "CONTRACT", None), "name", "") == contract.name
+        ]
 
     module = mode(
-        declaring(modules) or declaring(bodies) or modules
+        declaring(handler_modules) or declaring(body_modules) or handler_modules
     )  # Amended handlers are defined in other modules.
-    title, _, about = (module.__doc__ or "").partition(": ")
-    paragraphs = _paragraphs(about[:1].upper() + about[1:], module)
+    title, _, description = (module.__doc__ or "").partition(": ")
+    paragraphs = _paragraphs(description[:1].upper() + description[1:], module)
     return "\n\n".join([f"### {title}", *paragraphs, "\n".join(map(_operation, contract.operations))])
 
 
 def _operation(spec: OperationSpec) -> str:
     """Return an operation's entry. Its body's docstring must begin with the operation's name and a colon."""
     text = (spec.body.__doc__ or "").removeprefix(f"`{spec.name}`: ")
-    told = outcomes(spec.handler)
-    facts = [f"*Fields* {', '.join(_field(spec.body, name) for name in spec.body.__struct_fields__)}."]
+    handler_outcomes = outcomes(spec.handler)
+    detail_sentences = [
+        f"*Fields* {', '.join(_field(spec.body, name) for name in spec.body.__struct_fields__)}."
+    ]
     if spec.result is not None:
-        facts.append(f"*Result* `{spec.result.__name__}`.")
-    if told.events:
-        facts.append(f"*Events* {code(told.events)}.")
+        detail_sentences.append(f"*Result* `{spec.result.__name__}`.")
+    if handler_outcomes.events:
+        detail_sentences.append(f"*Events* {code(handler_outcomes.events)}.")
     if spec.quota != Quota.ORDINARY:
-        facts.append(f"*Quota* `{spec.quota.name}`.")
+        detail_sentences.append(f"*Quota* `{spec.quota.name}`.")
     if spec.weight != ORDINARY:
-        facts.append(f"*Weight* {spec.weight.fixed} + {spec.weight.each}.")
-    refusals = [one for one in told.refusals if one not in OF_ALL]
+        detail_sentences.append(f"*Weight* {spec.weight.fixed} + {spec.weight.each}.")
+    refusals = [error_code for error_code in handler_outcomes.refusals if error_code not in COMMON_ERRORS]
     if refusals:
-        facts.append(f"*Errors* {code(refusals)}.")
+        detail_sentences.append(f"*Errors* {code(refusals)}.")
     module = sys.modules[spec.body.__module__]
-    sentences = [*_paragraphs(text[:1].upper() + text[1:], module), PLACES.get(spec.rank, "")]
-    return f"- **`{spec.name}`** {' '.join(filter(None, sentences))}<br>{' '.join(facts)}"
+    sentences = [*_paragraphs(text[:1].upper() + text[1:], module), RANK_NOTES.get(spec.rank, "")]
+    return f"- **`{spec.name}`** {' '.join(filter(None, sentences))}<br>{' '.join(detail_sentences)}"
 
 
 def _field(kind: type[codec.Wire], name: str) -> str:
     """Format a field, with its allowed values if it is a literal type."""
-    words = _words(typing.get_type_hints(kind)[name])
-    return f"`{name}`" + (f" ({code(words)})" if words else "")
+    allowed_values = _words(typing.get_type_hints(kind)[name])
+    return f"`{name}`" + (f" ({code(allowed_values)})" if allowed_values else "")
 
 
 def _words(hint: Any) -> tuple[str, ...]:
@@ -114,13 +125,13 @@ def _words(hint: Any) -> tuple[str, ...]:
 def _paragraphs(text: str, module: ModuleType) -> list[str]:
     """Split a docstring into paragraphs, replacing the names of limits with their values."""
 
-    def valued(name: re.Match[str]) -> str:
-        value = vars(module).get(name[0], _limits().get(name[0]))
+    def replace_limit(match: re.Match[str]) -> str:
+        value = vars(module).get(match[0], _limits().get(match[0]))
         if not isinstance(value, int):
-            return name[0]
-        return duration(value) if "_MS" in name[0] else f"{value:,}"
+            return match[0]
+        return duration(value) if "_MS" in match[0] else f"{value:,}"
 
-    return [prose(LIMIT.sub(valued, one)) for one in text.strip().split("\n\n")]
+    return [prose(LIMIT.sub(replace_limit, paragraph)) for paragraph in text.strip().split("\n\n")]
 
 
 @cache
@@ -138,7 +149,11 @@ def _limits() -> dict[str, int]:
 def duration(value_ms: int) -> str:
     """Format a duration in the largest unit that divides it more than once."""
     return next(
-        (f"{value_ms // one:,} {unit}" for unit, one in TIMES if value_ms > one and value_ms % one == 0),
+        (
+            f"{value_ms // unit_ms:,} {unit}"
+            for unit, unit_ms in TIME_UNITS
+            if value_ms > unit_ms and value_ms % unit_ms == 0
+        ),
         f"{value_ms} ms",
     )
 
@@ -150,8 +165,8 @@ def decisions() -> str:
     """Generate the access decision table, with the meaning of each condition."""
     rows = []
     for number, row in enumerate(TABLE.rows, 1):
-        asked = prose(CONDITIONS[row.condition].__doc__ or "")
-        rows.append((str(number), asked, "allow" if row.allow else "deny", f"`{row.basis}`"))
+        condition_text = prose(CONDITIONS[row.condition].__doc__ or "")
+        rows.append((str(number), condition_text, "allow" if row.allow else "deny", f"`{row.basis}`"))
     return table(("", "condition", "verdict", "basis"), rows)
 
 
@@ -174,8 +189,8 @@ def terms() -> str:
     for name in settings.Settings.__struct_fields__:
         value = getattr(settings.DEFAULTS, name)
         is_time = "_ms" in name
-        shown = duration(value) if is_time else msgspec.json.encode(value).decode()
-        rows.append((f"`{name}`", shown, prose(settings.MEANINGS[name])))
+        default_text = duration(value) if is_time else msgspec.json.encode(value).decode()
+        rows.append((f"`{name}`", default_text, prose(settings.MEANINGS[name])))
     return table(("setting", "default", "what"), rows)
 
 
@@ -193,37 +208,48 @@ def reasons() -> str:
 
 
 def _reasons(contracts: Sequence[Contract]) -> str:
-    """Each reason with the fields that have it."""
-    known: dict[str, dict[str, list[str]]] = {}
+    """Return a table that lists, for each reason, the fields that are on the chain for that reason."""
+    fields_by_reason: dict[str, dict[str, list[str]]] = {}
     for _, kind in sorted(wire_types(contracts).items()):
         for field, reason in reasons_of(kind).items():
-            known.setdefault(reason, {}).setdefault(kind.__name__, []).append(field)
+            fields_by_reason.setdefault(reason, {}).setdefault(kind.__name__, []).append(field)
     rows = [
-        (prose(reason), "; ".join(f"`{kind}`: {', '.join(found)}" for kind, found in sorted(places.items())))
-        for reason, places in sorted(known.items())
+        (
+            prose(reason),
+            "; ".join(
+                f"`{kind}`: {', '.join(field_names)}" for kind, field_names in sorted(fields_by_type.items())
+            ),
+        )
+        for reason, fields_by_type in sorted(fields_by_reason.items())
     ]
     return table(("reason", "fields, by type"), rows)
 
 
 def wire_types(contracts: Sequence[Contract]) -> dict[str, type[codec.Wire]]:
     """Return every type that the contracts put on the chain, including nested types, by qualified name."""
-    todo: list[type[codec.Wire]] = []
+    pending_types: list[type[codec.Wire]] = []
     for contract in contracts:
-        todo += [spec.body for spec in contract.operations]
-        todo += [spec.result for spec in contract.operations if spec.result is not None]
-        todo += [slot.kind for slot in contract.slots]
-        todo += [kind.data for kind in contract.events]
-    found: dict[str, type[codec.Wire]] = {}
-    while todo:
-        kind = todo.pop()
-        found[f"{kind.__module__}.{kind.__name__}"] = kind
+        pending_types += [spec.body for spec in contract.operations]
+        pending_types += [spec.result for spec in contract.operations if spec.result is not None]
+        pending_types += [slot.kind for slot in contract.slots]
+        pending_types += [kind.data for kind in contract.events]
+    types_by_name: dict[str, type[codec.Wire]] = {}
+    while pending_types:
+        kind = pending_types.pop()
+        types_by_name[f"{kind.__module__}.{kind.__name__}"] = kind
         hints = typing.get_type_hints(kind, include_extras=True)
-        new = [inner for field in kind.__struct_fields__ for inner in _inside(hints[field])]
-        todo += [inner for inner in new if f"{inner.__module__}.{inner.__name__}" not in found]
-    return found
+        nested_types = [
+            nested_type for field in kind.__struct_fields__ for nested_type in _wire_types_in(hints[field])
+        ]
+        pending_types += [
+            nested_type
+            for nested_type in nested_types
+            if f"{nested_type.__module__}.{nested_type.__name__}" not in types_by_name
+        ]
+    return types_by_name
 
 
-def _inside(kind: object) -> list[type[codec.Wire]]:
-    if isinstance(kind, type) and issubclass(kind, codec.Wire):
-        return [kind]
-    return [found for argument in typing.get_args(kind) for found in _inside(argument)]
+def _wire_types_in(hint: object) -> list[type[codec.Wire]]:
+    if isinstance(hint, type) and issubclass(hint, codec.Wire):
+        return [hint]
+    return [wire_type for argument in typing.get_args(hint) for wire_type in _wire_types_in(argument)]

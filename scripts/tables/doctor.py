@@ -8,4 +8,4 @@ from scripts.tables.markdown import prose
 
 def checks() -> str:
     """Return each check's description as a list item."""
-    return "\n".join(f"- {prose(one.sentence)}" for one in CHECKS)
+    return "\n".join(f"- {prose(check.sentence)}" for check in CHECKS)

@@ -112,8 +112,8 @@ DOCUMENTS: Final[Mapping[str, int]] = {
     **{
         name: int(version)
         for name, _, version in (
-            one.partition("/")
-            for one in (
+            format_name.partition("/")
+            for format_name in (
                 attestation.DRAFT_FORMAT,
                 carried.FORMAT,
                 genesis.GENESIS_FORMAT,
@@ -127,24 +127,24 @@ DOCUMENTS: Final[Mapping[str, int]] = {
 """The newest version of each file format that names itself in text."""
 
 
-def page(found: ShapeBuilder | None = None) -> str:
-    """Return the definitions of every type that is stored or sent. The types are also collected in `found`."""
-    found = found or ShapeBuilder()
-    kinds = {name: found.name(kind) for name, kind in KINDS.items()}
+def page(builder: ShapeBuilder | None = None) -> str:
+    """Return the definitions of every type that is stored or sent. The types are also collected in `builder`."""
+    builder = builder or ShapeBuilder()
+    kinds = {name: builder.name(kind) for name, kind in KINDS.items()}
     for kind in PARTS:
-        found.name(kind)
-    shared = [one for version in sorted(SHARED, reverse=True) for one in SHARED[version]]
-    for contract in dict.fromkeys((*shared, *plugins.in_every_version())):
-        found.add_contract(contract)
+        builder.name(kind)
+    shared_contracts = [contract for version in sorted(SHARED, reverse=True) for contract in SHARED[version]]
+    for contract in dict.fromkeys((*shared_contracts, *plugins.in_every_version())):
+        builder.add_contract(contract)
     table = {
         "kinds": kinds,
-        "versions": {found.name(kind): version for kind, version in VERSIONS.items()},
+        "versions": {builder.name(kind): version for kind, version in VERSIONS.items()},
         "documents": DOCUMENTS,
-        "operations": dict(sorted(found.operations.items())),
-        "events": dict(sorted(found.events.items())),
-        "state": dict(sorted(found.state.items())),
-        "tags": dict(sorted(found.tags.items())),
-        "types": dict(sorted(found.types().items())),
+        "operations": dict(sorted(builder.operations.items())),
+        "events": dict(sorted(builder.events.items())),
+        "state": dict(sorted(builder.state.items())),
+        "tags": dict(sorted(builder.tags.items())),
+        "types": dict(sorted(builder.types().items())),
     }
     return "{\n" + ",\n".join(f" {json.dumps(name)}: {_rows(rows)}" for name, rows in table.items()) + "\n}\n"
 

@@ -34,21 +34,23 @@ class Outcomes(NamedTuple):
 
 def outcomes(handler: Callable[..., Any]) -> Outcomes:
     """Return the errors and events of a handler and everything that it calls."""
-    bodies = [_body(one) for one in _called(handler, lambda _: True)]
-    refusals = frozenset[str]().union(*(one.raised for one in bodies))
+    bodies = [_body(function) for function in _reachable_functions(handler, lambda _: True)]
+    refusals = frozenset[str]().union(*(body.raised for body in bodies))
     for body in bodies:
         if body.raises_problems:
             refusals = refusals.union(*map(_problems, body.calls))
-    events = frozenset[str]().union(*(one.events for one in bodies))
+    events = frozenset[str]().union(*(body.events for body in bodies))
     return Outcomes(tuple(sorted(refusals)), tuple(sorted(events)))
 
 
-def _called(function: Any, follows: Callable[[Any], bool]) -> list[Any]:
-    """Return a function and its transitive callees, limited to those that `follows` accepts."""
-    found = [function] if follows(function) else []
-    for one in found:
-        found += [inner for inner in _body(one).calls if follows(inner) and inner not in found]
-    return found
+def _reachable_functions(function: Any, should_follow: Callable[[Any], bool]) -> list[Any]:
+    """Return a function and its transitive callees, limited to those that `should_follow` accepts."""
+    functions = [function] if should_follow(function) else []
+    for caller in functions:
+        functions += [
+            callee for callee in _body(caller).calls if should_follow(callee) and callee not in functions
+        ]
+    return functions
 
 
 class _Body(NamedTuple):
@@ -64,43 +66,52 @@ class _Body(NamedTuple):
 
 def _problems(function: Any) -> frozenset[str]:
     """Return the error codes that a function can return, directly or from its callees."""
-    tells = _called(function, lambda one: one.__annotations__.get("return") == "str | None")
-    return frozenset[str]().union(*(_body(one).returned for one in tells))
+    code_functions = _reachable_functions(
+        function, lambda callee: callee.__annotations__.get("return") == "str | None"
+    )
+    return frozenset[str]().union(*(_body(callee).returned for callee in code_functions))
 
 
 @cache
 def _body(function: Any) -> _Body:
     (tree,) = ast.parse(textwrap.dedent(inspect.getsource(function))).body
     nodes = [node for statement in getattr(tree, "body", ()) for node in ast.walk(statement)]
-    names = {
+    global_names = {
         name: value
         for name, value in function.__globals__.items()
         if name not in function.__code__.co_varnames
     }
-    harmless = [
+    harmless_nodes = [
         node.value
         for node in nodes
         if isinstance(node, ast.Attribute)
         and node.attr in HARMLESS
-        and isinstance(_value(node.value, names), ExpiringList)
+        and isinstance(_value(node.value, global_names), ExpiringList)
     ]
-    named = [
-        one
+    referenced_objects = [
+        referenced
         for node in nodes
-        if isinstance(node, ast.Name | ast.Attribute) and node not in harmless
-        for one in _followed(_value(node, names))
+        if isinstance(node, ast.Name | ast.Attribute) and node not in harmless_nodes
+        for referenced in _followed(_value(node, global_names))
     ]
-    refused = [
+    code_arguments = [
         node.args[0]
         for node in nodes
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id == "Refused"
     ]
     return _Body(
-        calls=tuple(dict.fromkeys(one for one in named if isinstance(one, FunctionType))),
-        raised=_codes(refused) | {one.code for one in named if isinstance(one, Refusal)},
+        calls=tuple(
+            dict.fromkeys(
+                referenced for referenced in referenced_objects if isinstance(referenced, FunctionType)
+            )
+        ),
+        raised=_codes(code_arguments)
+        | {referenced.code for referenced in referenced_objects if isinstance(referenced, Refusal)},
         returned=_codes(node.value for node in nodes if isinstance(node, ast.Return) and node.value),
-        events=frozenset(one.name for one in named if isinstance(one, EventKind)),
-        raises_problems=not all(isinstance(code, ast.Constant) for code in refused),
+        events=frozenset(
+            referenced.name for referenced in referenced_objects if isinstance(referenced, EventKind)
+        ),
+        raises_problems=not all(isinstance(code, ast.Constant) for code in code_arguments),
     )
 
 
@@ -119,8 +130,8 @@ def _value(node: ast.expr, names: dict[str, Any]) -> Any:
     if isinstance(node, ast.Name):
         return names.get(node.id)
     if isinstance(node, ast.Attribute):
-        whole = _value(node.value, names)
-        return getattr(whole, node.attr, None) if isinstance(whole, ModuleType | type) else None
+        parent = _value(node.value, names)
+        return getattr(parent, node.attr, None) if isinstance(parent, ModuleType | type) else None
     return None
 
 
@@ -131,14 +142,14 @@ def _followed(value: Any) -> Iterator[Any]:
     elif isinstance(value, ExpiringList | Workflow):
         yield value.refusal
     elif isinstance(value, type) and value.__module__.startswith(PACKAGE):
-        yield from filter(_is_written, vars(value).values())
+        yield from filter(_has_project_source, vars(value).values())
     elif callable(value):
         function = inspect.unwrap(value)
-        if _is_written(function):
+        if _has_project_source(function):
             yield function
 
 
-def _is_written(value: Any) -> bool:
+def _has_project_source(value: Any) -> bool:
     """Return whether a value is a project function with source code, unlike a generated dataclass method."""
     return (
         isinstance(value, FunctionType)

@@ -26,8 +26,8 @@ def page() -> str:
     types = {family.name: family.type for family in _everything().registry.collect()}
     rows = []
     for name, text in SERIES.items():
-        shown = f"{name}_total" if types[name] == "counter" else name
-        rows.append((f"`{shown}`", types[name], prose(text)))
+        series_name = f"{name}_total" if types[name] == "counter" else name
+        rows.append((f"`{series_name}`", types[name], prose(text)))
     return table(("series", "type", "meaning"), rows)
 
 
@@ -40,7 +40,7 @@ def _everything() -> Metrics:
     metrics.ending(int, dict)
     metrics.disks(lambda: {"free": 0, "warning": ""})
     metrics.clock(lambda: {"ahead_ms": 0, "confirmed_age_ms": 0})
-    metrics.owing(_Nothing(), lambda: 0, lambda: 0)
+    metrics.register_unattested(_Nothing(), lambda: 0, lambda: 0)
     metrics.sections(
         defaultdict(lambda: lambda: {"ahead_ms": 0, "lapsed": (), "halted": False, "warning": ""})
     )
@@ -48,5 +48,5 @@ def _everything() -> Metrics:
     metrics.letters(lambda: PrivateDataTotals(0, 0))
     metrics.replication(lambda: {"replicated": True, "under_replicated": 0, "missing": 0, "fetched": 0})
     metrics.repair(RepairReport()._asdict)
-    metrics.beside(lambda: 0, lambda: 0)
+    metrics.register_failures(lambda: 0, lambda: 0)
     return metrics

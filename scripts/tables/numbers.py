@@ -8,6 +8,6 @@ from scripts.tables.markdown import prose, table
 
 def kinds() -> str:
     """Return the table of national identifier types, with the types that apply to any country last."""
-    rows = [(f"`{name}`", prose(scheme.words)) for name, scheme in sorted(SCHEMES.items())]
-    rows += [(f"`…-{name}`", prose(scheme.words)) for name, scheme in sorted(ANYWHERE.items())]
+    rows = [(f"`{name}`", prose(scheme.description)) for name, scheme in sorted(SCHEMES.items())]
+    rows += [(f"`…-{name}`", prose(scheme.description)) for name, scheme in sorted(ANYWHERE.items())]
     return table(("kind", "what it is"), rows)

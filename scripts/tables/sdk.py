@@ -12,24 +12,38 @@ from scripts.tables.markdown import prose, table
 
 def subjects() -> str:
     """Return a table of the SDK's modules, including those of applications."""
-    own = {name: plugins.summary(name) for name in plugins.names()}
-    about = {**sdk.SUBJECTS, **{name: text[:1].lower() + text[1:].rstrip(".") for name, text in own.items()}}
-    return table(("module", "what it is for"), [(f"`{name}`", prose(about[name])) for name in sorted(about)])
+    application_summaries = {name: plugins.summary(name) for name in plugins.names()}
+    descriptions = {
+        **sdk.SUBJECTS,
+        **{name: text[:1].lower() + text[1:].rstrip(".") for name, text in application_summaries.items()},
+    }
+    return table(
+        ("module", "what it is for"),
+        [(f"`{name}`", prose(descriptions[name])) for name in sorted(descriptions)],
+    )
 
 
 def operations() -> str:
     """Return a table of the operations that programs and users can submit."""
-    rows = [(one, function, COMMANDS[one]) for one, function in _shared()] + list(_of_applications())
+    rows = [(operation, function, COMMANDS[operation]) for operation, function in _shared()] + list(
+        _of_applications()
+    )
     return table(
         ("operation", "function", "command"),
-        [(f"`{one}`", f"`{function}`", f"`consilium {command}`") for one, function, command in sorted(rows)],
+        [
+            (f"`{operation}`", f"`{function}`", f"`consilium {command}`")
+            for operation, function, command in sorted(rows)
+        ],
     )
 
 
 def others() -> str:
     """Return a table of the operations that only nodes or the genesis block submit."""
     reasons = {**sdk.NODES, **sdk.FOUNDERS}
-    return table(("operation", "who submits it"), [(f"`{one}`", prose(why)) for one, why in reasons.items()])
+    return table(
+        ("operation", "who submits it"),
+        [(f"`{operation}`", prose(reason)) for operation, reason in reasons.items()],
+    )
 
 
 def imports() -> str:
@@ -39,8 +53,8 @@ def imports() -> str:
         f"    from {plugin.package} import {plugin.manifest.client} as {name}"
         for name, plugin in plugins.installed().items()
     ]
-    offered = [f'        "{name}",' for name in names]
-    return "\n".join(["if TYPE_CHECKING:", *lines, "", "    __all__ += [", *offered, "    ]"])
+    export_lines = [f'        "{name}",' for name in names]
+    return "\n".join(["if TYPE_CHECKING:", *lines, "", "    __all__ += [", *export_lines, "    ]"])
 
 
 def _shared() -> Iterator[tuple[str, str]]:

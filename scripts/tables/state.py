@@ -30,40 +30,42 @@ class Family(NamedTuple):
 
     parts: tuple[tuple[str, int], ...]
     kind: str
-    said: str
+    description: str
 
 
 def families() -> dict[bytes, Family]:
     """Parse the comments in `keys.py`, by prefix."""
-    found = {}
-    for sentence in SENTENCE.finditer(Path(keys.__file__).read_text(encoding="utf-8")):
-        parts = tuple((one["name"].strip(), _bytes(one["width"])) for one in PART.finditer(sentence["parts"]))
-        kind = sentence["kind"].rpartition(".")[2]
-        found[sentence["prefix"].encode()] = Family(parts, kind, sentence["said"] or "")
-    return found
+    families_by_prefix = {}
+    for match in SENTENCE.finditer(Path(keys.__file__).read_text(encoding="utf-8")):
+        parts = tuple((part["name"].strip(), _bytes(part["width"])) for part in PART.finditer(match["parts"]))
+        kind = match["kind"].rpartition(".")[2]
+        families_by_prefix[match["prefix"].encode()] = Family(parts, kind, match["said"] or "")
+    return families_by_prefix
 
 
 def slots() -> dict[bytes, tuple[Contract, Slot[Any]]]:
     """Return the slots that the contracts declare, by prefix."""
-    every = (*CONTRACTS, *plugins.contracts())
-    return {slot.prefix: (contract, slot) for contract in every for slot in contract.slots}
+    all_contracts = (*CONTRACTS, *plugins.contracts())
+    return {slot.prefix: (contract, slot) for contract in all_contracts for slot in contract.slots}
 
 
 def page() -> str:
     """Generate the state key table, with one row for each key prefix, sorted by prefix."""
-    told = families()
+    documented_families = families()
     rows = []
     for prefix, (contract, slot) in sorted(slots().items()):
-        family = told.get(prefix) or Family(tuple(("id", width) for width in slot.parts), "", "")
-        if told.get(prefix) and (tuple(width for _, width in family.parts), family.kind) != (
+        family = documented_families.get(prefix) or Family(
+            tuple(("id", width) for width in slot.parts), "", ""
+        )
+        if documented_families.get(prefix) and (tuple(width for _, width in family.parts), family.kind) != (
             slot.parts,
             slot.kind.__name__,
         ):
             raise ValueError(f"the comment on {prefix!r} in contracts/kernel/keys.py does not match {slot}")
-        key = " ".join([f"`{_shown(prefix)}`", *(f"{name}:{width}" for name, width in family.parts)])
-        said = family.said or (slot.kind.__doc__ or "").strip().partition("\n")[0].rstrip(".")
+        key = " ".join([f"`{_format_prefix(prefix)}`", *(f"{name}:{width}" for name, width in family.parts)])
+        description = family.description or (slot.kind.__doc__ or "").strip().partition("\n")[0].rstrip(".")
         value = f"{slot.kind.__name__} [{', '.join(slot.kind.__struct_fields__)}]"
-        rows.append((key, f"`{value}`", prose(said), contract.name))
+        rows.append((key, f"`{value}`", prose(description), contract.name))
     return table(("key", "value", "meaning", "contract"), rows)
 
 
@@ -71,5 +73,5 @@ def _bytes(width: str) -> int:
     return int(width[1:]) // 8 if width.startswith("u") else int(width)
 
 
-def _shown(prefix: bytes) -> str:
+def _format_prefix(prefix: bytes) -> str:
     return prefix.decode("ascii") if len(prefix) == 1 else f"0x{prefix.hex()}"

@@ -131,10 +131,10 @@ class AliasImporter:
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
         """Return a module spec if `name` is an alias."""
-        path_below = name.removeprefix(PREFIX) if name.startswith(PREFIX) else ""
-        if path_below in PACKAGES:
+        relative_name = name.removeprefix(PREFIX) if name.startswith(PREFIX) else ""
+        if relative_name in PACKAGES:
             return ModuleSpec(name, None, is_package=True)
-        if path_below not in ALIASES:
+        if relative_name not in ALIASES:
             return None
         loader: Any = self
         return ModuleSpec(name, loader, origin=_target_spec(name).origin)
@@ -143,7 +143,7 @@ class AliasImporter:
         """Let Python create a placeholder, which `exec_module` replaces."""
 
     def exec_module(self, module: ModuleType) -> None:
-        """Put the target in the placeholder's place."""
+        """Replace the placeholder in `sys.modules` with the target module."""
         sys.modules[module.__name__] = importlib.import_module(_target_spec(module.__name__).name)
 
     def get_code(self, name: str) -> CodeType:

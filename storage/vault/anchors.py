@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from consilium.storage import schema
 from consilium.storage.events import Place
-from consilium.storage.height import place_in
+from consilium.storage.height import decode_position
 from consilium.storage.kv import KeyValue, Write
 
 BEFORE_ALL = Place(-1, -1)
@@ -35,25 +35,25 @@ class AnchorIndex:
     def followed(self) -> Place:
         """Return the position of the last indexed event, or `Place(-1, -1)` if there is none."""
         raw = self._store.get(schema.ANCHORS_SEEN)
-        return BEFORE_ALL if raw is None else place_in(raw)
+        return BEFORE_ALL if raw is None else decode_position(raw)
 
-    def follow(self, anchored: Sequence[tuple[bytes, bytes]], upto: Place, *, sync: bool = False) -> None:
-        """Index (envelope digest, record id) pairs, and move the cursor to `upto`."""
-        writes: list[Write] = [(schema.ANCHORED + digest, record) for digest, record in anchored]
-        place = upto.height.to_bytes(8, "big") + upto.index.to_bytes(4, "big")
-        self._store.write([*writes, (schema.ANCHORS_SEEN, place)], sync=sync)
+    def follow(self, anchors: Sequence[tuple[bytes, bytes]], cursor: Place, *, sync: bool = False) -> None:
+        """Index (envelope digest, record id) pairs, and move the cursor to `cursor`."""
+        writes: list[Write] = [(schema.ANCHORED + digest, record) for digest, record in anchors]
+        raw_cursor = cursor.height.to_bytes(8, "big") + cursor.index.to_bytes(4, "big")
+        self._store.write([*writes, (schema.ANCHORS_SEEN, raw_cursor)], sync=sync)
 
     def rewind(self, position: Place) -> None:
         """Durably move the cursor back to `position`, unless it has not passed it."""
         if self.followed() > position:
             self.follow([], position, sync=True)
 
-    def follow_state(self, anchored: Sequence[AnchoredInState]) -> None:
+    def follow_state(self, anchors: Sequence[AnchoredInState]) -> None:
         """Index records from the state of a base snapshot, whose events are not available."""
         writes: list[Write] = []
-        for one in anchored:
-            key = one.compartment + one.anchored_ms.to_bytes(8, "big") + one.record
-            writes += [(schema.ANCHORED + one.digest, one.record), (schema.ANCHORED_IN + key, b"")]
+        for anchor in anchors:
+            key = anchor.compartment + anchor.anchored_ms.to_bytes(8, "big") + anchor.record
+            writes += [(schema.ANCHORED + anchor.digest, anchor.record), (schema.ANCHORED_IN + key, b"")]
         self._store.write(writes, sync=False)
 
     def in_compartment(self, compartment: bytes) -> Iterator[bytes]:
@@ -65,10 +65,10 @@ class AnchorIndex:
         """Return the id of the record that anchors an envelope, or None."""
         return self._store.get(schema.ANCHORED + digest)
 
-    def between(self, first: bytes, last: bytes, limit: int) -> set[bytes]:
-        """Return the first `limit` anchored digests from `first` to `last`. One scan costs less than many lookups."""
-        rows = self._store.iterate(schema.ANCHORED, start=schema.ANCHORED + first, limit=limit)
-        return set(takewhile(last.__ge__, (key[1:] for key, _ in rows)))
+    def between(self, first_digest: bytes, last_digest: bytes, limit: int) -> set[bytes]:
+        """Return the first `limit` anchored digests from `first_digest` to `last_digest`. One scan costs less than many lookups."""
+        rows = self._store.iterate(schema.ANCHORED, start=schema.ANCHORED + first_digest, limit=limit)
+        return set(takewhile(last_digest.__ge__, (key[1:] for key, _ in rows)))
 
     def anchored(self, after: bytes, limit: int) -> list[tuple[bytes, bytes]]:
         """Return up to `limit` (envelope digest, record id) pairs in digest order, starting after `after`."""

@@ -45,7 +45,7 @@ RESUMED_WITHIN_MS: Final = 24 * 3_600 * 1_000
 """How long a partial upload can be resumed."""
 
 
-class _Whole:
+class _BufferingHasher:
     """Adapts a one-shot digest function to the Hasher interface by buffering. Use it only for small data."""
 
     def __init__(self, digest_of: Callable[[bytes], bytes]) -> None:
@@ -77,7 +77,7 @@ class Vault:
         """Open the vault. Raises Refused `store.newer_format`, `store.older_format`, `store.corrupt`."""
         self._store = store
         self._digest_of = digest_of
-        self.hasher: Callable[[], Hasher] = hasher or (lambda: _Whole(digest_of))
+        self.hasher: Callable[[], Hasher] = hasher or (lambda: _BufferingHasher(digest_of))
         self._clock_ms = clock_ms
         self._lock = threading.Lock()
         if create:
@@ -86,10 +86,10 @@ class Vault:
         self._totals = totals_row(store)
         self._last_stream = int.from_bytes(os.urandom(_STREAM_ID_BYTES), "big")
         """The last consecutive stream id. The random start keeps the ids of different runs apart."""
-        self._writing: set[bytes] = set()
+        self._active_streams: set[bytes] = set()
         """The resumable streams that currently have a writer."""
-        for key, sender in list(store.iterate(schema.RECEIVING)):  # A crash interrupted these.
-            if not self._may_go_on(sender):
+        for key, upload_row in list(store.iterate(schema.RECEIVING)):  # A crash interrupted these.
+            if not self._can_resume(upload_row):
                 self.abandon(key[1:])
 
     @property
@@ -104,17 +104,17 @@ class Vault:
         """Do nothing, because no call waits for a remote store."""
 
     def put_many(self, envelopes: Sequence[tuple[bytes, bytes]]) -> None:
-        given = checked_envelopes(envelopes, self._digest_of)
+        envelopes_by_digest = checked_envelopes(envelopes, self._digest_of)
         with self._lock:
-            if any(self.erased(digest) for digest in given):
+            if any(self.erased(digest) for digest in envelopes_by_digest):
                 raise Refused("vault.deleted")
             writes: list[Write] = []
-            count = size = 0
-            now_ms, is_bulk = self._clock_ms(), len(given) >= BULK_ENVELOPES_MIN
-            for digest, envelope in given.items():
+            added_count = added_bytes = 0
+            now_ms, is_bulk = self._clock_ms(), len(envelopes_by_digest) >= BULK_ENVELOPES_MIN
+            for digest, envelope in envelopes_by_digest.items():
                 row = self._row(digest)
                 if row is None:
-                    count, size = count + 1, size + len(envelope)
+                    added_count, added_bytes = added_count + 1, added_bytes + len(envelope)
                     row = Row(len(envelope), now_ms, self._next_stream() if is_bulk else b"")
                     row = row if row.is_one_row else row._replace(stream=b"")
                     writes.append((schema.ENVELOPE_SIZE + digest, row.encode()))
@@ -124,7 +124,7 @@ class Vault:
                     writes.append((schema.ENVELOPE_SIZE + digest, row.encode()))
                 # Always overwrite, which repairs a damaged copy.
                 writes.append((row.key(digest), envelope))
-            self._write(writes, count, size)
+            self._write(writes, added_count, added_bytes)
 
     def receive(self, digest: bytes) -> Incoming:
         if self.erased(digest):
@@ -137,29 +137,31 @@ class Vault:
         if self.erased(digest):
             raise Refused("vault.deleted")
         with self._lock:
-            for key, sender in list(self._store.iterate(schema.RECEIVING)):
-                if sender and key[1:] not in self._writing and not self._may_go_on(sender):
+            for key, upload_row in list(self._store.iterate(schema.RECEIVING)):
+                if upload_row and key[1:] not in self._active_streams and not self._can_resume(upload_row):
                     self.abandon(key[1:])
-            stream = self._left_of(digest)
+            stream = self._unfinished_stream(digest)
             if stream is None:
                 stream = os.urandom(_STREAM_ID_BYTES)
-                sender = digest + self._clock_ms().to_bytes(8, "big")
-                self._store.write([(schema.RECEIVING + stream, sender)], sync=False)
-            self._writing.add(stream)
+                upload_row = digest + self._clock_ms().to_bytes(8, "big")
+                self._store.write([(schema.RECEIVING + stream, upload_row)], sync=False)
+            self._active_streams.add(stream)
         return ResumableUpload(self, self._store, digest, stream)
 
     def received(self, digest: bytes) -> int:
-        stream = self._left_of(digest)
+        stream = self._unfinished_stream(digest)
         if stream is None:
             return 0
         # Chunks are contiguous, so binary search finds the first missing one.
-        least, most = 0, 1
-        while self._has_piece(stream, most - 1):
-            least, most = most, 2 * most
-        while most - least > 1:
-            middle = (least + most) // 2
-            least, most = (middle, most) if self._has_piece(stream, middle - 1) else (least, middle)
-        return least * PIECE_BYTES
+        lower_bound, upper_bound = 0, 1
+        while self._has_piece(stream, upper_bound - 1):
+            lower_bound, upper_bound = upper_bound, 2 * upper_bound
+        while upper_bound - lower_bound > 1:
+            middle = (lower_bound + upper_bound) // 2
+            lower_bound, upper_bound = (
+                (middle, upper_bound) if self._has_piece(stream, middle - 1) else (lower_bound, middle)
+            )
+        return lower_bound * PIECE_BYTES
 
     def get(self, digest: bytes) -> bytes | None:
         row = self._row(digest)
@@ -167,7 +169,7 @@ class Vault:
             raise Refused("vault.oversized", f"{row.size} bytes: read it as a stream")
         if row is not None and not row.is_one_row:
             return b"".join(self._pieces(digest, row))
-        envelope = self._bytes(schema.ENVELOPE + digest if row is None else row.key(digest), digest)
+        envelope = self._read_row(schema.ENVELOPE + digest if row is None else row.key(digest), digest)
         if envelope is not None and self._digest_of(envelope) != digest:
             raise Refused("vault.damaged", f"the envelope {digest.hex()[:16]} was altered on this disk")
         return envelope
@@ -186,8 +188,8 @@ class Vault:
         if row is None or number * PIECE_BYTES >= row.size:
             return None
         if row.stream:
-            return self._bytes(schema.piece_key(row.stream, number), digest)
-        envelope = self._bytes(schema.ENVELOPE + digest, digest) or b""
+            return self._read_row(schema.piece_key(row.stream, number), digest)
+        envelope = self._read_row(schema.ENVELOPE + digest, digest) or b""
         return envelope[number * PIECE_BYTES : (number + 1) * PIECE_BYTES] or None
 
     def size(self, digest: bytes) -> int | None:
@@ -238,16 +240,16 @@ class Vault:
         with self._lock:
             if self.erased(digest):
                 raise Refused("vault.deleted")
-            before = self._row(digest)
+            old_row = self._row(digest)
             writes: list[Write] = [
                 (schema.RECEIVING + stream, None),
                 (schema.ENVELOPE + digest, None),
                 (schema.ENVELOPE_SIZE + digest, Row(size, self._clock_ms(), stream).encode()),
-                *(before.without_pieces() if before is not None else []),
-                *([(schema.DELETED + schema.ENVELOPE + digest, b"")] if before is not None else []),
+                *(old_row.without_pieces() if old_row is not None else []),
+                *([(schema.DELETED + schema.ENVELOPE + digest, b"")] if old_row is not None else []),
             ]
-            self._write(writes, before is None, size - (before.size if before is not None else 0))
-            self._writing.discard(stream)
+            self._write(writes, old_row is None, size - (old_row.size if old_row is not None else 0))
+            self._active_streams.discard(stream)
 
     def abandon(self, stream: bytes) -> None:
         """Delete the chunks of an unfinished upload."""
@@ -258,23 +260,25 @@ class Vault:
         if keys:
             writes.append((schema.DELETED + schema.PIECE + stream, b""))
         self._store.write(writes, sync=False)
-        self._writing.discard(stream)
+        self._active_streams.discard(stream)
 
     def leave(self, digest: bytes, stream: bytes) -> None:
         """Keep an unfinished stream for resumption, unless its envelope has been erased."""
-        self._writing.discard(stream)
+        self._active_streams.discard(stream)
         if self.erased(digest):
             self.abandon(stream)
 
-    def _may_go_on(self, sender: bytes) -> bool:
+    def _can_resume(self, upload_row: bytes) -> bool:
         """Return whether a stream's RECEIVING row allows resuming it."""
-        digest, came_ms = sender[:-8], int.from_bytes(sender[-8:], "big")
-        return bool(sender) and not self.erased(digest) and self._clock_ms() < came_ms + RESUMED_WITHIN_MS
+        digest, started_ms = upload_row[:-8], int.from_bytes(upload_row[-8:], "big")
+        return (
+            bool(upload_row) and not self.erased(digest) and self._clock_ms() < started_ms + RESUMED_WITHIN_MS
+        )
 
-    def _left_of(self, digest: bytes) -> bytes | None:
+    def _unfinished_stream(self, digest: bytes) -> bytes | None:
         """Return the id of an envelope's unfinished stream, if there is one."""
-        for key, sender in self._store.iterate(schema.RECEIVING):
-            if sender[:-8] == digest and key[1:] not in self._writing:
+        for key, upload_row in self._store.iterate(schema.RECEIVING):
+            if upload_row[:-8] == digest and key[1:] not in self._active_streams:
                 return key[1:]
         return None
 
@@ -284,24 +288,24 @@ class Vault:
     def _pieces(self, digest: bytes, row: Row) -> Iterator[bytes]:
         hasher = self.hasher()
         for number, key in enumerate(row.piece_keys()):
-            piece = self._bytes(key, digest)
+            piece = self._read_row(key, digest)
             if piece is None:
-                raise self._gone(digest)
+                raise self._missing_chunk_error(digest)
             hasher.update(piece)
             if (number + 1) * PIECE_BYTES >= row.size and hasher.digest() != digest:
                 raise Refused("vault.damaged", f"the envelope {digest.hex()[:16]} was altered on this disk")
             yield piece
 
-    def _bytes(self, key: bytes, digest: bytes) -> bytes | None:
+    def _read_row(self, key: bytes, digest: bytes) -> bytes | None:
         """Read one of an envelope's rows. Corruption raises `vault.damaged`, because a good copy can replace it."""
         try:
             return self._store.get(key)
-        except StoreFailed as failed:
-            if failed.code != "store.corrupt":
+        except StoreFailed as error:
+            if error.code != "store.corrupt":
                 raise
-            raise Refused("vault.damaged", f"the envelope {digest.hex()[:16]}: {failed}") from None
+            raise Refused("vault.damaged", f"the envelope {digest.hex()[:16]}: {error}") from None
 
-    def _gone(self, digest: bytes) -> Refused:
+    def _missing_chunk_error(self, digest: bytes) -> Refused:
         """Return the error for a missing chunk, which was deleted, replaced during the read, or lost by the disk."""
         code = "vault.deleted" if self.erased(digest) else "vault.damaged"
         return Refused(code, f"a chunk of envelope {digest.hex()[:16]} is missing")
@@ -311,7 +315,7 @@ class Vault:
     def _delete(self, digests: Sequence[bytes], *, tombstones: bool) -> int:
         with self._lock:
             rows = {digest: self._row(digest) for digest in digests}
-            present = [row for row in rows.values() if row is not None]
+            existing_rows = [row for row in rows.values() if row is not None]
             writes: list[Write] = []
             for digest, row in rows.items():
                 writes.append((schema.ENVELOPE + digest, None))
@@ -320,13 +324,13 @@ class Vault:
                 writes += row.without_pieces() if row is not None else []
                 if tombstones:
                     writes.append((schema.TOMBSTONE + digest, b""))
-            self._write(writes, -len(present), -sum(row.size for row in present))
-            for key, sender in list(self._store.iterate(schema.RECEIVING)) if tombstones else ():
+            self._write(writes, -len(existing_rows), -sum(row.size for row in existing_rows))
+            for key, upload_row in list(self._store.iterate(schema.RECEIVING)) if tombstones else ():
                 if (
-                    sender[:-8] in rows and key[1:] not in self._writing
+                    upload_row[:-8] in rows and key[1:] not in self._active_streams
                 ):  # An active writer cleans up its own stream.
                     self.abandon(key[1:])
-        return len(present)
+        return len(existing_rows)
 
     def _next_stream(self) -> bytes:
         self._last_stream = (self._last_stream + 1) % 256**_STREAM_ID_BYTES
@@ -336,8 +340,8 @@ class Vault:
         raw = self._store.get(schema.ENVELOPE_SIZE + digest)
         return None if raw is None else row_in(raw)
 
-    def _write(self, writes: list[Write], envelopes: int, size: int) -> None:
+    def _write(self, writes: list[Write], added_count: int, added_bytes: int) -> None:
         """Write a synced batch and update the totals."""
-        totals = Totals(self._totals.envelopes + envelopes, self._totals.bytes + size)
+        totals = Totals(self._totals.envelopes + added_count, self._totals.bytes + added_bytes)
         self._store.write([*writes, totals_write(totals)], sync=True)
         self._totals = totals

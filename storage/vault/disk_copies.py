@@ -24,15 +24,15 @@ class DiskCopies:
         """Return an iterator over the envelope's unverified chunks, or None if it is not on disk."""
         if row.stream:
             return (self._store.get(key) or b"" for key in row.piece_keys())
-        whole = self._store.get(schema.ENVELOPE + digest)
-        return None if whole is None else iter((whole,))
+        envelope = self._store.get(schema.ENVELOPE + digest)
+        return None if envelope is None else iter((envelope,))
 
     def piece(self, digest: bytes, row: Row, number: int) -> bytes | None:
         """Return a chunk like `EnvelopeStore.piece`, or None if it is not on disk."""
         if row.stream:
             return self._store.get(schema.piece_key(row.stream, number))
-        whole = self._store.get(schema.ENVELOPE + digest) or b""
-        return whole[number * PIECE_BYTES : (number + 1) * PIECE_BYTES] or None
+        envelope = self._store.get(schema.ENVELOPE + digest) or b""
+        return envelope[number * PIECE_BYTES : (number + 1) * PIECE_BYTES] or None
 
     def deletion(self, digest: bytes, row: Row) -> list[Write]:
         """Return the writes that delete the envelope's local copy, if it has one."""

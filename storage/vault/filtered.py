@@ -38,21 +38,21 @@ class FilteredStore:
         self._lock = threading.Lock()
 
     def get(self, key: bytes) -> bytes | None:
-        known = self._filters.get(key[:1])
-        if known is not None and len(key) == KEY_BYTES and known.lacks(key[1:]):
+        key_filter = self._filters.get(key[:1])
+        if key_filter is not None and len(key) == KEY_BYTES and key_filter.lacks(key[1:]):
             return None
         return self._store.get(key)
 
     def write(self, writes: Sequence[Write], *, sync: bool) -> None:
         keys = [key for key, value in writes if len(key) == KEY_BYTES and value is not None]
-        added = {kind: [key[1:] for key in keys if key[:1] == kind] for kind in FILTERED}
-        if count := sum(map(len, added.values())):
+        digests_by_kind = {kind: [key[1:] for key in keys if key[:1] == kind] for kind in FILTERED}
+        if count := sum(map(len, digests_by_kind.values())):
             # The filters are updated first, so that a reader never misses a stored row.
             with self._lock:
-                for kind, digests in added.items():
+                for kind, digests in digests_by_kind.items():
                     self._filters[kind].note(digests)
-                rows = min(LOADED_PER_WRITTEN * count, LOADED_MAX)
-                self._unloaded = [kind for kind in self._unloaded if self._load(kind, rows)]
+                row_limit = min(LOADED_PER_WRITTEN * count, LOADED_MAX)
+                self._unloaded = [kind for kind in self._unloaded if self._load(kind, row_limit)]
         self._store.write(writes, sync=sync)
 
     def iterate(
@@ -75,13 +75,15 @@ class FilteredStore:
     def close(self) -> None:
         self._store.close()
 
-    def _load(self, kind: bytes, rows: int) -> bool:
+    def _load(self, kind: bytes, row_limit: int) -> bool:
         """Add the next existing digests of a kind to its filter, and return whether more can be loaded."""
-        known = self._filters[kind]
+        key_filter = self._filters[kind]
         try:
-            found = [key[1:] for key, _ in self._store.iterate(kind, start=kind + known.upto, limit=rows)]
+            digests = [
+                key[1:] for key, _ in self._store.iterate(kind, start=kind + key_filter.upto, limit=row_limit)
+            ]
         except StoreFailed:
             return False  # The remaining digests stay uncovered, so their readers get the store's error.
-        known.note([digest for digest in found if len(digest) == KEY_BYTES - 1])
-        known.upto = found[-1] if len(found) == rows else EVERYTHING
-        return len(found) == rows
+        key_filter.note([digest for digest in digests if len(digest) == KEY_BYTES - 1])
+        key_filter.upto = digests[-1] if len(digests) == row_limit else EVERYTHING
+        return len(digests) == row_limit

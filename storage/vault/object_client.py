@@ -79,9 +79,9 @@ class ObjectClient:
         self._bucket = address.bucket
         self._prefix = address.prefix
         self._problem = ""
-        self._silent = False
-        self._heard_s = -math.inf
-        self._ended = self._closed = False
+        self._is_unreachable = False
+        self._last_response_s = -math.inf
+        self._is_interrupted = self._closed = False
         self._stack = AsyncExitStack()
         config = AioConfig(
             connect_timeout=CONNECT_TIMEOUT_S,
@@ -97,7 +97,7 @@ class ObjectClient:
         self._thread = threading.Thread(target=self._loop.run_forever, name="object-store", daemon=True)
         self._thread.start()
 
-        async def make() -> Any:
+        async def create_client() -> Any:
             client = get_session().create_client(
                 "s3",
                 region_name=address.region or None,
@@ -110,7 +110,7 @@ class ObjectClient:
             return await self._stack.enter_async_context(client)
 
         try:
-            self._s3 = self.wait(make())
+            self._s3 = self.wait(create_client())
         except Exception as error:  # noqa: BLE001  # botocore makes its exceptions as it goes
             self.close()
             raise Refused("vault.unavailable", _describe_error(error)) from None
@@ -121,13 +121,13 @@ class ObjectClient:
         """The reason why the last request failed, or an empty string."""
         return self._problem
 
-    def wait(self, work: Coroutine[Any, Any, _T]) -> _T:
+    def wait(self, coroutine: Coroutine[Any, Any, _T]) -> _T:
         """Run a coroutine on the client's loop, and block until it finishes or the client is closed."""
-        if self._ended:
-            work.close()
+        if self._is_interrupted:
+            coroutine.close()
             raise Refused("vault.unavailable", "the object store was closed")
         try:
-            return asyncio.run_coroutine_threadsafe(work, self._loop).result()
+            return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result()
         except CancelledError:
             raise Refused("vault.unavailable", "the object store was closed") from None
 
@@ -147,42 +147,42 @@ class ObjectClient:
         timeout_s: float | None = None,
     ) -> _T | None:
         """Like `ask`, but return None if the store's error code is in `none_for`."""
-        if self._silent:
+        if self._is_unreachable:
             raise Refused("vault.unavailable", self._problem)
-        return await self._try(
+        return await self._attempt(
             request, none_for, (timeout_s or SILENCE_MAX_S) + moved_bytes / BYTES_PER_S_MIN
         )
 
-    async def _try(self, request: Request[_T], none_for: frozenset[str], timeout_s: float) -> _T | None:
+    async def _attempt(self, request: Request[_T], none_for: frozenset[str], timeout_s: float) -> _T | None:
         try:
             async with asyncio.timeout(timeout_s):
-                answer = await request(self._s3)
+                response = await request(self._s3)
         except Refused as refusal:
             self._problem = f"{self._bucket}: {refusal.detail}"
             raise
         except TimeoutError:
-            self._silent, self._problem = True, f"{self._bucket}: no answer within {timeout_s:.0f} s"
+            self._is_unreachable, self._problem = True, f"{self._bucket}: no answer within {timeout_s:.0f} s"
         except Exception as error:  # noqa: BLE001  # botocore makes its exceptions as it goes
-            code = _code(error)
+            code = _s3_error_code(error)
             if code in none_for:
-                self._heard()
+                self._record_success()
                 return None
-            self._silent, self._problem = not code, f"{self._bucket}: {_describe_error(error)}"
+            self._is_unreachable, self._problem = not code, f"{self._bucket}: {_describe_error(error)}"
         else:
-            self._heard()
-            return answer
+            self._record_success()
+            return response
         raise Refused("vault.unavailable", self._problem)
 
-    def _heard(self) -> None:
-        self._silent, self._problem, self._heard_s = False, "", self._loop.time()
+    def _record_success(self) -> None:
+        self._is_unreachable, self._problem, self._last_response_s = False, "", self._loop.time()
 
     async def _watch(self) -> None:
         """Probe the store periodically to detect outages and recovery."""
         await periodically(WATCH_AWAY_S, self._probe, tolerance=Tolerance((Refused,)))
 
     async def _probe(self) -> None:
-        if self._problem or self._loop.time() >= self._heard_s + WATCH_S:
-            await self._try(
+        if self._problem or self._loop.time() >= self._last_response_s + WATCH_S:
+            await self._attempt(
                 lambda s3: s3.list_objects_v2(Bucket=self._bucket, Prefix=self._prefix, MaxKeys=1),
                 frozenset(),
                 SILENCE_MAX_S,
@@ -190,7 +190,7 @@ class ObjectClient:
 
     def interrupt(self) -> None:
         """Cancel pending calls and reject new ones, without blocking."""
-        self._ended = True
+        self._is_interrupted = True
         if not self._closed:
             self._loop.call_soon_threadsafe(self._cancel_all)
 
@@ -198,28 +198,28 @@ class ObjectClient:
         """Cancel pending calls, and release the connections and the thread. This is idempotent."""
         if self._closed:
             return
-        self._ended = self._closed = True
+        self._is_interrupted = self._closed = True
         try:
             with suppress(TimeoutError):
-                asyncio.run_coroutine_threadsafe(self._leave(), self._loop).result(CLOSE_TIMEOUT_S)
+                asyncio.run_coroutine_threadsafe(self._shut_down(), self._loop).result(CLOSE_TIMEOUT_S)
         finally:
             self._loop.call_soon_threadsafe(self._loop.stop)
             self._thread.join(CLOSE_TIMEOUT_S)
             if not self._thread.is_alive():
                 self._loop.close()
 
-    async def _leave(self) -> None:
+    async def _shut_down(self) -> None:
         await asyncio.gather(*self._cancel_all(), return_exceptions=True)
         await self._stack.aclose()
 
     def _cancel_all(self) -> set[asyncio.Task[Any]]:
-        others = asyncio.all_tasks(self._loop) - {asyncio.current_task(self._loop)}
-        for task in others:
+        other_tasks = asyncio.all_tasks(self._loop) - {asyncio.current_task(self._loop)}
+        for task in other_tasks:
             task.cancel()
-        return others
+        return other_tasks
 
 
-def _code(error: Exception) -> str:
+def _s3_error_code(error: Exception) -> str:
     """Return the S3 error code of an error response, or an empty string for any other exception."""
     response = getattr(error, "response", None)
     return str(response.get("Error", {}).get("Code", "")) if isinstance(response, dict) else ""
@@ -227,5 +227,5 @@ def _code(error: Exception) -> str:
 
 def _describe_error(error: Exception) -> str:
     """Describe an error without the addresses and keys that botocore's messages may contain."""
-    said = _code(error) or type(error).__name__
-    return f"{said} ({HINTS[said]})" if said in HINTS else said
+    error_name = _s3_error_code(error) or type(error).__name__
+    return f"{error_name} ({HINTS[error_name]})" if error_name in HINTS else error_name

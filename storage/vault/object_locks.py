@@ -21,8 +21,8 @@ class ObjectLocks:
     """Thread-safe tracking of the objects being uploaded and deleted."""
 
     def __init__(self) -> None:
-        self._put: Counter[bytes] = Counter()
-        self._deleted: set[bytes] = set()
+        self._uploads_by_digest: Counter[bytes] = Counter()
+        self._being_deleted: set[bytes] = set()
         self._changed = threading.Condition()
 
     @contextmanager
@@ -33,24 +33,28 @@ class ObjectLocks:
         """
         digests = set(digests)
         with self._changed:
-            if not self._changed.wait_for(lambda: self._deleted.isdisjoint(digests), DELETION_WAIT_S):
+            if not self._changed.wait_for(lambda: self._being_deleted.isdisjoint(digests), DELETION_WAIT_S):
                 raise Refused("vault.unavailable", "the object store is still deleting an earlier copy")
-            self._put.update(digests)
+            self._uploads_by_digest.update(digests)
         try:
             yield
         finally:
             with self._changed:
-                self._put -= Counter(digests)
+                self._uploads_by_digest -= Counter(digests)
 
     @contextmanager
     def deleting(self, digests: Iterable[bytes]) -> Iterator[set[bytes]]:
         """Mark objects as being deleted, and yield those that are not in use. The others are left for later."""
         with self._changed:
-            free = {digest for digest in digests if digest not in self._put and digest not in self._deleted}
-            self._deleted |= free
+            idle_digests = {
+                digest
+                for digest in digests
+                if digest not in self._uploads_by_digest and digest not in self._being_deleted
+            }
+            self._being_deleted |= idle_digests
         try:
-            yield free
+            yield idle_digests
         finally:
             with self._changed:
-                self._deleted -= free
+                self._being_deleted -= idle_digests
                 self._changed.notify_all()

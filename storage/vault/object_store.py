@@ -21,14 +21,14 @@ PART_BYTES: Final = 8 * 1024 * 1024
 """The part size of a multipart upload. S3 requires at least 5 MiB and allows at most 10,000 parts."""
 COMPLETE_TIMEOUT_S: Final = 300.0
 """The timeout for completing a multipart upload. Some stores copy all parts before they respond."""
-TOGETHER_MAX: Final = 8
+CONCURRENT_MAX: Final = 8
 """The number of concurrent uploads or deletions per call."""
 PURGE_ROUNDS_MAX: Final = 3
 PARTIAL_CONTENT: Final = 206
 UNSUPPORTED: Final = frozenset({"NotImplemented", "MethodNotAllowed", "501", "405"})
 ABSENT: Final = frozenset({"404", "NoSuchKey", "NotFound", "NoSuchVersion"})
 NO_UPLOAD: Final = frozenset({"404", "NoSuchUpload", "NoSuchKey", "NotFound"})
-BEYOND: Final = frozenset({"416", "InvalidRange"})
+OUT_OF_RANGE: Final = frozenset({"416", "InvalidRange"})
 
 
 class Bucket:
@@ -46,39 +46,47 @@ class Bucket:
 
     def put(self, objects: Mapping[str, bytes]) -> None:
         """Durably store objects by name. After a failure, some may have been stored."""
-        sums = {name: _md5(body) for name, body in objects.items()}
+        md5_by_name = {name: _md5(body) for name, body in objects.items()}
 
         async def put(name: str) -> None:
             body = objects[name]
-            await self._told(
+            await self._request_field(
                 "ETag",
-                lambda s3: s3.put_object(**self._named(name), Body=body, ContentMD5=sums[name]),
+                lambda s3: s3.put_object(
+                    **self._object_parameters(name), Body=body, ContentMD5=md5_by_name[name]
+                ),
                 len(body),
             )
 
-        for refusal in self._together(put, list(objects)).values():
+        for refusal in self._run_concurrently(put, list(objects)).values():
             raise refusal
 
-    def get(self, name: str, first: int, length: int) -> bytes | None:
-        """Return up to `length` bytes from offset `first`, or None if the object is missing or ends before that
+    def get(self, name: str, offset: int, length: int) -> bytes | None:
+        """Return up to `length` bytes from offset `offset`, or None if the object is missing or ends before that
         offset.
         """
 
         async def read(s3: Any) -> bytes:
-            found = await s3.get_object(**self._named(name), Range=f"bytes={first}-{first + length - 1}")
-            async with found["Body"] as body:
-                if first and found["ResponseMetadata"]["HTTPStatusCode"] != PARTIAL_CONTENT:
-                    raise Refused("vault.unavailable", "the store answers a range with the whole object")
+            response = await s3.get_object(
+                **self._object_parameters(name), Range=f"bytes={offset}-{offset + length - 1}"
+            )
+            async with response["Body"] as body:
+                if offset and response["ResponseMetadata"]["HTTPStatusCode"] != PARTIAL_CONTENT:
+                    raise Refused(
+                        "vault.unavailable", "the store ignored a range request and sent the whole object"
+                    )
                 raw = bytearray()
-                while len(raw) < length and (more := await body.read(length - len(raw))):
-                    raw += more
+                while len(raw) < length and (chunk := await body.read(length - len(raw))):
+                    raw += chunk
             return bytes(raw)
 
-        return self._client.wait(self._client.find(read, ABSENT | BEYOND, moved_bytes=length))
+        return self._client.wait(self._client.find(read, ABSENT | OUT_OF_RANGE, moved_bytes=length))
 
     def size(self, name: str) -> int | None:
         """Return an object's size in bytes, or None if it is missing."""
-        head = self._client.wait(self._client.find(lambda s3: s3.head_object(**self._named(name)), ABSENT))
+        head = self._client.wait(
+            self._client.find(lambda s3: s3.head_object(**self._object_parameters(name)), ABSENT)
+        )
         return None if head is None else head.get("ContentLength")
 
     def read(self, name: str, piece_bytes: int) -> Iterator[bytes] | None:
@@ -86,46 +94,59 @@ class Bucket:
 
         Every chunk except the last has exactly `piece_bytes` bytes.
         """
-        first = self.get(name, 0, piece_bytes)
-        return None if first is None else self._pieces(name, first, piece_bytes)
+        first_piece = self.get(name, 0, piece_bytes)
+        return None if first_piece is None else self._pieces(name, first_piece, piece_bytes)
 
     def _pieces(self, name: str, piece: bytes, piece_bytes: int) -> Iterator[bytes]:
-        at = 0
+        offset = 0
         while piece:
             yield piece
             if len(piece) < piece_bytes:
                 return
-            at += piece_bytes
-            piece = self.get(name, at, piece_bytes) or b""
+            offset += piece_bytes
+            piece = self.get(name, offset, piece_bytes) or b""
 
     # --- multipart uploads --------------------------------------------------------------------------------------------
 
     def begin(self, name: str) -> str:
         """Start a multipart upload and return its id. The object does not exist until `complete` is called."""
-        begun = self._told("UploadId", lambda s3: s3.create_multipart_upload(**self._named(name)))
-        return self._client.wait(begun)
+        upload_request = self._request_field(
+            "UploadId", lambda s3: s3.create_multipart_upload(**self._object_parameters(name))
+        )
+        return self._client.wait(upload_request)
 
-    def part(self, name: str, upload: str, number: int, body: bytes) -> str:
+    def part(self, name: str, upload_id: str, number: int, body: bytes) -> str:
         """Upload a part, numbered from 1, and return its ETag."""
-        named = {**self._named(name), "UploadId": upload, "PartNumber": number, "ContentMD5": _md5(body)}
-        return self._client.wait(self._told("ETag", lambda s3: s3.upload_part(**named, Body=body), len(body)))
+        parameters = {
+            **self._object_parameters(name),
+            "UploadId": upload_id,
+            "PartNumber": number,
+            "ContentMD5": _md5(body),
+        }
+        return self._client.wait(
+            self._request_field("ETag", lambda s3: s3.upload_part(**parameters, Body=body), len(body))
+        )
 
-    def complete(self, name: str, upload: str, tags: Sequence[str]) -> bool:
+    def complete(self, name: str, upload_id: str, etags: Sequence[str]) -> bool:
         """Complete a multipart upload.
 
         Return False if the result is uncertain: the upload is unknown, perhaps because an earlier response was
         lost, or the response has no ETag.
         """
-        parts = [{"PartNumber": number, "ETag": tag} for number, tag in enumerate(tags, 1)]
-        named = {**self._named(name), "UploadId": upload, "MultipartUpload": {"Parts": parts}}
-        done = self._client.find(
-            lambda s3: s3.complete_multipart_upload(**named), NO_UPLOAD, timeout_s=COMPLETE_TIMEOUT_S
+        parts = [{"PartNumber": number, "ETag": etag} for number, etag in enumerate(etags, 1)]
+        parameters = {
+            **self._object_parameters(name),
+            "UploadId": upload_id,
+            "MultipartUpload": {"Parts": parts},
+        }
+        completion = self._client.find(
+            lambda s3: s3.complete_multipart_upload(**parameters), NO_UPLOAD, timeout_s=COMPLETE_TIMEOUT_S
         )
-        return "ETag" in (self._client.wait(done) or {})
+        return "ETag" in (self._client.wait(completion) or {})
 
-    def abort(self, name: str, upload: str) -> None:
+    def abort(self, name: str, upload_id: str) -> None:
         """Abort a multipart upload and discard its parts."""
-        self._client.wait(self._abort(name, upload))
+        self._client.wait(self._abort(name, upload_id))
 
     # ---- deleting
 
@@ -134,32 +155,34 @@ class Bucket:
 
         A versioned bucket keeps old versions.
         """
-        return self._together(self._delete, names)
+        return self._run_concurrently(self._delete, names)
 
     def purge(self, names: Sequence[str]) -> dict[str, Refused]:
         """Delete objects with all versions, delete markers and unfinished uploads, and verify that they are gone.
 
         Return the errors by name.
         """
-        return self._together(self._purge, names)
+        return self._run_concurrently(self._purge, names)
 
     async def _purge(self, name: str) -> None:
         await self._delete(name)
         async for _ in Retry(attempts=PURGE_ROUNDS_MAX).schedule():
             # Anything listed now, including version "null", was only hidden by the plain deletion.
-            versions, uploads = await self._versions(name), await self._uploads(name)
+            versions, upload_ids = await self._versions(name), await self._uploads(name)
             for version in versions:
                 await self._delete_version(name, version)
-            for upload in uploads:
-                await self._abort(name, upload)
-            if not versions and not uploads:
+            for upload_id in upload_ids:
+                await self._abort(name, upload_id)
+            if not versions and not upload_ids:
                 if not await self._exists(name):
                     return
                 await self._delete(name)
-        raise Refused("vault.unavailable", f"{name} is still there after the store said that it deleted it")
+        raise Refused("vault.unavailable", f"{name} still exists although the store confirmed its deletion")
 
     async def _delete(self, name: str, **version: str) -> None:
-        await self._client.find(lambda s3: s3.delete_object(**self._named(name), **version), ABSENT)
+        await self._client.find(
+            lambda s3: s3.delete_object(**self._object_parameters(name), **version), ABSENT
+        )
 
     async def _delete_version(self, name: str, version: str) -> None:
         try:
@@ -168,66 +191,71 @@ class Bucket:
             detail = f"a version of {name} cannot be deleted; is there an object lock? {refusal.detail}"
             raise Refused("vault.unavailable", detail) from None
 
-    async def _abort(self, name: str, upload: str) -> None:
-        named = {**self._named(name), "UploadId": upload}
-        await self._client.find(lambda s3: s3.abort_multipart_upload(**named), NO_UPLOAD)
+    async def _abort(self, name: str, upload_id: str) -> None:
+        parameters = {**self._object_parameters(name), "UploadId": upload_id}
+        await self._client.find(lambda s3: s3.abort_multipart_upload(**parameters), NO_UPLOAD)
 
     async def _exists(self, name: str) -> bool:
-        head = await self._client.find(lambda s3: s3.head_object(**self._named(name)), ABSENT)
+        head = await self._client.find(lambda s3: s3.head_object(**self._object_parameters(name)), ABSENT)
         return head is not None
 
     # ---- listing
 
-    def names(self, below: str = "") -> Iterator[str]:
-        """Yield the object names that start with the prefix `below`."""
-        pages = self._pages("list_objects_v2", below, {"ContinuationToken": "NextContinuationToken"})
+    def names(self, prefix: str = "") -> Iterator[str]:
+        """Yield the object names that start with `prefix`."""
+        pages = self._pages("list_objects_v2", prefix, {"ContinuationToken": "NextContinuationToken"})
 
-        async def following() -> dict[str, Any] | None:
+        async def next_page() -> dict[str, Any] | None:
             return await anext(pages, None)
 
-        while (page := self._client.wait(following())) is not None:
-            yield from (one["Key"].removeprefix(self._address.prefix) for one in page.get("Contents", []))
+        while (page := self._client.wait(next_page())) is not None:
+            yield from (
+                listed_object["Key"].removeprefix(self._address.prefix)
+                for listed_object in page.get("Contents", [])
+            )
 
     async def _versions(self, name: str) -> list[str]:
         """Return the ids of an object's versions and delete markers."""
         markers = {"KeyMarker": "NextKeyMarker", "VersionIdMarker": "NextVersionIdMarker"}
-        found: list[dict[str, str]] = []
-        listed = False
+        versions: list[dict[str, str]] = []
+        was_listed = False
         async for page in self._pages("list_object_versions", name, markers, none_for=UNSUPPORTED):
-            listed = True
-            found += [*page.get("Versions", []), *page.get("DeleteMarkers", [])]
-        if not listed and await self._keeps_versions():
-            raise Refused("vault.unavailable", "the bucket keeps versions, and the store does not list them")
-        return [one["VersionId"] for one in found if one["Key"] == self._key(name)]
+            was_listed = True
+            versions += [*page.get("Versions", []), *page.get("DeleteMarkers", [])]
+        if not was_listed and await self._keeps_versions():
+            raise Refused(
+                "vault.unavailable", "the bucket is versioned, but the store does not list versions"
+            )
+        return [version["VersionId"] for version in versions if version["Key"] == self._key(name)]
 
     async def _keeps_versions(self) -> bool:
         bucket = self._address.bucket
-        kept = await self._client.find(lambda s3: s3.get_bucket_versioning(Bucket=bucket), UNSUPPORTED)
-        return bool(kept and kept.get("Status"))
+        versioning = await self._client.find(lambda s3: s3.get_bucket_versioning(Bucket=bucket), UNSUPPORTED)
+        return bool(versioning and versioning.get("Status"))
 
     async def _uploads(self, name: str) -> list[str]:
         """Return the ids of all unfinished uploads of an object, from any client."""
         markers = {"KeyMarker": "NextKeyMarker", "UploadIdMarker": "NextUploadIdMarker"}
-        found: list[dict[str, str]] = []
+        uploads: list[dict[str, str]] = []
         async for page in self._pages("list_multipart_uploads", name, markers, none_for=UNSUPPORTED):
-            found += page.get("Uploads", [])
-        return [one["UploadId"] for one in found if one["Key"] == self._key(name)]
+            uploads += page.get("Uploads", [])
+        return [upload["UploadId"] for upload in uploads if upload["Key"] == self._key(name)]
 
     async def _pages(
-        self, operation: str, below: str, markers: Mapping[str, str], none_for: frozenset[str] = frozenset()
+        self, operation: str, prefix: str, markers: Mapping[str, str], none_for: frozenset[str] = frozenset()
     ) -> AsyncIterator[dict[str, Any]]:
         """Yield all pages of a listing, some of which may be empty.
 
         `markers` maps request parameters to the response fields that continue the listing.
         """
-        given = {"Bucket": self._address.bucket, "Prefix": self._key(below)}
-        at: dict[str, str] = {}
+        parameters = {"Bucket": self._address.bucket, "Prefix": self._key(prefix)}
+        continuation: dict[str, str] = {}
 
         async def request(s3: Any) -> dict[str, Any]:
-            answer: dict[str, Any] = await getattr(s3, operation)(**given, **at)
-            if answer.keys() <= {"ResponseMetadata"}:
+            response: dict[str, Any] = await getattr(s3, operation)(**parameters, **continuation)
+            if response.keys() <= {"ResponseMetadata"}:
                 raise Refused("vault.unavailable", "the listing response has no content; is there a proxy?")
-            return answer
+            return response
 
         while True:
             page = await self._client.find(request, none_for)
@@ -236,12 +264,16 @@ class Bucket:
             yield page
             if not page.get("IsTruncated"):
                 return
-            following = {parameter: page[name] for parameter, name in markers.items() if page.get(name)}
-            if not following or following == at:
+            next_continuation = {
+                parameter: page[field_name]
+                for parameter, field_name in markers.items()
+                if page.get(field_name)
+            }
+            if not next_continuation or next_continuation == continuation:
                 raise Refused(
                     "vault.unavailable", "the store's listing is truncated but has no continuation marker"
                 )
-            at = following
+            continuation = next_continuation
 
     # --- internals ----------------------------------------------------------------------------------------------------
 
@@ -253,42 +285,47 @@ class Bucket:
         """Cancel all calls and close the client. This is idempotent."""
         self._client.close()
 
-    def _together(self, work: Callable[[str], Awaitable[None]], names: Sequence[str]) -> dict[str, Refused]:
-        """Run `work` on the objects concurrently, and return the errors by name."""
-        failed: dict[str, Refused] = {}
-        free = asyncio.Semaphore(TOGETHER_MAX)
+    def _run_concurrently(
+        self, action: Callable[[str], Awaitable[None]], names: Sequence[str]
+    ) -> dict[str, Refused]:
+        """Run `action` on the objects concurrently, and return the errors by name."""
+        errors_by_name: dict[str, Refused] = {}
+        semaphore = asyncio.Semaphore(CONCURRENT_MAX)
 
-        async def one(name: str) -> None:
-            async with free:
+        async def run_for_object(name: str) -> None:
+            async with semaphore:
                 try:
-                    await work(name)
+                    await action(name)
                 except Refused as refusal:
-                    failed[name] = refusal
+                    errors_by_name[name] = refusal
 
-        async def every() -> None:
-            await asyncio.gather(*map(one, names))
+        async def run_all() -> None:
+            await asyncio.gather(*map(run_for_object, names))
 
         if names:
-            self._client.wait(every())
-        return failed
+            self._client.wait(run_all())
+        return errors_by_name
 
-    async def _told(self, name: str, request: Request[dict[str, Any]], moved_bytes: int = 0) -> str:
+    async def _request_field(
+        self, field_name: str, request: Request[dict[str, Any]], moved_bytes: int = 0
+    ) -> str:
         """Return a field that every store includes on success. A proxy's maintenance page would succeed without it."""
 
-        async def ask(s3: Any) -> str:
-            answer = await request(s3)
-            if not answer.get(name):
+        async def read_field(s3: Any) -> str:
+            response = await request(s3)
+            if not response.get(field_name):
                 raise Refused(
-                    "vault.unavailable", f"the store reported a success without {name}; is there a proxy?"
+                    "vault.unavailable",
+                    f"the store reported a success without {field_name}; is there a proxy?",
                 )
-            return str(answer[name])
+            return str(response[field_name])
 
-        return await self._client.ask(ask, moved_bytes=moved_bytes)
+        return await self._client.ask(read_field, moved_bytes=moved_bytes)
 
     def _key(self, name: str) -> str:
         return self._address.prefix + name
 
-    def _named(self, name: str) -> dict[str, str]:
+    def _object_parameters(self, name: str) -> dict[str, str]:
         return {"Bucket": self._address.bucket, "Key": self._key(name)}
 
 

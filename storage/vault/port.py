@@ -24,7 +24,7 @@ class Totals(NamedTuple):
 
 
 class Undeleted(Refused):
-    """The error of a scrub that has removed everything except these envelopes, for example under an object lock."""
+    """The error that a scrub raises if it could not delete some envelopes, for example because of an object lock."""
 
     def __init__(self, detail: str, digests: Iterable[bytes]) -> None:
         super().__init__("vault.unavailable", detail)
@@ -165,9 +165,9 @@ def checked_envelopes(
     envelopes: Sequence[tuple[bytes, bytes]], digest_of: Callable[[bytes], bytes]
 ) -> dict[bytes, bytes]:
     """Validate the input of `put_many` and return it by digest. Raises Refused `vault.oversized`, `vault.damaged`."""
-    given = dict(envelopes)
-    if sum(map(len, given.values())) > PUT_BYTES_MAX:
-        raise Refused("vault.oversized", f"one call keeps at most {PUT_BYTES_MAX} bytes")
+    envelopes_by_digest = dict(envelopes)
+    if sum(map(len, envelopes_by_digest.values())) > PUT_BYTES_MAX:
+        raise Refused("vault.oversized", f"one call can store at most {PUT_BYTES_MAX} bytes")
     for digest, envelope in envelopes:
         if len(envelope) > ENVELOPE_BYTES_MAX:
             raise Refused(
@@ -175,11 +175,13 @@ def checked_envelopes(
                 f"the envelope has {len(envelope)} bytes; the limit is {ENVELOPE_BYTES_MAX}",
             )
         if digest_of(envelope) != digest:
-            raise Refused("vault.damaged", f"the bytes given for {digest.hex()[:16]} have another digest")
-    return given
+            raise Refused(
+                "vault.damaged", f"the bytes given for {digest.hex()[:16]} do not match that digest"
+            )
+    return envelopes_by_digest
 
 
-def is_whole(store: EnvelopeStore, digest: bytes) -> bool:
+def is_intact(store: EnvelopeStore, digest: bytes) -> bool:
     """Read a whole envelope, and return whether it is present and undamaged. Raises Refused `vault.unavailable`."""
     try:
         pieces = store.read(digest)
@@ -194,13 +196,15 @@ def is_whole(store: EnvelopeStore, digest: bytes) -> bool:
     return True
 
 
-def check_all(store: EnvelopeStore, progress: Callable[[int], None] = lambda done: None) -> list[bytes]:
+def check_all(
+    store: EnvelopeStore, progress: Callable[[int], None] = lambda checked_count: None
+) -> list[bytes]:
     """Read every envelope, and return the digests of the damaged ones. This is slow."""
-    bad: list[bytes] = []
-    after, done = b"", 0
-    while page := store.digests(after):
-        after = page[-1][0]
-        bad += [digest for digest, _ in page if not is_whole(store, digest)]
-        done += len(page)
-        progress(done)
-    return bad
+    damaged_digests: list[bytes] = []
+    last_digest, checked_count = b"", 0
+    while page := store.digests(last_digest):
+        last_digest = page[-1][0]
+        damaged_digests += [digest for digest, _ in page if not is_intact(store, digest)]
+        checked_count += len(page)
+        progress(checked_count)
+    return damaged_digests

@@ -20,20 +20,20 @@ LETTERS_BYTES_MAX: Final = 16 * 1024 * 1024 * 1024
 """The limit of private data bytes per institution at one node."""
 
 _TRY_BYTES: Final = 16
-_KEPT: Final = struct.Struct(">32s16sI")
-_COUNTED: Final = struct.Struct(">QQ")
+_ENTRY_HEAD: Final = struct.Struct(">32s16sI")
+_TOTALS_ROW: Final = struct.Struct(">QQ")
 
 
 class PrivateDataEntry(NamedTuple):
     """An index entry: the vault digest, the depositing institution and the size.
 
-    `thing` is the only state key for which the data is served, or empty for any that references it.
+    `state_key` is the only state key for which the data is served, or empty for any that references it.
     """
 
     envelope: bytes
     institution: bytes
     size: int
-    thing: bytes = b""
+    state_key: bytes = b""
 
 
 class PrivateDataTotals(NamedTuple):
@@ -49,23 +49,27 @@ class PrivateDataIndex:
     def __init__(self, store: KeyValue) -> None:
         self._store = store
         self._lock = threading.Lock()
-        self._left = {
-            key[1:]: PrivateDataTotals(*_COUNTED.unpack(row)) for key, row in store.iterate(schema.LETTERS_OF)
+        self._totals_by_institution = {
+            key[1:]: PrivateDataTotals(*_TOTALS_ROW.unpack(row))
+            for key, row in store.iterate(schema.LETTERS_OF)
         }
 
     @property
     def totals(self) -> PrivateDataTotals:
         """The totals of all private data, without disk access."""
-        left = list(self._left.values())
-        return PrivateDataTotals(sum(one.letters for one in left), sum(one.bytes for one in left))
+        institution_totals = list(self._totals_by_institution.values())
+        return PrivateDataTotals(
+            sum(totals.letters for totals in institution_totals),
+            sum(totals.bytes for totals in institution_totals),
+        )
 
     def find(self, digest: bytes) -> PrivateDataEntry | None:
         """Return the index entry of the private data with this digest, or None."""
         raw = self._store.get(schema.LETTER + digest)
         if raw is None:
             return None
-        envelope, institution, size = _KEPT.unpack_from(raw)
-        return PrivateDataEntry(envelope, institution, size, raw[_KEPT.size :])
+        envelope, institution, size = _ENTRY_HEAD.unpack_from(raw)
+        return PrivateDataEntry(envelope, institution, size, raw[_ENTRY_HEAD.size :])
 
     def has_envelope(self, envelope: bytes) -> bool:
         """Return whether the vault entry with this digest is private data."""
@@ -75,7 +79,7 @@ class PrivateDataIndex:
         """Return the digests of all indexed private data."""
         return {key[1:] for key, _ in self._store.iterate(schema.LETTER)}
 
-    def add(self, digest: bytes, letter: PrivateDataEntry) -> None:
+    def add(self, digest: bytes, index_entry: PrivateDataEntry) -> None:
         """Index an item before it is stored in the vault, so that none is orphaned.
 
         It is durable with the vault's next write. Raises Refused `letters.full`.
@@ -83,50 +87,61 @@ class PrivateDataIndex:
         with self._lock:
             if self.find(digest) is not None:
                 return
-            before = self._left.get(letter.institution, PrivateDataTotals(0, 0))
-            after = PrivateDataTotals(before.letters + 1, before.bytes + letter.size)
-            if after.letters > LETTERS_MAX or after.bytes > LETTERS_BYTES_MAX:
+            old_totals = self._totals_by_institution.get(index_entry.institution, PrivateDataTotals(0, 0))
+            new_totals = PrivateDataTotals(old_totals.letters + 1, old_totals.bytes + index_entry.size)
+            if new_totals.letters > LETTERS_MAX or new_totals.bytes > LETTERS_BYTES_MAX:
                 raise Refused(
-                    "letters.full", f"{before.letters} private data items with {before.bytes} bytes"
+                    "letters.full", f"{old_totals.letters} private data items with {old_totals.bytes} bytes"
                 )
             writes: list[Write] = [
-                (schema.LETTER + digest, _KEPT.pack(*letter[:3]) + letter.thing),
-                (schema.LETTER_AS + letter.envelope, b""),
+                (schema.LETTER + digest, _ENTRY_HEAD.pack(*index_entry[:3]) + index_entry.state_key),
+                (schema.LETTER_AS + index_entry.envelope, b""),
             ]
-            self._write(writes, {letter.institution: after})
+            self._write(writes, {index_entry.institution: new_totals})
 
-    def wrong_answers(self, digest: bytes, wrong: bytes | None = None) -> int:
-        """Return the number of wrong passcode attempts, after durably recording the hash `wrong` if it is given.
+    def wrong_answers(self, digest: bytes, attempt_hash: bytes | None = None) -> int:
+        """Return the number of wrong passcode attempts, after durably recording the hash `attempt_hash` if it is given.
 
         Each hash counts once, so replaying a request uses up no tries.
         """
         with self._lock:
             raw = self._store.get(schema.LETTER_TRIES + digest) or b""
-            known = {raw[at : at + _TRY_BYTES] for at in range(0, len(raw), _TRY_BYTES)}
-            if wrong is not None and wrong[:_TRY_BYTES] not in known:
-                known.add(wrong[:_TRY_BYTES])
-                self._store.write([(schema.LETTER_TRIES + digest, b"".join(sorted(known)))], sync=True)
-            return len(known)
+            attempt_hashes = {raw[offset : offset + _TRY_BYTES] for offset in range(0, len(raw), _TRY_BYTES)}
+            if attempt_hash is not None and attempt_hash[:_TRY_BYTES] not in attempt_hashes:
+                attempt_hashes.add(attempt_hash[:_TRY_BYTES])
+                self._store.write(
+                    [(schema.LETTER_TRIES + digest, b"".join(sorted(attempt_hashes)))], sync=True
+                )
+            return len(attempt_hashes)
 
     def remove(self, digests: Sequence[bytes]) -> None:
         """Remove index entries after the vault has deleted their data."""
         with self._lock:
             writes: list[Write] = []
-            left: dict[bytes, PrivateDataTotals] = {}
+            new_totals: dict[bytes, PrivateDataTotals] = {}
             for digest in dict.fromkeys(digests):
-                letter = self.find(digest)
-                if letter is None:
+                index_entry = self.find(digest)
+                if index_entry is None:
                     continue
-                writes += [(schema.LETTER + digest, None), (schema.LETTER_AS + letter.envelope, None)]
+                writes += [(schema.LETTER + digest, None), (schema.LETTER_AS + index_entry.envelope, None)]
                 writes.append((schema.LETTER_TRIES + digest, None))
-                before = left.get(letter.institution) or self._left[letter.institution]
-                left[letter.institution] = PrivateDataTotals(before.letters - 1, before.bytes - letter.size)
-            self._write(writes, left)
+                old_totals = (
+                    new_totals.get(index_entry.institution)
+                    or self._totals_by_institution[index_entry.institution]
+                )
+                new_totals[index_entry.institution] = PrivateDataTotals(
+                    old_totals.letters - 1, old_totals.bytes - index_entry.size
+                )
+            self._write(writes, new_totals)
 
-    def _write(self, writes: list[Write], left: dict[bytes, PrivateDataTotals]) -> None:
-        for institution, totals in left.items():
-            row = _COUNTED.pack(*totals) if totals.letters else None
+    def _write(self, writes: list[Write], new_totals: dict[bytes, PrivateDataTotals]) -> None:
+        for institution, totals in new_totals.items():
+            row = _TOTALS_ROW.pack(*totals) if totals.letters else None
             writes.append((schema.LETTERS_OF + institution, row))
         self._store.write(writes, sync=False)
-        self._left.update(left)
-        self._left = {one: totals for one, totals in self._left.items() if totals.letters}
+        self._totals_by_institution.update(new_totals)
+        self._totals_by_institution = {
+            institution: totals
+            for institution, totals in self._totals_by_institution.items()
+            if totals.letters
+        }

@@ -35,8 +35,8 @@ class Row(NamedTuple):
 
     def piece_keys(self) -> Iterator[bytes]:
         """Return the keys of a streamed envelope's chunks, or none for a single-row envelope."""
-        numbers = range(-(-self.size // PIECE_BYTES)) if self.stream else ()
-        return (schema.piece_key(self.stream, number) for number in numbers)
+        piece_numbers = range(-(-self.size // PIECE_BYTES)) if self.stream else ()
+        return (schema.piece_key(self.stream, number) for number in piece_numbers)
 
     def without_pieces(self) -> list[Write]:
         """Return the writes that delete the envelope's chunks."""

@@ -40,7 +40,7 @@ from consilium.storage.vault.port import (
 from consilium.storage.vault.rows import Row, row_in, totals_row, totals_write
 
 FOLDER: Final = "envelopes/"
-RETURNED_EVERY_MS: Final = 3_600_000
+RESTORED_SCAN_MS: Final = 3_600_000
 """The interval between full bucket listings, which cost one request per thousand objects."""
 DELETED_AT_ONCE: Final = 256
 
@@ -70,7 +70,7 @@ class S3Vault:
         self._on_disk = DiskCopies(index)
         schema.check_format(index, schema.VAULT_FORMAT)
         self._totals = totals_row(index)
-        self._looked_ms: int | None = None
+        self._last_scan_ms: int | None = None
         """The time of the last full scan for erased objects."""
 
     @property
@@ -85,11 +85,11 @@ class S3Vault:
         self._bucket.interrupt()
 
     def put_many(self, envelopes: Sequence[tuple[bytes, bytes]]) -> None:
-        given = checked_envelopes(envelopes, self._digest)
-        with self._in_use.putting(given):
-            self.announce(given)
-            self._bucket.put({name_of(digest): envelope for digest, envelope in given.items()})
-            self.adopt({digest: len(envelope) for digest, envelope in given.items()})
+        envelopes_by_digest = checked_envelopes(envelopes, self._digest)
+        with self._in_use.putting(envelopes_by_digest):
+            self.announce(envelopes_by_digest)
+            self._bucket.put({name_of(digest): envelope for digest, envelope in envelopes_by_digest.items()})
+            self.adopt({digest: len(envelope) for digest, envelope in envelopes_by_digest.items()})
 
     def receive(self, digest: bytes) -> Incoming:
         if self.erased(digest):
@@ -119,8 +119,8 @@ class S3Vault:
         row = self._row(digest)
         if row is None or number * PIECE_BYTES >= row.size:
             return None
-        on_disk = self._on_disk.piece(digest, row, number)
-        return on_disk or self._bucket.get(name_of(digest), number * PIECE_BYTES, PIECE_BYTES)
+        local_piece = self._on_disk.piece(digest, row, number)
+        return local_piece or self._bucket.get(name_of(digest), number * PIECE_BYTES, PIECE_BYTES)
 
     def size(self, digest: bytes) -> int | None:
         row = self._row(digest)
@@ -152,62 +152,78 @@ class S3Vault:
         while any is being uploaded. Raises Refused `vault.unavailable`, as `Undeleted` if all other work is done.
         """
         is_disk_clean = self._on_disk.scrub()
-        busy, failed = self._settle([key[1:] for key, _ in self._index.iterate(schema.RECEIVING)])
+        busy_digests, errors = self._clean_up([key[1:] for key, _ in self._index.iterate(schema.RECEIVING)])
         now_ms = self._clock_ms()
-        if self._looked_ms is None or now_ms >= self._looked_ms + RETURNED_EVERY_MS:
-            returned = [
+        if self._last_scan_ms is None or now_ms >= self._last_scan_ms + RESTORED_SCAN_MS:
+            restored_digests = [
                 digest
                 for name in self._bucket.names(FOLDER)
-                if (digest := digest_in(name)) is not None and digest not in failed and self.erased(digest)
+                if (digest := digest_in(name)) is not None and digest not in errors and self.erased(digest)
             ]
-            self._index.write([(schema.RECEIVING + digest, b"") for digest in returned], sync=False)
-            also_busy, also_failed = self._settle(returned)
-            busy, failed, self._looked_ms = busy | also_busy, failed | also_failed, now_ms
-        if not failed:
-            return is_disk_clean and not busy
-        more = f" (and {len(failed) - 1} more)" if len(failed) > 1 else ""
-        detail = f"not deleted: {next(iter(failed.values())).detail}{more}"
-        raise Undeleted(detail, {*failed, *busy}) if is_disk_clean else Refused("vault.unavailable", detail)
+            self._index.write([(schema.RECEIVING + digest, b"") for digest in restored_digests], sync=False)
+            restored_busy, restored_errors = self._clean_up(restored_digests)
+            busy_digests, errors, self._last_scan_ms = (
+                busy_digests | restored_busy,
+                errors | restored_errors,
+                now_ms,
+            )
+        if not errors:
+            return is_disk_clean and not busy_digests
+        suffix = f" (and {len(errors) - 1} more)" if len(errors) > 1 else ""
+        detail = f"not deleted: {next(iter(errors.values())).detail}{suffix}"
+        raise (
+            Undeleted(detail, {*errors, *busy_digests})
+            if is_disk_clean
+            else Refused("vault.unavailable", detail)
+        )
 
-    def _settle(self, left: Sequence[bytes]) -> tuple[set[bytes], dict[bytes, Refused]]:
+    def _clean_up(self, pending_rows: Sequence[bytes]) -> tuple[set[bytes], dict[bytes, Refused]]:
         """Clean up the objects and uploads in RECEIVING rows.
 
         Return the digests that are being uploaded, and the errors by digest.
         """
-        busy, failed = set[bytes](), dict[bytes, Refused]()
-        for start in range(0, len(left), DELETED_AT_ONCE):
-            rows = left[start : start + DELETED_AT_ONCE]
+        busy_digests, errors = set[bytes](), dict[bytes, Refused]()
+        for start in range(0, len(pending_rows), DELETED_AT_ONCE):
+            rows = pending_rows[start : start + DELETED_AT_ONCE]
             digests = {row[:DIGEST_BYTES] for row in rows}
-            with self._in_use.deleting(digests) as free:
-                mine = [row for row in rows if row[:DIGEST_BYTES] in free]
-                busy |= digests - free
-                failed |= self._abort_uploads([row for row in mine if len(row) > DIGEST_BYTES])
-                failed |= self._delete_objects([row for row in mine if len(row) == DIGEST_BYTES])
-        return busy, failed
+            with self._in_use.deleting(digests) as idle_digests:
+                idle_rows = [row for row in rows if row[:DIGEST_BYTES] in idle_digests]
+                busy_digests |= digests - idle_digests
+                errors |= self._abort_uploads([row for row in idle_rows if len(row) > DIGEST_BYTES])
+                errors |= self._delete_objects([row for row in idle_rows if len(row) == DIGEST_BYTES])
+        return busy_digests, errors
 
     def _delete_objects(self, digests: Sequence[bytes]) -> dict[bytes, Refused]:
         """Delete unindexed objects, permanently if they are erased, and return the errors."""
-        before = {digest: (self.has(digest), self.erased(digest)) for digest in digests}
-        erased = [name_of(digest) for digest, known in before.items() if known == (False, True)]
-        loose = [name_of(digest) for digest, known in before.items() if known == (False, False)]
-        failed = {**self._bucket.purge(erased), **self._bucket.delete(loose)}
+        status_by_digest = {digest: (self.has(digest), self.erased(digest)) for digest in digests}
+        erased_names = [
+            name_of(digest) for digest, status in status_by_digest.items() if status == (False, True)
+        ]
+        orphaned_names = [
+            name_of(digest) for digest, status in status_by_digest.items() if status == (False, False)
+        ]
+        errors_by_name = {**self._bucket.purge(erased_names), **self._bucket.delete(orphaned_names)}
         with self._lock:  # Keep the rows of objects that were erased or dropped in the meantime.
-            settled = [
+            finished_digests = [
                 digest
-                for digest, known in before.items()
-                if name_of(digest) not in failed and known == (self.has(digest), self.erased(digest))
+                for digest, status in status_by_digest.items()
+                if name_of(digest) not in errors_by_name and status == (self.has(digest), self.erased(digest))
             ]
-            self._index.write([(schema.RECEIVING + digest, None) for digest in settled], sync=False)
-        return {digest: failed[name_of(digest)] for digest in before if name_of(digest) in failed}
+            self._index.write([(schema.RECEIVING + digest, None) for digest in finished_digests], sync=False)
+        return {
+            digest: errors_by_name[name_of(digest)]
+            for digest in status_by_digest
+            if name_of(digest) in errors_by_name
+        }
 
     def _abort_uploads(self, rows: Sequence[bytes]) -> dict[bytes, Refused]:
-        failed: dict[bytes, Refused] = {}
+        errors: dict[bytes, Refused] = {}
         for row in rows:
             try:
                 self.abort(row[:DIGEST_BYTES], row[DIGEST_BYTES:].decode())
             except Refused as refusal:
-                failed[row[:DIGEST_BYTES]] = refusal
-        return failed
+                errors[row[:DIGEST_BYTES]] = refusal
+        return errors
 
     def erased(self, digest: bytes) -> bool:
         return self._index.get(schema.TOMBSTONE + digest) is not None
@@ -235,59 +251,59 @@ class S3Vault:
                 raise Refused("vault.deleted")
             self._index.write([(schema.RECEIVING + row, b"") for row in rows], sync=True)
 
-    def adopt(self, sizes: dict[bytes, int], upload: str | None = None) -> None:
+    def adopt(self, sizes: dict[bytes, int], upload_id: str | None = None) -> None:
         """Index verified, completely uploaded objects.
 
-        `upload` is their multipart upload id, if any. Raises Refused `vault.deleted`, after which `scrub` deletes
+        `upload_id` is their multipart upload id, if any. Raises Refused `vault.deleted`, after which `scrub` deletes
         them.
         """
         with self._lock:
             if any(self.erased(digest) for digest in sizes):  # It was erased during the upload.
                 raise Refused("vault.deleted")
-            before = {digest: self._row(digest) for digest in sizes}
-            fresh = {digest: size for digest, size in sizes.items() if before[digest] is None}
+            old_rows = {digest: self._row(digest) for digest in sizes}
+            new_sizes = {digest: size for digest, size in sizes.items() if old_rows[digest] is None}
             now_ms = self._clock_ms()
             writes: list[Write] = [(schema.RECEIVING + digest, None) for digest in sizes]
-            for digest, row in before.items():
+            for digest, row in old_rows.items():
                 if row is not None and (deletion := self._on_disk.deletion(digest, row)):
                     writes += [*deletion, (schema.ENVELOPE_SIZE + digest, row._replace(stream=b"").encode())]
-            if upload is not None:
-                writes += [(schema.RECEIVING + digest + upload.encode(), None) for digest in sizes]
+            if upload_id is not None:
+                writes += [(schema.RECEIVING + digest + upload_id.encode(), None) for digest in sizes]
             writes += [
                 (schema.ENVELOPE_SIZE + digest, Row(size, now_ms, b"").encode())
-                for digest, size in fresh.items()
+                for digest, size in new_sizes.items()
             ]
-            self._write(writes, len(fresh), sum(fresh.values()))
+            self._write(writes, len(new_sizes), sum(new_sizes.values()))
 
-    def abort(self, digest: bytes, upload: str) -> None:
+    def abort(self, digest: bytes, upload_id: str) -> None:
         """Abort a multipart upload. Raises Refused `vault.unavailable`, after which `scrub` retries."""
-        self._bucket.abort(name_of(digest), upload)
-        self._index.write([(schema.RECEIVING + digest + upload.encode(), None)], sync=False)
+        self._bucket.abort(name_of(digest), upload_id)
+        self._index.write([(schema.RECEIVING + digest + upload_id.encode(), None)], sync=False)
 
     def _delete(self, digests: Sequence[bytes], *, tombstones: bool) -> int:
         with self._lock:
             rows = {digest: self._row(digest) for digest in digests}
-            present = {digest: row for digest, row in rows.items() if row is not None}
+            existing_rows = {digest: row for digest, row in rows.items() if row is not None}
             writes: list[Write] = [(schema.ENVELOPE_SIZE + digest, None) for digest in rows]
-            for digest, row in present.items():
+            for digest, row in existing_rows.items():
                 writes += self._on_disk.deletion(digest, row)
             writes += [(schema.RECEIVING + digest, b"") for digest in rows]
             if tombstones:
                 writes += [(schema.TOMBSTONE + digest, b"") for digest in rows]
-            self._write(writes, -len(present), -sum(row.size for row in present.values()))
-        return len(present)
+            self._write(writes, -len(existing_rows), -sum(row.size for row in existing_rows.values()))
+        return len(existing_rows)
 
     def _pieces(self, digest: bytes, size: int, pieces: Iterator[bytes] | None) -> Iterator[bytes]:
         """Yield the given chunks, or those from the bucket. The last is yielded only if the digest matches."""
         hasher = self.hasher()
-        seen = 0
+        read_bytes = 0
         for piece in pieces or self._bucket.read(name_of(digest), PIECE_BYTES) or ():
-            seen += len(piece)
+            read_bytes += len(piece)
             hasher.update(piece)
-            if seen >= size and (seen > size or hasher.digest() != digest):
+            if read_bytes >= size and (read_bytes > size or hasher.digest() != digest):
                 raise Refused("vault.damaged", f"the object {digest.hex()[:16]} was altered in the store")
             yield piece
-        if seen < size:
+        if read_bytes < size:
             code = "vault.deleted" if self.erased(digest) else "vault.damaged"
             raise Refused(code, f"the object {digest.hex()[:16]} is missing or incomplete")
 
@@ -304,8 +320,8 @@ class S3Vault:
                 raise
             raise Refused("vault.unavailable", "the store lost the parts of an upload") from None
 
-    def _write(self, writes: list[Write], envelopes: int, size: int) -> None:
-        totals = Totals(self._totals.envelopes + envelopes, self._totals.bytes + size)
+    def _write(self, writes: list[Write], added_count: int, added_bytes: int) -> None:
+        totals = Totals(self._totals.envelopes + added_count, self._totals.bytes + added_bytes)
         self._index.write([*writes, totals_write(totals)], sync=True)
         self._totals = totals
 
@@ -330,8 +346,8 @@ class _Uploading:
         self._hasher = vault.hasher()
         self._buffer = bytearray()
         self._putting = ExitStack()
-        self._upload: str | None = None
-        self._tags: list[str] = []
+        self._upload_id: str | None = None
+        self._etags: list[str] = []
         self._size = 0
 
     @property
@@ -351,40 +367,40 @@ class _Uploading:
     def finish(self) -> int:
         if self._hasher.digest() != self._digest:
             raise Refused(
-                "vault.damaged", f"the bytes given for {self._digest.hex()[:16]} have another digest"
+                "vault.damaged", f"the bytes given for {self._digest.hex()[:16]} do not match that digest"
             )
         name = name_of(self._digest)
-        if self._upload is None:
+        if self._upload_id is None:
             self._putting.enter_context(self._in_use.putting([self._digest]))
             self._vault.announce([self._digest])
             self._bucket.put({name: bytes(self._buffer)})
         else:
             self._send(bytes(self._buffer))
             self._vault.announce([self._digest])
-            if not self._bucket.complete(name, self._upload, self._tags):
+            if not self._bucket.complete(name, self._upload_id, self._etags):
                 self._vault.require_whole(self._digest, self._size)
-        self._vault.adopt({self._digest: self._size}, self._upload)
-        self._upload = None
+        self._vault.adopt({self._digest: self._size}, self._upload_id)
+        self._upload_id = None
         return self._size
 
     def _send(self, part: bytes) -> None:
         name = name_of(self._digest)
-        if self._upload is None:
+        if self._upload_id is None:
             self._putting.enter_context(self._in_use.putting([self._digest]))
-            self._upload = self._bucket.begin(name)
-            self._vault.announce([self._digest + self._upload.encode()])
+            self._upload_id = self._bucket.begin(name)
+            self._vault.announce([self._digest + self._upload_id.encode()])
         elif self._vault.erased(self._digest):
             raise Refused("vault.deleted")
-        self._tags.append(self._bucket.part(name, self._upload, len(self._tags) + 1, part))
+        self._etags.append(self._bucket.part(name, self._upload_id, len(self._etags) + 1, part))
 
     def __enter__(self) -> _Uploading:
         return self
 
     def __exit__(self, *_: object) -> None:
         with self._putting:
-            if self._upload is not None:
+            if self._upload_id is not None:
                 with suppress(Refused):  # `scrub` retries the abort.
-                    self._vault.abort(self._digest, self._upload)
+                    self._vault.abort(self._digest, self._upload_id)
 
 
 def name_of(digest: bytes) -> str:

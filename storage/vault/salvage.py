@@ -35,12 +35,12 @@ def open_vault(folder: Path, *, write_buffer_bytes: int) -> LevelKV:
 
     Raises Refused like `LevelKV`, but `store.corrupt` only if nothing is readable.
     """
-    salvaged, damaged = folder / SALVAGED_FILE, folder / DAMAGED_FILE
-    store = None if damaged.exists() else _sound(folder, write_buffer_bytes)
-    if store is not None and not salvaged.exists():
+    salvage_marker, damage_marker = folder / SALVAGED_FILE, folder / DAMAGED_FILE
+    store = None if damage_marker.exists() else _open_if_intact(folder, write_buffer_bytes)
+    if store is not None and not salvage_marker.exists():
         return store
     with disk_errors.translate_disk_errors(folder):
-        salvaged.touch()
+        salvage_marker.touch()
     if store is None:
         _repair(folder)
         store = LevelKV(folder, write_buffer_bytes=write_buffer_bytes)
@@ -48,26 +48,31 @@ def open_vault(folder: Path, *, write_buffer_bytes: int) -> LevelKV:
         store.compact(b"")
         make_consistent(store)
         with disk_errors.translate_disk_errors(folder):
-            damaged.unlink(missing_ok=True)
-            salvaged.unlink()
+            damage_marker.unlink(missing_ok=True)
+            salvage_marker.unlink()
     except BaseException:
         store.close()
         raise
     return store
 
 
-def _sound(folder: Path, write_buffer_bytes: int) -> LevelKV | None:
+def _open_if_intact(folder: Path, write_buffer_bytes: int) -> LevelKV | None:
     """Return the store if it opens and its startup rows are readable, and otherwise None."""
     store = None
     try:
         store = LevelKV(folder, write_buffer_bytes=write_buffer_bytes)
         if store.get(schema.FORMAT) is not None:
-            broken_off = [schema.PIECE + key[1:] for key, _ in store.iterate(schema.RECEIVING)]
-            for kind in (*broken_off, schema.ERASURE_OWED, schema.VAULT_TOTALS, schema.ANCHORS_SEEN):
-                deque(store.iterate(kind), maxlen=0)
+            unfinished_prefixes = [schema.PIECE + key[1:] for key, _ in store.iterate(schema.RECEIVING)]
+            for key_prefix in (
+                *unfinished_prefixes,
+                schema.ERASURE_OWED,
+                schema.VAULT_TOTALS,
+                schema.ANCHORS_SEEN,
+            ):
+                deque(store.iterate(key_prefix), maxlen=0)
             return store
-    except (Refused, StoreFailed) as failed:
-        if failed.code != "store.corrupt":
+    except (Refused, StoreFailed) as error:
+        if error.code != "store.corrupt":
             if store is not None:
                 store.close()
             raise
@@ -95,26 +100,26 @@ def make_consistent(store: KeyValue) -> None:
     for key, _ in store.iterate(schema.TOMBSTONE):
         digest = key[1:]
         if store.get(schema.ENVELOPE_SIZE + digest) is not None or store.get(schema.ENVELOPE + digest):
-            gone: list[Write] = [(schema.ENVELOPE_SIZE + digest, None), (schema.ENVELOPE + digest, None)]
-            store.write([*gone, (schema.DELETED + schema.ENVELOPE + digest, b"")], sync=False)
-    count = size = 0
+            deletions: list[Write] = [(schema.ENVELOPE_SIZE + digest, None), (schema.ENVELOPE + digest, None)]
+            store.write([*deletions, (schema.DELETED + schema.ENVELOPE + digest, b"")], sync=False)
+    count = size_bytes = 0
     streams = set()
     for _, raw in store.iterate(schema.ENVELOPE_SIZE):
         row = row_in(raw)
-        count, size = count + 1, size + row.size
+        count, size_bytes = count + 1, size_bytes + row.size
         streams.add(row.stream)
     for stream in _streams(store):
         if stream not in streams:
             store.write(
                 [(schema.RECEIVING + stream, b"")], sync=False
             )  # The vault deletes these when it opens.
-    store.write([totals_write(Totals(count, size)), (schema.ANCHORS_SEEN, None)], sync=True)
+    store.write([totals_write(Totals(count, size_bytes)), (schema.ANCHORS_SEEN, None)], sync=True)
 
 
 def _streams(store: KeyValue) -> Iterator[bytes]:
     """Yield the ids of the streams that have chunks, reading one row of each."""
-    start = schema.PIECE
-    while found := list(store.iterate(schema.PIECE, start=start, limit=1)):
-        stream = found[0][0][1:9]
+    start_key = schema.PIECE
+    while rows := list(store.iterate(schema.PIECE, start=start_key, limit=1)):
+        stream = rows[0][0][1:9]
         yield stream
-        start = schema.PIECE + stream + b"\xff" * 5
+        start_key = schema.PIECE + stream + b"\xff" * 5

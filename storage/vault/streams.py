@@ -38,9 +38,9 @@ class Receiving:
         self._stream = stream
         self._hasher = vault.hasher()
         self._buffer = bytearray()
-        self._number = 0
+        self._piece_number = 0
         self._size = 0
-        self._open = True
+        self._is_open = True
 
     @property
     def size(self) -> int:
@@ -59,25 +59,25 @@ class Receiving:
     def finish(self) -> int:
         if self._hasher.digest() != self._digest:
             raise Refused(
-                "vault.damaged", f"the bytes given for {self._digest.hex()[:16]} have another digest"
+                "vault.damaged", f"the bytes given for {self._digest.hex()[:16]} do not match that digest"
             )
         if self._buffer:
             self._put(bytes(self._buffer))
             self._buffer.clear()
         self._vault.adopt(self._digest, self._stream, self._size)
-        self._open = False
+        self._is_open = False
         return self._size
 
     def _put(self, piece: bytes) -> None:
-        self._store.write([(schema.piece_key(self._stream, self._number), piece)], sync=False)
-        self._number += 1
+        self._store.write([(schema.piece_key(self._stream, self._piece_number), piece)], sync=False)
+        self._piece_number += 1
 
     def __enter__(self) -> Receiving:
         return self
 
     def __exit__(self, *_: object) -> None:
-        if self._open:
-            self._open = False
+        if self._is_open:
+            self._is_open = False
             self._vault.abandon(self._stream)
 
 
@@ -89,30 +89,30 @@ class ResumableUpload(Receiving):
 
     def __init__(self, vault: StreamVault, store: KeyValue, digest: bytes, stream: bytes) -> None:
         super().__init__(vault, store, digest, stream)
-        while len(piece := store.get(schema.piece_key(stream, self._number)) or b"") == PIECE_BYTES:
+        while len(piece := store.get(schema.piece_key(stream, self._piece_number)) or b"") == PIECE_BYTES:
             self._hasher.update(piece)
-            self._number += 1
+            self._piece_number += 1
             self._size += PIECE_BYTES
 
     def write(self, piece: bytes) -> None:
-        with self._forgotten_if_wrong():
+        with self._discard_if_invalid():
             super().write(piece)
 
     def finish(self) -> int:
-        with self._forgotten_if_wrong():
+        with self._discard_if_invalid():
             return super().finish()
 
     def __exit__(self, *_: object) -> None:
-        if self._open:
-            self._open = False
+        if self._is_open:
+            self._is_open = False
             self._vault.leave(self._digest, self._stream)
 
     @contextmanager
-    def _forgotten_if_wrong(self) -> Iterator[None]:
+    def _discard_if_invalid(self) -> Iterator[None]:
         try:
             yield
         except Refused as refusal:
             if refusal.code != "vault.unavailable":  # An unavailable disk does not mean that the data is bad.
-                self._open = False
+                self._is_open = False
                 self._vault.abandon(self._stream)
             raise

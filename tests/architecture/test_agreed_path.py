@@ -24,7 +24,7 @@ def _findings(paths: list[Path], *given: Rule) -> list[str]:
     return found
 
 
-def test_the_agreed_path_is_the_same_on_every_node() -> None:
+def test_the_deterministic_core_uses_no_nondeterministic_constructs() -> None:
     assert (
         _findings(rules.agreed_files(), rules.set_iteration, rules.unstable_values, rules.exception_text)
         == []
@@ -32,27 +32,27 @@ def test_the_agreed_path_is_the_same_on_every_node() -> None:
 
 
 @pytest.mark.integration
-def test_all_product_code() -> None:
+def test_product_code_has_no_asserts_unbounded_queues_or_bare_layer_imports() -> None:
     given = rules.assert_statements, rules.unbounded_queues, rules.bare_floor_imports
     assert _findings(rules.product_files(), *given) == []
 
 
-def test_one_module_alone_believes_what_a_process_found_of_signatures() -> None:
+def test_only_the_signature_module_trusts_the_verifier_process() -> None:
     """Whoever calls `verify_found` makes a `Verified` of its own word."""
     named = [
         path.relative_to(rules.PACKAGE).as_posix()
         for path in rules.product_files()
-        if "verify_found" in path.read_text(encoding="utf-8")  # few are worth parsing
+        if "mark_verified" in path.read_text(encoding="utf-8")  # few are worth parsing
         and any(
             isinstance(node, ast.Name | ast.alias)
-            and "verify_found" in (getattr(node, "id", ""), getattr(node, "name", ""))
+            and "mark_verified" in (getattr(node, "id", ""), getattr(node, "name", ""))
             for node in ast.walk(rules.parse(path))
         )
     ]
     assert named == ["ledger/transaction.py", "node/mempool/signatures.py"]
 
 
-def test_what_a_contract_imports_of_its_own_is_agreed_too() -> None:
+def test_a_contracts_own_imports_belong_to_the_deterministic_core() -> None:
     """Else two nodes could differ in it, and call their rules the same."""
     own = contract_digests.agreed_files("supply")
     assert [path.name for path in own] == ["__init__.py", "packs.py", "version_2.py"]

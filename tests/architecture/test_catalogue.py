@@ -110,7 +110,7 @@ def test_no_code_is_declared_twice() -> None:
     assert len(DECLARATIONS) == len(dict(DECLARATIONS))
 
 
-def test_every_code_has_its_use() -> None:
+def test_every_declared_error_code_is_used() -> None:
     """A code that nothing names is no error of this program: it goes."""
     text = "\n".join(SOURCES.values())
     assert sorted(code for code, _ in DECLARATIONS if f'"{code}"' not in text) == []
@@ -172,7 +172,7 @@ def _part_of(name, path):
 
 
 @pytest.mark.parametrize("name", plugins.names())
-def test_an_application_declares_every_refusal_and_raises_it(name: str) -> None:
+def test_an_applications_contract_errors_are_all_declared_and_raised(name: str) -> None:
     versions = plugins.versions(name)
     found: dict[str, Refusal] = {}
     for path in contract_digests.agreed_files(name):
@@ -184,7 +184,7 @@ def test_an_application_declares_every_refusal_and_raises_it(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", plugins.names())
-def test_what_an_application_s_clients_refuse_is_declared_and_raised(name: str) -> None:
+def test_an_applications_client_errors_are_all_declared_and_raised(name: str) -> None:
     if not (plugins.installed()[name].folder / "errors.py").is_file():
         return
     module = plugins.installed()[name].module("errors")

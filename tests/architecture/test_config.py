@@ -46,7 +46,7 @@ def test_every_section_that_is_read_exists() -> None:
 
 
 @pytest.mark.parametrize("section", SECTIONS)
-def test_every_key_says_what_it_is(section: str) -> None:
+def test_every_configuration_key_has_a_description(section: str) -> None:
     hints = get_type_hints(SECTIONS[section], include_extras=True)
     told = {
         key: [meta.description for meta in hint.__metadata__ if isinstance(meta, msgspec.Meta)]
@@ -58,5 +58,5 @@ def test_every_key_says_what_it_is(section: str) -> None:
 
 
 @pytest.mark.parametrize("section", SECTIONS)
-def test_every_key_is_read(section: str) -> None:
+def test_every_configuration_key_is_used_by_the_code(section: str) -> None:
     assert sorted(set(SECTIONS[section].__struct_fields__) - _read()) == []

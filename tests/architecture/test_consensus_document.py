@@ -65,7 +65,7 @@ def test_every_module_of_consensus_is_named_in_the_document(path: Path) -> None:
 
 
 @pytest.mark.parametrize("invariant", INVARIANTS)
-def test_every_invariant_is_argued_and_followed_across_a_change_of_the_set(invariant: str) -> None:
+def test_every_invariant_is_justified_including_across_validator_set_changes(invariant: str) -> None:
     argued = [one.lower() for one in re.findall(r"^\*\*(.+?)\.\*\*", section("Invariants"), re.MULTILINE)]
     assert any(one.startswith(invariant) for one in argued), argued
     rows = re.findall(r"^\| (.+?) \|", section("Changes of the validator set"), re.MULTILINE)
@@ -91,7 +91,7 @@ def test_every_rule_names_a_section_and_scenarios_that_exist() -> None:
         assert [name for name in names if not (SCENARIOS / f"{name}.txt").exists()] == []
 
 
-def test_every_scenario_shows_a_rule() -> None:
+def test_every_scenario_is_cited_by_a_rule() -> None:
     named = {name for names in shown().values() for name in names}
     assert {path.stem for path in SCENARIOS.glob("*.txt")} - named == set()
 

@@ -33,12 +33,12 @@ def _exists(name: str) -> bool:
 
 
 @for_each("page", PAGES, ids=lambda page: str(page.relative_to(PROJECT)))
-def test_files_that_are_named_exist(page: Path) -> None:
+def test_files_mentioned_in_the_documentation_exist(page: Path) -> None:
     assert sorted({name for name in _names(page) if not _exists(name)}) == []
 
 
 @for_each("page", [*PAGES, *CODE_PAGES], ids=lambda page: str(page.relative_to(PROJECT)))
-def test_links_lead_somewhere(page: Path) -> None:
+def test_documentation_links_and_anchors_resolve(page: Path) -> None:
     broken = []
     for target, anchor in LINK.findall(CODE.sub("", page.read_text(encoding="utf-8"))):
         if "://" in target or target.startswith("mailto:"):
@@ -50,7 +50,7 @@ def test_links_lead_somewhere(page: Path) -> None:
 
 
 @for_each("page", ["docs/concepts/compliance.md", "docs/guides/integrators/conformance.md"], ids=str)
-def test_the_tests_that_auditors_are_given_exist(page):
+def test_tests_cited_in_the_auditor_guides_exist(page):
     named = TEST.findall((PROJECT / page).read_text("utf-8"))
     assert named
     assert [name for file, name in named if f"def {name}(" not in (PROJECT / file).read_text("utf-8")] == []

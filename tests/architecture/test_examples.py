@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings, strategies as st
 
 
-def test_another_module_that_is_loaded_changes_no_example(
+def test_loading_a_module_does_not_change_hypothesis_examples(
     tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     drawn: list[int] = []

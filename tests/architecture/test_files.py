@@ -29,7 +29,7 @@ def _project_files() -> list[Path]:
 
 
 @pytest.mark.integration
-def test_no_file_names_a_path_of_one_machine() -> None:
+def test_no_file_contains_a_machine_specific_path() -> None:
     found = [
         f"{path.relative_to(PROJECT)}:{number}: {line.strip()[:120]}"
         for path in _project_files()
@@ -43,17 +43,17 @@ def test_no_file_names_a_path_of_one_machine() -> None:
 
 
 @pytest.mark.parametrize("text", ["see /" + "work/main", "'/" + "home/ann/x'", "open('/" + "Users/ann')"])
-def test_paths_of_one_machine_are_found(text: str) -> None:
+def test_machine_specific_paths_are_detected(text: str) -> None:
     assert MACHINE_PATH.search(text)
 
 
 @pytest.mark.parametrize("text", ["https://example.org/home/page", "a/work/b", "~/work/x", "${DIR}/root/x"])
-def test_other_paths_are_left_alone(text: str) -> None:
+def test_portable_paths_are_not_flagged(text: str) -> None:
     assert MACHINE_PATH.search(text) is None
 
 
 @pytest.mark.integration
-def test_module_names_say_something() -> None:
+def test_no_module_has_a_generic_name() -> None:
     names = [
         path for path in _project_files() if path.suffix == ".py" and set(path.stem.split("_")) & EMPTY_NAMES
     ]

@@ -21,12 +21,12 @@ def _folders_of_code() -> set[str]:
     return {path.parent.name for path in PACKAGE.glob("*/__init__.py")}
 
 
-def test_every_folder_of_code_is_on_a_floor() -> None:
+def test_every_code_folder_belongs_to_a_layer() -> None:
     on_floors = [name.strip() for layer in CONTRACTS["floors"]["layers"] for name in layer.split("|")]
     assert sorted(on_floors) == sorted(_folders_of_code()) == sorted(FLOORS)
 
 
-def test_floors_are_in_the_order_of_the_house() -> None:
+def test_the_layers_are_in_the_order_of_the_architecture() -> None:
     assert CONTRACTS["floors"]["layers"] == [
         "cli",
         "sdk",
@@ -56,16 +56,16 @@ def test_the_root_has_at_most_21_visible_entries() -> None:
     assert len({name.partition("/")[0] for name in tracked if not name.startswith(".")}) <= 21
 
 
-def test_every_floor_says_that_it_is_typed() -> None:
+def test_every_layer_has_a_py_typed_marker() -> None:
     assert [name for name in sorted(_folders_of_code()) if not (PACKAGE / name / "py.typed").is_file()] == []
 
 
-def test_every_module_stands_in_a_package() -> None:
+def test_every_module_is_inside_a_package() -> None:
     modules = product_files()
     assert [str(path) for path in modules if not (path.parent / "__init__.py").is_file()] == []
 
 
-def test_the_agreed_path_is_pure() -> None:
+def test_the_deterministic_core_may_not_import_io_time_or_randomness() -> None:
     purity = CONTRACTS["purity"]
     agreed = [*(f"consilium.{floor}" for floor in AGREED_PATH), "consilium.applications.*.contract"]
     assert purity["source_modules"] == agreed
@@ -128,7 +128,7 @@ def _lint(house: Path) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.integration
-def test_the_contracts_allow_what_the_house_allows(small_house: Path) -> None:
+def test_the_import_linter_accepts_allowed_imports(small_house: Path) -> None:
     (small_house / "consilium" / "node" / "wire.py").write_text(
         "import asyncio\nfrom consilium import client, consensus, contracts, ledger, p2p, storage\n",
         "utf-8",
@@ -158,7 +158,7 @@ def test_the_contracts_allow_what_the_house_allows(small_house: Path) -> None:
         ("cellar", "import json"),
     ],
 )
-def test_the_contracts_find_what_the_house_forbids(small_house: Path, floor: str, line: str) -> None:
+def test_the_import_linter_rejects_forbidden_imports(small_house: Path, floor: str, line: str) -> None:
     folder = small_house / "consilium" / floor
     folder.mkdir(exist_ok=True)
     (folder / "__init__.py").touch()
@@ -173,7 +173,7 @@ def test_the_contracts_find_what_the_house_forbids(small_house: Path, floor: str
 @pytest.mark.parametrize(
     "line", ["from consilium import client", "from consilium import storage", "import random"]
 )
-def test_an_applications_contract_is_pure_and_knows_the_shared_ones_alone(
+def test_the_import_linter_rejects_forbidden_imports_in_an_applications_contract(
     small_house: Path, line: str
 ) -> None:
     (small_house / "consilium" / "applications" / "alpha" / "contract.py").write_text(line + "\n", "utf-8")
@@ -181,7 +181,7 @@ def test_an_applications_contract_is_pure_and_knows_the_shared_ones_alone(
 
 
 @pytest.mark.integration
-def test_the_contracts_find_two_neighbours_that_import_each_other(small_house: Path) -> None:
+def test_the_import_linter_rejects_cycles_between_sibling_packages(small_house: Path) -> None:
     """Two rooms, by way of what stands in them."""
     for room, other in (("attic", "porch"), ("porch", "attic")):
         folder = small_house / "consilium" / "node" / room

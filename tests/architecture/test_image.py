@@ -7,7 +7,7 @@ import re
 from tests.architecture.rules import PROJECT
 
 
-def test_the_image_is_given_all_that_it_copies() -> None:
+def test_dockerignore_includes_everything_that_the_image_copies() -> None:
     given = set(re.findall(r"^!(\S+)$", (PROJECT / ".dockerignore").read_text("utf-8"), re.M))
     packages = {one.name for one in (PROJECT / "src" / "consilium").iterdir() if one.is_symlink()}
     recipe = (PROJECT / "Dockerfile").read_text("utf-8")

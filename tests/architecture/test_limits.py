@@ -7,9 +7,9 @@ from consilium.contracts.records import records
 from consilium.storage.vault import port
 
 
-def test_an_envelope_is_as_long_for_who_seals_as_for_who_stores() -> None:
+def test_encryption_and_storage_have_the_same_envelope_size_limit() -> None:
     assert envelope.ENVELOPE_BYTES_MAX == port.ENVELOPE_BYTES_MAX
 
 
-def test_a_secret_is_split_among_as_many_as_the_ledger_takes() -> None:
+def test_secret_sharing_and_the_ledger_have_the_same_custodian_limit() -> None:
     assert sharing.CUSTODIANS_MAX == records.CUSTODIANS_MAX

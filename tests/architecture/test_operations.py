@@ -33,17 +33,17 @@ def _command(operation: str) -> list[str]:
     return COMMANDS.get(operation, operation.replace(".", " ").replace("_", "-")).split()
 
 
-def test_every_operation_has_a_function_or_a_reason() -> None:
+def test_every_operation_has_an_sdk_function_or_a_documented_exemption() -> None:
     assert sorted([*sdk.OPERATIONS, *sdk.NODES, *sdk.FOUNDERS]) == SHARED
     assert all(len(reason) > 20 for reason in (*sdk.NODES.values(), *sdk.FOUNDERS.values()))
 
 
-def test_every_operation_has_a_command_or_the_same_reason() -> None:
+def test_every_operation_has_a_command_or_a_documented_exemption() -> None:
     assert sorted([*COMMANDS, *sdk.NODES, *sdk.FOUNDERS]) == SHARED
 
 
 @for_each("operation", [*sorted(sdk.OPERATIONS), *OF_APPLICATIONS])
-def test_the_function_is_documented_and_reached_from_the_sdk(operation: str) -> None:
+def test_each_operations_function_is_documented_and_exported_by_the_sdk(operation: str) -> None:
     function = _function(operation)
     module = operation.split(".")[0] if operation in OF_APPLICATIONS else function.__module__.split(".")[-1]
     assert getattr(sdk, module).__name__ == function.__module__
@@ -52,7 +52,7 @@ def test_the_function_is_documented_and_reached_from_the_sdk(operation: str) -> 
 
 
 @for_each("operation", [*sorted(COMMANDS), *OF_APPLICATIONS])
-def test_the_command_is_there(operation: str) -> None:
+def test_each_operations_command_exists(operation: str) -> None:
     found: Any = typer.main.get_command(app)
     for name in _command(operation):
         assert name in found.commands, operation
@@ -60,7 +60,7 @@ def test_the_command_is_there(operation: str) -> None:
 
 
 @for_each("operation", [*sorted(sdk.OPERATIONS), *OF_APPLICATIONS])
-def test_the_function_makes_the_operation(operation: str) -> None:
+def test_each_sdk_functions_module_names_its_operation(operation: str) -> None:
     """Its module, or the one that it calls, names the operation: a table that points elsewhere is caught. An
     application may name it without itself."""
     source = inspect.getsource(inspect.getmodule(_function(operation)))  # type: ignore[arg-type]

@@ -28,13 +28,13 @@ EXCEPTIONS = {
         "gateway/subscriptions/sender.py:run",
         "node/consensus/joining.py:run",
         "node/custody/envelope_repair.py:_work",
-        "node/custody/release_reporter.py:_tell_all",
+        "node/custody/release_reporter.py:_attest_continuously",
         "node/custody/replication.py:run",
         "node/membership/keys/expiry.py:run",
     ),
     "The loop restarts a child process or a listening socket, and pauses only after a failure.": (
         "gateway/app/recorder_supervisor.py:run",
-        "node/mempool/signatures.py:_keep_one",
+        "node/mempool/signatures.py:_supervise_process",
         "runtime/net/listener.py:run",
     ),
     "The waits are part of the work: the loop measures them, or paces the phases of a round with them.": (

@@ -34,7 +34,7 @@ Rule = Callable[[ast.Module], list[Finding]]
         "a, b = {1, 2}",
     ],
 )
-def test_the_order_of_a_set_is_found(code: str) -> None:
+def test_order_dependent_use_of_a_set_is_flagged(code: str) -> None:
     assert rules.set_iteration(ast.parse(code))
 
 
@@ -54,7 +54,7 @@ def test_the_order_of_a_set_is_found(code: str) -> None:
         "z = a | b",
     ],
 )
-def test_what_does_not_depend_on_order_is_left_alone(code: str) -> None:
+def test_order_independent_use_of_a_set_is_not_flagged(code: str) -> None:
     assert rules.set_iteration(ast.parse(code)) == []
 
 
@@ -79,7 +79,7 @@ def test_what_does_not_depend_on_order_is_left_alone(code: str) -> None:
         "x = round(y)",
     ],
 )
-def test_unstable_values_are_found(code: str) -> None:
+def test_nondeterministic_values_are_flagged(code: str) -> None:
     assert rules.unstable_values(ast.parse(code))
 
 
@@ -94,21 +94,21 @@ def test_unstable_values_are_found(code: str) -> None:
         "x = a.id",
     ],
 )
-def test_stable_values_are_left_alone(code: str) -> None:
+def test_deterministic_values_are_not_flagged(code: str) -> None:
     assert rules.unstable_values(ast.parse(code)) == []
 
 
 @pytest.mark.parametrize(
     "use", ["return str(error)", "x = f'{error}'", "return error.args", "return error.detail"]
 )
-def test_the_text_of_an_exception_in_a_result_is_found(use: str) -> None:
+def test_exception_text_in_a_result_is_flagged(use: str) -> None:
     assert rules.exception_text(
         ast.parse(f"def f():\n  try:\n    g()\n  except Refused as error:\n    {use}")
     )
 
 
 @pytest.mark.parametrize("use", ["return error.code", "raise Refused('a.b', f'{error}') from None", "raise"])
-def test_the_code_of_an_exception_is_left_alone(use: str) -> None:
+def test_using_an_exceptions_code_is_not_flagged(use: str) -> None:
     assert (
         rules.exception_text(ast.parse(f"def f():\n  try:\n    g()\n  except Refused as error:\n    {use}"))
         == []
@@ -131,6 +131,6 @@ def test_the_code_of_an_exception_is_left_alone(use: str) -> None:
         (rules.bare_floor_imports, "import node.wire", "import consilium.node.app.wiring"),
     ],
 )
-def test_rules_for_all_product_code(rule: Rule, bad: str, good: str) -> None:
+def test_each_product_code_rule_flags_bad_code_and_accepts_good_code(rule: Rule, bad: str, good: str) -> None:
     assert rule(ast.parse(bad))
     assert rule(ast.parse(good)) == []

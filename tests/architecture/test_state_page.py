@@ -18,7 +18,7 @@ def _prefix(shown: str) -> bytes:
     return bytes.fromhex(shown[2:]) if shown.startswith("0x") else shown.encode("ascii")
 
 
-def test_the_page_has_each_key_with_its_parts_and_value() -> None:
+def test_the_state_reference_lists_each_key_with_its_parts_and_value() -> None:
     rows = ROW.findall((PROJECT / "docs/reference/state.md").read_text(encoding="utf-8"))
     told = {
         _prefix(prefix): (tuple(map(int, re.findall(r":(\d+)", parts))), kind, tuple(fields.split(", ")))
@@ -28,6 +28,6 @@ def test_the_page_has_each_key_with_its_parts_and_value() -> None:
     assert told == {one.prefix: (one.parts, one.kind.__name__, one.kind.__struct_fields__) for one in slots}
 
 
-def test_the_example_of_the_page_is_right() -> None:
+def test_the_state_references_example_decodes_as_documented() -> None:
     chosen = PREFERENCES.decode(bytes.fromhex("93c2c3c2"))
     assert (keys.PREFERENCES, chosen.emergency_deny, chosen.opt_out) == (b"P", False, True)

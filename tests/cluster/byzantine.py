@@ -250,7 +250,7 @@ class _Restless(Liar):
             for key, peer in list(self._peers.items()):
                 for _ in range(32):
                     what, kind, body, lane = next(words)
-                    port = peer.ports[lane]
+                    port = peer.channels[lane]
                     if port.link is not None and len(port.outbox) < AHEAD_MAX:
                         Mesh.send(self, key, kind, body, lane)
                         self.lied(what)

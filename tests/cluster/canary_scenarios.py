@@ -18,7 +18,7 @@ from consilium import sdk
 from consilium.appkit import LazyStore, StoreLocation, plugins
 from consilium.appkit.cli.inputs import open_wallet
 from consilium.appkit.demo_output import Stage, Teller
-from consilium.applications.claims.cli.context import whole_card
+from consilium.applications.claims.cli.context import card_secret
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.datasets import client as datasets
 from consilium.applications.datasets.demo import story as datasets_demo
@@ -265,7 +265,7 @@ async def claims(journey):
     await journey.at(PAYER, "claims", "hand-over", "move.json", "--out", "history.sealed")
     for file in ("ada.html", "second.html"):
         # The nodes keep a coverage's private data, which this part of the card finds and decrypts.
-        card = Card(b"", whole_card(file))
+        card = Card(b"", card_secret(file))
         journey.canaries.secret("member card", card.secret, card.look)
     yield
     late = claim("3", "LAB") | {"patient": billed["patient"]}
@@ -276,7 +276,7 @@ async def claims(journey):
 async def datasets_sale(journey):
     clinic, buyer, bank = (journey.sessions[one] for one in (CLINIC, PAYER, BANK))
     await datasets_demo._fund(bank, buyer)
-    terms = documents.offer_of(datasets_demo.OFFERED | {"smallest": 1})
+    terms = documents.offer_of(datasets_demo.OFFER_JSON | {"smallest": 1})
     offer = await datasets.offer(clinic, terms, await clinic.tip_ms() + datasets_demo.MONTH_MS)
     order = await datasets_demo._order(clinic, buyer, offer)
     row = Row(journey.patient.identity, {"diagnosis": journey.unstored_word("dataset row"), "age": "42"})

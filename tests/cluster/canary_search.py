@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from consilium.cli.demo.canaries import STEM, files_below, forms_of
+from consilium.cli.demo.canaries import CANARY_PREFIX, files_below, forms_of
 from consilium.client.crypto import boxes, records, texts
 from consilium.client.crypto.envelope import envelope_digest
 from consilium.config.institution_wallet import open_wallet
@@ -46,7 +46,7 @@ class Canaries:
 
     def word(self, name):
         """Return the unique word with this name."""
-        return self.words.setdefault(name, f"{STEM}{len(self.words):02}{name.replace(' ', '')}")
+        return self.words.setdefault(name, f"{CANARY_PREFIX}{len(self.words):02}{name.replace(' ', '')}")
 
     def secret(self, name, *forms):
         """Add a value that the product has chosen, such as a key, in the forms in which it could be stored."""
@@ -57,7 +57,7 @@ class Canaries:
 
     def found_in(self, raw):
         found = {name for name, forms in self.secrets.items() if any(form in raw for form in forms)}
-        if any(form in raw for form in forms_of(STEM).values()):
+        if any(form in raw for form in forms_of(CANARY_PREFIX).values()):
             words = self.words.items()
             found |= {name for name, word in words if any(form in raw for form in forms_of(word).values())}
         return found

@@ -74,7 +74,9 @@ async def told(cluster: LocalCluster, node: int, patient: bytes, kind: str) -> d
     raise AssertionError("the subscription ended")
 
 
-async def test_a_read_is_a_line_decided_and_released(measured: Callable[[str, object], None]) -> None:
+async def test_a_read_logs_both_the_decision_and_the_releases(
+    measured: Callable[[str, object], None],
+) -> None:
     async with LocalCluster(nodes=4) as cluster:
         owner, ids = await admitted(cluster)
         reader = cluster.session(1)
@@ -100,7 +102,7 @@ async def test_a_read_is_a_line_decided_and_released(measured: Callable[[str, ob
         assert disclosures.verify(found.to_json(), cluster.genesis).lines == found.lines
 
 
-async def test_what_a_killed_custodian_released_is_attested_after_its_restart() -> None:
+async def test_a_killed_custodian_attests_its_releases_after_a_restart() -> None:
     async with LocalCluster(nodes=4) as cluster:
         owner, ids = await admitted(cluster)
         reader = cluster.session(1)
@@ -118,7 +120,7 @@ async def test_what_a_killed_custodian_released_is_attested_after_its_restart() 
         assert [(one.request, one.records) for one in releases] == [(asked.transaction, 2)] * 2
 
 
-async def test_the_patient_takes_the_accounting_home(tmp_path: Path) -> None:
+async def test_a_patient_can_export_and_verify_the_accounting_of_disclosures(tmp_path: Path) -> None:
     async with LocalCluster(nodes=4) as cluster:
         owner, ids = await admitted(cluster)
         reader = cluster.session(1)

@@ -96,7 +96,7 @@ async def adopt(cluster: LocalCluster) -> None:
     await cluster.commit(0)
 
 
-async def test_existing_records_reach_the_factor_and_still_open(
+async def test_existing_records_reach_the_replication_factor_and_stay_readable(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     fourth = operation("rules.found", rules.founded([rules.Rules(rules.SHARED, 4)]))

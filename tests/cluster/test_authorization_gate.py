@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 ISSUER, WITHIN_S = 3, 60
 
 
-async def test_a_denial_and_a_revoked_licence_hold_at_the_authors_gateway():
+async def test_the_authors_gateway_enforces_a_denial_and_a_revoked_licence():
     async with LocalCluster(nodes=4) as cluster:
         ward, kim = Ward(cluster), Wallet.create("Kim", "practitioner")
         await ward.admit(10)

@@ -44,7 +44,7 @@ async def test_a_running_node_is_backed_up_and_restored(tmp_path: Path) -> None:
         assert (await cluster.clients[2].transaction(early.id)).height == early.height
 
 
-async def test_without_the_token_there_is_no_backup() -> None:
+async def test_the_backup_endpoint_requires_the_token() -> None:
     import aiohttp
 
     async with LocalCluster(nodes=1) as cluster, aiohttp.ClientSession() as http:
@@ -54,7 +54,7 @@ async def test_without_the_token_there_is_no_backup() -> None:
                 assert response.status == 401
 
 
-async def test_a_damaged_chain_is_named_and_resynced() -> None:
+async def test_a_corrupt_chain_store_is_reported_and_can_be_resynced() -> None:
     async with LocalCluster(nodes=4) as cluster:
         last = await cluster.commit(1)
         await cluster.kill(1)

@@ -51,7 +51,7 @@ class Reader:
         os.close(self._end)
 
 
-async def test_a_node_decides_and_answers_and_ends_whatever_is_stuck(tmp_path: Path) -> None:
+async def test_a_node_commits_responds_and_stops_even_if_its_log_is_blocked(tmp_path: Path) -> None:
     fifo = tmp_path / "log"
     reader = Reader(fifo)
     command = ("/bin/sh", "-c", f'exec "$@" 2>{fifo}', "sh", *STUCK)

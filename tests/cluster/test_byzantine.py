@@ -77,7 +77,7 @@ async def sealed_by(cluster: LocalCluster, asked: int, key: bytes) -> int:
     return count
 
 
-async def test_an_equivocator_forks_nothing_and_is_proved_on_the_ledger(measured: Note) -> None:
+async def test_an_equivocating_validator_causes_no_fork_and_leaves_evidence_on_chain(measured: Note) -> None:
     async with with_liar("equivocating") as cluster:
         liar, honest = sides(cluster)
         async with Load(cluster, honest) as load:
@@ -106,7 +106,7 @@ async def test_an_equivocator_forks_nothing_and_is_proved_on_the_ledger(measured
             assert (await cluster.clients[index].status())["healthy"]
 
 
-async def test_a_silent_one_and_a_frozen_one_stop_the_chain_until_that_one_is_back(
+async def test_a_silent_and_a_frozen_validator_halt_the_chain_until_the_latter_resumes(
     measured: Note,
 ) -> None:
     async with with_liar("silent") as cluster:
@@ -146,7 +146,9 @@ async def test_a_silent_one_and_a_frozen_one_stop_the_chain_until_that_one_is_ba
         ("babbling", {"garbage", "forged votes", "garbage batches", "oversized", "unknown kinds"}),
     ],
 )
-async def test_whatever_one_says_the_others_go_on(kind: str, told: set[str], measured: Note) -> None:
+async def test_honest_nodes_keep_committing_despite_one_byzantine_validator(
+    kind: str, told: set[str], measured: Note
+) -> None:
     async with with_liar(kind) as cluster:
         liar, honest = sides(cluster)
         async with Load(cluster, honest) as load:

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from consilium.cli.demo.canaries import STEM, files_below, find, needles_of, plant
+from consilium.cli.demo.canaries import CANARY_PREFIX, files_below, find, needles_of, plant
 from consilium.client.operations.charts import access, guests
 from consilium.client.operations.consent import consent
 from consilium.client.operations.records import records
@@ -35,13 +35,13 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 POLICY = "https://profiles.ihe.net/ITI/PCF/Policy-basic-normal"
 
 
-async def test_no_marked_word_is_in_any_file_of_any_node(tmp_path: Path) -> None:
+async def test_no_plaintext_canary_appears_in_any_nodes_files(tmp_path: Path) -> None:
     bundles = [plant(generate_labelled(5).raw, "ada"), plant(generate_bundle(7), "bob")]
     texts = [text for bundle in bundles for text in bundle.texts[:24]]
     async with LocalCluster(4, tmp_path / "cluster") as cluster:
         for number, bundle in enumerate(bundles):
-            read = await _record_and_read(cluster, f"{STEM} {number}", bundle.raw)
-            assert sum(payload.count(STEM.encode()) for payload in read) == len(bundle.texts)
+            read = await _record_and_read(cluster, f"{CANARY_PREFIX} {number}", bundle.raw)
+            assert sum(payload.count(CANARY_PREFIX.encode()) for payload in read) == len(bundle.texts)
         texts.append(await _share_by_a_link(cluster))
         await _refused_calls(cluster)
         folders = [node.path for node in cluster.nodes]
@@ -82,8 +82,8 @@ async def _record_and_read(cluster: LocalCluster, label: str, raw: bytes) -> lis
     known = Known(
         patient.identity,
         class_map,
-        parties={f"Organization/{STEM}": away.identity},
-        patients={f"Patient/{STEM}": patient.identity},
+        parties={f"Organization/{CANARY_PREFIX}": away.identity},
+        patients={f"Patient/{CANARY_PREFIX}": patient.identity},
         policies=frozenset({POLICY}),
     )
     await take_consent(home, owner, json.dumps(_consent()).encode(), known, vaults=tuple(others.values()))
@@ -108,7 +108,7 @@ async def _record_and_read(cluster: LocalCluster, label: str, raw: bytes) -> lis
 async def _share_by_a_link(cluster: LocalCluster) -> str:
     """The passcode, whom the link is for and who shares are marked. Returns the link's own secret."""
     home, away = cluster.session(0), cluster.session(1)
-    patient = Wallet.create(STEM, "patient")
+    patient = Wallet.create(CANARY_PREFIX, "patient")
     await records.enrol(home, "patient", patient)
     patient = await records.open_compartments(
         cluster.session(0, patient),
@@ -119,11 +119,13 @@ async def _share_by_a_link(cluster: LocalCluster) -> str:
     )
     until_ms = int(time.time() * 1000) + 3_600_000
     owner = cluster.session(0, patient)
-    link = await guests.invite(owner, f"for {STEM}", not_after_ms=until_ms, passcode=f"{STEM} 1")
+    link = await guests.invite(
+        owner, f"for {CANARY_PREFIX}", not_after_ms=until_ms, passcode=f"{CANARY_PREFIX} 1"
+    )
     with pytest.raises(Refused, match=r"letters\.wrong_answer"):
-        await guests.open_link(away, link.token, f"{STEM} 2")
+        await guests.open_link(away, link.token, f"{CANARY_PREFIX} 2")
     opened = await guests.open_link(away, link.token, link.passcode)
-    assert (opened.shared.label, opened.shared.name) == (f"for {STEM}", STEM)
+    assert (opened.shared.label, opened.shared.name) == (f"for {CANARY_PREFIX}", CANARY_PREFIX)
     return link.token
 
 
@@ -132,10 +134,10 @@ async def _refused_calls(cluster: LocalCluster) -> None:
     for client in cluster.clients:
         for method in ("resolve", "resolve"):
             with pytest.raises(Refused):
-                await getattr(client, method)(f"did:{STEM}:1")
+                await getattr(client, method)(f"did:{CANARY_PREFIX}:1")
         with pytest.raises(Refused):
-            await client.put_envelopes([STEM.encode() * 40])
-        answers = await client.submit([STEM.encode() * 20])
+            await client.put_envelopes([CANARY_PREFIX.encode() * 40])
+        answers = await client.submit([CANARY_PREFIX.encode() * 20])
         assert answers[0].code is not None
 
 
@@ -145,18 +147,23 @@ def _consent() -> dict[str, Any]:
     scope = {"system": "http://terminology.hl7.org/CodeSystem/consentscope", "code": "patient-privacy"}
     return {
         "resourceType": "Consent",
-        "id": STEM,
-        "text": {"status": "generated", "div": f'<div xmlns="http://www.w3.org/1999/xhtml">{STEM}</div>'},
+        "id": CANARY_PREFIX,
+        "text": {
+            "status": "generated",
+            "div": f'<div xmlns="http://www.w3.org/1999/xhtml">{CANARY_PREFIX}</div>',
+        },
         "status": "active",
-        "scope": {"coding": [scope], "text": STEM},
+        "scope": {"coding": [scope], "text": CANARY_PREFIX},
         "category": [{"coding": [{"system": "http://loinc.org", "code": "59284-0"}]}],
-        "patient": {"reference": f"Patient/{STEM}", "display": STEM},
+        "patient": {"reference": f"Patient/{CANARY_PREFIX}", "display": CANARY_PREFIX},
         "dateTime": "2022-06-13",
         "policy": [{"uri": POLICY}],
         "provision": {
             "type": "permit",
             "purpose": [treat],
-            "actor": [{"role": {"coding": [recipient]}, "reference": {"reference": f"Organization/{STEM}"}}],
+            "actor": [
+                {"role": {"coding": [recipient]}, "reference": {"reference": f"Organization/{CANARY_PREFIX}"}}
+            ],
         },
     }
 

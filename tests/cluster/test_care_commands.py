@@ -21,7 +21,7 @@ OTHER, COURT = 1, 2
 """The last two issue credentials, the last is an authority."""
 
 
-async def test_break_glass_by_command(tmp_path: Path) -> None:
+async def test_break_glass_access_works_through_the_cli(tmp_path: Path) -> None:
     async with LocalCluster(3, decided={"review_ms": 30 * 60_000}) as cluster:
         desk = Desk(cluster, tmp_path)
         run = desk.run
@@ -100,7 +100,7 @@ async def test_break_glass_by_command(tmp_path: Path) -> None:
         await desk.refused("credential.revoked", *declare, *both)
 
 
-async def test_who_speaks_for_a_patient_by_command(tmp_path: Path) -> None:
+async def test_patient_representatives_can_be_managed_through_the_cli(tmp_path: Path) -> None:
     async with LocalCluster(3) as cluster:
         desk = Desk(cluster, tmp_path)
         run, node = desk.run, desk.node(WARD)
@@ -128,7 +128,7 @@ async def test_who_speaks_for_a_patient_by_command(tmp_path: Path) -> None:
         await desk.refused("identity.key_not_authorised", *prefer, *mine)
 
 
-async def test_the_rest_of_care_by_command(tmp_path: Path) -> None:
+async def test_team_staff_and_sensitivity_class_commands_work_on_a_cluster(tmp_path: Path) -> None:
     async with LocalCluster(3) as cluster:
         desk = Desk(cluster, tmp_path)
         run, node = desk.run, desk.node(WARD)
@@ -215,7 +215,7 @@ async def test_the_rest_of_care_by_command(tmp_path: Path) -> None:
         assert served["patient"] == ada
 
 
-async def test_a_summary_by_command_with_two_of_three_nodes_gone(tmp_path: Path) -> None:
+async def test_the_cli_opens_an_emergency_summary_with_two_of_three_nodes_down(tmp_path: Path) -> None:
     async with LocalCluster(3) as cluster:
         desk = Desk(cluster, tmp_path)
         run, node = desk.run, desk.node(WARD)

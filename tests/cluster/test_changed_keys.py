@@ -70,7 +70,7 @@ class Readers:
             await asyncio.sleep(0.1)
 
 
-async def test_a_nodes_keys_change_under_load(
+async def test_a_nodes_keys_can_be_rotated_under_load(
     tmp_path: Path, measured: Callable[[str, object], None]
 ) -> None:
     async with LocalCluster(nodes=4, prepare=with_certificate) as cluster:

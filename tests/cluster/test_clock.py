@@ -18,7 +18,7 @@ BEGINS_MS = 1_646_092_800_000
 """1 March 2022: what is tried may have dates that are long past."""
 
 
-async def test_a_month_passes_for_every_node_and_session(tmp_path: Path) -> None:
+async def test_advancing_the_test_clock_affects_every_node_and_session(tmp_path: Path) -> None:
     async with LocalCluster(nodes=4, observers=1, begins_ms=BEGINS_MS) as cluster:
         began_ahead_ms = (await cluster.clients[0].status())["clock_ahead_ms"]
         author, reader = cluster.session(0), cluster.session(1)

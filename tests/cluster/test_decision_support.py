@@ -288,7 +288,7 @@ async def test_invalid_tokens_and_requests_are_refused(south):
         assert (await south.doctor.post(path, body)).status == 400
 
 
-async def test_a_practices_patients(south):
+async def test_decision_support_covers_own_patients_shared_charts_and_patient_groups(south):
     """South's own patient has not shared other hospitals' records, and North's patient has."""
     gateway, ada = south.gateway, await Patient.new(south.cluster, allergy(), taken("Warfarin"))
     await ada.consent()

@@ -36,7 +36,7 @@ def processes_below(home: Path) -> list[str]:
     return [line for line in listed.splitlines() if f"{home}/" in line and not line.startswith("Z")]
 
 
-def test_the_story_and_the_commands_that_it_suggests(home: Path) -> None:
+def test_the_demo_runs_and_its_suggested_commands_work(home: Path) -> None:
     told = run(home, "consilium demo")
     assert (told.returncode, told.stderr) == (0, "")
     assert re.findall(r"^(\d)\. ", told.stdout, flags=re.MULTILINE) == ["1", "2", "3", "4"]
@@ -76,7 +76,7 @@ def test_ctrl_c_leaves_nothing_behind(moment: str, presses: int, home: Path) -> 
     assert list(home.iterdir()) == []
 
 
-def test_a_second_demo_waits_its_turn(home: Path) -> None:
+def test_a_second_demo_is_rejected_while_the_first_is_running(home: Path) -> None:
     with begun(home) as first:
         assert first.stdout is not None
         next(first.stdout)

@@ -25,7 +25,7 @@ def run(*arguments: str) -> tuple[int, str]:
     return done.exit_code, done.stdout
 
 
-def test_who_is_missed_is_named_and_comes_back_as_typed(
+def test_doctor_reports_unreachable_validators_until_they_restart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, reserved_port
 ) -> None:
     monkeypatch.setattr(host_checks, "SYNC_SLOW_MS", 60_000.0)  # the disk may have much else to do

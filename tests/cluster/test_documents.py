@@ -14,7 +14,7 @@ RULES = bytes(range(32, 127)) * 2_000
 """Longer than one transaction."""
 
 
-async def test_published_on_one_node_and_got_from_another(tmp_path: Path) -> None:
+async def test_a_document_published_on_one_node_can_be_fetched_from_another(tmp_path: Path) -> None:
     file, copy = tmp_path / "rules.txt", tmp_path / "copy.txt"
     file.write_bytes(RULES)
     async with LocalCluster(4) as cluster:

@@ -140,7 +140,7 @@ def check_stores(folder, patients):
         vault, shares = Vault(one, envelope_digest), ShareVault(other)
         for patient in patients:
             assert [record for record, digest in patient.erased.items() if vault.has(digest)] == []
-            assert [place for place in patient.erased_compartments if shares.places(place)] == []
+            assert [place for place in patient.erased_compartments if shares.epochs_of(place)] == []
 
 
 async def test_durable_records_survive_and_erased_ones_stay_erased(network, tmp_path, measured):

@@ -38,7 +38,7 @@ async def _metric(client: RpcClient, name: str) -> float:
     )
 
 
-async def test_two_persons_break_the_glass_and_what_is_not_reviewed_raises_an_alarm() -> None:
+async def test_break_glass_needs_two_people_and_an_overdue_review_raises_an_alarm() -> None:
     async with LocalCluster(nodes=4, decided={"review_ms": HOUR_MS // 2}) as cluster:
         owner, records = await admit(cluster, HOME)
         dora, sam = [await employ(cluster, WARD, ISSUER, name) for name in ("dora", "sam")]
@@ -120,7 +120,7 @@ async def test_two_persons_break_the_glass_and_what_is_not_reviewed_raises_an_al
         await common_chain(cluster)
 
 
-async def test_a_summary_is_opened_with_the_quorum_cut_off_and_told_afterwards() -> None:
+async def test_an_emergency_summary_opens_without_a_quorum_and_is_reported_afterwards() -> None:
     async with LocalCluster(nodes=4, cuttable=True) as cluster:
         owner, _ = await admit(cluster, HOME)
         stranger, _ = await admit(cluster, HOME)

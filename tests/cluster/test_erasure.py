@@ -99,7 +99,7 @@ async def prove(session: Session, erasure: bytes, cluster: LocalCluster) -> Cert
 @pytest.mark.parametrize(
     "size", [16, needles.WINDOW_BYTES - 2, needles.WINDOW_BYTES - 1, needles.WINDOW_BYTES]
 )
-def test_the_search_finds_a_window_at_every_offset(size: int) -> None:
+def test_the_byte_search_finds_a_pattern_at_every_offset(size: int) -> None:
     window = bytes(range(1, size + 1))
     sought = Needles({"present": [window], "absent": [window[:-1] + b"\xff"]})
     for offset in range(2 * needles.STRIDE_BYTES):
@@ -108,7 +108,7 @@ def test_the_search_finds_a_window_at_every_offset(size: int) -> None:
 
 
 @pytest.mark.timeout(TEST_TIMEOUT_S)
-async def test_what_is_erased_is_gone_everywhere_and_stays_gone(tmp_path: Path) -> None:
+async def test_erased_records_are_permanently_removed_from_every_node(tmp_path: Path) -> None:
     async with LocalCluster(nodes=4) as cluster:
         gone = await record(cluster, "gone", [(SMALL, GENERAL), (LARGE, GENERAL), (SMALL, HIV), (LARGE, HIV)])
         half = await record(cluster, "half", [(SMALL, GENERAL), (SMALL, GENERAL)])

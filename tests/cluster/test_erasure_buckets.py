@@ -58,7 +58,9 @@ def into_buckets(cluster: LocalCluster) -> None:
         secret.write_text(SECRET, "utf-8")
 
 
-async def test_what_is_erased_leaves_the_bucket_and_does_not_return(endpoint: str, tmp_path: Path) -> None:
+async def test_erased_records_are_permanently_removed_from_the_object_store(
+    endpoint: str, tmp_path: Path
+) -> None:
     settings = {"s3": {"bucket": BUCKET, "endpoint": endpoint, "access_key_id": KEY}}
     store = await asyncio.to_thread(Store, endpoint)
     async with LocalCluster(nodes=4, settings=settings, prepare=into_buckets) as cluster:

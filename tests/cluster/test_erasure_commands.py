@@ -49,7 +49,9 @@ async def shown(*arguments: str) -> str:
     return done.stdout
 
 
-async def test_an_erasure_from_order_to_certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_cli_takes_an_erasure_from_its_order_to_a_verified_certificate(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("CONSILIUM_PASSPHRASE", PASSPHRASE)
     async with LocalCluster(1) as cluster:
         node = str(cluster.nodes[0].path)
@@ -113,7 +115,7 @@ async def test_an_erasure_from_order_to_certificate(tmp_path: Path, monkeypatch:
     assert "error" in await run(*verify, status=1)
 
 
-async def test_who_is_who_is_destroyed_when_the_whole_patient_is_erased_and_not_before(
+async def test_the_identity_mapping_is_destroyed_only_after_the_whole_patient_is_erased(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("CONSILIUM_PASSPHRASE", PASSPHRASE)
@@ -132,7 +134,7 @@ async def test_who_is_who_is_destroyed_when_the_whole_patient_is_erased_and_not_
         def is_known() -> bool:
             config = node_config(folder)
             with open_database(config, open_wallet(config)) as database:
-                return IntakeJournal(database).known(bytes.fromhex(ada)) is not None
+                return IntakeJournal(database).duplicates(bytes.fromhex(ada)) is not None
 
         unlink = ("erasure", "unlink", *node, "--patient", ada, "--patients", str(patients))
         assert (await run(*unlink, status=1))["error"]["code"] == "erasure.mapping_needed"

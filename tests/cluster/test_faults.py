@@ -44,7 +44,7 @@ async def test_a_killed_primary_is_replaced_and_catches_up() -> None:
         await common_chain(cluster)
 
 
-async def test_kills_at_any_moment_under_load_lose_and_fork_nothing() -> None:
+async def test_killing_nodes_under_load_causes_no_data_loss_or_fork() -> None:
     async with LocalCluster(nodes=4) as cluster:
         committed: list[bytes] = []
         ending = asyncio.Event()
@@ -72,7 +72,7 @@ async def test_kills_at_any_moment_under_load_lose_and_fork_nothing() -> None:
                 assert (await client.transaction(identifier)).id == identifier
 
 
-async def test_a_frozen_node_is_missed_by_nobody_and_catches_up() -> None:
+async def test_the_chain_continues_without_a_frozen_primary_which_later_catches_up() -> None:
     async with LocalCluster(nodes=4) as cluster:
         await cluster.commit(0)
         frozen = await primary_of(cluster)
@@ -85,7 +85,7 @@ async def test_a_frozen_node_is_missed_by_nobody_and_catches_up() -> None:
         await common_chain(cluster)
 
 
-async def test_one_cut_off_node_is_left_behind_and_two_stop_the_chain() -> None:
+async def test_the_chain_survives_one_isolated_node_but_halts_in_an_even_partition() -> None:
     async with LocalCluster(nodes=4, cuttable=True) as cluster:
         await cluster.commit(0)
         cluster.cut_off(3)
@@ -110,7 +110,7 @@ async def test_one_cut_off_node_is_left_behind_and_two_stop_the_chain() -> None:
         await common_chain(cluster)
 
 
-async def test_two_killed_nodes_stop_the_chain_and_it_goes_on_with_three() -> None:
+async def test_the_chain_halts_with_two_nodes_down_and_resumes_with_three_up() -> None:
     async with LocalCluster(nodes=4) as cluster:
         last = await cluster.commit(0)
         await cluster.wait_height(last.height + 1)

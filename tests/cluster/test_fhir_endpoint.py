@@ -80,7 +80,7 @@ async def test_a_clinic_reads_what_a_hospital_recorded() -> None:
             await an_application_that_polls_keeps_no_chart_open(ward, endpoint)
 
 
-async def test_without_the_network_a_clinic_has_its_own_records() -> None:
+async def test_a_disconnected_clinic_can_still_read_its_own_records() -> None:
     async with LocalCluster(nodes=4, cuttable=True) as cluster:
         ward = Ward(cluster)
         await ward.admit(10)

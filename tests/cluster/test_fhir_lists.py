@@ -66,7 +66,7 @@ async def a_hospital_names_its_patients_by_record_number(
     assert found["entry"][0]["resource"]["name"] == person["name"]
 
 
-async def test_a_clinic_asks_for_the_patients_of_its_list(tmp_path: Path) -> None:
+async def test_a_clinic_can_query_and_export_the_consenting_patients_of_a_group(tmp_path: Path) -> None:
     async with LocalCluster(nodes=4) as cluster:
         ward = Ward(cluster)
         await ward.admit(30)

@@ -72,7 +72,7 @@ async def test_a_clinic_learns_of_every_change_that_a_sender_makes() -> None:
             asked = requests.Asked(
                 topics.RECORD.url, address, requests.FULL, filters=("Observation?status=final",)
             )
-            await send(clinic, "POST", "Subscription", requests.written(asked, "x", "requested", ""), 201)
+            await send(clinic, "POST", "Subscription", requests.to_resource(asked, "x", "requested", ""), 201)
             await taker.next("handshake")
             about = f"Patient/{ward.who}"
             members = [{"entity": {"reference": about}}]

@@ -23,7 +23,7 @@ from tests.unit.gateway.writes.desk import person, pulse
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 
-async def test_what_a_hospital_writes_over_fhir_is_on_the_ledger() -> None:
+async def test_resources_written_over_fhir_are_anchored_on_the_ledger() -> None:
     async with LocalCluster(nodes=4) as cluster:
         kim = Wallet.create("Kim", "practitioner")
         await sdk.records.enrol(cluster.session(0), "practitioner", kim)

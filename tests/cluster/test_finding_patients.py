@@ -42,7 +42,7 @@ class LyingDesk:
         return bytes(56)
 
 
-async def test_an_unknown_patient_is_found(tmp_path: Path) -> None:
+async def test_patient_discovery_finds_a_patient_of_another_institution(tmp_path: Path) -> None:
     async with LocalCluster(nodes=4) as cluster:
         desk = Desk(cluster, tmp_path)
         ada = await desk.person("ada", "patient", NORTH)

@@ -95,7 +95,9 @@ async def charts(desk: Desk) -> list[dict[str, Any]]:
     return [one for one in found if one.get("status") != "entered-in-error"]
 
 
-async def test_nothing_is_lost_or_doubled_by_ten_kills(tmp_path: Path, reserved_port) -> None:
+async def test_the_fhir_connector_loses_and_duplicates_nothing_after_ten_kills(
+    tmp_path: Path, reserved_port
+) -> None:
     chance = random.Random(23)
     file = tmp_path / "hospital.ndjson"
     async with LocalCluster(nodes=4) as cluster, aiohttp.ClientSession() as http:

@@ -25,7 +25,7 @@ SOON_S = 15.0
 """On a busy machine; who waits for the frozen node waits twice as long."""
 
 
-async def test_records_open_and_calls_are_answered_beside_a_frozen_custodian() -> None:
+async def test_reads_and_rpc_calls_succeed_while_one_custodian_is_frozen() -> None:
     async with LocalCluster(nodes=4) as cluster:
         home, reader = cluster.session(HOME), cluster.session(READER)
         ada = Wallet.create("Ada", "patient")

@@ -94,7 +94,7 @@ def newcomer_folder(cluster: LocalCluster, p2p: int, rpc: int) -> tuple[NodeFold
     return NodeFolder(4, path), wallets.load(path / WALLET_FILE, passphrase)
 
 
-async def test_a_fifth_validator_with_an_empty_disk(reserved_port) -> None:
+async def test_a_fifth_validator_can_join_with_an_empty_disk(reserved_port) -> None:
     async with LocalCluster(4) as cluster:
         founders = await validators_of(cluster, 0)
         await cluster.commit(0)
@@ -106,7 +106,7 @@ async def test_a_fifth_validator_with_an_empty_disk(reserved_port) -> None:
         await decide(cluster, admission, [0, 1, 2])
         await decide(cluster, AddValidator(key, wallet.identity), [1, 2, 3])
         await until_validators(cluster, 0, {*founders, key})
-        await cluster._ready([newcomer], WAIT_S)
+        await cluster._wait_all_healthy([newcomer], WAIT_S)
         async with RpcClient(newcomer.url(), newcomer.token()) as rpc:
             cluster.clients.append(rpc)
             cluster.size = 5
@@ -158,7 +158,7 @@ def contradiction(cluster: LocalCluster, of: int, height: int) -> Evidence:
     return make_evidence(one, other)
 
 
-async def test_evidence_is_included_once_and_eases_the_removal() -> None:
+async def test_evidence_is_recorded_once_and_makes_removing_the_validator_easier() -> None:
     async with LocalCluster(4) as cluster:
         height = (await cluster.commit(0)).height
         proof = contradiction(cluster, 3, height)

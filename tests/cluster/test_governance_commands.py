@@ -44,7 +44,7 @@ async def test_an_institution_is_admitted_and_suspended(tmp_path: Path) -> None:
         assert await run("governance", "list", "--node", node) == []
 
 
-async def test_rules_are_switched() -> None:
+async def test_the_switch_command_schedules_and_applies_a_protocol_change() -> None:
     """One validator is a quorum; its node says by itself that it has the version."""
     async with LocalCluster(1) as cluster:
         on = ("--node", str(cluster.nodes[0].path))

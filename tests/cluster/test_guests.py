@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(200)]
 OTHER = 1
 
 
-async def test_a_link_from_its_making_to_its_end(tmp_path: Path) -> None:
+async def test_a_share_link_can_be_created_opened_locked_and_ended(tmp_path: Path) -> None:
     async with LocalCluster(3) as cluster:
         desk = Desk(cluster, tmp_path)
         (tmp_path / "ada.json").write_bytes(generate_bundle(11))

@@ -12,7 +12,7 @@ from tests.copying import PROJECT, program_with
 SAMPLES = PROJECT / "tests" / "unit" / "contracts" / "samples"
 
 
-def test_somebody_at_home_takes_a_talk_and_speaks_with_the_clinic(tmp_path: Path) -> None:
+def test_a_patient_without_an_account_books_a_call_and_signals_with_the_clinic(tmp_path: Path) -> None:
     source = program_with(tmp_path, "remedy")
     folder = source / "consilium" / "applications" / "talks"
     folder.mkdir()

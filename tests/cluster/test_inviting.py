@@ -68,7 +68,7 @@ async def test_a_fifth_institution_joins_by_invitation(tmp_path: Path, reserved_
                 assert await newcomer.wait() == 0
 
 
-async def test_an_observer_is_well_with_the_inviting_node_alone(
+async def test_an_observer_is_healthy_when_connected_only_to_the_inviting_node(
     tmp_path: Path, reserved_port, monkeypatch
 ) -> None:
     monkeypatch.setattr(host_checks, "SYNC_SLOW_MS", 60_000.0)  # Other tests keep the disk busy.

@@ -12,7 +12,7 @@ from tests.copying import PROJECT, program_with
 SAMPLES = PROJECT / "tests" / "unit" / "contracts" / "samples"
 
 
-def test_a_letter_reaches_the_pharmacy_that_holds_the_slip(tmp_path: Path) -> None:
+def test_private_data_reaches_the_pharmacy_that_holds_the_token(tmp_path: Path) -> None:
     source = program_with(tmp_path, "remedy")
     slips = source / "consilium" / "applications" / "slips"
     slips.mkdir()

@@ -13,7 +13,7 @@ from tests.cluster.desk import Desk
 NORTH, SOUTH, READER = 0, 1, 2
 
 
-async def test_a_patient_links_with_both_wallets(tmp_path: Path) -> None:
+async def test_a_patient_can_link_two_accounts_using_both_wallets(tmp_path: Path) -> None:
     async with LocalCluster(3) as cluster:
         desk = Desk(cluster, tmp_path)
         run = desk.run
@@ -69,7 +69,7 @@ async def test_a_patient_links_with_both_wallets(tmp_path: Path) -> None:
         assert "denied" not in {one["effect"] for one in await _standing(desk, eve)}
 
 
-async def test_two_institutions_link_what_they_manage(tmp_path: Path) -> None:
+async def test_two_institutions_can_link_the_accounts_that_they_manage(tmp_path: Path) -> None:
     async with LocalCluster(3) as cluster:
         desk = Desk(cluster, tmp_path)
         run = desk.run

@@ -40,7 +40,7 @@ def _marks(cluster: LocalCluster) -> list[ProcessMark]:
     return [mark for mark in marks if mark is not None]
 
 
-def test_places_are_one_of_each_node_and_have_their_own_settings() -> None:
+def test_custom_endpoints_must_match_the_node_count_and_exclude_other_settings() -> None:
     place = NodeEndpoints("node.example:7100", ("127.0.0.1", 7100))
     for wrong in ({"nodes": 2}, {"cuttable": True}, {"settings": {"log": {"level": "debug"}}}):
         with pytest.raises(ValueError, match="places"):
@@ -98,7 +98,7 @@ async def test_a_cancelled_test_leaves_no_process() -> None:
     assert not any(mark.alive for mark in marks)
 
 
-async def test_nodes_go_when_their_owner_is_killed(tmp_path: Path) -> None:
+async def test_nodes_exit_when_their_parent_process_is_killed(tmp_path: Path) -> None:
     folder = tmp_path / "cluster"
     owner = await asyncio.create_subprocess_exec(
         sys.executable, "-P", "-c", OWNER, str(folder), stdout=subprocess.PIPE
@@ -113,7 +113,7 @@ async def test_nodes_go_when_their_owner_is_killed(tmp_path: Path) -> None:
     assert await asyncio.to_thread(mark.wait, 20.0)
 
 
-async def test_a_node_that_died_by_itself_fails_the_test() -> None:
+async def test_a_node_that_exits_unexpectedly_fails_the_test() -> None:
     async def work() -> None:
         async with LocalCluster(nodes=2) as cluster:
             pid = cluster.pid(0)
@@ -128,7 +128,7 @@ async def test_a_node_that_died_by_itself_fails_the_test() -> None:
         await work()
 
 
-async def test_a_node_that_cannot_start_is_named_with_its_log(tmp_path: Path) -> None:
+async def test_a_node_that_cannot_start_is_reported_with_its_log(tmp_path: Path) -> None:
     folder = tmp_path / "cluster"
     await asyncio.to_thread(clusters.create_cluster, folder, 1)
     (folder / "node-0" / "node.key").chmod(0o644)
@@ -137,7 +137,7 @@ async def test_a_node_that_cannot_start_is_named_with_its_log(tmp_path: Path) ->
     assert running(folder / "node-0") is None
 
 
-async def test_a_stopped_cluster_moves_when_its_ports_were_taken(tmp_path: Path) -> None:
+async def test_a_stopped_cluster_picks_new_ports_if_its_old_ones_are_taken(tmp_path: Path) -> None:
     folder = tmp_path / "cluster"
     (node,) = await asyncio.to_thread(clusters.create_cluster, folder, 1)
     taken = node.config().rpc.port

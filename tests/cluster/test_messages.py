@@ -49,7 +49,7 @@ async def subscribed(endpoint: Endpoint, address: str) -> None:
     """To results in every chart that the practitioner may read."""
     wanted = requests.Asked(topics.RECORD.url, address, requests.FULL, ("Observation?code=718-7",))
     headers = {"Authorization": f"Bearer {endpoint.token}", "Content-Type": "application/fhir+json"}
-    body = json.dumps(requests.written(wanted, "x", "requested", ""))
+    body = json.dumps(requests.to_resource(wanted, "x", "requested", ""))
     async with endpoint.http.post(f"{endpoint.url}/Subscription", data=body, headers=headers) as answer:
         assert answer.status == 201, await answer.text()
 

@@ -57,7 +57,7 @@ async def test_a_consent_is_granted_by_name(tmp_path: Path, monkeypatch: pytest.
         status = await cluster.clients[WARD].status()
         assert {"St. Anna", "node-0", "node-2"} == {one["name"] for one in status["validators"]}
 
-        book.call(impostor, "ST ANNA")
+        book.set_name(impostor, "ST ANNA")
         told = await desk.run(*grant, "St. Anna", *ward, status=2)
         assert told["error"]["code"] == "cli.unconfirmed"
         assert f"others have the same name: {anna.hex()[:8]}" in told["error"]["detail"]

@@ -34,7 +34,9 @@ def apart() -> list[str]:
     return command
 
 
-def test_cut_off_by_silent_loss_and_healed(measured: Callable[[str, object], None]) -> None:
+def test_the_cluster_recovers_quickly_after_silent_packet_loss(
+    measured: Callable[[str, object], None],
+) -> None:
     done = subprocess.run(
         [*apart(), sys.executable, str(PROCESS)],
         capture_output=True,

@@ -25,7 +25,7 @@ WAIT_S = 180.0
 COMMITS = 12
 
 
-async def test_observers_follow_serve_and_hand_in() -> None:
+async def test_observers_follow_the_chain_serve_queries_and_submit_transactions() -> None:
     async with LocalCluster(4, observers=3) as cluster:
         await cluster.commit(0, WAIT_S)
         indexes = [await cluster.join_observer(WAIT_S) for _ in range(3)]
@@ -96,7 +96,7 @@ class Flood:
             await self._mesh.stop()
 
 
-async def test_a_flood_from_observers_that_read_nothing_stops_no_vote() -> None:
+async def test_flooding_by_observers_does_not_stop_consensus() -> None:
     async with LocalCluster(4, observers=3) as cluster:
         await cluster.commit(0, WAIT_S)
         keys = [load_node_key(node.config().key_path) for node in cluster.observers]

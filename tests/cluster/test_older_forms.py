@@ -19,7 +19,9 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 FORMER = "4699^^^KH&1.2.276.0.99999.1&ISO^MR"
 
 
-async def test_older_forms(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_legacy_formats_are_imported_and_an_hl7_merge_leads_to_a_link(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("CONSILIUM_PASSPHRASE", "a sentence of several words")
     files = {
         "summary.xml": document(),

@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 RAW = [b'{"resourceType": "AllergyIntolerance"}', b'{"resourceType": "Condition"}']
 
 
-async def test_the_curious_colleague_is_seen_by_the_patient(tmp_path: Path) -> None:
+async def test_a_patient_sees_reads_by_the_authoring_institutions_own_staff(tmp_path: Path) -> None:
     async with LocalCluster(nodes=4, cuttable=True) as cluster:
         desk, hospital = Desk(cluster, tmp_path), cluster.session(0)
         lee = await desk.person("lee", "practitioner", 0)

@@ -71,7 +71,7 @@ def terminal(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Termina
 
 
 @pytest.mark.smoke
-def test_import_consent_read_revoke_prove(terminal: Terminal) -> None:
+def test_the_cli_imports_grants_reads_revokes_and_proves_end_to_end(terminal: Terminal) -> None:
     made = terminal.run("cluster", "create", "demo", "--nodes", "4")
     institutions = [node["institution"] for node in made["nodes"]]
     started = terminal.run("cluster", "start", "demo")
@@ -125,7 +125,7 @@ def test_import_consent_read_revoke_prove(terminal: Terminal) -> None:
     _prove(terminal, asked[4], "DENY")
 
 
-def test_sensitive_records_take_a_consent_of_their_own_and_two_custodians(terminal: Terminal) -> None:
+def test_sensitive_records_need_a_separate_consent_and_two_custodians(terminal: Terminal) -> None:
     made = terminal.run("cluster", "create", "demo", "--nodes", "4")
     institutions = [node["institution"] for node in made["nodes"]]
     started = terminal.run("cluster", "start", "demo")
@@ -194,7 +194,7 @@ def _prove(terminal: Terminal, transaction: str, verdict: str) -> None:
     terminal.run(*verify, status=1)
 
 
-def test_bad_input_gets_one_clear_line(terminal: Terminal) -> None:
+def test_importing_an_invalid_file_gives_a_specific_error_and_stores_nothing(terminal: Terminal) -> None:
     terminal.run("cluster", "create", "demo", "--nodes", "1")
     terminal.run("cluster", "start", "demo")
     good = json.loads(generate_bundle(3))
@@ -226,7 +226,9 @@ def test_bad_input_gets_one_clear_line(terminal: Terminal) -> None:
     assert status["vault"]["envelopes"] == 0
 
 
-def test_institutions_found_a_network_by_exchanging_cards(terminal: Terminal, reserved_port) -> None:
+def test_institutions_create_a_network_by_exchanging_validator_descriptors(
+    terminal: Terminal, reserved_port
+) -> None:
     names = ["anna", "bert"]
     for index, name in enumerate(names):
         address = f"127.0.0.1:{reserved_port()}"

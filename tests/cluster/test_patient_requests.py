@@ -42,7 +42,9 @@ async def code_of(call):
     return caught.value.code
 
 
-async def test_every_reader_sees_the_mark_and_an_erasure_completes(consilium_cluster, tmp_path):
+async def test_patient_supplied_records_are_labelled_for_every_reader_and_can_be_erased(
+    consilium_cluster, tmp_path
+):
     cluster, ada, desk = consilium_cluster, consilium_cluster.patient, Desk(consilium_cluster, tmp_path)
     guardian, doctor = await appoint(cluster, "guardian"), Wallet.create("Kim", "practitioner")
     await sdk.records.enrol(cluster.session(0), "practitioner", doctor)
@@ -97,7 +99,7 @@ async def test_the_largest_file_reaches_the_custodians_from_another_node(consili
     )
 
 
-async def test_who_may_send_which_request(consilium_cluster, tmp_path):
+async def test_patient_requests_are_accepted_only_from_authorised_senders(consilium_cluster, tmp_path):
     cluster, ada, desk = consilium_cluster, consilium_cluster.patient, Desk(consilium_cluster, tmp_path)
     hospital, stranger = cluster.session(0), await cluster.new_patient()
     guardian, delegate = await appoint(cluster, "guardian"), await appoint(cluster, "delegate")

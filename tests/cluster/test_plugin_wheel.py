@@ -51,7 +51,7 @@ def test_the_generated_test_passes(project, tmp_path):
     assert "2 passed" in output
 
 
-async def test_a_running_network_activates_it_by_vote(project, tmp_path, request):
+async def test_a_running_network_activates_an_installed_plugin_by_vote(project, tmp_path, request):
     target = tmp_path / "site"
     document = project / "README.md"
     path = ""

@@ -59,7 +59,7 @@ def _run(folder: Path, test: str, *options: str) -> subprocess.Popen[str]:
     )
 
 
-def test_nothing_heavy_is_imported_for_those_who_do_not_use_it() -> None:
+def test_importing_the_plugin_loads_no_heavy_modules() -> None:
     program = "import json, sys, consilium.testkit.pytest_plugin; print(json.dumps(list(sys.modules)))"
     done = subprocess.run([sys.executable, "-P", "-c", program], check=True, capture_output=True, text=True)
     assert {*json.loads(done.stdout)} & {*HEAVY} == set()
@@ -73,7 +73,9 @@ def test_nothing_heavy_is_imported_for_those_who_do_not_use_it() -> None:
     ],
     ids=["alone", "with asyncio and xdist"],
 )
-def test_every_test_has_a_patient_and_a_whole_network(tmp_path: Path, others: tuple[str, ...]) -> None:
+def test_each_test_gets_a_new_patient_and_a_fully_running_network(
+    tmp_path: Path, others: tuple[str, ...]
+) -> None:
     output, _ = _run(tmp_path, TESTS, *others).communicate(timeout=200)
     assert "2 passed" in output, output
 

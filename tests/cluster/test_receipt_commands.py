@@ -22,7 +22,7 @@ async def run(*arguments: str, status: int = 0) -> Any:
     return json.loads(done.stdout)
 
 
-async def test_a_receipt_is_extended_and_rests_on_a_trusted_header(tmp_path: Path) -> None:
+async def test_a_receipt_can_be_extended_and_verified_against_a_trusted_header(tmp_path: Path) -> None:
     async with LocalCluster(1) as cluster:
         node, rpc = str(cluster.nodes[0].path), cluster.clients[0]
         first, second = await cluster.commit(0), await cluster.commit(0)

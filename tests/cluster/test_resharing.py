@@ -53,7 +53,7 @@ async def release_without_a_node(cluster: LocalCluster, index: int, asked: sdk.a
                 chain_id=chain_id,
                 ledger=ledger,
                 shares=shares,
-                received=shares,
+                received_store=shares,
                 envelopes=vault,
                 journal=ReleaseJournal(MemoryKV()),
                 staleness_max_ms=60_000,

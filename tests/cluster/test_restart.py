@@ -79,7 +79,7 @@ async def needs(cluster: LocalCluster, voter: int, dead: int) -> None:
     await cluster.restart(dead)
 
 
-async def test_a_whole_network_that_is_killed_goes_on() -> None:
+async def test_the_network_resumes_after_all_nodes_are_killed_and_restarted() -> None:
     async with LocalCluster(4) as cluster:
         before = await cluster.commit(0)
         for index in range(4):
@@ -92,7 +92,7 @@ async def test_a_whole_network_that_is_killed_goes_on() -> None:
         await nobody_contradicted(cluster)
 
 
-async def test_one_dead_and_one_restarted_go_on() -> None:
+async def test_the_chain_continues_with_one_node_down_and_another_restarted() -> None:
     async with LocalCluster(4) as cluster:
         await cluster.commit(0)
         await cluster.kill(3)
@@ -103,7 +103,7 @@ async def test_one_dead_and_one_restarted_go_on() -> None:
         await nobody_contradicted(cluster, 0, 1, 2)
 
 
-async def test_a_wiped_node_is_silent_for_as_long_as_it_must_and_votes_again() -> None:
+async def test_a_wiped_node_abstains_until_a_safe_height_and_then_votes_again() -> None:
     async with LocalCluster(4) as cluster:
         before = await cluster.commit(0)
         await cluster.kill(3)
@@ -129,7 +129,7 @@ async def test_a_wiped_node_is_silent_for_as_long_as_it_must_and_votes_again() -
         await nobody_contradicted(cluster)
 
 
-async def test_a_stale_copy_never_contradicts_and_rejoins() -> None:
+async def test_a_node_restored_from_a_stale_copy_rejoins_without_equivocating() -> None:
     async with LocalCluster(4) as cluster:
         await cluster.commit(0)
         await cluster.stop_node(3)
@@ -174,7 +174,7 @@ def cut_log(chain: Path) -> int:
     return size - size // 2
 
 
-async def test_a_store_that_lost_its_tail_follows_and_never_contradicts() -> None:
+async def test_a_node_with_a_truncated_chain_log_catches_up_without_equivocating() -> None:
     """LevelDB opens it without a word, at an older height. The promise is whole: it keeps it silent up to there."""
     async with LocalCluster(4) as cluster:
         await cluster.commit(0)
@@ -198,7 +198,7 @@ async def test_a_store_that_lost_its_tail_follows_and_never_contradicts() -> Non
         await nobody_contradicted(cluster)
 
 
-async def test_a_chain_of_an_older_height_beside_a_whole_promise_follows_and_never_contradicts() -> None:
+async def test_a_node_with_an_old_chain_and_an_intact_vote_log_does_not_equivocate() -> None:
     """Whoever puts back the chain's folder alone from a copy: its word is newer than its blocks."""
     async with LocalCluster(4) as cluster:
         await cluster.commit(0)
@@ -227,7 +227,7 @@ async def test_a_chain_of_an_older_height_beside_a_whole_promise_follows_and_nev
         await nobody_contradicted(cluster)
 
 
-async def test_more_than_f_wiped_at_once_halt_the_chain() -> None:
+async def test_wiping_two_of_four_nodes_at_once_halts_the_chain() -> None:
     async with LocalCluster(4) as cluster:
         before = await cluster.commit(0)
         for index in (2, 3):
@@ -237,7 +237,7 @@ async def test_more_than_f_wiped_at_once_halt_the_chain() -> None:
             init_stores(config)
         for index in (2, 3):
             cluster._start(cluster.nodes[index])
-        waits = [cluster._ready([cluster.nodes[index]], 8.0) for index in (2, 3)]
+        waits = [cluster._wait_all_healthy([cluster.nodes[index]], 8.0) for index in (2, 3)]
         found = await asyncio.gather(*waits, return_exceptions=True)
         assert [type(one) for one in found] == [TimeoutError, TimeoutError]
         with pytest.raises(TimeoutError):

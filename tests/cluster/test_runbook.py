@@ -38,7 +38,7 @@ SECRETS = SECTIONS["Secrets in a stolen folder"]
 
 
 @pytest.mark.parametrize("section", SECTIONS)
-def test_a_section_is_one_screen(section: str) -> None:
+def test_each_runbook_section_fits_on_one_screen(section: str) -> None:
     assert len(SECTIONS[section].strip().splitlines()) <= LINES_MAX
 
 
@@ -95,11 +95,11 @@ async def test_replacing_a_damaged_store_keeps_the_other_stores(tmp_path: Path) 
             await cluster.wait_height(last.height, [0])
             await cluster.stop_node(0)
             with stores_of(cluster) as (vault, shares):
-                assert (vault.totals().envelopes, shares.places(b"c" * 16)) == (envelopes, epochs), damaged
+                assert (vault.totals().envelopes, shares.epochs_of(b"c" * 16)) == (envelopes, epochs), damaged
             assert (data / "gateway" / "marker").exists()
 
 
-async def test_the_runbook_as_it_is_written(tmp_path: Path) -> None:
+async def test_the_runbooks_commands_work_as_written(tmp_path: Path) -> None:
     status = "consilium node status node"
     async with LocalCluster(4, names=NAMES, program=lambda node: (sys.executable, str(PROCESS))) as cluster:
         operator = Operator(cluster, tmp_path)

@@ -58,7 +58,7 @@ async def _kinds_that_general_opens(desk: Desk, *files: str) -> list[str]:
     return sorted(record["resource_type"] for record in opened["records"])
 
 
-async def test_sensitive_as_general_opens_the_allergy_and_nothing_else(
+async def test_general_consent_opens_only_the_patient_and_allergy_of_a_sensitive_bundle(
     tmp_path: Path, test_data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("CONSILIUM_PASSPHRASE", PASSPHRASE)

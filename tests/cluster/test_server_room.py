@@ -66,7 +66,7 @@ async def shared_record(cluster: LocalCluster) -> tuple[Wallet, list[bytes], byt
     return ada, list(records), consent
 
 
-async def test_wrong_clocks_close_no_record_and_late_blocks_open_none() -> None:
+async def test_wrong_clocks_do_not_block_reads_and_stale_custodians_release_nothing() -> None:
     async with LocalCluster(4, program=lambda node: (sys.executable, str(PROCESS))) as cluster:
         now_ms = time.time_ns() // 1_000_000
         ada, records, consent = await shared_record(cluster)
@@ -105,7 +105,7 @@ async def test_wrong_clocks_close_no_record_and_late_blocks_open_none() -> None:
         assert refused.value.code == "access.consent_ended"
 
 
-async def test_custodians_ask_validators_of_the_first_release_what_those_know(
+async def test_custodians_can_check_freshness_with_first_release_validators(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(ceremony, "first_rules", list)  # founded as the first release founded

@@ -46,7 +46,7 @@ async def log_in(http: aiohttp.ClientSession, fhir: str, scope: str) -> dict:
         return await answer.json()
 
 
-async def test_the_ledger_names_who_logged_in(tmp_path) -> None:
+async def test_the_access_log_names_the_practitioner_who_logged_in_with_smart(tmp_path) -> None:
     provider = Provider(subject="lee")
     async with LocalCluster(nodes=4) as cluster, serving(provider.routes()) as provider.issuer:
         ward = Ward(cluster)

@@ -55,7 +55,7 @@ async def code(call: Any) -> str:
     return "ok"
 
 
-async def test_an_observer_joins_by_a_snapshot_and_answers_as_its_peers() -> None:
+async def test_an_observer_that_joins_by_snapshot_gives_the_same_answers_as_its_peers() -> None:
     async with LocalCluster(4, settings=SETTINGS, observers=1, observer_settings=SETTINGS) as cluster:
         old = await commits(cluster, 6)
         await held(cluster, 6)
@@ -96,7 +96,7 @@ async def test_an_observer_joins_by_a_snapshot_and_answers_as_its_peers() -> Non
         assert await code(newcomer.verdict_receipt(bytes(32))) == "chain.before_snapshot"
 
 
-async def test_a_newcomer_says_what_it_cannot_know_instead_of_a_short_answer(tmp_path: Path) -> None:
+async def test_a_node_that_joined_by_snapshot_rejects_queries_about_earlier_history(tmp_path: Path) -> None:
     """Whose records went to whom before its snapshot, it has never heard: it names that, and where to ask."""
     async with LocalCluster(4, settings=SETTINGS, observers=1, observer_settings=SETTINGS) as cluster:
         ada = Wallet.create("patient")
@@ -172,7 +172,7 @@ async def test_a_newcomer_says_what_it_cannot_know_instead_of_a_short_answer(tmp
         assert "followed the chain from genesis" in " ".join(shown.output.split())
 
 
-async def test_an_observer_whose_peers_have_pruned_takes_a_snapshot_by_itself() -> None:
+async def test_an_observer_automatically_uses_a_snapshot_if_its_peers_have_pruned() -> None:
     """Nobody has the first blocks any more: `keep_blocks` is small, and block time has passed the window."""
     pruning = {**SETTINGS, "storage": {"snapshot_every_s": 1, "keep_blocks": 1}}
     async with LocalCluster(4, settings=pruning, observers=1, observer_settings=SETTINGS) as cluster:
@@ -185,7 +185,7 @@ async def test_an_observer_whose_peers_have_pruned_takes_a_snapshot_by_itself() 
             pretend_pruned(node.config(), 3)
         for index in range(4):
             cluster._start(cluster.nodes[index])
-        await cluster._ready(cluster.nodes, WAIT_S)
+        await cluster._wait_all_healthy(cluster.nodes, WAIT_S)
         for client, node in zip(cluster.clients, cluster.nodes, strict=True):
             await client.__aexit__(None, None, None)
             await client.__aenter__()

@@ -18,7 +18,7 @@ WARD, WEST = 0, 1
 PASSPHRASE = "a sentence of several words"
 
 
-async def test_who_asked_has_a_name_and_a_guest_the_patients_own(
+async def test_the_access_log_shows_staff_names_and_the_patients_label_for_a_guest(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("CONSILIUM_NAMES", str(tmp_path / "names"))

@@ -80,7 +80,7 @@ async def prepare(cluster: LocalCluster, places: list[int], lee: Wallet, sam: Wa
     return form, pack
 
 
-async def test_the_story_has_each_effect_once_although_the_primary_dies() -> None:
+async def test_each_http_write_takes_effect_once_although_the_primary_dies() -> None:
     async with AsyncExitStack() as stack:
         cluster = await stack.enter_async_context(LocalCluster(4))
         # The pharmacy's own node will be the primary, so its gateway is cut off too. Nodes 2 and 3 are issuers.

@@ -41,7 +41,7 @@ async def looked_at(ward: Ward, height: int) -> None:
         store = Store(database)
         async with asyncio.timeout(60):
             # The first stored position, with index -1, lies before its block.
-            while store.heard() < Cursor(height, 0) or store.queued_after(0):  # noqa: ASYNC110
+            while store.saved_cursor() < Cursor(height, 0) or store.queued_after(0):  # noqa: ASYNC110
                 await asyncio.sleep(0.1)
 
 

@@ -12,7 +12,7 @@ import pytest
 from typer.testing import CliRunner
 
 from consilium.cli import main
-from consilium.cli.demo.canaries import STEM, plant, words_in
+from consilium.cli.demo.canaries import CANARY_PREFIX, plant, words_in
 from consilium.client.operations.records import records
 from consilium.client.operations.records.records import class_map_from
 from consilium.client.wallet import Wallet
@@ -33,13 +33,13 @@ async def said(*arguments: object) -> dict[str, Any]:
     return value
 
 
-async def test_a_bundle_of_a_node_with_patients_tells_of_none_of_them(tmp_path: Path) -> None:
-    names = [f"Practice of Dr {STEM}", "north"]
+async def test_a_support_bundle_contains_no_patient_data_or_secrets(tmp_path: Path) -> None:
+    names = [f"Practice of Dr {CANARY_PREFIX}", "north"]
     async with LocalCluster(2, tmp_path / "cluster", names=names) as cluster:
         secrets = await _record(cluster)
         for client in cluster.clients:
             with pytest.raises(Refused):
-                await client.resolve(f"did:{STEM}:1")
+                await client.resolve(f"did:{CANARY_PREFIX}:1")
         node = cluster.nodes[0].path
         secrets += [
             (node / name).read_text("utf-8").strip() for name in ("node.key", "rpc.token", "passphrase")
@@ -75,7 +75,7 @@ async def _record(cluster: LocalCluster) -> list[str]:
     """Import a chart with marked words. Returns whatever names the patient or what is recorded of them."""
     bundle = plant(generate_bundle(7), "ada")
     home = cluster.session(0)
-    patient = Wallet.create(STEM, "patient")
+    patient = Wallet.create(CANARY_PREFIX, "patient")
     await records.enrol(home, "patient", patient)
     kept: list[Wallet] = []
     patient = await records.open_compartments(
@@ -89,4 +89,4 @@ async def _record(cluster: LocalCluster) -> list[str]:
     payloads = prepare(parse_bundle(bundle.raw)).payloads
     imported = await records.import_records(home, patient.identity, payloads, class_map=class_map)
     ids = [patient.identity.hex(), *(one.hex() for one in imported.records[:20])]
-    return [STEM, *ids, *(one[:16] for one in ids), *words_in(bundle.raw)[:20]]
+    return [CANARY_PREFIX, *ids, *(one[:16] for one in ids), *words_in(bundle.raw)[:20]]

@@ -36,7 +36,7 @@ async def classes(session: Session) -> dict[int, bytes]:
     return {code: known.compartment(code) for code in CLASSES}
 
 
-async def test_words_and_chain_give_the_classes_back_after_a_take_over(tmp_path: Path) -> None:
+async def test_the_mnemonic_recovers_sensitivity_classes_after_an_account_claim(tmp_path: Path) -> None:
     async with LocalCluster(nodes=3) as cluster:
         hospital = cluster.session(HOSPITAL)
         given = Wallet.create("Ada", "patient")

@@ -51,7 +51,7 @@ async def outcome(cluster: LocalCluster, index: int) -> str:
     return "ok"
 
 
-async def test_a_network_of_the_first_release_learns_an_application(
+async def test_a_first_release_network_can_be_upgraded_to_run_a_new_application(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, measured: Callable[[str, object], None]
 ) -> None:
     monkeypatch.setattr(ceremony, "first_rules", list)  # founded as the first release founded

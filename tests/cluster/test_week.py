@@ -95,7 +95,7 @@ ADA = person(
 )
 
 
-async def test_a_week_in_a_hospital(tmp_path: Path) -> None:
+async def test_a_week_of_hospital_workflows_runs_end_to_end(tmp_path: Path) -> None:
     async with LocalCluster(nodes=4) as cluster:
         week = Week(Desk(cluster, tmp_path))
         await years_ago_ada_was_enrolled_in_the_north(week)

@@ -40,7 +40,7 @@ async def _one_consent_opens_one(desk: Desk, first: str, second: str) -> None:
     assert denied["records"] == []
 
 
-async def test_merge_ssn_two_persons_are_two_accounts(
+async def test_two_people_with_the_same_ssn_get_separate_accounts(
     tmp_path: Path, test_data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("CONSILIUM_PASSPHRASE", PASSPHRASE)
@@ -49,7 +49,7 @@ async def test_merge_ssn_two_persons_are_two_accounts(
         await _one_consent_opens_one(Desk(cluster, tmp_path), *files)
 
 
-async def test_who_shares_a_card_shares_no_account_and_people_decide_what_is_unclear(
+async def test_a_shared_insurance_card_does_not_merge_accounts_and_unclear_matches_fail(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("CONSILIUM_PASSPHRASE", PASSPHRASE)

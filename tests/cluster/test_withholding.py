@@ -58,7 +58,7 @@ async def proposers(cluster: LocalCluster, asked: int, first: int, last: int) ->
 
 
 @pytest.mark.timeout(300)
-async def test_a_revocation_that_a_primary_withholds_is_decided_all_the_same(
+async def test_a_revocation_commits_even_if_the_primary_withholds_it(
     measured: Callable[[str, object], None],
 ) -> None:
     async with with_liar("withholding", PATIENT_TIMERS, LIAR_TURN) as cluster:

@@ -32,7 +32,7 @@ def allergy(substance: str, status: str) -> Payload:
     return Payload(json.dumps(raw).encode(), header)
 
 
-async def test_a_strangers_allergies_none_known_stand_below_the_confirmed_penicillin_allergy(
+async def test_an_unconfirmed_no_known_allergies_record_ranks_below_a_confirmed_allergy(
     tmp_path: Path,
 ) -> None:
     async with LocalCluster(nodes=4) as cluster:

@@ -103,7 +103,7 @@ async def open_gateway(folder: Path) -> AsyncIterator[Gateway]:
             (server, "BEGINNING_S", 0),
             (server.RevocationWatcher, "run", idle),
             (server.Subscriptions, "run", idle),
-            (chart_records, "_own", read_own),
+            (chart_records, "_read_own", read_own),
         ):
             stack.enter_context(mock.patch.object(owner, name, value))
         metadata = stack.enter_context(
@@ -121,7 +121,14 @@ async def open_gateway(folder: Path) -> AsyncIterator[Gateway]:
         context = server.InstitutionContext(
             care.north, [care.rpc], "", queue, folder, plugins.staff_actions()
         )
-        arguments = (GatewaySection(), context, Hospital(database), smart.askers, smart.standing, smart)
+        arguments = (
+            GatewaySection(),
+            context,
+            Hospital(database),
+            smart.askers,
+            smart.subscriber_access,
+            smart,
+        )
         group = await stack.enter_async_context(asyncio.TaskGroup())
         group.create_task(server.serve(*arguments, lambda _: listener, stop, listening.set))
         stack.callback(stop.set)

@@ -54,7 +54,7 @@ class Listener:
     def open(self):
         pass
 
-    def heard(self, protocol):
+    def record_request(self, protocol):
         pass
 
     async def close(self):
@@ -69,7 +69,7 @@ async def smart_gateway(database, folder, **settings):
         await asyncio.Event().wait()
 
     async def watch(self):
-        self._charts.is_told = True
+        self._charts.is_receiving_events = True
         await idle(self)
 
     async with hospital(database, serves=False, **settings) as north, asyncio.TaskGroup() as group:
@@ -92,14 +92,21 @@ async def smart_gateway(database, folder, **settings):
         context = server.InstitutionContext(
             care.north, [care.rpc], north.fhir, queue, folder, plugins.staff_actions()
         )
-        arguments = (GatewaySection(), context, Hospital(database), smart.askers, smart.standing, smart)
+        arguments = (
+            GatewaySection(),
+            context,
+            Hospital(database),
+            smart.askers,
+            smart.subscriber_access,
+            smart,
+        )
         listening, stop = asyncio.Event(), asyncio.Event()
         # The network in memory has no event stream and no log of local reads.
         with (
-            mock.patch.object(server, "BEGINNING_S", 0),
+            mock.patch.object(server, "SYNC_WAIT_S", 0),
             mock.patch.object(server.RevocationWatcher, "run", watch),
             mock.patch.object(server.Subscriptions, "run", idle),
-            mock.patch.object(chart_records, "_own", read_own),
+            mock.patch.object(chart_records, "_read_own", read_own),
         ):
             group.create_task(
                 server.serve(

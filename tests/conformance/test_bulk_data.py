@@ -138,7 +138,7 @@ def of_type(resources, kind):
     return [one for one in resources if one["resourceType"] == kind]
 
 
-async def test_backend_services_authorization(client):
+async def test_backend_services_authorization_accepts_only_valid_assertions(client):
     for key, algorithm in ((EC, "ES384"), (RSA, "RS384")):
         status, token = await client.authorize(key, algorithm)
         assert (status, token["token_type"].lower(), token["expires_in"]) == (200, "bearer", 300)
@@ -161,7 +161,7 @@ async def test_the_capability_statement_declares_the_export(client):
     assert {"name": "export", "definition": definition} in group["operation"]
 
 
-async def test_status_manifest_and_files(client, fhir_validator):
+async def test_export_status_manifest_and_files_follow_the_specification(client, fhir_validator):
     client.is_running.clear()
     location = await client.start()
     waiting = await client.send("GET", location, 202)
@@ -217,7 +217,7 @@ async def test_parameters_select_types_resources_and_elements(client):
     assert {one["meta"]["tag"][0]["code"] for one in found} == {"SUBSETTED"}
 
 
-async def test_a_post_selects_patients_and_its_time_starts_the_next_export(client):
+async def test_a_post_export_selects_patients_and_supports_incremental_since(client):
     body = {
         "resourceType": "Parameters",
         "parameter": [{"name": "patient", "valueReference": {"reference": f"Patient/{BEN.hex()}"}}],
@@ -232,7 +232,7 @@ async def test_a_post_selects_patients_and_its_time_starts_the_next_export(clien
     assert (await (await client.complete(response.headers["Content-Location"])).json())["output"] == []
 
 
-async def test_a_former_member_or_a_type_without_a_scope_is_a_warning(client):
+async def test_a_non_member_or_an_out_of_scope_type_produces_a_warning(client):
     query = f"?patient={STRANGER.hex()},{BEN.hex()}"
     assert [one["id"] for one in of_type(await client.export(query), "Patient")] == [BEN.hex()]
     assert STRANGER.hex() in json.dumps(await client.export(query, part="error"))
@@ -245,7 +245,7 @@ async def test_a_former_member_or_a_type_without_a_scope_is_a_warning(client):
     assert ("_type: Observation is outside" in notes, "_type: Patient" in notes) == (True, False)
 
 
-async def test_what_is_unsupported_is_named(client):
+async def test_unsupported_export_parameters_are_named_in_the_error(client):
     for query, named, may_be_ignored in (
         ("_until=2024-01-01", "_until", True),
         ("_type=Patient,Patients", "Patients", True),

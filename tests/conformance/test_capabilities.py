@@ -69,7 +69,7 @@ async def test_the_declared_search_parameters_are_the_accepted_ones(gateway):
         given += [("_include", one) for one in resource.get("searchInclude", ())]
         given += [("_revinclude", one) for one in resource.get("searchRevInclude", ())]
         for one in given:
-            assert parse(resource["type"], [one]).given == [one]
+            assert parse(resource["type"], [one]).parameters == [one]
         checked += len(given)
     assert checked > 1_000
 

@@ -15,7 +15,7 @@ ABOUT = {"reference": "Patient/1"}
 
 
 def summary_of(*bundles):
-    return encode(summarize(chart_of(*bundles), base=BASE, made_ms=RECORDED_MS))
+    return encode(summarize(chart_of(*bundles), base=BASE, generated_ms=RECORDED_MS))
 
 
 async def errors_in(validator, summary):
@@ -55,16 +55,16 @@ def tobacco_use(day, *other_codes):
     }
 
 
-async def test_an_empty_chart(fhir_validator):
+async def test_the_summary_of_an_empty_chart_is_valid_ips(fhir_validator):
     await fhir_validator.check(summary_of(), IPS_BUNDLE)
 
 
-async def test_a_generated_chart(fhir_validator):
+async def test_the_summary_of_a_generated_chart_is_valid(fhir_validator):
     assert await errors_in(fhir_validator, summary_of(generate_bundle(7, 30))) == []
 
 
 @pytest.mark.parametrize(("pattern", "step"), [("synthea/*.json", 12), ("ccda/[!H]*.xml", 11)])
-async def test_a_sample_of_public_charts(fhir_validator, test_data, pattern, step):
+async def test_the_summaries_of_public_sample_charts_are_valid(fhir_validator, test_data, pattern, step):
     """HL7's own C-CDA samples are left out, because the offline validator does not know their language, `fr-CN`."""
     files = sorted(test_data.glob(pattern))[::step]
     if not files:

@@ -60,12 +60,12 @@ def next_page(gateway, page):
     return url.removeprefix(f"{gateway.url}/")
 
 
-async def test_the_capability_statement(responses):
+async def test_the_capability_statement_is_valid_fhir(responses):
     await responses.get("metadata")
     responses.assert_valid()
 
 
-async def test_writes_reads_and_searches(gateway, responses):
+async def test_write_read_and_search_responses_are_valid_fhir(gateway, responses):
     who = gateway.patient
     await responses.send("PUT", "Flag/a", flag(who, id="a"), 201)
     await responses.send(
@@ -115,7 +115,7 @@ async def test_writes_reads_and_searches(gateway, responses):
     responses.assert_valid()
 
 
-async def test_derived_resources_patches_and_conflicts(gateway, responses):
+async def test_derived_resource_patch_and_conflict_responses_are_valid_fhir(gateway, responses):
     who = gateway.patient
     await gateway.send("PUT", "Flag/a", flag(who, id="a"), 201)
     await gateway.record()
@@ -137,7 +137,7 @@ async def test_derived_resources_patches_and_conflicts(gateway, responses):
     responses.assert_valid()
 
 
-async def test_errors(gateway, responses):
+async def test_error_responses_are_valid_fhir(gateway, responses):
     who = gateway.patient
     gateway.tokens["narrow"] = replace(gateway.tokens[TOKEN], scopes=scopes.read("user/Flag.rs"))
     await responses.get("Flag", 401, Authorization="")
@@ -154,7 +154,7 @@ async def test_errors(gateway, responses):
     responses.assert_valid()
 
 
-async def test_lists_and_exports(gateway, responses):
+async def test_list_and_export_responses_are_valid_fhir(gateway, responses):
     who = gateway.patient
     await gateway.send("POST", "Flag", flag(who), 201)
     await gateway.record()
@@ -180,7 +180,7 @@ async def test_lists_and_exports(gateway, responses):
     responses.assert_valid()
 
 
-async def test_consents_and_audit_events(gateway, responses):
+async def test_consents_and_audit_events_are_valid_fhir(gateway, responses):
     who, care = gateway.patient, gateway.care
     gateway.tokens["petra"] = FhirRequester(care.patient)
     notes = await care.import_notes(1)
@@ -211,7 +211,7 @@ async def test_consents_and_audit_events(gateway, responses):
     responses.assert_valid()
 
 
-async def test_subscriptions_and_notifications(database, monkeypatch, fhir_validator):
+async def test_subscriptions_and_notifications_are_valid_fhir(database, monkeypatch, fhir_validator):
     responses = Responses(None, fhir_validator)
     async with desk(database, monkeypatch) as one:
         for number, content in enumerate(("empty", "id-only", "full-resource")):

@@ -40,7 +40,7 @@ def faults(tmp_path: Path):
     return every(tmp_path, ["thing.py"])
 
 
-def test_faults_are_what_the_operators_say(faults) -> None:
+def test_mutation_operators_generate_the_expected_mutants(faults) -> None:
     changes = {fault.name.removeprefix("thing.py ") for fault in faults}
     assert changes == {
         "module: 3 -> (4)",
@@ -67,7 +67,7 @@ def test_faults_are_what_the_operators_say(faults) -> None:
     }
 
 
-def test_a_fault_changes_its_place_and_nothing_else(faults) -> None:
+def test_a_mutant_changes_only_its_own_source_range(faults) -> None:
     for fault in faults:
         faulty = fault.apply(SOURCE.encode())
         assert ast.dump(ast.parse(faulty)) != ast.dump(ast.parse(SOURCE))
@@ -76,7 +76,7 @@ def test_a_fault_changes_its_place_and_nothing_else(faults) -> None:
         assert SOURCE.encode()[: fault.start].count(b"\n") + 1 == fault.line
 
 
-def test_all_faults_of_the_project_compile_and_have_names_of_their_own() -> None:
+def test_project_mutants_compile_and_have_unique_names() -> None:
     found = every(PROJECT, drawn_files(PROJECT))
     assert len({fault.name for fault in found}) == len(found)
     for fault in draw(found, 0)[:200]:
@@ -88,12 +88,12 @@ def test_all_faults_of_the_project_compile_and_have_names_of_their_own() -> None
     }
 
 
-def test_the_draw_follows_the_seed() -> None:
+def test_the_random_selection_of_mutants_depends_only_on_the_seed() -> None:
     names = [[one.name for one in at_random(PROJECT, 20, seed).mutants] for seed in (1, 1, 2)]
     assert names[0] == names[1] != names[2]
 
 
-def test_what_was_chosen_by_hand_has_its_place() -> None:
+def test_curated_mutants_change_the_source_and_name_existing_tests() -> None:
     mutants = by_hand(PROJECT)
     assert len(mutants) >= 16
     assert len({mutant.name for mutant in mutants}) == len(mutants)
@@ -105,14 +105,16 @@ def test_what_was_chosen_by_hand_has_its_place() -> None:
             assert f"def {name}(" in (PROJECT / file).read_text(encoding="utf-8"), mutant.name
 
 
-def test_equivalents_are_still_places_and_have_reasons() -> None:
+def test_listed_equivalent_mutants_still_exist_and_have_reasons() -> None:
     names = {fault.name for fault in every(PROJECT, drawn_files(PROJECT))}
     for name, reason in equivalents().items():
         assert name in names, f"{name} is no place any more: strike it"
         assert len(reason) > 20
 
 
-def test_an_equivalent_is_listed_and_another_is_drawn(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_equivalent_mutant_is_reported_and_replaced_in_the_selection(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     first, second = (one.name for one in at_random(PROJECT, 2, 1).mutants)
     monkeypatch.setattr("tests.mutants.catalogue.equivalents", lambda: {first: "it is none"})
     again = at_random(PROJECT, 2, 1)
@@ -128,7 +130,7 @@ def test_the_suites_name_tests_that_exist() -> None:
     assert [path for path in paths if not (PROJECT / path).exists()] == []
 
 
-def test_names_choose() -> None:
+def test_mutants_can_be_selected_by_name() -> None:
     mutants = by_hand(PROJECT)
     assert [one.name for one in chosen(mutants, ["ring"])] == ["the ring overwrites its newest slot"]
     assert chosen(mutants, []) == mutants
@@ -155,26 +157,26 @@ FIRED_TWICE = ("        del self._at[kind]\n        return True, []", "        r
 
 
 @pytest.mark.integration
-def test_a_fault_that_is_noticed_is_killed(ground: Ground, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_mutant_that_fails_a_test_is_killed(ground: Ground, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_mutants, "suites_for", lambda file: pytest_of("test_a_timer_fires_once_at_its_time"))
-    fate = _mutants.judge(ground, fault_in_timers(*FIRED_TWICE))
+    fate = _mutants.run_mutant(ground, fault_in_timers(*FIRED_TWICE))
     assert (fate.suite, fate.hung) == ("one", False)
     assert fate.killer.endswith("::test_a_timer_fires_once_at_its_time")
     assert ground.read("consensus/timers.py") == (PROJECT / "consensus" / "timers.py").read_bytes()
 
 
 @pytest.mark.integration
-def test_a_fault_that_nobody_notices_survives(ground: Ground, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_mutant_that_passes_the_tests_survives(ground: Ground, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
-        _mutants, "suites_for", lambda file: pytest_of("test_nothing_runs_while_the_host_commits")
+        _mutants, "suites_for", lambda file: pytest_of("test_no_timer_runs_while_the_host_commits")
     )
-    fate = _mutants.judge(ground, fault_in_timers(*FIRED_TWICE))
+    fate = _mutants.run_mutant(ground, fault_in_timers(*FIRED_TWICE))
     assert fate.suite == ""
     assert importlib.util.find_spec("consilium.consensus.timers") is not None
 
 
 @pytest.mark.integration
-def test_what_would_not_run_the_copy_is_no_verdict(ground: Ground) -> None:
+def test_a_suite_that_cannot_run_on_the_mutated_copy_raises_an_error(ground: Ground) -> None:
     """`inside.py` refuses where imports lead elsewhere; and a suite that cannot start kills nothing."""
     inside = ground.root / "tests" / "mutants" / "inside.py"
     kept = inside.read_text()

@@ -15,7 +15,7 @@ from consilium.appkit.demo_network import DemoSite
 from consilium.cli.demo.demo_folder import NETWORK, remove_network
 from consilium.cli.demo.roles import seeding
 from consilium.cli.demo.roles.application_view import ApplicationView
-from consilium.cli.demo.roles.page import describe
+from consilium.cli.demo.roles.page import describe_roles
 from consilium.cli.demo.roles.state import DemoState
 from consilium.cli.demo.story import HOSPITALS
 from consilium.client.events import wait_until_visible
@@ -38,7 +38,7 @@ class Demo:
     async def log_in(self, visitor: Visitor, role: str, page: str = "") -> None:
         """Follow a role's link, and wait until its first screen, or else `page`, has loaded."""
         await self.wait_level()
-        roles = (await asyncio.to_thread(describe, self.folder, self.network.state))["roles"]
+        roles = (await asyncio.to_thread(describe_roles, self.folder, self.network.state))["roles"]
         self.pages.add(visitor.page)
         await visitor.page.goto("about:blank")
         await visitor.page.goto(next(one["link"] for one in roles if one["name"] == role))

@@ -39,7 +39,7 @@ def known_here() -> bytes:
     return json.dumps({"resourceType": "Bundle", "type": "collection", "entry": [entry]}).encode()
 
 
-async def test_a_chart_is_found_asked_for_and_read(
+async def test_a_clinician_finds_a_chart_requests_access_and_reads_it(
     consilium_cluster: Any, visitor: Visitor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("CONSILIUM_INTAKE_RECORD_NUMBER_SYSTEMS", NUMBERS)

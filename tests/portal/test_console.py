@@ -70,7 +70,9 @@ async def own_menu(visitor: Visitor) -> list[str]:
     return [one for one in menu if one in ("Console", "Audit")]
 
 
-async def test_an_operator_at_work(demo: Demo, visitor: Visitor, tmp_path: Path) -> None:
+async def test_an_operator_votes_proposes_and_monitors_in_the_console(
+    demo: Demo, visitor: Visitor, tmp_path: Path
+) -> None:
     await demo.log_in(visitor, "operator")
     assert await own_menu(visitor) == ["Console"]
     await visitor.look("console-votes")
@@ -81,7 +83,9 @@ async def test_an_operator_at_work(demo: Demo, visitor: Visitor, tmp_path: Path)
     await explore_and_monitor(demo, visitor, tmp_path)
 
 
-async def test_an_auditor_at_work(demo: Demo, visitor: Visitor, tmp_path: Path) -> None:
+async def test_an_auditor_follows_flags_and_reviews_an_emergency_access(
+    demo: Demo, visitor: Visitor, tmp_path: Path
+) -> None:
     await demo.log_in(visitor, "auditor")
     assert await own_menu(visitor) == ["Audit"]
     await visitor.look("audit-flags")
@@ -369,7 +373,9 @@ async def test_each_role_reaches_only_its_own_routes(demo: Demo) -> None:
             assert forbidden == [permission not in permissions for permissions in allowed.values()], path
 
 
-async def test_a_doctor_and_a_patient_see_neither(demo: Demo, visitor: Visitor) -> None:
+async def test_doctors_and_patients_see_neither_the_console_nor_the_audit_menu(
+    demo: Demo, visitor: Visitor
+) -> None:
     for role in ("doctor", "patient"):
         await demo.log_in(visitor, role)
         assert await own_menu(visitor) == []

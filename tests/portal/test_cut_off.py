@@ -33,7 +33,7 @@ def forgive(visitor: Visitor, *statuses: int) -> None:
     visitor.complaints.clear()
 
 
-async def test_a_code_runs_out_while_both_wait(
+async def test_an_emergency_code_expires_for_both_clinicians_and_can_be_renewed(
     consilium_cluster: Any, visitor: Visitor, tmp_path: Path
 ) -> None:
     cluster, page = consilium_cluster, visitor.page
@@ -88,7 +88,7 @@ async def test_a_code_runs_out_while_both_wait(
         visitor.complaints.clear()
 
 
-async def test_the_hospital_ends_a_login_while_somebody_types(
+async def test_a_draft_survives_when_the_hospital_ends_the_login_session(
     consilium_cluster: Any, visitor: Visitor
 ) -> None:
     cluster, page = consilium_cluster, visitor.page
@@ -136,7 +136,7 @@ async def test_the_hospital_ends_a_login_while_somebody_types(
             forgive(visitor, 401, 403)
 
 
-async def test_two_windows_have_two_patients(consilium_cluster: Any, visitor: Visitor) -> None:
+async def test_two_windows_keep_two_patients_data_separate(consilium_cluster: Any, visitor: Visitor) -> None:
     cluster = consilium_cluster
     ada, ben = cluster.patient, await cluster.new_patient("Ben")
     clinic = cluster.institution(1).identity
@@ -197,7 +197,9 @@ async def test_two_windows_have_two_patients(consilium_cluster: Any, visitor: Vi
         await windows[1].page.goto("about:blank")  # the chart there would miss the endpoint
 
 
-async def test_two_windows_with_one_patient_undo_nothing(consilium_cluster: Any, visitor: Visitor) -> None:
+async def test_drafts_from_two_windows_on_one_patient_are_merged(
+    consilium_cluster: Any, visitor: Visitor
+) -> None:
     cluster, who = consilium_cluster, consilium_cluster.patient.identity.hex()
     async with endpoint_with(cluster, 1, Wallet.create("Dr Lee", "practitioner")):
         windows = [visitor, await visitor.another_window()]
@@ -225,7 +227,9 @@ async def test_two_windows_with_one_patient_undo_nothing(consilium_cluster: Any,
         forgive(visitor, 403, 409)
 
 
-async def test_who_locks_the_page_leaves_no_keys_there(consilium_cluster: Any, visitor: Visitor) -> None:
+async def test_locking_the_page_removes_the_wallet_from_the_session(
+    consilium_cluster: Any, visitor: Visitor
+) -> None:
     """Also on a page that everybody may read."""
     page, held = visitor.page, "() => Boolean(document.querySelector('cs-place').session.wallet)"
     await visitor.log_in(consilium_cluster, consilium_cluster.patient.wallet, "network")

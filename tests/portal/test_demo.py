@@ -145,7 +145,7 @@ async def test_the_roles_page_rejects_other_host_names(addresses: list[str]) -> 
                 assert response.status == status
 
 
-async def test_a_new_user_sees_who_read(visitor: Visitor, addresses: list[str]) -> None:
+async def test_a_new_demo_user_sees_who_read_their_records(visitor: Visitor, addresses: list[str]) -> None:
     page = visitor.page
     await page.goto(addresses[0])
     await page.get_by_text("Allergy to penicillin").first.wait_for()

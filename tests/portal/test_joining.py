@@ -9,7 +9,7 @@ import pytest
 
 from consilium import sdk
 from consilium.client.wallet import recovery_words
-from scripts.benchmark.portal import TRAVELLED
+from scripts.benchmark.portal import BYTES_LOADED_SCRIPT
 from tests.portal.visitor import PASSPHRASE, Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
@@ -17,11 +17,11 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 FIRST_VIEW_BYTES_MAX = 200_000
 
 
-async def test_a_patient_joins(consilium_cluster: Any, visitor: Visitor) -> None:
+async def test_a_new_patient_signs_up_with_a_code(consilium_cluster: Any, visitor: Visitor) -> None:
     page = visitor.page
     await visitor.go(consilium_cluster)
     await page.get_by_role("button", name="I am new here").wait_for()
-    assert 0 < await page.evaluate(TRAVELLED) < FIRST_VIEW_BYTES_MAX
+    assert 0 < await page.evaluate(BYTES_LOADED_SCRIPT) < FIRST_VIEW_BYTES_MAX
     await page.get_by_role("button", name="I am new here").press("Enter")  # no mouse is needed from here on
     await visitor.look("new-here")
     await page.get_by_role("button", name="asked me for a sign-up code").press("Enter")

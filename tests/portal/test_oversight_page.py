@@ -27,7 +27,9 @@ WARD, HOME, REVIEWER, ISSUER = range(4)
 HOUR_MS = 3_600_000
 
 
-async def test_an_auditor_an_operator_and_somebody_with_a_receipt(visitor: Visitor, tmp_path: Path) -> None:
+async def test_oversight_pages_work_for_an_auditor_an_operator_and_a_receipt_holder(
+    visitor: Visitor, tmp_path: Path
+) -> None:
     page = visitor.page
     async with LocalCluster(nodes=4, decided={"review_ms": 1}) as cluster:
         owner, _ = await admit(cluster, HOME)

@@ -23,7 +23,7 @@ def token_of(session):
     return f"{key.public.hex()}.{time_ms}.{signature.hex()}"
 
 
-async def test_the_listener_refuses_strangers_and_the_rpc_port_does_not(network, cluster):
+async def test_the_portal_listener_requires_a_token_but_the_rpc_port_does_not(network, cluster):
     ada, ben = cluster.patient, await cluster.new_patient()
     await cluster.wait_level()
     key, events = records.PATIENTS.key(ada.identity).hex(), {"subject": ada.identity.hex()}
@@ -65,7 +65,7 @@ async def test_a_patient_and_a_guest_use_the_portal_through_the_listener(network
     assert visitor.page.url.startswith(network[1])
 
 
-async def test_the_listener_offers_nothing_of_the_console(network, cluster, visitor):
+async def test_the_portal_listener_exposes_no_console_methods_or_pages(network, cluster, visitor):
     calls = {"node.history": {}, "block.find": {"hash": "0" * 64}, "readings.list": {}}
     calls |= {"block.get": {"height": 1}, "transaction.get": {"id": "0" * 64}}
     async with RpcClient(network[1]) as portal, aiohttp.ClientSession() as http:

@@ -88,7 +88,7 @@ async def test_a_patient_reads_saves_and_erases(consilium_cluster: Any, visitor:
     await expect(page.get_by_text("Influenza")).to_have_count(0, timeout=PATIENCE_MS)
 
 
-async def test_a_patient_saves_a_film_keeps_a_record_and_erases_everything(
+async def test_a_patient_downloads_a_video_keeps_a_record_and_erases_everything(
     consilium_cluster: Any, visitor: Visitor, tmp_path: Path
 ) -> None:
     page, ward, ada = visitor.page, consilium_cluster.session(0), consilium_cluster.patient

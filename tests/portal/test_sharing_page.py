@@ -55,7 +55,7 @@ async def test_a_patient_shares_and_sees_who_read(consilium_cluster: Any, visito
     assert count
     lee = Wallet.create("Lee", "practitioner")
     await sdk.records.enrol(ward, "practitioner", lee)
-    staff_address_book(consilium_cluster.nodes[0].path).call(lee.identity, "Dr. Lee")
+    staff_address_book(consilium_cluster.nodes[0].path).set_name(lee.identity, "Dr. Lee")
     (own, *_) = await sdk.history.records_of(consilium_cluster.clients[0], ada.identity)
     await sdk.own_records.read_own(consilium_cluster.session(0, lee), "TREAT", ada.identity, [own.record])
     claim = Disclosure("claims", b"claim", consilium_cluster.institution(3).identity, "HPAYMT")
@@ -95,7 +95,9 @@ async def test_a_patient_shares_and_sees_who_read(consilium_cluster: Any, visito
     assert await read() == 0
 
 
-async def test_a_node_that_leaves_out_a_line_is_caught(consilium_cluster: Any, visitor: Visitor) -> None:
+async def test_the_page_detects_a_node_that_omits_an_access_log_entry(
+    consilium_cluster: Any, visitor: Visitor
+) -> None:
     page, ada = visitor.page, consilium_cluster.patient
     curious = operation("disclosure.consult", ConsultAccounting(ada.identity, None))
     await consilium_cluster.session(1).submit([curious] * LINES)
@@ -122,7 +124,7 @@ async def test_a_node_that_leaves_out_a_line_is_caught(consilium_cluster: Any, v
     await visitor.look("access-lie")
 
 
-async def test_a_page_that_was_closed_says_what_became_of_a_decision(
+async def test_a_reloaded_page_reports_the_outcome_of_a_pending_change(
     consilium_cluster: Any, visitor: Visitor
 ) -> None:
     page, ada = visitor.page, consilium_cluster.patient
@@ -146,7 +148,7 @@ async def test_a_page_that_was_closed_says_what_became_of_a_decision(
     await page.get_by_text("node-2 may not read anything").wait_for()
 
 
-async def test_a_mother_looks_after_her_child(consilium_cluster: Any, visitor: Visitor) -> None:
+async def test_a_guardian_manages_her_childs_records(consilium_cluster: Any, visitor: Visitor) -> None:
     page, child = visitor.page, consilium_cluster.patient
     mother = await consilium_cluster.new_patient("Grace")
     next_year = datetime.fromtimestamp(await child.tip_ms() / 1000, UTC).year + 1

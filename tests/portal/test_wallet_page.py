@@ -27,7 +27,9 @@ MOVED = """
 """As if the browser's wallet had been made on the network of a genesis."""
 
 
-async def test_a_wallet_is_at_home_in_the_browser(consilium_cluster: Any, visitor: Visitor) -> None:
+async def test_a_wallet_is_restored_from_recovery_words_and_exported_in_the_browser(
+    consilium_cluster: Any, visitor: Visitor
+) -> None:
     page = visitor.page
     ada = consilium_cluster.patient.wallet
     await visitor.go(consilium_cluster)
@@ -94,7 +96,9 @@ async def test_a_wallet_is_at_home_in_the_browser(consilium_cluster: Any, visito
     await page.get_by_role("heading", name="Your health records, in your hands").wait_for()
 
 
-async def test_a_wallet_keeps_to_its_network(consilium_cluster: Any, visitor: Visitor) -> None:
+async def test_a_wallet_from_another_network_cannot_be_unlocked(
+    consilium_cluster: Any, visitor: Visitor
+) -> None:
     page = visitor.page
     await visitor.log_in(consilium_cluster, consilium_cluster.patient.wallet)
     await page.evaluate(MOVED, genesis_to_json(GENESIS).decode())

@@ -19,7 +19,7 @@ from tests.portal.ward_fixtures import DAY_MS, chart, sign
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 
-async def test_two_break_the_glass_and_no_note_is_lost(
+async def test_two_clinicians_use_break_glass_access_and_no_note_is_lost(
     consilium_cluster: Any, visitor: Visitor, tmp_path: Path
 ) -> None:
     cluster, page = consilium_cluster, visitor.page

@@ -28,7 +28,7 @@ def test_every_corrected_result_is_named_with_its_reason() -> None:
         ("<1> * --until=X", "<1> * [--until=X] [--json]"),
     ],
 )
-def test_additions_break_no_call(before: str, now: str) -> None:
+def test_additions_to_the_api_are_not_reported_as_breaking_changes(before: str, now: str) -> None:
     assert offered.gone({"call": before}, {"call": now, "another": ""}) == []
 
 
@@ -42,9 +42,9 @@ def test_additions_break_no_call(before: str, now: str) -> None:
         ("* [--as=X] [--as=X...]", "* [--as=X]", "call does not take --as=X..."),
     ],
 )
-def test_a_call_that_is_refused_now_is_told(before: str, now: str, told: str) -> None:
+def test_an_incompatible_signature_change_is_reported(before: str, now: str, told: str) -> None:
     assert offered.gone({"call": before}, {"call": now}) == [told]
 
 
-def test_a_name_that_is_gone_is_told() -> None:
+def test_a_removed_name_is_reported() -> None:
     assert offered.gone({"error access.denied": ""}, {}) == ["error access.denied is gone"]

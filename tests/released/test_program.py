@@ -189,7 +189,7 @@ async def speak_json(url: str, token: str, transaction: str) -> None:
             assert told["params"]["event"] == listed[1]["event"]
 
 
-async def test_a_program_that_was_written_for_the_released_pages_works(
+async def test_a_program_written_against_the_released_documentation_still_works(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)

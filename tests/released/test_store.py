@@ -61,14 +61,14 @@ def answers_changed(when: str) -> list[str]:
 
 
 @pytest.mark.usefixtures("_unpacked")
-def test_wallet_receipt_backup_genesis_and_stores_say_what_they_said() -> None:
+def test_files_from_the_previous_release_give_unchanged_command_output() -> None:
     assert answers_changed("stopped") == []
 
 
 @pytest.mark.cluster
 @pytest.mark.usefixtures("_unpacked")
 @pytest.mark.timeout(300)
-def test_a_stored_network_goes_on_with_its_keys_consents_and_erasures() -> None:
+def test_a_network_from_the_previous_release_keeps_keys_consents_and_erasures() -> None:
     say("cluster", "start", "network")
     try:
         assert answers_changed("running") == []
@@ -98,7 +98,7 @@ async def _goes_on(url: str) -> None:
         assert not (await sdk.reading.request(reader, "TREAT", record_ids=records)).allowed
 
 
-def test_an_answer_that_lacks_or_changes_something_is_told() -> None:
+def test_the_output_comparison_reports_missing_and_changed_fields() -> None:
     before = {"height": 7, "records": [{"visible": True}]}
     assert (
         list(changed(before, {"height": 7, "records": [{"visible": True, "new": 1}], "more": 2}, "list"))

@@ -24,7 +24,7 @@ from consilium.consensus.messages import (
     sign_view_change,
 )
 from consilium.consensus.promise import Promise, no_promise
-from consilium.consensus.restart import Answer, judge, latest, said_in, said_in_seals
+from consilium.consensus.restart import VerifiedStatus, commit_votes_in, compact_vote, judge, latest_votes
 from consilium.ledger.block import Block, Seal
 from tests.simulation.chain import CHAIN_ID, Chain, digest_of
 from tests.simulation.council import Council, Wire
@@ -197,14 +197,14 @@ class Player:
         printed = []
         for index in numbers(who, self.council):
             seat = self.council.seats[index]
-            answers = {seat.key.public: Answer(seat.chain.tip)}
+            answers = {seat.key.public: VerifiedStatus(seat.chain.tip)}
             for other in numbers(others, self.council):
                 if other != index and self.council.seats[other].alive:
                     answers[self.council.seats[other].key.public] = self.answer_of(other, index)
             sets = seat.chain.sets[-2:]
             verdict = judge(seat.promise, answers, sets)
             if verdict is None:
-                counted = sum(answer.remembers for answer in answers.values())
+                counted = sum(answer.has_vote_log for answer in answers.values())
                 printed.append(f"{index}: waits: {counted} remember, itself counted, of {sets[0].quorum}")
                 continue
             printed.append(f"{index}: memory {verdict.memory.value}, speaks from height {verdict.floor} on")
@@ -213,16 +213,16 @@ class Player:
             self.council.step(index, VoteFloor(verdict.floor))
         return printed
 
-    def answer_of(self, other: int, asker: int) -> Answer:
+    def answer_of(self, other: int, asker: int) -> VerifiedStatus:
         """What a seat shows the asker: its tip, and the asker's votes that it heard or has in certificates."""
         seat, key = self.council.seats[other], self.council.seats[asker].key.public
-        said = [said_in(message) for message in seat.replica.heard_from(key)]
+        said = [compact_vote(message) for message in seat.replica.votes_from(key)]
         for height in range(1, seat.chain.tip + 1):
             certificate = seat.chain.entries[height].certificate
             if certificate is not None:
-                said += said_in_seals(certificate, seat.chain.sets[height].index(key))
+                said += commit_votes_in(certificate, seat.chain.sets[height].index(key))
         remembers = seat.promise is not None and seat.chain.tip + 1 >= seat.promise.height
-        return Answer(seat.chain.tip, tuple(latest(said)), remembers)
+        return VerifiedStatus(seat.chain.tip, tuple(latest_votes(said)), remembers)
 
     def do_grow(self, height: str) -> list[str]:
         """grow HEIGHT: batches arrive and are decided until the chain is so high; says when the primary is another."""
@@ -323,7 +323,7 @@ def parse(text: str) -> list[tuple[str, list[str]]]:
 
 
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)
-def test_scenario(path: Path, request: pytest.FixtureRequest) -> None:
+def test_a_scenario_produces_its_recorded_output(path: Path, request: pytest.FixtureRequest) -> None:
     player, lines = Player(), []
     text = path.read_text(encoding="utf-8")
     for head, _ in parse(text):

@@ -15,7 +15,7 @@ from consilium.consensus.context import HeightContext
 from consilium.consensus.evidence import Evidence, verify_evidence
 from consilium.consensus.limits import CLOCK_BOUND_MS
 from consilium.consensus.messages import Commit, Decided, Message, Prepare, PrePrepare, ViewChange
-from consilium.consensus.restart import Memory
+from consilium.consensus.restart import VoteLogState
 from consilium.consensus.round import Phase
 from consilium.ledger.batch import verify_batch
 from consilium.ledger.block import check_certified
@@ -113,7 +113,7 @@ class Checkers:
             kind = "commit" if isinstance(message, Commit) else "prepare"
             named = votes.commit if isinstance(message, Commit) else votes.prepare
             kept = votes.view == view and named == content
-            if isinstance(message, PrePrepare | Prepare) and content not in host.disk.promises.kept:
+            if isinstance(message, PrePrepare | Prepare) and content not in host.disk.promises.proposals:
                 self.fail("durable", f"host {host.index} prepares a block that its disk does not keep")
             left, when = self.left.get((host.index, height), (0, 0))
             if view < left:
@@ -134,7 +134,7 @@ class Checkers:
     def _contradicts(self, host: Host, said_ms: int, how: str) -> None:
         """A vote against one of `said_ms`: forgiven to an older copy that does not know it and was not found out."""
         verdict = host.restart.verdict
-        found_out = verdict is None or verdict.memory is not Memory.INTACT
+        found_out = verdict is None or verdict.memory is not VoteLogState.INTACT
         if found_out or said_ms > self.restored.get(host.index, -1):
             self.fail("contradiction", f"host {host.index} {how}")
         self.world.note("-- an older copy contradicts what nobody showed it:", host.index, how)
@@ -190,7 +190,7 @@ class Checkers:
         """Something arrives: a good moment to see that whoever waits for batches asks for them again and again. What is
         asked once may be lost, and the machine's own repetition comes too late for most views."""
         slow = host.paused or not host.alive or host.sync_ms != SYNC_MS
-        if slow or host.replica.phase is not Phase.HOLDING or host.driver._batch_fetcher._wanted is None:
+        if slow or host.replica.phase is not Phase.HOLDING or host.driver._batch_fetcher._request is None:
             host.waiting = None
             return
         place = host.life, host.replica.height, host.replica.view

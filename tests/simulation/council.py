@@ -367,5 +367,5 @@ class Council:
             running = ",".join(kind.value for kind in TimerKind if kind in seat.timers)
             yield (
                 f"{seat.index}: height {replica.height} view {replica.view} {replica.phase.value}"
-                f"{' timers ' + running if running else ''}{'' if replica.votes_here else ' (silent)'}"
+                f"{' timers ' + running if running else ''}{'' if replica.can_vote else ' (silent)'}"
             )

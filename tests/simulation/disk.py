@@ -109,7 +109,7 @@ class Disk:
     def copy(self, tip: int) -> None:
         """Make a backup, and let the oldest go."""
         kept = self.promises
-        self.copies.append(Copy(tip, self.chain.values(), kept.votes, dict(kept.kept)))
+        self.copies.append(Copy(tip, self.chain.values(), kept.votes, dict(kept.proposals)))
         del self.copies[:-COPIES_MAX]
 
     def wipe(self) -> None:
@@ -130,7 +130,7 @@ class Disk:
         self.chain = DiskKV(copy.chain, self._effect)
         self.promises = DiskPromises(self._effect)
         self.promises.votes = copy.votes
-        self.promises.kept = dict(copy.proposals)
+        self.promises.proposals = dict(copy.proposals)
 
     def truncate(self, copy: Copy) -> None:
         """The chain's store alone is an old one; the promise is not."""

@@ -171,13 +171,13 @@ class Host:
             peers=peers,
             context=lambda: executor.context,
             deliver=self.inbox.deliver,
-            held=self.mempool.batch,
+            find_batch=self.mempool.batch,
         )
         self.driver = Driver(
             replica=self.replica,
             executor=executor,
             mempool=self.mempool,
-            keeper=keeper,
+            vote_log=keeper,
             outlet=self,
             clock=self.clock,
             inbox=self.inbox,
@@ -197,13 +197,13 @@ class Host:
         self.restart = Restart(
             key=self.key.public,
             validates=True,
-            promise=promise,
+            vote_log=promise,
             executor=executor,
             replica=self.replica,
-            outlet=self,
+            sender=self,
             inbox=self.inbox,
             synchroniser=self.synchroniser,
-            keeper=keeper,
+            persister=keeper,
             submitter=submitter,
         )
         self.joining = Joining(self.key, submitter, executor, self.synchroniser, self.restart)

@@ -92,8 +92,8 @@ class RecoveringHost(Host):
             executor=self.executor,
             replica=self.replica,
             restart=self.restart,
-            outlet=self,
-            about=lambda peer: CAPABILITY,
+            sender=self,
+            capabilities_of=lambda peer: CAPABILITY,
             clock_ms=lambda: self.clock().wall_ms,
         )
         return [self._restart_when_due()]
@@ -189,7 +189,7 @@ class RecoveryCheckers(Checkers):
             plan = state.pending.plan
             if self.approved.setdefault((host.index, plan.generation), plan) != plan:
                 self.fail("approval", f"host {host.index} approves two plans of one generation")
-            if host.alive and host.replica.votes_here:
+            if host.alive and host.replica.can_vote:
                 self.fail("approval", f"host {host.index} approves a recovery and keeps voting")
         for recovery in state.recoveries:
             plan = recovery.plan
@@ -416,9 +416,7 @@ class RecoverySchedule(Schedule):
     def _all_vote(self):
         hosts = self.cluster.hosts
         plans = {host.recovery.state.plans for host in hosts}
-        return len(plans) == 1 and all(
-            host.alive and host.speaks and host.replica.votes_here for host in hosts
-        )
+        return len(plans) == 1 and all(host.alive and host.speaks and host.replica.can_vote for host in hosts)
 
     def _settle(self):
         world, cluster, checkers = self.world, self.cluster, self.cluster.checkers

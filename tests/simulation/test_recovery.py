@@ -9,13 +9,13 @@ from consilium.consensus.context import HeightContext
 from consilium.consensus.promise import no_promise
 from consilium.consensus.recovery import Recovery
 from consilium.consensus.replica import Replica
-from consilium.node.consensus.decided_blocks import nothing_held
+from consilium.node.consensus.decided_blocks import no_known_batch
 from consilium.node.recovery import startup
 from consilium.node.recovery.coordinator import RecoveryCoordinator
 from tests.simulation.recovery import run_recovery
 
 
-def test_schedules_hold_and_cover_every_case():
+def test_recovery_schedules_have_no_violation_and_cover_every_case():
     outcomes = [run_recovery(seed, 4) for seed in range(1, 17)] + [run_recovery(1, 7), run_recovery(100, 4)]
     assert [(one.command, one.violation) for one in outcomes if one.violation] == []
     seen = sum((one.faults + one.bites for one in outcomes), Counter())
@@ -37,7 +37,7 @@ def trust_any_certificate(store, promise, keeper):
     state = store.load()
     if state.plans and (promise is None or promise.generation < state.plans[-1].generation):
         promise = no_promise(state.plans[-1].height + 1, state.plans[-1].generation)
-        keeper.keep(promise, nothing_held)
+        keeper.keep(promise, no_known_batch)
     if (
         state.pending is not None
         and state.plans

@@ -15,7 +15,7 @@ import pytest
 
 from consilium.consensus.io import HoldBatches
 from consilium.consensus.promise import Promise
-from consilium.consensus.restart import Memory, Verdict
+from consilium.consensus.restart import Verdict, VoteLogState
 from consilium.ledger.batch import VerifiedBatch
 from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import Overlay
@@ -49,13 +49,13 @@ def holds(outcome: Outcome) -> bool:
 
 @pytest.mark.integration
 @pytest.mark.parametrize(("seed", "nodes"), regressions())
-def test_what_once_failed_holds(seed: int, nodes: int) -> None:
+def test_schedules_that_once_failed_have_no_violation(seed: int, nodes: int) -> None:
     assert holds(run_schedule(seed, nodes))
 
 
 @pytest.mark.parametrize("nodes", [1, 2, 3, 4, 5, 6, 7, 10])
 @pytest.mark.parametrize("seed", [1_000_001, 1_000_002])
-def test_fresh_schedules_hold(seed: int, nodes: int) -> None:
+def test_new_schedules_inject_enough_faults_and_have_no_violation(seed: int, nodes: int) -> None:
     outcome = run_schedule(seed, nodes)
     assert holds(outcome)
     assert outcome.heights_under_faults >= HEIGHTS_MIN
@@ -63,7 +63,7 @@ def test_fresh_schedules_hold(seed: int, nodes: int) -> None:
     assert len(outcome.faults) >= KINDS_MIN
 
 
-def test_a_schedule_with_real_signatures_holds() -> None:
+def test_a_schedule_with_real_signatures_has_no_violation() -> None:
     outcome = run_schedule(REAL_KEYS_EVERY, 4)
     assert holds(outcome)
     assert outcome.executed_again > 1
@@ -102,7 +102,7 @@ def test_a_schedule_is_the_same_in_another_process_with_another_hash_seed() -> N
     assert traces[0] == traces[1][::-1] == here
 
 
-def test_liars_are_there_when_a_network_is_founded() -> None:
+def test_a_network_starts_from_genesis_despite_a_byzantine_node() -> None:
     schedule = Schedule(291, 4)
     assert schedule.fresh
     assert schedule.liars == 1
@@ -111,7 +111,7 @@ def test_liars_are_there_when_a_network_is_founded() -> None:
     assert not outcome.stalled_at_founding
 
 
-def test_a_network_that_stalls_at_its_founding_must_stay_safe(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_network_that_stalls_at_genesis_must_stay_safe(monkeypatch: pytest.MonkeyPatch) -> None:
     """Of a founding with more than f that lie or are silent no progress is demanded, and nothing else is given up."""
     monkeypatch.setattr("tests.simulation.schedule.FOUNDED_MS_MAX", 100)  # nobody speaks as early as that
     outcome = run_schedule(291, 4)
@@ -125,7 +125,9 @@ def test_a_network_that_stalls_at_its_founding_must_stay_safe(monkeypatch: pytes
 
 
 @pytest.mark.integration
-def test_a_founder_that_is_silent_without_cause_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_honest_node_that_is_silent_at_genesis_is_a_progress_violation(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     schedule = Schedule(291, 4)
     schedule.liars = 0
     one = schedule.cluster.honest[0]
@@ -135,17 +137,17 @@ def test_a_founder_that_is_silent_without_cause_is_found(monkeypatch: pytest.Mon
     assert violation.startswith("progress: the network is founded")
 
 
-def voter(memory: Memory | None) -> Any:
+def voter(memory: VoteLogState | None) -> Any:
     """A host, as far as a checker of its votes looks at it."""
     verdict = None if memory is None else Verdict(memory, 3, 2)
     return SimpleNamespace(index=2, restart=SimpleNamespace(verdict=verdict))
 
 
-def test_an_older_copy_that_nobody_finds_out_is_counted() -> None:
+def test_equivocation_after_an_undetected_restore_is_counted_and_tolerated() -> None:
     """docs/internals/consensus.md, "Restart": what it said before its disk was set back it may contradict; it is
     one of the f."""
     schedule = Schedule(1, 4)
-    checkers, host = schedule.cluster.checkers, voter(Memory.INTACT)
+    checkers, host = schedule.cluster.checkers, voter(VoteLogState.INTACT)
     schedule.world.run_until(100, lambda: False)
     checkers.on_restored(host)
     checkers._contradicts(host, 99, "two commits at 3/0")
@@ -155,15 +157,17 @@ def test_an_older_copy_that_nobody_finds_out_is_counted() -> None:
 @pytest.mark.parametrize(
     ("memory", "restored", "said_ms"),
     [
-        (Memory.INTACT, False, 99),
-        (Memory.INTACT, True, 101),
-        (Memory.STALE, True, 99),
-        (Memory.LOST, True, 99),
+        (VoteLogState.INTACT, False, 99),
+        (VoteLogState.INTACT, True, 101),
+        (VoteLogState.STALE, True, 99),
+        (VoteLogState.LOST, True, 99),
         (None, True, 99),
     ],
     ids=["never restored", "said since", "found out", "knows that it forgot", "does not know yet"],
 )
-def test_nobody_else_may_contradict(memory: Memory | None, restored: bool, said_ms: int) -> None:
+def test_any_other_equivocation_is_a_violation(
+    memory: VoteLogState | None, restored: bool, said_ms: int
+) -> None:
     schedule = Schedule(1, 4)
     checkers, host = schedule.cluster.checkers, voter(memory)
     schedule.world.run_until(100, lambda: False)
@@ -180,7 +184,9 @@ def test_different_seeds_are_different_schedules() -> None:
 
 @pytest.mark.integration
 @pytest.mark.parametrize("attacker", CAST)
-def test_every_attacker_bites(attacker: type[Host], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_attacker_type_acts_and_causes_no_violation(
+    attacker: type[Host], monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Whoever is drawn to lie lies, and the honest hold against it."""
     monkeypatch.setattr("tests.simulation.schedule.CAST", (attacker,))
     acts = 0
@@ -231,7 +237,7 @@ class Hasty(Host):
         async def nothing() -> None:
             """Asks nobody."""
 
-        self.restart._compare = nothing  # type: ignore[method-assign]
+        self.restart._run_check = nothing  # type: ignore[method-assign]
         self.inbox.vote_from(0)
 
 
@@ -292,14 +298,14 @@ class AskingOnce(Host):
     def _boot(self) -> None:
         super()._boot()
         fetcher = self.driver._batch_fetcher
-        ask = fetcher._ask
+        ask = fetcher._request_missing
 
         def once() -> None:
             ask()
             if fetcher._retry is not None:
                 fetcher._retry.cancel()
 
-        fetcher._ask = once  # type: ignore[method-assign]
+        fetcher._request_missing = once  # type: ignore[method-assign]
 
 
 class Unsynced(Host):
@@ -336,7 +342,9 @@ def test_a_planted_fault_is_found(broken: type[Host], found: str | tuple[str, ..
     assert violation.startswith(found), violation
 
 
-def test_who_forgets_at_a_start_what_is_in_blocks_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_host_that_forgets_committed_transactions_on_restart_is_detected(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """It takes a crash, and then a transaction that comes again: here all are, and hosts crash all the time."""
     monkeypatch.setattr("tests.simulation.schedule.AGAIN_IN", 1)
     monkeypatch.setattr("tests.simulation.schedule.KINDS", (crash, crash_at_effect, delay))
@@ -354,7 +362,7 @@ def test_who_forgets_at_a_start_what_is_in_blocks_is_found(monkeypatch: pytest.M
     ],
     ids=["what is refused leaves traces", "what is expired is executed"],
 )
-def test_a_fault_that_all_hosts_have_alike_is_found(
+def test_the_model_detects_a_fault_that_all_hosts_share(
     place: str, fault: Callable[..., None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Comparing hosts cannot find it: the model does."""
@@ -379,7 +387,7 @@ def test_a_fork_is_found() -> None:
         checkers.fail("anything", "at all")
 
 
-def test_what_is_lost_or_differs_in_the_end_is_found() -> None:
+def test_the_final_check_detects_a_lost_transaction() -> None:
     schedule = Schedule(4, 4)
     assert holds(schedule.run())
     host, checkers = schedule.cluster.honest[0], schedule.cluster.checkers

@@ -56,22 +56,24 @@ def deposed() -> int:
             world.at(0, host.start)
         world.after(1_000, work)
         world.run_until(RUN_MS)
-    assert min(host.tip for host in cluster.honest) > 4 * censorship.PASS_ON_HEIGHTS
+    assert min(host.tip for host in cluster.honest) > 4 * censorship.FORWARD_HEIGHTS
     assert cluster.hosts[LIAR].acts > 0
     return cluster.checkers.view_changes
 
 
 @pytest.mark.integration
-def test_a_whisperer_deposes_nobody() -> None:
+def test_a_whisperer_attack_deposes_no_honest_primary() -> None:
     assert deposed() <= NODES  # itself, at most
 
 
 @pytest.mark.integration
-def test_without_passing_on_it_deposes_one_after_the_other(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_transaction_forwarding_a_whisperer_deposes_honest_primaries(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """What the rule is there for."""
 
     def blame(here: censorship.CensorshipWatch, context: object, last: int = 0) -> bytes | None:
-        return here._mempool.waiting_since(context.height, 2 * censorship.PASS_ON_HEIGHTS)  # type: ignore[attr-defined]
+        return here._mempool.waiting_since(context.height, 2 * censorship.FORWARD_HEIGHTS)  # type: ignore[attr-defined]
 
-    monkeypatch.setattr(censorship.CensorshipWatch, "look", blame)
+    monkeypatch.setattr(censorship.CensorshipWatch, "check", blame)
     assert deposed() > NODES

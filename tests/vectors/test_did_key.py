@@ -46,7 +46,7 @@ def test_x25519_identifiers(vectors) -> None:
         assert parsed.key == published_key(document["verificationMethod"][0])
 
 
-def test_an_identifier_of_ones_own() -> None:
+def test_the_zero_seed_gives_the_expected_did_key() -> None:
     """The seed of zeros: its identifier follows from base58 and the multicodec alone."""
     key = SigningKey(bytes(32)).public
     text = "did:key:z" + base58.b58encode(b"\xed\x01" + key).decode()

@@ -57,7 +57,7 @@ def value_of(entry: dict[str, Any]) -> tuple[Any, Any] | None:
     return None
 
 
-def test_the_published_suite(vectors) -> None:
+def test_the_codec_passes_the_published_msgpack_suite(vectors) -> None:
     checked = refused = 0
     for entries in vectors("msgpack/msgpack-test-suite.json").values():
         for entry in entries:
@@ -94,12 +94,14 @@ OWN: list[tuple[Any, Any, list[str]]] = [
 
 
 @pytest.mark.parametrize(("kind", "value", "encodings"), OWN)
-def test_a_suite_of_ones_own(kind: Any, value: Any, encodings: list[str]) -> None:
+def test_the_codec_passes_the_projects_own_msgpack_vectors(
+    kind: Any, value: Any, encodings: list[str]
+) -> None:
     check(kind, value, [bytes.fromhex(text) for text in encodings])
 
 
 @pytest.mark.parametrize(
     "raw", ["ca3f800000", "cb3ff0000000000000", "d6ff00000000", "d40100", "c1", "", "0000"]
 )
-def test_what_is_no_wire_value_is_refused(raw: str) -> None:
+def test_msgpack_values_outside_the_wire_format_are_rejected(raw: str) -> None:
     refused_as_anything_wire(bytes.fromhex(raw))

@@ -16,7 +16,7 @@ REFUSED = {
 }
 
 
-def test_files_of_the_german_service_are_judged_as_it_judged_them(test_data: Path) -> None:
+def test_gematik_samples_are_accepted_or_rejected_as_expected(test_data: Path) -> None:
     for path in sorted(test_data.glob("prescriptions/gematik/*/*")):
         raw, name = path.read_bytes(), path.parent.name
         if "document_to_sign" in path.name:
@@ -34,7 +34,7 @@ def test_files_of_the_german_service_are_judged_as_it_judged_them(test_data: Pat
             assert fhir.read_dispenses(raw)
 
 
-def test_a_british_message_is_four_prescriptions(test_data: Path) -> None:
+def test_each_nhs_message_is_read_as_four_prescriptions(test_data: Path) -> None:
     given: dict[str, Decimal] = {}
     for path in sorted(test_data.glob("prescriptions/nhs/*.json")):
         orders = fhir.read_orders(path.read_bytes())

@@ -57,7 +57,7 @@ def test_pages_styles_and_workers_come_from_the_folder(tmp_path: Path) -> None:
         pytest.param({"index_js": "export default {"}, id="cut off"),
     ],
 )
-def test_a_broken_one_is_named(files: dict[str, str], tmp_path: Path) -> None:
+def test_the_build_error_names_the_broken_application(files: dict[str, str], tmp_path: Path) -> None:
     (tmp_path / "built").mkdir()
     with pytest.raises(_portal.CannotBuild, match="visits"):
         _portal.build(tmp_path / "built", bring(tmp_path / "a", **files))

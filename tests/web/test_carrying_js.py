@@ -49,7 +49,9 @@ def test_a_page_signs_as_python_does(run_node: Callable[..., str], web_packages:
         assert answer == codec.encode(said.body).hex()
 
 
-async def test_what_a_page_signs_is_handed_in_once(run_node: Callable[..., str], web_packages: None) -> None:
+async def test_relaying_a_pages_signed_operations_is_idempotent(
+    run_node: Callable[..., str], web_packages: None
+) -> None:
     async with talking() as network, served(network) as port:
         one, other = await network.opened("one"), await network.opened("other")
         by = network.clinic.identity.hex()

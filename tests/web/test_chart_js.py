@@ -85,7 +85,7 @@ async def test_both_clients_show_the_same_records(client: Callable[..., Any]) ->
     assert len(found["all"]) == 7
 
 
-async def test_who_reads_some_compartments_gets_nothing_outdated(client: Callable[..., Any]) -> None:
+async def test_a_reader_of_some_compartments_gets_no_superseded_records(client: Callable[..., Any]) -> None:
     sensitive = records.Anchored(one(18), one(8), [], one(56), 0, 1)
     both = records.Anchored(one(19), one(9), [one(8)], one(57), 0, 1)
     told = [*TOLD, ("records.anchored", sensitive), *completed(56), corrected(16, 18)]

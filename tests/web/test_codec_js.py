@@ -27,7 +27,7 @@ PROVISION = {
 }
 
 
-def test_every_operation_is_written_as_python_writes_it(client: Callable[..., Any]) -> None:
+def test_javascript_encodes_every_operation_as_python_does(client: Callable[..., Any]) -> None:
     cases = [
         (case["operation"], case["body"]) for path in GOLDEN for case in json.loads(path.read_text("utf-8"))
     ]
@@ -35,7 +35,7 @@ def test_every_operation_is_written_as_python_writes_it(client: Callable[..., An
     assert client("bodies", cases=cases) == [body for _, body in cases]
 
 
-def test_what_nodes_would_refuse_is_refused_with_its_place(client: Callable[..., Any]) -> None:
+def test_an_invalid_body_is_rejected_with_the_path_of_the_field(client: Callable[..., Any]) -> None:
     grant = {"consent": "33" * 16, "patient": PATIENT, "provisions": [PROVISION]}
     cases = {
         "patient: 16 bytes": {**grant, "patient": "11"},

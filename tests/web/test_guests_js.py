@@ -28,7 +28,9 @@ def link() -> dict[str, Any]:
     return json.loads(GOLDEN.read_text("utf-8"))
 
 
-def test_both_clients_read_each_others_letters(client: Callable[..., Any], link: dict[str, Any]) -> None:
+def test_python_and_javascript_read_each_others_share_link_data(
+    client: Callable[..., Any], link: dict[str, Any]
+) -> None:
     given = {name: link[name] for name in ("token", "letter", "patient_secret")}
     found = client("guest_letter", passcode="047119", **given)  # as the guest types it
     assert {name: found[name] for name in ("door", "place", "answer", "digest")} == {
@@ -51,7 +53,7 @@ def test_both_clients_read_each_others_letters(client: Callable[..., Any], link:
 @pytest.mark.parametrize(
     ("before", "after"), [("", "."), ("", ")."), ("https://hospital.example/#/open/", ">, she wrote")]
 )
-def test_a_link_that_a_mail_program_wrote_opens(
+def test_a_link_opens_despite_extra_characters_from_a_mail_program(
     client: Callable[..., Any], link: dict[str, Any], before: str, after: str
 ) -> None:
     secret = share_link.secret_in(link["token"])
@@ -90,7 +92,7 @@ def test_a_passcode_opens_as_people_write_and_paste_it(
         ({"token": "AAECAwQFBgcICQoLDA0ODx"}, "guest.bad_link"),
     ],
 )
-def test_what_is_wrong_opens_nothing(
+def test_wrong_share_link_inputs_are_rejected_with_their_error_code(
     client: Callable[..., Any], link: dict[str, Any], changed: dict[str, str], code: str
 ) -> None:
     given = {name: link[name] for name in ("token", "passcode", "letter", "patient_secret")}
@@ -100,7 +102,7 @@ def test_what_is_wrong_opens_nothing(
 @pytest.mark.parametrize(
     ("code", "told"), [("letters.not_yours", "guest.over"), ("letters.not_here", "letters.not_here")]
 )
-def test_a_link_that_ended_while_its_passcode_was_typed_is_called_over(
+def test_a_link_that_expires_during_passcode_entry_is_reported_as_ended(
     client: Callable[..., Any], link: dict[str, Any], code: str, told: str
 ) -> None:
     assert client("refused_link", token=link["token"], code=code) == {"refused": told}
@@ -116,7 +118,7 @@ def test_a_link_that_ended_while_its_passcode_was_typed_is_called_over(
     ],
     ids=["open", "over", "consent revoked", "account taken over"],
 )
-def test_a_link_that_opens_nothing_is_not_called_open(
+def test_a_link_that_no_longer_grants_access_is_not_shown_as_open(
     client: Callable[..., Any], changed: dict[str, int], now_ms: int, standing: str, until: int
 ) -> None:
     provision = consent.Provision(0, consent.PERMIT, [GUEST], ["PATRQT"], [GENERAL], 0, END_MS, False)

@@ -38,7 +38,7 @@ def test_other_input_is_refused(run_node):
     assert read(run_node, *inputs) == [None] * len(inputs)
 
 
-def test_the_examples_of_hl7(run_node, test_data):
+def test_each_hl7_example_gives_the_same_card_in_every_format(run_node, test_data):
     for number in ("01", "02", "03"):
         files = sorted((test_data / "formats" / "health-cards" / "hl7").glob(f"example-{number}-*"))
         first, *others = read(run_node, *(one.read_text() for one in files))

@@ -22,7 +22,7 @@ LISTENERS_LEFT = 0
         ("elsewhere", "Another window's.", "refused", "staffroom.changed_elsewhere"),
     ],
 )
-def test_a_text_is_kept_once_somebody_answers(
+def test_a_draft_is_saved_despite_lost_responses_and_never_overwrites_another_window(
     run_node: Callable[..., str], case: str, kept: str, state: str, refusal: str
 ) -> None:
     assert json.loads(run_node("keeper.mjs"))[case] == [kept, state, refusal, LISTENERS_LEFT]

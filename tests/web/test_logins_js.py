@@ -6,7 +6,7 @@ import json
 from collections.abc import Callable
 
 
-def test_what_is_no_answer_of_the_endpoint(run_node: Callable[..., str]) -> None:
+def test_http_failures_of_the_login_endpoint_map_to_error_codes(run_node: Callable[..., str]) -> None:
     assert json.loads(run_node("logins.mjs")) == {
         "fhir 404": "rpc.remote_error",
         "fhir 413": "rpc.remote_error",

@@ -99,7 +99,7 @@ def of_another_network(method: str, result: Any) -> Any:
     return {**result, "chain_id": "00" * 32} if method == "node.genesis" else result
 
 
-async def test_a_large_record_comes_whole_beside_a_custodian_that_damages_it(
+async def test_a_large_record_downloads_intact_although_one_custodian_corrupts_it(
     consilium_cluster: Any, client: Callable[..., Any], tmp_path: Path
 ) -> None:
     ada, ward = consilium_cluster.patient, consilium_cluster.session(0)
@@ -124,7 +124,7 @@ def without_consents(method: str, result: Any) -> Any:
     return {**result, "events": [], "more": False} if method == "events.list" else result
 
 
-async def test_a_consent_that_the_only_node_hides_is_named_by_another(
+async def test_a_new_consent_is_listed_although_the_only_configured_node_hides_it(
     consilium_cluster: Any, client: Callable[..., Any]
 ) -> None:
     """Not for a founder: who has a consent of those is proved."""
@@ -144,7 +144,9 @@ async def test_a_consent_that_the_only_node_hides_is_named_by_another(
     assert [granted["consent"], "active"] in granted["standing"]
 
 
-async def test_lies_are_named(consilium_cluster: Any, client: Callable[..., Any]) -> None:
+async def test_a_tampered_access_log_is_rejected_with_a_specific_error(
+    consilium_cluster: Any, client: Callable[..., Any]
+) -> None:
     ada = consilium_cluster.patient
     where = {
         "genesis": consilium_cluster.genesis_path.read_text("utf-8"),

@@ -73,14 +73,14 @@ def bad() -> list[tuple[str, bytes]]:
     ]
 
 
-def test_one_encoding_for_each_value(run_node: Callable[..., str]) -> None:
+def test_canonical_encodings_round_trip(run_node: Callable[..., str]) -> None:
     cases = [(shape, raw.hex()) for shape, raw in good()]
     assert json.loads(run_node("msgpack.mjs", str(MODULE), given=json.dumps(cases))) == [
         raw for _, raw in cases
     ]
 
 
-def test_every_other_is_refused(run_node: Callable[..., str]) -> None:
+def test_non_canonical_encodings_are_rejected(run_node: Callable[..., str]) -> None:
     cases = [(shape, raw.hex()) for shape, raw in bad()]
     answers = json.loads(run_node("msgpack.mjs", str(MODULE), given=json.dumps(cases)))
     assert [case for case, answer in zip(cases, answers, strict=True) if answer is not None] == []

@@ -35,7 +35,9 @@ console.log(JSON.stringify(names.map((name) => calledText({ name: tidy(name), at
 """
 
 
-def test_a_name_is_text_that_stays_in_its_place(node_program: Path, web_packages: None) -> None:
+def test_names_are_truncated_and_isolated_from_the_surrounding_text(
+    node_program: Path, web_packages: None
+) -> None:
     assert json.loads(run(node_program, TIDIED)) == [
         "Dr. Lee, West",
         "<b>{institution}</b>, West",

@@ -14,7 +14,7 @@ def status(away: str, *, healthy: bool = True, role: str = "validator") -> dict[
     return {"validators": validators, "healthy": healthy, "role": role, "reason": ""}
 
 
-def test_whom_the_next_block_waits_for(run_node: Callable[..., str]) -> None:
+def test_the_network_status_names_unreachable_validators_and_the_quorum(run_node: Callable[..., str]) -> None:
     expected = [
         (status(""), ["works", [], 0, 1]),
         (status("c"), ["without", ["c"], 0, 0]),

@@ -25,11 +25,11 @@ BAD = {
 }
 
 
-def test_codes_of_packs_are_read_alike(run_node: Callable[..., str]) -> None:
+def test_javascript_and_python_parse_pack_codes_alike(run_node: Callable[..., str]) -> None:
     found = json.loads(run_node("packs.mjs", given=json.dumps([*GOOD, *BAD])))
     assert found == [*([one.gtin, one.serial] for one in map(scanned, GOOD)), *BAD.values()]
 
 
-def test_the_note_of_a_pharmacy_is_a_code_too(run_node: Callable[..., str]) -> None:
+def test_a_pack_receipt_is_parsed_as_a_pack_code(run_node: Callable[..., str]) -> None:
     note = f"consilium:pack/2026-12-24/{'5b' * 16}/01/09521001123457/21/7RKX2M"
     assert json.loads(run_node("packs.mjs", given=json.dumps([note]))) == [["09521001123457", "7RKX2M"]]

@@ -9,7 +9,9 @@ from pathlib import Path
 GOLDEN = Path(__file__).resolve().parents[1] / "golden" / "ledger" / "receipts.json"
 
 
-def test_each_file_is_told_for_what_it_is(run_node: Callable[..., str], web_packages: None) -> None:
+def test_each_proof_file_is_classified_by_its_type_and_validity(
+    run_node: Callable[..., str], web_packages: None
+) -> None:
     golden = json.loads(GOLDEN.read_text("utf-8"))
     by_name = {one["name"]: one for one in golden["receipts"]}
     good = by_name["state present"]

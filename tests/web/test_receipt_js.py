@@ -25,7 +25,9 @@ def entries() -> list[dict[str, Any]]:
 
 
 @pytest.mark.parametrize("entry", entries(), ids=lambda entry: entry["name"])
-def test_it_says_what_the_file_says(entry: dict[str, Any], results: dict[str, dict[str, Any]]) -> None:
+def test_each_golden_receipt_gives_its_expected_result(
+    entry: dict[str, Any], results: dict[str, dict[str, Any]]
+) -> None:
     result = results[entry["name"]]
     if "proves" not in entry:
         assert "refused" in result

@@ -60,7 +60,7 @@ def english(words: Words, *resources: Any) -> list[dict[str, Any]]:
     return found
 
 
-def test_records_are_told_in_plain_words(words: Words) -> None:
+def test_records_are_described_in_plain_language(words: Words) -> None:
     pressure = {
         "resourceType": "Observation",
         "status": "preliminary",
@@ -148,7 +148,7 @@ def test_numbers_in_other_units_are_drawn_in_the_newest(words: Words) -> None:
         {"resourceType": "DiagnosticReport", "id": "r", "result": [{"reference": "DiagnosticReport/r"}]},
     ],
 )
-def test_what_is_no_proper_resource_is_shown_all_the_same(words: Words, odd: Any) -> None:
+def test_a_malformed_resource_is_still_displayed(words: Words, odd: Any) -> None:
     [said] = english(words, odd)
     assert said["kind"]
     assert not SLIPS.search(json.dumps(said, ensure_ascii=False).replace('"date": null', ""))

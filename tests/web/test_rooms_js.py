@@ -20,7 +20,7 @@ TEXTS = ["an offer: čaj", "v=0\r\n" * 4_000]
 
 
 @pytest.mark.parametrize("far", [False, True])
-async def test_a_page_talks_with_a_program(
+async def test_the_browser_and_python_clients_exchange_signaling_messages(
     run_node: Callable[..., str], web_packages: None, far: bool
 ) -> None:
     async with (

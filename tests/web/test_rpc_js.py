@@ -29,7 +29,9 @@ def gone() -> Iterator[str]:
         yield f"127.0.0.1:{held.getsockname()[1]}"
 
 
-async def test_the_next_node_answers_for_one_that_is_gone_busy_or_silent(client: Client, gone: str) -> None:
+async def test_the_client_fails_over_from_an_unreachable_busy_or_silent_node(
+    client: Client, gone: str
+) -> None:
     async def busy(call: dict[str, Any]) -> Any:
         return {"error": BUSY}
 
@@ -42,7 +44,7 @@ async def test_the_next_node_answers_for_one_that_is_gone_busy_or_silent(client:
             assert await asyncio.to_thread(client, "calls", nodes=nodes, methods=["a", "b"]) == ["a!", "b!"]
 
 
-async def test_refusals_have_the_nodes_codes(client: Client, gone: str) -> None:
+async def test_rpc_errors_carry_the_nodes_error_code_or_a_generic_one(client: Client, gone: str) -> None:
     async def refuse(call: dict[str, Any]) -> Any:
         data = {"known": {"code": "consent.unknown", "detail": "x"}, "odd": {"code": 7}}.get(call["method"])
         return {"error": {"code": -32000, "message": "no", "data": data}}
@@ -68,7 +70,7 @@ async def test_refusals_have_the_nodes_codes(client: Client, gone: str) -> None:
     assert client("calls", nodes=["ftp://x"], methods=["a"]) == {"refused": "rpc.unreachable"}
 
 
-async def test_a_call_ends_in_its_time(client: Client) -> None:
+async def test_a_call_to_a_silent_node_times_out(client: Client) -> None:
     async def silent(call: dict[str, Any]) -> Any:
         await asyncio.Event().wait()
 
@@ -77,7 +79,7 @@ async def test_a_call_ends_in_its_time(client: Client) -> None:
     assert found == ["rpc.timeout"]
 
 
-async def test_calls_that_are_made_together_go_together(client: Client) -> None:
+async def test_concurrent_calls_are_sent_in_batches(client: Client) -> None:
     sizes: list[int] = []
 
     async def count(request: web.Request) -> web.StreamResponse:
@@ -94,7 +96,7 @@ async def test_calls_that_are_made_together_go_together(client: Client) -> None:
     assert sorted(sizes) == [10, 50]
 
 
-async def test_events_go_on_where_a_connection_was_lost(client: Client) -> None:
+async def test_an_event_subscription_resumes_after_a_lost_connection(client: Client) -> None:
     begun: list[str | None] = []
 
     async def subscribe(request: web.Request) -> web.StreamResponse:

@@ -75,7 +75,7 @@ def test_purposes_contain_each_other_as_on_the_ledger(ask: Ask) -> None:
     assert ask(("en", "parents")) == [PARENT]
 
 
-def test_a_consent_is_a_sentence(ask: Ask) -> None:
+def test_a_consent_is_described_as_a_sentence_in_english_and_german(ask: Ask) -> None:
     plain = consent()
     sensitive = consent(compartments=[GENERAL, HIV], purposes=["HRESCH"], not_after=FOREVER_MS)
     one_class = consent("deny", compartments=[HIV])
@@ -100,7 +100,7 @@ def test_a_consent_is_a_sentence(ask: Ask) -> None:
     ]
 
 
-def test_a_change_says_what_it_opens_and_closes(ask: Ask) -> None:
+def test_a_consent_change_describes_the_access_that_it_grants_and_removes(ask: Ask) -> None:
     treated = [{"relationship": "11" * 16, "institution": CLINIC, "practitioners": None}]
     mandate = {"reader": CLINIC, "purposes": ["PUBHLTH"], "compartments": None}
     before = facts(consent(), treatments=treated, mandates=[mandate])
@@ -169,7 +169,7 @@ def _decided(known: dict[str, Any], compartment: str, purpose: str) -> str:
     about = Facts(
         patient=PATIENT,
         reader=bytes.fromhex(LEE),
-        standing=True,
+        is_in_good_standing=True,
         parties=(bytes.fromhex(LEE), bytes.fromhex(CLINIC)),
         consents=tuple(consents),
         mandates=tuple((bytes(16), one) for one in mandates),
@@ -181,7 +181,7 @@ def _decided(known: dict[str, Any], compartment: str, purpose: str) -> str:
     return decide(question).basis
 
 
-def test_what_is_foreseen_is_what_the_ledger_decides(ask: Ask) -> None:
+def test_the_predicted_access_matches_the_ledgers_decision(ask: Ask) -> None:
     draw = random.Random("foreseen")
 
     def provision(depth: int) -> dict[str, Any]:

@@ -26,7 +26,7 @@ COMMENT = re.compile(r"^\s*(//|/?\*).*$", re.MULTILINE)
 USED = re.compile(r"""\bt\("([\w.]+)\"""")
 
 
-def test_all_languages_say_the_same(node_program: Path) -> None:
+def test_both_languages_define_every_text_key_that_the_scripts_use(node_program: Path) -> None:
     english, german = (texts_in(language, node_program) for language in ("en", "de"))
     assert german == english
     scripts = [

@@ -10,7 +10,7 @@ WEB = Path(__file__).resolve().parents[2] / "web"
 TYPESCRIPT = re.compile(r"[^(]+(?<!\.d)\.ts\(")
 
 
-def test_the_scripts_keep_their_types(node_program: Path, web_packages: None) -> None:
+def test_the_scripts_pass_the_typescript_type_check(node_program: Path, web_packages: None) -> None:
     compiler = WEB / "node_modules" / "typescript" / "bin" / "tsc"
     done = subprocess.run(
         [str(node_program), str(compiler), "--project", str(WEB)], capture_output=True, text=True, check=False

@@ -64,7 +64,7 @@ def test_bad_files_and_passphrases_are_told_apart(client: Client) -> None:
     assert client("restore", words="abandon " * 24) == {"refused": "wallet.bad_words"}
 
 
-def test_a_transaction_has_the_same_bytes(client: Client) -> None:
+def test_javascript_and_python_sign_a_transaction_to_the_same_bytes(client: Client) -> None:
     mine = Wallet.create("Ada")
     operations = [Operation("consent.revoke", b"\x91\xc4\x10" + bytes(16)), Operation("x" * 40, bytes(300))]
     signed = sign_transaction(

@@ -18,7 +18,7 @@ class ReviewBacklog:
     """An institution's break-glass review backlog.
 
     `open` counts all pending reviews, `overdue` lists those past their deadline, and `uncounted` counts those
-    beyond the list's limit. `told` counts overdue reviews reported on the chain, and `late` counts offline accesses
+    beyond the list's limit. `reported` counts overdue reviews reported on the chain, and `late` counts offline accesses
     that were reported late.
     """
 
@@ -26,7 +26,7 @@ class ReviewBacklog:
     open: int
     overdue: tuple[OpenReview, ...]
     uncounted: int
-    told: int
+    reported: int
     late: int
 
 

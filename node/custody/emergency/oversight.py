@@ -30,20 +30,23 @@ from consilium.node.custody.emergency.summaries import SummaryService
 from consilium.runtime.periodic import periodically
 from consilium.storage.height import Tip
 
-LOOK_S: Final = 2.0
+CHECK_INTERVAL_S: Final = 2.0
 TURN_MS: Final = 10_000
 """The delay per position in the reporting order."""
-REPORTS_PER_LOOK_MAX: Final = 16
-TOLD: Final = (OK, "emergency.not_overdue", "emergency.reported_already")
+REPORTS_PER_CHECK_MAX: Final = 16
+FINAL_CODES: Final = (OK, "emergency.not_overdue", "emergency.reported_already")
 """The result codes that end the retries."""
-FORGET_LOOKS: Final = 30
-"""The number of checks between deletions of withdrawn summaries. They cannot be opened in the meantime."""
+CHECKS_PER_CLEANUP: Final = 30
+"""The number of checks between deletions of withdrawn summaries.
+
+A withdrawn summary cannot be opened while it awaits deletion.
+"""
 
 _log = structlog.get_logger("consilium.oversight")
 
 
 class Oversight:
-    """Implements `EmergencyService` and runs the periodic checks. `counted` receives the alarms after each check."""
+    """Implements `EmergencyService` and runs the periodic checks. `on_alarms` receives the alarms after each check."""
 
     def __init__(
         self,
@@ -53,161 +56,172 @@ class Oversight:
         state: Callable[[], StateReader],
         validators: Callable[[], ValidatorSet],
         reaches_quorum: Callable[[], bool],
-        desk: SummaryService | None,
+        summary_service: SummaryService | None,
         submitter: InstitutionSubmitter | None,
-        counted: Callable[[Alarms], None],
-        look_s: float = LOOK_S,
+        on_alarms: Callable[[Alarms], None],
+        check_interval_s: float = CHECK_INTERVAL_S,
     ) -> None:
         self._key = key
         self._tip = tip
         self._state = state
         self._validators = validators
         self._reaches_quorum = reaches_quorum
-        self._desk = desk
+        self._summary_service = summary_service
         self._submitter = submitter
-        self._counted = counted
-        self._look_s = look_s
-        self._looks = 0
+        self._on_alarms = on_alarms
+        self._check_interval_s = check_interval_s
+        self._check_count = 0
         self._seen_height: int | None = None
-        self._returned_ms: int | None = None
+        self._chain_resumed_ms: int | None = None
         """The time of the first block after the newest offline access, which starts the reporting deadline."""
-        self._told: dict[bytes, None] = {}
-        self._last: Alarms | None = None
+        self._reported_ids: dict[bytes, None] = {}
+        self._last_alarms: Alarms | None = None
 
     async def alarms(self) -> Alarms:
-        return await asyncio.to_thread(self._alarms)
+        return await asyncio.to_thread(self._compute_alarms)
 
     async def deposit_summary(self, patient: bytes, envelope: bytes) -> None:
-        await asyncio.to_thread(self._required().deposit, patient, envelope)
+        await asyncio.to_thread(self._require_service().deposit, patient, envelope)
 
     async def open_summary(
         self, patient: bytes, reason: Reason, opened_ms: int, signers: Sequence[Signer]
     ) -> ReleasedSummary:
-        in_reach = self._reaches_quorum()
-        handed = await asyncio.to_thread(
-            self._required().open, patient, reason, opened_ms, signers, in_reach=in_reach
+        has_quorum = self._reaches_quorum()
+        released_summary = await asyncio.to_thread(
+            self._require_service().open, patient, reason, opened_ms, signers, in_reach=has_quorum
         )
-        _log.warning("summary.opened", sequence=handed.entry.sequence, height=handed.entry.height)
-        return handed
+        _log.warning(
+            "summary.opened", sequence=released_summary.entry.sequence, height=released_summary.entry.height
+        )
+        return released_summary
 
     async def run(self) -> None:
         """Check periodically until cancelled."""
-        await periodically(self._look_s, self.look)
+        await periodically(self._check_interval_s, self.check)
 
-    async def look(self) -> None:
+    async def check(self) -> None:
         """Update the alarms, and report offline accesses and overdue reviews."""
-        self._looks += 1
+        self._check_count += 1
         alarms = await self.alarms()
-        self._last = alarms
-        self._counted(alarms)
-        if self._desk is not None and self._looks % FORGET_LOOKS == 1:
-            await asyncio.to_thread(self._desk.forget)
+        self._last_alarms = alarms
+        self._on_alarms(alarms)
+        if self._summary_service is not None and self._check_count % CHECKS_PER_CLEANUP == 1:
+            await asyncio.to_thread(self._summary_service.delete_withdrawn)
         if self._submitter is not None:
             await self._report_openings(self._submitter)
-            await self._tell_overdue(self._submitter, alarms)
+            await self._report_overdue(self._submitter, alarms)
 
     def status(self) -> dict[str, Any]:
         """Return the result of the last check, for `NodeApi.status`."""
-        seen = self._last
-        if seen is None:
+        alarms = self._last_alarms
+        if alarms is None:
             return {}
-        overdue = sum(len(owed.overdue) for owed in seen.institutions)
+        overdue_count = sum(len(backlog.overdue) for backlog in alarms.institutions)
         return {
-            "reviews_open": sum(owed.open for owed in seen.institutions),
-            "reviews_overdue": overdue,
-            "openings_unreported": seen.unreported,
-            "alarm": bool(seen.is_overdue or seen.is_damaged or overdue),
+            "reviews_open": sum(backlog.open for backlog in alarms.institutions),
+            "reviews_overdue": overdue_count,
+            "openings_unreported": alarms.unreported,
+            "alarm": bool(alarms.is_overdue or alarms.is_damaged or overdue_count),
         }
 
-    def _alarms(self) -> Alarms:
+    def _compute_alarms(self) -> Alarms:
         state, time_ms = self._state(), self._tip().time_ms
-        owed = []
+        backlogs = []
         for institution in emergency.institutions_owing(state):
             reviews = emergency.reviews_of(state, institution)
-            owed.append(
+            backlogs.append(
                 ReviewBacklog(
                     institution=institution,
                     open=len(reviews.open) + reviews.uncounted,
                     overdue=emergency.overdue_reviews(reviews, time_ms),
                     uncounted=reviews.uncounted,
-                    told=reviews.reported,
+                    reported=reviews.reported,
                     late=summaries.openings_of(state, institution).late,
                 )
             )
-        unreported = self._desk.unreported(state) if self._desk is not None else 0
+        unreported_count = self._summary_service.unreported(state) if self._summary_service is not None else 0
         allowed_ms = settings.current(state).summary_report_ms
-        since_ms = self._returned_ms
+        resumed_ms = self._chain_resumed_ms
         return Alarms(
             time_ms=time_ms,
-            institutions=tuple(owed),
-            unreported=unreported,
-            is_overdue=unreported > 0 and since_ms is not None and time_ms >= since_ms + allowed_ms,
-            is_damaged=self._desk is not None and bool(self._desk.log.damage),
+            institutions=tuple(backlogs),
+            unreported=unreported_count,
+            is_overdue=unreported_count > 0 and resumed_ms is not None and time_ms >= resumed_ms + allowed_ms,
+            is_damaged=self._summary_service is not None and bool(self._summary_service.log.damage),
         )
 
     async def _report_openings(self, submitter: InstitutionSubmitter) -> None:
         """Report logged offline accesses in order, once the chain has a newer block."""
-        desk = self._required()
+        summary_service = self._require_service()
         tip = self._tip()
         if tip.height == self._seen_height:
             return
         self._seen_height = tip.height
-        for _ in range(REPORTS_PER_LOOK_MAX):
+        for _ in range(REPORTS_PER_CHECK_MAX):
             try:
-                logged = await asyncio.to_thread(desk.next_report, self._state())
+                log_record = await asyncio.to_thread(summary_service.next_report, self._state())
             except Refused as refusal:
                 _log.error("summary.log_damaged", detail=refusal.detail)
                 return
-            if logged is None:
-                self._returned_ms = None
+            if log_record is None:
+                self._chain_resumed_ms = None
                 return
-            if tip.time_ms < logged.entry.opened_ms or tip.height <= logged.entry.height:
+            if tip.time_ms < log_record.entry.opened_ms or tip.height <= log_record.entry.height:
                 return
-            if self._returned_ms is None:
-                self._returned_ms = tip.time_ms
+            if self._chain_resumed_ms is None:
+                self._chain_resumed_ms = tip.time_ms
             body = summaries.ReportOpening(
-                logged.entry, logged.institution_key, logged.signature, self._returned_ms
+                log_record.entry, log_record.institution_key, log_record.signature, self._chain_resumed_ms
             )
             code = await submitter.submit(operation("summary.report", body))
-            _log.warning("summary.reported", sequence=logged.entry.sequence, code=code)
+            _log.warning("summary.reported", sequence=log_record.entry.sequence, code=code)
             if code not in (OK, "summary.out_of_order"):
                 self._seen_height = None  # Retry at the next check.
                 return
 
-    async def _tell_overdue(self, submitter: InstitutionSubmitter, alarms: Alarms) -> None:
+    async def _report_overdue(self, submitter: InstitutionSubmitter, alarms: Alarms) -> None:
         """Report at most one overdue review per check, so that other nodes take their turns."""
-        for owed in alarms.institutions:
-            if owed.institution == submitter.institution:
+        for backlog in alarms.institutions:
+            if backlog.institution == submitter.institution:
                 continue
-            for review in owed.overdue:
-                if review.glass in self._told:
+            for review in backlog.overdue:
+                if review.glass in self._reported_ids:
                     continue
-                if alarms.time_ms < review.due_ms + self._turn(review.glass, owed.institution) * TURN_MS:
+                if (
+                    alarms.time_ms
+                    < review.due_ms + self._reporting_position(review.glass, backlog.institution) * TURN_MS
+                ):
                     continue
                 self._remember(review.glass)
-                known = await asyncio.to_thread(emergency.GLASSES.get, self._state(), review.glass)
-                if known is None or known.is_reported:
+                stored_emergency = await asyncio.to_thread(emergency.GLASSES.get, self._state(), review.glass)
+                if stored_emergency is None or stored_emergency.is_reported:
                     continue
                 body = emergency.ReportOverdue(review.glass)
                 code = await submitter.submit(operation("emergency.report_overdue", body))
                 _log.warning("emergency.overdue_told", glass=review.glass.hex(), code=code)
-                if code not in TOLD:
-                    self._told.pop(review.glass, None)  # Retry at a later check.
+                if code not in FINAL_CODES:
+                    self._reported_ids.pop(review.glass, None)  # Retry at a later check.
                 return
 
-    def _remember(self, glass: bytes) -> None:
-        if len(self._told) >= emergency.OPEN_REVIEWS_MAX * 4:
-            del self._told[next(iter(self._told))]
-        self._told[glass] = None
+    def _remember(self, emergency_id: bytes) -> None:
+        if len(self._reported_ids) >= emergency.OPEN_REVIEWS_MAX * 4:
+            del self._reported_ids[next(iter(self._reported_ids))]
+        self._reported_ids[emergency_id] = None
 
-    def _turn(self, glass: bytes, owing: bytes) -> int:
+    def _reporting_position(self, emergency_id: bytes, overdue_institution: bytes) -> int:
         """Return this node's position in the reporting order: other institutions' nodes, by key, starting at the id."""
-        others = [one.key for one in self._validators().validators if one.institution != owing]
-        order = sorted({*others, self._key})
-        first = sum(1 for one in order if one[: len(glass)] < glass) % len(order)
-        return (order.index(self._key) - first) % len(order)
+        other_keys = [
+            validator.key
+            for validator in self._validators().validators
+            if validator.institution != overdue_institution
+        ]
+        sorted_keys = sorted({*other_keys, self._key})
+        first_index = sum(
+            1 for node_key in sorted_keys if node_key[: len(emergency_id)] < emergency_id
+        ) % len(sorted_keys)
+        return (sorted_keys.index(self._key) - first_index) % len(sorted_keys)
 
-    def _required(self) -> SummaryService:
-        if self._desk is None:
+    def _require_service(self) -> SummaryService:
+        if self._summary_service is None:
             raise Refused("summary.not_yours", "this node has no institution wallet")
-        return self._desk
+        return self._summary_service

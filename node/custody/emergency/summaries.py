@@ -40,7 +40,7 @@ SILENCE_MS: Final = 10_000
 STANDSTILL_MS: Final = 120_000
 """The time without a block after which summaries can be opened even if a quorum is reachable."""
 SUFFIX: Final = ".summary"
-ENDED: Final = ("summary.opted_out", "erasure.erased")
+PERMANENT_ERRORS: Final = ("summary.opted_out", "erasure.erased")
 """The errors that permanently prevent opening a summary, so that it is deleted."""
 
 
@@ -67,7 +67,7 @@ class SummaryService:
         self._tip = tip
         self._state = state
         self._clock = clock
-        self._count = sum(1 for _ in self._kept())
+        self._count = sum(1 for _ in self._stored_summaries())
         self.log = SummaryLog(folder / "log", wallet.identity)
 
     @property
@@ -78,19 +78,19 @@ class SummaryService:
     def deposit(self, patient: bytes, envelope: bytes) -> None:
         """Store a summary if the chain assigns this envelope to this institution. See `EmergencyService`."""
         if len(envelope) > SUMMARY_BYTES_MAX:
-            raise Refused("codec.oversized", f"a summary has at most {SUMMARY_BYTES_MAX} bytes")
-        placed = summaries.SUMMARIES.get(self._state(), patient, self.institution)
-        if placed is None or placed.envelope != envelope_digest(envelope):
+            raise Refused("codec.oversized", f"a summary may have at most {SUMMARY_BYTES_MAX} bytes")
+        summary_state = summaries.SUMMARIES.get(self._state(), patient, self.institution)
+        if summary_state is None or summary_state.envelope != envelope_digest(envelope):
             raise Refused("summary.unknown", patient.hex())
         parse(envelope)
         path = self._path(patient)
-        fresh = not path.exists()
-        if not fresh and path.read_bytes() == envelope:
+        is_new = not path.exists()
+        if not is_new and path.read_bytes() == envelope:
             return  # Deposits are unauthenticated, so a duplicate must not cost a write.
-        if fresh and self._count >= SUMMARIES_MAX:
-            raise Refused("summary.too_many", f"{self._count} summaries are kept")
+        if is_new and self._count >= SUMMARIES_MAX:
+            raise Refused("summary.too_many", f"this node already stores {self._count} summaries")
         files.write_atomically(path, envelope, files.SECRET_MODE)
-        self._count += fresh
+        self._count += is_new
 
     def open(
         self, patient: bytes, reason: Reason, opened_ms: int, signers: Sequence[Signer], *, in_reach: bool
@@ -101,36 +101,36 @@ class SummaryService:
         """
         state, now_ms = self._state(), self._clock()
         tip = self._tip()
-        self._require_silence(tip, now_ms, in_reach)
+        self._require_outage(tip, now_ms, in_reach)
         if self._clock.apart_ms(opened_ms) > CLOCK_MS_MAX:
             raise Refused("summary.bad_times", f"opened at {opened_ms} ms; this node's clock says {now_ms}")
-        problem = summaries.refusal_to_open(state, patient) or identity.standing(state, patient)
-        if problem is not None:
-            raise Refused(problem, patient.hex())
-        placed = summaries.SUMMARIES.get(state, patient, self.institution)
-        if placed is None:
+        error_code = summaries.refusal_to_open(state, patient) or identity.standing(state, patient)
+        if error_code is not None:
+            raise Refused(error_code, patient.hex())
+        summary_state = summaries.SUMMARIES.get(state, patient, self.institution)
+        if summary_state is None:
             raise Refused("summary.unknown", patient.hex())
-        opener, second = self._two(signers)
+        opener, second_signer = self._require_two_signers(signers)
         digest = summaries.request_digest(
             chain_id=self._chain_id,
             institution=self.institution,
-            summary=placed.summary,
+            summary=summary_state.summary,
             reason=reason,
             opener=opener.identity,
-            second=second.identity,
+            second=second_signer.identity,
             opened_ms=opened_ms,
         )
-        for one in (opener, second):
-            self._require_holder(one, placed.key, digest, state, now_ms)
-        envelope = self._envelope(patient, placed.envelope)
+        for signer in (opener, second_signer):
+            self._require_holder(signer, summary_state.key, digest, state, now_ms)
+        envelope = self._read_envelope(patient, summary_state.envelope)
         entry = summaries.SummaryOpening(
             version=summaries.OPENING_VERSION,
             institution=self.institution,
             sequence=0,
             previous=summaries.FIRST,
-            summary=placed.summary,
+            summary=summary_state.summary,
             patient=patient,
-            key=placed.key,
+            key=summary_state.key,
             reason=reason,
             opened_ms=opened_ms,
             height=tip.height,
@@ -138,14 +138,14 @@ class SummaryService:
             opener_credential=opener.credential,
             opener_key=opener.key,
             opener_signature=opener.signature,
-            second=second.identity,
-            second_credential=second.credential,
-            second_key=second.key,
-            second_signature=second.signature,
+            second=second_signer.identity,
+            second_credential=second_signer.credential,
+            second_key=second_signer.key,
+            second_signature=second_signer.signature,
         )
-        reported = summaries.openings_of(state, self.institution)
-        logged = self.log.write(entry, self._wallet.signing, reported)
-        return ReleasedSummary(envelope, logged.entry, logged.institution_key, logged.signature)
+        reported_position = summaries.openings_of(state, self.institution)
+        log_record = self.log.write(entry, self._wallet.signing, reported_position)
+        return ReleasedSummary(envelope, log_record.entry, log_record.institution_key, log_record.signature)
 
     def unreported(self, state: StateReader) -> int:
         """Return the number of log entries that are not on the chain yet."""
@@ -153,28 +153,28 @@ class SummaryService:
 
     def next_report(self, state: StateReader) -> Logged | None:
         """Return the next log entry to report to the chain, if any. Raises Refused `summary.bad_log`."""
-        reported = summaries.openings_of(state, self.institution).count
-        return self.log.entry(reported + 1) if reported < self.log.count else None
+        reported_count = summaries.openings_of(state, self.institution).count
+        return self.log.entry(reported_count + 1) if reported_count < self.log.count else None
 
-    def forget(self) -> int:
+    def delete_withdrawn(self) -> int:
         """Delete the summaries that were withdrawn, opted out of or erased, and return how many."""
-        state, gone = self._state(), 0
-        for patient, path in list(self._kept()):
-            placed = summaries.SUMMARIES.get(state, patient, self.institution)
-            if placed is None or summaries.refusal_to_open(state, patient) in ENDED:
-                gone += path.exists()
+        state, deleted_count = self._state(), 0
+        for patient, path in list(self._stored_summaries()):
+            summary_state = summaries.SUMMARIES.get(state, patient, self.institution)
+            if summary_state is None or summaries.refusal_to_open(state, patient) in PERMANENT_ERRORS:
+                deleted_count += path.exists()
                 path.unlink(missing_ok=True)
-        self._count -= gone
-        return gone
+        self._count -= deleted_count
+        return deleted_count
 
-    def _require_silence(self, tip: Tip, now_ms: int, in_reach: bool) -> None:
+    def _require_outage(self, tip: Tip, now_ms: int, has_quorum: bool) -> None:
         age_ms = now_ms - tip.time_ms
         # Block time can be ahead of the clock if many clocks were wrong and were corrected.
-        silent = max(age_ms, self._idle_ms()) >= SILENCE_MS and not in_reach
-        if not silent and age_ms < STANDSTILL_MS:
+        is_offline = max(age_ms, self._idle_ms()) >= SILENCE_MS and not has_quorum
+        if not is_offline and age_ms < STANDSTILL_MS:
             raise Refused("summary.quorum_present", f"the newest block is {age_ms // 1000} s old")
 
-    def _two(self, signers: Sequence[Signer]) -> tuple[Signer, Signer]:
+    def _require_two_signers(self, signers: Sequence[Signer]) -> tuple[Signer, Signer]:
         if len(signers) != summaries.PERSONS_MIN or signers[0].identity == signers[1].identity:
             raise Refused("summary.not_a_holder", "two different people are required to open a summary")
         return signers[0], signers[1]
@@ -182,19 +182,19 @@ class SummaryService:
     def _require_holder(
         self, signer: Signer, key: bytes, digest: Digest, state: StateReader, now_ms: int
     ) -> None:
-        known = summaries.SUMMARY_KEYS.get(state, key)
-        if known is None or signer.identity not in known.holders:
+        summary_key = summaries.SUMMARY_KEYS.get(state, key)
+        if summary_key is None or signer.identity not in summary_key.holders:
             raise Refused("summary.not_a_holder", signer.identity.hex())
-        problem = identity.key_standing(state, signer.identity, signer.key, now_ms)
-        if problem is not None:
-            raise Refused(problem, signer.identity.hex())
+        error_code = identity.key_standing(state, signer.identity, signer.key, now_ms)
+        if error_code is not None:
+            raise Refused(error_code, signer.identity.hex())
         credentials.require_held(
             state, signer.credential, signer.identity, signer.key, (self.institution,), now_ms
         )
         if not verify(signer.key, digest, signer.signature):
             raise Refused("attestation.bad_signature", signer.identity.hex())
 
-    def _envelope(self, patient: bytes, digest: bytes) -> bytes:
+    def _read_envelope(self, patient: bytes, digest: bytes) -> bytes:
         try:
             envelope = files.read_bounded(self._path(patient), SUMMARY_BYTES_MAX)
         except Refused as refusal:
@@ -203,12 +203,12 @@ class SummaryService:
             raise Refused("vault.unknown", "the stored summary is not the one that the ledger lists")
         return envelope
 
-    def _kept(self) -> Sequence[tuple[bytes, Path]]:
-        found = []
+    def _stored_summaries(self) -> Sequence[tuple[bytes, Path]]:
+        patient_paths = []
         for path in sorted(self._folder.iterdir()):
             if path.suffix == SUFFIX and len(path.stem) == 2 * ID_BYTES:
-                found.append((bytes.fromhex(path.stem), path))
-        return found
+                patient_paths.append((bytes.fromhex(path.stem), path))
+        return patient_paths
 
     def _path(self, patient: bytes) -> Path:
         return self._folder / f"{patient.hex()}{SUFFIX}"

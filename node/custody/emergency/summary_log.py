@@ -53,7 +53,7 @@ class SummaryLog:
         """The reason why the log is unusable, or an empty string."""
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         try:
-            self._read()
+            self._load()
         except Refused as refusal:
             self.damage = refusal.detail or refusal.code
 
@@ -62,50 +62,58 @@ class SummaryLog:
         """The number of the newest entry."""
         return self._offset + len(self._hashes)
 
-    def write(self, entry: SummaryOpening, key: SigningKey, reported: Openings) -> Logged:
-        """Number, sign and durably append an entry. `reported` is the log's position on the chain.
+    def write(self, entry: SummaryOpening, key: SigningKey, reported_position: Openings) -> Logged:
+        """Number, sign and durably append an entry. `reported_position` is the log's position on the chain.
 
         Raises Refused `summary.bad_log`, `summary.too_many`.
         """
         with self._lock:
             if self.damage:
                 raise Refused("summary.bad_log", self.damage)
-            if self.count - reported.count >= UNREPORTED_MAX or len(self._hashes) >= OPENINGS_MAX:
-                raise Refused("summary.too_many", f"{self.count - reported.count} are not reported yet")
-            if self.count < reported.count:
-                self._offset, self._hashes = reported.count, []
-            previous = self._hashes[-1] if self._hashes else reported.last
-            placed = signed_chain.with_log_position(entry, self._institution, self.count + 1, previous)
-            logged = Logged(placed, *signed_chain.signed(placed, key))
-            files.write_atomically(self._path(placed.sequence), codec.encode(logged), files.SECRET_MODE)
-            self._hashes.append(placed.hash)
-            return logged
+            if self.count - reported_position.count >= UNREPORTED_MAX or len(self._hashes) >= OPENINGS_MAX:
+                raise Refused(
+                    "summary.too_many", f"{self.count - reported_position.count} entries are unreported"
+                )
+            if self.count < reported_position.count:
+                self._offset, self._hashes = reported_position.count, []
+            previous_hash = self._hashes[-1] if self._hashes else reported_position.last
+            numbered_entry = signed_chain.with_log_position(
+                entry, self._institution, self.count + 1, previous_hash
+            )
+            log_record = Logged(numbered_entry, *signed_chain.signed(numbered_entry, key))
+            files.write_atomically(
+                self._path(numbered_entry.sequence), codec.encode(log_record), files.SECRET_MODE
+            )
+            self._hashes.append(numbered_entry.hash)
+            return log_record
 
     def entry(self, sequence: int) -> Logged:
-        """An entry by its number, from 1. Raises Refused `summary.bad_log`."""
+        """Return the entry with this sequence number, which starts at 1. Raises Refused `summary.bad_log`."""
         raw = b""
         try:
             raw = files.read_bounded(self._path(sequence), LOGGED_BYTES_MAX)
             return codec.decode(raw, Logged, LOGGED_BYTES_MAX)
         except Refused as refusal:
-            newer = signed_chain.newer(raw, sequence, summaries.OPENING_VERSION)
-            raise Refused("summary.bad_log", newer or f"entry {sequence}: {refusal.code}") from None
+            version_problem = signed_chain.newer_version_problem(raw, sequence, summaries.OPENING_VERSION)
+            raise Refused("summary.bad_log", version_problem or f"entry {sequence}: {refusal.code}") from None
 
-    def _read(self) -> None:
-        numbers = sorted(int(path.stem) for path in self._folder.glob(f"[0-9]*{SUFFIX}"))
-        first = numbers[0] if numbers else 1
-        self._offset = first - 1
-        previous = FIRST if first == 1 else self.entry(first).entry.previous
-        for sequence in range(first, first + len(numbers)):
-            logged = self.entry(sequence)
-            flaw = signed_chain.entry_problem(logged, self._institution, sequence, previous)
-            if not flaw and logged.entry.version != summaries.OPENING_VERSION:
-                flaw = signed_chain.newer(codec.encode(logged), sequence, summaries.OPENING_VERSION)
-                flaw = flaw or f"entry {sequence} is of another version"
-            if flaw:
-                raise Refused("summary.bad_log", flaw)
-            previous = logged.entry.hash
-            self._hashes.append(previous)
+    def _load(self) -> None:
+        sequences = sorted(int(path.stem) for path in self._folder.glob(f"[0-9]*{SUFFIX}"))
+        first_sequence = sequences[0] if sequences else 1
+        self._offset = first_sequence - 1
+        previous_hash = FIRST if first_sequence == 1 else self.entry(first_sequence).entry.previous
+        for sequence in range(first_sequence, first_sequence + len(sequences)):
+            log_record = self.entry(sequence)
+            problem = signed_chain.entry_problem(log_record, self._institution, sequence, previous_hash)
+            if not problem and log_record.entry.version != summaries.OPENING_VERSION:
+                problem = signed_chain.newer_version_problem(
+                    codec.encode(log_record), sequence, summaries.OPENING_VERSION
+                )
+                problem = problem or f"entry {sequence} has an unsupported version"
+            if problem:
+                raise Refused("summary.bad_log", problem)
+            previous_hash = log_record.entry.hash
+            self._hashes.append(previous_hash)
 
     def _path(self, sequence: int) -> Path:
         return self._folder / f"{sequence:08d}{SUFFIX}"

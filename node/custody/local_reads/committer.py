@@ -27,7 +27,7 @@ from consilium.node.custody.local_reads.log import Logged
 from consilium.node.custody.local_reads.service import LocalReadService
 from consilium.runtime.periodic import periodically
 
-LOOK_S: Final = 5.0
+CHECK_INTERVAL_S: Final = 5.0
 GATHER_MS: Final = 10 * 60 * 1000
 """How long entries are collected into a batch, which also hides the frequency of individual reads."""
 SHARED_VERSION_MIN: Final = 3
@@ -48,89 +48,89 @@ class ReadBacklog:
 
 
 class ReadingsCommitter:
-    """A background task that commits the local read log. `counted` receives the backlog after each check."""
+    """A background task that commits the local read log. `on_backlog` receives the backlog after each check."""
 
     def __init__(
         self,
         *,
-        desk: LocalReadService,
+        read_service: LocalReadService,
         tip_ms: Callable[[], int],
         state: Callable[[], StateReader],
         submitter: OperationSubmitter,
         clock_ms: Callable[[], int],
-        counted: Callable[[ReadBacklog], None] = lambda owed: None,
+        on_backlog: Callable[[ReadBacklog], None] = lambda backlog: None,
     ) -> None:
-        self._desk = desk
+        self._read_service = read_service
         self._tip_ms = tip_ms
         self._state = state
         self._submitter = submitter
         self._clock_ms = clock_ms
-        self._counted = counted
-        self._owed = ReadBacklog(0, None, False, False, "")
+        self._on_backlog = on_backlog
+        self._backlog = ReadBacklog(0, None, False, False, "")
 
     async def run(self) -> None:
         """Verify the whole log once, then check periodically until cancelled."""
-        await asyncio.to_thread(self._desk.log.check, self._desk.is_batch_end)
-        await periodically(LOOK_S, self.look)
+        await asyncio.to_thread(self._read_service.log.check, self._read_service.is_batch_end)
+        await periodically(CHECK_INTERVAL_S, self.check)
 
-    async def look(self) -> None:
+    async def check(self) -> None:
         """Commit a batch of local access log entries to the ledger if one is due, and report the backlog."""
-        known, batch = await asyncio.to_thread(self._due)
-        self._say(self._owing(batch))
-        if not batch or self._owed.waits_for_rules or not self._is_time(batch):
+        committed_position, batch = await asyncio.to_thread(self._read_next_batch)
+        self._report_backlog(self._compute_backlog(batch))
+        if not batch or self._backlog.waits_for_rules or not self._is_due(batch):
             return
-        hashes = [one.entry.hash for one in batch]
-        body = readings.CommitReadings(known.last, hashes[-1], len(hashes), merkle_root(hashes))
+        hashes = [log_record.entry.hash for log_record in batch]
+        body = readings.CommitReadings(committed_position.last, hashes[-1], len(hashes), merkle_root(hashes))
         code = await self._submitter.submit(operation("readings.commit", body))
         if code == OK:
             _log.info("readings.committed", lines=len(batch))
-            _, left = await asyncio.to_thread(self._due)
-            self._say(self._owing(left))
+            _, next_batch = await asyncio.to_thread(self._read_next_batch)
+            self._report_backlog(self._compute_backlog(next_batch))
         else:  # The next check reads the outcome from state.
             _log.warning("readings.not_committed", code=code, lines=len(batch))
 
     def status(self) -> dict[str, Any]:
         """Return the result of the last check, for `NodeApi.status`."""
         return {
-            "uncommitted": self._owed.count,
-            "overdue": self._owed.is_overdue,
-            "waits_for_rules": self._owed.waits_for_rules,
-            "missing": self._desk.log.missing,
-            "damage": self._owed.damage,
+            "uncommitted": self._backlog.count,
+            "overdue": self._backlog.is_overdue,
+            "waits_for_rules": self._backlog.waits_for_rules,
+            "missing": self._read_service.log.missing,
+            "damage": self._backlog.damage,
         }
 
-    def _due(self) -> tuple[readings.ReadingLog, list[Logged]]:
-        known = readings.log_of(self._state(), self._desk.institution)
+    def _read_next_batch(self) -> tuple[readings.ReadingLog, list[Logged]]:
+        committed_position = readings.log_of(self._state(), self._read_service.institution)
         try:
-            return known, self._desk.log.batch(known)
+            return committed_position, self._read_service.log.batch(committed_position)
         except Refused as refusal:
-            self._desk.log.damage = refusal.detail
-            return known, []
+            self._read_service.log.damage = refusal.detail
+            return committed_position, []
 
-    def _is_time(self, batch: list[Logged]) -> bool:
+    def _is_due(self, batch: list[Logged]) -> bool:
         """Return whether a batch is due: it is full, its oldest entry is old enough, or the clock went back."""
         waited_ms = self._clock_ms() - batch[0].entry.read_ms
         return len(batch) == readings.LINES_PER_BATCH_MAX or not -GATHER_MS < waited_ms < GATHER_MS
 
-    def _owing(self, batch: list[Logged]) -> ReadBacklog:
+    def _compute_backlog(self, batch: list[Logged]) -> ReadBacklog:
         state = self._state()
-        known = readings.log_of(state, self._desk.institution)
-        shared = rules.shared_version(state, self._tip_ms())
+        committed_position = readings.log_of(state, self._read_service.institution)
+        protocol_version = rules.shared_version(state, self._tip_ms())
         since_ms = batch[0].entry.read_ms if batch else None
         return ReadBacklog(
-            count=max(0, self._desk.log.count - known.lines),
+            count=max(0, self._read_service.log.count - committed_position.lines),
             since_ms=since_ms,
             is_overdue=since_ms is not None and self._clock_ms() - since_ms > COMMITTED_WITHIN_MS,
-            waits_for_rules=bool(batch) and shared < SHARED_VERSION_MIN,
-            damage=self._desk.log.damage,
+            waits_for_rules=bool(batch) and protocol_version < SHARED_VERSION_MIN,
+            damage=self._read_service.log.damage,
         )
 
-    def _say(self, owed: ReadBacklog) -> None:
-        before, self._owed = self._owed, owed
-        self._counted(owed)
-        if owed.damage and owed.damage != before.damage:
-            _log.error("readings.log_damaged", detail=owed.damage)
-        if owed.waits_for_rules and not before.waits_for_rules:
-            _log.warning("readings.wait_for_rules", lines=owed.count)
-        if owed.is_overdue and not before.is_overdue:
-            _log.warning("readings.overdue", lines=owed.count)
+    def _report_backlog(self, backlog: ReadBacklog) -> None:
+        previous_backlog, self._backlog = self._backlog, backlog
+        self._on_backlog(backlog)
+        if backlog.damage and backlog.damage != previous_backlog.damage:
+            _log.error("readings.log_damaged", detail=backlog.damage)
+        if backlog.waits_for_rules and not previous_backlog.waits_for_rules:
+            _log.warning("readings.wait_for_rules", lines=backlog.count)
+        if backlog.is_overdue and not previous_backlog.is_overdue:
+            _log.warning("readings.overdue", lines=backlog.count)

@@ -35,7 +35,7 @@ from consilium.storage.kv import KeyValue
 LOGGED_BYTES_MAX: Final = LINE_BYTES_MAX + 128
 PAGE_ENTRIES: Final = 1_000
 DISORDER_MS_MAX: Final = 10 * 60 * 1000
-"""Entries carry their readers' clocks, so one can be this much older than an entry before it."""
+"""How much older an entry's timestamp can be than an earlier entry's, because each reader uses their own clock."""
 
 Logged: TypeAlias = LoggedReading | LoggedDisclosure
 
@@ -43,10 +43,10 @@ Logged: TypeAlias = LoggedReading | LoggedDisclosure
 class OwnReadingLog:
     """The thread-safe, hash-chained local read log.
 
-    `committed` is its position on the chain. Methods block on disk I/O.
+    `committed_position` is its position on the chain. Methods block on disk I/O.
     """
 
-    def __init__(self, store: KeyValue, institution: bytes, committed: ReadingLog) -> None:
+    def __init__(self, store: KeyValue, institution: bytes, committed_position: ReadingLog) -> None:
         self._store = store
         self._institution = institution
         self._lock = threading.Lock()
@@ -56,47 +56,56 @@ class OwnReadingLog:
         """The number of committed entries that were missing locally at the last `check`."""
         self.count = 0
         """The sequence number of the newest entry."""
-        self._last = FIRST
+        self._last_hash = FIRST
         try:
-            self._read(committed)
+            self._load(committed_position)
         except Refused as refusal:
             self.damage = refusal.detail
 
-    def write(self, entry: OwnReading, key: SigningKey, committed: ReadingLog) -> LoggedReading:
+    def write(self, entry: OwnReading, key: SigningKey, committed_position: ReadingLog) -> LoggedReading:
         """Number, sign and durably append an entry. Raises Refused `readings.bad_log`."""
         with self._lock:
-            self._prepare_append(committed)
-            numbered = msgspec.structs.replace(entry, number=self._count_of(entry.patient) + 1)
-            line = signed_chain.with_log_position(numbered, self._institution, self.count + 1, self._last)
-            logged = LoggedReading(line, *signed_chain.signed(line, key))
+            self._prepare_append(committed_position)
+            numbered_entry = msgspec.structs.replace(entry, number=self._count_of(entry.patient) + 1)
+            chained_entry = signed_chain.with_log_position(
+                numbered_entry, self._institution, self.count + 1, self._last_hash
+            )
+            log_record = LoggedReading(chained_entry, *signed_chain.signed(chained_entry, key))
             rows = [
-                (schema.reading_key(line.sequence), codec.encode(logged)),
-                (schema.reading_of_key(line.patient, line.number), line.sequence.to_bytes(8, "big")),
+                (schema.reading_key(chained_entry.sequence), codec.encode(log_record)),
+                (
+                    schema.reading_of_key(chained_entry.patient, chained_entry.number),
+                    chained_entry.sequence.to_bytes(8, "big"),
+                ),
             ]
             self._store.write(rows, sync=True)
-            self.count, self._last = line.sequence, line.hash
-            return logged
+            self.count, self._last_hash = chained_entry.sequence, chained_entry.hash
+            return log_record
 
     def write_disclosures(
-        self, digests: Sequence[bytes], time_ms: int, key: SigningKey, committed: ReadingLog
+        self, digests: Sequence[bytes], time_ms: int, key: SigningKey, committed_position: ReadingLog
     ) -> range:
         """Durably append a leaf for each digest, and return their sequence numbers. Raises like `write`."""
         with self._lock:
-            self._prepare_append(committed)
-            sequences, last, rows = range(self.count + 1, self.count + 1 + len(digests)), self._last, []
+            self._prepare_append(committed_position)
+            sequences, last_hash, rows = (
+                range(self.count + 1, self.count + 1 + len(digests)),
+                self._last_hash,
+                [],
+            )
             for sequence, digest in zip(sequences, digests, strict=True):
-                leaf = DisclosureLeaf(LEAF_VERSION, self._institution, sequence, last, time_ms, digest)
-                logged = LoggedDisclosure(leaf, *signed_chain.signed(leaf, key))
-                rows.append((schema.reading_key(sequence), codec.encode(logged)))
-                last = leaf.hash
+                leaf = DisclosureLeaf(LEAF_VERSION, self._institution, sequence, last_hash, time_ms, digest)
+                log_record = LoggedDisclosure(leaf, *signed_chain.signed(leaf, key))
+                rows.append((schema.reading_key(sequence), codec.encode(log_record)))
+                last_hash = leaf.hash
             self._store.write(rows, sync=True)
-            self.count, self._last = sequences.stop - 1, last
+            self.count, self._last_hash = sequences.stop - 1, last_hash
             return sequences
 
-    def _prepare_append(self, committed: ReadingLog) -> None:
-        self._require_sound()
-        if self.count < committed.lines:
-            self.count, self._last = committed.lines, committed.last
+    def _prepare_append(self, committed_position: ReadingLog) -> None:
+        self._require_undamaged()
+        if self.count < committed_position.lines:
+            self.count, self._last_hash = committed_position.lines, committed_position.last
 
     def line(self, sequence: int) -> Logged:
         """Return an entry by its sequence number, starting at 1. Raises Refused `readings.bad_log`."""
@@ -108,33 +117,41 @@ class OwnReadingLog:
                 return codec.decode(raw, LoggedDisclosure, LOGGED_BYTES_MAX)
             return codec.decode(raw, LoggedReading, LOGGED_BYTES_MAX)
         except Refused as refusal:
-            newer = signed_chain.newer(raw, sequence, LEAF_VERSION)
-            raise Refused("readings.bad_log", newer or f"entry {sequence}: {refusal.code}") from None
+            version_problem = signed_chain.newer_version_problem(raw, sequence, LEAF_VERSION)
+            raise Refused(
+                "readings.bad_log", version_problem or f"entry {sequence}: {refusal.code}"
+            ) from None
 
-    def batch(self, committed: ReadingLog) -> list[Logged]:
+    def batch(self, committed_position: ReadingLog) -> list[Logged]:
         """Return the entries for the next commitment, oldest first. Raises Refused `readings.bad_log`."""
-        self._require_sound()
-        last = min(self.count, committed.lines + LINES_PER_BATCH_MAX)
-        return list(self._follows(committed.lines + 1, last, committed.last))
+        self._require_undamaged()
+        last_sequence = min(self.count, committed_position.lines + LINES_PER_BATCH_MAX)
+        return list(
+            self._verified_entries(committed_position.lines + 1, last_sequence, committed_position.last)
+        )
 
-    def about(self, patient: bytes, after: int, limit: int) -> list[LoggedReading]:
-        """Return the entries about a patient, starting at number `after` + 1."""
-        start = schema.reading_of_key(patient, after + 1)
-        found = self._store.iterate(schema.OWN_READING_OF + patient, start=start, limit=limit)
-        lines = (self.line(int.from_bytes(raw, "big")) for _, raw in found)
-        return [one for one in lines if isinstance(one, LoggedReading)]
+    def entries_about(self, patient: bytes, after_number: int, limit: int) -> list[LoggedReading]:
+        """Return the entries about a patient, starting at number `after_number` + 1."""
+        start = schema.reading_of_key(patient, after_number + 1)
+        rows = self._store.iterate(schema.OWN_READING_OF + patient, start=start, limit=limit)
+        log_records = (self.line(int.from_bytes(raw, "big")) for _, raw in rows)
+        return [log_record for log_record in log_records if isinstance(log_record, LoggedReading)]
 
     def page(self, since_ms: int, after: int) -> ReadsPage:
         """Return the reads since a time among the next entries after sequence number `after`.
 
         Raises Refused `readings.bad_log`.
         """
-        self._require_sound()
+        self._require_undamaged()
         start = after + 1 if after else self._first_since(since_ms - DISORDER_MS_MAX)
-        found = self._entries_from(start, PAGE_ENTRIES)
-        reads = [one for one in found if isinstance(one, OwnReading) and one.read_ms >= since_ms]
-        following = found[-1].sequence if len(found) == PAGE_ENTRIES else None
-        return ReadsPage([codec.encode(one) for one in reads], following, self.missing)
+        entries = self._entries_from(start, PAGE_ENTRIES)
+        reads = [
+            log_entry
+            for log_entry in entries
+            if isinstance(log_entry, OwnReading) and log_entry.read_ms >= since_ms
+        ]
+        next_cursor = entries[-1].sequence if len(entries) == PAGE_ENTRIES else None
+        return ReadsPage([codec.encode(log_entry) for log_entry in reads], next_cursor, self.missing)
 
     def _entries_from(self, sequence: int, limit: int) -> list[OwnReading | DisclosureLeaf]:
         rows = self._store.iterate(schema.OWN_READING, start=schema.reading_key(sequence), limit=limit)
@@ -142,16 +159,19 @@ class OwnReadingLog:
 
     def _first_since(self, time_ms: int) -> int:
         def is_recent(sequence: int) -> bool:
-            return all(one.read_ms >= time_ms for one in self._entries_from(sequence, 1))
+            return all(log_entry.read_ms >= time_ms for log_entry in self._entries_from(sequence, 1))
 
         return bisect_left(range(self.count + 1), True, lo=1, key=is_recent)
 
     def proof(self, sequence: int, batch: ReadingBatch) -> InclusionProof:
         """Return an entry's inclusion proof in a commitment. Raises Refused `readings.bad_log` on a mismatch."""
-        hashes = [self.line(one).entry.hash for one in range(batch.first, batch.first + batch.count)]
+        hashes = [
+            self.line(entry_sequence).entry.hash
+            for entry_sequence in range(batch.first, batch.first + batch.count)
+        ]
         if merkle_root(hashes) != batch.root:
-            named = f"an entry from {batch.first} to {batch.first + batch.count - 1}"
-            raise Refused("readings.bad_log", f"{named} does not match the ledger's commitment")
+            entry_label = f"an entry from {batch.first} to {batch.first + batch.count - 1}"
+            raise Refused("readings.bad_log", f"{entry_label} does not match the ledger's commitment")
         return inclusion_proof(hashes, sequence - batch.first)
 
     def check(self, is_batch_end: Callable[[int], bool]) -> None:
@@ -159,56 +179,63 @@ class OwnReadingLog:
 
         A gap may end only at a batch boundary, where the chain confirms the next entry's predecessor.
         """
-        previous, expected, missing = FIRST, 1, 0
+        previous_hash, expected_sequence, missing_count = FIRST, 1, 0
         try:
             for key, _ in self._store.iterate(schema.OWN_READING):
                 sequence = int.from_bytes(key[1:], "big")
-                logged = self.line(sequence)
-                if expected != sequence:
+                log_record = self.line(sequence)
+                if expected_sequence != sequence:
                     if not is_batch_end(sequence - 1):
-                        raise Refused("readings.bad_log", f"entry {expected} is missing")
-                    missing += sequence - expected
-                    previous = logged.entry.previous
-                self._require(logged, sequence, previous)
-                previous, expected = logged.entry.hash, sequence + 1
+                        raise Refused("readings.bad_log", f"entry {expected_sequence} is missing")
+                    missing_count += sequence - expected_sequence
+                    previous_hash = log_record.entry.previous
+                self._require_valid(log_record, sequence, previous_hash)
+                previous_hash, expected_sequence = log_record.entry.hash, sequence + 1
         except Refused as refusal:
             self.damage = self.damage or refusal.detail
-        self.missing = missing + max(0, self.count + 1 - expected)
+        self.missing = missing_count + max(0, self.count + 1 - expected_sequence)
 
-    def _read(self, committed: ReadingLog) -> None:
-        newest = next(iter(self._store.iterate(schema.OWN_READING, reverse=True, limit=1)), None)
-        held = 0 if newest is None else int.from_bytes(newest[0][1:], "big")
-        if held < committed.lines:
-            self.count, self._last = committed.lines, committed.last
+    def _load(self, committed_position: ReadingLog) -> None:
+        newest_row = next(iter(self._store.iterate(schema.OWN_READING, reverse=True, limit=1)), None)
+        stored_count = 0 if newest_row is None else int.from_bytes(newest_row[0][1:], "big")
+        if stored_count < committed_position.lines:
+            self.count, self._last_hash = committed_position.lines, committed_position.last
             return
-        known = self._store.get(schema.reading_key(committed.lines))
-        if known is not None and self.line(committed.lines).entry.hash != committed.last:
-            named = f"entry {committed.lines}"
-            raise Refused("readings.bad_log", f"{named} does not match the ledger's commitment")
-        self._last = committed.last
-        for logged in self._follows(committed.lines + 1, held, committed.last):
-            self._last = logged.entry.hash
-        self.count = held
+        committed_row = self._store.get(schema.reading_key(committed_position.lines))
+        if (
+            committed_row is not None
+            and self.line(committed_position.lines).entry.hash != committed_position.last
+        ):
+            entry_label = f"entry {committed_position.lines}"
+            raise Refused("readings.bad_log", f"{entry_label} does not match the ledger's commitment")
+        self._last_hash = committed_position.last
+        for log_record in self._verified_entries(
+            committed_position.lines + 1, stored_count, committed_position.last
+        ):
+            self._last_hash = log_record.entry.hash
+        self.count = stored_count
 
-    def _follows(self, first: int, last: int, previous: bytes) -> Iterator[Logged]:
-        for sequence in range(first, last + 1):
-            logged = self.line(sequence)
-            self._require(logged, sequence, previous)
-            previous = logged.entry.hash
-            yield logged
+    def _verified_entries(
+        self, first_sequence: int, last_sequence: int, previous_hash: bytes
+    ) -> Iterator[Logged]:
+        for sequence in range(first_sequence, last_sequence + 1):
+            log_record = self.line(sequence)
+            self._require_valid(log_record, sequence, previous_hash)
+            previous_hash = log_record.entry.hash
+            yield log_record
 
-    def _require(self, logged: Logged, sequence: int, previous: bytes) -> None:
-        flaw = signed_chain.entry_problem(logged, self._institution, sequence, previous)
-        if not flaw and logged.entry.version not in (READING_VERSION, LEAF_VERSION):
-            flaw = signed_chain.newer(codec.encode(logged), sequence, LEAF_VERSION)
-            flaw = flaw or f"entry {sequence} is of another version"
-        if flaw:
-            raise Refused("readings.bad_log", flaw)
+    def _require_valid(self, log_record: Logged, sequence: int, previous_hash: bytes) -> None:
+        problem = signed_chain.entry_problem(log_record, self._institution, sequence, previous_hash)
+        if not problem and log_record.entry.version not in (READING_VERSION, LEAF_VERSION):
+            problem = signed_chain.newer_version_problem(codec.encode(log_record), sequence, LEAF_VERSION)
+            problem = problem or f"entry {sequence} has an unsupported version"
+        if problem:
+            raise Refused("readings.bad_log", problem)
 
-    def _require_sound(self) -> None:
+    def _require_undamaged(self) -> None:
         if self.damage:
             raise Refused("readings.bad_log", self.damage)
 
     def _count_of(self, patient: bytes) -> int:
-        newest = self._store.iterate(schema.OWN_READING_OF + patient, reverse=True, limit=1)
-        return next((int.from_bytes(key[-8:], "big") for key, _ in newest), 0)
+        newest_rows = self._store.iterate(schema.OWN_READING_OF + patient, reverse=True, limit=1)
+        return next((int.from_bytes(key[-8:], "big") for key, _ in newest_rows), 0)

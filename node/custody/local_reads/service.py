@@ -73,65 +73,71 @@ class LocalReadService:
         """The 16-byte id of the institution that owns the records."""
         return self.wallet.identity
 
-    def open(self, asked: LocalAccessRequest) -> bytes:
+    def open(self, request: LocalAccessRequest) -> bytes:
         """Log the read, and return the records' data keys in order, encrypted for the request's key.
 
         Raises Refused `readings.*`, `identity.*`, `credential.lapsed`, `consent.unknown_purpose`, `erasure.erased`,
         `vault.*`, `sealing.*`.
         """
         state = self._state()
-        self._require_reader(asked, state)
-        denied = denied_compartments(state, asked.reader, asked.patient, asked.purpose, self._clock())
-        contexts = [self._context(one, asked.patient, denied, state) for one in asked.records]
+        self._require_reader(request, state)
+        denied_ids = denied_compartments(
+            state, request.reader, request.patient, request.purpose, self._clock()
+        )
+        contexts = [
+            self._context(record_id, request.patient, denied_ids, state) for record_id in request.records
+        ]
         heads = [self._head(digest) for _, digest in contexts]
         entry = OwnReading(
             version=READING_VERSION,
             institution=self.institution,
             sequence=0,
             previous=readings.FIRST,
-            patient=asked.patient,
+            patient=request.patient,
             number=0,
-            reader=asked.reader,
-            reader_key=asked.reader_key,
-            purpose=asked.purpose,
-            records=list(asked.records),
-            read_ms=asked.read_ms,
-            ephemeral=asked.ephemeral,
-            signature=asked.signature,
+            reader=request.reader,
+            reader_key=request.reader_key,
+            purpose=request.purpose,
+            records=list(request.records),
+            read_ms=request.read_ms,
+            ephemeral=request.ephemeral,
+            signature=request.signature,
             salt=random(SALT_BYTES),
         )
         self.log.write(entry, self.wallet.signing, readings.log_of(state, self.institution))
-        opened = [
+        data_keys = [
             data_key_as_author(head, context, self.wallet.point_secret)
             for head, (context, _) in zip(heads, contexts, strict=True)
         ]
-        return boxes.seal_to(asked.ephemeral, codec.encode(opened))
+        return boxes.seal_to(request.ephemeral, codec.encode(data_keys))
 
     def lines(
-        self, patient: bytes, key: bytes, asked_ms: int, signature: bytes, after: int
+        self, patient: bytes, key: bytes, request_ms: int, signature: bytes, after: int
     ) -> list[ProvedReading]:
         """Return a patient's read log entries from number `after` + 1.
 
         The patient must sign `client.rpc.local_access_log.look_digest`.
         """
         digest = look_digest(
-            chain_id=self._chain_id, institution=self.institution, patient=patient, asked_ms=asked_ms
+            chain_id=self._chain_id, institution=self.institution, patient=patient, asked_ms=request_ms
         )
-        self.require_signed(patient, key, asked_ms, digest, signature)
-        found = self.log.about(patient, after, LINES_PER_ANSWER_MAX)
-        return [ProvedReading(one, *self.proof_of(one.entry.sequence)) for one in found]
+        self.require_signed(patient, key, request_ms, digest, signature)
+        log_records = self.log.entries_about(patient, after, LINES_PER_ANSWER_MAX)
+        return [
+            ProvedReading(log_record, *self.proof_of(log_record.entry.sequence)) for log_record in log_records
+        ]
 
     def require_signed(
-        self, signer: bytes, key: bytes, asked_ms: int, digest: Digest, signature: bytes
+        self, signer: bytes, key: bytes, request_ms: int, digest: Digest, signature: bytes
     ) -> None:
         """Check that a request is recent, and signed with a valid key of `signer`.
 
         Raises Refused `readings.bad_times`, `readings.bad_signature`, `identity.*`.
         """
-        self._require_clock(asked_ms)
-        problem = identity.key_standing(self._state(), signer, key, self._clock())
-        if problem is not None:
-            raise Refused(problem, signer.hex())
+        self._require_clock(request_ms)
+        error_code = identity.key_standing(self._state(), signer, key, self._clock())
+        if error_code is not None:
+            raise Refused(error_code, signer.hex())
         if not verify(key, digest, signature):
             raise Refused("readings.bad_signature", signer.hex())
 
@@ -148,8 +154,8 @@ class LocalReadService:
         state = self._state()
         if sequence > readings.log_of(state, self.institution).lines:
             return None, None
-        number = self._batch_of(sequence, state)
-        return number, self.log.proof(sequence, self._batch(number, state))
+        batch_number = self._batch_of(sequence, state)
+        return batch_number, self.log.proof(sequence, self._batch(batch_number, state))
 
     def _batch_of(self, sequence: int, state: StateReader) -> int:
         """Return the number of the last batch that starts at or before this entry."""
@@ -159,43 +165,49 @@ class LocalReadService:
             low, high = (middle, high) if self._batch(middle, state).first <= sequence else (low, middle - 1)
         return low
 
-    def _batch(self, number: int, state: StateReader) -> readings.ReadingBatch:
-        batch = readings.BATCHES.get(state, self.institution, readings.batch_bytes(number))
+    def _batch(self, batch_number: int, state: StateReader) -> readings.ReadingBatch:
+        batch = readings.BATCHES.get(state, self.institution, readings.batch_bytes(batch_number))
         if batch is None:
-            raise Refused("readings.bad_log", f"the ledger has no commitment {number}")
+            raise Refused("readings.bad_log", f"the ledger has no commitment {batch_number}")
         return batch
 
-    def _require_reader(self, asked: LocalAccessRequest, state: StateReader) -> None:
-        require_purpose(asked.purpose)
-        self._require_clock(asked.read_ms)
-        problem = identity.key_standing(state, asked.reader, asked.reader_key, self._clock())
-        if problem is not None:
-            raise Refused(problem, asked.reader.hex())
-        known = identity.require(state, asked.reader)
-        if known.kind != identity.PRACTITIONER or known.sponsor != self.institution:
-            raise Refused("readings.not_employed", asked.reader.hex())
-        digest = asked.digest(self._chain_id, self.institution)
-        if not verify(asked.reader_key, digest, asked.signature):
-            raise Refused("readings.bad_signature", asked.reader.hex())
-        if licences.has_lapsed(state, asked.reader, self._clock()):
-            raise Refused("credential.lapsed", asked.reader.hex())
+    def _require_reader(self, request: LocalAccessRequest, state: StateReader) -> None:
+        require_purpose(request.purpose)
+        self._require_clock(request.read_ms)
+        error_code = identity.key_standing(state, request.reader, request.reader_key, self._clock())
+        if error_code is not None:
+            raise Refused(error_code, request.reader.hex())
+        reader_identity = identity.require(state, request.reader)
+        if reader_identity.kind != identity.PRACTITIONER or reader_identity.sponsor != self.institution:
+            raise Refused("readings.not_employed", request.reader.hex())
+        digest = request.digest(self._chain_id, self.institution)
+        if not verify(request.reader_key, digest, request.signature):
+            raise Refused("readings.bad_signature", request.reader.hex())
+        if licences.has_lapsed(state, request.reader, self._clock()):
+            raise Refused("credential.lapsed", request.reader.hex())
 
-    def _require_clock(self, said_ms: int) -> None:
+    def _require_clock(self, request_ms: int) -> None:
         now_ms = self._clock()
-        if self._clock.apart_ms(said_ms) > CLOCK_MS_MAX:
-            raise Refused("readings.bad_times", f"asked at {said_ms} ms; this node's clock says {now_ms}")
+        if self._clock.apart_ms(request_ms) > CLOCK_MS_MAX:
+            raise Refused(
+                "readings.bad_times", f"requested at {request_ms} ms; this node's clock says {now_ms}"
+            )
 
     def _context(
-        self, identifier: bytes, patient: bytes, denied: frozenset[bytes], state: StateReader
+        self, identifier: bytes, patient: bytes, denied_ids: frozenset[bytes], state: StateReader
     ) -> tuple[Context, bytes]:
         """Return a record's encryption context and envelope digest from the chain."""
         record = records.RECORDS.get(state, identifier)
-        place = None if record is None else records.COMPARTMENTS.get(state, record.compartment)
-        if record is None or place is None or (place.patient, record.author) != (patient, self.institution):
+        compartment = None if record is None else records.COMPARTMENTS.get(state, record.compartment)
+        if (
+            record is None
+            or compartment is None
+            or (compartment.patient, record.author) != (patient, self.institution)
+        ):
             raise Refused("readings.not_recorded_here", identifier.hex())
         if record.envelope == tombstones.BLANK or tombstones.covered(state, patient, record):
             raise Refused("erasure.erased", identifier.hex())
-        if not denied.isdisjoint((record.compartment, *record.also)):
+        if not denied_ids.isdisjoint((record.compartment, *record.also)):
             raise Refused("readings.denied", patient.hex())
         context = Context(self._chain_id, identifier, record.compartment, record.epoch, record.author)
         return context, record.envelope

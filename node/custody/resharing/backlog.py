@@ -1,4 +1,7 @@
-"""The repairs that this node still has to make or wait for. It is in memory, and a survey rebuilds it after a start."""
+"""The repairs that this node still has to make or wait for.
+
+The backlog is held in memory, and `survey` rebuilds it at startup.
+"""
 
 from __future__ import annotations
 
@@ -68,15 +71,17 @@ class Backlog:
 
     def make_room(self, stuck_before_s: float) -> None:
         """Set aside the items that have been due since before this time, so that they do not starve the others."""
-        unused = [place for place, task in self.epochs.items() if task.is_unused]
-        for place in unused:
-            del self.epochs[place]
-        before = len(self.epochs) + len(self.header_keys) + len(self.conditions)
-        self.epochs = {one: task for one, task in self.epochs.items() if task.since_s >= stuck_before_s}
+        unused_epochs = [epoch_id for epoch_id, task in self.epochs.items() if task.is_unused]
+        for epoch_id in unused_epochs:
+            del self.epochs[epoch_id]
+        count_before = len(self.epochs) + len(self.header_keys) + len(self.conditions)
+        self.epochs = {
+            epoch_id: task for epoch_id, task in self.epochs.items() if task.since_s >= stuck_before_s
+        }
         self.header_keys = {
-            one: task for one, task in self.header_keys.items() if task.since_s >= stuck_before_s
+            record_id: task for record_id, task in self.header_keys.items() if task.since_s >= stuck_before_s
         }
         self.conditions = {
-            one: task for one, task in self.conditions.items() if task.since_s >= stuck_before_s
+            consent_id: task for consent_id, task in self.conditions.items() if task.since_s >= stuck_before_s
         }
-        self.set_aside += before - len(self.epochs) - len(self.header_keys) - len(self.conditions)
+        self.set_aside += count_before - len(self.epochs) - len(self.header_keys) - len(self.conditions)

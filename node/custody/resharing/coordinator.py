@@ -71,118 +71,160 @@ class Coordinator:
     async def reshare(self, plan: Plan, epochs: Mapping[Step, records.Epoch]) -> dict[Step, Failure]:
         """Re-share epochs that have the same current custodians, and return those that failed."""
         custodians = plan.terms.custodians
-        needed = placement.confirmations_needed(Placement(tuple(custodians), plan.threshold))
-        absent = tuple(one for one in custodians if one not in self._exchange.reachable())
-        if len(custodians) - len(absent) < needed:
-            return dict.fromkeys(epochs, Failure("too few custodians are connected", absent))
+        needed_count = placement.confirmations_needed(Placement(tuple(custodians), plan.threshold))
+        absent_custodians = tuple(
+            custodian for custodian in custodians if custodian not in self._exchange.reachable()
+        )
+        if len(custodians) - len(absent_custodians) < needed_count:
+            return dict.fromkeys(epochs, Failure("too few custodians are connected", absent_custodians))
         dealers = list(next(iter(epochs.values())).custodians)
         # A dealer whose sub-shares are invalid cannot be told from a recipient that lies, so every attempt varies.
         secrets.SystemRandom().shuffle(dealers)
-        prepared, failures = await self._collect(plan, epochs, dealers)
+        prepared_steps, failures = await self._collect(plan, epochs, dealers)
         for _ in range(2):  # The second pass leaves out the epochs that a custodian rejected.
-            if not prepared:
+            if not prepared_steps:
                 return failures
-            confirmations, rejected = await self._stage(plan, prepared)
-            if len(confirmations) >= needed:
-                return failures | await self._commit(plan, prepared, confirmations)
-            confirmed = {one.custodian for one in confirmations}
+            confirmations, rejected_steps = await self._stage(plan, prepared_steps)
+            if len(confirmations) >= needed_count:
+                return failures | await self._commit(plan, prepared_steps, confirmations)
+            confirmed_custodians = {confirmation.custodian for confirmation in confirmations}
             failure = Failure(
                 "too few custodians confirmed their new shares",
-                tuple(one for one in custodians if one not in confirmed),
+                tuple(custodian for custodian in custodians if custodian not in confirmed_custodians),
             )
-            failures |= dict.fromkeys(rejected or prepared, failure)
-            prepared = {step: one for step, one in prepared.items() if step not in failures}
-        return failures | dict.fromkeys(prepared, failure)
+            failures |= dict.fromkeys(rejected_steps or prepared_steps, failure)
+            prepared_steps = {
+                step: preparation for step, preparation in prepared_steps.items() if step not in failures
+            }
+        return failures | dict.fromkeys(prepared_steps, failure)
 
     async def _collect(
         self, plan: Plan, epochs: Mapping[Step, records.Epoch], dealers: Sequence[bytes]
     ) -> tuple[dict[Step, _Prepared], dict[Step, Failure]]:
         """Collect the deals. If an epoch has too few shares, try those that the patient's wallet has delivered."""
-        offers = await self._offers(DealRequest(plan, list(epochs)), dealers)
-        prepared, failures = await asyncio.to_thread(_prepare, plan, epochs, offers)
+        replies_by_dealer = await self._request_deals(DealRequest(plan, list(epochs)), dealers)
+        prepared_steps, failures = await asyncio.to_thread(_prepare, plan, epochs, replies_by_dealer)
         if not failures:
-            return prepared, failures
-        left = {step: epochs[step] for step in failures}
-        answering = [one for one in dealers if offers[one] is not None]
-        offers = await self._offers(DealRequest(plan, list(left), from_wallet=True), answering)
-        restored, _ = await asyncio.to_thread(_prepare, plan, left, offers)
-        return prepared | restored, {step: one for step, one in failures.items() if step not in restored}
+            return prepared_steps, failures
+        failed_epochs = {step: epochs[step] for step in failures}
+        responsive_dealers = [dealer for dealer in dealers if replies_by_dealer[dealer] is not None]
+        replies_by_dealer = await self._request_deals(
+            DealRequest(plan, list(failed_epochs), from_wallet=True), responsive_dealers
+        )
+        restored_steps, _ = await asyncio.to_thread(_prepare, plan, failed_epochs, replies_by_dealer)
+        return prepared_steps | restored_steps, {
+            step: failure for step, failure in failures.items() if step not in restored_steps
+        }
 
-    async def _offers(self, request: DealRequest, dealers: Sequence[bytes]) -> dict[bytes, DealReply | None]:
-        replies = await asyncio.gather(*(self._exchange.ask(one, request, DealReply) for one in dealers))
+    async def _request_deals(
+        self, request: DealRequest, dealers: Sequence[bytes]
+    ) -> dict[bytes, DealReply | None]:
+        replies = await asyncio.gather(
+            *(self._exchange.ask(dealer, request, DealReply) for dealer in dealers)
+        )
         return dict(zip(dealers, replies, strict=True))
 
     async def _stage(
-        self, plan: Plan, prepared: Mapping[Step, _Prepared]
+        self, plan: Plan, prepared_steps: Mapping[Step, _Prepared]
     ) -> tuple[list[resharing.Confirmation], list[Step]]:
         """Send each new custodian its parcels. Return the valid confirmations and the rejected steps."""
-        steps = list(prepared)
+        steps = list(prepared_steps)
 
         async def ask(position: int, custodian: bytes) -> StageReply | None:
-            own = [
-                [msgspec.structs.replace(deal, parcels=(deal.parcels[position],)) for deal in one.deals]
-                for one in prepared.values()
+            custodian_deals = [
+                [
+                    msgspec.structs.replace(deal, parcels=(deal.parcels[position],))
+                    for deal in preparation.deals
+                ]
+                for preparation in prepared_steps.values()
             ]
-            return await self._exchange.ask(custodian, StageRequest(plan, steps, own), StageReply)
+            return await self._exchange.ask(custodian, StageRequest(plan, steps, custodian_deals), StageReply)
 
-        replies = await asyncio.gather(*(ask(*one) for one in enumerate(plan.terms.custodians)))
-        new = [one.sharing for one in prepared.values()]
-        digest = resharing.confirmation_digest(self._chain_id, plan.terms, new)
-        offered = [
+        replies = await asyncio.gather(
+            *(ask(*indexed_custodian) for indexed_custodian in enumerate(plan.terms.custodians))
+        )
+        new_sharings = [preparation.sharing for preparation in prepared_steps.values()]
+        digest = resharing.confirmation_digest(self._chain_id, plan.terms, new_sharings)
+        received_confirmations = [
             reply.confirmation
             for custodian, reply in zip(plan.terms.custodians, replies, strict=True)
             if reply is not None
             and reply.confirmation is not None
             and reply.confirmation.custodian == custodian
         ]
-        confirmations = await asyncio.to_thread(self._valid, offered, digest)
-        rejected = [steps[at] for reply in replies if reply for at in reply.rejected if at < len(steps)]
-        return confirmations, rejected
+        confirmations = await asyncio.to_thread(self._valid_confirmations, received_confirmations, digest)
+        rejected_steps = [
+            steps[step_index]
+            for reply in replies
+            if reply
+            for step_index in reply.rejected
+            if step_index < len(steps)
+        ]
+        return confirmations, rejected_steps
 
-    def _valid(self, offered: list[resharing.Confirmation], digest: Digest) -> list[resharing.Confirmation]:
+    def _valid_confirmations(
+        self, confirmations: list[resharing.Confirmation], digest: Digest
+    ) -> list[resharing.Confirmation]:
         """Return the confirmations that the ledger accepts, because a single invalid one fails the operation."""
         state, time_ms = self._ledger.tip_state(), self._ledger.tip().time_ms
         return [
-            one
-            for one in offered
-            if identity.key_standing(state, one.custodian, one.key, time_ms) is None
-            and verify(one.key, digest, one.signature)
+            confirmation
+            for confirmation in confirmations
+            if identity.key_standing(state, confirmation.custodian, confirmation.key, time_ms) is None
+            and verify(confirmation.key, digest, confirmation.signature)
         ]
 
     async def _commit(
-        self, plan: Plan, prepared: Mapping[Step, _Prepared], confirmations: list[resharing.Confirmation]
+        self,
+        plan: Plan,
+        prepared_steps: Mapping[Step, _Prepared],
+        confirmations: list[resharing.Confirmation],
     ) -> dict[Step, Failure]:
-        body = resharing.Reshare(plan.terms, [one.sharing for one in prepared.values()], confirmations)
+        body = resharing.Reshare(
+            plan.terms, [preparation.sharing for preparation in prepared_steps.values()], confirmations
+        )
         code = await self._submitter.submit(operation("custody.reshare", body))
-        return {} if code == OK else dict.fromkeys(prepared, Failure(f"the ledger answered {code}"))
+        return {} if code == OK else dict.fromkeys(prepared_steps, Failure(f"the ledger answered {code}"))
 
 
 def _prepare(
-    plan: Plan, epochs: Mapping[Step, records.Epoch], offers: Mapping[bytes, DealReply | None]
+    plan: Plan, epochs: Mapping[Step, records.Epoch], replies_by_dealer: Mapping[bytes, DealReply | None]
 ) -> tuple[dict[Step, _Prepared], dict[Step, Failure]]:
     """Choose the deals of each epoch, and compute its new commitments."""
-    replies = {name: one for name, one in offers.items() if one is not None and len(one.deals) == len(epochs)}
-    prepared: dict[Step, _Prepared] = {}
+    complete_replies = {
+        dealer: reply
+        for dealer, reply in replies_by_dealer.items()
+        if reply is not None and len(reply.deals) == len(epochs)
+    }
+    prepared_steps: dict[Step, _Prepared] = {}
     failures: dict[Step, Failure] = {}
     for position, (step, epoch) in enumerate(epochs.items()):
-        offered = [deal for one in replies.values() if (deal := one.deals[position]) is not None]
-        if (found := _combined(offered, plan, step, epoch)) is not None:
-            prepared[step] = found
-        elif silent := tuple(
-            one for one in offers if one not in replies or position in replies[one].declined
+        offered_deals = [
+            deal for reply in complete_replies.values() if (deal := reply.deals[position]) is not None
+        ]
+        if (preparation := _combine_deals(offered_deals, plan, step, epoch)) is not None:
+            prepared_steps[step] = preparation
+        elif silent_dealers := tuple(
+            dealer
+            for dealer in replies_by_dealer
+            if dealer not in complete_replies or position in complete_replies[dealer].declined
         ):
-            failures[step] = Failure("too few custodians dealt their shares", silent)
+            failures[step] = Failure("too few custodians dealt their shares", silent_dealers)
         else:
             failures[step] = Failure("too few shares exist", is_lost=True)
-    return prepared, failures
+    return prepared_steps, failures
 
 
-def _combined(offered: Sequence[Deal], plan: Plan, step: Step, epoch: records.Epoch) -> _Prepared | None:
-    chosen = deals.choose_deals(offered, plan, epoch.point)
-    if chosen is None:
+def _combine_deals(
+    offered_deals: Sequence[Deal], plan: Plan, step: Step, epoch: records.Epoch
+) -> _Prepared | None:
+    chosen_deals = deals.choose_deals(offered_deals, plan, epoch.point)
+    if chosen_deals is None:
         return None
     try:
-        commitments = list(deals.new_commitments(chosen, plan, epoch.point))
+        commitments = list(deals.new_commitments(chosen_deals, plan, epoch.point))
     except Refused:
         return None
-    return _Prepared(chosen, resharing.NewSharing(step.compartment, step.epoch, step.generation, commitments))
+    return _Prepared(
+        chosen_deals, resharing.NewSharing(step.compartment, step.epoch, step.generation, commitments)
+    )

@@ -15,23 +15,23 @@ from consilium.node.custody.resharing.messages import Deal, Plan, Step
 _PLAN: Final = Tag("consilium/resharing-plan/1")
 
 
-def make_deal(held: ShareParcel, plan: Plan, step: Step, recipients: Sequence[bytes]) -> Deal:
-    """Share a held share among the new custodians, whose X25519 keys are `recipients`."""
-    secret = redistribution.split_share(held.share, plan.threshold, len(recipients))
-    label = _label(held.key.chain_id, plan, step, held.share.index, secret.commitments)
+def make_deal(held_share: ShareParcel, plan: Plan, step: Step, recipients: Sequence[bytes]) -> Deal:
+    """Split this custodian's key share into sub-shares for the new custodians, whose X25519 keys are `recipients`."""
+    secret = redistribution.split_share(held_share.share, plan.threshold, len(recipients))
+    label = _label(held_share.key.chain_id, plan, step, held_share.share.index, secret.commitments)
     parcels = sharing.encrypt_key_shares(secret, label, tuple(recipients))
-    return Deal(held.key.commitments, held.share.index, label.commitments, parcels)
+    return Deal(held_share.key.commitments, held_share.share.index, label.commitments, parcels)
 
 
-def choose_deals(offered: Sequence[Deal], plan: Plan, point: bytes) -> list[Deal] | None:
+def choose_deals(offered_deals: Sequence[Deal], plan: Plan, point: bytes) -> list[Deal] | None:
     """Return the first sufficient set of well-formed deals from one sharing of `point`, or None."""
-    by_source: dict[tuple[bytes, ...], dict[int, Deal]] = {}
-    for deal in offered:
+    deals_by_source: dict[tuple[bytes, ...], dict[int, Deal]] = {}
+    for deal in offered_deals:
         if len(deal.parcels) == len(plan.terms.custodians) and _is_well_formed(deal, plan, point):
-            same = by_source.setdefault(deal.source, {})
-            same.setdefault(deal.index, deal)
-            if len(same) == len(deal.source):
-                return list(same.values())
+            deals_by_index = deals_by_source.setdefault(deal.source, {})
+            deals_by_index.setdefault(deal.index, deal)
+            if len(deals_by_index) == len(deal.source):
+                return list(deals_by_index.values())
     return None
 
 
@@ -53,13 +53,13 @@ def new_share(
 
     Each deal carries only this custodian's parcel. Raises Refused `sealing.*` or `codec.*`.
     """
-    received = [
+    sub_shares = [
         sharing.decrypt_key_share(
             deal.parcels[0], recipient, _label(key.chain_id, plan, step, deal.index, deal.commitments), index
         ).share
         for deal in deals
     ]
-    share = redistribution.combine_shares(received, _weights(deals))
+    share = redistribution.combine_shares(sub_shares, _weights(deals))
     if not sharing.share_matches(share, key.commitments):
         raise Refused("sealing.bad_share", "the combined key share does not match the commitments")
     return ShareParcel(PARCEL_VERSION, key, share)

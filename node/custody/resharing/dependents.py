@@ -31,7 +31,7 @@ class Dependents(NamedTuple):
 async def dependents(chain: ChainStore, institution: bytes, validators: ValidatorSet) -> Dependents:
     """Scan the state for the epochs that still name an institution as a custodian. Erased epochs do not count."""
     patients: set[bytes] = set()
-    stranded: set[bytes] = set()
+    unreadable_patients: set[bytes] = set()
 
     def pick(rows: Iterator[state_scan.Row]) -> Iterator[bool]:
         state = chain.state
@@ -39,17 +39,22 @@ async def dependents(chain: ChainStore, institution: bytes, validators: Validato
         for _, key, value in rows:
             if key[:1] != keys.EPOCH or institution not in value:
                 continue
-            compartment, number = key[1 : 1 + ID_BYTES], key[1 + ID_BYTES :]
-            epoch = resharing.live_epoch(state, compartment, int.from_bytes(number, "big"))
-            known = records.COMPARTMENTS.get(state, compartment)
-            if epoch is None or known is None or institution not in epoch.custodians:
+            compartment, encoded_epoch = key[1 : 1 + ID_BYTES], key[1 + ID_BYTES :]
+            epoch = resharing.live_epoch(state, compartment, int.from_bytes(encoded_epoch, "big"))
+            compartment_state = records.COMPARTMENTS.get(state, compartment)
+            if epoch is None or compartment_state is None or institution not in epoch.custodians:
                 continue
-            others = sum(one != institution and network.remains(one) for one in epoch.custodians)
-            is_unreadable = others < epoch.threshold and KEEPERS.get(state, compartment, number) is not None
-            patients.add(known.patient)
+            remaining_count = sum(
+                custodian != institution and network.remains(custodian) for custodian in epoch.custodians
+            )
+            is_unreadable = (
+                remaining_count < epoch.threshold
+                and KEEPERS.get(state, compartment, encoded_epoch) is not None
+            )
+            patients.add(compartment_state.patient)
             if is_unreadable:
-                stranded.add(known.patient)
+                unreadable_patients.add(compartment_state.patient)
             yield is_unreadable
 
-    found = await state_scan.search(chain, pick)
-    return Dependents(len(found), len(patients), sum(found), len(stranded))
+    unreadable_flags = await state_scan.search(chain, pick)
+    return Dependents(len(unreadable_flags), len(patients), sum(unreadable_flags), len(unreadable_patients))

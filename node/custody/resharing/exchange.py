@@ -35,36 +35,43 @@ class PeerExchange:
         self._validators = validators
         self._answer = answer
         self.requests = PeerRequests(
-            REPAIR_FORMAT, peers, self._serve, at_once=REQUESTS_MAX, of_peer=REQUESTS_PER_PEER_MAX
+            REPAIR_FORMAT, peers, self._serve, total_max=REQUESTS_MAX, per_peer_max=REQUESTS_PER_PEER_MAX
         )
 
     def reachable(self) -> frozenset[bytes]:
         """Return this institution and those with a connected validator."""
-        return frozenset([self._institution, *self._nodes()])
+        return frozenset([self._institution, *self._node_keys()])
 
-    async def ask(self, institution: bytes, request: Request, reply: type[Reply]) -> Reply | None:
+    async def ask(self, institution: bytes, request: Request, reply_type: type[Reply]) -> Reply | None:
         """Return an institution's reply, or None if it gives no valid one in time."""
         try:
             if institution == self._institution:
-                own = await self._answer(institution, request)
-                return own if isinstance(own, reply) else None
-            peer, body = self._nodes().get(institution), codec.encode(Carried(request))
+                local_reply = await self._answer(institution, request)
+                return local_reply if isinstance(local_reply, reply_type) else None
+            peer, body = self._node_keys().get(institution), codec.encode(Carried(request))
             if peer is None or len(body) > REPAIR_BYTES_MAX:
                 return None
             raw = await self.requests.put(peer, RepairAsk(UNSENT, body), ANSWER_S)
-            return None if raw is None else codec.decode(raw, reply, REPAIR_BYTES_MAX)
+            return None if raw is None else codec.decode(raw, reply_type, REPAIR_BYTES_MAX)
         except Refused:
             return None
 
-    def _nodes(self) -> dict[bytes, bytes]:
+    def _node_keys(self) -> dict[bytes, bytes]:
         connected = self._peers.connected()
-        return {one.institution: one.key for one in self._validators().validators if one.key in connected}
+        return {
+            validator.institution: validator.key
+            for validator in self._validators().validators
+            if validator.key in connected
+        }
 
-    async def _serve(self, peer: bytes, ask: RepairAsk) -> bytes | None:
-        sender = next((one.institution for one in self._validators().validators if one.key == peer), None)
+    async def _serve(self, peer: bytes, repair_request: RepairAsk) -> bytes | None:
+        sender = next(
+            (validator.institution for validator in self._validators().validators if validator.key == peer),
+            None,
+        )
         if sender is None:
             return None
         raw = codec.encode(
-            await self._answer(sender, codec.decode(ask.body, Carried, REPAIR_BYTES_MAX).request)
+            await self._answer(sender, codec.decode(repair_request.body, Carried, REPAIR_BYTES_MAX).request)
         )
         return raw if len(raw) <= REPAIR_BYTES_MAX else None

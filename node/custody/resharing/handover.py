@@ -66,16 +66,22 @@ class Handover:
 
     def lacks_conditions(self, state: StateReader, identifier: bytes, time_ms: int) -> bool:
         """Return whether this institution must enforce a consent's conditions and cannot open them."""
-        known = consent.CONSENTS.get(state, identifier)
-        if known is None or known.obligations is None or known.not_after <= time_ms:
-            return False
-        if not consent.stands(state, known) or not _keeps_patient(
-            state, self._wallet.identity, known.patient
+        stored_consent = consent.CONSENTS.get(state, identifier)
+        if (
+            stored_consent is None
+            or stored_consent.obligations is None
+            or stored_consent.not_after <= time_ms
         ):
             return False
-        sealed = self._conditions(known.obligations)
+        if not consent.stands(state, stored_consent) or not _is_patient_custodian(
+            state, self._wallet.identity, stored_consent.patient
+        ):
+            return False
+        encrypted_conditions = self._conditions(stored_consent.obligations)
         return (
-            sealed is None or self._conditions_key(sealed, self._shares.handed_key(known.obligations)) is None
+            encrypted_conditions is None
+            or self._conditions_key(encrypted_conditions, self._shares.handed_key(stored_consent.obligations))
+            is None
         )
 
     def has_envelope(self, state: StateReader, identifier: bytes) -> bool:
@@ -94,74 +100,95 @@ class Handover:
                 key = self._header_key(identifier, record, self._shares.handed_key(record.envelope))
             reply.header_keys.append(None if key is None else boxes.seal_to(recipient, key))
         for identifier in request.consents:
-            known, handed = consent.CONSENTS.get(state, identifier), None
-            if known is not None and known.obligations and _keeps_patient(state, sender, known.patient):
-                handed = self._hand_conditions(known.obligations, recipient)
-            reply.conditions.append(handed)
+            stored_consent, handed_conditions = consent.CONSENTS.get(state, identifier), None
+            if (
+                stored_consent is not None
+                and stored_consent.obligations
+                and _is_patient_custodian(state, sender, stored_consent.patient)
+            ):
+                handed_conditions = self._hand_conditions(stored_consent.obligations, recipient)
+            reply.conditions.append(handed_conditions)
         return reply
 
     def accept(self, request: HandoverRequest, reply: HandoverReply) -> None:
         """Durably store the valid items of a reply, and ignore the others."""
         state = Overlay(self._state())
-        valid: dict[bytes, bytes] = {}
-        for identifier, slot in zip(request.records, reply.header_keys, strict=False):
+        valid_keys: dict[bytes, bytes] = {}
+        for identifier, encrypted_key in zip(request.records, reply.header_keys, strict=False):
             record = records.RECORDS.get(state, identifier)
-            if record and slot and self._header_key(identifier, record, slot) is not None:
-                valid[record.envelope] = slot
-        for identifier, handed in zip(request.consents, reply.conditions, strict=False):
-            known = consent.CONSENTS.get(state, identifier)
-            if known is None or handed is None or envelope_digest(handed.sealed) != known.obligations:
+            if record and encrypted_key and self._header_key(identifier, record, encrypted_key) is not None:
+                valid_keys[record.envelope] = encrypted_key
+        for identifier, handed_conditions in zip(request.consents, reply.conditions, strict=False):
+            stored_consent = consent.CONSENTS.get(state, identifier)
+            if (
+                stored_consent is None
+                or handed_conditions is None
+                or envelope_digest(handed_conditions.sealed) != stored_consent.obligations
+            ):
                 continue
-            digest = envelope_digest(handed.sealed)
-            if not tombstones.patient_erased(state, known.patient) and not self._vault.erased(digest):
-                self._vault.put_many([(digest, handed.sealed)])
-                if handed.key and self._conditions_key(handed.sealed, handed.key) is not None:
-                    valid[digest] = handed.key
-        self._shares.put_handed_keys(valid, sync=True)
+            digest = envelope_digest(handed_conditions.sealed)
+            if not tombstones.patient_erased(state, stored_consent.patient) and not self._vault.erased(
+                digest
+            ):
+                self._vault.put_many([(digest, handed_conditions.sealed)])
+                if (
+                    handed_conditions.key
+                    and self._conditions_key(handed_conditions.sealed, handed_conditions.key) is not None
+                ):
+                    valid_keys[digest] = handed_conditions.key
+        self._shares.put_handed_keys(valid_keys, sync=True)
         # The eraser may have passed in the meantime.
-        self._shares.erase_handed_keys([digest for digest in valid if self._vault.erased(digest)])
+        self._shares.erase_handed_keys([digest for digest in valid_keys if self._vault.erased(digest)])
 
     def _hand_conditions(self, digest: bytes, recipient: bytes) -> HandedConditions | None:
-        sealed = self._conditions(digest)
-        if sealed is None:
+        encrypted_conditions = self._conditions(digest)
+        if encrypted_conditions is None:
             return None
-        key = self._conditions_key(sealed, self._shares.handed_key(digest))
-        return HandedConditions(sealed, None if key is None else boxes.seal_to(recipient, key))
+        key = self._conditions_key(encrypted_conditions, self._shares.handed_key(digest))
+        return HandedConditions(encrypted_conditions, None if key is None else boxes.seal_to(recipient, key))
 
     def _conditions(self, digest: bytes) -> bytes | None:
         with suppress(Refused):
-            sealed = self._vault.get(digest)
-            return sealed if sealed is not None and envelope_digest(sealed) == digest else None
+            encrypted_conditions = self._vault.get(digest)
+            return (
+                encrypted_conditions
+                if encrypted_conditions is not None and envelope_digest(encrypted_conditions) == digest
+                else None
+            )
         return None
 
-    def _conditions_key(self, sealed: bytes, handed: bytes | None) -> bytes | None:
+    def _conditions_key(self, encrypted_conditions: bytes, handed_key: bytes | None) -> bytes | None:
         with suppress(Refused):
-            return conditions_key(sealed, self._wallet.encryption, handed)
+            return conditions_key(encrypted_conditions, self._wallet.encryption, handed_key)
         return None
 
-    def _header_key(self, identifier: bytes, record: records.Record, handed: bytes | None) -> bytes | None:
+    def _header_key(
+        self, identifier: bytes, record: records.Record, handed_key: bytes | None
+    ) -> bytes | None:
         context = Context(self._chain_id, identifier, record.compartment, record.epoch, record.author)
         with suppress(Refused):
-            return header_key_of(self._head(record), context, self._wallet.encryption, handed)
+            return header_key_of(self._head(record), context, self._wallet.encryption, handed_key)
         return None
 
     def _head(self, record: records.Record) -> EnvelopeHead:
         return split_head((self._vault.piece(record.envelope, 0) or b"",)).head
 
 
-def _custodians(state: StateReader, compartment: bytes, number: int) -> list[bytes]:
-    epoch = records.EPOCHS.get(state, compartment, records.epoch_bytes(number))
+def _custodians(state: StateReader, compartment: bytes, epoch_number: int) -> list[bytes]:
+    epoch = records.EPOCHS.get(state, compartment, records.epoch_bytes(epoch_number))
     return [] if epoch is None else epoch.custodians
 
 
-def _keeps_patient(state: StateReader, institution: bytes, patient: bytes) -> bool:
+def _is_patient_custodian(state: StateReader, institution: bytes, patient: bytes) -> bool:
     """Return whether an institution is a custodian of any epoch of a patient who has not been erased."""
-    opened = records.PATIENTS.get(state, patient)
-    if opened is None or tombstones.patient_erased(state, patient):
+    patient_state = records.PATIENTS.get(state, patient)
+    if patient_state is None or tombstones.patient_erased(state, patient):
         return False
     return any(
-        institution in _custodians(state, compartment, number)
-        for compartment in opened.compartments
-        if (known := records.COMPARTMENTS.get(state, compartment)) is not None
-        for number in range(known.epoch, max(-1, known.epoch - EPOCHS_SEARCHED_MAX), -1)
+        institution in _custodians(state, compartment, epoch_number)
+        for compartment in patient_state.compartments
+        if (compartment_state := records.COMPARTMENTS.get(state, compartment)) is not None
+        for epoch_number in range(
+            compartment_state.epoch, max(-1, compartment_state.epoch - EPOCHS_SEARCHED_MAX), -1
+        )
     )

@@ -31,7 +31,7 @@ from consilium.node.custody.resharing.messages import (
     StageRequest,
     Step,
 )
-from consilium.storage.shares import WALLET, ShareVault, Staged
+from consilium.storage.shares import WALLET, ShareVault, StagedShare
 
 EXPIRY_MS_MAX: Final = 10 * 60 * 1000
 """The longest time for which a custodian keeps a share that the ledger has not committed."""
@@ -65,9 +65,11 @@ class ShareHolder:
         ledger: Ledger,
         shares: ShareVault,
         validators: Callable[[], ValidatorSet],
-        may_pass_over: Callable[[Place], bool] = lambda place: False,
+        may_pass_over: Callable[[Place], bool] = lambda epoch_id: False,
         forget: Callable[[bytes, int], None] = lambda compartment, epoch: None,
-        deposited: Callable[[Place, bytes, bytes], ShareParcel | None] = lambda place, sealed, public: None,
+        deposited: Callable[
+            [Place, bytes, bytes], ShareParcel | None
+        ] = lambda epoch_id, ciphertext, public_key: None,
     ) -> None:
         self._deposited = deposited
         self.institution = wallet.identity
@@ -84,24 +86,35 @@ class ShareHolder:
         time_ms, state = self._ledger.tip().time_ms, Overlay(self._ledger.tip_state())
         return LedgerView(state, placement.membership(state, self._validators(), time_ms), time_ms)
 
-    def holds(self, place: Place, epoch: records.Epoch, key: boxes.BoxKey | None = None) -> bool:
+    def holds(self, epoch_id: Place, epoch: records.Epoch, key: boxes.BoxKey | None = None) -> bool:
         """Return whether this custodian has a share of the epoch's sharing that opens with `key` (default: any)."""
-        public = (key or self._wallet.encryption).public
+        public_key = (key or self._wallet.encryption).public
         return any(
-            _belongs_to(self._deposited(place, one, public) or self._opened(one, key), epoch)
-            for one in self._shares.candidates(*place)
+            _belongs_to(
+                self._deposited(epoch_id, encrypted_share, public_key)
+                or self._decrypt_share(encrypted_share, key),
+                epoch,
+            )
+            for encrypted_share in self._shares.candidates(*epoch_id)
         )
 
-    def holds_current(self, place: Place) -> bool:
+    def holds_current(self, epoch_id: Place) -> bool:
         """Return whether this custodian has an undamaged share of the sharing in the newest state."""
-        epoch = _epoch(self._ledger.tip_state(), place)
-        return epoch is not None and self.holds(place, epoch)
+        epoch = _epoch(self._ledger.tip_state(), epoch_id)
+        return epoch is not None and self.holds(epoch_id, epoch)
 
     def registered_key(self, state: StateReader) -> boxes.BoxKey:
         """Return the key pair that the ledger names. A share under a replaced key may be known to a thief."""
-        known = identity.IDENTITIES.get(state, self.institution)
+        registered_identity = identity.IDENTITIES.get(state, self.institution)
         pairs = boxes.key_pairs(self._wallet.encryption)
-        return next((one for one in pairs if known and one.public == known.encryption_key), pairs[0])
+        return next(
+            (
+                pair
+                for pair in pairs
+                if registered_identity and pair.public == registered_identity.encryption_key
+            ),
+            pairs[0],
+        )
 
     def deal(self, sender: bytes, request: DealRequest, reachable: Collection[bytes]) -> DealReply:
         """Deal this custodian's shares, but only to the custodians that the ledger prescribes.
@@ -109,18 +122,24 @@ class ShareHolder:
         `reachable` are the institutions that this node is connected to.
         """
         view, plan = self.view(), request.plan
-        found = [identity.IDENTITIES.get(view.state, one) for one in plan.terms.custodians]
-        recipients = [one.encryption_key for one in found if one is not None]
+        identities = [identity.IDENTITIES.get(view.state, custodian) for custodian in plan.terms.custodians]
+        recipients = [
+            custodian_identity.encryption_key
+            for custodian_identity in identities
+            if custodian_identity is not None
+        ]
         reply = DealReply([], [])
         for position, step in enumerate(request.steps):
-            epoch = self._agreed(sender, plan, step, view)
+            epoch = self._acceptable_epoch(sender, plan, step, view)
             deal = None
             if epoch is None or not self._accepts_passing_over(plan, step, epoch, view, reachable):
                 reply.declined.append(position)
             else:
-                place = step.compartment, step.epoch
-                held = self._wallet_share(place) if request.from_wallet else self._best_share(place, epoch)
-                deal = None if held is None else deals.make_deal(held, plan, step, recipients)
+                epoch_id = step.compartment, step.epoch
+                held_share = (
+                    self._wallet_share(epoch_id) if request.from_wallet else self._best_share(epoch_id, epoch)
+                )
+                deal = None if held_share is None else deals.make_deal(held_share, plan, step, recipients)
             reply.deals.append(deal)
         return reply
 
@@ -135,73 +154,90 @@ class ShareHolder:
         ):
             return StageReply(None, [])
         key = self.registered_key(view.state)
-        made = [
-            self._new_share(sender, request.plan, step, dealt, key, view)
-            for step, dealt in zip(request.steps, request.deals, strict=True)
+        new_shares = [
+            self._new_share(sender, request.plan, step, step_deals, key, view)
+            for step, step_deals in zip(request.steps, request.deals, strict=True)
         ]
-        if None in made:
-            return StageReply(None, [position for position, one in enumerate(made) if one is None])
-        staged, new = [], []
-        for step, parcel in zip(request.steps, filter(None, made), strict=True):
-            sealed = boxes.seal_to(key.public, codec.encode(parcel))
-            staged.append(Staged(step.compartment, step.epoch, sender, terms.expires_ms, sealed))
+        if None in new_shares:
+            return StageReply(None, [position for position, share in enumerate(new_shares) if share is None])
+        staged_shares, new_sharings = [], []
+        for step, parcel in zip(request.steps, filter(None, new_shares), strict=True):
+            ciphertext = boxes.seal_to(key.public, codec.encode(parcel))
+            staged_shares.append(
+                StagedShare(step.compartment, step.epoch, sender, terms.expires_ms, ciphertext)
+            )
             commitments = list(parcel.key.commitments)
-            new.append(resharing.NewSharing(step.compartment, step.epoch, step.generation, commitments))
-        self._shares.stage(staged)
+            new_sharings.append(
+                resharing.NewSharing(step.compartment, step.epoch, step.generation, commitments)
+            )
+        self._shares.stage(staged_shares)
         # The eraser may have passed while the shares were being computed.
         state = self._ledger.tip_state()
-        self._shares.settle([], [one for one in staged if not resharing.live_epoch(state, *one.place)])
-        signing = self._wallet.signing
-        signature = signing.sign(resharing.confirmation_digest(self._chain_id, terms, new))
-        return StageReply(resharing.Confirmation(self.institution, signing.public, signature), [])
+        self._shares.settle(
+            [],
+            [
+                staged_share
+                for staged_share in staged_shares
+                if not resharing.live_epoch(state, *staged_share.epoch_id)
+            ],
+        )
+        signing_key = self._wallet.signing
+        signature = signing_key.sign(resharing.confirmation_digest(self._chain_id, terms, new_sharings))
+        return StageReply(resharing.Confirmation(self.institution, signing_key.public, signature), [])
 
     def settle(self) -> int:
         """Adopt the staged shares of certified sharings, and drop useless ones. Return how many await adoption."""
         # The time is read first, so a sharing that is missing from the state cannot be committed before it.
         time_ms = self._ledger.tip().time_ms
-        newest, certified = self._ledger.tip_state(), self._ledger.certified_state()
-        adopted, dropped, waiting = [], [], 0
-        for one in self._shares.staged():
-            parcel = self._opened(one.parcel)
-            if resharing.live_epoch(newest, *one.place) is None:
-                dropped.append(one)
-            elif not _belongs_to(parcel, _epoch(newest, one.place)):
-                if time_ms >= one.expires_ms and not _belongs_to(parcel, _epoch(certified, one.place)):
-                    dropped.append(one)
-            elif _belongs_to(parcel, _epoch(certified, one.place)):
-                adopted.append(one)
+        tip_state, certified_state = self._ledger.tip_state(), self._ledger.certified_state()
+        adopted_shares, dropped_shares, waiting_count = [], [], 0
+        for staged_share in self._shares.staged():
+            parcel = self._decrypt_share(staged_share.encrypted_share)
+            if resharing.live_epoch(tip_state, *staged_share.epoch_id) is None:
+                dropped_shares.append(staged_share)
+            elif not _belongs_to(parcel, _epoch(tip_state, staged_share.epoch_id)):
+                if time_ms >= staged_share.expires_ms and not _belongs_to(
+                    parcel, _epoch(certified_state, staged_share.epoch_id)
+                ):
+                    dropped_shares.append(staged_share)
+            elif _belongs_to(parcel, _epoch(certified_state, staged_share.epoch_id)):
+                adopted_shares.append(staged_share)
             else:
-                waiting += 1
-        self._shares.settle(adopted, dropped)
-        for one in adopted:
-            self._forget(*one.place)
-        return waiting
+                waiting_count += 1
+        self._shares.settle(adopted_shares, dropped_shares)
+        for staged_share in adopted_shares:
+            self._forget(*staged_share.epoch_id)
+        return waiting_count
 
-    def has_old_share(self, place: Place) -> bool:
+    def has_old_share(self, epoch_id: Place) -> bool:
         """Return whether any share of the epoch is stored here."""
-        return self._shares.share(*place) is not None
+        return self._shares.share(*epoch_id) is not None
 
-    def retire(self, places: list[Place]) -> None:
+    def retire(self, epoch_ids: list[Place]) -> None:
         """Delete the shares of the epochs that certified re-sharings have moved away from this custodian."""
         states = self._ledger.certified_state(), self._ledger.tip_state()
-        moved = [
-            place
-            for place in places
-            if all(self.institution in sharings.former_custodians(state, *place) for state in states)
+        moved_epochs = [
+            epoch_id
+            for epoch_id in epoch_ids
+            if all(self.institution in sharings.former_custodians(state, *epoch_id) for state in states)
         ]
-        self._shares.retire(moved)
-        for place in moved:
-            self._forget(*place)
+        self._shares.retire(moved_epochs)
+        for epoch_id in moved_epochs:
+            self._forget(*epoch_id)
 
-    def _agreed(self, sender: bytes, plan: Plan, step: Step, view: LedgerView) -> records.Epoch | None:
+    def _acceptable_epoch(
+        self, sender: bytes, plan: Plan, step: Step, view: LedgerView
+    ) -> records.Epoch | None:
         """Return the step's epoch if the ledger would accept this re-sharing from `sender`."""
         epoch = resharing.live_epoch(view.state, step.compartment, step.epoch)
         if epoch is None or sender not in epoch.custodians:
             return None
-        is_next = step.generation == sharings.generation(view.state, step.compartment, step.epoch) + 1
+        is_next_generation = (
+            step.generation == sharings.generation(view.state, step.compartment, step.epoch) + 1
+        )
         return (
             epoch
-            if is_next and resharing.is_prescribed(epoch, plan.terms, plan.threshold, view.network)
+            if is_next_generation and resharing.is_prescribed(epoch, plan.terms, plan.threshold, view.network)
             else None
         )
 
@@ -219,45 +255,57 @@ class ShareHolder:
             return False
         return self._may_pass_over((step.compartment, step.epoch))
 
-    def _wallet_share(self, place: Place) -> ShareParcel | None:
+    def _wallet_share(self, epoch_id: Place) -> ShareParcel | None:
         """Return the share that the patient's wallet has recently delivered, if any."""
-        staged = [one for one in self._shares.staged(place) if one.sender == WALLET]
-        return self._opened(staged[-1].parcel) if staged else None
+        wallet_shares = [
+            staged_share for staged_share in self._shares.staged(epoch_id) if staged_share.sender == WALLET
+        ]
+        return self._decrypt_share(wallet_shares[-1].encrypted_share) if wallet_shares else None
 
-    def _best_share(self, place: Place, epoch: records.Epoch) -> ShareParcel | None:
+    def _best_share(self, epoch_id: Place, epoch: records.Epoch) -> ShareParcel | None:
         """Return the share of the current sharing, or else the stored share of an earlier one."""
-        for sealed in self._shares.candidates(*place):
-            if _belongs_to(parcel := self._opened(sealed), epoch):
+        for ciphertext in self._shares.candidates(*epoch_id):
+            if _belongs_to(parcel := self._decrypt_share(ciphertext), epoch):
                 return parcel
-        old = self._opened(self._shares.share(*place) or b"")
-        return old if old is not None and old.key.point == epoch.point else None
+        old_share = self._decrypt_share(self._shares.share(*epoch_id) or b"")
+        return old_share if old_share is not None and old_share.key.point == epoch.point else None
 
     def _new_share(
-        self, sender: bytes, plan: Plan, step: Step, dealt: list[Deal], key: boxes.BoxKey, view: LedgerView
+        self,
+        sender: bytes,
+        plan: Plan,
+        step: Step,
+        step_deals: list[Deal],
+        key: boxes.BoxKey,
+        view: LedgerView,
     ) -> ShareParcel | None:
-        epoch = self._agreed(sender, plan, step, view)
-        earlier = [one for one in self._shares.staged((step.compartment, step.epoch)) if one.sender == sender]
-        if epoch is None or len(earlier) >= STAGED_PER_SENDER_MAX:
+        epoch = self._acceptable_epoch(sender, plan, step, view)
+        earlier_shares = [
+            staged_share
+            for staged_share in self._shares.staged((step.compartment, step.epoch))
+            if staged_share.sender == sender
+        ]
+        if epoch is None or len(earlier_shares) >= STAGED_PER_SENDER_MAX:
             return None
         index = plan.terms.custodians.index(self.institution) + 1
         try:
-            commitments = deals.new_commitments(dealt, plan, epoch.point)
-            public = CompartmentKey(self._chain_id, step.compartment, step.epoch, commitments)
-            return deals.new_share(dealt, plan, step, public, index, key)
+            commitments = deals.new_commitments(step_deals, plan, epoch.point)
+            compartment_key = CompartmentKey(self._chain_id, step.compartment, step.epoch, commitments)
+            return deals.new_share(step_deals, plan, step, compartment_key, index, key)
         except Refused:
             return None
 
-    def _opened(self, sealed: bytes, key: boxes.BoxKey | None = None) -> ShareParcel | None:
+    def _decrypt_share(self, ciphertext: bytes, key: boxes.BoxKey | None = None) -> ShareParcel | None:
         """Decrypt a stored share, which was verified when it was stored."""
         try:
-            raw = boxes.open_sealed(key or self._wallet.encryption, sealed)
-            return codec.decode(raw, ShareParcel, PARCEL_BYTES_MAX)
+            plaintext = boxes.open_sealed(key or self._wallet.encryption, ciphertext)
+            return codec.decode(plaintext, ShareParcel, PARCEL_BYTES_MAX)
         except Refused:
             return None
 
 
-def _epoch(state: StateReader, place: Place) -> records.Epoch | None:
-    return records.EPOCHS.get(state, place[0], records.epoch_bytes(place[1]))
+def _epoch(state: StateReader, epoch_id: Place) -> records.Epoch | None:
+    return records.EPOCHS.get(state, epoch_id[0], records.epoch_bytes(epoch_id[1]))
 
 
 def _belongs_to(parcel: ShareParcel | None, epoch: records.Epoch | None) -> bool:

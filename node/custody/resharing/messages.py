@@ -20,7 +20,7 @@ Parcel = Annotated[bytes, msgspec.Meta(max_length=SEALED_PARCEL_BYTES_MAX)]
 
 
 class Step(codec.Wire, frozen=True):
-    """An epoch, and the number of the sharing that it is to get."""
+    """An epoch, and the generation number of its next sharing."""
 
     compartment: codec.Bytes16
     epoch: EpochNumber
@@ -35,7 +35,7 @@ class Plan(codec.Wire, frozen=True):
 
 
 class Deal(codec.Wire, frozen=True):
-    """One custodian's share, shared among the new custodians.
+    """One custodian's key share, split into sub-shares for the new custodians.
 
     The dealer holds share `index` of the sharing `source`. After a restore, that may be an earlier one than the
     ledger's. `parcels` has an encrypted sub-share for each new custodian, or only the recipient's in a StageRequest.
@@ -119,6 +119,6 @@ class Exchange(Protocol):
         """Return the institutions that can be asked now."""
         ...
 
-    async def ask(self, institution: bytes, request: Request, reply: type[Reply]) -> Reply | None:
+    async def ask(self, institution: bytes, request: Request, reply_type: type[Reply]) -> Reply | None:
         """Return an institution's reply, or None if it gives no valid one in time."""
         ...

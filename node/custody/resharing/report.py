@@ -31,44 +31,50 @@ class RepairReport(NamedTuple):
     warning: str = ""
 
 
-def report(backlog: Backlog, survey: Survey, unsettled: int, *, is_enabled: bool) -> RepairReport:
-    """Build the report. `unsettled` counts the new shares that have not replaced the old ones yet."""
-    epochs = [task for task in backlog.epochs.values() if not task.is_unused]
-    header_keys = [task for task in backlog.header_keys.values() if task.has_records]
-    tasks = [*epochs, *header_keys, *backlog.conditions.values()]
+def report(backlog: Backlog, survey: Survey, unsettled_count: int, *, is_enabled: bool) -> RepairReport:
+    """Build the report. `unsettled_count` counts the new shares that have not replaced the old ones yet."""
+    epoch_tasks = [task for task in backlog.epochs.values() if not task.is_unused]
+    header_key_tasks = [task for task in backlog.header_keys.values() if task.has_records]
+    tasks = [*epoch_tasks, *header_key_tasks, *backlog.conditions.values()]
     counts = RepairReport(
-        pending=len(tasks) + len(backlog.retired) + len(backlog.removals) + backlog.set_aside + unsettled,
-        missing_shares=sum(task.is_missing for task in epochs),
-        moving=sum(task.is_moving for task in epochs),
-        missing_header_keys=len(header_keys),
+        pending=len(tasks)
+        + len(backlog.retired)
+        + len(backlog.removals)
+        + backlog.set_aside
+        + unsettled_count,
+        missing_shares=sum(task.is_missing for task in epoch_tasks),
+        moving=sum(task.is_moving for task in epoch_tasks),
+        missing_header_keys=len(header_key_tasks),
         missing_conditions=len(backlog.conditions),
-        unused=len(backlog.epochs) - len(epochs),
+        unused=len(backlog.epochs) - len(epoch_tasks),
         scanning=survey.is_scanning,
         height=survey.height,
         waiting_for=tuple(
-            sorted({one.hex() for task in tasks if task.failure for one in task.failure.blockers})
+            sorted(
+                {institution.hex() for task in tasks if task.failure for institution in task.failure.blockers}
+            )
         ),
     )
-    before_s = monotonic_s() - OVERDUE_S
+    cutoff_s = monotonic_s() - OVERDUE_S
     # If repair is turned off, moves wait on purpose, and the section `replication` reports any shortfall.
-    watched = tasks if is_enabled else [task for task in tasks if task.is_missing or not task.is_moving]
-    overdue = [task for task in watched if task.has_records and task.since_s < before_s]
-    if not overdue:
+    watched_tasks = tasks if is_enabled else [task for task in tasks if task.is_missing or not task.is_moving]
+    overdue_tasks = [task for task in watched_tasks if task.has_records and task.since_s < cutoff_s]
+    if not overdue_tasks:
         return counts
-    what = (
+    summary = (
         f"{counts.missing_shares} key shares, {counts.missing_header_keys} header keys and the conditions of "
         f"{counts.missing_conditions} consents are missing, and {counts.moving} epochs wait for re-sharing"
     )
-    return counts._replace(warning=f"{what}: {_cause(overdue, survey, is_enabled=is_enabled)}")
+    return counts._replace(warning=f"{summary}: {_cause(overdue_tasks, survey, is_enabled=is_enabled)}")
 
 
-def _cause(overdue: list[Task], survey: Survey, *, is_enabled: bool) -> str:
+def _cause(overdue_tasks: list[Task], survey: Survey, *, is_enabled: bool) -> str:
     if not survey.is_in_force:
         return "repair needs protocol version 5 (`consilium governance switch`)"
     if not is_enabled:
         return "repair is turned off (`custodian.repair`)"
-    failure = next((task.failure for task in overdue if task.failure is not None), None)
+    failure = next((task.failure for task in overdue_tasks if task.failure is not None), None)
     if failure is None:
         return "the repair is in progress"
-    names = ", ".join(one.hex() for one in failure.blockers)
-    return f"{failure.reason} (waiting for {names})" if names else failure.reason
+    blocker_ids = ", ".join(institution.hex() for institution in failure.blockers)
+    return f"{failure.reason} (waiting for {blocker_ids})" if blocker_ids else failure.reason

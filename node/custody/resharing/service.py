@@ -57,9 +57,9 @@ BATCHES_AT_ONCE: Final = 2
 SUSPECTS_MAX: Final = 1_000
 VALIDITY_MS: Final = 120_000
 """How long a re-sharing may take from its plan to its commit."""
-PATIENCE_S: Final = 300.0
-"""How long a move waits for a member before the next one becomes a custodian in its place."""
-STUCK_S: Final = 2 * PATIENCE_S
+MEMBER_TIMEOUT_S: Final = 300.0
+"""How long a re-sharing waits for an unresponsive member before it chooses the next member as custodian instead."""
+STUCK_S: Final = 2 * MEMBER_TIMEOUT_S
 """How long an item may occupy a full backlog."""
 
 _log = structlog.get_logger("consilium.repair")
@@ -134,30 +134,30 @@ class Repair:
 
     async def round(self) -> bool:
         """Survey the ledger and make the repairs that are due. Return whether more work is waiting."""
-        has_more = await in_vault_thread(self._look)
+        has_more = await in_vault_thread(self._advance_survey)
         if not self._survey.is_in_force or not self._policy.is_enabled:
             return has_more
-        batches, wanted = await in_vault_thread(self._due, self.exchange.reachable())
-        if not (batches or wanted.records or wanted.consents or self._backlog.removals):
+        batches, handover_request = await in_vault_thread(self._plan_due_work, self.exchange.reachable())
+        if not (batches or handover_request.records or handover_request.consents or self._backlog.removals):
             return has_more
         try:
             await self._confirm()
         except Refused:
             return False
         await self._note_removals()
-        room = asyncio.Semaphore(BATCHES_AT_ONCE)
-        await asyncio.gather(*(self._reshare(plan, epochs, room) for plan, epochs in batches))
-        await self._fetch(wanted)
+        semaphore = asyncio.Semaphore(BATCHES_AT_ONCE)
+        await asyncio.gather(*(self._reshare(plan, epochs, semaphore) for plan, epochs in batches))
+        await self._fetch(handover_request)
         return True
 
-    def holds_share(self, place: Place) -> bool:
+    def holds_share(self, epoch_id: Place) -> bool:
         """Return whether this custodian has an epoch's current share. If not, the next round examines the epoch.
 
         This blocks on disk I/O, and any thread may call it.
         """
-        is_held = self.holder.holds_current(place)
+        is_held = self.holder.holds_current(epoch_id)
         if not is_held:
-            self.suspect(*place)
+            self.suspect(*epoch_id)
         return is_held
 
     def suspect(self, compartment: bytes, epoch: int) -> None:
@@ -174,38 +174,38 @@ class Repair:
             return await asyncio.to_thread(self.holder.stage, sender, request)
         return await in_vault_thread(self._handover.serve, sender, request)
 
-    def _has_waited(self, place: Place) -> bool:
-        task = self._backlog.epochs.get(place)
-        return task is not None and monotonic_s() >= task.since_s + PATIENCE_S
+    def _has_waited(self, epoch_id: Place) -> bool:
+        task = self._backlog.epochs.get(epoch_id)
+        return task is not None and monotonic_s() >= task.since_s + MEMBER_TIMEOUT_S
 
     # --- in a thread --------------------------------------------------------------------------------------------------
 
-    def _look(self) -> bool:
+    def _advance_survey(self) -> bool:
         """Advance the survey, apply the certified re-sharings, and update the report."""
-        backlog, until_s = self._backlog, monotonic_s() + SURVEY_S
+        backlog, deadline_s = self._backlog, monotonic_s() + SURVEY_S
         if backlog.is_full:
             backlog.make_room(monotonic_s() - STUCK_S)
-        while (has_more := self._survey.step()) and monotonic_s() < until_s:
+        while (has_more := self._survey.step()) and monotonic_s() < deadline_s:
             pass
-        unsettled = self.holder.settle()
+        unsettled_count = self.holder.settle()
         self.holder.retire(list(backlog.retired))
-        places, backlog.retired = backlog.retired, set()
+        retired_epochs, backlog.retired = backlog.retired, set()
         view = self.holder.view()
         self._drop_finished(view)
         suspects = {self._suspects.popleft() for _ in range(len(self._suspects))}
         for task in filter(None, map(backlog.epochs.get, suspects)):
             if task.is_unused:  # A wallet has delivered shares, which ends the long pause.
                 task.failure, task.due_s = None, monotonic_s() + DELIVERY_S
-        for place in places | suspects:
-            self._survey.examine_epoch(place, view)
-        self.report = report(backlog, self._survey, unsettled, is_enabled=self._policy.is_enabled)
+        for epoch_id in retired_epochs | suspects:
+            self._survey.examine_epoch(epoch_id, view)
+        self.report = report(backlog, self._survey, unsettled_count, is_enabled=self._policy.is_enabled)
         return has_more
 
     def _drop_finished(self, view: LedgerView) -> None:
-        """Examine again a share of the backlog, because clients also deliver shares, and patients erase records."""
+        """Re-examine a part of the backlog, because clients also deliver key shares, and patients erase records."""
         backlog = self._backlog
-        for place in _rotated(backlog.epochs):
-            self._survey.examine_epoch(place, view)
+        for epoch_id in _rotated(backlog.epochs):
+            self._survey.examine_epoch(epoch_id, view)
         for record in _rotated(backlog.header_keys):
             if not self._handover.lacks_header_key(view.state, record):
                 del backlog.header_keys[record]
@@ -220,42 +220,52 @@ class Repair:
                 backlog.removals.remove(key)
                 self._survey.rescan()
 
-    def _due(self, reachable: frozenset[bytes]) -> tuple[_Batches, HandoverRequest]:
+    def _plan_due_work(self, reachable: frozenset[bytes]) -> tuple[_Batches, HandoverRequest]:
         view, backlog = self.holder.view(), self._backlog
         groups: dict[tuple[Placement, bytes | None, tuple[bytes, ...]], list[tuple[Step, records.Epoch]]] = {}
-        for place in _due_keys(backlog.epochs, EPOCHS_PER_ROUND_MAX):
-            epoch = self._survey.examine_epoch(place, view)
+        for epoch_id in _due_keys(backlog.epochs, EPOCHS_PER_ROUND_MAX):
+            epoch = self._survey.examine_epoch(epoch_id, view)
             if epoch is not None and self.holder.institution not in epoch.custodians:
-                backlog.epochs[place].postpone(monotonic_s(), None)  # A future custodian only waits.
+                backlog.epochs[epoch_id].postpone(monotonic_s(), None)  # A future custodian only waits.
             elif epoch is not None:
-                passed_over = self._passed_over(place, epoch, reachable)
+                passed_over = self._passed_over(epoch_id, epoch, reachable)
                 target = placement.target(epoch, view.network, [passed_over] if passed_over else [])
-                step = Step(*place, sharings.generation(view.state, *place) + 1)
+                step = Step(*epoch_id, sharings.generation(view.state, *epoch_id) + 1)
                 groups.setdefault((target, passed_over, tuple(epoch.custodians)), []).append((step, epoch))
         batches: _Batches = []
-        for (target, passed_over, _), members in groups.items():
+        for (target, passed_over, _), step_epochs in groups.items():
             terms = resharing.Terms(list(target.custodians), passed_over, view.time_ms + VALIDITY_MS)
-            size = batch_size(target.threshold)
-            parts = [dict(members[at : at + size]) for at in range(0, len(members), size)]
-            batches += [(Plan(terms, target.threshold), part) for part in parts]
-        ready = []
+            epochs_per_batch = batch_size(target.threshold)
+            epoch_batches = [
+                dict(step_epochs[start : start + epochs_per_batch])
+                for start in range(0, len(step_epochs), epochs_per_batch)
+            ]
+            batches += [(Plan(terms, target.threshold), epoch_batch) for epoch_batch in epoch_batches]
+        ready_records = []
         for record in _due_keys(backlog.header_keys, HEADER_KEYS_MAX):
             if self._handover.has_envelope(view.state, record):
-                ready.append(record)
+                ready_records.append(record)
             else:
                 backlog.header_keys[record].postpone(monotonic_s(), None)
-        return batches, HandoverRequest(ready, _due_keys(backlog.conditions, CONSENTS_MAX))
+        return batches, HandoverRequest(ready_records, _due_keys(backlog.conditions, CONSENTS_MAX))
 
-    def _passed_over(self, place: Place, epoch: records.Epoch, reachable: frozenset[bytes]) -> bytes | None:
+    def _passed_over(
+        self, epoch_id: Place, epoch: records.Epoch, reachable: frozenset[bytes]
+    ) -> bytes | None:
         """Return the member that blocked the last attempt, if the epoch has waited long enough.
 
         A present custodian is passed over only if it is disconnected, because the dealers would decline otherwise.
         """
-        failure = self._backlog.epochs[place].failure
-        if failure is None or not self._has_waited(place):
+        failure = self._backlog.epochs[epoch_id].failure
+        if failure is None or not self._has_waited(epoch_id):
             return None
         return next(
-            (one for one in failure.blockers if one not in epoch.custodians or one not in reachable), None
+            (
+                blocker
+                for blocker in failure.blockers
+                if blocker not in epoch.custodians or blocker not in reachable
+            ),
+            None,
         )
 
     def _accept(self, request: HandoverRequest, reply: HandoverReply) -> HandoverRequest:
@@ -263,11 +273,15 @@ class Repair:
         self._handover.accept(request, reply)
         view = self.holder.view()
         return HandoverRequest(
-            [one for one in request.records if self._handover.lacks_header_key(view.state, one)],
             [
-                one
-                for one in request.consents
-                if self._handover.lacks_conditions(view.state, one, view.time_ms)
+                record_id
+                for record_id in request.records
+                if self._handover.lacks_header_key(view.state, record_id)
+            ],
+            [
+                consent_id
+                for consent_id in request.consents
+                if self._handover.lacks_conditions(view.state, consent_id, view.time_ms)
             ],
         )
 
@@ -277,8 +291,10 @@ class Repair:
         for key in sorted(self._backlog.removals):
             await self._submitter.submit(operation("custody.note_removal", resharing.NoteRemoval(key)))
 
-    async def _reshare(self, plan: Plan, epochs: dict[Step, records.Epoch], room: asyncio.Semaphore) -> None:
-        async with room:
+    async def _reshare(
+        self, plan: Plan, epochs: dict[Step, records.Epoch], semaphore: asyncio.Semaphore
+    ) -> None:
+        async with semaphore:
             failures = await self._coordinator.reshare(plan, epochs)
         for step in epochs:
             if (task := self._backlog.epochs.get((step.compartment, step.epoch))) is not None:
@@ -286,35 +302,44 @@ class Repair:
         if len(failures) < len(epochs):
             _log.info("custody.reshared", epochs=len(epochs) - len(failures))
 
-    async def _fetch(self, wanted: HandoverRequest) -> None:
-        left = wanted
+    async def _fetch(self, request: HandoverRequest) -> None:
+        remaining_request = request
         for institution in sorted(self.exchange.reachable() - {self.holder.institution}):
-            if not (left.records or left.consents):
+            if not (remaining_request.records or remaining_request.consents):
                 break
-            if (reply := await self.exchange.ask(institution, left, HandoverReply)) is not None:
-                left = await in_vault_thread(self._accept, left, reply)
-        _conclude(self._backlog.header_keys, wanted.records, {*left.records}, "a header key")
-        _conclude(self._backlog.conditions, wanted.consents, {*left.consents}, "a consent's conditions")
+            if (reply := await self.exchange.ask(institution, remaining_request, HandoverReply)) is not None:
+                remaining_request = await in_vault_thread(self._accept, remaining_request, reply)
+        _update_tasks(
+            self._backlog.header_keys, request.records, {*remaining_request.records}, "a header key"
+        )
+        _update_tasks(
+            self._backlog.conditions,
+            request.consents,
+            {*remaining_request.consents},
+            "a consent's conditions",
+        )
 
 
 def _due_keys(tasks: Mapping[_K, Task], count: int) -> list[_K]:
     """Return a random sample of the due tasks, so that custodians with the same backlog rarely duplicate work."""
     now_s = monotonic_s()
-    due = [key for key, task in tasks.items() if task.due_s <= now_s]
-    return random.sample(due, min(count, len(due)))
+    due_keys = [key for key, task in tasks.items() if task.due_s <= now_s]
+    return random.sample(due_keys, min(count, len(due_keys)))
 
 
 def _rotated(tasks: dict[_K, Task], count: int = 128) -> list[_K]:
     """Move the first tasks to the end, and return their keys."""
-    first = list(islice(tasks, count))
-    for key in first:
+    first_keys = list(islice(tasks, count))
+    for key in first_keys:
         tasks[key] = tasks.pop(key)
-    return first
+    return first_keys
 
 
-def _conclude(tasks: dict[bytes, Task], asked: list[bytes], missing: set[bytes], what: str) -> None:
-    for key in asked:
-        if key in missing:
-            tasks[key].postpone(monotonic_s(), Failure(f"no connected member has {what}"))
+def _update_tasks(
+    tasks: dict[bytes, Task], requested_keys: list[bytes], missing_keys: set[bytes], description: str
+) -> None:
+    for key in requested_keys:
+        if key in missing_keys:
+            tasks[key].postpone(monotonic_s(), Failure(f"no connected member has {description}"))
         else:
             del tasks[key]

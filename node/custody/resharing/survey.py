@@ -47,7 +47,7 @@ _FOLLOWED: Final = (
 )
 
 # This skips the canonical encoding check, because this node wrote the data and checksums protect it.
-_anchored_in: Final = msgspec.msgpack.Decoder(records.Anchored)
+_anchored_decoder: Final = msgspec.msgpack.Decoder(records.Anchored)
 
 
 class Survey:
@@ -62,11 +62,11 @@ class Survey:
         self._backlog = backlog
         self._delay_ms = delay_ms
         self._cursor: Cursor | None = None
-        self._scanned: bytes | None = b""
+        self._scan_cursor: bytes | None = b""
         """The key hash that the scan has reached, or None between scans."""
         self._scan_again = False
         self._scan_ended_s = 0.0
-        self._counted_before = 0
+        self._set_aside_at_scan_start = 0
         self._circumstances: object = None
         self._reshared: dict[bytes, bool] = {}
         """For each compartment with a new record on the current page, whether its epoch has been re-shared."""
@@ -78,53 +78,55 @@ class Survey:
     @property
     def is_scanning(self) -> bool:
         """Whether the backlog may still be incomplete."""
-        return self._scanned is not None or self._scan_again
+        return self._scan_cursor is not None or self._scan_again
 
     def rescan(self) -> None:
         """Scan the whole state again, after the current scan."""
-        self._scan_again = self._scanned != b""
+        self._scan_again = self._scan_cursor != b""
 
     def step(self) -> bool:
         """Examine one page of events and one of state. Return whether more can be examined at once."""
         height = self._chain.tip.height
         if self._cursor is None:
             self._cursor = Cursor(height, EVENT_INDEX_LAST)
-        page, upto = self._chain.events_of_kinds(self._cursor, EVENTS_PAGE, _FOLLOWED)
+        page, next_cursor = self._chain.events_of_kinds(self._cursor, EVENTS_PAGE, _FOLLOWED)
         view = self._holder.view()
         self._notice_changes(view)
         self._reshared.clear()
         for event in page:
             self._examine_event(event, view)
-        is_behind, self._cursor = upto != self._cursor, upto
+        is_behind, self._cursor = next_cursor != self._cursor, next_cursor
         if not is_behind:
             self.height = height
-        if self._scanned is not None and not self._backlog.is_full:
-            self._scan_page(self._scanned, view)
+        if self._scan_cursor is not None and not self._backlog.is_full:
+            self._scan_page(self._scan_cursor, view)
         return is_behind or (self.is_scanning and not self._backlog.is_full)
 
-    def examine_epoch(self, place: Place, view: LedgerView) -> records.Epoch | None:
+    def examine_epoch(self, epoch_id: Place, view: LedgerView) -> records.Epoch | None:
         """Update an epoch's entry in the backlog, and return the epoch if it needs a re-sharing."""
-        own, backlog = self._holder.institution, self._backlog
+        institution, backlog = self._holder.institution, self._backlog
         epoch = resharing.live_epoch(
-            view.state, *place
+            view.state, *epoch_id
         )  # It is read first, in case a block moves it meanwhile.
-        if own in sharings.former_custodians(view.state, *place) and self._holder.has_old_share(place):
-            backlog.retired.add(place)
+        if institution in sharings.former_custodians(view.state, *epoch_id) and self._holder.has_old_share(
+            epoch_id
+        ):
+            backlog.retired.add(epoch_id)
         is_missing = is_moving = False
         if epoch is not None:
             key = self._holder.registered_key(view.state)
-            is_missing = own in epoch.custodians and not self._holder.holds(place, epoch, key)
-            is_moving = self.is_in_force and _moves_with(own, epoch, view.network)
+            is_missing = institution in epoch.custodians and not self._holder.holds(epoch_id, epoch, key)
+            is_moving = self.is_in_force and _moves_with(institution, epoch, view.network)
         if epoch is None or not (is_missing or is_moving):
-            backlog.epochs.pop(place, None)
+            backlog.epochs.pop(epoch_id, None)
             return None
-        task = backlog.epochs.get(place)
+        task = backlog.epochs.get(epoch_id)
         if task is None:
             wait_s = max(0, epoch.begun_ms + self._delay_ms - view.time_ms) / 1000
-            wait_s += 0 if is_missing else TURN_S * _turn(own, epoch, view.network)
-            task = backlog.epochs[place] = _task(wait_s)
+            wait_s += 0 if is_missing else TURN_S * _turn(institution, epoch, view.network)
+            task = backlog.epochs[epoch_id] = _task(wait_s)
         task.is_missing, task.is_moving = is_missing, is_moving
-        task.has_records = KEEPERS.get(view.state, place[0], records.epoch_bytes(place[1])) is not None
+        task.has_records = KEEPERS.get(view.state, epoch_id[0], records.epoch_bytes(epoch_id[1])) is not None
         return epoch
 
     def _notice_changes(self, view: LedgerView) -> None:
@@ -132,37 +134,43 @@ class Survey:
         network, key = view.network, self._holder.registered_key(view.state).public
         circumstances = (self.is_in_force, network.members, network.operators, network.factor, key)
         interval_s = RESCAN_SET_ASIDE_S if self._backlog.set_aside else RESCAN_S
-        is_due = self._scanned is None and monotonic_s() > self._scan_ended_s + interval_s
+        is_due = self._scan_cursor is None and monotonic_s() > self._scan_ended_s + interval_s
         if is_due or circumstances != self._circumstances:
             self.rescan()
         self._circumstances = circumstances
-        if self._scanned is None and self._scan_again:
-            self._scanned, self._scan_again, self._counted_before = b"", False, self._backlog.set_aside
+        if self._scan_cursor is None and self._scan_again:
+            self._scan_cursor, self._scan_again, self._set_aside_at_scan_start = (
+                b"",
+                False,
+                self._backlog.set_aside,
+            )
 
-    def _scan_page(self, after: bytes, view: LedgerView) -> None:
-        rows = list(self._chain.state_rows(after, STATE_PAGE))
+    def _scan_page(self, cursor: bytes, view: LedgerView) -> None:
+        rows = list(self._chain.state_rows(cursor, STATE_PAGE))
         for _, key, _ in rows:
-            kind, name = key[:1], key[1:]
+            kind, identifier = key[:1], key[1:]
             if kind == keys.EPOCH:
-                self.examine_epoch((name[:ID_BYTES], int.from_bytes(name[ID_BYTES:], "big")), view)
+                self.examine_epoch(
+                    (identifier[:ID_BYTES], int.from_bytes(identifier[ID_BYTES:], "big")), view
+                )
             elif kind == keys.RECORD and self.is_in_force:
-                self._examine_record(name, view)
+                self._examine_record(identifier, view)
             elif kind == keys.CONSENT:
-                self._examine_consent(name, view, 0.0)
+                self._examine_consent(identifier, view, 0.0)
             elif kind == keys.RETIRED:
-                self._examine_removal(name, view)
+                self._examine_removal(identifier, view)
         if len(rows) == STATE_PAGE:
-            self._scanned = rows[-1][0]
+            self._scan_cursor = rows[-1][0]
             return
-        self._backlog.set_aside -= self._counted_before
-        self._scanned, self._scan_ended_s, self._counted_before = None, monotonic_s(), 0
+        self._backlog.set_aside -= self._set_aside_at_scan_start
+        self._scan_cursor, self._scan_ended_s, self._set_aside_at_scan_start = None, monotonic_s(), 0
 
     def _examine_event(self, event: Event, view: LedgerView) -> None:
         if event.kind == records.ANCHORED.name:
-            self._examine_anchor(_anchored_in.decode(event.data), view)
+            self._examine_anchor(_anchored_decoder.decode(event.data), view)
         elif event.kind in _MEMBERSHIP:
-            known = identity.IDENTITIES.get(view.state, event.subjects[0])
-            if known is not None and known.kind == identity.INSTITUTION:
+            subject_identity = identity.IDENTITIES.get(view.state, event.subjects[0])
+            if subject_identity is not None and subject_identity.kind == identity.INSTITUTION:
                 self.rescan()
         elif event.kind == ballot.VALIDATOR_CHANGED.name:
             self._examine_removal(
@@ -171,21 +179,23 @@ class Survey:
         elif self._backlog.is_full:
             self.rescan()
         elif event.kind == consent.GRANTED.name:
-            granted = codec.decode(event.data, consent.GrantConsent, EVENT_BYTES_MAX)
-            self._examine_consent(granted.consent, view, DELIVERY_S)
+            grant = codec.decode(event.data, consent.GrantConsent, EVENT_BYTES_MAX)
+            self._examine_consent(grant.consent, view, DELIVERY_S)
         elif event.kind == records.OPENED.name:
-            for one in codec.decode(event.data, records.PatientCompartments, EVENT_BYTES_MAX).compartments:
-                self.examine_epoch((one, 0), view)
+            for compartment in codec.decode(
+                event.data, records.PatientCompartments, EVENT_BYTES_MAX
+            ).compartments:
+                self.examine_epoch((compartment, 0), view)
         elif event.kind == records.EPOCH_BEGUN.name:
-            begun = codec.decode(event.data, records.EpochBegun, EVENT_BYTES_MAX)
-            self.examine_epoch((begun.compartment, begun.epoch), view)
-            self._examine_patient(event.subjects[0], begun.compartment, view)
+            epoch_event = codec.decode(event.data, records.EpochBegun, EVENT_BYTES_MAX)
+            self.examine_epoch((epoch_event.compartment, epoch_event.epoch), view)
+            self._examine_patient(event.subjects[0], epoch_event.compartment, view)
         else:
-            reshared = codec.decode(event.data, sharings.Reshared, EVENT_BYTES_MAX)
-            self._backlog.epochs.pop((reshared.compartment, reshared.epoch), None)
-            self.examine_epoch((reshared.compartment, reshared.epoch), view)
-            if self._holder.institution in reshared.added:
-                self._examine_patient(event.subjects[0], reshared.compartment, view)
+            reshare_event = codec.decode(event.data, sharings.Reshared, EVENT_BYTES_MAX)
+            self._backlog.epochs.pop((reshare_event.compartment, reshare_event.epoch), None)
+            self.examine_epoch((reshare_event.compartment, reshare_event.epoch), view)
+            if self._holder.institution in reshare_event.added:
+                self._examine_patient(event.subjects[0], reshare_event.compartment, view)
 
     def _examine_anchor(self, anchored: records.Anchored, view: LedgerView) -> None:
         """Examine a new record, whose writer may have encrypted its header before the last re-sharing."""
@@ -216,15 +226,15 @@ class Survey:
             return
         for event in self._events_of(patient):
             if event.kind == consent.GRANTED.name:
-                granted = codec.decode(event.data, consent.GrantConsent, EVENT_BYTES_MAX)
-                self._examine_consent(granted.consent, view, 0.0)
+                grant = codec.decode(event.data, consent.GrantConsent, EVENT_BYTES_MAX)
+                self._examine_consent(grant.consent, view, 0.0)
             elif event.kind == records.ANCHORED.name and compartment in event.data:
                 self._examine_record(codec.decode(event.data, records.Anchored, EVENT_BYTES_MAX).record, view)
 
     def _events_of(self, patient: bytes) -> Iterator[Event]:
-        after = Cursor(-1, -1)
-        while page := self._chain.events_of(patient, after, EVENTS_PAGE):
-            after = page[-1][0]
+        cursor = Cursor(-1, -1)
+        while page := self._chain.events_of(patient, cursor, EVENTS_PAGE):
+            cursor = page[-1][0]
             yield from (event for _, event in page)
 
     def _examine_record(self, record: bytes, view: LedgerView) -> None:
@@ -251,12 +261,12 @@ def _moves_with(institution: bytes, epoch: records.Epoch, network: placement.Mem
     target = placement.target(epoch, network)
     if target == placement.current(epoch):
         return False
-    has_coordinator = any(one in network.operators for one in epoch.custodians)
+    has_coordinator = any(custodian in network.operators for custodian in epoch.custodians)
     return institution in epoch.custodians or (has_coordinator and institution in target.custodians)
 
 
 def _turn(institution: bytes, epoch: records.Epoch, network: placement.Membership) -> int:
     """Return how many custodians try to coordinate a move before this one."""
-    able = [one for one in epoch.custodians if one in network.operators]
-    order = sorted(able, key=lambda one: not network.remains(one))
-    return order.index(institution) if institution in order else 0
+    active_custodians = [custodian for custodian in epoch.custodians if custodian in network.operators]
+    coordinator_order = sorted(active_custodians, key=lambda custodian: not network.remains(custodian))
+    return coordinator_order.index(institution) if institution in coordinator_order else 0

@@ -106,7 +106,7 @@ class NodeEndpoints:
 def make_folder(
     folder: Path,
     name: str,
-    place: NodeEndpoints,
+    endpoints: NodeEndpoints,
     passphrase: str,
     *,
     passphrase_file: str = "",
@@ -120,9 +120,9 @@ def make_folder(
 
     Raises Refused `founding.folder_taken`, `founding.bad_address`, `wallet.*`, `config.*`.
     """
-    check_address(place.address)
+    check_address(endpoints.address)
     if not 1 <= len(name) <= NAME_CHARS_MAX:
-        raise Refused("config.invalid_value", f"a name has 1 to {NAME_CHARS_MAX} characters")
+        raise Refused("config.invalid_value", f"a name must have 1 to {NAME_CHARS_MAX} characters")
     make_empty(folder)
     node_key = files.create_node_key(folder / "node.key")
     if root is None:
@@ -131,34 +131,34 @@ def make_folder(
         wallet = wallets.Wallet.of_root(root, name, INSTITUTION_ROLE)
     wallets.save(wallet, folder / WALLET_FILE, passphrase, cost)
     files.create_token(folder / "rpc.token")
-    given: dict[str, dict[str, Any]] = {
-        "node": {"name": name, "role": place.role},
-        "p2p": {"host": place.p2p[0], "port": place.p2p[1]},
-        "rpc": {"host": place.rpc[0], "port": place.rpc[1]},
+    config_sections: dict[str, dict[str, Any]] = {
+        "node": {"name": name, "role": endpoints.role},
+        "p2p": {"host": endpoints.p2p[0], "port": endpoints.p2p[1]},
+        "rpc": {"host": endpoints.rpc[0], "port": endpoints.rpc[1]},
         "custodian": {"wallet_file": WALLET_FILE, "passphrase_file": passphrase_file},
     }
-    for section, values in place.settings.items():
-        given.setdefault(section, {}).update(values)
-    write_config(folder / CONFIG_FILE, given)
-    card = make_card(name, place.address, node_key, wallet)
+    for section, values in endpoints.settings.items():
+        config_sections.setdefault(section, {}).update(values)
+    write_config(folder / CONFIG_FILE, config_sections)
+    card = make_card(name, endpoints.address, node_key, wallet)
     files.write_atomically(folder / CARD_FILE, card_to_json(card))
     return card
 
 
 def make_card(name: str, address: str, node_key: SigningKey, wallet: wallets.Wallet) -> FoundingCard:
-    """A node's card, signed by both keys."""
-    public = (
+    """Return a node's founding card, signed by the node key and the wallet's key."""
+    public_keys = (
         Hex32(node_key.public),
         Hex32(wallet.signing.public),
         Hex32(wallet.encryption_public),
         Hex32(wallet.point),
     )
-    digest = _card_digest(name, address, *public)
+    digest = _card_digest(name, address, *public_keys)
     return FoundingCard(
         CARD_FORMAT,
         name,
         address,
-        *public,
+        *public_keys,
         node_proof=Hex64(node_key.sign(digest)),
         proof=Hex64(wallet.signing.sign(digest)),
     )
@@ -170,8 +170,10 @@ def card_to_json(card: FoundingCard) -> bytes:
 
 
 def read_card(path: Path) -> FoundingCard:
-    """A card from its file, checked. Raises Refused `config.*` (the file), `founding.bad_card`,
-    `codec.newer_version`."""
+    """Read and validate a founding card.
+
+    Raises Refused `config.*` (the file), `founding.bad_card`, `codec.newer_version`.
+    """
     raw = read_edited(path, CARD_BYTES_MAX)
     refuse_newer(raw, f"{path}: the card", CARD_FORMAT)
     try:
@@ -184,7 +186,9 @@ def read_card(path: Path) -> FoundingCard:
     return card
 
 
-def found(network: str, cards: Sequence[FoundingCard], time_ms: int, terms: Terms = NO_TERMS) -> Genesis:
+def build_genesis(
+    network: str, cards: Sequence[FoundingCard], time_ms: int, terms: Terms = NO_TERMS
+) -> Genesis:
     """Build the genesis document for these founders. The order of the cards does not matter.
 
     Raises Refused `founding.bad_cards` for no cards, too many or duplicate keys, and `founding.bad_terms` for a
@@ -192,28 +196,32 @@ def found(network: str, cards: Sequence[FoundingCard], time_ms: int, terms: Term
     """
     if not 1 <= len(cards) <= VALIDATORS_MAX:
         raise Refused(
-            "founding.bad_cards", f"{len(cards)} cards; a network has 1 to {VALIDATORS_MAX} founders"
+            "founding.bad_cards",
+            f"got {len(cards)} cards, but a network needs 1 to {VALIDATORS_MAX} founders",
         )
-    ordered = sorted(cards, key=lambda card: card.node_key)
-    for what in ("node_key", "key", "encryption_key", "address"):
-        seen: dict[object, str] = {}
-        for card in ordered:
-            value = getattr(card, what)
-            if value in seen:
-                raise Refused("founding.bad_cards", f"{seen[value]} and {card.name} have the same {what}")
-            seen[value] = card.name
-    founders = {card.institution for card in ordered}
-    for named in (*terms.issuers, *terms.authorities):
-        if named not in founders:
-            raise Refused("founding.bad_terms", f"{named.hex()} is not a founder")
+    sorted_cards = sorted(cards, key=lambda card: card.node_key)
+    for field_name in ("node_key", "key", "encryption_key", "address"):
+        names_by_value: dict[object, str] = {}
+        for card in sorted_cards:
+            field_value = getattr(card, field_name)
+            if field_value in names_by_value:
+                raise Refused(
+                    "founding.bad_cards",
+                    f"{names_by_value[field_value]} and {card.name} have the same {field_name}",
+                )
+            names_by_value[field_value] = card.name
+    founders = {card.institution for card in sorted_cards}
+    for institution in (*terms.issuers, *terms.authorities):
+        if institution not in founders:
+            raise Refused("founding.bad_terms", f"{institution.hex()} is not a founder")
     genesis = Genesis(
         GENESIS_VERSION,
         network,
         time_ms,
-        [Validator(bytes(card.node_key), card.institution) for card in ordered],
+        [Validator(bytes(card.node_key), card.institution) for card in sorted_cards],
         [
-            *(operation("identity.found", _founding(card, terms)) for card in ordered),
-            *_settings(ordered, terms),
+            *(operation("identity.found", _founding(card, terms)) for card in sorted_cards),
+            *_settings(sorted_cards, terms),
             *first_rules(),
         ],
     )
@@ -236,43 +244,51 @@ def join(
     validator is not in the genesis, `founding.already_joined`, `config.*`.
     """
     config = load_config(folder / CONFIG_FILE, environment)
-    own = files.load_node_key(config.key_path).public
-    is_known = config.genesis_path.exists()
-    if is_known:
-        present = read_genesis(config.genesis_path)
-        if present.chain_id != genesis.chain_id:
-            raise Refused("founding.already_joined", f"{folder} belongs to {present.chain_id.hex()[:16]}…")
+    own_key = files.load_node_key(config.key_path).public
+    has_genesis = config.genesis_path.exists()
+    if has_genesis:
+        existing_genesis = read_genesis(config.genesis_path)
+        if existing_genesis.chain_id != genesis.chain_id:
+            raise Refused(
+                "founding.already_joined", f"{folder} belongs to {existing_genesis.chain_id.hex()[:16]}…"
+            )
     # A node that joined earlier may have rotated its key since genesis.
-    if config.node.role == "validator" and not (newcomer or is_known) and own not in genesis.validator_set:
-        raise Refused("founding.not_a_founder", f"node key {own.hex()}")
+    if (
+        config.node.role == "validator"
+        and not (newcomer or has_genesis)
+        and own_key not in genesis.validator_set
+    ):
+        raise Refused("founding.not_a_founder", f"node key {own_key.hex()}")
     files.write_atomically(config.genesis_path, genesis_to_json(genesis))
-    add_peers(config, [one.peer if isinstance(one, FoundingCard) else one for one in cards])
+    add_peers(config, [card.peer if isinstance(card, FoundingCard) else card for card in cards])
     return load_config(folder / CONFIG_FILE, environment)
 
 
-def add_peers(config: Config, added: Sequence[Peer]) -> None:
-    """Write addresses into a node's peers file, in place of those that it has for the same keys. Raises Refused
-    `config.*`."""
-    own = files.load_node_key(config.key_path).public
+def add_peers(config: Config, new_peers: Sequence[Peer]) -> None:
+    """Write addresses to a node's peers file, replacing any entries with the same keys. Raises Refused `config.*`."""
+    own_key = files.load_node_key(config.key_path).public
     with files.exclusive_folder_lock(config.peers_path.parent):
-        earlier = read_peers(config.peers_path) if config.peers_path.exists() else []
-        peers = {peer.key: peer for peer in earlier} | {peer.key: peer for peer in added}
-        write_peers(config.peers_path, [peer for key, peer in peers.items() if key != own])
+        existing_peers = read_peers(config.peers_path) if config.peers_path.exists() else []
+        peers = {peer.key: peer for peer in existing_peers} | {peer.key: peer for peer in new_peers}
+        write_peers(config.peers_path, [peer for key, peer in peers.items() if key != own_key])
 
 
 def has_joined(folder: Path, environment: Mapping[str, str] = os.environ) -> bool:
-    """Whether a folder belongs to a network already. Raises Refused `config.*`."""
+    """Return whether a folder already belongs to a network. Raises Refused `config.*`."""
     return load_config(folder / CONFIG_FILE, environment).genesis_path.exists()
 
 
 def without_address(config: Config, genesis: Genesis) -> list[Validator]:
     """Return the founders whose addresses this node lacks, because their cards were not supplied."""
-    known = {files.load_node_key(config.key_path).public, *(bytes(peer.key) for peer in config.p2p.peers)}
-    return [one for one in genesis.validator_set.validators if one.key not in known]
+    known_keys = {
+        files.load_node_key(config.key_path).public,
+        *(bytes(peer.key) for peer in config.p2p.peers),
+    }
+    return [validator for validator in genesis.validator_set.validators if validator.key not in known_keys]
 
 
 def read_genesis(path: Path) -> Genesis:
-    """A genesis file. Raises Refused `config.*` (the file), `genesis.malformed`."""
+    """Read a genesis file. Raises Refused `config.*` (the file), `genesis.malformed`."""
     return genesis_from_json(read_edited(path, GENESIS_BYTES_MAX))
 
 
@@ -280,22 +296,24 @@ def make_empty(folder: Path) -> None:
     """Create the folder, or check that it is empty. Raises Refused `founding.folder_taken`."""
     try:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with os.scandir(folder) as items:
-            taken = any(items)
+        with os.scandir(folder) as entries:
+            has_entries = any(entries)
     except OSError as error:
         raise Refused("founding.folder_taken", f"{folder}: {error.strerror}") from None
-    if taken:
+    if has_entries:
         raise Refused("founding.folder_taken", f"{folder} is not empty")
 
 
 def first_rules() -> list[Operation]:
     """Return the genesis operation that activates the newest contract versions of this program."""
-    known = [
-        rules.Rules(one.name, one.version)
-        for one in plugins.contracts()
-        if not plugins.missing_libraries(one)
+    contract_versions = [
+        rules.Rules(contract.name, contract.version)
+        for contract in plugins.contracts()
+        if not plugins.missing_libraries(contract)
     ]
-    return [operation("rules.found", rules.founded([*known, rules.Rules(rules.SHARED, max(SHARED))]))]
+    return [
+        operation("rules.found", rules.founded([*contract_versions, rules.Rules(rules.SHARED, max(SHARED))]))
+    ]
 
 
 def _settings(cards: Sequence[FoundingCard], terms: Terms) -> list[Operation]:

@@ -45,12 +45,12 @@ class Terms:
 
     def roles(self, institution: bytes) -> list[identity.Role]:
         """Return an institution's roles in alphabetical order."""
-        further: list[identity.Role] = []
+        extra_roles: list[identity.Role] = []
         if institution in self.authorities:
-            further.append("authority")
+            extra_roles.append("authority")
         if institution in self.issuers:
-            further.append("issuer")
-        return sorted([*ROLES, *further])
+            extra_roles.append("issuer")
+        return sorted([*ROLES, *extra_roles])
 
 
 NO_TERMS: Final = Terms()
@@ -62,35 +62,40 @@ def local_terms(institutions: Sequence[bytes], changes: Mapping[str, Any] = NO_C
     The last founder is an authority, the last two issue credentials (so that each has an independent issuer), and
     emergency summaries are enabled. Raises Refused `founding.bad_terms`, `settings.bad_policy`.
     """
-    least = min(DEFAULTS.sensitive_threshold_min, len(institutions))
-    usual = {"emergency_summaries": True, "sensitive_threshold_min": least}
+    threshold_min = min(DEFAULTS.sensitive_threshold_min, len(institutions))
+    local_defaults = {"emergency_summaries": True, "sensitive_threshold_min": threshold_min}
     return Terms(
         issuers=tuple(institutions[-2:]),
         authorities=tuple(institutions[-1:]),
-        settings=settings_from({**usual, **changes}),
+        settings=settings_from({**local_defaults, **changes}),
     )
 
 
 def settings_from(changes: Mapping[str, Any], base: Settings = DEFAULTS) -> Settings:
-    """`base` with some settings changed, by name. Raises Refused `founding.bad_terms`, `settings.bad_policy`."""
-    unknown = [name for name in changes if name not in Settings.__struct_fields__]
-    if unknown:
-        known = ", ".join(Settings.__struct_fields__)
-        raise Refused("founding.bad_terms", f"{unknown[0][:64]!r}: a network's settings are {known}")
+    """Return `base` with the named settings changed. Raises Refused `founding.bad_terms`, `settings.bad_policy`."""
+    unknown_names = [name for name in changes if name not in Settings.__struct_fields__]
+    if unknown_names:
+        valid_names = ", ".join(Settings.__struct_fields__)
+        raise Refused(
+            "founding.bad_terms", f"{unknown_names[0][:64]!r}: a network's settings are {valid_names}"
+        )
     values = {name: getattr(base, name) for name in Settings.__struct_fields__} | dict(changes)
     try:
-        made = msgspec.convert([values[name] for name in Settings.__struct_fields__], Settings)
+        new_settings = msgspec.convert([values[name] for name in Settings.__struct_fields__], Settings)
     except msgspec.ValidationError as error:
-        sentence, _, place = str(error).partition(" - at `$[")
-        number = place.partition("]")[0]
-        named = f"{list(values)[int(number)]}: " if number.isdigit() else ""
-        raise Refused("founding.bad_terms", f"{named}{sentence}") from None
-    require_sound(made)
-    return made
+        message, _, location = str(error).partition(" - at `$[")
+        field_index = location.partition("]")[0]
+        field_prefix = f"{list(values)[int(field_index)]}: " if field_index.isdigit() else ""
+        raise Refused("founding.bad_terms", f"{field_prefix}{message}") from None
+    require_sound(new_settings)
+    return new_settings
 
 
 def changes_from(path: Path) -> dict[str, Any]:
-    """Settings by name, from a TOML file. Raises Refused `config.*` (the file), `founding.bad_terms`, with the line."""
+    """Read setting changes from a TOML file.
+
+    Raises Refused `config.*` (the file), or `founding.bad_terms` with the line number.
+    """
     try:
         file = read_toml(path, SETTINGS_BYTES_MAX)
     except Refused as refusal:
@@ -109,17 +114,17 @@ def changes_from(path: Path) -> dict[str, Any]:
 
 def roles_in(genesis: Genesis) -> dict[bytes, list[str]]:
     """Return each founder's roles by institution id. Raises Refused `codec.*` for a malformed operation."""
-    found: dict[bytes, list[str]] = {}
-    for one in genesis.operations:
-        if one.name == "identity.found":
-            body = codec.decode(one.body, identity.FoundInstitution, OPERATION_BODY_BYTES_MAX)
-            found[identity_of(body.key)] = list(body.roles)
-    return found
+    roles_by_institution: dict[bytes, list[str]] = {}
+    for operation in genesis.operations:
+        if operation.name == "identity.found":
+            body = codec.decode(operation.body, identity.FoundInstitution, OPERATION_BODY_BYTES_MAX)
+            roles_by_institution[identity_of(body.key)] = list(body.roles)
+    return roles_by_institution
 
 
 def settings_in(genesis: Genesis) -> Settings:
-    """The settings that a genesis states, or the defaults. Raises Refused `codec.*`."""
-    for one in genesis.operations:
-        if one.name == "settings.found":
-            return codec.decode(one.body, Settings, OPERATION_BODY_BYTES_MAX)
+    """Return the settings in a genesis, or the defaults. Raises Refused `codec.*`."""
+    for operation in genesis.operations:
+        if operation.name == "settings.found":
+            return codec.decode(operation.body, Settings, OPERATION_BODY_BYTES_MAX)
     return DEFAULTS

@@ -23,7 +23,7 @@ from consilium.runtime.files import FileVersion, change_marker
 from consilium.runtime.periodic import periodically
 
 ASK_EVERY_S: Final = 10.0
-LATER: Final = ("invitation.no_answer", "invitation.unknown")
+RETRYABLE_ERRORS: Final = ("invitation.no_answer", "invitation.unknown")
 """The errors to retry. The inviting node may be down, or may not have loaded its invitations yet."""
 
 _log = structlog.get_logger("consilium.inviting")
@@ -32,22 +32,22 @@ _log = structlog.get_logger("consilium.inviting")
 class AdmissionPoller:
     """A background task that submits the node's card and polls for its admission."""
 
-    def __init__(self, config: Config, wallet: Wallet | None, every_s: float = ASK_EVERY_S) -> None:
+    def __init__(self, config: Config, wallet: Wallet | None, interval_s: float = ASK_EVERY_S) -> None:
         self._folder = config.folder
         self._wallet = wallet
-        self._every_s = every_s
-        self._said = ""
-        self._is_open = False
-        self._through: FileVersion | None = None
+        self._interval_s = interval_s
+        self._message = ""
+        self._is_pending = False
+        self._failed_version: FileVersion | None = None
         """Identifies an invitation file that failed permanently. It may be replaced with a new one."""
 
     def status(self) -> str:
         """Return a progress message, or an empty string if no invitation is in use."""
-        return self._said
+        return self._message
 
-    def open(self) -> str:
+    def pending_status(self) -> str:
         """Return the progress message while admission is pending, and otherwise an empty string."""
-        return self._said if self._is_open else ""
+        return self._message if self._is_pending else ""
 
     async def run(self) -> None:
         """Poll until cancelled."""
@@ -56,35 +56,35 @@ class AdmissionPoller:
             if self._wallet is not None:
                 await self.ask(self._wallet)
 
-        await periodically(self._every_s, poll)
+        await periodically(self._interval_s, poll)
 
     async def ask(self, wallet: Wallet) -> None:
         """Submit the card using the folder's invitation, if there is one."""
-        kept = self._folder / KEPT_FILE
+        invitation_path = self._folder / KEPT_FILE
         try:
-            found = await asyncio.to_thread(change_marker, kept)
+            file_version = await asyncio.to_thread(change_marker, invitation_path)
         except FileNotFoundError:
-            self._is_open = False  # A rerun of the join command has already seen the outcome.
+            self._is_pending = False  # A rerun of the join command has already seen the outcome.
             return
-        if found == self._through:
+        if file_version == self._failed_version:
             return
         try:
             invitation, card = await asyncio.to_thread(_read, self._folder)
-            told = await hand_in(invitation, arrival_of(card, wallet, invitation))
+            progress = await hand_in(invitation, arrival_of(card, wallet, invitation))
         except Refused as refusal:
-            self._say(str(refusal), is_open=True)
-            if refusal.code not in LATER:
-                self._through = found
+            self._set_status(str(refusal), is_pending=True)
+            if refusal.code not in RETRYABLE_ERRORS:
+                self._failed_version = file_version
             return
-        self._say(describe_progress(told), is_open=not told.is_over)
-        if told.is_over:
-            await asyncio.to_thread(kept.unlink, missing_ok=True)
+        self._set_status(describe_progress(progress), is_pending=not progress.is_over)
+        if progress.is_over:
+            await asyncio.to_thread(invitation_path.unlink, missing_ok=True)
 
-    def _say(self, said: str, *, is_open: bool) -> None:
-        self._is_open = is_open
-        if said != self._said:
-            self._said = said
-            _log.info("inviting.progress", told=said)
+    def _set_status(self, message: str, *, is_pending: bool) -> None:
+        self._is_pending = is_pending
+        if message != self._message:
+            self._message = message
+            _log.info("inviting.progress", told=message)
 
 
 def _read(folder: Path) -> tuple[Invitation, Any]:

@@ -22,14 +22,14 @@ from consilium.node.consensus.ports import OperationSubmitter
 from consilium.node.membership.genesis.ceremony import add_peers
 from consilium.node.membership.invitations.invitee_store import Arrival, Ending, InvitationStore, Visitor
 from consilium.node.membership.invitations.progress import Ledger, Progress, describe_progress, progress
-from consilium.p2p.invitees import VISITORS_MAX, Attend
+from consilium.p2p.invitees import INVITEES_MAX, Attend
 from consilium.runtime.clock import monotonic_s, wall_ns
 from consilium.runtime.periodic import periodically
 
-LOOK_S: Final = 1.0
+CHECK_INTERVAL_S: Final = 1.0
 ANSWER_S: Final = 6.0
 """How long a request waits for its proposal to be committed before the current progress is returned."""
-AGAIN_S: Final = 30.0
+RETRY_DELAY_S: Final = 30.0
 """The delay before retrying a rejected proposal. An earlier proposal may have closed by then."""
 SETTLED_NS: Final = 1_000_000_000
 """File timestamps are coarse, so a file changed within this time may change again with the same timestamp."""
@@ -69,120 +69,137 @@ class InvitationHandler:
         self._submitter = submitter
         self._expect = expect
         self._reload = reload
-        self._book = InvitationStore(config.folder)
+        self._store = InvitationStore(config.folder)
         self._read_ns = 0
-        self._visitors: dict[bytes, Visitor] = {}
-        self._refused: dict[bytes, tuple[str, float]] = {}
+        self._invitees: dict[bytes, Visitor] = {}
+        self._rejections: dict[bytes, tuple[str, float]] = {}
         """Each invitee's last ledger error code and monotonic retry time."""
-        self._told: dict[bytes, Progress] = {}
+        self._progress_by_key: dict[bytes, Progress] = {}
         """Each invitee's last known progress."""
-        self._one_at_a_time = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     async def run(self) -> None:
         """Check periodically until cancelled."""
-        await periodically(LOOK_S, self.look)
+        await periodically(CHECK_INTERVAL_S, self.check)
 
-    async def look(self) -> None:
+    async def check(self) -> None:
         """Load new invitations, and advance those whose invitees have connected."""
-        await self._read()
-        for visitor in list(self._visitors.values()):
-            if visitor.arrival is not None and not visitor.ending:
-                await self._see_to(visitor)
+        await self._load_invitations()
+        for invitee in list(self._invitees.values()):
+            if invitee.arrival is not None and not invitee.ending:
+                await self._advance(invitee)
 
     def status(self) -> list[dict[str, Any]]:
         """Return the open invitations and their progress, for `NodeApi.status`."""
-        found = []
-        for key, visitor in self._visitors.items():
-            if not visitor.ending:
-                told = self._told.get(key, Progress("invited"))
-                found.append(
+        open_invitations = []
+        for key, invitee in self._invitees.items():
+            if not invitee.ending:
+                last_progress = self._progress_by_key.get(key, Progress("invited"))
+                open_invitations.append(
                     {
-                        "name": visitor.name,
-                        "arrived": visitor.arrival is not None,
-                        "problem": self._refused.get(key, ("",))[0],
-                        "proposal": told.proposal.hex() if told.proposal else "",
-                        "reason": describe_progress(told),
+                        "name": invitee.name,
+                        "arrived": invitee.arrival is not None,
+                        "problem": self._rejections.get(key, ("",))[0],
+                        "proposal": last_progress.proposal.hex() if last_progress.proposal else "",
+                        "reason": describe_progress(last_progress),
                     }
                 )
-        return found
+        return open_invitations
 
-    async def attend(self, key: bytes, said: bytes) -> bytes:
+    async def attend(self, key: bytes, request_body: bytes) -> bytes:
         """Accept an invitee's card and return its progress."""
         try:
-            if len(said) > ARRIVAL_BYTES_MAX:
-                raise Refused("codec.malformed", f"{len(said)} bytes")
+            if len(request_body) > ARRIVAL_BYTES_MAX:
+                raise Refused("codec.malformed", f"{len(request_body)} bytes")
             try:
-                arrival = decode_json(said, Arrival)
+                arrival = decode_json(request_body, Arrival)
             except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
                 raise Refused("codec.malformed", str(error)) from None
-            visitor = await asyncio.to_thread(self._book.arrive, key, arrival, self._chain_id)
+            invitee = await asyncio.to_thread(self._store.arrive, key, arrival, self._chain_id)
             with suppress(TimeoutError):
                 async with asyncio.timeout(ANSWER_S):
-                    await self._see_to(visitor)
-            told, _ = await self._progress(visitor)
-            answer = Answer(told)
+                    await self._advance(invitee)
+            current_progress, _ = await self._progress(invitee)
+            answer = Answer(current_progress)
         except Refused as refusal:
             answer = Answer(code=refusal.code, detail=refusal.detail)
         return encode_json(answer)
 
-    async def _read(self) -> None:
-        changed_ns = await asyncio.to_thread(self._book.changed_ns)
+    async def _load_invitations(self) -> None:
+        changed_ns = await asyncio.to_thread(self._store.changed_ns)
         if changed_ns == self._read_ns:
             return
         is_settled = wall_ns() - changed_ns > SETTLED_NS
-        self._visitors = {bytes(one.key): one for one in await asyncio.to_thread(self._book.visitors)}
+        self._invitees = {
+            bytes(invitee.key): invitee for invitee in await asyncio.to_thread(self._store.visitors)
+        }
         # Also accept closed invitations, if there is space, so that their invitees learn the outcome.
-        known = sorted(self._visitors.values(), key=lambda one: (bool(one.ending), -one.ends_ms))
-        self._expect([bytes(one.key) for one in known[:VISITORS_MAX]], self.attend)
+        ranked_invitees = sorted(
+            self._invitees.values(), key=lambda invitee: (bool(invitee.ending), -invitee.ends_ms)
+        )
+        self._expect([bytes(invitee.key) for invitee in ranked_invitees[:INVITEES_MAX]], self.attend)
         self._read_ns = changed_ns if is_settled else 0
 
-    async def _see_to(self, visitor: Visitor) -> None:
-        async with self._one_at_a_time:
-            await self._let_in(visitor)
-            told, wanted = await self._progress(visitor)
-            self._told[bytes(visitor.key)] = told
-            if wanted is not None and self._submitter is not None and self._is_time(visitor):
-                code = await self._submitter.submit(wanted)
-                _log.info("inviting.proposed", name=visitor.name, code=code)
-                self._refused.pop(bytes(visitor.key), None)
+    async def _advance(self, invitee: Visitor) -> None:
+        async with self._lock:
+            await self._add_as_peer(invitee)
+            current_progress, next_operation = await self._progress(invitee)
+            self._progress_by_key[bytes(invitee.key)] = current_progress
+            if next_operation is not None and self._submitter is not None and self._is_retry_due(invitee):
+                code = await self._submitter.submit(next_operation)
+                _log.info("inviting.proposed", name=invitee.name, code=code)
+                self._rejections.pop(bytes(invitee.key), None)
                 if code not in ("ok", "governance.proposal_taken"):
-                    self._refused[bytes(visitor.key)] = code, monotonic_s() + AGAIN_S
-            if told.is_over:
-                _log.info("inviting.over", name=visitor.name, stage=told.stage, detail=told.detail)
-                ending: Ending = "refused" if told.stage == "refused" else "joined"
-                await asyncio.to_thread(self._book.end, visitor.key, ending)
+                    self._rejections[bytes(invitee.key)] = code, monotonic_s() + RETRY_DELAY_S
+            if current_progress.is_over:
+                _log.info(
+                    "inviting.over",
+                    name=invitee.name,
+                    stage=current_progress.stage,
+                    detail=current_progress.detail,
+                )
+                ending: Ending = "refused" if current_progress.stage == "refused" else "joined"
+                await asyncio.to_thread(self._store.end, invitee.key, ending)
 
-    async def _let_in(self, visitor: Visitor) -> None:
+    async def _add_as_peer(self, invitee: Visitor) -> None:
         """Add the invitee's node as a peer, under the name in its invitation."""
-        if visitor.arrival is None:
+        if invitee.arrival is None:
             return
-        card = visitor.arrival.card
-        peer = Peer(Hex32(card.node_key), card.address, visitor.name)
-        if await asyncio.to_thread(_write_down, self._config, peer):
+        card = invitee.arrival.card
+        peer = Peer(Hex32(card.node_key), card.address, invitee.name)
+        if await asyncio.to_thread(_save_peer, self._config, peer):
             self._config = await self._reload()
 
-    def _is_time(self, visitor: Visitor) -> bool:
-        _, again_s = self._refused.get(bytes(visitor.key), ("", 0.0))
-        return monotonic_s() >= again_s
+    def _is_retry_due(self, invitee: Visitor) -> bool:
+        _, retry_at_s = self._rejections.get(bytes(invitee.key), ("", 0.0))
+        return monotonic_s() >= retry_at_s
 
-    async def _progress(self, visitor: Visitor) -> tuple[Progress, Any]:
-        told, wanted = await asyncio.to_thread(lambda: progress(visitor, self._ledger()))
-        hindered = self._refused.get(bytes(visitor.key))
-        if wanted is not None and self._submitter is None:
-            hindered = "config.missing", 0.0
-        return (msgspec.structs.replace(told, detail=hindered[0]) if wanted and hindered else told), wanted
+    async def _progress(self, invitee: Visitor) -> tuple[Progress, Any]:
+        current_progress, next_operation = await asyncio.to_thread(lambda: progress(invitee, self._ledger()))
+        rejection = self._rejections.get(bytes(invitee.key))
+        if next_operation is not None and self._submitter is None:
+            rejection = "config.missing", 0.0
+        return (
+            msgspec.structs.replace(current_progress, detail=rejection[0])
+            if next_operation and rejection
+            else current_progress
+        ), next_operation
 
 
-def _write_down(config: Config, peer: Peer) -> bool:
+def _save_peer(config: Config, peer: Peer) -> bool:
     """Add an invitee's address to the peers file.
 
     Return False if it is already there or the operator configured another.
     """
-    known = next((one for one in config.p2p.peers if one.key == peer.key), None)
-    if known is not None and known.address == peer.address:
+    configured_peer = next(
+        (other_peer for other_peer in config.p2p.peers if other_peer.key == peer.key), None
+    )
+    if configured_peer is not None and configured_peer.address == peer.address:
         return False
-    written = read_peers(config.peers_path) if config.peers_path.exists() else []
-    if (known is not None and known not in written) or len(config.p2p.peers) >= PEERS_MAX:
+    saved_peers = read_peers(config.peers_path) if config.peers_path.exists() else []
+    if (configured_peer is not None and configured_peer not in saved_peers) or len(
+        config.p2p.peers
+    ) >= PEERS_MAX:
         return False
     add_peers(config, [peer])
     return True

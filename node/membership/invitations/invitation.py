@@ -70,16 +70,16 @@ class Invitation(msgspec.Struct, frozen=True):
     @property
     def inviting(self) -> Peer:
         """The inviting node."""
-        return next(one for one in self.nodes if one.key == self.host)
+        return next(peer for peer in self.nodes if peer.key == self.host)
 
     def document(self) -> Genesis:
-        """The network's genesis. Raises Refused `genesis.malformed`."""
+        """Return the network's genesis. Raises Refused `genesis.malformed`."""
         return genesis_from_json(msgspec.json.encode(self.genesis))
 
 
 def with_checksum(invitation: Invitation) -> Invitation:
     """Return the invitation with its checksum filled in."""
-    return msgspec.structs.replace(invitation, check=Hex32(_check(invitation)))
+    return msgspec.structs.replace(invitation, check=Hex32(_checksum(invitation)))
 
 
 def to_json(invitation: Invitation) -> bytes:
@@ -89,8 +89,8 @@ def to_json(invitation: Invitation) -> bytes:
 
 def genesis_value(genesis: Genesis) -> dict[str, Any]:
     """Convert a genesis document to the JSON value stored in an invitation."""
-    value: dict[str, Any] = msgspec.json.decode(genesis_to_json(genesis))
-    return value
+    genesis_json: dict[str, Any] = msgspec.json.decode(genesis_to_json(genesis))
+    return genesis_json
 
 
 def read_invitation(path: Path, now_ms: int | None = None) -> Invitation:
@@ -100,37 +100,41 @@ def read_invitation(path: Path, now_ms: int | None = None) -> Invitation:
     `cli.bad_value` for another Consilium file type.
     """
     raw = read_edited(path, INVITATION_BYTES_MAX)
-    if (other := _other_format(raw)) is not None:
-        raise Refused("cli.bad_value", f"{path}: expected an invitation, and this is a {other}")
+    if (other_format := _other_format(raw)) is not None:
+        raise Refused("cli.bad_value", f"{path}: expected an invitation, and this is a {other_format}")
     refuse_newer(raw, f"{path}: the invitation", FORMAT)
     try:
-        found = decode_json(raw, Invitation)
-        whole = found.format == FORMAT and _check(found) == found.check
-        whole = whole and any(one.key == found.host for one in found.nodes)
+        invitation = decode_json(raw, Invitation)
+        is_intact = invitation.format == FORMAT and _checksum(invitation) == invitation.check
+        is_intact = is_intact and any(peer.key == invitation.host for peer in invitation.nodes)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError, ValueError, Refused):
-        whole = False
-    if not whole:
+        is_intact = False
+    if not is_intact:
         raise Refused("invitation.damaged", f"{path}: {len(raw)} bytes")
-    if found.ends_ms <= (wall_ms() if now_ms is None else now_ms):
-        ended = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(found.ends_ms // 1_000))
-        raise Refused("invitation.over", f"it ended at {ended}")
-    book = plugins.rulebook()
-    if lacking := [f"{name}, version {of}" for name, of in found.rules.items() if not book.has(name, of)]:
-        raise Refused("rules.missing", "; ".join(lacking))
-    return found
+    if invitation.ends_ms <= (wall_ms() if now_ms is None else now_ms):
+        expiry_text = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(invitation.ends_ms // 1_000))
+        raise Refused("invitation.over", f"the invitation expired at {expiry_text}")
+    rulebook = plugins.rulebook()
+    if missing_versions := [
+        f"{name}, version {version}"
+        for name, version in invitation.rules.items()
+        if not rulebook.has(name, version)
+    ]:
+        raise Refused("rules.missing", "; ".join(missing_versions))
+    return invitation
 
 
 def _other_format(raw: bytes) -> str | None:
     """Return the file's format if it is another Consilium type, such as `consilium-card/1`."""
     try:
-        known = msgspec.json.decode(raw, type=_Formatted).format
+        file_format = msgspec.json.decode(raw, type=_Formatted).format
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         return None
-    return None if known.startswith(_KIND) or not known.startswith("consilium-") else known
+    return None if file_format.startswith(_KIND) or not file_format.startswith("consilium-") else file_format
 
 
-def _check(invitation: Invitation) -> bytes:
-    nodes = [(bytes(one.key), one.address, one.name) for one in invitation.nodes]
+def _checksum(invitation: Invitation) -> bytes:
+    nodes = [(bytes(peer.key), peer.address, peer.name) for peer in invitation.nodes]
     parts = (
         (invitation.network, invitation.name, invitation.node, list(invitation.roles), invitation.ends_ms),
         (bytes(invitation.seed), bytes(invitation.host), nodes),

@@ -26,7 +26,7 @@ FOLDER: Final = "invitations"
 OPEN_MAX: Final = 16
 """The limit of open invitations per node."""
 VISITOR_BYTES_MAX: Final = 32 * 1024
-KEPT_MS: Final = ballot.PROPOSAL_LIFETIME_MS + ballot.CANDIDATE_LIFETIME_MS
+RETENTION_MS: Final = ballot.PROPOSAL_LIFETIME_MS + ballot.CANDIDATE_LIFETIME_MS
 """How long after expiry a used invitation is still tracked."""
 
 Ending = Literal["", "taken back", "refused", "joined"]
@@ -79,16 +79,16 @@ class InvitationStore:
 
     def visitors(self) -> list[Visitor]:
         """Return all invitations in order of expiry. Unreadable files are skipped, so they grant no access."""
-        found = []
-        for name in files.names_in(self.folder):
-            if name.endswith(".json") and not name.startswith("."):
+        invitees = []
+        for file_name in files.names_in(self.folder):
+            if file_name.endswith(".json") and not file_name.startswith("."):
                 try:
-                    found.append(self._read(self.folder / name))
+                    invitees.append(self._read(self.folder / file_name))
                 except Refused:
                     continue
-        return sorted(found, key=lambda one: (one.ends_ms, one.key))
+        return sorted(invitees, key=lambda invitee: (invitee.ends_ms, invitee.key))
 
-    def invite(self, visitor: Visitor) -> None:
+    def invite(self, invitee: Visitor) -> None:
         """Store an invitation, replacing any unused one with the same name.
 
         Raises Refused `invitation.too_many`, `cli.unwritable`.
@@ -98,19 +98,23 @@ class InvitationStore:
         except OSError as error:
             raise Refused("cli.unwritable", f"{self.folder}: {error.strerror}") from None
         now_ms = wall_ms()
-        with self._alone():
-            waiting = 0
-            for one in self.visitors():
-                is_unused = one.arrival is None and not one.ending
-                if one.ends_ms + (KEPT_MS if one.arrival and not one.ending else 0) <= now_ms:
-                    self._path(one.key).unlink(missing_ok=True)
-                elif is_unused and one.name == visitor.name:
-                    self._write(msgspec.structs.replace(one, ending="taken back"))
+        with self._locked():
+            open_count = 0
+            for existing_invitee in self.visitors():
+                is_unused = existing_invitee.arrival is None and not existing_invitee.ending
+                if (
+                    existing_invitee.ends_ms
+                    + (RETENTION_MS if existing_invitee.arrival and not existing_invitee.ending else 0)
+                    <= now_ms
+                ):
+                    self._path(existing_invitee.key).unlink(missing_ok=True)
+                elif is_unused and existing_invitee.name == invitee.name:
+                    self._write(msgspec.structs.replace(existing_invitee, ending="taken back"))
                 else:
-                    waiting += not one.ending
-            if waiting >= OPEN_MAX:
-                raise Refused("invitation.too_many", f"{waiting} are open")
-            self._write(visitor)
+                    open_count += not existing_invitee.ending
+            if open_count >= OPEN_MAX:
+                raise Refused("invitation.too_many", f"{open_count} invitations are open")
+            self._write(invitee)
 
     def arrive(self, key: bytes, arrival: Arrival, chain_id: bytes) -> Visitor:
         """Store an invitee's submission and return the updated invitation. Resubmitting the same card is idempotent.
@@ -118,45 +122,47 @@ class InvitationStore:
         Raises Refused `invitation.unknown`, `invitation.over`, `invitation.taken_back`, `invitation.used`,
         `founding.bad_card`.
         """
-        with self._alone():
-            known = next((one for one in self.visitors() if one.key == key), None)
-            if known is None:
+        with self._locked():
+            invitee = next(
+                (stored_invitee for stored_invitee in self.visitors() if stored_invitee.key == key), None
+            )
+            if invitee is None:
                 raise Refused("invitation.unknown")
-            if known.ending == "taken back":
+            if invitee.ending == "taken back":
                 raise Refused("invitation.taken_back")
-            if known.arrival == arrival:
-                return known
-            if known.arrival is not None and _keys(known.arrival) != _keys(arrival):
-                raise Refused("invitation.used", f"by the node {known.arrival.card.node_key.hex()}")
-            if known.arrival is None and known.ends_ms <= wall_ms():
+            if invitee.arrival == arrival:
+                return invitee
+            if invitee.arrival is not None and _keys(invitee.arrival) != _keys(arrival):
+                raise Refused("invitation.used", f"it was used by node {invitee.arrival.card.node_key.hex()}")
+            if invitee.arrival is None and invitee.ends_ms <= wall_ms():
                 raise Refused("invitation.over")
-            if fault := _fault(known, arrival, chain_id):
+            if fault := _fault(invitee, arrival, chain_id):
                 raise Refused("founding.bad_card", fault)
-            known = msgspec.structs.replace(known, arrival=arrival)
-            self._write(known)
-            return known
+            invitee = msgspec.structs.replace(invitee, arrival=arrival)
+            self._write(invitee)
+            return invitee
 
     def end(self, key: bytes, ending: Ending) -> None:
         """Close an invitation with its outcome."""
-        with self._alone():
-            for one in self.visitors():
-                if one.key == key and not one.ending:
-                    self._write(msgspec.structs.replace(one, ending=ending))
+        with self._locked():
+            for invitee in self.visitors():
+                if invitee.key == key and not invitee.ending:
+                    self._write(msgspec.structs.replace(invitee, ending=ending))
 
-    def take_back(self, wanted: str) -> list[Visitor]:
+    def revoke(self, name_or_prefix: str) -> list[Visitor]:
         """Revoke the invitations with this name, or else this key prefix. Raises Refused `invitation.unknown`."""
-        pending = [one for one in self.visitors() if not one.ending]
-        found = [one for one in pending if one.name == wanted] or [
-            one for one in pending if one.key.hex().startswith(wanted.lower())
+        open_invitees = [invitee for invitee in self.visitors() if not invitee.ending]
+        matching_invitees = [invitee for invitee in open_invitees if invitee.name == name_or_prefix] or [
+            invitee for invitee in open_invitees if invitee.key.hex().startswith(name_or_prefix.lower())
         ]
-        if not found or not wanted:
-            raise Refused("invitation.unknown", wanted)
-        for one in found:
-            self.end(one.key, "taken back")
-        return found
+        if not matching_invitees or not name_or_prefix:
+            raise Refused("invitation.unknown", name_or_prefix)
+        for invitee in matching_invitees:
+            self.end(invitee.key, "taken back")
+        return matching_invitees
 
     @contextmanager
-    def _alone(self) -> Iterator[None]:
+    def _locked(self) -> Iterator[None]:
         if not self.folder.is_dir():
             raise Refused("invitation.unknown")
         with files.exclusive_folder_lock(self.folder):
@@ -165,9 +171,9 @@ class InvitationStore:
     def _path(self, key: bytes) -> Path:
         return self.folder / f"{key.hex()}.json"
 
-    def _write(self, visitor: Visitor) -> None:
-        raw = msgspec.json.format(encode_json(visitor), indent=2) + b"\n"
-        files.write_atomically(self._path(visitor.key), raw, files.SECRET_MODE)
+    def _write(self, invitee: Visitor) -> None:
+        raw = msgspec.json.format(encode_json(invitee), indent=2) + b"\n"
+        files.write_atomically(self._path(invitee.key), raw, files.SECRET_MODE)
 
     def _read(self, path: Path) -> Visitor:
         try:
@@ -182,7 +188,7 @@ def _keys(arrival: Arrival) -> tuple[bytes, ...]:
     return card.node_key, card.key, card.encryption_key, card.author_point
 
 
-def _fault(visitor: Visitor, arrival: Arrival, chain_id: bytes) -> str | None:
+def _fault(invitee: Visitor, arrival: Arrival, chain_id: bytes) -> str | None:
     card = arrival.card
     if fault := card_fault(card):
         return fault
@@ -191,10 +197,10 @@ def _fault(visitor: Visitor, arrival: Arrival, chain_id: bytes) -> str | None:
         key=bytes(card.key),
         encryption_key=bytes(card.encryption_key),
         author_point=bytes(card.author_point),
-        roles=visitor.roles,
+        roles=invitee.roles,
     )
     return (
         None
         if verify(card.key, digest, arrival.proof)
-        else "it is signed for another network, or other roles"
+        else "the card is signed for another network or for other roles"
     )

@@ -46,14 +46,14 @@ def issue(
     Raises Refused `founding.bad_address`, `config.*`, `invitation.too_many`.
     """
     if not 1 <= len(name) <= ceremony.NAME_CHARS_MAX:
-        raise Refused("config.invalid_value", f"a name has 1 to {ceremony.NAME_CHARS_MAX} characters")
+        raise Refused("config.invalid_value", f"a name must have 1 to {ceremony.NAME_CHARS_MAX} characters")
     genesis = ceremony.read_genesis(config.genesis_path)
-    own = files.load_node_key(config.key_path).public
+    own_key = files.load_node_key(config.key_path).public
     address = address or _address(config)
     ceremony.check_address(address)
-    host = Peer(Hex32(own), address, config.node.name)
+    host = Peer(Hex32(own_key), address, config.node.name)
     seed = secrets.token_bytes(SEED_BYTES)
-    made = with_checksum(
+    invitation = with_checksum(
         Invitation(
             format=FORMAT,
             network=genesis.network,
@@ -62,8 +62,8 @@ def issue(
             roles=list(roles),
             ends_ms=ends_ms,
             seed=Hex32(seed),
-            host=Hex32(own),
-            nodes=[host, *(one for one in config.p2p.peers if one.key != own)],
+            host=Hex32(own_key),
+            nodes=[host, *(peer for peer in config.p2p.peers if peer.key != own_key)],
             rules=dict(rules),
             genesis=genesis_value(genesis),
         )
@@ -71,14 +71,14 @@ def issue(
     InvitationStore(config.folder).invite(
         Visitor(Hex32(SigningKey(seed).public), name, node, list(roles), ends_ms)
     )
-    return made
+    return invitation
 
 
 def _address(config: Config) -> str:
     """Return the node's address from its card. A local node uses its configured port, which may have changed."""
     path = config.folder / CARD_FILE
     if not path.exists():
-        raise Refused("founding.bad_address", f"there is no {path}: give --address")
+        raise Refused("founding.bad_address", f"{path} does not exist; pass --address")
     address = ceremony.read_card(path).address
     host, _ = host_and_port(address)
     return f"{host}:{config.p2p.port}" if host == THIS_MACHINE and config.p2p.port else address
@@ -92,13 +92,13 @@ async def rules_of(config: Config) -> dict[str, int]:
 
 async def proposals_of(config: Config) -> dict[str, str]:
     """Return the node's proposal ids by invitee name, or an empty mapping if it does not respond."""
-    invited = (await _status(config)).get("invitations", [])
-    return {str(one["name"]): str(one.get("proposal", "")) for one in invited}
+    invitations = (await _status(config)).get("invitations", [])
+    return {str(invitation["name"]): str(invitation.get("proposal", "")) for invitation in invitations}
 
 
 async def is_invitation_loaded(config: Config, name: str) -> bool:
     """Return whether the running node has loaded a new invitation. Until then, the invitation cannot be used."""
-    return name in await LOCAL_WAIT.poll(lambda: proposals_of(config), lambda known: name in known)
+    return name in await LOCAL_WAIT.poll(lambda: proposals_of(config), lambda proposals: name in proposals)
 
 
 async def _status(config: Config) -> dict[str, Any]:

@@ -41,9 +41,9 @@ from consilium.p2p.policy import Address
 from consilium.runtime import files
 
 PASSPHRASE_BYTES: Final = 32
-MAKING: Final = ".making"
+STAGING_FOLDER: Final = ".making"
 """The staging folder for keys being generated. None has been used, so it is safe to delete."""
-MADE: Final = ".made"
+STAGED_FOLDER: Final = ".made"
 """The staging folder once it is complete. Its files are then moved into place, the card last."""
 KEPT_FILE: Final = "joining.invite"
 """The copy of the invitation that stays in the node folder until the network has decided."""
@@ -58,9 +58,9 @@ After = Callable[[str], None]
 def prepare(
     folder: Path,
     invitation: Invitation,
-    place: NodeEndpoints,
+    endpoints: NodeEndpoints,
     passphrase: tuple[str, str] | None = None,
-    after: After = lambda step: None,
+    on_step: After = lambda step: None,
     environment: Mapping[str, str] = os.environ,
 ) -> Config:
     """Create the invitee's node folder, or resume a partly created one.
@@ -68,9 +68,9 @@ def prepare(
     `passphrase` is the wallet's passphrase and its file name; if it is None, one is generated. Raises Refused
     `founding.folder_taken`, `founding.already_joined`, `founding.bad_address`, `store.*`, `config.*`.
     """
-    ceremony.check_address(place.address)
+    ceremony.check_address(endpoints.address)
     _refuse_founder(folder)
-    _make_keys(folder, invitation, place, passphrase, after)
+    _make_keys(folder, invitation, endpoints, passphrase, on_step)
     files.write_atomically(folder / KEPT_FILE, to_json(invitation), files.SECRET_MODE)
     config = load_config(folder / CONFIG_FILE, environment)
     genesis = invitation.document()
@@ -78,26 +78,26 @@ def prepare(
         require_stores(config)
     else:
         files.write_atomically(folder / FIRST_GENESIS, genesis_to_json(genesis))
-        after("genesis")
-        _make_stores(config, after)
+        on_step("genesis")
+        _make_stores(config, on_step)
     config = ceremony.join(folder, genesis, invitation.nodes, environment, newcomer=True)
     (folder / FIRST_GENESIS).unlink(missing_ok=True)
-    after("joined")
+    on_step("joined")
     return config
 
 
 @contextmanager
 def restore_on_failure(folder: Path) -> Iterator[None]:
     """Restore an existing node's files if joining fails, so that a wrong folder or invitation changes nothing."""
-    files_of_it = [folder / name for name in (CARD_FILE, CONFIG_FILE, KEPT_FILE)]
-    if not files_of_it[0].exists():
+    node_files = [folder / name for name in (CARD_FILE, CONFIG_FILE, KEPT_FILE)]
+    if not node_files[0].exists():
         yield  # In a new folder, keep the partial work for the next attempt.
         return
-    before = [(path, path.read_bytes() if path.exists() else None) for path in files_of_it]
+    original_contents = [(path, path.read_bytes() if path.exists() else None) for path in node_files]
     try:
         yield
     except Refused:
-        for path, raw in before:
+        for path, raw in original_contents:
             if raw is None:
                 path.unlink(missing_ok=True)
             elif path.read_bytes() != raw:
@@ -117,8 +117,8 @@ def renew_card(config: Config, wallet: Wallet, address: str) -> FoundingCard:
 
 def arrival_of(card: FoundingCard, wallet: Wallet, invitation: Invitation) -> Arrival:
     """Build the invitee's submission."""
-    admitted = admission(invitation.document().chain_id, wallet, invitation.roles)
-    return Arrival(card, Hex64(admitted.proof))
+    signed_admission = admission(invitation.document().chain_id, wallet, invitation.roles)
+    return Arrival(card, Hex64(signed_admission.proof))
 
 
 async def hand_in(invitation: Invitation, arrival: Arrival) -> Progress:
@@ -131,13 +131,17 @@ async def hand_in(invitation: Invitation, arrival: Arrival) -> Progress:
     try:
         raw = await visit(invitation.key, chain_id, bytes(host.key), address, encode_json(arrival))
         answer = decode_json(raw[:ANSWER_BYTES_MAX], Answer)
-    except InviteeRequestFailed as refused:
-        if str(refused) == SHUT_OUT:
+    except InviteeRequestFailed as request_failure:
+        if str(request_failure) == SHUT_OUT:
             raise Refused(
                 "invitation.unknown", f"{host.name or host.address} closed the connection"
             ) from None
-        told = f"another node answers at {host.address}" if str(refused) == OTHER_NODE else str(refused)
-        raise Refused("invitation.no_answer", f"{host.name}, {host.address}: {told}") from None
+        reason = (
+            f"another node answers at {host.address}"
+            if str(request_failure) == OTHER_NODE
+            else str(request_failure)
+        )
+        raise Refused("invitation.no_answer", f"{host.name}, {host.address}: {reason}") from None
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise Refused("invitation.no_answer", f"{host.name}, {host.address}: {error}") from None
     if answer.progress is None:
@@ -146,56 +150,58 @@ async def hand_in(invitation: Invitation, arrival: Arrival) -> Progress:
 
 
 def _refuse_founder(folder: Path) -> None:
-    genesis, card = folder / GENESIS_FILE, folder / CARD_FILE
-    if genesis.exists() and card.exists():
-        own = ceremony.read_card(card)
-        if own.node_key in ceremony.read_genesis(genesis).validator_set:
-            raise Refused("founding.already_joined", f"{folder} is the node of {own.name}, a founder")
+    genesis_path, card_path = folder / GENESIS_FILE, folder / CARD_FILE
+    if genesis_path.exists() and card_path.exists():
+        own_card = ceremony.read_card(card_path)
+        if own_card.node_key in ceremony.read_genesis(genesis_path).validator_set:
+            raise Refused("founding.already_joined", f"{folder} is the node of {own_card.name}, a founder")
 
 
 def _make_keys(
     folder: Path,
     invitation: Invitation,
-    place: NodeEndpoints,
+    endpoints: NodeEndpoints,
     passphrase: tuple[str, str] | None,
-    after: After,
+    on_step: After,
 ) -> None:
-    making, made = folder / MAKING, folder / MADE
-    shutil.rmtree(making, ignore_errors=True)
-    if not made.exists():
+    staging_folder, staged_folder = folder / STAGING_FOLDER, folder / STAGED_FOLDER
+    shutil.rmtree(staging_folder, ignore_errors=True)
+    if not staged_folder.exists():
         if (folder / CARD_FILE).exists():
             return
         ceremony.make_empty(folder)
-        secret, kept = passphrase or (secrets.token_hex(PASSPHRASE_BYTES), PASSPHRASE_FILE)
+        secret, passphrase_file = passphrase or (secrets.token_hex(PASSPHRASE_BYTES), PASSPHRASE_FILE)
         cost = wallets.STANDARD if passphrase else LOCAL_COST
-        ceremony.make_folder(making, invitation.name, place, secret, passphrase_file=kept, cost=cost)
+        ceremony.make_folder(
+            staging_folder, invitation.name, endpoints, secret, passphrase_file=passphrase_file, cost=cost
+        )
         if passphrase is None:
-            files.create_secret(making / PASSPHRASE_FILE, secret)
-        after("keys")
-        making.rename(made)
+            files.create_secret(staging_folder / PASSPHRASE_FILE, secret)
+        on_step("keys")
+        staging_folder.rename(staged_folder)
         files.sync_folder(folder)
-        after("keys whole")
-    names = sorted(files.names_in(made), key=lambda name: name == CARD_FILE)
+        on_step("keys whole")
+    names = sorted(files.names_in(staged_folder), key=lambda name: name == CARD_FILE)
     for name in names:
-        (made / name).rename(folder / name)
-        after(f"{name} in its place")
+        (staged_folder / name).rename(folder / name)
+        on_step(f"{name} in its place")
     files.sync_folder(folder)
-    made.rmdir()
-    after("keys in their places")
+    staged_folder.rmdir()
+    on_step("keys in their places")
 
 
-def _make_stores(config: Config, after: After) -> None:
+def _make_stores(config: Config, on_step: After) -> None:
     """Create the stores in a staging folder, then install them like a restored backup."""
     if not {*files.names_in(config.data_dir)} & {*FOLDERS, RESTORED_FOLDER}:
-        fresh = config.data_dir / STORES
-        shutil.rmtree(fresh, ignore_errors=True)
-        aside = msgspec.structs.replace(
-            config.node, data_dir=str(fresh), genesis_file=str(config.folder / FIRST_GENESIS)
+        staging_folder = config.data_dir / STORES
+        shutil.rmtree(staging_folder, ignore_errors=True)
+        staging_node_config = msgspec.structs.replace(
+            config.node, data_dir=str(staging_folder), genesis_file=str(config.folder / FIRST_GENESIS)
         )
-        init_stores(msgspec.structs.replace(config, node=aside))
-        after("stores")
-        fresh.rename(config.data_dir / RESTORED_FOLDER)
+        init_stores(msgspec.structs.replace(config, node=staging_node_config))
+        on_step("stores")
+        staging_folder.rename(config.data_dir / RESTORED_FOLDER)
         files.sync_folder(config.data_dir)
-        after("stores whole")
+        on_step("stores whole")
     install_restored(config)
-    after("stores in their places")
+    on_step("stores in their places")

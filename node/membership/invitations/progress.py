@@ -60,49 +60,54 @@ class Ledger:
     """Node names by key."""
 
 
-def progress(visitor: Visitor, ledger: Ledger) -> tuple[Progress, Operation | None]:
+def progress(invitee: Visitor, ledger: Ledger) -> tuple[Progress, Operation | None]:
     """Return an invitee's progress, and the operation to submit next, if any."""
-    admission = visitor.admission()
-    if visitor.arrival is None or admission is None:
+    admission = invitee.admission()
+    if invitee.arrival is None or admission is None:
         return Progress("invited"), None
-    state, card = ledger.state, visitor.arrival.card
-    current = governance.next_validators(state, ledger.validators)
+    state, card = ledger.state, invitee.arrival.card
+    validators = governance.next_validators(state, ledger.validators)
     key = bytes(card.node_key)
     is_member = identity.IDENTITIES.get(state, card.institution) is not None
-    if visitor.node == "observer" and is_member:
+    if invitee.node == "observer" and is_member:
         return Progress("admitted"), None
-    if newest_key(state, key) in current:
+    if newest_key(state, key) in validators:
         return Progress("validator"), None
-    if any(one.key == key and ledger.tip_ms < one.expires_ms for one in ballot.candidates(state)):
+    if any(
+        candidate.key == key and ledger.tip_ms < candidate.expires_ms
+        for candidate in ballot.candidates(state)
+    ):
         return Progress("candidate"), None
     if is_member:
-        identifier = proposal_id(visitor, "validator")
-        wanted = operation("governance.propose", Propose(identifier, AddValidator(key, card.institution)))
+        identifier = proposal_id(invitee, "validator")
+        next_operation = operation(
+            "governance.propose", Propose(identifier, AddValidator(key, card.institution))
+        )
     elif rules.shared_version(state, ledger.tip_ms) >= ONE_VOTE_FROM:
-        identifier = proposal_id(visitor, "member")
-        member = AdmitMember(visitor.name, admission, None if visitor.node == "observer" else key)
-        wanted = operation("governance.admit", Admit(identifier, member))
+        identifier = proposal_id(invitee, "member")
+        member = AdmitMember(invitee.name, admission, None if invitee.node == "observer" else key)
+        next_operation = operation("governance.admit", Admit(identifier, member))
     else:
-        identifier = proposal_id(visitor, "institution")
-        wanted = operation("governance.propose", Propose(identifier, admission))
-    known = ballot.PROPOSALS.get(state, identifier)
-    if known is None:
-        return Progress("proposing", proposal=Hex16(identifier)), wanted
-    if known.outcome == "open" and ledger.tip_ms < known.expires_ms:
-        return _voting(known, identifier, current, ledger), None
-    told = {"open": "the proposal has lapsed", "accepted": "its time as a candidate is over"}
+        identifier = proposal_id(invitee, "institution")
+        next_operation = operation("governance.propose", Propose(identifier, admission))
+    proposal = ballot.PROPOSALS.get(state, identifier)
+    if proposal is None:
+        return Progress("proposing", proposal=Hex16(identifier)), next_operation
+    if proposal.outcome == "open" and ledger.tip_ms < proposal.expires_ms:
+        return _voting(proposal, identifier, validators, ledger), None
+    details_by_outcome = {"open": "the proposal has lapsed", "accepted": "its time as a candidate is over"}
     return Progress(
         "refused",
         proposal=Hex16(identifier),
-        detail=told.get(known.outcome, f"the proposal was {known.outcome}"),
+        detail=details_by_outcome.get(proposal.outcome, f"the proposal was {proposal.outcome}"),
     ), None
 
 
-def describe_progress(told: Progress) -> str:
+def describe_progress(invitee_progress: Progress) -> str:
     """Format an invitee's progress for display."""
-    if told.stage == "voting":
-        votes = "1 more vote" if told.needed == 1 else f"{told.needed} more votes"
-        return f"waits for {votes}, of {', '.join(told.waiting)}"
+    if invitee_progress.stage == "voting":
+        votes = "1 more vote" if invitee_progress.needed == 1 else f"{invitee_progress.needed} more votes"
+        return f"waits for {votes}, of {', '.join(invitee_progress.waiting)}"
     sentences = {
         "invited": "its card has not come yet",
         "proposing": "the inviting institution is about to propose it",
@@ -111,18 +116,25 @@ def describe_progress(told: Progress) -> str:
         "candidate": "admitted; its node votes as soon as it has caught up",
         "validator": "its node is a validator",
     }
-    said = sentences[told.stage]
-    return f"{said}: {told.detail}" if told.detail else said
+    sentence = sentences[invitee_progress.stage]
+    return f"{sentence}: {invitee_progress.detail}" if invitee_progress.detail else sentence
 
 
-def proposal_id(visitor: Visitor, what: str) -> bytes:
+def proposal_id(invitee: Visitor, proposal_kind: str) -> bytes:
     """Derive the 16-byte id of an invitation's proposal."""
-    return _PROPOSAL.digest(bytes(visitor.key) + what.encode())[:16]
+    return _PROPOSAL.digest(bytes(invitee.key) + proposal_kind.encode())[:16]
 
 
-def _voting(known: ballot.Proposal, identifier: bytes, current: ValidatorSet, ledger: Ledger) -> Progress:
-    away = [one for one in current.validators if one.institution not in known.approvals]
-    names = [ledger.names.get(one.key) or f"institution {one.institution.hex()}" for one in away]
-    needed = governance.needed(known.change, current, ledger.state, 0)
-    missing = needed - (len(current.validators) - len(away))
-    return Progress("voting", sorted({*names}), missing, Hex16(identifier))
+def _voting(
+    proposal: ballot.Proposal, identifier: bytes, validators: ValidatorSet, ledger: Ledger
+) -> Progress:
+    unapproving = [
+        validator for validator in validators.validators if validator.institution not in proposal.approvals
+    ]
+    names = [
+        ledger.names.get(validator.key) or f"institution {validator.institution.hex()}"
+        for validator in unapproving
+    ]
+    needed_votes = governance.votes_needed(proposal.change, validators, ledger.state, 0)
+    missing_votes = needed_votes - (len(validators.validators) - len(unapproving))
+    return Progress("voting", sorted({*names}), missing_votes, Hex16(identifier))

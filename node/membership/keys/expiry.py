@@ -33,10 +33,10 @@ from consilium.storage.chain import ChainStore
 AHEAD_MS: Final = 30 * 24 * 60 * 60 * 1000
 LIFE_PARTS: Final = 4
 CHAIN_BYTES_MAX: Final = 256 * 1024
-LOOK_EVERY_S: Final = 60.0
+REFRESH_EVERY_S: Final = 60.0
 SEARCH_EVERY_S: Final = 3_600.0
 """The interval between credential searches, which scan the whole state."""
-TOLD_MAX: Final = 32
+LISTED_MAX: Final = 32
 CERTIFICATE: Final = "certificate"
 
 
@@ -47,7 +47,7 @@ class ExpiringItem:
     `name` identifies it within its kind, and `detail` describes it.
     """
 
-    what: str
+    kind: str
     name: str
     detail: str
     begins_ms: int
@@ -57,10 +57,10 @@ class ExpiringItem:
         """Return whether the item is close enough to expiry for a warning."""
         return self.ends_ms - now_ms <= min(AHEAD_MS, (self.ends_ms - self.begins_ms) // LIFE_PARTS)
 
-    def words(self, now_ms: int) -> str:
+    def describe(self, now_ms: int) -> str:
         """Format the expiry for display."""
-        at = datetime.datetime.fromtimestamp(self.ends_ms / 1000, datetime.UTC)
-        return f"{self.detail} {'ended' if self.ends_ms <= now_ms else 'ends'} at {at:%Y-%m-%d %H:%M} UTC"
+        expiry = datetime.datetime.fromtimestamp(self.ends_ms / 1000, datetime.UTC)
+        return f"{self.detail} {'ended' if self.ends_ms <= now_ms else 'ends'} at {expiry:%Y-%m-%d %H:%M} UTC"
 
 
 def certificates(config: Config) -> Iterator[ExpiringItem]:
@@ -76,9 +76,9 @@ def certificates(config: Config) -> Iterator[ExpiringItem]:
 
 def of_certificate(section: str, path: Path, chain: Sequence[x509.Certificate]) -> ExpiringItem:
     """Return the expiry of a chain's leaf certificate. The rest of the chain is ignored."""
-    own = chain[0]
+    leaf = chain[0]
     begins_ms, ends_ms = (
-        int(at.timestamp() * 1000) for at in (own.not_valid_before_utc, own.not_valid_after_utc)
+        int(moment.timestamp() * 1000) for moment in (leaf.not_valid_before_utc, leaf.not_valid_after_utc)
     )
     return ExpiringItem(CERTIFICATE, section, f"[{section}] {path}", begins_ms, ends_ms)
 
@@ -86,28 +86,32 @@ def of_certificate(section: str, path: Path, chain: Sequence[x509.Certificate]) 
 def of_governance(
     state: StateReader, validators: ValidatorSet, institution: bytes, tip_ms: int
 ) -> Iterator[ExpiringItem]:
-    """The institution's candidates, its open proposals, and those on which it may vote and has not."""
-    for one in ballot.candidates(state):
-        if one.institution == institution and tip_ms < one.expires_ms:
-            begins_ms = one.expires_ms - ballot.CANDIDATE_LIFETIME_MS
-            key = one.key.hex()
+    """Yield the deadlines of the institution's candidates, its open proposals, and the votes that it has not cast."""
+    for candidate in ballot.candidates(state):
+        if candidate.institution == institution and tip_ms < candidate.expires_ms:
+            begins_ms = candidate.expires_ms - ballot.CANDIDATE_LIFETIME_MS
+            key = candidate.key.hex()
             yield ExpiringItem(
-                "candidate", key, f"the time of validator {key[:16]}… to join", begins_ms, one.expires_ms
+                "candidate",
+                key,
+                f"the joining period of validator {key[:16]}…",
+                begins_ms,
+                candidate.expires_ms,
             )
-    voters = {one.institution: None for one in validators.validators}
+    voters = {validator.institution: None for validator in validators.validators}
     for voter in voters if institution in voters else ():
-        known = ballot.OPEN_PROPOSALS.get(state, voter)
-        for proposal in [] if known is None else known.proposals:
-            found = ballot.PROPOSALS.get(state, proposal)
-            if found is None or found.outcome != "open" or tip_ms >= found.expires_ms:
+        open_proposals = ballot.OPEN_PROPOSALS.get(state, voter)
+        for proposal_id in [] if open_proposals is None else open_proposals.proposals:
+            proposal = ballot.PROPOSALS.get(state, proposal_id)
+            if proposal is None or proposal.outcome != "open" or tip_ms >= proposal.expires_ms:
                 continue
-            begins_ms, name = found.expires_ms - ballot.PROPOSAL_LIFETIME_MS, proposal.hex()
-            if institution not in (*found.approvals, *found.rejections):
-                said = f"the time to vote on proposal {name}"
-                yield ExpiringItem("vote", name, said, begins_ms, found.expires_ms)
-            elif found.proposer == institution:
-                said = f"the time of others to vote on this institution's proposal {name}"
-                yield ExpiringItem("proposal", name, said, begins_ms, found.expires_ms)
+            begins_ms, name = proposal.expires_ms - ballot.PROPOSAL_LIFETIME_MS, proposal_id.hex()
+            if institution not in (*proposal.approvals, *proposal.rejections):
+                description = f"the time to vote on proposal {name}"
+                yield ExpiringItem("vote", name, description, begins_ms, proposal.expires_ms)
+            elif proposal.proposer == institution:
+                description = f"the voting period of this institution's proposal {name}"
+                yield ExpiringItem("proposal", name, description, begins_ms, proposal.expires_ms)
 
 
 async def of_credentials(chain: ChainStore, institution: bytes, tip_ms: int) -> list[ExpiringItem]:
@@ -115,8 +119,10 @@ async def of_credentials(chain: ChainStore, institution: bytes, tip_ms: int) -> 
 
     Scans the whole state.
     """
-    found = await search(chain, lambda rows: _credentials_in(rows, chain.state, institution, tip_ms))
-    return list(dict(sorted(found, key=lambda one: one[1].ends_ms)).values())
+    keyed_credentials = await search(
+        chain, lambda rows: _credentials_in(rows, chain.state, institution, tip_ms)
+    )
+    return list(dict(sorted(keyed_credentials, key=lambda pair: pair[1].ends_ms)).values())
 
 
 def _credentials_in(
@@ -126,15 +132,21 @@ def _credentials_in(
     for _, key, value in rows:
         if key[:1] != keys.CREDENTIAL:
             continue
-        one = credentials.CREDENTIALS.decode(value)
-        subject = identity.IDENTITIES.get(state, one.subject)
-        if subject is None or institution not in (one.subject, subject.sponsor) or one.revoked_ms is not None:
+        credential = credentials.CREDENTIALS.decode(value)
+        subject = identity.IDENTITIES.get(state, credential.subject)
+        if (
+            subject is None
+            or institution not in (credential.subject, subject.sponsor)
+            or credential.revoked_ms is not None
+        ):
             continue
-        if subject.status != "active" or one.not_after + AHEAD_MS < tip_ms:
+        if subject.status != "active" or credential.not_after + AHEAD_MS < tip_ms:
             continue  # The subject is inactive, or the credential expired long ago.
-        detail = f"{one.kind} {key[1:].hex()} of {subject.kind} {one.subject.hex()}"
-        found = ExpiringItem("credential", key[1:].hex(), detail, one.issued_ms, one.not_after)
-        yield (one.subject, one.kind, one.holder), found
+        detail = f"{credential.kind} {key[1:].hex()} of {subject.kind} {credential.subject.hex()}"
+        expiring = ExpiringItem(
+            "credential", key[1:].hex(), detail, credential.issued_ms, credential.not_after
+        )
+        yield (credential.subject, credential.kind, credential.holder), expiring
 
 
 class ExpiryWatch:
@@ -156,8 +168,8 @@ class ExpiryWatch:
         self._credentials: list[ExpiringItem] | None = None
         """None until the first search completes."""
         self._searching = institution is not None
-        self._found = asyncio.Event()
-        self._known: list[tuple[ExpiringItem, int]] = []
+        self._search_finished = asyncio.Event()
+        self._timed_items: list[tuple[ExpiringItem, int]] = []
         """Each item with the current time of the clock that applies to it."""
 
     def status(self) -> dict[str, Any]:
@@ -165,26 +177,37 @@ class ExpiryWatch:
 
         Credentials are absent while `searching` is true.
         """
-        searching = self._searching  # Read this before the list, which a thread replaces.
-        near = [(one, now_ms) for one, now_ms in self._known if one.is_near(now_ms)]
-        told = [
-            {"what": one.what, "name": one.name, "reason": one.words(now_ms), "ends_ms": one.ends_ms}
-            for one, now_ms in near[:TOLD_MAX]
+        is_searching = self._searching  # Read this before the list, which a thread replaces.
+        expiring_soon = [
+            (expiring, now_ms) for expiring, now_ms in self._timed_items if expiring.is_near(now_ms)
         ]
-        more = f", and {len(near) - 1} more" if len(near) > 1 else ""
-        return {"soon": told, "note": f"{told[0]['reason']}{more}" if told else "", "searching": searching}
+        warnings = [
+            {
+                "what": expiring.kind,
+                "name": expiring.name,
+                "reason": expiring.describe(now_ms),
+                "ends_ms": expiring.ends_ms,
+            }
+            for expiring, now_ms in expiring_soon[:LISTED_MAX]
+        ]
+        suffix = f", and {len(expiring_soon) - 1} more" if len(expiring_soon) > 1 else ""
+        return {
+            "soon": warnings,
+            "note": f"{warnings[0]['reason']}{suffix}" if warnings else "",
+            "searching": is_searching,
+        }
 
     @property
     def soon(self) -> int:
         """The number of items that expire soon."""
-        return sum(1 for one, now_ms in self._known if one.is_near(now_ms))
+        return sum(1 for expiring, now_ms in self._timed_items if expiring.is_near(now_ms))
 
     def left_s(self) -> dict[str, float]:
         """Return the seconds until the first expiry of each kind, for metrics."""
-        found: dict[str, float] = {}
-        for one, now_ms in self._known:
-            found.setdefault(one.what, (one.ends_ms - now_ms) / 1000)
-        return found
+        seconds_by_kind: dict[str, float] = {}
+        for expiring, now_ms in self._timed_items:
+            seconds_by_kind.setdefault(expiring.kind, (expiring.ends_ms - now_ms) / 1000)
+        return seconds_by_kind
 
     async def run(self) -> None:
         """Refresh the list until cancelled. The credential search can take many minutes, so it runs separately."""
@@ -192,27 +215,27 @@ class ExpiryWatch:
             if self._institution is not None:
                 group.create_task(self._search(self._institution))
             while True:
-                self._found.clear()
-                await asyncio.to_thread(self.look)
+                self._search_finished.clear()
+                await asyncio.to_thread(self.refresh)
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(LOOK_EVERY_S):
-                        await self._found.wait()
+                    async with asyncio.timeout(REFRESH_EVERY_S):
+                        await self._search_finished.wait()
 
     async def _search(self, institution: bytes) -> None:
         async def search() -> None:
             self._credentials = await of_credentials(self._chain, institution, self._chain.tip.time_ms)
-            self._found.set()
+            self._search_finished.set()
 
         await periodically(SEARCH_EVERY_S, search)
 
-    def look(self) -> None:
+    def refresh(self) -> None:
         """Rebuild the list using the last credential search. Blocks on disk I/O."""
-        found = self._credentials
-        known = [(one, self._wall_ms()) for one in certificates(self._config())]
+        credential_items = self._credentials
+        timed_items = [(expiring, self._wall_ms()) for expiring in certificates(self._config())]
         if self._institution is not None:
             tip_ms = self._chain.tip.time_ms
-            governed = of_governance(self._chain.state, self._validators(), self._institution, tip_ms)
-            known += [(one, tip_ms) for one in (*governed, *(found or ()))]
-        self._known = sorted(known, key=lambda one: one[0].ends_ms - one[1])
-        if found is not None:
+            governance_items = of_governance(self._chain.state, self._validators(), self._institution, tip_ms)
+            timed_items += [(expiring, tip_ms) for expiring in (*governance_items, *(credential_items or ()))]
+        self._timed_items = sorted(timed_items, key=lambda pair: pair[0].ends_ms - pair[1])
+        if credential_items is not None:
             self._searching = False

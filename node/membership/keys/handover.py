@@ -40,16 +40,16 @@ def write_handover(
     """Encrypt wallets to the successor's encryption key, and return their number. This blocks."""
 
     def write(number: int, wallet: bytes | None) -> None:
-        sealed = boxes.seal_to(recipient, codec.encode(_Frame(chain_id, institution, number, wallet)))
-        file.write(len(sealed).to_bytes(LENGTH_BYTES, "big") + sealed)
+        ciphertext = boxes.seal_to(recipient, codec.encode(_Frame(chain_id, institution, number, wallet)))
+        file.write(len(ciphertext).to_bytes(LENGTH_BYTES, "big") + ciphertext)
 
     file.write(MAGIC)
-    written = 0
+    wallet_count = 0
     for wallet in wallets:
-        write(written, wallet.encoded())
-        written += 1
-    write(written, None)
-    return written
+        write(wallet_count, wallet.encoded())
+        wallet_count += 1
+    write(wallet_count, None)
+    return wallet_count
 
 
 def read_handover(path: Path, successor: Wallet, *, chain_id: bytes, institution: bytes) -> Iterator[Wallet]:
@@ -75,7 +75,7 @@ def read_handover(path: Path, successor: Wallet, *, chain_id: bytes, institution
 
 def _read_frame(file: BinaryIO, successor: Wallet) -> _Frame:
     length = int.from_bytes(file.read(LENGTH_BYTES), "big")
-    sealed = file.read(min(length, FRAME_BYTES_MAX))
-    if not sealed or len(sealed) != length:
+    ciphertext = file.read(min(length, FRAME_BYTES_MAX))
+    if not ciphertext or len(ciphertext) != length:
         raise Refused("keys.bad_handover", "it is truncated or corrupt")
-    return codec.decode(boxes.open_sealed(successor.encryption, sealed), _Frame, FRAME_BYTES_MAX)
+    return codec.decode(boxes.open_sealed(successor.encryption, ciphertext), _Frame, FRAME_BYTES_MAX)

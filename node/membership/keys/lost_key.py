@@ -20,14 +20,14 @@ from consilium.runtime.locks import folder_lock
 
 
 async def replace_lost_key(
-    session: Session, config: Config, lost: bytes | None
+    session: Session, config: Config, lost_key: bytes | None
 ) -> tuple[SigningKey, bytes | None]:
     """Propose a new key for the institution's validator, or install it if the members have accepted it.
 
     Args:
         session: The institution's session on another member's node.
         config: The configuration of the stopped node.
-        lost: The validator's key. It may be None if the institution has one validator.
+        lost_key: The validator's key. It may be None if the institution has one validator.
 
     Returns:
         The new key, and the open proposal, or None once the key is installed.
@@ -37,32 +37,37 @@ async def replace_lost_key(
     """
     await require_supported(session)
     validators = (await session.rpc.status())["validators"]
-    own = [bytes.fromhex(one["key"]) for one in validators if one["institution"] == session.identity.hex()]
-    present = None if node_key.coming_path(config).exists() else _readable_key(config)
-    if present is not None and present.public in own and lost is None:
-        return present, None
-    new = await asyncio.to_thread(node_key.coming_key, config)
-    proposed, time_ms = await governance.proposals(session.rpc), await session.tip_ms()
-    for line in proposed:
-        change = line.value.change
-        if isinstance(change, ballot.ReplaceValidator) and change.new == new.public:
-            if line.standing(time_ms) == "open":
-                return new, line.proposal
-            if line.value.outcome == "accepted" and (
-                retired := await session.state(ballot.RETIRED, change.old)
+    own_keys = [
+        bytes.fromhex(validator["key"])
+        for validator in validators
+        if validator["institution"] == session.identity.hex()
+    ]
+    current_key = None if node_key.pending_key_path(config).exists() else _readable_key(config)
+    if current_key is not None and current_key.public in own_keys and lost_key is None:
+        return current_key, None
+    new_key = await asyncio.to_thread(node_key.pending_key, config)
+    proposals, time_ms = await governance.proposals(session.rpc), await session.tip_ms()
+    for proposal_entry in proposals:
+        change = proposal_entry.value.change
+        if isinstance(change, ballot.ReplaceValidator) and change.new == new_key.public:
+            if proposal_entry.standing(time_ms) == "open":
+                return new_key, proposal_entry.proposal
+            if proposal_entry.value.outcome == "accepted" and (
+                retirement := await session.state(ballot.RETIRED, change.old)
             ):
-                await asyncio.to_thread(_install, config, retired.height)
-                return new, None
-    if lost is None and len(own) != 1:
+                await asyncio.to_thread(_install, config, retirement.height)
+                return new_key, None
+    if lost_key is None and len(own_keys) != 1:
         raise Refused(
-            "governance.not_validator", f"the institution has {len(own)} validators; name one with --old-key"
+            "governance.not_validator",
+            f"the institution has {len(own_keys)} validators; name one with --old-key",
         )
-    old = lost or own[0]
+    old_key = lost_key or own_keys[0]
     digest = replacement_digest(
-        chain_id=session.chain_id, institution=session.identity, old=old, new=new.public
+        chain_id=session.chain_id, institution=session.identity, old=old_key, new=new_key.public
     )
-    change = ballot.ReplaceValidator(session.identity, old, new.public, new.sign(digest))
-    return new, (await keys.propose(session, change))[0]
+    change = ballot.ReplaceValidator(session.identity, old_key, new_key.public, new_key.sign(digest))
+    return new_key, (await keys.propose(session, change))[0]
 
 
 def _readable_key(config: Config) -> SigningKey | None:
@@ -78,7 +83,9 @@ def _install(config: Config, height: int) -> None:
         not (config.data_dir / PROMISE_FOLDER).exists()
         and not (config.data_dir / node_key.LEFT_FOLDER).exists()
     ):
-        node_key.coming_path(config).replace(config.key_path)  # The data is lost too, and a restore follows.
+        node_key.pending_key_path(config).replace(
+            config.key_path
+        )  # The data is lost too, and a restore follows.
         sync_folder(config.key_path.parent)
         return
     with folder_lock(config.data_dir / CHAIN_FOLDER):

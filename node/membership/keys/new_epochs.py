@@ -21,7 +21,7 @@ from consilium.ledger.errors import Refused
 from consilium.node.membership.keys.renewal_store import PendingRenewal
 from consilium.runtime.retry import Retry
 
-LEVEL_POLL: Final = Retry(first_s=0.05, max_s=0.5, within_s=30.0)
+CATCH_UP_POLL: Final = Retry(first_s=0.05, max_s=0.5, within_s=30.0)
 """The wait for a custodian's node to certify the new epochs."""
 
 
@@ -42,46 +42,59 @@ class EpochDealer:
         clients: Mapping[bytes, RpcClient],
         members: list[bytes],
         factor: int,
-        least: int,
+        sensitive_threshold_min: int,
     ) -> None:
         self._session, self._clients, self._members = session, clients, members
-        self._factor, self._sensitive_threshold_min = factor, least
+        self._factor, self._sensitive_threshold_min = factor, sensitive_threshold_min
 
     @classmethod
     async def of(cls, session: Session, exposed: bytes) -> EpochDealer:
         """Read the current membership. The exposed institution stays a custodian only if it is the session's own."""
         clients = {**await institutions.discover(session.rpc), session.identity: session.rpc}
-        candidates = [one for one in clients if one != exposed or one == session.identity]
+        candidates = [
+            institution
+            for institution in clients
+            if institution != exposed or institution == session.identity
+        ]
         time_ms, state = await session.tip_ms(), CertifiedState(session.rpc)
-        members = await state.judge(lambda known: replication.members(known, candidates))
-        factor = await state.judge(lambda known: replication.factor(known, time_ms))
-        least = (await state.judge(settings.current)).sensitive_threshold_min
-        return cls(session, clients, members, factor, least)
+        members = await state.judge(lambda reader: replication.members(reader, candidates))
+        factor = await state.judge(lambda reader: replication.factor(reader, time_ms))
+        sensitive_threshold_min = (await state.judge(settings.current)).sensitive_threshold_min
+        return cls(session, clients, members, factor, sensitive_threshold_min)
 
     async def generate(self, compartment: bytes, *, general: bool) -> NewEpoch:
         """Generate a compartment's next epoch. It keeps its custodians and its threshold if they are good enough."""
-        number, current = await current_epoch(self._session, compartment)
-        staying = [one for one in current.custodians if one in self._members]
-        own = [self._session.identity] if self._session.identity in self._members else []
+        epoch_number, latest_epoch = await current_epoch(self._session, compartment)
+        staying_custodians = [
+            custodian for custodian in latest_epoch.custodians if custodian in self._members
+        ]
+        own_institution = [self._session.identity] if self._session.identity in self._members else []
         custodians, threshold = replication.choose(
             self._members,
-            staying if staying == current.custodians else [*own, *staying],
-            general=general and current.threshold <= replication.THRESHOLD_MIN,
+            staying_custodians
+            if staying_custodians == latest_epoch.custodians
+            else [*own_institution, *staying_custodians],
+            general=general and latest_epoch.threshold <= replication.THRESHOLD_MIN,
             factor=self._factor,
-            sensitive_threshold_min=max(self._sensitive_threshold_min, current.threshold),
+            sensitive_threshold_min=max(self._sensitive_threshold_min, latest_epoch.threshold),
         )
-        if len(staying) >= len(custodians) and len(staying) >= current.threshold >= threshold:
-            custodians, threshold = tuple(staying), current.threshold
+        if (
+            len(staying_custodians) >= len(custodians)
+            and len(staying_custodians) >= latest_epoch.threshold >= threshold
+        ):
+            custodians, threshold = tuple(staying_custodians), latest_epoch.threshold
         if not custodians:
             raise Refused("records.too_few_custodians", "no member can be a custodian")
         secret = make_compartment(threshold, len(custodians))
-        key = CompartmentKey(self._session.chain_id, compartment, number + 1, secret.commitments)
-        recipients = tuple([(await self._session.identity_of(one)).encryption_key for one in custodians])
-        public = NextEpoch(
-            number + 1, records.BeginEpoch(compartment, list(secret.commitments), list(custodians))
+        key = CompartmentKey(self._session.chain_id, compartment, epoch_number + 1, secret.commitments)
+        recipients = tuple(
+            [(await self._session.identity_of(custodian)).encryption_key for custodian in custodians]
         )
-        kept = KeptCompartment(compartment, number + 1, secret)
-        return NewEpoch(public, kept, encrypt_key_shares(secret, key, recipients))
+        next_epoch = NextEpoch(
+            epoch_number + 1, records.BeginEpoch(compartment, list(secret.commitments), list(custodians))
+        )
+        compartment_secret = KeptCompartment(compartment, epoch_number + 1, secret)
+        return NewEpoch(next_epoch, compartment_secret, encrypt_key_shares(secret, key, recipients))
 
     async def deliver(self, renewal: PendingRenewal) -> None:
         """Deliver the shares of epochs that have begun. The nodes repair those of a custodian that does not respond.
@@ -89,39 +102,54 @@ class EpochDealer:
         Raises:
             Refused: if too few custodians responded to decrypt records, or a custodian's error.
         """
-        due = await self._undelivered(renewal)
+        undelivered = await self._undelivered(renewal)
         height = (await self._session.rpc.status())["certified_height"]
 
-        async def hand(whom: bytes, custodian: RpcClient) -> None:
-            await LEVEL_POLL.poll(custodian.status, lambda status: status["certified_height"] >= height)
+        async def send_shares(custodian_id: bytes, client: RpcClient) -> None:
+            await CATCH_UP_POLL.poll(client.status, lambda status: status["certified_height"] >= height)
             try:
-                await deposit(custodian, _shares_of(whom, due))
+                await deposit(client, _shares_of(custodian_id, undelivered))
             except Refused as refusal:
                 if refusal.code not in ("sealing.bad_share", "custodian.not_ours"):
                     raise
-                await deposit(custodian, _shares_of(whom, await self._undelivered(renewal)))
+                await deposit(client, _shares_of(custodian_id, await self._undelivered(renewal)))
 
-        def is_enough(served: Collection[bytes]) -> bool:
-            return all(sum(one in served for one in new.custodians) >= len(new.commitments) for new, _ in due)
+        def is_enough(served_custodians: Collection[bytes]) -> bool:
+            return all(
+                sum(custodian_id in served_custodians for custodian_id in epoch.custodians)
+                >= len(epoch.commitments)
+                for epoch, _ in undelivered
+            )
 
-        to = {one: self._clients[one] for new, _ in due for one in new.custodians if one in self._clients}
-        if not is_enough(to):
+        clients_by_custodian = {
+            custodian_id: self._clients[custodian_id]
+            for epoch, _ in undelivered
+            for custodian_id in epoch.custodians
+            if custodian_id in self._clients
+        }
+        if not is_enough(clients_by_custodian):
             raise Refused("rpc.unreachable", "too few of the new custodians are still members")
-        await send_to_all(to, hand, is_enough)
+        await send_to_all(clients_by_custodian, send_shares, is_enough)
 
     async def _undelivered(
         self, renewal: PendingRenewal
     ) -> list[tuple[records.BeginEpoch, tuple[bytes, ...]]]:
         """Return the epochs with their shares, except those that the nodes have re-shared in the meantime."""
-        due = []
-        for new, shares in zip(renewal.epochs, renewal.shares, strict=True):
-            known = await self._session.state(
-                records.EPOCHS, new.epoch.compartment, records.epoch_bytes(new.number)
+        undelivered = []
+        for next_epoch, shares in zip(renewal.epochs, renewal.shares, strict=True):
+            stored_epoch = await self._session.state(
+                records.EPOCHS, next_epoch.epoch.compartment, records.epoch_bytes(next_epoch.number)
             )
-            if known is not None and known.commitments == new.epoch.commitments:
-                due.append((new.epoch, shares))
-        return due
+            if stored_epoch is not None and stored_epoch.commitments == next_epoch.epoch.commitments:
+                undelivered.append((next_epoch.epoch, shares))
+        return undelivered
 
 
-def _shares_of(custodian: bytes, due: Sequence[tuple[records.BeginEpoch, tuple[bytes, ...]]]) -> list[bytes]:
-    return [shares[new.custodians.index(custodian)] for new, shares in due if custodian in new.custodians]
+def _shares_of(
+    custodian: bytes, undelivered: Sequence[tuple[records.BeginEpoch, tuple[bytes, ...]]]
+) -> list[bytes]:
+    return [
+        shares[epoch.custodians.index(custodian)]
+        for epoch, shares in undelivered
+        if custodian in epoch.custodians
+    ]

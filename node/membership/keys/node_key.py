@@ -27,7 +27,7 @@ from consilium.contracts.network import ballot
 from consilium.contracts.network.ballot import newest_key
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
-from consilium.node.consensus.decided_blocks import nothing_held
+from consilium.node.consensus.decided_blocks import no_known_batch
 from consilium.node.consensus.executor import Executor
 from consilium.node.stores.disk import PROMISE_FOLDER, read_genesis
 from consilium.node.stores.promises import VoteLogWriter, promise_owner
@@ -49,53 +49,53 @@ NOTE_BYTES_MAX: Final = 128
 _log = structlog.get_logger("consilium.node")
 
 
-def coming_path(config: Config) -> Path:
+def pending_key_path(config: Config) -> Path:
     """Return the path of the node's pending key."""
     return config.key_path.with_name(f"{config.key_path.name}.next")
 
 
-def coming_key(config: Config) -> SigningKey:
+def pending_key(config: Config) -> SigningKey:
     """Return the pending key, creating it if necessary. Raises Refused `config.*`."""
-    path = coming_path(config)
+    path = pending_key_path(config)
     return load_node_key(path) if path.exists() else create_node_key(path)
 
 
 def begin(config: Config, height: int) -> None:
     """Switch to the pending key, which votes from `height`. The node's stores must be closed."""
-    promise = config.data_dir / PROMISE_FOLDER
-    if coming_path(config).exists():
-        key = load_node_key(coming_path(config)).public
-        write_atomically(promise / NOTE_FILE, f"{height} {key.hex()}".encode())
-        promise.rename(config.data_dir / LEFT_FOLDER)
+    vote_log_folder = config.data_dir / PROMISE_FOLDER
+    if pending_key_path(config).exists():
+        key = load_node_key(pending_key_path(config)).public
+        write_atomically(vote_log_folder / NOTE_FILE, f"{height} {key.hex()}".encode())
+        vote_log_folder.rename(config.data_dir / LEFT_FOLDER)
         sync_folder(config.data_dir)
     finish(config)
 
 
 def finish(config: Config) -> None:
     """Complete an interrupted key switch, if there is one. Raises Refused `config.*`, `store.*`."""
-    left = config.data_dir / LEFT_FOLDER
-    if not (left / NOTE_FILE).exists():
-        shutil.rmtree(left, ignore_errors=True)
+    old_log_folder = config.data_dir / LEFT_FOLDER
+    if not (old_log_folder / NOTE_FILE).exists():
+        shutil.rmtree(old_log_folder, ignore_errors=True)
         return
-    height, key = read_bounded(left / NOTE_FILE, NOTE_BYTES_MAX).decode().split()
-    coming = coming_path(config)
+    height, key = read_bounded(old_log_folder / NOTE_FILE, NOTE_BYTES_MAX).decode().split()
+    pending_path = pending_key_path(config)
     if (
-        coming.exists() and load_node_key(coming).public.hex() == key
+        pending_path.exists() and load_node_key(pending_path).public.hex() == key
     ):  # Otherwise the key is already installed, and this file is a later one.
-        coming.replace(config.key_path)
+        pending_path.replace(config.key_path)
         sync_folder(config.key_path.parent)
-    promise = config.data_dir / PROMISE_FOLDER
-    shutil.rmtree(promise, ignore_errors=True)
+    vote_log_folder = config.data_dir / PROMISE_FOLDER
+    shutil.rmtree(vote_log_folder, ignore_errors=True)
     owner = promise_owner(read_genesis(config).chain_id, bytes.fromhex(key))
-    made = PromiseStore(promise, owner, create=True)
+    vote_log_store = PromiseStore(vote_log_folder, owner, create=True)
     try:
-        VoteLogWriter(made).keep(no_promise(int(height)), nothing_held)
+        VoteLogWriter(vote_log_store).keep(no_promise(int(height)), no_known_batch)
     finally:
-        made.close()
+        vote_log_store.close()
     sync_folder(config.data_dir)
-    (left / NOTE_FILE).unlink()
-    sync_folder(left)
-    shutil.rmtree(left)
+    (old_log_folder / NOTE_FILE).unlink()
+    sync_folder(old_log_folder)
+    shutil.rmtree(old_log_folder)
     _log.info("node.key_taken", key=key)
 
 
@@ -124,34 +124,40 @@ class KeyWatch:
 
     async def run(self) -> None:
         """Wait until the node's key has been replaced."""
-        while (height := await asyncio.to_thread(self._look)) is None:
+        while (height := await asyncio.to_thread(self._check_replacement)) is None:
             await self._wake.wait()
             self._wake.clear()
         self.due_height = height
 
-    def _look(self) -> int | None:
-        self._note_others()
+    def _check_replacement(self) -> int | None:
+        self._update_peer_keys()
         state = self._executor.store.state
-        newest, retired = newest_key(state, self._key), ballot.RETIRED.get(state, self._key)
-        if newest == self._key or retired is None or self._key in self._executor.context.validators:
+        newest_public_key, retirement = newest_key(state, self._key), ballot.RETIRED.get(state, self._key)
+        if (
+            newest_public_key == self._key
+            or retirement is None
+            or self._key in self._executor.context.validators
+        ):
             self._problem = ""
             return None
-        path = coming_path(self._config)
-        if path.exists() and load_node_key(path).public == newest:
-            return retired.height
+        path = pending_key_path(self._config)
+        if path.exists() and load_node_key(path).public == newest_public_key:
+            return retirement.height
         self._problem = (
-            f"the validator has another key now, {newest.hex()}: replace this node's key file with that "
+            f"the validator has another key now, {newest_public_key.hex()}: replace this node's key file with that "
             "key's file"
         )
         return None
 
-    def _note_others(self) -> None:
+    def _update_peer_keys(self) -> None:
         """Update the peers file with other validators' rotated keys, for the next start and for other readers."""
         path, state = self._config.peers_path, self._executor.store.state
-        voting = self._executor.context.validators
+        validators = self._executor.context.validators
         with contextlib.suppress(OSError, Refused), exclusive_folder_lock(path.parent):
             peers = read_peers(path)
-            newest = [(one, newest_key(state, one.key)) for one in peers]
-            known = [replace(one, key=Hex32(key)) if key in voting else one for one, key in newest]
-            if known != peers:
-                write_peers(path, known)
+            newest_keys = [(peer, newest_key(state, peer.key)) for peer in peers]
+            updated_peers = [
+                replace(peer, key=Hex32(key)) if key in validators else peer for peer, key in newest_keys
+            ]
+            if updated_peers != peers:
+                write_peers(path, updated_peers)

@@ -64,13 +64,21 @@ async def renewal_vote(session: Session, institution: bytes, renewer: bytes) -> 
     """
 
     async def authorised() -> ballot.Renewal | None:
-        known = await session.state(ballot.RENEWALS, institution)
-        if known is None or known.renewer != renewer or await session.tip_ms() >= known.expires_ms:
+        authorisation = await session.state(ballot.RENEWALS, institution)
+        if (
+            authorisation is None
+            or authorisation.renewer != renewer
+            or await session.tip_ms() >= authorisation.expires_ms
+        ):
             return None
-        return known if known.voted_ms >= (await _replaced_ms(session, institution) or 0) else None
+        return (
+            authorisation
+            if authorisation.voted_ms >= (await _replaced_ms(session, institution) or 0)
+            else None
+        )
 
-    if (known := await authorised()) is not None:
-        return known
+    if (authorisation := await authorised()) is not None:
+        return authorisation
     change = ballot.RenewKeys(institution, renewer)
     proposal = await open_proposal(session, change) or (await keys.propose(session, change))[0]
     return await authorised() or proposal
@@ -78,9 +86,13 @@ async def renewal_vote(session: Session, institution: bytes, renewer: bytes) -> 
 
 async def open_proposal(session: Session, change: ballot.KeyChange) -> bytes | None:
     """Return the id of an open proposal for a change, or None."""
-    lines, time_ms = await governance.proposals(session.rpc), await session.tip_ms()
-    found = (one for one in lines if one.value.change == change and one.standing(time_ms) == "open")
-    return next((one.proposal for one in found), None)
+    proposals, time_ms = await governance.proposals(session.rpc), await session.tip_ms()
+    matching_proposals = (
+        proposal_entry
+        for proposal_entry in proposals
+        if proposal_entry.value.change == change and proposal_entry.standing(time_ms) == "open"
+    )
+    return next((proposal_entry.proposal for proposal_entry in matching_proposals), None)
 
 
 async def renew_patients(
@@ -110,18 +122,20 @@ async def renew_patients(
         run = _Run(
             session, wallets, passphrase, store, await EpochDealer.of(session, exposed), exposed, progress
         )
-        await run.each(_in_pages(store.all()), lambda one: one.patient, run.resume)
+        await run.each(_in_pages(store.all()), lambda renewal: renewal.patient, run.resume)
         if exposed == session.identity:
             if (since_ms := await _replaced_ms(session, exposed)) is None:
                 raise Refused("keys.not_replaced", exposed.hex())
-            await run.each(_in_pages(wallets.accounts_in_pages()), bytes, partial(run.managed, since_ms))
+            await run.each(
+                _in_pages(wallets.accounts_in_pages()), bytes, partial(run.renew_managed, since_ms)
+            )
         vote = await renewal_vote(session, exposed, session.identity)
         if isinstance(vote, bytes):
             run.outcome.proposal = vote
             return run.outcome
-        await run.each(_in_pages(handover), lambda one: one.identity, run.received)
+        await run.each(_in_pages(handover), lambda wallet: wallet.identity, run.take_over)
         await run.each(
-            exposed_patients(session.rpc, exposed, vote.voted_ms), bytes, partial(run.absent, vote)
+            exposed_patients(session.rpc, exposed, vote.voted_ms), bytes, partial(run.renew_absent, vote)
         )
         return run.outcome
 
@@ -147,19 +161,19 @@ class _Run:
     ) -> None:
         """Renew patients concurrently. One patient's failure is recorded and does not stop the others."""
 
-        async def attempt(item: _T) -> None:
+        async def attempt(patient_input: _T) -> None:
             try:
-                if (result := await renew(item)) is not None:
-                    self.outcome.counts[result] += 1
+                if (outcome_name := await renew(patient_input)) is not None:
+                    self.outcome.counts[outcome_name] += 1
                 if (
-                    result == "managed_elsewhere"
+                    outcome_name == "managed_elsewhere"
                     and len(self.outcome.managed_elsewhere) < PATIENTS_LISTED_MAX
                 ):
-                    self.outcome.managed_elsewhere.append(patient_of(item))
+                    self.outcome.managed_elsewhere.append(patient_of(patient_input))
             except Refused as refusal:
-                self.outcome.counts["failed"] += patient_of(item) not in self.outcome.failures
+                self.outcome.counts["failed"] += patient_of(patient_input) not in self.outcome.failures
                 if len(self.outcome.failures) < PATIENTS_LISTED_MAX:
-                    self.outcome.failures.setdefault(patient_of(item), str(refusal))
+                    self.outcome.failures.setdefault(patient_of(patient_input), str(refusal))
 
         async for page in pages:
             for start in range(0, len(page), PATIENTS_AT_ONCE):
@@ -167,7 +181,7 @@ class _Run:
                 self.progress(self.outcome)
                 await self.session.rpc.status()  # If the node has stopped, this ends the run.
 
-    async def managed(self, since_ms: int, patient: bytes) -> str | None:
+    async def renew_managed(self, since_ms: int, patient: bytes) -> str | None:
         """Renew a patient whose wallet the institution held when it replaced its own keys at `since_ms`."""
         if await self.session.state(identity.IDENTITIES, patient) is None:
             return "not_enrolled"
@@ -180,7 +194,7 @@ class _Run:
         )  # A wallet that does not open must leave no pending renewal.
         return await self._renew(patient, exposure.accepts_records, is_managed=True)
 
-    async def received(self, wallet: Wallet) -> str | None:
+    async def take_over(self, wallet: Wallet) -> str | None:
         """Take over a patient whose wallet the departing institution has handed over."""
         if await self.session.state(identity.IDENTITIES, wallet.identity) is None:
             return None  # The account was never enrolled, so it has no records.
@@ -188,20 +202,23 @@ class _Run:
         if manager != self.exposed:
             return None if manager == self.session.identity else "managed_elsewhere"
         return await self._renew(
-            wallet.identity, exposure.accepts_records, is_managed=True, received=wallet.encoded()
+            wallet.identity, exposure.accepts_records, is_managed=True, received_wallet=wallet.encoded()
         )
 
-    async def absent(self, vote: ballot.Renewal, patient: bytes) -> str | None:
+    async def renew_absent(self, vote: ballot.Renewal, patient: bytes) -> str | None:
         """Start new epochs for the exposed compartments of a patient who does not take part."""
         is_own = self.exposed == self.session.identity == await self._manager_of(patient)
         if is_own and await asyncio.to_thread(self.wallets.of_account, patient) is not None:
             renewed_ms, since_ms = [
-                await _replaced_ms(self.session, one) or 0 for one in (patient, self.exposed)
+                await _replaced_ms(self.session, identity_id) or 0 for identity_id in (patient, self.exposed)
             ]
             if renewed_ms > since_ms:
                 return None
         return await self._renew(
-            patient, lambda state, one, _: exposure.is_exposed(state, one, self.exposed, vote.voted_ms)
+            patient,
+            lambda state, compartment, _: exposure.is_exposed(
+                state, compartment, self.exposed, vote.voted_ms
+            ),
         )
 
     async def resume(self, renewal: PendingRenewal) -> str | None:
@@ -219,23 +236,38 @@ class _Run:
         is_due: Callable[[StateReader, bytes, records.Compartment], bool],
         *,
         is_managed: bool = False,
-        received: bytes | None = None,
+        received_wallet: bytes | None = None,
     ) -> str | None:
-        def due(state: StateReader) -> dict[bytes, bool] | None:
+        def due_compartments(state: StateReader) -> dict[bytes, bool] | None:
             if tombstones.patient_erased(state, patient):
                 return None
-            opened = records.PATIENTS.get(state, patient)
-            found = {
-                one: records.COMPARTMENTS.get(state, one) for one in (opened.compartments if opened else [])
+            patient_state = records.PATIENTS.get(state, patient)
+            compartments_by_id = {
+                compartment_id: records.COMPARTMENTS.get(state, compartment_id)
+                for compartment_id in (patient_state.compartments if patient_state else [])
             }
-            return {one: known.general for one, known in found.items() if known and is_due(state, one, known)}
+            return {
+                compartment_id: compartment.general
+                for compartment_id, compartment in compartments_by_id.items()
+                if compartment and is_due(state, compartment_id, compartment)
+            }
 
-        compartments = await CertifiedState(self.session.rpc).judge(due)
+        compartments = await CertifiedState(self.session.rpc).judge(due_compartments)
         if compartments is None or not (compartments or is_managed):
             return None
-        new = [await self.dealer.generate(one, general=general) for one, general in compartments.items()]
-        new_keys = NewKeys.generate([one.secret for one in new], received) if is_managed else None
-        epochs, shares = [one.public for one in new], [one.shares for one in new]
+        new_epochs = [
+            await self.dealer.generate(compartment_id, general=general)
+            for compartment_id, general in compartments.items()
+        ]
+        new_keys = (
+            NewKeys.generate([new_epoch.secret for new_epoch in new_epochs], received_wallet)
+            if is_managed
+            else None
+        )
+        epochs, shares = (
+            [new_epoch.public for new_epoch in new_epochs],
+            [new_epoch.shares for new_epoch in new_epochs],
+        )
         renewal = PendingRenewal(patient, self.exposed, epochs, shares, new_keys)
         if not await asyncio.to_thread(self.store.add, renewal):
             raise Refused("keys.unfinished", "an earlier renewal of this patient is still pending")
@@ -264,10 +296,10 @@ class _Run:
 
     async def _end_share_links(self, patient: bytes) -> None:
         """End a managed patient's share links, because the old wallet can recover them, and they open new records."""
-        own = as_patient(self.session, await asyncio.to_thread(self._open, patient))
-        for link in await guests.links(own):
+        patient_session = as_patient(self.session, await asyncio.to_thread(self._open, patient))
+        for link in await guests.links(patient_session):
             if link.standing == "active":
-                await guests.dismiss(own, link.guest)
+                await guests.dismiss(patient_session, link.guest)
 
     async def _is_committed(self, renewal: PendingRenewal) -> bool:
         if renewal.keys is not None:
@@ -275,49 +307,56 @@ class _Run:
                 await self.session.state(identity.KEYS, SigningKey(renewal.keys.signing_seed).public)
                 is not None
             )
-        first = renewal.epochs[0]
-        known = await self.session.state(
-            records.EPOCHS, first.epoch.compartment, records.epoch_bytes(first.number)
+        first_epoch = renewal.epochs[0]
+        stored_epoch = await self.session.state(
+            records.EPOCHS, first_epoch.epoch.compartment, records.epoch_bytes(first_epoch.number)
         )
-        return known is not None and known.point == first.epoch.commitments[0]
+        return stored_epoch is not None and stored_epoch.point == first_epoch.epoch.commitments[0]
 
     async def _submit(self, renewal: PendingRenewal) -> None:
         if renewal.keys is None:
             await keys.begin_epochs(self.session, renewal.institution, renewal.patient, renewal.epochs)
             return
-        received = renewal.keys.received
-        old = (
+        received_wallet = renewal.keys.received
+        old_wallet = (
             await asyncio.to_thread(self._open, renewal.patient)
-            if received is None
-            else Wallet.decoded(received)
+            if received_wallet is None
+            else Wallet.decoded(received_wallet)
         )
-        known = await self.session.state(identity.IDENTITIES, renewal.patient)
-        signer = next((one for one in signers(old) if known and one.signing.public in known.keys), old)
-        await keys.replace_patient(self.session, signer, renewal.keys.added_to(old), renewal.epochs)
+        patient_identity = await self.session.state(identity.IDENTITIES, renewal.patient)
+        signer = next(
+            (
+                wallet
+                for wallet in signers(old_wallet)
+                if patient_identity and wallet.signing.public in patient_identity.keys
+            ),
+            old_wallet,
+        )
+        await keys.replace_patient(self.session, signer, renewal.keys.added_to(old_wallet), renewal.epochs)
 
     def _open(self, patient: bytes) -> Wallet:
-        if (stored := self.wallets.of_account(patient)) is None:
+        if (stored_wallet := self.wallets.of_account(patient)) is None:
             raise Refused("wallet.missing", f"this institution has no wallet for account {patient.hex()}")
-        return self.wallets.open(stored, self.passphrase)
+        return self.wallets.open(stored_wallet, self.passphrase)
 
-    def _install(self, patient: bytes, new: NewKeys) -> None:
+    def _install(self, patient: bytes, new_keys: NewKeys) -> None:
         """Store a managed wallet's new keys. This is idempotent."""
-        if new.received is None:
-            before = self._open(patient)
-            self.wallets.save_change(patient, before, new.added_to(before), self.passphrase)
+        if new_keys.received is None:
+            old_wallet = self._open(patient)
+            self.wallets.save_change(patient, old_wallet, new_keys.added_to(old_wallet), self.passphrase)
             return
         # The predecessor's record numbers may denote other people here, so a received wallet matches no identifier.
-        known = self.wallets.of_account(patient)
-        digits = secrets.token_hex(KEY_DIGITS) if known is None else known.digits
-        self.wallets.put(StoredWallet.of(new.added_to(Wallet.decoded(new.received)), digits))
+        stored_wallet = self.wallets.of_account(patient)
+        digits = secrets.token_hex(KEY_DIGITS) if stored_wallet is None else stored_wallet.digits
+        self.wallets.put(StoredWallet.of(new_keys.added_to(Wallet.decoded(new_keys.received)), digits))
 
     async def _manager_of(self, patient: bytes) -> bytes | None:
         state = CertifiedState(self.session.rpc)
-        return (await state.judge(lambda known: representation.account_of(known, patient))).manager
+        return (await state.judge(lambda reader: representation.account_of(reader, patient))).manager
 
 
-async def _replaced_ms(session: Session, who: bytes) -> int | None:
-    return await CertifiedState(session.rpc).judge(lambda state: key_history.replaced_ms(state, who))
+async def _replaced_ms(session: Session, identity_id: bytes) -> int | None:
+    return await CertifiedState(session.rpc).judge(lambda state: key_history.replaced_ms(state, identity_id))
 
 
 async def _in_pages(items: Iterable[_T]) -> AsyncIterator[Sequence[_T]]:

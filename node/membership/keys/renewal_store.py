@@ -53,8 +53,10 @@ class NewKeys(msgspec.Struct, frozen=True):
         seeds = wallet.generations.seeds
         if self.generation_seed in seeds:
             return wallet
-        renewed = wallet.with_signing(Signing(self.signing_seed, None, None)).keeping(*self.compartments)
-        return renewed.with_generations(Generations((*seeds, self.generation_seed)))
+        renewed_wallet = wallet.with_signing(Signing(self.signing_seed, None, None)).keeping(
+            *self.compartments
+        )
+        return renewed_wallet.with_generations(Generations((*seeds, self.generation_seed)))
 
 
 def signers(wallet: Wallet) -> Iterator[Wallet]:
@@ -89,15 +91,15 @@ class RenewalStore:
 
     def all(self) -> Iterator[PendingRenewal]:
         """Yield the pending renewals. Each is a read of its own, so the caller may write in between."""
-        query, after = PENDING.select().order_by(PENDING.c.patient).limit(1), b""
+        query, cursor = PENDING.select().order_by(PENDING.c.patient).limit(1), b""
         while True:
             with self._database.read() as transaction:
-                row = transaction.execute(query.where(PENDING.c.patient > after)).first()
+                row = transaction.execute(query.where(PENDING.c.patient > cursor)).first()
                 if row is None:
                     return
                 renewal = transaction.unpack(row.renewal, PendingRenewal)
             yield renewal
-            after = row.patient
+            cursor = row.patient
 
     def add(self, renewal: PendingRenewal) -> bool:
         """Store a renewal. Return False if its patient already has one, which must finish first."""

@@ -20,7 +20,7 @@ from consilium.client.session import Session
 from consilium.client.wallet import HeldWallet, Signing, Wallet
 from consilium.client.wallet.generations import GENERATIONS_MAX, Generations
 from consilium.client.wallet.recovery_words import key_entry
-from consilium.config.institution_wallet import LOOK_EVERY_S
+from consilium.config.institution_wallet import POLL_INTERVAL_S
 from consilium.contracts.network.ballot import REPLACED
 from consilium.contracts.network.replacement import ReplaceKey, replacement_digest
 from consilium.contracts.network.rules import CUSTODY_VERSION_MIN
@@ -28,9 +28,9 @@ from consilium.ledger.crypto import SEED_BYTES, SigningKey
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
 
-TAKEN_WITHIN_S: Final = 30.0
+SWITCH_TIMEOUT_S: Final = 30.0
 ASK_EVERY_S: Final = 0.5
-OTHERS_S: Final = 2 * LOOK_EVERY_S
+GATEWAY_RELOAD_S: Final = 2 * POLL_INTERVAL_S
 """The wait for the FHIR endpoint, which also reloads the wallet but does not report when it has."""
 
 Save = Callable[[Wallet, Wallet], Wallet]
@@ -49,13 +49,17 @@ class Replacement(NamedTuple):
 async def require_supported(session: Session) -> None:
     """Check that the network's protocol version can replace encryption keys. Raises Refused `keys.needs_upgrade`."""
     if (version := await shared_version(session)) < CUSTODY_VERSION_MIN:
-        raise Refused("keys.needs_upgrade", f"it has version {version}, and this needs {CUSTODY_VERSION_MIN}")
+        raise Refused(
+            "keys.needs_upgrade", f"the network has version {version}, and this needs {CUSTODY_VERSION_MIN}"
+        )
 
 
 def with_next_keys(wallet: Wallet) -> Wallet:
     """Return a copy with a next signing key and next encryption keys, which it does not use yet. This is idempotent."""
-    known = wallet.replacing
-    return _with_pending(wallet).with_signing(Signing(known.seed, known.coming or random(SEED_BYTES), None))
+    signing = wallet.replacing
+    return _with_pending(wallet).with_signing(
+        Signing(signing.seed, signing.coming or random(SEED_BYTES), None)
+    )
 
 
 def on_next_keys(wallet: Wallet) -> Wallet:
@@ -64,10 +68,10 @@ def on_next_keys(wallet: Wallet) -> Wallet:
 
 
 def _with_pending(wallet: Wallet) -> Wallet:
-    known = wallet.generations
-    if known.pending is None and len(known.seeds) >= GENERATIONS_MAX:
+    generations = wallet.generations
+    if generations.pending is None and len(generations.seeds) >= GENERATIONS_MAX:
         raise Refused("wallet.full", f"a wallet's keys can be replaced at most {GENERATIONS_MAX} times")
-    return wallet.with_generations(Generations(known.seeds, known.pending or random(SEED_BYTES)))
+    return wallet.with_generations(Generations(generations.seeds, generations.pending or random(SEED_BYTES)))
 
 
 def _activated(wallet: Wallet) -> Wallet:
@@ -82,34 +86,38 @@ async def replace_keys(
     Raises Refused as `replace_signing_key`, and `keys.*`.
     """
 
-    async def store(changed: Wallet) -> None:
-        wallet.take(await asyncio.to_thread(save, wallet.as_it_is(), changed))
+    async def store(changed_wallet: Wallet) -> None:
+        wallet.take(await asyncio.to_thread(save, wallet.snapshot(), changed_wallet))
 
     is_supported = await shared_version(session) >= CUSTODY_VERSION_MIN
     if is_supported:
         await store(_with_pending(wallet))
-    old, new = await replace_signing_key(session, wallet, save)
-    others = await _other_keys(session)
+    old_key, new_key = await replace_signing_key(session, wallet, save)
+    other_keys = await _other_keys(session)
     if revoke_others:
-        for key in others:
+        for key in other_keys:
             await identity.revoke_key(session, key)
-        if added := await _other_keys(session):
-            raise Refused("keys.unfinished", f"somebody has just added the signing key {added[0].hex()}")
-    if is_supported:
-        renewed = _activated(wallet)
-        if (await session.identity_of(session.identity)).encryption_key != renewed.encryption_public:
-            await keys.replace_encryption_keys(session, renewed)
-        await store(renewed)
-        if not await _until(lambda: _is_taken(session, "encryption_key", renewed.encryption_public)):
+        if added_keys := await _other_keys(session):
             raise Refused(
-                "wallet.not_taken", f"after {TAKEN_WITHIN_S:g} s; it still uses the old encryption key"
+                "keys.unfinished", f"another key holder has just added the signing key {added_keys[0].hex()}"
             )
-    return Replacement(old, new, others, is_supported)
+    if is_supported:
+        renewed_wallet = _activated(wallet)
+        if (await session.identity_of(session.identity)).encryption_key != renewed_wallet.encryption_public:
+            await keys.replace_encryption_keys(session, renewed_wallet)
+        await store(renewed_wallet)
+        if not await _until(
+            lambda: _node_uses_key(session, "encryption_key", renewed_wallet.encryption_public)
+        ):
+            raise Refused(
+                "wallet.not_taken", f"after {SWITCH_TIMEOUT_S:g} s; it still uses the old encryption key"
+            )
+    return Replacement(old_key, new_key, other_keys, is_supported)
 
 
 async def _other_keys(session: Session) -> list[bytes]:
-    current = (await session.identity_of(session.identity)).keys
-    return [key for key in current if key != session.wallet.signing.public]
+    identity_keys = (await session.identity_of(session.identity)).keys
+    return [key for key in identity_keys if key != session.wallet.signing.public]
 
 
 async def replace_signing_key(session: Session, wallet: HeldWallet, save: Save) -> tuple[bytes, bytes]:
@@ -119,45 +127,45 @@ async def replace_signing_key(session: Session, wallet: HeldWallet, save: Save) 
     """
 
     async def step(signing: Signing) -> None:
-        wallet.take(await asyncio.to_thread(save, wallet.as_it_is(), wallet.with_signing(signing)))
+        wallet.take(await asyncio.to_thread(save, wallet.snapshot(), wallet.with_signing(signing)))
 
-    known = wallet.replacing
-    if known.coming is None and known.former is None:
-        known = Signing(known.seed, random(SEED_BYTES), None)
-        await step(known)
-    if known.coming is not None:
-        newcomer = wallet.with_signing(Signing(known.coming, None, None))
-        if await key_entry(session.rpc, newcomer.signing.public) is None:
-            await identity.add_key(session, newcomer)
-        known = Signing(known.coming, None, wallet.signing.public)
-        await step(known)
-    old = known.former or b""
-    if not await _until(lambda: _is_taken(session, "key", wallet.signing.public)):
-        raise Refused("wallet.not_taken", f"after {TAKEN_WITHIN_S:g} s; the old key is still valid")
-    await asyncio.sleep(OTHERS_S)
-    entry = await key_entry(session.rpc, old)
-    if entry is not None and entry.revoked_ms is None:
-        await identity.revoke_key(session, old)
-    await step(Signing(known.seed, None, None))
-    return old, wallet.signing.public
+    signing_state = wallet.replacing
+    if signing_state.coming is None and signing_state.former is None:
+        signing_state = Signing(signing_state.seed, random(SEED_BYTES), None)
+        await step(signing_state)
+    if signing_state.coming is not None:
+        next_wallet = wallet.with_signing(Signing(signing_state.coming, None, None))
+        if await key_entry(session.rpc, next_wallet.signing.public) is None:
+            await identity.add_key(session, next_wallet)
+        signing_state = Signing(signing_state.coming, None, wallet.signing.public)
+        await step(signing_state)
+    old_key = signing_state.former or b""
+    if not await _until(lambda: _node_uses_key(session, "key", wallet.signing.public)):
+        raise Refused("wallet.not_taken", f"after {SWITCH_TIMEOUT_S:g} s; the old key is still valid")
+    await asyncio.sleep(GATEWAY_RELOAD_S)
+    old_key_entry = await key_entry(session.rpc, old_key)
+    if old_key_entry is not None and old_key_entry.revoked_ms is None:
+        await identity.revoke_key(session, old_key)
+    await step(Signing(signing_state.seed, None, None))
+    return old_key, wallet.signing.public
 
 
-async def _is_taken(session: Session, name: str, key: bytes) -> bool:
+async def _node_uses_key(session: Session, field_name: str, key: bytes) -> bool:
     """Return whether the node uses this public key or has no wallet."""
-    said: dict[str, str] = (await session.rpc.status()).get("wallet") or {}
-    return said.get(name, key.hex()) == key.hex()
+    wallet_status: dict[str, str] = (await session.rpc.status()).get("wallet") or {}
+    return wallet_status.get(field_name, key.hex()) == key.hex()
 
 
-async def replace_node_key(session: Session, old: SigningKey, new: SigningKey) -> None:
+async def replace_node_key(session: Session, old_key: SigningKey, new_key: SigningKey) -> None:
     """Replace a validator's key, and wait until its node has switched.
 
     Raises Refused `governance.*`, or `node.key_not_taken` if the node does not switch.
     """
-    if await session.state(REPLACED, new.public) is None:
+    if await session.state(REPLACED, new_key.public) is None:
         digest = replacement_digest(
-            chain_id=session.chain_id, institution=session.identity, old=old.public, new=new.public
+            chain_id=session.chain_id, institution=session.identity, old=old_key.public, new=new_key.public
         )
-        body = ReplaceKey(old.public, new.public, old.sign(digest), new.sign(digest))
+        body = ReplaceKey(old_key.public, new_key.public, old_key.sign(digest), new_key.sign(digest))
         try:
             await session.act("governance.replace_key", body, certified=True)
         except Refused as refusal:
@@ -165,19 +173,19 @@ async def replace_node_key(session: Session, old: SigningKey, new: SigningKey) -
                 raise
             raise Refused("governance.keys_stay") from None
 
-    async def has_gone_over() -> bool:
+    async def has_switched() -> bool:
         try:
-            return bool((await session.rpc.status())["node_id"] == new.public.hex())
+            return bool((await session.rpc.status())["node_id"] == new_key.public.hex())
         except Refused:  # The node is restarting.
             return False
 
-    if not await _until(has_gone_over):
-        raise Refused("node.key_not_taken", f"after {TAKEN_WITHIN_S:g} s")
+    if not await _until(has_switched):
+        raise Refused("node.key_not_taken", f"after {SWITCH_TIMEOUT_S:g} s")
 
 
-async def _until(holds: Callable[[], Awaitable[bool]]) -> bool:
+async def _until(condition: Callable[[], Awaitable[bool]]) -> bool:
     """Poll a condition, and return whether it held within TAKEN_WITHIN_S."""
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(TAKEN_WITHIN_S):
-            return await Retry(first_s=ASK_EVERY_S).poll(holds)
+        async with asyncio.timeout(SWITCH_TIMEOUT_S):
+            return await Retry(first_s=ASK_EVERY_S).poll(condition)
     return False

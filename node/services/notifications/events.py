@@ -25,15 +25,17 @@ URGENT: Final = (
 )
 URGENT_PREFIX: Final = "death."
 AGE_MS_MAX: Final = 30 * DAY_MS
-"""An older event is no news. A node meets such events if it fetches the chain again."""
+"""Events older than this trigger no notification. A node encounters such events if it fetches the chain again."""
 
 
 @cache
 def urgency_by_kind() -> dict[str, bool]:
     """Return the kinds of event that notify a patient, and whether each is urgent."""
-    deaths = [kind for kind in default_registry().events if kind.startswith(URGENT_PREFIX)]
-    declared = [kind for one in plugins.installed().values() for kind in one.manifest.urgent_events]
-    return dict.fromkeys(NEWS, False) | dict.fromkeys((*URGENT, *deaths, *declared), True)
+    death_kinds = [kind for kind in default_registry().events if kind.startswith(URGENT_PREFIX)]
+    declared_kinds = [
+        kind for plugin in plugins.installed().values() for kind in plugin.manifest.urgent_events
+    ]
+    return dict.fromkeys(NEWS, False) | dict.fromkeys((*URGENT, *death_kinds, *declared_kinds), True)
 
 
 def recipients(events: Iterable[Event], state: StateReader, now_ms: int) -> dict[bytes, bool]:
@@ -41,10 +43,17 @@ def recipients(events: Iterable[Event], state: StateReader, now_ms: int) -> dict
 
     @cache
     def representatives_of(patient: bytes) -> list[bytes]:
-        appointed = [one.identity for one in representation.account_of(state, patient).representatives]
-        return [one for one in appointed if representation.capacity_of(state, one, patient, now_ms)]
+        appointed_ids = [
+            representative.identity
+            for representative in representation.account_of(state, patient).representatives
+        ]
+        return [
+            representative_id
+            for representative_id in appointed_ids
+            if representation.capacity_of(state, representative_id, patient, now_ms)
+        ]
 
-    found: dict[bytes, bool] = {}
+    urgency_by_person: dict[bytes, bool] = {}
     for event in events:
         patient = event.subjects[0]
         is_upload = event.kind in (ANCHORED.name, COMPLETED.name) and event.subjects[1] == patient
@@ -54,8 +63,8 @@ def recipients(events: Iterable[Event], state: StateReader, now_ms: int) -> dict
         if representatives_of(patient) and _concerns_representatives(event, state):
             people += representatives_of(patient)
         for person in people:
-            found[person] = found.get(person, False) or urgency_by_kind()[event.kind]
-    return found
+            urgency_by_person[person] = urgency_by_person.get(person, False) or urgency_by_kind()[event.kind]
+    return urgency_by_person
 
 
 def _concerns_representatives(event: Event, state: StateReader) -> bool:
@@ -72,5 +81,5 @@ def _concerns_representatives(event: Event, state: StateReader) -> bool:
 
 def _is_general(state: StateReader, identifier: bytes) -> bool:
     record = RECORDS.get(state, identifier)
-    place = None if record is None or record.also else COMPARTMENTS.get(state, record.compartment)
-    return place is not None and place.general
+    compartment = None if record is None or record.also else COMPARTMENTS.get(state, record.compartment)
+    return compartment is not None and compartment.general

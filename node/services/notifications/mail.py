@@ -24,12 +24,12 @@ TIMEOUT_S: Final = 15.0
 def normalised(address: str) -> str:
     """Return an address in ASCII. Raises Refused `notifications.bad_address`."""
     try:
-        checked = validate_email(address.strip(), allow_smtputf8=False, check_deliverability=False)
+        validated_email = validate_email(address.strip(), allow_smtputf8=False, check_deliverability=False)
     except EmailNotValidError:
         raise Refused("notifications.bad_address") from None
-    if "=?" in checked.local_part:  # A mail header would decode this as another address (RFC 2047).
+    if "=?" in validated_email.local_part:  # A mail header would decode this as another address (RFC 2047).
         raise Refused("notifications.bad_address")
-    return str(checked.ascii_email)
+    return str(validated_email.ascii_email)
 
 
 def send(section: NotificationsSection, folder: Path, address: str, message: Message) -> tuple[Outcome, str]:

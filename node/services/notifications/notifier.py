@@ -71,10 +71,12 @@ class Notifier:
             if patient_erased(self._chain.state, person):
                 raise Refused("erasure.erased", person.hex())
             error = self._settings.apply(transaction, person, change, self._clock_ms())
-            found = self._settings.describe(transaction, person, self._push.public_key if self._push else "")
+            settings = self._settings.describe(
+                transaction, person, self._push.public_key if self._push else ""
+            )
         if error is not None:
             raise error
-        return found
+        return settings
 
     def notify(self, person: bytes) -> None:
         """Queue ordinary news for one person."""
@@ -85,22 +87,27 @@ class Notifier:
         """Queue the news in one page of events together with the new position. Return whether more may follow."""
         chain, now_ms = self._chain, self._clock_ms()
         # A snapshot skips blocks, and a recovery from a lost quorum discards some.
-        oldest, newest = Place(chain.base, EVENT_INDEX_LAST), Place(chain.tip.height, EVENT_INDEX_LAST)
-        after = min(max(self._position, oldest), newest)
-        page, upto = chain.events_of_kinds(after, EVENTS_READ_MAX, tuple(events.urgency_by_kind()))
-        if upto == self._position:
+        oldest_position, newest_position = (
+            Place(chain.base, EVENT_INDEX_LAST),
+            Place(chain.tip.height, EVENT_INDEX_LAST),
+        )
+        cursor = min(max(self._position, oldest_position), newest_position)
+        page, next_position = chain.events_of_kinds(cursor, EVENTS_READ_MAX, tuple(events.urgency_by_kind()))
+        if next_position == self._position:
             return False
         recipients = events.recipients(page, chain.state, now_ms)
         with self._database.write() as transaction:
             store.enqueue(transaction, recipients, now_ms)
-            transaction.upsert(POSITION, {"id": 1, "height": upto.height, "event": upto.index})
-        self._position = upto
-        return upto.height < chain.tip.height
+            transaction.upsert(
+                POSITION, {"id": 1, "height": next_position.height, "event": next_position.index}
+            )
+        self._position = next_position
+        return next_position.height < chain.tip.height
 
     async def send_due(self, http: aiohttp.ClientSession) -> bool:
         """Attempt some of the notifications that are due, and return whether there were any."""
         batch = await self._database.query(self._due)
-        results = await asyncio.gather(*(self._send(http, one) for one in batch))
+        results = await asyncio.gather(*(self._send(http, notification) for notification in batch))
         for pending, (outcome, reason) in zip(batch, results, strict=True):
             await self._database.run(self._record, pending, outcome, reason)
         return bool(batch)

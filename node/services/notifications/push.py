@@ -22,7 +22,7 @@ from consilium.node.services.notifications.outcomes import Outcome
 from consilium.node.services.notifications.store import Channel
 
 TIMEOUT_S: Final = 15.0
-KEPT_S: Final = 7 * 24 * 60 * 60
+TTL_S: Final = 7 * 24 * 60 * 60
 """How long a push service keeps a message for a device that is offline."""
 PAYLOAD_BYTES: Final = 256
 """Every payload is padded to this length, so that its size does not reveal its language."""
@@ -39,7 +39,10 @@ def is_allowed(endpoint: str, hosts: Sequence[str]) -> bool:
     if scheme == "http" and host not in LOOPBACK_HOSTS:
         return False
     authority = host if (scheme, port) == ("https", ":443") else host + port
-    return any(authority.endswith(one[1:]) if one.startswith("*.") else authority == one for one in hosts)
+    return any(
+        authority.endswith(pattern[1:]) if pattern.startswith("*.") else authority == pattern
+        for pattern in hosts
+    )
 
 
 def require_usable(channel: Channel, hosts: Sequence[str]) -> None:
@@ -68,13 +71,13 @@ class PushSender:
     """Sends messages in the name of one VAPID key."""
 
     def __init__(self, section: NotificationsSection, private_pem: bytes) -> None:
-        public = serialization.load_pem_private_key(private_pem, None).public_key()
-        public_pem = public.public_bytes(
+        public_key = serialization.load_pem_private_key(private_pem, None).public_key()
+        public_pem = public_key.public_bytes(
             serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo
         )
-        self.public_key: str = webpush.VAPID.get_application_server_key(public)
+        self.public_key: str = webpush.VAPID.get_application_server_key(public_key)
         self._hosts = section.push_hosts
-        self._encoder = webpush.WebPush(private_pem, public_pem, section.sender, KEPT_S)
+        self._encoder = webpush.WebPush(private_pem, public_pem, section.sender, TTL_S)
 
     async def send(
         self, http: aiohttp.ClientSession, channel: Channel, message: Message

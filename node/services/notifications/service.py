@@ -36,12 +36,12 @@ class NotificationService:
 
     def configure(self, person: bytes, change: NotificationChange) -> NotificationSettings:
         """See `Notifier.configure`. People can remove their addresses even if the operator has turned sending off."""
-        return self._opened().configure(person, change)
+        return self._get_notifier().configure(person, change)
 
     def notify(self, person: bytes) -> None:
         """See `Notifier.notify`."""
         if self._is_enabled:
-            self._opened().notify(person)
+            self._get_notifier().notify(person)
 
     def parts(self) -> dict[str, Callable[[], Awaitable[None]]]:
         """Return the background tasks by name. The node's supervisor restarts one that fails."""
@@ -49,7 +49,7 @@ class NotificationService:
         return dict(tasks) if self._is_enabled else {}
 
     async def _follow(self) -> None:
-        notifier = await asyncio.to_thread(self._opened)
+        notifier = await asyncio.to_thread(self._get_notifier)
 
         async def follow() -> Pause | None:
             is_behind = await asyncio.to_thread(notifier.follow)
@@ -58,7 +58,7 @@ class NotificationService:
         await periodically(IDLE_S, follow)
 
     async def _deliver(self) -> None:
-        notifier = await asyncio.to_thread(self._opened)
+        notifier = await asyncio.to_thread(self._get_notifier)
         async with aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()) as http:
 
             async def deliver() -> Pause | None:
@@ -66,7 +66,7 @@ class NotificationService:
 
             await periodically(IDLE_S, deliver)
 
-    def _opened(self) -> Notifier:
+    def _get_notifier(self) -> Notifier:
         from consilium.node.services.notifications.notifier import Notifier
 
         with self._lock:

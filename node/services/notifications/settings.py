@@ -53,8 +53,8 @@ class Settings:
                     raise Refused("notifications.too_many_devices", f"the limit is {DEVICES_MAX}")
                 store.put(transaction, person, key, channel)
             case calls.RemovePush(endpoint):
-                for key, one in channels.items():
-                    if one.kind == "push" and endpoint in ("", one.address):
+                for key, existing_channel in channels.items():
+                    if existing_channel.kind == "push" and endpoint in ("", existing_channel.address):
                         store.remove(transaction, key)
             case calls.SetEmail():
                 self._set_email(transaction, person, change, channels.get(email_key), now_ms)
@@ -69,16 +69,16 @@ class Settings:
         transaction: DatabaseTransaction,
         person: bytes,
         change: calls.SetEmail,
-        known: Channel | None,
+        existing_channel: Channel | None,
         now_ms: int,
     ) -> None:
         if not self._section.smtp_host:
             raise Refused("notifications.not_allowed", "this institution sends no email")
         address = mail.normalised(change.address)
         if (
-            known is not None
-            and known.address == address
-            and (not known.code or is_code_valid(known, now_ms))
+            existing_channel is not None
+            and existing_channel.address == address
+            and (not existing_channel.code or is_code_valid(existing_channel, now_ms))
         ):
             return
         if self._codes.take(person) or self._codes.take(address.lower()):
@@ -94,11 +94,13 @@ class Settings:
     ) -> calls.NotificationSettings:
         """Return a person's settings."""
         channels = store.channels_of(transaction, person).values()
-        email = next((one for one in channels if one.kind == "email"), None)
+        email = next((channel for channel in channels if channel.kind == "email"), None)
         return calls.NotificationSettings(
             push_key=push_key,
             devices=[
-                hashlib.sha256(one.address.encode()).hexdigest() for one in channels if one.kind == "push"
+                hashlib.sha256(channel.address.encode()).hexdigest()
+                for channel in channels
+                if channel.kind == "push"
             ],
             offers_email=bool(self._section.smtp_host),
             email="" if email is None else email.address,
@@ -112,16 +114,18 @@ def is_code_valid(channel: Channel, now_ms: int) -> bool:
 
 
 def _confirm(
-    transaction: DatabaseTransaction, person: bytes, known: Channel | None, code: str, now_ms: int
+    transaction: DatabaseTransaction, person: bytes, channel: Channel | None, code: str, now_ms: int
 ) -> Refused | None:
-    if known is not None and not known.code:
+    if channel is not None and not channel.code:
         return None
-    if known is None or not is_code_valid(known, now_ms):
+    if channel is None or not is_code_valid(channel, now_ms):
         return Refused("notifications.code_expired")
     key = store.key_of(transaction, person)
-    if not hmac.compare_digest("".join(code.split()).encode(), known.code.encode()):
-        store.put(transaction, person, key, msgspec.structs.replace(known, wrong_codes=known.wrong_codes + 1))
+    if not hmac.compare_digest("".join(code.split()).encode(), channel.code.encode()):
+        store.put(
+            transaction, person, key, msgspec.structs.replace(channel, wrong_codes=channel.wrong_codes + 1)
+        )
         return Refused("notifications.wrong_code")
     store.remove(transaction, key)  # This also drops a queued copy of the code.
-    store.put(transaction, person, key, Channel("email", known.address, known.language))
+    store.put(transaction, person, key, Channel("email", channel.address, channel.language))
     return None

@@ -54,7 +54,7 @@ KEYS: Final = SCHEMA.table(
     sa.Column("value", sa.LargeBinary, nullable=False),
     journaled=True,
 )
-"""The VAPID key under the institution's key. Every push subscription is bound to it."""
+"""The VAPID key, encrypted with the institution's key. Every push subscription is bound to the VAPID key."""
 
 
 class Channel(msgspec.Struct, frozen=True):
@@ -101,24 +101,29 @@ def put(transaction: DatabaseTransaction, person: bytes, key: bytes, channel: Ch
 
 
 def remove(transaction: DatabaseTransaction, key: bytes) -> None:
-    """Delete a channel and what is waiting for it."""
+    """Delete a channel and its pending notification."""
     for table in (CHANNELS, QUEUE):
         transaction.execute(table.delete().where(table.c.key == key))
 
 
 def enqueue(transaction: DatabaseTransaction, urgency: Mapping[bytes, bool], now_ms: int) -> None:
     """Queue a notification on each confirmed channel of these people. `urgency` says for whom it is urgent."""
-    by_ref: dict[bytes, bool] = {
-        transaction.database.patient_ref(one): value for one, value in urgency.items()
+    urgency_by_ref: dict[bytes, bool] = {
+        transaction.database.patient_ref(person): is_urgent for person, is_urgent in urgency.items()
     }
-    refs = list(by_ref)
+    refs = list(urgency_by_ref)
     for start in range(0, len(refs), PEOPLE_PER_STATEMENT):
         query = CHANNELS.select().where(CHANNELS.c.patient.in_(refs[start : start + PEOPLE_PER_STATEMENT]))
         for row in transaction.execute(query).all():
             channel = transaction.unpack(row.channel, Channel)
             if not channel.code:
                 schedule(
-                    transaction, row.key, row.patient, channel.kind, now_ms, is_urgent=by_ref[row.patient]
+                    transaction,
+                    row.key,
+                    row.patient,
+                    channel.kind,
+                    now_ms,
+                    is_urgent=urgency_by_ref[row.patient],
                 )
 
 
@@ -126,13 +131,15 @@ def schedule(
     transaction: DatabaseTransaction, key: bytes, patient: bytes, kind: Kind, now_ms: int, *, is_urgent: bool
 ) -> None:
     """Queue a notification on one channel, or merge it into the one that is waiting. `patient` is a `PatientRef`."""
-    known = transaction.execute(QUEUE.select().where(QUEUE.c.key == key)).first()
-    sent_ms = 0 if known is None else known.sent_ms
+    queued_row = transaction.execute(QUEUE.select().where(QUEUE.c.key == key)).first()
+    sent_ms = 0 if queued_row is None else queued_row.sent_ms
     due_ms = now_ms if is_urgent else max(now_ms, sent_ms + PAUSE_MS[kind])
-    if known is not None and known.due_ms is not None and not is_urgent:
-        due_ms, is_urgent = known.due_ms, known.is_urgent
+    if queued_row is not None and queued_row.due_ms is not None and not is_urgent:
+        due_ms, is_urgent = queued_row.due_ms, queued_row.is_urgent
     row = {"key": key, "patient": patient, "due_ms": due_ms, "is_urgent": is_urgent, "sent_ms": sent_ms}
-    transaction.upsert(QUEUE, row | {"revision": 1 if known is None else known.revision + 1, "failures": 0})
+    transaction.upsert(
+        QUEUE, row | {"revision": 1 if queued_row is None else queued_row.revision + 1, "failures": 0}
+    )
 
 
 def due(transaction: DatabaseTransaction, now_ms: int, limit: int) -> list[Pending]:
@@ -152,9 +159,11 @@ def due(transaction: DatabaseTransaction, now_ms: int, limit: int) -> list[Pendi
 
 def finish(transaction: DatabaseTransaction, pending: Pending, now_ms: int) -> None:
     """Take a notification off the queue. News that has arrived meanwhile stays queued."""
-    row = QUEUE.update().where(QUEUE.c.key == pending.key)
+    statement = QUEUE.update().where(QUEUE.c.key == pending.key)
     sent_ms = 0 if pending.channel.code else now_ms  # A confirmation code does not delay the first news.
-    transaction.execute(row.where(QUEUE.c.revision == pending.revision).values(due_ms=None, sent_ms=sent_ms))
+    transaction.execute(
+        statement.where(QUEUE.c.revision == pending.revision).values(due_ms=None, sent_ms=sent_ms)
+    )
 
 
 def postpone(transaction: DatabaseTransaction, pending: Pending, until_ms: int) -> None:
@@ -165,5 +174,8 @@ def postpone(transaction: DatabaseTransaction, pending: Pending, until_ms: int) 
 
 def export(transaction: DatabaseTransaction, person: bytes) -> Iterator[tuple[str, object]]:
     """Yield a person's channels for their export, without the keys and codes."""
-    for one in channels_of(transaction, person).values():
-        yield one.kind, {"address": one.address, "language": one.language, "confirmed": not one.code}
+    for channel in channels_of(transaction, person).values():
+        yield (
+            channel.kind,
+            {"address": channel.address, "language": channel.language, "confirmed": not channel.code},
+        )

@@ -29,35 +29,35 @@ def run(
     Raises Refused `rpc.unknown_method`, `rpc.invalid_params`, `identity.*`, `representation.not_appointed`,
     `records.not_a_patient`, `erasure.erased`, `database.*`, and the handler's errors.
     """
-    is_active = any(one.name == call.application for one in rules.in_force(state(), time_ms))
-    declared = plugins.patient_calls(call.application).get(call.name) if is_active else None
-    if declared is None:
+    is_active = any(contract.name == call.application for contract in rules.in_force(state(), time_ms))
+    declared_call = plugins.patient_calls(call.application).get(call.name) if is_active else None
+    if declared_call is None:
         raise Refused("rpc.unknown_method", f"no active application has {call.application}.{call.name}")
     try:
-        value = msgspec.json.decode(call.arguments, type=declared.arguments)
+        arguments = msgspec.json.decode(call.arguments, type=declared_call.arguments)
     except msgspec.DecodeError as error:
         raise Refused("rpc.invalid_params", str(error)) from None
     for schema in plugins.schemas_of(call.application):
         database.prepare(schema)
-    with database.write() if declared.is_write else database.read() as transaction:
+    with database.write() if declared_call.is_write else database.read() as transaction:
         # This check holds the write lock, so that no row can follow the deletion of an erased patient's rows.
-        current = state()
-        patient = representation.require_patient(current, call.patient)
-        capacity = _capacity(current, call, time_ms)
-        if patient_erased(current, call.patient):
+        current_state = state()
+        patient = representation.require_patient(current_state, call.patient)
+        capacity = _capacity(current_state, call, time_ms)
+        if patient_erased(current_state, call.patient):
             raise Refused("erasure.erased", call.patient.hex())
         request = PatientRequest(
             patient=call.patient,
             signer=call.signer,
             capacity=capacity,
             is_registered=patient.sponsor == institution
-            or reasons.reason_of(current, institution, call.patient, time_ms) != reasons.NO_REASON,
+            or reasons.reason_of(current_state, institution, call.patient, time_ms) != reasons.NO_REASON,
             time_ms=time_ms,
-            value=value,
+            value=arguments,
             data=call.data,
         )
-        result = declared.handler(transaction, request)
-    return result if isinstance(result, bytes) else msgspec.json.encode(result)
+        handler_result = declared_call.handler(transaction, request)
+    return handler_result if isinstance(handler_result, bytes) else msgspec.json.encode(handler_result)
 
 
 def _capacity(state: StateReader, call: Call, time_ms: int) -> str:

@@ -13,9 +13,12 @@ from consilium.database import DatabaseTransaction, StoreSchema, patient_column
 from consilium.ledger.errors import Refused
 
 DEPOSITS_PER_PATIENT_MAX: Final = 128
-KEPT_MS_MAX: Final = 2 * 366 * DAY_MS
+RETENTION_MS_MAX: Final = 2 * 366 * DAY_MS
 PERMANENT_APPLICATION: Final = "recovery"
-"""Its deposits back up a class map, which a patient may need after many years without a login."""
+"""The application whose deposits get the long lifetime PERMANENT_MS.
+
+They back up a patient's map of sensitivity categories, which the patient may need after many years without a login.
+"""
 PERMANENT_MS: Final = 150 * 366 * DAY_MS
 
 SCHEMA: Final = StoreSchema("deposits")
@@ -43,12 +46,12 @@ def put(transaction: DatabaseTransaction, deposit: Deposit, now_ms: int) -> None
     count = transaction.execute(sa.select(sa.func.count()).where(TEXTS.c.patient == patient)).scalar_one()
     if count >= DEPOSITS_PER_PATIENT_MAX:
         raise Refused("letters.full", f"the patient has {count} deposits at this institution")
-    kept_ms = PERMANENT_MS if deposit.application == PERMANENT_APPLICATION else KEPT_MS_MAX
+    retention_ms = PERMANENT_MS if deposit.application == PERMANENT_APPLICATION else RETENTION_MS_MAX
     row = {
         "key": key,
         "patient": patient,
         "ticket": database.lookup("deposits.ticket", deposit.ticket),
-        "last_day": min(deposit.until_ms, now_ms + kept_ms) // DAY_MS,
+        "last_day": min(deposit.until_ms, now_ms + retention_ms) // DAY_MS,
         "deposit": transaction.pack(patient, deposit),
     }
     transaction.insert(TEXTS, row)

@@ -47,7 +47,7 @@ if TYPE_CHECKING:
 PAGE_BYTES: Final = 1024 * 1024
 """A page ends with the item that reaches this size."""
 DISCLOSURES_PER_PAGE_MAX: Final = 64
-"""Each proof reads a whole batch of the log."""
+"""The maximum number of disclosures in a page. The proof of each disclosure reads a whole batch of the log."""
 RESEARCH: Final = "HRESCH"
 
 
@@ -96,8 +96,8 @@ class PatientDataService:
         database.prepare(tables.SCHEMA)
         with database.write() as transaction:
             # This check holds the write lock, so that no entry can follow the deletion of the patient's rows.
-            if erased := [one for one in patients if patient_erased(self._state(), one)]:
-                raise Refused("erasure.erased", erased[0].hex())
+            if erased_patients := [patient for patient in patients if patient_erased(self._state(), patient)]:
+                raise Refused("erasure.erased", erased_patients[0].hex())
             return tables.append(transaction, disclosure, patients, self._write_leaves)
 
     def page(
@@ -124,12 +124,14 @@ class PatientDataService:
             asked_ms=signed.asked_ms,
             ephemeral=ephemeral,
         )
-        asked = self._consultation(patient, selector, signed.key) if part == "research" else None
-        signer = patient if asked is None else asked.reader
+        consultation = self._consultation(patient, selector, signed.key) if part == "research" else None
+        signer = patient if consultation is None else consultation.reader
         self._reads.require_signed(signer, signed.key, signed.asked_ms, digest, signed.signature)
-        if asked is not None:
-            items, more = _page_of(map(msgspec.json.encode, self._research_uses(asked)[after:]), None)
-            return PageValue(boxes.seal_to(ephemeral, msgspec.msgpack.encode(items)), more)
+        if consultation is not None:
+            items, has_more = _page_of(
+                map(msgspec.json.encode, self._research_uses(consultation)[after:]), None
+            )
+            return PageValue(boxes.seal_to(ephemeral, msgspec.msgpack.encode(items)), has_more)
         if part == "conditions":
             items = self._conditions(patient, selector)
             return PageValue(boxes.seal_to(ephemeral, msgspec.msgpack.encode(items)), False)
@@ -140,52 +142,54 @@ class PatientDataService:
             database.prepare(schema)
         with database.read() as transaction:
             if part == "data":
-                found = islice(_data(transaction, patient), after, None)
-                items, more = _page_of(map(msgspec.json.encode, found), None)
+                data_items = islice(_data(transaction, patient), after, None)
+                items, has_more = _page_of(map(msgspec.json.encode, data_items), None)
             else:
-                proved = self._disclosures(transaction, patient, after)
-                items, more = _page_of(map(codec.encode, proved), DISCLOSURES_PER_PAGE_MAX)
-        return PageValue(boxes.seal_to(ephemeral, msgspec.msgpack.encode(items)), more)
+                proved_disclosures = self._disclosures(transaction, patient, after)
+                items, has_more = _page_of(map(codec.encode, proved_disclosures), DISCLOSURES_PER_PAGE_MAX)
+        return PageValue(boxes.seal_to(ephemeral, msgspec.msgpack.encode(items)), has_more)
 
     def _consultation(self, patient: bytes, transaction: bytes | None, key: bytes) -> Consultation:
         """Return the ledger's decision that this key may currently read the patient's accounting."""
         state = self._state()
-        first = access.operation_bytes(0)
-        asked = None if transaction is None else CONSULTATIONS.get(state, transaction, first)
-        if asked is None:
+        first_operation = access.operation_bytes(0)
+        consultation = None if transaction is None else CONSULTATIONS.get(state, transaction, first_operation)
+        if consultation is None:
             raise Refused("accounting.unknown", (transaction or b"").hex())
-        if (asked.patient, asked.key) != (patient, key):
+        if (consultation.patient, consultation.key) != (patient, key):
             raise Refused("accounting.denied", "the request was for another patient, or from another key")
         # The block's time may be slightly ahead of this node's clock.
-        if (problem := consultation_problem(state, asked, max(self._clock(), asked.time_ms))) is not None:
+        if (
+            problem := consultation_problem(state, consultation, max(self._clock(), consultation.time_ms))
+        ) is not None:
             raise Refused(problem)
-        return asked
+        return consultation
 
-    def _research_uses(self, asked: Consultation) -> list[ResearchUse]:
+    def _research_uses(self, consultation: Consultation) -> list[ResearchUse]:
         from consilium.node.services.patient_data import tables
 
         database = self._database()
         database.prepare(tables.SCHEMA)
         with database.read() as transaction:
-            entries = list(tables.entries_of(transaction, asked.patient))
+            entries = list(tables.entries_of(transaction, consultation.patient))
         uses = []
         for entry, sequence in entries:
             if entry.disclosure.purpose != RESEARCH:
                 continue
             leaf = self._leaf(entry, sequence)
             time_ms = None if leaf is None else leaf.entry.read_ms
-            if asked.basis == accounting.REPRESENTATIVE:
+            if consultation.basis == accounting.REPRESENTATIVE:
                 uses.append(ResearchUse(None if time_ms is None else time_ms - time_ms % DAY_MS, None))
             else:
                 uses.append(ResearchUse(time_ms, entry.disclosure.recipient.hex()))
         return uses
 
     def _conditions(self, patient: bytes, consent: bytes | None) -> list[bytes]:
-        held = None if consent is None else CONSENTS.get(self._state(), consent)
-        if held is None or held.patient != patient or held.obligations is None:
+        stored_consent = None if consent is None else CONSENTS.get(self._state(), consent)
+        if stored_consent is None or stored_consent.patient != patient or stored_consent.obligations is None:
             return []
         # A patient chooses the digest freely, so it may be that of another patient's record.
-        raw = self._envelope(held.obligations)
+        raw = self._envelope(stored_consent.obligations)
         return [raw] if raw is not None and is_sealed_conditions(raw) else []
 
     def deposit(self, sealed: bytes, signed: Signed) -> bool:
@@ -196,7 +200,7 @@ class PatientDataService:
         """
         from consilium.node.services.patient_data import deposits
 
-        deposit = codec.decode(self._opened(sealed), Deposit, SEALED_BYTES_MAX)
+        deposit = codec.decode(self._decrypt(sealed), Deposit, SEALED_BYTES_MAX)
         digest = deposit_request_digest(self._chain_id, self._reads.institution, deposit, signed.asked_ms)
         self._reads.require_signed(deposit.patient, signed.key, signed.asked_ms, digest, signed.signature)
         require_patient(self._state(), deposit.patient)
@@ -215,12 +219,12 @@ class PatientDataService:
         """
         from consilium.node.services.patient_data import deposits
 
-        asked = codec.decode(self._opened(sealed), Ticket, SEALED_BYTES_MAX)
+        ticket_request = codec.decode(self._decrypt(sealed), Ticket, SEALED_BYTES_MAX)
         database = self._database()
         database.prepare(deposits.SCHEMA)
         with database.read() as transaction:
-            text = deposits.text_of(transaction, asked.ticket, self._clock())
-        return None if text is None else boxes.seal_to(asked.reply_to, text.encode())
+            text = deposits.text_of(transaction, ticket_request.ticket, self._clock())
+        return None if text is None else boxes.seal_to(ticket_request.reply_to, text.encode())
 
     def call(self, sealed: bytes) -> bytes:
         """Run the call of a patient or representative to an application, and return its encrypted result.
@@ -229,13 +233,15 @@ class PatientDataService:
         """
         from consilium.node.services.patient_data import calls
 
-        opened, own = boxes.open_sealed_with_pair(self._reads.wallet.encryption, sealed)
-        signed = codec.decode(opened, patient_call_format.SignedCall, patient_call_format.SEALED_BYTES_MAX)
-        call, institution = signed.call, self._reads.institution
+        plaintext, key_pair = boxes.open_sealed_with_pair(self._reads.wallet.encryption, sealed)
+        signed_call = codec.decode(
+            plaintext, patient_call_format.SignedCall, patient_call_format.SEALED_BYTES_MAX
+        )
+        call, institution = signed_call.call, self._reads.institution
         digest = patient_call_format.call_digest(self._chain_id, institution, call)
-        self._reads.require_signed(call.signer, call.key, call.asked_ms, digest, signed.signature)
-        result = calls.run(call, institution, self._database(), self._state, self._clock())
-        return boxes.seal_between(own, call.reply_to, result)
+        self._reads.require_signed(call.signer, call.key, call.asked_ms, digest, signed_call.signature)
+        encoded_result = calls.run(call, institution, self._database(), self._state, self._clock())
+        return boxes.seal_between(key_pair, call.reply_to, encoded_result)
 
     def expire(self) -> None:
         """Delete the expired deposits. Raises Refused `database.*`."""
@@ -247,14 +253,14 @@ class PatientDataService:
             with database.write() as transaction:
                 deposits.expire(transaction, self._clock())
 
-    def _opened(self, sealed: bytes) -> bytes:
+    def _decrypt(self, sealed: bytes) -> bytes:
         return boxes.open_sealed(self._reads.wallet.encryption, sealed)
 
     def _write_leaves(self, entries: Sequence[DisclosureEntry]) -> Sequence[int]:
-        committed = readings.log_of(self._state(), self._reads.institution)
-        digests = [one.digest for one in entries]
+        committed_position = readings.log_of(self._state(), self._reads.institution)
+        digests = [entry.digest for entry in entries]
         return self._reads.log.write_disclosures(
-            digests, self._clock(), self._reads.wallet.signing, committed
+            digests, self._clock(), self._reads.wallet.signing, committed_position
         )
 
     def _disclosures(
@@ -264,34 +270,42 @@ class PatientDataService:
         from consilium.node.services.patient_data import tables
 
         entries = list(tables.entries_of(transaction, patient))
-        yield from (self._proved(*one) for one in entries[after:])
-        logged = {entry.disclosure for entry, _ in entries}
+        yield from (self._with_proof(*entry_and_sequence) for entry_and_sequence in entries[after:])
+        logged_disclosures = {entry.disclosure for entry, _ in entries}
         accounts = (hooks.account for hooks in plugins.privacy_hooks().values() if hooks.account)
-        shown = dict.fromkeys(one for account in accounts for one in account(transaction, patient))
-        unlogged = [one for one in shown if one not in logged]
-        yield from map(ProvedDisclosure, unlogged[max(0, after - len(entries)) :])
+        app_disclosures = dict.fromkeys(
+            disclosure for account in accounts for disclosure in account(transaction, patient)
+        )
+        unlogged_disclosures = [
+            disclosure for disclosure in app_disclosures if disclosure not in logged_disclosures
+        ]
+        yield from map(ProvedDisclosure, unlogged_disclosures[max(0, after - len(entries)) :])
 
-    def _proved(self, entry: DisclosureEntry, sequence: int) -> ProvedDisclosure:
+    def _with_proof(self, entry: DisclosureEntry, sequence: int) -> ProvedDisclosure:
         """Add an entry's leaf and proof, unless a restore of the node's stores has lost them."""
-        unproven = ProvedDisclosure(entry.disclosure, entry)
-        if (logged := self._leaf(entry, sequence)) is None:
-            return unproven
+        without_proof = ProvedDisclosure(entry.disclosure, entry)
+        if (leaf := self._leaf(entry, sequence)) is None:
+            return without_proof
         try:
-            return ProvedDisclosure(entry.disclosure, entry, logged, *self._reads.proof_of(sequence))
+            return ProvedDisclosure(entry.disclosure, entry, leaf, *self._reads.proof_of(sequence))
         except Refused as refusal:
             if refusal.code != "readings.bad_log":
                 raise
-            return unproven
+            return without_proof
 
     def _leaf(self, entry: DisclosureEntry, sequence: int) -> LoggedDisclosure | None:
         """Return an entry's leaf, or None if a restore of the node's stores has lost it."""
         try:
-            logged = self._reads.log.line(sequence)
+            log_record = self._reads.log.line(sequence)
         except Refused as refusal:
             if refusal.code != "readings.bad_log":
                 raise
             return None
-        return logged if isinstance(logged, LoggedDisclosure) and logged.entry.entry == entry.digest else None
+        return (
+            log_record
+            if isinstance(log_record, LoggedDisclosure) and log_record.entry.entry == entry.digest
+            else None
+        )
 
 
 def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem]:
@@ -302,8 +316,10 @@ def _data(transaction: DatabaseTransaction, patient: bytes) -> Iterator[DataItem
 
     for section, value in (*directory.export(transaction, patient), *tag_table.export(transaction, patient)):
         yield DataItem("patient_index", section, json_value(value))
-    for one in deposits.of_patient(transaction, patient):
-        yield DataItem(one.application, "deposits", {"reference": one.reference.hex(), "text": one.text})
+    for deposit in deposits.of_patient(transaction, patient):
+        yield DataItem(
+            deposit.application, "deposits", {"reference": deposit.reference.hex(), "text": deposit.text}
+        )
     for section, value in notifications.export(transaction, patient):
         yield DataItem("notifications", section, json_value(value))
     for request in correction_requests.requests_of(transaction, patient):
@@ -317,9 +333,9 @@ def _page_of(items: Iterable[bytes], count_max: int | None) -> tuple[list[bytes]
     """Take items until a page is full, and return them and whether more follow."""
     page: list[bytes] = []
     size = 0
-    for item in items:
+    for encoded_item in items:
         if size >= PAGE_BYTES or len(page) == count_max:
             return page, True
-        page.append(item)
+        page.append(encoded_item)
         size += len(page[-1])
     return page, False

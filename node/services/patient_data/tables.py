@@ -35,31 +35,41 @@ def append(
     `write_leaves` makes the entries' leaves durable and returns their sequence numbers. If the transaction then fails,
     those leaves belong to no entry, which does no harm.
     """
-    database, c = transaction.database, ENTRIES.c
-    named = (disclosure.application, disclosure.reference, disclosure.recipient)
-    keys = {one: database.lookup("disclosures.entry", one, *named) for one in patients}
-    known = set(transaction.execute(sa.select(c.key).where(c.key.in_(keys.values()))).scalars())
-    refs = {one: database.patient_ref(one) for one, key in keys.items() if key not in known}
-    if not refs:
-        return 0
-    counted = (
-        sa.select(c.patient, sa.func.max(c.number).label("last"))
-        .where(c.patient.in_(refs.values()))
-        .group_by(c.patient)
+    database, columns = transaction.database, ENTRIES.c
+    lookup_parts = (disclosure.application, disclosure.reference, disclosure.recipient)
+    keys_by_patient = {
+        patient: database.lookup("disclosures.entry", patient, *lookup_parts) for patient in patients
+    }
+    existing_keys = set(
+        transaction.execute(sa.select(columns.key).where(columns.key.in_(keys_by_patient.values()))).scalars()
     )
-    last: dict[bytes, int] = {row.patient: row.last for row in transaction.execute(counted)}
+    refs_by_patient = {
+        patient: database.patient_ref(patient)
+        for patient, key in keys_by_patient.items()
+        if key not in existing_keys
+    }
+    if not refs_by_patient:
+        return 0
+    last_number_query = (
+        sa.select(columns.patient, sa.func.max(columns.number).label("last"))
+        .where(columns.patient.in_(refs_by_patient.values()))
+        .group_by(columns.patient)
+    )
+    last_number_by_ref: dict[bytes, int] = {
+        row.patient: row.last for row in transaction.execute(last_number_query)
+    }
     entries = [
-        DisclosureEntry(one, last.get(ref, 0) + 1, disclosure, random(SALT_BYTES))
-        for one, ref in refs.items()
+        DisclosureEntry(patient, last_number_by_ref.get(ref, 0) + 1, disclosure, random(SALT_BYTES))
+        for patient, ref in refs_by_patient.items()
     ]
-    database.keys.create(refs.values())
-    transaction.load_keys([*refs.values()])
+    database.keys.create(refs_by_patient.values())
+    transaction.load_keys([*refs_by_patient.values()])
     rows = [
         {
-            "patient": refs[entry.patient],
+            "patient": refs_by_patient[entry.patient],
             "number": entry.number,
-            "key": keys[entry.patient],
-            "entry": transaction.pack(refs[entry.patient], (entry, sequence)),
+            "key": keys_by_patient[entry.patient],
+            "entry": transaction.pack(refs_by_patient[entry.patient], (entry, sequence)),
         }
         for entry, sequence in zip(entries, write_leaves(entries), strict=True)
     ]

@@ -25,7 +25,7 @@ class LookupLogEntry(NamedTuple):
 class SignedLookup(NamedTuple):
     """The authentication of a lookup request: the requester, their key, their time and their signature."""
 
-    asker: bytes
+    requester: bytes
     key: bytes
     time_ms: int
     signature: bytes
@@ -107,10 +107,10 @@ class PatientDiscovery(Protocol):
         """Remove all of the requesting patient's identifiers from the index."""
         ...
 
-    async def leave_card(self, place: bytes, card: str) -> None:
+    async def leave_card(self, card_slot: bytes, card: str) -> None:
         """Store a patient's card for the holder of its one-time key."""
         ...
 
-    async def take_card(self, question: SignedLookup, place: bytes) -> str | None:
+    async def take_card(self, question: SignedLookup, card_slot: bytes) -> str | None:
         """Return a stored patient card, once only."""
         ...

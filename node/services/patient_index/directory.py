@@ -20,8 +20,8 @@ from consilium.database import Database, DatabaseTransaction, StoreSchema, patie
 from consilium.ledger.errors import Refused
 from consilium.node.services.patient_index.api import LookupLogEntry
 
-QUESTIONS_KEPT_MS: Final = 366 * DAY_MS
-HITS_KEPT_MS: Final = 6 * 366 * DAY_MS
+REQUEST_RETENTION_MS: Final = 366 * DAY_MS
+MATCH_RETENTION_MS: Final = 6 * 366 * DAY_MS
 LINES_MAX: Final = 10_000
 """The maximum number of lookups shown to a patient, newest first."""
 NUMBERS_PER_PATIENT_MAX: Final = 16
@@ -74,54 +74,56 @@ class Directory:
         Raises Refused `patients.number_taken` if it belongs to another patient, or `patients.too_many_numbers`.
         """
         with self._database.write() as transaction:
-            found = find(transaction, locator)
-            if found is not None and found.patient != patient:
-                raise Refused("patients.number_taken", found.patient.hex())
-            if found is None and self.numbers(patient) >= NUMBERS_PER_PATIENT_MAX:
+            registration = find(transaction, locator)
+            if registration is not None and registration.patient != patient:
+                raise Refused("patients.number_taken", registration.patient.hex())
+            if registration is None and self.numbers(patient) >= NUMBERS_PER_PATIENT_MAX:
                 raise Refused("patients.too_many_numbers", f"the limit is {NUMBERS_PER_PATIENT_MAX}")
             add_entry(transaction, locator, IndexEntry(patient, sealed, agreed, now_ms))
 
     def note(
-        self, digest: bytes, kind: str, institution: bytes, asker: bytes, now_ms: int, limit: int
+        self, digest: bytes, kind: str, institution: bytes, requester: bytes, now_ms: int, limit: int
     ) -> None:
         """Durably log a lookup request. Repeats of the same request are logged once.
 
         Raises Refused `patients.too_often` if the institution made `limit` requests of this kind within a day.
         """
         with self._database.write() as transaction:
-            if not add_request(transaction, digest, kind, LookupLogEntry(now_ms, institution, asker)):
+            if not add_request(transaction, digest, kind, LookupLogEntry(now_ms, institution, requester)):
                 return
             # Ignore future-dated entries from a wrong clock, which would otherwise count for more than a day.
-            recent = sa.select(sa.func.count()).where(
+            count_query = sa.select(sa.func.count()).where(
                 REQUESTS.c.institution == institution,
                 REQUESTS.c.kind == kind,
                 REQUESTS.c.at_ms.between(now_ms - DAY_MS + 1, now_ms),
             )
-            if (count := transaction.execute(recent).scalar_one() - 1) >= limit:
+            if (count := transaction.execute(count_query).scalar_one() - 1) >= limit:
                 raise Refused("patients.too_often", f"{count} lookups within a day; the limit is {limit}")
 
     def look(self, digest: bytes, locator: bytes) -> tuple[bytes, bytes] | None:
         """Return the patient and encrypted id for a locator, and durably log the match of a logged request."""
         with self._database.write() as transaction:
-            if (found := find(transaction, locator)) is None:
+            if (registration := find(transaction, locator)) is None:
                 return None
             request = transaction.execute(REQUESTS.select().where(REQUESTS.c.request == digest)).one()
             entry = LookupLogEntry(request.at_ms, request.institution, transaction.decrypt(request.asker))
-            add_match(transaction, found.patient, digest, entry)
-        return found.patient, found.sealed
+            add_match(transaction, registration.patient, digest, entry)
+        return registration.patient, registration.sealed
 
     def lines(self, patient: bytes) -> list[LookupLogEntry]:
         """Return the lookups that matched the patient, newest first."""
-        mine = MATCHES.select().where(MATCHES.c.patient == self._database.patient_ref(patient))
+        query = MATCHES.select().where(MATCHES.c.patient == self._database.patient_ref(patient))
         with self._database.read() as transaction:
-            rows = transaction.execute(mine.order_by(MATCHES.c.at_ms.desc()).limit(LINES_MAX)).all()
+            rows = transaction.execute(query.order_by(MATCHES.c.at_ms.desc()).limit(LINES_MAX)).all()
             return [transaction.unpack(row.match, LookupLogEntry) for row in rows]
 
     def numbers(self, patient: bytes) -> int:
         """Return how many identifiers the patient has in the index."""
-        count = sa.select(sa.func.count()).where(ENTRIES.c.patient == self._database.patient_ref(patient))
+        count_query = sa.select(sa.func.count()).where(
+            ENTRIES.c.patient == self._database.patient_ref(patient)
+        )
         with self._database.read() as transaction:
-            return int(transaction.execute(count).scalar_one())
+            return int(transaction.execute(count_query).scalar_one())
 
     def forget(self, patient: bytes) -> int:
         """Remove a patient's identifiers, and return how many there were."""
@@ -145,8 +147,8 @@ class Directory:
     def expire(self, now_ms: int) -> None:
         """Delete expired log entries."""
         with self._database.write() as transaction:
-            transaction.execute(REQUESTS.delete().where(REQUESTS.c.at_ms < now_ms - QUESTIONS_KEPT_MS))
-            transaction.execute(MATCHES.delete().where(MATCHES.c.at_ms < now_ms - HITS_KEPT_MS))
+            transaction.execute(REQUESTS.delete().where(REQUESTS.c.at_ms < now_ms - REQUEST_RETENTION_MS))
+            transaction.execute(MATCHES.delete().where(MATCHES.c.at_ms < now_ms - MATCH_RETENTION_MS))
 
 
 def add_entry(transaction: DatabaseTransaction, locator: bytes, entry: IndexEntry) -> None:

@@ -16,7 +16,7 @@ from consilium.ledger import codec
 from consilium.runtime import files
 
 PATIENTS_FOLDER: Final = "patients"
-"""Below the node's data folder."""
+"""The name of the key file's folder, inside the node's data folder."""
 KEY_FILE: Final = "key"
 LEGACY_INDEX_FILE: Final = "directory.sqlite"
 KEY_FILE_BYTES_MAX: Final = CUSTODIANS_MAX * (DEAL_BYTES_MAX + 8)

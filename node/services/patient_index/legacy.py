@@ -19,14 +19,16 @@ def paths(config: Config) -> list[Path]:
 def load(transaction: DatabaseTransaction, path: Path) -> None:
     """Import the registrations and the lookup log."""
     database = transaction.database
-    with read_sqlite(path) as old:
+    with read_sqlite(path) as legacy_database:
         database.keys.create(
-            database.patient_ref(row[0]) for row in old.execute("SELECT patient FROM person")
+            database.patient_ref(row[0]) for row in legacy_database.execute("SELECT patient FROM person")
         )
-        for locator, *entry in old.execute("SELECT locator, patient, sealed, agreed, since_ms FROM person"):
-            directory.add_entry(transaction, locator, directory.IndexEntry(*entry))
-        for row in old.execute("SELECT * FROM question"):
-            logged = LookupLogEntry(row["at_ms"], row["institution"], row["asker"])
-            directory.add_request(transaction, row["digest"], row["kind"], logged)
+        for locator, *entry_fields in legacy_database.execute(
+            "SELECT locator, patient, sealed, agreed, since_ms FROM person"
+        ):
+            directory.add_entry(transaction, locator, directory.IndexEntry(*entry_fields))
+        for row in legacy_database.execute("SELECT * FROM question"):
+            log_entry = LookupLogEntry(row["at_ms"], row["institution"], row["asker"])
+            directory.add_request(transaction, row["digest"], row["kind"], log_entry)
             if row["patient"] is not None:
-                directory.add_match(transaction, row["patient"], row["digest"], logged)
+                directory.add_match(transaction, row["patient"], row["digest"], log_entry)

@@ -41,7 +41,7 @@ class Requests:
     clock: NodeClock
     questions_per_day: int
 
-    def own(self) -> Wallet:
+    def require_wallet(self) -> Wallet:
         """Return the institution's wallet. Raises Refused `patients.disabled` if the node has none."""
         if self.wallet is None:
             raise Refused("patients.disabled")
@@ -64,20 +64,20 @@ class Requests:
         from consilium.node.services.patient_index.directory import Directory
 
         digest = self.from_identity(question, method, payload)
-        institution = institution_of(self.state(), question.asker)
+        institution = institution_of(self.state(), question.requester)
         if institution is None:
-            raise Refused("patients.not_a_member", question.asker.hex())
+            raise Refused("patients.not_a_member", question.requester.hex())
         now_ms, limit = self.clock(), self.questions_per_day
         self.with_database(
             lambda database: Directory(database).note(
-                digest, method, institution, question.asker, now_ms, limit
+                digest, method, institution, question.requester, now_ms, limit
             )
         )
         return digest, institution
 
     def from_identity(self, question: SignedLookup, method: str, payload: bytes) -> bytes:
         """Verify the request of an identity on the ledger, and return its digest."""
-        problem = identity.key_standing(self.state(), question.asker, question.key, self.clock())
+        problem = identity.key_standing(self.state(), question.requester, question.key, self.clock())
         return self.signed(question, method, payload, problem)
 
     def signed(self, question: SignedLookup, method: str, payload: bytes, key_problem: str | None) -> bytes:
@@ -85,16 +85,22 @@ class Requests:
 
         `key_problem` is the error code if the key may not sign for the requester.
         """
-        wallet = self.own()
+        wallet = self.require_wallet()
         if self.clock.apart_ms(question.time_ms) > QUESTION_AGE_MS_MAX:
             raise Refused(
-                "patients.stale_question", f"asked at {question.time_ms} ms; it is {self.clock()} ms"
+                "patients.stale_question", f"requested at {question.time_ms} ms; it is {self.clock()} ms"
             )
         if key_problem is not None:
-            raise Refused(key_problem, question.asker.hex())
+            raise Refused(key_problem, question.requester.hex())
         digest = question_digest(
-            self.chain_id, wallet.identity, method, question.asker, question.key, question.time_ms, payload
+            self.chain_id,
+            wallet.identity,
+            method,
+            question.requester,
+            question.key,
+            question.time_ms,
+            payload,
         )
         if not verify(question.key, digest, question.signature):
-            raise Refused("patients.bad_signature", question.asker.hex())
+            raise Refused("patients.bad_signature", question.requester.hex())
         return digest

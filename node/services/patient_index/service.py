@@ -39,13 +39,13 @@ CARDS_MAX: Final = 4_096
 _T = TypeVar("_T")
 
 
-class _Installed(NamedTuple):
+class _InstalledKey(NamedTuple):
     deals: tuple[Deal, ...]
     key: TagKey
     share: Share | None
 
 
-class _Left(NamedTuple):
+class _StoredCard(NamedTuple):
     patient: bytes
     card: str
     not_after_ms: int
@@ -86,8 +86,8 @@ class PatientIndexService:
         )
         self.tags = EnrolmentTagService(self._requests)
         self._lock = threading.Lock()
-        self._installed: _Installed | None = None
-        self._cards: dict[bytes, _Left] = {}
+        self._installed: _InstalledKey | None = None
+        self._cards: dict[bytes, _StoredCard] = {}
 
     async def key(self) -> list[bytes]:
         """See `PatientDiscovery`."""
@@ -101,11 +101,11 @@ class PatientIndexService:
 
     async def part(self, question: SignedLookup, key: bytes, point: bytes) -> Partial:
         """See `PatientDiscovery`."""
-        return await asyncio.to_thread(self._part, question, key, point)
+        return await asyncio.to_thread(self._evaluate_partial, question, key, point)
 
     async def look(self, question: SignedLookup, locator: bytes) -> bytes | None:
         """See `PatientDiscovery`."""
-        return await asyncio.to_thread(self._look, question, locator)
+        return await asyncio.to_thread(self._look_up, question, locator)
 
     async def register(self, patient: bytes, locator: bytes, sealed: bytes, agreed: Agreed) -> None:
         """See `PatientDiscovery`."""
@@ -113,56 +113,72 @@ class PatientIndexService:
 
     async def forget(self, patient: bytes) -> int:
         """See `PatientDiscovery`."""
-        self._requests.own()
-        return await asyncio.to_thread(self._use, lambda index: index.forget(patient))
+        self._requests.require_wallet()
+        return await asyncio.to_thread(self._with_directory, lambda index: index.forget(patient))
 
     async def seen(self, question: SignedLookup) -> tuple[int, list[LookupLogEntry]]:
         """See `PatientDiscovery`."""
         self._requests.from_identity(question, "patients.seen", b"")
-        return await asyncio.to_thread(self._seen, question.asker)
+        return await asyncio.to_thread(self._read_lookup_log, question.requester)
 
     async def withdraw(self, question: SignedLookup) -> int:
         """See `PatientDiscovery`."""
         self._requests.from_identity(question, "patients.withdraw", b"")
-        return await asyncio.to_thread(self._use, lambda index: index.forget(question.asker))
+        return await asyncio.to_thread(self._with_directory, lambda index: index.forget(question.requester))
 
-    async def leave_card(self, place: bytes, card: str) -> None:
-        """See `PatientDiscovery`. A patient has one card here at a time."""
-        self._requests.own()
-        read, state, now_ms = read_card(card), self._state(), self._clock()
-        known = identity.require(state, read.patient)
+    async def leave_card(self, key_hash: bytes, card: str) -> None:
+        """See `PatientDiscovery`. This node stores at most one card per patient."""
+        self._requests.require_wallet()
+        parsed_card, state, now_ms = read_card(card), self._state(), self._clock()
+        account = identity.require(state, parsed_card.patient)
         # Only the card's reader can tell whom it was made for. Any other holder learns only the id.
-        if not now_ms < read.not_after_ms <= now_ms + CARD_TTL_MS + CLOCK_MS_MAX or known.kind != "patient":
+        if (
+            not now_ms < parsed_card.not_after_ms <= now_ms + CARD_TTL_MS + CLOCK_MS_MAX
+            or account.kind != "patient"
+        ):
             raise Refused("patients.bad_card", "the card has expired, or is valid for too long")
         if not any(
-            read.is_signed_by(key, self._chain_id, self._requests.own().identity) for key in known.keys
+            parsed_card.is_signed_by(key, self._chain_id, self._requests.require_wallet().identity)
+            for key in account.keys
         ):
             raise Refused("patients.bad_card", "no key of this patient signed it for this institution")
-        kept = {at: one for at, one in self._cards.items() if one.not_after_ms > now_ms}
-        self._cards = {at: one for at, one in kept.items() if one.patient != read.patient}
-        if len(self._cards) >= CARDS_MAX or place in self._cards:
-            raise Refused("patients.too_many_cards", f"{len(self._cards)} are kept")
-        self._cards[place] = _Left(read.patient, card, read.not_after_ms, None)
+        unexpired_cards = {
+            stored_hash: stored_card
+            for stored_hash, stored_card in self._cards.items()
+            if stored_card.not_after_ms > now_ms
+        }
+        self._cards = {
+            stored_hash: stored_card
+            for stored_hash, stored_card in unexpired_cards.items()
+            if stored_card.patient != parsed_card.patient
+        }
+        if len(self._cards) >= CARDS_MAX or key_hash in self._cards:
+            raise Refused("patients.too_many_cards", f"{len(self._cards)} cards are already stored")
+        self._cards[key_hash] = _StoredCard(parsed_card.patient, card, parsed_card.not_after_ms, None)
 
-    async def take_card(self, question: SignedLookup, place: bytes) -> str | None:
+    async def take_card(self, question: SignedLookup, key_hash: bytes) -> str | None:
         """See `PatientDiscovery`. Repeating the same request returns the same card, in case a response was lost."""
-        digest, _ = await asyncio.to_thread(self._requests.from_member, question, "patients.take", place)
-        found = self._cards.get(place)
-        if found is None or found.not_after_ms <= self._clock() or found.taken_by not in (None, digest):
+        digest, _ = await asyncio.to_thread(self._requests.from_member, question, "patients.take", key_hash)
+        stored_card = self._cards.get(key_hash)
+        if (
+            stored_card is None
+            or stored_card.not_after_ms <= self._clock()
+            or stored_card.taken_by not in (None, digest)
+        ):
             return None
-        self._cards[place] = found._replace(taken_by=digest)
-        return found.card
+        self._cards[key_hash] = stored_card._replace(taken_by=digest)
+        return stored_card.card
 
     def erase(self, patient: bytes) -> None:
         """Remove an erased patient from the index, its log and the links to enrolment tags. This blocks."""
         if self._has_index:
-            self._use(lambda index: index.erase(patient))
+            self._with_directory(lambda index: index.erase(patient))
             self.tags.erase(patient)
 
     def expire(self, block_ms: int = 0) -> None:
         """Delete expired log entries, and the links that are unused at the newest block's time. This blocks."""
         if self._has_index:
-            self._use(lambda index: index.expire(self._clock()))
+            self._with_directory(lambda index: index.expire(self._clock()))
             self.tags.expire(block_ms)
 
     # Blocking helpers
@@ -173,67 +189,71 @@ class PatientIndexService:
             return False
         return self._database.was_created or (self._folder / LEGACY_INDEX_FILE).exists()
 
-    def _use(self, work: Callable[[Directory], _T]) -> _T:
+    def _with_directory(self, work: Callable[[Directory], _T]) -> _T:
         from consilium.node.services.patient_index.directory import Directory
 
         return self._requests.with_database(lambda database: work(Directory(database)))
 
     def _install(self, deals: Sequence[Deal], replace: bool) -> None:
-        wallet, state, now_ms = self._requests.own(), self._state(), self._clock()
+        wallet, state, now_ms = self._requests.require_wallet(), self._state(), self._clock()
         with self._lock:
-            key = combine(deals, lambda who, key: identity.key_standing(state, who, key, now_ms) is None)
+            key = combine(
+                deals, lambda signer, key: identity.key_standing(state, signer, key, now_ms) is None
+            )
             if key.chain_id != self._chain_id:
                 raise Refused("patients.bad_deal", "the deals are for another network")
-            present = self._load()
-            is_other = present is not None and present.key.point != key.point
-            if is_other and not replace:
+            installed = self._load()
+            is_different_key = installed is not None and installed.key.point != key.point
+            if is_different_key and not replace:
                 raise Refused(
                     "patients.other_key",
-                    "with this key, no patient who is registered here could be found any more",
+                    "replacing the key would make the patients who are registered here impossible to find",
                 )
             share = share_of(deals, key, wallet.identity, wallet.encryption)
             if (
-                is_other
+                is_different_key
             ):  # A failure here must leave the old key, so that the operator's retry clears the index.
-                self._use(lambda index: index.clear())
+                self._with_directory(lambda index: index.clear())
             write_deals(self._folder, deals)
-            self._installed = _Installed(tuple(deals), key, share)
+            self._installed = _InstalledKey(tuple(deals), key, share)
 
-    def _read_key(self) -> _Installed | None:
+    def _read_key(self) -> _InstalledKey | None:
         with self._lock:
             return self._load()
 
-    def _load(self) -> _Installed | None:
+    def _load(self) -> _InstalledKey | None:
         if self._installed is None and self._wallet is not None:
             deals = read_deals(self._folder)
             if not deals:
                 return None
             # The signers were checked at installation. Their keys may have been rotated since.
-            key = combine(deals, lambda who, key: True)
+            key = combine(deals, lambda signer, key: True)
             share = share_of(deals, key, self._wallet.identity, self._wallet.encryption)
-            self._installed = _Installed(deals, key, share)
+            self._installed = _InstalledKey(deals, key, share)
         return self._installed
 
-    def _part(self, question: SignedLookup, key: bytes, point: bytes) -> Partial:
+    def _evaluate_partial(self, question: SignedLookup, key: bytes, point: bytes) -> Partial:
         installed = self._read_key()
         if installed is None or installed.share is None:
             raise Refused("patients.no_share")
         if installed.key.digest() != key:
-            raise Refused("patients.other_key", f"this node has {installed.key.digest().hex()[:16]}…")
+            raise Refused(
+                "patients.other_key", f"this node's tag key is {installed.key.digest().hex()[:16]}…"
+            )
         self._requests.from_member(question, "patients.part", key + point)
         return tagging.make_part(installed.share, installed.key, point)
 
-    def _look(self, question: SignedLookup, locator: bytes) -> bytes | None:
+    def _look_up(self, question: SignedLookup, locator: bytes) -> bytes | None:
         digest, _ = self._requests.from_member(question, "patients.look", locator)
-        found = self._use(lambda index: index.look(digest, locator))
-        if found is None or identity.standing(self._state(), found[0]) is not None:
+        match = self._with_directory(lambda index: index.look(digest, locator))
+        if match is None or identity.standing(self._state(), match[0]) is not None:
             return None
-        return None if patient_erased(self._state(), found[0]) else found[1]
+        return None if patient_erased(self._state(), match[0]) else match[1]
 
     def _register(self, patient: bytes, locator: bytes, sealed: bytes, agreed: Agreed) -> None:
-        wallet, state = self._requests.own(), self._state()
-        known = identity.require(state, patient)
-        if known.kind != identity.PATIENT or known.sponsor != wallet.identity:
+        wallet, state = self._requests.require_wallet(), self._state()
+        account = identity.require(state, patient)
+        if account.kind != identity.PATIENT or account.sponsor != wallet.identity:
             raise Refused("patients.not_enrolled_here", patient.hex())
         if patient_erased(state, patient):
             raise Refused("erasure.erased", patient.hex())
@@ -241,8 +261,8 @@ class PatientIndexService:
             raise Refused(
                 "codec.malformed", f"an encrypted patient id must have {SEALED_PATIENT_BYTES} bytes"
             )
-        self._use(lambda index: index.register(patient, locator, sealed, agreed, self._clock()))
+        self._with_directory(lambda index: index.register(patient, locator, sealed, agreed, self._clock()))
         self.tags.assign(locator, patient)
 
-    def _seen(self, patient: bytes) -> tuple[int, list[LookupLogEntry]]:
-        return self._use(lambda index: (index.numbers(patient), index.lines(patient)))
+    def _read_lookup_log(self, patient: bytes) -> tuple[int, list[LookupLogEntry]]:
+        return self._with_directory(lambda index: (index.numbers(patient), index.lines(patient)))

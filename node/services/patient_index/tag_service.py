@@ -63,7 +63,7 @@ class EnrolmentTagService:
     async def lookups(self, question: SignedLookup, scope: ScopeValue) -> tuple[int, list[LookupLogEntry]]:
         """See `EnrolmentTags`."""
         keys = await asyncio.to_thread(self._links_of, question, LOOKUPS, scope)
-        return len(keys), await asyncio.to_thread(self._use, lambda table: table.lookups(keys))
+        return len(keys), await asyncio.to_thread(self._with_table, lambda table: table.lookups(keys))
 
     async def unlink(self, question: SignedLookup, scope: ScopeValue) -> int:
         """See `EnrolmentTags`."""
@@ -71,11 +71,11 @@ class EnrolmentTagService:
 
     def assign(self, directory_locator: bytes, patient: bytes) -> None:
         """Attach the links of a newly registered identifier to its account. This blocks."""
-        self._use(lambda table: table.assign(directory_locator, patient))
+        self._with_table(lambda table: table.assign(directory_locator, patient))
 
     def erase(self, patient: bytes) -> None:
         """Delete an erased patient's links. This blocks."""
-        self._use(lambda table: table.erase(patient))
+        self._with_table(lambda table: table.erase(patient))
 
     def expire(self, block_ms: int) -> None:
         """Delete the links whose tags the ledger does not use. This blocks.
@@ -91,12 +91,12 @@ class EnrolmentTagService:
                 is_old and plugins.tag_policy(link.application) is not None and self._person_of(link) is None
             )
 
-        self._use(lambda table: table.delete(table.keys_where(is_stale)))
+        self._with_table(lambda table: table.delete(table.keys_where(is_stale)))
         self._swept_ms = block_ms
 
     # Blocking helpers
 
-    def _use(self, work: Callable[[TagTable], _T]) -> _T:
+    def _with_table(self, work: Callable[[TagTable], _T]) -> _T:
         from consilium.node.services.patient_index.tag_table import TagTable
 
         return self._requests.with_database(lambda database: work(TagTable(database)))
@@ -107,8 +107,8 @@ class EnrolmentTagService:
         digest, institution = self._requests.from_member(question, FIND, scope.payload(via, locator))
         self._require_need(scope, via, institution)
         key, now_ms = self._key(scope, locator), self._requests.clock()
-        lookup = LookupLogEntry(now_ms, institution, question.asker)
-        return self._use(lambda table: table.find(key, digest, lookup)), self._nonce(key, now_ms)
+        lookup = LookupLogEntry(now_ms, institution, question.requester)
+        return self._with_table(lambda table: table.find(key, digest, lookup)), self._nonce(key, now_ms)
 
     def _store(
         self,
@@ -125,9 +125,14 @@ class EnrolmentTagService:
         payload = scope.payload(locator, tag, directory_locator, patient)
         _, institution = requests.from_member(question, STORE, payload)
         self._require_need(scope, scope_id, institution)
-        own = requests.own().identity
-        if institution != own and own not in _policy(scope.application).hosts(requests.state(), scope_id):
-            raise Refused("patients.no_tag_store", f"{own.hex()} does not store tags for {institution.hex()}")
+        own_institution = requests.require_wallet().identity
+        if institution != own_institution and own_institution not in _policy(scope.application).hosts(
+            requests.state(), scope_id
+        ):
+            raise Refused(
+                "patients.no_tag_store",
+                f"{own_institution.hex()} does not store tags for {institution.hex()}",
+            )
         if patient is not None:
             if patient_erased(requests.state(), patient):
                 raise Refused("erasure.erased", patient.hex())
@@ -136,18 +141,20 @@ class EnrolmentTagService:
             self._key(scope, locator),
             Link(scope.application, scope_id, tag, patient, requests.clock()),
         )
-        patient_at = directory_locator if institution == own else None
-        self._use(
-            lambda table: table.store(key, link, patient_at, lambda old: self._person_of(old) is not None)
+        local_locator = directory_locator if institution == own_institution else None
+        self._with_table(
+            lambda table: table.store(
+                key, link, local_locator, lambda old_link: self._person_of(old_link) is not None
+            )
         )
 
     def _unlink(self, question: SignedLookup, scope: ScopeValue) -> int:
         keys, requests = self._links_of(question, UNLINK, scope), self._requests
         if not _policy(scope.application).may_unlink(
-            requests.state(), bytes(scope.id), question.asker, requests.clock()
+            requests.state(), bytes(scope.id), question.requester, requests.clock()
         ):
             raise Refused("patients.still_enrolled")
-        self._use(lambda table: table.delete(keys))
+        self._with_table(lambda table: table.delete(keys))
         with self._lock:
             for key in keys:
                 self._nonces.pop(key, None)
@@ -155,15 +162,17 @@ class EnrolmentTagService:
 
     def _links_of(self, question: SignedLookup, method: str, scope: ScopeValue) -> list[bytes]:
         """Verify a request that a person signed under their pseudonym, and return the keys of their links."""
-        person, scope_id = question.asker, bytes(scope.id)
-        is_theirs = _policy(scope.application).signs_for(
+        person, scope_id = question.requester, bytes(scope.id)
+        is_persons_key = _policy(scope.application).signs_for(
             self._requests.state(), scope_id, person, question.key
         )
         self._requests.signed(
-            question, method, scope.payload(), None if is_theirs else "patients.bad_signature"
+            question, method, scope.payload(), None if is_persons_key else "patients.bad_signature"
         )
-        within = (scope.application, scope_id)
-        return self._use(lambda table: table.keys_where(lambda link: self._person_of(link) == person, within))
+        scope_filter = (scope.application, scope_id)
+        return self._with_table(
+            lambda table: table.keys_where(lambda link: self._person_of(link) == person, scope_filter)
+        )
 
     def _require_need(self, scope: ScopeValue, via: bytes, institution: bytes) -> None:
         state, now_ms = self._requests.state(), self._requests.clock()
@@ -174,10 +183,10 @@ class EnrolmentTagService:
         return _policy(link.application).person_of(self._requests.state(), link.scope, link.tag)
 
     def _key(self, scope: ScopeValue, locator: bytes) -> bytes:
-        return self._use(lambda table: table.row_key(scope.application, bytes(scope.id), locator))
+        return self._with_table(lambda table: table.row_key(scope.application, bytes(scope.id), locator))
 
     def _nonce(self, key: bytes, now_ms: int) -> bytes:
-        """Return the random value for a key. The dictionary is in order of last use."""
+        """Return a link's cached nonce, or a new random one. The cache is ordered by last use."""
         with self._lock:
             nonces = self._nonces
             while nonces and (len(nonces) >= NONCES_MAX or next(iter(nonces.values()))[1] <= now_ms):
@@ -188,7 +197,7 @@ class EnrolmentTagService:
 
 
 def _policy(application: str) -> TagPolicy:
-    found = plugins.tag_policy(application)
-    if found is None:
+    policy = plugins.tag_policy(application)
+    if policy is None:
         raise Refused("patients.tag_not_needed", f"the application {application} has no enrolment tags")
-    return found
+    return policy

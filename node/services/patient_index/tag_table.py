@@ -1,8 +1,8 @@
 """The links from national identifiers to enrolment tags, and the log of their lookups.
 
-A link is the only connection between an identifier and the random tag on the ledger, so deleting it makes the tag
-anonymous. If the enrolling institution names the person's account, or its patient directory has their identifier now
-or later, the rows carry their patient column, and their erasure deletes them.
+A link is the only connection between an identifier and the random tag on the ledger, so deleting the link makes the tag
+anonymous. A link's rows are assigned to a patient if the enrolling institution names the person's account, or if its
+patient directory has the person's identifier now or later. Erasing that patient then deletes the rows.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class TagTable:
         self._database = database
 
     def row_key(self, application: str, scope: bytes, locator: bytes) -> bytes:
-        """Return a link's key. It includes the scope, so that the right to one scope opens no other."""
+        """Return a link's row key. The key includes the scope, so that access to one scope gives no access to another."""
         return self._database.lookup("enrolment_tags.locator", application, scope, locator)
 
     def store(
@@ -63,20 +63,24 @@ class TagTable:
     ) -> None:
         """Store a link. A link whose tag is in use is never replaced."""
         with self._database.write() as transaction:
-            entry = None if directory_locator is None else directory.find(transaction, directory_locator)
-            if link.patient is None and entry is not None:
-                link = link._replace(patient=entry.patient)
-            if (known := _get(transaction, key)) is not None and is_used(known):
+            registration = (
+                None if directory_locator is None else directory.find(transaction, directory_locator)
+            )
+            if link.patient is None and registration is not None:
+                link = link._replace(patient=registration.patient)
+            if (existing_link := _get(transaction, key)) is not None and is_used(existing_link):
                 return
-            if link.patient is None and known is not None:
-                link = link._replace(patient=known.patient)
-            ref = None if link.patient is None else self._database.patient_ref(link.patient)
+            if link.patient is None and existing_link is not None:
+                link = link._replace(patient=existing_link.patient)
+            patient_ref = None if link.patient is None else self._database.patient_ref(link.patient)
             row = {
                 "locator": key,
                 "scope": self._scope_key(link.application, link.scope),
                 "identifier": None if directory_locator is None else self._identifier_key(directory_locator),
             }
-            transaction.upsert(LINKS, {**row, "patient": ref, "link": transaction.pack(ref, link)})
+            transaction.upsert(
+                LINKS, {**row, "patient": patient_ref, "link": transaction.pack(patient_ref, link)}
+            )
 
     def assign(self, directory_locator: bytes, patient: bytes) -> None:
         """Attach the links of a newly registered identifier to its account."""
@@ -92,26 +96,28 @@ class TagTable:
         with self._database.write() as transaction:
             if (link := _get(transaction, key)) is None:
                 return None
-            ref = None if link.patient is None else self._database.patient_ref(link.patient)
-            row = {"locator": key, "request": request, "patient": ref}
-            transaction.insert_new(LOOKUPS, {**row, "lookup": transaction.pack(ref, lookup)})
+            patient_ref = None if link.patient is None else self._database.patient_ref(link.patient)
+            row = {"locator": key, "request": request, "patient": patient_ref}
+            transaction.insert_new(LOOKUPS, {**row, "lookup": transaction.pack(patient_ref, lookup)})
             if link.patient is not None:
                 directory.add_match(transaction, link.patient, request, lookup)
         return link.tag
 
-    def keys_where(self, test: Callable[[Link], bool], scope: tuple[str, bytes] | None = None) -> list[bytes]:
+    def keys_where(
+        self, predicate: Callable[[Link], bool], scope: tuple[str, bytes] | None = None
+    ) -> list[bytes]:
         """Return the keys of the links that pass a test, optionally in one application's scope."""
-        wanted = sa.true() if scope is None else LINKS.c.scope == self._scope_key(*scope)
+        condition = sa.true() if scope is None else LINKS.c.scope == self._scope_key(*scope)
         with self._database.read() as transaction:
-            rows = (row for page in transaction.pages(LINKS, wanted) for row in page)
-            return [row.locator for row in rows if test(transaction.unpack(row.link, Link))]
+            rows = (row for page in transaction.pages(LINKS, condition) for row in page)
+            return [row.locator for row in rows if predicate(transaction.unpack(row.link, Link))]
 
     def lookups(self, keys: Sequence[bytes]) -> list[LookupLogEntry]:
         """Return the lookups that matched these links, newest first."""
         with self._database.read() as transaction:
             rows = (row for page in transaction.pages(LOOKUPS, LOOKUPS.c.locator.in_(keys)) for row in page)
-            found = [transaction.unpack(row.lookup, LookupLogEntry) for row in rows]
-        return sorted(found, reverse=True)[: directory.LINES_MAX]
+            lookups = [transaction.unpack(row.lookup, LookupLogEntry) for row in rows]
+        return sorted(lookups, reverse=True)[: directory.LINES_MAX]
 
     def delete(self, keys: Sequence[bytes]) -> None:
         """Delete links with their lookups."""
@@ -144,13 +150,16 @@ def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[s
 
 def _assign(transaction: DatabaseTransaction, key: bytes, link: Link, patient: bytes) -> None:
     """Move a link and its lookups under a patient's key, and show those lookups to the patient."""
-    ref = transaction.database.patient_ref(patient)
-    value = transaction.pack(ref, link._replace(patient=patient))
-    transaction.execute(LINKS.update().where(LINKS.c.locator == key).values(patient=ref, link=value))
+    patient_ref = transaction.database.patient_ref(patient)
+    packed_link = transaction.pack(patient_ref, link._replace(patient=patient))
+    transaction.execute(
+        LINKS.update().where(LINKS.c.locator == key).values(patient=patient_ref, link=packed_link)
+    )
     for row in transaction.execute(LOOKUPS.select().where(LOOKUPS.c.locator == key)).all():
         lookup = transaction.unpack(row.lookup, LookupLogEntry)
         transaction.upsert(
-            LOOKUPS, {**row._asdict(), "patient": ref, "lookup": transaction.pack(ref, lookup)}
+            LOOKUPS,
+            {**row._asdict(), "patient": patient_ref, "lookup": transaction.pack(patient_ref, lookup)},
         )
         directory.add_match(transaction, patient, row.request, lookup)
 

@@ -24,7 +24,7 @@ from consilium.node.services.private_data.peer_messages import (
 )
 
 KINDS: Final = (Kind.LETTER_ASK, Kind.LETTER_ANSWER)
-PASSES_ON: Final = "letters"
+CAPABILITY: Final = "letters"
 """The capability that a node advertises if it supports these messages."""
 ANSWER_S: Final = 6.0
 """The timeout for a peer's response. The peer may wait for a block first."""
@@ -37,105 +37,122 @@ ASKED_AT_ONCE: Final = 32
 """The limit of concurrent requests from one peer."""
 ELSEWHERE: Final = frozenset({"letters.not_here", "vault.damaged", "vault.unavailable"})
 """The local errors after which peers are tried."""
-_KEPT: Final = b""
+_STORED: Final = b""
 _TRIES_BYTES: Final = 1
 """The length of a response that holds the number of remaining tries."""
 
 
 class PrivateDataForwarder:
-    """Implements `PrivateDataApi` using the local service `own` and the node's peers.
+    """Implements `PrivateDataApi` using the local service `local_service` and the node's peers.
 
-    `about` returns a peer's capabilities, and `validators` the validator keys.
+    `capabilities_of` returns a peer's capabilities, and `validators` returns the validator keys.
     """
 
     def __init__(
         self,
-        own: PrivateDataApi,
+        local_service: PrivateDataApi,
         peers: Peers,
-        about: Callable[[bytes], str],
+        capabilities_of: Callable[[bytes], str],
         validators: Callable[[], Collection[bytes]],
     ) -> None:
-        self._own = own
+        self._local_service = local_service
         self._peers = peers
-        self._about = about
+        self._capabilities_of = capabilities_of
         self._validators = validators
-        self._questions = PeerRequests(
-            LETTER_FORMAT, peers, self._said, at_once=ANSWERED_AT_ONCE, of_peer=ASKED_AT_ONCE
+        self._peer_requests = PeerRequests(
+            LETTER_FORMAT, peers, self._answer_peer, total_max=ANSWERED_AT_ONCE, per_peer_max=ASKED_AT_ONCE
         )
 
     async def leave(self, request: LetterRequest, letter: bytes) -> None:
         """Store private data locally and on one peer, unless no peer accepts it."""
-        await self._own.leave(request, letter)
-        ask = LetterAsk(UNSENT, request, letter=letter)
+        await self._local_service.leave(request, letter)
+        peer_request = LetterAsk(UNSENT, request, letter=letter)
         # Order peers by digest, so that copies are spread evenly.
-        near = sorted(
-            self._near(), key=lambda peer: [a ^ b for a, b in zip(peer, request.digest, strict=True)]
+        peers = sorted(
+            self._capable_peers(),
+            key=lambda peer: [
+                peer_byte ^ digest_byte for peer_byte, digest_byte in zip(peer, request.digest, strict=True)
+            ],
         )
         validators = self._validators()
-        near.sort(key=lambda peer: peer not in validators)
-        await self._first(near[:TRIED_MAX], ask, HEAD_START_S)
+        peers.sort(key=lambda peer: peer not in validators)
+        await self._ask_peers(peers[:TRIED_MAX], peer_request, HEAD_START_S)
 
     async def fetch(self, request: LetterRequest, reply_to: bytes) -> FetchResult:
         """See `PrivateDataApi`."""
-        return await self._fetch(request, reply_to, far=True)
+        return await self._fetch(request, reply_to, may_forward=True)
 
     async def run(self) -> None:
         """Answer peers, until cancelled."""
-        await self._questions.run()
+        await self._peer_requests.run()
 
     def handle(self, peer: bytes, kind: int, body: bytes) -> None:
-        """A message of one of KINDS. Raises Refused where it is malformed."""
-        self._questions.handle(peer, kind, body)
+        """Handle a peer message whose kind is in KINDS. Raises Refused if it is malformed."""
+        self._peer_requests.handle(peer, kind, body)
 
     # Helpers
 
-    def _near(self) -> list[bytes]:
-        return sorted(peer for peer in self._peers.connected() if PASSES_ON in self._about(peer).split())
+    def _capable_peers(self) -> list[bytes]:
+        return sorted(
+            peer for peer in self._peers.connected() if CAPABILITY in self._capabilities_of(peer).split()
+        )
 
     async def _fetch(
-        self, request: LetterRequest, reply_to: bytes, *, far: bool, besides: bytes | None = None
+        self,
+        request: LetterRequest,
+        reply_to: bytes,
+        *,
+        may_forward: bool,
+        excluded_peer: bytes | None = None,
     ) -> FetchResult:
-        """Fetch locally, then from peers, and with `far` also from their peers."""
+        """Fetch locally, then from peers, and with `may_forward` also from their peers."""
         try:
-            return await self._own.fetch(request, reply_to)
+            return await self._local_service.fetch(request, reply_to)
         except Refused as refusal:
             if refusal.code not in ELSEWHERE:
                 raise
-            near = [peer for peer in self._near() if peer != besides]
-            found = await self._first(near, LetterAsk(UNSENT, request, reply_to=reply_to))
-            if found is None and far:
-                validators = [peer for peer in near if peer in self._validators()]
-                found = await self._first(
+            peers = [peer for peer in self._capable_peers() if peer != excluded_peer]
+            response = await self._ask_peers(peers, LetterAsk(UNSENT, request, reply_to=reply_to))
+            if response is None and may_forward:
+                validators = [peer for peer in peers if peer in self._validators()]
+                response = await self._ask_peers(
                     validators[:1], LetterAsk(UNSENT, request, reply_to=reply_to, far=True)
                 )
-            if found is None:
+            if response is None:
                 raise
-            return FetchResult(None, found[0]) if len(found) == _TRIES_BYTES else FetchResult(found)
+            return FetchResult(None, response[0]) if len(response) == _TRIES_BYTES else FetchResult(response)
 
-    async def _first(self, peers: Sequence[bytes], ask: LetterAsk, head_start_s: float = 0) -> bytes | None:
+    async def _ask_peers(
+        self, peers: Sequence[bytes], peer_request: LetterAsk, head_start_s: float = 0
+    ) -> bytes | None:
         """Ask peers in turn, `head_start_s` apart. Return the first success, or else any wrong-passcode response."""
-        left, wrong = list(peers), None
-        within_s = 2 * ANSWER_S if ask.far else ANSWER_S
-        async with ConcurrentRequests[bytes, bytes | None]() as asking:
-            while left or asking.waiting:
-                if left:
-                    asking.ask(left[0], self._questions.put(left.pop(0), ask, within_s))
-                answer = await asking.next(head_start_s if left else None)
-                said = None if answer is None else answer[1]
-                if isinstance(said, bytes) and len(said) != _TRIES_BYTES:
-                    return said
-                if isinstance(said, bytes):
-                    wrong = max(wrong or said, said)
-        return wrong
+        remaining_peers, wrong_passcode_response = list(peers), None
+        timeout_s = 2 * ANSWER_S if peer_request.far else ANSWER_S
+        async with ConcurrentRequests[bytes, bytes | None]() as requests:
+            while remaining_peers or requests.pending_ids:
+                if remaining_peers:
+                    requests.start(
+                        remaining_peers[0],
+                        self._peer_requests.put(remaining_peers.pop(0), peer_request, timeout_s),
+                    )
+                completed_request = await requests.next(head_start_s if remaining_peers else None)
+                response = None if completed_request is None else completed_request[1]
+                if isinstance(response, bytes) and len(response) != _TRIES_BYTES:
+                    return response
+                if isinstance(response, bytes):
+                    wrong_passcode_response = max(wrong_passcode_response or response, response)
+        return wrong_passcode_response
 
-    async def _said(self, peer: bytes, ask: LetterAsk) -> bytes | None:
-        if ask.letter is not None:
-            await self._own.leave(ask.request, ask.letter)
-            return _KEPT
-        if ask.reply_to is None:
+    async def _answer_peer(self, peer: bytes, peer_request: LetterAsk) -> bytes | None:
+        if peer_request.letter is not None:
+            await self._local_service.leave(peer_request.request, peer_request.letter)
+            return _STORED
+        if peer_request.reply_to is None:
             return None
-        if ask.far:
-            given = await self._fetch(ask.request, ask.reply_to, far=False, besides=peer)
+        if peer_request.far:
+            fetch_result = await self._fetch(
+                peer_request.request, peer_request.reply_to, may_forward=False, excluded_peer=peer
+            )
         else:
-            given = await self._own.fetch(ask.request, ask.reply_to)
-        return bytes([given.tries_left or 0]) if given.sealed is None else given.sealed
+            fetch_result = await self._local_service.fetch(peer_request.request, peer_request.reply_to)
+        return bytes([fetch_result.tries_left or 0]) if fetch_result.sealed is None else fetch_result.sealed

@@ -40,7 +40,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.node.services.private_data.api import FetchResult
 from consilium.node.services.private_data.peer_messages import LetterRequest
-from consilium.runtime.batch_executor import BatchExecutor, each
+from consilium.runtime.batch_executor import BatchExecutor, call_each
 from consilium.runtime.clock import NodeClock
 from consilium.runtime.threads import VAULT
 from consilium.storage.vault.port import EnvelopeStore
@@ -48,7 +48,7 @@ from consilium.storage.vault.private_data import PrivateDataEntry, PrivateDataIn
 
 CLOCK_MS_MAX: Final = 5 * 60 * 1000
 """The maximum clock difference between the requester and the node."""
-NAMED_WAIT_S: Final = 5.0
+REFERENCE_WAIT_S: Final = 5.0
 """How long to wait for the local chain to reference the data, because the requester's node may be ahead."""
 LETTERS: Final = "letters"
 """The name of the thread pool for state checks."""
@@ -84,7 +84,7 @@ class _StoreRequest(NamedTuple):
     digest: bytes
     letter: bytes
     institution: bytes
-    thing: bytes
+    object_key: bytes
 
 
 class PrivateDataService:
@@ -114,20 +114,22 @@ class PrivateDataService:
         self._clock = clock
         self._confirm = confirm
         self._next_block = next_block
-        self._trying = threading.Lock()
+        self._passcode_lock = threading.Lock()
         """Serialises passcode checks, because concurrent guesses would all be checked before any was counted."""
-        self._looking = BatchExecutor[Callable[[], Any], Any](LETTERS, "rpc.busy", each)
-        self._keeping = BatchExecutor[_StoreRequest, None](VAULT, "rpc.busy", self._keep)
-        self._reading = BatchExecutor[Callable[[], FetchResult], FetchResult](
-            VAULT, "rpc.busy", each, at_once=READ_AT_ONCE
+        self._check_executor = BatchExecutor[Callable[[], Any], Any](LETTERS, "rpc.busy", call_each)
+        self._store_executor = BatchExecutor[_StoreRequest, None](VAULT, "rpc.busy", self._store_batch)
+        self._read_executor = BatchExecutor[Callable[[], FetchResult], FetchResult](
+            VAULT, "rpc.busy", call_each, concurrency=READ_AT_ONCE
         )
 
     async def leave(self, request: LetterRequest, letter: bytes) -> None:
         """Durably store private data. Raises Refused `letters.*`, `identity.*`, `vault.*`."""
         if letter_digest(letter) != request.digest:
             raise Refused("letters.damaged", request.digest.hex())
-        institution, thing = await self._named(partial(self._sender, request, len(letter)))
-        await self._keeping.ask(_StoreRequest(request.digest, letter, institution, thing))
+        institution, object_key = await self._check_when_referenced(
+            partial(self._authorize_store, request, len(letter))
+        )
+        await self._store_executor.submit(_StoreRequest(request.digest, letter, institution, object_key))
 
     async def fetch(self, request: LetterRequest, reply_to: bytes) -> FetchResult:
         """Return private data, encrypted for the X25519 key `reply_to`, which the request's signature covers.
@@ -135,64 +137,66 @@ class PrivateDataService:
         Raises Refused `letters.*`, `identity.*`, `vault.*`, `custodian.stale`.
         """
         # Most requests from peers miss, so check locally before the freshness check.
-        reader = await self._named(partial(self._reader, request, reply_to))
+        reader = await self._check_when_referenced(partial(self._authorize_fetch, request, reply_to))
         await self._confirm()
-        return await self._reading.ask(partial(self._sealed, request, reader, reply_to))
+        return await self._read_executor.submit(partial(self._read_and_encrypt, request, reader, reply_to))
 
-    async def _named(self, question: Callable[[], _T]) -> _T:
+    async def _check_when_referenced(self, check: Callable[[], _T]) -> _T:
         """Run a check, and retry it after each block while the state does not yet reference the data."""
-        end_s = asyncio.get_running_loop().time() + NAMED_WAIT_S
+        deadline_s = asyncio.get_running_loop().time() + REFERENCE_WAIT_S
         while True:
             next_block = self._next_block()
             try:
-                found: _T = await self._looking.ask(question)
+                check_result: _T = await self._check_executor.submit(check)
             except Refused as refusal:
                 if refusal.code != "letters.not_named":
                     raise
-                unnamed = refusal
+                unreferenced_error = refusal
             else:
-                return found
+                return check_result
             try:
-                async with asyncio.timeout_at(end_s):
+                async with asyncio.timeout_at(deadline_s):
                     await next_block.wait()
             except TimeoutError:
-                raise unnamed from None
+                raise unreferenced_error from None
 
     # Blocking helpers
 
-    def _require(self, request: LetterRequest, method: str, payload: bytes) -> bytes:
+    def _verify_request(self, request: LetterRequest, method: str, payload: bytes) -> bytes:
         """Verify a request, and return the requester: an identity, or a key that acts on its own behalf."""
-        now_ms, asker, key = self._clock(), request.asker, request.key
+        now_ms, requester, key = self._clock(), request.asker, request.key
         if self._clock.apart_ms(request.time_ms) > CLOCK_MS_MAX:
-            raise Refused("letters.stale_request", f"asked at {request.time_ms} ms; it is {now_ms} ms")
-        if asker is not None:
-            problem = identity.key_standing(self._ledger.tip_state(), asker, key, now_ms)
+            raise Refused(
+                "letters.stale_request", f"the request was signed at {request.time_ms} ms; it is {now_ms} ms"
+            )
+        if requester is not None:
+            problem = identity.key_standing(self._ledger.tip_state(), requester, key, now_ms)
             if problem is not None:
-                raise Refused(problem, asker.hex())
-        signed = request_digest(
-            self._chain_id, method, request.thing, request.digest, asker, key, request.time_ms, payload
+                raise Refused(problem, requester.hex())
+        signed_digest = request_digest(
+            self._chain_id, method, request.thing, request.digest, requester, key, request.time_ms, payload
         )
-        if not verify(key, signed, request.signature):
+        if not verify(key, signed_digest, request.signature):
             raise Refused("letters.bad_signature", key.hex())
-        return asker or key
+        return requester or key
 
-    def _sender(self, request: LetterRequest, size: int) -> tuple[bytes, bytes]:
+    def _authorize_store(self, request: LetterRequest, size: int) -> tuple[bytes, bytes]:
         """Return the institution to charge, and for guarded data the only object that it is bound to.
 
         Otherwise a link holder could reference the data from another object and guess the passcode without limit.
         """
-        state, sender = self._ledger.tip_state(), self._require(request, "letters.leave", b"")
+        state, sender = self._ledger.tip_state(), self._verify_request(request, "letters.leave", b"")
         if request.asker is None:
-            return self._from_home(request, size, state), b""
-        known = identity.IDENTITIES.get(state, sender)
-        is_patient = known is not None and known.kind == identity.PATIENT
-        institution = known.sponsor if known is not None and is_patient else institution_of(state, sender)
+            return self._authorize_key_holder(request, size, state), b""
+        account = identity.IDENTITIES.get(state, sender)
+        is_patient = account is not None and account.kind == identity.PATIENT
+        institution = account.sponsor if account is not None and is_patient else institution_of(state, sender)
         if institution is None:
             raise Refused("letters.not_a_member", request.key.hex())
-        certified = _Certified(self._ledger)
-        self._require_named(request, certified)
-        is_guarded = any(kind.guarded for kind in self._naming(request, certified))
-        if is_patient and not self._may(LetterKind.may_read, request, sender, certified):
+        certified_state = _CertifiedState(self._ledger)
+        self._require_referenced(request, certified_state)
+        is_guarded = any(kind.guarded for kind in self._referencing_kinds(request, certified_state))
+        if is_patient and not self._has_right(LetterKind.may_read, request, sender, certified_state):
             raise Refused("letters.not_a_member", request.key.hex())
         if is_patient and size > OWN_LETTER_BYTES_MAX:
             raise Refused(
@@ -201,13 +205,17 @@ class PrivateDataService:
             )
         return institution, request.thing if is_guarded else b""
 
-    def _from_home(self, request: LetterRequest, size: int, state: StateReader) -> bytes:
+    def _authorize_key_holder(self, request: LetterRequest, size: int, state: StateReader) -> bytes:
         """Return the institution to charge for data stored with the state object's own key."""
-        certified = _Certified(self._ledger)
-        self._require_named(request, certified)
-        for kind in self._naming(request, certified):
-            readers = kind.readers_of(certified, request.thing[len(kind.slot.prefix) :])
-            members = (one for one in readers if len(one) == ID_BYTES and institution_of(state, one) == one)
+        certified_state = _CertifiedState(self._ledger)
+        self._require_referenced(request, certified_state)
+        for kind in self._referencing_kinds(request, certified_state):
+            readers = kind.readers_of(certified_state, request.thing[len(kind.slot.prefix) :])
+            members = (
+                reader
+                for reader in readers
+                if len(reader) == ID_BYTES and institution_of(state, reader) == reader
+            )
             institution = next(members, None)
             if institution is None or request.key not in readers or kind.guarded:
                 continue
@@ -216,125 +224,128 @@ class PrivateDataService:
             return institution
         raise Refused("letters.not_a_member", request.key.hex())
 
-    def _reader(self, request: LetterRequest, reply_to: bytes) -> bytes:
+    def _authorize_fetch(self, request: LetterRequest, reply_to: bytes) -> bytes:
         """Return the requester, if the data is stored here and they may read it."""
-        reader = self._require(request, "letters.fetch", reply_to + (request.answer or b""))
-        certified = _Certified(self._ledger)
-        self._require_named(request, certified)
-        self._require_here(request, reader, certified)
+        reader = self._verify_request(request, "letters.fetch", reply_to + (request.answer or b""))
+        certified_state = _CertifiedState(self._ledger)
+        self._require_referenced(request, certified_state)
+        self._require_readable(request, reader, certified_state)
         return reader
 
-    def _require_named(self, request: LetterRequest, state: StateReader) -> None:
-        if not self._naming(request, state):
+    def _require_referenced(self, request: LetterRequest, state: StateReader) -> None:
+        if not self._referencing_kinds(request, state):
             raise Refused("letters.not_named", request.digest.hex())
 
-    def _naming(self, request: LetterRequest, state: StateReader) -> list[LetterKind]:
+    def _referencing_kinds(self, request: LetterRequest, state: StateReader) -> list[LetterKind]:
         """Return the private data types under which the state object references this digest."""
         time_ms = self._time_ms()
         return [
             kind
             for kind in self._kinds()
-            if (place := _place(kind, request.thing)) is not None
-            and kind.named(state, place, time_ms) == request.digest
+            if (key_suffix := _key_suffix(kind, request.thing)) is not None
+            and kind.named(state, key_suffix, time_ms) == request.digest
         ]
 
-    def _may(self, how: _Right, request: LetterRequest, reader: bytes, state: StateReader) -> bool:
-        """Return whether the state object grants this reader the right `how`."""
+    def _has_right(self, right: _Right, request: LetterRequest, reader: bytes, state: StateReader) -> bool:
+        """Return whether the state object grants this reader the right `right`."""
         time_ms = self._time_ms()
         return any(
-            how(kind, state, request.thing[len(kind.slot.prefix) :], reader, time_ms)
-            for kind in self._naming(request, state)
+            right(kind, state, request.thing[len(kind.slot.prefix) :], reader, time_ms)
+            for kind in self._referencing_kinds(request, state)
         )
 
-    def _require_here(
-        self, request: LetterRequest, reader: bytes, certified: StateReader
+    def _require_readable(
+        self, request: LetterRequest, reader: bytes, certified_state: StateReader
     ) -> tuple[PrivateDataEntry, bool]:
         """Check that the reader is listed and the data is stored here.
 
         Return its entry and whether a passcode is needed.
         """
         # Honour a revocation in the newest block, even if it is not certified yet.
-        states = (certified, self._ledger.tip_state())
-        is_free = all(self._may(LetterKind.may_read, request, reader, state) for state in states)
-        if not is_free and not all(self._may(LetterKind.may_try, request, reader, state) for state in states):
+        states = (certified_state, self._ledger.tip_state())
+        may_read = all(self._has_right(LetterKind.may_read, request, reader, state) for state in states)
+        if not may_read and not all(
+            self._has_right(LetterKind.may_try, request, reader, state) for state in states
+        ):
             raise Refused("letters.not_yours", reader.hex())
-        known = self._index.find(request.digest)
-        if known is None:
+        index_entry = self._index.find(request.digest)
+        if index_entry is None:
             raise Refused("letters.not_here", request.digest.hex())
-        if known.thing not in (b"", request.thing):
+        if index_entry.state_key not in (b"", request.thing):
             raise Refused("letters.not_yours", reader.hex())
-        return known, not is_free
+        return index_entry, not may_read
 
-    def _sealed(self, request: LetterRequest, reader: bytes, reply_to: bytes) -> FetchResult:
-        letter, is_guarded = self._found(request, reader)
+    def _read_and_encrypt(self, request: LetterRequest, reader: bytes, reply_to: bytes) -> FetchResult:
+        letter, is_guarded = self._read_data(request, reader)
         if is_guarded:
-            with self._trying:
+            with self._passcode_lock:
                 tries_left = self._tries_left(request, letter)
             if tries_left is not None:
                 return FetchResult(None, tries_left)
         return FetchResult(boxes.seal_to(reply_to, letter))
 
-    def _found(self, request: LetterRequest, reader: bytes) -> tuple[bytes, bool]:
+    def _read_data(self, request: LetterRequest, reader: bytes) -> tuple[bytes, bool]:
         """Return the data, and whether this reader needs a passcode."""
-        known, is_guarded = self._require_here(request, reader, _Certified(self._ledger))
-        kept = self._vault.get(known.envelope)
-        if kept is None:
+        index_entry, is_guarded = self._require_readable(request, reader, _CertifiedState(self._ledger))
+        vault_bytes = self._vault.get(index_entry.envelope)
+        if vault_bytes is None:
             raise Refused("letters.not_here", request.digest.hex())
-        return from_vault(kept), is_guarded
+        return from_vault(vault_bytes), is_guarded
 
     def _tries_left(self, request: LetterRequest, letter: bytes) -> int | None:
         """Return None if the passcode is correct and the data is not locked, and otherwise the remaining tries."""
         tries_left = TRIES_MAX - self._index.wrong_answers(request.digest)
         if tries_left <= 0 or request.answer is None:  # A missing passcode does not count as a guess.
             return max(0, tries_left)
-        said = check_of(request.answer)
-        if said == letter[:CHECK_BYTES]:
+        passcode_check = check_of(request.answer)
+        if passcode_check == letter[:CHECK_BYTES]:
             return None
-        return max(0, TRIES_MAX - self._index.wrong_answers(request.digest, said))
+        return max(0, TRIES_MAX - self._index.wrong_answers(request.digest, passcode_check))
 
-    def _keep(self, left: Sequence[_StoreRequest]) -> list[Refused | None]:
+    def _store_batch(self, requests: Sequence[_StoreRequest]) -> list[Refused | None]:
         """Store several items in one write. If the vault rejects it, retry them individually."""
-        answers = each([partial(self._noted, one) for one in left])
-        new = [one for one in answers if isinstance(one, tuple)]
-        if new:
+        outcomes = call_each([partial(self._add_to_index, request) for request in requests])
+        vault_entries = [outcome for outcome in outcomes if isinstance(outcome, tuple)]
+        if vault_entries:
             try:
-                self._vault.put_many(new)
+                self._vault.put_many(vault_entries)
             except Refused as refusal:
-                if len(left) == 1:
+                if len(requests) == 1:
                     return [refusal]
-                return [answer for one in left for answer in self._keep([one])]
-        return [one if isinstance(one, Refused) else None for one in answers]
+                return [outcome for request in requests for outcome in self._store_batch([request])]
+        return [outcome if isinstance(outcome, Refused) else None for outcome in outcomes]
 
-    def _noted(self, left: _StoreRequest) -> tuple[bytes, bytes] | None:
+    def _add_to_index(self, request: _StoreRequest) -> tuple[bytes, bytes] | None:
         """Index an item and return its vault entry, or None if the vault already has it."""
-        known = self._index.find(left.digest)
-        if known is not None and self._vault.has(known.envelope):
+        index_entry = self._index.find(request.digest)
+        if index_entry is not None and self._vault.has(index_entry.envelope):
             return None
-        envelope, kept = in_vault(left.letter)
+        envelope, vault_bytes = in_vault(request.letter)
         # If the vault write then fails, the index entry remains until a retry repairs it or the sweep removes it.
         self._index.add(
-            left.digest, PrivateDataEntry(envelope, left.institution, len(left.letter), left.thing)
+            request.digest,
+            PrivateDataEntry(envelope, request.institution, len(request.letter), request.object_key),
         )
-        return envelope, kept
+        return envelope, vault_bytes
 
     def _time_ms(self) -> int:
         return max(self._clock(), self._ledger.tip().time_ms)
 
 
-class _Certified:
+class _CertifiedState:
     """A state reader that verifies each value against the newest header, and caches the result."""
 
     def __init__(self, ledger: Ledger) -> None:
         self._ledger = ledger
-        self._proved: dict[bytes, bytes | None] = {}
+        self._values_by_key: dict[bytes, bytes | None] = {}
 
     def get(self, key: bytes) -> bytes | None:
-        if key not in self._proved:
-            self._proved[key] = self._ledger.certified(key)
-        return self._proved[key]
+        if key not in self._values_by_key:
+            self._values_by_key[key] = self._ledger.certified(key)
+        return self._values_by_key[key]
 
 
-def _place(kind: LetterKind, key: bytes) -> bytes | None:
+def _key_suffix(kind: LetterKind, key: bytes) -> bytes | None:
     """Return the state key without the type's prefix, or None if the key is not of that type."""
     prefix, size = kind.slot.prefix, sum(kind.slot.parts)
     return key[len(prefix) :] if key.startswith(prefix) and len(key) == len(prefix) + size else None

@@ -39,7 +39,7 @@ class Chain(Protocol):
 class PrivateDataSweep:
     """The private data garbage collector.
 
-    It runs only while `current` is true, because an older state may not yet reference the data in a restored vault.
+    It runs only while `is_current` is true, because an older state may not yet reference the data in a restored vault.
     """
 
     def __init__(
@@ -50,14 +50,14 @@ class PrivateDataSweep:
         kinds: Callable[[], Sequence[LetterKind]],
         vault: EnvelopeStore,
         index: PrivateDataIndex,
-        current: Callable[[], bool],
+        is_current: Callable[[], bool],
     ) -> None:
         self._chain = chain
         self._time_ms = time_ms
         self._kinds = kinds
         self._vault = vault
         self._index = index
-        self._current = current
+        self._is_current = is_current
 
     async def run(self) -> None:
         """Run until cancelled. Only a local fault ends the task."""
@@ -65,47 +65,53 @@ class PrivateDataSweep:
 
     async def round(self) -> int:
         """Delete unreferenced private data, and return the number of items."""
-        if not self._index.totals.letters or not self._current():
+        if not self._index.totals.letters or not self._is_current():
             return 0
-        unnamed = sorted(await asyncio.to_thread(self._unnamed))
-        for start in range(0, len(unnamed), DROPPED_AT_ONCE):
-            await in_vault_thread(self._drop, unnamed[start : start + DROPPED_AT_ONCE])
-        if unnamed:
-            _log.info("letters.dropped", letters=len(unnamed))
-        return len(unnamed)
+        unreferenced_digests = sorted(await asyncio.to_thread(self._find_unreferenced))
+        for start in range(0, len(unreferenced_digests), DROPPED_AT_ONCE):
+            await in_vault_thread(self._drop, unreferenced_digests[start : start + DROPPED_AT_ONCE])
+        if unreferenced_digests:
+            _log.info("letters.dropped", letters=len(unreferenced_digests))
+        return len(unreferenced_digests)
 
-    def _unnamed(self) -> set[bytes]:
+    def _find_unreferenced(self) -> set[bytes]:
         """Return the digests that were stored before the scan and are not referenced in state."""
-        unnamed, time_ms, kinds = self._index.digests(), self._time_ms(), self._kinds()
-        erased, whose = set[bytes](), dict[bytes, bytes]()
+        unreferenced, time_ms, kinds = self._index.digests(), self._time_ms(), self._kinds()
+        erased_patients, patients_by_digest = set[bytes](), dict[bytes, bytes]()
         prefixes = tuple(kind.slot.prefix for kind in kinds)
         for _, key, value in self._chain.state_rows():
             if key.startswith(ERASED_PATIENTS.prefix):
-                erased.add(key.removeprefix(ERASED_PATIENTS.prefix))
+                erased_patients.add(key.removeprefix(ERASED_PATIENTS.prefix))
             if not key.startswith(prefixes):
                 continue
             for kind in kinds:
                 if not key.startswith(kind.slot.prefix):
                     continue
-                thing = kind.slot.decode(value)
-                named = kind.named_by(thing, time_ms)
-                if named not in unnamed or (kind.guarded and self._is_for_another(named, key)):
+                state_object = kind.slot.decode(value)
+                referenced_digest = kind.named_by(state_object, time_ms)
+                if referenced_digest not in unreferenced or (
+                    kind.guarded and self._is_bound_elsewhere(referenced_digest, key)
+                ):
                     continue
                 if kind.patient is None:
-                    unnamed.discard(named)
+                    unreferenced.discard(referenced_digest)
                 else:
-                    whose[named] = getattr(thing, kind.patient)
-        return unnamed.difference(digest for digest, patient in whose.items() if patient not in erased)
+                    patients_by_digest[referenced_digest] = getattr(state_object, kind.patient)
+        return unreferenced.difference(
+            digest for digest, patient in patients_by_digest.items() if patient not in erased_patients
+        )
 
-    def _is_for_another(self, digest: bytes, thing: bytes) -> bool:
+    def _is_bound_elsewhere(self, digest: bytes, object_key: bytes) -> bool:
         """Return whether the data is bound to a different object.
 
-        Any account can reference a digest, which must not keep or delete the data.
+        Any account can reference a digest, so another object's reference must neither retain nor delete the data.
         """
-        known = self._index.find(digest)
-        return known is not None and known.thing not in (b"", thing)
+        index_entry = self._index.find(digest)
+        return index_entry is not None and index_entry.state_key not in (b"", object_key)
 
     def _drop(self, digests: list[bytes]) -> None:
-        known = [letter for digest in digests if (letter := self._index.find(digest)) is not None]
-        self._vault.forget([letter.envelope for letter in known])
+        index_entries = [
+            index_entry for digest in digests if (index_entry := self._index.find(digest)) is not None
+        ]
+        self._vault.forget([index_entry.envelope for index_entry in index_entries])
         self._index.remove(digests)

@@ -23,7 +23,7 @@ from consilium.node.peers.requests import UNSENT, PeerRequests
 from consilium.node.services.proxy.peer_messages import CALL_FORMAT, CallAsk
 
 KINDS: Final = (Kind.CALL_ASK, Kind.CALL_ANSWER)
-PASSES_ON: Final = "calls"
+CAPABILITY: Final = "calls"
 """The capability that a node advertises if it supports these messages."""
 ANSWER_S: Final = 20.0
 """The timeout for an institution's response. It may wait for a block and for a quorum."""
@@ -32,7 +32,7 @@ FAR_S: Final = 25.0
 WAITING_MAX: Final = 256
 """The limit of outstanding calls from this node's clients."""
 WAITING_PER_INSTITUTION_MAX: Final = 64
-"""Keeps the calls to one slow institution from using up WAITING_MAX."""
+"""The limit of outstanding calls to one institution, so that a slow institution cannot use up WAITING_MAX."""
 ANSWERED_AT_ONCE: Final = 16
 ASKED_AT_ONCE: Final = 4
 """The limit of concurrent calls from one peer. That many maximum-size responses fit in its outbox."""
@@ -45,85 +45,97 @@ CallHandler = Callable[[bytes], Awaitable[bytes | None]]
 class InstitutionCalls:
     """Routes encrypted calls.
 
-    `key` is this node's key, and `own` its institution, or None without a wallet. `answer` handles a call to that
-    institution, and `about` returns a peer's capabilities.
+    `key` is this node's key, and `own_institution` is its institution, or None without a wallet. `answer` handles a
+    call to that institution, and `capabilities_of` returns a peer's capabilities.
     """
 
     def __init__(
         self,
         key: bytes,
-        own: bytes | None,
+        own_institution: bytes | None,
         answer: CallHandler,
         peers: Peers,
-        about: Callable[[bytes], str],
+        capabilities_of: Callable[[bytes], str],
         validators: Callable[[], Sequence[Validator]],
     ) -> None:
         self._key = key
-        self._own = own
+        self._own_institution = own_institution
         self._answer = answer
         self._peers = peers
-        self._about = about
+        self._capabilities_of = capabilities_of
         self._validators = validators
-        self._questions = PeerRequests(
-            CALL_FORMAT, peers, self._said, at_once=ANSWERED_AT_ONCE, of_peer=ASKED_AT_ONCE
+        self._peer_requests = PeerRequests(
+            CALL_FORMAT, peers, self._answer_peer, total_max=ANSWERED_AT_ONCE, per_peer_max=ASKED_AT_ONCE
         )
-        self._waiting: Counter[bytes] = Counter()
+        self._pending_by_institution: Counter[bytes] = Counter()
 
     async def ask(self, institution: bytes, sealed: bytes) -> bytes:
         """See `api.CallForwarder`."""
-        total = self._waiting.total()
-        if total >= WAITING_MAX or self._waiting[institution] >= WAITING_PER_INSTITUTION_MAX:
-            raise Refused("rpc.busy", f"{total} calls to institutions are outstanding")
-        self._waiting[institution] += 1
+        pending_count = self._pending_by_institution.total()
+        if (
+            pending_count >= WAITING_MAX
+            or self._pending_by_institution[institution] >= WAITING_PER_INSTITUTION_MAX
+        ):
+            raise Refused("rpc.busy", f"{pending_count} calls to institutions are outstanding")
+        self._pending_by_institution[institution] += 1
         try:
-            found = await self._found(CallAsk(UNSENT, institution, sealed, far=True), besides=None)
+            response = await self._route(CallAsk(UNSENT, institution, sealed, far=True), requesting_peer=None)
         finally:
-            self._waiting -= Counter([institution])  # subtraction drops the keys that reach zero
-        if found is None:
+            self._pending_by_institution -= Counter(
+                [institution]
+            )  # subtraction drops the keys that reach zero
+        if response is None:
             raise Refused("institutions.unreached", institution.hex())
-        return found
+        return response
 
     async def run(self) -> None:
         """Answer peers, until cancelled."""
-        await self._questions.run()
+        await self._peer_requests.run()
 
     def handle(self, peer: bytes, kind: int, body: bytes) -> None:
-        """A message of one of KINDS. Raises Refused where it is malformed."""
-        self._questions.handle(peer, kind, body)
+        """Handle a peer message whose kind is in KINDS. Raises Refused if it is malformed."""
+        self._peer_requests.handle(peer, kind, body)
 
     # Helpers
 
-    async def _said(self, peer: bytes, ask: CallAsk) -> bytes | None:
-        return await self._found(ask, besides=peer)
+    async def _answer_peer(self, peer: bytes, call: CallAsk) -> bytes | None:
+        return await self._route(call, requesting_peer=peer)
 
     @property
     def is_first(self) -> bool:
         """Whether this node is the one that answers for its institution."""
-        return self._own is not None and self._first(self._own) in (None, self._key)
+        return self._own_institution is not None and self._responder_of(self._own_institution) in (
+            None,
+            self._key,
+        )
 
-    def _first(self, institution: bytes) -> bytes | None:
-        """The key of the node that answers for an institution, if it can be reached."""
-        there = (one.key for one in self._validators() if one.institution == institution)
-        own = self._key if self._own is not None else None
-        return next((key for key in there if key == own or self._knows(key)), None)
+    def _responder_of(self, institution: bytes) -> bytes | None:
+        """Return the key of the node that answers for an institution, or None if none can be reached."""
+        validator_keys = (
+            validator.key for validator in self._validators() if validator.institution == institution
+        )
+        own_key = self._key if self._own_institution is not None else None
+        return next((key for key in validator_keys if key == own_key or self._can_forward_to(key)), None)
 
-    def _knows(self, peer: bytes) -> bool:
+    def _can_forward_to(self, peer: bytes) -> bool:
         """Return whether a peer is connected and forwards calls."""
-        return peer in self._peers.connected() and PASSES_ON in self._about(peer).split()
+        return peer in self._peers.connected() and CAPABILITY in self._capabilities_of(peer).split()
 
-    async def _found(self, ask: CallAsk, besides: bytes | None) -> bytes | None:
+    async def _route(self, call: CallAsk, requesting_peer: bytes | None) -> bytes | None:
         """Get the response locally, from the institution's node, or with `far` through a validator."""
-        first, is_own = self._first(ask.institution), ask.institution == self._own
-        if is_own and (not ask.far or first in (None, self._key)):
-            return await self._answer(ask.sealed)
-        if first is not None and first != besides and ask.far:
-            near = CallAsk(UNSENT, ask.institution, ask.sealed)
-            found = await self._questions.put(first, near, ANSWER_S)
-            return await self._answer(ask.sealed) if found is None and is_own else found
-        if besides is not None:
+        responder, is_own = self._responder_of(call.institution), call.institution == self._own_institution
+        if is_own and (not call.far or responder in (None, self._key)):
+            return await self._answer(call.sealed)
+        if responder is not None and responder != requesting_peer and call.far:
+            direct_call = CallAsk(UNSENT, call.institution, call.sealed)
+            response = await self._peer_requests.put(responder, direct_call, ANSWER_S)
+            return await self._answer(call.sealed) if response is None and is_own else response
+        if requesting_peer is not None:
             return None  # The requesting peer tries other routes itself.
-        known = [one.key for one in self._validators() if self._knows(one.key)]
-        for one in random.sample(known, min(TRIED_MAX, len(known))):
-            if (found := await self._questions.put(one, ask, FAR_S)) is not None:
-                return found
+        intermediaries = [
+            validator.key for validator in self._validators() if self._can_forward_to(validator.key)
+        ]
+        for intermediary in random.sample(intermediaries, min(TRIED_MAX, len(intermediaries))):
+            if (response := await self._peer_requests.put(intermediary, call, FAR_S)) is not None:
+                return response
         return None

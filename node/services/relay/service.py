@@ -44,10 +44,13 @@ from consilium.runtime.threads import Bulkhead
 SPAN_MS: Final = 4 * 60 * 1000
 """The period within which the same operations produce the same transaction.
 
-It is valid for one to two periods, under ten minutes.
+The transaction is valid for one to two periods, which is less than ten minutes.
 """
 AHEAD_MS_MAX: Final = 2 * 60 * 1000
-"""The limit on how far ahead of an idle chain's time to sign. The ledger rejects validity beyond ten minutes."""
+"""How far ahead of an idle chain's block time the node may date a transaction.
+
+The ledger rejects a transaction that is valid for more than ten minutes ahead.
+"""
 SPANS_BACK_MAX: Final = 360
 """The number of periods (one day) that are searched for an earlier submission."""
 ANSWER_S: Final = 15.0
@@ -80,14 +83,16 @@ class RelayService:
         clock_ms: Callable[[], int],
     ) -> None:
         self._wallet = wallet if section.hands_in else None
-        self._why_off = "its operator switched that off" if wallet is not None else "it has no wallet"
+        self._disabled_reason = (
+            "its operator has disabled relaying" if wallet is not None else "it has no wallet"
+        )
         self._executor = executor
         self._rules = rules
         self._ledger = ledger
         self._clock_ms = clock_ms
-        self._by_key = RateLimiter(section.key_acts_per_minute)
-        self._in_all = RateLimiter(section.acts_per_minute)
-        self._searches = RateLimiter(section.acts_per_minute)
+        self._key_limiter = RateLimiter(section.key_acts_per_minute)
+        self._total_limiter = RateLimiter(section.acts_per_minute)
+        self._search_limiter = RateLimiter(section.acts_per_minute)
         """Limits searches for earlier transactions, which cost ten dry runs each and can be triggered with made-up
         keys.
         """
@@ -98,119 +103,129 @@ class RelayService:
     async def carry(self, chain_id: bytes, acts: Sequence[RelayedOperation]) -> Committed:
         """See `api.RelayApi`."""
         if self._wallet is None:
-            raise Refused("carrying.off", self._why_off)
+            raise Refused("carrying.off", self._disabled_reason)
         if chain_id != self._executor.store.chain_id:
-            raise Refused("genesis.wrong_network", f"they were signed for {chain_id.hex()}")
-        await self._threads.run(self._require_good, acts)
-        for key in sorted({one.key for one in acts}):
-            _take(self._by_key, key, sum(one.key == key for one in acts))
-        name = bytes(_REQUEST.digest(codec.encode([tuple(one) for one in acts])))[:NONCE_BYTES]
-        operations = [Operation(one.operation, one.body) for one in acts]
-        signed = self._undecided.get(name)
-        if signed is None or signed.value.valid_until <= self._executor.store.tip.time_ms:
-            signed = self._signed(self._wallet, name, operations)
-            refusal = await self._threads.run(self._rehearsed, signed)
+            raise Refused(
+                "genesis.wrong_network", f"the operations were signed for the network {chain_id.hex()}"
+            )
+        await self._threads.run(self._require_relayable, acts)
+        for key in sorted({operation.key for operation in acts}):
+            _take(self._key_limiter, key, sum(operation.key == key for operation in acts))
+        nonce = bytes(_REQUEST.digest(codec.encode([tuple(operation) for operation in acts])))[:NONCE_BYTES]
+        operations = [Operation(operation.operation, operation.body) for operation in acts]
+        transaction = self._undecided.get(nonce)
+        if transaction is None or transaction.value.valid_until <= self._executor.store.tip.time_ms:
+            transaction = self._sign(self._wallet, nonce, operations)
+            refusal = await self._threads.run(self._dry_run, transaction)
             if refusal is not None:
-                return await self._standing(self._wallet, name, operations, refusal)
-            _take(self._in_all, b"", len(acts))
-        decided = await self._decided(name, signed)
-        if decided.leaf.code == OK:
-            return decided
-        refusal = _refusal(signed.value, decided.leaf, decided.detail)
-        return await self._standing(self._wallet, name, operations, refusal)
+                return await self._find_earlier_success(self._wallet, nonce, operations, refusal)
+            _take(self._total_limiter, b"", len(acts))
+        committed = await self._submit_and_wait(nonce, transaction)
+        if committed.leaf.code == OK:
+            return committed
+        refusal = _ledger_error(transaction.value, committed.leaf, committed.detail)
+        return await self._find_earlier_success(self._wallet, nonce, operations, refusal)
 
-    async def _decided(self, name: bytes, signed: Verified[Transaction]) -> Committed:
+    async def _submit_and_wait(self, nonce: bytes, transaction: Verified[Transaction]) -> Committed:
         """Submit a transaction and return its outcome. After a timeout, a retry waits for the same transaction."""
-        (answer,) = await self._ledger.submit([signed.raw])
-        if answer.code not in (None, "transaction.duplicate"):
-            self._undecided.pop(name, None)
-            if answer.retry_after_ms is not None:
-                raise RetryLater(answer.code or "", answer.detail, answer.retry_after_ms)
-            raise Refused(answer.code or "", answer.detail)
-        self._undecided[name] = signed
+        (admission,) = await self._ledger.submit([transaction.raw])
+        if admission.code not in (None, "transaction.duplicate"):
+            self._undecided.pop(nonce, None)
+            if admission.retry_after_ms is not None:
+                raise RetryLater(admission.code or "", admission.detail, admission.retry_after_ms)
+            raise Refused(admission.code or "", admission.detail)
+        self._undecided[nonce] = transaction
         if len(self._undecided) > UNDECIDED_MAX:
             self._undecided.popitem(last=False)
         try:
-            decided = await self._ledger.wait(signed.id, ANSWER_S, certified=True)
+            committed = await self._ledger.wait(transaction.id, ANSWER_S, certified=True)
         except Refused as refusal:
             if refusal.code == "transaction.expired":
-                self._undecided.pop(name, None)
+                self._undecided.pop(nonce, None)
             raise
-        self._undecided.pop(name, None)
-        return decided
+        self._undecided.pop(nonce, None)
+        return committed
 
-    async def _standing(
-        self, wallet: Wallet, name: bytes, operations: list[Operation], refusal: Refused
+    async def _find_earlier_success(
+        self, wallet: Wallet, nonce: bytes, operations: list[Operation], refusal: Refused
     ) -> Committed:
         """Return the earlier transaction that executed these operations.
 
         Raise `refusal` if there is none or searches are rate-limited.
         """
-        if self._searches.take():
+        if self._search_limiter.take():
             raise refusal
-        for one in await self._threads.run(self._earlier, wallet, name, operations):
-            found = await self._ledger.transaction(one)
-            if found.leaf.code == OK:
-                return found
+        for earlier_id in await self._threads.run(self._committed_ids, wallet, nonce, operations):
+            committed = await self._ledger.transaction(earlier_id)
+            if committed.leaf.code == OK:
+                return committed
         raise refusal
 
     # Blocking helpers
 
-    def _require_good(self, acts: Sequence[RelayedOperation]) -> None:
+    def _require_relayable(self, operations: Sequence[RelayedOperation]) -> None:
         """Check that each operation may be relayed, is validly signed for this institution, and has not expired."""
         rules, chain_id = self._rules(), self._executor.store.chain_id
         now_ms = self._now_ms()
-        for one in acts:
-            spec = rules.operations.get(one.operation)
+        for operation in operations:
+            spec = rules.operations.get(operation.operation)
             if spec is None:
-                raise Refused("transaction.unknown_operation", one.operation)
+                raise Refused("transaction.unknown_operation", operation.operation)
             if not spec.from_home:
-                raise Refused("carrying.not_from_home", one.operation)
-            body = codec.decode(one.body, spec.body, OPERATION_BODY_BYTES_MAX)
-            act = getattr(body, "act", None)
-            if not isinstance(act, CarriedAct):
-                raise Refused("carried.bad_signature", f"{one.operation}: the operation is not signed")
-            if self._wallet is not None and act.carrier not in (None, self._wallet.identity):
-                raise Refused("carried.other_carrier", f"{one.operation}: it names another institution")
-            if now_ms >= act.not_after:
-                raise Refused("carried.over", f"{one.operation}: it ended at {act.not_after} ms")
-            require_signed(Carried(chain_id, one.operation, one.key, body))
+                raise Refused("carrying.not_from_home", operation.operation)
+            body = codec.decode(operation.body, spec.body, OPERATION_BODY_BYTES_MAX)
+            authorization = getattr(body, "act", None)
+            if not isinstance(authorization, CarriedAct):
+                raise Refused("carried.bad_signature", f"{operation.operation}: the operation is not signed")
+            if self._wallet is not None and authorization.carrier not in (None, self._wallet.identity):
+                raise Refused("carried.other_carrier", f"{operation.operation}: it names another institution")
+            if now_ms >= authorization.not_after:
+                raise Refused(
+                    "carried.over", f"{operation.operation}: it expired at {authorization.not_after} ms"
+                )
+            require_signed(Carried(chain_id, operation.operation, operation.key, body))
 
-    def _rehearsed(self, signed: Verified[Transaction]) -> Refused | None:
+    def _dry_run(self, transaction: Verified[Transaction]) -> Refused | None:
         """Dry-run the transaction, and return the ledger's error, if any."""
-        outcome = self._executor.rehearse(signed, self._now_ms())
+        outcome = self._executor.rehearse(transaction, self._now_ms())
         if not outcome.leaves:
             return Refused(outcome.skipped[0][1])
         leaf = codec.decode(outcome.leaves[0], ReceiptLeaf, LEAF_BYTES_MAX)
         detail = outcome.refusals[0][1].detail if outcome.refusals else ""
-        return None if leaf.code == OK else _refusal(signed.value, leaf, detail)
+        return None if leaf.code == OK else _ledger_error(transaction.value, leaf, detail)
 
-    def _earlier(self, wallet: Wallet, name: bytes, operations: list[Operation]) -> list[bytes]:
+    def _committed_ids(self, wallet: Wallet, nonce: bytes, operations: list[Operation]) -> list[bytes]:
         """Return the ids of committed transactions with these operations, newest first."""
         store = self._executor.store
-        return [one for one in self._ids(wallet, name, operations) if store.place_of(one) is not None]
+        return [
+            possible_id
+            for possible_id in self._possible_ids(wallet, nonce, operations)
+            if store.place_of(possible_id) is not None
+        ]
 
-    def _ids(self, wallet: Wallet, name: bytes, operations: list[Operation]) -> Iterator[bytes]:
+    def _possible_ids(self, wallet: Wallet, nonce: bytes, operations: list[Operation]) -> Iterator[bytes]:
         """Yield these operations' transaction id for each period, newest first, starting one period ahead for clock
         skew.
         """
-        chain_id, who, key = self._executor.store.chain_id, wallet.identity, wallet.signing.public
+        chain_id, sender, key = self._executor.store.chain_id, wallet.identity, wallet.signing.public
         newest_ms = self._valid_until() + SPAN_MS
-        for back in range(SPANS_BACK_MAX):
-            until = newest_ms - back * SPAN_MS
+        for periods_back in range(SPANS_BACK_MAX):
+            valid_until_ms = newest_ms - periods_back * SPAN_MS
             yield transaction_id(
-                Transaction(TRANSACTION_VERSION, chain_id, who, key, name, until, operations, bytes(64))
+                Transaction(
+                    TRANSACTION_VERSION, chain_id, sender, key, nonce, valid_until_ms, operations, bytes(64)
+                )
             )
 
     # Helpers
 
-    def _signed(self, wallet: Wallet, name: bytes, operations: list[Operation]) -> Verified[Transaction]:
+    def _sign(self, wallet: Wallet, nonce: bytes, operations: list[Operation]) -> Verified[Transaction]:
         """Sign the operations deterministically, so that the transaction is the same while `_valid_until` is."""
         return sign_transaction(
             wallet.signing,
             chain_id=self._executor.store.chain_id,
             sender=wallet.identity,
-            nonce=name,
+            nonce=nonce,
             valid_until=self._valid_until(),
             operations=operations,
         )
@@ -234,8 +249,8 @@ def _take(limiter: RateLimiter, key: bytes, count: int) -> None:
         raise RetryLater("carrying.too_often", detail, 1 + int(wait_s * 1000))
 
 
-def _refusal(transaction: Transaction, leaf: ReceiptLeaf, detail: str) -> Refused:
+def _ledger_error(transaction: Transaction, leaf: ReceiptLeaf, detail: str) -> Refused:
     """Build an error with the ledger's code and the name of the failed operation."""
-    said = refused_by_others(leaf.code, detail)
-    name = "them" if leaf.failed is None else transaction.operations[leaf.failed].name
-    return Refused(said.code, f"the ledger refuses {name}: {said.words}", said.entry)
+    error = refused_by_others(leaf.code, detail)
+    operation_name = "them" if leaf.failed is None else transaction.operations[leaf.failed].name
+    return Refused(error.code, f"the ledger refuses {operation_name}: {error.words}", error.entry)

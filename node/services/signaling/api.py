@@ -9,10 +9,10 @@ from typing import NamedTuple, Protocol
 class SignalingRequest(NamedTuple):
     """A signed, timestamped request from one participant in a channel.
 
-    `thing` is the channel's state key, and `passed_on` is whether another node relayed the request.
+    `state_key` is the channel's state key, and `passed_on` is whether another node relayed the request.
     """
 
-    thing: bytes
+    state_key: bytes
     key: bytes
     time_ms: int
     signature: bytes

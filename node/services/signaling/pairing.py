@@ -44,28 +44,32 @@ class Pairings(Generic[_C]):
 
     def __init__(self, new_channel: Callable[[], _C]) -> None:
         self._new_channel = new_channel
-        self._open: dict[bytes, _Pairing[_C]] = {}
+        self._pairings_by_name: dict[bytes, _Pairing[_C]] = {}
 
     def enter(self, name: bytes, key: bytes, opener: bytes | None, now_ms: int) -> tuple[_C, int]:
         """Return a channel and the key's participant index. `opener` is the identity that may create the channel.
 
         Raises Refused `rooms.unknown`, `rooms.not_yours` or `rooms.full`.
         """
-        self._open = {known: one for known, one in self._open.items() if now_ms < one.until_ms}
-        if name not in self._open:
+        self._pairings_by_name = {
+            open_name: pairing
+            for open_name, pairing in self._pairings_by_name.items()
+            if now_ms < pairing.until_ms
+        }
+        if name not in self._pairings_by_name:
             if opener is None:
                 raise Refused("rooms.unknown", "the pairing code has expired or was never valid")
             self._make_room(opener)
-            self._open[name] = _Pairing(opener, key, now_ms + LIFETIME_MS, self._new_channel())
-        pairing = self._open[name]
+            self._pairings_by_name[name] = _Pairing(opener, key, now_ms + LIFETIME_MS, self._new_channel())
+        pairing = self._pairings_by_name[name]
         keys = (pairing.host_key, name.removeprefix(PREFIX))
         if key not in keys:
             raise Refused("rooms.not_yours", key.hex())
         return pairing.channel, keys.index(key)
 
     def _make_room(self, host: bytes) -> None:
-        own = [name for name, one in self._open.items() if one.host == host]
-        if len(own) >= PAIRINGS_PER_HOST_MAX:
-            del self._open[own[0]]
-        if len(self._open) >= PAIRINGS_MAX:
+        host_channels = [name for name, pairing in self._pairings_by_name.items() if pairing.host == host]
+        if len(host_channels) >= PAIRINGS_PER_HOST_MAX:
+            del self._pairings_by_name[host_channels[0]]
+        if len(self._pairings_by_name) >= PAIRINGS_MAX:
             raise Refused("rooms.full", f"{PAIRINGS_MAX} pairings are in progress")

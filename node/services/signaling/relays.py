@@ -22,8 +22,8 @@ from consilium.ledger.errors import Refused
 from consilium.node.services.signaling.api import Relays
 from consilium.runtime.files import read_secret
 
-HOLDS_MS_MIN: Final = 5 * 60 * 1000
-HOLDS_MS_MAX: Final = 4 * 60 * 60 * 1000
+LIFETIME_MS_MIN: Final = 5 * 60 * 1000
+LIFETIME_MS_MAX: Final = 4 * 60 * 60 * 1000
 
 _log = structlog.get_logger("consilium.rooms")
 
@@ -35,7 +35,7 @@ class RelayServers:
         self._section = section
         self._path = folder / section.relay_secret_file
 
-    def given(self, now_ms: int, until_ms: int) -> Relays:
+    def issue_credentials(self, now_ms: int, until_ms: int) -> Relays:
         """Return credentials for a channel that is open until `until_ms`. Blocks on disk I/O.
 
         Raises Refused `rooms.no_relay` if the secret cannot be read.
@@ -48,13 +48,13 @@ class RelayServers:
         except Refused as refusal:
             _log.error("rooms.no_relay", reason=str(refusal))
             raise Refused("rooms.no_relay") from None  # Only the operator should see the file path.
-        end_s = min(max(until_ms, now_ms + HOLDS_MS_MIN), now_ms + HOLDS_MS_MAX) // 1000
-        username = f"{end_s}:{secrets.token_hex(8)}"
+        expiry_s = min(max(until_ms, now_ms + LIFETIME_MS_MIN), now_ms + LIFETIME_MS_MAX) // 1000
+        username = f"{expiry_s}:{secrets.token_hex(8)}"
         mac = hmac.new(secret.encode(), username.encode(), hashlib.sha1).digest()
         return Relays(
             section.relay_urls,
             username,
             base64.b64encode(mac).decode(),
-            end_s * 1000,
+            expiry_s * 1000,
             only=section.relay_only,
         )

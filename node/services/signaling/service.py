@@ -56,27 +56,27 @@ class _Side:
     size: int = 0
     listeners: deque[asyncio.Event] = field(default_factory=deque)
 
-    def add(self, said: SignalingMessage) -> None:
-        self.texts.append(said)
-        self.size += len(said.text)
+    def add(self, message: SignalingMessage) -> None:
+        self.texts.append(message)
+        self.size += len(message.text)
         while len(self.texts) > TEXTS_MAX or self.size > TEXTS_BYTES_MAX:
             self.size -= len(self.texts.popleft().text)
 
     def after(self, time_ms: int) -> list[SignalingMessage]:
-        return [one for one in self.texts if one.time_ms > time_ms]
+        return [message for message in self.texts if message.time_ms > time_ms]
 
     def wake(self) -> None:
-        for one in self.listeners:
-            one.set()
+        for listener in self.listeners:
+            listener.set()
 
 
 @dataclass(slots=True)
-class _Open:
-    """A channel in memory. `entered_s` is the time of the last request, and `said_s` that of the last message."""
+class _Channel:
+    """A channel in memory, with the times of its last request and its last message."""
 
     until_ms: int
-    entered_s: float
-    said_s: float = -LIVELY_S
+    last_request_s: float
+    last_message_s: float = -LIVELY_S
     sides: tuple[_Side, _Side] = field(default_factory=lambda: (_Side(), _Side()))
 
     @property
@@ -87,14 +87,14 @@ class _Open:
 class SignalingService:
     """The signaling service.
 
-    `own` is this node's institution, and `is_first` is whether this node hosts that institution's channels. `kinds`
+    `institution` is this node's institution, and `is_first` is whether this node hosts its channels. `kinds`
     returns the contracts' channel types.
     """
 
     def __init__(
         self,
         *,
-        own: bytes | None,
+        institution: bytes | None,
         is_first: Callable[[], bool],
         chain_id: bytes,
         state: Callable[[], StateReader],
@@ -103,7 +103,7 @@ class SignalingService:
         relays: RelayServers,
         rooms_max: int,
     ) -> None:
-        self._own = own
+        self._institution = institution
         self._is_first = is_first
         self._chain_id = chain_id
         self._state = state
@@ -111,114 +111,121 @@ class SignalingService:
         self._clock = clock
         self._relays = relays
         self._rooms_max = rooms_max
-        self._rooms: dict[bytes, _Open] = {}
-        self._pairings = pairing.Pairings(lambda: _Open(0, 0.0))
+        self._channels: dict[bytes, _Channel] = {}
+        self._pairings = pairing.Pairings(lambda: _Channel(0, 0.0))
         self._threads = Bulkhead(ROOMS, "rpc.busy")
 
     async def say(self, asked: SignalingRequest, text: bytes) -> int | None:
         """See `api.SignalingApi`."""
-        here, side = await self._enter(asked, SAY, text)
-        own, said = here.sides[side], SignalingMessage(asked.time_ms, text, asked.signature)
-        if said in own.texts:
+        channel, side_index = await self._enter(asked, SAY, text)
+        own_side, message = channel.sides[side_index], SignalingMessage(asked.time_ms, text, asked.signature)
+        if message in own_side.texts:
             return None
-        if own.texts and said.time_ms <= own.texts[-1].time_ms:
-            return own.texts[-1].time_ms
-        own.add(said)
-        here.said_s = here.entered_s
-        here.sides[1 - side].wake()
+        if own_side.texts and message.time_ms <= own_side.texts[-1].time_ms:
+            return own_side.texts[-1].time_ms
+        own_side.add(message)
+        channel.last_message_s = channel.last_request_s
+        channel.sides[1 - side_index].wake()
         return None
 
     async def hear(self, asked: SignalingRequest, after_ms: int) -> PollResult:
         """See `api.SignalingApi`."""
         payload = after_ms.to_bytes(TIME_BYTES, "big")
-        here, side = await self._enter(asked, HEAR, payload)
-        own, other = here.sides[side], here.sides[1 - side]
+        channel, side_index = await self._enter(asked, HEAR, payload)
+        own_side, other_side = channel.sides[side_index], channel.sides[1 - side_index]
         # A relayed request occupies a slot at the forwarding node, so it must not long-poll.
-        is_through = not asked.passed_on and not other.after(after_ms) and await _waited(own.listeners)
-        found = other.after(after_ms)
-        if found or is_through:
-            return PollResult(found, 0)
-        is_lively = asyncio.get_running_loop().time() - here.said_s < LIVELY_S
-        return PollResult([], LIVELY_AGAIN_MS if is_lively else AGAIN_MS)
+        has_waited = (
+            not asked.passed_on
+            and not other_side.after(after_ms)
+            and await _wait_for_message(own_side.listeners)
+        )
+        messages = other_side.after(after_ms)
+        if messages or has_waited:
+            return PollResult(messages, 0)
+        is_active = asyncio.get_running_loop().time() - channel.last_message_s < LIVELY_S
+        return PollResult([], LIVELY_AGAIN_MS if is_active else AGAIN_MS)
 
     async def relays(self, asked: SignalingRequest) -> Relays:
         """See `api.SignalingApi`."""
-        room, _ = await self._threads.run(self._entered, asked, RELAYS, b"")
-        return await self._threads.run(self._relays.given, self._clock(), room.until_ms)
+        channel, _ = await self._threads.run(self._authorize, asked, RELAYS, b"")
+        return await self._threads.run(self._relays.issue_credentials, self._clock(), channel.until_ms)
 
-    async def _enter(self, asked: SignalingRequest, method: str, payload: bytes) -> tuple[_Open, int]:
+    async def _enter(self, request: SignalingRequest, method: str, payload: bytes) -> tuple[_Channel, int]:
         """Verify a request, and return its in-memory channel and participant index."""
-        if asked.thing.startswith(pairing.PREFIX):
-            opener = await self._threads.run(self._opener, asked, method, payload)
-            return self._pairings.enter(asked.thing, asked.key, opener, self._clock())
-        room, side = await self._threads.run(self._entered, asked, method, payload)
-        return self._open(asked.thing, room), side
+        if request.state_key.startswith(pairing.PREFIX):
+            opener = await self._threads.run(self._authorize_opener, request, method, payload)
+            return self._pairings.enter(request.state_key, request.key, opener, self._clock())
+        channel, side_index = await self._threads.run(self._authorize, request, method, payload)
+        return self._open_channel(request.state_key, channel), side_index
 
-    def _opener(self, asked: SignalingRequest, method: str, payload: bytes) -> bytes | None:
+    def _authorize_opener(self, request: SignalingRequest, method: str, payload: bytes) -> bytes | None:
         """Verify a request, and return the identity for which it may open a pairing channel. Blocks on disk I/O."""
-        now_ms = self._verify(asked, method, payload)
-        return pairing.host_of(self._state(), asked.key, now_ms) if method == SAY else None
+        now_ms = self._verify(request, method, payload)
+        return pairing.host_of(self._state(), request.key, now_ms) if method == SAY else None
 
-    def _open(self, thing: bytes, room: Room) -> _Open:
+    def _open_channel(self, state_key: bytes, room: Room) -> _Channel:
         """Return the in-memory channel, creating it if there is space. Raises Refused `rooms.full`."""
         now_s = asyncio.get_running_loop().time()
-        here = self._rooms.get(thing)
-        if here is None:
-            if len(self._rooms) >= self._rooms_max:
-                self._clear(now_s)
-            if len(self._rooms) >= self._rooms_max:
-                raise Refused("rooms.full", f"{self._rooms_max} rooms are in use")
-            here = self._rooms[thing] = _Open(room.until_ms, now_s)
-        here.until_ms, here.entered_s = room.until_ms, now_s
-        return here
+        channel = self._channels.get(state_key)
+        if channel is None:
+            if len(self._channels) >= self._rooms_max:
+                self._evict_unused(now_s)
+            if len(self._channels) >= self._rooms_max:
+                raise Refused("rooms.full", f"{self._rooms_max} channels are in use")
+            channel = self._channels[state_key] = _Channel(room.until_ms, now_s)
+        channel.until_ms, channel.last_request_s = room.until_ms, now_s
+        return channel
 
-    def _clear(self, now_s: float) -> None:
+    def _evict_unused(self, now_s: float) -> None:
         now_ms = self._clock()
-        over = [
-            thing
-            for thing, one in self._rooms.items()
-            if one.is_empty and (one.until_ms <= now_ms or one.entered_s + IDLE_S <= now_s)
+        unused_keys = [
+            state_key
+            for state_key, channel in self._channels.items()
+            if channel.is_empty and (channel.until_ms <= now_ms or channel.last_request_s + IDLE_S <= now_s)
         ]
-        for thing in over:
-            del self._rooms[thing]
+        for state_key in unused_keys:
+            del self._channels[state_key]
 
-    def _verify(self, asked: SignalingRequest, method: str, payload: bytes) -> int:
+    def _verify(self, request: SignalingRequest, method: str, payload: bytes) -> int:
         """Verify a request's time and signature, and return the current time."""
         now_ms = self._clock()
-        if self._clock.apart_ms(asked.time_ms) > CLOCK_MS_MAX:
-            raise Refused("rooms.wrong_time", f"sent at {asked.time_ms} ms; the time is {now_ms} ms")
-        signed = call_digest(self._chain_id, method, asked.thing, asked.key, asked.time_ms, payload)
-        if not verify(asked.key, signed, asked.signature):
-            raise Refused("rooms.bad_signature", asked.key.hex())
+        if self._clock.apart_ms(request.time_ms) > CLOCK_MS_MAX:
+            raise Refused("rooms.wrong_time", f"sent at {request.time_ms} ms; the time is {now_ms} ms")
+        digest = call_digest(self._chain_id, method, request.state_key, request.key, request.time_ms, payload)
+        if not verify(request.key, digest, request.signature):
+            raise Refused("rooms.bad_signature", request.key.hex())
         return now_ms
 
-    def _entered(self, asked: SignalingRequest, method: str, payload: bytes) -> tuple[Room, int]:
+    def _authorize(self, request: SignalingRequest, method: str, payload: bytes) -> tuple[Room, int]:
         """Verify a request, and return its channel and participant index. Blocks on disk I/O."""
-        now_ms = self._verify(asked, method, payload)
-        room = self._room(asked.thing)
+        now_ms = self._verify(request, method, payload)
+        room = self._find_room(request.state_key)
         if room is None:
-            raise Refused("rooms.unknown", asked.thing.hex())
-        side = room.side(asked.key)
-        if side is None:
-            raise Refused("rooms.not_yours", asked.key.hex())
+            raise Refused("rooms.unknown", request.state_key.hex())
+        side_index = room.side(request.key)
+        if side_index is None:
+            raise Refused("rooms.not_yours", request.key.hex())
         if room.keeper is not None and not (
-            room.keeper == self._own and (asked.passed_on or self._is_first())
+            room.keeper == self._institution and (request.passed_on or self._is_first())
         ):
-            raise Refused("rooms.elsewhere", f"it is at institution {room.keeper.hex()}")
+            raise Refused("rooms.elsewhere", f"the channel is hosted by institution {room.keeper.hex()}")
         if not room.is_open(now_ms):
-            raise Refused("rooms.closed", f"it is open from {room.opens_ms} to {room.until_ms} ms")
-        return room, side
+            raise Refused("rooms.closed", f"the channel is open from {room.opens_ms} to {room.until_ms} ms")
+        return room, side_index
 
-    def _room(self, thing: bytes) -> Room | None:
+    def _find_room(self, state_key: bytes) -> Room | None:
         state = self._state()
         for kind in self._kinds():
             prefix = kind.slot.prefix
-            if thing.startswith(prefix) and (room := kind.find(state, thing[len(prefix) :])) is not None:
+            if (
+                state_key.startswith(prefix)
+                and (room := kind.find(state, state_key[len(prefix) :])) is not None
+            ):
                 return room
         return None
 
 
-async def _waited(listeners: deque[asyncio.Event]) -> bool:
+async def _wait_for_message(listeners: deque[asyncio.Event]) -> bool:
     """Wait for a message, and return whether the wait timed out."""
     if len(listeners) >= LISTENERS_MAX:
         listeners.popleft().set()  # The oldest poll has most likely been abandoned.

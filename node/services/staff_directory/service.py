@@ -36,7 +36,7 @@ EVENTS_PER_QUESTION_MAX: Final = 20_000
 """The limit of events scanned per patient and request. The next request continues from there."""
 LINES_PER_PAGE: Final = 64
 
-_ACTED: Final = frozenset(
+_ACCESS_EVENTS: Final = frozenset(
     {
         accounting.DECIDED.name,
         accounting.CONSULTED.name,
@@ -62,12 +62,12 @@ class Chain(Protocol):
 
 
 @dataclass(slots=True)
-class _Acted:
+class _AccessScan:
     """The identities that acted on a patient's records, with the scan positions in the events and the read log."""
 
     after: Place
-    lines: int = 0
-    who: set[bytes] = field(default_factory=set)
+    log_position: int = 0
+    actors: set[bytes] = field(default_factory=set)
 
 
 class StaffDirectory:
@@ -89,74 +89,87 @@ class StaffDirectory:
         self._chain_id = chain_id
         self._readings = readings
         self._clock = clock
-        self._acted: OrderedDict[bytes, _Acted] = OrderedDict()
+        self._scans_by_patient: OrderedDict[bytes, _AccessScan] = OrderedDict()
         self._lock = threading.Lock()
 
-    def names(self, asked: StaffNamesRequest) -> SignedNames:
+    def names(self, request: StaffNamesRequest) -> SignedNames:
         """Return the signed names that the requester may see. Raises Refused `staff.bad_question`, `identity.*`."""
         state, institution = self._chain.state, self._wallet.identity
-        digest = asked.digest(self._chain_id, institution)
-        self._require_signed(asked, digest, state)
-        called = self._names.all()
-        wanted = [one for one in dict.fromkeys(asked.practitioners) if one in called]
-        known = self._who_acted(asked, state) if wanted else set()
-        found = tuple(
-            StaffName(one, called[one]) for one in wanted if one in known and self._works_here(one, state)
+        digest = request.digest(self._chain_id, institution)
+        self._require_signed(request, digest, state)
+        names_by_id = self._names.all()
+        requested_ids = [
+            practitioner
+            for practitioner in dict.fromkeys(request.practitioners)
+            if practitioner in names_by_id
+        ]
+        actors = self._find_actors(request, state) if requested_ids else set()
+        staff_names = tuple(
+            StaffName(practitioner, names_by_id[practitioner])
+            for practitioner in requested_ids
+            if practitioner in actors and self._works_here(practitioner, state)
         )
-        signing = self._wallet.signing
-        return SignedNames(institution, found, signing.public, signing.sign(names_digest(digest, found)))
+        signing_key = self._wallet.signing
+        return SignedNames(
+            institution, staff_names, signing_key.public, signing_key.sign(names_digest(digest, staff_names))
+        )
 
-    def _require_signed(self, asked: StaffNamesRequest, digest: Digest, state: StateReader) -> None:
+    def _require_signed(self, request: StaffNamesRequest, digest: Digest, state: StateReader) -> None:
         now_ms = self._clock()
-        if self._clock.apart_ms(asked.asked_ms) > CLOCK_MS_MAX:
+        if self._clock.apart_ms(request.asked_ms) > CLOCK_MS_MAX:
             raise Refused(
-                "staff.bad_question", f"asked at {asked.asked_ms} ms; this node's clock says {now_ms}"
+                "staff.bad_question",
+                f"the request was signed at {request.asked_ms} ms; this node's clock says {now_ms}",
             )
-        problem = identity.key_standing(state, asked.asker, asked.key, now_ms)
+        problem = identity.key_standing(state, request.asker, request.key, now_ms)
         if problem is not None:
-            raise Refused(problem, asked.asker.hex())
-        if not verify(asked.key, digest, asked.signature):
-            raise Refused("staff.bad_question", f"it is not signed by {asked.asker.hex()}")
+            raise Refused(problem, request.asker.hex())
+        if not verify(request.key, digest, request.signature):
+            raise Refused("staff.bad_question", f"the request is not signed by {request.asker.hex()}")
 
-    def _works_here(self, who: bytes, state: StateReader) -> bool:
-        known = identity.IDENTITIES.get(state, who)
-        own = self._wallet.identity
-        return known is not None and known.kind == identity.PRACTITIONER and known.sponsor == own
+    def _works_here(self, practitioner: bytes, state: StateReader) -> bool:
+        account = identity.IDENTITIES.get(state, practitioner)
+        institution = self._wallet.identity
+        return (
+            account is not None and account.kind == identity.PRACTITIONER and account.sponsor == institution
+        )
 
-    def _who_acted(self, asked: StaffNamesRequest, state: StateReader) -> set[bytes]:
+    def _find_actors(self, request: StaffNamesRequest, state: StateReader) -> set[bytes]:
         now_ms = self._clock()
-        speaks_for = [
-            one
-            for one in dict.fromkeys(asked.patients)
-            if representation.capacity_of(state, asked.asker, one, now_ms) is not None
+        represented_patients = [
+            patient
+            for patient in dict.fromkeys(request.patients)
+            if representation.capacity_of(state, request.asker, patient, now_ms) is not None
         ]
         with self._lock:
-            return {who for patient in speaks_for for who in self._on_records_of(patient)}
+            return {actor for patient in represented_patients for actor in self._actors_of(patient)}
 
-    def _on_records_of(self, patient: bytes) -> set[bytes]:
-        acted = self._acted.pop(patient, None) or _Acted(Place(self._chain.base, EVENT_INDEX_LAST))
-        self._acted[patient] = acted
-        if len(self._acted) > REMEMBERED_MAX:
-            self._acted.popitem(last=False)
+    def _actors_of(self, patient: bytes) -> set[bytes]:
+        scan = self._scans_by_patient.pop(patient, None) or _AccessScan(
+            Place(self._chain.base, EVENT_INDEX_LAST)
+        )
+        self._scans_by_patient[patient] = scan
+        if len(self._scans_by_patient) > REMEMBERED_MAX:
+            self._scans_by_patient.popitem(last=False)
         for _ in range(EVENTS_PER_QUESTION_MAX // EVENTS_PER_PAGE):
-            page = self._chain.events_of(patient, acted.after, EVENTS_PER_PAGE)
-            for place, event in page:
-                acted.after = place
-                if event.kind in _ACTED and event.subjects[0] == patient:
-                    acted.who.update(event.subjects[1:])
+            page = self._chain.events_of(patient, scan.after, EVENTS_PER_PAGE)
+            for position, event in page:
+                scan.after = position
+                if event.kind in _ACCESS_EVENTS and event.subjects[0] == patient:
+                    scan.actors.update(event.subjects[1:])
             if len(page) < EVENTS_PER_PAGE:
                 break
-        self._read_own(patient, acted)
-        return acted.who
+        self._scan_read_log(patient, scan)
+        return scan.actors
 
-    def _read_own(self, patient: bytes, acted: _Acted) -> None:
+    def _scan_read_log(self, patient: bytes, scan: _AccessScan) -> None:
         log = self._readings
         while log is not None:
             try:
-                lines = log.about(patient, acted.lines, LINES_PER_PAGE)
+                log_entries = log.entries_about(patient, scan.log_position, LINES_PER_PAGE)
             except Refused:  # a damaged log has its own warning
                 return
-            acted.who.update(one.entry.reader for one in lines)
-            acted.lines += len(lines)
-            if len(lines) < LINES_PER_PAGE:
+            scan.actors.update(log_entry.entry.reader for log_entry in log_entries)
+            scan.log_position += len(log_entries)
+            if len(log_entries) < LINES_PER_PAGE:
                 return

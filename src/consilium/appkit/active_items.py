@@ -41,8 +41,15 @@ async def standing(
     time_ms = await session.tip_ms()
     owner = key or (session.identity,)
 
-    def look(state: StateReader) -> list[Standing[_W]]:
-        found = [(one, things.get(state, one.id)) for one in listed.standing(state, time_ms, *owner)]
-        return [Standing(one.id, one.not_after, thing) for one, thing in found if thing is not None]
+    def read_active(state: StateReader) -> list[Standing[_W]]:
+        pairs = [
+            (list_entry, things.get(state, list_entry.id))
+            for list_entry in listed.standing(state, time_ms, *owner)
+        ]
+        return [
+            Standing(list_entry.id, list_entry.not_after, state_object)
+            for list_entry, state_object in pairs
+            if state_object is not None
+        ]
 
-    return await CertifiedState(session.rpc).judge(look)
+    return await CertifiedState(session.rpc).judge(read_active)

@@ -25,20 +25,24 @@ def about() -> str:
     folder = Path(shared.__file__).parent
     shared_files = [*sorted(folder.rglob("*.py")), *sorted(folder.rglob("*.json"))]
     rules = [f"shared={max(SHARED)}:{_digest(shared_files)}"]
-    rules += [f"{one.name}={one.version}:{digest(one.name)}" for one in plugins.contracts()]
+    rules += [
+        f"{contract.name}={contract.version}:{digest(contract.name)}" for contract in plugins.contracts()
+    ]
     text = " ".join(rules)
     if len(text) <= ABOUT_CHARS_MAX:
         return text
     return f"all={hashlib.sha256(text.encode()).hexdigest()[:DIGEST_CHARS]}"
 
 
-def differing(ours: str, theirs: str) -> list[str]:
+def differing(local_text: str, peer_text: str) -> list[str]:
     """Compare two results of `about`, and return the rules that have the same version but different digests."""
-    known = {rule.partition(":")[0]: rule for rule in ours.split()}
+    local_rules = {rule.partition(":")[0]: rule for rule in local_text.split()}
     return [
-        named
-        for rule in theirs.split()
-        if (named := rule.partition(":")[0]) in known and "=" in named and known[named] != rule
+        versioned_name
+        for rule in peer_text.split()
+        if (versioned_name := rule.partition(":")[0]) in local_rules
+        and "=" in versioned_name
+        and local_rules[versioned_name] != rule
     ]
 
 
@@ -50,16 +54,16 @@ def digest(name: str) -> str:
 def agreed_files(name: str) -> list[Path]:
     """Return the source files of an application's contracts, and the application's files that they import."""
     plugin = plugins.installed()[name]
-    found: list[Path] = []
-    pending = list(reversed(plugin.manifest.contracts))
-    while pending:
-        module = pending.pop()
+    files: list[Path] = []
+    pending_modules = list(reversed(plugin.manifest.contracts))
+    while pending_modules:
+        module = pending_modules.pop()
         path = source_file(plugin.folder, module)
-        if path is not None and path not in found:
+        if path is not None and path not in files:
             for file in sorted(path.parent.rglob("*.py")) if path.name == "__init__.py" else [path]:
-                found.append(file)
-                pending += _imported(plugin, file)
-    return [found[0], *sorted(set(found) - {found[0]})]
+                files.append(file)
+                pending_modules += _imported(plugin, file)
+    return [files[0], *sorted(set(files) - {files[0]})]
 
 
 def _imported(plugin: Plugin, path: Path) -> Iterator[str]:
@@ -71,17 +75,17 @@ def _imported(plugin: Plugin, path: Path) -> Iterator[str]:
     for node in ast.walk(ast.parse(source)):
         names: list[str] = []
         if isinstance(node, ast.Import):
-            names = [one.name for one in node.names]
+            names = [alias.name for alias in node.names]
         elif isinstance(node, ast.ImportFrom):
             module = resolve_name("." * node.level + (node.module or ""), package)
-            names = [module, *(f"{module}.{one.name}" for one in node.names)]
+            names = [module, *(f"{module}.{alias.name}" for alias in node.names)]
         prefix = f"{plugin.package}."
         yield from (name.removeprefix(prefix) for name in names if name.startswith(prefix))
 
 
 def _digest(files: Sequence[Path]) -> str:
-    state = hashlib.sha256()
+    hasher = hashlib.sha256()
     for path in files:
         content = path.read_bytes()
-        state.update(f"{path.name}\0{len(content)}\0".encode() + content)
-    return state.hexdigest()[:DIGEST_CHARS]
+        hasher.update(f"{path.name}\0{len(content)}\0".encode() + content)
+    return hasher.hexdigest()[:DIGEST_CHARS]

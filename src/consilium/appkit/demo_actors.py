@@ -33,9 +33,11 @@ async def patient(institution: Session, name: str = PATIENT) -> Session:
     """Enrol a patient at the institution, open the patient's compartments, and return the patient's session."""
     wallet = Wallet.create(name, "patient")
     await records.enrol(institution, "patient", wallet)
-    own = acting_as(institution, wallet)
-    opened = await records.open_compartments(own, wallet, institution.identity, lambda _: None)
-    return acting_as(institution, opened)
+    patient_session = acting_as(institution, wallet)
+    updated_wallet = await records.open_compartments(
+        patient_session, wallet, institution.identity, lambda _: None
+    )
+    return acting_as(institution, updated_wallet)
 
 
 async def practitioner(institution: Session, name: str = DOCTOR) -> Wallet:
@@ -52,4 +54,4 @@ async def temporary_stores(
     """Open `count` empty stores, each in its own file. Close and delete them afterwards."""
     async with AsyncExitStack() as stack:
         folder = Path(stack.enter_context(TemporaryDirectory()))
-        yield [await stack.enter_async_context(open_store(folder / f"{place}.db")) for place in range(count)]
+        yield [await stack.enter_async_context(open_store(folder / f"{index}.db")) for index in range(count)]

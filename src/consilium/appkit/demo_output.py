@@ -115,8 +115,8 @@ class Stage:
     second: SecondNetwork | None = None
 
     def __post_init__(self) -> None:
-        for one in self.sessions[1:]:
-            one.rpc.share_writes(self.sessions[0].rpc)
+        for session in self.sessions[1:]:
+            session.rpc.share_writes(self.sessions[0].rpc)
 
     async def refused(self, action: Awaitable[object], *groups: str) -> None:
         """Await an action that must fail with an error code in one of these groups, and print the cause."""

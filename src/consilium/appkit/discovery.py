@@ -43,18 +43,18 @@ class Plugin:
 
 def discover() -> dict[str, Plugin]:
     """Return the installed applications, sorted by name. Raises Refused `application.broken`."""
-    found: dict[str, Plugin] = {}
+    plugins: dict[str, Plugin] = {}
     for plugin in _candidates():
         name = plugin.manifest.name
-        if name in found:
+        if name in plugins:
             raise Refused(
                 "application.broken",
-                f"two packages provide the application {name}: {found[name].folder} and {plugin.folder}",
+                f"two packages provide the application {name}: {plugins[name].folder} and {plugin.folder}",
             )
         _require_files(plugin)
-        found[name] = plugin
-    _require_separate_stores(found)
-    return dict(sorted(found.items()))
+        plugins[name] = plugin
+    _require_separate_stores(plugins)
+    return dict(sorted(plugins.items()))
 
 
 def entry_points() -> Iterator[tuple[str, str]]:
@@ -63,7 +63,7 @@ def entry_points() -> Iterator[tuple[str, str]]:
     This function reads the metadata files directly, because importing `importlib.metadata` would slow down every
     command. If a distribution is on the path twice, the first one applies, as it does for imports.
     """
-    seen: set[str] = set()
+    seen_distributions: set[str] = set()
     for folder in sys.path:
         try:
             entries = sorted(os.listdir(folder or "."))
@@ -72,8 +72,8 @@ def entry_points() -> Iterator[tuple[str, str]]:
         for entry in entries:
             stem, _, suffix = entry.lower().rpartition(".")
             distribution = stem.partition("-")[0].replace(".", "_")
-            if suffix in ("dist-info", "egg-info") and distribution not in seen:
-                seen.add(distribution)
+            if suffix in ("dist-info", "egg-info") and distribution not in seen_distributions:
+                seen_distributions.add(distribution)
                 yield from _read_entry_points(os.path.join(folder, entry, "entry_points.txt"))
 
 
@@ -158,9 +158,9 @@ def _infer_manifest(package: str, folder: Path) -> Application:
 
 def _require_files(plugin: Plugin) -> None:
     # The portal folder is not checked: only a portal build reads it, and a wheel need not contain it.
-    missing = [name for name in plugin.manifest.modules if source_file(plugin.folder, name) is None]
-    if missing:
-        raise Refused("application.broken", f"{plugin.folder} has no module {', '.join(missing)}")
+    missing_modules = [name for name in plugin.manifest.modules if source_file(plugin.folder, name) is None]
+    if missing_modules:
+        raise Refused("application.broken", f"{plugin.folder} has no module {', '.join(missing_modules)}")
 
 
 def _require_separate_stores(plugins: dict[str, Plugin]) -> None:

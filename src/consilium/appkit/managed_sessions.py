@@ -19,11 +19,11 @@ async def managed_session(context: JobContext, patient: bytes) -> Session | None
 
     def load() -> Wallet | None:
         wallets = ManagedWallets(context.database)
-        stored = wallets.of_account(patient)
-        return None if stored is None else wallets.open(stored, lambda: "")
+        stored_wallet = wallets.of_account(patient)
+        return None if stored_wallet is None else wallets.open(stored_wallet, lambda: "")
 
     institution, wallet = context.session, await asyncio.to_thread(load)
-    known = await institution.state(identity.IDENTITIES, patient)
-    if wallet is None or known is None or wallet.signing.public not in known.keys:
+    account = await institution.state(identity.IDENTITIES, patient)
+    if wallet is None or account is None or wallet.signing.public not in account.keys:
         return None
     return Session(institution.rpc, institution.genesis, wallet, clock_ms=lambda: institution.clock_ms)

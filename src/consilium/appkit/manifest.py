@@ -15,7 +15,7 @@ NAME_RULE: Final = "use a lowercase letter, followed by at most 31 lowercase let
 
 
 class NamedHook(Protocol):
-    """What a manifest needs of a `hooks.Hook`. That class uses the registry, which in turn imports this module."""
+    """The part of `hooks.Hook` that a manifest needs. Importing that class here would create an import cycle."""
 
     @property
     def name(self) -> str:

@@ -46,36 +46,44 @@ def schemas() -> list[StoreSchema]:
     """Return every store of the institution's database: the built-in ones, and those of installed applications."""
     from consilium.database.registry import built_in_schemas
 
-    found = built_in_schemas()
+    all_schemas = built_in_schemas()
     for name in installed():
-        found += schemas_of(name)
-    return found
+        all_schemas += schemas_of(name)
+    return all_schemas
 
 
-def retained_schemas(ends: Mapping[bytes, int], time_ms: int) -> list[StoreSchema]:
-    """Return the stores that retention rules still keep at `time_ms`, given `retention_rules.retained_by`."""
+def retained_schemas(end_ms_by_rule: Mapping[bytes, int], time_ms: int) -> list[StoreSchema]:
+    """Return the stores whose data a retention rule still protects at `time_ms`.
+
+    The rules' end times come from `retention_rules.retained_by`.
+    """
     from consilium.contracts.erasure.retention_rules import rule_id
 
-    return [one for name in installed() if time_ms < ends.get(rule_id(name), 0) for one in schemas_of(name)]
+    return [
+        schema
+        for name in installed()
+        if time_ms < end_ms_by_rule.get(rule_id(name), 0)
+        for schema in schemas_of(name)
+    ]
 
 
 def schemas_of(name: str) -> list[StoreSchema]:
     """Return an application's stores, with its erasure hook registered on the first."""
     from consilium.database.schema import PATIENT
 
-    plugin, found = installed()[name], []
+    plugin, store_schemas = installed()[name], []
     for store in plugin.manifest.stores:
         if store.schema:
-            found.append(schema := plugin.attribute(store.schema, "SCHEMA"))
+            store_schemas.append(schema := plugin.attribute(store.schema, "SCHEMA"))
             if not store.personal and any(PATIENT in table.c for table in schema.tables):
                 raise Refused(
                     "application.broken",
                     f"{plugin.folder}: the store {store.path} has a patient column, so it cannot have `personal=False`",
                 )
-    erase = _privacy_hooks_of(plugin).erase if plugin.manifest.privacy and found else None
-    if erase is not None and erase not in found[0].erasure_hooks:
-        found[0].before_erasure(erase)
-    return found
+    erase = _privacy_hooks_of(plugin).erase if plugin.manifest.privacy and store_schemas else None
+    if erase is not None and erase not in store_schemas[0].erasure_hooks:
+        store_schemas[0].before_erasure(erase)
+    return store_schemas
 
 
 def privacy_hooks() -> dict[str, PrivacyHooks]:
@@ -100,17 +108,17 @@ def versions(name: str) -> tuple[Contract, ...]:
     plugin = installed()[name]
     if name in reserved_names():
         raise Refused("application.broken", f"{plugin.folder}: the shared contracts use the name {name}")
-    found: dict[int, Contract] = {}
+    contracts_by_version: dict[int, Contract] = {}
     for module in plugin.manifest.contracts:
         # Release ef180154 listed the older versions in `EARLIER`.
-        earlier = getattr(plugin.module(module), "EARLIER", ())
-        for contract in (plugin.attribute(module, "CONTRACT"), *earlier):
+        older_versions = getattr(plugin.module(module), "EARLIER", ())
+        for contract in (plugin.attribute(module, "CONTRACT"), *older_versions):
             source = f"{plugin.package}.{module}"
             if not isinstance(contract, Contract) or contract.name != name:
                 raise Refused("application.broken", f"{source} has no CONTRACT with the name {name!r}")
-            if found.setdefault(contract.version, contract) is not contract:
+            if contracts_by_version.setdefault(contract.version, contract) is not contract:
                 raise Refused("application.broken", f"{source} repeats version {contract.version}")
-    return tuple(found[version] for version in sorted(found, reverse=True))
+    return tuple(contracts_by_version[version] for version in sorted(contracts_by_version, reverse=True))
 
 
 @cache
@@ -119,9 +127,11 @@ def reserved_names() -> frozenset[str]:
     from consilium.contracts.network.rules import SHARED
     from consilium.contracts.registry import CONTRACTS
 
-    used = [spec.name for contract in CONTRACTS for spec in contract.operations]
-    used += [event.name for contract in CONTRACTS for event in contract.events]
-    return frozenset((SHARED, *(one.name for one in CONTRACTS), *(name.partition(".")[0] for name in used)))
+    used_names = [spec.name for contract in CONTRACTS for spec in contract.operations]
+    used_names += [event.name for contract in CONTRACTS for event in contract.events]
+    return frozenset(
+        (SHARED, *(contract.name for contract in CONTRACTS), *(name.partition(".")[0] for name in used_names))
+    )
 
 
 def contracts() -> tuple[Contract, ...]:
@@ -137,8 +147,8 @@ def in_every_version() -> tuple[Contract, ...]:
 def refusals(name: str) -> tuple[Refusal, ...]:
     """Return the errors of an application's contract and client, and add their texts to the catalogue."""
     plugin = installed()[name]
-    own = plugin.attribute(plugin.manifest.errors, "REFUSALS") if plugin.manifest.errors else ()
-    return (*versions(name)[0].refusals, *own)
+    client_errors = plugin.attribute(plugin.manifest.errors, "REFUSALS") if plugin.manifest.errors else ()
+    return (*versions(name)[0].refusals, *client_errors)
 
 
 @cache
@@ -162,7 +172,7 @@ def rulebook() -> Rulebook:
 
     registry()  # A conflict between two contracts must stop start-up, not the block that activates one of them.
     try:
-        return Rulebook([one for one in in_every_version() if not missing_libraries(one)])
+        return Rulebook([contract for contract in in_every_version() if not missing_libraries(contract)])
     except ValueError as error:
         raise Refused("application.broken", str(error)) from None
 
@@ -207,8 +217,8 @@ def providers(hook: str) -> Iterator[Any]:
 def all_offered(hook: str) -> Iterator[Any]:
     """Yield each application's function with this name. New code calls `hooks.Hook.providers`, which is typed."""
     for plugin in installed().values():
-        if plugin.manifest.hooks and (found := getattr(plugin.module(plugin.manifest.hooks), hook, None)):
-            yield found
+        if plugin.manifest.hooks and (function := getattr(plugin.module(plugin.manifest.hooks), hook, None)):
+            yield function
 
 
 def offered(what: str) -> Any:
@@ -217,8 +227,8 @@ def offered(what: str) -> Any:
     Raises:
         Refused: `application.not_offered`.
     """
-    for found in all_offered(what):
-        return found
+    for function in all_offered(what):
+        return function
     raise Refused("application.not_offered", what)
 
 
@@ -260,7 +270,7 @@ def routes() -> dict[str, Routes]:
 
 def public_events() -> frozenset[str]:
     """Return the kinds of event that the applications let anyone list at the portal listener."""
-    return frozenset(kind for one in installed().values() for kind in one.manifest.public_events)
+    return frozenset(kind for plugin in installed().values() for kind in plugin.manifest.public_events)
 
 
 def converters() -> dict[str, Callable[[Path], Any]]:

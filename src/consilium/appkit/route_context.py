@@ -97,7 +97,7 @@ class Context(JobContext, Protocol):
 
     @property
     def desk(self) -> Desk:
-        """The same context as a staff action receives it."""
+        """This request's context, in the form that a staff action receives."""
 
     @property
     def idempotency_key(self) -> str:

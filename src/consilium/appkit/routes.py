@@ -26,7 +26,7 @@ from consilium.appkit.task_feed import TaskFeed
 from consilium.ledger.errors import Refused
 
 PUBLIC: Final = "<public>"
-"""Takes the place of a permission in a GET route that needs no login. It must reveal nothing about a patient."""
+"""The permission value that marks a GET route as needing no login. The route must reveal nothing about a patient."""
 BODY_BYTES_DEFAULT: Final = 1024 * 1024
 BODY_BYTES_MAX: Final = 64 * 1024 * 1024
 TIMEOUT_DEFAULT_S: Final = 60.0
@@ -236,11 +236,13 @@ class Routes:
         for name in (*self.permissions, *self.roles, *(job.name for job in self.jobs)):
             if not _NAME.fullmatch(name):
                 raise ValueError(f"{name!r}: use at most 32 lowercase letters, digits and hyphens")
-        used = {name for route in self.routes for name in permissions_of(route)} - {PUBLIC}
-        used |= {name for role in self.roles.values() for name in role.permissions}
-        used |= {self.tasks.permission} if self.tasks else set()
-        if unknown := sorted(used - self.permissions.keys()):
-            raise ValueError(f"these permissions are used but not declared: {', '.join(unknown)}")
+        used_permissions = {name for route in self.routes for name in permissions_of(route)} - {PUBLIC}
+        used_permissions |= {name for role in self.roles.values() for name in role.permissions}
+        used_permissions |= {self.tasks.permission} if self.tasks else set()
+        if undeclared_permissions := sorted(used_permissions - self.permissions.keys()):
+            raise ValueError(
+                f"these permissions are used but not declared: {', '.join(undeclared_permissions)}"
+            )
 
 
 def permissions_of(route: Route | FhirOperation) -> tuple[str, ...]:

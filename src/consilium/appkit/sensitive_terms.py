@@ -51,6 +51,9 @@ def report(terms: Iterable[str], kinds: tuple[str, ...], tables: Tables) -> None
 
 
 def _is_bare_code(term: str, kinds: tuple[str, ...], tables: Tables) -> bool:
-    """Return whether a term has only codes that the classifier mostly judges by their displays."""
+    """Return whether a term has SNOMED CT or RxNorm codes but no names.
+
+    The classifier judges such codes mostly by their display text.
+    """
     codes, names = Matcher(tables).concept_of(term, kinds)
     return not names and any(code.system in (RXNORM, SNOMED) for code in codes)

@@ -1,4 +1,8 @@
-"""The complete error catalogue, for commands and generated tables that explain codes which they do not raise."""
+"""Load every error code into the catalogue.
+
+`consilium error` and the generated documentation need this, because they explain codes from modules that they do not
+otherwise import.
+"""
 
 from __future__ import annotations
 
@@ -37,14 +41,14 @@ def load_all(*, skip_broken: bool = False) -> Mapping[str, catalogue.CatalogueEn
     Raises:
         Refused: `application.broken`, if an application cannot be loaded and `skip_broken` is false.
     """
-    ignored = (Refused,) if skip_broken else ()
-    with suppress(*ignored):
+    ignored_errors = (Refused,) if skip_broken else ()
+    with suppress(*ignored_errors):
         for name in plugins.names():
-            with suppress(*ignored):
+            with suppress(*ignored_errors):
                 plugins.refusals(name)
     return catalogue.CATALOGUE
 
 
-def complete_code(typed: str) -> list[str]:
+def complete_code(prefix: str) -> list[str]:
     """Return the error codes that the shell offers for what the user has typed."""
-    return sorted(code for code in load_all(skip_broken=True) if code.startswith(typed.lower()))
+    return sorted(code for code in load_all(skip_broken=True) if code.startswith(prefix.lower()))

@@ -107,7 +107,7 @@ MODULES: Final = {
     "witnesses": "network.witnesses",
 }
 """The module below `consilium.cli` whose `app` holds each group's commands."""
-SINGLE: Final = (
+STANDALONE_COMMANDS: Final = (
     "convert",
     "demo",
     "doctor",
@@ -123,5 +123,5 @@ SINGLE: Final = (
 
 
 def is_built_in(name: str) -> bool:
-    """Return whether `name` belongs to a command or group that no application provides."""
-    return name in MODULES or name in SINGLE
+    """Return whether `name` is a built-in command or group, as opposed to one that an application provides."""
+    return name in MODULES or name in STANDALONE_COMMANDS

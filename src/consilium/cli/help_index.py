@@ -21,68 +21,68 @@ from consilium.appkit.cli.commands import group
 
 FILE: Final = Path(__file__).with_name("help_index.json")
 HELP: Final = ("-h", "--help")
-COMPLETING: Final = ("COMP_WORDS", "_TYPER_COMPLETE_ARGS")
+COMPLETION_VARIABLES: Final = ("COMP_WORDS", "_TYPER_COMPLETE_ARGS")
 """The environment variables in which shells pass the command line to complete."""
 
-Described = dict[str, Any]
+Description = dict[str, Any]
 
 
 # --- writing ---------------------------------------------------------------------------------------------------------
 
 
-def every(root: Any) -> dict[str, dict[str, Described]]:
+def describe_all(root: Any) -> dict[str, dict[str, Description]]:
     """Describe all commands by group. Top-level commands are under the empty name."""
-    found: dict[str, dict[str, Described]] = {"": {}}
+    commands_by_group: dict[str, dict[str, Description]] = {"": {}}
     for name, command in root.commands.items():
         if hasattr(command, "commands"):
-            found[name] = dict(_within(command))
+            commands_by_group[name] = dict(_describe_group(command))
         else:
-            found[""][name] = _describe(command)
-    return found
+            commands_by_group[""][name] = _describe(command)
+    return commands_by_group
 
 
-def _within(command: Any, path: str = "") -> Iterator[tuple[str, Described]]:
+def _describe_group(command: Any, path: str = "") -> Iterator[tuple[str, Description]]:
     """Yield the path and description of each command in a group, recursively. A subgroup precedes its commands."""
-    for name, one in command.commands.items():
-        if hasattr(one, "commands"):
-            yield f"{path}{name}", {"group": one.help}
-            yield from _within(one, f"{path}{name} ")
+    for name, subcommand in command.commands.items():
+        if hasattr(subcommand, "commands"):
+            yield f"{path}{name}", {"group": subcommand.help}
+            yield from _describe_group(subcommand, f"{path}{name} ")
         else:
-            yield f"{path}{name}", _describe(one)
+            yield f"{path}{name}", _describe(subcommand)
 
 
-def written(described: Mapping[str, Mapping[str, Described]]) -> str:
+def serialise(commands_by_group: Mapping[str, Mapping[str, Description]]) -> str:
     """Serialise the index with one line per command, to reduce merge conflicts."""
     groups = []
-    for group_name, commands in sorted(described.items()):
+    for group_name, commands in sorted(commands_by_group.items()):
         lines = (
-            f"{json.dumps(name)}: {json.dumps(one, ensure_ascii=False, sort_keys=True)}"
-            for name, one in commands.items()
+            f"{json.dumps(name)}: {json.dumps(description, ensure_ascii=False, sort_keys=True)}"
+            for name, description in commands.items()
         )
         groups.append(f"{json.dumps(group_name)}: {{\n" + ",\n".join(lines) + "\n}")
     return "{\n" + ",\n".join(groups) + "\n}\n"
 
 
-def _describe(command: Any) -> Described:
-    takes = [_parameter(one) for one in command.params]
-    return {"help": command.help, "epilog": command.epilog, "takes": takes}
+def _describe(command: Any) -> Description:
+    parameters = [_describe_parameter(parameter) for parameter in command.params]
+    return {"help": command.help, "epilog": command.epilog, "takes": parameters}
 
 
-def _parameter(one: Any) -> Described:
-    told = {
-        "argument": one.param_type_name == "argument",
-        "names": [*one.opts],
-        "not": [*getattr(one, "secondary_opts", ())],
-        "value": help_pages.value_name(one),
-        "words": help_pages.choices(one),
-        "help": help_pages.about(one),
-        "needed": one.required,
-        "many": getattr(one, "multiple", False) or one.nargs == -1,
-        "default": help_pages.default(one),
-        "variable": one.envvar,
-        "completion": _completion(one),
+def _describe_parameter(parameter: Any) -> Description:
+    description = {
+        "argument": parameter.param_type_name == "argument",
+        "names": [*parameter.opts],
+        "not": [*getattr(parameter, "secondary_opts", ())],
+        "value": help_pages.value_name(parameter),
+        "words": help_pages.choices(parameter),
+        "help": help_pages.about(parameter),
+        "needed": parameter.required,
+        "many": getattr(parameter, "multiple", False) or parameter.nargs == -1,
+        "default": help_pages.default(parameter),
+        "variable": parameter.envvar,
+        "completion": _completion(parameter),
     }
-    return {name: value for name, value in told.items() if value}
+    return {name: value for name, value in description.items() if value}
 
 
 def _completion(parameter: Any) -> str:
@@ -96,9 +96,9 @@ def _completion(parameter: Any) -> str:
 # --- reading ---------------------------------------------------------------------------------------------------------
 
 
-def typed(arguments: Sequence[str], environment: Mapping[str, str]) -> list[str] | None:
+def help_request_words(arguments: Sequence[str], environment: Mapping[str, str]) -> list[str] | None:
     """Return the command line's words if it only asks for help or completion, and otherwise None."""
-    for name in COMPLETING:
+    for name in COMPLETION_VARIABLES:
         if name in environment:
             return environment[name].split()
     return list(arguments) if len(arguments) < 2 or {*HELP} & {*arguments} else None
@@ -112,70 +112,77 @@ def is_installed() -> bool:
     return not (FILE.parents[2] / "native" / "Cargo.toml").is_file() and FILE.is_file()
 
 
-def subject(name: str, words: Sequence[str], run: Callable[[], None]) -> typer.Typer | None:
-    """Build a group's stub commands from the index, with parameters only for those in `words`.
+def build_stub_group(name: str, words: Sequence[str], run: Callable[[], None]) -> typer.Typer | None:
+    """Build a command group from the index, with a stub in place of each real command.
 
-    `run` runs the real command.
+    Only the commands that are named in `words` get their parameters. If a stub is invoked, it calls `run`, which runs
+    the real command.
     """
-    described = json.loads(FILE.read_text("utf-8")).get(name)
-    if described is None:
+    descriptions = json.loads(FILE.read_text("utf-8")).get(name)
+    if descriptions is None:
         return None
     groups = {"": group()}
-    for path, told in described.items():
-        outer, _, command = path.rpartition(" ")
-        if "group" in told:
+    for path, description in descriptions.items():
+        parent_path, _, command = path.rpartition(" ")
+        if "group" in description:
             groups[path] = group()
-            groups[outer].add_typer(groups[path], name=command, help=told["group"])
+            groups[parent_path].add_typer(groups[path], name=command, help=description["group"])
             continue
-        takes = told["takes"] if command in words else []
-        groups[outer].command(command, help=told["help"], epilog=told["epilog"])(_stub_command(takes, run))
+        parameters = description["takes"] if command in words else []
+        groups[parent_path].command(command, help=description["help"], epilog=description["epilog"])(
+            _stub_command(parameters, run)
+        )
     return groups[""]
 
 
-def _stub_command(takes: Sequence[Described], run: Callable[[], None]) -> Callable[..., None]:
-    def command(**given: Any) -> None:
+def _stub_command(parameters: Sequence[Description], run: Callable[[], None]) -> Callable[..., None]:
+    def command(**arguments: Any) -> None:
         run()
 
     command.__signature__ = Signature(  # type: ignore[attr-defined]
-        [_taken(f"taken_{place}", told) for place, told in enumerate(takes)]
+        [_stub_parameter(f"taken_{index}", description) for index, description in enumerate(parameters)]
     )
     return command
 
 
-def _taken(name: str, told: Described) -> Parameter:
-    is_flag = not told.get("argument") and "value" not in told
-    kind: Any = bool if is_flag else list[str] if told.get("many") else str
+def _stub_parameter(name: str, description: Description) -> Parameter:
+    is_flag = not description.get("argument") and "value" not in description
+    value_type: Any = bool if is_flag else list[str] if description.get("many") else str
     settings = {
-        "help": told.get("help"),
-        "metavar": told.get("value"),
-        "envvar": told.get("variable"),
-        "show_default": told.get("default", False),
-        "autocompletion": _completing(told),
+        "help": description.get("help"),
+        "metavar": description.get("value"),
+        "envvar": description.get("variable"),
+        "show_default": description.get("default", False),
+        "autocompletion": _completer(description),
     }
-    if told.get("argument"):
-        mark: Any = typer.Argument(**settings)
+    if description.get("argument"):
+        typer_info: Any = typer.Argument(**settings)
     else:
-        names = told["names"]
-        mark = typer.Option(
-            "/".join([*names, *told["not"]]) if "not" in told else names[0], *names[1:], **settings
+        names = description["names"]
+        typer_info = typer.Option(
+            "/".join([*names, *description["not"]]) if "not" in description else names[0],
+            *names[1:],
+            **settings,
         )
-    default = Parameter.empty if told.get("needed") else False if is_flag else None
-    return Parameter(name, Parameter.KEYWORD_ONLY, default=default, annotation=Annotated[kind, mark])
+    default = Parameter.empty if description.get("needed") else False if is_flag else None
+    return Parameter(
+        name, Parameter.KEYWORD_ONLY, default=default, annotation=Annotated[value_type, typer_info]
+    )
 
 
-def _completing(told: Described) -> Callable[[str], list[str]] | None:
-    if "completion" in told:
-        module, _, function = told["completion"].partition(":")
+def _completer(description: Description) -> Callable[[str], list[str]] | None:
+    if "completion" in description:
+        module, _, function = description["completion"].partition(":")
 
-        def complete(typed: str) -> list[str]:
-            found: list[str] = getattr(import_module(module), function)(typed)
-            return found
+        def complete(prefix: str) -> list[str]:
+            completions: list[str] = getattr(import_module(module), function)(prefix)
+            return completions
 
         return complete
-    if "words" in told:
+    if "words" in description:
 
-        def choose(typed: str) -> list[str]:
-            return [word for word in told["words"] if word.startswith(typed)]
+        def complete_choice(prefix: str) -> list[str]:
+            return [word for word in description["words"] if word.startswith(prefix)]
 
-        return choose
+        return complete_choice
     return None

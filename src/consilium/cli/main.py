@@ -21,9 +21,9 @@ from consilium.appkit import plugins
 from consilium.appkit.cli.commands import PLAIN, Commands, LazyCommands, deferred_group
 from consilium.appkit.cli.help_pages import example
 from consilium.cli import help_index
-from consilium.cli.groups import ABOUT, APPLICATIONS, MODULES, SECTIONS, SINGLE, is_built_in
+from consilium.cli.groups import ABOUT, APPLICATIONS, MODULES, SECTIONS, STANDALONE_COMMANDS, is_built_in
 from consilium.ledger.errors import Refused
-from consilium.runtime.hardening import keep_secrets_in, occupy_standard_streams
+from consilium.runtime.hardening import disable_core_dumps, occupy_standard_streams
 
 if TYPE_CHECKING:
     from consilium.appkit.cli.nodes import Node
@@ -38,23 +38,25 @@ class Consilium(Commands):
             folder = plugins.installed()[name].folder
             raise Refused("application.broken", f"{folder}: `consilium {name}` is a built-in command")
         self.sections = {**SECTIONS, APPLICATIONS: applications}
-        known = {name: line for lines in self.sections.values() for name, line in lines.items()}
+        summaries_by_name = {
+            name: summary for section in self.sections.values() for name, summary in section.items()
+        }
 
         def load(name: str) -> Any:
             if name in commands:
                 return commands[name]
-            if name in SINGLE:
-                return typer.main.get_group(_subject(ABOUT)).commands[name]
-            return deferred_group(name, known[name], partial(_subject, name))
+            if name in STANDALONE_COMMANDS:
+                return typer.main.get_group(_load_group(ABOUT)).commands[name]
+            return deferred_group(name, summaries_by_name[name], partial(_load_group, name))
 
-        every: Any = LazyCommands({**commands, **known}, load)  # typer only reads it
-        super().__init__(commands=every, **settings)
+        all_commands: Any = LazyCommands({**commands, **summaries_by_name}, load)  # typer only reads it
+        super().__init__(commands=all_commands, **settings)
 
 
-def _subject(name: str) -> typer.Typer:
+def _load_group(name: str) -> typer.Typer:
     """Load a group's commands, from the help index if only help or completion is requested."""
-    if _only_told is not None:
-        app = help_index.subject("" if name == ABOUT else name, _only_told, _run_imported)
+    if _help_words is not None:
+        app = help_index.build_stub_group("" if name == ABOUT else name, _help_words, _run_imported)
         if app is not None:
             return app
     from consilium.appkit.cli import lazy_imports
@@ -65,13 +67,13 @@ def _subject(name: str) -> typer.Typer:
         return cast(typer.Typer, import_module(f"consilium.cli.{MODULES[name]}").app)
 
 
-_only_told: list[str] | None = None
+_help_words: list[str] | None = None
 """The words of the command line if it only asks for help or completion, and otherwise None."""
 
 
 def _run_imported() -> None:
-    global _only_told
-    _only_told = None
+    global _help_words
+    _help_words = None
     Commands.only_tells = False
     app()
 
@@ -96,8 +98,8 @@ app = typer.Typer(
 )
 
 
-def _say_version(is_asked: bool) -> None:
-    if is_asked:
+def _print_version(is_requested: bool) -> None:
+    if is_requested:
         typer.echo(f"consilium {consilium.__version__}")
         raise typer.Exit
 
@@ -106,7 +108,7 @@ def _say_version(is_asked: bool) -> None:
 def _root(
     version: Annotated[
         bool,
-        typer.Option("--version", is_eager=True, callback=_say_version, help="Show the version."),
+        typer.Option("--version", is_eager=True, callback=_print_version, help="Show the version."),
     ] = False,
 ) -> None:
     pass
@@ -114,16 +116,16 @@ def _root(
 
 def run() -> None:
     """Run the console script. The process is hardened first, because any command may hold wallet secrets."""
-    global _only_told
+    global _help_words
     occupy_standard_streams()
     try:
-        keep_secrets_in()
+        disable_core_dumps()
         for stream in (sys.stdout, sys.stderr):  # do not fail on characters that the terminal cannot encode
             if isinstance(stream, TextIOWrapper):
                 stream.reconfigure(errors="replace")
         if help_index.is_installed():
-            _only_told = help_index.typed(sys.argv[1:], os.environ)
-            Commands.only_tells = _only_told is not None
+            _help_words = help_index.help_request_words(sys.argv[1:], os.environ)
+            Commands.only_tells = _help_words is not None
         app()
     except Refused as refusal:  # a start-up error; commands report their own errors
         sys.exit(f"error: {refusal}\nwhat to do: {refusal.entry.remedy}")

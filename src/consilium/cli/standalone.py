@@ -43,17 +43,23 @@ def explain_error(
     """Explain an error code and what to do about it."""
     catalogue = load_all()
     if code is not None and code not in catalogue:
-        near = difflib.get_close_matches(code, catalogue, 3)
+        close_matches = difflib.get_close_matches(code, catalogue, 3)
         raise Refused(
-            "cli.unknown_code", f"{code[:80]!r}" + (f": did you mean {', '.join(near)}?" if near else "")
+            "cli.unknown_code",
+            f"{code[:80]!r}" + (f": did you mean {', '.join(close_matches)}?" if close_matches else ""),
         )
-    chosen = sorted(catalogue) if code is None else [code]
-    values = [{"code": one, "cause": catalogue[one].cause, "remedy": catalogue[one].remedy} for one in chosen]
+    codes = sorted(catalogue) if code is None else [code]
+    explanations = [
+        {"code": error_code, "cause": catalogue[error_code].cause, "remedy": catalogue[error_code].remedy}
+        for error_code in codes
+    ]
     if code is not None:
-        entry = catalogue[code]
-        return Answer(values[0], f"{code}\ncause: {entry.cause}\nwhat to do: {entry.remedy}")
-    rows = [(value["code"], value["cause"]) for value in values]
-    return Answer(values, table("Errors", ("code", "cause"), rows))
+        catalogue_entry = catalogue[code]
+        return Answer(
+            explanations[0], f"{code}\ncause: {catalogue_entry.cause}\nwhat to do: {catalogue_entry.remedy}"
+        )
+    rows = [(explanation["code"], explanation["cause"]) for explanation in explanations]
+    return Answer(explanations, table("Errors", ("code", "cause"), rows))
 
 
 @app.command("version", epilog=example("consilium version"))
@@ -63,6 +69,8 @@ def show_version(report: Report) -> None:
 
     A note on standard error says whether it uses the compiled extension.
     """
-    number = consilium.__version__
-    report.answer(Answer({"version": number, "compiled": compiled.loops is not None}, f"consilium {number}"))
+    version = consilium.__version__
+    report.answer(
+        Answer({"version": version, "compiled": compiled.loops is not None}, f"consilium {version}")
+    )
     report.note(compiled.describe())

@@ -13,16 +13,16 @@ from consilium.appkit.cli import start_time
 def run() -> None:
     """Run `consilium` with the process's arguments."""
     start_time.begin()
-    raises = (
+    has_default_handler = (
         signal.getsignal(signal.SIGINT) is signal.default_int_handler
     )  # a background process may ignore SIGINT
-    if raises:
+    if has_default_handler:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
     gc.disable()  # Imports create long-lived objects and no garbage.
     from consilium.cli import main
 
     gc.freeze()
     gc.enable()
-    if raises:
+    if has_default_handler:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     main.run()

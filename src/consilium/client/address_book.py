@@ -29,8 +29,8 @@ _LINE: Final = re.compile(r"([0-9a-f]{32}|[0-9a-f]{64})(?:[ \t]+(\S.*))?")
 
 def book_path(environment: Mapping[str, str] = os.environ) -> Path:
     """Return the address book's path: CONSILIUM_NAMES if set, otherwise `consilium/names` in the XDG state folder."""
-    if named := environment.get(BOOK_VARIABLE):
-        return Path(named)
+    if configured_path := environment.get(BOOK_VARIABLE):
+        return Path(configured_path)
     folder = environment.get("XDG_STATE_HOME") or Path(environment.get("HOME") or "/", ".local", "state")
     return Path(folder) / "consilium" / "names"
 
@@ -41,22 +41,22 @@ class AddressBook:
     def __init__(self, path: Path) -> None:
         self.path = path
 
-    def known(self) -> list[KnownName]:
+    def entries(self) -> list[KnownName]:
         """Return all entries, named ones first. Raises Refused `config.*` if the file is unreadable."""
-        found = [known for line in self._lines() if (known := _known(line)) is not None]
-        return sorted(found, key=lambda one: not one.name)
+        known_names = [entry for line in self._lines() if (entry := _parse_line(line)) is not None]
+        return sorted(known_names, key=lambda entry: not entry.name)
 
-    def is_kept(self) -> bool:
+    def is_writable(self) -> bool:
         """Return whether the address book file is writable."""
-        folder = next((one for one in self.path.absolute().parents if one.exists()), Path("/"))
+        folder = next((parent for parent in self.path.absolute().parents if parent.exists()), Path("/"))
         return os.access(self.path if self.path.exists() else folder, os.W_OK)
 
-    def call(self, identifier: bytes, name: str) -> None:
+    def set_name(self, identifier: bytes, name: str) -> None:
         """Set or replace the name of an id. Raises Refused `cli.bad_value` or `cli.unwritable`."""
-        shown = sanitise_name(name)
-        if not shown:
+        clean_name = sanitise_name(name)
+        if not clean_name:
             raise Refused("cli.bad_value", f"{name[:100]!r} cannot be a name")
-        self._change(lambda lines: [*_without(lines, identifier), f"{identifier.hex()} {shown}"])
+        self._change(lambda lines: [*_without(lines, identifier), f"{identifier.hex()} {clean_name}"])
 
     def forget(self, identifier: bytes) -> None:
         """Remove an id and its name. Raises Refused `cli.unwritable`."""
@@ -68,14 +68,20 @@ class AddressBook:
         Raises Refused `cli.unwritable`.
         """
 
-        def added(lines: Sequence[str]) -> list[str]:
-            there = {known.id for line in lines if (known := _known(line)) is not None}
-            new = [one.hex() for one in dict.fromkeys(identifiers) if one not in there]
-            shown = [line for line in lines if (known := _known(line)) is not None and not known.name]
-            gone = set(shown[: max(0, len(shown) + len(new) - SHOWN_MAX)])
-            return [*(line for line in lines if line not in gone), *new[-SHOWN_MAX:]]
+        def add_ids(lines: Sequence[str]) -> list[str]:
+            existing_ids = {entry.id for line in lines if (entry := _parse_line(line)) is not None}
+            new_lines = [
+                identifier.hex()
+                for identifier in dict.fromkeys(identifiers)
+                if identifier not in existing_ids
+            ]
+            unnamed_lines = [
+                line for line in lines if (entry := _parse_line(line)) is not None and not entry.name
+            ]
+            dropped_lines = set(unnamed_lines[: max(0, len(unnamed_lines) + len(new_lines) - SHOWN_MAX)])
+            return [*(line for line in lines if line not in dropped_lines), *new_lines[-SHOWN_MAX:]]
 
-        self._change(added)
+        self._change(add_ids)
 
     def _lines(self) -> list[str]:
         if not self.path.exists():
@@ -85,18 +91,18 @@ class AddressBook:
     def _change(self, change: Callable[[Sequence[str]], list[str]]) -> None:
         private_folder(self.path.parent)
         with exclusive_folder_lock(self.path.parent):
-            before = self._lines()
-            after = change(before)
-            if after != before:
-                write_over(self.path, "".join(f"{line}\n" for line in after).encode(), SECRET_MODE)
+            old_lines = self._lines()
+            new_lines = change(old_lines)
+            if new_lines != old_lines:
+                write_over(self.path, "".join(f"{line}\n" for line in new_lines).encode(), SECRET_MODE)
 
 
-def _known(line: str) -> KnownName | None:
-    matched = _LINE.fullmatch(line.strip())
-    if matched is None:
+def _parse_line(line: str) -> KnownName | None:
+    match = _LINE.fullmatch(line.strip())
+    if match is None:
         return None
-    return KnownName(bytes.fromhex(matched[1]), matched[2] or "", YOU, is_own=bool(matched[2]))
+    return KnownName(bytes.fromhex(match[1]), match[2] or "", YOU, is_own=bool(match[2]))
 
 
 def _without(lines: Sequence[str], identifier: bytes) -> list[str]:
-    return [line for line in lines if (known := _known(line)) is None or known.id != identifier]
+    return [line for line in lines if (entry := _parse_line(line)) is None or entry.id != identifier]

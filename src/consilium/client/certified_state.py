@@ -40,36 +40,36 @@ class Remembering:
     def __init__(self, source: StateSource, prefixes: tuple[bytes, ...]) -> None:
         self._source = source
         self._prefixes = prefixes
-        self._known: dict[bytes, tuple[float, tuple[bytes | None, int]]] = {}
-        self._asking: dict[bytes, asyncio.Task[tuple[bytes | None, int]]] = {}
+        self._cache: dict[bytes, tuple[float, tuple[bytes | None, int]]] = {}
+        self._pending_requests: dict[bytes, asyncio.Task[tuple[bytes | None, int]]] = {}
 
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
         """Return a key's value and height, cached for at most REMEMBERED_S. Concurrent callers share one request."""
         if not key.startswith(self._prefixes):
             return await self._source.state(key)
-        known = self.recall(key)
-        if known is not None:
-            return known
-        asking = self._asking.get(key)
-        if asking is None:
-            asking = self._asking[key] = asyncio.create_task(self._ask(key))
-            asking.add_done_callback(lambda _: self._asking.pop(key))
-        return await asyncio.shield(asking)
+        cached_entry = self.recall(key)
+        if cached_entry is not None:
+            return cached_entry
+        request = self._pending_requests.get(key)
+        if request is None:
+            request = self._pending_requests[key] = asyncio.create_task(self._fetch_and_cache(key))
+            request.add_done_callback(lambda _: self._pending_requests.pop(key))
+        return await asyncio.shield(request)
 
-    async def _ask(self, key: bytes) -> tuple[bytes | None, int]:
-        found = await self._source.state(key)
-        if len(self._known) >= REMEMBERED_MAX:
-            self._known.clear()
-        self._known[key] = monotonic_s(), found
-        return found
+    async def _fetch_and_cache(self, key: bytes) -> tuple[bytes | None, int]:
+        value_and_height = await self._source.state(key)
+        if len(self._cache) >= REMEMBERED_MAX:
+            self._cache.clear()
+        self._cache[key] = monotonic_s(), value_and_height
+        return value_and_height
 
     def recall(self, key: bytes) -> tuple[bytes | None, int] | None:
         """Return a key's cached value and height without a request, or None on a cache miss."""
-        asked_s, known = self._known.get(key, (0.0, None))
-        return known if monotonic_s() - asked_s <= REMEMBERED_S else None
+        fetched_s, cached_entry = self._cache.get(key, (0.0, None))
+        return cached_entry if monotonic_s() - fetched_s <= REMEMBERED_S else None
 
 
-class _Unread(Exception):
+class _KeyNotFetched(Exception):
     """Control-flow exception that names the state key to fetch next."""
 
     def __init__(self, key: bytes) -> None:
@@ -81,29 +81,31 @@ class CertifiedState:
     """A view of certified state for one query, which fetches each key at most once."""
 
     def __init__(self, source: StateSource, known: Mapping[bytes, bytes | None] | None = None) -> None:
-        """Create the view. `known` holds entries that were read earlier or follow from later decisions."""
+        """Create the view. `known` holds state entries that need no fetching, because they were read earlier or result
+        from later state changes.
+        """
         self._source = source
         self._recall = source.recall if isinstance(source, Remembering) else None
-        self._given: Final = dict(known or {})
-        self._read: dict[bytes, bytes | None] = dict(self._given)
+        self._initial_values: Final = dict(known or {})
+        self._values_by_key: dict[bytes, bytes | None] = dict(self._initial_values)
 
     def anew(self) -> CertifiedState:
-        """Return a copy that has only the initially known entries."""
-        return CertifiedState(self._source, self._given)
+        """Return a copy without the fetched entries. It keeps only those that were passed to the constructor."""
+        return CertifiedState(self._source, self._initial_values)
 
     def after(self, changes: Iterable[Change]) -> CertifiedState:
         """Return a copy with these state changes applied."""
-        return CertifiedState(self._source, {**self._read, **dict(changes)})
+        return CertifiedState(self._source, {**self._values_by_key, **dict(changes)})
 
     def get(self, key: bytes) -> bytes | None:
         """Implement `ledger.state.StateReader` for the functions that `judge` runs."""
         try:
-            return self._read[key]
+            return self._values_by_key[key]
         except KeyError:
-            recalled = self._recall(key) if self._recall else None
-        if recalled is None:
-            raise _Unread(key)
-        value = self._read[key] = recalled[0]
+            cached_entry = self._recall(key) if self._recall else None
+        if cached_entry is None:
+            raise _KeyNotFetched(key)
+        value = self._values_by_key[key] = cached_entry[0]
         return value
 
     async def judge(self, rule: Callable[[StateReader], _T]) -> _T:
@@ -116,14 +118,14 @@ class CertifiedState:
         while True:  # each round reads a key that was not read before
             try:
                 return rule(self)
-            except _Unread as unread:
-                key = unread.key
-            except InvariantBroken as broken:
-                raise Refused("codec.newer_version", str(broken)) from None
-            self._read[key], _ = await self._source.state(key)
+            except _KeyNotFetched as missing_key_error:
+                key = missing_key_error.key
+            except InvariantBroken as error:
+                raise Refused("codec.newer_version", str(error)) from None
+            self._values_by_key[key], _ = await self._source.state(key)
 
 
-class _Fetched:
+class _FetchedState:
     """The entries that `judge_all` has fetched so far."""
 
     def __init__(self) -> None:
@@ -131,7 +133,7 @@ class _Fetched:
 
     def get(self, key: bytes) -> bytes | None:
         if key not in self.entries:
-            raise _Unread(key)
+            raise _KeyNotFetched(key)
         return self.entries[key]
 
 
@@ -142,17 +144,17 @@ async def judge_all(
     """Run many contract functions like `CertifiedState.judge`, and fetch their keys in batches with `fetch`."""
     results: dict[int, _T] = {}
     for start in range(0, len(rules), RULES_AT_ONCE):
-        state, waiting = _Fetched(), dict(enumerate(rules[start : start + RULES_AT_ONCE], start))
-        while waiting:
-            missing: set[bytes] = set()
-            for number, rule in list(waiting.items()):
+        state, pending_rules = _FetchedState(), dict(enumerate(rules[start : start + RULES_AT_ONCE], start))
+        while pending_rules:
+            missing_keys: set[bytes] = set()
+            for index, rule in list(pending_rules.items()):
                 try:
-                    results[number] = rule(state)
-                    del waiting[number]
-                except _Unread as unread:
-                    missing.add(unread.key)
-                except InvariantBroken as broken:
-                    raise Refused("codec.newer_version", str(broken)) from None
-            keys = sorted(missing)
+                    results[index] = rule(state)
+                    del pending_rules[index]
+                except _KeyNotFetched as missing_key_error:
+                    missing_keys.add(missing_key_error.key)
+                except InvariantBroken as error:
+                    raise Refused("codec.newer_version", str(error)) from None
+            keys = sorted(missing_keys)
             state.entries.update(zip(keys, await fetch(keys), strict=True))
-    return [results[number] for number in range(len(rules))]
+    return [results[index] for index in range(len(rules))]

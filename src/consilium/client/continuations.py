@@ -28,67 +28,83 @@ def counterpart(record: bytes) -> bytes:
     Returns:
         The other id.
     """
-    return bytes(one ^ mask for one, mask in zip(record, _MASK, strict=True))
+    return bytes(byte ^ mask for byte, mask in zip(record, _MASK, strict=True))
 
 
 def chain_links(
-    later: Mapping[bytes, bytes], owners: Mapping[bytes, tuple[bytes, bytes]]
+    next_versions: Mapping[bytes, bytes], owners: Mapping[bytes, tuple[bytes, bytes]]
 ) -> dict[bytes, bytes]:
     """Find the full chains that their author has continued.
 
     Args:
-        later: The id of each corrected record's next version.
+        next_versions: The id of each corrected record's next version.
         owners: The patient and author of each readable record.
 
     Returns:
         The first version of the next chain, for the last version of each continued chain. The links form no cycle.
     """
-    corrections, links = set(later.values()), {}
-    firsts = later.keys() - corrections
-    lasts = {chain[0]: chain[-1] for one in firsts if len(chain := chain_from(one, later)) == VERSIONS_MAX}
-    for first in lasts.keys() - {counterpart(one) for one in lasts.values()}:
-        last = lasts.get(first)
-        while last is not None and (following := counterpart(last)) not in corrections:
-            if last in owners and owners.get(following) == owners[last]:
-                links[last] = following
-            last = lasts.get(following)
+    corrections, links = set(next_versions.values()), {}
+    first_versions = next_versions.keys() - corrections
+    last_by_first = {
+        chain[0]: chain[-1]
+        for first_version in first_versions
+        if len(chain := chain_from(first_version, next_versions)) == VERSIONS_MAX
+    }
+    for first_version in last_by_first.keys() - {
+        counterpart(last_version) for last_version in last_by_first.values()
+    }:
+        last_version = last_by_first.get(first_version)
+        while (
+            last_version is not None and (next_first_version := counterpart(last_version)) not in corrections
+        ):
+            if last_version in owners and owners.get(next_first_version) == owners[last_version]:
+                links[last_version] = next_first_version
+            last_version = last_by_first.get(next_first_version)
     return links
 
 
-def chain_from(first: bytes, later: Mapping[bytes, bytes]) -> list[bytes]:
+def chain_from(first_version: bytes, next_versions: Mapping[bytes, bytes]) -> list[bytes]:
     """Follow a record's corrections.
 
     Args:
-        first: The record's id.
-        later: The id of each corrected record's next version.
+        first_version: The record's id.
+        next_versions: The id of each corrected record's next version.
 
     Returns:
         The record and its later versions, oldest first.
     """
-    chain = [first]
-    while chain[-1] in later:
-        chain.append(later[chain[-1]])
+    chain = [first_version]
+    while chain[-1] in next_versions:
+        chain.append(next_versions[chain[-1]])
     return chain
 
 
-def next_chain(state: StateReader, last: bytes, seen: Collection[bytes]) -> bytes | None:
+def next_chain(state: StateReader, last_version: bytes, visited_versions: Collection[bytes]) -> bytes | None:
     """Find the record that continues a chain.
 
     Args:
         state: The ledger's state.
-        last: The id of the chain's last version.
-        seen: The versions that the caller has already visited, which ends a cycle.
+        last_version: The id of the chain's last version.
+        visited_versions: The versions that the caller has already visited, which ends a cycle.
 
     Returns:
         The first version of the next chain, or None if the chain is not full or has not been continued.
     """
-    version, following = VERSIONS.get(state, last), counterpart(last)
-    if version is None or version.number < VERSIONS_MAX or following in seen:
+    version, next_first_version = VERSIONS.get(state, last_version), counterpart(last_version)
+    if version is None or version.number < VERSIONS_MAX or next_first_version in visited_versions:
         return None
-    old, new = records.RECORDS.get(state, last), records.RECORDS.get(state, following)
-    if old is None or new is None or old.author != new.author:
+    last_record, next_record = (
+        records.RECORDS.get(state, last_version),
+        records.RECORDS.get(state, next_first_version),
+    )
+    if last_record is None or next_record is None or last_record.author != next_record.author:
         return None
-    bundle, own = records.BUNDLES.get(state, new.author, new.bundle), VERSIONS.get(state, following)
-    is_first = own is None or own.earlier is None
-    is_recorded = bundle is not None and bundle.complete and bundle.patient == records.patient_of(state, old)
-    return following if is_first and is_recorded else None
+    bundle, next_version = (
+        records.BUNDLES.get(state, next_record.author, next_record.bundle),
+        VERSIONS.get(state, next_first_version),
+    )
+    is_first = next_version is None or next_version.earlier is None
+    is_recorded = (
+        bundle is not None and bundle.complete and bundle.patient == records.patient_of(state, last_record)
+    )
+    return next_first_version if is_first and is_recorded else None

@@ -1,4 +1,4 @@
-"""Deposits: a patient's texts for one institution, which the patient's erasure and export reach.
+"""Deposits: texts that a patient stores at one institution, and that the patient's erasure and export cover.
 
 Every node keeps a copy of private data, and no node may learn whose it is, so an erasure cannot delete it. An
 application therefore deposits a personal text in the recipient's database, and puts only a pointer into private data.
@@ -27,7 +27,7 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 
 PROTOCOL_VERSION_MIN: Final = 5
-"""The protocol version from which every recipient's program follows a pointer."""
+"""The protocol version from which every recipient's software can resolve a pointer to a deposit."""
 DELETED: Final = "(erased or expired)"
 """What a reader shows in place of a text that no longer exists."""
 
@@ -36,7 +36,7 @@ _UNSUPPORTED: Final = (NO_LOG, "rpc.unknown_method")
 
 
 def pointer(ticket: bytes) -> str:
-    """Return the text that stands for a deposit in private data."""
+    """Return the pointer that private data contains in place of a deposited text."""
     return f"consilium:deposit/{ticket.hex()}"
 
 
@@ -50,19 +50,23 @@ async def store(session: Session, institution: bytes, deposit: Deposit) -> bool:
     Raises:
         Refused: `erasure.erased`, `letters.full`, or `rpc.*` and `database.*` if the institution is unavailable.
     """
-    known = await session.state(identity.IDENTITIES, deposit.patient)
-    if known is None or known.kind != identity.PATIENT or session.identity != deposit.patient:
+    patient_identity = await session.state(identity.IDENTITIES, deposit.patient)
+    if (
+        patient_identity is None
+        or patient_identity.kind != identity.PATIENT
+        or session.identity != deposit.patient
+    ):
         return False
     node = (await institutions.discover(session.rpc)).get(institution)
     if node is None or await shared_version(session) < PROTOCOL_VERSION_MIN:
         return False
-    signing, asked_ms = session.wallet.signing, session.clock_ms
+    signing_key, requested_ms = session.wallet.signing, session.clock_ms
     params = {
         "sealed": await _sealed_for(session, institution, deposit),
-        "key": signing.public.hex(),
-        "asked_ms": asked_ms,
-        "signature": signing.sign(
-            deposit_request_digest(session.chain_id, institution, deposit, asked_ms)
+        "key": signing_key.public.hex(),
+        "asked_ms": requested_ms,
+        "signature": signing_key.sign(
+            deposit_request_digest(session.chain_id, institution, deposit, requested_ms)
         ).hex(),
     }
     try:
@@ -80,13 +84,15 @@ async def resolve(session: Session, institution: bytes, text: str) -> str | None
     Raises:
         Refused: `rpc.*` or `database.*` if the institution is unavailable.
     """
-    if (found := _POINTER.fullmatch(text)) is None:
+    if (pointer_match := _POINTER.fullmatch(text)) is None:
         return text
     if (node := (await institutions.discover(session.rpc)).get(institution)) is None:
         raise Refused("rpc.unreachable", f"institution {institution.hex()} no longer runs a validator")
     reply_to = boxes.new_box_key()
-    sealed = await _sealed_for(session, institution, Ticket(bytes.fromhex(found[1]), reply_to.public))
-    answer = await node.ask("patients.deposited", {"sealed": sealed}, DepositedValue)
+    encrypted_ticket = await _sealed_for(
+        session, institution, Ticket(bytes.fromhex(pointer_match[1]), reply_to.public)
+    )
+    answer = await node.ask("patients.deposited", {"sealed": encrypted_ticket}, DepositedValue)
     return (
         None if answer.sealed is None else boxes.open_sealed(reply_to, answer.sealed).decode(errors="replace")
     )

@@ -26,7 +26,7 @@ class Bookmark(NamedTuple):
     """A stored event position that stays valid if a recovery from a lost quorum discards blocks.
 
     New blocks then take the heights of the discarded ones, so a plain position would skip their events. `generation`
-    identifies the latest such recovery that the position takes into account. The text is that of the position,
+    identifies the latest such recovery that the position takes into account. Its text form is the position's,
     followed by `@generation` if there has been one.
     """
 
@@ -45,9 +45,9 @@ class Bookmark(NamedTuple):
             Refused: `rpc.*`.
         """
         text, _, generation = (stored or "").partition("@")
-        known = cls(Cursor.parse(text) if stored else BEFORE_ALL, int(generation or 0))
-        fork = await fork_since(rpc, known.generation)
-        return known if fork is None else fork.at(min(known.position, fork.position))
+        bookmark = cls(Cursor.parse(text) if stored else BEFORE_ALL, int(generation or 0))
+        fork = await fork_since(rpc, bookmark.generation)
+        return bookmark if fork is None else fork.at(min(bookmark.position, fork.position))
 
     def at(self, position: Cursor) -> Bookmark:
         """Return the bookmark for another position that was read after this one was resumed."""
@@ -55,13 +55,15 @@ class Bookmark(NamedTuple):
 
 
 async def fork_since(rpc: RpcClient, generation: int) -> Bookmark | None:
-    """Return the position after which the recoveries since a generation may have discarded events, or None."""
+    """Return the position after which events may have been discarded by recoveries later than `generation`. Return None
+    if there was no such recovery.
+    """
     recoveries = ((await rpc.status()).get("recovery") or {}).get("lost_after", ())
-    later = [one for one in recoveries if one["generation"] > generation]
-    if not later:
+    newer_recoveries = [recovery for recovery in recoveries if recovery["generation"] > generation]
+    if not newer_recoveries:
         return None
-    height = min(one["height"] for one in later)
-    return Bookmark(Cursor(height + 1, -1), max(one["generation"] for one in later))
+    height = min(recovery["height"] for recovery in newer_recoveries)
+    return Bookmark(Cursor(height + 1, -1), max(recovery["generation"] for recovery in newer_recoveries))
 
 
 class EventCursor:
@@ -114,11 +116,11 @@ class EventCursor:
         """
         # A position with index -1 lies before a block that need not exist yet.
         height = await self._rpc.certified_height(self.position.height if self.position.index >= 0 else 0)
-        async for item in events_of(self._rpc, self._kinds, self._subject, self.position):
-            if item.cursor.height > height:
+        async for event in events_of(self._rpc, self._kinds, self._subject, self.position):
+            if event.cursor.height > height:
                 return
-            yield item
-            await self._advance(item)
+            yield event
+            await self._advance(event)
 
     async def follow(self) -> AsyncGenerator[EventAt, None]:
         """Yield each event as soon as it is certified, without end and across lost connections.
@@ -126,19 +128,19 @@ class EventCursor:
         Raises:
             Refused: as `RpcClient.subscribe` and `wait_until_visible` do. Call it again to resume.
         """
-        visible = -1
+        visible_height = -1
         async with aclosing(self._rpc.subscribe(self.position, self._kinds, self._subject)) as events:
-            async for item in events:
-                if item.cursor.height > visible:
-                    visible = item.cursor.height
-                    await wait_until_visible(self._rpc, height=visible)
-                yield item
-                await self._advance(item)
+            async for event in events:
+                if event.cursor.height > visible_height:
+                    visible_height = event.cursor.height
+                    await wait_until_visible(self._rpc, height=visible_height)
+                yield event
+                await self._advance(event)
 
-    async def _advance(self, item: EventAt) -> None:
+    async def _advance(self, event: EventAt) -> None:
         if self._save is not None:
-            await self._save(str(item.cursor))
-        self.position = item.cursor
+            await self._save(str(event.cursor))
+        self.position = event.cursor
 
 
 async def wait_until_visible(
@@ -180,15 +182,15 @@ async def events_of(
     State may not include the newest of them yet. Use `EventCursor` if you store a position.
     """
     while True:
-        found = await rpc.events(after, EVENTS_PER_CALL, kinds, subject)
-        for item in found:
-            yield item
-        if len(found) < EVENTS_PER_CALL:
+        page = await rpc.events(after, EVENTS_PER_CALL, kinds, subject)
+        for event in page:
+            yield event
+        if len(page) < EVENTS_PER_CALL:
             return
-        after = found[-1].cursor
+        after = page[-1].cursor
 
 
 async def first_position(rpc: RpcClient) -> Cursor:
     """Return the position before the node's oldest event. A node that started from a snapshot has no earlier ones."""
-    base = int(((await rpc.status()).get("sync") or {}).get("base_height", 0))
-    return Cursor(base + 1, -1) if base else BEFORE_ALL
+    base_height = int(((await rpc.status()).get("sync") or {}).get("base_height", 0))
+    return Cursor(base_height + 1, -1) if base_height else BEFORE_ALL

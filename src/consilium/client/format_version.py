@@ -28,18 +28,22 @@ def refuse_newer(raw: bytes, what: str, known: str, version: int | None = None) 
     """
     refuse_repeated(raw, what)
     try:
-        stated = decode_json(raw, _Stated)
+        declared_format = decode_json(raw, _Stated)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         return
-    name, _, number = known.partition("/")
+    name, _, version_text = known.partition("/")
     if version is None:
-        codec.require_known(what, codec.version_named(stated.format, name), int(number))
-    elif stated.format == known:
-        codec.require_known(what, stated.version, version)
+        codec.require_known(what, codec.parse_format_version(declared_format.format, name), int(version_text))
+    elif declared_format.format == known:
+        codec.require_known(what, declared_format.version, version)
 
 
-def with_unknown(before: bytes, after: bytes) -> bytes:
-    """Return the new JSON object `after`, with any top-level fields that only `before` has preserved."""
-    old, new = decode_json(before, dict[str, Any]), decode_json(after, dict[str, Any])
-    unknown = {name: value for name, value in old.items() if name not in new}
-    return after if not unknown else msgspec.json.format(encode_json({**new, **unknown}), indent=2) + b"\n"
+def with_unknown(old_json: bytes, new_json: bytes) -> bytes:
+    """Return `new_json`, with any top-level fields that only `old_json` has added to it."""
+    old_fields, new_fields = decode_json(old_json, dict[str, Any]), decode_json(new_json, dict[str, Any])
+    unknown_fields = {name: value for name, value in old_fields.items() if name not in new_fields}
+    return (
+        new_json
+        if not unknown_fields
+        else msgspec.json.format(encode_json({**new_fields, **unknown_fields}), indent=2) + b"\n"
+    )

@@ -40,12 +40,19 @@ async def notify(session: Session, patient: bytes, *, representatives: bool = Tr
     try:
         async with asyncio.timeout(NOTIFY_TIMEOUT_S):
             account = await session.state(representation.ACCOUNTS, patient) if representatives else None
-            others = [] if account is None else account.representatives
-            status = await session.state(vital_status.STATUSES, patient) if others else None
+            account_representatives = [] if account is None else account.representatives
+            status = await session.state(vital_status.STATUSES, patient) if account_representatives else None
             if status is not None and status.is_in_effect(session.clock_ms):
-                others = []
-            people = [patient, *(one.identity for one in others if session.clock_ms < one.not_after)]
-            return all(await asyncio.gather(*(_notify(session, one) for one in people)))
+                account_representatives = []
+            recipients = [
+                patient,
+                *(
+                    representative.identity
+                    for representative in account_representatives
+                    if session.clock_ms < representative.not_after
+                ),
+            ]
+            return all(await asyncio.gather(*(_notify(session, recipient) for recipient in recipients)))
     except (Refused, TimeoutError) as error:
         _log.warning("notifications.not_queued", code=getattr(error, "code", "rpc.timeout"))
         return False
@@ -54,8 +61,10 @@ async def notify(session: Session, patient: bytes, *, representatives: bool = Tr
 async def _notify(session: Session, person: bytes) -> bool:
     try:
         nodes = await institutions.discover(session.rpc)
-        home = await _home_of(session, person, nodes)
-        await patient_requests.send(session, home, NOTIFY, person, b"", Accepted, nodes[home])
+        home_institution = await _home_of(session, person, nodes)
+        await patient_requests.send(
+            session, home_institution, NOTIFY, person, b"", Accepted, nodes[home_institution]
+        )
     except Refused as refusal:
         if refusal.code == "records.not_a_patient":
             return True  # A representative can be an institution, which has no subscriptions.
@@ -67,13 +76,23 @@ async def _notify(session: Session, person: bytes) -> bool:
 async def configure(session: Session, change: NotificationChange) -> NotificationSettings:
     """Show or change the notification settings of the session's patient. Raises Refused `notifications.*`."""
     nodes = await institutions.discover(session.rpc)
-    home = await _home_of(session, session.identity, nodes)
+    home_institution = await _home_of(session, session.identity, nodes)
     return await patient_requests.send(
-        session, home, CONFIGURE_NOTIFICATIONS, session.identity, change, NotificationSettings, nodes[home]
+        session,
+        home_institution,
+        CONFIGURE_NOTIFICATIONS,
+        session.identity,
+        change,
+        NotificationSettings,
+        nodes[home_institution],
     )
 
 
 async def _home_of(session: Session, person: bytes, members: Collection[bytes]) -> bytes:
     """Return the institution that notifies a person: the one that enrolled them, or else the first member."""
-    known = await session.state(identity.IDENTITIES, person)
-    return known.sponsor if known and known.sponsor and known.sponsor in members else min(members)
+    person_identity = await session.state(identity.IDENTITIES, person)
+    return (
+        person_identity.sponsor
+        if person_identity and person_identity.sponsor and person_identity.sponsor in members
+        else min(members)
+    )

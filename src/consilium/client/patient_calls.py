@@ -27,12 +27,12 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 
 RELAYED_DATA_BYTES_MAX: Final = 11 * 1024
-"""The data that fits in a relayed call, beside short arguments."""
+"""The number of data bytes that fit in a relayed call together with short arguments."""
 
 
 @dataclass(frozen=True, slots=True)
 class PatientChannel:
-    """The way from a session to an application at one institution, for calls about one patient."""
+    """A channel from a session to an application at one institution, for calls about one patient."""
 
     session: Session
     application: str
@@ -61,7 +61,7 @@ class PatientChannel:
 
         Raises Refused `identity.*`, `representation.not_appointed`, `rpc.*`, and the application's errors.
         """
-        session, reply = self.session, boxes.new_box_key()
+        session, reply_key = self.session, boxes.new_box_key()
         signing = session.wallet.signing
         call = Call(
             self.application,
@@ -70,11 +70,11 @@ class PatientChannel:
             session.identity,
             signing.public,
             session.clock_ms,
-            reply.public,
+            reply_key.public,
             msgspec.json.encode(arguments).decode(),
             data,
         )
-        signed = SignedCall(call, signing.sign(call_digest(session.chain_id, self.institution, call)))
-        sealed = boxes.seal_to(self.encryption_key, codec.encode(signed))
-        answer = await self.node.ask("patients.call", {"sealed": sealed}, CallValue)
-        return boxes.open_between(reply, self.encryption_key, answer.sealed)
+        signed_call = SignedCall(call, signing.sign(call_digest(session.chain_id, self.institution, call)))
+        encrypted_call = boxes.seal_to(self.encryption_key, codec.encode(signed_call))
+        response = await self.node.ask("patients.call", {"sealed": encrypted_call}, CallValue)
+        return boxes.open_between(reply_key, self.encryption_key, response.sealed)

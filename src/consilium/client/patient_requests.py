@@ -21,7 +21,7 @@ async def send(
     method: str,
     patient: bytes,
     body: bytes | msgspec.Struct,
-    kind: type[_T],
+    result_type: type[_T],
     node: RpcClient | None = None,
 ) -> _T:
     """Send a request through `node`, or else through the session's node, and return its result.
@@ -33,13 +33,13 @@ async def send(
     if node is None:
         raise Refused("institutions.unreached", institution.hex())
     raw = body if isinstance(body, bytes) else msgspec.json.encode(body)
-    signing, asked_ms = session.wallet.signing, session.clock_ms
-    signature = signing.sign(request_digest(session.chain_id, institution, method, patient, raw, asked_ms))
+    signing, request_ms = session.wallet.signing, session.clock_ms
+    signature = signing.sign(request_digest(session.chain_id, institution, method, patient, raw, request_ms))
     params = {
         "patient": patient.hex(),
         "body": raw,
         "key": signing.public.hex(),
-        "asked_ms": asked_ms,
+        "asked_ms": request_ms,
         "signature": signature.hex(),
     }
-    return await node.ask(method, params, kind)
+    return await node.ask(method, params, result_type)

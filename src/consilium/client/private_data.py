@@ -62,19 +62,19 @@ async def leave(
             "letters.bad_size",
             f"the private data has {len(sealed)} bytes; it must have 1 to {LETTER_BYTES_MAX}",
         )
-    who = PrivateDataSigner(
+    signer = PrivateDataSigner(
         session.chain_id, None if key else session.identity, key if key else session.wallet.signing
     )
-    nodes = {bytes([number]): node for number, node in enumerate(_nodes(session, clients))}
-    own = next(iter(nodes))
+    nodes = {bytes([index]): node for index, node in enumerate(_nodes(session, clients))}
+    own_node_key = next(iter(nodes))
 
-    async def hand(_: bytes, node: RpcClient) -> None:
-        await rpc.leave(node, who, kind.key(place), sealed, session.clock_ms)
+    async def store_at(_: bytes, node: RpcClient) -> None:
+        await rpc.leave(node, signer, kind.key(place), sealed, session.clock_ms)
 
-    def is_enough(served: Collection[bytes]) -> bool:
-        return own in served and len(served) >= min(2, len(nodes))
+    def is_enough(stored_at: Collection[bytes]) -> bool:
+        return own_node_key in stored_at and len(stored_at) >= min(2, len(nodes))
 
-    await send_to_all(nodes, hand, is_enough, can_spare=lambda refusal: True)
+    await send_to_all(nodes, store_at, is_enough, can_spare=lambda refusal: True)
 
 
 async def fetch(
@@ -95,51 +95,57 @@ async def fetch(
     Raises:
         Refused: `letters.*`, `identity.*`, `vault.*`, `custodian.stale`, `rpc.*`.
     """
-    who = PrivateDataSigner(
+    signer = PrivateDataSigner(
         session.chain_id, None if key else session.identity, key if key else session.wallet.signing
     )
-    named = digest or await _named(session, kind, place)
+    expected_digest = digest or await _read_digest(session, kind, place)
 
-    async def ask(node: RpcClient) -> bytes:
-        sealed = await rpc.fetch(node, who, kind.key(place), named, session.clock_ms, answer)
-        if letter_digest(sealed) != named:
-            raise Refused("letters.damaged", named.hex())
+    async def fetch_from(node: RpcClient) -> bytes:
+        sealed = await rpc.fetch(node, signer, kind.key(place), expected_digest, session.clock_ms, answer)
+        if letter_digest(sealed) != expected_digest:
+            raise Refused("letters.damaged", expected_digest.hex())
         return sealed
 
-    return await BEHIND_RETRY.call(lambda: _first(_nodes(session, clients), ask), "custodian.stale")
+    return await BEHIND_RETRY.call(
+        lambda: _first_success(_nodes(session, clients), fetch_from), "custodian.stale"
+    )
 
 
-async def _first(waiting: list[RpcClient], ask: Callable[[RpcClient], Coroutine[Any, Any, bytes]]) -> bytes:
+async def _first_success(
+    remaining_nodes: list[RpcClient], fetch_from: Callable[[RpcClient], Coroutine[Any, Any, bytes]]
+) -> bytes:
     """Return the first successful response from the nodes, or raise the most informative error."""
     refusals: list[Refused] = []
-    async with ConcurrentRequests[int, bytes]() as asking:
-        while waiting or asking.waiting:
-            if waiting:
-                asking.ask(len(waiting), ask(waiting.pop(0)))
-            answer = await asking.next(HEAD_START_S if waiting else None)
-            if answer is None:
+    async with ConcurrentRequests[int, bytes]() as requests:
+        while remaining_nodes or requests.pending_ids:
+            if remaining_nodes:
+                requests.start(len(remaining_nodes), fetch_from(remaining_nodes.pop(0)))
+            reply = await requests.next(HEAD_START_S if remaining_nodes else None)
+            if reply is None:
                 continue
-            _, found = answer
-            if not isinstance(found, Refused):
-                return found
-            if found.code == "letters.wrong_answer":  # every node that is asked counts a failed attempt
-                raise found
-            refusals.append(found)
-    raise min(refusals, key=lambda one: one.code in {*SILENT, "letters.not_here"})
+            _, data_or_error = reply
+            if not isinstance(data_or_error, Refused):
+                return data_or_error
+            if (
+                data_or_error.code == "letters.wrong_answer"
+            ):  # every node that is asked counts a failed attempt
+                raise data_or_error
+            refusals.append(data_or_error)
+    raise min(refusals, key=lambda refusal: refusal.code in {*SILENT, "letters.not_here"})
 
 
-async def _named(session: Session, kind: LetterKind, place: bytes) -> bytes:
+async def _read_digest(session: Session, kind: LetterKind, object_key: bytes) -> bytes:
     """Read the private data's digest from state. Raises Refused `letters.not_named`."""
 
     async def read() -> bytes | None:
         time_ms = await session.tip_ms()
-        return await CertifiedState(session.rpc).judge(lambda state: kind.named(state, place, time_ms))
+        return await CertifiedState(session.rpc).judge(lambda state: kind.named(state, object_key, time_ms))
 
     if digest := await BEHIND_RETRY.poll(read):
         return digest
-    raise Refused("letters.not_named", place.hex())
+    raise Refused("letters.not_named", object_key.hex())
 
 
 def _nodes(session: Session, clients: Sequence[RpcClient]) -> list[RpcClient]:
     """Return the session's node followed by the other clients."""
-    return [session.rpc, *(one for one in clients if one is not session.rpc)]
+    return [session.rpc, *(client for client in clients if client is not session.rpc)]

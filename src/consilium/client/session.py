@@ -174,7 +174,7 @@ class Session:
         )
         if keep is not None:
             await keep(signed)
-        return _accepted(signed, await self.send(signed, certified=certified))
+        return _require_success(signed, await self.send(signed, certified=certified))
 
     async def submit_again(self, signed: Verified[Transaction], *, certified: bool = False) -> Committed:
         """Resubmit a saved transaction whose outcome is unknown. This is idempotent: it executes at most once.
@@ -194,25 +194,25 @@ class Session:
         """
         certified = certified or self._certified
         try:
-            return _accepted(signed, await self.send(signed, certified=certified))
+            return _require_success(signed, await self.send(signed, certified=certified))
         except Refused as refusal:
             if isinstance(refusal, RefusedByLedger) or refusal.code.startswith("rpc."):
                 raise
-            turned_away = refusal
+            admission_error = refusal
         # A node rejects a transaction that has expired or whose key was revoked, but may still know its outcome.
         try:
-            return _accepted(
+            return _require_success(
                 signed, await self.rpc.wait(signed.id, timeout_s=UNDECIDED_S, certified=certified)
             )
         except Refused as refusal:
             if refusal.code not in ("rpc.timeout", "transaction.expired", "transaction.unknown"):
                 raise
-        found = await self._looked_up(signed)
-        if found is None:
-            raise turned_away if turned_away.code != "transaction.expired" else Refused("rpc.behind")
-        if certified and not found.certified:
-            raise Refused("rpc.timeout", f"no header certifies block {found.height} yet")
-        return _accepted(signed, found)
+        committed = await self._look_up(signed)
+        if committed is None:
+            raise admission_error if admission_error.code != "transaction.expired" else Refused("rpc.behind")
+        if certified and not committed.certified:
+            raise Refused("rpc.timeout", f"no header certifies block {committed.height} yet")
+        return _require_success(signed, committed)
 
     async def send(self, signed: Verified[Transaction], *, certified: bool = False) -> Committed:
         """Submit a signed transaction and wait until it is committed. This is idempotent.
@@ -230,53 +230,57 @@ class Session:
         """
         await self._admit(signed.raw)
         certified = certified or self._certified
-        handing_on = asyncio.create_task(self._hand_on(signed.raw))
+        broadcast_task = asyncio.create_task(self._broadcast_if_slow(signed.raw))
         try:
-            decided = await self.rpc.wait(signed.id, timeout_s=COMMIT_TIMEOUT_S, certified=certified)
+            committed = await self.rpc.wait(signed.id, timeout_s=COMMIT_TIMEOUT_S, certified=certified)
         finally:
-            handing_on.cancel()
-        self._last_write_ms = max(self._last_write_ms, decided.time_ms)
-        return decided
+            broadcast_task.cancel()
+        self._last_write_ms = max(self._last_write_ms, committed.time_ms)
+        return committed
 
-    async def _looked_up(self, signed: Verified[Transaction]) -> Committed | None:
+    async def _look_up(self, signed: Verified[Transaction]) -> Committed | None:
         """Look up a transaction in a node's chain. Return None if it may still be included.
 
         Raises Refused `transaction.expired` only if one node has every block that could contain it and none does.
         If that cannot be established, raises `chain.before_snapshot` or `rpc.behind`.
         """
-        until = signed.value.valid_until
-        asked = await self.rpc.status()
+        valid_until_ms = signed.value.valid_until
+        first_status = await self.rpc.status()
         try:
             return await self.rpc.transaction(signed.id)
         except Refused as refusal:
             if refusal.code not in ("transaction.unknown", "chain.before_snapshot"):
                 raise
-            unknown = refusal
-        if int(asked["tip_time_ms"]) < until:
+            lookup_error = refusal
+        if int(first_status["tip_time_ms"]) < valid_until_ms:
             return None
-        if (await self.rpc.status()).get("node_id") != asked.get("node_id"):
+        if (await self.rpc.status()).get("node_id") != first_status.get("node_id"):
             raise Refused(
                 "rpc.behind", "different nodes responded, and one of them may lack the latest blocks"
             )
-        if unknown.code == "chain.before_snapshot" and not await self._began_before(until, asked):
-            raise unknown
+        if lookup_error.code == "chain.before_snapshot" and not await self._began_before(
+            valid_until_ms, first_status
+        ):
+            raise lookup_error
         raise Refused("transaction.expired", signed.id.hex())
 
-    async def _began_before(self, until: int, status: dict[str, Any]) -> bool:
-        """Return whether the node started from a snapshot taken before `until`.
+    async def _began_before(self, until_ms: int, status: dict[str, Any]) -> bool:
+        """Return whether the node started from a snapshot taken before `until_ms`.
 
         A snapshot includes the ids of all transactions still valid then, so the node knows every transaction that
         expires later.
         """
-        base = int((status.get("sync") or {}).get("base_height", 0))
+        base_height = int((status.get("sync") or {}).get("base_height", 0))
         try:
-            return bool(base) and (await self.rpc.block(base + 1)).block.header.time_ms < until
+            return (
+                bool(base_height) and (await self.rpc.block(base_height + 1)).block.header.time_ms < until_ms
+            )
         except Refused as refusal:
             if refusal.code.startswith("chain."):  # the block is not there yet, or was pruned
                 return False
             raise
 
-    async def _hand_on(self, raw: bytes) -> None:
+    async def _broadcast_if_slow(self, raw: bytes) -> None:
         """Send a slow transaction to all nodes, because a partitioned node admits transactions but cannot spread
         them."""
         await asyncio.sleep(UNDECIDED_S)
@@ -311,8 +315,8 @@ class Session:
         Raises:
             Refused: as `state`.
         """
-        found = await self.rpc.states([slot.key(part) for part in parts])
-        return [_decoded(slot, raw) for raw in found]
+        raw_values = await self.rpc.states([slot.key(part) for part in parts])
+        return [_decoded(slot, raw) for raw in raw_values]
 
     async def identity_of(self, identity: bytes) -> identities.Identity:
         """Return an identity's state entry.
@@ -326,10 +330,10 @@ class Session:
         Raises:
             Refused: `identity.unknown`.
         """
-        known = await self.state(identities.IDENTITIES, identity)
-        if known is None:
+        identity_state = await self.state(identities.IDENTITIES, identity)
+        if identity_state is None:
             raise Refused("identity.unknown", identity.hex())
-        return known
+        return identity_state
 
     async def _valid_until(self) -> int:
         tip_ms = await self.tip_ms()
@@ -337,12 +341,12 @@ class Session:
 
     async def _admit(self, raw: bytes) -> None:
         async for attempt in Retry(attempts=SUBMIT_RETRIES_MAX).schedule():
-            (answer,) = await self.rpc.submit([raw])
-            if answer.code is None or answer.code == "transaction.duplicate":
+            (submission,) = await self.rpc.submit([raw])
+            if submission.code is None or submission.code == "transaction.duplicate":
                 return
-            if answer.retry_after_ms is None:
-                raise NotAdmitted(answer.code, answer.detail)
-            attempt.delay_s = min(answer.retry_after_ms / 1000, SUBMIT_DELAY_MAX_S)
+            if submission.retry_after_ms is None:
+                raise NotAdmitted(submission.code, submission.detail)
+            attempt.delay_s = min(submission.retry_after_ms / 1000, SUBMIT_DELAY_MAX_S)
         raise NotAdmitted("mempool.full", "the node's mempool was still full after many retries")
 
 
@@ -353,14 +357,18 @@ def _decoded(slot: Slot[_W], raw: bytes | None) -> _W | None:
         raise Refused("codec.newer_version", f"state: {refusal.detail}") from None
 
 
-def _accepted(signed: Verified[Transaction], decided: Committed) -> Committed:
+def _require_success(signed: Verified[Transaction], committed: Committed) -> Committed:
     """Return a committed transaction if it succeeded. Raises RefusedByLedger otherwise."""
-    if decided.leaf.code == OK:
-        return decided
-    failed = decided.leaf.failed
-    name = signed.value.operations[failed].name if failed is not None else "the transaction"
-    said = refused_by_others(decided.leaf.code, decided.detail)
-    raise RefusedByLedger(said.code, f"the ledger refused {name}: {said.words}", said.entry)
+    if committed.leaf.code == OK:
+        return committed
+    failed_index = committed.leaf.failed
+    operation_name = (
+        signed.value.operations[failed_index].name if failed_index is not None else "the transaction"
+    )
+    ledger_error = refused_by_others(committed.leaf.code, committed.detail)
+    raise RefusedByLedger(
+        ledger_error.code, f"the ledger refused {operation_name}: {ledger_error.words}", ledger_error.entry
+    )
 
 
 def require_at_most(items: Sequence[object] | None, limit: int, what: str, instead: str) -> None:
@@ -373,13 +381,13 @@ def require_at_most(items: Sequence[object] | None, limit: int, what: str, inste
 
 def slices(operations: Sequence[Operation]) -> list[list[Operation]]:
     """Split operations, in order, into transactions that respect the size and count limits."""
-    parts: list[list[Operation]] = []
-    room = 0
+    batches: list[list[Operation]] = []
+    free_bytes = 0
     for operation in operations:
         size = len(operation.name) + len(operation.body) + OPERATION_OVERHEAD_BYTES
-        if not parts or len(parts[-1]) == OPERATIONS_MAX or size > room:
-            parts.append([])
-            room = TRANSACTION_BYTES_MAX - TRANSACTION_OVERHEAD_BYTES
-        parts[-1].append(operation)
-        room -= size
-    return parts
+        if not batches or len(batches[-1]) == OPERATIONS_MAX or size > free_bytes:
+            batches.append([])
+            free_bytes = TRANSACTION_BYTES_MAX - TRANSACTION_OVERHEAD_BYTES
+        batches[-1].append(operation)
+        free_bytes -= size
+    return batches

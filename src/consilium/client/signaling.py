@@ -25,9 +25,9 @@ from consilium.runtime.clock import monotonic_s, wall_ms
 
 TEXT_BYTES_MAX: Final = 64 * 1024
 """The size limit of a message in UTF-8, before compression."""
-SAID_MAX: Final = 5
+SEND_ATTEMPTS_MAX: Final = 5
 """The number of send attempts if another tab of the same participant keeps sending newer messages."""
-RAW: Final = -zlib.MAX_WBITS
+RAW_DEFLATE_WBITS: Final = -zlib.MAX_WBITS
 
 _T = TypeVar("_T")
 
@@ -50,86 +50,99 @@ class Room:
         at: bytes | None = None,
     ) -> None:
         self._client = client
-        self._speaker = SignalingParticipant(chain_id, thing, key)
-        self._other = other
-        self._at = at
+        self._participant = SignalingParticipant(chain_id, thing, key)
+        self._peer_key = other
+        self._host_institution = at
         self._encryption_key: bytes | None = None
-        self._ahead_ms: int | None = None
-        self._said_ms = self._heard_ms = 0
-        self._again_s = 0.0
+        self._clock_offset_ms: int | None = None
+        self._last_sent_ms = self._last_received_ms = 0
+        self._poll_delay_s = 0.0
 
     async def say(self, text: str) -> None:
         """Send a message to the peer. Raises Refused `rooms.*`, `institutions.unreached` or `rpc.*`."""
         raw = packed(text)
-        for _ in range(SAID_MAX):
-            self._said_ms = max(await self._now_ms(), self._said_ms + 1)
-            call = self._speaker.call(rpc.SAY, self._said_ms, raw)
-            done = await self._ask(rpc.SAY, {"call": call, "text": raw}, rpc.SayValue)
-            if done.later_ms is None:
+        for _ in range(SEND_ATTEMPTS_MAX):
+            self._last_sent_ms = max(await self._now_ms(), self._last_sent_ms + 1)
+            call = self._participant.call(rpc.SAY, self._last_sent_ms, raw)
+            response = await self._call_host(rpc.SAY, {"call": call, "text": raw}, rpc.SayValue)
+            if response.later_ms is None:
                 return
-            self._said_ms = done.later_ms
+            self._last_sent_ms = response.later_ms
         raise Refused("rpc.busy", "the same participant keeps sending messages from another page")
 
     async def hear(self) -> list[str]:
         """Long-poll for the peer's new messages. Returns an empty list on timeout, and raises like `say`."""
-        await asyncio.sleep(self._again_s)
-        payload = self._heard_ms.to_bytes(TIME_BYTES, "big")
-        call = self._speaker.call(rpc.HEAR, await self._now_ms(), payload)
-        found = await self._ask(rpc.HEAR, {"call": call, "after_ms": self._heard_ms}, rpc.HeardValue)
-        self._again_s = found.again_ms / 1000
-        return [self._opened(one) for one in found.texts]
+        await asyncio.sleep(self._poll_delay_s)
+        payload = self._last_received_ms.to_bytes(TIME_BYTES, "big")
+        call = self._participant.call(rpc.HEAR, await self._now_ms(), payload)
+        response = await self._call_host(
+            rpc.HEAR, {"call": call, "after_ms": self._last_received_ms}, rpc.HeardValue
+        )
+        self._poll_delay_s = response.again_ms / 1000
+        return [self._verify_and_decode(message) for message in response.texts]
 
     async def relays(self) -> RelaysValue:
         """Return the institution's TURN servers and credentials. Raises like `say`."""
-        call = self._speaker.call(rpc.RELAYS, await self._now_ms())
-        return await self._ask(rpc.RELAYS, {"call": call}, RelaysValue)
+        call = self._participant.call(rpc.RELAYS, await self._now_ms())
+        return await self._call_host(rpc.RELAYS, {"call": call}, RelaysValue)
 
-    def _opened(self, said: SaidValue) -> str:
-        speaker = self._speaker
-        signed = rpc.call_digest(
-            speaker.chain_id, rpc.SAY, speaker.thing, self._other, said.time_ms, said.text
+    def _verify_and_decode(self, message: SaidValue) -> str:
+        participant = self._participant
+        digest = rpc.call_digest(
+            participant.chain_id,
+            rpc.SAY,
+            participant.state_key,
+            self._peer_key,
+            message.time_ms,
+            message.text,
         )
-        if said.time_ms <= self._heard_ms or not verify(self._other, signed, bytes(said.signature)):
+        if message.time_ms <= self._last_received_ms or not verify(
+            self._peer_key, digest, bytes(message.signature)
+        ):
             raise Refused(
                 "rooms.bad_signature", "the signaling message is not signed by the peer, or is a replay"
             )
-        self._heard_ms = said.time_ms
-        return unpacked(said.text)
+        self._last_received_ms = message.time_ms
+        return unpacked(message.text)
 
-    async def _ask(self, method: str, params: dict[str, Any], kind: type[_T]) -> _T:
-        if self._at is None:
+    async def _call_host(self, method: str, params: dict[str, Any], kind: type[_T]) -> _T:
+        if self._host_institution is None:
             return await self._client.ask(method, params, kind)
         if self._encryption_key is None:
-            raw, _ = await self._client.state(identity.IDENTITIES.key(self._at))
+            raw, _ = await self._client.state(identity.IDENTITIES.key(self._host_institution))
             if raw is None:
-                raise Refused("identity.unknown", self._at.hex())
+                raise Refused("identity.unknown", self._host_institution.hex())
             self._encryption_key = identity.IDENTITIES.decode(raw).encryption_key
-        return await ask_institution(self._client, self._at, self._encryption_key, method, params, kind)
+        return await ask_institution(
+            self._client, self._host_institution, self._encryption_key, method, params, kind
+        )
 
     async def _now_ms(self) -> int:
         """Return the network's time, because the local clock may be off by more than nodes tolerate."""
-        here_ms = int(monotonic_s() * 1000)
-        if self._ahead_ms is None:
+        monotonic_ms = int(monotonic_s() * 1000)
+        if self._clock_offset_ms is None:
             status = await self._client.status()
-            self._ahead_ms = int((status.get("clock") or {}).get("time_ms") or wall_ms()) - here_ms
-        return here_ms + self._ahead_ms
+            self._clock_offset_ms = (
+                int((status.get("clock") or {}).get("time_ms") or wall_ms()) - monotonic_ms
+            )
+        return monotonic_ms + self._clock_offset_ms
 
 
 def packed(text: str) -> bytes:
     """Encode a message as UTF-8 and compress it (RFC 1951). Raises Refused `rooms.too_long`."""
     raw = text.encode()
-    deflate = zlib.compressobj(wbits=RAW)
-    said = deflate.compress(raw) + deflate.flush()
-    if len(raw) > TEXT_BYTES_MAX or len(said) > rpc.TEXT_BYTES_MAX:
-        raise Refused("rooms.too_long", f"the message has {len(raw)} bytes ({len(said)} compressed)")
-    return said
+    compressor = zlib.compressobj(wbits=RAW_DEFLATE_WBITS)
+    compressed = compressor.compress(raw) + compressor.flush()
+    if len(raw) > TEXT_BYTES_MAX or len(compressed) > rpc.TEXT_BYTES_MAX:
+        raise Refused("rooms.too_long", f"the message has {len(raw)} bytes ({len(compressed)} compressed)")
+    return compressed
 
 
-def unpacked(said: bytes) -> str:
+def unpacked(compressed: bytes) -> str:
     """Decompress and decode a message. Raises Refused `codec.malformed` or `rooms.too_long`."""
-    inflate = zlib.decompressobj(RAW)
+    decompressor = zlib.decompressobj(RAW_DEFLATE_WBITS)
     try:
-        raw = inflate.decompress(said, TEXT_BYTES_MAX + 1)
+        raw = decompressor.decompress(compressed, TEXT_BYTES_MAX + 1)
         if len(raw) > TEXT_BYTES_MAX:
             raise Refused("rooms.too_long", f"the message has more than {TEXT_BYTES_MAX} bytes")
         return raw.decode()

@@ -24,7 +24,7 @@ from consilium.runtime.files import SECRET_MODE as SECRET_MODE, read_bounded as 
 PRIVATE_FOLDER_MODE: Final = 0o700
 DOCUMENT_BYTES_MAX: Final = 8_192
 
-_GIVEN: Final = {
+_CLI_CODE_BY_CONFIG_CODE: Final = {
     "config.malformed": "cli.bad_value",
     "config.missing": "cli.unreadable",
     "config.unreadable": "cli.unreadable",
@@ -77,18 +77,18 @@ def whole_file(path: Path) -> Iterator[BinaryIO]:
     """Write a new file under a temporary name, and rename it once it is complete and synced."""
     if path.exists():
         raise Refused("cli.unwritable", f"{path} exists")
-    part = path.with_name(path.name + PART_SUFFIX)
+    partial_path = path.with_name(path.name + PART_SUFFIX)
     try:
-        with part.open("wb") as file:
-            os.chmod(part, SECRET_MODE)
+        with partial_path.open("wb") as file:
+            os.chmod(partial_path, SECRET_MODE)
             yield file
             file.flush()
             os.fsync(file.fileno())
-        part.rename(path)
+        partial_path.rename(path)
     except OSError as error:
         raise Refused("cli.unwritable", f"{path}: {error}") from None
     finally:
-        part.unlink(missing_ok=True)
+        partial_path.unlink(missing_ok=True)
 
 
 def write_json(path: Path, value: object) -> None:
@@ -104,7 +104,7 @@ def read_given(path: Path, bytes_max: int) -> bytes:
     try:
         return read_bounded(path, bytes_max)
     except Refused as refusal:
-        code = _GIVEN.get(refusal.code)
+        code = _CLI_CODE_BY_CONFIG_CODE.get(refusal.code)
         if code is None:
             raise
         raise Refused(code, refusal.detail) from None

@@ -35,10 +35,10 @@ def own_tls(config: Config) -> ssl.SSLContext | None:
         return _node_tls(config)
     if not config.rpc.tls_certificate:
         return None
-    unchecked = ssl.create_default_context()
-    unchecked.check_hostname = False
-    unchecked.verify_mode = ssl.CERT_NONE
-    return unchecked
+    tls_context = ssl.create_default_context()
+    tls_context.check_hostname = False
+    tls_context.verify_mode = ssl.CERT_NONE
+    return tls_context
 
 
 def _node_tls(config: Config) -> ssl.SSLContext | None:
@@ -64,13 +64,13 @@ def rpc_url(config: Config) -> str:
     except Refused as refusal:
         if refusal.code != "config.missing":
             raise
-        raise Refused("rpc.unreachable", _why_silent(config)) from None
+        raise Refused("rpc.unreachable", _why_unreachable(config)) from None
     host = LOOPBACK if config.rpc.host in (ALL_INTERFACES, THIS_MACHINE, "0.0.0.0") else config.rpc.host
     scheme = "https" if config.rpc.tls_certificate else "http"
     return f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"
 
 
-def _why_silent(config: Config) -> str:
+def _why_unreachable(config: Config) -> str:
     """Explain why a node has no ports file: it is stopped, or starting, which can take minutes."""
     for pid, folder in node_processes():
         if folder.resolve() == config.folder:

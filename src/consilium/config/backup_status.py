@@ -20,7 +20,7 @@ RESTORED_FILE: Final = "database.restored"
 BYTES_MAX: Final = 16 * 1024 * 1024
 HOUR_MS: Final = 3_600_000
 OVERDUE_MS: Final = 26 * HOUR_MS
-"""A daily backup has two hours to finish and to be verified."""
+"""The age at which a backup is overdue. It gives a daily backup two hours to finish and to be verified."""
 
 
 class BackupStatus(msgspec.Struct, frozen=True):
@@ -98,8 +98,8 @@ def keys_digest(config: Config) -> str:
 
 def lacks_keys(config: Config) -> str:
     """Return a warning if the wallet or the node key has changed since the newest backup, or an empty string."""
-    saved = read_status(config.data_dir).keys if config.backup.target else ""
-    if not saved or saved == keys_digest(config):
+    saved_digest = read_status(config.data_dir).keys if config.backup.target else ""
+    if not saved_digest or saved_digest == keys_digest(config):
         return ""
     return "a backup is overdue: the wallet or the node key has changed since the newest one"
 

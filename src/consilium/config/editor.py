@@ -39,34 +39,35 @@ def change_config(
     with exclusive_folder_lock(path.parent):
         text = read_edited(path, CONFIG_BYTES_MAX).decode("utf-8", errors="surrogateescape")
         for key, value in changes.items():
-            text = _changed(path, text, key, value)
-        was_sound = False
+            text = _with_setting(path, text, key, value)
+        was_valid = False
         with suppress(Refused):
             load_config(path, environment)
-            was_sound = True
-        trial = path.with_name(f".{path.name}.{os.getpid()}")
+            was_valid = True
+        trial_path = path.with_name(f".{path.name}.{os.getpid()}")
         mode = stat.S_IMODE(path.stat().st_mode)
         raw = text.encode("utf-8", errors="surrogateescape")
         try:
-            write_atomically(trial, raw, mode)
-            if was_sound:
-                load_config(trial, environment)
+            write_atomically(trial_path, raw, mode)
+            if was_valid:
+                load_config(trial_path, environment)
         except Refused as refusal:
-            raise Refused(refusal.code, refusal.detail.replace(str(trial), str(path))) from None
+            raise Refused(refusal.code, refusal.detail.replace(str(trial_path), str(path))) from None
         finally:
-            trial.unlink(missing_ok=True)
+            trial_path.unlink(missing_ok=True)
         write_atomically(path, raw, mode)
 
 
-def _changed(path: Path, text: str, key: str, value: str | list[str]) -> str:
+def _with_setting(path: Path, text: str, key: str, value: str | list[str]) -> str:
     section, _, name = key.partition(".")
     if section not in SECTIONS or not re.fullmatch(r"\w+", name):
-        known = ", ".join(SECTIONS)
+        section_names = ", ".join(SECTIONS)
         raise Refused(
-            "config.unknown_key", f"{key}: expected a section and a key, such as rpc.port; sections: {known}"
+            "config.unknown_key",
+            f"{key}: expected a section and a key, such as rpc.port; sections: {section_names}",
         )
     fields = {field.name: field for field in fields_of(SECTIONS[section])}
-    wanted: Any = None
+    parsed_value: Any = None
     if value:
         if name not in fields or name in TABLE_LISTS:
             raise Refused(
@@ -74,43 +75,47 @@ def _changed(path: Path, text: str, key: str, value: str | list[str]) -> str:
             )
         try:
             field = fields[name]
-            wanted = value_of(field, value) if isinstance(value, str) else msgspec.convert(value, field.type)
+            parsed_value = (
+                value_of(field, value) if isinstance(value, str) else msgspec.convert(value, field.type)
+            )
         except msgspec.ValidationError as error:
             raise Refused("config.invalid_value", f"[{section}] {name}: {error}") from None
-    lines = _exchanged(text.split("\n"), section, name, f"{name} = {toml_of(wanted)}" if value else None)
-    made = "\n".join(lines)
+    lines = _replace_line(
+        text.split("\n"), section, name, f"{name} = {toml_of(parsed_value)}" if value else None
+    )
+    new_text = "\n".join(lines)
     with suppress(tomllib.TOMLDecodeError):
-        before = tomllib.loads(text)  # if the file was already invalid, there is nothing to compare
-        if _parsed(made).get(section, {}).get(name) != wanted or _others(before, section, name) != _others(
-            _parsed(made), section, name
-        ):
+        old_document = tomllib.loads(text)  # if the file was already invalid, there is nothing to compare
+        if _parsed(new_text).get(section, {}).get(name) != parsed_value or _without_key(
+            old_document, section, name
+        ) != _without_key(_parsed(new_text), section, name):
             raise Refused(
                 "config.malformed",
                 f"{path}: [{section}] {name} is written in a form that must be changed in a text editor",
             )
-    return made
+    return new_text
 
 
-def _exchanged(lines: list[str], section: str, name: str, line: str | None) -> list[str]:
-    """Return the lines with the key's line replaced by `line`, or commented out if `line` is None."""
-    own = re.compile(rf"\s*{name}\s*=")
-    shown = re.compile(rf"#\s*{name}\s*=")
-    here, header, default = "", None, None
-    for place, old in enumerate(lines):
-        if found := _HEADER.match(old):
-            here = found[1]
-            header = place if here == section else header
-        elif here == section and own.match(old):
-            return [*lines[:place], f"# {old}" if line is None else line, *lines[place + 1 :]]
-        elif here == section and shown.match(old):
-            default = place
-    if line is None:
+def _replace_line(lines: list[str], section: str, name: str, new_line: str | None) -> list[str]:
+    """Return the lines with the key's line replaced by `new_line`, or commented out if `new_line` is None."""
+    setting_pattern = re.compile(rf"\s*{name}\s*=")
+    default_pattern = re.compile(rf"#\s*{name}\s*=")
+    current_section, header_index, default_index = "", None, None
+    for index, old_line in enumerate(lines):
+        if header_match := _HEADER.match(old_line):
+            current_section = header_match[1]
+            header_index = index if current_section == section else header_index
+        elif current_section == section and setting_pattern.match(old_line):
+            return [*lines[:index], f"# {old_line}" if new_line is None else new_line, *lines[index + 1 :]]
+        elif current_section == section and default_pattern.match(old_line):
+            default_index = index
+    if new_line is None:
         return lines
-    if default is not None:
-        return [*lines[:default], line, *lines[default + 1 :]]
-    if header is not None:
-        return [*lines[: header + 1], line, *lines[header + 1 :]]
-    return [*lines, f"[{section}]", line, ""]
+    if default_index is not None:
+        return [*lines[:default_index], new_line, *lines[default_index + 1 :]]
+    if header_index is not None:
+        return [*lines[: header_index + 1], new_line, *lines[header_index + 1 :]]
+    return [*lines, f"[{section}]", new_line, ""]
 
 
 def _parsed(text: str) -> dict[str, Any]:
@@ -120,7 +125,7 @@ def _parsed(text: str) -> dict[str, Any]:
         return {}
 
 
-def _others(document: Mapping[str, Any], section: str, name: str) -> dict[str, Any]:
+def _without_key(document: Mapping[str, Any], section: str, name: str) -> dict[str, Any]:
     """Return the document without this key and without empty sections."""
-    rest = {key: value for key, value in document.get(section, {}).items() if key != name}
-    return {key: value for key, value in {**document, section: rest}.items() if value != {}}
+    other_keys = {key: value for key, value in document.get(section, {}).items() if key != name}
+    return {key: value for key, value in {**document, section: other_keys}.items() if value != {}}

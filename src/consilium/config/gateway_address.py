@@ -21,21 +21,21 @@ class Word(msgspec.Struct, frozen=True):
     url: str = ""
 
 
-def publish_address(folder: Path, word: Word) -> None:
+def publish_address(folder: Path, address: Word) -> None:
     """Write the FHIR gateway's address to a file in the node's data folder, where the portal finds it."""
-    write_atomically(folder / FILE, msgspec.json.encode(word) + b"\n")
+    write_atomically(folder / FILE, msgspec.json.encode(address) + b"\n")
 
 
-def remove_address(folder: Path, word: Word) -> None:
+def remove_address(folder: Path, address: Word) -> None:
     """Remove a stopping gateway's address, unless another gateway has published its own since."""
-    if _published(folder) == word:
+    if _published(folder) == address:
         (folder / FILE).unlink(missing_ok=True)
 
 
-def read(folder: Path, configured: str = "") -> str:
-    """Return the gateway's URL. If the file is missing or invalid, return the `configured` URL."""
-    published = _published(folder)
-    return configured.rstrip("/") if published is None else published.url
+def read(folder: Path, configured_url: str = "") -> str:
+    """Return the gateway's URL. If the file is missing or invalid, return the `configured_url` URL."""
+    address = _published(folder)
+    return configured_url.rstrip("/") if address is None else address.url
 
 
 def _published(folder: Path) -> Word | None:

@@ -22,7 +22,7 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.files import FileVersion, change_marker
 from consilium.runtime.periodic import Tolerance, periodically
 
-LOOK_EVERY_S: Final = 2.0
+POLL_INTERVAL_S: Final = 2.0
 
 _log = structlog.get_logger("consilium.node")
 
@@ -30,13 +30,13 @@ _log = structlog.get_logger("consilium.node")
 class InstitutionWallet(HeldWallet):
     """An institution's wallet that reloads itself when its files change."""
 
-    __slots__ = ("_config", "_left", "_taken", "problem")
+    __slots__ = ("_config", "_failed_versions", "_loaded_versions", "problem")
 
-    def __init__(self, config: Config, wallet: Wallet, taken: list[FileVersion]) -> None:
+    def __init__(self, config: Config, wallet: Wallet, versions: list[FileVersion]) -> None:
         super().__init__(wallet)
         self._config = config
-        self._taken = taken
-        self._left: list[FileVersion] | None = None
+        self._loaded_versions = versions
+        self._failed_versions: list[FileVersion] | None = None
         """The file versions that failed to open.
 
         They are not retried, because each attempt takes a second of CPU time, and wrong PINs can lock a token.
@@ -45,14 +45,14 @@ class InstitutionWallet(HeldWallet):
         """Why the current file could not be loaded, or empty if it is in use."""
 
     @classmethod
-    def of(cls, config: Config, opens: Callable[[Config], Wallet] | None = None) -> InstitutionWallet:
-        """Open the wallet in a node's configuration. `opens` may prompt for the passphrase.
+    def of(cls, config: Config, opener: Callable[[Config], Wallet] | None = None) -> InstitutionWallet:
+        """Open the wallet in a node's configuration. `opener` may prompt for the passphrase.
 
         Raises:
             Refused: `config.*` or `wallet.*`.
         """
-        taken = _marks(config)
-        return cls(config, (opens or open_wallet)(config), taken)
+        versions = _file_versions(config)
+        return cls(config, (opener or open_wallet)(config), versions)
 
     def status(self) -> dict[str, Any]:
         """Return the current public keys and any load problem, for `NodeApi.status`."""
@@ -69,20 +69,23 @@ class InstitutionWallet(HeldWallet):
         """
         tolerance = Tolerance((OSError,))  # The thread queue is full, and the next poll follows soon.
         await periodically(
-            LOOK_EVERY_S, lambda: asyncio.to_thread(self.look), wait_first=True, tolerance=tolerance
+            POLL_INTERVAL_S,
+            lambda: asyncio.to_thread(self.reload_if_changed),
+            wait_first=True,
+            tolerance=tolerance,
         )
 
-    def look(self) -> None:
+    def reload_if_changed(self) -> None:
         """Reload the wallet if its files have changed."""
-        marks = _marks(self._config)
-        if marks == self._taken:
+        versions = _file_versions(self._config)
+        if versions == self._loaded_versions:
             self.problem = ""
             return
         if (config := _with_current_source(self._config)).custodian != self._config.custodian:
-            self._config, self._left, marks = config, None, _marks(config)
-        if marks == self._left:
+            self._config, self._failed_versions, versions = config, None, _file_versions(config)
+        if versions == self._failed_versions:
             return
-        before = self.signing.public
+        old_key = self.signing.public
         try:
             self.take(open_wallet(self._config))
         except Refused as refusal:
@@ -94,29 +97,29 @@ class InstitutionWallet(HeldWallet):
                 "wallet.missing",
                 "wallet.command_failed",
             ):
-                self._left = marks
+                self._failed_versions = versions
             return
-        self._taken, self._left, self.problem = marks, None, ""
-        if self.signing.public != before:
+        self._loaded_versions, self._failed_versions, self.problem = versions, None, ""
+        if self.signing.public != old_key:
             _log.info("node.wallet_taken", key=self.signing.public.hex())
 
 
-def open_wallet(config: Config, ask: Callable[[], str] | None = None) -> Wallet:
-    """Open the wallet of a node's institution. `ask` prompts for a passphrase that nothing else provides.
+def open_wallet(config: Config, prompt: Callable[[], str] | None = None) -> Wallet:
+    """Open the wallet of a node's institution. `prompt` prompts for a passphrase that nothing else provides.
 
     Raises:
         Refused: `config.*` or `wallet.*`.
     """
-    return load(wallet_path(config), wallet_passphrase(config, ask))
+    return load(wallet_path(config), wallet_passphrase(config, prompt))
 
 
-def _marks(config: Config) -> list[FileVersion]:
+def _file_versions(config: Config) -> list[FileVersion]:
     """Return the change markers of the wallet and its passphrase file, skipping missing files."""
-    found, kept = [], config.custodian.passphrase_file
-    for path in (wallet_path(config), *([config.folder / kept] if kept else [])):
+    versions, passphrase_file = [], config.custodian.passphrase_file
+    for path in (wallet_path(config), *([config.folder / passphrase_file] if passphrase_file else [])):
         with contextlib.suppress(OSError):
-            found.append(change_marker(path))
-    return found
+            versions.append(change_marker(path))
+    return versions
 
 
 def _with_current_source(config: Config) -> Config:

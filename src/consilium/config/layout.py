@@ -42,8 +42,7 @@ def wallet_path(config: Config) -> Path:
 
 
 def require_node(folder: Path) -> None:
-    """Check that a folder is a node's. A broken configuration is accepted, as is a missing one if the folder has a
-    card.
+    """Check that a folder belongs to a node. Its configuration may be broken, or missing if it has a founding card.
 
     Raises:
         Refused: `cli.bad_value` or `config.missing`.

@@ -57,24 +57,28 @@ def load_config(path: Path, environment: Mapping[str, str] = os.environ) -> Conf
     """
     file = read_toml(path, CONFIG_BYTES_MAX)
     document = file.document
-    unknown = sorted(document.keys() - SECTIONS.keys())
-    if unknown:
-        known = ", ".join(f"[{name}]" for name in SECTIONS)
+    unknown_sections = sorted(document.keys() - SECTIONS.keys())
+    if unknown_sections:
+        section_names = ", ".join(f"[{name}]" for name in SECTIONS)
         raise Refused(
-            "config.unknown_key", f"{file.place(unknown[0])}: {unknown[0]}: expected one of {known}"
+            "config.unknown_key",
+            f"{file.place(unknown_sections[0])}: {unknown_sections[0]}: expected one of {section_names}",
         )
-    given: dict[str, dict[str, Any]] = {}
+    values_by_section: dict[str, dict[str, Any]] = {}
     for name in SECTIONS:
         section = document.get(name, {})
         if not isinstance(section, dict):
             raise Refused("config.invalid_value", f"{file.place(name)}: {name}: expected a table, [{name}]")
-        given[name] = dict(section)
-    sections = {name: _section(file, name, kind, given[name], environment) for name, kind in SECTIONS.items()}
-    _refuse_strays(environment)
+        values_by_section[name] = dict(section)
+    sections = {
+        name: _section(file, name, kind, values_by_section[name], environment)
+        for name, kind in SECTIONS.items()
+    }
+    _reject_unknown_variables(environment)
     config = Config(folder=path.resolve().parent, **sections)
-    _check_whole(file, config)
-    extra = read_peers(config.peers_path) if config.peers_path.exists() else []
-    peers = _without_repetition(path, [*config.p2p.peers, *extra])
+    _check_constraints(file, config)
+    file_peers = read_peers(config.peers_path) if config.peers_path.exists() else []
+    peers = _deduplicate(path, [*config.p2p.peers, *file_peers])
     rpc = config.rpc
     if rpc.tls_certificate:
         certificate, key = (str(config.folder / name) for name in (rpc.tls_certificate, rpc.tls_key))
@@ -98,7 +102,9 @@ def write_peers(path: Path, peers: Sequence[Peer]) -> None:
     write_atomically(path, ("\n".join(lines) + "\n").encode())
 
 
-def write_config(path: Path, given: Mapping[str, Mapping[str, Any]], peers: Sequence[Peer] = ()) -> None:
+def write_config(
+    path: Path, values_by_section: Mapping[str, Mapping[str, Any]], peers: Sequence[Peer] = ()
+) -> None:
     """Write a new, commented configuration file with the given values. Other keys appear as comments with their
     defaults.
 
@@ -108,7 +114,7 @@ def write_config(path: Path, given: Mapping[str, Mapping[str, Any]], peers: Sequ
     """
     if path.exists():
         raise FileExistsError(f"{path} exists")
-    for name, values in given.items():
+    for name, values in values_by_section.items():
         if name not in SECTIONS:
             raise Refused("config.unknown_key", f"{path}: {name}")
         _convert(lambda key: str(path), name, dict(values), SECTIONS[name])
@@ -118,7 +124,7 @@ def write_config(path: Path, given: Mapping[str, Mapping[str, Any]], peers: Sequ
     ]
     for name, kind in SECTIONS.items():
         lines += ["", f"# {' '.join((kind.__doc__ or '').split())}", f"[{name}]"]
-        lines += _section_lines(kind, given.get(name, {}))
+        lines += _section_lines(kind, values_by_section.get(name, {}))
     for peer in peers:
         lines += ["", "[[p2p.peers]]", *_peer_lines(peer)]
     write_atomically(path, ("\n".join(lines) + "\n").encode())
@@ -154,12 +160,12 @@ def fields_of(kind: type[Section]) -> tuple[msgspec.structs.FieldInfo, ...]:
 
 
 def _section(
-    file: TomlFile, name: str, kind: type[Section], given: dict[str, Any], environment: Mapping[str, str]
+    file: TomlFile, name: str, kind: type[Section], values: dict[str, Any], environment: Mapping[str, str]
 ) -> Any:
     """Build one section. The file's values are validated before the overrides, so that an error names the right
     source.
     """
-    section = _convert(file.place, name, given, kind) if given else kind()
+    section = _convert(file.place, name, values, kind) if values else kind()
     if not any(variable_of(name, key) in environment for key in kind.__struct_fields__):
         return section  # Inspecting the fields' types takes a millisecond for each section.
     for field in fields_of(kind):
@@ -167,45 +173,45 @@ def _section(
         if variable not in environment or field.name in TABLE_LISTS:
             continue
         try:
-            given[field.name] = value_of(field, environment[variable])
+            values[field.name] = value_of(field, environment[variable])
         except msgspec.ValidationError as error:
-            raise Refused("config.invalid_value", f"environment: {variable}: {_sentence(error)}") from None
-    return _convert(lambda key: "environment", name, given, kind)
+            raise Refused("config.invalid_value", f"environment: {variable}: {_message_of(error)}") from None
+    return _convert(lambda key: "environment", name, values, kind)
 
 
 def value_of(field: msgspec.structs.FieldInfo, text: str) -> Any:
     """Parse a key's value from text, with commas between list items. Raises msgspec.ValidationError."""
     is_list = isinstance(field.default_factory, type) and issubclass(field.default_factory, list)
-    value: Any = [item.strip() for item in text.split(",") if item.strip()] if is_list else text
+    value: Any = [part.strip() for part in text.split(",") if part.strip()] if is_list else text
     return msgspec.convert(value, field.type, strict=False)
 
 
-def _convert(place: Callable[[str], str], section: str, given: dict[str, Any], kind: type[_T]) -> _T:
-    """Validate a table as a section. `place` maps a key's full path to its location, for error messages."""
-    known = set(kind.__struct_fields__)
+def _convert(locate: Callable[[str], str], section: str, values: dict[str, Any], kind: type[_T]) -> _T:
+    """Validate a table as a section. `locate` maps a key's full path to its location, for error messages."""
+    known_keys = set(kind.__struct_fields__)
     prefix = f"[{section}] " if section else ""
-    for key in given:
-        if key not in known:
-            expected = ", ".join(sorted(known))
+    for key in values:
+        if key not in known_keys:
+            key_names = ", ".join(sorted(known_keys))
             raise Refused(
                 "config.unknown_key",
-                f"{place(_path(section, key))}: {prefix}{key}: expected one of {expected}",
+                f"{locate(_path(section, key))}: {prefix}{key}: expected one of {key_names}",
             )
     try:
-        return from_json_value(given, kind)
+        return from_json_value(values, kind)
     except msgspec.ValidationError as error:
-        sentence = str(error)
-        where = re.search(r" - at `\$\.?(.*)`$", sentence)
-        key = where[1] if where else ""
-        at = place(_path(section, key))
-        raise Refused("config.invalid_value", f"{at}: {prefix}{key}: {_sentence(error)}") from None
+        message = str(error)
+        path_match = re.search(r" - at `\$\.?(.*)`$", message)
+        key = path_match[1] if path_match else ""
+        location = locate(_path(section, key))
+        raise Refused("config.invalid_value", f"{location}: {prefix}{key}: {_message_of(error)}") from None
 
 
 def _path(section: str, key: str) -> str:
     return f"{section}.{key}".strip(".")
 
 
-def _sentence(error: msgspec.ValidationError) -> str:
+def _message_of(error: msgspec.ValidationError) -> str:
     return str(error).split(" - at `", 1)[0]
 
 
@@ -214,9 +220,9 @@ def variable_of(section: str, key: str) -> str:
     return f"{ENVIRONMENT_PREFIX}{section}_{key}".upper()
 
 
-def _refuse_strays(environment: Mapping[str, str]) -> None:
+def _reject_unknown_variables(environment: Mapping[str, str]) -> None:
     """Reject environment variables that start with a section's prefix but match none of its keys."""
-    known = {
+    known_variables = {
         variable_of(name, field)
         for name, kind in SECTIONS.items()
         for field in kind.__struct_fields__
@@ -224,11 +230,11 @@ def _refuse_strays(environment: Mapping[str, str]) -> None:
     }
     prefixes = tuple(f"{ENVIRONMENT_PREFIX}{name}_".upper() for name in SECTIONS)
     for variable in sorted(environment):
-        if variable.startswith(prefixes) and variable not in known:
+        if variable.startswith(prefixes) and variable not in known_variables:
             raise Refused("config.unknown_key", f"environment: {variable}: no such key")
 
 
-def _check_whole(file: TomlFile, config: Config) -> None:
+def _check_constraints(file: TomlFile, config: Config) -> None:
     """Validate the constraints that involve several keys."""
     if config.consensus.view_timeout_max_ms < config.consensus.view_timeout_ms:
         raise Refused(
@@ -236,11 +242,13 @@ def _check_whole(file: TomlFile, config: Config) -> None:
             f"{file.place('consensus.view_timeout_max_ms')}: [consensus] view_timeout_max_ms: expected at least "
             f"view_timeout_ms, {config.consensus.view_timeout_ms}",
         )
-    wallet = config.custodian
+    custodian = config.custodian
     sources = [
-        one for one in (wallet.passphrase_file, wallet.passphrase_command, wallet.pkcs11_module) if one
+        source
+        for source in (custodian.passphrase_file, custodian.passphrase_command, custodian.pkcs11_module)
+        if source
     ]
-    if len(sources) > 1 or bool(wallet.pkcs11_module) != bool(wallet.pkcs11_token):
+    if len(sources) > 1 or bool(custodian.pkcs11_module) != bool(custodian.pkcs11_token):
         raise Refused(
             "config.invalid_value",
             f"{file.place('custodian')}: [custodian]: expected at most one of passphrase_file, passphrase_command, "
@@ -253,15 +261,15 @@ def _check_whole(file: TomlFile, config: Config) -> None:
         )
 
 
-def _without_repetition(path: Path, peers: list[Peer]) -> list[Peer]:
+def _deduplicate(path: Path, peers: list[Peer]) -> list[Peer]:
     """Deduplicate peers by key. Rejects conflicting addresses and more than PEERS_MAX peers."""
     by_key: dict[bytes, Peer] = {}
     for peer in peers:
-        known = by_key.setdefault(peer.key, peer)
-        if known.address != peer.address:
+        first_peer = by_key.setdefault(peer.key, peer)
+        if first_peer.address != peer.address:
             raise Refused(
                 "config.invalid_value",
-                f"{path}: [p2p] peers: {peer.key.hex()[:16]}… has two addresses, {known.address} and {peer.address}",
+                f"{path}: [p2p] peers: {peer.key.hex()[:16]}… has two addresses, {first_peer.address} and {peer.address}",
             )
     if len(by_key) > PEERS_MAX:
         raise Refused(
@@ -276,7 +284,7 @@ def _peer_lines(peer: Peer) -> list[str]:
     return [*lines, f"name = {toml_of(peer.name)}"] if peer.name else lines
 
 
-def _section_lines(kind: type[Section], given: Mapping[str, Any]) -> list[str]:
+def _section_lines(kind: type[Section], values: Mapping[str, Any]) -> list[str]:
     hints = get_type_hints(kind, include_extras=True)
     lines: list[str] = []
     for field in fields_of(kind):
@@ -284,8 +292,8 @@ def _section_lines(kind: type[Section], given: Mapping[str, Any]) -> list[str]:
             continue
         default = field.default_factory() if callable(field.default_factory) else field.default
         lines.append(f"# {_description(hints[field.name])}")
-        if field.name in given:
-            lines.append(f"{field.name} = {toml_of(given[field.name])}")
+        if field.name in values:
+            lines.append(f"{field.name} = {toml_of(values[field.name])}")
         else:
             lines.append(f"# {field.name} = {toml_of(default)}")
     return lines

@@ -23,7 +23,7 @@ KEY_BITS: Final = 256
 MESSAGE: Final = b"consilium/wallet-passphrase/1"
 
 _LOGIN: Final = threading.Lock()
-"""A token allows one login for each process."""
+"""The lock that serialises logins, because a token allows only one login for each process."""
 
 
 def token_passphrase(config: Config, *, create: bool = False) -> str:
@@ -49,8 +49,12 @@ def token_passphrase(config: Config, *, create: bool = False) -> str:
                 key = _key(session, section.pkcs11_key, create=create)
                 return bytes(key.sign(MESSAGE, mechanism=pkcs11.Mechanism.SHA256_HMAC)).hex()
     except (pkcs11.PKCS11Error, RuntimeError, OSError) as error:
-        where = f"key `{section.pkcs11_key}` of token `{section.pkcs11_token}` in {section.pkcs11_module}"
-        raise Refused("wallet.no_token", f"{where}: {type(error).__name__} {error}".strip()) from None
+        key_description = (
+            f"key `{section.pkcs11_key}` of token `{section.pkcs11_token}` in {section.pkcs11_module}"
+        )
+        raise Refused(
+            "wallet.no_token", f"{key_description}: {type(error).__name__} {error}".strip()
+        ) from None
 
 
 def _pin_variable() -> str:

@@ -45,17 +45,17 @@ def port_faults(config: Config) -> Iterator[tuple[str, Refused]]:
     ]
     if rpc.portal_port:
         listeners.append(("rpc", "portal_host", "of the portal", rpc.portal_host, rpc.portal_port))
-    for name, key, what, host, port in listeners:
+    for name, key, port_label, host, port in listeners:
         if not is_local_host(host):
             detail = f"[{name}] {key}: {host} is not an address or host name of this machine"
             yield name, Refused("config.invalid_value", detail)
         elif port and not is_free(host, port):
-            yield name, Refused("config.port_taken", describe_port_conflict(port, what))
+            yield name, Refused("config.port_taken", describe_port_conflict(port, port_label))
 
 
-def describe_port_conflict(port: int, what: str) -> str:
+def describe_port_conflict(port: int, port_label: str) -> str:
     """Describe a port conflict, naming the process that holds the port if it is known."""
-    return f"port {port} {what} is taken by {holder_of(port) or 'another program'}"
+    return f"port {port} {port_label} is taken by {holder_of(port) or 'another program'}"
 
 
 def holder_of(port: int) -> str | None:
@@ -104,14 +104,21 @@ def _read(pid: int, name: str) -> str:
 def _node_folder(pid: int) -> Path | None:
     """Return the folder in a process's `… node start DIR …` arguments, or None if it is not a node."""
     arguments = _read(pid, "cmdline").split("\0")
-    for place in range(1, len(arguments) - 2):
-        if arguments[place : place + 2] == ["node", "start"] and "consilium" in " ".join(arguments[:place]):
-            given = next((one for one in arguments[place + 2 :] if one and not one.startswith("-")), None)
-            return None if given is None else _where(pid) / given
+    for index in range(1, len(arguments) - 2):
+        if arguments[index : index + 2] == ["node", "start"] and "consilium" in " ".join(arguments[:index]):
+            folder = next(
+                (
+                    argument
+                    for argument in arguments[index + 2 :]
+                    if argument and not argument.startswith("-")
+                ),
+                None,
+            )
+            return None if folder is None else _working_directory(pid) / folder
     return None
 
 
-def _where(pid: int) -> Path:
+def _working_directory(pid: int) -> Path:
     """Return a process's working directory, if it is visible, for resolving its relative arguments."""
     with contextlib.suppress(OSError):
         return Path(os.readlink(PROC / str(pid) / "cwd"))
@@ -140,8 +147,8 @@ def _by_lsof(port: int) -> str | None:
         return None
     command = [program, "-nP", f"-iTCP:{port}", "-sTCP:LISTEN", "-Fpc"]
     with contextlib.suppress(subprocess.TimeoutExpired, OSError):
-        said = subprocess.run(command, capture_output=True, text=True, check=False, timeout=LSOF_TIMEOUT_S)
-        fields = {line[:1]: line[1:] for line in reversed(said.stdout.splitlines())}
+        process = subprocess.run(command, capture_output=True, text=True, check=False, timeout=LSOF_TIMEOUT_S)
+        fields = {line[:1]: line[1:] for line in reversed(process.stdout.splitlines())}
         if "p" in fields:
             return f"{fields.get('c', 'a program')} (process {fields['p']})"
     return None

@@ -23,58 +23,63 @@ HTTPS_PORT: Final = 443
 
 async def address(config: Config) -> str:
     """Return a local node's portal URL. Raises `Refused` (`rpc.unreachable`, `portal.no_name`, `portal.missing`)."""
-    own = rpc_url(config)
+    node_url = rpc_url(config)
     host, port = _listeners(config)[0]
     if config.rpc.tls_certificate:
-        shown = _named(config.rpc.hosts, port)
-    elif is_here(host):
-        shown = f"http://{LOOPBACK}:{port}/"
+        portal_url = _https_url(config.rpc.hosts, port)
+    elif is_local(host):
+        portal_url = f"http://{LOOPBACK}:{port}/"
     else:
         raise Refused("portal.no_name", f"{config.folder} listens on {host} without a certificate")
-    await require_pages(f"{own}/", own_tls(config))
-    return shown
+    await require_pages(f"{node_url}/", own_tls(config))
+    return portal_url
 
 
 def addresses(config: Config) -> tuple[str, ...]:
     """Return every URL at which browsers may reach the portal, even through a proxy, for login redirects."""
     listeners = _listeners(config)
     suffixes = ["", *(f":{port}" for _, port in listeners)]
-    named = [f"https://{one}{suffix}/" for one in config.rpc.hosts if _is_name(one) for suffix in suffixes]
-    here = [f"http://{LOOPBACK}:{port}/" for host, port in listeners if is_here(host)]
-    return tuple(named if config.rpc.tls_certificate else here + named)
+    https_urls = [
+        f"https://{host_name}{suffix}/"
+        for host_name in config.rpc.hosts
+        if _is_name(host_name)
+        for suffix in suffixes
+    ]
+    local_urls = [f"http://{LOOPBACK}:{port}/" for host, port in listeners if is_local(host)]
+    return tuple(https_urls if config.rpc.tls_certificate else local_urls + https_urls)
 
 
 def _listeners(config: Config) -> list[tuple[str, int]]:
     """Return the hosts and ports that serve the portal, beginning with the portal listener if it is enabled."""
     rpc = config.rpc
-    own = (rpc.host, read_ports(config.ports_path)["rpc"])
-    return [(rpc.portal_host, rpc.portal_port), own] if rpc.portal_port else [own]
+    rpc_listener = (rpc.host, read_ports(config.ports_path)["rpc"])
+    return [(rpc.portal_host, rpc.portal_port), rpc_listener] if rpc.portal_port else [rpc_listener]
 
 
-def is_here(host: str) -> bool:
+def is_local(host: str) -> bool:
     """Return whether a node that listens on this host is reachable as `localhost`."""
     try:
-        found = ipaddress.ip_address(host)
+        ip_address = ipaddress.ip_address(host)
     except ValueError:
         return host == LOOPBACK
-    return found.is_loopback or found.is_unspecified
+    return ip_address.is_loopback or ip_address.is_unspecified
 
 
 async def require_pages(url: str, tls: ssl.SSLContext | None = None) -> None:
     """Check that a node serves the portal. Raises `Refused` (`portal.missing`, `rpc.unreachable`)."""
-    limit = aiohttp.ClientTimeout(total=TIMEOUT_S)
+    timeout = aiohttp.ClientTimeout(total=TIMEOUT_S)
     try:
         async with (
-            aiohttp.ClientSession(timeout=limit) as session,
-            session.get(url, ssl=tls or True, allow_redirects=False) as answer,
+            aiohttp.ClientSession(timeout=timeout) as session,
+            session.get(url, ssl=tls or True, allow_redirects=False) as response,
         ):
-            if answer.status != 200 or answer.content_type != "text/html":
+            if response.status != 200 or response.content_type != "text/html":
                 raise Refused("portal.missing", url)
     except (aiohttp.ClientError, TimeoutError) as error:
         raise Refused("rpc.unreachable", f"{url}: {str(error) or 'no answer'}") from None
 
 
-def _named(hosts: list[str], port: int) -> str:
+def _https_url(hosts: list[str], port: int) -> str:
     for host in hosts:
         if _is_name(host):
             return f"https://{host}/" if port == HTTPS_PORT else f"https://{host}:{port}/"

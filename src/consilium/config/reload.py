@@ -26,7 +26,7 @@ class ReloadScope:
     """The configuration sections that a process uses, and the keys that it can apply without a restart."""
 
     sections: Collection[str]
-    taken: Collection[str]
+    reloadable_keys: Collection[str]
 
 
 LOGGING: Final = ("log.format", "log.level")
@@ -44,13 +44,13 @@ _log = structlog.get_logger("consilium.node")
 class ConfigReloader:
     """Reloads the configuration whenever `wanted` is set. `config` is the last one that was loaded."""
 
-    def __init__(self, config: Config, reader: ReloadScope = NODE) -> None:
+    def __init__(self, config: Config, scope: ReloadScope = NODE) -> None:
         self.wanted = asyncio.Event()
         self.config = config
-        self._reader = reader
+        self._scope = scope
 
-    async def run(self, take: Callable[[Config], Awaitable[object]]) -> None:
-        """Pass each reloaded configuration to `take`, until cancelled.
+    async def run(self, apply: Callable[[Config], Awaitable[object]]) -> None:
+        """Pass each reloaded configuration to `apply`, until cancelled.
 
         An invalid file is logged and changes nothing.
         """
@@ -58,19 +58,19 @@ class ConfigReloader:
             await self.wanted.wait()
             self.wanted.clear()
             try:
-                fresh = await asyncio.to_thread(load_config, self.config.folder / CONFIG_FILE)
+                new_config = await asyncio.to_thread(load_config, self.config.folder / CONFIG_FILE)
             except Refused as refusal:
                 _log.error("node.not_reloaded", code=refusal.code, reason=refusal.detail)
                 continue
-            changed = differing(self.config, fresh, self._reader.sections)
-            self.config = fresh
-            if {*LOGGING} & {*changed}:
-                configure_logging(fresh.log.level, fresh.log.format)
-            await take(fresh)
+            changed_keys = differing(self.config, new_config, self._scope.sections)
+            self.config = new_config
+            if {*LOGGING} & {*changed_keys}:
+                configure_logging(new_config.log.level, new_config.log.format)
+            await apply(new_config)
             _log.info(
                 "node.reloaded",
-                taken=[key for key in changed if key in self._reader.taken],
-                at_next_start=[key for key in changed if key not in self._reader.taken],
+                taken=[key for key in changed_keys if key in self._scope.reloadable_keys],
+                at_next_start=[key for key in changed_keys if key not in self._scope.reloadable_keys],
             )
 
 

@@ -559,10 +559,12 @@ class RoomsSection(Section, frozen=True):
     ] = 1_000
 
     def __post_init__(self) -> None:
-        wrong = next((one for one in self.relay_urls if not _RELAY.fullmatch(one)), None)
-        if wrong is not None:
-            raise ValueError(f'Expected a TURN server such as "turn:turn.clinic.example:3478", not {wrong!r}')
-        if self.relay_only and not any(one.startswith("turn") for one in self.relay_urls):
+        invalid_url = next((url for url in self.relay_urls if not _RELAY.fullmatch(url)), None)
+        if invalid_url is not None:
+            raise ValueError(
+                f'Expected a TURN server such as "turn:turn.clinic.example:3478", not {invalid_url!r}'
+            )
+        if self.relay_only and not any(url.startswith("turn") for url in self.relay_urls):
             raise ValueError("relay_only needs a TURN server in relay_urls")
 
 

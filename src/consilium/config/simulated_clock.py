@@ -55,8 +55,12 @@ def clock_environment(
     folder: Path, config: Config, environment: Mapping[str, str] = os.environ
 ) -> dict[str, str]:
     """Return the environment for a cluster's node, with the test clock only if the node is on loopback."""
-    others = {name: value for name, value in environment.items() if name != CLOCK_VARIABLE}
-    return others | {CLOCK_VARIABLE: str((folder / CLOCK_FILE).resolve())} if on_loopback(config) else others
+    other_variables = {name: value for name, value in environment.items() if name != CLOCK_VARIABLE}
+    return (
+        other_variables | {CLOCK_VARIABLE: str((folder / CLOCK_FILE).resolve())}
+        if on_loopback(config)
+        else other_variables
+    )
 
 
 async def reach(sessions: Sequence[Session], time_ms: int) -> None:
@@ -65,25 +69,25 @@ async def reach(sessions: Sequence[Session], time_ms: int) -> None:
     An idle network makes a block only at its next heartbeat. To trigger one immediately, this submits a transaction
     that will have expired by then and so has no effect.
     """
-    told_ms = -1
+    triggered_tip_ms = -1
     async for _ in TIP_POLL.schedule():
         tips = [await session.tip_ms() for session in sessions]
         if all(tip_ms >= time_ms for tip_ms in tips):
             return
-        if time_ms > tips[0] > told_ms:
-            told_ms = tips[0]
+        if time_ms > tips[0] > triggered_tip_ms:
+            triggered_tip_ms = tips[0]
             with contextlib.suppress(Refused):  # the next block already exists, so poll again
-                await _trigger_block(sessions[0], told_ms)
+                await _trigger_block(sessions[0], triggered_tip_ms)
 
 
 async def _trigger_block(session: Session, tip_ms: int) -> None:
-    nobody = records.enrolment(session, "application", Wallet.create("application", "application"))
-    signed = sign_transaction(
+    dummy_enrolment = records.enrolment(session, "application", Wallet.create("application", "application"))
+    transaction = sign_transaction(
         session.wallet.signing,
         chain_id=session.chain_id,
         sender=session.identity,
         nonce=random(ID_BYTES),
         valid_until=tip_ms + 1,
-        operations=[nobody],
+        operations=[dummy_enrolment],
     )
-    await session.rpc.submit([signed.raw])
+    await session.rpc.submit([transaction.raw])

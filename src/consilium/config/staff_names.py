@@ -26,13 +26,13 @@ def staff_address_book(folder: Path) -> AddressBook:
     return AddressBook(folder / STAFF_FILE)
 
 
-def note_login(folder: Path, who: bytes, name: str) -> None:
+def note_login(folder: Path, practitioner: bytes, name: str) -> None:
     """Save the name from a practitioner's hospital login, unless it cannot be displayed."""
     if sanitise_name(name):
         try:
-            staff_address_book(folder).call(who, name)
+            staff_address_book(folder).set_name(practitioner, name)
         except Refused as refusal:
-            _log.warning("staff.not_named", practitioner=who.hex(), reason=refusal.detail)
+            _log.warning("staff.not_named", practitioner=practitioner.hex(), reason=refusal.detail)
 
 
 class StaffNames:
@@ -40,7 +40,7 @@ class StaffNames:
 
     def __init__(self, folder: Path, update: Callable[[], None] = lambda: None) -> None:
         self._update = update
-        self._book = staff_address_book(folder)
+        self._address_book = staff_address_book(folder)
         self._stamp: tuple[int, int, int] | None = None
         self._names: dict[bytes, str] = {}
 
@@ -48,10 +48,10 @@ class StaffNames:
         """Return the display names by practitioner id. If the file is unreadable, log that and return none."""
         self._update()
         try:
-            found = self._book.path.stat()
+            file_status = self._address_book.path.stat()
         except OSError:
             return {}
-        stamp = (found.st_mtime_ns, found.st_size, found.st_ino)
+        stamp = (file_status.st_mtime_ns, file_status.st_size, file_status.st_ino)
         if stamp != self._stamp:
             self._names = self._read()
             self._stamp = stamp
@@ -59,8 +59,8 @@ class StaffNames:
 
     def _read(self) -> dict[bytes, str]:
         try:
-            known = self._book.known()
+            contacts = self._address_book.entries()
         except (OSError, Refused) as error:
-            _log.warning("staff.unreadable", path=str(self._book.path), reason=str(error))
+            _log.warning("staff.unreadable", path=str(self._address_book.path), reason=str(error))
             return {}
-        return {one.id: name for one in known if (name := sanitise_name(one.name))}
+        return {contact.id: name for contact in contacts if (name := sanitise_name(contact.name))}

@@ -24,12 +24,12 @@ from consilium.runtime.hardening import INSTITUTION_VARIABLE, SECRETS
 OUTPUT_BYTES_MAX: Final = PASSPHRASE_BYTES_MAX + len("\r\n")
 
 
-def wallet_passphrase(config: Config, ask: Callable[[], str] | None = None) -> str:
+def wallet_passphrase(config: Config, prompt: Callable[[], str] | None = None) -> str:
     """Return the passphrase of the institution's wallet. This blocks.
 
     Args:
         config: The configuration of a node's or gateway's folder.
-        ask: Prompts the user. It is called only if the configuration and the environment provide no passphrase.
+        prompt: Prompts the user. It is called only if the configuration and the environment provide no passphrase.
 
     Raises:
         Refused: `config.*`, `wallet.no_token` or `wallet.command_failed`.
@@ -43,8 +43,8 @@ def wallet_passphrase(config: Config, ask: Callable[[], str] | None = None) -> s
         return read_secret(config.folder / section.passphrase_file)
     if passphrase := os.environ.get(INSTITUTION_VARIABLE):
         return passphrase
-    if ask is not None:
-        return ask()
+    if prompt is not None:
+        return prompt()
     raise Refused(
         "config.missing",
         f"[custodian] names a wallet, but neither a passphrase file nor {INSTITUTION_VARIABLE} is set",
@@ -103,7 +103,7 @@ def _read(pipe: IO[bytes] | None, deadline_s: float) -> bytes:
         while len(output) <= OUTPUT_BYTES_MAX:
             if not selector.select(max(0.0, deadline_s - monotonic_s())):
                 raise TimeoutError
-            if not (more := os.read(pipe.fileno(), OUTPUT_BYTES_MAX)):
+            if not (chunk := os.read(pipe.fileno(), OUTPUT_BYTES_MAX)):
                 return output
-            output += more
+            output += chunk
     raise OverflowError

@@ -1,4 +1,4 @@
-"""What an application's contract may use of the contract framework and the shared contracts.
+"""The parts of the contract framework and the shared contracts that an application's contract may use.
 
 The names in `__all__` are part of the application API (docs/reference/application-api.md).
 """

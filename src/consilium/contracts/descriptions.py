@@ -67,8 +67,8 @@ REASONS: Final[dict[str, str]] = {
 def time_in_words(time_ms: int) -> str:
     """Format a block time (milliseconds since 1970) as a UTC date and time."""
     year, month, day = day_of(time_ms)
-    of_day = time_ms % DAY_MS
-    seconds, millis = divmod(of_day, 1_000)
+    ms_of_day = time_ms % DAY_MS
+    seconds, millis = divmod(ms_of_day, 1_000)
     return (
         f"{year:04d}-{month:02d}-{day:02d} "
         f"{seconds // 3_600:02d}:{seconds // 60 % 60:02d}:{seconds % 60:02d}.{millis:03d} UTC"
@@ -77,8 +77,12 @@ def time_in_words(time_ms: int) -> str:
 
 def describe_decision(decision: Decision, names: Names = _NO_NAMES) -> list[str]:
     """Describe an access decision: the requester, time and purpose, followed by one line per verdict."""
-    reader = _name(decision.reader, names)
-    employer = "" if decision.institution is None else f" of institution {_name(decision.institution, names)}"
+    reader = _display_name(decision.reader, names)
+    employer = (
+        ""
+        if decision.institution is None
+        else f" of institution {_display_name(decision.institution, names)}"
+    )
     return [
         f"Reader {reader}{employer} asked on {time_in_words(decision.time_ms)} for purpose {decision.purpose}.",
         f"Signed with key {decision.key.hex()}; to be released to key {decision.ephemeral.hex()}.",
@@ -88,16 +92,18 @@ def describe_decision(decision: Decision, names: Names = _NO_NAMES) -> list[str]
 
 def describe_verdict(verdict: Verdict, names: Names = _NO_NAMES) -> str:
     """Describe one verdict in one line."""
-    what = "everything" if verdict.records is None else _count(len(verdict.records), "record")
-    where = "" if verdict.compartment is None else f" in compartment {_name(verdict.compartment, names)}"
-    whose = "" if verdict.patient is None else f" of patient {_name(verdict.patient, names)}"
+    records_text = "everything" if verdict.records is None else _format_count(len(verdict.records), "record")
+    compartment_text = (
+        "" if verdict.compartment is None else f" in compartment {_display_name(verdict.compartment, names)}"
+    )
+    patient_text = "" if verdict.patient is None else f" of patient {_display_name(verdict.patient, names)}"
     basis = BASES.get(verdict.basis, verdict.basis)
-    ground = "" if verdict.ground is None else f" ({_name(verdict.ground, names)})"
-    owed = ", subject to its conditions" if verdict.obligations else ""
+    ground_text = "" if verdict.ground is None else f" ({_display_name(verdict.ground, names)})"
+    conditions_text = ", subject to its conditions" if verdict.obligations else ""
     if verdict.allow:
-        until = time_in_words(verdict.valid_until)
-        return f"ALLOW {what}{where}{whose}: {basis}{ground}{owed}, to be fetched before {until}."
-    return f"DENY {what}{where}{whose}: {basis}{ground}."
+        deadline_text = time_in_words(verdict.valid_until)
+        return f"ALLOW {records_text}{compartment_text}{patient_text}: {basis}{ground_text}{conditions_text}, to be fetched before {deadline_text}."
+    return f"DENY {records_text}{compartment_text}{patient_text}: {basis}{ground_text}."
 
 
 def describe_written(written: Written | None) -> str:
@@ -125,7 +131,7 @@ def describe_operation(
     if spec is None:
         raise Refused("transaction.unknown_operation", operation.name)
     body = codec.decode(operation.body, spec.body, OPERATION_BODY_BYTES_MAX)
-    return [operation.name, *_fields(body, names)]
+    return [operation.name, *_describe_fields(body, names)]
 
 
 def describe_result(
@@ -159,9 +165,9 @@ def describe_receipt(
     """Describe a transaction's outcome, given its receipt leaf and operations."""
     if leaf.code != OK:
         cause = CATALOGUE[leaf.code].cause if leaf.code in CATALOGUE else "an unknown code"
-        failed = "" if leaf.failed is None else f" at operation {leaf.failed}"
+        failure_text = "" if leaf.failed is None else f" at operation {leaf.failed}"
         return [
-            f"Transaction {leaf.transaction.hex()} was refused{failed} and changed nothing.",
+            f"Transaction {leaf.transaction.hex()} was refused{failure_text} and changed nothing.",
             f"{leaf.code}: {cause}",
         ]
     lines = [f"Transaction {leaf.transaction.hex()} took effect."]
@@ -170,35 +176,39 @@ def describe_receipt(
     return lines
 
 
-def _describe(value: codec.Wire, names: Names) -> list[str]:
-    return describe_decision(value, names) if isinstance(value, Decision) else _fields(value, names)
+def _describe(struct: codec.Wire, names: Names) -> list[str]:
+    return (
+        describe_decision(struct, names) if isinstance(struct, Decision) else _describe_fields(struct, names)
+    )
 
 
-def _fields(value: codec.Wire, names: Names, indent: str = "  ") -> list[str]:
+def _describe_fields(struct: codec.Wire, names: Names, indent: str = "  ") -> list[str]:
     lines: list[str] = []
-    for field in value.__struct_fields__:
-        lines += _field(field, getattr(value, field), names, indent)
+    for field in struct.__struct_fields__:
+        lines += _describe_field(field, getattr(struct, field), names, indent)
     return lines
 
 
-def _field(field: str, value: Any, names: Names, indent: str) -> list[str]:
+def _describe_field(field: str, value: Any, names: Names, indent: str) -> list[str]:
     if isinstance(value, codec.Wire):
-        return [f"{indent}{field}: {type(value).__name__}", *_fields(value, names, indent + "  ")]
+        return [f"{indent}{field}: {type(value).__name__}", *_describe_fields(value, names, indent + "  ")]
     if isinstance(value, list) and any(isinstance(item, codec.Wire) for item in value):
         lines = [f"{indent}{field}:"]
         for item in value:
-            lines += [f"{indent}- {type(item).__name__}", *_fields(item, names, indent + "  ")]
+            lines += [f"{indent}- {type(item).__name__}", *_describe_fields(item, names, indent + "  ")]
         return lines
     if isinstance(value, list):
-        return [f"{indent}{field}: {', '.join(_plain(field, item, names) for item in value) or 'none'}"]
-    return [f"{indent}{field}: {_plain(field, value, names)}"]
+        return [
+            f"{indent}{field}: {', '.join(_format_scalar(field, item, names) for item in value) or 'none'}"
+        ]
+    return [f"{indent}{field}: {_format_scalar(field, value, names)}"]
 
 
-def _plain(field: str, value: Any, names: Names) -> str:
+def _format_scalar(field: str, value: Any, names: Names) -> str:
     if value is None:
         return "none"
     if isinstance(value, bytes):
-        return _name(value, names)
+        return _display_name(value, names)
     if isinstance(value, int) and (
         field.endswith("_ms") or field in ("not_before", "not_after", "valid_until")
     ):
@@ -206,9 +216,9 @@ def _plain(field: str, value: Any, names: Names) -> str:
     return str(value)
 
 
-def _name(identifier: bytes, names: Names) -> str:
+def _display_name(identifier: bytes, names: Names) -> str:
     return names.get(identifier) or identifier.hex()
 
 
-def _count(number: int, noun: str) -> str:
+def _format_count(number: int, noun: str) -> str:
     return f"{number} {noun}" if number == 1 else f"{number} {noun}s"

@@ -103,8 +103,8 @@ _FIRST: Final = (
 
 _SECOND: Final = (*_FIRST, rules.CONTRACT, facts.CONTRACT, carried.CONTRACT)
 _AMENDED: Final = {
-    one.name: one
-    for one in (
+    contract.name: contract
+    for contract in (
         amended.RECORDS,
         amended.TREATMENT,
         amended.EMERGENCY,
@@ -114,16 +114,20 @@ _AMENDED: Final = {
 }
 """The contracts that differ from version 2 in one handler each."""
 _THIRD: Final = (
-    *(_AMENDED.get(one.name, one) for one in _SECOND),
+    *(_AMENDED.get(contract.name, contract) for contract in _SECOND),
     documents.CONTRACT,
     writing.CONTRACT,
     readings.CONTRACT,
 )
 _LATEST: Final = {
-    one.name: one
-    for one in (preferences.CONTRACT, corrections.ERASURE, adoption.CONTRACT, admission.CONTRACT)
+    contract.name: contract
+    for contract in (preferences.CONTRACT, corrections.ERASURE, adoption.CONTRACT, admission.CONTRACT)
 }
-_FOURTH: Final = (*(_LATEST.get(one.name, one) for one in _THIRD), corrections.CONTRACT, guests.CONTRACT)
+_FOURTH: Final = (
+    *(_LATEST.get(contract.name, contract) for contract in _THIRD),
+    corrections.CONTRACT,
+    guests.CONTRACT,
+)
 _CHANGED_IN_FIFTH: Final[tuple[Contract, ...]] = (
     licences.CREDENTIALS,  # a practitioner's access ends with their last licence
     members_attest.ERASURE,  # every member attests the erasure of a whole patient
@@ -137,7 +141,9 @@ _NEW_IN_FIFTH: Final[tuple[Contract, ...]] = (
     allowances.CONTRACT,  # the vote on an allowance for an initial load
     resharing.CONTRACT,  # re-sharing of compartment keys, and leaving
 )
-_FIFTH: Final = tuple({one.name: one for one in (*_FOURTH, *_CHANGED_IN_FIFTH, *_NEW_IN_FIFTH)}.values())
+_FIFTH: Final = tuple(
+    {contract.name: contract for contract in (*_FOURTH, *_CHANGED_IN_FIFTH, *_NEW_IN_FIFTH)}.values()
+)
 _CHANGED_IN_SIXTH: Final[tuple[Contract, ...]] = (
     relatives.CONSENT,  # consents that name a relative, the share link of a guardian or a foreign party
     patient_authors.ERASURE,  # a patient who supplied records is not one of their holders
@@ -147,7 +153,9 @@ _NEW_IN_SIXTH: Final[tuple[Contract, ...]] = (
     death.CONTRACT,  # deaths and executors
     contributions.CONTRACT,  # patient-supplied records
 )
-_SIXTH: Final = tuple({one.name: one for one in (*_FIFTH, *_CHANGED_IN_SIXTH, *_NEW_IN_SIXTH)}.values())
+_SIXTH: Final = tuple(
+    {contract.name: contract for contract in (*_FIFTH, *_CHANGED_IN_SIXTH, *_NEW_IN_SIXTH)}.values()
+)
 
 SHARED: Final[Mapping[int, tuple[Contract, ...]]] = {
     1: _FIRST,
@@ -172,13 +180,13 @@ class Registry:
     def __init__(self, contracts: Sequence[Contract] = CONTRACTS) -> None:
         """Index the contracts. Raises ValueError if two claim the same operation, event kind or state prefix."""
         self.contracts: tuple[Contract, ...] = tuple(contracts)
-        self.operations: Mapping[str, OperationSpec] = _unique(
+        self.operations: Mapping[str, OperationSpec] = _index_unique(
             (spec.name, spec) for contract in contracts for spec in contract.operations
         )
-        self.events: Mapping[str, EventKind] = _unique(
+        self.events: Mapping[str, EventKind] = _index_unique(
             (kind.name, kind) for contract in contracts for kind in contract.events
         )
-        self.slots: Mapping[bytes, Slot[Any]] = _unique(
+        self.slots: Mapping[bytes, Slot[Any]] = _index_unique(
             (slot.prefix, slot) for contract in contracts for slot in contract.slots
         )
         self._ranks = {name: int(spec.rank) for name, spec in self.operations.items()}
@@ -199,8 +207,8 @@ class Registry:
     def weight(self, operation: Operation) -> int:
         """Return an operation's static weight, excluding what its handler charges at run time."""
         spec = self.operations.get(operation.name)
-        fixed, each = weights.UNKNOWN if spec is None else spec.weight
-        return fixed + each * (len(operation.body) // NAME_BYTES)
+        fixed_weight, unit_weight = weights.UNKNOWN if spec is None else spec.weight
+        return fixed_weight + unit_weight * (len(operation.body) // NAME_BYTES)
 
     def meter(self, state: Overlay, time_ms: int) -> quotas.Meter:
         """Return a meter for the state growth of one block's transactions."""
@@ -220,11 +228,11 @@ class Registry:
         body = codec.decode(operation.body, spec.body, OPERATION_BODY_BYTES_MAX)
         try:
             result = spec.handler(body, context)
-            raw = b"" if result is None and spec.result is None else _encoded(spec, result)
+            raw = b"" if result is None and spec.result is None else _encode_result(spec, result)
         except FAULTS as error:
-            place = _place(error, spec.handler.__module__)
+            location = _describe_location(error, spec.handler.__module__)
             raise Refused(
-                "contract.fault", f"{operation.name}: {type(error).__name__} {place}: {error}"
+                "contract.fault", f"{operation.name}: {type(error).__name__} {location}: {error}"
             ) from None
         return raw
 
@@ -240,18 +248,20 @@ class Rulebook:
         self, applications: Sequence[Contract] = (), shared: Mapping[int, Sequence[Contract]] = SHARED
     ) -> None:
         """Index the versions. Raises ValueError if an application declares a name without its own prefix."""
-        for one in applications:
-            _require_own_names(one)
+        for application in applications:
+            _require_own_names(application)
         self._shared = shared
-        self._applications = {(one.name, one.version): one for one in applications}
-        self._known: dict[tuple[rules.Rules, ...], Registry] = {}
+        self._applications = {
+            (application.name, application.version): application for application in applications
+        }
+        self._registry_cache: dict[tuple[rules.Rules, ...], Registry] = {}
 
     def versions(self) -> dict[str, list[int]]:
         """Return the supported versions of the shared contracts and of each application, by name."""
-        found = {rules.SHARED: sorted(self._shared)}
+        versions_by_name = {rules.SHARED: sorted(self._shared)}
         for name, version in sorted(self._applications):
-            found.setdefault(name, []).append(version)
-        return found
+            versions_by_name.setdefault(name, []).append(version)
+        return versions_by_name
 
     def has(self, name: str, version: int) -> bool:
         """Return whether this program supports a contract version. Version 0 (inactive) is always supported."""
@@ -261,35 +271,37 @@ class Rulebook:
 
     def at(self, state: StateReader, time_ms: int) -> Registry:
         """Return the registry of the contracts in force for this state and block time."""
-        wanted = rules.in_force(state, time_ms)
-        known = self._known.get(wanted)
-        if known is None:
-            known = self._known[wanted] = self._made(wanted)
-        return known
+        active_versions = rules.in_force(state, time_ms)
+        registry = self._registry_cache.get(active_versions)
+        if registry is None:
+            registry = self._registry_cache[active_versions] = self._build_registry(active_versions)
+        return registry
 
-    def _made(self, wanted: tuple[rules.Rules, ...]) -> Registry:
-        missing = [
-            f"{one.name}, version {one.version}" for one in wanted if not self.has(one.name, one.version)
+    def _build_registry(self, active_versions: tuple[rules.Rules, ...]) -> Registry:
+        unsupported_versions = [
+            f"{contract.name}, version {contract.version}"
+            for contract in active_versions
+            if not self.has(contract.name, contract.version)
         ]
-        if missing:
-            raise Refused("rules.missing", "; ".join(missing))
-        chosen: list[Contract] = []
-        for one in wanted:
-            if one.name == rules.SHARED:
-                chosen = [*self._shared[one.version], *chosen]
+        if unsupported_versions:
+            raise Refused("rules.missing", "; ".join(unsupported_versions))
+        contracts: list[Contract] = []
+        for contract in active_versions:
+            if contract.name == rules.SHARED:
+                contracts = [*self._shared[contract.version], *contracts]
             else:
-                chosen.append(self._applications[one.name, one.version])
-        return Registry(chosen)
+                contracts.append(self._applications[contract.name, contract.version])
+        return Registry(contracts)
 
 
-def _place(error: Exception, module: str) -> str:
+def _describe_location(error: Exception, module: str) -> str:
     """Describe where in the contract's module an exception arose. Error details are not part of consensus."""
-    line, frame = 0, error.__traceback__
+    line_number, frame = 0, error.__traceback__
     while frame is not None:
         if frame.tb_frame.f_globals["__name__"] == module:
-            line = frame.tb_lineno
+            line_number = frame.tb_lineno
         frame = frame.tb_next
-    return f"in {module}, line {line}"
+    return f"in {module}, line {line_number}"
 
 
 def default_registry() -> Registry:
@@ -307,40 +319,46 @@ def operation(name: str, body: codec.Wire) -> Operation:
     spec = _SHARED.operations.get(name)
     if spec is None and name.partition(".")[0] in _SHARED_GROUPS:
         raise Refused("transaction.unknown_operation", name)
-    kind = type(body) if spec is None else spec.body
-    if not isinstance(body, kind):
-        raise Refused("codec.malformed", f"{name} takes {kind.__name__}, not {type(body).__name__}")
+    body_type = type(body) if spec is None else spec.body
+    if not isinstance(body, body_type):
+        raise Refused("codec.malformed", f"{name} takes {body_type.__name__}, not {type(body).__name__}")
     raw = codec.encode(body)
-    codec.decode(raw, kind, OPERATION_BODY_BYTES_MAX)
+    codec.decode(raw, body_type, OPERATION_BODY_BYTES_MAX)
     return Operation(name, raw)
 
 
-def _encoded(spec: OperationSpec, result: codec.Wire | None) -> bytes:
+def _encode_result(spec: OperationSpec, result: codec.Wire | None) -> bytes:
     if result is None or spec.result is None or not isinstance(result, spec.result):
         raise TypeError(f"the handler of {spec.name} did not return its declared result type")
     raw = codec.encode(result)
     if len(raw) > RESULT_BYTES_MAX:
-        raise ValueError(f"the result of {spec.name} has {len(raw)} bytes")
+        raise ValueError(f"the result of {spec.name} is too large: {len(raw)} bytes")
     return raw
 
 
 def _require_own_names(application: Contract) -> None:
-    own = application.name + "."
-    named = [one.name for one in application.operations] + [one.name for one in application.events]
-    foreign = [
-        one for one in (*named, *(one.code for one in application.refusals)) if not one.startswith(own)
+    prefix = application.name + "."
+    declared_names = [operation_spec.name for operation_spec in application.operations] + [
+        event_kind.name for event_kind in application.events
     ]
-    if foreign:
-        raise ValueError(f"{application.name} claims {foreign[0]!r}: its names begin with {own!r}")
+    foreign_names = [
+        name
+        for name in (*declared_names, *(refusal.code for refusal in application.refusals))
+        if not name.startswith(prefix)
+    ]
+    if foreign_names:
+        raise ValueError(
+            f"{application.name} claims {foreign_names[0]!r}, but its names must begin with {prefix!r}"
+        )
 
 
-def _unique(pairs: Any) -> Mapping[Any, Any]:
-    found: dict[Any, Any] = {}
-    for name, value in pairs:
-        if name in found:
+def _index_unique(pairs: Any) -> Mapping[Any, Any]:
+    declarations_by_name: dict[Any, Any] = {}
+    for name, declaration in pairs:
+        if name in declarations_by_name:
             raise ValueError(f"two contracts claim {name!r}")
-        found[name] = value
-    return found
+        declarations_by_name[name] = declaration
+    return declarations_by_name
 
 
 _ORDINARY: Final = int(Rank.ORDINARY)

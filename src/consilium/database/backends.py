@@ -30,7 +30,10 @@ from consilium.runtime.files import SECRET_MODE, sync_folder
 
 LOCK_TIMEOUT_S: Final = 10.0
 BLOCKED_TIMEOUT_S: Final = 0.5
-"""After a writer has timed out, the next one waits in full for the lock, and those behind it wait only this long."""
+"""The shortened wait for the write lock after a writer has timed out.
+
+The next writer still waits for the full timeout, but the writers queued behind it wait only this long.
+"""
 CONNECT_TIMEOUT_S: Final = 5
 IDLE_WRITER_TIMEOUT_S: Final = 60
 """After this long, PostgreSQL ends the write transaction of a frozen process, so that others can continue."""
@@ -89,7 +92,7 @@ class Backend(ABC):
         self.engine = engine
         self.name = name
         """The file or the server's address, without a password, for messages."""
-        self._writer = threading.Lock()
+        self._write_lock = threading.Lock()
         self._is_blocked = False
         self._idle: deque[sa.Connection] = deque()
         self.close = weakref.finalize(self, _dispose, engine, self._idle)
@@ -164,7 +167,7 @@ class Backend(ABC):
 
     @contextmanager
     def _only_writer(self) -> Iterator[None]:
-        if not self._writer.acquire(timeout=BLOCKED_TIMEOUT_S if self._is_blocked else LOCK_TIMEOUT_S):
+        if not self._write_lock.acquire(timeout=BLOCKED_TIMEOUT_S if self._is_blocked else LOCK_TIMEOUT_S):
             raise Refused("database.locked", f"{self.name}: another write has not finished")
         try:
             yield
@@ -172,7 +175,7 @@ class Backend(ABC):
             self._is_blocked = refusal.code == "database.locked"
             raise
         finally:
-            self._writer.release()
+            self._write_lock.release()
 
     @abstractmethod
     def create(self) -> None:
@@ -248,11 +251,11 @@ class SqliteBackend(Backend):
     def try_lock(self, name: str) -> Callable[[], None] | None:
         path = self.path.with_name(f"{name}.lock")
         try:
-            with ExitStack() as held:
+            with ExitStack() as stack:
                 descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, SECRET_MODE)
-                held.callback(os.close, descriptor)
+                stack.callback(os.close, descriptor)
                 fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                return held.pop_all().close
+                return stack.pop_all().close
         except BlockingIOError:
             return None
         except OSError as error:
@@ -270,7 +273,10 @@ class PostgresqlBackend(Backend):
     _begin_read = ("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY",)
 
     def __init__(self, url: str, password: str = "", schema: str | None = None) -> None:
-        """Raises Refused `config.invalid_value` if the URL is invalid or the driver is not installed."""
+        """Configure the connection pool.
+
+        Raises Refused `config.invalid_value` if the URL is invalid or the driver is not installed.
+        """
         address = _postgresql_url(url)
         name = address.set(query={}).render_as_string(hide_password=True)
         defaults = {
@@ -316,13 +322,13 @@ class PostgresqlBackend(Backend):
         return True  # The server reclaims deleted rows in its own time.
 
     def try_lock(self, name: str) -> Callable[[], None] | None:
-        number = _NAMED_LOCKS_FIRST + zlib.crc32(name.encode())
-        with self._engine_errors(), ExitStack() as held:
-            connection = held.enter_context(self.engine.connect())
-            if not connection.exec_driver_sql(f"SELECT pg_try_advisory_lock({number})").scalar():
+        lock_id = _NAMED_LOCKS_FIRST + zlib.crc32(name.encode())
+        with self._engine_errors(), ExitStack() as stack:
+            connection = stack.enter_context(self.engine.connect())
+            if not connection.exec_driver_sql(f"SELECT pg_try_advisory_lock({lock_id})").scalar():
                 return None
             connection.detach()  # Closing it now ends the session, and with it the lock.
-            return held.pop_all().close
+            return stack.pop_all().close
 
     def _code_of(self, error: sa.exc.DBAPIError) -> str | None:
         if code := _POSTGRESQL_CODES.get(getattr(error.orig, "sqlstate", None) or ""):

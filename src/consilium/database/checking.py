@@ -41,27 +41,32 @@ def probe(config: Config, schemas: Sequence[StoreSchema]) -> list[str]:
     Raises:
         Refused: `database.*` or `config.*`.
     """
-    data, key_store = backends_of(config, config.database.url)
+    main_store, key_store = backends_of(config, config.database.url)
     id_file = config.folder / ID_FILE
     with ExitStack() as stack:
-        stack.callback(data.close)
+        stack.callback(main_store.close)
         stack.callback(key_store.close)
-        if not data.has_table(IDENTITY.name) and not id_file.exists():
+        if not main_store.has_table(IDENTITY.name) and not id_file.exists():
             return []
-        for backend, table in ((data, IDENTITY), *((key_store, one) for one in keys.METADATA.sorted_tables)):
+        for backend, table in (
+            (main_store, IDENTITY),
+            *((key_store, key_table) for key_table in keys.METADATA.sorted_tables),
+        ):
             if not backend.has_table(table.name):
                 raise Refused("database.missing", f"{backend.name} has no table {table.name}")
-        with data.transaction(write=True) as connection:
+        with main_store.transaction(write=True) as connection:
             identity = connection.execute(IDENTITY.select()).first()
             if identity is None:
-                raise Refused("database.missing", f"{data.name}: the table {IDENTITY.name} is empty")
+                raise Refused("database.missing", f"{main_store.name}: the table {IDENTITY.name} is empty")
             if identity.moved_to or (
                 id_file.exists() and id_file.read_bytes().strip() != identity.id.encode()
             ):
-                raise Refused("database.foreign", f"{data.name} is not this institution's current database")
+                raise Refused(
+                    "database.foreign", f"{main_store.name} is not this institution's current database"
+                )
             for schema in schemas:
-                if versions.stored_version(connection, schema, data.name) == schema.version:
-                    versions.require_tables(connection, schema, data.name)
+                if versions.stored_version(connection, schema, main_store.name) == schema.version:
+                    versions.require_tables(connection, schema, main_store.name)
             connection.execute(
                 IMPORTED_FILES.insert(), {"mark": b"", "path": secrets.token_bytes(PROBE_BYTES)}
             )
@@ -85,24 +90,24 @@ def check(database: Database, schemas: Sequence[StoreSchema]) -> CheckResult:
         return CheckResult({}, faults)
     for schema in schemas:
         database.prepare(schema)
-    rows: Counter[str] = Counter({schema.name: 0 for schema in schemas})
+    row_counts: Counter[str] = Counter({schema.name: 0 for schema in schemas})
     with database.read() as transaction:
-        for name in sorted(set(transaction.execute(sa.select(STORES.c.name)).scalars()) - set(rows)):
+        for name in sorted(set(transaction.execute(sa.select(STORES.c.name)).scalars()) - set(row_counts)):
             faults.append(f"the store {name} belongs to an application that is not installed")
         for schema in schemas:
             for table in schema.tables:
-                count, found = _check_table(transaction, table)
-                rows[schema.name] += count
-                faults += found
-    return CheckResult(dict(rows), faults)
+                count, table_faults = _check_table(transaction, table)
+                row_counts[schema.name] += count
+                faults += table_faults
+    return CheckResult(dict(row_counts), faults)
 
 
 def _file_faults(database: Database) -> Iterator[str]:
     for backend in (database.backend, database.keys.backend):
         if isinstance(backend, SqliteBackend):
             with backend.connection() as connection:
-                found = connection.exec_driver_sql(f"PRAGMA integrity_check({FAULTS_MAX})").scalars().all()
-            yield from (f"{backend.name}: {fault}" for fault in found if fault != "ok")
+                messages = connection.exec_driver_sql(f"PRAGMA integrity_check({FAULTS_MAX})").scalars().all()
+            yield from (f"{backend.name}: {fault}" for fault in messages if fault != "ok")
 
 
 def _check_table(transaction: DatabaseTransaction, table: sa.Table) -> tuple[int, list[str]]:
@@ -110,24 +115,26 @@ def _check_table(transaction: DatabaseTransaction, table: sa.Table) -> tuple[int
 
     A column counts as encrypted if one of its values authenticates. All its other values must then be ciphertexts.
     """
-    present = {column["name"] for column in sa.inspect(transaction.connection).get_columns(table.name)}
-    if missing := [column.name for column in table.c if column.name not in present]:
-        return 0, [f"{table.name}: the column {name} is missing" for name in missing]
-    rows, states = 0, Counter[tuple[str, _State]]()
+    existing_columns = {
+        column["name"] for column in sa.inspect(transaction.connection).get_columns(table.name)
+    }
+    if missing_columns := [column.name for column in table.c if column.name not in existing_columns]:
+        return 0, [f"{table.name}: the column {name} is missing" for name in missing_columns]
+    row_count, state_counts = 0, Counter[tuple[str, _State]]()
     for page in transaction.pages(table):
-        rows += len(page)
-        states.update(
+        row_count += len(page)
+        state_counts.update(
             (column, _state_of(transaction, table, row, value))
             for row in page
             for column, value in row._asdict().items()
             if isinstance(value, bytes) and value
         )
-    for column, state in list(states):
-        if state == "is valid" and (plain := states[column, "is plain"]):
-            states[column, "is corrupt"] += plain
-    return rows, [
+    for column, state in list(state_counts):
+        if state == "is valid" and (plaintext_count := state_counts[column, "is plain"]):
+            state_counts[column, "is corrupt"] += plaintext_count
+    return row_count, [
         f"{table.name}: the column {column} {state} in {count} of its rows"
-        for (column, state), count in states.items()
+        for (column, state), count in state_counts.items()
         if state in ("is corrupt", "has no key")
     ]
 

@@ -98,12 +98,12 @@ class Database:
     @contextmanager
     def read(self) -> Iterator[DatabaseTransaction]:
         """Yield a read-only snapshot. Inside this thread's write transaction, yield that transaction."""
-        if (current := self._current) is not None:
-            yield current
+        if (transaction := self._current) is not None:
+            yield transaction
             return
         try:
-            if (shared := getattr(self._thread, "snapshot", None)) is not None:
-                yield shared
+            if (shared_snapshot := getattr(self._thread, "snapshot", None)) is not None:
+                yield shared_snapshot
                 return
             with self.backend.transaction(write=False) as connection:
                 yield DatabaseTransaction(self, connection, is_write=False)
@@ -122,9 +122,9 @@ class Database:
 
         Inside this thread's write transaction, the block is a savepoint of that transaction.
         """
-        if (current := self._current) is not None:
-            with current.savepoint():
-                yield current
+        if (outer_transaction := self._current) is not None:
+            with outer_transaction.savepoint():
+                yield outer_transaction
             return
         self._thread.snapshot = None  # Later reads must see this write.
         with self.backend.transaction(write=True) as connection:
@@ -153,12 +153,19 @@ class Database:
         return result
 
     async def read_grouped(self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
-        """Do as `query_grouped` does for a function that also computes for a millisecond. It delays no lookup."""
+        """Run a read that also computes for about a millisecond.
+
+        Calls are batched as in `query_grouped`, but separately, so that they do not delay lookups.
+        """
         result: _T = await self._batcher("reads").call(partial(work, *args, **kwargs))
         return result
 
     async def compute_grouped(self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
-        """Do as `read_grouped` does for background work, which has no time limit and delays no request."""
+        """Run a background computation that only reads.
+
+        Calls are batched as in `read_grouped`, but separately and without a time limit, so that they do not delay
+        requests.
+        """
         result: _T = await self._batcher("computations").call(partial(work, *args, **kwargs))
         return result
 
@@ -249,22 +256,22 @@ class Database:
         Raises:
             Refused: `database.locked` if a reader keeps the key or readable rows in the write-ahead log.
         """
-        stores, ref = list(schemas), self.patient_ref(patient)
+        stores, patient_ref = list(schemas), self.patient_ref(patient)
         for schema in stores:
             self.prepare(schema)
         with self.write() as transaction:
-            deleted = _delete_rows(transaction, patient, stores, retained)
+            deleted_count = _delete_rows(transaction, patient, stores, retained)
         # The rows are gone before the key is, so a crash leaves no unreadable row. The lock keeps out new ones.
         with self.write() as transaction:
-            deleted += _delete_rows(transaction, patient, stores, retained)
-            keeps_key = any(_has_rows(transaction, table, ref) for table in _patient_tables(retained))
+            deleted_count += _delete_rows(transaction, patient, stores, retained)
+            keeps_key = any(_has_rows(transaction, table, patient_ref) for table in _patient_tables(retained))
             if not keeps_key:
-                self.keys.destroy(ref)
+                self.keys.destroy(patient_ref)
         self.destroy_retired_keys()
         # While the key remains, it can decrypt the deleted rows in the write-ahead log.
         if not self.backend.scrub(LOCK_TIMEOUT_S if keeps_key else DATA_SCRUB_TIMEOUT_S) and keeps_key:
             raise Refused("database.locked", f"{self.backend.name}: a reader prevents the rows' destruction")
-        return deleted
+        return deleted_count
 
     def destroy_retired_keys(self) -> None:
         """Destroy the keys that committed transactions have retired. Call it outside a transaction."""
@@ -306,7 +313,7 @@ def _delete_rows(
     retained: Collection[StoreSchema],
 ) -> int:
     database = transaction.database
-    ref = database.patient_ref(patient)
+    patient_ref = database.patient_ref(patient)
     transaction.counts_rows = False  # A restore repeats an erasure, so it loses none of these changes.
     if (
         not retained
@@ -316,10 +323,11 @@ def _delete_rows(
     for schema in schemas:
         for hook in () if schema in retained else schema.erasure_hooks:
             hook(transaction, patient)
-    kept = [table for table in _patient_tables(retained) if table.info["retainable"]]
-    tables = [table for table in _patient_tables(schemas) if table not in kept]
+    retained_tables = [table for table in _patient_tables(retained) if table.info["retainable"]]
+    tables = [table for table in _patient_tables(schemas) if table not in retained_tables]
     return sum(
-        transaction.execute(table.delete().where(table.c[PATIENT] == ref)).rowcount for table in tables
+        transaction.execute(table.delete().where(table.c[PATIENT] == patient_ref)).rowcount
+        for table in tables
     )
 
 

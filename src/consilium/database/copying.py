@@ -28,7 +28,7 @@ INCOMPLETE: Final = "nowhere, because `consilium database copy` was interrupted"
 def copy_to(
     source: Database,
     schemas: Sequence[StoreSchema],
-    data: Backend,
+    main_store: Backend,
     key_store: Backend,
     progress: Callable[[int], None] = lambda rows: None,
 ) -> dict[str, int]:
@@ -41,69 +41,71 @@ def copy_to(
         source.prepare(schema)
     tables = [table for schema in schemas for table in schema.tables if table is not IDENTITY]
     with source.read() as transaction:
-        unknown = set(transaction.execute(sa.select(STORES.c.name)).scalars()) - {one.name for one in schemas}
-    if unknown:
-        raise Refused("database.unknown_store", ", ".join(sorted(unknown)))
-    _reserve(data, key_store, source.keys.database_id, tables)
+        unknown_stores = set(transaction.execute(sa.select(STORES.c.name)).scalars()) - {
+            schema.name for schema in schemas
+        }
+    if unknown_stores:
+        raise Refused("database.unknown_store", ", ".join(sorted(unknown_stores)))
+    _reserve(main_store, key_store, source.keys.database_id, tables)
     with source.write() as transaction:
-        with data.transaction(write=True) as destination:
+        with main_store.transaction(write=True) as destination:
             counts = _copy_tables(transaction.connection, destination, tables, progress)
 
-            def copying_keys(rows: int) -> None:
+            def keep_alive(rows: int) -> None:
                 """Keep both idle transactions alive, because the servers would end them."""
                 transaction.execute(sa.select(1))
                 destination.execute(sa.select(1))
 
             with (
-                source.keys.backend.transaction(write=False) as old,
-                key_store.transaction(write=True) as new,
+                source.keys.backend.transaction(write=False) as old_keys,
+                key_store.transaction(write=True) as new_keys,
             ):
-                counts |= _copy_tables(old, new, keys.METADATA.sorted_tables, copying_keys)
-        transaction.execute(IDENTITY.update().values(moved_to=data.name))
+                counts |= _copy_tables(old_keys, new_keys, keys.METADATA.sorted_tables, keep_alive)
+        transaction.execute(IDENTITY.update().values(moved_to=main_store.name))
     return counts
 
 
-def moved_to(data: Backend) -> str | None:
+def moved_to(main_store: Backend) -> str | None:
     """Return the name of the database that has replaced this one, or None."""
-    if not data.has_table(IDENTITY.name):
+    if not main_store.has_table(IDENTITY.name):
         return None
-    with data.connection() as connection:
+    with main_store.connection() as connection:
         return connection.execute(sa.select(IDENTITY.c.moved_to)).scalar()
 
 
-def activate(data: Backend) -> None:
+def activate(main_store: Backend) -> None:
     """Let the destination of a finished copy accept writes (step 3)."""
-    with data.transaction(write=True) as connection:
+    with main_store.transaction(write=True) as connection:
         connection.execute(IDENTITY.update().where(IDENTITY.c.moved_to == INCOMPLETE).values(moved_to=None))
 
 
-def retire(data: Backend, key_store: Backend, schemas: Sequence[StoreSchema]) -> None:
+def retire(main_store: Backend, key_store: Backend, schemas: Sequence[StoreSchema]) -> None:
     """Delete the tables and the patients' keys of a moved database (step 4). Only its mark remains.
 
     The tables go first, so that a process that still uses this database cannot mistake a patient for an erased one.
     """
-    with data.transaction(write=True) as connection:
+    with main_store.transaction(write=True) as connection:
         for table in (table for schema in schemas for table in schema.tables if table is not IDENTITY):
             table.drop(connection, checkfirst=True)
-    data.scrub(LOCK_TIMEOUT_S)
+    main_store.scrub(LOCK_TIMEOUT_S)
     with key_store.transaction(write=True) as connection:
         connection.execute(keys.PATIENT_KEYS.delete())
     key_store.scrub(LOCK_TIMEOUT_S)
 
 
-def _reserve(data: Backend, key_store: Backend, database_id: str, tables: Iterable[sa.Table]) -> None:
+def _reserve(main_store: Backend, key_store: Backend, database_id: str, tables: Iterable[sa.Table]) -> None:
     """Mark the destination as incomplete. It must be empty, or an unused copy of the same database."""
-    if data.has_table(IDENTITY.name):
-        with data.connection() as connection:
-            found = connection.execute(IDENTITY.select()).one()
-        if found.id != database_id or not found.moved_to:
-            raise Refused("database.not_empty", data.name)
+    if main_store.has_table(IDENTITY.name):
+        with main_store.connection() as connection:
+            identity = connection.execute(IDENTITY.select()).one()
+        if identity.id != database_id or not identity.moved_to:
+            raise Refused("database.not_empty", main_store.name)
     elif key_store.has_table(keys.DATABASE_KEY.name):
-        raise Refused("database.not_empty", f"{key_store.name} has a key store")
-    elif taken := [table.name for table in tables if data.has_table(table.name)]:
-        raise Refused("database.not_empty", f"{data.name} has the table {taken[0]}")
-    data.create()
-    with data.transaction(write=True) as connection:
+        raise Refused("database.not_empty", f"{key_store.name} already has a key store")
+    elif existing_tables := [table.name for table in tables if main_store.has_table(table.name)]:
+        raise Refused("database.not_empty", f"{main_store.name} already has the table {existing_tables[0]}")
+    main_store.create()
+    with main_store.transaction(write=True) as connection:
         CORE.metadata.create_all(connection)
         connection.execute(IDENTITY.delete())
         connection.execute(IDENTITY.insert(), {"id": database_id, "moved_to": INCOMPLETE})

@@ -93,9 +93,9 @@ class _Compiled:
             for name in compiled.positiontup or ()
             for bind in (compiled.binds[name],)
         ]
-        self.expands = any(one.expanding for one in self._parameters)
-        self._columns = [(one,) for one in columns]
-        converters = [one.type.dialect_impl(dialect).result_processor(dialect, None) for one in columns]
+        self.expands = any(parameter.expanding for parameter in self._parameters)
+        self._columns = [(column,) for column in columns]
+        converters = [column.type.dialect_impl(dialect).result_processor(dialect, None) for column in columns]
         self._converters = converters if any(converters) else None
         self._metadata: SimpleResultMetaData | None = None
         self._new_row: Callable[[Iterable[Any]], sa.Row[Any]]
@@ -113,8 +113,8 @@ class _Compiled:
             names = [column[0] for column in cursor.description or ()]
             self._new_row = sa.result_tuple(names, self._columns)
             self._metadata = SimpleResultMetaData(names, self._columns, _processors=self._converters)
-        is_whole = len(page) < ROWS_PER_FETCH
-        result = _Result(self._metadata, iter(page) if is_whole else chain(page, self._rows(cursor)))
+        is_complete = len(page) < ROWS_PER_FETCH
+        result = _Result(self._metadata, iter(page) if is_complete else chain(page, self._rows(cursor)))
         result.rowcount = cursor.rowcount
         result.make_row = self._converted_row if self._converters else self._new_row
         result.convert_first = self._converters[0] if self._converters else None
@@ -126,11 +126,11 @@ class _Compiled:
             tuple([value if convert is None else convert(value) for convert, value in pairs])
         )
 
-    def _bind(self, given: Mapping[str, Any]) -> tuple[str, list[Any]]:
+    def _bind(self, row: Mapping[str, Any]) -> tuple[str, list[Any]]:
         sql = self._sql
         values: list[Any] = []
         for name, default, convert, expanding in self._parameters:
-            value = given.get(name, default)
+            value = row.get(name, default)
             if expanding:
                 sql = sql.replace(f"__[POSTCOMPILE_{name}]", ",".join("?" * len(value)), 1)
                 values.extend(value if convert is None else map(convert, value))
@@ -160,12 +160,12 @@ def execute(
     rows = cast("Sequence[Mapping[str, Any]]", values if is_list else (values or {},))
     if not rows or (driver := _driver(connection)) is None:
         return connection.execute(statement, values)
-    if (forms := _statements.get(statement)) is None:
+    if (compiled_by_names := _statements.get(statement)) is None:
         _statements[statement] = {}
         return connection.execute(statement, values)
-    if (names := tuple(rows[0])) not in forms:
-        forms[names] = _compile(connection.dialect, statement, names)
-    compiled = forms[names]
+    if (names := tuple(rows[0])) not in compiled_by_names:
+        compiled_by_names[names] = _compile(connection.dialect, statement, names)
+    compiled = compiled_by_names[names]
     is_uneven = len(rows) > 1 and any(row.keys() != rows[0].keys() for row in rows)
     if compiled is None or is_uneven or (len(rows) > 1 and compiled.expands):
         return connection.execute(statement, values)

@@ -1,4 +1,4 @@
-"""The charts in which the institution has filed or withdrawn a resource that an application's worklist follows.
+"""Track the charts in which the institution has filed or withdrawn resources, for applications' worklists.
 
 A row says only that a chart has changed. The application reads the chart through the authorization gate, and then
 clears the row. The table has at most one row for each patient and resource type.
@@ -38,7 +38,7 @@ def note(transaction: DatabaseTransaction, account: bytes, types: Iterable[str],
     """Record that resources of these types have changed in a chart."""
     patient = transaction.database.patient_ref(account)
     row = {"patient": patient, "changed_ms": now_ms, "account": transaction.encrypt(patient, account)}
-    transaction.upsert(CHARTS, [row | {"resource_type": one} for one in types])
+    transaction.upsert(CHARTS, [row | {"resource_type": resource_type} for resource_type in types])
 
 
 def changed(transaction: DatabaseTransaction, resource_type: str, limit: int) -> list[ChangedChart]:

@@ -37,8 +37,11 @@ POSITION: Final = SCHEMA.table(
     sa.Column("has_gap", sa.Boolean, nullable=False),
     backed_up=False,
 )
-"""One row: the last shipped segment, the number of times that all changes were shipped, and whether the next segment
-must report that changes went unrecorded."""
+"""The journal's position, in a single row.
+
+The row holds the last shipped segment, the number of times that all changes were shipped, and whether the next segment
+must report that changes went unrecorded.
+"""
 
 SHIPPED_TIMEOUT_S: Final = 5.0
 _EVENTS: Final = {"insert": ("NEW",), "update": ("OLD", "NEW"), "delete": ("OLD",)}
@@ -49,12 +52,14 @@ async def wait_until_shipped(database: Database, timeout_s: float = SHIPPED_TIME
 
     Call it before acknowledging a change that a restore must never undo. Without backups, it returns True immediately.
     """
-    first = await database.run(_pending_round, database)
-    if first is None:
+    first_round = await database.run(_pending_round, database)
+    if first_round is None:
         return True
     async for _ in Retry(first_s=0.05, max_s=0.25, within_s=timeout_s).schedule():
-        current = await database.run(_pending_round, database)
-        if current is None or current > first + 1:  # The first round may have begun before the change.
+        current_round = await database.run(_pending_round, database)
+        if (
+            current_round is None or current_round > first_round + 1
+        ):  # The first round may have begun before the change.
             return True
     return False
 
@@ -76,7 +81,7 @@ def journaled_tables(schemas: Iterable[StoreSchema]) -> dict[str, sa.Table]:
 
 
 def is_recording(transaction: DatabaseTransaction, tables: Iterable[sa.Table]) -> bool:
-    """Return whether all these tables have their triggers. A copy, a restore or a migration leaves them without."""
+    """Return whether all these tables have their triggers. A copy, a restore or a migration leaves the triggers out."""
     return {name for table in tables for name in _trigger_names(table)} <= _triggers(transaction)
 
 
@@ -87,7 +92,7 @@ def create_triggers(transaction: DatabaseTransaction, tables: Iterable[sa.Table]
     for table in tables:
         drop_triggers(transaction, [table])
         for name, (event, rows) in zip(_trigger_names(table), _EVENTS.items(), strict=True):
-            body = "".join(_note(connection, table, row) for row in rows)
+            body = "".join(_change_statement(connection, table, row) for row in rows)
             trigger = f"CREATE TRIGGER {name} AFTER {event} ON {quote(table.name)} FOR EACH ROW"
             if _is_sqlite(connection):
                 connection.exec_driver_sql(f"{trigger} BEGIN {body} END")
@@ -120,7 +125,7 @@ def primary_key_of(table: sa.Table, row_key: str) -> list[Any]:
     ]
 
 
-def _note(connection: sa.Connection, table: sa.Table, row: str) -> str:
+def _change_statement(connection: sa.Connection, table: sa.Table, row: str) -> str:
     """Return the statement with which a trigger notes its OLD or NEW row."""
 
     def encoded(column: sa.Column[Any]) -> str:

@@ -31,7 +31,10 @@ PatientRef = NewType("PatientRef", bytes)
 KEY_STORE_VERSION: Final = 1
 CIPHERTEXT_VERSION: Final = 1
 GENERATION_VERSION: Final = 2
-"""The format of a value under a later generation, whose number follows the key's id in one byte."""
+"""The format version of a value that is encrypted under a later key generation.
+
+In this format, one byte with the generation's number follows the key's id.
+"""
 CIPHERTEXT_VERSIONS: Final = (CIPHERTEXT_VERSION, GENERATION_VERSION)
 KEY_ID_BYTES: Final = 16
 HASH_BYTES: Final = 16
@@ -150,16 +153,16 @@ class KeyStore:
                 "database.newer_version", f"{backend.name}: the key store has version {row.version}"
             )
         try:
-            master = boxes.unlock(_derive(owner_secret, "wrapping"), row.wrapped)
+            database_key = boxes.unlock(_derive(owner_secret, "wrapping"), row.wrapped)
         except Refused:
             raise Refused(
                 "database.foreign", f"{backend.name}: this wallet does not open the database"
             ) from None
         self.database_id: str = row.database_id
-        self.institution_key = Key(INSTITUTION_KEY_ID, _derive(master, "values"), self._generations)
+        self.institution_key = Key(INSTITUTION_KEY_ID, _derive(database_key, "values"), self._generations)
         """The key for values that belong to no patient."""
-        self._lookup_mac = hmac.new(_derive(master, "lookup"), digestmod="sha256")
-        self._wrapping_key = _derive(master, "patient keys")
+        self._lookup_mac = hmac.new(_derive(database_key, "lookup"), digestmod="sha256")
+        self._wrapping_key = _derive(database_key, "patient keys")
 
     def lookup(self, purpose: str, *parts: bytes | str | int) -> bytes:
         """Return a 16-byte keyed hash (HMAC-SHA-256) of the parts, which differs for each purpose."""

@@ -19,23 +19,23 @@ class LazyDatabase:
     def __init__(self, config: Config, wallet: Wallet) -> None:
         self._config, self._wallet = config, wallet
         self._lock = threading.Lock()
-        self._opened: Database | None = None
+        self._database: Database | None = None
 
     def __call__(self) -> Database:
         """Return the open database. This blocks and raises like `open_database`; the next call tries again."""
         from consilium.database.opening import open_database
 
         with self._lock:
-            if self._opened is None:
-                self._opened = open_database(self._config, self._wallet)
-            return self._opened
+            if self._database is None:
+                self._database = open_database(self._config, self._wallet)
+            return self._database
 
     @property
     def was_created(self) -> bool:
         """Whether the institution has a database. Reading this does not create one."""
-        return self._opened is not None or layout.was_created(self._config)
+        return self._database is not None or layout.was_created(self._config)
 
     def close(self) -> None:
         """Close the database if it is open."""
-        if self._opened is not None:
-            self._opened.close()
+        if self._database is not None:
+            self._database.close()

@@ -40,7 +40,7 @@ class LeaseTable:
     """The leases in a table that has one primary key column and a column `holder`. Methods block.
 
     Args:
-        until: The column with the lease's expiry, in Unix milliseconds.
+        until_column: The column with the lease's expiry, in Unix milliseconds.
         keeps_rows: Whether the rows have other data too. A release then clears the holder and keeps the row.
 
     Attributes:
@@ -49,19 +49,19 @@ class LeaseTable:
     """
 
     def __init__(
-        self, table: sa.Table, duration_ms: int, *, until: str = "until_ms", keeps_rows: bool = False
+        self, table: sa.Table, duration_ms: int, *, until_column: str = "until_ms", keeps_rows: bool = False
     ) -> None:
         self._table = table
         self.duration_ms = duration_ms
-        self._until = until
+        self._until_column = until_column
         (self._key,) = table.primary_key
         is_row, is_own = self._key == sa.bindparam("of"), table.c.holder == sa.bindparam("me")
-        self.is_live = table.c[until] > sa.bindparam("now_ms", type_=sa.BigInteger)
+        self.is_live = table.c[until_column] > sa.bindparam("now_ms", type_=sa.BigInteger)
         self.is_available = is_own | ~self.is_live
         self._select_holder = sa.select(table.c.holder).where(is_row, self.is_live)
         self._renew = table.update().where(is_row, is_own)
-        vacant = {"holder": None if table.c.holder.nullable else "", until: 0}
-        release = table.update().values(vacant) if keeps_rows else table.delete()
+        released_values = {"holder": None if table.c.holder.nullable else "", until_column: 0}
+        release = table.update().values(released_values) if keeps_rows else table.delete()
         self._release, self._release_all = release.where(is_row, is_own), release.where(is_own)
 
     def parameters(self, holder: Name) -> dict[str, object]:
@@ -70,7 +70,7 @@ class LeaseTable:
 
     def columns(self, holder: Name) -> dict[str, object]:
         """Return the column values of a lease that starts now, for a store that writes the whole row itself."""
-        return {"holder": holder, self._until: wall_ms() + self.duration_ms}
+        return {"holder": holder, self._until_column: wall_ms() + self.duration_ms}
 
     def holder_of(self, transaction: DatabaseTransaction, key: Name) -> Name | None:
         """Return the holder of a lease, or None if it is free or has expired."""
@@ -86,7 +86,7 @@ class LeaseTable:
     def renew(self, database: Database, keys: Iterable[Name], holder: Name) -> None:
         """Extend those of the leases that no other holder has taken over."""
         with database.write() as transaction:
-            values = {"me": holder, self._until: wall_ms() + self.duration_ms}
+            values = {"me": holder, self._until_column: wall_ms() + self.duration_ms}
             transaction.execute(self._renew, [{"of": key, **values} for key in keys])
 
     def release(self, database: Database, key: Name, holder: Name) -> None:
@@ -118,7 +118,7 @@ class LeaseTable:
 
 
 class Lease:
-    """One process's standing claim to a job for which several compete. `renew` and `release` block."""
+    """One process's long-lived lease on a job for which several processes compete. `renew` and `release` block."""
 
     def __init__(self, database: Database, leases: LeaseTable, name: str) -> None:
         self._database = database

@@ -63,15 +63,17 @@ def import_files(database: Database, schema: StoreSchema, paths: Iterable[Path] 
     count = 0
     _unmark_destroyed(database)
     module = import_module(schema.legacy)
-    present = (path for path in (module.paths(database.config) if paths is None else paths) if path.exists())
-    while batch := list(islice(present, PATHS_PER_TRANSACTION)):
+    existing_paths = (
+        path for path in (module.paths(database.config) if paths is None else paths) if path.exists()
+    )
+    while batch := list(islice(existing_paths, PATHS_PER_TRANSACTION)):
         with exclusive_folder_lock(database.folder):
             batch = [path for path in batch if path.exists()]  # Another process may have been faster.
             _request_erasures(database)
             with database.write() as transaction:
                 for path in batch:
                     if _mark(transaction, path):
-                        with _naming(path):
+                        with _import_errors(path):
                             module.load(transaction, path)
             _request_erasures(database)  # The node may have answered the first request before the commit.
             for path in batch:
@@ -127,11 +129,11 @@ def _overwrite(file: Path) -> None:
     if status.st_nlink > 1:
         return
     file.chmod(0o600)
-    with file.open("r+b") as opened:
+    with file.open("r+b") as stream:
         for start in range(0, status.st_size, OVERWRITE_CHUNK_BYTES):
-            opened.write(bytes(min(OVERWRITE_CHUNK_BYTES, status.st_size - start)))
-        opened.flush()
-        os.fsync(opened.fileno())
+            stream.write(bytes(min(OVERWRITE_CHUNK_BYTES, status.st_size - start)))
+        stream.flush()
+        os.fsync(stream.fileno())
 
 
 def _mark(transaction: DatabaseTransaction, path: Path) -> bool:
@@ -148,14 +150,16 @@ def _unmark_destroyed(database: Database) -> None:
     """Remove the marks of destroyed paths, so that a new file at such a path is imported."""
     with database.read() as transaction:
         rows = transaction.execute(IMPORTED_FILES.select()).all()
-        paths = {row.mark: database.folder / os.fsdecode(transaction.decrypt(row.path)) for row in rows}
-    if gone := [mark for mark, path in paths.items() if not path.exists()]:
+        paths_by_mark = {
+            row.mark: database.folder / os.fsdecode(transaction.decrypt(row.path)) for row in rows
+        }
+    if stale_marks := [mark for mark, path in paths_by_mark.items() if not path.exists()]:
         with database.write() as transaction:
-            transaction.execute(IMPORTED_FILES.delete().where(IMPORTED_FILES.c.mark.in_(gone)))
+            transaction.execute(IMPORTED_FILES.delete().where(IMPORTED_FILES.c.mark.in_(stale_marks)))
 
 
 @contextmanager
-def _naming(path: Path) -> Iterator[None]:
+def _import_errors(path: Path) -> Iterator[None]:
     try:
         yield
     except (OSError, sqlite3.Error, ValueError, KeyError) as error:

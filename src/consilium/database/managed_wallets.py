@@ -91,8 +91,8 @@ class StoredWallet(NamedTuple):
                 except Refused as refusal:
                     if refusal.code != "wallet.wrong_passphrase":
                         raise
-            secret = passphrase()
-            return Wallet.opened(self.contents, secret), secret
+            operator_passphrase = passphrase()
+            return Wallet.opened(self.contents, operator_passphrase), operator_passphrase
         except Refused as refusal:
             raise Refused(refusal.code, f"{self.name}: {refusal.detail or refusal.entry.cause}") from None
 
@@ -116,8 +116,8 @@ class ManagedWallets:
     def has_account(self, identity: bytes) -> bool:
         """Return whether an account has a wallet, without decrypting it."""
         with self.database.read() as transaction:
-            found = transaction.execute(_BY_PATIENT, {"value": self.database.patient_ref(identity)})
-            return found.scalar() is not None
+            rows = transaction.execute(_BY_PATIENT, {"value": self.database.patient_ref(identity)})
+            return rows.scalar() is not None
 
     def of_person(self, key: str) -> StoredWallet | None:
         """Return the wallet for a patient key, or None."""
@@ -125,12 +125,12 @@ class ManagedWallets:
 
     def starting_with(self, prefix: str) -> list[StoredWallet]:
         """Return the wallets whose account id begins with at least PREFIX_DIGITS hexadecimal digits, in order."""
-        found = self._find(_BY_PREFIX, self._prefix(prefix))
-        return [one for one in found if one.identity.hex().startswith(prefix)]
+        wallets = self._find(_BY_PREFIX, self._prefix(prefix))
+        return [wallet for wallet in wallets if wallet.identity.hex().startswith(prefix)]
 
     def accounts(self) -> Iterator[bytes]:
         """Yield the id of every managed account, in no particular order."""
-        return (one.identity for one in self.all())
+        return (wallet.identity for wallet in self.all())
 
     def accounts_in_pages(self) -> Iterator[bytes]:
         """Yield the id of every managed account without holding a snapshot, so that the caller may write meanwhile."""
@@ -152,43 +152,46 @@ class ManagedWallets:
                 transaction.load_keys([row.patient for row in page])
                 yield from (transaction.unpack(row.wallet, StoredWallet) for row in page)
 
-    def add(self, new: StoredWallet) -> StoredWallet:
+    def add(self, new_wallet: StoredWallet) -> StoredWallet:
         """Store a new wallet, unless its patient key has one already. Return the wallet that the key now has."""
         with self.database.write():
-            if (existing := self.of_person(new.digits)) is not None:
-                return existing
-            self.put(new)
-        return new
+            if (existing_wallet := self.of_person(new_wallet.digits)) is not None:
+                return existing_wallet
+            self.put(new_wallet)
+        return new_wallet
 
-    def add_all(self, new: Sequence[StoredWallet]) -> None:
-        """Do as `add` does for wallets with different patient keys. They share a commit, and so do their keys."""
+    def add_all(self, new_wallets: Sequence[StoredWallet]) -> None:
+        """Store several new wallets with different patient keys, skipping the patient keys that already have a wallet.
+
+        The wallets are written in one commit, and their encryption keys in another.
+        """
         with self.database.write() as transaction:
-            missing = [one for one in new if self.of_person(one.digits) is None]
-            patients = [self.database.patient_ref(one.identity) for one in missing]
+            missing_wallets = [wallet for wallet in new_wallets if self.of_person(wallet.digits) is None]
+            patients = [self.database.patient_ref(wallet.identity) for wallet in missing_wallets]
             self.database.keys.create(patients)
             transaction.load_keys(patients)
-            transaction.upsert(WALLETS, [self.row(transaction, one) for one in missing])
+            transaction.upsert(WALLETS, [self.row(transaction, wallet) for wallet in missing_wallets])
 
-    def put(self, stored: StoredWallet) -> None:
+    def put(self, stored_wallet: StoredWallet) -> None:
         """Store a wallet, and replace any that its account has."""
         with self.database.write() as transaction:
-            transaction.upsert(WALLETS, self.row(transaction, stored))
+            transaction.upsert(WALLETS, self.row(transaction, stored_wallet))
 
-    def row(self, transaction: DatabaseTransaction, stored: StoredWallet) -> dict[str, bytes]:
+    def row(self, transaction: DatabaseTransaction, stored_wallet: StoredWallet) -> dict[str, bytes]:
         """Return the table row for a wallet."""
-        patient = self.database.patient_ref(stored.identity)
+        patient = self.database.patient_ref(stored_wallet.identity)
         return {
             "patient": patient,
-            "person": self._person(stored.digits),
-            "prefix": self._prefix(stored.identity.hex()),
-            "wallet": transaction.pack(patient, stored),
+            "person": self._person(stored_wallet.digits),
+            "prefix": self._prefix(stored_wallet.identity.hex()),
+            "wallet": transaction.pack(patient, stored_wallet),
         }
 
-    def open(self, stored: StoredWallet, passphrase: Passphrase) -> Wallet:
+    def open(self, stored_wallet: StoredWallet, passphrase: Passphrase) -> Wallet:
         """Open a wallet, and convert it if its folder's passphrase opened it. Raises Refused `wallet.*`."""
-        wallet, secret = stored.open(passphrase)
-        if stored.is_sealed and secret is None:
-            self._replace(stored, _holding(stored, wallet, None))
+        wallet, operator_passphrase = stored_wallet.open(passphrase)
+        if stored_wallet.is_sealed and operator_passphrase is None:
+            self._replace(stored_wallet, _with_contents(stored_wallet, wallet, None))
         return wallet
 
     def save_change(self, identity: bytes, before: Wallet, after: Wallet, passphrase: Passphrase) -> None:
@@ -201,16 +204,16 @@ class ManagedWallets:
             identity, passphrase, lambda wallet, secret: (wallet.with_change(before, after), secret)
         )
 
-    def change_passphrase(self, identity: bytes, old: Passphrase, new: str) -> None:
+    def change_passphrase(self, identity: bytes, old_passphrase: Passphrase, new_passphrase: str) -> None:
         """Protect an account's wallet with an operator's new passphrase. Raises Refused `wallet.*`."""
         try:
-            self._rewrite(identity, old, lambda wallet, secret: (wallet, new))
+            self._rewrite(identity, old_passphrase, lambda wallet, secret: (wallet, new_passphrase))
         except Refused as refusal:
             if refusal.code != "wallet.wrong_passphrase":
                 raise
             self._rewrite(
-                identity, lambda: new, lambda wallet, secret: (wallet, new)
-            )  # It is a repeated command.
+                identity, lambda: new_passphrase, lambda wallet, secret: (wallet, new_passphrase)
+            )  # The command may have been run before.
 
     def drop_secrets(
         self, identity: bytes, compartments: Sequence[bytes], is_revoked: Callable[[bytes], bool]
@@ -224,17 +227,19 @@ class ManagedWallets:
             Refused: `wallet.*` if the wallet is damaged or has an operator's private passphrase.
         """
 
-        def unavailable() -> str:
-            raise Refused("wallet.wrong_passphrase", "it has an operator's private passphrase")
+        def refuse_passphrase() -> str:
+            raise Refused("wallet.wrong_passphrase", "the wallet has an operator's private passphrase")
 
-        def emptied(wallet: Wallet, secret: str | None) -> tuple[Wallet, None]:
-            blindings = (KeptBlinding(one, wallet.class_blinding(one)) for one in compartments)
+        def without_secrets(wallet: Wallet, secret: str | None) -> tuple[Wallet, None]:
+            blindings = (
+                KeptBlinding(compartment, wallet.class_blinding(compartment)) for compartment in compartments
+            )
             return Wallet.create(wallet.label, CLAIMED).speaking_for(identity).knowing(*blindings), None
 
-        stored = self.of_account(identity)
-        if stored is None or not is_revoked(stored.open(unavailable)[0].signing.public):
+        stored_wallet = self.of_account(identity)
+        if stored_wallet is None or not is_revoked(stored_wallet.open(refuse_passphrase)[0].signing.public):
             return False
-        self._rewrite(identity, unavailable, emptied)
+        self._rewrite(identity, refuse_passphrase, without_secrets)
         return True
 
     def _rewrite(
@@ -244,23 +249,25 @@ class ManagedWallets:
         change: Callable[[Wallet, str | None], tuple[Wallet, str | None]],
     ) -> None:
         # Argon2 runs outside the transaction, so the write is repeated if another process was faster.
-        while (stored := self.of_account(identity)) is not None:
-            if self._replace(stored, _holding(stored, *change(*stored.open(passphrase)))):
+        while (stored_wallet := self.of_account(identity)) is not None:
+            if self._replace(
+                stored_wallet, _with_contents(stored_wallet, *change(*stored_wallet.open(passphrase)))
+            ):
                 return
         raise Refused("wallet.missing", f"this institution has no wallet for account {identity.hex()}")
 
-    def _replace(self, old: StoredWallet, new: StoredWallet) -> bool:
+    def _replace(self, old_wallet: StoredWallet, new_wallet: StoredWallet) -> bool:
         with self.database.write() as transaction:
-            self._fence(transaction, self.database.patient_ref(old.identity))
-            if self.of_account(old.identity) != old:
+            self._fence(transaction, self.database.patient_ref(old_wallet.identity))
+            if self.of_account(old_wallet.identity) != old_wallet:
                 return False
-            self.put(new)
+            self.put(new_wallet)
         return True
 
     def _find(self, query: sa.Executable, value: bytes) -> list[StoredWallet]:
         with self.database.read() as transaction:
             rows = transaction.execute(query, {"value": value}).scalars().all()
-            return sorted(transaction.unpack(one, StoredWallet) for one in rows)
+            return sorted(transaction.unpack(packed_wallet, StoredWallet) for packed_wallet in rows)
 
     def _person(self, key: str) -> bytes:
         return self.database.lookup("wallets.person", key[:KEY_DIGITS])
@@ -269,6 +276,6 @@ class ManagedWallets:
         return self.database.lookup("wallets.prefix", account[:PREFIX_DIGITS])
 
 
-def _holding(stored: StoredWallet, wallet: Wallet, passphrase: str | None) -> StoredWallet:
-    changed = StoredWallet.of(wallet, stored.digits, passphrase)
-    return changed._replace(identity=stored.identity, added_ms=stored.added_ms)
+def _with_contents(stored_wallet: StoredWallet, wallet: Wallet, passphrase: str | None) -> StoredWallet:
+    updated_wallet = StoredWallet.of(wallet, stored_wallet.digits, passphrase)
+    return updated_wallet._replace(identity=stored_wallet.identity, added_ms=stored_wallet.added_ms)

@@ -23,8 +23,8 @@ def announce(database: Database, practitioner: bytes, name: str) -> None:
     """Queue a newly enrolled practitioner's name. This blocks."""
     database.prepare(SCHEMA)
     with database.write() as transaction:
-        value = transaction.pack(None, (practitioner, name))
-        transaction.insert(NAMES, {"number": transaction.next_number("new_staff"), "value": value})
+        packed_name = transaction.pack(None, (practitioner, name))
+        transaction.insert(NAMES, {"number": transaction.next_number("new_staff"), "value": packed_name})
 
 
 def collect(database: Database, folder: Path) -> None:

@@ -24,8 +24,8 @@ def open_database(config: Config, wallet: Wallet) -> Database:
     Raises:
         Refused: `database.*` or `config.*`.
     """
-    data, keys = backends_of(config, config.database.url)
-    return _open(data, keys, config.folder, owner_secret_of(wallet), config, wallet)
+    main_store, keys = backends_of(config, config.database.url)
+    return _open(main_store, keys, config.folder, owner_secret_of(wallet), config, wallet)
 
 
 def open_at(
@@ -60,8 +60,8 @@ def backends_of(config: Config, url: str) -> tuple[Backend, Backend]:
     if not url:
         folder = config.folder / FOLDER
         return SqliteBackend(folder / DATA_FILE), SqliteBackend(folder / KEYS_FILE)
-    named = config.database.password_file
-    password = files.read_secret(config.folder / named) if named else ""
+    password_file = config.database.password_file
+    password = files.read_secret(config.folder / password_file) if password_file else ""
     return PostgresqlBackend(url, password), PostgresqlBackend(url, password, KEYS_SCHEMA)
 
 
@@ -72,57 +72,64 @@ def _open_standalone(folder: Path, wallet: Wallet | None) -> Database:
         with files.exclusive_folder_lock(folder):
             if not key_file.exists() and not (folder / KEYS_FILE).exists():
                 files.create_token(key_file)
-    data, keys = SqliteBackend(folder / DATA_FILE), SqliteBackend(folder / KEYS_FILE)
-    return _open(data, keys, folder, files.load_token(key_file).encode(), None, wallet)
+    main_store, keys = SqliteBackend(folder / DATA_FILE), SqliteBackend(folder / KEYS_FILE)
+    return _open(main_store, keys, folder, files.load_token(key_file).encode(), None, wallet)
 
 
 def _open(
-    data: Backend, keys: Backend, folder: Path, secret: bytes, config: Config | None, wallet: Wallet | None
+    main_store: Backend,
+    key_backend: Backend,
+    folder: Path,
+    secret: bytes,
+    config: Config | None,
+    wallet: Wallet | None,
 ) -> Database:
     id_file = folder / ID_FILE
     with ExitStack() as on_failure, _disk_errors(folder):
-        on_failure.callback(data.close)
-        on_failure.callback(keys.close)
+        on_failure.callback(main_store.close)
+        on_failure.callback(key_backend.close)
         with nullcontext() if id_file.exists() else files.exclusive_folder_lock(folder):
-            expected = (
+            expected_id = (
                 id_file.read_text(encoding="ascii", errors="replace").strip() if id_file.exists() else None
             )
-            if not data.has_table(IDENTITY.name):
-                if expected is not None:
-                    raise Refused("database.missing", f"{data.name} has no data, although {id_file} exists")
-                _create(data, keys, secret)
-            if not keys.has_table(DATABASE_KEY.name):
-                raise Refused("database.missing", f"{keys.name} has no key store")
-            key_store = KeyStore(keys, secret, None if config is None else wallet)
-            _require_identity(data, key_store.database_id, expected)
-            if expected is None:
+            if not main_store.has_table(IDENTITY.name):
+                if expected_id is not None:
+                    raise Refused(
+                        "database.missing", f"{main_store.name} has no data, although {id_file} exists"
+                    )
+                _create(main_store, key_backend, secret)
+            if not key_backend.has_table(DATABASE_KEY.name):
+                raise Refused("database.missing", f"{key_backend.name} has no key store")
+            key_store = KeyStore(key_backend, secret, None if config is None else wallet)
+            _require_identity(main_store, key_store.database_id, expected_id)
+            if expected_id is None:
                 files.write_atomically(id_file, f"{key_store.database_id}\n".encode())
-        database = Database(data, key_store, folder, config, wallet)
+        database = Database(main_store, key_store, folder, config, wallet)
         database.prepare(CORE)
         on_failure.pop_all()
     return database
 
 
-def _create(data: Backend, keys: Backend, secret: bytes) -> None:
-    create_key_store(keys, secret)
-    database_id = KeyStore(keys, secret).database_id
-    data.create()
-    with data.transaction(write=True) as connection:
+def _create(main_store: Backend, key_backend: Backend, secret: bytes) -> None:
+    create_key_store(key_backend, secret)
+    database_id = KeyStore(key_backend, secret).database_id
+    main_store.create()
+    with main_store.transaction(write=True) as connection:
         CORE.metadata.create_all(connection)
-        connection.execute(data.insert(IDENTITY).on_conflict_do_nothing(), {"id": database_id})
+        connection.execute(main_store.insert(IDENTITY).on_conflict_do_nothing(), {"id": database_id})
 
 
-def _require_identity(data: Backend, of_keys: str, expected: str | None) -> None:
-    with data.connection() as connection:
+def _require_identity(main_store: Backend, key_store_id: str, expected_id: str | None) -> None:
+    with main_store.connection() as connection:
         identity = connection.execute(IDENTITY.select()).first()
-    if identity is None or identity.id != of_keys:
-        raise Refused("database.foreign", f"{data.name}: the key store belongs to another database")
-    if expected not in (None, identity.id):
-        raise Refused("database.foreign", f"{data.name} is not the database that {ID_FILE} names")
+    if identity is None or identity.id != key_store_id:
+        raise Refused("database.foreign", f"{main_store.name}: the key store belongs to another database")
+    if expected_id not in (None, identity.id):
+        raise Refused("database.foreign", f"{main_store.name} is not the database that {ID_FILE} names")
     if identity.moved_to:
         raise Refused(
             "database.foreign",
-            f"{data.name} has been copied to {identity.moved_to}; "
+            f"{main_store.name} has been copied to {identity.moved_to}; "
             "if `consilium database copy` did not finish, run it again",
         )
 

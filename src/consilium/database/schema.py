@@ -152,7 +152,7 @@ ERASURES: Final = CORE.table(
 )
 """The encrypted ids of the erased accounts. A restore repeats each erasure when it reaches its row in the journal."""
 RETIRED_KEYS: Final = CORE.table("retired_keys", sa.Column("owner", sa.LargeBinary, primary_key=True))
-"""The keys whose values are deleted, until they are destroyed."""
+"""The keys that await destruction because the values that they encrypted have been deleted."""
 IMPORTED_FILES: Final = CORE.table(
     "imported_files",
     sa.Column("mark", sa.LargeBinary, primary_key=True),

@@ -22,8 +22,8 @@ TABLES: Final = SCHEMA.table(
 def save(transaction: DatabaseTransaction, table: Table) -> bool:
     """Store a table. Return whether it replaced a table of the same name."""
     was_loaded = remove(transaction, table.name)
-    number, value = transaction.next_number("terminology"), transaction.pack(None, table)
-    transaction.insert(TABLES, {"name": table.name.casefold(), "number": number, "value": value})
+    number, packed_table = transaction.next_number("terminology"), transaction.pack(None, table)
+    transaction.insert(TABLES, {"name": table.name.casefold(), "number": number, "value": packed_table})
     return was_loaded
 
 
@@ -40,4 +40,4 @@ def version(transaction: DatabaseTransaction) -> tuple[int, ...]:
 def load(transaction: DatabaseTransaction) -> Tables:
     """Return all tables, in the order in which they were loaded."""
     rows = transaction.execute(sa.select(TABLES.c.value).order_by(TABLES.c.number)).scalars()
-    return Tables(transaction.unpack(value, Table) for value in rows)  # type: ignore[arg-type]
+    return Tables(transaction.unpack(packed_table, Table) for packed_table in rows)  # type: ignore[arg-type]

@@ -39,7 +39,7 @@ class DatabaseTransaction:
         self.counts_rows = True
         """Whether a restore reports this transaction's changes as lost if they are in no backup."""
         self._keys: dict[tuple[str, bytes], Key] = {}
-        self._written: Counter[str] = Counter()
+        self._written_rows: Counter[str] = Counter()
 
     def execute(self, statement: sa.Executable, values: Values | None = None) -> sa.CursorResult[Any]:
         """Execute a SQLAlchemy Core statement, once for each mapping of a list."""
@@ -49,21 +49,21 @@ class DatabaseTransaction:
         if isinstance(statement, sa.UpdateBase) and isinstance(table := statement.table, sa.Table):
             is_exposed = self.counts_rows and table.info.get("backed_up") and not table.info["journaled"]
             # A driver may not count the rows of a list.
-            rows = (
+            row_count = (
                 result.rowcount
                 if result.rowcount >= 0
                 else len(values)
                 if isinstance(values, Sequence)
                 else 1
             )
-            if is_exposed and rows:
-                self._written[table.name] += rows
+            if is_exposed and row_count:
+                self._written_rows[table.name] += row_count
         return result
 
     def store_written_rows(self) -> None:
         """Add this transaction's counts to WRITTEN_ROWS. `Database.write` calls this before it commits."""
-        if self._written:
-            rows = [{"source": source, "rows": count} for source, count in self._written.items()]
+        if self._written_rows:
+            rows = [{"source": source, "rows": count} for source, count in self._written_rows.items()]
             direct.execute(self.connection, self.database.add_written_rows, rows)
 
     def insert(self, table: sa.Table, values: Values) -> None:
@@ -81,9 +81,9 @@ class DatabaseTransaction:
         """Insert rows, or update the given columns of those whose primary key exists."""
         if not values:
             return
-        given = values if isinstance(values, Mapping) else values[0]
-        changed = tuple(name for name in given if not table.c[name].primary_key)
-        self.execute(_insert(type(self.database.backend), table, changed), values)
+        first_row = values if isinstance(values, Mapping) else values[0]
+        updated_columns = tuple(name for name in first_row if not table.c[name].primary_key)
+        self.execute(_insert(type(self.database.backend), table, updated_columns), values)
 
     def pages(self, table: sa.Table, *conditions: sa.ColumnElement[bool]) -> Iterator[Sequence[sa.Row[Any]]]:
         """Yield a table's matching rows in the order of its primary key, a bounded number at a time."""
@@ -100,19 +100,26 @@ class DatabaseTransaction:
         self.execute(
             statement.on_conflict_do_update(index_elements=["name"], set_={"value": COUNTERS.c.value + count})
         )
-        last: int = self.execute(sa.select(COUNTERS.c.value).where(COUNTERS.c.name == counter)).scalar_one()
-        return last - count + 1
+        last_number: int = self.execute(
+            sa.select(COUNTERS.c.value).where(COUNTERS.c.name == counter)
+        ).scalar_one()
+        return last_number - count + 1
 
     def load_keys(self, patients: Sequence[PatientRef]) -> None:
         """Read up to CACHED_KEYS_MAX / 2 patients' keys with one query, instead of one query at each first use."""
         if len(self._keys) + 2 * len(patients) > CACHED_KEYS_MAX:
             self._keys.clear()
-        missing = [one for one in patients if ("patient", one) not in self._keys]
-        for patient, key in self.database.keys.of_patients(missing).items() if missing else ():
+        uncached_patients = [patient for patient in patients if ("patient", patient) not in self._keys]
+        for patient, key in (
+            self.database.keys.of_patients(uncached_patients).items() if uncached_patients else ()
+        ):
             self._keys["patient", patient] = self._keys["id", key.id] = key
 
     def retire_key(self, owner: PatientRef) -> None:
-        """Have an erasure destroy a key that a store made for a patient without an account. Delete its values too."""
+        """Schedule the destruction of a key that a store created for a patient without an account.
+
+        An erasure destroys the key. The caller must also delete the values that the key encrypts.
+        """
         self.insert_new(RETIRED_KEYS, {"owner": owner})
 
     def encrypt(self, patient: PatientRef | None, plaintext: bytes) -> bytes:
@@ -147,11 +154,11 @@ class DatabaseTransaction:
     def savepoint(self) -> Iterator[DatabaseTransaction]:
         """Undo only the block's own changes if it raises an exception."""
         direct.control(self.connection, "SAVEPOINT nested")
-        written = dict(self._written)
+        saved_counts = dict(self._written_rows)
         try:
             yield self
         except BaseException:
-            self._written = Counter(written)
+            self._written_rows = Counter(saved_counts)
             with suppress(sa.exc.SQLAlchemyError):  # The engine may have ended the whole transaction.
                 self.connection.exec_driver_sql("ROLLBACK TO SAVEPOINT nested")
                 self.connection.exec_driver_sql("RELEASE SAVEPOINT nested")
@@ -168,15 +175,17 @@ class DatabaseTransaction:
 
 
 @lru_cache(CACHED_INSERTS_MAX)
-def _insert(backend: type[Backend], table: sa.Table, updated: tuple[str, ...] | None) -> sa.Executable:
-    """Return an INSERT statement. On a conflict it sets the `updated` columns, or fails if that is None."""
-    if updated is None:
+def _insert(
+    backend: type[Backend], table: sa.Table, updated_columns: tuple[str, ...] | None
+) -> sa.Executable:
+    """Return an INSERT statement. On a conflict it sets the `updated_columns` columns, or fails if that is None."""
+    if updated_columns is None:
         return table.insert()
     insert = backend.insert(table)
-    if not updated:
+    if not updated_columns:
         return insert.on_conflict_do_nothing().execution_options(preserve_rowcount=True)
     return insert.on_conflict_do_update(
-        index_elements=list(table.primary_key), set_={name: insert.excluded[name] for name in updated}
+        index_elements=list(table.primary_key), set_={name: insert.excluded[name] for name in updated_columns}
     )
 
 
@@ -184,10 +193,10 @@ def pages_of(
     connection: sa.Connection, table: sa.Table, *conditions: sa.ColumnElement[bool]
 ) -> Iterator[Sequence[sa.Row[Any]]]:
     """Yield a table's matching rows in the order of its primary key, a bounded number at a time."""
-    key = list(table.primary_key)
-    first = table.select().where(*conditions).order_by(*key).limit(STREAM_PAGE_ROWS)
-    rows = connection.execute(first).all()
+    key_columns = list(table.primary_key)
+    query = table.select().where(*conditions).order_by(*key_columns).limit(STREAM_PAGE_ROWS)
+    rows = connection.execute(query).all()
     while rows:
         yield rows
-        last = [sa.literal(rows[-1]._mapping[column], column.type) for column in key]
-        rows = connection.execute(first.where(sa.tuple_(*key) > sa.tuple_(*last))).all()
+        last_key = [sa.literal(rows[-1]._mapping[column], column.type) for column in key_columns]
+        rows = connection.execute(query.where(sa.tuple_(*key_columns) > sa.tuple_(*last_key))).all()

@@ -21,48 +21,48 @@ def upgrade(database: Database, schema: StoreSchema) -> None:
     Raises:
         Refused: `database.newer_version`, or `database.missing` if an existing store lacks a table.
     """
-    name = database.backend.name
+    database_name = database.backend.name
     with database.read() as transaction:
-        if stored_version(transaction.connection, schema, name) == schema.version:
-            require_tables(transaction.connection, schema, name)
+        if stored_version(transaction.connection, schema, database_name) == schema.version:
+            require_tables(transaction.connection, schema, database_name)
             return
     with database.write() as transaction:
-        stored = stored_version(transaction.connection, schema, name)
-        if stored is None:
+        old_version = stored_version(transaction.connection, schema, database_name)
+        if old_version is None:
             schema.metadata.create_all(transaction.connection)
-        elif stored < schema.version:
+        elif old_version < schema.version:
             from alembic.operations import Operations
             from alembic.runtime.migration import MigrationContext
 
             # A trigger could obstruct a migration. The node creates it again, and reports a gap in the journal.
             drop_triggers(transaction, schema.tables)
             operations = Operations(MigrationContext.configure(transaction.connection))
-            for step in schema.migrations[stored - 1 :]:
+            for step in schema.migrations[old_version - 1 :]:
                 step(operations, transaction)
-        require_tables(transaction.connection, schema, name)
+        require_tables(transaction.connection, schema, database_name)
         transaction.upsert(
             STORES, {"name": schema.name, "version": schema.version, "written_by": __version__}
         )
 
 
-def stored_version(connection: sa.Connection, schema: StoreSchema, name: str) -> int | None:
+def stored_version(connection: sa.Connection, schema: StoreSchema, database_name: str) -> int | None:
     """Return a store's version in the named database, or None. Raises Refused `database.newer_version`."""
     row = connection.execute(STORES.select().where(STORES.c.name == schema.name)).first()
     if row is not None and row.version > schema.version:
         raise Refused(
             "database.newer_version",
-            f"{name}: Consilium {row.written_by} wrote version {row.version} of the "
+            f"{database_name}: Consilium {row.written_by} wrote version {row.version} of the "
             f"store {schema.name}, and this program ({__version__}) reads versions up to {schema.version}",
         )
     return None if row is None else int(row.version)
 
 
-def require_tables(connection: sa.Connection, schema: StoreSchema, name: str) -> None:
+def require_tables(connection: sa.Connection, schema: StoreSchema, database_name: str) -> None:
     """Raise Refused `database.missing` if the named database lacks one of a store's tables."""
-    present = set(sa.inspect(connection).get_table_names())
-    if missing := [table.name for table in schema.tables if table.name not in present]:
+    existing_tables = set(sa.inspect(connection).get_table_names())
+    if missing_tables := [table.name for table in schema.tables if table.name not in existing_tables]:
         raise Refused(
             "database.missing",
-            f"{name}: the store {schema.name} lacks {', '.join(missing)}. Either these tables were deleted, or an "
+            f"{database_name}: the store {schema.name} lacks {', '.join(missing_tables)}. Either these tables were deleted, or an "
             "unreleased version created the database, which cannot be upgraded",
         )

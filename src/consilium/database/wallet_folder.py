@@ -42,8 +42,8 @@ def folder_of(config: Config) -> Path | None:
 
 def is_folder_of(config: Config, folder: Path) -> bool:
     """Return whether a path is the institution's wallet folder."""
-    own = folder_of(config)
-    return own is not None and os.path.realpath(own) == os.path.realpath(folder)
+    wallet_folder = folder_of(config)
+    return wallet_folder is not None and os.path.realpath(wallet_folder) == os.path.realpath(folder)
 
 
 def institution_of(folder: Path) -> Config | None:
@@ -52,16 +52,16 @@ def institution_of(folder: Path) -> Config | None:
     Raises:
         Refused: `config.*` if the path is directly in a node's folder whose configuration is invalid.
     """
-    place = Path(os.path.abspath(folder))
-    for node in (place, place / NODE_LINK, *place.parents):
-        if os.path.isfile(node / CONFIG_FILE):
+    absolute_folder = Path(os.path.abspath(folder))
+    for node_folder in (absolute_folder, absolute_folder / NODE_LINK, *absolute_folder.parents):
+        if os.path.isfile(node_folder / CONFIG_FILE):
             try:
-                config = node_config(Path(os.path.realpath(node)))
+                config = node_config(Path(os.path.realpath(node_folder)))
             except Refused:
-                if node == place.parent:
+                if node_folder == absolute_folder.parent:
                     raise
                 continue
-            if is_folder_of(config, place):
+            if is_folder_of(config, absolute_folder):
                 return config
     return None
 
@@ -79,10 +79,10 @@ def create_folder(config: Config) -> None:
 
 def link_to_node(config: Config, folder: Path) -> None:
     """Let commands find the node's folder from a wallet folder that is outside it."""
-    node = config.folder.resolve()
-    if not folder.resolve().is_relative_to(node):
+    node_folder = config.folder.resolve()
+    if not folder.resolve().is_relative_to(node_folder):
         with contextlib.suppress(FileExistsError):
-            (folder / NODE_LINK).symlink_to(node)
+            (folder / NODE_LINK).symlink_to(node_folder)
 
 
 def folder_passphrase(folder: Path) -> str:

@@ -19,11 +19,11 @@ from typing import Final, NamedTuple
 from consilium.formats import text_files
 
 SEPARATORS: Final = ";\t|,"
-"""The comma is last, so that it loses a tie: it also occurs in numbers and names."""
+"""The supported separators. The comma is last, so that it loses a tie, because it also occurs in numbers and names."""
 ROWS_MAX: Final = 10_000_000
 TITLE_ROWS_MAX: Final = 40
 EMPTY_ROWS_MAX: Final = 1_048_576
-"""A spreadsheet may export every row of its grid."""
+"""The limit on empty rows. It is high because a spreadsheet may export every row of its grid."""
 SAMPLE_ROWS: Final = 200
 SAMPLE_CHARS: Final = 256 * 1024
 UNNAMED_VALUE: Final = (
@@ -64,14 +64,16 @@ class Table(NamedTuple):
     rows: list[Row]
 
     def column(self, *spellings: str) -> int | None:
-        """Return the index of the column with the first of these names that the table has, however it is spelled."""
+        """Return the index of the first of these column names that the table has, ignoring case and punctuation. Return
+        None if it has none of them.
+        """
         for spelling in spellings:
-            for key in (
+            for normalise in (
                 str.casefold,
-                _letters,
+                _compact_key,
             ):  # `Patient` is a better match for `patient` than `Patient #`.
-                if key(spelling) in (keys := list(map(key, self.names))):
-                    return keys.index(key(spelling))
+                if normalise(spelling) in (normalised_names := list(map(normalise, self.names))):
+                    return normalised_names.index(normalise(spelling))
         return None
 
     def records(self) -> list[tuple[int, dict[str, str]]]:
@@ -104,12 +106,14 @@ def read_sheet(
     if text.count("\n") > rows_max + EMPTY_ROWS_MAX:
         raise TooManyRows(rows_max)
     separators = SEPARATORS
-    if declared := _SEPARATOR_LINE.match(text):
-        separators, text = declared[1], text[declared.end() :]
-    separator, header_line = _layout(text[:SAMPLE_CHARS], separators, set(map(_letters, known)), known_min)
-    limit = rows_max + TITLE_ROWS_MAX
-    rows = list(islice((row for row in _rows(text, separator) if row[0] >= header_line), limit + 1))
-    if len(rows) > limit:
+    if separator_match := _SEPARATOR_LINE.match(text):
+        separators, text = separator_match[1], text[separator_match.end() :]
+    separator, header_line = _detect_layout(
+        text[:SAMPLE_CHARS], separators, set(map(_compact_key, known)), known_min
+    )
+    row_limit = rows_max + TITLE_ROWS_MAX
+    rows = list(islice((row for row in _read_rows(text, separator) if row[0] >= header_line), row_limit + 1))
+    if len(rows) > row_limit:
         raise TooManyRows(rows_max)
     if not rows:
         raise ValueError("it is empty")
@@ -148,7 +152,7 @@ def read_exact(raw: bytes) -> list[list[str]]:
         raise ValueError(str(error)) from None
 
 
-def _letters(name: str) -> str:
+def _compact_key(name: str) -> str:
     return column_key(name).replace("_", "")
 
 
@@ -158,26 +162,29 @@ def _require_distinct(names: list[str]) -> None:
             raise ValueError(f"two columns have the same name: {name[:80]}")
 
 
-def _layout(sample: str, separators: str, known: set[str], known_min: int) -> tuple[str, int]:
+def _detect_layout(sample: str, separators: str, known_names: set[str], known_min: int) -> tuple[str, int]:
     """Choose the separator, and find the header's line. The line is 0 if no row has the known names."""
 
-    def candidate(separator: str) -> tuple[tuple[int, ...], str, int]:
+    def score_separator(separator: str) -> tuple[tuple[int, ...], str, int]:
         rows: list[Row] = []
         with suppress(
             ValueError
         ):  # The sample may end inside a cell, and the separator may be the wrong one.
-            rows.extend(islice(_rows(sample, separator), SAMPLE_ROWS))
+            rows.extend(islice(_read_rows(sample, separator), SAMPLE_ROWS))
         widths = [len(cells) for _, cells in rows]
-        regular = sum(width == following > 1 for width, following in pairwise(widths))
-        for line, cells in rows[: TITLE_ROWS_MAX + 1] if known else ():
-            if sum(map(bool, cells)) > 1 and len(known.intersection(map(_letters, cells))) >= known_min:
-                return (1, -line, len(cells), regular), separator, line
-        return (0, regular, max(widths, default=0)), separator, 0
+        regular_rows = sum(width == next_width > 1 for width, next_width in pairwise(widths))
+        for line, cells in rows[: TITLE_ROWS_MAX + 1] if known_names else ():
+            if (
+                sum(map(bool, cells)) > 1
+                and len(known_names.intersection(map(_compact_key, cells))) >= known_min
+            ):
+                return (1, -line, len(cells), regular_rows), separator, line
+        return (0, regular_rows, max(widths, default=0)), separator, 0
 
-    return max(map(candidate, separators), key=lambda found: found[0])[1:]
+    return max(map(score_separator, separators), key=lambda scored_layout: scored_layout[0])[1:]
 
 
-def _rows(text: str, separator: str) -> Iterator[Row]:
+def _read_rows(text: str, separator: str) -> Iterator[Row]:
     """Yield the rows that are not empty.
 
     Text after a closing quotation mark is accepted, as spreadsheets accept it. An unclosed quotation mark would then
@@ -187,15 +194,15 @@ def _rows(text: str, separator: str) -> Iterator[Row]:
     text += "\n\n"  # An unclosed quotation mark on the last line now spans several lines too.
     source = StringIO(text)
     reader = csv.reader(source, delimiter=separator, skipinitialspace=True)
-    line, start = 1, 0
+    line, row_offset = 1, 0
     try:
         for row in reader:
             contents = "".join(row)
             if reader.line_num > line or ('"' in contents and separator in contents):
-                next(csv.reader(StringIO(text[start : source.tell()]), reader.dialect, strict=True))
+                next(csv.reader(StringIO(text[row_offset : source.tell()]), reader.dialect, strict=True))
             cells = [cell.strip() for cell in row]
             if any(cells):
                 yield line, cells
-            line, start = reader.line_num + 1, source.tell()
+            line, row_offset = reader.line_num + 1, source.tell()
     except csv.Error as error:
         raise ValueError(f"line {line}: {error}; look for a quotation mark that is not closed") from None

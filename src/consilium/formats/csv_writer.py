@@ -19,12 +19,12 @@ def write(
 
     Set `escape` to False only for another system's exchange format, in which an apostrophe would change the value.
     """
-    text = StringIO(newline="")
-    writer = csv.writer(text, delimiter=separator, lineterminator=newline)
+    buffer = StringIO(newline="")
+    writer = csv.writer(buffer, delimiter=separator, lineterminator=newline)
     for row in rows:
         cells = ("" if cell is None else str(cell) for cell in row)
         writer.writerow(map(escape_formula, cells) if escape else cells)
-    return text.getvalue().encode()
+    return buffer.getvalue().encode()
 
 
 def escape_formula(cell: str) -> str:

@@ -22,7 +22,9 @@ _DATETIME: Final = re.compile(
     r"(?::?(?P<minute>[0-9]{2})(?::?(?P<second>[0-9]{2})(?:[.,](?P<fraction>[0-9]+))?)?)?"
     r"(?: ?(?P<zone>[Zz]|[+-][0-9]{2}(?::?[0-5][0-9])?))?"
 )
-"""`datetime.fromisoformat` alone accepts too much: it reads `08.30` as 08:00:00.3, and `2026-03-02+01:00` as 01:00."""
+"""The pattern of a date with a time. `datetime.fromisoformat` alone accepts too much: it reads `08.30` as 08:00:00.3,
+and `2026-03-02+01:00` as 01:00.
+"""
 
 Precision = Literal["year", "month", "day", "hour", "minute", "second"]
 
@@ -64,10 +66,10 @@ class Timestamp(NamedTuple):
             seconds = {"hour": 3_600, "minute": 60}.get(self.precision, 1)
             return start_us, start_us + seconds * 10 ** (6 - len(self.fraction[:6]))
         # A day is not always 24 hours long, so its end is the next midnight in the zone.
-        last = datetime.combine(self.last_day, datetime.min.time())
-        if last.date() == date.max:
-            return start_us, _to_us(last, zone) + timedelta(days=1) // _MICROSECOND
-        return start_us, _to_us(last + timedelta(days=1), zone)
+        last_day_start = datetime.combine(self.last_day, datetime.min.time())
+        if last_day_start.date() == date.max:
+            return start_us, _to_us(last_day_start, zone) + timedelta(days=1) // _MICROSECOND
+        return start_us, _to_us(last_day_start + timedelta(days=1), zone)
 
     def span_ms(self, zone: tzinfo = UTC) -> tuple[int, int]:
         """Return the span in whole milliseconds, widened so that it is never empty."""
@@ -77,18 +79,18 @@ class Timestamp(NamedTuple):
 
 def parse(text: str) -> Timestamp:
     """Parse a year, a month, a day, or a day with a time. Raises ValueError."""
-    if partial := _PARTIAL_DATE.fullmatch(text):
-        year, month, day = partial.groups()
+    if date_match := _PARTIAL_DATE.fullmatch(text):
+        year, month, day = date_match.groups()
         start = datetime(int(year), int(month or 1), int(day or 1))
         return Timestamp(start, "day" if day else "month" if month else "year")
     match = _match_datetime(text)
     precision: Precision = "second" if match["second"] else "minute" if match["minute"] else "hour"
-    return Timestamp(_datetime(match), precision, match["fraction"] or "")
+    return Timestamp(_to_datetime(match), precision, match["fraction"] or "")
 
 
 def parse_datetime(text: str) -> datetime:
     """Parse a day with a time, and with or without a zone. Raises ValueError."""
-    return _datetime(_match_datetime(text))
+    return _to_datetime(_match_datetime(text))
 
 
 def parse_day(text: str) -> date:
@@ -123,8 +125,8 @@ def _match_datetime(text: str) -> re.Match[str]:
     return match
 
 
-def _datetime(match: re.Match[str]) -> datetime:
-    """Convert a match. A leap second counts as the second before it, because `datetime` has none."""
+def _to_datetime(match: re.Match[str]) -> datetime:
+    """Convert a match to a `datetime`. A leap second counts as the second before it, because `datetime` has none."""
     text = match.string
     if match["second"] == "60":
         text = f"{text[: match.start('second')]}59{text[match.end('second') :]}"

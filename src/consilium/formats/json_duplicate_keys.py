@@ -22,14 +22,14 @@ def refuse_repeated(raw: bytes, what: str) -> None:
         Refused: `codec.malformed`, naming the repeated key.
     """
 
-    def members(pairs: list[tuple[str, Any]]) -> None:
-        seen: set[str] = set()
+    def check_members(pairs: list[tuple[str, Any]]) -> None:
+        seen_names: set[str] = set()
         for name, _ in pairs:
-            if name in seen:
+            if name in seen_names:
                 raise Refused("codec.malformed", f"{what} has the duplicate key {name[:64]!r}")
-            seen.add(name)
+            seen_names.add(name)
 
     try:
-        json.loads(raw, object_pairs_hook=members)
+        json.loads(raw, object_pairs_hook=check_members)
     except (ValueError, RecursionError):
         return

@@ -34,7 +34,7 @@ WRITTEN_CHARS_MAX: Final = 64
 
 _CODE: Final = re.compile(r"[A-Za-z]{3}")
 _WITH_CODE: Final = re.compile(r"(?:([A-Za-z]{3})\s*)?([^A-Za-z]*?)(?:\s*([A-Za-z]{3}))?")
-_WRITTEN: Final = re.compile(
+_AMOUNT: Final = re.compile(
     r"([+-]?)([0-9]+|[0-9]{1,3}(?:[ '\u2019\u00a0\u202f][0-9]{3})+)(?:([.,])([0-9]+))?"
 )
 _GROUPED: Final = re.compile(
@@ -65,17 +65,19 @@ def with_currency(text: str) -> tuple[str, str | None]:
         Refused: `money.bad_currency` or `money.bad_sum`.
     """
     text = text.strip()
-    sign = next((one for one in text[:WRITTEN_CHARS_MAX] if unicodedata.category(one) == "Sc"), None)
-    if sign is not None:
+    currency_symbol = next(
+        (char for char in text[:WRITTEN_CHARS_MAX] if unicodedata.category(char) == "Sc"), None
+    )
+    if currency_symbol is not None:
         raise Refused(
             "money.bad_currency",
-            f"{text[:20]!r}: the symbol {sign} does not identify a currency; use a three-letter code",
+            f"{text[:20]!r}: the symbol {currency_symbol} does not identify a currency; use a three-letter code",
         )
-    parts = _WITH_CODE.fullmatch(text) if len(text) <= WRITTEN_CHARS_MAX else None
-    if parts is None or not parts[2] or (parts[1] and parts[3]):
+    amount_match = _WITH_CODE.fullmatch(text) if len(text) <= WRITTEN_CHARS_MAX else None
+    if amount_match is None or not amount_match[2] or (amount_match[1] and amount_match[3]):
         raise Refused("money.bad_sum", repr(text[:WRITTEN_CHARS_MAX]))
-    code = parts[1] or parts[3]
-    return parts[2].strip(), None if code is None else code.upper()
+    code = amount_match[1] or amount_match[3]
+    return amount_match[2].strip(), None if code is None else code.upper()
 
 
 def minor_units(written: str | int | Decimal, digits: int, *, by_program: bool = False) -> int:
@@ -90,22 +92,24 @@ def minor_units(written: str | int | Decimal, digits: int, *, by_program: bool =
         Refused: `money.bad_sum`, `money.too_precise` or `money.too_large`.
     """
     has_point = by_program or not isinstance(written, str) or digits == WITH_THOUSANDTHS
-    text = _bounded(written).strip()
+    text = _plain_digits(written).strip()
     if len(text) > WRITTEN_CHARS_MAX:
         raise Refused("money.bad_sum", f"{text[:20]!r}… has {len(text)} characters")
     if _GROUPED.fullmatch(text):
         text = text.replace(",", "")
     elif _GROUPED.fullmatch(text.translate(_SWAPPED)):
         text = text.replace(".", "").replace(",", ".")
-    parts = _WRITTEN.fullmatch(text)
-    if parts is None:
+    amount_match = _AMOUNT.fullmatch(text)
+    if amount_match is None:
         raise Refused("money.bad_sum", repr(text))
-    sign, whole, point, fraction = parts.groups("")
-    if not (point == "." and has_point) and len(fraction) == 3 and _SHORT.fullmatch(whole):
-        raise Refused("money.bad_sum", f"{text!r} may be {whole}{fraction} or {whole}.{fraction}")
+    sign, integer_digits, separator, fraction = amount_match.groups("")
+    if not (separator == "." and has_point) and len(fraction) == 3 and _SHORT.fullmatch(integer_digits):
+        raise Refused(
+            "money.bad_sum", f"{text!r} may be {integer_digits}{fraction} or {integer_digits}.{fraction}"
+        )
     if fraction[digits:].strip("0"):
         raise Refused("money.too_precise", f"{text!r}: the currency has only {digits} decimal places")
-    units = int(re.sub(r"\D", "", whole) + fraction[:digits].ljust(digits, "0"))
+    units = int(re.sub(r"\D", "", integer_digits) + fraction[:digits].ljust(digits, "0"))
     if units > UINT_MAX:
         raise Refused("money.too_large", text)
     return -units if sign == "-" else units
@@ -113,23 +117,23 @@ def minor_units(written: str | int | Decimal, digits: int, *, by_program: bool =
 
 def written(units: int, digits: int) -> str:
     """Format minor units with all decimal places and no currency code: `120.50`, `-3.00`."""
-    whole, rest = divmod(abs(units), 10**digits)
-    text = f"{whole}.{rest:0{digits}}" if digits else str(whole)
+    major_units, fraction = divmod(abs(units), 10**digits)
+    text = f"{major_units}.{fraction:0{digits}}" if digits else str(major_units)
     return f"-{text}" if units < 0 else text
 
 
-def _bounded(written: str | int | Decimal) -> str:
+def _plain_digits(amount: str | int | Decimal) -> str:
     """Return the amount as plain digits.
 
     Huge exponents such as `1e999999999` are rejected before they are expanded.
     """
-    if isinstance(written, int) and abs(written) > UINT_MAX:
-        raise Refused("money.too_large", f"a number of {written.bit_length()} bits")
-    if not isinstance(written, Decimal) or not written.is_finite():
-        return str(written)
-    exponent = written.as_tuple().exponent
-    if written.adjusted() > WRITTEN_CHARS_MAX and written:
-        raise Refused("money.too_large", str(written)[:WRITTEN_CHARS_MAX])
+    if isinstance(amount, int) and abs(amount) > UINT_MAX:
+        raise Refused("money.too_large", f"the amount is a number of {amount.bit_length()} bits")
+    if not isinstance(amount, Decimal) or not amount.is_finite():
+        return str(amount)
+    exponent = amount.as_tuple().exponent
+    if amount.adjusted() > WRITTEN_CHARS_MAX and amount:
+        raise Refused("money.too_large", str(amount)[:WRITTEN_CHARS_MAX])
     if not isinstance(exponent, int) or abs(exponent) > WRITTEN_CHARS_MAX:
-        raise Refused("money.bad_sum", str(written)[:WRITTEN_CHARS_MAX])
-    return format(written, "f")
+        raise Refused("money.bad_sum", str(amount)[:WRITTEN_CHARS_MAX])
+    return format(amount, "f")

@@ -22,7 +22,7 @@ from consilium.ledger.errors import Refused
 TEXT_CHARS_MAX: Final = 64
 DIGITS_MIN: Final = 3
 """The minimum number of digits in a passport or identity card number. This rejects values such as "UNKNOWN"."""
-DIGITS_TELLING: Final = 7
+PLACEHOLDER_DIGITS_MIN: Final = 7
 """An alphanumeric identifier with this many identical or consecutive digits is a placeholder."""
 
 _SEPARATORS: Final = re.compile(r"[\s.\-/_\u2010-\u2015\u2212]+")
@@ -79,25 +79,25 @@ class OfficialNumber:
 class Scheme(NamedTuple):
     """A scheme's description, pattern (without separators), check digit test and normalisation."""
 
-    words: str
+    description: str
     pattern: str
-    is_sound: Callable[[str], bool] = lambda text: True
-    compared: Callable[[str], str] = lambda text: text
+    is_valid: Callable[[str], bool] = lambda text: True
+    normalise: Callable[[str], str] = lambda text: text
     keeps_signs: bool = False
     """Whether hyphens are significant."""
 
 
-def _figures(text: str) -> list[int]:
-    return [int(one) for one in text]
+def _digits(text: str) -> list[int]:
+    return [int(char) for char in text]
 
 
-def _weighed(text: str, weights: tuple[int, ...]) -> int:
-    return sum(one * weight for one, weight in zip(_figures(text), weights, strict=False))
+def _weighted_sum(text: str, weights: tuple[int, ...]) -> int:
+    return sum(digit * weight for digit, weight in zip(_digits(text), weights, strict=False))
 
 
 def _luhn(text: str) -> bool:
-    doubled = [one * (1 + at % 2) for at, one in enumerate(reversed(_figures(text)))]
-    return sum(one // 10 + one % 10 for one in doubled) % 10 == 0
+    products = [digit * (1 + index % 2) for index, digit in enumerate(reversed(_digits(text)))]
+    return sum(product // 10 + product % 10 for product in products) % 10 == 0
 
 
 def _ssn(text: str) -> bool:
@@ -106,26 +106,29 @@ def _ssn(text: str) -> bool:
 
 
 def _nhs(text: str) -> bool:
-    return _weighed(text, (10, 9, 8, 7, 6, 5, 4, 3, 2, 1)) % 11 == 0
+    return _weighted_sum(text, (10, 9, 8, 7, 6, 5, 4, 3, 2, 1)) % 11 == 0
 
 
 def _pps(text: str) -> bool:
-    second = 0 if text[8:] in ("", "W") else 9 * (ord(text[8]) - 64)
-    return "WABCDEFGHIJKLMNOPQRSTUV"[(_weighed(text[:7], (8, 7, 6, 5, 4, 3, 2)) + second) % 23] == text[7]
+    second_letter_value = 0 if text[8:] in ("", "W") else 9 * (ord(text[8]) - 64)
+    return (
+        "WABCDEFGHIJKLMNOPQRSTUV"[(_weighted_sum(text[:7], (8, 7, 6, 5, 4, 3, 2)) + second_letter_value) % 23]
+        == text[7]
+    )
 
 
 def _kvnr(text: str) -> bool:
-    figures = _figures(f"{ord(text[0]) - 64:02d}{text[1:9]}")
-    weighed = [one * (1 + at % 2) for at, one in enumerate(figures)]
-    return sum(one // 10 + one % 10 for one in weighed) % 10 == int(text[9])
+    digits = _digits(f"{ord(text[0]) - 64:02d}{text[1:9]}")
+    products = [digit * (1 + index % 2) for index, digit in enumerate(digits)]
+    return sum(product // 10 + product % 10 for product in products) % 10 == int(text[9])
 
 
 def _svnr(text: str) -> bool:
-    return _weighed(text, (3, 7, 9, 0, 5, 8, 4, 2, 1, 6)) % 11 == int(text[3])
+    return _weighted_sum(text, (3, 7, 9, 0, 5, 8, 4, 2, 1, 6)) % 11 == int(text[3])
 
 
 def _ean(text: str) -> bool:
-    return _weighed(text, (1, 3) * 6 + (1,)) % 10 == 0
+    return _weighted_sum(text, (1, 3) * 6 + (1,)) % 10 == 0
 
 
 def _nir(text: str) -> bool:
@@ -140,14 +143,14 @@ def _dni(text: str) -> bool:
 
 def _codice(text: str) -> bool:
     total = 0
-    for at, one in enumerate(text[:15]):
-        value = int(one) if one.isdigit() else ord(one) - 65
-        total += value if at % 2 else _ODD_IT[value]
+    for index, char in enumerate(text[:15]):
+        char_value = int(char) if char.isdigit() else ord(char) - 65
+        total += char_value if index % 2 else _ODD_IT[char_value]
     return chr(65 + total % 26) == text[15]
 
 
 def _bsn(text: str) -> bool:
-    return _weighed(text.zfill(9), (9, 8, 7, 6, 5, 4, 3, 2, -1)) % 11 == 0
+    return _weighted_sum(text.zfill(9), (9, 8, 7, 6, 5, 4, 3, 2, -1)) % 11 == 0
 
 
 def _rrn(text: str) -> bool:
@@ -155,8 +158,8 @@ def _rrn(text: str) -> bool:
 
 
 def _fnr(text: str) -> bool:
-    first = _weighed(text, (3, 7, 6, 1, 8, 9, 4, 5, 2, 1)) % 11
-    return first == 0 and _weighed(text, (5, 4, 3, 2, 7, 6, 5, 4, 3, 2, 1)) % 11 == 0
+    first_remainder = _weighted_sum(text, (3, 7, 6, 1, 8, 9, 4, 5, 2, 1)) % 11
+    return first_remainder == 0 and _weighted_sum(text, (5, 4, 3, 2, 7, 6, 5, 4, 3, 2, 1)) % 11 == 0
 
 
 def _hetu(text: str) -> bool:
@@ -164,21 +167,24 @@ def _hetu(text: str) -> bool:
 
 
 def _pesel(text: str) -> bool:
-    return _weighed(text, (1, 3, 7, 9, 1, 3, 7, 9, 1, 3, 1)) % 10 == 0
+    return _weighted_sum(text, (1, 3, 7, 9, 1, 3, 7, 9, 1, 3, 1)) % 10 == 0
 
 
 def _cpf(text: str) -> bool:
-    first = _weighed(text, (10, 9, 8, 7, 6, 5, 4, 3, 2)) * 10 % 11 % 10
-    second = _weighed(text, (11, 10, 9, 8, 7, 6, 5, 4, 3, 2)) * 10 % 11 % 10
-    return (first, second) == (int(text[9]), int(text[10]))
+    first_check_digit = _weighted_sum(text, (10, 9, 8, 7, 6, 5, 4, 3, 2)) * 10 % 11 % 10
+    second_check_digit = _weighted_sum(text, (11, 10, 9, 8, 7, 6, 5, 4, 3, 2)) * 10 % 11 % 10
+    return (first_check_digit, second_check_digit) == (int(text[9]), int(text[10]))
 
 
 def _nhi(text: str) -> bool:
     if not text[5:].isdigit():
         return True  # This is the format issued since 2019. Only the issuer checks its letter.
-    letters = [_LETTERS_NZ.index(one) + 1 for one in text[:3]]
-    weighed = sum(one * w for one, w in zip([*letters, *_figures(text[3:6])], range(7, 1, -1), strict=True))
-    return weighed % 11 != 0 and (11 - weighed % 11) % 10 == int(text[6])
+    letter_values = [_LETTERS_NZ.index(letter) + 1 for letter in text[:3]]
+    weighted_sum = sum(
+        digit * weight
+        for digit, weight in zip([*letter_values, *_digits(text[3:6])], range(7, 1, -1), strict=True)
+    )
+    return weighted_sum % 11 != 0 and (11 - weighted_sum % 11) % 10 == int(text[6])
 
 
 SCHEMES: Final[dict[str, Scheme]] = {
@@ -266,29 +272,31 @@ def official_number(scheme: str, written: str) -> OfficialNumber:
         Refused: `patients.unknown_scheme`, `patients.bad_number` or `patients.placeholder`.
     """
     name = scheme.strip().lower()
-    known = SCHEMES.get(name)
-    if known is None and re.fullmatch(r"[a-z]{2}-.+", name):
-        known = ANYWHERE.get(name[3:])
-    if known is None:
+    scheme_rules = SCHEMES.get(name)
+    if scheme_rules is None and re.fullmatch(r"[a-z]{2}-.+", name):
+        scheme_rules = ANYWHERE.get(name[3:])
+    if scheme_rules is None:
         # If the user omitted the scheme, `name` holds the identifier itself and must not be shown.
-        said = (
+        message_prefix = (
             f"{name!r}; supported schemes: " if re.fullmatch(r"[a-z-]{1,40}", name) else "supported schemes: "
         )
-        raise Refused("patients.unknown_scheme", said + ", ".join(sorted(SCHEMES)))
+        raise Refused("patients.unknown_scheme", message_prefix + ", ".join(sorted(SCHEMES)))
     text = unicodedata.normalize("NFKC", written[: TEXT_CHARS_MAX + 1]).upper()
-    text = (_SPACES if known.keeps_signs else _SEPARATORS).sub("", text)
-    if not text.isascii() or not re.fullmatch(known.pattern, text):
-        raise Refused("patients.bad_number", f"{name} ({known.words}): the format is wrong")
+    text = (_SPACES if scheme_rules.keeps_signs else _SEPARATORS).sub("", text)
+    if not text.isascii() or not re.fullmatch(scheme_rules.pattern, text):
+        raise Refused("patients.bad_number", f"{name} ({scheme_rules.description}): the format is wrong")
     digits = re.sub(r"\D", "", text)
-    nearly_all = text.isdigit() or len(digits) >= DIGITS_TELLING
-    counts = digits in _COUNTING or digits[::-1] in _COUNTING
-    if nearly_all and (len(frozenset(digits)) < 2 or counts):
+    is_mostly_digits = text.isdigit() or len(digits) >= PLACEHOLDER_DIGITS_MIN
+    is_consecutive = digits in _COUNTING or digits[::-1] in _COUNTING
+    if is_mostly_digits and (len(frozenset(digits)) < 2 or is_consecutive):
         raise Refused("patients.placeholder", name)
     if f"{name}:{text}" in _NEVER_ISSUED or (name[3:] in ANYWHERE and len(digits) < DIGITS_MIN):
         raise Refused("patients.placeholder", name)
-    if not known.is_sound(text):
-        raise Refused("patients.bad_number", f"{name} ({known.words}): its check digits are wrong")
-    return OfficialNumber(name, known.compared(text))
+    if not scheme_rules.is_valid(text):
+        raise Refused(
+            "patients.bad_number", f"{name} ({scheme_rules.description}): its check digits are wrong"
+        )
+    return OfficialNumber(name, scheme_rules.normalise(text))
 
 
 def number_of_identifier(system: str, value: str) -> OfficialNumber | None:
@@ -296,6 +304,6 @@ def number_of_identifier(system: str, value: str) -> OfficialNumber | None:
 
     Raises the same errors as `official_number`.
     """
-    bare = re.sub(r"^(https?://|urn:oid:)", "", system.strip(), flags=re.IGNORECASE).rstrip("/")
-    scheme = SYSTEMS.get(bare)
+    bare_system = re.sub(r"^(https?://|urn:oid:)", "", system.strip(), flags=re.IGNORECASE).rstrip("/")
+    scheme = SYSTEMS.get(bare_system)
     return None if scheme is None else official_number(scheme, value)

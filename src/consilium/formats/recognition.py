@@ -1,4 +1,4 @@
-"""Name a file's format from its first bytes, so that a reader can say what it was given instead of "not JSON"."""
+"""Detect a file's format from its first bytes, so that an error can name the format instead of saying "not JSON"."""
 
 from __future__ import annotations
 
@@ -89,7 +89,9 @@ _X12_TRANSACTION: Final = re.compile(r"(?:^|\W)ST[^\w\s]([0-9]{3})[^\w\s]")
 def recognise(data: bytes) -> Format | None:
     """Return the format of a file that starts with `data`, or None for JSON, FHIR XML, a table or anything unknown."""
     head = _head(data)
-    return next((one for one in FORMATS if re.match(one.start, head, re.DOTALL)), None)
+    return next(
+        (file_format for file_format in FORMATS if re.match(file_format.start, head, re.DOTALL)), None
+    )
 
 
 def refuse_other_formats(data: bytes, supported: Collection[str] = (), expected: str = "") -> None:
@@ -98,15 +100,15 @@ def refuse_other_formats(data: bytes, supported: Collection[str] = (), expected:
     Raises:
         Refused: `bundle.other_format`, with the format's name and what to do.
     """
-    found = recognise(data)
-    if found is None or found.key in supported:
+    file_format = recognise(data)
+    if file_format is None or file_format.key in supported:
         return
-    transaction = _X12_TRANSACTION.search(_head(data)) if found.key == "x12" else None
-    name = found.name if transaction is None else f"an X12 {transaction[1]} interchange"
-    instead = f" It reads {expected}." if expected else ""
+    transaction = _X12_TRANSACTION.search(_head(data)) if file_format.key == "x12" else None
+    name = file_format.name if transaction is None else f"an X12 {transaction[1]} interchange"
+    expected_hint = f" It reads {expected}." if expected else ""
     raise Refused(
         "bundle.other_format",
-        f"the file is {name}, which this command does not support: {found.advice}.{instead}",
+        f"the file is {name}, which this command does not support: {file_format.advice}.{expected_hint}",
     )
 
 

@@ -1,4 +1,4 @@
-"""The strict reading rule: a reader uses each field, knows that it is harmless, or reports it.
+"""Enforce strict reading: a file reader must use each field, declare it harmless, or report it as unread.
 
     with strict.reading(row, "readings.csv", harmless=("Serial Number",)) as tracked:
         value = tracked["Glucose"]
@@ -61,7 +61,7 @@ def note(text: str) -> None:
     """Tell the user how a file was read. A note that was already made is not repeated."""
     line = text[:NOTE_CHARS_MAX]
     if not line.isprintable():
-        line = "".join(one if one.isprintable() else " " for one in line)
+        line = "".join(char if char.isprintable() else " " for char in line)
     notes = _NOTES.get()
     if notes is None:
         _log_once(line)
@@ -88,10 +88,10 @@ def _log_once(line: str) -> None:
 # --- time zones -----------------------------------------------------------------------------------------------------
 
 
-def use_institution_zone(configured: tzinfo | None) -> None:
+def use_institution_zone(configured_zone: tzinfo | None) -> None:
     """Set the institution's time zone for the rest of the `collect` block."""
     if (notes := _NOTES.get()) is not None:
-        notes.institution_zone = configured
+        notes.institution_zone = configured_zone
 
 
 def institution_zone() -> tzinfo | None:
@@ -105,13 +105,13 @@ def zone(device_zone: tzinfo | None = None) -> tzinfo:
     The device's zone comes first, then the institution's (`node.time_zone`), then the computer's.
     """
     if device_zone is not None:
-        found, source = device_zone, "the device's zone"
-    elif (configured := institution_zone()) is not None:
-        found, source = configured, "the institution's zone"
+        time_zone, source = device_zone, "the device's zone"
+    elif (configured_zone := institution_zone()) is not None:
+        time_zone, source = configured_zone, "the institution's zone"
     else:
-        found, source = local_zone(), "this computer's zone, because node.time_zone is not set"
-    note(f"Times without a zone were read in {found}, {source}.")
-    return found
+        time_zone, source = local_zone(), "this computer's zone, because node.time_zone is not set"
+    note(f"Times without a zone were read in {time_zone}, {source}.")
+    return time_zone
 
 
 # --- fields ---------------------------------------------------------------------------------------------------------
@@ -149,15 +149,15 @@ class Tracked(dict[str, Any]):
 def track(value: Any) -> Any:
     """Return a copy of parsed JSON, or of a row of a table, in which every object is `Tracked`."""
     if isinstance(value, dict):
-        return Tracked((key, track(one)) for key, one in dict.items(value))
-    return [track(one) for one in value] if isinstance(value, list) else value
+        return Tracked((key, track(child)) for key, child in dict.items(value))
+    return [track(child) for child in value] if isinstance(value, list) else value
 
 
 def use(value: Any) -> Any:
     """Mark a tracked value and everything in it as used, and return it. Call it if the value is stored whole."""
     if isinstance(value, dict | list):
-        for one in value.values() if isinstance(value, dict) else value:
-            use(one)
+        for child in value.values() if isinstance(value, dict) else value:
+            use(child)
     return value
 
 
@@ -186,31 +186,33 @@ def reading(value: Any, name: str, harmless: Collection[str] = ()) -> Iterator[A
 
 @lru_cache(maxsize=256)
 def _matcher(patterns: tuple[str, ...]) -> Callable[[str], object]:
-    return re.compile("|".join(translate(one.replace("[", "[[]")) for one in patterns) or "(?!)").match
+    return re.compile(
+        "|".join(translate(pattern.replace("[", "[[]")) for pattern in patterns) or "(?!)"
+    ).match
 
 
 def _unread(value: Any, path: str, is_harmless: Callable[[str], object]) -> Iterator[str]:
     if isinstance(value, list):
-        for position, one in enumerate(value):
-            yield from _unread(one, f"{path}[{position}]", is_harmless)
+        for position, child in enumerate(value):
+            yield from _unread(child, f"{path}[{position}]", is_harmless)
     elif isinstance(value, Tracked):
-        for key, one in dict.items(value):
-            here = f"{path}.{key}" if path else str(key)
-            if is_harmless(_POSITION.sub("", here)):
+        for key, child in dict.items(value):
+            child_path = f"{path}.{key}" if path else str(key)
+            if is_harmless(_POSITION.sub("", child_path)):
                 continue
             if key in value.used:
-                yield from _unread(one, here, is_harmless)
-            elif _matters(one, _POSITION.sub("", here), is_harmless):
-                yield here
+                yield from _unread(child, child_path, is_harmless)
+            elif _has_significant_content(child, _POSITION.sub("", child_path), is_harmless):
+                yield child_path
 
 
-def _matters(value: Any, path: str, is_harmless: Callable[[str], object]) -> bool:
+def _has_significant_content(value: Any, path: str, is_harmless: Callable[[str], object]) -> bool:
     """Return whether a value contains anything but blank and harmless fields."""
     if isinstance(value, list):
-        return any(_matters(one, path, is_harmless) for one in value)
+        return any(_has_significant_content(child, path, is_harmless) for child in value)
     if isinstance(value, dict):
         return any(
-            not is_harmless(f"{path}.{key}") and _matters(one, f"{path}.{key}", is_harmless)
-            for key, one in dict.items(value)
+            not is_harmless(f"{path}.{key}") and _has_significant_content(child, f"{path}.{key}", is_harmless)
+            for key, child in dict.items(value)
         )
     return value is not None and not (isinstance(value, str) and not value.strip())

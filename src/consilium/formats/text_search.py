@@ -25,5 +25,5 @@ _WHOLE_LETTERS: Final = str.maketrans(
 
 def folded(text: str) -> str:
     """Normalise a string's case, accents and whitespace."""
-    apart = unicodedata.normalize("NFKD", text.translate(_WHOLE_LETTERS).casefold())
-    return " ".join("".join(one for one in apart if not unicodedata.combining(one)).split())
+    decomposed_text = unicodedata.normalize("NFKD", text.translate(_WHOLE_LETTERS).casefold())
+    return " ".join("".join(char for char in decomposed_text if not unicodedata.combining(char)).split())

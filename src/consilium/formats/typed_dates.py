@@ -57,26 +57,32 @@ _OFFSET: Final = re.compile(r"(?:UTC|GMT)?([+-])([01]?[0-9]|2[0-3])(?::?([0-5][0
 
 
 def possible_days(text: str, *, day_first: bool | None = None, window: Window | None = None) -> list[date]:
-    """Return the days that a text may mean, in order. A two-digit year means none unless there is a `window`."""
+    """Return the dates that a text may mean, in ascending order. A two-digit year gives no date unless a `window` is
+    passed.
+    """
     text = " ".join(text.split())
     if match := _COMPACT.fullmatch(text) or _YEAR_FIRST.fullmatch(text):
         year, month, day = match.groups()
-        orders = [(month, day)]
+        month_day_pairs = [(month, day)]
     elif match := _YEAR_LAST.fullmatch(text):
         first, separator, second, year = match.groups()
         if not (first + second).isdecimal():
             day_first = None
         elif separator.startswith("."):
             day_first = True
-        orders = [(second, first)] * (day_first is not False) + [(first, second)] * (not day_first)
+        month_day_pairs = [(second, first)] * (day_first is not False) + [(first, second)] * (not day_first)
     else:
         return []
     days = set()
     for century in (0,) if len(year) == 4 else (1900, 2000):
-        for month, day in orders:
+        for month, day in month_day_pairs:
             with suppress(ValueError):
                 days.add(date(century + int(year), _month(month), int(day)))
-    return sorted(one for one in days if len(year) == 4 or (window and window[0] <= one <= window[1]))
+    return sorted(
+        candidate_day
+        for candidate_day in days
+        if len(year) == 4 or (window and window[0] <= candidate_day <= window[1])
+    )
 
 
 def parse_day(text: str, *, day_first: bool | None = None, window: Window | None = None) -> date:
@@ -84,12 +90,12 @@ def parse_day(text: str, *, day_first: bool | None = None, window: Window | None
     days = possible_days(text, day_first=day_first, window=window)
     if len(days) == 1:
         return days[0]
-    shown = repr(text.strip()[:40])
+    quoted_text = repr(text.strip()[:40])
     if days:
-        raise ValueError(f"{shown} may be {' or '.join(map(str, days))}: write it in that form")
+        raise ValueError(f"{quoted_text} may be {' or '.join(map(str, days))}: write it in that form")
     if is_serial(text):
-        raise ValueError(f"{shown} is a spreadsheet's serial number: format its column as a date")
-    raise ValueError(f"{shown} is not a date: write it like 2026-03-02")
+        raise ValueError(f"{quoted_text} is a spreadsheet's serial number: format its column as a date")
+    raise ValueError(f"{quoted_text} is not a date: write it like 2026-03-02")
 
 
 def parse_month(text: str) -> date | None:
@@ -101,12 +107,16 @@ def parse_month(text: str) -> date | None:
 
 
 def is_day_first(column: Iterable[str]) -> bool | None:
-    """Return whether a column writes `13/2/1985` or `2/13/1985`. The answer is None if it has neither, or both."""
+    """Return True if a column has dates like `13/2/1985`, and False if it has dates like `2/13/1985`. Return None if it
+    has neither or both.
+    """
     orders = set()
     for cell in column:
         match = _YEAR_LAST.match(cell.strip())
         if match and (match[1] + match[3]).isdecimal() and not match[2].startswith("."):
-            orders |= {is_first for is_first, at in ((True, 1), (False, 3)) if int(match[at]) > 12}
+            orders |= {
+                is_first for is_first, group_index in ((True, 1), (False, 3)) if int(match[group_index]) > 12
+            }
     return orders.pop() if len(orders) == 1 else None
 
 
@@ -126,12 +136,12 @@ def parse_clock(text: str) -> time:
     match = _CLOCK.fullmatch(text)
     if match is None:
         raise ValueError(f"{text[:40]!r} is not a time of day: write it like 08:00")
-    hours, minute, second, fraction, half, zone = match.groups()
-    hour = int(hours)
-    if half:
+    hour_text, minute, second, fraction, meridiem, zone = match.groups()
+    hour = int(hour_text)
+    if meridiem:
         if not 1 <= hour <= 12:
-            raise ValueError(f"{hour} o'clock has no {half}m")
-        hour = hour % 12 + 12 * (half in "Pp")
+            raise ValueError(f"{hour} o'clock cannot be combined with {meridiem}m")
+        hour = hour % 12 + 12 * (meridiem in "Pp")
     elif minute is None:
         raise ValueError(f"{text!r} is only an hour: write the minutes too")
     offset = _zone(zone) if zone else None
@@ -144,9 +154,9 @@ def parse_clock(text: str) -> time:
 def _zone(text: str) -> tzinfo:
     if text.upper() in ("Z", "UTC", "GMT"):
         return UTC
-    if offset := _OFFSET.fullmatch(text):
-        distance = timedelta(hours=int(offset[2]), minutes=int(offset[3] or 0))
-        return timezone(-distance if offset[1] == "-" else distance)
+    if offset_match := _OFFSET.fullmatch(text):
+        offset = timedelta(hours=int(offset_match[2]), minutes=int(offset_match[3] or 0))
+        return timezone(-offset if offset_match[1] == "-" else offset)
     if text.lower() not in _zone_names():
         raise ValueError(f"no zone {'is called' if '/' in text else 'has the offset'} {text[:40]}")
     return ZoneInfo(_zone_names()[text.lower()])

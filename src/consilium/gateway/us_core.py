@@ -27,7 +27,7 @@ _OBSERVATIONS: Final = (
     *("smokingstatus", "vital-signs"),
 )
 _US_CORE_PROFILES: Final[Mapping[str, tuple[str, ...]]] = {
-    **{kind: (f"us-core-{kind.lower()}",) for kind in _ONE_US_CORE_PROFILE},
+    **{resource_type: (f"us-core-{resource_type.lower()}",) for resource_type in _ONE_US_CORE_PROFILE},
     "Condition": ("us-core-condition-encounter-diagnosis", "us-core-condition-problems-health-concerns"),
     "Device": ("us-core-implantable-device",),
     "DiagnosticReport": ("us-core-diagnosticreport-lab", "us-core-diagnosticreport-note"),
@@ -55,9 +55,11 @@ _CAVEAT: Final = (
 )
 
 
-def _profiles(kind: str) -> list[str]:
-    us_core = [f"{_US_CORE}/StructureDefinition/{name}" for name in _US_CORE_PROFILES.get(kind, ())]
-    return us_core + ([f"{_IPA}/StructureDefinition/ipa-{kind.lower()}"] if kind in _IPA_TYPES else [])
+def _profiles(resource_type: str) -> list[str]:
+    us_core = [f"{_US_CORE}/StructureDefinition/{name}" for name in _US_CORE_PROFILES.get(resource_type, ())]
+    return us_core + (
+        [f"{_IPA}/StructureDefinition/ipa-{resource_type.lower()}"] if resource_type in _IPA_TYPES else []
+    )
 
 
 SERVED: Final = DeclaredCapabilities(
@@ -66,6 +68,8 @@ SERVED: Final = DeclaredCapabilities(
         f"{_US_CORE}/ImplementationGuide/hl7.fhir.us.core|6.1.0",
         f"{_IPA}/ImplementationGuide/hl7.fhir.uv.ipa|1.0.0",
     ),
-    profiles={kind: _profiles(kind) for kind in (*_US_CORE_PROFILES, *_IPA_TYPES)},
-    details={kind: {"documentation": _CAVEAT} for kind in (*_US_CORE_PROFILES, *_IPA_TYPES)},
+    profiles={resource_type: _profiles(resource_type) for resource_type in (*_US_CORE_PROFILES, *_IPA_TYPES)},
+    details={
+        resource_type: {"documentation": _CAVEAT} for resource_type in (*_US_CORE_PROFILES, *_IPA_TYPES)
+    },
 )

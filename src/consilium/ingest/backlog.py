@@ -1,4 +1,4 @@
-"""Count what has been accepted and is not in a chart yet. Counting needs no key."""
+"""Count the received data that has not been written to a chart yet. Counting needs no decryption key."""
 
 from __future__ import annotations
 
@@ -39,19 +39,22 @@ class Backlog:
 def backlog_in(backend: Backend) -> Backlog:
     """Return a database's backlog. This blocks, and raises Refused `database.*`."""
     has_review, has_queue = backend.has_table(ITEMS.name), backend.has_table(PARTS.name)
-    pending = sa.select(sa.func.count()).select_from(PARTS)
+    pending_query = sa.select(sa.func.count()).select_from(PARTS)
     arrived_ms = sa.select(BATCHES.c.at_ms).where(BATCHES.c.key == PARTS.c.batch).scalar_subquery()
-    stuck = pending.where(arrived_ms < wall_ms() - STUCK_AFTER_MS)
+    stuck_query = pending_query.where(arrived_ms < wall_ms() - STUCK_AFTER_MS)
     with backend.transaction(write=False) as connection:
-        counts = [connection.execute(query).scalar_one() if has_queue else 0 for query in (pending, stuck)]
+        counts = [
+            connection.execute(query).scalar_one() if has_queue else 0
+            for query in (pending_query, stuck_query)
+        ]
         return Backlog(open_totals(connection) if has_review else Backlog().review, *counts)
 
 
 def backlog_of(config: Config) -> Backlog:
     """Return the backlog of an institution whose database exists. This blocks, and raises Refused `database.*`."""
-    data, key_store = backends_of(config, config.database.url)
+    data_backend, key_store = backends_of(config, config.database.url)
     try:
-        return backlog_in(data)
+        return backlog_in(data_backend)
     finally:
-        data.close()
+        data_backend.close()
         key_store.close()

@@ -27,7 +27,7 @@ PATIENT_ERRORS: Final = (
     *("bundle.", "corrections.", "database.erased", "erasure.", "identity.", "quota.patient_full"),
     *("records.", "representation.", "sealing.", "wallet.damaged", "wallet.wrong_passphrase", "writing."),
 )
-"""The beginnings of the error codes that concern one patient. Any other error would hit the next group too."""
+"""The prefixes of the error codes that concern only one patient. Any other error would also affect the next group."""
 
 _holds_lease: Final[ContextVar[bool]] = ContextVar("holds_lease", default=False)
 
@@ -56,7 +56,7 @@ Group = Sequence[PatientFiles]
 
 @dataclass(slots=True)
 class GroupResult:
-    """What became of a group's files, by position.
+    """The outcomes of a group's files, by position.
 
     A file that is not listed follows one of the same patient that failed. `deferred` files must be imported again while
     no other patient is in progress.
@@ -69,7 +69,7 @@ class GroupResult:
 
     @property
     def stops_run(self) -> bool:
-        """Whether an error concerns more than its patient."""
+        """Whether the run must stop, because an error is not specific to one patient."""
         return any(not code.startswith(PATIENT_ERRORS) for code, _ in self.failed.values())
 
 
@@ -79,10 +79,12 @@ class _NeedsAnotherChart(Exception):
 
 def by_patient(files: Iterable[PlannedFile]) -> list[PatientFiles]:
     """Return each patient's files in order."""
-    patients: dict[bytes | str, list[PlannedFile]] = {}
-    for one in files:
-        patients.setdefault(one.owner.known.identity or one.owner.known.person, []).append(one)
-    return list(patients.values())
+    files_by_patient: dict[bytes | str, list[PlannedFile]] = {}
+    for planned_file in files:
+        files_by_patient.setdefault(
+            planned_file.owner.duplicates.identity or planned_file.owner.duplicates.person, []
+        ).append(planned_file)
+    return list(files_by_patient.values())
 
 
 def groups_of(patients: Iterable[PatientFiles]) -> Iterator[Group]:
@@ -99,19 +101,19 @@ def groups_of(patients: Iterable[PatientFiles]) -> Iterator[Group]:
 
 def fits(group: Group) -> bool:
     """Return whether a group is within the limits, so that all its files may be in memory together."""
-    files = [one for patient in group for one in patient]
+    files = [planned_file for patient in group for planned_file in patient]
     return (
         len(group) <= GROUP_PATIENTS_MAX
-        and sum(one.resources for one in files) <= GROUP_RESOURCES_MAX
-        and sum(one.size for one in files) <= GROUP_BYTES_MAX
+        and sum(planned_file.resources for planned_file in files) <= GROUP_RESOURCES_MAX
+        and sum(planned_file.size for planned_file in files) <= GROUP_BYTES_MAX
     )
 
 
 @asynccontextmanager
 async def single_lease(database: Database, patient: bytes) -> AsyncIterator[None]:
-    """Hold a chart as `import_lease` does, but defer an import that asks for a second one.
+    """Lease a chart as `import_lease` does, but defer an import that requests a second lease.
 
-    Two patients whose resources have moved to each other would otherwise wait for each other's leases.
+    Otherwise, two imports that move resources between the same two patients would wait for each other's leases.
     """
     if _holds_lease.get():
         raise _NeedsAnotherChart
@@ -129,24 +131,26 @@ async def import_group(
     group: Group,
     result: GroupResult,
     *,
-    again: bool,
+    include_duplicates: bool,
     advance: Callable[[int], None] = lambda resources: None,
 ) -> None:
     """Import a group's patients concurrently. An error ends only its own patient's import.
 
-    `intake` must send its transactions through `lockstep`. `advance` is told how many more resources are done.
+    `intake` must send its transactions through `lockstep`. `advance` receives the number of newly completed resources.
     `result` receives each file's outcome at once, so it is valid after an interruption too.
     """
 
     async def import_patient(files: PatientFiles) -> None:
-        for index, one in enumerate(files):
+        for index, planned_file in enumerate(files):
             try:
-                result.imported[one.position] = await _take(intake, one, again, advance)
+                result.imported[planned_file.position] = await _import_file(
+                    intake, planned_file, include_duplicates, advance
+                )
             except _NeedsAnotherChart:
-                result.deferred.append([later.position for later in files[index:]])
+                result.deferred.append([later_file.position for later_file in files[index:]])
                 return
             except Refused as refusal:
-                result.failed[one.position] = refusal.code, refusal.words
+                result.failed[planned_file.position] = refusal.code, refusal.words
                 return
 
     async def in_lockstep(files: PatientFiles) -> None:
@@ -161,20 +165,20 @@ async def import_group(
             tasks.create_task(in_lockstep(files))
 
 
-async def _take(
-    intake: Intake, one: PlannedFile, again: bool, advance: Callable[[int], None]
+async def _import_file(
+    intake: Intake, planned_file: PlannedFile, include_duplicates: bool, advance: Callable[[int], None]
 ) -> FileImportResult:
-    counted = 0
+    reported_count = 0
 
-    def progress(done: int, total: int) -> None:
-        nonlocal counted
-        before, counted = counted, one.resources * done // total
-        advance(counted - before)
+    def progress(done_count: int, total: int) -> None:
+        nonlocal reported_count
+        previous_count, reported_count = reported_count, planned_file.resources * done_count // total
+        advance(reported_count - previous_count)
 
     try:
-        intake.matcher.adopt(one.file, one.owner)
-        taken = await intake.take(one.file, progress, again=again)
+        intake.matcher.adopt(planned_file.file, planned_file.owner)
+        import_result = await intake.take(planned_file.file, progress, again=include_duplicates)
     finally:
-        one.file.release()
+        planned_file.file.release()
     progress(1, 1)
-    return taken
+    return import_result

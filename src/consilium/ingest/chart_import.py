@@ -16,7 +16,7 @@ from consilium.ingest.validation.bundle import Bundle
 
 @dataclass(frozen=True, slots=True)
 class QueuedRun:
-    """What the ingestion queue adds to an import.
+    """The additional options of an import that comes from the ingestion queue.
 
     Attributes:
         deletions: The resources to withdraw, in the same bundle.
@@ -47,8 +47,8 @@ class ChartImport:
         classify: Classifies the bundle in a worker thread. It receives the date of birth that the chart has, or "".
         open_account: Enrols the patient if necessary. It returns their category map, or None without their wallet.
             The driver calls it after the comparison, so that a failed condition leaves no account behind.
-        again: Whether to record duplicates too.
-        known: The institution's records in the chart, for a driver without a journal.
+        include_duplicates: Whether to record duplicates too.
+        existing_records: The institution's records in the chart, for a driver without a journal.
         source: The file's name, for the review queue.
         digest: Identifies the file or the queued run in the journal.
         wallet: The patient's wallet, with which the journal learns the categories of records that it did not know.
@@ -58,9 +58,9 @@ class ChartImport:
     bundle: Bundle
     classify: Callable[[str], Prepared]
     open_account: Callable[[], Awaitable[ClassMap | None]]
-    again: bool = False
-    progress: Callable[[int, int], None] = lambda done, total: None
-    known: Sequence[RecordFingerprint] = ()
+    include_duplicates: bool = False
+    progress: Callable[[int, int], None] = lambda done_count, total: None
+    existing_records: Sequence[RecordFingerprint] = ()
     source: str = ""
     digest: bytes = b""
     wallet: Wallet | None = None

@@ -1,4 +1,4 @@
-"""The journal's part in an import: bring it up to date with the chart, and store each step before it takes effect."""
+"""Keep the import journal in sync with the chart, and store each step of an import before it takes effect."""
 
 from __future__ import annotations
 
@@ -42,7 +42,8 @@ UNLINKABLE: Final = (
 
 
 class ChartJournal:
-    """What `ImportDriver` reads from and writes to the import journal. Methods raise Refused `database.*` or `rpc.*`.
+    """The interface through which `ImportDriver` reads and writes the import journal. Methods raise Refused
+    `database.*` or `rpc.*`.
 
     Args:
         lease: Keeps other writers out of a patient's chart (`ingest.queue.import_leases`).
@@ -65,40 +66,57 @@ class ChartJournal:
         self.lease = lease
 
     async def settle(self, patient: bytes) -> None:
-        """Learn the outcome of the patient's interrupted imports."""
+        """Determine and record the outcome of the patient's interrupted imports."""
         await settle_chart(self._session, self._journal, patient)
 
     async def catch_up(self, patient: bytes, wallet: Wallet | None) -> int:
-        """Make the journal and the chart agree, and return the number of pending replacements that this applied."""
+        """Synchronise the journal with the chart, apply pending version replacements, and return how many were applied."""
         await self.settle(patient)
         if patient not in self._reconciled:
             await forget_discarded(self._session, self._journal, patient)
-        corrected = await self.correct(patient)
+        corrected_count = await self.correct(patient)
         await self._reconcile(patient, wallet)
-        return corrected
+        return corrected_count
 
     def index(self, patient: bytes) -> RecordIndex:
         """Return the institution's records in a chart. This blocks."""
         return RecordIndex(self._journal.recorded(patient))
 
     async def lost(self, patient: bytes) -> Collection[bytes]:
-        """Return the ids of the institution's records in a chart that no node has any more."""
+        """Return the ids of the institution's records in a chart that are lost, because no node stores them any more."""
         index = await asyncio.to_thread(self.index, patient)
         return await lost_records(self._session, chain.from_iterable(index.resources))
 
     async def moves(self, patient: bytes, changes: DeduplicationResult) -> dict[bytes, list[Deletion]]:
-        """Return the resources to withdraw from their earlier subjects, and drop those that have moved on since."""
+        """Return the resources to withdraw from their earlier patients' charts.
+
+        Resources that already have a newer version in another chart are dropped from `changes`.
+        """
         if not changes.about_patient:
             return {}
-        places = await asyncio.to_thread(self._journal.place, patient, changes.about_patient)
-        outdated = {place.url for place in places if place.updated_ms > changes.about_patient[place.url]}
-        changes.older += changes.drop({new.record for new in changes.noted if new.reference in outdated})
-        arriving = {new.reference: new for new in changes.noted}
+        locations = await asyncio.to_thread(self._journal.place, patient, changes.about_patient)
+        outdated_urls = {
+            location.url
+            for location in locations
+            if location.updated_ms > changes.about_patient[location.url]
+        }
+        changes.older += changes.drop(
+            {
+                fingerprint.record
+                for fingerprint in changes.fingerprints
+                if fingerprint.reference in outdated_urls
+            }
+        )
+        arriving_by_reference = {fingerprint.reference: fingerprint for fingerprint in changes.fingerprints}
         deletions: dict[bytes, list[Deletion]] = {}
-        for place in places:
-            if (new := arriving.get(place.url)) is not None and place.updated_ms < new.updated_ms:
-                deletion = Deletion(new.kind, place.url, b"", SourceVersion(sent_ms=new.updated_ms), True)
-                deletions.setdefault(place.identity, []).append(deletion)
+        for location in locations:
+            if (
+                fingerprint := arriving_by_reference.get(location.url)
+            ) is not None and location.updated_ms < fingerprint.updated_ms:
+                deletion = Deletion(
+                    fingerprint.kind, location.url, b"", SourceVersion(sent_ms=fingerprint.updated_ms), True
+                )
+                deletions.setdefault(location.identity, []).append(deletion)
                 changes.moved += 1
         return deletions
 
@@ -135,66 +153,76 @@ class ChartJournal:
         Raises:
             Refused: `records.id_taken` if that bundle has other records, and as `import_records`.
         """
-        anchored = set() if resumed is None else await self._anchored(resumed, changes.noted)
+        anchored_ids = set() if resumed is None else await self._anchored_ids(resumed, changes.fingerprints)
         bundle = resumed or new_id()
         await self.database.write_grouped(self._begin, patient, digest, bundle, changes)
         outbox = Outbox[Closing](recorder, BundleOutbox(self._journal, bundle))
-        imported = await outbox.run(
-            lambda keep: write(bundle=bundle, keep_last=keep, anchored=anchored), Closing
+        import_result = await outbox.run(
+            lambda keep: write(bundle=bundle, keep_last=keep, anchored=anchored_ids), Closing
         )
         if links:
             await self.database.write_grouped(self._journal.corrected, *links)
         await outbox.complete()
-        return imported
+        return import_result
 
     async def after_writing(self, job: ChartImport, changes: DeduplicationResult) -> None:
-        """Store what an import without new records has observed, and tell applications that the chart has changed."""
+        """Store what an import without new records has observed, and notify applications that the chart has changed."""
         if not changes.payloads:
             await self.observe(job.patient, changes)
         types = {entry.resource_type for entry in job.bundle.entries}
         types.update(deletion.kind for deletion in (job.run.deletions if job.run else ()))
-        if followed := types & FOLLOWED_TYPES:
+        if followed_types := types & FOLLOWED_TYPES:
             await self.database.write_grouped(
-                self._journal.note_filed, job.patient, followed, self._session.clock_ms
+                self._journal.note_filed, job.patient, followed_types, self._session.clock_ms
             )
 
     async def observe(self, patient: bytes, changes: DeduplicationResult) -> None:
-        """Durably store what a batch without new records says about the order of versions."""
+        """Durably store the version ordering information from a batch that adds no new records."""
         if changes.observed:
             await asyncio.to_thread(self._journal.note_recorded, patient, b"", changes.observed, {})
 
     async def correct(self, patient: bytes) -> int:
         """Apply the version replacements that earlier imports left pending, and return their number."""
-        waiting = await self.database.read_grouped(self._journal.corrections, patient)
-        if not waiting or not await corrections.can_correct(self._session):
+        pending_corrections = await self.database.read_grouped(self._journal.corrections, patient)
+        if not pending_corrections or not await corrections.can_correct(self._session):
             return 0
-        done = len(waiting)
-        if not await self._link(waiting):
-            done = sum([await self._link({new: old}) for new, old in waiting.items()])
-        await self.database.write_grouped(self._journal.corrected, *waiting)
-        return done
+        applied_count = len(pending_corrections)
+        if not await self._link(pending_corrections):
+            applied_count = sum(
+                [
+                    await self._link({new_record: old_record})
+                    for new_record, old_record in pending_corrections.items()
+                ]
+            )
+        await self.database.write_grouped(self._journal.corrected, *pending_corrections)
+        return applied_count
 
     # --- internals ----------------------------------------------------------------------------------------------------
 
     async def _reconcile(self, patient: bytes, wallet: Wallet | None) -> None:
-        """Add to the journal those of the institution's records in a chart that it lacks."""
-        missing, cursor = await reconcile(
+        """Add the institution's records in a chart to the journal if they are missing from it."""
+        missing_records, cursor = await reconcile(
             self._session, self._journal, patient, self._reconciled.get(patient)
         )
-        if missing:
-            general, _, _ = await recording.general_compartment(self._session, patient)
+        if missing_records:
+            general_id, _, _ = await recording.general_compartment(self._session, patient)
             class_map = None if wallet is None else await recording.class_map_from(self._session, wallet)
-            sensitive = [(line, fingerprint) for line, fingerprint in missing if line.compartment != general]
+            sensitive_records = [
+                (line, fingerprint) for line, fingerprint in missing_records if line.compartment != general_id
+            ]
             await self._classifier.note_found(
-                patient, [(fingerprint, categories_of(line, class_map)) for line, fingerprint in sensitive]
+                patient,
+                [(fingerprint, categories_of(line, class_map)) for line, fingerprint in sensitive_records],
             )
-            fingerprints = [fingerprint for _, fingerprint in missing]
+            fingerprints = [fingerprint for _, fingerprint in missing_records]
             await asyncio.to_thread(self._journal.note_recorded, patient, b"", fingerprints, {})
         self._reconciled[patient] = cursor
 
-    def _begin(self, patient: bytes, digest: bytes, bundle: bytes, found: DeduplicationResult) -> None:
+    def _begin(self, patient: bytes, digest: bytes, bundle: bytes, changes: DeduplicationResult) -> None:
         self._journal.begin(digest, patient, bundle)
-        self._journal.note_recorded(patient, bundle, [*found.observed, *found.noted], found.corrected)
+        self._journal.note_recorded(
+            patient, bundle, [*changes.observed, *changes.fingerprints], changes.corrected
+        )
 
     async def _link(self, outdated: Mapping[bytes, bytes]) -> bool:
         """Replace records. Return False if one has been erased or corrected manually in the meantime."""
@@ -206,15 +234,24 @@ class ChartJournal:
             return False
         return True
 
-    async def _anchored(self, bundle: bytes, noted: Sequence[RecordFingerprint]) -> set[bytes]:
-        """Return the ids that an incomplete bundle has, after checking that it was begun for the same records."""
-        begun = await self._session.state(records.BUNDLES, self._session.identity, bundle)
-        known = await self._session.states(records.RECORDS, [one.record for one in noted])
-        anchored = {
-            new.record
-            for position, (new, one) in enumerate(zip(noted, known, strict=True))
-            if one is not None and (one.bundle, one.position) == (bundle, position)
+    async def _anchored_ids(self, bundle: bytes, fingerprints: Sequence[RecordFingerprint]) -> set[bytes]:
+        """Return the record ids that an incomplete bundle has anchored, after checking that it was started with the
+        same records.
+        """
+        bundle_state = await self._session.state(records.BUNDLES, self._session.identity, bundle)
+        record_states = await self._session.states(
+            records.RECORDS, [fingerprint.record for fingerprint in fingerprints]
+        )
+        anchored_ids = {
+            fingerprint.record
+            for position, (fingerprint, record_state) in enumerate(
+                zip(fingerprints, record_states, strict=True)
+            )
+            if record_state is not None and (record_state.bundle, record_state.position) == (bundle, position)
         }
-        if begun is None or (begun.count, begun.anchored) != (len(noted), len(anchored)):
-            raise Refused("records.id_taken", f"bundle {bundle.hex()} was begun for other records")
-        return anchored
+        if bundle_state is None or (bundle_state.count, bundle_state.anchored) != (
+            len(fingerprints),
+            len(anchored_ids),
+        ):
+            raise Refused("records.id_taken", f"bundle {bundle.hex()} was started with different records")
+        return anchored_ids

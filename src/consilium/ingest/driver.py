@@ -74,39 +74,49 @@ class ImportDriver:
         journal, patient, run = self._journal, job.patient, job.run
         linked_late = await journal.catch_up(patient, job.wallet) if journal else 0
         # A queued run must decide alike in every attempt, so only the import of a file restores records.
-        lost = await journal.lost(patient) if journal and not run else ()
+        lost_ids = await journal.lost(patient) if journal and not run else ()
         in_thread = (
             journal.database.compute_grouped if journal and run and run.is_small else asyncio.to_thread
         )
-        prepared, changes = await in_thread(self._compare, job, lost)
+        prepared, changes = await in_thread(self._compare, job, lost_ids)
         class_map = await job.open_account()
         if journal:
-            for other, deletions in (await journal.moves(patient, changes)).items():
-                await (run.move(other, deletions) if run else self._withdraw(journal, other, deletions))
+            for other_patient, deletions in (await journal.moves(patient, changes)).items():
+                await (
+                    run.move(other_patient, deletions)
+                    if run
+                    else self._withdraw(journal, other_patient, deletions)
+                )
         if self._needs_comparison(job):
             await self._revisions.resolve(patient, changes, class_map, run.erase if run else None)
         if journal:
             await journal.before_writing(job, prepared, changes)
         if changes.payloads:
-            imported, linked = await self._anchor(
+            imported, linked_count = await self._anchor(
                 patient, job.digest, changes, class_map, job.progress, run.resumed if run else None
             )
         else:
-            imported, linked = None, 0
+            imported, linked_count = None, 0
         if journal:
             await journal.after_writing(job, changes)
         imported = imported or await recording.empty_import(self._session, patient)
-        return ImportOutcome(imported, changes, linked, linked_late)
+        return ImportOutcome(imported, changes, linked_count, linked_late)
 
     def _needs_comparison(self, job: ChartImport) -> bool:
-        """Return whether the import needs fingerprints. HL7 v2 messages may change each other in an empty chart."""
+        """Return whether the import needs fingerprints. It may need them even for an empty chart, because HL7 v2
+        messages can update each other.
+        """
         if self._journal:
             return True
-        return not job.again and (bool(job.known) or any(entry.version for entry in job.bundle.entries))
+        return not job.include_duplicates and (
+            bool(job.existing_records) or any(entry.version for entry in job.bundle.entries)
+        )
 
-    def _compare(self, job: ChartImport, lost: Collection[bytes]) -> tuple[Prepared, DeduplicationResult]:
-        """Classify a bundle and compare it with the chart. This blocks, and only it holds the chart's index."""
-        index = self._journal.index(job.patient) if self._journal else RecordIndex(job.known)
+    def _compare(self, job: ChartImport, lost_ids: Collection[bytes]) -> tuple[Prepared, DeduplicationResult]:
+        """Classify a bundle and compare it with the chart. This blocks. The chart's index stays in memory only during
+        this call.
+        """
+        index = self._journal.index(job.patient) if self._journal else RecordIndex(job.existing_records)
         prepared, run = job.classify(index.birth_date), job.run
         if not self._needs_comparison(job):
             return prepared, DeduplicationResult(payloads=list(prepared.payloads))
@@ -114,16 +124,16 @@ class ImportDriver:
             prepared.payloads,
             job.bundle.entries,
             run.deletions if run else (),
-            again=job.again,
-            recorded=run.recorded if run else (),
-            lost=lost,
+            include_duplicates=job.include_duplicates,
+            recorded_ids=run.recorded if run else (),
+            lost_ids=lost_ids,
         )
 
     def _deduplicator(self, patient: bytes, index: RecordIndex, seed: bytes = b"") -> RecordDeduplicator:
         return RecordDeduplicator(Fingerprinter(self._session.wallet.root, patient), index, seed)
 
     async def _withdraw(self, journal: ChartJournal, patient: bytes, deletions: Sequence[Deletion]) -> None:
-        """Withdraw resources from another chart, whose wallet may not be at hand."""
+        """Withdraw resources from another patient's chart, whose wallet may not be available."""
         async with journal.lease(patient):
             await journal.settle(patient)
             index = await asyncio.to_thread(journal.index, patient)
@@ -140,7 +150,7 @@ class ImportDriver:
         digest: bytes,
         changes: DeduplicationResult,
         class_map: ClassMap | None,
-        progress: Callable[[int, int], None] = lambda done, total: None,
+        progress: Callable[[int, int], None] = lambda done_count, total: None,
         resumed: bytes | None = None,
     ) -> tuple[Imported, int]:
         """Write the payloads as one bundle, and return the result and the number of records that were replaced."""

@@ -21,26 +21,26 @@ from consilium.ledger.errors import Refused
 async def admit(
     session: Session,
     patient: Wallet,
-    others: Mapping[bytes, RpcClient],
+    other_custodians: Mapping[bytes, RpcClient],
     before_enrolment: Callable[[], Awaitable[object]] | None = None,
 ) -> dict[bytes, RpcClient]:
     """Enrol a new patient as the session's institution. `before_enrolment` is awaited only if the patient is new.
 
     Returns:
-        The custodians from `others` to which `records.open_compartments` should give key shares.
+        The custodians from `other_custodians` to which `records.open_compartments` should give key shares.
 
     Raises:
         Refused: As `require_custody` for an existing patient, and as `records.enrol`.
     """
     if await session.state(records.PATIENTS, patient.identity) is not None:
         await require_custody(session, patient.identity)
-        return dict(others)
+        return dict(other_custodians)
     if before_enrolment is not None:
         await before_enrolment()
     await recording.enrol(session, "patient", patient)
-    settled = await session.state(settings.SETTINGS) or settings.DEFAULTS
+    network_settings = await session.state(settings.SETTINGS) or settings.DEFAULTS
     # Use one custodian more than the threshold, to tolerate one outage. Each extra custodian adds exposure.
-    return dict(list(others.items())[: settled.sensitive_threshold_min])
+    return dict(list(other_custodians.items())[: network_settings.sensitive_threshold_min])
 
 
 async def require_custody(session: Session, patient: bytes) -> None:
@@ -51,23 +51,29 @@ async def require_custody(session: Session, patient: bytes) -> None:
         Refused: `records.other_custodian`.
     """
     _, _, epoch = await recording.general_compartment(session, patient)
-    validators = {str(one["institution"]) for one in (await session.rpc.status())["validators"]}
+    validators = {str(validator["institution"]) for validator in (await session.rpc.status())["validators"]}
     if session.identity not in epoch.custodians and session.identity.hex() not in validators:
-        named = ", ".join(custodian.hex() for custodian in epoch.custodians)
-        raise Refused("records.other_custodian", f"the custodian of patient {patient.hex()} is {named}")
+        custodians_text = ", ".join(custodian.hex() for custodian in epoch.custodians)
+        raise Refused(
+            "records.other_custodian", f"the custodian of patient {patient.hex()} is {custodians_text}"
+        )
 
 
-async def unserved(session: Session, imported: Imported, others: Collection[bytes]) -> tuple[bytes, ...]:
+async def unserved(
+    session: Session, imported: Imported, other_custodians: Collection[bytes]
+) -> tuple[bytes, ...]:
     """Return the custodians without a key share, for imported compartments that cannot yet reach their threshold.
 
     On a replicated network there are none, because `open_compartments` also delivers to unnamed custodians.
     """
     if (await placement.membership(session)).is_replicated:
         return ()
-    served = {session.identity, *others}
-    lacking: dict[bytes, None] = {}
+    delivered_to = {session.identity, *other_custodians}
+    lacking_custodians: dict[bytes, None] = {}
     for compartment in dict.fromkeys(imported.compartments):
         _, epoch = await recording.current_epoch(session, compartment)
-        if sum(custodian in served for custodian in epoch.custodians) < len(epoch.commitments):
-            lacking.update((custodian, None) for custodian in epoch.custodians if custodian not in served)
-    return tuple(lacking)
+        if sum(custodian in delivered_to for custodian in epoch.custodians) < len(epoch.commitments):
+            lacking_custodians.update(
+                (custodian, None) for custodian in epoch.custodians if custodian not in delivered_to
+            )
+    return tuple(lacking_custodians)

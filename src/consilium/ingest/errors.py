@@ -131,7 +131,7 @@ AREAS: Final = {
         ),
         "review.no_reason": CatalogueEntry(
             "The decision about a review item has no reason, or the reason is too long.",
-            "Say briefly why you decide so. The reason is kept with the item.",
+            "Give a short reason for the decision. It is stored with the item.",
         ),
         "review.not_a_reviewer": CatalogueEntry(
             "Only the staff whom the institution has named may use the review queue.",
@@ -142,7 +142,7 @@ AREAS: Final = {
             "Run `consilium review list`.",
         ),
         "review.wrong_action": CatalogueEntry(
-            "The review item does not allow this action, or somebody has closed it meanwhile.",
+            "The review item does not allow this action, or another reviewer has already closed it.",
             "Look at the item again, and choose one of the actions that it allows.",
         ),
     },

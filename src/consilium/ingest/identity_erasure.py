@@ -31,7 +31,7 @@ def apply_erasure(
     schemas: Iterable[StoreSchema],
     institution: bytes,
     patient: bytes,
-    stones: Tombstones,
+    tombstones: Tombstones,
     retained: Collection[StoreSchema] = (),
 ) -> None:
     """Apply the ledger's erasure of a whole patient to the database. It is idempotent.
@@ -42,7 +42,7 @@ def apply_erasure(
     Raises:
         Refused: `database.*`.
     """
-    if all(institution in stone.spared for stone in stones.stones):
+    if all(institution in tombstone.spared for tombstone in tombstones.stones):
         erasure.stop_ingestion(database, patient)
     else:
         database.erase(patient, schemas, retained)
@@ -65,23 +65,26 @@ def destroy_mapping(
     """
     database.erase(identity, schemas, retained)
     report, config = erasure.report_of(database, identity), database.config
-    own = None if config is None else wallet_folder.folder_of(config)
-    wallet = own / identity.hex() if own is not None and report.wallet else None
+    managed_folder = None if config is None else wallet_folder.folder_of(config)
+    wallet_path = managed_folder / identity.hex() if managed_folder is not None and report.wallet else None
     if wallets is not None:
-        wallet = _remove_files(database, wallets, identity, report.file_mark) or wallet
+        wallet_path = _remove_files(database, wallets, identity, report.file_mark) or wallet_path
     erasure.forget_report(database, identity)
-    return IdentityErasureResult(report.person, report.imports, wallet)
+    return IdentityErasureResult(report.person, report.imports, wallet_path)
 
 
 def _remove_files(database: Database, folder: Path, identity: bytes, file_mark: bytes) -> Path | None:
-    removed = None
+    removed_path = None
     try:
-        for name in filter(None, map(wallet_folder.WALLET_NAME.fullmatch, names_in(folder))):
-            is_marked = name["key"] and erasure.wallet_file_mark(database, identity, name["key"]) == file_mark
-            if is_marked or name["account"] == identity.hex():
-                removed = folder / name.string
-                removed.unlink(missing_ok=True)
+        for name_match in filter(None, map(wallet_folder.WALLET_NAME.fullmatch, names_in(folder))):
+            is_marked = (
+                name_match["key"]
+                and erasure.wallet_file_mark(database, identity, name_match["key"]) == file_mark
+            )
+            if is_marked or name_match["account"] == identity.hex():
+                removed_path = folder / name_match.string
+                removed_path.unlink(missing_ok=True)
                 sync_folder(folder)
     except OSError as error:
-        raise Refused("wallet.unwritable", f"{removed or folder}: {error.strerror}") from None
-    return removed
+        raise Refused("wallet.unwritable", f"{removed_path or folder}: {error.strerror}") from None
+    return removed_path

@@ -1,6 +1,6 @@
 """Validate, classify, encrypt and record one patient's FHIR data in a single call.
 
-    done = await import_bundle(hospital, ada, Path("ada.json").read_bytes(), custodians, save=keep)
+    recorded = await import_bundle(hospital, ada, Path("ada.json").read_bytes(), custodians, save=keep)
 
 This API is for programs that know the patient and hold their wallet, so it does not match patients. It runs
 `ingest.driver` without a journal. To recognise duplicates and versions, it reads the institution's records in the
@@ -107,78 +107,96 @@ async def import_bundle(
             for a new patient without `save`, `records.other_custodian`, `database.*`, or a ledger error.
     """
     table = network_table() if classification is None else extended_table(classification)
-    left_out = Problems()
-    parsed = await asyncio.to_thread(read_chart, bundle, left_out if partial else None)
-    prepared, sensitive = await _prepared(session, parsed, table, earlier)
-    owner = Session(session.rpc, session.genesis, patient, clock_ms=lambda: session.clock_ms)
+    skipped_problems = Problems()
+    parsed_bundle = await asyncio.to_thread(read_chart, bundle, skipped_problems if partial else None)
+    prepared, sensitive_classes = await _classify_bundle(session, parsed_bundle, table, earlier)
+    patient_session = Session(session.rpc, session.genesis, patient, clock_ms=lambda: session.clock_ms)
     if save is None and await session.state(charts.PATIENTS, patient.identity) is None:
-        told = (
+        detail = (
             f"patient {patient.identity.hex()} has no compartments yet: pass `save` to store their new "
             "secrets"
         )
-        raise Refused("records.unknown_compartment", told)
-    others = await _institutions(session, custodians)
-    await _opened(session, owner, save or _keep_nothing, others)
-    await writing.invite(owner, session.identity)
+        raise Refused("records.unknown_compartment", detail)
+    other_custodians = await _other_institutions(session, custodians)
+    await _enrol_and_open(session, patient_session, save or _keep_nothing, other_custodians)
+    await writing.invite(patient_session, session.identity)
     class_map = await records.class_map_from(session, patient)
-    payloads = [replace(one, record=new_id()) for one in prepared.payloads]
+    payloads = [replace(payload, record=new_id()) for payload in prepared.payloads]
     prepared = replace(prepared, payloads=tuple(payloads))
 
     async def open_account() -> ClassMap:
         return class_map
 
     vaults = [client for client in custodians if client.has_token and client is not session.rpc]
-    async with _known_records(session, patient.identity, node, again=again) as known:
+    async with _known_records(session, patient.identity, node, include_duplicates=again) as existing_records:
         job = ChartImport(
-            patient.identity, parsed, lambda _: prepared, open_account, again=again, known=known
+            patient.identity,
+            parsed_bundle,
+            lambda _: prepared,
+            open_account,
+            include_duplicates=again,
+            existing_records=existing_records,
         )
-        imported, found, linked, _ = await ImportDriver(session, table, vaults=vaults).record(job)
-    classes = {one.record: one.classes for one in (*payloads, *found.payloads)}
-    whole = await _with_skipped(session, imported, [one.record or b"" for one in payloads], found.same)
+        imported, changes, linked_count, _ = await ImportDriver(session, table, vaults=vaults).record(job)
+    classes_by_record = {payload.record: payload.classes for payload in (*payloads, *changes.payloads)}
+    full_result = await _with_skipped(
+        session, imported, [payload.record or b"" for payload in payloads], changes.same
+    )
     return Recorded(
-        **{one.name: getattr(whole, one.name) for one in fields(Imported)},
-        classes=tuple(classes[one.record] for one in payloads),
-        unserved=await enrolment.unserved(session, imported, others),
-        left_out=tuple(map(str, left_out.listed)),
-        sensitive={**(earlier or {}), **sensitive},
-        skipped=found.known + found.older + found.erased,
-        corrected=linked,
-        unapplied=tuple(f"{one.label}: no earlier record was changed" for one in found.unresolved),
+        **{result_field.name: getattr(full_result, result_field.name) for result_field in fields(Imported)},
+        classes=tuple(classes_by_record[payload.record] for payload in payloads),
+        unserved=await enrolment.unserved(session, imported, other_custodians),
+        left_out=tuple(map(str, skipped_problems.listed)),
+        sensitive={**(earlier or {}), **sensitive_classes},
+        skipped=changes.duplicates + changes.older + changes.erased,
+        corrected=linked_count,
+        unapplied=tuple(f"{change.label}: no earlier record was changed" for change in changes.unresolved),
     )
 
 
 @asynccontextmanager
 async def _known_records(
-    session: Session, patient: bytes, node: Path | None, *, again: bool
+    session: Session, patient: bytes, node: Path | None, *, include_duplicates: bool
 ) -> AsyncIterator[list[RecordFingerprint]]:
-    """Yield the fingerprints of the institution's records in a chart. With `node`, hold the chart meanwhile."""
+    """Yield the fingerprints of the institution's records in a chart. If `node` is given, hold the chart's lease until
+    the block ends.
+    """
     if node is not None:
         from consilium.ingest.shared_chart import leased_chart  # Only this case needs the database layer.
 
-        async with leased_chart(session, node, patient) as known:
-            yield known
-    elif not again and (lines := await own_lines(session, patient)):
+        async with leased_chart(session, node, patient) as fingerprints:
+            yield fingerprints
+    elif not include_duplicates and (lines := await own_lines(session, patient)):
         await wait_until_visible(session.rpc)
-        yield [one for _, one in await fingerprint_records(session, patient, lines, {})]
+        yield [fingerprint for _, fingerprint in await fingerprint_records(session, patient, lines, {})]
     else:
         yield []
 
 
 async def _with_skipped(
-    session: Session, imported: Imported, assigned: Sequence[bytes], same: Mapping[bytes, bytes]
+    session: Session,
+    imported: Imported,
+    assigned_ids: Sequence[bytes],
+    existing_by_assigned: Mapping[bytes, bytes],
 ) -> Imported:
-    """Return an import's result with a record for each assigned id, which for a skipped entry is the existing one."""
-    places = dict(zip(imported.records, imported.compartments, strict=True))
-    identifiers = list(assigned)
-    while not same.keys().isdisjoint(
-        identifiers
+    """Return an import's result with one record for each assigned id. A skipped entry gets the id of the existing
+    record.
+    """
+    compartment_by_record = dict(zip(imported.records, imported.compartments, strict=True))
+    record_ids = list(assigned_ids)
+    while not existing_by_assigned.keys().isdisjoint(
+        record_ids
     ):  # A version may be skipped for one that is skipped in turn.
-        identifiers = [same.get(one, one) for one in identifiers]
-    existing = [one for one in identifiers if one not in places]
-    for identifier, record in zip(existing, await session.states(charts.RECORDS, existing), strict=True):
-        places[identifier] = b"" if record is None else record.compartment
+        record_ids = [existing_by_assigned.get(record_id, record_id) for record_id in record_ids]
+    existing_ids = [record_id for record_id in record_ids if record_id not in compartment_by_record]
+    for existing_id, record in zip(
+        existing_ids, await session.states(charts.RECORDS, existing_ids), strict=True
+    ):
+        compartment_by_record[existing_id] = b"" if record is None else record.compartment
     return replace(
-        imported, records=tuple(identifiers), compartments=tuple(places[one] for one in identifiers)
+        imported,
+        records=tuple(record_ids),
+        compartments=tuple(compartment_by_record[record_id] for record_id in record_ids),
     )
 
 
@@ -198,45 +216,64 @@ async def open_chart(
     Raises:
         Refused: as `Session.submit` and `records.open_compartments`.
     """
-    return await _opened(session, patient, save, await _institutions(session, custodians))
+    return await _enrol_and_open(session, patient, save, await _other_institutions(session, custodians))
 
 
-async def _opened(
-    session: Session, patient: Session, save: Callable[[Wallet], None], others: Mapping[bytes, RpcClient]
+async def _enrol_and_open(
+    session: Session,
+    patient: Session,
+    save: Callable[[Wallet], None],
+    other_custodians: Mapping[bytes, RpcClient],
 ) -> Wallet:
-    serving = await enrolment.admit(session, patient.wallet, others)
-    return await records.open_compartments(patient, patient.wallet, session.identity, save, others=serving)
+    share_holders = await enrolment.admit(session, patient.wallet, other_custodians)
+    return await records.open_compartments(
+        patient, patient.wallet, session.identity, save, others=share_holders
+    )
 
 
 def _keep_nothing(_: Wallet) -> None:
     """Do nothing. An existing patient gets no new secrets to save."""
 
 
-async def _institutions(session: Session, custodians: Sequence[RpcClient]) -> dict[bytes, RpcClient]:
+async def _other_institutions(session: Session, custodians: Sequence[RpcClient]) -> dict[bytes, RpcClient]:
     """Return the other institutions' clients: those given, or else all that the session's node can reach."""
     if not custodians:
         available = await institutions.available_custodians(session.rpc)
-        return {one: client for one, client in available.items() if one != session.identity}
-    found: dict[bytes, RpcClient] = {}
-    for one in custodians:
-        institution = (await one.status())["institution"]
+        return {
+            institution_id: client
+            for institution_id, client in available.items()
+            if institution_id != session.identity
+        }
+    clients_by_institution: dict[bytes, RpcClient] = {}
+    for custodian in custodians:
+        institution = (await custodian.status())["institution"]
         if institution not in (None, session.identity.hex()):
-            found[bytes.fromhex(institution)] = one
-    return found
+            clients_by_institution[bytes.fromhex(institution)] = custodian
+    return clients_by_institution
 
 
-async def _prepared(
-    session: Session, parsed: Bundle, table: Table, earlier: Mapping[str, tuple[int, ...]] | None
+async def _classify_bundle(
+    session: Session, parsed_bundle: Bundle, table: Table, earlier: Mapping[str, tuple[int, ...]] | None
 ) -> tuple[Prepared, dict[str, tuple[int, ...]]]:
     """Classify the bundle in a worker thread.
 
     Also return the categories of the records that later ones may reference.
     """
-    author = await Part2Lookup(session).author_of(parsed)
+    author = await Part2Lookup(session).author_of(parsed_bundle)
 
     def classify() -> tuple[Prepared, dict[str, tuple[int, ...]]]:
-        sourced = [SourcedResource(entry.full_url, json.loads(entry.raw)) for entry in parsed.entries]
-        made = prepare(parsed, table, author, earlier, resources=[one.resource for one in sourced])
-        return made, named_classes(sourced, [one.classes for one in made.classified], table)
+        sourced_resources = [
+            SourcedResource(entry.full_url, json.loads(entry.raw)) for entry in parsed_bundle.entries
+        ]
+        prepared = prepare(
+            parsed_bundle,
+            table,
+            author,
+            earlier,
+            resources=[sourced.resource for sourced in sourced_resources],
+        )
+        return prepared, named_classes(
+            sourced_resources, [classification.classes for classification in prepared.classified], table
+        )
 
     return await asyncio.to_thread(classify)

@@ -135,15 +135,15 @@ class _OpenWallets:
 
     def __init__(self, passphrase: str) -> None:
         self._passphrase = passphrase
-        self._opened = lru_cache(OPENED_MAX)(lambda path, mark: wallets.load(path, passphrase))
+        self._load_cached = lru_cache(OPENED_MAX)(lambda path, change_marker: wallets.load(path, passphrase))
 
     def at(self, path: Path) -> Wallet:
         """Return the wallet, reloading it if its file has changed. Raises Refused `wallet.*`."""
         try:
-            mark = files.change_marker(path)
+            change_marker = files.change_marker(path)
         except OSError:  # Loading the wallet raises the proper error.
             return wallets.load(path, self._passphrase)
-        return self._opened(path, mark)
+        return self._load_cached(path, change_marker)
 
 
 class FolderAccounts:
@@ -158,7 +158,7 @@ class FolderAccounts:
         self._passphrase = passphrase
         self._cost = cost
         self._names: dict[PatientKey, str] = {}
-        self._opened = _OpenWallets(passphrase)
+        self._wallet_cache = _OpenWallets(passphrase)
 
     @classmethod
     def open(cls, folder: Path, passphrase: str | None) -> FolderAccounts:
@@ -177,15 +177,17 @@ class FolderAccounts:
         path = folder / PASSPHRASE_FILE
         with contextlib.suppress(FileExistsError):
             files.create_secret(path, secrets.token_hex(PASSPHRASE_BYTES))
-        kept = files.read_secret(path)
-        return cls(folder, kept, LOCAL_COST if _is_random(kept) else wallets.STANDARD)
+        stored_passphrase = files.read_secret(path)
+        return cls(
+            folder, stored_passphrase, LOCAL_COST if _is_random(stored_passphrase) else wallets.STANDARD
+        )
 
     def patient(self, key: PatientKey) -> Wallet:
         """Return the patient's wallet, creating it if necessary. Raises Refused `wallet.*`."""
         with files.exclusive_folder_lock(self._folder):  # Concurrent imports must not create two wallets.
             path = self.path(key)
             if path.exists():
-                return self._opened.at(path)
+                return self._wallet_cache.at(path)
             wallet = Wallet.create("patient", identity.PATIENT)
             path = self._folder / wallet_name(wallet.identity, key)
             wallets.save(wallet, path, self._passphrase, self._cost)
@@ -226,12 +228,12 @@ class SingleAccount:
     def __init__(self, path: Path, passphrase: str) -> None:
         self._path = path
         self._passphrase = passphrase
-        self._opened = _OpenWallets(passphrase)
-        self.identity = self._opened.at(path).identity
+        self._wallet_cache = _OpenWallets(passphrase)
+        self.identity = self._wallet_cache.at(path).identity
 
     def patient(self, key: PatientKey) -> Wallet:
         """Return the wallet, whatever the key."""
-        return self._opened.at(self._path)
+        return self._wallet_cache.at(self._path)
 
     def known(self, key: PatientKey) -> bytes | None:
         """Return the wallet's identity."""
@@ -257,13 +259,13 @@ class Intake:
     """Imports validated bundles as one institution, through its own node.
 
     Args:
-        others: Further custodians' nodes by institution, in order of preference for a new patient's key shares.
+        other_custodians: Further nodes by institution, in order of preference for a new patient's key shares.
         vaults: The custodians that receive envelopes immediately. The rest fetch them from this node.
         systems: The identifier systems of the institution's medical record numbers, if configured.
-        word: The operator's statement of which patient the files belong to.
+        operator_choice: The operator's statement of which patient the files belong to.
         table: The classification table. Defaults to the network's.
         recorder: The session of a practitioner who signs the records on the institution's behalf.
-        welcomed: A cache of patients whose accounts are already set up, for long-running importers.
+        class_map_cache: A cache of patients whose accounts are already set up, for long-running importers.
         reconciled: A cache of the event up to which the journal is known to have each patient's records.
         issued: A cache of the Part 2 credentials on the ledger.
         lease: Keeps other writers out of a patient's chart while a file changes it (`ingest.queue.import_leases`).
@@ -277,13 +279,13 @@ class Intake:
         accounts: Accounts | ExternalAccount,
         journal: IntakeJournal,
         *,
-        others: Mapping[bytes, RpcClient] | None = None,
+        other_custodians: Mapping[bytes, RpcClient] | None = None,
         vaults: Sequence[RpcClient] = (),
         systems: Iterable[str] = (),
-        word: OperatorChoice | None = None,
+        operator_choice: OperatorChoice | None = None,
         table: Table | None = None,
         recorder: Session | None = None,
-        welcomed: dict[bytes, ClassMap] | None = None,
+        class_map_cache: dict[bytes, ClassMap] | None = None,
         reconciled: dict[bytes, Cursor] | None = None,
         issued: IssuedCredentials | None = None,
         lease: Callable[[bytes], contextlib.AbstractAsyncContextManager[object]] = contextlib.nullcontext,
@@ -291,45 +293,48 @@ class Intake:
         self._rpc = rpc
         self._genesis = genesis
         self._session = Session(rpc, genesis, institution)
-        self._welcomed = welcomed
+        self._class_map_cache = class_map_cache
         self._lease = lease
         self._accounts = accounts
         self._journal = journal
-        self._others = dict(others or {})
-        self._whose = PatientMatcher(accounts, journal, systems, word)
-        self._classing = ImportClassifier(self._session, journal, table, issued)
+        self._other_custodians = dict(other_custodians or {})
+        self._matcher = PatientMatcher(accounts, journal, systems, operator_choice)
+        self._classifier = ImportClassifier(self._session, journal, table, issued)
         self._charts = ChartJournal(
-            self._session, journal, self._classing, lease, {} if reconciled is None else reconciled
+            self._session, journal, self._classifier, lease, {} if reconciled is None else reconciled
         )
         self._driver = ImportDriver(
-            self._session, self._classing.table, self._charts, recorder=recorder, vaults=vaults
+            self._session, self._classifier.table, self._charts, recorder=recorder, vaults=vaults
         )
 
     @property
     def matcher(self) -> PatientMatcher:
-        """The matcher that decides whose files are."""
-        return self._whose
+        """The matcher that decides which patient a file belongs to."""
+        return self._matcher
 
-    async def require_importable(self, file: ValidatedFile, *, again: bool = False) -> None:
-        """Raise Refused if the file's patient is uncertain, or if the file was already imported and `again` is not
-        set.
+    async def require_importable(self, file: ValidatedFile, *, include_duplicates: bool = False) -> None:
+        """Raise Refused if the file's patient is uncertain, or if it was already imported without `include_duplicates`.
 
         A file that was already imported is accepted if its patient has records that no node has any more, or
         if only an earlier release has converted it, whose records may be wrong.
         Calling this for all files before importing any also checks the files against each other.
         """
-        if self._whose.named:
+        if self._matcher.has_specified_account:
             # Report a wrong wallet first, because it matters more than a duplicate file.
-            await asyncio.to_thread(self._whose.owner, file)
-        started = [] if again else await asyncio.to_thread(self._journal.imports, file.sha256)
-        if started and not await self._may_restore(file) and not await self._may_correct(file):
+            await asyncio.to_thread(self._matcher.owner, file)
+        earlier_imports = (
+            [] if include_duplicates else await asyncio.to_thread(self._journal.imports, file.sha256)
+        )
+        if earlier_imports and not await self._may_restore(file) and not await self._may_correct(file):
             await self.require_new(file)
-        await asyncio.to_thread(self._whose.owner, file)
+        await asyncio.to_thread(self._matcher.owner, file)
 
     async def _may_restore(self, file: ValidatedFile) -> bool:
         """Return whether a completed import of the file was for a patient who now has lost records."""
-        started = await asyncio.to_thread(self._journal.imports, file.sha256)
-        for patient in {one.patient for one in started if one.done}:
+        earlier_imports = await asyncio.to_thread(self._journal.imports, file.sha256)
+        for patient in {
+            earlier_import.patient for earlier_import in earlier_imports if earlier_import.is_done
+        }:
             if await lost_records(self._session, await asyncio.to_thread(self._journal.recorded, patient)):
                 return True
         return False
@@ -338,10 +343,13 @@ class Intake:
         """Return whether a file needs conversion, and all its imports were made by an earlier release."""
 
         def check() -> bool:
-            started = self._journal.imports(file.sha256)
-            if not started or not all(one.done and self._journal.is_legacy(one) for one in started):
+            earlier_imports = self._journal.imports(file.sha256)
+            if not earlier_imports or not all(
+                earlier_import.is_done and self._journal.is_legacy(earlier_import)
+                for earlier_import in earlier_imports
+            ):
                 return False
-            return any(holds_original(parse(one.raw)) for one in file.bundle.entries)
+            return any(holds_original(parse(entry.raw)) for entry in file.bundle.entries)
 
         return await asyncio.to_thread(check)
 
@@ -352,17 +360,18 @@ class Intake:
             Refused: `records.imported_before`, or as `Outbox.resume` if an earlier import's outcome is still
                 unknown.
         """
-        for noted in await asyncio.to_thread(self._journal.imports, file.sha256):
-            if not noted.done:
+        for earlier_import in await asyncio.to_thread(self._journal.imports, file.sha256):
+            if not earlier_import.is_done:
                 # That import stopped before learning its outcome, so check the ledger.
-                if not await settle_import(self._session, self._journal, noted):
+                if not await settle_import(self._session, self._journal, earlier_import):
                     continue
             elif await may_have_lost_blocks(self._session) and not await is_complete(
-                self._session, noted.bundle
+                self._session, earlier_import.bundle
             ):
                 continue  # A recovery of the network discarded that import.
             raise Refused(
-                "records.imported_before", f"as bundle {noted.bundle.hex()} of patient {noted.patient.hex()}"
+                "records.imported_before",
+                f"as bundle {earlier_import.bundle.hex()} of patient {earlier_import.patient.hex()}",
             )
 
     async def create_wallets(self, owners: Iterable[MatchedPatient]) -> None:
@@ -371,7 +380,7 @@ class Intake:
         Raises:
             Refused: `records.enrolment_suspended` or `database.*`.
         """
-        keys = [one.known.person for one in owners if not one.known.identity]
+        keys = [owner.duplicates.person for owner in owners if not owner.duplicates.identity]
         if keys and isinstance(self._accounts, ManagedAccounts):
             await asyncio.to_thread(self._journal.require_enrolment_open)
             await asyncio.to_thread(self._accounts.create_all, keys)
@@ -379,7 +388,7 @@ class Intake:
     async def take(
         self,
         file: ValidatedFile,
-        progress: Callable[[int, int], None] = lambda done, total: None,
+        progress: Callable[[int, int], None] = lambda done_count, total: None,
         *,
         again: bool = False,
         run: QueuedRun | None = None,
@@ -393,16 +402,20 @@ class Intake:
             Refused: `records.other_custodian`, `database.locked`, a ledger error, or as `PatientMatcher.owner`.
         """
         in_thread = self._journal.database.compute_grouped if run and run.is_small else asyncio.to_thread
-        owner, found = await in_thread(self._match, file)
-        patient, wallet = await self._account(owner, found)
+        owner, wallet_or_account = await in_thread(self._match, file)
+        patient, wallet = await self._account(owner, wallet_or_account)
         if run is not None:  # The queue has its own lease.
-            return await self._take(file, owner, patient, wallet, progress, again=again, run=run)
+            return await self._import_matched(
+                file, owner, patient, wallet, progress, include_duplicates=again, run=run
+            )
         async with self._lease(patient):
             # The previous holder of the lease may have enrolled the patient, which changes their wallet.
             patient, wallet = await self._account(owner, await asyncio.to_thread(self._wallet, owner))
-            return await self._take(file, owner, patient, wallet, progress, again=again, run=None)
+            return await self._import_matched(
+                file, owner, patient, wallet, progress, include_duplicates=again, run=None
+            )
 
-    async def _take(
+    async def _import_matched(
         self,
         file: ValidatedFile,
         owner: MatchedPatient,
@@ -410,7 +423,7 @@ class Intake:
         wallet: Wallet | None,
         progress: Callable[[int, int], None],
         *,
-        again: bool,
+        include_duplicates: bool,
         run: QueuedRun | None,
     ) -> FileImportResult:
         lacks_reason = False
@@ -419,22 +432,22 @@ class Intake:
             nonlocal lacks_reason
             if wallet is not None:
                 return await self._prepare_account(
-                    wallet, file, owner.known.person, is_queued=run is not None
+                    wallet, file, owner.duplicates.person, is_queued=run is not None
                 )
             await enrolment.require_custody(self._session, patient)
-            await self._whose.opened_grouped(file, patient)
+            await self._matcher.record_account_grouped(file, patient)
             if run is None:
                 lacks_reason = await writing.lacks_reason(self._session, self._session.identity, patient)
             return None
 
-        author = await self._classing.author_of(file.bundle)
-        imported, changes, linked, linked_late = await self._driver.record(
+        author = await self._classifier.author_of(file.bundle)
+        imported, changes, linked_count, linked_late = await self._driver.record(
             ChartImport(
                 patient,
                 file.bundle,
-                partial(self._classing.classify, file.bundle, patient, author),
+                partial(self._classifier.classify, file.bundle, patient, author),
                 open_account,
-                again=again,
+                include_duplicates=include_duplicates,
                 progress=progress,
                 source=str(file.path),
                 digest=file.sha256,
@@ -445,24 +458,24 @@ class Intake:
         notes = owner.notes
         if wallet is None and run is None:
             notes += self._delivery_notes(patient, changes.payloads, lacks_reason=lacks_reason)
-        result = partial(
+        make_result = partial(
             FileImportResult,
             file.path,
             imported,
-            _sensitive(changes.payloads),
-            known=changes.known,
-            corrected=linked + linked_late,
+            _count_sensitive(changes.payloads),
+            known=changes.duplicates,
+            corrected=linked_count + linked_late,
             same=changes.same,
         )
         if not changes.payloads:
-            return result(unserved=(), notes=notes + changes.notes)
+            return make_result(unserved=(), notes=notes + changes.notes)
         accounts = self._accounts
-        return result(
+        return make_result(
             unserved=()
             if wallet is None or run is not None
-            else await enrolment.unserved(self._session, imported, self._others),
-            notes=notes + changes.notes + (() if linked else _unlinked_notes(changes)),
-            wallet=accounts.path(owner.known.person)
+            else await enrolment.unserved(self._session, imported, self._other_custodians),
+            notes=notes + changes.notes + (() if linked_count else _unlinked_notes(changes)),
+            wallet=accounts.path(owner.duplicates.person)
             if isinstance(accounts, FolderAccounts | ManagedAccounts)
             else None,
         )
@@ -472,30 +485,34 @@ class Intake:
         return await self._charts.correct(patient)
 
     def _match(self, file: ValidatedFile) -> tuple[MatchedPatient, Wallet | ExternalAccount]:
-        owner = self._whose.owner(file)
+        owner = self._matcher.owner(file)
         return owner, self._wallet(owner)
 
     def _wallet(self, owner: MatchedPatient) -> Wallet | ExternalAccount:
         """Return a matched patient's wallet, or their account if it is external. A new patient gets a wallet."""
-        if not owner.known.identity:
+        if not owner.duplicates.identity:
             self._journal.require_enrolment_open()
         accounts = self._accounts
-        found = accounts if isinstance(accounts, ExternalAccount) else accounts.patient(owner.known.person)
-        self._journal.require_same_person(found.identity, owner.known.person)
-        return found
+        wallet_or_account = (
+            accounts if isinstance(accounts, ExternalAccount) else accounts.patient(owner.duplicates.person)
+        )
+        self._journal.require_same_person(wallet_or_account.identity, owner.duplicates.person)
+        return wallet_or_account
 
     async def _account(
-        self, owner: MatchedPatient, found: Wallet | ExternalAccount
+        self, owner: MatchedPatient, wallet_or_account: Wallet | ExternalAccount
     ) -> tuple[bytes, Wallet | None]:
         """Return a matched patient's account, and their wallet if the ledger still accepts it."""
-        if not isinstance(found, ExternalAccount):
-            return found.identity, None if owner.known.identity and await self._is_claimed(found) else found
-        if (await self._session.identity_of(found.identity)).kind != identity.PATIENT:
-            raise Refused("records.not_a_patient", found.identity.hex())
-        return found.identity, None
+        if not isinstance(wallet_or_account, ExternalAccount):
+            return wallet_or_account.identity, None if owner.duplicates.identity and await self._is_claimed(
+                wallet_or_account
+            ) else wallet_or_account
+        if (await self._session.identity_of(wallet_or_account.identity)).kind != identity.PATIENT:
+            raise Refused("records.not_a_patient", wallet_or_account.identity.hex())
+        return wallet_or_account.identity, None
 
     async def _is_claimed(self, wallet: Wallet) -> bool:
-        """Return whether the patient has claimed the account, and so revoked the wallet that the institution keeps."""
+        """Return whether the patient has claimed the account, which revokes the wallet that the institution manages."""
         if not isinstance(self._accounts, FolderAccounts | ManagedAccounts):
             return False
         if wallet.role == CLAIMED:
@@ -512,16 +529,16 @@ class Intake:
         """Set up the patient's account if necessary, authorise this institution to record, and return the category
         map.
         """
-        if self._welcomed is not None and patient.identity in self._welcomed:
-            return self._welcomed[patient.identity]
+        if self._class_map_cache is not None and patient.identity in self._class_map_cache:
+            return self._class_map_cache[patient.identity]
         if is_queued and await self._is_served(patient.identity):
             await representation.entrust(Session(self._rpc, self._genesis, patient), self._session.identity)
         else:
             patient = await self._admit(patient, file, key)
         await writing.invite(Session(self._rpc, self._genesis, patient), self._session.identity)
         class_map = await recording.class_map_from(self._session, patient)
-        if self._welcomed is not None:
-            self._welcomed[patient.identity] = class_map
+        if self._class_map_cache is not None:
+            self._class_map_cache[patient.identity] = class_map
         return class_map
 
     async def _is_served(self, patient: bytes) -> bool:
@@ -542,9 +559,9 @@ class Intake:
                 "next import, the patient or a treating clinician can run `consilium records order "
                 f"--patient {patient.hex()} --author {self._session.identity.hex()} --until 30d`"
             )
-        if sensitive := _sensitive(payloads):
+        if sensitive_count := _count_sensitive(payloads):
             notes.append(
-                f"sensitive records: {sensitive}. Readers other than the patient need consent for every "
+                f"sensitive records: {sensitive_count}. Readers other than the patient need consent for every "
                 "sensitive category until `consilium records move`, run with the patient's wallet, moves "
                 "them to their own categories"
             )
@@ -552,22 +569,22 @@ class Intake:
 
     async def _admit(self, patient: Wallet, file: ValidatedFile, key: PatientKey) -> Wallet:
         """Enrol the patient, open their compartments, deliver key shares, and return the updated wallet."""
-        own = Session(self._rpc, self._genesis, patient)
+        patient_session = Session(self._rpc, self._genesis, patient)
         # A restore must know the wallet of every account on the ledger, or the patient would get a second account.
         # If the backup target is unreachable, an alert fires and the enrolment proceeds.
-        shipped = partial(wait_until_shipped, self._journal.database, JOURNAL_TIMEOUT_S)
-        others = await enrolment.admit(self._session, patient, self._others, shipped)
-        await self._whose.opened_grouped(file, patient.identity)
+        wait_for_backup = partial(wait_until_shipped, self._journal.database, JOURNAL_TIMEOUT_S)
+        share_holders = await enrolment.admit(self._session, patient, self._other_custodians, wait_for_backup)
+        await self._matcher.record_account_grouped(file, patient.identity)
         patient = await recording.open_compartments(
-            own,
+            patient_session,
             patient,
             self._session.identity,
             lambda wallet: self._save(key, wallet),
-            others=others,
+            others=share_holders,
         )
         # The institution holds the only wallet, so it must manage consent.
         if isinstance(self._accounts, FolderAccounts | ManagedAccounts):
-            await representation.entrust(own, self._session.identity)
+            await representation.entrust(patient_session, self._session.identity)
         return patient
 
     def _save(self, key: PatientKey, wallet: Wallet) -> None:
@@ -575,15 +592,15 @@ class Intake:
             self._accounts.save(key, wallet)
 
 
-def _unlinked_notes(found: DeduplicationResult) -> tuple[str, ...]:
+def _unlinked_notes(changes: DeduplicationResult) -> tuple[str, ...]:
     """Return the warning for new versions on a network that has no corrections."""
     note = (
-        f"new versions of earlier records: {len(found.corrected)}. Both versions stay visible until the network "
+        f"new versions of earlier records: {len(changes.corrected)}. Both versions stay visible until the network "
         "runs protocol version 4 and this patient is imported again"
     )
-    return (note,) if found.corrected else ()
+    return (note,) if changes.corrected else ()
 
 
-def _sensitive(payloads: Sequence[Payload]) -> int:
+def _count_sensitive(payloads: Sequence[Payload]) -> int:
     """Return the number of records outside the general category."""
     return sum(any(code != GENERAL for code in payload.classes) for payload in payloads)

@@ -33,8 +33,8 @@ class ImportClassifier:
         self.table = table or network_table()
         self._journal = journal
         self._programs = Part2Lookup(session, issued)
-        self._earlier = EarlierClasses(journal, session.wallet)
-        self._met: dict[bytes, dict[str, tuple[int, ...]]] = {}
+        self._earlier_classes = EarlierClasses(journal, session.wallet)
+        self._run_classes_by_patient: dict[bytes, dict[str, tuple[int, ...]]] = {}
 
     async def prepare(self, bundle: Bundle, patient: bytes, birth_date: str = "") -> Prepared:
         """Classify a bundle's entries. `patient` is the account id or a placeholder for it.
@@ -53,60 +53,83 @@ class ImportClassifier:
         """Durably store a bundle's categories before it is recorded, so that later imports can inherit them after a
         crash.
         """
-        if any(one.classes != (GENERAL,) for one in prepared.classified):
-            named = self.remember(bundle, patient, prepared)
-            await self._journal.database.write_grouped(self._earlier.note, patient, named)
+        if any(classification.classes != (GENERAL,) for classification in prepared.classified):
+            classes_by_name = self.remember(bundle, patient, prepared)
+            await self._journal.database.write_grouped(self._earlier_classes.note, patient, classes_by_name)
 
-    async def note_served_ids(self, patient: bytes, recorded: DeduplicationResult) -> None:
+    async def note_served_ids(self, patient: bytes, changes: DeduplicationResult) -> None:
         """Durably store categories under the ids that the FHIR endpoint gives to the records.
 
         A client that writes a resource back refers to other records by those ids, not by their names in the file.
         """
-        if any(one.classes != (GENERAL,) for one in recorded.payloads):
-            await self._journal.database.write_grouped(self._note_served_ids, patient, recorded)
+        if any(payload.classes != (GENERAL,) for payload in changes.payloads):
+            await self._journal.database.write_grouped(self._note_served_ids, patient, changes)
 
-    def _note_served_ids(self, patient: bytes, recorded: DeduplicationResult) -> None:
+    def _note_served_ids(self, patient: bytes, changes: DeduplicationResult) -> None:
         # The endpoint serves a resource under the id of its oldest readable version.
-        classes = {
+        classes_by_name = {
             f"{payload.header.resource_type}/{record.hex()}": payload.classes
-            for payload, new in zip(recorded.payloads, recorded.noted, strict=True)
+            for payload, fingerprint in zip(changes.payloads, changes.fingerprints, strict=True)
             if payload.header.resource_type not in self.table.no_links_to
-            for record in (new.record, *(one.record for one in recorded.history.get(new.record, ())))
+            for record in (
+                fingerprint.record,
+                *(earlier_version.record for earlier_version in changes.history.get(fingerprint.record, ())),
+            )
         }
-        self._earlier.note(patient, classes)
+        self._earlier_classes.note(patient, classes_by_name)
 
     async def note_found(
-        self, patient: bytes, found: Iterable[tuple[RecordFingerprint, tuple[int, ...]]]
+        self, patient: bytes, sensitive_records: Iterable[tuple[RecordFingerprint, tuple[int, ...]]]
     ) -> None:
         """Durably store the categories of sensitive records that the journal did not know, under all their names."""
-        classes = {
+        classes_by_name = {
             name: codes
-            for one, codes in found
-            if one.kind not in self.table.no_links_to
-            for name in (f"{one.kind}/{one.record.hex()}", one.reference, plain_reference(one.reference))
+            for fingerprint, codes in sensitive_records
+            if fingerprint.kind not in self.table.no_links_to
+            for name in (
+                f"{fingerprint.kind}/{fingerprint.record.hex()}",
+                fingerprint.reference,
+                plain_reference(fingerprint.reference),
+            )
             if name
         }
-        await asyncio.to_thread(self._earlier.note, patient, classes)
+        await asyncio.to_thread(self._earlier_classes.note, patient, classes_by_name)
 
     def remember(self, bundle: Bundle, patient: bytes, prepared: Prepared) -> dict[str, tuple[int, ...]]:
         """Remember a bundle's categories for later files of this run, and return them by reference name."""
-        found = zip(bundle.entries, prepared.classified, strict=True)
-        sensitive = [(entry, one.classes) for entry, one in found if one.classes != (GENERAL,)]
-        sourced = _sourced(entry for entry, _ in sensitive)
-        named = named_classes(sourced, [classes for _, classes in sensitive], self.table)
-        self._met.setdefault(patient, {}).update(named)
-        return named
+        classified_entries = zip(bundle.entries, prepared.classified, strict=True)
+        sensitive_entries = [
+            (entry, classification.classes)
+            for entry, classification in classified_entries
+            if classification.classes != (GENERAL,)
+        ]
+        sourced_resources = _sourced(entry for entry, _ in sensitive_entries)
+        classes_by_name = named_classes(
+            sourced_resources, [classes for _, classes in sensitive_entries], self.table
+        )
+        self._run_classes_by_patient.setdefault(patient, {}).update(classes_by_name)
+        return classes_by_name
 
     def classify(self, bundle: Bundle, patient: bytes, author: Author, birth_date: str) -> Prepared:
         """Do the work of `prepare` in this thread."""
-        sourced = _sourced(bundle.entries)
-        references = (link for one in sourced for link in links_of(one.resource, self.table))
-        known = self._earlier.known(patient, references) | self._met.get(patient, {})
-        resources = [one.resource for one in sourced]
+        sourced_resources = _sourced(bundle.entries)
+        references = (
+            link for sourced in sourced_resources for link in links_of(sourced.resource, self.table)
+        )
+        classes_by_reference = self._earlier_classes.duplicates(
+            patient, references
+        ) | self._run_classes_by_patient.get(patient, {})
+        resources = [sourced.resource for sourced in sourced_resources]
         if bundle.beside is not None:
             birth_date = parse_validated(bundle.beside.raw).get("birthDate", birth_date)
         return prepare(
-            bundle, self.table, author, known, resources=resources, obeys=True, birth_date=birth_date
+            bundle,
+            self.table,
+            author,
+            classes_by_reference,
+            resources=resources,
+            obeys=True,
+            birth_date=birth_date,
         )
 
 

@@ -1,4 +1,4 @@
-"""Learn the outcome of imports that stopped after they had signed the transaction that completes their bundle.
+"""Determine the outcome of imports that were interrupted after signing the transaction that completes their bundle.
 
 Such a transaction may still commit. The next writer to the chart must therefore settle it before it compares resources
 with the chart, or both writers would record the same resource.
@@ -42,43 +42,45 @@ class BundleOutbox(NamedTuple):
 
 async def settle_chart(session: Session, journal: IntakeJournal, patient: bytes) -> None:
     """Settle a patient's interrupted imports. The caller must hold the patient's lease. Raises as `settle_import`."""
-    for started in await journal.database.read_grouped(journal.unsettled, patient):
+    for started_import in await journal.database.read_grouped(journal.unsettled, patient):
         try:
-            await settle_import(session, journal, started)
+            await settle_import(session, journal, started_import)
         except Refused as refusal:
             # No node admits the transaction of a signer whose session has ended, so it must not block other writers.
             if not refusal.code.startswith("identity."):
                 raise
 
 
-async def settle_import(session: Session, journal: IntakeJournal, started: StartedImport) -> bool:
+async def settle_import(session: Session, journal: IntakeJournal, started_import: StartedImport) -> bool:
     """Resubmit an unfinished import's saved transaction if necessary, and return whether the import is complete.
 
     Raises:
         Refused: As `Outbox.resume` if the outcome is still unknown.
     """
-    is_done = await is_complete(session, started.bundle) or await _resume(session, journal, started)
+    is_done = await is_complete(session, started_import.bundle) or await _resume(
+        session, journal, started_import
+    )
     if is_done:
-        await asyncio.to_thread(journal.finish, started.bundle)
+        await asyncio.to_thread(journal.finish, started_import.bundle)
     return is_done
 
 
 async def is_complete(session: Session, bundle: bytes) -> bool:
-    """Return whether the blocks that the node has committed complete one of the institution's bundles."""
+    """Return whether one of the institution's bundles is complete in the blocks that the node has committed."""
     await wait_until_visible(session.rpc)
-    known = await session.state(records.BUNDLES, session.identity, bundle)
-    return known is not None and known.complete
+    bundle_state = await session.state(records.BUNDLES, session.identity, bundle)
+    return bundle_state is not None and bundle_state.complete
 
 
-async def _resume(session: Session, journal: IntakeJournal, started: StartedImport) -> bool:
-    if started.closing is None:
+async def _resume(session: Session, journal: IntakeJournal, started_import: StartedImport) -> bool:
+    if started_import.closing is None:
         return False
-    outbox = Outbox[Closing](session, BundleOutbox(journal, started.bundle))
+    outbox = Outbox[Closing](session, BundleOutbox(journal, started_import.bundle))
     try:
-        return await outbox.resume(Closing(started.closing)) is not None
+        return await outbox.resume(Closing(started_import.closing)) is not None
     except Refused as refusal:
         if not refusal.code.startswith("chain."):
             raise
     # The transaction has expired and this node lacks the blocks of that time, so check the state.
-    await asyncio.to_thread(journal.abandon, started.bundle)
-    return await is_complete(session, started.bundle)
+    await asyncio.to_thread(journal.abandon, started_import.bundle)
+    return await is_complete(session, started_import.bundle)

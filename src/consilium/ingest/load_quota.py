@@ -1,4 +1,4 @@
-"""Estimate the ledger state that an import adds, and compare it with what the institution may add."""
+"""Estimate how much ledger state an import adds, and compare that with the institution's remaining quota."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ from consilium.ingest.bulk import PatientFiles
 from consilium.ledger.state import StateReader
 
 RECORD_BYTES: Final = 160
-"""The state that a record in one compartment adds."""
+"""The bytes of ledger state that a record in one compartment adds."""
 BUNDLE_BYTES: Final = 100
 ENROLMENT_BYTES: Final = 250
-"""The state that an enrolment adds. The institution also pays the new patient's whole quota."""
+"""The bytes of ledger state that an enrolment adds. The institution is also charged the new patient's whole quota."""
 MARGIN_PERCENT: Final = 10
 """The margin of a suggested allowance, for records in several compartments and for other writes during the import."""
 MIB: Final = 1024**2
 
 
 class QuotaEstimate(NamedTuple):
-    """An import's need for state, in bytes.
+    """An estimate of the ledger state that an import needs, in bytes.
 
-    `certain` is the part for new patients and the largest file of each. The rest may consist of duplicates.
+    `certain` counts only the new patients and the largest file of each. The rest may consist of duplicates.
     """
 
     needed: int
@@ -34,18 +34,18 @@ class QuotaEstimate(NamedTuple):
     has_allowances: bool
 
     def advice(self) -> str:
-        """Say how much is missing, and how to get it."""
-        missing = self.needed - self.available
-        allowance = _mib(self.needed * (100 + MARGIN_PERCENT) // 100)
-        vote = (
-            f"`consilium governance allowance {allowance}`"
+        """Return a message that states how much quota is missing and how to get it."""
+        missing_bytes = self.needed - self.available
+        allowance_mib = _mib(self.needed * (100 + MARGIN_PERCENT) // 100)
+        vote_command = (
+            f"`consilium governance allowance {allowance_mib}`"
             if self.has_allowances
-            else f"`consilium governance propose --member-quota {self.daily + allowance * MIB}`"
+            else f"`consilium governance propose --member-quota {self.daily + allowance_mib * MIB}`"
         )
         return (
             f"the import needs about {_mib(self.needed):,} MiB of ledger state, and this institution may add "
-            f"{self.available // MIB:,} MiB now, so {_mib(missing):,} MiB are missing. Ask the members to vote on "
-            f"{vote}, or import with --partial as far as the quota reaches and repeat that as it refills "
+            f"{self.available // MIB:,} MiB now, so {_mib(missing_bytes):,} MiB are missing. Ask the members to vote on "
+            f"{vote_command}, or import with --partial as far as the quota reaches and repeat that as it refills "
             f"({self.daily / MIB:,.4g} MiB a day)"
         )
 
@@ -55,19 +55,23 @@ async def estimate(session: Session, patients: Sequence[PatientFiles]) -> QuotaE
     time_ms = await session.tip_ms()
 
     def read(state: StateReader) -> tuple[quotas.Quotas, int, int]:
-        available = quotas.available(state, session.identity, time_ms)
-        return quotas.current(state), available, rules.shared_version(state, time_ms)
+        available_bytes = quotas.available(state, session.identity, time_ms)
+        return quotas.current(state), available_bytes, rules.shared_version(state, time_ms)
 
-    limits, available, version = await CertifiedState(session.rpc).judge(read)
-    needed = certain = 0
+    limits, available_bytes, version = await CertifiedState(session.rpc).judge(read)
+    needed_bytes = certain_bytes = 0
     for files in patients:
-        sizes = [BUNDLE_BYTES + one.resources * RECORD_BYTES for one in files]
-        needed += sum(sizes)
-        if not files[0].owner.known.identity:
-            needed += ENROLMENT_BYTES + limits.patient_bytes
-            certain += ENROLMENT_BYTES + limits.patient_bytes + max(sizes)
+        sizes = [BUNDLE_BYTES + planned_file.resources * RECORD_BYTES for planned_file in files]
+        needed_bytes += sum(sizes)
+        if not files[0].owner.duplicates.identity:
+            needed_bytes += ENROLMENT_BYTES + limits.patient_bytes
+            certain_bytes += ENROLMENT_BYTES + limits.patient_bytes + max(sizes)
     return QuotaEstimate(
-        needed, certain, available, limits.member_bytes, version >= rules.CUSTODY_VERSION_MIN
+        needed_bytes,
+        certain_bytes,
+        available_bytes,
+        limits.member_bytes,
+        version >= rules.CUSTODY_VERSION_MIN,
     )
 
 

@@ -26,7 +26,7 @@ class ManagedAccounts:
         store: The managed wallets.
         folder: The institution's wallet folder, under which commands find them.
         passphrase: An operator's private passphrase, which also protects new wallets.
-        only: The account to use for every patient key.
+        only_account: The account to use for every patient key.
         reads_folder: Whether to try the folder's passphrase on a wallet that a private passphrase protects.
     """
 
@@ -35,20 +35,26 @@ class ManagedAccounts:
         store: ManagedWallets,
         folder: Path,
         passphrase: str | None = None,
-        only: bytes | None = None,
+        only_account: bytes | None = None,
         *,
         reads_folder: bool = False,
     ) -> None:
-        self._store, self._folder, self._passphrase, self._only = store, folder, passphrase, only
+        self._store, self._folder, self._passphrase, self._only_account = (
+            store,
+            folder,
+            passphrase,
+            only_account,
+        )
         self._reads_folder = reads_folder
-        self._opened: OrderedDict[PatientKey, tuple[StoredWallet, Wallet]] = OrderedDict()
+        self._open_wallets: OrderedDict[PatientKey, tuple[StoredWallet, Wallet]] = OrderedDict()
         """Each patient's wallet as it was last returned or saved, from which `save` computes the changes."""
 
     @classmethod
     def open(cls, store: ManagedWallets, folder: Path, passphrase: str | None) -> ManagedAccounts:
-        """Open the accounts for `records import`. The folder's own passphrase counts as none.
+        """Open the managed accounts for `records import`. Passing the folder's own passphrase is the same as passing
+        none.
 
-        A common passphrase causes a warning, unless earlier wallets may need it.
+        A common passphrase causes a warning, unless existing wallets may already be encrypted with it.
         """
         if passphrase is not None:
             require_passphrase(passphrase, f"wallets in {folder}")
@@ -59,74 +65,82 @@ class ManagedAccounts:
             passphrase
             and is_private
             and is_common(passphrase)
-            and not any(one.is_sealed for one in store.all())
+            and not any(stored_wallet.is_sealed for stored_wallet in store.all())
         ):
             warn_if_common(passphrase, f"wallets in {folder}")
         return cls(store, folder, passphrase if is_private else None)
 
     def patient(self, key: PatientKey) -> Wallet:
         """Return the patient's wallet, and create it first if they have none."""
-        stored, opened = self._find(key), self._opened.pop(key, None)
-        if stored is None:
-            if self._only is not None:
+        stored_wallet, stored_and_open = self._find(key), self._open_wallets.pop(key, None)
+        if stored_wallet is None:
+            if self._only_account is not None:
                 raise Refused("database.erased")
             wallet = Wallet.create("patient", identity.PATIENT)
-            opened = StoredWallet.of(wallet, key, self._passphrase), wallet
-            stored = self._store.add(opened[0])
-        if opened is None or opened[0] != stored:
-            opened = stored, self._store.open(stored, self._ask)
-        self._keep_open(key, opened)
-        return opened[1]
+            stored_and_open = StoredWallet.of(wallet, key, self._passphrase), wallet
+            stored_wallet = self._store.add(stored_and_open[0])
+        if stored_and_open is None or stored_and_open[0] != stored_wallet:
+            stored_and_open = stored_wallet, self._store.open(stored_wallet, self._get_passphrase)
+        self._keep_open(key, stored_and_open)
+        return stored_and_open[1]
 
     def create_all(self, keys: Iterable[PatientKey]) -> None:
-        """Create these patients' missing wallets in one commit, unless each needs a passphrase's slow encryption."""
-        if self._only is not None or self._passphrase is not None:
+        """Create these patients' missing wallets in one commit. Do nothing if a passphrase is set, because encrypting
+        each wallet with it is slow.
+        """
+        if self._only_account is not None or self._passphrase is not None:
             return
-        new: dict[str, StoredWallet] = {}
+        new_by_digits: dict[str, StoredWallet] = {}
         for key in keys:
-            if key not in self._opened and self._find(key) is None:
+            if key not in self._open_wallets and self._find(key) is None:
                 wallet = Wallet.create("patient", identity.PATIENT)
-                stored = StoredWallet.of(wallet, key)
-                new.setdefault(stored.digits, stored)
-                self._keep_open(key, (stored, wallet))  # `patient` uses it only if the database has it.
-        if new:
-            self._store.add_all(list(new.values()))
+                stored_wallet = StoredWallet.of(wallet, key)
+                new_by_digits.setdefault(stored_wallet.digits, stored_wallet)
+                self._keep_open(
+                    key, (stored_wallet, wallet)
+                )  # `patient` uses it only if the database has it.
+        if new_by_digits:
+            self._store.add_all(list(new_by_digits.values()))
 
     def known(self, key: PatientKey) -> bytes | None:
         """Return the account of the patient's wallet, or None if they have none."""
-        if self._only is not None:
-            return self._only
-        stored = self._find(key)
-        return None if stored is None else stored.identity
+        if self._only_account is not None:
+            return self._only_account
+        stored_wallet = self._find(key)
+        return None if stored_wallet is None else stored_wallet.identity
 
     def save(self, key: PatientKey, wallet: Wallet) -> None:
         """Store the changes to the wallet that `patient` returned last for this key."""
-        if key not in self._opened:
+        if key not in self._open_wallets:
             raise RuntimeError("a wallet must be opened before it is saved")
-        stored, before = self._opened[key]
-        self._store.save_change(stored.identity, before, wallet, self._ask)
-        self._opened[key] = stored, wallet
+        stored_wallet, previous_wallet = self._open_wallets[key]
+        self._store.save_change(stored_wallet.identity, previous_wallet, wallet, self._get_passphrase)
+        self._open_wallets[key] = stored_wallet, wallet
 
     def path(self, key: PatientKey) -> Path | None:
         """Return the path under which commands find the wallet that `patient` returned last for this key."""
-        opened = self._opened.get(key)
-        return None if opened is None else self._folder / opened[0].name
+        stored_and_open = self._open_wallets.get(key)
+        return None if stored_and_open is None else self._folder / stored_and_open[0].name
 
-    def _keep_open(self, key: PatientKey, opened: tuple[StoredWallet, Wallet]) -> None:
-        self._opened[key] = opened
-        if len(self._opened) > OPENED_MAX:
-            self._opened.popitem(last=False)
+    def _keep_open(self, key: PatientKey, stored_and_open: tuple[StoredWallet, Wallet]) -> None:
+        self._open_wallets[key] = stored_and_open
+        if len(self._open_wallets) > OPENED_MAX:
+            self._open_wallets.popitem(last=False)
 
     def _find(self, key: PatientKey) -> StoredWallet | None:
-        return self._store.of_person(key) if self._only is None else self._store.of_account(self._only)
+        return (
+            self._store.of_person(key)
+            if self._only_account is None
+            else self._store.of_account(self._only_account)
+        )
 
-    def _ask(self) -> str:
+    def _get_passphrase(self) -> str:
         if (
             self._passphrase is None
             and self._reads_folder
-            and (kept := wallet_folder.folder_passphrase(self._folder))
+            and (folder_passphrase := wallet_folder.folder_passphrase(self._folder))
         ):
-            return kept
+            return folder_passphrase
         if self._passphrase is None:
             raise Refused("wallet.wrong_passphrase", "an operator's private passphrase protects this wallet")
         return self._passphrase

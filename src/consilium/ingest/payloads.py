@@ -60,16 +60,18 @@ def prepare(
     Raises:
         Refused: `bundle.condition_failed` for a condition without `obeys`, or `bundle.oversized`.
     """
-    asking = next((one for one in bundle.entries if one.condition and one.condition.needs_journal), None)
-    if asking is not None and not obeys:
+    conditional_entry = next(
+        (entry for entry in bundle.entries if entry.condition and entry.condition.needs_journal), None
+    )
+    if conditional_entry is not None and not obeys:
         raise Refused(
             "bundle.condition_failed",
-            f"entry[{asking.index}]: only `records import` can check this condition",
+            f"entry[{conditional_entry.index}]: only `records import` can check this condition",
         )
     table = table or network_table()
     if resources is None:
         resources = [parse_validated(entry.raw) for entry in bundle.entries]
-    classified = classify(
+    classifications = classify(
         [
             SourcedResource(entry.full_url, resource)
             for entry, resource in zip(bundle.entries, resources, strict=True)
@@ -80,30 +82,52 @@ def prepare(
         birth_date,
         [entry.classes for entry in bundle.entries],
     )
-    names = _names(bundle.entries)
-    entries = list(zip(bundle.entries, resources, classified, strict=True))
-    freed = [
-        one for entry, resource, found in entries for one in extract_contained(entry, resource, found, table)
+    references_by_url = _references_by_url(bundle.entries)
+    entries = list(zip(bundle.entries, resources, classifications, strict=True))
+    extracted_records = [
+        extracted_record
+        for entry, resource, classification in entries
+        for extracted_record in extract_contained(entry, resource, classification, table)
     ]
-    if freed and len(entries) + len(freed) > BUNDLE_RECORDS_MAX:
-        told = f"{len(entries)} entries, and {len(freed)} records in withheld documents; at most {BUNDLE_RECORDS_MAX}"
-        raise Refused("bundle.oversized", told)
+    if extracted_records and len(entries) + len(extracted_records) > BUNDLE_RECORDS_MAX:
+        detail = f"{len(entries)} entries, and {len(extracted_records)} records in withheld documents; at most {BUNDLE_RECORDS_MAX}"
+        raise Refused("bundle.oversized", detail)
     payloads = tuple(
-        Payload(entry.raw, header_of(entry, resource, found, names), found.classes, entry.record)
-        for entry, resource, found in (*entries, *((one.entry, one.resource, one.found) for one in freed))
+        Payload(
+            entry.raw,
+            header_of(entry, resource, classification, references_by_url),
+            classification.classes,
+            entry.record,
+        )
+        for entry, resource, classification in (
+            *entries,
+            *(
+                (extracted_record.entry, extracted_record.resource, extracted_record.classification)
+                for extracted_record in extracted_records
+            ),
+        )
     )
-    return Prepared(payloads, tuple(classified))
+    return Prepared(payloads, tuple(classifications))
 
 
 def header_of(
-    entry: Entry, resource: Mapping[str, Any], found: Classified, names: Mapping[str, str]
+    entry: Entry,
+    resource: Mapping[str, Any],
+    classification: Classified,
+    references_by_url: Mapping[str, str],
 ) -> HeaderFields:
-    """Build an entry's record header. `names` maps the bundle's fullUrls to `Type/id`."""
+    """Build an entry's record header. `references_by_url` maps the bundle's fullUrls to `Type/id`."""
     full_url, resource_id = entry.full_url or "", entry.resource_id or ""
     period = data_period(resource)
-    labels = [label for label in (found.confidentiality, *found.labels) if len(label) <= LABEL_CHARS_MAX]
-    authors = [names.get(reference, reference) for reference in authors_of(resource)]
-    related = [names.get(reference, reference) for reference in _related(resource)]
+    labels = [
+        label
+        for label in (classification.confidentiality, *classification.labels)
+        if len(label) <= LABEL_CHARS_MAX
+    ]
+    authors = [references_by_url.get(reference, reference) for reference in authors_of(resource)]
+    related_references = [
+        references_by_url.get(reference, reference) for reference in _related_references(resource)
+    ]
     return HeaderFields(
         resource_type=entry.resource_type,
         # An overlong id or URL is omitted. The header is only needed for enforcing consent conditions.
@@ -114,10 +138,10 @@ def header_of(
         period_end_ms=period.end_ms if period is not None else None,
         labels=tuple(labels[:LABELS_MAX]),
         authors=_tags(authors),
-        related=_tags(related),
-        is_cut=len(found.labels) >= len(labels)
+        related=_tags(related_references),
+        is_cut=len(classification.labels) >= len(labels)
         or len(labels) > LABELS_MAX
-        or max(len(authors), len(related)) > REFERENCES_MAX,
+        or max(len(authors), len(related_references)) > REFERENCES_MAX,
     )
 
 
@@ -125,7 +149,7 @@ def _tags(references: Sequence[str]) -> tuple[bytes, ...]:
     return tuple(map(reference_tag, references[:REFERENCES_MAX]))
 
 
-def _names(entries: Sequence[Entry]) -> dict[str, str]:
+def _references_by_url(entries: Sequence[Entry]) -> dict[str, str]:
     """Map each fullUrl to `Type/id`, so that references are the same inside and outside the bundle."""
     return {
         entry.full_url: f"{entry.resource_type}/{entry.resource_id}"
@@ -134,18 +158,18 @@ def _names(entries: Sequence[Entry]) -> dict[str, str]:
     }
 
 
-def _related(resource: Mapping[str, Any]) -> list[str]:
+def _related_references(resource: Mapping[str, Any]) -> list[str]:
     """Return the references to a resource's context, such as its encounter, order and sources."""
-    found: list[str] = []
+    references: list[str] = []
     for name in _RELATED:
         if name not in resource:
             continue
         values = resource[name]
-        for item in values if isinstance(values, list) else [values]:
-            if not isinstance(item, dict):
+        for element in values if isinstance(values, list) else [values]:
+            if not isinstance(element, dict):
                 continue
-            inner = item.get("encounter") if "reference" not in item else [item]
-            for one in inner if isinstance(inner, list) else []:
-                if isinstance(one, dict) and isinstance(one.get("reference"), str):
-                    found.append(one["reference"])
-    return list(dict.fromkeys(found))
+            links = element.get("encounter") if "reference" not in element else [element]
+            for link in links if isinstance(links, list) else []:
+                if isinstance(link, dict) and isinstance(link.get("reference"), str):
+                    references.append(link["reference"])
+    return list(dict.fromkeys(references))

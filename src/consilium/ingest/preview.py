@@ -33,64 +33,90 @@ class _Chart:
     """A chart that starts empty, and receives one patient's parts as in an import.
 
     Attributes:
-        places: The position in the spool of each record's resource.
-        changed: The content of the records that the import would change.
+        spool_positions: The position in the spool of each record's resource.
+        changed_contents: The content of the records that the import would change.
         issues: What a reader of the preview must know about the changes.
     """
 
     index: RecordIndex = field(default_factory=RecordIndex)
-    places: dict[bytes, int] = field(default_factory=dict)
-    changed: dict[bytes, bytes] = field(default_factory=dict)
+    spool_positions: dict[bytes, int] = field(default_factory=dict)
+    changed_contents: dict[bytes, bytes] = field(default_factory=dict)
     issues: list[dict[str, Any]] = field(default_factory=list)
 
     def add(self, part: Part) -> None:
-        """Order a part's resources against those that the chart has."""
-        entries = [replace(one, condition=_without_chart(one.condition)) for one in part.bundle.entries]
-        payloads = [_payload(one, place) for one, place in zip(entries, part.places, strict=True)]
-        found = RecordDeduplicator(Fingerprinter(bytes(32), bytes(32)), self.index).sort(payloads, entries)
-        sent = {one.record: (place, one.raw) for one, place in zip(payloads, part.places, strict=True)}
-        for payload, new in zip(found.payloads, found.noted, strict=True):
-            self.places[new.record], raw = sent[new.record]
+        """Add a part's resources to the previewed chart, and decide which version of each resource is current."""
+        entries = [replace(entry, condition=_without_chart(entry.condition)) for entry in part.bundle.entries]
+        payloads = [_payload(entry, position) for entry, position in zip(entries, part.places, strict=True)]
+        sort_result = RecordDeduplicator(Fingerprinter(bytes(32), bytes(32)), self.index).sort(
+            payloads, entries
+        )
+        sent_by_record = {
+            payload.record: (position, payload.raw)
+            for payload, position in zip(payloads, part.places, strict=True)
+        }
+        for payload, fingerprint in zip(sort_result.payloads, sort_result.fingerprints, strict=True):
+            self.spool_positions[fingerprint.record], raw = sent_by_record[fingerprint.record]
             if payload.raw != raw:
-                self.changed[new.record] = payload.raw
-        for new, origin, status in found.copies:
-            self.places[new.record] = self.places[origin]
-            raw = self.changed.get(origin) or part.spool.get(self.places[origin]).raw
-            self.changed[new.record] = with_status(raw, new.kind, status) if status else raw
-        self.issues += (_issue("warning", "business-rule", one.reason, one.label) for one in found.unresolved)
+                self.changed_contents[fingerprint.record] = payload.raw
+        for fingerprint, origin, status in sort_result.copies:
+            self.spool_positions[fingerprint.record] = self.spool_positions[origin]
+            raw = self.changed_contents.get(origin) or part.spool.get(self.spool_positions[origin]).raw
+            self.changed_contents[fingerprint.record] = (
+                with_status(raw, fingerprint.kind, status) if status else raw
+            )
+        self.issues += (
+            _issue("warning", "business-rule", problem.reason, problem.label)
+            for problem in sort_result.unresolved
+        )
         part.release()
 
-    def current(self) -> dict[int, bytes | None]:
+    def current_resources(self) -> dict[int, bytes | None]:
         """Return the position of each current resource, with its content if the import would change it."""
-        records = (one[-1].record for one in self.index.resources if one and not one[-1].withdrawal)
-        return {self.places[one]: self.changed.get(one) for one in records}
+        records = (
+            versions[-1].record
+            for versions in self.index.resources
+            if versions and not versions[-1].withdrawal
+        )
+        return {self.spool_positions[record]: self.changed_contents.get(record) for record in records}
 
 
-def bundle_json(read: InputFiles) -> Iterator[bytes]:
+def bundle_json(input_files: InputFiles) -> Iterator[bytes]:
     """Yield a collection Bundle in pieces: each current resource as it would be stored, then an OperationOutcome."""
     yield b'{"resourceType":"Bundle","type":"collection","entry":[\n'
-    shown: set[int] = set()
+    shown_positions: set[int] = set()
     issues = []
-    for parts in _by_patient(read.parts):
+    for parts in _by_patient(input_files.parts):
         chart = _Chart()
         for part in parts:
             chart.add(part)
-        current = chart.current()
+        current_resources = chart.current_resources()
         issues += chart.issues
         # A shared resource, such as a practitioner, is in the chart of each patient who references it.
-        for place in (one for part in parts for one in part.places if one not in shown):
-            shown.add(place)
-            kept = parts[0].spool.get(place)
-            if place in current:
-                yield _entry(kept.full_url or _url(place), current[place] or kept.raw) + b",\n"
+        for position in (
+            part_position
+            for part in parts
+            for part_position in part.places
+            if part_position not in shown_positions
+        ):
+            shown_positions.add(position)
+            resource = parts[0].spool.get(position)
+            if position in current_resources:
+                yield (
+                    _entry(resource.full_url or _url(position), current_resources[position] or resource.raw)
+                    + b",\n"
+                )
             else:
-                reason = f"this {kept.kind} is repeated, replaced or withdrawn elsewhere in the input"
-                issues.append(_issue("information", "duplicate", reason, kept.place))
-    several = len(read.outcomes) > 1
-    remaining = itertools.chain(
-        issues, *(_issues(one, f"{one.path.name}: " if several else "") for one in read.outcomes)
+                reason = f"this {resource.kind} is repeated, replaced or withdrawn elsewhere in the input"
+                issues.append(_issue("information", "duplicate", reason, resource.place))
+    has_several_files = len(input_files.outcomes) > 1
+    remaining_issues = itertools.chain(
+        issues,
+        *(
+            _issues(outcome, f"{outcome.path.name}: " if has_several_files else "")
+            for outcome in input_files.outcomes
+        ),
     )
-    complete = {
+    success_issue = {
         "severity": "information",
         "code": "informational",
         "details": {"text": "Everything was converted."},
@@ -98,8 +124,8 @@ def bundle_json(read: InputFiles) -> Iterator[bytes]:
     yield (
         b'{"fullUrl":"%b","resource":{"resourceType":"OperationOutcome","issue":[' % _url("outcome").encode()
     )
-    yield msgspec.json.encode(next(remaining, complete))
-    yield from (b"," + msgspec.json.encode(one) for one in remaining)
+    yield msgspec.json.encode(next(remaining_issues, success_issue))
+    yield from (b"," + msgspec.json.encode(issue) for issue in remaining_issues)
     yield b"]}}\n]}\n"
 
 
@@ -114,11 +140,11 @@ def _by_patient(parts: Sequence[Part]) -> list[list[Part]]:
 
 
 def _without_chart(condition: Condition | None) -> Condition | None:
-    """Remove the conditions that only the patient's real chart can meet."""
+    """Remove the parts of a condition that need the patient's stored chart, which a preview does not have."""
     return condition and condition._replace(instead="", version="", record=b"")
 
 
-def _payload(entry: Entry, place: int) -> Payload:
+def _payload(entry: Entry, position: int) -> Payload:
     """Return an entry as a payload with the header fields that decide its order. It is not classified."""
     period = data_period(json.loads(entry.raw))
     header = HeaderFields(
@@ -129,7 +155,7 @@ def _payload(entry: Entry, place: int) -> Payload:
         period_start_ms=None if period is None else period.start_ms,
         period_end_ms=None if period is None else period.end_ms,
     )
-    return Payload(entry.raw, header, record=place.to_bytes(16, "big"))
+    return Payload(entry.raw, header, record=position.to_bytes(16, "big"))
 
 
 def _url(name: object) -> str:
@@ -140,34 +166,52 @@ def _entry(full_url: str, raw: bytes) -> bytes:
     return msgspec.json.encode({"fullUrl": full_url, "resource": msgspec.Raw(raw)})
 
 
-def _issues(outcome: Outcome, file: str) -> Iterator[dict[str, Any]]:
+def _issues(outcome: Outcome, file_prefix: str) -> Iterator[dict[str, Any]]:
     if outcome.refusal is not None:
         yield _issue(
-            "fatal", "invalid", outcome.refusal.words, file.removesuffix(": "), error=outcome.refusal.code
+            "fatal",
+            "invalid",
+            outcome.refusal.words,
+            file_prefix.removesuffix(": "),
+            error=outcome.refusal.code,
         )
     for severity, problems in (("error", outcome.left_out), ("warning", outcome.remarks)):
-        for one in problems.listed:
-            location = file + " ".join(filter(None, (one.place, one.path)))
+        for problem in problems.listed:
+            location = file_prefix + " ".join(filter(None, (problem.place, problem.path)))
             yield _issue(
                 severity,
                 "invalid" if severity == "error" else "processing",
-                one.reason,
+                problem.reason,
                 location,
-                error=one.code,
+                error=problem.code,
             )
-        if more := problems.count - len(problems.listed):
-            yield _issue(severity, "too-costly", f"{more} more of this severity are not listed", file)
+        if unlisted_count := problems.count - len(problems.listed):
+            yield _issue(
+                severity, "too-costly", f"{unlisted_count} more of this severity are not listed", file_prefix
+            )
     for kind, count in sorted(outcome.nobodys.items()):
-        yield _issue("information", "not-supported", f"{count} of type {kind} belong to no patient", file)
-    for claim in outcome.claims:
-        reason = "it links, separates or moves patients' records, which a person must confirm"
-        sides = {"says": claim.says, "patient": claim.patient, "other": claim.other}
         yield _issue(
-            "warning", "business-rule", reason, file + claim.place, msgspec.json.encode(sides).decode()
+            "information", "not-supported", f"{count} of type {kind} belong to no patient", file_prefix
         )
-    for item in outcome.unconverted:
-        severity = "warning" if item.is_clinical else "information"
-        yield _issue(severity, "not-supported", item.reason, file + item.location, item.value)
+    for assertion in outcome.claims:
+        reason = "it links, separates or moves patients' records, which a person must confirm"
+        sides = {"says": assertion.says, "patient": assertion.patient, "other": assertion.other}
+        yield _issue(
+            "warning",
+            "business-rule",
+            reason,
+            file_prefix + assertion.place,
+            msgspec.json.encode(sides).decode(),
+        )
+    for unconverted in outcome.unconverted:
+        severity = "warning" if unconverted.is_clinical else "information"
+        yield _issue(
+            severity,
+            "not-supported",
+            unconverted.reason,
+            file_prefix + unconverted.location,
+            unconverted.value,
+        )
 
 
 def _issue(

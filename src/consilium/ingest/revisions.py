@@ -1,7 +1,7 @@
-"""Complete a batch's new versions and withdrawals with what the ledger says about the records that they replace.
+"""Complete a batch's new versions and withdrawals with the ledger's data about the records that they replace.
 
-A new version keeps the sensitivity categories that the old one did not owe to its own content, such as those from a
-link or from the patient's age. A withdrawn record's final version keeps all of them.
+A new version inherits the sensitivity categories that did not come from the old version's own content, such as those
+from a link or from the patient's age. A withdrawn record's final version inherits all of them.
 """
 
 from __future__ import annotations
@@ -61,146 +61,216 @@ class RevisionResolver:
         self._table = table
 
     async def resolve(
-        self, patient: bytes, found: DeduplicationResult, class_map: ClassMap | None, erase: Eraser | None
+        self, patient: bytes, changes: DeduplicationResult, class_map: ClassMap | None, erase: Eraser | None
     ) -> None:
-        """Complete `found` from the ledger: the versions to replace, their categories, and the final versions.
+        """Complete `changes` from the ledger: the versions to replace, their categories, and the final versions.
 
         Without `erase`, nothing is erased. Raises Refused `rpc.*`, and as `erase`.
         """
-        await self._erase(patient, found, erase)
-        pairs = list(found.corrected.items())
-        current = await in_parts(pairs, lambda pair: self._predecessor(patient, pair[1]))
-        if None in current:
+        await self._erase(patient, changes, erase)
+        corrections = list(changes.corrected.items())
+        predecessors = await in_parts(corrections, lambda pair: self._predecessor(patient, pair[1]))
+        if None in predecessors:
             # Another process may have only just recorded a version, which must not be taken for an erased one.
             await wait_until_visible(self._session.rpc)
-            current = await in_parts(pairs, lambda pair: self._predecessor(patient, pair[1]))
-        before = {new: one for (new, _), one in zip(pairs, current, strict=True) if one is not None}
-        erased = found.corrected.keys() - before.keys()
-        for new in (one for one in found.noted if one.record in erased):
-            if await self._session.state(records.RECORDS, found.corrected[new.record]) is None:
-                erased.remove(new.record)  # The ledger rejected the previous version, so this is the first.
-        found.observed += [one._replace(record=b"") for one in found.withdrawn if one.record in erased]
-        found.erased += found.drop(erased)
-        found.corrected = {new: one.identifier for new, one in before.items()}
-        for position, (payload, new) in enumerate(zip(found.payloads, found.noted, strict=True)):
-            if new.record in before:
-                found.payloads[position] = await self._protected(payload, new, before[new.record], class_map)
-        for copy in found.copies:
-            await self._copy(patient, copy, _categories(before[copy.new.record], class_map), found)
-        for final in found.withdrawn:
-            old = before[final.record]
-            is_deleted = base_in(final.reference) is not None
-            last = self._final_version(patient, final, _categories(old, class_map), is_deleted=is_deleted)
-            if last is not None:
-                found.payloads.append(last)
-                found.noted.append(final)
+            predecessors = await in_parts(corrections, lambda pair: self._predecessor(patient, pair[1]))
+        predecessors_by_id = {
+            record_id: predecessor
+            for (record_id, _), predecessor in zip(corrections, predecessors, strict=True)
+            if predecessor is not None
+        }
+        erased_ids = changes.corrected.keys() - predecessors_by_id.keys()
+        for fingerprint in (
+            noted_fingerprint
+            for noted_fingerprint in changes.fingerprints
+            if noted_fingerprint.record in erased_ids
+        ):
+            if await self._session.state(records.RECORDS, changes.corrected[fingerprint.record]) is None:
+                erased_ids.remove(
+                    fingerprint.record
+                )  # The ledger rejected the previous version, so this is the first.
+        changes.observed += [
+            withdrawal._replace(record=b"")
+            for withdrawal in changes.withdrawn
+            if withdrawal.record in erased_ids
+        ]
+        changes.erased += changes.drop(erased_ids)
+        changes.corrected = {
+            record_id: predecessor.identifier for record_id, predecessor in predecessors_by_id.items()
+        }
+        for position, (payload, fingerprint) in enumerate(
+            zip(changes.payloads, changes.fingerprints, strict=True)
+        ):
+            if fingerprint.record in predecessors_by_id:
+                changes.payloads[position] = await self._protected(
+                    payload, fingerprint, predecessors_by_id[fingerprint.record], class_map
+                )
+        for copy in changes.copies:
+            await self._copy(
+                patient, copy, _categories(predecessors_by_id[copy.new.record], class_map), changes
+            )
+        for withdrawal in changes.withdrawn:
+            predecessor = predecessors_by_id[withdrawal.record]
+            is_deleted = base_in(withdrawal.reference) is not None
+            final_payload = self._final_version(
+                patient, withdrawal, _categories(predecessor, class_map), is_deleted=is_deleted
+            )
+            if final_payload is not None:
+                changes.payloads.append(final_payload)
+                changes.fingerprints.append(withdrawal)
                 continue
-            del found.corrected[final.record]
+            del changes.corrected[withdrawal.record]
             if erase is None:
-                found.unwithdrawn += 1
+                changes.unwithdrawn += 1
             else:
-                await erase(patient, [old.identifier])
-                found.observed.append(final._replace(record=old.identifier, withdrawal=Withdrawal.ERASED))
-        for new in [one for one in found.noted if one.record in found.corrected]:
-            old = before[new.record]
-            if old.number == VERSIONS_MAX - 1:
-                self._add_placeholder(patient, new, _categories(old, class_map), found)
-            elif old.number == VERSIONS_MAX:
-                # `records correct` or an earlier release has used the last place, so only the id links the chains.
-                del found.corrected[new.record]
-                found.rename(new.record, counterpart(old.identifier))
+                await erase(patient, [predecessor.identifier])
+                changes.observed.append(
+                    withdrawal._replace(record=predecessor.identifier, withdrawal=Withdrawal.ERASED)
+                )
+        for fingerprint in [
+            noted_fingerprint
+            for noted_fingerprint in changes.fingerprints
+            if noted_fingerprint.record in changes.corrected
+        ]:
+            predecessor = predecessors_by_id[fingerprint.record]
+            if predecessor.number == VERSIONS_MAX - 1:
+                self._add_placeholder(patient, fingerprint, _categories(predecessor, class_map), changes)
+            elif predecessor.number == VERSIONS_MAX:
+                # `records correct` or an earlier release used the last version number, so only the id links the chains.
+                del changes.corrected[fingerprint.record]
+                changes.rename(fingerprint.record, counterpart(predecessor.identifier))
 
     async def _copy(
-        self, patient: bytes, copy: RecordCopy, classes: tuple[int, ...], found: DeduplicationResult
+        self, patient: bytes, copy: RecordCopy, classes: tuple[int, ...], changes: DeduplicationResult
     ) -> None:
-        """Add the version that repeats an earlier record, unless that would change nothing."""
-        new, own = copy.new, await read_own_record(self._session, copy.origin)
-        if own is None:
+        """Add a new version that copies an earlier record, optionally with a new status. Skip it if the status is
+        unchanged.
+        """
+        fingerprint, origin_record = copy.new, await read_own_record(self._session, copy.origin)
+        if origin_record is None:
             reason = (
                 "A message changes this record, but the record cannot be read. Ask the sender to resend it."
             )
-            found.unresolved.append(UnresolvedChange(new.record, f"{new.kind} {copy.origin.hex()}", reason))
-            found.drop({new.record})
+            changes.unresolved.append(
+                UnresolvedChange(fingerprint.record, f"{fingerprint.kind} {copy.origin.hex()}", reason)
+            )
+            changes.drop({fingerprint.record})
             return
-        raw = with_status(own.raw, new.kind, copy.status) if copy.status else own.raw
-        if copy.status and raw == own.raw:
-            found.drop({new.record})
+        raw = (
+            with_status(origin_record.raw, fingerprint.kind, copy.status)
+            if copy.status
+            else origin_record.raw
+        )
+        if copy.status and raw == origin_record.raw:
+            changes.drop({fingerprint.record})
             return
-        found.payloads.append(Payload(raw, own.header, classes, new.record))
-        found.noted.append(Fingerprinter(self._session.wallet.root, patient).rewritten(new, own.header, raw))
+        changes.payloads.append(Payload(raw, origin_record.header, classes, fingerprint.record))
+        changes.fingerprints.append(
+            Fingerprinter(self._session.wallet.root, patient).rewritten(
+                fingerprint, origin_record.header, raw
+            )
+        )
 
     def _add_placeholder(
-        self, patient: bytes, new: RecordFingerprint, classes: tuple[int, ...], found: DeduplicationResult
+        self,
+        patient: bytes,
+        fingerprint: RecordFingerprint,
+        classes: tuple[int, ...],
+        changes: DeduplicationResult,
     ) -> None:
         """End a chain of versions with a placeholder, so that the new version starts the next chain."""
-        identifier = counterpart(new.record)
-        final = RecordFingerprint(
-            identifier, identifier, b"", b"", 0, b"", new.kind, withdrawal=Withdrawal.WITHDRAWN
+        identifier = counterpart(fingerprint.record)
+        placeholder = RecordFingerprint(
+            identifier, identifier, b"", b"", 0, b"", fingerprint.kind, withdrawal=Withdrawal.WITHDRAWN
         )
-        if (last := self._final_version(patient, final, classes, is_deleted=True)) is not None:
-            found.corrected[identifier] = found.corrected.pop(new.record)
-            found.payloads.append(last)
-            found.noted.append(final)
+        if (final_payload := self._final_version(patient, placeholder, classes, is_deleted=True)) is not None:
+            changes.corrected[identifier] = changes.corrected.pop(fingerprint.record)
+            changes.payloads.append(final_payload)
+            changes.fingerprints.append(placeholder)
 
-    async def _erase(self, patient: bytes, found: DeduplicationResult, erase: Eraser | None) -> None:
-        in_error = [one.earlier for one in found.withdrawn if one.withdrawal is Withdrawal.ERASED]
-        if erase is not None and (named := [*found.to_erase, *in_error]):
-            await erase(patient, named)
+    async def _erase(self, patient: bytes, changes: DeduplicationResult, erase: Eraser | None) -> None:
+        erroneous_ids = [
+            withdrawal.earlier
+            for withdrawal in changes.withdrawn
+            if withdrawal.withdrawal is Withdrawal.ERASED
+        ]
+        if erase is not None and (record_ids := [*changes.to_erase, *erroneous_ids]):
+            await erase(patient, record_ids)
 
     async def _predecessor(self, patient: bytes, identifier: bytes) -> _Predecessor | None:
         """Return a record's current version, after corrections and moves within the chart, or None if it is erased."""
         state = CertifiedState(self._session.rpc)
-        while isinstance(found := await state.judge(partial(_current, patient, identifier)), bytes):
-            identifier, _ = moving.made_of(self._session.wallet, found)
-        return found
+        while isinstance(outcome := await state.judge(partial(_newest_version, patient, identifier)), bytes):
+            identifier, _ = moving.made_of(self._session.wallet, outcome)
+        return outcome
 
     async def _protected(
-        self, payload: Payload, new: RecordFingerprint, old: _Predecessor, class_map: ClassMap | None
+        self,
+        payload: Payload,
+        fingerprint: RecordFingerprint,
+        predecessor: _Predecessor,
+        class_map: ClassMap | None,
     ) -> Payload:
         """Return a new version with the categories that it must keep from the old one."""
-        own, kept = set(payload.classes) - {GENERAL}, set(_categories(old, class_map)) - {GENERAL}
-        is_exact = class_map is not None and 1 + len(old.record.also) < len(SENSITIVE)
-        if kept <= own or (own and not is_exact):
+        own_categories, inherited_categories = (
+            set(payload.classes) - {GENERAL},
+            set(_categories(predecessor, class_map)) - {GENERAL},
+        )
+        is_exact = class_map is not None and 1 + len(predecessor.record.also) < len(SENSITIVE)
+        if inherited_categories <= own_categories or (own_categories and not is_exact):
             return payload
-        if (previous := await read_own_record(self._session, old.identifier)) is not None:
-            resource = previous.resource
-            if new.essence or "meta" not in parse(payload.raw):
+        if (previous_record := await read_own_record(self._session, predecessor.identifier)) is not None:
+            resource = previous_record.resource
+            if fingerprint.essence or "meta" not in parse(payload.raw):
                 # This source cannot say that a label is removed, so the old labels still apply.
                 resource = {name: part for name, part in resource.items() if name != "meta"}
-            (alone,) = await asyncio.to_thread(classify, [SourcedResource(None, resource)], self._table)
-            has_reason = alone.classes != (GENERAL,) and RESTRICTED_LABEL in previous.header.labels
-            kept = kept - set(alone.classes) if is_exact or not has_reason else set()
-        if kept <= own:
+            (standalone_classification,) = await asyncio.to_thread(
+                classify, [SourcedResource(None, resource)], self._table
+            )
+            has_reason = (
+                standalone_classification.classes != (GENERAL,)
+                and RESTRICTED_LABEL in previous_record.header.labels
+            )
+            inherited_categories = (
+                inherited_categories - set(standalone_classification.classes)
+                if is_exact or not has_reason
+                else set()
+            )
+        if inherited_categories <= own_categories:
             return payload
-        classes = tuple(sorted(own | kept))
+        classes = tuple(sorted(own_categories | inherited_categories))
         level, *labels = payload.header.labels or (RESTRICTED_LABEL,)
         labels = list(
-            dict.fromkeys(["V" if level == "V" else RESTRICTED_LABEL, *labels, *self._labels(kept)])
+            dict.fromkeys(
+                ["V" if level == "V" else RESTRICTED_LABEL, *labels, *self._labels(inherited_categories)]
+            )
         )
         is_cut = payload.header.is_cut or len(labels) > LABELS_MAX
         header = msgspec.structs.replace(payload.header, labels=tuple(labels[:LABELS_MAX]), is_cut=is_cut)
         return replace(payload, classes=classes, header=header)
 
     def _final_version(
-        self, patient: bytes, final: RecordFingerprint, classes: tuple[int, ...], *, is_deleted: bool
+        self, patient: bytes, withdrawal: RecordFingerprint, classes: tuple[int, ...], *, is_deleted: bool
     ) -> Payload | None:
         """Return the version that withdraws a record, or None if its type has no entered-in-error status."""
         labels = self._labels(set(classes))
-        raw = withdrawn(final.kind, patient, labels, is_deleted=is_deleted)
+        raw = withdrawn(withdrawal.kind, patient, labels, is_deleted=is_deleted)
         if raw is None:
             return None
-        if final.updated_ms:
+        if withdrawal.updated_ms:
             # An importer without the journal can then tell which versions are older than the deletion.
-            value = json.loads(raw)
-            value["meta"] = {**value.get("meta", {}), "lastUpdated": instant(final.updated_ms)}
-            raw = json.dumps(value).encode()
-        full_url = final.reference if ":" in final.reference else ""
-        identifier = "" if final.reference.startswith("urn:") else final.reference.rpartition("/")[2]
+            resource = json.loads(raw)
+            resource["meta"] = {**resource.get("meta", {}), "lastUpdated": instant(withdrawal.updated_ms)}
+            raw = json.dumps(resource).encode()
+        full_url = withdrawal.reference if ":" in withdrawal.reference else ""
+        identifier = (
+            "" if withdrawal.reference.startswith("urn:") else withdrawal.reference.rpartition("/")[2]
+        )
         level = "N" if classes == (GENERAL,) else RESTRICTED_LABEL
         header = HeaderFields(
-            final.kind, identifier, FHIR_JSON, full_url, labels=tuple(dict.fromkeys([level, *labels]))
+            withdrawal.kind, identifier, FHIR_JSON, full_url, labels=tuple(dict.fromkeys([level, *labels]))
         )
-        return Payload(raw, header, classes, final.record)
+        return Payload(raw, header, classes, withdrawal.record)
 
     def _labels(self, classes: set[int]) -> list[str]:
         labels = [RESTRICTED_LABEL] if RESTRICTED in classes else []
@@ -211,28 +281,30 @@ class RevisionResolver:
 
 def categories_of(record: records.Record | RecordLine, class_map: ClassMap | None) -> tuple[int, ...]:
     """Return the categories of a sensitive record. If its compartments do not reveal them, it counts as restricted."""
-    places = {record.compartment, *record.also}
-    if class_map is None or len(places) == len(SENSITIVE):
+    compartments = {record.compartment, *record.also}
+    if class_map is None or len(compartments) == len(SENSITIVE):
         return (RESTRICTED,)
-    return tuple(sorted(code for place in places if (code := class_map.class_of(place)) is not None))
+    return tuple(
+        sorted(code for compartment in compartments if (code := class_map.class_of(compartment)) is not None)
+    )
 
 
-def _categories(old: _Predecessor, class_map: ClassMap | None) -> tuple[int, ...]:
-    return (GENERAL,) if old.is_general else categories_of(old.record, class_map)
+def _categories(predecessor: _Predecessor, class_map: ClassMap | None) -> tuple[int, ...]:
+    return (GENERAL,) if predecessor.is_general else categories_of(predecessor.record, class_map)
 
 
-def _current(patient: bytes, identifier: bytes, state: StateReader) -> _Predecessor | bytes | None:
+def _newest_version(patient: bytes, identifier: bytes, state: StateReader) -> _Predecessor | bytes | None:
     """Return a record's newest version, or only its id if it is erased, or None if it is not the patient's."""
-    seen = {identifier}
+    seen_ids = {identifier}
     while (version := VERSIONS.get(state, identifier)) is not None:
-        if (following := version.later or next_chain(state, identifier, seen)) is None:
+        if (next_id := version.later or next_chain(state, identifier, seen_ids)) is None:
             break
-        seen.add(identifier := following)
+        seen_ids.add(identifier := next_id)
     record = records.RECORDS.get(state, identifier)
     if record is None or records.patient_of(state, record) != patient:
         return None
     if records.is_erased(state, record):
         return identifier
-    place = records.COMPARTMENTS.get(state, record.compartment)
-    number = 1 if version is None else version.number
-    return _Predecessor(identifier, record, place is not None and place.general, number)
+    compartment = records.COMPARTMENTS.get(state, record.compartment)
+    version_number = 1 if version is None else version.number
+    return _Predecessor(identifier, record, compartment is not None and compartment.general, version_number)

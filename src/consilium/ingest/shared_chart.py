@@ -21,7 +21,7 @@ from consilium.ingest.queue.import_leases import import_lease
 async def leased_chart(
     session: Session, node: Path, patient: bytes
 ) -> AsyncIterator[list[RecordFingerprint]]:
-    """Hold a patient's import lease, and yield what the journal and the ledger know about their chart.
+    """Acquire a patient's import lease, and yield the fingerprints of their chart from the journal and the ledger.
 
     Raises:
         Refused: `config.*`, `database.*` or `rpc.*`.
@@ -31,5 +31,8 @@ async def leased_chart(
         journal = await asyncio.to_thread(IntakeJournal, database)
         async with import_lease(database, patient):
             await settle_chart(session, journal, patient)
-            found, _ = await reconcile(session, journal, patient)
-            yield [*await asyncio.to_thread(journal.recorded, patient), *(one for _, one in found)]
+            fingerprinted_lines, _ = await reconcile(session, journal, patient)
+            yield [
+                *await asyncio.to_thread(journal.recorded, patient),
+                *(fingerprint for _, fingerprint in fingerprinted_lines),
+            ]

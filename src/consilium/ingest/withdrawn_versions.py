@@ -13,7 +13,7 @@ from consilium.ingest.validation.structure import check_resource
 _SENSITIVITY: Final = "http://terminology.hl7.org/CodeSystem/v3-ActCode"
 _CONFIDENTIALITY: Final = "http://terminology.hl7.org/CodeSystem/v3-Confidentiality"
 RESTRICTED_LABEL: Final = "R"
-"""Marks the restricted category, which has no sensitivity label that does not also reveal a reason."""
+"""The confidentiality code that marks the restricted category. A sensitivity label would also reveal the reason."""
 IN_ERROR: Final = "entered-in-error"
 UNKNOWN: Final = {
     "extension": [
@@ -25,7 +25,8 @@ UNKNOWN: Final = {
 def withdrawn(kind: str, patient: bytes, labels: Sequence[str], *, is_deleted: bool = False) -> bytes | None:
     """Return a minimal entered-in-error resource of this type, or None if the type has no such status.
 
-    `is_deleted` adds the tag that makes the FHIR endpoint serve the resource as deleted. It needs no such status.
+    `is_deleted` adds the tag that makes the FHIR endpoint serve the resource as deleted. With that tag, the type does
+    not need an entered-in-error status.
     """
     definition = types().get(kind)
     if definition is None:
@@ -33,52 +34,61 @@ def withdrawn(kind: str, patient: bytes, labels: Sequence[str], *, is_deleted: b
     status = next(
         (
             name
-            for name, one in sorted(definition.members.items(), key=lambda item: item[0] != "status")
-            if one.binding is not None and IN_ERROR in one.binding.codes and "tatus" in name
+            for name, element in sorted(definition.members.items(), key=lambda member: member[0] != "status")
+            if element.binding is not None and IN_ERROR in element.binding.codes and "tatus" in name
         ),
         None,
     )
     if status is None and not is_deleted:
         return None
-    made: dict[str, Any] = {"resourceType": kind}
+    resource: dict[str, Any] = {"resourceType": kind}
     if labels:
         systems = {RESTRICTED_LABEL: _CONFIDENTIALITY}
-        made["meta"] = {
-            "security": [{"system": systems.get(one, _SENSITIVITY), "code": one} for one in labels]
+        resource["meta"] = {
+            "security": [{"system": systems.get(label, _SENSITIVITY), "code": label} for label in labels]
         }
     if is_deleted:
-        made["meta"] = {**made.get("meta", {}), "tag": [DELETED]}
+        resource["meta"] = {**resource.get("meta", {}), "tag": [DELETED]}
     if status is not None:
-        made[status] = _status(definition, status)
+        resource[status] = _status(definition, status)
     for names in definition.required:
-        if not any(name in made for name in names):
+        if not any(name in resource for name in names):
             name, value = _unknown(definition, names, patient)
-            made[name] = value
+            resource[name] = value
     for name in ("patient", "subject"):
-        if name in definition.members and name not in made and definition.members[name].type == "Reference":
+        if (
+            name in definition.members
+            and name not in resource
+            and definition.members[name].type == "Reference"
+        ):
             element, reference = definition.members[name], {"reference": f"Patient/{patient.hex()}"}
             if "Patient" in (element.targets or {"Patient"}):
-                made[name] = [reference] if element.many else reference
-    return None if check_resource(made).faults else json.dumps(made).encode()
+                resource[name] = [reference] if element.many else reference
+    return None if check_resource(resource).faults else json.dumps(resource).encode()
 
 
 def _status(definition: TypeDefinition, name: str) -> Any:
     element = definition.members[name]
     if element.type == "code" or element.binding is None:
         return IN_ERROR
-    system = next(one for one, codes in element.binding.by_system.items() if IN_ERROR in codes)
+    system = next(
+        code_system for code_system, codes in element.binding.by_system.items() if IN_ERROR in codes
+    )
     return {"coding": [{"system": system, "code": IN_ERROR}]}
 
 
 def _unknown(definition: TypeDefinition, names: Sequence[str], patient: bytes) -> tuple[str, Any]:
     """Return a required element with a data-absent-reason instead of a value."""
-    name = next((one for one in names if definition.members[one].type[0].isupper()), names[0])
+    name = next((choice for choice in names if definition.members[choice].type[0].isupper()), names[0])
     element = definition.members[name]
     if element.type == "Reference" and name in ("patient", "subject", "beneficiary", "for"):
         value: Any = {"reference": f"Patient/{patient.hex()}"}
     elif "." in element.type:  # This is a backbone element with its own required elements.
-        inner = types()[element.type]
-        value = dict(_unknown(inner, one, patient) for one in inner.required) or UNKNOWN
+        backbone = types()[element.type]
+        value = (
+            dict(_unknown(backbone, required_names, patient) for required_names in backbone.required)
+            or UNKNOWN
+        )
     else:
         value = UNKNOWN
     if element.type[0].islower():

@@ -1,4 +1,4 @@
-"""What an application may use of the ledger: encoding, hashes, signatures, errors and proofs.
+"""The ledger features that applications may use: encoding, hashes, signatures, errors and proofs.
 
 The names in `__all__` are part of the application API (docs/reference/application-api.md).
 """

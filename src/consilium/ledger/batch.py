@@ -53,7 +53,7 @@ def batch_digest(chain_id: bytes, author: bytes, sequence: int, root: bytes) -> 
 
 
 class VerifiedBatch:
-    """A batch whose every signature was verified. Only `seal_batch` and `verify_batch` make one."""
+    """A batch in which every signature is verified. Only `seal_batch` and `verify_batch` create one."""
 
     __slots__ = ("author", "digest", "raw", "transactions")
 
@@ -83,10 +83,17 @@ _PROOF: Final = object()
 def seal_batch(
     key: SigningKey, chain_id: bytes, sequence: int, transactions: list[Verified[Transaction]]
 ) -> VerifiedBatch:
-    """Make a batch of transactions that this node has verified. Raises Refused `codec.oversized` beyond the limits."""
-    unsigned = Batch(BATCH_VERSION, chain_id, key.public, sequence, [t.raw for t in transactions], bytes(64))
-    digest = unsigned.digest()
-    batch = msgspec.structs.replace(unsigned, signature=key.sign(_BATCH_SIGNATURE_TAG.digest(digest)))
+    """Build and sign a batch from verified transactions. Raises Refused `codec.oversized` if it exceeds the limits."""
+    unsigned_batch = Batch(
+        BATCH_VERSION,
+        chain_id,
+        key.public,
+        sequence,
+        [transaction.raw for transaction in transactions],
+        bytes(64),
+    )
+    digest = unsigned_batch.digest()
+    batch = msgspec.structs.replace(unsigned_batch, signature=key.sign(_BATCH_SIGNATURE_TAG.digest(digest)))
     raw = codec.encode(batch)
     if len(raw) > BATCH_BYTES_MAX or not 1 <= len(transactions) <= BATCH_TRANSACTIONS_MAX:
         raise Refused("codec.oversized", f"a batch of {len(transactions)} transactions, {len(raw)} bytes")
@@ -94,7 +101,7 @@ def seal_batch(
 
 
 def open_batch(raw: bytes, chain_id: bytes) -> tuple[Batch, Digest]:
-    """Decode a batch and check its author's signature, not yet its transactions. Raises Refused."""
+    """Decode a batch and verify its author's signature, without verifying its transactions. Raises Refused."""
     batch = codec.decode(raw, Batch, BATCH_BYTES_MAX)
     if batch.version != BATCH_VERSION or batch.chain_id != chain_id:
         raise Refused("batch.malformed", "the batch has another version or another chain")
@@ -105,29 +112,36 @@ def open_batch(raw: bytes, chain_id: bytes) -> tuple[Batch, Digest]:
 
 
 def verify_batch(
-    raw: bytes, chain_id: bytes, known: dict[bytes, Verified[Transaction]] | None = None
+    raw: bytes, chain_id: bytes, verified_cache: dict[bytes, Verified[Transaction]] | None = None
 ) -> VerifiedBatch:
-    """Decode a batch, check its author's signature and every transaction in it.
+    """Decode a batch, and check its author's signature and every transaction in it.
 
-    `known` maps raw transaction bytes to what this node verified before, so that nothing is verified twice.
-    Raises Refused: one bad transaction condemns the batch, because its author vouched for all of it.
+    `verified_cache` maps raw bytes to the transactions that this node has already verified, so that none is verified
+    twice. Raises Refused. One invalid transaction invalidates the batch, because its author signed all of it.
     """
-    return verify_opened(*open_batch(raw, chain_id), raw, known)
+    return verify_opened(*open_batch(raw, chain_id), raw, verified_cache)
 
 
 def verify_opened(
-    batch: Batch, digest: Digest, raw: bytes, known: dict[bytes, Verified[Transaction]] | None = None
+    batch: Batch, digest: Digest, raw: bytes, verified_cache: dict[bytes, Verified[Transaction]] | None = None
 ) -> VerifiedBatch:
     """Run the checks of `verify_batch` on the result of `open_batch` for the same bytes."""
-    cached = [known.get(one) if known else None for one in batch.transactions]
-    unknown = [one for one, hit in zip(batch.transactions, cached, strict=True) if hit is None]
-    results = iter(verify_transactions(unknown, batch.chain_id))
+    cache_hits = [
+        verified_cache.get(raw_transaction) if verified_cache else None
+        for raw_transaction in batch.transactions
+    ]
+    unverified_raws = [
+        raw_transaction
+        for raw_transaction, cached_transaction in zip(batch.transactions, cache_hits, strict=True)
+        if cached_transaction is None
+    ]
+    verification_results = iter(verify_transactions(unverified_raws, batch.chain_id))
     transactions: list[Verified[Transaction]] = []
-    for hit in cached:
-        result = hit or next(results)
-        if isinstance(result, Refused):
-            raise result
-        transactions.append(result)
+    for cached_transaction in cache_hits:
+        verified_or_error = cached_transaction or next(verification_results)
+        if isinstance(verified_or_error, Refused):
+            raise verified_or_error
+        transactions.append(verified_or_error)
     return batch_of(batch, digest, raw, transactions)
 
 

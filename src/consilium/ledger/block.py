@@ -25,7 +25,7 @@ BLOCK_VERSION: Final = 1
 BLOCK_BATCHES_MAX: Final = 64
 BLOCK_PAYLOAD_BYTES_MAX: Final = 4 * 1024 * 1024
 BLOCK_TRANSACTIONS_MAX: Final = 4_096
-"""An honest replica never prepares a block whose batches exceed either of these totals."""
+"""An honest replica never prepares a block whose batches exceed the total limit of transactions or bytes."""
 HEADER_BYTES_MAX: Final = 1_024
 BLOCK_BYTES_MAX: Final = HEADER_BYTES_MAX + BLOCK_BATCHES_MAX * 40
 CERTIFICATE_BYTES_MAX: Final = 128 + VALIDATORS_MAX * 80
@@ -74,7 +74,7 @@ class Block(codec.Wire, frozen=True):
 
     @property
     def hash(self) -> Digest:
-        """The header's hash: it commits to the batches."""
+        """The block's hash. It is the hash of the header, which commits to the batches."""
         return self.header.hash
 
     @property
@@ -83,12 +83,12 @@ class Block(codec.Wire, frozen=True):
 
 
 def batches_root(batches: list[bytes]) -> Digest:
-    """The RFC 6962 root over a block's batch digests."""
+    """Return the RFC 6962 Merkle root of a block's batch digests."""
     return merkle_root(batches)
 
 
 def decode_block(raw: bytes) -> Block:
-    """Decode a block and check that its header commits to its batches, without repetition. Raises Refused."""
+    """Decode a block, and check that its batches match its header and that none appears twice. Raises Refused."""
     block = codec.decode(raw, Block, BLOCK_BYTES_MAX)
     check_block_form(block)
     return block
@@ -99,7 +99,7 @@ def check_block_form(block: Block) -> None:
     if block.header.version != BLOCK_VERSION:
         raise Refused("block.malformed", f"block version {block.header.version}; known: {BLOCK_VERSION}")
     if len({*block.batches}) != len(block.batches):
-        raise Refused("block.malformed", "a batch is named twice")
+        raise Refused("block.malformed", "the block lists a batch twice")
     if batches_root(block.batches) != block.header.batches_root:
         raise Refused("block.malformed", "the batches root does not match the batches")
 
@@ -145,7 +145,7 @@ def verify_certificate(
             "certificate.invalid",
             f"found {len(indexes)} commit signatures, but a certificate needs exactly {validators.quorum}",
         )
-    if any(later <= earlier for earlier, later in itertools.pairwise(indexes)):
+    if any(next_index <= previous_index for previous_index, next_index in itertools.pairwise(indexes)):
         raise Refused(
             "certificate.invalid",
             "the commit signatures are not sorted by validator, or a validator signed twice",

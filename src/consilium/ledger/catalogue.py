@@ -858,7 +858,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "documents.published_already": _entry(
             "The document is published, or was withdrawn. Neither can be changed.",
-            "Publish what differs as a new version.",
+            "Publish the changed document as a new version.",
         ),
         "documents.too_many": _entry(
             "An institution has reached its limit of published or supported documents, or the network has "
@@ -1130,7 +1130,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "employer issues it.",
         ),
         "credential.not_the_issuer": _entry(
-            "Only the issuer of a credential revokes it.",
+            "Only the issuer of a credential can revoke it.",
             "Ask the issuer.",
         ),
         "credential.member_lapsed": _entry(
@@ -1396,7 +1396,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Give the wallet or id of the person's other account.",
         ),
         "links.other_account": _entry(
-            "The link is about other accounts than this one.",
+            "The link does not involve this account.",
             "Give the wallet of one of the two accounts that the link names.",
         ),
         "links.too_many": _entry(
@@ -1437,7 +1437,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "once.",
         ),
         "records.bundle_mismatch": _entry(
-            "The bundle was begun for another patient, or with another count.",
+            "The bundle was started for a different patient, or with a different record count.",
             "Anchor the rest of a bundle with the same patient and count, or draw a new bundle id.",
         ),
         "readings.bad_log": _entry(
@@ -1859,8 +1859,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Nothing to do.",
         ),
         "consent.bad_depths": _entry(
-            "The provisions are not one root at depth 0, followed by exceptions of rising depth.",
-            "Give the root first, and each exception after what it is an exception to.",
+            "The provisions must be one root at depth 0, followed by exceptions of increasing depth.",
+            "List the root first, and each exception after the provision that it overrides.",
         ),
         "consent.bad_period": _entry(
             "The consent would end before it begins, or has already ended.",
@@ -1899,7 +1899,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "consent.purpose_missing": _entry(
             "A permit names no purpose.",
-            "Name at least one purpose: only a denial may be about all of them.",
+            "Name at least one purpose: only a denial may apply to all purposes.",
         ),
         "consent.too_many": _entry(
             "The patient has reached the limit of active consents for this grantee.",
@@ -1959,7 +1959,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Generate a new random id.",
         ),
         "mandate.not_yours": _entry(
-            "Only the issuer of a mandate withdraws it.",
+            "Only the issuer of a mandate can withdraw it.",
             "Ask the issuer.",
         ),
         "mandate.too_many": _entry(
@@ -2042,7 +2042,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Ask the institution that formed the team.",
         ),
         "teams.not_yours": _entry(
-            "Only the institution that formed the team does this.",
+            "Only the institution that formed the team can do this.",
             "Ask that institution.",
         ),
         "teams.too_many": _entry(
@@ -2070,7 +2070,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "List only the institution's own staff, or leave the list empty to include all staff.",
         ),
         "treatment.not_yours": _entry(
-            "Only the institution and the patient end a relationship.",
+            "Only the institution and the patient can end a treatment relationship.",
             "Ask one of them.",
         ),
         "treatment.too_many": _entry(
@@ -2362,7 +2362,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Wait until the review is overdue.",
         ),
         "emergency.not_yours": _entry(
-            "Only the clinician or the employer closes an emergency.",
+            "Only the clinician or the employer can close an emergency.",
             "Ask one of them.",
         ),
         "emergency.over": _entry(
@@ -2476,8 +2476,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Attest only what was released on a committed decision.",
         ),
         "disclosure.not_allowed": _entry(
-            "The verdict is a denial: nothing can have been released on it.",
-            "Attest only what was released on an allow.",
+            "The verdict is a denial, so no records can have been released under it.",
+            "Attest only releases under a verdict that allows access.",
         ),
         "disclosure.not_the_custodian": _entry(
             "The sender is not a custodian of the compartment in that epoch.",
@@ -2558,7 +2558,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Check the record's id, and whose it is.",
         ),
         "retention.bad_period": _entry(
-            "A hold ends in the future, and at most 30 years ahead.",
+            "A hold must end in the future, and at most 30 years ahead.",
             "Choose an end within that time.",
         ),
         "retention.id_taken": _entry(

@@ -1,9 +1,9 @@
-"""Canonical MessagePack: bounded, typed decoding; `encode(decode(raw)) == raw`, or the bytes are refused.
+"""Encode and decode canonical MessagePack, with types and size limits.
 
-Types are frozen msgspec Structs, encoded as arrays in field order. Decoding is driven by the type: the decoder stops
-at the first byte that the type does not allow, so hostile bytes never grow into an untyped tree. MessagePack has
-several encodings of one value (longer integers, longer lengths), and decoders accept them all: re-encoding must give
-the very bytes back, so that a value has one encoding and hashes of raw bytes can be compared.
+Types are frozen msgspec Structs, encoded as arrays in field order. The decoder stops at the first byte that the type
+does not allow, so hostile input never grows into an untyped tree. MessagePack allows several encodings of one value
+(longer integers, longer lengths), so this module rejects input unless `encode(decode(raw)) == raw`. Each value
+therefore has one encoding, and hashes of raw bytes can be compared.
 
 Source: the MessagePack specification, github.com/msgpack/msgpack/blob/master/spec.md.
 """
@@ -22,7 +22,7 @@ _T = TypeVar("_T")
 UINT_MAX = 2**63 - 1
 
 Uint = Annotated[int, msgspec.Meta(ge=0, le=UINT_MAX)]
-"""An unsigned integer that every signed 64-bit consumer can hold."""
+"""An unsigned integer that fits in a signed 64-bit integer."""
 Bytes16 = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
 Bytes32 = Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
 Bytes64 = Annotated[bytes, msgspec.Meta(min_length=64, max_length=64)]
@@ -37,19 +37,19 @@ class Wire(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=T
 
 
 encode: Final[Callable[[Any], bytes]] = msgspec.msgpack.Encoder().encode
-"""The canonical bytes of a Wire value (or of a plain list, int, bytes, str, None, bool of such)."""
+"""Return the canonical encoding of a Wire value, or of a plain list, int, bytes, str, bool or None."""
 
 
 _decoders: dict[Any, msgspec.msgpack.Decoder[Any]] = {}
 
 
-def _decoder(kind: Any) -> msgspec.msgpack.Decoder[Any]:
-    return _decoders.setdefault(kind, msgspec.msgpack.Decoder(kind, strict=True))
+def _decoder(value_type: Any) -> msgspec.msgpack.Decoder[Any]:
+    return _decoders.setdefault(value_type, msgspec.msgpack.Decoder(value_type, strict=True))
 
 
-def decode_trusted(raw: bytes, kind: type[_T]) -> _T:
+def decode_trusted(raw: bytes, value_type: type[_T]) -> _T:
     """Decode MessagePack that need not be canonical or bounded. Raises msgspec.DecodeError."""
-    value: _T = (_decoders.get(kind) or _decoder(kind)).decode(raw)
+    value: _T = (_decoders.get(value_type) or _decoder(value_type)).decode(raw)
     return value
 
 
@@ -71,14 +71,14 @@ def decode(raw: bytes, kind: type[_T], bytes_max: int) -> _T:
             type, or `codec.not_canonical` if it is not the canonical encoding.
     """
     if len(raw) > bytes_max:
-        raise Refused("codec.oversized", f"{_name(kind)} has {len(raw)} bytes; the limit is {bytes_max}")
+        raise Refused("codec.oversized", f"{_type_name(kind)} has {len(raw)} bytes; the limit is {bytes_max}")
     decoder = _decoders.get(kind) or _decoder(kind)
     try:
         value: _T = decoder.decode(raw)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise Refused("codec.malformed", f"not a valid {_name(kind)}: {error}") from None
+        raise Refused("codec.malformed", f"not a valid {_type_name(kind)}: {error}") from None
     if encode(value) != raw:
-        raise Refused("codec.not_canonical", f"{_name(kind)} is not canonically encoded")
+        raise Refused("codec.not_canonical", f"{_type_name(kind)} is not canonically encoded")
     return value
 
 
@@ -97,13 +97,13 @@ def leading_version(raw: bytes) -> int | None:
     return raw[1] if len(raw) > 1 and 0x91 <= raw[0] <= 0x9F and raw[1] < 0x80 else None
 
 
-def version_named(text: object, name: str) -> int | None:
+def parse_format_version(format_name: object, name: str) -> int | None:
     """Parse the version from a format name such as `name/1`, or return None if it does not match."""
-    stem, _, version = str(text).partition("/")
-    is_number = 0 < len(version) < 10 and all("0" <= one <= "9" for one in version)
-    return int(version) if stem == name and is_number else None
+    stated_name, _, version = str(format_name).partition("/")
+    is_number = 0 < len(version) < 10 and all("0" <= character <= "9" for character in version)
+    return int(version) if stated_name == name and is_number else None
 
 
-def _name(kind: Any) -> str:
+def _type_name(value_type: Any) -> str:
     """Return a type's name for error messages. Unions have no `__name__`."""
-    return getattr(kind, "__name__", str(kind))
+    return getattr(value_type, "__name__", str(value_type))

@@ -46,7 +46,7 @@ class Point(Protocol):
         ...
 
     def expect(self, uses: int, /) -> None:
-        """Build the table now, if this many multiplications would repay it."""
+        """Precompute the point's multiplication table now, if the expected number of uses justifies the cost."""
         ...
 
     def box_keys(self, secret: bytes, /) -> bytes | None:
@@ -75,7 +75,10 @@ class Verifier(Protocol):
         ...
 
     def accepts_claims(self, claims: bytes, /) -> bytes:
-        """Return one byte for each claim of 128 bytes: 1 if it is certainly valid. Releases the GIL once for all."""
+        """Verify concatenated 128-byte (key, digest, signature) entries, and return one byte for each.
+
+        The byte is 1 if the signature is certainly valid. The call releases the GIL once for all entries.
+        """
         ...
 
     def keys_with_tables(self) -> list[bytes]:
@@ -110,7 +113,7 @@ class Loops(Protocol):
     def apply_sorted(
         self, reader: object, kind: int, keys: list[bytes], values: list[bytes | None], caches: object, /
     ) -> tuple[tuple[bytes, int] | None, Nodes, ChangedNodes, bytes]:
-        """Native version of `trie._passed`, which returns the moves encoded. Raises Irregular, or the reader's error.
+        """Native version of `trie._run_pass`, which returns the moves encoded. Raises Irregular, or the reader's error.
 
         `caches` is None, or the reader's native `NodeCache` of branches and that of buckets.
         """
@@ -167,16 +170,16 @@ def describe() -> str:
     return "The compiled extension is in use."
 
 
-def _installed() -> Loops | None:
+def _load_extension() -> Loops | None:
     try:
         import consilium.ledger._native as native
     except ImportError:
         return None
-    found: Loops = native
-    return found if found.INTERFACE == INTERFACE else None
+    extension: Loops = native
+    return extension if extension.INTERFACE == INTERFACE else None
 
 
-loops: Loops | None = _installed()
+loops: Loops | None = _load_extension()
 """The native extension, or None if it is not available."""
 verifier: Verifier | None = (
     None if loops is None else loops.Verifier(TABLES_MAX, TABLE_THRESHOLD_SIGNATURES, TABLE_PERIOD_SIGNATURES)

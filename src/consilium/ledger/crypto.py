@@ -57,14 +57,14 @@ class Tag:
     __slots__ = ("_prefix", "name")
 
     def __init__(self, name: str) -> None:
-        encoded = name.encode("ascii")
-        if not 0 < len(encoded) <= TAG_CHARS_MAX:
-            raise ValueError(f"a tag has 1 to {TAG_CHARS_MAX} ASCII characters: {name!r}")
+        encoded_name = name.encode("ascii")
+        if not 0 < len(encoded_name) <= TAG_CHARS_MAX:
+            raise ValueError(f"a tag must have 1 to {TAG_CHARS_MAX} ASCII characters: {name!r}")
         self.name = name
-        self._prefix = bytes((len(encoded),)) + encoded + b"\x00"
+        self._prefix = bytes((len(encoded_name),)) + encoded_name + b"\x00"
 
     def digest(self, *parts: bytes) -> Digest:
-        """Hash the parts one after the other. Callers give fixed-width parts, or one self-delimiting part."""
+        """Hash the concatenation of the parts. Callers must pass fixed-width parts, or one self-delimiting part."""
         # Joining short parts is faster than updating a copied hash state. Calling `Digest` would add overhead.
         return _sha256(b"".join((self._prefix, *parts))).digest()  # type: ignore[return-value]
 
@@ -134,19 +134,19 @@ def verify_claims(claims: bytes) -> bytes:
     if len(claims) % CLAIM_BYTES:
         raise ValueError(f"the input must be a multiple of {CLAIM_BYTES} bytes, but has {len(claims)}")
     verifier = compiled.verifier
-    results = bytearray(
+    validity_flags = bytearray(
         len(claims) // CLAIM_BYTES if verifier is None else verifier.accepts_claims(bytes(claims))
     )
     index = -1
-    while (index := results.find(0, index + 1)) >= 0:
+    while (index := validity_flags.find(0, index + 1)) >= 0:
         claim = claims[index * CLAIM_BYTES : (index + 1) * CLAIM_BYTES]
         key, digest, signature = (
             claim[:KEY_BYTES],
             claim[KEY_BYTES:-SIGNATURE_BYTES],
             claim[-SIGNATURE_BYTES:],
         )
-        results[index] = _verify_with_libsodium(key, digest, signature)
-    return bytes(results)
+        validity_flags[index] = _verify_with_libsodium(key, digest, signature)
+    return bytes(validity_flags)
 
 
 Verify: TypeAlias = Callable[[bytes, Digest, bytes], bool]
@@ -190,7 +190,7 @@ def _is_in_group(point: bytes) -> bool:
 
 
 def public_key(seed: bytes) -> bytes:
-    """The public key (32 bytes) of an Ed25519 seed (32 bytes)."""
+    """Return the 32-byte public key of a 32-byte Ed25519 seed."""
     return _keypair(seed)[0]
 
 

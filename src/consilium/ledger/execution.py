@@ -210,7 +210,7 @@ class Outcome:
     @property
     def postponed(self) -> frozenset[bytes]:
         """The ids of the transactions that were skipped because the block ran out of weight."""
-        return frozenset(identifier for identifier, code in self.skipped if code == POSTPONED)
+        return frozenset(transaction_id for transaction_id, code in self.skipped if code == POSTPONED)
 
 
 def execute(
@@ -225,63 +225,66 @@ def execute(
     validators: ValidatorSet,
     ancestor: Ancestor = no_ancestor,
 ) -> Outcome:
-    """Execute a block's transactions, in the order of its batches, on committed state, by the contracts in force.
+    """Execute a block's transactions on the committed state, in batch order, using the active contract versions.
 
     `validators` is the set of the height after this one.
     """
     block_state = block_overlay(state)
     leaves: list[bytes] = []
-    executed: list[Verified[Transaction]] = []
-    skipped: list[tuple[Digest, str]] = []
+    executed_transactions: list[Verified[Transaction]] = []
+    skipped_transactions: list[tuple[Digest, str]] = []
     events: list[Event] = []
     refusals: list[tuple[Digest, Refused]] = []
-    in_block: set[bytes] = set()
-    spent = 0
+    included_ids: set[bytes] = set()
+    block_weight = 0
     meter = contracts.meter(block_state, time_ms)
-    for transaction in _by_rank(transactions, contracts.rank):
-        value, identifier = transaction.value, transaction.id
+    for transaction in _sort_by_rank(transactions, contracts.rank):
+        content, transaction_id = transaction.value, transaction.id
         try:
-            check_time(value, time_ms)
+            check_time(content, time_ms)
         except Refused as refusal:
-            skipped.append((identifier, refusal.code))
+            skipped_transactions.append((transaction_id, refusal.code))
             continue
-        if identifier in in_block or identifier in seen:
-            skipped.append((identifier, "transaction.duplicate"))
+        if transaction_id in included_ids or transaction_id in seen:
+            skipped_transactions.append((transaction_id, "transaction.duplicate"))
             continue
-        weight = transaction_weight(value, contracts.weight)
-        if spent + (weight if weight < TRANSACTION_WEIGHT_MAX else TRANSACTION_WEIGHT_MAX) > BLOCK_WEIGHT_MAX:
-            skipped.append((identifier, POSTPONED))
+        weight = transaction_weight(content, contracts.weight)
+        if (
+            block_weight + (weight if weight < TRANSACTION_WEIGHT_MAX else TRANSACTION_WEIGHT_MAX)
+            > BLOCK_WEIGHT_MAX
+        ):
+            skipped_transactions.append((transaction_id, POSTPONED))
             continue
-        in_block.add(identifier)
+        included_ids.add(transaction_id)
         # Positional arguments halve the cost of this call.
         context = OperationContext(
             block_state,
             height,
             time_ms,
             chain_id,
-            value.sender,
-            value.key,
-            identifier,
+            content.sender,
+            content.key,
+            transaction_id,
             0,
             [],
             validators,
             ancestor,
         )
-        leaves.append(codec.encode(_run(value.operations, context, contracts, weight, meter)))
-        executed.append(transaction)
-        spent += context.weight if context.weight < TRANSACTION_WEIGHT_MAX else TRANSACTION_WEIGHT_MAX
+        leaves.append(codec.encode(_run_operations(content.operations, context, contracts, weight, meter)))
+        executed_transactions.append(transaction)
+        block_weight += context.weight if context.weight < TRANSACTION_WEIGHT_MAX else TRANSACTION_WEIGHT_MAX
         if context.refusal is None:
             block_state.keep()
             events += context.events
         else:
             block_state.drop()
-            refusals.append((identifier, context.refusal))
+            refusals.append((transaction_id, context.refusal))
     meter.close()
     return Outcome(
         height=height,
         leaves=tuple(leaves),
-        transactions=tuple(executed),
-        skipped=tuple(skipped),
+        transactions=tuple(executed_transactions),
+        skipped=tuple(skipped_transactions),
         receipts_root=merkle_root(leaves),
         changes=block_state.changes(),
         events=tuple(events),
@@ -307,7 +310,7 @@ def execute_genesis(genesis: Genesis, state: StateReader, contracts: Contracts) 
         chain_id,
         validators=genesis.validator_set,
     )
-    leaf = _run(genesis.operations, context, contracts, weight=None)
+    leaf = _run_operations(genesis.operations, context, contracts, weight=None)
     if leaf.code != OK:
         raise Refused("genesis.malformed", f"its operation {leaf.failed} is refused: {leaf.code}")
     leaves = (codec.encode(leaf),)
@@ -323,18 +326,20 @@ def execute_genesis(genesis: Genesis, state: StateReader, contracts: Contracts) 
     )
 
 
-def _by_rank(
+def _sort_by_rank(
     transactions: Sequence[Verified[Transaction]], rank: Callable[[Operation], int]
 ) -> list[Verified[Transaction]]:
     """Sort transactions by the highest rank of their operations, and otherwise keep their order."""
     ranks = [
-        rank(operations[0]) if len(operations := one.value.operations) == 1 else max(map(rank, operations))
-        for one in transactions
+        rank(operations[0])
+        if len(operations := transaction.value.operations) == 1
+        else max(map(rank, operations))
+        for transaction in transactions
     ]
-    return [transactions[at] for at in sorted(range(len(ranks)), key=ranks.__getitem__)]
+    return [transactions[index] for index in sorted(range(len(ranks)), key=ranks.__getitem__)]
 
 
-def _run(
+def _run_operations(
     operations: Sequence[Operation],
     context: OperationContext,
     contracts: Contracts,
@@ -353,7 +358,7 @@ def _run(
             result = contracts.run(operation, context)
             if len(result) > RESULT_BYTES_MAX:
                 raise InvariantBroken(
-                    f"the result of {operation.name!r} has {len(result)} bytes: beyond the limit"
+                    f"the result of {operation.name!r} has {len(result)} bytes, which exceeds the limit"
                 )
             results.append(result)
         if meter is not None:

@@ -40,7 +40,7 @@ class Genesis(codec.Wire, frozen=True):
 
     @property
     def chain_id(self) -> Digest:
-        """32 bytes that name the network."""
+        """The 32-byte digest that identifies the network."""
         return _GENESIS_TAG.digest(codec.encode(self))
 
     @property
@@ -72,7 +72,7 @@ def genesis_block(genesis: Genesis) -> Block:
 
 def genesis_to_json(genesis: Genesis) -> bytes:
     """Encode the genesis file as indented JSON with hexadecimal bytes, so that founders can read and diff it."""
-    return msgspec.json.format(_compact(genesis), indent=2) + b"\n"
+    return msgspec.json.format(_compact_json(genesis), indent=2) + b"\n"
 
 
 def genesis_from_json(raw: bytes) -> Genesis:
@@ -86,35 +86,41 @@ def genesis_from_json(raw: bytes) -> Genesis:
         raise Refused("genesis.malformed", f"{len(raw)} bytes; the limit is {GENESIS_BYTES_MAX}")
     try:
         document: dict[str, Any] = msgspec.json.decode(raw, type=dict[str, Any])
-        stated_version = codec.version_named(document.get("format"), GENESIS_FORMAT.partition("/")[0])
+        stated_version = codec.parse_format_version(document.get("format"), GENESIS_FORMAT.partition("/")[0])
         codec.require_known("the genesis file", stated_version, GENESIS_VERSION)
         if document.get("format") != GENESIS_FORMAT:
             raise Refused("genesis.malformed", f"the format is not {GENESIS_FORMAT!r}")
-        genesis = _of(document)
-        stated = document["chain_id"]
-        is_as_written = msgspec.json.format(raw, indent=-1) == _compact(genesis)
+        genesis = _parse_document(document)
+        stated_chain_id = document["chain_id"]
+        is_canonical = msgspec.json.format(raw, indent=-1) == _compact_json(genesis)
     except (msgspec.DecodeError, KeyError, TypeError, ValueError, OverflowError, RecursionError) as error:
         raise Refused("genesis.malformed", f"{type(error).__name__}: {error}") from None
     except Refused as refusal:
         if refusal.code == "codec.newer_version":
             raise
         raise Refused("genesis.malformed", refusal.detail) from None
-    if stated != genesis.chain_id.hex():
+    if stated_chain_id != genesis.chain_id.hex():
         raise Refused("genesis.malformed", "the chain id does not match the contents: the file was changed")
-    if not is_as_written:
+    if not is_canonical:
         raise Refused(
             "genesis.malformed", "the file has unexpected members, or values in a non-canonical form"
         )
     return genesis
 
 
-def _of(document: dict[str, Any]) -> Genesis:
+def _parse_document(document: dict[str, Any]) -> Genesis:
     genesis = Genesis(
         GENESIS_VERSION,
         document["network"],
         document["time_ms"],
-        [Validator(bytes.fromhex(v["key"]), bytes.fromhex(v["institution"])) for v in document["validators"]],
-        [Operation(o["name"], bytes.fromhex(o["body"])) for o in document["operations"]],
+        [
+            Validator(bytes.fromhex(validator["key"]), bytes.fromhex(validator["institution"]))
+            for validator in document["validators"]
+        ],
+        [
+            Operation(operation["name"], bytes.fromhex(operation["body"]))
+            for operation in document["operations"]
+        ],
     )
     # The round trip enforces the declared bounds.
     genesis = codec.decode(codec.encode(genesis), Genesis, GENESIS_BYTES_MAX)
@@ -122,8 +128,8 @@ def _of(document: dict[str, Any]) -> Genesis:
     return genesis
 
 
-def _compact(genesis: Genesis) -> bytes:
-    """The file without white space."""
+def _compact_json(genesis: Genesis) -> bytes:
+    """Return the genesis file's JSON without white space."""
     return msgspec.json.encode(
         {
             "format": GENESIS_FORMAT,
@@ -131,8 +137,11 @@ def _compact(genesis: Genesis) -> bytes:
             "chain_id": genesis.chain_id.hex(),
             "time_ms": genesis.time_ms,
             "validators": [
-                {"key": v.key.hex(), "institution": v.institution.hex()} for v in genesis.validators
+                {"key": validator.key.hex(), "institution": validator.institution.hex()}
+                for validator in genesis.validators
             ],
-            "operations": [{"name": o.name, "body": o.body.hex()} for o in genesis.operations],
+            "operations": [
+                {"name": operation.name, "body": operation.body.hex()} for operation in genesis.operations
+            ],
         }
     )

@@ -22,7 +22,9 @@ from consilium.ledger.validators import ValidatorSet
 
 ENTRIES_MAX: Final = 8
 READS_MAX: Final = 32
-"""Ends a rule that the other chain's state would keep running, such as one that follows a cycle of sponsors."""
+"""This limit stops a contract function that the other chain's state would keep running, such as one that follows a
+cycle of sponsors.
+"""
 
 _T = TypeVar("_T")
 
@@ -43,8 +45,8 @@ class ChainProof(codec.Wire, frozen=True):
         return self.changes[0].header if self.changes else self.header
 
     def since(self, height: int) -> ChainProof:
-        """Return the proof for a verifier who trusts the signers of the header at `height`."""
-        changes = [one for one in self.changes if one.header.height >= height]
+        """Return a shorter proof for a verifier that already trusts the signers of the header at `height`."""
+        changes = [change for change in self.changes if change.header.height >= height]
         return msgspec.structs.replace(self, changes=changes)
 
 
@@ -60,7 +62,7 @@ def verify_header(proof: ChainProof, chain_id: bytes, trusted: ValidatorSet) -> 
 
     Raises Refused `receipt.wrong_chain`, `receipt.invalid` or `certificate.invalid`.
     """
-    sets, height = [trusted], 0
+    validator_sets, height = [trusted], 0
     steps: list[SetChange | ChainProof] = [*proof.changes, proof]
     for step in steps:
         header = step.header
@@ -68,11 +70,11 @@ def verify_header(proof: ChainProof, chain_id: bytes, trusted: ValidatorSet) -> 
             raise Refused("receipt.wrong_chain", f"the header belongs to chain {header.chain_id.hex()[:16]}…")
         if header.version != BLOCK_VERSION or header.height <= height:
             raise Refused("receipt.invalid", "a header has an unknown version, or is out of order")
-        check_certified(header, certificate_of(header, step.sealing), sets[-1])
+        check_certified(header, certificate_of(header, step.sealing), validator_sets[-1])
         if isinstance(step, SetChange):
-            sets.append(set_after(sets[-1], step))
+            validator_sets.append(set_after(validator_sets[-1], step))
         height = header.height
-    return sets
+    return validator_sets
 
 
 def evaluate(proof: ChainProof, rule: Callable[[StateReader], _T]) -> _T:
@@ -80,8 +82,8 @@ def evaluate(proof: ChainProof, rule: Callable[[StateReader], _T]) -> _T:
 
     Raises Refused `receipt.invalid` if an entry is forged, missing or malformed, and the function's own errors.
     """
-    for one in proof.entries:
-        if not verify_state(proof.header.state_root, one.key, one.value, one.proof):
+    for statement in proof.entries:
+        if not verify_state(proof.header.state_root, statement.key, statement.value, statement.proof):
             raise Refused("receipt.invalid", "a state proof does not lead to the header's state root")
     try:
         return rule(BoundedReads(_ProvedState(proof.entries)))
@@ -103,12 +105,12 @@ def split(proof: ChainProof, bytes_max: int) -> list[ChainProof]:
 
 def _prefix(proof: ChainProof, count: int) -> ChainProof:
     """Return the proof of the first header after `count` changes."""
-    last = proof.changes[count] if count < len(proof.changes) else proof
-    return ChainProof(proof.changes[:count], last.header, last.sealing, [])
+    last_step = proof.changes[count] if count < len(proof.changes) else proof
+    return ChainProof(proof.changes[:count], last_step.header, last_step.sealing, [])
 
 
 class BoundedReads:
-    """Another chain's state, which raises Refused `receipt.invalid` after READS_MAX reads."""
+    """A reader of another chain's state that raises Refused `receipt.invalid` after READS_MAX reads."""
 
     def __init__(self, state: StateReader) -> None:
         self._state = state
@@ -124,7 +126,7 @@ class BoundedReads:
 
 class _ProvedState:
     def __init__(self, entries: Sequence[StateStatement]) -> None:
-        self._values = {one.key: one.value for one in entries}
+        self._values = {statement.key: statement.value for statement in entries}
 
     def get(self, key: bytes) -> bytes | None:
         if key not in self._values:

@@ -25,13 +25,16 @@ from consilium.ledger.crypto import Digest
 PATH_HASHES_MAX: Final = 64
 PEAKS_MAX: Final = 63
 EMPTY_ROOT: Final = Digest(hashlib.sha256(b"").digest())
-"""Root of the tree without leaves: SHA-256 of nothing, as the RFC says."""
+"""The root of an empty tree, which RFC 6962 defines as the SHA-256 of the empty string."""
 
 _sha256 = hashlib.sha256
 
 
 class InclusionProof(Wire, frozen=True):
-    """Leaf `index` (from 0) is in the tree over `size` leaves; `path` holds the siblings, lowest first."""
+    """A proof that leaf `index` (counted from 0) is in the tree over `size` leaves.
+
+    `path` holds the sibling hashes, lowest first.
+    """
 
     index: Uint
     size: Uint
@@ -49,16 +52,16 @@ class NodePosition(NamedTuple):
 
 
 NodeSource = Callable[[NodePosition], bytes]
-"""Gives the hash (32 bytes) of a stored perfect subtree. Level 0 is the leaf hash itself."""
+"""A function that returns the 32-byte hash of a stored perfect subtree. At level 0, this is the leaf hash."""
 
 
 def leaf_hash(data: bytes) -> bytes:
-    """SHA-256(0x00 || data): 32 bytes."""
+    """Return the 32-byte leaf hash, SHA-256(0x00 || data)."""
     return _sha256(b"\x00" + data).digest()
 
 
 def node_hash(left: bytes, right: bytes) -> bytes:
-    """SHA-256(0x01 || left || right): 32 bytes."""
+    """Return the 32-byte hash of an inner node, SHA-256(0x01 || left || right)."""
     return _sha256(b"\x01" + left + right).digest()
 
 
@@ -70,7 +73,7 @@ def merkle_root(leaves: Sequence[bytes]) -> Digest:
 
 
 def merkle_root_of_hashes(hashes: Sequence[bytes]) -> Digest:
-    """The root over leaves that are already hashed by `leaf_hash`."""
+    """Return the Merkle root of leaves that `leaf_hash` has already hashed."""
     if not hashes:
         return EMPTY_ROOT
     row = list(hashes)
@@ -80,12 +83,12 @@ def merkle_root_of_hashes(hashes: Sequence[bytes]) -> Digest:
 
 
 def inclusion_proof(leaves: Sequence[bytes], index: int) -> InclusionProof:
-    """The RFC's PATH for leaf `index` of the leaves' data. Raises IndexError outside of them."""
+    """Return the inclusion proof (PATH in RFC 6962) for leaf `index`. Raises IndexError if it is out of range."""
     return inclusion_proof_of_hashes([leaf_hash(leaf) for leaf in leaves], index)
 
 
 def inclusion_proof_of_hashes(hashes: Sequence[bytes], index: int) -> InclusionProof:
-    """The path for leaf `index` over leaves that are already hashed. Raises IndexError outside of them."""
+    """Return the inclusion proof for leaf `index`, given the leaf hashes. Raises IndexError if it is out of range."""
     if not 0 <= index < len(hashes):
         raise IndexError(f"leaf {index} of {len(hashes)}")
     path = []
@@ -101,70 +104,70 @@ def inclusion_proof_of_hashes(hashes: Sequence[bytes], index: int) -> InclusionP
 def _row_above(row: list[bytes]) -> list[bytes]:
     # `node_hash` is inlined, because this loop dominates the cost of building a tree.
     pairs = zip(row[::2], row[1::2], strict=False)
-    above = [_sha256(b"\x01" + left + right).digest() for left, right in pairs]
+    parent_row = [_sha256(b"\x01" + left + right).digest() for left, right in pairs]
     if len(row) % 2:
-        above.append(row[-1])
-    return above
+        parent_row.append(row[-1])
+    return parent_row
 
 
 def verify_inclusion(leaf: bytes, index: int, size: int, path: Sequence[bytes], expected_root: bytes) -> bool:
-    """Whether `path` leads from the leaf *hash* at `index` to the root of a tree over `size` leaves.
+    """Return whether `path` leads from the leaf *hash* at `index` to the root of a tree of `size` leaves.
 
-    Never raises: whatever is wrong with the numbers or the path is `False`. Index and size fix the path's
-    length, so that no other path can be accepted for them.
+    The function never raises, and returns False for invalid numbers or an invalid path. The index and size determine
+    the path's length, so no other path can be accepted for them.
     """
     if not 0 <= index < size or len(leaf) != 32:
         return False
-    position, last = index, size - 1
-    running = leaf
+    position, last_position = index, size - 1
+    running_hash = leaf
     for sibling in path:
-        if last == 0 or len(sibling) != 32:
+        if last_position == 0 or len(sibling) != 32:
             return False
-        if position & 1 or position == last:
-            running = node_hash(sibling, running)
+        if position & 1 or position == last_position:
+            running_hash = node_hash(sibling, running_hash)
             while position & 1 == 0 and position != 0:  # levels where this node rose without a sibling
                 position >>= 1
-                last >>= 1
+                last_position >>= 1
         else:
-            running = node_hash(running, sibling)
+            running_hash = node_hash(running_hash, sibling)
         position >>= 1
-        last >>= 1
-    return last == 0 and running == expected_root
+        last_position >>= 1
+    return last_position == 0 and running_hash == expected_root
 
 
 class MountainRange(Wire, frozen=True):
-    """The frontier of a growing tree: how many leaves, and the roots of its perfect trees, largest first.
+    """The frontier of a growing tree: its leaf count, and the roots of its perfect subtrees, largest first.
 
-    There is one peak per set bit of `count`. A value: `append` gives a new one.
+    There is one peak per set bit of `count`. The range is immutable, so `append` returns a new one.
     """
 
     count: Uint = 0
     peaks: Annotated[tuple[Bytes32, ...], msgspec.Meta(max_length=PEAKS_MAX)] = ()
 
     def append(self, leaf: bytes) -> MountainRange:
-        """The range with one more leaf *hash* (`leaf_hash(header hash)` for the history)."""
+        """Return the range with one more leaf *hash*. For the header history, that is `leaf_hash(header hash)`."""
         return self.grow(leaf)[0]
 
     def grow(self, leaf: bytes) -> tuple[MountainRange, list[tuple[NodePosition, bytes]]]:
-        """As `append`, and the perfect subtrees that the leaf completes: `history_proof` reads them."""
-        completed = [(NodePosition(0, self.count), leaf)]
+        """Append a leaf hash. Return the new range and the completed perfect subtrees, which `history_proof` reads."""
+        completed_nodes = [(NodePosition(0, self.count), leaf)]
         peaks = list(self.peaks)
-        running, level, position = leaf, 0, self.count
+        running_hash, level, position = leaf, 0, self.count
         while position & 1:
-            running = node_hash(peaks.pop(), running)
+            running_hash = node_hash(peaks.pop(), running_hash)
             level, position = level + 1, position >> 1
-            completed.append((NodePosition(level, position), running))
-        peaks.append(running)
-        return MountainRange(count=self.count + 1, peaks=tuple(peaks)), completed
+            completed_nodes.append((NodePosition(level, position), running_hash))
+        peaks.append(running_hash)
+        return MountainRange(count=self.count + 1, peaks=tuple(peaks)), completed_nodes
 
     def root(self) -> Digest:
-        """Peaks bagged from the right (the smallest first): equal to the RFC 6962 root over all leaves."""
+        """Combine the peaks from right to left, smallest first. The result is the RFC 6962 root over all leaves."""
         if not self.peaks:
             return EMPTY_ROOT
-        running = self.peaks[-1]
+        running_hash = self.peaks[-1]
         for peak in reversed(self.peaks[:-1]):
-            running = node_hash(peak, running)
-        return Digest(running)
+            running_hash = node_hash(peak, running_hash)
+        return Digest(running_hash)
 
     def well_formed(self) -> bool:
         """Return whether the number of peaks matches the count. Check this for any range from an untrusted source."""
@@ -185,7 +188,7 @@ def history_proof(source: NodeSource, index: int, size: int) -> InclusionProof:
     path = []
     start, end = 0, size
     while end - start > 1:
-        middle = start + _split(end - start)
+        middle = start + _split_point(end - start)
         if index < middle:
             path.append(_range_root(source, middle, end))
             end = middle
@@ -196,18 +199,21 @@ def history_proof(source: NodeSource, index: int, size: int) -> InclusionProof:
     return InclusionProof(index=index, size=size, path=tuple(path))
 
 
-def _split(count: int) -> int:
-    """The RFC's k: the largest power of two below `count` (which is at least 2)."""
+def _split_point(count: int) -> int:
+    """Return the largest power of two below `count` (k in RFC 6962). `count` must be at least 2."""
     return 1 << ((count - 1).bit_length() - 1)
 
 
 def _range_root(source: NodeSource, start: int, end: int) -> bytes:
-    """Root over the leaves [start, end); start is a multiple of the least power of two >= end - start."""
+    """Return the root of the leaves [start, end).
+
+    `start` must be a multiple of the smallest power of two that is at least `end - start`.
+    """
     count = end - start
     if count & (count - 1) == 0:
         level = count.bit_length() - 1
         return source(NodePosition(level, start >> level))
-    middle = start + _split(count)
+    middle = start + _split_point(count)
     return node_hash(_range_root(source, start, middle), _range_root(source, middle, end))
 
 
@@ -228,7 +234,7 @@ def consistency_proof(source: NodeSource, old_size: int, size: int) -> tuple[byt
     proof = []
     start, end = 0, size
     while end != old_size:
-        middle = start + _split(end - start)
+        middle = start + _split_point(end - start)
         if old_size <= middle:
             proof.append(_range_root(source, middle, end))
             end = middle
@@ -249,18 +255,18 @@ def verify_consistency(
     hashes = [old_root, *proof] if old_size & (old_size - 1) == 0 else list(proof)
     if not hashes:
         return False
-    position, last = old_size - 1, size - 1
+    position, last_position = old_size - 1, size - 1
     while position & 1:
-        position, last = position >> 1, last >> 1
-    old = new = hashes[0]
+        position, last_position = position >> 1, last_position >> 1
+    old_hash = new_hash = hashes[0]
     for sibling in hashes[1:]:
-        if last == 0:
+        if last_position == 0:
             return False
-        if position & 1 or position == last:
-            old, new = node_hash(sibling, old), node_hash(sibling, new)
+        if position & 1 or position == last_position:
+            old_hash, new_hash = node_hash(sibling, old_hash), node_hash(sibling, new_hash)
             while position & 1 == 0 and position != 0:
-                position, last = position >> 1, last >> 1
+                position, last_position = position >> 1, last_position >> 1
         else:
-            new = node_hash(new, sibling)
-        position, last = position >> 1, last >> 1
-    return last == 0 and old == old_root and new == root
+            new_hash = node_hash(new_hash, sibling)
+        position, last_position = position >> 1, last_position >> 1
+    return last_position == 0 and old_hash == old_root and new_hash == root

@@ -140,88 +140,104 @@ def _headers(receipt: Receipt) -> list[Header]:
     return headers
 
 
-def _check_trust(receipt: Receipt, trusted: bytes | None) -> int | None:
+def _check_trust(receipt: Receipt, trusted_hash: bytes | None) -> int | None:
     """Check that the receipt depends on the trusted header, and return that header's height."""
     if receipt.sealing is None:
         if receipt.start is not None or receipt.changes:
             raise Refused(
                 "receipt.invalid", "the receipt has no commit signatures, but includes validator sets"
             )
-        needed = receipt.top
+        required_header = receipt.top
     elif receipt.start is not None:
-        needed = receipt.start.header
-    elif trusted is None:
+        required_header = receipt.start.header
+    elif trusted_hash is None:
         return None
     else:
-        found = next((header for header in _headers(receipt) if header.hash == trusted), None)
-        if found is None:
+        trusted_header = next((header for header in _headers(receipt) if header.hash == trusted_hash), None)
+        if trusted_header is None:
             raise Refused("receipt.untrusted", "the receipt does not depend on the trusted header")
-        return found.height
-    if trusted is None or needed.hash != trusted:
+        return trusted_header.height
+    if trusted_hash is None or required_header.hash != trusted_hash:
         raise Refused(
             "receipt.untrusted",
-            f"the receipt depends on the header {needed.hash.hex()} at height {needed.height}",
+            f"the receipt depends on the header {required_header.hash.hex()} at height {required_header.height}",
         )
-    return needed.height
+    return required_header.height
 
 
 def _validators_of_top(receipt: Receipt, genesis: Genesis) -> ValidatorSet:
-    """Walk from the genesis set, or from the trusted start, over the changes, in order of height."""
-    current, height = genesis.validator_set, 0
+    """Return the set that signs the newest header, by applying the changes to the genesis or trusted start set."""
+    validators, height = genesis.validator_set, 0
     if receipt.start is not None:
-        current, height = _set_in_order(receipt.start.validators), receipt.start.header.height
-        if current.hash != receipt.start.header.next_validators_hash:
-            raise Refused("receipt.invalid", "the trusted header does not hand over to the set given")
+        validators, height = _ordered_set(receipt.start.validators), receipt.start.header.height
+        if validators.hash != receipt.start.header.next_validators_hash:
+            raise Refused(
+                "receipt.invalid", "the trusted header does not name the given set as its successor"
+            )
         if height >= receipt.top.height:
             raise Refused("receipt.invalid", "the trusted header is not below the signed header")
     for change in receipt.changes:
         if not height < change.header.height < receipt.top.height:
             raise Refused("receipt.invalid", "the validator set changes are out of order")
-        _check_sealed(change.header, change.sealing, current)
-        current, height = set_after(current, change), change.header.height
-    return current
+        _check_sealed(change.header, change.sealing, validators)
+        validators, height = set_after(validators, change), change.header.height
+    return validators
 
 
-def _set_in_order(validators: list[Validator]) -> ValidatorSet:
-    if any(later.key <= earlier.key for earlier, later in itertools.pairwise(validators)):
+def _ordered_set(validators: list[Validator]) -> ValidatorSet:
+    if any(
+        next_validator.key <= previous_validator.key
+        for previous_validator, next_validator in itertools.pairwise(validators)
+    ):
         raise Refused("receipt.invalid", "a validator set is not in the order of its keys")
     return ValidatorSet(validators)
 
 
-def set_after(before: ValidatorSet, change: SetChange) -> ValidatorSet:
+def set_after(old_set: ValidatorSet, change: SetChange) -> ValidatorSet:
     """Apply a validator set change and return the new set. Raises Refused `receipt.invalid`."""
-    removed, added = change.removed, change.added
-    if not removed and not added:
+    removed_indexes, added_validators = change.removed, change.added
+    if not removed_indexes and not added_validators:
         raise Refused("receipt.invalid", "a validator set change changes nothing")
-    if any(later <= earlier for earlier, later in itertools.pairwise(removed)):
+    if any(
+        next_index <= previous_index for previous_index, next_index in itertools.pairwise(removed_indexes)
+    ):
         raise Refused("receipt.invalid", "the removed validators are not in order")
-    if removed and removed[-1] >= before.n:
-        raise Refused("receipt.invalid", f"validator {removed[-1]} of {before.n} is removed")
-    if any(validator in before.validators for validator in added):
+    if removed_indexes and removed_indexes[-1] >= old_set.n:
+        raise Refused("receipt.invalid", f"validator {removed_indexes[-1]} of {old_set.n} is removed")
+    if any(validator in old_set.validators for validator in added_validators):
         raise Refused("receipt.invalid", "an added validator is already in the set")
-    kept = [validator for place, validator in enumerate(before.validators) if place not in removed]
-    if added:
-        _set_in_order(added)
-    if not 1 <= len(kept) + len(added) <= VALIDATORS_MAX:
+    remaining_validators = [
+        validator for index, validator in enumerate(old_set.validators) if index not in removed_indexes
+    ]
+    if added_validators:
+        _ordered_set(added_validators)
+    if not 1 <= len(remaining_validators) + len(added_validators) <= VALIDATORS_MAX:
         raise Refused(
-            "receipt.invalid", f"the new set has an invalid size of {len(kept) + len(added)} validators"
+            "receipt.invalid",
+            f"the new set has an invalid size of {len(remaining_validators) + len(added_validators)} validators",
         )
-    following = _set_in_order(sorted([*kept, *added], key=lambda validator: validator.key))
-    if change.header.next_validators_hash != following.hash:
+    new_set = _ordered_set(
+        sorted([*remaining_validators, *added_validators], key=lambda validator: validator.key)
+    )
+    if change.header.next_validators_hash != new_set.hash:
         raise Refused(
-            "receipt.invalid", f"the header at {change.header.height} does not hand over to the set given"
+            "receipt.invalid", f"the header at {change.header.height} does not name the new validator set"
         )
-    return following
+    return new_set
 
 
 def certificate_of(header: Header, sealing: Sealing) -> CommitCertificate:
     """Rebuild a header's commit certificate, without verifying its signatures. Raises Refused `receipt.invalid`."""
-    places = [place for place in range(sealing.sealers.bit_length()) if sealing.sealers >> place & 1]
-    if sealing.sealers >> VALIDATORS_MAX or len(sealing.signatures) != len(places) * SIGNATURE_BYTES:
+    signer_indexes = [
+        signer_index
+        for signer_index in range(sealing.sealers.bit_length())
+        if sealing.sealers >> signer_index & 1
+    ]
+    if sealing.sealers >> VALIDATORS_MAX or len(sealing.signatures) != len(signer_indexes) * SIGNATURE_BYTES:
         raise Refused("receipt.invalid", "the number of signatures does not match the number of signers")
     seals = [
-        Seal(place, sealing.signatures[number * SIGNATURE_BYTES : (number + 1) * SIGNATURE_BYTES])
-        for number, place in enumerate(places)
+        Seal(signer_index, sealing.signatures[position * SIGNATURE_BYTES : (position + 1) * SIGNATURE_BYTES])
+        for position, signer_index in enumerate(signer_indexes)
     ]
     return CommitCertificate(header.height, sealing.view, header.hash, seals)
 
@@ -233,25 +249,25 @@ def _check_sealed(header: Header, sealing: Sealing, validators: ValidatorSet) ->
 def _check_extension(header: Header, extension: Extension) -> None:
     if extension.header.height <= header.height:
         raise Refused("receipt.invalid", "the extension's header is not later than the receipt's header")
-    if _root_above(header.hash, extension.in_history) != extension.header.history_root:
+    if _root_from_path(header.hash, extension.in_history) != extension.header.history_root:
         raise Refused("receipt.invalid", "the later header's history does not contain the receipt's header")
 
 
-def _root_above(leaf: bytes, path: MerklePath) -> bytes:
+def _root_from_path(leaf: bytes, path: MerklePath) -> bytes:
     """Compute the root from a leaf's data and its Merkle path. Raises Refused if the path is malformed."""
     if path.left >> len(path.siblings):
         raise Refused("receipt.invalid", "a Merkle path has direction bits beyond its length")
-    running = leaf_hash(leaf)
-    for place, sibling in enumerate(path.siblings):
-        left = path.left >> place & 1
-        if left and sibling == running:
+    running_hash = leaf_hash(leaf)
+    for level, sibling in enumerate(path.siblings):
+        is_left = path.left >> level & 1
+        if is_left and sibling == running_hash:
             # With two equal halves, either side would verify. Only the right side is canonical.
             raise Refused(
                 "receipt.invalid",
                 "a Merkle path is not canonical: a left sibling equals the hash computed so far",
             )
-        running = node_hash(sibling, running) if left else node_hash(running, sibling)
-    return running
+        running_hash = node_hash(sibling, running_hash) if is_left else node_hash(running_hash, sibling)
+    return running_hash
 
 
 def _check_statement(statement: Statement, header: Header, chain_id: bytes) -> Proved:
@@ -266,9 +282,9 @@ def _check_statement(statement: Statement, header: Header, chain_id: bytes) -> P
 
 def _check_transaction(statement: TransactionStatement, header: Header, chain_id: bytes) -> Proved:
     transaction = verify_transaction(statement.transaction, chain_id)
-    root = _root_above(statement.transaction, statement.in_batch)
+    root = _root_from_path(statement.transaction, statement.in_batch)
     batch = batch_digest(chain_id, statement.author, statement.sequence, root)
-    if _root_above(batch, statement.in_block) != header.batches_root:
+    if _root_from_path(batch, statement.in_block) != header.batches_root:
         raise Refused("receipt.invalid", "the transaction does not lead to the header's batches root")
     return Proved(
         "transaction",
@@ -286,7 +302,7 @@ def _check_verdict(statement: VerdictStatement, header: Header, chain_id: bytes)
     leaf = codec.decode(statement.leaf, ReceiptLeaf, LEAF_BYTES_MAX)
     if leaf.transaction != transaction.id:
         raise Refused("receipt.invalid", "the verdict is on another transaction")
-    if _root_above(statement.leaf, statement.in_block) != header.receipts_root:
+    if _root_from_path(statement.leaf, statement.in_block) != header.receipts_root:
         raise Refused("receipt.invalid", "the verdict does not lead to the header's receipts root")
     return Proved(
         "verdict",

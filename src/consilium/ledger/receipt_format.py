@@ -68,7 +68,7 @@ class VerdictStatement(codec.Wire, frozen=True, tag="verdict"):
 
 
 class StateStatement(codec.Wire, frozen=True, tag="state"):
-    """The key held this value, or none, after the height before the receipt's header."""
+    """A statement that the key had this value (None if absent) after the height before the receipt's header."""
 
     key: Annotated[bytes, msgspec.Meta(min_length=1, max_length=STATE_KEY_BYTES_MAX)]
     value: Annotated[bytes, msgspec.Meta(max_length=STATE_VALUE_BYTES_MAX)] | None
@@ -161,5 +161,8 @@ def decode_receipt(raw: bytes) -> Receipt:
 
 
 def _with_checksum(raw: bytes) -> bytes:
-    """The checksum is the last field: two bytes of MessagePack, then 32."""
+    """Return the encoded receipt with its checksum filled in.
+
+    The checksum is the last field: a 2-byte MessagePack prefix, followed by 32 bytes.
+    """
     return raw[:-DIGEST_BYTES] + _CHECKSUM_TAG.digest(raw[: -DIGEST_BYTES - 2])

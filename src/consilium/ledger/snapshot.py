@@ -49,7 +49,7 @@ from consilium.ledger.validators import ValidatorSet
 SNAPSHOT_VERSION: Final = 1
 PART_ROWS_MAX: Final = 8_192
 PART_ROWS_BYTES: Final = 1024 * 1024
-"""A part with more rows or bytes than these is sent as a branch instead; a bucket alone may be larger."""
+"""A subtree that exceeds the row or byte limit is sent as a branch instead. Only a single bucket may be larger."""
 ROW_BYTES_MAX: Final = STATE_KEY_BYTES_MAX + STATE_VALUE_BYTES_MAX + 16
 PART_BYTES_MAX: Final = PART_ROWS_BYTES + BUCKET_KEYS_MAX * ROW_BYTES_MAX + PART_ROWS_MAX * 16
 MANIFEST_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -144,40 +144,49 @@ def check_manifest(manifest: Manifest, genesis: Genesis) -> Certified:
                 "snapshot.invalid", f"a header has version {header.version}; known: {BLOCK_VERSION}"
             )
     if manifest.height < 1 or manifest.header.height != manifest.height + 1:
-        raise Refused("snapshot.invalid", "its header is not the one that certifies its height")
+        raise Refused("snapshot.invalid", "the snapshot's header does not certify the snapshot's height")
     try:
-        return _cross(manifest, genesis)
+        return _apply_set_changes(manifest, genesis)
     except Refused as refusal:
         raise Refused("snapshot.invalid", refusal.detail or refusal.entry.cause) from None
 
 
-def _cross(manifest: Manifest, genesis: Genesis) -> Certified:
+def _apply_set_changes(manifest: Manifest, genesis: Genesis) -> Certified:
     """Apply the validator set changes from genesis, and verify the header with the resulting set."""
-    top = manifest.header
-    current, height = genesis.validator_set, 0
-    voters, sealers = current, current
-    sets, certificates = [current], list[CommitCertificate]()
+    top_header = manifest.header
+    validators, height = genesis.validator_set, 0
+    voters, top_signers = validators, validators
+    validator_sets, certificates = [validators], list[CommitCertificate]()
     for change in manifest.changes:
         header = change.header
-        if not height < header.height <= top.height or (header.height == top.height and header != top):
+        if not height < header.height <= top_header.height or (
+            header.height == top_header.height and header != top_header
+        ):
             raise Refused("snapshot.invalid", "the validator set changes are out of order")
         certificate = certificate_of(header, change.sealing)
-        check_certified(header, certificate, current)
-        following = set_after(current, change)
+        check_certified(header, certificate, validators)
+        next_validators = set_after(validators, change)
         if header.height < manifest.height:
-            voters = following
-        if header.height < top.height:
-            sealers = following
-        current, height = following, header.height
-        sets.append(current)
+            voters = next_validators
+        if header.height < top_header.height:
+            top_signers = next_validators
+        validators, height = next_validators, header.height
+        validator_sets.append(validators)
         certificates.append(certificate)
-    sealing = certificate_of(top, manifest.sealing)
-    check_certified(top, sealing, sealers)
-    if top.next_validators_hash != current.hash:
+    top_certificate = certificate_of(top_header, manifest.sealing)
+    check_certified(top_header, top_certificate, top_signers)
+    if top_header.next_validators_hash != validators.hash:
         raise Refused("snapshot.invalid", "a change of the validator set is missing")
-    if height != top.height:
-        certificates.append(sealing)
-    return Certified(manifest.height, top, manifest.sealing_below, voters, tuple(sets), tuple(certificates))
+    if height != top_header.height:
+        certificates.append(top_certificate)
+    return Certified(
+        manifest.height,
+        top_header,
+        manifest.sealing_below,
+        voters,
+        tuple(validator_sets),
+        tuple(certificates),
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,62 +199,62 @@ class CheckedRows:
     nodes: Sequence[Node]
 
 
-def check_rows(part: RowsPart, prefix: bytes, expected: bytes) -> CheckedRows:
-    """Check that these are all keys below `prefix`, in a trie that has the hash `expected` there.
+def check_rows(part: RowsPart, prefix: bytes, expected_hash: bytes) -> CheckedRows:
+    """Check that these are all keys below `prefix`, in a trie that has the hash `expected_hash` there.
 
     Raises Refused `snapshot.invalid`.
     """
     pairs: list[Pair] = []
-    previous = b""
+    previous_path = b""
     for row in part.rows:
         path = key_hash(row.key)
-        if path <= previous or not starts_with(path, prefix):
+        if path <= previous_path or not starts_with(path, prefix):
             raise Refused("snapshot.invalid", "the rows of a part are out of order, or do not belong to it")
         pairs.append((path, value_hash(row.value)))
-        previous = path
+        previous_path = path
     if not pairs:
-        if prefix or expected != EMPTY_STATE_ROOT:
+        if prefix or expected_hash != EMPTY_STATE_ROOT:
             raise Refused("snapshot.invalid", "a snapshot part has no rows")
         return CheckedRows((), (), NodeRef(EMPTY_STATE_ROOT, False), ())
     subtree, nodes = build(pairs, prefix)
-    if subtree.hash != expected:
+    if subtree.hash != expected_hash:
         raise Refused("snapshot.invalid", "the rows of a part do not match its hash")
     return CheckedRows(part.rows, [path for path, _ in pairs], subtree, nodes)
 
 
-def check_branch(part: BranchPart, expected: bytes) -> list[tuple[int, bytes]]:
-    """(slot, hash of the subtree) for each present slot. Raises Refused `snapshot.invalid`."""
+def check_branch(part: BranchPart, expected_hash: bytes) -> list[tuple[int, bytes]]:
+    """Verify a branch, and return (slot, subtree hash) for each occupied slot. Raises Refused `snapshot.invalid`."""
     slots = [slot for slot in range(BRANCH_SLOTS) if part.bitmap >> slot & 1]
     if len(part.hashes) != len(slots) * DIGEST_BYTES:
         raise Refused("snapshot.invalid", "the number of hashes in a branch does not match its slots")
-    if BRANCH_TAG.digest(part.bitmap.to_bytes(2, "big"), part.hashes) != expected:
+    if BRANCH_TAG.digest(part.bitmap.to_bytes(2, "big"), part.hashes) != expected_hash:
         raise Refused("snapshot.invalid", "a branch does not match its hash")
     return [
-        (slot, part.hashes[place * DIGEST_BYTES : (place + 1) * DIGEST_BYTES])
-        for place, slot in enumerate(slots)
+        (slot, part.hashes[index * DIGEST_BYTES : (index + 1) * DIGEST_BYTES])
+        for index, slot in enumerate(slots)
     ]
 
 
-def check_run(blocks: Sequence[Block], last: int, expected: bytes) -> None:
-    """Verify an ascending run of blocks that ends at height `last` with the hash `expected`.
+def check_run(blocks: Sequence[Block], last_height: int, expected_hash: bytes) -> None:
+    """Verify an ascending run of blocks that ends at height `last_height` with the hash `expected_hash`.
 
     The run must not include genesis, which peers never send. Raises Refused `snapshot.invalid`.
     """
     if not blocks:
         raise Refused("snapshot.invalid", "the range of blocks is empty")
-    if len(blocks) > last:
+    if len(blocks) > last_height:
         raise Refused(
             "snapshot.invalid",
-            f"{len(blocks)} blocks cannot end at height {last}, because the range must exclude genesis",
+            f"{len(blocks)} blocks cannot end at height {last_height}, because the range must exclude genesis",
         )
     for block in reversed(blocks):
-        if block.height != last or block.header.hash != expected:
-            raise Refused("snapshot.invalid", f"a block is not the one that belongs at height {last}")
+        if block.height != last_height or block.header.hash != expected_hash:
+            raise Refused("snapshot.invalid", f"a block is not the one that belongs at height {last_height}")
         try:
             check_block_form(block)
         except Refused as refusal:
             raise Refused("snapshot.invalid", refusal.detail) from None
-        last, expected = last - 1, block.header.parent
+        last_height, expected_hash = last_height - 1, block.header.parent
 
 
 def check_leaves(leaves: Sequence[bytes], receipts_root: bytes) -> list[bytes]:
@@ -259,7 +268,7 @@ def check_leaves(leaves: Sequence[bytes], receipts_root: bytes) -> list[bytes]:
 
 
 def certificate_below(certified: Certified, header: Header) -> CommitCertificate:
-    """The certificate of the header at the snapshot's own height. Raises Refused `snapshot.invalid`."""
+    """Return the commit certificate of the header at the snapshot's height. Raises Refused `snapshot.invalid`."""
     try:
         certificate = certificate_of(header, certified.sealing_below)
         check_certified(header, certificate, certified.voters)

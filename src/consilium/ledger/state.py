@@ -1,4 +1,4 @@
-"""Reading state, and writing to it on an overlay that can be dropped.
+"""Read the ledger state, and write to it through an overlay that can be rolled back.
 
 State is a map from short byte keys to byte values. Contracts read and write it one key at a time: there is no
 iteration, so no result can depend on the order of a store, and every answer has a proof of presence or absence.
@@ -18,20 +18,20 @@ STATE_VALUE_BYTES_MAX: Final = 64 * 1024
 _UNREAD: Final = b"unread"
 """A sentinel for a key that has not been read. It is compared by identity."""
 
-_Answer = TypeVar("_Answer")
+_Result = TypeVar("_Result")
 _Arguments = TypeVarTuple("_Arguments")
 _Call = tuple[object, ...]
 """A function and its arguments."""
 
 Change = tuple[bytes, bytes | None]
-"""A key and its new value, or None where it is deleted."""
+"""A key and its new value, or None if the key is deleted."""
 
 
 class StateReader(Protocol):
     """Committed state, or an overlay on it."""
 
     def get(self, key: bytes) -> bytes | None:
-        """The value under `key`, or None."""
+        """Return the value stored under `key`, or None."""
         ...
 
 
@@ -44,7 +44,7 @@ class MemoryState:
         self.values: dict[bytes, bytes] = values if values is not None else {}
 
     def get(self, key: bytes) -> bytes | None:
-        """The value under `key`, or None."""
+        """Return the value stored under `key`, or None."""
         return self.values.get(key)
 
     def apply(self, changes: list[Change]) -> None:
@@ -63,22 +63,22 @@ class Overlay:
     rollback. Keep the native version (`block_overlay`) in step with this class.
     """
 
-    __slots__ = ("_answers", "_base", "_before", "_readers", "_undo", "_values")
+    __slots__ = ("_base", "_base_values", "_calls_by_key", "_memoised_results", "_undo", "_values")
 
     def __init__(self, base: StateReader) -> None:
         self._base = base
         self._values: dict[bytes, bytes | None] = {}
-        self._before: dict[bytes, bytes | None] = {}
+        self._base_values: dict[bytes, bytes | None] = {}
         """The base's value for each key that was written."""
         self._undo: dict[bytes, bytes | None] = {}
         """The previous value of each key written since the last `keep`."""
-        self._answers: dict[_Call, Any] = {}
+        self._memoised_results: dict[_Call, Any] = {}
         """The results memoised by `recall`."""
-        self._readers: dict[bytes, list[_Call]] = {}
+        self._calls_by_key: dict[bytes, list[_Call]] = {}
         """The memoised calls that read each key."""
 
     def get(self, key: bytes) -> bytes | None:
-        """The value under `key` as written here, else the base's."""
+        """Return the value that this overlay has for `key`, or otherwise the base's value."""
         _require_bytes(key)
         value = self._values.get(key, _UNREAD)
         if value is _UNREAD:
@@ -86,18 +86,20 @@ class Overlay:
         return value
 
     def recall(
-        self, question: Callable[[StateReader, *_Arguments], _Answer], *arguments: *_Arguments
-    ) -> _Answer:
-        """Return `question(self, *arguments)`, memoised until a key that it read changes.
+        self, query: Callable[[StateReader, *_Arguments], _Result], *arguments: *_Arguments
+    ) -> _Result:
+        """Return `query(self, *arguments)`, memoised until a key that it read changes.
 
         This pays off because a block's transactions usually involve few senders and patients. The function must
         depend only on state and its arguments, and callers must not mutate its result. Exceptions are not cached.
         """
-        asked = (question, arguments)
-        answer: _Answer = self._answers.get(asked, _UNREAD)
-        if answer is _UNREAD:
-            answer = self._answers[asked] = question(_TrackingReader(self, self._readers, asked), *arguments)
-        return answer
+        call = (query, arguments)
+        query_result: _Result = self._memoised_results.get(call, _UNREAD)
+        if query_result is _UNREAD:
+            query_result = self._memoised_results[call] = query(
+                _TrackingReader(self, self._calls_by_key, call), *arguments
+            )
+        return query_result
 
     def put(self, key: bytes, value: bytes) -> None:
         """Write a value. Contracts must respect the size limits, so exceeding them raises InvariantBroken."""
@@ -105,7 +107,7 @@ class Overlay:
         self._write(key, value)
 
     def delete(self, key: bytes) -> None:
-        """Remove a value; removing what is not there changes nothing."""
+        """Remove a value. Removing an absent key has no effect."""
         _require_bytes(key)
         self._write(key, None)
 
@@ -123,34 +125,34 @@ class Overlay:
 
     def growth(self) -> int:
         """Return the net change in bytes of keys and values since the last `keep`."""
-        values, grown = self._values, 0
-        for key, old in self._undo.items():
+        values, growth_bytes = self._values, 0
+        for key, old_value in self._undo.items():
             value = values[key]
-            if old is None:
-                grown += 0 if value is None else len(key) + len(value)
+            if old_value is None:
+                growth_bytes += 0 if value is None else len(key) + len(value)
             else:
-                grown += -len(key) - len(old) if value is None else len(value) - len(old)
-        return grown
+                growth_bytes += -len(key) - len(old_value) if value is None else len(value) - len(old_value)
+        return growth_bytes
 
     def changes(self) -> list[Change]:
         """Return the differences from the base, sorted by key so that the result is deterministic."""
-        values, before = self._values, self._before
-        return [(key, value) for key in sorted(before) if (value := values[key]) != before[key]]
+        values, base_values = self._values, self._base_values
+        return [(key, value) for key in sorted(base_values) if (value := values[key]) != base_values[key]]
 
     def _write(self, key: bytes, value: bytes | None) -> None:
-        old = self._values.get(key, _UNREAD)
-        if old is _UNREAD:
-            old = self._base.get(key)
-        self._before.setdefault(key, old)
-        self._undo.setdefault(key, old)
+        old_value = self._values.get(key, _UNREAD)
+        if old_value is _UNREAD:
+            old_value = self._base.get(key)
+        self._base_values.setdefault(key, old_value)
+        self._undo.setdefault(key, old_value)
         self._values[key] = value
-        if key in self._readers:
+        if key in self._calls_by_key:
             self._invalidate(key)
 
     def _invalidate(self, key: bytes) -> None:
         """Discard the memoised results that depend on a key."""
-        for call in self._readers.pop(key, ()):
-            self._answers.pop(call, None)
+        for call in self._calls_by_key.pop(key, ()):
+            self._memoised_results.pop(call, None)
 
 
 def block_overlay(base: StateReader) -> Overlay:
@@ -160,10 +162,10 @@ def block_overlay(base: StateReader) -> Overlay:
     return Overlay(base)
 
 
-def _require_bytes(data: object) -> None:
+def _require_bytes(key_or_value: object) -> None:
     """Raise TypeError for any type but bytes, as the native overlay does, so that all nodes agree."""
-    if not isinstance(data, bytes):
-        raise TypeError(f"state keys and values must be bytes, not {type(data).__name__}")
+    if not isinstance(key_or_value, bytes):
+        raise TypeError(f"state keys and values must be bytes, not {type(key_or_value).__name__}")
 
 
 def _require_fits(key: bytes, value: bytes) -> None:
@@ -176,13 +178,13 @@ def _require_fits(key: bytes, value: bytes) -> None:
 class _TrackingReader:
     """A reader that records which keys a memoised call reads."""
 
-    __slots__ = ("_call", "_readers", "_state")
+    __slots__ = ("_call", "_calls_by_key", "_state")
 
-    def __init__(self, state: StateReader, readers: dict[bytes, list[_Call]], call: _Call) -> None:
+    def __init__(self, state: StateReader, calls_by_key: dict[bytes, list[_Call]], call: _Call) -> None:
         self._state = state
-        self._readers = readers
+        self._calls_by_key = calls_by_key
         self._call = call
 
     def get(self, key: bytes) -> bytes | None:
-        self._readers.setdefault(key, []).append(self._call)
+        self._calls_by_key.setdefault(key, []).append(self._call)
         return self._state.get(key)

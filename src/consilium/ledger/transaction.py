@@ -25,7 +25,7 @@ OPERATION_NAME_CHARS_MAX: Final = 48
 OPERATION_BODY_BYTES_MAX: Final = 16 * 1024
 TRANSACTION_BYTES_MAX: Final = 128 * 1024
 VALIDITY_MAX_MS: Final = 10 * 60 * 1000
-"""How far `valid_until` may lie ahead of the block that includes the transaction, and so how long ids are kept."""
+"""How far `valid_until` may be ahead of the including block's time. Nodes remember transaction ids for this long."""
 
 _SIGNING_TAG: Final = Tag("consilium/transaction/1")
 _IDENTITY_TAG: Final = Tag("consilium/identity/1")
@@ -59,7 +59,7 @@ class Transaction(codec.Wire, frozen=True):
 
 
 class Verified(Generic[_T]):
-    """A value whose bytes were bounded, decoded and whose signature was checked. Only `verify_*` makes one."""
+    """A decoded, size-checked value with a verified signature. Only the `verify_*` functions create one."""
 
     __slots__ = ("id", "raw", "value")
 
@@ -94,7 +94,7 @@ def _signing_digest(transaction: Transaction) -> Digest:
                 t.key,
                 t.nonce,
                 t.valid_until,
-                [(o.name, o.body) for o in t.operations],
+                [(operation.name, operation.body) for operation in t.operations],
             )
         )
     )
@@ -122,15 +122,15 @@ def sign_transaction(
         raise Refused("transaction.no_operations")
     if len(operations) > OPERATIONS_MAX:
         raise Refused("codec.oversized", f"{len(operations)} operations; the limit is {OPERATIONS_MAX}")
-    unsigned = Transaction(
+    unsigned_transaction = Transaction(
         TRANSACTION_VERSION, chain_id, sender, key.public, nonce, valid_until, operations, bytes(64)
     )
-    identifier = _signing_digest(unsigned)
-    signed = msgspec.structs.replace(unsigned, signature=key.sign(identifier))
-    raw = codec.encode(signed)
+    digest = _signing_digest(unsigned_transaction)
+    signed_transaction = msgspec.structs.replace(unsigned_transaction, signature=key.sign(digest))
+    raw = codec.encode(signed_transaction)
     # Decoding checks every bound that peers will check.
     codec.decode(raw, Transaction, TRANSACTION_BYTES_MAX)
-    return Verified(signed, raw, identifier, _proof=_PROOF)
+    return Verified(signed_transaction, raw, digest, _proof=_PROOF)
 
 
 class Opened:
@@ -150,7 +150,7 @@ class Opened:
 
 
 def open_transaction(raw: bytes, chain_id: bytes) -> Opened:
-    """Decode a transaction: all of `verify_transaction` but the signature. A few µs.
+    """Decode a transaction, and run every check of `verify_transaction` except the signature check.
 
     Raises Refused: `codec.*`, `transaction.wrong_version`, `transaction.wrong_chain`.
     """
@@ -164,18 +164,18 @@ def open_transaction(raw: bytes, chain_id: bytes) -> Opened:
             "transaction.wrong_chain",
             f"signed for chain {transaction.chain_id.hex()[:16]}…, this is {chain_id.hex()[:16]}…",
         )
-    identifier = _SIGNING_TAG.digest_of(_UNSIGNED_HEAD + raw[1:-_SIGNATURE_FIELD_BYTES])
-    return Opened(transaction, raw, Digest(identifier))
+    digest = _SIGNING_TAG.digest_of(_UNSIGNED_HEAD + raw[1:-_SIGNATURE_FIELD_BYTES])
+    return Opened(transaction, raw, Digest(digest))
 
 
-def verify_found(opened: Opened, good: bool) -> Verified[Transaction]:
-    """Mark a transaction as verified, given the result `good` of `crypto.verify_claims`.
+def mark_verified(unverified: Opened, is_valid: bool) -> Verified[Transaction]:
+    """Mark a transaction as verified, given the result `is_valid` of `crypto.verify_claims`.
 
-    Raises Refused `transaction.bad_signature` if `good` is false.
+    Raises Refused `transaction.bad_signature` if `is_valid` is false.
     """
-    if not good:
+    if not is_valid:
         raise Refused("transaction.bad_signature")
-    return Verified(opened.value, opened.raw, opened.id, _proof=_PROOF)
+    return Verified(unverified.value, unverified.raw, unverified.id, _proof=_PROOF)
 
 
 def verify_transaction(raw: bytes, chain_id: bytes) -> Verified[Transaction]:
@@ -183,31 +183,50 @@ def verify_transaction(raw: bytes, chain_id: bytes) -> Verified[Transaction]:
 
     Raises Refused: `codec.*`, `transaction.wrong_version`, `transaction.wrong_chain`, `transaction.bad_signature`.
     """
-    opened = open_transaction(raw, chain_id)
-    value = opened.value
-    return verify_found(opened, verify(value.key, opened.id, value.signature))
+    unverified = open_transaction(raw, chain_id)
+    transaction = unverified.value
+    return mark_verified(unverified, verify(transaction.key, unverified.id, transaction.signature))
 
 
-def verify_transactions(raws: Sequence[bytes], chain_id: bytes) -> list[Verified[Transaction] | Refused]:
+def verify_transactions(
+    raw_transactions: Sequence[bytes], chain_id: bytes
+) -> list[Verified[Transaction] | Refused]:
     """Return the result or the error of `verify_transaction` for each transaction, with one call to the verifier."""
-    decoded: list[Opened | Refused] = []
-    for raw in raws:
+    decode_results: list[Opened | Refused] = []
+    for raw in raw_transactions:
         try:
-            decoded.append(open_transaction(raw, chain_id))
+            decode_results.append(open_transaction(raw, chain_id))
         except Refused as error:
-            decoded.append(error)
-    valid = iter(verify_claims(b"".join([one.claim for one in decoded if isinstance(one, Opened)])))
+            decode_results.append(error)
+    validity_flags = iter(
+        verify_claims(
+            b"".join(
+                [
+                    decoded_or_error.claim
+                    for decoded_or_error in decode_results
+                    if isinstance(decoded_or_error, Opened)
+                ]
+            )
+        )
+    )
     results: list[Verified[Transaction] | Refused] = []
-    for one in decoded:
+    for decoded_or_error in decode_results:
         try:
-            results.append(verify_found(one, bool(next(valid))) if isinstance(one, Opened) else one)
+            results.append(
+                mark_verified(decoded_or_error, bool(next(validity_flags)))
+                if isinstance(decoded_or_error, Opened)
+                else decoded_or_error
+            )
         except Refused as error:
             results.append(error)
     return results
 
 
 def check_time(transaction: Transaction, block_time_ms: int) -> None:
-    """Whether the transaction may be included at this block time. Raises Refused: expired, too_far_ahead."""
+    """Check that a block with this time may include the transaction.
+
+    Raises Refused `transaction.expired` or `transaction.too_far_ahead`.
+    """
     if transaction.valid_until <= block_time_ms:
         raise Refused(
             "transaction.expired",

@@ -40,9 +40,9 @@ from consilium.ledger.trie_nodes import (
     branch_of,
     child_keys,
     children_of,
+    insertion_offset,
     node_key,
     node_move,
-    place_in,
 )
 from consilium.ledger.trie_proof import (
     BUCKET_KEYS_MAX,
@@ -56,7 +56,7 @@ from consilium.ledger.trie_proof import (
 
 _GONE: Final = (b"", NOTHING)
 _SAME_KIND: Final = tuple(BYTES[kind << 4 | kind] for kind in (NOTHING, BUCKET, BRANCH))
-_SEARCHED_MIN: Final = 48
+_BINARY_SEARCH_MIN: Final = 48
 """Above this many changes, binary search finds the end of a slot's changes instead of a linear scan."""
 
 
@@ -71,7 +71,7 @@ class TrieUpdate(NamedTuple):
 
 
 def root_hash_of(root: NodeRef | None) -> Digest:
-    """The state root that a header carries: 32 bytes."""
+    """Return the 32-byte state root that a block header carries."""
     return EMPTY_STATE_ROOT if root is None else Digest(root.hash)
 
 
@@ -82,24 +82,26 @@ def apply(
 
     No-op changes produce no nodes. Raises ValueError for a duplicate key, and InvariantBroken for a missing node.
     """
-    hashed = [(key_hash(key), None if value is None else value_hash(value)) for key, value in changes]
-    return apply_hashes(reader, root, hashed)
+    hashed_changes = [(key_hash(key), None if value is None else value_hash(value)) for key, value in changes]
+    return apply_hashes(reader, root, hashed_changes)
 
 
 def apply_hashes(
     reader: NodeReader, root: NodeRef | None, changes: Iterable[tuple[bytes, bytes | None]]
 ) -> TrieUpdate:
     """Like `apply`, but takes (key hash, value hash or None) pairs of 32 bytes each, in any order."""
-    ordered = sorted(changes, key=lambda change: change[0])
-    return apply_sorted(reader, root, [key for key, _ in ordered], [value for _, value in ordered])
+    sorted_changes = sorted(changes, key=lambda change: change[0])
+    return apply_sorted(
+        reader, root, [key for key, _ in sorted_changes], [value for _, value in sorted_changes]
+    )
 
 
 def apply_sorted(
     reader: NodeReader, root: NodeRef | None, keys: list[bytes], values: list[bytes | None]
 ) -> TrieUpdate:
     """Like `apply_hashes`, but takes ascending key hashes and their value hashes."""
-    after, branches, buckets, moves = _passed(reader, kind_of(root), keys, values)
-    root = root_after(root, after)
+    new_root, branches, buckets, moves = _run_pass(reader, kind_of(root), keys, values)
+    root = root_after(root, new_root)
     return TrieUpdate(root, root_hash_of(root), branches, buckets, moves)
 
 
@@ -108,27 +110,34 @@ def kind_of(node: NodeRef | None) -> int:
     return NOTHING if node is None else BRANCH if node.branch else BUCKET
 
 
-def root_after(root: NodeRef | None, after: Child | None) -> NodeRef | None:
-    """Return the root after an update pass. `after` is the pass's result, which is None if nothing changed."""
-    if after is None:
+def root_after(root: NodeRef | None, new_root: Child | None) -> NodeRef | None:
+    """Return the root after an update pass. `new_root` is the pass's result, which is None if nothing changed."""
+    if new_root is None:
         return root
-    return None if after[1] == NOTHING else NodeRef(after[0], after[1] == BRANCH)
+    return None if new_root[1] == NOTHING else NodeRef(new_root[0], new_root[1] == BRANCH)
 
 
-def _passed(
+def _run_pass(
     reader: NodeReader, kind: int, keys: list[bytes], values: list[bytes | None]
 ) -> tuple[Child | None, compiled.Nodes, compiled.Nodes, dict[bytes, bytes]]:
     """Run the update pass. Return the new root (None if unchanged), and the changed branches, buckets and moves."""
     if compiled.loops is not None:
         with suppress(compiled.loops.Irregular):
-            after, branches, buckets, moves = compiled.loops.apply_sorted(reader, kind, keys, values, None)
-            return after, branches, dict(buckets.items()), codec.decode(moves, dict[bytes, bytes], len(moves))
+            new_root, branches, buckets, moves = compiled.loops.apply_sorted(reader, kind, keys, values, None)
+            return (
+                new_root,
+                branches,
+                dict(buckets.items()),
+                codec.decode(moves, dict[bytes, bytes], len(moves)),
+            )
     if any(map(bytes.__ge__, keys, keys[1:])):
         raise ValueError("keys are not ascending, or one is changed twice in one update")
-    work = _Pass(reader, keys, values)
-    descend = work.grow if kind == NOTHING else work.branch if kind == BRANCH else work.bucket
-    after = descend(ROOT_KEY, 0, 0, len(keys)) if keys else None
-    return after, work.branches, work.buckets, work.moves
+    update_pass = _Pass(reader, keys, values)
+    descend = (
+        update_pass.grow if kind == NOTHING else update_pass.branch if kind == BRANCH else update_pass.bucket
+    )
+    new_root = descend(ROOT_KEY, 0, 0, len(keys)) if keys else None
+    return new_root, update_pass.branches, update_pass.buckets, update_pass.moves
 
 
 class _Pass:
@@ -140,7 +149,7 @@ class _Pass:
     __slots__ = (
         "branches",
         "buckets",
-        "deletes",
+        "has_deletes",
         "keys",
         "moves",
         "read_branch",
@@ -154,7 +163,7 @@ class _Pass:
         self.read_bucket = reader.bucket
         self.keys = keys
         self.values = values
-        self.deletes = None in values
+        self.has_deletes = None in values
         self.branches: dict[bytes, bytes | None] = {}
         self.buckets: dict[bytes, bytes | None] = {}
         self.moves: dict[bytes, bytes] = {}
@@ -162,66 +171,85 @@ class _Pass:
     def branch(self, key: bytes, depth: int, low: int, high: int) -> Child | None:
         """Apply the changes [low, high) to the branch at `key`, which is at `depth` on their common path."""
         node = self.read_branch(key)
-        bitmap, below = branch_head(node)
+        bitmap, branch_bitmap = branch_head(node)
         keys = self.keys
-        byte, shift = depth >> 1, 0 if depth & 1 else 4
-        label, half, odd = DEPTHS[depth + 1], depth + 1 >> 1, not depth & 1
-        changed: list[tuple[bytes, int, Child]] = []
+        byte_index, shift = depth >> 1, 0 if depth & 1 else 4
+        depth_prefix, whole_bytes, is_odd_depth = DEPTHS[depth + 1], depth + 1 >> 1, not depth & 1
+        changed_children: list[tuple[bytes, int, Child]] = []
         while low < high:
             path = keys[low]
-            prefix = path[byte] >> shift
+            prefix = path[byte_index] >> shift
             end = low + 1
-            if high - low > _SEARCHED_MIN:
-                following = prefix + 1 << shift
+            if high - low > _BINARY_SEARCH_MIN:
+                next_prefix = prefix + 1 << shift
                 end = (
-                    high if following > 255 else bisect_left(keys, path[:byte] + BYTES[following], low, high)
+                    high
+                    if next_prefix > 255
+                    else bisect_left(keys, path[:byte_index] + BYTES[next_prefix], low, high)
                 )
             else:
-                while end < high and keys[end][byte] >> shift == prefix:
+                while end < high and keys[end][byte_index] >> shift == prefix:
                     end += 1
             bit = 1 << (prefix & 15)
-            child = label + path[:half] + HIGH_NIBBLES[path[half]] if odd else label + path[:half]
+            child_key = (
+                depth_prefix + path[:whole_bytes] + HIGH_NIBBLES[path[whole_bytes]]
+                if is_odd_depth
+                else depth_prefix + path[:whole_bytes]
+            )
             if not bitmap & bit:
-                after = self.grow(child, depth + 1, low, end)
-            elif below & bit:
-                after = self.branch(child, depth + 1, low, end)
+                new_child = self.grow(child_key, depth + 1, low, end)
+            elif branch_bitmap & bit:
+                new_child = self.branch(child_key, depth + 1, low, end)
             elif end - low == 1:
-                after = self.pair(child, depth + 1, low)
+                new_child = self.pair(child_key, depth + 1, low)
             else:
-                after = self.bucket(child, depth + 1, low, end)
-            if after is not None:
-                changed.append((child, bit, after))
+                new_child = self.bucket(child_key, depth + 1, low, end)
+            if new_child is not None:
+                changed_children.append((child_key, bit, new_child))
             low = end
-        if len(changed) == 1 and (below or not self.deletes):
-            child, bit, (digest, kind) = changed[0]
-            if kind == ((BRANCH if below & bit else BUCKET) if bitmap & bit else NOTHING):
-                # Most branches: one child has another hash, and that is all.
-                at = HASHES_AT + 32 * (bitmap & bit - 1).bit_count()
-                self.moves[child] = b"".join((node[at : at + 32], digest, _SAME_KIND[kind]))
-                node = b"".join((node[:at], digest, node[at + 32 :]))
+        if len(changed_children) == 1 and (branch_bitmap or not self.has_deletes):
+            child_key, bit, (digest, kind) = changed_children[0]
+            if kind == ((BRANCH if branch_bitmap & bit else BUCKET) if bitmap & bit else NOTHING):
+                # In most branches, only the hash of one child changes.
+                offset = HASHES_AT + 32 * (bitmap & bit - 1).bit_count()
+                self.moves[child_key] = b"".join((node[offset : offset + 32], digest, _SAME_KIND[kind]))
+                node = b"".join((node[:offset], digest, node[offset + 32 :]))
                 self.branches[key] = node
                 return sha256(node[:-2]).digest(), BRANCH
-        return self._rebuilt(key, bytearray(node), bitmap, below, changed) if changed else None
+        return (
+            self._rebuild_branch(key, bytearray(node), bitmap, branch_bitmap, changed_children)
+            if changed_children
+            else None
+        )
 
-    def _rebuilt(
-        self, key: bytes, body: bytearray, bitmap: int, below: int, changed: list[tuple[bytes, int, Child]]
+    def _rebuild_branch(
+        self,
+        key: bytes,
+        body: bytearray,
+        bitmap: int,
+        branch_bitmap: int,
+        changed_children: list[tuple[bytes, int, Child]],
     ) -> Child:
-        """The branch at `key` with some children that changed."""
+        """Rebuild the branch at `key` from its changed children, and return its hash and kind."""
         moves = self.moves
-        for child, bit, (digest, kind) in changed:
-            at = HASHES_AT + 32 * (bitmap & bit - 1).bit_count()
-            before, end = ((BRANCH if below & bit else BUCKET), at + 32) if bitmap & bit else (NOTHING, at)
-            if kind == before:
-                moves[child] = b"".join((body[at:end], digest, _SAME_KIND[kind]))
-                body[at:end] = digest
+        for child_key, bit, (digest, kind) in changed_children:
+            offset = HASHES_AT + 32 * (bitmap & bit - 1).bit_count()
+            old_kind, end = (
+                ((BRANCH if branch_bitmap & bit else BUCKET), offset + 32)
+                if bitmap & bit
+                else (NOTHING, offset)
+            )
+            if kind == old_kind:
+                moves[child_key] = b"".join((body[offset:end], digest, _SAME_KIND[kind]))
+                body[offset:end] = digest
                 continue
-            moves[child] = node_move(body[at:end], digest, before, kind)
-            body[at:end] = digest
+            moves[child_key] = node_move(body[offset:end], digest, old_kind, kind)
+            body[offset:end] = digest
             bitmap = bitmap | bit if kind else bitmap & ~bit
-            below = below | bit if kind == BRANCH else below & ~bit
+            branch_bitmap = branch_bitmap | bit if kind == BRANCH else branch_bitmap & ~bit
         body[BITMAP_AT:HASHES_AT] = bitmap.to_bytes(2, "big")
-        body[-2:] = below.to_bytes(2, "big")
-        if self.deletes and not below:
+        body[-2:] = branch_bitmap.to_bytes(2, "big")
+        if self.has_deletes and not branch_bitmap:
             pairs = self._pairs_below(key, bitmap)
             if pairs is not None:
                 return self._collapse(key, body, pairs)
@@ -233,28 +261,28 @@ class _Pass:
         """Apply a single change to a bucket. This is the fast path of `bucket` for the most common case."""
         path, value = self.keys[index], self.values[index]
         node = self.read_bucket(key)
-        at = node.find(path, PAIRS_AT)
-        if value is None or (at < 0 and len(node) >= FULL_BYTES):
+        offset = node.find(path, PAIRS_AT)
+        if value is None or (offset < 0 and len(node) >= FULL_BYTES):
             return self.bucket(key, depth, index, index + 1)
-        if at < 0:
-            at = place_in(node, path)
-            node = b"".join((node[:at], path, value, node[at:]))
-        elif (at - PAIRS_AT) % PAIR_BYTES:  # The match straddles two other hashes.
+        if offset < 0:
+            offset = insertion_offset(node, path)
+            node = b"".join((node[:offset], path, value, node[offset:]))
+        elif (offset - PAIRS_AT) % PAIR_BYTES:  # The match straddles two other hashes.
             return self.bucket(key, depth, index, index + 1)
         else:
-            at += 32
-            if node.startswith(value, at):
+            offset += 32
+            if node.startswith(value, offset):
                 return None
-            node = b"".join((node[:at], value, node[at + 32 :]))
+            node = b"".join((node[:offset], value, node[offset + 32 :]))
         self.buckets[key] = node
         return sha256(node).digest(), BUCKET
 
     def bucket(self, key: bytes, depth: int, low: int, high: int) -> Child | None:
         """Apply the changes [low, high) to the bucket at `key`, which is at `depth` on their common path."""
-        node = before = self.read_bucket(key)
+        node = old_node = self.read_bucket(key)
         for index in range(low, high):
             node = _bucket_with(node, self.keys[index], self.values[index])
-        if node == before:
+        if node == old_node:
             return None
         if len(node) == PAIRS_AT:
             self.buckets[key] = None
@@ -264,61 +292,67 @@ class _Pass:
             return sha256(node).digest(), BUCKET
         self.buckets[key] = None
         return self._build(
-            key, [(node[at : at + 32], node[at + 32 : at + 64]) for at in _places(node)], depth
+            key,
+            [(node[offset : offset + 32], node[offset + 32 : offset + 64]) for offset in _pair_offsets(node)],
+            depth,
         )
 
     def grow(self, key: bytes, depth: int, low: int, high: int) -> Child | None:
         """Apply the changes [low, high) at an empty position. Return None if all of them are deletions."""
-        pairs = [(self.keys[at], value) for at in range(low, high) if (value := self.values[at]) is not None]
+        pairs = [
+            (self.keys[index], value)
+            for index in range(low, high)
+            if (value := self.values[index]) is not None
+        ]
         return self._build(key, pairs, depth) if pairs else None
 
     def _build(self, key: bytes, pairs: Sequence[tuple[bytes, bytes]], depth: int) -> Child:
-        """The subtree over sorted pairs that share their first `depth` nibbles; at least one pair."""
+        """Build the subtree over one or more sorted pairs that share their first `depth` nibbles."""
         if len(pairs) <= BUCKET_KEYS_MAX:
             node = BUCKET_HEAD + b"".join([path + value for path, value in pairs])
             self.buckets[key] = node
             return sha256(node).digest(), BUCKET
-        byte, shift = depth >> 1, 0 if depth & 1 else 4
-        slots: list[list[tuple[bytes, bytes]]] = [[] for _ in range(16)]
+        byte_index, shift = depth >> 1, 0 if depth & 1 else 4
+        pairs_by_slot: list[list[tuple[bytes, bytes]]] = [[] for _ in range(16)]
         for pair in pairs:
-            slots[pair[0][byte] >> shift & 15].append(pair)
+            pairs_by_slot[pair[0][byte_index] >> shift & 15].append(pair)
         children: list[tuple[int, NodeRef]] = []
-        for slot, inside in enumerate(slots):
-            if inside:
-                child = node_key(depth + 1, inside[0][0])
-                digest, kind = self._build(child, inside, depth + 1)
-                self.moves[child] = node_move(b"", digest, NOTHING, kind)
+        for slot, slot_pairs in enumerate(pairs_by_slot):
+            if slot_pairs:
+                child_key = node_key(depth + 1, slot_pairs[0][0])
+                digest, kind = self._build(child_key, slot_pairs, depth + 1)
+                self.moves[child_key] = node_move(b"", digest, NOTHING, kind)
                 children.append((slot, NodeRef(digest, kind == BRANCH)))
         branch = branch_of(children)
         self.branches[key] = branch
         return branch_hash(branch), BRANCH
 
     def _pairs_below(self, key: bytes, bitmap: int) -> list[bytes] | None:
-        """The pairs of the buckets below a branch; None where they are too many for one bucket."""
-        found: list[bytes] = []
-        size = 0
-        for slot, child in enumerate(child_keys(key)):
+        """Return the pairs of the buckets below a branch, or None if they do not fit in one bucket."""
+        bucket_pairs: list[bytes] = []
+        size_bytes = 0
+        for slot, child_key in enumerate(child_keys(key)):
             if bitmap >> slot & 1:
-                node = self.buckets.get(child) or self.read_bucket(child)
-                size += len(node) - PAIRS_AT
-                if size > BUCKET_KEYS_MAX * PAIR_BYTES:
+                node = self.buckets.get(child_key) or self.read_bucket(child_key)
+                size_bytes += len(node) - PAIRS_AT
+                if size_bytes > BUCKET_KEYS_MAX * PAIR_BYTES:
                     return None
-                found.append(node[PAIRS_AT:])
-        return found
+                bucket_pairs.append(node[PAIRS_AT:])
+        return bucket_pairs
 
     def _collapse(self, key: bytes, body: bytearray, pairs: list[bytes]) -> Child:
-        """Fold the buckets below a branch that has become too small for one into a bucket in its place."""
+        """Replace a branch that has too few keys with a single bucket that holds all its pairs."""
         self.branches[key] = None
-        children = child_keys(key)
+        keys_by_slot = child_keys(key)
         for slot, ref in children_of(bytes(body)):
-            child = children[slot]
-            self.buckets[child] = None
-            move = self.moves.get(child)
-            before, kind = (ref.hash, BUCKET) if move is None else (move[:32], move[64] >> 4)
+            child_key = keys_by_slot[slot]
+            self.buckets[child_key] = None
+            move = self.moves.get(child_key)
+            old_hash, kind = (ref.hash, BUCKET) if move is None else (move[:32], move[64] >> 4)
             if kind == NOTHING:
-                del self.moves[child]
+                del self.moves[child_key]
             else:
-                self.moves[child] = node_move(before, b"", kind, NOTHING)
+                self.moves[child_key] = node_move(old_hash, b"", kind, NOTHING)
         if not pairs:
             return _GONE
         node = BUCKET_HEAD + b"".join(pairs)
@@ -341,29 +375,29 @@ def prove_hash(reader: NodeReader, root: NodeRef | None, path: bytes) -> TriePro
         if not ref.branch:
             return TrieProof(tuple(steps), reader.bucket(key)[PAIRS_AT:])
         node = reader.branch(key)
-        bitmap, below = branch_head(node)
+        bitmap, branch_bitmap = branch_head(node)
         bit = 1 << (path[depth >> 1] >> (0 if depth & 1 else 4) & 15)
-        at = HASHES_AT + 32 * (bitmap & bit - 1).bit_count()
-        hashes_before, after = node[HASHES_AT:at], node[at:-2]
+        offset = HASHES_AT + 32 * (bitmap & bit - 1).bit_count()
+        hashes_before, hashes_after = node[HASHES_AT:offset], node[offset:-2]
         ref = None
         if bitmap & bit:
-            ref, after = NodeRef(after[:32], bool(below & bit)), after[32:]
-        steps.append(BranchStep(bitmap, hashes_before + after))
+            ref, hashes_after = NodeRef(hashes_after[:32], bool(branch_bitmap & bit)), hashes_after[32:]
+        steps.append(BranchStep(bitmap, hashes_before + hashes_after))
     return TrieProof(tuple(steps), b"")
 
 
-def _places(node: bytes) -> range:
+def _pair_offsets(node: bytes) -> range:
     return range(PAIRS_AT, len(node), PAIR_BYTES)
 
 
 def _bucket_with(node: bytes, path: bytes, value: bytes | None) -> bytes:
-    """A bucket with one key set to a value hash, or removed. The same bytes when nothing changes."""
-    at = node.find(path, PAIRS_AT)
-    while at >= 0 and (at - PAIRS_AT) % PAIR_BYTES:  # bytes that look like the key inside other hashes
-        at = node.find(path, at + 1)
-    if at >= 0:
-        return node[:at] + (path + value if value is not None else b"") + node[at + PAIR_BYTES :]
+    """Return the bucket with one key set to a value hash, or removed if the value is None."""
+    offset = node.find(path, PAIRS_AT)
+    while offset >= 0 and (offset - PAIRS_AT) % PAIR_BYTES:  # The match straddles two other hashes.
+        offset = node.find(path, offset + 1)
+    if offset >= 0:
+        return node[:offset] + (path + value if value is not None else b"") + node[offset + PAIR_BYTES :]
     if value is None:
         return node
-    at = place_in(node, path)
-    return b"".join((node[:at], path, value, node[at:]))
+    offset = insertion_offset(node, path)
+    return b"".join((node[:offset], path, value, node[offset:]))

@@ -43,7 +43,7 @@ HIGH_NIBBLES: Final = tuple(bytes((byte & 0xF0,)) for byte in range(256))
 
 
 class NodeRef(NamedTuple):
-    """A node as its parent refers to it: its hash (32 bytes), and whether it is a branch."""
+    """A parent's reference to a trie node: the node's 32-byte hash, and whether it is a branch."""
 
     hash: bytes
     branch: bool
@@ -67,18 +67,18 @@ class NodeReader(Protocol):
 
 def node_key(depth: int, path: bytes) -> bytes:
     """Return the position at `depth` on a path: the depth (u8), then the first `depth` nibbles, zero-padded."""
-    half = depth >> 1
+    whole_bytes = depth >> 1
     if depth & 1:
-        return DEPTHS[depth] + path[:half] + HIGH_NIBBLES[path[half]]
-    return DEPTHS[depth] + path[:half]
+        return DEPTHS[depth] + path[:whole_bytes] + HIGH_NIBBLES[path[whole_bytes]]
+    return DEPTHS[depth] + path[:whole_bytes]
 
 
 def child_keys(key: bytes) -> list[bytes]:
     """Return the 16 child positions of a node."""
-    label = DEPTHS[key[0] + 1]
+    depth_prefix = DEPTHS[key[0] + 1]
     if key[0] & 1:
-        return [label + key[1:-1] + BYTES[key[-1] | slot] for slot in range(16)]
-    return [label + key[1:] + BYTES[slot << 4] for slot in range(16)]
+        return [depth_prefix + key[1:-1] + BYTES[key[-1] | slot] for slot in range(16)]
+    return [depth_prefix + key[1:] + BYTES[slot << 4] for slot in range(16)]
 
 
 def parent_key(key: bytes) -> bytes:
@@ -93,20 +93,20 @@ def slot_of(key: bytes) -> int:
 
 
 def branch_of(children: Sequence[tuple[int, NodeRef]]) -> bytes:
-    """The branch over these children, by ascending slot."""
+    """Encode the branch that has these children, which must be in ascending slot order."""
     bitmap = sum(1 << slot for slot, _ in children)
-    below = sum(1 << slot for slot, child in children if child.branch)
+    branch_bitmap = sum(1 << slot for slot, child in children if child.branch)
     hashes = b"".join([child.hash for _, child in children])
-    return BRANCH_HEAD + bitmap.to_bytes(2, "big") + hashes + below.to_bytes(2, "big")
+    return BRANCH_HEAD + bitmap.to_bytes(2, "big") + hashes + branch_bitmap.to_bytes(2, "big")
 
 
 def children_of(node: bytes) -> list[tuple[int, NodeRef]]:
     """Return a branch's children in slot order. Raises InvariantBroken if the node is not a branch."""
-    bitmap, below = branch_head(node)
+    bitmap, branch_bitmap = branch_head(node)
     slots = [slot for slot in range(16) if bitmap >> slot & 1]
     return [
-        (slot, NodeRef(node[at : at + 32], bool(below >> slot & 1)))
-        for slot, at in zip(slots, range(HASHES_AT, len(node) - 2, 32), strict=True)
+        (slot, NodeRef(node[offset : offset + 32], bool(branch_bitmap >> slot & 1)))
+        for slot, offset in zip(slots, range(HASHES_AT, len(node) - 2, 32), strict=True)
     ]
 
 
@@ -114,8 +114,8 @@ def child_hash(node: bytes, slot: int) -> bytes:
     """Return the hash in a branch's slot, or empty bytes. Raises InvariantBroken if the node is not a branch."""
     bitmap, _ = branch_head(node)
     bit = 1 << slot
-    at = HASHES_AT + 32 * (bitmap & bit - 1).bit_count()
-    return node[at : at + 32] if bitmap & bit else b""
+    offset = HASHES_AT + 32 * (bitmap & bit - 1).bit_count()
+    return node[offset : offset + 32] if bitmap & bit else b""
 
 
 def branch_hash(node: bytes) -> bytes:
@@ -126,37 +126,37 @@ def branch_hash(node: bytes) -> bytes:
 def branch_head(node: bytes) -> tuple[int, int]:
     """Return a branch's bitmaps of present slots and of branch slots. Raises InvariantBroken if it is not a branch."""
     if len(node) > HASHES_AT:
-        bitmap, below = node[BITMAP_AT] << 8 | node[BITMAP_AT + 1], node[-2] << 8 | node[-1]
-        if len(node) == HASHES_AT + 2 + 32 * bitmap.bit_count() and not below & ~bitmap:
-            return bitmap, below
+        bitmap, branch_bitmap = node[BITMAP_AT] << 8 | node[BITMAP_AT + 1], node[-2] << 8 | node[-1]
+        if len(node) == HASHES_AT + 2 + 32 * bitmap.bit_count() and not branch_bitmap & ~bitmap:
+            return bitmap, branch_bitmap
     raise InvariantBroken("a stored trie node is not a branch")
 
 
-def node_move(before: bytes | bytearray, now: bytes, kind_before: int, kind_now: int) -> bytes:
+def node_move(old_hash: bytes | bytearray, new_hash: bytes, old_kind: int, new_kind: int) -> bytes:
     """Encode a move, the old and new hash and kind at a position. An empty hash means no node."""
-    return b"".join((before or NO_HASH, now or NO_HASH, BYTES[kind_before << 4 | kind_now]))
+    return b"".join((old_hash or NO_HASH, new_hash or NO_HASH, BYTES[old_kind << 4 | new_kind]))
 
 
 def moved_from(move: bytes) -> NodeRef | None:
-    """Return the node before a move."""
+    """Return the node that was at a trie position before the recorded change (move), or None."""
     kind = move[64] >> 4
     return None if kind == NOTHING else NodeRef(move[:32], kind == BRANCH)
 
 
 def moved_to(move: bytes) -> NodeRef | None:
-    """Return the node after a move."""
+    """Return the node that is at a trie position after the recorded change (move), or None."""
     kind = move[64] & 15
     return None if kind == NOTHING else NodeRef(move[32:64], kind == BRANCH)
 
 
-def place_in(node: bytes, path: bytes) -> int:
+def insertion_offset(node: bytes, path: bytes) -> int:
     """Return the offset at which a missing key would be inserted into a bucket."""
     low, high = 0, (len(node) - PAIRS_AT) // PAIR_BYTES
     while low < high:
-        half = low + high >> 1
-        at = PAIRS_AT + half * PAIR_BYTES
-        if node[at : at + 32] < path:
-            low = half + 1
+        middle = low + high >> 1
+        offset = PAIRS_AT + middle * PAIR_BYTES
+        if node[offset : offset + 32] < path:
+            low = middle + 1
         else:
-            high = half
+            high = middle
     return PAIRS_AT + low * PAIR_BYTES

@@ -28,8 +28,8 @@ Pair = tuple[bytes, bytes]
 """A key's hash and its value's hash, 32 bytes each."""
 
 
-def packed(prefix: bytes) -> bytes:
-    """The nibbles as 32 bytes, the rest of them 0: the lowest path with that prefix."""
+def pack_prefix(prefix: bytes) -> bytes:
+    """Pack the nibbles into 32 bytes, padded with zeros. The result is the lowest path with this prefix."""
     return bytes.fromhex(_digits(prefix).ljust(DEPTH_MAX, "0"))
 
 
@@ -38,7 +38,7 @@ def _digits(prefix: bytes) -> str:
 
 
 def is_prefix(prefix: bytes) -> bool:
-    """Whether these are nibbles, and not too many."""
+    """Return whether the bytes are a valid prefix: at most DEPTH_MAX values from 0 to 15."""
     return len(prefix) <= DEPTH_MAX and all(nibble < 16 for nibble in prefix)
 
 
@@ -48,7 +48,10 @@ def starts_with(path: bytes, prefix: bytes) -> bool:
 
 
 def build(pairs: Sequence[Pair], prefix: bytes) -> tuple[NodeRef, list[Node]]:
-    """The subtree over these pairs, which are at least one, ascend, and begin with the prefix; and all its branches."""
+    """Build a subtree, and return its root and all its branches.
+
+    There must be at least one pair. The pairs must be in ascending order and begin with the prefix.
+    """
     nodes: list[Node] = []
     return _build(pairs, len(prefix), nodes), nodes
 
@@ -56,38 +59,42 @@ def build(pairs: Sequence[Pair], prefix: bytes) -> tuple[NodeRef, list[Node]]:
 def _build(pairs: Sequence[Pair], depth: int, nodes: list[Node]) -> NodeRef:
     if len(pairs) <= BUCKET_KEYS_MAX:
         return NodeRef(BUCKET_TAG.digest(b"".join([path + value for path, value in pairs])), False)
-    byte, shift = depth >> 1, 0 if depth & 1 else 4
-    slots: list[list[Pair]] = [[] for _ in range(16)]
+    byte_index, shift = depth >> 1, 0 if depth & 1 else 4
+    pairs_by_slot: list[list[Pair]] = [[] for _ in range(16)]
     for pair in pairs:
-        slots[pair[0][byte] >> shift & 15].append(pair)
-    children = [(slot, _build(below, depth + 1, nodes)) for slot, below in enumerate(slots) if below]
+        pairs_by_slot[pair[0][byte_index] >> shift & 15].append(pair)
+    children = [
+        (slot, _build(slot_pairs, depth + 1, nodes))
+        for slot, slot_pairs in enumerate(pairs_by_slot)
+        if slot_pairs
+    ]
     node = branch_of(children)
     nodes.append((node_key(depth, pairs[0][0]), node))
     return NodeRef(branch_hash(node), True)
 
 
 def join(children: Sequence[tuple[int, NodeRef]], prefix: bytes) -> tuple[NodeRef, Node]:
-    """The branch at `prefix` over children by ascending slot, at least one."""
+    """Build the branch at `prefix` from one or more children in ascending slot order."""
     node = branch_of(children)
-    return NodeRef(branch_hash(node), True), (node_key(len(prefix), packed(prefix)), node)
+    return NodeRef(branch_hash(node), True), (node_key(len(prefix), pack_prefix(prefix)), node)
 
 
 def find(reader: NodeReader, root: NodeRef, prefix: bytes) -> NodeRef | None:
-    """Return the node at a prefix, or None if there is none or a bucket is above it.
+    """Return the node at a prefix, or None if there is no such node or the path ends in a bucket before it.
 
     Raises InvariantBroken for a missing branch.
     """
-    path, ref = packed(prefix), root
+    path, ref = pack_prefix(prefix), root
     for depth, slot in enumerate(prefix):
         if not ref.branch:
             return None
-        found = dict(children_of(reader.branch(node_key(depth, path)))).get(slot)
-        if found is None:
+        child = dict(children_of(reader.branch(node_key(depth, path)))).get(slot)
+        if child is None:
             return None
-        ref = found
+        ref = child
     return ref
 
 
 def bucket_of(pairs: Sequence[Pair]) -> bytes:
-    """The bucket over these pairs, which ascend."""
+    """Encode the bucket that holds these pairs, which must be in ascending order."""
     return BUCKET_HEAD + b"".join([path + value for path, value in pairs])

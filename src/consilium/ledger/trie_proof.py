@@ -28,7 +28,7 @@ VALUE_TAG: Final = Tag("consilium/state-value/1")
 BUCKET_TAG: Final = Tag("consilium/state-bucket/1")
 BRANCH_TAG: Final = Tag("consilium/state-branch/1")
 EMPTY_STATE_ROOT: Final = Tag("consilium/state-empty/1").digest()
-"""The root hash of the state without keys."""
+"""The root hash of an empty state."""
 
 
 class BranchStep(Wire, frozen=True):
@@ -43,10 +43,10 @@ class BranchStep(Wire, frozen=True):
 
 
 class TrieProof(Wire, frozen=True):
-    """The branches from the root down, and where they end.
+    """The branches on the path from the root to a key, and the bucket in which the path ends.
 
-    `bucket` is the bucket's pairs (key hash, value hash), sorted, one after the other; empty when the path
-    ends in an absent slot of the last branch (or the state is empty, when there are no branches either).
+    `bucket` concatenates the bucket's sorted (key hash, value hash) pairs. It is empty if the path ends in an absent
+    slot of the last branch. If the state is empty, there are no branches either.
     """
 
     steps: Annotated[tuple[BranchStep, ...], msgspec.Meta(max_length=DEPTH_MAX)]
@@ -57,19 +57,20 @@ TRIE_PROOF_BYTES_MAX: Final = 1 + 3 + DEPTH_MAX * (1 + 3 + 3 + 512) + 3 + BUCKET
 
 
 def key_hash(key: bytes) -> Digest:
-    """The path of a key: 32 bytes, 64 nibbles, the high one of each byte first."""
+    """Return a key's path in the trie: 32 bytes, read as 64 nibbles with the high nibble of each byte first."""
     return KEY_TAG.digest(key)
 
 
 def value_hash(value: bytes) -> Digest:
-    """What a bucket holds for a value: 32 bytes."""
+    """Return the 32-byte hash that a bucket stores for a value."""
     return VALUE_TAG.digest(value)
 
 
 def verify_state(root_hash: bytes, key: bytes, value: bytes | None, proof: TrieProof) -> bool:
-    """Whether `proof` shows that the state under `root_hash` holds `value` for `key` (None: no such key).
+    """Return whether `proof` shows that the state with `root_hash` stores `value` under `key`.
 
-    Never raises for a proof that was decoded from the wire: whatever is wrong with it is `False`.
+    A value of None means that the key is absent. The function never raises for a proof that was decoded from the wire,
+    and returns False for an invalid one.
     """
     return verify_state_hashes(root_hash, key_hash(key), None if value is None else value_hash(value), proof)
 
@@ -77,51 +78,54 @@ def verify_state(root_hash: bytes, key: bytes, value: bytes | None, proof: TrieP
 def verify_state_hashes(root_hash: bytes, path: bytes, value: bytes | None, proof: TrieProof) -> bool:
     """Like `verify_state`, but takes the 32-byte hashes of the key and value."""
     depth = len(proof.steps)
-    running: bytes | None
+    running_hash: bytes | None
     if proof.bucket:
-        found = _bucket_value(proof.bucket, path, depth)
-        if found is False or found != value:
+        proved_value = _bucket_value(proof.bucket, path, depth)
+        if proved_value is False or proved_value != value:
             return False
-        running = BUCKET_TAG.digest(proof.bucket)
+        running_hash = BUCKET_TAG.digest(proof.bucket)
     elif value is not None:
         return False
     elif depth == 0:
         return root_hash == EMPTY_STATE_ROOT
     else:
-        running = None
+        running_hash = None
     for step in reversed(proof.steps):
         depth -= 1
-        running = _branch_above(step, _nibble_at(path, depth), running)
-        if running is None:
+        running_hash = _parent_hash(step, _nibble_at(path, depth), running_hash)
+        if running_hash is None:
             return False
-    return running == root_hash
+    return running_hash == root_hash
 
 
 def _bucket_value(bucket: bytes, path: bytes, depth: int) -> bytes | bool | None:
     """Return the value hash for `path`, None if it is absent, or False if the bucket is invalid for this path."""
     if len(bucket) % PAIR_BYTES or depth > DEPTH_MAX or len(path) != DIGEST_BYTES:
         return False
-    previous = b""
-    found = None
+    previous_key = b""
+    matching_value = None
     for start in range(0, len(bucket), PAIR_BYTES):
         key = bucket[start : start + DIGEST_BYTES]
-        if key <= previous or key.hex()[:depth] != path.hex()[:depth]:
+        if key <= previous_key or key.hex()[:depth] != path.hex()[:depth]:
             return False
         if key == path:
-            found = bucket[start + DIGEST_BYTES : start + PAIR_BYTES]
-        previous = key
-    return found
+            matching_value = bucket[start + DIGEST_BYTES : start + PAIR_BYTES]
+        previous_key = key
+    return matching_value
 
 
-def _branch_above(step: BranchStep, slot: int, child: bytes | None) -> bytes | None:
-    """The branch's hash with `child` in `slot` (None: absent). None where the step does not fit that."""
-    present = bool(step.bitmap >> slot & 1)
-    if present != (child is not None):
+def _parent_hash(step: BranchStep, slot: int, child_hash: bytes | None) -> bytes | None:
+    """Return the branch's hash with `child_hash` in `slot`, or None if the step is inconsistent with that.
+
+    A `child_hash` of None means that the slot is absent.
+    """
+    is_present = bool(step.bitmap >> slot & 1)
+    if is_present != (child_hash is not None):
         return None
-    if len(step.siblings) != (step.bitmap.bit_count() - present) * DIGEST_BYTES:
+    if len(step.siblings) != (step.bitmap.bit_count() - is_present) * DIGEST_BYTES:
         return None
-    before = (step.bitmap & ((1 << slot) - 1)).bit_count() * DIGEST_BYTES
-    hashes = step.siblings[:before] + (child or b"") + step.siblings[before:]
+    offset = (step.bitmap & ((1 << slot) - 1)).bit_count() * DIGEST_BYTES
+    hashes = step.siblings[:offset] + (child_hash or b"") + step.siblings[offset:]
     return BRANCH_TAG.digest(step.bitmap.to_bytes(2, "big"), hashes)
 
 

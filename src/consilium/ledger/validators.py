@@ -21,14 +21,14 @@ from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, Tag
 
 VALIDATORS_MAX: Final = 60
-"""The mask of lost turns must fit an unsigned 63-bit integer."""
+"""The maximum number of validators. The bitmask `Header.lost` has one bit for each, and must fit in 63 bits."""
 PRIMARY_HEIGHTS: Final = 64
 
 _SET_TAG: Final = Tag("consilium/validators/1")
 
 
 class Validator(codec.Wire, frozen=True):
-    """`key` signs votes and identifies the node to its peers; `institution` is the identity that runs it."""
+    """A validator. `key` signs its votes and identifies its node to peers, and `institution` is its operator's id."""
 
     key: codec.Bytes32
     institution: codec.Bytes16
@@ -39,25 +39,27 @@ class _ValidatorList(codec.Wire, frozen=True):
 
 
 class ValidatorSet:
-    """Validators in the order of their keys. Immutable; equal sets have equal hashes."""
+    """An immutable set of validators, sorted by key. Equal sets have equal hashes."""
 
     __slots__ = ("_index", "f", "hash", "keys", "n", "quorum", "validators", "weak_quorum")
 
     def __init__(self, validators: Sequence[Validator]) -> None:
-        ordered = tuple(sorted(validators, key=lambda v: v.key))
-        if not 1 <= len(ordered) <= VALIDATORS_MAX:
-            raise ValueError(f"a network has 1 to {VALIDATORS_MAX} validators, not {len(ordered)}")
-        self.validators: tuple[Validator, ...] = ordered
-        self.keys: tuple[bytes, ...] = tuple(v.key for v in ordered)
-        self._index: dict[bytes, int] = {key: i for i, key in enumerate(self.keys)}
-        if len(self._index) != len(ordered):
+        sorted_validators = tuple(sorted(validators, key=lambda validator: validator.key))
+        if not 1 <= len(sorted_validators) <= VALIDATORS_MAX:
+            raise ValueError(
+                f"a network must have 1 to {VALIDATORS_MAX} validators, not {len(sorted_validators)}"
+            )
+        self.validators: tuple[Validator, ...] = sorted_validators
+        self.keys: tuple[bytes, ...] = tuple(validator.key for validator in sorted_validators)
+        self._index: dict[bytes, int] = {key: index for index, key in enumerate(self.keys)}
+        if len(self._index) != len(sorted_validators):
             raise ValueError("two validators have the same key")
-        self.n: int = len(ordered)
+        self.n: int = len(sorted_validators)
         self.f: int = (self.n - 1) // 3
         self.quorum: int = (self.n + self.f + 2) // 2  # ⌈(n+f+1)/2⌉ in whole numbers
         self.weak_quorum: int = self.f + 1
         """The smallest number of validators that must include an honest one."""
-        self.hash: Digest = _SET_TAG.digest(codec.encode(_ValidatorList(list(ordered))))
+        self.hash: Digest = _SET_TAG.digest(codec.encode(_ValidatorList(list(sorted_validators))))
 
     def index(self, key: bytes) -> int | None:
         """Return the validator's index in key order, or None."""
@@ -80,29 +82,29 @@ class ValidatorSet:
 
 
 def first_primary(validators: ValidatorSet, height: int, parent_primary: bytes, parent_lost: int) -> int:
-    """The index of primary(height, view 0), from the parent header's `primary` and `lost`.
+    """Return the index of the primary of view 0 at `height`, given the parent header's `primary` and `lost`.
 
-    `parent_lost` counts by this set's order; give 0 when the set changed between parent and height.
+    The bits of `parent_lost` follow this set's order. Pass 0 if the set has changed since the parent.
     """
-    here = validators.index(parent_primary)
-    if here is None:
+    parent_index = validators.index(parent_primary)
+    if parent_index is None:
         # The parent's primary was removed, so the next key in order takes over.
         return sum(1 for key in validators.keys if key < parent_primary) % validators.n
     if height % PRIMARY_HEIGHTS:
-        return here
+        return parent_index
     for step in range(1, validators.n + 1):
-        candidate = (here + step) % validators.n
-        if not parent_lost >> candidate & 1:
-            return candidate
-    return (here + 1) % validators.n
+        candidate_index = (parent_index + step) % validators.n
+        if not parent_lost >> candidate_index & 1:
+            return candidate_index
+    return (parent_index + 1) % validators.n
 
 
 def primary(
     validators: ValidatorSet, height: int, view: int, parent_primary: bytes, parent_lost: int
 ) -> bytes:
-    """The key of primary(height, view): the view-th validator after the first one."""
-    first = first_primary(validators, height, parent_primary, parent_lost)
-    return validators.keys[(first + view) % validators.n]
+    """Return the key of the primary at this height and view. Each view moves on by one validator."""
+    first_index = first_primary(validators, height, parent_primary, parent_lost)
+    return validators.keys[(first_index + view) % validators.n]
 
 
 def lost_after(
@@ -112,19 +114,19 @@ def lost_after(
 
     Validators that were due before the proposer are marked. Those that the rotation skipped are cleared.
     """
-    lost = parent_lost
-    first = first_primary(validators, height, parent_primary, parent_lost)
-    here = validators.index(parent_primary)
-    if here is not None and height % PRIMARY_HEIGHTS == 0:
-        passed = (here + 1) % validators.n
-        while passed != first:
-            lost &= ~(1 << passed)
-            passed = (passed + 1) % validators.n
-    due = first
+    lost_mask = parent_lost
+    first_index = first_primary(validators, height, parent_primary, parent_lost)
+    parent_index = validators.index(parent_primary)
+    if parent_index is not None and height % PRIMARY_HEIGHTS == 0:
+        skipped_index = (parent_index + 1) % validators.n
+        while skipped_index != first_index:
+            lost_mask &= ~(1 << skipped_index)
+            skipped_index = (skipped_index + 1) % validators.n
+    due_index = first_index
     proposer_index = validators.index(proposer)
     if proposer_index is None:
         raise ValueError("the proposer is not a validator of this height")
-    while due != proposer_index:
-        lost |= 1 << due
-        due = (due + 1) % validators.n
-    return lost & ~(1 << proposer_index)
+    while due_index != proposer_index:
+        lost_mask |= 1 << due_index
+        due_index = (due_index + 1) % validators.n
+    return lost_mask & ~(1 << proposer_index)

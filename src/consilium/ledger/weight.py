@@ -22,7 +22,7 @@ TRANSACTION_WEIGHT_MAX: Final = 100_000
 BATCH_WEIGHT_MAX: Final = 250_000
 """The limit on a batch's weight. A heavier batch is never created or stored, so it cannot invalidate a proposal."""
 BLOCK_WEIGHT_MAX: Final = 1_000_000
-"""An honest replica never prepares a heavier block.
+"""The limit on a block's weight. An honest replica never prepares a heavier block.
 
 Transactions that exceed it through state charges are postponed.
 """
@@ -30,7 +30,7 @@ NAME_BYTES: Final = 16
 """The unit in which bodies are weighed, about the size of one id."""
 
 Weigh: TypeAlias = Callable[[Operation], int]
-"""The weight of an operation, from its name and its size."""
+"""A function that computes an operation's weight from its name and size."""
 
 
 class Weight(NamedTuple):
@@ -57,4 +57,4 @@ def transaction_weight(transaction: Transaction, weigh: Weigh) -> int:
 
 def batch_weight(transactions: Iterable[Verified[Transaction]], weigh: Weigh) -> int:
     """Return a batch's static weight, excluding state-dependent charges."""
-    return sum(transaction_weight(one.value, weigh) for one in transactions)
+    return sum(transaction_weight(transaction.value, weigh) for transaction in transactions)

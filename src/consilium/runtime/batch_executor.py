@@ -14,7 +14,7 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.threads import OWN_WAITING_MAX, Bulkhead
 
 BATCH_SIZE_MAX: Final = 64
-"""The largest batch. The first call in a batch waits for the last."""
+"""The maximum number of calls in a batch. It bounds latency, because each call waits for its whole batch."""
 
 _In = TypeVar("_In")
 _Out = TypeVar("_Out")
@@ -23,28 +23,28 @@ _Out = TypeVar("_Out")
 class BatchExecutor(Generic[_In, _Out]):
     """Batches concurrent requests to `work`, which returns one result or `Refused` per request, in order.
 
-    At most `at_once` batches run at a time, in the thread pool named `part` (`runtime.threads`). If too many
-    requests are waiting, new ones are rejected with `code`.
+    At most `concurrency` batches run at a time, in the thread pool named `pool_name` (`runtime.threads`). If too many
+    requests are waiting, new ones are rejected with `busy_code`.
     """
 
     def __init__(
         self,
-        part: str,
-        code: str,
+        pool_name: str,
+        busy_code: str,
         work: Callable[[Sequence[_In]], Sequence[_Out | Refused]],
         *,
-        at_once: int = 1,
+        concurrency: int = 1,
     ) -> None:
-        self._threads = Bulkhead(part, code)
-        self._part = part
-        self._code = code
+        self._threads = Bulkhead(pool_name, busy_code)
+        self._pool_name = pool_name
+        self._busy_code = busy_code
         self._work = work
-        self._at_once = at_once
+        self._concurrency = concurrency
         self._waiting: list[tuple[_In, asyncio.Future[_Out]]] = []
         self._running: set[asyncio.Task[None]] = set()
-        self._under_way = 0
+        self._active_count = 0
 
-    async def ask(self, question: _In) -> _Out:
+    async def submit(self, request: _In) -> _Out:
         """Submit a request and return its result.
 
         Raises:
@@ -52,51 +52,53 @@ class BatchExecutor(Generic[_In, _Out]):
                 raises an exception, every request in that batch receives it.
         """
         if len(self._waiting) >= OWN_WAITING_MAX:
-            raise Refused(self._code, f"{OWN_WAITING_MAX} requests are already waiting for the {self._part}")
-        answer: asyncio.Future[_Out] = asyncio.get_running_loop().create_future()
-        self._waiting.append((question, answer))
-        if self._under_way < self._at_once:
-            self._under_way += 1
-            running = asyncio.create_task(self._run())
-            self._running.add(running)
-            running.add_done_callback(self._running.discard)
-        return await answer
+            raise Refused(
+                self._busy_code, f"{OWN_WAITING_MAX} requests are already waiting for the {self._pool_name}"
+            )
+        future: asyncio.Future[_Out] = asyncio.get_running_loop().create_future()
+        self._waiting.append((request, future))
+        if self._active_count < self._concurrency:
+            self._active_count += 1
+            task = asyncio.create_task(self._run())
+            self._running.add(task)
+            task.add_done_callback(self._running.discard)
+        return await future
 
     async def _run(self) -> None:
         try:
-            await self._rounds()
+            await self._run_batches()
         finally:
-            # not in a done callback: a request that arrived before it ran would wait for ever
-            self._under_way -= 1
+            # A done callback would be too late: a request that arrived before the callback would wait forever.
+            self._active_count -= 1
 
-    async def _rounds(self) -> None:
+    async def _run_batches(self) -> None:
         while self._waiting:
-            taken, self._waiting = self._waiting[:BATCH_SIZE_MAX], self._waiting[BATCH_SIZE_MAX:]
-            asked = [(question, answer) for question, answer in taken if not answer.done()]
-            if not asked:  # all callers have cancelled
+            batch, self._waiting = self._waiting[:BATCH_SIZE_MAX], self._waiting[BATCH_SIZE_MAX:]
+            live_requests = [(request, future) for request, future in batch if not future.done()]
+            if not live_requests:  # all callers have cancelled
                 continue
             try:
-                answers = await self._threads.run(self._work, [question for question, _ in asked])
-            except Exception as error:  # noqa: BLE001 - whoever asked is told, and decides what it means
-                for _, answer in asked:
-                    if not answer.done():
-                        answer.set_exception(error)
+                outcomes = await self._threads.run(self._work, [request for request, _ in live_requests])
+            except Exception as error:  # noqa: BLE001 - each caller receives the error
+                for _, future in live_requests:
+                    if not future.done():
+                        future.set_exception(error)
                 continue
-            for (_, answer), found in zip(asked, answers, strict=True):
-                if answer.done():
+            for (_, future), outcome in zip(live_requests, outcomes, strict=True):
+                if future.done():
                     continue
-                if isinstance(found, Refused):
-                    answer.set_exception(found)
+                if isinstance(outcome, Refused):
+                    future.set_exception(outcome)
                 else:
-                    answer.set_result(found)
+                    future.set_result(outcome)
 
 
-def each(questions: Sequence[Callable[[], _Out]]) -> list[_Out | Refused]:
+def call_each(calls: Sequence[Callable[[], _Out]]) -> list[_Out | Refused]:
     """A `work` function for `BatchExecutor` that runs each callable and returns its result or its `Refused`."""
-    answers: list[_Out | Refused] = []
-    for question in questions:
+    outcomes: list[_Out | Refused] = []
+    for call in calls:
         try:
-            answers.append(question())
+            outcomes.append(call())
         except Refused as refusal:
-            answers.append(refusal)
-    return answers
+            outcomes.append(refusal)
+    return outcomes

@@ -35,47 +35,47 @@ class Batcher(Generic[_I, _O]):
         self._size_max = size_max
         self._busy_code = busy_code
         self._waiting: deque[tuple[_I, asyncio.Future[_O]]] = deque()
-        self._callers = 0
+        self._caller_count = 0
         self._task: asyncio.Task[None] | None = None
 
     async def call(self, item: _I) -> _O:
         """Add an item to the next batch, and return its result. If the caller is cancelled, the item may still run."""
         if len(self._waiting) >= WAITING_CALLS_MAX:
             raise Refused(self._busy_code, f"{WAITING_CALLS_MAX} calls are already waiting")
-        result: asyncio.Future[_O] = asyncio.get_running_loop().create_future()
-        self._waiting.append((item, result))
+        future: asyncio.Future[_O] = asyncio.get_running_loop().create_future()
+        self._waiting.append((item, future))
         if self._task is None or self._task.done():
             self._task = asyncio.create_task(self._run(), name="batcher")
-        self._callers += 1
+        self._caller_count += 1
         try:
-            return await result
+            return await future
         finally:
-            self._callers -= 1
-            if not self._callers and self._task is not None:
+            self._caller_count -= 1
+            if not self._caller_count and self._task is not None:
                 self._task.cancel()
                 self._task = None
                 self._waiting.clear()
 
     async def _run(self) -> None:
         while self._waiting:
-            taken = (self._waiting.popleft() for _ in range(min(len(self._waiting), self._size_max)))
-            batch = [(item, result) for item, result in taken if not result.done()]
+            dequeued_calls = (self._waiting.popleft() for _ in range(min(len(self._waiting), self._size_max)))
+            batch = [(item, future) for item, future in dequeued_calls if not future.done()]
             outcomes: Sequence[_O | BaseException]
             try:
                 outcomes = await self._work([item for item, _ in batch]) if batch else ()
             except (asyncio.CancelledError, GeneratorExit):
-                for _, result in batch:
-                    result.cancel()
+                for _, future in batch:
+                    future.cancel()
                 raise
             except BaseException as error:  # noqa: BLE001 (each caller raises it)
                 outcomes = [error] * len(batch)
-            for (_, result), outcome in zip(batch, outcomes, strict=True):
-                if result.done():
+            for (_, future), outcome in zip(batch, outcomes, strict=True):
+                if future.done():
                     continue
                 if isinstance(outcome, BaseException):
-                    result.set_exception(outcome)
+                    future.set_exception(outcome)
                 else:
-                    result.set_result(outcome)
+                    future.set_result(outcome)
 
 
 class SharedThread:

@@ -1,4 +1,4 @@
-"""The only module that reads the clock.
+"""Read the wall clock and the monotonic clock. No other module reads them directly.
 
 Use `monotonic_s` for deadlines and ages, `stopwatch_s` for measurements and for waits that block a thread, and the
 `wall_*` functions for timestamps. Each function looks up its source when it is called, so a test can replace it.
@@ -95,10 +95,10 @@ class ForwardClock:
     def __init__(self, path: Path, chain_id: bytes | None) -> None:
         self._path = path
         self._chain_id = chain_id
-        self._seen: tuple[int, int] | None = None
+        self._file_version: tuple[int, int] | None = None
         self._ahead_ms = -AHEAD_MS_MAX
-        self._look()
-        if self._seen is None:
+        self._reload_if_changed()
+        if self._file_version is None:
             self._ahead_ms = 0
 
     def __call__(self) -> int:
@@ -107,46 +107,46 @@ class ForwardClock:
     @property
     def ahead_ms(self) -> int:
         """The network's offset from this machine's clock. It is negative if the network is behind."""
-        self._look()
+        self._reload_if_changed()
         return self._ahead_ms
 
-    def forward(self, ms: int) -> int:
+    def forward(self, step_ms: int) -> int:
         """Advance the network's clock and return the new time. Raises `Refused` (`clock.bad_step`)."""
         if self._chain_id is None:
             raise ValueError("the clock needs a chain id before it can be advanced")
         with exclusive_folder_lock(self._path.parent):  # two programs may do this at the same time
-            ahead_ms = self.ahead_ms + ms
-            if ms < 0 or ahead_ms > AHEAD_MS_MAX:
+            ahead_ms = self.ahead_ms + step_ms
+            if step_ms < 0 or ahead_ms > AHEAD_MS_MAX:
                 raise Refused(
                     "clock.bad_step",
-                    f"cannot advance the clock by {ms} ms to an offset of {ahead_ms} ms: "
+                    f"cannot advance the clock by {step_ms} ms to an offset of {ahead_ms} ms: "
                     f"the step must not be negative, and the offset must be at most {AHEAD_MS_MAX} ms",
                 )
             _write(self._path, _Ahead(self._chain_id.hex(), ahead_ms))
         return self()
 
-    def _look(self) -> None:
+    def _reload_if_changed(self) -> None:
         """Reload the file if it has changed. The check itself takes microseconds."""
         try:
-            found = self._path.stat()
+            file_stat = self._path.stat()
         except FileNotFoundError:
             return
-        seen = (found.st_ino, found.st_mtime_ns)
-        if seen != self._seen:
+        file_version = (file_stat.st_ino, file_stat.st_mtime_ns)
+        if file_version != self._file_version:
             self._ahead_ms = max(self._ahead_ms, self._read())
-            self._seen = seen
+            self._file_version = file_version
 
     def _read(self) -> int:
         try:
-            said = msgspec.json.decode(read_bounded(self._path, CLOCK_BYTES_MAX), type=_Ahead)
+            clock_file = msgspec.json.decode(read_bounded(self._path, CLOCK_BYTES_MAX), type=_Ahead)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise Refused("clock.malformed", f"{self._path}: {error}") from None
-        if self._chain_id is not None and said.chain_id != self._chain_id.hex():
+        if self._chain_id is not None and clock_file.chain_id != self._chain_id.hex():
             raise Refused(
                 "clock.other_network",
-                f"{self._path}: this clock belongs to another chain, {said.chain_id[:100]}",
+                f"{self._path}: this clock belongs to another chain, {clock_file.chain_id[:100]}",
             )
-        return said.ahead_ms
+        return clock_file.ahead_ms
 
 
 def begin_clock(path: Path, chain_id: bytes, time_ms: int) -> None:
@@ -157,8 +157,8 @@ def begin_clock(path: Path, chain_id: bytes, time_ms: int) -> None:
     _write(path, _Ahead(chain_id.hex(), ahead_ms))
 
 
-def _write(path: Path, said: _Ahead) -> None:
-    write_atomically(path, msgspec.json.encode(said) + b"\n")
+def _write(path: Path, clock_file: _Ahead) -> None:
+    write_atomically(path, msgspec.json.encode(clock_file) + b"\n")
 
 
 class NodeClock:
@@ -175,12 +175,12 @@ class NodeClock:
         """Use this time source from now on."""
         self._now_ms = now_ms
 
-    def apart_ms(self, said_ms: int) -> int:
+    def apart_ms(self, signed_ms: int) -> int:
         """Return the distance of a signed timestamp from the node's time or the host's time, whichever is nearer.
 
         A signer on this host uses the host's clock, even if it is wrong, while others agree with the network's.
         """
-        return min(abs(self() - said_ms), abs(self.host_ms() - said_ms))
+        return min(abs(self() - signed_ms), abs(self.host_ms() - signed_ms))
 
 
 def named_clock(chain_id: bytes | None, environment: Mapping[str, str] = os.environ) -> ForwardClock | None:

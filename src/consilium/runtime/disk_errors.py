@@ -34,53 +34,60 @@ CODES: Final = {
     errno.ETIMEDOUT: "store.io_error",
 }
 """The error code for each errno. The last three come from network file systems."""
-OF_ANYTHING: Final = frozenset(
+AMBIGUOUS_ERRNOS: Final = frozenset(
     (errno.EACCES, errno.EPERM, errno.ENOMEM, errno.ENXIO, errno.ENODEV, errno.ENOTCONN, errno.ETIMEDOUT)
 )
 """Errors that sockets and processes also produce. They count as disk errors only if a file is named."""
-_SAID: Final = {os.strerror(number): code for number, code in CODES.items()}
+_CODES_BY_MESSAGE: Final = {os.strerror(number): code for number, code in CODES.items()}
 
 
 def code_in(text: str) -> str | None:
     """Return the error code for a library message that ends with the system's error text, or None."""
-    return next((code for said, code in _SAID.items() if text.rstrip().endswith(said)), None)
+    return next(
+        (
+            code
+            for system_message, code in _CODES_BY_MESSAGE.items()
+            if text.rstrip().endswith(system_message)
+        ),
+        None,
+    )
 
 
-def refusal_of(error: BaseException, place: Path | None = None) -> Refused | None:
+def refusal_of(error: BaseException, path: Path | None = None) -> Refused | None:
     """Convert a disk-related OSError to `Refused`. Return None for any other error."""
     if not isinstance(error, OSError) or error.errno not in CODES:
         return None
-    named = place if error.filename is None else error.filename
-    if named is None and error.errno in OF_ANYTHING:
+    file_name = path if error.filename is None else error.filename
+    if file_name is None and error.errno in AMBIGUOUS_ERRNOS:
         return None
-    words = error.strerror or str(error)
-    return Refused(CODES[error.errno], words if named is None else f"{_text(named)}: {words}")
+    reason = error.strerror or str(error)
+    return Refused(CODES[error.errno], reason if file_name is None else f"{_text(file_name)}: {reason}")
 
 
 @contextmanager
-def translate_disk_errors(place: Path) -> Iterator[None]:
-    """Convert disk errors in the block to `Refused`, naming `place` if the error has no file name."""
+def translate_disk_errors(path: Path) -> Iterator[None]:
+    """Convert disk errors in the block to `Refused`, naming `path` if the error has no file name."""
     try:
         yield
     except OSError as error:
-        refusal = refusal_of(error, place)
+        refusal = refusal_of(error, path)
         if refusal is None:
             raise
         raise refusal from None
 
 
-def failed(place: Path, doing: str, error: OSError) -> InvariantBroken:
-    """Return the fatal error for a running node whose disk failed while it was reading or writing `place`."""
-    refusal = refusal_of(error, place)
-    said = f"{place}: failed while {doing}: {error.strerror or error}"
-    return InvariantBroken(said) if refusal is None else StoreFailed(refusal.code, said)
+def failed(path: Path, activity: str, error: OSError) -> InvariantBroken:
+    """Return the fatal error for a running node whose disk failed while it was reading or writing `path`."""
+    refusal = refusal_of(error, path)
+    message = f"{path}: failed while {activity}: {error.strerror or error}"
+    return InvariantBroken(message) if refusal is None else StoreFailed(refusal.code, message)
 
 
-def damage(broken: InvariantBroken) -> Refused:
+def damage(error: InvariantBroken) -> Refused:
     """Convert a failure while opening a store to `Refused`: the disk's error code if there is one, or else
     `store.corrupt`.
     """
-    return Refused(broken.code if isinstance(broken, StoreFailed) else "store.corrupt", str(broken))
+    return Refused(error.code if isinstance(error, StoreFailed) else "store.corrupt", str(error))
 
 
 def _text(name: object) -> str:

@@ -41,8 +41,8 @@ class TomlFile:
 
         For a missing key, it is the line of the enclosing table, or only the file if there is none.
         """
-        line = _line_of(self.text, key)
-        return str(self.path) if line is None else f"{self.path}: line {line}"
+        line_number = _line_of(self.text, key)
+        return str(self.path) if line_number is None else f"{self.path}: line {line_number}"
 
 
 def read_toml(path: Path, bytes_max: int) -> TomlFile:
@@ -52,45 +52,47 @@ def read_toml(path: Path, bytes_max: int) -> TomlFile:
         text = raw.decode("utf-8")
         return TomlFile(path, text, tomllib.loads(text))
     except UnicodeDecodeError as error:
-        line = raw.count(b"\n", 0, error.start) + 1
-        told = f"the byte at offset {error.start} is not UTF-8. Save the file as UTF-8"
-        raise Refused("config.malformed", f"{path}: line {line}: {told}") from None
+        line_number = raw.count(b"\n", 0, error.start) + 1
+        reason = f"the byte at offset {error.start} is not UTF-8. Save the file as UTF-8"
+        raise Refused("config.malformed", f"{path}: line {line_number}: {reason}") from None
     except (tomllib.TOMLDecodeError, RecursionError) as error:
         raise Refused("config.malformed", f"{path}: {error}") from None
 
 
 def _line_of(text: str, key: str) -> int | None:
     """Return the number of the line that matches the longest prefix of a key's path."""
-    table, length, found = "", 0, None
-    tables: Counter[str] = Counter()
-    for number, line in enumerate(text.split("\n"), 1):
+    table, best_length, best_line = "", 0, None
+    table_counts: Counter[str] = Counter()
+    for line_number, line in enumerate(text.split("\n"), 1):
         if header := _HEADER.match(line):
-            table = _plain(header[2])
+            table = _strip_quotes(header[2])
             if header[1] == "[[":
-                tables[table] += 1
-                table = f"{table}[{tables[table] - 1}]"
-            here = table
-        elif named := _KEY.match(line):
-            here = f"{table}.{_plain(named[1])}".removeprefix(".")
+                table_counts[table] += 1
+                table = f"{table}[{table_counts[table] - 1}]"
+            key_path = table
+        elif key_match := _KEY.match(line):
+            key_path = f"{table}.{_strip_quotes(key_match[1])}".removeprefix(".")
         else:
             continue
-        if len(here) > length and re.match(rf"{re.escape(here)}(?:[.\[]|$)", key):
-            length, found = len(here), number
-    return found
+        if len(key_path) > best_length and re.match(rf"{re.escape(key_path)}(?:[.\[]|$)", key):
+            best_length, best_line = len(key_path), line_number
+    return best_line
 
 
-def _plain(name: str) -> str:
+def _strip_quotes(name: str) -> str:
     return re.sub(r"""[\s"']""", "", name)
 
 
 def json_fault(raw: bytes, error: Exception) -> str:
     """Format a JSON decoding error with its line number and field path."""
-    sentence, _, place = str(error).partition(" - at `$")
+    sentence, _, field_path = str(error).partition(" - at `$")
     if offset := re.search(r"\(byte (\d+)\)$", sentence):
-        line = raw.count(b"\n", 0, int(offset[1])) + 1
-        return f"line {line}: {sentence}"
-    member = place.strip("`.")
+        line_number = raw.count(b"\n", 0, int(offset[1])) + 1
+        return f"line {line_number}: {sentence}"
+    member = field_path.strip("`.")
     names = re.findall(r"\w+", re.sub(r"\[[^\]]*\]", "", member))
-    found = [*re.finditer(rb'"%s"\s*:' % names[-1].encode(), raw)] if names else []
-    line_told = f"line {raw.count(bytes([10]), 0, found[0].start()) + 1}: " if len(found) == 1 else ""
-    return f"{line_told}{member}: {sentence}" if member else sentence
+    key_matches = [*re.finditer(rb'"%s"\s*:' % names[-1].encode(), raw)] if names else []
+    line_prefix = (
+        f"line {raw.count(bytes([10]), 0, key_matches[0].start()) + 1}: " if len(key_matches) == 1 else ""
+    )
+    return f"{line_prefix}{member}: {sentence}" if member else sentence

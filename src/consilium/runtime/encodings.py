@@ -21,9 +21,9 @@ def encoding_of(head: bytes) -> tuple[int, str]:
     Without a mark, a zero byte next to the first ASCII character indicates UTF-16, unless two more zero bytes
     follow.
     """
-    for mark, name in _MARKS:
-        if head.startswith(mark):
-            return len(mark), name
+    for bom, encoding in _MARKS:
+        if head.startswith(bom):
+            return len(bom), encoding
     if len(head) > 1 and head[2:4] != b"\0\0":
         if head[0] and not head[1]:
             return 0, "utf-16-le"
@@ -37,10 +37,10 @@ def as_utf8(raw: bytes) -> bytes:
 
     If the text is invalid in the encoding that was detected, this function does not convert any of it.
     """
-    mark, encoding = encoding_of(raw)
+    bom_length, encoding = encoding_of(raw)
     if encoding == "utf-8":
-        return raw[mark:]
+        return raw[bom_length:]
     try:
-        return raw[mark:].decode(encoding).encode()
+        return raw[bom_length:].decode(encoding).encode()
     except UnicodeError:
         return raw

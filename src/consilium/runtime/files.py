@@ -50,8 +50,8 @@ def read_bounded(path: Path, bytes_max: int) -> bytes:
     except PermissionError as error:
         raise Refused("config.unreadable", f"{path}: {error.strerror}") from None
     except OSError as error:
-        told = disk_errors.refusal_of(error, path)
-        raise told or Refused("config.unreadable", f"{path}: {error.strerror}") from None
+        disk_error = disk_errors.refusal_of(error, path)
+        raise disk_error or Refused("config.unreadable", f"{path}: {error.strerror}") from None
     if len(raw) > bytes_max:
         raise Refused("config.malformed", f"{path}: more than {bytes_max} bytes")
     return raw
@@ -62,12 +62,12 @@ def exclusive_folder_lock(folder: Path) -> Iterator[None]:
     """Hold an exclusive lock on a folder, so that concurrent read-modify-write updates of its files do not lose
     changes.
     """
-    opened = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        fcntl.flock(opened, fcntl.LOCK_EX)
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
         yield
     finally:
-        os.close(opened)
+        os.close(descriptor)
 
 
 def write_atomically(path: Path, raw: bytes, mode: int = 0o644) -> None:
@@ -85,8 +85,8 @@ def write_atomically(path: Path, raw: bytes, mode: int = 0o644) -> None:
 
 def change_marker(path: Path) -> FileVersion:
     """Return a marker that changes whenever a file, or a folder's list of names, changes. Raises OSError."""
-    found = path.stat()
-    return found.st_mtime_ns, found.st_size, found.st_ino
+    file_stat = path.stat()
+    return file_stat.st_mtime_ns, file_stat.st_size, file_stat.st_ino
 
 
 def create_secret(path: Path, text: str) -> None:
@@ -98,9 +98,9 @@ def create_secret(path: Path, text: str) -> None:
 def read_secret(path: Path) -> str:
     """Read a secret file. Raises `Refused` (`config.insecure_file`) if other users could read it."""
     raw = read_bounded(path, SECRET_FILE_BYTES_MAX)
-    found = path.stat()
-    mode = stat.S_IMODE(found.st_mode)
-    if mode & 0o007 or (mode & 0o070 and not _is_own_group(found.st_gid)):
+    file_stat = path.stat()
+    mode = stat.S_IMODE(file_stat.st_mode)
+    if mode & 0o007 or (mode & 0o070 and not _is_own_group(file_stat.st_gid)):
         raise Refused("config.insecure_file", f"{path}: mode {mode:04o}; expected {SECRET_MODE:04o}")
     try:
         return as_utf8(raw).decode("ascii").strip()
@@ -108,24 +108,28 @@ def read_secret(path: Path) -> str:
         raise Refused("config.malformed_secret", f"{path}: not ASCII text") from None
 
 
-def _is_own_group(group: int) -> bool:
+def _is_own_group(group_id: int) -> bool:
     """Return whether this process belongs to the group and no other known user does.
 
     The group must be unnamed or have the user's name. Root's group never qualifies.
     """
-    if group == 0 or group not in (os.getegid(), *os.getgroups()):
+    if group_id == 0 or group_id not in (os.getegid(), *os.getgroups()):
         return False
-    user = os.geteuid()
-    others = {known.pw_name for known in pwd.getpwall() if known.pw_gid == group and known.pw_uid != user}
+    user_id = os.geteuid()
+    other_members = {
+        account.pw_name
+        for account in pwd.getpwall()
+        if account.pw_gid == group_id and account.pw_uid != user_id
+    }
     try:
-        own = pwd.getpwuid(user).pw_name
+        user_name = pwd.getpwuid(user_id).pw_name
     except KeyError:
-        own = ""
+        user_name = ""
     try:
-        named = grp.getgrgid(group)
+        group_entry = grp.getgrgid(group_id)
     except KeyError:
-        return not others
-    return named.gr_name == own and not others and {*named.gr_mem} <= {own}
+        return not other_members
+    return group_entry.gr_name == user_name and not other_members and {*group_entry.gr_mem} <= {user_name}
 
 
 def create_node_key(path: Path) -> SigningKey:

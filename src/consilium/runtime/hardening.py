@@ -34,7 +34,7 @@ _PR_GET_DUMPABLE: Final = 3
 _PR_SET_DUMPABLE: Final = 4
 
 
-def keep_secrets_in() -> None:
+def disable_core_dumps() -> None:
     """Disable core dumps and tracing by the same user for this process, and verify the result.
 
     Raises:
@@ -46,7 +46,7 @@ def keep_secrets_in() -> None:
         raise Refused("cli.core_dumps", str(error)) from None
     if sys.platform == "linux":
         ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_DUMPABLE, 0, 0, 0, 0)
-    if not secrets_are_kept_in():
+    if not are_core_dumps_disabled():
         raise Refused("cli.core_dumps")
 
 
@@ -67,7 +67,7 @@ def occupy_standard_streams() -> None:
             setattr(sys, name, open(os.devnull, "r" if name == "stdin" else "w", encoding="utf-8"))  # noqa: SIM115
 
 
-def secrets_are_kept_in() -> bool:
+def are_core_dumps_disabled() -> bool:
     """Return whether the kernel confirms that this process cannot dump core."""
     if resource.getrlimit(resource.RLIMIT_CORE) != (0, 0):
         return False

@@ -1,4 +1,4 @@
-"""Let a package export names without importing the modules that define them until a program asks for one."""
+"""Export a package's names lazily, so that a module is imported only when one of its names is first used."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ def lazy_exports(package: str) -> Callable[[str], Any]:
     def resolve(name: str) -> Any:
         if name not in sys.modules[package].__all__:
             raise AttributeError(f"module {package!r} has no attribute {name!r}")
-        module, original = _origins(package)[name]
+        module, original_name = _origins(package)[name]
         if module == package:
-            return import_module(f"{package}.{original}")
-        return getattr(__import__(module, fromlist=[original]), original)
+            return import_module(f"{package}.{original_name}")
+        return getattr(__import__(module, fromlist=[original_name]), original_name)
 
     return resolve
 

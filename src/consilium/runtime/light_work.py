@@ -7,11 +7,11 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 
 LIGHT_BYTES: Final = 4 * 1024
-"""Parsing or converting less than this takes about a millisecond at most."""
+"""The input size below which work runs on the event loop. Parsing that much takes at most about a millisecond."""
 
 _T = TypeVar("_T")
 
 
-async def computed(work: Callable[[], _T], size: int) -> _T:
+async def compute(work: Callable[[], _T], size: int) -> _T:
     """Run CPU-bound work on `size` bytes, in a thread unless it is light. The work must do no I/O."""
     return work() if size < LIGHT_BYTES else await asyncio.to_thread(work)

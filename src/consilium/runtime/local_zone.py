@@ -12,8 +12,8 @@ LOCALTIME: Final = Path("/etc/localtime")
 
 def local_zone() -> ZoneInfo:
     """Return the zone that `TZ` or the operating system names, or UTC if neither names a known one."""
-    named = os.environ.get("TZ", "").lstrip(":") or str(LOCALTIME.resolve()).rpartition("zoneinfo/")[2]
+    zone_name = os.environ.get("TZ", "").lstrip(":") or str(LOCALTIME.resolve()).rpartition("zoneinfo/")[2]
     try:
-        return ZoneInfo(named or "UTC")
+        return ZoneInfo(zone_name or "UTC")
     except (ZoneInfoNotFoundError, ValueError, OSError):
         return ZoneInfo("UTC")

@@ -24,13 +24,13 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Pause:
-    """A round's result that replaces the interval once, for example because more work is waiting."""
+    """A value that the periodic work returns to override the next interval, for example because more work is waiting."""
 
     seconds: float
 
 
 class Failure(NamedTuple):
-    """A round that raised a tolerated error."""
+    """The details of one run of a periodic task that raised a tolerated error."""
 
     error: Any
     """An instance of one of `Tolerance.errors`."""
@@ -41,7 +41,7 @@ class Failure(NamedTuple):
 
 
 class Tolerance(NamedTuple):
-    """The errors that a periodic task outlasts."""
+    """The errors that do not end a periodic task, and how the task reports them and backs off."""
 
     errors: tuple[type[Exception], ...] = ()
     report: Callable[[Failure], object] | None = None
@@ -51,7 +51,7 @@ class Tolerance(NamedTuple):
 
 
 def log_outages(log: FilteringBoundLogger, event: str) -> Tolerance:
-    """Return a tolerance for `Refused` that logs a warning once for each outage, and again if the code changes."""
+    """Return a policy that tolerates `Refused` errors. It logs one warning per outage, and another if the code changes."""
 
     def report(failure: Failure) -> None:
         if failure.is_new:
@@ -78,26 +78,26 @@ async def periodically(
         tolerance: The errors that do not end the task.
     """
     errors, report, backoff = tolerance or Tolerance()
-    failures, last_cause = 0, None
+    failure_count, last_cause = 0, None
     if wait_first:
         await asyncio.sleep(interval_s)
     while True:
         started_s = monotonic_s()
         try:
-            result = await work()
+            round_result = await work()
         except errors as error:
-            failures += 1
-            pause_s = interval_s if backoff is None else backoff.delay_s(failures)
+            failure_count += 1
+            pause_s = interval_s if backoff is None else backoff.delay_s(failure_count)
             cause = type(error), error.code if isinstance(error, Refused) else ""
             if report and inspect.isawaitable(
-                pending := report(Failure(error, cause != last_cause, pause_s))
+                report_result := report(Failure(error, cause != last_cause, pause_s))
             ):
-                await pending
+                await report_result
             last_cause = cause
         else:
-            failures, last_cause = 0, None
-            if isinstance(result, Pause):
-                pause_s = result.seconds
+            failure_count, last_cause = 0, None
+            if isinstance(round_result, Pause):
+                pause_s = round_result.seconds
             else:
                 pause_s = max(interval_s, rest_factor * (monotonic_s() - started_s))
         await asyncio.sleep(pause_s)

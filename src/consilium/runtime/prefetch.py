@@ -23,15 +23,15 @@ async def in_threads(work: Callable[[_T], _R], items: Iterable[_T]) -> AsyncGene
 
     A caller that may stop early should use `contextlib.aclosing`, so that no further items are started.
     """
-    begun = ((item, asyncio.create_task(asyncio.to_thread(work, item))) for item in items)
-    running = deque(islice(begun, AHEAD_MAX))
+    task_source = ((item, asyncio.create_task(asyncio.to_thread(work, item))) for item in items)
+    running_tasks = deque(islice(task_source, AHEAD_MAX))
     try:
-        while running:
-            item, task = running.popleft()
+        while running_tasks:
+            item, task = running_tasks.popleft()
             result = await task
-            running.extend(islice(begun, 1))
+            running_tasks.extend(islice(task_source, 1))
             yield item, result
     finally:
-        for _, task in running:
+        for _, task in running_tasks:
             task.cancel()
-        await asyncio.gather(*(task for _, task in running), return_exceptions=True)
+        await asyncio.gather(*(task for _, task in running_tasks), return_exceptions=True)

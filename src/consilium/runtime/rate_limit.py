@@ -10,7 +10,7 @@ from consilium.runtime.clock import monotonic_s
 
 MINUTE_MS: Final = 60_000
 KEYS_MAX: Final = 16_384
-"""Beyond this, the limiter forgets the key that was idle longest, which then starts with a full bucket."""
+"""The maximum number of tracked keys. The longest idle key is evicted first, and starts again with a full bucket."""
 
 
 class RateLimiter:
@@ -44,11 +44,14 @@ class RateLimiter:
         return self._spend(key, 1, on_credit=True)
 
     def _spend(self, key: Hashable, tokens: int, *, on_credit: bool) -> float:
-        now_ms, bucket = self._clock_ms(), hash(key)
-        left, since_ms = self._buckets.pop(bucket, (self._burst, now_ms))
+        now_ms, key_hash = self._clock_ms(), hash(key)
+        remaining_tokens, since_ms = self._buckets.pop(key_hash, (self._burst, now_ms))
         elapsed_ms = max(0.0, now_ms - since_ms)  # A caller's wall clock can be set back.
-        left = min(self._burst, left + elapsed_ms * self.limit / self._period_ms)
-        self._buckets[bucket] = (left - tokens if on_credit or left >= tokens else left, now_ms)
+        remaining_tokens = min(self._burst, remaining_tokens + elapsed_ms * self.limit / self._period_ms)
+        self._buckets[key_hash] = (
+            remaining_tokens - tokens if on_credit or remaining_tokens >= tokens else remaining_tokens,
+            now_ms,
+        )
         if len(self._buckets) > KEYS_MAX:
             self._buckets.popitem(last=False)
-        return max(0.0, tokens - left) * self._period_ms / self.limit / 1000
+        return max(0.0, tokens - remaining_tokens) * self._period_ms / self.limit / 1000

@@ -14,7 +14,7 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
 
 DOUBLINGS_MAX: Final = 64
-"""The exponent stops growing here, so that an endless series of failures cannot overflow a float."""
+"""The cap on the backoff exponent, so that an endless series of failures cannot overflow a float."""
 UPPER_HALF: Final = (0.5, 1.0)
 """The usual jitter. It keeps clients that failed together from retrying together."""
 
@@ -120,8 +120,8 @@ class Attempts:
 
 
 CONFLICT: Final = Retry(attempts=8)
-"""Another writer took the version or number first. The operation reads the state again and retries immediately."""
+"""The policy for a write conflict over a version or number. The caller rereads the state and retries immediately."""
 LOCAL_WAIT: Final = Retry(attempts=50, first_s=0.1)
-"""Another process on this machine needs a few seconds to release a lock or to notice a file."""
+"""The policy for waiting a few seconds until another local process releases a lock or notices a file."""
 RESTART: Final = Retry(first_s=1.0, max_s=60.0)
-"""A background task or a child process has failed and is started again."""
+"""The policy for restarting a background task or a child process after it has failed."""

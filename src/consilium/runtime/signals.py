@@ -33,37 +33,37 @@ END_WITHIN_S: Final = 8.0
 ALARM_AFTER_S: Final = 1.0
 FINAL_FLUSH_S: Final = 0.3
 SIGNALS_READ_BYTES: Final = 64
-FRAMES_TOLD: Final = 3
+FRAMES_LOGGED: Final = 3
 
 _log = structlog.get_logger("consilium.node")
 
 
 @contextlib.contextmanager
-def heard(handlers: Mapping[signal.Signals, Callable[[], object]]) -> Iterator[None]:
+def handle_signals(handlers: Mapping[signal.Signals, Callable[[], object]]) -> Iterator[None]:
     """Run the given signal handlers in a dedicated thread during the block. Call this only from the main thread."""
     reader, writer = os.pipe()
     os.set_blocking(writer, False)
-    before = {number: signal.signal(number, _noted) for number in handlers}
-    wakeup = signal.set_wakeup_fd(writer, warn_on_full_buffer=False)
+    previous_handlers = {number: signal.signal(number, _ignore_signal) for number in handlers}
+    previous_wakeup_fd = signal.set_wakeup_fd(writer, warn_on_full_buffer=False)
 
-    def hear() -> None:
-        while numbers := os.read(reader, SIGNALS_READ_BYTES):
-            for number in numbers:
+    def dispatch_signals() -> None:
+        while signal_numbers := os.read(reader, SIGNALS_READ_BYTES):
+            for number in signal_numbers:
                 if (handler := handlers.get(signal.Signals(number))) is not None:
                     handler()
         os.close(reader)
 
-    threading.Thread(target=hear, name="signals", daemon=True).start()
+    threading.Thread(target=dispatch_signals, name="signals", daemon=True).start()
     try:
         yield
     finally:
-        signal.set_wakeup_fd(wakeup)
-        for number, handler in before.items():
+        signal.set_wakeup_fd(previous_wakeup_fd)
+        for number, handler in previous_handlers.items():
             signal.signal(number, signal.SIG_DFL if handler is None else handler)
         os.close(writer)
 
 
-def _noted(_number: int, _frame: FrameType | None) -> None:
+def _ignore_signal(_number: int, _frame: FrameType | None) -> None:
     """A no-op Python handler. The signal thread does the real work."""
 
 
@@ -84,27 +84,27 @@ class Deadline:
     def _watch(self) -> None:
         signal.alarm(math.ceil(self._within_s + ALARM_AFTER_S))
         time.sleep(self._within_s - FINAL_FLUSH_S)
-        _log.warning("node.ended_by_force", after_s=self._within_s, stuck=_stuck())
+        _log.warning("node.ended_by_force", after_s=self._within_s, stuck=_stuck_threads())
         flush_log(FINAL_FLUSH_S)
         os._exit(self._status)
 
 
-def _stuck() -> dict[str, str]:
+def _stuck_threads() -> dict[str, str]:
     """Return the innermost stack frames of each thread that prevents the process from exiting."""
-    names = {one.ident: one.name for one in threading.enumerate() if not one.daemon}
+    thread_names = {thread.ident: thread.name for thread in threading.enumerate() if not thread.daemon}
     return {
-        names[ident]: ", ".join(
-            f"{at.name} in {os.path.basename(at.filename)}"
-            for at in reversed(traceback.extract_stack(frame)[-FRAMES_TOLD:])
+        thread_names[ident]: ", ".join(
+            f"{stack_frame.name} in {os.path.basename(stack_frame.filename)}"
+            for stack_frame in reversed(traceback.extract_stack(frame)[-FRAMES_LOGGED:])
         )
         for ident, frame in sys._current_frames().items()
-        if ident in names
+        if ident in thread_names
     }
 
 
-def until_eof(loop: asyncio.AbstractEventLoop, ended: Callable[[], object]) -> None:
-    """Discard available input from standard input, and call `ended` at end of file. Use it as a reader callback."""
+def until_eof(loop: asyncio.AbstractEventLoop, on_eof: Callable[[], object]) -> None:
+    """Discard available input from standard input, and call `on_eof` at end of file. Use it as a reader callback."""
     with contextlib.suppress(BlockingIOError):
         if not os.read(sys.stdin.fileno(), EOF_READ_BYTES):
             loop.remove_reader(sys.stdin.fileno())
-            ended()
+            on_eof()

@@ -33,7 +33,7 @@ from typing import Any, Final, ParamSpec, Protocol, TypeVar
 from consilium.ledger.errors import Refused
 
 DURABLE_THREADS: Final = 8
-"""One per node would be enough. Only tests run several nodes in a process."""
+"""The size of the pool for durable writes. A node needs one thread, but tests run several nodes in a process."""
 
 SWITCH_INTERVAL_S: Final = 0.001
 """How long a thread may hold the GIL while others wait.
@@ -51,7 +51,7 @@ The RPC limit is higher, so other calls still run.
 """
 NAMES: Final = "names"
 AGREEMENT: Final = "agreement"
-"""The consensus pool. Its calls are bounded by the number of peers, and are never rejected."""
+"""The name of the consensus thread pool. The number of peers bounds its calls, so it never rejects one."""
 VAULT: Final = "vault"
 VAULT_THREADS: Final = 8
 
@@ -80,25 +80,25 @@ def _pool(name: str, size: int) -> ThreadPoolExecutor:
 
 _durable = _pool("durable", DURABLE_THREADS)
 _checking = _pool("checking", max(2, os.cpu_count() or 1))
-_parts: dict[str, ThreadPoolExecutor] = {VAULT: _pool(VAULT, VAULT_THREADS)}
-_whose: ContextVar[str] = ContextVar("whose threads", default="")
+_pools_by_component: dict[str, ThreadPoolExecutor] = {VAULT: _pool(VAULT, VAULT_THREADS)}
+_current_component: ContextVar[str] = ContextVar("whose threads", default="")
 
 
 @contextlib.contextmanager
-def own_threads(part: str) -> Iterator[None]:
+def own_threads(component: str) -> Iterator[None]:
     """Use the named component's pool for the `asyncio.to_thread` calls of this task and its children."""
-    token = _whose.set(part)
+    token = _current_component.set(component)
     try:
         yield
     finally:
-        _whose.reset(token)
+        _current_component.reset(token)
 
 
-def _threads_of(part: str) -> ThreadPoolExecutor:
-    threads = _parts.get(part)
-    if threads is None:
-        threads = _parts.setdefault(part, _pool(part, OWN_THREADS))
-    return threads
+def _pool_of(component: str) -> ThreadPoolExecutor:
+    pool = _pools_by_component.get(component)
+    if pool is None:
+        pool = _pools_by_component.setdefault(component, _pool(component, OWN_THREADS))
+    return pool
 
 
 class ComponentExecutor(ThreadPoolExecutor):
@@ -109,14 +109,14 @@ class ComponentExecutor(ThreadPoolExecutor):
 
     def submit(self, work: Callable[_P, _T], /, *args: _P.args, **kwargs: _P.kwargs) -> Future[_T]:
         """Submit a call to the current component's pool. Raises OSError if that pool's queue is full."""
-        given: Any = work
-        part = NAMES if given is socket.getaddrinfo else _whose.get()
-        if not part:
+        untyped_work: Any = work
+        component = NAMES if untyped_work is socket.getaddrinfo else _current_component.get()
+        if not component:
             return super().submit(work, *args, **kwargs)
-        threads = _threads_of(part)
-        if part != AGREEMENT and threads._work_queue.qsize() >= OWN_WAITING_MAX:
-            raise BlockingIOError(f"{OWN_WAITING_MAX} calls are already waiting for the {part}")
-        return threads.submit(work, *args, **kwargs)
+        pool = _pool_of(component)
+        if component != AGREEMENT and pool._work_queue.qsize() >= OWN_WAITING_MAX:
+            raise BlockingIOError(f"{OWN_WAITING_MAX} calls are already waiting for the {component}")
+        return pool.submit(work, *args, **kwargs)
 
 
 class Bulkhead:
@@ -127,9 +127,9 @@ class Bulkhead:
     """
 
     def __init__(
-        self, part: str, code: str, *, timeout_s: float | None = None, waiting_max: int = OWN_WAITING_MAX
+        self, component: str, code: str, *, timeout_s: float | None = None, waiting_max: int = OWN_WAITING_MAX
     ) -> None:
-        self._part = part
+        self._component = component
         self._code = code
         self._timeout_s = timeout_s
         self._waiting_max = waiting_max
@@ -142,19 +142,19 @@ class Bulkhead:
         """
         if len(self._running) >= self._waiting_max:
             raise Refused(
-                self._code, f"{self._waiting_max} requests are already waiting for the {self._part}"
+                self._code, f"{self._waiting_max} requests are already waiting for the {self._component}"
             )
-        running = _threads_of(self._part).submit(work, *args, **kwargs)
-        self._running.add(running)
-        running.add_done_callback(self._running.discard)
+        future = _pool_of(self._component).submit(work, *args, **kwargs)
+        self._running.add(future)
+        future.add_done_callback(self._running.discard)
         try:
-            async with asyncio.timeout(self._timeout_s) as limit:
-                return await asyncio.wrap_future(running)
+            async with asyncio.timeout(self._timeout_s) as deadline:
+                return await asyncio.wrap_future(future)
         except TimeoutError:
-            if not limit.expired():
+            if not deadline.expired():
                 raise
             raise Refused(
-                self._code, f"the {self._part} has not answered for {self._timeout_s:g} s"
+                self._code, f"the {self._component} has not answered for {self._timeout_s:g} s"
             ) from None
 
 
@@ -179,13 +179,13 @@ async def in_thread(work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs)
     during the write.
     """
     loop = asyncio.get_running_loop()
-    running = loop.run_in_executor(_durable, copy_context().run, partial(work, *args, **kwargs))
+    future = loop.run_in_executor(_durable, copy_context().run, partial(work, *args, **kwargs))
     try:
-        return await asyncio.shield(running)
+        return await asyncio.shield(future)
     except asyncio.CancelledError:
-        await asyncio.wait({running})
-        if not running.cancelled():
-            running.exception()
+        await asyncio.wait({future})
+        if not future.cancelled():
+            future.exception()
         raise
 
 
@@ -196,23 +196,21 @@ async def in_verification_thread(work: Callable[_P, _T], *args: _P.args, **kwarg
 
 async def in_vault_thread(work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
     """Run a call in the vault's pool. The queue is unbounded, so the number of callers must be small."""
-    return await asyncio.get_running_loop().run_in_executor(
-        _threads_of(VAULT), partial(work, *args, **kwargs)
-    )
+    return await asyncio.get_running_loop().run_in_executor(_pool_of(VAULT), partial(work, *args, **kwargs))
 
 
 @asynccontextmanager
 async def entered(
-    make: Callable[[], AbstractContextManager[_T]], thread: InThread = asyncio.to_thread
+    make_context: Callable[[], AbstractContextManager[_T]], thread: InThread = asyncio.to_thread
 ) -> AsyncIterator[_T]:
     """Enter and exit a blocking context manager in a thread."""
     stack = ExitStack()
-    entering = asyncio.ensure_future(thread(lambda: stack.enter_context(make())))
+    enter_task = asyncio.ensure_future(thread(lambda: stack.enter_context(make_context())))
     try:
-        yield await asyncio.shield(entering)
+        yield await asyncio.shield(enter_task)
     finally:
         # On cancellation, wait until entering has finished, so that the context can be exited and nothing leaks.
-        await asyncio.wait({entering})
-        if not entering.cancelled():
-            entering.exception()
+        await asyncio.wait({enter_task})
+        if not enter_task.cancelled():
+            enter_task.exception()
         await thread(stack.close)

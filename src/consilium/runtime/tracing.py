@@ -24,7 +24,7 @@ FOLLOW_TIMEOUT_S: Final = 600.0
 EXPORT_TIMEOUT_S: Final = 3
 
 _tracer: Tracer | None = None
-_following: set[asyncio.Task[None]] = set()
+_follow_tasks: set[asyncio.Task[None]] = set()
 
 
 @asynccontextmanager
@@ -54,9 +54,9 @@ async def exporting(url: str, service: str) -> AsyncIterator[None]:
     try:
         yield
     finally:
-        for task in _following:
+        for task in _follow_tasks:
             task.cancel()
-        await asyncio.gather(*_following, return_exceptions=True)
+        await asyncio.gather(*_follow_tasks, return_exceptions=True)
         _tracer = None
         await asyncio.to_thread(provider.shutdown)
 
@@ -82,16 +82,16 @@ def span(name: str, *, headers: Mapping[str, str] | None = None) -> Iterator[Att
         kind = SpanKind.SERVER
     with _tracer.start_as_current_span(
         name, parent, kind, record_exception=False, set_status_on_exception=False
-    ) as opened:
+    ) as active_span:
         try:
             yield attributes
         except BaseException as error:
             attributes["error.type"] = error.code if isinstance(error, Refused) else type(error).__name__
             raise
         finally:
-            opened.set_attributes(attributes)
+            active_span.set_attributes(attributes)
             if "error.type" in attributes:
-                opened.set_status(StatusCode.ERROR)
+                active_span.set_status(StatusCode.ERROR)
 
 
 def follow(name: str, wait: Callable[[], Awaitable[Attributes]]) -> None:
@@ -99,7 +99,7 @@ def follow(name: str, wait: Callable[[], Awaitable[Attributes]]) -> None:
 
     Beyond FOLLOWED_MAX such spans at a time, the work is not traced.
     """
-    if _tracer is None or len(_following) >= FOLLOWED_MAX:
+    if _tracer is None or len(_follow_tasks) >= FOLLOWED_MAX:
         return
 
     async def traced() -> None:
@@ -108,5 +108,5 @@ def follow(name: str, wait: Callable[[], Awaitable[Attributes]]) -> None:
                 attributes |= await wait()
 
     task = asyncio.create_task(traced(), name="tracing.follow")
-    _following.add(task)
-    task.add_done_callback(_following.discard)
+    _follow_tasks.add(task)
+    task.add_done_callback(_follow_tasks.discard)

@@ -14,34 +14,37 @@ from typing import Final
 BUSY_REQUESTS: Final = 4
 """A request starts immediately if fewer than this many are running."""
 WAIT_MAX_S: Final = 0.025
-"""A wave starts after this long at the latest, so that slow requests do not hold up the others."""
+"""The longest time that a request waits for the next wave, so that slow requests do not hold up the others."""
 
 
 class Waves:
     """Delays new requests while many are running, and then starts them together. Use it from one event loop."""
 
     def __init__(self) -> None:
-        self._running = 0
-        self._next: tuple[asyncio.Event, asyncio.TimerHandle] | None = None
+        self._running_count = 0
+        self._next_wave: tuple[asyncio.Event, asyncio.TimerHandle] | None = None
         """The signal and the timer that start the waiting requests."""
 
     @asynccontextmanager
     async def joined(self) -> AsyncIterator[None]:
-        """Wait for the next wave if necessary, and count the block as a running request."""
-        if self._running >= BUSY_REQUESTS:
-            if self._next is None:
-                self._next = asyncio.Event(), asyncio.get_running_loop().call_later(WAIT_MAX_S, self._start)
-            await self._next[0].wait()
-        self._running += 1
+        """Wait for the next wave if necessary, and count the request as running for the duration of the `with` block."""
+        if self._running_count >= BUSY_REQUESTS:
+            if self._next_wave is None:
+                self._next_wave = (
+                    asyncio.Event(),
+                    asyncio.get_running_loop().call_later(WAIT_MAX_S, self._start),
+                )
+            await self._next_wave[0].wait()
+        self._running_count += 1
         try:
             yield
         finally:
-            self._running -= 1
-            if self._running < BUSY_REQUESTS:
+            self._running_count -= 1
+            if self._running_count < BUSY_REQUESTS:
                 self._start()
 
     def _start(self) -> None:
-        if self._next is not None:
-            (started, timer), self._next = self._next, None
+        if self._next_wave is not None:
+            (start_event, timer), self._next_wave = self._next_wave, None
             timer.cancel()
-            started.set()
+            start_event.set()

@@ -14,11 +14,12 @@ from itertools import islice
 from typing import Final, NamedTuple, TypeVar
 
 from consilium.runtime.garbage_collection import tune_garbage_collector
-from consilium.runtime.hardening import keep_secrets_in
+from consilium.runtime.hardening import disable_core_dumps
 
 WORKERS_MAX: Final = 8
 SPARE_WORKERS: Final = 2
-"""They keep the cores busy while other workers wait for blocks and for the disk."""
+"""The number of workers beyond the core count. They keep the cores busy while others wait for blocks and for the disk.
+"""
 AHEAD_PER_WORKER: Final = 4
 
 _T = TypeVar("_T")
@@ -33,11 +34,13 @@ class Workers(NamedTuple):
 
     def map(self, work: Callable[[_T], _R], items: Iterable[_T]) -> Iterator[tuple[_T, _R]]:
         """Yield each item with its result, in order. Unlike `Executor.map`, this reads only a few items ahead."""
-        started = ((item, self.executor.submit(work, item)) for item in items)
-        running: deque[tuple[_T, Future[_R]]] = deque(islice(started, AHEAD_PER_WORKER * self.size))
-        while running:
-            item, future = running.popleft()
-            running.extend(islice(started, 1))
+        future_source = ((item, self.executor.submit(work, item)) for item in items)
+        running_futures: deque[tuple[_T, Future[_R]]] = deque(
+            islice(future_source, AHEAD_PER_WORKER * self.size)
+        )
+        while running_futures:
+            item, future = running_futures.popleft()
+            running_futures.extend(islice(future_source, 1))
             yield item, future.result()
 
 
@@ -57,7 +60,7 @@ def worker_processes() -> Iterator[Workers]:
 
 
 def _start() -> None:
-    keep_secrets_in()
+    disable_core_dumps()
     tune_garbage_collector()
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # The parent handles Ctrl-C.
     threading.Thread(target=_end_with_parent, name="parent watch", daemon=True).start()

@@ -1,9 +1,9 @@
 """The Python SDK: a session with a node, and a function for every ledger operation.
 
-    async with sdk.connect("http://127.0.0.1:7200", wallet, chain_id=known) as session:
-        granted, _ = await sdk.consent.grant(session, reader, ["TREAT"], not_before_ms=now, not_after_ms=end)
-        asked = await sdk.access.request(session, "TREAT", record_ids=[record])
-        opened = await sdk.access.fetch(session, asked)
+    async with sdk.connect("http://127.0.0.1:7200", wallet, chain_id=chain_id) as session:
+        consent_id, _ = await sdk.consent.grant(session, reader, ["TREAT"], not_before_ms=now, not_after_ms=end)
+        decision = await sdk.access.request(session, "TREAT", record_ids=[record])
+        records = await sdk.access.fetch(session, decision)
 
 The functions are grouped in modules by subject, which `SUBJECTS` describes. `OPERATIONS` maps each ledger operation
 to its function, and `NODES` and `FOUNDERS` list the operations that applications never submit. Tests check these
@@ -419,8 +419,8 @@ def __getattr__(name: str) -> ModuleType:
     """
     if name == "fhir":
         return importlib.import_module("consilium.ingest.importer")
-    wanted = _RENAMED.get(name, name)
-    if plugin := plugins.installed().get(wanted):
+    application_name = _RENAMED.get(name, name)
+    if plugin := plugins.installed().get(application_name):
         return plugin.module(plugin.manifest.client)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
@@ -467,4 +467,4 @@ async def custodians(addresses: Session | Sequence[str]) -> AsyncIterator[list[R
         yield list((await institutions.available_custodians(addresses.rpc)).values())
         return
     async with AsyncExitStack() as stack:
-        yield [await stack.enter_async_context(RpcClient(one)) for one in addresses]
+        yield [await stack.enter_async_context(RpcClient(address)) for address in addresses]

@@ -6,7 +6,7 @@ test network to the time of each step and passes the step to the adapter `Replay
 expected answer.
 
     class Replay(Adapter):
-        called = frozenset({"prescription", "prescriptions"})
+        application_names = frozenset({"prescription", "prescriptions"})
         whys = {"prescription.used_up": {"used-up"}}
 
         async def do_claim(self, step: Step) -> None:
@@ -106,7 +106,7 @@ class Step:
 class Adapter:
     """The base class of an application's replay adapter. One instance replays all cases of a folder on one network."""
 
-    called: ClassVar[Collection[str]] = frozenset()
+    application_names: ClassVar[Collection[str]] = frozenset()
     """The values of a case file's `application` field that this adapter accepts."""
     whys: ClassVar[Mapping[str, Collection[str]]] = {}
     """Maps the application's error codes to the equivalent `why` values in case files.
@@ -127,9 +127,9 @@ class Adapter:
         self.network = network
 
     @classmethod
-    def takes(cls, about: Mapping[str, Any]) -> bool:
+    def takes(cls, file_fields: Mapping[str, Any]) -> bool:
         """Return whether a case file is for this application."""
-        return str(about.get("application", "")).lower() in cls.called
+        return str(file_fields.get("application", "")).lower() in cls.application_names
 
     @classmethod
     def steps(cls, case: Case) -> Sequence[Mapping[str, Any]] | None:
@@ -176,14 +176,18 @@ class Adapter:
             NotReplayable: The adapter has no such method.
         """
         verb = str(step.said.get("op", step.said.get("does", "")))
-        do = getattr(self, _name(verb), None)
-        if do is None:
-            known = sorted(name.removeprefix(_name("")) for name in dir(self) if name.startswith(_name("")))
-            raise NotReplayable(f"unknown op {verb!r}: known are {', '.join(known)}")
-        answer: Mapping[str, Any] | str | None = await do(step)
-        return answer
+        handler = getattr(self, _handler_name(verb), None)
+        if handler is None:
+            supported_ops = sorted(
+                name.removeprefix(_handler_name(""))
+                for name in dir(self)
+                if name.startswith(_handler_name(""))
+            )
+            raise NotReplayable(f"unknown op {verb!r}: known are {', '.join(supported_ops)}")
+        step_result: Mapping[str, Any] | str | None = await handler(step)
+        return step_result
 
-    async def known(self, case: Case) -> Mapping[str, Any]:
+    async def final_state(self, case: Case) -> Mapping[str, Any]:
         """Return the final state of a case, under the names that its file uses (`final`, `after`).
 
         Extra entries are ignored. A `frozenset` value lists equivalent answers.
@@ -203,10 +207,10 @@ async def vote_in(
 ) -> None:
     """Have the first founder make a proposal and the others approve it, and wait for certified state."""
     founders = [_certified(network.session(index)) for index in range(len(network.clients))]
-    proposal, counted = await propose(founders[0])
+    proposal, tally = await propose(founders[0])
     for founder in founders[1:]:
-        if counted.outcome == "open":
-            counted = await governance.vote(founder, proposal)
+        if tally.outcome == "open":
+            tally = await governance.vote(founder, proposal)
 
 
 def _certified(session: Session) -> Session:
@@ -215,5 +219,5 @@ def _certified(session: Session) -> Session:
     )
 
 
-def _name(verb: str) -> str:
+def _handler_name(verb: str) -> str:
     return "do_" + verb.replace("-", "_").replace(" ", "_")

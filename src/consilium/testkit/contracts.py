@@ -58,8 +58,8 @@ DAY_MS = 24 * 60 * 60 * 1000
 # The codec caches a type's limits on first use. Load them now, so that a test that lowers a limit cannot affect
 # later tests.
 _everything = plugins.registry()
-for _kind in [one.kind for one in _everything.slots.values()] + [
-    one.body for one in _everything.operations.values()
+for _kind in [slot.kind for slot in _everything.slots.values()] + [
+    spec.body for spec in _everything.operations.values()
 ]:
     codec.fits(b"", _kind)
 
@@ -112,9 +112,11 @@ ROLES: dict[str, list[identity.Role]] = {
 }
 
 
-def found(who: Actor) -> identity.FoundInstitution:
-    point = some_point(f"point/{who.name}")
-    return identity.FoundInstitution(who.key.public, who.encryption_key, point, ROLES[who.name])
+def founding_operation(institution: Actor) -> identity.FoundInstitution:
+    point = some_point(f"point/{institution.name}")
+    return identity.FoundInstitution(
+        institution.key.public, institution.encryption_key, point, ROLES[institution.name]
+    )
 
 
 @dataclass
@@ -130,7 +132,7 @@ class ContractHarness:
 
     def __post_init__(self) -> None:
         self.validators = ValidatorSet([Validator(NORTH.key.public, NORTH.id)])
-        operations = [self.operation(found(who)) for who in (NORTH, SOUTH, WEST)]
+        operations = [self.operation(founding_operation(institution)) for institution in (NORTH, SOUTH, WEST)]
         self.genesis = Genesis(GENESIS_VERSION, "test", START_MS, self.validators.validators, operations)  # type: ignore[arg-type]
         self._apply(execute_genesis(self.genesis, self.state, self.registry))
 
@@ -173,37 +175,37 @@ class ContractHarness:
 
     def ancestor(self, height: int) -> bytes | None:
         """Return a synthetic hash for a recent block, or None if the height is out of range."""
-        within = self.height - ANCESTORS_MAX <= height < self.height
-        return some(f"block/{height}", 32) if within else None
+        is_recent = self.height - ANCESTORS_MAX <= height < self.height
+        return some(f"block/{height}", 32) if is_recent else None
 
     def _apply(self, outcome: Outcome) -> None:
         self.state.apply(outcome.changes)
-        self.events = [codec.decode(codec.encode(e), Event, 64 * 1024) for e in outcome.events]
+        self.events = [codec.decode(codec.encode(event), Event, 64 * 1024) for event in outcome.events]
 
     def leaf(self, who: Actor, *bodies: codec.Wire, sender: bytes | None = None) -> ReceiptLeaf:
         """Execute the operations as one transaction, and return its receipt leaf."""
-        return self._done(who, bodies, sender)[0]
+        return self._execute(who, bodies, sender)[0]
 
     def ok(self, who: Actor, *bodies: codec.Wire, sender: bytes | None = None) -> ReceiptLeaf:
-        leaf, why = self._done(who, bodies, sender)
-        _expect(leaf.code == "ok", f"the transaction was refused: {why}")
+        leaf, error_text = self._execute(who, bodies, sender)
+        _expect(leaf.code == "ok", f"the transaction was refused: {error_text}")
         return leaf
 
     def refused(self, who: Actor, *bodies: codec.Wire, sender: bytes | None = None) -> str:
-        before = dict(self.state.values)
+        old_state = dict(self.state.values)
         leaf = self.leaf(who, *bodies, sender=sender)
         _expect(leaf.code != "ok", "the transaction was accepted")
-        _expect(self.state.values == before, "a refused transaction changed the state")
+        _expect(self.state.values == old_state, "a refused transaction changed the state")
         _expect(not self.events, "a refused transaction emitted events")
         return leaf.code
 
-    def _done(
-        self, who: Actor, bodies: Sequence[codec.Wire], sender: bytes | None
+    def _execute(
+        self, signer: Actor, bodies: Sequence[codec.Wire], sender: bytes | None
     ) -> tuple[ReceiptLeaf, str]:
         """Execute a transaction, and return its receipt leaf and the contract's error text."""
-        outcome = self.block([self.sign(who, *bodies, sender=sender)])
-        why = "; ".join(str(refused) for _, refused in outcome.refusals)
-        return codec.decode(outcome.leaves[0], ReceiptLeaf, 1 << 20), why
+        outcome = self.block([self.sign(signer, *bodies, sender=sender)])
+        error_text = "; ".join(str(error) for _, error in outcome.refusals)
+        return codec.decode(outcome.leaves[0], ReceiptLeaf, 1 << 20), error_text
 
     # --- Common steps -------------------------------------------------------------------------------------------------
 
@@ -240,40 +242,42 @@ class ContractHarness:
         return codec.decode(leaf.results[0], access.Decision, 1 << 16)
 
 
-def settle(world: ContractHarness, who: Actor, status: identity.Status = "active") -> None:
+def settle(world: ContractHarness, institution: Actor, status: identity.Status = "active") -> None:
     """Write an institution with the given status directly into the state, without a vote."""
-    known = identity.Identity(
+    account = identity.Identity(
         kind="institution",
         status=status,
         sponsor=None,
-        keys=[who.key.public],
-        encryption_key=who.encryption_key,
-        author_point=some_point(f"point/{who.name}"),
+        keys=[institution.key.public],
+        encryption_key=institution.encryption_key,
+        author_point=some_point(f"point/{institution.name}"),
         roles=["author"],
         since_ms=world.time_ms,
     )
-    world.state.values[identity.IDENTITIES.key(who.id)] = codec.encode(known)
-    entry = identity.KeyEntry(who.id, world.time_ms, None)
-    world.state.values[identity.KEYS.key(who.key.public)] = codec.encode(entry)
+    world.state.values[identity.IDENTITIES.key(institution.id)] = codec.encode(account)
+    key_entry = identity.KeyEntry(institution.id, world.time_ms, None)
+    world.state.values[identity.KEYS.key(institution.key.public)] = codec.encode(key_entry)
 
 
 def sign_operations(
-    world: ContractHarness, who: Actor, operations: list[Operation], time_ms: int
+    world: ContractHarness, signer: Actor, operations: list[Operation], time_ms: int
 ) -> Verified[Transaction]:
     """Sign a transaction that is valid at `time_ms`. Its operations need not be registered."""
     return sign_transaction(
-        who.key,
+        signer.key,
         chain_id=world.chain_id,
-        sender=who.id,
+        sender=signer.id,
         nonce=bytes(16),
         valid_until=time_ms + 60_000,
         operations=operations,
     )
 
 
-def publishing(who: Actor, content: bytes, name: str = "claims.rules", version: int = 1) -> documents.Publish:
+def publishing(
+    publisher: Actor, content: bytes, name: str = "claims.rules", version: int = 1
+) -> documents.Publish:
     """Return the operation that publishes a document with this content."""
-    digest = documents.document_digest(who.id, name, version, "text/plain", content)
+    digest = documents.document_digest(publisher.id, name, version, "text/plain", content)
     return documents.Publish(digest, name, version, "text/plain", len(content))
 
 
@@ -290,24 +294,26 @@ def opening(patient: Actor, custodian: Actor = NORTH) -> records.OpenCompartment
 
     The general compartment has one custodian, and the others have a threshold of two of two.
     """
-    other = SOUTH if custodian is NORTH else NORTH
-    made = []
+    other_custodian = SOUTH if custodian is NORTH else NORTH
+    compartments = []
     for code in CLASSES:
         identifier = compartment_of(patient, code)
         blinding = some(f"blinding/{patient.name}/{code}", 32)
         points = [some_point(f"C/{patient.name}")]
         if code != GENERAL:
             points = [some_point(f"C/{patient.name}/{code}/{i}") for i in range(2)]
-        made.append(
+        compartments.append(
             records.NewCompartment(
                 identifier,
                 code == GENERAL,
                 class_commitment(CLASS_CHAIN, patient.id, identifier, code, blinding),
                 points,
-                [custodian.id, other.id][: len(points)],
+                [custodian.id, other_custodian.id][: len(points)],
             )
         )
-    return records.OpenCompartments(patient.id, sorted(made, key=lambda new: new.compartment))
+    return records.OpenCompartments(
+        patient.id, sorted(compartments, key=lambda new_compartment: new_compartment.compartment)
+    )
 
 
 def record_id(label: str) -> bytes:
@@ -378,11 +384,11 @@ def provision(
     not_after: int = START_MS + 30 * DAY_MS,
     conditional: bool = False,
 ) -> consent.Provision:
-    named = grantee.id if isinstance(grantee, Actor) else grantee
+    grantee_id = grantee.id if isinstance(grantee, Actor) else grantee
     return consent.Provision(
         depth,
         effect,
-        None if named is None else [named],
+        None if grantee_id is None else [grantee_id],
         None if purposes is None else list(purposes),
         compartments,
         not_before,
@@ -396,16 +402,16 @@ def attested(
     sender: Actor,
     body: codec.Wire,
     field_name: str,
-    who: Actor,
+    cosigner: Actor,
     key: Actor | None = None,
 ) -> codec.Wire:
-    """Return the body with the co-signature of `who` in the named field."""
+    """Return the body with the co-signature of `cosigner` in the named field."""
     (name,) = (name for name, spec in world.registry.operations.items() if spec.body is type(body))
-    bare = msgspec.structs.replace(body, **{field_name: None})
-    digest = attestation_digest(chain_id=world.chain_id, sender=sender.id, operation=name, body=bare)
-    signer = key or who
-    signed = Attestation(who.id, signer.key.public, signer.key.sign(digest))
-    return msgspec.structs.replace(bare, **{field_name: signed})
+    unsigned_body = msgspec.structs.replace(body, **{field_name: None})
+    digest = attestation_digest(chain_id=world.chain_id, sender=sender.id, operation=name, body=unsigned_body)
+    signer = key or cosigner
+    attestation = Attestation(cosigner.id, signer.key.public, signer.key.sign(digest))
+    return msgspec.structs.replace(unsigned_body, **{field_name: attestation})
 
 
 def revoking(label: str) -> consent.RevokeConsent:
@@ -428,9 +434,11 @@ def voting(label: str, *, approve: bool = True) -> ballot.Vote:
     return ballot.Vote(some(f"proposal/{label}"), approve)
 
 
-def admitting(world: ContractHarness, who: Actor, validator: Actor | None) -> Admit:
+def admitting(world: ContractHarness, institution: Actor, validator: Actor | None) -> Admit:
     key = None if validator is None else validator.key.public
-    return Admit(some("proposal/admit"), ballot.AdmitMember(who.name, admission(world, who), key))
+    return Admit(
+        some("proposal/admit"), ballot.AdmitMember(institution.name, admission(world, institution), key)
+    )
 
 
 def withdrawing(label: str) -> WithdrawProposal:
@@ -457,21 +465,23 @@ def ready(world: ContractHarness, candidate: Actor, institution: Actor, height: 
 
 
 def evidence(world: ContractHarness, validator: Actor, height: int, view: int = 0) -> Evidence:
-    one, other = (
+    first_commit, second_commit = (
         sign_commit(validator.key, world.chain_id, height, view, some(f"block/{label}", 32))
         for label in ("one", "other")
     )
-    return make_evidence(one, other)
+    return make_evidence(first_commit, second_commit)
 
 
-def admission(world: ContractHarness, who: Actor) -> ballot.AdmitInstitution:
-    point = some_point(f"point/{who.name}")
+def admission(world: ContractHarness, institution: Actor) -> ballot.AdmitInstitution:
+    point = some_point(f"point/{institution.name}")
     roles: list[identity.Role] = ["author"]
     digest = ballot.admission_digest(
         chain_id=world.chain_id,
-        key=who.key.public,
-        encryption_key=who.encryption_key,
+        key=institution.key.public,
+        encryption_key=institution.encryption_key,
         author_point=point,
         roles=roles,
     )
-    return ballot.AdmitInstitution(who.key.public, who.encryption_key, point, roles, who.key.sign(digest))
+    return ballot.AdmitInstitution(
+        institution.key.public, institution.encryption_key, point, roles, institution.key.sign(digest)
+    )

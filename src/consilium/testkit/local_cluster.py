@@ -103,60 +103,66 @@ class LocalCluster:
         # A repair would change a test's custodians at an unpredictable moment, so a test must ask for it.
         custodian = {"repair": False, **(settings or {}).get("custodian", {})}
         self._settings = {**(settings or {}), "custodian": custodian}
-        self._decided = decided
+        self._network_settings = decided
         self._names = names
         self._program = program
         self._waits_for = waits_for
-        self._places = places
-        self._made = None if folder is not None else Path(tempfile.mkdtemp(prefix="consilium-"))
-        self.folder = folder if folder is not None else self._made / "cluster" if self._made else Path()
+        self._endpoints = places
+        self._temporary_folder = None if folder is not None else Path(tempfile.mkdtemp(prefix="consilium-"))
+        self.folder = (
+            folder
+            if folder is not None
+            else self._temporary_folder / "cluster"
+            if self._temporary_folder
+            else Path()
+        )
         self._children: dict[int, Child] = {}
         self._paused: set[int] = set()
         self._groups: list[set[int]] | None = None
         """The groups of connected nodes during a partition."""
-        self._died: dict[int, str] = {}
+        self._exit_messages: dict[int, str] = {}
         self._observers = observers
         self._observer_settings = observer_settings
         self._prepare = prepare
         self._begins_ms = begins_ms
-        self._reserved: Reservation | None = None
+        self._reservation: Reservation | None = None
         self._network: Network | None = None
         self._genesis: Genesis | None = None
         self._clock: Callable[[], int] = wall_ms
 
     async def __aenter__(self) -> LocalCluster:
         try:
-            count = 2 * self.size + 2 * self._observers
-            self._reserved = Reservation(0 if self._places else count)
+            port_count = 2 * self.size + 2 * self._observers
+            self._reservation = Reservation(0 if self._endpoints else port_count)
             self.nodes = await asyncio.to_thread(
                 cluster.create_cluster,
                 self.folder,
                 self.size,
                 settings=self._settings,
-                ports=self._reserved.ports,
-                places=self._places,
-                decided=self._decided,
+                ports=self._reservation.ports,
+                places=self._endpoints,
+                decided=self._network_settings,
                 begins_ms=self._begins_ms,
                 names=self._names,
             )
             self._genesis = cluster.cluster_genesis(self.folder)
             self._clock = ForwardClock(self.folder / CLOCK_FILE, self._genesis.chain_id)
-            ports = self._reserved.ports[2 * self.size :]
+            ports = self._reservation.ports[2 * self.size :]
             self.observers = await asyncio.to_thread(
                 add_observers, self.folder, self.nodes, ports, self._observer_settings
             )
             await asyncio.to_thread(self._prepare, self)
             if self._cuttable:
-                await self._link(self._reserved.ports[::2])
-            self._reserved.yield_to_nodes()
-            for group in (False, True):
-                starting = [node for node in self.nodes if self._waits_for(node) is group]
-                for node in starting:
+                await self._link(self._reservation.ports[::2])
+            self._reservation.yield_to_nodes()
+            for is_awaited in (False, True):
+                starting_nodes = [node for node in self.nodes if self._waits_for(node) is is_awaited]
+                for node in starting_nodes:
                     self._start(node)
-                await self._ready(starting)
+                await self._wait_all_healthy(starting_nodes)
             for node in self.nodes:
                 self.clients.append(await self._client(node))
-            await self._connected([node.index for node in self.nodes if self._waits_for(node)])
+            await self._wait_connected([node.index for node in self.nodes if self._waits_for(node)])
         except BaseException as error:
             await self._end(error)
             raise
@@ -192,7 +198,7 @@ class LocalCluster:
         )
 
     def log(self, index: int, lines: int = processes.LOG_TAIL_LINES) -> str:
-        """The last lines that a node logged."""
+        """Return the last lines that a node logged."""
         return processes.log_tail(self.nodes[index].path, lines)
 
     def pid(self, index: int) -> int | None:
@@ -242,21 +248,21 @@ class LocalCluster:
         if index in self._children:
             await self.stop_node(index)
         self._start(self.nodes[index])
-        await self._ready([self.nodes[index]], timeout_s)
+        await self._wait_all_healthy([self.nodes[index]], timeout_s)
 
     async def join_observer(self, timeout_s: float = START_TIMEOUT_S) -> int:
         """Start the next observer, and wait until it is healthy. Returns its index."""
         node = self.observers.pop(0)
         self.nodes.append(node)
         self._start(node)
-        await self._ready([node], timeout_s)
+        await self._wait_all_healthy([node], timeout_s)
         self.clients.append(await self._client(node))
         return node.index
 
     def cut_off(self, *indexes: int) -> None:
         """Cut these nodes off from every other node; their RPC still answers. The rest reach each other."""
-        everybody = range(self.size + self._observers)
-        self.partition([index for index in everybody if index not in indexes])
+        all_indexes = range(self.size + self._observers)
+        self.partition([index for index in all_indexes if index not in indexes])
 
     def partition(self, *groups: Iterable[int]) -> None:
         """Connect only nodes that are in the same group. A node that is in no group is isolated."""
@@ -294,12 +300,14 @@ class LocalCluster:
             raise RuntimeError("pass_time needs a started LocalCluster on loopback")
         step = timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds)
         now_ms = await asyncio.to_thread(clock.forward, step // timedelta(milliseconds=1))
-        waiting = [self.session(index) for index in (self._awake() if nodes is None else nodes)]
+        sessions = [self.session(index) for index in (self._active_indexes() if nodes is None else nodes)]
         try:
             async with asyncio.timeout(timeout_s):
-                await reach(waiting, now_ms)
+                await reach(sessions, now_ms)
         except TimeoutError:
-            raise TimeoutError(f"{step} have passed, and no block came in {timeout_s:g} s") from None
+            raise TimeoutError(
+                f"{step} have passed, but no block was committed within {timeout_s:g} s"
+            ) from None
         return now_ms
 
     # --- waiting ----------------------------------------------------------------------------------------------------
@@ -313,16 +321,18 @@ class LocalCluster:
     ) -> None:
         """Wait until the nodes (default: all that run and are not paused) have reached a height.
 
-        Raises TimeoutError, which says how far each came.
+        Raises TimeoutError, which lists the height of each node.
         """
-        waiting = list(nodes) if nodes is not None else self._awake()
-        reached: dict[int, int] = {}
+        indexes = list(nodes) if nodes is not None else self._active_indexes()
+        heights_by_index: dict[int, int] = {}
         try:
             async with asyncio.timeout(timeout_s):
-                await asyncio.gather(*(self._climb(index, height, reached) for index in waiting))
+                await asyncio.gather(
+                    *(self._poll_height(index, height, heights_by_index) for index in indexes)
+                )
         except TimeoutError:
-            came = ", ".join(f"node-{index} {reached.get(index, 'unknown')}" for index in waiting)
-            raise TimeoutError(f"height {height} was not reached in {timeout_s:g} s: {came}") from None
+            summary = ", ".join(f"node-{index} {heights_by_index.get(index, 'unknown')}" for index in indexes)
+            raise TimeoutError(f"height {height} was not reached in {timeout_s:g} s: {summary}") from None
 
     async def wait_progress(
         self, blocks: int = 1, nodes: Sequence[int] | None = None, timeout_s: float = WAIT_TIMEOUT_S
@@ -331,9 +341,9 @@ class LocalCluster:
 
         An idle chain grows only by heartbeat blocks. Call `commit` to produce a block immediately.
         """
-        waiting = list(nodes) if nodes is not None else self._awake()
-        top = max([await self.height(index) for index in waiting])
-        await self.wait_height(top + blocks, waiting, timeout_s)
+        indexes = list(nodes) if nodes is not None else self._active_indexes()
+        max_height = max([await self.height(index) for index in indexes])
+        await self.wait_height(max_height + blocks, indexes, timeout_s)
 
     async def wait_level(self, timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Wait until every running, unpaused node has connected to and caught up with all nodes that it can reach.
@@ -346,12 +356,14 @@ class LocalCluster:
             TimeoutError: A node did not catch up.
             Refused: A node did not report its height.
         """
-        awake = {index for index in self._awake() if index < len(self.clients) and self.pid(index)}
-        for group in [awake] if self._groups is None else self._groups:
-            if together := sorted(group & awake):
-                clients = [self.clients[index] for index in together]
-                height = await readiness.level_height(clients, await self._connected(together))
-                await self.wait_height(height, together, timeout_s)
+        active_indexes = {
+            index for index in self._active_indexes() if index < len(self.clients) and self.pid(index)
+        }
+        for group in [active_indexes] if self._groups is None else self._groups:
+            if reachable_indexes := sorted(group & active_indexes):
+                clients = [self.clients[index] for index in reachable_indexes]
+                height = await readiness.level_height(clients, await self._wait_connected(reachable_indexes))
+                await self.wait_height(height, reachable_indexes, timeout_s)
 
     async def commit(self, index: int = 0, timeout_s: float = WAIT_TIMEOUT_S) -> Committed:
         """Commit a harmless transaction through a node: its institution enrols an unused application identity.
@@ -382,38 +394,42 @@ class LocalCluster:
             node.path, owned=True, program=program, environment=environment
         )
 
-    async def _ready(self, nodes: Sequence[NodeFolder], timeout_s: float = START_TIMEOUT_S) -> None:
+    async def _wait_all_healthy(
+        self, nodes: Sequence[NodeFolder], timeout_s: float = START_TIMEOUT_S
+    ) -> None:
         try:
             async with asyncio.timeout(timeout_s):
-                await asyncio.gather(*(self._wait(node) for node in nodes))
+                await asyncio.gather(*(self._wait_healthy(node) for node in nodes))
         except TimeoutError:
             tails = "\n".join(f"{node.name}:\n{self.log(node.index)}" for node in nodes)
             raise TimeoutError(f"not healthy after {timeout_s:g} s\n{tails}") from None
 
-    async def _wait(self, node: NodeFolder) -> None:
-        mark = self._children[node.index].mark
-        await cluster.wait_healthy(node, mark, only_answering=not self._waits_for(node))
+    async def _wait_healthy(self, node: NodeFolder) -> None:
+        process = self._children[node.index].mark
+        await cluster.wait_healthy(node, process, only_answering=not self._waits_for(node))
 
-    async def _connected(self, indexes: Sequence[int]) -> Sequence[readiness.Status]:
+    async def _wait_connected(self, indexes: Sequence[int]) -> Sequence[readiness.Status]:
         async def statuses() -> Sequence[readiness.Status]:
             return [await self.clients[index].status() for index in indexes]
 
         return await readiness.wait_connected(statuses)
 
-    async def _climb(self, index: int, height: int, reached: dict[int, int]) -> None:
+    async def _poll_height(self, index: int, height: int, heights_by_index: dict[int, int]) -> None:
         async for _ in HEIGHT_POLL.schedule():
             with contextlib.suppress(Refused):
-                reached[index] = await self.height(index)
-            if reached.get(index, -1) >= height:
+                heights_by_index[index] = await self.height(index)
+            if heights_by_index.get(index, -1) >= height:
                 return
 
-    def _awake(self) -> list[int]:
+    def _active_indexes(self) -> list[int]:
         return [index for index in sorted(self._children) if index not in self._paused]
 
     def _note_death(self, index: int, child: Child) -> None:
         status = child.process.poll()
         if status is not None:
-            self._died[index] = f"node-{index} exited unexpectedly with status {status}:\n{self.log(index)}"
+            self._exit_messages[index] = (
+                f"node-{index} exited unexpectedly with status {status}:\n{self.log(index)}"
+            )
 
     async def _end(self, failure: BaseException | None) -> None:
         for index, child in self._children.items():
@@ -427,15 +443,15 @@ class LocalCluster:
             self._end_processes(0.0)
             if self._network is not None:
                 self._network.stop()
-            if self._reserved is not None:
-                self._reserved.release()
+            if self._reservation is not None:
+                self._reservation.release()
             if not self._keep:
-                shutil.rmtree(self._made or self.folder, ignore_errors=True)
-        if self._died:
-            told = "\n".join(self._died.values())
+                shutil.rmtree(self._temporary_folder or self.folder, ignore_errors=True)
+        if self._exit_messages:
+            message = "\n".join(self._exit_messages.values())
             if failure is None:
-                raise RuntimeError(told)
-            failure.add_note(told)
+                raise RuntimeError(message)
+            failure.add_note(message)
 
     def _end_processes(self, timeout_s: float) -> None:
         children = list(self._children.values())

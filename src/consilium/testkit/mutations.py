@@ -1,4 +1,4 @@
-"""Test a reader against the strict reading rule: change each field of a valid file, and see what notices."""
+"""Test that a file reader ignores no field silently, by changing each field of a valid file in turn."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ Steps = tuple[str | int, ...]
 
 
 def ignored_fields(document: Any, read: Callable[[Any], object]) -> set[str]:
-    """Return the fields whose change neither changes the result, nor is refused, nor is reported as not read.
+    """Return the fields that a reader silently ignores: a change causes no different result, error or note.
 
     A test compares the set with the fields that it knows to be harmless.
 
@@ -30,22 +30,22 @@ def ignored_fields(document: Any, read: Callable[[Any], object]) -> set[str]:
         Paths without list positions, such as `item.sequence`.
     """
     with strict.collect() as notes:
-        original = read(copy.deepcopy(document))
-    ignored = set()
+        original_result = read(copy.deepcopy(document))
+    ignored_paths = set()
     for steps in _leaves(document, ()):
-        changed = parent = copy.deepcopy(document)
+        mutated_document = parent = copy.deepcopy(document)
         for step in steps[:-1]:
             parent = parent[step]
-        parent[steps[-1]] = _other(parent[steps[-1]])
+        parent[steps[-1]] = _mutated(parent[steps[-1]])
         try:
             with strict.collect() as changed_notes:
-                is_noticed = read(changed) != original or changed_notes.lines != notes.lines
+                is_noticed = read(mutated_document) != original_result or changed_notes.lines != notes.lines
         except Refused:
             continue
         keys = [step for step in steps if isinstance(step, str)]
         if not is_noticed and not _is_reported(keys, notes.lines):
-            ignored.add(".".join(keys))
-    return ignored
+            ignored_paths.add(".".join(keys))
+    return ignored_paths
 
 
 def _is_reported(keys: list[str], lines: list[str]) -> bool:
@@ -65,13 +65,13 @@ def _is_reported(keys: list[str], lines: list[str]) -> bool:
 
 def _leaves(value: Any, steps: Steps) -> Iterator[Steps]:
     if isinstance(value, dict | list):
-        for step, one in value.items() if isinstance(value, dict) else enumerate(value):
-            yield from _leaves(one, (*steps, step))
+        for step, child in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from _leaves(child, (*steps, step))
     elif value is not None and value != "":
         yield steps
 
 
-def _other(value: Any) -> Any:
+def _mutated(value: Any) -> Any:
     """Return another value of the same form, so that the reader is unlikely to refuse it for its form alone."""
     if isinstance(value, bool):
         return not value
@@ -80,6 +80,6 @@ def _other(value: Any) -> Any:
     if _DATE.match(value):
         return f"{value[:8]}{int(value[8:10]) - 1 or 2:02}{value[10:]}"
     if "://" not in value and (digits := list(_DIGIT.finditer(value))):
-        at = digits[-1].start()
-        return f"{value[:at]}{(int(value[at]) + 1) % 10}{value[at + 1 :]}"
+        digit_index = digits[-1].start()
+        return f"{value[:digit_index]}{(int(value[digit_index]) + 1) % 10}{value[digit_index + 1 :]}"
     return f"{value}x"

@@ -45,7 +45,7 @@ class SharedCluster(LocalCluster):
     def patient(self) -> Session:
         """The session of this test's patient, who is enrolled at the first node and has no records yet."""
         if self._patient is None:
-            raise RuntimeError("a patient belongs to a test: `with cluster.for_one_test()`")
+            raise RuntimeError("`patient` is available only inside `with cluster.for_one_test()`")
         return self._patient
 
     async def new_patient(self, label: str = "patient") -> Session:
@@ -57,7 +57,7 @@ class SharedCluster(LocalCluster):
     def __enter__(self) -> SharedCluster:
         self._thread.start()
         try:
-            self._do(self.__aenter__())
+            self._run_in_background(self.__aenter__())
         except BaseException:
             self._end_loop()
             raise
@@ -65,7 +65,7 @@ class SharedCluster(LocalCluster):
 
     def __exit__(self, *_: object) -> None:
         try:
-            self._do(self.__aexit__(None, None, None))
+            self._run_in_background(self.__aexit__(None, None, None))
         finally:
             self._end_loop()
 
@@ -75,15 +75,15 @@ class SharedCluster(LocalCluster):
 
         Raises RuntimeError at the end if a node exited unexpectedly, with the end of its log.
         """
-        self._do(self._restore_nodes())
-        self._patient = self._do(self.new_patient())
+        self._run_in_background(self._restore_nodes())
+        self._patient = self._run_in_background(self.new_patient())
         try:
             yield self
         finally:
             self._patient = None
             for client in self.clients:
                 if isinstance(client, _Client):
-                    client.let_go()
+                    client.detach_sessions()
             self._raise_deaths()
 
     def partition(self, *groups: Any) -> None:
@@ -101,48 +101,48 @@ class SharedCluster(LocalCluster):
         self.heal()
         for index in sorted(self._paused):
             await self.resume(index)
-        ended = [node.index for node in self.nodes if self.pid(node.index) is None]
-        for index in ended:
+        stopped_indexes = [node.index for node in self.nodes if self.pid(node.index) is None]
+        for index in stopped_indexes:
             self._start(self.nodes[index])
-        await self._ready([self.nodes[index] for index in ended])
-        await self._connected([node.index for node in self.nodes if self._waits_for(node)])
+        await self._wait_all_healthy([self.nodes[index] for index in stopped_indexes])
+        await self._wait_connected([node.index for node in self.nodes if self._waits_for(node)])
 
     def _raise_deaths(self) -> None:
         for index, child in list(self._children.items()):
             self._note_death(index, child)
-            if index in self._died:
+            if index in self._exit_messages:
                 del self._children[index]
-        died, self._died = self._died, {}
-        if died:
-            raise RuntimeError("\n".join(died.values()))
+        exit_messages, self._exit_messages = self._exit_messages, {}
+        if exit_messages:
+            raise RuntimeError("\n".join(exit_messages.values()))
 
-    def _on_links(self, act: Callable[[], None]) -> None:
+    def _on_links(self, action: Callable[[], None]) -> None:
         """Run a function on the background loop, which owns the links."""
 
-        async def there() -> None:
-            act()
+        async def run_action() -> None:
+            action()
 
         if threading.current_thread() is self._thread:
-            act()
+            action()
         else:
-            self._do(there())
+            self._run_in_background(run_action())
 
-    def _do(self, work: Coroutine[Any, Any, _T]) -> _T:
+    def _run_in_background(self, work: Coroutine[Any, Any, _T]) -> _T:
         """Run a coroutine on the background loop. If the wait is interrupted, cancel it and wait for its cleanup."""
-        ended = threading.Event()
+        finished_event = threading.Event()
 
         async def watched() -> _T:
             try:
                 return await work
             finally:
-                ended.set()
+                finished_event.set()
 
         future = asyncio.run_coroutine_threadsafe(watched(), self._loop)
         try:
             return future.result()
         except BaseException:
             if future.cancel():
-                ended.wait()
+                finished_event.wait()
             raise
 
     def _end_loop(self) -> None:
@@ -156,19 +156,19 @@ class _Client(RpcClient):
 
     def __init__(self, url: str, token: str | None) -> None:
         super().__init__(url, token)
-        self._opened: dict[asyncio.AbstractEventLoop, aiohttp.ClientSession] = {}
+        self._sessions_by_loop: dict[asyncio.AbstractEventLoop, aiohttp.ClientSession] = {}
 
-    def let_go(self) -> None:
+    def detach_sessions(self) -> None:
         """Detach the HTTP sessions of all event loops."""
-        while self._opened:
-            _, session = self._opened.popitem()
+        while self._sessions_by_loop:
+            _, session = self._sessions_by_loop.popitem()
             session.detach()
 
     async def __aexit__(self, *_: object) -> None:
-        self.let_go()
+        self.detach_sessions()
 
     def _open(self) -> aiohttp.ClientSession:
         loop = asyncio.get_running_loop()
-        if loop not in self._opened:
-            self._opened[loop] = open_session(None, keeps=False)
-        return self._opened[loop]
+        if loop not in self._sessions_by_loop:
+            self._sessions_by_loop[loop] = open_session(None, keep_alive=False)
+        return self._sessions_by_loop[loop]

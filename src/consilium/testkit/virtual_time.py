@@ -22,16 +22,18 @@ _Ready = list[tuple[selectors.SelectorKey, int]]
 
 
 class _Selector(selectors.DefaultSelector):
-    """Skips the time for which the loop would block, unless `skip` declines."""
+    """A selector that advances the virtual clock instead of blocking. It blocks only if the `skip` callback returns
+    False.
+    """
 
     def __init__(self, skip: Callable[[float], bool]) -> None:
         super().__init__()
         self._skip = skip
 
     def select(self, timeout: float | None = None) -> _Ready:
-        ready = super().select(0)
-        if ready or timeout == 0 or (timeout is not None and self._skip(timeout)):
-            return ready
+        ready_events = super().select(0)
+        if ready_events or timeout == 0 or (timeout is not None and self._skip(timeout)):
+            return ready_events
         return super().select(None)
 
 
@@ -43,7 +45,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
 
     def __init__(self) -> None:
         self._now_s = START_S
-        self._holds = 0
+        self._hold_count = 0
         super().__init__(_Selector(self._skip))
 
     def time(self) -> float:
@@ -52,49 +54,51 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
 
     def hold_for(self, future: asyncio.Future[Any] | concurrent.futures.Future[Any]) -> None:
         """Stop the clock until a future is done."""
-        self._holds += 1
+        self._hold_count += 1
         future.add_done_callback(self._release_from_any_thread)
 
     async def shutdown_default_executor(self, *timeout: Any) -> None:
         """Join the default threads. Newer Python versions limit that wait with a timer, which must not fire early."""
-        joined = self.create_future()
-        self.hold_for(joined)
+        threads_joined = self.create_future()
+        self.hold_for(threads_joined)
         try:
             await super().shutdown_default_executor(*timeout)
         finally:
-            joined.set_result(None)
+            threads_joined.set_result(None)
 
     def _release_from_any_thread(self, _future: object) -> None:
         with suppress(RuntimeError):  # The thread has outlived the loop.
             self.call_soon_threadsafe(self._release)
 
     def _release(self) -> None:
-        self._holds -= 1
+        self._hold_count -= 1
 
     def _skip(self, seconds: float) -> bool:
-        if not self._holds:
+        if not self._hold_count:
             self._now_s += seconds
             # After 193 days, adding a nanosecond no longer changes the time, and no timer would fire.
             self._clock_resolution = max(self._clock_resolution, math.ulp(self._now_s))
-        return not self._holds
+        return not self._hold_count
 
 
 @contextmanager
 def virtual_time() -> Iterator[None]:
     """Make every event loop that is created in this context, such as by `asyncio.run`, a `VirtualTimeLoop`.
 
-    A loop knows the threads that it awaits through `to_thread`, `run_in_executor` or `wrap_future`. If such a thread
-    waits for something that only a timer brings about, it waits forever.
+    A loop tracks the threads that it awaits through `to_thread`, `run_in_executor` or `wrap_future`. If such a thread
+    waits for something that only a timer can trigger, it waits forever.
     """
     wrap_future = asyncio.wrap_future
 
     def wrap_and_hold(future: Any, *, loop: asyncio.AbstractEventLoop | None = None) -> asyncio.Future[Any]:
-        wrapped = wrap_future(future, loop=loop)
-        owner = wrapped.get_loop()
-        if isinstance(owner, VirtualTimeLoop) and wrapped is not future:
-            owner.hold_for(future)  # The thread keeps working if its caller is cancelled.
-            owner.hold_for(wrapped)  # The result reaches the loop a moment after the thread is done.
-        return wrapped
+        wrapped_future = wrap_future(future, loop=loop)
+        owner_loop = wrapped_future.get_loop()
+        if isinstance(owner_loop, VirtualTimeLoop) and wrapped_future is not future:
+            owner_loop.hold_for(future)  # The thread keeps working if its caller is cancelled.
+            owner_loop.hold_for(
+                wrapped_future
+            )  # The result reaches the loop a moment after the thread is done.
+        return wrapped_future
 
     with ExitStack() as stack:
         for module in (asyncio, asyncio.events):

@@ -1,4 +1,4 @@
-"""A C2SP witness for demos and tests, and the forgeries that a witness exists to expose.
+"""A C2SP witness for demos and tests, and helpers that forge the receipts and histories that a witness should expose.
 
 The witness keeps its state in memory, so it gives no assurance. Use an outside witness for a real network.
 """
@@ -36,7 +36,7 @@ class LocalWitness:
         self.key = VerifierKey(name, WITNESS_KEY, bytes(self._signer.verify_key))
         self.logs: list[VerifierKey] = []
         self.url = ""
-        self._latest: dict[str, Checkpoint] = {}
+        self._latest_by_origin: dict[str, Checkpoint] = {}
         app = web.Application()
         app.router.add_post("/add-checkpoint", self.add_checkpoint)
         self._runner = web.AppRunner(app, access_log=None, shutdown_timeout=0.1)
@@ -59,20 +59,29 @@ class LocalWitness:
         """Cosign a checkpoint if a known log signed it and it extends that log's last checkpoint."""
         try:
             head, _, note = checkpoints.decode_text(await request.read()).partition("\n\n")
-            first, *lines = head.split("\n")
-            old_size = checkpoints.parse_number(first.removeprefix("old "))
-            proof, new = [checkpoints.parse_hash(line) for line in lines], Checkpoint.parse(note)
-            if not any(new.signature_of(log) for log in self.logs if log.name == new.origin):
+            size_line, *proof_lines = head.split("\n")
+            old_size = checkpoints.parse_number(size_line.removeprefix("old "))
+            proof, new_checkpoint = (
+                [checkpoints.parse_hash(line) for line in proof_lines],
+                Checkpoint.parse(note),
+            )
+            if not any(
+                new_checkpoint.signature_of(log) for log in self.logs if log.name == new_checkpoint.origin
+            ):
                 return web.Response(status=403)
         except Refused:
             return web.Response(status=400)
-        old = self._latest.get(new.origin, Checkpoint(new.origin, 0, merkle.EMPTY_ROOT))
-        if old_size != old.size:
-            return web.Response(status=409, text=f"{old.size}\n", content_type="text/x.tlog.size")
-        if not merkle.verify_consistency(old.size, old.root, new.size, new.root, proof):
+        old_checkpoint = self._latest_by_origin.get(
+            new_checkpoint.origin, Checkpoint(new_checkpoint.origin, 0, merkle.EMPTY_ROOT)
+        )
+        if old_size != old_checkpoint.size:
+            return web.Response(status=409, text=f"{old_checkpoint.size}\n", content_type="text/x.tlog.size")
+        if not merkle.verify_consistency(
+            old_checkpoint.size, old_checkpoint.root, new_checkpoint.size, new_checkpoint.root, proof
+        ):
             return web.Response(status=422)
-        self._latest[new.origin] = new
-        return web.Response(text=str(self.cosign(new, wall_ms() // 1000)))
+        self._latest_by_origin[new_checkpoint.origin] = new_checkpoint
+        return web.Response(text=str(self.cosign(new_checkpoint, wall_ms() // 1000)))
 
 
 def create_log(path: Path, name: str, chain_id: bytes) -> VerifierKey:
@@ -89,37 +98,39 @@ def backdated(raw: bytes, by_ms: int, genesis: Genesis, keys: Sequence[SigningKe
     """Forge a receipt whose header has an earlier time, with the keys of the founding validators."""
     receipt, validators = decode_receipt(raw), genesis.validator_set
     header = msgspec.structs.replace(receipt.header, time_ms=receipt.header.time_ms - by_ms)
-    by_public = {key.public: key for key in keys}
-    signers = [by_public[public] for public in validators.keys[: validators.quorum]]
+    keys_by_public_key = {key.public: key for key in keys}
+    signers = [keys_by_public_key[public_key] for public_key in validators.keys[: validators.quorum]]
     seals = b"".join(sign_seal(key, header.chain_id, header.height, 0, header.hash) for key in signers)
     sealing = Sealing(0, (1 << validators.quorum) - 1, seals)
     return encode_receipt(msgspec.structs.replace(receipt, header=header, extension=None, sealing=sealing))
 
 
 class SecondHistory:
-    """A history that shares a chain's headers below a forged one, and that is longer than the true history."""
+    """A forged chain history. It has the real chain's headers up to a forged header, and is longer than the real chain."""
 
     EXTRA_HEADERS: Final = 10_000
 
     def __init__(self, hashes: Sequence[bytes]) -> None:
         self._nodes: dict[merkle.NodePosition, bytes] = {}
         self._tree = merkle.MountainRange()
-        for one in hashes:
-            self._tree, completed = self._tree.grow(merkle.leaf_hash(one))
-            self._nodes.update(completed)
+        for header_hash in hashes:
+            self._tree, completed_nodes = self._tree.grow(merkle.leaf_hash(header_hash))
+            self._nodes.update(completed_nodes)
 
     @classmethod
-    async def with_header(cls, rpc: RpcClient, forged: Header) -> SecondHistory:
+    async def with_header(cls, rpc: RpcClient, forged_header: Header) -> SecondHistory:
         """Build the history that contains a forged header."""
-        shared = [(await rpc.block(height)).block.header.hash for height in range(forged.height)]
-        return cls([*shared, *[forged.hash] * cls.EXTRA_HEADERS])
+        shared_hashes = [
+            (await rpc.block(height)).block.header.hash for height in range(forged_header.height)
+        ]
+        return cls([*shared_hashes, *[forged_header.hash] * cls.EXTRA_HEADERS])
 
     def checkpoint(self, origin: str, seed: bytes) -> Checkpoint:
         """Return the history's checkpoint, signed with a log's key."""
         return Checkpoint(origin, self._tree.count, self._tree.root()).signed(seed)
 
     def consistency_proof(self, old_size: int, size: int) -> tuple[bytes, ...]:
-        """Prove that this history extends its own beginning."""
+        """Return the proof that this history at `size` extends its prefix of `old_size` headers."""
         return merkle.consistency_proof(self._nodes.__getitem__, old_size, size)
 
     def path(self, height: int) -> tuple[bytes, ...]:

@@ -91,8 +91,8 @@ class Painter:
         if issubclass(kind, msgspec.Struct):
             return self._tell_struct(value, tip, names)
         if kind is OtherHeights:
-            ahead = {peer: height - tip for peer, height in value._ahead.items()}
-            rest = [getattr(value, name) for name in fields(value) if name != "_ahead"]
+            ahead = {peer: height - tip for peer, height in value._heights_by_peer.items()}
+            rest = [getattr(value, name) for name in fields(value) if name != "_heights_by_peer"]
             return [self._tell(ahead, tip, names), *(self._tell(item, tip, names) for item in rest)]
         if kind in LIVING:
             return [self._tell(getattr(value, name), tip, names) for name in fields(value)]

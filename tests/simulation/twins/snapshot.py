@@ -17,11 +17,11 @@ from consilium.consensus.other_heights import OtherHeights
 from consilium.consensus.replica import Replica
 from consilium.consensus.round import Round
 from consilium.consensus.timers import Timers
-from consilium.consensus.votes import Tally, VoteBook
+from consilium.consensus.votes import Tally, VoteTallies
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.validators import ValidatorSet
 
-LIVING: tuple[type, ...] = (Replica, Round, VoteBook, Tally, OtherHeights, Timers)
+LIVING: tuple[type, ...] = (Replica, Round, VoteTallies, Tally, OtherHeights, Timers)
 """What changes in place."""
 PLAIN: tuple[type, ...] = (int, bytes, bool, str, type(None))
 
@@ -89,16 +89,18 @@ def date_back(replica: Replica, now_ms: int, by_ms: int) -> None:
     views that it has left, since both are of use for reports only. `now_ms` is the time that will be next.
     """
     here, other_heights, timers = replica._round, replica._other_heights, replica._timers
-    timers._at = {kind: at - by_ms for kind, at in timers._at.items()}
+    timers._deadlines_ms = {kind: at - by_ms for kind, at in timers._deadlines_ms.items()}
     here.opened_ms = 0
     here.failures = 0
-    here.resent = False
-    here.reported = {}
-    prepares = here.book.prepares
+    here.has_resent = False
+    here.reported_faults = {}
+    prepares = here.tallies.prepares
     prepares._votes = [
         {view: vote for view, vote in votes.items() if view >= here.view} for votes in prepares._votes
     ]
-    answered = {peer: at - by_ms for peer, at in other_heights._answered.items()}
-    other_heights._answered = {peer: at for peer, at in answered.items() if now_ms < at + ANSWER_EVERY_MS}
-    asked = None if other_heights._asked is None else other_heights._asked - by_ms
-    other_heights._asked = None if asked is None or now_ms >= asked + CATCH_UP_EVERY_MS else asked
+    answered = {peer: at - by_ms for peer, at in other_heights._last_reply_ms.items()}
+    other_heights._last_reply_ms = {
+        peer: at for peer, at in answered.items() if now_ms < at + ANSWER_EVERY_MS
+    }
+    asked = None if other_heights._last_catch_up_ms is None else other_heights._last_catch_up_ms - by_ms
+    other_heights._last_catch_up_ms = None if asked is None or now_ms >= asked + CATCH_UP_EVERY_MS else asked

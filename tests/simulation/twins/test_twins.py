@@ -26,7 +26,7 @@ TWO_VIEWS = 16**2
 
 
 @pytest.mark.integration
-def test_two_views_hold_in_every_way() -> None:
+def test_exhaustive_search_of_two_views_finds_no_violation() -> None:
     walk = Walk(Council(4, (0,)), cuts_max=1)
     walk.deepen()
     depth = walk.deepen()
@@ -46,7 +46,7 @@ def test_two_views_hold_in_every_way() -> None:
         assert run_plainly(Council(4, (0,)), views, heal=False).portrait in reached, write(views)
 
 
-def test_the_divisions_of_five_hosts() -> None:
+def test_five_hosts_have_16_two_way_partitions() -> None:
     divisions = two_way(5)
     assert len(divisions) == len({*divisions}) == 16
     assert all(
@@ -54,7 +54,7 @@ def test_the_divisions_of_five_hosts() -> None:
     )
 
 
-def test_a_walk_that_is_limited_says_so() -> None:
+def test_a_search_that_hits_the_state_limit_is_marked_incomplete() -> None:
     walk = Walk(Council(4, (1,)), cuts_max=0, states_max=9)
     depth = walk.deepen()
     assert (depth.states, depth.complete) == (9, False)
@@ -62,7 +62,7 @@ def test_a_walk_that_is_limited_says_so() -> None:
 
 
 @pytest.mark.integration
-def test_a_walk_is_the_same_in_another_process_with_another_hash_seed() -> None:
+def test_a_search_gives_the_same_result_in_another_process_and_hash_seed() -> None:
     command = [
         sys.executable,
         str(PROJECT / "scripts" / "_twins.py"),
@@ -89,7 +89,7 @@ def test_a_walk_is_the_same_in_another_process_with_another_hash_seed() -> None:
 
 
 @pytest.mark.parametrize("ways", [2, 3])
-def test_seven_validators_with_two_twins_hold(ways: int) -> None:
+def test_seven_validators_with_two_twins_have_no_violation(ways: int) -> None:
     council, chance = Council(7, (0, 2)), random.Random(ways)
     for _ in range(3):
         views = draw(9, 4, ways, chance)
@@ -174,8 +174,10 @@ def test_a_lower_certificate_that_wins_is_found(monkeypatch: pytest.MonkeyPatch)
     assert ran.violation.startswith("agreement")
 
 
-def test_replicas_that_leave_others_behind_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(replica.Replica, "_hear_height", lambda *_: None)
+def test_replicas_that_ignore_lagging_peers_cause_a_progress_violation(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(replica.Replica, "_handle_peer_height", lambda *_: None)
     found = _violations(Council(4, (0,)), 0, 1, heal=True)
     assert any(violation.startswith("progress") for violation in found)
 
@@ -183,7 +185,7 @@ def test_replicas_that_leave_others_behind_are_found(monkeypatch: pytest.MonkeyP
 # The walk's own tools ----------------------------------------------------------------------------------------------
 
 
-def test_a_copy_goes_its_own_way() -> None:
+def test_running_a_copied_host_does_not_change_the_original() -> None:
     council = Council(4, (0,))
     hosts = [council.begin(index) for index in range(5)]
     Half(council, hosts, Cut.UNSEALED).run()
@@ -199,14 +201,14 @@ def test_a_copy_goes_its_own_way() -> None:
     assert all(a != b for a, b in zip([host.portrait(painter).name for host in copies], before, strict=True))
 
 
-def test_what_is_not_known_is_not_shared() -> None:
+def test_copying_or_fingerprinting_an_unknown_mutable_type_raises() -> None:
     with pytest.raises(TypeError):
         duplicate({1: bytearray(b"something that changes")})
     with pytest.raises(TypeError):
         Painter(Council(4, (0,)).validators).portrait([bytearray()], [], 0)
 
 
-def test_views_of_these_walks_all_take_the_same_time() -> None:
+def test_the_twins_config_uses_the_same_timeout_in_every_view() -> None:
     """What `date_back` forgets rests on it."""
     from tests.simulation.twins.half import CONFIG
 

@@ -25,7 +25,7 @@ async def test_an_expected_error_is_printed_with_its_cause():
 
 
 @pytest.mark.parametrize(("code", "raised"), [(None, "demo.failed"), ("rpc.timeout", "rpc.timeout")])
-async def test_success_or_another_error_ends_the_demo(code, raised):
+async def test_an_expected_rejection_fails_the_demo_on_success_or_on_a_different_error(code, raised):
     output = StringIO()
     with pytest.raises(Refused) as caught:
         await stage(output).refused(action(code), "identity")

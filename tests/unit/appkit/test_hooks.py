@@ -20,7 +20,7 @@ from consilium.applications.prescription.tests.client_fixtures import WRITTEN, T
 from consilium.applications.supply.cli import selling
 from consilium.applications.supply.model import pack_receipts
 from consilium.applications.supply.tests.traders import GTIN, Trade, code, trade
-from consilium.applications.supply.workflows.typed_events import named
+from consilium.applications.supply.workflows.typed_events import parse_codes
 from consilium.client.transactions.atomic import as_one
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import Transaction, verify_transaction
@@ -30,12 +30,12 @@ files = rx.files
 
 async def filled_with(here: Town, there: Trade, paper: slip.Slip, serial: int) -> Any:
     """As a pharmacy's own program does it."""
-    sale = await selling.prepared(there.linden.session, there.linden.book, named([code(serial)]))
+    sale = await selling.prepare_sale(there.linden.session, there.linden.book, parse_codes([code(serial)]))
     dispense = typed_orders.with_packs(given(serial)[0], [str(one) for one in sale.notes])
     return await as_one(there.linden.session, lambda part: client.fill(part, paper, [dispense]), sale.sell)
 
 
-async def test_both_take_effect_in_one_transaction(tmp_path: Path) -> None:
+async def test_a_prescription_fill_and_a_pack_sale_take_effect_together(tmp_path: Path) -> None:
     async with town() as here, trade(tmp_path, here.care) as there:
         paper = slip.read((await here.issue()).slip.code)
         done, _ = await filled_with(here, there, paper, 1001)
@@ -43,11 +43,13 @@ async def test_both_take_effect_in_one_transaction(tmp_path: Path) -> None:
         (lot,) = await there.linden.book.lots(GTIN)
         assert [one.serial for one in await there.linden.book.packs(lot.id, "sold")] == ["1001"]
         (kept,) = (await client.show(here.clinic, paper)).note.resources
-        (note,) = pack_receipts.found_in(kept[0].decode())
+        (note,) = pack_receipts.find_receipts(kept[0].decode())
         assert (note.code, note.lots) == (code(1001), (lot.id,))
 
 
-async def test_nothing_that_names_slip_or_patient_stands_in_two_transactions(tmp_path: Path) -> None:
+async def test_combined_fill_and_sale_transactions_share_no_prescription_or_patient_id(
+    tmp_path: Path,
+) -> None:
     """The slip's way can be followed; what it is joined with adds no other."""
     async with town() as here, trade(tmp_path, here.care) as there:
         sent: list[Transaction] = []
@@ -82,7 +84,7 @@ def ids_in(body: bytes) -> list[bytes]:
     ]
 
 
-async def test_a_pack_that_must_not_be_sold_undoes_the_filling(tmp_path: Path) -> None:
+async def test_a_rejected_pack_sale_rolls_back_the_prescription_fill(tmp_path: Path) -> None:
     async with town() as here, trade(tmp_path, here.care) as there:
         paper = slip.read((await here.issue()).slip.code)
         await there.linden.sell(1001)
@@ -91,7 +93,7 @@ async def test_a_pack_that_must_not_be_sold_undoes_the_filling(tmp_path: Path) -
         assert (await client.look(here.linden, paper)).state.state == "issued"
 
 
-async def test_a_slip_that_is_used_up_leaves_the_pack_on_the_shelf(tmp_path: Path) -> None:
+async def test_a_rejected_prescription_fill_leaves_the_pack_in_stock(tmp_path: Path) -> None:
     async with town() as here, trade(tmp_path, here.care) as there:
         paper = slip.read((await here.issue()).slip.code)
         await client.fill(here.harbour, slip.read(paper.code), given(1))
@@ -102,7 +104,7 @@ async def test_a_slip_that_is_used_up_leaves_the_pack_on_the_shelf(tmp_path: Pat
         await there.linden.sell(1001)  # nothing is left half done
 
 
-def test_a_clerk_names_the_pack(tmp_path: Path) -> None:
+def test_the_fill_command_accepts_a_pack_code(tmp_path: Path) -> None:
     async def delivered(here: Town) -> None:
         async with trade(tmp_path, here.care):
             pass
@@ -114,7 +116,7 @@ def test_a_clerk_names_the_pack(tmp_path: Path) -> None:
     assert (done["given"], done["left"]) == ("20", "40")
 
 
-def test_a_pack_of_another_product_than_the_ordered_one_is_refused(tmp_path: Path) -> None:
+def test_a_pack_of_a_different_product_than_prescribed_is_rejected(tmp_path: Path) -> None:
     async def ordered_and_delivered(here: Town) -> None:
         ordered = msgspec.structs.replace(WRITTEN, products=("https://www.gs1.org/gtin|09521001999991",))
         await client.issue(here.clinic, here.doctor, ordered, here.limits(may_substitute=False))
@@ -128,13 +130,13 @@ def test_a_pack_of_another_product_than_the_ordered_one_is_refused(tmp_path: Pat
     assert f"{GTIN} instead of Amoxicillin 500 mg (09521001999991)" in error["detail"]
 
 
-def test_what_nobody_offers_is_refused() -> None:
+def test_a_hook_that_no_application_provides_is_an_error() -> None:
     assert plugins.offered("packs")
     with pytest.raises(Refused, match=r"application\.not_offered"):
         plugins.offered("miracles")
 
 
-def test_notes_are_added_to_what_a_system_wrote() -> None:
+def test_pack_receipts_are_added_to_a_json_dispense_resource() -> None:
     dispense = typed_orders.with_packs(given(1)[0], ["consilium:pack/…"])
     assert json.loads(dispense.resource)["extension"][0]["valueString"] == "consilium:pack/…"
     with pytest.raises(Refused, match="JSON"):

@@ -85,7 +85,7 @@ def test_help_imports_manifests_and_no_other_module_of_an_application():
     assert not loaded & {"importlib.metadata", "msgspec", "consilium.contracts"}
 
 
-def test_an_installed_package_reaches_the_sdk_the_errors_and_the_rules(notary):
+def test_an_installed_plugin_appears_in_the_sdk_the_error_catalogue_and_the_rulebook(notary):
     assert sdk.notary.__name__ == "consilium_notary.client"
     assert plugins.rulebook().versions()["notary"] == [1]
     assert f"notary=1:{contract_digests.digest('notary')}" in contract_digests.about().split()
@@ -97,7 +97,7 @@ def test_an_installed_package_reaches_the_sdk_the_errors_and_the_rules(notary):
 
 
 def test_the_help_index_does_not_hide_a_plugin(notary, monkeypatch):
-    monkeypatch.setattr(main, "_only_told", ["notary", "register"])
+    monkeypatch.setattr(main, "_help_words", ["notary", "register"])
     assert "Record who first registered" in CliRunner().invoke(main.app, ["--help"]).stdout
     assert "A public document." in CliRunner().invoke(main.app, ["notary", "register", "--help"]).stdout
 
@@ -106,7 +106,7 @@ def test_inspect_names_the_fields_of_a_plugin(notary, monkeypatch):
     monkeypatch.setattr(decoder, "shapes", cache(shapes.shapes.__wrapped__))
     (kind,), _ = decoder.shapes().operations["notary.register"]
     body = codec.encode(sdk.notary.Register(bytes(32)))
-    assert decoder.named(kind, body) == {"digest": "00" * 32}
+    assert decoder.decode_as(kind, body) == {"digest": "00" * 32}
 
 
 def test_a_manifest_lists_several_contract_versions(notary):
@@ -195,14 +195,14 @@ def test_an_erasure_runs_the_erase_hook(notary, database):
         assert plugins.installed()["notary"].module("database").get_note(transaction, bytes(16)) == "erased"
 
 
-def test_the_released_name_for_hooks_still_works():
+def test_the_legacy_offered_function_still_finds_hooks():
     assert applications.offered("issue").__module__ == "consilium.applications.accounts.hooks"
     with pytest.raises(Refused, match=r"application\.not_offered"):
         applications.offered("nothing")
 
 
 @pytest.mark.integration
-def test_a_folder_without_a_manifest_is_read_by_its_released_file_names(tmp_path):
+def test_a_folder_without_a_manifest_is_loaded_by_its_legacy_file_names(tmp_path):
     source = program_with(tmp_path, "remedy")
     folder = source / "consilium" / "applications" / "remedy"
     shutil.rmtree(folder)

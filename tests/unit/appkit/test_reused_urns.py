@@ -31,7 +31,7 @@ def drug_of_order(*history):
     return bytes.fromhex(reference.removeprefix("Medication/"))
 
 
-def test_a_repeated_order_keeps_its_drug():
+def test_an_order_keeps_its_drug_if_a_later_record_reuses_the_drugs_urn():
     history = (b"warfarin", 1, DRUG, None), (b"order", 2, ORDER, None), (b"amoxicillin", 3, DRUG, None)
     assert drug_of_order(*history) == b"warfarin"
 

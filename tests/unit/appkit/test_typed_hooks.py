@@ -43,7 +43,7 @@ def install(site):  # noqa: F811
     return install_notary
 
 
-def test_a_released_application_calls_a_bundled_provider_by_name(install):
+def test_a_legacy_application_calls_a_bundled_provider_by_name(install):
     notary = install('hooks="hooks"', hooks=RELEASED_HOOKS).module("hooks")
     assert notary.find_payments() == (account_hooks.payments, [account_hooks.payments])
 
@@ -54,14 +54,14 @@ def test_every_typed_provider_is_also_found_by_name():
             assert list(plugins.all_offered(hook.name)) == list(hook.providers()) != []
 
 
-def test_bundled_code_finds_a_released_applications_provider(install):
+def test_bundled_code_finds_a_legacy_applications_provider(install):
     notary = install('hooks="hooks"', hooks=RELEASED_HOOKS).module("hooks")
     facts = [fact for earned_by in hooks.EARNED_BY.providers() for fact in earned_by()]
     assert {"notary.registered", "visit.attended"} <= set(facts)
     assert reward_parsers.activity_key("a notary's code") is notary.KEY
 
 
-def test_a_released_applications_staff_actions_are_served_beside_the_bundled_ones(install):
+def test_a_legacy_applications_staff_actions_are_served_with_the_bundled_ones(install):
     notary = install('staff_actions="staff"', staff="ACTS = {'stamp': object()}").module("staff")
     actions = plugins.staff_actions()
     assert actions["notary"] is notary.ACTS

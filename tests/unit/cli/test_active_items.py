@@ -105,7 +105,7 @@ def read(*named: bytes) -> tuple[str, ...]:
     )
 
 
-def test_a_record_that_is_withheld_hides_no_other(custody: Custody) -> None:
+def test_a_withheld_record_does_not_prevent_reading_the_others(custody: Custody) -> None:
     custody.broken = {IDS[1]: "vault.unknown"}
     told = run(*read(*IDS[:3]), status=1)
     assert [one["record"] for one in told["records"]] == [IDS[0].hex(), IDS[2].hex()]
@@ -116,7 +116,7 @@ def test_a_record_that_is_withheld_hides_no_other(custody: Custody) -> None:
     assert len(json.loads(Path("o/index.json").read_bytes())) == 2
 
 
-def test_people_are_told_too_what_was_read_and_what_was_denied(custody: Custody) -> None:
+def test_text_output_reports_both_the_read_and_the_denied_records(custody: Custody) -> None:
     custody.broken, custody.denied = {IDS[1]: "vault.unknown"}, frozenset({IDS[300]})
     done = CliRunner().invoke(app, list(read(*IDS[:301])))
     assert done.exit_code == 1
@@ -125,12 +125,14 @@ def test_people_are_told_too_what_was_read_and_what_was_denied(custody: Custody)
     assert "vault.unknown" in done.stderr
 
 
-def test_where_nothing_was_done_there_is_the_refusal_alone(custody: Custody) -> None:
+def test_a_command_without_a_partial_result_outputs_only_the_error(custody: Custody) -> None:
     custody.broken = {IDS[0]: "whole custodian.stale"}
     assert list(run(*read(IDS[0]), status=1)) == ["error"]
 
 
-def test_a_result_is_said_once_whatever_stood_before(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_final_result_replaces_a_partial_result_and_is_printed_once(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     def work(report: Report) -> None:
         report.stands({"done": 1})
         report.result({"done": 2}, lambda console: None)
@@ -142,7 +144,7 @@ def test_a_result_is_said_once_whatever_stood_before(capsys: pytest.CaptureFixtu
 
 
 @pytest.mark.parametrize("command", ["renew", "takeover"])
-def test_what_is_committed_stands_though_a_custodian_refuses_its_share(
+def test_a_committed_transaction_is_reported_if_a_custodian_rejects_its_share(
     command: str, monkeypatch: pytest.MonkeyPatch, wallet: Wallet
 ) -> None:
     async def begin(*_: object, **__: object) -> Any:
@@ -166,7 +168,7 @@ def test_what_is_committed_stands_though_a_custodian_refuses_its_share(
     assert (told["transaction"], told["error"]["code"]) == (RECEIPT.id.hex(), "vault.behind")
 
 
-async def test_custodians_that_have_their_shares_are_named_though_the_next_refuses(
+async def test_delivered_shares_are_reported_if_a_later_custodian_rejects_its_share(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async with network() as care:
@@ -195,7 +197,7 @@ async def test_custodians_that_have_their_shares_are_named_though_the_next_refus
         assert told["error"]["code"] == "custodian.not_ours"
 
 
-def test_an_accounting_stands_though_an_old_receipt_is_not_to_be_had() -> None:
+def test_the_accounting_is_returned_even_if_an_old_receipt_is_unavailable() -> None:
     async def forgetful(care: MemoryNetwork) -> None:
         async def receipt(transaction: bytes) -> bytes:
             raise Refused("chain.before_snapshot")

@@ -53,11 +53,11 @@ def application_of(tmp_path, *resources, encoding="utf-8"):
         ((), "chart"),
     ],
 )
-def test_the_main_resource_decides(tmp_path, resources, application, encoding):
+def test_the_main_resource_of_a_file_selects_the_application(tmp_path, resources, application, encoding):
     assert application_of(tmp_path, *resources, encoding=encoding) == application
 
 
-def test_a_file_that_several_applications_read_is_a_chart_and_says_so(tmp_path):
+def test_a_file_that_several_applications_read_is_treated_as_a_chart_with_a_note(tmp_path):
     with strict.collect() as notes:
         assert application_of(tmp_path, ORDER, DOSE) == "chart"
     assert "prescription and vaccination read it too" in notes.lines[0]

@@ -71,7 +71,7 @@ def test_the_use_of_the_extension_is_reported(monkeypatch, command, output, exte
     assert run(command)["compiled"] is (extension is not None)
 
 
-def test_a_wallet_is_made_and_shown() -> None:
+def test_a_wallet_can_be_created_and_shown() -> None:
     made = run("keys", "create", "--out", "ada.wallet", "--role", "patient", "--label", "Ada")
     shown = run("keys", "show", "ada.wallet")
     assert (shown["label"], shown["role"], shown["compartments"]) == ("Ada", "patient", [])
@@ -100,7 +100,7 @@ def test_a_wallet_is_never_overwritten() -> None:
     assert Path("ada.wallet").read_bytes() == before
 
 
-def test_a_wrong_passphrase_opens_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_wrong_passphrase_does_not_open_a_wallet(monkeypatch: pytest.MonkeyPatch) -> None:
     run("keys", "create", "--out", "ada.wallet")
     monkeypatch.setenv(PASSPHRASE_VARIABLE, "another sentence")
     assert refused("keys", "show", "ada.wallet") == "wallet.wrong_passphrase"
@@ -110,14 +110,14 @@ def test_a_wrong_passphrase_opens_nothing(monkeypatch: pytest.MonkeyPatch) -> No
     assert refused("keys", "show", "ada.wallet") == "cli.no_passphrase"
 
 
-def test_files_that_are_no_wallets() -> None:
+def test_files_that_are_not_wallets_are_rejected() -> None:
     assert refused("keys", "show", "no.wallet") == "wallet.missing"
     Path("text").write_text("hello")
     assert refused("keys", "show", "text") == "wallet.damaged"
     assert refused("keys", "create", "--out", "x", "--label", "y" * 200) == "cli.bad_value"
 
 
-def test_a_node_is_made_with_a_card_that_checks() -> None:
+def test_node_init_creates_a_valid_validator_descriptor() -> None:
     made = run("node", "init", "anna", "--name", "anna", *INIT, "--generate-passphrase")
     card = ceremony.read_card(Path("anna/card.json"))
     assert made["card"]["node_key"] == card.node_key.hex()
@@ -127,7 +127,7 @@ def test_a_node_is_made_with_a_card_that_checks() -> None:
 
 
 @pytest.mark.integration
-def test_addresses_must_be_usable() -> None:
+def test_unusable_node_addresses_are_rejected() -> None:
     for address in ("nowhere", "host:0", "host:99999", ":7100"):
         code = refused("node", "init", "x", "--name", "x", "--address", address, "--generate-passphrase")
         assert code == "founding.bad_address"
@@ -150,7 +150,7 @@ def test_a_network_is_founded_and_joined() -> None:
     assert refused("node", "join", "carl", "--genesis", "genesis.json") == "founding.not_a_founder"
 
 
-def test_joining_without_a_card_is_said_and_joining_again_adds_it() -> None:
+def test_join_reports_a_missing_peer_descriptor_and_a_second_join_adds_it() -> None:
     for index, name in enumerate(("anna", "bert")):
         place = ("--address", f"127.0.0.1:{7100 + index}", "--rpc", "127.0.0.1:0", "--generate-passphrase")
         run("node", "init", name, "--name", name, *place)
@@ -170,7 +170,7 @@ def test_joining_without_a_card_is_said_and_joining_again_adds_it() -> None:
     assert "quorum 2 of 2" in CliRunner().invoke(app, ["network", "show", "genesis.json"]).stdout
 
 
-def test_stores_of_nobody_are_not_joined() -> None:
+def test_a_first_join_is_refused_if_the_folder_already_has_stores() -> None:
     """Data in a folder that never joined is somebody else's: only joining again keeps what is there."""
     run("node", "init", "anna", "--name", "anna", *INIT, "--generate-passphrase")
     run("network", "found", "anna/card.json", "--out", "genesis.json")
@@ -179,7 +179,7 @@ def test_stores_of_nobody_are_not_joined() -> None:
     assert refused("node", "join", "anna", "--genesis", "genesis.json") == "store.exists"
 
 
-def test_joining_again_makes_no_stores_where_a_disk_is_not_mounted() -> None:
+def test_rejoining_does_not_recreate_missing_stores_without_data_lost() -> None:
     run("node", "init", "anna", "--name", "anna", *INIT, "--generate-passphrase")
     run("network", "found", "anna/card.json", "--out", "genesis.json")
     join = ("node", "join", "anna", "--genesis", "genesis.json")
@@ -194,7 +194,7 @@ def test_joining_again_makes_no_stores_where_a_disk_is_not_mounted() -> None:
     assert refused(*join, "--data-lost") == "store.exists"
 
 
-def test_a_first_joining_that_fails_can_be_done_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_first_join_can_be_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     run("node", "init", "anna", "--name", "anna", *INIT, "--generate-passphrase")
     run("network", "found", "anna/card.json", "--out", "genesis.json")
     join = ("node", "join", "anna", "--genesis", "genesis.json")
@@ -209,7 +209,7 @@ def test_a_first_joining_that_fails_can_be_done_again(monkeypatch: pytest.Monkey
     assert run("node", "check", "anna")["height"] == 0
 
 
-def test_what_a_node_says_is_shown_value_by_value() -> None:
+def test_node_status_is_shown_as_one_row_per_value() -> None:
     said = {
         "tip_time_ms": 0,
         "institution": None,
@@ -237,13 +237,15 @@ def test_what_a_node_says_is_shown_value_by_value() -> None:
         (False, "waits for north: 2 of 4 answer", "waits for north: 2 of 4 answer"),
     ],
 )
-def test_a_line_says_how_a_node_is(healthy: bool, reason: str, last: str) -> None:
+def test_the_status_summary_shows_height_connections_and_health(
+    healthy: bool, reason: str, last: str
+) -> None:
     validators = [{"connected": True}, {"connected": False}]
     said = {"name": "west\x1b", "height": 38, "validators": validators, "healthy": healthy, "reason": reason}
     assert summary(said) == f"west, height 38, 1 of 2 connected, {last}"
 
 
-def test_a_key_is_changed_and_nothing_else(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_node_set_changes_only_the_given_configuration_keys(monkeypatch: pytest.MonkeyPatch) -> None:
     run("node", "init", "anna", "--name", "anna", *INIT, "--generate-passphrase")
     before = Path("anna/consilium.toml").read_text()
     run("node", "set", "anna", "rpc.port=7201", "rpc.hosts=a.example,b.example")
@@ -262,7 +264,7 @@ def test_a_key_is_changed_and_nothing_else(monkeypatch: pytest.MonkeyPatch) -> N
     assert "\nhosts" not in Path("anna/consilium.toml").read_text()
 
 
-def test_an_application_is_signed_and_read_strictly() -> None:
+def test_a_membership_application_is_signed_and_strictly_validated() -> None:
     run("node", "init", "anna", "--name", "anna", *INIT, "--generate-passphrase")
     assert refused("governance", "apply", "anna", "--out", "a") == "config.missing"  # of which network?
     run("network", "found", "anna/card.json", "--out", "genesis.json")
@@ -299,7 +301,7 @@ def test_a_receipt_is_not_overwritten() -> None:
     assert Path("r").read_bytes() == b"earlier"
 
 
-def test_a_card_that_was_changed_is_refused() -> None:
+def test_a_modified_validator_descriptor_is_refused() -> None:
     run("node", "init", "anna", "--name", "anna", *INIT, "--generate-passphrase")
     text = Path("anna/card.json").read_text()
     for name, changed in {
@@ -315,7 +317,7 @@ def test_a_card_that_was_changed_is_refused() -> None:
 
 
 @pytest.mark.integration
-def test_a_cluster_that_is_stopped_says_so() -> None:
+def test_cluster_status_reports_a_stopped_cluster() -> None:
     made = run("cluster", "create", "demo", "--nodes", "2")
     assert [node["name"] for node in made["nodes"]] == ["node-0", "node-1"]
     reports = run("cluster", "status", "demo", status=1)
@@ -336,7 +338,7 @@ def test_a_cluster_that_is_stopped_says_so() -> None:
     assert "node-1" in people.stdout
 
 
-def test_no_cluster_is_no_cluster() -> None:
+def test_cluster_commands_report_a_missing_cluster() -> None:
     for command in ("start", "status", "stop"):
         assert refused("cluster", command, "nowhere") == "cluster.missing"
     done = CliRunner().invoke(app, ["cluster", "status", "x", "--watch", "--json"])
@@ -381,11 +383,11 @@ def test_a_node_that_does_not_answer_is_unreachable(monkeypatch: pytest.MonkeyPa
         (("records", "list", "--node", "nowhere", "--patient", "00" * 16), "config.missing"),
     ],
 )
-def test_bad_arguments_are_named(arguments: tuple[str, ...], code: str) -> None:
+def test_errors_name_the_invalid_argument(arguments: tuple[str, ...], code: str) -> None:
     assert refused(*arguments) == code
 
 
-def test_a_consent_is_checked_before_anybody_is_asked() -> None:
+def test_consent_arguments_are_validated_before_the_node_is_contacted() -> None:
     grant = ("consent", "grant", "--node", "http://x", "--wallet", "w", "--grantee", "00" * 16)
     assert refused(*grant, "--until", "whenever") == "cli.bad_value"
     assert refused(*grant, "--until", "30d", "--purpose", "FUN") == "consent.unknown_purpose"
@@ -405,7 +407,7 @@ def test_a_consent_is_checked_before_anybody_is_asked() -> None:
         ("governance", "propose", "--node", "http://x", "--suspend", "00" * 16, "--reinstate", "00" * 16),
     ],
 )
-def test_options_that_exclude_each_other(arguments: tuple[str, ...]) -> None:
+def test_mutually_exclusive_options_are_rejected(arguments: tuple[str, ...]) -> None:
     done = CliRunner().invoke(app, list(arguments))
     assert done.exit_code == 2
     assert "Usage" in done.output
@@ -425,13 +427,13 @@ def test_options_that_exclude_each_other(arguments: tuple[str, ...]) -> None:
         ("node", "status", "x", "--y"),
     ],
 )
-def test_wrong_usage_is_json_too(arguments: tuple[str, ...]) -> None:
+def test_usage_errors_are_reported_as_json_on_request(arguments: tuple[str, ...]) -> None:
     error = run(*arguments, status=2)["error"]
     assert error["code"] == "cli.bad_value"
     assert error["remedy"] == CATALOGUE["cli.bad_value"].remedy
 
 
-def test_what_is_no_receipt_proves_nothing() -> None:
+def test_a_file_that_is_not_a_receipt_fails_verification() -> None:
     run("node", "init", "anna", "--name", "anna", *INIT, "--generate-passphrase")
     run("network", "found", "anna/card.json", "--out", "genesis.json")
     verify = ("receipt", "verify", "r", "--genesis", "genesis.json")
@@ -444,7 +446,7 @@ def test_what_is_no_receipt_proves_nothing() -> None:
 
 
 @pytest.mark.integration
-def test_a_bad_bundle_is_named_with_its_file() -> None:
+def test_the_error_for_an_invalid_bundle_names_its_file() -> None:
     run("cluster", "create", "demo", "--nodes", "1")
     from consilium.config.loader import write_ports
     from consilium.testkit.cluster.folder import open_cluster
@@ -459,7 +461,9 @@ def test_a_bad_bundle_is_named_with_its_file() -> None:
 
 
 @pytest.mark.parametrize("taken", ["summary", "summary.opening"])
-def test_a_summary_is_not_opened_for_a_file_that_cannot_be_written(tmp_path: Path, taken: str) -> None:
+def test_an_emergency_summary_is_not_opened_if_the_output_file_is_unwritable(
+    tmp_path: Path, taken: str
+) -> None:
     """An opening is logged and reported, so the payload must not be lost for want of a place."""
     (tmp_path / taken).write_bytes(b"")
     files = ("--wallet", "w", "--share", "s", "--second-wallet", "w", "--second-share", "s")
@@ -470,7 +474,7 @@ def test_a_summary_is_not_opened_for_a_file_that_cannot_be_written(tmp_path: Pat
 
 
 @pytest.mark.integration
-def test_two_nodes_that_are_made_side_by_side_do_not_collide() -> None:
+def test_two_nodes_created_in_the_same_folder_do_not_collide() -> None:
     ports = []
     for index, name in enumerate(("anna", "berg")):
         run(
@@ -490,7 +494,7 @@ def test_two_nodes_that_are_made_side_by_side_do_not_collide() -> None:
 
 @pytest.mark.integration
 @pytest.mark.parametrize("encoding", ["ascii", "latin-1"])
-def test_a_name_that_the_terminal_cannot_show_ends_no_command(encoding: str) -> None:
+def test_a_name_that_the_terminal_cannot_encode_does_not_crash_a_command(encoding: str) -> None:
     run("keys", "create", "--out", "ada.wallet", "--label", "Zoë Αδα")
     shown = [sys.executable, "-m", "consilium", "keys", "show", "ada.wallet"]
     environment = {**os.environ, "PYTHONIOENCODING": encoding}

@@ -43,7 +43,7 @@ def test_unconverted_content_is_listed_with_its_value(tmp_path):
     assert issue["location"] == ["/ClinicalDocument/component/structuredBody/component[2]/section/entry/act"]
 
 
-def test_errors_are_listed_beside_the_valid_resources_which_keep_their_bytes(tmp_path):
+def test_errors_are_listed_and_valid_resources_keep_their_bytes(tmp_path):
     path = tmp_path / "export.ndjson"
     path.write_text("\n".join([PATIENT, PULSE, PULSE.replace('"final"', '"finished"')]))
     done, kinds, issues = convert(path)

@@ -40,7 +40,7 @@ def _examples(command: Any) -> list[str]:
     return (command.epilog or "").split("\n\n")[1:]
 
 
-def test_the_commands_that_the_project_promises_are_there() -> None:
+def test_all_required_commands_exist() -> None:
     promised = {
         *("node init", "node start", "node status"),
         *("cluster create", "cluster start", "cluster status", "cluster stop"),
@@ -77,7 +77,7 @@ def test_help_is_printed(name: str) -> None:
 
 
 @for_each("name", NAMES)
-def test_the_examples_give_what_the_command_takes(name: str) -> None:
+def test_help_examples_use_only_known_options_and_all_required_ones(name: str) -> None:
     parameters = COMMANDS[tuple(name.split())].params
     known = {opt for one in parameters for opt in (*one.opts, *one.secondary_opts)}
     needed = [
@@ -99,13 +99,13 @@ def test_a_bare_group_shows_its_help(arguments: list[str]) -> None:
     assert "Usage" in shown.output
 
 
-def test_wrong_usage_is_status_2() -> None:
+def test_a_usage_error_exits_with_status_2() -> None:
     assert CliRunner().invoke(app, ["node", "status"]).exit_code == 2
     assert CliRunner().invoke(app, ["nonsense"]).exit_code == 2
     assert CliRunner().invoke(app, ["cluster", "create", "x", "--nodes", "0"]).exit_code == 2
 
 
-def test_all_that_is_missing_is_named_at_once() -> None:
+def test_all_missing_options_are_reported_together() -> None:
     said = CliRunner().invoke(app, ["consent", "grant", "--until", "30d"]).stderr
     assert "Missing options --node, --wallet and --grantee." in said
     assert "Missing option '--out'." in CliRunner().invoke(app, ["keys", "create"]).stderr

@@ -34,9 +34,11 @@ finally:
 
 
 @for_each("words", COMMANDS, ids=" ".join)
-def test_the_help_is_that_of_the_command(words: tuple[str, ...], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_help_from_the_index_equals_the_help_of_the_real_command(
+    words: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
+) -> None:
     real = CliRunner().invoke(main.app, [*words, "--help"]).stdout
-    monkeypatch.setattr(main, "_only_told", [*words])
+    monkeypatch.setattr(main, "_help_words", [*words])
     assert CliRunner().invoke(main.app, [*words, "--help"]).stdout == real
 
 
@@ -73,7 +75,7 @@ def test_nothing_heavy_is_imported_for_help(arguments: list[str]) -> None:
         ("consilium consent grant --class gene", ["general", "genetics"]),
     ],
 )
-def test_the_shell_completes(line: str, offered: list[str]) -> None:
+def test_shell_completion_offers_commands(line: str, offered: list[str]) -> None:
     place = str(len(line.split()) - 1)
     said = installed(COMP_WORDS=line, COMP_CWORD=place, _CONSILIUM_COMPLETE="complete_bash")
     assert said.stdout.split() == offered
@@ -82,7 +84,7 @@ def test_the_shell_completes(line: str, offered: list[str]) -> None:
 
 def test_the_shell_completes_names(tmp_path: Path) -> None:
     book = tmp_path / "names"
-    AddressBook(book).call(bytes(range(16)), "Ada Byron")
+    AddressBook(book).set_name(bytes(range(16)), "Ada Byron")
     line = "consilium consent grant --grantee A"
     words = {"COMP_WORDS": line, "COMP_CWORD": "4", "_CONSILIUM_COMPLETE": "complete_bash"}
     said = installed(**words, CONSILIUM_NAMES=str(book))
@@ -98,6 +100,6 @@ def test_the_shell_completes_names_that_the_node_knows(tmp_path: Path) -> None:
     assert said.stdout.splitlines() == [r"St.\ Anna", r"St.\ Jude"]
 
 
-def test_help_that_is_a_value_does_not_keep_a_command_from_running() -> None:
+def test_help_used_as_an_option_value_does_not_stop_the_command() -> None:
     said = installed("keys", "create", "--out", "/dev/null", "--label", "--help", "--json")
     assert json.loads(said.stdout)["error"]["code"] == "wallet.exists"

@@ -57,26 +57,26 @@ def run(app: Any, *arguments: str, silent: bool = False) -> Any:
     return json.loads(done.stdout)
 
 
-def test_a_key_for_emergencies_that_is_refused_leaves_no_share(folder: Path) -> None:
+def test_a_rejected_emergency_key_leaves_no_share_files(folder: Path) -> None:
     told = run(summaries.app, *KEY)
     assert (list(told), told["error"]["code"]) == (["error"], "summary.switched_off")
     assert list(folder.iterdir()) == []
 
 
-def test_shares_are_kept_where_their_key_may_have_been_accepted(folder: Path) -> None:
+def test_share_files_are_kept_if_the_key_submission_times_out(folder: Path) -> None:
     told = run(summaries.app, *KEY, silent=True)
     assert (told["folder"], told["error"]["code"]) == ("shares", "rpc.timeout")
     assert len(list((folder / "shares").glob("*.share"))) == 2
 
 
-def test_a_shift_that_is_refused_leaves_no_wallet(folder: Path) -> None:
+def test_a_rejected_session_key_leaves_no_wallet(folder: Path) -> None:
     told = run(sessions.app, *BEGIN, "--until", "30d")
     assert list(told) == ["error"]
     assert told["error"]["detail"].startswith("the ledger refused session.begin")
     assert list(folder.iterdir()) == []
 
 
-def test_a_shifts_wallet_is_kept_where_it_may_speak(folder: Path) -> None:
+def test_a_session_wallet_is_kept_if_the_submission_times_out(folder: Path) -> None:
     told = run(sessions.app, *BEGIN, "--until", "8h", silent=True)
     assert (told["file"], told["error"]["code"]) == ("shift.wallet", "rpc.timeout")
     assert wallets.load(folder / "shift.wallet", PASSPHRASE).label == "shift"
@@ -111,7 +111,7 @@ def refused(app: Any, *arguments: str) -> Any:
 
 
 @pytest.mark.parametrize("error", MADE, ids=lambda error: error.code)
-def test_a_take_over_keeps_the_new_wallet_unless_it_is_refused(
+def test_an_account_claim_keeps_the_new_wallet_unless_it_is_rejected(
     error: Refused, old: Wallet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def take_over(session: object, fresh: Wallet, save: Callable[[Wallet], None]) -> None:

@@ -24,7 +24,7 @@ start.run()
 """
 
 
-def test_it_ends_without_a_word() -> None:
+def test_an_interrupt_during_startup_exits_without_output() -> None:
     done = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout, done.stderr) == (-signal.SIGINT, "", "")
 

@@ -85,7 +85,7 @@ def rendered(columns: tuple[str, ...], row: list[str]) -> str:
 
 
 @for_each(("place", "columns"), tables(), ids=lambda row: row[0])
-def test_no_word_is_broken(place: str, columns: tuple[str, ...]) -> None:
+def test_table_wrapping_never_splits_a_word(place: str, columns: tuple[str, ...]) -> None:
     row = [LONG.get(name, "12" if name in SHORT else ID) for name in columns]
     shown = rendered(columns, row)
     told = f"What there is columns omitted to fit the terminal: (use --json to see all) … {' '.join([*columns, *row])}"
@@ -98,7 +98,7 @@ def test_no_word_is_broken(place: str, columns: tuple[str, ...]) -> None:
         assert all(name in " ".join(shown.split()) for name in columns)  # shown, or said to be left out
 
 
-def test_what_has_no_room_is_left_out() -> None:
+def test_columns_that_do_not_fit_are_omitted_with_a_note() -> None:
     shown = rendered(("when", "reader", "transaction", "verdict"), [LONG["when"], ID, KEY, "DENY"])
     assert "columns omitted to fit the terminal: transaction (use --json to see all)" in shown
     assert ID in shown

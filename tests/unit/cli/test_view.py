@@ -47,7 +47,7 @@ def test_bundles_and_ndjson_become_csv_or_json(run, tmp_path):
     assert run("data/a.json", "--format", "ndjson").stdout == '{"patient":"ada","test":"=1+1","value":66.0}\n'
 
 
-def test_a_bad_line_is_named_and_no_row_is_printed(run, tmp_path):
+def test_an_invalid_line_is_reported_and_no_row_is_printed(run, tmp_path):
     (tmp_path / "a.ndjson").write_text(f"{PULSE % 'Patient/ada'}\n{{broken\n")
     done = run("a.ndjson")
     assert (done.exit_code, done.stdout) == (2, "")

@@ -44,7 +44,7 @@ class Scene:
     def partials(self) -> tuple[Partial, ...]:
         return tuple(release.make_partial(parcel, self.head, self.context) for parcel in self.parcels)
 
-    def open(self, partials=None, raw=None, context=None) -> records.Opened:
+    def open(self, partials=None, raw=None, context=None) -> records.DecryptedRecord:
         return records.open_with_partials(
             self.record.envelope if raw is None else raw,
             context or self.context,

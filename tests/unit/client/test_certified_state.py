@@ -34,7 +34,7 @@ def last(state: StateReader) -> bytes:
     return key
 
 
-async def test_a_rule_gets_whatever_it_asks_for() -> None:
+async def test_every_key_that_a_function_reads_is_fetched() -> None:
     node = Node({b"first": b"second", b"second": b"third"})
     state = CertifiedState(node)  # type: ignore[arg-type]
     assert await state.judge(last) == b"third"
@@ -42,7 +42,7 @@ async def test_a_rule_gets_whatever_it_asks_for() -> None:
     assert node.asked == [b"first", b"second", b"third"]
 
 
-async def test_what_a_rule_refuses_is_refused() -> None:
+async def test_a_functions_error_reaches_the_caller() -> None:
     def refuse(state: StateReader) -> None:
         raise Refused("identity.unknown", repr(state.get(b"who")))
 
@@ -51,7 +51,7 @@ async def test_what_a_rule_refuses_is_refused() -> None:
     assert (refused.value.code, refused.value.detail) == ("identity.unknown", "None")
 
 
-async def test_an_entry_of_newer_rules_is_called_newer() -> None:
+async def test_an_entry_from_a_newer_protocol_version_is_reported_as_newer() -> None:
     """It has a field more than this program knows; nothing is wrong with the node."""
     entry = codec.encode([True, False, False, True])
     state = CertifiedState(Node({PREFERENCES.key(bytes(16)): entry}))  # type: ignore[arg-type]
@@ -59,7 +59,7 @@ async def test_an_entry_of_newer_rules_is_called_newer() -> None:
         await state.judge(lambda reader: PREFERENCES.get(reader, bytes(16)))
 
 
-async def test_what_was_decided_since_takes_the_place_of_what_was_read() -> None:
+async def test_later_state_changes_override_the_values_read_earlier() -> None:
     node = Node({b"first": b"second", b"second": b"third"})
     state = CertifiedState(node, {b"first": b"second"})  # type: ignore[arg-type]
     assert await state.judge(last) == b"third"
@@ -68,7 +68,7 @@ async def test_what_was_decided_since_takes_the_place_of_what_was_read() -> None
     assert node.asked == [b"second", b"third"]
 
 
-async def test_what_seldom_changes_is_asked_for_once_in_a_while(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_rarely_changing_entries_are_cached_briefly(monkeypatch: pytest.MonkeyPatch) -> None:
     node = Node({b"who/ada": b"doctor"})
     source = Remembering(node, (b"who/",))  # type: ignore[arg-type]
     for _ in range(2):
@@ -83,10 +83,10 @@ async def test_what_seldom_changes_is_asked_for_once_in_a_while(monkeypatch: pyt
     assert node.asked[3:] == [b"who/ada"]
     monkeypatch.setattr(certified_state, "REMEMBERED_MAX", 1)
     await source.state(b"who/ben")
-    assert list(source._known) == [b"who/ben"]
+    assert list(source._cache) == [b"who/ben"]
 
 
-async def test_who_asks_for_the_same_at_the_same_time_shares_the_answer() -> None:
+async def test_concurrent_reads_of_one_key_share_a_request() -> None:
     node = Node({b"who/1": b"somebody"})
     source = Remembering(node, (b"who/",))  # type: ignore[arg-type]
     impatient = asyncio.create_task(source.state(b"who/1"))

@@ -159,7 +159,7 @@ async def test_following_waits_for_certification_and_survives_a_failover():
             assert cursor.position == Cursor(5, 0)
 
 
-async def test_waiting_ends_when_every_client_has_the_newest_transaction():
+async def test_wait_until_visible_waits_until_every_client_has_the_newest_transaction():
     ahead, lagging = Replica(9), Replica(8)
     async with (
         served(ahead) as first,
@@ -177,7 +177,7 @@ async def test_waiting_ends_when_every_client_has_the_newest_transaction():
         assert await named_by(other, CHAIN[-1]) == b"found"
 
 
-async def test_an_empty_block_is_not_waited_for():
+async def test_wait_until_visible_does_not_wait_for_an_empty_block():
     async with served(Replica(7)) as running, RpcClient(running.url) as rpc:
         assert await code_of(wait_until_visible(rpc)) == "ok"
 

@@ -137,7 +137,7 @@ def key_of(sealed: dict[str, Any]) -> sharing.CompartmentKey:
     return codec.decode(bytes.fromhex(sealed["key"]), sharing.CompartmentKey, 1_000)
 
 
-def test_the_golden_envelope_has_its_seals(sealed: dict[str, Any]) -> None:
+def test_the_golden_envelope_has_the_expected_digest_and_anchor(sealed: dict[str, Any]) -> None:
     raw, context = bytes.fromhex(sealed["envelope"]), context_of(sealed)
     assert envelope.envelope_digest(raw).hex() == sealed["digest"]
     assert envelope.envelope_digests_of(raw, context).anchor.hex() == sealed["anchor"]
@@ -160,7 +160,7 @@ def test_the_golden_envelope_opens_for_author_custodians_and_reader(sealed: dict
         assert opened == as_author.header
 
 
-def test_the_golden_parcels_open_and_make_partials(sealed: dict[str, Any]) -> None:
+def test_the_golden_key_shares_decrypt_and_make_partials(sealed: dict[str, Any]) -> None:
     key, context = key_of(sealed), context_of(sealed)
     secret = codec.decode(bytes.fromhex(sealed["compartment_secret"]), sharing.CompartmentSecret, 1_000)
     assert secret.commitments == key.commitments
@@ -238,7 +238,7 @@ def make_tags() -> dict[str, Any]:
     }
 
 
-def test_golden_deals_make_the_key_and_the_parts_a_tag() -> None:
+def test_golden_deals_give_the_expected_key_and_tag() -> None:
     kept = golden("tags.json", make_tags)
     deals = [codec.decode(raw, tag_keys.Deal, tag_keys.DEAL_BYTES_MAX) for raw in unhex(kept["deals"])]
     key = tag_keys.combine(deals, lambda who, key: True)
@@ -262,7 +262,7 @@ def test_the_golden_card_is_read() -> None:
     assert cards.one_time_key_hash("0123-4567-89AN").hex() == kept["place"]
 
 
-def test_derivations_do_not_move() -> None:
+def test_derived_values_match_the_golden_files() -> None:
     expected = golden("derived.json", derived)
     assert derived() == expected
 
@@ -285,7 +285,7 @@ def derived() -> dict[str, str]:
     }
 
 
-def test_a_letter_behind_a_link_opens_for_both() -> None:
+def test_golden_share_link_data_decrypts_for_patient_and_guest() -> None:
     known = golden("guest-link.json", make_guest_link)
     made, letter = make_guest_link(), bytes.fromhex(known["letter"])
     for one in ("answer", "door", "guest", "place", "token"):

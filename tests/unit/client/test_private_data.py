@@ -30,7 +30,7 @@ async def refused(question: Any) -> str:
     return refusal.value.code
 
 
-async def test_the_pharmacy_reads_once_it_holds_the_slip_and_the_patient_all_along(nodes: list[Any]) -> None:
+async def test_the_patient_always_reads_and_a_pharmacy_only_while_it_holds_the_slip(nodes: list[Any]) -> None:
     here, there, far = nodes
     await leave(here.session(NORTH), nodes, slips.LETTER, SLIP, TEXT)
     assert [node.index.totals.letters for node in nodes] == [1, 1, 1]
@@ -43,7 +43,7 @@ async def test_the_pharmacy_reads_once_it_holds_the_slip_and_the_patient_all_alo
     assert await refused(fetch(far.session(SOUTH), nodes, slips.LETTER, SLIP)) == "letters.not_yours"
 
 
-async def test_a_node_without_the_letter_or_with_another_text_is_passed_over(nodes: list[Any]) -> None:
+async def test_a_node_with_missing_or_altered_private_data_is_skipped(nodes: list[Any]) -> None:
     here, there, far = nodes
     await leave(far.session(NORTH), [], slips.LETTER, SLIP, TEXT)
     assert await fetch(here.session(NORTH), [there, far], slips.LETTER, SLIP) == TEXT
@@ -52,7 +52,7 @@ async def test_a_node_without_the_letter_or_with_another_text_is_passed_over(nod
     assert await refused(fetch(here.session(NORTH), [far], slips.LETTER, SLIP)) == "letters.damaged"
 
 
-async def test_a_node_that_lacks_the_newest_block_is_asked_once_more(
+async def test_a_node_that_lacks_the_newest_block_is_retried(
     nodes: list[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     here = nodes[0]
@@ -71,7 +71,9 @@ async def test_a_node_that_lacks_the_newest_block_is_asked_once_more(
     assert await refused(fetch(here.session(NORTH), [], slips.LETTER, SLIP)) == "custodian.stale"
 
 
-async def test_a_silent_node_keeps_nobody_waiting(nodes: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_unresponsive_node_does_not_delay_the_caller(
+    nodes: list[Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
     here, there, far = nodes
     monkeypatch.setattr(private_data, "HEAD_START_S", 0.01)
     monkeypatch.setattr("consilium.client.custody.fanout.LATE_S", 0.01)
@@ -85,7 +87,7 @@ async def test_a_silent_node_keeps_nobody_waiting(nodes: list[Any], monkeypatch:
     assert await fetch(there.session(NORTH), [far], slips.LETTER, SLIP) == TEXT
 
 
-async def test_it_is_enough_that_the_own_node_and_one_more_take_it(
+async def test_storing_succeeds_if_the_local_node_and_one_other_accept_the_data(
     nodes: list[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     here, there, far = nodes
@@ -100,7 +102,7 @@ async def test_it_is_enough_that_the_own_node_and_one_more_take_it(
     assert await refused(leave(there.session(NORTH), [here], slips.LETTER, SLIP, TEXT)) == "letters.full"
 
 
-async def test_what_no_thing_names_is_said_to_be_so(
+async def test_unreferenced_or_wrongly_sized_private_data_is_rejected(
     nodes: list[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(private_data, "BEHIND_RETRY", private_data.BEHIND_RETRY._replace(first_s=0))

@@ -127,14 +127,14 @@ OPERATION = Operation("test.one", b"")
 # --- handing in -----------------------------------------------------------------------------------------------------
 
 
-async def test_block_time_does_not_go_back_behind_the_last_write_after_a_failover() -> None:
+async def test_block_time_is_never_earlier_than_the_last_write_after_a_failover() -> None:
     made, talk = scripted(tip_ms=START_MS + HOUR_MS)
     await made.submit([OPERATION])
     talk.tip_ms = START_MS
     assert await made.tip_ms() == START_MS + HOUR_MS
 
 
-async def test_what_is_signed_is_what_every_node_accepts() -> None:
+async def test_a_signed_transaction_passes_node_validation() -> None:
     made, talk = scripted()
     committed = await made.submit([OPERATION], certified=True)
     (raw,) = talk.submitted
@@ -145,7 +145,7 @@ async def test_what_is_signed_is_what_every_node_accepts() -> None:
     assert talk.waited == [(session.COMMIT_TIMEOUT_S, True)]
 
 
-async def test_no_two_transactions_are_alike() -> None:
+async def test_every_transaction_is_unique() -> None:
     made, talk = scripted()
     await made.submit([OPERATION])
     await made.submit([OPERATION])
@@ -156,7 +156,7 @@ async def test_no_two_transactions_are_alike() -> None:
 
 @settings(max_examples=60)
 @given(ahead_ms=st.integers(-(10**9), 10**9))
-def test_validity_is_what_the_tip_allows_whatever_the_clock_says(ahead_ms: int) -> None:
+def test_the_expiry_stays_within_the_ledgers_limit_despite_clock_skew(ahead_ms: int) -> None:
     async def scenario() -> int:
         made, talk = scripted(wall_ms=START_MS + ahead_ms)
         await made.submit([OPERATION])
@@ -168,7 +168,7 @@ def test_validity_is_what_the_tip_allows_whatever_the_clock_says(ahead_ms: int) 
         assert valid_until == START_MS + ahead_ms + session.VALIDITY_MS
 
 
-async def test_a_full_pool_is_tried_again_as_it_asked(slept: list[float]) -> None:
+async def test_a_full_mempool_is_retried_after_the_requested_delay(slept: list[float]) -> None:
     made, talk = scripted(refused_with("mempool.full", 40), refused_with("mempool.full", 80))
     await made.submit([OPERATION])
     assert slept == [0.04, 0.08]
@@ -176,13 +176,13 @@ async def test_a_full_pool_is_tried_again_as_it_asked(slept: list[float]) -> Non
     assert len(talk.submitted) == 3
 
 
-async def test_a_node_cannot_request_an_unlimited_delay(slept: list[float]) -> None:
+async def test_a_retry_delay_requested_by_a_node_is_capped(slept: list[float]) -> None:
     made, _ = scripted(refused_with("mempool.full", 10**9))
     await made.submit([OPERATION])
     assert slept == [session.SUBMIT_DELAY_MAX_S]
 
 
-async def test_a_pool_that_stays_full_is_given_up(slept: list[float]) -> None:
+async def test_retries_stop_if_the_mempool_stays_full(slept: list[float]) -> None:
     made, talk = scripted(*[refused_with("mempool.full", 1)] * 1_000)
     with pytest.raises(Refused) as refused:
         await made.submit([OPERATION])
@@ -191,7 +191,7 @@ async def test_a_pool_that_stays_full_is_given_up(slept: list[float]) -> None:
     assert talk.waited == []
 
 
-async def test_a_refusal_at_the_door_is_not_tried_again(slept: list[float]) -> None:
+async def test_a_rejection_at_admission_is_not_retried(slept: list[float]) -> None:
     made, talk = scripted(refused_with("transaction.expired"))
     with pytest.raises(Refused) as refused:
         await made.submit([OPERATION])
@@ -200,13 +200,13 @@ async def test_a_refusal_at_the_door_is_not_tried_again(slept: list[float]) -> N
     assert (len(talk.submitted), talk.waited) == (1, [])
 
 
-async def test_a_repetition_after_a_lost_answer_is_waited_for() -> None:
+async def test_a_resubmission_after_a_lost_response_waits_for_the_commit() -> None:
     made, talk = scripted(refused_with("transaction.duplicate"))
     await made.submit([OPERATION])
     assert len(talk.waited) == 1
 
 
-async def test_what_was_kept_is_handed_in_again_as_it_was(slept: list[float]) -> None:
+async def test_a_saved_transaction_is_resubmitted_unchanged(slept: list[float]) -> None:
     made, talk = scripted()
     kept: list[Any] = []
 
@@ -226,7 +226,7 @@ async def test_what_was_kept_is_handed_in_again_as_it_was(slept: list[float]) ->
 
 
 @pytest.mark.parametrize("said", ["rpc.timeout", "transaction.unknown", "transaction.expired"])
-async def test_what_never_was_in_a_block_is_dead_after_its_end(said: str) -> None:
+async def test_an_uncommitted_transaction_is_reported_as_expired_after_its_deadline(said: str) -> None:
     made, talk = scripted()
     await made.submit([OPERATION])
     signed = verify_transaction(talk.submitted[0], HARNESS.chain_id)
@@ -251,7 +251,7 @@ async def test_what_never_was_in_a_block_is_dead_after_its_end(said: str) -> Non
         ({"unknown": "chain.before_snapshot", "base": 7}, "chain.before_snapshot"),
     ],
 )
-async def test_only_who_has_every_block_can_say_that_it_never_was_in_one(
+async def test_only_a_node_with_all_blocks_can_confirm_that_a_transaction_expired(
     changed: dict[str, Any], code: str
 ) -> None:
     made, talk = scripted()
@@ -271,7 +271,7 @@ async def test_only_who_has_every_block_can_say_that_it_never_was_in_one(
     assert refused.value.code == code
 
 
-async def test_a_snapshot_from_before_its_end_is_enough_to_say_so() -> None:
+async def test_a_node_with_an_old_enough_snapshot_can_confirm_expiry() -> None:
     made, talk = scripted(tip_ms=START_MS + 2 * HOUR_MS, wall_ms=START_MS + 2 * HOUR_MS)
     await made.submit([OPERATION])
     signed = verify_transaction(talk.submitted[0], HARNESS.chain_id)
@@ -286,7 +286,7 @@ async def test_a_snapshot_from_before_its_end_is_enough_to_say_so() -> None:
         await made.submit_again(signed)
 
 
-async def test_what_was_included_is_found_though_nobody_answers_in_time(care: MemoryNetwork) -> None:
+async def test_a_committed_transaction_is_found_despite_timeouts(care: MemoryNetwork) -> None:
     kept: list[Any] = []
 
     async def keep(signed: Any) -> None:
@@ -300,7 +300,7 @@ async def test_what_was_included_is_found_though_nobody_answers_in_time(care: Me
 
 
 @pytest.mark.parametrize(("failed", "named"), [(1, "test.two"), (None, "the transaction")])
-async def test_a_refusal_on_the_chain_comes_through(failed: int | None, named: str) -> None:
+async def test_an_on_chain_rejection_reaches_the_caller(failed: int | None, named: str) -> None:
     made, talk = scripted()
     talk.leaf_code, talk.failed = "consent.unknown", failed
     with pytest.raises(RefusedByLedger) as refused:
@@ -312,7 +312,7 @@ async def test_a_refusal_on_the_chain_comes_through(failed: int | None, named: s
         await made.submit([OPERATION, Operation("test.two", b"")])
 
 
-async def test_nothing_is_handed_in_that_every_node_would_refuse() -> None:
+async def test_a_transaction_that_every_node_would_reject_is_not_submitted() -> None:
     made, talk = scripted()
     for operations, code in (
         ([], "transaction.no_operations"),
@@ -340,7 +340,7 @@ async def test_the_ledgers_own_refusal_reaches_the_application(care: MemoryNetwo
     assert refused.value.code == "identity.unknown"
 
 
-async def test_state_is_read_as_it_is_certified(care: MemoryNetwork) -> None:
+async def test_state_reads_return_certified_state(care: MemoryNetwork) -> None:
     known = await care.south.identity_of(care.north.identity)
     assert known.keys == [care.north.wallet.signing.public]
     assert await care.south.state(identity.IDENTITIES, bytes(16)) is None
@@ -365,7 +365,9 @@ OPERATIONS = st.builds(
         st.tuples(OPERATIONS, st.integers(1, 600)).map(lambda pair: [pair[0]] * pair[1]),
     )
 )
-def test_slices_keep_the_order_and_the_limits(operations: list[Operation]) -> None:
+def test_operations_are_split_into_transactions_in_order_and_within_limits(
+    operations: list[Operation],
+) -> None:
     parts = slices(operations)
     assert [one for part in parts for one in part] == operations
     assert all(parts)
@@ -379,7 +381,7 @@ def test_slices_keep_the_order_and_the_limits(operations: list[Operation]) -> No
         assert len(one) == OPERATIONS_MAX or size + spare > TRANSACTION_BYTES_MAX
 
 
-async def test_what_a_node_admits_and_cannot_have_decided_is_handed_to_others(
+async def test_a_transaction_stuck_at_an_isolated_node_is_submitted_to_others(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(session, "UNDECIDED_S", 0.01)
@@ -388,7 +390,7 @@ async def test_what_a_node_admits_and_cannot_have_decided_is_handed_to_others(
     assert (await opened.submit([OPERATION])).height == 3
 
 
-def test_a_session_follows_the_test_clock_that_the_environment_names(monkeypatch, tmp_path) -> None:
+def test_a_session_uses_the_test_clock_set_in_the_environment(monkeypatch, tmp_path) -> None:
     talk = Session(ScriptedRpc(), HARNESS.genesis, wallet_of("somebody"))
     assert abs(talk.clock_ms - clock.wall_ms()) < HOUR_MS
     clock.begin_clock(tmp_path / "clock.json", talk.chain_id, clock.wall_ms() + 48 * HOUR_MS)

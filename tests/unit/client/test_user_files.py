@@ -19,7 +19,7 @@ def code_of(act: Callable[[], object]) -> str:
     return refused.value.code
 
 
-def test_a_new_file_takes_nobodys_place(tmp_path: Path) -> None:
+def test_write_new_does_not_overwrite_an_existing_file(tmp_path: Path) -> None:
     path = tmp_path / "new"
     written.require_free(path)
     written.write_new(path, b"one", 0o600)
@@ -31,7 +31,7 @@ def test_a_new_file_takes_nobodys_place(tmp_path: Path) -> None:
     assert path.read_bytes() == b"two"
 
 
-def test_where_nothing_can_be_written_is_told(tmp_path: Path) -> None:
+def test_an_unwritable_path_is_reported(tmp_path: Path) -> None:
     blocking = tmp_path / "file"
     blocking.write_bytes(b"")
     for path in (tmp_path / "none" / "new", blocking / "new"):
@@ -40,7 +40,7 @@ def test_where_nothing_can_be_written_is_told(tmp_path: Path) -> None:
     assert code_of(lambda: written.private_folder(blocking / "new")) == "cli.unwritable"
 
 
-def test_a_folder_is_made_for_its_owner_alone(tmp_path: Path) -> None:
+def test_a_private_folder_is_accessible_only_to_its_owner(tmp_path: Path) -> None:
     folder = tmp_path / "one" / "two"
     written.private_folder(folder)
     written.private_folder(folder)
@@ -48,11 +48,11 @@ def test_a_folder_is_made_for_its_owner_alone(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "ä" * 200, "a" * 5_000, "a\0b", "https://ledger.example/#ABCD"])
-def test_what_people_paste_is_no_file(text: str) -> None:
+def test_pasted_text_is_not_treated_as_a_file_name(text: str) -> None:
     assert named_file(text) is None
 
 
-def test_a_file_is_known_by_its_name(tmp_path: Path) -> None:
+def test_named_file_returns_only_existing_regular_files(tmp_path: Path) -> None:
     path = tmp_path / "card.html"
     assert named_file(str(path)) is None
     path.touch()

@@ -29,18 +29,18 @@ def refused(folder: Path) -> str:
     return refusal.value.code
 
 
-def test_a_file_in_place_of_the_folder_is_called_one(node: Path) -> None:
+def test_a_file_is_rejected_as_a_node_folder(node: Path) -> None:
     with pytest.raises(Refused, match=r"consilium\.toml is a file"):
         node_config(node / "consilium.toml")
     assert refused(node / "consilium.toml") == "cli.bad_value"
 
 
-def test_a_cluster_and_other_folders_are_no_nodes(node: Path, tmp_path: Path) -> None:
+def test_a_cluster_or_unrelated_folder_is_rejected_as_a_node_folder(node: Path, tmp_path: Path) -> None:
     assert refused(node.parent) == "cli.bad_value"
     assert refused(tmp_path) == refused(tmp_path / "nowhere") == "config.missing"
 
 
-def test_a_node_with_a_broken_or_lost_configuration_is_one(node: Path, tmp_path: Path) -> None:
+def test_a_node_folder_with_a_broken_or_missing_configuration_is_accepted(node: Path, tmp_path: Path) -> None:
     require_node(node)
     (tmp_path / "card.json").write_bytes((node / "card.json").read_bytes())
     require_node(tmp_path)
@@ -48,21 +48,21 @@ def test_a_node_with_a_broken_or_lost_configuration_is_one(node: Path, tmp_path:
     require_node(tmp_path)
 
 
-def test_the_line_that_starts_a_node_can_be_typed(node: Path) -> None:
+def test_the_suggested_start_command_is_quoted_for_the_shell(node: Path) -> None:
     with pytest.raises(Refused) as refusal:
         target(str(node))
     line = refusal.value.detail.partition("`")[2].rpartition("`")[0]
     assert shlex.split(line) == ["consilium", "node", "start", str(node)]
 
 
-def test_a_node_that_still_starts_is_not_to_be_started(node: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_starting_node_is_reported_as_starting(node: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("consilium.config.addresses.node_processes", lambda: iter([(812, node)]))
     with pytest.raises(Refused, match=r"the node is starting \(process 812\)"):
         target(str(node))
 
 
 @pytest.mark.parametrize("command", [["node", "status"], ["top"]])
-def test_in_a_nodes_folder_it_need_not_be_named(
+def test_the_node_defaults_to_the_current_folder(
     node: Path, monkeypatch: pytest.MonkeyPatch, command: list[str]
 ) -> None:
     monkeypatch.chdir(node)

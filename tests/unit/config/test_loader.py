@@ -37,7 +37,7 @@ def refused(code: str, path: Path, environment: dict[str, str] | None = None) ->
     return found.value.detail
 
 
-def test_an_empty_file_is_all_defaults(tmp_path: Path) -> None:
+def test_an_empty_file_gives_the_defaults(tmp_path: Path) -> None:
     config = load_config(write(tmp_path, ""), {})
     assert config.rpc.host == config.p2p.host == "localhost"
     assert config.rpc.port == config.p2p.port == 0
@@ -48,7 +48,7 @@ def test_an_empty_file_is_all_defaults(tmp_path: Path) -> None:
     assert config.token_path == tmp_path / "rpc.token"
 
 
-def test_paths_start_at_the_files_folder_or_are_absolute(tmp_path: Path) -> None:
+def test_relative_paths_are_resolved_against_the_files_folder(tmp_path: Path) -> None:
     config = load_config(write(tmp_path, '[node]\ndata_dir = "x/y"\nkey_file = "/run/secrets/key"\n'), {})
     assert config.data_dir == tmp_path / "x/y"
     assert config.key_path == Path("/run/secrets/key")
@@ -116,7 +116,7 @@ def test_the_environment_overrides_the_file(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_what_does_not_fit_is_refused_with_file_key_and_expectation(
+def test_an_invalid_setting_is_rejected_with_its_file_key_and_expected_value(
     tmp_path: Path, text: str, code: str, parts: list[str]
 ) -> None:
     detail = refused(code, write(tmp_path, text))
@@ -134,13 +134,13 @@ def test_what_does_not_fit_is_refused_with_file_key_and_expectation(
         ("CONSILIUM_P2P_PEERS", "a:1", "config.unknown_key", "CONSILIUM_P2P_PEERS"),
     ],
 )
-def test_the_environment_is_held_to_the_same_bounds(
+def test_environment_overrides_are_validated_like_the_file(
     tmp_path: Path, variable: str, value: str, code: str, part: str
 ) -> None:
     assert part in refused(code, write(tmp_path, ""), {variable: value})
 
 
-def test_files_that_cannot_be_read(tmp_path: Path) -> None:
+def test_a_missing_unreadable_or_malformed_file_is_rejected(tmp_path: Path) -> None:
     assert "node.toml" in refused("config.missing", tmp_path / "node.toml")
     assert "node.toml" in refused("config.unreadable", write(tmp_path, "") / "x" / "node.toml")
     (tmp_path / "folder").mkdir()
@@ -151,7 +151,7 @@ def test_files_that_cannot_be_read(tmp_path: Path) -> None:
     refused("config.malformed", tmp_path / "node.toml")
 
 
-def test_both_places_together_have_room_for_so_many_peers(tmp_path: Path) -> None:
+def test_the_peer_limit_covers_the_configuration_and_the_peers_file_together(tmp_path: Path) -> None:
     path = write(tmp_path, f'[[p2p.peers]]\nkey = "{KEY}"\naddress = "[::1]:7"\n')
     many = [Peer(key=Hex32(number.to_bytes(32, "big")), address="a:1") for number in range(PEERS_MAX)]
     write_peers(tmp_path / "peers.toml", many[1:])
@@ -173,7 +173,7 @@ def test_peers_come_from_the_table_and_from_their_own_file(tmp_path: Path) -> No
     assert "peers.toml" in refused("config.unknown_key", path)
 
 
-def test_a_written_file_loads_as_what_was_given_and_shows_every_key(tmp_path: Path) -> None:
+def test_a_written_file_loads_with_the_given_values_and_shows_every_key(tmp_path: Path) -> None:
     path = tmp_path / "node.toml"
     given_values: dict[str, dict[str, Any]] = {
         "node": {"name": 'Clinic "A" \\ \x7f é', "role": "observer"},
@@ -193,7 +193,7 @@ def test_a_written_file_loads_as_what_was_given_and_shows_every_key(tmp_path: Pa
         write_config(path, {})
 
 
-def test_the_defaults_that_a_written_file_shows_are_the_defaults(tmp_path: Path) -> None:
+def test_the_commented_defaults_in_a_written_file_match_the_real_defaults(tmp_path: Path) -> None:
     write_config(tmp_path / "node.toml", {})
     text = (tmp_path / "node.toml").read_text(encoding="utf-8")
     shown = "\n".join(
@@ -206,7 +206,7 @@ def test_the_defaults_that_a_written_file_shows_are_the_defaults(tmp_path: Path)
     assert load_config(uncommented, {}) == load_config(write(tmp_path, ""), {})
 
 
-def test_what_would_not_load_is_not_written(tmp_path: Path) -> None:
+def test_an_invalid_configuration_is_not_written(tmp_path: Path) -> None:
     unfit: list[dict[str, dict[str, Any]]] = [{"rpc": {"port": -1}}, {"rcp": {}}, {"rpc": {"prot": 1}}]
     for values in unfit:
         with pytest.raises(Refused):
@@ -214,7 +214,7 @@ def test_what_would_not_load_is_not_written(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_ports_are_written_for_others_to_read(tmp_path: Path) -> None:
+def test_published_ports_can_be_read_back(tmp_path: Path) -> None:
     config = load_config(write(tmp_path, ""), {})
     with pytest.raises(Refused, match=r"config\.missing"):
         read_ports(config.ports_path)
@@ -231,13 +231,13 @@ def test_ports_are_written_for_others_to_read(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "text", ["", "a", "a:", ":1", "a:99999", "a:1:2", "::1:5", "[::1]", "a b:1", "a:1\n", "[x]:1"]
 )
-def test_what_is_no_address(text: str) -> None:
+def test_an_invalid_address_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="address"):
         host_and_port(text)
 
 
 @given(st.text(max_size=64).filter(lambda text: text.isprintable() or "\n" in text))
-def test_any_name_survives_the_file(name: str) -> None:
+def test_any_node_name_survives_writing_and_loading(name: str) -> None:
     import tempfile
 
     with tempfile.TemporaryDirectory() as folder:

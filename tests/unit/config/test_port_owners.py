@@ -23,7 +23,7 @@ SEES_PROCESSES = pytest.mark.skipif(sys.platform != "linux", reason="elsewhere i
 
 
 @SEES_PROCESSES
-def test_a_program_of_this_user_is_named() -> None:
+def test_the_process_that_holds_a_port_is_identified() -> None:
     with socket.create_server((LOOPBACK, 0)) as server:
         found = port_owners.holder_of(server.getsockname()[1])
     assert found is not None
@@ -31,7 +31,7 @@ def test_a_program_of_this_user_is_named() -> None:
 
 
 @SEES_PROCESSES
-def test_a_node_is_named_by_its_folder(tmp_path: Path) -> None:
+def test_a_node_that_holds_a_port_is_identified_by_its_folder(tmp_path: Path) -> None:
     """Its open files are hidden, its arguments are not."""
     node = create_cluster(tmp_path / "demo", 1)[0]
     with socket.socket() as held:  # a port that nobody else has, and nobody listens at
@@ -54,7 +54,7 @@ def test_a_node_does_not_start_at_a_port_that_is_taken(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("host", ["192.0.2.1", "2001:db8::1", "no.such.name.invalid"])
-def test_a_host_that_is_another_machine_is_named_as_such(tmp_path: Path, host: str) -> None:
+def test_a_listening_host_that_is_not_local_is_rejected(tmp_path: Path, host: str) -> None:
     config = create_cluster(tmp_path / "demo", 1)[0].config()
     replace = msgspec.structs.replace
     with pytest.raises(Refused, match=r"config\.invalid_value: \[rpc\] host: ") as refused:
@@ -62,7 +62,7 @@ def test_a_host_that_is_another_machine_is_named_as_such(tmp_path: Path, host: s
     assert host in refused.value.detail
 
 
-def test_the_first_free_port_is_nobodys() -> None:
+def test_first_free_skips_ports_that_are_in_use_or_excluded() -> None:
     with socket.create_server((LOOPBACK, 0)) as server:
         port = server.getsockname()[1]
         chosen = first_free(LOOPBACK, port, [port + 1])

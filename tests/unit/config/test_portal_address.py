@@ -35,13 +35,13 @@ def shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     return find
 
 
-async def test_this_computer_needs_no_certificate(shown: Any) -> None:
+async def test_a_portal_on_localhost_needs_no_certificate(shown: Any) -> None:
     assert await shown() == "http://localhost:7200/"
     assert await shown(host="::") == "http://localhost:7200/"
     assert await shown(host="127.0.0.1") == "http://localhost:7200/"
 
 
-async def test_others_come_by_https_under_a_name(shown: Any) -> None:
+async def test_a_remote_portal_needs_https_and_a_host_name(shown: Any) -> None:
     assert await shown(host="::", hosts=["10.0.0.7", "anna.example"], **HTTPS) == "https://anna.example:7200/"
     assert await shown(port=443, hosts=["anna.example"], **HTTPS) == "https://anna.example/"
     for settings in ({"host": "10.0.0.7"}, {"hosts": ["*", "10.0.0.7"], **HTTPS}):
@@ -50,6 +50,6 @@ async def test_others_come_by_https_under_a_name(shown: Any) -> None:
 
 
 @pytest.mark.integration
-async def test_a_node_that_is_away_is_called_so(unused_tcp_port: int) -> None:
+async def test_a_stopped_node_is_reported_as_unreachable(unused_tcp_port: int) -> None:
     with pytest.raises(Refused, match=r"rpc\.unreachable"):
         await addresses.require_pages(f"http://127.0.0.1:{unused_tcp_port}/")

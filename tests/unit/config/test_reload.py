@@ -17,7 +17,7 @@ from consilium.testkit.memory.chain import until
 pytestmark = pytest.mark.integration
 
 
-async def test_peers_and_logs_are_taken_and_the_rest_is_named(
+async def test_a_reload_applies_reloadable_keys_and_logs_those_that_need_a_restart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     logged: list[tuple[str, str]] = []

@@ -43,9 +43,7 @@ def test_nodes_on_loopback_follow_their_clusters_clock(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("beyond", ["192.0.2.7", "0.0.0.0", "2001:db8::1", "node.example"])
-def test_a_node_that_others_can_reach_follows_none_and_does_not_start_with_one(
-    tmp_path: Path, beyond: str
-) -> None:
+def test_a_node_that_is_not_on_loopback_rejects_a_test_clock(tmp_path: Path, beyond: str) -> None:
     config = cluster.create_cluster(tmp_path / "demo", 1)[0].config()
     address = f"[{beyond}]:7100" if ":" in beyond else f"{beyond}:7100"
     for real in (listening(config, beyond), knowing(config, address)):
@@ -56,13 +54,13 @@ def test_a_node_that_others_can_reach_follows_none_and_does_not_start_with_one(
         assert refused.value.code == "clock.real_network"
 
 
-def test_a_cluster_begins_in_the_past(tmp_path: Path) -> None:
+def test_a_cluster_can_start_at_a_time_in_the_past(tmp_path: Path) -> None:
     cluster.create_cluster(tmp_path / "demo", 1, begins_ms=50 * DAY_MS)
     assert cluster.cluster_genesis(tmp_path / "demo").time_ms == 50 * DAY_MS
     assert 50 * DAY_MS <= cluster.cluster_clock(tmp_path / "demo")() < 51 * DAY_MS
 
 
-def test_a_cluster_for_containers_has_no_clock(tmp_path: Path) -> None:
+def test_a_cluster_for_containers_has_no_test_clock(tmp_path: Path) -> None:
     with pytest.raises(Refused) as refused:
         cluster.create_cluster(tmp_path / "past", 2, hosts="node-{}", begins_ms=50 * DAY_MS)
     assert refused.value.code == "clock.real_network"

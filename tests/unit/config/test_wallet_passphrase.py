@@ -56,14 +56,14 @@ def with_command(folder, *command, timeout_s=30):
     return msgspec.structs.replace(config, custodian=msgspec.structs.replace(config.custodian, **changes))
 
 
-def test_a_command_replaces_the_file_for_commands_and_for_a_running_process(folder):
+def test_a_passphrase_command_replaces_the_file_for_the_cli_and_a_running_process(folder):
     running, secret = InstitutionWallet.of(node_config(folder)), "$HOME; a, b and `c`"
     for _ in range(2):
         done = consilium("keys", "protect", folder, "--", "printf", "%s\\n", secret)
         assert done.exit_code == 0, done.output
     assert not (folder / "passphrase").exists()
     assert wallets.load(folder / "institution.wallet", secret).identity == running.identity
-    running.look()
+    running.reload_if_changed()
     assert running.problem == ""
     shown = consilium("keys", "show", folder / "institution.wallet", "--json")
     assert json.loads(shown.stdout)["identity"] == running.identity.hex()
@@ -75,9 +75,9 @@ def test_a_command_replaces_the_file_for_commands_and_for_a_running_process(fold
     assert node_config(folder).custodian.passphrase_command == []
 
 
-def test_a_command_whose_output_varies_changes_nothing(folder):
+def test_a_passphrase_command_with_varying_output_is_refused_and_changes_nothing(folder):
     done = consilium("keys", "protect", folder, "--", "sh", "-c", "echo the secret of request $$")
-    assert "sh prints something else each time" in " ".join(done.output.split())
+    assert "sh prints a different passphrase each time" in " ".join(done.output.split())
     assert wallet_passphrase(node_config(folder)) == FIRST
     wallets.load(folder / "institution.wallet", FIRST)
 
@@ -100,7 +100,7 @@ def test_a_failing_command_is_reported_without_its_output(folder, monkeypatch, c
     assert (refused.value.code, refused.value.detail) == ("wallet.command_failed", problem)
 
 
-def test_two_sources_are_refused(folder):
+def test_configuring_two_passphrase_sources_is_refused(folder):
     with pytest.raises(Refused, match="at most one of passphrase_file"):
         change_config(folder / CONFIG_FILE, {"custodian.passphrase_command": ["true"]})
 

@@ -38,7 +38,7 @@ PAIRS: dict[str, tuple[Signed, Signed]] = {
 
 
 @pytest.mark.parametrize("name", PAIRS)
-def test_it_convinces_and_is_the_same_whichever_came_first(name: str) -> None:
+def test_evidence_verifies_and_does_not_depend_on_the_order_of_the_votes(name: str) -> None:
     one, other = PAIRS[name]
     evidence = make_evidence(one, other)
     verify_evidence(evidence, CHAIN)
@@ -47,13 +47,13 @@ def test_it_convinces_and_is_the_same_whichever_came_first(name: str) -> None:
     assert codec.decode(raw, Evidence, EVIDENCE_BYTES_MAX) == evidence
 
 
-def test_golden() -> None:
+def test_encoded_evidence_matches_the_golden_file() -> None:
     made = {name: codec.encode(make_evidence(*pair)).hex() for name, pair in PAIRS.items()}
     assert json.loads(GOLDEN.read_text()) == made
 
 
 @pytest.mark.parametrize("name", PAIRS)
-def test_every_changed_field_unconvinces(name: str) -> None:
+def test_changing_any_field_invalidates_the_evidence(name: str) -> None:
     evidence = make_evidence(*PAIRS[name])
     for field in Evidence.__struct_fields__:
         value = getattr(evidence, field)
@@ -65,7 +65,7 @@ def test_every_changed_field_unconvinces(name: str) -> None:
         verify_evidence(evidence, bytes(32))
 
 
-def test_one_message_twice_is_no_evidence() -> None:
+def test_the_same_message_twice_is_not_evidence() -> None:
     vote = sign_prepare(KEY, CHAIN, H, 1, BLOCK.hash)
     with pytest.raises(ValueError, match="do not contradict"):
         make_evidence(vote, vote)
@@ -83,6 +83,6 @@ def test_one_message_twice_is_no_evidence() -> None:
         sign_commit(KEY, CHAIN, H, 1, OTHER.hash),
     ],
 )
-def test_votes_that_do_not_contradict_make_none(other: Signed) -> None:
+def test_votes_that_do_not_conflict_produce_no_evidence(other: Signed) -> None:
     with pytest.raises(ValueError, match="do not contradict"):
         make_evidence(sign_prepare(KEY, CHAIN, H, 1, BLOCK.hash), other)

@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 from hypothesis import given, strategies as st
 
-from consilium.consensus.freshness import apart, corrected, middle, needed_height
+from consilium.consensus.freshness import clock_skew, corrected_time, median_range, needed_height
 from consilium.ledger.validators import Validator, ValidatorSet
 
 SETS = {n: ValidatorSet([Validator(bytes([n, at]) * 16, bytes(16)) for at in range(n)]) for n in range(1, 11)}
 
 
 @given(data=st.data(), n=st.integers(1, 10))
-def test_liars_neither_hide_a_decided_block_nor_invent_one(data: st.DataObject, n: int) -> None:
+def test_faulty_validators_can_neither_hide_nor_invent_a_decided_block(data: st.DataObject, n: int) -> None:
     """A quorum sealed block 8, and up to f of it lie; others of them are silent. Nobody honest sealed more."""
     validators = SETS[n]
     keys = data.draw(st.permutations(validators.keys))
@@ -30,7 +30,7 @@ def test_liars_neither_hide_a_decided_block_nor_invent_one(data: st.DataObject, 
         assert needed == 8
 
 
-def test_both_sets_must_say_so_while_validators_change() -> None:
+def test_a_validator_set_change_requires_a_quorum_of_both_sets() -> None:
     before, after = SETS[1], SETS[4]
     assert needed_height(dict.fromkeys(before.keys, 3), (before, after)) is None
     assert needed_height(dict.fromkeys([*before.keys, *after.keys], 3), (before, after)) == 3
@@ -39,12 +39,12 @@ def test_both_sets_must_say_so_while_validators_change() -> None:
 @pytest.mark.parametrize(
     ("own_ms", "expected_ms"), [(10_000, 10_000), (11_400, 11_400), (90_000, 10_500), (-90_000, 10_000)]
 )
-def test_a_clock_that_agrees_is_kept(own_ms: int, expected_ms: int) -> None:
-    assert corrected(own_ms, *middle([0, 10_000, 10_500, 900_000])) == expected_ms
+def test_local_time_is_used_if_it_agrees_with_the_quorum(own_ms: int, expected_ms: int) -> None:
+    assert corrected_time(own_ms, *median_range([0, 10_000, 10_500, 900_000])) == expected_ms
 
 
-def test_a_clock_is_told_what_most_others_say() -> None:
-    assert str(apart([600_000, 600_200, 599_900], 4)) == "this clock is 600 s ahead of 3 of 4 validators"
-    assert str(apart([-600_000, -600_200, 5], 4)) == "this clock is 600 s behind 2 of 4 validators"
-    assert apart([600_000, 3, 5], 4) is None, "the other one is wrong"
-    assert apart([], 4) is None
+def test_clock_skew_is_reported_only_if_a_majority_shows_it() -> None:
+    assert str(clock_skew([600_000, 600_200, 599_900], 4)) == "this clock is 600 s ahead of 3 of 4 validators"
+    assert str(clock_skew([-600_000, -600_200, 5], 4)) == "this clock is 600 s behind 2 of 4 validators"
+    assert clock_skew([600_000, 3, 5], 4) is None, "the other one is wrong"
+    assert clock_skew([], 4) is None

@@ -42,7 +42,7 @@ from consilium.consensus.messages import (
 )
 from consilium.consensus.promise import no_promise
 from consilium.consensus.replica import Replica
-from consilium.consensus.restart import NEVER, Answer, Memory, judge, said_in
+from consilium.consensus.restart import NEVER, VerifiedStatus, VoteLogState, compact_vote, judge
 from consilium.consensus.view_change import mandate
 from consilium.ledger.block import HEARTBEAT_MS, Block, Seal
 from consilium.ledger.errors import PeerFault, Refused
@@ -87,7 +87,7 @@ def accused(effects: list[Effect]) -> list[str]:
 # Forks --------------------------------------------------------------------------------------------------------------
 
 
-def test_eip_650_fork_by_seals_of_two_rounds() -> None:
+def test_eip_650_commits_from_two_views_cannot_cause_a_fork() -> None:
     """EIP-650's commit seals name no round, so seals for a block that was given up and comes back add up (1901.07160).
     Here a seal signs its view, and only the seals of one view make a certificate."""
     backup = replica(1)
@@ -102,7 +102,7 @@ def test_eip_650_fork_by_seals_of_two_rounds() -> None:
     assert decide.certificate.view == 3
 
 
-def test_eip_650_fork_by_a_forgotten_lock() -> None:
+def test_eip_650_a_forgotten_lock_cannot_cause_a_fork() -> None:
     """In EIP-650 a node that locked could come back without its lock, and a second block was decided at the height.
     Here the certificate is in the promise, goes along with every view change, and binds the next primary."""
     council = Council(4)
@@ -119,15 +119,15 @@ def test_eip_650_fork_by_a_forgotten_lock() -> None:
     assert {seat.chain.entries[1].header.hash for seat in council.seats} == {council.agreed[1]}
 
 
-def test_cometbft_5668_double_sign_after_restored_state() -> None:
+def test_cometbft_5668_restored_state_does_not_cause_double_signing() -> None:
     """A validator whose state was put back to an older copy signed a height again, and otherwise.
     Here it says nothing until a quorum has shown its own votes; one that it does not know makes it silent there."""
     first = sign_prepare(KEYS[3], CHAIN, H, 0, BLOCK.hash)
     copy = no_promise(H)
     restored = Replica(KEYS[3], CONTEXT, copy, ReplicaConfig(), NEVER)
     effects = restored.step(Started(), NOW)
-    answers = {key.public: Answer(H - 1) for key in KEYS}
-    answers[KEYS[1].public] = Answer(H - 1, (said_in(first),))
+    answers = {key.public: VerifiedStatus(H - 1) for key in KEYS}
+    answers[KEYS[1].public] = VerifiedStatus(H - 1, (compact_vote(first),))
     verdict = judge(copy, answers, (VALIDATORS, VALIDATORS))
     assert verdict is not None
     effects += restored.step(VoteFloor(verdict.floor), NOW)
@@ -137,13 +137,13 @@ def test_cometbft_5668_double_sign_after_restored_state() -> None:
         with pytest.raises(ValueError, match="do not contradict"):
             make_evidence(first, second)
     assert said(effects) == []
-    assert verdict.memory is Memory.STALE
+    assert verdict.memory is VoteLogState.STALE
 
 
 # Messages that stopped others ---------------------------------------------------------------------------------------
 
 
-def test_concord_bft_50_an_invalid_certificate_hides_no_valid_one() -> None:
+def test_concord_bft_50_an_invalid_certificate_does_not_hide_a_valid_one() -> None:
     """One replica's view change with an invalid certificate made others overlook the valid ones beside it.
     Here it is refused alone, and in a justification only the highest claim needs a proof."""
     lock = prepared(BLOCK, 1)
@@ -166,7 +166,7 @@ def test_concord_bft_50_an_invalid_certificate_hides_no_valid_one() -> None:
 
 
 @pytest.mark.parametrize("place", [4, 5, VALIDATORS_MAX - 1])
-def test_ghsa_p7mv_53f2_4cwj_vote_index_out_of_range(place: int) -> None:
+def test_ghsa_p7mv_53f2_4cwj_an_out_of_range_vote_index_is_rejected(place: int) -> None:
     """A vote whose validator index was no index of the set made every node that received it panic.
     Here votes carry keys; the places in certificates are bounded by their type and compared with the set's size."""
     whole = prepared(BLOCK, 1)
@@ -182,7 +182,7 @@ def test_ghsa_p7mv_53f2_4cwj_vote_index_out_of_range(place: int) -> None:
         received(sign_pre_prepare(KEYS[1], CHAIN, 1, BLOCK, replace(reason, claims=claims)))
 
 
-def test_ghsa_p7mv_53f2_4cwj_no_index_is_longer_than_its_type() -> None:
+def test_ghsa_p7mv_53f2_4cwj_an_index_beyond_its_type_is_rejected() -> None:
     """The same, one step earlier: a place that no set can have is refused where the bytes are read."""
     whole = prepared(BLOCK, 1)
     for place in (VALIDATORS_MAX, 255, 2**63 - 1):
@@ -193,7 +193,7 @@ def test_ghsa_p7mv_53f2_4cwj_no_index_is_longer_than_its_type() -> None:
 
 
 @pytest.mark.parametrize("count", [1, 2, 4, VALIDATORS_MAX])
-def test_ghsa_hrhf_2vcr_ghch_more_signatures_than_validators(count: int) -> None:
+def test_ghsa_hrhf_2vcr_ghch_more_signatures_than_validators_are_rejected(count: int) -> None:
     """A bit array whose length did not fit its content halted the nodes that worked with it.
     Here there is none: a certificate is a list of exactly a quorum of signatures, counted before any is looked at."""
     whole = prepared(BLOCK, 1, [0, 1, 2, 3]).certificate
@@ -203,7 +203,7 @@ def test_ghsa_hrhf_2vcr_ghch_more_signatures_than_validators(count: int) -> None
         received(sign_view_change(KEYS[3], CHAIN, H, 2, wrong))
 
 
-def test_ghsa_r3r4_g7hq_pq4f_parts_that_are_not_the_blocks() -> None:
+def test_ghsa_r3r4_g7hq_pq4f_parts_that_do_not_match_the_block_are_rejected() -> None:
     """A part of a block under a wrong index was taken for good; the true one found its place taken, and all stalled.
     Here a relayed pre-prepare whose list of batches is not the signed header's is refused, and the true one counts."""
     true = sign_pre_prepare(KEYS[0], CHAIN, 0, BLOCK, None)

@@ -14,7 +14,7 @@ from consilium.consensus.io import Advanced, VoteFloor
 from consilium.consensus.limits import RESEND_MS, VIEW_TIMEOUT_MAX_MS
 from consilium.consensus.messages import Prepare, PrePrepare, ViewChange
 from consilium.consensus.replica import Replica
-from consilium.consensus.restart import NEVER, Answer, Memory, judge
+from consilium.consensus.restart import NEVER, VerifiedStatus, VoteLogState, judge
 from tests.simulation.chain import Chain
 from tests.simulation.council import Council, Wire
 from tests.simulation.world import WALL_EPOCH_MS
@@ -66,7 +66,7 @@ def lock(council: Council, view: int, who: int, group: list[int]) -> str:
 # Locks --------------------------------------------------------------------------------------------------------------
 
 
-def test_quorum_305_conflicting_locks() -> None:
+def test_quorum_305_conflicting_locks_do_not_stall_consensus() -> None:
     """IBFT in Quorum: two nodes locked on different blocks, the third stopped, and no round could win any more.
     Here a lock is a claim, not a vow: the highest proved one is proposed again, and all vote for it."""
     council = Council(4)
@@ -80,7 +80,7 @@ def test_quorum_305_conflicting_locks() -> None:
     assert council.name(council.agreed[1]) == second
 
 
-def test_eip_650_deadlock_of_the_revision() -> None:
+def test_eip_650_the_deadlock_of_the_revised_protocol_does_not_occur() -> None:
     """The revision of EIP-650 kept its locks, and a few of them in turn made every further round fail (2002.03613).
     Here three locks of three views on three blocks, with f stopped, still end with the highest of them."""
     council = Council(7)
@@ -98,7 +98,7 @@ def test_eip_650_deadlock_of_the_revision() -> None:
     assert council.name(council.agreed[1]) == blocks[2]
 
 
-def test_besu_6613_a_stall_with_fewer_than_a_third_down() -> None:
+def test_besu_6613_consensus_continues_with_fewer_than_a_third_down() -> None:
     """QBFT in Besu, two of seven down: the next proposer proposed another block than the prepared one, and was refused.
     Here the proposal is taken from the justification itself, so the two cannot differ."""
     council = Council(7)
@@ -115,7 +115,7 @@ def test_besu_6613_a_stall_with_fewer_than_a_third_down() -> None:
 
 
 @pytest.mark.integration
-def test_besu_7642_round_timers_of_an_hour() -> None:
+def test_besu_7642_view_timeouts_do_not_grow_to_an_hour() -> None:
     """QBFT in Besu doubles its round timer without end: after a bad night the next round is due in an hour.
     Here it grows by halves up to a cap: whatever went before, a dead primary costs at most the cap."""
     council = Council(4)
@@ -136,7 +136,7 @@ def test_besu_7642_round_timers_of_an_hour() -> None:
 
 
 @pytest.mark.integration
-def test_besu_7642_views_run_away_in_a_minority() -> None:
+def test_besu_7642_a_minority_does_not_run_ahead_in_views() -> None:
     """There, nodes without a quorum went on to ever higher rounds, each alone, and found each other no more.
     Here the timer of a view runs only once a quorum wants it: an hour apart is one view apart."""
     council = Council(4)
@@ -151,7 +151,7 @@ def test_besu_7642_views_run_away_in_a_minority() -> None:
     assert heal(council, range(4), HOUR_MS) <= 2 * RESEND_MS
 
 
-def test_indy_plenum_1488_perpetual_view_change_after_a_pause() -> None:
+def test_indy_plenum_1488_a_pause_does_not_cause_endless_view_changes() -> None:
     """Two of four were paused for half an hour; then every new view failed, for the old batch bore an old time.
     Here a block that a justification demands is not asked for its time."""
     council = Council(4)
@@ -177,7 +177,7 @@ def test_indy_plenum_1488_perpetual_view_change_after_a_pause() -> None:
 # A lost disk --------------------------------------------------------------------------------------------------------
 
 
-def test_besu_8307_a_validator_with_fresh_data() -> None:
+def test_besu_8307_a_validator_with_an_empty_disk_rejoins() -> None:
     """A Besu validator that came back without its data never took part again, and a chain that needed it stood still.
     Here the others pass it by while it is silent, and three heights later it votes: another one may then stop."""
     council = Council(4)
@@ -193,10 +193,12 @@ def test_besu_8307_a_validator_with_fresh_data() -> None:
     seat.alive = True
     council.start(fresh)
     tip = other.chain.tip
-    answers = {council.seats[index].key.public: Answer(council.seats[index].chain.tip) for index in range(4)}
+    answers = {
+        council.seats[index].key.public: VerifiedStatus(council.seats[index].chain.tip) for index in range(4)
+    }
     verdict = judge(None, answers, (council.validators, council.validators))
     assert verdict is not None
-    assert (verdict.memory, verdict.floor) == (Memory.LOST, tip + 3)
+    assert (verdict.memory, verdict.floor) == (VoteLogState.LOST, tip + 3)
     for entry in other.chain.entries[1:]:  # its host catches up
         assert entry.block is not None
         assert entry.certificate is not None

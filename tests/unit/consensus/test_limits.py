@@ -61,13 +61,13 @@ def test_every_limit_is_documented(module: ModuleType) -> None:
     assert {name for name in written if name.endswith(("_MAX", "_MS", "_HEIGHTS"))} <= set(whole)
 
 
-def test_a_network_that_chooses_nothing_has_these_limits() -> None:
+def test_the_default_configuration_uses_the_standard_limits() -> None:
     config = limits.ReplicaConfig()
     for name in config.__dataclass_fields__:
         assert getattr(config, name) == getattr(limits, name.upper())
 
 
-def test_the_least_that_a_network_may_choose() -> None:
+def test_the_minimum_timing_configuration_is_accepted_and_less_is_rejected() -> None:
     least = limits.ReplicaConfig(1, 1, 1, 1, 0, 0)
     assert least.view_timeout_max_ms == least.resend_ms == 1
     for wrong in ((0, 1, 1, 1, 0, 0), (2, 1, 1, 1, 0, 0), (1, 1, 0, 1, 0, 0), (1, 1, 2, 1, 0, 0)):

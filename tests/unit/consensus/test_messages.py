@@ -95,7 +95,7 @@ def check(message: Message) -> VerifiedMessage:
 
 
 @pytest.mark.parametrize("name", good())
-def test_a_good_message_travels_and_verifies(name: str) -> None:
+def test_a_valid_message_round_trips_and_verifies(name: str) -> None:
     message = good()[name]
     verified = check(message)
     assert verified.message == message
@@ -103,7 +103,7 @@ def test_a_good_message_travels_and_verifies(name: str) -> None:
     assert verified.message.height == H
 
 
-def test_golden_messages_are_what_the_code_makes() -> None:
+def test_encoded_messages_match_the_golden_file() -> None:
     made = {name: encode_message(message).hex() for name, message in good().items()}
     assert json.loads(GOLDEN.read_text()) == made
 
@@ -142,7 +142,7 @@ def test_bytes_beyond_the_limit_are_refused_before_decoding() -> None:
 
 
 @pytest.mark.parametrize("raw", [b"", b"\x90", b"\x91\x90", b"\x91\x91\x09", b"\xc1", b"\x91\xc0"])
-def test_nonsense_is_malformed(raw: bytes) -> None:
+def test_garbage_bytes_are_rejected_as_malformed(raw: bytes) -> None:
     with pytest.raises(Refused) as refused:
         decode_message(raw)
     assert refused.value.code == "codec.malformed"
@@ -158,12 +158,12 @@ def test_trailing_bytes_and_longer_encodings_are_refused() -> None:
     assert refused.value.code == "codec.not_canonical"
 
 
-def test_only_verification_makes_a_verified_message() -> None:
+def test_a_verified_message_cannot_be_constructed_directly() -> None:
     with pytest.raises(TypeError):
         VerifiedMessage(good()["prepare"], VALIDATORS.hash, _proof=object())
 
 
-def test_the_largest_message_fits() -> None:
+def test_the_largest_message_fits_its_size_limit() -> None:
     keys = keys_of(VALIDATORS_MAX)
     quorum = list(range(set_of(keys).quorum))
     batches = [bytes([index]) * 32 for index in range(BLOCK_BATCHES_MAX)]
@@ -199,12 +199,12 @@ def test_votes_of_different_kinds_heights_views_and_chains_sign_different_digest
     assert len(set(digests)) == len(digests)
 
 
-def test_claims_differ_in_view_and_block_and_from_none() -> None:
+def test_claim_hashes_differ_by_view_by_block_and_from_the_empty_claim() -> None:
     claims = [None, *(PreparedAt(view, block.hash) for view in (0, 1) for block in (BLOCK, OTHER))]
     assert len({claim_hash(claim) for claim in claims}) == len(claims)
 
 
-def test_a_pre_prepare_is_a_prepare() -> None:
+def test_a_pre_prepare_has_the_signature_of_a_prepare() -> None:
     message = sign_pre_prepare(KEYS[0], CHAIN, 0, BLOCK, None)
     assert message.signature == sign_prepare(KEYS[0], CHAIN, H, 0, BLOCK.hash).signature
 
@@ -366,18 +366,18 @@ BAD: dict[str, Message] = {
 
 
 @pytest.mark.parametrize("name", BAD)
-def test_verification_refuses(name: str) -> None:
+def test_verification_rejects_invalid_messages(name: str) -> None:
     with pytest.raises(PeerFault):
         check(BAD[name])
 
 
-def test_a_message_of_another_set_is_refused() -> None:
+def test_a_message_from_another_validator_set_is_rejected() -> None:
     others = set_of(keys_of(5)[1:])
     with pytest.raises(PeerFault):
         verify_message(good()["decided"], CHAIN, others)
 
 
-def test_an_invalid_lower_claim_changes_nothing() -> None:
+def test_an_invalid_lower_claim_does_not_invalidate_a_justification() -> None:
     """concord-bft#50: one view change with an invalid certificate must not hide the valid ones. A claim below the
     highest needs no proof; it can be wrong, and the proposal still stands."""
     lie = prepared(OTHER, 0, [0, 1])
@@ -385,7 +385,7 @@ def test_an_invalid_lower_claim_changes_nothing() -> None:
     assert check(justified(2, reason))
 
 
-def test_certificates_verify_with_the_verifier_that_is_given() -> None:
+def test_verification_uses_the_supplied_signature_verifier() -> None:
     calls = []
 
     def counting(key: bytes, digest: bytes, signature: bytes) -> bool:
@@ -399,7 +399,7 @@ def test_certificates_verify_with_the_verifier_that_is_given() -> None:
     assert len(calls) == 3
 
 
-def test_a_prepared_certificate_of_a_bigger_set_does_not_fit_a_smaller_one() -> None:
+def test_a_prepared_certificate_from_a_larger_validator_set_is_rejected() -> None:
     keys = keys_of(7)
     certificate = prepared_certificate(BLOCK, 0, [0, 1, 2, 3, 4], keys)
     change = sign_view_change(keys[0], CHAIN, H, 1, Prepared(certificate, BLOCK))

@@ -26,7 +26,7 @@ H = BLOCK.height
 CERTIFICATE = prepared_certificate(BLOCK, 0, [0, 1, 2])
 
 
-def test_prepare_then_commit() -> None:
+def test_the_vote_log_records_a_prepare_and_then_a_commit() -> None:
     first = promise_prepare(no_promise(H), 0, BLOCK)
     assert first.votes == Votes(H, 0, False, BLOCK.hash, None, None)
     assert first.proposals == [BLOCK]
@@ -63,13 +63,13 @@ def test_a_commit_must_be_for_the_prepared_block_of_the_same_view() -> None:
         promise_commit(promise_commit(first, CERTIFICATE), CERTIFICATE)
 
 
-def test_no_commit_after_the_view_was_left() -> None:
+def test_a_commit_vote_in_an_abandoned_view_is_rejected() -> None:
     left = promise_view_change(promise_prepare(no_promise(H), 0, BLOCK), 1)
     with pytest.raises(InvariantBroken):
         promise_commit(left, CERTIFICATE)
 
 
-def test_views_only_rise() -> None:
+def test_a_view_change_must_go_to_a_higher_view() -> None:
     left = promise_view_change(no_promise(H), 3)
     for view in (0, 2, 3):
         with pytest.raises(InvariantBroken):
@@ -77,7 +77,7 @@ def test_views_only_rise() -> None:
     assert promise_view_change(left, 4).votes.view == 4
 
 
-def test_what_was_prepared_survives_everything_until_something_higher_is() -> None:
+def test_the_prepared_certificate_is_kept_until_a_higher_one_replaces_it() -> None:
     locked = promise_commit(promise_prepare(no_promise(H), 0, BLOCK), CERTIFICATE)
     left = promise_view_change(locked, 1)
     assert left.votes.prepared == CERTIFICATE
@@ -93,13 +93,13 @@ def test_what_was_prepared_survives_everything_until_something_higher_is() -> No
     assert moved.proposals == [OTHER]
 
 
-def test_a_prepare_in_a_later_view_forgets_the_votes_of_the_earlier() -> None:
+def test_a_prepare_in_a_later_view_clears_the_earlier_views_votes() -> None:
     first = promise_commit(promise_prepare(no_promise(H), 0, BLOCK), CERTIFICATE)
     later = promise_prepare(first, 4, OTHER)
     assert later.votes == Votes(H, 4, False, OTHER.hash, None, CERTIFICATE)
 
 
-def test_a_promise_travels_through_bytes() -> None:
+def test_a_vote_log_entry_round_trips_through_its_encoding() -> None:
     promise = promise_commit(promise_prepare(no_promise(H), 0, BLOCK), CERTIFICATE)
     assert codec.decode(codec.encode(promise), Promise, PROMISE_BYTES_MAX) == promise
     assert decode_votes(codec.encode(promise.votes)) == promise.votes
@@ -107,13 +107,13 @@ def test_a_promise_travels_through_bytes() -> None:
         decode_votes(codec.encode(promise.votes)[:-1])
 
 
-def test_the_largest_votes_fit() -> None:
+def test_the_largest_votes_fit_their_size_limit() -> None:
     big = 2**63 - 1
     seals = [Seal(index, bytes(64)) for index in range(VALIDATORS_MAX)]
     votes = Votes(big, big, True, bytes(32), bytes(32), PreparedCertificate(big, bytes(32), seals))
     assert len(codec.encode(votes)) <= VOTES_BYTES_MAX
 
 
-def test_a_promise_without_its_prepared_block_is_broken() -> None:
+def test_a_vote_log_without_its_prepared_block_breaks_an_invariant() -> None:
     with pytest.raises(InvariantBroken):
         _ = Promise(Votes(H, 0, False, BLOCK.hash, BLOCK.hash, CERTIFICATE), []).prepared

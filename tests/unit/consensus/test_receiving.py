@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from consilium.consensus.evidence import Evidence, VoteKind, quoted_seals, quotes, verify_evidence
+from consilium.consensus.evidence import Evidence, VoteKind, embedded_commits, embedded_votes, verify_evidence
 from consilium.consensus.io import Effect, Equivocation, Misbehaviour, Now, Report
 from consilium.consensus.limits import ReplicaConfig
 from consilium.consensus.messages import (
@@ -16,13 +16,13 @@ from consilium.consensus.messages import (
     sign_view_change,
 )
 from consilium.consensus.receiving import (
-    accuse,
-    ask_batches,
-    ask_decided,
-    compare,
-    judge,
-    learn,
-    settle,
+    compare_quotes,
+    evaluate_proposal,
+    record_decision,
+    record_message,
+    report_misbehaviour,
+    request_batches,
+    request_decided_batches,
     signers_of,
 )
 from consilium.consensus.round import Phase, Round, open_round
@@ -57,22 +57,22 @@ def accused(effects: list[Effect]) -> list[tuple[bytes, str]]:
     ]
 
 
-def test_who_proposes_out_of_turn_is_accused_and_not_counted() -> None:
+def test_a_proposal_from_a_non_primary_is_reported_and_not_counted() -> None:
     here = opened()
-    effects = learn(here, sign_pre_prepare(KEYS[2], CHAIN, 0, BLOCK, None), None)
+    effects = record_message(here, sign_pre_prepare(KEYS[2], CHAIN, 0, BLOCK, None), None)
     assert accused(effects) == [(KEYS[2].public, "it proposed when it was not primary")]
-    assert here.book.prepares.every() == []
+    assert here.tallies.prepares.all_votes() == []
 
 
 def test_each_fault_is_reported_once() -> None:
     here = opened()
-    assert accuse(here, KEYS[2].public, "a reason")
-    assert accuse(here, KEYS[2].public, "a reason") == []
-    assert accuse(here, KEYS[3].public, "a reason")
-    learn(here, sign_prepare(KEYS[2], CHAIN, H, 0, BLOCK.hash), None)
-    first = learn(here, sign_prepare(KEYS[2], CHAIN, H, 0, OTHER.hash), None)
+    assert report_misbehaviour(here, KEYS[2].public, "a reason")
+    assert report_misbehaviour(here, KEYS[2].public, "a reason") == []
+    assert report_misbehaviour(here, KEYS[3].public, "a reason")
+    record_message(here, sign_prepare(KEYS[2], CHAIN, H, 0, BLOCK.hash), None)
+    first = record_message(here, sign_prepare(KEYS[2], CHAIN, H, 0, OTHER.hash), None)
     assert [type(e.fault) for e in first if isinstance(e, Report)] == [Equivocation]
-    assert learn(here, sign_prepare(KEYS[2], CHAIN, H, 0, OTHER.hash), None) == []
+    assert record_message(here, sign_prepare(KEYS[2], CHAIN, H, 0, OTHER.hash), None) == []
 
 
 def proofs(effects: list[Effect]) -> list[Evidence]:
@@ -91,110 +91,110 @@ def proved(effects: list[Effect]) -> list[tuple[bytes, VoteKind]]:
     return [(one.validator, VoteKind(one.kind)) for one in proofs(effects)]
 
 
-def test_a_seal_in_a_certificate_meets_the_other_one_that_was_sent_here() -> None:
+def test_a_commit_in_a_certificate_that_conflicts_with_a_direct_one_is_reported() -> None:
     here = opened()
-    learn(here, sign_commit(KEYS[0], CHAIN, H, 0, OTHER.hash), None)
-    learn(here, sign_commit(KEYS[2], CHAIN, H, 0, BLOCK.hash), None)
-    learn(here, sign_commit(KEYS[3], CHAIN, H, 1, OTHER.hash), None)
+    record_message(here, sign_commit(KEYS[0], CHAIN, H, 0, OTHER.hash), None)
+    record_message(here, sign_commit(KEYS[2], CHAIN, H, 0, BLOCK.hash), None)
+    record_message(here, sign_commit(KEYS[3], CHAIN, H, 1, OTHER.hash), None)
     certificate = commit_certificate(BLOCK, 0, [0, 2, 3])
     # 2 said the same here, and 3 spoke of another view: only 0 contradicts himself.
-    found = compare(here, quotes(Decided(BLOCK, certificate)))
+    found = compare_quotes(here, embedded_votes(Decided(BLOCK, certificate)))
     assert proved(found) == [(KEYS[0].public, VoteKind.COMMIT)]
-    assert compare(here, quoted_seals(certificate)) == [], "each fault is reported once"
+    assert compare_quotes(here, embedded_commits(certificate)) == [], "each fault is reported once"
 
 
-def test_a_prepare_in_a_view_change_or_a_justification_meets_the_other_one() -> None:
+def test_an_embedded_prepare_that_conflicts_with_a_direct_one_is_reported() -> None:
     lock = prepared(BLOCK, 0, [0, 2, 3])
     change = sign_view_change(KEYS[3], CHAIN, H, 1, lock)
     again = justification(1, {0: lock, 1: None, 2: None}, lock.certificate)
     for message in (change, sign_pre_prepare(KEYS[1], CHAIN, 1, BLOCK, again)):
         here = opened()
-        learn(here, sign_pre_prepare(KEYS[0], CHAIN, 0, OTHER, None), None)
-        assert proved(learn(here, message, None)) == [(KEYS[0].public, VoteKind.PREPARE)]
+        record_message(here, sign_pre_prepare(KEYS[0], CHAIN, 0, OTHER, None), None)
+        assert proved(record_message(here, message, None)) == [(KEYS[0].public, VoteKind.PREPARE)]
 
 
-def test_a_claim_in_a_justification_meets_the_other_view_change() -> None:
+def test_a_claim_that_conflicts_with_a_direct_view_change_is_reported() -> None:
     lock = prepared(BLOCK, 0, [0, 2, 3])
     here = opened()
-    learn(here, sign_view_change(KEYS[2], CHAIN, H, 1, lock), None)
+    record_message(here, sign_view_change(KEYS[2], CHAIN, H, 1, lock), None)
     free = justification(1, {0: None, 1: None, 2: None}, None)
-    found = learn(here, sign_pre_prepare(KEYS[1], CHAIN, 1, BLOCK, free), None)
+    found = record_message(here, sign_pre_prepare(KEYS[1], CHAIN, 1, BLOCK, free), None)
     assert proved(found) == [(KEYS[2].public, VoteKind.VIEW_CHANGE)]
 
 
-def test_who_is_quoted_with_what_he_said_is_not_accused() -> None:
+def test_an_embedded_vote_that_matches_the_direct_one_is_not_reported() -> None:
     here = opened()
     lock = prepared(BLOCK, 0, [0, 2, 3])
     for place in (0, 2, 3):
-        learn(here, sign_prepare(KEYS[place], CHAIN, H, 0, BLOCK.hash), None)
-        learn(here, sign_commit(KEYS[place], CHAIN, H, 0, BLOCK.hash), None)
-    learn(here, sign_view_change(KEYS[2], CHAIN, H, 1, lock), None)
+        record_message(here, sign_prepare(KEYS[place], CHAIN, H, 0, BLOCK.hash), None)
+        record_message(here, sign_commit(KEYS[place], CHAIN, H, 0, BLOCK.hash), None)
+    record_message(here, sign_view_change(KEYS[2], CHAIN, H, 1, lock), None)
     again = justification(1, {0: lock, 1: None, 2: lock}, lock.certificate)
-    assert learn(here, sign_pre_prepare(KEYS[1], CHAIN, 1, BLOCK, again), None) == []
-    assert compare(here, quoted_seals(commit_certificate(BLOCK, 0, [0, 2, 3]))) == []
+    assert record_message(here, sign_pre_prepare(KEYS[1], CHAIN, 1, BLOCK, again), None) == []
+    assert compare_quotes(here, embedded_commits(commit_certificate(BLOCK, 0, [0, 2, 3]))) == []
 
 
-def test_a_quorum_of_seals_is_noticed_and_kept() -> None:
+def test_a_quorum_of_commits_produces_a_commit_certificate() -> None:
     here = opened()
     for key in KEYS[:2]:
-        learn(here, sign_commit(key, CHAIN, H, 1, BLOCK.hash), None)
-    assert here.committed is None
-    learn(here, sign_commit(KEYS[3], CHAIN, H, 1, BLOCK.hash), None)
-    assert here.committed is not None
-    assert (here.committed.view, here.committed.block_hash) == (1, BLOCK.hash)
+        record_message(here, sign_commit(key, CHAIN, H, 1, BLOCK.hash), None)
+    assert here.commit_certificate is None
+    record_message(here, sign_commit(KEYS[3], CHAIN, H, 1, BLOCK.hash), None)
+    assert here.commit_certificate is not None
+    assert (here.commit_certificate.view, here.commit_certificate.block_hash) == (1, BLOCK.hash)
 
 
-def test_only_others_are_heard() -> None:
+def test_a_replica_never_records_itself_as_the_last_voter() -> None:
     here = opened()
-    learn(here, sign_prepare(KEYS[1], CHAIN, H, 0, BLOCK.hash), KEYS[1].public)
-    assert here.heard is None
-    learn(here, sign_prepare(KEYS[2], CHAIN, H, 0, BLOCK.hash), KEYS[1].public)
-    assert here.heard == KEYS[2].public
+    record_message(here, sign_prepare(KEYS[1], CHAIN, H, 0, BLOCK.hash), KEYS[1].public)
+    assert here.last_voter is None
+    record_message(here, sign_prepare(KEYS[2], CHAIN, H, 0, BLOCK.hash), KEYS[1].public)
+    assert here.last_voter == KEYS[2].public
 
 
-def test_a_good_proposal_is_taken_up_with_those_who_hold_its_batches() -> None:
+def test_a_valid_proposal_is_accepted_with_the_holders_of_its_batches() -> None:
     here = opened()
-    assert judge(here, NOW, CONFIG) == (None, [])
-    learn(here, sign_pre_prepare(KEYS[0], CHAIN, 0, BLOCK, None), None)
-    proposal, reports = judge(here, NOW, CONFIG)
+    assert evaluate_proposal(here, NOW, CONFIG) == (None, [])
+    record_message(here, sign_pre_prepare(KEYS[0], CHAIN, 0, BLOCK, None), None)
+    proposal, reports = evaluate_proposal(here, NOW, CONFIG)
     assert reports == []
     assert proposal is not None
     assert (proposal.block, proposal.own, proposal.holders) == (BLOCK, False, (KEYS[0].public,))
     here.enter(1, Phase.AWAITING)
     lock = prepared(BLOCK, 0, [0, 2, 3])
     again = justification(1, {0: lock, 1: None, 2: None}, lock.certificate)
-    learn(here, sign_pre_prepare(KEYS[1], CHAIN, 1, BLOCK, again), None)
-    proposal, _ = judge(here, NOW, CONFIG)
+    record_message(here, sign_pre_prepare(KEYS[1], CHAIN, 1, BLOCK, again), None)
+    proposal, _ = evaluate_proposal(here, NOW, CONFIG)
     assert proposal is not None
     assert proposal.holders == tuple(KEYS[place].public for place in (1, 0, 2, 3))
 
 
-def test_a_bad_proposal_is_the_primarys_fault() -> None:
+def test_an_invalid_proposal_is_reported_as_the_primarys_fault() -> None:
     here = opened()
     header = msgspec.structs.replace(BLOCK.header, receipts_root=bytes(32))
-    learn(here, sign_pre_prepare(KEYS[0], CHAIN, 0, Block(header, BLOCK.batches), None), None)
-    proposal, reports = judge(here, NOW, CONFIG)
+    record_message(here, sign_pre_prepare(KEYS[0], CHAIN, 0, Block(header, BLOCK.batches), None), None)
+    proposal, reports = evaluate_proposal(here, NOW, CONFIG)
     assert proposal is None
     assert accused(reports) == [(KEYS[0].public, "its proposal contradicts the chain in receipts_root")]
 
 
-def test_a_certificate_settles_the_height_or_breaks_the_replica() -> None:
+def test_a_certificate_decides_the_height_or_halts_a_diverged_replica() -> None:
     here = opened()
     decided = Decided(BLOCK, commit_certificate(BLOCK, 2, [1, 2, 3]))
-    settle(here, decided)
+    record_decision(here, decided)
     assert (here.phase, here.decided) == (Phase.DECIDING, decided)
-    asked = ask_decided(here, decided, KEYS[1].public)
+    asked = request_decided_batches(here, decided, KEYS[1].public)
     assert asked.peers == (KEYS[2].public, KEYS[3].public)
     header = msgspec.structs.replace(BLOCK.header, history_root=bytes(32))
     wrong = Block(header, BLOCK.batches)
     with pytest.raises(InvariantBroken, match="history_root"):
-        settle(opened(), Decided(wrong, commit_certificate(wrong, 0, [0, 1, 2])))
+        record_decision(opened(), Decided(wrong, commit_certificate(wrong, 0, [0, 1, 2])))
 
 
-def test_batches_are_asked_of_each_holder_once_and_never_of_oneself() -> None:
+def test_batches_are_requested_once_from_each_holder_except_the_replica_itself() -> None:
     here = opened()
     for key in KEYS:
-        learn(here, sign_prepare(key, CHAIN, H, 0, BLOCK.hash), None)
-    asked = ask_batches(here, BLOCK, (KEYS[3].public, KEYS[3].public), KEYS[1].public)
+        record_message(here, sign_prepare(key, CHAIN, H, 0, BLOCK.hash), None)
+    asked = request_batches(here, BLOCK, (KEYS[3].public, KEYS[3].public), KEYS[1].public)
     assert asked.peers == (KEYS[3].public, KEYS[0].public, KEYS[2].public)
     assert signers_of(here, None) == ()

@@ -43,7 +43,7 @@ from consilium.consensus.recovery import (
     verify_recovery,
 )
 from consilium.consensus.replica import Replica
-from consilium.consensus.restart import covers, said_in
+from consilium.consensus.restart import compact_vote, covers
 from consilium.ledger import codec
 from consilium.ledger.errors import PeerFault
 from consilium.ledger.validators import VALIDATORS_MAX, Validator, ValidatorSet
@@ -92,16 +92,16 @@ def test_only_commit_votes_and_certificates_of_the_new_generation_decide(view, d
         assert any(isinstance(one, Decide) for one in effects) == decides
 
 
-def test_a_vote_log_of_an_earlier_generation_is_not_resent_and_a_later_one_silences():
+def test_an_older_generations_votes_are_not_resent_and_a_newer_log_stops_voting():
     earlier = promise_prepare(no_promise(H), 0, BLOCK)
     assert votes_of(Replica(KEYS[1], RECOVERED, earlier, CONFIG)) == []
-    assert not Replica(KEYS[1], CONTEXT, no_promise(H, 7), CONFIG).votes_here
+    assert not Replica(KEYS[1], CONTEXT, no_promise(H, 7), CONFIG).can_vote
 
 
-def test_a_replica_does_not_vote_up_to_the_base_or_once_suspended():
+def test_a_replica_does_not_vote_at_or_below_the_recovery_base_or_once_suspended():
     assert not Replica(
         KEYS[1], dataclasses.replace(RECOVERED, recoveries=(plan_of(height=H),)), None, CONFIG
-    ).votes_here
+    ).can_vote
     suspended = Replica(KEYS[1], RECOVERED, None, CONFIG)
     suspended.suspend()
     assert votes_of(suspended, *proposal(VIEW)) == []
@@ -127,9 +127,9 @@ def test_a_prepared_block_of_an_earlier_generation_cannot_be_claimed():
         received(sign_view_change(KEYS[1], CHAIN, H, VIEW, None))
 
 
-def test_a_new_generation_covers_all_earlier_votes():
-    assert covers(no_promise(H, 7), said_in(sign_commit(KEYS[1], CHAIN, H + 50, 3, BLOCK.hash)))
-    assert not covers(no_promise(H + 50), said_in(sign_commit(KEYS[1], CHAIN, H, VIEW, BLOCK.hash)))
+def test_a_vote_log_of_a_new_generation_covers_votes_of_earlier_generations():
+    assert covers(no_promise(H, 7), compact_vote(sign_commit(KEYS[1], CHAIN, H + 50, 3, BLOCK.hash)))
+    assert not covers(no_promise(H + 50), compact_vote(sign_commit(KEYS[1], CHAIN, H, VIEW, BLOCK.hash)))
 
 
 def test_the_latest_plan_prevails_over_those_that_are_not_its_ancestors():
@@ -149,7 +149,7 @@ def test_no_block_is_lost_if_the_witnesses_intersect_every_quorum(witnesses, may
     assert certificate(witnesses).holds_releases(None, MEMBERS) == may_have_lost
 
 
-def test_a_hold_ends_with_a_quorum_that_includes_the_custodians_own_institution():
+def test_releases_resume_once_a_quorum_including_the_own_institution_confirms():
     own, other = bytes([3]) * 16, bytes([0]) * 16
     assert certificate(confirming=(0, 1)).holds_releases(other, MEMBERS)
     assert not certificate(confirming=(0, 1, 2)).holds_releases(other, MEMBERS)

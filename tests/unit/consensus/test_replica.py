@@ -84,7 +84,7 @@ def said(effects: list[Effect]) -> list[str]:
 # The normal case, one replica at a time -----------------------------------------------------------------------------
 
 
-def test_the_primary_asks_its_host_builds_persists_and_only_then_speaks() -> None:
+def test_the_primary_persists_its_proposal_before_broadcasting_it() -> None:
     primary = replica(0)
     assert primary.step(Started(), NOW) == [SetTimer(TimerKind.HEARTBEAT, 1_000 + 30_000 - 10)]
     asked = primary.step(WorkPending(True), NOW)
@@ -111,7 +111,7 @@ def test_a_backup_votes_only_when_it_holds_the_batches() -> None:
     assert said(effects) == ["Prepare"]
 
 
-def test_a_decision_needs_no_own_vote_but_the_block_and_its_batches() -> None:
+def test_a_replica_decides_without_voting_once_it_has_the_block_and_its_batches() -> None:
     backup = replica(1)
     backup.step(Started(), NOW)
     for key in (KEYS[0], KEYS[2], KEYS[3]):
@@ -146,7 +146,7 @@ def test_a_certified_block_that_contradicts_this_replica_halts_it() -> None:
 # Inputs that must change nothing ------------------------------------------------------------------------------------
 
 
-def test_what_the_host_builds_unasked_or_for_another_view_is_not_used() -> None:
+def test_a_built_proposal_that_is_unrequested_or_for_another_view_is_ignored() -> None:
     primary = replica(0)
     primary.step(Started(), NOW)
     assert said(primary.step(ProposalBuilt(CONTEXT.height, 0, (b"b" * 32,)), NOW)) == []
@@ -157,7 +157,7 @@ def test_what_the_host_builds_unasked_or_for_another_view_is_not_used() -> None:
     assert said(primary.step(ProposalBuilt(CONTEXT.height, 0, (b"c" * 32,)), NOW)) == []
 
 
-def test_a_fire_that_was_not_set_or_comes_early_does_nothing() -> None:
+def test_a_timer_event_that_is_unset_or_early_has_no_effect() -> None:
     backup = replica(1)
     backup.step(Started(), NOW)
     assert backup.step(TimerFired(TimerKind.VIEW), NOW) == []
@@ -177,7 +177,7 @@ def test_a_message_verified_with_another_set_is_ignored() -> None:
     assert backup.phase is Phase.AWAITING
 
 
-def test_an_advance_to_no_higher_height_is_ignored() -> None:
+def test_an_advance_that_does_not_raise_the_height_is_ignored() -> None:
     backup = replica(1)
     backup.step(Started(), NOW)
     assert backup.step(Advanced(CONTEXT, True), NOW) == []
@@ -187,7 +187,7 @@ def test_an_advance_to_no_higher_height_is_ignored() -> None:
 
 
 @pytest.mark.parametrize("fetched", [False, True], ids=["shown by a peer", "fetched by the host"])
-def test_a_certificate_that_was_not_made_here_shows_who_told_others_something_else(fetched: bool) -> None:
+def test_a_received_commit_certificate_reveals_an_equivocating_validator(fetched: bool) -> None:
     backup = replica(1)
     backup.step(Started(), NOW)
     backup.step(received(sign_commit(KEYS[0], CHAIN, CONTEXT.height, 0, OTHER.hash)), NOW)
@@ -201,7 +201,7 @@ def test_a_certificate_that_was_not_made_here_shows_who_told_others_something_el
     assert fault.evidence.validator == KEYS[0].public
 
 
-def test_a_certificate_of_another_height_says_nothing_of_this_one() -> None:
+def test_a_certificate_of_another_height_is_not_compared_with_current_votes() -> None:
     backup = replica(1)
     backup.step(Started(), NOW)
     backup.step(received(sign_commit(KEYS[0], CHAIN, CONTEXT.height, 0, OTHER.hash)), NOW)
@@ -221,7 +221,7 @@ def test_a_certificate_of_another_height_says_nothing_of_this_one() -> None:
     ],
     ids=["no key", "no validator", "abstaining", "promised above"],
 )
-def test_who_may_not_speak_never_does_but_decides(silent: Replica) -> None:
+def test_an_abstaining_replica_never_votes_but_follows_decisions(silent: Replica) -> None:
     effects = silent.step(Started(), NOW)
     effects += silent.step(WorkPending(True), NOW)
     effects += silent.step(received(sign_pre_prepare(KEYS[0], CHAIN, 0, BLOCK, None)), NOW)
@@ -236,12 +236,12 @@ def test_who_may_not_speak_never_does_but_decides(silent: Replica) -> None:
     assert any(isinstance(effect, Decide) for effect in effects)
 
 
-def test_a_replica_speaks_again_above_the_height_it_abstained_below() -> None:
+def test_an_abstaining_replica_votes_again_once_it_reaches_its_floor() -> None:
     backup = replica(1, abstain_below=9)
     backup.step(Started(), NOW)
-    assert not backup.votes_here
+    assert not backup.can_vote
     backup.step(Advanced(context_of(height=9), True), NOW)
-    assert backup.votes_here
+    assert backup.can_vote
 
 
 # View changes -------------------------------------------------------------------------------------------------------
@@ -257,7 +257,7 @@ def test_a_replica_that_left_a_view_never_votes_in_it_again() -> None:
     assert said(effects) == []
 
 
-def test_a_locked_block_is_named_in_every_later_view_change() -> None:
+def test_a_prepared_block_is_included_in_every_later_view_change() -> None:
     council = Council(4)
     council.start()
     council.deliver(lambda wire: isinstance(wire.message, PrePrepare))
@@ -276,7 +276,7 @@ def test_a_locked_block_is_named_in_every_later_view_change() -> None:
 
 
 @pytest.mark.parametrize("count", [1, 2, 3, 4, 5, 6, 7, 10])
-def test_every_size_decides_with_all_and_with_f_fewer(count: int) -> None:
+def test_networks_of_every_size_decide_with_up_to_f_validators_missing(count: int) -> None:
     council = Council(count)
     down = council.validators.f
     for index in range(down):
@@ -290,7 +290,7 @@ def test_every_size_decides_with_all_and_with_f_fewer(count: int) -> None:
     assert all(council.seats[index].replica.height == 4 for index in range(down, count))
 
 
-def test_one_fewer_than_a_quorum_decides_nothing() -> None:
+def test_no_block_is_decided_with_one_validator_less_than_a_quorum() -> None:
     for count in (2, 3, 4, 5, 6, 7):
         council = Council(count)
         live = council.validators.quorum - 1
@@ -303,7 +303,7 @@ def test_one_fewer_than_a_quorum_decides_nothing() -> None:
         assert council.agreed == {}
 
 
-def test_a_newcomer_with_an_empty_disk_joins_and_the_primary_can_be_removed() -> None:
+def test_a_new_validator_with_an_empty_disk_joins_and_the_primary_can_be_removed() -> None:
     """Two heights after the decision the new set votes; the removed primary follows as an observer."""
     council = Council(4, observers=1)
     council.start()
@@ -318,7 +318,7 @@ def test_a_newcomer_with_an_empty_disk_joins_and_the_primary_can_be_removed() ->
         council.wait(300)
     heights = [seat.replica.height for seat in council.seats]
     assert len(set(heights)) == 1
-    assert [seat.replica.votes_here for seat in council.seats] == [False, True, True, True, True]
+    assert [seat.replica.can_vote for seat in council.seats] == [False, True, True, True, True]
     last = council.seats[1].chain.entries[-1]
     assert last.certificate is not None
     assert last.header.primary != council.seats[0].key.public
@@ -348,7 +348,7 @@ def test_each_height_has_its_own_timers() -> None:
     assert said(backup.step(TimerFired(TimerKind.VIEW), Now(1_600, NOW.wall_ms))) == []
 
 
-def test_who_changes_the_view_of_what_is_decided_is_told() -> None:
+def test_a_view_change_for_a_decided_height_is_answered_with_the_decision() -> None:
     """The host may take long to commit: a peer that still waits for this height gets the certificate meanwhile."""
     backup = replica(1)
     backup.step(Started(), NOW)
@@ -363,7 +363,7 @@ def test_who_changes_the_view_of_what_is_decided_is_told() -> None:
 
 
 @pytest.mark.parametrize("seed", range(60))
-def test_votes_are_durable_before_they_leave_and_never_contradict(seed: int) -> None:
+def test_votes_are_persisted_before_sending_and_never_conflict(seed: int) -> None:
     """Random deliveries, losses, crashes and time: checked on the bare effects, not by the simulator's checkers."""
     rng = random.Random(seed)
     council = Council(rng.choice((1, 2, 3, 4, 5, 7)))
@@ -416,7 +416,7 @@ def test_votes_are_durable_before_they_leave_and_never_contradict(seed: int) -> 
             assert message.sender == seat.key.public
 
 
-def test_the_surface_uses_the_chain_of_the_context() -> None:
+def test_decided_headers_carry_the_chain_id_of_the_context() -> None:
     council = Council(1)
     council.start()
     entry = council.seats[0].chain.entries[1]

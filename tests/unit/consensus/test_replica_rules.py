@@ -64,7 +64,7 @@ def batch(number: int) -> bytes:
     return number.to_bytes(32, "big")
 
 
-def test_for_a_censored_batch_a_view_change_is_demanded_at_so_many_heights() -> None:
+def test_a_censored_batch_triggers_view_changes_for_a_limited_number_of_heights() -> None:
     backup = replica()
     demanded = changes(backup.step(Censored(batch(1)), NOW))
     for later in range(1, 2 * CENSORED_HEIGHTS):
@@ -72,18 +72,18 @@ def test_for_a_censored_batch_a_view_change_is_demanded_at_so_many_heights() -> 
     assert demanded == [1] * CENSORED_HEIGHTS
 
 
-def test_only_so_many_censored_batches_are_remembered() -> None:
+def test_the_number_of_tracked_censored_batches_is_bounded() -> None:
     backup = replica()
     for number in range(3 * CENSORED_MAX):
         backup.step(Censored(batch(number)), NOW)
     assert list(backup._censored) == [batch(number) for number in range(CENSORED_MAX)]
 
 
-def test_the_primary_demands_nothing_of_itself() -> None:
+def test_a_censored_batch_does_not_make_the_primary_request_a_view_change() -> None:
     assert changes(replica(0).step(Censored(batch(1)), NOW)) == []
 
 
-def test_late_votes_of_the_height_before_are_answered_only_after_a_while() -> None:
+def test_late_votes_for_the_previous_height_are_answered_only_after_a_delay() -> None:
     """They were on their way when it was decided; who is still there a little later did not hear of it."""
     backup = replica()
     backup.step(Advanced(context_of(height=H + 1), False), NOW)
@@ -93,28 +93,28 @@ def test_late_votes_of_the_height_before_are_answered_only_after_a_while() -> No
     assert SendDecided(KEYS[2].public, H) in backup.step(vote, Now(1_000 + soon, NOW.wall_ms))
 
 
-def test_who_is_two_heights_behind_is_answered_at_once() -> None:
+def test_a_peer_two_heights_behind_is_answered_immediately() -> None:
     backup = replica()
     backup.step(Advanced(context_of(height=H + 2), False), NOW)
     vote = received(sign_prepare(KEYS[2], CHAIN, H, 0, BLOCK.hash))
     assert SendDecided(KEYS[2].public, H) in backup.step(vote, NOW)
 
 
-def test_a_peer_one_height_ahead_is_waited_for_and_one_further_ahead_is_asked() -> None:
+def test_only_a_peer_more_than_one_height_ahead_triggers_an_immediate_catch_up() -> None:
     """Whoever is one height behind gets the decision told; the host fetches only what is further away."""
     backup, peer = replica(), KEYS[2].public
     assert not any(isinstance(one, CatchUp) for one in backup.step(PeerHeight(peer, H + 1), NOW))
     assert CatchUp(H, peer) in backup.step(PeerHeight(peer, H + 2), NOW)
 
 
-def test_a_resend_asks_whoever_is_one_height_ahead() -> None:
+def test_the_resend_timer_catches_up_from_a_peer_one_height_ahead() -> None:
     backup, peer = replica(), KEYS[2].public
     backup.step(PeerHeight(peer, H + 1), NOW)
     later = Now(NOW.monotonic_ms + CONFIG.resend_first_ms, NOW.wall_ms)
     assert CatchUp(H, peer) in backup.step(TimerFired(TimerKind.RESEND), later)
 
 
-def test_each_decided_height_takes_one_failure_off_the_view_timer() -> None:
+def test_each_decided_height_shortens_the_view_timeout_by_one_step() -> None:
     """So it falls back as quickly as blocks are decided, and not at once in a network that has become slow."""
     backup = replica()
     for who in (2, 3):
@@ -131,7 +131,7 @@ def test_each_decided_height_takes_one_failure_off_the_view_timer() -> None:
     assert timeouts == [1_350, 900, 600, 600, 600]
 
 
-def test_what_is_decided_and_held_is_announced_in_the_same_step() -> None:
+def test_a_decided_block_with_its_batches_is_announced_in_the_same_step() -> None:
     """Nothing else may come for a while: the host must not wait for the next message to learn of it."""
     backup = replica()
     backup.step(received(sign_pre_prepare(KEYS[0], CHAIN, 0, BLOCK, None)), NOW)
@@ -141,7 +141,7 @@ def test_what_is_decided_and_held_is_announced_in_the_same_step() -> None:
     assert any(isinstance(effect, Decide) for effect in effects)
 
 
-def test_a_justified_proposal_of_a_later_view_is_taken_up_in_the_same_step() -> None:
+def test_a_justified_proposal_of_a_later_view_is_accepted_in_the_same_step() -> None:
     backup, lock = replica(2), prepared(BLOCK, 0)
     reason = justification(1, {0: lock, 1: None, 3: None}, lock.certificate)
     effects = backup.step(received(sign_pre_prepare(KEYS[1], CHAIN, 1, BLOCK, reason)), NOW)
@@ -149,12 +149,12 @@ def test_a_justified_proposal_of_a_later_view_is_taken_up_in_the_same_step() -> 
     assert any(isinstance(effect, HoldBatches) for effect in effects)
 
 
-def test_a_peer_at_the_same_height_is_nothing_to_act_on() -> None:
+def test_a_peer_at_the_same_height_causes_no_effects() -> None:
     backup = replica()
     assert backup.step(PeerHeight(KEYS[2].public, H), NOW) == []
 
 
-def test_who_may_not_vote_asks_those_that_do_whether_it_is_behind() -> None:
+def test_an_abstaining_replica_tries_to_catch_up_from_a_voting_peer() -> None:
     silent = Replica(KEYS[1], CONTEXT, None, CONFIG, abstain_below=H + 5)
     silent.step(Started(), NOW)
     silent.step(received(sign_prepare(KEYS[2], CHAIN, H, 0, BLOCK.hash)), NOW)
@@ -162,7 +162,7 @@ def test_who_may_not_vote_asks_those_that_do_whether_it_is_behind() -> None:
     assert CatchUp(H, KEYS[2].public) in silent.step(TimerFired(TimerKind.RESEND), later)
 
 
-def test_what_was_promised_for_a_height_is_said_again_when_it_is_reached() -> None:
+def test_logged_votes_are_resent_when_the_replica_reaches_their_height() -> None:
     """The chain lost its tail, the promise did not: the others may still wait for this vote."""
     following = context_of(height=H + 1)
     block = make_block(following, [batch(1)], TIME_MS + 5, VALIDATORS.keys[0])
@@ -174,7 +174,7 @@ def test_what_was_promised_for_a_height_is_said_again_when_it_is_reached() -> No
     assert spoken == [sign_prepare(KEYS[1], CHAIN, H + 1, 0, block.hash)]
 
 
-def test_a_primary_of_view_1_proposes_nothing_before_a_quorum_wants_that_very_view() -> None:
+def test_the_primary_of_view_1_waits_for_a_quorum_of_view_changes_to_that_view() -> None:
     """Two want view 1 and one view 2: a quorum wants 1 or more, and there is no justification of view 1 yet."""
     primary = replica(1)
     effects = primary.step(WorkPending(True), NOW)
@@ -187,7 +187,7 @@ def test_a_primary_of_view_1_proposes_nothing_before_a_quorum_wants_that_very_vi
     assert BuildProposal(H, 1) in effects
 
 
-def test_whom_a_silent_replica_heard_at_its_height_is_not_taken_to_be_ahead_at_the_next() -> None:
+def test_an_abstaining_replica_forgets_the_last_voter_when_the_height_advances() -> None:
     silent = Replica(KEYS[1], CONTEXT, None, CONFIG, abstain_below=H + 9)
     silent.step(Started(), NOW)
     effects = silent.step(received(sign_prepare(KEYS[2], CHAIN, H, 0, BLOCK.hash)), NOW)

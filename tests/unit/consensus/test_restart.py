@@ -33,19 +33,19 @@ from consilium.consensus.promise import (
 from consilium.consensus.replica import Replica
 from consilium.consensus.restart import (
     NEVER,
-    SAID_MAX,
+    REPORTED_VOTES_MAX,
     STATUS_BYTES_MAX,
-    Answer,
-    Memory,
     Said,
     Status,
     Verdict,
+    VerifiedStatus,
+    VoteLogState,
+    commit_votes_in,
+    compact_vote,
     covers,
     judge,
-    latest,
-    said_in,
-    said_in_prepared,
-    said_in_seals,
+    latest_votes,
+    prepare_votes_in,
     verify_status,
 )
 from consilium.ledger import codec
@@ -106,43 +106,43 @@ def lives() -> list[Life]:
 LIVES = lives()
 
 
-def answers(*said: Said, top: int = H - 1, of: tuple[int, ...] = (0, 1, 2, 3)) -> dict[bytes, Answer]:
-    shown = {KEYS[place].public: Answer(top) for place in of}
+def answers(*said: Said, top: int = H - 1, of: tuple[int, ...] = (0, 1, 2, 3)) -> dict[bytes, VerifiedStatus]:
+    shown = {KEYS[place].public: VerifiedStatus(top) for place in of}
     if said:
-        shown[KEYS[of[0]].public] = Answer(top, said)
+        shown[KEYS[of[0]].public] = VerifiedStatus(top, said)
     return shown
 
 
-def test_the_lives_are_many() -> None:
+def test_the_generated_voting_histories_are_numerous_and_long() -> None:
     assert len(LIVES) > 60
     assert max(len(life) for life in LIVES) >= 6
 
 
-def test_an_intact_promise_accounts_for_all_that_was_said() -> None:
+def test_an_intact_vote_log_covers_every_vote_that_was_sent() -> None:
     for life in LIVES:
         if not life:
             continue
         promise = life[-1][0]
-        said = [said_in(vote) for _, vote in life]
+        said = [compact_vote(vote) for _, vote in life]
         assert all(covers(promise, one) for one in said)
         verdict = judge(promise, answers(*said), SETS)
-        assert verdict == Verdict(Memory.INTACT, H, H - 1)
+        assert verdict == Verdict(VoteLogState.INTACT, H, H - 1)
 
 
-def test_every_older_copy_is_found_out_by_any_one_vote_after_it() -> None:
+def test_any_later_vote_reveals_an_older_copy_of_the_vote_log() -> None:
     for life in LIVES:
         for kept in range(len(life)):
             promise = life[kept - 1][0] if kept else None
             for _, vote in life[kept:]:
-                said = said_in(vote)
+                said = compact_vote(vote)
                 assert not covers(promise, said)
                 verdict = judge(promise, answers(said), SETS)
                 assert verdict is not None
-                assert verdict.memory is (Memory.STALE if kept else Memory.LOST)
+                assert verdict.memory is (VoteLogState.STALE if kept else VoteLogState.LOST)
                 assert verdict.floor == H + 2  # top + 2 is H + 1
 
 
-def test_a_copy_of_another_history_is_stale() -> None:
+def test_a_vote_log_that_conflicts_with_a_reported_vote_is_stale() -> None:
     promise = promise_prepare(no_promise(H), 0, BLOCK)
     for vote in (
         sign_prepare(OWN, CHAIN, H, 0, OTHER.hash),
@@ -150,85 +150,87 @@ def test_a_copy_of_another_history_is_stale() -> None:
         sign_view_change(OWN, CHAIN, H, 1, None),
         sign_prepare(OWN, CHAIN, H + 1, 0, OTHER.hash),
     ):
-        verdict = judge(promise, answers(said_in(vote)), SETS)
+        verdict = judge(promise, answers(compact_vote(vote)), SETS)
         assert verdict is not None
-        assert verdict.memory is Memory.STALE
+        assert verdict.memory is VoteLogState.STALE
         assert verdict.floor > vote.height
 
 
-def test_a_view_change_with_another_claim_is_stale() -> None:
+def test_a_reported_view_change_with_a_different_claim_makes_the_log_stale() -> None:
     sealed = promise_commit(
         promise_prepare(no_promise(H), 0, BLOCK), prepared_certificate(BLOCK, 0, [0, 1, 3])
     )
     changed = promise_view_change(sealed, 1)
-    assert covers(changed, said_in(sign_view_change(OWN, CHAIN, H, 1, changed.prepared)))
-    assert not covers(changed, said_in(sign_view_change(OWN, CHAIN, H, 1, None)))
+    assert covers(changed, compact_vote(sign_view_change(OWN, CHAIN, H, 1, changed.prepared)))
+    assert not covers(changed, compact_vote(sign_view_change(OWN, CHAIN, H, 1, None)))
 
 
 # --- answers --------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("count", range(1, 11))
-def test_a_quorum_answers_the_own_chain_counted(count: int) -> None:
+def test_the_restart_check_needs_a_quorum_including_the_replicas_own_status(count: int) -> None:
     keys = keys_of(count)
     validators = set_of(keys)
     promise = no_promise(5)
     for heard in range(count + 1):
-        given_ = {key.public: Answer(4) for key in keys[:heard]}
+        given_ = {key.public: VerifiedStatus(4) for key in keys[:heard]}
         verdict = judge(promise, given_, (validators, validators))
         assert (verdict is not None) == (heard >= validators.quorum)
 
 
-def test_strangers_count_for_nothing_but_are_heeded() -> None:
+def test_non_validators_can_raise_the_floor_but_do_not_count_towards_the_quorum() -> None:
     promise = no_promise(H)
-    strange = {STRANGER.public: Answer(H + 5)}
+    strange = {STRANGER.public: VerifiedStatus(H + 5)}
     assert judge(promise, {**answers(of=(0, 1)), **strange}, SETS) is None
     verdict = judge(promise, {**answers(of=(0, 1, 2)), **strange}, SETS)
-    assert verdict == Verdict(Memory.INTACT, H + 6, H + 5)
+    assert verdict == Verdict(VoteLogState.INTACT, H + 6, H + 5)
 
 
 def test_a_quorum_of_both_sets_is_needed_while_the_set_changes() -> None:
     five = keys_of(7)
     before, after = set_of(five[:4]), set_of(five[3:])
-    given_ = {key.public: Answer(4) for key in five[:3]}
+    given_ = {key.public: VerifiedStatus(4) for key in five[:3]}
     assert judge(no_promise(5), given_, (before, before)) is not None
     assert judge(no_promise(5), given_, (before, after)) is None
-    given_.update({key.public: Answer(4) for key in five[3:6]})
+    given_.update({key.public: VerifiedStatus(4) for key in five[3:6]})
     assert judge(no_promise(5), given_, (before, after)) is not None
 
 
-def test_the_network_begins_only_once() -> None:
-    assert judge(None, answers(top=0), SETS) == Verdict(Memory.FOUNDING, 1, 0)
-    assert judge(None, answers(top=1), SETS) == Verdict(Memory.LOST, 4, 1)
+def test_a_missing_log_means_a_new_network_only_if_no_block_or_vote_is_known() -> None:
+    assert judge(None, answers(top=0), SETS) == Verdict(VoteLogState.FOUNDING, 1, 0)
+    assert judge(None, answers(top=1), SETS) == Verdict(VoteLogState.LOST, 4, 1)
     block = make_block(context_of(height=1), [], 1, VALIDATORS.keys[0])
-    heard = said_in(sign_prepare(OWN, CHAIN, 1, 0, block.hash))
-    assert judge(None, answers(heard, top=0), SETS) == Verdict(Memory.LOST, 3, 0)
+    heard = compact_vote(sign_prepare(OWN, CHAIN, 1, 0, block.hash))
+    assert judge(None, answers(heard, top=0), SETS) == Verdict(VoteLogState.LOST, 3, 0)
 
 
-def test_a_whole_network_that_stopped_goes_on_at_once() -> None:
+def test_a_network_that_stopped_as_a_whole_resumes_immediately() -> None:
     """Nobody remembers what was heard; everybody has its promise, at the tip's height or the next."""
     for height in (9, 10):
-        assert judge(no_promise(height), answers(top=9), SETS) == Verdict(Memory.INTACT, 10, 9)
+        assert judge(no_promise(height), answers(top=9), SETS) == Verdict(VoteLogState.INTACT, 10, 9)
 
 
-def test_one_dead_and_one_that_was_slow_go_on() -> None:
+def test_a_lagging_validator_with_an_intact_log_resumes_while_another_is_down() -> None:
     """Heights 9 and 10 were decided without this one; its memory is whole, and is needed now."""
-    assert judge(no_promise(8), answers(top=10, of=(0, 1, 3)), SETS) == Verdict(Memory.INTACT, 11, 10)
+    assert judge(no_promise(8), answers(top=10, of=(0, 1, 3)), SETS) == Verdict(VoteLogState.INTACT, 11, 10)
 
 
-def test_a_truncated_chain_catches_up_with_its_promise() -> None:
-    assert judge(no_promise(12), answers(top=3), SETS) == Verdict(Memory.INTACT, 12, 3)
+def test_a_truncated_chain_catches_up_with_its_vote_log_before_voting() -> None:
+    assert judge(no_promise(12), answers(top=3), SETS) == Verdict(VoteLogState.INTACT, 12, 3)
 
 
-def test_the_highest_tip_counts_whoever_shows_it() -> None:
+def test_the_highest_reported_tip_counts_regardless_of_its_sender() -> None:
     shown = answers(top=5)
-    shown[KEYS[1].public] = Answer(8)
-    assert judge(None, shown, SETS) == Verdict(Memory.LOST, 11, 8)
+    shown[KEYS[1].public] = VerifiedStatus(8)
+    assert judge(None, shown, SETS) == Verdict(VoteLogState.LOST, 11, 8)
 
 
 @settings(max_examples=300, deadline=None)
 @given(st.integers(4, 10), st.integers(0, 2**32), st.integers(2, 40))
-def test_nothing_was_said_above_the_silence(n: int, seed: int, height: int) -> None:
+def test_the_floor_is_above_every_height_at_which_the_replica_may_have_voted(
+    n: int, seed: int, height: int
+) -> None:
     """A dumb model: whoever voted at `height` had committed height - 1; a quorum sealed that, each honest one of it had
     committed height - 2. Any quorum answers, the asker counted; up to f, the asker among them, say anything."""
     chance = random.Random(seed)
@@ -243,43 +245,44 @@ def test_nothing_was_said_above_the_silence(n: int, seed: int, height: int) -> N
     for liar in faulty:
         tips[liar] = 0
     others = chance.sample([key.public for key in keys if key.public != asker], validators.quorum - 1)
-    shown = {key: Answer(tips[key]) for key in (asker, *others)}
+    shown = {key: VerifiedStatus(tips[key]) for key in (asker, *others)}
     verdict = judge(None, shown, (validators, validators))
     assert verdict is not None
-    if verdict.memory is not Memory.FOUNDING:
+    if verdict.memory is not VoteLogState.FOUNDING:
         assert verdict.floor > height
     else:
         assert height <= 2
 
 
 @pytest.mark.parametrize("n", [4, 5, 7, 10])
-def test_who_forgot_does_not_count_where_others_remember(n: int) -> None:
+def test_validators_that_lost_their_logs_do_not_count_towards_the_quorum(n: int) -> None:
     keys = keys_of(n)
     validators = set_of(keys)
     sets = (validators, validators)
     shown = {
-        key.public: Answer(8, (), remembers=place < validators.quorum - 1) for place, key in enumerate(keys)
+        key.public: VerifiedStatus(8, (), has_vote_log=place < validators.quorum - 1)
+        for place, key in enumerate(keys)
     }
     assert judge(None, shown, sets) is None
     assert judge(no_promise(9), shown, sets) is None
-    shown[keys[-1].public] = Answer(8)
-    assert judge(None, shown, sets) == Verdict(Memory.LOST, 11, 8)
+    shown[keys[-1].public] = VerifiedStatus(8)
+    assert judge(None, shown, sets) == Verdict(VoteLogState.LOST, 11, 8)
     # What they show makes it more careful all the same.
-    shown[keys[-2].public] = Answer(20, (), remembers=False)
-    assert judge(None, shown, sets) == Verdict(Memory.LOST, 23, 20)
+    shown[keys[-2].public] = VerifiedStatus(20, (), has_vote_log=False)
+    assert judge(None, shown, sets) == Verdict(VoteLogState.LOST, 23, 20)
 
 
-def test_where_the_network_begins_nobody_has_to_remember() -> None:
-    nobody = {key.public: Answer(0, (), remembers=False) for key in KEYS[:3]}
-    assert judge(None, nobody, SETS) == Verdict(Memory.FOUNDING, 1, 0)
-    vote = said_in(sign_prepare(OWN, CHAIN, 1, 0, bytes(32)))
-    nobody[KEYS[0].public] = Answer(0, (vote,), remembers=False)
+def test_a_new_network_starts_without_any_vote_logs() -> None:
+    nobody = {key.public: VerifiedStatus(0, (), has_vote_log=False) for key in KEYS[:3]}
+    assert judge(None, nobody, SETS) == Verdict(VoteLogState.FOUNDING, 1, 0)
+    vote = compact_vote(sign_prepare(OWN, CHAIN, 1, 0, bytes(32)))
+    nobody[KEYS[0].public] = VerifiedStatus(0, (vote,), has_vote_log=False)
     assert judge(None, nobody, SETS) is None
 
 
 @settings(max_examples=300, deadline=None)
 @given(st.integers(4, 10), st.integers(0, 2**32), st.integers(3, 40))
-def test_nothing_was_said_above_the_silence_however_many_forgot(n: int, seed: int, height: int) -> None:
+def test_the_floor_stays_safe_however_many_validators_lost_their_logs(n: int, seed: int, height: int) -> None:
     """As before, and any number of validators forgot at once, while less than f lie."""
     chance = random.Random(seed)
     keys = [key.public for key in keys_of(n)]
@@ -294,19 +297,19 @@ def test_nothing_was_said_above_the_silence_however_many_forgot(n: int, seed: in
     shown = {}
     for key in chance.sample(keys, chance.randrange(1, n + 1)):
         remembers = key in liars or key not in forgot
-        shown[key] = Answer(0 if key in liars or not remembers else tips[key], (), remembers)
+        shown[key] = VerifiedStatus(0 if key in liars or not remembers else tips[key], (), remembers)
     asker = chance.choice(forgot)
-    shown[asker] = Answer(0)
+    shown[asker] = VerifiedStatus(0)
     verdict = judge(None, shown, (validators, validators))
-    if verdict is not None and verdict.memory is not Memory.FOUNDING:
+    if verdict is not None and verdict.memory is not VoteLogState.FOUNDING:
         assert verdict.floor > height
 
 
-def test_what_was_shown_before_is_kept() -> None:
-    one, other = (said_in(sign_prepare(OWN, CHAIN, height, 0, bytes(32))) for height in (5, 6))
-    later = Answer(7, (other,), True).after(Answer(6, (one,), False))
-    assert later == Answer(7, (other, one), True)
-    assert Answer(7, (other,), True).after(None) == Answer(7, (other,), True)
+def test_merging_statuses_keeps_the_votes_that_were_reported_earlier() -> None:
+    one, other = (compact_vote(sign_prepare(OWN, CHAIN, height, 0, bytes(32))) for height in (5, 6))
+    later = VerifiedStatus(7, (other,), True).merged_with(VerifiedStatus(6, (one,), False))
+    assert later == VerifiedStatus(7, (other, one), True)
+    assert VerifiedStatus(7, (other,), True).merged_with(None) == VerifiedStatus(7, (other,), True)
 
 
 # --- what is shown --------------------------------------------------------------------------------------------------
@@ -317,20 +320,20 @@ def status(**changes: object) -> Status:
     return msgspec.structs.replace(plain, **changes)
 
 
-def test_a_true_answer_is_believed() -> None:
-    said = said_in(sign_prepare(OWN, CHAIN, H + 1, 0, OTHER.hash))
+def test_a_valid_status_is_accepted() -> None:
+    said = compact_vote(sign_prepare(OWN, CHAIN, H + 1, 0, OTHER.hash))
     answer = verify_status(status(said=[said]), OWN.public, CHAIN, SETS)
-    assert answer == Answer(H, (said,))
+    assert answer == VerifiedStatus(H, (said,))
 
 
-def test_a_tip_of_an_unknown_set_waits_until_the_asker_has_caught_up() -> None:
+def test_a_tip_signed_by_an_unknown_set_is_deferred_until_catch_up() -> None:
     other = set_of(keys_of(5))
     assert verify_status(status(), OWN.public, CHAIN, (other,)) is None
-    assert verify_status(status(), OWN.public, CHAIN, (other, VALIDATORS)) == Answer(H)
+    assert verify_status(status(), OWN.public, CHAIN, (other, VALIDATORS)) == VerifiedStatus(H)
 
 
-def test_nobody_can_invent() -> None:
-    true = said_in(sign_prepare(OWN, CHAIN, H, 0, OTHER.hash))
+def test_a_status_with_a_forged_vote_or_tip_is_rejected() -> None:
+    true = compact_vote(sign_prepare(OWN, CHAIN, H, 0, OTHER.hash))
     header = msgspec.structs.replace(BLOCK.header, height=H + 90)
     genesis = msgspec.structs.replace(BLOCK.header, height=0)
     for forged in (
@@ -338,7 +341,7 @@ def test_nobody_can_invent() -> None:
         status(said=[msgspec.structs.replace(true, height=H + 1)]),
         status(said=[msgspec.structs.replace(true, kind=1)]),
         status(said=[msgspec.structs.replace(true, content=BLOCK.hash)]),
-        status(said=[said_in(sign_prepare(KEYS[0], CHAIN, H, 0, BLOCK.hash))]),
+        status(said=[compact_vote(sign_prepare(KEYS[0], CHAIN, H, 0, BLOCK.hash))]),
         status(certificate=None),
         status(header=header),
         status(header=genesis),
@@ -348,34 +351,38 @@ def test_nobody_can_invent() -> None:
     ):
         with pytest.raises(PeerFault):
             verify_status(forged, OWN.public, CHAIN, SETS)
-    assert verify_status(status(header=genesis, certificate=None), OWN.public, CHAIN, SETS) == Answer(0)
+    assert verify_status(status(header=genesis, certificate=None), OWN.public, CHAIN, SETS) == VerifiedStatus(
+        0
+    )
 
 
-def test_seals_and_prepares_in_certificates_are_the_askers_word() -> None:
+def test_the_requesters_commits_and_prepares_are_extracted_from_certificates() -> None:
     place = VALIDATORS.index(OWN.public)
     for found in (
-        said_in_seals(commit_certificate(BLOCK, 2, [0, 1, 3]), place),
-        said_in_prepared(prepared_certificate(BLOCK, 2, [1, 2, 3]), H, place),
+        commit_votes_in(commit_certificate(BLOCK, 2, [0, 1, 3]), place),
+        prepare_votes_in(prepared_certificate(BLOCK, 2, [1, 2, 3]), H, place),
     ):
         (one,) = found
         digest = vote_digest(VoteKind(one.kind), CHAIN, one.height, one.view, one.content)
         assert one.signature == OWN.sign(digest)
-    assert said_in_seals(commit_certificate(BLOCK, 2, [0, 1, 2]), place) == []
-    assert said_in_prepared(prepared_certificate(BLOCK, 2, [0, 1, 2]), H, None) == []
+    assert commit_votes_in(commit_certificate(BLOCK, 2, [0, 1, 2]), place) == []
+    assert prepare_votes_in(prepared_certificate(BLOCK, 2, [0, 1, 2]), H, None) == []
 
 
-def test_the_latest_votes_are_shown_once_each() -> None:
-    votes = [said_in(sign_prepare(OWN, CHAIN, height, 0, BLOCK.hash)) for height in range(40)]
-    shown = latest([*votes, *votes])
-    assert [one.height for one in shown] == list(range(39, 39 - SAID_MAX, -1))
+def test_the_latest_votes_are_reported_without_duplicates() -> None:
+    votes = [compact_vote(sign_prepare(OWN, CHAIN, height, 0, BLOCK.hash)) for height in range(40)]
+    shown = latest_votes([*votes, *votes])
+    assert [one.height for one in shown] == list(range(39, 39 - REPORTED_VOTES_MAX, -1))
 
 
-def test_the_largest_answer_fits() -> None:
+def test_the_largest_status_fits_its_size_limit() -> None:
     many = ValidatorSet([Validator(bytes([place]) * 32, bytes(16)) for place in range(60)])
     certificate = commit_certificate(BLOCK, 0, [0] * many.quorum)
     said = [
         Said(kind, codec.UINT_MAX - view, codec.UINT_MAX, bytes(32), bytes(64))
-        for view, kind in itertools.islice(itertools.product(range(SAID_MAX), range(3)), SAID_MAX)
+        for view, kind in itertools.islice(
+            itertools.product(range(REPORTED_VOTES_MAX), range(3)), REPORTED_VOTES_MAX
+        )
     ]
     raw = codec.encode(Status(b"n" * 16, BLOCK.header, certificate, True, said))
     assert len(raw) <= STATUS_BYTES_MAX
@@ -391,25 +398,25 @@ def said_by(effects: object) -> list[str]:
     return [type(effect.message).__name__ for effect in effects if isinstance(effect, Broadcast)]  # type: ignore[attr-defined]
 
 
-def test_a_replica_says_nothing_until_it_may_and_then_what_it_said() -> None:
+def test_a_restarted_replica_resends_its_votes_only_after_it_gets_a_floor() -> None:
     promise = promise_prepare(no_promise(H), 0, BLOCK)
     replica = Replica(KEYS[1], CONTEXT, promise, ReplicaConfig(), NEVER)
     assert said_by(replica.step(Started(), NOW)) == []
-    assert not replica.votes_here
+    assert not replica.can_vote
     assert said_by(replica.step(VoteFloor(H), NOW)) == ["Prepare"]
-    assert replica.votes_here
+    assert replica.can_vote
 
 
-def test_a_floor_above_keeps_it_silent_here() -> None:
+def test_a_floor_above_the_current_height_prevents_voting() -> None:
     promise = promise_prepare(no_promise(H), 0, BLOCK)
     replica = Replica(KEYS[1], CONTEXT, promise, ReplicaConfig(), NEVER)
     replica.step(Started(), NOW)
     assert replica.step(VoteFloor(H + 3), NOW) == []
-    assert not replica.votes_here
+    assert not replica.can_vote
 
 
-def test_no_floor_goes_below_the_promise() -> None:
+def test_the_floor_never_goes_below_the_height_of_the_vote_log() -> None:
     replica = Replica(KEYS[1], CONTEXT, no_promise(H + 5), ReplicaConfig(), NEVER)
     replica.step(Started(), NOW)
     replica.step(VoteFloor(1), NOW)
-    assert not replica.votes_here
+    assert not replica.can_vote

@@ -34,22 +34,20 @@ LOCKED = promise_commit(VOTED, prepared_certificate(BLOCK, 0, [0, 1, 2]))
         (promise_prepare(promise_view_change(LOCKED, 3), 3, BLOCK), 3, Phase.PREPARING),
     ],
 )
-def test_the_promise_leads_back_to_its_view_and_phase(
-    promise: Promise | None, view: int, phase: Phase
-) -> None:
+def test_the_vote_log_restores_the_view_and_phase(promise: Promise | None, view: int, phase: Phase) -> None:
     here = open_round(CONTEXT, promise, KEYS[1].public, 0, 0)
     assert (here.view, here.phase) == (view, phase)
     if promise is not None:
         assert all(here.holds(block) for block in promise.proposals)
 
 
-def test_the_promise_of_another_height_is_not_this_ones() -> None:
+def test_the_vote_log_of_another_height_is_ignored() -> None:
     here = open_round(context_of(height=H + 1), LOCKED, KEYS[1].public, 0, 0)
     assert (here.view, here.phase, here.proposal) == (0, Phase.AWAITING, None)
     assert here.promise == no_promise(H + 1)
 
 
-def test_a_primary_knows_its_own_proposal_again() -> None:
+def test_a_restarted_primary_recognises_its_own_proposal() -> None:
     mine = open_round(CONTEXT, VOTED, KEYS[0].public, 0, 0).proposal
     theirs = open_round(CONTEXT, VOTED, KEYS[1].public, 0, 0).proposal
     assert mine is not None
@@ -57,12 +55,12 @@ def test_a_primary_knows_its_own_proposal_again() -> None:
     assert (mine.own, theirs.own) == (True, False)
 
 
-def test_a_promise_without_its_proposal_is_broken() -> None:
+def test_a_vote_log_without_its_proposal_breaks_an_invariant() -> None:
     with pytest.raises(InvariantBroken):
         open_round(CONTEXT, Promise(Votes(H, 0, False, BLOCK.hash, None, None), []), None, 0, 0)
 
 
-def test_entering_a_view_counts_the_failed_ones_up_to_a_limit() -> None:
+def test_entering_a_view_counts_failed_views_up_to_a_limit() -> None:
     here = open_round(CONTEXT, VOTED, None, 1, 0)
     here.enter(3, Phase.CHANGING)
     assert (here.view, here.failures, here.proposal) == (3, 4, None)
@@ -70,19 +68,19 @@ def test_entering_a_view_counts_the_failed_ones_up_to_a_limit() -> None:
     assert here.failures == FAILURES_MAX
 
 
-def test_blocks_are_found_in_the_promise_too() -> None:
+def test_a_block_is_found_in_the_vote_log() -> None:
     here = open_round(CONTEXT, promise_view_change(LOCKED, 1), None, 0, 0)
     assert here.find_block(BLOCK.hash) == BLOCK
     assert here.find_block(OTHER.hash) is None
 
 
-def test_a_block_is_found_by_its_hash_wherever_it_is_known() -> None:
+def test_a_block_is_found_in_the_proposal_the_received_messages_or_the_vote_log() -> None:
     here = open_round(CONTEXT, None, None, 0, 0)
     assert here.find_block(BLOCK.hash) is None
     here.proposal = Proposal(BLOCK, own=False)
     assert here.find_block(BLOCK.hash) == BLOCK
     assert here.find_block(OTHER.hash) is None
-    here.book.add(sign_pre_prepare(KEYS[0], CHAIN, 0, OTHER, None))
+    here.tallies.add(sign_pre_prepare(KEYS[0], CHAIN, 0, OTHER, None))
     assert here.find_block(OTHER.hash) == OTHER
     promised = open_round(CONTEXT, promise_prepare(no_promise(CONTEXT.height), 0, OTHER), None, 0, 0)
     promised.proposal = None

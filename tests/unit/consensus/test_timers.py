@@ -7,46 +7,46 @@ import pytest
 from consilium.consensus.io import CancelTimer, Now, SetTimer, TimerKind
 from consilium.consensus.limits import HEARTBEAT_GRACE_MS, ReplicaConfig
 from consilium.consensus.round import Phase, Proposal, open_round
-from consilium.consensus.timers import Standing, Timers, wanted_timers
+from consilium.consensus.timers import ReplicaStatus, Timers, required_timers
 from consilium.ledger.block import HEARTBEAT_MS
 from tests.unit.consensus.parts import BLOCK, CONTEXT, TIME_MS, context_of
 
 CONFIG = ReplicaConfig()
 NOW = Now(1_000, TIME_MS + 100)
-IDLE = Standing(speaks=True, is_primary=False, work=False, any_ahead=False)
-BUSY = Standing(speaks=True, is_primary=False, work=True, any_ahead=False)
+IDLE = ReplicaStatus(can_vote=True, is_primary=False, work_pending=False, any_ahead=False)
+BUSY = ReplicaStatus(can_vote=True, is_primary=False, work_pending=True, any_ahead=False)
 
 
 def test_a_timer_fires_once_at_its_time() -> None:
     timers = Timers()
-    assert timers.want(TimerKind.VIEW, 500) == [SetTimer(TimerKind.VIEW, 500)]
-    assert timers.want(TimerKind.VIEW, 900) == []  # a running one keeps its time
+    assert timers.set_or_cancel(TimerKind.VIEW, 500) == [SetTimer(TimerKind.VIEW, 500)]
+    assert timers.set_or_cancel(TimerKind.VIEW, 900) == []  # a running one keeps its time
     assert timers.fired(TimerKind.VIEW, 500) == (True, [])
     assert timers.fired(TimerKind.VIEW, 501) == (False, [])
 
 
-def test_a_fire_before_its_time_sets_it_again() -> None:
+def test_a_timer_that_fires_early_is_set_again() -> None:
     timers = Timers()
-    timers.want(TimerKind.RESEND, 500)
+    timers.set_or_cancel(TimerKind.RESEND, 500)
     assert timers.fired(TimerKind.RESEND, 499) == (False, [SetTimer(TimerKind.RESEND, 500)])
 
 
 def test_a_cancelled_timer_does_not_fire() -> None:
     timers = Timers()
-    timers.want(TimerKind.VIEW, 500)
-    assert timers.want(TimerKind.VIEW, None) == [CancelTimer(TimerKind.VIEW)]
-    assert timers.want(TimerKind.VIEW, None) == []
+    timers.set_or_cancel(TimerKind.VIEW, 500)
+    assert timers.set_or_cancel(TimerKind.VIEW, None) == [CancelTimer(TimerKind.VIEW)]
+    assert timers.set_or_cancel(TimerKind.VIEW, None) == []
     assert timers.fired(TimerKind.VIEW, 600) == (False, [])
-    timers.want(TimerKind.VIEW, 700)
+    timers.set_or_cancel(TimerKind.VIEW, 700)
     assert timers.restart() == [CancelTimer(TimerKind.VIEW)]
 
 
-def wanted(phase: Phase, standing: Standing = BUSY, now: Now = NOW) -> dict[TimerKind, int | None]:
+def wanted(phase: Phase, standing: ReplicaStatus = BUSY, now: Now = NOW) -> dict[TimerKind, int | None]:
     here = open_round(CONTEXT, None, None, 0, 0)
     here.phase = phase
     if phase in (Phase.HOLDING, Phase.PREPARING, Phase.COMMITTING):
         here.proposal = Proposal(BLOCK, own=False)
-    return dict(wanted_timers(here, standing, now, CONFIG))
+    return dict(required_timers(here, standing, now, CONFIG))
 
 
 @pytest.mark.parametrize("phase", [Phase.AWAITING, Phase.HOLDING, Phase.PREPARING, Phase.COMMITTING])
@@ -55,7 +55,7 @@ def test_the_view_timer_runs_in_a_view_where_progress_is_expected(phase: Phase) 
 
 
 @pytest.mark.parametrize("phase", [Phase.CHANGING, Phase.DECIDING])
-def test_the_view_timer_does_not_run_before_a_quorum_is_there_nor_once_it_is_decided(phase: Phase) -> None:
+def test_the_view_timer_does_not_run_during_a_view_change_or_after_a_decision(phase: Phase) -> None:
     assert wanted(phase)[TimerKind.VIEW] is None
     assert wanted(phase)[TimerKind.RESEND] == NOW.monotonic_ms + CONFIG.resend_first_ms
 
@@ -68,40 +68,40 @@ def test_an_idle_replica_waits_for_the_heartbeat_only() -> None:
         TimerKind.RESEND: None,
         TimerKind.HEARTBEAT: NOW.monotonic_ms + due,
     }
-    primary = Standing(speaks=True, is_primary=True, work=False, any_ahead=False)
+    primary = ReplicaStatus(can_vote=True, is_primary=True, work_pending=False, any_ahead=False)
     assert wanted(Phase.AWAITING, primary)[TimerKind.HEARTBEAT] == NOW.monotonic_ms + HEARTBEAT_MS - 100
 
 
-def test_the_heartbeat_runs_only_in_a_view_where_nothing_is_under_way() -> None:
+def test_the_heartbeat_timer_runs_only_in_an_idle_view() -> None:
     assert wanted(Phase.CHANGING, IDLE)[TimerKind.HEARTBEAT] is None
     assert wanted(Phase.DECIDING, IDLE)[TimerKind.HEARTBEAT] is None
     here = open_round(CONTEXT, None, None, 0, 0)
-    here.building = True
-    assert dict(wanted_timers(here, IDLE, NOW, CONFIG))[TimerKind.HEARTBEAT] is None
+    here.is_building = True
+    assert dict(required_timers(here, IDLE, NOW, CONFIG))[TimerKind.HEARTBEAT] is None
 
 
-def test_an_overdue_heartbeat_is_progress_to_expect() -> None:
+def test_progress_is_expected_if_a_heartbeat_is_overdue() -> None:
     late = Now(1_000, TIME_MS + HEARTBEAT_MS + HEARTBEAT_GRACE_MS)
     assert wanted(Phase.AWAITING, IDLE, late)[TimerKind.VIEW] is not None
 
 
-def test_after_work_a_certifying_block_is_expected() -> None:
+def test_a_certifying_block_is_expected_after_a_non_empty_block() -> None:
     here = open_round(context_of(batches_root=b"w" * 32), None, None, 0, 0)
-    assert dict(wanted_timers(here, IDLE, NOW, CONFIG))[TimerKind.VIEW] is not None
+    assert dict(required_timers(here, IDLE, NOW, CONFIG))[TimerKind.VIEW] is not None
 
 
-def test_who_may_not_speak_runs_no_view_timer() -> None:
-    silent = Standing(speaks=False, is_primary=False, work=True, any_ahead=False)
+def test_a_replica_that_cannot_vote_runs_no_view_timer() -> None:
+    silent = ReplicaStatus(can_vote=False, is_primary=False, work_pending=True, any_ahead=False)
     assert wanted(Phase.PREPARING, silent)[TimerKind.VIEW] is None
     assert wanted(Phase.PREPARING, silent)[TimerKind.HEARTBEAT] is None
 
 
-def test_nothing_runs_while_the_host_commits() -> None:
+def test_no_timer_runs_while_the_host_commits() -> None:
     here = open_round(CONTEXT, None, None, 0, 0)
-    here.announced = True
-    assert dict(wanted_timers(here, BUSY, NOW, CONFIG)) == dict.fromkeys(TimerKind)
+    here.is_announced = True
+    assert dict(required_timers(here, BUSY, NOW, CONFIG)) == dict.fromkeys(TimerKind)
 
 
 def test_failures_lengthen_the_view_timer() -> None:
     here = open_round(CONTEXT, None, None, 2, 0)
-    assert dict(wanted_timers(here, BUSY, NOW, CONFIG))[TimerKind.VIEW] == NOW.monotonic_ms + 1_350
+    assert dict(required_timers(here, BUSY, NOW, CONFIG))[TimerKind.VIEW] == NOW.monotonic_ms + 1_350

@@ -21,7 +21,7 @@ claims = st.lists(st.sampled_from([None, 0, 1, 2, 3]), min_size=4, max_size=4)
 
 
 @given(claims, st.integers(0, 4))
-def test_the_mandate_is_what_verification_accepts_and_demands_the_highest(
+def test_the_justification_verifies_and_requires_the_highest_prepared_block(
     drawn: list[int | None], count: int
 ) -> None:
     """Blocks alternate with views, so that the highest claim names one of two."""
@@ -42,7 +42,7 @@ def test_the_mandate_is_what_verification_accepts_and_demands_the_highest(
     verify_message(message, CHAIN, VALIDATORS)
 
 
-def test_timeouts_grow_by_halves_up_to_the_cap_and_stay_there() -> None:
+def test_the_view_timeout_grows_by_half_until_it_reaches_the_cap() -> None:
     config = ReplicaConfig()
     times = [view_timeout_ms(config, failures) for failures in range(FAILURES_MAX + 1)]
     assert times[:4] == [600, 900, 1_350, 2_025]
@@ -63,6 +63,6 @@ def test_timeouts_grow_by_halves_up_to_the_cap_and_stay_there() -> None:
         {"clock_bound_ms": 10, "proposal_age_max_ms": 9},
     ],
 )
-def test_a_configuration_that_makes_no_sense_is_refused(wrong: dict[str, int]) -> None:
+def test_an_inconsistent_configuration_is_rejected(wrong: dict[str, int]) -> None:
     with pytest.raises(ValueError, match="must hold"):
         ReplicaConfig(**wrong)

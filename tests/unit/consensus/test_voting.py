@@ -23,13 +23,13 @@ LOCKED = promise_commit(VOTED, prepared_certificate(BLOCK, 0, [0, 1, 2]))
 
 def kinds(promise: object, who: int = 1) -> list[str]:
     here = open_round(CONTEXT, promise, KEYS[who].public, 0, 0)  # type: ignore[arg-type]
-    said = voting.everything(here, KEYS[who])
+    said = voting.logged_votes(here, KEYS[who])
     for message in said:
         verify_message(message, CHAIN, VALIDATORS)
     return [type(message).__name__ for message in said]
 
 
-def test_everything_that_was_promised_is_said() -> None:
+def test_every_logged_vote_is_resent() -> None:
     assert kinds(no_promise(H)) == []
     assert kinds(VOTED) == ["Prepare"]
     assert kinds(VOTED, who=0) == ["PrePrepare"]
@@ -38,11 +38,11 @@ def test_everything_that_was_promised_is_said() -> None:
     assert kinds(promise_prepare(promise_view_change(LOCKED, 2), 2, BLOCK)) == ["ViewChange", "Prepare"]
 
 
-def test_a_restarted_primary_of_a_later_view_says_a_prepare() -> None:
+def test_a_restarted_primary_of_a_later_view_sends_a_prepare() -> None:
     assert kinds(promise_prepare(promise_view_change(VOTED, 1), 1, BLOCK), who=1) == ["ViewChange", "Prepare"]
 
 
-def test_a_view_change_is_not_said_again_once_its_claim_is_outdated() -> None:
+def test_a_view_change_is_not_resent_once_its_claim_is_outdated() -> None:
     """It would claim what was prepared in the view itself, and contradict the first one: found by the simulator's
     checker of evidence."""
     changed = promise_prepare(promise_view_change(LOCKED, 2), 2, BLOCK)
@@ -50,26 +50,26 @@ def test_a_view_change_is_not_said_again_once_its_claim_is_outdated() -> None:
     assert kinds(sealed) == ["Prepare", "Commit"]
 
 
-def test_the_claim_of_a_view_change_is_the_promises() -> None:
+def test_a_view_change_carries_the_prepared_certificate_of_the_vote_log() -> None:
     here = open_round(CONTEXT, promise_view_change(LOCKED, 2), KEYS[1].public, 0, 0)
-    (message,) = voting.everything(here, KEYS[1])
+    (message,) = voting.logged_votes(here, KEYS[1])
     assert isinstance(message, ViewChange)
     assert message.prepared is not None
     assert message.prepared.certificate == LOCKED.votes.prepared
 
 
-def test_words_do_not_change() -> None:
+def test_resent_votes_have_identical_bytes() -> None:
     one = open_round(CONTEXT, LOCKED, KEYS[0].public, 0, 0)
     other = open_round(CONTEXT, LOCKED, KEYS[0].public, 3, 99)
-    first = [encode_message(message) for message in voting.everything(one, KEYS[0])]
-    assert first == [encode_message(message) for message in voting.everything(other, KEYS[0])]
+    first = [encode_message(message) for message in voting.logged_votes(one, KEYS[0])]
+    assert first == [encode_message(message) for message in voting.logged_votes(other, KEYS[0])]
     assert isinstance(voting.prepare(one, KEYS[0]), PrePrepare)
 
 
-def test_nothing_is_said_of_a_view_that_was_entered_without_a_word() -> None:
+def test_nothing_is_resent_for_a_view_without_logged_votes() -> None:
     here = open_round(CONTEXT, VOTED, KEYS[1].public, 0, 0)
     here.view = 5
-    assert voting.everything(here, KEYS[1]) == []
+    assert voting.logged_votes(here, KEYS[1]) == []
 
 
 def test_a_vote_without_a_proposal_is_impossible() -> None:

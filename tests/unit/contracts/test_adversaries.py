@@ -62,7 +62,7 @@ def asked(
 # --- an institution that countersigns its own staff ----------------------------------------------------------------
 
 
-def test_an_employer_does_not_countersign_what_its_own_employee_grants(world: ContractHarness) -> None:
+def test_an_employer_cannot_countersign_its_own_employees_grant(world: ContractHarness) -> None:
     """South employs the patient's delegate, opens a session for her, and would be both signatures."""
     world.ok(SOUTH, world.enrolment(SAM, SOUTH, "practitioner"))
     world.ok(PETRA, care.appointing(DORA, capacity="delegate"))
@@ -72,7 +72,7 @@ def test_an_employer_does_not_countersign_what_its_own_employee_grants(world: Co
     world.ok(DORA, w.attested(world, DORA, body, "countersignature", NORTH))
 
 
-def test_the_institution_of_an_actor_does_not_countersign(world: ContractHarness) -> None:
+def test_a_grantees_institution_cannot_countersign_the_consent(world: ContractHarness) -> None:
     """Neither for its practitioner nor for a team that it formed."""
     care.with_delegated_manager(world)
     world.ok(SOUTH, care.forming())
@@ -93,7 +93,7 @@ def test_the_employer_of_a_guardian_does_not_countersign_the_appointment(world: 
 # --- an employer with the session keys of its staff ----------------------------------------------------------------
 
 
-def test_an_employer_does_not_represent_whom_its_employee_represents(world: ContractHarness) -> None:
+def test_a_session_key_cannot_act_as_a_patients_representative(world: ContractHarness) -> None:
     world.ok(PETRA, care.appointing(DORA))
     world.ok(PETRA, w.granting("mine", SOUTH))
     world.ok(SOUTH, care.beginning_session(world, SHIFT))
@@ -104,7 +104,7 @@ def test_an_employer_does_not_represent_whom_its_employee_represents(world: Cont
     world.ok(DORA, grant)
 
 
-def test_a_session_key_passes_nothing_on_that_would_outlast_the_shift(world: ContractHarness) -> None:
+def test_a_session_key_cannot_delegate_access_that_would_outlast_the_session(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("t", DORA, transferable=True))
     world.ok(SOUTH, care.beginning_session(world, SHIFT))
     body = delegation.PassOn(
@@ -134,7 +134,7 @@ def report(
     return told, line.content
 
 
-def test_an_opening_is_not_signed_with_session_keys(world: ContractHarness) -> None:
+def test_an_emergency_summary_cannot_be_opened_with_session_keys(world: ContractHarness) -> None:
     summarising.switch_on(world)
     world.ok(SOUTH, summarising.setting_key(world))
     keys = [w.actor(f"shift {number}") for number in range(2)]
@@ -162,7 +162,7 @@ def test_an_opening_is_not_signed_with_session_keys(world: ContractHarness) -> N
     assert (line.opener, line.second) == (SOUTH.id, SOUTH.id)
 
 
-def test_an_institution_does_not_write_strangers_into_an_accounting(world: ContractHarness) -> None:
+def test_an_institution_cannot_log_people_who_did_not_sign_as_openers(world: ContractHarness) -> None:
     """Dan of North and Sam never signed anything: South answers for its entry alone."""
     summarising.switch_on(world)
     entry = msgspec.structs.replace(
@@ -184,7 +184,7 @@ def test_an_institution_does_not_write_strangers_into_an_accounting(world: Contr
 # --- a guardian, a manager -------------------------------------------------------------------------------------------
 
 
-def test_a_guardian_does_not_lift_a_denial_beyond_the_general_class(world: ContractHarness) -> None:
+def test_a_guardian_cannot_revoke_a_denial_beyond_the_general_category(world: ContractHarness) -> None:
     world.ok(PETRA, care.appointing(PAUL))
     world.ok(PETRA, w.granting("yes", None, compartments=[HIV_PLACE]))
     world.ok(PETRA, w.granting("no", SOUTH, purposes=None, effect="deny"))
@@ -196,7 +196,7 @@ def test_a_guardian_does_not_lift_a_denial_beyond_the_general_class(world: Contr
     world.ok(PAUL, w.revoking("yes"))
 
 
-def test_a_patient_can_shut_out_a_proxy(world: ContractHarness) -> None:
+def test_a_patients_denial_blocks_a_representative(world: ContractHarness) -> None:
     world.ok(PETRA, care.appointing(PAUL))
     world.ok(PETRA, w.granting("yes", None, purposes=["PATRQT"]))
     assert asked(world, PAUL, "PATRQT").basis == "representative"
@@ -206,13 +206,13 @@ def test_a_patient_can_shut_out_a_proxy(world: ContractHarness) -> None:
     assert world.refused(PAUL, w.revoking("no")) == "consent.not_the_patient"
 
 
-def test_a_permit_to_everybody_is_none_to_patients(world: ContractHarness) -> None:
+def test_a_permit_for_everybody_does_not_include_other_patients(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("yes", None, purposes=["TREAT", "PATRQT"]))
     for purpose in ("TREAT", "PATRQT"):
         assert asked(world, PAUL, purpose).basis == "no-basis"
 
 
-def test_others_leave_room_for_the_patients_own_denial(world: ContractHarness) -> None:
+def test_consents_granted_by_others_leave_room_for_the_patients_own_denial(world: ContractHarness) -> None:
     care.with_delegated_manager(world)
     for number in range(consent.CONSENTS_OF_OTHERS_MAX):
         world.ok(NORTH, w.granting(f"n{number}", SOUTH, compartments=[GENERAL_PLACE]))
@@ -222,7 +222,7 @@ def test_others_leave_room_for_the_patients_own_denial(world: ContractHarness) -
     assert asked(world, SOUTH).basis == "denied"
 
 
-def test_what_was_granted_with_a_kept_key_does_not_outlast_a_take_over(world: ContractHarness) -> None:
+def test_permits_signed_with_a_retained_key_end_with_an_account_claim(world: ContractHarness) -> None:
     """North made Petra's first key, and permits itself everything for ever in her name."""
     trojan = w.granting("trojan", NORTH, purposes=["TREAT", "HMARKT"], not_after=2**52, transferable=True)
     world.ok(PETRA, trojan)
@@ -250,7 +250,7 @@ def rekeying(patient: w.Actor, code: int, label: str) -> records.BeginEpoch:
     return records.BeginEpoch(w.compartment_of(patient, code), points, [NORTH.id, SOUTH.id][: len(points)])
 
 
-def test_nobody_gives_what_the_patient_keyed_another_key(world: ContractHarness) -> None:
+def test_only_the_patient_can_replace_a_compartment_key_that_the_patient_made(world: ContractHarness) -> None:
     """Who makes a key reads what is sealed to it: a manager that keeps the envelopes needs no decision then."""
     pat = w.actor("pat")
     world.ok(NORTH, world.enrolment(pat, NORTH, "patient"))
@@ -266,7 +266,7 @@ def test_nobody_gives_what_the_patient_keyed_another_key(world: ContractHarness)
     assert world.refused(NORTH, rekeying(PETRA, HIV, "again")) == "records.patients_own_key"
 
 
-def test_a_manager_does_not_use_epochs_up(world: ContractHarness) -> None:
+def test_a_managing_organisation_cannot_exhaust_the_epochs(world: ContractHarness) -> None:
     """Without a key left there is no take-over, and what looks at every epoch could not be erased."""
     for number in range(rekeyed.EPOCHS_OF_OTHERS_MAX):
         world.ok(NORTH, rekeying(PETRA, 0, f"burn {number}"))
@@ -299,7 +299,7 @@ def test_many_epochs_are_erased_in_steps(world: ContractHarness) -> None:
 # --- an authority that is one no more --------------------------------------------------------------------------------
 
 
-def test_a_former_authority_holds_nothing_of_others_back(world: ContractHarness) -> None:
+def test_a_former_authoritys_hold_no_longer_blocks_an_erasure(world: ContractHarness) -> None:
     hold = retention.PlaceHold(some("h"), PETRA.id, None, True, "court-order", world.time_ms + 1_000 * DAY_MS)
     world.ok(WEST, hold)
 

@@ -73,7 +73,7 @@ ASKED = ("contracts.access.access.Decision", "access.decided", "access.request")
 
 
 @for_each("name", sorted({**SLOTS, **EVENTS, **RESULTS}))
-def test_the_largest_value_fits(name: str) -> None:
+def test_the_largest_value_fits_its_size_limit(name: str) -> None:
     kind, bytes_max = {**SLOTS, **EVENTS, **RESULTS}[name]
     needed = largest(inspect.type_info(kind))
     assert (needed <= bytes_max) == (name not in ASKED), (

@@ -30,7 +30,7 @@ EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 
 
 @given(st.integers(0, 253_402_300_799_999))
-def test_times_against_the_standard_library(time_ms: int) -> None:
+def test_formatted_times_match_the_standard_library(time_ms: int) -> None:
     moment = EPOCH + datetime.timedelta(milliseconds=time_ms)
     expected = moment.strftime("%Y-%m-%d %H:%M:%S.") + f"{time_ms % 1000:03d} UTC"
     assert descriptions.time_in_words(time_ms) == expected
@@ -39,13 +39,13 @@ def test_times_against_the_standard_library(time_ms: int) -> None:
 @pytest.mark.parametrize(
     "day", ["2000-02-29", "2024-02-29", "2100-02-28", "2100-03-01", "1970-01-01", "1999-12-31"]
 )
-def test_days_at_the_seams(day: str) -> None:
+def test_dates_at_calendar_boundaries_are_formatted_correctly(day: str) -> None:
     moment = datetime.datetime.fromisoformat(f"{day}T00:00:00+00:00")
     time_ms = (moment - EPOCH) // datetime.timedelta(milliseconds=1)
     assert descriptions.time_in_words(time_ms) == f"{day} 00:00:00.000 UTC"
 
 
-def test_the_largest_time_is_no_error() -> None:
+def test_formatting_the_largest_time_does_not_fail() -> None:
     assert descriptions.time_in_words(codec.UINT_MAX).endswith(" UTC")
 
 
@@ -56,7 +56,7 @@ def _world() -> ContractHarness:
     return world
 
 
-def test_a_decision_in_words() -> None:
+def test_a_decision_is_described_in_words() -> None:
     world = _world()
     asked = world.ask(DORA, records_=[w.record_id("r0"), w.record_id("r1"), w.record_id("none")])
     lines = descriptions.describe_decision(asked, NAMES)
@@ -72,7 +72,7 @@ def test_a_decision_in_words() -> None:
     ]
 
 
-def test_a_denial_of_a_compartment_in_words() -> None:
+def test_a_denial_of_a_compartment_is_described_in_words() -> None:
     world = _world()
     asked = world.ask(SOUTH, compartments=[w.compartment_of(PAUL)])
     (line,) = descriptions.describe_decision(asked)[2:]
@@ -82,11 +82,11 @@ def test_a_denial_of_a_compartment_in_words() -> None:
     )
 
 
-def test_every_basis_has_words() -> None:
+def test_every_basis_has_a_description() -> None:
     assert sorted(descriptions.BASES) == sorted({*(row.basis for row in decision.TABLE.rows), access.UNKNOWN})
 
 
-def test_a_receipt_in_words() -> None:
+def test_a_receipt_is_described_in_words() -> None:
     world = _world()
     bodies = [w.granting("d", DORA), w.revoking("c")]
     leaf = world.ok(PETRA, *bodies)
@@ -106,7 +106,7 @@ def test_a_receipt_in_words() -> None:
     assert "ALLOW everything" in "\n".join(descriptions.describe_receipt(leaf, [world.operation(request)]))
 
 
-def test_operations_and_entries_in_words() -> None:
+def test_operations_and_state_entries_are_described_in_words() -> None:
     world = _world()
     body = w.granting("e", DORA, not_before=0, not_after=w.START_MS)
     lines = descriptions.describe_operation(world.operation(body), NAMES)
@@ -123,7 +123,7 @@ def test_operations_and_entries_in_words() -> None:
         assert descriptions.describe_entry(key, value)
 
 
-def test_what_nobody_would_read_is_refused() -> None:
+def test_describing_an_unknown_or_malformed_value_is_rejected() -> None:
     for operation in (Operation("records.shred", b""), Operation("consent.revoke", b"\x90")):
         with pytest.raises(Refused):
             descriptions.describe_operation(operation)

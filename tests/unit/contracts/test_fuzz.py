@@ -197,7 +197,7 @@ def perform(operation: Operation, context: OperationContext) -> str:
 @pytest.mark.parametrize("application", SUBJECTS)
 @SLOW
 @given(SEEDS)
-def test_every_operation_is_done_or_refused(application: str | None, seed: int) -> None:
+def test_every_fuzzed_operation_succeeds_or_is_rejected(application: str | None, seed: int) -> None:
     world = lived(application)
     pool = pool_of(world)
     for name in operations_of(application):
@@ -209,7 +209,7 @@ def test_every_operation_is_done_or_refused(application: str | None, seed: int) 
 @pytest.mark.parametrize("application", SUBJECTS)
 @SLOW
 @given(SEEDS)
-def test_a_full_list_is_met_by_a_refusal(application: str | None, seed: int) -> None:
+def test_adding_to_a_full_list_is_rejected(application: str | None, seed: int) -> None:
     pool = pool_of(lived(application))
     for name in operations_of(application):
         for room in (0, 1):
@@ -326,7 +326,7 @@ class Run:
 @pytest.mark.parametrize("application", SUBJECTS)
 @SLOW
 @given(SEEDS)
-def test_sequences_of_operations_are_done_or_refused_and_give_the_same_bytes(
+def test_operation_sequences_succeed_or_are_rejected_deterministically(
     application: str | None, seed: int
 ) -> None:
     run = Run(seed, application)
@@ -347,7 +347,7 @@ def digest_of_a_run(seed: int) -> str:
     return hasher.hexdigest()
 
 
-def test_another_hash_seed_gives_the_same_bytes() -> None:
+def test_execution_results_do_not_depend_on_the_python_hash_seed() -> None:
     module = "tests.unit.contracts.test_fuzz"
     program = f"import {module} as fuzz; print(fuzz.digest_of_a_run(7))"
     found = [digest_of_a_run(7)]
@@ -366,7 +366,7 @@ def test_another_hash_seed_gives_the_same_bytes() -> None:
 
 
 @pytest.mark.parametrize("application", SUBJECTS)
-def test_the_drawing_reaches_every_operation(application: str | None) -> None:
+def test_the_fuzzer_reaches_every_operation(application: str | None) -> None:
     """A fuzzer whose every draw is refused at the door would show nothing."""
     world = lived(application)
     pool = pool_of(world)

@@ -41,13 +41,15 @@ def built() -> dict[str, list[dict[str, Any]]]:
 
 
 @for_each("operation", OPERATIONS)
-def test_the_files_are_what_the_cases_make(operation: str, built: dict[str, list[dict[str, Any]]]) -> None:
+def test_the_golden_files_match_the_generated_cases(
+    operation: str, built: dict[str, list[dict[str, Any]]]
+) -> None:
     assert load(operation) == json.loads(dump(built[operation]))
 
 
 @for_each("operation", OPERATIONS)
 @pytest.mark.usefixtures("built")
-def test_from_the_file_alone(operation: str) -> None:
+def test_replaying_a_golden_file_reproduces_its_recorded_outcomes(operation: str) -> None:
     cases = load(operation)
     for case in cases:
         state = MemoryState({bytes.fromhex(k): bytes.fromhex(v) for k, v in case["pre"].items()})
@@ -61,7 +63,7 @@ def test_from_the_file_alone(operation: str) -> None:
 
 @for_each("operation", OPERATIONS)
 @pytest.mark.usefixtures("built")
-def test_another_messagepack_writes_the_same_bytes(operation: str) -> None:
+def test_another_messagepack_library_writes_the_same_bytes(operation: str) -> None:
     for case in load(operation):
         values = [case["body"], *case["pre"].values(), *case.get("post", {}).values()]
         values += [event["data"] for event in case.get("events", [])]
@@ -69,7 +71,7 @@ def test_another_messagepack_writes_the_same_bytes(operation: str) -> None:
             assert msgpack.packb(msgpack.unpackb(raw, use_list=True), use_bin_type=True) == raw
 
 
-def test_no_file_is_left_over() -> None:
+def test_no_golden_file_is_obsolete() -> None:
     files = [*FOLDER.glob("*.json"), *(PROJECT / "src/consilium/applications").glob("*/tests/golden/*.json")]
     named = [path.stem for path in files] + [f"third/{path.stem}" for path in (FOLDER / "third").glob("*")]
     assert sorted(named) == OPERATIONS

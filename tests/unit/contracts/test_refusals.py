@@ -48,18 +48,18 @@ def denied(world: ContractHarness, who: w.Actor, place: bytes = PLACE, purpose: 
     return verdict.basis
 
 
-def test_a_third_party_adds_a_permission(world: ContractHarness) -> None:
+def test_a_third_party_cannot_add_a_permission(world: ContractHarness) -> None:
     for who in (SOUTH, WEST, DORA, DAN, PAUL):
         assert world.refused(who, w.granting("x", who)) == "consent.not_the_patient"
 
 
-def test_a_third_party_removes_a_permission(world: ContractHarness) -> None:
+def test_a_third_party_cannot_remove_a_permission(world: ContractHarness) -> None:
     for who in (NORTH, SOUTH, WEST, DORA, PAUL):
         assert world.refused(who, w.revoking("c")) == "consent.not_the_patient"
     assert world.ask(SOUTH, compartments=[PLACE]).verdicts[0].allow
 
 
-def test_a_non_owner_enables_a_custodian(world: ContractHarness) -> None:
+def test_a_non_owner_cannot_enable_a_custodian(world: ContractHarness) -> None:
     """A custodian is enabled by an epoch that names it."""
     for who in (SOUTH, WEST, DORA, PAUL):
         assert world.refused(who, beginning(PETRA)) == "records.not_yours"
@@ -83,11 +83,11 @@ def test_removing_an_unknown_representative_or_consent_removes_no_other(world: C
     assert len(consent.consents_between(world.state, PETRA.id, SOUTH.id)) == 1
 
 
-def test_the_last_owner_is_removed(world: ContractHarness) -> None:
+def test_the_last_owner_cannot_be_removed(world: ContractHarness) -> None:
     assert world.refused(PETRA, identity.RevokeKey(PETRA.key.public)) == "identity.last_key"
 
 
-def test_a_signed_request_is_replayed_to_the_same_network(world: ContractHarness) -> None:
+def test_a_signed_request_cannot_be_replayed_on_the_same_network(world: ContractHarness) -> None:
     request = world.sign(SOUTH, w.asking(compartments=[PLACE]))
     assert world.block([request]).skipped == ()
     replayed = execute(
@@ -104,14 +104,14 @@ def test_a_signed_request_is_replayed_to_the_same_network(world: ContractHarness
     assert replayed.leaves == ()
 
 
-def test_a_signed_request_is_replayed_to_another_network(world: ContractHarness) -> None:
+def test_a_signed_request_cannot_be_replayed_on_another_network(world: ContractHarness) -> None:
     request = world.sign(SOUTH, w.asking(compartments=[PLACE]))
     with pytest.raises(Refused):
         verify_transaction(request.raw, OTHER_CHAIN)
 
 
 @pytest.mark.parametrize("late", [True, False])
-def test_a_request_that_expired_or_is_dated_ahead(world: ContractHarness, late: bool) -> None:
+def test_an_expired_or_future_dated_request_is_rejected(world: ContractHarness, late: bool) -> None:
     valid_until = world.time_ms - 1 if late else world.time_ms + VALIDITY_MAX_MS + 60_000
     request = sign_transaction(
         SOUTH.key,
@@ -135,31 +135,31 @@ def test_a_request_that_expired_or_is_dated_ahead(world: ContractHarness, late: 
     assert len(outcome.skipped) == 1
 
 
-def test_an_expired_consent(world: ContractHarness) -> None:
+def test_an_expired_consent_allows_nothing(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("short", DAN, not_after=world.time_ms + 3 * w.STEP_MS))
     assert world.ask(DAN, compartments=[PLACE]).verdicts[0].allow
     assert denied(world, DAN) == "no-basis"
 
 
-def test_a_future_dated_consent(world: ContractHarness) -> None:
+def test_a_future_dated_consent_allows_nothing_yet(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("later", DAN, not_before=world.time_ms + 60_000))
     assert denied(world, DAN) == "no-basis"
 
 
-def test_the_wrong_purpose(world: ContractHarness) -> None:
+def test_a_request_for_the_wrong_purpose_is_denied(world: ContractHarness) -> None:
     for purpose in ("HPAYMT", "HRESCH", "HMARKT"):
         assert denied(world, SOUTH, purpose=purpose) == "no-basis"
     world.ok(PETRA, w.granting("emergency", DAN, purposes=["ETREAT"]))
     assert denied(world, DAN) == "no-basis"
 
 
-def test_the_wrong_compartment(world: ContractHarness) -> None:
+def test_a_request_for_the_wrong_compartment_is_denied(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("general", DAN, compartments=[PLACE]))
     assert denied(world, DAN, w.compartment_of(PETRA, HIV)) == "no-basis"
     assert denied(world, SOUTH, w.compartment_of(PAUL)) == "no-basis"
 
 
-def test_an_unknown_purpose_code(world: ContractHarness) -> None:
+def test_an_unknown_purpose_code_is_rejected(world: ContractHarness) -> None:
     for purpose in ("FooBar", "treat", "PurposeOfUse", "TREATMENT"):
         assert (
             world.refused(SOUTH, w.asking(compartments=[PLACE], purpose=purpose)) == "consent.unknown_purpose"
@@ -167,7 +167,7 @@ def test_an_unknown_purpose_code(world: ContractHarness) -> None:
         assert world.refused(PETRA, w.granting("p", SOUTH, purposes=[purpose])) == "consent.unknown_purpose"
 
 
-def test_a_revoked_credential(world: ContractHarness) -> None:
+def test_a_revoked_licence_ends_break_glass_access(world: ContractHarness) -> None:
     care.with_licence(world)
     world.ok(DORA, care.declaring(world))
     world.ok(PETRA, w.revoking("c"))
@@ -176,7 +176,7 @@ def test_a_revoked_credential(world: ContractHarness) -> None:
     assert denied(world, DORA, purpose="BTG") == "unlicensed"
 
 
-def test_a_rotated_key(world: ContractHarness) -> None:
+def test_a_rotated_key_can_no_longer_sign(world: ContractHarness) -> None:
     second = w.actor("south's second")
     digest = identity.addition_digest(chain_id=world.chain_id, identity=SOUTH.id, key=second.key.public)
     decision = world.ask(SOUTH, compartments=[PLACE])
@@ -187,7 +187,7 @@ def test_a_rotated_key(world: ContractHarness) -> None:
     assert code == "identity.key_not_authorised"
 
 
-def test_a_suspended_institution_and_its_people(world: ContractHarness) -> None:
+def test_a_suspended_institution_and_its_staff_are_rejected(world: ContractHarness) -> None:
     decision = world.ask(DORA, compartments=[PLACE])
     known = identity.IDENTITIES.get(world.state, SOUTH.id)
     assert known is not None
@@ -199,12 +199,12 @@ def test_a_suspended_institution_and_its_people(world: ContractHarness) -> None:
     assert code == "identity.suspended"
 
 
-def test_a_grantee_passes_on_what_it_may_not(world: ContractHarness) -> None:
+def test_a_grantee_cannot_delegate_a_non_transferable_consent(world: ContractHarness) -> None:
     assert world.refused(SOUTH, care.passing_on()) == "delegation.not_transferable"
     assert world.refused(SOUTH, w.granting("x", DAN)) == "consent.not_the_patient"
 
 
-def test_a_grantee_passes_on_more_or_for_longer(world: ContractHarness) -> None:
+def test_a_grantee_cannot_delegate_more_or_for_longer(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("t", SOUTH, transferable=True, compartments=[PLACE]))
     assert world.refused(SOUTH, care.passing_on("t")) == "delegation.wider"
     assert world.refused(SOUTH, care.passing_on("t", purposes=["HRESCH"])) == "delegation.wider"
@@ -212,7 +212,7 @@ def test_a_grantee_passes_on_more_or_for_longer(world: ContractHarness) -> None:
     assert world.refused(SOUTH, longer) == "delegation.longer"
 
 
-def test_a_release_without_an_allow_after_the_window_or_after_a_revocation(world: ContractHarness) -> None:
+def test_a_release_needs_an_allow_an_open_window_and_an_unrevoked_consent(world: ContractHarness) -> None:
     decision = world.ask(SOUTH, compartments=[PLACE])
     (verdict,) = decision.verdicts
     state, now = world.state, world.time_ms
@@ -226,16 +226,16 @@ def test_a_release_without_an_allow_after_the_window_or_after_a_revocation(world
     assert access.still_stands(state, decision, verdict, world.time_ms) == "access.consent_ended"
 
 
-def test_a_record_sealed_to_an_ended_epoch(world: ContractHarness) -> None:
+def test_a_record_encrypted_for_an_ended_epoch_is_rejected(world: ContractHarness) -> None:
     world.ok(PETRA, beginning(PETRA))
     assert world.refused(NORTH, w.anchoring("r", PETRA, epoch=0)) == "records.epoch_ended"
 
 
-def test_a_manager_consents_beyond_its_bounds(world: ContractHarness) -> None:
+def test_a_managing_organisation_cannot_consent_beyond_its_bounds(world: ContractHarness) -> None:
     assert world.refused(NORTH, managed(purposes=["HRESCH"])) == "consent.beyond_bounds"
 
 
-def test_a_manager_signs_as_the_patient(world: ContractHarness) -> None:
+def test_a_managing_organisation_cannot_sign_as_the_patient(world: ContractHarness) -> None:
     assert world.refused(NORTH, managed(), sender=PETRA.id) == "identity.key_not_authorised"
 
 

@@ -45,7 +45,7 @@ def run(handler, result: type[codec.Wire] | None = None) -> bytes:
     return registry.Registry([contract]).run(Operation("test.do", codec.encode(Body(7))), context())
 
 
-def test_names_follow_their_contract_and_every_operation_is_known() -> None:
+def test_operation_and_event_names_start_with_their_contracts_name() -> None:
     known = plugins.registry()
     for contract in known.contracts:
         for spec in contract.operations:
@@ -54,14 +54,14 @@ def test_names_follow_their_contract_and_every_operation_is_known() -> None:
             assert kind.name.startswith(f"{contract.name}.")
 
 
-def test_every_prefix_is_of_one_byte_and_of_one_slot() -> None:
+def test_every_key_prefix_is_one_byte_and_belongs_to_one_slot() -> None:
     families = {name: value for name, value in vars(keys).items() if isinstance(value, bytes)}
     assert all(len(prefix) == 1 for prefix in families.values())
     families.pop("APPLICATION")
     assert sorted(families.values()) == sorted(registry.Registry().slots)
 
 
-def test_ranks() -> None:
+def test_revocations_rank_first_and_access_requests_last() -> None:
     known = registry.Registry()
     ranks = {name: known.rank(Operation(name, b"")) for name in (*known.operations, "unknown")}
     first = [name for name in ranks if ranks[name] == Rank.TAKES_RIGHTS]
@@ -127,7 +127,7 @@ def test_a_bad_body_is_refused(raw: bytes, code: str) -> None:
 @pytest.mark.parametrize(
     "fault", [ZeroDivisionError, AttributeError, KeyError, IndexError, TypeError, ValueError, UnicodeError]
 )
-def test_a_faulty_contract_refuses_its_transaction_and_halts_nobody(fault: type[Exception]) -> None:
+def test_a_contract_bug_rejects_the_transaction_without_halting_the_node(fault: type[Exception]) -> None:
     def handler(body: Body, context: OperationContext) -> None:
         raise fault
 
@@ -139,7 +139,7 @@ def test_a_faulty_contract_refuses_its_transaction_and_halts_nobody(fault: type[
 
 
 @pytest.mark.parametrize("error", [RecursionError, MemoryError, InvariantBroken])
-def test_what_depends_on_the_machine_goes_through(error: type[Exception]) -> None:
+def test_machine_dependent_errors_propagate_out_of_a_contract(error: type[Exception]) -> None:
     def handler(body: Body, context: OperationContext) -> None:
         raise error
 
@@ -147,7 +147,7 @@ def test_what_depends_on_the_machine_goes_through(error: type[Exception]) -> Non
         run(handler)
 
 
-def test_results_are_what_is_declared() -> None:
+def test_results_must_have_the_declared_type() -> None:
     assert run(lambda body, context: None) == b""
     assert run(lambda body, context: body, Body) == codec.encode(Body(7))
     for handler, result in (
@@ -175,7 +175,7 @@ def test_a_result_that_is_too_long_is_a_fault() -> None:
         Contract("b", (), (), (EventKind("a.done", Body),)),
     ],
 )
-def test_two_contracts_cannot_claim_one_thing(contract: Contract) -> None:
+def test_two_contracts_cannot_register_the_same_name_or_prefix(contract: Contract) -> None:
     first = Contract(
         "a",
         (OperationSpec("a.do", Body, lambda body, context: None),),
@@ -203,12 +203,12 @@ def test_a_new_contract_runs_beside_the_others() -> None:
     assert slot.get(world.state, NORTH.id) == Body(9)
 
 
-def test_validators_stay() -> None:
+def test_the_validator_set_stays_the_same_without_a_change() -> None:
     world = ContractHarness()
     assert world.registry.next_validators(world.state, world.validators) is world.validators
 
 
-def test_operations_are_made_within_their_bounds() -> None:
+def test_building_an_operation_checks_its_bounds() -> None:
     made = registry.operation("consent.revoke", w.revoking("c"))
     assert made == Operation("consent.revoke", codec.encode(w.revoking("c")))
     for name, body, code in (
@@ -227,7 +227,7 @@ def test_all_operations_of_a_transaction_take_effect_or_none() -> None:
     assert consent.CONSENTS.get(world.state, w.some("consent/c")) is None
 
 
-def test_what_a_transaction_grants_it_can_use() -> None:
+def test_adding_a_key_and_requesting_access_succeed_in_one_transaction() -> None:
     world = ContractHarness().populate()
     second = w.actor("second")
     digest = identity.addition_digest(chain_id=world.chain_id, identity=SOUTH.id, key=second.key.public)

@@ -139,7 +139,7 @@ def context_of(
 
 @SLOW
 @given(SEEDS)
-def test_no_drawn_operation_costs_more_than_it_weighs(seed: int) -> None:
+def test_no_generated_operation_costs_more_than_its_weight(seed: int) -> None:
     pool = pool_of(lived())
     for number, name in enumerate(sorted(REGISTRY.operations)):
         for world in (lived(), crowded(0), crowded(1)):
@@ -162,7 +162,7 @@ def world() -> ContractHarness:
     return ContractHarness().populate()
 
 
-def test_a_request_of_somebody_with_all_consents_that_one_can_have(world: ContractHarness) -> None:
+def test_weight_covers_a_request_with_the_maximum_number_of_consents(world: ContractHarness) -> None:
     parties = [some(f"team/{number}") for number in range(teams.TEAMS_PER_MEMBER_MAX)]
     for team in parties:
         world.ok(SOUTH, care.forming(team=team), teams.AdmitMember(team, DORA.id))
@@ -183,7 +183,7 @@ def test_a_request_of_somebody_with_all_consents_that_one_can_have(world: Contra
     assert cost >= context.weight / (5 * FACTOR)  # what state adds is counted as what it is, not for fear
 
 
-def test_releases_on_as_many_verdicts_as_fit(world: ContractHarness) -> None:
+def test_weight_covers_attesting_the_maximum_number_of_releases(world: ContractHarness) -> None:
     world.ok(NORTH, w.anchoring("r", PETRA))
     world.ok(PETRA, w.granting("c", SOUTH))
     asked = []
@@ -197,7 +197,7 @@ def test_releases_on_as_many_verdicts_as_fit(world: ContractHarness) -> None:
     assert len(context.state.changes()) > ATTESTATIONS_MAX
 
 
-def test_erasing_as_many_records_as_one_order_names(world: ContractHarness) -> None:
+def test_weight_covers_erasing_the_maximum_number_of_records(world: ContractHarness) -> None:
     named = []
     for number in range(RECORDS_PER_ERASURE_MAX):
         body = w.anchoring(f"r{number}", PETRA, bundle=f"b{number}", classes=(1, 3, 6))
@@ -218,27 +218,27 @@ def test_every_operation_fits_into_a_transaction_whatever_its_length() -> None:
         assert REGISTRY.weight(Operation(name, bytes(OPERATION_BODY_BYTES_MAX))) <= TRANSACTION_WEIGHT_MAX
 
 
-def test_a_full_transaction_of_records_is_no_heavy_one() -> None:
+def test_a_full_transaction_of_records_is_within_the_weight_limit() -> None:
     one = operation("records.anchor", w.anchoring("r", PETRA))
     assert REGISTRY.weight(one) * OPERATIONS_MAX <= TRANSACTION_WEIGHT_MAX
 
 
-def test_what_contracts_bound_for_a_transaction_fits_into_its_weight() -> None:
+def test_the_contracts_per_transaction_limits_fit_the_weight_limit() -> None:
     most = (teams.TEAMS_PER_MEMBER_MAX + 3) * CONSENTS_PER_GRANTEE_MAX * len(CLASSES)
     assert most * weights.CONSENT < TRANSACTION_WEIGHT_MAX // 2
     assert erasure.EPOCHS_PER_ERASURE_MAX * weights.ERASED_EPOCH < TRANSACTION_WEIGHT_MAX // 2
 
 
-def test_a_block_has_room_for_batches_and_a_batch_for_transactions() -> None:
+def test_weight_limits_fit_several_transactions_per_batch_and_batches_per_block() -> None:
     assert 2 * TRANSACTION_WEIGHT_MAX <= BATCH_WEIGHT_MAX
     assert 4 * BATCH_WEIGHT_MAX <= BLOCK_WEIGHT_MAX
 
 
-def test_an_operation_that_nobody_knows_weighs_nearly_nothing() -> None:
+def test_an_unknown_operation_has_minimal_weight() -> None:
     assert 0 < REGISTRY.weight(Operation("no.such", bytes(16_000))) < 100
 
 
-def test_a_genesis_document_may_weigh_what_it_likes(world: ContractHarness) -> None:
+def test_a_genesis_document_has_no_weight_limit(world: ContractHarness) -> None:
     context = context_of(world, SOUTH.id, SOUTH.key.public, world.time_ms, 0)
     context.charge(10 * BLOCK_WEIGHT_MAX)
     with pytest.raises(Refused) as refused:

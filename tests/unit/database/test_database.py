@@ -86,7 +86,7 @@ def write_old_file(path):
         )
 
 
-def test_a_failed_transaction_changes_nothing_and_a_failed_savepoint_only_its_part(database):
+def test_a_failed_transaction_rolls_back_fully_and_a_failed_savepoint_only_itself(database):
     database.prepare(SCHEMA)
 
     def fail(text):
@@ -128,7 +128,7 @@ def test_a_reader_keeps_its_snapshot_and_cannot_write(database):
             transaction.execute(NOTES.delete())
 
 
-def test_upsert_and_insert_new(database):
+def test_upsert_updates_existing_rows_and_insert_new_skips_them(database):
     database.prepare(SCHEMA)
     with database.write() as transaction:
         rows = [{"number": number, "patient": ADA, "text": b"old"} for number in (1, 2, 3)]
@@ -160,7 +160,7 @@ def test_an_erasure_makes_every_copy_of_a_row_unreadable(database):
             assert files_with(database.folder, needle) == []
 
 
-def test_an_erasure_that_keeps_the_key_waits_until_no_reader_keeps_the_deleted_rows(tmp_path, monkeypatch):
+def test_an_erasure_with_retained_stores_fails_while_a_reader_pins_the_deleted_rows(tmp_path, monkeypatch):
     monkeypatch.setattr("consilium.database.connection.LOCK_TIMEOUT_S", 0.01)
     retained = StoreSchema("trial")
     entries = retained.table(
@@ -235,11 +235,11 @@ def test_a_held_lock_is_reported(database, monkeypatch):
         assert texts(other) == []
 
 
-def test_writers_do_not_each_wait_in_full_for_a_lock_that_has_timed_out(database, monkeypatch):
+def test_queued_writers_use_a_short_timeout_after_the_lock_has_timed_out(database, monkeypatch):
     monkeypatch.setattr(backends, "LOCK_TIMEOUT_S", 0.01)
     database.prepare(SCHEMA)
     with reopened(database) as other:
-        lock = other.backend._writer = mock.Mock(wraps=other.backend._writer)
+        lock = other.backend._write_lock = mock.Mock(wraps=other.backend._write_lock)
         with database.write():
             assert [code_of(add, other, ADA, "x") for _ in range(2)] == ["database.locked"] * 2
         add(other, ADA, "x")
@@ -248,7 +248,7 @@ def test_writers_do_not_each_wait_in_full_for_a_lock_that_has_timed_out(database
     assert [one.kwargs["timeout"] for one in lock.acquire.call_args_list] == [full, short, short, full]
 
 
-def test_a_full_file_is_reported(tmp_path):
+def test_a_full_database_file_is_reported_as_full(tmp_path):
     with open_database(institution_config(tmp_path), Wallet.create("")) as database:
         database.prepare(SCHEMA)
         with database.backend.connection() as connection:
@@ -273,7 +273,7 @@ def test_a_process_continues_after_the_server_restarts(tmp_path):
             assert texts(database) == ["before", "after"]
 
 
-@pytest.mark.parametrize("step", ["_naming", "destroy", "_overwrite", "sync_folder", None])
+@pytest.mark.parametrize("step", ["_import_errors", "destroy", "_overwrite", "sync_folder", None])
 def test_an_earlier_file_is_imported_once_despite_a_crash(database, monkeypatch, step):
     write_old_file(database.folder / "notes.sqlite")
     if step:
@@ -286,7 +286,7 @@ def test_an_earlier_file_is_imported_once_despite_a_crash(database, monkeypatch,
     assert files_with(database.folder, b"asthma") == []
 
 
-def test_a_corrupt_or_open_earlier_file_is_left_alone(database):
+def test_a_corrupt_or_open_legacy_file_is_neither_imported_nor_deleted(database):
     path = database.folder / "notes.sqlite"
     path.write_bytes(b"not a database" * 100)
     assert code_of(database.prepare, SCHEMA) == "database.not_migrated"

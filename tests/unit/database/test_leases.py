@@ -16,7 +16,7 @@ SCHEMA = StoreSchema("example")
 def lease_table(name, kind, *, nullable=False, until="until_ms", **options):
     key, holder = sa.Column("key", kind, primary_key=True), sa.Column("holder", kind, nullable=nullable)
     table = SCHEMA.table(name, key, holder, sa.Column(until, sa.BigInteger, nullable=False))
-    return table, LeaseTable(table, LEASE_MS, until=until, **options)
+    return table, LeaseTable(table, LEASE_MS, until_column=until, **options)
 
 
 JOBS, JOB_LEASES = lease_table("jobs", sa.Text)
@@ -47,7 +47,7 @@ def holder_of(database, table, key):
         return table.holder_of(transaction, key)
 
 
-def test_a_lease_passes_on_only_after_its_expiry_or_release(database, now_ms):
+def test_another_holder_gets_a_lease_only_after_its_expiry_or_release(database, now_ms):
     first, second = Lease(database, JOB_LEASES, "job"), Lease(database, JOB_LEASES, "job")
 
     def holders_after(milliseconds, *renewing):

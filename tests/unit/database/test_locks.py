@@ -31,7 +31,7 @@ async def test_a_cancelled_waiter_does_not_keep_the_lock(database):
         pass
 
 
-def test_a_lock_that_arrives_while_the_event_loop_ends_is_released(database, monkeypatch):
+def test_a_lock_acquired_during_event_loop_shutdown_is_released(database, monkeypatch):
     started, ending, released = threading.Event(), threading.Event(), []
 
     def slow_lock(name):

@@ -115,7 +115,9 @@ def test_concurrent_changes_are_merged_and_an_erased_wallet_stays_erased(databas
         save_change(opened, with_secret(opened, 3))
 
 
-def test_files_of_both_releases_are_imported_and_then_need_no_argon2(database, folder, tmp_path, monkeypatch):
+def test_legacy_wallet_files_are_imported_and_then_open_without_argon2(
+    database, folder, tmp_path, monkeypatch
+):
     files = FolderAccounts.open(folder, None)
     ada, bob, cleo = (files.patient(key) for key in (ADA, BOB, CLEO))
     old_name = files.path(ADA)
@@ -148,7 +150,7 @@ def test_files_of_both_releases_are_imported_and_then_need_no_argon2(database, f
     assert [ManagedAccounts(store, folder).patient(key).root for key in (ADA, BOB)] == [ada.root, bob.root]
 
 
-def test_a_damaged_wallet_is_reported_as_one():
+def test_a_damaged_wallet_is_reported_as_damaged():
     stored = StoredWallet.of(Wallet.create("patient", "patient"), "a" * 64)
     with pytest.raises(Refused, match=rf"wallet\.damaged.*{stored.name}"):
         stored._replace(contents=stored.contents[:-5]).open(str)
@@ -168,7 +170,7 @@ def test_a_private_passphrase_keeps_protecting_a_wallet(database, folder, tmp_pa
     assert ManagedAccounts(store, folder, "another passphrase").patient(ADA).root == ada.root
 
 
-def test_an_import_objects_to_a_common_passphrase_unless_a_wallet_may_need_it(
+def test_a_common_passphrase_is_flagged_unless_an_existing_wallet_may_need_it(
     database, folder, tmp_path, monkeypatch
 ):
     store = ManagedWallets(database)

@@ -46,17 +46,17 @@ def _pod(given: tuple[str, ...]) -> dict[str, Any]:
     return pod
 
 
-def test_the_chart_is_of_this_version() -> None:
+def test_the_helm_chart_version_matches_the_package_version() -> None:
     about = yaml.safe_load((CHART / "Chart.yaml").read_text("utf-8"))
     assert about["appVersion"] == consilium.__version__
 
 
-def test_helm_finds_no_fault() -> None:
+def test_helm_lint_passes() -> None:
     _helm("lint", "--strict", str(CHART))
 
 
 @each_way
-def test_the_pod_runs_what_exists(given: tuple[str, ...]) -> None:
+def test_the_pod_uses_only_existing_commands_and_environment_variables(given: tuple[str, ...]) -> None:
     pod = _pod(given)
     for one in pod["containers"]:
         parse_command(one["args"])
@@ -66,7 +66,7 @@ def test_the_pod_runs_what_exists(given: tuple[str, ...]) -> None:
 
 
 @each_way
-def test_a_node_is_never_restarted_for_its_health(given: tuple[str, ...]) -> None:
+def test_liveness_probes_use_livez_so_an_unhealthy_node_is_not_restarted(given: tuple[str, ...]) -> None:
     for one in _pod(given)["containers"]:
         asked = {name: one[name]["httpGet"]["path"] for name in one if name.endswith("Probe")}
         assert asked.pop("readinessProbe", "/healthz") == "/healthz"
@@ -96,7 +96,7 @@ def test_the_backup_job_calls_the_node_and_no_service_selects_it(certificate: st
     assert not any(selector.items() <= job["metadata"]["labels"].items() for selector in selectors)
 
 
-def test_secrets_are_closed_to_others() -> None:
+def test_secret_volumes_have_restrictive_file_modes() -> None:
     modes = [one["secret"]["defaultMode"] for one in _pod(EVERYTHING)["volumes"] if "secret" in one]
     assert len(modes) == 2
     assert not any(mode & ~SECRET_MODE for mode in modes)

@@ -35,7 +35,7 @@ def test_services_run_commands_that_exist(file: Path) -> None:
 
 
 @each_file
-def test_ports_are_those_of_the_image(file: Path) -> None:
+def test_published_ports_are_exposed_by_the_image(file: Path) -> None:
     opened = re.search(r"^EXPOSE (.*)$", (PROJECT / "Dockerfile").read_text("utf-8"), re.M)
     assert opened is not None
     inside = {
@@ -44,7 +44,7 @@ def test_ports_are_those_of_the_image(file: Path) -> None:
     assert inside <= {*map(int, opened[1].split()), FHIR_PORT}
 
 
-def test_what_the_file_says_to_type_exists() -> None:
+def test_the_commands_in_the_compose_comments_are_valid() -> None:
     text = FILES[1].read_text("utf-8").replace("\\\n#", "")
     typed = re.findall(r"^#   docker compose run --rm (?:-v \S+ )?consilium (.*)$", text, re.M)
     assert len(typed) == 2

@@ -115,11 +115,11 @@ def _asked(expressions: list[str]) -> set[str]:
     return {name for one in expressions for name in re.findall(r"\bconsilium_\w+", one)}
 
 
-def test_the_rules_ask_for_what_exists() -> None:
+def test_alert_rules_use_only_existing_metrics() -> None:
     assert _asked([rule["expr"] for rule in _rules()]) - _series() == set()
 
 
-def test_the_dashboard_asks_for_what_exists() -> None:
+def test_the_dashboard_uses_only_existing_metrics() -> None:
     panels = json.loads(DASHBOARD.read_text("utf-8"))["panels"]
     asked = _asked([target["expr"] for panel in panels for target in panel.get("targets", ())])
     assert len(asked) > 20
@@ -127,7 +127,7 @@ def test_the_dashboard_asks_for_what_exists() -> None:
 
 
 @pytest.mark.parametrize("rule", _rules(), ids=lambda rule: rule["alert"])
-def test_a_remedy_exists(rule: dict[str, Any]) -> None:
+def test_every_alert_has_a_valid_remedy_command_and_documentation_link(rule: dict[str, Any]) -> None:
     told = rule["annotations"]
     for command in re.findall(r"`consilium ([^`]+)`", told["remedy"]):
         node = () if "DIR" in command else ("--node", "DIR")
@@ -138,7 +138,7 @@ def test_a_remedy_exists(rule: dict[str, Any]) -> None:
 
 
 @pytest.mark.integration
-def test_each_cause_rings_its_own_alert(tmp_path: Path) -> None:
+def test_each_failure_triggers_only_its_own_alert(tmp_path: Path) -> None:
     promtool = program("promtool")
     alerts = [rule["alert"] for rule in _rules()]
     tests = []
@@ -161,7 +161,7 @@ def test_each_cause_rings_its_own_alert(tmp_path: Path) -> None:
 
 
 @pytest.mark.integration
-def test_prometheus_takes_the_configuration() -> None:
+def test_prometheus_accepts_the_configuration() -> None:
     config = str(DEPLOY / "prometheus" / "prometheus.yml")
     done = subprocess.run([program("promtool"), "check", "config", config], capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr

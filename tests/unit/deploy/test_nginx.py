@@ -16,7 +16,7 @@ from tests.deployed import NGINX, nginx_for, program
 
 
 @pytest.mark.integration
-def test_nginx_takes_the_file(tmp_path: Path, reserved_port) -> None:
+def test_nginx_accepts_the_configuration(tmp_path: Path, reserved_port) -> None:
     nginx = program("nginx")
     ports = {port: reserved_port() for port in (80, 443, 7400, 7300)}
     config = nginx_for(tmp_path, self_signed(tmp_path), ports)
@@ -26,7 +26,7 @@ def test_nginx_takes_the_file(tmp_path: Path, reserved_port) -> None:
     assert done.returncode == 0, done.stderr
 
 
-def test_the_node_is_told_what_the_file_serves(tmp_path: Path) -> None:
+def test_the_suggested_node_settings_match_the_nginx_hosts_and_ports(tmp_path: Path) -> None:
     text = NGINX.read_text("utf-8")
     told = tomllib.loads("\n".join(re.findall(r"^#   (.*)$", text, re.M)))
     write_config(tmp_path / "consilium.toml", told)

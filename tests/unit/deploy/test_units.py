@@ -44,13 +44,13 @@ def test_the_node_and_the_backup_may_write_to_the_same_target() -> None:
     assert node == backup != []
 
 
-def test_a_node_that_contradicts_itself_is_not_started_again() -> None:
+def test_systemd_does_not_restart_a_node_that_halted_as_inconsistent() -> None:
     (status,) = _values(DEPLOY / "systemd" / "consilium.service", "RestartPreventExitStatus")
     assert int(status) == HALTED_STATUS
 
 
 @pytest.mark.integration
-def test_systemd_takes_the_services(tmp_path: Path) -> None:
+def test_systemd_accepts_the_unit_files(tmp_path: Path) -> None:
     """With this Python as the program, because systemd looks whether that is there."""
     analyze = program("systemd-analyze")
     units = [*UNITS, *(DEPLOY / "systemd").glob("*.timer")]

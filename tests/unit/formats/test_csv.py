@@ -22,7 +22,7 @@ from consilium.formats import csv_reader, csv_writer
         "Patient,size\nab,Größe 2\nPatient,size\n",
     ],
 )
-def test_a_table_is_the_same_however_it_was_saved(text):
+def test_a_table_is_read_identically_in_every_encoding(text):
     for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-16-le", "cp1252"):
         names, rows = csv_reader.read_table(text.encode(encoding), ["patient"])
         assert (names, [cells for _, cells in rows]) == (["Patient", "size"], [["ab", "Größe 2"]]), encoding
@@ -88,7 +88,7 @@ def test_an_unreadable_table_is_refused_with_the_reason(raw, message):
         csv_reader.read_table(raw, rows_max=100)
 
 
-def test_no_cell_is_a_formula_and_numbers_stay_numbers():
+def test_formulas_are_escaped_and_numbers_are_not():
     for formula in ("=1+1", " =A1", "@SUM(A1)", "-1+A1", "+A1", "+E5", "-e2", "\t=1"):
         assert csv_reader.read_exact(csv_writer.write([[formula]])) == [[f"'{formula}"]]
         assert csv_writer.unescape_formula(f"'{formula}") == formula

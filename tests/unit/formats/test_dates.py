@@ -24,7 +24,7 @@ HOUR_MS = 3_600_000
         ("2016-12-31T23:59:60Z", "2016-12-31T23:59:59.000Z", 1_000),
     ],
 )
-def test_a_text_stands_for_a_span(text, start, length_ms):
+def test_a_date_or_time_represents_a_span(text, start, length_ms):
     start_ms, end_ms = dates.parse(text).span_ms()
     assert (dates.format_instant(start_ms), end_ms - start_ms) == (start, length_ms)
 
@@ -50,7 +50,7 @@ def test_a_day_ends_at_midnight_even_if_the_clocks_change():
         *("2026-03-02 08.30", "2026-03-02+01:00", "2026-03-02T08:00+01:60", "2026-03-02T08:00+24:00"),
     ],
 )
-def test_other_texts_are_refused(text):
+def test_invalid_dates_are_rejected(text):
     with pytest.raises(ValueError, match=r"\w"):
         dates.parse(text)
 

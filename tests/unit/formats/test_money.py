@@ -16,7 +16,7 @@ DIGITS = st.integers(0, 4)
 
 
 @given(UNITS, DIGITS)
-def test_what_is_written_is_read(units: int, digits: int) -> None:
+def test_a_formatted_amount_round_trips(units: int, digits: int) -> None:
     text = money.written(units, digits)
     assert money.minor_units(text, digits) == units
     assert money.minor_units(Decimal(text), digits) == units
@@ -24,7 +24,7 @@ def test_what_is_written_is_read(units: int, digits: int) -> None:
 
 
 @given(st.integers(1_000, 10**15), st.sampled_from([",.", ".,", " .", " ,", "'.", "\u202f,"]))
-def test_thousands_may_be_parted_as_people_do_it(units: int, signs: str) -> None:
+def test_common_thousands_separators_are_accepted(units: int, signs: str) -> None:
     thousands, point = signs
     text = f"{units // 100:,}".replace(",", thousands) + f"{point}{units % 100:02}"
     assert money.minor_units(text, 2) == units
@@ -51,11 +51,11 @@ def test_thousands_may_be_parted_as_people_do_it(units: int, signs: str) -> None
         (120, 2, 12_000),
     ],
 )
-def test_a_sum_is_read_as_it_is_meant(text: str | int | Decimal, digits: int, units: int) -> None:
+def test_an_amount_is_converted_to_minor_units(text: str | int | Decimal, digits: int, units: int) -> None:
     assert money.minor_units(text, digits) == units
 
 
-def test_what_programs_write_always_has_a_point() -> None:
+def test_a_point_in_a_machine_written_amount_is_always_decimal() -> None:
     assert money.minor_units("1.500", 2, by_program=True) == 150
     with pytest.raises(Refused, match=r"1,500"):
         money.minor_units("1,500", 2, by_program=True)
@@ -86,7 +86,7 @@ def test_what_programs_write_always_has_a_point() -> None:
         (Decimal("1E+999999999"), "money.too_large"),
     ],
 )
-def test_what_is_no_sum_is_refused(text: str | int | Decimal, code: str) -> None:
+def test_an_invalid_amount_is_rejected(text: str | int | Decimal, code: str) -> None:
     with pytest.raises(Refused) as refused:
         money.minor_units(text, 2)
     assert refused.value.code == code
@@ -102,7 +102,7 @@ def test_what_is_no_sum_is_refused(text: str | int | Decimal, code: str) -> None
         ("1 234,50\u00a0EUR", ("1 234,50", "EUR")),
     ],
 )
-def test_a_currency_stands_before_or_behind(text: str, parts: tuple[str, str | None]) -> None:
+def test_the_currency_may_precede_or_follow_the_amount(text: str, parts: tuple[str, str | None]) -> None:
     assert money.with_currency(text) == parts
 
 
@@ -118,13 +118,13 @@ def test_a_currency_stands_before_or_behind(text: str, parts: tuple[str, str | N
         ("1" * 5_000, "money.bad_sum"),
     ],
 )
-def test_what_says_no_sum_or_no_currency_is_refused(text: str, code: str) -> None:
+def test_text_with_an_invalid_amount_or_currency_is_rejected(text: str, code: str) -> None:
     with pytest.raises(Refused) as refused:
         money.with_currency(text)
     assert refused.value.code == code
 
 
-def test_a_code_has_three_letters() -> None:
+def test_a_currency_code_must_have_three_letters() -> None:
     assert (money.currency_code(" usd "), money.digits_of("USD"), money.digits_of("JPY")) == ("USD", 2, 0)
     for text in ("US", "USDT", "U5D", "€"):
         with pytest.raises(Refused, match=r"money\.bad_currency"):

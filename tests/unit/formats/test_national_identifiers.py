@@ -34,14 +34,14 @@ WRITTEN = {
 
 
 @pytest.mark.parametrize("scheme", WRITTEN)
-def test_people_write_it_in_many_ways(scheme: str) -> None:
+def test_different_spellings_normalise_to_the_same_identifier(scheme: str) -> None:
     written, text = WRITTEN[scheme]
     number = official_number(f" {scheme.upper()} ", written)
     assert (number.scheme, number.text) == (scheme, text)
     assert text not in repr(number)
 
 
-def test_a_part_that_may_be_left_out_changes_nothing() -> None:
+def test_optional_digits_do_not_change_an_identifier() -> None:
     assert official_number("fr-nir", "2550814168025") == official_number("fr-nir", "255081416802538")
     assert official_number("es-dni", "5436231C") == official_number("es-dni", "05436231C")
 
@@ -68,14 +68,14 @@ def test_a_part_that_may_be_left_out_changes_nothing() -> None:
         ("", "", "patients.unknown_scheme"),
     ],
 )
-def test_what_is_no_number_is_refused_and_not_repeated(scheme: str, written: str, code: str) -> None:
+def test_an_invalid_identifier_is_rejected_without_being_echoed(scheme: str, written: str, code: str) -> None:
     with pytest.raises(Refused) as refused:
         official_number(scheme, written)
     assert refused.value.code == code
     assert not written or written.strip() not in refused.value.detail
 
 
-def test_fhir_systems_have_a_scheme() -> None:
+def test_fhir_identifier_systems_map_to_schemes() -> None:
     assert set(SYSTEMS.values()) <= SCHEMES.keys()
     number = official_number("us-ssn", "536-22-8143")
     for system in (

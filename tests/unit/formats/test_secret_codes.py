@@ -25,13 +25,13 @@ def bare(code: str) -> list[str]:
 
 
 @given(KINDS, SECRETS)
-def test_a_code_is_read_as_it_was_written(kind: int, secret: bytes) -> None:
+def test_a_code_round_trips(kind: int, secret: bytes) -> None:
     code = secret_codes.write(kind, secret)
     assert re.fullmatch(f"[{LETTERS}]{{4}}(-[{LETTERS}]{{4}}){{6}}", code)
     assert secret_codes.read(code, BAD) == (kind, secret)
 
 
-def test_what_stands_on_paper_stays_the_same() -> None:
+def test_the_printed_code_format_is_stable() -> None:
     assert KNOWN == "0004-1061-050R-3GG2-8A1C-60T3-GF99"
 
 
@@ -54,7 +54,9 @@ def test_a_code_is_recognised_however_it_is_typed(typed: str) -> None:
 
 
 @given(SECRETS, PLACES, st.sampled_from(LETTERS))
-def test_a_wrong_letter_is_noticed_and_its_group_is_named(secret: bytes, place: int, letter: str) -> None:
+def test_one_wrong_character_is_detected_and_its_group_is_reported(
+    secret: bytes, place: int, letter: str
+) -> None:
     letters = bare(secret_codes.write(secret_codes.VOUCHER, secret))
     assume(letters[place] != letter)
     letters[place] = letter
@@ -63,7 +65,9 @@ def test_a_wrong_letter_is_noticed_and_its_group_is_named(secret: bytes, place: 
 
 
 @given(SECRETS, PLACES, PLACES, st.sampled_from(LETTERS), st.sampled_from(LETTERS))
-def test_two_wrong_letters_are_noticed(secret: bytes, one: int, two: int, first: str, second: str) -> None:
+def test_two_wrong_characters_are_detected(
+    secret: bytes, one: int, two: int, first: str, second: str
+) -> None:
     letters = bare(secret_codes.write(secret_codes.VOUCHER, secret))
     right = list(letters)
     letters[one], letters[two] = first, second
@@ -73,7 +77,7 @@ def test_two_wrong_letters_are_noticed(secret: bytes, one: int, two: int, first:
 
 
 @given(st.text(max_size=60))
-def test_anything_else_is_refused(typed: str) -> None:
+def test_malformed_codes_are_rejected(typed: str) -> None:
     with pytest.raises(Refused, match="bad_value"):
         secret_codes.read(typed, BAD)
 
@@ -87,7 +91,7 @@ def test_anything_else_is_refused(typed: str) -> None:
         ("A" * 3_000, "3000 characters"),
     ],
 )
-def test_a_refusal_says_what_is_wrong(typed: str, says: str) -> None:
+def test_the_error_explains_why_a_code_is_invalid(typed: str, says: str) -> None:
     with pytest.raises(Refused, match=re.escape(says)):
         secret_codes.read(typed, BAD)
 

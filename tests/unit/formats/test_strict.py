@@ -76,7 +76,7 @@ def test_a_blank_cell_is_not_reported_and_notes_are_bounded():
     assert notes.lines[strict.NOTES_MAX :] == [strict.MORE_NOTES]
 
 
-def test_the_zone_is_the_device_s_then_the_institution_s_then_the_computer_s(monkeypatch):
+def test_the_time_zone_falls_back_from_device_to_institution_to_computer(monkeypatch):
     monkeypatch.setenv("TZ", "America/Lima")
     tokyo, berlin = ZoneInfo("Asia/Tokyo"), ZoneInfo("Europe/Berlin")
     with strict.collect() as notes:
@@ -89,7 +89,7 @@ def test_the_zone_is_the_device_s_then_the_institution_s_then_the_computer_s(mon
     ]
 
 
-def test_the_mutation_test_finds_only_the_fields_that_nothing_notices():
+def test_the_mutation_helper_reports_only_fields_that_the_reader_ignores():
     assert ignored_fields(ORDER, read) == {"id", "requester.display", "note.text"}
 
 
@@ -104,7 +104,7 @@ def test_the_mutation_test_finds_only_the_fields_that_nothing_notices():
         ("<!DOCTYPE HTML>", "web page"),
     ],
 )
-def test_another_format_is_named(text, name, encoding):
+def test_the_error_names_an_unsupported_format(text, name, encoding):
     with pytest.raises(Refused, match=name):
         refuse_other_formats(text.encode(encoding))
 

@@ -6,7 +6,7 @@ from consilium.formats import text_files
 from consilium.ledger.errors import Refused
 
 
-def test_json_is_text_with_each_key_once():
+def test_read_json_decodes_text_and_rejects_invalid_json_and_duplicate_keys():
     assert text_files.read_json('{"a": "Größe"}'.encode("cp1252"), "it") == {"a": "Größe"}
     for wrong in (b"{", b"[" * 100_000, rb'"\ud800"'):
         with pytest.raises(ValueError, match="invalid JSON"):

@@ -7,7 +7,7 @@ import pytest
 from consilium.formats import typed_dates
 
 
-def test_a_day_is_read_however_it_is_written():
+def test_a_date_is_parsed_in_all_common_formats():
     spellings = (
         *("20261231", "2026/12/31", "2026.12.31", "2026-12-31", "2026 Dec 31", "31.12.2026", "31. 12. 2026"),
         *("31/12/2026", "12/31/2026", "31-12-2026", "31 Dec 2026", "31-DEC-2026", "Dec 31, 2026"),
@@ -46,22 +46,22 @@ def test_the_order_of_day_and_month_is_never_guessed():
         (["3/2/2026", "13/2/2026", "2/13/2026"], None),
     ],
 )
-def test_a_column_decides_the_order_only_if_it_is_consistent(column, order):
+def test_day_and_month_order_is_inferred_only_from_a_consistent_column(column, order):
     assert typed_dates.is_day_first(column) is order
 
 
-def test_a_short_year_needs_a_window():
+def test_a_two_digit_year_is_accepted_only_if_the_date_range_fixes_its_century():
     assert typed_dates.parse_day("1.2.26", window=typed_dates.THIS_CENTURY) == date(2026, 2, 1)
     with pytest.raises(ValueError, match="may be 1926-02-01 or 2026-02-01"):
         typed_dates.parse_day("1.2.26", window=(date(1900, 1, 1), date(2026, 12, 31)))
 
 
-def test_other_texts_are_not_days():
+def test_invalid_text_matches_no_date():
     texts = ("", "soon", "31/31/2026", "1.2.26", "Foo 3, 2026", "123 2026", "2026-13-01", "30.2.2026")
     assert [text for text in texts if typed_dates.possible_days(text)] == []
 
 
-def test_a_time_of_day_is_read_however_it_is_written():
+def test_a_time_of_day_is_parsed_in_all_common_formats():
     spellings = ("21:30", "21.30", "2130", "21h30", "9:30 pm", "9:30P.M.", "21:30:00,0", "21:30 Uhr")
     assert {text: typed_dates.parse_clock(text) for text in spellings} == dict.fromkeys(
         spellings, time(21, 30)

@@ -141,25 +141,25 @@ def test_every_file_is_imported_and_destroyed_and_an_erasure_then_removes_the_pa
     assert msgspec.to_builtins(handovers.of(SAM)[0].lines) == LINES
 
     events = subscriptions.Store(database)
-    assert (events.find("s").told, events.find("s").asked.headers, events.heard()) == (
+    assert (events.find("s").told, events.find("s").asked.headers, events.saved_cursor()) == (
         7,
         ("A: canary",),
         Cursor(8, 1),
     )
     assert [one.number for one in events.unsent("s", 9)] == [7]
     assert [one.number for one in events.events("s", 0, 9, 9)] == [6, 7]
-    queued = events.waiting("s")
+    queued = events.next_queued("s")
     assert queued[1:] == (ADA, b"about", 5)
     for one in Drafts(database).after(0):
-        events.hear_proposal(one.position, one.id, ["s"], one.patient, 0)
-    new = events.waiting("s", queued.place)
-    assert (new.about.hex(), events.waiting("s", new.place)) == (PROPOSALS[1], None)
+        events.queue_proposal(one.position, one.id, ["s"], one.patient, 0)
+    new = events.next_queued("s", queued.position)
+    assert (new.ledger_id.hex(), events.next_queued("s", new.position)) == (PROPOSALS[1], None)
 
     database.erase(ADA, built_in_schemas())
     assert lists.read("Group", "ward-3")["member"] == WARD["member"][1:]
     assert msgspec.to_builtins(handovers.of(SAM)[0].lines) == LINES[1:]
     assert (texts.of(LEE), attended.of(LEE), Drafts(database).after(0)) == ([], [], [])
-    assert (store.token("token"), events.waiting("s"), events.events("s", 0, 9, 9)) == (None, None, [])
+    assert (store.token("token"), events.next_queued("s"), events.events("s", 0, 9, 9)) == (None, None, [])
 
 
 @pytest.mark.parametrize(
@@ -173,7 +173,7 @@ def test_every_file_is_imported_and_destroyed_and_an_erasure_then_removes_the_pa
         "attended/a.sealed",
     ],
 )
-def test_a_damaged_file_is_named_and_left_unchanged(database, folder, name):
+def test_a_damaged_file_is_reported_and_left_unchanged(database, folder, name):
     file, content = folder / name, b'{"clients": [{"id": "a"}' * 100
     file.parent.mkdir(parents=True, exist_ok=True)
     file.write_bytes(content)

@@ -51,7 +51,7 @@ def _intake(care: MemoryNetwork, folder: Path, wallet: Wallet | None = None, by:
         care.harness.wallets[by],
         Account(theirs),
         journal_at(folder / f"journal-{by}"),
-        word=OperatorChoice(theirs.identity),
+        operator_choice=OperatorChoice(theirs.identity),
     )
 
 

@@ -163,7 +163,7 @@ class Sources:
     async def wait_until_empty(self):
         async with asyncio.timeout(WITHIN_S):
             while True:
-                decided = self.hospital.road._decided
+                decided = self.hospital.road._outcome_event
                 with self.database.read() as transaction:
                     if transaction.execute(PARTS.select().limit(1)).first() is None:
                         break

@@ -152,9 +152,9 @@ async def record(sources, crash, monkeypatch):
     care = sources.hospital.care
     with monkeypatch.context() as patch:
         # With concurrent patients, the scheduler would decide where a crash stops all but one of them.
-        patch.setattr(pipeline, "AT_ONCE_MAX", 1)
+        patch.setattr(pipeline, "CONCURRENT_PATIENTS_MAX", 1)
         if crash == "arrived":
-            patch.setattr(Inbox, "arrived", end)
+            patch.setattr(Inbox, "finish_parts", end)
         elif crash:
             care.rpc.fail[crash] = [Ended()]
         async with background_recording(sources.hospital.road) as recording:

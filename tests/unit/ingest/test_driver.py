@@ -62,14 +62,14 @@ async def test_duplicates_are_skipped_and_newer_versions_replace_older_ones(tmp_
                 fingerprints = await fingerprint_records(
                     session, patient, await own_lines(session, patient), {}
                 )
-                options["known"] = [fingerprint for _, fingerprint in fingerprints]
+                options["existing_records"] = [fingerprint for _, fingerprint in fingerprints]
             classify = classify or (lambda _: prepare(bundle))
             job = ChartImport(
                 patient, bundle, classify, open_account, digest=secrets.token_bytes(32), **options
             )
             imported, changes, linked, _ = await driver.record(job)
             await care.tick()
-            return len(imported.records), changes.known, changes.older, linked
+            return len(imported.records), changes.duplicates, changes.older, linked
 
         with pytest.raises(Refused, match=r"bundle\.condition_failed"):
             await record(potassium(7.4, 2), mock.Mock(side_effect=Refused("bundle.condition_failed")))
@@ -79,5 +79,5 @@ async def test_duplicates_are_skipped_and_newer_versions_replace_older_ones(tmp_
         assert await record(potassium(4.7, 3)) == (1, 1, 0, 1)
         assert await record(potassium(5.0, 1)) == (0, 1, 1, 0)
         assert sum(line.later is None for line in await records_of(session.rpc, patient)) == 2
-        assert await record(potassium(4.7, 3), again=True) == (2, 0, 0, 0)
+        assert await record(potassium(4.7, 3), include_duplicates=True) == (2, 0, 0, 0)
         assert bool(journal.recorded(patient)) is has_journal

@@ -39,7 +39,9 @@ def stones(*spared):
 
 
 @pytest.mark.parametrize("is_first_release", [False, True])
-def test_unlinking_reports_and_finishes_what_the_node_erased(database, tmp_path, kept, is_first_release):
+def test_destroying_the_mapping_completes_and_reports_the_nodes_erasure(
+    database, tmp_path, kept, is_first_release
+):
     (wallet,) = tmp_path.glob(f"{kept[ADA].hex()}-*.wallet")
     (other,) = tmp_path.glob(f"{kept[BOB].hex()}-*.wallet")
     if is_first_release:
@@ -63,12 +65,12 @@ def test_a_legal_hold_stops_ingestion_and_keeps_the_patient_until_a_later_erasur
     assert database.keys.of_patient(database.patient_ref(kept[ADA])) is None
 
 
-def test_a_wallet_in_a_folder_that_was_not_named_stays(database, tmp_path, kept):
+def test_a_wallet_in_an_unspecified_folder_is_not_deleted(database, tmp_path, kept):
     assert destroy_mapping(database, plugins.schemas(), kept[ADA]).wallet is None
     assert list(tmp_path.glob(f"{kept[ADA].hex()}-*.wallet"))
 
 
-def test_a_file_that_cannot_be_removed_is_found_again(database, tmp_path, kept):
+def test_a_failed_wallet_deletion_succeeds_on_retry(database, tmp_path, kept):
     (wallet,) = tmp_path.glob(f"{kept[ADA].hex()}-*.wallet")
     wallet.unlink()
     wallet = tmp_path / f"{ADA}.wallet"

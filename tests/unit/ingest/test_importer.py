@@ -33,7 +33,7 @@ async def test_a_new_patient_gets_a_chart_with_every_record() -> None:
         assert len(kept) == 1
 
 
-async def test_the_classes_are_those_of_the_command() -> None:
+async def test_earlier_records_and_the_institutions_table_determine_categories() -> None:
     """A later record takes the class of the earlier one that it refers to, and the institution's own codes count."""
     patient = {"resourceType": "Patient", "id": "1", "identifier": [{"system": "urn:mrn", "value": "7"}]}
     subject = {"reference": "Patient/1"}
@@ -73,7 +73,7 @@ async def test_the_classes_are_those_of_the_command() -> None:
         assert "status" in part.left_out[0]
 
 
-async def test_what_is_refused_leaves_no_patient_behind() -> None:
+async def test_a_refused_import_does_not_enrol_the_patient() -> None:
     async with network() as care:
         north = care.north
         ada = Wallet.create("Ada", "patient")

@@ -44,7 +44,7 @@ def test_a_patient_has_one_wallet(tmp_path: Path) -> None:
     }
 
 
-def test_a_wallet_that_the_released_program_named_is_found(tmp_path: Path) -> None:
+def test_a_wallet_with_an_earlier_releases_file_name_is_found(tmp_path: Path) -> None:
     wallet = Wallet.create("patient", "patient")
     wallets.save(wallet, tmp_path / f"{KEY}.wallet", "a passphrase", LOCAL_COST)
     accounts = intake.FolderAccounts(tmp_path, "a passphrase", LOCAL_COST)
@@ -59,9 +59,7 @@ def test_a_saved_wallet_is_found_again(tmp_path: Path) -> None:
     assert accounts.patient(KEY).identity == before.identity
 
 
-def test_a_wallet_is_opened_once_until_somebody_changes_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_wallet_is_cached_until_its_file_changes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     opened: list[Path] = []
     load = wallets.load
     monkeypatch.setattr(
@@ -77,7 +75,7 @@ def test_a_wallet_is_opened_once_until_somebody_changes_it(
     assert len(opened) == 2
 
 
-def test_without_a_passphrase_the_folder_keeps_one(tmp_path: Path) -> None:
+def test_without_a_passphrase_the_folder_stores_a_generated_one(tmp_path: Path) -> None:
     folder = tmp_path / "patients"
     first = intake.FolderAccounts.open(folder, None).patient(KEY)
     again = intake.FolderAccounts.open(folder, None).patient(KEY)
@@ -90,7 +88,7 @@ def test_without_a_passphrase_the_folder_keeps_one(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("kept", "cost"), [(None, LOCAL_COST), ("a passphrase", wallets.STANDARD)])
-def test_only_a_random_passphrase_may_be_cheap_to_try(
+def test_only_a_random_passphrase_uses_the_cheap_key_derivation(
     kept: str | None, cost: wallets.Cost, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if kept is not None:
@@ -102,7 +100,7 @@ def test_only_a_random_passphrase_may_be_cheap_to_try(
     assert sealed == [cost]
 
 
-def test_a_weak_passphrase_names_the_wallets_and_makes_nothing(tmp_path: Path) -> None:
+def test_a_weak_passphrase_error_names_the_wallets_and_creates_nothing(tmp_path: Path) -> None:
     folder = tmp_path / "patients"
     with pytest.raises(Refused) as refused:
         intake.FolderAccounts.open(folder, "short")
@@ -111,7 +109,7 @@ def test_a_weak_passphrase_names_the_wallets_and_makes_nothing(tmp_path: Path) -
     assert not folder.exists()
 
 
-def test_one_wallet_is_one_patient(tmp_path: Path) -> None:
+def test_a_single_account_returns_its_wallet_and_checks_the_passphrase(tmp_path: Path) -> None:
     path = tmp_path / "ada.wallet"
     wallet = Wallet.create("Ada", "patient")
     wallets.save(wallet, path, "a passphrase", LOCAL_COST)
@@ -121,7 +119,7 @@ def test_one_wallet_is_one_patient(tmp_path: Path) -> None:
         intake.SingleAccount(path, "another passphrase")
 
 
-def test_an_own_wallet_is_opened_once_for_each_state_of_its_file(
+def test_a_single_accounts_wallet_is_cached_until_its_file_changes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path, opened, load = tmp_path / "ada.wallet", [], wallets.load
@@ -163,7 +161,7 @@ async def test_records_are_classified_and_go_to_their_compartments(
     assert taken.unserved
 
 
-async def test_one_account_takes_no_other_persons_chart(care: MemoryNetwork, tmp_path: Path) -> None:
+async def test_an_account_refuses_another_persons_chart(care: MemoryNetwork, tmp_path: Path) -> None:
     take = _intake(care, tmp_path)
     ada, bob = (_checked(tmp_path, f"{seed}.json", generate_bundle(seed, 5)) for seed in (1, 2))
     await take.take(ada)
@@ -174,7 +172,7 @@ async def test_one_account_takes_no_other_persons_chart(care: MemoryNetwork, tmp
     assert care.rpc.calls.count("submit") == before
 
 
-async def test_the_wrong_wallet_is_told_before_that_the_file_is_known(
+async def test_a_wrong_wallet_is_reported_before_a_duplicate_file(
     care: MemoryNetwork, tmp_path: Path
 ) -> None:
     ada, bob = Wallet.create("Ada", "patient"), Wallet.create("Bob", "patient")
@@ -187,19 +185,19 @@ async def test_the_wrong_wallet_is_told_before_that_the_file_is_known(
         await _intake(care, tmp_path, bob).require_importable(files[1])
 
 
-async def test_a_file_that_was_imported_is_known_again(care: MemoryNetwork, tmp_path: Path) -> None:
+async def test_an_imported_file_is_recognised(care: MemoryNetwork, tmp_path: Path) -> None:
     take = _intake(care, tmp_path)
     file = _checked(tmp_path, "a.json", generate_bundle(1, 5))
     await take.require_new(file)
     await take.take(file)
     with pytest.raises(Refused, match=r"records\.imported_before"):
         await take.require_importable(file)
-    await take.require_importable(file, again=True)
+    await take.require_importable(file, include_duplicates=True)
     await take.require_new(_checked(tmp_path, "b.json", generate_bundle(1, 6)))
 
 
 @pytest.mark.integration
-async def test_a_run_that_was_cut_off_is_begun_again(care: MemoryNetwork, tmp_path: Path) -> None:
+async def test_an_interrupted_import_is_started_again(care: MemoryNetwork, tmp_path: Path) -> None:
     take = _intake(care, tmp_path)
     file = _checked(tmp_path, "a.json", generate_bundle(1, 5))
     care.rpc.fail["put_envelopes"] = [Refused("rpc.timeout")]
@@ -233,7 +231,7 @@ async def test_a_file_that_a_recovery_discarded_is_imported_again(care, recovere
     assert (await _intake(recovered, tmp_path, ada).take(file)).known > 0
 
 
-async def test_a_run_that_never_heard_of_its_success_is_not_repeated(
+async def test_a_committed_import_whose_response_was_lost_is_not_repeated(
     care: MemoryNetwork, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     take = _intake(care, tmp_path)
@@ -246,7 +244,7 @@ async def test_a_run_that_never_heard_of_its_success_is_not_repeated(
         await take.require_new(file)
 
 
-async def test_what_is_still_on_its_way_is_not_imported_twice(
+async def test_an_import_with_a_pending_transaction_is_not_repeated(
     care: MemoryNetwork, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     take = _intake(care, tmp_path)
@@ -259,7 +257,7 @@ async def test_what_is_still_on_its_way_is_not_imported_twice(
     assert late.code == "transaction.duplicate"
 
 
-async def test_what_may_still_be_decided_is_not_begun_again(
+async def test_an_import_with_an_unknown_outcome_is_not_started_again(
     care: MemoryNetwork, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     take = _intake(care, tmp_path)
@@ -273,7 +271,7 @@ async def test_what_may_still_be_decided_is_not_begun_again(
         await take.require_importable(file)
 
 
-async def test_what_can_no_longer_be_decided_is_begun_again(
+async def test_an_import_whose_transaction_expired_is_started_again(
     care: MemoryNetwork, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     take = _intake(care, tmp_path)
@@ -319,7 +317,7 @@ async def test_a_second_hospital_with_a_validator_adds_to_the_chart(
     assert {one.written.reason for one in lines if one.written} == {"representative", "patient"}
 
 
-async def test_without_a_validator_the_envelopes_would_reach_nobody(
+async def test_an_import_is_refused_if_envelopes_cannot_reach_the_custodian(
     care: MemoryNetwork, tmp_path: Path
 ) -> None:
     ada = Account(Wallet.create("Ada", "patient"))
@@ -332,7 +330,7 @@ async def test_without_a_validator_the_envelopes_would_reach_nobody(
         await stranger.take(file)
 
 
-async def test_who_knows_the_id_alone_delivers_and_is_told_how_readers_see_it(
+async def test_an_import_by_patient_id_warns_how_readers_will_see_the_records(
     care: MemoryNetwork, tmp_path: Path
 ) -> None:
     ada = Wallet.create("Ada", "patient")
@@ -345,7 +343,7 @@ async def test_who_knows_the_id_alone_delivers_and_is_told_how_readers_see_it(
         care.harness.wallets[0],
         intake.ExternalAccount(ada.identity),
         journal_at(tmp_path / "laboratory"),
-        word=OperatorChoice(ada.identity),
+        operator_choice=OperatorChoice(ada.identity),
     )
     file = _checked(tmp_path, "b.json", generate_labelled(3).raw)
     await laboratory.require_importable(file)

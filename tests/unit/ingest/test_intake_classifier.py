@@ -87,7 +87,7 @@ async def names(classing: ImportClassifier, patient: bytes, given: Bundle) -> li
     return [found.names for found in (await classing.prepare(given, patient)).classified[1:]]
 
 
-async def test_a_result_has_the_class_of_an_order_that_was_imported_earlier(
+async def test_a_result_inherits_the_category_of_an_order_imported_earlier(
     care: MemoryNetwork, tmp_path: Path
 ) -> None:
     journal = journal_at(tmp_path / "journal")
@@ -107,18 +107,18 @@ async def test_a_result_has_the_class_of_an_order_that_was_imported_earlier(
     assert await names(again, PETRA, second) == [("general",)] * 3
 
 
-def test_the_journal_tells_nobody_else_what_it_marks(tmp_path: Path) -> None:
+def test_stored_categories_are_unreadable_without_the_institutions_wallet(tmp_path: Path) -> None:
     journal = journal_at(tmp_path / "journal")
     mine, other = (Wallet.create(name, "institution") for name in ("mine", "other"))
     EarlierClasses(journal, mine).note(PETRA, {"Encounter/1": (0, 3, 6)})
-    assert EarlierClasses(journal, mine).known(PETRA, ["Encounter/1", "Encounter/2"]) == {
+    assert EarlierClasses(journal, mine).duplicates(PETRA, ["Encounter/1", "Encounter/2"]) == {
         "Encounter/1": (3, 6)
     }
-    assert EarlierClasses(journal, other).known(PETRA, ["Encounter/1"]) == {}
+    assert EarlierClasses(journal, other).duplicates(PETRA, ["Encounter/1"]) == {}
     assert plaintext_in(journal.database, [b"Encounter"]) == []
 
 
-async def test_a_part_2_credential_makes_all_that_its_holder_writes_about_substance_use(
+async def test_all_records_of_a_part_2_credential_holder_are_substance_use(
     tmp_path: Path,
 ) -> None:
     journal = journal_at(tmp_path / "journal")
@@ -146,7 +146,7 @@ def _practitioner(identifier: str, who: Wallet) -> dict:
     return {"resourceType": "Practitioner", "id": identifier, "identifier": named}
 
 
-async def test_the_institutions_table_counts(care: MemoryNetwork, tmp_path: Path) -> None:
+async def test_the_institutions_table_is_applied(care: MemoryNetwork, tmp_path: Path) -> None:
     own = extended_table(json.dumps({"version": 1, "codes": {LOCAL: {"genetics": ["X1"]}}}).encode())
     classing = ImportClassifier(care.north, journal_at(tmp_path / "journal"), own)
     assert await names(classing, PETRA, bundle(observation())) == [("genetics",)]
@@ -161,7 +161,7 @@ def _config(folder: Path, table: str) -> Path:
     return path
 
 
-def test_the_configuration_names_the_table(tmp_path: Path) -> None:
+def test_the_classification_table_is_loaded_from_the_configured_file(tmp_path: Path) -> None:
     (tmp_path / "own.json").write_text(json.dumps({"version": 1, "codes": {LOCAL: {"genetics": ["X1"]}}}))
     table = table_of(load_config(_config(tmp_path, "own.json"), {}))
     assert table.classes_of_code(LOCAL, "X1")
@@ -181,7 +181,7 @@ def test_the_configuration_names_the_table(tmp_path: Path) -> None:
         ('{"version": 1, "codes": {}, "codes": {}}', "duplicate key 'codes'"),
     ],
 )
-def test_a_bad_table_is_refused_with_its_place_and_the_way_out(
+def test_a_bad_table_is_refused_with_the_errors_location_and_a_remedy(
     tmp_path: Path, text: str | None, told: str
 ) -> None:
     if text is not None:
@@ -193,7 +193,9 @@ def test_a_bad_table_is_refused_with_its_place_and_the_way_out(
     assert "intake.classification_file" in refused.value.detail
 
 
-async def test_a_link_by_the_endpoints_id_passes_on_the_category(care: MemoryNetwork, tmp_path: Path) -> None:
+async def test_a_reference_by_fhir_endpoint_id_inherits_the_category(
+    care: MemoryNetwork, tmp_path: Path
+) -> None:
     journal = journal_at(tmp_path / "journal")
     classifier = ImportClassifier(care.north, journal)
     deduplicator = RecordDeduplicator(Fingerprinter(care.north.wallet.root, PETRA), RecordIndex())

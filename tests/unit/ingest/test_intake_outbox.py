@@ -21,14 +21,14 @@ async def interrupted(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("code", ["identity.key_not_authorised", "transaction.expired"])
-async def test_an_admission_error_does_not_decide_a_pending_import(interrupted, code):
+async def test_an_admission_error_does_not_mark_a_pending_import_as_failed(interrupted, code):
     """The transaction commits just after the importer has read the state, and the node then refuses the repeat."""
     care, importer, file = interrupted
     fail_over(care, code)
     assert await code_of(importer.require_new(file)) == "records.imported_before"
 
 
-async def test_state_decides_an_expired_import_if_the_node_lacks_old_blocks(interrupted, monkeypatch):
+async def test_an_expired_import_is_settled_from_state_if_the_node_lacks_old_blocks(interrupted, monkeypatch):
     monkeypatch.setattr("consilium.client.session.UNDECIDED_S", 0.1)
     care, importer, file = interrupted
     await care.pass_time(2 * VALIDITY_MAX_MS)

@@ -37,7 +37,7 @@ def notices(sources):
     return [one.description.label.split()[0] for one in ReviewQueue(sources.database).page()]
 
 
-async def test_a_bare_order_control_changes_the_order(sources, route):
+async def test_an_order_control_without_details_changes_the_orders_status(sources, route):
     await send(sources, route, warfarin(8, "P1"), hl7("ORM^O01", 8, "ORC|NW|P2", "OBR|1|P2||2823-3^K^LN"))
     before = (await orders(sources))["P1"]
     await send(sources, route, hl7("ORM^O01", 10, "ORC|HD|P1", "ORC|CA|P2", "OBR|1|P2"))
@@ -64,7 +64,7 @@ async def test_a_correction_with_another_time_replaces_the_report(sources, route
     assert (await sources.values(), reports, notices(sources)) == ([3], ["corrected"], [])
 
 
-async def test_a_serial_report_returns_if_the_correction_meant_a_later_one(sources, route):
+async def test_a_replaced_report_is_restored_if_the_correction_was_for_a_later_one(sources, route):
     correction, late = (
         report(12, "C", {POTASSIUM: 3}, taken="1000"),
         report(11, "F", {POTASSIUM: 2}, taken="1000"),
@@ -81,7 +81,7 @@ async def test_an_order_is_discontinued_under_the_fillers_number(sources, route)
 
 
 @pytest.mark.parametrize("step", [1, -1])
-async def test_a_bare_order_control_may_carry_only_the_fillers_number(sources, route, step):
+async def test_an_order_control_without_details_may_have_only_the_filler_number(sources, route, step):
     messages = [warfarin(8, "P1|F1"), hl7("RDE^O11", 9, "ORC|DC||F1")]
     await send(sources, route, warfarin(8, "P2|F2"), *messages[::step])
     statuses = {number: one["status"] for number, one in (await orders(sources)).items()}

@@ -38,7 +38,7 @@ def write(path, tables):
             old.executemany(f"INSERT INTO {definition} VALUES ({', '.join('?' * len(rows[0]))})", rows)
 
 
-def test_the_journal(database):
+def test_the_import_journal_is_migrated(database):
     fingerprints = [RecordFingerprint(one, b"name", b"content", b"version", 5, b"") for one in (OLD, NEW)]
     confirmed = Confirmation(FILE, "Patient.name", "she showed her passport", 12)
     tables = {
@@ -67,9 +67,12 @@ def test_the_journal(database):
     assert plaintext_in(database, [ADA, KEY.encode(), TRAITS.salt, b"passport", OLD]) == []
 
 
-def test_the_queue_and_the_message_store(database):
+def test_the_queue_and_the_message_store_are_migrated(database):
     hasher = QueueHasher(database.wallet)
-    patient, result = hasher.name("hl7v2 Patient/v2-1"), hasher.name("hl7v2 Observation/v2-7")
+    patient, result = (
+        hasher.hash_reference("hl7v2 Patient/v2-1"),
+        hasher.hash_reference("hl7v2 Observation/v2-7"),
+    )
     person, part = boxes.lock(hasher.key, b"her resource"), boxes.lock(hasher.key, b"her part")
     queue = {
         "delivery (number, key, records, waiting, height, code, at_ms)": [
@@ -101,26 +104,30 @@ def test_the_queue_and_the_message_store(database):
     store, inbox = ActiveRecordStore(database), Inbox(database, 1_000)
     assert inbox.state(b"first") == State(b"first", (OLD, BOBS, None), 0, 9, "")
     assert inbox.record(NEW) == (ADA, NEW, State(b"second", (NEW,), 1, 0, ""), [b"her part"])
-    assert inbox.called([patient]) == {patient: (QueuedPatient(ADA, b"her resource"), SAME)}
-    assert (inbox.noted_run(b"digest"), inbox.due(69), inbox.due(70)) == (Run({NEW: SAME}, True), [], [FILE])
+    assert inbox.resolve_references([patient]) == {patient: (QueuedPatient(ADA, b"her resource"), SAME)}
+    assert (inbox.load_run(b"digest"), inbox.due_erasures(69), inbox.due_erasures(70)) == (
+        Run({NEW: SAME}, True),
+        [],
+        [FILE],
+    )
     assert [inbox.is_erased(one, [b"blocked"]) for one in (ADA, ERASED, b"")] == [False, True, True]
     (pending,) = inbox.leases.available((), 5)
     assert inbox.next_group(pending) == Group(ADA, GROUP, [1], [b"her part"], follows_another=False)
-    inbox.arrived(ADA, [1], height=0, code="records.not_yours", same={})
-    assert (inbox.stands(NEW), rows_of(database)["queue_totals"][0].pending_bytes) == (SAME, 0)
+    inbox.finish_parts(ADA, [1], height=0, code="records.not_yours", ledger_ids={})
+    assert (inbox.ledger_id(NEW), rows_of(database)["queue_totals"][0].pending_bytes) == (SAME, 0)
 
     store.finish(b"second")
-    assert (store.of(b"topic"), store.of(b"other")) == ({"Observation/v2-7"}, set())
-    assert [store.is_spent(f"Observation/v2-{number}") for number in (7, 8, 9)] == [False, True, True]
-    assert store.person("Patient/v2-1") == TRAITS
+    assert (store.references_of(b"topic"), store.references_of(b"other")) == ({"Observation/v2-7"}, set())
+    assert [store.is_retracted(f"Observation/v2-{number}") for number in (7, 8, 9)] == [False, True, True]
+    assert store.traits_of("Patient/v2-1") == TRAITS
     assert plaintext_in(database, [ADA, OLD, TRAITS.salt, b"v2-7"]) == []
 
     database.erase(ADA, plugins.schemas())
     assert (rows_about(database, ADA), inbox.state(b"first")) == (set(), None)
-    assert (store.of(b"topic"), store.person("Patient/v2-1")) == (set(), None)
+    assert (store.references_of(b"topic"), store.traits_of("Patient/v2-1")) == (set(), None)
 
 
-def test_the_connectors_state(database):
+def test_the_connectors_state_is_migrated(database):
     base, held = (
         "https://ehr.example/fhir",
         ResourceState("Condition/1", "Patient/mrn-1", b"v", SyncStatus.HELD, 2),
@@ -132,6 +139,6 @@ def test_the_connectors_state(database):
     }
     write(database.folder / "data/following" / source_name(base) / "known.sqlite", tables)
     store = SyncStateStore.open(database, base)
-    assert (store.unsettled("", 5), store.said("compare Condition")) == ([held], 12.5)
-    assert store.handed(b"", 5) == [(b"batch", [held.name])]
+    assert (store.unsettled("", 5), store.get_value("compare Condition")) == ([held], 12.5)
+    assert store.pending_batches(b"", 5) == [(b"batch", [held.name])]
     assert plaintext_in(database, [b"mrn-1"]) == []

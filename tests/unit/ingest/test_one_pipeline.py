@@ -70,7 +70,7 @@ def forget_records(sources):
             transaction.execute(table.delete())
 
 
-async def test_sources_feed_one_patient_in_turn(sources):
+async def test_records_from_all_sources_reach_the_same_patients_chart(sources):
     await sources.mllp(report(8, "F", {POTASSIUM: 1}))
     await sources.rest(by_account(sources, "a", 2))
     await sources.mllp(report(9, "F", {POTASSIUM: 3}, order="F2"))
@@ -83,7 +83,7 @@ async def test_sources_feed_one_patient_in_turn(sources):
     assert await sources.values() == [1, 2, 3, 4, 5, 6, 7, 8]
 
 
-async def test_a_late_version_neither_replaces_nor_revives(sources):
+async def test_a_late_version_does_not_replace_or_restore_a_resource(sources):
     await sources.connector(NORA, observation("a", 1, 1), observation("b", 2, 1), observation("c", 3))
     await sources.connector(observation("a", 1, 5))
     await sources.connector(Change("Observation/b", None, version=SourceVersion(sent_ms=1_773_000_000_000)))
@@ -96,7 +96,7 @@ async def test_a_late_version_neither_replaces_nor_revives(sources):
     assert await sources.values() == [1, 3, 4]
 
 
-async def test_a_resource_outlives_the_version_limit(sources):
+async def test_a_resource_can_be_updated_past_the_version_limit(sources):
     await sources.connector(NORA)
     for value in range(VERSIONS_MAX - 1):
         await sources.connector(observation("a", value))
@@ -144,7 +144,7 @@ async def test_an_update_of_a_rejected_version_is_recorded(sources):
 
 
 @pytest.mark.parametrize("first", ["file", "queue"])
-async def test_a_file_and_the_queue_take_turns(sources, monkeypatch, first):
+async def test_a_file_import_and_the_queue_do_not_write_to_a_chart_concurrently(sources, monkeypatch, first):
     """The first writer stops between comparing and recording, until the second one has found the chart taken."""
     await sources.connector(NORA)
     await sources.drain()
@@ -222,7 +222,7 @@ async def test_a_resource_moves_to_its_new_subject(sources):
     assert (await sources.values(), await sources.values(ines)) == ([], [1, 2, 3])
 
 
-async def test_a_label_is_a_change_and_only_its_removal_lowers_the_category(sources):
+async def test_a_security_label_applies_until_an_update_explicitly_removes_it(sources):
     async def is_general_after(resource):
         await sources.connector(resource)
         ((line, _),) = await sources.chart("Observation")
@@ -269,7 +269,7 @@ async def test_an_update_keeps_categories_that_come_from_context(opened):
         ] * 2
 
 
-async def test_an_export_that_the_journal_does_not_know_is_not_doubled(sources):
+async def test_records_missing_from_the_journal_are_not_duplicated(sources):
     await sources.file(export(NORA, observation("a", 1, 1), observation("b", 2, 1)))
     await sources.drain()
     forget_records(sources)
@@ -277,15 +277,15 @@ async def test_an_export_that_the_journal_does_not_know_is_not_doubled(sources):
     assert (result.known, result.corrected, await sources.values()) == (2, 1, [1, 3])
 
 
-async def test_what_a_wallet_kept_from_being_recorded_is_held_and_retried(opened):
+async def test_a_batch_blocked_by_a_locked_wallet_is_held_for_review_and_retried(opened):
     async with opened() as hospital:
         sources, review = Sources(hospital), ReviewQueue(hospital.database)
         await sources.file(export(NORA), passphrase="an operator's own passphrase")
         pulse = by_account(sources, "a", 61)
         first = await hospital.settled(await sources.rest(pulse))
-        assert (first.standing, first.code) == (QueuedBatchStatus.REFUSED, "wallet.wrong_passphrase")
+        assert (first.status, first.code) == (QueuedBatchStatus.REFUSED, "wallet.wrong_passphrase")
         again = await sources.rest(pulse)
-        assert (again.standing, again.records) == (QueuedBatchStatus.PENDING, first.records)
+        assert (again.status, again.records) == (QueuedBatchStatus.PENDING, first.records)
         assert await sources.values() == []
         (item,) = review.page()
         assert [json.loads(one.resource) for one in decode_changes(review.original(item.number))] == [pulse]
@@ -298,7 +298,7 @@ async def test_what_a_wallet_kept_from_being_recorded_is_held_and_retried(opened
         assert ReviewQueue(hospital.database).get(item.number).state is State.RESOLVED
 
 
-async def test_a_rejected_part_stays_queued_if_it_cannot_be_held(opened, monkeypatch):
+async def test_a_rejected_batch_stays_queued_if_holding_it_for_review_crashes(opened, monkeypatch):
     def crash(*_, **__):
         raise Ended
 
@@ -326,7 +326,7 @@ async def test_records_keep_their_ids_after_a_crash(opened, monkeypatch, count):
         assert {one.record for one in lines[1:]} == set(taken.records)
 
 
-async def test_a_resend_after_a_restore_is_not_doubled(opened, tmp_path):
+async def test_a_resend_after_a_restore_is_not_duplicated(opened, tmp_path):
     messages = report(8, "P", {POTASSIUM: 1}), report(9, "F", {POTASSIUM: 2})
 
     async def send(sources):
@@ -366,7 +366,7 @@ async def test_another_name_under_the_same_number_is_a_conflict(sources):
 
 
 @pytest.mark.parametrize("route", ["mllp", "file"])
-async def test_hl7_versions_follow_the_sender(sources, route):
+async def test_hl7_versions_are_ordered_as_the_sender_states(sources, route):
     async def send(*messages):
         for message in messages:
             await getattr(sources, route)(message)
@@ -426,7 +426,7 @@ async def test_a_report_lists_its_current_results(sources, routes):
     assert await listed_after(second, report(13, "F", {CHLORIDE: 4})) == [[4]]
 
 
-async def test_a_message_about_several_patients_feeds_each_chart(sources):
+async def test_a_message_about_several_patients_updates_each_chart(sources):
     ines = person("200", "Wardlow", "Ines")
     second = report(8, "F", {SODIUM: 2}, name="Wardlow^Ines").replace("A-100-", "A-200-").partition("\r")[2]
     await sources.mllp(report(8, "F", {POTASSIUM: 1}) + second)

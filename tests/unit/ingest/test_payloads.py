@@ -38,7 +38,7 @@ def held_to_its_bounds(header: HeaderFields) -> HeaderFields:
     return codec.decode(codec.encode(header), HeaderFields, 1 << 16)
 
 
-def test_every_entry_is_there_in_its_order_with_its_own_bytes(
+def test_every_entry_becomes_a_payload_in_order_with_its_original_bytes(
     bundle_of: Build, observation: dict[str, Any], dumped: Callable[[Any], bytes]
 ) -> None:
     raw = dumped(bundle_of(observation, {**observation, "id": "o2"}))
@@ -69,19 +69,19 @@ def test_white_space_escapes_and_numbers_stay_as_they_were_written(text: str) ->
     ("length", "kept"),
     [(0, True), (FULL_URL_CHARS_MAX, True), (FULL_URL_CHARS_MAX + 1, False), (5_000, False)],
 )
-def test_a_url_that_no_header_holds_stays_in_the_payload_only(length: int, kept: bool) -> None:
+def test_a_url_too_long_for_the_header_stays_only_in_the_payload(length: int, kept: bool) -> None:
     url = "x" * length
     (payload,) = prepare(bundle_with(entry(b"{}", full_url=url))).payloads
     assert payload.header.full_url == (url if kept else "")
     held_to_its_bounds(payload.header)
 
 
-def test_what_an_entry_does_not_have_is_empty() -> None:
+def test_missing_entry_fields_are_empty_in_the_header() -> None:
     (payload,) = prepare(bundle_with(entry(b"{}", full_url=None, resource_id=None))).payloads
     assert (payload.header.full_url, payload.header.resource_id) == ("", "")
 
 
-def test_a_bundle_of_our_own_goes_through_whole() -> None:
+def test_every_entry_of_a_generated_bundle_becomes_a_valid_payload() -> None:
     bundle = parse_bundle(generate_bundle(7))
     payloads = prepare(bundle).payloads
     assert len(payloads) == len(bundle.entries) > 5
@@ -103,7 +103,7 @@ VALUES = st.recursive(
         st.sampled_from(["encounter", "context", "partOf", "meta", "performer", "note", "x"]), VALUES
     )
 )
-def test_no_shape_of_a_resource_stops_an_import(resource: dict[str, Any]) -> None:
+def test_a_resource_of_any_structure_becomes_a_valid_payload(resource: dict[str, Any]) -> None:
     """The models have looked at resources by now; the header is made of whatever they let through."""
     raw = json.dumps(resource).encode()
     (payload,) = prepare(bundle_with(entry(raw))).payloads

@@ -12,7 +12,7 @@ from consilium.ingest.withdrawn_versions import withdrawn
 @pytest.mark.parametrize(
     "kind", ["AllergyIntolerance", "Condition", "DocumentReference", "MedicationRequest", "Observation"]
 )
-def test_what_is_clinical_can_be_withdrawn(kind: str) -> None:
+def test_a_clinical_resource_is_withdrawn_as_entered_in_error(kind: str) -> None:
     raw = withdrawn(kind, bytes(16), ["PSY"])
     assert raw is not None
     said = json.loads(raw)
@@ -20,5 +20,5 @@ def test_what_is_clinical_can_be_withdrawn(kind: str) -> None:
     assert said["meta"]["security"][0]["code"] == "PSY"
 
 
-def test_a_patient_has_no_word_for_it() -> None:
+def test_a_patient_resource_cannot_be_withdrawn() -> None:
     assert withdrawn("Patient", bytes(16), []) is None

@@ -71,7 +71,7 @@ def code_of(raw: bytes, chain_id: bytes = CHAIN) -> str:
 
 
 @given(st.integers(1, 9), st.integers(0, 2**63 - 1))
-def test_there_and_back(count: int, sequence: int) -> None:
+def test_a_batch_round_trips_through_its_encoding(count: int, sequence: int) -> None:
     made = sealed(count, sequence)
     opened = verify_batch(made.raw, CHAIN)
     assert (opened.digest, opened.author, opened.raw) == (made.digest, AUTHOR.public, made.raw)
@@ -80,7 +80,7 @@ def test_there_and_back(count: int, sequence: int) -> None:
     assert made.digest.hex()[:12] in repr(made)
 
 
-def test_what_the_digest_is_over() -> None:
+def test_the_batch_digest_covers_the_specified_fields() -> None:
     made = sealed()
     tag = b"consilium/batch/1"
     root = merkle_root([one.raw for one in made.transactions])
@@ -89,7 +89,7 @@ def test_what_the_digest_is_over() -> None:
     assert made.digest == batch_digest(CHAIN, AUTHOR.public, 7, root)
 
 
-def test_equal_contents_are_distinct_by_their_sequence() -> None:
+def test_batches_with_equal_contents_and_different_sequences_have_different_digests() -> None:
     assert sealed(sequence=1).digest != sealed(sequence=2).digest
 
 
@@ -100,7 +100,7 @@ def test_any_changed_byte_is_refused() -> None:
         assert code_of(changed).startswith(("codec.", "batch.malformed"))
 
 
-def test_what_is_malformed() -> None:
+def test_a_batch_with_any_altered_field_is_malformed() -> None:
     good = decoded(sealed())
     for changed in (
         replace(good, version=2),
@@ -116,7 +116,7 @@ def test_what_is_malformed() -> None:
 
 
 @pytest.mark.parametrize("count", [0, BATCH_TRANSACTIONS_MAX + 1])
-def test_numbers_of_transactions(count: int) -> None:
+def test_a_batch_with_no_or_too_many_transactions_is_rejected(count: int) -> None:
     with pytest.raises(Refused) as raised:
         seal_batch(AUTHOR, CHAIN, 1, [transaction(1)] * count)
     assert raised.value.code == "codec.oversized"
@@ -125,19 +125,19 @@ def test_numbers_of_transactions(count: int) -> None:
     assert code_of(raw) == "codec.malformed"
 
 
-def test_the_most_transactions() -> None:
+def test_a_batch_with_the_maximum_number_of_transactions_is_accepted() -> None:
     made = seal_batch(AUTHOR, CHAIN, 1, [transaction(1)] * BATCH_TRANSACTIONS_MAX)
     assert len(verify_batch(made.raw, CHAIN).transactions) == BATCH_TRANSACTIONS_MAX
 
 
-def test_too_many_bytes() -> None:
+def test_a_batch_above_the_size_limit_is_rejected() -> None:
     large = transaction(1, 16_000)
     with pytest.raises(Refused) as raised:
         seal_batch(AUTHOR, CHAIN, 1, [large] * (BATCH_BYTES_MAX // len(large.raw) + 1))
     assert raised.value.code == "codec.oversized"
 
 
-def test_the_most_bytes() -> None:
+def test_a_batch_at_the_size_limit_is_accepted() -> None:
     empty = len(transaction(1, 0).raw)
     many = [transaction(1, 16_000)] * (BATCH_BYTES_MAX // (16_000 + empty + 10))
     spare = BATCH_BYTES_MAX - len(seal_batch(AUTHOR, CHAIN, 1, many).raw)
@@ -150,7 +150,7 @@ def test_the_most_bytes() -> None:
     assert verify_batch(full.raw, CHAIN).digest == full.digest
 
 
-def test_one_bad_transaction_condemns_the_batch() -> None:
+def test_one_invalid_transaction_invalidates_the_batch() -> None:
     good = decoded(sealed())
     forged = good.transactions[1][:-1] + bytes([good.transactions[1][-1] ^ 1])
     foreign = transaction(1, chain_id=bytes(32)).raw
@@ -164,7 +164,7 @@ def test_one_bad_transaction_condemns_the_batch() -> None:
         assert code_of(raw) == code
 
 
-def test_what_is_known_is_not_verified_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_already_verified_transactions_are_not_verified_again(monkeypatch: pytest.MonkeyPatch) -> None:
     made = sealed()
     seen: list[bytes] = []
 
@@ -179,12 +179,12 @@ def test_what_is_known_is_not_verified_again(monkeypatch: pytest.MonkeyPatch) ->
     assert seen == [one.raw for one in made.transactions[1:]]
 
 
-def test_only_verifying_makes_one() -> None:
+def test_a_verified_batch_cannot_be_constructed_directly() -> None:
     with pytest.raises(TypeError, match="verify_batch or seal_batch"):
         VerifiedBatch(AUTHOR.public, Digest(bytes(32)), b"", (), _proof=object())
 
 
-def test_it_is_message_pack() -> None:
+def test_a_batch_is_plain_messagepack() -> None:
     version, chain, author, sequence, transactions, signature = msgpack.unpackb(sealed().raw)
     assert (version, chain, author, sequence, len(transactions), len(signature)) == (
         1,
@@ -196,7 +196,7 @@ def test_it_is_message_pack() -> None:
     )
 
 
-def test_a_batch_takes_no_transactions_but_its_own_in_their_order() -> None:
+def test_batch_of_accepts_only_the_batchs_own_transactions_in_order() -> None:
     made = sealed(3)
     batch, digest = open_batch(made.raw, CHAIN)
     found = batch_of(batch, digest, made.raw, made.transactions)

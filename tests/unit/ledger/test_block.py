@@ -76,7 +76,7 @@ def code_of(raised: pytest.ExceptionInfo[Refused]) -> str:
 # ---- blocks
 
 
-def test_the_hash_is_over_the_header_alone() -> None:
+def test_the_block_hash_covers_only_the_header() -> None:
     made = block(some("one"))
     tag = b"consilium/header/1"
     fields = msgspec.to_builtins(made.header, builtin_types=(bytes,))
@@ -86,7 +86,7 @@ def test_the_hash_is_over_the_header_alone() -> None:
 
 
 @pytest.mark.parametrize("field", Header.__struct_fields__)
-def test_every_field_is_in_the_hash(field: str) -> None:
+def test_changing_any_header_field_changes_the_block_hash(field: str) -> None:
     made = header()
     value = getattr(made, field)
     other = value + 1 if isinstance(value, int) else some(f"another {field}")
@@ -94,7 +94,7 @@ def test_every_field_is_in_the_hash(field: str) -> None:
 
 
 @pytest.mark.parametrize("count", [0, 1, 2, BLOCK_BATCHES_MAX])
-def test_there_and_back(count: int) -> None:
+def test_a_block_round_trips_through_its_encoding(count: int) -> None:
     made = block(*(some(f"batch {number}") for number in range(count)))
     assert decode_block(codec.encode(made)) == made
 
@@ -112,7 +112,7 @@ def test_there_and_back(count: int) -> None:
     ],
     ids=["later", "none", "more", "fewer", "order", "twice", "root"],
 )
-def test_parts_that_do_not_match(made: Block) -> None:
+def test_a_block_whose_parts_do_not_match_is_rejected(made: Block) -> None:
     with pytest.raises(Refused) as raised:
         decode_block(codec.encode(made))
     assert code_of(raised) == "block.malformed"
@@ -120,14 +120,14 @@ def test_parts_that_do_not_match(made: Block) -> None:
         check_block_form(made)
 
 
-def test_too_many_batches() -> None:
+def test_a_block_with_too_many_batches_is_rejected() -> None:
     made = block(*(some(f"batch {number}") for number in range(BLOCK_BATCHES_MAX + 1)))
     with pytest.raises(Refused) as raised:
         decode_block(codec.encode(made))
     assert code_of(raised) == "codec.malformed"
 
 
-def test_the_limits_hold_the_largest() -> None:
+def test_the_largest_values_fit_their_size_limits() -> None:
     """What the types allow fits into what is read."""
     most = 2**63 - 1
     large = header(height=most, time_ms=most, lost=most)
@@ -141,7 +141,7 @@ def test_the_limits_hold_the_largest() -> None:
 # ---- seals
 
 
-def test_what_a_seal_signs() -> None:
+def test_a_commit_signature_covers_the_specified_digest() -> None:
     tag = b"consilium/seal/1"
     preimage = (
         bytes([len(tag)])
@@ -155,7 +155,7 @@ def test_what_a_seal_signs() -> None:
     assert seal_digest(CHAIN, 5, 2, bytes(32)) == hashlib.sha256(preimage).digest()
 
 
-def test_a_seal_is_of_one_chain_height_view_and_block() -> None:
+def test_a_commit_signature_is_valid_for_one_chain_height_view_and_block() -> None:
     key = SIGNERS[SET.keys[0]]
     good = (CHAIN, 5, 2, some("block"))
     signature = sign_seal(key, *good)
@@ -174,7 +174,7 @@ def test_a_seal_is_of_one_chain_height_view_and_block() -> None:
 
 
 @pytest.mark.parametrize("places", list(itertools.combinations(range(7), 5)))
-def test_any_quorum_will_do(places: tuple[int, ...]) -> None:
+def test_any_quorum_makes_a_valid_certificate(places: tuple[int, ...]) -> None:
     made = header()
     check_certified(made, certificate(made, places), SET)
 
@@ -193,14 +193,14 @@ def test_any_quorum_will_do(places: tuple[int, ...]) -> None:
         (0, 1, 2, 3, 3),
     ],
 )
-def test_what_is_not_exactly_a_sorted_quorum(places: tuple[int, ...]) -> None:
+def test_a_certificate_that_is_not_exactly_a_sorted_quorum_is_rejected(places: tuple[int, ...]) -> None:
     made = header()
     with pytest.raises(Refused) as raised:
         check_certified(made, certificate(made, places), SET)
     assert code_of(raised) == "certificate.invalid"
 
 
-def test_certificates_that_do_not_fit() -> None:
+def test_a_certificate_that_does_not_match_the_header_is_rejected() -> None:
     made, other = header(), header(time_ms=2_000)
     good = certificate(made)
     moved = header(height=6)
@@ -221,7 +221,7 @@ def test_certificates_that_do_not_fit() -> None:
         assert code_of(raised) == "certificate.invalid"
 
 
-def test_seals_over_another_height_than_the_headers() -> None:
+def test_a_certificate_for_another_height_does_not_certify_the_header() -> None:
     """Good seals, each over the certificate's own numbers: they say nothing of a header at another height."""
     made = header(height=6)
     digest = seal_digest(CHAIN, 5, 2, made.hash)
@@ -232,7 +232,7 @@ def test_seals_over_another_height_than_the_headers() -> None:
         check_certified(made, tried, SET)
 
 
-def test_views_do_not_add_up() -> None:
+def test_commit_signatures_from_different_views_cannot_be_combined() -> None:
     """Seals of two views make no certificate, however they are counted: else two blocks could be certified."""
     made = header()
     mixed = [seal(0, made, 1), seal(1, made, 1), seal(2, made, 2), seal(3, made, 2), seal(4, made, 2)]
@@ -241,7 +241,7 @@ def test_views_do_not_add_up() -> None:
             verify_certificate(CommitCertificate(5, view, made.hash, mixed), CHAIN, SET)
 
 
-def test_the_set_is_the_headers() -> None:
+def test_the_validator_set_must_be_the_one_that_the_header_names() -> None:
     made = header()
     wider = ValidatorSet(council(8))
     with pytest.raises(Refused, match="another validator set"):
@@ -252,7 +252,7 @@ def test_the_set_is_the_headers() -> None:
 
 
 @pytest.mark.parametrize("n", range(1, 11))
-def test_every_size_of_set(n: int) -> None:
+def test_exactly_a_quorum_certifies_a_block_for_every_set_size(n: int) -> None:
     validators = ValidatorSet(council(n))
     made = header(validators_hash=validators.hash)
     digest = seal_digest(CHAIN, 5, 0, made.hash)

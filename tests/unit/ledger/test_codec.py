@@ -69,19 +69,19 @@ def plain(value: Any) -> Any:
 @pytest.mark.parametrize(
     "value", [0, 1, 127, 128, 255, 256, 65_535, 65_536, 2**32 - 1, 2**32, codec.UINT_MAX]
 )
-def test_numbers(value: int) -> None:
+def test_unsigned_integers_round_trip_as_plain_messagepack(value: int) -> None:
     raw = codec.encode(Number(value))
     assert raw == msgpack.packb([value])
     assert codec.decode(raw, Number, 10) == Number(value)
 
 
 @pytest.mark.parametrize("value", [-1, -(2**63), 2**63, 2**64 - 1, 1.0, True, None, "1", b"1", [1], {}])
-def test_what_is_no_number(value: Any) -> None:
+def test_a_value_that_is_not_an_unsigned_integer_is_malformed(value: Any) -> None:
     assert code_of(msgpack.packb([value]), Number) == "codec.malformed"
 
 
 @pytest.mark.parametrize("sizes", list(itertools.product((15, 16, 17), (31, 32, 33), (63, 64, 65))))
-def test_fixed_sizes(sizes: tuple[int, int, int]) -> None:
+def test_fixed_size_bytes_must_have_exactly_their_size(sizes: tuple[int, int, int]) -> None:
     raw = msgpack.packb([bytes(size) for size in sizes])
     if sizes == (16, 32, 64):
         assert codec.decode(raw, Fixed, 200) == Fixed(bytes(16), bytes(32), bytes(64))
@@ -93,7 +93,7 @@ def test_fixed_sizes(sizes: tuple[int, int, int]) -> None:
     ("texts", "good"),
     [([], True), (["", "漢字é"], True), (["abcd"], False), (["a"] * 3, False), ([b"a"], False)],
 )
-def test_bounded_lists_of_bounded_texts(texts: list[Any], good: bool) -> None:
+def test_list_and_string_length_limits_are_enforced(texts: list[Any], good: bool) -> None:
     raw = msgpack.packb([texts])
     if good:
         assert codec.decode(raw, Texts, 100) == Texts(texts)
@@ -102,7 +102,7 @@ def test_bounded_lists_of_bounded_texts(texts: list[Any], good: bool) -> None:
 
 
 @pytest.mark.parametrize("value", [["apple", 1], ["pear", b"x"], None])
-def test_unions(value: Any) -> None:
+def test_union_members_round_trip(value: Any) -> None:
     raw = msgpack.packb([value])
     assert codec.encode(codec.decode(raw, Basket, 100)) == raw
 
@@ -110,18 +110,18 @@ def test_unions(value: Any) -> None:
 @pytest.mark.parametrize(
     "value", [["apple", b"x"], ["plum", 1], ["apple"], [], ["apple", 1, 2], [0, 1], "apple"]
 )
-def test_what_is_in_no_union(value: Any) -> None:
+def test_a_value_that_matches_no_union_member_is_malformed(value: Any) -> None:
     assert code_of(msgpack.packb([value]), Basket) == "codec.malformed"
 
 
-def test_the_limit_is_on_the_raw_bytes() -> None:
+def test_the_size_limit_applies_to_the_encoded_bytes() -> None:
     raw = codec.encode(Number(300))
     assert codec.decode(raw, Number, len(raw)) == Number(300)
     assert code_of(raw, Number, len(raw) - 1) == "codec.oversized"
     assert code_of(b"\xc1" * 1000, Number, 999) == "codec.oversized"
 
 
-def test_the_message_names_types_and_unions() -> None:
+def test_the_error_message_names_types_and_unions() -> None:
     with pytest.raises(Refused, match="not a valid Number"):
         codec.decode(b"", Number, 10)
     for kind in (Apple | Pear, list[Number]):
@@ -153,7 +153,7 @@ def test_the_message_names_types_and_unions() -> None:
         b"\xdf\xff\xff\xff\xff",
     ],
 )
-def test_no_number(raw: bytes) -> None:
+def test_bytes_that_do_not_encode_a_number_are_malformed(raw: bytes) -> None:
     assert code_of(raw, Number) == "codec.malformed"
 
 
@@ -170,7 +170,7 @@ def test_no_number(raw: bytes) -> None:
         b"\xdd\x00\x00\x00\x01\x01",
     ],
 )
-def test_longer_forms_of_the_same_number(raw: bytes) -> None:
+def test_longer_encodings_of_a_number_are_not_canonical(raw: bytes) -> None:
     assert code_of(raw, Number) == "codec.not_canonical"
 
 
@@ -229,7 +229,7 @@ def test_wire_types_have_one_encoding(kind: Any) -> None:
 
 
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.name)
-def test_wire_types_have_all_their_fields_and_no_more(kind: Any) -> None:
+def test_missing_or_extra_fields_make_a_wire_value_malformed(kind: Any) -> None:
     for value in samples(kind.name):
         fields = plain(value)
         assert code_of(msgpack.packb(fields[:-1]), kind.type) == "codec.malformed"
@@ -252,7 +252,7 @@ def check_anything(raw: bytes, kind: Any) -> None:
 @pytest.mark.integration
 @settings(max_examples=400)
 @given(st.sampled_from(KINDS), st.data())
-def test_changed_bytes(kind: Any, data: st.DataObject) -> None:
+def test_mutated_bytes_decode_canonically_or_are_rejected(kind: Any, data: st.DataObject) -> None:
     raw = bytearray(codec.encode(data.draw(st.sampled_from(samples(kind.name)))))
     for _ in range(data.draw(st.integers(1, 4))):
         at = data.draw(st.integers(0, min(len(raw) - 1, 400)))
@@ -274,11 +274,11 @@ VALUES = st.recursive(
 @pytest.mark.integration
 @settings(max_examples=300)
 @given(st.sampled_from(KINDS), VALUES)
-def test_any_message_pack(kind: Any, value: Any) -> None:
+def test_arbitrary_messagepack_decodes_canonically_or_is_rejected(kind: Any, value: Any) -> None:
     check_anything(msgpack.packb(value), kind)
 
 
 @settings(max_examples=300)
 @given(st.sampled_from(KINDS), st.binary(max_size=80))
-def test_any_bytes(kind: Any, raw: bytes) -> None:
+def test_arbitrary_bytes_decode_canonically_or_are_rejected(kind: Any, raw: bytes) -> None:
     check_anything(raw, kind)

@@ -45,7 +45,7 @@ for _ in range(40):
 
 
 @pytest.mark.parametrize("decoder", ["codec", "database", "library"])
-def test_threads_may_meet_a_type_together(decoder: str) -> None:
+def test_threads_can_decode_a_new_type_concurrently(decoder: str) -> None:
     done = subprocess.run(
         [sys.executable, "-c", PROGRAM, decoder], capture_output=True, text=True, check=False
     )

@@ -48,23 +48,23 @@ def block(draw: random.Random, stems: list[bytes], held: dict[bytes, bytes]) -> 
     return changes
 
 
-def test_a_wheel_for_another_interface_is_left_alone(monkeypatch) -> None:
+def test_an_extension_with_another_interface_version_is_ignored(monkeypatch) -> None:
     fitting, other = (SimpleNamespace(INTERFACE=compiled.INTERFACE + more) for more in (0, 1))
     for module, found in ((fitting, fitting), (other, None), (None, None)):
         monkeypatch.setitem(sys.modules, "consilium.ledger._native", module)
         monkeypatch.setattr("consilium.ledger._native", module, raising=False)
-        assert compiled._installed() is found
+        assert compiled._load_extension() is found
 
 
 def test_the_former_separate_package_is_ignored(monkeypatch) -> None:
     monkeypatch.setitem(sys.modules, "consilium.ledger._native", None)
     monkeypatch.setitem(sys.modules, "consilium_compiled", SimpleNamespace(INTERFACE=compiled.INTERFACE))
-    assert compiled._installed() is None
+    assert compiled._load_extension() is None
 
 
 @needs_compiled
 @given(st.lists(st.none() | st.binary(max_size=300), max_size=70))
-def test_digests_and_roots_are_the_same(parts) -> None:
+def test_native_digests_and_roots_match_python(parts) -> None:
     leaves = [part for part in parts if part is not None]
     assert both(lambda: TAG.digests(parts)) == [None if one is None else TAG.digest(one) for one in parts]
     assert both(lambda: list(map(TAG.digest_of, leaves))) == list(map(TAG.digest, leaves))
@@ -75,7 +75,7 @@ def test_digests_and_roots_are_the_same(parts) -> None:
 @needs_compiled
 @settings(max_examples=60)
 @given(st.integers())
-def test_histories_make_the_same_nodes_and_moves_without_help_from_python(seed) -> None:
+def test_native_trie_updates_match_python_without_falling_back(seed) -> None:
     draw, nodes, held = random.Random(seed), Nodes(), {}
     stems = [draw.randbytes(draw.choice([0, 1, 2, 7, 31])) for _ in range(3)]
     for _ in range(10):
@@ -93,7 +93,7 @@ def test_histories_make_the_same_nodes_and_moves_without_help_from_python(seed) 
 @needs_compiled
 @settings(max_examples=300)
 @given(st.integers())
-def test_damaged_nodes_end_the_same(seed) -> None:
+def test_damaged_nodes_give_the_same_result_natively_and_in_python(seed) -> None:
     draw, nodes = random.Random(seed), Nodes()
     held = {draw.randbytes(32): draw.randbytes(32) for _ in range(draw.choice([10, 60, 500]))}
     nodes.take(trie.apply_hashes(nodes, None, held.items()))
@@ -113,5 +113,5 @@ def test_damaged_nodes_end_the_same(seed) -> None:
 @given(
     st.lists(st.tuples(st.binary(min_size=30, max_size=33), st.none() | st.binary(max_size=33)), max_size=30)
 )
-def test_keys_out_of_order_or_of_other_lengths_end_the_same(changes) -> None:
+def test_unsorted_or_wrong_length_keys_give_the_same_result_natively_and_in_python(changes) -> None:
     both(lambda: trie.apply_sorted(Nodes(), None, [key for key, _ in changes], [one for _, one in changes]))

@@ -55,7 +55,7 @@ def trace(create, values, steps):
 
 
 @given(st.dictionaries(KEYS, VALUES), STEPS)
-def test_any_sequence_of_calls_has_the_same_trace(values, steps):
+def test_native_and_python_overlays_behave_alike_for_any_sequence_of_calls(values, steps):
     assert trace(block_overlay, values, steps) == trace(Overlay, values, steps)
 
 
@@ -76,7 +76,7 @@ def test_any_sequence_of_calls_has_the_same_trace(values, steps):
     ],
     ids=range(11),
 )
-def test_limits_and_wrong_types_have_the_same_result(step, result):
+def test_native_and_python_overlays_handle_limits_and_wrong_types_alike(step, result):
     found = trace(block_overlay, {}, [step])
     assert found == trace(Overlay, {}, [step])
     assert found[-2] is result
@@ -88,7 +88,7 @@ def test_a_contract_can_pass_arguments_by_name(create):
     overlay = create(MemoryState())
     overlay.put(key=b"a", value=b"1")
     assert overlay.get(key=b"a") == b"1"
-    assert overlay.recall(question=lambda state: state.get(key=b"a")) == b"1"
+    assert overlay.recall(query=lambda state: state.get(key=b"a")) == b"1"
     overlay.delete(key=b"a")
     assert overlay.changes() == []
 

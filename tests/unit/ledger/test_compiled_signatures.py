@@ -105,7 +105,7 @@ def test_libsodium_decides_whatever_the_extension_does_not_accept(monkeypatch) -
 
 
 @needs_compiled
-def test_libsodium_does_not_repeat_an_accepted_signature(monkeypatch) -> None:
+def test_a_natively_accepted_signature_is_not_rechecked_by_libsodium(monkeypatch) -> None:
     monkeypatch.delattr(crypto, "bindings")
     claim = claim_of(0)
     assert crypto.verify(claim[:32], claim[32:64], claim[64:])
@@ -113,7 +113,7 @@ def test_libsodium_does_not_repeat_an_accepted_signature(monkeypatch) -> None:
 
 
 @needs_compiled
-def test_only_valid_signatures_earn_a_table() -> None:
+def test_only_valid_signatures_count_towards_a_precomputed_table() -> None:
     verifier, claim = compiled.loops.Verifier(2, 3, 100), claim_of(0)
     verifier.accepts_claims((claim[:32] + b"\x01" * 32 + claim[64:]) * 10)
     assert verifier.counted_keys() == 0
@@ -134,7 +134,7 @@ def test_rare_keys_neither_evict_a_table_nor_accumulate() -> None:
 
 
 @needs_compiled
-def test_a_full_cache_changes_only_after_a_period_in_which_a_key_was_rare() -> None:
+def test_a_full_table_cache_evicts_only_keys_that_were_rare_in_the_last_period() -> None:
     verifier = compiled.loops.Verifier(2, 3, 12)
     a, b, c, d = map(claim_of, range(4))
     for period, owners in [

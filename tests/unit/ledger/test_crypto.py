@@ -25,18 +25,18 @@ DIGEST = Tag("test/1").digest(b"something")
     st.text(st.characters(min_codepoint=33, max_codepoint=126), min_size=1, max_size=40),
     st.lists(st.binary()),
 )
-def test_a_tag_comes_first(name: str, parts: list[bytes]) -> None:
+def test_the_domain_tag_prefixes_the_preimage(name: str, parts: list[bytes]) -> None:
     preimage = bytes([len(name)]) + name.encode() + b"\x00" + b"".join(parts)
     assert Tag(name).digest(*parts) == hashlib.sha256(preimage).digest()
 
 
 @pytest.mark.parametrize("name", ["", "a" * 41, "ä"])
-def test_what_is_no_tag(name: str) -> None:
+def test_an_invalid_tag_name_is_rejected(name: str) -> None:
     with pytest.raises(ValueError, match=r"tag has|ordinal"):
         Tag(name)
 
 
-def test_no_two_purposes_share_a_tag() -> None:
+def test_domain_tags_are_unique() -> None:
     names = [
         name
         for path in product_files()
@@ -47,7 +47,7 @@ def test_no_two_purposes_share_a_tag() -> None:
 
 
 @given(st.binary(min_size=32, max_size=32), st.binary())
-def test_two_implementations_sign_alike(seed: bytes, data: bytes) -> None:
+def test_two_ed25519_implementations_produce_the_same_keys_and_signatures(seed: bytes, data: bytes) -> None:
     digest = Tag("test/1").digest(data)
     other = Ed25519PrivateKey.from_private_bytes(seed)
     key = SigningKey(seed)
@@ -58,7 +58,7 @@ def test_two_implementations_sign_alike(seed: bytes, data: bytes) -> None:
     assert crypto.verify(key.public, digest, signature)
 
 
-def test_any_changed_bit_is_noticed() -> None:
+def test_flipping_a_bit_of_the_signature_or_digest_fails_verification() -> None:
     key = SigningKey(SEED)
     signature = key.sign(DIGEST)
     for bit in range(512):
@@ -72,7 +72,7 @@ def test_any_changed_bit_is_noticed() -> None:
 
 
 @pytest.mark.parametrize("size", [0, 31, 33, 64])
-def test_sizes_of_keys(size: int) -> None:
+def test_keys_and_seeds_of_the_wrong_size_are_rejected(size: int) -> None:
     assert not crypto.verify(bytes(size), DIGEST, bytes(64))
     with pytest.raises(ValueError, match="32 bytes"):
         SigningKey(bytes(size))
@@ -81,11 +81,11 @@ def test_sizes_of_keys(size: int) -> None:
 
 
 @pytest.mark.parametrize("size", [0, 63, 65, 96])
-def test_sizes_of_signatures(size: int) -> None:
+def test_signatures_of_the_wrong_size_are_rejected(size: int) -> None:
     assert not crypto.verify(crypto.public_key(SEED), DIGEST, bytes(size))
 
 
-def test_a_second_signature_cannot_be_made_of_a_first() -> None:
+def test_signatures_are_not_malleable() -> None:
     """S and S + L sign the same: only the smaller is accepted (RFC 8032, 5.1.7)."""
     key = SigningKey(SEED)
     signature = key.sign(DIGEST)
@@ -94,7 +94,7 @@ def test_a_second_signature_cannot_be_made_of_a_first() -> None:
 
 
 @pytest.mark.parametrize("key", SMALL_ORDER)
-def test_keys_that_anybody_could_sign_for(key: str) -> None:
+def test_small_order_keys_are_rejected(key: str) -> None:
     """With a key of small order a signature of zeros would be good for many messages."""
     for number in range(16):
         digest = Tag("test/1").digest(bytes([number]))
@@ -110,7 +110,7 @@ def test_a_key_does_not_show_its_secret() -> None:
 
 
 @given(st.lists(st.booleans(), max_size=9))
-def test_claims_are_answered_one_by_one_as_verify_does(good: list[bool]) -> None:
+def test_verify_claims_agrees_with_verify_for_each_entry(good: list[bool]) -> None:
     key = SigningKey(SEED)
     digests = [Tag("test/1").digest(bytes([number])) for number in range(len(good))]
     parts = [
@@ -123,6 +123,6 @@ def test_claims_are_answered_one_by_one_as_verify_does(good: list[bool]) -> None
 
 
 @pytest.mark.parametrize("size", [1, crypto.CLAIM_BYTES - 1, crypto.CLAIM_BYTES + 1])
-def test_what_is_no_whole_claim_is_not_answered(size: int) -> None:
+def test_verify_claims_rejects_a_truncated_entry(size: int) -> None:
     with pytest.raises(ValueError, match="must be a multiple of 128 bytes"):
         crypto.verify_claims(bytes(size))

@@ -21,23 +21,23 @@ from tests.tables import for_each
 
 
 @for_each("code", sorted(load_all()))
-def test_a_refusal_knows_its_entry(code: str) -> None:
+def test_refused_has_the_catalogue_entry_of_its_code(code: str) -> None:
     refusal = Refused(code, "because")
     assert (refusal.code, refusal.detail, refusal.entry) == (code, "because", CATALOGUE[code])
     assert str(refusal) == f"{code}: because"
     assert str(Refused(code)) == f"{code}: {CATALOGUE[code].cause}"
 
 
-def test_a_code_that_is_not_in_the_catalogue_is_a_bug() -> None:
+def test_an_error_code_that_is_not_in_the_catalogue_raises_key_error() -> None:
     with pytest.raises(KeyError):
         Refused("no.such_code")
 
 
-def test_details_are_bounded() -> None:
+def test_a_long_error_detail_is_truncated() -> None:
     assert len(Refused("codec.malformed", "x" * 10 * DETAIL_CHARS_MAX).detail) == DETAIL_CHARS_MAX
 
 
-def test_words_are_more_than_an_id() -> None:
+def test_a_detail_that_is_only_an_id_gets_the_cause_appended() -> None:
     cause = Refused("identity.unknown").entry.cause
     assert Refused("identity.unknown").words == cause
     assert Refused("identity.unknown", "ab" * 16).words == f"{'ab' * 16}: {cause}"
@@ -46,12 +46,12 @@ def test_words_are_more_than_an_id() -> None:
         assert Refused("identity.unknown", said).words == said
 
 
-def test_faults_have_a_weight() -> None:
+def test_a_peer_fault_has_a_reason_and_a_default_weight() -> None:
     assert (PeerFault("noise").weight, PeerFault("lies", 100).weight) == (10, 100)
     assert PeerFault("lies", 100).reason == "lies"
 
 
-def test_one_root_and_no_kinship_besides() -> None:
+def test_error_classes_share_one_base_and_do_not_inherit_from_each_other() -> None:
     kinds = (Refused, PeerFault, InvariantBroken)
     assert all(issubclass(kind, ConsiliumError) for kind in kinds)
     assert [
@@ -60,14 +60,14 @@ def test_one_root_and_no_kinship_besides() -> None:
 
 
 @pytest.mark.parametrize("error", [Refused("codec.malformed", "d"), PeerFault("r", 3), InvariantBroken("w")])
-def test_they_cross_process_borders(error: ConsiliumError) -> None:
+def test_errors_survive_pickling_and_copying(error: ConsiliumError) -> None:
     for copied in (pickle.loads(pickle.dumps(error)), copy.copy(error)):
         assert type(copied) is type(error)
         assert copied.args == error.args
         assert str(copied) == str(error)
 
 
-def test_a_group_of_one_is_that_one() -> None:
+def test_sole_error_unwraps_a_group_with_one_exception() -> None:
     broken = InvariantBroken("roots differ")
     assert sole_error(ExceptionGroup("tasks", [ExceptionGroup("more", [broken])])) is broken
     several = ExceptionGroup("tasks", [broken, Refused("rpc.timeout")])

@@ -65,7 +65,7 @@ def leaves(outcome: Outcome) -> list[ReceiptLeaf]:
 # ---- one transaction
 
 
-def test_what_takes_effect() -> None:
+def test_a_successful_transaction_gives_changes_events_and_a_receipt() -> None:
     transaction = sign("one", put((b"a", b"1"), (b"b", b"2")), put((b"a", b"3"), name="tell"))
     outcome = run(transaction, state={b"b": b"0", b"c": b"4"})
     assert leaves(outcome) == [ReceiptLeaf(transaction.id, OK, None, [b"\x02", b"\x01"])]
@@ -78,7 +78,7 @@ def test_what_takes_effect() -> None:
 
 
 @pytest.mark.parametrize("place", [0, 1, 2])
-def test_a_refused_operation_undoes_the_others(place: int) -> None:
+def test_a_refused_operation_rolls_back_the_whole_transaction(place: int) -> None:
     operations = [put((b"a", b"1"), name="tell"), put((b"b", None)), put((b"c", b"3"), name="tell")]
     operations.insert(place, put((b"d", b"4"), name="refuse"))
     transaction = sign("refused", *operations)
@@ -88,7 +88,7 @@ def test_a_refused_operation_undoes_the_others(place: int) -> None:
     assert outcome.transactions == (transaction,)
 
 
-def test_what_a_contract_said_is_for_people_and_in_no_receipt() -> None:
+def test_an_error_detail_is_reported_but_not_stored_in_the_receipt() -> None:
     refused, done = sign("refused", put(name="refuse")), sign("done", put((b"a", b"1")))
     outcome = run(refused, done)
     ((identifier, refusal),) = outcome.refusals
@@ -96,33 +96,33 @@ def test_what_a_contract_said_is_for_people_and_in_no_receipt() -> None:
     assert b"as it was asked to" not in b"".join(outcome.leaves)
 
 
-def test_a_refused_transaction_leaves_no_trace_for_the_next() -> None:
+def test_later_transactions_do_not_see_the_writes_of_a_refused_one() -> None:
     refused = sign("refused", put((b"a", b"1")), put((b"b", b"2"), name="refuse"))
     reads = sign("reads", put((b"a", None), (b"b", None), name="read"))
     assert leaves(run(refused, reads))[1].results == [b"--"]
     assert leaves(run(sign("kept", put((b"a", b"1"))), reads))[1].results == [b"1-"]
 
 
-def test_operations_see_those_before_them() -> None:
+def test_an_operation_sees_the_writes_of_earlier_operations() -> None:
     transaction = sign("sees", put((b"a", b"1")), put((b"a", None), name="read"), put((b"a", None)))
     outcome = run(transaction)
     assert leaves(outcome)[0].results == [b"\x01", b"1", b"\x01"]
     assert outcome.changes == []
 
 
-def test_who_may_not_speak() -> None:
+def test_a_transaction_from_an_unauthorised_key_is_refused() -> None:
     transaction = sign("barred", put((b"a", b"1")))
     outcome = run(transaction, state={BARRED + transaction.value.sender: b"x"})
     assert leaves(outcome) == [ReceiptLeaf(transaction.id, "identity.key_not_authorised", 0, [])]
     assert outcome.changes == []
 
 
-def test_what_no_contract_knows() -> None:
+def test_an_unknown_operation_is_refused() -> None:
     outcome = run(sign("unknown", put((b"a", b"1")), Operation("no.such", b"")))
     assert [(leaf.code, leaf.failed) for leaf in leaves(outcome)] == [("transaction.unknown_operation", 1)]
 
 
-def test_authority_can_be_lost_within_a_block() -> None:
+def test_a_key_can_lose_its_authorisation_within_a_block() -> None:
     first, second = sign("one", put((b"a", b"1"))), sign("two", put((b"a", b"2")), sender="bob")
     bars = sign("bars", put((BARRED + second.value.sender, b"x"), name="early"))
     assert [leaf.code for leaf in leaves(run(first, second, bars))] == [OK, OK, "identity.key_not_authorised"]
@@ -131,7 +131,7 @@ def test_authority_can_be_lost_within_a_block() -> None:
 # ---- order
 
 
-def test_what_takes_away_runs_first() -> None:
+def test_operations_that_remove_rights_run_first_in_a_block() -> None:
     """In the order of ranks; within a rank, in the order of the batches."""
     late = [sign(f"late {n}", put((b"a", b"late %d" % n))) for n in range(3)]
     early = [sign(f"early {n}", put((b"a", b"early %d" % n), name="early")) for n in range(2)]
@@ -140,7 +140,7 @@ def test_what_takes_away_runs_first() -> None:
     assert outcome.changes == [(b"a", b"late 2")]
 
 
-def test_nothing_is_smuggled_forward() -> None:
+def test_a_mixed_transaction_runs_at_the_rank_of_its_latest_operation() -> None:
     """A transaction runs with its latest operation, whatever stands before it."""
     mixed = sign("mixed", put((b"a", b"mixed"), name="early"), put((b"b", b"1")))
     plain, early = sign("plain", put((b"a", b"plain"))), sign("early", put((b"a", b"early"), name="early"))
@@ -160,7 +160,7 @@ def test_nothing_is_smuggled_forward() -> None:
         (NOW + VALIDITY_MAX_MS + 1, "transaction.too_far_ahead"),
     ],
 )
-def test_the_window_is_in_block_time(valid_ms: int, code: str | None) -> None:
+def test_the_validity_window_is_checked_against_block_time(valid_ms: int, code: str | None) -> None:
     transaction = sign("timed", put((b"a", b"1")), valid_ms=valid_ms)
     outcome = run(transaction)
     if code is None:
@@ -171,7 +171,7 @@ def test_the_window_is_in_block_time(valid_ms: int, code: str | None) -> None:
     assert outcome.receipts_root == merkle_root([])
 
 
-def test_an_id_counts_once() -> None:
+def test_a_duplicate_transaction_is_skipped() -> None:
     again, other = sign("again", put((b"a", b"1"), name="tell")), sign("other", put((b"a", b"2")))
     outcome = run(again, other, again)
     assert list(outcome.transactions) == [again, other]
@@ -182,14 +182,14 @@ def test_an_id_counts_once() -> None:
     assert seen.skipped == ((other.id, "transaction.duplicate"),)
 
 
-def test_an_id_that_was_refused_counts_too() -> None:
+def test_a_duplicate_of_a_refused_transaction_is_skipped() -> None:
     refused = sign("refused", put(name="refuse"))
     outcome = run(refused, refused)
     assert [leaf.code for leaf in leaves(outcome)] == ["identity.last_key"]
     assert outcome.skipped == ((refused.id, "transaction.duplicate"),)
 
 
-def test_an_expired_one_is_not_seen() -> None:
+def test_an_expired_transaction_is_not_recorded_as_seen() -> None:
     """What was skipped for its time has no receipt, so that it takes nobody's place."""
     late = sign("late", put((b"a", b"1")), valid_ms=NOW)
     assert [code for _, code in run(late, late).skipped] == ["transaction.expired"] * 2
@@ -211,7 +211,7 @@ def test_a_transaction_that_weighs_too_much_is_refused() -> None:
 
 
 @pytest.mark.parametrize(("spare", "code"), [(0, OK), (-1, "transaction.too_heavy")])
-def test_what_state_adds_counts_for_the_transaction(
+def test_state_dependent_weight_counts_towards_the_transaction_limit(
     spare: int, code: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(execution, "TRANSACTION_WEIGHT_MAX", 1_000 + 1 + 50 + spare)
@@ -220,7 +220,7 @@ def test_what_state_adds_counts_for_the_transaction(
     assert bool(outcome.changes) == (code == OK)
 
 
-def test_what_a_block_has_no_weight_for_is_postponed() -> None:
+def test_transactions_beyond_the_block_weight_limit_are_postponed() -> None:
     fits = BLOCK_WEIGHT_MAX // TRANSACTION_WEIGHT_MAX
     many = [heavy(f"{number:02}") for number in range(fits + 2)]
     outcome = run(*many)
@@ -231,7 +231,7 @@ def test_what_a_block_has_no_weight_for_is_postponed() -> None:
     assert list(following.transactions) == many[fits:]
 
 
-def test_a_light_one_passes_a_heavy_one_that_is_postponed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_light_transaction_can_overtake_a_postponed_heavy_one(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(execution, "BLOCK_WEIGHT_MAX", TRANSACTION_WEIGHT_MAX + 1)
     first, second, light = heavy("a"), heavy("b"), sign("c", put((b"c", b"1")))
     outcome = run(first, second, light, second)
@@ -240,13 +240,15 @@ def test_a_light_one_passes_a_heavy_one_that_is_postponed(monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize("charged", [48, 49])
-def test_what_state_adds_counts_for_the_block(charged: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_state_dependent_weight_counts_towards_the_block_limit(
+    charged: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(execution, "BLOCK_WEIGHT_MAX", 2 * 1_000 + 48)
     one, two = heavy("a", "dear", charged), heavy("b", "dear")
     assert len(run(one, two).transactions) == (2 if charged == 48 else 1)
 
 
-def test_one_that_is_too_heavy_takes_no_more_of_the_block_than_the_heaviest(
+def test_an_overweight_transaction_is_charged_only_the_maximum_weight(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(execution, "BLOCK_WEIGHT_MAX", 2 * TRANSACTION_WEIGHT_MAX)
@@ -257,7 +259,7 @@ def test_one_that_is_too_heavy_takes_no_more_of_the_block_than_the_heaviest(
 # ---- what a block does for the next
 
 
-def test_the_set_that_state_asks_for() -> None:
+def test_the_next_validator_set_comes_from_state() -> None:
     asked = council(5, "asked")
     before = ValidatorSet(council(4))
     assert run(validators=before).next_validators == before
@@ -267,7 +269,7 @@ def test_the_set_that_state_asks_for() -> None:
     assert refused.next_validators == before
 
 
-def test_the_context_of_an_operation() -> None:
+def test_an_operation_receives_the_block_and_transaction_context() -> None:
     seen: list[OperationContext] = []
 
     class Watching(SmallContracts):
@@ -318,7 +320,7 @@ def answered(contracts: Answering, count: int = 1) -> Outcome:
     )
 
 
-def test_the_largest_answers_can_be_read_again() -> None:
+def test_results_and_events_of_the_maximum_size_can_be_decoded() -> None:
     outcome = answered(
         Answering(bytes(RESULT_BYTES_MAX), EVENT_SUBJECTS_MAX, EVENT_BYTES_MAX), OPERATIONS_MAX
     )
@@ -335,7 +337,7 @@ def test_the_largest_answers_can_be_read_again() -> None:
     ],
     ids=["result", "subjects", "data"],
 )
-def test_what_nobody_could_read_again_is_never_written(contracts: Answering) -> None:
+def test_oversized_results_or_events_break_an_invariant(contracts: Answering) -> None:
     with pytest.raises(InvariantBroken, match="limit"):
         answered(contracts)
 
@@ -347,7 +349,7 @@ def genesis(*operations: Operation) -> Genesis:
     return Genesis(GENESIS_VERSION, "test", START_MS, council(4), list(operations))
 
 
-def test_founding() -> None:
+def test_executing_the_genesis_gives_the_initial_state_and_validators() -> None:
     made = genesis(put((b"a", b"1"), name="tell"), put((b"b", b"2")))
     outcome = execute_genesis(made, MemoryState(), SmallContracts())
     assert leaves(outcome) == [ReceiptLeaf(made.chain_id, OK, None, [b"\x01", b"\x01"])]
@@ -357,14 +359,14 @@ def test_founding() -> None:
     assert outcome.next_validators == made.validator_set
 
 
-def test_founding_needs_nobodys_leave() -> None:
+def test_genesis_operations_need_no_authorisation() -> None:
     outcome = execute_genesis(
         genesis(put((b"a", b"1"))), MemoryState({BARRED + FOUNDER: b"x"}), SmallContracts()
     )
     assert outcome.changes == [(b"a", b"1")]
 
 
-def test_a_document_that_founds_nothing() -> None:
+def test_a_genesis_with_a_refused_operation_is_malformed() -> None:
     with pytest.raises(Refused, match="operation 1 is refused") as raised:
         execute_genesis(genesis(put((b"a", b"1")), put(name="refuse")), MemoryState(), SmallContracts())
     assert raised.value.code == "genesis.malformed"
@@ -409,7 +411,7 @@ def twin(block: list[Any], state: dict[bytes, bytes]) -> tuple[list[str], dict[b
 @pytest.mark.integration
 @settings(max_examples=200)
 @given(BLOCKS, st.dictionaries(st.sampled_from([b"a", b"b", b"c"]), st.just(b"0")))
-def test_against_the_twin(block: list[Any], before: dict[bytes, bytes]) -> None:
+def test_execution_matches_the_reference_implementation(block: list[Any], before: dict[bytes, bytes]) -> None:
     transactions = [
         sign(
             f"{number}",
@@ -431,7 +433,7 @@ def test_against_the_twin(block: list[Any], before: dict[bytes, bytes]) -> None:
 
 @pytest.mark.integration
 @pytest.mark.parametrize(("seed", "options"), [("0", []), ("1", ["-O"]), ("4294967295", ["-OO"])])
-def test_other_processes_give_the_same_bytes(seed: str, options: list[str]) -> None:
+def test_execution_is_deterministic_across_processes_and_hash_seeds(seed: str, options: list[str]) -> None:
     """Whatever the seed of `hash()` and whatever is stripped."""
     program = "from tests.unit.ledger.fingerprint import fingerprint; print(fingerprint())"
     done = subprocess.run(
@@ -447,7 +449,7 @@ def test_other_processes_give_the_same_bytes(seed: str, options: list[str]) -> N
 
 
 @given(st.permutations([b"a", b"b", b"c", b"d"]))
-def test_the_order_of_writing_inside_does_not_show(order: list[bytes]) -> None:
+def test_changes_are_sorted_regardless_of_write_order(order: list[bytes]) -> None:
     """Equal writes in another order are equal changes."""
     one = run(sign("order", put(*((key, b"v") for key in order))))
     assert one.changes == [(key, b"v") for key in (b"a", b"b", b"c", b"d")]

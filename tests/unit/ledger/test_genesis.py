@@ -46,14 +46,16 @@ def as_file(value: Any) -> bytes:
     st.integers(1, 9),
     st.lists(st.tuples(st.text(min_size=1, max_size=48), st.binary(max_size=60)), max_size=5),
 )
-def test_there_and_back(network: str, time_ms: int, size: int, operations: list[tuple[str, bytes]]) -> None:
+def test_a_genesis_round_trips_through_json(
+    network: str, time_ms: int, size: int, operations: list[tuple[str, bytes]]
+) -> None:
     made = Genesis(1, network, time_ms, council(size), [Operation(name, body) for name, body in operations])
     again = genesis_from_json(genesis_to_json(made))
     assert again == made
     assert again.chain_id == made.chain_id
 
 
-def test_the_chain_id_is_over_everything() -> None:
+def test_the_chain_id_is_the_hash_of_all_genesis_fields() -> None:
     tag = b"consilium/genesis/1"
     validators = [[validator.key, validator.institution] for validator in GENESIS.validators]
     fields = [1, "north and south", 1_700_000_000_000, validators, [["identity.found", b"\x90"]]]
@@ -62,7 +64,7 @@ def test_the_chain_id_is_over_everything() -> None:
     )
 
 
-def test_people_can_read_it() -> None:
+def test_the_genesis_file_is_indented_and_shows_the_chain_id() -> None:
     text = genesis_to_json(GENESIS).decode()
     assert text.endswith("}\n")
     assert GENESIS.chain_id.hex() in text
@@ -118,11 +120,11 @@ def test_white_space_does_not_matter(reformat: Any) -> None:
         {"more": 1},
     ],
 )
-def test_a_changed_file(changes: dict[str, Any]) -> None:
+def test_a_modified_genesis_file_is_rejected(changes: dict[str, Any]) -> None:
     assert code_of(as_file(document(**changes))) == "genesis.malformed"
 
 
-def test_what_the_refusal_says() -> None:
+def test_the_error_explains_what_is_wrong_with_the_genesis_file() -> None:
     for changes, words in (
         ({"time_ms": 1}, "the chain id does not match"),
         ({"format": "another/1"}, "the format is not"),
@@ -139,13 +141,13 @@ def test_what_the_refusal_says() -> None:
 
 
 @pytest.mark.parametrize("missing", sorted(document()))
-def test_a_member_left_out(missing: str) -> None:
+def test_a_genesis_file_with_a_missing_field_is_rejected(missing: str) -> None:
     assert code_of(as_file({name: value for name, value in document().items() if name != missing})) == (
         "genesis.malformed"
     )
 
 
-def test_two_readings() -> None:
+def test_an_ambiguous_genesis_file_is_rejected() -> None:
     """A member twice, or one that only people read: what founders saw would not be what nodes run."""
     text = genesis_to_json(GENESIS).decode()
     twice = text.replace('"network"', '"network": "another name",\n  "network"', 1)
@@ -177,11 +179,11 @@ def test_two_readings() -> None:
     ],
     ids=range(14),
 )
-def test_what_is_no_genesis_file(raw: bytes) -> None:
+def test_bytes_that_are_not_a_genesis_file_are_rejected(raw: bytes) -> None:
     assert code_of(raw) == "genesis.malformed"
 
 
-def test_any_changed_byte_is_refused_or_means_the_same() -> None:
+def test_changing_any_byte_is_rejected_or_gives_the_same_genesis() -> None:
     raw = genesis_to_json(GENESIS)
     survivors = []
     for at in range(len(raw)):
@@ -195,7 +197,7 @@ def test_any_changed_byte_is_refused_or_means_the_same() -> None:
     assert b"".join(survivors).strip() == b""  # white space only
 
 
-def test_block_zero() -> None:
+def test_the_genesis_block_has_the_expected_header_and_no_batches() -> None:
     block = genesis_block(GENESIS)
     header = block.header
     assert (header.height, header.time_ms, header.chain_id) == (0, GENESIS.time_ms, GENESIS.chain_id)
@@ -206,13 +208,13 @@ def test_block_zero() -> None:
     assert block.batches == []
 
 
-def test_the_order_of_validators_is_part_of_the_document() -> None:
+def test_the_order_of_validators_changes_the_chain_id() -> None:
     turned = Genesis(1, GENESIS.network, GENESIS.time_ms, GENESIS.validators[::-1], GENESIS.operations)
     assert turned.validator_set == GENESIS.validator_set
     assert turned.chain_id != GENESIS.chain_id
 
 
-def test_two_networks_with_the_same_founders() -> None:
+def test_networks_with_the_same_founders_have_different_chain_ids() -> None:
     other = Genesis(1, GENESIS.network, GENESIS.time_ms + 1, GENESIS.validators, GENESIS.operations)
     assert other.chain_id != GENESIS.chain_id
     assert Validator(some("k"), bytes(16)) not in GENESIS.validators

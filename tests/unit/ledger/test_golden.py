@@ -36,13 +36,13 @@ def built() -> dict[str, list[dict[str, Any]]]:
 
 
 @by_kind
-def test_the_files_are_what_the_code_makes(kind: Kind, built: dict[str, list[dict[str, Any]]]) -> None:
+def test_the_code_reproduces_the_golden_files(kind: Kind, built: dict[str, list[dict[str, Any]]]) -> None:
     assert load(kind) == json.loads(json.dumps(built[kind.name]))
 
 
 @by_kind
 @pytest.mark.usefixtures("built")
-def test_from_the_file_alone(kind: Kind) -> None:
+def test_golden_bytes_give_their_recorded_digests_or_errors(kind: Kind) -> None:
     for case in load(kind):
         raw = bytes.fromhex(case["raw"])
         if "refused" in case:
@@ -56,14 +56,14 @@ def test_from_the_file_alone(kind: Kind) -> None:
 
 
 @by_kind
-def test_the_fields_are_the_bytes_by_another_decoder(kind: Kind) -> None:
+def test_an_independent_decoder_reads_the_recorded_fields(kind: Kind) -> None:
     for case in load(kind):
         if "refused" not in case:
             assert wire_cases.shown(msgpack.unpackb(bytes.fromhex(case["raw"]))) == case["fields"]
 
 
 @by_kind
-def test_each_file_has_both_kinds_of_cases(kind: Kind) -> None:
+def test_each_golden_file_has_valid_and_invalid_cases(kind: Kind) -> None:
     cases = load(kind)
     assert sum("fields" in case for case in cases) >= 2
     refused = [case for case in cases if "refused" in case]

@@ -56,11 +56,11 @@ KNOWN_ROOTS = {
 
 
 @pytest.mark.parametrize("count", sorted(KNOWN_ROOTS))
-def test_known_roots(count: int) -> None:
+def test_roots_match_the_known_test_vectors(count: int) -> None:
     assert merkle.merkle_root(KNOWN_LEAVES[:count]).hex() == KNOWN_ROOTS[count]
 
 
-def test_the_empty_tree() -> None:
+def test_the_empty_tree_has_the_hash_of_no_bytes_as_its_root() -> None:
     assert (
         merkle.merkle_root([]) == MountainRange().root() == merkle.EMPTY_ROOT == hashlib.sha256(b"").digest()
     )
@@ -71,7 +71,7 @@ def leaves_of(count: int) -> list[bytes]:
 
 
 @pytest.mark.parametrize("count", [*range(1, 40), 63, 64, 65, 100])
-def test_roots_and_paths_equal_the_twin(count: int) -> None:
+def test_roots_and_paths_match_the_reference_implementation(count: int) -> None:
     leaves = leaves_of(count)
     root = merkle.merkle_root(leaves)
     assert root == twin_root(leaves)
@@ -81,7 +81,7 @@ def test_roots_and_paths_equal_the_twin(count: int) -> None:
         assert merkle.verify_inclusion(merkle.leaf_hash(leaves[index]), index, count, proof.path, root)
 
 
-def test_the_mountain_range_is_the_same_tree() -> None:
+def test_the_mountain_range_gives_the_same_roots_and_proofs_as_the_tree() -> None:
     leaves = leaves_of(130)
     stored: dict[NodePosition, bytes] = {}
     frontier = MountainRange()
@@ -99,7 +99,7 @@ def test_the_mountain_range_is_the_same_tree() -> None:
             assert proof == merkle.inclusion_proof(leaves[:size], index)
 
 
-def test_append_is_grow() -> None:
+def test_append_and_grow_give_the_same_mountain_range() -> None:
     a = b = MountainRange()
     for leaf in leaves_of(9):
         a, b = a.append(merkle.leaf_hash(leaf)), b.grow(merkle.leaf_hash(leaf))[0]
@@ -107,7 +107,7 @@ def test_append_is_grow() -> None:
     assert (a.count, len(a.peaks)) == (9, 2)
 
 
-def test_a_range_whose_peaks_do_not_fit_is_not_well_formed() -> None:
+def test_a_mountain_range_with_the_wrong_number_of_peaks_is_malformed() -> None:
     assert not MountainRange(count=3, peaks=(bytes(32),)).well_formed()
 
 
@@ -154,7 +154,7 @@ def test_index_and_size_fix_the_length_of_the_path() -> None:
     assert not merkle.verify_inclusion(leaf, 0, 2, [x[:31]], merkle.node_hash(leaf, x[:31]))
 
 
-def test_a_node_is_no_leaf() -> None:
+def test_an_inner_node_cannot_be_passed_off_as_a_leaf() -> None:
     """An inner node cannot be passed off as a leaf of a smaller tree: the domains differ."""
     leaves = leaves_of(4)
     inner = [merkle.node_hash(merkle.leaf_hash(a), merkle.leaf_hash(b)) for a, b in (leaves[:2], leaves[2:])]
@@ -165,7 +165,7 @@ def test_a_node_is_no_leaf() -> None:
 
 
 @pytest.mark.parametrize("index", [-1, 3])
-def test_no_proof_outside_the_tree(index: int) -> None:
+def test_a_proof_for_an_index_outside_the_tree_raises_index_error(index: int) -> None:
     with pytest.raises(IndexError):
         merkle.inclusion_proof(leaves_of(3), index)
     with pytest.raises(IndexError):

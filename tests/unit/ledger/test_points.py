@@ -40,7 +40,7 @@ scalars = st.one_of(
 
 @settings(max_examples=60)
 @given(anything, anything)
-def test_a_sum_is_that_of_the_curve_or_none(left: bytes, right: bytes) -> None:
+def test_add_points_matches_the_reference_curve(left: bytes, right: bytes) -> None:
     one, other = curve.decode_in_group(left), curve.decode_in_group(right)
     expected = None if one is None or other is None else curve.encode(curve.add(one, other))
     assert crypto.add_points(left, right) == expected
@@ -48,7 +48,7 @@ def test_a_sum_is_that_of_the_curve_or_none(left: bytes, right: bytes) -> None:
 
 @settings(max_examples=60)
 @given(scalars, anything)
-def test_a_multiple_is_that_of_the_curve_or_none(scalar: bytes, point: bytes) -> None:
+def test_multiply_point_matches_the_reference_curve(scalar: bytes, point: bytes) -> None:
     found, number = curve.decode_in_group(point), int.from_bytes(scalar, "little")
     is_scalar = len(scalar) == 32 and number < GROUP_ORDER
     expected = None if found is None or not is_scalar else curve.encode(curve.multiply(number, found))
@@ -56,7 +56,9 @@ def test_a_multiple_is_that_of_the_curve_or_none(scalar: bytes, point: bytes) ->
 
 
 @given(anything, anything, st.binary(max_size=70))
-def test_a_question_about_any_bytes_has_an_answer(key: bytes, digest: bytes, signature: bytes) -> None:
+def test_verify_and_is_group_point_accept_arbitrary_bytes_without_raising(
+    key: bytes, digest: bytes, signature: bytes
+) -> None:
     assert not crypto.verify(key, crypto.Digest(digest), signature)
     assert crypto.is_group_point(key) == (
         key != NEUTRAL_POINT and crypto.add_points(key, NEUTRAL_POINT) == key
@@ -65,7 +67,7 @@ def test_a_question_about_any_bytes_has_an_answer(key: bytes, digest: bytes, sig
 
 @given(numbers, numbers)
 @settings(max_examples=30)
-def test_multiples_add_up(one: int, other: int) -> None:
+def test_scalar_multiplication_distributes_over_addition(one: int, other: int) -> None:
     """So a contract can hold a sum against its parts without seeing any of them."""
     base = curve.encode(curve.BASE)
     left, right, both = (
@@ -75,7 +77,7 @@ def test_multiples_add_up(one: int, other: int) -> None:
     assert crypto.add_points(left, right) == both
 
 
-def test_a_point_and_its_opposite_are_nothing_and_nothing_changes_nothing() -> None:
+def test_the_neutral_point_is_the_identity_and_the_sum_of_opposites() -> None:
     point = curve.encode(curve.BASE)
     opposite = crypto.multiply_point((GROUP_ORDER - 1).to_bytes(32, "little"), point)
     assert opposite is not None
@@ -86,7 +88,7 @@ def test_a_point_and_its_opposite_are_nothing_and_nothing_changes_nothing() -> N
 
 
 @pytest.mark.parametrize("point", [one for one in SMALL if one != NEUTRAL_POINT])
-def test_a_point_outside_the_group_is_in_no_sum(point: bytes) -> None:
+def test_a_point_outside_the_group_cannot_be_added_or_multiplied(point: bytes) -> None:
     """libsodium adds it: a sum would be off by something that no multiple shows."""
     assert crypto.add_points(point, curve.encode(curve.BASE)) is None
     assert crypto.multiply_point((8).to_bytes(32, "little"), point) is None

@@ -168,14 +168,14 @@ def first_inclusion(leaf: bytes, raw: bytes, root: bytes) -> bool:
     return merkle.verify_inclusion(merkle.leaf_hash(leaf), proof.index, proof.size, proof.path, root)
 
 
-def test_the_code_still_makes_the_golden_files() -> None:
+def test_the_code_reproduces_the_golden_proof_files() -> None:
     assert make_state() == STATE
     assert make_trees() == TREES
 
 
 @pytest.mark.parametrize("case", STATE, ids=lambda case: f"{case['keys_in_state']} keys")
 @pytest.mark.parametrize("verifier", [first_verifier, second_verifier])
-def test_state_proofs(
+def test_golden_state_proofs_verify_and_altered_ones_fail(
     case: dict[str, Any], verifier: Callable[[bytes, bytes, bytes | None, bytes], bool]
 ) -> None:
     root, key, raw = (bytes.fromhex(case[name]) for name in ("state_root", "key", "proof"))
@@ -191,7 +191,9 @@ def test_state_proofs(
 
 @pytest.mark.parametrize("case", TREES, ids=lambda case: case["proof"][2:8])
 @pytest.mark.parametrize("verifier", [first_inclusion, second_inclusion])
-def test_inclusion_proofs(case: dict[str, Any], verifier: Callable[[bytes, bytes, bytes], bool]) -> None:
+def test_golden_inclusion_proofs_verify_and_altered_ones_fail(
+    case: dict[str, Any], verifier: Callable[[bytes, bytes, bytes], bool]
+) -> None:
     leaf, root, raw = (bytes.fromhex(case[name]) for name in ("leaf", "root", "proof"))
     assert verifier(leaf, raw, root)
     assert not verifier(leaf + b"\x00", raw, root)
@@ -201,7 +203,7 @@ def test_inclusion_proofs(case: dict[str, Any], verifier: Callable[[bytes, bytes
         assert not verifier(leaf, flipped, root)
 
 
-def test_mountain_ranges() -> None:
+def test_golden_mountain_ranges_have_their_recorded_roots() -> None:
     for case in TREES:
         raw = bytes.fromhex(case["mountain_range"])
         frontier = codec.decode(raw, MountainRange, merkle.MOUNTAIN_RANGE_BYTES_MAX)

@@ -58,7 +58,7 @@ def flips(raw: bytes, masks: tuple[int, ...]) -> list[bytes]:
 
 
 @by_case
-def test_it_proves_what_it_should(case: Case) -> None:
+def test_both_verifiers_return_the_expected_statement(case: Case) -> None:
     proved = dataclasses.asdict(verify_receipt(case.receipt, case.genesis, case.trusted))
     for name, value in case.proves.items():
         assert proved[name] == value
@@ -69,7 +69,7 @@ def test_it_proves_what_it_should(case: Case) -> None:
     assert code == (proved["leaf"] and proved["leaf"].code)
 
 
-def test_the_kinds_are_all_there() -> None:
+def test_the_cases_cover_every_statement_kind_and_optional_part() -> None:
     receipts = [decode_receipt(case.receipt) for case in CASES]
     assert {type(receipt.statement).__name__ for receipt in receipts} == {
         "TransactionStatement",
@@ -93,7 +93,7 @@ def test_state_is_proved_as_of_each_height() -> None:
     ]
 
 
-def test_the_words_of_a_verdict_come_with_it() -> None:
+def test_a_verdict_receipt_includes_the_result_and_the_transaction() -> None:
     proved = verify_receipt(CASES[2].receipt, CASES[2].genesis)
     assert proved.leaf is not None
     assert (proved.leaf.code, proved.leaf.failed, proved.leaf.results) == ("identity.last_key", 0, [])
@@ -102,7 +102,7 @@ def test_the_words_of_a_verdict_come_with_it() -> None:
 
 
 @pytest.mark.parametrize("case", [case for case in CASES if case.trusted is None], ids=lambda case: case.name)
-def test_a_trusted_header_on_the_way_is_no_hindrance(case: Case) -> None:
+def test_any_header_in_a_receipt_can_be_the_trusted_header(case: Case) -> None:
     receipt = decode_receipt(case.receipt)
     on_the_way = [receipt.header, receipt.top, *(change.header for change in receipt.changes)]
     for header in on_the_way:
@@ -113,7 +113,7 @@ def test_a_trusted_header_on_the_way_is_no_hindrance(case: Case) -> None:
 
 
 @by_forged
-def test_what_is_wrong_is_refused(case: Forged) -> None:
+def test_both_verifiers_reject_a_forged_receipt(case: Forged) -> None:
     with pytest.raises(Refused) as raised:
         verify_receipt(case.receipt, case.genesis, case.trusted)
     assert raised.value.code == case.code
@@ -122,7 +122,7 @@ def test_what_is_wrong_is_refused(case: Forged) -> None:
 
 @pytest.mark.integration
 @by_case
-def test_any_changed_byte_makes_it_worthless(case: Case) -> None:
+def test_a_receipt_with_any_byte_changed_is_rejected(case: Case) -> None:
     changed = flips(case.receipt, (0x01, 0x80, 0xFF))
     assert [raw for raw in changed if by_product(case, raw)] == []
     assert [raw for raw in changed[::3] if by_twin(case, raw)] == []
@@ -130,7 +130,7 @@ def test_any_changed_byte_makes_it_worthless(case: Case) -> None:
 
 @pytest.mark.integration
 @by_case
-def test_the_checksum_is_not_what_protects(case: Case) -> None:
+def test_a_changed_receipt_is_rejected_even_with_a_corrected_checksum(case: Case) -> None:
     """With the checksum put right after each change, nothing verifies but the absence of another key.
 
     Every byte of each small receipt, and of each large one so many.
@@ -154,7 +154,7 @@ def _unchecked(raw: bytes) -> Receipt:
 
 
 @by_case
-def test_cut_or_lengthened(case: Case) -> None:
+def test_a_truncated_or_extended_receipt_is_rejected(case: Case) -> None:
     for size in range(0, len(case.receipt), 7):
         assert by_product(case, case.receipt[:size]) is None
     assert by_product(case, case.receipt + case.receipt) is None
@@ -162,7 +162,7 @@ def test_cut_or_lengthened(case: Case) -> None:
 
 @settings(max_examples=300)
 @given(st.data())
-def test_the_two_verifiers_agree_on_anything(data: st.DataObject) -> None:
+def test_both_verifiers_agree_on_randomly_changed_receipts(data: st.DataObject) -> None:
     case = data.draw(st.sampled_from(CASES))
     raw = bytearray(case.receipt)
     for _ in range(data.draw(st.integers(1, 3))):
@@ -182,7 +182,7 @@ def test_the_two_verifiers_agree_on_anything(data: st.DataObject) -> None:
         )
 
 
-def test_old_keys_can_forge_and_a_trusted_header_narrows_it() -> None:
+def test_a_trusted_header_rejects_a_receipt_forged_with_old_keys() -> None:
     """The assumption that docs/concepts/receipts.md states: it is real, and this is what `trusted` is for."""
     world = quiet()
     raw = forked_receipt(world)
@@ -195,7 +195,7 @@ def test_old_keys_can_forge_and_a_trusted_header_narrows_it() -> None:
 # ---- crossing changes of the validator set
 
 
-def test_every_height_of_a_restless_chain_from_everywhere() -> None:
+def test_every_height_is_provable_from_every_header_across_validator_changes() -> None:
     world = restless()
     build, text = builder(world), genesis_to_json(world.genesis)
     tip = world.store.tip.height
@@ -215,7 +215,7 @@ SETS = st.lists(st.lists(st.integers(0, 9), min_size=1, max_size=7, unique=True)
 
 @settings(max_examples=25)
 @given(SETS)
-def test_any_sequence_of_sets(sets: list[list[int]]) -> None:
+def test_a_receipt_verifies_across_any_sequence_of_validator_sets(sets: list[list[int]]) -> None:
     world = found([validator(f"v{number}") for number in sets[0]])
     world.block([world.sign("value", put((KEY, b"here")))])
     for number, members in enumerate(sets[1:]):
@@ -228,7 +228,7 @@ def test_any_sequence_of_sets(sets: list[list[int]]) -> None:
     assert twin.verify(raw, genesis_to_json(world.genesis), None)["value"] == b"here"
 
 
-def test_a_change_costs_what_changed() -> None:
+def test_a_receipt_contains_only_the_validators_that_changed() -> None:
     """Sixty validators, one of whom changes: the receipt carries one validator, not sixty."""
     sixty = council(60, "many")
     world = found(sixty)
@@ -243,7 +243,7 @@ def test_a_change_costs_what_changed() -> None:
 
 
 @pytest.mark.parametrize("size", [*range(1, 18), 31, 32, 33, 64, 65])
-def test_paths_lead_to_the_root(size: int) -> None:
+def test_merkle_paths_lead_to_the_root(size: int) -> None:
     leaves = [b"leaf %d" % number for number in range(size)]
     for index, leaf in enumerate(leaves):
         path = merkle_path(leaf, inclusion_proof(leaves, index))
@@ -251,7 +251,7 @@ def test_paths_lead_to_the_root(size: int) -> None:
 
 
 @given(st.lists(st.sampled_from([b"a", b"b"]), min_size=1, max_size=12), st.data())
-def test_paths_among_equal_leaves(leaves: list[bytes], data: st.DataObject) -> None:
+def test_merkle_paths_lead_to_the_root_if_leaves_repeat(leaves: list[bytes], data: st.DataObject) -> None:
     index = data.draw(st.integers(0, len(leaves) - 1))
     path = merkle_path(leaves[index], inclusion_proof(leaves, index))
     assert twin.top_of_path(leaves[index], [path.left, path.siblings]) == merkle_root(leaves)
@@ -294,7 +294,7 @@ def golden() -> dict[str, Any]:
     return {"genesis": {name: text for text, name in genesis_names.items()}, "receipts": entries}
 
 
-def test_the_golden_file_is_what_the_code_makes() -> None:
+def test_the_code_reproduces_the_golden_receipts() -> None:
     made = golden()
     if os.environ.get("CONSILIUM_REWRITE_GOLDEN"):
         GOLDEN.write_text(json.dumps(made, indent=1) + "\n", encoding="utf-8")
@@ -302,7 +302,7 @@ def test_the_golden_file_is_what_the_code_makes() -> None:
 
 
 @pytest.mark.parametrize("name", ["product", "twin"])
-def test_from_the_golden_file_alone(name: str) -> None:
+def test_golden_receipts_verify_or_fail_as_recorded(name: str) -> None:
     document = json.loads(GOLDEN.read_text(encoding="utf-8"))
     for entry in document["receipts"]:
         text = document["genesis"][entry["genesis"]].encode()

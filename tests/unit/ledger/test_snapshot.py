@@ -55,7 +55,7 @@ def hash_of(rows: list[StateRow], prefix: bytes = b"") -> bytes:
 # --- parts of the state ---------------------------------------------------------------------------------------------
 
 
-def test_rows_that_are_all_there_is_are_accepted() -> None:
+def test_a_complete_set_of_rows_is_accepted() -> None:
     for count in (1, 24, 25, 300):
         rows = rows_of(count)
         checked = check_rows(RowsPart(rows), b"", hash_of(rows))
@@ -65,7 +65,7 @@ def test_rows_that_are_all_there_is_are_accepted() -> None:
     assert check_rows(RowsPart([]), b"", EMPTY_STATE_ROOT).nodes == ()
 
 
-def test_rows_that_lack_one_or_have_another_or_stand_otherwise_are_refused() -> None:
+def test_missing_extra_changed_or_reordered_rows_are_rejected() -> None:
     rows = rows_of(40)
     expected = hash_of(rows)
     twice = sorted([*rows, rows[3]], key=lambda row: key_hash(row.key))
@@ -102,7 +102,7 @@ def branch_of(count: int) -> tuple[BranchPart, bytes, list[tuple[int, bytes]]]:
     return part, subtree.hash, [(slot, child.hash) for slot, child in children]
 
 
-def test_a_branch_gives_the_hashes_of_its_slots() -> None:
+def test_check_branch_returns_the_child_hashes_and_rejects_a_wrong_branch() -> None:
     part, expected, children = branch_of(30)
     assert check_branch(part, expected) == children
     for wrong in (
@@ -140,7 +140,7 @@ def worlds() -> list[World]:
     return [quiet(), restless()]
 
 
-def test_a_manifest_of_every_height_is_proved_from_genesis() -> None:
+def test_the_manifest_at_every_height_verifies_against_the_genesis() -> None:
     for world in worlds():
         for height in range(1, world.store.tip.height):
             raw = codec.encode(make_manifest(world.store, height))
@@ -155,7 +155,7 @@ def test_a_manifest_of_every_height_is_proved_from_genesis() -> None:
             assert below == world.store.certificate(height)
 
 
-def test_a_manifest_names_its_chain_and_its_version() -> None:
+def test_a_manifest_of_another_chain_or_version_is_rejected() -> None:
     manifest = make_manifest(quiet().store, 3)
     assert code(lambda: check_manifest(manifest, large().genesis)) == "snapshot.wrong_chain"
     later = codec.encode(replace(manifest, version=2))
@@ -164,7 +164,7 @@ def test_a_manifest_names_its_chain_and_its_version() -> None:
     assert code(lambda: decode_manifest(bytes(MANIFEST_BYTES_MAX + 1))) == "codec.oversized"
 
 
-def test_manifests_that_lie_are_refused() -> None:
+def test_forged_manifests_are_rejected() -> None:
     world = restless()
     store, top = world.store, world.store.tip.height - 1
     good = make_manifest(store, top)
@@ -190,7 +190,7 @@ def test_manifests_that_lie_are_refused() -> None:
     check_manifest(at_change, world.genesis)
 
 
-def test_ghsa_g5xx_c4hv_9ccc_a_field_of_a_validator_that_is_not_what_was_sealed() -> None:
+def test_ghsa_g5xx_c4hv_9ccc_a_changed_validator_field_is_rejected() -> None:
     """A state that was fetched named another proposer, for one field of the set was covered by no hash: whoever took it
     voted on another chain. Here every field is."""
     world = restless()
@@ -209,7 +209,7 @@ def test_ghsa_g5xx_c4hv_9ccc_a_field_of_a_validator_that_is_not_what_was_sealed(
     assert bent > 1
 
 
-def test_a_change_at_the_top_must_be_the_top() -> None:
+def test_a_validator_change_at_the_top_height_must_use_the_manifests_header() -> None:
     """A header with the top's height that is sealed, and is another, would be a fork: it cannot stand for the top."""
     world = restless()
     height = world.store.set_changes(0, world.store.tip.height)[0]
@@ -224,7 +224,7 @@ def test_a_change_at_the_top_must_be_the_top() -> None:
 
 
 @pytest.mark.integration
-def test_a_manifest_with_any_byte_changed_proves_nothing_else() -> None:
+def test_a_manifest_with_any_byte_changed_is_rejected() -> None:
     """Flipping a bit of a seal makes it invalid; of the height, the header or a set, the seals no longer fit."""
     world = restless()
     manifest = make_manifest(world.store, world.store.tip.height - 1)
@@ -249,7 +249,7 @@ def test_a_manifest_with_any_byte_changed_proves_nothing_else() -> None:
 # --- blocks and receipts --------------------------------------------------------------------------------------------
 
 
-def test_a_run_of_blocks_hangs_from_its_successor() -> None:
+def test_a_run_of_blocks_is_verified_against_its_successors_parent_hash() -> None:
     store = quiet().store
     blocks = [store.block(height) for height in range(1, 6)]
     last = store.header(6).parent
@@ -268,7 +268,7 @@ def test_a_run_of_blocks_hangs_from_its_successor() -> None:
         assert code(partial(check_run, wrong, 5, last)) == "snapshot.invalid"
 
 
-def test_a_run_of_blocks_ends_above_genesis() -> None:
+def test_a_run_of_blocks_must_not_include_the_genesis_block() -> None:
     """A run that reaches down to genesis itself hangs together, and is one block too long: nobody needs it, and below
     it nothing could ever be joined."""
     store = quiet().store
@@ -276,7 +276,7 @@ def test_a_run_of_blocks_ends_above_genesis() -> None:
     assert code(partial(check_run, blocks, 5, store.header(6).parent)) == "snapshot.invalid"
 
 
-def test_receipts_hang_from_the_next_header() -> None:
+def test_receipts_are_verified_against_the_next_headers_root() -> None:
     store = quiet().store
     leaves, root = store.leaves(1), store.header(2).receipts_root
     assert check_leaves(leaves, root) == list(store.transactions(1).ids)

@@ -45,7 +45,7 @@ def test_an_overlay_reads_what_it_wrote(
 
 
 @given(STATES, STEPS, STEPS)
-def test_growth_is_what_state_is_longer_by_than_when_it_was_last_kept(
+def test_growth_is_the_change_in_state_size_since_the_last_committed_writes(
     base: dict[bytes, bytes],
     kept: list[tuple[bytes, bytes | None]],
     steps: list[tuple[bytes, bytes | None]],
@@ -65,7 +65,7 @@ def test_growth_is_what_state_is_longer_by_than_when_it_was_last_kept(
 
 
 @given(STATES, st.lists(st.tuples(STEPS, st.sets(KEYS), st.booleans()), max_size=5))
-def test_what_is_not_kept_never_was(
+def test_dropped_writes_leave_no_trace(
     base: dict[bytes, bytes], transactions: list[tuple[list[tuple[bytes, bytes | None]], set[bytes], bool]]
 ) -> None:
     """As a block does: its transactions one after the other on one overlay, the refused ones taken back."""
@@ -92,7 +92,7 @@ def test_what_is_not_kept_never_was(
     assert below.values == twin
 
 
-def test_the_base_is_asked_once() -> None:
+def test_each_key_is_read_from_the_base_state_only_once() -> None:
     asked: list[bytes] = []
 
     class Base:
@@ -121,7 +121,7 @@ def test_changes_do_not_depend_on_the_order_of_writing(
     assert one.changes() == other.changes()
 
 
-def test_bounds() -> None:
+def test_keys_and_values_outside_the_size_limits_are_rejected() -> None:
     overlay = Overlay(MemoryState())
     overlay.put(bytes(STATE_KEY_BYTES_MAX), bytes(STATE_VALUE_BYTES_MAX))
     for key, value in (
@@ -134,7 +134,7 @@ def test_bounds() -> None:
     assert len(overlay.changes()) == 1
 
 
-def test_deleting_what_is_not_there_changes_nothing() -> None:
+def test_writes_without_a_net_effect_give_no_changes() -> None:
     overlay = Overlay(MemoryState({b"a": b"1"}))
     overlay.delete(b"b")
     overlay.put(b"c", b"1")
@@ -150,7 +150,7 @@ def pointed_at(state, key):
 
 
 @given(st.lists(st.tuples(st.sampled_from(["put", "delete", "keep", "drop", "ask"]), KEYS, KEYS)))
-def test_what_is_recalled_is_what_asking_anew_gives(steps) -> None:
+def test_a_cached_query_gives_the_same_result_as_a_fresh_one(steps) -> None:
     overlay = Overlay(MemoryState({b"a": b"b", b"b": b"c"}))
     for step, key, value in steps:
         if step == "ask":
@@ -160,7 +160,7 @@ def test_what_is_recalled_is_what_asking_anew_gives(steps) -> None:
         assert overlay.recall(pointed_at, b"a") == pointed_at(overlay, b"a")
 
 
-def test_a_question_is_asked_again_only_when_what_it_read_changes() -> None:
+def test_a_cached_query_reruns_only_when_a_key_that_it_read_changes() -> None:
     overlay, asked = Overlay(MemoryState({b"a": b"b"})), []
 
     def question(state, key):

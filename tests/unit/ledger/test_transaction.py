@@ -24,10 +24,10 @@ from consilium.ledger.transaction import (
     Verified,
     check_time,
     identity_of,
+    mark_verified,
     open_transaction,
     sign_transaction,
     transaction_id,
-    verify_found,
     verify_transaction,
     verify_transactions,
 )
@@ -59,7 +59,7 @@ def tagged(tag: str, data: bytes) -> bytes:
     return hashlib.sha256(bytes([len(tag)]) + tag.encode() + b"\x00" + data).digest()
 
 
-def test_what_is_signed() -> None:
+def test_the_signature_covers_the_tagged_hash_of_all_other_fields() -> None:
     signed = sign(Operation("a", b"1"), Operation("b", b""))
     fields = [1, CHAIN, SENDER, KEY.public, NONCE, 1_000_000, [["a", b"1"], ["b", b""]]]
     assert signed.id == tagged("consilium/transaction/1", msgpack.packb(fields))
@@ -70,7 +70,9 @@ def test_what_is_signed() -> None:
     st.lists(st.tuples(st.text(min_size=1, max_size=48), st.binary(max_size=300)), min_size=1, max_size=40),
     st.integers(0, 2**63 - 1),
 )
-def test_there_and_back(operations: list[tuple[str, bytes]], valid_until: int) -> None:
+def test_a_signed_transaction_round_trips_through_verification(
+    operations: list[tuple[str, bytes]], valid_until: int
+) -> None:
     signed = sign(*(Operation(name, body) for name, body in operations), valid_until=valid_until)
     verified = verify_transaction(signed.raw, CHAIN)
     assert (verified.value, verified.raw, verified.id) == (signed.value, signed.raw, signed.id)
@@ -85,7 +87,7 @@ def test_the_signature_is_not_in_the_id() -> None:
 
 
 @pytest.mark.parametrize("place", range(7))
-def test_every_other_field_is(place: int) -> None:
+def test_every_field_except_the_signature_changes_the_id(place: int) -> None:
     signed = sign()
     others = [
         replace(signed.value, version=2),
@@ -103,7 +105,7 @@ def test_every_other_field_is(place: int) -> None:
     }.get(place, "transaction.bad_signature")
 
 
-def test_operations_do_not_run_together() -> None:
+def test_moving_bytes_between_operation_fields_changes_the_id() -> None:
     """Bytes moved from a name to a body, or from one operation to the next, are another statement."""
     ids = {
         sign(*operations).id
@@ -126,11 +128,11 @@ def test_any_changed_bit_is_refused() -> None:
 
 
 @pytest.mark.parametrize("version", [0, 2, 2**63 - 1])
-def test_versions_to_come(version: int) -> None:
+def test_a_future_transaction_version_is_rejected(version: int) -> None:
     assert code_of(codec.encode(replace(sign().value, version=version))) == "transaction.wrong_version"
 
 
-def test_another_chain() -> None:
+def test_a_transaction_for_another_chain_is_rejected() -> None:
     assert code_of(sign().raw, bytes(32)) == "transaction.wrong_chain"
 
 
@@ -150,13 +152,13 @@ def test_another_chain() -> None:
         ({"valid_until": 2**63}, "codec.malformed"),
     ],
 )
-def test_nothing_is_signed_that_nodes_would_refuse(changes: dict[str, Any], code: str) -> None:
+def test_signing_rejects_a_transaction_that_nodes_would_refuse(changes: dict[str, Any], code: str) -> None:
     with pytest.raises(Refused) as raised:
         sign(**changes)
     assert raised.value.code == code
 
 
-def test_the_largest_that_is_signed() -> None:
+def test_a_transaction_of_the_maximum_size_can_be_signed_and_verified() -> None:
     most = sign(*[Operation("a" * OPERATION_NAME_CHARS_MAX, b"")] * OPERATIONS_MAX)
     assert verify_transaction(most.raw, CHAIN).id == most.id
     room = TRANSACTION_BYTES_MAX - len(sign(*[Operation("a", bytes(16_000))] * 8).raw)
@@ -166,7 +168,7 @@ def test_the_largest_that_is_signed() -> None:
     assert verify_transaction(full.raw, CHAIN).id == full.id
 
 
-def test_only_verifying_makes_a_verified_value() -> None:
+def test_a_verified_transaction_cannot_be_constructed_directly() -> None:
     signed = sign()
     with pytest.raises(TypeError, match="verify function"):
         Verified(signed.value, signed.raw, Digest(bytes(32)), _proof=object())
@@ -185,7 +187,7 @@ def test_only_verifying_makes_a_verified_value() -> None:
         (2**63 - 1, 0, "transaction.too_far_ahead"),
     ],
 )
-def test_the_window(until: int, block: int, code: str | None) -> None:
+def test_check_time_enforces_the_validity_window(until: int, block: int, code: str | None) -> None:
     transaction = sign(valid_until=until).value
     if code is None:
         check_time(transaction, block)
@@ -195,22 +197,22 @@ def test_the_window(until: int, block: int, code: str | None) -> None:
     assert raised.value.code == code
 
 
-def test_identities_come_from_keys() -> None:
+def test_an_identity_is_derived_from_the_hash_of_its_key() -> None:
     assert identity_of(KEY.public) == tagged("consilium/identity/1", KEY.public)[:16]
 
 
-def test_what_is_opened_and_checked_elsewhere_is_what_is_verified_here() -> None:
+def test_checking_the_signature_separately_gives_the_same_result() -> None:
     signed = sign(Operation("a", b"1"))
     forged = signed.raw[:-1] + bytes([signed.raw[-1] ^ 1])
     opened, other = open_transaction(signed.raw, CHAIN), open_transaction(forged, CHAIN)
     good, bad = verify_claims(opened.claim + other.claim)
-    verified = verify_found(opened, bool(good))
+    verified = mark_verified(opened, bool(good))
     assert (verified.value, verified.raw, verified.id) == (signed.value, signed.raw, signed.id)
     with pytest.raises(Refused, match=r"transaction\.bad_signature"):
-        verify_found(other, bool(bad))
+        mark_verified(other, bool(bad))
 
 
-def test_a_list_gives_each_transaction_its_own_result() -> None:
+def test_verifying_a_list_gives_each_transaction_its_own_result() -> None:
     first, second = sign(Operation("a", b"1")), sign(Operation("a", b"2"))
     forged = first.raw[:-1] + bytes([first.raw[-1] ^ 1])
     results = verify_transactions(
@@ -226,7 +228,7 @@ def test_a_list_gives_each_transaction_its_own_result() -> None:
 
 
 @pytest.mark.parametrize("raw", [b"", b"nonsense", sign(chain_id=some("other chain")).raw])
-def test_opening_refuses_all_that_needs_no_signature(raw: bytes) -> None:
+def test_open_transaction_makes_every_check_except_the_signature(raw: bytes) -> None:
     with pytest.raises(Refused) as raised:
         open_transaction(raw, CHAIN)
     assert raised.value.code == code_of(raw)

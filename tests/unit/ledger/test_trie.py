@@ -65,7 +65,7 @@ changes = st.dictionaries(paths, st.one_of(st.none(), st.integers(0, 3).map(valu
 @pytest.mark.integration
 @settings(max_examples=150, deadline=None)
 @given(st.lists(changes, min_size=1, max_size=6))
-def test_every_version_equals_the_twin(blocks: list[dict[bytes, bytes | None]]) -> None:
+def test_every_version_matches_the_reference_implementation(blocks: list[dict[bytes, bytes | None]]) -> None:
     nodes, root, pairs = Nodes(), None, dict[bytes, bytes]()
     history: list[Pairs] = []
     for block in blocks:
@@ -95,7 +95,7 @@ def test_every_version_equals_the_twin(blocks: list[dict[bytes, bytes | None]]) 
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_growing_and_shrinking_across_the_size_of_a_bucket(seed: int) -> None:
+def test_the_root_stays_correct_as_buckets_split_and_merge(seed: int) -> None:
     """Each version aims at a size near the border, so that branches appear and collapse all the time."""
     draw = random.Random(seed)
     universe = list(dict.fromkeys(crowded_path(number) for number in range(90)))
@@ -121,7 +121,7 @@ def test_growing_and_shrinking_across_the_size_of_a_bucket(seed: int) -> None:
         assert (nodes.branches, nodes.buckets, nodes.places) == (fresh.branches, fresh.buckets, fresh.places)
 
 
-def test_bytes_that_look_like_a_key_inside_other_hashes() -> None:
+def test_bytes_inside_other_hashes_are_not_mistaken_for_a_key() -> None:
     """A bucket's bytes may contain a key's hash where no key stands: as a value hash, or across a border."""
     first, second, third = value_of(1), value_of(2), value_of(3)
     low, high = sorted([first, second])
@@ -143,7 +143,7 @@ def test_bytes_that_look_like_a_key_inside_other_hashes() -> None:
 @given(
     st.dictionaries(paths, st.integers(0, 3).map(value_of), max_size=120), st.randoms(use_true_random=False)
 )
-def test_the_root_does_not_depend_on_the_order(pairs: Pairs, draw: random.Random) -> None:
+def test_the_root_does_not_depend_on_the_insertion_order(pairs: Pairs, draw: random.Random) -> None:
     nodes, root = Nodes(), None
     # Long shared prefixes leave few endings: an extra path must be neither a wanted one nor there twice.
     extra = [path for path in dict.fromkeys(map(crowded_path, range(1000, 1040))) if path not in pairs]
@@ -166,7 +166,9 @@ def test_the_root_does_not_depend_on_the_order(pairs: Pairs, draw: random.Random
 @pytest.mark.parametrize(
     "path_of", [crowded_path, lambda number: value_of(number)], ids=["crowded", "spread"]
 )
-def test_proofs_of_presence_and_absence(count: int, path_of: Callable[[int], bytes]) -> None:
+def test_proofs_of_presence_and_absence_verify_only_the_true_value(
+    count: int, path_of: Callable[[int], bytes]
+) -> None:
     pairs = {path_of(number): value_of(number) for number in range(count)}
     nodes = Nodes()
     root = apply_all(pairs, nodes).root
@@ -236,7 +238,7 @@ def branch_hash(bitmap: int, *hashes: bytes) -> bytes:
     return Tag("consilium/state-branch/1").digest(bitmap.to_bytes(2, "big"), *hashes)
 
 
-def test_a_root_over_a_malformed_tree_proves_nothing() -> None:
+def test_a_proof_from_a_malformed_tree_is_rejected() -> None:
     """Such roots are no honest network's; the verifier holds to the form of docs/reference/state.md all the same."""
     path, other, value, x = bytes(32), b"\x01" * 32, value_of(1), value_of(2)
 
@@ -309,7 +311,7 @@ def test_deleting_everything_leaves_no_node() -> None:
     assert (nodes.branches, nodes.buckets, nodes.places) == ({}, {}, {})
 
 
-def test_the_caller_is_told_of_its_faults() -> None:
+def test_duplicate_or_unsorted_keys_and_missing_nodes_raise_errors() -> None:
     nodes = Nodes()
     update = trie.apply(nodes, None, [(b"k", b"v")])
     nodes.take(update)
@@ -322,7 +324,7 @@ def test_the_caller_is_told_of_its_faults() -> None:
 
 
 @pytest.mark.parametrize("damage", [b"", b"\x00", b"short"])
-def test_a_stored_branch_of_the_wrong_form_halts(damage: bytes) -> None:
+def test_a_malformed_stored_branch_breaks_an_invariant(damage: bytes) -> None:
     nodes = Nodes()
     update = apply_all({value_of(number): value_of(0) for number in range(100)}, nodes)
     for node in (

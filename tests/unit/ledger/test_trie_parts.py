@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from consilium.ledger import trie, trie_nodes
-from consilium.ledger.trie_parts import bucket_of, build, find, is_prefix, join, packed, starts_with
+from consilium.ledger.trie_parts import bucket_of, build, find, is_prefix, join, pack_prefix, starts_with
 
 pytestmark = pytest.mark.integration
 
@@ -38,7 +38,9 @@ counts = st.sampled_from([1, 2, 24, 25, 100, 700])
 
 
 @given(counts, st.integers(0, 60), st.integers(1, 20))
-def test_a_whole_trie_is_built_as_a_block_would(count: int, crowded: int, depth: int) -> None:
+def test_building_a_whole_trie_matches_applying_the_same_changes(
+    count: int, crowded: int, depth: int
+) -> None:
     pairs = pairs_of(count, crowded, depth)
     update = trie.apply_hashes(Nodes(), None, pairs)
     subtree, nodes = build(pairs, b"")
@@ -49,7 +51,7 @@ def test_a_whole_trie_is_built_as_a_block_would(count: int, crowded: int, depth:
 
 
 @given(counts, st.integers(0, 60), st.integers(1, 20))
-def test_every_node_is_found_and_is_its_subtree(count: int, crowded: int, depth: int) -> None:
+def test_the_node_at_every_prefix_matches_its_rebuilt_subtree(count: int, crowded: int, depth: int) -> None:
     pairs = pairs_of(count, crowded, depth)
     update = trie.apply_hashes(Nodes(), None, pairs)
     root = update.root
@@ -84,11 +86,11 @@ def test_every_node_is_found_and_is_its_subtree(count: int, crowded: int, depth:
 
 
 @given(st.binary(min_size=32, max_size=32), st.lists(st.integers(0, 15), max_size=64))
-def test_prefixes(path: bytes, nibbles: list[int]) -> None:
+def test_nibble_prefix_helpers_agree_with_hexadecimal_strings(path: bytes, nibbles: list[int]) -> None:
     prefix = bytes(nibbles)
     assert is_prefix(prefix)
     assert starts_with(path, prefix) == path.hex().startswith("".join(f"{n:x}" for n in nibbles))
-    assert packed(prefix).hex() == "".join(f"{n:x}" for n in nibbles).ljust(64, "0")
+    assert pack_prefix(prefix).hex() == "".join(f"{n:x}" for n in nibbles).ljust(64, "0")
     own = bytes(int(digit, 16) for digit in path.hex())
     assert starts_with(path, own[: len(nibbles)])
     assert not is_prefix(prefix + b"\x10")

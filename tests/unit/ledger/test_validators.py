@@ -35,7 +35,7 @@ def set_of(size: int) -> ValidatorSet:
 
 
 @for_each("n", SIZES)
-def test_thresholds(n: int) -> None:
+def test_the_quorum_is_the_smallest_that_tolerates_f_faults(n: int) -> None:
     validators = set_of(n)
     f, quorum = validators.f, validators.quorum
     assert f == max(faulty for faulty in range(n) if n > 3 * faulty or faulty == 0)
@@ -52,14 +52,14 @@ def test_thresholds(n: int) -> None:
 
 
 @pytest.mark.parametrize("n", range(1, 11))
-def test_quorums_by_brute_force(n: int) -> None:
+def test_any_two_quorums_share_an_honest_validator(n: int) -> None:
     """Every pair of quorums, as bit masks, shares more validators than may lie."""
     validators = set_of(n)
     quorums = [mask for mask in range(2**n) if mask.bit_count() == validators.quorum]
     assert min((one & other).bit_count() for one in quorums for other in quorums) > validators.f
 
 
-def test_the_mask_of_lost_turns_fits() -> None:
+def test_the_mask_of_lost_turns_fits_in_63_bits() -> None:
     assert (1 << VALIDATORS_MAX) - 1 <= 2**63 - 1
 
 
@@ -67,7 +67,7 @@ def test_the_mask_of_lost_turns_fits() -> None:
 
 
 @given(st.permutations(range(7)))
-def test_order_does_not_matter(order: list[int]) -> None:
+def test_a_validator_set_does_not_depend_on_the_input_order(order: list[int]) -> None:
     every = members(7)
     shuffled = ValidatorSet([every[place] for place in order])
     assert shuffled == ValidatorSet(every)
@@ -81,7 +81,7 @@ def test_order_does_not_matter(order: list[int]) -> None:
     assert bytes(32) not in shuffled
 
 
-def test_sets_that_differ() -> None:
+def test_different_validator_sets_have_different_hashes() -> None:
     every = members(4)
     moved = Validator(every[0].key, bytes(16))
     sets = [
@@ -97,12 +97,12 @@ def test_sets_that_differ() -> None:
 
 
 @pytest.mark.parametrize("size", [0, VALIDATORS_MAX + 1])
-def test_sizes_that_no_network_has(size: int) -> None:
+def test_a_validator_set_must_have_1_to_60_members(size: int) -> None:
     with pytest.raises(ValueError, match="1 to 60"):
         set_of(size)
 
 
-def test_one_key_for_two() -> None:
+def test_two_validators_cannot_share_a_key() -> None:
     key = some("key")
     with pytest.raises(ValueError, match="same key"):
         ValidatorSet([Validator(key, bytes(16)), Validator(key, b"\x01" * 16)])
@@ -128,7 +128,9 @@ HEIGHTS = st.one_of(st.integers(1, 300), st.sampled_from([64, 128, 640]))
 
 
 @given(st.integers(1, 9), HEIGHTS, st.integers(0, 2**9 - 1), st.integers(0, 9), st.integers(0, 30))
-def test_the_schedule(n: int, height: int, mask: int, parent: int, view: int) -> None:
+def test_the_primary_schedule_matches_the_reference_implementation(
+    n: int, height: int, mask: int, parent: int, view: int
+) -> None:
     validators = set_of(n)
     keys = list(validators.keys)
     lost = {key for place, key in enumerate(keys) if mask >> place & 1}
@@ -141,7 +143,9 @@ def test_the_schedule(n: int, height: int, mask: int, parent: int, view: int) ->
 
 
 @given(st.integers(1, 9), HEIGHTS, st.integers(0, 2**9 - 1), st.integers(0, 9), st.integers(0, 8))
-def test_turns_that_were_lost(n: int, height: int, mask: int, parent: int, view: int) -> None:
+def test_lost_turns_match_the_reference_implementation(
+    n: int, height: int, mask: int, parent: int, view: int
+) -> None:
     """Twin: forgive whom the move skipped, blame who was due, forgive the proposer."""
     validators = set_of(n)
     keys = list(validators.keys)
@@ -160,12 +164,12 @@ def test_turns_that_were_lost(n: int, height: int, mask: int, parent: int, view:
     assert after < 2**n
 
 
-def test_a_stranger_proposes_nothing() -> None:
+def test_a_proposer_outside_the_validator_set_is_rejected() -> None:
     with pytest.raises(ValueError, match="not a validator"):
         lost_after(set_of(4), 1, set_of(4).keys[0], 0, bytes(32))
 
 
-def test_everybody_has_turns_and_the_dead_cost_few() -> None:
+def test_live_validators_get_turns_and_a_dead_one_causes_few_timeouts() -> None:
     """A whole run: validator 2 of 4 is dead. It loses a turn at most every other round, the others have theirs."""
     validators = set_of(4)
     dead = validators.keys[2]
@@ -186,7 +190,7 @@ def test_everybody_has_turns_and_the_dead_cost_few() -> None:
     assert 1 <= timeouts <= 32 // 4
 
 
-def test_nobody_is_skipped_for_ever() -> None:
+def test_a_validator_that_lost_a_turn_is_not_skipped_forever() -> None:
     """A validator that lost a turn long ago has its next but one."""
     validators = set_of(4)
     skipped = validators.keys[1]

@@ -46,7 +46,9 @@ def provision(care: MemoryNetwork, **changes: object) -> consent.Provision:
     return consent.Provision(**{**values, **changes})  # type: ignore[arg-type]
 
 
-async def test_what_a_condition_denies_is_withheld_and_the_rest_is_read(care: MemoryNetwork) -> None:
+async def test_records_that_a_condition_denies_are_withheld_and_the_rest_are_readable(
+    care: MemoryNetwork,
+) -> None:
     made = await imported(care)
     exception = provision(care, depth=1, effect="deny", conditional=True)
     await consenting.grant_provisions(
@@ -62,7 +64,7 @@ async def test_what_a_condition_denies_is_withheld_and_the_rest_is_read(care: Me
     assert [one.payload for one in opened] == [b"Observation 0", b"Observation 2"]
 
 
-async def test_what_a_condition_permits_is_all_that_is_read(care: MemoryNetwork) -> None:
+async def test_only_the_records_that_a_condition_permits_are_readable(care: MemoryNetwork) -> None:
     made = await imported(care)
     await consenting.grant_provisions(
         care.patient,
@@ -182,7 +184,7 @@ async def test_a_custodian_that_did_not_get_the_conditions_is_reported(
     assert care.north.identity in missing
 
 
-async def test_a_fhir_consent_is_taken_in_with_its_original(care: MemoryNetwork) -> None:
+async def test_a_fhir_consent_is_imported_with_its_original(care: MemoryNetwork) -> None:
     made = await imported(care)
     system = "http://terminology.hl7.org/CodeSystem/"
     resource = {

@@ -45,7 +45,7 @@ async def put_at_last(rpc: RpcClient, envelope: bytes) -> bytes:
             await asyncio.sleep(0.05)
 
 
-async def test_a_silent_object_store_holds_up_nothing_else(folder: NodeFolder) -> None:
+async def test_an_unresponsive_object_store_blocks_nothing_else(folder: NodeFolder) -> None:
     envelope = build(1, 1).record.envelope
     with s3_mock(Dialect(silent=True)) as store:
         keep_envelopes_at(folder, store.url)
@@ -63,7 +63,7 @@ async def test_a_silent_object_store_holds_up_nothing_else(folder: NodeFolder) -
         )
 
 
-async def test_the_status_says_that_the_object_store_is_away(
+async def test_the_status_reports_an_unavailable_object_store(
     folder: NodeFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(object_client, "SILENCE_MAX_S", 1.0)

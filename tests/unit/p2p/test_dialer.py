@@ -78,13 +78,13 @@ def trusting() -> ssl.SSLContext:
     return Credentials(TWO).server_context([ONE.public])
 
 
-async def test_a_welcome_is_a_connection(fast: MeshPolicy) -> None:
+async def test_an_accepting_welcome_establishes_a_connection(fast: MeshPolicy) -> None:
     async with server(answering(welcome(CHAIN, Verdict.ACCEPTED)), trusting()) as address:
         assert await dial(address, fast)
 
 
 @pytest.mark.parametrize("verdict", [Verdict.WRONG_CHAIN, Verdict.WRONG_VERSION, Verdict.DUPLICATE])
-async def test_any_other_verdict_is_none(fast: MeshPolicy, verdict: Verdict) -> None:
+async def test_a_rejecting_welcome_establishes_no_connection(fast: MeshPolicy, verdict: Verdict) -> None:
     async with server(answering(welcome(bytes(32), verdict)), trusting()) as address:
         assert not await dial(address, fast)
 
@@ -94,24 +94,24 @@ async def test_any_other_verdict_is_none(fast: MeshPolicy, verdict: Verdict) -> 
     [b"", b"hello?", bytes(70_000), welcome(bytes(32), Verdict.ACCEPTED)],
     ids=lambda frame: frame[:8].hex(),
 )
-async def test_a_welcome_that_is_none_is_a_fault(fast: MeshPolicy, frame: bytes) -> None:
+async def test_a_malformed_welcome_is_a_peer_fault(fast: MeshPolicy, frame: bytes) -> None:
     async with server(answering(frame), trusting()) as address:
         with pytest.raises(PeerFault):
             await dial(address, fast)
 
 
-async def test_who_says_nothing_costs_a_timeout(fast: MeshPolicy) -> None:
+async def test_dialling_a_silent_peer_times_out(fast: MeshPolicy) -> None:
     async with server(answering(), trusting()) as address:
         assert not await dial(address, replace(fast, dial_timeout_s=0.2))
 
 
-async def test_nobody_listens(fast: MeshPolicy) -> None:
+async def test_dialling_a_closed_port_fails(fast: MeshPolicy) -> None:
     async with server(answering(), trusting()) as address:
         pass
     assert not await dial(address, fast)
 
 
-async def test_another_member_at_the_address_is_not_spoken_to(fast: MeshPolicy) -> None:
+async def test_dialling_fails_if_another_member_answers_at_the_address(fast: MeshPolicy) -> None:
     asked = []
 
     async def handler(request: web.BaseRequest) -> web.StreamResponse:
@@ -124,7 +124,9 @@ async def test_another_member_at_the_address_is_not_spoken_to(fast: MeshPolicy) 
     assert asked == []
 
 
-async def test_a_key_that_the_member_vouched_for_is_not_the_member(fast: MeshPolicy, tmp_path: Path) -> None:
+async def test_a_certificate_for_another_key_is_rejected_even_if_the_member_signed_it(
+    fast: MeshPolicy, tmp_path: Path
+) -> None:
     stranger = Ed25519PrivateKey.from_private_bytes(bytes([3]) * 32)
     leaf = (
         x509.CertificateBuilder()
@@ -172,7 +174,7 @@ def test_backoff_doubles_with_jitter_up_to_its_limit() -> None:
     assert len(drawn) > 1, "without jitter all nodes dial in step"
 
 
-async def test_of_a_names_addresses_one_may_be_dead(
+async def test_dialling_succeeds_if_one_of_a_hosts_addresses_is_dead(
     fast: MeshPolicy, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     names.resolve(monkeypatch)
@@ -184,9 +186,7 @@ async def test_of_a_names_addresses_one_may_be_dead(
 
 
 @pytest.mark.parametrize("reset", [False, True], ids=["closed", "reset"])
-async def test_a_peer_that_hangs_up_is_one_thing_however_its_end_arrives(
-    fast: MeshPolicy, reset: bool
-) -> None:
+async def test_a_hang_up_is_reported_the_same_for_a_close_and_a_reset(fast: MeshPolicy, reset: bool) -> None:
     heard: list[object] = []
 
     class Heard(OutageLog):
@@ -205,7 +205,7 @@ async def test_a_peer_that_hangs_up_is_one_thing_however_its_end_arrives(
         return web.Response()
 
     async with server(hang_up, trusting()) as address:
-        dialer = Dialer(CHAIN, fast, absences=Heard())
+        dialer = Dialer(CHAIN, fast, outage_log=Heard())
         try:
             context = Credentials(ONE).client_context(TWO.public)
             assert await dialer.dial(TWO.public, address, context, Lane.VOTES) is None

@@ -109,7 +109,7 @@ def histories(draw: st.DrawFn) -> list[bytes]:
 
 @settings(deadline=None)
 @given(st.lists(messages.filter(lambda m: len(m.body) <= LIMITS.get(m.kind, -1)), max_size=4))
-def test_what_is_cut_is_put_together_again(sent: list[Message]) -> None:
+def test_chunked_messages_are_reassembled(sent: list[Message]) -> None:
     chunker, reassembler = Chunker(), Reassembler(LIMITS)
     got = []
     for number, (kind, body) in enumerate(sent):
@@ -123,7 +123,7 @@ def test_what_is_cut_is_put_together_again(sent: list[Message]) -> None:
 
 @settings(deadline=None, max_examples=300)
 @given(histories())
-def test_the_first_impossible_frame_is_a_fault_and_no_other(frames: list[bytes]) -> None:
+def test_only_the_first_invalid_frame_raises_a_peer_fault(frames: list[bytes]) -> None:
     reassembler = Reassembler(LIMITS)
     got: list[Message] = []
     for count, frame in enumerate(frames, start=1):
@@ -140,7 +140,7 @@ def test_the_first_impossible_frame_is_a_fault_and_no_other(frames: list[bytes])
 
 
 @given(st.binary(max_size=40))
-def test_random_bytes_are_a_message_or_a_fault(raw: bytes) -> None:
+def test_random_bytes_give_a_message_or_a_peer_fault(raw: bytes) -> None:
     expected = twin_reads([raw])
     try:
         message = Reassembler(LIMITS).feed(raw)
@@ -150,15 +150,15 @@ def test_random_bytes_are_a_message_or_a_fault(raw: bytes) -> None:
         assert expected == ([message] if message else [])
 
 
-def test_the_number_wraps() -> None:
+def test_the_message_number_wraps_around() -> None:
     chunker, reassembler = Chunker(), Reassembler({1: 1})
-    chunker._number = reassembler._number = 2**32 - 1
+    chunker._message_number = reassembler._message_number = 2**32 - 1
     for body in (b"a", b"b"):
         assert reassembler.feed(next(chunker.frames(1, body))) == Message(1, body)
 
 
 @pytest.mark.parametrize("size", [0, 1, *(CHUNK_BYTES_MAX + d for d in (-1, 0, 1)), 3 * CHUNK_BYTES_MAX])
-def test_a_limit_is_exact(size: int) -> None:
+def test_the_message_size_limit_is_exact(size: int) -> None:
     def read(limit: int) -> Message | None:
         reassembler = Reassembler({1: limit})
         return [reassembler.feed(frame) for frame in Chunker().frames(1, bytes(size))][-1]
@@ -169,10 +169,10 @@ def test_a_limit_is_exact(size: int) -> None:
             read(size - 1)
 
 
-def test_a_promise_beyond_the_limit_is_refused_before_it_is_kept() -> None:
+def test_a_declared_size_beyond_the_limit_is_rejected_before_buffering() -> None:
     reassembler = Reassembler({1: CHUNK_BYTES_MAX})
     first = next(Chunker().frames(1, bytes(CHUNK_BYTES_MAX + 1)))
-    with pytest.raises(PeerFault, match="beyond its limit"):
+    with pytest.raises(PeerFault, match="exceeds its limit"):
         reassembler.feed(first)
     assert reassembler.held_bytes == 0
 
@@ -186,14 +186,14 @@ def test_a_promise_beyond_the_limit_is_refused_before_it_is_kept() -> None:
         ({1: MESSAGE_BYTES_MAX + 1}, "limit"),
     ],
 )
-def test_limits_that_cannot_be_kept(limits: dict[int, int], wrong: str) -> None:
+def test_invalid_limits_are_rejected(limits: dict[int, int], wrong: str) -> None:
     with pytest.raises(ValueError, match=wrong):
         check_limits(limits)
     assert check_limits({0: 0, 255: MESSAGE_BYTES_MAX}) == {0: 0, 255: MESSAGE_BYTES_MAX}
 
 
 @pytest.mark.parametrize("case", json.loads(GOLDEN.read_text()), ids=lambda case: case["name"])
-def test_golden(case: dict[str, object]) -> None:
+def test_the_frame_encoding_matches_the_golden_bytes(case: dict[str, object]) -> None:
     """`messages` is missing where the frames must be refused."""
     frames = [bytes.fromhex(frame) for frame in case["frames"]]  # type: ignore[attr-defined]
     reassembler = Reassembler({1: 100, 2: 0})
@@ -209,7 +209,7 @@ def test_golden(case: dict[str, object]) -> None:
     assert [message for frame in frames if (message := reassembler.feed(frame))] == sent
 
 
-def test_the_last_flag_is_the_only_flag() -> None:
+def test_flags_other_than_last_chunk_are_rejected() -> None:
     assert LAST == 1
     with pytest.raises(PeerFault, match="flags 0x03"):
         Reassembler({1: 9}).feed(bytes((1, 3, 0, 0, 0, 0, 0, 0)))
@@ -219,12 +219,12 @@ def test_the_last_flag_is_the_only_flag() -> None:
     ("second", "wrong"),
     [
         pytest.param(bytes((1, 1, 0, 1, 0, 0, 0, 0)), "empty chunk", id="nothing at the end"),
-        pytest.param(bytes((2, 1, 0, 1, 0, 0, 0, 0, 9)), "out of place", id="another kind"),
-        pytest.param(bytes((1, 1, 0, 2, 0, 0, 0, 0, 9)), "out of place", id="another index"),
-        pytest.param(bytes((1, 1, 0, 1, 0, 0, 0, 1, 9)), "out of place", id="another message"),
+        pytest.param(bytes((2, 1, 0, 1, 0, 0, 0, 0, 9)), "out-of-order", id="another kind"),
+        pytest.param(bytes((1, 1, 0, 2, 0, 0, 0, 0, 9)), "out-of-order", id="another index"),
+        pytest.param(bytes((1, 1, 0, 1, 0, 0, 0, 1, 9)), "out-of-order", id="another message"),
     ],
 )
-def test_what_may_not_follow_a_full_chunk(second: bytes, wrong: str) -> None:
+def test_an_invalid_continuation_of_a_full_chunk_is_a_peer_fault(second: bytes, wrong: str) -> None:
     limits = {1: 2 * CHUNK_BYTES_MAX, 2: 2 * CHUNK_BYTES_MAX}
     first = bytes((1, 0, 0, 0, 0, 0, 0, 0)) + bytes(CHUNK_BYTES_MAX)
     reassembler = Reassembler(limits)

@@ -18,7 +18,7 @@ CHAIN = bytes(range(32))
 
 
 @pytest.mark.parametrize("case", GOLDEN["hello"], ids=lambda case: case["name"])
-def test_golden_hello(case: dict[str, str]) -> None:
+def test_the_hello_encoding_matches_the_golden_bytes(case: dict[str, str]) -> None:
     raw = bytes.fromhex(case["raw"])
     if "lane" in case:
         assert handshake.hello(CHAIN, Lane[case["lane"]]) == raw
@@ -30,7 +30,7 @@ def test_golden_hello(case: dict[str, str]) -> None:
 
 
 @pytest.mark.parametrize("case", GOLDEN["welcome"], ids=lambda case: case["name"])
-def test_golden_welcome(case: dict[str, str]) -> None:
+def test_the_welcome_encoding_matches_the_golden_bytes(case: dict[str, str]) -> None:
     raw = bytes.fromhex(case["raw"])
     if "verdict" in case:
         assert handshake.welcome(CHAIN, Verdict[case["verdict"]]) == raw
@@ -49,5 +49,5 @@ def test_golden_welcome(case: dict[str, str]) -> None:
         (Hello(PROTOCOL_VERSION, bytes(32), 1), Verdict.WRONG_CHAIN),
     ],
 )
-def test_a_hello_is_judged(greeting: Hello, verdict: Verdict) -> None:
+def test_each_hello_gets_the_expected_verdict(greeting: Hello, verdict: Verdict) -> None:
     assert evaluate_hello(greeting, CHAIN) is verdict

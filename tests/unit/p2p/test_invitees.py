@@ -10,7 +10,7 @@ import pytest
 from consilium.ledger.errors import Refused
 from consilium.p2p.dialer import SHUT_OUT
 from consilium.p2p.frame import Lane
-from consilium.p2p.invitees import VISITORS_MAX, InviteeRequestFailed, visit
+from consilium.p2p.invitees import INVITEES_MAX, InviteeRequestFailed, visit
 from tests.unit.p2p.conftest import CHAIN, signing_key
 
 pytestmark = pytest.mark.integration
@@ -24,7 +24,7 @@ async def echo(key: bytes, said: bytes) -> bytes:
     return key[:2] + said
 
 
-async def test_a_visitor_is_answered_once(net: Any) -> None:
+async def test_an_invitee_gets_one_answer_per_connection(net: Any) -> None:
     host = await net.node(1)
     host.mesh.expect([VISITOR.public], echo)
     for said in (b"one", b"two"):
@@ -35,7 +35,7 @@ async def test_a_visitor_is_answered_once(net: Any) -> None:
     assert host.mesh.peers() == []
 
 
-async def test_nobody_else_is_received(net: Any) -> None:
+async def test_an_uninvited_key_is_rejected(net: Any) -> None:
     host = await net.node(1)
     host.mesh.expect([VISITOR.public], echo)
     with pytest.raises(InviteeRequestFailed, match=SHUT_OUT):
@@ -50,7 +50,7 @@ async def test_nobody_else_is_received(net: Any) -> None:
         await visit(VISITOR, CHAIN, host.key, host.address, b"one")
 
 
-async def test_a_visitor_is_no_member(net: Any) -> None:
+async def test_an_invitee_cannot_connect_as_a_member(net: Any) -> None:
     """With the same key, a whole node gets neither lane, however it tries."""
     host, visitor = await net.node(1), await net.node(40)
     host.mesh.expect([visitor.key], echo)
@@ -62,7 +62,7 @@ async def test_a_visitor_is_no_member(net: Any) -> None:
     assert host.received == []
 
 
-async def test_there_is_a_limit(net: Any) -> None:
+async def test_the_number_of_invitees_is_limited(net: Any) -> None:
     host = await net.node(1)
     with pytest.raises(ValueError, match="at most 64"):
-        host.mesh.expect([bytes([number]) * 32 for number in range(VISITORS_MAX + 1)], echo)
+        host.mesh.expect([bytes([number]) * 32 for number in range(INVITEES_MAX + 1)], echo)

@@ -31,7 +31,7 @@ async def end_of(reader: asyncio.StreamReader) -> None:
             return
 
 
-async def test_who_never_speaks_is_closed(net: Any, fast: MeshPolicy) -> None:
+async def test_a_silent_connection_is_closed(net: Any, fast: MeshPolicy) -> None:
     node = await net.node(1, policy=replace(fast, handshake_timeout_s=0.3))
     reader, writer = await asyncio.open_connection(node.address.host, node.address.port)
     await end_of(reader)
@@ -39,7 +39,7 @@ async def test_who_never_speaks_is_closed(net: Any, fast: MeshPolicy) -> None:
     assert node.mesh.metrics.handshake_failures == 1
 
 
-async def test_strangers_do_not_fill_the_log(net: Any, fast: MeshPolicy) -> None:
+async def test_unknown_clients_do_not_flood_the_log(net: Any, fast: MeshPolicy) -> None:
     node = await net.node(1, policy=fast)
     with structlog.testing.capture_logs() as lines:
         for _ in range(5):
@@ -53,7 +53,7 @@ async def test_strangers_do_not_fill_the_log(net: Any, fast: MeshPolicy) -> None
     assert [line["unsaid"] for line in said] == [0]
 
 
-async def test_a_member_who_never_says_hello_is_closed(net: Any, fast: MeshPolicy) -> None:
+async def test_a_member_that_never_sends_a_hello_is_disconnected(net: Any, fast: MeshPolicy) -> None:
     node = await net.node(1, policy=replace(fast, handshake_timeout_s=0.3))
     rogue = net.rogue(2)
     node.mesh.set_members({rogue.key: None})
@@ -74,7 +74,7 @@ async def test_a_member_who_never_says_hello_is_closed(net: Any, fast: MeshPolic
     ],
     ids=["no upgrade", "post", "no http", "long line"],
 )
-async def test_a_member_who_speaks_no_websocket_is_closed(
+async def test_a_member_that_does_not_use_websocket_is_disconnected(
     net: Any, fast: MeshPolicy, request_: bytes
 ) -> None:
     node = await net.node(1, policy=replace(fast, handshake_timeout_s=0.5))
@@ -89,7 +89,7 @@ async def test_a_member_who_speaks_no_websocket_is_closed(
 
 
 @pytest.mark.parametrize("raw", [b"", b"no hello", bytes(70_000)])
-async def test_a_hello_that_is_none_is_a_fault(net: Any, raw: bytes) -> None:
+async def test_a_malformed_hello_is_a_peer_fault(net: Any, raw: bytes) -> None:
     node = await net.node(1)
     rogue = net.rogue(2)
     node.mesh.set_members({rogue.key: None})
@@ -104,7 +104,9 @@ async def test_a_hello_that_is_none_is_a_fault(net: Any, raw: bytes) -> None:
     [MeshPolicy(handshakes_max=3), MeshPolicy(handshakes_per_host_max=3)],
     ids=["in all", "per host"],
 )
-async def test_unfinished_handshakes_are_bounded_and_keep_nobody_out(net: Any, policy: MeshPolicy) -> None:
+async def test_unfinished_handshakes_are_limited_and_do_not_block_members(
+    net: Any, policy: MeshPolicy
+) -> None:
     node = await net.node(1, policy=replace(policy, handshake_timeout_s=600.0))
     rogue = net.rogue(2)
     node.mesh.set_members({rogue.key: None})
@@ -125,7 +127,7 @@ async def test_unfinished_handshakes_are_bounded_and_keep_nobody_out(net: Any, p
     await net.eventually(lambda: node.mesh.metrics.handshake_failures >= 1)
 
 
-async def test_a_member_that_tls_has_shown_loses_its_place_to_nobody(net: Any, fast: MeshPolicy) -> None:
+async def test_a_tls_authenticated_member_keeps_its_handshake_slot(net: Any, fast: MeshPolicy) -> None:
     node = await net.node(1, policy=replace(fast, handshake_timeout_s=600.0, handshakes_max=1))
     rogue = net.rogue(2)
     node.mesh.set_members({rogue.key: None})
@@ -143,7 +145,7 @@ async def test_a_member_that_tls_has_shown_loses_its_place_to_nobody(net: Any, f
     await asyncio.wait([*ends, member], timeout=PATIENCE_S)
 
 
-async def test_one_member_cannot_hold_every_place(net: Any, fast: MeshPolicy) -> None:
+async def test_one_member_cannot_occupy_every_handshake_slot(net: Any, fast: MeshPolicy) -> None:
     node = await net.node(1, policy=replace(fast, handshake_timeout_s=5.0, handshakes_per_peer_max=2))
     rogue = net.rogue(2)
     node.mesh.set_members({rogue.key: None})
@@ -160,7 +162,7 @@ async def tls_connection(rogue: Any, node: Any) -> tuple[asyncio.StreamReader, a
     )
 
 
-async def test_a_member_gets_its_places_back(net: Any, fast: MeshPolicy) -> None:
+async def test_a_members_handshake_slots_are_released(net: Any, fast: MeshPolicy) -> None:
     node = await net.node(1, policy=replace(fast, handshakes_per_peer_max=2))
     rogue = net.rogue(2)
     node.mesh.set_members({rogue.key: None})
@@ -174,7 +176,7 @@ async def test_a_member_gets_its_places_back(net: Any, fast: MeshPolicy) -> None
     assert await rogue.dial(node, Lane.VOTES) is not None
 
 
-async def test_a_banned_member_is_not_even_given_a_websocket(net: Any, fast: MeshPolicy) -> None:
+async def test_a_banned_member_is_rejected_before_the_websocket_upgrade(net: Any, fast: MeshPolicy) -> None:
     node = await net.node(1, policy=replace(fast, ban_first_s=600.0))
     rogue = net.rogue(2)
     node.mesh.set_members({rogue.key: None})

@@ -24,7 +24,7 @@ PATIENCE_S = 20.0
 BAN = PeerFault("found out later", 100)
 
 
-async def test_messages_arrive_in_order_on_both_lanes(net: Any) -> None:
+async def test_messages_arrive_in_order_on_both_channels(net: Any) -> None:
     nodes = await net.full(4)
     for number in range(50):
         for lane in Lane:
@@ -50,7 +50,7 @@ async def test_a_big_message_travels_in_chunks(net: Any) -> None:
     assert metrics.bytes_in == len(body) + 4 * HEADER_BYTES == one.mesh.metrics.bulk.bytes_out
 
 
-async def test_votes_overtake_bulk(net: Any) -> None:
+async def test_a_vote_is_delivered_ahead_of_earlier_bulk_messages(net: Any) -> None:
     one, two = await net.full(2)
     two.gate.clear()
     await net.fill(one, two.key)
@@ -85,7 +85,7 @@ async def test_a_full_votes_outbox_drops_the_oldest(net: Any) -> None:
     assert one.mesh.metrics.votes.dropped == 136
 
 
-async def test_one_reachable_address_is_enough_whichever(net: Any) -> None:
+async def test_peers_connect_if_either_one_is_reachable(net: Any) -> None:
     for numbers in ((1, 2), (4, 3)):
         hidden, open_ = await net.node(numbers[0]), await net.node(numbers[1])
         open_.mesh.set_members({hidden.key: None})
@@ -95,7 +95,7 @@ async def test_one_reachable_address_is_enough_whichever(net: Any) -> None:
         await hidden.until(lambda hidden=hidden: bool(hidden.received))
 
 
-async def test_both_dial_and_one_link_per_lane_remains(net: Any) -> None:
+async def test_simultaneous_dials_leave_one_link_per_channel(net: Any) -> None:
     eager = replace(net_policy(net), grace_s=0.0)
     nodes = await net.full(3, policy=eager, both_dial=True)
     for _ in range(3):
@@ -138,7 +138,7 @@ async def test_a_removed_member_is_disconnected_and_stays_out(net: Any) -> None:
     await net.connected([one, two, three])
 
 
-async def test_a_banned_peer_is_cut_off_and_comes_back(net: Any, fast: MeshPolicy) -> None:
+async def test_a_banned_peer_is_disconnected_and_reconnects_after_the_ban(net: Any, fast: MeshPolicy) -> None:
     one, two, three = await net.full(3, policy=replace(fast, ban_first_s=3.0))
     for other in (two, three):
         one.mesh.fault(other.key, BAN)
@@ -150,15 +150,13 @@ async def test_a_banned_peer_is_cut_off_and_comes_back(net: Any, fast: MeshPolic
     await net.connected([one, two, three])
 
 
-async def test_what_was_received_from_a_peer_that_was_banned_since_is_not_handled(
-    net: Any, fast: MeshPolicy
-) -> None:
+async def test_queued_messages_from_a_newly_banned_peer_are_dropped(net: Any, fast: MeshPolicy) -> None:
     policy = replace(
         fast, ban_first_s=fast.ban_max_s
     )  # ends below, and not while something is still to be ignored
     one, two = await net.full(2, policy=policy)
     peer = two.mesh._peers[one.key]
-    port = peer.ports[Lane.VOTES]
+    port = peer.channels[Lane.VOTES]
     two.gate.clear()
     for number in range(3):
         one.mesh.send(two.key, 1, bytes([number]), Lane.VOTES)
@@ -180,7 +178,7 @@ async def test_what_was_received_from_a_peer_that_was_banned_since_is_not_handle
     assert [body for _, _, body in two.received[:2]] == [bytes([0]), b"again"]
 
 
-async def test_another_chain_does_not_connect(net: Any) -> None:
+async def test_a_node_of_another_chain_cannot_connect(net: Any) -> None:
     one = await net.node(1)
     other = await net.node(2, chain=bytes(32))
     one.mesh.set_members({other.key: other.address})
@@ -204,7 +202,7 @@ async def test_another_chain_does_not_connect(net: Any) -> None:
         pytest.param(bytes(10 << 20), id="oversized websocket message"),
     ],
 )
-async def test_garbage_ends_the_link_and_is_scored(net: Any, frame: bytes) -> None:
+async def test_garbage_closes_the_link_and_penalises_the_peer(net: Any, frame: bytes) -> None:
     node = await net.node(1)
     rogue = net.rogue(2)
     node.mesh.set_members({rogue.key: None})
@@ -219,7 +217,7 @@ async def test_garbage_ends_the_link_and_is_scored(net: Any, frame: bytes) -> No
     assert node.received == []
 
 
-async def test_text_and_ping_are_garbage(net: Any) -> None:
+async def test_text_and_ping_frames_count_as_garbage(net: Any) -> None:
     node = await net.node(1)
     rogue = net.rogue(2)
     node.mesh.set_members({rogue.key: None})
@@ -229,7 +227,7 @@ async def test_text_and_ping_are_garbage(net: Any) -> None:
         await node.until(lambda count=count: node.mesh.metrics.faults == count)
 
 
-async def test_repeated_garbage_bans_and_the_ban_ends(net: Any, fast: MeshPolicy) -> None:
+async def test_repeated_garbage_causes_a_temporary_ban(net: Any, fast: MeshPolicy) -> None:
     node = await net.node(1, policy=replace(fast, ban_first_s=600.0))
     rogue = net.rogue(2)
     node.mesh.set_members({rogue.key: None})
@@ -244,7 +242,7 @@ async def test_repeated_garbage_bans_and_the_ban_ends(net: Any, fast: MeshPolicy
     assert await rogue.dial(node, Lane.VOTES) is not None
 
 
-async def test_the_handlers_faults_are_scored_and_ban(net: Any) -> None:
+async def test_peer_faults_raised_by_the_handler_lead_to_a_ban(net: Any) -> None:
     one, two = await net.full(2)
     two.refusal.append(PeerFault("nonsense", 40))
     for count in (1, 2):
@@ -258,7 +256,7 @@ async def test_the_handlers_faults_are_scored_and_ban(net: Any) -> None:
     assert not two.mesh.connected()
 
 
-async def test_refused_from_the_handler_is_a_small_fault(net: Any) -> None:
+async def test_a_refusal_from_the_handler_is_a_minor_peer_fault(net: Any) -> None:
     one, two = await net.full(2)
     two.refusal.append(Refused("codec.malformed"))
     one.mesh.send(two.key, 1, b"bad", Lane.VOTES)
@@ -266,14 +264,14 @@ async def test_refused_from_the_handler_is_a_small_fault(net: Any) -> None:
     assert -6 < two.mesh.peers()[0].score < -4
 
 
-async def test_the_host_can_score_a_peer(net: Any) -> None:
+async def test_the_host_can_penalise_a_peer(net: Any) -> None:
     one, two = await net.full(2)
     one.mesh.fault(two.key, BAN)
     await two.until(lambda: not two.mesh.connected())
     assert one.mesh.metrics.bans == 1
 
 
-async def test_a_bug_in_the_handler_stops_the_mesh_and_shows(net: Any) -> None:
+async def test_a_bug_in_the_handler_stops_the_mesh_and_is_raised(net: Any) -> None:
     one, two = await net.full(2)
     two.refusal.append(ZeroDivisionError("a bug"))
     one.mesh.send(two.key, 1, b"x", Lane.VOTES)
@@ -285,7 +283,7 @@ async def test_a_bug_in_the_handler_stops_the_mesh_and_shows(net: Any) -> None:
     assert not two.mesh.send(one.key, 1, b"x", Lane.VOTES)
 
 
-async def test_run_ends_with_stop(net: Any) -> None:
+async def test_run_returns_when_the_mesh_is_stopped(net: Any) -> None:
     one, _ = await net.full(2)
     running = asyncio.create_task(one.mesh.run())
     await one.mesh.stop()
@@ -309,7 +307,9 @@ async def test_a_silent_peer_is_dropped_and_its_outbox_freed(net: Any, fast: Mes
     assert node.mesh.metrics.faults == 0
 
 
-async def test_a_peer_that_beats_but_never_reads_is_closed(net: Any, fast: MeshPolicy) -> None:
+async def test_a_peer_that_sends_heartbeats_but_never_reads_is_disconnected(
+    net: Any, fast: MeshPolicy
+) -> None:
     node = await net.node(1, policy=replace(fast, stall_timeout_s=0.5))
     rogue = net.rogue(2)
     node.mesh.set_members({rogue.key: None})
@@ -324,7 +324,7 @@ async def test_a_peer_that_beats_but_never_reads_is_closed(net: Any, fast: MeshP
     assert node.mesh.peers()[0].outbox_bytes == 0
 
 
-async def test_a_busy_handler_does_not_look_dead(net: Any, fast: MeshPolicy) -> None:
+async def test_a_blocked_handler_does_not_cause_a_disconnect(net: Any, fast: MeshPolicy) -> None:
     one, two = await net.full(2, policy=replace(fast, silence_timeout_s=1.0))
     two.gate.clear()
     await net.fill(one, two.key)
@@ -334,16 +334,16 @@ async def test_a_busy_handler_does_not_look_dead(net: Any, fast: MeshPolicy) -> 
     await two.until(lambda: len(two.received) >= 8)
 
 
-async def test_sockets_have_no_delay(net: Any) -> None:
+async def test_sockets_have_tcp_nodelay_set(net: Any) -> None:
     one, two = await net.full(2)
     for node in (one, two):
         for peer in node.mesh._peers.values():
-            for port in peer.ports:
-                raw = port.link._connection._raw
+            for port in peer.channels:
+                raw = port.link._connection._raw_socket
                 assert raw.getsockopt(sockets.IPPROTO_TCP, sockets.TCP_NODELAY) == 1
 
 
-async def test_send_refuses_what_this_node_may_not_send(net: Any) -> None:
+async def test_send_rejects_invalid_messages(net: Any) -> None:
     one, two = await net.full(2)
     with pytest.raises(ValueError, match="kind 77"):
         one.mesh.send(two.key, 77, b"", Lane.VOTES)
@@ -353,7 +353,9 @@ async def test_send_refuses_what_this_node_may_not_send(net: Any) -> None:
     assert not one.mesh.send(bytes(32), 1, b"", Lane.VOTES)
 
 
-async def test_what_cannot_be_is_refused_at_once(net: Any, fast: MeshPolicy) -> None:
+async def test_invalid_members_a_second_start_and_a_taken_port_raise_at_once(
+    net: Any, fast: MeshPolicy
+) -> None:
     node = await net.node(1)
     with pytest.raises(ValueError, match="32 bytes"):
         node.mesh.set_members({b"short": None})
@@ -365,12 +367,12 @@ async def test_what_cannot_be_is_refused_at_once(net: Any, fast: MeshPolicy) -> 
         await net.node(2, listen=Address("127.0.0.1", node.mesh.port))
 
 
-async def test_the_memory_of_a_peer_has_a_number() -> None:
+async def test_the_memory_bound_per_peer_has_the_expected_value() -> None:
     policy = MeshPolicy()
     assert policy.peer_bytes_max(4 << 20) == (4 + 4 + 32 + 8 + 2 * (16 + 2)) << 20
 
 
-async def test_an_unstarted_mesh_says_so() -> None:
+async def test_using_an_unstarted_mesh_raises_an_error() -> None:
     from consilium.ledger.crypto import SigningKey
 
     async def handler(_peer: bytes, _kind: int, _body: bytes) -> None:
@@ -395,14 +397,14 @@ def net_policy(net: Any) -> MeshPolicy:
     return MeshPolicy(backoff_first_s=0.02, backoff_max_s=0.2, close_timeout_s=0.5)
 
 
-async def test_a_flood_of_small_messages_leaves_everybody_else_their_turns(net: Any) -> None:
+async def test_a_flood_of_small_messages_does_not_starve_other_tasks(net: Any) -> None:
     """A handler that never waits must not keep the event loop for as long as the inbox is full."""
     one, two = await net.full(2)
     two.gate.clear()
     for number in range(64):
         assert one.mesh.send(two.key, 1, bytes([number]), Lane.VOTES)
     (peer,) = two.mesh._peers.values()
-    await net.eventually(lambda: len(peer.ports[Lane.VOTES].inbox) == 63)  # one is at the gate
+    await net.eventually(lambda: len(peer.channels[Lane.VOTES].inbox) == 63)  # one is at the gate
     two.gate.set()
     turns: list[int] = []
     while len(two.received) < 64:
@@ -412,7 +414,9 @@ async def test_a_flood_of_small_messages_leaves_everybody_else_their_turns(net: 
     assert together <= MESSAGES_PER_TURN_MAX < 64 // 2
 
 
-async def test_a_lane_beyond_its_pace_is_held_back_alone(net: Any, fast: MeshPolicy) -> None:
+async def test_a_channel_over_its_rate_limit_is_throttled_without_affecting_the_other(
+    net: Any, fast: MeshPolicy
+) -> None:
     slow = replace(fast, votes=replace(fast.votes, messages_per_s_max=1))
     one, two = await net.node(1, [2, 3], policy=slow), await net.node(2, [1, 3])
     three = await net.node(3, [1, 2])
@@ -431,7 +435,7 @@ async def test_a_lane_beyond_its_pace_is_held_back_alone(net: Any, fast: MeshPol
     assert len(one.received) < BURST_MESSAGES + 32
 
 
-async def test_peers_hear_what_each_tells_of_itself_whoever_dialled(net: Any) -> None:
+async def test_peers_exchange_their_descriptions_whichever_one_dials(net: Any) -> None:
     one, two = await net.node(1, [2], about="a"), await net.node(2, [1], about="b")
     two.mesh.set_members({one.key: one.address})
     await net.connected([one, two])
@@ -439,20 +443,20 @@ async def test_peers_hear_what_each_tells_of_itself_whoever_dialled(net: Any) ->
     assert [peer.about for peer in one.mesh.peers()] == ["b"]
 
 
-async def test_a_peer_need_not_tell_anything(net: Any) -> None:
+async def test_a_peers_description_is_optional(net: Any) -> None:
     one, two = await net.node(1, [2], about="a"), await net.node(2, [1])
     two.mesh.set_members({one.key: one.address})
     await net.connected([one, two])
     assert [peer.about for peer in one.mesh.peers()] == [""]
 
 
-def test_what_is_no_printable_text_is_not_heard() -> None:
+def test_a_peer_description_is_limited_to_printable_ascii() -> None:
     assert sanitise_about("rules=1") == "rules=1"
     assert sanitise_about("\x1b[31m") == sanitise_about("Spital Zürich") == ""
     assert len(sanitise_about("x" * 2_000)) == ABOUT_CHARS_MAX
 
 
-async def test_nodes_meet_over_ipv6_and_ipv4_at_one_port(net: Any) -> None:
+async def test_nodes_connect_over_ipv6_and_ipv4_on_one_port(net: Any) -> None:
     node = await net.node(1, listen=Address("::", 0))
     for number, host in ((2, "::1"), (3, "127.0.0.1")):
         other = await net.node(number)

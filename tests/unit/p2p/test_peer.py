@@ -69,7 +69,7 @@ def make_peer(policy: MeshPolicy) -> Peer:
 
 def make_link(peer: Peer, initiator: bytes, policy: MeshPolicy, socket: ScriptedSocket | None = None) -> Link:
     connection = Connection(socket or ScriptedSocket())
-    return Link(connection, peer.ports[Lane.VOTES], initiator=initiator, limits=LIMITS, policy=policy)
+    return Link(connection, peer.channels[Lane.VOTES], initiator=initiator, limits=LIMITS, policy=policy)
 
 
 async def test_both_ends_keep_the_same_link_in_whatever_order_they_see_them(fast: MeshPolicy) -> None:
@@ -77,25 +77,25 @@ async def test_both_ends_keep_the_same_link_in_whatever_order_they_see_them(fast
         peer = make_peer(fast)
         for initiator in order:
             peer.adopt(make_link(peer, initiator, fast))
-        link = peer.ports[Lane.VOTES].link
+        link = peer.channels[Lane.VOTES].link
         assert link is not None
         assert link.initiator == LOW
 
 
-async def test_of_two_links_of_the_same_end_the_newer_stays(fast: MeshPolicy) -> None:
+async def test_the_newer_of_two_links_from_the_same_dialler_is_kept(fast: MeshPolicy) -> None:
     for initiator in (LOW, HIGH):
         peer = make_peer(fast)
         old, new = make_link(peer, initiator, fast), make_link(peer, initiator, fast)
         assert peer.adopt(old)
         assert peer.adopt(new)
         peer.release(old)  # ends later, and must not free its successor's place
-        assert peer.ports[Lane.VOTES].link is new
-        assert not peer.ports[Lane.VOTES].vacant.is_set()
+        assert peer.channels[Lane.VOTES].link is new
+        assert not peer.channels[Lane.VOTES].vacant.is_set()
         peer.release(new)
-        assert peer.ports[Lane.VOTES].vacant.is_set()
+        assert peer.channels[Lane.VOTES].vacant.is_set()
 
 
-async def test_a_link_beats_when_it_has_nothing_to_say(fast: MeshPolicy, socket: ScriptedSocket) -> None:
+async def test_an_idle_link_sends_heartbeats(fast: MeshPolicy, socket: ScriptedSocket) -> None:
     peer = make_peer(fast)
     running = asyncio.create_task(make_link(peer, LOW, replace(fast, beat_s=0.01), socket).run())
     async with asyncio.timeout(TIMEOUT_S):
@@ -107,12 +107,12 @@ async def test_a_link_beats_when_it_has_nothing_to_say(fast: MeshPolicy, socket:
     assert socket.closed
 
 
-async def test_a_link_sends_what_is_in_the_outbox_in_order(fast: MeshPolicy, socket: ScriptedSocket) -> None:
+async def test_a_link_sends_the_outbox_in_order(fast: MeshPolicy, socket: ScriptedSocket) -> None:
     peer = make_peer(fast)
     link = make_link(peer, LOW, fast, socket)
     sent = [Message(1, bytes([number])) for number in range(5)]
     for message in sent:
-        peer.ports[Lane.VOTES].outbox.put(message)
+        peer.channels[Lane.VOTES].outbox.put(message)
     running = asyncio.create_task(link.run())
     async with asyncio.timeout(TIMEOUT_S):
         while len(socket.sent) < 5:
@@ -125,7 +125,9 @@ async def test_a_link_sends_what_is_in_the_outbox_in_order(fast: MeshPolicy, soc
 
 
 @pytest.mark.integration
-async def test_beats_are_life_and_silence_is_death(fast: MeshPolicy, socket: ScriptedSocket) -> None:
+async def test_heartbeats_keep_a_link_open_and_silence_closes_it(
+    fast: MeshPolicy, socket: ScriptedSocket
+) -> None:
     peer = make_peer(fast)
     running = asyncio.create_task(make_link(peer, LOW, replace(fast, silence_timeout_s=1.0), socket).run())
     for _ in range(15):
@@ -136,7 +138,7 @@ async def test_beats_are_life_and_silence_is_death(fast: MeshPolicy, socket: Scr
 
 
 @pytest.mark.integration
-async def test_who_spoke_while_this_side_stood_still_is_not_silent(
+async def test_a_local_stall_is_not_mistaken_for_a_silent_peer(
     fast: MeshPolicy, socket: ScriptedSocket
 ) -> None:
     peer = make_peer(fast)
@@ -144,20 +146,20 @@ async def test_who_spoke_while_this_side_stood_still_is_not_silent(
     running = asyncio.create_task(link.run())
     for _ in range(5):
         await asyncio.sleep(0)
-    assert link._pulse.reading_s is not None
+    assert link._timer.reading_s is not None
     frame = next(Chunker().frames(1, b"x"))
     asyncio.get_running_loop().call_later(0.1, socket.feed, aiohttp.WSMsgType.BINARY, frame)
     time.sleep(0.3)  # noqa: ASYNC251 - a process that gets no processor stands still just so
-    assert (await asyncio.wait_for(peer.ports[Lane.VOTES].inbox.get(), TIMEOUT_S)).body == b"x"
+    assert (await asyncio.wait_for(peer.channels[Lane.VOTES].inbox.get(), TIMEOUT_S)).body == b"x"
     assert not link._closing.done()
     assert await asyncio.wait_for(running, TIMEOUT_S) == "silent"
 
 
-async def test_waiting_for_the_host_is_not_silence_of_the_peer(
+async def test_waiting_for_the_local_handler_does_not_count_as_peer_silence(
     fast: MeshPolicy, socket: ScriptedSocket
 ) -> None:
     peer = make_peer(fast)
-    inbox = peer.ports[Lane.VOTES].inbox
+    inbox = peer.channels[Lane.VOTES].inbox
     running = asyncio.create_task(make_link(peer, LOW, replace(fast, silence_timeout_s=0.1), socket).run())
     chunker = Chunker()
     for number in range(65):  # the inbox holds 64
@@ -169,10 +171,10 @@ async def test_waiting_for_the_host_is_not_silence_of_the_peer(
     assert await asyncio.wait_for(running, TIMEOUT_S) == "silent"
 
 
-async def test_who_does_not_read_is_closed(fast: MeshPolicy, socket: ScriptedSocket) -> None:
+async def test_a_peer_that_does_not_read_is_disconnected(fast: MeshPolicy, socket: ScriptedSocket) -> None:
     peer = make_peer(fast)
     socket.writable.clear()
-    peer.ports[Lane.VOTES].outbox.put(Message(1, b"x"))
+    peer.channels[Lane.VOTES].outbox.put(Message(1, b"x"))
     link = make_link(peer, LOW, replace(fast, stall_timeout_s=0.1), socket)
     assert await asyncio.wait_for(link.run(), TIMEOUT_S) == "stalled"
 
@@ -189,7 +191,7 @@ async def test_who_does_not_read_is_closed(fast: MeshPolicy, socket: ScriptedSoc
         (aiohttp.WSMsgType.CLOSED, None, False),
     ],
 )
-async def test_how_a_link_ends(
+async def test_a_link_ends_as_lost_or_as_a_peer_fault_depending_on_the_frame(
     fast: MeshPolicy, socket: ScriptedSocket, kind: aiohttp.WSMsgType, data: Any, fault: bool
 ) -> None:
     peer = make_peer(fast)

@@ -12,12 +12,12 @@ POLICY = MeshPolicy(
 )
 
 
-def test_a_spotless_peer_has_no_score_and_no_ban() -> None:
+def test_a_peer_without_faults_has_a_zero_score_and_no_ban() -> None:
     score = Score(POLICY)
     assert (score.value(5.0), score.banned_s(5.0)) == (0.0, 0.0)
 
 
-def test_time_forgives() -> None:
+def test_the_penalty_decays_over_time() -> None:
     score = Score(POLICY)
     assert not score.fault(60, 0.0)
     assert score.value(10.0) == -50.0
@@ -42,7 +42,7 @@ def test_bans_double_up_to_a_limit_and_start_anew_after_long_peace() -> None:
 
 
 @given(st.lists(st.tuples(st.integers(0, 60), st.integers(0, 40)), max_size=30))
-def test_the_penalty_is_that_of_a_second_by_second_twin(faults: list[tuple[int, int]]) -> None:
+def test_the_penalty_matches_a_second_by_second_reference_model(faults: list[tuple[int, int]]) -> None:
     score, penalty, now_s = Score(POLICY), 0, 0
     for weight, pause_s in faults:
         for _ in range(pause_s):

@@ -116,7 +116,7 @@ def minted(
     return builder.sign(private(signer), None).public_bytes(Encoding.DER)
 
 
-async def test_members_meet_and_know_each_other() -> None:
+async def test_members_authenticate_each_other_in_the_handshake() -> None:
     server = Credentials(SERVER).server_context([OTHER.public, CLIENT.public])
     client = Credentials(CLIENT).client_context(SERVER.public)
     assert await meet(server, client) == (CLIENT.public, SERVER.public)
@@ -129,14 +129,14 @@ async def test_a_stranger_is_refused_by_the_server() -> None:
     assert isinstance(saw, Exception)
 
 
-async def test_a_member_who_answers_for_another_is_refused_by_the_client() -> None:
+async def test_the_client_rejects_a_server_with_another_members_key() -> None:
     server = Credentials(OTHER).server_context([CLIENT.public])
     met, saw = await meet(server, Credentials(CLIENT).client_context(SERVER.public))
     assert isinstance(saw, ssl.SSLCertVerificationError)
     assert isinstance(met, Exception)
 
 
-async def test_nobody_is_trusted_where_there_are_no_members() -> None:
+async def test_a_server_with_no_members_rejects_every_client() -> None:
     server = Credentials(SERVER).server_context([])
     met, _ = await meet(server, Credentials(CLIENT).client_context(SERVER.public))
     assert isinstance(met, ssl.SSLError)
@@ -151,7 +151,7 @@ async def test_no_certificate_is_refused() -> None:
     assert isinstance(met, ssl.SSLError)
 
 
-async def test_a_certificate_in_anothers_name_is_refused(tmp_path: Path) -> None:
+async def test_a_certificate_with_a_forged_issuer_is_rejected(tmp_path: Path) -> None:
     forged = minted(issuer=CLIENT, signer=OTHER, carried=private(OTHER))
     server = Credentials(SERVER).server_context([CLIENT.public, OTHER.public])
     shown = context(ssl.PROTOCOL_TLS_CLIENT, forged, private(OTHER), tmp_path, [SERVER.public])
@@ -159,7 +159,7 @@ async def test_a_certificate_in_anothers_name_is_refused(tmp_path: Path) -> None
     assert isinstance(met, ssl.SSLCertVerificationError)
 
 
-async def test_who_a_member_minted_is_seen_as_who_they_are(tmp_path: Path) -> None:
+async def test_a_certificate_issued_by_a_member_yields_its_own_key_not_the_issuers(tmp_path: Path) -> None:
     """OpenSSL lets it through: the member is an anchor. The key that comes out is the stranger's, no
     member's.
     """
@@ -181,7 +181,7 @@ async def test_a_minted_key_that_is_not_ed25519_is_refused(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("side", ["expired", "not yet"])
-async def test_a_certificate_out_of_its_time_is_refused(tmp_path: Path, side: str) -> None:
+async def test_an_expired_or_not_yet_valid_certificate_is_rejected(tmp_path: Path, side: str) -> None:
     year = 2001 if side == "expired" else 2300
     leaf = minted(
         issuer=CLIENT,
@@ -196,7 +196,7 @@ async def test_a_certificate_out_of_its_time_is_refused(tmp_path: Path, side: st
     assert isinstance(met, ssl.SSLCertVerificationError)
 
 
-async def test_a_chain_through_an_authority_of_a_members_making_is_refused(tmp_path: Path) -> None:
+async def test_a_chain_through_an_intermediate_authority_is_rejected(tmp_path: Path) -> None:
     """Path length 0: a member issues leaves (which are judged by their key), never authorities."""
     middle_key = Ed25519PrivateKey.generate()
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "middle")])
@@ -264,7 +264,7 @@ async def test_no_session_is_ever_resumed() -> None:
     assert server.minimum_version is server.maximum_version is ssl.TLSVersion.TLSv1_3
 
 
-def test_certificates_are_functions_of_the_key() -> None:
+def test_certificates_are_derived_deterministically_from_the_key() -> None:
     for case in json.loads(GOLDEN.read_text()):
         key = SigningKey(bytes.fromhex(case["seed"]))
         assert tls.leaf_certificate(key).hex() == case["leaf"]
@@ -282,12 +282,12 @@ def test_an_anchor_needs_the_public_key_only() -> None:
 
 
 @pytest.mark.parametrize("raw", [b"", b"garbage", bytes(5_000)])
-def test_certificates_that_are_none(raw: bytes) -> None:
+def test_a_malformed_certificate_is_a_peer_fault(raw: bytes) -> None:
     with pytest.raises(PeerFault):
         tls.certificate_key(raw)
 
 
-def test_a_certificate_of_an_unknown_algorithm() -> None:
+def test_a_certificate_with_an_unknown_algorithm_is_a_peer_fault() -> None:
     curve = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([])
     made = (
@@ -321,7 +321,7 @@ def test_the_private_key_touches_no_disk_where_files_can_be_in_memory(
         assert os.readlink(path).startswith("/memfd:")
 
 
-def test_the_private_key_touches_a_disk_only_sealed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_private_key_is_written_to_disk_only_encrypted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr(os, "memfd_create", raising=False)
     with tls._key_file(private(CLIENT), b"") as (path, password):
         assert password is not None

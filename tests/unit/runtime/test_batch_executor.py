@@ -8,11 +8,11 @@ import threading
 import pytest
 
 from consilium.ledger.errors import Refused
-from consilium.runtime.batch_executor import BatchExecutor, each
+from consilium.runtime.batch_executor import BatchExecutor, call_each
 
 
 @pytest.mark.integration
-async def test_what_comes_meanwhile_goes_together_and_one_refusal_is_nobody_elses():
+async def test_queued_requests_are_batched_and_fail_independently():
     rounds, go_on = [], threading.Event()
 
     def work(questions):
@@ -21,9 +21,9 @@ async def test_what_comes_meanwhile_goes_together_and_one_refusal_is_nobody_else
         return [Refused("rpc.busy", "odd") if one % 2 else 10 * one for one in questions]
 
     asking = BatchExecutor("rounds tried", "rpc.busy", work)
-    first = asyncio.create_task(asking.ask(0))
+    first = asyncio.create_task(asking.submit(0))
     await asyncio.sleep(0)
-    others = [asyncio.create_task(asking.ask(number)) for number in (1, 2, 3, 4)]
+    others = [asyncio.create_task(asking.submit(number)) for number in (1, 2, 3, 4)]
     await asyncio.sleep(0)
     others.pop(2).cancel()
     go_on.set()
@@ -34,17 +34,17 @@ async def test_what_comes_meanwhile_goes_together_and_one_refusal_is_nobody_else
         "40",
     ]
     assert rounds == [[0], [1, 2, 4]]
-    assert await asking.ask(6) == 60  # after a pause, too
+    assert await asking.submit(6) == 60  # after a pause, too
 
 
-async def test_a_fault_reaches_all_of_its_round_and_not_the_next():
+async def test_an_unexpected_exception_fails_its_batch_but_not_the_next():
     def work(questions):
-        return each(questions)
+        return call_each(questions)
 
     def broken():
         raise ZeroDivisionError
 
     asking = BatchExecutor("rounds tried", "rpc.busy", work)
     with pytest.raises(ZeroDivisionError):
-        await asking.ask(broken)
-    assert await asking.ask(lambda: 1) == 1
+        await asking.submit(broken)
+    assert await asking.submit(lambda: 1) == 1

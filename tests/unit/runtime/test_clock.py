@@ -38,14 +38,14 @@ def say(path: Path, ahead_ms: object, chain: bytes = CHAIN) -> None:
     path.write_text(json.dumps({"chain_id": chain.hex(), "ahead_ms": ahead_ms}))
 
 
-def test_without_a_file_it_is_this_machines(path: Path) -> None:
+def test_without_a_file_the_clock_follows_the_system_time(path: Path) -> None:
     clock = ForwardClock(path, CHAIN)
     before_ms = wall_ms()
     assert before_ms <= clock() <= wall_ms()
     assert clock.ahead_ms == 0
 
 
-def test_everybody_is_at_once_where_it_was_put(path: Path) -> None:
+def test_advancing_the_clock_affects_all_instances_immediately(path: Path) -> None:
     running, ours = ForwardClock(path, CHAIN), ForwardClock(path, CHAIN)
     now_ms = ours.forward(30 * DAY_MS)
     assert now_ms <= running() <= wall_ms() + 30 * DAY_MS
@@ -53,7 +53,7 @@ def test_everybody_is_at_once_where_it_was_put(path: Path) -> None:
     assert [ours.ahead_ms, ForwardClock(path, CHAIN).ahead_ms] == [31 * DAY_MS] * 2
 
 
-def test_it_never_goes_back(path: Path) -> None:
+def test_the_clock_never_goes_backwards(path: Path) -> None:
     clock = ForwardClock(path, CHAIN)
     clock.forward(DAY_MS)
     assert refusal(lambda: clock.forward(-1)) == "clock.bad_step"
@@ -68,14 +68,14 @@ def test_it_never_goes_back(path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "[]", "\udcff", '{"ahead_ms": 5}', "x" * 2_000])
-def test_a_damaged_file_is_refused_at_the_start_and_at_a_look(path: Path, text: str) -> None:
+def test_a_damaged_clock_file_is_rejected_on_opening_and_on_reading(path: Path, text: str) -> None:
     clock = ForwardClock(path, CHAIN)
     path.write_bytes(text.encode(errors="surrogateescape"))
     for look in (clock, lambda: ForwardClock(path, CHAIN)):
         assert refusal(look) in ("clock.malformed", "config.malformed")
 
 
-def test_a_network_begins_at_another_time_and_goes_forward_from_there(path: Path) -> None:
+def test_a_clock_can_start_in_the_past_and_only_advances_from_there(path: Path) -> None:
     begin_clock(path, CHAIN, 50 * DAY_MS)
     clock = ForwardClock(path, CHAIN)
     assert 50 * DAY_MS <= clock() < 50 * DAY_MS + 60_000
@@ -87,14 +87,14 @@ def test_a_network_begins_at_another_time_and_goes_forward_from_there(path: Path
         assert refusal(lambda time_ms=never: begin_clock(path, CHAIN, time_ms)) == "clock.bad_step"
 
 
-def test_who_knew_no_earlier_beginning_never_goes_back(path: Path) -> None:
+def test_a_running_clock_ignores_a_later_negative_offset(path: Path) -> None:
     clock = ForwardClock(path, CHAIN)
     say(path, -DAY_MS)
     assert clock.ahead_ms == 0
 
 
 @pytest.mark.parametrize("ahead_ms", [-AHEAD_MS_MAX - 1, 0.5, AHEAD_MS_MAX + 1, "5", None])
-def test_a_file_is_held_to_its_bounds(path: Path, ahead_ms: object) -> None:
+def test_an_invalid_offset_in_the_clock_file_is_rejected(path: Path, ahead_ms: object) -> None:
     say(path, ahead_ms)
     assert refusal(lambda: ForwardClock(path, CHAIN)) == "clock.malformed"
 
@@ -109,13 +109,13 @@ def test_another_networks_clock_is_refused(path: Path) -> None:
         assert clock.ahead_ms == DAY_MS
 
 
-def test_nobody_has_one_who_was_not_told(path: Path) -> None:
+def test_no_adjustable_clock_is_used_without_the_environment_variable(path: Path) -> None:
     say(path, DAY_MS)
     assert named_clock(CHAIN, {}) is None
     assert named_clock(CHAIN, {CLOCK_VARIABLE: ""}) is None
 
 
-def test_a_node_dates_by_what_knows_the_time_better() -> None:
+def test_the_node_clock_switches_to_the_time_source_that_it_follows() -> None:
     host_ms = 5
     clock = NodeClock(lambda: host_ms)
     assert clock() == 5

@@ -47,7 +47,7 @@ for open_it in (lambda: LevelKV(folder / "store"), lambda: LevelKV(folder / sys.
 
 
 @pytest.mark.parametrize(("number", "code"), CHOSEN)
-def test_what_the_system_says_to_leveldb_has_its_own_code(
+def test_each_os_error_from_leveldb_maps_to_its_error_code(
     number: int, code: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     folder = tmp_path / "blocks and locks"  # a name says nothing of who holds a lock
@@ -63,7 +63,7 @@ def test_what_the_system_says_to_leveldb_has_its_own_code(
 
 
 @pytest.mark.parametrize(("number", "code"), CHOSEN)
-def test_so_has_what_it_says_to_a_validator_that_promises(
+def test_each_os_error_from_the_vote_log_maps_to_its_error_code(
     number: int, code: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = PromiseStore(tmp_path / "promise", OWNER, create=True)
@@ -89,7 +89,7 @@ def test_so_has_what_it_says_to_a_validator_that_promises(
 
 
 @pytest.mark.integration
-def test_real_limits_are_told_and_leave_the_store_sound(tmp_path: Path) -> None:
+def test_real_resource_limits_are_reported_and_leave_the_store_intact(tmp_path: Path) -> None:
     store = LevelKV(tmp_path / "store", create=True)
     store.write([(b"key", bytes(10_000))], sync=True)
     store.close()
@@ -110,7 +110,7 @@ def test_real_limits_are_told_and_leave_the_store_sound(tmp_path: Path) -> None:
     store.close()
 
 
-def test_a_socket_that_is_refused_is_no_disk(tmp_path: Path) -> None:
+def test_only_os_errors_with_a_file_name_count_as_disk_errors(tmp_path: Path) -> None:
     assert disk_errors.refusal_of(PermissionError(errno.EACCES, "Permission denied")) is None
     assert disk_errors.refusal_of(ValueError("no error of the system")) is None
     told = disk_errors.refusal_of(PermissionError(errno.EACCES, "Permission denied", str(tmp_path)))
@@ -122,7 +122,7 @@ def test_a_socket_that_is_refused_is_no_disk(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("code", sorted({*disk_errors.CODES.values(), "store.missing", "store.wrong_chain"}))
-def test_nobody_is_told_to_throw_a_sound_store_away(code: str) -> None:
+def test_remedies_never_advise_deleting_an_intact_store(code: str) -> None:
     entry = CATALOGUE[code]
     assert re.search("start", entry.remedy)
     assert not re.search("resync|empty store|anew|delete|move .* (away|aside)", entry.remedy)

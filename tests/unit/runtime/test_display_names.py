@@ -28,21 +28,21 @@ NAMES = NameIndex([ANNA, BERT, PATIENT])
 def found(names: NameIndex, text: str, size: int = 16) -> list[KnownName]:
     with pytest.raises(UnresolvedName) as nobody:
         names.resolve(text, size)
-    return list(nobody.value.found)
+    return list(nobody.value.matches)
 
 
-def test_a_name_and_first_digits_mean_who_is_known() -> None:
+def test_a_name_or_an_id_prefix_resolves_to_a_known_identity() -> None:
     for text in ("St. Anna", "st anna", " ST.ANNA ", "9f3e4c21", "9F3E4C21", "9f3e4c21…"):
         assert NAMES.resolve(text, 16) == ANNA
     assert NAMES.resolve("5b0c", 16) == PATIENT
 
 
-def test_what_fits_two_means_nobody() -> None:
+def test_an_ambiguous_or_too_short_prefix_does_not_resolve() -> None:
     assert found(NAMES, "9f3e4c2") == [ANNA, BERT]
     assert found(NAMES, "5b0") == []  # too few digits
 
 
-def test_first_digits_can_come_to_fit_two() -> None:
+def test_a_short_id_grows_when_a_new_id_shares_its_prefix() -> None:
     names = NameIndex([ANNA])
     shown = names.short(ANNA.id)
     assert (shown, names.resolve(shown, 16)) == ("9f3e4c21", ANNA)
@@ -64,7 +64,7 @@ def test_an_impostor_is_noticed_whatever_letters_it_takes(called: str) -> None:
     assert names.called(impostor.id).endswith("? (01010101)")
 
 
-def test_the_name_that_the_user_gave_wins_and_others_are_named() -> None:
+def test_a_user_assigned_name_wins_and_its_namesakes_are_listed() -> None:
     own = KnownName(b"\x02" * 16, "St. Anna", "you", is_own=True)
     names = NameIndex([own, ANNA])
     assert names.resolve("st. anna", 16) == own
@@ -72,7 +72,7 @@ def test_the_name_that_the_user_gave_wins_and_others_are_named() -> None:
     assert found(NameIndex([own, KnownName(b"\x03" * 16, "St Anna", "you", is_own=True)]), "St. Anna") != []
 
 
-def test_a_name_that_only_its_bearer_says_is_marked() -> None:
+def test_a_self_declared_name_is_shown_with_a_question_mark() -> None:
     assert NameIndex([KnownName(b"\x01" * 16, "Charité")]).called(b"\x01" * 16) == "Charité?"
     assert NAMES.called(ANNA.id) == "St. Anna"
     assert NAMES.called(PATIENT.id) == ""
@@ -81,7 +81,7 @@ def test_a_name_that_only_its_bearer_says_is_marked() -> None:
 def test_the_nearest_names_are_suggested() -> None:
     with pytest.raises(UnresolvedName) as nobody:
         NAMES.resolve("St. Ana", 16)
-    assert nobody.value.near == ["St. Anna"]
+    assert nobody.value.similar_names == ["St. Anna"]
 
 
 @pytest.mark.parametrize(
@@ -120,7 +120,7 @@ IDS = st.lists(
 
 
 @given(IDS, st.text("0123456789abcdef", min_size=1, max_size=6), st.sampled_from([2, 3]))
-def test_digits_mean_what_is_known_or_nothing(ids: list[bytes], digits: str, size: int) -> None:
+def test_prefix_lookup_matches_a_linear_search(ids: list[bytes], digits: str, size: int) -> None:
     """The same as looking at all of them one by one."""
     fitting = {one for one in ids if len(one) == size and one.hex().startswith(digits)}
     names = NameIndex(map(KnownName, ids))
@@ -133,17 +133,17 @@ def test_digits_mean_what_is_known_or_nothing(ids: list[bytes], digits: str, siz
 
 
 @given(st.lists(st.tuples(st.binary(min_size=16, max_size=16), st.text(max_size=12))), st.text(max_size=40))
-def test_nothing_that_is_typed_means_what_is_not_known(known: list[tuple[bytes, str]], text: str) -> None:
+def test_no_input_resolves_to_an_unknown_identity(known: list[tuple[bytes, str]], text: str) -> None:
     names = NameIndex(KnownName(one, name) for one, name in known)
     try:
         found = [names.resolve(text, 16)]
     except UnresolvedName as nobody:
-        found = list(nobody.found)
+        found = list(nobody.matches)
     assert {one.id for one in found} <= set(dict(known))
 
 
 @given(st.lists(st.integers(0, 40).map(lambda end: bytes(15) + bytes([end])), min_size=1))
-def test_what_is_shown_in_short_can_be_typed(ids: list[bytes]) -> None:
+def test_a_displayed_short_id_resolves_to_its_identity(ids: list[bytes]) -> None:
     names = NameIndex(map(KnownName, ids))
     for one in ids:
         assert len(names.short(one)) >= SHOWN_DIGITS_MIN
@@ -151,6 +151,6 @@ def test_what_is_shown_in_short_can_be_typed(ids: list[bytes]) -> None:
             assert names.resolve(names.short(one), 16).id == one
 
 
-def test_nobody_is_asked_for_a_slip() -> None:
+def test_obvious_typos_are_not_treated_as_possible_names() -> None:
     assert not any(may_be_known(text, 16) for text in ("", "12", "zz", "123", "ab" * 16 + "0", "\u200b" * 9))
     assert all(may_be_known(text, 16) for text in ("Ada", "5b0c", "bdbfeabc", "華山", "St. Anna"))

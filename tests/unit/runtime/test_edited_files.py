@@ -26,7 +26,7 @@ SAVED = {
 
 
 @pytest.mark.parametrize("raw", SAVED.values(), ids=SAVED)
-def test_a_file_says_the_same_however_it_was_saved(tmp_path: Path, raw: bytes) -> None:
+def test_a_toml_file_parses_the_same_in_every_supported_encoding(tmp_path: Path, raw: bytes) -> None:
     path = tmp_path / "consilium.toml"
     path.write_bytes(raw)
     file = read_toml(path, 1_000)
@@ -35,14 +35,14 @@ def test_a_file_says_the_same_however_it_was_saved(tmp_path: Path, raw: bytes) -
 
 
 @given(st.text(min_size=2))
-def test_no_text_is_misread(text: str) -> None:
+def test_text_in_any_unicode_encoding_is_converted_to_utf8_unchanged(text: str) -> None:
     if "\0" not in text and not text.startswith("\ufeff"):
         for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-32"):
             assert as_utf8(text.encode(encoding)).decode() == text
 
 
 @given(st.binary())
-def test_what_is_no_text_raises_nothing(raw: bytes) -> None:
+def test_converting_arbitrary_bytes_to_utf8_does_not_raise(raw: bytes) -> None:
     as_utf8(raw)
 
 
@@ -53,7 +53,7 @@ def test_an_old_encoding_is_named_with_its_line(tmp_path: Path) -> None:
         read_toml(path, 1_000)
 
 
-def test_a_key_is_found_where_it_stands(tmp_path: Path) -> None:
+def test_a_toml_key_is_located_by_its_line_number(tmp_path: Path) -> None:
     path = tmp_path / "x.toml"
     path.write_text('a = 1\n[b]\na = 2\n"c" = 3\n[[d.e]]\na = 1\n[[d.e]]\nb = 2\n# a = 5\n')
     file = read_toml(path, 1_000)
@@ -73,7 +73,7 @@ def test_a_passphrase_that_notepad_saved_is_the_same(tmp_path: Path) -> None:
         assert read_secret(path) == "a sentence of several words"
 
 
-def test_a_fault_of_json_has_its_line_and_member() -> None:
+def test_a_json_error_names_its_line_and_field() -> None:
     class Card(msgspec.Struct):
         name: str
 

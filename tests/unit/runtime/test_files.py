@@ -12,7 +12,7 @@ from consilium.ledger.errors import Refused
 from consilium.runtime import files
 
 
-def test_a_node_key_is_its_owners_alone_and_comes_back(tmp_path: Path) -> None:
+def test_a_node_key_file_is_private_and_round_trips(tmp_path: Path) -> None:
     path = tmp_path / "node.key"
     made = files.create_node_key(path)
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
@@ -93,7 +93,7 @@ def test_the_group_of_a_pod_may_read_a_secret(
 @pytest.mark.parametrize(
     "case", ["another's first group", "a member", "a common group", "not ours", "root's"]
 )
-def test_a_group_with_others_in_it_may_not(
+def test_a_secret_readable_by_a_shared_group_is_rejected(
     tmp_path: Path, known: Known, monkeypatch: pytest.MonkeyPatch, case: str
 ) -> None:
     known.users["consilium"] = (USER, USER)
@@ -140,7 +140,7 @@ def test_a_malformed_secret_is_refused_and_not_shown(tmp_path: Path, text: str) 
         assert not text or text not in str(refused.value)
 
 
-def test_a_token_is_long_and_comes_back(tmp_path: Path) -> None:
+def test_a_token_has_64_characters_and_round_trips(tmp_path: Path) -> None:
     made = files.create_token(tmp_path / "rpc.token")
     assert len(made) == 64
     assert files.load_token(tmp_path / "rpc.token") == made

@@ -13,19 +13,19 @@ pytestmark = pytest.mark.integration
 
 CHECK = """
 import resource, sys
-from consilium.runtime.hardening import keep_secrets_in, secrets_are_kept_in
+from consilium.runtime.hardening import are_core_dumps_disabled, disable_core_dumps
 resource.setrlimit(resource.RLIMIT_CORE, (0, resource.getrlimit(resource.RLIMIT_CORE)[1]))
-before = secrets_are_kept_in()
-keep_secrets_in()
-print(before, secrets_are_kept_in(), resource.getrlimit(resource.RLIMIT_CORE))
+before = are_core_dumps_disabled()
+disable_core_dumps()
+print(before, are_core_dumps_disabled(), resource.getrlimit(resource.RLIMIT_CORE))
 """
 DIE = """
 import os, resource, signal, sys
 hard = resource.getrlimit(resource.RLIMIT_CORE)[1]
 resource.setrlimit(resource.RLIMIT_CORE, (hard, hard))
 if sys.argv[1] == "kept":
-    from consilium.runtime.hardening import keep_secrets_in
-    keep_secrets_in()
+    from consilium.runtime.hardening import disable_core_dumps
+    disable_core_dumps()
 print("ready", flush=True)
 os.kill(os.getpid(), signal.SIGABRT)
 """
@@ -43,7 +43,7 @@ def run(code: str, *arguments: str, folder: Path | None = None) -> subprocess.Co
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux knows whether a process is dumpable")
-def test_a_process_is_dumpable_before_and_not_after() -> None:
+def test_hardening_makes_the_process_non_dumpable() -> None:
     done = run(CHECK)
     assert done.stdout.split(maxsplit=2) == ["False", "True", "(0, 0)\n"], done.stderr
 
@@ -54,11 +54,11 @@ def test_a_process_that_dies_leaves_no_core(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_the_program_does_it_before_anything_else() -> None:
+def test_the_cli_hardens_the_process_before_running_a_command() -> None:
     seen = run(
         "import consilium.cli.main as main\n"
-        "from consilium.runtime.hardening import secrets_are_kept_in\n"
-        "main.app = lambda: print(secrets_are_kept_in())\n"
+        "from consilium.runtime.hardening import are_core_dumps_disabled\n"
+        "main.app = lambda: print(are_core_dumps_disabled())\n"
         "main.run()\n"
     )
     assert seen.stdout == "True\n", seen.stderr

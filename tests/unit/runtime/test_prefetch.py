@@ -27,7 +27,7 @@ async def test_results_come_in_order_whichever_is_ready_first() -> None:
     assert [one async for one in in_threads(work, range(5))] == [(number, -number) for number in range(5)]
 
 
-async def test_work_goes_on_while_the_caller_has_a_result_and_ends_with_the_caller() -> None:
+async def test_prefetching_runs_ahead_and_stops_when_the_caller_closes_it() -> None:
     taken: list[int] = []
     reached = threading.Event()
 
@@ -45,7 +45,7 @@ async def test_work_goes_on_while_the_caller_has_a_result_and_ends_with_the_call
     assert asyncio.all_tasks() == tasks
 
 
-async def test_a_refusal_comes_in_its_turn() -> None:
+async def test_an_error_is_raised_at_its_position_in_the_results() -> None:
     def work(number: int) -> int:
         if number:
             raise Refused("sealing.too_large", str(number))

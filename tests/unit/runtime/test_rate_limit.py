@@ -38,7 +38,7 @@ def test_a_refused_request_takes_no_tokens():
     assert [limiter.take("a", tokens) for tokens in (3, 1)] == [0, 6]
 
 
-def test_reservations_beyond_the_burst_are_spaced_and_a_pause_earns_one_burst():
+def test_reservations_beyond_the_burst_are_spaced_and_idle_time_refills_one_burst():
     now_ms = [5_000]
     limiter = lane(now_ms)
     for _ in range(2):
@@ -56,7 +56,7 @@ def test_a_caller_below_the_rate_never_waits():
 
 
 @given(st.lists(st.floats(0, 100), max_size=600))
-def test_no_second_passes_more_than_the_burst_and_the_rate(gaps_ms):
+def test_no_second_admits_more_than_the_burst_plus_the_rate(gaps_ms):
     now_ms, passed_ms = [0.0], []
     limiter = lane(now_ms)
     for gap_ms in [*gaps_ms, *[0] * 2 * BURST]:
@@ -73,7 +73,7 @@ def test_the_key_that_was_idle_longest_is_forgotten(monkeypatch):
     assert [bool(limiter.take(key)) for key in "abcadab"] == [False, False, False, True, False, True, False]
 
 
-def test_the_limiter_does_not_keep_its_keys():
+def test_the_limiter_holds_no_reference_to_its_keys():
     key, limiter = frozenset({"a client's name of any length"}), RateLimiter(1)
     limiter.take(key)
     reference = weakref.ref(key)

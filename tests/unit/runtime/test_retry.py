@@ -56,7 +56,7 @@ async def test_a_transient_error_is_retried(delays):
 
 
 @pytest.mark.parametrize("error", [Refused("rpc.timeout"), OSError()])
-async def test_any_other_error_is_raised_at_once(delays, error):
+async def test_a_non_transient_error_is_raised_without_a_retry(delays, error):
     with pytest.raises(type(error)):
         await Retry(attempts=3).call(scripted(error, "done"), "rpc.busy")
     assert delays == []
@@ -85,7 +85,7 @@ async def test_a_schedule_starts_at_once_and_waits_only_between_attempts(delays)
     assert delays == [1, 2, 3]
 
 
-async def test_a_replaced_delay_applies_to_one_attempt(delays):
+async def test_an_overridden_delay_applies_to_only_one_attempt(delays):
     async for attempt in Retry(attempts=4, first_s=1, max_s=9).schedule():
         if attempt.number == 2:
             attempt.delay_s = 30

@@ -16,10 +16,10 @@ WITHIN_S = 1.0
 
 STUCK = """
 import os, signal, sys, threading, time
-from consilium.runtime.signals import Deadline, heard
+from consilium.runtime.signals import Deadline, handle_signals
 
 deadline, hung = Deadline({within}), threading.Event()
-with heard({{signal.SIGTERM: deadline.begin, signal.SIGHUP: lambda: os.write(1, b"again\\n")}}):
+with handle_signals({{signal.SIGTERM: deadline.begin, signal.SIGHUP: lambda: os.write(1, b"again\\n")}}):
     threading.Thread(target=hung.wait).start()  # Python's end waits for it
     os.write(1, b"ready\\n")
     {stuck}
@@ -30,7 +30,7 @@ IN_A_THREAD = "signal.pause(); signal.pause()"
 
 
 @pytest.mark.parametrize("stuck", [IN_THE_LOOP, IN_A_THREAD])
-def test_sigterm_ends_it_in_time(stuck: str) -> None:
+def test_sigterm_ends_a_stuck_process_after_the_grace_period(stuck: str) -> None:
     program = [sys.executable, "-c", STUCK.format(within=WITHIN_S, stuck=stuck)]
     with subprocess.Popen(program, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
         assert process.stdout is not None

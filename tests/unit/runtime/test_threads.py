@@ -17,7 +17,7 @@ from consilium.runtime import threads
 TIMEOUT_S = 20.0
 
 
-def test_the_interpreter_is_shared_in_small_pieces() -> None:
+def test_share_interpreter_sets_the_thread_switch_interval() -> None:
     before = sys.getswitchinterval()
     try:
         threads.share_interpreter()
@@ -27,7 +27,7 @@ def test_the_interpreter_is_shared_in_small_pieces() -> None:
 
 
 @pytest.mark.integration
-async def test_what_was_being_entered_is_left_again_though_its_user_has_gone() -> None:
+async def test_a_context_manager_is_exited_if_its_caller_is_cancelled_while_entering() -> None:
     """Such as a file that takes an upload: its client may go while it is opened."""
     begun, go_on = threading.Event(), threading.Event()
     said: list[str] = []
@@ -53,7 +53,7 @@ async def test_what_was_being_entered_is_left_again_though_its_user_has_gone() -
     assert said == ["entered", "left"]
 
 
-async def test_what_cannot_be_entered_says_why() -> None:
+async def test_an_error_while_entering_a_context_manager_reaches_the_caller() -> None:
     @contextlib.contextmanager
     def broken() -> Iterator[None]:
         raise ValueError("no room")
@@ -65,7 +65,7 @@ async def test_what_cannot_be_entered_says_why() -> None:
 
 
 @pytest.mark.integration
-async def test_what_is_stuck_beside_agreement_keeps_no_threads_of_others(
+async def test_a_blocked_component_does_not_use_up_the_threads_of_others(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A store that is silent, and a name server that is, each asked by more callers than there are threads."""
@@ -87,7 +87,7 @@ async def test_what_is_stuck_beside_agreement_keeps_no_threads_of_others(
 
 
 @pytest.mark.integration
-async def test_so_many_wait_for_a_thing_and_no_more() -> None:
+async def test_a_component_executor_limits_the_number_of_waiting_calls() -> None:
     go_on = threading.Event()
     loop = asyncio.get_running_loop()
     loop.set_default_executor(threads.ComponentExecutor())
@@ -102,7 +102,7 @@ async def test_so_many_wait_for_a_thing_and_no_more() -> None:
 
 
 @pytest.mark.integration
-async def test_whoever_waits_for_what_does_not_answer_is_told_in_time() -> None:
+async def test_a_bulkhead_times_out_and_limits_waiters_when_a_call_hangs() -> None:
     go_on = threading.Event()
     disk = threads.Bulkhead("disk", "rpc.timeout", timeout_s=0.05, waiting_max=1)
     begun = threading.Event()

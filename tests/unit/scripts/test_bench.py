@@ -30,7 +30,7 @@ def options_of(command: str, capsys: pytest.CaptureFixture[str]) -> set[str]:
     return set(_OPTION.findall(capsys.readouterr().out))
 
 
-def test_every_command_and_option_that_a_page_names_exists(capsys: pytest.CaptureFixture[str]) -> None:
+def test_every_documented_command_and_option_exists(capsys: pytest.CaptureFixture[str]) -> None:
     named = list(documented())
     assert {"cluster", "steps", "state"} <= {command for _, command, _ in named}
     for page, command, rest in named:
@@ -38,13 +38,13 @@ def test_every_command_and_option_that_a_page_names_exists(capsys: pytest.Captur
         assert not missing, f"{page}: scripts/bench {command} has no {', '.join(sorted(missing))}"
 
 
-def test_what_is_no_command_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_unknown_command_is_rejected(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit, match="2"):
         _bench.parse(["nonsense"])
     assert "invalid choice" in capsys.readouterr().err
 
 
-def test_a_cluster_is_measured_without_delay_and_faults_unless_it_is_said() -> None:
+def test_the_cluster_benchmark_defaults_to_no_delay_and_no_faults() -> None:
     options = _bench.parse(["cluster"])
     assert (options.nodes, options.dead, options.kill, options.delay_ms, options.rate) == (4, 0, "none", 0, 0)
 
@@ -62,7 +62,7 @@ def test_a_cluster_is_measured_without_delay_and_faults_unless_it_is_said() -> N
         ["steady", "--prefilled", "-1"],
     ],
 )
-def test_what_measures_nothing_is_refused_before_anything_starts(
+def test_out_of_range_options_are_rejected_during_parsing(
     arguments: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(SystemExit):

@@ -32,8 +32,8 @@ from consilium.p2p.metrics import LaneMetrics, MeshMetrics
 from scripts.benchmark import load, probe
 from scripts.benchmark.ceiling import Ceiling
 from scripts.benchmark.load import Client, CompletedCall, Tally
-from scripts.benchmark.report import flat, given, shown
-from scripts.benchmark.rounds import Window, at, by_cpu, failover, figures, median, summary
+from scripts.benchmark.report import flatten, format_number, option_values
+from scripts.benchmark.rounds import Window, by_cpu, failover, figures, median, percentile, summary
 from scripts.benchmark.workload import VALIDITY_MARGIN_MS, Institution, Request, Signer
 
 CHAIN = bytes(range(32))
@@ -54,14 +54,14 @@ def metrics_of(*, synced_s: float, commits: int = 1) -> probe.Series:
         metrics.synced("promise", 1.0)
         metrics.executed(0.03)
         metrics.loop_lag(0.002)
-    return probe._parsed(metrics.exposition().decode())
+    return probe._parse_metrics(metrics.exposition().decode())
 
 
-def test_a_series_has_the_name_and_the_labels_that_the_node_writes() -> None:
+def test_parsed_metrics_keep_their_names_and_labels() -> None:
     series = metrics_of(synced_s=0.004)
     assert series['consilium_fsync_seconds_count{store="chain"}'] == 1
     assert series['consilium_peer_bytes_total{direction="out",lane="bulk"}'] == 5_000
-    assert probe._parsed('# HELP x_total Some\nx_total 1e+06\ny{a="b"} NaN\n')["x_total"] == 1_000_000
+    assert probe._parse_metrics('# HELP x_total Some\nx_total 1e+06\ny{a="b"} NaN\n')["x_total"] == 1_000_000
 
 
 @for_any(st.lists(st.sampled_from([0.0005, 0.005, 0.05, 0.5]), min_size=1), st.integers(1, 100))
@@ -77,23 +77,29 @@ def test_a_quantile_lies_in_the_bucket_of_the_value_that_it_estimates(
     assert (0.0, *BOUNDS)[place] <= found <= high * (1 + 1e-9)  # interpolating rounds
 
 
-def test_there_is_no_quantile_of_nothing() -> None:
+def test_the_quantile_of_no_values_is_none() -> None:
     assert probe.quantile([], 0.5) is None
     assert probe.quantile([(0.1, 0.0), (math.inf, 0.0)], 0.5) is None
-    assert at([], 0.5) is None
+    assert percentile([], 0.5) is None
 
 
-def test_a_quantile_of_values() -> None:
-    assert [at([1.0, 2.0, 3.0, 4.0], share) for share in (0.0, 0.5, 0.75, 0.99, 1.0)] == [1, 3, 4, 4, 4]
+def test_percentiles_of_sorted_values_use_the_nearest_rank() -> None:
+    assert [percentile([1.0, 2.0, 3.0, 4.0], share) for share in (0.0, 0.5, 0.75, 0.99, 1.0)] == [
+        1,
+        3,
+        4,
+        4,
+        4,
+    ]
 
 
 @pytest.mark.integration
-def test_what_a_process_uses_counts_for_who_started_it() -> None:
+def test_resource_usage_includes_child_processes() -> None:
     program = [sys.executable, "-c", "print(flush=True); input()"]
     with subprocess.Popen(program, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
         assert child.stdout is not None
         child.stdout.readline()
-        assert child.pid in [one.pid for one in probe.family(os.getpid())]
+        assert child.pid in [one.pid for one in probe.process_tree(os.getpid())]
         all_of_us, alone = probe.usage(os.getpid()), probe.usage(child.pid)
         assert all_of_us.rss_bytes > alone.rss_bytes > 0
         assert all_of_us.cpu_s > alone.cpu_s
@@ -134,7 +140,7 @@ def window(**given: Any) -> Window:
     return Window(begun, ended, (3, 5), tally, **given)
 
 
-def test_a_round_counts_the_ledgers_transactions_in_the_window_of_nodes_that_live() -> None:
+def test_round_figures_count_committed_transactions_and_only_live_nodes() -> None:
     ceilings = Ceiling(2, 9_000.0, 50.0, 1.0), Ceiling(2, 11_000.0, 70.0, 1.0)
     found = figures(2, window(), [700, 300], *ceilings)
     assert found["committed_tps"] == 100.0
@@ -154,7 +160,7 @@ def test_a_round_counts_the_ledgers_transactions_in_the_window_of_nodes_that_liv
     assert "next_commit_ms" not in found
 
 
-def test_a_round_takes_from_metrics_what_grew() -> None:
+def test_round_figures_use_the_increase_of_each_metric() -> None:
     """Under the names of the product: a metric that is called otherwise would be zero, and nobody would know."""
     ceilings = Ceiling(2, 9_000.0, 50.0, 1.0)
     found = figures(1, window(), [1_000], ceilings, ceilings)
@@ -172,7 +178,7 @@ def test_a_round_takes_from_metrics_what_grew() -> None:
     }
 
 
-def test_a_round_without_transactions_has_figures_too() -> None:
+def test_a_round_without_transactions_reports_zero_throughput() -> None:
     ceilings = Ceiling(2, 9_000.0, 50.0, 1.0)
     found = figures(1, window(), [], ceilings, ceilings)
     assert (found["committed_tps"], found["transactions_per_block"], found["ratio_by_cpu"]) == (
@@ -183,7 +189,7 @@ def test_a_round_without_transactions_has_figures_too() -> None:
     assert by_cpu(60.0, []) is None
 
 
-def test_after_a_kill_only_calls_made_later_say_that_blocks_go_on() -> None:
+def test_failover_time_counts_only_calls_sent_after_the_kill() -> None:
     found = failover(window(killed_s=103.9))
     assert found == {"next_answer_ms": pytest.approx(400.0), "next_commit_ms": pytest.approx(400.0)}
     found = failover(window(killed_s=104.1))
@@ -191,7 +197,7 @@ def test_after_a_kill_only_calls_made_later_say_that_blocks_go_on() -> None:
     assert failover(window(killed_s=111.0)) == {"next_answer_ms": None, "next_commit_ms": None}
 
 
-def test_a_median_is_taken_number_by_number() -> None:
+def test_the_median_is_computed_for_each_numeric_figure() -> None:
     rounds = [
         {"tps": 1, "nodes": {"a": 1.0}, "delayed": False, "list": [1], "ms": None},
         {"tps": 9, "nodes": {"a": 5.0}, "delayed": True, "list": [2], "ms": 4.0},
@@ -201,7 +207,7 @@ def test_a_median_is_taken_number_by_number() -> None:
     assert median([]) == {}
 
 
-def test_rounds_with_delay_have_a_median_of_their_own() -> None:
+def test_delayed_rounds_get_a_separate_median() -> None:
     rounds = [
         {"ratio_to_ceiling": 0.4, "delayed": False},
         {"ratio_to_ceiling": 0.2, "delayed": True},
@@ -212,13 +218,18 @@ def test_rounds_with_delay_have_a_median_of_their_own() -> None:
     assert found["median_without_delay"] == {"ratio_to_ceiling": 0.5}
     assert found["median_with_delay"] == {"ratio_to_ceiling": 0.2}
     assert found["delayed_to_plain"] == pytest.approx(0.4)
-    assert found["options"] == given(options) == {"delay_ms": 25.0, "relay": True}
+    assert found["options"] == option_values(options) == {"delay_ms": 25.0, "relay": True}
     assert "median_with_delay" not in summary(argparse.Namespace(delay_ms=0.0), rounds, 327)
 
 
-def test_figures_for_people() -> None:
-    assert flat({"a": {"b": 1, "c": {"d": 2.0}}, "yes": True, "text": "x"}) == {"a.b": 1, "a.c.d": 2.0}
-    assert [shown(value) for value in (None, 1_234.5, 99.94, 0.01234)] == ["", "1,234", "99.9", "0.0123"]
+def test_figures_are_flattened_and_formatted_for_display() -> None:
+    assert flatten({"a": {"b": 1, "c": {"d": 2.0}}, "yes": True, "text": "x"}) == {"a.b": 1, "a.c.d": 2.0}
+    assert [format_number(value) for value in (None, 1_234.5, 99.94, 0.01234)] == [
+        "",
+        "1,234",
+        "99.9",
+        "0.0123",
+    ]
 
 
 # ---- the load
@@ -234,12 +245,12 @@ def answer(*codes: str | None, number: int = 1) -> bytes:
     return json.dumps(whole, separators=(",", ":")).encode()
 
 
-def test_an_answer_is_counted_by_what_the_ledger_says() -> None:
+def test_the_tally_counts_committed_rejected_and_failed_transactions() -> None:
     tally = Tally()
-    assert tally.take(1.0, answer("ok", "ok"), 2) == 0
-    assert tally.take(2.0, answer("ok", "consent.unknown", None), 3) == 1
+    assert tally.record(1.0, answer("ok", "ok"), 2) == 0
+    assert tally.record(2.0, answer("ok", "consent.unknown", None), 3) == 1
     refused = {"jsonrpc": "2.0", "error": {"code": -32_000, "data": {"code": "rpc.busy"}}, "id": 1}
-    assert tally.take(3.0, json.dumps(refused).encode(), 4) == 4
+    assert tally.record(3.0, json.dumps(refused).encode(), 4) == 4
     assert [(one.due_s, one.committed, one.refused) for one in tally.answers] == [
         (1.0, 2, 0),
         (2.0, 2, 1),
@@ -274,7 +285,7 @@ REQUEST = Request('{"jsonrpc":"2.0","method":"transaction.commit","params":{"tra
 
 
 @pytest.mark.integration
-async def test_a_closed_loop_rests_after_every_refusal(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_closed_loop_client_pauses_after_each_rejection(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(load, "REFUSAL_PAUSE_S", 0.05)
     tally = Tally()
     async with served(lambda number: answer(None, number=number)) as (session, url):
@@ -286,7 +297,7 @@ async def test_a_closed_loop_rests_after_every_refusal(monkeypatch: pytest.Monke
 
 
 @pytest.mark.integration
-async def test_a_closed_loop_goes_on_where_a_connection_breaks() -> None:
+async def test_a_closed_loop_client_reconnects_after_a_broken_connection() -> None:
     tally = Tally()
     async with served(lambda number: None if number == 2 else answer("ok", number=number)) as (session, url):
         async with asyncio.timeout(TIMEOUT_S):
@@ -295,7 +306,7 @@ async def test_a_closed_loop_goes_on_where_a_connection_breaks() -> None:
 
 
 @pytest.mark.integration
-async def test_a_call_that_could_not_leave_is_not_lost(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_call_that_was_never_sent_is_not_counted_as_lost(monkeypatch: pytest.MonkeyPatch) -> None:
     stop, slept, tally = asyncio.Event(), asyncio.sleep, Tally()
 
     async def rest(delay_s: float) -> None:
@@ -313,7 +324,7 @@ async def test_a_call_that_could_not_leave_is_not_lost(monkeypatch: pytest.Monke
 
 
 @pytest.mark.integration
-async def test_an_open_loop_counts_from_when_a_call_was_due() -> None:
+async def test_an_open_loop_client_measures_latency_from_the_scheduled_time() -> None:
     tally = Tally()
     async with served(lambda number: answer("ok", number=number)) as (session, url):
         due_s = time.perf_counter() - 5.0
@@ -324,7 +335,7 @@ async def test_an_open_loop_counts_from_when_a_call_was_due() -> None:
 
 
 @pytest.mark.integration
-async def test_an_open_loop_says_what_was_never_answered() -> None:
+async def test_an_open_loop_client_counts_unanswered_calls_as_lost() -> None:
     tally = Tally()
     async with served(lambda number: answer("ok", number=number) if number == 1 else None) as (session, url):
         async with asyncio.timeout(TIMEOUT_S):
@@ -333,7 +344,7 @@ async def test_an_open_loop_says_what_was_never_answered() -> None:
     assert (len(tally.answers), tally.lost) == (1, 1)
 
 
-def test_the_load_is_transactions_that_a_node_takes_each_once() -> None:
+def test_the_workload_consists_of_valid_and_unique_transactions() -> None:
     wallet = Wallet.create("institution", "institution")
     compartments = (b"c" * 16, b"d" * 16)
     session = SimpleNamespace(chain_id=CHAIN)

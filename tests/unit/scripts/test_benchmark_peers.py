@@ -58,7 +58,9 @@ def round_of(tps, node_us, p50_ms=1_000):
     }
 
 
-def test_it_is_left_out_with_the_reason_where_peer_or_go_is_absent(driver, monkeypatch, capsys) -> None:
+def test_the_comparison_is_skipped_with_a_reason_if_cometbft_or_go_is_missing(
+    driver, monkeypatch, capsys
+) -> None:
     assert cometbft.missing() is None
     monkeypatch.setattr(cometbft, "_go", lambda: None)
     monkeypatch.setattr(sys, "argv", ["bench", "peers", "--json"])
@@ -69,7 +71,7 @@ def test_it_is_left_out_with_the_reason_where_peer_or_go_is_absent(driver, monke
 
 
 @pytest.mark.integration
-async def test_cpu_is_of_all_nodes_under_load_and_latency_of_few_clients(driver, monkeypatch) -> None:
+async def test_cpu_is_compared_under_full_load_and_latency_under_light_load(driver, monkeypatch) -> None:
     def measured(*, clients, fresh_keys=False, **_):
         if clients == 32:
             return round_of(3_000, 225 if fresh_keys else 150)
@@ -87,7 +89,7 @@ async def test_cpu_is_of_all_nodes_under_load_and_latency_of_few_clients(driver,
 
 
 @pytest.mark.parametrize(("tps", "failed"), [(0, 0), (3_000, 1)])
-async def test_a_round_that_did_less_than_the_work_is_not_compared(monkeypatch, tps, failed) -> None:
+async def test_a_round_with_failed_or_no_transactions_raises_an_error(monkeypatch, tps, failed) -> None:
     async def run(options, progress):
         return {"rounds": [{**round_of(tps, 150), "failed": failed}]}
 
@@ -97,13 +99,13 @@ async def test_a_round_that_did_less_than_the_work_is_not_compared(monkeypatch, 
 
 
 @pytest.mark.integration
-async def test_a_peer_that_fails_is_quoted(driver) -> None:
+async def test_a_failing_cometbft_driver_is_reported_with_its_output(driver) -> None:
     driver.write_text(f"#!{sys.executable}\nraise SystemExit('no free ports')\n")
     with pytest.raises(RuntimeError, match="no free ports"):
         await peers.run(_bench.parse(["peers"]), lambda text: None)
 
 
-async def test_a_peer_whose_keys_cannot_be_changed_is_not_compared(driver) -> None:
+async def test_fresh_keys_raise_an_error_if_the_driver_cannot_be_patched(driver) -> None:
     driver.with_name("load.go").write_text("keys := other()")
     load = {"state": "plain", "seconds": 1, "warm_up": 1, "clients": 1, "batch": 1, "pool": 1}
     with pytest.raises(RuntimeError, match="does not create its keys"):
@@ -121,7 +123,7 @@ async def test_a_peer_whose_keys_cannot_be_changed_is_not_compared(driver) -> No
         ([0] * 6, 100, None),
     ],
 )
-def test_a_plateau_needs_level_peaks_and_a_growing_state(peaks_mib, added_keys, expected) -> None:
+def test_a_memory_plateau_requires_stable_peaks_and_a_growing_state(peaks_mib, added_keys, expected) -> None:
     windows = [
         {"peak_private_mib": peak, "keys": 1_000 + number * added_keys}
         for number, peak in enumerate(peaks_mib)
@@ -147,7 +149,7 @@ def test_prefilled_keys_may_sign_for_their_institution_at_every_node(tmp_path) -
         assert found == [None, "identity.key_not_authorised"]
 
 
-async def test_overload_offers_a_multiple_of_the_peak_of_its_own_round(monkeypatch) -> None:
+async def test_overload_sends_a_multiple_of_the_same_rounds_peak_rate(monkeypatch) -> None:
     async def one_round(progress, *, rate=0, **_):
         return {**round_of(rate / 10 if rate else 2_000, 150), "answered_tps": rate * 0.75}
 
@@ -156,7 +158,7 @@ async def test_overload_offers_a_multiple_of_the_peak_of_its_own_round(monkeypat
     assert (found["median"]["answered_to_peak"], found["median"]["goodput_to_peak"]) == (3, 0.4)
 
 
-def test_a_window_counts_only_what_took_effect() -> None:
+def test_a_window_counts_only_successfully_committed_transactions() -> None:
     begun = probe.ClusterSample(10.0, {0: 1.0, 1: 2.0}, {}, {}, {}, 0.0)
     ended = probe.ClusterSample(12.0, {0: 1.1, 1: 2.3}, {}, {0: 2**20, 1: 2**21}, {}, 0.0)
     tally = Tally([CompletedCall(10.0, 10.5, 110, 0), CompletedCall(11.0, 11.001, 0, 16)], failed=10)

@@ -50,7 +50,7 @@ def node(index: int, server: asyncio.Server, folder: Path) -> Any:
     return SimpleNamespace(index=index, config=lambda: config, card=lambda: card)
 
 
-async def test_nodes_dial_through_the_relay_which_carries_as_late_as_it_is_told(cluster: Any) -> None:
+async def test_the_relay_forwards_peer_traffic_with_the_configured_delay(cluster: Any) -> None:
     relay = Relay()
     try:
         async with asyncio.timeout(TIMEOUT_S):
@@ -75,7 +75,7 @@ async def test_nodes_dial_through_the_relay_which_carries_as_late_as_it_is_told(
     assert process_of(relay).returncode == 0
 
 
-async def test_who_asks_a_relay_that_does_not_run_is_told(cluster: Any) -> None:
+async def test_setting_a_delay_fails_if_the_relay_is_not_running(cluster: Any) -> None:
     relay = Relay()
     relay.close()  # before it was started: nothing to end
     with pytest.raises(RuntimeError, match="is not running"):

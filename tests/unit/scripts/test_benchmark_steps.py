@@ -15,7 +15,7 @@ import pytest
 from scripts.benchmark import observers, report, state, steps
 
 
-def test_each_step_of_a_transactions_life_has_its_time() -> None:
+def test_the_steps_benchmark_times_every_processing_stage() -> None:
     options = Namespace(
         command="steps", transactions=4, operations=2, blocks=2, fill=8, patients=3, json=False
     )
@@ -42,7 +42,7 @@ def test_a_state_that_grows_is_measured_at_each_size(tmp_path: Path) -> None:
 
 @pytest.mark.integration
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere threads have the priority of their process")
-def test_every_thread_of_an_observer_gives_way() -> None:
+def test_every_thread_of_an_observer_gets_the_lowest_priority() -> None:
     program = (
         "import threading; rest = threading.Event(); threading.Thread(target=rest.wait).start();"
         "print(flush=True); input(); rest.set()"
@@ -51,18 +51,18 @@ def test_every_thread_of_an_observer_gives_way() -> None:
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
         assert child.stdout is not None
         child.stdout.readline()
-        observers._give_way(child.pid)
+        observers._lower_priority(child.pid)
         threads = psutil.Process(child.pid).threads()
         assert len(threads) == 2
         assert {os.getpriority(os.PRIO_PROCESS, one.id) for one in threads} == {observers.LOWEST_PRIORITY}
         child.communicate(b"\n")
     own = os.getpriority(os.PRIO_PROCESS, threading.get_native_id())
     with pytest.raises(RuntimeError, match="is not running"):
-        observers._give_way(None)
+        observers._lower_priority(None)
     assert os.getpriority(os.PRIO_PROCESS, threading.get_native_id()) == own
 
 
-def test_rounds_with_delay_are_shown_apart(
+def test_the_report_shows_separate_medians_with_and_without_delay(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("COLUMNS", "200")
@@ -77,7 +77,7 @@ def test_rounds_with_delay_are_shown_apart(
     assert "600" not in shown
 
 
-def test_names_and_figures_are_shown_whole_on_a_narrow_terminal(
+def test_the_report_does_not_truncate_on_a_narrow_terminal(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("COLUMNS", "60")
@@ -90,7 +90,9 @@ def test_names_and_figures_are_shown_whole_on_a_narrow_terminal(
     assert shown.count("1,234,567") == 6 * 4
 
 
-def test_what_only_a_later_round_saw_is_shown(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_report_includes_figures_that_appear_only_in_later_rounds(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     rounds = [{"refused": {}, "failed": 0}, {"refused": {"mempool.full": 77}, "failed": 0}]
     report.show("cluster", {"rounds": rounds, "median": {"refused": {}, "failed": 0}})
     shown = capsys.readouterr().out
@@ -98,14 +100,16 @@ def test_what_only_a_later_round_saw_is_shown(capsys: pytest.CaptureFixture[str]
     assert "77" in shown
 
 
-def test_what_delay_left_is_shown(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_report_shows_the_ratio_of_delayed_to_undelayed_throughput(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     rounds = [{"tps": 900.0}, {"tps": 300.0}]
     medians = {"median": {"tps": 600.0}, "median_without_delay": rounds[0], "median_with_delay": rounds[1]}
     report.show("cluster", {"rounds": rounds, **medians, "delayed_to_plain": 0.333})
     assert "delayed_to_plain 0.333" in capsys.readouterr().out
 
 
-def test_a_state_is_not_asked_to_change_more_keys_than_it_has(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_state_benchmark_rejects_more_changes_than_keys(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
         state.main(["--keys", "10", "--changes", "20", "--blocks", "4"])
     assert "--changes" in capsys.readouterr().err

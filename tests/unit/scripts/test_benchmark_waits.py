@@ -22,6 +22,6 @@ def test_a_target_grows_with_the_time_of_a_verification() -> None:
     assert (found["target_ms"], found["ratio_to_target"]) == pytest.approx((800, 0.75))
 
 
-def test_the_waits_are_measured_alone_only_where_that_is_said() -> None:
+def test_the_waits_only_option_is_off_by_default() -> None:
     assert not _bench.parse(["access"]).waits
     assert _bench.parse(["access", "--waits"]).waits

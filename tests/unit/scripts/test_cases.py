@@ -25,7 +25,7 @@ from tests.unit.scripts.still_network import StillNetwork
 class Library(Adapter):
     """Lends books. Its ledger is a dictionary."""
 
-    called = frozenset({"library", "libraries"})
+    application_names = frozenset({"library", "libraries"})
     whys: ClassVar = {
         "cli.bad_value": {"unknown-book"},
         "consent.unknown": {"lent"},
@@ -57,7 +57,7 @@ class Library(Adapter):
     async def do_lose(self, step: Step):
         raise Refused("rpc.unreachable")
 
-    async def known(self, case):
+    async def final_state(self, case):
         return {"books_out": sum(one is case for one, _ in self.lent), "state": "open"}
 
     def key(self, step: Step):
@@ -84,7 +84,7 @@ def lend(book: str = "Emma", **more: Any) -> dict[str, Any]:
     return {"op": "lend", "by": "Ada", "book": book, "expect": "accept", **more}
 
 
-async def test_steps_in_the_case_agree_and_each_refusal_has_its_speaker(tmp_path: Path) -> None:
+async def test_inline_steps_are_replayed_and_each_rejection_names_its_origin(tmp_path: Path) -> None:
     steps = [
         lend(),
         lend(expect="refuse", why="lent"),
@@ -104,7 +104,7 @@ async def test_steps_in_the_case_agree_and_each_refusal_has_its_speaker(tmp_path
     assert found["refused_by"] == {"client": 1, "ledger": 1, "other": 1}
 
 
-async def test_steps_in_the_input_file_agree(tmp_path: Path) -> None:
+async def test_steps_from_an_input_file_are_replayed(tmp_path: Path) -> None:
     steps = [
         {"n": n, "at": f"2025-01-0{n}T09:00:00Z", "who": "Ada", "does": "lend", "book": "Emma"}
         for n in (1, 2, 3)
@@ -126,7 +126,7 @@ async def test_steps_in_the_input_file_agree(tmp_path: Path) -> None:
     assert (found["steps"], found["agree"], found["refused_by"]["ledger"]) == (6, 2, 3)
 
 
-async def test_what_differs_is_named_and_ends_nothing(tmp_path: Path) -> None:
+async def test_differences_are_reported_without_stopping_the_replay(tmp_path: Path) -> None:
     steps = [
         lend(expect="refuse"),
         lend(expect="refuse", why="unknown-book"),
@@ -153,7 +153,7 @@ async def test_what_differs_is_named_and_ends_nothing(tmp_path: Path) -> None:
     assert found["agree"] == 1
 
 
-async def test_steps_of_all_cases_go_in_the_order_of_time(tmp_path: Path) -> None:
+async def test_steps_of_all_cases_run_in_time_order(tmp_path: Path) -> None:
     class Watched(Library):
         async def begin(self, cases):
             await super().begin(cases)
@@ -176,7 +176,7 @@ async def test_steps_of_all_cases_go_in_the_order_of_time(tmp_path: Path) -> Non
     assert not any("expect" in said for _, said in Watched.order)
 
 
-async def test_the_ledger_has_the_time_of_a_step_where_the_one_before_took_longer(tmp_path: Path) -> None:
+async def test_ledger_time_reaches_each_steps_time_even_after_a_slow_step(tmp_path: Path) -> None:
     tips = []
 
     class Slow(Library):
@@ -194,7 +194,7 @@ async def test_the_ledger_has_the_time_of_a_step_where_the_one_before_took_longe
     assert tips == [-59_000, 0]
 
 
-async def test_a_bad_case_is_named_and_the_others_go_on(tmp_path: Path) -> None:
+async def test_an_invalid_case_is_reported_and_the_other_cases_still_run(tmp_path: Path) -> None:
     found = await run(
         folder(
             tmp_path,
@@ -217,8 +217,8 @@ async def test_a_bad_case_is_named_and_the_others_go_on(tmp_path: Path) -> None:
         "file": "absent.json is missing",
         "outside": "outside the folder",
         "verdict": "'yes'",
-        "time": "'yesterday' is no time",
-        "broken": "broken.json: no JSON",
+        "time": "'yesterday' is not a time",
+        "broken": "broken.json: invalid JSON",
         "empty": "neither steps nor files",
         "beyond": "refused names step 7",
         "case 8, without an id": "expected an object",
@@ -227,13 +227,13 @@ async def test_a_bad_case_is_named_and_the_others_go_on(tmp_path: Path) -> None:
     assert found["agree"] == 1
 
 
-async def test_a_folder_that_no_adapter_takes_is_told_so(tmp_path: Path) -> None:
+async def test_cases_without_a_matching_adapter_are_reported_as_not_replayable(tmp_path: Path) -> None:
     found = await run(folder(tmp_path, {"id": "a", "steps": [lend()]}, application="bakery"))
     assert (found["steps"], found["agree"]) == (1, 0)
     assert "'bakery', and no adapter takes it; adapters: library" in found["not_replayable"][0]["reason"]
 
 
-async def test_applications_that_share_a_folder_answer_each_its_own(tmp_path: Path) -> None:
+async def test_each_case_in_a_shared_folder_goes_to_its_own_adapter(tmp_path: Path) -> None:
     class Archive(Library):
         """Has papers, and no books."""
 
@@ -243,7 +243,7 @@ async def test_applications_that_share_a_folder_answer_each_its_own(tmp_path: Pa
                 raise NotReplayable("the archive has papers")
             return [{"does": "lend", "book": "a paper"}]
 
-        async def known(self, case):
+        async def final_state(self, case):
             return {"papers_out": 1}
 
     class Shelves(Library):
@@ -269,7 +269,7 @@ async def test_applications_that_share_a_folder_answer_each_its_own(tmp_path: Pa
     ]
 
 
-async def test_a_large_file_has_a_network_to_itself(tmp_path: Path) -> None:
+async def test_a_large_case_runs_on_its_own_network(tmp_path: Path) -> None:
     lines = [
         {"op": "lend", "book": place // 2, "at": f"2022-03-{1 + place // 100:02}"} for place in range(600)
     ]
@@ -297,7 +297,7 @@ async def test_a_large_file_has_a_network_to_itself(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("content", "words"),
-    [(None, "no such file"), ("{", "no JSON"), ("[]", "a list of cases"), ('{"cases": []}', "is empty")],
+    [(None, "no such file"), ("{", "invalid JSON"), ("[]", "a list of cases"), ('{"cases": []}', "is empty")],
 )
 def test_a_folder_without_cases_is_refused(tmp_path: Path, content: str | None, words: str) -> None:
     if content is not None:
@@ -306,7 +306,7 @@ def test_a_folder_without_cases_is_refused(tmp_path: Path, content: str | None, 
         _cases.read(_cases.parse([str(tmp_path)]), {})
 
 
-def test_only_cases_that_are_there_can_be_asked_for(tmp_path: Path) -> None:
+def test_the_only_option_selects_cases_and_rejects_unknown_ids(tmp_path: Path) -> None:
     path = folder(tmp_path, {"id": "a", "steps": [lend()]}, {"id": "b", "steps": [lend()]})
     (one,), _ = _cases.read(_cases.parse([str(path), "--only", "b"]), {"library": Library})
     assert one.id == "b"
@@ -334,7 +334,7 @@ def test_numbers_and_codes_are_compared_and_sentences_are_not(expected, told, di
     assert len(list(differences(expected, told))) == differ
 
 
-def test_what_is_known_by_several_words_is_told_with_all_of_them() -> None:
+def test_a_difference_lists_all_equivalent_words_of_the_actual_answer() -> None:
     told = {"slip": {"state": frozenset({"ready", "claimed"})}}
     assert list(differences({"slip": {"state": "filled"}}, told)) == [
         ("slip.state", "filled", "claimed or ready")
@@ -353,7 +353,7 @@ def test_what_is_known_by_several_words_is_told_with_all_of_them() -> None:
         ("cannot tell", "either"),
     ],
 )
-def test_a_verdict_in_a_sentence(tmp_path: Path, answer: str, verdict: str) -> None:
+def test_the_expected_verdict_is_parsed_from_a_sentence(tmp_path: Path, answer: str, verdict: str) -> None:
     (tmp_path / "one.csv").write_text("")
     raw = {"id": "a", "input": "one.csv", "expect": {"answer": answer}}
     assert [one.verdict for one in read_case(tmp_path, {}, "a", raw, Library).asked] == [verdict]
@@ -365,7 +365,7 @@ def test_an_adapter_reads_only_within_the_folder(tmp_path: Path) -> None:
         case.asked[0].step.case.read("/etc/hostname")
 
 
-def test_a_case_is_not_written_out_with_all_that_its_adapter_knows(tmp_path: Path) -> None:
+def test_a_steps_repr_omits_the_notes_of_its_case(tmp_path: Path) -> None:
     """asyncio writes out what its main task returns: thousands of steps, each with the whole case, take all memory."""
     case = Case(tmp_path, {}, {}, ())
     case.notes["steps"] = [Step(case, number, {}) for number in range(1_000)]

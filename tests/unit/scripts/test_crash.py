@@ -57,7 +57,7 @@ def change(view: int, claimed: int | None) -> ViewChange:
 def heard(*messages: Message, by: SigningKey = KEY) -> Ballots:
     ballots = Ballots()
     for message in messages:
-        ballots.hear(by.public, message)
+        ballots.record(by.public, message)
     return ballots
 
 
@@ -69,7 +69,7 @@ def commit(view: int, block: bytes) -> Message:
     return sign_commit(KEY, CHAIN, 5, view, block)
 
 
-def test_what_an_honest_validator_says_is_no_contradiction() -> None:
+def test_honest_votes_are_not_reported_as_contradictions() -> None:
     said = [
         prepare(0, A),
         commit(0, A),
@@ -81,7 +81,7 @@ def test_what_an_honest_validator_says_is_no_contradiction() -> None:
     ]
     ballots = heard(*said, *said)
     assert ballots.contradictions == []
-    assert ballots.votes == ballots.said_by[KEY.public] == 7
+    assert ballots.votes == ballots.votes_by_sender[KEY.public] == 7
 
 
 @pytest.mark.parametrize(
@@ -99,18 +99,20 @@ def test_contradictions_are_found_in_any_order(said: tuple[Message, Message]) ->
     assert len(heard(*reversed(said)).contradictions) == 1
 
 
-def test_what_others_pass_on_is_not_held_against_anybody() -> None:
+def test_relayed_votes_are_not_attributed_to_the_relayer() -> None:
     assert heard(prepare(0, A), prepare(0, B), by=OTHER).votes == 0
 
 
 def test_old_heights_are_forgotten() -> None:
     ballots = Ballots()
     for height in range(1, HEIGHTS_KEPT + 2_001):
-        ballots.hear(KEY.public, sign_prepare(KEY, CHAIN, height, 0, A))
-    assert len(ballots._said) <= HEIGHTS_KEPT + 1_001
+        ballots.record(KEY.public, sign_prepare(KEY, CHAIN, height, 0, A))
+    assert len(ballots._votes_by_height) <= HEIGHTS_KEPT + 1_001
 
 
-def test_a_striker_counts_from_the_arming(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_fault_injector_counts_operations_only_after_it_is_armed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     killed: list[int] = []
     monkeypatch.setattr(os, "kill", lambda pid, number: killed.append(number))
     striker = FaultInjector(tmp_path)
@@ -129,7 +131,7 @@ def test_a_striker_counts_from_the_arming(tmp_path: Path, monkeypatch: pytest.Mo
     assert store.get(b"c") == b""
 
 
-def test_a_store_that_works_after_it_failed_is_told_of_and_another_is_not(
+def test_a_write_after_a_failure_is_logged_only_for_the_failed_store(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     striker = FaultInjector(tmp_path)
@@ -143,7 +145,7 @@ def test_a_store_that_works_after_it_failed_is_told_of_and_another_is_not(
         chain.write([], sync=True)
     vault.write([], sync=False)
     assert capfd.readouterr().err == ""
-    inner._failed = inner.fail_next_write = False  # what no store of ours does
+    inner._has_failed = inner.fail_next_write = False  # what no store of ours does
     chain.write([], sync=True)
     assert LATE_TEXT in capfd.readouterr().err
 
@@ -151,7 +153,7 @@ def test_a_store_that_works_after_it_failed_is_told_of_and_another_is_not(
 @pytest.mark.integration
 @pytest.mark.skipif(not system_faults.available, reason="these faults are played by seccomp on Linux")
 @pytest.mark.parametrize("fault", ["fail_syncs", "fill_disk"])
-def test_the_kernel_plays_the_fault_and_the_store_takes_no_more(tmp_path: Path, fault: str) -> None:
+def test_a_store_rejects_writes_after_a_kernel_injected_fault(tmp_path: Path, fault: str) -> None:
     script = f"""
 import os, sys
 from pathlib import Path
@@ -174,7 +176,7 @@ os._exit(0)
     lines = [line for line in done.stderr.splitlines() if line.startswith("refused:")]
     assert len(lines) == 2, done.stderr
     assert ("No space left" if fault == "fill_disk" else "Input/output error") in lines[0]
-    assert "nothing more is written" in lines[1]
+    assert "rejects writes after an earlier failure" in lines[1]
     again = LevelKV(tmp_path / "store")
     assert again.get(b"before") == b""
     again.close()
@@ -210,12 +212,12 @@ os._exit(0)
     assert not stopped_with(done.stderr, FAULT_CODES[kind], tmp_path / "another")
 
 
-def test_a_warning_about_the_disk_does_not_excuse_another_halt() -> None:
+def test_a_disk_warning_in_the_log_is_not_mistaken_for_the_cause_of_a_halt() -> None:
     log = '{"reason": "store.full: the store in /node/vault failed"}\nhalted: cli.internal: /node: a task ended\n'
     assert not stopped_with(log, FAULT_CODES["no-space"], Path("/node"))
 
 
-def test_damage_is_done_and_undone(tmp_path: Path) -> None:
+def test_log_truncation_and_bit_flips_can_be_applied_and_reverted(tmp_path: Path) -> None:
     store = LevelKV(tmp_path / "store", create=True)
     for number in range(200):
         store.write([(b"%d" % number, bytes(100))], sync=True)
@@ -226,7 +228,7 @@ def test_damage_is_done_and_undone(tmp_path: Path) -> None:
     before = log.stat().st_size
     assert damage.cut_tail(tmp_path / "store", random.Random(1)) is not None
     assert log.stat().st_size < before
-    damage.put_back(copy, tmp_path / "store")
+    damage.restore_folder(copy, tmp_path / "store")
     assert log.stat().st_size == before
     flip = damage.Flip(log, before // 2, 4)
     flip.flip()
@@ -235,7 +237,7 @@ def test_damage_is_done_and_undone(tmp_path: Path) -> None:
     assert damage.is_damaged(tmp_path / "store") is None
 
 
-def test_a_report_is_good_only_where_everything_held() -> None:
+def test_a_report_passes_only_if_every_check_passed() -> None:
     assert not Report().good  # it heard nothing, so it found nothing
     report = Report(restarts=3, restarts_at_head=3, votes_heard=1, catch_up_s=[1.0, 2.0, 9.0])
     assert report.good
@@ -248,7 +250,7 @@ def test_a_report_is_good_only_where_everything_held() -> None:
     assert not report.as_json()["good"]
 
 
-def test_no_store_is_ever_repaired_but_the_vault() -> None:
+def test_only_the_vault_may_use_leveldb_repair() -> None:
     """RepairDB makes a damaged store open, without what it lost: envelopes alone can prove what is left."""
     product = [
         path

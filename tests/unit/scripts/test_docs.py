@@ -9,7 +9,7 @@ import pytest
 
 from consilium.appkit import plugins
 from scripts import _docs
-from scripts.tables.contracts import OF_ALL, duration
+from scripts.tables.contracts import COMMON_ERRORS, duration
 from scripts.tables.handlers import outcomes
 from scripts.tables.markdown import prose, table
 from tests.tables import for_each
@@ -31,7 +31,9 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_a_file_is_written_whole(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_fully_generated_file_is_written_unless_only_checking(
+    folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(_docs, "FILES", {"said.json": lambda: "{}\n"})
     assert _docs.main(["--check"]) == 1
     assert not (folder / "said.json").exists()
@@ -39,7 +41,7 @@ def test_a_file_is_written_whole(folder: Path, monkeypatch: pytest.MonkeyPatch) 
     assert (folder / "said.json").read_text(encoding="utf-8") == "{}\n"
 
 
-def test_only_what_stands_between_the_marks_is_written(folder: Path) -> None:
+def test_only_the_text_between_markers_is_regenerated(folder: Path) -> None:
     assert _docs.main([]) == 0
     written = (folder / "docs" / "page.md").read_text(encoding="utf-8")
     assert written == f"before\n{BEGIN}\n\n[one](../README.md)\ntwo\n\n{END}\nafter\n"
@@ -47,7 +49,9 @@ def test_only_what_stands_between_the_marks_is_written(folder: Path) -> None:
     assert (folder / "docs" / "page.md").read_text(encoding="utf-8") == written
 
 
-def test_a_check_names_the_page_and_changes_nothing(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_check_mode_reports_an_outdated_page_without_changing_it(
+    folder: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     page = folder / "docs" / "page.md"
     before = page.read_text(encoding="utf-8")
     assert _docs.main(["--check"]) == 1
@@ -68,7 +72,7 @@ def test_a_check_names_the_page_and_changes_nothing(folder: Path, capsys: pytest
         ("nothing\n", "no page shows the table 'numbers'"),
     ],
 )
-def test_a_mark_that_leads_nowhere_is_refused(
+def test_an_invalid_marker_is_reported_and_the_page_is_unchanged(
     folder: Path, text: str, problem: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     page = folder / "docs" / "page.md"
@@ -78,7 +82,7 @@ def test_a_mark_that_leads_nowhere_is_refused(
     assert page.read_text(encoding="utf-8") == text
 
 
-def test_text_of_the_program_is_no_markup() -> None:
+def test_text_from_the_code_is_escaped_for_markdown() -> None:
     assert (
         prose("a <b>  and\n`<c>` in docs/guides/users/cli.md")
         == "a &lt;b> and `<c>` in [cli.md](/docs/guides/users/cli.md)"
@@ -86,13 +90,13 @@ def test_text_of_the_program_is_no_markup() -> None:
     assert table(("one", "two"), [("a|b", "")]) == "| one | two |\n| --- | --- |\n| a\\|b |  |"
 
 
-def test_times_are_for_people() -> None:
+def test_durations_are_formatted_in_readable_units() -> None:
     found = [duration(value) for value in (30 * 86_400_000, 86_400_000, 900_000, 1_500)]
     assert found == ["30 days", "24 hours", "15 minutes", "1500 ms"]
 
 
 @for_each("operation", sorted(plugins.registry().operations))
-def test_whatever_an_operation_does_was_found_in_its_handler(operation: str) -> None:
+def test_handler_analysis_finds_every_error_and_event_of_the_golden_cases(operation: str) -> None:
     """Golden cases have the codes and events that really came."""
     name = operation.partition(".")[0]
     folder = PROJECT / "src/consilium/applications" / name / "tests/golden"
@@ -104,11 +108,11 @@ def test_whatever_an_operation_does_was_found_in_its_handler(operation: str) -> 
     if spec.founding:
         refused.discard("contract.founding_only")  # by the registry, before any handler runs
     told = {event["kind"] for case in cases for event in case.get("events", ())}
-    assert sorted(refused - {*found.refusals} - OF_ALL) == []
+    assert sorted(refused - {*found.refusals} - COMMON_ERRORS) == []
     assert sorted(told - {*found.events}) == []
 
 
-def test_a_shared_part_says_no_with_the_refusal_that_it_was_given() -> None:
+def test_handler_analysis_finds_errors_raised_through_shared_helpers() -> None:
     """A workflow, a list that is full, a fact that nobody made."""
     claimed = outcomes(slips.CONTRACT.operations[1].handler).refusals
     assert {"slips.not_possible", "slips.too_many", "carried.over"} <= {*claimed}

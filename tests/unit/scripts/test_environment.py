@@ -15,7 +15,7 @@ PROJECT = Path(__file__).resolve().parents[3]
 MINORS = range(_environment.OLDEST[1], _environment.NEWEST[1] + 1)
 
 
-def test_everything_names_the_same_pythons() -> None:
+def test_project_metadata_and_scripts_list_the_same_python_versions() -> None:
     project = tomllib.loads((PROJECT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
     assert project["requires-python"] == f">=3.{MINORS[0]},<3.{MINORS[-1] + 1}"
     named = [line for line in project["classifiers"] if line.startswith("Programming Language :: Python ::")]
@@ -34,17 +34,17 @@ def test_everything_names_the_same_pythons() -> None:
         ("", "3.1.0", True),
     ],
 )
-def test_an_environment_of_another_python_than_the_named_one_is_built_anew(
+def test_an_environment_must_match_the_requested_python_version(
     named: str, version: str, fits: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("CONSILIUM_PYTHON", named)
     settings = f"home = /usr/bin\nversion = {version.format(*sys.version_info)}\n"
     (tmp_path / "pyvenv.cfg").write_text(settings, encoding="utf-8")
-    assert _environment._is_as_named(tmp_path) is fits
+    assert _environment._has_requested_python(tmp_path) is fits
 
 
-def test_uv_is_installed_from_its_own_lines_of_a_lock() -> None:
-    for names in (_environment.TO_DEVELOP, _environment.TO_RUN):
+def test_uvs_version_and_hashes_are_extracted_from_the_lock_files() -> None:
+    for names in (_environment.DEVELOPMENT_LOCKS, _environment.RUNTIME_LOCKS):
         found = [_environment._locked_lines((PROJECT / name).read_text("utf-8"), "uv") for name in names]
         (lines,) = filter(None, found)
         first, *hashes = lines.splitlines()
@@ -55,7 +55,7 @@ def test_uv_is_installed_from_its_own_lines_of_a_lock() -> None:
 
 
 @pytest.mark.integration
-def test_uv_takes_packages_from_where_pip_does(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_uv_inherits_pips_package_sources(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in [*_environment.SETTINGS_OF_UV.values(), *(name for name in os.environ if name[:4] == "PIP_")]:
         monkeypatch.delenv(name, raising=False)
     settings = tmp_path / "pip.conf"
@@ -74,7 +74,7 @@ def test_uv_takes_packages_from_where_pip_does(tmp_path: Path, monkeypatch: pyte
     assert told["UV_NO_INDEX"] == "1"
 
 
-def test_where_uv_cannot_install_pip_does(
+def test_installation_falls_back_to_pip_if_uv_fails(
     monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture
 ) -> None:
     asked = []
@@ -85,7 +85,7 @@ def test_where_uv_cannot_install_pip_does(
             raise _environment.CannotBuild("no wheel")
 
     monkeypatch.setattr(_environment, "_pip", pip)
-    lock = PROJECT / _environment.TO_DEVELOP[0]
+    lock = PROJECT / _environment.DEVELOPMENT_LOCKS[0]
     _environment._install(Path(sys.executable), [lock])
     assert asked[-1] == ("--no-compile", "--require-hashes", "-r", str(lock))
-    assert "pip does it" in capfd.readouterr().err
+    assert "pip installs the packages" in capfd.readouterr().err

@@ -8,7 +8,7 @@ import pytest
 
 from consilium.cli.error_catalogue import load_all
 from scripts.fault_matrix.faults import FAULTS, Fault, FaultTarget
-from scripts.fault_matrix.matrix import COSTLY
+from scripts.fault_matrix.matrix import DESTRUCTIVE_ADVICE
 from scripts.fault_matrix.struck_node import FAULTS as PLAYED
 
 FILES = {
@@ -23,12 +23,12 @@ def contents(folder: Path) -> dict[str, bytes]:
     return {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
 
 
-def test_each_has_a_name_of_its_own_and_an_error_that_costs_nobody_a_store() -> None:
+def test_faults_have_unique_names_and_no_destructive_remedy() -> None:
     assert len({fault.name for fault in FAULTS}) == len(FAULTS)
     for fault in FAULTS:
         assert fault.running or fault.starting
         assert fault.program in {*PLAYED, "other owner"}
-        assert not fault.code or not COSTLY.search(load_all()[fault.code].remedy)
+        assert not fault.code or not DESTRUCTIVE_ADVICE.search(load_all()[fault.code].remedy)
 
 
 # The wrong genesis needs a second network, so only `scripts/faults` injects that fault.
@@ -38,7 +38,7 @@ def test_each_has_a_name_of_its_own_and_an_error_that_costs_nobody_a_store() -> 
     [fault for fault in FAULTS if fault.starting and fault.name != "genesis of another network"],
     ids=lambda fault: fault.name,
 )
-def test_what_is_brought_about_is_put_right(fault: Fault, tmp_path: Path) -> None:
+def test_repairing_an_injected_fault_restores_the_files(fault: Fault, tmp_path: Path) -> None:
     for name, raw in FILES.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_bytes(raw)

@@ -27,13 +27,13 @@ def _run(path: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_without_buildah_it_has_a_status_of_its_own(tmp_path: Path) -> None:
+def test_the_image_script_exits_with_status_3_without_buildah(tmp_path: Path) -> None:
     done = _run(tmp_path)
     assert (done.returncode, "buildah is not installed" in done.stderr) == (3, True)
 
 
 @pytest.mark.parametrize("arguments", [("--bas", "x"), ("--tag",)])
-def test_an_option_that_it_does_not_have_is_refused(tmp_path: Path, arguments: tuple[str, ...]) -> None:
+def test_the_image_script_rejects_an_unknown_option(tmp_path: Path, arguments: tuple[str, ...]) -> None:
     done = _run(tmp_path, *arguments)
     assert (done.returncode, arguments[0] in done.stderr) == (2, True)
 

@@ -19,11 +19,11 @@ def assert_listed(shares):
         assert share.ratio >= (1 if kind in COMPLETE else LISTED_SHARE_MIN), share.others
 
 
-def test_listed_codes_have_their_class_whatever_their_name():
+def test_listed_codes_are_classified_correctly_without_display_names():
     assert_listed(measure.listed_codes(None))
 
 
-def test_listed_codes_have_their_class_with_their_names(test_data):
+def test_listed_codes_are_classified_correctly_with_display_names(test_data):
     path = test_data / "sensitivity" / "codes.tsv"
     if not path.is_file():
         pytest.skip(f"no {path}")
@@ -31,7 +31,7 @@ def test_listed_codes_have_their_class_with_their_names(test_data):
 
 
 @pytest.mark.parametrize("part", measure.PARTS)
-def test_unseen_codes_have_the_class_of_their_names(part):
+def test_unknown_codes_are_classified_by_their_display_names(part):
     shares = measure.unseen_names(part)
     assert set(shares) == set(measure.KINDS)
     for kind, share in shares.items():
@@ -39,13 +39,13 @@ def test_unseen_codes_have_the_class_of_their_names(part):
 
 
 @pytest.mark.parametrize("part", measure.PARTS)
-def test_ordinary_entries_stay_general_and_allergies_always(part):
+def test_most_ordinary_entries_and_all_allergies_are_classified_as_general(part):
     share = measure.ordinary_entries(part)
     assert share.ratio >= ORDINARY_SHARE_MIN, share.others
     assert not [other for other in share.others if other.startswith("AllergyIntolerance")]
 
 
-def test_the_marks_are_of_every_code_of_the_public_lists(test_data):
+def test_every_code_in_the_public_lists_has_a_label(test_data):
     path = test_data / "sensitivity" / "codes.tsv"
     if not path.is_file():
         pytest.skip(f"no {path}")
@@ -57,7 +57,7 @@ def test_the_marks_are_of_every_code_of_the_public_lists(test_data):
     assert marked == [tuple(row[column] for column in columns) for row in measure.read_list(path)]
 
 
-def test_the_table_has_a_row_for_each_kind():
+def test_the_accuracy_table_has_a_row_for_each_topic():
     lines = measure.table().splitlines()
     assert [line.split(" | ")[0].strip("| ") for line in lines[2 : 2 + len(measure.KINDS)]] == list(
         measure.KINDS

@@ -85,7 +85,7 @@ def test_an_interrupted_tier_ends_the_run(run, capsys, exit_status, expected):
     assert capsys.readouterr().out.endswith("No further tier was run.\n")
 
 
-def test_without_a_fitting_python_the_scripts_say_what_to_install() -> None:
+def test_without_a_supported_python_the_scripts_say_what_to_install() -> None:
     environment = {"PATH": "/usr/bin:/bin", "CONSILIUM_PYTHON": str(PROJECT / "no-such-python")}
     done = subprocess.run(
         ["bash", str(PROJECT / "scripts" / "setup")],
@@ -100,12 +100,12 @@ def test_without_a_fitting_python_the_scripts_say_what_to_install() -> None:
     assert "no-such-python" in done.stderr
 
 
-def test_a_folder_that_is_no_environment_is_left_alone(tmp_path: Path) -> None:
+def test_a_folder_that_is_not_a_virtual_environment_is_not_overwritten(tmp_path: Path) -> None:
     (tmp_path / "letter.txt").write_text("mine")
     program = [sys.executable, "-I", str(PROJECT / "scripts" / "_environment.py")]
     done = subprocess.run(
         program, env={"CONSILIUM_VENV": str(tmp_path)}, capture_output=True, text=True, check=False
     )
     assert done.returncode == 1
-    assert "is no virtual environment" in done.stderr
+    assert "is not a virtual environment" in done.stderr
     assert [path.name for path in tmp_path.iterdir()] == ["letter.txt"]

@@ -12,15 +12,15 @@ from scripts import _test_compile
 pytestmark = pytest.mark.integration
 
 
-def test_pytest_takes_what_was_compiled(tmp_path: Path) -> None:
+def test_pytest_uses_the_precompiled_bytecode_until_the_test_changes(tmp_path: Path) -> None:
     (tmp_path / "inner").mkdir()
     good, broken = tmp_path / "inner/test_good.py", tmp_path / "test_broken.py"
     good.write_text("def test_it():\n    assert 1 + 1 == 2\n")
     broken.write_text("def test_it(:\n")
     _test_compile.compile_tests([tmp_path])
-    assert not _test_compile._kept(broken).exists()
-    taken = rewrite._read_pyc(good, _test_compile._kept(good))
+    assert not _test_compile._cache_path(broken).exists()
+    taken = rewrite._read_pyc(good, _test_compile._cache_path(good))
     assert taken is not None
     assert "@pytest_ar" in taken.co_names  # rewritten: a failure shows its values
     good.write_text("def test_it():\n    assert 1 + 1 == 3\n")
-    assert rewrite._read_pyc(good, _test_compile._kept(good)) is None
+    assert rewrite._read_pyc(good, _test_compile._cache_path(good)) is None

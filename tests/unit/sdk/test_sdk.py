@@ -14,7 +14,7 @@ from tests.unit.node.fake_node import GENESIS, served
 
 
 @pytest.mark.integration
-async def test_connect_gives_a_session_of_the_wallet() -> None:
+async def test_connect_yields_a_session_for_the_wallet() -> None:
     wallet = Wallet.create("ada")
     async with served() as running:
         async with sdk.connect(running.url, wallet, chain_id=GENESIS.chain_id) as session:
@@ -31,7 +31,7 @@ async def test_another_network_is_refused() -> None:
                 pass
 
 
-def test_every_act_of_a_session_is_a_subject() -> None:
+def test_every_operations_module_is_a_documented_sdk_subject() -> None:
     """The one way in has all that applications do, whether the ledger hears of it or not."""
     acts = {
         path.stem for path in (PROJECT / "src" / "consilium" / "client" / "operations").glob("*/*.py")

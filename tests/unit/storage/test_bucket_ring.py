@@ -16,7 +16,7 @@ def size(ring: BucketRing) -> int:
     return os.fstat(ring._file.fileno()).st_size
 
 
-def test_the_newest_bucket_of_a_place_comes_back_and_no_file_is_seen(tmp_path) -> None:
+def test_the_ring_returns_the_newest_bucket_and_leaves_no_visible_file(tmp_path) -> None:
     with closing(BucketRing(tmp_path)) as ring:
         assert ring.get(b"\x01\x10") is None
         ring.put_all({b"\x01\x10": b"first", b"\x02\x10": b"x" * FULL_BYTES})
@@ -26,7 +26,7 @@ def test_the_newest_bucket_of_a_place_comes_back_and_no_file_is_seen(tmp_path) -
         assert not list(tmp_path.iterdir())
 
 
-def test_it_keeps_to_a_share_of_the_free_space_and_gives_that_back(tmp_path, monkeypatch) -> None:
+def test_the_ring_limits_its_share_of_free_space_and_releases_it_when_low(tmp_path, monkeypatch) -> None:
     room = 1_000 * FREE_PARTS
     monkeypatch.setattr(shutil, "disk_usage", lambda folder: SimpleNamespace(free=room - ring._size))
     with closing(BucketRing(tmp_path)) as ring:
@@ -43,7 +43,7 @@ def test_it_keeps_to_a_share_of_the_free_space_and_gives_that_back(tmp_path, mon
         assert size(ring) == 1_001
 
 
-def test_a_disk_that_refuses_leaves_it_without_the_bucket(tmp_path, monkeypatch) -> None:
+def test_a_disk_error_causes_a_cache_miss_and_no_exception(tmp_path, monkeypatch) -> None:
     def refuse(*_):
         raise OSError(errno.ENOSPC, "full")
 

@@ -9,7 +9,7 @@ from consilium.storage.cache import ENTRY_OVERHEAD_BYTES, GenerationCache
 MISSING = b"missing"
 
 
-def test_it_answers_what_was_put_last_or_nothing() -> None:
+def test_the_cache_returns_the_latest_value_or_a_miss() -> None:
     draw = random.Random(1)
     cache, twin = GenerationCache(40 * (ENTRY_OVERHEAD_BYTES + 4)), dict[bytes, bytes | None]()
     hits = 0
@@ -27,7 +27,7 @@ def test_it_answers_what_was_put_last_or_nothing() -> None:
     assert hits > 1_000
 
 
-def test_what_is_used_outlives_what_is_not() -> None:
+def test_a_frequently_read_entry_is_not_evicted() -> None:
     cache = GenerationCache(20 * (ENTRY_OVERHEAD_BYTES + 4))
     cache.put(b"used", b"")
     for number in range(200):
@@ -37,7 +37,7 @@ def test_what_is_used_outlives_what_is_not() -> None:
     assert cache.get(b" 199", MISSING) == b""
 
 
-def test_many_are_put_as_one_by_one() -> None:
+def test_put_all_behaves_like_repeated_puts() -> None:
     cache = GenerationCache(20 * (ENTRY_OVERHEAD_BYTES + 5))
     twin: dict[bytes, bytes | None] = {}
     for number in range(0, 600, 3):
@@ -52,7 +52,7 @@ def test_many_are_put_as_one_by_one() -> None:
         assert cache.get(key, MISSING) in (MISSING, value)
 
 
-def test_replaced_values_are_measured_once() -> None:
+def test_a_replaced_value_counts_only_once_towards_the_cache_size() -> None:
     cache = GenerationCache(20 * (ENTRY_OVERHEAD_BYTES + 5))
     cache.put(b"kept", b"")
     for number in range(500):

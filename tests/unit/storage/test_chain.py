@@ -41,7 +41,7 @@ def run(request: pytest.FixtureRequest, tmp_path: Path) -> Run:
     return Run(MemoryKV() if request.param == "memory" else LevelKV(tmp_path / "chain", create=True))
 
 
-def test_everything_of_a_height_can_be_read(run: Run) -> None:
+def test_all_data_of_a_committed_height_can_be_read(run: Run) -> None:
     run.add_many(9)
     chain = run.open()
     tip = chain.tip
@@ -92,7 +92,7 @@ def test_everything_of_a_height_can_be_read(run: Run) -> None:
         chain.validators(bytes(32))
 
 
-def test_state_and_proofs_of_the_heights_that_are_kept(run: Run) -> None:
+def test_state_and_proofs_are_available_only_for_retained_heights(run: Run) -> None:
     run.add_many(25, seed=3)
     run.add([])  # its header carries the state root of the height before
     chain = run.open()
@@ -127,7 +127,7 @@ def test_the_newest_header_certifies_the_state_before_it(run: Run) -> None:
     }
 
 
-def test_a_state_reader_of_a_height_that_is_pruned_meanwhile_says_so(run: Run) -> None:
+def test_a_state_reader_fails_once_its_height_is_pruned(run: Run) -> None:
     run.add_many(3)
     state = run.chain.state_at(1)
     assert state.get(b"genesis") == b"yes"
@@ -154,7 +154,7 @@ def test_pruning_leaves_only_what_the_kept_heights_need(run: Run) -> None:
     )
 
 
-def test_history_proofs(run: Run) -> None:
+def test_history_proofs_verify_against_each_later_header(run: Run) -> None:
     run.add_many(12)
     chain = run.chain
     for size in range(1, 13):
@@ -168,7 +168,7 @@ def test_history_proofs(run: Run) -> None:
         assert refusal(partial(chain.history_proof, height, size)) == "chain.unknown_height"
 
 
-def test_events_from_a_cursor(run: Run) -> None:
+def test_events_are_paged_from_a_cursor_and_filtered_by_subject(run: Run) -> None:
     run.add_many(7)
     chain = run.chain
     everything = chain.events(Place(-1, -1), 1000)
@@ -187,7 +187,7 @@ def test_events_from_a_cursor(run: Run) -> None:
     assert chain.events_of(bytes(15) + b"x", Place(-1, -1), 10) == []
 
 
-def test_the_window_of_ids(run: Run) -> None:
+def test_seen_since_returns_the_heights_after_a_time_newest_first(run: Run) -> None:
     run.add_many(6)
     times = {height: run.chain.header(height).time_ms for height in range(7)}
     assert [seen.height for seen in run.chain.seen_since(times[3])] == [6, 5, 4]
@@ -208,7 +208,7 @@ def test_a_commit_is_one_synced_batch() -> None:
     assert run.chain.state.get(b"key 1") == run.states[-1].get(b"key 1")
 
 
-def test_a_prepared_update_that_is_dropped_leaves_nothing(run: Run) -> None:
+def test_a_prepared_update_that_is_not_committed_changes_nothing(run: Run) -> None:
     run.add_many(3)
     rows = list(run.store.iterate(b""))
     run.chain.prepare(outcome_of(4, [(b"key 1", b"dropped"), (b"genesis", None)]))
@@ -242,7 +242,7 @@ def test_a_header_that_contradicts_this_node_halts_it(field: str, value: object)
     assert list(run.store.iterate(b"")) == rows
 
 
-def test_parts_that_do_not_belong_together_halt() -> None:
+def test_committing_a_block_with_mismatched_parts_halts_the_node() -> None:
     run = Run(MemoryKV())
     block, certificate = block_after(run.chain.tip, [])
     other = msgspec.structs.replace(certificate, block_hash=bytes(32))
@@ -252,7 +252,7 @@ def test_parts_that_do_not_belong_together_halt() -> None:
     assert run.chain.tip.height == 0
 
 
-def test_how_opening_is_refused() -> None:
+def test_opening_a_damaged_or_foreign_store_gives_a_specific_error() -> None:
     store = MemoryKV()
     run = Run(store)
     run.add_many(2)
@@ -285,7 +285,7 @@ def test_how_opening_is_refused() -> None:
     )
 
 
-def test_damage_below_the_tip_halts_whoever_reads_it() -> None:
+def test_reading_damaged_data_below_the_tip_halts_the_node() -> None:
     store = MemoryKV()
     run = Run(store)
     run.add_many(3)
@@ -306,7 +306,7 @@ def test_damage_below_the_tip_halts_whoever_reads_it() -> None:
         chain.prepare(outcome_of(4, [(b"key 1", b"x")]))
 
 
-def test_an_empty_state_is_a_state() -> None:
+def test_an_empty_state_has_a_root_and_proves_absence() -> None:
     store = MemoryKV()
     create_chain(store, genesis_block(GENESIS), outcome_of(0, []), VALIDATORS)
     chain = ChainStore(store, CHAIN)

@@ -21,7 +21,7 @@ def store(tmp_path: Path) -> LevelKV:
     return made
 
 
-def test_closing_waits_for_whoever_is_inside() -> None:
+def test_closing_waits_for_threads_inside_the_guard() -> None:
     gate = CloseGuard()
     inside, go, closed = threading.Event(), threading.Event(), threading.Event()
 
@@ -48,7 +48,7 @@ def test_closing_waits_for_whoever_is_inside() -> None:
     gate.close()  # again is harmless
 
 
-def test_an_exception_inside_leaves_the_gate() -> None:
+def test_an_exception_releases_the_guard() -> None:
     gate = CloseGuard()
     with pytest.raises(KeyError), gate:
         raise KeyError
@@ -56,7 +56,9 @@ def test_an_exception_inside_leaves_the_gate() -> None:
 
 
 @pytest.mark.parametrize("what", ["get", "iterate", "snapshot", "write", "size"])
-def test_a_store_may_be_closed_while_others_use_it(store: LevelKV, what: str) -> None:
+def test_closing_a_store_that_other_threads_use_raises_errors_instead_of_crashing(
+    store: LevelKV, what: str
+) -> None:
     """Without the gate, this ends the process."""
     uses: dict[str, Callable[[], Any]] = {
         "get": lambda: store.get(b"k001"),
@@ -94,7 +96,7 @@ def _read_a_snapshot(store: LevelKV) -> None:
         list(snapshot.iterate(b"k", limit=20))
 
 
-def test_a_reader_between_two_rows_does_not_keep_the_store_open(store: LevelKV) -> None:
+def test_an_unfinished_iterator_does_not_keep_the_store_open(store: LevelKV) -> None:
     rows = store.iterate(b"k")
     snapshot = store.snapshot()
     old_rows = snapshot.iterate(b"k")

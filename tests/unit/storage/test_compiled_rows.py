@@ -48,7 +48,7 @@ def written(node_cache_bytes):
 
 
 @pytest.mark.parametrize("node_cache_bytes", [20_000, 10**8])
-def test_a_history_writes_the_same_rows_in_the_same_order(node_cache_bytes):
+def test_the_native_and_python_code_write_the_same_rows_in_the_same_order(node_cache_bytes):
     with in_python():
         expected = written(node_cache_bytes)
     assert written(node_cache_bytes) == expected
@@ -63,7 +63,7 @@ SUBJECTS = st.lists(st.sampled_from([bytes([number]) * 16 for number in range(4)
 
 
 @given(st.lists(st.tuples(SUBJECTS | SUBJECTS.map(tuple), st.integers(1, 3)), max_size=20))
-def test_events_have_the_same_index(groups):
+def test_the_native_and_python_code_build_the_same_event_index(groups):
     """The events of one group share their list of subjects, which may name a subject twice."""
     events = [
         Event("a.b", subjects, bytes(32), 0, 1, b"") for subjects, count in groups for _ in range(count)
@@ -73,7 +73,7 @@ def test_events_have_the_same_index(groups):
     assert event_writes(3, events) == expected
 
 
-def test_events_have_the_same_encoding_at_every_boundary_of_messagepack():
+def test_native_event_encoding_matches_python_at_every_messagepack_boundary():
     numbers = [0, *(2**bits + more for bits in (7, 8, 16, 32) for more in (-1, 0)), 2**63 - 1]
     events = [Event("a.b", [], bytes(32), number, number, b"") for number in numbers]
     events += [Event("é" + "k" * size, [bytes(16)] * 8, bytes(32), 0, 0, b"") for size in (0, 29, 30, 62)]
@@ -87,7 +87,7 @@ def test_events_have_the_same_encoding_at_every_boundary_of_messagepack():
 
 
 @pytest.mark.parametrize("fields", [{"operation": True}, {"time_ms": -1}, {"data": "text"}, {"kind": b"a"}])
-def test_python_encodes_an_event_with_a_field_of_another_type(fields):
+def test_an_event_with_an_unusual_field_type_falls_back_to_the_python_encoder(fields):
     regular = {
         "kind": "a.b",
         "subjects": [],
@@ -106,7 +106,7 @@ def test_more_than_65535_moves_are_encoded_canonically():
     assert len(codec.decode(moves, dict[bytes, bytes], len(moves))) == 16 + 16**2 + 16**3 + 16**4
 
 
-def test_the_node_cache_holds_and_evicts_the_same_nodes():
+def test_the_native_and_python_node_caches_hold_and_evict_the_same_nodes():
     draw, native, reference = random.Random(3), new_node_cache(), NodeCache()
     places = [node_key(draw.choice([0, 1, 2, 5, 14]), draw.randbytes(32)) for _ in range(60)]
     for _ in range(500):
@@ -128,7 +128,7 @@ def test_the_native_cache_omits_a_node_below_depth_14():
 
 
 @given(st.lists(st.sets(st.integers(0, 99)), max_size=4), st.just(EVERYTHING) | st.binary(max_size=33))
-def test_the_key_filter_gives_the_same_answers(rounds, upto):
+def test_the_native_and_python_key_filters_give_the_same_answers(rounds, upto):
     keys = [b"%d" % number for number in range(100)]
     paths, answers = KEY_TAG.digests(keys), []
     for known in (new_key_filter(8, 64), KeyFilter(8, 64)):

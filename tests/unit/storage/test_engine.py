@@ -37,7 +37,7 @@ def contents(folder: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in folder.iterdir()}
 
 
-def test_it_writes_the_files_that_the_others_write(tmp_path: Path) -> None:
+def test_the_leveldb_binding_writes_the_same_files_as_the_golden_store(tmp_path: Path) -> None:
     write(tmp_path / "store")
     if os.environ.get("CONSILIUM_REWRITE_GOLDEN"):
         shutil.rmtree(GOLDEN, ignore_errors=True)
@@ -45,7 +45,7 @@ def test_it_writes_the_files_that_the_others_write(tmp_path: Path) -> None:
     assert contents(tmp_path / "store") == contents(GOLDEN)
 
 
-def test_it_opens_what_the_others_wrote_and_writes_on(tmp_path: Path) -> None:
+def test_the_leveldb_binding_reads_and_extends_the_golden_store(tmp_path: Path) -> None:
     folder = shutil.copytree(GOLDEN, tmp_path / "store")
     store = LevelKV(folder)
     assert list(store.iterate(b"")) == KEPT
@@ -57,7 +57,7 @@ def test_it_opens_what_the_others_wrote_and_writes_on(tmp_path: Path) -> None:
     store.close()
 
 
-def test_without_any_it_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_importing_without_a_leveldb_binding_gives_a_clear_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "plyvel", None)
     monkeypatch.setitem(sys.modules, "plyvel_next", None)
     monkeypatch.delitem(sys.modules, engine.__name__)

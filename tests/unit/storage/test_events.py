@@ -35,7 +35,9 @@ cursors = st.builds(Place, st.integers(-1, 4), st.integers(-1, EVENTS_PER_ROW * 
 
 
 @given(heights, cursors, st.integers(1, 150))
-def test_against_a_list(told: list[list[list[bytes]]], after: Place, limit: int) -> None:
+def test_event_queries_match_a_list_based_reference(
+    told: list[list[list[bytes]]], after: Place, limit: int
+) -> None:
     store = MemoryKV()
     everything: list[tuple[Place, Event]] = []
     for height, subjects in enumerate(told):
@@ -53,20 +55,20 @@ def test_against_a_list(told: list[list[list[bytes]]], after: Place, limit: int)
         assert read_events_of(store, person, after, limit) == about[:limit]
 
 
-def test_one_row_for_many_events_and_one_for_each_subject() -> None:
+def test_events_share_rows_and_each_subject_gets_one_index_row() -> None:
     events = [event(number, PEOPLE[:2]) for number in range(EVENTS_PER_ROW * 3)]
     assert len(event_writes(7, events)) == 3 + 2
 
 
-def test_an_index_without_its_event_is_damage() -> None:
+def test_an_index_entry_without_its_event_is_reported_as_corruption() -> None:
     store = MemoryKV()
     store.write(event_writes(1, [event(0, PEOPLE[:1])]), sync=False)
     store.write([(schema.event_key(1, 0), None)], sync=False)
-    with pytest.raises(InvariantBroken, match="indexed and not in the store"):
+    with pytest.raises(InvariantBroken, match="in the index but missing from the store"):
         read_events_of(store, PEOPLE[0], Place(-1, -1), 1)
 
 
-def test_a_damaged_event_is_named() -> None:
+def test_reading_a_damaged_event_reports_corruption() -> None:
     store = MemoryKV()
     store.write(event_writes(1, [event(0, PEOPLE[:1])]), sync=False)
     store.write([(schema.event_key(1, 0), b"\x91\xc4\x01\xff")], sync=False)

@@ -35,7 +35,7 @@ class Failing(MemoryKV):
         super().write(*arguments, **named)  # type: ignore[arg-type]
 
 
-def test_what_the_disk_refuses_is_unavailable_and_said() -> None:
+def test_a_disk_failure_is_reported_as_vault_unavailable_with_its_cause() -> None:
     store = Failing()
     isolated = IsolatedStore(store)
     vault = Vault(isolated, lambda envelope: hashlib.sha256(envelope).digest(), create=True)

@@ -19,7 +19,7 @@ def path(number: int) -> bytes:
 
 
 @given(st.lists(st.sets(st.integers(0, 2_000)), max_size=8), st.sampled_from([64, 1_024]))
-def test_what_was_noted_is_never_lacking(rounds: list[set[int]], bytes_max: int) -> None:
+def test_the_filter_has_no_false_negatives(rounds: list[set[int]], bytes_max: int) -> None:
     known = KeyFilter(bytes_min=16, bytes_max=bytes_max)
     known.upto = EVERYTHING
     noted: set[int] = set()
@@ -30,14 +30,14 @@ def test_what_was_noted_is_never_lacking(rounds: list[set[int]], bytes_max: int)
 
 
 @given(st.sets(st.integers(0, 200)), st.binary(max_size=33))
-def test_many_are_answered_as_each_would_be(noted: set[int], upto: bytes) -> None:
+def test_a_batch_lookup_agrees_with_single_lookups(noted: set[int], upto: bytes) -> None:
     known, asked = KeyFilter(bytes_min=16), [path(number) for number in range(200)]
     known.note([path(number) for number in noted])
     known.upto = upto
     assert known.may_have(asked) == [at for at, one in enumerate(asked) if not known.lacks(one)]
 
 
-def test_it_knows_little_else_while_it_may_grow() -> None:
+def test_a_growing_filter_has_under_two_percent_false_positives() -> None:
     known = KeyFilter(bytes_min=1_024)
     known.upto = EVERYTHING
     for first in range(0, 20_000, 100):
@@ -46,7 +46,7 @@ def test_it_knows_little_else_while_it_may_grow() -> None:
     assert wrong < 200
 
 
-def test_nothing_is_said_of_what_was_not_looked_through() -> None:
+def test_the_filter_rules_out_only_keys_in_the_scanned_range() -> None:
     known = KeyFilter()
     low, high = sorted([path(1), path(2)])
     assert not known.lacks(low)
@@ -69,10 +69,10 @@ class Counted(MemoryKV):
         return super().iterate(prefix, **how)
 
 
-def test_a_state_learns_what_was_here_before() -> None:
+def test_a_reopened_state_store_loads_existing_keys_into_the_filter() -> None:
     draw, store = random.Random(7), Counted()
     first = StateStore(store)
-    keys = [b"key %d" % number for number in range(4 * state_module.LEARNT_PER_COMMIT // 3)]
+    keys = [b"key %d" % number for number in range(4 * state_module.PRELOADED_PER_COMMIT // 3)]
     changes: list[Change] = [(key, b"1") for key in sorted(keys)]
     update = first.prepare(changes)
     store.write(first.writes(0, changes, update), sync=True)

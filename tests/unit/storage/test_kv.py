@@ -49,7 +49,7 @@ def expected_rows(
     reverse=st.booleans(),
     limit=st.none() | st.integers(0, 4),
 )
-def test_both_stores_equal_a_dict(
+def test_the_memory_and_leveldb_stores_behave_like_a_dict(
     store: KeyValue,
     written: list[list[Write]],
     prefix: bytes,
@@ -73,7 +73,7 @@ def test_both_stores_equal_a_dict(
         assert store.get(key) == twin.get(key)
 
 
-def test_a_snapshot_stays_as_it_was(store: KeyValue) -> None:
+def test_a_snapshot_is_unaffected_by_later_writes(store: KeyValue) -> None:
     store.write([(b"a", b"1"), (b"b", b"2")], sync=True)
     with store.snapshot() as snapshot:
         store.write([(b"a", b"changed"), (b"b", None), (b"c", b"3")], sync=True)
@@ -112,11 +112,11 @@ def test_a_batch_keeps_the_last_write_of_a_key(store: KeyValue) -> None:
 @pytest.mark.parametrize(
     ("prefix", "end"), [(b"a", b"b"), (b"a\xff", b"b"), (b"\xff\xff", None), (b"", None), (b"\x00", b"\x01")]
 )
-def test_where_a_prefix_ends(prefix: bytes, end: bytes | None) -> None:
+def test_prefix_end_returns_the_upper_bound_of_a_prefix(prefix: bytes, end: bytes | None) -> None:
     assert prefix_end(prefix) == end
 
 
-def test_a_crash_loses_what_was_not_synced_from_the_end() -> None:
+def test_a_crash_loses_only_the_latest_unsynced_writes() -> None:
     store = MemoryKV()
     store.write([(b"a", b"1")], sync=False)
     store.write([(b"b", b"1")], sync=True)

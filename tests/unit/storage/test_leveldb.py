@@ -41,7 +41,7 @@ def code_of_opening(folder: Path, *, create: bool = False) -> str:
     return refused.value.code
 
 
-def test_only_create_creates(tmp_path: Path) -> None:
+def test_a_store_is_created_only_with_create_and_only_once(tmp_path: Path) -> None:
     folder = tmp_path / "deep" / "store"
     assert code_of_opening(folder) == "store.missing"
     assert not folder.exists()
@@ -50,13 +50,15 @@ def test_only_create_creates(tmp_path: Path) -> None:
     LevelKV(folder).close()
 
 
-def test_create_spares_a_folder_with_anything_in_it(tmp_path: Path) -> None:
+def test_create_rejects_a_non_empty_folder_and_leaves_it_unchanged(tmp_path: Path) -> None:
     (tmp_path / "note").write_text("mine")
     assert code_of_opening(tmp_path, create=True) == "store.exists"
     assert [file.name for file in tmp_path.iterdir()] == ["note"]
 
 
-def test_the_sizes_reach_the_library(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_buffer_and_cache_sizes_are_passed_to_leveldb(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     asked: list[dict[str, object]] = []
     real = engine.DB
 
@@ -70,7 +72,7 @@ def test_the_sizes_reach_the_library(tmp_path: Path, monkeypatch: pytest.MonkeyP
 
 
 @pytest.mark.integration
-def test_a_second_opener_is_refused(tmp_path: Path) -> None:
+def test_a_store_that_is_already_open_cannot_be_opened_again(tmp_path: Path) -> None:
     folder = tmp_path / "store"
     store = LevelKV(folder, create=True)
     assert code_of_opening(folder) == "store.locked"
@@ -134,13 +136,13 @@ def test_a_corrupt_block_never_shortens_a_scan(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("pattern", ["MANIFEST-*", "*.ldb", "CURRENT"])
-def test_a_missing_file_is_refused(tmp_path: Path, pattern: str) -> None:
+def test_a_store_with_a_missing_file_is_reported_as_corrupt(tmp_path: Path, pattern: str) -> None:
     folder = filled(tmp_path / "store")
     next(iter(folder.glob(pattern))).unlink()
     assert code_of_opening(folder) == "store.corrupt"
 
 
-def test_a_whole_store_passes_its_check(tmp_path: Path) -> None:
+def test_an_undamaged_store_passes_its_check(tmp_path: Path) -> None:
     store = LevelKV(filled(tmp_path / "store"))
     assert store.check() == len(ROWS) + 20
     assert store.size_bytes(b"key") > 500 * 1_000
@@ -183,7 +185,7 @@ def test_a_failed_sync_is_fatal_and_never_tried_again(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root gives files away")
-def test_what_root_writes_in_anothers_store_is_theirs(tmp_path: Path) -> None:
+def test_files_that_root_writes_belong_to_the_stores_owner(tmp_path: Path) -> None:
     folder = filled(tmp_path / "store")
     for path in (folder, *folder.iterdir()):
         os.chown(path, 12_345, 12_345)

@@ -50,7 +50,7 @@ def code_of(store: KeyValue) -> str:
 
 @pytest.mark.parametrize("form", [as_format_1, as_format_2])
 @pytest.mark.parametrize("kind", ["memory", "leveldb"])
-def test_an_old_format_becomes_the_present_one(
+def test_an_old_store_is_migrated_to_the_current_format(
     kind: str, form: Callable[[KeyValue], dict[bytes, bytes]], tmp_path: Path
 ) -> None:
     good = present()
@@ -76,7 +76,7 @@ def test_an_old_format_becomes_the_present_one(
 
 
 @pytest.mark.parametrize("damage", [None, b"", b"\x01\xff\xff"])
-def test_a_damaged_trie_is_named_and_left_alone(damage: bytes | None) -> None:
+def test_a_damaged_trie_stops_the_migration_and_leaves_the_tip_unchanged(damage: bytes | None) -> None:
     old = as_format_2(present())
     root = next(key for key in old if key[:1] == schema.OLD_NODE and key[9:] == b"\x00")
     if damage is None:
@@ -90,7 +90,7 @@ def test_a_damaged_trie_is_named_and_left_alone(damage: bytes | None) -> None:
     assert rows(store)[schema.TIP] == old[schema.TIP]
 
 
-def test_damage_is_named_and_nothing_of_its_height_is_rewritten() -> None:
+def test_a_corrupt_row_stops_the_migration_and_is_not_rewritten() -> None:
     old = as_format_1(present())
     key = schema.event_key(5, 0)
     store = MemoryKV({**old, key: b"\xc1"})
@@ -114,7 +114,7 @@ class Interrupted(MemoryKV):
         super().write(writes, sync=sync)
 
 
-def test_an_interrupted_migration_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_interrupted_migration_resumes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(migration, "HEIGHTS_PER_BATCH", 7)
     monkeypatch.setattr(migration, "DELETED_PER_BATCH", 7)
     good = present()
@@ -136,7 +136,7 @@ def test_an_interrupted_migration_goes_on(monkeypatch: pytest.MonkeyPatch) -> No
     assert 0 < through < 30
 
 
-def test_between_two_formats_it_is_nobodys(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_partly_migrated_store_is_rejected_by_old_and_new_releases(monkeypatch: pytest.MonkeyPatch) -> None:
     """An older program finds a newer number, this one an interrupted migration."""
     monkeypatch.setattr(migration, "HEIGHTS_PER_BATCH", 7)
     store = Interrupted(as_format_1(present()), 3)
@@ -149,7 +149,7 @@ def test_between_two_formats_it_is_nobodys(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 @pytest.mark.parametrize(("number", "code"), [(0, "store.older_format"), (2**31, "store.newer_format")])
-def test_other_formats_are_refused_and_left_alone(number: int, code: str) -> None:
+def test_a_store_of_an_unsupported_format_is_rejected_and_left_unchanged(number: int, code: str) -> None:
     store = present()
     store.write([(schema.FORMAT, schema.format_bytes(number))], sync=True)
     before = rows(store)
@@ -159,7 +159,7 @@ def test_other_formats_are_refused_and_left_alone(number: int, code: str) -> Non
     assert rows(store) == before
 
 
-def test_steps_are_taken_one_after_the_other(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_migration_steps_run_in_order_even_after_an_interruption(monkeypatch: pytest.MonkeyPatch) -> None:
     """A synthetic format 0, in which every certificate is preceded by a byte."""
 
     def strip(store: KeyValueReader, first: int) -> Iterator[migration.Batch]:

@@ -8,7 +8,7 @@ from consilium.storage.cache import ENTRY_OVERHEAD_BYTES
 from consilium.storage.node_cache import NodeCache
 
 
-def test_each_node_is_held_or_was_handed_over_and_the_bytes_add_up() -> None:
+def test_each_node_is_cached_or_evicted_and_the_byte_count_is_exact() -> None:
     draw, cache, bound = random.Random(2), NodeCache(), 30 * (ENTRY_OVERHEAD_BYTES + 50)
     twin, given_up = {}, {}
     for _ in range(1_000):
@@ -24,7 +24,7 @@ def test_each_node_is_held_or_was_handed_over_and_the_bytes_add_up() -> None:
     assert given_up
 
 
-def test_nothing_is_given_up_while_all_fits_and_then_the_oldest() -> None:
+def test_the_cache_evicts_only_when_full_and_starts_with_the_oldest() -> None:
     cache, bound = NodeCache(), 20 * (ENTRY_OVERHEAD_BYTES + 8)
     for _ in range(3):
         cache.put_all({b"%d" % number: bytes(8) for number in range(20)})

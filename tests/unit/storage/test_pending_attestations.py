@@ -20,24 +20,24 @@ STEPS = st.lists(
 
 
 @given(STEPS)
-def test_as_a_set(steps: list[tuple[str, object]]) -> None:
+def test_pending_erasures_behave_like_a_set(steps: list[tuple[str, object]]) -> None:
     store = MemoryKV()
     store.write([(schema.ENVELOPE + bytes(32), b"beside it")], sync=True)
     owed, twin = PendingErasures(store), set[bytes]()
     for what, which in steps:
         if isinstance(which, list):
-            owed.strike(which)
+            owed.remove(which)
             twin.difference_update(which)
         elif what == "add" and isinstance(which, bytes):
             owed.add(which)
             twin.add(which)
         else:
             owed = PendingErasures(store)
-        assert owed.some() == sorted(twin)
+        assert owed.pending_ids() == sorted(twin)
         assert owed.waiting == len(twin)
 
 
-def test_what_was_noted_outlasts_a_crash() -> None:
+def test_a_pending_erasure_survives_a_crash() -> None:
     store = MemoryKV()
     PendingErasures(store).add(bytes(16))
     assert PendingErasures(store.crash()).waiting == 1

@@ -109,7 +109,7 @@ def usable(folder: Path, cut: Cut, *, honest: bool = True) -> None:
 
 @pytest.mark.parametrize("share", [0.0, 0.3, 0.8])
 @pytest.mark.parametrize("loss", [_zeros, _holes, _short, _garbage])
-def test_an_upload_ends_with_the_power(
+def test_the_vault_is_usable_after_power_loss_during_an_upload(
     cut: Cut, tmp_path: Path, loss: Callable[[bytearray, int], None], share: float
 ) -> None:
     folder = shutil.copytree(cut.folder, tmp_path / "vault")
@@ -120,7 +120,7 @@ def test_an_upload_ends_with_the_power(
 
 
 @pytest.mark.parametrize("name", ["000777.ldb", "000777.log", "MANIFEST-000777", "000777.dbtmp"])
-def test_files_are_there_by_name_and_empty_or_short(cut: Cut, tmp_path: Path, name: str) -> None:
+def test_the_vault_is_usable_if_a_new_file_is_empty_or_zeroed(cut: Cut, tmp_path: Path, name: str) -> None:
     for content in (b"", b"\x00" * 99):
         folder = shutil.copytree(cut.folder, tmp_path / f"vault-{len(content)}")
         (folder / name).write_bytes(content)
@@ -129,7 +129,7 @@ def test_files_are_there_by_name_and_empty_or_short(cut: Cut, tmp_path: Path, na
 
 @pytest.mark.parametrize("pattern", ["CURRENT", "MANIFEST-*", "*.log"])
 @pytest.mark.parametrize("left", [None, 0, 20])
-def test_a_disk_that_lied_loses_what_it_had_synced(
+def test_the_vault_is_usable_if_the_disk_loses_synced_files(
     cut: Cut, tmp_path: Path, pattern: str, left: int | None
 ) -> None:
     folder = shutil.copytree(cut.folder, tmp_path / "vault")
@@ -138,7 +138,7 @@ def test_a_disk_that_lied_loses_what_it_had_synced(
     usable(folder, cut, honest=False)
 
 
-def test_a_damaged_table_costs_its_own_envelopes_alone(cut: Cut, tmp_path: Path) -> None:
+def test_a_damaged_table_loses_only_the_envelopes_in_the_damaged_block(cut: Cut, tmp_path: Path) -> None:
     folder = shutil.copytree(cut.folder, tmp_path / "vault")
     store = open_vault(folder, write_buffer_bytes=BUFFER_BYTES)
     Vault(store, digest_of, hasher=hashlib.sha256)
@@ -155,7 +155,7 @@ def test_a_damaged_table_costs_its_own_envelopes_alone(cut: Cut, tmp_path: Path)
     usable(folder, cut, honest=False)
 
 
-def test_what_a_full_disk_interrupts_is_gone_on_with(
+def test_a_salvage_interrupted_by_a_full_disk_resumes(
     cut: Cut, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     folder = shutil.copytree(cut.folder, tmp_path / "vault")
@@ -171,7 +171,7 @@ def test_what_a_full_disk_interrupts_is_gone_on_with(
     usable(folder, cut)
 
 
-def test_any_store_opens_whose_log_ends_in_what_was_never_written(tmp_path: Path) -> None:
+def test_a_store_opens_if_its_log_ends_in_an_incomplete_unsynced_write(tmp_path: Path) -> None:
     """Of a block's batch, too, the power may leave a beginning, and zeros: nobody was told of that block."""
     rows = [(b"%04d" % number, os.urandom(700) + bytes(90)) for number in range(50)]
     store = LevelKV(tmp_path / "live", create=True)
@@ -204,7 +204,7 @@ def test_any_store_opens_whose_log_ends_in_what_was_never_written(tmp_path: Path
             LevelKV(folder)
 
 
-def test_a_hole_with_a_record_behind_it_is_damage(tmp_path: Path) -> None:
+def test_a_zeroed_page_before_a_log_record_is_reported_as_corruption(tmp_path: Path) -> None:
     """Whatever is acknowledged must not go in silence, be the hole in a record's middle or over where it begins."""
     store = LevelKV(tmp_path / "live", create=True)
     for number in range(60):

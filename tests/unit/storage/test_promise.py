@@ -65,12 +65,12 @@ def flip(file: Path, at: int) -> None:
     file.write_bytes(raw)
 
 
-def test_nothing_is_promised_at_first(store: PromiseStore) -> None:
+def test_a_new_vote_log_is_empty(store: PromiseStore) -> None:
     assert store.load() == SavedVotes(None, {})
     assert reopened(store).load() == SavedVotes(None, {})
 
 
-def test_the_last_save_comes_back(store: PromiseStore) -> None:
+def test_load_returns_the_last_save(store: PromiseStore) -> None:
     for number in range(3 * RING_SLOTS):
         store.save(b"votes %d" % number)
         store = reopened(store)
@@ -89,7 +89,7 @@ steps = st.lists(
 
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], max_examples=60, deadline=None)
 @given(steps)
-def test_the_file_equals_the_memory(
+def test_the_vote_log_file_behaves_like_the_in_memory_log(
     tmp_path_factory: pytest.TempPathFactory, taken: list[tuple[str, int, int]]
 ) -> None:
     store = PromiseStore(tmp_path_factory.mktemp("p") / "promise", OWNER, create=True)
@@ -112,11 +112,11 @@ def test_the_file_equals_the_memory(
             both[1] = store
         votes, proposals = twin.votes, store.load().proposals
         assert store.load().votes == votes
-        assert all(twin.kept[name] == raw for name, raw in proposals.items())
+        assert all(twin.proposals[name] == raw for name, raw in proposals.items())
     store.close()
 
 
-def test_the_votes_bring_their_proposals(store: PromiseStore) -> None:
+def test_saved_votes_are_loaded_with_the_proposals_that_they_name(store: PromiseStore) -> None:
     for number in range(9):
         store.keep(name_of(number), proposal_of(number))
         store.save(b"votes", [name_of(number), *([name_of(number - 1)] if number else [])])
@@ -130,7 +130,7 @@ def test_the_votes_bring_their_proposals(store: PromiseStore) -> None:
     assert reopened(store).load().proposals == {name_of(n): proposal_of(n) for n in (7, 8)}
 
 
-def test_votes_never_name_what_is_not_kept(store: PromiseStore) -> None:
+def test_votes_cannot_name_unstored_or_too_many_proposals(store: PromiseStore) -> None:
     with pytest.raises(InvariantBroken):
         store.save(b"votes", [name_of(1)])
     with pytest.raises(InvariantBroken):
@@ -146,7 +146,7 @@ WAYS = ["old", "new", "cut", "garbage"]
 
 @pytest.mark.parametrize("saves", [0, 1, RING_SLOTS - 1, RING_SLOTS, 2 * RING_SLOTS + 3])
 @pytest.mark.parametrize(("first", "second"), list(itertools.product(WAYS, WAYS)))
-def test_a_crash_while_saving_leaves_this_save_or_the_last(
+def test_a_crash_while_saving_leaves_either_the_new_or_the_previous_votes(
     tmp_path: Path, saves: int, first: str, second: str
 ) -> None:
     store = PromiseStore(tmp_path / "promise", OWNER, create=True)
@@ -175,7 +175,7 @@ def test_a_crash_while_saving_leaves_this_save_or_the_last(
     assert reopened(store).load().votes == b"and on"
 
 
-def test_one_flipped_bit_in_the_last_save_forgets_nothing(store: PromiseStore) -> None:
+def test_a_flipped_bit_in_the_last_save_loses_no_votes(store: PromiseStore) -> None:
     for number in range(RING_SLOTS + 2):
         store.save(b"votes %d" % number)
     store.close()
@@ -191,7 +191,7 @@ def test_one_flipped_bit_in_the_last_save_forgets_nothing(store: PromiseStore) -
 
 
 @pytest.mark.parametrize("age", range(RING_SLOTS - 1))
-def test_a_save_that_lost_both_copies_is_refused_unless_it_was_never_promised(
+def test_losing_both_copies_of_a_save_is_corruption_unless_it_is_the_newest(
     store: PromiseStore, age: int
 ) -> None:
     saves = 2 * RING_SLOTS + 3
@@ -209,7 +209,7 @@ def test_a_save_that_lost_both_copies_is_refused_unless_it_was_never_promised(
 
 
 @pytest.mark.parametrize("saved", [1, 2])
-def test_a_save_that_became_nothing_but_zeros_is_refused(store: PromiseStore, saved: int) -> None:
+def test_a_zeroed_save_is_reported_as_corruption(store: PromiseStore, saved: int) -> None:
     for number in range(1, 4):
         store.save(b"votes %d" % number)
     store.close()
@@ -220,14 +220,14 @@ def test_a_save_that_became_nothing_but_zeros_is_refused(store: PromiseStore, sa
     assert refusal(lambda: PromiseStore(store.folder, OWNER)) == "promise.corrupt"
 
 
-def test_bytes_where_nothing_was_written_are_refused(store: PromiseStore) -> None:
+def test_unexpected_bytes_in_an_unused_slot_are_reported_as_corruption(store: PromiseStore) -> None:
     store.save(b"votes")
     store.close()
     flip(store.folder / "votes", 5 * SLOT_BYTES + 9)
     assert refusal(lambda: PromiseStore(store.folder, OWNER)) == "promise.corrupt"
 
 
-def test_a_proposal_that_is_named_must_be_whole(store: PromiseStore) -> None:
+def test_a_damaged_proposal_is_corruption_only_if_the_votes_name_it(store: PromiseStore) -> None:
     store.keep(name_of(1), proposal_of(1))
     store.keep(name_of(2), proposal_of(2))
     store.save(b"votes", [name_of(1)])
@@ -271,7 +271,7 @@ def test_files_of_another_format_are_not_read(store: PromiseStore) -> None:
     assert refusal(lambda: read_back(store.folder)) == "store.newer_format"
 
 
-def test_a_cut_off_proposal_is_written_anew(store: PromiseStore) -> None:
+def test_a_truncated_proposal_is_written_again(store: PromiseStore) -> None:
     store.save(b"votes")
     store.keep(name_of(1), proposal_of(1))
     file = next(f for f in store.folder.iterdir() if proposal_of(1) in f.read_bytes())
@@ -283,7 +283,7 @@ def test_a_cut_off_proposal_is_written_anew(store: PromiseStore) -> None:
     assert reopened(store).load() == SavedVotes(b"more", {name_of(1): proposal_of(1)})
 
 
-def test_after_a_restart_too_the_oldest_proposal_makes_room(store: PromiseStore) -> None:
+def test_the_oldest_proposal_is_evicted_first_after_a_restart(store: PromiseStore) -> None:
     for number in range(PROPOSAL_SLOTS):
         store.keep(name_of(number), proposal_of(number))
     store = reopened(store)
@@ -304,7 +304,9 @@ def test_the_folder_itself_is_locked_while_a_store_is_open(store: PromiseStore) 
         os.close(descriptor)
 
 
-def test_how_opening_is_refused(store: PromiseStore, tmp_path: Path) -> None:
+def test_opening_a_locked_missing_or_damaged_log_gives_a_specific_error(
+    store: PromiseStore, tmp_path: Path
+) -> None:
     assert refusal(lambda: PromiseStore(store.folder, OWNER)) == "store.locked"
     assert refusal(lambda: PromiseStore(store.folder, OWNER, create=True)) == "store.exists"
     assert refusal(lambda: PromiseStore(tmp_path / "none", OWNER)) == "promise.missing"
@@ -318,7 +320,9 @@ def test_how_opening_is_refused(store: PromiseStore, tmp_path: Path) -> None:
     assert refusal(lambda: PromiseStore(store.folder, OWNER)) == "promise.corrupt"
 
 
-def test_limits(store: PromiseStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oversized_votes_and_proposals_are_rejected(
+    store: PromiseStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
     store.keep(name_of(1), b"x")
     store.keep(name_of(2), b"x")
     longest = os.urandom(promise.VOTES_BYTES_MAX)
@@ -329,7 +333,9 @@ def test_limits(store: PromiseStore, monkeypatch: pytest.MonkeyPatch) -> None:
     assert refusal(lambda: store.keep(name_of(3), bytes(11))) == "promise.oversized"
 
 
-def test_a_failed_sync_is_final(store: PromiseStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_sync_is_fatal_and_never_retried(
+    store: PromiseStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
     store.save(b"before")
     asked: list[int] = []
 
@@ -346,7 +352,7 @@ def test_a_failed_sync_is_final(store: PromiseStore, monkeypatch: pytest.MonkeyP
     assert len(asked) == 1
 
 
-def test_a_new_folder_is_durable_before_anything_is_promised_on_it(
+def test_a_new_folder_is_durable_before_any_vote_is_saved(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What is synced when it is synced: each file at its full size, then the folder and the one above it."""
@@ -367,7 +373,7 @@ def test_a_new_folder_is_durable_before_anything_is_promised_on_it(
     assert synced[:7] == [*files, ("promise", -1), (tmp_path.name, -1)]
 
 
-def test_what_a_killed_process_left_is_synced_before_it_is_read(
+def test_files_left_by_a_killed_process_are_synced_before_they_are_read(
     store: PromiseStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Else it would be said again, and a power cut could take it back afterwards."""
@@ -397,7 +403,7 @@ def test_what_a_killed_process_left_is_synced_before_it_is_read(
     assert refusal(lambda: PromiseStore(store.folder, OWNER)) == "store.io_error"
 
 
-def test_a_folder_is_made_with_those_above_it_or_an_empty_one_is_used_and_others_cannot_look(
+def test_create_makes_a_private_folder_with_parents_or_uses_an_empty_one(
     tmp_path: Path,
 ) -> None:
     deep = tmp_path / "a" / "b" / "promise"
@@ -409,7 +415,7 @@ def test_a_folder_is_made_with_those_above_it_or_an_empty_one_is_used_and_others
     assert read_back(empty) == SavedVotes(None, {})
 
 
-def test_proposals_stay_on_the_disk(store: PromiseStore) -> None:
+def test_only_the_names_of_proposals_are_held_in_memory(store: PromiseStore) -> None:
     """Four of them may have 80 MiB each: memory holds their names."""
     for number in range(4):
         store.keep(name_of(number), proposal_of(number))

@@ -25,7 +25,7 @@ def run(request: pytest.FixtureRequest, tmp_path: Path) -> Run:
     return made
 
 
-def test_old_payload_goes_and_headers_history_and_indexes_stay(run: Run) -> None:
+def test_pruning_deletes_old_payloads_but_keeps_headers_history_and_indexes(run: Run) -> None:
     kept = {height: run.chain.block(height) for height in range(31)}
     places = {
         t.id: run.chain.place_of(t.id) for batch in run.batches[1:] if batch for t in batch.transactions
@@ -62,7 +62,7 @@ def test_old_payload_goes_and_headers_history_and_indexes_stay(run: Run) -> None
         assert chain.batches(0) == []
 
 
-def test_the_bytes_leave_the_store(run: Run) -> None:
+def test_pruned_rows_are_deleted_from_the_store(run: Run) -> None:
     run.chain.prune(10)
     for kind in (schema.BATCH, schema.LEAVES, schema.SEEN, schema.CERTIFICATE):
         heights = [schema.height_in(key) for key, _ in run.store.iterate(kind)]
@@ -70,7 +70,7 @@ def test_the_bytes_leave_the_store(run: Run) -> None:
     assert len(list(run.store.iterate(schema.BATCH_PLACE))) == 10
 
 
-def test_a_certificate_that_receipts_show_stays(run: Run) -> None:
+def test_pruning_keeps_the_certificate_of_a_validator_set_change(run: Run) -> None:
     run.store.write([(schema.at_height(schema.SET_CHANGE, 7), b"")], sync=True)
     run.chain.prune(10)
     certificate = run.chain.certificate(7)
@@ -79,7 +79,7 @@ def test_a_certificate_that_receipts_show_stays(run: Run) -> None:
     assert refusal(lambda: run.chain.certificate(8)) == "chain.height_pruned"
 
 
-def test_what_could_still_be_repeated_stays_however_little_is_asked_for(run: Run) -> None:
+def test_pruning_always_keeps_the_heights_in_the_replay_window(run: Run) -> None:
     assert run.chain.prune(0) == 25
     window = run.open().seen_since(run.chain.tip.time_ms - VALIDITY_MAX_MS)
     assert [seen.height for seen in window] == [30, 29, 28, 27]
@@ -88,7 +88,7 @@ def test_what_could_still_be_repeated_stays_however_little_is_asked_for(run: Run
     assert run.chain.prune(0) == 1  # one millisecond later, one more is out of the window
 
 
-def test_pruning_goes_in_pieces_and_goes_on_after_more_blocks(run: Run) -> None:
+def test_pruning_works_in_batches_and_continues_after_new_blocks(run: Run) -> None:
     assert [run.chain.prune(10, 8) for _ in range(4)] == [8, 8, 4, 0]
     run.add_many(3)
     assert run.chain.prune(10) == 3
@@ -97,7 +97,7 @@ def test_pruning_goes_in_pieces_and_goes_on_after_more_blocks(run: Run) -> None:
     assert run.chain.prune(100) == 0
 
 
-def test_proofs_of_state_do_not_depend_on_it(run: Run) -> None:
+def test_pruning_does_not_change_state_proofs(run: Run) -> None:
     before = run.chain.prove(b"key 1", 28)
     run.chain.prune(0)
     assert run.chain.prove(b"key 1", 28) == before

@@ -21,7 +21,9 @@ def events_of(kinds: str) -> list[Event]:
     st.text("abd"),
     st.integers(0, 1),
 )
-def test_it_answers_like_the_store(heights, after, limit, kinds, unpublished) -> None:
+def test_recent_events_returns_the_same_results_as_the_store(
+    heights, after, limit, kinds, unpublished
+) -> None:
     store, recent, tip = MemoryKV(), RecentEvents(), len(heights) - 1 - unpublished
     for height, events in enumerate(map(events_of, heights)):
         store.write(event_writes(height, events), sync=False)
@@ -29,7 +31,7 @@ def test_it_answers_like_the_store(heights, after, limit, kinds, unpublished) ->
     assert recent.of_kinds(after, limit, kinds, tip) == read_events_of_kinds(store, after, limit, kinds, tip)
 
 
-def test_it_drops_the_oldest_heights_and_then_does_not_answer_for_them() -> None:
+def test_recent_events_drops_the_oldest_heights_and_stops_serving_them() -> None:
     recent = RecentEvents(6 * OVERHEAD_BYTES)
     for height in (7, 8, 9):
         recent.add(height, events_of("ab"))

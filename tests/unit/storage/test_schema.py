@@ -6,7 +6,7 @@ from consilium.ledger.merkle import NodePosition
 from consilium.storage import schema
 
 
-def test_every_kind_has_a_prefix_of_its_own() -> None:
+def test_every_row_kind_has_a_unique_prefix() -> None:
     kinds = {
         name: value for name, value in vars(schema).items() if name.isupper() and isinstance(value, bytes)
     }
@@ -15,7 +15,7 @@ def test_every_kind_has_a_prefix_of_its_own() -> None:
     assert len(set(kinds.values())) == len(kinds)
 
 
-def test_keys_sort_as_numbers_do() -> None:
+def test_keys_sort_in_numeric_order() -> None:
     heights = [0, 1, 255, 256, 2**32, 2**63 - 1]
     for key_of in (
         lambda height: schema.at_height(schema.BLOCK, height),

@@ -60,7 +60,7 @@ def test_deleted_rows_stay_in_the_files_until_they_are_scrubbed(store: LevelKV) 
 
 @pytest.mark.integration
 @pytest.mark.parametrize("deleted", [[0], [399], [7, 200, 301], list(range(0, 400, 3))])
-def test_wherever_the_rows_lie(store: LevelKV, deleted: list[int]) -> None:
+def test_scrubbing_removes_deleted_rows_from_every_level(store: LevelKV, deleted: list[int]) -> None:
     """In several levels, overwritten before, in tables with both a row and its deletion."""
     numbers = list(range(400))
     random.Random(5).shuffle(numbers)
@@ -79,7 +79,7 @@ def test_wherever_the_rows_lie(store: LevelKV, deleted: list[int]) -> None:
         assert any(sample(number) in raw for raw in files) == (number not in deleted), number
 
 
-def test_a_reader_in_between_keeps_it_alive_and_it_goes_afterwards(store: LevelKV) -> None:
+def test_an_open_snapshot_delays_scrubbing_until_it_is_closed(store: LevelKV) -> None:
     store.write([row(1), row(2)], sync=True)
     held = store.snapshot()
     store.write(noted(row(1)[0]), sync=True)
@@ -91,7 +91,7 @@ def test_a_reader_in_between_keeps_it_alive_and_it_goes_afterwards(store: LevelK
     assert found(store.folder, sample(1)) == []
 
 
-def test_an_open_iterator_counts_as_a_reader(store: LevelKV) -> None:
+def test_an_open_iterator_delays_scrubbing_until_it_is_closed(store: LevelKV) -> None:
     store.write([row(1), row(2)], sync=True)
     rows = store.iterate(schema.ENVELOPE)
     next(rows)
@@ -102,7 +102,7 @@ def test_an_open_iterator_counts_as_a_reader(store: LevelKV) -> None:
     assert found(store.folder, sample(1)) == []
 
 
-def test_the_notes_survive_a_crash() -> None:
+def test_pending_scrub_markers_survive_a_crash() -> None:
     store = MemoryKV()
     store.write([row(1)], sync=True)
     store.write(noted(row(1)[0]), sync=True)
@@ -112,7 +112,9 @@ def test_the_notes_survive_a_crash() -> None:
     assert not unscrubbed(again)
 
 
-def test_more_places_than_are_taken_one_by_one(store: LevelKV, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_scrubbing_works_with_more_keys_than_the_per_key_limit(
+    store: LevelKV, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(scrubbing, "SCRUB_KEYS_MAX", 2)
     store.write([row(number) for number in range(5)], sync=True)
     for number in range(4):
@@ -121,7 +123,7 @@ def test_more_places_than_are_taken_one_by_one(store: LevelKV, monkeypatch: pyte
     assert [bool(found(store.folder, sample(number))) for number in range(5)] == [False] * 4 + [True]
 
 
-def test_what_is_deleted_while_scrubbing_is_left_to_the_next_time(store: LevelKV) -> None:
+def test_a_row_deleted_during_scrubbing_is_scrubbed_in_the_next_pass(store: LevelKV) -> None:
     store.write([row(1), row(2)], sync=True)
     store.write(noted(row(1)[0]), sync=True)
     purge = store.purge
@@ -142,7 +144,7 @@ def test_what_is_deleted_while_scrubbing_is_left_to_the_next_time(store: LevelKV
     assert found(store.folder, sample(2)) == []
 
 
-def test_an_erased_envelope_its_earlier_copies_and_broken_streams_leave_the_disk(tmp_path: Path) -> None:
+def test_an_erased_envelope_its_copies_and_broken_streams_are_removed_from_disk(tmp_path: Path) -> None:
     store = LevelKV(tmp_path / "vault", create=True)
     vault = Vault(store, digest_of, create=True)
     small, large, kept = os.urandom(3_000), os.urandom(3_000_000), os.urandom(3_000)
@@ -165,7 +167,7 @@ def test_an_erased_envelope_its_earlier_copies_and_broken_streams_leave_the_disk
     assert vault.get(digest_of(kept)) == kept
 
 
-def test_an_erased_share_leaves_the_disk(tmp_path: Path) -> None:
+def test_an_erased_share_is_removed_from_disk(tmp_path: Path) -> None:
     store = LevelKV(tmp_path / "shares", create=True)
     shares = ShareVault(store, create=True)
     first, second, other = (os.urandom(200) for _ in range(3))
@@ -173,12 +175,12 @@ def test_an_erased_share_leaves_the_disk(tmp_path: Path) -> None:
     shares.put_share(b"c" * 16, 0, second)  # delivered again
     shares.put_share(b"c" * 16, 1, other)
     shares.put_share(b"d" * 16, 0, other)
-    assert shares.places(b"c" * 16) == [0, 1]
-    assert list(shares.kept()) == [(b"c" * 16, 0), (b"c" * 16, 1), (b"d" * 16, 0)]
+    assert shares.epochs_of(b"c" * 16) == [0, 1]
+    assert list(shares.stored_epochs()) == [(b"c" * 16, 0), (b"c" * 16, 1), (b"d" * 16, 0)]
     assert shares.erase(b"c" * 16, 0)
     assert not shares.erase(b"c" * 16, 0)
     assert shares.scrub()
-    assert (shares.share_count(), shares.places(b"c" * 16)) == (2, [1])
+    assert (shares.share_count(), shares.epochs_of(b"c" * 16)) == (2, [1])
     for parcel in (first, second):
         assert found(store.folder, parcel[50:114]) == []
     assert shares.share(b"c" * 16, 1) == other

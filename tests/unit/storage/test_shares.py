@@ -16,7 +16,7 @@ from consilium.storage.shares import ShareVault
 ONE, TWO = b"1" * 16, b"2" * 16
 
 
-def test_a_parcel_comes_back_as_it_was_put_and_only_where_it_belongs() -> None:
+def test_a_share_is_returned_only_for_its_own_compartment_and_epoch() -> None:
     vault = ShareVault(MemoryKV(), create=True)
     vault.put_share(ONE, 0, b"first")
     vault.put_share(ONE, 1, b"second")
@@ -28,14 +28,14 @@ def test_a_parcel_comes_back_as_it_was_put_and_only_where_it_belongs() -> None:
     assert vault.share(ONE, 256) is None
 
 
-def test_a_parcel_put_again_takes_the_place_of_the_earlier_one() -> None:
+def test_storing_a_share_again_replaces_the_earlier_one() -> None:
     vault = ShareVault(MemoryKV(), create=True)
     vault.put_share(ONE, 0, b"first")
     vault.put_share(ONE, 0, b"again")
     assert (vault.share(ONE, 0), vault.share_count()) == (b"again", 1)
 
 
-def test_what_was_put_survives_a_crash_and_is_counted_at_the_next_start() -> None:
+def test_stored_shares_survive_a_crash_and_are_counted_at_startup() -> None:
     store = MemoryKV()
     vault = ShareVault(store, create=True)
     vault.put_share(ONE, 0, b"first")
@@ -48,7 +48,7 @@ def test_what_was_put_survives_a_crash_and_is_counted_at_the_next_start() -> Non
     )
 
 
-def test_a_compartment_counts_once_whatever_its_epochs() -> None:
+def test_a_compartment_with_several_epochs_counts_once() -> None:
     store = MemoryKV()
     vault = ShareVault(store, create=True)
     for compartment, epoch in ((ONE, 0), (ONE, 1), (TWO, 0), (ONE, 1)):
@@ -62,7 +62,7 @@ def test_a_compartment_counts_once_whatever_its_epochs() -> None:
     assert (vault.share_count(), vault.compartment_count(), vault.changes) == (1, 1, 5)
 
 
-def test_a_disk_that_fails_counts_nothing() -> None:
+def test_a_failed_write_does_not_change_the_counts() -> None:
     store = MemoryKV()
     vault = ShareVault(store, create=True)
     store.fail_next_write = True
@@ -108,7 +108,7 @@ def test_a_store_of_another_format_is_refused(number: int | None, code: str) -> 
     assert refused.value.code == code
 
 
-def test_shares_lie_on_a_real_disk(tmp_path: Path) -> None:
+def test_shares_persist_on_a_real_disk(tmp_path: Path) -> None:
     vault = ShareVault(LevelKV(tmp_path / "shares", create=True), create=True)
     vault.put_share(ONE, 3, b"parcel")
     vault.close()

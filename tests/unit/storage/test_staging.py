@@ -76,7 +76,9 @@ def new_store(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[], Ke
 
 @pytest.mark.integration
 @pytest.mark.parametrize("split", [False, True])
-def test_a_store_from_a_snapshot_goes_on_as_its_peers(new_store: Callable[[], KeyValue], split: bool) -> None:
+def test_a_store_restored_from_a_snapshot_continues_like_its_peers(
+    new_store: Callable[[], KeyValue], split: bool
+) -> None:
     run = Run(new_store())
     run.add_many(20)
     given = source(run)
@@ -105,7 +107,7 @@ def test_a_store_from_a_snapshot_goes_on_as_its_peers(new_store: Callable[[], Ke
     assert list(chain.seen_since(0)) == list(run.chain.seen_since(0))
 
 
-def test_what_came_before_is_refused_by_name() -> None:
+def test_queries_for_heights_before_the_snapshot_get_specific_errors() -> None:
     run = Run(MemoryKV())
     run.add_many(20)
     given = source(run)
@@ -123,7 +125,7 @@ def test_what_came_before_is_refused_by_name() -> None:
     assert run.open(run.store).base == 0
 
 
-def test_only_the_window_of_repetition_is_fetched() -> None:
+def test_only_leaves_in_the_replay_protection_window_are_fetched() -> None:
     run = Run(MemoryKV())
     run.step_ms = 120_000  # five blocks in ten minutes
     run.add_many(12)
@@ -162,7 +164,9 @@ def test_nothing_is_fetched_twice_after_a_crash(new_store: Callable[[], KeyValue
 @pytest.mark.parametrize(
     ("first_split", "then_split"), [(True, True), (True, False), (False, True), (False, False)]
 )
-def test_a_later_snapshot_takes_over_what_it_shares(first_split: bool, then_split: bool) -> None:
+def test_a_later_snapshot_reuses_the_unchanged_parts_of_a_partial_one(
+    first_split: bool, then_split: bool
+) -> None:
     """The first one is gone when half of it is here: what did not change stays, and nothing of the rest is left."""
     run = Run(MemoryKV())
     run.add_many(20)
@@ -193,7 +197,7 @@ def test_a_later_snapshot_takes_over_what_it_shares(first_split: bool, then_spli
     ] == []
 
 
-def test_a_store_in_the_making_is_no_chain() -> None:
+def test_a_staging_store_cannot_be_opened_as_a_chain() -> None:
     run = Run(MemoryKV())
     run.add_many(6)
     given = source(run)
@@ -206,7 +210,7 @@ def test_a_store_in_the_making_is_no_chain() -> None:
     assert refusal(lambda: staging(store)) == "store.newer_format"
 
 
-def test_parts_that_are_not_all_there_make_no_chain() -> None:
+def test_a_snapshot_with_missing_parts_cannot_become_a_chain() -> None:
     run = Run(MemoryKV())
     run.add_many(20)
     given = source(run)
@@ -225,7 +229,7 @@ def test_blocks_of_another_genesis_are_refused() -> None:
     assert refusal(lambda: fetch_blocks(given, other)) == "snapshot.wrong_chain"
 
 
-def test_a_snapshot_answers_until_its_last_reader_is_through() -> None:
+def test_a_snapshot_serves_unchanged_parts_until_it_is_closed() -> None:
     run = Run(MemoryKV())
     run.add_many(20)
     given = source(run)

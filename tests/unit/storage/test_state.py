@@ -43,7 +43,7 @@ class Chain:
 
 
 @pytest.mark.parametrize("cache_bytes", [1, 20_000, 10**8])
-def test_caches_change_no_answer(cache_bytes: int) -> None:
+def test_caching_does_not_change_any_result(cache_bytes: int) -> None:
     draw = random.Random(5)
     chain = Chain(MemoryKV(), cache_bytes)
     keys = [b"key %d" % number for number in range(150)]
@@ -60,7 +60,7 @@ def test_caches_change_no_answer(cache_bytes: int) -> None:
             assert trie_proof.verify_state(root_hash_of(chain.roots[height]), key, value, proof)
 
 
-def test_a_read_that_is_overtaken_by_a_commit_leaves_no_old_value_behind() -> None:
+def test_a_read_that_races_with_a_commit_leaves_no_stale_cached_value() -> None:
     chain = Chain(MemoryKV(), 10**6)
     chain.add([(b"key", b"old")])
     overtaken = StateStore(chain.store)
@@ -87,7 +87,7 @@ def test_a_read_that_is_overtaken_by_a_commit_leaves_no_old_value_behind() -> No
     assert overtaken.get(b"key") == b"new"
 
 
-def test_a_commit_while_a_read_value_changes_generation_is_not_undone_by_that() -> None:
+def test_moving_a_value_between_cache_generations_does_not_undo_a_commit() -> None:
     """A reader takes the value from the old generation, and puts it into the young one: a commit between the two would
     be overwritten, and the next block executed on what stood before."""
     chain = Chain(MemoryKV(), 10**6)
@@ -113,7 +113,7 @@ def test_a_commit_while_a_read_value_changes_generation_is_not_undone_by_that() 
     assert state.get(b"key") == b"new"
 
 
-def test_a_row_of_another_key_halts() -> None:
+def test_a_row_stored_under_the_wrong_key_raises_invariant_broken() -> None:
     chain = Chain(MemoryKV(), 1)
     chain.add([(b"key 1", b"one"), (b"key 2", b"two")])
     first, second = (schema.STATE + trie_proof.key_hash(key) for key in (b"key 1", b"key 2"))
@@ -123,7 +123,7 @@ def test_a_row_of_another_key_halts() -> None:
         StateStore(chain.store).get(b"key 1")
 
 
-def test_readers_fill_no_memory_while_no_block_is_decided() -> None:
+def test_reading_absent_keys_does_not_grow_the_cache() -> None:
     chain = Chain(MemoryKV(), 10**8)
     chain.add([(b"here", b"1")])
     for number in range(100):

@@ -94,9 +94,9 @@ def history(
 
 
 @pytest.mark.integration
-def test_every_height_is_proved_while_branches_wait() -> None:
+def test_every_height_can_be_proved_while_branches_are_unwritten() -> None:
     made = history()
-    assert made.state.waiting.branches
+    assert made.state.dirty_branches.branches
     for state in (made.state, made.opened()):
         for height in (0, 1, 19, 20, 21, 25, 26, 50, HEIGHTS - 2, HEIGHTS - 1):
             root = made.root(height)
@@ -107,25 +107,25 @@ def test_every_height_is_proved_while_branches_wait() -> None:
                 assert trie_proof.verify_state(root, key, value, proof)
 
 
-def test_what_waits_is_what_is_not_written_and_nothing_waits_long() -> None:
+def test_dirty_and_stored_branches_form_the_trie_and_are_flushed_in_time() -> None:
     made = history()
     whole = dict(build(made.pairs(-1), b"")[1])
     rows = {key[1:]: trie_nodes.BRANCH_HEAD + row for key, row in made.store.iterate(schema.BRANCH)}
     assert rows != whole
-    waiting = made.state.waiting.branches
+    waiting = made.state.dirty_branches.branches
     stand = {**rows, **waiting}
     assert {key: node for key, node in stand.items() if node is not None} == whole
     for _ in range(schema.BRANCH_HEIGHTS_MAX):
         made.add(0)
-    assert not made.state.waiting.branches
+    assert not made.state.dirty_branches.branches
     assert {key[1:]: trie_nodes.BRANCH_HEAD + row for key, row in made.store.iterate(schema.BRANCH)} == whole
 
 
 @pytest.mark.integration
-def test_a_start_finds_what_waited() -> None:
+def test_dirty_branches_are_recovered_at_startup() -> None:
     made = history(seed=2)
     opened = made.opened()
-    before, after = made.state.waiting, opened.waiting
+    before, after = made.state.dirty_branches, opened.dirty_branches
     assert after.height == before.height
     assert before.branches.items() <= after.branches.items()  # it also finds some that were written since
     whole = dict(build(made.pairs(-1), b"")[1])
@@ -138,21 +138,21 @@ def test_a_start_finds_what_waited() -> None:
         whole = dict(build(short.pairs(-1), b"")[1])
         stand = {
             **{key[1:]: trie_nodes.BRANCH_HEAD + row for key, row in short.store.iterate(schema.BRANCH)},
-            **short.state.waiting.branches,
+            **short.state.dirty_branches.branches,
         }
         assert {key: node for key, node in stand.items() if node is not None} == whole
 
 
-def test_too_many_do_not_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_dirty_branches_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("consilium.storage.dirty_branches.WAITING_BRANCHES_MAX", 5)
     made = History(4)
     made.add(800, deleted=0)
     for count in (3, 700, 2, 300):
         made.add(count)
-        assert len(made.state.waiting.branches) <= 5
+        assert len(made.state.dirty_branches.branches) <= 5
 
 
-def test_a_branch_has_the_turn_that_the_first_release_gave_it() -> None:
+def test_branches_keep_the_write_schedule_of_the_first_release() -> None:
     """Or one could wait for longer than a start looks back, across an upgrade."""
     places = [b"\x00", b"\x01\x30", b"\x02\x35", b"\x03\x36\x70", b"\x04\x37\x71", b"\x05\x37\x72\x10"]
     waiting = DirtyBranches(schema.BRANCH_HEIGHTS_MAX, DirtySnapshot(63, dict.fromkeys(places, b"branch")))
@@ -163,10 +163,10 @@ def test_a_branch_has_the_turn_that_the_first_release_gave_it() -> None:
     assert [written[place] for place in places] == [64, 64, 104, 112, 120, 80]
 
 
-def test_a_proof_from_before_or_amid_a_commit() -> None:
+def test_proofs_are_valid_with_a_stale_view_of_the_dirty_branches() -> None:
     """What waits is asked for before the snapshot is taken; a commit may come in between, or be half told."""
     made = history(seed=5)
-    stale = made.state.waiting
+    stale = made.state.dirty_branches
     for _ in range(3):
         made.add(40)
     with made.store.snapshot() as snapshot:
@@ -181,21 +181,21 @@ def test_a_proof_from_before_or_amid_a_commit() -> None:
                 assert trie_proof.verify_state_hashes(made.root(height), path, hashed, proof)
 
 
-def test_a_proof_of_long_ago_keeps_what_lies_along_its_path_alone() -> None:
+def test_a_proof_for_an_old_height_loads_only_the_changes_on_its_path() -> None:
     """Anybody may ask for one, of hundreds of blocks ago, each of which may have changed thousands of places."""
     made = history(seed=6)
     path = trie_proof.key_hash(b"key 1")
     with made.store.snapshot() as snapshot:
-        whole = made.state.trie_at(0, snapshot, made.state.waiting)
-        along = made.state.trie_at(0, snapshot, made.state.waiting, path)
+        whole = made.state.trie_at(0, snapshot, made.state.dirty_branches)
+        along = made.state.trie_at(0, snapshot, made.state.dirty_branches, path)
         ref = made.state.root_at(0, snapshot)
         assert prove_hash(along, ref, path) == prove_hash(whole, ref, path)
-    held = [len(moves) for moves in along._later]
-    assert 0 < sum(held) < sum(map(len, whole._later)) // 4
+    held = [len(moves) for moves in along._moves_to_revert]
+    assert 0 < sum(held) < sum(map(len, whole._moves_to_revert)) // 4
     assert max(held) <= 3 * 16  # the trie has two levels of branches, and now and then a third
 
 
-def test_lost_moves_or_branches_are_found_at_the_start() -> None:
+def test_missing_moves_or_branches_are_detected_at_startup() -> None:
     made = history(seed=6)
     values = dict(made.store.iterate(b""))
     tip = schema.at_height(schema.MOVES, HEIGHTS - 1)
@@ -213,7 +213,7 @@ def test_lost_moves_or_branches_are_found_at_the_start() -> None:
         made.opened(MemoryKV(gone))
 
 
-def test_a_bucket_without_rows_and_a_branch_without_a_row_halt() -> None:
+def test_a_bucket_or_branch_without_its_rows_halts_the_node() -> None:
     made = history(seed=7)
     trie = made.opened(MemoryKV(dict(made.store.iterate(b""))))._trie
     absent = trie_nodes.node_key(20, bytes(32))
@@ -224,7 +224,7 @@ def test_a_bucket_without_rows_and_a_branch_without_a_row_halt() -> None:
 
 
 @pytest.mark.parametrize("depth", [0, 1, 2, 7, 8, 63, 64])
-def test_a_bucket_is_read_off_its_range_alone(depth: int) -> None:
+def test_a_bucket_is_built_only_from_the_rows_in_its_key_range(depth: int) -> None:
     draw = random.Random(depth)
     path = draw.randbytes(32)
     nibbles = path.hex()
@@ -251,14 +251,14 @@ def ring(tmp_path):
         yield made
 
 
-def test_no_bucket_is_written_while_the_cache_holds_all(ring) -> None:
+def test_no_bucket_is_written_while_all_buckets_fit_in_the_cache(ring) -> None:
     history(ring=ring)
     assert ring._file is None
 
 
 @pytest.mark.integration
 @pytest.mark.parametrize("ring_bytes", [0, 50_000, RING_BYTES_MAX])
-def test_a_state_beyond_the_cache_has_the_same_roots_and_proofs(tmp_path, ring_bytes) -> None:
+def test_a_state_larger_than_the_cache_has_the_same_roots_and_proofs(tmp_path, ring_bytes) -> None:
     """`History.add` holds every root against the twin's."""
     with closing(BucketRing(tmp_path, ring_bytes)) as ring:
         made = history(cache_bytes=SMALL_CACHE_BYTES, ring=ring)
@@ -272,7 +272,7 @@ def test_a_state_beyond_the_cache_has_the_same_roots_and_proofs(tmp_path, ring_b
             assert trie_proof.verify_state(made.root(height), key, value, proof)
 
 
-def test_a_bucket_that_the_cache_gave_up_is_read_and_not_put_together(
+def test_an_evicted_bucket_is_read_from_the_ring_instead_of_being_rebuilt(
     ring, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     made = history(cache_bytes=SMALL_CACHE_BYTES, ring=ring)
@@ -293,7 +293,7 @@ def test_a_bucket_that_the_cache_gave_up_is_read_and_not_put_together(
     assert len(scanned) > 30
 
 
-def test_after_a_start_the_ring_is_filled_in_the_order_of_the_rows(ring, monkeypatch) -> None:
+def test_the_ring_is_refilled_in_row_order_after_a_restart(ring, monkeypatch) -> None:
     made = history(cache_bytes=SMALL_CACHE_BYTES, ring=ring)
     made.add(900, deleted=0)
     ring.close()
@@ -302,18 +302,18 @@ def test_after_a_start_the_ring_is_filled_in_the_order_of_the_rows(ring, monkeyp
     made.add(300)
 
 
-def test_no_bucket_is_lost_between_two_runs_of_rows(ring, monkeypatch) -> None:
+def test_warming_the_ring_in_small_batches_loses_no_bucket(ring, monkeypatch) -> None:
     made = history(cache_bytes=SMALL_CACHE_BYTES, ring=ring)
     made.add(900, deleted=0)
     ring.close()
     made.state = made.opened()
     while not made.state.is_warm:
-        made.state.learn(7)
+        made.state.preload(7)
     monkeypatch.setattr(trie_module, "_bucket_in", None)
     made.add(900)
 
 
-def test_no_block_asks_for_an_evenly_spread_key_in_the_way_that_makes_tables_merge(ring) -> None:
+def test_applying_a_block_makes_no_point_lookup_of_state_or_branch_rows(ring) -> None:
     made, asked = history(cache_bytes=SMALL_CACHE_BYTES, ring=ring), set()
 
     class Watched(MemoryKV):
@@ -328,7 +328,7 @@ def test_no_block_asks_for_an_evenly_spread_key_in_the_way_that_makes_tables_mer
     assert not asked & {schema.STATE, schema.BRANCH}
 
 
-def test_old_and_damaged_buckets_are_not_believed(ring) -> None:
+def test_stale_and_damaged_buckets_in_the_ring_are_ignored(ring) -> None:
     made = history(cache_bytes=SMALL_CACHE_BYTES, ring=ring)
     made.add(800, deleted=0)
     places = {trie_nodes.node_key(depth, path) for path, _ in made.pairs(-1) for depth in (1, 2)}
@@ -346,7 +346,7 @@ def test_old_and_damaged_buckets_are_not_believed(ring) -> None:
     assert made.state.root == made.opened().root
 
 
-def test_buckets_that_the_first_release_wrote_go_a_few_with_each_height() -> None:
+def test_the_first_releases_bucket_rows_are_deleted_a_few_per_commit() -> None:
     made = history()
     rows = [(schema.BUCKET + number.to_bytes(3), b"old") for number in range(OLD_BUCKETS_PER_COMMIT + 5)]
     made.store.write(rows, sync=True)
@@ -357,7 +357,7 @@ def test_buckets_that_the_first_release_wrote_go_a_few_with_each_height() -> Non
 
 
 @needs_compiled
-def test_nodes_with_and_without_the_compiled_path_keep_the_same_rows() -> None:
+def test_the_compiled_and_python_implementations_store_the_same_rows() -> None:
     with in_python():
         plain = history()
     assert list(history().store.iterate(b"")) == list(plain.store.iterate(b""))

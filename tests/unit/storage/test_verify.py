@@ -34,7 +34,7 @@ def sha(number: int) -> bytes:
     crowded=st.integers(0, 60),
     depth=st.integers(1, 20),
 )
-def test_the_root_is_the_tries(count: int, crowded: int, depth: int) -> None:
+def test_the_streamed_state_root_equals_the_trie_root(count: int, crowded: int, depth: int) -> None:
     """Also where many keys share their first nibbles."""
     pairs = {sha(number): sha(-number) for number in range(count)}
     pairs |= {bytes(depth) + sha(number)[depth:]: sha(number) for number in range(crowded)}
@@ -42,7 +42,7 @@ def test_the_root_is_the_tries(count: int, crowded: int, depth: int) -> None:
     assert state_root(key + pairs[key] for key in sorted(pairs)) == expected
 
 
-def test_a_sound_chain_passes_and_an_altered_one_does_not() -> None:
+def test_a_valid_chain_passes_verification_and_an_altered_one_fails() -> None:
     run = Run(MemoryKV())
     run.add_many(20)
     seen: list[tuple[int, int]] = []
@@ -72,7 +72,7 @@ def test_a_sound_chain_passes_and_an_altered_one_does_not() -> None:
     assert refused(certificate, raw[:-1] + bytes((raw[-1] ^ 1,))) == "store.corrupt"
 
 
-def test_another_networks_chain_is_named() -> None:
+def test_another_networks_chain_is_rejected_as_wrong_chain() -> None:
     run = Run(MemoryKV())
     run.add([])
     with pytest.raises(Refused) as caught:

@@ -74,7 +74,7 @@ def test_a_command_that_starts_its_own_loop_runs_on_virtual_time() -> None:
 
 
 @pytest.mark.integration
-async def test_other_tiers_run_on_real_time() -> None:
+async def test_an_integration_test_runs_on_a_real_time_loop() -> None:
     assert not isinstance(asyncio.get_running_loop(), VirtualTimeLoop)
 
 

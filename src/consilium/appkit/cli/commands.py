@@ -32,26 +32,36 @@ class Command(TyperCommand):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the arguments. If several required parameters are missing, name all of them in the error."""
-        given = list(args)
-        for one in self.get_params(ctx):
-            use_fast_conversion(one)
+        original_args = list(args)
+        for parameter in self.get_params(ctx):
+            use_fast_conversion(parameter)
         try:
             return super().parse_args(ctx, args)
         except typer.BadParameter as caught:
             error: Any = caught
-            missing = self._missing(ctx, given) if hasattr(error, "param_type") else []
-            if len(missing) > 1:
-                error.param, error.param_type = None, "options" if missing[0][0] == "-" else "arguments"
-                error.param_hint = f"{', '.join(missing[:-1])} and {missing[-1]}"
+            missing_names = (
+                self._missing_parameters(ctx, original_args) if hasattr(error, "param_type") else []
+            )
+            if len(missing_names) > 1:
+                error.param, error.param_type = None, "options" if missing_names[0][0] == "-" else "arguments"
+                error.param_hint = f"{', '.join(missing_names[:-1])} and {missing_names[-1]}"
             raise
 
-    def _missing(self, ctx: Any, given: list[str]) -> list[str]:
-        found, _, _ = self.make_parser(ctx).parse_args(args=given)
-        needed = (one for one in self.get_params(ctx) if one.required)
-        absent = [one for one in needed if one.consume_value(ctx, found)[0] in (None, (), [])]
+    def _missing_parameters(self, ctx: Any, args: list[str]) -> list[str]:
+        parsed_values, _, _ = self.make_parser(ctx).parse_args(args=args)
+        required_parameters = (parameter for parameter in self.get_params(ctx) if parameter.required)
+        missing_parameters = [
+            parameter
+            for parameter in required_parameters
+            if parameter.consume_value(ctx, parsed_values)[0] in (None, (), [])
+        ]
         return [
-            max(one.opts, key=len) if one.param_type_name == "option" else help_pages.value_name(one)
-            for one in sorted(absent, key=lambda one: one.param_type_name != "option")
+            max(parameter.opts, key=len)
+            if parameter.param_type_name == "option"
+            else help_pages.value_name(parameter)
+            for parameter in sorted(
+                missing_parameters, key=lambda parameter: parameter.param_type_name != "option"
+            )
         ]
 
 
@@ -67,8 +77,8 @@ class Group(TyperGroup):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the group's own options."""
-        for one in self.get_params(ctx):
-            use_fast_conversion(one)
+        for parameter in self.get_params(ctx):
+            use_fast_conversion(parameter)
         return super().parse_args(ctx, args)
 
     def format_usage(self, ctx: Any, formatter: Any) -> None:
@@ -131,8 +141,8 @@ def _reporting_usage_errors(arguments: Sequence[str]) -> Iterator[None]:
             from consilium.appkit.cli.output import error_value, write_value
 
             detail = str(error.format_message())
-            value = {"error": error_value("cli.bad_value", detail)}
-            write_value(value)
+            error_document = {"error": error_value("cli.bad_value", detail)}
+            write_value(error_document)
         raise
 
 
@@ -170,7 +180,7 @@ def _nothing() -> None:
 
 def deferred_group(name: str, help: str, load: Callable[[], typer.Typer]) -> TyperGroup:
     """Create a group whose module is imported on first use, so that other commands start quickly."""
-    commands: Any = _Inner(load)  # typer only reads it
+    commands: Any = _DeferredCommands(load)  # typer only reads it
     return Group(name=name, help=help, commands=commands, no_args_is_help=True, rich_markup_mode=None)
 
 
@@ -192,14 +202,14 @@ class LazyCommands(Mapping[str, Any]):
         return len(self._names)
 
 
-class _Inner(Mapping[str, Any]):
+class _DeferredCommands(Mapping[str, Any]):
     def __init__(self, load: Callable[[], typer.Typer]) -> None:
         self._load = load
 
     @cached_property
     def _commands(self) -> Mapping[str, Any]:
         app = self._load()
-        here = typer.main.get_group(app).commands
+        own_commands = typer.main.get_group(app).commands
         modules: Mapping[str, str] = getattr(app, "lazy_modules", {})
 
         def load(name: str) -> Any:
@@ -209,9 +219,9 @@ class _Inner(Mapping[str, Any]):
                 with fast_imports():
                     module = import_module(modules[name])
                 return typer.main.get_group(module.app).commands[name]
-            return here[name]
+            return own_commands[name]
 
-        return LazyCommands((*modules, *here), load) if modules else here
+        return LazyCommands((*modules, *own_commands), load) if modules else own_commands
 
     def __getitem__(self, name: str) -> Any:
         return self._commands[name]

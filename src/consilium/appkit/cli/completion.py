@@ -18,21 +18,22 @@ FILE_BYTES_MAX: Final = 256 * 1024
 
 _SPECIAL: Final = re.compile(r"[^\w.,-]")
 _HARMLESS: Final = re.compile(r"\w[\w .,-]*")
-"""Other people choose these names, so they must contain no shell metacharacters."""
+"""The pattern of names that are safe to complete. Other people choose the names, so it excludes shell metacharacters.
+"""
 
 
-def purposes(typed: str) -> list[str]:
+def purposes(prefix: str) -> list[str]:
     """Complete an HL7 PurposeOfUse code."""
     from consilium.contracts.kernel.purposes import PURPOSES
 
-    return _beginning(PURPOSES, typed)
+    return _starting_with(PURPOSES, prefix)
 
 
-def classes(typed: str) -> list[str]:
+def classes(prefix: str) -> list[str]:
     """Complete a sensitivity category, or `all`."""
     from consilium.contracts.kernel.classes import NAMES
 
-    return _beginning((*NAMES.values(), "all"), typed)
+    return _starting_with((*NAMES.values(), "all"), prefix)
 
 
 def names(typed: str) -> list[str]:
@@ -40,13 +41,19 @@ def names(typed: str) -> list[str]:
     from consilium.client.address_book import AddressBook, book_path
     from consilium.runtime.display_names import NameIndex, sanitise_name
 
-    own = [sanitise_name(one.name) for one in NameIndex(AddressBook(book_path()).known()).named()]
-    others = sorted({one for one in map(sanitise_name, _in_files()) if _HARMLESS.fullmatch(one)} - {*own})
-    found = _beginning((*own, *others), typed)
-    return [_SPECIAL.sub(r"\\\g<0>", one) for one in found] if _is_bash() else found
+    contact_names = [
+        sanitise_name(contact.name)
+        for contact in NameIndex(AddressBook(book_path()).entries()).named_entries()
+    ]
+    institution_names = sorted(
+        {name for name in map(sanitise_name, _configured_names()) if _HARMLESS.fullmatch(name)}
+        - {*contact_names}
+    )
+    matches = _starting_with((*contact_names, *institution_names), typed)
+    return [_SPECIAL.sub(r"\\\g<0>", name) for name in matches] if _is_bash() else matches
 
 
-def _in_files() -> Iterator[str]:
+def _configured_names() -> Iterator[str]:
     """Yield the names of the node and its peers from its configuration files, ignoring all errors."""
     from consilium.ledger.errors import Refused
     from consilium.runtime.edited_files import read_toml
@@ -54,16 +61,16 @@ def _in_files() -> Iterator[str]:
     node = _node()
     for file in (CONFIG_FILE, PEERS_FILE) if node is not None else ():
         with suppress(Refused, OSError, ValueError, AttributeError):
-            told = read_toml(Path(node or "", file).expanduser(), FILE_BYTES_MAX).document
-            for one in (told.get("node", {}), *told.get("peers", ())):
-                yield str(one.get("name", ""))
+            document = read_toml(Path(node or "", file).expanduser(), FILE_BYTES_MAX).document
+            for node_table in (document.get("node", {}), *document.get("peers", ())):
+                yield str(node_table.get("name", ""))
 
 
 def _node() -> str | None:
     """Return the value of `--node` on the command line being completed, or else CONSILIUM_NODE."""
     line = os.environ.get("COMP_WORDS") or os.environ.get("_TYPER_COMPLETE_ARGS") or ""
-    given = re.search(r"\s--node[\s=]+(\S+)", line)
-    return given[1] if given else os.environ.get("CONSILIUM_NODE")
+    match = re.search(r"\s--node[\s=]+(\S+)", line)
+    return match[1] if match else os.environ.get("CONSILIUM_NODE")
 
 
 def _is_bash() -> bool:
@@ -71,5 +78,5 @@ def _is_bash() -> bool:
     return "COMP_WORDS" in os.environ
 
 
-def _beginning(words: Iterable[str], typed: str) -> list[str]:
-    return [word for word in words if word.lower().startswith(typed.lower())]
+def _starting_with(words: Iterable[str], prefix: str) -> list[str]:
+    return [word for word in words if word.lower().startswith(prefix.lower())]

@@ -24,7 +24,7 @@ An idle network makes a block every 30 seconds.
 """
 WAIT_S: Final = 10.0
 """How long to wait for the first block of a network that has just started."""
-LOOK_S: Final = 0.25
+POLL_INTERVAL_S: Final = 0.25
 
 
 class _Times(NamedTuple):
@@ -32,17 +32,22 @@ class _Times(NamedTuple):
     clock_ms: int
 
 
-async def resolve_durations(session: Session, given: Mapping[str, Any]) -> dict[str, Any]:
+async def resolve_durations(session: Session, options: Mapping[str, Any]) -> dict[str, Any]:
     """Return a command's options with each typed duration converted to a time counted from block time.
 
     Raises:
         Refused: `clock.apart` if block time and the validators' clocks disagree.
     """
-    typed = {name: one for name, one in given.items() if isinstance(one, FromNow)}
-    if not typed:
-        return dict(given)
-    times = await _agreed(session, *typed.values())
-    return {**given, **{name: times.block_ms + one.duration_ms for name, one in typed.items()}}
+    durations = {
+        name: option_value for name, option_value in options.items() if isinstance(option_value, FromNow)
+    }
+    if not durations:
+        return dict(options)
+    times = await _wait_for_agreement(session, *durations.values())
+    return {
+        **options,
+        **{name: times.block_ms + duration.duration_ms for name, duration in durations.items()},
+    }
 
 
 async def quorum_clock_time(session: Session) -> int:
@@ -51,31 +56,34 @@ async def quorum_clock_time(session: Session) -> int:
     Raises:
         Refused: `clock.apart` if block time disagrees with it.
     """
-    return (await _agreed(session)).clock_ms
+    return (await _wait_for_agreement(session)).clock_ms
 
 
-async def _agreed(session: Session, *typed: FromNow) -> _Times:
+async def _wait_for_agreement(session: Session, *durations: FromNow) -> _Times:
     """Return block time and the quorum's clock time once they agree.
 
     Raises:
-        Refused: `clock.apart`, with an explicit time to use in place of each duration in `typed`.
+        Refused: `clock.apart`, with an explicit time to use in place of each duration in `durations`.
     """
-    times = await Retry(first_s=LOOK_S, within_s=WAIT_S).poll(
+    times = await Retry(first_s=POLL_INTERVAL_S, within_s=WAIT_S).poll(
         lambda: _times(session), lambda times: times.clock_ms - times.block_ms <= APART_MS_MAX
     )
     if abs(times.clock_ms - times.block_ms) <= APART_MS_MAX:
         return times
-    instead = [f"instead of {one.text}, enter {_exact(_instead(one, times))}" for one in typed]
-    apart = f"block time is {when(times.block_ms)}, but the validators' clocks show {when(times.clock_ms)}"
-    raise Refused("clock.apart", "; ".join([apart, *instead]))
+    suggestions = [
+        f"instead of {duration.text}, enter {_exact(_suggested_time(duration, times))}"
+        for duration in durations
+    ]
+    problem = f"block time is {when(times.block_ms)}, but the validators' clocks show {when(times.clock_ms)}"
+    raise Refused("clock.apart", "; ".join([problem, *suggestions]))
 
 
-def _instead(typed: FromNow, times: _Times) -> int:
+def _suggested_time(duration: FromNow, times: _Times) -> int:
     """Return the explicit time to suggest in place of a duration.
 
     A time before block time has already expired, so the suggestion is at least one minute after block time.
     """
-    return max(times.clock_ms + typed.duration_ms, times.block_ms + APART_MS_MAX)
+    return max(times.clock_ms + duration.duration_ms, times.block_ms + APART_MS_MAX)
 
 
 async def _times(session: Session) -> _Times:
@@ -84,8 +92,8 @@ async def _times(session: Session) -> _Times:
     If the node reports no clock time (it runs the first release, or cannot reach a quorum), block time is used for
     both.
     """
-    said = await session.rpc.status()
-    block_ms, clock = int(said["tip_time_ms"]), said.get("clock") or {}
+    status = await session.rpc.status()
+    block_ms, clock = int(status["tip_time_ms"]), status.get("clock") or {}
     return _Times(block_ms, int(clock["time_ms"]) if clock.get("quorum") else block_ms)
 
 

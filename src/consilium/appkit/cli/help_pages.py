@@ -15,17 +15,17 @@ from typing import Any, Final
 import typer
 
 COLUMNS_MAX: Final = 100
-"""Longer lines are hard to read."""
+"""The maximum width of a help page, because longer lines are hard to read."""
 LEFT_MAX: Final = 28
-"""A longer parameter name gets a line of its own."""
+"""The maximum width of the name column. A longer parameter name gets a line of its own."""
 WORDS_MAX: Final = 40
 """The longest list of choices, in characters, that is shown next to an option's name."""
-OTHERS: Final = "Commands"
-USUAL: Final = ("--passphrase-file", "--json", "--long", "--help")
+DEFAULT_HEADING: Final = "Commands"
+COMMON_OPTIONS: Final = ("--passphrase-file", "--json", "--long", "--help")
 """The options that nearly every command has. They are listed last."""
 
 _COMMAND: Final = re.compile(r"`[^`\n]*`")
-_KEPT: Final = "\x1f"
+_NO_BREAK: Final = "\x1f"
 """A placeholder for a non-breaking space."""
 
 Sections = Mapping[str, Mapping[str, str]]
@@ -40,19 +40,24 @@ def columns() -> int:
 def page(command: Any, context: Any, sections: Sections | None = None) -> str:
     """Render the help page of a command, or of a group with its list of commands."""
     width = columns()
-    parameters = [one for one in command.get_params(context) if not getattr(one, "hidden", False)]
-    parameters.sort(key=lambda one: (one.param_type_name != "argument", _usual(one)))
-    lists: dict[str, list[tuple[str, str]]] = {}
+    parameters = [
+        parameter for parameter in command.get_params(context) if not getattr(parameter, "hidden", False)
+    ]
+    parameters.sort(
+        key=lambda parameter: (parameter.param_type_name != "argument", _common_option_rank(parameter))
+    )
+    command_rows: dict[str, list[tuple[str, str]]] = {}
     if hasattr(command, "commands"):
-        lists = {
-            title: [*lines.items()] for title, lines in (sections or {OTHERS: _summaries(command)}).items()
+        command_rows = {
+            title: [*lines.items()]
+            for title, lines in (sections or {DEFAULT_HEADING: _summaries(command)}).items()
         }
-    taken = {
-        "Required": [_row(one) for one in parameters if one.required],
-        "Options": [_row(one) for one in parameters if not one.required],
+    parameter_rows = {
+        "Required": [_row(parameter) for parameter in parameters if parameter.required],
+        "Options": [_row(parameter) for parameter in parameters if not parameter.required],
     }
     parts = [usage(command, context), _prose(command.help or "", width)]
-    parts += _listed(lists, width) + _listed(taken, width)
+    parts += _render_lists(command_rows, width) + _render_lists(parameter_rows, width)
     parts.append(_examples(command.epilog or "", width))
     return "\n\n".join(filter(None, parts)) + "\n"
 
@@ -83,7 +88,7 @@ def value_name(parameter: Any) -> str:
 def choices(parameter: Any) -> list[str]:
     """Return the values that a choice parameter accepts."""
     kind = getattr(parameter, "type_descriptor", None) or parameter.type
-    return [str(getattr(one, "value", one)) for one in getattr(kind, "choices", None) or ()]
+    return [str(getattr(choice, "value", choice)) for choice in getattr(kind, "choices", None) or ()]
 
 
 def about(parameter: Any) -> str:
@@ -97,52 +102,58 @@ def about(parameter: Any) -> str:
 
 def default(parameter: Any) -> str:
     """Return a parameter's default value as the help page shows it."""
-    told = getattr(parameter, "show_default", None)
-    if isinstance(told, str):
-        return told
+    show_default = getattr(parameter, "show_default", None)
+    if isinstance(show_default, str):
+        return show_default
     value = parameter.default
     is_plain = isinstance(value, (str, int, float)) and not isinstance(value, bool)
-    return str(value) if told and is_plain and value != "" else ""
+    return str(value) if show_default and is_plain and value != "" else ""
 
 
-def _usual(parameter: Any) -> int:
-    return max((USUAL.index(name) + 1 for name in parameter.opts if name in USUAL), default=0)
+def _common_option_rank(parameter: Any) -> int:
+    return max(
+        (COMMON_OPTIONS.index(name) + 1 for name in parameter.opts if name in COMMON_OPTIONS), default=0
+    )
 
 
 def _summaries(group: Any) -> Mapping[str, str]:
-    return {name: summary(one) for name, one in group.commands.items() if not one.hidden}
+    return {name: summary(command) for name, command in group.commands.items() if not command.hidden}
 
 
 def usage(command: Any, context: Any) -> str:
     """Render a command's usage line."""
     words = [context.command_path]
-    for one in command.get_params(context):
-        if one.required and one.param_type_name == "option":
-            words.append(f"{max(one.opts, key=len)} {value_name(one)}".strip())
+    for parameter in command.get_params(context):
+        if parameter.required and parameter.param_type_name == "option":
+            words.append(f"{max(parameter.opts, key=len)} {value_name(parameter)}".strip())
     words.append("[OPTIONS]")
-    for one in command.params:
-        if one.param_type_name == "argument":
-            name = value_name(one).strip("[]{}.") + ("…" if one.nargs == -1 else "")
-            words.append(name if one.required else f"[{name}]")
+    for parameter in command.params:
+        if parameter.param_type_name == "argument":
+            name = value_name(parameter).strip("[]{}.") + ("…" if parameter.nargs == -1 else "")
+            words.append(name if parameter.required else f"[{name}]")
     if hasattr(command, "commands"):
         words.append("COMMAND …")
     return _wrap_words(words, "Usage: ", " " * 7, columns())
 
 
-def _wrap_words(words: Iterable[str], first: str, later: str, width: int, end: str = "") -> str:
+def _wrap_words(words: Iterable[str], first_indent: str, later_indent: str, width: int, end: str = "") -> str:
     """Wrap words into lines without splitting any, and append `end` to each line that continues."""
-    lines, line = [], first
+    lines, line = [], first_indent
     for word in words:
-        if line.strip() and line not in (first, later) and len(line) + len(word) + len(end) > width:
+        if (
+            line.strip()
+            and line not in (first_indent, later_indent)
+            and len(line) + len(word) + len(end) > width
+        ):
             lines.append(line.rstrip() + end)
-            line = later
+            line = later_indent
         line += f"{word} "
     return "\n".join([*lines, line.rstrip()])
 
 
 def _prose(text: str, width: int) -> str:
-    paragraphs = (" ".join(one.split()) for one in text.split("\n\n"))
-    return "\n\n".join(wrapped(one, width) for one in paragraphs if one)
+    paragraphs = (" ".join(paragraph.split()) for paragraph in text.split("\n\n"))
+    return "\n\n".join(wrapped(paragraph, width) for paragraph in paragraphs if paragraph)
 
 
 def wrapped(text: str, width: int, indent: str = "") -> str:
@@ -159,9 +170,9 @@ def wrapped(text: str, width: int, indent: str = "") -> str:
 
 def folded(text: str, width: int) -> str:
     """Wrap long lines between words. A command in backquotes stays on one line so that it can be copied."""
-    whole = _COMMAND.sub(lambda found: found[0].replace(" ", _KEPT), text)
-    lines = (line if len(line) <= width else wrapped(line, width) for line in whole.split("\n"))
-    return "\n".join(lines).replace(_KEPT, " ")
+    protected_text = _COMMAND.sub(lambda match: match[0].replace(" ", _NO_BREAK), text)
+    lines = (line if len(line) <= width else wrapped(line, width) for line in protected_text.split("\n"))
+    return "\n".join(lines).replace(_NO_BREAK, " ")
 
 
 def _row(parameter: Any) -> tuple[str, str]:
@@ -180,37 +191,39 @@ def _row(parameter: Any) -> tuple[str, str]:
     return " ".join(filter(None, names)), text
 
 
-def _listed(lists: Mapping[str, Sequence[tuple[str, str]]], width: int) -> list[str]:
+def _render_lists(lists: Mapping[str, Sequence[tuple[str, str]]], width: int) -> list[str]:
     """Render lists under their headings, with all descriptions aligned in one column."""
-    names = [len(name) for rows in lists.values() for name, _ in rows]
-    left = max((one for one in names if one <= LEFT_MAX), default=LEFT_MAX)
-    found = []
+    name_lengths = [len(name) for rows in lists.values() for name, _ in rows]
+    name_width = max((length for length in name_lengths if length <= LEFT_MAX), default=LEFT_MAX)
+    blocks = []
     for title, rows in lists.items():
         lines = [typer.style(title, bold=True)]
         for name, text in rows:
-            told = wrapped(text, width, " " * (left + 4))
-            if len(name) > left:
-                lines += [f"  {name}", *filter(None, [told])]
+            description = wrapped(text, width, " " * (name_width + 4))
+            if len(name) > name_width:
+                lines += [f"  {name}", *filter(None, [description])]
             else:
-                lines.append(f"  {name.ljust(left)}  {told.lstrip()}".rstrip())
-        found += ["\n".join(lines)] if rows else []
-    return found
+                lines.append(f"  {name.ljust(name_width)}  {description.lstrip()}".rstrip())
+        blocks += ["\n".join(lines)] if rows else []
+    return blocks
 
 
 def _examples(epilog: str, width: int) -> str:
     title, *commands = epilog.split("\n\n")
     if not commands:
         return _prose(epilog, width)
-    shown = (_wrap_words(_pairs(one.split(" ")), "  ", "    ", width, " \\") for one in commands)
-    return "\n".join([typer.style(title.rstrip(":"), bold=True), *shown])
+    wrapped_commands = (
+        _wrap_words(_pairs(command.split(" ")), "  ", "    ", width, " \\") for command in commands
+    )
+    return "\n".join([typer.style(title.rstrip(":"), bold=True), *wrapped_commands])
 
 
 def _pairs(words: Sequence[str]) -> list[str]:
     """Join each option with its value so that wrapping keeps them on one line."""
-    found: list[str] = []
+    chunks: list[str] = []
     for word in words:
-        if found and found[-1].startswith("--") and " " not in found[-1] and not word.startswith("-"):
-            found[-1] += f" {word}"
+        if chunks and chunks[-1].startswith("--") and " " not in chunks[-1] and not word.startswith("-"):
+            chunks[-1] += f" {word}"
         else:
-            found.append(word)
-    return found
+            chunks.append(word)
+    return chunks

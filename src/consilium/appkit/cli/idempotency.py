@@ -59,9 +59,9 @@ class Once:
 class _ConcurrentEntry(Exception):
     """Signals that a concurrent command saved an entry with the same idempotency key first."""
 
-    def __init__(self, kept: Kept) -> None:
+    def __init__(self, entry: Kept) -> None:
         super().__init__()
-        self.kept = kept
+        self.entry = entry
 
 
 class Retyped:
@@ -77,12 +77,12 @@ class Retyped:
     def __init__(
         self,
         folder: Path,
-        when_told: Callable[[Callable[[], None]], None] = lambda act: act(),
+        when_told: Callable[[Callable[[], None]], None] = lambda callback: callback(),
         store: LazyStore | None = None,
     ) -> None:
         self._store = store
         self.folder = folder
-        self._when_told = when_told
+        self._after_report = when_told
 
     async def once(
         self,
@@ -110,27 +110,28 @@ class Retyped:
         since_s = began_s()  # Read it once: outside a command, it is the current time.
         store: _EntryFile | _DatabaseEntry
         if self._store is None:
-            store = _EntryFile(self.folder / f"{digest}{SENT}", self._when_told, since_s)
+            store = _EntryFile(self.folder / f"{digest}{SENT}", self._after_report, since_s)
         else:
-            store = _DatabaseEntry(self._store, digest, self._when_told, since_s)
+            store = _DatabaseEntry(self._store, digest, self._after_report, since_s)
         outbox = Outbox[Kept](session, store)
-        kept = await store.load()
+        entry = await store.load()
         while True:
-            if kept is not None and (done := await _resume(outbox, store, kept)) is not None:
-                if done.time_ms + RETYPED_MS < session.clock_ms and not however_late:
-                    store.mark_reported(kept)  # This error is the report.
+            if entry is not None and (committed := await _resume(outbox, store, entry)) is not None:
+                if committed.time_ms + RETYPED_MS < session.clock_ms and not however_late:
+                    store.mark_reported(entry)  # This error is the report.
                     raise Refused(
-                        "cli.done_before", f"at {when(done.time_ms)}, by transaction {done.id.hex()}"
+                        "cli.done_before",
+                        f"at {when(committed.time_ms)}, by transaction {committed.id.hex()}",
                     )
                 await outbox.complete()
-                return Once(done, is_again=True, beside=kept.beside)
+                return Once(committed, is_again=True, beside=entry.beside)
             try:
-                done = await outbox.run(perform, lambda raw: Kept(raw, tuple(beside)))
-            except _ConcurrentEntry as other:
-                kept = other.kept
+                committed = await outbox.run(perform, lambda raw: Kept(raw, tuple(beside)))
+            except _ConcurrentEntry as conflict:
+                entry = conflict.entry
             else:
                 await outbox.complete()
-                return Once(done, is_again=False, beside=tuple(beside))
+                return Once(committed, is_again=False, beside=tuple(beside))
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,7 +139,7 @@ class _EntryFile:
     """The outbox store of one idempotency key, in a file."""
 
     path: Path
-    when_told: Callable[[Callable[[], None]], None]
+    after_report: Callable[[Callable[[], None]], None]
     since_s: float
 
     async def load(self) -> Kept | None:
@@ -148,10 +149,10 @@ class _EntryFile:
     def _load(self) -> Kept | None:
         if self.path.exists():
             return read_entry(self.path)
-        told = self.path.with_suffix(TOLD)
+        reported_path = self.path.with_suffix(TOLD)
         with suppress(FileNotFoundError):
-            if told.stat().st_mtime >= self.since_s:
-                return read_entry(told)
+            if reported_path.stat().st_mtime >= self.since_s:
+                return read_entry(reported_path)
         return None
 
     async def save(self, kept: Kept) -> None:
@@ -159,28 +160,31 @@ class _EntryFile:
         with exclusive_folder_lock(
             self.path.parent
         ):  # If two commands run at once, only one of them submits.
-            if (other := self._load()) is not None:
-                raise _ConcurrentEntry(other)
+            if (existing_entry := self._load()) is not None:
+                raise _ConcurrentEntry(existing_entry)
             write_over(self.path, msgspec.json.encode(kept), SECRET_MODE)
 
     async def settle(self, kept: Kept, outcome: Outcome) -> None:
         if outcome == "committed":
-            self.when_told(partial(self.mark_reported, kept))
+            self.after_report(partial(self.mark_reported, kept))
             return
         with exclusive_folder_lock(self.path.parent):
             if _holds_entry(self.path, kept):
                 self.path.unlink()
 
-    def mark_reported(self, kept: Kept) -> None:
-        """Keep the entry only for commands that have already started, and delete old reported entries."""
+    def mark_reported(self, entry: Kept) -> None:
+        """Mark the entry as reported, and delete old reported entries.
+
+        Only commands that have already started treat a reported entry as a retry.
+        """
         with exclusive_folder_lock(self.path.parent):
-            if _holds_entry(self.path, kept):
+            if _holds_entry(self.path, entry):
                 self.path.replace(self.path.with_suffix(TOLD))
                 # The file system's own clock can lag by milliseconds, so set the time explicitly.
                 os.utime(self.path.with_suffix(TOLD), (now_s := wall_s(), now_s))
-            for old in self.path.parent.glob(f"*{TOLD}"):
-                if old.stat().st_mtime < self.since_s - RETYPED_MS / 1_000:
-                    old.unlink()
+            for old_path in self.path.parent.glob(f"*{TOLD}"):
+                if old_path.stat().st_mtime < self.since_s - RETYPED_MS / 1_000:
+                    old_path.unlink()
 
 
 @dataclass(frozen=True, slots=True)
@@ -189,7 +193,7 @@ class _DatabaseEntry:
 
     store: LazyStore
     digest: str
-    when_told: Callable[[Callable[[], None]], None]
+    after_report: Callable[[Callable[[], None]], None]
     since_s: float
 
     async def load(self) -> Kept | None:
@@ -197,8 +201,8 @@ class _DatabaseEntry:
 
     async def save(self, kept: Kept) -> None:
         def save(transaction: DatabaseTransaction) -> None:
-            if (other := self._row(transaction).get(self.since_s)) is not None:
-                raise _ConcurrentEntry(other)
+            if (existing_entry := self._row(transaction).get(self.since_s)) is not None:
+                raise _ConcurrentEntry(existing_entry)
             self._row(transaction).put(kept)
 
         await self.store.run(save, write=True)
@@ -209,15 +213,15 @@ class _DatabaseEntry:
                 self._row(transaction).delete()
 
         if outcome == "committed":
-            self.when_told(partial(self.mark_reported, kept))
+            self.after_report(partial(self.mark_reported, kept))
         else:
             await self.store.run(delete, write=True)
 
-    def mark_reported(self, kept: Kept) -> None:
+    def mark_reported(self, entry: Kept) -> None:
         def mark(transaction: DatabaseTransaction) -> None:
             row = self._row(transaction)
-            if row.get() == kept:
-                row.put(kept, wall_s())
+            if row.get() == entry:
+                row.put(entry, wall_s())
             row.delete_reported_before(self.since_s - RETYPED_MS / 1_000)
 
         self.store.transact(mark, write=True)
@@ -228,17 +232,17 @@ class _DatabaseEntry:
         return EntryRow(transaction, self.store.schema, self.digest)
 
 
-def _holds_entry(path: Path, kept: Kept) -> bool:
+def _holds_entry(path: Path, entry: Kept) -> bool:
     """Return whether the file still holds this entry, and not one that another command has saved since."""
-    return path.exists() and read_entry(path) == kept
+    return path.exists() and read_entry(path) == entry
 
 
-async def _resume(outbox: Outbox[Kept], store: _EntryFile | _DatabaseEntry, kept: Kept) -> Committed | None:
+async def _resume(outbox: Outbox[Kept], store: _EntryFile | _DatabaseEntry, entry: Kept) -> Committed | None:
     """Resume an entry. An entry of another network belongs to another command, and must not block this one."""
     try:
-        return await outbox.resume(kept)
+        return await outbox.resume(entry)
     except Refused as error:
         if error.code != "transaction.wrong_chain":
             raise
-        await store.settle(kept, "rejected")
+        await store.settle(entry, "rejected")
         return None

@@ -60,9 +60,9 @@ class EntryRow:
             return None
         return self._transaction.unpack(row.entry, Kept)
 
-    def put(self, kept: Kept, reported_s: float | None = None) -> None:
+    def put(self, entry: Kept, reported_s: float | None = None) -> None:
         """Store the entry, with the time at which its result was reported."""
-        row = {"key": self._key, "entry": self._transaction.pack(None, kept), "reported_s": reported_s}
+        row = {"key": self._key, "entry": self._transaction.pack(None, entry), "reported_s": reported_s}
         self._transaction.upsert(self._table, row)
 
     def delete(self) -> None:

@@ -64,11 +64,11 @@ def identity_id(text: str) -> bytes:
     key.
     """
     if text.startswith("did:"):
-        parsed = parse_did(text)
-        if parsed.kind is not KeyKind.ED25519:
+        parsed_did = parse_did(text)
+        if parsed_did.kind is not KeyKind.ED25519:
             raise Refused("cli.bad_value", f"{text} is an encryption key; enter the identity's signing key")
-        return identity_of(parsed.key)
-    if _is_whole(text, ID_BYTES):
+        return identity_of(parsed_did.key)
+    if _is_full_hex(text, ID_BYTES):
         return bytes.fromhex(text.strip())
     return naming.current().identity(text)
 
@@ -84,12 +84,12 @@ def hexadecimal(text: str, size: int, what: str) -> bytes:
     Raises:
         Refused: `cli.bad_value` or `cli.ambiguous`. The message calls the value `what`.
     """
-    if _is_whole(text, size):
+    if _is_full_hex(text, size):
         return bytes.fromhex(text.strip())
-    return naming.current().shown(text, size, what)
+    return naming.current().resolve_prefix(text, size, what)
 
 
-def _is_whole(text: str, size: int) -> bool:
+def _is_full_hex(text: str, size: int) -> bool:
     digits = text.strip().lower()
     return len(digits) == 2 * size and _HEX.fullmatch(digits) is not None
 
@@ -103,7 +103,7 @@ def exact(size: int, what: str) -> Callable[[str], bytes]:
     """Return an option parser like `digits` that rejects prefixes, for values that must be compared in full."""
 
     def parse(text: str) -> bytes:
-        if not _is_whole(text, size):
+        if not _is_full_hex(text, size):
             raise Refused("cli.bad_value", f"{text[:100]!r}: {what} has {2 * size} hexadecimal digits")
         return bytes.fromhex(text.strip())
 
@@ -128,9 +128,9 @@ class FromNow(int):
     def __new__(cls, text: str, now_ms: int) -> FromNow:
         """Parse the duration. Raises `Refused` (`cli.bad_value`) if it is invalid."""
         duration_ms = duration(text)
-        made = super().__new__(cls, now_ms + duration_ms)
-        made.text, made.duration_ms = text, duration_ms
-        return made
+        instance = super().__new__(cls, now_ms + duration_ms)
+        instance.text, instance.duration_ms = text, duration_ms
+        return instance
 
 
 def time_from_now(text: str) -> int:
@@ -151,10 +151,10 @@ def duration(text: str) -> int:
     Raises:
         Refused: `cli.bad_value` if the text is not a duration.
     """
-    matched = _DURATION.fullmatch(text)
-    if matched is None:
+    match = _DURATION.fullmatch(text)
+    if match is None:
         raise Refused("cli.bad_value", f"{text[:100]!r} is not a duration: use 90m, 12h, 30d, 2w or 1y")
-    return int(matched[1]) * (_UNITS[matched[2] or matched[3][0]] // timedelta(milliseconds=1))
+    return int(match[1]) * (_UNITS[match[2] or match[3][0]] // timedelta(milliseconds=1))
 
 
 def in_utf8(text: str) -> str:
@@ -168,9 +168,9 @@ def in_utf8(text: str) -> str:
     try:
         text.encode()
     except UnicodeEncodeError:
-        shown = text[:100].encode(errors="replace").decode()
+        printable_text = text[:100].encode(errors="replace").decode()
         raise Refused(
-            "cli.bad_value", f"{shown!r} is not in UTF-8: set the terminal to that encoding"
+            "cli.bad_value", f"{printable_text!r} is not in UTF-8: set the terminal to that encoding"
         ) from None
     return text
 
@@ -191,15 +191,15 @@ def moment(text: str, now_ms: int) -> int:
             return now_ms + duration(text)
         if typed_dates.possible_days(text):
             return dates.to_ms(datetime.combine(typed_dates.parse_day(text) + timedelta(days=1), time()))
-        given = dates.parse_datetime(text)
+        parsed_time = dates.parse_datetime(text)
     except (ValueError, OverflowError):
         raise Refused(
             "cli.bad_value",
             f"{text[:100]!r} is not a time: use 30d, 12h, 2026-12-31 or 2026-12-31T18:00:00+01:00",
         ) from None
-    if given.tzinfo is None:
+    if parsed_time.tzinfo is None:
         raise Refused("cli.bad_value", f"{text}: a time needs its zone, such as Z or +01:00")
-    return dates.to_ms(given)
+    return dates.to_ms(parsed_time)
 
 
 def purpose_code(text: str) -> str:
@@ -244,22 +244,22 @@ def passphrase(
         Refused: `cli.no_passphrase` if a prompt is needed and standard input is not a terminal, or
             `wallet.weak_passphrase`.
     """
-    found = optional_passphrase(file, variable)
-    is_prompted = found is None
-    if found is None:
+    secret = optional_passphrase(file, variable)
+    is_prompted = secret is None
+    if secret is None:
         if not sys.stdin.isatty():
             hint = "" if variable == PASSPHRASE_VARIABLE else f"; set {variable}"
             raise Refused("cli.no_passphrase", f"for {what}{hint}")
         _before_asking.get()()
-        found = str(
+        secret = str(
             typer.prompt(f"Passphrase for {what}", hide_input=True, confirmation_prompt=confirm, err=True)
         )
     if confirm:
         from consilium.client.wallet.weak_passphrases import require_uncommon, warn_if_common
 
         check = require_uncommon if is_prompted else warn_if_common
-        check(found, what)
-    return found
+        check(secret, what)
+    return secret
 
 
 def optional_passphrase(file: Path | None, variable: str = PASSPHRASE_VARIABLE) -> str | None:
@@ -287,19 +287,23 @@ def open_wallet_to_change(
 ) -> tuple[Wallet, Callable[[Wallet, Wallet], object]]:
     """Open a wallet as `open_wallet` does. Also return a function that saves the changes from one state to another."""
     if (config := managing_institution(path)) is not None:
-        secret = cache(lambda: passphrase(passphrase_file, str(path)))
+        get_passphrase = cache(lambda: passphrase(passphrase_file, str(path)))
         store = open_managed_wallets(config, passphrase)
-        stored = find_managed_wallet(store, path)
-        return store.open(stored, secret), lambda before, after: store.save_change(
-            stored.identity, before, after, secret
+        stored_wallet = find_managed_wallet(store, path)
+        return store.open(stored_wallet, get_passphrase), lambda before, after: store.save_change(
+            stored_wallet.identity, before, after, get_passphrase
         )
-    found = find_wallet(path)
-    if not found.is_file():
+    wallet_file = find_wallet(path)
+    if not wallet_file.is_file():
         raise Refused("wallet.missing", f"{path}: there is no such file")
-    beside = found.parent / PASSPHRASE_FILE
-    is_kept = WALLET_NAME.fullmatch(found.name) is not None and beside.exists()
-    text = external_passphrase(found) or passphrase(beside if is_kept else passphrase_file, str(found))
-    return wallets.load(found, text), lambda before, after: wallets.save_change(before, after, found, text)
+    folder_passphrase_file = wallet_file.parent / PASSPHRASE_FILE
+    is_managed = WALLET_NAME.fullmatch(wallet_file.name) is not None and folder_passphrase_file.exists()
+    passphrase_text = external_passphrase(wallet_file) or passphrase(
+        folder_passphrase_file if is_managed else passphrase_file, str(wallet_file)
+    )
+    return wallets.load(wallet_file, passphrase_text), lambda before, after: wallets.save_change(
+        before, after, wallet_file, passphrase_text
+    )
 
 
 def find_wallet(path: Path) -> Path:
@@ -310,12 +314,13 @@ def find_wallet(path: Path) -> Path:
     """
     if path.exists() or not ACCOUNT_PREFIX.fullmatch(path.name):
         return path
-    found = sorted(path.parent.glob(f"{path.name}*-*.wallet"))
-    if len(found) > 1:
+    matches = sorted(path.parent.glob(f"{path.name}*-*.wallet"))
+    if len(matches) > 1:
         raise Refused(
-            "cli.ambiguous", f"{path}: {len(found)} wallets match this prefix; the first is {found[0].name}"
+            "cli.ambiguous",
+            f"{path}: {len(matches)} wallets match this prefix; the first is {matches[0].name}",
         )
-    return found[0] if found else path
+    return matches[0] if matches else path
 
 
 def secret_words(file: Path | None) -> str:

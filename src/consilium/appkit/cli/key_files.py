@@ -19,22 +19,22 @@ from consilium.client.user_files import SECRET_MODE, private_folder, write_new
 
 
 @contextmanager
-def remove_if_rejected(report: Report, about: dict[str, Any]) -> Iterator[list[Path]]:
+def remove_if_rejected(report: Report, json_fields: dict[str, Any]) -> Iterator[list[Path]]:
     """Wrap an operation that registers new keys, and delete their files if the ledger rejects it.
 
-    The caller appends each path it writes to the yielded list, folders before their contents. `about` describes the
+    The caller appends each path it writes to the yielded list, folders before their contents. `json_fields` describes the
     files in the command's JSON output. Registration must be the last step in the block that can be rejected.
     """
-    written: list[Path] = []
+    written_paths: list[Path] = []
     try:
-        yield written
+        yield written_paths
     except RefusedByLedger:
-        _remove(written)
+        _remove(written_paths)
         raise
     except BaseException:
-        if written:
-            report.stands(about)
-            names = ", ".join(str(path) for path in written)
+        if written_paths:
+            report.stands(json_fields)
+            names = ", ".join(str(path) for path in written_paths)
             report.errors.print(
                 f"{escape(names)}: kept, because the ledger may have accepted the new key, or may do so yet"
             )
@@ -50,20 +50,20 @@ def write_secrets(folder: Path, contents: Mapping[str, bytes]) -> list[Path]:
     Raises:
         Refused: `cli.unwritable`.
     """
-    made = [] if folder.exists() else [folder]
+    created_paths = [] if folder.exists() else [folder]
     try:
         private_folder(folder)
         for name, raw in contents.items():
             write_new(folder / name, raw, SECRET_MODE)
-            made.append(folder / name)
+            created_paths.append(folder / name)
     except BaseException:
-        _remove(made)
+        _remove(created_paths)
         raise
-    return made
+    return created_paths
 
 
-def _remove(made: Sequence[Path]) -> None:
-    for path in reversed(made):
+def _remove(paths: Sequence[Path]) -> None:
+    for path in reversed(paths):
         if path.is_dir():
             with suppress(OSError):  # the folder now holds other files
                 path.rmdir()

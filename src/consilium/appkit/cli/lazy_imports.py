@@ -24,7 +24,7 @@ def fast_imports() -> Iterator[None]:
     """
     lazy_exports.around_import = fast_imports
     was_collecting = gc.isenabled()
-    ssl.SSLContext.set_default_verify_paths = _later  # type: ignore[method-assign,assignment]
+    ssl.SSLContext.set_default_verify_paths = _defer_ca_loading  # type: ignore[method-assign,assignment]
     gc.disable()
     try:
         yield
@@ -36,7 +36,7 @@ def fast_imports() -> Iterator[None]:
             gc.enable()
 
 
-def _later(context: ssl.SSLContext) -> None:
+def _defer_ca_loading(context: ssl.SSLContext) -> None:
     context.__class__ = _DeferredCaContext
 
 
@@ -45,14 +45,14 @@ class _DeferredCaContext(ssl.SSLContext):
 
     def wrap_bio(self, *arguments: Any, **settings: Any) -> ssl.SSLObject:
         """Load the CA certificates, then wrap the BIO pair."""
-        self._read()
+        self._load_certificates()
         return self.wrap_bio(*arguments, **settings)
 
     def wrap_socket(self, *arguments: Any, **settings: Any) -> ssl.SSLSocket:
         """Load the CA certificates, then wrap the socket."""
-        self._read()
+        self._load_certificates()
         return self.wrap_socket(*arguments, **settings)
 
-    def _read(self) -> None:
+    def _load_certificates(self) -> None:
         self.__class__ = ssl.SSLContext  # type: ignore[assignment]
         self.set_default_verify_paths()

@@ -24,13 +24,20 @@ def listing(what: str, found: Sequence[Standing[Any]], *columns: str) -> Answer:
     The table shows the id, the given `columns` and the expiry time. The JSON value has all fields, converted by
     `plain`; an object's own `id` or `until_ms` field takes precedence there.
     """
-    value = [{"id": one.id.hex(), "until_ms": one.until_ms, **plain(one.thing)} for one in found]
+    json_rows = [
+        {"id": active_object.id.hex(), "until_ms": active_object.until_ms, **plain(active_object.thing)}
+        for active_object in found
+    ]
     rows = [
-        (one.id.hex(), *(_cell(name, getattr(one.thing, name)) for name in columns), when(one.until_ms))
-        for one in found
+        (
+            active_object.id.hex(),
+            *(_cell(name, getattr(active_object.thing, name)) for name in columns),
+            when(active_object.until_ms),
+        )
+        for active_object in found
     ]
     titles = ("id", *(name.removesuffix("_ms").replace("_", " ") for name in columns), "listed until")
-    return Answer(value, table(f"{len(found)} {what}", titles, rows))
+    return Answer(json_rows, table(f"{len(found)} {what}", titles, rows))
 
 
 def plain(value: Any) -> Any:
@@ -38,7 +45,7 @@ def plain(value: Any) -> Any:
     if isinstance(value, codec.Wire):
         return {name: plain(getattr(value, name)) for name in value.__struct_fields__}
     if isinstance(value, list):
-        return [plain(one) for one in value]
+        return [plain(member) for member in value]
     return value.hex() if isinstance(value, bytes) else value
 
 
@@ -47,5 +54,5 @@ def _cell(name: str, value: Any) -> str:
         return "-"
     if name.endswith("_ms") and isinstance(value, int):
         return when(value)
-    shown = plain(value)
-    return ", ".join(map(str, shown)) if isinstance(shown, list) else str(shown)
+    json_value = plain(value)
+    return ", ".join(map(str, json_value)) if isinstance(json_value, list) else str(json_value)

@@ -36,106 +36,117 @@ def read(text: str, now_ms: int) -> int:
     Raises:
         Refused: `cli.bad_value`, with examples of accepted formats.
     """
-    said = " ".join(text[: CHARS_MAX + 1].split())
-    weekday = _WEEKDAY.match(said)
-    said = _AS_WRITTEN.sub(r" \1", _WEEKDAY.sub("", said))
-    found = _CLOCK.search(said) if len(text) <= CHARS_MAX else None
-    if found is None:
-        raise _unclear(text, "a time of day is missing")
+    normalised_text = " ".join(text[: CHARS_MAX + 1].split())
+    weekday = _WEEKDAY.match(normalised_text)
+    normalised_text = _AS_WRITTEN.sub(r" \1", _WEEKDAY.sub("", normalised_text))
+    clock_match = _CLOCK.search(normalised_text) if len(text) <= CHARS_MAX else None
+    if clock_match is None:
+        raise _parse_error(text, "a time of day is missing")
     try:
-        clock = typed_dates.parse_clock(found["clock"])
+        clock = typed_dates.parse_clock(clock_match["clock"])
     except ValueError as error:
-        raise _unclear(text, str(error)) from None
+        raise _parse_error(text, str(error)) from None
     zone = clock.tzinfo
-    today, named = _here(now_ms).astimezone(zone).date(), _AT.sub("", said[: found.start()]).strip(" ,")
-    day = _day(named, today, text) if named or weekday is None else _next(weekday[1], today)
-    if weekday is not None and not _is(weekday[1], day):
-        raise _unclear(text, f"{day} is a {_WEEKDAYS[day.weekday()].capitalize()}")
-    plain = datetime.combine(day, time(clock.hour, clock.minute))
-    if weekday is not None and not named and plain <= _here(now_ms).astimezone(zone).replace(tzinfo=None):
-        plain += timedelta(weeks=1)  # that time has already passed today
+    today, date_text = (
+        _local_time(now_ms).astimezone(zone).date(),
+        _AT.sub("", normalised_text[: clock_match.start()]).strip(" ,"),
+    )
+    day = _day(date_text, today, text) if date_text or weekday is None else _next_weekday(weekday[1], today)
+    if weekday is not None and not _is_weekday(weekday[1], day):
+        raise _parse_error(text, f"{day} is a {_WEEKDAYS[day.weekday()].capitalize()}")
+    naive_time = datetime.combine(day, time(clock.hour, clock.minute))
+    if (
+        weekday is not None
+        and not date_text
+        and naive_time <= _local_time(now_ms).astimezone(zone).replace(tzinfo=None)
+    ):
+        naive_time += timedelta(weeks=1)  # that time has already passed today
     try:
-        return _moment(plain, zone, text, found["short"])
+        return _to_unix_ms(naive_time, zone, text, clock_match["short"])
     except (OverflowError, ValueError):
-        raise _unclear(text, f"the year {day.year} is out of range") from None
+        raise _parse_error(text, f"the year {day.year} is out of range") from None
 
 
 def written(time_ms: int) -> str:
     """Format a time in the local zone, to the minute, with the zone's name and offset."""
-    here = _here(time_ms)
-    return f"{here:%a} {here.day} {here:%b %Y, %H:%M} {zone_of(time_ms)}"
+    local_time = _local_time(time_ms)
+    return f"{local_time:%a} {local_time.day} {local_time:%b %Y, %H:%M} {zone_of(time_ms)}"
 
 
 def clock(time_ms: int) -> str:
     """Format only the local time of day, for a list that shows the date and zone elsewhere."""
-    return f"{_here(time_ms):%H:%M}"
+    return f"{_local_time(time_ms):%H:%M}"
 
 
 def day(time_ms: int, *, has_year: bool = True) -> str:
     """Format only the local date. Pass `has_year=False` for a list that spans a few weeks."""
-    here = _here(time_ms)
-    return f"{here:%a} {here.day} {here:%b}{f' {here:%Y}' if has_year else ''}"
+    local_time = _local_time(time_ms)
+    return f"{local_time:%a} {local_time.day} {local_time:%b}{f' {local_time:%Y}' if has_year else ''}"
 
 
 def zone_of(time_ms: int) -> str:
     """Return the local time zone's name and UTC offset at the given time."""
-    here = _here(time_ms)
-    offset = f"UTC{here:%z}"[:6] + f":{here:%z}"[:1] + f"{here:%z}"[3:5]
-    name = here.tzname() or ""
+    local_time = _local_time(time_ms)
+    offset = f"UTC{local_time:%z}"[:6] + f":{local_time:%z}"[:1] + f"{local_time:%z}"[3:5]
+    name = local_time.tzname() or ""
     return "UTC" if name == "UTC" else offset if name[:1] in "+-" else f"{name} ({offset})"
 
 
-def _here(time_ms: int) -> datetime:
+def _local_time(time_ms: int) -> datetime:
     return dates.from_ms(time_ms).astimezone()
 
 
-def _day(said: str, today: date, text: str) -> date:
-    if said.lower() in ("", "today"):
+def _day(date_text: str, today: date, text: str) -> date:
+    if date_text.lower() in ("", "today"):
         return today
-    if said.lower() == "tomorrow":
+    if date_text.lower() == "tomorrow":
         return today + timedelta(days=1)
     # A day without a year is the next such day.
     for year in (today.year, today.year + 1):
-        days = typed_dates.possible_days(f"{said} {year}")
+        days = typed_dates.possible_days(f"{date_text} {year}")
         if len(days) == 1 and days[0] >= today:
             return days[0]
     try:
-        return typed_dates.parse_day(said, window=typed_dates.THIS_CENTURY if "." in said else None)
+        return typed_dates.parse_day(date_text, window=typed_dates.THIS_CENTURY if "." in date_text else None)
     except ValueError as error:
-        raise _unclear(text, str(error)) from None
+        raise _parse_error(text, str(error)) from None
 
 
-def _is(weekday: str, day: date) -> bool:
+def _is_weekday(weekday: str, day: date) -> bool:
     return _WEEKDAYS[day.weekday()].startswith(weekday.lower())
 
 
-def _next(weekday: str, today: date) -> date:
-    return next(day for day in (today + timedelta(days=more) for more in range(7)) if _is(weekday, day))
+def _next_weekday(weekday: str, today: date) -> date:
+    return next(
+        day for day in (today + timedelta(days=offset) for offset in range(7)) if _is_weekday(weekday, day)
+    )
 
 
-def _moment(plain: datetime, zone: tzinfo | None, text: str, short: str | None) -> int:
+def _to_unix_ms(naive_time: datetime, zone: tzinfo | None, text: str, abbreviation: str | None) -> int:
     """Convert a wall-clock time to Unix milliseconds, rejecting times that daylight saving skips or repeats.
 
-    `short` is a zone abbreviation. Only the local zone's is accepted, because abbreviations are not unique.
+    `abbreviation` is a zone abbreviation. Only the local zone's is accepted, because abbreviations are not unique.
     """
-    first, second = (plain.replace(tzinfo=zone, fold=fold).astimezone(UTC) for fold in (0, 1))
-    if first.astimezone(zone).replace(tzinfo=None) != plain:
-        raise _unclear(text, "that time does not exist because the clocks go forward")
-    if short is not None:
-        named = [one for one in (first, second) if one.astimezone().tzname() == short.upper()]
-        if not named:
-            raise _unclear(
+    first, second = (naive_time.replace(tzinfo=zone, fold=fold).astimezone(UTC) for fold in (0, 1))
+    if first.astimezone(zone).replace(tzinfo=None) != naive_time:
+        raise _parse_error(text, "that time does not exist because the clocks go forward")
+    if abbreviation is not None:
+        matching_times = [
+            utc_time for utc_time in (first, second) if utc_time.astimezone().tzname() == abbreviation.upper()
+        ]
+        if not matching_times:
+            raise _parse_error(
                 text,
-                f"{short} is not your time zone on that date: use an offset or a name such as Europe/Berlin",
+                f"{abbreviation} is not your time zone on that date: use an offset or a name such as Europe/Berlin",
             )
-        first, second = named[0], named[-1]
+        first, second = matching_times[0], matching_times[-1]
     if first != second:
-        raise _unclear(
+        raise _parse_error(
             text,
             "that time occurs twice because the clocks go back: add the offset, such as +02:00 or +01:00",
         )
     return dates.to_ms(first)
 
 
-def _unclear(text: str, why: str) -> Refused:
-    return Refused("cli.bad_value", f"{text[:CHARS_MAX]!r}: {why}; examples: {EXAMPLES}")
+def _parse_error(text: str, reason: str) -> Refused:
+    return Refused("cli.bad_value", f"{text[:CHARS_MAX]!r}: {reason}; examples: {EXAMPLES}")

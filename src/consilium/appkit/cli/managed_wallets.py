@@ -68,18 +68,19 @@ def find_managed_wallet(store: ManagedWallets, path: Path) -> StoredWallet:
     Raises:
         Refused: `wallet.missing` or `cli.ambiguous`.
     """
-    name = WALLET_NAME.fullmatch(path.name)
-    if name is not None and name["key"]:
-        found = list(filter(None, [store.of_person(name["key"])]))
+    name_match = WALLET_NAME.fullmatch(path.name)
+    if name_match is not None and name_match["key"]:
+        matches = list(filter(None, [store.of_person(name_match["key"])]))
     else:
-        found = store.starting_with(path.name if name is None else name["account"])
-    if not found:
+        matches = store.starting_with(path.name if name_match is None else name_match["account"])
+    if not matches:
         raise Refused("wallet.missing", f"{path}: this institution manages no such wallet")
-    if len(found) > 1:
+    if len(matches) > 1:
         raise Refused(
-            "cli.ambiguous", f"{path}: {len(found)} wallets match this prefix; the first is {found[0].name}"
+            "cli.ambiguous",
+            f"{path}: {len(matches)} wallets match this prefix; the first is {matches[0].name}",
         )
-    return found[0]
+    return matches[0]
 
 
 def load_managed(path: Path, passphrase: str) -> wallets.Wallet | None:
@@ -105,25 +106,30 @@ def save_managed(wallet: wallets.Wallet, path: Path, passphrase: str) -> bool:
     store = open_managed_wallets(config, _without_prompt)
     with store.database:
         try:
-            stored = find_managed_wallet(store, path)
+            stored_wallet = find_managed_wallet(store, path)
         except Refused as refusal:
             if refusal.code == "wallet.missing":
                 return False
             raise
-        store.save_change(stored.identity, _unlock(stored, path, passphrase), wallet, lambda: passphrase)
+        store.save_change(
+            stored_wallet.identity, _unlock(stored_wallet, path, passphrase), wallet, lambda: passphrase
+        )
     return True
 
 
-def _unlock(stored: StoredWallet, path: Path, passphrase: str) -> wallets.Wallet:
+def _unlock(stored_wallet: StoredWallet, path: Path, passphrase: str) -> wallets.Wallet:
     """Open a wallet with its private passphrase or, if it has none, with that of its folder."""
-    wallet, private = stored.open(lambda: passphrase)
-    expected = folder_passphrase(path.parent) if private is None else private
-    if not (expected and secrets.compare_digest(os.fsencode(passphrase), os.fsencode(expected))):
+    wallet, private_passphrase = stored_wallet.open(lambda: passphrase)
+    expected_passphrase = folder_passphrase(path.parent) if private_passphrase is None else private_passphrase
+    if not (
+        expected_passphrase
+        and secrets.compare_digest(os.fsencode(passphrase), os.fsencode(expected_passphrase))
+    ):
         raise Refused("wallet.wrong_passphrase", str(path))
     return wallet
 
 
-def _without_prompt(file: Path | None, what: str, *, variable: str) -> str:
-    if found := (os.environ.get(variable) if file is None else read_secret(file)):
-        return found
-    raise Refused("cli.no_passphrase", f"for {what}; set {variable}")
+def _without_prompt(file: Path | None, wallet_label: str, *, variable: str) -> str:
+    if passphrase := (os.environ.get(variable) if file is None else read_secret(file)):
+        return passphrase
+    raise Refused("cli.no_passphrase", f"for {wallet_label}; set {variable}")

@@ -52,9 +52,9 @@ class NameSource(Protocol):
 class ResolvedName(NamedTuple):
     """A name or id prefix that the user typed, and the identity it resolved to."""
 
-    typed: str
+    text: str
     is_name: bool
-    one: KnownName
+    identity: KnownName
 
 
 class Whole(str):
@@ -68,17 +68,17 @@ class NameResolver:
         self,
         arguments: Sequence[str] = (),
         find: Callable[[str], Any] | None = None,
-        book: AddressBook | None = None,
+        address_book: AddressBook | None = None,
         *,
         is_short: bool = False,
     ) -> None:
         self._arguments = arguments
         self._find = find
-        self._book = book
+        self._address_book = address_book
         self._is_short = is_short
-        self._meant: list[ResolvedName] = []
-        self._check: Callable[[ResolvedName], None] = lambda meant: None
-        self._shown: dict[bytes, None] = {}
+        self._resolved_names: list[ResolvedName] = []
+        self._check: Callable[[ResolvedName], None] = lambda resolved_name: None
+        self._shown_ids: dict[bytes, None] = {}
 
     @property
     def node(self) -> str:
@@ -88,16 +88,16 @@ class NameResolver:
     @cached_property
     def names(self) -> NameIndex:
         """The names known to the address book and the node. Raises `Refused` if the node does not exist."""
-        names = NameIndex(self._kept)
-        node = _node(self._arguments, os.environ)
-        found = None if node is None or self._find is None else self._find(node)
-        for one in found.acquaintances() if isinstance(found, NameSource) else ():
-            names.add(one)
+        names = NameIndex(self._saved_names)
+        node_option = _node(self._arguments, os.environ)
+        node = None if node_option is None or self._find is None else self._find(node_option)
+        for known_name in node.acquaintances() if isinstance(node, NameSource) else ():
+            names.add(known_name)
         return names
 
     @cached_property
-    def _kept(self) -> Sequence[KnownName]:
-        return self._book.known() if self._book is not None else ()
+    def _saved_names(self) -> Sequence[KnownName]:
+        return self._address_book.entries() if self._address_book is not None else ()
 
     def identity(self, text: str) -> bytes:
         """Resolve a name or id prefix to an identity id.
@@ -106,33 +106,35 @@ class NameResolver:
             Refused: `cli.bad_value`, `cli.ambiguous`, or an error from the node.
         """
         if not may_be_known(text, ID_BYTES):
-            raise _bad(text, ID_BYTES, "an id")
-        one = self._resolve(self.names, text, ID_BYTES, "an id")
-        meant = ResolvedName(text, not one.id.hex().startswith(_digits(text)), one)
-        self._meant.append(meant)
-        self._check(meant)
-        return one.id
+            raise _bad_value(text, ID_BYTES, "an id")
+        known_name = self._resolve(self.names, text, ID_BYTES, "an id")
+        resolved_name = ResolvedName(text, not known_name.id.hex().startswith(_digits(text)), known_name)
+        self._resolved_names.append(resolved_name)
+        self._check(resolved_name)
+        return known_name.id
 
-    def shown(self, text: str, size: int, what: str) -> bytes:
+    def resolve_prefix(self, text: str, size: int, value_label: str) -> bytes:
         """Resolve the prefix of an unnamed id, such as a consent's, among the ids that earlier commands have shown.
 
         Raises:
             Refused: `cli.bad_value` or `cli.ambiguous`.
         """
         if not may_be_known(text, size):
-            raise _bad(text, size, what)
-        return self._resolve(NameIndex(KnownName(one.id) for one in self._kept), text, size, what).id
+            raise _bad_value(text, size, value_label)
+        return self._resolve(
+            NameIndex(KnownName(known_name.id) for known_name in self._saved_names), text, size, value_label
+        ).id
 
-    def _resolve(self, names: NameIndex, text: str, size: int, what: str) -> KnownName:
+    def _resolve(self, names: NameIndex, text: str, size: int, value_label: str) -> KnownName:
         try:
             return names.resolve(text, size)
-        except UnresolvedName as nobody:
-            if nobody.found:
+        except UnresolvedName as error:
+            if error.matches:
                 raise Refused(
-                    "cli.ambiguous", f"{text[:100]!r}: {_describe_matches(names, nobody.found)}"
+                    "cli.ambiguous", f"{text[:100]!r}: {_describe_matches(names, error.matches)}"
                 ) from None
-            near = f"; similar names: {', '.join(nobody.near)}" if nobody.near else ""
-            raise _bad(text, size, what, near) from None
+            hint = f"; similar names: {', '.join(error.similar_names)}" if error.similar_names else ""
+            raise _bad_value(text, size, value_label, hint) from None
 
     def require_meant(self, note: Callable[[str], None]) -> None:
         """Report the identity behind each typed name or prefix, including those parsed later.
@@ -143,22 +145,22 @@ class NameResolver:
             Refused: `cli.unconfirmed` if confirmation is needed and there is no terminal.
             typer.Abort: If the user declines.
         """
-        self._check = partial(self._require, note=note)
-        for meant in self._meant:
-            self._check(meant)
+        self._check = partial(self._confirm, note=note)
+        for resolved_name in self._resolved_names:
+            self._check(resolved_name)
 
-    def _require(self, meant: ResolvedName, note: Callable[[str], None]) -> None:
-        one, others = meant.one, self.names.namesakes(meant.one)
-        told = f"{sanitise_name(one.name) or meant.typed.strip()} is {one.id.hex()}"
-        if one.name:
-            told += f", vouched for by {one.voucher or 'nobody'}"
-        if others:
-            told += f"; others have the same name: {_describe_matches(self.names, others)}"
-        if YES_OPTION in self._arguments or not meant.is_name or (one.is_own and not others):
-            note(told)
+    def _confirm(self, resolved_name: ResolvedName, note: Callable[[str], None]) -> None:
+        identity, namesakes = resolved_name.identity, self.names.namesakes(resolved_name.identity)
+        message = f"{sanitise_name(identity.name) or resolved_name.text.strip()} is {identity.id.hex()}"
+        if identity.name:
+            message += f", vouched for by {identity.voucher or 'nobody'}"
+        if namesakes:
+            message += f"; others have the same name: {_describe_matches(self.names, namesakes)}"
+        if YES_OPTION in self._arguments or not resolved_name.is_name or (identity.is_own and not namesakes):
+            note(message)
         elif not sys.stdin.isatty():
-            raise Refused("cli.unconfirmed", told)
-        elif not typer.confirm(f"{folded(told, columns())}\nIs that who you mean?", err=True):
+            raise Refused("cli.unconfirmed", message)
+        elif not typer.confirm(f"{folded(message, columns())}\nIs that who you mean?", err=True):
             raise typer.Abort()
 
     def readable(self, text: str, *, is_cell: bool = False) -> str:
@@ -168,50 +170,50 @@ class NameResolver:
         """
         if isinstance(text, Whole):
             return text
-        return (_ANY_ID if is_cell else _ID).sub(self._short, text) if self._is_short else text
+        return (_ANY_ID if is_cell else _ID).sub(self._abbreviate, text) if self._is_short else text
 
-    def know(self, found: Iterable[KnownName]) -> None:
+    def know(self, known_names: Iterable[KnownName]) -> None:
         """Add names for use in this command's output."""
-        for one in found:
-            self._acquainted.add(one)
+        for known_name in known_names:
+            self._display_names.add(known_name)
 
     def called(self, identifier: bytes) -> str:
         """Return an identity's name for JSON output, or an empty string if none is known."""
-        return self._acquainted.called(identifier)
+        return self._display_names.called(identifier)
 
     def digits(self, identifier: bytes) -> str:
         """Format an id as hexadecimal (a prefix on a terminal), never as a name."""
-        return self._acquainted.short(identifier) if self._is_short else identifier.hex()
+        return self._display_names.short(identifier) if self._is_short else identifier.hex()
 
-    def beside(self, text: str) -> str:
+    def with_names(self, text: str) -> str:
         """Insert the known name before each full id in the text."""
-        return _ID.sub(self._named, text) if self._is_short else text
+        return _ID.sub(self._prepend_name, text) if self._is_short else text
 
     def has_shown(self, identifier: bytes) -> None:
         """Record an id that the command printed in full, so that later commands accept its prefix."""
         if self._is_short:
-            self._shown[identifier] = None
+            self._shown_ids[identifier] = None
 
     def keep_shown(self) -> None:
         """Save the ids that this command showed to the address book, so that later commands accept their prefixes."""
-        if self._book is not None and self._shown:
+        if self._address_book is not None and self._shown_ids:
             with suppress(Refused):
-                self._book.remember(self._shown)
+                self._address_book.remember(self._shown_ids)
 
-    def _short(self, found: re.Match[str]) -> str:
-        identifier, names = bytes.fromhex(found[0]), self._acquainted
-        self._shown[identifier] = None
+    def _abbreviate(self, match: re.Match[str]) -> str:
+        identifier, names = bytes.fromhex(match[0]), self._display_names
+        self._shown_ids[identifier] = None
         names.add(KnownName(identifier))
         return names.called(identifier) or names.short(identifier)
 
-    def _named(self, found: re.Match[str]) -> str:
-        identifier = bytes.fromhex(found[0])
-        self._shown[identifier] = None
-        name = self._acquainted.called(identifier)
-        return f"{name}, {found[0]}" if name else found[0]
+    def _prepend_name(self, match: re.Match[str]) -> str:
+        identifier = bytes.fromhex(match[0])
+        self._shown_ids[identifier] = None
+        name = self._display_names.called(identifier)
+        return f"{name}, {match[0]}" if name else match[0]
 
     @cached_property
-    def _acquainted(self) -> NameIndex:
+    def _display_names(self) -> NameIndex:
         """The known names, or none if loading fails: output must not fail because names are unavailable."""
         try:
             return self.names
@@ -223,20 +225,28 @@ def _digits(text: str) -> str:
     return text.strip().rstrip("…").lower()
 
 
-def _bad(text: str, size: int, what: str, near: str = "") -> Refused:
-    if near:
-        return Refused("cli.bad_value", f"{text[:100]!r}: unknown name{near}")
-    unknown = "unknown name or id prefix; in full, " if may_be_known(text, size) else ""
-    return Refused("cli.bad_value", f"{text[:100]!r}: {unknown}{what} has {2 * size} hexadecimal digits")
+def _bad_value(text: str, size: int, value_label: str, hint: str = "") -> Refused:
+    if hint:
+        return Refused("cli.bad_value", f"{text[:100]!r}: unknown name{hint}")
+    preamble = "unknown name or id prefix; in full, " if may_be_known(text, size) else ""
+    return Refused(
+        "cli.bad_value", f"{text[:100]!r}: {preamble}{value_label} has {2 * size} hexadecimal digits"
+    )
 
 
-def _describe_matches(names: NameIndex, found: Sequence[KnownName]) -> str:
+def _describe_matches(names: NameIndex, matches: Sequence[KnownName]) -> str:
     """Describe the matching identities, each with a prefix that the user can type."""
-    told = []
-    for one in found[:FOUND_MAX]:
-        called = f" ({sanitise_name(one.name)}, vouched for by {one.voucher or 'nobody'})" if one.name else ""
-        told.append(names.short(one.id) + called)
-    return ", ".join(told) + (f", and {len(found) - FOUND_MAX} more" if len(found) > FOUND_MAX else "")
+    descriptions = []
+    for known_name in matches[:FOUND_MAX]:
+        name_suffix = (
+            f" ({sanitise_name(known_name.name)}, vouched for by {known_name.voucher or 'nobody'})"
+            if known_name.name
+            else ""
+        )
+        descriptions.append(names.short(known_name.id) + name_suffix)
+    return ", ".join(descriptions) + (
+        f", and {len(matches) - FOUND_MAX} more" if len(matches) > FOUND_MAX else ""
+    )
 
 
 _CURRENT: ContextVar[NameResolver] = ContextVar("naming", default=NameResolver())  # noqa: B039  it knows nobody, and stays so
@@ -250,15 +260,17 @@ def current() -> NameResolver:
 @contextmanager
 def naming(arguments: Sequence[str], find: Callable[[str], Any] | None) -> Iterator[NameResolver]:
     """Install a name resolver for the duration of a command."""
-    book = AddressBook(book_path())
-    to_people = sys.stdout.isatty() and not {LONG_OPTION, "--json"} & set(arguments)
-    made = NameResolver(arguments, find, book, is_short=to_people and book.is_kept())
-    token = _CURRENT.set(made)
+    address_book = AddressBook(book_path())
+    is_interactive = sys.stdout.isatty() and not {LONG_OPTION, "--json"} & set(arguments)
+    resolver = NameResolver(
+        arguments, find, address_book, is_short=is_interactive and address_book.is_writable()
+    )
+    token = _CURRENT.set(resolver)
     try:
-        yield made
+        yield resolver
     finally:
         _CURRENT.reset(token)
-        made.keep_shown()
+        resolver.keep_shown()
 
 
 def _node(arguments: Sequence[str], environment: Mapping[str, str]) -> str | None:
@@ -266,9 +278,9 @@ def _node(arguments: Sequence[str], environment: Mapping[str, str]) -> str | Non
 
     The parser may not have reached it yet.
     """
-    for place, one in enumerate(arguments):
-        if one == NODE_OPTION:
-            return arguments[place + 1] if place + 1 < len(arguments) else None
-        if one.startswith(f"{NODE_OPTION}="):
-            return one.partition("=")[2]
+    for index, argument in enumerate(arguments):
+        if argument == NODE_OPTION:
+            return arguments[index + 1] if index + 1 < len(arguments) else None
+        if argument.startswith(f"{NODE_OPTION}="):
+            return argument.partition("=")[2]
     return environment.get(NODE_VARIABLE) or None

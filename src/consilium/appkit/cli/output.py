@@ -135,9 +135,9 @@ class Report:
 
     def __init__(self, as_json: bool) -> None:
         self.as_json = as_json
-        self._said = False
-        self._standing: tuple[dict[str, Any], Callable[[Console], None]] | None = None
-        self._when_told: list[Callable[[], None]] = []
+        self._has_written_json = False
+        self._partial_result: tuple[dict[str, Any], Callable[[Console], None]] | None = None
+        self._after_result: list[Callable[[], None]] = []
 
     @cached_property
     def console(self) -> Console:
@@ -153,37 +153,39 @@ class Report:
         """Record a partial result to print if the command later fails, so that a failed batch still reports its
         completed items. An iterator among the values is printed as a list, one item at a time.
         """
-        self._standing = value, show
+        self._partial_result = value, show
 
     def when_told(self, act: Callable[[], None]) -> None:
         """Register a callback to run after the result is printed.
 
         It never runs if the command ends without a result.
         """
-        self._when_told.append(act)
+        self._after_result.append(act)
 
     def result(self, value: Any, show: Callable[[Console], None]) -> None:
         """Print the command's result: `value` with `--json`, and otherwise whatever `show` prints."""
-        self._standing = None
+        self._partial_result = None
         if self.as_json:
-            self._say(with_notes(value))
+            self._write_json(with_notes(value))
         else:
             show(self.console)
-        while self._when_told:
-            self._when_told.pop(0)()
+        while self._after_result:
+            self._after_result.pop(0)()
 
     def result_list(self, items: Iterable[Any], show: Callable[[Console], None]) -> None:
         """Print a list as `result` does, without holding all its items in memory."""
         if self.as_json:
-            self._say(iter(items))
+            self._write_json(iter(items))
         self.result(None, show)
 
     def answer(self, answer: Answer) -> None:
         """Print an `Answer`, and exit if its status is not OK."""
-        shown = answer.shown
+        renderable = answer.shown
         self.result(
             answer.value,
-            lambda console: say(console, shown) if isinstance(shown, str) else console.print(shown),
+            lambda console: (
+                say(console, renderable) if isinstance(renderable, str) else console.print(renderable)
+            ),
         )
         if answer.status is not ExitStatus.OK:
             raise typer.Exit(answer.status)
@@ -196,47 +198,47 @@ class Report:
     def error(self, code: str, detail: str) -> None:
         """Print an error with its remedy, after any partial result."""
         refusal = Refused(code, detail)
-        done, show = self._taken_back()
+        partial_result, show = self._take_partial_result()
         if self.as_json:
-            self._say({**done, "error": error_value(code, detail)})
+            self._write_json({**partial_result, "error": error_value(code, detail)})
         else:
             show(self.console)
-        words = format_timestamps(refusal.words)
+        message = format_timestamps(refusal.words)
         if self.errors.is_terminal and code not in COMPARED_CODES:
-            words = naming.current().readable(words)
-        self._headed("error:", "bold red", f"{code}: {words}")
-        self._headed("what to do:", "bold", refusal.entry.remedy)
+            message = naming.current().readable(message)
+        self._print_labelled("error:", "bold red", f"{code}: {message}")
+        self._print_labelled("what to do:", "bold", refusal.entry.remedy)
 
     def interrupted(self) -> None:
         """Report that the user interrupted the command, after printing any partial result."""
-        done, show = self._taken_back()
-        if done and self.as_json:
-            self._say(done)
-        elif done:
+        partial_result, show = self._take_partial_result()
+        if partial_result and self.as_json:
+            self._write_json(partial_result)
+        elif partial_result:
             show(self.console)
         self.errors.print("interrupted")
 
-    def _taken_back(self) -> tuple[dict[str, Any], Callable[[Console], None]]:
-        standing, self._standing = self._standing, None
-        return standing or ({}, lambda console: None)
+    def _take_partial_result(self) -> tuple[dict[str, Any], Callable[[Console], None]]:
+        partial_result, self._partial_result = self._partial_result, None
+        return partial_result or ({}, lambda console: None)
 
-    def _headed(self, head: str, style: str, text: str) -> None:
-        told = _fitting(self.errors, f"{head} {text}").removeprefix(head)
-        self.errors.print(f"[{style}]{head}[/]{markup.escape(told)}")
+    def _print_labelled(self, label: str, style: str, text: str) -> None:
+        wrapped_text = _fitting(self.errors, f"{label} {text}").removeprefix(label)
+        self.errors.print(f"[{style}]{label}[/]{markup.escape(wrapped_text)}")
 
-    def _say(self, value: Any) -> None:
+    def _write_json(self, value: Any) -> None:
         """Write the JSON value at most once, so that a result that is also an error (denied access) is not printed
         twice.
         """
-        if not self._said:
-            self._said = True
+        if not self._has_written_json:
+            self._has_written_json = True
             write_value(value)
 
     @contextmanager
     def progress(self, what: str) -> Iterator[Callable[[int, int], None]]:
         """Show a progress bar if standard error is a terminal. Yields a function to call with (done, total)."""
         if (self.as_json and not sys.stderr.isatty()) or not self.errors.is_terminal:
-            yield lambda done, total: None
+            yield lambda completed, total: None
             return
         from rich.progress import (
             BarColumn,
@@ -250,7 +252,7 @@ class Report:
         columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
         with Progress(*columns, TimeRemainingColumn(), console=self.errors, transient=True) as bar:
             task = bar.add_task(markup.escape(what), total=None)
-            yield lambda done, total: bar.update(task, completed=done, total=total)
+            yield lambda completed, total: bar.update(task, completed=completed, total=total)
 
 
 @contextmanager
@@ -268,8 +270,8 @@ def reporting(as_json: bool, *, is_look_up: bool = False) -> Iterator[Report]:
     except Refused as refusal:
         report.error(refusal.code, refusal.detail)
         raise typer.Exit(exit_status(refusal.code)) from None
-    except InvariantBroken as broken:
-        raise _halted(report, broken) from None
+    except InvariantBroken as failure:
+        raise _halted(report, failure) from None
     except KeyboardInterrupt:
         report.interrupted()
         raise typer.Exit(ExitStatus.INTERRUPTED) from None
@@ -279,32 +281,32 @@ def reporting(as_json: bool, *, is_look_up: bool = False) -> Iterator[Report]:
         raise typer.Exit(ExitStatus.OK) from None
     except Exception as error:
         # Task groups wrap the errors of their tasks.
-        inner = sole_error(error)
-        if isinstance(inner, Refused):
-            report.error(inner.code, inner.detail)
-            raise typer.Exit(exit_status(inner.code)) from None
-        if isinstance(inner, InvariantBroken):
-            raise _halted(report, inner) from None
+        cause = sole_error(error)
+        if isinstance(cause, Refused):
+            report.error(cause.code, cause.detail)
+            raise typer.Exit(exit_status(cause.code)) from None
+        if isinstance(cause, InvariantBroken):
+            raise _halted(report, cause) from None
         if isinstance(error, (typer.Exit, typer.Abort, typer.BadParameter)) or is_usage(error):
             raise
         # only user input can be this long
-        if isinstance(inner, OSError) and inner.errno == errno.ENAMETOOLONG:
-            report.error("cli.unreadable", f"{str(inner.filename)[:100]}…: {inner.strerror}")
+        if isinstance(cause, OSError) and cause.errno == errno.ENAMETOOLONG:
+            report.error("cli.unreadable", f"{str(cause.filename)[:100]}…: {cause.strerror}")
             raise typer.Exit(exit_status("cli.unreadable")) from None
-        if (told := disk_errors.refusal_of(inner)) is not None:
-            report.error(told.code, told.detail)
-            raise typer.Exit(exit_status(told.code)) from None
+        if (disk_error := disk_errors.refusal_of(cause)) is not None:
+            report.error(disk_error.code, disk_error.detail)
+            raise typer.Exit(exit_status(disk_error.code)) from None
         traceback.print_exception(error, file=sys.stderr)
         report.error("cli.internal", f"{type(error).__name__}: {error}")
         raise typer.Exit(ExitStatus.INTERNAL) from None
 
 
-def _halted(report: Report, broken: InvariantBroken) -> typer.Exit:
-    if isinstance(broken, StoreFailed) and broken.code != "store.corrupt":
-        report.error(broken.code, str(broken))
-        return typer.Exit(exit_status(broken.code))
-    report.errors.print(f"[bold red]halted:[/] {markup.escape(str(broken))}")
-    report.error(broken.code, str(broken))
+def _halted(report: Report, failure: InvariantBroken) -> typer.Exit:
+    if isinstance(failure, StoreFailed) and failure.code != "store.corrupt":
+        report.error(failure.code, str(failure))
+        return typer.Exit(exit_status(failure.code))
+    report.errors.print(f"[bold red]halted:[/] {markup.escape(str(failure))}")
+    report.error(failure.code, str(failure))
     return typer.Exit(ExitStatus.INTERNAL)
 
 
@@ -326,15 +328,15 @@ def _fitting(console: Console, text: str) -> str:
 
 def table(title: str, columns: Sequence[str], rows: Sequence[Sequence[object]]) -> Table:
     """Build a table of plain-text cells with names in place of ids. A table with the `SHEET` columns shows both."""
-    called = naming.current()
-    named = called.beside if tuple(columns) == SHEET else partial(called.readable, is_cell=True)
-    made = tables.FittedTable(title=markup.escape(title))
+    resolver = naming.current()
+    format_cell = resolver.with_names if tuple(columns) == SHEET else partial(resolver.readable, is_cell=True)
+    fitted_table = tables.FittedTable(title=markup.escape(title))
     for column in columns:
-        made.add_column(markup.escape(column))
+        fitted_table.add_column(markup.escape(column))
     for row in rows:
         texts = (cell if isinstance(cell, str) else str(cell) for cell in row)
-        made.add_row(*(markup.escape(named(text)) for text in texts))
-    return made
+        fitted_table.add_row(*(markup.escape(format_cell(text)) for text in texts))
+    return fitted_table
 
 
 def sheet(title: str, rows: Iterable[Sequence[object]]) -> Table:
@@ -349,7 +351,7 @@ def plural(count: int, noun: str) -> str:
 
 def one_line(text: str) -> str:
     """Put untrusted text on one line, and drop the characters that would control the terminal."""
-    return " ".join("".join(one if one.isprintable() else " " for one in text).split())
+    return " ".join("".join(character if character.isprintable() else " " for character in text).split())
 
 
 def with_notes(value: Any) -> Any:
@@ -372,16 +374,16 @@ def _json_pieces(value: Any, newline: str) -> Iterator[str]:
     """Yield a value's JSON text. An iterator becomes a list, if it is the value or a member of the value."""
     members: Iterable[tuple[str, Any]]
     if isinstance(value, Iterator):
-        brackets, members = "[]", (("", item) for item in value)
-    elif isinstance(value, dict) and any(isinstance(item, Iterator) for item in value.values()):
-        brackets, members = "{}", ((f"{_json_text(name)}: ", item) for name, item in value.items())
+        brackets, members = "[]", (("", member) for member in value)
+    elif isinstance(value, dict) and any(isinstance(member, Iterator) for member in value.values()):
+        brackets, members = "{}", ((f"{_json_text(name)}: ", member) for name, member in value.items())
     else:
         yield _json_text(value).replace("\n", newline)
         return
     opening = brackets[0]
-    for label, item in members:
+    for label, member in members:
         yield f"{opening}{newline}  {label}"
-        yield from _json_pieces(item, f"{newline}  ")
+        yield from _json_pieces(member, f"{newline}  ")
         opening = ","
     yield f"{newline}{brackets[1]}" if opening == "," else brackets
 

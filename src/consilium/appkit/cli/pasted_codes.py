@@ -24,8 +24,8 @@ def codes_in(path: Path, read: Callable[[str], _T]) -> list[_T]:
     Raises:
         Refused: `cli.unreadable`, or `cli.bad_value` if the file is too large.
     """
-    found = []
+    codes = []
     for code in secret_codes.in_text(read_given(path, PAGE_BYTES_MAX).decode("utf-8", "replace")):
         with suppress(Refused):
-            found.append(read(code))
-    return found
+            codes.append(read(code))
+    return codes

@@ -23,7 +23,8 @@ _HALVES: Final = {(0, 0): " ", (1, 0): "▀", (0, 1): "▄", (1, 1): "█"}
 def shown(text: str) -> Text:
     """Render a QR code for a terminal, with two modules per character, dark on light in any colour scheme."""
     rows = [
-        [int(one) for one in row] for row in segno.make_qr(text, error="l").matrix_iter(border=QUIET_MODULES)
+        [int(module) for module in row]
+        for row in segno.make_qr(text, error="l").matrix_iter(border=QUIET_MODULES)
     ]
     rows += [[0] * len(rows[0])] * (len(rows) % 2)
     lines = (

@@ -24,29 +24,33 @@ _T = TypeVar("_T")
 
 
 def reported(function: Callable[..., Answer | None], *, is_look_up: bool = False) -> Callable[..., None]:
-    """Make a command of a function: add `--json`, print its answer, and turn its errors into exit statuses.
+    """Turn a function into a command: add `--json`, print its result, and convert its errors to exit statuses.
 
     A function that takes `report: Report` can print notes and progress. If it prints its own result, it returns None.
     """
     parameters = signature(function, eval_str=True).parameters.values()
-    reports = [one.name for one in parameters if one.annotation is Report]
+    report_names = [parameter.name for parameter in parameters if parameter.annotation is Report]
 
     @wraps(function)
-    def command(as_json: bool, **given: Any) -> None:
+    def command(as_json: bool, **arguments: Any) -> None:
         with reporting(as_json, is_look_up=is_look_up) as report:
-            answer = function(**given, **dict.fromkeys(reports, report))
+            answer = function(**arguments, **dict.fromkeys(report_names, report))
             if answer is not None:
                 report.answer(answer)
 
-    own = [one.replace(kind=Parameter.KEYWORD_ONLY) for one in parameters if one.name not in reports]
+    own_parameters = [
+        parameter.replace(kind=Parameter.KEYWORD_ONLY)
+        for parameter in parameters
+        if parameter.name not in report_names
+    ]
     as_json = Parameter("as_json", Parameter.KEYWORD_ONLY, default=False, annotation=options.Json)
     command.__annotations__ = {}  # typer must read the evaluated annotations of the signature
-    command.__signature__ = Signature([*own, as_json])  # type: ignore[attr-defined]
+    command.__signature__ = Signature([*own_parameters, as_json])  # type: ignore[attr-defined]
     return command
 
 
 def reported_lookup(function: Callable[..., Answer | None]) -> Callable[..., None]:
-    """Make a command as `reported` does, without asking the user to confirm the names that they typed."""
+    """Turn a function into a command as `reported` does, without asking the user to confirm typed names."""
     return reported(function, is_look_up=True)
 
 
@@ -56,10 +60,10 @@ def complete(work: Coroutine[Any, Any, _T]) -> _T:
     Up to Python 3.12, `asyncio.run` computes and discards the repr of its main task's result. For a long list, that
     costs as much time and memory as the command, so the main task here returns nothing.
     """
-    found: list[_T] = []
+    results: list[_T] = []
 
     async def main() -> None:
-        found.append(await work)
+        results.append(await work)
 
     asyncio.run(main())
-    return found[0]
+    return results[0]

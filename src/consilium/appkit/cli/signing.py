@@ -120,21 +120,24 @@ def signed(
             function.
     """
 
-    def decorate(act: Callable[Concatenate[Session, _P], Awaitable[Answer]]) -> Callable[..., None]:
-        perform: Callable[..., Awaitable[Answer]] = act
-        own, signers = _parameters_after_first(act), _parameters_after_first(by)
+    def decorate(function: Callable[Concatenate[Session, _P], Awaitable[Answer]]) -> Callable[..., None]:
+        perform: Callable[..., Awaitable[Answer]] = function
+        own_parameters, signer_parameters = _parameters_after_first(function), _parameters_after_first(by)
 
-        @wraps(act)
-        def command(context: typer.Context, node: str, as_json: bool, **given: Any) -> None:
+        @wraps(function)
+        def command(context: typer.Context, node: str, as_json: bool, **arguments: Any) -> None:
             with reporting(as_json, is_look_up=by in READ_ONLY_SIGNERS) as report:
-                chosen = find_node(context, node)
-                given |= {"report": report, "chosen": chosen, "find": context.obj}
-                with asking_after(partial(_reach, chosen)):
-                    values = {one.name: _value(one, given) for one in own}
-                    signer = by(chosen, **{one.name: given[one.name] for one in signers})
+                selected_node = find_node(context, node)
+                arguments |= {"report": report, "chosen": selected_node, "find": context.obj}
+                with asking_after(partial(_reach, selected_node)):
+                    values = {parameter.name: _value(parameter, arguments) for parameter in own_parameters}
+                    signer = by(
+                        selected_node,
+                        **{parameter.name: arguments[parameter.name] for parameter in signer_parameters},
+                    )
 
                 async def run() -> Answer:
-                    async with chosen.connect() as (rpc, genesis):
+                    async with selected_node.connect() as (rpc, genesis):
                         # Wait for certification, so that the user's next command sees this result, even on another
                         # node.
                         session = Session(
@@ -150,7 +153,7 @@ def signed(
                 report.answer(complete(run()))
 
         command.__annotations__ = {}  # typer must read the evaluated annotations of the signature
-        command.__signature__ = _signature(own, signers, by not in READ_ONLY_SIGNERS)  # type: ignore[attr-defined]
+        command.__signature__ = _signature(own_parameters, signer_parameters, by not in READ_ONLY_SIGNERS)  # type: ignore[attr-defined]
         return command
 
     return decorate
@@ -163,11 +166,11 @@ unsigned = signed(by=nobody)
 def _reach(node: Node) -> None:
     """Check that the node responds. Raises `Refused` (`rpc.unreachable`, `rpc.timeout`) if it does not."""
 
-    async def ask() -> None:
+    async def request_status() -> None:
         async with node.connect() as (rpc, _):
             await rpc.status()
 
-    asyncio.run(ask())
+    asyncio.run(request_status())
 
 
 def _parameters_after_first(function: Callable[..., Any]) -> list[Parameter]:
@@ -176,57 +179,66 @@ def _parameters_after_first(function: Callable[..., Any]) -> list[Parameter]:
 
 def _options(parameter: Parameter) -> list[Parameter]:
     """Return the command-line options behind a parameter: usually the parameter itself."""
-    made = _made(parameter)
-    if made is not None:
-        return list(signature(made.of, eval_str=True).parameters.values())
+    builder = _builder_of(parameter)
+    if builder is not None:
+        return list(signature(builder.of, eval_str=True).parameters.values())
     return [] if parameter.annotation in (Report, Node, FindNode) else [parameter]
 
 
-def _value(parameter: Parameter, given: Mapping[str, Any]) -> Any:
-    made = _made(parameter)
-    if made is None:
-        return given[parameter.name]
-    return made.of(**{one.name: given[one.name] for one in _options(parameter)})
+def _value(parameter: Parameter, arguments: Mapping[str, Any]) -> Any:
+    builder = _builder_of(parameter)
+    if builder is None:
+        return arguments[parameter.name]
+    return builder.of(**{option.name: arguments[option.name] for option in _options(parameter)})
 
 
-def _made(parameter: Parameter) -> Made | None:
-    marks = getattr(parameter.annotation, "__metadata__", ())
-    return next((one for one in marks if isinstance(one, Made)), None)
+def _builder_of(parameter: Parameter) -> Made | None:
+    metadata = getattr(parameter.annotation, "__metadata__", ())
+    return next((marker for marker in metadata if isinstance(marker, Made)), None)
 
 
-def _signature(own: Sequence[Parameter], signers: Sequence[Parameter], is_signed: bool) -> Signature:
+def _signature(
+    own_parameters: Sequence[Parameter], signer_parameters: Sequence[Parameter], is_signed: bool
+) -> Signature:
     """Build the command's signature in the order of its help page.
 
     The order is: the node, required signer options, the command's own options, optional signer options, and
     keyword-only parameters. The optional parts of a required `Made` parameter follow the command's other options.
     An option that is declared twice appears once.
     """
-    placed = {one.name: (4 if _is_optional(one) else 1, one) for one in signers}
-    for parameter in own:
-        for one in _options(parameter):
-            is_left = _is_optional(one) and not _is_optional(parameter)
-            place = 5 if parameter.kind is Parameter.KEYWORD_ONLY else 3 if is_left else 2
-            placed.setdefault(one.name, (place, one))
-    first = [_option("context", typer.Context), _option("node", options.Node)]
-    between = [one for _, one in sorted(placed.values(), key=lambda pair: pair[0])]
-    last = [_option("as_json", options.Json, default=False), _option("long", options.Long, default=False)]
-    if is_signed and any(_takes_identity(one) for parameter in own for one in _options(parameter)):
-        last.insert(0, _option("yes", options.Yes, default=False))
-    return Signature([_typed(one) for one in (*first, *between, *last)])
+    ranked_options = {option.name: (4 if _is_optional(option) else 1, option) for option in signer_parameters}
+    for parameter in own_parameters:
+        for option in _options(parameter):
+            is_optional_part = _is_optional(option) and not _is_optional(parameter)
+            rank = 5 if parameter.kind is Parameter.KEYWORD_ONLY else 3 if is_optional_part else 2
+            ranked_options.setdefault(option.name, (rank, option))
+    leading_options = [_option("context", typer.Context), _option("node", options.Node)]
+    middle_options = [option for _, option in sorted(ranked_options.values(), key=lambda pair: pair[0])]
+    trailing_options = [
+        _option("as_json", options.Json, default=False),
+        _option("long", options.Long, default=False),
+    ]
+    if is_signed and any(
+        _takes_identity(option) for parameter in own_parameters for option in _options(parameter)
+    ):
+        trailing_options.insert(0, _option("yes", options.Yes, default=False))
+    return Signature(
+        [_as_text_argument(option) for option in (*leading_options, *middle_options, *trailing_options)]
+    )
 
 
 def _takes_identity(parameter: Parameter) -> bool:
     """Return whether the parameter takes an identity, which the user may give by name."""
-    marks = getattr(parameter.annotation, "__metadata__", ())
-    return any(getattr(one, "parser", None) is identity_id for one in marks)
+    metadata = getattr(parameter.annotation, "__metadata__", ())
+    return any(getattr(declaration, "parser", None) is identity_id for declaration in metadata)
 
 
-def _typed(parameter: Parameter) -> Parameter:
+def _as_text_argument(parameter: Parameter) -> Parameter:
     """Declare a parsed argument as `str`, because help shows its type and the user types text."""
     annotation = parameter.annotation
-    for mark in getattr(annotation, "__metadata__", ()):
-        if isinstance(mark, ArgumentInfo) and mark.parser is not None:
-            annotation = Annotated[str, mark]
+    for declaration in getattr(annotation, "__metadata__", ()):
+        if isinstance(declaration, ArgumentInfo) and declaration.parser is not None:
+            annotation = Annotated[str, declaration]
     return parameter.replace(kind=Parameter.KEYWORD_ONLY, annotation=annotation)
 
 
@@ -254,19 +266,20 @@ class SecondSignature:
     draft: Path | None
 
     async def submit(
-        self, session: Session, operation: str, body: codec.Wire, about: dict[str, Any], words: str
+        self, session: Session, operation: str, body: codec.Wire, json_fields: dict[str, Any], message: str
     ) -> Answer:
-        """Submit the operation, or write a draft for the co-signer. The result is `about` plus the outcome."""
+        """Submit the operation, or write a draft for the co-signer. The result is `json_fields` plus the outcome."""
         if self.draft is not None:
             write_new(self.draft, attestation.draft_to_json(attestation.drafted(session, operation, body)))
-            drafted = {"draft": str(self.draft), "operation": operation}
+            draft_fields = {"draft": str(self.draft), "operation": operation}
             return Answer(
-                {**about, **drafted}, f"draft written to {self.draft}: the co-signer must now sign it"
+                {**json_fields, **draft_fields},
+                f"draft written to {self.draft}: the co-signer must now sign it",
             )
         if self.signer is not None:
             body = attestation.attested(session, operation, body, self.signer.wallet, self.signer.speaks_for)
-        done = await session.act(operation, body)
-        return Answer({**about, **committed(done)}, words)
+        outcome = await session.act(operation, body)
+        return Answer({**json_fields, **committed(outcome)}, message)
 
 
 def _second(

@@ -66,17 +66,17 @@ class StoreLocation:
         files = None if legacy_paths is None else list(legacy_paths)
         folder = None if self.node is None else folder_of(self.node)
         if self.node is None or folder is None or folder.resolve() != self.path.parent.resolve():
-            return self._tidied(open_at(self.path, schema, None, files))
+            return self._remove_empty_folder(open_at(self.path, schema, None, files))
         # Only an existing database can tell whether the signer owns it.
         if self.signer is not None and (folder / ID_FILE).exists():
             try:
-                return self._tidied(open_at(self.path, schema, self.signer, files))
+                return self._remove_empty_folder(open_at(self.path, schema, self.signer, files))
             except Refused as refusal:
                 if refusal.code != "database.foreign":
                     raise
-        return self._tidied(open_at(self.path, schema, self.node.institution(), files))
+        return self._remove_empty_folder(open_at(self.path, schema, self.node.institution(), files))
 
-    def _tidied(self, database: Database) -> Database:
+    def _remove_empty_folder(self, database: Database) -> Database:
         """Remove an earlier release's folder from the node's folder if the import has emptied it."""
         if database.config is not None:
             with suppress(OSError):
@@ -99,7 +99,7 @@ class LazyStore:
     def __init__(
         self, place: StoreLocation | Database, schema: str, legacy_folder: Path | None = None
     ) -> None:
-        self._place = place
+        self._location = place
         self._schema = schema
         self._legacy_folder = legacy_folder
         self._lock = threading.Lock()
@@ -126,11 +126,11 @@ class LazyStore:
         with self._lock:
             if self._database is None:
                 schema = self.schema
-                if isinstance(self._place, StoreLocation):
-                    self._database = self._place.open(schema, self._legacy_files(schema))
+                if isinstance(self._location, StoreLocation):
+                    self._database = self._location.open(schema, self._legacy_files(schema))
                 else:
-                    self._place.prepare(schema)
-                    self._database = self._place
+                    self._location.prepare(schema)
+                    self._database = self._location
             return self._database
 
     def _legacy_files(self, schema: StoreSchema) -> Iterable[Path] | None:

@@ -39,36 +39,41 @@ class FittedTable(Table):
         titles = [_plain(column.header) for column in self.columns]
         rows = list(zip(*([_plain(cell) for cell in column.cells] for column in self.columns), strict=True))
         columns = list(zip(titles, *rows, strict=True))
-        needs = [max(map(_longest_word, cells)) for cells in columns]
-        shown: list[int] = []
-        for place in range(len(columns)):
-            if _width([needs[one] for one in (*shown, place)]) <= options.max_width:
-                shown.append(place)
-        if len(shown) < min(2, len(columns)) or 0 not in shown:
+        required_widths = [max(map(_longest_word, cells)) for cells in columns]
+        shown_columns: list[int] = []
+        for index in range(len(columns)):
+            if (
+                _width([required_widths[column_index] for column_index in (*shown_columns, index)])
+                <= options.max_width
+            ):
+                shown_columns.append(index)
+        if len(shown_columns) < min(2, len(columns)) or 0 not in shown_columns:
             yield from _paragraphs(_plain(self.title or ""), titles, rows, options.max_width)
             return
-        least = [needs[one] for one in shown]
-        wishes = [max(map(_longest_line, columns[one])) for one in shown]
-        widths = _shared(least, wishes, options.max_width - _width(least))
-        head = _empty(widths, title=str(self.title or ""))
-        for column, place in zip(head.columns, shown, strict=True):
-            column.header = escape(titles[place])
-        yield from head.__rich_console__(console, options)
-        cells = ([row[one] for one in shown] for row in rows)
-        for is_whole, found in groupby(cells, lambda row: _has_room(row, widths)):
-            if is_whole:
-                for row in found:
+        min_widths = [required_widths[column_index] for column_index in shown_columns]
+        preferred_widths = [max(map(_longest_line, columns[column_index])) for column_index in shown_columns]
+        widths = _distribute_width(min_widths, preferred_widths, options.max_width - _width(min_widths))
+        header_table = _empty(widths, title=str(self.title or ""))
+        for column, index in zip(header_table.columns, shown_columns, strict=True):
+            column.header = escape(titles[index])
+        yield from header_table.__rich_console__(console, options)
+        cells = ([row[column_index] for column_index in shown_columns] for row in rows)
+        for fits, row_group in groupby(cells, lambda row: _has_room(row, widths)):
+            if fits:
+                for row in row_group:
                     yield Segment(_line(row, widths))
                     yield Segment.line()
                 continue
-            folded = _empty(widths, show_header=False)
-            for row in found:
-                folded.add_row(*map(escape, row))
-            yield from folded.__rich_console__(console, options)
-        others = ", ".join(title or "…" for place, title in enumerate(titles) if place not in shown)
-        if others:
-            told = f"columns omitted to fit the terminal: {others} (use --json to see all)"
-            yield Text(wrapped(told, options.max_width), style="dim")
+            wrapped_table = _empty(widths, show_header=False)
+            for row in row_group:
+                wrapped_table.add_row(*map(escape, row))
+            yield from wrapped_table.__rich_console__(console, options)
+        omitted_titles = ", ".join(
+            title or "…" for index, title in enumerate(titles) if index not in shown_columns
+        )
+        if omitted_titles:
+            note = f"columns omitted to fit the terminal: {omitted_titles} (use --json to see all)"
+            yield Text(wrapped(note, options.max_width), style="dim")
 
     def __rich_measure__(self, console: Console, options: ConsoleOptions) -> Measurement:
         """Accept any available width."""
@@ -77,7 +82,7 @@ class FittedTable(Table):
 
 def _empty(widths: Sequence[int], *, title: str = "", show_header: bool = True) -> Table:
     """Return an empty table with the given column widths."""
-    made = Table(
+    table = Table(
         title=title or None,
         title_justify="left",
         box=SIMPLE_HEAD,
@@ -87,8 +92,8 @@ def _empty(widths: Sequence[int], *, title: str = "", show_header: bool = True) 
         show_header=show_header,
     )
     for width in widths:
-        made.add_column(width=width)
-    return made
+        table.add_column(width=width)
+    return table
 
 
 def _has_room(row: Sequence[str], widths: Sequence[int]) -> bool:
@@ -121,14 +126,18 @@ def _width(columns: Sequence[int]) -> int:
     return sum(columns) + COLUMN_GAP * (len(columns) - 1)
 
 
-def _shared(needs: Sequence[int], wishes: Sequence[int], spare: int) -> list[int]:
+def _distribute_width(
+    min_widths: Sequence[int], preferred_widths: Sequence[int], spare_width: int
+) -> list[int]:
     """Distribute the spare width among the columns that want more, serving the smallest requests first."""
-    widths = list(needs)
-    order = sorted(range(len(needs)), key=lambda one: wishes[one] - needs[one])
-    for done, one in enumerate(order):
-        more = max(0, min(wishes[one] - needs[one], spare // (len(order) - done)))
-        widths[one] += more
-        spare -= more
+    widths = list(min_widths)
+    order = sorted(range(len(min_widths)), key=lambda index: preferred_widths[index] - min_widths[index])
+    for served_count, index in enumerate(order):
+        extra_width = max(
+            0, min(preferred_widths[index] - min_widths[index], spare_width // (len(order) - served_count))
+        )
+        widths[index] += extra_width
+        spare_width -= extra_width
     return widths
 
 
@@ -142,7 +151,7 @@ def _paragraphs(
         if not is_sheet:
             yield Text()
         for name, value in [row] if is_sheet else zip(titles, row, strict=True):
-            whole = f"{INDENT}{name}: {value}"
-            if cell_len(whole) > width:
-                whole = f"{INDENT}{name}:\n{wrapped(value, width, INDENT * 2)}"
-            yield Text(whole)
+            line = f"{INDENT}{name}: {value}"
+            if cell_len(line) > width:
+                line = f"{INDENT}{name}:\n{wrapped(value, width, INDENT * 2)}"
+            yield Text(line)

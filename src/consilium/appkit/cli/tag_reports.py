@@ -18,22 +18,29 @@ NO_LINK = (
 
 def lookups(report: TagReport) -> Answer:
     """List who looked the person up, and the institutions whose logs are missing from the list."""
-    lines = [
-        {"time_ms": one.time_ms, "institution": one.institution.hex(), "asker": one.asker.hex()}
-        for one in report.lookups
+    json_lookups = [
+        {"time_ms": lookup.time_ms, "institution": lookup.institution.hex(), "asker": lookup.asker.hex()}
+        for lookup in report.lookups
     ]
-    silent = [one.institution.hex() for one in report.faults]
-    value = {"linked": report.links > 0, "lookups": lines, "not_answering": silent}
-    if not lines and not silent:
-        return Answer(value, "No institution has looked you up." if report.links else NO_LINK)
-    rows = [(when(one.time_ms), one.institution.hex(), one.asker.hex()) for one in report.lookups]
-    rows += [("unknown", f"the log of {one} is unavailable", "") for one in silent]
+    unavailable_institutions = [fault.institution.hex() for fault in report.faults]
+    json_value = {
+        "linked": report.links > 0,
+        "lookups": json_lookups,
+        "not_answering": unavailable_institutions,
+    }
+    if not json_lookups and not unavailable_institutions:
+        return Answer(json_value, "No institution has looked you up." if report.links else NO_LINK)
+    rows = [(when(lookup.time_ms), lookup.institution.hex(), lookup.asker.hex()) for lookup in report.lookups]
+    rows += [
+        ("unknown", f"the log of {institution} is unavailable", "")
+        for institution in unavailable_institutions
+    ]
     return Answer(
-        value, table("Lookups of your national identifier", ("time", "institution", "requester"), rows)
+        json_value, table("Lookups of your national identifier", ("time", "institution", "requester"), rows)
     )
 
 
 def unlinked(links: int) -> Answer:
     """Report the number of links that were destroyed."""
-    told = "The link from your national identifier to this enrolment is destroyed." if links else NO_LINK
-    return Answer({"destroyed": links}, told)
+    message = "The link from your national identifier to this enrolment is destroyed." if links else NO_LINK
+    return Answer({"destroyed": links}, message)

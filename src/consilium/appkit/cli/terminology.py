@@ -26,18 +26,18 @@ async def terminology_of(source: Node | Database, session: Session | None = None
     Raises:
         Refused: As `StoreLocation.open` does.
     """
-    place: StoreLocation | Database
+    location: StoreLocation | Database
     if not hasattr(source, "institution"):
-        place = source
+        location = source
     else:
         node = cast("Node", source)
         folder = folder_of(node)
         if folder is None or not (folder / ID_FILE).exists():
             return Tables()
-        place = StoreLocation(folder / "terminology", node, session.wallet if session else None)
+        location = StoreLocation(folder / "terminology", node, session.wallet if session else None)
     from consilium.database.terminology import load
 
-    return await LazyStore(place, _SCHEMA).run(load)
+    return await LazyStore(location, _SCHEMA).run(load)
 
 
 async def load_table(database: Database, table: Table) -> None:

@@ -20,4 +20,4 @@ def when(time_ms: int) -> str:
 
 def format_timestamps(text: str) -> str:
     """Replace the millisecond timestamps in a contract's message with readable dates."""
-    return _MOMENT.sub(lambda found: when(int(found[1])), text)
+    return _MOMENT.sub(lambda match: when(int(match[1])), text)

@@ -30,18 +30,18 @@ class _Plain:
             return () if is_many else None
         kind, info = param.type_descriptor.annotation, param.type_descriptor.parameter_info
         if is_many and get_origin(kind) is list:
-            found = [_plain(one, get_args(kind)[0], info) for one in value]
-            if not any(one is _NOT_PLAIN for one in found):
-                return found
+            converted_values = [_convert_simple(raw_value, get_args(kind)[0], info) for raw_value in value]
+            if not any(converted_value is _NOT_PLAIN for converted_value in converted_values):
+                return converted_values
         elif not is_many:
-            one = _plain(value, kind, info)
-            if one is not _NOT_PLAIN:
-                return one
+            converted_value = _convert_simple(value, kind, info)
+            if converted_value is not _NOT_PLAIN:
+                return converted_value
         param._runtime_param = None
         return param.get_runtime_param().coerce(value, param=param, ctx=ctx)
 
 
-def _plain(value: Any, kind: Any, info: Any) -> Any:
+def _convert_simple(value: Any, kind: Any, info: Any) -> Any:
     try:
         if info.parser is not None:  # a value that is not text is an already converted default
             return info.parser(value) if isinstance(value, str) else value

@@ -44,18 +44,18 @@ async def tell(stage: Stage) -> None:
 
     teller.heading("Individuals receive vouchers")
     until_ms = await hospital.tip_ms() + 90 * DAY_MS
-    (paper,), _ = await client.give(hospital, euros.id, [FARE], until_ms)
+    (paper_voucher,), _ = await client.give(hospital, euros.id, [FARE], until_ms)
     teller.tell(
         f"{PATIENT}, a fictional patient, receives {euros.written(FARE)} for travel costs. An account would "
         "show every member what she receives and spends, so she gets a voucher code on paper or on her "
         "phone:"
     )
-    teller.row(paper.code)
-    shown = voucher.read(paper.code)
-    await client.take(linden, shown)
+    teller.row(paper_voucher.code)
+    presented_voucher = voucher.read(paper_voucher.code)
+    await client.take(linden, presented_voucher)
     teller.answer(f"{INSTITUTIONS[LINDEN]} redeems it", True)
     teller.tell(f"A copy of the voucher is presented at {INSTITUTIONS[HARBOUR]}:")
-    await stage.refused(client.take(harbour, shown), "accounts")
+    await stage.refused(client.take(harbour, presented_voucher), "accounts")
 
     teller.heading("The balances add up")
     teller.tell(
@@ -63,7 +63,7 @@ async def tell(stage: Stage) -> None:
     )
     total = 0
     for name, session in zip(INSTITUTIONS, sessions, strict=True):
-        units = await _has(bank, session.identity, euros)
+        units = await _read_balance(bank, session.identity, euros)
         total += units
         teller.row(f"{name:<{NAME_CHARS}}{euros.written(units):>16}")
     if total:
@@ -71,6 +71,6 @@ async def tell(stage: Stage) -> None:
     teller.row(f"{'together':<{NAME_CHARS}}{euros.written(total):>16}")
 
 
-async def _has(session: Session, who: bytes, euros: Currency) -> int:
-    found = await client.balance(session, who)
-    return sum(one.units for one in found if one.currency.id == euros.id)
+async def _read_balance(session: Session, holder: bytes, euros: Currency) -> int:
+    balances = await client.balance(session, holder)
+    return sum(balance.units for balance in balances if balance.currency.id == euros.id)

@@ -10,7 +10,14 @@ from consilium.appkit import Budget, Currency, Earned, Funds, Priced, Waits, hoo
 from consilium.applications.accounts import client, contract
 from consilium.applications.accounts.client import queries, voucher_holder
 from consilium.applications.accounts.client.queries import OpenPledge
-from consilium.applications.accounts.contract import CURRENCIES, Awaited, Part, Pledge, currency_of, free
+from consilium.applications.accounts.contract import (
+    CURRENCIES,
+    Awaited,
+    Part,
+    Pledge,
+    currency_of,
+    unpledged_amount,
+)
 from consilium.applications.accounts.errors import NO_MONEY
 from consilium.applications.accounts.model import voucher
 from consilium.client import Carried, Session, contract_version
@@ -25,37 +32,45 @@ async def currency(session: Session, code: str | None, partner: bytes) -> Curren
 
     Raises Refused `accounts.no_money`, `accounts.several_currencies`.
     """
-    found = await client.currency(session, code, partner)
-    return Currency(found.id, found.digits)
+    payment_currency = await client.currency(session, code, partner)
+    return Currency(payment_currency.id, payment_currency.digits)
 
 
 @hooks.CURRENCY_OF_PRICE.implement
 async def currency_of_price(session: Session, code: str | None) -> Currency:
-    """Return the currency in which the caller would be paid: one that it holds, or else the only one with this code.
+    """Return the currency in which the caller would be paid.
 
-    Raises the same errors as `currency`.
+    This is a currency in which the caller has an account, or else the network's only currency with this code. Raises
+    the same errors as `currency`.
     """
     try:
-        found = await client.currency(session, code)
+        price_currency = await client.currency(session, code)
     except Refused as refusal:
-        named = [one for one in await client.currencies(session) if code in (None, one.code)]
-        if refusal.code != NO_MONEY.code or len(named) != 1:
+        matching_currencies = [
+            network_currency
+            for network_currency in await client.currencies(session)
+            if code in (None, network_currency.code)
+        ]
+        if refusal.code != NO_MONEY.code or len(matching_currencies) != 1:
             raise
-        found = named[0]
-    return Currency(found.id, found.digits)
+        price_currency = matching_currencies[0]
+    return Currency(price_currency.id, price_currency.digits)
 
 
 @hooks.PRICES.implement
 async def prices(session: Session) -> dict[bytes, Priced]:
     """Return the code and decimal places of every currency, by currency id."""
-    return {one.id: Priced(one.code, one.digits) for one in await client.currencies(session)}
+    return {
+        network_currency.id: Priced(network_currency.code, network_currency.digits)
+        for network_currency in await client.currencies(session)
+    }
 
 
 @hooks.ISSUER_OF.implement
 async def issuer_of(session: Session, currency: bytes) -> bytes | None:
     """Return the institution that backs a currency."""
-    known = await session.state(CURRENCIES, currency)
-    return known.issuer if known else None
+    currency_state = await session.state(CURRENCIES, currency)
+    return currency_state.issuer if currency_state else None
 
 
 @hooks.GIFT.implement
@@ -64,19 +79,21 @@ async def gift(session: Session, code: str, amount: str, until_ms: int) -> str:
 
     Opens the currency or raises its limit if needed.
     """
-    known = await session.state(CURRENCIES, currency_of(session.identity, code))
-    digits = money.digits_of(code) if known is None else known.digits
+    currency_state = await session.state(CURRENCIES, currency_of(session.identity, code))
+    digits = money.digits_of(code) if currency_state is None else currency_state.digits
     units = money.minor_units(amount, digits)
-    if known is None or known.out + units > known.limit:
-        await client.open(session, code, units + (0 if known is None else known.out), digits=digits)
-    (made,), _ = await client.give(session, currency_of(session.identity, code), [units], until_ms)
-    return made.code
+    if currency_state is None or currency_state.out + units > currency_state.limit:
+        await client.open(
+            session, code, units + (0 if currency_state is None else currency_state.out), digits=digits
+        )
+    (new_voucher,), _ = await client.give(session, currency_of(session.identity, code), [units], until_ms)
+    return new_voucher.code
 
 
 @hooks.PAYMENTS.implement
 async def payments(session: Session, currency: bytes, parts: Sequence[tuple[bytes, int, bytes]]) -> None:
     """Pay each (receiver, minor units, payment reference) in one transfer."""
-    await client.transfer(session, currency, [Part(*one) for one in parts])
+    await client.transfer(session, currency, [Part(*part) for part in parts])
 
 
 @hooks.ISSUE.implement
@@ -95,17 +112,21 @@ async def take(session: Session, code: str) -> None:
 @hooks.FUNDS.implement
 async def funds(session: Session, code: str) -> Funds | None:
     """Return a voucher's unpledged value, or None if it has no hold. Raises Refused `accounts.bad_code`."""
-    found = await queries.hold(session, voucher.read(code).hold)
-    if found is None:
+    voucher_hold = await queries.hold(session, voucher.read(code).hold)
+    if voucher_hold is None:
         return None
-    time_ms, currency = await session.tip_ms(), found.currency
-    there = free(found.held, time_ms) if time_ms < found.held.until_ms else 0
-    return Funds(Currency(currency.id, currency.digits), currency.code, there, found.held.until_ms)
+    time_ms, currency = await session.tip_ms(), voucher_hold.currency
+    available_amount = (
+        unpledged_amount(voucher_hold.held, time_ms) if time_ms < voucher_hold.held.until_ms else 0
+    )
+    return Funds(
+        Currency(currency.id, currency.digits), currency.code, available_amount, voucher_hold.held.until_ms
+    )
 
 
 @hooks.PLEDGE.implement
 def pledge(code: str, chain_id: bytes, waits: Waits, not_after_ms: int) -> Carried[Pledge]:
-    """Sign a pledge of part of a voucher, which an attestation by the receiver unlocks.
+    """Sign a pledge that reserves part of a voucher until the receiver makes the awaited attestation.
 
     Raises Refused `accounts.bad_code`.
     """
@@ -123,34 +144,39 @@ async def collect(
 
     Return whether there was any.
     """
-    found = await _waiting(session, subject, programme)
-    if found is not None and found.is_part:
-        await client.collect(session, found.id, subject, is_seen=is_seen)
-    elif found is not None:
-        await client.take(session, found.id, found.units, is_seen=is_seen)
-    return found is not None
+    open_pledge = await _find_pledge(session, subject, programme)
+    if open_pledge is not None and open_pledge.is_part:
+        await client.collect(session, open_pledge.id, subject, is_seen=is_seen)
+    elif open_pledge is not None:
+        await client.take(session, open_pledge.id, open_pledge.units, is_seen=is_seen)
+    return open_pledge is not None
 
 
 @hooks.WAIVE.implement
 async def waive(session: Session, subject: bytes) -> bool:
     """Waive the money that is pledged to the caller for `subject`. Return whether there was any."""
-    found = await _waiting(session, subject)
-    if found is not None:
+    open_pledge = await _find_pledge(session, subject)
+    if open_pledge is not None:
         await (
-            client.waive(session, found.id, subject) if found.is_part else client.release(session, found.id)
+            client.waive(session, open_pledge.id, subject)
+            if open_pledge.is_part
+            else client.release(session, open_pledge.id)
         )
-    return found is not None
+    return open_pledge is not None
 
 
-async def _waiting(session: Session, subject: bytes, programme: bytes | None = None) -> OpenPledge | None:
+async def _find_pledge(session: Session, subject: bytes, programme: bytes | None = None) -> OpenPledge | None:
     """Return the first matching pledge. Only one can be collected, because an attestation is single-use."""
-    to = programme or session.identity
-    return next((one for one in await client.pledged(session, subject) if one.to == to), None)
+    receiver = programme or session.identity
+    return next(
+        (open_pledge for open_pledge in await client.pledged(session, subject) if open_pledge.to == receiver),
+        None,
+    )
 
 
 @hooks.SET_ASIDE.implement
 async def set_aside(session: Session, currency: bytes, waits: Waits, maker: bytes) -> None:
-    """Hold the caller's money until `maker` makes the awaited attestation."""
+    """Put the caller's money in escrow until `maker` makes the awaited attestation."""
     if waits.fact.endswith(INSTALMENT_SUFFIX) and await contract_version(session, "accounts") < 2:
         raise Refused("transaction.unknown_operation", "instalments need version 2 of the accounts contract")
     fact = Awaited(waits.fact, maker, waits.subject)
@@ -177,29 +203,31 @@ class _Escrow(NamedTuple):
 async def find_escrow(session: Session, payer: bytes, currency: bytes, waits: Waits) -> _Escrow | None:
     """Return the largest hold with these terms from the payer or one of its programmes."""
     terms = (currency, waits.to, Awaited(waits.fact, waits.to, waits.subject), waits.until_ms)
-    found = []
-    for one in await queries.holds(session, waits.subject):
-        held = one.held
-        if (held.currency, held.to, held.fact, held.until_ms) == terms:
-            programme = await session.state(contract.PROGRAMMES, held.source)
-            if payer == (programme.owner if programme else held.source):
-                found.append(_Escrow(held.amount, one.id, waits.fact.endswith(INSTALMENT_SUFFIX)))
-    return max(found, default=None)
+    escrows = []
+    for open_hold in await queries.holds(session, waits.subject):
+        hold_state = open_hold.held
+        if (hold_state.currency, hold_state.to, hold_state.fact, hold_state.until_ms) == terms:
+            programme = await session.state(contract.PROGRAMMES, hold_state.source)
+            if payer == (programme.owner if programme else hold_state.source):
+                escrows.append(
+                    _Escrow(hold_state.amount, open_hold.id, waits.fact.endswith(INSTALMENT_SUFFIX))
+                )
+    return max(escrows, default=None)
 
 
 @hooks.WAITING.implement
 async def waiting(session: Session, subject: bytes) -> int:
-    """Return the total that is held for `subject`, including expired holds."""
-    return sum(one.held.amount for one in await queries.holds(session, subject))
+    """Return the total amount in escrow for `subject`, in minor units, including expired holds."""
+    return sum(open_hold.held.amount for open_hold in await queries.holds(session, subject))
 
 
 @hooks.GIVE_BACK.implement
 async def give_back(session: Session, *subjects: bytes) -> int:
     """Refund the holds for these subjects and return their total. Before expiry, only the receiver can do this."""
-    found = [one for subject in subjects for one in await queries.holds(session, subject)]
-    if found:
-        await client.release(session, *(one.id for one in found))
-    return sum(one.held.amount for one in found)
+    open_holds = [open_hold for subject in subjects for open_hold in await queries.holds(session, subject)]
+    if open_holds:
+        await client.release(session, *(open_hold.id for open_hold in open_holds))
+    return sum(open_hold.held.amount for open_hold in open_holds)
 
 
 @hooks.VOUCHERS.implement
@@ -213,18 +241,22 @@ async def vouchers(
     codes: Sequence[str] = (),
 ) -> list[str]:
     """Issue vouchers from a programme and return their codes. The programme may be funded in the same transaction."""
-    made = [voucher.read(one) for one in codes] or [voucher.new() for _ in amounts]
-    codes = [one.code for one in made]
+    new_vouchers = [voucher.read(code) for code in codes] or [voucher.new() for _ in amounts]
+    codes = [new_voucher.code for new_voucher in new_vouchers]
     keep(codes)
-    await client.give(session, currency, amounts, until_ms, source=programme, vouchers=made, is_there=False)
+    await client.give(
+        session, currency, amounts, until_ms, source=programme, vouchers=new_vouchers, is_there=False
+    )
     return codes
 
 
 @hooks.START_PROGRAMME.implement
 async def start_programme(session: Session, name: str, until_ms: int) -> None:
-    """Start or extend a programme. A later end stays, because money that is still owed may depend on it."""
-    known = await session.state(contract.PROGRAMMES, contract.programme_of(session.identity, name))
-    await client.start(session, name, max(until_ms, known.until_ms if known else 0))
+    """Start or extend a programme. This never shortens it, because money that is still owed may depend on its end date."""
+    existing_programme = await session.state(
+        contract.PROGRAMMES, contract.programme_of(session.identity, name)
+    )
+    await client.start(session, name, max(until_ms, existing_programme.until_ms if existing_programme else 0))
 
 
 @hooks.EARNED.implement
@@ -232,30 +264,36 @@ def earned(
     secret: bytes, chain_id: bytes, programme: bytes, currency: bytes, amount: int, not_after_ms: int
 ) -> Earned:
     """Create a voucher for an earned reward, with the signed operation that funds it."""
-    new = voucher.Voucher(secret)
-    signed = voucher_holder.grant(new, chain_id, programme, currency, amount, not_after_ms)
-    return Earned(new.code, new.link, new.hold, new.signing.public, signed)
+    new_voucher = voucher.Voucher(secret)
+    signed_grant = voucher_holder.grant(new_voucher, chain_id, programme, currency, amount, not_after_ms)
+    return Earned(
+        new_voucher.code, new_voucher.link, new_voucher.hold, new_voucher.signing.public, signed_grant
+    )
 
 
 @hooks.BIND.implement
 async def bind(
     session: Session, name: str, until_ms: int, fact: str, places: Sequence[bytes], lifetime_ms: int
 ) -> None:
-    """Start a programme for the caller that pays out only as earned vouchers."""
+    """Start a programme that the caller owns and that pays out only as vouchers, each earned through an attestation."""
     await client.bind(session, name, until_ms, fact=fact, places=places, lifetime_ms=lifetime_ms)
 
 
 @hooks.BUDGET.implement
 async def budget(session: Session, programme: bytes, currency: bytes) -> Budget | None:
     """Return a restricted programme's remaining balance and the institutions that accept its vouchers."""
-    known, bound, issued = await asyncio.gather(
+    account, restriction, currency_state = await asyncio.gather(
         session.state(contract.ACCOUNTS, currency, programme),
         session.state(contract.BOUND, programme),
         session.state(contract.CURRENCIES, currency),
     )
-    if bound is None or issued is None:
+    if restriction is None or currency_state is None:
         return None
-    left = 0 if known is None else known.balance
+    balance = 0 if account is None else account.balance
     return Budget(
-        Currency(currency, issued.digits), issued.code, left, tuple(bound.places), bound.lifetime_ms
+        Currency(currency, currency_state.digits),
+        currency_state.code,
+        balance,
+        tuple(restriction.places),
+        restriction.lifetime_ms,
     )

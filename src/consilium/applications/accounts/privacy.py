@@ -1,4 +1,4 @@
-"""The privacy hooks of the payment notes. They reach the notes that were linked to a patient's account."""
+"""Privacy hooks for payment notes. They cover only the notes that are linked to a patient's account."""
 
 from __future__ import annotations
 

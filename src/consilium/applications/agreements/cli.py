@@ -44,7 +44,7 @@ app = group()
 
 @dataclass(frozen=True)
 class Pair:
-    """The two sides of `NAME=VALUE`."""
+    """A command-line argument of the form `NAME=VALUE`, split into its name and value."""
 
     name: str
     value: str
@@ -62,11 +62,11 @@ def _party(text: str) -> Pair:
     return Pair(pair.name, identity_id(pair.value).hex())
 
 
-def _named(pairs: Sequence[Pair] | None) -> dict[str, str]:
-    found = {one.name: one.value for one in pairs or ()}
-    if len(found) < len(pairs or ()):
-        raise Refused("cli.bad_value", "a name is given twice")
-    return found
+def _pairs_to_dict(pairs: Sequence[Pair] | None) -> dict[str, str]:
+    values_by_name = {pair.name: pair.value for pair in pairs or ()}
+    if len(values_by_name) < len(pairs or ()):
+        raise Refused("cli.bad_value", "the same name appears in more than one NAME=VALUE option")
+    return values_by_name
 
 
 _ID = identifier("the id of an agreement")
@@ -85,7 +85,9 @@ def templates(
 ) -> Answer | None:
     """List the bundled templates, or print one."""
     if name is None:
-        titles = {one: source.read(one).template.title for one in source.BUNDLED}
+        titles = {
+            template_name: source.read(template_name).template.title for template_name in source.BUNDLED
+        }
         return Answer(titles, table("Templates", ("name", "title"), list(titles.items())))
     if name not in source.BUNDLED:
         raise Refused("cli.bad_value", f"the bundled templates are: {', '.join(source.BUNDLED)}")
@@ -96,26 +98,32 @@ def templates(
 @app.command("explain", epilog=example("consilium agreements explain readmission-bonus"))
 @reported
 def explain(name: TemplateName) -> Answer:
-    """Describe a template in sentences, and find states that cannot be reached or left. This needs no node.
+    """Describe a template in plain sentences, and report unreachable or dead-end states. This needs no node.
 
     The exit status is 1 if the template has errors or warnings.
     """
-    found = source.read(name)
-    template = found.template
-    unreadable = list(checks.reference_problems(template)) or list(checks.guard_problems(template))
-    errors = [found.describe(one) for one in checks.problems(template)]
-    wording = [] if unreadable else sentences.explain(template)
-    warnings = [] if unreadable else [found.describe(one) for one in analysis.findings(template)]
+    template_source = source.read(name)
+    template = template_source.template
+    blocking_problems = list(checks.reference_problems(template)) or list(checks.guard_problems(template))
+    errors = [template_source.describe(problem) for problem in checks.problems(template)]
+    explanation = [] if blocking_problems else sentences.explain(template)
+    warnings = (
+        []
+        if blocking_problems
+        else [template_source.describe(finding) for finding in analysis.findings(template)]
+    )
     lines = [
         template.title,
         "",
-        *wording,
-        *(f"Error: {one}" for one in errors),
-        *(f"Warning: {one}" for one in warnings),
+        *explanation,
+        *(f"Error: {error}" for error in errors),
+        *(f"Warning: {warning}" for warning in warnings),
     ]
-    value = {"title": template.title, "sentences": wording, "errors": errors, "warnings": warnings}
+    json_output = {"title": template.title, "sentences": explanation, "errors": errors, "warnings": warnings}
     return Answer(
-        value, "\n".join(map(one_line, lines)), ExitStatus.REFUSED if errors or warnings else ExitStatus.OK
+        json_output,
+        "\n".join(map(one_line, lines)),
+        ExitStatus.REFUSED if errors or warnings else ExitStatus.OK,
     )
 
 
@@ -130,12 +138,15 @@ def try_cases(
 ) -> Answer:
     """Run a template against test cases. This needs no node. The exit status is 1 if a case fails."""
     template = client.read_template(name)
-    listed = simulation.read_cases(cases or source.path_of(name).with_suffix(".cases.toml"))
-    results = [(one.name, list(simulation.failures(template, one))) for one in listed]
-    lines = [f"FAILED: {case}: {'; '.join(found)}" if found else f"Passed: {case}" for case, found in results]
-    status = ExitStatus.REFUSED if any(found for _, found in results) else ExitStatus.OK
+    test_cases = simulation.read_cases(cases or source.path_of(name).with_suffix(".cases.toml"))
+    results = [(test_case.name, list(simulation.failures(template, test_case))) for test_case in test_cases]
+    lines = [
+        f"FAILED: {case_name}: {'; '.join(failures)}" if failures else f"Passed: {case_name}"
+        for case_name, failures in results
+    ]
+    status = ExitStatus.REFUSED if any(failures for _, failures in results) else ExitStatus.OK
     return Answer(
-        [{"name": case, "failures": found} for case, found in results],
+        [{"name": case_name, "failures": failures} for case_name, failures in results],
         "\n".join(map(one_line, lines)),
         status,
     )
@@ -169,26 +180,26 @@ async def propose(
     Every member can read the agreement, so it must not contain one patient's amount or outcome.
     """
     template = client.read_template(name)
-    values, currency = await inputs.typed_terms(session, template, _named(terms), code)
-    roles = {role: bytes.fromhex(who) for role, who in _named(parties).items()}
-    made, done = await client.propose(
-        session, template, roles, until, terms=values, currency=currency, replaces=replaces
+    term_values, currency = await inputs.parse_terms(session, template, _pairs_to_dict(terms), code)
+    roles = {role: bytes.fromhex(identity_hex) for role, identity_hex in _pairs_to_dict(parties).items()}
+    agreement_id, commit_result = await client.propose(
+        session, template, roles, until, terms=term_values, currency=currency, replaces=replaces
     )
-    return await _shown(session, made, committed(done))
+    return await _describe_agreement(session, agreement_id, committed(commit_result))
 
 
 @app.command("sign", epilog=example("consilium agreements sign 9f3e… --node demo/node-0"))
 @signed(by=anybody)
 async def sign(session: Session, agreement: Id) -> Answer:
     """Sign a proposal. If you are a payer, this puts the most that you can owe in escrow, so sign last."""
-    return await _shown(session, agreement, committed(await client.sign(session, agreement)))
+    return await _describe_agreement(session, agreement, committed(await client.sign(session, agreement)))
 
 
 @app.command("decline", epilog=example("consilium agreements decline 9f3e… --node demo/node-1"))
 @signed(by=anybody)
 async def decline(session: Session, agreement: Id) -> Answer:
     """Reject or withdraw a proposal that not all parties have signed."""
-    return await _shown(session, agreement, committed(await client.decline(session, agreement)))
+    return await _describe_agreement(session, agreement, committed(await client.decline(session, agreement)))
 
 
 @app.command(
@@ -208,39 +219,52 @@ async def move(
         option("--attestations FILE", "The ids of the visits or dispensings to count, one on each line."),
     ] = None,
 ) -> Answer:
-    """Make a transition that your role allows."""
-    arguments = {name: inputs.whole_number(name, text, BAD_MOVE) for name, text in _named(numbers).items()}
+    """Move the agreement to its next state through a transition that your role is allowed to make."""
+    arguments = {
+        name: inputs.whole_number(name, text, BAD_MOVE) for name, text in _pairs_to_dict(numbers).items()
+    }
     text = as_utf8(read_given(file, source.FILE_BYTES_MAX)).decode(errors="replace") if file else ""
-    done = await client.move(session, agreement, transition, arguments, inputs.attestation_ids(text))
-    return await _shown(session, agreement, committed(done))
+    commit_result = await client.move(session, agreement, transition, arguments, inputs.attestation_ids(text))
+    return await _describe_agreement(session, agreement, committed(commit_result))
 
 
 @app.command("expire", epilog=example("consilium agreements expire 9f3e… --node demo/node-0"))
 @signed(by=anybody)
 async def expire(session: Session, agreement: Id) -> Answer:
-    """Record the timeouts that have passed, without moving money."""
-    return await _shown(session, agreement, committed(await client.expire(session, agreement)))
+    """Apply an agreement's expired timeouts to its state on the ledger. This does not move money."""
+    return await _describe_agreement(session, agreement, committed(await client.expire(session, agreement)))
 
 
 @app.command("settle", epilog=example("consilium agreements settle 9f3e… --node demo/node-1"))
 @signed(by=anybody)
 async def settle(session: Session, agreement: Id) -> Answer:
     """Collect what you have earned, and return escrow that can no longer be earned. Repeating this is safe."""
-    moved = await client.settle(session, agreement)
-    return await _shown(session, agreement, moved._asdict(), () if any(moved) else ("Nothing was due.",))
+    settlement = await client.settle(session, agreement)
+    return await _describe_agreement(
+        session, agreement, settlement._asdict(), () if any(settlement) else ("Nothing was due.",)
+    )
 
 
 @app.command("list", epilog=example("consilium agreements list --node demo/node-0"))
 @signed(by=anybody)
 async def list_agreements(session: Session) -> Answer:
     """List your institution's agreements and proposals."""
-    found = [details.summary(one, session.identity) for one in await client.agreements(session)]
+    summaries = [
+        details.summary(agreement, session.identity) for agreement in await client.agreements(session)
+    ]
     rows = [
-        (one.id, one_line(one.title), one.role, one.status, one.state or "", when(one.end_ms))
-        for one in found
+        (
+            summary.id,
+            one_line(summary.title),
+            summary.role,
+            summary.status,
+            summary.state or "",
+            when(summary.end_ms),
+        )
+        for summary in summaries
     ]
     return Answer(
-        msgspec.to_builtins(found),
+        msgspec.to_builtins(summaries),
         table("Agreements", ("id", "title", "role", "status", "state", "ends"), rows),
     )
 
@@ -249,45 +273,49 @@ async def list_agreements(session: Session) -> Answer:
 @signed(by=anybody)
 async def show(session: Session, agreement: Id) -> Answer:
     """Show an agreement's state, payments and wording. Every member can see every agreement."""
-    return await _shown(session, agreement, {}, with_wording=True)
+    return await _describe_agreement(session, agreement, {}, with_wording=True)
 
 
-async def _shown(
+async def _describe_agreement(
     session: Session,
     agreement: bytes,
-    result: dict[str, Any],
+    extra_fields: dict[str, Any],
     notes: Sequence[str] = (),
     *,
     with_wording: bool = False,
 ) -> Answer:
-    found = await details.details(session, await client.agreement(session, agreement), session.identity)
-    head = found.summary
+    agreement_details = await details.details(
+        session, await client.agreement(session, agreement), session.identity
+    )
+    summary = agreement_details.summary
     lines = [
         *notes,
-        f"{one_line(head.title)}: agreement {head.id} is {head.status}. Its end date is {when(head.end_ms)}.",
+        f"{one_line(summary.title)}: agreement {summary.id} is {summary.status}. Its end date is {when(summary.end_ms)}.",
     ]
-    if head.replaces:
-        lines.append(f"It amends agreement {head.replaces}.")
-    if head.state:
+    if summary.replaces:
+        lines.append(f"It amends agreement {summary.replaces}.")
+    if summary.state:
         lines.append(
-            f"State: {head.state}" + (f", until {when(head.deadline_ms)}" if head.deadline_ms else "")
+            f"State: {summary.state}"
+            + (f", until {when(summary.deadline_ms)}" if summary.deadline_ms else "")
         )
     lines += [
-        f"{one.role}: {one.institution} has {'' if one.has_signed else 'not '}signed" for one in head.parties
+        f"{party.role}: {party.institution} has {'' if party.has_signed else 'not '}signed"
+        for party in summary.parties
     ]
-    lines += [f"{name}: {value}" for name, value in found.variables.items()]
+    lines += [f"{name}: {value}" for name, value in agreement_details.variables.items()]
     lines += [
-        f"Payment {one.name} ({one.status}): {one.earned} of {one.limit} {one.currency} earned, and {one.held} in "
-        f"escrow until {when(one.until_ms)}"
-        for one in found.payments
+        f"Payment {payment.name} ({payment.status}): {payment.earned} of {payment.limit} {payment.currency} earned, and {payment.held} in "
+        f"escrow until {when(payment.until_ms)}"
+        for payment in agreement_details.payments
     ]
-    if found.issuer:
-        lines.append(f"The currency is backed by {found.issuer}.")
-    lines += [f"Your next move: {one.name}" for one in found.choices]
-    lines += ["Run `consilium agreements settle` to move the money."] * found.can_settle
+    if agreement_details.issuer:
+        lines.append(f"The currency is backed by {agreement_details.issuer}.")
+    lines += [f"Your next move: {choice.name}" for choice in agreement_details.choices]
+    lines += ["Run `consilium agreements settle` to move the money."] * agreement_details.can_settle
     lines += [
-        *(["", *found.sentences] if with_wording else []),
-        *(f"Warning: {one}" for one in found.warnings),
+        *(["", *agreement_details.sentences] if with_wording else []),
+        *(f"Warning: {warning}" for warning in agreement_details.warnings),
     ]
-    value = msgspec.to_builtins(found)
-    return Answer({**value.pop("summary"), **value, **result}, "\n".join(lines))
+    json_output = msgspec.to_builtins(agreement_details)
+    return Answer({**json_output.pop("summary"), **json_output, **extra_fields}, "\n".join(lines))

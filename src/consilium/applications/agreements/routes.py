@@ -41,7 +41,10 @@ class Proposal(TemplateText, forbid_unknown_fields=True):
 
 
 class Move(Struct, forbid_unknown_fields=True):
-    """A transition. `moves` is the number of moves that the sender has seen, and `attestations` lists ids."""
+    """A request to make a transition.
+
+    `moves` is the number of transitions that the sender has seen, and `attestations` is a list of ids as text.
+    """
 
     transition: str
     moves: codec.Uint
@@ -50,7 +53,7 @@ class Move(Struct, forbid_unknown_fields=True):
 
 
 class Options(Struct):
-    """What a proposal can use: the bundled templates' TOML by title, the institutions and the currencies."""
+    """The choices for a new proposal: the TOML of each bundled template by title, the institutions and the currencies."""
 
     templates: dict[str, str]
     institutions: list[str]
@@ -58,7 +61,7 @@ class Options(Struct):
 
 
 class Explanation(Struct):
-    """A valid template with its terms' defaults. The default of an amount of money is None."""
+    """The description of a valid template. `terms` maps each term to its default, which is None for amounts of money."""
 
     title: str
     roles: list[str]
@@ -73,52 +76,57 @@ def _id(request: Request) -> bytes:
     return bytes.fromhex(request.path["id"])
 
 
-def _template(text: str) -> Template:
+def _parse_template(text: str) -> Template:
     return source.parse(Path("template"), text.encode()).checked()
 
 
-async def _details(context: Context, identifier: bytes) -> details.Details:
+async def _load_details(context: Context, identifier: bytes) -> details.Details:
     session = context.session
     return await details.details(session, await client.agreement(session, identifier), session.identity)
 
 
 async def list_agreements(context: Context, request: Request) -> list[details.Summary]:
     return [
-        details.summary(one, context.session.identity) for one in await client.agreements(context.session)
+        details.summary(agreement, context.session.identity)
+        for agreement in await client.agreements(context.session)
     ]
 
 
 async def show(context: Context, request: Request) -> details.Details:
-    return await _details(context, _id(request))
+    return await _load_details(context, _id(request))
 
 
 async def proposal_options(context: Context, request: Request) -> Options:
-    files = await asyncio.to_thread(lambda: [source.read(name) for name in source.BUNDLED])
+    template_sources = await asyncio.to_thread(lambda: [source.read(name) for name in source.BUNDLED])
     prices = await hooks.PRICES.provider()(context.session)
-    institutions = [one.hex() for one in await institutions_of(context.session.rpc)]
-    codes = sorted({one.code for one in prices.values()})
-    return Options({one.template.title: one.file.text for one in files}, institutions, codes)
+    institutions = [institution.hex() for institution in await institutions_of(context.session.rpc)]
+    codes = sorted({currency.code for currency in prices.values()})
+    return Options(
+        {template_source.template.title: template_source.file.text for template_source in template_sources},
+        institutions,
+        codes,
+    )
 
 
 async def explain(context: Context, request: Request) -> Explanation:
-    template = await asyncio.to_thread(_template, request.value.text)
-    amounts = [one.amount for one in template.payments]
+    template = await asyncio.to_thread(_parse_template, request.value.text)
+    amount_names = [payment.amount for payment in template.payments]
     terms = {
-        one.name: None if one.name in amounts else one.initial
-        for one in template.variables
-        if one.name in template.terms
+        variable.name: None if variable.name in amount_names else variable.initial
+        for variable in template.variables
+        if variable.name in template.terms
     }
-    warnings = [one.reason for one in await asyncio.to_thread(analysis.findings, template)]
+    warnings = [finding.reason for finding in await asyncio.to_thread(analysis.findings, template)]
     return Explanation(template.title, list(template.roles), terms, sentences.explain(template), warnings)
 
 
 async def propose(context: Context, request: Request) -> details.Details:
     body: Proposal = request.value
-    session, made = context.session, context.stable_secret("agreement")[:16]
-    template = await asyncio.to_thread(_template, body.text)
-    terms, currency = await inputs.typed_terms(session, template, body.terms, body.currency)
-    parties = {role: bytes.fromhex(who) for role, who in body.parties.items()}
-    old = bytes.fromhex(body.replaces) if body.replaces else None
+    session, agreement_id = context.session, context.stable_secret("agreement")[:16]
+    template = await asyncio.to_thread(_parse_template, body.text)
+    terms, currency = await inputs.parse_terms(session, template, body.terms, body.currency)
+    parties = {role: bytes.fromhex(identity_hex) for role, identity_hex in body.parties.items()}
+    amended_id = bytes.fromhex(body.replaces) if body.replaces else None
     await context.once(
         "propose",
         lambda keep: client.propose(
@@ -128,12 +136,12 @@ async def propose(context: Context, request: Request) -> details.Details:
             body.end_ms,
             terms=terms,
             currency=currency,
-            replaces=old,
-            identifier=made,
+            replaces=amended_id,
+            identifier=agreement_id,
             keep=keep,
         ),
     )
-    return await _details(context, made)
+    return await _load_details(context, agreement_id)
 
 
 async def sign(context: Context, request: Request) -> details.Details:
@@ -148,14 +156,14 @@ async def decline(context: Context, request: Request) -> details.Details:
 
 async def move(context: Context, request: Request) -> details.Details:
     body: Move = request.value
-    given = (
+    move_arguments = (
         context.session,
         _id(request),
         body.transition,
         body.arguments,
         inputs.attestation_ids(body.attestations),
     )
-    await context.once("move", lambda keep: client.move(*given, moves=body.moves, keep=keep))
+    await context.once("move", lambda keep: client.move(*move_arguments, moves=body.moves, keep=keep))
     return await show(context, request)
 
 
@@ -164,7 +172,7 @@ async def settle(context: Context, request: Request) -> details.Details:
     return await show(context, request)
 
 
-_ONE: Final = details.Details
+_DETAILS: Final = details.Details
 ROUTES: Final = Routes(
     permissions={
         "read": "Read the institution's agreements.",
@@ -180,7 +188,7 @@ ROUTES: Final = Routes(
         Route(
             "GET", "agreements", list_agreements, "read", "List agreements.", returns=list[details.Summary]
         ),
-        Route("GET", "agreements/{id}", show, "read", "Show an agreement.", returns=_ONE),
+        Route("GET", "agreements/{id}", show, "read", "Show an agreement.", returns=_DETAILS),
         Route("GET", "options", proposal_options, "sign", "List what a proposal can use.", returns=Options),
         Route(
             "POST",
@@ -198,12 +206,16 @@ ROUTES: Final = Routes(
             "sign",
             "Propose an agreement.",
             body=Proposal,
-            returns=_ONE,
+            returns=_DETAILS,
             status=201,
         ),
-        Route("POST", "agreements/{id}/sign", sign, "sign", "Sign a proposal.", returns=_ONE),
-        Route("POST", "agreements/{id}/decline", decline, "sign", "Decline a proposal.", returns=_ONE),
-        Route("POST", "agreements/{id}/moves", move, "move", "Make a transition.", body=Move, returns=_ONE),
-        Route("POST", "agreements/{id}/settle", settle, "move", "Collect or return payments.", returns=_ONE),
+        Route("POST", "agreements/{id}/sign", sign, "sign", "Sign a proposal.", returns=_DETAILS),
+        Route("POST", "agreements/{id}/decline", decline, "sign", "Decline a proposal.", returns=_DETAILS),
+        Route(
+            "POST", "agreements/{id}/moves", move, "move", "Make a transition.", body=Move, returns=_DETAILS
+        ),
+        Route(
+            "POST", "agreements/{id}/settle", settle, "move", "Collect or return payments.", returns=_DETAILS
+        ),
     ),
 )

@@ -84,7 +84,7 @@ CONFIRMED_DAYS: Final = 30
 NOTHING: Final[Mapping[bytes, bytes]] = {}
 
 _RULES: Final = Registry((*CONTRACTS, contract.CONTRACT))
-_PEOPLE: Final = (identity.IDENTITIES.prefix, identity.KEYS.prefix)
+_IDENTITY_PREFIXES: Final = (identity.IDENTITIES.prefix, identity.KEYS.prefix)
 _SOURCES: Final[WeakKeyDictionary[Session, Remembering]] = WeakKeyDictionary()
 
 Letter = tuple[LetterKind, bytes, bytes]
@@ -118,11 +118,18 @@ async def cover(
     Raises:
         Refused: `claims.place_taken` if this version already exists.
     """
-    shown = card.history if isinstance(text, EarlierCards) else card.shown
-    place, sealed_text = shown.place(version), private_data.seal(shown.text_key, text)
-    body = contract.Cover(place, shown.reading_key(version).public, letter_digest(sealed_text))
-    left = [(contract.COVERAGE_LETTER, session.identity + place, sealed_text)]
-    return await _submit_with_private_data(session, [operation("claims.cover", body)], left, keep=keep)
+    presented_card = card.history if isinstance(text, EarlierCards) else card.shown
+    version_name, sealed_text = (
+        presented_card.place(version),
+        private_data.seal(presented_card.text_key, text),
+    )
+    body = contract.Cover(
+        version_name, presented_card.reading_key(version).public, letter_digest(sealed_text)
+    )
+    private_items = [(contract.COVERAGE_LETTER, session.identity + version_name, sealed_text)]
+    return await _submit_with_private_data(
+        session, [operation("claims.cover", body)], private_items, keep=keep
+    )
 
 
 async def coverage(session: Session, shown: PresentedCard, known: int = 0) -> tuple[int, CoverText] | None:
@@ -138,23 +145,23 @@ async def coverage(session: Session, shown: PresentedCard, known: int = 0) -> tu
     Raises:
         Refused: `claims.unreadable`, `letters.*`, `erasure.erased`.
     """
-    found = None
+    latest_version = None
     while True:
-        places = [(shown.payer, shown.place(known + ahead)) for ahead in range(VERSIONS_AHEAD)]
-        raw = await session.rpc.states([COVERAGES.key(*place) for place in places])
-        standing = [one for one in raw if one is not None]
-        if standing:
-            known += len(standing)
-            found = known - 1
-        if len(standing) < VERSIONS_AHEAD:
+        key_parts = [(shown.payer, shown.place(known + offset)) for offset in range(VERSIONS_AHEAD)]
+        raw_entries = await session.rpc.states([COVERAGES.key(*parts) for parts in key_parts])
+        existing_entries = [raw_entry for raw_entry in raw_entries if raw_entry is not None]
+        if existing_entries:
+            known += len(existing_entries)
+            latest_version = known - 1
+        if len(existing_entries) < VERSIONS_AHEAD:
             break
-    if found is None:
+    if latest_version is None:
         return None
-    place, key = shown.payer + shown.place(found), shown.reading_key(found)
-    letter = await letters.fetch(session, (), contract.COVERAGE_LETTER, place, key)
-    text = private_data.unseal(shown.text_key, letter, CoverText)
+    state_key, reading_key = shown.payer + shown.place(latest_version), shown.reading_key(latest_version)
+    ciphertext = await letters.fetch(session, (), contract.COVERAGE_LETTER, state_key, reading_key)
+    text = private_data.unseal(shown.text_key, ciphertext, CoverText)
     await require_not_erased(session, text.person)
-    return found, text
+    return latest_version, text
 
 
 async def earlier_cards(session: Session, card: Card) -> list[Card]:
@@ -173,10 +180,11 @@ async def earlier_cards(session: Session, card: Card) -> list[Card]:
     (raw,) = await session.rpc.states([COVERAGES.key(card.payer, history.place(0))])
     if raw is None:
         return []
-    place = card.payer + history.place(0)
-    letter = await letters.fetch(session, (), contract.COVERAGE_LETTER, place, history.reading_key(0))
+    state_key = card.payer + history.place(0)
+    ciphertext = await letters.fetch(session, (), contract.COVERAGE_LETTER, state_key, history.reading_key(0))
     return [
-        Card(card.payer, one) for one in private_data.unseal(history.text_key, letter, EarlierCards).secrets
+        Card(card.payer, secret)
+        for secret in private_data.unseal(history.text_key, ciphertext, EarlierCards).secrets
     ]
 
 
@@ -193,17 +201,21 @@ async def payer_of(session: Session, look: bytes) -> PresentedCard:
         Refused: `claims.unknown_card`.
     """
     payers = await institutions_of(session.rpc)
-    first = PresentedCard(bytes(ID_BYTES), look).place(0)
-    raw = await session.rpc.states([COVERAGES.key(one, first) for one in payers])
-    opened = [(COVERAGES.decode(one).since_ms, who) for one, who in zip(raw, payers, strict=True) if one]
-    if not opened:
+    first_version_name = PresentedCard(bytes(ID_BYTES), look).place(0)
+    raw_entries = await session.rpc.states([COVERAGES.key(payer, first_version_name) for payer in payers])
+    issuers = [
+        (COVERAGES.decode(raw_entry).since_ms, payer)
+        for raw_entry, payer in zip(raw_entries, payers, strict=True)
+        if raw_entry
+    ]
+    if not issuers:
         raise UNKNOWN_CARD("no institution in this network has issued it")
     # Any institution that has seen the code could write a coverage under the same name, but only after the payer.
-    return PresentedCard(min(opened)[1], look)
+    return PresentedCard(min(issuers)[1], look)
 
 
 async def point_of(session: Session, provider: bytes, claim: bytes | None = None) -> bytes:
-    """Return a provider's public point, which changes when the provider replaces its keys.
+    """Return a provider's public key (a group point), which changes when the provider replaces its keys.
 
     Args:
         provider: The provider's id.
@@ -215,15 +227,17 @@ async def point_of(session: Session, provider: bytes, claim: bytes | None = None
     Raises:
         Refused: `claims.not_an_institution`, `identity.unknown`.
     """
-    known = await session.identity_of(provider)  # A cached entry might have the former point.
-    if known.author_point is None:
+    provider_identity = await session.identity_of(provider)  # A cached entry might have the former point.
+    if provider_identity.author_point is None:
         raise contract.NOT_AN_INSTITUTION(provider.hex())
-    former = [] if claim is None else await former_keys(session, provider, known)
-    state = (await look(session, [claim]))[0] if claim is not None and former else None
-    earlier = (
-        one.author_point for one in former if state is not None and state.submitted_ms <= one.replaced_ms
+    replaced_keys = [] if claim is None else await former_keys(session, provider, provider_identity)
+    state = (await look(session, [claim]))[0] if claim is not None and replaced_keys else None
+    earlier_points = (
+        replaced_key.author_point
+        for replaced_key in replaced_keys
+        if state is not None and state.submitted_ms <= replaced_key.replaced_ms
     )
-    return next(earlier, None) or known.author_point
+    return next(earlier_points, None) or provider_identity.author_point
 
 
 async def view_of(session: Session, card: Card, provider: bytes, claim: bytes | None = None) -> ProviderView:
@@ -358,12 +372,14 @@ async def submit(
     """
     payer = await identity_of(session, view.payer)
     claim = view.claim(number)
-    covered_by = view.reference if await shared_version(session) >= REFERENCE_VERSION_MIN else view.look
-    letter = private_data.seal(
-        view.claim_text_key(claim), text, private_data.hint(payer.encryption_key, covered_by)
+    coverage_reference = (
+        view.reference if await shared_version(session) >= REFERENCE_VERSION_MIN else view.look
     )
-    lines = text.marks()
-    before = [] if handed is None else [operation("claims.confirm", handed.body)]
+    ciphertext = private_data.seal(
+        view.claim_text_key(claim), text, private_data.hint(payer.encryption_key, coverage_reference)
+    )
+    nullifiers = text.marks()
+    confirm_operations = [] if handed is None else [operation("claims.confirm", handed.body)]
     evidence = evidence if handed is None else evidence_of(handed, session.identity)
     body = contract.Submit(
         claim=claim,
@@ -371,25 +387,35 @@ async def submit(
         payer=view.payer,
         use=text.bill.use,
         key=view.claim_reading_key(claim).public,
-        text=letter_digest(letter),
-        lines=lines,
+        text=letter_digest(ciphertext),
+        lines=nullifiers,
         after=after,
         corrects=corrects,
         uses=list(uses),
         evidence=evidence,
     )
-    named = [claim, *(one for one in (after, corrects and corrects.claim) if one)]
-    asked = [CLAIMS.key(one) for one in (*named, *(used.authorisation for used in uses))]
-    asked += [SETTLED.key(claim), *(LINES.key(session.identity, line) for line in lines)]
-    acts = [*before, operation("claims.submit", body)]
-    made = {} if is_seen or evidence is None else _made(session, evidence)
+    claim_ids = [claim, *(claim_id for claim_id in (after, corrects and corrects.claim) if claim_id)]
+    prefetch_keys = [
+        CLAIMS.key(claim_id) for claim_id in (*claim_ids, *(usage.authorisation for usage in uses))
+    ]
+    prefetch_keys += [
+        SETTLED.key(claim),
+        *(LINES.key(session.identity, nullifier) for nullifier in nullifiers),
+    ]
+    operations = [*confirm_operations, operation("claims.submit", body)]
+    state_overrides = {} if is_seen or evidence is None else _expected_evidence(session, evidence)
     await _submit_with_private_data(
-        session, acts, [(contract.CLAIM_LETTER, claim, letter)], asked, made, keep=keep
+        session,
+        operations,
+        [(contract.CLAIM_LETTER, claim, ciphertext)],
+        prefetch_keys,
+        state_overrides,
+        keep=keep,
     )
     # The claim is on the ledger, so a failure must not fail this call. `privacy.account` then reports the claim.
     with suppress(Refused):
-        if patient is None and (covered := await coverage(session, view)) is not None:
-            patient = covered[1].person
+        if patient is None and (latest_coverage := await coverage(session, view)) is not None:
+            patient = latest_coverage[1].person
         await log_disclosure(session, disclosure_of(claim, view.payer), [] if patient is None else [patient])
     return claim
 
@@ -432,11 +458,11 @@ async def answer(
     Raises:
         Refused: `claims.not_the_payer`, `claims.answered_before`.
     """
-    letter = private_data.seal(view.claim_text_key(claim), reply)
-    body = contract.Answer(claim, outcome or reply.reply.outcome, letter_digest(letter), list(units))
-    left = [(contract.REPLY_LETTER, claim, letter)]
+    ciphertext = private_data.seal(view.claim_text_key(claim), reply)
+    body = contract.Answer(claim, outcome or reply.reply.outcome, letter_digest(ciphertext), list(units))
+    private_items = [(contract.REPLY_LETTER, claim, ciphertext)]
     return await _submit_with_private_data(
-        session, [operation("claims.answer", body)], left, [CLAIMS.key(claim)], keep=keep
+        session, [operation("claims.answer", body)], private_items, [CLAIMS.key(claim)], keep=keep
     )
 
 
@@ -458,10 +484,10 @@ async def appeal(
         Refused: `claims.unknown`, `claims.not_the_provider`, `claims.not_denied`, `claims.no_authorisation`,
             `claims.units_used_up`, `claims.billed_before`, `claims.later_payer`, and as `Session.submit`.
     """
-    letter = private_data.seal(view.claim_text_key(claim), AppealText(reason))
-    body = contract.Appeal(claim, letter_digest(letter))
+    ciphertext = private_data.seal(view.claim_text_key(claim), AppealText(reason))
+    body = contract.Appeal(claim, letter_digest(ciphertext))
     return await _submit_with_private_data(
-        session, [operation("claims.appeal", body)], [(contract.APPEAL_LETTER, claim, letter)], keep=keep
+        session, [operation("claims.appeal", body)], [(contract.APPEAL_LETTER, claim, ciphertext)], keep=keep
     )
 
 
@@ -512,17 +538,17 @@ async def pay(
     Raises:
         Refused: `claims.paid_before`, `claims.not_granted`, `claims.unpaid`.
     """
-    readers = await asyncio.gather(*(identity_of(session, one) for one in (provider, session.identity)))
-    sent: codec.Wire = text
+    readers = await asyncio.gather(*(identity_of(session, party) for party in (provider, session.identity)))
+    remittance_text: codec.Wire = text
     if looks is not None and await shared_version(session) >= REFERENCE_VERSION_MIN:
-        sent = private_data.lock_names(text, looks)
-    letter = private_data.seal_for([one.encryption_key for one in readers], sent)
-    body = contract.Pay(payment, provider, list(entries), letter_digest(letter), money)
-    asked = [CLAIMS.key(entry.claim) for entry in entries]
-    left = [(contract.PAYMENT_LETTER, payment, letter)]
-    moved = {} if money is None else _moved(session, payment, provider, money)
+        remittance_text = private_data.lock_names(text, looks)
+    ciphertext = private_data.seal_for([reader.encryption_key for reader in readers], remittance_text)
+    body = contract.Pay(payment, provider, list(entries), letter_digest(ciphertext), money)
+    prefetch_keys = [CLAIMS.key(entry.claim) for entry in entries]
+    private_items = [(contract.PAYMENT_LETTER, payment, ciphertext)]
+    state_overrides = {} if money is None else _expected_payment(session, payment, provider, money)
     return await _submit_with_private_data(
-        session, [operation("claims.pay", body)], left, asked, moved, keep=keep
+        session, [operation("claims.pay", body)], private_items, prefetch_keys, state_overrides, keep=keep
     )
 
 
@@ -555,11 +581,13 @@ async def finish(session: Session, unfinished: Unfinished, keep: Keep | None = N
         Refused: as `Outbox.resubmit`.
     """
     outbox = Outbox[Unfinished](session, keep)
-    done = await outbox.resubmit(unfinished)
+    commit_result = await outbox.resubmit(unfinished)
     kinds = contract.CONTRACT.letters
-    await _leave(session, [(kinds[kind], place, text) for kind, place, text in unfinished.letters])
+    await _deliver_private_data(
+        session, [(kinds[kind], state_key, text) for kind, state_key, text in unfinished.letters]
+    )
     await outbox.complete()
-    return done
+    return commit_result
 
 
 # --- queries ----------------------------------------------------------------------------------------------------------
@@ -598,12 +626,12 @@ async def still_active(session: Session, claims: Sequence[bytes]) -> list[bytes]
     Returns:
         The ids of the claims that have not been denied, voided or replaced, in order.
     """
-    found = []
+    active_ids = []
     for claim, state in zip(claims, await look(session, claims) if claims else [], strict=True):
-        record = None if state else await settled(session, claim)
-        if (state and contract.is_active(state)) or (record and record.state in ("granted", "paid")):
-            found.append(claim)
-    return found
+        settlement = None if state else await settled(session, claim)
+        if (state and contract.is_active(state)) or (settlement and settlement.state in ("granted", "paid")):
+            active_ids.append(claim)
+    return active_ids
 
 
 async def billed_before(session: Session, claim: bytes, state: Claim) -> list[bytes]:
@@ -616,9 +644,18 @@ async def billed_before(session: Session, claim: bytes, state: Claim) -> list[by
     Returns:
         The ids, or an empty list if there are none.
     """
-    found = await session.rpc.states([LINES.key(state.provider, line) for line in dict.fromkeys(state.lines)])
-    lists = [LINES.decode(raw).claims for raw in found if raw is not None]
-    return list(dict.fromkeys(one for some in lists if claim in some for one in some[: some.index(claim)]))
+    raw_entries = await session.rpc.states(
+        [LINES.key(state.provider, nullifier) for nullifier in dict.fromkeys(state.lines)]
+    )
+    claim_lists = [LINES.decode(raw).claims for raw in raw_entries if raw is not None]
+    return list(
+        dict.fromkeys(
+            earlier_id
+            for claim_list in claim_lists
+            if claim in claim_list
+            for earlier_id in claim_list[: claim_list.index(claim)]
+        )
+    )
 
 
 async def bill_of(session: Session, view: ProviderView, claim: bytes) -> BillText:
@@ -634,8 +671,8 @@ async def bill_of(session: Session, view: ProviderView, claim: bytes) -> BillTex
     Raises:
         Refused: `letters.*`, `claims.unreadable`.
     """
-    letter = await letters.fetch(session, (), contract.CLAIM_LETTER, claim, view.claim_reading_key(claim))
-    return private_data.unseal(view.claim_text_key(claim), letter[private_data.HINT_BYTES :], BillText)
+    ciphertext = await letters.fetch(session, (), contract.CLAIM_LETTER, claim, view.claim_reading_key(claim))
+    return private_data.unseal(view.claim_text_key(claim), ciphertext[private_data.HINT_BYTES :], BillText)
 
 
 async def reply_of(session: Session, view: ProviderView, claim: bytes) -> SignedReply:
@@ -651,8 +688,8 @@ async def reply_of(session: Session, view: ProviderView, claim: bytes) -> Signed
     Raises:
         Refused: as `bill_of`.
     """
-    letter = await letters.fetch(session, (), contract.REPLY_LETTER, claim, view.claim_reading_key(claim))
-    return private_data.unseal(view.claim_text_key(claim), letter, SignedReply)
+    ciphertext = await letters.fetch(session, (), contract.REPLY_LETTER, claim, view.claim_reading_key(claim))
+    return private_data.unseal(view.claim_text_key(claim), ciphertext, SignedReply)
 
 
 async def appeal_of(session: Session, view: ProviderView, claim: bytes) -> AppealText:
@@ -668,8 +705,10 @@ async def appeal_of(session: Session, view: ProviderView, claim: bytes) -> Appea
     Raises:
         Refused: as `bill_of`.
     """
-    letter = await letters.fetch(session, (), contract.APPEAL_LETTER, claim, view.claim_reading_key(claim))
-    return private_data.unseal(view.claim_text_key(claim), letter, AppealText)
+    ciphertext = await letters.fetch(
+        session, (), contract.APPEAL_LETTER, claim, view.claim_reading_key(claim)
+    )
+    return private_data.unseal(view.claim_text_key(claim), ciphertext, AppealText)
 
 
 async def payment_of(session: Session, payment: bytes, looks: Sequence[bytes | None] = ()) -> PaymentText:
@@ -685,14 +724,14 @@ async def payment_of(session: Session, payment: bytes, looks: Sequence[bytes | N
     Raises:
         Refused: as `bill_of`.
     """
-    letter = await letters.fetch(session, (), contract.PAYMENT_LETTER, payment)
+    ciphertext = await letters.fetch(session, (), contract.PAYMENT_LETTER, payment)
     try:
-        return private_data.unseal_for(session.wallet, letter, PaymentText)
+        return private_data.unseal_for(session.wallet, ciphertext, PaymentText)
     except Refused as refusal:
         if refusal.code != "claims.unreadable":
             raise
-    locked = private_data.unseal_for(session.wallet, letter, private_data.LockedPaymentText)
-    return private_data.unlock_names(locked, looks)
+    locked_text = private_data.unseal_for(session.wallet, ciphertext, private_data.LockedPaymentText)
+    return private_data.unlock_names(locked_text, looks)
 
 
 async def require_signed(session: Session, answer: SignedReply, payer: bytes) -> None:
@@ -705,8 +744,14 @@ async def require_signed(session: Session, answer: SignedReply, payer: bytes) ->
     Raises:
         Refused: `claims.not_signed`.
     """
-    by = await CertifiedState(_source(session)).judge(lambda state: identity.KEYS.get(state, answer.key))
-    if by is None or by.identity != payer or not private_data.is_signed(answer, session.chain_id):
+    key_owner = await CertifiedState(_source(session)).judge(
+        lambda state: identity.KEYS.get(state, answer.key)
+    )
+    if (
+        key_owner is None
+        or key_owner.identity != payer
+        or not private_data.is_signed(answer, session.chain_id)
+    ):
         raise NOT_SIGNED(answer.claim.hex())
 
 
@@ -734,10 +779,12 @@ async def identity_of(session: Session, who: bytes) -> identity.Identity:
     Raises:
         Refused: `identity.unknown`.
     """
-    found = await CertifiedState(_source(session)).judge(lambda state: identity.IDENTITIES.get(state, who))
-    if found is None:
+    identity_record = await CertifiedState(_source(session)).judge(
+        lambda state: identity.IDENTITIES.get(state, who)
+    )
+    if identity_record is None:
         raise Refused("identity.unknown", who.hex())
-    return found
+    return identity_record
 
 
 # --- internals --------------------------------------------------------------------------------------------------------
@@ -747,20 +794,22 @@ def _source(session: Session) -> Remembering:
     """Return the session's state source, which caches identities and keys."""
     source = _SOURCES.get(session)
     if source is None:
-        source = _SOURCES[session] = Remembering(session.rpc, _PEOPLE)
+        source = _SOURCES[session] = Remembering(session.rpc, _IDENTITY_PREFIXES)
     return source
 
 
-def _moved(session: Session, name: bytes, provider: bytes, money: contract.Money) -> dict[bytes, bytes]:
+def _expected_payment(
+    session: Session, payment_id: bytes, provider: bytes, money: contract.Money
+) -> dict[bytes, bytes]:
     """Return the payment attestation that another operation in the same transaction will make, for the dry run."""
-    subject = payment_subject(money.currency, provider, money.amount, name)
+    subject = payment_subject(money.currency, provider, money.amount, payment_id)
     return {FACTS.key(PAID.code, session.identity, subject): codec.encode(Fact(codec.UINT_MAX))}
 
 
-def _made(session: Session, evidence: contract.Evidence) -> dict[bytes, bytes]:
+def _expected_evidence(session: Session, evidence: contract.Evidence) -> dict[bytes, bytes]:
     """Return the evidence attestation that another operation in the same transaction will make, for the dry run."""
-    is_own = evidence.maker == session.identity
-    subject = evidence.subject if is_own else meant_for(session.identity, evidence.subject)
+    is_sender_maker = evidence.maker == session.identity
+    subject = evidence.subject if is_sender_maker else meant_for(session.identity, evidence.subject)
     key = FACTS.key(FactKind(evidence.name).code, evidence.maker, subject)
     return {key: codec.encode(Fact(codec.UINT_MAX))}
 
@@ -768,28 +817,32 @@ def _made(session: Session, evidence: contract.Evidence) -> dict[bytes, bytes]:
 async def _submit_with_private_data(
     session: Session,
     operations: Sequence[Operation],
-    left: Iterable[Letter] = (),
-    asked: Sequence[bytes] = (),
-    beside: Mapping[bytes, bytes] = NOTHING,
+    private_items: Iterable[Letter] = (),
+    prefetch_keys: Sequence[bytes] = (),
+    state_overrides: Mapping[bytes, bytes] = NOTHING,
     keep: Keep | None = None,
 ) -> Committed:
     """Dry-run and submit the operations, then deliver their private data.
 
-    `asked` lists state keys to prefetch in one request. `beside` holds state entries that another operation in the
+    `prefetch_keys` lists state keys to prefetch in one request. `state_overrides` holds state entries that another operation in the
     same transaction will create.
     """
     time_ms = await session.tip_ms()
-    keys = list(dict.fromkeys(asked))
-    known = dict(zip(keys, await session.rpc.states(keys), strict=True)) if keys else {}
-    state = CertifiedState(_source(session), {**known, **beside})
+    keys = list(dict.fromkeys(prefetch_keys))
+    prefetched_state = dict(zip(keys, await session.rpc.states(keys), strict=True)) if keys else {}
+    state = CertifiedState(_source(session), {**prefetched_state, **state_overrides})
     await rehearse(session, _RULES, operations, state, time_ms)
-    texts, outbox = list(left), Outbox[Unfinished](session, keep)
-    named = tuple((contract.CONTRACT.letters.index(kind), place, text) for kind, place, text in texts)
-    done = await outbox.submit(operations, lambda raw: Unfinished(raw, named))
-    await _leave(session, texts)
+    item_list, outbox = list(private_items), Outbox[Unfinished](session, keep)
+    stored_items = tuple(
+        (contract.CONTRACT.letters.index(kind), state_key, text) for kind, state_key, text in item_list
+    )
+    commit_result = await outbox.submit(operations, lambda raw: Unfinished(raw, stored_items))
+    await _deliver_private_data(session, item_list)
     await outbox.complete()
-    return done
+    return commit_result
 
 
-async def _leave(session: Session, texts: Iterable[Letter]) -> None:
-    await asyncio.gather(*(deliver(session, (), kind, place, text) for kind, place, text in texts))
+async def _deliver_private_data(session: Session, private_items: Iterable[Letter]) -> None:
+    await asyncio.gather(
+        *(deliver(session, (), kind, state_key, text) for kind, state_key, text in private_items)
+    )

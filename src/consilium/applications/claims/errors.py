@@ -145,7 +145,7 @@ NOT_COVERED: Final = Refusal(
 )
 NOT_PERMITTED: Final = Refusal(
     "claims.not_permitted",
-    "The caller lacks the permission for this transaction, or its patient is erased or has denied the caller.",
+    "You lack the permission for this transaction, or the patient has been erased or has denied you access.",
     "Ask the operator for the permission that the message names, or let a colleague handle this patient.",
 )
 NOT_SIGNED: Final = Refusal(

@@ -22,14 +22,14 @@ async def estimate(
 def estimate_under(plan: Plan, code: str, price: int) -> Estimate:
     """Return the patient's share of one unit of a service. `portal/benefits.ts` must give the same result."""
     index = plan.entry_for((code,))
-    if index is None or not (entry := plan.services[index]).pays_percent:
+    if index is None or not (plan_service := plan.services[index]).pays_percent:
         return Estimate(price, price)
-    allowed = price if entry.price_per_unit is None else min(price, entry.price_per_unit)
+    allowed = price if plan_service.price_per_unit is None else min(price, plan_service.price_per_unit)
 
     def share(deductible_left: int) -> int:
-        deductible = 0 if entry.before_deductible else min(allowed, deductible_left)
-        copay = min(allowed - deductible, entry.copay_per_line + entry.copay_per_unit)
-        total = deductible + copay + (allowed - deductible - copay) * (100 - entry.pays_percent) // 100
+        deductible = 0 if plan_service.before_deductible else min(allowed, deductible_left)
+        copay = min(allowed - deductible, plan_service.copay_per_line + plan_service.copay_per_unit)
+        total = deductible + copay + (allowed - deductible - copay) * (100 - plan_service.pays_percent) // 100
         return total if plan.patient_pays_at_most is None else min(total, plan.patient_pays_at_most)
 
     return Estimate(share(0), share(plan.deductible))

@@ -19,7 +19,7 @@ def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[s
     tables = ClaimsTables(transaction)
     for cover in tables.covers_of(patient):
         yield "coverages", {"payer": cover.view.payer, "coverage": _with_text(cover.text.cover)}
-        for history in tables.moved(cover.view.look):
+        for history in tables.imported_histories(cover.view.look):
             yield (
                 "histories",
                 {"payer": history.payer, "made_ms": history.made_ms, "bundle": _text(history.bundle)},
@@ -46,12 +46,15 @@ def account(transaction: DatabaseTransaction, patient: bytes) -> Iterator[Disclo
     owner = tables.setting("owner")
     for cover in tables.covers_of(patient):
         claims = tables.on_cover(cover.view.look)
-        yield from (disclosure_of(one.id, one.payer) for one in claims if one.provider == owner)
+        yield from (disclosure_of(claim.id, claim.payer) for claim in claims if claim.provider == owner)
 
 
 def _with_text(value: Struct) -> dict[str, object]:
     """Return a value's fields, with its source document as text."""
-    return {name: _text(one) if name == "document" else one for name, one in asdict(value).items()}
+    return {
+        name: _text(field_value) if name == "document" else field_value
+        for name, field_value in asdict(value).items()
+    }
 
 
 def _text(document: bytes) -> str:

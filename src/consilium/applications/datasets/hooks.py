@@ -1,4 +1,4 @@
-"""The hook with which another application's demo shows a sale of data (`appkit.hooks`)."""
+"""Let another application's demo show a dataset sale, through a hook from `appkit.hooks`."""
 
 from __future__ import annotations
 

@@ -112,14 +112,14 @@ async def gateways(session: Session, institution: bytes) -> list[KnownGateway]:
     Returns:
         Each gateway's id, its anchoring state and whether it is suspended.
     """
-    found = []
-    async for item in events_of(session.rpc, (contract.BEGAN.name,), institution):
-        gateway = item.event.subjects[-1]
-        known = await session.state(contract.GATEWAYS, gateway)
-        if known is not None:
-            who = await session.identity_of(gateway)
-            found.append(KnownGateway(gateway, known, who.status != "active"))
-    return found
+    known_gateways = []
+    async for event_entry in events_of(session.rpc, (contract.BEGAN.name,), institution):
+        gateway = event_entry.event.subjects[-1]
+        anchor_state = await session.state(contract.GATEWAYS, gateway)
+        if anchor_state is not None:
+            gateway_identity = await session.identity_of(gateway)
+            known_gateways.append(KnownGateway(gateway, anchor_state, gateway_identity.status != "active"))
+    return known_gateways
 
 
 # --- plans and alerts -------------------------------------------------------------------------------------------------
@@ -227,8 +227,8 @@ async def closing(session: Session, look: bytes) -> contract.Looked | None:
     Returns:
         The data of the closing event, or None.
     """
-    async for item in events_of(session.rpc, (contract.CLOSED.name,), look):
-        return codec.decode(item.event.data, contract.Looked, 1_024)
+    async for event_entry in events_of(session.rpc, (contract.CLOSED.name,), look):
+        return codec.decode(event_entry.event.data, contract.Looked, 1_024)
     return None
 
 
@@ -243,8 +243,11 @@ async def asked(session: Session, who: bytes, after: Cursor = BEFORE_ALL) -> tup
         The alerts' ids, and the position to pass as `after` next time.
     """
     cursor = EventCursor(session.rpc, (contract.FLAGGED.name,), who, after=after)
-    found = [codec.decode(item.event.data, contract.Looked, 1_024).look async for item in cursor.read()]
-    return found, cursor.position
+    alert_ids = [
+        codec.decode(event_entry.event.data, contract.Looked, 1_024).look
+        async for event_entry in cursor.read()
+    ]
+    return alert_ids, cursor.position
 
 
 async def _act(session: Session, name: str, body: codec.Wire) -> Committed:

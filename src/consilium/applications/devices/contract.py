@@ -37,7 +37,9 @@ from consilium.ledger.api import Digest, OperationContext, StateReader, Tag, cod
 MINUTE_MS: Final = 60_000
 MINUTE_MAX: Final = codec.UINT_MAX // MINUTE_MS
 RESPONDERS_MAX: Final = 6
-"""An event has at most eight subjects: the alert, the institution and the responders."""
+"""The maximum number of responders in a plan. An event has at most eight subjects, and the alert and the institution
+take two of them.
+"""
 TURN_MINUTES_MAX: Final = 7 * 24 * 60
 
 MINUTES: Final = fields.Why(
@@ -249,15 +251,15 @@ CLOSED: Final = EventKind("devices.closed", Looked)
 # --- queries ----------------------------------------------------------------------------------------------------------
 
 
-def minute_leaf(first: int, last: int, root: bytes) -> bytes:
+def minute_leaf(first_minute: int, last_minute: int, root: bytes) -> bytes:
     """Return the 32-byte leaf hash for a range of minutes in a gateway's history tree."""
-    said = _MINUTE.digest(first.to_bytes(8, "big"), last.to_bytes(8, "big"), root)
-    return merkle.leaf_hash(said)
+    range_digest = _MINUTE.digest(first_minute.to_bytes(8, "big"), last_minute.to_bytes(8, "big"), root)
+    return merkle.leaf_hash(range_digest)
 
 
-def history_of(known: Gateway | None) -> Digest:
-    """The root over all minutes that a gateway has anchored."""
-    return merkle.EMPTY_ROOT if known is None else _range_of(known).root()
+def history_of(gateway: Gateway | None) -> Digest:
+    """Return the Merkle root over all minutes that a gateway has anchored."""
+    return merkle.EMPTY_ROOT if gateway is None else _range_of(gateway).root()
 
 
 def rules_digest(salt: bytes, rules: str) -> Digest:
@@ -265,18 +267,18 @@ def rules_digest(salt: bytes, rules: str) -> Digest:
     return _RULES.digest(salt, rules.encode())
 
 
-def turn_of(look: Look, time_ms: int) -> int:
+def turn_of(alert: Look, time_ms: int) -> int:
     """Return the index of the current responder at `time_ms`. The last responder's turn never ends."""
-    passed = max(0, time_ms - look.flagged_ms) // (look.minutes * MINUTE_MS)
-    return min(passed, len(look.responders) - 1)
+    elapsed_turns = max(0, time_ms - alert.flagged_ms) // (alert.minutes * MINUTE_MS)
+    return min(elapsed_turns, len(alert.responders) - 1)
 
 
-def matches_responder(state: StateReader, who: bytes, responder: bytes) -> bool:
-    """Return whether `who` is the responder, works for it or belongs to it as a team member."""
+def matches_responder(state: StateReader, actor: bytes, responder: bytes) -> bool:
+    """Return whether `actor` is the responder, works for that institution or is a member of that team."""
     return (
-        who == responder
-        or attestation.institution_of(state, who) == responder
-        or responder in teams.teams_of(state, who)
+        actor == responder
+        or attestation.institution_of(state, actor) == responder
+        or responder in teams.teams_of(state, actor)
     )
 
 
@@ -287,40 +289,44 @@ def _anchor(body: Anchor, context: OperationContext) -> None:
     sender = identity.require(context.state, context.sender)
     if sender.kind not in (identity.INSTITUTION, identity.APPLICATION):
         raise NOT_A_GATEWAY(context.sender.hex())
-    known = GATEWAYS.get(context.state, context.sender)
-    if known is not None and known.last == body.last and history_of(known) == body.history:
+    gateway = GATEWAYS.get(context.state, context.sender)
+    if gateway is not None and gateway.last == body.last and history_of(gateway) == body.history:
         return  # a retry after a lost response
-    if body.last < body.first or (known is not None and body.first <= known.last):
-        raise ANCHORED_ALREADY(f"minute {body.first}" + (f"; the newest is {known.last}" if known else ""))
+    if body.last < body.first or (gateway is not None and body.first <= gateway.last):
+        raise ANCHORED_ALREADY(
+            f"minute {body.first}" + (f"; the newest is {gateway.last}" if gateway else "")
+        )
     if body.last * MINUTE_MS > context.time_ms + MINUTE_MS:
         raise CLOCK_AHEAD(
             f"minute {body.last} begins at {body.last * MINUTE_MS} ms; it is {context.time_ms} ms"
         )
-    before = merkle.MountainRange() if known is None else _range_of(known)
-    grown = before.append(minute_leaf(body.first, body.last, body.root))
-    if grown.root() != body.history:
-        raise OTHER_HISTORY(f"after {before.count} anchored roots")
-    since = body.first if known is None else known.since
-    missing = 0 if known is None else known.missing + body.first - known.last - 1
+    old_tree = merkle.MountainRange() if gateway is None else _range_of(gateway)
+    new_tree = old_tree.append(minute_leaf(body.first, body.last, body.root))
+    if new_tree.root() != body.history:
+        raise OTHER_HISTORY(f"after {old_tree.count} anchored roots")
+    first_minute = body.first if gateway is None else gateway.since
+    missing_minutes = 0 if gateway is None else gateway.missing + body.first - gateway.last - 1
     GATEWAYS.put(
-        context.state, Gateway(since, body.last, missing, grown.count, list(grown.peaks)), context.sender
+        context.state,
+        Gateway(first_minute, body.last, missing_minutes, new_tree.count, list(new_tree.peaks)),
+        context.sender,
     )
-    if known is None:
-        told = dict.fromkeys((sender.sponsor or context.sender, context.sender))
-        BEGAN.emit(context, list(told), Began(since))
+    if gateway is None:
+        subjects = dict.fromkeys((sender.sponsor or context.sender, context.sender))
+        BEGAN.emit(context, list(subjects), Began(first_minute))
 
 
 def _plan(body: Plan, context: OperationContext) -> None:
     institution = _institution(context)
     if identity.require(context.state, context.sender).kind == identity.APPLICATION:
         raise NOT_YOURS("a gateway cannot create or change plans")
-    known = PLANS.get(context.state, body.plan)
-    if known is not None and known.institution != institution:
+    existing_plan = PLANS.get(context.state, body.plan)
+    if existing_plan is not None and existing_plan.institution != institution:
         raise ID_TAKEN(body.plan.hex())
     if len(set(body.responders)) < len(body.responders):
         raise BAD_PLAN()
     if not body.responders:
-        if known is None:
+        if existing_plan is None:
             raise UNKNOWN_PLAN(body.plan.hex())
         context.state.delete(PLANS.key(body.plan))
         return
@@ -337,73 +343,75 @@ def _flag(body: Flag, context: OperationContext) -> None:
     if LOOKS.get(context.state, body.look) is not None:
         raise ID_TAKEN(body.look.hex())
     flagged_ms = context.time_ms // MINUTE_MS * MINUTE_MS
-    look = Look(plan.institution, plan.responders, plan.minutes, flagged_ms)
-    LOOKS.put(context.state, look, body.look)
-    _emit_alert_event(FLAGGED, body.look, look, context)
+    alert = Look(plan.institution, plan.responders, plan.minutes, flagged_ms)
+    LOOKS.put(context.state, alert, body.look)
+    _emit_alert_event(FLAGGED, body.look, alert, context)
 
 
 def _answer(body: Answer, context: OperationContext) -> None:
-    look = _look(body.look, context)
-    places = _responder_indexes(look, context)
-    if not places:
+    alert = _load_alert(body.look, context)
+    responder_indexes = _responder_indexes(alert, context)
+    if not responder_indexes:
         raise NOT_A_RESPONDER(context.sender.hex())
-    if look.answered_by is not None:
-        raise ANSWERED_ALREADY(look.answered_by.hex())
-    turn = turn_of(look, context.time_ms)
-    if min(places) > turn:
-        raise NOT_YOUR_TURN(look.responders[turn].hex())
-    answered = msgspec.structs.replace(look, answered_by=context.sender, answered_ms=context.time_ms)
-    LOOKS.put(context.state, answered, body.look)
-    _emit_alert_event(ANSWERED, body.look, answered, context)
+    if alert.answered_by is not None:
+        raise ANSWERED_ALREADY(alert.answered_by.hex())
+    turn = turn_of(alert, context.time_ms)
+    if min(responder_indexes) > turn:
+        raise NOT_YOUR_TURN(alert.responders[turn].hex())
+    acknowledged_alert = msgspec.structs.replace(
+        alert, answered_by=context.sender, answered_ms=context.time_ms
+    )
+    LOOKS.put(context.state, acknowledged_alert, body.look)
+    _emit_alert_event(ANSWERED, body.look, acknowledged_alert, context)
 
 
 def _close(body: Close, context: OperationContext) -> None:
-    look = _look(body.look, context)
-    places = _responder_indexes(look, context)
-    if not places and context.sender != look.institution:
+    alert = _load_alert(body.look, context)
+    responder_indexes = _responder_indexes(alert, context)
+    if not responder_indexes and context.sender != alert.institution:
         raise NOT_A_RESPONDER(context.sender.hex())
-    if places and look.answered_by is None:
+    if responder_indexes and alert.answered_by is None:
         raise NOT_ANSWERED(body.look.hex())
     context.state.delete(LOOKS.key(body.look))
-    _emit_alert_event(CLOSED, body.look, look, context)
+    _emit_alert_event(CLOSED, body.look, alert, context)
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-def _range_of(known: Gateway) -> merkle.MountainRange:
-    return merkle.MountainRange(known.count, tuple(known.peaks))
+def _range_of(gateway: Gateway) -> merkle.MountainRange:
+    return merkle.MountainRange(gateway.count, tuple(gateway.peaks))
 
 
 def _institution(context: OperationContext) -> bytes:
     """Return the institution that the sender is or works for. Raises NOT_YOURS for a patient."""
-    found = attestation.institution_of(context.state, context.sender)
-    if found is None:
+    institution = attestation.institution_of(context.state, context.sender)
+    if institution is None:
         raise NOT_YOURS(context.sender.hex())
-    return found
+    return institution
 
 
-def _look(look: bytes, context: OperationContext) -> Look:
-    known = LOOKS.get(context.state, look)
-    if known is None:
-        raise UNKNOWN_LOOK(look.hex())
-    return known
+def _load_alert(alert_id: bytes, context: OperationContext) -> Look:
+    alert = LOOKS.get(context.state, alert_id)
+    if alert is None:
+        raise UNKNOWN_LOOK(alert_id.hex())
+    return alert
 
 
-def _responder_indexes(look: Look, context: OperationContext) -> list[int]:
+def _responder_indexes(alert: Look, context: OperationContext) -> list[int]:
     """Return the indexes of the responders that the sender may act as."""
-    context.charge(weights.FACT * len(look.responders))
+    context.charge(weights.FACT * len(alert.responders))
     return [
-        place
-        for place, one in enumerate(look.responders)
-        if matches_responder(context.state, context.sender, one)
+        index
+        for index, responder in enumerate(alert.responders)
+        if matches_responder(context.state, context.sender, responder)
     ]
 
 
-def _emit_alert_event(kind: EventKind, identifier: bytes, look: Look, context: OperationContext) -> None:
-    told = dict.fromkeys((identifier, look.institution, *look.responders))
-    data = Looked(identifier, context.sender, look.flagged_ms, look.answered_by, look.answered_ms)
-    kind.emit(context, list(told), data)
+def _emit_alert_event(kind: EventKind, identifier: bytes, alert: Look, context: OperationContext) -> None:
+    subjects = dict.fromkeys((identifier, alert.institution, *alert.responders))
+    event_data = Looked(identifier, context.sender, alert.flagged_ms, alert.answered_by, alert.answered_ms)
+    kind.emit(context, list(subjects), event_data)
 
 
 CONTRACT: Final = Contract(

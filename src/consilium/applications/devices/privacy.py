@@ -20,7 +20,7 @@ def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[s
     for row in transaction.rows_of(schema.WATCHES, patient):
         for plan in transaction.execute(schema.PLANS.select().where(schema.PLANS.c.plan == row.plan)).all():
             yield "plans", {"plan": transaction.unpack(plan.details, alerts.Plan), "since_ms": row.since_ms}
-    yield from (("alerts", one) for one in alerts.of_patient(transaction, patient))
+    yield from (("alerts", alert) for alert in alerts.of_patient(transaction, patient))
     for row in transaction.rows_of(schema.READINGS, patient):
         yield "readings", {"reading": details_of(transaction, row).reading, "rejected": row.code}
 

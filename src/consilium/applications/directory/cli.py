@@ -27,7 +27,7 @@ from consilium.formats import as_utf8
 
 app = group()
 
-Until = Annotated[int | None, variant(options.Until, "When the listing lapses: within 90 days, the default.")]
+Until = Annotated[int | None, variant(options.Until, "When the listing expires. Default and limit: 90 days.")]
 
 
 @app.command("list", epilog=example("consilium directory list listing.json --node demo/node-0"))
@@ -60,21 +60,39 @@ async def unlist(session: Session) -> Answer:
 @signed(by=nobody)
 async def show(session: Session) -> Answer:
     """Show the current listings, with their services, licensed clinicians and free slots."""
-    values, rows = [], []
-    for one in await client.listings(session):
-        services = [
-            str(each.get("name", each["id"])) for each in listing.of_type(one.resources, "HealthcareService")
+    json_rows, rows = [], []
+    for published_listing in await client.listings(session):
+        service_names = [
+            str(service.get("name", service["id"]))
+            for service in listing.of_type(published_listing.resources, "HealthcareService")
         ]
-        clinicians = len(listing.of_type(one.resources, "Practitioner"))
-        slots = len({slot.id for schedule in one.schedules for slot in schedule.slots})
-        owner, until_ms = one.institution.hex(), one.listed.until_ms
-        counts = {"clinicians": clinicians, "free_slots": slots, "problem": one.problem or None}
-        values.append({"institution": owner, "until_ms": until_ms, "services": services, **counts})
-        rows.append((owner, one_line(one.problem or ", ".join(services)), clinicians, slots, when(until_ms)))
+        clinician_count = len(listing.of_type(published_listing.resources, "Practitioner"))
+        slot_count = len({slot.id for schedule in published_listing.schedules for slot in schedule.slots})
+        institution_hex, until_ms = (
+            published_listing.institution.hex(),
+            published_listing.state_entry.until_ms,
+        )
+        counts = {
+            "clinicians": clinician_count,
+            "free_slots": slot_count,
+            "problem": published_listing.problem or None,
+        }
+        json_rows.append(
+            {"institution": institution_hex, "until_ms": until_ms, "services": service_names, **counts}
+        )
+        rows.append(
+            (
+                institution_hex,
+                one_line(published_listing.problem or ", ".join(service_names)),
+                clinician_count,
+                slot_count,
+                when(until_ms),
+            )
+        )
     columns = ("institution", "services", "clinicians", "free slots", "lapses")
-    return Answer(values, table("Directory", columns, rows) if rows else "No institution is listed")
+    return Answer(json_rows, table("Directory", columns, rows) if rows else "No institution is listed")
 
 
-def _confirmation(listed: contract.Listed) -> Answer:
-    value = {"document": listed.document.hex(), "until_ms": listed.until_ms}
-    return Answer(value, f"The listing lapses on {when(listed.until_ms)}, unless you renew it")
+def _confirmation(listing_state: contract.Listed) -> Answer:
+    json_value = {"document": listing_state.document.hex(), "until_ms": listing_state.until_ms}
+    return Answer(json_value, f"The listing lapses on {when(listing_state.until_ms)}, unless you renew it")

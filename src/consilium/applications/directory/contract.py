@@ -1,4 +1,4 @@
-"""The directory's state: for each institution, the published document that is its listing, and when it lapses."""
+"""The directory contract. It stores, for each institution, the digest of its published listing and its expiry."""
 
 from __future__ import annotations
 
@@ -65,8 +65,12 @@ LISTINGS: Final = application_slot("directory", "listings", (ID_BYTES,), Listed,
 
 
 def _list(body: ListServices, context: OperationContext) -> None:
-    known = documents.served(context.state, body.document)
-    if known.publisher != context.sender or known.media_type != MEDIA_TYPE or known.size > LISTING_BYTES_MAX:
+    document = documents.served(context.state, body.document)
+    if (
+        document.publisher != context.sender
+        or document.media_type != MEDIA_TYPE
+        or document.size > LISTING_BYTES_MAX
+    ):
         raise BAD_DOCUMENT(body.document.hex())
     if not context.time_ms < body.until_ms <= context.time_ms + LIFETIME_MS_MAX:
         raise BAD_PERIOD(f"until {body.until_ms} ms")

@@ -44,23 +44,27 @@ def _description(
     return description.read(file)
 
 
-async def _chain_id(session: Session, typed: str) -> bytes:
-    networks = [one.network for one in await client.current_links(session)]
-    found = [one for one in networks if one.chain_id.hex() == typed.lower()]
-    found = found or [one for one in networks if one.name.casefold() == typed.casefold()]
-    if len(found) != 1:
+async def _chain_id(session: Session, name_or_id: str) -> bytes:
+    networks = [link.network for link in await client.current_links(session)]
+    matching_networks = [network for network in networks if network.chain_id.hex() == name_or_id.lower()]
+    matching_networks = matching_networks or [
+        network for network in networks if network.name.casefold() == name_or_id.casefold()
+    ]
+    if len(matching_networks) != 1:
         raise links.UNKNOWN_NETWORK(
-            f"{len(found)} recognised networks have the name or chain id {typed[:100]!r}"
+            f"{len(matching_networks)} recognised networks have the name or chain id {name_or_id[:100]!r}"
         )
-    return found[0].chain_id
+    return matching_networks[0].chain_id
 
 
-def _tally(tally: contract.LinkTally, decision: str, **more: str) -> Answer:
-    value = {"chain_id": tally.chain_id.hex(), "agreeing": tally.agreeing, "needed": tally.needed}
-    words = decision if tally.is_decided else f"{tally.agreeing} of the {tally.needed} votes that are needed"
+def _tally_answer(tally: contract.LinkTally, decision: str, **extra_fields: str) -> Answer:
+    json_value = {"chain_id": tally.chain_id.hex(), "agreeing": tally.agreeing, "needed": tally.needed}
+    summary = (
+        decision if tally.is_decided else f"{tally.agreeing} of the {tally.needed} votes that are needed"
+    )
     return Answer(
-        {**value, "decided": tally.is_decided, **more},
-        Whole("; ".join((words, *(f"{name} {text}" for name, text in more.items())))),
+        {**json_value, "decided": tally.is_decided, **extra_fields},
+        Whole("; ".join((summary, *(f"{name} {text}" for name, text in extra_fields.items())))),
     )
 
 
@@ -87,9 +91,9 @@ async def describe(
 
     It lists the institutions that run a validator. You can edit that list before you send the file.
     """
-    body = await client.describe(session, name, country.upper(), addresses)
-    description.write(out, body)
-    fingerprint = contract.terms_digest(body).hex()
+    network_description = await client.describe(session, name, country.upper(), addresses)
+    description.write(out, network_description)
+    fingerprint = contract.terms_digest(network_description).hex()
     return Answer(
         {"file": str(out), "fingerprint": fingerprint}, Whole(f"{out} has the fingerprint {fingerprint}")
     )
@@ -103,28 +107,30 @@ async def recognise(session: Session, body: Annotated[contract.Recognise, Made(_
     Read the file first, and confirm with that network's operators that it is theirs.
     """
     tally = await client.recognise(session, body)
-    return _tally(tally, f"{body.network.name} is recognised", fingerprint=contract.terms_digest(body).hex())
+    return _tally_answer(
+        tally, f"{body.network.name} is recognised", fingerprint=contract.terms_digest(body).hex()
+    )
 
 
 @app.command("end", epilog=example("consilium federation end 'Alpine Health' --node demo/node-0"))
 @signed(by=institution)
 async def end(session: Session, network: Network) -> Answer:
-    """Vote to end a link. With the deciding vote, that network's readers lose all access."""
-    return _tally(await client.end(session, await _chain_id(session, network)), "the link has ended")
+    """Vote to end a link. Once a quorum has voted, the other network's readers lose all access."""
+    return _tally_answer(await client.end(session, await _chain_id(session, network)), "the link has ended")
 
 
 @app.command("list", epilog=example("consilium federation list --node demo/node-0"))
 @unsigned
 async def list_(session: Session) -> Answer:
     """List the linked networks with their status, addresses and institutions."""
-    values: list[dict[str, Any]] = []
+    json_rows: list[dict[str, Any]] = []
     for link in await client.current_links(session):
         network, status = link.network, "active"
         try:
-            follower.require_lasting(link, session.clock_ms)
-        except Refused as problem:
-            status = problem.code.partition(".")[2]
-        values.append(
+            follower.require_not_expiring(link, session.clock_ms)
+        except Refused as refusal:
+            status = refusal.code.partition(".")[2]
+        json_rows.append(
             {
                 "name": network.name,
                 "country": network.country,
@@ -134,22 +140,23 @@ async def list_(session: Session) -> Answer:
                 "expires_ms": link.expires_ms,
                 "addresses": network.addresses,
                 "institutions": [
-                    {"id": who.hex(), "name": one.name} for who, one in network.local_institutions().items()
+                    {"id": institution_id.hex(), "name": remote_institution.name}
+                    for institution_id, remote_institution in network.local_institutions().items()
                 ],
             }
         )
     rows = [
         (
-            f"{one['name']} ({one['country']})",
-            one["status"],
-            when(one["expires_ms"]),
-            ", ".join(one["addresses"]),
-            ", ".join(each["name"] for each in one["institutions"]),
+            f"{json_row['name']} ({json_row['country']})",
+            json_row["status"],
+            when(json_row["expires_ms"]),
+            ", ".join(json_row["addresses"]),
+            ", ".join(institution_json["name"] for institution_json in json_row["institutions"]),
         )
-        for one in values
+        for json_row in json_rows
     ]
     columns = ("network", "status", "trusted until", "addresses", "institutions")
-    return Answer(values, table(f"{len(values)} links", columns, rows))
+    return Answer(json_rows, table(f"{len(json_rows)} links", columns, rows))
 
 
 @app.command("follow", epilog=example("consilium federation follow 'Alpine Health' --node demo/node-0"))
@@ -169,11 +176,14 @@ async def freeze(
     first: Annotated[Path, argument("FIRST", "A receipt that contains a header of the other network.")],
     second: Annotated[Path, argument("SECOND", "A receipt with a header that conflicts with it.")],
 ) -> Answer:
-    """Freeze a link with the evidence of a fork. That network's readers lose all access until the members vote."""
-    done = await client.freeze(
+    """Freeze a link by submitting evidence that the other network has forked.
+
+    That network's readers lose all access until this network's members vote to recognise it again.
+    """
+    committed_transaction = await client.freeze(
         session, read_given(first, RECEIPT_BYTES_MAX), read_given(second, RECEIPT_BYTES_MAX)
     )
-    return Answer(committed(done), "the link is frozen")
+    return Answer(committed(committed_transaction), "the link is frozen")
 
 
 @app.command(
@@ -187,7 +197,7 @@ async def freeze(
 async def consent(
     session: Session,
     typed: Annotated[str, argument("INSTITUTION", "The foreign institution's name or id.")],
-    country: Annotated[str, option("--country CODE", "The country to which you agree that your records go.")],
+    country: Annotated[str, option("--country CODE", "The country to which you agree to send your records.")],
     until: options.Until,
 ) -> Answer:
     """Let a foreign institution's licensed clinicians read your general records for treatment.
@@ -195,26 +205,27 @@ async def consent(
     The records leave this network, and an erasure does not reach copies there. `consilium consent revoke` ends the
     consent.
     """
-    found = [
-        (who, one.name, link.network)
+    matches = [
+        (institution_id, remote_institution.name, link.network)
         for link in await client.current_links(session)
-        for who, one in link.network.local_institutions().items()
-        if link.network.country == country.upper() and typed.casefold() in (one.name.casefold(), who.hex())
+        for institution_id, remote_institution in link.network.local_institutions().items()
+        if link.network.country == country.upper()
+        and typed.casefold() in (remote_institution.name.casefold(), institution_id.hex())
     ]
-    if len(found) != 1:
+    if len(matches) != 1:
         raise contract.UNKNOWN_INSTITUTION(
-            f"{len(found)} institutions in {country[:8]} match {typed[:100]!r}"
+            f"{len(matches)} institutions in {country[:8]} match {typed[:100]!r}"
         )
-    who, name, network = found[0]
+    institution_id, name, network = matches[0]
     await client.trusted_link(session, network.chain_id)
-    granted, done = await client.consent(session, who, not_after_ms=until)
+    consent_id, committed_transaction = await client.consent(session, institution_id, not_after_ms=until)
     reference = client.patient_reference(session.chain_id, session.identity)
     return Answer(
         {
-            "consent": granted.hex(),
+            "consent": consent_id.hex(),
             "country": network.country,
             "patient_reference": reference,
-            **committed(done),
+            **committed(committed_transaction),
         },
         f"{name} may read your general records until {when(until)}. They then leave this network for {network.name} "
         f"({network.country}), where an erasure does not reach them. Give the clinician this id: Patient/{reference}",

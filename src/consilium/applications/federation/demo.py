@@ -19,18 +19,19 @@ SECOND_NETWORK: Final = ("Lakeside Hospital", "Medical Chamber")
 HOME: Final = ("Coast Care", "DE")
 ABROAD: Final = ("Alpine Health", "AT")
 ALLERGY: Final = "Penicillin"
-FOLLOWED: Final = Retry(first_s=0.1, max_s=0.5, within_s=90)
+FOLLOW_RETRY: Final = Retry(first_s=0.1, max_s=0.5, within_s=90)
 
 
 async def tell(stage: Stage) -> None:
     """Run the demo. Each step is printed after it has happened."""
-    teller, second = stage.teller, stage.second
-    if second is None:
+    teller, second_network = stage.teller, stage.second
+    if second_network is None:
         raise Refused("demo.failed", "the demo needs a second network")
-    north, (lakeside, chamber) = stage.sessions[0], second.sessions
+    north, (lakeside, chamber) = stage.sessions[0], second_network.sessions
     teller.heading("Each network recognises the other by vote")
     await asyncio.gather(
-        link(stage.sessions, second.sessions, *ABROAD), link(second.sessions, stage.sessions, *HOME)
+        link(stage.sessions, second_network.sessions, *ABROAD),
+        link(second_network.sessions, stage.sessions, *HOME),
     )
     teller.tell(
         f"{HOME[0]} and {ABROAD[0]} have no key in common. The members of each voted to trust one signed header of the "
@@ -50,18 +51,18 @@ async def tell(stage: Stage) -> None:
         teller.tell(
             f"{HOME[0]} verifies the proof of a new licence, and admits {DOCTOR}. That alone opens nothing:"
         )
-        await _read(stage, reader, ada)
-        known = await client.trusted_link(north, lakeside.chain_id)
+        await _show_chart(stage, reader, ada)
+        trusted_link = await client.trusted_link(north, lakeside.chain_id)
         (hospital,) = (
-            who
-            for who, one in known.network.local_institutions().items()
-            if one.institution == lakeside.identity
+            institution_id
+            for institution_id, remote_institution in trusted_link.network.local_institutions().items()
+            if remote_institution.institution == lakeside.identity
         )
-        _, done = await client.consent(ada, hospital, not_after_ms=north.clock_ms + 14 * DAY_MS)
-        reader.rpc.note_write(done)
+        _, committed = await client.consent(ada, hospital, not_after_ms=north.clock_ms + 14 * DAY_MS)
+        reader.rpc.note_write(committed)
         await readers.introduce(reader, ada.identity, DOCTOR)
         teller.tell(f"She consents for 14 days that her records go to {SECOND_NETWORK[0]} ({ABROAD[1]}):")
-        await _read(stage, reader, ada)
+        await _show_chart(stage, reader, ada)
         names = await hooks.foreign_names(ada, ada.identity, [reader.identity])
         teller.tell("Her access log names the reader:")
         teller.row(", ".join(names[reader.identity]))
@@ -71,29 +72,31 @@ async def tell(stage: Stage) -> None:
         teller.row(f"GET /fhir/Patient/{client.patient_reference(north.chain_id, ada.identity)}/$summary")
 
     teller.heading(f"{ABROAD[0]} replaces all of its validators")
-    for place, name in enumerate(SECOND_NETWORK):
-        await replace_and_await_follower(second, place, north)
+    for validator_index, name in enumerate(SECOND_NETWORK):
+        await replace_and_await_follower(second_network, validator_index, north)
         teller.tell(f"{name} has a new validator key, and the nodes of {HOME[0]} have followed the change.")
     async with Readers(lakeside) as readers:
         reader = await readers.session(north.chain_id, doctor)
         teller.tell(f"{DOCTOR} is admitted again, with a proof that only new keys have signed:")
-        await _read(stage, reader, ada)
+        await _show_chart(stage, reader, ada)
 
         teller.heading("A fork freezes the link")
-        await client.freeze(north, *await second.fork())
+        await client.freeze(north, *await second_network.fork())
         teller.tell(
             f"A member submits two headers of one height, both signed with {ABROAD[0]}'s keys. {DOCTOR} reads:"
         )
         await stage.refused(charts.read_chart(reader, reader.rpc, "TREAT", ada.identity), "identity")
-        await link(stage.sessions, second.sessions, *ABROAD)
+        await link(stage.sessions, second_network.sessions, *ABROAD)
         teller.tell("Once the cause has been removed, one vote on a new description revives the link:")
-        await _read(stage, reader, ada)
+        await _show_chart(stage, reader, ada)
 
 
-async def link(voters: Sequence[Session], others: Sequence[Session], name: str, country: str) -> None:
+async def link(
+    voters: Sequence[Session], other_network_sessions: Sequence[Session], name: str, country: str
+) -> None:
     """Let all of one network's institutions vote to recognise the other network."""
-    body = await client.describe(others[0], name, country, others[0].rpc.urls)
-    await asyncio.gather(*(client.recognise(one, body) for one in voters))
+    body = await client.describe(other_network_sessions[0], name, country, other_network_sessions[0].rpc.urls)
+    await asyncio.gather(*(client.recognise(voter, body) for voter in voters))
 
 
 async def patient_with_allergy(hospital: Session) -> Session:
@@ -119,33 +122,37 @@ async def patient_with_allergy(hospital: Session) -> Session:
     ]
     payloads = [
         Payload(
-            json.dumps(one).encode(),
-            HeaderFields(str(one["resourceType"]), str(one["id"]), "application/fhir+json"),
+            json.dumps(resource).encode(),
+            HeaderFields(str(resource["resourceType"]), str(resource["id"]), "application/fhir+json"),
         )
-        for one in resources
+        for resource in resources
     ]
     await import_records(hospital, ada.identity, payloads)
     return ada
 
 
-async def replace_and_await_follower(second: SecondNetwork, place: int, home: Session) -> None:
+async def replace_and_await_follower(
+    second_network: SecondNetwork, validator_index: int, home: Session
+) -> None:
     """Replace a validator of the second network, and wait until the first network's nodes trust the new set."""
-    chain_id = second.sessions[0].chain_id
-    before = (await client.trusted_link(home, chain_id)).validators
-    await second.replace_validator(place)
+    chain_id = second_network.sessions[0].chain_id
+    previous_validators = (await client.trusted_link(home, chain_id)).validators
+    await second_network.replace_validator(validator_index)
 
     async def has_followed() -> bool:
-        return (await client.trusted_link(home, chain_id)).validators != before
+        return (await client.trusted_link(home, chain_id)).validators != previous_validators
 
-    if not await FOLLOWED.poll(has_followed):
+    if not await FOLLOW_RETRY.poll(has_followed):
         raise Refused("demo.failed", "no node followed the validator set change")
 
 
-async def _read(stage: Stage, reader: Session, patient: Session) -> None:
+async def _show_chart(stage: Stage, reader: Session, patient: Session) -> None:
     reader.rpc.share_writes(patient.rpc)
     chart = await charts.read_chart(reader, reader.rpc, "TREAT", patient.identity)
-    resources = [json.loads(one.payload) for one in chart.opened]
-    allergies = [one["code"]["text"] for one in resources if one["resourceType"] == "AllergyIntolerance"]
+    resources = [json.loads(record.payload) for record in chart.opened]
+    allergies = [
+        record["code"]["text"] for record in resources if record["resourceType"] == "AllergyIntolerance"
+    ]
     text = (
         f"{len(resources)} records. Allergy: {', '.join(allergies)}"
         if resources

@@ -14,7 +14,7 @@ BAD_DESCRIPTION: Final = Refusal(
 )
 EXPIRING: Final = Refusal(
     "federation.expiring",
-    "Trust in another network lapses within 30 days, because no newer header of it has arrived.",
+    "Trust in another network lapses within 30 days, because no newer header has arrived from it.",
     "Check that this node reaches the addresses in `consilium federation list`. If they have changed, get a new "
     "description, and vote for it with `consilium federation recognise`.",
 )

@@ -30,19 +30,21 @@ def foreign_readers(institution: Session) -> readers.Readers:
 async def foreign_names(
     session: Session, patient: bytes, parties: Sequence[bytes]
 ) -> dict[bytes, ForeignName]:
-    """Return the names of the foreign ones among `parties`."""
+    """Return the names of those `parties` that belong to another network, by id."""
 
-    async def name_of(who: bytes) -> ForeignName | None:
-        known = await CertifiedState(session.rpc).judge(partial(_institution, who))
-        if known is None:
+    async def name_of(party: bytes) -> ForeignName | None:
+        institution = await CertifiedState(session.rpc).judge(partial(_foreign_institution, party))
+        if institution is None:
             return None
-        person = await client.reader_name(session, who) if session.identity == patient else ""
-        return ForeignName(person, known.name, f"{known.called[:59]} ({known.country})")
+        reader_name = await client.reader_name(session, party) if session.identity == patient else ""
+        return ForeignName(
+            reader_name, institution.name, f"{institution.called[:59]} ({institution.country})"
+        )
 
-    found = await in_parts(list(parties), name_of)
-    return {who: name for who, name in zip(parties, found, strict=True) if name is not None}
+    names = await in_parts(list(parties), name_of)
+    return {party: name for party, name in zip(parties, names, strict=True) if name is not None}
 
 
-def _institution(who: bytes, state: StateReader) -> links.ForeignInstitution | None:
-    lineage = foreign.lineage(state, who)
+def _foreign_institution(party: bytes, state: StateReader) -> links.ForeignInstitution | None:
+    lineage = foreign.lineage(state, party)
     return links.INSTITUTIONS.get(state, lineage[-2]) if len(lineage) > 1 else None

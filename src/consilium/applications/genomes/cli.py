@@ -51,7 +51,8 @@ app = group()
 def call(report: Report, file: VcfFile, panel: PanelFolder) -> Answer:
     """Call the pharmacogenomic phenotypes in a VCF, without a node.
 
-    A phenotype is `uncertain` unless exactly one fits. An absent position is never taken as the reference.
+    The result is `uncertain` unless exactly one phenotype matches. A position that is missing from the file is never
+    assumed to have the reference allele.
     """
     calls = client.call_file(file, client.read_panel(panel))
     report.note(NOTICE)
@@ -94,24 +95,26 @@ async def import_genome(
     ] = None,
 ) -> Answer:
     """Record a patient's genome, split by gene, and its phenotypes. This replaces your institution's earlier import."""
-    used = await (asyncio.to_thread(client.read_panel, panel) if panel else client.adopted_panel(session))
+    selected_panel = await (
+        asyncio.to_thread(client.read_panel, panel) if panel else client.adopted_panel(session)
+    )
     class_map = await _class_map(session, chosen, patient, patient_wallet)
-    done = await client.import_genome(session, patient, file, used, class_map)
-    if class_map is None and done.is_new:
+    imported = await client.import_genome(session, patient, file, selected_panel, class_map)
+    if class_map is None and imported.is_new:
         report.note("Without the patient's wallet, the genome is filed under all sensitive categories.")
     report.note(NOTICE)
-    value = {
+    json_value = {
         "patient": patient.hex(),
-        "imported": done.is_new,
-        "unsorted": class_map is None and done.is_new,
-        "panel": used.digest,
-        "lines": done.lines,
-        "remainder_lines": done.remainder_lines,
-        "genes": _calls_value(done.calls),
+        "imported": imported.is_new,
+        "unsorted": class_map is None and imported.is_new,
+        "panel": selected_panel.digest,
+        "lines": imported.lines,
+        "remainder_lines": imported.remainder_lines,
+        "genes": _calls_value(imported.calls),
     }
-    lines = plural(sum(done.lines.values()) + done.remainder_lines, "line")
-    title = f"Imported {lines}" if done.is_new else "This genome was already imported"
-    return Answer(value, _calls_table(title, done.calls))
+    line_count_text = plural(sum(imported.lines.values()) + imported.remainder_lines, "line")
+    title = f"Imported {line_count_text}" if imported.is_new else "This genome was already imported"
+    return Answer(json_value, _calls_table(title, imported.calls))
 
 
 @app.command(
@@ -132,11 +135,19 @@ async def permit(
     purpose: Annotated[str, option("--purpose CODE", "The purpose of use.", parser=purpose_code)] = "TREAT",
 ) -> Answer:
     """Let a reader see some of your genes, and no others. `consilium consent revoke` ends the permission."""
-    permission, done, unreached = await client.permit(session, reader, genes, until, [purpose])
-    if unreached:
-        report.note(f"{plural(len(unreached), 'custodian')} did not confirm it, and may release nothing.")
+    permission, committed_transaction, unreached_custodians = await client.permit(
+        session, reader, genes, until, [purpose]
+    )
+    if unreached_custodians:
+        report.note(
+            f"{plural(len(unreached_custodians), 'custodian')} did not confirm the permission and may release nothing."
+        )
     return Answer(
-        {**_permission_value(permission), "unreached": [one.hex() for one in unreached], **committed(done)},
+        {
+            **_permission_value(permission),
+            "unreached": [custodian.hex() for custodian in unreached_custodians],
+            **committed(committed_transaction),
+        },
         f"{reader.hex()} may read {_genes_text(permission)} until {when(until)}. "
         f"The consent is {permission.consent.hex()}.",
     )
@@ -147,20 +158,23 @@ async def permit(
 )
 @signed(by=person)
 async def permissions(session: Session) -> Answer:
-    """List who may read single genes of yours. `consilium consent list` also shows your wider consents."""
-    found = await client.permissions(session)
+    """List the readers to whom you have permitted individual genes. `consilium consent list` also shows your wider
+    consents.
+    """
+    gene_permissions = await client.permissions(session)
     rows = [
         (
-            one.consent.hex(),
-            one.reader.hex() if one.reader else "everybody",
-            _genes_text(one),
-            when(one.until_ms),
+            permission.consent.hex(),
+            permission.reader.hex() if permission.reader else "everybody",
+            _genes_text(permission),
+            when(permission.until_ms),
         )
-        for one in found
+        for permission in gene_permissions
     ]
-    shown = table("Permissions", ("consent", "reader", "genes", "until"), rows)
+    permissions_table = table("Permissions", ("consent", "reader", "genes", "until"), rows)
     return Answer(
-        list(map(_permission_value, found)), shown if found else "You have permitted no single gene."
+        list(map(_permission_value, gene_permissions)),
+        permissions_table if gene_permissions else "You have not permitted any individual genes.",
     )
 
 
@@ -186,27 +200,31 @@ async def export(
             "--purpose CODE",
             "The purpose of use.",
             parser=purpose_code,
-            show_default="TREAT, or PATRQT for yours",
+            show_default="TREAT, or PATRQT for your own genome",
         ),
     ] = None,
 ) -> Answer:
-    """Write what you may read of a genome as a bgzip VCF, encrypted with Crypt4GH for one recipient."""
+    """Export the parts of a genome that you may read as a bgzip VCF, encrypted with Crypt4GH for one recipient."""
     recipient = await asyncio.to_thread(client.read_public_key, key)
     patient = patient or session.identity
     purpose = purpose or (OWN_PURPOSE if patient == session.identity else "TREAT")
     genome = client.choose(await client.read_genomes(session, purpose, patient), genes or ())
-    lines = await client.export_genome(session, purpose, genome, recipient, out)
-    what = ", ".join(genome.regions) + (" and the rest of the genome" if genome.is_whole else " only")
+    line_count = await client.export_genome(session, purpose, genome, recipient, out)
+    contents_text = ", ".join(genome.regions) + (
+        " and the rest of the genome" if genome.is_whole else " only"
+    )
     return Answer(
-        {"file": str(out), "genes": list(genome.regions), "remainder": genome.is_whole, "lines": lines},
-        f"Wrote {plural(lines, 'line')} to {out}: {what}.",
+        {"file": str(out), "genes": list(genome.regions), "remainder": genome.is_whole, "lines": line_count},
+        f"Wrote {plural(line_count, 'line')} to {out}: {contents_text}.",
     )
 
 
-async def _class_map(session: Session, node: Node, patient: bytes, given: Path | None) -> ClassMap | None:
+async def _class_map(
+    session: Session, node: Node, patient: bytes, wallet_path: Path | None
+) -> ClassMap | None:
     """Return the category map from the given wallet, or else from a managed wallet if the institution can open one."""
-    if given is not None:
-        return await records.class_map_from(session, await asyncio.to_thread(open_wallet, given, None))
+    if wallet_path is not None:
+        return await records.class_map_from(session, await asyncio.to_thread(open_wallet, wallet_path, None))
     if (folder := folder_of(node)) is None:
         return None
     try:
@@ -218,27 +236,27 @@ async def _class_map(session: Session, node: Node, patient: bytes, given: Path |
 
 
 def _calls_value(calls: Sequence[client.Call]) -> dict[str, Any]:
-    return {one.gene: {"phenotype": one.phenotype, "diplotypes": list(one.diplotypes)} for one in calls}
+    return {call.gene: {"phenotype": call.phenotype, "diplotypes": list(call.diplotypes)} for call in calls}
 
 
 def _calls_table(title: str, calls: Sequence[client.Call]) -> Any:
-    def diplotypes(one: client.Call) -> str:
-        count = len(one.diplotypes)
-        return " or ".join(one.diplotypes) if 0 < count <= LISTED_MAX else f"{count} fit"
+    def diplotypes(call: client.Call) -> str:
+        count = len(call.diplotypes)
+        return " or ".join(call.diplotypes) if 0 < count <= LISTED_MAX else f"{count} fit"
 
-    rows = [(one.gene, one.phenotype, diplotypes(one), one.reason) for one in calls]
+    rows = [(call.gene, call.phenotype, diplotypes(call), call.reason) for call in calls]
     return table(title, ("gene", "phenotype", "diplotypes", "reason"), rows)
 
 
-def _genes_text(one: client.Permission) -> str:
-    return ", ".join(one.genes or ["unknown"])
+def _genes_text(permission: client.Permission) -> str:
+    return ", ".join(permission.genes or ["unknown"])
 
 
-def _permission_value(one: client.Permission) -> dict[str, Any]:
+def _permission_value(permission: client.Permission) -> dict[str, Any]:
     return {
-        "consent": one.consent.hex(),
-        "reader": one.reader and one.reader.hex(),
-        "genes": one.genes,
-        "purposes": list(one.purposes),
-        "until_ms": one.until_ms,
+        "consent": permission.consent.hex(),
+        "reader": permission.reader and permission.reader.hex(),
+        "genes": permission.genes,
+        "purposes": list(permission.purposes),
+        "until_ms": permission.until_ms,
     }

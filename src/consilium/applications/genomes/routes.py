@@ -45,24 +45,30 @@ class Query(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="cam
 
 
 async def variants(context: Context, request: Request) -> Response:
-    """Return a ticket with the permitted lines in a range. Each request gets its own decision on the ledger."""
-    wanted, name, caller = _range_of(request.parameters), request.path["id"], context.caller
+    """Return an htsget ticket with the permitted VCF lines in a range. The ledger authorises each request separately."""
+    requested_range, patient_reference, caller = (
+        _range_of(request.parameters),
+        request.path["id"],
+        context.caller,
+    )
     # htslib looks for an index beside every URL, which must not appear in the patient's access log.
-    patient = None if name.endswith(_INDEX_SUFFIXES) else await context.account(name)
+    patient = (
+        None if patient_reference.endswith(_INDEX_SUFFIXES) else await context.account(patient_reference)
+    )
     if patient is None:
         raise NOT_FOUND(NOTHING_READABLE)
-    asker = charts.Asker(caller.application, caller.is_service)
-    genomes = await read_genomes(caller.session, caller.purpose, patient, asker)
+    requester = charts.Asker(caller.application, caller.is_service)
+    genomes = await read_genomes(caller.session, caller.purpose, patient, requester)
     if not await context.visible([patient]):
         raise NOT_FOUND(NOTHING_READABLE)
-    ticket = await asyncio.to_thread(_ticket, genomes, wanted, request.parameters.part == "header")
+    ticket = await asyncio.to_thread(_ticket, genomes, requested_range, request.parameters.part == "header")
     return Response(ticket, patients=[patient])
 
 
 async def service_info(context: Context, request: Request) -> Response:
     """Describe the service in the format of GA4GH service-info."""
     name = context.institution_name(context.session.identity) or "Consilium"
-    info: dict[str, Any] = {
+    service_description: dict[str, Any] = {
         "id": f"consilium.genomes.{context.session.identity.hex()}",
         "name": f"{name} variants",
         "version": VERSION,
@@ -75,14 +81,14 @@ async def service_info(context: Context, request: Request) -> Response:
             "tagsParametersEffective": False,
         },
     }
-    return Response(info)
+    return Response(service_description)
 
 
 def _range_of(query: Query) -> Interval | None:
     if query.format.upper() != "VCF":
-        raise RouteError(BAD_REQUEST("the only format is VCF"), field="format")
+        raise RouteError(BAD_REQUEST("the only supported format is VCF"), field="format")
     if query.part is not None and query != Query(query.format, "header"):
-        raise BAD_REQUEST("`class` must be `header`, and allows no other parameter than `format`")
+        raise BAD_REQUEST("`class` must be `header`, and can be combined only with `format`")
     if query.reference_name is None:
         if (query.start, query.end) != (None, None):
             raise BAD_REQUEST("`start` and `end` need `referenceName`")
@@ -95,12 +101,17 @@ def _range_of(query: Query) -> Interval | None:
     return Interval(chromosome_name(query.reference_name), start + 1, end)
 
 
-def _ticket(genomes: list[Genome], wanted: Interval | None, header_only: bool) -> bytes:
-    blocks = zip(("header", "body"), select_vcf(genomes, wanted, header_only=header_only), strict=True)
+def _ticket(genomes: list[Genome], requested_range: Interval | None, header_only: bool) -> bytes:
+    blocks = zip(
+        ("header", "body"), select_vcf(genomes, requested_range, header_only=header_only), strict=True
+    )
     urls = [
-        {"url": f"data:application/vnd.ga4gh.vcf;base64,{b64encode(data).decode()}", "class": name}
-        for name, data in blocks
-        if data
+        {
+            "url": f"data:application/vnd.ga4gh.vcf;base64,{b64encode(block_bytes).decode()}",
+            "class": block_class,
+        }
+        for block_class, block_bytes in blocks
+        if block_bytes
     ]
     return msgspec.json.encode({"htsget": {"format": "VCF", "urls": urls}})
 

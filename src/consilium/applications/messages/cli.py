@@ -68,7 +68,7 @@ async def team(
         str | None,
         option("--members TEAM", "The id of the ledger team whose members read the inbox, or `all`."),
     ] = None,
-    is_closed: Annotated[bool, option("--close", "Take no new conversations.")] = False,
+    is_closed: Annotated[bool, option("--close", "Stop accepting new conversations.")] = False,
 ) -> Answer:
     """Create a team that your institution's patients can write to, or change it."""
     from consilium.applications.messages.database import teams
@@ -76,13 +76,13 @@ async def team(
     try:
         title = msgspec.convert(name.strip(), Title)
     except msgspec.ValidationError:
-        raise Refused("cli.bad_value", "a team's name is one line of 1 to 100 characters") from None
+        raise Refused("cli.bad_value", "a team's name must be one line of 1 to 100 characters") from None
     if members is not None:
         members = "" if members == "all" else identifier("a team")(members).hex()
-    stored = await _store(session, chosen).run(
+    stored_team = await _store(session, chosen).run(
         lambda transaction: teams.put(transaction, title, members, is_open=not is_closed), write=True
     )
-    return _team_table([stored])
+    return _team_table([stored_team])
 
 
 @app.command("teams", epilog=example("consilium messages teams --node demo/node-0"))
@@ -117,13 +117,24 @@ async def send(
 ) -> Answer:
     """Start a conversation with a team. Do not use messages in an emergency."""
     channel = await client.connect(session, at, patient)
-    known = (await client.overview(channel)).teams
-    found = next((key for key, one in known.items() if one.casefold() == team_name.casefold()), None)
-    if found is None:
-        raise UNKNOWN_TEAM(f"{team_name}; you can write to: {', '.join(known.values()) or 'no team'}")
-    opening = Opening(found, subject, refill, is_shared)
-    thread = await client.send(channel, opening, text, files=_read(attach), name=name, message_id=message_id)
-    return Answer({"thread": thread}, f"sent; the conversation is {thread}")
+    team_names_by_id = (await client.overview(channel)).teams
+    team_id = next(
+        (
+            candidate_id
+            for candidate_id, candidate_name in team_names_by_id.items()
+            if candidate_name.casefold() == team_name.casefold()
+        ),
+        None,
+    )
+    if team_id is None:
+        raise UNKNOWN_TEAM(
+            f"{team_name}; you can write to: {', '.join(team_names_by_id.values()) or 'no team'}"
+        )
+    opening = Opening(team_id, subject, refill, is_shared)
+    thread_id = await client.send(
+        channel, opening, text, files=_read_attachments(attach), name=name, message_id=message_id
+    )
+    return Answer({"thread": thread_id}, f"sent; the conversation is {thread_id}")
 
 
 @app.command(
@@ -145,7 +156,9 @@ async def reply(
 ) -> Answer:
     """Add a message to a conversation."""
     channel = await client.connect(session, at, patient)
-    await client.send(channel, thread.hex(), text, files=_read(attach), name=name, message_id=message_id)
+    await client.send(
+        channel, thread.hex(), text, files=_read_attachments(attach), name=name, message_id=message_id
+    )
     return Answer({"thread": thread.hex()}, "sent")
 
 
@@ -153,14 +166,20 @@ async def reply(
 @signed(by=person)
 async def list_(session: Session, at: Institution, patient: ForPatient = None) -> Answer:
     """List your conversations at an institution, and the teams that you can write to."""
-    found = await client.overview(await client.connect(session, at, patient))
+    overview = await client.overview(await client.connect(session, at, patient))
     rows = [
-        (Whole(one.id), one.team, one.subject, when(one.updated_ms), "yes" if one.is_unread else "")
-        for one in found.threads
+        (
+            Whole(thread.id),
+            thread.team,
+            thread.subject,
+            when(thread.updated_ms),
+            "yes" if thread.is_unread else "",
+        )
+        for thread in overview.threads
     ]
-    title = f"you can write to: {', '.join(found.teams.values()) or 'no team'}"
+    title = f"you can write to: {', '.join(overview.teams.values()) or 'no team'}"
     return Answer(
-        msgspec.to_builtins(found), table(title, ("id", "team", "subject", "updated", "unread"), rows)
+        msgspec.to_builtins(overview), table(title, ("id", "team", "subject", "updated", "unread"), rows)
     )
 
 
@@ -177,34 +196,38 @@ async def show(
 ) -> Answer:
     """Show a conversation, and mark it as read."""
     channel = await client.connect(session, at, patient)
-    found = await client.read(channel, thread.hex())
+    conversation = await client.read(channel, thread.hex())
     if out is not None:
         private_folder(out)
-        for number, file in enumerate((one for each in found.messages for one in each.attachments), 1):
+        for number, file in enumerate(
+            (attachment for message in conversation.messages for attachment in message.attachments), 1
+        ):
             content = await client.download(channel, thread.hex(), file)
             write_atomically(out / f"{number}-{Path(file.name).name}", content, 0o600)
     rows = [
         (
-            when(one.sent_ms),
-            f"{one.writer.name} ({one.writer.capacity})".strip(),
-            one_line(one.text),
-            ", ".join(file.name for file in one.attachments),
+            when(message.sent_ms),
+            f"{message.writer.name} ({message.writer.capacity})".strip(),
+            one_line(message.text),
+            ", ".join(file.name for file in message.attachments),
         )
-        for one in found.messages
+        for message in conversation.messages
     ]
     columns = ("sent", "from", "text", "attachments")
-    return Answer(msgspec.to_builtins(found), table(one_line(found.thread.subject), columns, rows))
+    return Answer(
+        msgspec.to_builtins(conversation), table(one_line(conversation.thread.subject), columns, rows)
+    )
 
 
-def _read(paths: list[Path] | None) -> dict[str, bytes]:
+def _read_attachments(paths: list[Path] | None) -> dict[str, bytes]:
     contents = {path.name: read_given(path, FILES_BYTES_MAX) for path in paths or ()}
     if len(contents) < len(set(paths or ())):
         raise Refused("cli.bad_value", "two attachments have the same file name")
     return contents
 
 
-def _store(session: Session, chosen: Node) -> LazyStore:
-    location = StoreLocation.of(session, chosen, STORE_NAME)
+def _store(session: Session, node: Node) -> LazyStore:
+    location = StoreLocation.of(session, node, STORE_NAME)
     if not location.is_in_node_folder:
         raise Refused(
             "cli.bad_value", "--node must be the node's folder, because the teams are in its database"
@@ -214,6 +237,7 @@ def _store(session: Session, chosen: Node) -> LazyStore:
 
 def _team_table(teams: list[Team]) -> Answer:
     rows = [
-        (one.name, one.members or "all care-team staff", "open" if one.is_open else "closed") for one in teams
+        (team.name, team.members or "all care-team staff", "open" if team.is_open else "closed")
+        for team in teams
     ]
     return Answer(msgspec.to_builtins(teams), table("teams", ("name", "read by", "status"), rows))

@@ -40,10 +40,10 @@ async def connect(session: Session, institution: bytes, patient: bytes | None = 
 
 
 async def overview(channel: PatientChannel) -> Overview:
-    """Fetch what the institution has for the patient.
+    """Fetch the patient's overview from the institution.
 
     Returns:
-        Its teams, the threads that the caller may read, and the patient's tips.
+        The institution's teams, the threads that the caller may read, and the patient's health tips.
     """
     return msgspec.json.decode(await channel.call("overview"), type=Overview)
 
@@ -57,10 +57,10 @@ async def read(channel: PatientChannel, thread: str) -> Conversation:
     Returns:
         The thread and its messages.
     """
-    found = msgspec.json.decode(await channel.call("read", thread), type=Conversation)
-    if found.thread.is_unread:
-        await channel.call("mark_read", {"thread": thread, "number": found.thread.count})
-    return found
+    conversation = msgspec.json.decode(await channel.call("read", thread), type=Conversation)
+    if conversation.thread.is_unread:
+        await channel.call("mark_read", {"thread": thread, "number": conversation.thread.count})
+    return conversation
 
 
 async def send(
@@ -94,15 +94,15 @@ async def send(
         msgspec.json.decode(msgspec.json.encode(draft), type=Draft)
     except (ValueError, msgspec.ValidationError) as error:
         raise Refused("rpc.invalid_params", str(error)) from None
-    # The first attempt spares the upload if the message was already sent, or if the institution refuses it.
+    # The first attempt avoids the upload if the message was already sent, or if the institution refuses it.
     try:
         return msgspec.json.decode(await channel.call("send", draft), type=str)
     except Refused as refusal:
         if refusal.code != MISSING_FILE.code:
             raise
     for file, content in contents.items():
-        received = msgspec.json.decode(await channel.call("received", file.sha256), type=int)
-        for start in range(received, len(content), channel.data_bytes_max):
+        received_bytes = msgspec.json.decode(await channel.call("received", file.sha256), type=int)
+        for start in range(received_bytes, len(content), channel.data_bytes_max):
             part = content[start : start + channel.data_bytes_max]
             await channel.call("upload", {"sha256": file.sha256, "start": start}, part)
     return msgspec.json.decode(await channel.call("send", draft), type=str)

@@ -11,10 +11,10 @@ import msgspec
 from consilium.applications.messages.errors import BAD_FILE
 
 TEXT_CHARS_MAX: Final = 2_000
-"""A message of this length fits in one relayed call, in any script."""
+"""The maximum length of a message. Such a message fits in one relayed call, whatever its writing system."""
 FILES_MAX: Final = 3
 FILES_BYTES_MAX: Final = 10_000_000
-"""The size of a message's attachments together. In base64, they still fit in one FHIR resource."""
+"""The maximum total size of a message's attachments. In base64, they still fit in one FHIR resource."""
 PIECE_BYTES: Final = 1024 * 1024
 """An attachment is stored and downloaded in pieces of this size."""
 
@@ -42,7 +42,7 @@ class Strict(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class FileReference(Strict, frozen=True):
-    """An attachment as its sender announces it."""
+    """The name, size and hash of an attachment, as declared by its sender."""
 
     name: Title
     size: Count
@@ -50,7 +50,7 @@ class FileReference(Strict, frozen=True):
 
 
 class Opening(Strict, frozen=True):
-    """What the first message says about its thread.
+    """The settings of a new thread, which are sent with its first message.
 
     Attributes:
         medication: The medication, if the thread is a refill request.
@@ -189,7 +189,10 @@ class Summary(msgspec.Struct, frozen=True):
 
 
 class Overview(msgspec.Struct, frozen=True):
-    """What one institution has for a patient. `teams` maps the ids of the teams that they can write to to names."""
+    """A patient's teams, threads and health tips at one institution.
+
+    `teams` maps the id of each team that the patient can write to to its name.
+    """
 
     teams: dict[str, str]
     threads: list[Summary]
@@ -205,15 +208,15 @@ class Conversation(msgspec.Struct, frozen=True):
 
 
 def reference_to(name: str, content: bytes) -> FileReference:
-    """Return the announcement of a file."""
+    """Return the reference (name, size and SHA-256 hash) that a draft uses for an attached file."""
     return FileReference(name, len(content), hashlib.sha256(content).hexdigest())
 
 
 def require_sizes(files: tuple[FileReference, ...]) -> None:
     """Check the number and size of a message's attachments. Raises Refused `messages.bad_file`."""
-    total = sum(one.size for one in files)
-    if len(files) > FILES_MAX or total > FILES_BYTES_MAX or not all(one.size for one in files):
-        raise BAD_FILE(f"the message has {len(files)} attachments with {total} bytes")
+    total_bytes = sum(file.size for file in files)
+    if len(files) > FILES_MAX or total_bytes > FILES_BYTES_MAX or not all(file.size for file in files):
+        raise BAD_FILE(f"the message has {len(files)} attachments with {total_bytes} bytes")
 
 
 def attachment_of(file: FileReference, content: bytes) -> Attachment:
@@ -222,7 +225,7 @@ def attachment_of(file: FileReference, content: bytes) -> Attachment:
         if signature.match(content):
             name = _UNSAFE_IN_NAME.sub("_", file.name).strip(". ") or "attachment"
             # The extension decides which program opens a downloaded file.
-            if not name.lower().endswith(tuple(f".{one}" for one in extensions)):
+            if not name.lower().endswith(tuple(f".{extension}" for extension in extensions)):
                 name = f"{name}.{extensions[0]}"
             return Attachment(name, media_type, file.size, file.sha256)
     raise BAD_FILE("the content of an attachment is not of a supported type")

@@ -11,14 +11,22 @@ from consilium.database import DatabaseTransaction
 
 
 def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[str, object]]:
-    """Yield the patient's threads, messages, attachments and choice of tips. An attachment comes in pieces."""
-    known = teams.by_id(transaction)
-    for thread in sorted(threads.of_patient(transaction, patient), key=lambda one: one.id):
-        yield "threads", {"thread": thread, "team": known[thread.team].name}
+    """Yield the patient's threads, messages, attachments and health tip subscription. Attachments are yielded in
+    pieces.
+    """
+    teams_by_id = teams.by_id(transaction)
+    for thread in sorted(
+        threads.of_patient(transaction, patient), key=lambda patient_thread: patient_thread.id
+    ):
+        yield "threads", {"thread": thread, "team": teams_by_id[thread.team].name}
         messages = threads.messages_of(transaction, thread)
         for message in messages:
             yield "messages", {"thread": thread.id, "message": message}
-        for attachment in {one.sha256: one for message in messages for one in message.attachments}.values():
+        for attachment in {
+            message_attachment.sha256: message_attachment
+            for message in messages
+            for message_attachment in message.attachments
+        }.values():
             for number in files.pieces_of(attachment):
                 content = base64.b64encode(files.piece(transaction, thread, attachment.sha256, number))
                 yield (

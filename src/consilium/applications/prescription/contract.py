@@ -45,9 +45,9 @@ WHOLE: Final = 720_720
 LIFETIME_MS_MAX: Final = 732 * DAY_MS
 FILLS_MAX: Final = 255
 TRANSFERS_MAX: Final = 255
-SILENT_MS: Final = 30 * DAY_MS
+INACTIVITY_MS: Final = 30 * DAY_MS
 """How long a pharmacy can hold a slip without activity before it can be forced to release it."""
-KEPT_MS: Final = 30 * DAY_MS
+RETENTION_MS: Final = 30 * DAY_MS
 """How long a slip is retained after it expires, so that an uncollected dispensing can be reversed."""
 USED_WITHIN_MS: Final = 400 * DAY_MS
 """How long a payer can rely on the attestation of a dispensing."""
@@ -55,7 +55,7 @@ CLEARED_MAX: Final = 64
 NO_TEXT: Final = bytes(32)
 """The placeholder digest for a prescription that the patient has deleted."""
 NO_NAME: Final = bytes(ID_BYTES)
-"""The placeholder that the slip's key signs when the current names are unknown."""
+"""The placeholder for the slip's name and next key in a body that is signed offline, when neither is known."""
 
 _PLACE: Final = Tag("consilium/prescription/place/1")
 
@@ -235,8 +235,8 @@ class Accredited(codec.Wire, frozen=True):
 class Given(codec.Wire, frozen=True):
     """The last dispensing, with the data needed to reverse it.
 
-    `parts` came from the remainder and `over` exceeded it. `ready`, `again_ms` and `fills` are the slip's previous
-    values. `fact` is the subject of its attestation.
+    `parts` were deducted from the remaining quantity, and `over` is the excess beyond it. `ready`, `again_ms` and
+    `fills` are the slip's previous values. `fact` is the subject of the dispensing's attestation.
     """
 
     pharmacy: fields.Who
@@ -278,9 +278,9 @@ class Slip(codec.Wire, frozen=True):
 
 
 class Changed(codec.Wire, frozen=True):
-    """The data of `prescription.changed`: the slip's new state key and status.
+    """The data of the event `prescription.changed`: the slip's new state key and status.
 
-    Its secret's holder can recognise it.
+    The holder of the slip's secret can recognise the key.
     """
 
     place: Place
@@ -430,23 +430,24 @@ def may(state: StateReader, subject: bytes, task: Task, time_ms: int) -> bool:
 
 
 def accredited(state: StateReader, subject: bytes, task: Task, time_ms: int) -> bool:
-    """Return whether a current issuer accredits the subject, even an inactive one, whose past prescriptions stay
-    valid.
+    """Return whether the subject has an unexpired accreditation from a current issuer.
+
+    The subject may be inactive, so that its past prescriptions stay valid.
     """
-    known = ACCREDITED.get(state, subject, _TASKS[task])
+    accreditation = ACCREDITED.get(state, subject, _TASKS[task])
     return (
-        known is not None
-        and time_ms < known.not_after
-        and identity.has_role(state, known.issuer, identity.ISSUER)
+        accreditation is not None
+        and time_ms < accreditation.not_after
+        and identity.has_role(state, accreditation.issuer, identity.ISSUER)
     )
 
 
 def find(state: StateReader, name: bytes) -> tuple[bytes, Slip] | None:
     """Look up a slip by its name or its state key. Return the key and the slip, or None."""
-    for place in (place_of(name), name):
-        slip = SLIPS.get(state, place)
+    for state_key in (place_of(name), name):
+        slip = SLIPS.get(state, state_key)
         if slip is not None:
-            return place, slip
+            return state_key, slip
     return None
 
 
@@ -454,7 +455,7 @@ def require_dispensable_parts(slip: Slip, parts: int, time_ms: int) -> Slip:
     """Return the slip after dispensing `parts`, without checking the sender. Raises Refused if that is not allowed."""
     _require_live(slip, time_ms)
     if parts > slip.left or parts > slip.most:
-        raise MORE_THAN_PRESCRIBED(f"{slip.left} of {WHOLE} parts are left, {slip.most} at a time")
+        raise MORE_THAN_PRESCRIBED(f"{slip.left} of {WHOLE} parts are left, at most {slip.most} at a time")
     if parts > slip.ready and time_ms < slip.again_ms:
         raise TOO_EARLY(f"again from {slip.again_ms} ms on; until then {slip.ready} parts")
     return msgspec.structs.replace(_deducted(slip, parts, time_ms), fills=slip.fills - 1)
@@ -484,9 +485,9 @@ def _require_live(slip: Slip, time_ms: int) -> None:
     if slip.stopped:
         raise ON_HOLD()
     if time_ms >= slip.until_ms:
-        raise PAST_ITS_END(f"it ended at {slip.until_ms} ms")
+        raise PAST_ITS_END(f"the prescription expired at {slip.until_ms} ms")
     if time_ms < slip.from_ms:
-        raise BEFORE_ITS_TIME(f"it begins at {slip.from_ms} ms")
+        raise BEFORE_ITS_TIME(f"the prescription is valid from {slip.from_ms} ms")
 
 
 def _deducted(slip: Slip, parts: int, time_ms: int) -> Slip:
@@ -518,18 +519,22 @@ def _accredit(body: Accredit, context: OperationContext) -> None:
             "an issuer can accredit only other institutions and their staff, not itself or its own staff"
         )
     key = (body.subject, _TASKS[body.task])
-    known = ACCREDITED.get(state, *key)
-    if known and known.issuer != context.sender and may(state, body.subject, body.task, context.time_ms):
-        raise ACCREDITED_BY_ANOTHER(known.issuer.hex())
+    accreditation = ACCREDITED.get(state, *key)
+    if (
+        accreditation
+        and accreditation.issuer != context.sender
+        and may(state, body.subject, body.task, context.time_ms)
+    ):
+        raise ACCREDITED_BY_ANOTHER(accreditation.issuer.hex())
     ACCREDITED.put(state, Accredited(context.sender, body.not_after), *key)
 
 
 def _issue(body: Issue, context: OperationContext) -> None:
-    _require_may(context, "prescribe")
+    _require_accredited(context, "prescribe")
     _require_limits(body, context.time_ms)
     if SLIPS.get(context.state, body.place) is not None:
         raise PLACE_TAKEN(body.place.hex())
-    issued = Slip(
+    new_slip = Slip(
         state="issued",
         stopped=False,
         key=body.key,
@@ -551,11 +556,11 @@ def _issue(body: Issue, context: OperationContext) -> None:
         note=None,
         reported=None,
     )
-    _keep(issued, body.place, [context.sender], context)
+    _store_slip(new_slip, body.place, [context.sender], context)
 
 
 def _require_limits(body: Issue, time_ms: int) -> None:
-    if any(one % DAY_MS for one in (body.from_ms, body.until_ms, body.every_ms)):
+    if any(limit_ms % DAY_MS for limit_ms in (body.from_ms, body.until_ms, body.every_ms)):
         raise BAD_LIMITS("times must be whole days")
     if not max(body.from_ms, time_ms) < body.until_ms <= time_ms + LIFETIME_MS_MAX:
         raise BAD_LIMITS(f"from {body.from_ms} until {body.until_ms} ms")
@@ -566,106 +571,106 @@ def _require_limits(body: Issue, time_ms: int) -> None:
 
 
 def _claim(body: Claim, context: OperationContext) -> None:
-    _require_may(context, "dispense")
-    slip = _known(body.name, context)
+    _require_accredited(context, "dispense")
+    slip = _require_slip(body.name, context)
     require_claimable(slip, context.time_ms)
-    _require_slip_signature(body, slip, "prescription.claim", context, named=True)
-    claimed = msgspec.structs.replace(
+    _require_slip_signature(body, slip, "prescription.claim", context, must_name_sender=True)
+    claimed_slip = msgspec.structs.replace(
         slip, state="claimed", pharmacy=context.sender, acted_ms=context.time_ms
     )
-    _move(body, claimed, context)
+    _move(body, claimed_slip, context)
 
 
 def _report(body: Report, context: OperationContext) -> None:
-    slip = _held(body.name, context)
+    slip = _require_held_slip(body.name, context)
     _require_live(slip, context.time_ms)
     _move(body, msgspec.structs.replace(slip, reported=body.note, acted_ms=context.time_ms), context)
 
 
 def _fill(body: Fill, context: OperationContext) -> None:
-    slip = _held(body.name, context)
-    note = body.note or slip.reported
-    if note is None:
+    slip = _require_held_slip(body.name, context)
+    note_digest = body.note or slip.reported
+    if note_digest is None:
         raise NOTHING_REPORTED()
-    given = require_dispensable_parts(slip, body.parts, context.time_ms)
+    dispensed_slip = require_dispensable_parts(slip, body.parts, context.time_ms)
     if body.fact is not None:
         GIVEN.make(context, body.fact, context.time_ms + USED_WITHIN_MS, PLACE_TAKEN)
-    noted = msgspec.structs.replace(
-        given,
-        note=note,
+    updated_slip = msgspec.structs.replace(
+        dispensed_slip,
+        note=note_digest,
         reported=None,
-        last=_last(slip, body.parts, 0, body.fact, context),
+        last=_dispensing_record(slip, body.parts, 0, body.fact, context),
         acted_ms=context.time_ms,
     )
-    _move(body, _done(noted), context)
+    _move(body, _mark_if_filled(updated_slip), context)
 
 
 def _release(body: Release, context: OperationContext) -> None:
-    slip = _known(body.name, context)
+    slip = _require_slip(body.name, context)
     if slip.pharmacy is None:
-        raise NOT_THE_HOLDER("no pharmacy holds it")
+        raise NOT_THE_HOLDER("no pharmacy holds the prescription")
     if slip.pharmacy != context.sender:
-        silent = context.time_ms >= slip.acted_ms + SILENT_MS
-        if not silent and may(context.state, slip.pharmacy, "dispense", context.time_ms):
-            raise WITH_A_PHARMACY(f"it was last active at {slip.acted_ms} ms")
+        is_inactive = context.time_ms >= slip.acted_ms + INACTIVITY_MS
+        if not is_inactive and may(context.state, slip.pharmacy, "dispense", context.time_ms):
+            raise WITH_A_PHARMACY(f"the pharmacy that holds it was last active at {slip.acted_ms} ms")
         if slip.clinic != context.sender:
             _require_slip_signature(body, slip, "prescription.release", context)
     _move(body, _without_holder(slip), context)
 
 
 def _transfer(body: Transfer, context: OperationContext) -> None:
-    slip = _held(body.name, context)
+    slip = _require_held_slip(body.name, context)
     _require_live(slip, context.time_ms)
     if not slip.transfers:
-        raise TOO_OFTEN("no transfer is left")
-    _require_may(context, "dispense", body.to)
-    moved = msgspec.structs.replace(
+        raise TOO_OFTEN("no further transfer is allowed")
+    _require_accredited(context, "dispense", body.to)
+    transferred_slip = msgspec.structs.replace(
         slip, pharmacy=body.to, transfers=slip.transfers - 1, reported=None, acted_ms=context.time_ms
     )
-    _move(body, moved, context)
+    _move(body, transferred_slip, context)
 
 
 def _reverse(body: Reverse, context: OperationContext) -> None:
-    slip = _known(body.name, context)
-    last = slip.last
-    if last is None or last.pharmacy != context.sender:
+    slip = _require_slip(body.name, context)
+    last_dispensing = slip.last
+    if last_dispensing is None or last_dispensing.pharmacy != context.sender:
         raise NOTHING_TO_REVERSE()
-    if last.fact is not None:
-        GIVEN.use_up(context, context.sender, last.fact, PAID_FOR)
-    back = msgspec.structs.replace(
+    if last_dispensing.fact is not None:
+        GIVEN.use_up(context, context.sender, last_dispensing.fact, PAID_FOR)
+    restored_slip = msgspec.structs.replace(
         slip,
-        left=slip.left + last.parts,
-        over=slip.over - last.over,
-        ready=last.ready,
-        again_ms=last.again_ms,
-        fills=last.fills,
+        left=slip.left + last_dispensing.parts,
+        over=slip.over - last_dispensing.over,
+        ready=last_dispensing.ready,
+        again_ms=last_dispensing.again_ms,
+        fills=last_dispensing.fills,
         last=None,
         note=body.note,
     )
-    if slip.state == "filled" and back.left and back.fills:
-        back = msgspec.structs.replace(back, state="issued")
-    _move(body, back, context)
+    if slip.state == "filled" and restored_slip.left and restored_slip.fills:
+        restored_slip = msgspec.structs.replace(restored_slip, state="issued")
+    _move(body, restored_slip, context)
 
 
 def _hold(body: Hold, context: OperationContext) -> None:
-    slip = _prescribed(body.name, context)
+    slip = _require_own_slip(body.name, context)
     _require_live(slip, max(context.time_ms, slip.from_ms))
     _move(body, msgspec.structs.replace(slip, stopped=True), context)
 
 
 def _resume(body: Resume, context: OperationContext) -> None:
-    slip = _prescribed(body.name, context)
+    slip = _require_own_slip(body.name, context)
     _move(body, msgspec.structs.replace(slip, stopped=False), context)
 
 
 def _cancel(body: Cancel, context: OperationContext) -> None:
-    slip = _known(body.name, context)
+    slip = _require_slip(body.name, context)
     if body.act is not None:
         _require_slip_signature(body, slip, "prescription.cancel", context)
         # keep the slip without its texts, so that an emergency supply can still be recorded
         if slip.state == "filled":
-            deleted = _without_holder(slip, state="deleted")
-            _move(body, msgspec.structs.replace(deleted, text=NO_TEXT, note=None), context)
+            deleted_slip = _without_holder(slip, state="deleted")
+            _move(body, msgspec.structs.replace(deleted_slip, text=NO_TEXT, note=None), context)
             return
     elif context.sender not in (slip.clinic, slip.pharmacy):
         raise NOT_THE_PRESCRIBER()
@@ -678,28 +683,34 @@ def _cancel(body: Cancel, context: OperationContext) -> None:
 
 
 def _supply(body: Supply, context: OperationContext) -> None:
-    _require_may(context, "dispense")
-    slip = _known(body.name, context)
-    signed = msgspec.structs.replace(body, name=NO_NAME, next=NO_NAME)
-    _require_slip_signature(signed, slip, "prescription.supply", context, named=True)
-    covered = 0 if slip.state in _ENDED else min(body.parts, slip.left)
-    over = body.parts - covered
-    supplied = msgspec.structs.replace(
-        _deducted(slip, covered, context.time_ms),
-        over=slip.over + over,
-        last=_last(slip, covered, over, None, context),
+    _require_accredited(context, "dispense")
+    slip = _require_slip(body.name, context)
+    signed_body = msgspec.structs.replace(body, name=NO_NAME, next=NO_NAME)
+    _require_slip_signature(signed_body, slip, "prescription.supply", context, must_name_sender=True)
+    covered_parts = 0 if slip.state in _ENDED else min(body.parts, slip.left)
+    excess_parts = body.parts - covered_parts
+    supplied_slip = msgspec.structs.replace(
+        _deducted(slip, covered_parts, context.time_ms),
+        over=slip.over + excess_parts,
+        last=_dispensing_record(slip, covered_parts, excess_parts, None, context),
         note=body.note,
     )
-    _move(body, _done(supplied), context)
+    _move(body, _mark_if_filled(supplied_slip), context)
 
 
 def _clear(body: Clear, context: OperationContext) -> None:
-    found = [one for one in (find(context.state, name) for name in body.names) if one is not None]
-    over = [place for place, slip in found if context.time_ms >= slip.until_ms + KEPT_MS]
-    if not over:
+    located_slips = [
+        located_slip
+        for located_slip in (find(context.state, name) for name in body.names)
+        if located_slip is not None
+    ]
+    expired_keys = [
+        state_key for state_key, slip in located_slips if context.time_ms >= slip.until_ms + RETENTION_MS
+    ]
+    if not expired_keys:
         raise NOTHING_TO_CLEAR()
-    for place in over:
-        context.state.delete(SLIPS.key(place))
+    for state_key in expired_keys:
+        context.state.delete(SLIPS.key(state_key))
 
 
 # --- internals --------------------------------------------------------------------------------------------------------
@@ -707,11 +718,14 @@ def _clear(body: Clear, context: OperationContext) -> None:
 _Moving = Claim | Report | Fill | Release | Transfer | Reverse | Hold | Resume | Cancel | Supply
 
 
-def _require_may(context: OperationContext, task: Task, who: bytes | None = None) -> None:
-    """Check that the sender or `who` is an institution accredited for the task. Staff appear only in private data."""
-    subject = who or context.sender
-    known = identity.IDENTITIES.get(context.state, subject)
-    is_institution = known is not None and known.kind == identity.INSTITUTION
+def _require_accredited(context: OperationContext, task: Task, institution: bytes | None = None) -> None:
+    """Check that `institution`, or by default the sender, is an institution that is accredited for the task.
+
+    Staff are not checked here, because they appear only in private data.
+    """
+    subject = institution or context.sender
+    subject_identity = identity.IDENTITIES.get(context.state, subject)
+    is_institution = subject_identity is not None and subject_identity.kind == identity.INSTITUTION
     if not is_institution or not may(context.state, subject, task, context.time_ms):
         raise NOT_ACCREDITED(f"{subject.hex()} to {task}")
 
@@ -722,57 +736,59 @@ def _require_slip_signature(
     operation: str,
     context: OperationContext,
     *,
-    named: bool = False,
+    must_name_sender: bool = False,
 ) -> None:
     """Verify the slip's signature on an operation.
 
     It is single-use, because a sender could move the slip back to the key for which it was signed. If the sender
-    benefits, the signature must name it (`named`), because others can see the signature in transit.
+    benefits, the signature must name it (`must_name_sender`), because others can see the signature in transit.
     """
     if body.act is None:
         raise NOT_SIGNED_FOR("the slip's signature is missing")
-    if named and body.act.carrier is None:
-        raise NOT_SIGNED_FOR("it names no pharmacy")
-    bare = msgspec.structs.replace(body, act=None)
-    carried.require(body.act, operation, bare, slip.key, context, once=True)
+    if must_name_sender and body.act.carrier is None:
+        raise NOT_SIGNED_FOR("the slip's signature names no pharmacy")
+    unsigned_body = msgspec.structs.replace(body, act=None)
+    carried.require(body.act, operation, unsigned_body, slip.key, context, once=True)
 
 
-def _known(name: bytes, context: OperationContext) -> Slip:
-    found = find(context.state, name)
-    if found is None:
+def _require_slip(name: bytes, context: OperationContext) -> Slip:
+    located_slip = find(context.state, name)
+    if located_slip is None:
         raise UNKNOWN()
-    return found[1]
+    return located_slip[1]
 
 
-def _held(name: bytes, context: OperationContext) -> Slip:
-    slip = _known(name, context)
+def _require_held_slip(name: bytes, context: OperationContext) -> Slip:
+    slip = _require_slip(name, context)
     if slip.pharmacy != context.sender:
         # if it can no longer be dispensed, report that instead of asking for a claim
         _require_live(slip, context.time_ms)
         raise NOT_THE_HOLDER()
-    _require_may(context, "dispense")
+    _require_accredited(context, "dispense")
     return slip
 
 
-def _prescribed(name: bytes, context: OperationContext) -> Slip:
-    slip = _known(name, context)
+def _require_own_slip(name: bytes, context: OperationContext) -> Slip:
+    slip = _require_slip(name, context)
     if slip.clinic != context.sender:
         raise NOT_THE_PRESCRIBER()
     return slip
 
 
-def _last(slip: Slip, parts: int, over: int, fact: bytes | None, context: OperationContext) -> Given:
-    return Given(context.sender, parts, over, slip.ready, slip.again_ms, slip.fills, fact)
+def _dispensing_record(
+    slip: Slip, parts: int, excess_parts: int, fact: bytes | None, context: OperationContext
+) -> Given:
+    return Given(context.sender, parts, excess_parts, slip.ready, slip.again_ms, slip.fills, fact)
 
 
 def _without_holder(slip: Slip, state: State = "issued") -> Slip:
     return msgspec.structs.replace(slip, state=state, pharmacy=None, reported=None)
 
 
-def _done(slip: Slip) -> Slip:
+def _mark_if_filled(slip: Slip) -> Slip:
     """Mark the slip as filled if no parts or no fills remain."""
-    over = slip.state not in _ENDED and not (slip.left and slip.fills)
-    return _without_holder(slip, state="filled") if over else slip
+    is_used_up = slip.state not in _ENDED and not (slip.left and slip.fills)
+    return _without_holder(slip, state="filled") if is_used_up else slip
 
 
 def _move(body: _Moving, slip: Slip, context: OperationContext) -> None:
@@ -781,22 +797,24 @@ def _move(body: _Moving, slip: Slip, context: OperationContext) -> None:
     A patient knows the future keys and could have an accomplice occupy them so that the prescriber cannot stop this
     slip. If the key is taken, the slip moves to an unpredictable key instead.
     """
-    found = find(context.state, body.name)
-    if found is None:
+    located_slip = find(context.state, body.name)
+    if located_slip is None:
         raise UNKNOWN()
-    place, before = found
+    old_key, previous_slip = located_slip
     is_free = SLIPS.get(context.state, body.next) is None
-    after = body.next if is_free else place_of(body.next + context.transaction)
-    _keep(slip, after, [slip.clinic, slip.pharmacy, before.pharmacy, place], context)
-    context.state.delete(SLIPS.key(place))
+    new_key = body.next if is_free else place_of(body.next + context.transaction)
+    _store_slip(slip, new_key, [slip.clinic, slip.pharmacy, previous_slip.pharmacy, old_key], context)
+    context.state.delete(SLIPS.key(old_key))
 
 
-def _keep(slip: Slip, place: bytes, told: list[bytes | None], context: OperationContext) -> None:
-    if SLIPS.get(context.state, place) is not None:
-        raise PLACE_TAKEN(place.hex())
-    SLIPS.put(context.state, slip, place)
-    subjects = [who for who in dict.fromkeys(told) if who is not None]
-    CHANGED.emit(context, subjects, Changed(place, slip.state))
+def _store_slip(
+    slip: Slip, state_key: bytes, event_subjects: list[bytes | None], context: OperationContext
+) -> None:
+    if SLIPS.get(context.state, state_key) is not None:
+        raise PLACE_TAKEN(state_key.hex())
+    SLIPS.put(context.state, slip, state_key)
+    subjects = [subject for subject in dict.fromkeys(event_subjects) if subject is not None]
+    CHANGED.emit(context, subjects, Changed(state_key, slip.state))
 
 
 CONTRACT: Final = Contract(

@@ -115,7 +115,7 @@ SUSPECTED_DUPLICATE: Final = Refusal(
 )
 CRITICAL_ALERT: Final = Refusal(
     "prescription.critical_alert",
-    "The patient's chart has an allergy or another serious reason against this medication. Nothing was issued.",
+    "The patient's chart shows an allergy or another serious contraindication to this medication. Nothing was issued.",
     "Choose another medication. If it is needed, the prescriber repeats the command with --override and a reason.",
 )
 TEXT_DIFFERS: Final = Refusal(

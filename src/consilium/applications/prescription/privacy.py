@@ -1,4 +1,4 @@
-"""The privacy hooks of the saved slips. They reach the prescriptions that name the patient's id on the ledger."""
+"""The privacy hooks of the saved slips. They cover only prescriptions that name the patient's id on the ledger."""
 
 from __future__ import annotations
 
@@ -15,17 +15,21 @@ from consilium.database import DatabaseTransaction
 def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[str, object]]:
     """Yield the last known state of each prescription and draft, without the code that opens it."""
     slips = SlipTables(transaction).of_patient(patient)
-    yield from (("prescriptions", kept.seen) for _, kept in slips if kept.seen is not None)
+    yield from (
+        ("prescriptions", stored_slip.seen) for _, stored_slip in slips if stored_slip.seen is not None
+    )
     for row in transaction.rows_of(DRAFTS, patient):
         draft = transaction.unpack(row.draft, Draft)
-        order = draft.text.prescription.bundle.decode(errors="replace")
-        yield "drafts", {"state": draft.state, "prescriber": draft.text.doctor.hex(), "order": order}
+        order_document = draft.text.prescription.bundle.decode(errors="replace")
+        yield "drafts", {"state": draft.state, "prescriber": draft.text.doctor.hex(), "order": order_document}
 
 
 def account(transaction: DatabaseTransaction, patient: bytes) -> Iterator[Disclosure]:
     """Yield the pharmacies that were last seen to hold or to have dispensed each prescription."""
-    for key, kept in SlipTables(transaction).of_patient(patient):
-        for pharmacy in filter(None, (kept.seen.pharmacy, kept.seen.gave_last) if kept.seen else ()):
+    for key, stored_slip in SlipTables(transaction).of_patient(patient):
+        for pharmacy in filter(
+            None, (stored_slip.seen.pharmacy, stored_slip.seen.gave_last) if stored_slip.seen else ()
+        ):
             yield Disclosure("prescription", key, bytes.fromhex(pharmacy), "TREAT")
 
 

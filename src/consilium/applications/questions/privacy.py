@@ -1,4 +1,4 @@
-"""The privacy hooks of the answer store. The client logs the disclosures, and the store shows none."""
+"""The privacy hooks of the answer store. It reports no disclosures, because the client logs them itself."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[s
     for row in transaction.rows_of(USED_VALUES, patient):
         yield "values", {"table": row.table_id, "values": transaction.unpack(row.used, dict[str, object])}
     for row in transaction.rows_of(SECURE_ROWS, patient):
-        _, used = transaction.unpack(row.content, tuple[bytes, UsedRow])
-        yield "aggregated", {"source": row.source, "values": used.values}
+        _, used_row = transaction.unpack(row.content, tuple[bytes, UsedRow])
+        yield "aggregated", {"source": row.source, "values": used_row.values}
 
 
 PRIVACY = PrivacyHooks(erase=None, export=export, account=None)

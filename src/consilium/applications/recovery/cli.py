@@ -45,13 +45,13 @@ class Offer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     proof: Hex64
 
 
-def _offered(
+def _read_offer(
     offer_file: Annotated[Path, argument("OFFER", "The patient's file from `consilium recovery offer`.")],
 ) -> ProposeRecovery:
     return ProposeRecovery(*map(bytes, astuple(read_json(offer_file, Offer))))
 
 
-def _fresh(wallet_file: options.Wallet, passphrase_file: options.PassphraseFile = None) -> Wallet:
+def _open_new_wallet(wallet_file: options.Wallet, passphrase_file: options.PassphraseFile = None) -> Wallet:
     return open_wallet(wallet_file, passphrase_file)
 
 
@@ -68,25 +68,25 @@ KeyArgument = Annotated[bytes, argument("KEY", "The proposed key.", parser=exact
 async def offer(
     session: Session,
     patient: options.Patient,
-    fresh: Annotated[Wallet, Made(_fresh)],
+    fresh: Annotated[Wallet, Made(_open_new_wallet)],
     out: Annotated[Path, variant(options.OutFile, parser=None)],
 ) -> Answer:
     """Write the signed public keys of the patient's new wallet to a file for a guardian to propose."""
-    made = await client.offer(session, patient, fresh)
-    offered = {name: getattr(made, name).hex() for name in Offer.__struct_fields__}
-    write_json(out, offered)
-    return Answer({"file": str(out), **offered}, f"{out}: give it to a guardian")
+    proposal = await client.offer(session, patient, fresh)
+    offer_json = {name: getattr(proposal, name).hex() for name in Offer.__struct_fields__}
+    write_json(out, offer_json)
+    return Answer({"file": str(out), **offer_json}, f"{out}: give it to a guardian")
 
 
 @app.command(
     "propose", epilog=example("consilium recovery propose ada.offer --node demo/node-0 --wallet bob.wallet")
 )
 @signed(by=anybody)
-async def propose(session: Session, offered: Annotated[ProposeRecovery, Made(_offered)]) -> Answer:
+async def propose(session: Session, offered: Annotated[ProposeRecovery, Made(_read_offer)]) -> Answer:
     """Propose the patient's new key, as a guardian or an institution. Check first who sent the file."""
-    done = await client.propose(session, offered)
+    transaction = await client.propose(session, offered)
     return Answer(
-        {"patient": offered.patient.hex(), "key": offered.key.hex(), **committed(done)},
+        {"patient": offered.patient.hex(), "key": offered.key.hex(), **committed(transaction)},
         f"key {offered.key.hex()} is proposed: the other guardians can now approve it",
     )
 
@@ -98,9 +98,9 @@ async def propose(session: Session, offered: Annotated[ProposeRecovery, Made(_of
 @signed(by=anybody)
 async def approve(session: Session, key: KeyArgument, patient: options.Patient) -> Answer:
     """Approve a proposed key, as another guardian or institution. The waiting period starts when enough have."""
-    done = await client.approve(session, patient, key)
+    transaction = await client.approve(session, patient, key)
     return Answer(
-        {"patient": patient.hex(), "key": key.hex(), **committed(done)}, f"key {key.hex()} is approved"
+        {"patient": patient.hex(), "key": key.hex(), **committed(transaction)}, f"key {key.hex()} is approved"
     )
 
 
@@ -111,9 +111,10 @@ async def approve(session: Session, key: KeyArgument, patient: options.Patient) 
 @signed(by=anybody)
 async def complete(session: Session, key: KeyArgument, patient: options.Patient) -> Answer:
     """Complete a recovery after the waiting period, as a guardian. The new key replaces all of the old keys."""
-    done = await client.complete(session, patient, key)
+    transaction = await client.complete(session, patient, key)
     return Answer(
-        {"patient": patient.hex(), "key": key.hex(), **committed(done)}, f"key {key.hex()} is the patient's"
+        {"patient": patient.hex(), "key": key.hex(), **committed(transaction)},
+        f"key {key.hex()} is the patient's",
     )
 
 
@@ -121,8 +122,8 @@ async def complete(session: Session, key: KeyArgument, patient: options.Patient)
 @signed(by=person)
 async def veto(session: Session, key: KeyArgument) -> Answer:
     """Veto a recovery of your account, with any of your keys that is still valid."""
-    done = await client.veto(session, key)
-    return Answer({"key": key.hex(), **committed(done)}, f"key {key.hex()} will not become yours")
+    transaction = await client.veto(session, key)
+    return Answer({"key": key.hex(), **committed(transaction)}, f"key {key.hex()} will not become yours")
 
 
 @app.command(
@@ -132,9 +133,10 @@ async def veto(session: Session, key: KeyArgument) -> Answer:
 @signed(by=anybody)
 async def cancel(session: Session, key: KeyArgument, patient: options.Patient) -> Answer:
     """Withdraw a recovery that you proposed."""
-    done = await client.cancel(session, patient, key)
+    transaction = await client.cancel(session, patient, key)
     return Answer(
-        {"patient": patient.hex(), "key": key.hex(), **committed(done)}, f"key {key.hex()} is withdrawn"
+        {"patient": patient.hex(), "key": key.hex(), **committed(transaction)},
+        f"key {key.hex()} is withdrawn",
     )
 
 
@@ -142,11 +144,11 @@ async def cancel(session: Session, key: KeyArgument, patient: options.Patient) -
 @signed(by=person)
 async def backup(session: Session) -> Answer:
     """Back up the categories of your records at their custodians, so that a recovery can restore them."""
-    custodians = [one.hex() for one in await client.back_up(session)]
+    custodians = [custodian.hex() for custodian in await client.back_up(session)]
     return Answer({"custodians": custodians}, f"{len(custodians)} custodians store the backup")
 
 
-def _former(
+def _open_former_wallet(
     former_file: Annotated[
         Path | None, argument("[FORMER]", "A wallet that knows the categories. The default is the backup.")
     ] = None,
@@ -160,10 +162,10 @@ def _former(
     epilog=example("consilium recovery recommit --node demo/node-0 --wallet fresh.wallet --as 5b0c…"),
 )
 @signed(by=person)
-async def recommit(session: Session, former: Annotated[Wallet | None, Made(_former)]) -> Answer:
+async def recommit(session: Session, former: Annotated[Wallet | None, Made(_open_former_wallet)]) -> Answer:
     """Restore the categories of your records to your new wallet, from the backup or from a former wallet."""
-    done = await client.recommit(session, former)
-    return Answer(committed(done), "your wallet now knows the categories of your records")
+    transaction = await client.recommit(session, former)
+    return Answer(committed(transaction), "your wallet now knows the categories of your records")
 
 
 @app.command("list", epilog=example("consilium recovery list --node demo/node-0 --patient 5b0c…"))
@@ -171,24 +173,26 @@ async def recommit(session: Session, former: Annotated[Wallet | None, Made(_form
 async def list_(session: Session, patient: options.Patient) -> Answer:
     """List a patient's open recoveries with their keys, proposers, approvals and completion times."""
     await require_known(session.rpc, patient)
-    found = await client.proposals(session, patient)
-    value = [
+    proposals = await client.proposals(session, patient)
+    proposals_json = [
         {
-            "key": one.key.hex(),
-            "proposer": one.proposer.hex(),
-            "approved_by": [guardian.hex() for guardian in one.approved_by],
-            "proposed_ms": one.proposed_ms,
-            "ready_ms": one.ready_ms,
+            "key": proposal.key.hex(),
+            "proposer": proposal.proposer.hex(),
+            "approved_by": [guardian.hex() for guardian in proposal.approved_by],
+            "proposed_ms": proposal.proposed_ms,
+            "ready_ms": proposal.ready_ms,
         }
-        for one in found
+        for proposal in proposals
     ]
     rows = [
         (
-            Whole(one.key.hex()),  # guardians compare it with what the patient reads out
-            one.proposer.hex(),
-            len(one.approved_by),
-            "needs more approvals" if one.ready_ms is None else when(one.ready_ms),
+            Whole(proposal.key.hex()),  # guardians compare it with what the patient reads out
+            proposal.proposer.hex(),
+            len(proposal.approved_by),
+            "needs more approvals" if proposal.ready_ms is None else when(proposal.ready_ms),
         )
-        for one in found
+        for proposal in proposals
     ]
-    return Answer(value, table(f"{len(found)} recoveries", ("key", "proposer", "approvals", "ready"), rows))
+    return Answer(
+        proposals_json, table(f"{len(proposals)} recoveries", ("key", "proposer", "approvals", "ready"), rows)
+    )

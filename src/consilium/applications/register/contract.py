@@ -36,8 +36,8 @@ NUMBERS_MAX: Final = 16
 NAMESAKES_MAX: Final = 96
 """The maximum number of trials under one registry number."""
 FURTHER_NAMESAKES_MAX: Final = 32
-"""An institution can add a further trial under a number only below this total, so that a few cannot fill the list."""
-NAMESAKES_OF_ONE_MAX: Final = 16
+"""Once a number has this many trials, only institutions without one can add theirs, so a few cannot fill the list."""
+NAMESAKES_PER_OWNER_MAX: Final = 16
 """The maximum per institution under one number. Several are allowed because one protocol can cover several trials."""
 VERSIONS_MAX: Final = 4_096
 """The maximum number of versions per trial, several times more than any real trial has.
@@ -48,7 +48,7 @@ PLACE_MAX: Final = 2**32 - 1
 """The largest version or page number that fits in a state key."""
 APPROVALS_MAX: Final = 64
 """The maximum number of approvals per version, including revoked ones."""
-APPROVALS_OF_ONE_MAX: Final = 4
+APPROVALS_PER_COMMITTEE_MAX: Final = 4
 """The maximum number of approvals per version by one committee, so that it cannot fill the list."""
 AHEAD_DAYS_MAX: Final = 366
 """How far in the future an approval's start date may be."""
@@ -289,12 +289,12 @@ def trial_id(owner: bytes, name: bytes) -> bytes:
     return name[:_OWN_BYTES] + _OWNER.digest(owner)[:_OWN_BYTES]
 
 
-def commitment_of(trial: bytes, salt: bytes, file: bytes) -> Digest:
+def commitment_of(trial: bytes, salt: bytes, file_hash: bytes) -> Digest:
     """Return the commitment to a file: a tagged hash of the trial id, a 32-byte salt and the file's SHA-256.
 
     It includes the trial id, so a copy of the commitment cannot be opened in another trial.
     """
-    return _COMMITMENT.digest(trial, salt, file)
+    return _COMMITMENT.digest(trial, salt, file_hash)
 
 
 def place_of(version: int) -> bytes:
@@ -309,30 +309,30 @@ def number_key(number: str) -> bytes:
 
 def trial_of(state: StateReader, trial: bytes) -> Trial:
     """Return a trial. Raises `register.unknown` if it does not exist."""
-    known = TRIALS.get(state, trial)
-    if known is None:
+    trial_state = TRIALS.get(state, trial)
+    if trial_state is None:
         raise UNKNOWN(trial.hex())
-    return known
+    return trial_state
 
 
 def version_of(state: StateReader, trial: bytes, version: int) -> TrialVersion:
     """Return a trial's version. Raises `register.unknown` if it does not exist."""
-    known = VERSIONS.get(state, trial, place_of(version))
-    if known is None:
+    trial_version = VERSIONS.get(state, trial, place_of(version))
+    if trial_version is None:
         raise UNKNOWN(f"{trial.hex()} has no version {version}")
-    return known
+    return trial_version
 
 
 def approvals_of(state: StateReader, trial: bytes, version: int) -> list[Approval]:
     """Return a version's approvals, including revoked ones."""
-    known = APPROVALS.get(state, trial, place_of(version))
-    return [] if known is None else known.approvals
+    trial_approvals = APPROVALS.get(state, trial, place_of(version))
+    return [] if trial_approvals is None else trial_approvals.approvals
 
 
 def trials_under(state: StateReader, number: str) -> list[Namesake]:
     """Return the trials under a registry number, in registration order."""
-    known = NUMBERS.get(state, number_key(number))
-    return [] if known is None else known.trials
+    namesakes = NUMBERS.get(state, number_key(number))
+    return [] if namesakes is None else namesakes.trials
 
 
 # --- handlers ---------------------------------------------------------------------------------------------------------
@@ -341,66 +341,71 @@ def trials_under(state: StateReader, number: str) -> list[Namesake]:
 def _enter(body: Enter, context: OperationContext) -> None:
     state, owner = context.state, context.sender
     _require_institution(context)
-    known = TRIALS.get(state, body.trial)
-    if known is None:
+    trial_state = TRIALS.get(state, body.trial)
+    if trial_state is None:
         if body.trial != trial_id(owner, body.trial):
             raise NOT_YOURS(f"{body.trial.hex()} is not a valid trial id for {owner.hex()}")
-        known = Trial(owner, [], 0, context.time_ms)
-        _list(body.trial, context)
+        trial_state = Trial(owner, [], 0, context.time_ms)
+        _append_to_index(body.trial, context)
         ENTERED.emit(context, [body.trial, owner], Said(body.trial, None))
-    elif known.owner != owner:
-        raise NOT_YOURS(known.owner.hex())
-    numbers = [*known.numbers, *(one for one in dict.fromkeys(body.numbers) if one not in known.numbers)]
+    elif trial_state.owner != owner:
+        raise NOT_YOURS(trial_state.owner.hex())
+    numbers = [
+        *trial_state.numbers,
+        *(number for number in dict.fromkeys(body.numbers) if number not in trial_state.numbers),
+    ]
     if len(numbers) > NUMBERS_MAX:
         raise TOO_MANY(f"a trial has at most {NUMBERS_MAX} numbers")
-    for number in numbers[len(known.numbers) :]:
-        others = trials_under(state, number)
-        mine = sum(one.owner == owner for one in others)
-        most = FURTHER_NAMESAKES_MAX if mine else NAMESAKES_MAX
-        if len(others) >= most or mine >= NAMESAKES_OF_ONE_MAX:
+    for number in numbers[len(trial_state.numbers) :]:
+        namesakes = trials_under(state, number)
+        own_count = sum(namesake.owner == owner for namesake in namesakes)
+        limit = FURTHER_NAMESAKES_MAX if own_count else NAMESAKES_MAX
+        if len(namesakes) >= limit or own_count >= NAMESAKES_PER_OWNER_MAX:
             raise TOO_MANY(
-                f"{len(others)} trials are registered under {number}, {mine} of them this institution's"
+                f"{len(namesakes)} trials are registered under {number}, {own_count} of them this institution's"
             )
-        NUMBERS.put(state, Namesakes([*others, Namesake(body.trial, owner)]), number_key(number))
-    TRIALS.put(state, msgspec.structs.replace(known, numbers=numbers), body.trial)
+        NUMBERS.put(state, Namesakes([*namesakes, Namesake(body.trial, owner)]), number_key(number))
+    TRIALS.put(state, msgspec.structs.replace(trial_state, numbers=numbers), body.trial)
 
 
 def _amend(body: Amend, context: OperationContext) -> None:
-    _own(body.trial, context)
-    file = _file(body.document, body.paper, context)
-    said = TrialVersion(body.paper, context.time_ms, None, body.document, file, None)
-    _append_version(body, said, AMENDED, context)
+    _require_own_trial(body.trial, context)
+    file_hash = _own_file_hash(body.document, body.paper, context)
+    trial_version = TrialVersion(body.paper, context.time_ms, None, body.document, file_hash, None)
+    _append_version(body, trial_version, AMENDED, context)
 
 
 def _commit(body: Commit, context: OperationContext) -> None:
-    said = TrialVersion(body.paper, context.time_ms, body.commitment, None, None, None)
-    _append_version(body, said, COMMITTED, context)
+    trial_version = TrialVersion(body.paper, context.time_ms, body.commitment, None, None, None)
+    _append_version(body, trial_version, COMMITTED, context)
 
 
 def _append_version(
-    body: Amend | Commit, said: TrialVersion, told: EventKind, context: OperationContext
+    body: Amend | Commit, trial_version: TrialVersion, event_kind: EventKind, context: OperationContext
 ) -> None:
     """Append the next version to a trial that the sender owns."""
-    known = _own(body.trial, context)
-    if body.version != known.versions + 1:
-        raise NOT_NEXT(f"it has {known.versions} versions")
-    if known.versions >= VERSIONS_MAX:
+    trial_state = _require_own_trial(body.trial, context)
+    if body.version != trial_state.versions + 1:
+        raise NOT_NEXT(f"the trial has {trial_state.versions} versions")
+    if trial_state.versions >= VERSIONS_MAX:
         raise TOO_MANY(f"a trial has at most {VERSIONS_MAX} versions")
-    VERSIONS.put(context.state, said, body.trial, place_of(body.version))
-    TRIALS.put(context.state, msgspec.structs.replace(known, versions=body.version), body.trial)
-    told.emit(context, [body.trial, context.sender], Said(body.trial, body.version))
+    VERSIONS.put(context.state, trial_version, body.trial, place_of(body.version))
+    TRIALS.put(context.state, msgspec.structs.replace(trial_state, versions=body.version), body.trial)
+    event_kind.emit(context, [body.trial, context.sender], Said(body.trial, body.version))
 
 
 def _open(body: Open, context: OperationContext) -> None:
-    _own(body.trial, context)
-    known = version_of(context.state, body.trial, body.version)
-    if known.commitment is None or known.document is not None:
+    _require_own_trial(body.trial, context)
+    trial_version = version_of(context.state, body.trial, body.version)
+    if trial_version.commitment is None or trial_version.document is not None:
         raise OPEN_ALREADY(f"version {body.version}")
-    file = _file(body.document, known.paper, context)
-    if commitment_of(body.trial, body.salt, file) != known.commitment:
+    file_hash = _own_file_hash(body.document, trial_version.paper, context)
+    if commitment_of(body.trial, body.salt, file_hash) != trial_version.commitment:
         raise OTHER_FILE(f"version {body.version}")
-    opened = msgspec.structs.replace(known, document=body.document, file=file, opened_ms=context.time_ms)
-    VERSIONS.put(context.state, opened, body.trial, place_of(body.version))
+    published_version = msgspec.structs.replace(
+        trial_version, document=body.document, file=file_hash, opened_ms=context.time_ms
+    )
+    VERSIONS.put(context.state, published_version, body.trial, place_of(body.version))
     OPENED.emit(context, [body.trial, context.sender], Said(body.trial, body.version))
 
 
@@ -411,44 +416,53 @@ def _approve(body: Approve, context: OperationContext) -> None:
     version_of(context.state, body.trial, body.version)
     if body.from_day > context.time_ms // DAY_MS + AHEAD_DAYS_MAX:
         raise BAD_DAY(f"day {body.from_day} since 1970")
-    known = approvals_of(context.state, body.trial, body.version)
-    own = [one for one in known if one.committee == context.sender]
-    if any(one.revoked_ms is None for one in own):
+    approvals = approvals_of(context.state, body.trial, body.version)
+    own_approvals = [approval for approval in approvals if approval.committee == context.sender]
+    if any(approval.revoked_ms is None for approval in own_approvals):
         raise APPROVED_ALREADY(f"version {body.version}")
-    if len(known) >= APPROVALS_MAX or len(own) >= APPROVALS_OF_ONE_MAX:
-        raise TOO_MANY(f"{len(known)} approvals, {len(own)} of them by this institution")
-    approved = Approval(context.sender, body.from_day, context.time_ms, None)
-    _put_approvals(body, [*known, approved], APPROVED, context)
+    if len(approvals) >= APPROVALS_MAX or len(own_approvals) >= APPROVALS_PER_COMMITTEE_MAX:
+        raise TOO_MANY(f"{len(approvals)} approvals, {len(own_approvals)} of them by this institution")
+    new_approval = Approval(context.sender, body.from_day, context.time_ms, None)
+    _put_approvals(body, [*approvals, new_approval], APPROVED, context)
 
 
 def _revoke(body: Revoke, context: OperationContext) -> None:
-    known = approvals_of(context.state, body.trial, body.version)
-    standing = [one for one in known if one.committee == context.sender and one.revoked_ms is None]
-    if not standing:
+    approvals = approvals_of(context.state, body.trial, body.version)
+    current_approvals = [
+        approval
+        for approval in approvals
+        if approval.committee == context.sender and approval.revoked_ms is None
+    ]
+    if not current_approvals:
         raise NOT_APPROVED(f"version {body.version}")
-    ended = msgspec.structs.replace(standing[0], revoked_ms=context.time_ms)
-    _put_approvals(body, [ended if one is standing[0] else one for one in known], REVOKED, context)
+    revoked_approval = msgspec.structs.replace(current_approvals[0], revoked_ms=context.time_ms)
+    _put_approvals(
+        body,
+        [revoked_approval if approval is current_approvals[0] else approval for approval in approvals],
+        REVOKED,
+        context,
+    )
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _put_approvals(
-    body: Approve | Revoke, approvals: list[Approval], told: EventKind, context: OperationContext
+    body: Approve | Revoke, approvals: list[Approval], event_kind: EventKind, context: OperationContext
 ) -> None:
     APPROVALS.put(context.state, TrialApprovals(approvals), body.trial, place_of(body.version))
     owner = trial_of(context.state, body.trial).owner
-    told.emit(context, [body.trial, owner, context.sender], Said(body.trial, body.version))
+    event_kind.emit(context, [body.trial, owner, context.sender], Said(body.trial, body.version))
 
 
-def _own(trial: bytes, context: OperationContext) -> Trial:
-    known = trial_of(context.state, trial)
-    if known.owner != context.sender:
-        raise NOT_YOURS(known.owner.hex())
-    return known
+def _require_own_trial(trial: bytes, context: OperationContext) -> Trial:
+    trial_state = trial_of(context.state, trial)
+    if trial_state.owner != context.sender:
+        raise NOT_YOURS(trial_state.owner.hex())
+    return trial_state
 
 
-def _file(document: bytes, paper: Paper, context: OperationContext) -> bytes:
+def _own_file_hash(document: bytes, paper: Paper, context: OperationContext) -> bytes:
     """Return the SHA-256 of the sender's document. A registration is pinned so that it cannot be withdrawn."""
     publisher = documents.served(context.state, document).publisher
     if publisher != context.sender:
@@ -463,15 +477,15 @@ def _require_institution(context: OperationContext) -> None:
         raise Refused("identity.not_an_institution", context.sender.hex())
 
 
-def _list(trial: bytes, context: OperationContext) -> None:
+def _append_to_index(trial: bytes, context: OperationContext) -> None:
     """Append a trial to the index, starting a new page if the last is full."""
     state = context.state
-    last = (LAST.get(state) or LastTrialPage(0)).page
-    page = PAGES.get(state, place_of(last)) or TrialPage([])
+    page_number = (LAST.get(state) or LastTrialPage(0)).page
+    page = PAGES.get(state, place_of(page_number)) or TrialPage([])
     if len(page.trials) >= PAGE_TRIALS:
-        last, page = last + 1, TrialPage([])
-    PAGES.put(state, TrialPage([*page.trials, trial]), place_of(last))
-    LAST.put(state, LastTrialPage(last))
+        page_number, page = page_number + 1, TrialPage([])
+    PAGES.put(state, TrialPage([*page.trials, trial]), place_of(page_number))
+    LAST.put(state, LastTrialPage(page_number))
 
 
 CONTRACT: Final = Contract(

@@ -25,56 +25,57 @@ PROTOCOL: Final = (
 
 async def tell(stage: Stage) -> None:
     """Run the demo, printing each step after it has happened."""
-    sessions, teller = stage.sessions, stage.teller
+    sessions, narrator = stage.sessions, stage.teller
     sponsor, committee, _, journal = sessions
     today = dates.day_of(await sponsor.tip_ms())
 
-    teller.heading("A protocol is committed but not yet published")
-    (taken,) = await client.enter(sponsor, [_registration(today, "12 weeks")])
-    closed = await client.commit(sponsor, "protocol", PROTOCOL, taken.trial)
-    teller.tell(
+    narrator.heading("A protocol is committed but not yet published")
+    (submission,) = await client.enter(sponsor, [_registration(today, "12 weeks")])
+    commitment = await client.commit(sponsor, "protocol", PROTOCOL, submission.trial)
+    narrator.tell(
         f"{INSTITUTIONS[SPONSOR]}, a fictional hospital, registers a trial the day before it begins. The "
         "protocol stays confidential: the ledger has only a commitment to it."
     )
-    (known,) = await client.look(committee.rpc, [taken.trial])
-    fits = commitments.versions_of(known, PROTOCOL, closed.code)
-    await client.approve(committee, taken.trial, closed.version, today)
-    teller.tell(
+    (history,) = await client.look(committee.rpc, [submission.trial])
+    matching_versions = commitments.versions_of(history, PROTOCOL, commitment.code)
+    await client.approve(committee, submission.trial, commitment.version, today)
+    narrator.tell(
         f"{INSTITUTIONS[COMMITTEE]} receives the file and its code, and verifies that it matches the "
         "commitment:"
     )
-    teller.answer(f"approved: version {fits[0]}", True)
+    narrator.answer(f"approved: version {matching_versions[0]}", True)
 
-    teller.heading("The primary outcome changes during the trial")
-    later = _registration(today, "4 weeks", status="RECRUITING")
-    await client.enter(sponsor, [later])
-    teller.tell(
+    narrator.heading("The primary outcome changes during the trial")
+    changed_registration = _registration(today, "4 weeks", status="RECRUITING")
+    await client.enter(sponsor, [changed_registration])
+    narrator.tell(
         "The trial is recruiting, and the outcome is now measured after 4 weeks. The sponsor tries to "
         "withdraw the original registration:"
     )
-    (known,) = await client.look(sponsor.rpc, [taken.trial])
-    first = known.said(taken.version).version.document
-    await stage.refused(documents.withdraw(sponsor, first or b""), *EXPECTED_ERRORS)
+    (history,) = await client.look(sponsor.rpc, [submission.trial])
+    original_document = history.said(submission.version).version.document
+    await stage.refused(documents.withdraw(sponsor, original_document or b""), *EXPECTED_ERRORS)
 
-    teller.heading("Anyone can see what was registered and when")
-    (known,) = await client.find(journal.rpc, TITLE)
-    teller.tell(
+    narrator.heading("Anyone can see what was registered and when")
+    (history,) = await client.find(journal.rpc, TITLE)
+    narrator.tell(
         f"{INSTITUTIONS[JOURNAL]} looks the trial up on its own node. The registry reports facts without "
         "judging them:"
     )
-    for sentence in output.sentences(known, known.facts) if known.facts else ():
+    for sentence in output.sentences(history, history.facts) if history.facts else ():
         for line in sentence.splitlines():
-            teller.row(line)
-    teller.tell("After the trial, the protocol is published. An altered file is rejected:")
+            narrator.row(line)
+    narrator.tell("After the trial, the protocol is published. An altered file is rejected:")
     await stage.refused(
-        client.open(sponsor, taken.trial, closed.version, PROTOCOL + b" ", "text/plain"), *EXPECTED_ERRORS
+        client.open(sponsor, submission.trial, commitment.version, PROTOCOL + b" ", "text/plain"),
+        *EXPECTED_ERRORS,
     )
-    await client.open(sponsor, taken.trial, closed.version, PROTOCOL, "text/plain")
-    teller.answer("The original protocol is published, and everyone can see when it was committed.", True)
+    await client.open(sponsor, submission.trial, commitment.version, PROTOCOL, "text/plain")
+    narrator.answer("The original protocol is published, and everyone can see when it was committed.", True)
 
 
-def _registration(today: date, when: str, status: str = "NOT_YET_RECRUITING") -> Registration:
-    value: dict[str, Any] = {
+def _registration(today: date, time_frame: str, status: str = "NOT_YET_RECRUITING") -> Registration:
+    protocol: dict[str, Any] = {
         "identificationModule": {"briefTitle": TITLE, "orgStudyIdInfo": {"id": "STROKE-1"}},
         "statusModule": {
             "overallStatus": status,
@@ -84,7 +85,7 @@ def _registration(today: date, when: str, status: str = "NOT_YET_RECRUITING") ->
         "sponsorCollaboratorsModule": {"leadSponsor": {"name": INSTITUTIONS[SPONSOR]}},
         "designModule": {"enrollmentInfo": {"count": 120, "type": registration.ESTIMATED}},
         "outcomesModule": {
-            "primaryOutcomes": [{"measure": "Distance walked in 6 minutes", "timeFrame": when}]
+            "primaryOutcomes": [{"measure": "Distance walked in 6 minutes", "timeFrame": time_frame}]
         },
     }
-    return registration.build_registration({"protocolSection": value})
+    return registration.build_registration({"protocolSection": protocol})

@@ -56,7 +56,7 @@ OWN_MAX: Final = 16
 LIFETIME_MS_MAX: Final = 10 * 366 * DAY_MS
 CONFIRMED_MS: Final = 366 * DAY_MS
 """How long a confirmed attendance can be claimed."""
-MADE_OF_IT_MS: Final = 30 * DAY_MS
+REDEEMABLE_MS: Final = 30 * DAY_MS
 """How long an earned reward can be converted to a voucher. Clients do both in one transaction."""
 CLEARED_MAX: Final = 64
 CLEAR_WEIGHT: Final = 40
@@ -342,13 +342,13 @@ def member_of(key: bytes) -> bytes:
     return bytes(_MEMBER.digest(key)[:ID_BYTES])
 
 
-def this_year(known: Membership, time_ms: int) -> Membership:
+def this_year(membership: Membership, time_ms: int) -> Membership:
     """Return a membership as of a block time, with its totals reset if a new year has begun."""
     year = day_of(time_ms).year
-    if known.year == year:
-        return known
-    times = [msgspec.structs.replace(one, count=0) for one in known.times]
-    return msgspec.structs.replace(known, year=year, total=0, times=times)
+    if membership.year == year:
+        return membership
+    reset_counts = [msgspec.structs.replace(reward_count, count=0) for reward_count in membership.times]
+    return msgspec.structs.replace(membership, year=year, total=0, times=reset_counts)
 
 
 # --- handlers -------------------------------------------------------------------------------------------------------
@@ -357,12 +357,12 @@ def this_year(known: Membership, time_ms: int) -> Membership:
 def _open(body: Open, context: OperationContext) -> None:
     identity.require_institution(context.state, context.sender, "active")
     programme = programme_of(context.sender, body.name)
-    known = PROGRAMMES.get(context.state, programme)
-    if known is not None and known.scheme != body.scheme:
-        raise BAD_RULES(f"it asks for {known.scheme or 'no number'}")
+    old_rules = PROGRAMMES.get(context.state, programme)
+    if old_rules is not None and old_rules.scheme != body.scheme:
+        raise BAD_RULES(f"the identifier type cannot change from {old_rules.scheme or 'no number'}")
     if not context.time_ms < body.until_ms <= context.time_ms + LIFETIME_MS_MAX:
         raise BAD_RULES(f"until {body.until_ms} ms")
-    if len(dict.fromkeys(one.fact for one in body.kinds)) < len(body.kinds):
+    if len(dict.fromkeys(kind.fact for kind in body.kinds)) < len(body.kinds):
         raise BAD_RULES("a kind of fact is listed twice")
     rules = RewardRules(
         owner=context.sender,
@@ -375,14 +375,14 @@ def _open(body: Open, context: OperationContext) -> None:
         scheme=body.scheme,
         until_ms=body.until_ms,
     )
-    _list(Listed(programme, context.sender, body.until_ms), context)
+    _add_to_list(Listed(programme, context.sender, body.until_ms), context)
     PROGRAMMES.put(context.state, rules, programme)
     OPENED.emit(context, [programme, context.sender], ProgrammeOpened(body.until_ms))
 
 
 def _admit(body: Admit, context: OperationContext) -> None:
     state = context.state
-    rules = _running(body.programme, context)
+    rules = _require_running(body.programme, context)
     if context.sender not in rules.admitters:
         raise NO_ADMITTER(context.sender.hex())
     if (body.mark is None) != (rules.scheme is None) or (body.instead and body.mark is None):
@@ -391,15 +391,15 @@ def _admit(body: Admit, context: OperationContext) -> None:
         raise ADMITTED_ALREADY(body.member.hex())
     membership = Membership(body.programme, context.sender, body.mark, 0, 0, [])
     if body.mark is not None:
-        marked = MARKS.get(state, body.programme, body.mark)
-        if marked is not None and not body.instead:
-            raise ADMITTED_ALREADY("with this national identifier")
-        if marked is None and body.instead:
+        tag_owner = MARKS.get(state, body.programme, body.mark)
+        if tag_owner is not None and not body.instead:
+            raise ADMITTED_ALREADY("a member already has this national identifier")
+        if tag_owner is None and body.instead:
             raise NO_MEMBER("no member has this national identifier")
-        if marked is not None:
-            before = _member(marked.member, context)
-            membership = msgspec.structs.replace(before, by=context.sender)
-            state.delete(MEMBERS.key(marked.member))
+        if tag_owner is not None:
+            old_membership = _require_membership(tag_owner.member, context)
+            membership = msgspec.structs.replace(old_membership, by=context.sender)
+            state.delete(MEMBERS.key(tag_owner.member))
         MARKS.put(state, Marked(body.member), body.programme, body.mark)
     MEMBERS.put(state, membership, body.member)
     ADMITTED.emit(context, [body.programme, body.member, context.sender], Admitted(body.instead))
@@ -407,92 +407,106 @@ def _admit(body: Admit, context: OperationContext) -> None:
 
 def _confirm(body: Confirm, context: OperationContext) -> None:
     identity.require_institution(context.state, context.sender, "active")
-    about, until_ms = about_key(body.key), context.time_ms + CONFIRMED_MS
-    CONFIRMED.make(context, meant_for(context.sender, about), until_ms, CONFIRMED_ALREADY)
-    KEPT.make(context, about, until_ms, CONFIRMED_ALREADY)
+    fact_subject, until_ms = about_key(body.key), context.time_ms + CONFIRMED_MS
+    CONFIRMED.make(context, meant_for(context.sender, fact_subject), until_ms, CONFIRMED_ALREADY)
+    KEPT.make(context, fact_subject, until_ms, CONFIRMED_ALREADY)
 
 
 def _earn(body: Earn, context: OperationContext) -> None:
     member = member_of(body.member_key)
-    membership = _member(member, context)
-    rules = _running(membership.programme, context)
-    unsigned = msgspec.structs.replace(body, act=None)
-    carried.require(body.act, "rewards.earn", unsigned, body.key, context, once=False)
+    membership = _require_membership(member, context)
+    rules = _require_running(membership.programme, context)
+    member_signed_body = msgspec.structs.replace(body, act=None)
+    carried.require(body.act, "rewards.earn", member_signed_body, body.key, context, once=False)
     if body.word is None:
-        raise NO_MEMBER("the member key has not signed")
-    bare = msgspec.structs.replace(unsigned, word=None)
-    carried.require(body.word, "rewards.earn", bare, body.member_key, context, once=False)
-    kind = next((one for one in rules.kinds if one.fact == body.fact), None)
+        raise NO_MEMBER("the claim lacks the member key's signature")
+    body_without_signatures = msgspec.structs.replace(member_signed_body, word=None)
+    carried.require(body.word, "rewards.earn", body_without_signatures, body.member_key, context, once=False)
+    kind = next((reward_kind for reward_kind in rules.kinds if reward_kind.fact == body.fact), None)
     if kind is None or body.seer not in rules.seers:
         raise NOT_REWARDED(body.fact)
-    programme, about = membership.programme, about_key(body.key)
-    earned = grant(programme, rules.currency, body.voucher, body.voucher_key, kind.amount)
-    if EARNED.stands(context.state, context.time_ms, programme, earned):
+    programme, fact_subject = membership.programme, about_key(body.key)
+    grant_subject = grant(programme, rules.currency, body.voucher, body.voucher_key, kind.amount)
+    if EARNED.stands(context.state, context.time_ms, programme, grant_subject):
         return  # the claim was already submitted without the operation that creates the voucher
-    FactKind(kind.fact).use_up(context, body.seer, about, NOT_SEEN)
-    MEMBERS.put(context.state, _counted(membership, kind, rules, context), member)
-    EARNED.make(context, earned, context.time_ms + MADE_OF_IT_MS, NOT_SEEN, maker=programme)
-    PAID.emit(context, [member, programme, about], Earned(kind.fact, kind.amount, body.voucher))
+    FactKind(kind.fact).use_up(context, body.seer, fact_subject, NOT_SEEN)
+    MEMBERS.put(context.state, _count_reward(membership, kind, rules, context), member)
+    EARNED.make(context, grant_subject, context.time_ms + REDEEMABLE_MS, NOT_SEEN, maker=programme)
+    PAID.emit(context, [member, programme, fact_subject], Earned(kind.fact, kind.amount, body.voucher))
 
 
 def _clear(body: Clear, context: OperationContext) -> None:
     for member in body.members:
         context.charge(CLEAR_WEIGHT)
-        known = _member(member, context)
-        rules = PROGRAMMES.get(context.state, known.programme)
+        membership = _require_membership(member, context)
+        rules = PROGRAMMES.get(context.state, membership.programme)
         if rules is not None and context.time_ms < rules.until_ms:
-            raise STILL_RUNS(f"it lasts until {rules.until_ms} ms")
-        if known.mark is not None:
-            context.state.delete(MARKS.key(known.programme, known.mark))
+            raise STILL_RUNS(f"the programme runs until {rules.until_ms} ms")
+        if membership.mark is not None:
+            context.state.delete(MARKS.key(membership.programme, membership.mark))
         context.state.delete(MEMBERS.key(member))
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-def _list(new: Listed, context: OperationContext) -> None:
-    known = LISTED.get(context.state)
-    listed = [] if known is None else known.listed
-    others = [one for one in listed if context.time_ms < one.until_ms and one.programme != new.programme]
-    owners = Counter(one.owner for one in others)
-    if owners[new.owner] >= OWN_MAX:
-        raise TOO_MANY(f"there are {owners[new.owner]}")
-    # evict, so that no owner can fill the list; an unlisted programme still runs
-    if len(others) >= LISTED_MAX:
-        others.remove(max(others, key=lambda one: owners[one.owner]))  # the oldest among ties
-    LISTED.put(context.state, Programmes([*others, new]))
+def _add_to_list(new_listing: Listed, context: OperationContext) -> None:
+    programme_list = LISTED.get(context.state)
+    listings = [] if programme_list is None else programme_list.listed
+    other_listings = [
+        listing
+        for listing in listings
+        if context.time_ms < listing.until_ms and listing.programme != new_listing.programme
+    ]
+    counts_by_owner = Counter(listing.owner for listing in other_listings)
+    if counts_by_owner[new_listing.owner] >= OWN_MAX:
+        raise TOO_MANY(f"there are {counts_by_owner[new_listing.owner]}")
+    # Evict an entry of the largest owner, so that no owner can fill the list. An unlisted programme still runs.
+    if len(other_listings) >= LISTED_MAX:
+        other_listings.remove(
+            max(other_listings, key=lambda listing: counts_by_owner[listing.owner])
+        )  # the oldest among ties
+    LISTED.put(context.state, Programmes([*other_listings, new_listing]))
 
 
-def _counted(before: Membership, kind: Kind, rules: RewardRules, context: OperationContext) -> Membership:
+def _count_reward(
+    old_membership: Membership, kind: Kind, rules: RewardRules, context: OperationContext
+) -> Membership:
     """Return the membership with one more reward. Raises an error if that exceeds a limit or comes too soon."""
-    known = this_year(before, context.time_ms)
-    own = next((one for one in known.times if one.fact == kind.fact), None)
-    count = 0 if own is None else own.count
+    membership = this_year(old_membership, context.time_ms)
+    kind_count = next(
+        (reward_count for reward_count in membership.times if reward_count.fact == kind.fact), None
+    )
+    count = 0 if kind_count is None else kind_count.count
     if count >= kind.times_max:
-        raise ENOUGH(f"{count} times")
-    if own is not None and context.time_ms < own.last_ms + kind.again_ms:
-        raise TOO_SOON(f"again from {own.last_ms + kind.again_ms} ms on")
-    if known.total + kind.amount > rules.year_max:
-        raise ENOUGH(f"{known.total} of {rules.year_max} minor units")
-    kinds = [one.fact for one in rules.kinds]
-    others = [one for one in known.times if one.fact != kind.fact and one.fact in kinds]
-    times = [*others, Times(kind.fact, count + 1, context.time_ms)]
-    return msgspec.structs.replace(known, total=known.total + kind.amount, times=times)
+        raise ENOUGH(f"the member was rewarded {count} times this year")
+    if kind_count is not None and context.time_ms < kind_count.last_ms + kind.again_ms:
+        raise TOO_SOON(f"again from {kind_count.last_ms + kind.again_ms} ms on")
+    if membership.total + kind.amount > rules.year_max:
+        raise ENOUGH(f"{membership.total} of {rules.year_max} minor units")
+    rewarded_facts = [reward_kind.fact for reward_kind in rules.kinds]
+    other_counts = [
+        reward_count
+        for reward_count in membership.times
+        if reward_count.fact != kind.fact and reward_count.fact in rewarded_facts
+    ]
+    reward_counts = [*other_counts, Times(kind.fact, count + 1, context.time_ms)]
+    return msgspec.structs.replace(membership, total=membership.total + kind.amount, times=reward_counts)
 
 
-def _member(member: bytes, context: OperationContext) -> Membership:
-    known = MEMBERS.get(context.state, member)
-    if known is None:
+def _require_membership(member: bytes, context: OperationContext) -> Membership:
+    membership = MEMBERS.get(context.state, member)
+    if membership is None:
         raise NO_MEMBER(member.hex())
-    return known
+    return membership
 
 
-def _running(programme: bytes, context: OperationContext) -> RewardRules:
+def _require_running(programme: bytes, context: OperationContext) -> RewardRules:
     rules = PROGRAMMES.get(context.state, programme)
     if rules is None:
         raise UNKNOWN(programme.hex())
     if context.time_ms >= rules.until_ms:
-        raise OVER(f"at {rules.until_ms} ms")
+        raise OVER(f"its end time was {rules.until_ms} ms")
     return rules
 
 

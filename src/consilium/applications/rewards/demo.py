@@ -9,7 +9,7 @@ from nacl.utils import random
 
 from consilium.appkit import PATIENT, Stage, demo_actors, hooks
 from consilium.applications.rewards import client, contract
-from consilium.applications.rewards.cli.output import written
+from consilium.applications.rewards.cli.output import format_amount
 from consilium.applications.rewards.client import Places
 from consilium.applications.rewards.model import codes
 from consilium.client import Session
@@ -28,49 +28,55 @@ REWARD: Final = 5_00
 
 async def tell(stage: Stage) -> None:
     """Run the demo, printing each step after it has happened."""
-    sessions, teller = stage.sessions, stage.teller
+    sessions, narrator = stage.sessions, stage.teller
     fund, clinic, pharmacy, bank = sessions
     programme = programme_of(fund.identity, NAME)
-    teller.heading("A fund reserves money that it cannot take back")
+    narrator.heading("A fund reserves money that it cannot take back")
     await _fund(sessions)
-    there = await client.programme(bank, programme)  # the bank's node has already seen the payment
-    if there is None or there.budget is None:
+    details = await client.programme(bank, programme)  # the bank's node has already seen the payment
+    if details is None or details.budget is None:
         raise Refused("demo.failed", "the programme was not found")
-    teller.tell(
-        f"{INSTITUTIONS[FUND]} pays {written(REWARD, there.budget)} for each kept appointment, to be spent "
-        f"at {INSTITUTIONS[PHARMACY]}. It has set {written(there.budget.left, there.budget)} aside. Until "
+    narrator.tell(
+        f"{INSTITUTIONS[FUND]} pays {format_amount(REWARD, details.budget)} for each kept appointment, to be spent "
+        f"at {INSTITUTIONS[PHARMACY]}. It has set {format_amount(details.budget.left, details.budget)} aside. Until "
         "the programme ends, every node ensures that this money is used only for rewards."
     )
 
-    teller.heading("A patient attends, and claims her reward from home")
-    me = codes.new_member()
-    await client.admit(clinic, programme, codes.read_card(me.card))
-    first, second = codes.new_attendance_code(), codes.new_attendance_code()
-    await client.confirm(clinic, [codes.attendance_key(one).public for one in (first, second)])
-    teller.tell(
+    narrator.heading("A patient attends, and claims her reward from home")
+    member = codes.new_member()
+    await client.admit(clinic, programme, codes.read_card(member.card))
+    attendance_code, spare_code = codes.new_attendance_code(), codes.new_attendance_code()
+    await client.confirm(
+        clinic, [codes.attendance_key(code).public for code in (attendance_code, spare_code)]
+    )
+    narrator.tell(
         f"{PATIENT}, a fictional patient, created her own secret member code. {INSTITUTIONS[CLINIC]} "
         "admitted her, and gave her this attendance code at her appointment:"
     )
-    teller.row(first)
-    home = demo_actors.visitor(clinic)
-    reward = await client.earn(home, me, codes.attendance_key(first))
-    teller.tell("At home she enters both codes. She needs no account, and receives a voucher:")
-    teller.row(reward.code)
-    teller.tell("Another member tries to claim with a photo of her attendance code:")
-    other = codes.new_member()
-    await client.admit(clinic, programme, other.id)
-    await stage.refused(client.earn(home, other, codes.attendance_key(first)), *EXPECTED_ERRORS)
+    narrator.row(attendance_code)
+    home_session = demo_actors.visitor(clinic)
+    reward = await client.earn(home_session, member, codes.attendance_key(attendance_code))
+    narrator.tell("At home she enters both codes. She needs no account, and receives a voucher:")
+    narrator.row(reward.code)
+    narrator.tell("Another member tries to claim with a photo of her attendance code:")
+    other_member = codes.new_member()
+    await client.admit(clinic, programme, other_member.id)
+    await stage.refused(
+        client.earn(home_session, other_member, codes.attendance_key(attendance_code)), *EXPECTED_ERRORS
+    )
 
-    teller.heading("The voucher is valid only at approved places")
-    take = hooks.TAKE.provider()
-    teller.tell(f"She shows the voucher at {INSTITUTIONS[BANK]}:")
-    await stage.refused(take(bank, reward.code), *EXPECTED_ERRORS)
-    await take(pharmacy, reward.code)
-    teller.answer(f"{INSTITUTIONS[PHARMACY]} takes it", True)
-    left = await client.programme(clinic, programme)
-    if left is None or left.budget is None or left.budget.left != BUDGET - REWARD:
+    narrator.heading("The voucher is valid only at approved places")
+    accept_voucher = hooks.TAKE.provider()
+    narrator.tell(f"She shows the voucher at {INSTITUTIONS[BANK]}:")
+    await stage.refused(accept_voucher(bank, reward.code), *EXPECTED_ERRORS)
+    await accept_voucher(pharmacy, reward.code)
+    narrator.answer(f"{INSTITUTIONS[PHARMACY]} takes it", True)
+    final_details = await client.programme(clinic, programme)
+    if final_details is None or final_details.budget is None or final_details.budget.left != BUDGET - REWARD:
         raise Refused("demo.failed", "the programme's remaining budget is wrong")
-    teller.tell(f"{written(left.budget.left, left.budget)} remain for other members.")
+    narrator.tell(
+        f"{format_amount(final_details.budget.left, final_details.budget)} remain for other members."
+    )
 
 
 async def _fund(sessions: Sequence[Session]) -> None:

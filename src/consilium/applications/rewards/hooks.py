@@ -1,4 +1,4 @@
-"""The rules under which a node hands out or unlinks a member's enrolment tag (`appkit.TagPolicy`)."""
+"""The rules for when a node may disclose or unlink a member's enrolment tag (`appkit.TagPolicy`)."""
 
 from __future__ import annotations
 
@@ -11,30 +11,30 @@ from consilium.ledger.api import StateReader
 
 
 class ProgrammeTags:
-    """A programme's tags are for its admitting institutions, until it ends."""
+    """The tag policy of reward programmes: only admitting institutions may look up tags, and only while it runs."""
 
     def may_find(self, state: StateReader, scope: bytes, via: bytes, institution: bytes, now_ms: int) -> bool:
-        """See `TagPolicy`."""
+        """Return whether an institution may look up tags: it admits members, and the programme is still running."""
         rules = PROGRAMMES.get(state, scope)
         return rules is not None and institution in rules.admitters and now_ms < rules.until_ms
 
     def hosts(self, state: StateReader, scope: bytes) -> Sequence[bytes]:
-        """See `TagPolicy`."""
+        """Return the institution that hosts the programme, which is its owner."""
         rules = PROGRAMMES.get(state, scope)
         return () if rules is None else (rules.owner,)
 
     def person_of(self, state: StateReader, scope: bytes, tag: bytes) -> bytes | None:
-        """See `TagPolicy`."""
-        found = MARKS.get(state, scope, tag[:ID_BYTES])
-        return None if found is None else found.member
+        """Return the id of the member who has this enrolment tag, or None."""
+        tag_owner = MARKS.get(state, scope, tag[:ID_BYTES])
+        return None if tag_owner is None else tag_owner.member
 
     def signs_for(self, state: StateReader, scope: bytes, person: bytes, key: bytes) -> bool:
-        """See `TagPolicy`."""
-        found = MEMBERS.get(state, person)
-        return found is not None and found.programme == scope and member_of(key) == person
+        """Return whether `key` is the public key of this member of the programme."""
+        membership = MEMBERS.get(state, person)
+        return membership is not None and membership.programme == scope and member_of(key) == person
 
     def may_unlink(self, state: StateReader, scope: bytes, person: bytes, now_ms: int) -> bool:
-        """See `TagPolicy`. While the programme runs, a member who unlinked could join again and exceed the limits."""
+        """Return whether the programme has ended. Before that, an unlinked member could rejoin and exceed the limits."""
         rules = PROGRAMMES.get(state, scope)
         return rules is not None and rules.until_ms <= now_ms
 

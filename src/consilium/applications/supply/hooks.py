@@ -22,11 +22,13 @@ async def packs(
     session: Session, chosen: Node | Database, codes: Sequence[str]
 ) -> AsyncIterator[selling.Sale]:
     """Prepare a sale of the packs with these codes, from a node's inventory or the institution's open database."""
-    named = typed_events.one_for_each_scan(codes)
+    scanned_goods = typed_events.parse_single_packs(codes)
     from consilium.database import Database  # Commands without a database must not import SQLAlchemy.
 
     inventory = (
-        InventoryDatabase(chosen) if isinstance(chosen, Database) else context.opened(session, chosen, None)
+        InventoryDatabase(chosen)
+        if isinstance(chosen, Database)
+        else context.open_inventory(session, chosen, None)
     )
-    async with inventory as book:
-        yield await selling.prepared(session, book, named)
+    async with inventory as inventory_db:
+        yield await selling.prepare_sale(session, inventory_db, scanned_goods)

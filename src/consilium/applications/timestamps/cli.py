@@ -75,22 +75,28 @@ async def create(session: Session, pending: Annotated[Pending, Made(_pending)]) 
     No file, name or file hash leaves this machine. A file that already has a proof keeps it.
     """
     listing, targets, digests = pending
-    kept = len(listing.targets) - len(targets)
-    if kept:
-        existing = set(listing.targets).difference(targets)
-        await asyncio.to_thread(files.require_valid, existing, Verifier(session.genesis))
-    value: dict[str, Any] = {"created": len(targets), "kept": kept, "skipped": _names(listing.skipped)}
+    kept_count = len(listing.targets) - len(targets)
+    if kept_count:
+        existing_targets = set(listing.targets).difference(targets)
+        await asyncio.to_thread(files.require_valid, existing_targets, Verifier(session.genesis))
+    json_output: dict[str, Any] = {
+        "created": len(targets),
+        "kept": kept_count,
+        "skipped": _names(listing.skipped),
+    }
     lines = []
     if targets:
         batch = await asyncio.to_thread(Batch, digests)
-        done, receipt = await client.create(session, batch)
+        transaction, receipt = await client.create(session, batch)
         proofs = (batch.proof(index, receipt) for index in range(len(targets)))
         await asyncio.to_thread(files.write_proofs, targets, proofs)
-        value |= committed(done)
-        lines.append(f"Timestamped {plural(len(targets), 'file')} at {when(done.time_ms)}. Keep the proofs.")
-    if kept:
-        lines.append(f"{plural(kept, 'file')} already had a proof.")
-    return Answer(value, Whole("\n".join([*lines, *_skipped(listing)])))
+        json_output |= committed(transaction)
+        lines.append(
+            f"Timestamped {plural(len(targets), 'file')} at {when(transaction.time_ms)}. Keep the proofs."
+        )
+    if kept_count:
+        lines.append(f"{plural(kept_count, 'file')} already had a proof.")
+    return Answer(json_output, Whole("\n".join([*lines, *_skipped(listing)])))
 
 
 @app.command("extend", epilog=example("consilium timestamps extend protocol.pdf scans --node demo/node-0"))
@@ -103,22 +109,28 @@ async def extend(
 ) -> Answer:
     """Add the path to a cosigned checkpoint to the files' proofs, so that a witness policy can verify them."""
     listing = await asyncio.to_thread(files.find, paths, proofs)
-    fetched: dict[bytes, str | None] = {}
-    extended = 0
+    witness_proofs: dict[bytes, str | None] = {}
+    extended_count = 0
     for start in range(0, len(listing.targets), EXTENDED_AT_ONCE):
         targets = listing.targets[start : start + EXTENDED_AT_ONCE]
-        read = await asyncio.to_thread(_read_proofs, targets)
-        pending = {target: proof for target, proof in read.items() if force or proof.witness_proof is None}
-        for target, proof in pending.items():
-            if proof.receipt not in fetched:
-                fetched[proof.receipt] = (await client.extend(session, proof)).witness_proof
-            pending[target] = msgspec.structs.replace(proof, witness_proof=fetched[proof.receipt])
-        await asyncio.to_thread(files.write_proofs, list(pending), pending.values())
-        extended += len(pending)
-    kept = len(listing.targets) - extended
+        proofs_by_target = await asyncio.to_thread(_read_proofs, targets)
+        proofs_to_extend = {
+            target: proof
+            for target, proof in proofs_by_target.items()
+            if force or proof.witness_proof is None
+        }
+        for target, proof in proofs_to_extend.items():
+            if proof.receipt not in witness_proofs:
+                witness_proofs[proof.receipt] = (await client.extend(session, proof)).witness_proof
+            proofs_to_extend[target] = msgspec.structs.replace(
+                proof, witness_proof=witness_proofs[proof.receipt]
+            )
+        await asyncio.to_thread(files.write_proofs, list(proofs_to_extend), proofs_to_extend.values())
+        extended_count += len(proofs_to_extend)
+    kept_count = len(listing.targets) - extended_count
     return Answer(
-        {"extended": extended, "kept": kept},
-        f"Extended {plural(extended, 'proof')}. {plural(kept, 'proof')} already had a checkpoint.",
+        {"extended": extended_count, "kept": kept_count},
+        f"Extended {plural(extended_count, 'proof')}. {plural(kept_count, 'proof')} already had a checkpoint.",
     )
 
 
@@ -149,33 +161,33 @@ def verify(
     )
     listing = files.find(paths, proofs)
     orphans = [files.Target(proof.removesuffix(files.SUFFIX), proof) for proof in listing.orphans]
-    results = [_verified(verifier, target) for target in listing.targets]
-    results += [_verified(verifier, target, is_orphan=True) for target in orphans]
-    failed = [one for one in results if not one["valid"]]
-    shown = failed + [one for one in results if one["valid"]][:LINES_SHOWN_MAX]
-    summary = f"{len(results) - len(failed)} of {plural(len(results), 'file')} verified."
+    results = [_verify_target(verifier, target) for target in listing.targets]
+    results += [_verify_target(verifier, target, is_orphan=True) for target in orphans]
+    failures = [result for result in results if not result["valid"]]
+    shown_results = failures + [result for result in results if result["valid"]][:LINES_SHOWN_MAX]
+    summary = f"{len(results) - len(failures)} of {plural(len(results), 'file')} verified."
     return Answer(
-        {"valid": not failed, "files": results, "skipped": _names(listing.skipped)},
-        Whole("\n".join([*map(_line, shown), *_skipped(listing), summary])),
-        ExitStatus.REFUSED if failed else ExitStatus.OK,
+        {"valid": not failures, "files": results, "skipped": _names(listing.skipped)},
+        Whole("\n".join([*map(_line, shown_results), *_skipped(listing), summary])),
+        ExitStatus.REFUSED if failures else ExitStatus.OK,
     )
 
 
-def _verified(verifier: Verifier, target: files.Target, *, is_orphan: bool = False) -> dict[str, Any]:
+def _verify_target(verifier: Verifier, target: files.Target, *, is_orphan: bool = False) -> dict[str, Any]:
     name = _printable(target.file)
     try:
         if is_orphan:
             raise MISSING_FILE(f"the file of the proof {target.proof} is missing")
-        found = verifier.verify(files.digest_of(target.file), files.read_proof(target))
+        timestamp = verifier.verify(files.digest_of(target.file), files.read_proof(target))
     except Refused as error:
         return {"file": name, "valid": False, "code": error.code, "detail": _printable(error.words)}
     return {
         "file": name,
         "valid": True,
-        "time_ms": found.time_ms,
-        "witnessed_ms": found.witnessed_ms,
-        "height": found.height,
-        "sender": found.sender.hex(),
+        "time_ms": timestamp.time_ms,
+        "witnessed_ms": timestamp.witnessed_ms,
+        "height": timestamp.height,
+        "sender": timestamp.sender.hex(),
     }
 
 

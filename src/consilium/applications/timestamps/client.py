@@ -22,11 +22,11 @@ async def create(session: Session, batch: Batch) -> tuple[Committed, bytes]:
     Raises:
         Refused: As `Session.submit`, or `receipt.*` and `timestamps.*` if the node returns a wrong receipt.
     """
-    done = await session.act("timestamps.create", Create(batch.root), certified=True)
-    receipt = await session.rpc.verdict_receipt(done.id)
-    first = batch.proof(0, receipt)
-    await asyncio.to_thread(Verifier(session.genesis).verify, first.sha256, first)
-    return done, receipt
+    transaction = await session.act("timestamps.create", Create(batch.root), certified=True)
+    receipt = await session.rpc.verdict_receipt(transaction.id)
+    first_proof = batch.proof(0, receipt)
+    await asyncio.to_thread(Verifier(session.genesis).verify, first_proof.sha256, first_proof)
+    return transaction, receipt
 
 
 async def extend(session: Session, proof: Proof) -> Proof:

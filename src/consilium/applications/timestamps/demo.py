@@ -27,10 +27,10 @@ async def tell(stage: Stage) -> None:
 
     teller.heading("Many files need one transaction")
     batch = Batch(digests)
-    done, receipt = await client.create(hospital, batch)
+    transaction, receipt = await client.create(hospital, batch)
     proof = batch.proof(42, receipt)
     teller.tell(
-        f"{INSTITUTIONS[0]} timestamps {FILES:,} invented reports. Block {done.height} receives one hash of "
+        f"{INSTITUTIONS[0]} timestamps {FILES:,} invented reports. Block {transaction.height} receives one hash of "
         f"{len(batch.root)} bytes. The files stay at the hospital, and each gets a proof of about "
         f"{len(proof.encode()):,} bytes."
     )
@@ -54,8 +54,8 @@ async def _tell_of_witness(stage: Stage, witness: DemoWitness, proof: Proof) -> 
 
     teller.heading("An outside witness cosigns the chain")
     proof = await NEXT_CHECKPOINT.call(lambda: client.extend(hospital, proof), "witness.not_published")
-    under_policy = Verifier(policy=witness.policy)
-    witnessed_ms = under_policy.verify(proof.sha256, proof).witnessed_ms or 0
+    policy_verifier = Verifier(policy=witness.policy)
+    witnessed_ms = policy_verifier.verify(proof.sha256, proof).witnessed_ms or 0
     teller.tell(
         "The hospital's node sends checkpoints to a witness, which in this demo runs on this computer. The witness "
         "sees only a number and a hash. The court now needs the witness policy, and no validator's key:"
@@ -63,15 +63,15 @@ async def _tell_of_witness(stage: Stage, witness: DemoWitness, proof: Proof) -> 
     teller.answer(f"The witness saw it no later than {when(witnessed_ms)}.", True)
 
     teller.heading("A thief with all keys writes a second history")
-    forged = msgspec.structs.replace(proof, receipt=witness.backdate(proof.receipt, YEAR_MS))
-    claimed_ms = Verifier(hospital.genesis).verify(proof.sha256, forged).time_ms
+    forged_proof = msgspec.structs.replace(proof, receipt=witness.backdate(proof.receipt, YEAR_MS))
+    claimed_ms = Verifier(hospital.genesis).verify(proof.sha256, forged_proof).time_ms
     teller.tell(
         f"The thief backdates the block to {when(claimed_ms)}, and signs it with the validators' keys. The genesis "
         "file alone accepts this forgery. Does the witness policy accept it?"
     )
     with stage.refusal("receipt"):
-        under_policy.verify(proof.sha256, forged)
+        policy_verifier.verify(proof.sha256, forged_proof)
     teller.tell(
         "The thief also has the key of the hospital's log. Does the witness cosign the second history?"
     )
-    await stage.refused(witness.submit_history(forged.receipt), "witness")
+    await stage.refused(witness.submit_history(forged_proof.receipt), "witness")

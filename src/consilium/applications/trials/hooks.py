@@ -11,10 +11,12 @@ from consilium.ledger.api import StateReader
 
 
 class TrialTags:
-    """A trial's tags are for its open sites, and for those of a trial that it excludes or that excludes it."""
+    """The tag policy of trials: a trial's open sites may look up its tags, and so may those of an excluding or excluded
+    trial.
+    """
 
     def may_find(self, state: StateReader, scope: bytes, via: bytes, institution: bytes, now_ms: int) -> bool:
-        """See `TagPolicy`."""
+        """Return whether an institution may look up the tags of trial `scope`, as an open site of trial `via`."""
         site, course = SITES.get(state, via, institution), progress_of(state, via)
         if site is None or site.ended_ms is not None or course.locked_ms is not None:
             return False
@@ -23,24 +25,24 @@ class TrialTags:
         return via == scope or (is_exclusive and course.protocol is not None)
 
     def hosts(self, state: StateReader, scope: bytes) -> Sequence[bytes]:
-        """See `TagPolicy`."""
+        """Return the ethics committee and the sponsor, which may store tags for a site that has no validator."""
         trial = TRIALS.get(state, scope)
         return () if trial is None else (trial.committee, trial.owner)
 
     def person_of(self, state: StateReader, scope: bytes, tag: bytes) -> bytes | None:
-        """See `TagPolicy`."""
-        found = TAGS.get(state, scope, tag)
-        return None if found is None else found.participant
+        """Return the id of the participant who is enrolled with this tag, or None."""
+        tag_entry = TAGS.get(state, scope, tag)
+        return None if tag_entry is None else tag_entry.participant
 
     def signs_for(self, state: StateReader, scope: bytes, person: bytes, key: bytes) -> bool:
-        """See `TagPolicy`."""
-        found = PARTICIPANTS.get(state, person)
-        return found is not None and (found.trial, found.key) == (scope, key)
+        """Return whether `key` is the current key of this participant in the trial."""
+        participant = PARTICIPANTS.get(state, person)
+        return participant is not None and (participant.trial, participant.key) == (scope, key)
 
     def may_unlink(self, state: StateReader, scope: bytes, person: bytes, now_ms: int) -> bool:
-        """See `TagPolicy`."""
-        found = PARTICIPANTS.get(state, person)
-        return (found is not None and found.state == "left") or progress_of(
+        """Return whether a participant's tag may be unlinked, because they have left or the data is locked."""
+        participant = PARTICIPANTS.get(state, person)
+        return (participant is not None and participant.state == "left") or progress_of(
             state, scope
         ).locked_ms is not None
 
@@ -51,6 +53,8 @@ def tag_policy() -> TagPolicy:
     return TrialTags()
 
 
-def _excludes(state: StateReader, trial: bytes, other: bytes) -> bool:
-    found = TRIALS.get(state, trial)
-    return found is not None and any(one.trial == other for one in found.apart)
+def _excludes(state: StateReader, trial: bytes, other_trial: bytes) -> bool:
+    ledger_trial = TRIALS.get(state, trial)
+    return ledger_trial is not None and any(
+        exclusion.trial == other_trial for exclusion in ledger_trial.apart
+    )

@@ -1,4 +1,7 @@
-"""The privacy hooks of a site's logs. `client.record` logs the disclosures, and the store shows none."""
+"""The privacy hooks (erasure and export) of the site logs.
+
+There is no accounting hook, because `client.record` logs the disclosures.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,7 @@ def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[s
         person = transaction.unpack(row.value, Person)
         yield "participations", person
         entries = LogTables(transaction, row.log).entries()
-        yield from (("entries", one) for one in entries if one.participant == person.participant)
+        yield from (("entries", entry) for entry in entries if entry.participant == person.participant)
     for row in transaction.rows_of(RECIPIENTS, patient):
         query = INVITATIONS.select().where(INVITATIONS.c.log == row.log, INVITATIONS.c.number == row.number)
         invitation, call, _ = transaction.unpack(

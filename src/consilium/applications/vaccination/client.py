@@ -89,20 +89,20 @@ async def certify(session: Session, one: Vaccination) -> Issued:
     entry.require_plausible(one, await last_day(session))
     secret = secret_of(session, one)
     key, root = SigningKey(secret).public, _root(secret, one)
-    known = await session.state(contract.CERTIFICATES, session.identity, key)
-    done = None
-    if known is None or not _is_the_same(known, root):
+    ledger_certificate = await session.state(contract.CERTIFICATES, session.identity, key)
+    transaction = None
+    if ledger_certificate is None or not _is_current(ledger_certificate, root):
         try:
-            done = await _submit(session, "vaccination.certify", contract.Certify(key, root))
+            transaction = await _submit(session, "vaccination.certify", contract.Certify(key, root))
         except RefusedByLedger as refusal:
-            known = await session.state(contract.CERTIFICATES, session.identity, key)
+            ledger_certificate = await session.state(contract.CERTIFICATES, session.identity, key)
             if (
                 refusal.code != contract.CERTIFIED_ALREADY.code
-                or known is None
-                or not _is_the_same(known, root)
+                or ledger_certificate is None
+                or not _is_current(ledger_certificate, root)
             ):
                 raise  # otherwise another process certified it concurrently
-    return Issued(certificate.make(secret, one, await _proof(session, key, root, done)), done)
+    return Issued(certificate.make(secret, one, await _proof(session, key, root, transaction)), transaction)
 
 
 async def certificate_of(session: Session, one: Vaccination) -> Certificate:
@@ -119,10 +119,10 @@ async def certificate_of(session: Session, one: Vaccination) -> Certificate:
     """
     secret = secret_of(session, one)
     key, root = SigningKey(secret).public, _root(secret, one)
-    known = await session.state(contract.CERTIFICATES, session.identity, key)
-    if known is None:
+    ledger_certificate = await session.state(contract.CERTIFICATES, session.identity, key)
+    if ledger_certificate is None:
         raise contract.UNKNOWN(key.hex())
-    verification.require_current_certificate(known, root)
+    verification.require_current_certificate(ledger_certificate, root)
     return certificate.make(secret, one, await _proof(session, key, root, None))
 
 
@@ -141,14 +141,18 @@ async def certify_all(session: Session, several: Sequence[Vaccination]) -> Async
     Raises:
         Refused: `vaccination.not_permitted`, and any error other than `vaccination.*`.
     """
-    first: dict[bytes, int] = {}
-    for place, one in enumerate(several):
-        first.setdefault(entry.identity_digest(one) if one.codes else place.to_bytes(8, "big"), place)
-    waiting = list(first.values())
-    random.SystemRandom().shuffle(waiting)
-    again = sorted(set(range(len(several))) - set(waiting))
-    for group in (*_in_groups(waiting), *([place] for place in again)):
-        for outcome in await asyncio.gather(*(_outcome(session, several[place], place) for place in group)):
+    first_index_by_digest: dict[bytes, int] = {}
+    for index, vaccination in enumerate(several):
+        first_index_by_digest.setdefault(
+            entry.identity_digest(vaccination) if vaccination.codes else index.to_bytes(8, "big"), index
+        )
+    unique_indexes = list(first_index_by_digest.values())
+    random.SystemRandom().shuffle(unique_indexes)
+    duplicate_indexes = sorted(set(range(len(several))) - set(unique_indexes))
+    for group in (*_in_groups(unique_indexes), *([index] for index in duplicate_indexes)):
+        for outcome in await asyncio.gather(
+            *(_try_certify(session, several[index], index) for index in group)
+        ):
             yield outcome
 
 
@@ -168,13 +172,17 @@ async def correct(session: Session, old: bytes, one: Vaccination) -> Issued:
     entry.require_plausible(one, await last_day(session))
     secret = secret_of(session, one)
     key, root = SigningKey(secret).public, _root(secret, one)
-    known = await session.state(contract.CERTIFICATES, session.identity, key)
-    before = known if key == old else await session.state(contract.CERTIFICATES, session.identity, old)
-    done = None
-    is_in_place = key == old or (before is not None and before.next == key)
-    if not is_in_place or known is None or not _is_the_same(known, root):
-        done = await _submit(session, "vaccination.correct", contract.Correct(old, key, root))
-    return Issued(certificate.make(secret, one, await _proof(session, key, root, done)), done)
+    ledger_certificate = await session.state(contract.CERTIFICATES, session.identity, key)
+    old_certificate = (
+        ledger_certificate
+        if key == old
+        else await session.state(contract.CERTIFICATES, session.identity, old)
+    )
+    transaction = None
+    is_already_replaced = key == old or (old_certificate is not None and old_certificate.next == key)
+    if not is_already_replaced or ledger_certificate is None or not _is_current(ledger_certificate, root):
+        transaction = await _submit(session, "vaccination.correct", contract.Correct(old, key, root))
+    return Issued(certificate.make(secret, one, await _proof(session, key, root, transaction)), transaction)
 
 
 async def withdraw(session: Session, key: bytes, root: bytes | None = None) -> Committed:
@@ -191,8 +199,14 @@ async def withdraw(session: Session, key: bytes, root: bytes | None = None) -> C
     Raises:
         Refused: `vaccination.corrected` if `root` belongs to a certificate that has been replaced.
     """
-    known = None if root is None else await session.state(contract.CERTIFICATES, session.identity, key)
-    if known is not None and known.state == "standing" and known.root != root:
+    ledger_certificate = (
+        None if root is None else await session.state(contract.CERTIFICATES, session.identity, key)
+    )
+    if (
+        ledger_certificate is not None
+        and ledger_certificate.state == "standing"
+        and ledger_certificate.root != root
+    ):
         raise contract.CORRECTED(
             "it is already invalid; to withdraw the vaccination, give the newer certificate"
         )
@@ -211,12 +225,12 @@ async def refresh(session: Session, shown: Certificate) -> Certificate:
     Raises:
         Refused: `vaccination.*` if it is corrected, withdrawn or invalid.
     """
-    bare = msgspec.structs.replace(shown, stood=None)
-    found = verification.check(bare, session.genesis)
-    receipt = await session.rpc.state_receipt(contract.CERTIFICATES.key(found.institution, found.key))
-    newer = msgspec.structs.replace(shown, stood=receipt)
-    verification.check(newer, session.genesis)
-    return newer
+    without_receipt = msgspec.structs.replace(shown, stood=None)
+    verified = verification.check(without_receipt, session.genesis)
+    receipt = await session.rpc.state_receipt(contract.CERTIFICATES.key(verified.institution, verified.key))
+    refreshed_certificate = msgspec.structs.replace(shown, stood=receipt)
+    verification.check(refreshed_certificate, session.genesis)
+    return refreshed_certificate
 
 
 def secret_of(session: Session, one: Vaccination) -> bytes:
@@ -241,28 +255,28 @@ async def _submit(session: Session, name: str, body: codec.Wire) -> Committed:
     return await session.submit(operations, certified=True)
 
 
-async def _outcome(session: Session, one: Vaccination, place: int) -> Outcome:
+async def _try_certify(session: Session, vaccination: Vaccination, index: int) -> Outcome:
     try:
-        return Outcome(place, await certify(session, one))
+        return Outcome(index, await certify(session, vaccination))
     except Refused as refusal:
         if not refusal.code.startswith("vaccination.") or refusal.code == contract.NOT_PERMITTED.code:
             raise
-        return Outcome(place, None, refusal)
+        return Outcome(index, None, refusal)
 
 
-def _in_groups(places: Sequence[int]) -> list[Sequence[int]]:
+def _in_groups(indexes: Sequence[int]) -> list[Sequence[int]]:
     return [
-        places[start : start + CONCURRENT_CERTIFICATES]
-        for start in range(0, len(places), CONCURRENT_CERTIFICATES)
+        indexes[start : start + CONCURRENT_CERTIFICATES]
+        for start in range(0, len(indexes), CONCURRENT_CERTIFICATES)
     ]
 
 
-def _is_the_same(known: contract.Certificate, root: bytes) -> bool:
-    return known.state == "standing" and known.root == root
+def _is_current(ledger_certificate: contract.Certificate, root: bytes) -> bool:
+    return ledger_certificate.state == "standing" and ledger_certificate.root == root
 
 
-def _root(secret: bytes, one: Vaccination) -> bytes:
-    root = fields.root_of(fields.salted(secret, fields.texts_of(one)))
+def _root(secret: bytes, vaccination: Vaccination) -> bytes:
+    root = fields.root_of(fields.salted(secret, fields.texts_of(vaccination)))
     if root is None:
         raise InvariantBroken("the leaves of a complete certificate must produce a root")
     return root
@@ -278,13 +292,13 @@ async def last_day(session: Session) -> date:
     return (now + FIRST_ZONE).date()
 
 
-async def _proof(session: Session, key: bytes, root: bytes, done: Committed | None) -> bytes:
+async def _proof(session: Session, key: bytes, root: bytes, transaction: Committed | None) -> bytes:
     """Return the receipt of the transaction that issued the current certificate."""
-    if done is not None:
-        return await session.rpc.verdict_receipt(done.id)
+    if transaction is not None:
+        return await session.rpc.verdict_receipt(transaction.id)
     events = await session.rpc.events(kinds=[contract.CHANGED.name], subject=about_key(key))
-    for told in reversed(events):
-        receipt = await session.rpc.verdict_receipt(told.event.transaction)
+    for notification in reversed(events):
+        receipt = await session.rpc.verdict_receipt(notification.event.transaction)
         if verification.proves_certification(receipt, session.genesis, session.identity, root):
             return receipt
     raise NOT_PROVED("this node no longer has the certification's history: use another node")

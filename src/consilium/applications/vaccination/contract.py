@@ -169,14 +169,14 @@ GIVEN: Final = FactKind("vaccination.given")
 
 def permitted(state: StateReader, institution: bytes, time_ms: int) -> Permitted | None:
     """Return an institution's current authorisation to vaccinate, or None."""
-    known = PERMITS.get(state, institution)
+    permit = PERMITS.get(state, institution)
     if (
-        known is None
-        or time_ms >= known.not_after
-        or not identity.has_role(state, known.issuer, identity.ISSUER)
+        permit is None
+        or time_ms >= permit.not_after
+        or not identity.has_role(state, permit.issuer, identity.ISSUER)
     ):
         return None
-    return known
+    return permit
 
 
 # --- handlers ---------------------------------------------------------------------------------------------------------
@@ -185,47 +185,47 @@ def permitted(state: StateReader, institution: bytes, time_ms: int) -> Permitted
 def _permit(body: Permit, context: OperationContext) -> None:
     state = context.state
     identity.require_role(state, context.sender, identity.ISSUER)
-    subject = identity.IDENTITIES.get(state, body.institution)
-    if subject is None or subject.kind != identity.INSTITUTION or body.institution == context.sender:
+    institution = identity.IDENTITIES.get(state, body.institution)
+    if institution is None or institution.kind != identity.INSTITUTION or body.institution == context.sender:
         raise NOT_PERMITTED("an issuer can authorise only other institutions")
-    known = permitted(state, body.institution, context.time_ms)
-    if known is not None and known.issuer != context.sender:
-        raise PERMITTED_BY_ANOTHER(known.issuer.hex())
+    existing_permit = permitted(state, body.institution, context.time_ms)
+    if existing_permit is not None and existing_permit.issuer != context.sender:
+        raise PERMITTED_BY_ANOTHER(existing_permit.issuer.hex())
     PERMITS.put(state, Permitted(context.sender, body.called, body.not_after), body.institution)
 
 
 def _certify(body: Certify, context: OperationContext) -> Certified:
     permit = _require_permitted(context)
-    known = CERTIFICATES.get(context.state, context.sender, body.key)
-    if known is not None and known.state == "corrected":
+    existing_certificate = CERTIFICATES.get(context.state, context.sender, body.key)
+    if existing_certificate is not None and existing_certificate.state == "corrected":
         raise CORRECTED()
-    if known is not None and known.state == "standing":
+    if existing_certificate is not None and existing_certificate.state == "standing":
         raise CERTIFIED_ALREADY()
-    if known is None or known.unearned:
-        _let_earn(body.key, context)
+    if existing_certificate is None or existing_certificate.unearned:
+        _create_reward_fact(body.key, context)
     _put(body.key, Certificate(body.root, "standing", None, False), context)
     return Certified(permit.called)
 
 
 def _correct(body: Correct, context: OperationContext) -> Certified:
     permit = _require_permitted(context)
-    old = _standing(body.old, context)
+    old_certificate = _require_valid(body.old, context)
     if body.key != body.old:
-        known = CERTIFICATES.get(context.state, context.sender, body.key)
-        if known is not None and known.state == "standing":
+        existing_certificate = CERTIFICATES.get(context.state, context.sender, body.key)
+        if existing_certificate is not None and existing_certificate.state == "standing":
             raise CERTIFIED_ALREADY("the right vaccination has a certificate too: withdraw the wrong one")
-        moves = _take_earning(body.old, context)
-        if moves and (known is None or known.unearned):
-            _let_earn(body.key, context)
-        _put(body.old, Certificate(old.root, "corrected", body.key, moves), context)
+        was_unclaimed = _remove_reward_fact(body.old, context)
+        if was_unclaimed and (existing_certificate is None or existing_certificate.unearned):
+            _create_reward_fact(body.key, context)
+        _put(body.old, Certificate(old_certificate.root, "corrected", body.key, was_unclaimed), context)
     _put(body.key, Certificate(body.root, "standing", None, False), context)
     return Certified(permit.called)
 
 
 def _withdraw(body: Withdraw, context: OperationContext) -> None:
-    known = _standing(body.key, context)
-    unearned = _take_earning(body.key, context)
-    _put(body.key, Certificate(known.root, "withdrawn", None, unearned), context)
+    certificate = _require_valid(body.key, context)
+    was_unclaimed = _remove_reward_fact(body.key, context)
+    _put(body.key, Certificate(certificate.root, "withdrawn", None, was_unclaimed), context)
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
@@ -238,21 +238,21 @@ def _require_permitted(context: OperationContext) -> Permitted:
     return permit
 
 
-def _standing(key: bytes, context: OperationContext) -> Certificate:
+def _require_valid(key: bytes, context: OperationContext) -> Certificate:
     """Return the sender's certificate, or raise an error if it is unknown, corrected or withdrawn."""
-    known = CERTIFICATES.get(context.state, context.sender, key)
-    if known is None:
+    certificate = CERTIFICATES.get(context.state, context.sender, key)
+    if certificate is None:
         raise UNKNOWN(key.hex())
-    if known.state != "standing":
-        raise (CORRECTED if known.state == "corrected" else WITHDRAWN)()
-    return known
+    if certificate.state != "standing":
+        raise (CORRECTED if certificate.state == "corrected" else WITHDRAWN)()
+    return certificate
 
 
-def _let_earn(key: bytes, context: OperationContext) -> None:
+def _create_reward_fact(key: bytes, context: OperationContext) -> None:
     GIVEN.make(context, about_key(key), context.time_ms + USED_WITHIN_MS, CERTIFIED_ALREADY)
 
 
-def _take_earning(key: bytes, context: OperationContext) -> bool:
+def _remove_reward_fact(key: bytes, context: OperationContext) -> bool:
     """Remove a vaccination's reward fact, and return whether it was still unclaimed."""
     if not GIVEN.stands(context.state, context.time_ms, context.sender, about_key(key)):
         return False

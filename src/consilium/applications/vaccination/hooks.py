@@ -11,7 +11,7 @@ from consilium.ledger.api import SigningKey
 
 @hooks.EARNED_BY.implement
 def earned_by() -> tuple[str, ...]:
-    """Return the names of the facts that can be rewarded."""
+    """Return the names of the facts (single-use attestations) that can earn a reward."""
     return (contract.GIVEN.name,)
 
 

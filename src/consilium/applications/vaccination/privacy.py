@@ -12,7 +12,7 @@ from consilium.database import DatabaseTransaction
 
 def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[str, object]]:
     """Yield the patient's doses, their health cards, and the acknowledgments of messages about them."""
-    yield from (("doses", one) for one in doses.of_patient(transaction, patient))
+    yield from (("doses", dose) for dose in doses.of_patient(transaction, patient))
     for row in transaction.rows_of(CARDS, patient):
         yield "health_cards", transaction.unpack(row.jws, str)
     for row in transaction.rows_of(MESSAGES, patient):

@@ -78,15 +78,15 @@ WAIT_MS: Final = 10 * MINUTE_MS
 """How long a clinician must wait before recording a visit as missed."""
 TALK_MS: Final = HOUR_MS
 """How long the call can continue after the slot ends."""
-SAY_MS: Final = DAY_MS
+OUTCOME_WINDOW_MS: Final = DAY_MS
 """How long after the slot ends the clinician can record the outcome."""
 OBJECT_MS: Final = DAY_MS
 """How long the patient can object after the clinician records the outcome."""
 SETTLE_MS: Final = 14 * DAY_MS
 """How long after the slot ends the fee stays in escrow and the visit can be settled."""
-KEPT_MS: Final = 30 * DAY_MS
+RETENTION_MS: Final = 30 * DAY_MS
 """How long a visit and its booking note are retained after it ends."""
-RELIED_MS: Final = 400 * DAY_MS
+FACT_VALIDITY_MS: Final = 400 * DAY_MS
 """How long other applications can use the facts of a completed visit."""
 CLEARED_MAX: Final = 64
 DROP_WEIGHT: Final = 100
@@ -462,7 +462,7 @@ ATTENDED: Final = FactKind("visit.attended")
 """The fact that lets a booking token's holder claim a reward (`earning.about_key`)."""
 
 LETTER: Final = LetterKind(
-    VISITS, digest="text", readers=("clinic", "key"), until="until_ms", kept_ms=KEPT_MS
+    VISITS, digest="text", readers=("clinic", "key"), until="until_ms", kept_ms=RETENTION_MS
 )
 ROOM: Final = RoomKind(VISITS, sides=("key", "desk"), opens="opens_ms", until="closes_ms", keeper="clinic")
 """Side 0 is the patient, side 1 the clinician."""
@@ -474,8 +474,8 @@ ROOM: Final = RoomKind(VISITS, sides=("key", "desk"), opens="opens_ms", until="c
 def visit_of(key: bytes) -> bytes:
     """Derive the 16-byte visit id from a booking token's public key, so that each token books one visit.
 
-    It differs from `about_key`, because a key's holder can consume any fact about that, and a fee or claim needs
-    its own subject.
+    The id differs from `about_key(key)` on purpose. The key's holder can consume any fact with that subject, so the
+    facts for fees and claims need a separate one.
     """
     return bytes(_VISIT.digest(key)[:ID_BYTES])
 
@@ -494,12 +494,12 @@ def may_see(state: StateReader, practitioner: bytes, region: str, time_ms: int) 
     """Return whether the practitioner has a permit for the region at `time_ms`, from an issuer who still has that
     role.
     """
-    for part in dict.fromkeys((region, region[:2])):
-        known = PERMITS.get(state, practitioner, _region_key(part))
+    for permit_region in dict.fromkeys((region, region[:2])):
+        permit = PERMITS.get(state, practitioner, _region_key(permit_region))
         if (
-            known is not None
-            and time_ms < known.until_ms
-            and identity.has_role(state, known.issuer, identity.ISSUER)
+            permit is not None
+            and time_ms < permit.until_ms
+            and identity.has_role(state, permit.issuer, identity.ISSUER)
         ):
             return True
     return False
@@ -518,9 +518,9 @@ def require_authorised(state: StateReader, offer: Offered, region: str, time_ms:
 
 def require_form(state: StateReader, clinic: bytes, document: bytes) -> None:
     """Raise `visit.form_out_of_date` unless this document is the clinic's current consent form."""
-    known = FORMS.get(state, clinic)
-    if known is None or known.document != document:
-        raise FORM_OUT_OF_DATE("there is none" if known is None else known.document.hex())
+    current_form = FORMS.get(state, clinic)
+    if current_form is None or current_form.document != document:
+        raise FORM_OUT_OF_DATE("there is none" if current_form is None else current_form.document.hex())
 
 
 # --- handlers: availability -------------------------------------------------------------------------------------------
@@ -529,28 +529,32 @@ def require_form(state: StateReader, clinic: bytes, document: bytes) -> None:
 def _permit(body: Permit, context: OperationContext) -> None:
     state = context.state
     identity.require_role(state, context.sender, identity.ISSUER)
-    who = identity.IDENTITIES.get(state, body.practitioner)
-    if who is None or who.kind != identity.PRACTITIONER or who.sponsor == context.sender:
-        raise NOT_PERMITTED("an issuer can authorise only other institutions' practitioners")
-    key = (body.practitioner, _region_key(body.region))
-    known = PERMITS.get(state, *key)
+    practitioner = identity.IDENTITIES.get(state, body.practitioner)
     if (
-        known is not None
-        and known.issuer != context.sender
-        and context.time_ms < known.until_ms
-        and identity.has_role(state, known.issuer, identity.ISSUER)
+        practitioner is None
+        or practitioner.kind != identity.PRACTITIONER
+        or practitioner.sponsor == context.sender
     ):
-        raise PERMITTED_BY_ANOTHER(known.issuer.hex())
+        raise NOT_PERMITTED("an issuer can authorise only other institutions' practitioners")
+    permit_key = (body.practitioner, _region_key(body.region))
+    existing_permit = PERMITS.get(state, *permit_key)
+    if (
+        existing_permit is not None
+        and existing_permit.issuer != context.sender
+        and context.time_ms < existing_permit.until_ms
+        and identity.has_role(state, existing_permit.issuer, identity.ISSUER)
+    ):
+        raise PERMITTED_BY_ANOTHER(existing_permit.issuer.hex())
     if context.time_ms < body.until_ms:
-        PERMITS.put(state, Permitted(context.sender, body.until_ms), *key)
+        PERMITS.put(state, Permitted(context.sender, body.until_ms), *permit_key)
     else:
-        state.delete(PERMITS.key(*key))
+        state.delete(PERMITS.key(*permit_key))
 
 
 def _form(body: UseForm, context: OperationContext) -> None:
-    known = documents.served(context.state, body.document)
-    if known.publisher != context.sender:
-        raise NOT_THE_CLINIC(known.publisher.hex())
+    document = documents.served(context.state, body.document)
+    if document.publisher != context.sender:
+        raise NOT_THE_CLINIC(document.publisher.hex())
     documents.keep(context, body.document)
     FORMS.put(context.state, FormInForce(body.document, context.time_ms), context.sender)
 
@@ -559,13 +563,13 @@ def _offer(body: Offer, context: OperationContext) -> None:
     state = context.state
     if identity.require(state, context.sender).kind != identity.INSTITUTION:
         raise NOT_THE_CLINIC("only an institution can offer appointments")
-    until_ms = _end_of(body, context.time_ms)
+    until_ms = _checked_end_ms(body, context.time_ms)
     if OFFERS.get(state, body.offer) is not None:
         raise TAKEN(f"the id {body.offer.hex()}")
-    who = _require_practitioner(body, context, until_ms)
-    offered = Offered(
+    practitioner = _require_practitioner(body, context, until_ms)
+    offer = Offered(
         clinic=context.sender,
-        practitioner=who,
+        practitioner=practitioner,
         licence=body.licence,
         desk=body.desk,
         from_ms=body.from_ms,
@@ -578,13 +582,13 @@ def _offer(body: Offer, context: OperationContext) -> None:
         places=[None] * body.places,
         cancelled=[],
     )
-    _occupy(body.offer, offered, context)
+    _reserve_time(body.offer, offer, context)
     DAYS.add(context, body.offer, pledged_until_ms(until_ms), context.sender, day_key(body.from_ms))
-    OFFERS.put(state, offered, body.offer)
-    HOURS.emit(context, [context.sender, who], HoursChanged(body.offer, False))
+    OFFERS.put(state, offer, body.offer)
+    HOURS.emit(context, [context.sender, practitioner], HoursChanged(body.offer, False))
 
 
-def _end_of(body: Offer, time_ms: int) -> int:
+def _checked_end_ms(body: Offer, time_ms: int) -> int:
     length_ms = body.minutes * body.places * MINUTE_MS
     if not time_ms < body.from_ms <= time_ms + AHEAD_MS_MAX or body.from_ms % MINUTE_MS:
         raise BAD_HOURS(f"from {body.from_ms} ms")
@@ -598,38 +602,40 @@ def _end_of(body: Offer, time_ms: int) -> int:
 def _require_practitioner(body: Offer, context: OperationContext, until_ms: int) -> bytes:
     """Return the practitioner who co-signed the offer with their licence's key.
 
-    The licence must last until its end.
+    The licence must be valid until the offer ends.
     """
     if body.witness is None:
         raise NOT_LICENSED("the practitioner's signature is missing")
-    bare = msgspec.structs.replace(body, witness=None)
-    require_attested(body.witness, "visit.offer", bare, context)
-    who = body.witness.identity
-    employers = (institution_of(context.state, who), context.sender)
-    credentials.require_held(context.state, body.licence, who, body.witness.key, employers, until_ms - 1)
-    return who
+    unsigned_body = msgspec.structs.replace(body, witness=None)
+    require_attested(body.witness, "visit.offer", unsigned_body, context)
+    practitioner = body.witness.identity
+    employers = (institution_of(context.state, practitioner), context.sender)
+    credentials.require_held(
+        context.state, body.licence, practitioner, body.witness.key, employers, until_ms - 1
+    )
+    return practitioner
 
 
-def _occupy(identifier: bytes, offer: Offered, context: OperationContext) -> None:
+def _reserve_time(offer_id: bytes, offer: Offered, context: OperationContext) -> None:
     """Reserve the practitioner's time. An offer lasts at most a day, so only adjacent days can overlap."""
-    state, who = context.state, offer.practitioner
-    for at_ms in (offer.from_ms - DAY_MS, offer.from_ms, offer.from_ms + DAY_MS):
-        busy = BUSY.get(state, who, day_key(at_ms))
-        for span in [] if busy is None else busy.spans:
+    state, practitioner = context.state, offer.practitioner
+    for day_ms in (offer.from_ms - DAY_MS, offer.from_ms, offer.from_ms + DAY_MS):
+        schedule = BUSY.get(state, practitioner, day_key(day_ms))
+        for span in [] if schedule is None else schedule.spans:
             if span.from_ms < offer.until_ms and offer.from_ms < span.until_ms:
                 raise OVERLAPPING(f"from {span.from_ms} ms to {span.until_ms} ms")
-    today = BUSY.get(state, who, day_key(offer.from_ms))
-    spans = [] if today is None else today.spans
+    same_day = BUSY.get(state, practitioner, day_key(offer.from_ms))
+    spans = [] if same_day is None else same_day.spans
     if len(spans) >= SPANS_MAX:
         raise OVERLAPPING(f"{SPANS_MAX} offers on that day")
-    taken = Busy([*spans, Span(identifier, offer.from_ms, offer.until_ms)])
-    BUSY.put(state, taken, who, day_key(offer.from_ms))
+    updated_schedule = Busy([*spans, Span(offer_id, offer.from_ms, offer.until_ms)])
+    BUSY.put(state, updated_schedule, practitioner, day_key(offer.from_ms))
 
 
 def _withdraw(body: Withdraw, context: OperationContext) -> None:
-    offer = _offered(body.offer, context)
-    if all(one is None for one in offer.places):
-        _free_hours(body.offer, offer, context)
+    offer = _load_own_offer(body.offer, context)
+    if all(visit_id is None for visit_id in offer.places):
+        _release_time(body.offer, offer, context)
     OFFERS.put(context.state, msgspec.structs.replace(offer, withdrawn=True), body.offer)
     HOURS.emit(context, [offer.clinic, offer.practitioner], HoursChanged(body.offer, True))
 
@@ -638,12 +644,12 @@ def _withdraw(body: Withdraw, context: OperationContext) -> None:
 
 
 def _book(body: Book, context: OperationContext) -> None:
-    state, visit = context.state, visit_of(body.key)
-    offer = _offered(body.offer, context)
+    state, visit_id = context.state, visit_of(body.key)
+    offer = _load_own_offer(body.offer, context)
     carried.require(
         body.act, "visit.book", msgspec.structs.replace(body, act=None), body.key, context, once=False
     )
-    _require_new(visit, body.key, context)
+    _require_new(visit_id, body.key, context)
     if body.place >= len(offer.places) or offer.places[body.place] is not None or offer.withdrawn:
         raise TAKEN(f"place {body.place}")
     from_ms = offer.from_ms + body.place * offer.minutes * MINUTE_MS
@@ -652,8 +658,8 @@ def _book(body: Book, context: OperationContext) -> None:
         raise BEGUN(f"at {from_ms} ms")
     require_form(state, offer.clinic, body.form)
     require_authorised(state, offer, body.region, until_ms - 1)
-    _require_pledged(body, visit, offer, until_ms, context)
-    booked = Visit(
+    _require_pledged(body, visit_id, offer, until_ms, context)
+    booked_visit = Visit(
         state="booked",
         clinic=offer.clinic,
         offer=body.offer,
@@ -673,32 +679,34 @@ def _book(body: Book, context: OperationContext) -> None:
         said_ms=None,
         settled=False,
     )
-    taken = _with_place(offer, body.place, visit)
-    OFFERS.put(state, taken, body.offer)
-    _keep(visit, booked, context)
+    updated_offer = _with_slot(offer, body.place, visit_id)
+    OFFERS.put(state, updated_offer, body.offer)
+    _save_visit(visit_id, booked_visit, context)
 
 
-def _require_new(visit: bytes, key: bytes, context: OperationContext) -> None:
+def _require_new(visit_id: bytes, key: bytes, context: OperationContext) -> None:
     """Reject a booking token that was used before. Its facts outlive the visit and could not be created again."""
-    facts = ((OWED, visit), (KEPT, visit), (ATTENDED, about_key(key)))
-    is_known = VISITS.get(context.state, visit) is not None or any(
-        fact.stands(context.state, context.time_ms, context.sender, about) for fact, about in facts
+    facts = ((OWED, visit_id), (KEPT, visit_id), (ATTENDED, about_key(key)))
+    is_used = VISITS.get(context.state, visit_id) is not None or any(
+        fact.stands(context.state, context.time_ms, context.sender, subject) for fact, subject in facts
     )
-    if is_known:
-        raise SLIP_USED(visit.hex())
+    if is_used:
+        raise SLIP_USED(visit_id.hex())
 
 
 def _require_pledged(
-    body: Book, visit: bytes, offer: Offered, until_ms: int, context: OperationContext
+    body: Book, visit_id: bytes, offer: Offered, until_ms: int, context: OperationContext
 ) -> None:
     if offer.currency is None:
         return
-    about = pledge(offer.currency, context.sender, offer.fee, OWED.name, visit, pledged_until_ms(until_ms))
-    PLEDGED.use_up(context, body.payer or context.sender, about, NOT_PLEDGED)
+    pledge_subject = pledge(
+        offer.currency, context.sender, offer.fee, OWED.name, visit_id, pledged_until_ms(until_ms)
+    )
+    PLEDGED.use_up(context, body.payer or context.sender, pledge_subject, NOT_PLEDGED)
 
 
 def _join(body: Join, context: OperationContext) -> None:
-    visit = _known(body.visit, context)
+    visit = _load_visit(body.visit, context)
     is_patient = body.side == "patient"
     _require_signature(body, "visit.join", visit.key if is_patient else visit.desk, context)
     if visit.state != "booked" or context.time_ms >= visit.until_ms:
@@ -710,16 +718,16 @@ def _join(body: Join, context: OperationContext) -> None:
     require_form(context.state, visit.clinic, body.form)
     require_authorised(context.state, _offer_of(visit, context), visit.region, context.time_ms)
     if is_patient:
-        joined = msgspec.structs.replace(visit, patient_ms=context.time_ms, form=body.form)
+        updated_visit = msgspec.structs.replace(visit, patient_ms=context.time_ms, form=body.form)
     else:
-        joined = msgspec.structs.replace(visit, clinician_ms=context.time_ms)
-    _keep(body.visit, joined, context)
+        updated_visit = msgspec.structs.replace(visit, clinician_ms=context.time_ms)
+    _save_visit(body.visit, updated_visit, context)
 
 
 def _end(body: End, context: OperationContext) -> None:
-    visit = _own(body.visit, context)
+    visit = _load_own_visit(body.visit, context)
     _require_signature(body, "visit.end", visit.desk, context)
-    if visit.state != "booked" or context.time_ms >= visit.until_ms + SAY_MS:
+    if visit.state != "booked" or context.time_ms >= visit.until_ms + OUTCOME_WINDOW_MS:
         raise CLOSED(f"{STATES[visit.state]}; its time ends at {visit.until_ms} ms")
     if body.missed:
         _require_missed(visit, context)
@@ -727,7 +735,7 @@ def _end(body: End, context: OperationContext) -> None:
         return
     if visit.patient_ms is None or visit.clinician_ms is None:
         raise NOT_JOINED(f"{'the patient' if visit.patient_ms is None else 'the clinician'} has not joined")
-    _keep(body.visit, msgspec.structs.replace(visit, state="ended", said_ms=context.time_ms), context)
+    _save_visit(body.visit, msgspec.structs.replace(visit, state="ended", said_ms=context.time_ms), context)
 
 
 def _require_missed(visit: Visit, context: OperationContext) -> None:
@@ -736,14 +744,17 @@ def _require_missed(visit: Visit, context: OperationContext) -> None:
         raise CLOSED("the patient has joined")
     if visit.clinician_ms is None:
         raise NOT_JOINED("the clinician has not joined")
-    waited_ms = max(visit.from_ms, visit.clinician_ms) + WAIT_MS
-    if waited_ms > min(context.time_ms, visit.until_ms):
-        raise NOBODY_WAITED(f"the ten minutes end at {waited_ms} ms")
+    wait_ends_ms = max(visit.from_ms, visit.clinician_ms) + WAIT_MS
+    if wait_ends_ms > min(context.time_ms, visit.until_ms):
+        raise NOBODY_WAITED(f"the ten minutes end at {wait_ends_ms} ms")
     _require_open_to_patient(visit, context)
 
 
 def _require_open_to_patient(visit: Visit, context: OperationContext) -> None:
-    """Check that the patient could join. An invalid licence or permit, or a changed form, is not their absence."""
+    """Check that the patient was able to join.
+
+    The patient is not counted as absent if the licence or permit was invalid, or if the consent form changed.
+    """
     require_form(context.state, visit.clinic, visit.form)
     require_authorised(
         context.state, _offer_of(visit, context), visit.region, min(context.time_ms, visit.until_ms - 1)
@@ -751,7 +762,7 @@ def _require_open_to_patient(visit: Visit, context: OperationContext) -> None:
 
 
 def _confirm(body: Confirm, context: OperationContext) -> None:
-    visit = _known(body.visit, context)
+    visit = _load_visit(body.visit, context)
     _require_signature(body, "visit.confirm", visit.key, context)
     if visit.state not in ("disputed", "ended") or context.time_ms >= pledged_until_ms(visit.until_ms):
         raise CLOSED(STATES[visit.state])
@@ -759,17 +770,17 @@ def _confirm(body: Confirm, context: OperationContext) -> None:
 
 
 def _object(body: Object, context: OperationContext) -> None:
-    visit = _known(body.visit, context)
+    visit = _load_visit(body.visit, context)
     _require_signature(body, "visit.object", visit.key, context)
     if visit.state != "ended" or visit.said_ms is None:
         raise CLOSED(STATES[visit.state])
     if context.time_ms >= visit.said_ms + OBJECT_MS:
         raise CLOSED(f"the day to object ended at {visit.said_ms + OBJECT_MS} ms")
-    _keep(body.visit, msgspec.structs.replace(visit, state="disputed"), context)
+    _save_visit(body.visit, msgspec.structs.replace(visit, state="disputed"), context)
 
 
 def _settle(body: Settle, context: OperationContext) -> None:
-    visit = _own(body.visit, context)
+    visit = _load_own_visit(body.visit, context)
     if visit.settled or context.time_ms >= pledged_until_ms(visit.until_ms):
         raise CLOSED("it is settled" if visit.settled else f"since {pledged_until_ms(visit.until_ms)} ms")
     match visit.state:
@@ -784,7 +795,7 @@ def _settle(body: Settle, context: OperationContext) -> None:
 
 
 def _cancel(body: Cancel, context: OperationContext) -> None:
-    visit = _known(body.visit, context)
+    visit = _load_visit(body.visit, context)
     if body.act is None:
         if visit.clinic != context.sender:
             raise NOT_THE_CLINIC(visit.clinic.hex())
@@ -801,13 +812,15 @@ def _cancel(body: Cancel, context: OperationContext) -> None:
             return
     offer = OFFERS.get(context.state, visit.offer)
     if offer is not None:
-        free = _with_place(offer, visit.place, None)
-        cancelled = [*offer.cancelled, body.visit][-PLACES_MAX:]
-        OFFERS.put(context.state, msgspec.structs.replace(free, cancelled=cancelled), visit.offer)
-    closed = msgspec.structs.replace(
+        updated_offer = _with_slot(offer, visit.place, None)
+        cancelled_ids = [*offer.cancelled, body.visit][-PLACES_MAX:]
+        OFFERS.put(
+            context.state, msgspec.structs.replace(updated_offer, cancelled=cancelled_ids), visit.offer
+        )
+    cancelled_visit = msgspec.structs.replace(
         visit, state="cancelled", closes_ms=min(context.time_ms, visit.closes_ms)
     )
-    _keep(body.visit, closed, context)
+    _save_visit(body.visit, cancelled_visit, context)
 
 
 def _is_late(visit: Visit, context: OperationContext) -> bool:
@@ -823,19 +836,19 @@ def _is_late(visit: Visit, context: OperationContext) -> bool:
 
 
 def _clear(body: Clear, context: OperationContext) -> None:
-    state, is_any = context.state, False
-    for one in body.ids:
-        visit, offer = VISITS.get(state, one), OFFERS.get(state, one)
-        if visit is not None and context.time_ms >= visit.until_ms + KEPT_MS:
-            state.delete(VISITS.key(one))
-            is_any = True
-        if offer is not None and context.time_ms >= offer.until_ms + KEPT_MS:
+    state, has_deleted = context.state, False
+    for object_id in body.ids:
+        visit, offer = VISITS.get(state, object_id), OFFERS.get(state, object_id)
+        if visit is not None and context.time_ms >= visit.until_ms + RETENTION_MS:
+            state.delete(VISITS.key(object_id))
+            has_deleted = True
+        if offer is not None and context.time_ms >= offer.until_ms + RETENTION_MS:
             context.charge(DROP_WEIGHT)
-            _free_hours(one, offer, context)
-            DAYS.remove(context, one, offer.clinic, day_key(offer.from_ms))
-            state.delete(OFFERS.key(one))
-            is_any = True
-    if not is_any:
+            _release_time(object_id, offer, context)
+            DAYS.remove(context, object_id, offer.clinic, day_key(offer.from_ms))
+            state.delete(OFFERS.key(object_id))
+            has_deleted = True
+    if not has_deleted:
         raise STANDS()
 
 
@@ -846,11 +859,11 @@ def _region_key(region: str) -> bytes:
     return region.encode().ljust(6, b"\x00")
 
 
-def _offered(identifier: bytes, context: OperationContext) -> Offered:
+def _load_own_offer(offer_id: bytes, context: OperationContext) -> Offered:
     """Return an offer after checking that it belongs to the sender."""
-    offer = OFFERS.get(context.state, identifier)
+    offer = OFFERS.get(context.state, offer_id)
     if offer is None:
-        raise UNKNOWN(identifier.hex())
+        raise UNKNOWN(offer_id.hex())
     if offer.clinic != context.sender:
         raise NOT_THE_CLINIC(offer.clinic.hex())
     return offer
@@ -863,15 +876,15 @@ def _offer_of(visit: Visit, context: OperationContext) -> Offered:
     return offer
 
 
-def _known(identifier: bytes, context: OperationContext) -> Visit:
-    visit = VISITS.get(context.state, identifier)
+def _load_visit(visit_id: bytes, context: OperationContext) -> Visit:
+    visit = VISITS.get(context.state, visit_id)
     if visit is None:
-        raise UNKNOWN(identifier.hex())
+        raise UNKNOWN(visit_id.hex())
     return visit
 
 
-def _own(identifier: bytes, context: OperationContext) -> Visit:
-    visit = _known(identifier, context)
+def _load_own_visit(visit_id: bytes, context: OperationContext) -> Visit:
+    visit = _load_visit(visit_id, context)
     if visit.clinic != context.sender:
         raise NOT_THE_CLINIC(visit.clinic.hex())
     return visit
@@ -882,45 +895,48 @@ def _require_signature(
 ) -> None:
     """Verify a relayed signature. No replay record is needed, because the visit's states allow each step only once."""
     if body.act is not None:
-        bare = msgspec.structs.replace(body, act=None)
-        carried.require(body.act, operation, bare, key, context, once=False)
+        unsigned_body = msgspec.structs.replace(body, act=None)
+        carried.require(body.act, operation, unsigned_body, key, context, once=False)
 
 
 def _finish(
-    identifier: bytes, visit: Visit, state: Literal["kept", "missed"], context: OperationContext
+    visit_id: bytes, visit: Visit, state: Literal["kept", "missed"], context: OperationContext
 ) -> None:
-    """Mark a visit as kept or missed. Facts belong to their sender, so create them only if that is the clinic."""
-    is_own = context.sender == visit.clinic
-    if is_own:
+    """Mark a visit as kept or missed.
+
+    A fact belongs to the transaction's sender, so the visit's facts are created only if the clinic is the sender.
+    """
+    is_from_clinic = context.sender == visit.clinic
+    if is_from_clinic:
         offer = _offer_of(visit, context)
         if offer.fee:
-            OWED.make(context, identifier, pledged_until_ms(visit.until_ms), CLOSED)
+            OWED.make(context, visit_id, pledged_until_ms(visit.until_ms), CLOSED)
         if state == "kept":
-            for fact, about in ((KEPT, identifier), (ATTENDED, about_key(visit.key))):
-                fact.make(context, about, context.time_ms + RELIED_MS, CLOSED)
-    _keep(identifier, msgspec.structs.replace(visit, state=state, settled=is_own), context)
+            for fact, subject in ((KEPT, visit_id), (ATTENDED, about_key(visit.key))):
+                fact.make(context, subject, context.time_ms + FACT_VALIDITY_MS, CLOSED)
+    _save_visit(visit_id, msgspec.structs.replace(visit, state=state, settled=is_from_clinic), context)
 
 
-def _with_place(offer: Offered, place: int, by: bytes | None) -> Offered:
-    places = [by if number == place else one for number, one in enumerate(offer.places)]
-    return msgspec.structs.replace(offer, places=places)
+def _with_slot(offer: Offered, slot: int, visit_id: bytes | None) -> Offered:
+    bookings = [visit_id if index == slot else booked_id for index, booked_id in enumerate(offer.places)]
+    return msgspec.structs.replace(offer, places=bookings)
 
 
-def _free_hours(identifier: bytes, offer: Offered, context: OperationContext) -> None:
+def _release_time(offer_id: bytes, offer: Offered, context: OperationContext) -> None:
     """Release the practitioner's reserved time for an offer."""
     state, day = context.state, day_key(offer.from_ms)
-    busy = BUSY.get(state, offer.practitioner, day)
-    spans = [one for one in ([] if busy is None else busy.spans) if one.offer != identifier]
+    schedule = BUSY.get(state, offer.practitioner, day)
+    spans = [span for span in ([] if schedule is None else schedule.spans) if span.offer != offer_id]
     if spans:
         BUSY.put(state, Busy(spans), offer.practitioner, day)
     else:
         state.delete(BUSY.key(offer.practitioner, day))
 
 
-def _keep(identifier: bytes, visit: Visit, context: OperationContext) -> None:
-    VISITS.put(context.state, visit, identifier)
-    told = Changed(identifier, visit.state, visit.patient_ms is not None, visit.clinician_ms is not None)
-    CHANGED.emit(context, [identifier, visit.clinic], told)
+def _save_visit(visit_id: bytes, visit: Visit, context: OperationContext) -> None:
+    VISITS.put(context.state, visit, visit_id)
+    change = Changed(visit_id, visit.state, visit.patient_ms is not None, visit.clinician_ms is not None)
+    CHANGED.emit(context, [visit_id, visit.clinic], change)
 
 
 CONTRACT: Final = Contract(

@@ -14,13 +14,13 @@ from consilium.client import CertifiedState, Session, Wallet, credentials, named
 from consilium.contracts.api import DAY_MS, credentials as licences
 from consilium.ledger.api import SigningKey, StateReader
 
-_SLIP: Final = re.compile(rf"(?:^|[#/=])\s*{booking_token.WORD}[^#/=.]*$", re.IGNORECASE)
+_BOOKING_CODE: Final = re.compile(rf"(?:^|[#/=])\s*{booking_token.WORD}[^#/=.]*$", re.IGNORECASE)
 """Matches a booking code only in the last part of a link, because file and host names may also contain the word."""
 
 
 @hooks.EARNED_BY.implement
 def earned_by() -> tuple[str, ...]:
-    """Return the names of the facts that can be rewarded."""
+    """Return the names of the facts (single-use attestations) that can earn a reward."""
     return (contract.ATTENDED.name,)
 
 
@@ -31,7 +31,9 @@ def earning_key(text: str) -> SigningKey | None:
     Raises:
         Refused: `visit.bad_code` if the code contains a typing error.
     """
-    return booking_token.read(text).signing if _SLIP.search(text) and named_file(text) is None else None
+    return (
+        booking_token.read(text).signing if _BOOKING_CODE.search(text) and named_file(text) is None else None
+    )
 
 
 @hooks.FREE_SLOTS.implement
@@ -39,13 +41,17 @@ async def free_slots(session: Session, institution: bytes, until_ms: int, region
     """Return the slots that the ledger would let a patient in `region` book."""
     if await session.state(contract.FORMS, institution) is None:
         return []
-    time_ms, state, found = await session.tip_ms(), CertifiedState(session.rpc), []
-    for one in await queries.hours(session, institution, time_ms - contract.LENGTH_MS_MAX, until_ms):
-        for place in one.free(time_ms):
-            start_ms, end_ms = one.begins_ms(place), one.begins_ms(place + 1)
-            if start_ms < until_ms and await state.judge(partial(_may_treat, one.offer, region, end_ms - 1)):
-                found.append(FreeSlot(f"{one.id.hex()}-{place}", one.offer.practitioner, start_ms, end_ms))
-    return sorted(found, key=lambda slot: slot.start_ms)
+    time_ms, state, available_slots = await session.tip_ms(), CertifiedState(session.rpc), []
+    for listing in await queries.hours(session, institution, time_ms - contract.LENGTH_MS_MAX, until_ms):
+        for slot_index in listing.free(time_ms):
+            start_ms, end_ms = listing.begins_ms(slot_index), listing.begins_ms(slot_index + 1)
+            if start_ms < until_ms and await state.judge(
+                partial(_may_treat, listing.offer, region, end_ms - 1)
+            ):
+                available_slots.append(
+                    FreeSlot(f"{listing.id.hex()}-{slot_index}", listing.offer.practitioner, start_ms, end_ms)
+                )
+    return sorted(available_slots, key=lambda slot: slot.start_ms)
 
 
 def _may_treat(offer: contract.Offered, region: str, time_ms: int, state: StateReader) -> bool:
@@ -72,12 +78,12 @@ async def demo_visit(
     patient: Session, clinic: Session, clinician: Wallet, slot: FreeSlot, region: str
 ) -> None:
     """Book a slot, join it from both sides, and confirm that the visit took place."""
-    identifier, _, place = slot.id.partition("-")
+    offer_id, _, slot_index = slot.id.partition("-")
     offers = await queries.hours(clinic, clinic.identity, slot.start_ms - DAY_MS, slot.end_ms)
-    offer = next(one for one in offers if one.id.hex() == identifier)
-    token = await client.book(patient, offer, int(place), client.Letter(PATIENT), region=region)
-    key = client.derive_session_key(clinician, clinic.chain_id, offer.id)
+    offer = next(listing for listing in offers if listing.id.hex() == offer_id)
+    token = await client.book(patient, offer, int(slot_index), client.Letter(PATIENT), region=region)
+    session_key = client.derive_session_key(clinician, clinic.chain_id, offer.id)
     await client.join(patient, token)
-    await client.join(clinic, key, visit=token.visit)
-    confirmed = client.confirming(patient, token, clinic.clock_ms + DAY_MS)
-    await client.end(clinic, key, token.visit, confirmed=confirmed)
+    await client.join(clinic, session_key, visit=token.visit)
+    confirmation = client.confirming(patient, token, clinic.clock_ms + DAY_MS)
+    await client.end(clinic, session_key, token.visit, confirmed=confirmation)

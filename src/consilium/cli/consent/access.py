@@ -47,7 +47,7 @@ from consilium.node.membership.genesis import ceremony
 PROOF_FILE: Final = "accounting.proof.json"
 OFF_CHAIN_FILE: Final = "accounting.off-chain.json"
 OFF_CHAIN_FIELDS: Final = ("own_readings", "disclosures", "research_uses")
-SHOWN: Final = (
+TABLE_COLUMNS: Final = (
     "number",
     "time",
     "kind",
@@ -107,16 +107,18 @@ async def log(
             line.purpose,
             BASES.get(line.basis, line.basis),
             "all" if line.records is None else line.records,
-            ", ".join(f"{one.records} by {one.custodian.hex()}" for one in line.released),
+            ", ".join(f"{release.records} by {release.custodian.hex()}" for release in line.released),
             line.transaction.hex(),
         )
         for line in lines
     ]
     columns = ("time", "verdict", "reader", "purpose", "basis", "records", "released", "transaction")
-    return Answer([_line(line) for line in lines], table(f"{len(lines)} access decisions", columns, rows))
+    return Answer(
+        [_line_json(line) for line in lines], table(f"{len(lines)} access decisions", columns, rows)
+    )
 
 
-def _line(line: AccessLine) -> dict[str, Any]:
+def _line_json(line: AccessLine) -> dict[str, Any]:
     return {
         "time_ms": line.time_ms,
         "height": line.height,
@@ -135,14 +137,14 @@ def _line(line: AccessLine) -> dict[str, Any]:
         "automated": line.automated,
         "released": [
             {
-                "custodian": one.custodian.hex(),
-                "records": one.records,
-                "released_ms": one.released_ms,
-                "attested_ms": one.attested_ms,
-                "height": one.height,
-                "transaction": one.transaction.hex(),
+                "custodian": release.custodian.hex(),
+                "records": release.records,
+                "released_ms": release.released_ms,
+                "attested_ms": release.attested_ms,
+                "height": release.height,
+                "transaction": release.transaction.hex(),
             }
-            for one in line.released
+            for release in line.released
         ],
     }
 
@@ -164,7 +166,7 @@ class Verbatim:
         yield Segment(self.text)
 
 
-def _kept(
+def _export_options(
     out: Annotated[
         Path | None,
         variant(options.OutFolder, "Write the CSV and FHIR exports and their proof to this folder."),
@@ -203,7 +205,7 @@ async def show_accounting(
     form: Annotated[
         Format | None, option("--format", "Print CSV or FHIR AuditEvents.", show_default="a table")
     ] = None,
-    kept: Annotated[tuple[Path | None, bool], Made(_kept)] = (None, False),
+    kept: Annotated[tuple[Path | None, bool], Made(_export_options)] = (None, False),
 ) -> Answer:
     """Request a patient's complete accounting of disclosures.
 
@@ -212,39 +214,49 @@ async def show_accounting(
     the claims, prescriptions, datasets and queries that each member's applications have disclosed. The others
     see each member's research uses.
     """
-    whose, wallet = patient or session.identity, session.wallet
-    own = await records.class_map_from(session, wallet) if whose == wallet.identity else None
-    found = await disclosures.consult(session, whose, credential, own)
-    readings = await _readings(session, report) if whose == session.identity else {}
-    disclosed, disclosed_rows = (
+    patient_id, wallet = patient or session.identity, session.wallet
+    class_map = await records.class_map_from(session, wallet) if patient_id == wallet.identity else None
+    accounting = await disclosures.consult(session, patient_id, credential, class_map)
+    readings = await _readings(session, report) if patient_id == session.identity else {}
+    disclosure_fields, disclosure_table = (
         await application_disclosures.collect(session, report)
-        if whose == session.identity or found.consultation is None
-        else await application_disclosures.collect_research(session, report, whose, found.consultation)
-    )
-    rows = [one for one in (readings.pop("rows", None), disclosed_rows) if one]
-    off_chain = {**readings, **disclosed}
-    count = sum(len(off_chain.get(name) or ()) for name in OFF_CHAIN_FIELDS)
-    out, receipts = kept
-    if out is not None:
-        report.stands(_value(found, None), partial(_show, found))
-        _write_all(out, found)
-        _write(out / OFF_CHAIN_FILE, json.dumps(off_chain, indent=1).encode())
-        report.stands(_value(found, out), partial(_show, found))
-        for transaction in dict.fromkeys(line.transaction for line in found.lines) if receipts else ():
-            raw = await session.rpc.verdict_receipt(transaction)
-            _write(out / accounting_export.receipt_file(transaction), raw)
-    if count and (out is not None or form is not None):
-        where = (
-            "Run the command without --format to see them" if out is None else f"See {out / OFF_CHAIN_FILE}"
+        if patient_id == session.identity or accounting.consultation is None
+        else await application_disclosures.collect_research(
+            session, report, patient_id, accounting.consultation
         )
-        report.note(f"The CSV and FHIR forms omit the entries that are not on the ledger ({count}). {where}.")
+    )
+    extra_tables = [
+        extra_table for extra_table in (readings.pop("rows", None), disclosure_table) if extra_table
+    ]
+    off_chain = {**readings, **disclosure_fields}
+    off_chain_count = sum(len(off_chain.get(name) or ()) for name in OFF_CHAIN_FIELDS)
+    out_folder, receipts = kept
+    if out_folder is not None:
+        report.stands(_accounting_json(accounting, None), partial(_show, accounting))
+        _write_all(out_folder, accounting)
+        _write(out_folder / OFF_CHAIN_FILE, json.dumps(off_chain, indent=1).encode())
+        report.stands(_accounting_json(accounting, out_folder), partial(_show, accounting))
+        for transaction in dict.fromkeys(line.transaction for line in accounting.lines) if receipts else ():
+            raw = await session.rpc.verdict_receipt(transaction)
+            _write(out_folder / accounting_export.receipt_file(transaction), raw)
+    if off_chain_count and (out_folder is not None or form is not None):
+        hint = (
+            "Run the command without --format to see them"
+            if out_folder is None
+            else f"See {out_folder / OFF_CHAIN_FILE}"
+        )
+        report.note(
+            f"The CSV and FHIR forms omit the entries that are not on the ledger ({off_chain_count}). {hint}."
+        )
     if form is None and not report.as_json:
-        people = {str(row["person"]) for row in accounting_export.rows(found)}
-        people |= {one["reader"] for one in readings.get("own_readings") or ()}
-        await load_display_names(session, whose, [bytes.fromhex(one) for one in people if one])
-    shown = _table(found) if form is None else Verbatim(_rendered(found, form).decode())
-    value = {**_value(found, out), **off_chain}
-    return Answer(value, Group(shown, *rows) if rows and form is None else shown)
+        people = {str(row["person"]) for row in accounting_export.rows(accounting)}
+        people |= {reading["reader"] for reading in readings.get("own_readings") or ()}
+        await load_display_names(
+            session, patient_id, [bytes.fromhex(person_id) for person_id in people if person_id]
+        )
+    main_output = _table(accounting) if form is None else Verbatim(_rendered(accounting, form).decode())
+    value = {**_accounting_json(accounting, out_folder), **off_chain}
+    return Answer(value, Group(main_output, *extra_tables) if extra_tables and form is None else main_output)
 
 
 async def _readings(session: Session, report: Report) -> dict[str, Any]:
@@ -253,61 +265,61 @@ async def _readings(session: Session, report: Report) -> dict[str, Any]:
     If it is unavailable, report that and set `own_readings` to null.
     """
     try:
-        found = await own_records.readings_of(session)
+        readings = await own_records.readings_of(session)
     except Refused as refusal:
         report.note(f"the access log of this institution's own records is unavailable: {refusal.words}")
         return {"own_readings": None, "own_readings_error": error_value(refusal.code, refusal.detail)}
-    rows = {"rows": _readings_table(found)} if found else {}
-    return {"own_readings": [_reading(one) for one in found], **rows}
+    table_field = {"rows": _readings_table(readings)} if readings else {}
+    return {"own_readings": [_reading_json(reading) for reading in readings], **table_field}
 
 
-def _reading(one: Reading) -> dict[str, Any]:
+def _reading_json(reading: Reading) -> dict[str, Any]:
     return {
-        "number": one.number,
-        "read_ms": one.read_ms,
-        "institution": one.institution.hex(),
-        "reader": one.reader.hex(),
-        "purpose": one.purpose,
-        "records": [record.hex() for record in one.records],
-        "committed_ms": one.committed_ms,
-        "proof": codec.encode(one.proof).hex(),
+        "number": reading.number,
+        "read_ms": reading.read_ms,
+        "institution": reading.institution.hex(),
+        "reader": reading.reader.hex(),
+        "purpose": reading.purpose,
+        "records": [record.hex() for record in reading.records],
+        "committed_ms": reading.committed_ms,
+        "proof": codec.encode(reading.proof).hex(),
     }
 
 
 def _readings_table(readings: Sequence[Reading]) -> Table:
     rows = [
         (
-            one.number,
-            when(one.read_ms),
-            one.reader.hex(),
-            one.purpose,
-            len(one.records),
-            "not yet" if one.committed_ms is None else when(one.committed_ms),
+            reading.number,
+            when(reading.read_ms),
+            reading.reader.hex(),
+            reading.purpose,
+            len(reading.records),
+            "not yet" if reading.committed_ms is None else when(reading.committed_ms),
         )
-        for one in readings
+        for reading in readings
     ]
     title = f"Access by {readings[0].institution.hex()} to its own records"
     return table(title, ("number", "time", "person", "purpose", "records", "on the ledger"), rows)
 
 
-def _value(found: Accounting, out: Path | None) -> dict[str, Any]:
+def _accounting_json(accounting: Accounting, out_folder: Path | None) -> dict[str, Any]:
     return {
-        "patient": found.patient.hex(),
-        "lines": accounting_export.rows(found),
-        "as_of_ms": found.time_ms,
-        "head": found.head.head.hex(),
-        "out": None if out is None else str(out),
+        "patient": accounting.patient.hex(),
+        "lines": accounting_export.rows(accounting),
+        "as_of_ms": accounting.time_ms,
+        "head": accounting.head.head.hex(),
+        "out": None if out_folder is None else str(out_folder),
     }
 
 
-def _table(found: Accounting) -> Table:
-    rows = accounting_export.rows(found)
-    title = f"{len(rows)} entries, none missing, as of {when(found.time_ms)}"
-    return table(title, SHOWN, [[row.get(name, "") for name in SHOWN] for row in rows])
+def _table(accounting: Accounting) -> Table:
+    rows = accounting_export.rows(accounting)
+    title = f"{len(rows)} entries, none missing, as of {when(accounting.time_ms)}"
+    return table(title, TABLE_COLUMNS, [[row.get(name, "") for name in TABLE_COLUMNS] for row in rows])
 
 
-def _show(found: Accounting, console: Console) -> None:
-    console.print(_table(found))
+def _show(accounting: Accounting, console: Console) -> None:
+    console.print(_table(accounting))
 
 
 @app.command("check", epilog=example("consilium access check disclosures --genesis demo/genesis.json"))
@@ -323,42 +335,42 @@ def check(
     file. Exit status 1 means that verification failed. The names of sensitivity categories come from the exporter
     and are not verified.
     """
-    document = ceremony.read_genesis(genesis)
-    found = disclosures.verify(_read(folder / PROOF_FILE, PROOF_BYTES_MAX), document)
-    others = {name: _compared(folder / name, found, form) for form, name in FILES.items()}
-    compared = [name for name, apart in others.items() if apart is not None]
-    missing = [name for name in FILES.values() if name not in compared]
-    apart = {name: places for name, places in others.items() if places}
-    proved = 0
-    for transaction in dict.fromkeys(line.transaction for line in found.lines):
+    genesis_document = ceremony.read_genesis(genesis)
+    accounting = disclosures.verify(_read(folder / PROOF_FILE, PROOF_BYTES_MAX), genesis_document)
+    skipped_by_file = {name: _compare_file(folder / name, accounting, form) for form, name in FILES.items()}
+    compared_files = [name for name, skipped_parts in skipped_by_file.items() if skipped_parts is not None]
+    missing_files = [name for name in FILES.values() if name not in compared_files]
+    not_compared = {name: skipped_parts for name, skipped_parts in skipped_by_file.items() if skipped_parts}
+    receipt_count = 0
+    for transaction in dict.fromkeys(line.transaction for line in accounting.lines):
         path = folder / accounting_export.receipt_file(transaction)
         if path.is_file():
-            receipt = verify_receipt(_read(path, RECEIPT_BYTES_MAX), document)
+            receipt = verify_receipt(_read(path, RECEIPT_BYTES_MAX), genesis_document)
             if receipt.transaction_id != transaction:
                 raise Refused("accounting.broken", f"{path}: the receipt belongs to another transaction")
-            proved += 1
+            receipt_count += 1
     value: dict[str, Any] = {
-        "patient": found.patient.hex(),
-        "lines": found.head.lines,
-        "shown": len(found.lines),
-        "as_of_ms": found.time_ms,
-        "files": compared,
-        "missing": missing,
-        "not_compared": apart,
-        "receipts": proved,
+        "patient": accounting.patient.hex(),
+        "lines": accounting.head.lines,
+        "shown": len(accounting.lines),
+        "as_of_ms": accounting.time_ms,
+        "files": compared_files,
+        "missing": missing_files,
+        "not_compared": not_compared,
+        "receipts": receipt_count,
     }
     report.answer(
         Answer(
             value,
-            f"{found.head.lines} entries for patient {found.patient.hex()}, none missing, as of "
-            f"{when(found.time_ms)}; {', '.join(compared) or 'no file'} compared, {proved} receipts verified",
+            f"{accounting.head.lines} entries for patient {accounting.patient.hex()}, none missing, as of "
+            f"{when(accounting.time_ms)}; {', '.join(compared_files) or 'no file'} compared, {receipt_count} receipts verified",
         )
     )
-    if missing:
-        report.note(f"missing files were not compared: {', '.join(missing)}")
-    for name, places in apart.items():
+    if missing_files:
+        report.note(f"missing files were not compared: {', '.join(missing_files)}")
+    for name, skipped_parts in not_compared.items():
         report.note(
-            f"{name} was written by another version; these parts were not compared: {', '.join(places)}"
+            f"{name} was written by another version; these parts were not compared: {', '.join(skipped_parts)}"
         )
 
 
@@ -377,24 +389,26 @@ def verify_export(
     needs only the genesis file. Exit status 1 means that verification failed. The export does not prove that the
     exporter has included every access.
     """
-    document = ceremony.read_genesis(genesis)
+    genesis_document = ceremony.read_genesis(genesis)
     with open_package(path) as files:
-        manifest = audit_export.verify(files, document)
-    unproved = audit_export.UNPROVED_COLUMNS
+        manifest = audit_export.verify(files, genesis_document)
+    unproved_columns = audit_export.UNPROVED_COLUMNS
     text = (
         f"All {manifest.entries} entries match their proofs. Institution {manifest.institution} signed the export. "
         f"It states that the period has {manifest.period_entries} entries."
     )
-    report.answer(Answer({**msgspec.structs.asdict(manifest), "unproved_columns": unproved}, text))
-    report.note(f"Only the exporter's signature covers these columns: {', '.join(unproved)}.")
+    report.answer(Answer({**msgspec.structs.asdict(manifest), "unproved_columns": unproved_columns}, text))
+    report.note(f"Only the exporter's signature covers these columns: {', '.join(unproved_columns)}.")
     if manifest.gaps:
-        report.note(f"The workspace had not loaded everything: {', '.join(manifest.gaps)}.")
+        report.note(
+            f"The export is incomplete, because the audit workspace had not loaded: {', '.join(manifest.gaps)}."
+        )
 
 
-def _write_all(out: Path, found: Accounting) -> None:
-    _write(out / PROOF_FILE, found.to_json())
+def _write_all(out_folder: Path, accounting: Accounting) -> None:
+    _write(out_folder / PROOF_FILE, accounting.to_json())
     for form, name in FILES.items():
-        _write(out / name, _rendered(found, form))
+        _write(out_folder / name, _rendered(accounting, form))
 
 
 def _write(path: Path, raw: bytes) -> None:
@@ -402,9 +416,9 @@ def _write(path: Path, raw: bytes) -> None:
     write_over(path, raw, SECRET_MODE)
 
 
-def _rendered(found: Accounting, form: Format) -> bytes:
-    made = accounting_export.to_csv if form is Format.csv else audit_events.to_fhir
-    return made(found)
+def _rendered(accounting: Accounting, form: Format) -> bytes:
+    render = accounting_export.to_csv if form is Format.csv else audit_events.to_fhir
+    return render(accounting)
 
 
 def _read(path: Path, bytes_max: int) -> bytes:
@@ -418,7 +432,7 @@ def _read(path: Path, bytes_max: int) -> bytes:
     return raw
 
 
-def _compared(path: Path, found: Accounting, form: Format) -> list[str] | None:
+def _compare_file(path: Path, accounting: Accounting, form: Format) -> list[str] | None:
     """Compare an exported file with the proof, and return the version-specific parts that were skipped, or None if it
     is missing.
 
@@ -427,12 +441,12 @@ def _compared(path: Path, found: Accounting, form: Format) -> list[str] | None:
     """
     if not path.is_file():
         return None
-    raw, expected = _read(path, PROOF_BYTES_MAX), _rendered(found, form)
+    raw, expected = _read(path, PROOF_BYTES_MAX), _rendered(accounting, form)
     if raw == expected:
         return []
     compare = accounting_files.compare_csv if form is Format.csv else accounting_files.compare_json
-    unread = {entry.digest.hex() for entry in found.entries if entry.unread is not None}
+    unread_digests = {entry.digest.hex() for entry in accounting.entries if entry.unread is not None}
     try:
-        return compare(expected, raw, unread)
+        return compare(expected, raw, unread_digests)
     except Refused as refusal:
         raise Refused(refusal.code, f"{path} does not match the proof: {refusal.detail}") from None

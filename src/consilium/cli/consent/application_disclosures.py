@@ -21,75 +21,84 @@ COLUMNS = ("time", "application", "reported by", "recipient", "purpose", "on the
 
 
 async def collect(session: Session, report: Report) -> tuple[dict[str, Any], Table | None]:
-    """Ask every member, and return the fields of the JSON result and a table. Report each member that fails."""
-    collected = await patient_data.disclosures_of(session)
-    errors = _reported(report, collected.errors)
-    found = sorted(
-        (one for some in collected.items.values() for one in some), key=lambda one: one.logged_ms or 0
+    """Fetch the patient's disclosures from every member, and return the JSON fields and a table.
+
+    Report each member that fails.
+    """
+    responses = await patient_data.disclosures_of(session)
+    errors = _report_errors(report, responses.errors)
+    disclosures = sorted(
+        (disclosure for member_disclosures in responses.items.values() for disclosure in member_disclosures),
+        key=lambda disclosure: disclosure.logged_ms or 0,
     )
-    value = {"disclosures": [_value(one) for one in found], "disclosures_errors": errors}
+    value = {"disclosures": [_value(disclosure) for disclosure in disclosures], "disclosures_errors": errors}
     return value, table(
-        "Disclosures by applications", COLUMNS, [_row(one) for one in found]
-    ) if found else None
+        "Disclosures by applications", COLUMNS, [_row(disclosure) for disclosure in disclosures]
+    ) if disclosures else None
 
 
 async def collect_research(
     session: Session, report: Report, patient: bytes, consultation: bytes
 ) -> tuple[dict[str, Any], Table | None]:
-    """Like `collect`, for an auditor or a representative, who sees only the research uses."""
-    collected = await patient_data.research_uses_of(session, patient, consultation)
+    """Fetch a patient's research uses, which are the only disclosures that an auditor or a representative may see."""
+    responses = await patient_data.research_uses_of(session, patient, consultation)
     report.note("Only the patient can see the disclosures of claims, prescriptions, alerts and trial data.")
-    found = sorted(
-        ((who.hex(), one) for who, some in collected.items.items() for one in some),
+    research_uses = sorted(
+        (
+            (institution.hex(), use)
+            for institution, member_uses in responses.items.items()
+            for use in member_uses
+        ),
         key=lambda pair: pair[1].logged_ms or 0,
     )
     value = {
         "research_uses": [
-            {"institution": who, "recipient": one.recipient, "logged_ms": one.logged_ms} for who, one in found
+            {"institution": institution, "recipient": use.recipient, "logged_ms": use.logged_ms}
+            for institution, use in research_uses
         ],
-        "research_uses_errors": _reported(report, collected.errors),
+        "research_uses_errors": _report_errors(report, responses.errors),
     }
-    rows = [(_time_of(one), who, one.recipient or "hidden") for who, one in found]
+    rows = [(_time_of(use), institution, use.recipient or "hidden") for institution, use in research_uses]
     return value, table(
         "Research uses (unproven)", ("time", "reported by", "recipient"), rows
     ) if rows else None
 
 
-def _time_of(one: ResearchUse) -> str:
-    if one.logged_ms is None:
+def _time_of(use: ResearchUse) -> str:
+    if use.logged_ms is None:
         return "unknown"
-    day = datetime.fromtimestamp(one.logged_ms / 1000, UTC).date()
-    return day.isoformat() if one.recipient is None else when(one.logged_ms)
+    day = datetime.fromtimestamp(use.logged_ms / 1000, UTC).date()
+    return day.isoformat() if use.recipient is None else when(use.logged_ms)
 
 
-def _reported(report: Report, errors: Mapping[bytes, Refused]) -> dict[str, Any]:
+def _report_errors(report: Report, errors: Mapping[bytes, Refused]) -> dict[str, Any]:
     for institution, refusal in errors.items():
         report.note(f"the disclosures of institution {institution.hex()} are missing: {refusal.words}")
-    return {who.hex(): error_value(refusal.code, refusal.detail) for who, refusal in errors.items()}
+    return {member.hex(): error_value(refusal.code, refusal.detail) for member, refusal in errors.items()}
 
 
-def _value(one: Disclosed) -> dict[str, Any]:
+def _value(logged_disclosure: Disclosed) -> dict[str, Any]:
     return {
-        "institution": one.institution.hex(),
-        "application": one.disclosure.application,
-        "reference": one.disclosure.reference.hex(),
-        "recipient": one.disclosure.recipient.hex(),
-        "purpose": one.disclosure.purpose,
+        "institution": logged_disclosure.institution.hex(),
+        "application": logged_disclosure.disclosure.application,
+        "reference": logged_disclosure.disclosure.reference.hex(),
+        "recipient": logged_disclosure.disclosure.recipient.hex(),
+        "purpose": logged_disclosure.disclosure.purpose,
         "outcome": "disclosed",
-        "logged_ms": one.logged_ms,
-        "committed_ms": one.committed_ms,
-        "proof": codec.encode(one.proof).hex(),
+        "logged_ms": logged_disclosure.logged_ms,
+        "committed_ms": logged_disclosure.committed_ms,
+        "proof": codec.encode(logged_disclosure.proof).hex(),
     }
 
 
-def _row(one: Disclosed) -> tuple[str, ...]:
-    disclosure = one.disclosure
-    pending = "no" if one.logged_ms is None else "not yet"
+def _row(logged_disclosure: Disclosed) -> tuple[str, ...]:
+    disclosure = logged_disclosure.disclosure
+    uncommitted_text = "no" if logged_disclosure.logged_ms is None else "not yet"
     return (
-        "unknown" if one.logged_ms is None else when(one.logged_ms),
+        "unknown" if logged_disclosure.logged_ms is None else when(logged_disclosure.logged_ms),
         disclosure.application,
-        one.institution.hex(),
+        logged_disclosure.institution.hex(),
         disclosure.recipient.hex(),
         disclosure.purpose,
-        pending if one.committed_ms is None else when(one.committed_ms),
+        uncommitted_text if logged_disclosure.committed_ms is None else when(logged_disclosure.committed_ms),
     )

@@ -44,12 +44,12 @@ app = group()
 DenyOption = Annotated[bool, option("--deny", "Deny access instead. A denial overrides every permission.")]
 
 
-def _end(text: str) -> int:
+def _parse_end(text: str) -> int:
     """Parse an end time as `time_from_now` does, but treat the year 9999 as no expiry."""
     return consenting.FOREVER if text.startswith("9999-") else time_from_now(text)
 
 
-def _ends(time_ms: int) -> str:
+def _describe_end(time_ms: int) -> str:
     return "it is revoked" if time_ms >= WITHOUT_END_MS else when(time_ms)
 
 
@@ -107,7 +107,7 @@ async def grant(
             options.Until,
             "When the consent expires: 30d, 12h, a date (end of day, UTC), or 2026-12-31T18:00:00+01:00. "
             "Use 9999-12-31 for no expiry.",
-            parser=_end,
+            parser=_parse_end,
         ),
     ],
     purposes: Annotated[
@@ -146,8 +146,8 @@ async def grant(
     compartments: Sequence[bytes] | Literal["everything"] = consenting.EVERYTHING
     class_map = ClassMap(1, session.chain_id, session.identity, ())
     if classes is not None:
-        known = class_map = await records.class_map_from(session, knowing or session.wallet)
-        compartments = sorted(known.compartment(code) for code in classes)
+        category_map = class_map = await records.class_map_from(session, knowing or session.wallet)
+        compartments = sorted(category_map.compartment(code) for code in classes)
     if begin is None:
         # Use block time: a fast local clock would create a consent that is not yet valid.
         begin = min(await session.tip_ms(), until - 1)
@@ -165,27 +165,27 @@ async def grant(
     )
     conditions = () if condition is None else (condition,)
     draft = Draft(session.identity, session.identity, (provision,), conditions, transferable=transferable)
-    told = sentences(draft, class_map, limits.references)
+    description = sentences(draft, class_map, limits.references)
     if deny:
         party = await session.state(IDENTITIES, grantee)
         is_person = party is not None and party.kind == PRACTITIONER
-        told.append(PERSONAL_DENIAL if is_person else OTHER_DENIAL)
-    named = [ALL] if classes is None else [NAMES[code] for code in classes]
+        description.append(PERSONAL_DENIAL if is_person else OTHER_DENIAL)
+    category_names = [ALL] if classes is None else [NAMES[code] for code in classes]
     if check:
-        return Answer({"says": told, "classes": named}, " ".join(told))
-    report.note(naming.current().readable(" ".join(told)))
-    missing: list[bytes] = []
+        return Answer({"says": description, "classes": category_names}, " ".join(description))
+    report.note(naming.current().readable(" ".join(description)))
+    missed_custodians: list[bytes] = []
     async with custodian_clients(session, custodian if conditions else None) as vaults:
-        consent, done = await consenting.grant_provisions(
+        consent, commit = await consenting.grant_provisions(
             session,
             [provision],
             conditions=conditions,
             vaults=vaults,
             transferable=transferable,
-            on_undelivered=missing.extend,
+            on_undelivered=missed_custodians.extend,
         )
-    undelivered = report_undelivered(report, missing)
-    in_step = await sync_linked_accounts(session, linked, report) if deny else []
+    undelivered = report_undelivered(report, missed_custodians)
+    linked_results = await sync_linked_accounts(session, linked, report) if deny else []
     return Answer(
         {
             "consent": consent.hex(),
@@ -193,17 +193,17 @@ async def grant(
             "grantee": grantee.hex(),
             "purposes": purposes,
             "effect": effect,
-            "classes": named,
-            "says": told,
+            "classes": category_names,
+            "says": description,
             "not_before_ms": begin,
             "not_after_ms": until,
-            "transaction": done.id.hex(),
-            "height": done.height,
-            "linked": in_step,
+            "transaction": commit.id.hex(),
+            "height": commit.height,
+            "linked": linked_results,
             "undelivered": undelivered,
         },
-        f"consent {consent.hex()}: {effect} {grantee.hex()} for {', '.join(purposes)} until {_ends(until)}, "
-        f"records: {', '.join(named)}",
+        f"consent {consent.hex()}: {effect} {grantee.hex()} for {', '.join(purposes)} until {_describe_end(until)}, "
+        f"records: {', '.join(category_names)}",
     )
 
 
@@ -218,17 +218,17 @@ async def revoke(
     linked: LinkedAccount = None,
 ) -> Answer:
     """Revoke a consent. From that block on, it authorises no access and no release of records."""
-    done = await consenting.revoke(session, consent)
-    in_step = await sync_linked_accounts(session, linked, report)
+    commit = await consenting.revoke(session, consent)
+    linked_results = await sync_linked_accounts(session, linked, report)
     return Answer(
         {
             "consent": consent.hex(),
-            "transaction": done.id.hex(),
-            "height": done.height,
-            "revoked_ms": done.time_ms,
-            "linked": in_step,
+            "transaction": commit.id.hex(),
+            "height": commit.height,
+            "revoked_ms": commit.time_ms,
+            "linked": linked_results,
         },
-        f"consent {consent.hex()} is revoked, at height {done.height}",
+        f"consent {consent.hex()} is revoked, at height {commit.height}",
     )
 
 
@@ -265,7 +265,7 @@ async def list_(session: Session, subject: Annotated[bytes, Made(_subject)]) -> 
             line.grantee.hex() if line.grantee is not None else "anybody",
             ", ".join(line.purposes),
             when(line.not_before_ms),
-            _ends(line.not_after_ms),
+            _describe_end(line.not_after_ms),
             line.standing(time_ms),
         )
         for line in lines
@@ -281,7 +281,9 @@ def _value(line: ConsentLine, time_ms: int) -> dict[str, Any]:
         "grantee": line.grantee.hex() if line.grantee is not None else None,
         "purposes": list(line.purposes),
         "effect": line.effect,
-        "compartments": None if line.compartments is None else [one.hex() for one in line.compartments],
+        "compartments": None
+        if line.compartments is None
+        else [compartment.hex() for compartment in line.compartments],
         "not_before_ms": line.not_before_ms,
         "not_after_ms": line.not_after_ms,
         "granted_ms": line.granted_ms,

@@ -39,19 +39,19 @@ class ConsentRestrictions(NamedTuple):
 
     def condition(self, effect: Effect) -> Condition | None:
         """Return the condition for the consent's single provision, or None if there are no restrictions."""
-        levels = [CONFIDENTIALITY.index(one) for one in self.labels if one in CONFIDENTIALITY]
-        found = Condition(
+        levels = [CONFIDENTIALITY.index(label) for label in self.labels if label in CONFIDENTIALITY]
+        condition = Condition(
             provision=0,
             resource_types=list(self.types) or None,
             authors=list(self.references) or None,
             institutions=list(self.institutions) or None,
-            labels=[one for one in self.labels if one not in CONFIDENTIALITY] or None,
+            labels=[label for label in self.labels if label not in CONFIDENTIALITY] or None,
             level_max=max(levels) if levels and effect == "permit" else None,
             level_min=min(levels) if levels and effect == "deny" else None,
             period_start_ms=self.start_ms,
             period_end_ms=self.end_ms,
         )
-        return None if found == Condition(provision=0) else found
+        return None if condition == Condition(provision=0) else condition
 
 
 def _parse_restrictions(
@@ -92,29 +92,33 @@ def _parse_restrictions(
 ) -> ConsentRestrictions:
     references: dict[bytes, str] = {}
     institutions: dict[bytes, None] = {}
-    for one in authors or []:
-        if _REFERENCE.fullmatch(one):
-            references[reference_tag(one)] = one
+    for author in authors or []:
+        if _REFERENCE.fullmatch(author):
+            references[reference_tag(author)] = author
         else:
-            institutions[identity_id(one)] = None
+            institutions[identity_id(author)] = None
     if references and institutions:
         raise Refused("cli.bad_value", "--author: give either institutions or author references, not both")
-    period = {name: one for name, one in (("start", data_from), ("end", data_until)) if one is not None}
+    period = {
+        name: date_text
+        for name, date_text in (("start", data_from), ("end", data_until))
+        if date_text is not None
+    }
     try:
-        found = interval(period)
+        data_period = interval(period)
     except ValueError as error:
         raise Refused("cli.bad_value", f"--data-from, --data-until: {error}") from None
-    asked = ConsentRestrictions(
+    restrictions = ConsentRestrictions(
         _types(types or []),
         references,
         tuple(institutions),
         _labels(labels or []),
-        found.start_ms,
-        found.end_ms,
+        data_period.start_ms,
+        data_period.end_ms,
     )
     for name, count, count_max in (
-        ("--type", len(asked.types), NAMES_MAX),
-        ("--label", len(asked.labels), NAMES_MAX),
+        ("--type", len(restrictions.types), NAMES_MAX),
+        ("--label", len(restrictions.labels), NAMES_MAX),
         ("--author", len(authors or []), REFERENCES_MAX),
     ):
         if count > count_max:
@@ -122,65 +126,67 @@ def _parse_restrictions(
                 "cli.bad_value",
                 f"{name}: {count} values were given, but a consent allows at most {count_max}",
             )
-    return asked
+    return restrictions
 
 
 Limits = Annotated[ConsentRestrictions, Made(_parse_restrictions)]
 """A parameter annotation that adds the options that restrict a consent to certain records."""
 
 
-def _types(given: Sequence[str]) -> tuple[str, ...]:
+def _types(type_names: Sequence[str]) -> tuple[str, ...]:
     """Validate resource types and return their standard spelling. A misspelt type would make a denial ineffective."""
-    by_letters = {one.casefold(): one for one in resource_types()}
-    for one in given:
-        if one.strip().casefold() not in by_letters:
-            raise Refused("cli.bad_value", f"--type: {one[:64]!r} is not a FHIR R4 resource type")
-    return tuple(dict.fromkeys(by_letters[one.strip().casefold()] for one in given))
+    types_by_casefold = {type_name.casefold(): type_name for type_name in resource_types()}
+    for type_name in type_names:
+        if type_name.strip().casefold() not in types_by_casefold:
+            raise Refused("cli.bad_value", f"--type: {type_name[:64]!r} is not a FHIR R4 resource type")
+    return tuple(dict.fromkeys(types_by_casefold[type_name.strip().casefold()] for type_name in type_names))
 
 
-def _labels(given: Sequence[str]) -> tuple[str, ...]:
+def _labels(labels: Sequence[str]) -> tuple[str, ...]:
     table = network_table()
-    codes = tuple(dict.fromkeys(one.strip().upper() for one in given))
+    codes = tuple(dict.fromkeys(label.strip().upper() for label in labels))
     for code in codes:
         classes = table.classes_of_label(code)
         if code in table.whole_class:
-            names = " ".join(f"--class {CLASS_NAMES[one]}" for one in sorted(classes))
+            class_options = " ".join(f"--class {CLASS_NAMES[class_code]}" for class_code in sorted(classes))
             raise Refused(
-                "cli.bad_value", f"--label: {code} covers whole sensitivity categories: use {names}"
+                "cli.bad_value", f"--label: {code} covers whole sensitivity categories: use {class_options}"
             )
         if code not in CONFIDENTIALITY and not classes:
             raise Refused("cli.bad_value", f"--label: {code[:64]!r} is not a known security label")
     return codes
 
 
-async def require_institutions(session: Session, asked: ConsentRestrictions) -> None:
+async def require_institutions(session: Session, restrictions: ConsentRestrictions) -> None:
     """Check that every author given by id is an institution, because records carry no other ledger id of an author.
 
     Raises:
         Refused: `cli.bad_value` or `identity.unknown`.
     """
-    for one in asked.institutions:
-        if (await session.identity_of(one)).kind != INSTITUTION:
+    for institution in restrictions.institutions:
+        if (await session.identity_of(institution)).kind != INSTITUTION:
             raise Refused(
                 "cli.bad_value",
-                f"--author: {one.hex()} is not an institution; identify a person by a FHIR reference such as "
+                f"--author: {institution.hex()} is not an institution; identify a person by a FHIR reference such as "
                 "Practitioner/7",
             )
 
 
 @asynccontextmanager
-async def custodian_clients(session: Session, given: Sequence[str] | None) -> AsyncIterator[list[RpcClient]]:
-    """Open clients of the nodes that `--custodian` names and whose tokens are available."""
-    if not given:
+async def custodian_clients(
+    session: Session, custodian_names: Sequence[str] | None
+) -> AsyncIterator[list[RpcClient]]:
+    """Open clients for the nodes that `--custodian` names, skipping those whose token is not available."""
+    if not custodian_names:
         yield []
         return
-    async with custodians(session.rpc, custodian_targets(given)) as known:
-        yield [one.rpc for one in known if one.takes_envelopes]
+    async with custodians(session.rpc, custodian_targets(custodian_names)) as connected_custodians:
+        yield [custodian.rpc for custodian in connected_custodians if custodian.takes_envelopes]
 
 
-def report_undelivered(report: Report, missing: Sequence[bytes]) -> list[str]:
+def report_undelivered(report: Report, missed_custodians: Sequence[bytes]) -> list[str]:
     """Tell the user which custodians did not receive a consent's conditions, and return their ids for `--json`."""
-    ids = [one.hex() for one in missing]
+    ids = [custodian.hex() for custodian in missed_custodians]
     if ids:
         report.note(
             f"these custodians did not receive the conditions, and release nothing on this consent: {', '.join(ids)}. "

@@ -24,42 +24,51 @@ EXECUTOR_DAYS: Final = 365
 app = group()
 
 
-def _describe(found: death.DeathStatus) -> str:
-    if found.stage == "living":
+def _describe(status: death.DeathStatus) -> str:
+    if status.stage == "living":
         return "no institution attests a death"
-    text = f"the death is attested by {' and '.join(one.hex() for one in found.attesters)}"
-    if found.effective_ms is None:
+    text = f"the death is attested by {' and '.join(attester.hex() for attester in status.attesters)}"
+    if status.effective_ms is None:
         text += "; a second institution must attest it"
-    elif found.stage == "pending":
-        text += f"; it takes effect at {when(found.effective_ms)}, unless the patient vetoes it"
+    elif status.stage == "pending":
+        text += f"; it takes effect at {when(status.effective_ms)}, unless the patient vetoes it"
     else:
-        text += f"; it took effect at {when(found.effective_ms)}"
-    if found.objector is not None:
-        text += f"\n{found.objector.hex()} has asked to reverse it; a second institution must agree"
+        text += f"; it took effect at {when(status.effective_ms)}"
+    if status.objector is not None:
+        text += f"\n{status.objector.hex()} has asked to reverse it; a second institution must agree"
     return text
 
 
-async def _report(session: Session, patient: bytes, done: Committed | None = None) -> Answer:
+async def _report(session: Session, patient: bytes, commit: Committed | None = None) -> Answer:
     """Report the patient's status, including the effect of a committed transaction."""
-    if done is not None:
+    if commit is not None:
         await wait_until_visible(session.rpc)
-    found = await death.status(session, patient)
+    status = await death.status(session, patient)
     value: dict[str, Any] = {
         "patient": patient.hex(),
-        "stage": found.stage,
-        "attesters": [one.hex() for one in found.attesters],
-        "effective_ms": found.effective_ms,
-        "objector": None if found.objector is None else found.objector.hex(),
+        "stage": status.stage,
+        "attesters": [attester.hex() for attester in status.attesters],
+        "effective_ms": status.effective_ms,
+        "objector": None if status.objector is None else status.objector.hex(),
         "executor": None,
-        **({} if done is None else committed(done)),
+        **({} if commit is None else committed(commit)),
     }
-    choice = found.executor
-    if choice is None:
-        return Answer(value, f"{_describe(found)}\nthe patient has no executor")
-    compartments = None if choice.compartments is None else [one.hex() for one in choice.compartments]
-    value["executor"] = {"identity": choice.executor.hex(), "compartments": compartments, "days": choice.days}
+    executor_choice = status.executor
+    if executor_choice is None:
+        return Answer(value, f"{_describe(status)}\nthe patient has no executor")
+    compartments = (
+        None
+        if executor_choice.compartments is None
+        else [compartment.hex() for compartment in executor_choice.compartments]
+    )
+    value["executor"] = {
+        "identity": executor_choice.executor.hex(),
+        "compartments": compartments,
+        "days": executor_choice.days,
+    }
     return Answer(
-        value, f"{_describe(found)}\nthe executor is {choice.executor.hex()}, for {choice.days} days"
+        value,
+        f"{_describe(status)}\nthe executor is {executor_choice.executor.hex()}, for {executor_choice.days} days",
     )
 
 
@@ -119,14 +128,14 @@ async def name_executor(
     """Name the person who may read your records after your death. This replaces an earlier choice."""
     codes = class_codes(classes or [NAMES[GENERAL]])
     if codes is None:
-        done = await death.name_executor(session, executor, days=days, compartments="everything")
+        commit = await death.name_executor(session, executor, days=days, compartments="everything")
     elif list(codes) == [GENERAL]:
-        done = await death.name_executor(session, executor, days=days)
+        commit = await death.name_executor(session, executor, days=days)
     else:
-        known = await class_map_from(session, session.wallet)
-        chosen = sorted({known.compartment(code) for code in codes})
-        done = await death.name_executor(session, executor, days=days, compartments=chosen)
-    return await _report(session, session.identity, done)
+        class_map = await class_map_from(session, session.wallet)
+        compartments = sorted({class_map.compartment(code) for code in codes})
+        commit = await death.name_executor(session, executor, days=days, compartments=compartments)
+    return await _report(session, session.identity, commit)
 
 
 @app.command(

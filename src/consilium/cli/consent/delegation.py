@@ -53,20 +53,20 @@ async def pass_(
     The delegated consent cannot be broader or last longer than yours, and cannot be delegated again. It ends when
     yours ends.
     """
-    known = await session.state(CONSENTS, consent)
-    if known is None:
+    parent_consent = await session.state(CONSENTS, consent)
+    if parent_consent is None:
         raise Refused("consent.unknown", consent.hex())
-    root = known.provisions[0]
-    passed_on, done = await consenting.pass_on(
+    root_provision = parent_consent.provisions[0]
+    delegated_id, commit = await consenting.pass_on(
         session,
         consent,
         actor,
-        list(root.purposes or []) if purposes is None else purposes,
-        not_before_ms=max(root.not_before, known.granted_ms),
-        not_after_ms=min(until, root.not_after),
-        compartments=root.compartments if compartments is None else compartments,
+        list(root_provision.purposes or []) if purposes is None else purposes,
+        not_before_ms=max(root_provision.not_before, parent_consent.granted_ms),
+        not_after_ms=min(until, root_provision.not_after),
+        compartments=root_provision.compartments if compartments is None else compartments,
     )
     return Answer(
-        {"parent": consent.hex(), "actor": actor.hex(), "consent": passed_on.hex(), **committed(done)},
-        f"consent {passed_on.hex()}: {actor.hex()} may read until {when(until)} at most",
+        {"parent": consent.hex(), "actor": actor.hex(), "consent": delegated_id.hex(), **committed(commit)},
+        f"consent {delegated_id.hex()}: {actor.hex()} may read until {when(until)} at most",
     )

@@ -74,15 +74,16 @@ def _names(
         ),
     ] = None,
 ) -> dict[str, bytes]:
-    found = {}
-    for one in names or []:
-        reference, is_given, name = one.rpartition("=")
-        if not is_given or not reference:
+    identities_by_reference = {}
+    for assignment in names or []:
+        reference, separator, name = assignment.rpartition("=")
+        if not separator or not reference:
             raise Refused(
-                "cli.bad_value", f"--name: {one[:100]!r} must have the form REFERENCE=NAME or REFERENCE=ID"
+                "cli.bad_value",
+                f"--name: {assignment[:100]!r} must have the form REFERENCE=NAME or REFERENCE=ID",
             )
-        found[reference.strip()] = identity_id(name.strip())
-    return found
+        identities_by_reference[reference.strip()] = identity_id(name.strip())
+    return identities_by_reference
 
 
 def _zone(
@@ -132,71 +133,79 @@ async def import_(
     """
     raw = files.read_bounded(file, CONSENT_BYTES_MAX)
     resource = consent_from_json(raw)
-    whose = patient or session.identity
+    patient_id = patient or session.identity
     class_map = await records.class_map_from(session, knowing or session.wallet)
-    settled = await session.state(SETTINGS) or DEFAULTS
-    patients, notes = _people(resource, names, whose, session.identity)
-    known = Known(
-        patient=whose,
+    network_settings = await session.state(SETTINGS) or DEFAULTS
+    patients, notes = _people(resource, names, patient_id, session.identity)
+    context = Known(
+        patient=patient_id,
         class_map=class_map,
         parties={**identities_in(resource), **names},
         patients=patients,
         policies=frozenset(policies or []),
         zone=zone or ZoneInfo("UTC"),
-        default_purposes={**DEFAULT_PURPOSES, "patient-privacy": tuple(settled.policy_purposes)},
+        default_purposes={**DEFAULT_PURPOSES, "patient-privacy": tuple(network_settings.policy_purposes)},
     )
-    draft = read_consent(resource, known, await session.tip_ms())
+    draft = read_consent(resource, context, await session.tip_ms())
     if draft.performer != session.identity:
         raise Refused("consent.not_the_patient", f"the Consent was signed by {draft.performer.hex()}")
-    told = sentences(draft, class_map, {reference_tag(one): one for one in references_in(resource)})
+    description = sentences(
+        draft, class_map, {reference_tag(reference): reference for reference in references_in(resource)}
+    )
     notes += draft.notes
-    value: dict[str, Any] = {"patient": whose.hex(), "says": told, "notes": notes}
+    value: dict[str, Any] = {"patient": patient_id.hex(), "says": description, "notes": notes}
     if check:
-        return Answer(value, "\n".join([*told, *notes]))
-    for one in (*told, *notes):
-        report.note(naming.current().readable(one))
-    before = await _granted_before(session, draft)
-    if before is not None:
-        stands, at = before
-        place = {
-            "transaction": at.event.transaction.hex(),
-            "height": at.cursor.height,
-            "time_ms": at.event.time_ms,
+        return Answer(value, "\n".join([*description, *notes]))
+    for sentence in (*description, *notes):
+        report.note(naming.current().readable(sentence))
+    existing_grant = await _granted_before(session, draft)
+    if existing_grant is not None:
+        grant, grant_event = existing_grant
+        commit_fields = {
+            "transaction": grant_event.event.transaction.hex(),
+            "height": grant_event.cursor.height,
+            "time_ms": grant_event.event.time_ms,
         }
-        kept = None if stands.source is None else stands.source.hex()
+        source_id = None if grant.source is None else grant.source.hex()
         return Answer(
-            {"consent": stands.consent.hex(), "source": kept, **value, **place},
-            f"consent {stands.consent.hex()} already matches {file}: nothing was granted again",
+            {"consent": grant.consent.hex(), "source": source_id, **value, **commit_fields},
+            f"consent {grant.consent.hex()} already matches {file}: nothing was granted again",
         )
-    missing: list[bytes] = []
+    missed_custodians: list[bytes] = []
     async with custodian_clients(session, custodian) as vaults:
         source = None
         if isinstance(chosen, Target) and chosen.config is not None and _has_restricted(class_map):
-            desk = Session(
+            institution_session = Session(
                 session.rpc, session.genesis, chosen.institution(), clock_ms=wall_ms, certified=True
             )
-            imported = await records.import_records(
-                desk, whose, [original_payload(raw)], class_map=class_map, vaults=vaults
+            import_result = await records.import_records(
+                institution_session, patient_id, [original_payload(raw)], class_map=class_map, vaults=vaults
             )
-            (source,) = imported.records
+            (source,) = import_result.records
         else:
             report.note(
                 f"the ledger stores the rules from {file}, but not the file itself: keep your own copy"
             )
-        consent, done = await consenting.grant_provisions(
+        consent, commit = await consenting.grant_provisions(
             session,
             draft.provisions,
-            patient=whose,
+            patient=patient_id,
             conditions=draft.conditions,
             vaults=vaults,
             source=source,
             transferable=draft.transferable,
-            on_undelivered=missing.extend,
+            on_undelivered=missed_custodians.extend,
         )
-    undelivered = report_undelivered(report, missing)
-    kept = None if source is None else source.hex()
+    undelivered = report_undelivered(report, missed_custodians)
+    source_id = None if source is None else source.hex()
     return Answer(
-        {"consent": consent.hex(), "source": kept, "undelivered": undelivered, **value, **committed(done)},
+        {
+            "consent": consent.hex(),
+            "source": source_id,
+            "undelivered": undelivered,
+            **value,
+            **committed(commit),
+        },
         f"consent {consent.hex()} is granted from {file}",
     )
 
@@ -205,17 +214,17 @@ async def _granted_before(session: Session, draft: Draft) -> tuple[GrantConsent,
     """Return an identical active or pending consent, so that importing a file twice grants only one."""
     time_ms = await session.tip_ms()
     lines = await consents_of(session.rpc, draft.patient)
-    in_force = {one.consent for one in lines if one.standing(time_ms) in ("active", "pending")}
-    async for item in events_of(session.rpc, (GRANTED.name,), draft.patient):
-        granted = codec.decode(item.event.data, GrantConsent, EVENT_BYTES_MAX)
+    active_ids = {line.consent for line in lines if line.standing(time_ms) in ("active", "pending")}
+    async for grant_event in events_of(session.rpc, (GRANTED.name,), draft.patient):
+        grant = codec.decode(grant_event.event.data, GrantConsent, EVENT_BYTES_MAX)
         if (
-            granted.consent in in_force
-            and granted.patient == draft.patient
-            and granted.provisions == list(draft.provisions)
-            and granted.transferable == draft.transferable
-            and await _are_conditions(session, granted, draft.conditions)
+            grant.consent in active_ids
+            and grant.patient == draft.patient
+            and grant.provisions == list(draft.provisions)
+            and grant.transferable == draft.transferable
+            and await _are_conditions(session, grant, draft.conditions)
         ):
-            return granted, item
+            return grant, grant_event
     return None
 
 
@@ -232,22 +241,22 @@ async def _are_conditions(session: Session, granted: GrantConsent, conditions: S
 
 
 def _people(
-    resource: dict[str, Any], names: dict[str, bytes], whose: bytes, signer: bytes
+    resource: dict[str, Any], names: dict[str, bytes], patient_id: bytes, signer: bytes
 ) -> tuple[dict[str, bytes], list[str]]:
     """Map the file's patient and performer references to identities, with a note for each assumption."""
-    found, notes = {**identities_in(resource), **names}, []
+    identities_by_reference, notes = {**identities_in(resource), **names}, []
     performers = resource.get("performer")
-    people = [(resource.get("patient"), whose), *((one, signer) for one in performers or [])]
-    for one, meant in people:
-        reference = one.get("reference") if isinstance(one, dict) else None
-        if isinstance(reference, str) and reference not in found:
-            found[reference] = meant
-            notes.append(f"{reference} in the file is assumed to be {meant.hex()}")
-    return found, notes
+    people = [(resource.get("patient"), patient_id), *((performer, signer) for performer in performers or [])]
+    for element, assumed_identity in people:
+        reference = element.get("reference") if isinstance(element, dict) else None
+        if isinstance(reference, str) and reference not in identities_by_reference:
+            identities_by_reference[reference] = assumed_identity
+            notes.append(f"{reference} in the file is assumed to be {assumed_identity.hex()}")
+    return identities_by_reference, notes
 
 
 def _has_restricted(class_map: ClassMap) -> bool:
-    return any(class_map.class_of(one.compartment) == RESTRICTED for one in class_map.entries)
+    return any(class_map.class_of(class_entry.compartment) == RESTRICTED for class_entry in class_map.entries)
 
 
 # --- export -----------------------------------------------------------------------------------------------------------
@@ -262,42 +271,45 @@ async def export(
     knowing: CategoryWallet = None,
 ) -> Answer:
     """Export a consent as a FHIR R4 Consent that `consent import` can read back."""
-    held = await session.state(CONSENTS, consent)
-    if held is None:
+    stored_consent = await session.state(CONSENTS, consent)
+    if stored_consent is None:
         raise Refused("consent.unknown", consent.hex())
     class_map = await records.class_map_from(session, knowing or session.wallet)
-    conditions = await _conditions(session, consent, held)
+    conditions = await _conditions(session, consent, stored_consent)
     draft = Draft(
-        held.patient,
-        held.granted_by,
-        tuple(held.provisions),
+        stored_consent.patient,
+        stored_consent.granted_by,
+        tuple(stored_consent.provisions),
         tuple(conditions),
-        transferable=held.transferable,
+        transferable=stored_consent.transferable,
     )
-    people = {await reference_of_identity(session, one): one for one in {held.patient, held.granted_by}}
-    actors = {actor for one in held.provisions for actor in one.actors or []}
-    parties = {await reference_of_identity(session, one): one for one in actors}
-    known = Known(held.patient, class_map, parties=parties, patients=people)
-    resource = write_consent(draft, known, held.granted_ms)
+    people = {
+        await reference_of_identity(session, person_id): person_id
+        for person_id in {stored_consent.patient, stored_consent.granted_by}
+    }
+    actors = {actor for provision in stored_consent.provisions for actor in provision.actors or []}
+    parties = {await reference_of_identity(session, actor_id): actor_id for actor_id in actors}
+    context = Known(stored_consent.patient, class_map, parties=parties, patients=people)
+    resource = write_consent(draft, context, stored_consent.granted_ms)
     notes = []
-    if held.revoked_ms is not None:
+    if stored_consent.revoked_ms is not None:
         resource["status"] = "inactive"
         notes.append("the consent is revoked: the file marks it as inactive, so it cannot be imported")
     write_json(out, resource)
-    for one in notes:
-        report.note(one)
+    for note in notes:
+        report.note(note)
     return Answer({"consent": consent.hex(), "file": str(out), "notes": notes}, f"written to {out}")
 
 
-async def _conditions(session: Session, consent: bytes, held: Consent) -> Sequence[Condition]:
+async def _conditions(session: Session, consent: bytes, stored_consent: Consent) -> Sequence[Condition]:
     """Fetch a consent's conditions and decrypt them with the patient's wallet.
 
     Raises `Refused` (`vault.*`, `sealing.*`).
     """
-    if held.obligations is None:
+    if stored_consent.obligations is None:
         return ()
-    consents = [consent] if held.parent is None else [consent, held.parent]
-    return await _decrypt_conditions(session, consents, held.obligations)
+    consents = [consent] if stored_consent.parent is None else [consent, stored_consent.parent]
+    return await _decrypt_conditions(session, consents, stored_consent.obligations)
 
 
 async def _decrypt_conditions(

@@ -62,5 +62,5 @@ async def withdraw(
     mandate: Annotated[bytes, argument("MANDATE", "The mandate's id.", parser=identifier("a mandate's id"))],
 ) -> Answer:
     """Withdraw a mandate that the node's institution issued."""
-    done = await mandates.withdraw(session, mandate)
-    return Answer({"mandate": mandate.hex(), **committed(done)}, f"mandate {mandate.hex()} is withdrawn")
+    commit = await mandates.withdraw(session, mandate)
+    return Answer({"mandate": mandate.hex(), **committed(commit)}, f"mandate {mandate.hex()} is withdrawn")

@@ -14,7 +14,7 @@ from consilium.client.wallet import Wallet
 CheckOption = Annotated[bool, option("--check", "Dry run: describe the consent without signing it.")]
 
 
-def _knowing(
+def _open_class_wallet(
     class_wallet: Annotated[
         Path | None,
         option(
@@ -29,5 +29,5 @@ def _knowing(
     return None if class_wallet is None else open_wallet(class_wallet, passphrase_file)
 
 
-CategoryWallet = Annotated[Wallet | None, Made(_knowing)]
+CategoryWallet = Annotated[Wallet | None, Made(_open_class_wallet)]
 """A parameter annotation for the wallet that knows the sensitivity categories of the patient's compartments."""

@@ -49,10 +49,10 @@ async def set_(
     ] = None,
 ) -> Answer:
     """Change a patient's preferences. Only the patient's wallet can sign, and options that you omit stay unchanged."""
-    chosen, done = await preferences.set_preferences(
+    new_preferences, commit = await preferences.set_preferences(
         session, emergency_deny=emergency_deny, opt_out=opt_out, summary_opt_out=summary_opt_out
     )
-    return _answer({**_value(chosen), **committed(done)})
+    return _answer({**_value(new_preferences), **committed(commit)})
 
 
 @app.command("show", epilog=example("consilium preferences show --node demo/node-0 --patient 5b0c…"))
@@ -60,12 +60,12 @@ async def set_(
 async def show(session: Session, patient: options.Patient) -> Answer:
     """Show a patient's preferences. They are public because every node must enforce them."""
     await require_known(session.rpc, patient)
-    chosen = await session.state(PREFERENCES, patient) or DEFAULTS
-    return _answer({"patient": patient.hex(), **_value(chosen)})
+    patient_preferences = await session.state(PREFERENCES, patient) or DEFAULTS
+    return _answer({"patient": patient.hex(), **_value(patient_preferences)})
 
 
-def _value(chosen: Preferences) -> dict[str, Any]:
-    return {field: getattr(chosen, field) for field in chosen.__struct_fields__}
+def _value(patient_preferences: Preferences) -> dict[str, Any]:
+    return {field: getattr(patient_preferences, field) for field in patient_preferences.__struct_fields__}
 
 
 def _answer(value: dict[str, Any]) -> Answer:

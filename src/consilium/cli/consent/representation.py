@@ -84,9 +84,9 @@ async def dismiss(
     ] = None,
 ) -> Answer:
     """Dismiss a representative as the patient, or resign as a representative."""
-    done = await representation.dismiss(session, who, patient=patient)
+    commit = await representation.dismiss(session, who, patient=patient)
     return Answer(
-        {"representative": who.hex(), **committed(done)}, f"{who.hex()} no longer represents the patient"
+        {"representative": who.hex(), **committed(commit)}, f"{who.hex()} no longer represents the patient"
     )
 
 
@@ -100,11 +100,18 @@ async def show(session: Session, patient: options.Patient) -> Answer:
         "manager": None if account.manager is None else account.manager.hex(),
         "generation": account.generation,
         "representatives": [
-            {"identity": one.identity.hex(), "capacity": one.capacity, "not_after_ms": one.not_after}
-            for one in account.representatives
+            {
+                "identity": representative.identity.hex(),
+                "capacity": representative.capacity,
+                "not_after_ms": representative.not_after,
+            }
+            for representative in account.representatives
         ],
     }
-    rows = [(one.identity.hex(), one.capacity, when(one.not_after)) for one in account.representatives]
+    rows = [
+        (representative.identity.hex(), representative.capacity, when(representative.not_after))
+        for representative in account.representatives
+    ]
     title = f"managing organisation: {value['manager'] or 'none'}; account claims: {account.generation}"
     return Answer(value, table(title, ("identity", "capacity", "until"), rows))
 
@@ -136,31 +143,40 @@ def takeover(
     """
     if out.exists():
         raise Refused("wallet.exists", f"{out} exists")
-    chosen = target(node)
+    node_target = target(node)
     targets = custodian_targets(custodian)
-    old = open_wallet(wallet_file, passphrase_file)
-    secret = passphrase(new_passphrase_file, f"the new wallet {out}", confirm=True)
-    fresh = Wallet.create(old.label, "patient")
+    old_wallet = open_wallet(wallet_file, passphrase_file)
+    new_passphrase = passphrase(new_passphrase_file, f"the new wallet {out}", confirm=True)
+    new_wallet = Wallet.create(old_wallet.label, "patient")
 
     async def run() -> dict[str, Any]:
         async with (
-            chosen.connect() as (rpc, genesis),
-            custodians(rpc, targets) as known,
+            node_target.connect() as (rpc, genesis),
+            custodians(rpc, targets) as connected_custodians,
         ):
-            session = Session(rpc, genesis, old, sender=speaks_for)
-            with remove_if_rejected(report, {"file": str(out)}) as written:
+            session = Session(rpc, genesis, old_wallet, sender=speaks_for)
+            with remove_if_rejected(report, {"file": str(out)}) as written_files:
 
-                def save(made: Wallet) -> None:
-                    wallets.save(made, out, secret)
-                    written.append(out)
+                def save(wallet: Wallet) -> None:
+                    wallets.save(wallet, out, new_passphrase)
+                    written_files.append(out)
 
-                done = await representation.take_over(session, fresh, save)
-            value = {"patient": session.identity.hex(), "file": str(out), **committed(done.committed)}
+                takeover_result = await representation.take_over(session, new_wallet, save)
+            value = {
+                "patient": session.identity.hex(),
+                "file": str(out),
+                **committed(takeover_result.committed),
+            }
             report.stands(value)
-            to = {one.institution: one.rpc for one in known}
-            await records.deliver_begun(done.session, done.wallet, done.committed, to)
+            clients_by_institution = {holder.institution: holder.rpc for holder in connected_custodians}
+            await records.deliver_begun(
+                takeover_result.session,
+                takeover_result.wallet,
+                takeover_result.committed,
+                clients_by_institution,
+            )
         return value
 
     value = asyncio.run(run())
-    words = f"the patient now controls account {value['patient']}: use {out} with --as {value['patient']}"
-    return Answer(value, words)
+    message = f"the patient now controls account {value['patient']}: use {out} with --as {value['patient']}"
+    return Answer(value, message)

@@ -62,8 +62,8 @@ async def end(
     ],
 ) -> Answer:
     """End a treatment relationship, as the institution or the patient."""
-    done = await treatment.end(session, relationship)
+    commit = await treatment.end(session, relationship)
     return Answer(
-        {"relationship": relationship.hex(), **committed(done)},
+        {"relationship": relationship.hex(), **committed(commit)},
         f"relationship {relationship.hex()} has ended",
     )

@@ -21,43 +21,43 @@ CALL_TIMEOUT_S: Final = 10.0
 
 @dataclass(frozen=True, slots=True)
 class Custodian:
-    """A custodian whose node answers. `takes_envelopes` is true if the command has that node's token."""
+    """A custodian whose node is reachable. `takes_envelopes` is true if the command has that node's token."""
 
     institution: bytes
     rpc: RpcClient
     takes_envelopes: bool
 
 
-def custodian_targets(given: Sequence[str] | None) -> list[Target]:
-    """Return the nodes that `--custodian` names. A cluster's folder names its running nodes.
+def custodian_targets(custodian_names: Sequence[str] | None) -> list[Target]:
+    """Return the nodes that `--custodian` names. A cluster's folder stands for all its running nodes.
 
     Raises Refused `config.*`, `cluster.*`, `rpc.unreachable`, `cli.bad_value` (too many).
     """
-    found: list[Target] = []
-    for text in given or ():
+    targets: list[Target] = []
+    for text in custodian_names or ():
         folder = Path(text)
-        found += _running(folder) if "://" not in text and _is_cluster(folder) else [target(text)]
-    if len(found) > CUSTODIANS_MAX:
-        raise Refused("cli.bad_value", f"{len(found)} custodians; at most {CUSTODIANS_MAX}")
-    return list({one.url: one for one in found}.values())
+        targets += _running_nodes(folder) if "://" not in text and _is_cluster(folder) else [target(text)]
+    if len(targets) > CUSTODIANS_MAX:
+        raise Refused("cli.bad_value", f"{len(targets)} custodians were given; the limit is {CUSTODIANS_MAX}")
+    return list({node_target.url: node_target for node_target in targets}.values())
 
 
 def _is_cluster(folder: Path) -> bool:
     return (folder / GENESIS_FILE).is_file() and (folder / "node-0").is_dir()
 
 
-def _running(folder: Path) -> list[Target]:
+def _running_nodes(folder: Path) -> list[Target]:
     """Return the nodes of a cluster that are running."""
     from consilium.testkit.cluster.folder import open_cluster
 
-    found = []
+    targets = []
     for node in open_cluster(folder):
         try:
-            found.append(target(str(node.path)))
+            targets.append(target(str(node.path)))
         except Refused as refusal:
             if refusal.code not in ("config.missing", "rpc.unreachable"):
                 raise
-    return found
+    return targets
 
 
 @asynccontextmanager
@@ -72,15 +72,20 @@ async def custodians(
         if targets:
             clients = [
                 await stack.enter_async_context(
-                    RpcClient(one.url, one.token, timeout_s=CALL_TIMEOUT_S, tls=one.tls)
+                    RpcClient(
+                        node_target.url, node_target.token, timeout_s=CALL_TIMEOUT_S, tls=node_target.tls
+                    )
                 )
-                for one in targets
+                for node_target in targets
             ]
-            found, errors = await institutions.probe(clients)
+            clients_by_institution, errors = await institutions.probe(clients)
             for error in errors.values():
                 if silent is None or error.code not in SILENT:
                     raise error
                 silent.append(error)
         else:
-            found = await institutions.available_custodians(rpc)
-        yield [Custodian(institution, client, client.has_token) for institution, client in found.items()]
+            clients_by_institution = await institutions.available_custodians(rpc)
+        yield [
+            Custodian(institution, client, client.has_token)
+            for institution, client in clients_by_institution.items()
+        ]

@@ -19,22 +19,30 @@ from consilium.runtime.display_names import KnownName
 
 async def load_display_names(session: Session, patient: bytes, people: Iterable[bytes]) -> None:
     """Load the names of people who accessed a patient's records, as far as the session's identity may see them."""
-    called, people = naming.current(), list(people)
+    name_registry, people = naming.current(), list(people)
     for foreign_names in hooks.FOREIGN_NAMES.providers():
-        called.know(
-            KnownName(who, one.person or "Someone", one.institution, at=one.institution, network=one.network)
-            for who, one in (await foreign_names(session, patient, people)).items()
+        name_registry.know(
+            KnownName(
+                person_id,
+                foreign_name.person or "Someone",
+                foreign_name.institution,
+                at=foreign_name.institution,
+                network=foreign_name.network,
+            )
+            for person_id, foreign_name in (await foreign_names(session, patient, people)).items()
         )
     if await session.state(identity.IDENTITIES, session.identity) is None:
         return  # the caller has no registered identity
     if session.identity == patient:
         for link in await guests.links(session):
             if link.own is not None:
-                called.know([KnownName(link.guest, link.own.label, YOU, is_own=True)])
-    named = await staff.names_of(session, people, [patient])
-    for who, one in named.items():
-        employer = called.called(one.institution)
-        called.know([KnownName(who, one.name, employer or one.institution.hex(), at=employer)])
+                name_registry.know([KnownName(link.guest, link.own.label, YOU, is_own=True)])
+    staff_by_id = await staff.names_of(session, people, [patient])
+    for person_id, staff_member in staff_by_id.items():
+        employer = name_registry.called(staff_member.institution)
+        name_registry.know(
+            [KnownName(person_id, staff_member.name, employer or staff_member.institution.hex(), at=employer)]
+        )
 
 
 async def load_reader_names(session: Session) -> None:

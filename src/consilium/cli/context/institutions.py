@@ -32,14 +32,14 @@ class _ProbeResults(NamedTuple):
     """The institutions whose nodes responded, and the addresses that failed, each with its error."""
 
     members: list[Member]
-    silent: list[tuple[str, Refused]]
+    failures: list[tuple[str, Refused]]
 
 
-def institution_targets(given: Sequence[str] | None, chosen: Target) -> list[Target]:
-    """Return the nodes that were named, on the command line or in the configuration."""
-    if not given and chosen.config is not None and chosen.config.patients.institutions:
-        return [chosen, *map(target, chosen.config.patients.institutions)]
-    return custodian_targets(given)
+def institution_targets(institution_names: Sequence[str] | None, own_node: Target) -> list[Target]:
+    """Return the nodes to search: those named on the command line, or else those in the configuration."""
+    if not institution_names and own_node.config is not None and own_node.config.patients.institutions:
+        return [own_node, *map(target, own_node.config.patients.institutions)]
+    return custodian_targets(institution_names)
 
 
 @asynccontextmanager
@@ -47,16 +47,17 @@ async def connect_institutions(session: Session, targets: Sequence[Target]) -> A
     """Open clients of the named nodes. If none is named, reach all institutions through the session's node."""
     async with AsyncExitStack() as stack:
         clients = [
-            await stack.enter_async_context(RpcClient(one.url, timeout_s=CALL_TIMEOUT_S)) for one in targets
+            await stack.enter_async_context(RpcClient(node_target.url, timeout_s=CALL_TIMEOUT_S))
+            for node_target in targets
         ]
         clients = clients or list((await institutions.discover(session.rpc)).values())
-        found = _ProbeResults([], [])
+        probe_results = _ProbeResults([], [])
         for rpc, member in zip(clients, await asyncio.gather(*map(_member, clients)), strict=True):
             if isinstance(member, Refused):
-                found.silent.append((rpc.urls[0], member))
+                probe_results.failures.append((rpc.urls[0], member))
             else:
-                found.members.append(member)
-        yield found
+                probe_results.members.append(member)
+        yield probe_results
 
 
 async def _member(rpc: RpcClient) -> Member | Refused:

@@ -28,45 +28,53 @@ def of_folder(config: Config) -> tuple[list[KnownName], bool]:
     """Return the institutions named in a node's files, and whether they include all of its peers."""
     if not config.genesis_path.exists():
         return [], False
-    owners = {
-        one.key: one.institution
-        for one in ceremony.read_genesis(config.genesis_path).validator_set.validators
+    institutions_by_key = {
+        validator.key: validator.institution
+        for validator in ceremony.read_genesis(config.genesis_path).validator_set.validators
     }
-    known = []
+    known_names = []
     with suppress(Refused):  # the descriptor file is optional
-        own = ceremony.read_card(config.folder / CARD_FILE)
-        known.append(KnownName(own.institution, own.name, "its own node"))
+        own_card = ceremony.read_card(config.folder / CARD_FILE)
+        known_names.append(KnownName(own_card.institution, own_card.name, "its own node"))
     voucher = f"{sanitise_name(config.node.name)}, which has this name on file"
-    peers = {bytes(one.key): one.name for one in config.p2p.peers}
-    known += [KnownName(owners[key], name, voucher) for key, name in peers.items() if key in owners]
-    return known, peers.keys() <= owners.keys()
+    peer_names_by_key = {bytes(peer.key): peer.name for peer in config.p2p.peers}
+    known_names += [
+        KnownName(institutions_by_key[key], name, voucher)
+        for key, name in peer_names_by_key.items()
+        if key in institutions_by_key
+    ]
+    return known_names, peer_names_by_key.keys() <= institutions_by_key.keys()
 
 
 def staff_of(config: Config) -> list[KnownName]:
     """Return the staff of a node's institution from its local staff list."""
-    at = sanitise_name(config.node.name)
-    book = staff_address_book(config.folder)
-    return [KnownName(one.id, one.name, f"the staff list of {at}", at=at) for one in book.known() if one.name]
+    institution_name = sanitise_name(config.node.name)
+    address_book = staff_address_book(config.folder)
+    return [
+        KnownName(member.id, member.name, f"the staff list of {institution_name}", at=institution_name)
+        for member in address_book.entries()
+        if member.name
+    ]
 
 
 def of_node(url: str, tls: ssl.SSLContext | None = None) -> list[KnownName]:
     """Return the institutions that a running node reports. Raises `Refused` (`rpc.*`)."""
     # Use a thread, because the calling command may already be running an event loop.
-    with ThreadPoolExecutor(1) as beside:
-        return named_in(beside.submit(lambda: asyncio.run(_status(url, tls))).result(), url)
+    with ThreadPoolExecutor(1) as executor:
+        return named_in(executor.submit(lambda: asyncio.run(_status(url, tls))).result(), url)
 
 
 def named_in(status: Mapping[str, Any], url: str) -> list[KnownName]:
-    """Return the validators in a node's status. The node's own name has no independent source."""
-    own = status.get("institution")
+    """Return the institution names of the validators in a node's status. Nobody vouches for the node's own name."""
+    own_institution = status.get("institution")
     validators: Sequence[Mapping[str, Any]] = status.get("validators", [])
     return [
         KnownName(
-            bytes.fromhex(one["institution"]),
-            str(one.get("name") or ""),
-            "" if one["institution"] == own else f"the node at {url}",
+            bytes.fromhex(validator["institution"]),
+            str(validator.get("name") or ""),
+            "" if validator["institution"] == own_institution else f"the node at {url}",
         )
-        for one in validators
+        for validator in validators
     ]
 
 

@@ -13,10 +13,10 @@ from consilium.ledger.errors import Refused
 
 
 def open_managed_wallet(node: str, path: Path, passphrase_file: Path | None) -> Wallet:
-    """Open a wallet by file name, or by the `records import --patients` folder and account id: `patients/5b0c…`.
+    """Open a wallet, given either its file name or a path such as `patients/5b0c…`.
 
-    For wallets that release 0.1.0 created, only the node's journal maps the account to the file. Raises the same
-    errors as `open_wallet`.
+    The second form is the folder of `records import --patients` followed by an account id. For wallets that release
+    0.1.0 created, only the node's journal maps the account to the file. Raises the same errors as `open_wallet`.
     """
     is_account = re.fullmatch(r"[0-9a-f]{32}", path.name) is not None
     if not is_account or "://" in node or managing_institution(path) or find_wallet(path).exists():
@@ -29,7 +29,7 @@ def open_managed_wallet(node: str, path: Path, passphrase_file: Path | None) -> 
     config = node_config(Path(node))
     with open_database(config, wallet_of(config)) as database:
         person = IntakeJournal(database).person(bytes.fromhex(path.name))
-    file = None if person is None else wallet_path(path.parent, person)
-    if file is None or not file.exists():
+    wallet_file = None if person is None else wallet_path(path.parent, person)
+    if wallet_file is None or not wallet_file.exists():
         raise Refused("wallet.missing", f"{path.parent} has no wallet for account {path.name}")
-    return open_wallet(file, passphrase_file)
+    return open_wallet(wallet_file, passphrase_file)

@@ -67,8 +67,8 @@ class Target:
 
     def _command_client(self) -> RpcClient:
         """Return a client that starts quickly, if the node was named by its folder and listens on loopback."""
-        is_own = self.config is not None and not self.config.gateway.node
-        return LocalClient(self.url, self.token) if is_own and is_loopback(self.url) else self.client()
+        is_local_node = self.config is not None and not self.config.gateway.node
+        return LocalClient(self.url, self.token) if is_local_node and is_loopback(self.url) else self.client()
 
     async def status(self) -> dict[str, Any]:
         """Return the node's status.
@@ -76,18 +76,18 @@ class Target:
         Raises `Refused` (`rpc.*`), also if a different node is listening on this node's port.
         """
         async with self._command_client() as rpc:
-            said = await rpc.status()
+            node_status = await rpc.status()
         config = self.config
-        if config is not None and said.get("name") != config.node.name:
-            own = files.load_node_key(config.key_path).public.hex()
-            if said.get("node_id") != own:
-                start = shlex.join(["consilium", "node", "start", str(config.folder)])
-                other = sanitise_name(str(said.get("name")))
+        if config is not None and node_status.get("name") != config.node.name:
+            expected_node_id = files.load_node_key(config.key_path).public.hex()
+            if node_status.get("node_id") != expected_node_id:
+                start_command = shlex.join(["consilium", "node", "start", str(config.folder)])
+                other_node_name = sanitise_name(str(node_status.get("name")))
                 raise Refused(
                     "rpc.unreachable",
-                    f"the node is not running, and {other} has its port: start it with `{start}`",
+                    f"the node is not running, and {other_node_name} has its port: start it with `{start_command}`",
                 )
-        return said
+        return node_status
 
     @asynccontextmanager
     async def connect(self) -> AsyncIterator[tuple[RpcClient, Genesis]]:
@@ -114,11 +114,11 @@ class Target:
 
         if self.config is None:
             return acquaintances.of_node(self.url)
-        known, is_whole = acquaintances.of_folder(self.config)
-        if not is_whole:
+        known_names, is_complete = acquaintances.of_folder(self.config)
+        if not is_complete:
             with suppress(Refused):
-                known += acquaintances.of_node(self.url, self.tls)
-        return [*known, *acquaintances.staff_of(self.config)]
+                known_names += acquaintances.of_node(self.url, self.tls)
+        return [*known_names, *acquaintances.staff_of(self.config)]
 
     def institution(self) -> Wallet:
         """Return the wallet of the node's institution.
@@ -135,7 +135,10 @@ class Target:
 
 
 def config_of(node: object) -> Config:
-    """Return the configuration of a node that was named by its folder. Raises `Refused` (`cli.bad_value`)."""
+    """Return the configuration of a node that the user specified by its folder.
+
+    Raises `Refused` (`cli.bad_value`) if the user gave only an address.
+    """
     if not isinstance(node, Target) or node.config is None:
         raise Refused("cli.bad_value", "give the node's folder instead of its address")
     return node.config

@@ -9,12 +9,15 @@ from consilium.contracts.writing.contributions import is_patient_supplied
 from consilium.contracts.writing.writing import Written
 
 
-def reason_value(written: Written | None) -> dict[str, Any]:
-    """Return a record's write reason as JSON. `confirmed` is null for records from before reasons were recorded."""
+def reason_value(write_reason: Written | None) -> dict[str, Any]:
+    """Return the reason why a record was written, as JSON.
+
+    `confirmed` is null for old records, which were written before the ledger stored reasons.
+    """
     return {
-        "confirmed": None if written is None else written.is_confirmed,
-        "hidden": written is not None and written.is_hidden,
-        "patient_supplied": is_patient_supplied(written),
-        "reason": None if written is None else written.reason,
-        "why": describe_written(written),
+        "confirmed": None if write_reason is None else write_reason.is_confirmed,
+        "hidden": write_reason is not None and write_reason.is_hidden,
+        "patient_supplied": is_patient_supplied(write_reason),
+        "reason": None if write_reason is None else write_reason.reason,
+        "why": describe_written(write_reason),
     }

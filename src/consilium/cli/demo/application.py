@@ -15,7 +15,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from consilium.testkit.witness import LocalWitness
 
 
-def show(name: str, teller: Teller) -> None:
+def run_application_demo(name: str, teller: Teller) -> None:
     """Create a temporary network and run the named application's demo on it.
 
     Raises:
@@ -25,28 +25,35 @@ def show(name: str, teller: Teller) -> None:
     plugin = plugins.installed()[name]
     demo = plugin.module(str(plugin.manifest.demo))
     with Interruption() as interruption:
-        interruption.run(_show(demo, teller))
+        interruption.run(_run_demo(demo, teller))
     teller.say(f"`consilium {name} --help` has a command for each step.")
 
 
-async def _show(demo: ModuleType, teller: Teller) -> None:
+async def _run_demo(demo: ModuleType, teller: Teller) -> None:
     names: Sequence[str] = demo.INSTITUTIONS
     teller.say(
         f"{len(names)} institutions start a network on this computer: {', '.join(names[:-1])} and {names[-1]}."
     )
     async with AsyncExitStack() as stack:
-        witnessed = None
+        witnessed_cluster = None
         if getattr(demo, "WITNESSED", False):
-            witnessed = WitnessedCluster(await stack.enter_async_context(LocalWitness()))
-        prepare = (lambda cluster: None) if witnessed is None else witnessed.prepare
+            witnessed_cluster = WitnessedCluster(await stack.enter_async_context(LocalWitness()))
+        prepare = (lambda cluster: None) if witnessed_cluster is None else witnessed_cluster.prepare
         cluster = await stack.enter_async_context(LocalCluster(len(names), names=names, prepare=prepare))
-        second = None
-        if others := getattr(demo, "SECOND_NETWORK", ()):
-            teller.say(f"{' and '.join(others)} start a second network.")
-            other = await stack.enter_async_context(LocalCluster(len(others), names=others))
-            second = LocalSecondNetwork(other, cluster)
+        second_network = None
+        if second_network_names := getattr(demo, "SECOND_NETWORK", ()):
+            teller.say(f"{' and '.join(second_network_names)} start a second network.")
+            second_cluster = await stack.enter_async_context(
+                LocalCluster(len(second_network_names), names=second_network_names)
+            )
+            second_network = LocalSecondNetwork(second_cluster, cluster)
         await demo.tell(
-            Stage([cluster.session(place) for place in range(len(names))], teller, witnessed, second)
+            Stage(
+                [cluster.session(index) for index in range(len(names))],
+                teller,
+                witnessed_cluster,
+                second_network,
+            )
         )
     teller.say("")
     teller.say("The demo network has been removed.")

@@ -16,17 +16,17 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-STEM: Final = "zqkanari"
+CANARY_PREFIX: Final = "zqkanari"
 """The prefix of every canary, so that one search finds them all. It occurs in no language and not in FHIR."""
 NAMES: Final = frozenset({"family", "given", "prefix", "suffix", "name", "line", "city", "district"})
-NOTES: Final = frozenset({"text", "display", "title", "description", "comment", "valueString"})
-VALUED: Final = frozenset({"identifier", "telecom"})
+NOTE_FIELDS: Final = frozenset({"text", "display", "title", "description", "comment", "valueString"})
+IDENTIFYING_ELEMENTS: Final = frozenset({"identifier", "telecom"})
 """Elements whose `value` is a person's identifier or contact address."""
 DIGESTS: Final = ("sha256", "sha1", "md5", "blake2b")
-DIGESTED_MAX: Final = 64
+DIGESTED_FIELDS_MAX: Final = 64
 """The number of fields whose digests are searched for. The first fields are the patient's."""
 WORD_CHARS_MIN: Final = 8
-"""An encoding of a shorter word could occur in ciphertext by chance."""
+"""The shortest word that is searched for. An encoding of a shorter word could occur in ciphertext by chance."""
 OVERLAP_BYTES: Final = 256
 CHUNK_BYTES: Final = 32 * 1024 * 1024
 
@@ -55,22 +55,24 @@ def plant(raw: bytes, label: str) -> CanaryDocument:
     """
     texts: list[str] = []
 
-    def marked(text: str) -> str:
-        word = hashlib.sha256(f"{label}/{len(texts)}".encode()).hexdigest()[:10]
-        texts.append(f"{text} {STEM}{word}")
+    def add_canary(text: str) -> str:
+        suffix = hashlib.sha256(f"{label}/{len(texts)}".encode()).hexdigest()[:10]
+        texts.append(f"{text} {CANARY_PREFIX}{suffix}")
         return texts[-1]
 
-    def walk(value: Any, key: str, inside: str) -> Any:
+    def walk(value: Any, key: str, parent_key: str) -> Any:
         if isinstance(value, dict):
-            return {name: walk(item, name, key) for name, item in value.items()}
+            return {name: walk(child, name, key) for name, child in value.items()}
         if isinstance(value, list):
-            return [walk(item, key, inside) for item in value]
-        if isinstance(value, str) and (key in NAMES | NOTES or (key == "value" and inside in VALUED)):
-            return marked(value)
+            return [walk(child, key, parent_key) for child in value]
+        if isinstance(value, str) and (
+            key in NAMES | NOTE_FIELDS or (key == "value" and parent_key in IDENTIFYING_ELEMENTS)
+        ):
+            return add_canary(value)
         return value
 
-    planted = walk(json.loads(raw), "", "")
-    return CanaryDocument(json.dumps(planted, ensure_ascii=False, indent=1).encode(), tuple(texts))
+    marked_document = walk(json.loads(raw), "", "")
+    return CanaryDocument(json.dumps(marked_document, ensure_ascii=False, indent=1).encode(), tuple(texts))
 
 
 def words_in(raw: bytes) -> list[str]:
@@ -78,53 +80,55 @@ def words_in(raw: bytes) -> list[str]:
 
     URLs are excluded because they identify institutions.
     """
-    found: dict[str, None] = {}
+    words: dict[str, None] = {}
 
-    def is_word(value: Any) -> bool:
+    def is_distinctive(value: Any) -> bool:
         if not isinstance(value, str) or len(value) < WORD_CHARS_MIN or not value.isascii():
             return False
         return not value.startswith(("http://", "https://"))
 
-    def walk(value: Any, key: str, inside: str) -> None:
+    def walk(value: Any, key: str, parent_key: str) -> None:
         if isinstance(value, dict):
-            for name, item in value.items():
-                walk(item, name, key)
+            for name, child in value.items():
+                walk(child, name, key)
         elif isinstance(value, list):
-            for item in value:
-                walk(item, key, inside)
-        elif is_word(value) and (key in NAMES or (key == "value" and inside in VALUED)):
-            found[value] = None
+            for child in value:
+                walk(child, key, parent_key)
+        elif is_distinctive(value) and (
+            key in NAMES or (key == "value" and parent_key in IDENTIFYING_ELEMENTS)
+        ):
+            words[value] = None
 
     walk(json.loads(raw), "", "")
-    return list(found)
+    return list(words)
 
 
 def forms_of(word: str) -> dict[str, bytes]:
     """Return the encodings in which a word could leak, by name."""
-    plain = word.encode()
+    utf8 = word.encode()
     forms = {
-        "utf-8": plain,
+        "utf-8": utf8,
         "upper case": word.upper().encode(),
         "utf-16-le": word.encode("utf-16-le"),
         "utf-16-be": word.encode("utf-16-be"),
-        "hex": plain.hex().encode(),
-        "HEX": plain.hex().upper().encode(),
-        "reversed": plain[::-1],
+        "hex": utf8.hex().encode(),
+        "HEX": utf8.hex().upper().encode(),
+        "reversed": utf8[::-1],
     }
     for shift in range(3):
         # The first and last base64 groups depend on the neighbouring bytes, so omit them.
-        whole = base64.b64encode(bytes(shift) + plain)
-        inner = whole[-(-shift * 4 // 3) : len(whole) - 4]
-        forms[f"base64 at {shift}"] = inner
-        forms[f"base64url at {shift}"] = inner.translate(bytes.maketrans(b"+/", b"-_"))
+        base64_text = base64.b64encode(bytes(shift) + utf8)
+        stable_part = base64_text[-(-shift * 4 // 3) : len(base64_text) - 4]
+        forms[f"base64 at {shift}"] = stable_part
+        forms[f"base64url at {shift}"] = stable_part.translate(bytes.maketrans(b"+/", b"-_"))
     return forms
 
 
-def needles_of(texts: Iterable[str], words: Iterable[str] = (STEM,)) -> dict[str, bytes]:
+def needles_of(texts: Iterable[str], words: Iterable[str] = (CANARY_PREFIX,)) -> dict[str, bytes]:
     """Return the named byte patterns to search for: all encodings of the words, and digests of the texts."""
     needles = {f"{word} as {name}": form for word in words for name, form in forms_of(word).items()}
     for number, text in enumerate(texts):
-        if number >= DIGESTED_MAX:
+        if number >= DIGESTED_FIELDS_MAX:
             break
         for algorithm in DIGESTS:
             digest = hashlib.new(algorithm, text.encode()).digest()
@@ -136,13 +140,13 @@ def needles_of(texts: Iterable[str], words: Iterable[str] = (STEM,)) -> dict[str
 def find(folders: Iterable[Path], needles: Mapping[str, bytes]) -> Iterator[CanaryMatch]:
     """Yield the first occurrence of each pattern in each file below the folders."""
     for path in files_below(folders):
-        seen: set[str] = set()
+        matched_forms: set[str] = set()
         for offset, chunk in _chunks(path):
             for form, needle in needles.items():
-                at = -1 if form in seen else chunk.find(needle)
-                if at >= 0:
-                    seen.add(form)
-                    yield CanaryMatch(path, offset + at, form)
+                position = -1 if form in matched_forms else chunk.find(needle)
+                if position >= 0:
+                    matched_forms.add(form)
+                    yield CanaryMatch(path, offset + position, form)
 
 
 def files_below(folders: Iterable[Path]) -> list[Path]:
@@ -152,12 +156,12 @@ def files_below(folders: Iterable[Path]) -> list[Path]:
 
 def _chunks(path: Path) -> Iterator[tuple[int, bytes]]:
     """Yield a file in overlapping chunks with their offsets. Yields nothing if a running node has deleted the file."""
-    offset, kept = 0, b""
+    offset, overlap = 0, b""
     try:
         with path.open("rb") as file:
-            while piece := file.read(CHUNK_BYTES):
-                yield offset - len(kept), kept + piece
-                offset += len(piece)
-                kept = (kept + piece)[-OVERLAP_BYTES:]
+            while chunk := file.read(CHUNK_BYTES):
+                yield offset - len(overlap), overlap + chunk
+                offset += len(chunk)
+                overlap = (overlap + chunk)[-OVERLAP_BYTES:]
     except FileNotFoundError:
         return

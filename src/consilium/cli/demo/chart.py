@@ -23,9 +23,9 @@ def adas_chart() -> bytes:
     for entry in bundle["entry"]:
         resource: dict[str, Any] = entry["resource"]
         if resource["resourceType"] == "Patient":
-            named = f"{GIVEN} {FAMILY}, an invented patient"
+            narrative = f"{GIVEN} {FAMILY}, an invented patient"
             resource["name"] = [{"use": "official", "family": FAMILY, "given": [GIVEN]}]
-            resource["text"]["div"] = f'<div xmlns="http://www.w3.org/1999/xhtml">{named}</div>'
+            resource["text"]["div"] = f'<div xmlns="http://www.w3.org/1999/xhtml">{narrative}</div>'
             resource["gender"] = "female"
         elif resource["resourceType"] == "AllergyIntolerance":
             coding = {"system": SNOMED, "code": ALLERGY_CODE, "display": ALLERGY}
@@ -36,5 +36,9 @@ def adas_chart() -> bytes:
 
 def allergy_in(resource: bytes) -> str | None:
     """Return the allergy that a resource records, or None if it is not an AllergyIntolerance."""
-    read = json.loads(resource)
-    return str(read["code"]["text"]) if read["resourceType"] == "AllergyIntolerance" else None
+    parsed_resource = json.loads(resource)
+    return (
+        str(parsed_resource["code"]["text"])
+        if parsed_resource["resourceType"] == "AllergyIntolerance"
+        else None
+    )

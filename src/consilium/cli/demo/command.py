@@ -23,9 +23,9 @@ EPILOG = example(
 )
 
 
-def complete_demo_names(typed: str) -> list[str]:
+def complete_demo_names(prefix: str) -> list[str]:
     """Complete the name of an application that has a demo."""
-    return [name for name in plugins.demos() if name.startswith(typed)]
+    return [name for name in plugins.demos() if name.startswith(prefix)]
 
 
 def demo(
@@ -67,25 +67,25 @@ def demo(
     It takes a few seconds, and ends with the address of a page on which you can log in as each profession. The
     network keeps running until you use --stop.
     """
-    whole = once or data is not None or patients is not None or as_json
-    if stop and whole:
+    is_full_demo = once or data is not None or patients is not None or as_json
+    if stop and is_full_demo:
         raise typer.BadParameter(
             "--stop cannot be combined with --once or its options, which clean up automatically"
         )
-    if name is not None and (stop or whole or folder is not None):
+    if name is not None and (stop or is_full_demo or folder is not None):
         raise typer.BadParameter("NAME cannot be combined with options: an application's demo has none")
     with reporting(as_json) as report:
         if name is not None:
-            _show_application(report, name)
+            _run_application_demo(report, name)
         elif stop:
             _stop(report, folder)
-        elif whole:
-            _show_all(report, data, patients, seed)
+        elif is_full_demo:
+            _run_full_demo(report, data, patients, seed)
         else:
-            _tell(report, folder)
+            _run_story(report, folder)
 
 
-def _tell(report: Report, folder: Path | None) -> None:
+def _run_story(report: Report, folder: Path | None) -> None:
     from consilium.appkit.demo_output import Teller
     from consilium.cli.demo.demo_folder import default_demo_folder
     from consilium.cli.demo.network import run_demo_network
@@ -93,41 +93,54 @@ def _tell(report: Report, folder: Path | None) -> None:
     run_demo_network(_absolute(folder or default_demo_folder()), Teller(report.console), report.progress)
 
 
-def _show_application(report: Report, name: str) -> None:
-    known = plugins.demos()
-    if name not in known:
-        meant = [one for one in known if one.startswith(name.lower().removesuffix("s") or " ")]
-        if len(meant) != 1:
-            raise Refused("cli.bad_value", f"{name[:80]!r} is not a demo: choose one of {', '.join(known)}")
-        (name,) = meant
+def _run_application_demo(report: Report, name: str) -> None:
+    demo_names = plugins.demos()
+    if name not in demo_names:
+        matching_names = [
+            demo_name
+            for demo_name in demo_names
+            if demo_name.startswith(name.lower().removesuffix("s") or " ")
+        ]
+        if len(matching_names) != 1:
+            raise Refused(
+                "cli.bad_value", f"{name[:80]!r} is not a demo: choose one of {', '.join(demo_names)}"
+            )
+        (name,) = matching_names
     from consilium.appkit.demo_output import Teller
-    from consilium.cli.demo.application import show
+    from consilium.cli.demo.application import run_application_demo
 
-    show(name, Teller(report.console))
+    run_application_demo(name, Teller(report.console))
 
 
 def _stop(report: Report, folder: Path | None) -> None:
-    from consilium.cli.demo.demo_folder import default_demo_folder, lock_demo_folder, remove_network, shown
+    from consilium.cli.demo.demo_folder import (
+        default_demo_folder,
+        display_path,
+        lock_demo_folder,
+        remove_network,
+    )
 
-    where = _absolute(folder or default_demo_folder())
-    with lock_demo_folder(where):
-        there = where.exists()
-        ended = remove_network(where)
+    demo_folder = _absolute(folder or default_demo_folder())
+    with lock_demo_folder(demo_folder):
+        folder_existed = demo_folder.exists()
+        stopped_count = remove_network(demo_folder)
     report.console.print(
-        f"{ended} hospitals stopped, and {shown(where)} was deleted."
-        if there
+        f"{stopped_count} hospitals stopped, and {display_path(demo_folder)} was deleted."
+        if folder_existed
         else "No demo network was found.",
         markup=False,
     )
 
 
-def _show_all(report: Report, data: Path | None, patients: int | None, seed: int) -> None:
-    from consilium.cli.demo.proofs import show_all
+def _run_full_demo(report: Report, bundle_folder: Path | None, patient_count: int | None, seed: int) -> None:
+    from consilium.cli.demo.proofs import run_full_demo
 
     console = report.errors if report.as_json else report.console
-    counted = show_all(data, patients, seed, lambda line: console.print(line, markup=False))
+    statistics = run_full_demo(
+        bundle_folder, patient_count, seed, lambda line: console.print(line, markup=False)
+    )
     if report.as_json:  # on one line, so that it is the last line of a log
-        sys.stdout.write(json.dumps(counted) + "\n")
+        sys.stdout.write(json.dumps(statistics) + "\n")
 
 
 def _absolute(folder: Path) -> Path:

@@ -8,7 +8,7 @@ from typing import Final
 from consilium.contracts.access.access import UNKNOWN
 from consilium.contracts.descriptions import BASES
 
-WORDS: Final = {
+REASONS_BY_BASIS: Final = {
     "break-glass": "it is an emergency, and two clinicians take responsibility",
     "consent": "{patient} has allowed it",
     "denied": "{patient} has forbidden it",
@@ -22,7 +22,10 @@ WORDS: Final = {
 """The plain-language reason for each basis of a decision. Other bases use the text in `BASES`."""
 
 
-def answer(allowed: bool, bases: Iterable[str], patient: str) -> str:
+def describe_decision(allowed: bool, bases: Iterable[str], patient: str) -> str:
     """Summarise the decisions on one request in a sentence, such as `No: Ada has not allowed it`."""
-    reasons = [WORDS.get(basis, BASES.get(basis, basis)).format(patient=patient) for basis in sorted(bases)]
+    reasons = [
+        REASONS_BY_BASIS.get(basis, BASES.get(basis, basis)).format(patient=patient)
+        for basis in sorted(bases)
+    ]
     return f"{'Yes' if allowed else 'No'}: {', and '.join(reasons)}"

@@ -33,7 +33,7 @@ def default_demo_folder() -> Path:
     return Path.home() / FOLDER
 
 
-def shown(folder: Path) -> str:
+def display_path(folder: Path) -> str:
     """Format a path with `~` for the home folder."""
     with contextlib.suppress(ValueError, RuntimeError):
         return f"~/{folder.relative_to(Path.home())}"
@@ -56,18 +56,18 @@ def lock_demo_folder(folder: Path) -> Iterator[None]:
     The lock is on the parent folder, which already exists, so it leaves no file and ends with the process.
     """
     try:
-        held = os.open(folder.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        parent_fd = os.open(folder.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     except OSError as error:
         raise Refused("demo.unwritable", f"{folder.parent}: {error.strerror}") from None
     try:
         with contextlib.suppress(OSError):  # a file system without locks
             try:
-                fcntl.flock(held, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                fcntl.flock(parent_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
-                raise Refused("demo.busy", shown(folder)) from None
+                raise Refused("demo.busy", display_path(folder)) from None
         yield
     finally:
-        os.close(held)
+        os.close(parent_fd)
 
 
 def require_free(folder: Path) -> None:
@@ -76,10 +76,10 @@ def require_free(folder: Path) -> None:
     Raises `Refused` (`demo.folder_taken`, `demo.unwritable`).
     """
     try:
-        taken = folder.exists() and (not folder.is_dir() or any(folder.iterdir()))
+        is_occupied = folder.exists() and (not folder.is_dir() or any(folder.iterdir()))
     except OSError as error:
         raise Refused("demo.unwritable", f"{folder}: {error.strerror}") from None
-    if taken:
+    if is_occupied:
         raise Refused("demo.folder_taken", str(folder))
     if not os.access(folder.parent, os.W_OK | os.X_OK):
         raise Refused("demo.unwritable", str(folder.parent))
@@ -101,18 +101,20 @@ def remove_network(folder: Path) -> int:
             return 0
         raise Refused("demo.folder_taken", str(folder))
     # This process starts gateways, so it must have ended before they are listed.
-    if (roles := processes.running(folder, ROLES_PID_FILE)) is not None:
-        roles.send(signal.SIGKILL)
-        roles.wait(END_TIMEOUT_S)
+    if (roles_process := processes.running(folder, ROLES_PID_FILE)) is not None:
+        roles_process.send(signal.SIGKILL)
+        roles_process.wait(END_TIMEOUT_S)
     nodes: list[NodeFolder] = open_cluster(folder)
-    running = [mark for node in nodes if (mark := node.running()) is not None]
-    beside = [mark for node in nodes if (mark := processes.running(node.path, ENDPOINT_PID_FILE)) is not None]
-    for mark in (*running, *beside):
-        mark.send(signal.SIGKILL)
-    for mark in (*running, *beside):
-        mark.wait(END_TIMEOUT_S)
+    node_processes = [process for node in nodes if (process := node.running()) is not None]
+    gateway_processes = [
+        process for node in nodes if (process := processes.running(node.path, ENDPOINT_PID_FILE)) is not None
+    ]
+    for process in (*node_processes, *gateway_processes):
+        process.send(signal.SIGKILL)
+    for process in (*node_processes, *gateway_processes):
+        process.wait(END_TIMEOUT_S)
     try:
         shutil.rmtree(folder)
     except OSError as error:
         raise Refused("demo.unwritable", f"{folder}: {error.strerror}") from None
-    return len(running)
+    return len(node_processes)

@@ -43,42 +43,50 @@ GATEWAY_SETTINGS: Final = {"login.demo": "true", "gateway.recorder_process": "fa
 
 async def employ(hospital: Session, issuer: Session, node: NodeFolder, patient: Wallet) -> None:
     """Enrol both doctors, have `issuer` license them, and put the patient on today's list."""
-    staff = {}
-    for name, file in zip((NAME, COLLEAGUE), keys(node.path.parent), strict=True):
+    ids_by_name = {}
+    for name, wallet_file in zip((NAME, COLLEAGUE), wallet_paths(node.path.parent), strict=True):
         doctor = Wallet.create(name, identity.PRACTITIONER)
         await records.enrol(hospital, identity.PRACTITIONER, doctor)
         until_ms = await issuer.tip_ms() + LICENCE_MS
         await credentials.issue(issuer, doctor.identity, "licence", until_ms, holder=doctor)
-        await asyncio.to_thread(save, doctor, file, PASSPHRASE)
+        await asyncio.to_thread(save, doctor, wallet_file, PASSPHRASE)
         note_login(node.path, doctor.identity, name)
-        staff[name] = doctor.identity
+        ids_by_name[name] = doctor.identity
     member = {"reference": f"Patient/{patient.identity.hex()}", "display": f"{chart.GIVEN} {chart.FAMILY}"}
-    listed = {"resourceType": "Group", "id": TODAY, "type": "person", "actual": True, "name": "Today"}
-    await asyncio.to_thread(_store, node, hospital.wallet, staff, {**listed, "member": [{"entity": member}]})
+    patient_list = {"resourceType": "Group", "id": TODAY, "type": "person", "actual": True, "name": "Today"}
+    await asyncio.to_thread(
+        _store_staff_and_list,
+        node,
+        hospital.wallet,
+        ids_by_name,
+        {**patient_list, "member": [{"entity": member}]},
+    )
 
 
-def _store(node: NodeFolder, hospital: Wallet, staff: Mapping[str, bytes], today: Mapping[str, Any]) -> None:
+def _store_staff_and_list(
+    node: NodeFolder, hospital: Wallet, ids_by_name: Mapping[str, bytes], patient_list: Mapping[str, Any]
+) -> None:
     from consilium.database import open_database
     from consilium.gateway.bulk.wards.list_store import PatientListStore
     from consilium.gateway.smart.store import Person, Store
 
     with open_database(node.config(), hospital) as database:
-        for name, practitioner in staff.items():
+        for name, practitioner in ids_by_name.items():
             Store(database, wall_ms).put_person(Person(name, practitioner, name))
-        PatientListStore(database).write("Group", TODAY, today)
+        PatientListStore(database).write("Group", TODAY, patient_list)
 
 
-def keys(folder: Path) -> tuple[Path, Path]:
+def wallet_paths(folder: Path) -> tuple[Path, Path]:
     """Return the paths of both doctors' wallets in the demo folder."""
     return folder / "dr-lee.wallet", folder / "dr-moss.wallet"
 
 
 def open_endpoint(node: NodeFolder, check: Callable[[], None] = lambda: None) -> bool:
-    """Start the FHIR gateway, and return False if it exits or does not listen in time. `check` may raise to end the
-    wait.
+    """Start the FHIR gateway, and return False if it exits or does not listen in time.
 
-    The gateway reuses its previous port if that is free, so that open pages keep working. Start-up takes seconds,
-    so the port is reserved until the gateway listens.
+    This function calls `check` while it waits, and `check` may raise an exception to end the wait. The gateway reuses
+    its previous port if that is free, so that open pages keep working. Start-up takes seconds, so the port is reserved
+    until the gateway listens.
     """
     if endpoint(node.path) is not None:
         return True

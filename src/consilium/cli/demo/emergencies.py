@@ -35,69 +35,87 @@ class Ward:
 
 
 async def consent_to_sensitive(
-    owner: Session, reader: Session, sensitive: tuple[bytes, ...], ask: Ask, say: Say
+    owner: Session,
+    reader: Session,
+    sensitive_records: tuple[bytes, ...],
+    request_records: Ask,
+    print_line: Say,
 ) -> int:
     """Show that sensitive records need a consent for their own compartments. Return the number of records read."""
-    opened = await owner.state(records.PATIENTS, owner.identity)
-    compartments = list(opened.compartments) if opened is not None else []
-    known = {one: await owner.state(records.COMPARTMENTS, one) for one in compartments}
-    general = [one for one, value in known.items() if value is not None and value.general]
-    wanted = []
-    for record in sensitive:
-        entry = await owner.state(records.RECORDS, record)
-        wanted += [] if entry is None else [entry.compartment, *entry.also]
+    patient_state = await owner.state(records.PATIENTS, owner.identity)
+    compartments = list(patient_state.compartments) if patient_state is not None else []
+    compartments_by_id = {
+        compartment_id: await owner.state(records.COMPARTMENTS, compartment_id)
+        for compartment_id in compartments
+    }
+    general_ids = [
+        compartment_id
+        for compartment_id, compartment in compartments_by_id.items()
+        if compartment is not None and compartment.general
+    ]
+    sensitive_ids = []
+    for record_id in sensitive_records:
+        record_state = await owner.state(records.RECORDS, record_id)
+        sensitive_ids += [] if record_state is None else [record_state.compartment, *record_state.also]
     now_ms = wall_ms()
 
-    async def permit(places: list[bytes]) -> bytes:
+    async def grant_consent(compartment_ids: list[bytes]) -> bytes:
         consent, _ = await consenting.grant(
             owner,
             reader.identity,
             ["TREAT"],
             not_before_ms=now_ms - HOUR_MS,
             not_after_ms=now_ms + HOUR_MS,
-            compartments=places,
+            compartments=compartment_ids,
         )
         return consent
 
-    first = await permit(general)
-    say("  the patient consents to the general category only; a request for the sensitive records:")
-    await ask(reader, "TREAT", sensitive, False)
-    second = await permit(list(dict.fromkeys(wanted)))
-    say(
+    general_consent = await grant_consent(general_ids)
+    print_line("  the patient consents to the general category only; a request for the sensitive records:")
+    await request_records(reader, "TREAT", sensitive_records, False)
+    sensitive_consent = await grant_consent(list(dict.fromkeys(sensitive_ids)))
+    print_line(
         "  the patient consents to these compartments too; on the next request, two custodians decrypt them "
         "together:"
     )
-    identical = await ask(reader, "TREAT", sensitive, True)
-    for consent in (first, second):
+    identical_count = await request_records(reader, "TREAT", sensitive_records, True)
+    for consent in (general_consent, sensitive_consent):
         await consenting.revoke(owner, consent)
-    return identical
+    return identical_count
 
 
-async def staff(cluster: LocalCluster, institution: int) -> Ward:
+async def enrol_ward(cluster: LocalCluster, institution: int) -> Ward:
     """Enrol two practitioners, with licences from an institution that does not employ them."""
-    issuer = cluster.session(next(one for one in ISSUERS if one != institution))
-    people, licences = [], []
+    issuer = cluster.session(next(index for index in ISSUERS if index != institution))
+    practitioners, licences = [], []
     for name in ("lee", "kim"):
         wallet = Wallet.create(name, "practitioner")
         await recording.enrol(cluster.session(institution), "practitioner", wallet)
         not_after_ms = await issuer.tip_ms() + 24 * HOUR_MS
         licence, _ = await credentials.issue(issuer, wallet.identity, "licence", not_after_ms, holder=wallet)
-        people.append(wallet)
+        practitioners.append(wallet)
         licences.append(licence)
-    return Ward(institution, people[0], people[1], (licences[0], licences[1]))
+    return Ward(institution, practitioners[0], practitioners[1], (licences[0], licences[1]))
 
 
 async def break_glass(
-    cluster: LocalCluster, patient: bytes, ward: Ward, wanted: tuple[bytes, ...], ask: Ask, say: Say
+    cluster: LocalCluster,
+    patient: bytes,
+    ward: Ward,
+    record_ids: tuple[bytes, ...],
+    request_records: Ask,
+    print_line: Say,
 ) -> tuple[int, int]:
     """Show break-glass access: denial without consent, a two-person declaration, patient notification and review.
 
     Returns the number of records read and the number of notifications to the patient.
     """
     clinician = cluster.session(ward.institution, ward.lee)
-    say(f"  a clinician of institution {ward.institution + 1} requests emergency access without consent:")
-    await ask(clinician, emergency.PURPOSE, wanted, False)
-    glass, _ = await emergency.declare(
+    print_line(
+        f"  a clinician of institution {ward.institution + 1} requests emergency access without consent:"
+    )
+    await request_records(clinician, emergency.PURPOSE, record_ids, False)
+    emergency_id, _ = await emergency.declare(
         clinician,
         patient,
         "danger-to-life",
@@ -106,15 +124,15 @@ async def break_glass(
         second=ward.kim,
         second_credential=ward.licences[1],
     )
-    say(
-        f"  two licensed clinicians break the glass ({glass.hex()[:8]}…), each with their own key; the next "
+    print_line(
+        f"  two licensed clinicians break the glass ({emergency_id.hex()[:8]}…), each with their own key; the next "
         "request:"
     )
-    identical = await ask(clinician, emergency.PURPOSE, wanted, True)
+    identical_count = await request_records(clinician, emergency.PURPOSE, record_ids, True)
     reviewer = (ward.institution + 1) % NODES
-    await emergency.review(cluster.session(reviewer), glass, "justified")
-    told = await emergency.notices_of(cluster.clients[reviewer], patient)
-    say(
-        f"  the patient was notified {len(told)} times; institution {reviewer + 1} has reviewed it: justified"
+    await emergency.review(cluster.session(reviewer), emergency_id, "justified")
+    notices = await emergency.notices_of(cluster.clients[reviewer], patient)
+    print_line(
+        f"  the patient was notified {len(notices)} times; institution {reviewer + 1} has reviewed it: justified"
     )
-    return identical, len(told)
+    return identical_count, len(notices)

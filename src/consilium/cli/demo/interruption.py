@@ -22,51 +22,51 @@ class Interruption:
     """A context manager that defers signals: they cancel the task in `run`, and raise KeyboardInterrupt on exit."""
 
     def __init__(self) -> None:
-        self.came = False
-        self._before: dict[signal.Signals, Any] = {}
-        self._running: tuple[asyncio.AbstractEventLoop, asyncio.Task[Any]] | None = None
+        self.has_signal = False
+        self._previous_handlers: dict[signal.Signals, Any] = {}
+        self._loop_and_task: tuple[asyncio.AbstractEventLoop, asyncio.Task[Any]] | None = None
 
     def __enter__(self) -> Interruption:
         if threading.current_thread() is threading.main_thread():  # only the main thread receives signals
-            for number in SIGNALS:
-                if signal.getsignal(number) is not signal.SIG_IGN:  # respect nohup
-                    self._before[number] = signal.signal(number, self._note)
+            for signal_number in SIGNALS:
+                if signal.getsignal(signal_number) is not signal.SIG_IGN:  # respect nohup
+                    self._previous_handlers[signal_number] = signal.signal(signal_number, self._on_signal)
         return self
 
     def __exit__(
         self, _kind: type[BaseException] | None, _error: BaseException | None, _trace: TracebackType | None
     ) -> None:
-        for number, handler in self._before.items():
-            signal.signal(number, handler)
-        if self.came:
+        for signal_number, handler in self._previous_handlers.items():
+            signal.signal(signal_number, handler)
+        if self.has_signal:
             raise KeyboardInterrupt from None
 
     def check(self) -> None:
         """Raise KeyboardInterrupt if a signal has arrived. Call this from long work that never awaits."""
-        if self.came:
+        if self.has_signal:
             raise KeyboardInterrupt
 
-    def run(self, work: Coroutine[Any, Any, _T]) -> _T:
+    def run(self, coroutine: Coroutine[Any, Any, _T]) -> _T:
         """Run a coroutine as `asyncio.run` does. Raises KeyboardInterrupt if a signal cancelled it."""
 
-        async def noted() -> _T:
+        async def run_cancellable() -> _T:
             task = asyncio.current_task()
             if task is not None:
-                self._running = asyncio.get_running_loop(), task
+                self._loop_and_task = asyncio.get_running_loop(), task
             try:
                 self.check()
-                return await work
+                return await coroutine
             finally:
-                self._running = None
-                work.close()
+                self._loop_and_task = None
+                coroutine.close()
 
         try:
-            return asyncio.run(noted())
+            return asyncio.run(run_cancellable())
         except asyncio.CancelledError:
             raise KeyboardInterrupt from None
 
-    def _note(self, _number: int, _frame: FrameType | None) -> None:
-        self.came = True
-        if self._running is not None:
-            loop, task = self._running
+    def _on_signal(self, _number: int, _frame: FrameType | None) -> None:
+        self.has_signal = True
+        if self._loop_and_task is not None:
+            loop, task = self._loop_and_task
             loop.call_soon_threadsafe(task.cancel)

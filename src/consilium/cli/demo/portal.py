@@ -20,5 +20,5 @@ from consilium.testkit.cluster.folder import open_cluster
 def portal_of(folder: Path, patient: Wallet) -> str:
     """Return the patient's login link at the node that stores the patient's records."""
     port = read_ports(open_cluster(folder)[HOME].config().ports_path)["rpc"]
-    root = base64.urlsafe_b64encode(patient.root).decode().rstrip("=")
-    return f"http://{LOOPBACK}:{port}/#{GIVEN}.{root}"
+    root_secret = base64.urlsafe_b64encode(patient.root).decode().rstrip("=")
+    return f"http://{LOOPBACK}:{port}/#{GIVEN}.{root_secret}"

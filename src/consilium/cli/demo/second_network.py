@@ -1,4 +1,4 @@
-"""The second local network of a demo that links two."""
+"""The second local network, for demos that link two networks."""
 
 from __future__ import annotations
 
@@ -12,22 +12,28 @@ from consilium.testkit.local_cluster import LocalCluster
 
 
 class LocalSecondNetwork:
-    """Implements `appkit.demo_output.SecondNetwork`. `first` is the demo's other cluster."""
+    """Implements `appkit.demo_output.SecondNetwork`. `first_cluster` is the demo's other cluster."""
 
-    def __init__(self, cluster: LocalCluster, first: LocalCluster) -> None:
+    def __init__(self, cluster: LocalCluster, first_cluster: LocalCluster) -> None:
         self._cluster = cluster
-        self._first = first
-        self.sessions: Sequence[Session] = [cluster.session(place) for place in range(cluster.size)]
-        for one in self.sessions[1:]:
-            one.rpc.share_writes(self.sessions[0].rpc)
+        self._first_cluster = first_cluster
+        self.sessions: Sequence[Session] = [cluster.session(index) for index in range(cluster.size)]
+        for session in self.sessions[1:]:
+            session.rpc.share_writes(self.sessions[0].rpc)
 
     async def replace_validator(self, place: int) -> None:
-        """Replace one validator's key, and move both networks' clocks past the pause before the next replacement."""
+        """Replace one validator's key.
+
+        Afterwards both networks' clocks advance past the required waiting time, so that another key can be replaced.
+        """
         await validators.replace_validator(self._cluster.nodes[place], self.sessions[place])
         await self._cluster.commit(place)
         await self._cluster.wait_level()
         await asyncio.gather(
-            *(one.pass_time(seconds=SPACING_MS / 1_000) for one in (self._first, self._cluster))
+            *(
+                cluster.pass_time(seconds=SPACING_MS / 1_000)
+                for cluster in (self._first_cluster, self._cluster)
+            )
         )
 
     async def fork(self) -> tuple[bytes, bytes]:

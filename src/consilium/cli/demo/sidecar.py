@@ -29,10 +29,10 @@ class Sidecar(NamedTuple):
         child = processes.start_node(
             folder, owned=False, program=self.program, pid_file=self.pid_file, log_file=self.log_file
         )
-        until_s = stopwatch_s() + self.start_timeout_s
+        deadline_s = stopwatch_s() + self.start_timeout_s
         # Without a reserved port, do not wait: probing the port could take it from the server.
         while port and SHARES_RESERVED and is_free(LOOPBACK, port):
-            if not child.mark.alive or stopwatch_s() >= until_s:
+            if not child.mark.alive or stopwatch_s() >= deadline_s:
                 return False
             time.sleep(processes.POLL_S)
             check()

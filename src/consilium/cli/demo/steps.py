@@ -23,64 +23,70 @@ from consilium.runtime.retry import Retry
 
 ATTEST_TIMEOUT_S = 90.0
 ATTEST_POLL = Retry(first_s=0.5)
-WORDS_EACH = 4
+WORDS_PER_BUNDLE = 4
 WORDS_MAX = 24
 
 
-async def forget(owner: Session, say: Callable[[str], None]) -> Certified:
+async def erase_and_verify(owner: Session, print_line: Callable[[str], None]) -> Certified:
     """Erase all of the patient's records, wait for every holder to attest, and verify the certificate offline.
 
     Raises TimeoutError.
     """
     verdict, _ = await erasure.request(owner, "consent-withdrawn")
-    say(
+    print_line(
         f"  the ledger decides: {verdict.outcome}; {len(verdict.holders)} institutions must destroy their "
         "copies"
     )
     async with asyncio.timeout(ATTEST_TIMEOUT_S):
         await ATTEST_POLL.poll(lambda: erasure.status(owner, verdict.erasure), lambda status: status.complete)
-    raw = await erasure.certificate(owner, verdict.erasure)
+    certificate = await erasure.certificate(owner, verdict.erasure)
     genesis = genesis_from_json(genesis_to_json(owner.genesis))
-    proved = await asyncio.to_thread(verify_certificate, raw, genesis)
-    say(
-        f"  all {len(proved.attested)} have attested; the certificate ({len(raw)} bytes) verifies offline, "
-        f"and lists {len(proved.recipients)} past reader(s) to notify"
+    verified_certificate = await asyncio.to_thread(verify_certificate, certificate, genesis)
+    print_line(
+        f"  all {len(verified_certificate.attested)} have attested; the certificate ({len(certificate)} bytes) verifies offline, "
+        f"and lists {len(verified_certificate.recipients)} past reader(s) to notify"
     )
-    return proved
+    return verified_certificate
 
 
-async def account(owner: Session, say: Callable[[str], None]) -> int:
+async def verify_accounting(owner: Session, print_line: Callable[[str], None]) -> int:
     """Request the patient's accounting of disclosures, verify offline that it is complete, and return the number of
     entries.
     """
-    found = await disclosures.consult(owner, owner.identity)
+    accounting_report = await disclosures.consult(owner, owner.identity)
     genesis = genesis_from_json(genesis_to_json(owner.genesis))
-    proved = await asyncio.to_thread(disclosures.verify, found.to_json(), genesis)
-    kinds = [type(line.content) for line in proved.lines]
-    say(
-        f"  {proved.head.lines} entries, none missing: {kinds.count(accounting.Decided)} access decisions, "
-        f"{kinds.count(accounting.Released)} releases that custodians attested, "
-        f"{kinds.count(accounting.Consulted)} request(s) for this accounting"
+    verified_report = await asyncio.to_thread(disclosures.verify, accounting_report.to_json(), genesis)
+    entry_types = [type(line.content) for line in verified_report.lines]
+    print_line(
+        f"  {verified_report.head.lines} entries, none missing: {entry_types.count(accounting.Decided)} access decisions, "
+        f"{entry_types.count(accounting.Released)} releases that custodians attested, "
+        f"{entry_types.count(accounting.Consulted)} request(s) for this accounting"
     )
-    return int(proved.head.lines)
+    return int(verified_report.head.lines)
 
 
-def search(bundles: Sequence[bytes], folders: Sequence[Path], say: Callable[[str], None]) -> int:
+def search_for_plaintext(
+    bundles: Sequence[bytes], folders: Sequence[Path], print_line: Callable[[str], None]
+) -> int:
     """Search all node files for the patients' names, addresses and identifiers, and return the number of search terms.
 
     Raises:
         DemoFailed: If one is found.
     """
     # Take the rarest few words of each bundle, because town and hospital names occur in many.
-    rare = Counter(word for raw in bundles for word in words_in(raw))
-    words = [word for raw in bundles for word in sorted(words_in(raw), key=lambda w: rare[w])[:WORDS_EACH]]
+    word_counts = Counter(word for raw in bundles for word in words_in(raw))
+    words = [
+        word
+        for raw in bundles
+        for word in sorted(words_in(raw), key=lambda word: word_counts[word])[:WORDS_PER_BUNDLE]
+    ]
     needles = needles_of((), words[:WORDS_MAX])
-    for seen in find(folders, needles):
-        raise DemoFailed(f"{seen.file} contains {seen.form} at offset {seen.offset}")
-    size = sum(path.stat().st_size for path in files_below(folders))
-    say(
+    for match in find(folders, needles):
+        raise DemoFailed(f"{match.file} contains {match.form} at offset {match.offset}")
+    total_bytes = sum(path.stat().st_size for path in files_below(folders))
+    print_line(
         f"{len(words[:WORDS_MAX])} names, addresses and numbers from the bundles, in {len(forms_of(''))} "
-        f"encodings: none appears in the {size / 1e6:.0f} MB of files that the nodes store."
+        f"encodings: none appears in the {total_bytes / 1e6:.0f} MB of files that the nodes store."
     )
     return len(words[:WORDS_MAX])
 
@@ -88,7 +94,7 @@ def search(bundles: Sequence[bytes], folders: Sequence[Path], say: Callable[[str
 async def access_log(client: RpcClient, patient: bytes) -> list[bool]:
     """Return whether each access request for a patient was allowed, oldest first."""
     verdicts: list[bool] = []
-    async for item in events_of(client, ["access.decided"], patient):
-        data = codec.decode(item.event.data, accounting.AccessDecided, EVENT_BYTES_MAX)
-        verdicts.append(all(line.allow for line in data.lines))
+    async for log_event in events_of(client, ["access.decided"], patient):
+        decision = codec.decode(log_event.event.data, accounting.AccessDecided, EVENT_BYTES_MAX)
+        verdicts.append(all(line.allow for line in decision.lines))
     return verdicts

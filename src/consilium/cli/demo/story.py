@@ -15,7 +15,7 @@ from typing import Final
 
 from consilium.appkit.demo_output import Teller
 from consilium.cli.demo import chart, doctor
-from consilium.cli.demo.decision_text import answer
+from consilium.cli.demo.decision_text import describe_decision
 from consilium.cli.demo.tally import DemoFailed
 from consilium.client import wallet as wallets
 from consilium.client.operations.charts import access as reading
@@ -39,7 +39,7 @@ AWAY: Final = 1
 WITNESS: Final = 3
 """An uninvolved hospital, which still has the access log."""
 PURPOSE: Final = "TREAT"
-CLOCKS_MS: Final = 60_000
+CLOCK_SKEW_MS: Final = 60_000
 """The consent is backdated by this much, because block time may lag behind the local clock."""
 WALLET_FILE: Final = "ada.wallet"
 PASSPHRASE_FILE: Final = "ada.passphrase"
@@ -67,118 +67,124 @@ class Story:
                 self._hospitals.append(Session(rpc, self._genesis, node.institution()))
                 # One hospital reads what another has just written, and its node may be a block behind.
                 rpc.share_writes(self._hospitals[HOME].rpc)
-            await self._keep(payloads)
-            await self._refuse()
-            consent = await self._allow()
-            await self._end(consent)
+            await self._store_records(payloads)
+            await self._show_denial()
+            consent = await self._grant_consent()
+            await self._revoke_and_show_log(consent)
             await doctor.employ(self._hospitals[AWAY], self._hospitals[WITNESS], self._nodes[AWAY], self._ada)
         return self._ada
 
-    async def _keep(self, payloads: Sequence[recording.Payload]) -> None:
-        home, away = HOSPITALS[HOME], HOSPITALS[AWAY]
-        self._teller.heading(f"{home} stores {chart.GIVEN}'s records")
+    async def _store_records(self, payloads: Sequence[recording.Payload]) -> None:
+        home_name, away_name = HOSPITALS[HOME], HOSPITALS[AWAY]
+        self._teller.heading(f"{home_name} stores {chart.GIVEN}'s records")
         hospital = self._hospitals[HOME]
         await recording.enrol(hospital, "patient", self._ada)
         owner = self._owner()
-        others = {one.identity: one.rpc for one in self._hospitals[AWAY : AWAY + 2]}
+        co_custodian_clients = {session.identity: session.rpc for session in self._hospitals[AWAY : AWAY + 2]}
         wallet = await recording.open_compartments(
-            owner, self._ada, hospital.identity, self._save, others=others
+            owner, self._ada, hospital.identity, self._save_wallet, others=co_custodian_clients
         )
-        imported = await recording.import_records(
+        import_result = await recording.import_records(
             hospital,
             wallet.identity,
             payloads,
             class_map=await recording.class_map_from(owner, wallet),
-            vaults=tuple(others.values()),
+            vaults=tuple(co_custodian_clients.values()),
         )
-        self._records = imported.records
+        self._records = import_result.records
         self._originals = tuple(payload.raw for payload in payloads)
         self._teller.tell(
-            f"{chart.GIVEN} {chart.FAMILY} is a fictional patient of {home}, which has just encrypted her "
-            f"{len(payloads)} records. {away} and the others know that these exist, but cannot read them."
+            f"{chart.GIVEN} {chart.FAMILY} is a fictional patient of {home_name}, which has just encrypted her "
+            f"{len(payloads)} records. {away_name} and the others know that these exist, but cannot read them."
         )
 
-    async def _refuse(self) -> None:
-        away = HOSPITALS[AWAY]
-        self._teller.heading(f"{away} needs them, but may not read them")
+    async def _show_denial(self) -> None:
+        away_name = HOSPITALS[AWAY]
+        self._teller.heading(f"{away_name} needs them, but may not read them")
         self._teller.tell(
-            f"{chart.GIVEN} breaks a leg on a journey. The doctors at {away} need to know her allergies. "
+            f"{chart.GIVEN} breaks a leg on a journey. The doctors at {away_name} need to know her allergies. "
             "They ask:"
         )
-        await self._ask(expected=False)
+        await self._request_records(expect_allowed=False)
         self._teller.tell("No single hospital decides that. The four do it together, by the same rules.")
 
-    async def _allow(self) -> bytes:
-        away = HOSPITALS[AWAY]
+    async def _grant_consent(self) -> bytes:
+        away_name = HOSPITALS[AWAY]
         self._teller.heading(f"{chart.GIVEN} gives her consent")
         now_ms = wall_ms()
         consent, _ = await consenting.grant(
             self._owner(),
             self._hospitals[AWAY].identity,
             [PURPOSE],
-            not_before_ms=now_ms - CLOCKS_MS,
+            not_before_ms=now_ms - CLOCK_SKEW_MS,
             not_after_ms=now_ms + DAY_MS,
         )
         self._teller.tell(
-            f"With her own key, she allows {away} to read her records for treatment until tomorrow. They ask "
+            f"With her own key, she allows {away_name} to read her records for treatment until tomorrow. They ask "
             "again:"
         )
-        opened = await self._ask(expected=True)
-        found = next((said for raw in opened if (said := chart.allergy_in(raw))), None)
-        if found is None:
+        resources = await self._request_records(expect_allowed=True)
+        allergy = next((allergy_text for raw in resources if (allergy_text := chart.allergy_in(raw))), None)
+        if allergy is None:
             raise DemoFailed("the record that the doctors need is missing")
         self._teller.tell(
-            f"They read all {len(opened)} records, exactly as {HOSPITALS[HOME]} wrote them. One says:"
+            f"They read all {len(resources)} records, exactly as {HOSPITALS[HOME]} wrote them. One says:"
         )
-        self._teller.row(f'"{found}"')
+        self._teller.row(f'"{allergy}"')
         return consent
 
-    async def _end(self, consent: bytes) -> None:
-        away = HOSPITALS[AWAY]
+    async def _revoke_and_show_log(self, consent: bytes) -> None:
+        away_name = HOSPITALS[AWAY]
         self._teller.heading(f"{chart.GIVEN} withdraws her consent and sees who asked")
         await consenting.revoke(self._owner(), consent)
-        self._teller.tell(f"She is home again. {away} asks once more:")
-        await self._ask(expected=False)
-        lines = await accesses_of(self._hospitals[WITNESS].rpc, self._ada.identity)
-        asked = {line.transaction: line for line in lines}
-        if [line.allow for line in asked.values()] != [False, True, False]:
+        self._teller.tell(f"She is home again. {away_name} asks once more:")
+        await self._request_records(expect_allowed=False)
+        log_lines = await accesses_of(self._hospitals[WITNESS].rpc, self._ada.identity)
+        lines_by_transaction = {line.transaction: line for line in log_lines}
+        if [line.allow for line in lines_by_transaction.values()] != [False, True, False]:
             raise DemoFailed(
                 f"the access log at {HOSPITALS[WITNESS]} does not match the requests that were made"
             )
         self._teller.tell(
             "Every request is in the same access log at all four hospitals, and none of them can remove it:"
         )
-        for line in asked.values():
+        for line in lines_by_transaction.values():
             self._teller.row(self._log_line(line))
 
     def _log_line(self, line: AccessLine) -> str:
-        names = {one.identity: name for one, name in zip(self._hospitals, HOSPITALS, strict=True)}
-        moment = datetime.fromtimestamp(line.time_ms / 1000).strftime("%H:%M:%S")
+        names_by_id = {
+            session.identity: name for session, name in zip(self._hospitals, HOSPITALS, strict=True)
+        }
+        time_text = datetime.fromtimestamp(line.time_ms / 1000).strftime("%H:%M:%S")
         verdict = "was allowed to read" if line.allow else "was refused"
-        return f"{moment}  {names[line.reader]} {verdict}"
+        return f"{time_text}  {names_by_id[line.reader]} {verdict}"
 
-    async def _ask(self, *, expected: bool) -> list[bytes]:
+    async def _request_records(self, *, expect_allowed: bool) -> list[bytes]:
         """Request all records as the second hospital, and return them, or an empty list if access is denied."""
         reader = self._hospitals[AWAY]
-        asked = await reading.request(reader, PURPOSE, record_ids=self._records)
-        if asked.allowed is not expected:
+        access_request = await reading.request(reader, PURPOSE, record_ids=self._records)
+        if access_request.allowed is not expect_allowed:
             raise DemoFailed(
-                f"the answer was {'yes' if asked.allowed else 'no'}, but the opposite was expected"
+                f"the answer was {'yes' if access_request.allowed else 'no'}, but the opposite was expected"
             )
-        bases = {verdict.basis for verdict in asked.decision.verdicts}
-        self._teller.answer(answer(asked.allowed, bases, chart.GIVEN), asked.allowed)
-        if not asked.allowed:
+        bases = {verdict.basis for verdict in access_request.decision.verdicts}
+        self._teller.answer(
+            describe_decision(access_request.allowed, bases, chart.GIVEN), access_request.allowed
+        )
+        if not access_request.allowed:
             return []
-        found = await reading.fetch(reader, asked, *(one.rpc for one in self._hospitals[:WITNESS]))
-        opened = {one.record: one.payload for one in found}
-        if [opened.get(record) for record in self._records] != list(self._originals):
+        fetched_records = await reading.fetch(
+            reader, access_request, *(session.rpc for session in self._hospitals[:WITNESS])
+        )
+        payloads_by_id = {fetched_record.record: fetched_record.payload for fetched_record in fetched_records}
+        if [payloads_by_id.get(record) for record in self._records] != list(self._originals):
             raise DemoFailed("the records that were read differ from those that were imported")
         return list(self._originals)
 
     def _owner(self) -> Session:
         return Session(self._hospitals[HOME].rpc, self._genesis, self._ada)
 
-    def _save(self, wallet: Wallet) -> None:
+    def _save_wallet(self, wallet: Wallet) -> None:
         """Save the patient's wallet and passphrase, so that the user can run commands as her."""
         self._ada = wallet
         passphrase = secrets.token_hex(PASSPHRASE_BYTES)

@@ -41,7 +41,7 @@ class Tally:
 
     def summary(self, steps: dict[str, float]) -> dict[str, Any]:
         """Return the summary as a JSON object. `steps` holds the rounded duration of each step in seconds."""
-        values = {one.name: getattr(self, one.name) for one in fields(self)}
+        values = {tally_field.name: getattr(self, tally_field.name) for tally_field in fields(self)}
         return {**values, "seconds_by_step": steps}
 
 

@@ -1,4 +1,7 @@
-"""Give an application's demo a witness, and let the demo play a thief who has every key of the network."""
+"""Give an application's demo a witness, which cosigns checkpoints of the ledger.
+
+The demo can also simulate an attacker who has stolen every key of the network.
+"""
 
 from __future__ import annotations
 

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 
 from cryptography import x509
 
-from consilium.cli.doctor.examined import Examined
+from consilium.cli.doctor.examined import ExaminedNode
 from consilium.cli.doctor.finding import Finding, check
 from consilium.cli.doctor.machine import shell_command
 from consilium.cli.doctor.own_files import configuration, secrets
@@ -22,7 +22,7 @@ from consilium.runtime.net.certificate import Certificate
 from consilium.runtime.net.listener import is_address
 
 SELF_SIGNED_DAYS: Final = 365
-ENDING: Final = {
+EXPIRY_CODES: Final = {
     "candidate": "ending.candidate",
     "credential": "ending.credential",
     "proposal": "ending.proposal",
@@ -52,95 +52,116 @@ class ServedCertificate:
     def names(self) -> list[str]:
         """The DNS names and IP addresses in the certificate's subject alternative names."""
         try:
-            told = self.certificates[0].extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+            alt_names = (
+                self.certificates[0].extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+            )
         except x509.ExtensionNotFound:
             return []
         return [
-            *told.get_values_for_type(x509.DNSName),
-            *map(str, told.get_values_for_type(x509.IPAddress)),
+            *alt_names.get_values_for_type(x509.DNSName),
+            *map(str, alt_names.get_values_for_type(x509.IPAddress)),
         ]
 
-    def renewal(self, *more: str) -> str:
-        """Return a command that renews the certificate for its names and `more`, or an empty string if it cannot be
-        renewed locally.
+    def renewal(self, *extra_names: str) -> str:
+        """Return a command that renews the certificate for its current names and `extra_names`.
+
+        Returns an empty string if the certificate cannot be renewed on this machine.
         """
-        own = self.certificates[0]
+        leaf = self.certificates[0]
         if self.chain.parent.parent == CERTBOT:
             return shell_command(["certbot", "renew", "--cert-name", self.chain.parent.name])
-        if own.issuer != own.subject:
+        if leaf.issuer != leaf.subject:
             return ""
-        names = [name for name in dict.fromkeys([*self.names, *more]) if name]
-        told = ",".join(f"{'IP' if is_address(name) else 'DNS'}:{name}" for name in names) or "DNS:localhost"
-        first = names[0] if names else "localhost"
-        made = ["openssl", "req", "-x509", "-key", self.key, "-out", self.chain, "-days", SELF_SIGNED_DAYS]
-        return shell_command([*made, "-subj", f"/CN={first}", "-addext", f"subjectAltName={told}"])
-
-
-@check(after=(configuration, secrets))
-def pairs(node: Examined) -> Iterator[Finding]:
-    """Each certificate is readable and matches its private key."""
-    for shown in _shown(node):
-        try:
-            Certificate(str(shown.chain), str(shown.key), shown.section)
-        except Refused as refusal:
-            mend = shown.renewal() if shown.chain.exists() and shown.key.exists() else ""
-            yield Finding(refusal.code, refusal.detail, mend)
-
-
-@check(after=(configuration, secrets, pairs))
-def ends(node: Examined) -> Iterator[Finding]:
-    """No certificate expires within 30 days, or is in the last quarter of its lifetime."""
-    now_ms = node.machine.clock_ms()
-    for shown in _shown(node):
-        ending = of_certificate(shown.section, shown.chain, shown.certificates)
-        if ending.is_near(now_ms):
-            yield Finding("certificate.ending", ending.words(now_ms), shown.renewal())
-
-
-@check(after=(configuration,))
-def others(node: Examined) -> Iterator[Finding]:
-    """No credential of the institution or its staff expires soon, and no vote that it has yet to cast closes soon."""
-    for one in ((node.status or {}).get("ending") or {}).get("soon", ()):
-        if one["what"] == CERTIFICATE:
-            continue
-        command = ["consilium", "governance", "vote", one["name"], "--node", node.folder]
-        yield Finding(
-            ENDING[one["what"]], one["reason"], shell_command(command) if one["what"] == "vote" else ""
+        names = [name for name in dict.fromkeys([*self.names, *extra_names]) if name]
+        alt_names = (
+            ",".join(f"{'IP' if is_address(name) else 'DNS'}:{name}" for name in names) or "DNS:localhost"
+        )
+        common_name = names[0] if names else "localhost"
+        openssl_command = [
+            "openssl",
+            "req",
+            "-x509",
+            "-key",
+            self.key,
+            "-out",
+            self.chain,
+            "-days",
+            SELF_SIGNED_DAYS,
+        ]
+        return shell_command(
+            [*openssl_command, "-subj", f"/CN={common_name}", "-addext", f"subjectAltName={alt_names}"]
         )
 
 
-@check(after=(configuration, secrets, pairs))
-def names(node: Examined) -> Iterator[Finding]:
+@check(after=(configuration, secrets))
+def key_pairs(node: ExaminedNode) -> Iterator[Finding]:
+    """Each certificate is readable and matches its private key."""
+    for served in _served_certificates(node):
+        try:
+            Certificate(str(served.chain), str(served.key), served.section)
+        except Refused as refusal:
+            fix_command = served.renewal() if served.chain.exists() and served.key.exists() else ""
+            yield Finding(refusal.code, refusal.detail, fix_command)
+
+
+@check(after=(configuration, secrets, key_pairs))
+def certificate_expiry(node: ExaminedNode) -> Iterator[Finding]:
+    """No certificate expires within 30 days, or is in the last quarter of its lifetime."""
+    now_ms = node.machine.clock_ms()
+    for served in _served_certificates(node):
+        expiry = of_certificate(served.section, served.chain, served.certificates)
+        if expiry.is_near(now_ms):
+            yield Finding("certificate.ending", expiry.describe(now_ms), served.renewal())
+
+
+@check(after=(configuration,))
+def other_deadlines(node: ExaminedNode) -> Iterator[Finding]:
+    """No credential of the institution or its staff expires soon, and no vote that it has yet to cast closes soon."""
+    for expiry in ((node.status or {}).get("ending") or {}).get("soon", ()):
+        if expiry["what"] == CERTIFICATE:
+            continue
+        command = ["consilium", "governance", "vote", expiry["name"], "--node", node.folder]
+        yield Finding(
+            EXPIRY_CODES[expiry["what"]],
+            expiry["reason"],
+            shell_command(command) if expiry["what"] == "vote" else "",
+        )
+
+
+@check(after=(configuration, secrets, key_pairs))
+def host_names(node: ExaminedNode) -> Iterator[Finding]:
     """Each certificate covers the host names that clients use."""
-    for shown in _shown(node):
-        missing = [host for host in shown.hosts if not any(_covers(name, host) for name in shown.names)]
-        if missing:
-            whose = ", ".join(shown.names) or "nobody"
-            detail = f"[{shown.section}] {shown.chain} is for {whose}, but not for {', '.join(missing)}"
-            yield Finding("certificate.other_name", detail, shown.renewal(*missing))
+    for served in _served_certificates(node):
+        missing_hosts = [
+            host for host in served.hosts if not any(_covers(name, host) for name in served.names)
+        ]
+        if missing_hosts:
+            covered_names = ", ".join(served.names) or "nobody"
+            detail = f"[{served.section}] {served.chain} is for {covered_names}, but not for {', '.join(missing_hosts)}"
+            yield Finding("certificate.other_name", detail, served.renewal(*missing_hosts))
 
 
-@check(after=(configuration, secrets, pairs))
-def chains(node: Examined) -> Iterator[Finding]:
+@check(after=(configuration, secrets, key_pairs))
+def chains(node: ExaminedNode) -> Iterator[Finding]:
     """Each certificate file includes the intermediate certificates that are available in its folder."""
-    for shown in _shown(node):
-        own, last = shown.certificates[0], shown.certificates[-1]
-        for path, beside in _sibling_certificates(shown):
-            if beside[0] == own and len(beside) > len(shown.certificates):
-                change = f"{shown.section}.tls_certificate={path}"
-                mend = shell_command(["consilium", "node", "set", node.folder, change])
-            elif beside[0].subject == last.issuer != beside[0].issuer:  # skip self-signed root certificates
-                mend = f"{shell_command(['cat', path])} >> {shell_command([shown.chain])}"
+    for served in _served_certificates(node):
+        leaf, last_certificate = served.certificates[0], served.certificates[-1]
+        for path, sibling_chain in _sibling_certificates(served):
+            if sibling_chain[0] == leaf and len(sibling_chain) > len(served.certificates):
+                setting = f"{served.section}.tls_certificate={path}"
+                fix_command = shell_command(["consilium", "node", "set", node.folder, setting])
+            elif (
+                sibling_chain[0].subject == last_certificate.issuer != sibling_chain[0].issuer
+            ):  # skip self-signed root certificates
+                fix_command = f"{shell_command(['cat', path])} >> {shell_command([served.chain])}"
             else:
                 continue
-            detail = (
-                f"[{shown.section}] {shown.chain} lacks the certificate of {last.issuer.rfc4514_string()}"
-            )
-            yield Finding("certificate.incomplete", detail, mend)
+            detail = f"[{served.section}] {served.chain} lacks the certificate of {last_certificate.issuer.rfc4514_string()}"
+            yield Finding("certificate.incomplete", detail, fix_command)
             break
 
 
-def _shown(node: Examined) -> Iterator[ServedCertificate]:
+def _served_certificates(node: ExaminedNode) -> Iterator[ServedCertificate]:
     rpc, gateway, folder = node.config.rpc, node.config.gateway, node.config.folder
     if rpc.tls_certificate:
         yield ServedCertificate("rpc", folder / rpc.tls_certificate, folder / rpc.tls_key, list(rpc.hosts))
@@ -150,15 +171,15 @@ def _shown(node: Examined) -> Iterator[ServedCertificate]:
         yield ServedCertificate("gateway", chain, key, [host] if host else [])
 
 
-def _sibling_certificates(shown: ServedCertificate) -> Iterator[tuple[Path, list[x509.Certificate]]]:
+def _sibling_certificates(served: ServedCertificate) -> Iterator[tuple[Path, list[x509.Certificate]]]:
     """Yield the other certificate files in the same folder, longest chain first."""
-    found = []
+    siblings = []
     for path in sorted(
-        {*shown.chain.parent.glob("*.pem"), *shown.chain.parent.glob("*.crt")} - {shown.chain}
+        {*served.chain.parent.glob("*.pem"), *served.chain.parent.glob("*.crt")} - {served.chain}
     ):
         with suppress(ValueError, Refused):
-            found.append((path, x509.load_pem_x509_certificates(read_bounded(path, CHAIN_BYTES_MAX))))
-    yield from sorted(found, key=lambda one: -len(one[1]))
+            siblings.append((path, x509.load_pem_x509_certificates(read_bounded(path, CHAIN_BYTES_MAX))))
+    yield from sorted(siblings, key=lambda sibling: -len(sibling[1]))
 
 
 def _covers(name: str, host: str) -> bool:

@@ -36,28 +36,28 @@ def doctor(
     that the folder is not a node's.
     """
     from consilium.cli.doctor.examination import examine
-    from consilium.cli.doctor.examined import Examined
+    from consilium.cli.doctor.examined import ExaminedNode
 
-    found = examine(Examined(folder))
-    findings = [one.value for one in found]
-    value = {"folder": str(folder), "findings": findings, "compiled": compiled.loops is not None}
-    report.result(value, partial(show, found))
+    findings = examine(ExaminedNode(folder))
+    finding_values = [finding.value for finding in findings]
+    json_output = {"folder": str(folder), "findings": finding_values, "compiled": compiled.loops is not None}
+    report.result(json_output, partial(print_findings, findings))
     report.note(compiled.describe())
-    if found:
+    if findings:
         raise typer.Exit(ExitStatus.REFUSED)
 
 
-def show(found: Sequence[Finding], console: Console) -> None:
+def print_findings(findings: Sequence[Finding], console: Console) -> None:
     """Print each finding with its cause and remedy. Commands are not wrapped, so that they can be copied."""
-    for place, one in enumerate(found):
-        if place:
+    for index, finding in enumerate(findings):
+        if index:
             console.print()
-        entry = CATALOGUE[one.code]
-        say(console, "".join(filter(str.isprintable, f"{one.code}: {one.detail}")))
-        say(console, f"  {entry.cause}")
-        if one.command:
-            console.print(f"  type: {one.command}", markup=False, soft_wrap=True)
+        catalogue_entry = CATALOGUE[finding.code]
+        say(console, "".join(filter(str.isprintable, f"{finding.code}: {finding.detail}")))
+        say(console, f"  {catalogue_entry.cause}")
+        if finding.command:
+            console.print(f"  type: {finding.command}", markup=False, soft_wrap=True)
         else:
-            say(console, f"  what to do: {entry.remedy}")
-    if not found:
+            say(console, f"  what to do: {catalogue_entry.remedy}")
+    if not findings:
         console.print("nothing found")

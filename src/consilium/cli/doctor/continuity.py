@@ -1,10 +1,10 @@
-"""Check that the network and the institution can carry on: recoveries, backups, history, block time and licences."""
+"""Check what keeps the network and the institution running: recoveries, backups, history, block time and licences."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from consilium.cli.doctor.examined import Examined
+from consilium.cli.doctor.examined import ExaminedNode
 from consilium.cli.doctor.finding import Finding, check
 from consilium.cli.doctor.machine import shell_command
 from consilium.cli.doctor.own_files import configuration, secrets
@@ -15,63 +15,63 @@ from consilium.runtime.clock import wall_ms
 
 
 @check(after=(configuration, secrets))
-def recovery(node: Examined) -> Iterator[Finding]:
+def recovery(node: ExaminedNode) -> Iterator[Finding]:
     """The chain needs no recovery, and no recovery awaits confirmation."""
-    section = (node.status or {}).get("recovery", {})
-    if section.get("problem"):
-        is_next = section["approved_height"] is None and not section["absent"]
-        command = shell_command(["consilium", "network", "recover", node.folder]) if is_next else ""
-        yield Finding("recovery.needed", section["problem"], command)
-    if section.get("warning"):
-        yield Finding("recovery.unconfirmed", section["warning"])
+    recovery_status = (node.status or {}).get("recovery", {})
+    if recovery_status.get("problem"):
+        should_recover = recovery_status["approved_height"] is None and not recovery_status["absent"]
+        command = shell_command(["consilium", "network", "recover", node.folder]) if should_recover else ""
+        yield Finding("recovery.needed", recovery_status["problem"], command)
+    if recovery_status.get("warning"):
+        yield Finding("recovery.unconfirmed", recovery_status["warning"])
 
 
 @check(after=(configuration, secrets))
-def backups(node: Examined) -> Iterator[Finding]:
+def backups(node: ExaminedNode) -> Iterator[Finding]:
     """Backups are set up, one from the last 26 hours has been verified, and the newest has the current keys."""
     if reason := backup_status.not_configured(node.config, wall_ms()):
         yield Finding("backup.not_configured", reason)
-    overdue = backup_status.overdue(backup_status.verified_or_configured_ms(node.config), wall_ms())
-    if reason := overdue or backup_status.lacks_keys(node.config):
+    overdue_reason = backup_status.overdue(backup_status.verified_or_configured_ms(node.config), wall_ms())
+    if reason := overdue_reason or backup_status.lacks_keys(node.config):
         command = shell_command(["consilium", "backup", "create", node.folder, "--verify"])
         yield Finding("backup.overdue", reason, command)
 
 
 @check(after=(configuration, secrets))
-def history(node: Examined) -> Iterator[Finding]:
+def history(node: ExaminedNode) -> Iterator[Finding]:
     """An institution's node has all events, from which it lists records and consents."""
-    base = (node.status or {}).get("sync", {}).get("base_height")
-    if base and wallet_path(node.config).exists():
+    base_height = (node.status or {}).get("sync", {}).get("base_height")
+    if base_height and wallet_path(node.config).exists():
         yield Finding(
             "chain.before_snapshot",
-            f"this node began from a snapshot at height {base}, so it cannot open charts; see the runbook's "
+            f"this node began from a snapshot at height {base_height}, so it cannot open charts; see the runbook's "
             'section "Missing history"',
         )
 
 
 @check(after=(configuration, secrets))
-def block_time(node: Examined) -> Iterator[Finding]:
+def block_time(node: ExaminedNode) -> Iterator[Finding]:
     """The newest block's time is not ahead of the clock."""
     if warning := (node.status or {}).get("block_time", {}).get("warning"):
         yield Finding("clock.block_time_ahead", warning)
 
 
 @check(after=(configuration, secrets))
-def licences(node: Examined) -> Iterator[Finding]:
+def licences(node: ExaminedNode) -> Iterator[Finding]:
     """No member's licence has lapsed."""
     if warning := (node.status or {}).get("licences", {}).get("warning"):
         yield Finding("credential.member_lapsed", warning)
 
 
 @check(after=(configuration, secrets))
-def witnesses(node: Examined) -> Iterator[Finding]:
+def witnesses(node: ExaminedNode) -> Iterator[Finding]:
     """If the node publishes checkpoints, the last one was cosigned and any timestamp that was due was obtained."""
     if warning := (node.status or {}).get("witnesses", {}).get("warning"):
         yield Finding("witness.overdue", warning)
 
 
 @check(after=(configuration, secrets))
-def applications(node: Examined) -> Iterator[Finding]:
+def applications(node: ExaminedNode) -> Iterator[Finding]:
     """No application reports a problem, such as trust in another network that is about to lapse."""
     for problem in (node.status or {}).get("applications", {}).get("problems", ()):
         if problem["code"] in load_all():

@@ -1,4 +1,4 @@
-"""Check the institution's database, and the accepted content that waits in it."""
+"""Check the institution's database, including accepted writes that have not yet reached the ledger."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from consilium.appkit import plugins
 from consilium.appkit.cli.timestamps import when
-from consilium.cli.doctor.examined import Examined
+from consilium.cli.doctor.examined import ExaminedNode
 from consilium.cli.doctor.finding import Finding, check
 from consilium.cli.doctor.machine import shell_command
 from consilium.cli.doctor.own_files import configuration, owners
@@ -15,7 +15,7 @@ from consilium.ingest import errors  # noqa: F401 (declares the backlog's codes)
 
 
 @check(after=(configuration, owners))
-def database(node: Examined) -> Iterator[Finding]:
+def database(node: ExaminedNode) -> Iterator[Finding]:
     """If the institution has a database, it is complete and accepts writes, and no restore awaits confirmation."""
     if not was_created(node.config):
         return
@@ -27,27 +27,25 @@ def database(node: Examined) -> Iterator[Finding]:
 
 
 @check(after=(database,))
-def backlog(node: Examined) -> Iterator[Finding]:
+def backlog(node: ExaminedNode) -> Iterator[Finding]:
     """The review queue has no open item, and no accepted write is stuck on its way to the ledger."""
     if not was_created(node.config):
         return
     from consilium.ingest.backlog import STUCK_AFTER_MS, backlog_of
 
-    found = backlog_of(node.config)
-    if found.review.oldest_ms is not None:
-        kinds = ", ".join(f"{kind} {count}" for kind, count in sorted(found.review.kinds.items()))
-        detail = f"open items in the review queue: {kinds}; the oldest since {when(found.review.oldest_ms)}"
+    backlog_status = backlog_of(node.config)
+    if backlog_status.review.oldest_ms is not None:
+        kinds = ", ".join(f"{kind} {count}" for kind, count in sorted(backlog_status.review.kinds.items()))
+        detail = f"open items in the review queue: {kinds}; the oldest since {when(backlog_status.review.oldest_ms)}"
         command = shell_command(["consilium", "review", "list", "--node", node.folder])
         yield Finding("review.items_open", detail, command)
-    if found.stuck:
-        detail = (
-            f"{found.stuck} of {found.pending} have waited for more than {STUCK_AFTER_MS // 60_000} minutes"
-        )
+    if backlog_status.stuck:
+        detail = f"{backlog_status.stuck} of {backlog_status.pending} have waited for more than {STUCK_AFTER_MS // 60_000} minutes"
         yield Finding("receiving.stuck", detail)
 
 
 @check(after=(configuration, owners))
-def earlier_files(node: Examined) -> Iterator[Finding]:
+def earlier_files(node: ExaminedNode) -> Iterator[Finding]:
     """No file of an earlier release, which may hold personal data in plaintext, awaits its import."""
     from consilium.database.legacy import waiting_files
 

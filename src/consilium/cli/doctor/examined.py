@@ -30,7 +30,7 @@ from consilium.runtime.locks import folder_lock
 STATUS_TIMEOUT_S: Final = 3.0
 
 
-class Examined:
+class ExaminedNode:
     """A node under examination. `folder` is kept as the user typed it, for use in suggested commands."""
 
     def __init__(self, folder: Path, machine: Machine | None = None) -> None:
@@ -55,25 +55,25 @@ class Examined:
     @cached_property
     def disks(self) -> list[Path]:
         """The node's data folder and its store folders, if they exist. Each may be on a separate disk."""
-        data = self.config.data_dir
-        return [path for path in (data, *(data / name for name in FOLDERS)) if path.exists()]
+        data_dir = self.config.data_dir
+        return [path for path in (data_dir, *(data_dir / name for name in FOLDERS)) if path.exists()]
 
     @cached_property
     def process(self) -> int | None:
         """The node's process id, if it is visibly running on this machine."""
-        here = self.config.folder
-        return next((pid for pid, folder in node_processes() if folder.resolve() == here), None)
+        node_folder = self.config.folder
+        return next((pid for pid, folder in node_processes() if folder.resolve() == node_folder), None)
 
     @cached_property
     def status(self) -> dict[str, Any] | None:
         """The node's status, or None if it does not respond or another node responds on its port."""
         with contextlib.suppress(Refused):
-            said = asyncio.run(self._ask())
-            return said if said.get("node_id") == self.key.public.hex() else None
+            node_status = asyncio.run(self._fetch_status())
+            return node_status if node_status.get("node_id") == self.key.public.hex() else None
         return None
 
     @property
-    def runs(self) -> bool:
+    def is_running(self) -> bool:
         """Whether the node is running, healthy or not. In a container, only its lock may be visible."""
         return self.process is not None or self.status is not None or self._is_locked
 
@@ -88,36 +88,36 @@ class Examined:
     @cached_property
     def connected(self) -> frozenset[str]:
         """The keys of the peers that the node is connected to."""
-        return frozenset(one["key"] for one in (self.status or {}).get("peers", ()) if one["connected"])
+        return frozenset(peer["key"] for peer in (self.status or {}).get("peers", ()) if peer["connected"])
 
     @property
-    def answers(self) -> list[PeerProbeResult]:
+    def peer_probes(self) -> list[PeerProbeResult]:
         """The probe results of the configured peers that the node is not already connected to."""
-        return [one for one in self._heard if one.peer != self.itself]
+        return [probe for probe in self._probes if probe.peer != self.own_peer]
 
     @property
-    def own_answer(self) -> PeerProbeResult | None:
+    def own_probe(self) -> PeerProbeResult | None:
         """The result of probing this node's advertised address, which is done only while the node is stopped."""
-        return next((one for one in self._heard if one.peer == self.itself), None)
+        return next((probe for probe in self._probes if probe.peer == self.own_peer), None)
 
     @cached_property
-    def itself(self) -> Peer | None:
+    def own_peer(self) -> Peer | None:
         """This node's advertised address and key, or None without a descriptor file.
 
         Raises `Refused` (`founding.bad_card`).
         """
-        card = self.config.folder / CARD_FILE
-        return read_card(card).peer if card.exists() else None
+        card_path = self.config.folder / CARD_FILE
+        return read_card(card_path).peer if card_path.exists() else None
 
     @cached_property
-    def _heard(self) -> list[PeerProbeResult]:
-        called = [peer for peer in self.config.p2p.peers if peer.key.hex() not in self.connected]
-        if self.itself is not None and not self.runs:
-            called.append(self.itself)
+    def _probes(self) -> list[PeerProbeResult]:
+        peers_to_probe = [peer for peer in self.config.p2p.peers if peer.key.hex() not in self.connected]
+        if self.own_peer is not None and not self.is_running:
+            peers_to_probe.append(self.own_peer)
         machine = self.machine
-        return asyncio.run(machine.call(self.key, self.genesis.chain_id, called, machine.clock_ms))
+        return asyncio.run(machine.call(self.key, self.genesis.chain_id, peers_to_probe, machine.clock_ms))
 
-    async def _ask(self) -> dict[str, Any]:
+    async def _fetch_status(self) -> dict[str, Any]:
         url = rpc_url(self.config)
         async with RpcClient(url, timeout_s=STATUS_TIMEOUT_S, tls=own_tls(self.config)) as rpc:
             return await rpc.status()

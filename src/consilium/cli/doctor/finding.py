@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from consilium.appkit.cli.output import error_value
 
 if TYPE_CHECKING:
-    from consilium.cli.doctor.examined import Examined
+    from consilium.cli.doctor.examined import ExaminedNode
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,20 +29,20 @@ class Finding:
         return {**error_value(self.code, self.detail), "command": self.command}
 
 
-CheckFunction = Callable[["Examined"], Iterator[Finding]]
+CheckFunction = Callable[["ExaminedNode"], Iterator[Finding]]
 
 
 @dataclass(frozen=True, slots=True)
 class Check:
     """A check function, and the checks that must pass before it runs."""
 
-    look: CheckFunction
+    function: CheckFunction
     after: tuple[CheckFunction, ...]
 
     @property
     def sentence(self) -> str:
         """The statement that is true if the check passes, taken from its docstring."""
-        return (self.look.__doc__ or "").strip().split("\n\n")[0].replace("\n    ", " ")
+        return (self.function.__doc__ or "").strip().split("\n\n")[0].replace("\n    ", " ")
 
 
 CHECKS: Final[list[Check]] = []
@@ -52,8 +52,8 @@ CHECKS: Final[list[Check]] = []
 def check(*, after: tuple[CheckFunction, ...] = ()) -> Callable[[CheckFunction], CheckFunction]:
     """Register a function as a check that runs only if the checks in `after` have passed."""
 
-    def add(look: CheckFunction) -> CheckFunction:
-        CHECKS.append(Check(look, after))
-        return look
+    def add(function: CheckFunction) -> CheckFunction:
+        CHECKS.append(Check(function, after))
+        return function
 
     return add

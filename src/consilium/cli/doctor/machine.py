@@ -35,17 +35,17 @@ SUDO_FOLDERS: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/
 def sync_ms(folder: Path) -> float:
     """Return the median fsync latency of the folder's disk, in milliseconds. Raises OSError."""
     path = folder / f"{PROBE_FILE}.{os.getpid()}"
-    took: list[float] = []
+    durations_ms: list[float] = []
     with path.open("xb", buffering=0) as file:
         try:
             for _ in range(SYNCS):
                 file.write(bytes(SYNCED_BYTES))
-                began_s = stopwatch_s()
+                start_s = stopwatch_s()
                 os.fsync(file.fileno())
-                took.append((stopwatch_s() - began_s) * 1000)
+                durations_ms.append((stopwatch_s() - start_s) * 1000)
         finally:
             path.unlink()
-    return statistics.median(took)
+    return statistics.median(durations_ms)
 
 
 def files_max(pid: int | None) -> tuple[int, int]:
@@ -53,8 +53,8 @@ def files_max(pid: int | None) -> tuple[int, int]:
     if pid is not None:
         with suppress(OSError, ValueError, StopIteration):
             lines = Path(f"/proc/{pid}/limits").read_text("ascii").splitlines()
-            words = next(line for line in lines if line.startswith("Max open files")).split()
-            return int(words[3]), int(words[4])
+            columns = next(line for line in lines if line.startswith("Max open files")).split()
+            return int(columns[3]), int(columns[4])
     return resource.getrlimit(resource.RLIMIT_NOFILE)
 
 
@@ -65,23 +65,29 @@ def tls_fault() -> str:
     """
     key = SigningKey(bytes(SEED_BYTES))
     try:
-        own = Credentials(key)
-        called, calling = own.server_context([key.public]), own.client_context(key.public)
-        _shake_hands(called, calling)
-    except Exception as error:  # noqa: BLE001 - cryptography and ssl have their own for each way to say no
+        credentials = Credentials(key)
+        server_context, client_context = (
+            credentials.server_context([key.public]),
+            credentials.client_context(key.public),
+        )
+        _shake_hands(server_context, client_context)
+    except Exception as error:  # noqa: BLE001 - cryptography and ssl raise many different exception types
         return str(error) or type(error).__name__
     return ""
 
 
-def _shake_hands(called: ssl.SSLContext, calling: ssl.SSLContext) -> None:
-    here, there = ssl.MemoryBIO(), ssl.MemoryBIO()
-    ends = [calling.wrap_bio(here, there), called.wrap_bio(there, here, server_side=True)]
+def _shake_hands(server_context: ssl.SSLContext, client_context: ssl.SSLContext) -> None:
+    to_client, to_server = ssl.MemoryBIO(), ssl.MemoryBIO()
+    pending_sockets = [
+        client_context.wrap_bio(to_client, to_server),
+        server_context.wrap_bio(to_server, to_client, server_side=True),
+    ]
     for _ in range(ROUNDS_MAX):
-        for end in list(ends):
+        for tls_socket in list(pending_sockets):
             with suppress(ssl.SSLWantReadError):
-                end.do_handshake()
-                ends.remove(end)
-        if not ends:
+                tls_socket.do_handshake()
+                pending_sockets.remove(tls_socket)
+        if not pending_sockets:
             return
     raise ssl.SSLError("the TLS handshake did not complete")
 
@@ -111,10 +117,10 @@ def groups_of(user: int) -> list[int]:
     if user == os.geteuid():
         return [os.getegid(), *os.getgroups()]
     try:
-        known = pwd.getpwuid(user)
+        passwd_entry = pwd.getpwuid(user)
     except KeyError:
         return []
-    return os.getgrouplist(known.pw_name, known.pw_gid)
+    return os.getgrouplist(passwd_entry.pw_name, passwd_entry.pw_gid)
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,13 +146,17 @@ def shell_command(arguments: Sequence[object]) -> str:
     """Join arguments into a shell-quoted command line."""
     import shlex
 
-    first, *others = map(str, arguments)
-    return shlex.join([program() if first == PROGRAM else first, *others])
+    executable, *other_arguments = map(str, arguments)
+    return shlex.join([program() if executable == PROGRAM else executable, *other_arguments])
 
 
 def program(folders: str | None = None) -> str:
     """Return this program's name if it is in `folders` (by default, PATH), and otherwise its absolute path."""
-    called = shutil.which(sys.argv[0])
-    if called is None or Path(called).name != PROGRAM or shutil.which(PROGRAM, path=folders):
+    executable_path = shutil.which(sys.argv[0])
+    if (
+        executable_path is None
+        or Path(executable_path).name != PROGRAM
+        or shutil.which(PROGRAM, path=folders)
+    ):
         return PROGRAM
-    return str(Path(called).absolute())
+    return str(Path(executable_path).absolute())

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from consilium.appkit import contract_digests
-from consilium.cli.doctor.examined import Examined
+from consilium.cli.doctor.examined import ExaminedNode
 from consilium.cli.doctor.finding import Finding, check
 from consilium.cli.doctor.host_checks import ed25519
 from consilium.cli.doctor.machine import shell_command
@@ -22,7 +22,7 @@ from consilium.p2p.handshake import Verdict
 from consilium.runtime.net.listener import is_address, is_loopback
 
 FIRST_RELEASE: Final = "the first release"
-TOLD_ELSEWHERE: Final = (
+CHECKED_ELSEWHERE: Final = (
     "storage",
     "rpc",
     "clock",
@@ -34,92 +34,98 @@ TOLD_ELSEWHERE: Final = (
     "witnesses",
 )
 """The status components that other checks cover."""
-STANDINGS: Final = {"removed": "node.removed", "doubled": "key.doubled"}
+MEMBERSHIP_CODES: Final = {"removed": "node.removed", "doubled": "key.doubled"}
 """Maps the membership problems that a running node reports to error codes."""
-_BY_ERROR: Final = {OTHER_NODE: "peer.other_node", SHUT_OUT: "peer.shut_out"}
+_CODES_BY_ERROR: Final = {OTHER_NODE: "peer.other_node", SHUT_OUT: "peer.shut_out"}
 
 
 @check(after=(configuration, genesis))
-def address(node: Examined) -> Iterator[Finding]:
+def address(node: ExaminedNode) -> Iterator[Finding]:
     """The node listens on its advertised address, and its peers can reach that address."""
-    config, itself = node.config, node.itself
-    away = [one for one in config.p2p.peers if one.key.hex() not in node.connected]
-    if itself is None or (node.runs and not away):
+    config, own_peer = node.config, node.own_peer
+    disconnected_peers = [peer for peer in config.p2p.peers if peer.key.hex() not in node.connected]
+    if own_peer is None or (node.is_running and not disconnected_peers):
         return  # a node that is connected to all peers needs no incoming connections
-    host, told = itself.host, itself.address
+    host, advertised_address = own_peer.host, own_peer.address
     if is_loopback(config.p2p.host) and not is_loopback(host):
-        mend = shell_command(["consilium", "node", "set", node.folder, f"p2p.host={ALL_INTERFACES}"])
+        fix_command = shell_command(["consilium", "node", "set", node.folder, f"p2p.host={ALL_INTERFACES}"])
         yield Finding(
-            "address.closed", f"peers connect to {told}, but the node listens on {config.p2p.host}", mend
+            "address.closed",
+            f"peers connect to {advertised_address}, but the node listens on {config.p2p.host}",
+            fix_command,
         )
-    elif _is_private(host) and (public := [one for one in away if _is_public(one.host)]):
+    elif _is_private(host) and (
+        public_peers := [peer for peer in disconnected_peers if _is_public(peer.host)]
+    ):
         yield Finding(
             "address.private",
-            f"peers connect to the private address {told}; {_name(public[0])} is at {public[0].address}",
+            f"peers connect to the private address {advertised_address}; {_name(public_peers[0])} is at {public_peers[0].address}",
         )
 
 
 @check(after=(configuration, secrets, genesis, ed25519))
-def peers(node: Examined) -> Iterator[Finding]:
+def peers(node: ExaminedNode) -> Iterator[Finding]:
     """Each peer responds and belongs to this network."""
-    away = [one for one in node.answers if one.event and _code(one) == "peer.away"]
-    if len(away) == len(node.config.p2p.peers) > 1:
-        errors = ", ".join(sorted({_reason(one) for one in away}))
-        yield Finding("peer.away", f"none of the {len(away)} other nodes is reachable: {errors}")
+    unreachable_probes = [probe for probe in node.peer_probes if probe.event and _code(probe) == "peer.away"]
+    if len(unreachable_probes) == len(node.config.p2p.peers) > 1:
+        errors = ", ".join(sorted({_reason(probe) for probe in unreachable_probes}))
+        yield Finding(
+            "peer.away", f"none of the {len(unreachable_probes)} other nodes is reachable: {errors}"
+        )
         return
-    for one in node.answers:
-        if one.event and not (_code(one) == "peer.shut_out" and _is_let_in(node)):
-            yield Finding(_code(one), f"{_name(one.peer)} ({one.peer.address}): {_reason(one)}")
+    for probe in node.peer_probes:
+        if probe.event and not (_code(probe) == "peer.shut_out" and _is_rejection_expected(node)):
+            yield Finding(_code(probe), f"{_name(probe.peer)} ({probe.peer.address}): {_reason(probe)}")
 
 
 @check(after=(configuration, secrets, genesis, ed25519))
-def programs(node: Examined) -> Iterator[Finding]:
+def programs(node: ExaminedNode) -> Iterator[Finding]:
     """All nodes run the same software."""
-    own = contract_digests.about()
-    told = {_name(one.peer): one.about for one in node.answers if not one.event}
+    own_contracts = contract_digests.about()
+    contracts_by_peer = {_name(probe.peer): probe.about for probe in node.peer_probes if not probe.event}
     for peer in (node.status or {}).get("peers", ()):
         if peer["connected"] and peer["program"] != "same":
-            told[peer["name"] or peer["key"][:16]] = peer["program"]
-    for name, about in told.items():
-        if rules := _differing(own, about):
-            yield Finding("peer.other_program", f"{name} has {rules}")
+            contracts_by_peer[peer["name"] or peer["key"][:16]] = peer["program"]
+    for name, peer_contracts in contracts_by_peer.items():
+        if differences := _describe_differences(own_contracts, peer_contracts):
+            yield Finding("peer.other_program", f"{name} has {differences}")
 
 
 @check(after=(configuration, secrets))
-def answers(node: Examined) -> Iterator[Finding]:
+def responsiveness(node: ExaminedNode) -> Iterator[Finding]:
     """The node responds if it is running."""
     if node.process is not None and node.status is None:
         yield Finding("node.failing", f"process {node.process} is running but does not respond")
 
 
 @check(after=(configuration, secrets, peers))
-def parts(node: Examined) -> Iterator[Finding]:
+def components(node: ExaminedNode) -> Iterator[Finding]:
     """All components of a running node are healthy."""
-    said = node.status
-    if said is None:
+    status = node.status
+    if status is None:
         return
-    standing = said.get("standing") or {}
-    for kind, code in STANDINGS.items():
-        if standing.get(kind):
-            yield Finding(code, str(standing["reason"]))
+    membership = status.get("standing") or {}
+    for kind, code in MEMBERSHIP_CODES.items():
+        if membership.get(kind):
+            yield Finding(code, str(membership["reason"]))
             return
-    if reason := str(standing.get("reason") or ""):
+    if reason := str(membership.get("reason") or ""):
         code, _, detail = reason.partition(": ")
         yield Finding(code, detail) if code in CATALOGUE else Finding("node.not_admitted", reason)
         return
-    told = [
-        f"{one['part']}: {one['reason']}"
-        for one in said.get("failing", ())
-        if one["part"] not in TOLD_ELSEWHERE
+    problems = [
+        f"{failure['part']}: {failure['reason']}"
+        for failure in status.get("failing", ())
+        if failure["part"] not in CHECKED_ELSEWHERE
     ]
-    is_halted = said.get("recovery", {}).get("problem")
-    if not said["healthy"] and not is_halted and not str(said["reason"]).startswith("catching up"):
-        told.append(str(said["reason"]))
-    for one in told:
-        yield Finding("node.failing", one)
+    halt_reason = status.get("recovery", {}).get("problem")
+    if not status["healthy"] and not halt_reason and not str(status["reason"]).startswith("catching up"):
+        problems.append(str(status["reason"]))
+    for problem in problems:
+        yield Finding("node.failing", problem)
 
 
-def _is_let_in(node: Examined) -> bool:
+def _is_rejection_expected(node: ExaminedNode) -> bool:
     """Return whether it is expected that some peers reject this node.
 
     A candidate awaiting a vote is known only to its inviter, and an observer only to the nodes that have its
@@ -127,41 +133,45 @@ def _is_let_in(node: Examined) -> bool:
     """
     if (node.config.folder / KEPT_FILE).exists():
         return True
-    reached = node.connected or any(not one.event for one in node.answers)
-    return node.config.node.role == "observer" and bool(reached)
+    has_reached_peer = node.connected or any(not probe.event for probe in node.peer_probes)
+    return node.config.node.role == "observer" and bool(has_reached_peer)
 
 
-def _differing(own: str, about: str) -> str:
+def _describe_differences(own_contracts: str, peer_contracts: str) -> str:
     """Describe the contracts for which a peer has a different version, or different code under the same version."""
-    theirs = {rule.partition("=")[0]: rule.partition("=")[2] for rule in about.split() if "=" in rule}
-    if not theirs:
+    peer_versions = {
+        contract.partition("=")[0]: contract.partition("=")[2]
+        for contract in peer_contracts.split()
+        if "=" in contract
+    }
+    if not peer_versions:
         return FIRST_RELEASE
-    found = []
-    for rule in own.split():
-        name, _, what = rule.partition("=")
-        version, _, digest = what.partition(":")
-        known, _, other = theirs.get(name, "").partition(":")
-        if known != version:
-            found.append(f"{name} {known or 'missing'}, this node has {version}")
-        elif digest != other:
-            found.append(f"different code for {name} {version}")
-    return "; ".join(found)
+    differences = []
+    for contract in own_contracts.split():
+        name, _, version_and_digest = contract.partition("=")
+        version, _, digest = version_and_digest.partition(":")
+        peer_version, _, peer_digest = peer_versions.get(name, "").partition(":")
+        if peer_version != version:
+            differences.append(f"{name} {peer_version or 'missing'}, this node has {version}")
+        elif digest != peer_digest:
+            differences.append(f"different code for {name} {version}")
+    return "; ".join(differences)
 
 
-def _code(answer: PeerProbeResult) -> str:
+def _code(probe: PeerProbeResult) -> str:
     """Return the error code for a peer's failed handshake."""
-    if answer.event == "p2p.not_welcome":
-        return "peer.other_network" if answer.said["verdict"] == Verdict.WRONG_CHAIN else "peer.other_program"
-    if answer.event == "p2p.wrong_key":
+    if probe.event == "p2p.not_welcome":
+        return "peer.other_network" if probe.said["verdict"] == Verdict.WRONG_CHAIN else "peer.other_program"
+    if probe.event == "p2p.wrong_key":
         return "peer.other_node"
-    return _BY_ERROR.get(str(answer.said.get("error")), "peer.away")
+    return _CODES_BY_ERROR.get(str(probe.said.get("error")), "peer.away")
 
 
-def _reason(answer: PeerProbeResult) -> str:
-    said = answer.said
-    if answer.event == "p2p.not_welcome":
-        return f"chain {said['chain'][:16]}, protocol {said['version']}"
-    return str(said.get("error") or said.get("reason") or answer.event).lower()
+def _reason(probe: PeerProbeResult) -> str:
+    log_fields = probe.said
+    if probe.event == "p2p.not_welcome":
+        return f"chain {log_fields['chain'][:16]}, protocol {log_fields['version']}"
+    return str(log_fields.get("error") or log_fields.get("reason") or probe.event).lower()
 
 
 def _name(peer: Peer) -> str:

@@ -10,7 +10,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
-from consilium.cli.doctor.examined import Examined
+from consilium.cli.doctor.examined import ExaminedNode
 from consilium.cli.doctor.finding import Finding, check
 from consilium.cli.doctor.machine import groups_of, name_of, shell_command
 from consilium.cli.doctor.remedies import finding_from_error
@@ -22,52 +22,71 @@ from consilium.node.stores.disk import CHAIN_FOLDER, CONTRADICTED_FILE, open_sto
 from consilium.runtime.disk_errors import damage
 from consilium.runtime.files import NAMES_OF_DISKS, read_secret
 
-LOOKED_AT_MAX: Final = 10_000
-"""The most files whose owner is checked. Ownership problems usually affect many files, so a sample finds them."""
+CHECKED_FILES_MAX: Final = 10_000
+"""The maximum number of files whose owner is checked. Ownership problems usually affect many files, so a sample finds
+them.
+"""
 
 
 @check()
-def configuration(node: Examined) -> Iterator[Finding]:
+def configuration(node: ExaminedNode) -> Iterator[Finding]:
     """The configuration is readable and contains only known settings."""
     _ = node.config
     yield from ()
 
 
 @check(after=(configuration,))
-def whole(node: Examined) -> Iterator[Finding]:
+def config_completeness(node: ExaminedNode) -> Iterator[Finding]:
     """The configuration file is not truncated."""
     config, path = node.config, node.config.folder / CONFIG_FILE
     # Even if a node holds no key shares, its file contains this key, empty or commented out.
     if config.custodian.wallet_file or not (config.folder / WALLET_FILE).exists():
         return
     if "wallet_file" not in path.read_text("utf-8"):
-        lost = {"custodian.wallet_file": WALLET_FILE}
+        missing_settings = {"custodian.wallet_file": WALLET_FILE}
         if (config.folder / PASSPHRASE_FILE).exists():
-            lost["custodian.passphrase_file"] = PASSPHRASE_FILE
-        if node.itself is not None and not config.p2p.port:
-            lost["p2p.port"] = str(node.itself.port)
-        mend = shell_command(
-            ["consilium", "node", "set", node.folder, *(f"{key}={one}" for key, one in lost.items())]
+            missing_settings["custodian.passphrase_file"] = PASSPHRASE_FILE
+        if node.own_peer is not None and not config.p2p.port:
+            missing_settings["p2p.port"] = str(node.own_peer.port)
+        fix_command = shell_command(
+            [
+                "consilium",
+                "node",
+                "set",
+                node.folder,
+                *(f"{key}={setting_value}" for key, setting_value in missing_settings.items()),
+            ]
         )
-        yield Finding("config.cut_off", f"{path}: {path.stat().st_size} bytes", mend)
+        yield Finding("config.cut_off", f"{path}: {path.stat().st_size} bytes", fix_command)
 
 
 @check(after=(configuration,))
-def owners(node: Examined) -> Iterator[Finding]:
+def owners(node: ExaminedNode) -> Iterator[Finding]:
     """All of the node's files belong to the user who runs this command."""
     machine, config = node.machine, node.config
     if not config.key_path.exists():
         return
     owner = machine.user_of(config.key_path)
-    tops = [top for top in dict.fromkeys((config.folder, config.data_dir)) if top.exists()]
-    foreign = (path for top in tops for path in _below(top) if machine.user_of(path) != owner)
-    others = [path for path in foreign if not _is_shared(path, owner)]
-    if others:
-        whose = name_of(machine.user_of(others[0]))
-        detail = f"{others[0]} belongs to {whose}, but the node's key belongs to {name_of(owner)}"
-        more = f"; {len(others) - 1} more files have the wrong owner" if len(others) > 1 else ""
-        mend = shell_command(["chown", "-R", name_of(owner), config.folder])
-        yield Finding("store.no_rights", detail + more, machine.as_root(mend))
+    root_folders = [
+        root_folder for root_folder in dict.fromkeys((config.folder, config.data_dir)) if root_folder.exists()
+    ]
+    foreign_paths = (
+        path
+        for root_folder in root_folders
+        for path in _sample_paths(root_folder)
+        if machine.user_of(path) != owner
+    )
+    inaccessible_paths = [path for path in foreign_paths if not _is_shared(path, owner)]
+    if inaccessible_paths:
+        actual_owner = name_of(machine.user_of(inaccessible_paths[0]))
+        detail = f"{inaccessible_paths[0]} belongs to {actual_owner}, but the node's key belongs to {name_of(owner)}"
+        count_suffix = (
+            f"; {len(inaccessible_paths) - 1} more files have the wrong owner"
+            if len(inaccessible_paths) > 1
+            else ""
+        )
+        fix_command = shell_command(["chown", "-R", name_of(owner), config.folder])
+        yield Finding("store.no_rights", detail + count_suffix, machine.as_root(fix_command))
     elif machine.user not in (0, owner):
         yield finding_from_error(
             node, Refused("store.no_rights", f"{config.key_path}: belongs to {name_of(owner)}")
@@ -75,15 +94,23 @@ def owners(node: Examined) -> Iterator[Finding]:
 
 
 @check(after=(configuration, owners))
-def secrets(node: Examined) -> Iterator[Finding]:
+def secrets(node: ExaminedNode) -> Iterator[Finding]:
     """Keys, tokens and passphrases exist, and only their owner can read them."""
     config = node.config
-    named = [config.custodian.passphrase_file, config.custodian.pkcs11_pin_file, config.login.client_secret]
+    secret_files = [
+        config.custodian.passphrase_file,
+        config.custodian.pkcs11_pin_file,
+        config.login.client_secret,
+    ]
     if config.s3.bucket:
-        named.append(config.s3.secret_file)
+        secret_files.append(config.s3.secret_file)
     if config.rooms.relay_urls:
-        named.append(config.rooms.relay_secret_file)
-    for path in (config.key_path, config.token_path, *(config.folder / name for name in named if name)):
+        secret_files.append(config.rooms.relay_secret_file)
+    for path in (
+        config.key_path,
+        config.token_path,
+        *(config.folder / name for name in secret_files if name),
+    ):
         try:
             read_secret(path)
         except Refused as refusal:
@@ -97,45 +124,47 @@ def secrets(node: Examined) -> Iterator[Finding]:
 
 
 @check(after=(configuration,))
-def genesis(node: Examined) -> Iterator[Finding]:
+def genesis(node: ExaminedNode) -> Iterator[Finding]:
     """The node has a valid genesis file."""
     _ = node.genesis
     yield from ()
 
 
 @check(after=(configuration, genesis))
-def contradiction(node: Examined) -> Iterator[Finding]:
+def contradiction(node: ExaminedNode) -> Iterator[Finding]:
     """The node's chain matches the one that the network agreed on."""
-    note = node.config.data_dir / CHAIN_FOLDER / CONTRADICTED_FILE
-    if note.exists() and (text := note.read_text("utf-8", errors="replace").strip()).startswith(DIVERGED):
+    marker_path = node.config.data_dir / CHAIN_FOLDER / CONTRADICTED_FILE
+    if marker_path.exists() and (text := marker_path.read_text("utf-8", errors="replace").strip()).startswith(
+        DIVERGED
+    ):
         command = shell_command(["consilium", "network", "lost-changes", node.folder])
         yield Finding(DIVERGED, text.removeprefix(f"{DIVERGED}: "), command)
-    elif note.exists():
-        mend = shell_command(["consilium", "node", "resync", node.folder])
-        yield Finding("chain.contradicted", text, mend)
+    elif marker_path.exists():
+        fix_command = shell_command(["consilium", "node", "resync", node.folder])
+        yield Finding("chain.contradicted", text, fix_command)
 
 
 @check(after=(configuration, owners, secrets, genesis, contradiction))
-def start(node: Examined) -> Iterator[Finding]:
+def start(node: ExaminedNode) -> Iterator[Finding]:
     """A stopped node can open all the files and stores that it needs to start."""
-    if node.runs or node.machine.user != node.machine.user_of(node.config.key_path):
+    if node.is_running or node.machine.user != node.machine.user_of(node.config.key_path):
         return  # running as another user would create files with the wrong owner
     try:
         with ExitStack() as stack:
             open_parts(node.config, open_stores, stack)
-    except InvariantBroken as broken:
-        raise damage(broken) from None
+    except InvariantBroken as error:
+        raise damage(error) from None
     yield from ()
 
 
-def _below(folder: Path) -> Iterator[Path]:
-    walked = (Path(here) / name for here, folders, files in os.walk(folder) for name in (*folders, *files))
-    return islice((path for path in walked if path.name not in NAMES_OF_DISKS), LOOKED_AT_MAX)
+def _sample_paths(folder: Path) -> Iterator[Path]:
+    paths = (Path(parent) / name for parent, folders, files in os.walk(folder) for name in (*folders, *files))
+    return islice((path for path in paths if path.name not in NAMES_OF_DISKS), CHECKED_FILES_MAX)
 
 
 def _is_shared(path: Path, user: int) -> bool:
     """Return whether a user can read and write another user's file through its group or world permissions."""
-    found = path.lstat()
-    if stat.S_ISLNK(found.st_mode) or found.st_mode & 0o006 == 0o006:
+    file_stat = path.lstat()
+    if stat.S_ISLNK(file_stat.st_mode) or file_stat.st_mode & 0o006 == 0o006:
         return True
-    return found.st_mode & 0o060 == 0o060 and found.st_gid in groups_of(user)
+    return file_stat.st_mode & 0o060 == 0o060 and file_stat.st_gid in groups_of(user)

@@ -26,8 +26,8 @@ from consilium.p2p.outage_log import DialFailure
 from consilium.p2p.policy import Address, MeshPolicy
 from consilium.p2p.tls import Credentials
 
-CALLS_MAX: Final = 32
-"""The most concurrent probes."""
+PROBES_MAX: Final = 32
+"""The maximum number of concurrent probes."""
 DIAL_TIMEOUT_S: Final = 3.0
 SECOND_MS: Final = 1_000
 
@@ -55,54 +55,54 @@ async def call(
     key: SigningKey, chain_id: bytes, peers: Sequence[Peer], clock_ms: Callable[[], int]
 ) -> list[PeerProbeResult]:
     """Probe the peers concurrently, authenticating with the node's key."""
-    credentials, places = Credentials(key), asyncio.Semaphore(CALLS_MAX)
+    credentials, semaphore = Credentials(key), asyncio.Semaphore(PROBES_MAX)
 
-    async def ask(peer: Peer) -> PeerProbeResult:
-        async with places:
-            return await _call(credentials, chain_id, peer, clock_ms)
+    async def probe_peer(peer: Peer) -> PeerProbeResult:
+        async with semaphore:
+            return await _probe_peer(credentials, chain_id, peer, clock_ms)
 
-    return list(await asyncio.gather(*map(ask, peers)))
+    return list(await asyncio.gather(*map(probe_peer, peers)))
 
 
-def clock_offset_ms(began_ms: int, ended_ms: int, told_ms: int) -> int:
+def clock_offset_ms(began_ms: int, ended_ms: int, peer_time_ms: int) -> int:
     """Estimate how far the local clock is ahead of a peer's, from a whole-second time received during a request.
 
     Returns 0 if the difference could be due to rounding and network delay.
     """
-    if began_ms - SECOND_MS < told_ms <= ended_ms:
+    if began_ms - SECOND_MS < peer_time_ms <= ended_ms:
         return 0
-    return (began_ms + ended_ms - SECOND_MS) // 2 - told_ms
+    return (began_ms + ended_ms - SECOND_MS) // 2 - peer_time_ms
 
 
-async def _call(
+async def _probe_peer(
     credentials: Credentials, chain_id: bytes, peer: Peer, clock_ms: Callable[[], int]
 ) -> PeerProbeResult:
-    answer = PeerProbeResult(peer)
+    probe_result = PeerProbeResult(peer)
 
     began_ms = clock_ms()
 
-    async def note_time(_: object, __: object, ended: aiohttp.TraceRequestEndParams) -> None:
-        if said := ended.response.headers.get("Date"):
-            answer.ahead_ms = clock_offset_ms(
-                began_ms, clock_ms(), int(parsedate_to_datetime(said).timestamp() * 1000)
+    async def note_time(_: object, __: object, trace_params: aiohttp.TraceRequestEndParams) -> None:
+        if date_header := trace_params.response.headers.get("Date"):
+            probe_result.ahead_ms = clock_offset_ms(
+                began_ms, clock_ms(), int(parsedate_to_datetime(date_header).timestamp() * 1000)
             )
 
     tracing = aiohttp.TraceConfig()
     tracing.on_request_end.append(note_time)
     policy = MeshPolicy(dial_timeout_s=DIAL_TIMEOUT_S)
-    unreached = DialFailure()
-    dialer = Dialer(chain_id, policy, absences=unreached, traces=[tracing])
+    dial_failure = DialFailure()
+    dialer = Dialer(chain_id, policy, outage_log=dial_failure, traces=[tracing])
     key = bytes(peer.key)
     try:
-        place = Address(peer.host, peer.port)
-        connection = await dialer.dial(key, place, credentials.client_context(key), Lane.BULK)
+        address = Address(peer.host, peer.port)
+        connection = await dialer.dial(key, address, credentials.client_context(key), Lane.BULK)
         if connection is not None:
-            answer.about = connection.about
+            probe_result.about = connection.about
             connection.hang_up(reset=False)
             await connection.finish(policy.close_timeout_s)
-        answer.event, answer.said = unreached.event, unreached.said
+        probe_result.event, probe_result.said = dial_failure.event, dial_failure.fields
     except PeerFault as fault:
-        answer.event, answer.said = "p2p.fault", {"reason": fault.reason}
+        probe_result.event, probe_result.said = "p2p.fault", {"reason": fault.reason}
     finally:
         await dialer.close()
-    return answer
+    return probe_result

@@ -81,9 +81,11 @@ async def declare(
     if licence is None:
         licence = await credentials.licence_of(session, session.identity, session.wallet.signing.public)
     if second_licence is None and second.signer is not None:
-        beside = second.signer
-        who = beside.speaks_for or beside.wallet.identity
-        second_licence = await credentials.licence_of(session, who, beside.wallet.signing.public)
+        second_signer = second.signer
+        second_signer_id = second_signer.speaks_for or second_signer.wallet.identity
+        second_licence = await credentials.licence_of(
+            session, second_signer_id, second_signer.wallet.signing.public
+        )
     body = emergency.declaration(patient, reason.value, licence, until, second_licence)
     return await second.submit(
         session,
@@ -100,8 +102,10 @@ async def declare(
 @signed(by=anybody)
 async def close(session: Session, glass: GlassArgument) -> Answer:
     """End break-glass access early, as the clinician or their employer."""
-    done = await emergency.close(session, glass)
-    return Answer({"emergency": glass.hex(), **committed(done)}, f"emergency {glass.hex()} has ended")
+    commit_result = await emergency.close(session, glass)
+    return Answer(
+        {"emergency": glass.hex(), **committed(commit_result)}, f"emergency {glass.hex()} has ended"
+    )
 
 
 @app.command(
@@ -114,9 +118,9 @@ async def review(
     outcome: Annotated[Outcome, option("--outcome", "The outcome of the review.")],
 ) -> Answer:
     """Review break-glass access as the node's institution, which must employ neither of the two clinicians."""
-    done = await emergency.review(session, glass, outcome.value)
+    commit_result = await emergency.review(session, glass, outcome.value)
     return Answer(
-        {"emergency": glass.hex(), "outcome": outcome.value, **committed(done)},
+        {"emergency": glass.hex(), "outcome": outcome.value, **committed(commit_result)},
         f"emergency {glass.hex()}: {outcome.value}",
     )
 
@@ -125,9 +129,9 @@ async def review(
 @signed(by=anybody)
 async def report_(session: Session, glass: GlassArgument) -> Answer:
     """Record on the chain that a review is overdue. Any identity may do so, and nodes also do it automatically."""
-    done = await emergency.report_overdue(session, glass)
+    commit_result = await emergency.report_overdue(session, glass)
     return Answer(
-        {"emergency": glass.hex(), **committed(done)},
+        {"emergency": glass.hex(), **committed(commit_result)},
         f"recorded that the review of {glass.hex()} is overdue",
     )
 
@@ -135,41 +139,42 @@ async def report_(session: Session, glass: GlassArgument) -> Answer:
 @app.command("alarms", epilog=example("consilium emergency alarms --node demo/node-0"))
 @unsigned
 async def alarms_(session: Session) -> Answer:
-    """Show overdue break-glass reviews and this node's unreported openings of emergency summaries.
+    """Show overdue break-glass reviews, and offline summary accesses that this node has not yet reported.
 
-    The exit status is 1 if anything is overdue or the log of openings is damaged.
+    The exit status is 1 if anything is overdue or the log of those accesses is damaged.
     """
-    found = await alarms(session.rpc)
-    value = {
-        "time_ms": found.time_ms,
-        "overdue": found.overdue,
+    alarm_status = await alarms(session.rpc)
+    json_output = {
+        "time_ms": alarm_status.time_ms,
+        "overdue": alarm_status.overdue,
         "institutions": [
             {
-                "institution": bytes(owed.institution).hex(),
-                "open": owed.open,
+                "institution": bytes(reviewer.institution).hex(),
+                "open": reviewer.open,
                 "overdue": [
-                    {"emergency": bytes(one.glass).hex(), "due_ms": one.due_ms} for one in owed.overdue
+                    {"emergency": bytes(review.glass).hex(), "due_ms": review.due_ms}
+                    for review in reviewer.overdue
                 ],
-                "uncounted": owed.uncounted,
-                "told": owed.told,
-                "late": owed.late,
+                "uncounted": reviewer.uncounted,
+                "told": reviewer.told,
+                "late": reviewer.late,
             }
-            for owed in found.institutions
+            for reviewer in alarm_status.institutions
         ],
-        "openings_unreported": found.unreported,
-        "openings_overdue": found.is_overdue,
-        "log_damaged": found.is_damaged,
+        "openings_unreported": alarm_status.unreported,
+        "openings_overdue": alarm_status.is_overdue,
+        "log_damaged": alarm_status.is_damaged,
     }
     rows = [
-        (bytes(owed.institution).hex(), bytes(one.glass).hex(), when(one.due_ms))
-        for owed in found.institutions
-        for one in owed.overdue
+        (bytes(reviewer.institution).hex(), bytes(review.glass).hex(), when(review.due_ms))
+        for reviewer in alarm_status.institutions
+        for review in reviewer.overdue
     ]
-    waiting = sum(owed.open for owed in found.institutions)
-    title = f"{found.overdue} reviews overdue of {waiting} pending; {found.unreported} openings unreported"
-    is_fine = not (found.overdue or found.is_overdue or found.is_damaged)
+    pending_count = sum(reviewer.open for reviewer in alarm_status.institutions)
+    title = f"{alarm_status.overdue} reviews overdue of {pending_count} pending; {alarm_status.unreported} openings unreported"
+    is_fine = not (alarm_status.overdue or alarm_status.is_overdue or alarm_status.is_damaged)
     return Answer(
-        value,
+        json_output,
         table(title, ("institution", "emergency", "was due"), rows),
         ExitStatus.OK if is_fine else ExitStatus.REFUSED,
     )

@@ -15,7 +15,7 @@ from consilium.client.operations.consent.emergency import Notice
 from consilium.client.operations.network.history import records_of
 from consilium.client.session import Session
 
-WORDS: Final = {
+TEXT_BY_KIND: Final = {
     "access.notice": "records were opened in an emergency",
     "corrections.corrected": "a record was corrected",
     "corrections.read_before": "a record that you read was corrected",
@@ -29,7 +29,7 @@ WORDS: Final = {
     "writing.hidden": "a record added without a reason was hidden",
     "writing.unfounded": "something was recorded without a reason",
 }
-_TO_DO: Final = (
+_UNCONFIRMED_HINT: Final = (
     "Records that were added without a reason are unconfirmed. The patient can run consilium records "
     "confirm RECORD, or consilium records hide RECORD"
 )
@@ -42,33 +42,43 @@ async def notices(session: Session, patient: options.Patient) -> Answer:
     recipient owns or has read.
     """
     await require_known(session.rpc, patient)
-    found = await emergency.notices_of(session.rpc, patient)
-    first: dict[bytes, bytes] = {}
-    if any(one.bundle for one in found):
+    all_notices = await emergency.notices_of(session.rpc, patient)
+    first_record_by_bundle: dict[bytes, bytes] = {}
+    if any(notice.bundle for notice in all_notices):
         # Give a patient a record id for `records hide`. An author's notices span many charts, and keep the bundle
         # id.
-        for line in await records_of(session.rpc, patient):
-            first.setdefault(line.bundle, line.record)
-    value = [_value(one, one.record if one.bundle is None else first.get(one.bundle)) for one in found]
-    rows = [(when(one["time_ms"]), one["words"], one["institution"] or "", _about(one)) for one in value]
-    shown: Any = table(f"{len(rows)} notices", ("time", "what", "recorded by", "about"), rows)
-    return Answer(value, Group(shown, _TO_DO) if first else shown)
+        for record_line in await records_of(session.rpc, patient):
+            first_record_by_bundle.setdefault(record_line.bundle, record_line.record)
+    notice_values = [
+        _notice_json(
+            notice, notice.record if notice.bundle is None else first_record_by_bundle.get(notice.bundle)
+        )
+        for notice in all_notices
+    ]
+    rows = [
+        (when(notice["time_ms"]), notice["words"], notice["institution"] or "", _describe_subject(notice))
+        for notice in notice_values
+    ]
+    notice_table: Any = table(f"{len(rows)} notices", ("time", "what", "recorded by", "about"), rows)
+    return Answer(
+        notice_values, Group(notice_table, _UNCONFIRMED_HINT) if first_record_by_bundle else notice_table
+    )
 
 
-def _value(one: Notice, record: bytes | None) -> dict[str, Any]:
+def _notice_json(notice: Notice, record: bytes | None) -> dict[str, Any]:
     return {
-        "time_ms": one.time_ms,
-        "kind": one.kind,
-        "words": WORDS[one.kind],
-        "emergency": None if one.glass is None else one.glass.hex(),
-        "institution": None if one.author is None else one.author.hex(),
-        "bundle": None if one.bundle is None else one.bundle.hex(),
+        "time_ms": notice.time_ms,
+        "kind": notice.kind,
+        "words": TEXT_BY_KIND[notice.kind],
+        "emergency": None if notice.glass is None else notice.glass.hex(),
+        "institution": None if notice.author is None else notice.author.hex(),
+        "bundle": None if notice.bundle is None else notice.bundle.hex(),
         "record": None if record is None else record.hex(),
-        "outdated": None if one.outdated is None else one.outdated.hex(),
-        "transaction": one.transaction.hex(),
+        "outdated": None if notice.outdated is None else notice.outdated.hex(),
+        "transaction": notice.transaction.hex(),
     }
 
 
-def _about(one: dict[str, Any]) -> str:
-    kind = next((kind for kind in ("emergency", "record", "bundle") if one[kind]), None)
-    return "" if kind is None else f"{kind} {one[kind]}"
+def _describe_subject(notice: dict[str, Any]) -> str:
+    kind = next((kind for kind in ("emergency", "record", "bundle") if notice[kind]), None)
+    return "" if kind is None else f"{kind} {notice[kind]}"

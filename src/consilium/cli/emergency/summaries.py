@@ -41,7 +41,10 @@ InstitutionOption = Annotated[
 
 
 class CopyFile(msgspec.Struct, frozen=True):
-    """The signed entry of the institution's opening log, as the two clinicians who opened a summary keep it."""
+    """A signed entry from the institution's log of offline summary accesses.
+
+    The two clinicians who opened the summary keep this copy, so that either can report the access.
+    """
 
     entry: bytes
     institution_key: Hex32
@@ -70,25 +73,28 @@ async def key(
 
     Each holder's share is written to a file and encrypted to that holder's wallet. No other copy is kept.
     """
-    with remove_if_rejected(report, {"folder": str(folder)}) as written:
+    with remove_if_rejected(report, {"folder": str(folder)}) as written_paths:
 
-        def keep(made: bytes, parcels: Mapping[bytes, bytes]) -> None:
-            named = {f"{made.hex()[:8]}-{holder.hex()}.share": parcel for holder, parcel in parcels.items()}
-            written.extend(write_secrets(folder, named))
+        def write_shares(key_id: bytes, shares_by_holder: Mapping[bytes, bytes]) -> None:
+            shares_by_file_name = {
+                f"{key_id.hex()[:8]}-{holder.hex()}.share": share
+                for holder, share in shares_by_holder.items()
+            }
+            written_paths.extend(write_secrets(folder, shares_by_file_name))
 
-        made, parcels, done = await summaries.make_key(session, holders, keep)
+        key_id, shares_by_holder, commit_result = await summaries.make_key(session, holders, write_shares)
     return Answer(
         {
             "folder": str(folder),
-            "key": made.hex(),
-            "holders": [one.hex() for one in parcels],
-            **committed(done),
+            "key": key_id.hex(),
+            "holders": [holder.hex() for holder in shares_by_holder],
+            **committed(commit_result),
         },
-        f"emergency key {made.hex()}: {len(parcels)} shares in {folder}",
+        f"emergency key {key_id.hex()}: {len(shares_by_holder)} shares in {folder}",
     )
 
 
-def _payload(
+def _read_summary(
     file: Annotated[Path, argument("FILE", "The summary, such as a FHIR IPS.")],
 ) -> bytes:
     return read_bounded(file, SUMMARY_BYTES_MAX)
@@ -103,7 +109,7 @@ def _payload(
 @signed(by=anybody)
 async def place(
     session: Session,
-    payload: Annotated[bytes, Made(_payload)],
+    payload: Annotated[bytes, Made(_read_summary)],
     institution: InstitutionOption,
     at: Annotated[Target, option("--at DIR|URL", "The node of that institution.", parser=target)],
     patient: Annotated[
@@ -121,10 +127,12 @@ async def place(
     the previous one.
     """
     async with at.connect() as (vault, _):
-        made, done = await summaries.place(session, institution, payload, vault, patient=patient)
+        summary_id, commit_result = await summaries.place(
+            session, institution, payload, vault, patient=patient
+        )
     return Answer(
-        {"institution": institution.hex(), "summary": made.hex(), **committed(done)},
-        f"summary {made.hex()} is stored at {institution.hex()}",
+        {"institution": institution.hex(), "summary": summary_id.hex(), **committed(commit_result)},
+        f"summary {summary_id.hex()} is stored at {institution.hex()}",
     )
 
 
@@ -140,24 +148,24 @@ async def withdraw(session: Session, patient: options.Patient, institution: Inst
 
     The patient, a guardian, the managing organisation or the institution that stores it can sign.
     """
-    done = await summaries.withdraw(session, patient, institution)
+    commit_result = await summaries.withdraw(session, patient, institution)
     return Answer(
-        {"patient": patient.hex(), **committed(done)},
+        {"patient": patient.hex(), **committed(commit_result)},
         f"the summary of {patient.hex()} at {institution.hex()} is withdrawn",
     )
 
 
-def _free_for_two(text: str) -> Path:
-    out = Path(text)
-    require_free(out, _copy_beside(out))
-    return out
+def _parse_output_path(text: str) -> Path:
+    output_path = Path(text)
+    require_free(output_path, _log_copy_path(output_path))
+    return output_path
 
 
-def _copy_beside(out: Path) -> Path:
-    return out.with_name(f"{out.name}.opening")
+def _log_copy_path(output_path: Path) -> Path:
+    return output_path.with_name(f"{output_path.name}.opening")
 
 
-def _persons(
+def _load_key_holders(
     wallet_file: options.Wallet,
     share: Annotated[Path, option("--share FILE", "The first clinician's key share.")],
     licence: Annotated[bytes, option("--licence ID", "The first clinician's licence.", parser=_licence)],
@@ -171,12 +179,16 @@ def _persons(
     passphrase_file: options.PassphraseFile = None,
     second_passphrase_file: options.SecondPassphraseFile = None,
 ) -> tuple[Person, Person]:
-    def person(wallet: Wallet, who: bytes | None, licence: bytes, share: Path) -> Person:
-        return Person(wallet, who or wallet.identity, licence, read_bounded(share, SHARE_BYTES_MAX))
+    def load_holder(wallet: Wallet, identity_override: bytes | None, licence: bytes, share: Path) -> Person:
+        return Person(
+            wallet, identity_override or wallet.identity, licence, read_bounded(share, SHARE_BYTES_MAX)
+        )
 
     return (
-        person(open_wallet(wallet_file, passphrase_file), speaks_for, licence, share),
-        person(open_wallet(second_wallet, second_passphrase_file), second_as, second_licence, second_share),
+        load_holder(open_wallet(wallet_file, passphrase_file), speaks_for, licence, share),
+        load_holder(
+            open_wallet(second_wallet, second_passphrase_file), second_as, second_licence, second_share
+        ),
     )
 
 
@@ -194,8 +206,10 @@ async def open_(
     report: Report,
     patient: options.Patient,
     reason: Annotated[Reason, option("--reason", "The reason for emergency access.")],
-    persons: Annotated[tuple[Person, Person], Made(_persons)],
-    out: Annotated[Path, variant(options.OutFile, "The file to write the summary to.", parser=_free_for_two)],
+    persons: Annotated[tuple[Person, Person], Made(_load_key_holders)],
+    out: Annotated[
+        Path, variant(options.OutFile, "The file to write the summary to.", parser=_parse_output_path)
+    ],
 ) -> Answer:
     """Open a patient's emergency summary while the network has no quorum.
 
@@ -203,30 +217,39 @@ async def open_(
     the network recovers. Keep the copy of the log entry in FILE.opening: either holder can use it to report the
     opening too.
     """
-    opened = await summaries.open_offline(
+    opened_summary = await summaries.open_offline(
         session.rpc, session.chain_id, session.identity, patient, reason.value, persons, session.clock_ms
     )
-    entry, copy = opened.given.entry, _copy_beside(out)
-    told = {"emergency": entry.glass.hex(), "sequence": entry.sequence, "opened_ms": entry.opened_ms}
-    report.stands(told)
-    kept = {
-        "entry": codec.encode(entry),
-        "institution_key": opened.given.institution_key.hex(),
-        "signature": opened.given.signature.hex(),
+    log_entry, copy_path = opened_summary.given.entry, _log_copy_path(out)
+    opening_fields = {
+        "emergency": log_entry.glass.hex(),
+        "sequence": log_entry.sequence,
+        "opened_ms": log_entry.opened_ms,
     }
-    write_new(copy, msgspec.json.encode(kept), SECRET_MODE)
-    write_new(out, opened.payload, SECRET_MODE)
+    report.stands(opening_fields)
+    copy_content = {
+        "entry": codec.encode(log_entry),
+        "institution_key": opened_summary.given.institution_key.hex(),
+        "signature": opened_summary.given.signature.hex(),
+    }
+    write_new(copy_path, msgspec.json.encode(copy_content), SECRET_MODE)
+    write_new(out, opened_summary.payload, SECRET_MODE)
     return Answer(
-        {"file": str(out), "copy": str(copy), **told},
-        f"written to {out}; opening {entry.sequence} must be reported, and its log entry is in {copy}",
+        {"file": str(out), "copy": str(copy_path), **opening_fields},
+        f"written to {out}; opening {log_entry.sequence} must be reported, and its log entry is in {copy_path}",
     )
 
 
-def _copied(
+def _read_log_copy(
     copy: Annotated[Path, argument("OPENING", "The copy of the log entry (FILE.opening).")],
 ) -> Given:
-    given = read_json(copy, CopyFile)
-    return Given(b"", summaries.entry_from(given.entry), bytes(given.institution_key), bytes(given.signature))
+    copy_file = read_json(copy, CopyFile)
+    return Given(
+        b"",
+        summaries.entry_from(copy_file.entry),
+        bytes(copy_file.institution_key),
+        bytes(copy_file.signature),
+    )
 
 
 @app.command(
@@ -234,14 +257,14 @@ def _copied(
     epilog=example("consilium summaries report ada.summary.opening --node demo/node-1 --wallet lee.wallet"),
 )
 @signed(by=anybody)
-async def report_(session: Session, given: Annotated[Given, Made(_copied)]) -> Answer:
+async def report_(session: Session, given: Annotated[Given, Made(_read_log_copy)]) -> Answer:
     """Report the opening of a summary as one of its two key holders.
 
     The institution's node also does this automatically.
     """
     seen_ms = max(given.entry.opened_ms, await session.tip_ms())
-    done = await summaries.report(session, given, seen_ms)
+    commit_result = await summaries.report(session, given, seen_ms)
     return Answer(
-        {"emergency": given.entry.glass.hex(), **committed(done)},
+        {"emergency": given.entry.glass.hex(), **committed(commit_result)},
         f"opening {given.entry.sequence} is on the chain",
     )

@@ -38,7 +38,7 @@ IdArgument = Annotated[str, argument("ID", "The application's OAuth client_id.")
 
 
 @contextmanager
-def _clients(node: Path) -> Iterator[Clients]:
+def _open_clients(node: Path) -> Iterator[Clients]:
     from consilium.gateway.smart.client_registry import Clients
 
     with database_of(node) as database:
@@ -138,7 +138,7 @@ def add(
     ] = False,
 ) -> Answer:
     """Register a client application with a node's FHIR gateway. The change takes effect without a restart."""
-    is_address = keys.startswith(("http://", "https://"))
+    is_url = keys.startswith(("http://", "https://"))
     client = Client(
         id=identifier,
         name=name,
@@ -146,8 +146,8 @@ def add(
         launch=launch,
         scope=scope or (PATIENT_APP_SCOPE if for_patients else SERVICE_SCOPE if answers else STANDARD_SCOPE),
         purposes=tuple(purpose or (PATIENT_REQUEST if for_patients else "TREAT",)),
-        jwks=_public_keys(Path(keys)) if keys and not is_address else None,
-        jwks_url=keys if is_address else "",
+        jwks=_public_keys(Path(keys)) if keys and not is_url else None,
+        jwks_url=keys if is_url else "",
         answers=answers.hex() if answers else "",
         application=application.hex() if application else "",
         starts=opens,
@@ -159,7 +159,7 @@ def add(
         cds_issuer=cds_issuer,
         strict_search=strict_search,
     )
-    with _clients(node) as clients:
+    with _open_clients(node) as clients:
         clients.add(client)
     return Answer(describe_client(client), f"{client.name} is registered as {client.id}")
 
@@ -170,13 +170,13 @@ def list_(node: options.NodeFolder) -> Answer:
     """List the client applications that are registered with a node's FHIR gateway."""
     from consilium.node.services.gateway_registrations import list_clients
 
-    found = listing_of(node, "clients", list_clients)
+    clients = listing_of(node, "clients", list_clients)
     rows = [
         (client["id"], client["name"], client["kind"], client.get("scope", STANDARD_SCOPE))
-        for client in found
+        for client in clients
     ]
-    shown = table(f"{len(found)} applications", ("id", "name", "kind", "allowed scopes"), rows)
-    return Answer(found, shown)
+    client_table = table(f"{len(clients)} applications", ("id", "name", "kind", "allowed scopes"), rows)
+    return Answer(clients, client_table)
 
 
 @app.command("remove", epilog=example("consilium gateway clients remove growth --node demo/node-1"))
@@ -194,8 +194,8 @@ def remove(identifier: IdArgument, node: options.NodeFolder) -> Answer:
 def _public_keys(path: Path) -> dict[str, Any]:
     """Read and validate a JWK set. Raises `Refused` (`config.*`, `smart.bad_keys`)."""
     try:
-        found = msgspec.json.decode(read_bounded(path, JSON_BYTES_MAX), type=dict[str, Any])
+        jwk_set = msgspec.json.decode(read_bounded(path, JSON_BYTES_MAX), type=dict[str, Any])
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise Refused("smart.bad_keys", f"{path}: {error}") from None
-    key_set(found, str(path))
-    return found
+    key_set(jwk_set, str(path))
+    return jwk_set

@@ -58,27 +58,27 @@ def start(
     from consilium.gateway.app.endpoint_process import run_in_foreground
     from consilium.gateway.app.sidecar import SidecarConfig
 
-    chosen = target(str(node))
-    if chosen.config is None:
+    node_target = target(str(node))
+    if node_target.config is None:
         raise Refused(
             "cli.bad_value",
             f"{node}: give the node's folder instead, because this command needs the institution's wallet",
         )
-    beside = SidecarConfig(
-        chosen.config,
-        ceremony.read_genesis(chosen.config.genesis_path),
-        InstitutionWallet.of(chosen.config, wallet_of),
-        chosen,
+    sidecar_config = SidecarConfig(
+        node_target.config,
+        ceremony.read_genesis(node_target.config.genesis_path),
+        InstitutionWallet.of(node_target.config, wallet_of),
+        node_target,
         custodian_targets(custodian),
-        institution_targets(None, chosen),
-        {one.id: one.name for one in known_peers.of_folder(chosen.config)[0]},
+        institution_targets(None, node_target),
+        {known_name.id: known_name.name for known_name in known_peers.of_folder(node_target.config)[0]},
     )
 
-    def say(told: dict[str, Any]) -> None:
-        report.answer(Answer(told, "\n".join(f"{name}: {value}" for name, value in told.items())))
+    def print_fields(fields: dict[str, Any]) -> None:
+        report.answer(Answer(fields, "\n".join(f"{name}: {value}" for name, value in fields.items())))
 
     tune_garbage_collector()
-    run_in_foreground(beside, practitioner, say, stop_on_eof=stop_on_eof)
+    run_in_foreground(sidecar_config, practitioner, print_fields, stop_on_eof=stop_on_eof)
 
 
 @app.command("replace-key", epilog=example("consilium gateway replace-key --node demo/node-1"))

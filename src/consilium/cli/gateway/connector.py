@@ -71,42 +71,49 @@ def follow(
         if new_key is not None:
             report.answer(_generate_key(new_key))
             return
-        chosen = target(str(node)) if not status else None
-        config = node_config(node) if chosen is None or chosen.config is None else chosen.config
-        if chosen is None:
+        node_target = target(str(node)) if not status else None
+        config = (
+            node_config(node) if node_target is None or node_target.config is None else node_target.config
+        )
+        if node_target is None:
             report.answer(_status(config))
             return
-        source, tls = _source(config, url, client_id, key, group, opted_out)
+        source, tls = _build_source(config, url, client_id, key, group, opted_out)
 
         from consilium.gateway.app import connector_process
         from consilium.gateway.app.sidecar import SidecarConfig
 
-        beside = SidecarConfig(
+        sidecar_config = SidecarConfig(
             config,
             ceremony.read_genesis(config.genesis_path),
             InstitutionWallet.of(config, wallet_of),
-            chosen,
+            node_target,
             custodian_targets(custodian),
         )
         try:
-            changed = connector_process.follow(
-                beside, source, tls=tls, is_once=once, is_confirmed=confirm_gone
+            change_count = connector_process.follow(
+                sidecar_config, source, tls=tls, is_once=once, is_confirmed=confirm_gone
             )
-        except connector_process.ItemsOpen as done:
-            text = f"changes since the last run: {done.changed}"
-            value = {"url": source.base, "changed": done.changed, "review": done.waiting}
-            report.stands(value, lambda console: console.print(text))
+        except connector_process.ItemsOpen as items_open:
+            text = f"changes since the last run: {items_open.changed}"
+            json_output = {"url": source.base, "changed": items_open.changed, "review": items_open.waiting}
+            report.stands(json_output, lambda console: console.print(text))
             raise
         if once:
             report.answer(
-                Answer({"url": source.base, "changed": changed}, f"changes since the last run: {changed}")
+                Answer(
+                    {"url": source.base, "changed": change_count},
+                    f"changes since the last run: {change_count}",
+                )
             )
 
 
-def _source(
+def _build_source(
     config: Config, url: str, client_id: str, key: Path | None, group: str, opted_out: list[str] | None
 ) -> tuple[Source, ssl.SSLContext | None]:
-    """Combine the options with `[follow]`, which applies unless its `url` names another server.
+    """Build the connector's settings from the command's options and the `[follow]` section.
+
+    The section is ignored if its `url` names a different server from the command line.
 
     Raises:
         Refused: `config.*`, or `following.bad_source`, also if a configured patient list would be ignored.
@@ -116,8 +123,8 @@ def _source(
 
     section = config.follow
     if url and section.url and url.rstrip("/") != section.url.rstrip("/"):
-        for setting, given in (("opted_out", opted_out), ("group", group)):
-            if getattr(section, setting) and not given:
+        for setting, option_value in (("opted_out", opted_out), ("group", group)):
+            if getattr(section, setting) and not option_value:
                 raise Refused(
                     "following.bad_source",
                     f"`{setting}` in `[follow]` applies to {section.url}, not to {url}: omit the address, or give "
@@ -145,25 +152,25 @@ def _source(
     )
     if not section.ca_file:
         return source, None
-    path = config.folder / section.ca_file
+    ca_path = config.folder / section.ca_file
     try:
-        return source, ssl.create_default_context(cafile=path)
+        return source, ssl.create_default_context(cafile=ca_path)
     except (OSError, ssl.SSLError) as error:
-        raise Refused("following.bad_source", f"{path}: {error}") from None
+        raise Refused("following.bad_source", f"{ca_path}: {error}") from None
 
 
 def _generate_key(path: Path) -> Answer:
     from consilium.gateway.connector import keys
 
     try:
-        told = keys.public_set(keys.make(path))
+        public_key_set = keys.public_set(keys.make(path))
     except FileExistsError:
         raise Refused(
             "following.bad_source", f"{path} already exists: a key file is never overwritten"
         ) from None
     except OSError as error:
         raise Refused("following.bad_source", f"{path}: {error.strerror}") from None
-    return Answer(told, json.dumps(told, indent=1))
+    return Answer(public_key_set, json.dumps(public_key_set, indent=1))
 
 
 def _status(config: Config) -> Answer:
@@ -173,24 +180,29 @@ def _status(config: Config) -> Answer:
     from consilium.gateway.connector.status import statuses
 
     with open_database(config, wallet_of(config)) as database:
-        found = statuses(database)
-    rows = [(name, value) for one in found for name, value in _lines(one)]
-    return Answer(found, table(f"FHIR connectors: {len(found)}", ("what", ""), rows))
+        connector_statuses = statuses(database)
+    rows = [(name, value) for status in connector_statuses for name, value in _status_rows(status)]
+    return Answer(
+        connector_statuses, table(f"FHIR connectors: {len(connector_statuses)}", ("what", ""), rows)
+    )
 
 
-def _lines(one: dict[str, Any]) -> Iterator[tuple[str, str]]:
-    resources, trouble = one["resources"], one.get("trouble")
-    yield "server", one.get("url", "")
-    yield "follows", "yes" if one["runs"] else "no: start `consilium gateway follow`"
-    yield "last full sync", when(one["round_ms"]) if one.get("round_ms") else "not yet"
-    if trouble:
-        again = f"; next attempt at {when(trouble['again_ms'])}" if one["runs"] else ""
-        yield "waits", f"{trouble['code']}: {trouble['detail']}, since {when(trouble['since_ms'])}{again}"
-    yield "resources", ", ".join(f"{fate} {count}" for fate, count in resources.items()) or "none"
-    if one["review"]:
-        yield "open review items", f"{one['review']}: run `consilium review list`"
-    for what in ("types_left_out", "left_out"):
-        for name, why in one.get(what, {}).items():
-            yield "left out", f"{name}: {why}"
-    for old, kept in one.get("merged", {}).items():
-        yield "merged", f"{old} was merged into {kept}"
+def _status_rows(status: dict[str, Any]) -> Iterator[tuple[str, str]]:
+    resource_counts, problem = status["resources"], status.get("trouble")
+    yield "server", status.get("url", "")
+    yield "follows", "yes" if status["runs"] else "no: start `consilium gateway follow`"
+    yield "last full sync", when(status["round_ms"]) if status.get("round_ms") else "not yet"
+    if problem:
+        retry_text = f"; next attempt at {when(problem['again_ms'])}" if status["runs"] else ""
+        yield (
+            "waits",
+            f"{problem['code']}: {problem['detail']}, since {when(problem['since_ms'])}{retry_text}",
+        )
+    yield "resources", ", ".join(f"{outcome} {count}" for outcome, count in resource_counts.items()) or "none"
+    if status["review"]:
+        yield "open review items", f"{status['review']}: run `consilium review list`"
+    for field in ("types_left_out", "left_out"):
+        for name, reason in status.get(field, {}).items():
+            yield "left out", f"{name}: {reason}"
+    for old_id, surviving_id in status.get("merged", {}).items():
+        yield "merged", f"{old_id} was merged into {surviving_id}"

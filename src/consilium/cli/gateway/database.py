@@ -28,21 +28,23 @@ def database_of(folder: Path, wallet: Wallet | None = None) -> Database:
 
 
 def listing_of(
-    folder: Path, name: str, read: Callable[[Database], list[dict[str, Any]]]
+    folder: Path, listing_name: str, read_listing: Callable[[Database], list[dict[str, Any]]]
 ) -> list[dict[str, Any]]:
-    """Return the gateway's `clients` or `staff` from the database or, without its passphrase, from the running node.
+    """Return the gateway's `clients` or `staff` listing.
+
+    The listing comes from the database, or from the running node if the database's passphrase is not available.
 
     Raises:
         Refused: As `database_of`.
     """
     try:
         with database_of(folder) as database:
-            return read(database)
+            return read_listing(database)
     except Refused as refusal:
         if refusal.code != "cli.no_passphrase":
             raise
         try:
-            return asyncio.run(_ask_node(folder, name))
+            return asyncio.run(_ask_node(folder, listing_name))
         except Refused as failure:
             raise Refused(refusal.code, f"{refusal.detail}, or start the node ({failure.code})") from None
 
@@ -53,7 +55,7 @@ async def _ask_node(folder: Path, name: str) -> list[dict[str, Any]]:
 
 
 def require_in_backup(database: Database) -> None:
-    """Return once the backup target has the database's journaled changes, so that no restore can undo a removal.
+    """Wait until the database's latest changes are in the backup, so that a restore cannot undo a removal.
 
     Raises:
         Refused: `backup.not_shipped`.
@@ -67,7 +69,7 @@ def require_in_backup(database: Database) -> None:
     if not is_unrecorded and asyncio.run(wait_until_shipped(database)):
         return
     if config is None or not config.backup.target:
-        raise Refused("backup.not_shipped", "the node has not shipped it")
+        raise Refused("backup.not_shipped", "the node has not sent this change to the backup target")
     try:
         ship_once(config, database)  # The node is stopped, or its own attempts fail.
     except Refused as refusal:

@@ -1,4 +1,4 @@
-"""`consilium gateway init`: create the folder of a gateway that runs apart from its node."""
+"""`consilium gateway init`: create the folder of a gateway that runs on a different machine from its node."""
 
 from __future__ import annotations
 
@@ -76,16 +76,18 @@ def init(
     settings["custodian"]["wallet_file"] = WALLET_FILE
     settings["gateway"] |= {"node": node_url, "portal_urls": list(portal_address.addresses(config))}
     database_of(node).close()  # This checks the connection, and records the database's id.
-    copies = _copied_files(config, settings)
+    sources_by_name = _copied_files(config, settings)
     if node_ca is not None:
-        settings["gateway"]["node_ca_file"], copies[NODE_CA_FILE] = NODE_CA_FILE, node_ca
-    contents = {name: files.read_bounded(source, FILE_BYTES_MAX) for name, source in copies.items()}
+        settings["gateway"]["node_ca_file"], sources_by_name[NODE_CA_FILE] = NODE_CA_FILE, node_ca
+    contents_by_name = {
+        name: files.read_bounded(source, FILE_BYTES_MAX) for name, source in sources_by_name.items()
+    }
     with disk_errors.translate_disk_errors(folder), ExitStack() as on_failure:
         folder.mkdir(mode=0o700, parents=True)
         on_failure.callback(shutil.rmtree, folder, ignore_errors=True)
         if config.intake.patients_folder:
             (folder / WALLETS_FOLDER).mkdir(mode=0o700)
-        for name, content in contents.items():
+        for name, content in contents_by_name.items():
             files.write_atomically(folder / name, content, files.SECRET_MODE)
         write_config(folder / CONFIG_FILE, settings, config.p2p.peers)
         on_failure.pop_all()
@@ -101,7 +103,7 @@ def _require_shareable(config: Config) -> None:
     if not config.database.url:
         raise Refused(
             "config.invalid_value",
-            "[database] url: gateways on other machines need PostgreSQL. Move there with `consilium database copy`",
+            "[database] url: gateways on other machines need PostgreSQL. Migrate with `consilium database copy`",
         )
     if not config.gateway.url:
         raise Refused(
@@ -122,22 +124,22 @@ def _changed_keys(section: msgspec.Struct) -> dict[str, Any]:
 
 def _copied_files(config: Config, settings: dict[str, dict[str, Any]]) -> dict[str, Path]:
     """Map the names of the gateway's files to their sources, and point the settings at those names."""
-    copies = {
+    sources_by_name = {
         NodeSection().genesis_file: config.genesis_path,
         RpcSection().token_file: config.token_path,
         WALLET_FILE: wallet_path(config),
         ID_FILE: config.folder / ID_FILE,
     }
     if (config.folder / CARD_FILE).exists():
-        copies[CARD_FILE] = config.folder / CARD_FILE
+        sources_by_name[CARD_FILE] = config.folder / CARD_FILE
     for section, keys in FILE_KEYS.items():
         for key in keys:
             if source := settings[section].get(key):
                 settings[section][key] = name = f"{section}.{key}"
-                copies[name] = config.folder / source
-    if (wallets := wallet_folder.folder_of(config)) is not None:
+                sources_by_name[name] = config.folder / source
+    if (wallets_folder := wallet_folder.folder_of(config)) is not None:
         wallet_folder.create_folder(config)
         settings["intake"]["patients_folder"] = WALLETS_FOLDER
-        if (passphrase := wallets / wallet_folder.PASSPHRASE_FILE).exists():
-            copies[f"{WALLETS_FOLDER}/{passphrase.name}"] = passphrase
-    return copies
+        if (passphrase_path := wallets_folder / wallet_folder.PASSPHRASE_FILE).exists():
+            sources_by_name[f"{WALLETS_FOLDER}/{passphrase_path.name}"] = passphrase_path
+    return sources_by_name

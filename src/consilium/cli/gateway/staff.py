@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from consilium.gateway.applications.roles import StaffRoles
     from consilium.gateway.smart.store import Person, Store
 
-RENEWED_AT_ONCE: Final = 16
+RENEWAL_BATCH_SIZE: Final = 16
 
 app = group()
 
@@ -39,7 +39,7 @@ SubjectArgument = Annotated[str, argument("SUBJECT", "The user's subject id in t
 
 
 @contextmanager
-def _logins(node: Path, wallet: Wallet | None = None) -> Iterator[Store]:
+def _open_logins(node: Path, wallet: Wallet | None = None) -> Iterator[Store]:
     from consilium.gateway.smart.store import Store
 
     with database_of(node, wallet) as database:
@@ -58,10 +58,10 @@ def _require_declared(roles: Sequence[str]) -> None:
     from consilium.gateway.applications.roles import declared_roles
     from consilium.gateway.oversight.routes import with_built_in
 
-    known = declared_roles(with_built_in(plugins.routes()))
+    valid_roles = declared_roles(with_built_in(plugins.routes()))
     for name in roles:
-        if name not in known:
-            raise Refused("cli.bad_value", f"{name} is not a role; the roles are {', '.join(known)}")
+        if name not in valid_roles:
+            raise Refused("cli.bad_value", f"{name} is not a role; the roles are {', '.join(valid_roles)}")
 
 
 @app.command("add", epilog=example("consilium gateway staff add grace 9f3e… --node demo/node-1"))
@@ -80,8 +80,11 @@ async def add(
 ) -> Answer:
     """Map a login at the FHIR gateway to a practitioner, replacing any earlier mapping."""
     _require_declared(role or ())
-    known = await session.identity_of(practitioner)
-    if known.kind != identity.PRACTITIONER or known.sponsor != session.identity:
+    practitioner_identity = await session.identity_of(practitioner)
+    if (
+        practitioner_identity.kind != identity.PRACTITIONER
+        or practitioner_identity.sponsor != session.identity
+    ):
         raise Refused("identity.not_the_sponsor", practitioner.hex())
     folder = folder_of(chosen)
     if folder is None:
@@ -90,17 +93,17 @@ async def add(
             "give the node's folder instead of its address, because it names the database that holds the logins",
         )
 
-    def put() -> None:
+    def save_login() -> None:
         from consilium.gateway.smart.store import Person
 
-        with _logins(folder, session.wallet) as store:
+        with _open_logins(folder, session.wallet) as store:
             store.put_person(Person(subject, practitioner, name))
             if role:
                 _roles(store).assign(practitioner, role)
         if name:
             note_name(chosen, practitioner, name)
 
-    await asyncio.to_thread(put)
+    await asyncio.to_thread(save_login)
     return Answer(
         {"subject": subject, "practitioner": practitioner.hex()}, f"{subject} is {practitioner.hex()}"
     )
@@ -120,14 +123,17 @@ def set_roles(
     if roles and none:
         raise Refused("cli.bad_value", "give either roles or --none")
     _require_declared(roles or ())
-    with _logins(node) as store:
+    with _open_logins(node) as store:
         if (person := store.person(subject)) is None:
             raise Refused("smart.unknown_person", f"the gateway has no login named {subject}")
         if roles or none:
             _roles(store).assign(person.practitioner, roles or ())
             require_in_backup(store.database)
-        held = _roles(store).of(person.practitioner)
-    return Answer({"subject": subject, "roles": held}, f"{subject} has {', '.join(held) or 'no role'}")
+        assigned_roles = _roles(store).of(person.practitioner)
+    return Answer(
+        {"subject": subject, "roles": assigned_roles},
+        f"{subject} has {', '.join(assigned_roles) or 'no role'}",
+    )
 
 
 @app.command("renew", epilog=example("consilium gateway staff renew --node demo/node-1"))
@@ -139,28 +145,30 @@ async def renew(session: Session, chosen: Node) -> Answer:
     """
     from consilium.gateway.smart.staff_keys import renew_keys
 
-    def everybody() -> list[Person]:
-        with _logins(config_of(chosen).folder, session.wallet) as store:
+    def load_people() -> list[Person]:
+        with _open_logins(config_of(chosen).folder, session.wallet) as store:
             return store.people()
 
-    people, failures = await asyncio.to_thread(everybody), []
-    for start in range(0, len(people), RENEWED_AT_ONCE):
+    people, failures = await asyncio.to_thread(load_people), []
+    for start in range(0, len(people), RENEWAL_BATCH_SIZE):
         batch = {
-            one.practitioner: one
-            for one in sorted(people[start : start + RENEWED_AT_ONCE], key=lambda one: bool(one.sealed))
+            person.practitioner: person
+            for person in sorted(
+                people[start : start + RENEWAL_BATCH_SIZE], key=lambda person: bool(person.sealed)
+            )
         }
-        results = await asyncio.gather(
-            *(renew_keys(session, one) for one in batch.values()), return_exceptions=True
+        outcomes = await asyncio.gather(
+            *(renew_keys(session, person) for person in batch.values()), return_exceptions=True
         )
-        for person, result in zip(batch.values(), results, strict=True):
-            if isinstance(result, Refused) and result.code != "keys.not_replaced":
-                failures.append(f"{person.subject}: {result}")
-            elif result is not None:
-                raise result
+        for person, error in zip(batch.values(), outcomes, strict=True):
+            if isinstance(error, Refused) and error.code != "keys.not_replaced":
+                failures.append(f"{person.subject}: {error}")
+            elif error is not None:
+                raise error
     if failures:
         raise Refused(
             "keys.unfinished",
-            f"{len(failures)} of {len(people)} people; {'; '.join(failures[:RENEWED_AT_ONCE])}",
+            f"{len(failures)} of {len(people)} people; {'; '.join(failures[:RENEWAL_BATCH_SIZE])}",
         )
     return Answer(
         {"people": len(people)}, f"the stored keys of {len(people)} people are revoked: restart the gateways"
@@ -188,7 +196,7 @@ def remove(subject: SubjectArgument, node: options.NodeFolder) -> Answer:
         store = Store(database, wall_ms)
         if (person := store.person(subject)) is None or not store.forget_person(subject):
             raise Refused("smart.unknown_person", f"the gateway has no login named {subject}")
-        if all(one.practitioner != person.practitioner for one in store.people()):
+        if all(other_person.practitioner != person.practitioner for other_person in store.people()):
             _roles(store).assign(person.practitioner, ())
         require_in_backup(database)
     return Answer({"subject": subject}, f"{subject} can no longer log in")

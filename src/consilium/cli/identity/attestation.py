@@ -1,4 +1,4 @@
-"""`consilium attestation`: co-sign an operation on a different computer from the sender's."""
+"""`consilium attestation`: co-sign an operation when the co-signer and the sender use different computers."""
 
 from __future__ import annotations
 
@@ -25,20 +25,20 @@ app = group()
 DraftArgument = Annotated[Path, argument("DRAFT", "The file that --draft wrote.")]
 
 
-def _raw(draft_file: Path) -> bytes:
+def _read_draft_bytes(draft_file: Path) -> bytes:
     return read_edited(draft_file, attestation.DRAFT_BYTES_MAX)
 
 
-def _read(draft_file: DraftArgument) -> Draft:
-    return attestation.draft_from_json(_raw(draft_file))
+def _read_draft(draft_file: DraftArgument) -> Draft:
+    return attestation.draft_from_json(_read_draft_bytes(draft_file))
 
 
-def _value(draft: Draft) -> dict[str, Any]:
-    signed = draft.attestation
+def _draft_json(draft: Draft) -> dict[str, Any]:
+    co_signature = draft.attestation
     return {
         "operation": draft.operation,
         "sender": bytes(draft.sender).hex(),
-        "signed_by": None if signed is None else bytes(signed.identity).hex(),
+        "signed_by": None if co_signature is None else bytes(co_signature.identity).hex(),
         "words": attestation.describe_draft(draft),
     }
 
@@ -47,8 +47,8 @@ def _value(draft: Draft) -> dict[str, Any]:
 @reported
 def show(draft_file: DraftArgument) -> Answer:
     """Describe a draft operation, its sender and its co-signer. No node is needed."""
-    value = _value(_read(draft_file))
-    return Answer(value, "\n".join(value["words"]))
+    json_output = _draft_json(_read_draft(draft_file))
+    return Answer(json_output, "\n".join(json_output["words"]))
 
 
 @app.command("sign", epilog=example("consilium attestation sign mandate.draft --wallet court.wallet"))
@@ -60,20 +60,20 @@ def sign(
     passphrase_file: options.PassphraseFile = None,
 ) -> Answer:
     """Co-sign a draft as a witness, second clinician or countersigner. Read it with `show` first."""
-    raw = _raw(draft_file)
+    raw = _read_draft_bytes(draft_file)
     draft = attestation.draft_from_json(raw)
-    signed = attestation.sign_draft(draft, open_wallet(wallet_file, passphrase_file), speaks_for)
-    write_over(draft_file, with_unknown(raw, attestation.draft_to_json(signed)))
-    value = {"file": str(draft_file), **_value(signed)}
-    return Answer(value, "\n".join([*value["words"], f"{draft_file} is signed"]))
+    signed_draft = attestation.sign_draft(draft, open_wallet(wallet_file, passphrase_file), speaks_for)
+    write_over(draft_file, with_unknown(raw, attestation.draft_to_json(signed_draft)))
+    json_output = {"file": str(draft_file), **_draft_json(signed_draft)}
+    return Answer(json_output, "\n".join([*json_output["words"], f"{draft_file} is signed"]))
 
 
 @app.command("submit", epilog=example("consilium attestation submit mandate.draft --node demo/node-3"))
 @signed(by=anybody)
-async def submit(session: Session, draft: Annotated[Draft, Made(_read)]) -> Answer:
+async def submit(session: Session, draft: Annotated[Draft, Made(_read_draft)]) -> Answer:
     """Submit a co-signed draft as its sender."""
-    done = await attestation.submit_draft(session, draft)
+    commit_result = await attestation.submit_draft(session, draft)
     return Answer(
-        {**committed(done), "operation": draft.operation},
-        f"{draft.operation} is committed, at height {done.height}",
+        {**committed(commit_result), "operation": draft.operation},
+        f"{draft.operation} is committed, at height {commit_result.height}",
     )

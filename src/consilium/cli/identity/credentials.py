@@ -53,15 +53,16 @@ class ProofFile(msgspec.Struct, frozen=True):
 
 
 class KeyBinding(NamedTuple):
-    """The key to bind a credential to: a local wallet, or a proof signed elsewhere with the credential id that it
-    names.
+    """The key to which a credential is bound.
+
+    `holder` is either a local wallet or a proof that was signed elsewhere. A proof also fixes the `credential` id.
     """
 
     holder: Wallet | Holder
     credential: bytes | None = None
 
 
-def _bound(
+def _load_key_binding(
     subject: SubjectOption,
     holder_wallet: Annotated[
         Path | None,
@@ -83,10 +84,10 @@ def _bound(
         return KeyBinding(open_wallet(holder_wallet, holder_passphrase_file))
     if proof_file is None:
         return None
-    given = read_json(proof_file, ProofFile)
-    if given.subject != subject:
-        raise Refused("cli.bad_value", f"{proof_file} was signed for {given.subject.hex()}")
-    return KeyBinding(Holder(bytes(given.holder), bytes(given.proof)), bytes(given.credential))
+    proof = read_json(proof_file, ProofFile)
+    if proof.subject != subject:
+        raise Refused("cli.bad_value", f"{proof_file} was signed for {proof.subject.hex()}")
+    return KeyBinding(Holder(bytes(proof.holder), bytes(proof.proof)), bytes(proof.credential))
 
 
 @app.command(
@@ -101,7 +102,7 @@ async def issue(
     session: Session,
     subject: SubjectOption,
     until: options.Until,
-    bound: Annotated[KeyBinding | None, Made(_bound)],
+    bound: Annotated[KeyBinding | None, Made(_load_key_binding)],
     kind: Annotated[CredentialKind, option("--kind", "The kind of credential.")] = CredentialKind.licence,
 ) -> Answer:
     """Issue a credential as the node's institution, which must be an issuer and not the subject's employer.
@@ -109,14 +110,14 @@ async def issue(
     For break-glass access, a licence must be bound to a key that only its holder controls. Verify the holder's
     identity first.
     """
-    holder, known_as = (None, None) if bound is None else bound
-    credential, done = await credentialing.issue(
-        session, subject, kind.value, until, holder=holder, identifier=known_as
+    holder, proof_credential_id = (None, None) if bound is None else bound
+    credential, commit_result = await credentialing.issue(
+        session, subject, kind.value, until, holder=holder, identifier=proof_credential_id
     )
     return Answer(
         {
             "credential": credential.hex(),
-            **committed(done),
+            **committed(commit_result),
             "subject": subject.hex(),
             "kind": kind.value,
             "bound": bound is not None,
@@ -141,13 +142,13 @@ async def prove(
 ) -> Answer:
     """Write a proof of key possession, which an issuer needs to bind a new credential to your key."""
     credential, subject = new_id(), session.identity
-    made = credentialing.prove_holder(session.chain_id, issuer, credential, session.wallet, subject)
+    holder_proof = credentialing.prove_holder(session.chain_id, issuer, credential, session.wallet, subject)
     proof = {
         "credential": credential.hex(),
         "issuer": issuer.hex(),
         "subject": subject.hex(),
-        "holder": made.key.hex(),
-        "proof": made.proof.hex(),
+        "holder": holder_proof.key.hex(),
+        "proof": holder_proof.proof.hex(),
     }
     write_json(out, proof)
     return Answer({"file": str(out), **proof}, f"{out}: send this file to {issuer.hex()}")
@@ -157,10 +158,10 @@ async def prove(
 @signed(by=institution)
 async def revoke(session: Session, credential: CredentialArgument) -> Answer:
     """Revoke a credential that the node's institution issued. It becomes invalid immediately."""
-    done = await credentialing.revoke(session, credential)
+    commit_result = await credentialing.revoke(session, credential)
     return Answer(
-        {"credential": credential.hex(), **committed(done)},
-        f"credential {credential.hex()} is revoked, at height {done.height}",
+        {"credential": credential.hex(), **committed(commit_result)},
+        f"credential {credential.hex()} is revoked, at height {commit_result.height}",
     )
 
 
@@ -168,17 +169,17 @@ async def revoke(session: Session, credential: CredentialArgument) -> Answer:
 @unsigned
 async def show(session: Session, credential: CredentialArgument) -> Answer:
     """Show a credential's issuer, subject, expiry, bound key and revocation status."""
-    found = await session.state(CREDENTIALS, credential)
-    if found is None:
+    credential_state = await session.state(CREDENTIALS, credential)
+    if credential_state is None:
         raise Refused("credential.unknown", credential.hex())
-    value = {
+    json_output = {
         "credential": credential.hex(),
-        "kind": found.kind,
-        "issuer": found.issuer.hex(),
-        "subject": found.subject.hex(),
-        "issued_ms": found.issued_ms,
-        "not_after_ms": found.not_after,
-        "revoked_ms": found.revoked_ms,
-        "holder": None if found.holder is None else found.holder.hex(),
+        "kind": credential_state.kind,
+        "issuer": credential_state.issuer.hex(),
+        "subject": credential_state.subject.hex(),
+        "issued_ms": credential_state.issued_ms,
+        "not_after_ms": credential_state.not_after,
+        "revoked_ms": credential_state.revoked_ms,
+        "holder": None if credential_state.holder is None else credential_state.holder.hex(),
     }
-    return Answer(value, sheet(credential.hex(), value.items()))
+    return Answer(json_output, sheet(credential.hex(), json_output.items()))

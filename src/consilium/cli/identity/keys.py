@@ -81,14 +81,14 @@ def create(
     """
     if out.exists():
         raise Refused("wallet.exists", f"{out} exists")
-    secret = passphrase(passphrase_file, f"the new wallet {out}", confirm=True)
+    new_passphrase = passphrase(passphrase_file, f"the new wallet {out}", confirm=True)
     try:
         wallet = Wallet.create(label or role.value, role.value)
     except ValueError as error:
         raise Refused("cli.bad_value", str(error)) from None
-    wallets.save(wallet, out, secret)
-    value = {"file": str(out), **_public(wallet)}
-    return Answer(value, sheet(str(out), value.items()))
+    wallets.save(wallet, out, new_passphrase)
+    json_output = {"file": str(out), **_public_fields(wallet)}
+    return Answer(json_output, sheet(str(out), json_output.items()))
 
 
 @app.command("show", epilog=example("consilium keys show ada.wallet"))
@@ -98,15 +98,21 @@ def show(
 ) -> Answer:
     """Show a wallet's identity, did:key and public keys."""
     wallet = open_wallet(file, passphrase_file)
-    value = {"file": str(file), "label": wallet.label, "role": wallet.role, **_public(wallet)}
-    value["compartments"] = [
-        {"compartment": kept.compartment.hex(), "epoch": kept.epoch} for kept in wallet.compartments
+    json_output = {"file": str(file), "label": wallet.label, "role": wallet.role, **_public_fields(wallet)}
+    json_output["compartments"] = [
+        {"compartment": compartment_key.compartment.hex(), "epoch": compartment_key.epoch}
+        for compartment_key in wallet.compartments
     ]
-    rows = [(name, item if isinstance(item, str) else len(item)) for name, item in value.items()]
-    return Answer(value, sheet(str(file), rows))
+    rows = [
+        (name, field_value if isinstance(field_value, str) else len(field_value))
+        for name, field_value in json_output.items()
+    ]
+    return Answer(json_output, sheet(str(file), rows))
 
 
-def _newcomer(wallet_file: options.Wallet, passphrase_file: options.PassphraseFile = None) -> Wallet:
+def _open_wallet_to_enrol(
+    wallet_file: options.Wallet, passphrase_file: options.PassphraseFile = None
+) -> Wallet:
     return open_wallet(wallet_file, passphrase_file)
 
 
@@ -117,7 +123,7 @@ def _newcomer(wallet_file: options.Wallet, passphrase_file: options.PassphraseFi
 @signed(by=institution)
 async def enrol(
     session: Session,
-    newcomer: Annotated[Wallet, Made(_newcomer)],
+    newcomer: Annotated[Wallet, Made(_open_wallet_to_enrol)],
     role: Annotated[Role, option("--role", "patient, practitioner or application.")],
     name: Annotated[
         str, option("--name NAME", "The practitioner's name as patients see it (see `consilium staff name`).")
@@ -133,12 +139,12 @@ async def enrol(
             "contract.founding_only",
             "institutions cannot be enrolled with this command: they are created in the genesis",
         )
-    who = (await records.enrol(session, role.value, newcomer)).hex()  # type: ignore[arg-type]
+    identity_hex = (await records.enrol(session, role.value, newcomer)).hex()  # type: ignore[arg-type]
     if name:
         await asyncio.to_thread(note_name, chosen, newcomer.identity, name)
     return Answer(
-        {"identity": who, "did": newcomer.did, "role": role.value},
-        f"{role.value} {who} is enrolled",
+        {"identity": identity_hex, "did": newcomer.did, "role": role.value},
+        f"{role.value} {identity_hex} is enrolled",
     )
 
 
@@ -157,42 +163,44 @@ def deliver(
 ) -> Answer:
     """Send the key shares of a patient's compartments from the wallet to their custodians. It is safe to repeat.
 
-    If a key was re-shared and too few of its shares are left, the custodians repair it from these within a minute.
+    If a key was re-shared and too few of its shares are left, the custodians use these to repair it within a minute.
     """
-    chosen = target(node)
+    node_target = target(node)
     targets = custodian_targets(custodian)
-    patient = open_wallet(wallet_file, passphrase_file)
-    whose = speaks_for or patient.identity
-    served = asyncio.run(_deliver(report, chosen, targets, patient, whose))
-    said = f"{len(served)} custodians have their key shares"
-    return Answer(_served(whose, served), said)
+    patient_wallet = open_wallet(wallet_file, passphrase_file)
+    patient_id = speaks_for or patient_wallet.identity
+    delivered_to = asyncio.run(_deliver(report, node_target, targets, patient_wallet, patient_id))
+    message = f"{len(delivered_to)} custodians have their key shares"
+    return Answer(_delivery_json(patient_id, delivered_to), message)
 
 
 async def _deliver(
-    report: Report, chosen: Target, targets: Sequence[Target], patient: Wallet, whose: bytes
+    report: Report, node_target: Target, targets: Sequence[Target], patient_wallet: Wallet, patient_id: bytes
 ) -> list[bytes]:
-    served: list[bytes] = []
-    silent: list[Refused] = []
+    delivered_to: list[bytes] = []
+    connection_errors: list[Refused] = []
     async with (
-        chosen.connect() as (rpc, genesis),
-        custodians(rpc, targets, silent=silent) as known,
+        node_target.connect() as (rpc, genesis),
+        custodians(rpc, targets, silent=connection_errors) as connected_custodians,
     ):
-        session = Session(rpc, genesis, patient, sender=whose)
-        for institution, custodian in {one.institution: one.rpc for one in known}.items():
-            await records.deliver_shares(session, patient, {institution: custodian})
-            served.append(institution)
-            report.stands(_served(whose, served))
-    if silent:
-        told = f"{silent[0].detail}; {len(served)} others have their shares"
-        raise Refused(silent[0].code, told)
-    return served
+        session = Session(rpc, genesis, patient_wallet, sender=patient_id)
+        for institution, custodian_rpc in {
+            connection.institution: connection.rpc for connection in connected_custodians
+        }.items():
+            await records.deliver_shares(session, patient_wallet, {institution: custodian_rpc})
+            delivered_to.append(institution)
+            report.stands(_delivery_json(patient_id, delivered_to))
+    if connection_errors:
+        detail = f"{connection_errors[0].detail}; {len(delivered_to)} other custodians have their shares"
+        raise Refused(connection_errors[0].code, detail)
+    return delivered_to
 
 
-def _served(patient: bytes, custodians: Sequence[bytes]) -> dict[str, Any]:
-    return {"patient": patient.hex(), "custodians": [one.hex() for one in custodians]}
+def _delivery_json(patient: bytes, custodians: Sequence[bytes]) -> dict[str, Any]:
+    return {"patient": patient.hex(), "custodians": [custodian_id.hex() for custodian_id in custodians]}
 
 
-def _asked(
+def _did_from_options(
     did: Annotated[
         str | None, option("--did DID", "did:consilium:…, or the did:key of a signing key.")
     ] = None,
@@ -210,25 +218,29 @@ def _asked(
 
 @app.command("resolve", epilog=example("consilium keys resolve --node demo/node-0 --wallet ada.wallet"))
 @unsigned
-async def resolve(session: Session, did: Annotated[str, Made(_asked)]) -> Answer:
+async def resolve(session: Session, did: Annotated[str, Made(_did_from_options)]) -> Answer:
     """Show an identity's DID document, with its active keys and their uses."""
-    value = await session.rpc.resolve(did)
-    return Answer(value, JSON.from_data(value))
+    did_document = await session.rpc.resolve(did)
+    return Answer(did_document, JSON.from_data(did_document))
 
 
-def _owner(node: Node, wallet_file: options.Wallet, passphrase_file: options.PassphraseFile = None) -> Signer:
+def _wallet_signer(
+    node: Node, wallet_file: options.Wallet, passphrase_file: options.PassphraseFile = None
+) -> Signer:
     return Signer(open_wallet(wallet_file, passphrase_file))
 
 
 @app.command("classes", epilog=example("consilium keys classes --node demo/node-0 --wallet ada.wallet"))
-@signed(by=_owner)
+@signed(by=_wallet_signer)
 async def classes(session: Session) -> Answer:
     """Show the sensitivity category of each of a patient's compartments. This needs the patient's wallet."""
-    known = await records.class_map_from(session, session.wallet)
-    entries = sorted(known.entries, key=lambda one: one.class_code)
-    value = [{"class": NAMES[one.class_code], "compartment": one.compartment.hex()} for one in entries]
-    rows = [(one["class"], one["compartment"]) for one in value]
-    return Answer(value, table("Compartments", ("class", "compartment"), rows))
+    class_map = await records.class_map_from(session, session.wallet)
+    entries = sorted(class_map.entries, key=lambda entry: entry.class_code)
+    json_output = [
+        {"class": NAMES[entry.class_code], "compartment": entry.compartment.hex()} for entry in entries
+    ]
+    rows = [(compartment["class"], compartment["compartment"]) for compartment in json_output]
+    return Answer(json_output, table("Compartments", ("class", "compartment"), rows))
 
 
 @app.command("words", epilog=example("consilium keys words ada.wallet"))
@@ -237,8 +249,8 @@ def words(
     file: Annotated[Path, argument("FILE", "The wallet.")], passphrase_file: options.PassphraseFile = None
 ) -> Answer:
     """Print a wallet's 24 recovery words to write down. Anyone who has them controls the identity."""
-    said = words_of(open_wallet(file, passphrase_file))
-    return Answer({"words": said}, said)
+    recovery_words = words_of(open_wallet(file, passphrase_file))
+    return Answer({"words": recovery_words}, recovery_words)
 
 
 @app.command(
@@ -262,28 +274,36 @@ def restore(
     """Restore a wallet from its recovery words and the chain. It never overwrites a file."""
     if out.exists():
         raise Refused("wallet.exists", f"{out} exists")
-    said = secret_words(words_file)
-    secret = passphrase(passphrase_file, f"the new wallet {out}", confirm=True)
-    found, pseudonyms = asyncio.run(_restore(target(node), said, label))
-    wallets.save(found.wallet, out, secret)
-    value = {
+    recovery_words = secret_words(words_file)
+    new_passphrase = passphrase(passphrase_file, f"the new wallet {out}", confirm=True)
+    restored_identity, pseudonyms = asyncio.run(_restore(target(node), recovery_words, label))
+    wallets.save(restored_identity.wallet, out, new_passphrase)
+    json_output = {
         "file": str(out),
-        **_public(found.wallet),
-        "enrolled": found.known,
+        **_public_fields(restored_identity.wallet),
+        "enrolled": restored_identity.known,
         "pseudonyms": [
-            {"institution": one.institution.hex(), "identity": one.wallet.identity.hex()}
-            for one in pseudonyms
+            {
+                "institution": derived_pseudonym.institution.hex(),
+                "identity": derived_pseudonym.wallet.identity.hex(),
+            }
+            for derived_pseudonym in pseudonyms
         ],
     }
-    rows = [(name, item if isinstance(item, str) else str(item)) for name, item in value.items()]
-    return Answer(value, sheet(str(out), rows))
+    rows = [
+        (name, field_value if isinstance(field_value, str) else str(field_value))
+        for name, field_value in json_output.items()
+    ]
+    return Answer(json_output, sheet(str(out), rows))
 
 
-async def _restore(chosen: Target, said: str, label: str) -> tuple[Restored, list[Pseudonym]]:
-    async with chosen.connect() as (rpc, genesis):
-        found = await recover(rpc, said, label)
+async def _restore(node_target: Target, recovery_words: str, label: str) -> tuple[Restored, list[Pseudonym]]:
+    async with node_target.connect() as (rpc, genesis):
+        restored_identity = await recover(rpc, recovery_words, label)
         institutions = await institutions_of(rpc)
-        return found, await discover(rpc, found.wallet, genesis.chain_id, institutions)
+        return restored_identity, await discover(
+            rpc, restored_identity.wallet, genesis.chain_id, institutions
+        )
 
 
 @app.command(
@@ -309,21 +329,21 @@ def as_pseudonym(
     """Derive a pseudonymous wallet for use at one institution. Only you can link it to your other identities."""
     if out.exists():
         raise Refused("wallet.exists", f"{out} exists")
-    chosen = target(node)
-    at = where or chosen.institution().identity
+    node_target = target(node)
+    institution_id = where or node_target.institution().identity
     wallet = open_wallet(wallet_file, passphrase_file)
-    derived = pseudonym(wallet, asyncio.run(_chain_id(chosen)), at)
-    wallets.save(derived, out, passphrase(passphrase_file, f"the new wallet {out}", confirm=True))
-    value = {"file": str(out), "institution": at.hex(), **_public(derived)}
-    return Answer(value, sheet(str(out), value.items()))
+    pseudonym_wallet = pseudonym(wallet, asyncio.run(_chain_id(node_target)), institution_id)
+    wallets.save(pseudonym_wallet, out, passphrase(passphrase_file, f"the new wallet {out}", confirm=True))
+    json_output = {"file": str(out), "institution": institution_id.hex(), **_public_fields(pseudonym_wallet)}
+    return Answer(json_output, sheet(str(out), json_output.items()))
 
 
-async def _chain_id(chosen: Target) -> bytes:
-    async with chosen.connect() as (_, genesis):
+async def _chain_id(node_target: Target) -> bytes:
+    async with node_target.connect() as (_, genesis):
         return genesis.chain_id
 
 
-def _added(
+def _open_new_wallet(
     new_wallet: Annotated[Path, option("--new-wallet FILE", "The wallet whose key to add.")],
     new_passphrase_file: Annotated[
         Path | None, option("--new-passphrase-file FILE", "A file with the new wallet's passphrase.")
@@ -337,11 +357,14 @@ def _added(
     epilog=example("consilium keys add --node demo/node-0 --wallet lee.wallet --new-wallet card.wallet"),
 )
 @signed(by=anybody)
-async def add(session: Session, newcomer: Annotated[Wallet, Made(_added)]) -> Answer:
+async def add(session: Session, newcomer: Annotated[Wallet, Made(_open_new_wallet)]) -> Answer:
     """Authorise another wallet's key to sign for your identity. To use it, pass `--wallet NEW --as ID`."""
-    done = await identity.add_key(session, newcomer)
-    key, who = newcomer.signing.public.hex(), session.identity.hex()
-    return Answer({"key": key, "identity": who, **committed(done)}, f"key {key} can now sign for {who}")
+    commit_result = await identity.add_key(session, newcomer)
+    key, identity_hex = newcomer.signing.public.hex(), session.identity.hex()
+    return Answer(
+        {"key": key, "identity": identity_hex, **committed(commit_result)},
+        f"key {key} can now sign for {identity_hex}",
+    )
 
 
 @app.command("revoke", epilog=example("consilium keys revoke 3a… --node demo/node-0 --wallet lee.wallet"))
@@ -351,8 +374,8 @@ async def revoke(
     key: Annotated[bytes, argument("KEY", "One of the signer's keys.", parser=digits(KEY_BYTES, "a key"))],
 ) -> Answer:
     """Permanently revoke one of the signer's own keys. The last key cannot be revoked."""
-    done = await identity.revoke_key(session, key)
-    return Answer({"key": key.hex(), **committed(done)}, f"key {key.hex()} is revoked")
+    commit_result = await identity.revoke_key(session, key)
+    return Answer({"key": key.hex(), **committed(commit_result)}, f"key {key.hex()} is revoked")
 
 
 @app.command(
@@ -374,39 +397,43 @@ def renew(
     Existing records stay with their custodians under the old key. The custodians that you name receive their new
     shares immediately; use `consilium keys deliver` for the others.
     """
-    chosen, which = target(node), identifier("a compartment's id")(compartment)
+    node_target, compartment_id = target(node), identifier("a compartment's id")(compartment)
     targets = custodian_targets(custodian)
-    patient, save_change = open_wallet_to_change(wallet_file, passphrase_file)
+    patient_wallet, save_change = open_wallet_to_change(wallet_file, passphrase_file)
 
     async def run() -> dict[str, Any]:
         async with (
-            chosen.connect() as (rpc, genesis),
-            custodians(rpc, targets) as known,
+            node_target.connect() as (rpc, genesis),
+            custodians(rpc, targets) as connected_custodians,
         ):
-            session = Session(rpc, genesis, patient, sender=speaks_for)
+            session = Session(rpc, genesis, patient_wallet, sender=speaks_for)
 
-            saved = patient
+            saved_wallet = patient_wallet
 
-            def save(made: Wallet) -> None:
-                nonlocal saved
-                save_change(saved, made)
-                saved = made
+            def save(new_wallet: Wallet) -> None:
+                nonlocal saved_wallet
+                save_change(saved_wallet, new_wallet)
+                saved_wallet = new_wallet
 
             try:
-                renewed, done = await epochs.begin_epoch(session, patient, which, save)
+                renewed_wallet, commit_result = await epochs.begin_epoch(
+                    session, patient_wallet, compartment_id, save
+                )
             except RefusedByLedger:
                 # Another wallet may still start this epoch, so remove the rejected secret from this one.
-                await asyncio.to_thread(save, patient)
+                await asyncio.to_thread(save, patient_wallet)
                 raise
-            value = {"compartment": which.hex(), **committed(done)}
-            report.stands(value)
-            to = {one.institution: one.rpc for one in known}
-            await records.deliver_begun(session, renewed, done, to)
-        return value
+            json_output = {"compartment": compartment_id.hex(), **committed(commit_result)}
+            report.stands(json_output)
+            clients_by_custodian = {
+                connection.institution: connection.rpc for connection in connected_custodians
+            }
+            await records.deliver_begun(session, renewed_wallet, commit_result, clients_by_custodian)
+        return json_output
 
-    value = asyncio.run(run())
-    words = f"compartment {which.hex()} has a new epoch; its secret is in {wallet_file}"
-    return Answer(value, words)
+    json_output = asyncio.run(run())
+    message = f"compartment {compartment_id.hex()} has a new epoch; its secret is in {wallet_file}"
+    return Answer(json_output, message)
 
 
 @app.command("replace", epilog=example("consilium keys replace --node demo/node-0"))
@@ -422,36 +449,39 @@ def replace(
     The node loads the new keys automatically, and the old signing key is revoked. Existing data stays readable. Make a
     backup afterwards, because only the new wallet opens new data. If the command is interrupted, run it again.
     """
-    chosen = target(node)
-    if chosen.config is None:
+    node_target = target(node)
+    if node_target.config is None:
         raise Refused(
             "cli.bad_value",
             f"{node}: give the node's folder instead, because this command needs the institution's wallet",
         )
-    path, secret = wallet_path(chosen.config), wallet_passphrase(chosen.config)
-    wallet = wallets.HeldWallet(wallets.load(path, secret))
+    path, wallet_secret = wallet_path(node_target.config), wallet_passphrase(node_target.config)
+    wallet = wallets.HeldWallet(wallets.load(path, wallet_secret))
 
     async def run() -> Replacement:
-        async with chosen.connect() as (rpc, genesis):
+        async with node_target.connect() as (rpc, genesis):
             session = Session(rpc, genesis, wallet, clock_ms=wall_ms, certified=True)
             return await replace_keys(
                 session,
                 wallet,
-                lambda before, after: wallets.save_change(before, after, path, secret),
+                lambda old_wallet, new_wallet: wallets.save_change(
+                    old_wallet, new_wallet, path, wallet_secret
+                ),
                 revoke_others=revoke_others,
             )
 
-    old, new, others, has_new_encryption_keys = asyncio.run(run())
-    value = {
+    old_key, new_key, other_keys, has_new_encryption_keys = asyncio.run(run())
+    json_output = {
         "identity": wallet.identity.hex(),
-        "revoked": old.hex(),
-        "key": new.hex(),
+        "revoked": old_key.hex(),
+        "key": new_key.hex(),
         "encryption_key": wallet.encryption_public.hex() if has_new_encryption_keys else None,
-        "others_revoked" if revoke_others else "other_keys": [one.hex() for one in others],
+        "others_revoked" if revoke_others else "other_keys": [other_key.hex() for other_key in other_keys],
     }
-    lines = [f"{new.hex()} now signs for the institution, and {old.hex()} is revoked: back up {path}"]
+    lines = [f"{new_key.hex()} now signs for the institution, and {old_key.hex()} is revoked: back up {path}"]
     lines += [
-        f"{one.hex()} is revoked too" if revoke_others else f"{one.hex()} can also sign" for one in others
+        f"{other_key.hex()} is revoked too" if revoke_others else f"{other_key.hex()} can also sign"
+        for other_key in other_keys
     ]
     if has_new_encryption_keys:
         lines.append(f"new data is encrypted to {wallet.encryption_public.hex()}")
@@ -459,7 +489,7 @@ def replace(
         lines.append(
             "the encryption keys are NOT replaced: upgrade the protocol to version 5 and run this again"
         )
-    return Answer(value, "\n".join(lines))
+    return Answer(json_output, "\n".join(lines))
 
 
 @app.command("passphrase", epilog=example("consilium keys passphrase demo/node-0"))
@@ -490,10 +520,14 @@ def change_passphrase(
             f"{place}: a token or command provides the passphrase; use `consilium keys protect`",
         )
     path = place if config is None else wallet_path(config)
-    old = passphrase(passphrase_file, str(path)) if config is None else wallet_passphrase(config)
-    new = passphrase(new_passphrase_file, f"{path} (new passphrase)", confirm=True, variable=NEW_VARIABLE)
-    file = "" if config is None else config.custodian.passphrase_file
-    if file and not (new.isascii() and new.isprintable() and new == new.strip()):
+    old_passphrase = passphrase(passphrase_file, str(path)) if config is None else wallet_passphrase(config)
+    new_passphrase = passphrase(
+        new_passphrase_file, f"{path} (new passphrase)", confirm=True, variable=NEW_VARIABLE
+    )
+    configured_file = "" if config is None else config.custodian.passphrase_file
+    if configured_file and not (
+        new_passphrase.isascii() and new_passphrase.isprintable() and new_passphrase == new_passphrase.strip()
+    ):
         raise Refused(
             "wallet.weak_passphrase",
             "a passphrase in a node's passphrase file must be printable ASCII without leading or trailing "
@@ -501,20 +535,25 @@ def change_passphrase(
         )
     if (manager := managing_institution(path)) is not None:
         store = open_managed_wallets(manager, passphrase)
-        store.change_passphrase(find_managed_wallet(store, path).identity, lambda: old, new)
+        store.change_passphrase(
+            find_managed_wallet(store, path).identity, lambda: old_passphrase, new_passphrase
+        )
     else:
-        wallets.change_passphrase(path, old, new)
-    if config is not None and file:
-        write_atomically(config.folder / file, f"{new}\n".encode(), SECRET_MODE)
-    value = {"file": str(path), "passphrase_file": str(config.folder / file) if config and file else None}
-    return Answer(value, f"the passphrase of {path} is changed")
+        wallets.change_passphrase(path, old_passphrase, new_passphrase)
+    if config is not None and configured_file:
+        write_atomically(config.folder / configured_file, f"{new_passphrase}\n".encode(), SECRET_MODE)
+    json_output = {
+        "file": str(path),
+        "passphrase_file": str(config.folder / configured_file) if config and configured_file else None,
+    }
+    return Answer(json_output, f"the passphrase of {path} is changed")
 
 
 protect.add_to(app)
 renewal.add_to(app)
 
 
-def _public(wallet: Wallet) -> dict[str, Any]:
+def _public_fields(wallet: Wallet) -> dict[str, Any]:
     return {
         "identity": wallet.identity.hex(),
         "did": wallet.did,

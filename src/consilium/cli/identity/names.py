@@ -26,8 +26,8 @@ from consilium.runtime.display_names import sanitise_name
 app = group()
 
 
-async def _load_reader_names(chosen: Target, wallet: Wallet) -> None:
-    async with chosen.connect() as (rpc, genesis):
+async def _load_reader_names(node_target: Target, wallet: Wallet) -> None:
+    async with node_target.connect() as (rpc, genesis):
         await load_reader_names(Session(rpc, genesis, wallet, clock_ms=wall_ms))
 
 
@@ -52,18 +52,25 @@ def list_(
 
     With a patient's wallet, the list includes everyone who requested that patient's records.
     """
-    called = naming.current()
+    name_resolver = naming.current()
     if wallet_file is not None:
         if node is None:
             raise Refused("cli.bad_value", "--wallet needs --node to look up who requested the records")
         asyncio.run(_load_reader_names(target(node), open_wallet(wallet_file, passphrase_file)))
-    found = called.names.named()
-    value = [
-        {"name": sanitise_name(one.name), "id": one.id.hex(), "vouched_by": one.voucher or None}
-        for one in found
+    known_names = name_resolver.names.named_entries()
+    json_output = [
+        {
+            "name": sanitise_name(known_name.name),
+            "id": known_name.id.hex(),
+            "vouched_by": known_name.voucher or None,
+        }
+        for known_name in known_names
     ]
-    rows = [(sanitise_name(one.name), called.digits(one.id), one.voucher or "nobody") for one in found]
-    return Answer(value, table(f"{len(value)} names", ("name", "id", "vouched for by"), rows))
+    rows = [
+        (sanitise_name(known_name.name), name_resolver.digits(known_name.id), known_name.voucher or "nobody")
+        for known_name in known_names
+    ]
+    return Answer(json_output, table(f"{len(json_output)} names", ("name", "id", "vouched for by"), rows))
 
 
 @app.command(
@@ -84,10 +91,10 @@ def add(
 
     Verify the id with its owner first, because commands will use this name without asking for confirmation.
     """
-    book = AddressBook(book_path())
-    book.call(whom, name)
-    value = {"name": sanitise_name(name), "id": whom.hex(), "book": str(book.path)}
-    return Answer(value, Text(f"{value['name']} is {whom.hex()}"))
+    address_book = AddressBook(book_path())
+    address_book.set_name(whom, name)
+    json_output = {"name": sanitise_name(name), "id": whom.hex(), "book": str(address_book.path)}
+    return Answer(json_output, Text(f"{json_output['name']} is {whom.hex()}"))
 
 
 @app.command("remove", epilog=example("consilium names remove 'Dr Lee'"))

@@ -73,7 +73,7 @@ def protect(
     if [bool(command), bool(module), in_folder].count(True) != 1 or bool(module) != bool(token):
         raise typer.BadParameter("give --pkcs11-module with --pkcs11-token, or a command, or --in-folder")
     config = node_config(folder)
-    wanted = CustodianSection(
+    new_section = CustodianSection(
         wallet_file=config.custodian.wallet_file,
         passphrase_file=PASSPHRASE_FILE if in_folder else "",
         passphrase_command=command or [],
@@ -83,28 +83,30 @@ def protect(
         pkcs11_key=key,
         pkcs11_pin_file=str(pin_file.resolve()) if module and pin_file else "",
     )
-    old = wallet_passphrase(config)
-    wallets.change_passphrase(wallet_path(config), old, _new_passphrase(config, wanted))
-    change_config(folder / CONFIG_FILE, {f"custodian.{name}": getattr(wanted, name) for name in _SOURCE_KEYS})
+    old_passphrase = wallet_passphrase(config)
+    wallets.change_passphrase(wallet_path(config), old_passphrase, _new_passphrase(config, new_section))
+    change_config(
+        folder / CONFIG_FILE, {f"custodian.{name}": getattr(new_section, name) for name in _SOURCE_KEYS}
+    )
     if not in_folder:
         (config.folder / PASSPHRASE_FILE).unlink(missing_ok=True)
     source = "token" if module else "command" if command else "file"
-    value = {"file": str(wallet_path(config)), "source": source}
+    json_output = {"file": str(wallet_path(config)), "source": source}
     return Answer(
-        value, f"the passphrase of {wallet_path(config)} now comes from the {source}: make a new backup"
+        json_output, f"the passphrase of {wallet_path(config)} now comes from the {source}: make a new backup"
     )
 
 
-def _new_passphrase(config: Config, wanted: CustodianSection) -> str:
-    changed = msgspec.structs.replace(config, custodian=wanted)
-    if wanted.pkcs11_module:
-        return token_passphrase(changed, create=True)
-    if wanted.passphrase_file and not (config.folder / wanted.passphrase_file).exists():
-        files.create_secret(config.folder / wanted.passphrase_file, secrets.token_hex(PASSPHRASE_BYTES))
-    secret = sources.wallet_passphrase(changed)
-    if wanted.passphrase_command and sources.wallet_passphrase(changed) != secret:
+def _new_passphrase(config: Config, new_section: CustodianSection) -> str:
+    new_config = msgspec.structs.replace(config, custodian=new_section)
+    if new_section.pkcs11_module:
+        return token_passphrase(new_config, create=True)
+    if new_section.passphrase_file and not (config.folder / new_section.passphrase_file).exists():
+        files.create_secret(config.folder / new_section.passphrase_file, secrets.token_hex(PASSPHRASE_BYTES))
+    passphrase = sources.wallet_passphrase(new_config)
+    if new_section.passphrase_command and sources.wallet_passphrase(new_config) != passphrase:
         raise Refused(
             "wallet.command_failed",
-            f"{wanted.passphrase_command[0]} prints something else each time, so the wallet could not be opened again",
+            f"{new_section.passphrase_command[0]} prints a different passphrase each time, which would lock the wallet",
         )
-    return secret
+    return passphrase

@@ -1,4 +1,4 @@
-"""The `consilium keys` commands that follow a theft or a departure."""
+"""The `consilium keys` commands that replace keys after they are stolen or after an institution leaves."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from consilium.node.membership.keys.renewal import Outcome
 
 FAILURES_SHOWN_MAX: Final = 3
-RESULTS: Final = {
+RESULT_LABELS: Final = {
     "new_keys": "managed patients have new keys and epochs",
     "taken_over": "patients are now managed here, with new keys and epochs",
     "new_epochs": "other patients have new epochs",
@@ -65,7 +65,9 @@ def add_to(app: typer.Typer) -> None:
         ("request-restoration", request_restoration, ["demo/node-0 --out st-anna.restoration"]),
         ("propose-restoration", propose_restoration, ["st-anna.restoration --node demo/node-1"]),
     ):
-        app.command(name, epilog=example(*(f"consilium keys {name} {one}" for one in examples)))(command)
+        app.command(name, epilog=example(*(f"consilium keys {name} {arguments}" for arguments in examples)))(
+            command
+        )
 
 
 @signed(by=institution)
@@ -84,7 +86,7 @@ async def renew_patients(
     ] = None,
     passphrase_file: OperatorPassphrase = None,
 ) -> Answer:
-    """Give new keys to all patients whose secrets a thief or a departing institution has.
+    """Give new keys to all patients whose secrets are known to a thief or to a departing institution.
 
     Managed patients get new wallet keys and epochs. Other patients get a new epoch for each compartment whose whole
     secret was exposed. That needs a vote, which this command proposes: run it again once the members have approved.
@@ -92,41 +94,53 @@ async def renew_patients(
     """
     from consilium.node.membership.keys import renewal
 
-    exposed = leaver or session.identity
-    if file is not None and exposed == session.identity:
+    exposed_institution = leaver or session.identity
+    if file is not None and exposed_institution == session.identity:
         raise Refused("cli.bad_value", "--handover needs --of with the institution that wrote the file")
     await rotation.require_supported(session)
 
-    def received() -> Iterator[Wallet]:
+    def received_wallets() -> Iterator[Wallet]:
         if file is not None:
             yield from handover.read_handover(
-                file, session.wallet, chain_id=session.chain_id, institution=exposed
+                file, session.wallet, chain_id=session.chain_id, institution=exposed_institution
             )
 
-    await asyncio.to_thread(lambda: sum(1 for _ in received()))  # A damaged file must change nothing.
+    await asyncio.to_thread(lambda: sum(1 for _ in received_wallets()))  # A damaged file must change nothing.
     store = await asyncio.to_thread(_managed_wallets, session, chosen)
     with store.database, report.progress("patients") as progress:
 
-        def show(outcome: Outcome) -> None:
-            report.stands(_value(outcome))
+        def show_progress(outcome: Outcome) -> None:
+            report.stands(_outcome_json(outcome))
             progress(outcome.counts.total(), 0)
 
         outcome = await renewal.renew_patients(
-            session, store, _operator(passphrase_file), exposed=exposed, handover=received(), progress=show
+            session,
+            store,
+            _cached_passphrase(passphrase_file),
+            exposed=exposed_institution,
+            handover=received_wallets(),
+            progress=show_progress,
         )
-        show(outcome)
-    lines = [f"{outcome.counts[name]} {text}" for name, text in RESULTS.items() if outcome.counts[name]]
+        show_progress(outcome)
+    lines = [f"{outcome.counts[name]} {text}" for name, text in RESULT_LABELS.items() if outcome.counts[name]]
     if outcome.failures:
-        first = list(outcome.failures.items())[:FAILURES_SHOWN_MAX]
-        raise Refused("keys.unfinished", "; ".join([*lines, *(f"{who.hex()}: {why}" for who, why in first)]))
+        shown_failures = list(outcome.failures.items())[:FAILURES_SHOWN_MAX]
+        raise Refused(
+            "keys.unfinished",
+            "; ".join([*lines, *(f"{patient_id.hex()}: {reason}" for patient_id, reason in shown_failures)]),
+        )
     lines.append("the renewal is complete" if outcome.proposal is None else _vote_needed(outcome.proposal))
-    files = await asyncio.to_thread(_wallet_files, config_of(chosen)) if exposed == session.identity else []
-    if files:
+    wallet_files = (
+        await asyncio.to_thread(_wallet_files, config_of(chosen))
+        if exposed_institution == session.identity
+        else []
+    )
+    if wallet_files:
         lines.append(
-            f"but a copy of the folder can still use {plural(len(files), 'wallet file')}, such as {files[0]} (see "
+            f"but a copy of the folder can still use {plural(len(wallet_files), 'wallet file')}, such as {wallet_files[0]} (see "
             "--json): move each patient to a new wallet with `consilium representation takeover`"
         )
-    return Answer({**_value(outcome), "wallet_files": files}, "\n".join(lines))
+    return Answer({**_outcome_json(outcome), "wallet_files": wallet_files}, "\n".join(lines))
 
 
 @signed(by=institution)
@@ -142,43 +156,56 @@ async def hand_over(
     Send the file to the successor, which runs `consilium keys renew-patients --of ID --handover FILE` after the vote.
     The successor can act for these patients as soon as it has the file.
     """
-    value = await hand_over_patients(session, chosen, successor, out, passphrase_file)
+    json_output = await hand_over_patients(session, chosen, successor, out, passphrase_file)
     next_step = (
-        "" if value["proposal"] is None else f"; the members must approve proposal {value['proposal']}"
+        ""
+        if json_output["proposal"] is None
+        else f"; the members must approve proposal {json_output['proposal']}"
     )
-    return Answer(value, f"{out}: {value['wallets']} wallets for {successor.hex()}{next_step}")
+    return Answer(json_output, f"{out}: {json_output['wallets']} wallets for {successor.hex()}{next_step}")
 
 
 async def hand_over_patients(
-    session: Session, chosen: Node, successor: bytes, out: Path, passphrase_file: Path | None = None
+    session: Session, node: Node, successor: bytes, handover_path: Path, passphrase_file: Path | None = None
 ) -> dict[str, Any]:
     """Write a new handover file and propose the vote if necessary. Return the JSON result of `keys hand-over`."""
     from consilium.node.membership.keys import renewal
 
-    require_free(out)
+    require_free(handover_path)
     await rotation.require_supported(session)
-    known = await session.identity_of(successor)
-    if successor == session.identity or identity.MANAGER not in known.roles:
+    successor_identity = await session.identity_of(successor)
+    if successor == session.identity or identity.MANAGER not in successor_identity.roles:
         raise Refused(
             "cli.bad_value",
             f"{successor.hex()}: the successor must be another institution that manages patients",
         )
-    vote, ask = await renewal.renewal_vote(session, session.identity, successor), _operator(passphrase_file)
+    vote, get_passphrase = (
+        await renewal.renewal_vote(session, session.identity, successor),
+        _cached_passphrase(passphrase_file),
+    )
 
-    def write() -> int:
-        store = _managed_wallets(session, chosen)
-        with store.database, whole_file(out) as file:
-            opened = (stored.open(ask)[0] for stored in store.all())
+    def write_file() -> int:
+        store = _managed_wallets(session, node)
+        with store.database, whole_file(handover_path) as file:
+            patient_wallets = (stored_wallet.open(get_passphrase)[0] for stored_wallet in store.all())
             return handover.write_handover(
                 file,
-                opened,
+                patient_wallets,
                 chain_id=session.chain_id,
                 institution=session.identity,
-                recipient=known.encryption_key,
+                recipient=successor_identity.encryption_key,
             )
 
-    count, proposal = await asyncio.to_thread(write), vote.hex() if isinstance(vote, bytes) else None
-    return {"file": str(out), "wallets": count, "successor": successor.hex(), "proposal": proposal}
+    wallet_count, proposal = (
+        await asyncio.to_thread(write_file),
+        vote.hex() if isinstance(vote, bytes) else None,
+    )
+    return {
+        "file": str(handover_path),
+        "wallets": wallet_count,
+        "successor": successor.hex(),
+        "proposal": proposal,
+    }
 
 
 class Restoration(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -202,18 +229,20 @@ def request_restoration(
     """
     config = node_config(folder)
     require_free(out)
-    path, secret = wallet_path(config), wallet_passphrase(config)
-    before = wallets.load(path, secret)
-    wallet = wallets.save_change(before, rotation.with_next_keys(before), path, secret)
+    path, wallet_secret = wallet_path(config), wallet_passphrase(config)
+    old_wallet = wallets.load(path, wallet_secret)
+    wallet = wallets.save_change(old_wallet, rotation.with_next_keys(old_wallet), path, wallet_secret)
     change = keys.restoration(
         ceremony.read_genesis(config.genesis_path).chain_id, rotation.on_next_keys(wallet)
     )
     write_json(out, {name: value.hex() for name, value in msgspec.structs.asdict(change).items()})
-    value = {"file": str(out), "institution": wallet.identity.hex(), "key": change.key.hex()}
-    return Answer(value, f"{out}: tell the members by telephone that your new key is {change.key.hex()}")
+    json_output = {"file": str(out), "institution": wallet.identity.hex(), "key": change.key.hex()}
+    return Answer(
+        json_output, f"{out}: tell the members by telephone that your new key is {change.key.hex()}"
+    )
 
 
-def _restoration(
+def _read_restoration(
     file: Annotated[Path, argument("FILE", "The request from `keys request-restoration`.")],
 ) -> ballot.RestoreKeys:
     return ballot.RestoreKeys(*map(bytes, msgspec.structs.astuple(read_json(file, Restoration))))
@@ -221,20 +250,22 @@ def _restoration(
 
 @signed(by=institution)
 async def propose_restoration(
-    session: Session, change: Annotated[ballot.RestoreKeys, Made(_restoration)]
+    session: Session, change: Annotated[ballot.RestoreKeys, Made(_read_restoration)]
 ) -> Answer:
     """Propose to replace all keys of another institution. Anyone can write a request, so confirm the key first."""
     await rotation.require_supported(session)
-    proposal, counted = await keys.propose(session, change)
-    value = {"proposal": proposal.hex(), "key": change.key.hex(), "outcome": counted.outcome}
-    return Answer(value, f"proposal {proposal.hex()} is {counted.outcome}: the new key is {change.key.hex()}")
+    proposal, tally = await keys.propose(session, change)
+    json_output = {"proposal": proposal.hex(), "key": change.key.hex(), "outcome": tally.outcome}
+    return Answer(
+        json_output, f"proposal {proposal.hex()} is {tally.outcome}: the new key is {change.key.hex()}"
+    )
 
 
-def _managed_wallets(session: Session, chosen: Node) -> ManagedWallets:
+def _managed_wallets(session: Session, node: Node) -> ManagedWallets:
     from consilium.database import open_database
     from consilium.database.managed_wallets import ManagedWallets
 
-    return ManagedWallets(open_database(config_of(chosen), session.wallet))
+    return ManagedWallets(open_database(config_of(node), session.wallet))
 
 
 def _wallet_files(config: Config) -> list[str]:
@@ -242,17 +273,17 @@ def _wallet_files(config: Config) -> list[str]:
     return sorted(str(path) for path in config.folder.rglob("*.wallet") if path != wallet_path(config))
 
 
-def _operator(file: Path | None) -> Passphrase:
-    return cache(lambda: passphrase(file, "the managed wallets"))
+def _cached_passphrase(passphrase_file: Path | None) -> Passphrase:
+    return cache(lambda: passphrase(passphrase_file, "the managed wallets"))
 
 
-def _value(outcome: Outcome) -> dict[str, Any]:
+def _outcome_json(outcome: Outcome) -> dict[str, Any]:
     return {
         "complete": outcome.proposal is None and not outcome.failures,
         "proposal": None if outcome.proposal is None else outcome.proposal.hex(),
-        **{name: outcome.counts[name] for name in RESULTS},
-        "accounts_managed_elsewhere": [one.hex() for one in outcome.managed_elsewhere],
-        "failures": {who.hex(): why for who, why in outcome.failures.items()},
+        **{name: outcome.counts[name] for name in RESULT_LABELS},
+        "accounts_managed_elsewhere": [account_id.hex() for account_id in outcome.managed_elsewhere],
+        "failures": {patient_id.hex(): reason for patient_id, reason in outcome.failures.items()},
     }
 
 

@@ -39,9 +39,9 @@ def _new_shift(
 ) -> Shift:
     if out.exists():
         raise Refused("wallet.exists", f"{out} exists")
-    secret = passphrase(passphrase_file, f"the new wallet {out}", confirm=True)
-    wallets.require_passphrase(secret, str(out))
-    return Shift(Wallet.create("shift", "practitioner"), out, secret)
+    new_passphrase = passphrase(passphrase_file, f"the new wallet {out}", confirm=True)
+    wallets.require_passphrase(new_passphrase, str(out))
+    return Shift(Wallet.create("shift", "practitioner"), out, new_passphrase)
 
 
 @app.command(
@@ -62,17 +62,17 @@ async def begin(
 
     To use it, pass `--wallet shift.wallet --as ID`. A session key cannot declare break-glass access or change keys.
     """
-    with remove_if_rejected(report, {"file": str(shift.file)}) as written:
+    with remove_if_rejected(report, {"file": str(shift.file)}) as written_paths:
         await asyncio.to_thread(wallets.save, shift.wallet, shift.file, shift.passphrase)
-        written.append(shift.file)
-        done = await sessions.begin(session, practitioner, shift.wallet, until)
+        written_paths.append(shift.file)
+        commit_result = await sessions.begin(session, practitioner, shift.wallet, until)
     return Answer(
         {
             "practitioner": practitioner.hex(),
             "key": shift.wallet.signing.public.hex(),
             "file": str(shift.file),
             "not_after_ms": until,
-            **committed(done),
+            **committed(commit_result),
         },
         f"{shift.file} can sign for {practitioner.hex()} until {when(until)}",
     )
@@ -86,5 +86,5 @@ async def end(
     practitioner: PractitionerOption,
 ) -> Answer:
     """Revoke a session key early, as the employer or the practitioner."""
-    done = await sessions.end(session, practitioner, key)
-    return Answer({"key": key.hex(), **committed(done)}, f"key {key.hex()} is revoked")
+    commit_result = await sessions.end(session, practitioner, key)
+    return Answer({"key": key.hex(), **committed(commit_result)}, f"key {key.hex()} is revoked")

@@ -20,7 +20,7 @@ from consilium.runtime.display_names import sanitise_name
 
 app = group()
 
-WhoArgument = Annotated[bytes, argument("ID", "A practitioner or application.", parser=identity_id)]
+StaffIdArgument = Annotated[bytes, argument("ID", "A practitioner or application.", parser=identity_id)]
 
 
 @app.command("name", epilog=example("consilium staff name 9f3e… 'Dr. Ada Miller' --node demo/node-1"))
@@ -28,54 +28,54 @@ WhoArgument = Annotated[bytes, argument("ID", "A practitioner or application.", 
 async def name(
     session: Session,
     chosen: Node,
-    who: WhoArgument,
+    who: StaffIdArgument,
     text: Annotated[str, argument("NAME", "The name that patients see. Omit it to remove the name.")] = "",
 ) -> Answer:
-    """Set the name that a practitioner is shown under to patients whose records they requested.
+    """Set the practitioner's name that patients see when that practitioner requests their records.
 
     The name is stored in staff.txt in the node's folder, and never on the chain.
     """
-    known = await session.identity_of(who)
-    if known.kind != identities.PRACTITIONER or known.sponsor != session.identity:
+    staff_identity = await session.identity_of(who)
+    if staff_identity.kind != identities.PRACTITIONER or staff_identity.sponsor != session.identity:
         raise Refused("identity.not_the_sponsor", who.hex())
-    called = await asyncio.to_thread(note_name, chosen, who, text)
+    display_name = await asyncio.to_thread(note_name, chosen, who, text)
     return Answer(
-        {"identity": who.hex(), "name": called or None},
-        f"{who.hex()} is {called}" if called else f"{who.hex()} has no name",
+        {"identity": who.hex(), "name": display_name or None},
+        f"{who.hex()} is {display_name}" if display_name else f"{who.hex()} has no name",
     )
 
 
-def note_name(chosen: Node, who: bytes, text: str) -> str:
-    """Set a name in the institution's staff list, or remove it if `text` is empty, and return the cleaned name.
+def note_name(node: Node, practitioner_id: bytes, display_name: str) -> str:
+    """Set a name in the institution's staff list, or remove it if `display_name` is empty, and return the cleaned name.
 
     Raises:
         Refused: `cli.*`.
     """
-    folder = folder_of(chosen)
+    folder = folder_of(node)
     if folder is None:
         raise Refused(
             "cli.bad_value",
             "give the node's folder instead of its address, because the staff list is stored there",
         )
-    book = staff_address_book(folder)
-    if text:
-        book.call(who, text)
+    address_book = staff_address_book(folder)
+    if display_name:
+        address_book.set_name(practitioner_id, display_name)
     else:
-        book.forget(who)
-    return sanitise_name(text)
+        address_book.forget(practitioner_id)
+    return sanitise_name(display_name)
 
 
 @app.command("suspend", epilog=example("consilium staff suspend 9f3e… --node demo/node-1"))
 @signed(by=institution)
-async def suspend(session: Session, who: WhoArgument) -> Answer:
+async def suspend(session: Session, who: StaffIdArgument) -> Answer:
     """Suspend a practitioner or application of the node's institution, with effect from that block."""
-    done = await identity.suspend(session, who)
-    return Answer({"identity": who.hex(), **committed(done)}, f"{who.hex()} is suspended")
+    commit_result = await identity.suspend(session, who)
+    return Answer({"identity": who.hex(), **committed(commit_result)}, f"{who.hex()} is suspended")
 
 
 @app.command("reinstate", epilog=example("consilium staff reinstate 9f3e… --node demo/node-1"))
 @signed(by=institution)
-async def reinstate(session: Session, who: WhoArgument) -> Answer:
+async def reinstate(session: Session, who: StaffIdArgument) -> Answer:
     """Reinstate a suspended practitioner or application of the node's institution."""
-    done = await identity.reinstate(session, who)
-    return Answer({"identity": who.hex(), **committed(done)}, f"{who.hex()} may act again")
+    commit_result = await identity.reinstate(session, who)
+    return Answer({"identity": who.hex(), **committed(commit_result)}, f"{who.hex()} may act again")

@@ -37,17 +37,19 @@ async def form(
     ],
 ) -> Answer:
     """Create a team at the node's institution. Its purpose is not recorded on the chain."""
-    team, done = await teams.form(session, kind.value)
-    return Answer({"team": team.hex(), "kind": kind.value, **committed(done)}, f"{kind.value} {team.hex()}")
+    team, commit_result = await teams.form(session, kind.value)
+    return Answer(
+        {"team": team.hex(), "kind": kind.value, **committed(commit_result)}, f"{kind.value} {team.hex()}"
+    )
 
 
 @app.command("admit", epilog=example("consilium teams admit 5b0c… --node demo/node-1 --member 9f3e…"))
 @signed(by=institution)
 async def admit(session: Session, team: TeamArgument, member: MemberOption) -> Answer:
     """Admit a practitioner to a team of the node's institution. Staff of other institutions must then run `join`."""
-    done = await teams.admit(session, team, member)
+    commit_result = await teams.admit(session, team, member)
     return Answer(
-        {"team": team.hex(), "member": member.hex(), **committed(done)},
+        {"team": team.hex(), "member": member.hex(), **committed(commit_result)},
         f"{member.hex()} is admitted to {team.hex()}",
     )
 
@@ -56,18 +58,20 @@ async def admit(session: Session, team: TeamArgument, member: MemberOption) -> A
 @signed(by=anybody)
 async def join(session: Session, team: TeamArgument) -> Answer:
     """Join another institution's team that has admitted you."""
-    done = await teams.join(session, team)
+    commit_result = await teams.join(session, team)
     member = session.identity.hex()
-    return Answer({"team": team.hex(), "member": member, **committed(done)}, f"{member} is in {team.hex()}")
+    return Answer(
+        {"team": team.hex(), "member": member, **committed(commit_result)}, f"{member} is in {team.hex()}"
+    )
 
 
 @app.command("remove", epilog=example("consilium teams remove 5b0c… --node demo/node-1 --member 9f3e…"))
 @signed(by=anybody)
 async def remove(session: Session, team: TeamArgument, member: MemberOption) -> Answer:
     """Remove a member as the team's institution, or leave a team. Consents to the team no longer cover that member."""
-    done = await teams.remove(session, team, member)
+    commit_result = await teams.remove(session, team, member)
     return Answer(
-        {"team": team.hex(), "member": member.hex(), **committed(done)},
+        {"team": team.hex(), "member": member.hex(), **committed(commit_result)},
         f"{member.hex()} is no longer in {team.hex()}",
     )
 
@@ -77,5 +81,5 @@ async def remove(session: Session, team: TeamArgument, member: MemberOption) -> 
 async def list_(session: Session, member: MemberOption) -> Answer:
     """List the teams that a practitioner belongs to. --node must be a node's folder."""
     await require_known(session.rpc, member)
-    found = [one.hex() for one in await teams.members_teams(session, member)]
-    return Answer(found, table(f"{len(found)} teams", ("team",), [(one,) for one in found]))
+    team_ids = [team_id.hex() for team_id in await teams.members_teams(session, member)]
+    return Answer(team_ids, table(f"{len(team_ids)} teams", ("team",), [(team_id,) for team_id in team_ids]))

@@ -17,7 +17,7 @@ from consilium.storage import schema
 from consilium.storage.leveldb import LevelKV
 
 VERDICTS_MAX: Final = 256
-"""The most transaction results to fetch from a running node, one request each.
+"""The maximum number of transaction results to fetch from a running node. Each result takes one request.
 
 Further transactions show only their ids.
 """
@@ -29,7 +29,7 @@ def block_from_store(config: Config, height: int | None) -> dict[str, Any]:
     Raises:
         Refused: `store.*` or `chain.unknown_height`.
     """
-    _require_own(config)
+    _require_owner(config)
     store = LevelKV(config.data_dir / CHAIN_FOLDER)
     try:
         if height is None:
@@ -39,30 +39,34 @@ def block_from_store(config: Config, height: int | None) -> dict[str, Any]:
             raise Refused("chain.unknown_height", f"height {height}")
         certificate = store.get(schema.at_height(schema.CERTIFICATE, height))
         batches = [raw for _, raw in store.iterate(schema.at_height(schema.BATCH, height))]
-        leaves = decoder.unpacked(store.get(schema.at_height(schema.LEAVES, height)) or b"\x90")
+        leaves = decoder.unpack(store.get(schema.at_height(schema.LEAVES, height)) or b"\x90")
         events = [
             raw
             for _, row in store.iterate(schema.at_height(schema.EVENT, height))
-            for raw in decoder.unpacked(row)
+            for raw in decoder.unpack(row)
         ]
     finally:
         store.close()
-    shown = [decoder.named("Batch", one) for one in batches]
-    transactions = {one["id"]: one for batch in shown for one in batch["transactions"]}
+    decoded_batches = [decoder.decode_as("Batch", raw_batch) for raw_batch in batches]
+    transactions = {
+        transaction["id"]: transaction for batch in decoded_batches for transaction in batch["transactions"]
+    }
     return {
         "kind": "block",
         "height": height,
         "value": {
-            "block": decoder.named("Block", block),
-            "certificate": None if certificate is None else decoder.named("CommitCertificate", certificate),
-            "batches": shown,
-            "verdicts": [_verdict(one, transactions) for one in leaves],
-            "events": [decoder.named("Event", one) for one in events],
+            "block": decoder.decode_as("Block", block),
+            "certificate": None
+            if certificate is None
+            else decoder.decode_as("CommitCertificate", certificate),
+            "batches": decoded_batches,
+            "verdicts": [_verdict(leaf, transactions) for leaf in leaves],
+            "events": [decoder.decode_as("Event", raw_event) for raw_event in events],
         },
     }
 
 
-def _require_own(config: Config) -> None:
+def _require_owner(config: Config) -> None:
     """Check that the current user owns the node. Raises `Refused` (`store.no_rights`) otherwise.
 
     LevelDB writes files when it opens a store, and files owned by root would stop the node from starting.
@@ -76,25 +80,30 @@ def _require_own(config: Config) -> None:
 
 def _verdict(leaf: bytes, transactions: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
     """Decode a transaction result. The genesis block has a result but no transaction."""
-    said = decoder.named("ReceiptLeaf", leaf)
-    transaction = transactions.get(said["transaction"])
-    return said if transaction is None else decoder.verdict(leaf, transaction)
+    decoded_leaf = decoder.decode_as("ReceiptLeaf", leaf)
+    transaction = transactions.get(decoded_leaf["transaction"])
+    return decoded_leaf if transaction is None else decoder.verdict(leaf, transaction)
 
 
 async def block_from_rpc(rpc: RpcClient, height: int | None) -> dict[str, Any]:
     """Fetch a block from a running node, with results but without batches. Raises `Refused` (`chain.*`, `rpc.*`)."""
     if height is None:
         height = int((await rpc.status())["height"])
-    found = await rpc.block(height)
-    verdicts = [(await rpc.transaction(one)).leaf for one in found.transactions[:VERDICTS_MAX]]
-    certificate = None if found.certificate is None else codec.encode(found.certificate)
+    fetched_block = await rpc.block(height)
+    verdicts = [
+        (await rpc.transaction(transaction_id)).leaf
+        for transaction_id in fetched_block.transactions[:VERDICTS_MAX]
+    ]
+    certificate = None if fetched_block.certificate is None else codec.encode(fetched_block.certificate)
     return {
         "kind": "block",
         "height": height,
         "value": {
-            "block": decoder.named("Block", codec.encode(found.block)),
-            "certificate": None if certificate is None else decoder.named("CommitCertificate", certificate),
-            "transactions": [one.hex() for one in found.transactions],
-            "verdicts": [decoder.named("ReceiptLeaf", codec.encode(one)) for one in verdicts],
+            "block": decoder.decode_as("Block", codec.encode(fetched_block.block)),
+            "certificate": None
+            if certificate is None
+            else decoder.decode_as("CommitCertificate", certificate),
+            "transactions": [transaction_id.hex() for transaction_id in fetched_block.transactions],
+            "verdicts": [decoder.decode_as("ReceiptLeaf", codec.encode(leaf)) for leaf in verdicts],
         },
     }

@@ -18,7 +18,7 @@ from consilium.ledger.errors import Refused
 
 EPILOG = example("consilium inspect demo/node-0/genesis.json", "consilium inspect demo/node-0 --height 1")
 STANDARD_INPUT: Final = "-"
-_FOREIGN: Final = re.compile(r"[^\x20-\x7e\n]")
+_NOT_PRINTABLE_ASCII: Final = re.compile(r"[^\x20-\x7e\n]")
 
 
 @reported_lookup
@@ -39,61 +39,65 @@ def inspect(
     decrypted. The exit status is 1 for a damaged backup. To verify other data, use `consilium receipt verify` or
     `consilium node check`.
     """
-    value = _of_file(what) if _is_file(what) and height is None else _of_node(what, height)
-    report.result(value, lambda console: _show(value))
-    if value.get("kind") == "backup" and not value["is_whole"]:
+    json_output = _inspect_file(what) if _is_file(what) and height is None else _inspect_block(what, height)
+    report.result(json_output, lambda console: _print_json(json_output))
+    if json_output.get("kind") == "backup" and not json_output["is_whole"]:
         report.note("The backup is damaged: its digest or signature does not match its contents.")
         raise typer.Exit(ExitStatus.REFUSED)
 
 
-def _is_file(what: str) -> bool:
-    if what == STANDARD_INPUT:
+def _is_file(source: str) -> bool:
+    if source == STANDARD_INPUT:
         return True
-    is_address = what.startswith(("http://", "https://")) or re.fullmatch(r"\S+:[0-9]{1,5}", what)
-    return not Path(what).is_dir() and (Path(what).exists() or not is_address)
+    is_address = source.startswith(("http://", "https://")) or re.fullmatch(r"\S+:[0-9]{1,5}", source)
+    return not Path(source).is_dir() and (Path(source).exists() or not is_address)
 
 
-def _of_file(what: str) -> dict[str, Any]:
+def _inspect_file(source: str) -> dict[str, Any]:
     from consilium.cli.inspect import files
 
-    if what == STANDARD_INPUT:
+    if source == STANDARD_INPUT:
         return files.inspect(sys.stdin.buffer)
     try:
-        with Path(what).open("rb") as file:
+        with Path(source).open("rb") as file:
             return files.inspect(file)
     except OSError as error:
-        raise Refused("cli.unreadable", f"{what}: {error.strerror}") from None
+        raise Refused("cli.unreadable", f"{source}: {error.strerror}") from None
 
 
-def _of_node(what: str, height: int | None) -> dict[str, Any]:
+def _inspect_block(source: str, height: int | None) -> dict[str, Any]:
     from consilium.cli.context.nodes import node_config, target
     from consilium.cli.inspect import blocks
     from consilium.client.rpc import RpcClient
 
-    async def ask() -> dict[str, Any]:
-        node = target(what)
+    async def fetch_block() -> dict[str, Any]:
+        node = target(source)
         async with RpcClient(node.url, tls=node.tls) as rpc:
             return await blocks.block_from_rpc(rpc, height)
 
-    if Path(what).is_file():
-        raise Refused("cli.bad_value", f"--height is for nodes, and {what} is a file")
-    if not Path(what).is_dir():
-        return asyncio.run(ask())
+    if Path(source).is_file():
+        raise Refused("cli.bad_value", f"--height is for nodes, and {source} is a file")
+    if not Path(source).is_dir():
+        return asyncio.run(fetch_block())
     try:
-        return blocks.block_from_store(node_config(Path(what)), height)
+        return blocks.block_from_store(node_config(Path(source)), height)
     except Refused as refusal:
         if refusal.code not in ("store.locked", "store.no_rights"):
             raise
-        closed = refusal
+        store_error = refusal
     try:
-        return asyncio.run(ask())
-    except Refused as silent:
-        if silent.code == "rpc.unreachable" and closed.code == "store.no_rights":
-            raise closed from None
+        return asyncio.run(fetch_block())
+    except Refused as rpc_error:
+        if rpc_error.code == "rpc.unreachable" and store_error.code == "store.no_rights":
+            raise store_error from None
         raise
 
 
-def _show(value: dict[str, Any]) -> None:
+def _print_json(value: dict[str, Any]) -> None:
     """Print the value as JSON, escaping terminal control characters."""
     text = json.dumps(value, ensure_ascii=False, indent=2)
-    typer.echo(_FOREIGN.sub(lambda one: one[0] if one[0].isprintable() else json.dumps(one[0])[1:-1], text))
+    typer.echo(
+        _NOT_PRINTABLE_ASCII.sub(
+            lambda match: match[0] if match[0].isprintable() else json.dumps(match[0])[1:-1], text
+        )
+    )

@@ -20,15 +20,15 @@ from consilium.cli.inspect.shapes import Shape, shapes
 HEX_BYTES_MAX: Final = 64
 UINT_MAX: Final = 2**63 - 1
 WIDTHS: Final = {"id": 16, "digest": 32, "signature": 64}
-TIMES_MS: Final = range(946_684_800_000, 4_102_444_800_000)
+TIMESTAMP_RANGE_MS: Final = range(946_684_800_000, 4_102_444_800_000)
 """An integer in this range (the years 2000 to 2100) is treated as a timestamp. No counter gets that large."""
 EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 ITEMS_MAX: Final = 100_000
-"""The most items in one array."""
+"""The maximum number of items in a decoded array."""
 APPLICATION: Final = "40"
 APPLICATION_PREFIX_DIGITS: Final = 18
 """The length of an application's state key prefix, which starts with APPLICATION."""
-HELD: Final[Mapping[tuple[str, str], str]] = {
+EMBEDDED_TYPES: Final[Mapping[tuple[str, str], str]] = {
     ("Batch", "transactions"): "Transaction",
     ("Certificate", "order"): "Receipt",
     ("Certificate", "carried_out"): "Receipt",
@@ -43,16 +43,16 @@ HELD: Final[Mapping[tuple[str, str], str]] = {
     ("_KeptProposal", "batches"): "Batch",
 }
 """The byte fields that contain an encoded value, with that value's type."""
-SECRET: Final = {("Share", "scalar")}
+SECRET_FIELDS: Final = {("Share", "scalar")}
 """The fields that are redacted, so that output can be shared with support staff."""
-SECRET_SAID: Final = "a secret, not shown"
+REDACTED_TEXT: Final = "a secret, not shown"
 
 
 class ShapeMismatch(ValueError):
     """A value does not match the expected type."""
 
 
-def unpacked(raw: bytes) -> Any:
+def unpack(raw: bytes) -> Any:
     """Decode exactly one MessagePack value, with arrays as tuples.
 
     Raises `ShapeMismatch` if it is incomplete or has trailing bytes.
@@ -70,166 +70,186 @@ def unpacked(raw: bytes) -> Any:
 
 def is_canonical(raw: bytes) -> bool:
     """Return whether the bytes are the value's canonical encoding. Nodes reject every other encoding."""
-    return bool(msgpack.packb(unpacked(raw)) == raw)
+    return bool(msgpack.packb(unpack(raw)) == raw)
 
 
-def named(kind: str, raw: bytes) -> dict[str, Any]:
+def decode_as(type_name: str, raw: bytes) -> dict[str, Any]:
     """Decode bytes as the named type. Raises `ShapeMismatch` if they do not match."""
-    return structure(kind, unpacked(raw))
+    return decode_fields(type_name, unpack(raw))
 
 
-def structure(kind: str, value: Any) -> dict[str, Any]:
+def decode_fields(type_name: str, value: Any) -> dict[str, Any]:
     """Convert a decoded array to a dictionary with the named type's fields, or raise `ShapeMismatch`."""
-    fields, tag = shapes().types[kind], shapes().tags.get(kind)
+    fields, tag = shapes().types[type_name], shapes().tags.get(type_name)
     if not isinstance(value, tuple):
-        raise ShapeMismatch(f"{kind} must be an array")
-    said: dict[str, Any] = {}
+        raise ShapeMismatch(f"{type_name} must be an array")
+    decoded_fields: dict[str, Any] = {}
     if tag is not None:
         if not value or type(value[0]) is not type(tag) or value[0] != tag:
-            raise ShapeMismatch(f"{kind} must begin with {tag!r}")
-        said["is"], value = kind, value[1:]
+            raise ShapeMismatch(f"{type_name} must begin with {tag!r}")
+        decoded_fields["is"], value = type_name, value[1:]
     if len(value) != len(fields):
-        raise ShapeMismatch(f"{kind} has {len(fields)} fields, not {len(value)}")
-    for (name, shape), one in zip(fields.items(), value, strict=True):
-        held = HELD.get((kind, name))
-        said[name] = shown(shape, one) if held is None else _within(held, shape, one)
-        if (kind, name) in SECRET:
-            said[name] = SECRET_SAID
-        if date := utc(one):
-            said[f"{name}_utc"] = date
-    if kind in IDENTIFIERS:
-        called, follows = IDENTIFIERS[kind]
-        said = {called: follows(value), **said}
-    if opened := OPENED.get(kind):
-        opened(said, dict(zip(fields, value, strict=True)))
-    return said
+        raise ShapeMismatch(f"{type_name} has {len(fields)} fields, not {len(value)}")
+    for (name, shape), field_value in zip(fields.items(), value, strict=True):
+        embedded_type = EMBEDDED_TYPES.get((type_name, name))
+        decoded_fields[name] = (
+            to_json(shape, field_value)
+            if embedded_type is None
+            else _decode_embedded_field(embedded_type, shape, field_value)
+        )
+        if (type_name, name) in SECRET_FIELDS:
+            decoded_fields[name] = REDACTED_TEXT
+        if date := utc(field_value):
+            decoded_fields[f"{name}_utc"] = date
+    if type_name in IDENTIFIERS:
+        id_field, compute_id = IDENTIFIERS[type_name]
+        decoded_fields = {id_field: compute_id(value), **decoded_fields}
+    if decode_dependent := OPENED.get(type_name):
+        decode_dependent(decoded_fields, dict(zip(fields, value, strict=True)))
+    return decoded_fields
 
 
-def shown(shape: Shape, value: Any) -> Any:
+def to_json(shape: Shape, value: Any) -> Any:
     """Convert a decoded value to JSON. Raises `ShapeMismatch` if it does not match the shape."""
     match shape:
         case "bool" if isinstance(value, bool):
             return value
-        case "uint" if _is_whole(value, 0, UINT_MAX):
+        case "uint" if _is_int_in_range(value, 0, UINT_MAX):
             return value
         case "id" | "digest" | "signature" if isinstance(value, bytes) and len(value) == WIDTHS[shape]:
             return value.hex()
         case str() if shape in shapes().types:
-            return structure(shape, value)
-        case ["int", least, most] if _is_whole(value, least, most):
+            return decode_fields(shape, value)
+        case ["int", minimum, maximum] if _is_int_in_range(value, minimum, maximum):
             return value
-        case ["text", least, most] if isinstance(value, str) and _fits(value, least, most):
+        case ["text", minimum, maximum] if isinstance(value, str) and _has_length_in_range(
+            value, minimum, maximum
+        ):
             return value
-        case ["text", least, most, pattern] if isinstance(value, str) and _fits(value, least, most):
+        case ["text", minimum, maximum, pattern] if isinstance(value, str) and _has_length_in_range(
+            value, minimum, maximum
+        ):
             if re.search(pattern, value):
                 return value
-        case ["bytes", least, most] if isinstance(value, bytes) and _fits(value, least, most):
-            return octets(value)
-        case ["one", *known] if any(type(one) is type(value) and one == value for one in known):
+        case ["bytes", minimum, maximum] if isinstance(value, bytes) and _has_length_in_range(
+            value, minimum, maximum
+        ):
+            return format_bytes(value)
+        case ["one", *allowed_values] if any(
+            type(allowed_value) is type(value) and allowed_value == value for allowed_value in allowed_values
+        ):
             return value
-        case ["maybe", one]:
-            return None if value is None else shown(one, value)
-        case ["list", one, least, most] if isinstance(value, tuple) and _fits(value, least, most):
-            return [shown(one, each) for each in value]
-        case ["row", *each] if isinstance(value, tuple) and len(value) == len(each):
-            return [shown(one, part) for one, part in zip(each, value, strict=True)]
-        case ["any", *some]:
-            return first(some, lambda one: shown(one, value))
-    raise ShapeMismatch(f"it does not fit {shape}")
+        case ["maybe", inner_shape]:
+            return None if value is None else to_json(inner_shape, value)
+        case ["list", inner_shape, minimum, maximum] if isinstance(value, tuple) and _has_length_in_range(
+            value, minimum, maximum
+        ):
+            return [to_json(inner_shape, element) for element in value]
+        case ["row", *element_shapes] if isinstance(value, tuple) and len(value) == len(element_shapes):
+            return [
+                to_json(element_shape, element)
+                for element_shape, element in zip(element_shapes, value, strict=True)
+            ]
+        case ["any", *alternatives]:
+            return first_match(alternatives, lambda alternative: to_json(alternative, value))
+    raise ShapeMismatch(f"the value does not match the type {shape}")
 
 
-def first(kinds: Sequence[Shape], read: Callable[[Any], Any]) -> Any:
+def first_match(alternatives: Sequence[Shape], read: Callable[[Any], Any]) -> Any:
     """Return the result of `read` for the first shape that matches. Raises `ShapeMismatch` if none does."""
-    for one in kinds:
+    for alternative in alternatives:
         try:
-            return read(one)
+            return read(alternative)
         except ShapeMismatch:
             continue
-    raise ShapeMismatch(f"it does not fit any of {kinds}")
+    raise ShapeMismatch(f"the value matches none of the types {alternatives}")
 
 
-def octets(value: bytes) -> str | dict[str, str]:
+def format_bytes(value: bytes) -> str | dict[str, str]:
     """Format opaque bytes as hexadecimal, or as base64 if they are long."""
     return value.hex() if len(value) <= HEX_BYTES_MAX else {"base64": base64.b64encode(value).decode("ascii")}
 
 
 def utc(value: object) -> str | None:
     """Format a millisecond timestamp as an ISO 8601 date, or return None if the value is not a plausible timestamp."""
-    if not isinstance(value, int) or value not in TIMES_MS:
+    if not isinstance(value, int) or value not in TIMESTAMP_RANGE_MS:
         return None
     return (EPOCH + timedelta(milliseconds=value)).isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 def state_value(key: bytes, value: bytes) -> Any:
     """Decode a state entry's value, choosing its type by the key's prefix."""
-    digits = key.hex()
-    prefix = digits[:APPLICATION_PREFIX_DIGITS] if digits.startswith(APPLICATION) else digits[:2]
-    return _one_of(shapes().state.get(prefix, ()), value)
+    key_hex = key.hex()
+    prefix = key_hex[:APPLICATION_PREFIX_DIGITS] if key_hex.startswith(APPLICATION) else key_hex[:2]
+    return _decode_any(shapes().state.get(prefix, ()), value)
 
 
-def _within(held: str, shape: Shape, value: Any) -> Any:
+def _decode_embedded_field(type_name: str, shape: Shape, value: Any) -> Any:
     """Decode the values embedded in bytes or a list of bytes. Bytes that do not decode are shown raw."""
-    shown(shape, value)
-    return _opened(held, value)
+    to_json(shape, value)
+    return _decode_embedded(type_name, value)
 
 
-def _opened(held: str, value: Any) -> Any:
+def _decode_embedded(type_name: str, value: Any) -> Any:
     if isinstance(value, tuple):
-        return [_opened(held, one) for one in value]
-    return None if value is None else _one_of((held,), value)
+        return [_decode_embedded(type_name, element) for element in value]
+    return None if value is None else _decode_any((type_name,), value)
 
 
-def _one_of(kinds: Sequence[str], raw: bytes) -> Any:
+def _decode_any(type_names: Sequence[str], raw: bytes) -> Any:
     try:
-        return first(kinds, lambda kind: named(kind, raw))
+        return first_match(type_names, lambda type_name: decode_as(type_name, raw))
     except ShapeMismatch:
-        return octets(raw)
+        return format_bytes(raw)
 
 
-def _operation(said: dict[str, Any], fields: Mapping[str, Any]) -> None:
-    said["body"] = _one_of(shapes().operations.get(fields["name"], ((), ()))[0], fields["body"])
+def _decode_operation_body(decoded_fields: dict[str, Any], fields: Mapping[str, Any]) -> None:
+    decoded_fields["body"] = _decode_any(shapes().operations.get(fields["name"], ((), ()))[0], fields["body"])
 
 
-def _event(said: dict[str, Any], fields: Mapping[str, Any]) -> None:
-    said["data"] = _one_of(shapes().events.get(fields["kind"], ()), fields["data"])
+def _decode_event_data(decoded_fields: dict[str, Any], fields: Mapping[str, Any]) -> None:
+    decoded_fields["data"] = _decode_any(shapes().events.get(fields["kind"], ()), fields["data"])
 
 
-def _state(said: dict[str, Any], fields: Mapping[str, Any]) -> None:
+def _decode_state_value(decoded_fields: dict[str, Any], fields: Mapping[str, Any]) -> None:
     if fields["value"] is not None:
-        said["value"] = state_value(fields["key"], fields["value"])
+        decoded_fields["value"] = state_value(fields["key"], fields["value"])
 
 
-def _verdict(said: dict[str, Any], fields: Mapping[str, Any]) -> None:
+def _decode_verdict_leaf(decoded_fields: dict[str, Any], fields: Mapping[str, Any]) -> None:
     """Decode a receipt's results using the transaction in the same statement."""
-    if isinstance(said["leaf"], dict) and isinstance(said["transaction"], dict):
-        said["leaf"] = verdict(fields["leaf"], said["transaction"])
+    if isinstance(decoded_fields["leaf"], dict) and isinstance(decoded_fields["transaction"], dict):
+        decoded_fields["leaf"] = verdict(fields["leaf"], decoded_fields["transaction"])
 
 
 def verdict(leaf: bytes, transaction: Mapping[str, Any]) -> dict[str, Any]:
-    """Decode a receipt leaf, with each result typed by the transaction's operation. Raises `ShapeMismatch`."""
-    names = [one["name"] for one in transaction["operations"]]
+    """Decode a receipt leaf. Each result is decoded as the result type of the matching operation.
+
+    Raises `ShapeMismatch` if the leaf is malformed.
+    """
+    operation_names = [operation["name"] for operation in transaction["operations"]]
     results = [
-        _one_of(shapes().operations.get(name, ((), ()))[1], result) if result else ""
-        for name, result in zip(names, unpacked(leaf)[3], strict=False)
+        _decode_any(shapes().operations.get(name, ((), ()))[1], result) if result else ""
+        for name, result in zip(operation_names, unpack(leaf)[3], strict=False)
     ]
-    return {**named("ReceiptLeaf", leaf), "results": results}
+    return {**decode_as("ReceiptLeaf", leaf), "results": results}
 
 
 OPENED: Final[Mapping[str, Callable[[dict[str, Any], Mapping[str, Any]], None]]] = {
-    "Event": _event,
-    "Operation": _operation,
-    "StateRow": _state,
-    "StateStatement": _state,
-    "VerdictStatement": _verdict,
+    "Event": _decode_event_data,
+    "Operation": _decode_operation_body,
+    "StateRow": _decode_state_value,
+    "StateStatement": _decode_state_value,
+    "VerdictStatement": _decode_verdict_leaf,
 }
 """The decoders for types in which one field determines the type of another field's bytes."""
 
 
-def _is_whole(value: object, least: int | None, most: int | None) -> bool:
+def _is_int_in_range(value: object, minimum: int | None, maximum: int | None) -> bool:
     if not isinstance(value, int) or isinstance(value, bool):
         return False
-    return (least is None or value >= least) and (most is None or value <= most)
+    return (minimum is None or value >= minimum) and (maximum is None or value <= maximum)
 
 
-def _fits(value: bytes | str | tuple[Any, ...], least: int, most: int | None) -> bool:
-    return len(value) >= least and (most is None or len(value) <= most)
+def _has_length_in_range(value: bytes | str | tuple[Any, ...], minimum: int, maximum: int | None) -> bool:
+    return len(value) >= minimum and (maximum is None or len(value) <= maximum)

@@ -13,33 +13,35 @@ from typing import Any, Final
 import msgpack
 
 
-def _tagged(tag: str, *parts: bytes) -> str:
-    name = tag.encode("ascii")
-    return hashlib.sha256(b"".join((bytes((len(name),)), name, b"\0", *parts))).hexdigest()
+def _tagged_hash(tag: str, *parts: bytes) -> str:
+    tag_bytes = tag.encode("ascii")
+    return hashlib.sha256(b"".join((bytes((len(tag_bytes),)), tag_bytes, b"\0", *parts))).hexdigest()
 
 
-def _root(leaves: Sequence[bytes]) -> bytes:
+def _merkle_root(leaves: Sequence[bytes]) -> bytes:
     """Return the Merkle root, splitting at the largest power of two below the number of leaves."""
     if len(leaves) < 2:
         return hashlib.sha256(b"".join(b"\0" + leaf for leaf in leaves)).digest()
-    left = 1 << (len(leaves) - 1).bit_length() - 1
-    return hashlib.sha256(b"\1" + _root(leaves[:left]) + _root(leaves[left:])).digest()
+    split = 1 << (len(leaves) - 1).bit_length() - 1
+    return hashlib.sha256(b"\1" + _merkle_root(leaves[:split]) + _merkle_root(leaves[split:])).digest()
 
 
-def _transaction(fields: tuple[Any, ...]) -> str:
+def _transaction_id(fields: tuple[Any, ...]) -> str:
     """Return a transaction's id, which excludes its signature."""
-    return _tagged("consilium/transaction/1", msgpack.packb(fields[:-1]))
+    return _tagged_hash("consilium/transaction/1", msgpack.packb(fields[:-1]))
 
 
-def _batch(fields: tuple[Any, ...]) -> str:
+def _batch_digest(fields: tuple[Any, ...]) -> str:
     _, chain_id, author, sequence, transactions, _ = fields
-    return _tagged("consilium/batch/1", chain_id, author, sequence.to_bytes(8, "big"), _root(transactions))
+    return _tagged_hash(
+        "consilium/batch/1", chain_id, author, sequence.to_bytes(8, "big"), _merkle_root(transactions)
+    )
 
 
 IDENTIFIERS: Final[Mapping[str, tuple[str, Callable[[tuple[Any, ...]], str]]]] = {
-    "Batch": ("digest", _batch),
-    "Genesis": ("chain_id", lambda fields: _tagged("consilium/genesis/1", msgpack.packb(fields))),
-    "Header": ("hash", lambda fields: _tagged("consilium/header/1", msgpack.packb(fields))),
-    "Transaction": ("id", _transaction),
+    "Batch": ("digest", _batch_digest),
+    "Genesis": ("chain_id", lambda fields: _tagged_hash("consilium/genesis/1", msgpack.packb(fields))),
+    "Header": ("hash", lambda fields: _tagged_hash("consilium/header/1", msgpack.packb(fields))),
+    "Transaction": ("id", _transaction_id),
 }
 """For each type, the name of its id field and the function that computes it."""

@@ -10,7 +10,7 @@ from msgspec import inspect
 from consilium.contracts.kernel.operation import Contract
 from consilium.ledger.codec import UINT_MAX
 
-BYTES: Final = {16: "id", 32: "digest", 64: "signature"}
+SHAPES_BY_LENGTH: Final = {16: "id", 32: "digest", 64: "signature"}
 
 
 class ShapeBuilder:
@@ -42,65 +42,83 @@ class ShapeBuilder:
         for slot in contract.slots:
             self._append(self.state.setdefault(slot.prefix.hex(), []), slot.kind)
 
-    def _append(self, names: list[str], kind: type) -> None:
-        if (name := self.name(kind)) not in names:
+    def _append(self, names: list[str], struct_type: type) -> None:
+        if (name := self.name(struct_type)) not in names:
             names.append(name)
 
-    def name(self, kind: type, name: str | None = None) -> str:
+    def name(self, struct_type: type, name: str | None = None) -> str:
         """Record a structure and return its name. If the name is taken, parts of the module's path qualify it."""
-        for known, one in self.kinds.items():
-            if one is kind:
-                return known
-        name = name or self.prefix + kind.__name__
-        modules = kind.__module__.split(".")
+        for known_name, known_type in self.kinds.items():
+            if known_type is struct_type:
+                return known_name
+        name = name or self.prefix + struct_type.__name__
+        modules = struct_type.__module__.split(".")
         while name in self.kinds:
             name = f"{modules.pop()}.{name}"
-        self.kinds[name] = kind
-        found = cast(inspect.StructType, inspect.type_info(kind))
-        if found.tag is not None:
-            self.tags[name] = found.tag
-        given = {one.name: _default(one) for one in found.fields}
-        given = {one: value for one, value in given.items() if value is not None}
-        if given:
-            self.defaults[name] = given
-        self._types[name] = {one.name: self.shape(one.type) for one in found.fields}
+        self.kinds[name] = struct_type
+        struct_info = cast(inspect.StructType, inspect.type_info(struct_type))
+        if struct_info.tag is not None:
+            self.tags[name] = struct_info.tag
+        defaults = {field.name: _default(field) for field in struct_info.fields}
+        defaults = {field_name: default for field_name, default in defaults.items() if default is not None}
+        if defaults:
+            self.defaults[name] = defaults
+        self._types[name] = {field.name: self.shape(field.type) for field in struct_info.fields}
         return name
 
-    def shape(self, kind: inspect.Type) -> Any:
+    def shape(self, type_info: inspect.Type) -> Any:
         """Return the shape of a field's type. Raises TypeError if the notation cannot express it."""
-        match kind:
+        match type_info:
             case inspect.StructType():
-                return self.name(kind.cls)
+                return self.name(type_info.cls)
             case inspect.BoolType():
                 return "bool"
             case inspect.LiteralType():
-                return ["one", *kind.values]
+                return ["one", *type_info.values]
             case inspect.BytesType():
-                least, most = kind.min_length or 0, kind.max_length
-                return BYTES[least] if least == most and least in BYTES else ["bytes", least, most]
+                min_length, max_length = type_info.min_length or 0, type_info.max_length
+                return (
+                    SHAPES_BY_LENGTH[min_length]
+                    if min_length == max_length and min_length in SHAPES_BY_LENGTH
+                    else ["bytes", min_length, max_length]
+                )
             case inspect.StrType():
-                pattern = [] if kind.pattern is None else [kind.pattern]
-                return ["text", kind.min_length or 0, kind.max_length, *pattern]
+                pattern = [] if type_info.pattern is None else [type_info.pattern]
+                return ["text", type_info.min_length or 0, type_info.max_length, *pattern]
             case inspect.IntType():
-                whole = (kind.ge, kind.le, kind.lt) == (0, UINT_MAX, None)
-                return "uint" if whole else ["int", kind.ge, kind.le if kind.lt is None else kind.lt - 1]
+                is_uint = (type_info.ge, type_info.le, type_info.lt) == (0, UINT_MAX, None)
+                return (
+                    "uint"
+                    if is_uint
+                    else ["int", type_info.ge, type_info.le if type_info.lt is None else type_info.lt - 1]
+                )
             case inspect.ListType() | inspect.VarTupleType():
-                return ["list", self.shape(kind.item_type), kind.min_length or 0, kind.max_length]
-            case inspect.TupleType():
-                return ["row", *(self.shape(one) for one in kind.item_types)]
-            case inspect.UnionType():
-                some = [one for one in kind.types if not isinstance(one, inspect.NoneType)]
-                words = [
-                    value for one in some if isinstance(one, inspect.LiteralType) for value in one.values
+                return [
+                    "list",
+                    self.shape(type_info.item_type),
+                    type_info.min_length or 0,
+                    type_info.max_length,
                 ]
-                if len(some) == 1:
-                    one = self.shape(some[0])
-                elif all(isinstance(one, inspect.LiteralType) for one in some):
-                    one = ["one", *words]
+            case inspect.TupleType():
+                return ["row", *(self.shape(element_type) for element_type in type_info.item_types)]
+            case inspect.UnionType():
+                member_types = [
+                    member for member in type_info.types if not isinstance(member, inspect.NoneType)
+                ]
+                literals = [
+                    value
+                    for member in member_types
+                    if isinstance(member, inspect.LiteralType)
+                    for value in member.values
+                ]
+                if len(member_types) == 1:
+                    union_shape = self.shape(member_types[0])
+                elif all(isinstance(member, inspect.LiteralType) for member in member_types):
+                    union_shape = ["one", *literals]
                 else:
-                    one = ["any", *(self.shape(one) for one in some)]
-                return one if len(some) == len(kind.types) else ["maybe", one]
-        raise TypeError(f"no shape describes the type {kind}")
+                    union_shape = ["any", *(self.shape(member) for member in member_types)]
+                return union_shape if len(member_types) == len(type_info.types) else ["maybe", union_shape]
+        raise TypeError(f"no shape describes the type {type_info}")
 
 
 def _default(field: inspect.Field) -> Any:

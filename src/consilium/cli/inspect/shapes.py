@@ -46,9 +46,9 @@ class Shapes:
 def shapes() -> Shapes:
     """Return the generated table, extended by the types of installed applications that it does not cover."""
     table = json.loads(resources.files(__package__).joinpath("shapes.json").read_bytes())
-    covered = {operation.partition(".")[0] for operation in table["operations"]}
+    covered_applications = {operation.partition(".")[0] for operation in table["operations"]}
     for name in plugins.names():
-        if name not in covered:
+        if name not in covered_applications:
             for section, rows in _application_shapes(name).items():
                 table[section] |= rows
     return Shapes(**table)
@@ -57,16 +57,16 @@ def shapes() -> Shapes:
 def _application_shapes(name: str) -> dict[str, Mapping[str, Any]]:
     from consilium.cli.inspect.shape_builder import ShapeBuilder
 
-    found = ShapeBuilder(prefix=f"{name}.")
+    builder = ShapeBuilder(prefix=f"{name}.")
     try:
         for contract in plugins.versions(name):
-            found.add_contract(contract)
+            builder.add_contract(contract)
     except TypeError as error:
         raise Refused("application.broken", f"{name}: {error}") from None
     return {
-        "operations": found.operations,
-        "events": found.events,
-        "state": found.state,
-        "tags": found.tags,
-        "types": found.types(),
+        "operations": builder.operations,
+        "events": builder.events,
+        "state": builder.state,
+        "tags": builder.tags,
+        "types": builder.types(),
     }

@@ -71,41 +71,41 @@ def found(
     terms with `consilium network show`. Roles and settings can be changed later by a vote.
     """
     require_free(out)
-    known = [ceremony.read_card(path) for path in cards]
-    agreed = terms.Terms(
-        issuers=tuple(_founder(one, known) for one in issuers or ()),
-        authorities=tuple(_founder(one, known) for one in authorities or ()),
-        settings=_settings(settings_file, len(known)),
+    founder_cards = [ceremony.read_card(path) for path in cards]
+    agreed_terms = terms.Terms(
+        issuers=tuple(_founder(founder, founder_cards) for founder in issuers or ()),
+        authorities=tuple(_founder(founder, founder_cards) for founder in authorities or ()),
+        settings=_settings(settings_file, len(founder_cards)),
     )
-    genesis = ceremony.found(name, known, wall_ms(), agreed)
-    if not agreed.issuers:
+    genesis = ceremony.build_genesis(name, founder_cards, wall_ms(), agreed_terms)
+    if not agreed_terms.issuers:
         report.note(
             "this network has no credential issuer: break-glass access is impossible until the members vote "
             "to add one"
         )
     write_new(out, genesis_to_json(genesis))
-    value = {
+    json_output = {
         "file": str(out),
         "network": name,
         "chain_id": genesis.chain_id.hex(),
         "validators": len(cards),
     }
-    return Answer(value, f"{out}: chain {value['chain_id']}, {len(cards)} validators")
+    return Answer(json_output, f"{out}: chain {json_output['chain_id']}, {len(cards)} validators")
 
 
-def _settings(file: Path | None, founders: int) -> Settings | None:
+def _settings(file: Path | None, founder_count: int) -> Settings | None:
     if file is None:
         return None
-    least = min(DEFAULTS.sensitive_threshold_min, founders)
-    return terms.settings_from({"sensitive_threshold_min": least, **terms.changes_from(file)})
+    threshold_min = min(DEFAULTS.sensitive_threshold_min, founder_count)
+    return terms.settings_from({"sensitive_threshold_min": threshold_min, **terms.changes_from(file)})
 
 
 def _founder(text: str, cards: Sequence[ceremony.FoundingCard]) -> bytes:
     """Resolve a founder's name or id to an institution id. Raises `Refused` (`cli.bad_value`)."""
-    named = [card.institution for card in cards if card.name == text]
-    if len(named) > 1:
-        raise Refused("cli.bad_value", f"{text}: {len(named)} founders have this name; give the id")
-    return named[0] if named else identity_id(text)
+    matching_ids = [card.institution for card in cards if card.name == text]
+    if len(matching_ids) > 1:
+        raise Refused("cli.bad_value", f"{text}: {len(matching_ids)} founders have this name; give the id")
+    return matching_ids[0] if matching_ids else identity_id(text)
 
 
 @app.command("show", epilog=example("consilium network show genesis.json"))
@@ -114,7 +114,7 @@ def show(report: Report, genesis_file: Annotated[Path, argument("GENESIS", "The 
     """Show a genesis file's chain id, start time, founders and settings."""
     genesis = ceremony.read_genesis(genesis_file)
     roles = terms.roles_in(genesis)
-    settled = terms.settings_in(genesis)
+    genesis_settings = terms.settings_in(genesis)
     validators = [
         {
             "key": validator.key.hex(),
@@ -123,25 +123,28 @@ def show(report: Report, genesis_file: Annotated[Path, argument("GENESIS", "The 
         }
         for validator in genesis.validator_set.validators
     ]
-    value = {
+    json_output = {
         "network": genesis.network,
         "chain_id": genesis.chain_id.hex(),
         "time_ms": genesis.time_ms,
         "validators": validators,
         "quorum": genesis.validator_set.quorum,
-        "settings": {field: getattr(settled, field) for field in settled.__struct_fields__},
+        "settings": {field: getattr(genesis_settings, field) for field in genesis_settings.__struct_fields__},
     }
     title = f"{genesis.network}, chain {genesis.chain_id.hex()}, from {when(genesis.time_ms)}"
     title += f"; quorum {genesis.validator_set.quorum} of {len(validators)}"
-    rows = [(one["institution"], ", ".join(one["roles"]), one["key"]) for one in validators]
+    rows = [
+        (validator["institution"], ", ".join(validator["roles"]), validator["key"])
+        for validator in validators
+    ]
     columns = ("institution", "roles", "node key")
-    chosen = list(value["settings"].items())  # type: ignore[attr-defined]
+    setting_rows = list(json_output["settings"].items())  # type: ignore[attr-defined]
 
     def show(console: Console) -> None:
         console.print(table(title, columns, rows))
-        console.print(table("Settings", ("setting", "value"), chosen))
+        console.print(table("Settings", ("setting", "value"), setting_rows))
 
-    report.result(value, show)
+    report.result(json_output, show)
 
 
 @app.command(
@@ -189,39 +192,50 @@ def invite(
     the file confidential: until then, anyone who has it can submit a card in that institution's name.
     """
     config = node_config(folder)
-    book = InvitationStore(config.folder)
+    invitation_store = InvitationStore(config.folder)
     if take_back is not None:
-        proposed = asyncio.run(proposals_of(config))
-        ended = book.take_back(take_back)
-        return Answer({"taken_back": [one.name for one in ended]}, _taken_back(ended, proposed, folder))
+        proposals_by_name = asyncio.run(proposals_of(config))
+        revoked_invitees = invitation_store.revoke(take_back)
+        return Answer(
+            {"taken_back": [invitee.name for invitee in revoked_invitees]},
+            _describe_revocation(revoked_invitees, proposals_by_name, folder),
+        )
     if name is None or out is None:
         raise typer.BadParameter("give --name and --out, or --take-back")
     require_free(out)
     ends_ms = moment(until, wall_ms())
-    wanted: list[Any] = sorted({role.value for role in roles}) if roles else sorted(terms.ROLES)
+    role_names: list[Any] = sorted({role.value for role in roles}) if roles else sorted(terms.ROLES)
     role: NodeRole = "observer" if observer else "validator"
     rules = asyncio.run(rules_of(config))
-    made = issue(config, name, role, wanted, ends_ms, rules=rules, address=address)
-    write_new(out, to_json(made), SECRET_MODE)
-    if not made.rules:
+    invitation = issue(config, name, role, role_names, ends_ms, rules=rules, address=address)
+    write_new(out, to_json(invitation), SECRET_MODE)
+    if not invitation.rules:
         report.note("your node is not responding: the invitee can join once it is running")
     elif not asyncio.run(is_invitation_loaded(config, name)):
         report.note("your node has not loaded the invitation yet: `consilium node status` shows when it has")
-    value = {"file": str(out), "name": name, "node": made.node, "roles": wanted, "ends_ms": ends_ms}
-    told = f"{out}: invites {name} until {when(ends_ms)}"
-    typed = f"the invitee runs: consilium node join {shlex.quote(out.name)} --address HOST:PORT"
-    return Answer(value, f"{told}\n{typed}")
+    json_output = {
+        "file": str(out),
+        "name": name,
+        "node": invitation.node,
+        "roles": role_names,
+        "ends_ms": ends_ms,
+    }
+    summary = f"{out}: invites {name} until {when(ends_ms)}"
+    next_step = f"the invitee runs: consilium node join {shlex.quote(out.name)} --address HOST:PORT"
+    return Answer(json_output, f"{summary}\n{next_step}")
 
 
-def _taken_back(ended: Sequence[Visitor], proposed: Mapping[str, str], folder: Path) -> str:
+def _describe_revocation(
+    revoked_invitees: Sequence[Visitor], proposals_by_name: Mapping[str, str], folder: Path
+) -> str:
     lines = []
-    for one in ended:
-        lines.append(f"the invitation of {one.name} is revoked")
-        if one.arrival is not None:
-            typed = shlex.join([proposed.get(one.name) or "PROPOSAL", "--node", str(folder)])
+    for invitee in revoked_invitees:
+        lines.append(f"the invitation of {invitee.name} is revoked")
+        if invitee.arrival is not None:
+            arguments = shlex.join([proposals_by_name.get(invitee.name) or "PROPOSAL", "--node", str(folder)])
             lines.append(
                 "your node's proposal to admit it remains; to withdraw it, run: consilium governance "
-                f"withdraw {typed}"
+                f"withdraw {arguments}"
             )
     return "\n".join(lines)
 

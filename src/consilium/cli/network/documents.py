@@ -37,7 +37,7 @@ DigestArgument = Annotated[
 ]
 
 
-def _name(text: str) -> str:
+def _parse_name(text: str) -> str:
     if len(text) > NAME_CHARS_MAX or not re.match(NAME_PATTERN, text):
         raise Refused(
             "cli.bad_value",
@@ -48,17 +48,17 @@ def _name(text: str) -> str:
 
 
 def _media_type(file: Path, is_fhir: bool) -> MediaType:
-    found = FHIR if is_fhir else MEDIA_TYPES.get(file.suffix.lower())
-    if found is None:
+    media_type = FHIR if is_fhir else MEDIA_TYPES.get(file.suffix.lower())
+    if media_type is None:
         raise Refused("cli.bad_value", f"{file}: the file extension must be one of {', '.join(MEDIA_TYPES)}")
-    return found
+    return media_type
 
 
-def _content(file: Path) -> bytes:
+def _read_content(file: Path) -> bytes:
     """Read a file, up to one byte more than the size limit."""
     try:
-        with file.open("rb") as opened:
-            return opened.read(DOCUMENT_BYTES_MAX + 1)
+        with file.open("rb") as stream:
+            return stream.read(DOCUMENT_BYTES_MAX + 1)
     except OSError as error:
         raise Refused("cli.unreadable", f"{file}: {error.strerror}") from None
 
@@ -80,7 +80,7 @@ async def publish(
         option(
             "--name NAME",
             "The name that all its versions share: lowercase letters, digits, dots and hyphens.",
-            parser=_name,
+            parser=_parse_name,
         ),
     ],
     version: Annotated[
@@ -93,11 +93,17 @@ async def publish(
     Never publish patient data: withdrawing a document does not remove the copies that others have made.
     """
     media_type = _media_type(file, is_fhir)
-    content = _content(file)
-    digest, done = await documents.publish(session, content, name, version, media_type)
+    content = _read_content(file)
+    digest, commit_result = await documents.publish(session, content, name, version, media_type)
     path = f"/documents/{digest.hex()}"
-    value = {"digest": digest.hex(), "name": name, "version": version, "path": path, **committed(done)}
-    return Answer(value, f"{name}, version {version}: every node serves it at {path}")
+    json_output = {
+        "digest": digest.hex(),
+        "name": name,
+        "version": version,
+        "path": path,
+        **committed(commit_result),
+    }
+    return Answer(json_output, f"{name}, version {version}: every node serves it at {path}")
 
 
 @app.command("list", epilog=example("consilium documents list --node demo/node-1"))
@@ -113,20 +119,22 @@ async def list_(
     ] = None,
 ) -> Answer:
     """List the latest version of each published document."""
-    found = await documents.find(session.rpc, publisher, name)
-    value = [{"digest": one.digest.hex(), **plain(one.about)} for one in found]
+    published_documents = await documents.find(session.rpc, publisher, name)
+    json_output = [
+        {"digest": document.digest.hex(), **plain(document.about)} for document in published_documents
+    ]
     rows = [
         (
-            one.about.name,
-            one.about.version,
-            one.about.publisher.hex(),
-            when(one.about.published_ms) if one.about.withdrawn_ms is None else "withdrawn",
-            one.digest.hex(),
+            document.about.name,
+            document.about.version,
+            document.about.publisher.hex(),
+            when(document.about.published_ms) if document.about.withdrawn_ms is None else "withdrawn",
+            document.digest.hex(),
         )
-        for one in found
+        for document in published_documents
     ]
     columns = ("name", "version", "institution", "published", "digest")
-    return Answer(value, table(f"{len(found)} documents", columns, rows))
+    return Answer(json_output, table(f"{len(published_documents)} documents", columns, rows))
 
 
 @app.command("get", epilog=example("consilium documents get 3f9a… --node demo/node-1 --out rules.json"))
@@ -137,10 +145,12 @@ async def get(
     out: options.OutFile,
 ) -> Answer:
     """Download a document from any node, and verify it against its digest."""
-    about, content = await documents.fetch(session.rpc, digest)
+    metadata, content = await documents.fetch(session.rpc, digest)
     write_new(out, content)
-    value = {"file": str(out), "digest": digest.hex(), **plain(about)}
-    return Answer(value, f"{out}: {about.name}, version {about.version}, by {about.publisher.hex()}")
+    json_output = {"file": str(out), "digest": digest.hex(), **plain(metadata)}
+    return Answer(
+        json_output, f"{out}: {metadata.name}, version {metadata.version}, by {metadata.publisher.hex()}"
+    )
 
 
 @app.command("withdraw", epilog=example("consilium documents withdraw 3f9a… --node demo/node-0"))
@@ -150,8 +160,8 @@ async def withdraw(session: Session, digest: DigestArgument) -> Answer:
 
     Its name and version cannot be reused.
     """
-    done = await documents.withdraw(session, digest)
-    return Answer({"digest": digest.hex(), **committed(done)}, f"{digest.hex()} is withdrawn")
+    commit_result = await documents.withdraw(session, digest)
+    return Answer({"digest": digest.hex(), **committed(commit_result)}, f"{digest.hex()} is withdrawn")
 
 
 @app.command("adopt", epilog=example("consilium documents adopt prescription.de 3f9a… --node demo/node-0"))
@@ -163,7 +173,7 @@ async def adopt(
         argument(
             "NAME",
             "The name under which applications look it up: lowercase letters, digits, dots and hyphens.",
-            parser=_name,
+            parser=_parse_name,
         ),
     ],
     digest: Annotated[
@@ -176,23 +186,24 @@ async def adopt(
         ),
     ] = None,
 ) -> Answer:
-    """Vote for a published document to become the network's standard under a name.
+    """Vote for the network to adopt a published document as its standard under the given name.
 
     It takes effect once a quorum of the institutions that run validators has voted for the same document.
     """
-    counted = await documents.adopt(session, name, digest)
-    is_agreed = counted.wanting >= counted.needed
-    value = {**plain(counted), "is_agreed": is_agreed}
-    stands = "agreed" if is_agreed else "not agreed yet"
-    return Answer(value, f"{name}: {counted.wanting} in favour, {counted.needed} required: {stands}")
+    tally = await documents.adopt(session, name, digest)
+    is_agreed = tally.wanting >= tally.needed
+    json_output = {**plain(tally), "is_agreed": is_agreed}
+    outcome = "agreed" if is_agreed else "not agreed yet"
+    return Answer(json_output, f"{name}: {tally.wanting} in favour, {tally.needed} required: {outcome}")
 
 
 @app.command("adopted", epilog=example("consilium documents adopted --node demo/node-1"))
 @unsigned
 async def adopted(session: Session) -> Answer:
     """List the documents that the network has adopted, by name."""
-    found = await documents.adopted(session.rpc)
-    rows = [(one.name, when(one.since_ms), one.document.hex()) for one in found]
+    adoptions = await documents.adopted(session.rpc)
+    rows = [(adoption.name, when(adoption.since_ms), adoption.document.hex()) for adoption in adoptions]
     return Answer(
-        [plain(one) for one in found], table(f"{len(found)} adopted", ("name", "since", "digest"), rows)
+        [plain(adoption) for adoption in adoptions],
+        table(f"{len(adoptions)} adopted", ("name", "since", "digest"), rows),
     )

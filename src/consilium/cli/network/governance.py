@@ -47,7 +47,7 @@ app.add_typer(upgrades.app)
 app.add_typer(writing.network)
 
 
-_key = digits(KEY_BYTES, "a validator's key")
+_parse_validator_key = digits(KEY_BYTES, "a validator's key")
 ProposalArgument = Annotated[
     bytes, argument("PROPOSAL", "The proposal's id.", parser=identifier("a proposal's id"))
 ]
@@ -91,60 +91,62 @@ def apply(
     require_free(out)
     chain_id = ceremony.read_genesis(config.genesis_path).chain_id
     wallet = wallet_of(config)
-    named = _roles(roles) if roles else sorted(terms.ROLES)
-    admitted = governance.admission(chain_id, wallet, named)
+    role_names = _role_names(roles) if roles else sorted(terms.ROLES)
+    admission = governance.admission(chain_id, wallet, role_names)
     write_json(
         out,
         {
-            "key": admitted.key.hex(),
-            "encryption_key": admitted.encryption_key.hex(),
-            "author_point": admitted.author_point.hex(),
-            "roles": named,
-            "proof": admitted.proof.hex(),
+            "key": admission.key.hex(),
+            "encryption_key": admission.encryption_key.hex(),
+            "author_point": admission.author_point.hex(),
+            "roles": role_names,
+            "proof": admission.proof.hex(),
         },
     )
-    value = {"file": str(out), "institution": wallet.identity.hex(), "roles": named}
-    return Answer(value, f"{out}: institution {wallet.identity.hex()}")
+    json_output = {"file": str(out), "institution": wallet.identity.hex(), "roles": role_names}
+    return Answer(json_output, f"{out}: institution {wallet.identity.hex()}")
 
 
-def _roles(named: Iterable[Role]) -> list[Any]:
-    return sorted({role.value for role in named})
+def _role_names(roles: Iterable[Role]) -> list[Any]:
+    return sorted({role.value for role in roles})
 
 
 # --- propose and vote -----------------------------------------------------------------------------------------------
 
 
-def _admission(path: str) -> ballot.AdmitInstitution:
-    given = read_json(Path(path), Application)
+def _read_admission(path: str) -> ballot.AdmitInstitution:
+    application = read_json(Path(path), Application)
     return ballot.AdmitInstitution(
-        bytes(given.key),
-        bytes(given.encryption_key),
-        bytes(given.author_point),
-        _roles(given.roles),
-        bytes(given.proof),
+        bytes(application.key),
+        bytes(application.encryption_key),
+        bytes(application.author_point),
+        _role_names(application.roles),
+        bytes(application.proof),
     )
 
 
-def _validator(path: str) -> ballot.AddValidator:
+def _read_validator(path: str) -> ballot.AddValidator:
     card = ceremony.read_card(Path(path))
     return ballot.AddValidator(bytes(card.node_key), card.institution)
 
 
-def _change(
+def _change_from_options(
     admit: Annotated[
         ballot.AdmitInstitution | None,
-        option("--admit FILE", "Admit an institution, given its application file.", parser=_admission),
+        option("--admit FILE", "Admit an institution, given its application file.", parser=_read_admission),
     ] = None,
     add: Annotated[
         ballot.AddValidator | None,
-        option("--add-validator CARD", "Make a node a validator, given its card.json.", parser=_validator),
+        option(
+            "--add-validator CARD", "Make a node a validator, given its card.json.", parser=_read_validator
+        ),
     ] = None,
     remove: Annotated[
         ballot.RemoveValidator | None,
         option(
             "--remove-validator KEY",
             "Remove the validator with this node key.",
-            parser=lambda text: ballot.RemoveValidator(_key(text)),
+            parser=lambda text: ballot.RemoveValidator(_parse_validator_key(text)),
         ),
     ] = None,
     suspend: Annotated[
@@ -188,49 +190,51 @@ def _change(
 
     Settings and quotas need the current values from the node.
     """
-    named: list[ballot.Change | Amendment] = [
-        one for one in (admit, add, remove, suspend, reinstate) if one is not None
+    changes: list[ballot.Change | Amendment] = [
+        change for change in (admit, add, remove, suspend, reinstate) if change is not None
     ]
     if change_roles is not None:
-        named.append(ballot.ChangeRoles(change_roles, _roles(roles or [])))
+        changes.append(ballot.ChangeRoles(change_roles, _role_names(roles or [])))
     if settings_file is not None:
-        named.append(partial(_settings, terms.changes_from(settings_file)))
+        changes.append(partial(_amend_settings, terms.changes_from(settings_file)))
     if (member_quota, patient_quota) != (None, None):
-        named.append(partial(_quotas, member_quota, patient_quota))
-    if len(named) != 1:
+        changes.append(partial(_amend_quotas, member_quota, patient_quota))
+    if len(changes) != 1:
         raise typer.BadParameter(
             "give one of --admit, --add-validator, --remove-validator, --suspend, --reinstate, "
             "--change-roles, --settings, or the quotas"
         )
     if (roles is None) != (change_roles is None):
         raise typer.BadParameter("--change-roles and --role must be given together")
-    return named[0]
+    return changes[0]
 
 
-async def _settings(changes: Mapping[str, Any], rpc: RpcClient) -> ballot.ChangeSettings:
+async def _amend_settings(changes: Mapping[str, Any], rpc: RpcClient) -> ballot.ChangeSettings:
     """Return the network's current settings with the file's changes applied."""
-    return ballot.ChangeSettings(terms.settings_from(changes, await _current(rpc)))
+    return ballot.ChangeSettings(terms.settings_from(changes, await _current_settings(rpc)))
 
 
-async def _quotas(member: int | None, patient: int | None, rpc: RpcClient) -> ballot.ChangeQuotas:
+async def _amend_quotas(
+    member_bytes: int | None, patient_bytes: int | None, rpc: RpcClient
+) -> ballot.ChangeQuotas:
     """Return the network's current quotas with the given changes applied."""
     raw, height = await rpc.state(quotas.QUOTAS.key())
-    certified = quotas.DEFAULTS if raw is None else quotas.QUOTAS.decode(raw)
-    current = await said_last(rpc, quotas.CHANGED, quotas.Quotas, height) or certified
-    wanted = [
-        current.member_bytes if member is None else member,
-        current.patient_bytes if patient is None else patient,
+    certified_quotas = quotas.DEFAULTS if raw is None else quotas.QUOTAS.decode(raw)
+    current_quotas = await said_last(rpc, quotas.CHANGED, quotas.Quotas, height) or certified_quotas
+    new_quotas = [
+        current_quotas.member_bytes if member_bytes is None else member_bytes,
+        current_quotas.patient_bytes if patient_bytes is None else patient_bytes,
     ]
     try:
-        return ballot.ChangeQuotas(msgspec.convert(wanted, quotas.Quotas))
+        return ballot.ChangeQuotas(msgspec.convert(new_quotas, quotas.Quotas))
     except msgspec.ValidationError as error:
         raise Refused("cli.bad_value", str(error)) from None
 
 
-async def _current(rpc: RpcClient) -> settings.Settings:
+async def _current_settings(rpc: RpcClient) -> settings.Settings:
     raw, height = await rpc.state(settings.SETTINGS.key())
-    certified = settings.DEFAULTS if raw is None else settings.SETTINGS.decode(raw)
-    return await said_last(rpc, settings.CHANGED, settings.Settings, height) or certified
+    certified_settings = settings.DEFAULTS if raw is None else settings.SETTINGS.decode(raw)
+    return await said_last(rpc, settings.CHANGED, settings.Settings, height) or certified_settings
 
 
 @app.command(
@@ -243,7 +247,7 @@ async def _current(rpc: RpcClient) -> settings.Settings:
 )
 @signed(by=institution)
 async def propose(
-    session: Session, report: Report, wanted: Annotated[ballot.Change | Amendment, Made(_change)]
+    session: Session, report: Report, wanted: Annotated[ballot.Change | Amendment, Made(_change_from_options)]
 ) -> Answer:
     """Propose one change as the node's institution, which counts as its approval.
 
@@ -251,7 +255,7 @@ async def propose(
     """
     change = await wanted(session.rpc) if callable(wanted) else wanted
     effect = await removal.preview(session, report, change)
-    return _counted(*await governance.propose(session, change), effect)
+    return _tally_answer(*await governance.propose(session, change), effect)
 
 
 @app.command("replication", epilog=example("consilium governance replication 4 --node demo/node-0"))
@@ -268,7 +272,7 @@ async def replication(
     """
     if not 1 <= factor <= ballot.FACTOR_MAX:
         raise Refused("replication.bad_factor", str(factor))
-    return _counted(*await governance.propose_replication(session, factor))
+    return _tally_answer(*await governance.propose_replication(session, factor))
 
 
 @app.command("allowance", epilog=example("consilium governance allowance 60000 --node demo/node-0"))
@@ -294,8 +298,8 @@ async def allowance(
     The allowance is spent before the daily quota, and expires after 90 days. `records import` says how much it needs.
     """
     if not 0 <= mebibytes * MIB <= quotas.QUOTA_BYTES_MAX:
-        raise Refused("cli.bad_value", f"an allowance has 0 to {quotas.QUOTA_BYTES_MAX // MIB} MiB")
-    return _counted(
+        raise Refused("cli.bad_value", f"an allowance must be from 0 to {quotas.QUOTA_BYTES_MAX // MIB} MiB")
+    return _tally_answer(
         *await governance.propose_allowance(session, recipient or session.identity, mebibytes * MIB)
     )
 
@@ -307,11 +311,13 @@ async def leaving(
     withdraw: Annotated[bool, option("--withdraw", "Withdraw the announcement.")] = False,
 ) -> Answer:
     """Announce that the node's institution leaves the network, so that its compartments move to other members."""
-    done = await announce_leaving(session, leaving=not withdraw)
+    commit_result = await announce_leaving(session, leaving=not withdraw)
     text = (
-        "The institution stays." if withdraw else "Keep the node running until its compartments have moved."
+        "The institution stays in the network."
+        if withdraw
+        else "Keep the node running until its compartments have moved."
     )
-    return Answer({"leaving": not withdraw, "transaction": done.id.hex()}, text)
+    return Answer({"leaving": not withdraw, "transaction": commit_result.id.hex()}, text)
 
 
 @app.command("research", epilog=example("consilium governance research --opt-out --node demo/node-0"))
@@ -326,7 +332,7 @@ async def research(
         int | None,
         option(
             "--person-budget MICRO_RHO",
-            "The most that noisy answers may spend for one person.",
+            "The differential privacy budget that queries may spend for one person.",
             min=1,
             max=ballot.PERSON_BUDGET_MAX,
         ),
@@ -335,7 +341,9 @@ async def research(
     """Propose the network's rules for research as the node's institution, which counts as its approval."""
     if opt_out is None and person_budget is None:
         raise Refused("cli.bad_value", "give --opt-out, --no-opt-out or --person-budget")
-    return _counted(*await governance.propose_research(session, opt_out=opt_out, person_budget=person_budget))
+    return _tally_answer(
+        *await governance.propose_research(session, opt_out=opt_out, person_budget=person_budget)
+    )
 
 
 @app.command("vote", epilog=example("consilium governance vote 77a1… --node demo/node-1"))
@@ -350,9 +358,9 @@ async def vote(
 
     Approving a removal or suspension first shows what would become unreadable.
     """
-    known = None if reject else await removal.proposed(session, proposal)
-    effect = {} if known is None else await removal.preview(session, report, known)
-    return _counted(proposal, await governance.vote(session, proposal, approve=not reject), effect)
+    proposed_change = None if reject else await removal.proposed_change(session, proposal)
+    effect = {} if proposed_change is None else await removal.preview(session, report, proposed_change)
+    return _tally_answer(proposal, await governance.vote(session, proposal, approve=not reject), effect)
 
 
 @app.command("withdraw", epilog=example("consilium governance withdraw 77a1… --node demo/node-0"))
@@ -360,20 +368,22 @@ async def vote(
 async def withdraw(session: Session, proposal: ProposalArgument) -> Answer:
     """Withdraw an open proposal of the node's institution. You can then make a new one immediately."""
     await governance.withdraw(session, proposal)
-    value = {"proposal": proposal.hex(), "outcome": "withdrawn"}
-    return Answer(value, f"proposal {proposal.hex()} is withdrawn")
+    json_output = {"proposal": proposal.hex(), "outcome": "withdrawn"}
+    return Answer(json_output, f"proposal {proposal.hex()} is withdrawn")
 
 
-def _counted(proposal: bytes, counted: ballot.VoteCounted, effect: Mapping[str, Any] | None = None) -> Answer:
-    value = {
+def _tally_answer(
+    proposal: bytes, tally: ballot.VoteCounted, effect: Mapping[str, Any] | None = None
+) -> Answer:
+    json_output = {
         "proposal": proposal.hex(),
-        "approving": counted.approving,
-        "needed": counted.needed,
-        "outcome": counted.outcome,
+        "approving": tally.approving,
+        "needed": tally.needed,
+        "outcome": tally.outcome,
         **(effect or {}),
     }
-    words = f"{counted.approving} of {counted.needed} required validators approve"
-    return Answer(value, f"proposal {proposal.hex()} is {counted.outcome}: {words}")
+    tally_text = f"{tally.approving} of {tally.needed} required validators approve"
+    return Answer(json_output, f"proposal {proposal.hex()} is {tally.outcome}: {tally_text}")
 
 
 # --- list -----------------------------------------------------------------------------------------------------------
@@ -386,27 +396,37 @@ async def list_(
     everything: Annotated[bool, option("--all", "Include decided and expired proposals.")] = False,
 ) -> Answer:
     """List the open proposals with their changes and votes."""
-    lines, time_ms = await governance.proposals(session.rpc), await session.tip_ms()
-    current = await _current(session.rpc)
-    shown = [one for one in lines if everything or one.standing(time_ms) == "open"]
+    proposals, time_ms = await governance.proposals(session.rpc), await session.tip_ms()
+    current_settings = await _current_settings(session.rpc)
+    listed_proposals = [
+        proposal_line
+        for proposal_line in proposals
+        if everything or proposal_line.standing(time_ms) == "open"
+    ]
     rows = [
         (
-            line.proposal.hex(),
-            _words(line.value.change, current if line.standing(time_ms) == "open" else None),
-            line.value.proposer.hex(),
-            len(line.value.approvals),
-            len(line.value.rejections),
-            when(line.value.expires_ms),
-            line.standing(time_ms),
+            proposal_line.proposal.hex(),
+            _describe_change(
+                proposal_line.value.change,
+                current_settings if proposal_line.standing(time_ms) == "open" else None,
+            ),
+            proposal_line.value.proposer.hex(),
+            len(proposal_line.value.approvals),
+            len(proposal_line.value.rejections),
+            when(proposal_line.value.expires_ms),
+            proposal_line.standing(time_ms),
         )
-        for line in shown
+        for proposal_line in listed_proposals
     ]
     columns = ("proposal", "change", "proposer", "for", "against", "until", "standing")
-    return Answer([_value(line, time_ms) for line in shown], table(f"{len(shown)} proposals", columns, rows))
+    return Answer(
+        [_proposal_json(proposal_line, time_ms) for proposal_line in listed_proposals],
+        table(f"{len(listed_proposals)} proposals", columns, rows),
+    )
 
 
-def _words(change: ballot.Votable, current: settings.Settings | None = None) -> str:
-    """Describe a proposed change. For settings, list those that differ from `current`, or all if it is None."""
+def _describe_change(change: ballot.Votable, current_settings: settings.Settings | None = None) -> str:
+    """Describe a proposed change. For settings, list those that differ from `current_settings`, or all if it is None."""
     match change:
         case ballot.AddValidator(key, institution):
             return f"add validator {key.hex()} of {institution.hex()}"
@@ -419,50 +439,50 @@ def _words(change: ballot.Votable, current: settings.Settings | None = None) -> 
         case ballot.AdmitInstitution():
             return f"admit institution {governance.admitted(change).hex()}"
         case ballot.AdmitMember(name, admission, validator):
-            what = f"admit {sanitise_name(name)}, institution {governance.admitted(admission).hex()}"
-            return what if validator is None else f"{what}, and its validator {validator.hex()}"
+            description = f"admit {sanitise_name(name)}, institution {governance.admitted(admission).hex()}"
+            return description if validator is None else f"{description}, and its validator {validator.hex()}"
         case ballot.ChangeRoles(institution, roles):
             return f"set the roles of {institution.hex()} to {', '.join(roles) or 'nothing'}"
         case ballot.ChangeResearch(opt_out, budget):
-            use = "unless the patient objects" if opt_out else "only with consent"
-            return f"allow research {use}, with a privacy budget of {budget} micro-rho for each person"
-        case ballot.GrantAllowance(institution, size):
-            return (
-                f"let {institution.hex()} add {size / MIB:,.0f} MiB of state beyond its quota within 90 days"
-            )
+            condition = "unless the patient objects" if opt_out else "only with consent"
+            return f"allow research {condition}, with a privacy budget of {budget} micro-rho for each person"
+        case ballot.GrantAllowance(institution, size_bytes):
+            return f"let {institution.hex()} add {size_bytes / MIB:,.0f} MiB of state beyond its quota within 90 days"
         case ballot.ChangeReplication(factor):
             return f"set the replication factor to {factor}"
         case ballot.RenewKeys(institution, renewer):
             if institution == renewer:
                 return f"let {renewer.hex()} start new epochs for the compartments whose secrets it held"
             return f"let {renewer.hex()} take over the patients of {institution.hex()} and start new epochs"
-        case ballot.ReplaceValidator(institution, old, new, _):
-            return f"replace the lost validator key {old.hex()} of {institution.hex()} with {new.hex()}"
+        case ballot.ReplaceValidator(institution, old_key, new_key, _):
+            return (
+                f"replace the lost validator key {old_key.hex()} of {institution.hex()} with {new_key.hex()}"
+            )
         case ballot.RestoreKeys(institution, key, _, _, _):
             return f"replace all keys of {institution.hex()}; its new signing key is {key.hex()}"
-        case ballot.ChangeQuotas(allowed):
+        case ballot.ChangeQuotas(new_quotas):
             return (
-                f"quotas: {allowed.member_bytes} bytes a day for members, {allowed.patient_bytes} in 30 days "
+                f"quotas: {new_quotas.member_bytes} bytes a day for members, {new_quotas.patient_bytes} in 30 days "
                 "for patients"
             )
-        case ballot.ChangeSettings(settled):
-            told = [
+        case ballot.ChangeSettings(new_settings):
+            differences = [
                 f"{name} = {msgspec.json.encode(value).decode()}"
-                for name, value in msgspec.structs.asdict(settled).items()
-                if current is None or value != getattr(current, name)
+                for name, value in msgspec.structs.asdict(new_settings).items()
+                if current_settings is None or value != getattr(current_settings, name)
             ]
-            return f"settings: {', '.join(told) or 'as they are'}"
+            return f"settings: {', '.join(differences) or 'as they are'}"
 
 
-def _value(line: ProposalLine, time_ms: int) -> dict[str, Any]:
+def _proposal_json(proposal_line: ProposalLine, time_ms: int) -> dict[str, Any]:
     return {
-        "proposal": line.proposal.hex(),
-        "change": _words(line.value.change),
-        "proposer": line.value.proposer.hex(),
-        "approvals": [one.hex() for one in line.value.approvals],
-        "rejections": [one.hex() for one in line.value.rejections],
-        "expires_ms": line.value.expires_ms,
-        "standing": line.standing(time_ms),
+        "proposal": proposal_line.proposal.hex(),
+        "change": _describe_change(proposal_line.value.change),
+        "proposer": proposal_line.value.proposer.hex(),
+        "approvals": [voter.hex() for voter in proposal_line.value.approvals],
+        "rejections": [voter.hex() for voter in proposal_line.value.rejections],
+        "expires_ms": proposal_line.value.expires_ms,
+        "standing": proposal_line.standing(time_ms),
     }
 
 
@@ -481,67 +501,81 @@ async def evidence(
     session: Session,
     validator: Annotated[
         bytes | None,
-        argument("[KEY]", "Show this validator's conflicting messages and signatures.", parser=_key),
+        argument(
+            "[KEY]", "Show this validator's conflicting messages and signatures.", parser=_parse_validator_key
+        ),
     ] = None,
 ) -> Answer:
     """List the validators that provably signed conflicting messages, and any action taken.
 
     This command verifies the signatures again. Removing such a validator needs fewer votes than usual.
     """
-    found = await contradictions(session.rpc, session.chain_id, await session.tip_ms())
+    offences = await contradictions(session.rpc, session.chain_id, await session.tip_ms())
     if validator is not None:
-        found = [one for one in found if one.fault.evidence.validator == validator]
-        told = "\n".join(map(_told, found)) or "there is no evidence against this validator"
-        return Answer([_proved(one) for one in found], told)
+        offences = [offence for offence in offences if offence.fault.evidence.validator == validator]
+        description = (
+            "\n".join(map(_describe_evidence, offences)) or "there is no evidence against this validator"
+        )
+        return Answer([_evidence_json(offence) for offence in offences], description)
     columns = ("validator", "institution", "height", "view", "signed twice", "reported at", "standing")
     return Answer(
-        [_proved(one) for one in found],
-        table(f"{len(found)} contradictions", columns, [_row(one) for one in found]),
+        [_evidence_json(offence) for offence in offences],
+        table(f"{len(offences)} contradictions", columns, [_evidence_row(offence) for offence in offences]),
     )
 
 
-def _row(one: Contradiction) -> tuple[object, ...]:
-    said = one.fault.evidence
-    who = (said.validator.hex(), one.institution.hex())
-    return (*who, said.height, said.view, one.kind, one.fault.reported_height, one.standing)
+def _evidence_row(contradiction: Contradiction) -> tuple[object, ...]:
+    signed_messages = contradiction.fault.evidence
+    signer_columns = (signed_messages.validator.hex(), contradiction.institution.hex())
+    return (
+        *signer_columns,
+        signed_messages.height,
+        signed_messages.view,
+        contradiction.kind,
+        contradiction.fault.reported_height,
+        contradiction.standing,
+    )
 
 
-def _told(one: Contradiction) -> str:
-    said = one.fault.evidence
+def _describe_evidence(contradiction: Contradiction) -> str:
+    signed_messages = contradiction.fault.evidence
     lines = [
-        one.words,
-        f"  first   {said.first.hex()}",
-        f"  signed  {said.first_signature.hex()}",
-        f"  second  {said.second.hex()}",
-        f"  signed  {said.second_signature.hex()}",
-        f"  both signatures verify; reported by {one.fault.reporter.hex()} at height {one.fault.reported_height}",
-        f"  {one.standing}{_since(one)}",
+        contradiction.words,
+        f"  first   {signed_messages.first.hex()}",
+        f"  signed  {signed_messages.first_signature.hex()}",
+        f"  second  {signed_messages.second.hex()}",
+        f"  signed  {signed_messages.second_signature.hex()}",
+        f"  both signatures verify; reported by {contradiction.fault.reporter.hex()} at height {contradiction.fault.reported_height}",
+        f"  {contradiction.standing}{_removal_note(contradiction)}",
     ]
     return "\n".join(lines)
 
 
-def _since(one: Contradiction) -> str:
-    if one.removed_height is not None:
-        return f": it stops voting at height {one.removed_height}"
-    if one.removal is not None:
-        return f": proposal {one.removal.proposal.hex()}"
+def _removal_note(contradiction: Contradiction) -> str:
+    if contradiction.removed_height is not None:
+        return f": it stops voting at height {contradiction.removed_height}"
+    if contradiction.removal is not None:
+        return f": proposal {contradiction.removal.proposal.hex()}"
     return ": any validator's institution may propose --remove-validator"
 
 
-def _proved(one: Contradiction) -> dict[str, Any]:
-    said = one.fault.evidence
+def _evidence_json(contradiction: Contradiction) -> dict[str, Any]:
+    signed_messages = contradiction.fault.evidence
     return {
-        "words": one.words,
-        "validator": said.validator.hex(),
-        "institution": one.institution.hex(),
-        "height": said.height,
-        "view": said.view,
-        "kind": one.kind,
-        "first": {"content": said.first.hex(), "signature": said.first_signature.hex()},
-        "second": {"content": said.second.hex(), "signature": said.second_signature.hex()},
-        "reporter": one.fault.reporter.hex(),
-        "reported_height": one.fault.reported_height,
-        "standing": one.standing,
-        "removed_height": one.removed_height,
-        "removal": None if one.removal is None else one.removal.proposal.hex(),
+        "words": contradiction.words,
+        "validator": signed_messages.validator.hex(),
+        "institution": contradiction.institution.hex(),
+        "height": signed_messages.height,
+        "view": signed_messages.view,
+        "kind": contradiction.kind,
+        "first": {"content": signed_messages.first.hex(), "signature": signed_messages.first_signature.hex()},
+        "second": {
+            "content": signed_messages.second.hex(),
+            "signature": signed_messages.second_signature.hex(),
+        },
+        "reporter": contradiction.fault.reporter.hex(),
+        "reported_height": contradiction.fault.reported_height,
+        "standing": contradiction.standing,
+        "removed_height": contradiction.removed_height,
+        "removal": None if contradiction.removal is None else contradiction.removal.proposal.hex(),
     }

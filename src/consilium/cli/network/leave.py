@@ -60,41 +60,50 @@ async def leave(
     writes the managed patients' wallets to a file for the successor, and proposes the vote that the successor needs.
     Once nothing depends on the institution, it proposes the removal of its validator. Keep the node running until then.
     """
-    announced = await session.state(departures.DEPARTURES, session.identity)
-    is_leaving = announced is not None and announced.is_leaving
-    if unrecorded := await asyncio.to_thread(_unrecorded, chosen):
+    departure = await session.state(departures.DEPARTURES, session.identity)
+    is_leaving = departure is not None and departure.is_leaving
+    if unrecorded_text := await asyncio.to_thread(_describe_unrecorded, chosen):
         if not is_leaving:
-            raise Refused("custody.still_needed", unrecorded)
-        # The successor may already have the patients' wallets, so waiting could last for good.
-        report.note(f"warning: {unrecorded}")
-    written = await _write_handover(session, chosen, successor, out, passphrase_file)
+            raise Refused("custody.still_needed", unrecorded_text)
+        # The successor may already have the patients' wallets, so waiting could last forever.
+        report.note(f"warning: {unrecorded_text}")
+    handover_result = await _write_handover(session, chosen, successor, out, passphrase_file)
     if not is_leaving:
         await announce_leaving(session)
-    managed, noted = await asyncio.to_thread(_managed_accounts, session, chosen), ""
+    managed_accounts, last_reported = await asyncio.to_thread(_managed_accounts, session, chosen), ""
     attempts = Retry(first_s=POLL_S, max_s=POLL_S_MAX, within_s=timeout_s).schedule()
     while True:
-        managed = [one for one in managed if await _manager_of(session, one) == session.identity]
-        found = await dependencies(session.rpc, session.identity, SCAN_S_MAX)
-        counts = None if found is None else msgspec.structs.asdict(found)
-        value = {**written, "managed_patients": len(managed), "dependencies": counts, "removal": None}
-        left = "; ".join(_outstanding(session, value, found))
-        if not left:
-            return await _propose_removal(session, value)
+        managed_accounts = [
+            account for account in managed_accounts if await _manager_of(session, account) == session.identity
+        ]
+        remaining_dependencies = await dependencies(session.rpc, session.identity, SCAN_S_MAX)
+        counts = None if remaining_dependencies is None else msgspec.structs.asdict(remaining_dependencies)
+        json_output = {
+            **handover_result,
+            "managed_patients": len(managed_accounts),
+            "dependencies": counts,
+            "removal": None,
+        }
+        outstanding_text = "; ".join(_outstanding(session, json_output, remaining_dependencies))
+        if not outstanding_text:
+            return await _propose_removal(session, json_output)
         if no_wait:
-            return Answer({**value, "complete": False}, f"The handover has started: {left}.")
-        report.stands({**value, "complete": False})
-        if left != noted:
-            report.note(f"waiting: {(noted := left)}")
+            return Answer(
+                {**json_output, "complete": False}, f"The handover has started: {outstanding_text}."
+            )
+        report.stands({**json_output, "complete": False})
+        if outstanding_text != last_reported:
+            report.note(f"waiting: {(last_reported := outstanding_text)}")
         if not await attempts.pause():
-            raise Refused("custody.still_needed", left)
+            raise Refused("custody.still_needed", outstanding_text)
 
 
-def _unrecorded(chosen: Node) -> str:
+def _describe_unrecorded(node: Node) -> str:
     """Describe the accepted content that exists only in the institution's database, or return an empty string."""
     from consilium.database.layout import was_created
     from consilium.ingest.backlog import Backlog, backlog_of
 
-    config = config_of(chosen)
+    config = config_of(node)
     backlog, steps = backlog_of(config) if was_created(config) else Backlog(), []
     if backlog.pending:
         steps.append(
@@ -103,41 +112,41 @@ def _unrecorded(chosen: Node) -> str:
     if backlog.review.open:
         steps.append(f"decide {plural(backlog.review.open, 'open review item')} (`consilium review list`)")
     return (
-        f"no other member has the accepted content that is not in a chart yet: {', and '.join(steps)}"
+        f"some accepted data is not in a chart yet, and no other member has it: {', and '.join(steps)}"
         if steps
         else ""
     )
 
 
 async def _write_handover(
-    session: Session, chosen: Node, successor: bytes, out: Path, passphrase_file: Path | None
+    session: Session, node: Node, successor: bytes, handover_path: Path, passphrase_file: Path | None
 ) -> dict[str, Any]:
-    """Write the file afresh, so that it includes patients who were enrolled after an earlier run."""
-    await asyncio.to_thread(_require_replaceable, out)
-    fresh = out.with_name(f".{out.name}.new")
-    fresh.unlink(missing_ok=True)
-    value = await hand_over_patients(session, chosen, successor, fresh, passphrase_file)
-    fresh.replace(out)
-    return {**value, "file": str(out)}
+    """Rewrite the handover file, so that it includes patients who were enrolled after an earlier run."""
+    await asyncio.to_thread(_require_replaceable, handover_path)
+    temporary_path = handover_path.with_name(f".{handover_path.name}.new")
+    temporary_path.unlink(missing_ok=True)
+    handover_result = await hand_over_patients(session, node, successor, temporary_path, passphrase_file)
+    temporary_path.replace(handover_path)
+    return {**handover_result, "file": str(handover_path)}
 
 
-def _require_replaceable(out: Path) -> None:
+def _require_replaceable(handover_path: Path) -> None:
     try:
-        with out.open("rb") as file:
-            start = file.read(len(handover.MAGIC))
+        with handover_path.open("rb") as file:
+            magic = file.read(len(handover.MAGIC))
     except FileNotFoundError:
         return
     except OSError as error:
-        raise Refused("cli.unwritable", f"{out}: {error.strerror}") from None
-    if start != handover.MAGIC:
-        raise Refused("cli.unwritable", f"{out} exists, and is not a handover file")
+        raise Refused("cli.unwritable", f"{handover_path}: {error.strerror}") from None
+    if magic != handover.MAGIC:
+        raise Refused("cli.unwritable", f"{handover_path} exists, and is not a handover file")
 
 
-def _managed_accounts(session: Session, chosen: Node) -> list[bytes]:
+def _managed_accounts(session: Session, node: Node) -> list[bytes]:
     from consilium.database import open_database
     from consilium.database.managed_wallets import ManagedWallets
 
-    with open_database(config_of(chosen), session.wallet) as database:
+    with open_database(config_of(node), session.wallet) as database:
         return list(ManagedWallets(database).accounts_in_pages())
 
 
@@ -150,41 +159,52 @@ async def _manager_of(session: Session, patient: bytes) -> bytes | None:
     ).manager
 
 
-def _outstanding(session: Session, value: dict[str, Any], found: Dependencies | None) -> list[str]:
+def _outstanding(
+    session: Session, json_output: dict[str, Any], remaining_dependencies: Dependencies | None
+) -> list[str]:
     """Describe what still depends on the institution, and who must act."""
-    left = []
-    if found is None:
-        left.append("the node is scanning its compartments")
-    elif found.epochs:
-        left.append(f"the key shares of {plural(found.patients, 'patient')} have yet to move")
-    elif found.envelopes:
-        left.append(f"the new custodians have yet to fetch {plural(found.envelopes, 'envelope')}")
-    if value["managed_patients"]:
-        vote = (
+    outstanding_steps = []
+    if remaining_dependencies is None:
+        outstanding_steps.append("the node is scanning its compartments")
+    elif remaining_dependencies.epochs:
+        outstanding_steps.append(
+            f"the key shares of {plural(remaining_dependencies.patients, 'patient')} have yet to move"
+        )
+    elif remaining_dependencies.envelopes:
+        outstanding_steps.append(
+            f"the new custodians have yet to fetch {plural(remaining_dependencies.envelopes, 'envelope')}"
+        )
+    if json_output["managed_patients"]:
+        vote_step = (
             ""
-            if value["proposal"] is None
-            else f"the members must approve proposal {value['proposal']}, and then "
+            if json_output["proposal"] is None
+            else f"the members must approve proposal {json_output['proposal']}, and then "
         )
-        left.append(
-            f"to take over {plural(value['managed_patients'], 'managed patient')}, {vote}the successor must run "
-            f"`consilium keys renew-patients --of {session.identity.hex()} --handover FILE` with {value['file']}"
+        outstanding_steps.append(
+            f"to take over {plural(json_output['managed_patients'], 'managed patient')}, {vote_step}the successor must run "
+            f"`consilium keys renew-patients --of {session.identity.hex()} --handover FILE` with {json_output['file']}"
         )
-    return left
+    return outstanding_steps
 
 
-async def _propose_removal(session: Session, value: dict[str, Any]) -> Answer:
+async def _propose_removal(session: Session, json_output: dict[str, Any]) -> Answer:
     """Propose the removal of this node's validator, unless that is already proposed or done."""
-    status, value = await session.rpc.status(), {**value, "complete": True}
+    status, json_output = await session.rpc.status(), {**json_output, "complete": True}
     if status["institution"] is None:
         return Answer(
-            value, "Nothing depends on this institution, and this node is not a validator. You can stop it."
+            json_output,
+            "Nothing depends on this institution, and this node is not a validator. You can stop it.",
         )
     change = ballot.RemoveValidator(bytes.fromhex(status["node_id"]))
-    lines, time_ms = await governance.proposals(session.rpc), await session.tip_ms()
-    known = [one.proposal for one in lines if one.value.change == change and one.standing(time_ms) == "open"]
-    proposal = (known[0] if known else (await governance.propose(session, change))[0]).hex()
+    proposals, time_ms = await governance.proposals(session.rpc), await session.tip_ms()
+    open_proposals = [
+        proposal_line.proposal
+        for proposal_line in proposals
+        if proposal_line.value.change == change and proposal_line.standing(time_ms) == "open"
+    ]
+    proposal = (open_proposals[0] if open_proposals else (await governance.propose(session, change))[0]).hex()
     return Answer(
-        {**value, "removal": proposal},
+        {**json_output, "removal": proposal},
         f"Nothing depends on this institution. Stop the node once the members have run `consilium governance vote "
         f"{proposal}`.",
     )

@@ -39,7 +39,7 @@ ORDINARY_RESTRICTIONS: Final = frozenset(
         "writing.hide",
     }
 )
-"""The operations that retire a key or restrict data, although they do not run first in their block."""
+"""Operations that retire a key or restrict data, but lack the rank that would run them first in their block."""
 
 
 def add_to(app: typer.Typer) -> None:
@@ -61,7 +61,7 @@ def lost_changes(
     """
     config = node_config(folder)
     changes: list[dict[str, Any]] = []
-    others: Counter[str] = Counter()
+    other_counts: Counter[str] = Counter()
     with open_chain(config) as chain:
         contracts = plugins.rulebook().at(chain.state, chain.tip.time_ms)
         heights = range(
@@ -71,31 +71,35 @@ def lost_changes(
             if everything or _is_restriction(contracts, change["operation"], change["body"]):
                 changes.append(change)
             else:
-                others[change["operation"]] += 1
-    listed = plural(len(changes), "operation" if everything else "restriction")
-    lines = [f"{plural(len(heights), 'discarded block')} with {listed}"]
+                other_counts[change["operation"]] += 1
+    count_text = plural(len(changes), "operation" if everything else "restriction")
+    lines = [f"{plural(len(heights), 'discarded block')} with {count_text}"]
     lines += [
-        f"{when(one['time_ms'])}  {one['operation']} by {one['sender']}: {json.dumps(one['body'])}"
-        for one in changes
+        f"{when(lost_change['time_ms'])}  {lost_change['operation']} by {lost_change['sender']}: {json.dumps(lost_change['body'])}"
+        for lost_change in changes
     ]
-    if others:
-        counts = ", ".join(f"{count} {name}" for name, count in sorted(others.items()))
+    if other_counts:
+        counts = ", ".join(f"{count} {name}" for name, count in sorted(other_counts.items()))
         lines.append(f"These operations are lost too, and --all lists them: {counts}")
-    return Answer({"blocks": len(heights), "changes": changes, "others": dict(others)}, "\n".join(lines))
+    return Answer(
+        {"blocks": len(heights), "changes": changes, "others": dict(other_counts)}, "\n".join(lines)
+    )
 
 
 def _is_restriction(contracts: Registry, name: str, body: Any) -> bool:
-    """Return whether the loss of an operation can restore a right that it removed."""
+    """Return whether an operation removes a right, so that losing the operation would give that right back."""
     if name == "consent.grant":
-        return any(one["effect"] == consent.DENY for one in body["provisions"])
+        return any(provision["effect"] == consent.DENY for provision in body["provisions"])
     return name in ORDINARY_RESTRICTIONS or contracts.rank(Operation(name, b"")) == Rank.TAKES_RIGHTS
 
 
 def _operations(chain: ChainStore, height: int) -> Iterator[dict[str, Any]]:
     """Yield a block's successful operations. Raises Refused `chain.height_pruned`."""
-    leaves = [decoder.named("ReceiptLeaf", raw) for raw in chain.leaves(height)]
-    batches = [decoder.named("Batch", raw) for raw in chain.batches(height)]
-    transactions = {one["id"]: one for batch in batches for one in batch["transactions"]}
+    leaves = [decoder.decode_as("ReceiptLeaf", raw) for raw in chain.leaves(height)]
+    batches = [decoder.decode_as("Batch", raw) for raw in chain.batches(height)]
+    transactions = {
+        transaction["id"]: transaction for batch in batches for transaction in batch["transactions"]
+    }
     time_ms = chain.header(height).time_ms
     for transaction in (transactions[leaf["transaction"]] for leaf in leaves if leaf["code"] == "ok"):
         for operation in transaction["operations"]:

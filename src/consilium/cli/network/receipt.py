@@ -61,7 +61,7 @@ class TrustAnchor(NamedTuple):
     header: bytes | None
 
 
-def _fact(
+def _receipt_subject(
     subject: Annotated[str, argument("ID", "A transaction id, or a state key with --kind state.")],
     kind: Annotated[
         ReceiptKind,
@@ -88,7 +88,7 @@ def _fact(
     return ReceiptSubject(kind, hexadecimal(subject, len(subject) // 2, "a state key"), height)
 
 
-def _ground(
+def _trust_anchor(
     since: Annotated[
         int | None,
         option(
@@ -110,7 +110,7 @@ def _ground(
     return TrustAnchor(since, header)
 
 
-def _place(
+def _output_path(
     out: Annotated[Path, variant(options.OutFile, "The receipt file to write.", parser=None)],
     force: Annotated[bool, option("--force", "Overwrite the file if it exists.")] = False,
 ) -> Path:
@@ -123,9 +123,9 @@ def _place(
 @unsigned
 async def get(
     session: Session,
-    fact: Annotated[ReceiptSubject, Made(_fact)],
-    ground: Annotated[TrustAnchor, Made(_ground)],
-    out: Annotated[Path, Made(_place)],
+    fact: Annotated[ReceiptSubject, Made(_receipt_subject)],
+    ground: Annotated[TrustAnchor, Made(_trust_anchor)],
+    out: Annotated[Path, Made(_output_path)],
 ) -> Answer:
     """Fetch a receipt from a node and verify it. It can be verified later without any node."""
     match fact.kind:
@@ -135,10 +135,10 @@ async def get(
             raw = await session.rpc.transaction_receipt(fact.key, ground.since)
         case ReceiptKind.state:
             raw = await session.rpc.state_receipt(fact.key, fact.height, ground.since)
-    return _kept(out, raw, verify_receipt(raw, session.genesis, ground.header))
+    return _save_receipt(out, raw, verify_receipt(raw, session.genesis, ground.header))
 
 
-class Extending(NamedTuple):
+class ExtensionRequest(NamedTuple):
     """A receipt to extend, and the file to write it to. If `out` is None, only its proof is written."""
 
     file: Path
@@ -149,7 +149,7 @@ class Extending(NamedTuple):
     timestamped: bool
 
 
-def _extending(
+def _extension_request(
     file: Annotated[Path, argument("FILE", "The receipt.")],
     out: Annotated[
         Path | None,
@@ -171,19 +171,19 @@ def _extending(
     proof: Annotated[
         Path | None, option("--proof FILE", "As --witnessed, but save the path under this name.")
     ] = None,
-) -> Extending:
+) -> ExtensionRequest:
     witnessed = witnessed or timestamped or proof is not None
     if out is None and not witnessed:
         raise typer.BadParameter("give --out FILE or --witnessed")
     if out is not None:
-        _place(out, force)
+        _output_path(out, force)
     if witnessed:
-        proof = _place(proof or _with_suffix(out or file, PROOF_SUFFIX), force)
+        proof = _output_path(proof or _with_suffix(out or file, PROOF_SUFFIX), force)
     if timestamped:
-        _place(_with_suffix(out or file, time_authority.TIMESTAMP_SUFFIX), force)
-    raw = _bytes_of(file)
+        _output_path(_with_suffix(out or file, time_authority.TIMESTAMP_SUFFIX), force)
+    raw = _read_receipt(file)
     try:
-        return Extending(file, raw, decode_receipt(raw).statement, out, proof, timestamped)
+        return ExtensionRequest(file, raw, decode_receipt(raw).statement, out, proof, timestamped)
     except Refused as refusal:
         raise Refused(
             "receipt.invalid", f"{file} is not a receipt, or has been modified ({refusal})"
@@ -203,8 +203,8 @@ def _with_suffix(file: Path, suffix: str) -> Path:
 @unsigned
 async def extend(
     session: Session,
-    ground: Annotated[TrustAnchor, Made(_ground)],
-    old: Annotated[Extending, Made(_extending)],
+    ground: Annotated[TrustAnchor, Made(_trust_anchor)],
+    old: Annotated[ExtensionRequest, Made(_extension_request)],
     to_height: Annotated[
         int | None,
         option(
@@ -216,37 +216,42 @@ async def extend(
     if old.out is None:
         if old.proof is None or to_height is not None or ground.since is not None:
             raise Refused("cli.bad_value", "--to and --since write a new receipt, so they need --out")
-        return await _witnessed(session, old, old.proof)
+        return await _save_witness_proof(session, old, old.proof)
     raw = await session.rpc.extend_receipt(old.raw, to_height, ground.since)
-    proved = verify_receipt(raw, session.genesis, ground.header)
+    proved_statement = verify_receipt(raw, session.genesis, ground.header)
     if decode_receipt(raw).statement != old.statement:
         raise Refused("receipt.invalid", "the node returned a receipt for a different statement")
     if old.proof is None:
-        return _kept(old.out, raw, proved)
-    witnessed = await _witnessed(session, old, old.proof)
-    kept = _kept(old.out, raw, proved)
-    return Answer(kept.value | witnessed.value, f"{kept.shown}\n{witnessed.shown}")
+        return _save_receipt(old.out, raw, proved_statement)
+    witness_answer = await _save_witness_proof(session, old, old.proof)
+    receipt_answer = _save_receipt(old.out, raw, proved_statement)
+    return Answer(
+        receipt_answer.value | witness_answer.value, f"{receipt_answer.shown}\n{witness_answer.shown}"
+    )
 
 
-async def _witnessed(session: Session, old: Extending, path: Path) -> Answer:
-    """Fetch the path to a checkpoint, and its timestamp if it was requested, and save them next to the receipt."""
-    proof = await fetch_witness_proof(session.rpc, old.raw, timestamped=old.timestamped)
-    size = WitnessProof.parse(proof).checkpoint.size
-    value: dict[str, Any] = {"proof": str(path), "checkpoint_size": size}
-    lines = [f"{path}: the path to the checkpoint of the first {size} headers"]
-    if old.timestamped:
-        token = _with_suffix(old.out or old.file, time_authority.TIMESTAMP_SUFFIX)
-        write_over(token, await fetch_timestamp(session.rpc, size))
-        value["timestamp"] = str(token)
-        lines.append(f"{token}: the timestamp of that checkpoint")
+async def _save_witness_proof(session: Session, extension: ExtensionRequest, path: Path) -> Answer:
+    """Fetch the inclusion proof that links a receipt to a cosigned checkpoint, and save it next to the receipt.
+
+    The checkpoint's timestamp is saved too, if the user requested it.
+    """
+    proof = await fetch_witness_proof(session.rpc, extension.raw, timestamped=extension.timestamped)
+    checkpoint_size = WitnessProof.parse(proof).checkpoint.size
+    json_output: dict[str, Any] = {"proof": str(path), "checkpoint_size": checkpoint_size}
+    lines = [f"{path}: the path to the checkpoint of the first {checkpoint_size} headers"]
+    if extension.timestamped:
+        timestamp_path = _with_suffix(extension.out or extension.file, time_authority.TIMESTAMP_SUFFIX)
+        write_over(timestamp_path, await fetch_timestamp(session.rpc, checkpoint_size))
+        json_output["timestamp"] = str(timestamp_path)
+        lines.append(f"{timestamp_path}: the timestamp of that checkpoint")
     write_over(path, proof)
-    return Answer(value, "\n".join(lines))
+    return Answer(json_output, "\n".join(lines))
 
 
-def _kept(out: Path, raw: bytes, proved: Proved) -> Answer:
-    write_over(out, raw)
-    value = {"file": str(out), "bytes": len(raw), **_value(proved)}
-    return Answer(value, f"{out}: {len(raw)} bytes, proves: {_title(proved)}")
+def _save_receipt(receipt_path: Path, raw: bytes, proved_statement: Proved) -> Answer:
+    write_over(receipt_path, raw)
+    json_output = {"file": str(receipt_path), "bytes": len(raw), **_statement_json(proved_statement)}
+    return Answer(json_output, f"{receipt_path}: {len(raw)} bytes, proves: {_title(proved_statement)}")
 
 
 @app.command("verify", epilog=example("consilium receipt verify decision.receipt --genesis genesis.json"))
@@ -288,31 +293,40 @@ def verify(
         raise Refused("cli.bad_value", "--trusted-header needs --genesis")
     genesis = None if genesis_file is None else ceremony.read_genesis(genesis_file)
     if policy_file is not None:
-        evidence = WitnessOptions(
+        witness_options = WitnessOptions(
             policy_file, proof_files or [_with_suffix(file, PROOF_SUFFIX)], logs_min, ca_file
         )
-        return _verify_under_policy(file, evidence, genesis, trusted)
+        return _verify_under_policy(file, witness_options, genesis, trusted)
     if proof_files or logs_min > 1 or ca_file is not None:
         raise Refused("cli.bad_value", "--proof, --min-logs and --timestamp-ca need --policy")
     if genesis is None:
         raise Refused("cli.bad_value", "give --genesis FILE, --policy FILE or both")
-    raw = _bytes_of(file)
+    raw = _read_receipt(file)
     try:
-        proved = verify_receipt(raw, genesis, trusted)
+        proved_statement = verify_receipt(raw, genesis, trusted)
     except Refused as refusal:
         if refusal.code.startswith("codec."):
             raise Refused(
                 "receipt.invalid", f"{file} is not a receipt, or has been modified ({refusal})"
             ) from None
         raise
-    words = _words(proved)
-    value = {"valid": True, "network": genesis.network, **_value(proved), "words": words}
-    said = [f"Proved for {genesis.network}: {_title(proved)}", _basis(proved), *words]
-    return Answer(value, Whole("\n".join(said)))
+    description = _describe_statement(proved_statement)
+    json_output = {
+        "valid": True,
+        "network": genesis.network,
+        **_statement_json(proved_statement),
+        "words": description,
+    }
+    lines = [
+        f"Proved for {genesis.network}: {_title(proved_statement)}",
+        _basis(proved_statement),
+        *description,
+    ]
+    return Answer(json_output, Whole("\n".join(lines)))
 
 
 class WitnessOptions(NamedTuple):
-    """The options of `verify` that apply under a policy. A timestamp belongs to the first proof."""
+    """The options of `verify` that apply with a witness policy. Only the first proof's timestamp is checked."""
 
     policy_file: Path
     proof_files: list[Path]
@@ -321,55 +335,68 @@ class WitnessOptions(NamedTuple):
 
 
 def _verify_under_policy(
-    file: Path, given: WitnessOptions, genesis: Genesis | None, trusted: bytes | None
+    file: Path, witness_options: WitnessOptions, genesis: Genesis | None, trusted_header: bytes | None
 ) -> Answer:
-    policy_file, proof_files, logs_min, ca_file = given
-    policy, raw = read_policy(policy_file), _bytes_of(file)
-    if missing := [one for one in proof_files if not one.exists()]:
+    policy_file, proof_files, logs_min, ca_file = witness_options
+    policy, raw = read_policy(policy_file), _read_receipt(file)
+    if missing_files := [proof_file for proof_file in proof_files if not proof_file.exists()]:
         raise Refused(
-            "cli.unreadable", f"{missing[0]} does not exist; `receipt extend --witnessed` writes it"
+            "cli.unreadable", f"{missing_files[0]} does not exist; `receipt extend --witnessed` writes it"
         )
-    results = [
-        verify_witnessed(raw, read_given(one, PROOF_BYTES_MAX), policy, genesis, trusted)
-        for one in proof_files
+    verified_proofs = [
+        verify_witnessed(raw, read_given(proof_file, PROOF_BYTES_MAX), policy, genesis, trusted_header)
+        for proof_file in proof_files
     ]
-    by_log = earliest_by_log(results, logs_min)
-    found, origins = by_log[logs_min - 1], [one.checkpoint.origin for one in by_log]
-    proved, cosigned = found.proved, found.cosigned
-    listed = {log.name for log in policy.logs if is_origin_of(log.name, proved.chain_id)}
-    witnessed: dict[str, Any] = {
-        "origin": found.checkpoint.origin,
-        "size": found.checkpoint.size,
+    earliest_per_log = earliest_by_log(verified_proofs, logs_min)
+    deciding_proof, origins = (
+        earliest_per_log[logs_min - 1],
+        [verified_proof.checkpoint.origin for verified_proof in earliest_per_log],
+    )
+    proved_statement, cosigned = deciding_proof.proved, deciding_proof.cosigned
+    policy_logs = {log.name for log in policy.logs if is_origin_of(log.name, proved_statement.chain_id)}
+    witness_json: dict[str, Any] = {
+        "origin": deciding_proof.checkpoint.origin,
+        "size": deciding_proof.checkpoint.size,
         "witnesses": list(cosigned.witnesses),
         "no_later_than_ms": cosigned.time_ms,
         "logs": origins,
     }
     lines = [
-        f"Proved: {_title(proved)}",
+        f"Proved: {_title(proved_statement)}",
         f"It existed no later than {when(cosigned.time_ms)}, according to {', '.join(cosigned.witnesses)}. "
         "They do not confirm any earlier time.",
-        f"It is in {len(origins)} of the policy's {plural(len(listed), 'log')}: {', '.join(origins)}",
+        f"It is in {len(origins)} of the policy's {plural(len(policy_logs), 'log')}: {', '.join(origins)}",
         "No validator's signature was checked."
         if genesis is None
         else "The validators' signatures also verify.",
     ]
     if ca_file is not None:
-        token = read_given(
+        timestamp_token = read_given(
             _with_suffix(file, time_authority.TIMESTAMP_SUFFIX), time_authority.RESPONSE_BYTES_MAX
         )
-        roots = read_given(ca_file, time_authority.CERTIFICATES_BYTES_MAX)
-        witnessed["timestamp_ms"] = time_authority.verify_timestamp(token, results[0].checkpoint.body, roots)
-        lines.append(f"The time-stamp authority signed the checkpoint at {when(witnessed['timestamp_ms'])}.")
-    words = _words(proved)
+        ca_certificates = read_given(ca_file, time_authority.CERTIFICATES_BYTES_MAX)
+        witness_json["timestamp_ms"] = time_authority.verify_timestamp(
+            timestamp_token, verified_proofs[0].checkpoint.body, ca_certificates
+        )
+        lines.append(
+            f"The time-stamp authority signed the checkpoint at {when(witness_json['timestamp_ms'])}."
+        )
+    description = _describe_statement(proved_statement)
     network = None if genesis is None else genesis.network
-    value = {"valid": True, "network": network, **_value(proved), "witnessed": witnessed, "words": words}
-    return Answer(value, Whole("\n".join([*lines, *words])))
+    json_output = {
+        "valid": True,
+        "network": network,
+        **_statement_json(proved_statement),
+        "witnessed": witness_json,
+        "words": description,
+    }
+    return Answer(json_output, Whole("\n".join([*lines, *description])))
 
 
-def _bytes_of(file: Path) -> bytes:
+def _read_receipt(file: Path) -> bytes:
     try:
-        with file.open("rb") as opened:
-            raw = opened.read(RECEIPT_BYTES_MAX + 1)
+        with file.open("rb") as stream:
+            raw = stream.read(RECEIPT_BYTES_MAX + 1)
     except OSError as error:
         raise Refused("cli.unreadable", f"{file}: {error.strerror}") from None
     if len(raw) > RECEIPT_BYTES_MAX:
@@ -377,67 +404,73 @@ def _bytes_of(file: Path) -> bytes:
     return raw
 
 
-def _title(proved: Proved) -> str:
-    place = f"at height {proved.height}, certified {when(proved.time_ms)}"
-    if proved.kind == "state":
-        return f"a state entry {place}"
-    identifier = proved.transaction_id.hex() if proved.transaction_id is not None else "unknown"
-    what = "the result of transaction" if proved.kind == "verdict" else "inclusion of transaction"
-    return f"{what} {identifier} {place}"
+def _title(proved_statement: Proved) -> str:
+    position = f"at height {proved_statement.height}, certified {when(proved_statement.time_ms)}"
+    if proved_statement.kind == "state":
+        return f"a state entry {position}"
+    identifier = (
+        proved_statement.transaction_id.hex() if proved_statement.transaction_id is not None else "unknown"
+    )
+    subject = (
+        "the result of transaction" if proved_statement.kind == "verdict" else "inclusion of transaction"
+    )
+    return f"{subject} {identifier} {position}"
 
 
-def _basis(proved: Proved) -> str:
+def _basis(proved_statement: Proved) -> str:
     """Describe the trust anchors of a proof (docs/concepts/receipts.md)."""
-    if proved.trusted_height is None:
-        rests = "It relies only on the genesis file"
+    if proved_statement.trusted_height is None:
+        anchor_text = "It relies only on the genesis file"
     else:
-        rests = f"It relies on the genesis file and on the trusted header at height {proved.trusted_height}"
-    changes = proved.set_changes
-    crossed = f", over {plural(changes, 'change')} of the validators" if changes else ""
-    return f"{rests}{crossed}; its newest header is at height {proved.top_height}."
+        anchor_text = f"It relies on the genesis file and on the trusted header at height {proved_statement.trusted_height}"
+    change_count = proved_statement.set_changes
+    changes_text = f", over {plural(change_count, 'change')} of the validators" if change_count else ""
+    return f"{anchor_text}{changes_text}; its newest header is at height {proved_statement.top_height}."
 
 
-def _words(proved: Proved) -> list[str]:
+def _describe_statement(proved_statement: Proved) -> list[str]:
     """Describe the proved statement using the contracts.
 
     The proof is valid even if no installed contract can describe it.
     """
-    if proved.key is not None and proved.value is None:
+    if proved_statement.key is not None and proved_statement.value is None:
         return ["There is no entry under this key."]
     try:
-        if proved.leaf is not None and proved.transaction is not None:
+        if proved_statement.leaf is not None and proved_statement.transaction is not None:
             return describe_receipt(
-                proved.leaf, list(proved.transaction.operations), registry=plugins.registry()
+                proved_statement.leaf,
+                list(proved_statement.transaction.operations),
+                registry=plugins.registry(),
             )
-        if proved.transaction is not None:
+        if proved_statement.transaction is not None:
             return [
                 line
-                for one in proved.transaction.operations
-                for line in describe_operation(one, registry=plugins.registry())
+                for operation in proved_statement.transaction.operations
+                for line in describe_operation(operation, registry=plugins.registry())
             ]
-        if proved.key is not None and proved.value is not None:
-            return describe_entry(proved.key, proved.value, registry=plugins.registry())
+        if proved_statement.key is not None and proved_statement.value is not None:
+            return describe_entry(proved_statement.key, proved_statement.value, registry=plugins.registry())
     except Refused as refusal:
         return [f"This program cannot describe it: {refusal.detail or refusal.entry.cause}"]
     return []
 
 
-def _value(proved: Proved) -> dict[str, Any]:
-    value: dict[str, Any] = {
-        "kind": proved.kind,
-        "chain_id": proved.chain_id.hex(),
-        "height": proved.height,
-        "certified_height": proved.certified_height,
-        "time_ms": proved.time_ms,
-        "top_height": proved.top_height,
-        "set_changes": proved.set_changes,
-        "trusted_height": proved.trusted_height,
+def _statement_json(proved_statement: Proved) -> dict[str, Any]:
+    json_output: dict[str, Any] = {
+        "kind": proved_statement.kind,
+        "chain_id": proved_statement.chain_id.hex(),
+        "height": proved_statement.height,
+        "certified_height": proved_statement.certified_height,
+        "time_ms": proved_statement.time_ms,
+        "top_height": proved_statement.top_height,
+        "set_changes": proved_statement.set_changes,
+        "trusted_height": proved_statement.trusted_height,
     }
-    if proved.transaction_id is not None:
-        value["transaction"] = proved.transaction_id.hex()
-    if proved.leaf is not None:
-        value["code"] = proved.leaf.code
-    if proved.key is not None:
-        value["key"] = proved.key.hex()
-        value["value"] = proved.value.hex() if proved.value is not None else None
-    return value
+    if proved_statement.transaction_id is not None:
+        json_output["transaction"] = proved_statement.transaction_id.hex()
+    if proved_statement.leaf is not None:
+        json_output["code"] = proved_statement.leaf.code
+    if proved_statement.key is not None:
+        json_output["key"] = proved_statement.key.hex()
+        json_output["value"] = proved_statement.value.hex() if proved_statement.value is not None else None
+    return json_output

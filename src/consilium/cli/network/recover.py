@@ -21,7 +21,7 @@ from consilium.runtime.retry import Retry
 
 POLL_S: Final = 0.2
 RESTARTING: Final = ("rpc.unreachable", "rpc.shutting_down")
-"""The errors of a node that is starting, or is restarting in the new generation."""
+"""The RPC errors to expect while a node starts, or restarts after a recovery."""
 
 Status = Mapping[str, Any]
 
@@ -88,72 +88,81 @@ class _Node:
     async def request(
         self,
         action: Literal["approve", "confirm"],
-        seen: Status,
-        done: Callable[[Status], bool],
+        base_status: Status,
+        is_done: Callable[[Status], bool],
         distrust: bool = False,
     ) -> Status:
-        """Send a request that is based on the status `seen`, and return the status once it is `done`."""
-        generation, tip = seen["recovery"]["generation"], bytes.fromhex(seen["tip_hash"])
+        """Send a recovery request that is based on `base_status`, and return the status once `is_done` accepts it."""
+        generation, tip = base_status["recovery"]["generation"], bytes.fromhex(base_status["tip_hash"])
         request = requests.Request(secrets.token_hex(8), action, generation, tip, distrust)
 
-        def refusal(section: Status) -> str:
-            refused = section["refused"]
-            return str(refused["reason"]) if refused and refused["id"] == request.id else ""
+        def refusal_reason(section: Status) -> str:
+            last_refusal = section["refused"]
+            return str(last_refusal["reason"]) if last_refusal and last_refusal["id"] == request.id else ""
 
         requests.submit(self._data_dir, request)
         try:
             status = await self.status(
                 lambda section: (
-                    bool(refusal(section)) or (done(section) and not requests.is_waiting(self._data_dir))
+                    bool(refusal_reason(section))
+                    or (is_done(section) and not requests.is_waiting(self._data_dir))
                 )
             )
         finally:
             requests.withdraw(self._data_dir)
-        if not done(status["recovery"]):
+        if not is_done(status["recovery"]):
             raise Refused(
                 "recovery.refused",
-                refusal(status["recovery"]) or "the node did not act on the request in time",
+                refusal_reason(status["recovery"]) or "the node did not act on the request in time",
             )
         return status
 
 
 async def _approve(node: _Node, without: Sequence[str], from_image: bool) -> Status:
-    def awaited(section: Status) -> dict[str, list[str]]:
+    def awaited_nodes(recovery: Status) -> dict[str, list[str]]:
         reasons = {"unheard": "no answer yet, or an older program"}
-        if section["halted"]:
+        if recovery["halted"]:
             reasons |= {"absent": "not connected", "ahead": "later blocks"}
-        found = {
-            reason: [name for name in section[kind] if name not in without]
+        names_by_reason = {
+            reason: [name for name in recovery[kind] if name not in without]
             for kind, reason in reasons.items()
         }
-        return {reason: names for reason, names in found.items() if names}
+        return {reason: names for reason, names in names_by_reason.items() if names}
 
-    count = len((await node.status(lambda section: True))["validators"])
+    validator_count = len((await node.status(lambda recovery: True))["validators"])
 
-    def lacks_quorum(section: Status) -> bool:
-        return bool(count - len(section["absent"]) < section["quorum"])
+    def lacks_quorum(recovery: Status) -> bool:
+        return bool(validator_count - len(recovery["absent"]) < recovery["quorum"])
 
-    def is_settled(section: Status) -> bool:
-        has_recovered = section["latest"] is not None and not lacks_quorum(section)
-        return (section["halted"] or has_recovered or not section["absent"]) and not awaited(section)
+    def is_settled(recovery: Status) -> bool:
+        has_recovered = recovery["latest"] is not None and not lacks_quorum(recovery)
+        return (recovery["halted"] or has_recovered or not recovery["absent"]) and not awaited_nodes(recovery)
 
     status = await node.status(is_settled)
-    section = status["recovery"]
-    known = {one["name"] or one["key"][:16] for one in (*status["validators"], *status["peers"])}
-    if unknown := [name for name in without if name not in known]:
-        raise Refused("cli.bad_value", f"--without {unknown[0]}: the nodes are {', '.join(sorted(known))}")
-    if waiting := awaited(section):
+    recovery = status["recovery"]
+    node_names = {
+        member["name"] or member["key"][:16] for member in (*status["validators"], *status["peers"])
+    }
+    if unknown_names := [name for name in without if name not in node_names]:
         raise Refused(
-            "recovery.incomplete", "; ".join(f"{', '.join(names)}: {why}" for why, names in waiting.items())
+            "cli.bad_value", f"--without {unknown_names[0]}: the nodes are {', '.join(sorted(node_names))}"
         )
-    if not section["halted"]:
-        if section["latest"] is None or lacks_quorum(section):
+    if names_by_reason := awaited_nodes(recovery):
+        raise Refused(
+            "recovery.incomplete",
+            "; ".join(f"{', '.join(names)}: {reason}" for reason, names in names_by_reason.items()),
+        )
+    if not recovery["halted"]:
+        if recovery["latest"] is None or lacks_quorum(recovery):
             raise Refused("recovery.not_needed", str(status["reason"]) or "the chain is running")
         return status
     return await node.request(
         "approve",
         status,
-        lambda now: now["approved_height"] == status["height"] or now["generation"] > section["generation"],
+        lambda new_section: (
+            new_section["approved_height"] == status["height"]
+            or new_section["generation"] > recovery["generation"]
+        ),
         from_image,
     )
 
@@ -171,19 +180,21 @@ async def _confirm(node: _Node) -> Status:
     return await node.request("confirm", status, lambda section: not section["confirmation_due"])
 
 
-def _summary(section: Status) -> str:
-    if section["approved_height"] is not None:
+def _summary(recovery: Status) -> str:
+    if recovery["approved_height"] is not None:
         return (
-            f"approved a recovery from block {section['approved_height']}: {len(section['approved_by'])} of "
-            f"{section['quorum']} approvals ({', '.join(section['approved_by'])})"
+            f"approved a recovery from block {recovery['approved_height']}: {len(recovery['approved_by'])} of "
+            f"{recovery['quorum']} approvals ({', '.join(recovery['approved_by'])})"
         )
-    latest = section["latest"]
-    if latest is None:
+    latest_recovery = recovery["latest"]
+    if latest_recovery is None:
         return "the chain has continued without a recovery"
-    recovered = f"recovered from block {latest['height']} at {when(latest['until_ms'])}"
-    if section["warning"]:
-        confirmed = ", ".join(latest["confirmed_by"]) or "no institution"
-        return f"{recovered}; {section['warning']}; confirmed so far by {confirmed}"
-    return f"{recovered}; " + (
-        "releases have resumed" if latest["may_have_lost_blocks"] else "no block was lost"
+    recovered_text = (
+        f"recovered from block {latest_recovery['height']} at {when(latest_recovery['until_ms'])}"
+    )
+    if recovery["warning"]:
+        confirmed_by = ", ".join(latest_recovery["confirmed_by"]) or "no institution"
+        return f"{recovered_text}; {recovery['warning']}; confirmed so far by {confirmed_by}"
+    return f"{recovered_text}; " + (
+        "releases have resumed" if latest_recovery["may_have_lost_blocks"] else "no block was lost"
     )

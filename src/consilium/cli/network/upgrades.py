@@ -28,22 +28,33 @@ KEY_CHARS: Final = 12
 @unsigned
 async def show(session: Session) -> Answer:
     """List the network's active, scheduled and lapsed protocol and contract versions."""
-    seen = await rules.overview(session.rpc)
+    overview = await rules.overview(session.rpc)
     validators = (await session.rpc.status())["validators"]
-    waiting = [_value(one, validators) for one in seen.waiting]
-    value = {
-        "in_force": [{"name": one.name, "version": one.version} for one in seen.in_force],
-        "waiting": waiting,
-        "lapsed": [{"name": one.name, "version": one.version, "from_ms": one.from_ms} for one in seen.lapsed],
-        "can_switch": seen.can_switch,
+    pending_upgrades = [_upgrade_json(upgrade, validators) for upgrade in overview.waiting]
+    json_output = {
+        "in_force": [{"name": rule.name, "version": rule.version} for rule in overview.in_force],
+        "waiting": pending_upgrades,
+        "lapsed": [
+            {"name": upgrade.name, "version": upgrade.version, "from_ms": upgrade.from_ms}
+            for upgrade in overview.lapsed
+        ],
+        "can_switch": overview.can_switch,
     }
-    rows = [(one.name, str(one.version), "in force", "") for one in seen.in_force]
+    rows = [(rule.name, str(rule.version), "in force", "") for rule in overview.in_force]
     rows += [
-        (one["name"], _version(one["version"]), f"from {when(one['from_ms'])}", _standing(one, validators))
-        for one in waiting
+        (
+            upgrade["name"],
+            _version(upgrade["version"]),
+            f"from {when(upgrade['from_ms'])}",
+            _describe_status(upgrade, validators),
+        )
+        for upgrade in pending_upgrades
     ]
-    rows += [(one.name, _version(one.version), "lapsed", when(one.from_ms)) for one in seen.lapsed]
-    return Answer(value, table("The network's rules", ("rules", "version", "standing", ""), rows))
+    rows += [
+        (upgrade.name, _version(upgrade.version), "lapsed", when(upgrade.from_ms))
+        for upgrade in overview.lapsed
+    ]
+    return Answer(json_output, table("The network's rules", ("rules", "version", "standing", ""), rows))
 
 
 @app.command(
@@ -74,38 +85,47 @@ async def switch(
     off: Annotated[bool, option("--off", "Deactivate the application.")] = False,
 ) -> Answer:
     """Propose or approve the activation of a protocol or contract version, as the node's institution."""
-    seen = await rules.overview(session.rpc)
-    wanted = _running(name, seen) if off else _version_of(name, version)
-    known = next((one for one in seen.waiting if (one.name, one.version) == (name, wanted)), None)
-    at_ms = _time(from_ms, known, seen.time_ms)
-    if from_ms is not None and at_ms != from_ms:
-        report.note(f"it is already proposed for {when(at_ms)}, so your approval is for that time")
-    told = await rules.switch(session, name, wanted, at_ms)
-    value = {
-        "name": told.name,
-        "version": told.version,
-        "from_ms": told.from_ms,
-        "approving": told.approving,
-        "equipped": told.equipped,
-        "needed": told.needed,
-    }
-    what = f"{name}, version {wanted}," if wanted else f"{name} off"
-    counts = (
-        f"{told.approving} approve and {told.equipped} have installed it"
-        if wanted
-        else f"{told.approving} approve"
+    overview = await rules.overview(session.rpc)
+    target_version = _deactivation_version(name, overview) if off else _version_of(name, version)
+    existing_proposal = next(
+        (
+            upgrade
+            for upgrade in overview.waiting
+            if (upgrade.name, upgrade.version) == (name, target_version)
+        ),
+        None,
     )
-    return Answer(value, f"{what} from {when(told.from_ms)}: {counts}, of {told.needed} required validators")
+    activation_ms = _activation_time(from_ms, existing_proposal, overview.time_ms)
+    if from_ms is not None and activation_ms != from_ms:
+        report.note(f"it is already proposed for {when(activation_ms)}, so your approval is for that time")
+    tally = await rules.switch(session, name, target_version, activation_ms)
+    json_output = {
+        "name": tally.name,
+        "version": tally.version,
+        "from_ms": tally.from_ms,
+        "approving": tally.approving,
+        "equipped": tally.equipped,
+        "needed": tally.needed,
+    }
+    subject = f"{name}, version {target_version}," if target_version else f"{name} off"
+    counts = (
+        f"{tally.approving} approve and {tally.equipped} have installed it"
+        if target_version
+        else f"{tally.approving} approve"
+    )
+    return Answer(
+        json_output, f"{subject} from {when(tally.from_ms)}: {counts}, of {tally.needed} required validators"
+    )
 
 
 @app.command("agree", epilog=example("consilium governance agree --node demo/node-0"))
 @signed(by=institution)
 async def agree(session: Session) -> Answer:
     """Vote to enable protocol upgrades on a network that the first release created. Upgrade all nodes first."""
-    counted = await rules.agree(session)
-    value = {"approving": counted.approving, "needed": counted.needed, "outcome": counted.outcome}
+    tally = await rules.agree(session)
+    json_output = {"approving": tally.approving, "needed": tally.needed, "outcome": tally.outcome}
     return Answer(
-        value, f"{counted.outcome}: {counted.approving} of {counted.needed} required validators approve"
+        json_output, f"{tally.outcome}: {tally.approving} of {tally.needed} required validators approve"
     )
 
 
@@ -115,33 +135,37 @@ def _version_of(name: str, version: int | None) -> int:
     Raises:
         Refused: `rules.unknown` if it is not installed, because the voter's own node could not run it.
     """
-    known = plugins.rulebook().versions()
-    versions = known.get(name, [])
+    versions_by_name = plugins.rulebook().versions()
+    versions = versions_by_name.get(name, [])
     if not versions or (version is not None and version not in versions):
-        asked = repr(name) if version is None else f"{name!r}, version {version}"
-        has = ", ".join(f"{one} {max(known[one])}" for one in known)
-        raise Refused("rules.unknown", f"{asked}; this program has {has}")
+        requested_text = repr(name) if version is None else f"{name!r}, version {version}"
+        installed_text = ", ".join(
+            f"{installed_name} {max(versions_by_name[installed_name])}" for installed_name in versions_by_name
+        )
+        raise Refused("rules.unknown", f"{requested_text}; this program has {installed_text}")
     return version or max(versions)
 
 
-def _running(name: str, seen: Overview) -> int:
+def _deactivation_version(name: str, overview: Overview) -> int:
     """Return version 0, which means deactivation.
 
     Raises `Refused` (`rules.not_running`) if the name is neither active nor scheduled.
     """
-    running = {one.name for one in seen.in_force} | {one.name for one in seen.waiting if one.version}
-    if name not in running:
-        raise Refused("rules.not_running", f"{name!r}; the network runs {', '.join(sorted(running))}")
+    active_names = {rule.name for rule in overview.in_force} | {
+        rule.name for rule in overview.waiting if rule.version
+    }
+    if name not in active_names:
+        raise Refused("rules.not_running", f"{name!r}; the network runs {', '.join(sorted(active_names))}")
     return 0
 
 
-def _time(from_ms: int | None, known: Switch | None, now_ms: int) -> int:
+def _activation_time(from_ms: int | None, existing_proposal: Switch | None, now_ms: int) -> int:
     """Return the activation time.
 
     An approval uses the proposed time, because a relative time would differ for each voter.
     """
-    if known is not None:
-        return known.from_ms
+    if existing_proposal is not None:
+        return existing_proposal.from_ms
     if from_ms is None:
         raise typer.BadParameter(
             "this version has not been proposed yet: give its activation time with --from"
@@ -151,43 +175,48 @@ def _time(from_ms: int | None, known: Switch | None, now_ms: int) -> int:
     return from_ms
 
 
-def _value(switch: Switch, validators: list[dict[str, Any]]) -> dict[str, Any]:
+def _upgrade_json(switch: Switch, validators: list[dict[str, Any]]) -> dict[str, Any]:
     """Return a scheduled upgrade as JSON, with the institutions yet to approve and the validators yet to install it."""
-    approvals = [one.hex() for one in switch.approvals]
-    equipped = [one.hex() for one in switch.equipped]
-    institutions = dict.fromkeys(one["institution"] for one in validators)
+    approvals = [institution.hex() for institution in switch.approvals]
+    upgraded_keys = [node_key.hex() for node_key in switch.equipped]
+    institutions = dict.fromkeys(validator["institution"] for validator in validators)
     return {
         "name": switch.name,
         "version": switch.version,
         "from_ms": switch.from_ms,
         "approvals": approvals,
-        "equipped": equipped,
+        "equipped": upgraded_keys,
         "is_accepted": switch.is_accepted,
         "is_equipped": switch.is_equipped,
-        "unapproved": [one for one in institutions if one not in approvals],
-        "unequipped": [one["key"] for one in validators if one["key"] not in equipped]
+        "unapproved": [institution for institution in institutions if institution not in approvals],
+        "unequipped": [validator["key"] for validator in validators if validator["key"] not in upgraded_keys]
         if switch.version
         else [],
     }
 
 
-def _standing(value: dict[str, Any], validators: list[dict[str, Any]]) -> str:
+def _describe_status(upgrade: dict[str, Any], validators: list[dict[str, Any]]) -> str:
     """Describe an upgrade's status and who has yet to act.
 
     Outdated nodes are listed even with a quorum, because they will halt.
     """
-    said = [
-        "agreed" if value["is_accepted"] and value["is_equipped"] else "lapses unless a quorum agrees in time"
+    lines = [
+        "agreed"
+        if upgrade["is_accepted"] and upgrade["is_equipped"]
+        else "lapses unless a quorum agrees in time"
     ]
-    if not value["is_accepted"]:
-        said += ["to approve:", *(f"  institution {one}" for one in value["unapproved"])]
-    if value["unequipped"]:
-        of = {one["key"]: one["institution"] for one in validators}
-        said += [
+    if not upgrade["is_accepted"]:
+        lines += ["to approve:", *(f"  institution {institution}" for institution in upgrade["unapproved"])]
+    if upgrade["unequipped"]:
+        institutions_by_key = {validator["key"]: validator["institution"] for validator in validators}
+        lines += [
             "to be upgraded:",
-            *(f"  node {one[:KEY_CHARS]}… of {of[one]}" for one in value["unequipped"]),
+            *(
+                f"  node {node_key[:KEY_CHARS]}… of {institutions_by_key[node_key]}"
+                for node_key in upgrade["unequipped"]
+            ),
         ]
-    return "\n".join(said)
+    return "\n".join(lines)
 
 
 def _version(version: int) -> str:

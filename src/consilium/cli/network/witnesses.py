@@ -41,10 +41,10 @@ def key(folder: options.NodeFolder) -> Answer:
     path = config.folder / config.witnesses.log_key_file
     is_new = not path.exists()
     try:
-        signing = create_node_key(path) if is_new else load_node_key(path)
+        signing_key = create_node_key(path) if is_new else load_node_key(path)
     except OSError as error:
         raise Refused("cli.unwritable", f"{path}: {error.strerror}") from None
-    verifier = VerifierKey(origin, LOG_KEY, signing.public)
+    verifier = VerifierKey(origin, LOG_KEY, signing_key.public)
     lines = [
         *([f"Created {path}."] if is_new else []),
         f"Origin: {origin}",
@@ -68,31 +68,40 @@ def check(
     Exit status 1 means that a signature is invalid, or that two checkpoints contradict each other.
     """
     policy = read_policy(policy_file)
-    roots = None if ca_file is None else read_given(ca_file, CERTIFICATES_BYTES_MAX)
-    checkpoints, cosigned, timestamps = [], [], 0
+    ca_certificates = None if ca_file is None else read_given(ca_file, CERTIFICATES_BYTES_MAX)
+    checkpoints, cosigned_origins, timestamp_count = [], [], 0
     for file in files:
         for publication in _publications(file):
             try:
                 checkpoint = Checkpoint.parse(publication.checkpoint)
                 policy.require_log(checkpoint)
                 if policy.cosigned(checkpoint) is not None:
-                    cosigned.append(checkpoint.origin)
-                if roots is not None and publication.timestamp is not None:
-                    verify_timestamp(publication.timestamp, checkpoint.body, roots)
-                    timestamps += 1
+                    cosigned_origins.append(checkpoint.origin)
+                if ca_certificates is not None and publication.timestamp is not None:
+                    verify_timestamp(publication.timestamp, checkpoint.body, ca_certificates)
+                    timestamp_count += 1
             except Refused as error:
                 raise Refused(error.code, f"{file}, size {publication.size}: {error.words}") from None
             checkpoints.append(checkpoint)
-    compared = require_consistent(checkpoints)
-    unseen = sorted({log.name for log in policy.logs} - set(cosigned))
+    compared_count = require_consistent(checkpoints)
+    unseen_logs = sorted({log.name for log in policy.logs} - set(cosigned_origins))
     lines = [
-        f"Verified {plural(len(checkpoints), 'checkpoint')} ({len(cosigned)} with a quorum of witnesses) and "
-        f"{plural(timestamps, 'timestamp')}. The logs share {plural(compared, 'size')}, and no roots differ.",
-        *(f"Warning: these files have no cosigned checkpoint of the log {origin}." for origin in unseen),
-        *(["Remove a log that is not in use from the policy: its key can start any history."] * bool(unseen)),
+        f"Verified {plural(len(checkpoints), 'checkpoint')} ({len(cosigned_origins)} with a quorum of witnesses) and "
+        f"{plural(timestamp_count, 'timestamp')}. The logs share {plural(compared_count, 'size')}, and no roots differ.",
+        *(f"Warning: these files have no cosigned checkpoint of the log {origin}." for origin in unseen_logs),
+        *(
+            ["Remove unused logs from the policy: their keys could sign a forged history."]
+            * bool(unseen_logs)
+        ),
     ]
-    value = {"checkpoints": len(checkpoints), "cosigned": len(cosigned), "timestamps": timestamps}
-    return Answer(value | {"compared": compared, "unseen_logs": unseen}, Whole("\n".join(lines)))
+    json_output = {
+        "checkpoints": len(checkpoints),
+        "cosigned": len(cosigned_origins),
+        "timestamps": timestamp_count,
+    }
+    return Answer(
+        json_output | {"compared": compared_count, "unseen_logs": unseen_logs}, Whole("\n".join(lines))
+    )
 
 
 def _publications(file: Path) -> list[Publication]:

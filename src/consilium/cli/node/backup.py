@@ -76,7 +76,7 @@ def init(
     from consilium.node.backup.create import set_up
 
     config = node_config(folder)
-    with _database(config) as database:
+    with _open_database(config) as database:
         is_new = set_up(config, database, to, recovery_key)
     advice = f"Copy {recovery_key} to two safe places and delete it from this machine. " if is_new else ""
     return Answer(
@@ -101,18 +101,20 @@ def create(
     from consilium.node.backup.service import CREATE_PATH
 
     with report.progress("items") as progress:
-        result = _create_if_stopped(node, lambda done: progress(done, 0)) or asyncio.run(
-            _call(node, node_token, CREATE_PATH, lambda done: progress(done, 0))
+        backup_result = _create_if_stopped(node, lambda item_count: progress(item_count, 0)) or asyncio.run(
+            _run_on_node(node, node_token, CREATE_PATH, lambda item_count: progress(item_count, 0))
         )
     text = (
-        f"Backup {result['backup']} is complete at height {result['height']}. It wrote {result['items_written']} of "
-        f"{plural(result['items'], 'item')} ({plural(result['bytes_written'], 'byte')})."
+        f"Backup {backup_result['backup']} is complete at height {backup_result['height']}. It wrote {backup_result['items_written']} of "
+        f"{plural(backup_result['items'], 'item')} ({plural(backup_result['bytes_written'], 'byte')})."
     )
     if not then_verify:
-        return Answer(result, text)
-    report.stands(result, lambda console: console.print(text))
-    verified = _verify(report, node, node_token, None)
-    return Answer({**result, **verified.value}, f"{text}\n{verified.shown}", verified.status)
+        return Answer(backup_result, text)
+    report.stands(backup_result, lambda console: console.print(text))
+    verify_answer = _verify(report, node, node_token, None)
+    return Answer(
+        {**backup_result, **verify_answer.value}, f"{text}\n{verify_answer.shown}", verify_answer.status
+    )
 
 
 @app.command("verify", epilog=example("consilium backup verify ./node"))
@@ -139,17 +141,17 @@ def status(folder: FolderArgument) -> Answer:
     from consilium.node.backup.verify import backup_state
 
     config = node_config(folder)
-    with _database(config) as database:
+    with _open_database(config) as database:
         state = backup_state(config, database)
 
-    def described(name: str) -> str:
+    def describe_backup(name: str) -> str:
         return "none" if state[name] is None else f"{state[name]}, taken {when(state[f'{name}_ms'])}"
 
     erasures = state["erasures_waiting"]
     rows = [
         ("target", state["target"]),
-        ("newest backup", described("newest")),
-        ("newest verified backup", described("verified")),
+        ("newest backup", describe_backup("newest")),
+        ("newest verified backup", describe_backup("verified")),
         ("damaged objects", state["damaged_objects"]),
         ("erasures", f"{erasures} waiting for the next backup" if erasures else "none waiting"),
         (
@@ -172,10 +174,10 @@ def list_(folder: FolderArgument) -> Answer:
     with open_repository(node_config(folder)) as repository:
         backups = list_backups(repository)
     rows = [
-        (one["backup"], when(one["time_ms"]), one["height"])
-        if one["time_ms"]
-        else (one["backup"], "damaged", "")
-        for one in backups
+        (backup["backup"], when(backup["time_ms"]), backup["height"])
+        if backup["time_ms"]
+        else (backup["backup"], "damaged", "")
+        for backup in backups
     ]
     return Answer(backups, table("Backups", ("backup", "taken", "height"), rows))
 
@@ -249,7 +251,7 @@ def restore(
     from consilium.node.backup.repository import Section
     from consilium.node.backup.restore import Restore
 
-    changes = dict(one.partition("=")[::2] for one in settings or () if "=" in one)
+    changes = dict(setting.partition("=")[::2] for setting in settings or () if "=" in setting)
     if len(changes) != len(settings or ()):
         raise Refused("cli.bad_value", "--set: expected KEY=VALUE, each key once")
     if database_url is not None:
@@ -257,20 +259,25 @@ def restore(
     if only is not None and changes:
         raise Refused("cli.bad_value", "with --only, change settings first with `consilium node set`")
     config = None if only is None else node_config(folder)
-    with _source(source, config, changes, recovery_key) as repository, report.progress("items") as progress:
-        work = Restore(
+    with (
+        _open_repository(source, config, changes, recovery_key) as repository,
+        report.progress("items") as progress,
+    ):
+        restorer = Restore(
             repository,
             backup,
-            lambda done: progress(done, 0),
+            lambda item_count: progress(item_count, 0),
             skips_damaged=skip_damaged,
             distrusts_journal=stale_journal,
             skips_journal=no_journal,
         )
         if only is None or config is None:
-            result = work.everything(folder, changes, keeps_database=keep_database)
+            restore_result = restorer.restore_all(folder, changes, keeps_database=keep_database)
         else:
-            result = work.only(config, Section[only.name])
-    return Answer({"folder": str(folder), **result}, "\n".join(_restore_lines(folder, result)))
+            restore_result = restorer.restore_section(config, Section[only.name])
+    return Answer(
+        {"folder": str(folder), **restore_result}, "\n".join(_restore_lines(folder, restore_result))
+    )
 
 
 @app.command("missing", epilog=example("consilium backup missing ./node"))
@@ -284,21 +291,29 @@ def missing(report: Report, node: NodeArgument, node_token: NodeToken = None) ->
     from consilium.node.backup.service import MISSING_PATH
 
     with report.progress("records") as progress:
-        result = asyncio.run(_call(node, node_token, MISSING_PATH, lambda done: progress(done, 0)))
-    if not result["total"]:
+        missing_report = asyncio.run(
+            _run_on_node(node, node_token, MISSING_PATH, lambda record_count: progress(record_count, 0))
+        )
+    if not missing_report["total"]:
         return Answer(
-            result, "The node has the envelope and the key share of every record that it should hold."
+            missing_report, "The node has the envelope and the key share of every record that it should hold."
         )
     rows = [
-        (one["patient"], one["record"], when(one["time_ms"]), ", ".join(one["lacks"]), one["other_holders"])
-        for one in result["missing"]
+        (
+            record["patient"],
+            record["record"],
+            when(record["time_ms"]),
+            ", ".join(record["lacks"]),
+            record["other_holders"],
+        )
+        for record in missing_report["missing"]
     ]
-    title = f"Missing records ({len(rows)} of {result['total']})"
+    title = f"Missing records ({len(rows)} of {missing_report['total']})"
     columns = ("patient", "record", "recorded", "missing", "other holders")
-    return Answer(result, table(title, columns, rows), ExitStatus.REFUSED)
+    return Answer(missing_report, table(title, columns, rows), ExitStatus.REFUSED)
 
 
-def _database(config: Config) -> Database:
+def _open_database(config: Config) -> Database:
     from consilium.database import open_database
 
     if not config.custodian.wallet_file:
@@ -309,7 +324,7 @@ def _database(config: Config) -> Database:
 
 
 def _create_if_stopped(node: str, progress: Callable[[int], None]) -> dict[str, Any] | None:
-    """Take the backup in this process, or return None if a running node must take it."""
+    """Create the backup in this process if the node is stopped. Return None if the running node must create it."""
     from consilium.node.stores import disk
     from consilium.node.stores.promises import promise_owner
 
@@ -328,89 +343,104 @@ def _create_if_stopped(node: str, progress: Callable[[int], None]) -> dict[str, 
             return None
         from consilium.node.backup.create import create_backup
 
-        return create_backup(config, stack.enter_context(_database(config)), stores, wall_ms, progress)
+        return create_backup(config, stack.enter_context(_open_database(config)), stores, wall_ms, progress)
 
 
-def _verify(report: Report, node: str, token: Path | None, recovery_key: Path | None) -> Answer:
+def _verify(report: Report, node: str, token_file: Path | None, recovery_key: Path | None) -> Answer:
     from consilium.node.backup.keys import load_recovery_key
     from consilium.node.backup.service import VERIFY_PATH
     from consilium.node.backup.verify import verify_backups
 
     with report.progress("packs") as progress:
         if _is_folder(node):
-            recovery = None if recovery_key is None else load_recovery_key(recovery_key)
-            result = verify_backups(node_config(Path(node)), lambda done: progress(done, 0), recovery)
+            recovery_keys = None if recovery_key is None else load_recovery_key(recovery_key)
+            verify_result = verify_backups(
+                node_config(Path(node)), lambda pack_count: progress(pack_count, 0), recovery_keys
+            )
         elif recovery_key is not None:
             raise Refused(
                 "cli.bad_value", "--recovery-key needs the node's folder, because it is never sent to a node"
             )
         else:
-            result = asyncio.run(_call(node, token, VERIFY_PATH, lambda done: progress(done, 0)))
-    lines = [f"Intact backups: {', '.join(map(str, result['intact'])) or 'none'}."]
-    lines += [f"Damaged backups: {', '.join(map(str, result['damaged']))}."] if result["damaged"] else []
-    lines += [f"problem: {problem}" for problem in result["problems"]]
-    lines += [f"The journal has a gap, because {gap}." for gap in result["journal_gaps"]]
-    is_sound = not result["problems"] and not result["journal_gaps"]
-    lines += [] if is_sound else ["Create a new backup, and then delete any damaged ones."]
-    return Answer(result, "\n".join(lines), ExitStatus.OK if is_sound else ExitStatus.REFUSED)
+            verify_result = asyncio.run(
+                _run_on_node(node, token_file, VERIFY_PATH, lambda pack_count: progress(pack_count, 0))
+            )
+    lines = [f"Intact backups: {', '.join(map(str, verify_result['intact'])) or 'none'}."]
+    lines += (
+        [f"Damaged backups: {', '.join(map(str, verify_result['damaged']))}."]
+        if verify_result["damaged"]
+        else []
+    )
+    lines += [f"problem: {problem}" for problem in verify_result["problems"]]
+    lines += [f"The journal has a gap, because {gap}." for gap in verify_result["journal_gaps"]]
+    is_intact = not verify_result["problems"] and not verify_result["journal_gaps"]
+    lines += [] if is_intact else ["Create a new backup, and then delete any damaged ones."]
+    return Answer(verify_result, "\n".join(lines), ExitStatus.OK if is_intact else ExitStatus.REFUSED)
 
 
 def _is_folder(node: str) -> bool:
     return Path(node).exists() or ":" not in node
 
 
-async def _call(node: str, token: Path | None, path: str, progress: Callable[[int], None]) -> dict[str, Any]:
-    """Ask a running node to do the work, and return its result."""
-    address = target(node)
-    secret = address.token if token is None else files.load_token(token)
-    pending, last = b"", {}
-    async for piece in download(address.url, path, secret, address.tls, method="POST"):
-        *lines, pending = (pending + piece).split(b"\n")
-        if len(pending) > LINE_BYTES_MAX:
-            raise Refused("rpc.remote_error", f"{address.url}: a line of the response is too long")
+async def _run_on_node(
+    node: str, token_file: Path | None, path: str, progress: Callable[[int], None]
+) -> dict[str, Any]:
+    """Ask a running node to run the backup task at `path`, report its progress, and return its result."""
+    node_target = target(node)
+    rpc_token = node_target.token if token_file is None else files.load_token(token_file)
+    partial_line, last_message = b"", {}
+    async for chunk in download(node_target.url, path, rpc_token, node_target.tls, method="POST"):
+        *lines, partial_line = (partial_line + chunk).split(b"\n")
+        if len(partial_line) > LINE_BYTES_MAX:
+            raise Refused("rpc.remote_error", f"{node_target.url}: a line of the response is too long")
         for line in lines:
-            last = json.loads(line)
-            progress(last.get("done", 0))
-    if (error := last.get("error")) is not None:
+            last_message = json.loads(line)
+            progress(last_message.get("done", 0))
+    if (error := last_message.get("error")) is not None:
         raise Refused(error["code"] if error["code"] in CATALOGUE else "rpc.remote_error", error["detail"])
-    if "result" not in last:
-        raise Refused("rpc.unreachable", f"{address.url}: the node stopped before it had finished")
-    return dict(last["result"])
+    if "result" not in last_message:
+        raise Refused("rpc.unreachable", f"{node_target.url}: the node stopped before it had finished")
+    return dict(last_message["result"])
 
 
 @contextmanager
-def _source(
-    source: str | None, config: Config | None, changes: dict[str, str], key: Path
+def _open_repository(
+    source: str | None, config: Config | None, changes: dict[str, str], recovery_key_file: Path
 ) -> Iterator[Repository]:
-    """Open the target to restore from. Files in `changes` are made absolute, so that the restored node finds them."""
+    """Open the backup repository to restore from.
+
+    File paths in `changes` are made absolute, so that the restored node can find them.
+    """
     from consilium.node.backup.keys import load_recovery_key
     from consilium.node.backup.repository import Repository
     from consilium.node.backup.targets import S3_SCHEME, open_target
 
-    keys = load_recovery_key(key)
+    keys = load_recovery_key(recovery_key_file)
     if source is not None:
         changes["backup.target"] = source if source.startswith(S3_SCHEME) else str(Path(source).absolute())
     elif config is None or not config.backup.target:
         raise Refused("cli.bad_value", "name the backup target with --from")
     for name in {"backup.secret_file", "backup.ca_file"} & changes.keys():
         changes[name] = changes[name] and str(Path(changes[name]).absolute())
-    given = {
+    overrides = {
         name.removeprefix("backup."): value for name, value in changes.items() if name.startswith("backup.")
     }
-    known = {} if config is None else msgspec.structs.asdict(config.backup)
+    configured_settings = {} if config is None else msgspec.structs.asdict(config.backup)
     try:
         section = msgspec.convert(
-            known | {name: value for name, value in given.items() if value}, BackupSection, strict=False
+            configured_settings | {name: value for name, value in overrides.items() if value},
+            BackupSection,
+            strict=False,
         )
     except msgspec.ValidationError as error:
         raise Refused("cli.bad_value", f"--set: {error}") from None
-    with closing(open_target(section, Path.cwd() if config is None else config.folder)) as opened:
-        yield Repository(opened, keys)
+    with closing(open_target(section, Path.cwd() if config is None else config.folder)) as backup_target:
+        yield Repository(backup_target, keys)
 
 
-def _restore_lines(folder: Path, result: dict[str, Any]) -> Iterator[str]:
-    yield f"Restored {folder} from backup {result['backup']}, taken {when(result['time_ms'])}."
-    if (journal := result["journal"]) is not None and journal["complete"]:
+def _restore_lines(folder: Path, restore_result: dict[str, Any]) -> Iterator[str]:
+    yield f"Restored {folder} from backup {restore_result['backup']}, taken {when(restore_result['time_ms'])}."
+    if (journal := restore_result["journal"]) is not None and journal["complete"]:
         yield (
             f"Replayed {plural(journal['changes'], 'change')} from the journal, which ends at "
             f"{when(journal['until_ms'])}. If the institution was still working more than a minute later, restore "
@@ -418,27 +448,32 @@ def _restore_lines(folder: Path, result: dict[str, Any]) -> Iterator[str]:
         )
     elif journal is not None:
         yield f"The journal is incomplete: {'; '.join(journal['gaps'])}."
-    if erased := [f"{name.replace('_', ' ')}: {count}" for name, count in result["erased"].items() if count]:
-        yield f"Erased since the backup, and not restored: {', '.join(erased)}."
-    yield from missing_lines(result["missing_envelopes"])
-    yield from (f"Skipped: {one}" for one in result["skipped"])
-    yield from result["notes"]
-    if result["lost_changes"]:
+    if erased_counts := [
+        f"{name.replace('_', ' ')}: {count}" for name, count in restore_result["erased"].items() if count
+    ]:
+        yield f"Erased since the backup, and not restored: {', '.join(erased_counts)}."
+    yield from missing_lines(restore_result["missing_envelopes"])
+    yield from (f"Skipped: {skipped_part}" for skipped_part in restore_result["skipped"])
+    yield from restore_result["notes"]
+    if restore_result["lost_changes"]:
         yield (
-            f"These tables are as they were at {when(result['time_ms'])}, and lack their later changes. Have the "
-            "senders repeat the writes, and the staff the work, that they did after that time:"
+            f"These tables are as they were at {when(restore_result['time_ms'])}, and lack later changes. Ask "
+            "senders to resend what they wrote after that time, and staff to repeat that work:"
         )
-        yield from (f"  {name}: {plural(rows, 'row')}" for name, rows in result["lost_changes"].items())
+        yield from (
+            f"  {name}: {plural(row_count, 'row')}"
+            for name, row_count in restore_result["lost_changes"].items()
+        )
     yield (
         "Start the node. It catches up and applies the ledger's erasures. Then run "
         f"`consilium backup missing {folder}` to list the records that are lost, and create a new backup."
     )
 
 
-def missing_lines(missing: list[str]) -> Iterator[str]:
+def missing_lines(missing_digests: list[str]) -> Iterator[str]:
     """Describe the envelopes that a restore did not find."""
-    if missing:
+    if missing_digests:
         yield "These envelopes are missing or damaged. Unless they were erased, the node fetches them from replicas:"
-        yield from (f"  {digest}" for digest in missing[:SHOWN_DIGESTS_MAX])
-        if len(missing) > SHOWN_DIGESTS_MAX:
-            yield f"  and {len(missing) - SHOWN_DIGESTS_MAX} more, which --json lists"
+        yield from (f"  {digest}" for digest in missing_digests[:SHOWN_DIGESTS_MAX])
+        if len(missing_digests) > SHOWN_DIGESTS_MAX:
+            yield f"  and {len(missing_digests) - SHOWN_DIGESTS_MAX} more, which --json lists"

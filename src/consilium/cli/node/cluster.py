@@ -83,30 +83,30 @@ def create(
 
     The last institution is also a legal authority, and the last two issue credentials.
     """
-    with report.progress("creating") as bar:
-        steps = iter(range(1, 2 * nodes + 1))
-        made = clusters.create_cluster(
+    with report.progress("creating") as update_bar:
+        step_numbers = iter(range(1, 2 * nodes + 1))
+        node_folders = clusters.create_cluster(
             folder,
             nodes,
             network=network,
             hosts=hosts,
             decided={} if settings_file is None else terms.changes_from(settings_file),
             begins_ms=begins_ms,
-            progress=lambda step: bar(next(steps), 2 * nodes),
+            progress=lambda step: update_bar(next(step_numbers), 2 * nodes),
         )
     chain_id = clusters.cluster_genesis(folder).chain_id.hex()
-    value = {
+    json_output = {
         "folder": str(folder),
         "genesis": str(folder / clusters.GENESIS_FILE),
         "chain_id": chain_id,
         "nodes": [
             {"folder": str(node.path), "name": node.name, "institution": node.card().institution.hex()}
-            for node in made
+            for node in node_folders
         ],
     }
-    rows = [(node["name"], node["institution"], node["folder"]) for node in value["nodes"]]  # type: ignore[index]
+    rows = [(node["name"], node["institution"], node["folder"]) for node in json_output["nodes"]]  # type: ignore[index]
     title = f"{network}, chain {chain_id}"
-    return Answer(value, table(title, ("node", "institution", "folder"), rows))
+    return Answer(json_output, table(title, ("node", "institution", "folder"), rows))
 
 
 @app.command("start", epilog=example("consilium cluster start demo"))
@@ -121,13 +121,15 @@ def start(
     ] = clusters.START_TIMEOUT_S,
 ) -> Answer:
     """Start the stopped nodes and wait until all are healthy. They keep running after this command exits."""
-    started = asyncio.run(
-        clusters.start_cluster(folder, only=_checked(folder, only), timeout_s=timeout_s, progress=report.note)
+    started_nodes = asyncio.run(
+        clusters.start_cluster(
+            folder, only=_validate_only(folder, only), timeout_s=timeout_s, progress=report.note
+        )
     )
-    names = [node.name for node in started]
+    names = [node.name for node in started_nodes]
     reports = asyncio.run(clusters.cluster_status(folder))
-    value = {"started": names, "nodes": [_value(one) for one in reports]}
-    return Answer(value, _table(folder, reports))
+    json_output = {"started": names, "nodes": [_report_json(node_report) for node_report in reports]}
+    return Answer(json_output, _table(folder, reports))
 
 
 @app.command(
@@ -148,8 +150,10 @@ def status(
         asyncio.run(_watch(folder, report.console))
         return
     reports = asyncio.run(clusters.cluster_status(folder))
-    report.answer(Answer([_value(one) for one in reports], _table(folder, reports)))
-    if not all(one.status is not None and one.status.get("healthy") for one in reports):
+    report.answer(Answer([_report_json(node_report) for node_report in reports], _table(folder, reports)))
+    if not all(
+        node_report.status is not None and node_report.status.get("healthy") for node_report in reports
+    ):
         raise typer.Exit(1)
 
 
@@ -167,16 +171,18 @@ def stop(
 
     Only processes that this cluster started are affected.
     """
-    stopped = asyncio.run(clusters.stop_cluster(folder, only=_checked(folder, only), timeout_s=timeout_s))
-    value = [{"name": node.name, "forced": not by_itself} for node, by_itself in stopped]
+    stop_results = asyncio.run(
+        clusters.stop_cluster(folder, only=_validate_only(folder, only), timeout_s=timeout_s)
+    )
+    json_output = [{"name": node.name, "forced": not exited_cleanly} for node, exited_cleanly in stop_results]
 
     def show(console: Console) -> None:
-        for node, by_itself in stopped:
-            console.print(f"{node.name} {'stopped' if by_itself else 'was forced to end'}")
-        if not stopped:
+        for node, exited_cleanly in stop_results:
+            console.print(f"{node.name} {'stopped' if exited_cleanly else 'was forced to end'}")
+        if not stop_results:
             console.print("no node was running")
 
-    report.result(value, show)
+    report.result(json_output, show)
 
 
 @app.command(
@@ -195,22 +201,22 @@ def clock(
     The clock never goes back, and exists only for clusters on a single computer. Commands use it if
     CONSILIUM_TEST_CLOCK is set to DIR/clock.json.
     """
-    ahead = clusters.cluster_clock(folder)
-    now_ms = ahead.forward(forward_ms) if forward_ms else ahead()
+    test_clock = clusters.cluster_clock(folder)
+    now_ms = test_clock.forward(forward_ms) if forward_ms else test_clock()
     if forward_ms:
         asyncio.run(clusters.reach_time(folder, now_ms))
-    value = {"now_ms": now_ms, "ahead_ms": ahead.ahead_ms}
-    side = "ahead" if ahead.ahead_ms >= 0 else "behind"
-    apart = timedelta(milliseconds=abs(ahead.ahead_ms))
-    return Answer(value, f"{when(now_ms)}, {apart} {side}")
+    json_output = {"now_ms": now_ms, "ahead_ms": test_clock.ahead_ms}
+    direction = "ahead" if test_clock.ahead_ms >= 0 else "behind"
+    offset = timedelta(milliseconds=abs(test_clock.ahead_ms))
+    return Answer(json_output, f"{when(now_ms)}, {offset} {direction}")
 
 
-def _checked(folder: Path, only: Sequence[int] | None) -> Sequence[int] | None:
-    """Check that the nodes given by `--only` exist."""
-    size = len(clusters.open_cluster(folder))
+def _validate_only(folder: Path, only: Sequence[int] | None) -> Sequence[int] | None:
+    """Return the node numbers given by `--only`, or None for all nodes. Raises `Refused` if a node does not exist."""
+    node_count = len(clusters.open_cluster(folder))
     for index in only or ():
-        if index >= size:
-            raise Refused("cli.bad_value", f"--only {index}: the nodes are 0 to {size - 1}")
+        if index >= node_count:
+            raise Refused("cli.bad_value", f"--only {index}: the nodes are 0 to {node_count - 1}")
     return only or None
 
 
@@ -223,40 +229,40 @@ async def _watch(folder: Path, console: Console) -> None:
         await periodically(WATCH_S, refresh)
 
 
-def _value(report: NodeReport) -> dict[str, Any]:
+def _report_json(report: NodeReport) -> dict[str, Any]:
     return asdict(report)
 
 
 def _table(folder: Path, reports: Sequence[NodeReport]) -> Table:
-    names = _names(folder)
+    names = _names_by_key(folder)
     return table(str(folder), COLUMNS, [_row(report, names) for report in reports])
 
 
-def _names(folder: Path) -> dict[str, str]:
+def _names_by_key(folder: Path) -> dict[str, str]:
     """Map node keys to names using the nodes' descriptor files, which also works for stopped nodes."""
-    names: dict[str, str] = {}
+    names_by_key: dict[str, str] = {}
     for node in clusters.open_cluster(folder):
         with contextlib.suppress(Refused):
-            names[node.card().node_key.hex()] = node.name
-    return names
+            names_by_key[node.card().node_key.hex()] = node.name
+    return names_by_key
 
 
 def _row(report: NodeReport, names: Mapping[str, str]) -> tuple[object, ...]:
-    said = report.status
+    node_status = report.status
     port = (report.rpc or "").rpartition(":")[2]
-    if said is None:
+    if node_status is None:
         return (report.name, report.pid or "", *("",) * 6, port, report.error or "")
-    primary = names.get(said["primary"], str(said["primary"])[:8])
-    state = "healthy" if said["healthy"] else str(said.get("reason", "unhealthy"))
+    primary = names.get(node_status["primary"], str(node_status["primary"])[:8])
+    state = "healthy" if node_status["healthy"] else str(node_status.get("reason", "unhealthy"))
     return (
         report.name,
         report.pid or "",
-        said["height"],
-        f"{max(0, wall_ms() + int(said.get('clock_ahead_ms', 0)) - int(said['tip_time_ms'])) // 1000} s",
-        said["view"],
+        node_status["height"],
+        f"{max(0, wall_ms() + int(node_status.get('clock_ahead_ms', 0)) - int(node_status['tip_time_ms'])) // 1000} s",
+        node_status["view"],
         primary,
-        sum(1 for peer in said["peers"] if peer.get("connected")),
-        said["vault"].get("envelopes", ""),
+        sum(1 for peer in node_status["peers"] if peer.get("connected")),
+        node_status["vault"].get("envelopes", ""),
         port,
         state,
     )

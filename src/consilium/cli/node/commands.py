@@ -90,30 +90,36 @@ def init(
     It prints the node's card, a public descriptor for the other institutions. `consilium network found` builds a
     genesis from the cards, and `consilium node join` adds that genesis to the folder.
     """
-    place = NodeEndpoints(
+    endpoints = NodeEndpoints(
         address,
-        _address(listen) if listen else (ALL_INTERFACES, _address(address)[1]),
-        _address(rpc) if rpc else (THIS_MACHINE, rpc_port(folder)),
+        _parse_address(listen) if listen else (ALL_INTERFACES, _parse_address(address)[1]),
+        _parse_address(rpc) if rpc else (THIS_MACHINE, rpc_port(folder)),
         role="observer" if observer else "validator",
     )
     if generate:
-        secret, kept, cost = secrets.token_hex(GENERATED_BYTES), GENERATED_FILE, LOCAL_COST
+        wallet_secret, passphrase_path, kdf_cost = (
+            secrets.token_hex(GENERATED_BYTES),
+            GENERATED_FILE,
+            LOCAL_COST,
+        )
     else:
-        secret = passphrase(passphrase_file, "the institution's wallet", confirm=True)
-        kept = str(passphrase_file.resolve()) if passphrase_file is not None else ""
-        cost = wallets.STANDARD
-    card = ceremony.make_folder(folder, name, place, secret, passphrase_file=kept, cost=cost)
+        wallet_secret = passphrase(passphrase_file, "the institution's wallet", confirm=True)
+        passphrase_path = str(passphrase_file.resolve()) if passphrase_file is not None else ""
+        kdf_cost = wallets.STANDARD
+    card = ceremony.make_folder(
+        folder, name, endpoints, wallet_secret, passphrase_file=passphrase_path, cost=kdf_cost
+    )
     if generate:
-        files.create_secret(folder / GENERATED_FILE, secret)
-    text = ceremony.card_to_json(card).decode()
+        files.create_secret(folder / GENERATED_FILE, wallet_secret)
+    card_json = ceremony.card_to_json(card).decode()
 
     def show(console: Console) -> None:
-        console.print(text, markup=False, end="")
+        console.print(card_json, markup=False, end="")
         report.note(f"saved as {folder / CARD_FILE}; send it to the institution that creates the genesis")
-        if not kept:
+        if not passphrase_path:
             report.note(f"the node reads the wallet's passphrase from {INSTITUTION_VARIABLE}")
 
-    report.result({"folder": str(folder), "card": json.loads(text)}, show)
+    report.result({"folder": str(folder), "card": json.loads(card_json)}, show)
 
 
 @app.command(
@@ -164,34 +170,36 @@ def join(
     they are missing, their disk may be unmounted, so they are recreated only with --data-lost.
     """
     if genesis_file is None:
-        place = (cards or [Path(NODE_FOLDER)])[0]
+        node_folder = (cards or [Path(NODE_FOLDER)])[0]
         if folder.is_dir() or len(cards or ()) > 1:
             raise typer.BadParameter("give an invitation, or --genesis and the cards of the other nodes")
         with reporting(as_json) as report:
-            report.answer(join_by_invitation(folder, place, address, passphrase_file, will_start=start_it))
+            report.answer(
+                join_by_invitation(folder, node_folder, address, passphrase_file, will_start=start_it)
+            )
         if start_it:
-            start(folder=place, stop_on_eof=False, as_json=as_json)
+            start(folder=node_folder, stop_on_eof=False, as_json=as_json)
         return
     with reporting(as_json) as report:
         from consilium.node.stores.disk import init_stores, require_stores
 
         genesis = ceremony.read_genesis(genesis_file)
-        others = [ceremony.read_card(path) for path in cards or []]
-        joined = ceremony.has_joined(folder)
-        config = ceremony.join(folder, genesis, others, newcomer=newcomer)
-        if joined and not data_lost:
+        peer_cards = [ceremony.read_card(path) for path in cards or []]
+        has_joined = ceremony.has_joined(folder)
+        config = ceremony.join(folder, genesis, peer_cards, newcomer=newcomer)
+        if has_joined and not data_lost:
             require_stores(config)
         else:
             try:
                 init_stores(config)
             except BaseException:
-                if not joined:  # a genesis file in the folder implies that its stores were created
+                if not has_joined:  # a genesis file in the folder implies that its stores were created
                     config.genesis_path.unlink()
                 raise
         chain_id = genesis.chain_id.hex()
-        missing = [
-            {"key": one.key.hex(), "institution": one.institution.hex()}
-            for one in ceremony.without_address(config, genesis)
+        without_address = [
+            {"key": validator.key.hex(), "institution": validator.institution.hex()}
+            for validator in ceremony.without_address(config, genesis)
         ]
         report.answer(
             Answer(
@@ -200,16 +208,16 @@ def join(
                     "network": genesis.network,
                     "chain_id": chain_id,
                     "peers": len(config.p2p.peers),
-                    "without_address": missing,
+                    "without_address": without_address,
                 },
                 f"{folder} belongs to {genesis.network}, chain {chain_id}",
             )
         )
         # Founders may have changed keys or left since genesis, so warn only if there are too few addresses.
-        is_short = len(config.p2p.peers) < len(genesis.validator_set.validators) - 1
-        for one in missing if is_short else ():
+        lacks_addresses = len(config.p2p.peers) < len(genesis.validator_set.validators) - 1
+        for validator in without_address if lacks_addresses else ():
             report.note(
-                f"warning: no address for validator {one['key']} (institution {one['institution']}): this "
+                f"warning: no address for validator {validator['key']} (institution {validator['institution']}): this "
                 "node can only wait for it to connect; join again with its card to add it"
             )
 
@@ -258,14 +266,14 @@ def set_keys(
 
     docs/reference/configuration.md lists the keys. Separate list items with commas: rpc.hosts=a.example,b.example.
     """
-    given = dict(change.partition("=")[::2] for change in changes if "=" in change)
-    if len(given) != len(changes):
+    new_settings = dict(change.partition("=")[::2] for change in changes if "=" in change)
+    if len(new_settings) != len(changes):
         raise Refused("cli.bad_value", "expected KEY=VALUE, each key once")
-    change_config(folder / CONFIG_FILE, given)
-    for key in given:
+    change_config(folder / CONFIG_FILE, new_settings)
+    for key in new_settings:
         if (variable := variable_of(*key.split("."))) in os.environ:
             report.note(f"{variable} in the environment overrides it")
-    return Answer({"folder": str(folder), "changed": given}, f"{folder / CONFIG_FILE}: changed")
+    return Answer({"folder": str(folder), "changed": new_settings}, f"{folder / CONFIG_FILE}: changed")
 
 
 @app.command("status", epilog=example("consilium node status demo/node-0"))
@@ -277,97 +285,99 @@ def status(
     ] = ".",
 ) -> None:
     """Show a node's health and status. Exit status 1 means that it is unhealthy, and 3 that it does not respond."""
-    value = asyncio.run(_status(node))
+    node_status = asyncio.run(_status(node))
 
     def show(console: Console) -> None:
-        say(console, summary(value))
-        console.print(sheet("Node", status_rows(value)))
+        say(console, summary(node_status))
+        console.print(sheet("Node", status_rows(node_status)))
 
-    report.result(value, show)
-    if not value.get("healthy", False):
+    report.result(node_status, show)
+    if not node_status.get("healthy", False):
         raise typer.Exit(1)
 
 
 async def _status(node: str) -> dict[str, Any]:
-    chosen = target(node)
-    value = await chosen.status()
-    if chosen.config is not None and was_created(chosen.config):
+    node_target = target(node)
+    node_status = await node_target.status()
+    if node_target.config is not None and was_created(node_target.config):
         from consilium.ingest.backlog import backlog_of
 
         try:
-            value |= (await asyncio.to_thread(backlog_of, chosen.config)).value
+            node_status |= (await asyncio.to_thread(backlog_of, node_target.config)).value
         except Refused as refusal:  # The node works without its database, whose faults `doctor` explains.
-            value["review"] = {"error": refusal.code}
-    return value
+            node_status["review"] = {"error": refusal.code}
+    return node_status
 
 
-def summary(value: Mapping[str, Any]) -> str:
+def summary(node_status: Mapping[str, Any]) -> str:
     """Summarise a node's status in one line, such as `west, height 38, 4 of 4 connected, healthy`."""
-    validators, reason = value["validators"], str(value.get("reason", ""))
-    reached = sum(1 for one in validators if one["connected"])
+    validators, reason = node_status["validators"], str(node_status.get("reason", ""))
+    connected_count = sum(1 for validator in validators if validator["connected"])
     condition = reason
-    if value["healthy"]:
+    if node_status["healthy"]:
         condition = f"healthy, but {reason}" if reason else "healthy"
-        if value.get("ending", {}).get("searching"):
+        if node_status.get("ending", {}).get("searching"):
             condition += "; still scanning for credentials that expire soon"
-    if value.get("replication", {}).get("overdue"):
-        condition += f"; {value['replication']['note']}"
-    if shares := value.get("repair", {}).get("warning"):
-        condition += f"; {shares}"
-    if waiting := value.get("review", {}).get("open"):
-        condition += f"; open review items: {waiting}"
-    if stuck := value.get("pending_writes", {}).get("stuck"):
-        condition += f"; stuck writes: {stuck}"
-    told = f"height {value['height']}, {reached} of {len(validators)} connected, {condition}"
-    return "".join(filter(str.isprintable, f"{value['name']}, {told}"))
+    if node_status.get("replication", {}).get("overdue"):
+        condition += f"; {node_status['replication']['note']}"
+    if repair_warning := node_status.get("repair", {}).get("warning"):
+        condition += f"; {repair_warning}"
+    if open_count := node_status.get("review", {}).get("open"):
+        condition += f"; open review items: {open_count}"
+    if stuck_count := node_status.get("pending_writes", {}).get("stuck"):
+        condition += f"; stuck writes: {stuck_count}"
+    details = f"height {node_status['height']}, {connected_count} of {len(validators)} connected, {condition}"
+    return "".join(filter(str.isprintable, f"{node_status['name']}, {details}"))
 
 
-def status_rows(value: Mapping[str, Any], of: str = "") -> list[tuple[str, str]]:
+def status_rows(node_status: Mapping[str, Any], prefix: str = "") -> list[tuple[str, str]]:
     """Flatten a node's status into rows with dotted names, such as `vault.envelopes` and `peers.2`."""
     rows: list[tuple[str, str]] = []
-    for name, item in value.items():
-        path = f"{of}{name}"
+    for name, field_value in node_status.items():
+        path = f"{prefix}{name}"
         if name == "tip_time_ms":
-            rows.append(("tip_time", when(int(item))))
-        elif isinstance(item, Mapping):
-            rows += status_rows(item, f"{path}.")
-        elif isinstance(item, list):
-            rows.append((path, _counted(item)))
-            rows += [(f"{path}.{index}", _line(one)) for index, one in enumerate(item, 1)]
+            rows.append(("tip_time", when(int(field_value))))
+        elif isinstance(field_value, Mapping):
+            rows += status_rows(field_value, f"{path}.")
+        elif isinstance(field_value, list):
+            rows.append((path, _count_text(field_value)))
+            rows += [
+                (f"{path}.{index}", _format_item(element)) for index, element in enumerate(field_value, 1)
+            ]
         else:
-            rows.append((path, _word(item)))
+            rows.append((path, _format_scalar(field_value)))
     return rows
 
 
-def _counted(items: Sequence[Any]) -> str:
-    linked = [one for one in items if isinstance(one, Mapping) and "connected" in one]
-    reached = sum(1 for one in linked if one["connected"])
-    return f"{len(items)}, {reached} connected" if linked else str(len(items))
+def _count_text(items: Sequence[Any]) -> str:
+    connections = [element for element in items if isinstance(element, Mapping) and "connected" in element]
+    connected_count = sum(1 for element in connections if element["connected"])
+    return f"{len(items)}, {connected_count} connected" if connections else str(len(items))
 
 
-def _line(item: Any) -> str:
+def _format_item(item: Any) -> str:
     """Format a list item on one line with long values shortened. `--json` shows them in full."""
     if not isinstance(item, Mapping):
-        return _word(item)
-    words = []
+        return _format_scalar(item)
+    parts = []
     for name, value in item.items():
         if value == "":
             continue  # an empty value means that there is no problem to report
         if name == "connected":
-            words.append("connected" if value else "not connected")
+            parts.append("connected" if value else "not connected")
         elif name == "from_ms":
-            words.append(f"from {when(value)}")
+            parts.append(f"from {when(value)}")
         elif name == "reason":
-            words.append(str(value))
+            parts.append(str(value))
         elif name == "name":
-            words.append(sanitise_name(str(value)))
+            parts.append(sanitise_name(str(value)))
         else:
-            text = naming.current().readable(_word(value), is_cell=True)
-            words.append(f"{name} {text}" if len(text) <= SHORT_CHARS else f"{name} {text[:SHORT_CHARS]}…")
-    return ", ".join(words)
+            text = naming.current().readable(_format_scalar(value), is_cell=True)
+            parts.append(f"{name} {text}" if len(text) <= SHORT_CHARS else f"{name} {text[:SHORT_CHARS]}…")
+    return ", ".join(parts)
 
 
-def _word(value: Any) -> str:
+def _format_scalar(value: Any) -> str:
     if value is None:
         return "-"
     if isinstance(value, bool):
@@ -375,7 +385,7 @@ def _word(value: Any) -> str:
     return str(value)
 
 
-def _address(text: str) -> tuple[str, int]:
+def _parse_address(text: str) -> tuple[str, int]:
     try:
         return host_and_port(text)
     except ValueError as error:

@@ -40,13 +40,15 @@ def check(folder: FolderArgument) -> Answer:
     """
     from consilium.database import checking
 
-    with _opened(node_config(folder)) as database:
-        result, name = checking.check(database, plugins.schemas()), database.backend.name
-    value = {"database": name, "rows": result.rows, "faults": result.faults}
-    if result.faults:
-        return Answer(value, "\n".join(result.faults), ExitStatus.REFUSED)
-    rows = plural(sum(result.rows.values()), "row")
-    return Answer(value, f"{name}: no fault in {rows} of {plural(len(result.rows), 'store')}")
+    with _open_database(node_config(folder)) as database:
+        check_result, backend_name = checking.check(database, plugins.schemas()), database.backend.name
+    json_output = {"database": backend_name, "rows": check_result.rows, "faults": check_result.faults}
+    if check_result.faults:
+        return Answer(json_output, "\n".join(check_result.faults), ExitStatus.REFUSED)
+    rows_text = plural(sum(check_result.rows.values()), "row")
+    return Answer(
+        json_output, f"{backend_name}: no fault in {rows_text} of {plural(len(check_result.rows), 'store')}"
+    )
 
 
 @app.command(
@@ -80,23 +82,25 @@ def copy(
         url=_url_of(to), password_file=str(password_file.resolve()) if password_file else ""
     )
     with ExitStack() as stack:
-        old = backends_of(config, config.database.url)
-        new = backends_of(msgspec.structs.replace(config, database=section), section.url)
-        for backend in (*old, *new):
+        old_backends = backends_of(config, config.database.url)
+        new_backends = backends_of(msgspec.structs.replace(config, database=section), section.url)
+        for backend in (*old_backends, *new_backends):
             stack.callback(backend.close)
-        rows: dict[str, int] = {}
-        if copying.moved_to(old[0]) != new[0].name:
-            with _opened(config) as database, report.progress("rows copied") as progress:
-                rows = copying.copy_to(database, plugins.schemas(), *new, lambda done: progress(done, 0))
-        copying.activate(new[0])
-        copying.retire(*old, plugins.schemas())
+        row_counts: dict[str, int] = {}
+        if copying.moved_to(old_backends[0]) != new_backends[0].name:
+            with _open_database(config) as database, report.progress("rows copied") as progress:
+                row_counts = copying.copy_to(
+                    database, plugins.schemas(), *new_backends, lambda row_count: progress(row_count, 0)
+                )
+        copying.activate(new_backends[0])
+        copying.retire(*old_backends, plugins.schemas())
         settings = {"database.url": section.url, "database.password_file": section.password_file}
         change_config(config.folder / CONFIG_FILE, settings)
     variable = variable_of("database", "url")
-    change = f"Change {variable}, then restart" if variable in os.environ else "Restart"
+    instruction = f"Change {variable}, then restart" if variable in os.environ else "Restart"
     return Answer(
-        {"from": old[0].name, "to": new[0].name, "rows": rows},
-        f"The data is now in {new[0].name}. {change} the node, the gateways and the connector.",
+        {"from": old_backends[0].name, "to": new_backends[0].name, "rows": row_counts},
+        f"The data is now in {new_backends[0].name}. {instruction} the node, the gateways and the connector.",
     )
 
 
@@ -106,22 +110,26 @@ def confirm(
     folder: FolderArgument,
     activity: Annotated[str, argument("ACTIVITY", "What a restore suspended: `clients` or `enrolment`.")],
 ) -> Answer:
-    """Resume an activity that a restore without the journal has suspended.
+    """Resume an activity that was suspended because a restore had no complete journal.
 
     Before you confirm `clients`, remove again every client and staff member that was removed after the backup. Before
     you confirm `enrolment`, link the patients who were enrolled after the backup to their accounts.
     """
     from consilium.database import suspensions
 
-    with _opened(node_config(folder)) as database, database.write() as transaction:
-        was_suspended, remaining = (
+    with _open_database(node_config(folder)) as database, database.write() as transaction:
+        was_suspended, still_suspended = (
             suspensions.confirm(transaction, activity),
             suspensions.suspended(transaction),
         )
-    still = f"Still suspended: {', '.join(remaining)}." if remaining else "Nothing is suspended."
+    remaining_text = (
+        f"Still suspended: {', '.join(still_suspended)}." if still_suspended else "Nothing is suspended."
+    )
     if not was_suspended:
-        raise Refused("cli.bad_value", f"{activity[:100]!r} is not suspended. {still}")
-    return Answer({"confirmed": activity, "suspended": remaining}, f"Confirmed {activity}. {still}")
+        raise Refused("cli.bad_value", f"{activity[:100]!r} is not suspended. {remaining_text}")
+    return Answer(
+        {"confirmed": activity, "suspended": still_suspended}, f"Confirmed {activity}. {remaining_text}"
+    )
 
 
 def migrate_database(config: Config) -> tuple[dict[str, int], int]:
@@ -144,7 +152,7 @@ def migrate_database(config: Config) -> tuple[dict[str, int], int]:
     return {schema.name: schema.version for schema in schemas}, database.imported_files
 
 
-def _opened(config: Config) -> Database:
+def _open_database(config: Config) -> Database:
     from consilium.database import open_database
 
     return open_database(config, wallet_of(config))

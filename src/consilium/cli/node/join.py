@@ -33,7 +33,12 @@ NODE_FOLDER: Final = "node"
 
 
 def join_by_invitation(
-    file: Path, folder: Path, address: str | None, passphrase_file: Path | None, *, will_start: bool
+    invitation_file: Path,
+    folder: Path,
+    address: str | None,
+    passphrase_file: Path | None,
+    *,
+    will_start: bool,
 ) -> Answer:
     """Create or reuse the node's folder, and submit its descriptor to the inviter.
 
@@ -42,15 +47,15 @@ def join_by_invitation(
     from consilium.node.membership.invitations import joining_node
     from consilium.node.membership.invitations.invitation import read_invitation
 
-    invitation = read_invitation(file)
+    invitation = read_invitation(invitation_file)
     if address is None:
-        known = folder / CARD_FILE
-        if not known.exists():
+        card_path = folder / CARD_FILE
+        if not card_path.exists():
             raise Refused(
                 "founding.bad_address",
                 "give --address HOST:PORT, the address at which other nodes reach this one",
             )
-        address = ceremony.read_card(known).address
+        address = ceremony.read_card(card_path).address
     ceremony.check_address(address)
     with joining_node.restore_on_failure(folder):
         return _join(invitation, folder, address, passphrase_file, will_start=will_start)
@@ -63,20 +68,20 @@ def _join(
     from consilium.node.membership.invitations.progress import describe_progress
 
     port = host_and_port(address)[1]
-    place = NodeEndpoints(
+    endpoints = NodeEndpoints(
         address, (ALL_INTERFACES, port), (THIS_MACHINE, rpc_port(folder)), role=invitation.node
     )
-    given = None
+    custom_passphrase = None
     if passphrase_file is not None and not (folder / CARD_FILE).exists():
-        secret = passphrase(passphrase_file, "the institution's wallet", confirm=True)
-        given = secret, str(passphrase_file.resolve())
-    config = joining_node.prepare(folder, invitation, place, given)
+        wallet_secret = passphrase(passphrase_file, "the institution's wallet", confirm=True)
+        custom_passphrase = wallet_secret, str(passphrase_file.resolve())
+    config = joining_node.prepare(folder, invitation, endpoints, custom_passphrase)
     wallet = wallet_of(config)
-    before = ceremony.read_card(folder / CARD_FILE).address
+    previous_address = ceremony.read_card(folder / CARD_FILE).address
     card = joining_node.renew_card(config, wallet, address)
-    if address != before:
+    if address != previous_address:
         change_config(folder / CONFIG_FILE, {"p2p.port": str(port)})
-    value: dict[str, Any] = {
+    json_output: dict[str, Any] = {
         "folder": str(folder),
         "network": invitation.network,
         "chain_id": invitation.document().chain_id.hex(),
@@ -84,11 +89,11 @@ def _join(
         "progress": None,
     }
     lines = [
-        f"{folder} belongs to {invitation.network}, chain {value['chain_id']}",
-        f"{card.name} is institution {value['institution']}",
+        f"{folder} belongs to {invitation.network}, chain {json_output['chain_id']}",
+        f"{card.name} is institution {json_output['institution']}",
     ]
     try:
-        told = asyncio.run(
+        progress = asyncio.run(
             joining_node.hand_in(invitation, joining_node.arrival_of(card, wallet, invitation))
         )
     except Refused as refusal:
@@ -99,15 +104,17 @@ def _join(
             "runs"
         )
     else:
-        value["progress"] = msgspec.json.decode(encode_json(told))
-        lines.append(describe_progress(told))
-        if told.proposal is not None and told.stage == "voting":
-            lines.append(f"members approve with: consilium governance vote {told.proposal.hex()} --node DIR")
-        if told.is_over:
+        json_output["progress"] = msgspec.json.decode(encode_json(progress))
+        lines.append(describe_progress(progress))
+        if progress.proposal is not None and progress.stage == "voting":
+            lines.append(
+                f"members approve with: consilium governance vote {progress.proposal.hex()} --node DIR"
+            )
+        if progress.is_over:
             (folder / joining_node.KEPT_FILE).unlink(missing_ok=True)
     if not will_start and not is_running(config):
         lines.append(f"next: consilium node start {shlex.quote(str(folder))}")
-    return Answer(value, "\n".join(lines))
+    return Answer(json_output, "\n".join(lines))
 
 
 def is_running(config: Config) -> bool:
@@ -121,8 +128,8 @@ def is_running(config: Config) -> bool:
 
 def rpc_port(folder: Path) -> int:
     """Return the first free RPC port from the default upwards, skipping those configured in sibling node folders."""
-    beside: set[int] = set()
+    sibling_ports: set[int] = set()
     for path in sorted(folder.absolute().parent.glob(f"*/{CONFIG_FILE}")):
         with suppress(Refused):  # another user's folder, or an invalid configuration
-            beside.add(load_config(path, {}).rpc.port)
-    return first_free(THIS_MACHINE, HOST_RPC_PORT, beside)
+            sibling_ports.add(load_config(path, {}).rpc.port)
+    return first_free(THIS_MACHINE, HOST_RPC_PORT, sibling_ports)

@@ -21,7 +21,7 @@ from consilium.config.loader import Config
 from consilium.ledger.crypto import KEY_BYTES, SigningKey
 from consilium.ledger.transaction import identity_of
 from consilium.node.membership.genesis.ceremony import card_to_json, make_card, read_card, read_genesis
-from consilium.node.membership.keys.node_key import coming_key
+from consilium.node.membership.keys.node_key import pending_key
 from consilium.node.membership.keys.rotation import replace_node_key
 from consilium.runtime.files import SECRET_MODE, TOKEN_BYTES, load_node_key, write_atomically
 
@@ -73,44 +73,52 @@ def new_key(
         raise typer.BadParameter("--lost and --via must be given together, and --old-key needs them")
     if via is not None:
         return _replace_lost_key(config, via, lost_key)
-    chosen, wallet = target(str(folder)), wallet_of(config)
-    old, new = load_node_key(config.key_path), coming_key(config)
+    node_target, wallet = target(str(folder)), wallet_of(config)
+    old_key, replacement_key = load_node_key(config.key_path), pending_key(config)
 
     async def run() -> None:
-        async with chosen.connect() as (rpc, genesis):
-            await replace_node_key(Session(rpc, genesis, wallet, clock_ms=wall_ms), old, new)
+        async with node_target.connect() as (rpc, genesis):
+            await replace_node_key(Session(rpc, genesis, wallet, clock_ms=wall_ms), old_key, replacement_key)
 
     asyncio.run(run())
-    _renew_card(folder / CARD_FILE, new, wallet)
-    value = {"folder": str(folder), "retired": old.public.hex(), "key": new.public.hex()}
-    words = f"{folder} votes with {new.public.hex()}: back up {config.key_path}"
-    return Answer(value, words)
+    _renew_card(folder / CARD_FILE, replacement_key, wallet)
+    json_output = {
+        "folder": str(folder),
+        "retired": old_key.public.hex(),
+        "key": replacement_key.public.hex(),
+    }
+    message = f"{folder} votes with {replacement_key.public.hex()}: back up {config.key_path}"
+    return Answer(json_output, message)
 
 
 def _replace_lost_key(config: Config, via: str, lost_key: bytes | None) -> Answer:
     from consilium.node.membership.keys.lost_key import replace_lost_key
 
-    chosen, wallet = target(via), wallet_of(config)
+    node_target, wallet = target(via), wallet_of(config)
 
     async def run() -> tuple[SigningKey, bytes | None]:
-        async with chosen.client() as rpc:
+        async with node_target.client() as rpc:
             session = Session(
                 rpc, read_genesis(config.genesis_path), wallet, clock_ms=wall_ms, certified=True
             )
             return await replace_lost_key(session, config, lost_key)
 
-    new, proposal = asyncio.run(run())
-    value = {
+    replacement_key, proposal = asyncio.run(run())
+    json_output = {
         "folder": str(config.folder),
-        "key": new.public.hex(),
+        "key": replacement_key.public.hex(),
         "proposal": proposal.hex() if proposal else None,
     }
     if proposal is not None:
         return Answer(
-            value, f"the members must run `consilium governance vote {proposal.hex()}`; then run this again"
+            json_output,
+            f"the members must run `consilium governance vote {proposal.hex()}`; then run this again",
         )
-    _renew_card(config.folder / CARD_FILE, new, wallet)
-    return Answer(value, f"{config.folder} has the key {new.public.hex()}: start the node, and make a backup")
+    _renew_card(config.folder / CARD_FILE, replacement_key, wallet)
+    return Answer(
+        json_output,
+        f"{config.folder} has the key {replacement_key.public.hex()}: start the node, and make a backup",
+    )
 
 
 def _renew_card(path: Path, key: SigningKey, wallet: Wallet) -> None:
@@ -120,5 +128,5 @@ def _renew_card(path: Path, key: SigningKey, wallet: Wallet) -> None:
     the ledger.
     """
     if path.exists() and identity_of(wallet.signing.public) == wallet.identity:
-        old = read_card(path)
-        write_atomically(path, card_to_json(make_card(old.name, old.address, key, wallet)))
+        old_card = read_card(path)
+        write_atomically(path, card_to_json(make_card(old_card.name, old_card.address, key, wallet)))

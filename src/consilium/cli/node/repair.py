@@ -15,7 +15,7 @@ from consilium.cli.context.nodes import target
 from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
 
-LOOK_S: Final = 0.5
+POLL_S: Final = 0.5
 
 
 def add_to(app: typer.Typer) -> None:
@@ -38,34 +38,34 @@ def wait_repaired(
     member has, and does not wait for them.
     """
     status = asyncio.run(_wait(node, timeout_s, report))
-    lost, text = status["repair"].get("lost_envelopes", 0), "Repair is complete."
-    if lost:
+    lost_count, text = status["repair"].get("lost_envelopes", 0), "Repair is complete."
+    if lost_count:
         text = (
-            f"Repair has ended, but no member has the envelope of {plural(lost, 'record')}. List them with "
+            f"Repair has ended, but no member has the envelope of {plural(lost_count, 'record')}. List them with "
             f"`consilium backup missing {node}`, and restore them from a backup or import them again."
         )
-    report.answer(Answer({"repaired": True, "height": status["height"], "lost_envelopes": lost}, text))
+    report.answer(Answer({"repaired": True, "height": status["height"], "lost_envelopes": lost_count}, text))
 
 
 async def _wait(node: str, timeout_s: int, report: Report) -> dict[str, Any]:
-    attempts = Retry(first_s=LOOK_S, max_s=LOOK_S, within_s=timeout_s).schedule()
+    attempts = Retry(first_s=POLL_S, max_s=POLL_S, within_s=timeout_s).schedule()
     height: int | None = None
-    noted = ""
+    last_reported = ""
     while True:
         try:
             status = await target(node).status()
         except Refused as refusal:
             if refusal.code not in ("rpc.unreachable", "rpc.timeout"):
                 raise
-            left = "the node does not respond"
+            outstanding_text = "the node does not respond"
         else:
             height = status["height"] if height is None else height
-            if not (left := outstanding(status, height)):
+            if not (outstanding_text := outstanding(status, height)):
                 return status
-        if left != noted:
-            report.note(f"waiting: {(noted := left)}")
+        if outstanding_text != last_reported:
+            report.note(f"waiting: {(last_reported := outstanding_text)}")
         if not await attempts.pause():
-            raise Refused("custody.repair_pending", left)
+            raise Refused("custody.repair_pending", outstanding_text)
 
 
 def outstanding(status: Mapping[str, Any], height: int) -> str:
@@ -84,7 +84,7 @@ def outstanding(status: Mapping[str, Any], height: int) -> str:
         "header keys are missing": repair["missing_header_keys"],
         "consents lack their conditions": repair["missing_conditions"],
     }
-    left = [f"{count} {what}" for what, count in counts.items() if count]
+    outstanding_parts = [f"{count} {label}" for label, count in counts.items() if count]
     if repair["waiting_for"]:
-        left.append(f"no cooperation from {', '.join(repair['waiting_for'])}")
-    return "; ".join(left) or ("the last changes are being applied" if repair["pending"] else "")
+        outstanding_parts.append(f"no cooperation from {', '.join(repair['waiting_for'])}")
+    return "; ".join(outstanding_parts) or ("the last changes are being applied" if repair["pending"] else "")

@@ -50,9 +50,11 @@ def backup(
     """
     config = node_config(folder)
     with whole_file(to) as file, report.progress("MiB copied") as progress:
-        size = _copy(config, folder, file, lambda done: progress(done // MIB, 0))
+        size_bytes = _write_backup(
+            config, folder, file, lambda copied_bytes: progress(copied_bytes // MIB, 0)
+        )
     warnings = _warn_of_wallets(report, config)
-    return Answer({"file": str(to), "bytes": size, **warnings}, f"{to}: {size} bytes")
+    return Answer({"file": str(to), "bytes": size_bytes, **warnings}, f"{to}: {size_bytes} bytes")
 
 
 @reported
@@ -68,14 +70,19 @@ def restore(
     from consilium.node.stores.backup import restore as restore_backup
 
     config = node_config(folder)
-    with _opened(archive) as source, report.progress("checked") as progress:
-        summary = restore_backup(config, source, lambda _, done: progress(done, 0))
+    with _open_archive(archive) as source, report.progress("checked") as progress:
+        summary = restore_backup(config, source, lambda _, checked_count: progress(checked_count, 0))
     head = summary.head
-    value = {"folder": str(folder), "height": head.height, "time_ms": head.time_ms, "rows": summary.rows}
-    missing = [digest.hex() for digest in summary.missing]
+    json_output = {
+        "folder": str(folder),
+        "height": head.height,
+        "time_ms": head.time_ms,
+        "rows": summary.rows,
+    }
+    missing_digests = [digest.hex() for digest in summary.missing]
     return Answer(
-        {**value, "missing_envelopes": missing},
-        "\n".join([f"{folder}: restored to height {head.height}", *missing_lines(missing)]),
+        {**json_output, "missing_envelopes": missing_digests},
+        "\n".join([f"{folder}: restored to height {head.height}", *missing_lines(missing_digests)]),
     )
 
 
@@ -103,23 +110,32 @@ def resync(
     )
 
     config = node_config(folder)
-    aside: list[str] = []
-    sound = ""
+    set_aside_paths: list[str] = []
+    intact_message = ""
     try:
         with report.progress("checked") as progress:
-            renewed = renew_stores(config, even_if_sound=even_if_sound, progress=progress)
-        aside = [str(path) for path in renewed]
+            renamed_stores = renew_stores(config, even_if_sound=even_if_sound, progress=progress)
+        set_aside_paths = [str(path) for path in renamed_stores]
     except Refused as refusal:
         if refusal.code != "store.sound":
             raise
-        sound = f"{refusal.detail}. {refusal.entry.remedy}"  # not a failure: the node can start as it is
-    created = replace_lost_stores(config)
+        intact_message = (
+            f"{refusal.detail}. {refusal.entry.remedy}"  # not a failure: the node can start as it is
+        )
+    created_stores = replace_lost_stores(config)
     if snapshot:
         request_staging(config)  # an undamaged chain stays in use until the snapshot arrives
-    said = f"{folder}: ready to synchronise; set aside: {', '.join(aside) or 'nothing'}"
+    summary = f"{folder}: ready to synchronise; set aside: {', '.join(set_aside_paths) or 'nothing'}"
     return Answer(
-        {"folder": str(folder), "set_aside": aside, "sound": bool(sound), "created": created},
-        f"{said}; created empty: {', '.join(created)}" if created else sound or said,
+        {
+            "folder": str(folder),
+            "set_aside": set_aside_paths,
+            "sound": bool(intact_message),
+            "created": created_stores,
+        },
+        f"{summary}; created empty: {', '.join(created_stores)}"
+        if created_stores
+        else intact_message or summary,
     )
 
 
@@ -135,45 +151,58 @@ def migrate(report: Report, folder: FolderArgument) -> Answer:
 
     config = node_config(folder)
     with report.progress("heights rewritten") as progress:
-        stores = migrate_stores(config, progress)
+        formats_by_store = migrate_stores(config, progress)
     had_database = was_created(config) and not config.database.url
-    database, imported = migrate_database(config)
-    if imported and not had_database:
+    database_versions, imported_count = migrate_database(config)
+    if imported_count and not had_database:
         _refuse_outdated_clients(report, config)
-    changed = [f"{name} from format {formats[0]}" for name, formats in stores.items() if formats]
-    if imported:
-        changed.append(
-            f"{plural(imported, 'file')} of an earlier release moved into the database and deleted"
+    changes = [f"{name} from format {formats[0]}" for name, formats in formats_by_store.items() if formats]
+    if imported_count:
+        changes.append(
+            f"{plural(imported_count, 'file')} of an earlier release moved into the database and deleted"
         )
-    text = ", ".join(changed) or "the stores have the current formats"
-    value = {"folder": str(folder), "formats": stores["chain"], "stores": stores, "database": database}
+    text = ", ".join(changes) or "the stores have the current formats"
+    json_output = {
+        "folder": str(folder),
+        "formats": formats_by_store["chain"],
+        "stores": formats_by_store,
+        "database": database_versions,
+    }
     warnings = _warn_of_wallets(report, config)
-    return Answer({**value, "imported_files": imported, **warnings}, f"{folder}: {text}")
+    return Answer({**json_output, "imported_files": imported_count, **warnings}, f"{folder}: {text}")
 
 
 @reported
 def check(report: Report, folder: FolderArgument) -> Answer:
     """Verify a stopped node's data: all checksums, the header chain, the state root and every encrypted record."""
     config = node_config(folder)
-    value = _checked(config, report)
-    return Answer(value, f"{folder}: sound at height {value['height']}, block {value['tip_hash']}")
+    check_result = _check_stores(config, report)
+    return Answer(
+        check_result, f"{folder}: sound at height {check_result['height']}, block {check_result['tip_hash']}"
+    )
 
 
 def _refuse_outdated_clients(report: Report, config: Config) -> None:
-    """Mark a node that never ran 0.3.0, so that its clients without a version count as outdated."""
-    flag = config.folder / REFUSE_OUTDATED_FILE
+    """Create the marker file that makes the node treat clients without a version as outdated.
+
+    This applies to a node that never ran release 0.3.0.
+    """
+    marker_path = config.folder / REFUSE_OUTDATED_FILE
     try:
-        flag.touch()
+        marker_path.touch()
     except OSError as error:
         report.note(
-            f"Create the empty file {flag} yourself, because this command could not: {error.strerror}"
+            f"Create the empty file {marker_path} yourself, because this command could not: {error.strerror}"
         )
     else:
-        report.note(f"Created {flag}, so that the node tells outdated clients to upgrade.")
+        report.note(f"Created {marker_path}, so that the node tells outdated clients to upgrade.")
 
 
 def _warn_of_wallets(report: Report, config: Config) -> dict[str, list[str]]:
-    """Warn that a copy of the wallet folder has no wallets, and return the warning as a member of a JSON result."""
+    """Warn that the patients' wallets are in the database, so a copy of the wallet folder does not include them.
+
+    Returns the warning as fields to add to the command's JSON result.
+    """
     folder = wallet_folder.folder_of(config)
     if folder is None or not os.path.isdir(folder):
         return {}
@@ -185,43 +214,43 @@ def _warn_of_wallets(report: Report, config: Config) -> dict[str, list[str]]:
     return {"warnings": [warning]}
 
 
-def _copy(config: Config, folder: Path, file: BinaryIO, progress: Callable[[int], None]) -> int:
+def _write_backup(config: Config, folder: Path, file: BinaryIO, progress: Callable[[int], None]) -> int:
     """Write a backup from the node's folder, or download it if the node is running. Return its size in bytes."""
     from consilium.node.stores.backup import backup_stopped
 
-    size = 0
+    size_bytes = 0
     try:
-        for piece in backup_stopped(config, wall_ms()):
-            file.write(piece)
-            size += len(piece)
-            progress(size)
+        for chunk in backup_stopped(config, wall_ms()):
+            file.write(chunk)
+            size_bytes += len(chunk)
+            progress(size_bytes)
     except Refused as refusal:
         if refusal.code != "store.locked":
             raise
     else:
-        return size
-    return asyncio.run(_fetch(folder, file, progress))
+        return size_bytes
+    return asyncio.run(_download_backup(folder, file, progress))
 
 
-async def _fetch(folder: Path, file: BinaryIO, progress: Callable[[int], None]) -> int:
+async def _download_backup(folder: Path, file: BinaryIO, progress: Callable[[int], None]) -> int:
     node = target(str(folder))
-    size = 0
-    async for piece in download(node.url, "/backup", node.token, node.tls):
-        await asyncio.to_thread(file.write, piece)
-        size += len(piece)
-        progress(size)
-    return size
+    size_bytes = 0
+    async for chunk in download(node.url, "/backup", node.token, node.tls):
+        await asyncio.to_thread(file.write, chunk)
+        size_bytes += len(chunk)
+        progress(size_bytes)
+    return size_bytes
 
 
-def _checked(config: Config, report: Report) -> dict[str, Any]:
+def _check_stores(config: Config, report: Report) -> dict[str, Any]:
     from consilium.node.stores.backup import check_stores
 
     with report.progress("checked") as progress:
-        return check_stores(config, lambda _, done: progress(done, 0))
+        return check_stores(config, lambda _, checked_count: progress(checked_count, 0))
 
 
 @contextmanager
-def _opened(path: Path) -> Iterator[BinaryIO]:
+def _open_archive(path: Path) -> Iterator[BinaryIO]:
     try:
         file = path.open("rb")
     except OSError as error:

@@ -59,12 +59,15 @@ def load(
     rules = read_rules(raw, file.name, name.strip())
     tables = [rules] if rules else table_files.read_tables(raw, file.name, name.strip(), system)
     with _transaction(node, write=True) as transaction:
-        value = [{**_summary(one), "replaced": terminology.save(transaction, one)} for one in tables]
+        summaries = [
+            {**_summary(loaded_table), "replaced": terminology.save(transaction, loaded_table)}
+            for loaded_table in tables
+        ]
     lines = [
-        f"{'Replaced' if one['replaced'] else 'Loaded'} the {one['kind']} {one['name']}: {_contents(one)}."
-        for one in value
+        f"{'Replaced' if summary['replaced'] else 'Loaded'} the {summary['kind']} {summary['name']}: {_describe_contents(summary)}."
+        for summary in summaries
     ]
-    return Answer(value, "\n".join(lines))
+    return Answer(summaries, "\n".join(lines))
 
 
 @app.command("list", epilog=example("consilium terminology list --node demo/node-0"))
@@ -74,11 +77,14 @@ def list_(node: options.NodeFolder) -> Answer:
     from consilium.database import terminology
 
     with _transaction(node, write=False) as transaction:
-        value = [_summary(one) for one in terminology.load(transaction).tables]
-    if not value:
-        return Answer(value, "No value set or drug table is loaded.")
-    rows = [(one["name"], one["kind"], _contents(one), one["url"]) for one in value]
-    return Answer(value, table("Terminology", ("name", "kind", "contents", "url"), rows))
+        summaries = [_summary(loaded_table) for loaded_table in terminology.load(transaction).tables]
+    if not summaries:
+        return Answer(summaries, "No value set or drug table is loaded.")
+    rows = [
+        (summary["name"], summary["kind"], _describe_contents(summary), summary["url"])
+        for summary in summaries
+    ]
+    return Answer(summaries, table("Terminology", ("name", "kind", "contents", "url"), rows))
 
 
 @app.command("remove", epilog=example("consilium terminology remove drugs --node demo/node-0"))
@@ -108,18 +114,34 @@ def _transaction(folder: Path, *, write: bool) -> Iterator[DatabaseTransaction]:
             yield transaction
 
 
-def _contents(summary: dict[str, Any]) -> str:
+def _describe_contents(summary: dict[str, Any]) -> str:
     if "rules" in summary:
         return f"{plural(summary['rules'], 'rule')}, version {summary['digest'][:12]}"
     return f"{plural(summary['codes'], 'code')} of {', '.join(summary['systems'])}"
 
 
-def _summary(one: Table) -> dict[str, Any]:
-    if isinstance(one, RuleTable):
-        return {"name": one.name, "kind": one.kind, "rules": len(one.rows), "digest": one.digest, "url": ""}
-    if isinstance(one, DrugTable):
-        kind, url, systems = "drug table", "", [drug.system for drug in one.drugs]
+def _summary(loaded_table: Table) -> dict[str, Any]:
+    if isinstance(loaded_table, RuleTable):
+        return {
+            "name": loaded_table.name,
+            "kind": loaded_table.kind,
+            "rules": len(loaded_table.rows),
+            "digest": loaded_table.digest,
+            "url": "",
+        }
+    if isinstance(loaded_table, DrugTable):
+        kind, url, systems = "drug table", "", [drug.system for drug in loaded_table.drugs]
     else:
-        kind, url, systems = "value set", one.url, [system for system, _ in (*one.codes, *one.subtrees)]
-    names = sorted(set(map(system_name, systems)))
-    return {"name": one.name, "kind": kind, "codes": len(systems), "systems": names, "url": url}
+        kind, url, systems = (
+            "value set",
+            loaded_table.url,
+            [system for system, _ in (*loaded_table.codes, *loaded_table.subtrees)],
+        )
+    system_names = sorted(set(map(system_name, systems)))
+    return {
+        "name": loaded_table.name,
+        "kind": kind,
+        "codes": len(systems),
+        "systems": system_names,
+        "url": url,
+    }

@@ -22,8 +22,8 @@ from consilium.runtime.display_names import sanitise_name
 from consilium.runtime.periodic import periodically
 
 EPILOG = example("consilium top demo/node-0")
-LOOK_S: Final = 1.0
-RATE_S: Final = 60
+POLL_S: Final = 1.0
+RATE_WINDOW_S: Final = 60
 """The window over which the block rate is measured."""
 GIB: Final = 1024**3
 
@@ -40,85 +40,85 @@ def top(
     In a pipe or with --json, it prints a single snapshot.
     """
     if not report.as_json and report.console.is_terminal:
-        asyncio.run(_follow(node, report.console))
+        asyncio.run(_watch(node, report.console))
     else:
-        said = asyncio.run(_ask(node))
-        report.answer(Answer(said, view(said, BlockRate())))
+        node_status = asyncio.run(_fetch_status(node))
+        report.answer(Answer(node_status, render_status(node_status, BlockRate())))
 
 
 class BlockRate:
     """The recent rate of new blocks."""
 
     def __init__(self) -> None:
-        self._seen: deque[tuple[float, int]] = deque(maxlen=RATE_S + 1)
+        self._samples: deque[tuple[float, int]] = deque(maxlen=RATE_WINDOW_S + 1)
 
-    def note(self, at_s: float, height: int) -> None:
+    def record(self, at_s: float, height: int) -> None:
         """Record the chain height at a time on the monotonic clock."""
-        while self._seen and at_s - self._seen[0][0] > RATE_S:
-            self._seen.popleft()
-        self._seen.append((at_s, height))
+        while self._samples and at_s - self._samples[0][0] > RATE_WINDOW_S:
+            self._samples.popleft()
+        self._samples.append((at_s, height))
 
     def __str__(self) -> str:
-        if len(self._seen) < 2:
+        if len(self._samples) < 2:
             return "-"
-        (first_s, first), (last_s, last) = self._seen[0], self._seen[-1]
-        return f"{(last - first) * 60 / max(LOOK_S, last_s - first_s):.0f} a minute"
+        (first_s, first_height), (last_s, last_height) = self._samples[0], self._samples[-1]
+        return f"{(last_height - first_height) * 60 / max(POLL_S, last_s - first_s):.0f} a minute"
 
 
-def view(said: Mapping[str, Any], pace: BlockRate) -> RenderableType:
+def render_status(node_status: Mapping[str, Any], block_rate: BlockRate) -> RenderableType:
     """Render a node's status as one screen."""
-    programs = {peer["key"]: peer["program"] for peer in said["peers"] if peer["connected"]}
+    programs_by_key = {peer["key"]: peer["program"] for peer in node_status["peers"] if peer["connected"]}
     rows = [
         (
-            sanitise_name(one["name"]) or one["key"][:16],
-            "connected" if one["connected"] else "away",
-            "primary" if one["key"] == said["primary"] else "",
-            "" if programs.get(one["key"], "same") == "same" else "different software",
+            sanitise_name(validator["name"]) or validator["key"][:16],
+            "connected" if validator["connected"] else "away",
+            "primary" if validator["key"] == node_status["primary"] else "",
+            "" if programs_by_key.get(validator["key"], "same") == "same" else "different software",
         )
-        for one in said["validators"]
+        for validator in node_status["validators"]
     ]
-    now_ms = wall_ms() + int(said["clock_ahead_ms"])
-    storage, vault = said["storage"], said["vault"]
-    facts = [
-        ("blocks", pace),
-        ("newest block", f"{max(0, now_ms - int(said['tip_time_ms'])) // 1000} s ago"),
-        ("pending transactions", said["mempool"]["pending"]),
+    now_ms = wall_ms() + int(node_status["clock_ahead_ms"])
+    storage, vault = node_status["storage"], node_status["vault"]
+    activity_rows = [
+        ("blocks", block_rate),
+        ("newest block", f"{max(0, now_ms - int(node_status['tip_time_ms'])) // 1000} s ago"),
+        ("pending transactions", node_status["mempool"]["pending"]),
         ("records stored", vault.get("envelopes", "-")),
-        ("replication", said.get("replication", {}).get("note") or "complete"),
+        ("replication", node_status.get("replication", {}).get("note") or "complete"),
         ("free disk space", f"{storage.get('free', 0) / GIB:.1f} GiB"),
-        *((f"failing: {one['part']}", one["reason"]) for one in said["failing"]),
+        *((f"failing: {failure['part']}", failure["reason"]) for failure in node_status["failing"]),
     ]
     return Group(
         # wrap, because the reason for a stall is at the end
-        Text(summary(said), no_wrap=False, overflow="fold"),
+        Text(summary(node_status), no_wrap=False, overflow="fold"),
         table("Validators", ("who", "way", "now", "program"), rows),
-        sheet("Activity", facts),
+        sheet("Activity", activity_rows),
     )
 
 
-async def _ask(node: str) -> dict[str, Any]:
+async def _fetch_status(node: str) -> dict[str, Any]:
     return await target(node).status()
 
 
-async def _follow(node: str, console: Console) -> None:
+async def _watch(node: str, console: Console) -> None:
     """Refresh the view continuously.
 
     The node is resolved on every poll, because its ports may change after a restart.
     """
-    pace, status = BlockRate(), await _ask(node)
+    block_rate, status = BlockRate(), await _fetch_status(node)
     with Live(console=console, auto_refresh=False, screen=True) as live:
 
         def show() -> None:
-            pace.note(monotonic_s(), int(status["height"]))
-            live.update(view(status, pace), refresh=True)
+            block_rate.record(monotonic_s(), int(status["height"]))
+            live.update(render_status(status, block_rate), refresh=True)
 
         async def refresh() -> None:
             nonlocal status
             try:
-                status = await _ask(node)
+                status = await _fetch_status(node)
             except Refused as refusal:
                 status = {**status, "healthy": False, "reason": f"does not answer: {refusal.detail}"}
             show()
 
         show()
-        await periodically(LOOK_S, refresh, wait_first=True)
+        await periodically(POLL_S, refresh, wait_first=True)

@@ -56,16 +56,16 @@ NumberFile = Annotated[
 ]
 
 
-def _signed_up(
+def _read_signup_code(
     code: Annotated[
         str | None, argument("CODE", "The code.", show_default="read from --file or standard input")
     ] = None,
     file: NumberFile = None,
 ) -> dict[str, str]:
-    typed = _typed(code, file, "Sign-up code").encode()
-    refuse_repeated(typed, "the sign-up code")
+    code_bytes = _read_input(code, file, "Sign-up code").encode()
+    refuse_repeated(code_bytes, "the sign-up code")
     try:
-        return msgspec.json.decode(typed, type=dict[str, str])
+        return msgspec.json.decode(code_bytes, type=dict[str, str])
     except msgspec.DecodeError as error:
         raise Refused("codec.malformed", f"this is not a sign-up code: {error}") from None
 
@@ -74,10 +74,10 @@ def _signed_up(
     "enrol", epilog=example("consilium patients enrol --node demo/node-0   # then scan the code, or paste it")
 )
 @signed(by=institution)
-async def enrol(session: Session, code: Annotated[dict[str, str], Made(_signed_up)]) -> Answer:
+async def enrol(session: Session, code: Annotated[dict[str, str], Made(_read_signup_code)]) -> Answer:
     """Enrol a patient who created a wallet in the portal, using the sign-up code that the portal shows."""
-    who = (await records.enrol_signed(session, code)).hex()
-    return Answer({"identity": who}, f"patient {who} is enrolled")
+    patient_hex = (await records.enrol_signed(session, code)).hex()
+    return Answer({"identity": patient_hex}, f"patient {patient_hex} is enrolled")
 
 
 @app.command("wallets", epilog=example("consilium patients wallets --node demo/node-0"))
@@ -90,13 +90,16 @@ def wallets(node: options.NodeFolder) -> Answer:
     config = node_config(node)
     store = open_managed_wallets(config, passphrase)
     with store.database:
-        found = sorted((one.added_ms, one.name, one.identity) for one in store.all())
+        wallet_rows = sorted(
+            (stored_wallet.added_ms, stored_wallet.name, stored_wallet.identity)
+            for stored_wallet in store.all()
+        )
     folder = folder_of(config) or Path()
-    values = [
+    json_output = [
         {"patient": identity.hex(), "wallet": str(folder / name), "added_ms": added_ms}
-        for added_ms, name, identity in found
+        for added_ms, name, identity in wallet_rows
     ]
-    return Answer(values, "\n".join(name for _, name, _ in found))
+    return Answer(json_output, "\n".join(name for _, name, _ in wallet_rows))
 
 
 # --- finding --------------------------------------------------------------------------------------------------------
@@ -133,31 +136,31 @@ def find(
     the identifier, and each logs the query. No match still gives exit status 0, so check whether any institution
     failed to respond.
     """
-    text = _typed(shown, file, "Card, one-time key, id, or national identifier (us-ssn:…)")
+    text = _read_input(shown, file, "Card, one-time key, id, or national identifier (us-ssn:…)")
     if shown is not None and _is_number(text):
         raise Refused(
             "cli.bad_value",
             "give a national identifier on standard input, because other users can see arguments",
         )
-    number = _number(text) if _is_number(text) else None
-    chosen = target(node)
-    who = anybody(chosen, wallet_file, speaks_for, passphrase_file)
-    needs_others = number is not None or _is_key(text)
-    targets = institution_targets(institution, chosen) if needs_others else []
+    number = _parse_number(text) if _is_number(text) else None
+    node_target = target(node)
+    signer = anybody(node_target, wallet_file, speaks_for, passphrase_file)
+    needs_institutions = number is not None or _is_key(text)
+    targets = institution_targets(institution, node_target) if needs_institutions else []
 
     async def run(session: Session) -> Answer:
-        async with connect_institutions(session, targets) as asked:
+        async with connect_institutions(session, targets) as connections:
             if number is not None:
-                found = await patients.find(session, number, asked.members, partial=True)
-                return _found_answer(found, asked.silent)
+                search_result = await patients.find(session, number, connections.members, partial=True)
+                return _search_answer(search_result, connections.failures)
             if _is_key(text):
-                return _shown_answer(await patients.take_card(session, text, asked.members))
-            return _shown_answer(await _shown(session, text))
+                return _identification_answer(await patients.take_card(session, text, connections.members))
+            return _identification_answer(await _identify_by_card_or_id(session, text))
 
-    return asyncio.run(_with(chosen, who, run))
+    return asyncio.run(_run_in_session(node_target, signer, run))
 
 
-async def _shown(session: Session, text: str) -> Shown:
+async def _identify_by_card_or_id(session: Session, text: str) -> Shown:
     if not (text.startswith("did:") or re.fullmatch(r"[0-9a-fA-F]{32}", text)):
         if len(text) < cards.CARD_CHARS:
             raise Refused(
@@ -171,35 +174,47 @@ async def _shown(session: Session, text: str) -> Shown:
     return Shown(identity, False, "an id alone does not prove who is presenting it")
 
 
-def _shown_answer(found: Shown) -> Answer:
-    value = {"patient": found.patient.hex(), "verified": found.verified, "why": found.why}
-    word = "present" if found.verified else "NOT verified"
-    return Answer(value, f"patient {found.patient.hex()}, {word}: {found.why}")
+def _identification_answer(identification: Shown) -> Answer:
+    json_output = {
+        "patient": identification.patient.hex(),
+        "verified": identification.verified,
+        "why": identification.why,
+    }
+    verdict = "present" if identification.verified else "NOT verified"
+    return Answer(json_output, f"patient {identification.patient.hex()}, {verdict}: {identification.why}")
 
 
-def _found_answer(found: Found, silent: Sequence[tuple[str, Refused]]) -> Answer:
-    missing = [{"institution": one.institution.hex(), **_why(one.refusal)} for one in found.faults]
-    missing += [{"node": url, **_why(refusal)} for url, refusal in silent]
-    value = {
+def _search_answer(search_result: Found, unreachable_nodes: Sequence[tuple[str, Refused]]) -> Answer:
+    failures = [
+        {"institution": fault.institution.hex(), **_error_fields(fault.refusal)}
+        for fault in search_result.faults
+    ]
+    failures += [{"node": url, **_error_fields(refusal)} for url, refusal in unreachable_nodes]
+    json_output = {
         "patients": [
-            {"patient": one.patient.hex(), "registered_by": [where.hex() for where in one.institutions]}
-            for one in found.matches
+            {
+                "patient": match.patient.hex(),
+                "registered_by": [institution.hex() for institution in match.institutions],
+            }
+            for match in search_result.matches
         ],
         "verified": False,
         "why": "an identifier does not prove who is presenting it: compare name and birth date with the records",
-        "unanswered": missing,
+        "unanswered": failures,
     }
     lines = [
-        f"patient {one.patient.hex()}, registered by {', '.join(where.hex() for where in one.institutions)}"
-        for one in found.matches
+        f"patient {match.patient.hex()}, registered by {', '.join(institution.hex() for institution in match.institutions)}"
+        for match in search_result.matches
     ]
-    if len(found.matches) > 1:
+    if len(search_result.matches) > 1:
         lines.append(
             "several accounts have this identifier: confirm which is the patient's before you record anything"
         )
-    lines.append(str(value["why"]) if found.matches else "no patient is registered with this identifier")
-    lines += [_missing(one) for one in missing]
-    return Answer(value, "\n".join(lines))
+    lines.append(
+        str(json_output["why"]) if search_result.matches else "no patient is registered with this identifier"
+    )
+    lines += [_describe_failure(failure) for failure in failures]
+    return Answer(json_output, "\n".join(lines))
 
 
 # --- registering ----------------------------------------------------------------------------------------------------
@@ -224,18 +239,20 @@ def register(
     The identifier is read from standard input or --file. It is never stored: the node keeps only a keyed hash that
     several institutions must compute together.
     """
-    number = _number(_typed(None, file, "National identifier (us-ssn:…)"))
-    chosen = target(node)
-    who = Signer(chosen.institution())
-    targets = institution_targets(institution, chosen)
+    number = _parse_number(_read_input(None, file, "National identifier (us-ssn:…)"))
+    node_target = target(node)
+    signer = Signer(node_target.institution())
+    targets = institution_targets(institution, node_target)
 
     async def run(session: Session) -> Answer:
-        async with connect_institutions(session, targets) as asked:
-            await patients.register(session, patient, number, asked.members, agreed=agreed.value)
-        value = {"patient": patient.hex(), "scheme": number.scheme}
-        return Answer(value, f"patient {patient.hex()} can now be found by their {number.scheme} identifier")
+        async with connect_institutions(session, targets) as connections:
+            await patients.register(session, patient, number, connections.members, agreed=agreed.value)
+        json_output = {"patient": patient.hex(), "scheme": number.scheme}
+        return Answer(
+            json_output, f"patient {patient.hex()} can now be found by their {number.scheme} identifier"
+        )
 
-    return asyncio.run(_with(chosen, who, run))
+    return asyncio.run(_run_in_session(node_target, signer, run))
 
 
 @app.command("forget", epilog=example("consilium patients forget --node demo/node-0 --patient 5b0c…"))
@@ -270,17 +287,19 @@ async def card(
     ] = None,
 ) -> Answer:
     """Show a QR code and a one-time key that prove your presence at a reception desk."""
-    text = patients.card(session, ttl_ms=valid, reader=for_, now_ms=await quorum_clock_time(session))
+    card_text = patients.card(session, ttl_ms=valid, reader=for_, now_ms=await quorum_clock_time(session))
     try:
-        key, problem = await patients.leave_card(session, text), None
+        key, problem = await patients.leave_card(session, card_text), None
     except Refused as refusal:
         key, problem = None, refusal
-    until_ms = cards.read_card(text).not_after_ms
-    value = {"patient": session.identity.hex(), "card": text, "key": key, "not_after_ms": until_ms}
-    said = f"one-time key: {key}" if problem is None else f"no one-time key: {problem.words}"
+    until_ms = cards.read_card(card_text).not_after_ms
+    json_output = {"patient": session.identity.hex(), "card": card_text, "key": key, "not_after_ms": until_ms}
+    key_line = f"one-time key: {key}" if problem is None else f"no one-time key: {problem.words}"
     if picture is not None:
-        qr.draw(text, picture)
-    return Answer(value, Group(qr.shown(text), Text(f"{text}\n{said}\nuntil {when(until_ms)}")))
+        qr.draw(card_text, picture)
+    return Answer(
+        json_output, Group(qr.shown(card_text), Text(f"{card_text}\n{key_line}\nuntil {when(until_ms)}"))
+    )
 
 
 @app.command("seen", epilog=example("consilium patients seen --node demo/node-0 --wallet ada.wallet"))
@@ -295,23 +314,25 @@ def seen(
 ) -> Answer:
     """List who found you by your national identifier, according to each institution's log."""
 
-    async def ask(session: Session, member: Member) -> dict[str, Any]:
-        found = await patients.seen(session, member)
+    async def query_member(session: Session, member: Member) -> dict[str, Any]:
+        lookup_log = await patients.seen(session, member)
         lines = [
-            {"time_ms": one.time_ms, "institution": one.institution.hex(), "asker": one.asker.hex()}
-            for one in found.lines
+            {"time_ms": lookup.time_ms, "institution": lookup.institution.hex(), "asker": lookup.asker.hex()}
+            for lookup in lookup_log.lines
         ]
-        return {"numbers": found.numbers, "lines": lines}
+        return {"numbers": lookup_log.numbers, "lines": lines}
 
-    def show(answers: Sequence[dict[str, Any]]) -> Any:
+    def format_answers(answers: Sequence[dict[str, Any]]) -> Any:
         rows = [
-            (one["institution"], when(line["time_ms"]), line["institution"], line["asker"])
-            for one in answers
-            for line in one.get("lines", [])
+            (answer["institution"], when(line["time_ms"]), line["institution"], line["asker"])
+            for answer in answers
+            for line in answer.get("lines", [])
         ]
         return table(f"found {len(rows)} times", ("at", "when", "by institution", "by"), rows)
 
-    return _ask_each(report, node, wallet_file, speaks_for, passphrase_file, institution, ask, show)
+    return _query_institutions(
+        report, node, wallet_file, speaks_for, passphrase_file, institution, query_member, format_answers
+    )
 
 
 @app.command("withdraw", epilog=example("consilium patients withdraw --node demo/node-0 --wallet ada.wallet"))
@@ -326,19 +347,21 @@ def withdraw(
 ) -> Answer:
     """Remove your national identifiers from patient discovery at all queried institutions."""
 
-    async def ask(session: Session, member: Member) -> dict[str, Any]:
+    async def query_member(session: Session, member: Member) -> dict[str, Any]:
         return {"numbers": await patients.withdraw(session, member)}
 
-    def show(answers: Sequence[dict[str, Any]]) -> Any:
-        return f"identifiers removed: {sum(one.get('numbers', 0) for one in answers)}"
+    def format_answers(answers: Sequence[dict[str, Any]]) -> Any:
+        return f"identifiers removed: {sum(answer.get('numbers', 0) for answer in answers)}"
 
-    return _ask_each(report, node, wallet_file, speaks_for, passphrase_file, institution, ask, show)
+    return _query_institutions(
+        report, node, wallet_file, speaks_for, passphrase_file, institution, query_member, format_answers
+    )
 
 
 # --- shared code ------------------------------------------------------------------------------------------------------
 
 
-def _typed(argument: str | None, file: Path | None, what: str) -> str:
+def _read_input(argument: str | None, file: Path | None, prompt: str) -> str:
     """Read input from the argument, the file or standard input, prompting on a terminal."""
     if argument is not None and file is not None:
         raise typer.BadParameter("give either --file or an argument, not both")
@@ -347,7 +370,7 @@ def _typed(argument: str | None, file: Path | None, what: str) -> str:
     elif file is not None:
         text = read_edited(file, INPUT_CHARS_MAX).decode("utf-8", "replace")
     elif sys.stdin.isatty():
-        text = str(typer.prompt(what, err=True))
+        text = str(typer.prompt(prompt, err=True))
     else:
         text = sys.stdin.read(INPUT_CHARS_MAX)
     if not text.strip():
@@ -363,59 +386,70 @@ def _is_key(text: str) -> bool:
     return len(re.sub(r"[\s-]+", "", text)) == cards.KEY_CHARS
 
 
-def _number(text: str) -> OfficialNumber:
-    scheme, colon, written = text.partition(":")
+def _parse_number(text: str) -> OfficialNumber:
+    scheme, colon, number_text = text.partition(":")
     if not colon:
         raise Refused(
             "patients.unknown_scheme", "put the identifier's scheme before the number, as in us-ssn:…"
         )
-    return official_number(scheme, written)
+    return official_number(scheme, number_text)
 
 
-async def _with(node: Target, who: Signer, run: Callable[[Session], Awaitable[Answer]]) -> Answer:
+async def _run_in_session(
+    node: Target, signer: Signer, run: Callable[[Session], Awaitable[Answer]]
+) -> Answer:
     async with node.connect() as (rpc, genesis):
-        return await run(Session(rpc, genesis, who.wallet, clock_ms=wall_ms, sender=who.speaks_for))
+        return await run(Session(rpc, genesis, signer.wallet, clock_ms=wall_ms, sender=signer.speaks_for))
 
 
-def _ask_each(
+def _query_institutions(
     report: Report,
     node: str,
     wallet_file: Path,
     speaks_for: bytes | None,
     passphrase_file: Path | None,
     institution: Sequence[str] | None,
-    ask: Callable[[Session, Member], Awaitable[dict[str, Any]]],
-    show: Callable[[Sequence[dict[str, Any]]], Any],
+    query_member: Callable[[Session, Member], Awaitable[dict[str, Any]]],
+    format_answers: Callable[[Sequence[dict[str, Any]]], Any],
 ) -> Answer:
-    """Query each institution as the wallet's patient. If one fails, report it and exit with status 1."""
-    chosen = target(node)
-    who = person(chosen, wallet_file, speaks_for, passphrase_file)
-    targets = institution_targets(institution, chosen)
+    """Query each institution on behalf of the wallet's patient.
+
+    If an institution does not answer, the function reports that, and the exit status is 1.
+    """
+    node_target = target(node)
+    signer = person(node_target, wallet_file, speaks_for, passphrase_file)
+    targets = institution_targets(institution, node_target)
 
     async def run(session: Session) -> Answer:
-        async with connect_institutions(session, targets) as asked:
-            answers = [{"node": url, **_why(refusal)} for url, refusal in asked.silent]
-            for member in asked.members:
+        async with connect_institutions(session, targets) as connections:
+            answers = [{"node": url, **_error_fields(refusal)} for url, refusal in connections.failures]
+            for member in connections.members:
                 try:
-                    answers.append({"institution": member.institution.hex(), **await ask(session, member)})
+                    answers.append(
+                        {"institution": member.institution.hex(), **await query_member(session, member)}
+                    )
                 except Refused as refusal:
-                    answers.append({"institution": member.institution.hex(), **_why(refusal)})
-        missing = [one for one in answers if "code" in one]
-        for one in missing:
-            report.note(_missing(one))
-        return Answer(answers, show(answers), ExitStatus.REFUSED if missing else ExitStatus.OK)
+                    answers.append({"institution": member.institution.hex(), **_error_fields(refusal)})
+        failures = [answer for answer in answers if "code" in answer]
+        for failure in failures:
+            report.note(_describe_failure(failure))
+        return Answer(answers, format_answers(answers), ExitStatus.REFUSED if failures else ExitStatus.OK)
 
-    return asyncio.run(_with(chosen, who, run))
-
-
-def _missing(one: dict[str, Any]) -> str:
-    where = one.get("institution")  # for an unreachable node, the message already has its address
-    return f"no answer from {where}: {one['message']}" if where else f"no answer: {one['message']}"
+    return asyncio.run(_run_in_session(node_target, signer, run))
 
 
-def _why(refusal: Refused) -> dict[str, Any]:
+def _describe_failure(failure: dict[str, Any]) -> str:
+    institution = failure.get("institution")  # for an unreachable node, the message already has its address
+    return (
+        f"no answer from {institution}: {failure['message']}"
+        if institution
+        else f"no answer: {failure['message']}"
+    )
+
+
+def _error_fields(refusal: Refused) -> dict[str, Any]:
     return {"code": refusal.code, "message": refusal.words}
 
 
-tag_keys.join(app)
-linking.join(app)
+tag_keys.add_to(app)
+linking.add_to(app)

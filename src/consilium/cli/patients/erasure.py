@@ -41,7 +41,7 @@ from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.node.membership.genesis import ceremony
 from consilium.runtime.edited_files import read_edited
 
-COPIES: Final = (
+OTHER_COPIES_NOTE: Final = (
     "You must destroy other copies yourself: copies of wallet files and of the database, disk snapshots, "
     "and data in the institution's own systems."
 )
@@ -54,7 +54,7 @@ ErasureArgument = Annotated[
 PatientOption = Annotated[bytes, variant(options.Patient, "The patient.")]
 
 
-def _place(
+def _compartment_and_epoch(
     compartment: Annotated[
         bytes | None,
         option(
@@ -99,7 +99,7 @@ async def request(
             show_default="everything",
         ),
     ] = None,
-    place: Annotated[tuple[bytes | None, int | None], Made(_place)] = (None, None),
+    place: Annotated[tuple[bytes | None, int | None], Made(_compartment_and_epoch)] = (None, None),
     patient: Annotated[
         bytes | None, variant(options.Patient, "The patient.", show_default="the signer")
     ] = None,
@@ -111,7 +111,7 @@ async def request(
     Exit status 1 means that nothing is erased.
     """
     compartment, epoch = place
-    return _decided(
+    return _verdict_answer(
         *await erasing.request(
             session, basis, patient=patient, record_ids=records, compartment=compartment, epoch=epoch
         )
@@ -124,7 +124,7 @@ async def request(
 @signed(by=anybody)
 async def contest(session: Session, erasure: ErasureArgument) -> Answer:
     """Contest a pending erasure that an institution ordered, so that nothing is erased."""
-    return _became("is contested", erasure, await erasing.contest(session, erasure))
+    return _change_answer("is contested", erasure, await erasing.contest(session, erasure))
 
 
 @app.command("enact", epilog=example("consilium erasure enact 4be0… --node demo/node-0"))
@@ -134,7 +134,7 @@ async def enact(session: Session, erasure: ErasureArgument) -> Answer:
 
     Exit status 1 means that holds block all of it.
     """
-    return _decided(*await erasing.carry_out(session, erasure))
+    return _verdict_answer(*await erasing.carry_out(session, erasure))
 
 
 @app.command(
@@ -146,7 +146,7 @@ async def attest(session: Session, erasure: ErasureArgument) -> Answer:
 
     Sign with the institution's wallet, and use any member's node. A member's own node attests automatically.
     """
-    return _became("is attested", erasure, await erasing.attest(session, erasure))
+    return _change_answer("is attested", erasure, await erasing.attest(session, erasure))
 
 
 @app.command(
@@ -175,12 +175,12 @@ async def hold(
     ] = False,
 ) -> Answer:
     """Place a legal hold that prevents the erasure of a patient's records that this institution authored."""
-    held, done = await erasing.hold(
+    hold_id, commit_result = await erasing.hold(
         session, patient, basis, not_after_ms=until, compartment=compartment, everything=everything
     )
     return Answer(
-        {"hold": held.hex(), "not_after_ms": until, "transaction": done.id.hex()},
-        f"hold {held.hex()} until {when(until)}",
+        {"hold": hold_id.hex(), "not_after_ms": until, "transaction": commit_result.id.hex()},
+        f"hold {hold_id.hex()} until {when(until)}",
     )
 
 
@@ -191,7 +191,7 @@ async def lift(
     held: Annotated[bytes, argument("HOLD", "The hold's id.", parser=identifier("a hold's id"))],
 ) -> Answer:
     """Lift a legal hold of this node's institution early."""
-    return _became("is lifted", held, await erasing.lift(session, held))
+    return _change_answer("is lifted", held, await erasing.lift(session, held))
 
 
 @app.command(
@@ -221,31 +221,42 @@ async def retain(
     """
     if bool(period) == withdraw:
         raise typer.BadParameter("give either --for with a period, or --withdraw")
-    known = [name for name, one in plugins.installed().items() if one.manifest.privacy]
-    if application not in known and not withdraw:
-        raise typer.BadParameter(f"{application!r} stores no personal data: choose from {', '.join(known)}")
-    done = await erasing.retain(session, application, basis, period_ms=period or 0)
-    value = {"application": application, "period_ms": period or 0, "transaction": done.id.hex()}
-    return Answer(value, f"the retention rule for {application} is {'withdrawn' if withdraw else 'declared'}")
+    applications_with_data = [name for name, plugin in plugins.installed().items() if plugin.manifest.privacy]
+    if application not in applications_with_data and not withdraw:
+        raise typer.BadParameter(
+            f"{application!r} stores no personal data: choose from {', '.join(applications_with_data)}"
+        )
+    commit_result = await erasing.retain(session, application, basis, period_ms=period or 0)
+    json_output = {
+        "application": application,
+        "period_ms": period or 0,
+        "transaction": commit_result.id.hex(),
+    }
+    return Answer(
+        json_output, f"the retention rule for {application} is {'withdrawn' if withdraw else 'declared'}"
+    )
 
 
 @app.command("rules", epilog=example("consilium erasure rules --node demo/node-0"))
 @unsigned
 async def rules(session: Session) -> Answer:
     """List all institutions' retention rules."""
-    found = await erasing.rules(session)
-    values = [
+    retention_rules = await erasing.rules(session)
+    json_output = [
         {
-            "holder": one.holder.hex(),
-            "application": one.application,
-            "basis": one.basis,
-            "period_ms": one.period_ms,
+            "holder": rule.holder.hex(),
+            "application": rule.application,
+            "basis": rule.basis,
+            "period_ms": rule.period_ms,
         }
-        for one in found
+        for rule in retention_rules
     ]
-    rows = [(one.holder.hex(), one.application, one.basis, f"{one.period_ms / DAY_MS:g}") for one in found]
+    rows = [
+        (rule.holder.hex(), rule.application, rule.basis, f"{rule.period_ms / DAY_MS:g}")
+        for rule in retention_rules
+    ]
     return Answer(
-        values, table(f"{len(rows)} retention rules", ("holder", "application", "basis", "days"), rows)
+        json_output, table(f"{len(rows)} retention rules", ("holder", "application", "basis", "days"), rows)
     )
 
 
@@ -253,10 +264,10 @@ async def rules(session: Session) -> Answer:
 @unsigned
 async def status(session: Session, erasure: ErasureArgument) -> Answer:
     """Show an erasure's status: what is held and why, and which holders have yet to attest."""
-    known = await erasing.status(session, erasure)
-    departed = [one.hex() for one in await erasing.departed(session, known.missing)]
-    value = erasure_value(erasure, known) | {"departed": departed}
-    return Answer(value, describe_status(value))
+    erasure_state = await erasing.status(session, erasure)
+    departed_holders = [holder.hex() for holder in await erasing.departed(session, erasure_state.missing)]
+    json_output = erasure_value(erasure, erasure_state) | {"departed": departed_holders}
+    return Answer(json_output, describe_status(json_output))
 
 
 @app.command("list", epilog=example("consilium erasure list --node demo/node-0 --patient 5b0c…"))
@@ -264,13 +275,21 @@ async def status(session: Session, erasure: ErasureArgument) -> Answer:
 async def list_(session: Session, patient: PatientOption) -> Answer:
     """List the erasures that were ordered for a patient."""
     await require_known(session.rpc, patient)
-    values = [erasure_value(*found) for found in await erasing.erasures_of(session, patient)]
+    json_output = [
+        erasure_value(*id_and_state) for id_and_state in await erasing.erasures_of(session, patient)
+    ]
     columns = ("erasure", "ordered", "basis", "outcome", "missing")
     rows = [
-        (one["erasure"], when(one["requested_ms"]), one["basis"], one["outcome"], len(one["missing"]))
-        for one in values
+        (
+            erasure["erasure"],
+            when(erasure["requested_ms"]),
+            erasure["basis"],
+            erasure["outcome"],
+            len(erasure["missing"]),
+        )
+        for erasure in json_output
     ]
-    return Answer(values, table(f"{len(rows)} erasures", columns, rows))
+    return Answer(json_output, table(f"{len(rows)} erasures", columns, rows))
 
 
 @app.command(
@@ -287,9 +306,9 @@ async def certificate(
     It lists the holders that have not attested yet as missing. Create it again once they have.
     """
     raw = await erasing.certificate(session, erasure)
-    value = certified_value(verify_certificate(raw, session.genesis))
+    json_output = certified_value(verify_certificate(raw, session.genesis))
     write_new(out, raw)
-    return Answer({"file": str(out), **value}, describe_certificate(value))
+    return Answer({"file": str(out), **json_output}, describe_certificate(json_output))
 
 
 @app.command("verify", epilog=example("consilium erasure verify ada.erasure --genesis demo/genesis.json"))
@@ -299,10 +318,10 @@ def verify(
     genesis: options.Genesis,
 ) -> Answer:
     """Verify an erasure certificate with only the genesis file. Exit status 1 means that it is invalid."""
-    document = ceremony.read_genesis(genesis)
+    genesis_document = ceremony.read_genesis(genesis)
     raw = read_edited(file, CERTIFICATE_BYTES_MAX)
-    value = {"valid": True, **certified_value(verify_certificate(raw, document))}
-    return Answer(value, describe_certificate(value))
+    json_output = {"valid": True, **certified_value(verify_certificate(raw, genesis_document))}
+    return Answer(json_output, describe_certificate(json_output))
 
 
 @app.command(
@@ -325,58 +344,72 @@ def unlink(
 ) -> None:
     """Destroy this institution's link between an erased patient's pseudonym and their identity.
 
-    This erases the patient from the institution's database, as a running node does by itself, and deletes their
+    This erases the patient from the institution's database, as a running node does automatically, and deletes their
     wallet file in --patients. Automatic imports for that patient stop. The command is
     allowed only after the whole patient was erased and this institution has no hold, because the chart cannot be
     found afterwards. Data under a retention rule remains. It is safe to repeat. Exit status 1 means that the
     link is still needed.
     """
-    chosen = target(node)
-    wallet = chosen.institution()
-    if chosen.config is None:
+    node_target = target(node)
+    wallet = node_target.institution()
+    if node_target.config is None:
         raise typer.BadParameter(
             "--node must be the node's folder, because the data to destroy is stored there"
         )
 
-    async def ask() -> tuple[dict[bytes, int], int]:
-        async with chosen.connect() as (rpc, genesis):
+    async def read_retention() -> tuple[dict[bytes, int], int]:
+        async with node_target.connect() as (rpc, genesis):
             session = Session(rpc, genesis, wallet)
             await erasing.require_unneeded(session, patient)
-            ends = await CertifiedState(rpc).judge(lambda state: retained_by(state, wallet.identity, patient))
-            return ends, await session.tip_ms()
+            retention_ends = await CertifiedState(rpc).judge(
+                lambda state: retained_by(state, wallet.identity, patient)
+            )
+            return retention_ends, await session.tip_ms()
 
-    retained = plugins.retained_schemas(*asyncio.run(ask()))
+    retained_schemas = plugins.retained_schemas(*asyncio.run(read_retention()))
     # These modules are slow to import.
     from consilium.database import open_database
     from consilium.ingest.identity_erasure import destroy_mapping
 
-    with open_database(chosen.config, wallet) as database:
-        done = destroy_mapping(database, plugins.schemas(), patient, patients, retained)
-    value = {
+    with open_database(node_target.config, wallet) as database:
+        destruction = destroy_mapping(database, plugins.schemas(), patient, patients, retained_schemas)
+    json_output = {
         "patient": patient.hex(),
-        "person": done.person,
-        "imports": done.imports,
-        "wallet": None if done.wallet is None else str(done.wallet),
+        "person": destruction.person,
+        "imports": destruction.imports,
+        "wallet": None if destruction.wallet is None else str(destruction.wallet),
     }
-    kept = "no wallet was found" if done.wallet is None else f"{done.wallet} is removed"
-    words = f"{patient.hex()} is no longer linked to a person here: {done.imports} imports, {kept}"
-    if not (done.person or done.imports):
-        words = f"this institution has no data that identifies {patient.hex()}"
-    report.answer(Answer(value, words))
-    if retained:
-        report.note(f"Your retention rules keep any data in: {', '.join(one.name for one in retained)}.")
-    report.note("\n".join([COPIES, *describe_unlinked(unlinked_data())]))
+    wallet_note = "no wallet was found" if destruction.wallet is None else f"{destruction.wallet} is removed"
+    message = (
+        f"{patient.hex()} is no longer linked to a person here: {destruction.imports} imports, {wallet_note}"
+    )
+    if not (destruction.person or destruction.imports):
+        message = f"this institution has no data that identifies {patient.hex()}"
+    report.answer(Answer(json_output, message))
+    if retained_schemas:
+        report.note(
+            f"Your retention rules keep any data in: {', '.join(schema.name for schema in retained_schemas)}."
+        )
+    report.note("\n".join([OTHER_COPIES_NOTE, *describe_unlinked(unlinked_data())]))
 
 
 # --- shared code ------------------------------------------------------------------------------------------------------
 
 
-def _decided(verdict: ErasureVerdict, done: Committed) -> Answer:
-    value = verdict_value(verdict, done.id, done.height)
+def _verdict_answer(verdict: ErasureVerdict, commit_result: Committed) -> Answer:
+    json_output = verdict_value(verdict, commit_result.id, commit_result.height)
     is_refused = verdict.outcome == "refused"
-    return Answer(value, describe_erasure_verdict(value), ExitStatus.REFUSED if is_refused else ExitStatus.OK)
+    return Answer(
+        json_output,
+        describe_erasure_verdict(json_output),
+        ExitStatus.REFUSED if is_refused else ExitStatus.OK,
+    )
 
 
-def _became(what: str, identifier: bytes, done: Committed) -> Answer:
-    value = {"id": identifier.hex(), "transaction": done.id.hex(), "height": done.height}
-    return Answer(value, f"{identifier.hex()} {what}")
+def _change_answer(outcome_text: str, identifier: bytes, commit_result: Committed) -> Answer:
+    json_output = {
+        "id": identifier.hex(),
+        "transaction": commit_result.id.hex(),
+        "height": commit_result.height,
+    }
+    return Answer(json_output, f"{identifier.hex()} {outcome_text}")

@@ -17,75 +17,84 @@ def verdict_value(verdict: ErasureVerdict, transaction: bytes, height: int) -> d
         "erasure": verdict.erasure.hex(),
         "outcome": verdict.outcome,
         "due_ms": verdict.due_ms,
-        "kept": [held_item_value(one) for one in verdict.kept],
-        "holders": [one.hex() for one in verdict.holders],
+        "kept": [held_item_value(held_item) for held_item in verdict.kept],
+        "holders": [holder.hex() for holder in verdict.holders],
         "transaction": transaction.hex(),
         "height": height,
     }
 
 
-def held_item_value(one: KeptBack) -> dict[str, Any]:
+def held_item_value(held_item: KeptBack) -> dict[str, Any]:
     """Return an item that a legal hold protects from erasure as JSON. A retention rule adds `application`."""
-    application = next((name for name in plugins.names() if rule_id(name) == one.hold), None)
+    application = next((name for name in plugins.names() if rule_id(name) == held_item.hold), None)
     return {
         **({} if application is None else {"application": application}),
-        "record": None if one.record is None else one.record.hex(),
-        "hold": one.hold.hex(),
-        "holder": one.holder.hex(),
-        "basis": one.basis,
-        "not_after_ms": one.not_after,
+        "record": None if held_item.record is None else held_item.record.hex(),
+        "hold": held_item.hold.hex(),
+        "holder": held_item.holder.hex(),
+        "basis": held_item.basis,
+        "not_after_ms": held_item.not_after,
     }
 
 
 def unlinked_data() -> dict[str, str]:
-    """Return what an erasure cannot find in each installed application."""
-    return {name: one.manifest.unlinked for name, one in plugins.installed().items() if one.manifest.unlinked}
+    """Return, for each installed application, a description of the data that an erasure cannot find.
 
-
-def describe_unlinked(unlinked: dict[str, str]) -> list[str]:
-    """Describe the result of `unlinked_data`."""
-    lines = [f"  {name}: {text}" for name, text in unlinked.items()]
-    return ["The erasure cannot find data that names no account, if there is any:", *lines] if lines else []
-
-
-def erasure_value(identifier: bytes, known: Erasure) -> dict[str, Any]:
-    """Return an erasure's current state as JSON."""
+    An erasure cannot find such data because it is not linked to a patient's account.
+    """
     return {
-        "erasure": identifier.hex(),
-        "patient": known.patient.hex(),
-        "requested_by": known.requested_by.hex(),
-        "records": None if known.records is None else [one.hex() for one in known.records],
-        "compartment": None if known.compartment is None else known.compartment.hex(),
-        "epoch": known.epoch,
-        "basis": known.basis,
-        "outcome": known.outcome,
-        "requested_ms": known.requested_ms,
-        "due_ms": known.due_ms,
-        "carried_out_ms": known.carried_out_ms,
-        "kept": [held_item_value(one) for one in known.kept],
-        "attested": [one.hex() for one in known.attested],
-        "missing": [one.hex() for one in known.missing],
-        "complete": known.complete,
+        name: plugin.manifest.unlinked
+        for name, plugin in plugins.installed().items()
+        if plugin.manifest.unlinked
     }
 
 
-def certified_value(proved: Certified) -> dict[str, Any]:
+def describe_unlinked(unlinked: dict[str, str]) -> list[str]:
+    """Format the result of `unlinked_data` as lines for the terminal."""
+    lines = [f"  {name}: {text}" for name, text in unlinked.items()]
+    return ["The erasure does not cover data that is not linked to an account:", *lines] if lines else []
+
+
+def erasure_value(identifier: bytes, erasure: Erasure) -> dict[str, Any]:
+    """Return an erasure's current state as JSON."""
+    return {
+        "erasure": identifier.hex(),
+        "patient": erasure.patient.hex(),
+        "requested_by": erasure.requested_by.hex(),
+        "records": None if erasure.records is None else [record.hex() for record in erasure.records],
+        "compartment": None if erasure.compartment is None else erasure.compartment.hex(),
+        "epoch": erasure.epoch,
+        "basis": erasure.basis,
+        "outcome": erasure.outcome,
+        "requested_ms": erasure.requested_ms,
+        "due_ms": erasure.due_ms,
+        "carried_out_ms": erasure.carried_out_ms,
+        "kept": [held_item_value(held_item) for held_item in erasure.kept],
+        "attested": [holder.hex() for holder in erasure.attested],
+        "missing": [holder.hex() for holder in erasure.missing],
+        "complete": erasure.complete,
+    }
+
+
+def certified_value(certificate: Certified) -> dict[str, Any]:
     """Return a verified erasure certificate as JSON. `recipients` is reported by the issuing node and is not proved."""
     return {
-        "erasure": proved.erasure.hex(),
-        "patient": proved.patient.hex(),
-        "ordered_by": proved.ordered_by.hex(),
-        "records": None if proved.records is None else [one.hex() for one in proved.records],
-        "compartment": None if proved.compartment is None else proved.compartment.hex(),
-        "epoch": proved.epoch,
-        "basis": proved.basis,
-        "outcome": proved.outcome,
-        "kept": [held_item_value(one) for one in proved.kept],
-        "unlinked": unlinked_data() if proved.records is None and proved.compartment is None else {},
-        "ordered_ms": proved.ordered_ms,
-        "attested": {holder.hex(): time_ms for holder, time_ms in proved.attested.items()},
-        "missing": [one.hex() for one in proved.missing],
-        "complete": proved.complete,
+        "erasure": certificate.erasure.hex(),
+        "patient": certificate.patient.hex(),
+        "ordered_by": certificate.ordered_by.hex(),
+        "records": None if certificate.records is None else [record.hex() for record in certificate.records],
+        "compartment": None if certificate.compartment is None else certificate.compartment.hex(),
+        "epoch": certificate.epoch,
+        "basis": certificate.basis,
+        "outcome": certificate.outcome,
+        "kept": [held_item_value(held_item) for held_item in certificate.kept],
+        "unlinked": unlinked_data()
+        if certificate.records is None and certificate.compartment is None
+        else {},
+        "ordered_ms": certificate.ordered_ms,
+        "attested": {holder.hex(): time_ms for holder, time_ms in certificate.attested.items()},
+        "missing": [holder.hex() for holder in certificate.missing],
+        "complete": certificate.complete,
         "keys": [
             {
                 "compartment": key.compartment.hex(),
@@ -95,82 +104,90 @@ def certified_value(proved: Certified) -> dict[str, Any]:
                 "attested": len(key.attested),
                 "suffice": key.suffice,
                 "destroyed": key.destroyed,
-                "former_custodians": [one.hex() for one in key.former],
+                "former_custodians": [custodian.hex() for custodian in key.former],
             }
-            for key in proved.keys
+            for key in certificate.keys
         ],
         "recipients": [
             {
-                "reader": one.reader.hex(),
-                "institution": None if one.institution is None else one.institution.hex(),
-                "requests": one.requests,
-                "last_ms": one.last_ms,
-                "transaction": one.transaction.hex(),
+                "reader": recipient.reader.hex(),
+                "institution": None if recipient.institution is None else recipient.institution.hex(),
+                "requests": recipient.requests,
+                "last_ms": recipient.last_ms,
+                "transaction": recipient.transaction.hex(),
             }
-            for one in proved.recipients
+            for recipient in certificate.recipients
         ],
     }
 
 
-def describe_erasure_verdict(value: dict[str, Any]) -> str:
+def describe_erasure_verdict(verdict: dict[str, Any]) -> str:
     """Describe the ledger's decision on an erasure order."""
-    lines = [f"erasure {value['erasure']}: {value['outcome']}"]
-    if value["outcome"] == "pending":
-        lines.append(f"the patient may contest it until {when(value['due_ms'])}")
-    return "\n".join([*lines, *_kept_words(value)])
+    lines = [f"erasure {verdict['erasure']}: {verdict['outcome']}"]
+    if verdict["outcome"] == "pending":
+        lines.append(f"the patient may contest it until {when(verdict['due_ms'])}")
+    return "\n".join([*lines, *_describe_holds(verdict)])
 
 
-def describe_status(value: dict[str, Any]) -> str:
+def describe_status(status: dict[str, Any]) -> str:
     """Describe an erasure's current status."""
     lines = [
-        f"erasure {value['erasure']} of patient {value['patient']}: {value['outcome']} ({value['basis']})",
-        f"of {_scope(value)}, ordered by {value['requested_by']} on {when(value['requested_ms'])}",
-        *_kept_words(value),
-        f"{len(value['attested'])} of {len(value['attested']) + len(value['missing'])} holders attested",
+        f"erasure {status['erasure']} of patient {status['patient']}: {status['outcome']} ({status['basis']})",
+        f"of {_describe_scope(status)}, ordered by {status['requested_by']} on {when(status['requested_ms'])}",
+        *_describe_holds(status),
+        f"{len(status['attested'])} of {len(status['attested']) + len(status['missing'])} holders attested",
     ]
-    for one in value["missing"]:
+    for holder in status["missing"]:
         hint = " (it has left the network, and must run `consilium erasure attest`)"
-        lines.append(f"missing: {one}{hint if one in value['departed'] else ''}")
+        lines.append(f"missing: {holder}{hint if holder in status['departed'] else ''}")
     return "\n".join(lines)
 
 
-def describe_certificate(value: dict[str, Any]) -> str:
+def describe_certificate(certificate: dict[str, Any]) -> str:
     """Describe what an erasure certificate proves."""
     lines = [
-        f"Erasure {value['erasure']} of patient {value['patient']}: {value['outcome']} ({value['basis']}).",
-        f"Of {_scope(value)}, ordered by {value['ordered_by']} on {when(value['ordered_ms'])}.",
-        *_kept_words(value),
-        *(f"Attested by {holder} on {when(at)}." for holder, at in value["attested"].items()),
-        *(f"MISSING: {holder} has not attested." for holder in value["missing"]),
+        f"Erasure {certificate['erasure']} of patient {certificate['patient']}: {certificate['outcome']} ({certificate['basis']}).",
+        f"Of {_describe_scope(certificate)}, ordered by {certificate['ordered_by']} on {when(certificate['ordered_ms'])}.",
+        *_describe_holds(certificate),
+        *(
+            f"Attested by {holder} on {when(attested_ms)}."
+            for holder, attested_ms in certificate["attested"].items()
+        ),
+        *(f"MISSING: {holder} has not attested." for holder in certificate["missing"]),
         *(
             f"Key of compartment {key['compartment']}, epoch {key['epoch']}: {key['attested']} of "
             f"{key['custodians']} custodians attested, {key['suffice']} suffice."
-            for key in value["keys"]
+            for key in certificate["keys"]
         ),
         *(
-            f"Former custodian: {one}."
-            for one in sorted({one for key in value["keys"] for one in key["former_custodians"]})
+            f"Former custodian: {custodian}."
+            for custodian in sorted(
+                {custodian for key in certificate["keys"] for custodian in key["former_custodians"]}
+            )
         ),
-        f"According to the node, {len(value['recipients'])} readers had access before the erasure:",
-        *(f"  {one['reader']}, last on {when(one['last_ms'])}" for one in value["recipients"]),
-        *describe_unlinked(value["unlinked"]),
-        "Complete." if value["complete"] else "Not complete.",
+        f"According to the node, {len(certificate['recipients'])} readers had access before the erasure:",
+        *(
+            f"  {recipient['reader']}, last on {when(recipient['last_ms'])}"
+            for recipient in certificate["recipients"]
+        ),
+        *describe_unlinked(certificate["unlinked"]),
+        "Complete." if certificate["complete"] else "Not complete.",
     ]
     return "\n".join(lines)
 
 
-def _scope(value: dict[str, Any]) -> str:
-    if value["records"] is not None:
-        return f"{len(value['records'])} records"
-    if value["compartment"] is not None:
-        return f"compartment {value['compartment']} through epoch {value['epoch']}"
+def _describe_scope(erasure: dict[str, Any]) -> str:
+    if erasure["records"] is not None:
+        return f"{len(erasure['records'])} records"
+    if erasure["compartment"] is not None:
+        return f"compartment {erasure['compartment']} through epoch {erasure['epoch']}"
     return "everything"
 
 
-def _kept_words(value: dict[str, Any]) -> list[str]:
+def _describe_holds(erasure: dict[str, Any]) -> list[str]:
     return [
-        f"kept by {one['holder']} ({one['basis']}) until {when(one['not_after_ms'])}"
-        + ("" if one["record"] is None else f": record {one['record']}")
-        + (f": its data in {one['application']}, if it has any" if "application" in one else "")
-        for one in value["kept"]
+        f"kept by {held_item['holder']} ({held_item['basis']}) until {when(held_item['not_after_ms'])}"
+        + ("" if held_item["record"] is None else f": record {held_item['record']}")
+        + (f": its data in {held_item['application']}, if it has any" if "application" in held_item else "")
+        for held_item in erasure["kept"]
     ]

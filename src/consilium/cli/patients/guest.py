@@ -77,27 +77,31 @@ async def invite(
     Send the link in a message, and give the passcode separately, such as by phone. Anyone who has both can read the
     records, and your access log shows it under the link's own identity.
     """
-    codes = class_codes(classes or [NAMES[GENERAL]])
-    made = await guests.invite(
+    category_codes = class_codes(classes or [NAMES[GENERAL]])
+    invitation = await guests.invite(
         session,
         label,
         not_after_ms=until,
-        classes=CLASSES if codes is None else codes,
+        classes=CLASSES if category_codes is None else category_codes,
         name=name,
         passcode=None if passcode else "",
         patient=patient,
     )
-    link = f"{await _portal(chosen, report)}{share_link.PAGE}{made.token}"
-    value = {
-        "guest": made.guest.hex(),
+    link = f"{await _portal_url(chosen, report)}{share_link.PAGE}{invitation.token}"
+    json_output = {
+        "guest": invitation.guest.hex(),
         "label": label,
         "link": link,
-        "passcode": made.passcode or None,
+        "passcode": invitation.passcode or None,
         "not_after_ms": until,
-        **committed(made.done),
+        **committed(invitation.done),
     }
-    told = f"passcode: {made.passcode[:3]} {made.passcode[3:]}   (send it separately)\n" if passcode else ""
-    return Answer(value, Group(qr.shown(link), Text(f"{link}\n{told}until {when(until)}")))
+    passcode_line = (
+        f"passcode: {invitation.passcode[:3]} {invitation.passcode[3:]}   (send it separately)\n"
+        if passcode
+        else ""
+    )
+    return Answer(json_output, Group(qr.shown(link), Text(f"{link}\n{passcode_line}until {when(until)}")))
 
 
 @app.command("list", epilog=example("consilium guest list --node demo/node-0 --wallet ada.wallet"))
@@ -107,21 +111,21 @@ async def list_links(session: Session) -> Answer:
 
     With --json, each includes its token and passcode, so that you can send it again.
     """
-    found = await guests.links(session)
+    links = await guests.links(session)
     rows = [
         (
-            one.guest.hex(),
-            "" if one.own is None else one.own.label,
-            when(one.made_ms),
-            one.standing,
-            when(one.not_after_ms),
-            str(one.opened),
-            "" if one.opened_ms is None else when(one.opened_ms),
+            link.guest.hex(),
+            "" if link.own is None else link.own.label,
+            when(link.made_ms),
+            link.standing,
+            when(link.not_after_ms),
+            str(link.opened),
+            "" if link.opened_ms is None else when(link.opened_ms),
         )
-        for one in found
+        for link in links
     ]
     columns = ("guest", "for", "made", "state", "until", "readings", "last")
-    return Answer([_link_value(one) for one in found], table("Links", columns, rows))
+    return Answer([_link_value(link) for link in links], table("Links", columns, rows))
 
 
 @app.command(
@@ -130,8 +134,10 @@ async def list_links(session: Session) -> Answer:
 @signed(by=person)
 async def dismiss(session: Session, guest: GuestArgument) -> Answer:
     """Revoke a share link before it expires."""
-    done = await guests.dismiss(session, guest)
-    return Answer({"guest": guest.hex(), **committed(done)}, f"guest {guest.hex()} no longer has access")
+    commit_result = await guests.dismiss(session, guest)
+    return Answer(
+        {"guest": guest.hex(), **committed(commit_result)}, f"guest {guest.hex()} no longer has access"
+    )
 
 
 @app.command(
@@ -163,57 +169,61 @@ def open_link(
     """
     from consilium.cli.records.read import save_shared_records
 
-    link = link or _typed("Link")
+    link = link or _read_line("Link")
     share_link.secret_in(link)
-    chosen = target(node)
-    passcode = _typed("Passcode (leave empty if none)") if passcode_file is None else _read(passcode_file)
-    opened = asyncio.run(_opened(chosen, link, passcode))
-    save_shared_records(report, chosen, custodian, opened, out)
+    node_target = target(node)
+    passcode = (
+        _read_line("Passcode (leave empty if none)")
+        if passcode_file is None
+        else _read_passcode(passcode_file)
+    )
+    opened_link = asyncio.run(_open_link(node_target, link, passcode))
+    save_shared_records(report, node_target, custodian, opened_link, out)
 
 
-async def _opened(chosen: Target, link: str, passcode: str) -> Opened:
-    async with chosen.connect() as (rpc, genesis):
+async def _open_link(node_target: Target, link: str, passcode: str) -> Opened:
+    async with node_target.connect() as (rpc, genesis):
         session = Session(rpc, genesis, Wallet.create("onlooker"), clock_ms=wall_ms)
         return await guests.open_link(session, link, passcode)
 
 
-def _read(file: Path) -> str:
+def _read_passcode(file: Path) -> str:
     return read_edited(file, LINE_CHARS_MAX).decode("utf-8", "replace").strip()
 
 
-def _typed(what: str) -> str:
+def _read_line(prompt: str) -> str:
     """Read a line from standard input, prompting on a terminal.
 
     Arguments are unsuitable because other users can see them.
     """
     if sys.stdin.isatty():
-        return str(typer.prompt(what, default="", show_default=False, err=True))
+        return str(typer.prompt(prompt, default="", show_default=False, err=True))
     return sys.stdin.readline(LINE_CHARS_MAX).strip()
 
 
-async def _portal(chosen: Node, report: Report) -> str:
+async def _portal_url(node: Node, report: Report) -> str:
     """Return the URL of the node's portal, or an empty string if it has none."""
-    if not isinstance(chosen, Target):
+    if not isinstance(node, Target):
         return ""
-    if chosen.config is None:
-        return f"{chosen.url.rstrip('/')}/"
+    if node.config is None:
+        return f"{node.url.rstrip('/')}/"
     try:
-        return await address(chosen.config)
+        return await address(node.config)
     except Refused as refusal:
         report.note(f"{refusal.words}: put the address of another node's portal before the link")
         return ""
 
 
-def _link_value(one: Link) -> dict[str, Any]:
-    own = one.own
+def _link_value(link: Link) -> dict[str, Any]:
+    private_details = link.own
     return {
-        "guest": one.guest.hex(),
-        "label": None if own is None else own.label,
-        "token": None if own is None else share_link.token_of(own.secret),
-        "passcode": None if own is None else own.passcode or None,
-        "made_ms": one.made_ms,
-        "state": one.standing,
-        "not_after_ms": one.not_after_ms,
-        "readings": one.opened,
-        "opened_ms": one.opened_ms,
+        "guest": link.guest.hex(),
+        "label": None if private_details is None else private_details.label,
+        "token": None if private_details is None else share_link.token_of(private_details.secret),
+        "passcode": None if private_details is None else private_details.passcode or None,
+        "made_ms": link.made_ms,
+        "state": link.standing,
+        "not_after_ms": link.not_after_ms,
+        "readings": link.opened,
+        "opened_ms": link.opened_ms,
     }

@@ -17,7 +17,7 @@ from consilium.appkit.cli.inputs import hexadecimal, identity_id, open_wallet, w
 from consilium.appkit.cli.output import Answer, Report, example, table
 from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
-from consilium.cli.consent.linked_denials import LinkedWallet, in_step
+from consilium.cli.consent.linked_denials import LinkedWallet, sync_denials
 from consilium.cli.context.custodians import Custodian, custodian_targets
 from consilium.cli.context.managed_wallets import open_managed_wallet
 from consilium.cli.context.nodes import target
@@ -42,7 +42,7 @@ from consilium.runtime.edited_files import read_edited
 ANSWERS_BYTES_MAX: Final = 16 * 1024 * 1024
 STAYS, MOVES, EACH = "stays", "moves", "each"
 
-STANDINGS: Final = {
+STATUS_TEXTS: Final = {
     "linked": "linked",
     "pending": "not recorded in that account yet: link-accept",
     "ended": "ended from that account: unlink",
@@ -67,7 +67,7 @@ OtherAccount = Annotated[
 ]
 
 
-def join(app: typer.Typer) -> None:
+def add_to(app: typer.Typer) -> None:
     """Add the linking commands to a group."""
     app.command(
         "link",
@@ -118,19 +118,24 @@ def link(
     A patient with both wallets can do this alone. If institutions manage the wallets, two institutions must sign:
     the first writes a file, and the second accepts it.
     """
-    held = _held(node, own, kept, passphrase_file)
-    named = [one.wallet.identity for one in held] + ([] if account is None else [account])
-    if len(named) != 2:
+    held_wallets = _open_wallets(node, own, kept, passphrase_file)
+    account_ids = [held_wallet.wallet.identity for held_wallet in held_wallets] + (
+        [] if account is None else [account]
+    )
+    if len(account_ids) != 2:
         raise typer.BadParameter("give two accounts: a wallet for each, or --account for one of them")
 
-    async def run(session: Session, known: Sequence[Custodian]) -> Answer:
-        drawn = await linking.propose(session, named[0], named[1], reason)
-        drawn = await linking.sign(session, drawn, held)
-        if drawn.lacks is not None and out is None:
+    async def run(session: Session, connected_custodians: Sequence[Custodian]) -> Answer:
+        link_document = await linking.propose(session, account_ids[0], account_ids[1], reason)
+        link_document = await linking.sign(session, link_document, held_wallets)
+        if link_document.lacks is not None and out is None:
             raise Refused(
-                "links.incomplete", f"it lacks {drawn.lacks}: use --out to write it to a file for signing"
+                "links.incomplete",
+                f"it lacks {link_document.lacks}: use --out to write it to a file for signing",
             )
-        return await _signed(session, known, drawn, held, out, write_new)
+        return await _save_and_record(
+            session, connected_custodians, link_document, held_wallets, out, write_new
+        )
 
     _run_with_custodians(report, node, custodian, run)
 
@@ -151,56 +156,67 @@ def accept(
     Without a wallet, the node's institution attests that both accounts are the same person.
     """
     raw = read_edited(file, document.DOCUMENT_BYTES_MAX)
-    drawn = document.read_link(raw)
-    held = _held(node, own, kept, passphrase_file)
+    link_document = document.read_link(raw)
+    held_wallets = _open_wallets(node, own, kept, passphrase_file)
 
-    def write(path: Path, signed: bytes, mode: int) -> None:
-        write_over(path, with_unknown(raw, signed), mode)
+    def write(path: Path, signed_json: bytes, mode: int) -> None:
+        write_over(path, with_unknown(raw, signed_json), mode)
 
-    async def run(session: Session, known: Sequence[Custodian]) -> Answer:
-        return await _signed(session, known, await linking.sign(session, drawn, held), held, file, write)
+    async def run(session: Session, connected_custodians: Sequence[Custodian]) -> Answer:
+        return await _save_and_record(
+            session,
+            connected_custodians,
+            await linking.sign(session, link_document, held_wallets),
+            held_wallets,
+            file,
+            write,
+        )
 
     _run_with_custodians(report, node, custodian, run)
 
 
-async def _signed(
+async def _save_and_record(
     session: Session,
-    known: Sequence[Custodian],
-    drawn: Link,
-    held: Sequence[Held],
-    out: Path | None,
+    connected_custodians: Sequence[Custodian],
+    link_document: Link,
+    held_wallets: Sequence[Held],
+    link_path: Path | None,
     write: Callable[[Path, bytes, int], None],
 ) -> Answer:
     """Write the signed link for the other parties, and record it in the local accounts if it is fully signed."""
-    if out is not None:
-        write(out, drawn.to_json(), files.SECRET_MODE)
-    conditional = 0
-    if drawn.lacks is None:
-        done = await linking.enter(session, drawn, held, vaults=vaults_of(known, session))
-        conditional = sum(one.conditional for one in done)
-    here = [one.wallet.identity for one in held] if drawn.lacks is None else []
-    value = {
-        "accounts": [one.hex() for one in drawn.accounts],
-        "lacks": drawn.lacks,
-        "recorded_in": [one.hex() for one in here],
-        "file": None if out is None else str(out),
-        "denials_with_conditions": conditional,
-    }
-    if drawn.lacks is not None:
-        said = f"signed; the link lacks {drawn.lacks}: send {out} to the other party"
-    elif len(here) == 2:
-        said = "the two accounts are linked"
-    else:
-        missing = [one.hex() for one in drawn.accounts if one not in here]
-        said = (
-            f"signed by all; to complete the link, {out} must be accepted for account {' and '.join(missing)}"
+    if link_path is not None:
+        write(link_path, link_document.to_json(), files.SECRET_MODE)
+    conditional_count = 0
+    if link_document.lacks is None:
+        link_results = await linking.enter(
+            session, link_document, held_wallets, vaults=vaults_of(connected_custodians, session)
         )
-    if conditional:
-        said += (
-            f"\n{conditional} denials have conditions and cannot be copied: grant them again on the other "
+        conditional_count = sum(link_result.conditional for link_result in link_results)
+    recorded_in = (
+        [held_wallet.wallet.identity for held_wallet in held_wallets] if link_document.lacks is None else []
+    )
+    json_output = {
+        "accounts": [account.hex() for account in link_document.accounts],
+        "lacks": link_document.lacks,
+        "recorded_in": [account.hex() for account in recorded_in],
+        "file": None if link_path is None else str(link_path),
+        "denials_with_conditions": conditional_count,
+    }
+    if link_document.lacks is not None:
+        message = f"signed; the link lacks {link_document.lacks}: send {link_path} to the other party"
+    elif len(recorded_in) == 2:
+        message = "the two accounts are linked"
+    else:
+        remaining_accounts = [
+            account.hex() for account in link_document.accounts if account not in recorded_in
+        ]
+        message = f"signed by all; to complete the link, {link_path} must be accepted for account {' and '.join(remaining_accounts)}"
+    if conditional_count:
+        message += (
+            f"\n{conditional_count} denials have conditions and cannot be copied: grant them again on the other "
             "account"
         )
-    return Answer(value, said)
+    return Answer(json_output, message)
 
 
 # --- listing ----------------------------------------------------------------------------------------------------------
@@ -224,65 +240,89 @@ def links(
     of one sensitive category applies here to all sensitive categories.
     """
     wallet = open_managed_wallet(node, wallet_file, passphrase_file)
-    other = None if linked_wallet is None else open_managed_wallet(node, linked_wallet, passphrase_file)
+    other_wallet = (
+        None if linked_wallet is None else open_managed_wallet(node, linked_wallet, passphrase_file)
+    )
 
-    async def run(session: Session, known: Sequence[Custodian]) -> Answer:
-        found = await charts.links_in(session, wallet, [one.rpc for one in known])
-        sealed = await _documents(session, found, [one.rpc for one in known])
-        kept = {}
-        for one in found if update else ():
-            if one.account not in sealed or sealed[one.account].stands:
-                kept[one.account] = await in_step(session, wallet, one, other)
-        value = [_link_value(one, sealed.get(one.account), kept.get(one.account)) for one in found]
+    async def run(session: Session, connected_custodians: Sequence[Custodian]) -> Answer:
+        linked_accounts = await charts.links_in(
+            session, wallet, [connection.rpc for connection in connected_custodians]
+        )
+        links_by_account = await _fetch_link_documents(
+            session, linked_accounts, [connection.rpc for connection in connected_custodians]
+        )
+        denials_by_account = {}
+        for linked_account in linked_accounts if update else ():
+            if (
+                linked_account.account not in links_by_account
+                or links_by_account[linked_account.account].stands
+            ):
+                denials_by_account[linked_account.account] = await sync_denials(
+                    session, wallet, linked_account, other_wallet
+                )
+        json_output = [
+            _link_value(
+                linked_account,
+                links_by_account.get(linked_account.account),
+                denials_by_account.get(linked_account.account),
+            )
+            for linked_account in linked_accounts
+        ]
         rows = [
             (
-                one["account"],
-                when(one["since_ms"]),
-                STANDINGS[one["standing"]],
-                one["reason"] or "",
+                link_json["account"],
+                when(link_json["since_ms"]),
+                STATUS_TEXTS[link_json["standing"]],
+                link_json["reason"] or "",
             )
-            for one in value
+            for link_json in json_output
         ]
         return Answer(
-            value,
-            table(f"{len(found)} linked accounts", ("account", "since", "standing", "reason"), rows),
+            json_output,
+            table(
+                f"{len(linked_accounts)} linked accounts", ("account", "since", "standing", "reason"), rows
+            ),
         )
 
     _run_with_custodians(report, node, custodian, run, wallet)
 
 
-async def _documents(
-    session: Session, found: Sequence[LinkedAccount], custodians: Sequence[RpcClient]
+async def _fetch_link_documents(
+    session: Session, linked_accounts: Sequence[LinkedAccount], custodians: Sequence[RpcClient]
 ) -> Mapping[bytes, VerifiedLink]:
     """Fetch the link documents as the patient. The result is empty if no custodian releases them."""
-    if not found or not custodians:
+    if not linked_accounts or not custodians:
         return {}
-    asked = await reading.request(session, "PATRQT", record_ids=[one.record for one in found])
+    access_request = await reading.request(
+        session, "PATRQT", record_ids=[linked_account.record for linked_account in linked_accounts]
+    )
     try:
-        opened = await reading.fetch(session, asked, *custodians, partial=True)
+        fetched_records = await reading.fetch(session, access_request, *custodians, partial=True)
     except Refused:
         return {}
-    return {one.other: one for one in await linking.found(session, opened)}
+    return {
+        verified_link.other: verified_link for verified_link in await linking.found(session, fetched_records)
+    }
 
 
-def _standing(sealed: VerifiedLink | None) -> str:
-    if sealed is None:
+def _link_status(verified_link: VerifiedLink | None) -> str:
+    if verified_link is None:
         return "unknown"
-    if sealed.stands:
+    if verified_link.stands:
         return "linked"
-    return "pending" if sealed.is_pending else "ended"
+    return "pending" if verified_link.is_pending else "ended"
 
 
 def _link_value(
-    linked: LinkedAccount, sealed: VerifiedLink | None, granted: list[str] | None
+    linked_account: LinkedAccount, verified_link: VerifiedLink | None, granted_denials: list[str] | None
 ) -> dict[str, Any]:
     return {
-        "account": linked.account.hex(),
-        "since_ms": linked.since_ms,
-        "record": linked.record.hex(),
-        "standing": _standing(sealed),
-        "reason": None if sealed is None else sealed.link.reason,
-        "denials_granted": granted,
+        "account": linked_account.account.hex(),
+        "since_ms": linked_account.since_ms,
+        "record": linked_account.record.hex(),
+        "standing": _link_status(verified_link),
+        "reason": None if verified_link is None else verified_link.link.reason,
+        "denials_granted": granted_denials,
     }
 
 
@@ -320,91 +360,103 @@ def unlink(
     if (linked_wallet is None) == (account is None):
         raise typer.BadParameter("give either --linked-wallet or --account")
     wallet = open_managed_wallet(node, wallet_file, passphrase_file)
-    other = account or open_managed_wallet(node, linked_wallet or Path(), passphrase_file)
-    answers = {} if answers_file is None else _answers(answers_file)
+    other_account = account or open_managed_wallet(node, linked_wallet or Path(), passphrase_file)
+    moves_by_id = {} if answers_file is None else _read_answers(answers_file)
 
-    async def run(session: Session, known: Sequence[Custodian]) -> Answer:
-        happened = await unlinking.since(session, wallet, other, [one.rpc for one in known])
-        held = [wallet] if isinstance(other, bytes) else [wallet, other]
-        headers = await unlinking.headers_of(session, held, happened, [one.rpc for one in known])
-        value = {"meanwhile": [_meanwhile_value(one, headers) for one in happened]}
-        shown = Group(*(part for one in happened for part in _meanwhile_shown(one, headers)))
+    async def run(session: Session, connected_custodians: Sequence[Custodian]) -> Answer:
+        activities = await unlinking.since(
+            session, wallet, other_account, [connection.rpc for connection in connected_custodians]
+        )
+        held_wallets = [wallet] if isinstance(other_account, bytes) else [wallet, other_account]
+        headers = await unlinking.headers_of(
+            session, held_wallets, activities, [connection.rpc for connection in connected_custodians]
+        )
+        json_output = {"meanwhile": [_activity_json(activity, headers) for activity in activities]}
+        activity_tables = Group(
+            *(part for activity in activities for part in _activity_tables(activity, headers))
+        )
         if only_list:
-            return Answer(value, shown)
+            return Answer(json_output, activity_tables)
         if answers_file is None and not report.as_json and sys.stdin.isatty():
-            report.console.print(shown)
-            answers.update(_prompt_for_moves(happened))
+            report.console.print(activity_tables)
+            moves_by_id.update(_prompt_for_moves(activities))
         else:
-            report.stands(value, lambda console: console.print(shown))
-        moved = await unlinking.unlink(
+            report.stands(json_output, lambda console: console.print(activity_tables))
+        moved_records = await unlinking.unlink(
             session,
             wallet,
-            other,
-            _by_record(happened, answers),
+            other_account,
+            _moves_by_record(activities, moves_by_id),
             keep_denials=keep_denials,
-            custodians=[one.rpc for one in known],
-            vaults=vaults_of(known, session),
+            custodians=[connection.rpc for connection in connected_custodians],
+            vaults=vaults_of(connected_custodians, session),
         )
-        said = f"the accounts are no longer linked; records moved: {len(moved)}"
-        return Answer({**value, "moved": [moved_value(one) for one in moved]}, said)
+        message = f"the accounts are no longer linked; records moved: {len(moved_records)}"
+        return Answer(
+            {**json_output, "moved": [moved_value(moved_record) for moved_record in moved_records]}, message
+        )
 
     # Only moving records needs an institution, so a patient can do the rest remotely.
     _run_with_custodians(report, node, custodian, run, wallet if "://" in node else None)
 
 
-def _answers(path: Path) -> dict[bytes, bool]:
+def _read_answers(path: Path) -> dict[bytes, bool]:
     raw = read_edited(path, ANSWERS_BYTES_MAX)
     refuse_repeated(raw, str(path))
     try:
-        said = json.loads(raw)
-        if not isinstance(said, dict) or not {*map(str, said.values())} <= {STAYS, MOVES}:
+        answers_by_id = json.loads(raw)
+        if not isinstance(answers_by_id, dict) or not {*map(str, answers_by_id.values())} <= {STAYS, MOVES}:
             raise ValueError(f"expected an object that maps record ids to {STAYS!r} or {MOVES!r}")
     except (ValueError, RecursionError) as error:
         raise Refused("cli.bad_value", f"{path}: {error}") from None
-    return {hexadecimal(one, ID_BYTES, "a record's id"): answer == MOVES for one, answer in said.items()}
-
-
-def _by_record(happened: Sequence[Meanwhile], answers: Mapping[bytes, bool]) -> dict[bytes, bool]:
-    """Expand answers for bundles to their records. An answer for a single record takes precedence."""
-    lines = [line for one in happened for line in one.written]
     return {
-        line.record: answers[line.record if line.record in answers else line.bundle]
-        for line in lines
-        if line.record in answers or line.bundle in answers
+        hexadecimal(id_text, ID_BYTES, "a record's id"): answer == MOVES
+        for id_text, answer in answers_by_id.items()
     }
 
 
-def _prompt_for_moves(happened: Sequence[Meanwhile]) -> dict[bytes, bool]:
-    """Ask the user whether each bundle stays or moves, and record by record if a bundle is mixed."""
-    answers: dict[bytes, bool] = {}
-    for one in happened:
-        bundles: dict[bytes, list[bytes]] = {}
-        for line in one.written:
-            bundles.setdefault(line.bundle, []).append(line.record)
-        for bundle, found in bundles.items():
-            question = (
-                f"{len(found)} records of bundle {bundle.hex()}: do they stay, or move to the other account?"
-            )
-            said = _choice(question, STAYS, MOVES, EACH)
-            if said != EACH:
-                answers[bundle] = said == MOVES
-                continue
-            for record in found:
-                said = _choice(f"Record {record.hex()}", STAYS, MOVES)
-                answers[record] = said == MOVES
-    return answers
+def _moves_by_record(activities: Sequence[Meanwhile], moves_by_id: Mapping[bytes, bool]) -> dict[bytes, bool]:
+    """Return whether each record moves, given the user's answers for bundles and for single records.
 
-
-def _choice(question: str, *choices: str) -> str:
-    while True:
-        said = str(typer.prompt(f"{question} [{'/'.join(choices)}]", err=True)).strip().lower()
-        if said in choices:
-            return said
-
-
-def _meanwhile_value(one: Meanwhile, headers: Mapping[bytes, HeaderFields]) -> dict[str, Any]:
+    An answer for a single record takes precedence over the answer for its bundle.
+    """
+    lines = [line for activity in activities for line in activity.written]
     return {
-        "account": one.account.hex(),
+        line.record: moves_by_id[line.record if line.record in moves_by_id else line.bundle]
+        for line in lines
+        if line.record in moves_by_id or line.bundle in moves_by_id
+    }
+
+
+def _prompt_for_moves(activities: Sequence[Meanwhile]) -> dict[bytes, bool]:
+    """Ask the user whether each bundle stays or moves, and record by record if a bundle is mixed."""
+    moves_by_id: dict[bytes, bool] = {}
+    for activity in activities:
+        records_by_bundle: dict[bytes, list[bytes]] = {}
+        for line in activity.written:
+            records_by_bundle.setdefault(line.bundle, []).append(line.record)
+        for bundle, record_ids in records_by_bundle.items():
+            question = f"{len(record_ids)} records of bundle {bundle.hex()}: do they stay, or move to the other account?"
+            choice = _prompt_choice(question, STAYS, MOVES, EACH)
+            if choice != EACH:
+                moves_by_id[bundle] = choice == MOVES
+                continue
+            for record in record_ids:
+                choice = _prompt_choice(f"Record {record.hex()}", STAYS, MOVES)
+                moves_by_id[record] = choice == MOVES
+    return moves_by_id
+
+
+def _prompt_choice(question: str, *choices: str) -> str:
+    while True:
+        reply = str(typer.prompt(f"{question} [{'/'.join(choices)}]", err=True)).strip().lower()
+        if reply in choices:
+            return reply
+
+
+def _activity_json(activity: Meanwhile, headers: Mapping[bytes, HeaderFields]) -> dict[str, Any]:
+    return {
+        "account": activity.account.hex(),
         "read": [
             {
                 "reader": line.reader.hex(),
@@ -413,7 +465,7 @@ def _meanwhile_value(one: Meanwhile, headers: Mapping[bytes, HeaderFields]) -> d
                 "time_ms": line.time_ms,
                 "transaction": line.transaction.hex(),
             }
-            for line in one.read
+            for line in activity.read
         ],
         "written": [
             {
@@ -424,15 +476,15 @@ def _meanwhile_value(one: Meanwhile, headers: Mapping[bytes, HeaderFields]) -> d
                 "resource_type": headers[line.record].resource_type if line.record in headers else None,
                 "resource_id": headers[line.record].resource_id if line.record in headers else None,
             }
-            for line in one.written
+            for line in activity.written
         ],
     }
 
 
-def _meanwhile_shown(one: Meanwhile, headers: Mapping[bytes, HeaderFields]) -> list[Any]:
-    account = one.account.hex()
-    read = [(when(line.time_ms), line.reader.hex(), line.purpose, line.basis) for line in one.read]
-    written = [
+def _activity_tables(activity: Meanwhile, headers: Mapping[bytes, HeaderFields]) -> list[Any]:
+    account = activity.account.hex()
+    read_rows = [(when(line.time_ms), line.reader.hex(), line.purpose, line.basis) for line in activity.read]
+    write_rows = [
         (
             when(line.anchored_ms),
             line.record.hex(),
@@ -440,14 +492,14 @@ def _meanwhile_shown(one: Meanwhile, headers: Mapping[bytes, HeaderFields]) -> l
             line.bundle.hex(),
             line.author.hex(),
         )
-        for line in one.written
+        for line in activity.written
     ]
     return [
-        table(f"{account}: who was allowed to read", ("when", "reader", "purpose", "basis"), read)
-        if read
+        table(f"{account}: who was allowed to read", ("when", "reader", "purpose", "basis"), read_rows)
+        if read_rows
         else f"{account}: nobody was allowed to read",
-        table(f"{account}: new records", ("when", "record", "type", "bundle", "author"), written)
-        if written
+        table(f"{account}: new records", ("when", "record", "type", "bundle", "author"), write_rows)
+        if write_rows
         else f"{account}: no new records",
     ]
 
@@ -455,11 +507,16 @@ def _meanwhile_shown(one: Meanwhile, headers: Mapping[bytes, HeaderFields]) -> l
 # --- shared code ------------------------------------------------------------------------------------------------------
 
 
-def _held(
-    node: str, own: Sequence[Path] | None, kept: Sequence[Path] | None, passphrase: Path | None
+def _open_wallets(
+    node: str,
+    patient_paths: Sequence[Path] | None,
+    managed_paths: Sequence[Path] | None,
+    passphrase_file: Path | None,
 ) -> list[Held]:
-    held = [Held(open_wallet(path, passphrase)) for path in own or ()]
-    return held + [Held(open_managed_wallet(node, path, passphrase), kept=True) for path in kept or ()]
+    patient_wallets = [Held(open_wallet(path, passphrase_file)) for path in patient_paths or ()]
+    return patient_wallets + [
+        Held(open_managed_wallet(node, path, passphrase_file), kept=True) for path in managed_paths or ()
+    ]
 
 
 def _run_with_custodians(
@@ -469,13 +526,18 @@ def _run_with_custodians(
     run: Callable[[Session, Sequence[Custodian]], Awaitable[Answer]],
     signer: Wallet | None = None,
 ) -> None:
-    """Run a function with the available custodians and a session of `signer`, or else of the node's institution."""
-    chosen = target(node)
-    wallet = signer or chosen.institution()
+    """Connect to the available custodians, call `run`, and print its answer.
+
+    The session signs as `signer`, or as the node's institution if there is no signer.
+    """
+    node_target = target(node)
+    wallet = signer or node_target.institution()
     targets = custodian_targets(custodian)
 
-    async def connected() -> Answer:
-        async with connect_with_custodians(chosen, targets) as (rpc, genesis, known):
-            return await run(Session(rpc, genesis, wallet, clock_ms=wall_ms, certified=True), known)
+    async def connect_and_run() -> Answer:
+        async with connect_with_custodians(node_target, targets) as (rpc, genesis, connected_custodians):
+            return await run(
+                Session(rpc, genesis, wallet, clock_ms=wall_ms, certified=True), connected_custodians
+            )
 
-    report.answer(asyncio.run(connected()))
+    report.answer(asyncio.run(connect_and_run()))

@@ -45,15 +45,15 @@ def portal(
 
     if node is None and save is None and check is None:
         raise Refused("cli.bad_value", "give a node's folder, or a file with --save or --check")
-    told = {}
+    json_output = {}
     if check is not None:
-        told = {"checked": str(check), "sha256": require_same(check)}
+        json_output = {"checked": str(check), "sha256": require_same(check)}
     if save is not None:
         page = single_file()
         write_new(save, page)
-        told = {"file": str(save), "sha256": hashlib.sha256(page).hexdigest()}
+        json_output = {"file": str(save), "sha256": hashlib.sha256(page).hexdigest()}
     if node is not None:
-        told["address"] = asyncio.run(address(node_config(node)))
+        json_output["address"] = asyncio.run(address(node_config(node)))
     lines = [f"{check} is the page of this version."] if check is not None else []
-    lines += [f"{told['sha256']}  {save}"] if save is not None else []
-    return Answer(told, "\n".join([*lines, *([told["address"]] if node is not None else [])]))
+    lines += [f"{json_output['sha256']}  {save}"] if save is not None else []
+    return Answer(json_output, "\n".join([*lines, *([json_output["address"]] if node is not None else [])]))

@@ -21,7 +21,7 @@ from consilium.ledger import codec
 from consilium.runtime import files
 
 
-def join(app: typer.Typer) -> None:
+def add_to(app: typer.Typer) -> None:
     """Add the key generation commands to a group."""
     app.command(
         "deal",
@@ -53,10 +53,12 @@ async def deal(
     For the first key, every member creates a deal. To change a key's members, a threshold of the old members must
     do so. All members then install the same deals. A deal is not secret.
     """
-    made = await patients.deal(session, [identity_id(one) for one in member], threshold, fresh=fresh)
-    write_new(out, codec.encode(made))
-    value = {"deal": str(out), "passes_on": made.plan.previous is not None}
-    return Answer(value, f"written to {out}: send it to all members")
+    contribution = await patients.deal(
+        session, [identity_id(member_id) for member_id in member], threshold, fresh=fresh
+    )
+    write_new(out, codec.encode(contribution))
+    json_output = {"deal": str(out), "passes_on": contribution.plan.previous is not None}
+    return Answer(json_output, f"written to {out}: send it to all members")
 
 
 @signed(by=lambda node: Signer(node.institution()))
@@ -68,8 +70,16 @@ async def install(
     ] = False,
 ) -> Answer:
     """Install the patient discovery key from these deals on the node. Compare its digest with the other members."""
-    read = [codec.decode(files.read_bounded(one, DEAL_BYTES_MAX), Deal, DEAL_BYTES_MAX) for one in deals]
-    key = await patients.install(session, read, replace=replace)
-    name = key.digest().hex()
-    value = {"key": name, "threshold": key.threshold, "members": [one.hex() for one in key.members]}
-    return Answer(value, f"key {name}: {key.threshold} of {len(key.members)} institutions answer together")
+    decoded_deals = [
+        codec.decode(files.read_bounded(path, DEAL_BYTES_MAX), Deal, DEAL_BYTES_MAX) for path in deals
+    ]
+    key = await patients.install(session, decoded_deals, replace=replace)
+    key_digest = key.digest().hex()
+    json_output = {
+        "key": key_digest,
+        "threshold": key.threshold,
+        "members": [member.hex() for member in key.members],
+    }
+    return Answer(
+        json_output, f"key {key_digest}: {key.threshold} of {len(key.members)} institutions answer together"
+    )

@@ -23,10 +23,12 @@ from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.validation.patient_identifiers import says_who
 
 ROWS_MAX: Final = 20
-"""The most unknown codes and systems that a table shows, most frequent first. JSON output has all of them."""
+"""The maximum number of unknown codes or code systems in a table, which lists the most frequent first. JSON output has
+all of them.
+"""
 
 
-def answer(
+def report_classification(
     report: Report, node: Target, institution: Wallet, journal: IntakeJournal, files: Sequence[ValidatedFile]
 ) -> None:
     """Classify validated files as an import would, and print the result. Nothing is encrypted or submitted."""
@@ -42,30 +44,34 @@ async def survey_of(
     systems = () if config is None else config.intake.record_number_systems
     survey = Survey()
     async with node.connect() as (rpc, genesis):
-        classing = ImportClassifier(Session(rpc, genesis, institution), journal, table_of(config))
-        with report.progress("classifying") as bar:
+        classifier = ImportClassifier(Session(rpc, genesis, institution), journal, table_of(config))
+        with report.progress("classifying") as update_bar:
             for count, file in enumerate(files, 1):
-                patient = await asyncio.to_thread(_patient, file, journal, systems)
-                prepared = await classing.prepare(file.bundle, patient)
-                classing.remember(file.bundle, patient, prepared)
+                patient = await asyncio.to_thread(_patient_key, file, journal, systems)
+                prepared = await classifier.prepare(file.bundle, patient)
+                classifier.remember(file.bundle, patient, prepared)
                 resources = [json.loads(entry.raw) for entry in file.bundle.entries]
-                survey.add(resources, prepared.classified, classing.table)
-                bar(count, len(files))
+                survey.add(resources, prepared.classified, classifier.table)
+                update_bar(count, len(files))
     return survey
 
 
-def _patient(file: ValidatedFile, journal: IntakeJournal, systems: Sequence[str]) -> bytes:
+def _patient_key(file: ValidatedFile, journal: IntakeJournal, systems: Sequence[str]) -> bytes:
     """Return the account that matches the file's medical record number, or a temporary key if there is none yet."""
     entry = file.bundle.patient
     keys = says_who(json.loads(entry.raw), entry.full_url, systems).keys
-    known = {one.identity for key in keys for one in journal.known_by(key)}
-    return known.pop() if len(known) == 1 else (keys[0].encode() if keys else file.sha256)
+    matching_accounts = {match.identity for key in keys for match in journal.known_by(key)}
+    return (
+        matching_accounts.pop()
+        if len(matching_accounts) == 1
+        else (keys[0].encode() if keys else file.sha256)
+    )
 
 
-def value_of(survey: Survey, files: int) -> dict[str, Any]:
+def value_of(survey: Survey, file_count: int) -> dict[str, Any]:
     """Return the classification statistics as JSON."""
     return {
-        "files": files,
+        "files": file_count,
         "records": survey.records,
         "classes": {
             name: {"records": survey.classes[name], "rules": dict(survey.rules[name].most_common())}
@@ -76,8 +82,13 @@ def value_of(survey: Survey, files: int) -> dict[str, Any]:
             {"system": system, "count": count} for system, count in survey.systems.most_common()
         ],
         "unknown_codes": [
-            {"system": one.system, "code": one.code, "has_name": one.named, "count": count}
-            for one, count in survey.codes.most_common()
+            {
+                "system": unknown_code.system,
+                "code": unknown_code.code,
+                "has_name": unknown_code.named,
+                "count": count,
+            }
+            for unknown_code, count in survey.codes.most_common()
         ],
     }
 
@@ -85,7 +96,11 @@ def value_of(survey: Survey, files: int) -> dict[str, Any]:
 def show(survey: Survey, console: Console) -> None:
     """Print the classification statistics as tables."""
     rows = [
-        (name, survey.classes[name], ", ".join(f"{rule} {n}" for rule, n in survey.rules[name].most_common()))
+        (
+            name,
+            survey.classes[name],
+            ", ".join(f"{rule} {count}" for rule, count in survey.rules[name].most_common()),
+        )
         for name in NAMES.values()
         if survey.classes[name]
     ]
@@ -93,12 +108,12 @@ def show(survey: Survey, console: Console) -> None:
         table(f"{survey.records} records; nothing was imported", ("class", "records", "by rule"), rows)
     )
     if survey.systems:
-        found = survey.systems.most_common(ROWS_MAX)
-        console.print(table(f"unknown code systems: {len(survey.systems)}", ("system", "used"), found))
+        system_rows = survey.systems.most_common(ROWS_MAX)
+        console.print(table(f"unknown code systems: {len(survey.systems)}", ("system", "used"), system_rows))
     if survey.codes:
-        codes = [
-            (one.system, one.code, "its name" if one.named else "nothing", count)
-            for one, count in survey.codes.most_common(ROWS_MAX)
+        code_rows = [
+            (unknown_code.system, unknown_code.code, "its name" if unknown_code.named else "nothing", count)
+            for unknown_code, count in survey.codes.most_common(ROWS_MAX)
         ]
         title = f"unknown codes: {len(survey.codes)}"
-        console.print(table(title, ("system", "code", "classified by", "used"), codes))
+        console.print(table(title, ("system", "code", "classified by", "used"), code_rows))

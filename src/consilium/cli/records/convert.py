@@ -61,14 +61,16 @@ def convert(
 
     config = None if node is None else node_config(node)
     strict.use_institution_zone(None if config is None else time_zone_of(config.node.time_zone))
-    if (value := application_files.read_as(file, application)) is not None:
-        write_value(with_notes(value))
+    if (application_result := application_files.read_as(file, application)) is not None:
+        write_value(with_notes(application_result))
         return
-    with import_report.read(report, [file], {}, config, is_preview=True) as read:
-        sys.stdout.buffer.writelines(bundle_json(read))
+    with import_report.read(report, [file], {}, config, is_preview=True) as input_files:
+        sys.stdout.buffer.writelines(bundle_json(input_files))
         sys.stdout.buffer.flush()
-    faulty = [one for one in read.outcomes if import_report.is_faulty(one, [file])]
-    for line in (line for one in faulty for line in import_report.error_lines(one)):
+    faulty_outcomes = [
+        outcome for outcome in input_files.outcomes if import_report.is_faulty(outcome, [file])
+    ]
+    for line in (line for outcome in faulty_outcomes for line in import_report.error_lines(outcome)):
         report.note(line)
-    if faulty:
+    if faulty_outcomes:
         raise typer.Exit(ExitStatus.BAD_INPUT)

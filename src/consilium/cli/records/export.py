@@ -46,9 +46,11 @@ async def create(
     The folder is a BagIt package that only your user account can open. It is not encrypted. Exit status 1 means that
     something was withheld or that a member did not answer; the folder is still written, and lists what it lacks.
     """
-    records = [identifier("a record's id")(one) for one in only] if only else None
-    with report.progress("exporting") as bar:
-        index = await export.create(session, out, naming.current().called, bar, patient=patient, only=records)
+    record_ids = [identifier("a record's id")(id_text) for id_text in only] if only else None
+    with report.progress("exporting") as update_bar:
+        index = await export.create(
+            session, out, naming.current().called, update_bar, patient=patient, only=record_ids
+        )
     return _answer(index, out, f"Open {out / PAGE_FILE} to read it. The folder is not encrypted.")
 
 
@@ -73,7 +75,7 @@ def verify(
 
 
 def summary(index: Index, folder: Path) -> list[str]:
-    """Return the lines that say whose export a folder is, and what it lacks."""
+    """Return lines that name the export's patient and list anything that is missing from the export."""
     lines = [
         f"{folder} has {len(index.records)} records of patient {index.patient}, as of {when(index.as_of_ms)}."
     ]
@@ -84,14 +86,14 @@ def summary(index: Index, folder: Path) -> list[str]:
             "The export is incomplete. It lacks:",
             *map("  {}".format, index.omissions[:OMISSIONS_SHOWN_MAX]),
         ]
-    if (more := len(index.omissions) - OMISSIONS_SHOWN_MAX) > 0:
-        lines.append(f"  {more} more items, which {folder / INDEX_FILE} lists")
+    if (hidden_count := len(index.omissions) - OMISSIONS_SHOWN_MAX) > 0:
+        lines.append(f"  {hidden_count} more items, which {folder / INDEX_FILE} lists")
     return lines
 
 
 def _answer(index: Index, folder: Path, last_line: str) -> Answer:
     """Describe an export. Erased records alone do not fail the command, because no retry can bring them back."""
-    value: dict[str, Any] = {
+    json_output: dict[str, Any] = {
         "folder": str(folder),
         "patient": index.patient,
         "as_of_ms": index.as_of_ms,
@@ -100,8 +102,10 @@ def _answer(index: Index, folder: Path, last_line: str) -> Answer:
         "complete": index.is_complete,
         "omissions": msgspec.to_builtins(index.omissions),
     }
-    lacking = sum(one.code != ERASED for one in index.omissions)
-    if lacking:
-        value["error"] = error_value("export.incomplete", f"{lacking} items are missing from {folder}")
+    missing_count = sum(omission.code != ERASED for omission in index.omissions)
+    if missing_count:
+        json_output["error"] = error_value(
+            "export.incomplete", f"{missing_count} items are missing from {folder}"
+        )
     text = "\n".join([*summary(index, folder), last_line])
-    return Answer(value, text, ExitStatus.REFUSED if lacking else ExitStatus.OK)
+    return Answer(json_output, text, ExitStatus.REFUSED if missing_count else ExitStatus.OK)

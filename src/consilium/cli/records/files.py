@@ -85,23 +85,23 @@ async def send(
     Run the command again to resume an interrupted transfer. A sensitive file is encrypted under all sensitive
     categories, so readers other than the patient need permission for each one.
     """
-    with report.progress("sending") as bar:
-        sent = await files.send(
+    with report.progress("sending") as update_bar:
+        sent_file = await files.send(
             session,
             patient,
             file,
-            progress=bar,
+            progress=update_bar,
             classes=(GENERAL if kind is None else kind,),
             scratch=scratch,
         )
-    value = {
-        "record": sent.record.hex(),
-        "bytes": sent.size,
-        "envelope": sent.envelope.hex(),
-        "transaction": sent.transaction.hex(),
-        "height": sent.height,
+    json_output = {
+        "record": sent_file.record.hex(),
+        "bytes": sent_file.size,
+        "envelope": sent_file.envelope.hex(),
+        "transaction": sent_file.transaction.hex(),
+        "height": sent_file.height,
     }
-    return Answer(value, f"record {sent.record.hex()}: {file}, {sent.size} bytes")
+    return Answer(json_output, f"record {sent_file.record.hex()}: {file}, {sent_file.size} bytes")
 
 
 @app.command(
@@ -138,41 +138,44 @@ async def read_file(
     custodians: Sequence[RpcClient],
     purpose: str,
     record: bytes,
-    out: Path,
-    asked: Asked,
+    out_folder: Path,
+    access_request: Asked,
     decisions: KeptDecisions,
-    asker: Asker,
+    requester: Asker,
     progress: Progress,
 ) -> ReadFile:
     """Stream a record that is too large for memory to a file in the output folder."""
-    target = out / f"{record.hex()}{FILE_SUFFIX}"
-    found = await files.read(
+    output_path = out_folder / f"{record.hex()}{FILE_SUFFIX}"
+    downloaded_file = await files.read(
         session,
         custodians,
         purpose,
         record,
-        target,
+        output_path,
         progress,
-        application=asker.application,
-        automated=asker.automated,
-        asked=asked,
+        application=requester.application,
+        automated=requester.automated,
+        asked=access_request,
         decisions=decisions,
     )
-    if not found.header.fields.media_type.endswith("json"):
-        return found
-    return replace(found, path=await asyncio.to_thread(target.replace, target.with_suffix(JSON_SUFFIX)))
+    if not downloaded_file.header.fields.media_type.endswith("json"):
+        return downloaded_file
+    return replace(
+        downloaded_file,
+        path=await asyncio.to_thread(output_path.replace, output_path.with_suffix(JSON_SUFFIX)),
+    )
 
 
-def file_value(found: ReadFile) -> dict[str, Any]:
+def file_value(downloaded_file: ReadFile) -> dict[str, Any]:
     """Describe a downloaded file as JSON, without its write reason."""
-    fields = found.header.fields
+    fields = downloaded_file.header.fields
     return {
-        "record": found.record.hex(),
-        "file": str(found.path),
-        "bytes": found.size,
-        "sha256": found.sha256,
+        "record": downloaded_file.record.hex(),
+        "file": str(downloaded_file.path),
+        "bytes": downloaded_file.size,
+        "sha256": downloaded_file.sha256,
         "resource_type": fields.resource_type,
         "resource_id": fields.resource_id,
         "full_url": fields.full_url,
-        "notice": found.notice,
+        "notice": downloaded_file.notice,
     }

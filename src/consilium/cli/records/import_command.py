@@ -57,8 +57,8 @@ def import_(
         Path | None,
         option(
             "--patients DIR",
-            "The folder of managed wallets. Missing wallets are created. The node's own folder `patients` stands "
-            "for the wallets in its database.",
+            "The folder of managed wallets. Missing wallets are created. The node's own folder `patients` refers "
+            "to the wallets in its database.",
         ),
     ] = None,
     patient: Annotated[
@@ -147,11 +147,11 @@ def import_(
         raise typer.BadParameter(
             "--confirm-person needs a reason: how do you know that it is the same person?"
         )
-    about_one = confirm_person is not None or patient == NEW_PATIENT
-    if len(files) > 1 and about_one:
-        raise _for_one()
-    named = None if patient in (None, NEW_PATIENT) else identity_id(str(patient))
-    same = _same(same_patient or ())
+    needs_single_patient = confirm_person is not None or patient == NEW_PATIENT
+    if len(files) > 1 and needs_single_patient:
+        raise _single_patient_error()
+    account_id = None if patient in (None, NEW_PATIENT) else identity_id(str(patient))
+    patient_aliases = _parse_same_patient(same_patient or ())
     # The FHIR definitions and classification vocabulary load slowly, so import them only here.
     from consilium.cli.records import import_report, import_review, import_run, merge_assertions
     from consilium.cli.records.import_results import ImportResults
@@ -162,98 +162,118 @@ def import_(
     from consilium.ingest.matching.patient_matching import OperatorChoice
     from consilium.runtime.workers import worker_processes
 
-    is_named = named is not None or patient_wallet is not None
+    is_patient_specified = account_id is not None or patient_wallet is not None
     if (genesis is not None or any(map(is_export, files))) and (
-        genesis is None or len(files) > 1 or same or not (is_named or check)
+        genesis is None or len(files) > 1 or patient_aliases or not (is_patient_specified or check)
     ):
         raise typer.BadParameter(
             "import a patient's export alone, with --genesis and either --patient-wallet or --patient ID"
         )
-    chosen = target(node)
+    node_target = target(node)
     targets = custodian_targets(custodian)
     with ExitStack() as stack:
         workers = stack.enter_context(worker_processes())
-        delivery = stack.enter_context(
-            import_report.read(report, files, same, chosen.config, workers=workers)
+        input_files = stack.enter_context(
+            import_report.read(report, files, patient_aliases, node_target.config, workers=workers)
             if genesis is None
             else import_report.read_export(report, files[0], genesis)
         )
-        parts = import_report.accepted(
-            report, delivery, files, partial=partial, is_named=is_named, is_check=check
+        parts = import_report.accepted_parts(
+            report, input_files, files, partial=partial, is_named=is_patient_specified, is_check=check
         )
-        if about_one and len({id(part.chart) for part in parts}) > 1:
-            raise _for_one()
-        institution = chosen.institution()
-        journal = stack.enter_context(import_run.open_journal(chosen, institution))
+        if needs_single_patient and len({id(part.chart) for part in parts}) > 1:
+            raise _single_patient_error()
+        institution = node_target.institution()
+        journal = stack.enter_context(import_run.open_journal(node_target, institution))
         if check:
             from consilium.cli.records import class_check
 
-            class_check.answer(report, chosen, institution, journal, parts)
+            class_check.report_classification(report, node_target, institution, journal, parts)
             return
         accounts: intake.Accounts | intake.ExternalAccount
         open_accounts = None
         if patient_wallet is not None:
-            accounts, named = import_run.account_at(patient_wallet, passphrase_file)
-        elif patients is None and named is not None:
-            accounts = intake.ExternalAccount(named)
+            accounts, account_id = import_run.account_at(patient_wallet, passphrase_file)
+        elif patients is None and account_id is not None:
+            accounts = intake.ExternalAccount(account_id)
         else:
             folder, passphrase = patients or Path(), optional_passphrase(passphrase_file)
             accounts = import_run.accounts_in(folder, journal, passphrase)
             open_accounts = import_run.accounts_opener(folder, journal, passphrase)
-        word = OperatorChoice(named, new=patient == NEW_PATIENT, reason=(confirm_person or "").strip())
-        recorder = None if wallet_file is None else anybody(chosen, wallet_file, speaks_for, passphrase_file)
+        operator_choice = OperatorChoice(
+            account_id, new=patient == NEW_PATIENT, reason=(confirm_person or "").strip()
+        )
+        recorder = (
+            None if wallet_file is None else anybody(node_target, wallet_file, speaks_for, passphrase_file)
+        )
         # An export's files carry no identifiers by which an erasure would find copies in the review queue.
-        originals = files if genesis is None else []
-        review = import_review.ImportReview(report, journal.database, delivery, originals, same)
+        original_paths = files if genesis is None else []
+        review = import_review.ImportReview(
+            report, journal.database, input_files, original_paths, patient_aliases
+        )
         signer = (
             None if recorder is None else (recorder.wallet, recorder.speaks_for or recorder.wallet.identity)
         )
-        importer = Importer(chosen, institution, journal, accounts, targets, table_of(chosen.config), signer)
-        taken = ImportResults()
+        importer = Importer(
+            node_target, institution, journal, accounts, targets, table_of(node_target.config), signer
+        )
+        import_results = ImportResults()
         run = import_run.ImportRun(
             report,
             importer,
-            taken,
+            import_results,
             again=again,
-            word=word,
+            operator_choice=operator_choice,
             agreed=agreed,
-            left_out=review.leave_out if partial else None,
+            on_skip=review.leave_out if partial else None,
             review=review,
             workers=None if open_accounts is None else (workers, WorkerSetup.of(importer, open_accounts)),
         )
         complete(run.import_files(parts))
-        said = merge_assertions.report_assertions(report, chosen, journal, node, patients, delivery)
-        results = ({**import_run.imported_file_value(one), "shown": one.patient_file} for one in taken)
+        assertions_by_file = merge_assertions.report_assertions(
+            report, node_target, journal, node, patients, input_files
+        )
+        result_values = (
+            {**import_run.imported_file_value(file_result), "shown": file_result.patient_file}
+            for file_result in import_results
+        )
         report.result_list(
             (
-                _finished(one, said, review.held.numbers)
-                for one in import_report.import_results(delivery, results)
+                _complete_result(result_json, assertions_by_file, review.findings.numbers)
+                for result_json in import_report.import_results(input_files, result_values)
             ),
-            lambda console: import_run.show_imported_files(taken, console),
+            lambda console: import_run.show_imported_files(import_results, console),
         )
 
 
-def _finished(
-    value: dict[str, Any], claims: dict[str, list[Any]], held: Mapping[Path, list[int]]
+def _complete_result(
+    result_json: dict[str, Any],
+    assertions_by_file: dict[str, list[Any]],
+    review_items_by_file: Mapping[Path, list[int]],
 ) -> dict[str, Any]:
     """Add a file's merge assertions and review items to its result, and name the patient's own file if there is one."""
-    file = value["file"]
-    shown = value.pop("shown", None) or file
-    return {**value, "file": str(shown), "claims": claims.pop(file, []), "review": held.get(Path(file), [])}
+    file = result_json["file"]
+    display_path = result_json.pop("shown", None) or file
+    return {
+        **result_json,
+        "file": str(display_path),
+        "claims": assertions_by_file.pop(file, []),
+        "review": review_items_by_file.get(Path(file), []),
+    }
 
 
-def _for_one() -> typer.BadParameter:
+def _single_patient_error() -> typer.BadParameter:
     return typer.BadParameter(
         "--confirm-person and --patient new apply to one file about one patient: import that file separately"
     )
 
 
-def _same(given: list[str] | tuple[str, ...]) -> dict[str, str]:
+def _parse_same_patient(arguments: list[str] | tuple[str, ...]) -> dict[str, str]:
     """Parse `--same-patient` values into a mapping between Patient references."""
-    found = {}
-    for one in given:
-        old, _, new = one.partition("=")
-        if not old or not new:
-            raise typer.BadParameter(f"--same-patient takes OLD=ID, as in 2=12, not {one!r}")
-        found[f"Patient/{old.removeprefix('Patient/')}"] = f"Patient/{new.removeprefix('Patient/')}"
-    return found
+    aliases = {}
+    for argument in arguments:
+        old_id, _, new_id = argument.partition("=")
+        if not old_id or not new_id:
+            raise typer.BadParameter(f"--same-patient takes OLD=ID, as in 2=12, not {argument!r}")
+        aliases[f"Patient/{old_id.removeprefix('Patient/')}"] = f"Patient/{new_id.removeprefix('Patient/')}"
+    return aliases

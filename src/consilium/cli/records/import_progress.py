@@ -15,24 +15,26 @@ LINE_EVERY_S: Final = 10.0
 
 @contextmanager
 def progress(report: Report, stage: str, unit: str, total: int) -> Iterator[Callable[[int], None]]:
-    """Yield a function to call with the number of further units that are done.
+    """Yield a function that the caller calls with the number of units completed since its last call.
 
     A terminal shows a bar. Any other standard error gets a line every LINE_EVERY_S, also with `--json`.
     """
-    begun_s = shown_s = monotonic_s()
-    done = 0
+    start_s = last_line_s = monotonic_s()
+    done_count = 0
 
-    def advance(more: int) -> None:
-        nonlocal done, shown_s
-        done += more
-        bar(done, total)
-        if done and (now_s := monotonic_s()) - shown_s >= LINE_EVERY_S and not report.errors.is_terminal:
-            shown_s, elapsed_s = now_s, now_s - begun_s
-            left = timedelta(seconds=round(max(total - done, 0) * elapsed_s / done))
-            line = (
-                f"{stage}: {done:,} of {total:,} {unit}, {done / elapsed_s:,.0f} a second, about {left} left"
-            )
+    def advance(increment: int) -> None:
+        nonlocal done_count, last_line_s
+        done_count += increment
+        update_bar(done_count, total)
+        if (
+            done_count
+            and (now_s := monotonic_s()) - last_line_s >= LINE_EVERY_S
+            and not report.errors.is_terminal
+        ):
+            last_line_s, elapsed_s = now_s, now_s - start_s
+            remaining_time = timedelta(seconds=round(max(total - done_count, 0) * elapsed_s / done_count))
+            line = f"{stage}: {done_count:,} of {total:,} {unit}, {done_count / elapsed_s:,.0f} a second, about {remaining_time} left"
             report.errors.print(line, markup=False)
 
-    with report.progress(stage) as bar:
+    with report.progress(stage) as update_bar:
         yield advance

@@ -30,7 +30,7 @@ from consilium.node.membership.genesis import ceremony
 from consilium.runtime.workers import Workers
 
 SHOWN_MAX: Final = 20
-"""The most errors or kinds of warning that are printed per file. JSON output lists more."""
+"""The maximum number of errors or kinds of warning that are printed per file. JSON output lists more."""
 NO_CHART: Final = frozenset({"bundle.empty", "bundle.not_bundle", "bundle.not_fhir"})
 """The error codes which mean that a file in a folder is not patient data."""
 
@@ -39,19 +39,19 @@ NO_CHART: Final = frozenset({"bundle.empty", "bundle.not_bundle", "bundle.not_fh
 def read(
     report: Report,
     paths: Sequence[Path],
-    same: Mapping[str, str],
+    patient_aliases: Mapping[str, str],
     config: Config | None,
     *,
     is_preview: bool = False,
     workers: Workers | None = None,
 ) -> Iterator[InputFiles]:
     """Read and validate all files. The parsed data is available until the block ends."""
-    reader = Reader(same, SenderProfiles.of(config), is_preview=is_preview, workers=workers)
+    reader = Reader(patient_aliases, SenderProfiles.of(config), is_preview=is_preview, workers=workers)
     try:
         files = list(files_in(paths))
         with progress(report, "checking", "files", len(files)) as advance:
-            delivery = reader.read(files, lambda path: advance(1))
-        yield delivery
+            input_files = reader.read(files, lambda path: advance(1))
+        yield input_files
     finally:
         reader.close()
 
@@ -61,27 +61,34 @@ def read_export(report: Report, folder: Path, genesis: Path) -> Iterator[InputFi
     """Verify a patient's export and read its records, which are available until the block ends."""
     index = export_verification.verify(folder, ceremony.read_genesis(genesis))
     report.note(export.summary(index, folder)[0])
-    if not any(one.status in ("current", "unconfirmed") for one in index.records):
+    if not any(record.status in ("current", "unconfirmed") for record in index.records):
         raise Refused("bundle.empty", f"{folder} has no record to import")
-    with closing(Spool()) as spool, open_package(folder) as files:
-        found = patient_export.read_export(folder, files, index, spool)
+    with closing(Spool()) as spool, open_package(folder) as package_files:
+        input_files = patient_export.read_export(folder, package_files, index, spool)
         # A file's list of warnings is bounded, so those about the whole export come first.
-        first, remarks, lost = found.outcomes[0], Problems(), patient_export.lost_restrictions(files)
-        remarks.add(
-            *([] if lost is None else [lost]),
-            *patient_export.not_imported(files, index),
-            *(Problem("export.incomplete", "", f"the export lacks {one}") for one in index.omissions),
+        first_outcome, warnings, lost_restrictions = (
+            input_files.outcomes[0],
+            Problems(),
+            patient_export.lost_restrictions(package_files),
         )
-        remarks.join(first.remarks)
-        first.remarks = remarks
-        yield found
-    if lost is not None:
-        report.note(f"WARNING: {lost.reason}")
+        warnings.add(
+            *([] if lost_restrictions is None else [lost_restrictions]),
+            *patient_export.not_imported(package_files, index),
+            *(
+                Problem("export.incomplete", "", f"the export lacks {omission}")
+                for omission in index.omissions
+            ),
+        )
+        warnings.join(first_outcome.remarks)
+        first_outcome.remarks = warnings
+        yield input_files
+    if lost_restrictions is not None:
+        report.note(f"WARNING: {lost_restrictions.reason}")
 
 
-def accepted(
+def accepted_parts(
     report: Report,
-    delivery: InputFiles,
+    input_files: InputFiles,
     paths: Sequence[Path],
     *,
     partial: bool,
@@ -94,169 +101,186 @@ def accepted(
         Refused: `bundle.*` if there are errors and `partial` is false, or if nothing is left to import.
     """
     if is_named and not is_check:
-        _require_one_patient(delivery)
-    parts = _whose(delivery, is_named=is_named or is_check)
-    named = frozenset(paths)
-    faulty = [one for one in delivery.outcomes if is_faulty(one, named)]
-    if (faulty and not partial) or not parts:
-        told = faulty if parts else delivery.outcomes
-        report.stands({"files": [outcome_value(one) for one in told]}, partial_(_show, told))
-        raise _refusal(faulty or told, nothing_left=not parts)
-    for one in delivery.outcomes:
-        if one.left_out or one.nobodys or one.refusal is not None:
-            for line in error_lines(one):
+        _require_one_patient(input_files)
+    parts = _parts_with_patient(input_files, is_named=is_named or is_check)
+    explicit_paths = frozenset(paths)
+    faulty_outcomes = [outcome for outcome in input_files.outcomes if is_faulty(outcome, explicit_paths)]
+    if (faulty_outcomes and not partial) or not parts:
+        reported_outcomes = faulty_outcomes if parts else input_files.outcomes
+        report.stands(
+            {"files": [outcome_value(outcome) for outcome in reported_outcomes]},
+            partial_(_print_errors, reported_outcomes),
+        )
+        raise _refusal(faulty_outcomes or reported_outcomes, nothing_left=not parts)
+    for outcome in input_files.outcomes:
+        if outcome.left_out or outcome.nobodys or outcome.refusal is not None:
+            for line in error_lines(outcome):
                 report.note(line)
-        for line in _warning_lines(one):
+        for line in _warning_lines(outcome):
             report.note(line)
     return parts
 
 
-def leave_out(report: Report, delivery: InputFiles, part: Part, refusal: Refused) -> None:
+def leave_out(report: Report, input_files: InputFiles, part: Part, refusal: Refused) -> None:
     """Record and report that a previously accepted part is skipped."""
-    outcome = delivery.outcome_of(part.path)
+    outcome = input_files.outcome_of(part.path)
     outcome.records -= len(part.places)
     outcome.left_out.add(Problem(refusal.code, "", refusal.words))
     report.note(f"{part.path}: left out: {refusal.words}")
 
 
-def import_results(delivery: InputFiles, taken: Iterable[dict[str, Any]]) -> Iterator[dict[str, Any]]:
+def import_results(
+    input_files: InputFiles, file_results: Iterable[dict[str, Any]]
+) -> Iterator[dict[str, Any]]:
     """Yield the import results as JSON, followed by the files from which nothing was imported.
 
     A file's warnings and skipped items are attached to its first result.
     """
-    outcomes = {str(one.path): one for one in delivery.outcomes}
-    for one in taken:
-        outcome = outcomes.pop(one["file"], None)
+    outcomes_by_path = {str(outcome.path): outcome for outcome in input_files.outcomes}
+    for file_result in file_results:
+        outcome = outcomes_by_path.pop(file_result["file"], None)
         problems = (Problems(), Problems()) if outcome is None else (outcome.remarks, outcome.left_out)
-        yield {**one, "warnings": _problems(problems[0]), "left_out": _problems(problems[1])}
-    yield from (outcome_value(one) for one in delivery.outcomes if str(one.path) in outcomes)
+        yield {
+            **file_result,
+            "warnings": _problems_json(problems[0]),
+            "left_out": _problems_json(problems[1]),
+        }
+    yield from (
+        outcome_value(outcome) for outcome in input_files.outcomes if str(outcome.path) in outcomes_by_path
+    )
 
 
-def outcome_value(one: Outcome) -> dict[str, Any]:
+def outcome_value(outcome: Outcome) -> dict[str, Any]:
     """Return one file's validation outcome as JSON."""
-    refusal = one.refusal
+    refusal = outcome.refusal
     return {
-        "file": str(one.path),
-        "form": one.form,
-        "accepted": one.records,
+        "file": str(outcome.path),
+        "form": outcome.form,
+        "accepted": outcome.records,
         "refused": None if refusal is None else {"code": refusal.code, "detail": refusal.words},
-        "left_out": _problems(one.left_out),
-        "left_out_count": one.left_out.count,
-        "warnings": _problems(one.remarks),
-        "warning_count": one.remarks.count,
-        "about_nobody": dict(one.nobodys),
+        "left_out": _problems_json(outcome.left_out),
+        "left_out_count": outcome.left_out.count,
+        "warnings": _problems_json(outcome.remarks),
+        "warning_count": outcome.remarks.count,
+        "about_nobody": dict(outcome.nobodys),
     }
 
 
-def _problems(problems: Problems) -> list[dict[str, Any]]:
+def _problems_json(problems: Problems) -> list[dict[str, Any]]:
     return [
         {
-            "code": one.code,
-            "place": one.place,
-            "full_url": one.full_url,
-            "path": one.path,
-            "reason": one.reason,
+            "code": problem.code,
+            "place": problem.place,
+            "full_url": problem.full_url,
+            "path": problem.path,
+            "reason": problem.reason,
         }
-        for one in problems.listed
+        for problem in problems.listed
     ]
 
 
-def _require_one_patient(delivery: InputFiles) -> None:
+def _require_one_patient(input_files: InputFiles) -> None:
     """Check that no file covers more than one patient, because the user specified a single patient."""
-    charts: dict[Path, set[int]] = {}
-    for part in delivery.parts:
-        charts.setdefault(part.path, set()).add(id(part.chart))
-    for path, found in charts.items():
-        if len(found) > 1:
-            way = (
+    charts_by_path: dict[Path, set[int]] = {}
+    for part in input_files.parts:
+        charts_by_path.setdefault(part.path, set()).add(id(part.chart))
+    for path, chart_ids in charts_by_path.items():
+        if len(chart_ids) > 1:
+            advice = (
                 "leave --patient and --patient-wallet out, and use --patients DIR to give each their own "
                 "account"
             )
-            raise Refused("bundle.several_patients", f"{path} is about {len(found)} patients: {way}")
+            raise Refused("bundle.several_patients", f"{path} is about {len(chart_ids)} patients: {advice}")
 
 
-def _whose(delivery: InputFiles, *, is_named: bool) -> list[Part]:
+def _parts_with_patient(input_files: InputFiles, *, is_named: bool) -> list[Part]:
     """Return the parts whose patient is specified or can be identified from their content."""
     parts = []
-    for part in delivery.parts:
+    for part in input_files.parts:
         if is_named or part.chart.says_who:
             parts.append(part)
             continue
-        outcome = delivery.outcome_of(part.path)
-        told = (
+        outcome = input_files.outcome_of(part.path)
+        reason = (
             f"{outcome.form or 'records'} without a patient: specify one with --patient ID or "
             "--patient-wallet FILE"
         )
-        outcome.left_out.add(Problem("bundle.no_patient", "", told))
+        outcome.left_out.add(Problem("bundle.no_patient", "", reason))
         outcome.records -= len(part.places)
     return parts
 
 
-def is_faulty(one: Outcome, paths: Collection[Path]) -> bool:
+def is_faulty(outcome: Outcome, paths: Collection[Path]) -> bool:
     """Return whether a file has errors that need `--partial`. A non-patient file found in a folder is not an error."""
-    if one.refusal is not None:
-        return one.path in paths or one.refusal.code not in NO_CHART
-    return bool(one.left_out)
+    if outcome.refusal is not None:
+        return outcome.path in paths or outcome.refusal.code not in NO_CHART
+    return bool(outcome.left_out)
 
 
-def _refusal(told: Sequence[Outcome], *, nothing_left: bool) -> Refused:
+def _refusal(outcomes: Sequence[Outcome], *, nothing_left: bool) -> Refused:
     """Build one error with the first problem's code and as many of the messages as fit."""
-    first = told[0]
-    if first.refusal is not None:
-        code = first.refusal.code
-    elif first.left_out:
-        code = first.left_out.listed[0].code
+    first_outcome = outcomes[0]
+    if first_outcome.refusal is not None:
+        code = first_outcome.refusal.code
+    elif first_outcome.left_out:
+        code = first_outcome.left_out.listed[0].code
     else:
         code = "bundle.no_patient"
-    words = []
-    for one in told:
-        if one.refusal is not None:
-            named = one.refusal.words
-            words.append(named if str(one.path) in named else f"{one.path}: {named}")
-        elif one.left_out:
-            words.append(f"{one.path}: {'; '.join(map(str, one.left_out.listed[:SHOWN_MAX]))}")
+    messages = []
+    for outcome in outcomes:
+        if outcome.refusal is not None:
+            error_text = outcome.refusal.words
+            messages.append(
+                error_text if str(outcome.path) in error_text else f"{outcome.path}: {error_text}"
+            )
+        elif outcome.left_out:
+            messages.append(f"{outcome.path}: {'; '.join(map(str, outcome.left_out.listed[:SHOWN_MAX]))}")
         else:
-            words.append(f"{one.path}: no record in it is about a patient")
-    way = "" if nothing_left else " Nothing was imported; use --partial to import the rest."
-    return Refused(code, _fitting(words, 1_900 - len(way)) + way)
+            messages.append(f"{outcome.path}: no record in it is about a patient")
+    advice = "" if nothing_left else " Nothing was imported; use --partial to import the rest."
+    return Refused(code, _join_truncated(messages, 1_900 - len(advice)) + advice)
 
 
-def _fitting(words: Sequence[str], chars: int) -> str:
+def _join_truncated(messages: Sequence[str], chars_max: int) -> str:
     text = ""
-    for position, word in enumerate(words):
-        if len(text) + len(word) > chars:
-            cut = f"{text}{word[: max(chars - len(text), 0)]}…"
-            left = len(words) - position - 1
-            return f"{cut} And {left} more files have similar problems." if left else cut
-        text += f"{word}{'' if word.endswith('.') else '.'} "
+    for position, message in enumerate(messages):
+        if len(text) + len(message) > chars_max:
+            truncated_text = f"{text}{message[: max(chars_max - len(text), 0)]}…"
+            remaining_count = len(messages) - position - 1
+            return (
+                f"{truncated_text} And {remaining_count} more files have similar problems."
+                if remaining_count
+                else truncated_text
+            )
+        text += f"{message}{'' if message.endswith('.') else '.'} "
     return text.rstrip()
 
 
-def _show(outcomes: Sequence[Outcome], console: Console) -> None:
-    for one in outcomes:
-        for line in error_lines(one):
+def _print_errors(outcomes: Sequence[Outcome], console: Console) -> None:
+    for outcome in outcomes:
+        for line in error_lines(outcome):
             say(console, line)
 
 
-def error_lines(one: Outcome) -> Iterator[str]:
+def error_lines(outcome: Outcome) -> Iterator[str]:
     """Yield one line for each item that was skipped in a file."""
-    if one.refusal is not None:
-        yield f"{one.path}: left out: {one.refusal.words}"
+    if outcome.refusal is not None:
+        yield f"{outcome.path}: left out: {outcome.refusal.words}"
         return
-    for problem in one.left_out.listed[:SHOWN_MAX]:
-        yield f"{one.path}: left out: {problem}"
-    if one.left_out.count > SHOWN_MAX:
-        yield f"{one.path}: {one.left_out.count - SHOWN_MAX} more errors; --json lists more"
-    if one.nobodys:
-        kinds = ", ".join(f"{count} {kind}" for kind, count in sorted(one.nobodys.items()))
-        yield f"{one.path}: skipped, about no patient: {kinds}"
+    for problem in outcome.left_out.listed[:SHOWN_MAX]:
+        yield f"{outcome.path}: left out: {problem}"
+    if outcome.left_out.count > SHOWN_MAX:
+        yield f"{outcome.path}: {outcome.left_out.count - SHOWN_MAX} more errors; --json lists more"
+    if outcome.nobodys:
+        kinds = ", ".join(f"{count} {kind}" for kind, count in sorted(outcome.nobodys.items()))
+        yield f"{outcome.path}: skipped resources that refer to no patient: {kinds}"
 
 
-def _warning_lines(one: Outcome) -> Iterator[str]:
+def _warning_lines(outcome: Outcome) -> Iterator[str]:
     """Yield one line for each kind of warning in a file, with its first location."""
-    kinds: dict[tuple[str, str], list[Problem]] = {}
-    for problem in one.remarks.listed:
-        kinds.setdefault((problem.path, problem.reason), []).append(problem)
-    for alike in list(kinds.values())[:SHOWN_MAX]:
-        more = f" ({len(alike)} times)" if len(alike) > 1 else ""
-        yield f"{one.path}: imported with a warning: {alike[0]}{more}"
+    warnings_by_kind: dict[tuple[str, str], list[Problem]] = {}
+    for problem in outcome.remarks.listed:
+        warnings_by_kind.setdefault((problem.path, problem.reason), []).append(problem)
+    for similar_warnings in list(warnings_by_kind.values())[:SHOWN_MAX]:
+        count_suffix = f" ({len(similar_warnings)} times)" if len(similar_warnings) > 1 else ""
+        yield f"{outcome.path}: imported with a warning: {similar_warnings[0]}{count_suffix}"

@@ -14,9 +14,10 @@ IN_MEMORY_BYTES_MAX: Final = 1024**2
 
 
 class ImportResults:
-    """The results of the imported files, which are iterated in the order of the input.
+    """The results of the imported files. Iteration yields them in the order of the input.
 
-    The file lasts as long as this object, because a failed command prints the results after it has ended.
+    The temporary file stays open as long as this object exists, because a failed command prints the results after its
+    own clean-up.
     """
 
     def __init__(self) -> None:

@@ -1,6 +1,6 @@
-"""Put what `records import` accepts and does not record into the review queue.
+"""Add content that `records import` accepts but cannot record in a chart to the review queue.
 
-A rejected import has accepted nothing, so it holds nothing.
+If the whole import is rejected, nothing is added to the queue.
 """
 
 from __future__ import annotations
@@ -21,37 +21,43 @@ from consilium.ledger.errors import Refused
 
 
 class ImportReview:
-    """Collects one import's problems. Create it before any patient is matched. It blocks on the database."""
+    """Collects the problems of one import for the review queue.
+
+    Create it before any patient is matched. Its methods make blocking database calls.
+    """
 
     def __init__(
         self,
         report: Report,
         database: Database,
-        delivery: InputFiles,
+        input_files: InputFiles,
         paths: Sequence[Path],
-        same: Mapping[str, str],
+        patient_aliases: Mapping[str, str],
     ) -> None:
-        self.held = ImportFindings(ReviewQueue(database), delivery, paths, same)
+        self.findings = ImportFindings(ReviewQueue(database), input_files, paths, patient_aliases)
         self._report = report
-        self._delivery = delivery
+        self._input_files = input_files
         self._conflicts: list[tuple[Part, Refused]] = []
-        # These copies keep the problems of reading apart from the parts that are left out later.
+        # These copies hold only the errors from reading the files, without parts that are skipped later.
         self._outcomes = [
-            replace(one, left_out=_copy(one.left_out))
-            for one in delivery.outcomes
-            if one.refusal is None or import_report.is_faulty(one, paths)
+            replace(outcome, left_out=_copy(outcome.left_out))
+            for outcome in input_files.outcomes
+            if outcome.refusal is None or import_report.is_faulty(outcome, paths)
         ]
 
     def leave_out(self, part: Part, refusal: Refused) -> None:
         """Report a part that is skipped, and note it for review unless it was imported before."""
-        import_report.leave_out(self._report, self._delivery, part, refusal)
+        import_report.leave_out(self._report, self._input_files, part, refusal)
         if kind_of(refusal.code) == IDENTITY_CONFLICT:
             self._conflicts.append((part, refusal))
 
     def hold(self) -> None:
-        """Hold the problems, and tell the user. Raises Refused `review.full` or `database.*`."""
-        self.held.hold(self._outcomes, self._conflicts)
-        for path, numbers in self.held.numbers.items():
+        """Add the problems to the review queue, and tell the user the item numbers.
+
+        Raises `Refused` (`review.full`, `database.*`).
+        """
+        self.findings.hold(self._outcomes, self._conflicts)
+        for path, numbers in self.findings.numbers.items():
             self._report.note(f"{path}: items in the review queue: {', '.join(map(str, numbers))}.")
 
 

@@ -58,10 +58,10 @@ UNCLEAR_MAX: Final = 20
 FAILURE_CHARS_MAX: Final = 1_800
 TABLE_ROWS_MAX: Final = 1_000
 WORKER_RESOURCES_MIN: Final = 6_000
-"""The amount of work, in resources, from which worker processes repay their start."""
+"""The smallest import, in resources, for which worker processes are worth their start-up time."""
 PATIENT_RESOURCES: Final = 50
-"""A patient costs about as much as this number of resources."""
-_BEFORE: Final = "records.imported_before"
+"""Setting up one patient takes about as long as importing this many resources."""
+_IMPORTED_BEFORE: Final = "records.imported_before"
 
 
 @contextmanager
@@ -78,8 +78,10 @@ def accounts_in(folder: Path, journal: IntakeJournal, passphrase: str | None) ->
     database = journal.database
     if database.config is not None and wallet_folder.is_folder_of(database.config, folder):
         return ManagedAccounts.open(ManagedWallets(database), folder, passphrase)
-    if (other := wallet_folder.institution_of(folder)) is not None:
-        return ManagedAccounts.open(open_managed_wallets(other, inputs.passphrase), folder, passphrase)
+    if (other_institution := wallet_folder.institution_of(folder)) is not None:
+        return ManagedAccounts.open(
+            open_managed_wallets(other_institution, inputs.passphrase), folder, passphrase
+        )
     if passphrase is not None and not any(folder.glob("*.wallet")):
         warn_if_common(passphrase, f"wallets in {folder}")
     return FolderAccounts.open(folder, passphrase)
@@ -88,19 +90,22 @@ def accounts_in(folder: Path, journal: IntakeJournal, passphrase: str | None) ->
 def accounts_opener(
     folder: Path, journal: IntakeJournal, passphrase: str | None
 ) -> Callable[[IntakeJournal], Accounts] | None:
-    """Return a picklable function that repeats `accounts_in`, or None if that may ask for a passphrase."""
+    """Return a picklable function with which a worker process can call `accounts_in`.
+
+    Returns None if opening the accounts may prompt for a passphrase, which a worker cannot do.
+    """
     config = journal.database.config
-    is_own = config is not None and wallet_folder.is_folder_of(config, folder)
-    if not is_own and wallet_folder.institution_of(folder) is not None:
+    is_own_folder = config is not None and wallet_folder.is_folder_of(config, folder)
+    if not is_own_folder and wallet_folder.institution_of(folder) is not None:
         return None
     return partial(accounts_in, folder, passphrase=passphrase)
 
 
 def account_at(path: Path, passphrase_file: Path | None) -> tuple[Accounts, bytes]:
-    """Return the wallet that `--patient-wallet` names, which may be a managed one, and its account."""
+    """Open the wallet that `--patient-wallet` names, and return it with its account id. It may be a managed wallet."""
     if (config := managing_institution(path)) is None:
-        own = SingleAccount(path, inputs.passphrase(passphrase_file, str(path)))
-        return own, own.identity
+        single_account = SingleAccount(path, inputs.passphrase(passphrase_file, str(path)))
+        return single_account, single_account.identity
     store = open_managed_wallets(config, inputs.passphrase)
     identity = find_managed_wallet(store, path).identity
     return ManagedAccounts(
@@ -112,10 +117,10 @@ class ImportRun:
     """One run of `records import`.
 
     Args:
-        taken: Receives the result of each imported file.
-        agreed: Who agreed to registering the files' national identifiers.
-        left_out: Receives each part that must be skipped, in which case the rest is imported.
-        review: Holds what is not recorded, before anything is.
+        results: Receives the result of each imported file.
+        agreed: The party who agreed to registering the files' national identifiers.
+        on_skip: Called for each part that must be skipped. If it is given, the other parts are still imported.
+        review: Adds content that will not be recorded to the review queue, before the import begins.
         workers: The processes for a large import, and their setup.
     """
 
@@ -123,18 +128,18 @@ class ImportRun:
         self,
         report: Report,
         importer: Importer,
-        taken: ImportResults,
+        results: ImportResults,
         *,
         again: bool = False,
-        word: OperatorChoice | None = None,
+        operator_choice: OperatorChoice | None = None,
         agreed: AgreeingParty | None = None,
-        left_out: Callable[[Part, Refused], None] | None = None,
+        on_skip: Callable[[Part, Refused], None] | None = None,
         review: ImportReview | None = None,
         workers: tuple[Workers, WorkerSetup] | None = None,
     ) -> None:
-        self._report, self._importer, self._taken = report, importer, taken
-        self._again, self._word, self._agreed = again, word, agreed
-        self._left_out, self._review, self._workers = left_out, review, workers
+        self._report, self._importer, self._results = report, importer, results
+        self._again, self._operator_choice, self._agreed = again, operator_choice, agreed
+        self._on_skip, self._review, self._workers = on_skip, review, workers
         self._parts: Sequence[Part] = ()
         self._failed: dict[int, Refused] = {}
         self._deferred: list[bulk.PatientFiles] = []
@@ -147,23 +152,25 @@ class ImportRun:
             Refused: With the names of the files that failed, and the number of files that were imported.
         """
         self._parts = parts
-        async with self._importer.connect(self._word) as connection:
+        async with self._importer.connect(self._operator_choice) as connection:
             session = connection.session
             await self._require_employer(session)
-            planned = await self._plan(connection.intake(False))
-            patients = bulk.by_patient(planned)
+            planned_files = await self._plan(connection.intake(False))
+            patients = bulk.by_patient(planned_files)
             await self._require_quota(session, patients)
             if self._review is not None:
                 await asyncio.to_thread(self._review.hold)
             try:
-                with progress(self._report, "importing", "resources", _resources(patients)) as advance:
+                with progress(self._report, "importing", "resources", _count_resources(patients)) as advance:
                     await self._import_all(connection, patients, advance)
                 if self._failed:
-                    raise self._failure(len(planned))
+                    raise self._failure(len(planned_files))
             except BaseException:
-                if self._taken:
-                    value = map(imported_file_value, self._taken)
-                    self._report.stands({"imported": value}, partial(show_imported_files, self._taken))
+                if self._results:
+                    result_values = map(imported_file_value, self._results)
+                    self._report.stands(
+                        {"imported": result_values}, partial(show_imported_files, self._results)
+                    )
                 raise
 
     async def _require_employer(self, session: Session) -> None:
@@ -187,42 +194,44 @@ class ImportRun:
         Raises:
             Refused: `records.imported_before` if all of them were already imported.
         """
-        unclear: list[Refused] = []
-        before: list[Refused] = []
-        planned = []
+        unclear_matches: list[Refused] = []
+        already_imported: list[Refused] = []
+        planned_files = []
         with progress(self._report, "matching", "files", len(self._parts)) as advance:
             for position, file in enumerate(self._parts):
                 try:
-                    await intake.require_importable(file, again=self._again)
+                    await intake.require_importable(file, include_duplicates=self._again)
                     owner, bundle = intake.matcher.owner(file), file.bundle
-                    planned.append(
+                    planned_files.append(
                         bulk.PlannedFile(position, file, owner, len(bundle.entries), bundle.raw_bytes)
                     )
                 except Refused as refusal:
-                    if refusal.code not in (*PERSON_CODES, _BEFORE):
-                        raise _named(file, refusal) from None
-                    if self._left_out is not None:
-                        self._left_out(file, refusal)
+                    if refusal.code not in (*PERSON_CODES, _IMPORTED_BEFORE):
+                        raise _with_file_name(file, refusal) from None
+                    if self._on_skip is not None:
+                        self._on_skip(file, refusal)
                     else:
-                        (before if refusal.code == _BEFORE else unclear).append(_named(file, refusal))
+                        (already_imported if refusal.code == _IMPORTED_BEFORE else unclear_matches).append(
+                            _with_file_name(file, refusal)
+                        )
                 finally:
                     file.release()
                 advance(1)
-        if unclear:
-            raise Refused(unclear[0].code, f"{_together(unclear)} Nothing was imported.")
-        if before and not planned:
-            raise Refused(_BEFORE, _together(before))
-        if before:
-            self._report.note(f"Imported before, and skipped: {_together(before)}")
-        return planned
+        if unclear_matches:
+            raise Refused(unclear_matches[0].code, f"{_join_details(unclear_matches)} Nothing was imported.")
+        if already_imported and not planned_files:
+            raise Refused(_IMPORTED_BEFORE, _join_details(already_imported))
+        if already_imported:
+            self._report.note(f"Imported before, and skipped: {_join_details(already_imported)}")
+        return planned_files
 
     async def _require_quota(self, session: Session, patients: Sequence[bulk.PatientFiles]) -> None:
         """Refuse an import whose new patients exceed the quota, and warn about one that may exceed it."""
-        need = await load_quota.estimate(session, patients)
-        if need.certain > need.available and self._left_out is None:
-            raise Refused("quota.member_full", f"{need.advice()}. Nothing was imported.")
-        if need.needed > need.available:
-            self._report.note(f"WARNING: {need.advice()}.")
+        estimate = await load_quota.estimate(session, patients)
+        if estimate.certain > estimate.available and self._on_skip is None:
+            raise Refused("quota.member_full", f"{estimate.advice()}. Nothing was imported.")
+        if estimate.needed > estimate.available:
+            self._report.note(f"WARNING: {estimate.advice()}.")
 
     async def _import_all(
         self,
@@ -232,20 +241,27 @@ class ImportRun:
     ) -> None:
         session, lockstep, intake = connection
         groups = list(bulk.groups_of(patients))
-        portable = [group for group in groups if bulk.fits(group)]
-        work = sum(_resources(group) + PATIENT_RESOURCES * len(group) for group in portable)
-        if self._workers is not None and len(portable) > 1 and work >= WORKER_RESOURCES_MIN:
-            await self._import_in_workers(session, portable, advance, *self._workers)
+        worker_groups = [group for group in groups if bulk.fits(group)]
+        estimated_work = sum(
+            _count_resources(group) + PATIENT_RESOURCES * len(group) for group in worker_groups
+        )
+        if self._workers is not None and len(worker_groups) > 1 and estimated_work >= WORKER_RESOURCES_MIN:
+            await self._import_in_workers(session, worker_groups, advance, *self._workers)
             groups = [group for group in groups if not bulk.fits(group)]
         while (groups or self._deferred) and not self._is_stopped:
             group = groups.pop(0) if groups else [self._deferred.pop(0)]
-            result = bulk.GroupResult()
+            group_result = bulk.GroupResult()
             try:
                 await bulk.import_group(
-                    intake(len(group) > 1), lockstep, group, result, again=self._again, advance=advance
+                    intake(len(group) > 1),
+                    lockstep,
+                    group,
+                    group_result,
+                    include_duplicates=self._again,
+                    advance=advance,
                 )
             finally:
-                await self._finish(session, group, result)
+                await self._record_results(session, group, group_result)
 
     async def _import_in_workers(
         self,
@@ -255,132 +271,147 @@ class ImportRun:
         workers: Workers,
         setup: WorkerSetup,
     ) -> None:
-        waiting, loop = deque(groups), asyncio.get_running_loop()
+        pending_groups, loop = deque(groups), asyncio.get_running_loop()
 
         async def feed() -> None:
-            while waiting and not self._is_stopped:
-                group = waiting.popleft()
+            while pending_groups and not self._is_stopped:
+                group = pending_groups.popleft()
                 try:
-                    result = await loop.run_in_executor(
+                    group_result = await loop.run_in_executor(
                         workers.executor, import_in_worker, setup, detached(group), self._again
                     )
                 except BrokenExecutor:
-                    told = "a worker process has died, perhaps for lack of memory"
-                    result = bulk.GroupResult(failed={group[0][0].position: ("cli.internal", told)})
+                    message = "a worker process has died, perhaps for lack of memory"
+                    group_result = bulk.GroupResult(failed={group[0][0].position: ("cli.internal", message)})
                 advance(
-                    sum(one.resources for files in group for one in files if one.position in result.imported)
+                    sum(
+                        planned_file.resources
+                        for files in group
+                        for planned_file in files
+                        if planned_file.position in group_result.imported
+                    )
                 )
-                await self._finish(session, group, result)
+                await self._record_results(session, group, group_result)
 
         async def feed_all() -> None:
             async with asyncio.TaskGroup() as tasks:
                 for _ in range(workers.size):
                     tasks.create_task(feed())
 
-        feeding = asyncio.create_task(feed_all())
+        feed_task = asyncio.create_task(feed_all())
         try:
-            await asyncio.shield(feeding)
+            await asyncio.shield(feed_task)
         except asyncio.CancelledError:
             # The workers ignore Ctrl-C, so their patients must still be reported and registered.
             self._is_stopped = True
             self._report.note("Finishing the groups in progress.")
-            await feeding
+            await feed_task
             raise
 
-    async def _finish(self, session: Session, group: bulk.Group, result: bulk.GroupResult) -> None:
+    async def _record_results(
+        self, session: Session, group: bulk.Group, group_result: bulk.GroupResult
+    ) -> None:
         """Store and report a group's results."""
-        self._is_stopped |= result.stops_run
-        planned = {one.position: one for files in group for one in files}
-        self._deferred += [[planned[one] for one in files] for files in sorted(result.deferred)]
-        for position, (code, words) in result.failed.items():
-            self._failed[position] = _named(self._parts[position], refused_by_others(code, words))
-        for position, taken in result.imported.items():
-            self._taken.add(position, replace(taken, patient_file=self._parts[position].patient_file))
-        for position, taken in sorted(result.imported.items()):
+        self._is_stopped |= group_result.stops_run
+        files_by_position = {planned_file.position: planned_file for files in group for planned_file in files}
+        self._deferred += [
+            [files_by_position[position] for position in files] for files in sorted(group_result.deferred)
+        ]
+        for position, (code, message) in group_result.failed.items():
+            self._failed[position] = _with_file_name(self._parts[position], refused_by_others(code, message))
+        for position, file_result in group_result.imported.items():
+            self._results.add(position, replace(file_result, patient_file=self._parts[position].patient_file))
+        for position, file_result in sorted(group_result.imported.items()):
             file = self._parts[position]
-            if self._review is not None and self._review.held.numbers:
-                await asyncio.to_thread(self._review.held.imported, file.path, taken.imported.patient)
+            if self._review is not None and self._review.findings.numbers:
+                await asyncio.to_thread(
+                    self._review.findings.imported, file.path, file_result.imported.patient
+                )
             if self._agreed is not None:
-                taken = await self._findable(session, file, taken, self._agreed)
-                self._taken.add(position, replace(taken, patient_file=file.patient_file))
-            for note in taken.notes:
+                file_result = await self._register_for_discovery(session, file, file_result, self._agreed)
+                self._results.add(position, replace(file_result, patient_file=file.patient_file))
+            for note in file_result.notes:
                 self._report.note(f"{file.patient_file or file.path}: {note}.")
-            if taken.unserved:
-                self._report.note(unserved_note(taken))
+            if file_result.unserved:
+                self._report.note(unserved_note(file_result))
 
-    async def _findable(
-        self, own: Session, file: Part, taken: FileImportResult, agreed: AgreeingParty
+    async def _register_for_discovery(
+        self, import_session: Session, file: Part, file_result: FileImportResult, agreed: AgreeingParty
     ) -> FileImportResult:
-        session = Session(own.rpc, own.genesis, own.wallet, clock_ms=wall_ms)
+        session = Session(import_session.rpc, import_session.genesis, import_session.wallet, clock_ms=wall_ms)
         try:
-            async with connect_institutions(session, institution_targets(None, self._importer.node)) as asked:
+            async with connect_institutions(
+                session, institution_targets(None, self._importer.node)
+            ) as connections:
                 found_by, notes = await registration.register(
-                    session, file.bundle, taken.imported.patient, asked.members, agreed.value
+                    session, file.bundle, file_result.imported.patient, connections.members, agreed.value
                 )
         except Refused as refusal:  # A repeated import would skip this file, so the user must be told.
             found_by, notes = (), (f"the patient was not registered for patient discovery ({refusal.code})",)
         file.release()
-        return replace(taken, found_by=found_by, notes=(*taken.notes, *notes))
+        return replace(file_result, found_by=found_by, notes=(*file_result.notes, *notes))
 
-    def _failure(self, planned: int) -> Refused:
+    def _failure(self, planned_count: int) -> Refused:
         """Return the run's error. An error that stopped the run comes first, and determines the exit status."""
-        failed = [refusal for _, refusal in sorted(self._failed.items())]
-        failed.sort(key=lambda refusal: refusal.code.startswith(bulk.PATIENT_ERRORS))
+        failures = [refusal for _, refusal in sorted(self._failed.items())]
+        failures.sort(key=lambda refusal: refusal.code.startswith(bulk.PATIENT_ERRORS))
         advice = (
             "Repeat the command only for the other files, because --again would record these twice."
-            if self._again and self._taken
+            if self._again and self._results
             else "Run the command again to import the rest."
         )
-        count = f"Files imported: {len(self._taken)} of {planned}. {advice}"
-        return Refused(failed[0].code, f"{_together(failed)[:FAILURE_CHARS_MAX]} {count}", failed[0].entry)
+        summary = f"Files imported: {len(self._results)} of {planned_count}. {advice}"
+        return Refused(
+            failures[0].code, f"{_join_details(failures)[:FAILURE_CHARS_MAX]} {summary}", failures[0].entry
+        )
 
 
-def _resources(patients: Sequence[bulk.PatientFiles]) -> int:
-    return sum(one.resources for files in patients for one in files)
+def _count_resources(patients: Sequence[bulk.PatientFiles]) -> int:
+    return sum(planned_file.resources for files in patients for planned_file in files)
 
 
-def _named(file: Part, refusal: Refused) -> Refused:
-    about = "" if refusal.code.startswith("wallet.") else f"{file.patient_file or file.path}: "
-    return Refused(refusal.code, f"{about}{said(refusal)}", refusal.entry)
+def _with_file_name(file: Part, refusal: Refused) -> Refused:
+    prefix = "" if refusal.code.startswith("wallet.") else f"{file.patient_file or file.path}: "
+    return Refused(refusal.code, f"{prefix}{as_sentence(refusal)}", refusal.entry)
 
 
-def _together(refusals: Sequence[Refused]) -> str:
-    told = " ".join(refusal.detail for refusal in refusals[:UNCLEAR_MAX])
-    more = len(refusals) - UNCLEAR_MAX
-    return f"{told} {more} more files have similar problems." if more > 0 else told
+def _join_details(refusals: Sequence[Refused]) -> str:
+    details = " ".join(refusal.detail for refusal in refusals[:UNCLEAR_MAX])
+    omitted_count = len(refusals) - UNCLEAR_MAX
+    return f"{details} {omitted_count} more files have similar problems." if omitted_count > 0 else details
 
 
-def said(refusal: Refused) -> str:
+def as_sentence(refusal: Refused) -> str:
     """Return an error's message as a sentence with closing punctuation."""
-    told = refusal.words
-    return told if told.endswith((".", "!", "?")) else f"{told}."
+    message = refusal.words
+    return message if message.endswith((".", "!", "?")) else f"{message}."
 
 
-def unserved_note(taken: FileImportResult) -> str:
+def unserved_note(file_result: FileImportResult) -> str:
     """Tell the user how to deliver key shares to the custodians that do not have them yet."""
-    named = ", ".join(custodian.hex() for custodian in taken.unserved)
+    custodian_ids = ", ".join(custodian.hex() for custodian in file_result.unserved)
     return (
-        f"{taken.path.name}: its sensitive records cannot be read until these custodians have their key "
-        f"shares: {named}. Send them from the patient's wallet with: consilium keys deliver"
+        f"{file_result.path.name}: its sensitive records cannot be read until these custodians have their key "
+        f"shares: {custodian_ids}. Send them from the patient's wallet with: consilium keys deliver"
     )
 
 
-def show_imported_files(taken: ImportResults, console: Console) -> None:
+def show_imported_files(results: ImportResults, console: Console) -> None:
     """Print a table of the imported files, or their totals if there are more than TABLE_ROWS_MAX."""
-    if len(taken) > TABLE_ROWS_MAX:
-        _show_totals(taken, console)
+    if len(results) > TABLE_ROWS_MAX:
+        _show_totals(results, console)
         return
     rows = [
         (
-            (one.patient_file or one.path).name,
-            one.imported.patient.hex(),
-            len(one.imported.records),
-            one.known,
-            one.corrected,
-            one.sensitive,
-            one.imported.bundle.hex(),
+            (file_result.patient_file or file_result.path).name,
+            file_result.imported.patient.hex(),
+            len(file_result.imported.records),
+            file_result.known,
+            file_result.corrected,
+            file_result.sensitive,
+            file_result.imported.bundle.hex(),
         )
-        for one in taken
+        for file_result in results
     ]
     console.print(
         table(
@@ -389,50 +420,62 @@ def show_imported_files(taken: ImportResults, console: Console) -> None:
             rows,
         )
     )
-    kept = next((one.wallet for one in taken if one.wallet is not None), None)
-    if kept is not None:
-        told = "the name of a patient's wallet begins with the patient's id"
-        console.print(f"In {kept.parent}, {told}.", markup=False)
-        if not kept.exists():
+    wallet_path = next(
+        (file_result.wallet for file_result in results if file_result.wallet is not None), None
+    )
+    if wallet_path is not None:
+        naming_hint = "the name of a patient's wallet begins with the patient's id"
+        console.print(f"In {wallet_path.parent}, {naming_hint}.", markup=False)
+        if not wallet_path.exists():
             console.print("The wallets are in the database. `consilium patients wallets` lists them.")
-    for one in taken:
-        if one.found_by:
+    for file_result in results:
+        if file_result.found_by:
             console.print(
-                f"{(one.patient_file or one.path).name}: the patient can be found by {', '.join(one.found_by)}",
+                f"{(file_result.patient_file or file_result.path).name}: the patient can be found by {', '.join(file_result.found_by)}",
                 markup=False,
             )
 
 
-def _show_totals(taken: ImportResults, console: Console) -> None:
+def _show_totals(results: ImportResults, console: Console) -> None:
     patients: set[bytes] = set()
-    records = known = corrected = sensitive = 0
-    for one in taken:
-        patients.add(one.imported.patient)
-        records, known = records + len(one.imported.records), known + one.known
-        corrected, sensitive = corrected + one.corrected, sensitive + one.sensitive
+    record_count = known_count = corrected_count = sensitive_count = 0
+    for file_result in results:
+        patients.add(file_result.imported.patient)
+        record_count, known_count = (
+            record_count + len(file_result.imported.records),
+            known_count + file_result.known,
+        )
+        corrected_count, sensitive_count = (
+            corrected_count + file_result.corrected,
+            sensitive_count + file_result.sensitive,
+        )
     columns = ("files", "patients", "records", "known before", "corrected", "sensitive")
     console.print(
-        table("Imported", columns, [(len(taken), len(patients), records, known, corrected, sensitive)])
+        table(
+            "Imported",
+            columns,
+            [(len(results), len(patients), record_count, known_count, corrected_count, sensitive_count)],
+        )
     )
 
 
-def imported_file_value(taken: FileImportResult) -> dict[str, Any]:
+def imported_file_value(file_result: FileImportResult) -> dict[str, Any]:
     """Return an imported file's result as JSON."""
-    done = taken.imported
+    imported = file_result.imported
     return {
-        "file": str(taken.path),
-        "patient": done.patient.hex(),
-        "bundle": done.bundle.hex() or None,
-        "compartment": done.compartment.hex(),
-        "compartments": [compartment.hex() for compartment in done.compartments],
-        "known": taken.known,
-        "corrected": taken.corrected,
-        "sensitive": taken.sensitive,
-        "found_by": list(taken.found_by),
-        "notes": list(taken.notes),
-        "wallet": None if taken.wallet is None else str(taken.wallet),
-        "unserved": [custodian.hex() for custodian in taken.unserved],
-        "records": [record.hex() for record in done.records],
-        "transactions": [transaction.hex() for transaction in done.transactions],
-        "height": done.height,
+        "file": str(file_result.path),
+        "patient": imported.patient.hex(),
+        "bundle": imported.bundle.hex() or None,
+        "compartment": imported.compartment.hex(),
+        "compartments": [compartment.hex() for compartment in imported.compartments],
+        "known": file_result.known,
+        "corrected": file_result.corrected,
+        "sensitive": file_result.sensitive,
+        "found_by": list(file_result.found_by),
+        "notes": list(file_result.notes),
+        "wallet": None if file_result.wallet is None else str(file_result.wallet),
+        "unserved": [custodian.hex() for custodian in file_result.unserved],
+        "records": [record.hex() for record in imported.records],
+        "transactions": [transaction.hex() for transaction in imported.transactions],
+        "height": imported.height,
     }

@@ -31,7 +31,7 @@ from consilium.ingest.queue.import_leases import import_lease
 from consilium.ledger.errors import Refused
 
 THREADS_PER_WORKER: Final = 1
-"""More threads would only compete for the interpreter lock."""
+"""The number of threads in each worker process. More threads would only compete for the interpreter lock."""
 
 
 class Connection(NamedTuple):
@@ -61,12 +61,19 @@ class Importer:
     async def connect(self, word: OperatorChoice | None = None) -> AsyncIterator[Connection]:
         """Connect to the node and the custodians. Raises Refused `rpc.*`."""
         config, database = self.node.config, self.journal.database
-        async with self.node.connect() as (direct, genesis), custodians(direct, self.targets) as known:
-            lockstep = LockstepClient(batching_client(direct))
+        async with (
+            self.node.connect() as (direct_rpc, genesis),
+            custodians(direct_rpc, self.targets) as connected_custodians,
+        ):
+            lockstep = LockstepClient(batching_client(direct_rpc))
             rpc = cast("RpcClient", lockstep)
-            others = [one for one in known if one.institution != self.institution.identity]
-            # A patient who waits for this shared lookup makes no call, so the lookup must not be held back.
-            issued = IssuedCredentials(direct)
+            other_custodians = [
+                connection
+                for connection in connected_custodians
+                if connection.institution != self.institution.identity
+            ]
+            # This shared lookup bypasses the lockstep client, because a task that waits for it sends no call.
+            issued_credentials = IssuedCredentials(direct_rpc)
             recorder = None
             if self.recorder is not None:
                 recorder = Session(rpc, genesis, self.recorder[0], sender=self.recorder[1])
@@ -78,17 +85,19 @@ class Importer:
                     self.institution,
                     self.accounts,
                     self.journal,
-                    others={one.institution: one.rpc for one in others},
-                    vaults=[one.rpc for one in others if one.takes_envelopes],
+                    other_custodians={
+                        connection.institution: connection.rpc for connection in other_custodians
+                    },
+                    vaults=[connection.rpc for connection in other_custodians if connection.takes_envelopes],
                     systems=() if config is None else config.intake.record_number_systems,
-                    word=word,
+                    operator_choice=word,
                     lease=partial(bulk.single_lease if is_concurrent else import_lease, database),
                     table=self.table,
                     recorder=recorder,
-                    issued=issued,
+                    issued=issued_credentials,
                 )
 
-            yield Connection(Session(direct, genesis, self.institution), lockstep, intake)
+            yield Connection(Session(direct_rpc, genesis, self.institution), lockstep, intake)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -130,22 +139,27 @@ class _LoadedFile(BundleFile):
     """A file whose resources are in memory for as long as it exists."""
 
     def release(self) -> None:
-        """Do nothing."""
+        """Keep the resources in memory, because a worker cannot load them again."""
 
 
 def detached(group: bulk.Group) -> bulk.Group:
     """Return a group with its files' resources loaded, so that it can be sent to a worker."""
-    copy = [
-        [one._replace(file=_LoadedFile(one.file.path, one.file.bundle, one.file.sha256)) for one in files]
+    loaded_group = [
+        [
+            planned_file._replace(
+                file=_LoadedFile(planned_file.file.path, planned_file.file.bundle, planned_file.file.sha256)
+            )
+            for planned_file in files
+        ]
         for files in group
     ]
     for files in group:
-        for one in files:
-            one.file.release()
-    return copy
+        for planned_file in files:
+            planned_file.file.release()
+    return loaded_group
 
 
-def import_in_worker(setup: WorkerSetup, group: bulk.Group, again: bool) -> bulk.GroupResult:
+def import_in_worker(setup: WorkerSetup, group: bulk.Group, allow_reimport: bool) -> bulk.GroupResult:
     """Import a group in a worker process. If the database or the node is unavailable, the first file fails."""
     runner, stack, connections = _worker()
 
@@ -153,9 +167,11 @@ def import_in_worker(setup: WorkerSetup, group: bulk.Group, again: bool) -> bulk
         if not connections:
             connections.append(await stack.enter_async_context(setup.open().connect()))
         _, lockstep, intake = connections[0]
-        result = bulk.GroupResult()
-        await bulk.import_group(intake(True), lockstep, group, result, again=again)
-        return result
+        group_result = bulk.GroupResult()
+        await bulk.import_group(
+            intake(True), lockstep, group, group_result, include_duplicates=allow_reimport
+        )
+        return group_result
 
     try:
         return runner.run(run())

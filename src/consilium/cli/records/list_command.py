@@ -31,35 +31,39 @@ async def list_(
     Records that were added without a reason are listed last, and are unconfirmed until the patient confirms them.
     """
     await require_known(session.rpc, patient)
-    found = await records_of(session.rpc, patient)
-    lines = [line for line in found if hidden or line.written is None or not line.written.is_hidden]
+    all_records = await records_of(session.rpc, patient)
+    listed_records = [
+        record_line
+        for record_line in all_records
+        if hidden or record_line.written is None or not record_line.written.is_hidden
+    ]
     rows = [
         (
-            line.record.hex(),
-            when(line.anchored_ms),
-            line.author.hex(),
-            line.bundle.hex(),
-            _place(line),
-            describe_written(line.written) if line.visible else "",
+            record_line.record.hex(),
+            when(record_line.anchored_ms),
+            record_line.author.hex(),
+            record_line.bundle.hex(),
+            _describe_position(record_line),
+            describe_written(record_line.written) if record_line.visible else "",
         )
-        for line in lines
+        for record_line in listed_records
     ]
-    title = f"{len(lines)} records"
-    if len(lines) < len(found):
-        title += f"; {len(found) - len(lines)} hidden records are not shown (--hidden)"
+    title = f"{len(listed_records)} records"
+    if len(listed_records) < len(all_records):
+        title += f"; {len(all_records) - len(listed_records)} hidden records are not shown (--hidden)"
     columns = ("record", "anchored", "author", "bundle", "place", "why")
-    return Answer([_record_value(line) for line in lines], table(title, columns, rows))
+    return Answer([_record_value(record_line) for record_line in listed_records], table(title, columns, rows))
 
 
-def _place(line: RecordLine) -> str:
-    place = f"{line.position + 1} of {line.count}"
+def _describe_position(line: RecordLine) -> str:
+    position = f"{line.position + 1} of {line.count}"
     if line.erased:
-        return f"{place}, erased"
+        return f"{position}, erased"
     if line.later is not None:
-        return f"{place}, corrected by {line.later.hex()}"
+        return f"{position}, corrected by {line.later.hex()}"
     if line.kept:
-        return f"{place}, kept by a hold"
-    return place if line.visible else f"{place}, bundle incomplete"
+        return f"{position}, kept by a hold"
+    return position if line.visible else f"{position}, bundle incomplete"
 
 
 def _record_value(line: RecordLine) -> dict[str, Any]:

@@ -12,7 +12,12 @@ from typing import Any, Final
 from consilium.appkit.cli.output import Report
 from consilium.cli.context.nodes import Target
 from consilium.ingest.matching.journal import IntakeJournal
-from consilium.ingest.matching.merge_assertions import SAID, accounts, command, describe_action
+from consilium.ingest.matching.merge_assertions import (
+    ASSERTION_DESCRIPTIONS,
+    build_command,
+    describe_action,
+    find_accounts,
+)
 from consilium.ingest.readers.input_files import InputFiles
 
 SHOWN_MAX: Final = 20
@@ -22,34 +27,36 @@ def report_assertions(
     report: Report,
     node: Target,
     journal: IntakeJournal,
-    named: str,
-    patients: Path | None,
-    delivery: InputFiles,
+    node_argument: str,
+    wallets_folder: Path | None,
+    input_files: InputFiles,
 ) -> dict[str, list[Any]]:
     """Report each assertion with its accounts and suggested command, and return them as JSON by file.
 
-    `named` is the `--node` value as typed, and `patients` is the folder of managed wallets.
+    `node_argument` is the `--node` value as typed, and `wallets_folder` is the folder of managed wallets.
     """
-    found: dict[str, list[Any]] = {}
+    assertions_by_file: dict[str, list[Any]] = {}
     systems = () if node.config is None else node.config.intake.record_number_systems
-    shown = 0
-    for outcome in delivery.outcomes:
-        for claim in outcome.claims:
-            sides = [accounts(journal, numbers, systems) for numbers in (claim.patient, claim.other)]
-            typed = command(claim, sides, named, patients)
-            found.setdefault(str(outcome.path), []).append(
+    assertion_count = 0
+    for outcome in input_files.outcomes:
+        for assertion in outcome.claims:
+            sides = [
+                find_accounts(journal, numbers, systems) for numbers in (assertion.patient, assertion.other)
+            ]
+            suggested_command = build_command(assertion, sides, node_argument, wallets_folder)
+            assertions_by_file.setdefault(str(outcome.path), []).append(
                 {
-                    "place": claim.place,
-                    "says": claim.says,
-                    "accounts": [[one.hex() for one in side] for side in sides],
-                    "command": typed,
+                    "place": assertion.place,
+                    "says": assertion.says,
+                    "accounts": [[account.hex() for account in side] for side in sides],
+                    "command": suggested_command,
                 }
             )
-            shown += 1
-            if shown <= SHOWN_MAX:
+            assertion_count += 1
+            if assertion_count <= SHOWN_MAX:
                 report.note(
-                    f"{outcome.path}: {claim.place} {SAID[claim.says]}. {describe_action(claim, sides, typed)}"
+                    f"{outcome.path}: {assertion.place} {ASSERTION_DESCRIPTIONS[assertion.says]}. {describe_action(assertion, sides, suggested_command)}"
                 )
-    if shown > SHOWN_MAX:
-        report.note(f"{shown - SHOWN_MAX} more messages concern two patients: --json lists them.")
-    return found
+    if assertion_count > SHOWN_MAX:
+        report.note(f"{assertion_count - SHOWN_MAX} more messages concern two patients: --json lists them.")
+    return assertions_by_file

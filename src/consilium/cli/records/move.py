@@ -82,32 +82,36 @@ def move(
     """
     if account is not None and account_wallet is not None:
         raise typer.BadParameter("give either --account or --account-wallet")
-    identifier = hexadecimal(record, ID_BYTES, "a record's id")
-    codes = None if to is None else class_codes(to)
-    if to is not None and codes is None:
+    record_id = hexadecimal(record, ID_BYTES, "a record's id")
+    category_codes = None if to is None else class_codes(to)
+    if to is not None and category_codes is None:
         raise typer.BadParameter("--to needs one or more specific categories, not all")
-    chosen = target(node)
-    institution = chosen.institution()
+    node_target = target(node)
+    institution = node_target.institution()
     wallet = None if patient_wallet is None else open_managed_wallet(node, patient_wallet, passphrase_file)
-    other = account if account_wallet is None else open_managed_wallet(node, account_wallet, passphrase_file)
+    destination = (
+        account if account_wallet is None else open_managed_wallet(node, account_wallet, passphrase_file)
+    )
     targets = custodian_targets(custodian)
 
     async def run() -> Moved:
-        async with connect_with_custodians(chosen, targets) as (rpc, genesis, known):
+        async with connect_with_custodians(node_target, targets) as (rpc, genesis, connected_custodians):
             session = Session(rpc, genesis, institution, clock_ms=wall_ms, certified=True)
             return await moving.move(
                 session,
-                identifier,
-                codes,
+                record_id,
+                category_codes,
                 wallet=wallet,
-                to=other,
-                custodians=[one.rpc for one in known],
-                vaults=vaults_of(known, session),
+                to=destination,
+                custodians=[connection.rpc for connection in connected_custodians],
+                vaults=vaults_of(connected_custodians, session),
             )
 
-    moved = asyncio.run(run())
-    report.result(moved_value(moved), lambda console: console.print(*describe_move(moved), sep="\n"))
-    if not moved.is_done:
+    move_result = asyncio.run(run())
+    report.result(
+        moved_value(move_result), lambda console: console.print(*describe_move(move_result), sep="\n")
+    )
+    if not move_result.is_done:
         raise typer.Exit(1)
 
 
@@ -122,65 +126,69 @@ async def connect_with_custodians(
     """
     async with AsyncExitStack() as stack:
         rpc, genesis = await stack.enter_async_context(node.connect())
-        known = await stack.enter_async_context(custodians(rpc, targets, silent=[]))
-        if targets and not known:
-            raise Refused("rpc.unreachable", ", ".join(one.url for one in targets))
-        yield rpc, genesis, known
+        connected_custodians = await stack.enter_async_context(custodians(rpc, targets, silent=[]))
+        if targets and not connected_custodians:
+            raise Refused("rpc.unreachable", ", ".join(custodian_target.url for custodian_target in targets))
+        yield rpc, genesis, connected_custodians
 
 
-def vaults_of(known: Sequence[Custodian], session: Session) -> list[RpcClient]:
+def vaults_of(connected_custodians: Sequence[Custodian], session: Session) -> list[RpcClient]:
     """Return clients of the other institutions' custodians that accept envelopes from this command."""
-    return [one.rpc for one in known if one.takes_envelopes and one.institution != session.identity]
+    return [
+        connection.rpc
+        for connection in connected_custodians
+        if connection.takes_envelopes and connection.institution != session.identity
+    ]
 
 
-def moved_value(moved: Moved) -> dict[str, Any]:
+def moved_value(move_result: Moved) -> dict[str, Any]:
     """Return the result of a move as JSON."""
     return {
-        "old": moved.old.hex(),
-        "record": moved.record.hex(),
-        "patient": moved.patient.hex(),
-        "erasure": moved.erasure.erasure.hex(),
-        "outcome": moved.erasure.outcome,
-        "contestable_until_ms": None if moved.is_done else moved.erasure.due_ms,
-        "read_by": [_read_value(one) for one in moved.read_by],
+        "old": move_result.old.hex(),
+        "record": move_result.record.hex(),
+        "patient": move_result.patient.hex(),
+        "erasure": move_result.erasure.erasure.hex(),
+        "outcome": move_result.erasure.outcome,
+        "contestable_until_ms": None if move_result.is_done else move_result.erasure.due_ms,
+        "read_by": [_read_value(access) for access in move_result.read_by],
     }
 
 
-def _read_value(one: ReadBy) -> dict[str, Any]:
+def _read_value(access: ReadBy) -> dict[str, Any]:
     return {
-        "reader": one.reader.hex(),
-        "institution": None if one.institution is None else one.institution.hex(),
-        "purpose": one.purpose,
-        "basis": one.basis,
-        "time_ms": one.time_ms,
-        "released": one.released,
-        "transaction": one.transaction.hex(),
+        "reader": access.reader.hex(),
+        "institution": None if access.institution is None else access.institution.hex(),
+        "purpose": access.purpose,
+        "basis": access.basis,
+        "time_ms": access.time_ms,
+        "released": access.released,
+        "transaction": access.transaction.hex(),
     }
 
 
-def describe_move(moved: Moved) -> list[Any]:
+def describe_move(move_result: Moved) -> list[Any]:
     """Describe the result of a move, and who had access to the old record."""
-    told = f"record {moved.record.hex()} replaces {moved.old.hex()}, "
-    if moved.is_done:
-        told += "which is erased"
-    elif moved.erasure.outcome == "pending":
-        told += (
+    summary = f"record {move_result.record.hex()} replaces {move_result.old.hex()}, "
+    if move_result.is_done:
+        summary += "which is erased"
+    elif move_result.erasure.outcome == "pending":
+        summary += (
             "which is still readable: the patient may contest its erasure until "
-            f"{when(moved.erasure.due_ms)}; then run this command again"
+            f"{when(move_result.erasure.due_ms)}; then run this command again"
         )
     else:
-        told += f"which is not erased: {moved.erasure.outcome}"
-    if not moved.read_by:
-        return [told, "No reader had access to the old record."]
+        summary += f"which is not erased: {move_result.erasure.outcome}"
+    if not move_result.read_by:
+        return [summary, "No reader had access to the old record."]
     rows = [
         (
-            when(one.time_ms),
-            one.reader.hex(),
-            one.purpose,
-            one.basis,
-            "data released" if one.released else "",
+            when(access.time_ms),
+            access.reader.hex(),
+            access.purpose,
+            access.basis,
+            "data released" if access.released else "",
         )
-        for one in moved.read_by
+        for access in move_result.read_by
     ]
     title = "Who was allowed to read the old record"
-    return [told, table(title, ("when", "reader", "purpose", "basis", "custodians report"), rows)]
+    return [summary, table(title, ("when", "reader", "purpose", "basis", "custodians report"), rows)]

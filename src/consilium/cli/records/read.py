@@ -138,79 +138,97 @@ def read(
                 "--own needs --patient and the practitioner's --wallet, and excludes --custodian, "
                 "--application and --automated"
             )
-        chosen = target(node)
+        node_target = target(node)
         purpose_code(purpose)
-        named = [hexadecimal(one, 16, "a record's id") for one in record or []]
-        who = anybody(chosen, wallet_file, speaks_for, passphrase_file)
+        record_ids = [hexadecimal(id_text, 16, "a record's id") for id_text in record or []]
+        signer = anybody(node_target, wallet_file, speaks_for, passphrase_file)
         private_folder(out)
-        found = complete(
-            _read_own(chosen, who, purpose, identity_id(patient), named or None, out, older=older)
+        results = complete(
+            _read_own(
+                node_target, signer, purpose, identity_id(patient), record_ids or None, out, older=older
+            )
         )
-        _tell(report, found, out)
+        _report_results(report, results, out)
         return
     if (not record) == (patient is None):
         raise typer.BadParameter("give either --record or --patient")
-    named = [hexadecimal(one, 16, "a record's id") for one in record or []]
-    whose = identity_id(patient) if patient is not None else None
-    chosen = target(node)
+    record_ids = [hexadecimal(id_text, 16, "a record's id") for id_text in record or []]
+    patient_id = identity_id(patient) if patient is not None else None
+    node_target = target(node)
     targets = custodian_targets(custodian)
     purpose_code(purpose)
-    by = None if application is None else identity_id(application)
-    asker = charts.Asker(by, automated)
-    who = anybody(chosen, wallet_file, speaks_for, passphrase_file)
+    application_id = None if application is None else identity_id(application)
+    requester = charts.Asker(application_id, automated)
+    signer = anybody(node_target, wallet_file, speaks_for, passphrase_file)
     private_folder(out)
-    found = complete(
-        _read(report, chosen, targets, who, purpose, named, whose, out, asker, hidden, older, linked)
+    results = complete(
+        _read(
+            report,
+            node_target,
+            targets,
+            signer,
+            purpose,
+            record_ids,
+            patient_id,
+            out,
+            requester,
+            hidden,
+            older,
+            linked,
+        )
     )
-    _tell(report, found, out)
+    _report_results(report, results, out)
 
 
-def _saved_decisions(report: Report, out: Path) -> KeptDecisions:
-    """Return the output folder's saved access decisions, set up to report when one has to be requested again."""
+def _saved_decisions(report: Report, out_folder: Path) -> KeptDecisions:
+    """Return the access decisions that an interrupted read saved in the output folder.
 
-    def tell(asked: Asked, why: Refused) -> None:
-        begun = when(asked.decision.time_ms)
+    The user is told if a saved decision has expired and must be requested again.
+    """
+
+    def report_expiry(access_request: Asked, refusal: Refused) -> None:
+        decided_at = when(access_request.decision.time_ms)
         report.note(
-            f"the access decision of {begun} is no longer valid, so a new one is requested: {why.words}"
+            f"the access decision of {decided_at} is no longer valid, so a new one is requested: {refusal.words}"
         )
 
-    return KeptDecisions(out, tell)
+    return KeptDecisions(out_folder, report_expiry)
 
 
 def save_shared_records(
-    report: Report, node: Target, custodian: list[str] | None, opened: guests.Opened, out: Path
+    report: Report, node: Target, custodian: list[str] | None, opened_link: guests.Opened, out_folder: Path
 ) -> None:
     """Read the records behind a share link, and write them to files as `records read` does."""
-    private_folder(out)
-    shared = opened.shared
-    places = [one.compartment for one in shared.compartments]
-    reading = _read(
+    private_folder(out_folder)
+    shared_chart = opened_link.shared
+    compartment_ids = [shared_compartment.compartment for shared_compartment in shared_chart.compartments]
+    read_coroutine = _read(
         report,
         node,
         custodian_targets(custodian),
-        Signer(opened.wallet),
+        Signer(opened_link.wallet),
         guests.PURPOSE,
         (),
-        shared.patient,
-        out,
+        shared_chart.patient,
+        out_folder,
         charts.BY_HAND,
         hidden=False,
         older=False,
         linked=False,
-        places=places,
+        compartment_ids=compartment_ids,
     )
-    _tell(report, complete(reading), out)
+    _report_results(report, complete(read_coroutine), out_folder)
 
 
-def _tell(report: Report, found: _ReadResults, out: Path) -> None:
+def _report_results(report: Report, results: _ReadResults, out_folder: Path) -> None:
     """Print the results, and exit with status 1 if anything was denied or withheld."""
-    value = found.value()
-    said = "; ".join(dict.fromkeys(found.denied))
-    if found.denied:
-        value["error"] = error_value(found.code, said)
-    report.result(value, lambda console: _show_reading(console, found, out))
-    if found.denied:
-        report.error(found.code, said)
+    json_output = results.value()
+    denial_text = "; ".join(dict.fromkeys(results.denied))
+    if results.denied:
+        json_output["error"] = error_value(results.code, denial_text)
+    report.result(json_output, lambda console: _show_reading(console, results, out_folder))
+    if results.denied:
+        report.error(results.code, denial_text)
         raise typer.Exit(1)
 
 
@@ -219,24 +237,28 @@ async def _read_own(
     reader: Signer,
     purpose: str,
     patient: bytes,
-    named: Sequence[bytes] | None,
-    out: Path,
+    record_ids: Sequence[bytes] | None,
+    out_folder: Path,
     *,
     older: bool,
 ) -> _ReadResults:
-    found = _ReadResults()
+    results = _ReadResults()
     async with node.connect() as (rpc, genesis):
         session = Session(rpc, genesis, reader.wallet, clock_ms=wall_ms, sender=reader.speaks_for)
-        if named is not None and not older:
-            named = await _newest(session, named, found)
-        fetched = await own_records.read_own(session, purpose, patient, named, older=older, partial=True)
-        for opened in fetched:
-            found.files.append(await asyncio.to_thread(_write, opened, out))
-        for one in fetched.withheld:
-            found.code = one.refusal.code
-            found.denied.append(f"record {(one.record or b'').hex()}: {one.refusal.words}")
-    await asyncio.to_thread(_write_index, found, out)
-    return found
+        if record_ids is not None and not older:
+            record_ids = await _newest(session, record_ids, results)
+        fetch_result = await own_records.read_own(
+            session, purpose, patient, record_ids, older=older, partial=True
+        )
+        for opened_record in fetch_result:
+            results.files.append(await asyncio.to_thread(_write_record, opened_record, out_folder))
+        for withheld_record in fetch_result.withheld:
+            results.code = withheld_record.refusal.code
+            results.denied.append(
+                f"record {(withheld_record.record or b'').hex()}: {withheld_record.refusal.words}"
+            )
+    await asyncio.to_thread(_write_index, results, out_folder)
+    return results
 
 
 async def _read(
@@ -245,96 +267,128 @@ async def _read(
     targets: Sequence[Target],
     reader: Signer,
     purpose: str,
-    named: Sequence[bytes],
+    record_ids: Sequence[bytes],
     patient: bytes | None,
-    out: Path,
-    asker: charts.Asker,
+    out_folder: Path,
+    requester: charts.Asker,
     hidden: bool,
     older: bool,
     linked: bool,
-    places: Collection[bytes] | None = None,
+    compartment_ids: Collection[bytes] | None = None,
 ) -> _ReadResults:
-    found = _ReadResults()
-    decisions, is_whole = _saved_decisions(report, out), True
+    results = _ReadResults()
+    decisions, is_complete = _saved_decisions(report, out_folder), True
     async with node.connect() as (rpc, genesis), AsyncExitStack() as stack:
-        asked = [await stack.enter_async_context(RpcClient(one.url)) for one in targets]
+        custodian_clients = [
+            await stack.enter_async_context(RpcClient(custodian_target.url)) for custodian_target in targets
+        ]
         session = Session(rpc, genesis, reader.wallet, sender=reader.speaks_for)
-        if named and not older:
-            named = await _newest(session, named, found)
+        if record_ids and not older:
+            record_ids = await _newest(session, record_ids, results)
         slices = (
-            charts.read_records(session, asked, purpose, named, asker, decisions=decisions, with_files=True)
+            charts.read_records(
+                session,
+                custodian_clients,
+                purpose,
+                record_ids,
+                requester,
+                decisions=decisions,
+                with_files=True,
+            )
             if patient is None
             else charts.read_patient(
                 session,
-                asked,
+                custodian_clients,
                 purpose,
                 patient,
-                asker,
+                requester,
                 hidden=hidden,
                 older=older,
                 linked=linked,
-                places=places,
+                places=compartment_ids,
                 decisions=decisions,
                 with_files=True,
             )
         )
         try:
-            with report.progress("reading") as bar:
+            with report.progress("reading") as update_bar:
                 async for slice_ in slices:
-                    await _keep(slice_, found, out)
-                    bar(len(found.files), max(len(named), len(found.files)))
-                    for large in slice_.files:
+                    await _save_slice(slice_, results, out_folder)
+                    update_bar(len(results.files), max(len(record_ids), len(results.files)))
+                    for large_record_id in slice_.files:
                         try:
-                            file = await files.read_file(
-                                session, asked, purpose, large, out, slice_.asked, decisions, asker, bar
+                            downloaded_file = await files.read_file(
+                                session,
+                                custodian_clients,
+                                purpose,
+                                large_record_id,
+                                out_folder,
+                                slice_.asked,
+                                decisions,
+                                requester,
+                                update_bar,
                             )
                         except Refused as refusal:  # one failed file must not block the others
-                            found.code = refusal.code
-                            found.denied.append(f"record {large.hex()}: {refusal.words}")
-                            is_whole = False
+                            results.code = refusal.code
+                            results.denied.append(f"record {large_record_id.hex()}: {refusal.words}")
+                            is_complete = False
                         else:
-                            found.files.append({**files.file_value(file), **reason_value(file.written)})
-            if is_whole:
+                            results.files.append(
+                                {**files.file_value(downloaded_file), **reason_value(downloaded_file.written)}
+                            )
+            if is_complete:
                 await asyncio.to_thread(decisions.forget_all)
-            repeated = await copies.copies(session, found.said)
-            for one in found.files:
-                first = repeated.get(bytes.fromhex(one["record"]))
-                one["copy_of"] = None if first is None else first.hex()
+            originals_by_copy = await copies.copies(session, results.said)
+            for file_json in results.files:
+                original_id = originals_by_copy.get(bytes.fromhex(file_json["record"]))
+                file_json["copy_of"] = None if original_id is None else original_id.hex()
         finally:
-            if found.requests:
-                report.stands(found.value(), lambda console: _show_reading(console, found, out, denials=True))
-            if found.files:
-                await asyncio.to_thread(_write_index, found, out)
-    return found
+            if results.requests:
+                report.stands(
+                    results.value(), lambda console: _show_reading(console, results, out_folder, denials=True)
+                )
+            if results.files:
+                await asyncio.to_thread(_write_index, results, out_folder)
+    return results
 
 
-async def _newest(session: Session, named: Sequence[bytes], found: _ReadResults) -> list[bytes]:
+async def _newest(session: Session, record_ids: Sequence[bytes], results: _ReadResults) -> list[bytes]:
     """Return the newest version of each requested record, without duplicates."""
-    standing = await corrections.newest(session, named)
-    found.corrected = {old.hex(): new.hex() for old, new in zip(named, standing, strict=True) if old != new}
-    return list(dict.fromkeys(standing))
+    newest_ids = await corrections.newest(session, record_ids)
+    results.corrected = {
+        old_id.hex(): new_id.hex()
+        for old_id, new_id in zip(record_ids, newest_ids, strict=True)
+        if old_id != new_id
+    }
+    return list(dict.fromkeys(newest_ids))
 
 
-def _write_index(found: _ReadResults, out: Path) -> None:
+def _write_index(results: _ReadResults, out_folder: Path) -> None:
     """Write the JSON index of the files, with hidden records, unconfirmed records and duplicates sorted last."""
-    in_order = sorted(
-        found.files,
-        key=lambda one: (one["hidden"], one["confirmed"] is False, one.get("copy_of") is not None),
+    sorted_files = sorted(
+        results.files,
+        key=lambda file_json: (
+            file_json["hidden"],
+            file_json["confirmed"] is False,
+            file_json.get("copy_of") is not None,
+        ),
     )
-    listed = [{**one, "file": Path(one["file"]).name} for one in in_order]
+    index_entries = [{**file_json, "file": Path(file_json["file"]).name} for file_json in sorted_files]
     write_over(
-        out / INDEX_FILE, json.dumps(listed, ensure_ascii=False, indent=2).encode() + b"\n", SECRET_MODE
+        out_folder / INDEX_FILE,
+        json.dumps(index_entries, ensure_ascii=False, indent=2).encode() + b"\n",
+        SECRET_MODE,
     )
 
 
-async def _keep(slice_: Slice, found: _ReadResults, out: Path) -> None:
-    asked = slice_.asked
-    found.linked += [one.hex() for one in slice_.linked if one.hex() not in found.linked]
-    verdicts = [describe_verdict(verdict) for verdict in asked.decision.verdicts]
-    found.requests.append(
+async def _save_slice(slice_: Slice, results: _ReadResults, out_folder: Path) -> None:
+    access_request = slice_.asked
+    results.linked += [account.hex() for account in slice_.linked if account.hex() not in results.linked]
+    verdict_texts = [describe_verdict(verdict) for verdict in access_request.decision.verdicts]
+    results.requests.append(
         {
-            "transaction": asked.transaction.hex(),
-            "height": asked.height,
+            "transaction": access_request.transaction.hex(),
+            "height": access_request.height,
             "verdicts": [
                 {
                     "allow": verdict.allow,
@@ -342,71 +396,78 @@ async def _keep(slice_: Slice, found: _ReadResults, out: Path) -> None:
                     "patient": verdict.patient.hex() if verdict.patient else None,
                     "compartment": verdict.compartment.hex() if verdict.compartment else None,
                     "consent": verdict.ground.hex() if verdict.ground else None,
-                    "words": words,
+                    "words": verdict_text,
                 }
-                for verdict, words in zip(asked.decision.verdicts, verdicts, strict=True)
+                for verdict, verdict_text in zip(access_request.decision.verdicts, verdict_texts, strict=True)
             ],
             "withheld": [
                 {
-                    "verdict": one.verdict,
-                    "record": one.record.hex() if one.record else None,
-                    **error_value(one.refusal.code, one.refusal.detail),
+                    "verdict": withheld_record.verdict,
+                    "record": withheld_record.record.hex() if withheld_record.record else None,
+                    **error_value(withheld_record.refusal.code, withheld_record.refusal.detail),
                 }
-                for one in slice_.withheld
+                for withheld_record in slice_.withheld
             ],
         }
     )
-    found.denied += [
-        words for verdict, words in zip(asked.decision.verdicts, verdicts, strict=True) if not verdict.allow
+    results.denied += [
+        verdict_text
+        for verdict, verdict_text in zip(access_request.decision.verdicts, verdict_texts, strict=True)
+        if not verdict.allow
     ]
-    for opened in slice_.opened:
-        found.files.append(await asyncio.to_thread(_write, opened, out))
-        found.said[opened.record] = await asyncio.to_thread(copies.said_in, opened.payload)
+    for opened_record in slice_.opened:
+        results.files.append(await asyncio.to_thread(_write_record, opened_record, out_folder))
+        results.said[opened_record.record] = await asyncio.to_thread(copies.said_in, opened_record.payload)
 
 
-def _write(opened: Opened, out: Path) -> dict[str, Any]:
-    fields = opened.header.fields
+def _write_record(opened_record: Opened, out_folder: Path) -> dict[str, Any]:
+    fields = opened_record.header.fields
     suffix = "json" if fields.media_type.endswith("json") else "bin"
-    path = out / f"{opened.record.hex()}.{suffix}"
-    write_over(path, opened.payload, SECRET_MODE)
+    path = out_folder / f"{opened_record.record.hex()}.{suffix}"
+    write_over(path, opened_record.payload, SECRET_MODE)
     return {
-        "record": opened.record.hex(),
+        "record": opened_record.record.hex(),
         "file": str(path),
-        "bytes": len(opened.payload),
-        "sha256": hashlib.sha256(opened.payload).hexdigest(),
+        "bytes": len(opened_record.payload),
+        "sha256": hashlib.sha256(opened_record.payload).hexdigest(),
         "resource_type": fields.resource_type,
         "resource_id": fields.resource_id,
         "full_url": fields.full_url,
-        **reason_value(opened.written),
-        "notice": opened.notice,
+        **reason_value(opened_record.written),
+        "notice": opened_record.notice,
     }
 
 
-def _show_reading(console: Console, found: _ReadResults, out: Path, *, denials: bool = False) -> None:
-    """Print what was allowed, and also the denials if `denials` is set.
+def _show_reading(
+    console: Console, results: _ReadResults, out_folder: Path, *, denials: bool = False
+) -> None:
+    """Print the allowed requests and the files that were written.
 
-    Otherwise, the error that follows reports them.
+    Denials are printed only if `denials` is true. Otherwise the caller reports them as an error.
     """
-    for request in found.requests:
+    for request in results.requests:
         for verdict in request["verdicts"]:
             if verdict["allow"] or denials:
                 say(console, verdict["words"])
-    if found.files:
-        total = sum(one["bytes"] for one in found.files)
-        say(console, f"{len(found.files)} records, {total} bytes, in {out}")
-    for one in found.files:
-        if one["confirmed"] is False or one["patient_supplied"]:
-            say(console, f"{Path(one['file']).name} is {one['why']}")
-    for notice in dict.fromkeys(one["notice"] for one in found.files if one["notice"]):
-        count = sum(one["notice"] == notice for one in found.files)
+    if results.files:
+        total_bytes = sum(file_json["bytes"] for file_json in results.files)
+        say(console, f"{len(results.files)} records, {total_bytes} bytes, in {out_folder}")
+    for file_json in results.files:
+        if file_json["confirmed"] is False or file_json["patient_supplied"]:
+            say(console, f"{Path(file_json['file']).name} is {file_json['why']}")
+    for notice in dict.fromkeys(file_json["notice"] for file_json in results.files if file_json["notice"]):
+        count = sum(file_json["notice"] == notice for file_json in results.files)
         say(console, f"{count} of them have a notice in {INDEX_FILE}: {notice}")
-    for old, new in found.corrected.items():
-        say(console, f"record {old} was corrected, so {new} was read instead. --older reads the old version")
-    repeated = sum(one.get("copy_of") is not None for one in found.files)
-    if repeated:
+    for old_id, new_id in results.corrected.items():
         say(
             console,
-            f"{repeated} of them duplicate another institution's records: see `copy_of` in {INDEX_FILE}",
+            f"record {old_id} was corrected, so {new_id} was read instead. --older reads the old version",
         )
-    for account in found.linked:
+    duplicate_count = sum(file_json.get("copy_of") is not None for file_json in results.files)
+    if duplicate_count:
+        say(
+            console,
+            f"{duplicate_count} of them duplicate another institution's records: see `copy_of` in {INDEX_FILE}",
+        )
+    for account in results.linked:
         say(console, f"the same person has account {account}: --linked reads both")

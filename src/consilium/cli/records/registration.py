@@ -14,7 +14,7 @@ from consilium.formats.national_identifiers import number_of_identifier
 from consilium.ingest.validation.bundle import Bundle
 from consilium.ledger.errors import Refused
 
-_FORMER: Final = frozenset({"old", "temp"})
+_INACTIVE_USES: Final = frozenset({"old", "temp"})
 
 
 async def register(
@@ -25,7 +25,7 @@ async def register(
     Returns the identifier schemes that were registered and notes about any failures; neither contains an
     identifier. The records are already imported, so errors become notes and are not raised.
     """
-    kinds: dict[str, None] = {}
+    schemes: dict[str, None] = {}
     notes = []
     for identifier in _identifiers(json.loads(bundle.patient.raw)):
         system = str(identifier["system"])
@@ -33,18 +33,20 @@ async def register(
             number = number_of_identifier(system, str(identifier["value"]))
             if number is not None:
                 await patients.register(session, patient, number, members, agreed=agreed)
-                kinds[number.scheme] = None
+                schemes[number.scheme] = None
         except Refused as refusal:
-            why = f"{refusal.entry.cause.rstrip('.')} ({refusal.detail or refusal.code})"
-            notes.append(f"the {system} identifier was not registered for patient discovery: {why}")
-    if not kinds and not notes:
+            reason = f"{refusal.entry.cause.rstrip('.')} ({refusal.detail or refusal.code})"
+            notes.append(f"the {system} identifier was not registered for patient discovery: {reason}")
+    if not schemes and not notes:
         notes.append("it has no national identifier by which the patient could be found")
-    return tuple(kinds), tuple(notes)
+    return tuple(schemes), tuple(notes)
 
 
 def _identifiers(patient: dict[str, Any]) -> list[dict[str, Any]]:
     return [
-        one
-        for one in patient.get("identifier", [])
-        if one.get("system") and one.get("value") and one.get("use") not in _FORMER
+        identifier
+        for identifier in patient.get("identifier", [])
+        if identifier.get("system")
+        and identifier.get("value")
+        and identifier.get("use") not in _INACTIVE_USES
     ]

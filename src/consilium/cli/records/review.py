@@ -1,4 +1,4 @@
-"""`consilium review`: inspect and decide what was received and is not completely in a chart."""
+"""`consilium review`: inspect and resolve received data that could not be fully recorded in a chart."""
 
 from __future__ import annotations
 
@@ -41,8 +41,8 @@ SHOWN_LINES_MAX: Final = 60
 app = group()
 
 
-class Shown(StrEnum):
-    """The items that a list shows."""
+class StateFilter(StrEnum):
+    """The states by which `review list` can filter items."""
 
     OPEN = "open"
     RESOLVED = "resolved"
@@ -52,8 +52,10 @@ class Shown(StrEnum):
 
 Number = Annotated[int, argument("ID", "The item's number, from `consilium review list`.")]
 Numbers = Annotated[list[int], argument("ID...", "The items' numbers, from `consilium review list`.")]
-Reason = Annotated[str, option("--reason TEXT", "Why you decide so. It is kept with the item.")]
-By = Annotated[str, option("--by NAME", "Who decides.", show_default="your user name on this computer")]
+Reason = Annotated[str, option("--reason TEXT", "The reason for your decision, kept with the item.")]
+By = Annotated[
+    str, option("--by NAME", "The reviewer's name.", show_default="your user name on this computer")
+]
 
 
 @app.command(
@@ -67,7 +69,7 @@ By = Annotated[str, option("--by NAME", "Who decides.", show_default="your user 
 def list_(
     report: Report,
     node: options.NodeFolder,
-    state: Annotated[Shown, option("--state", "The items to list.")] = Shown.OPEN,
+    state: Annotated[StateFilter, option("--state", "The items to list.")] = StateFilter.OPEN,
     kind: Annotated[str | None, option("--kind KIND", "List only this kind, such as `merge`.")] = None,
 ) -> Answer:
     """List the items in the review queue, oldest first. The node need not be running."""
@@ -75,27 +77,27 @@ def list_(
     from consilium.ingest.review.items import State
     from consilium.ingest.review.store import ReviewQueue
 
-    found: list[dict[str, Any]] = []
+    summaries: list[dict[str, Any]] = []
     with database_of(node) as database:
-        queue, wanted = ReviewQueue(database), None if state is Shown.ALL else State(state.value)
-        while page := queue.page(wanted, kind, found[-1]["id"] if found else 0):
-            found += map(summary, page)
+        queue, state_filter = ReviewQueue(database), None if state is StateFilter.ALL else State(state.value)
+        while page := queue.page(state_filter, kind, summaries[-1]["id"] if summaries else 0):
+            summaries += map(summary, page)
     rows = [
         (
-            one["id"],
-            when(one["held_ms"]),
-            one["kind"],
-            one["state"],
-            one_line(one["label"]),
-            one_line(one["message"]),
+            item_summary["id"],
+            when(item_summary["held_ms"]),
+            item_summary["kind"],
+            item_summary["state"],
+            one_line(item_summary["label"]),
+            one_line(item_summary["message"]),
         )
-        for one in found[:LISTED_MAX]
+        for item_summary in summaries[:LISTED_MAX]
     ]
-    if len(found) > LISTED_MAX:
+    if len(summaries) > LISTED_MAX:
         report.note(f"Only the first {LISTED_MAX} are shown. --json lists all of them.")
-    title = plural(len(found), "item" if state is Shown.ALL else f"{state} item")
+    title = plural(len(summaries), "item" if state is StateFilter.ALL else f"{state} item")
     return Answer(
-        found, table(title, ("id", "held", "kind", "state", "what", "problem"), rows) if rows else title
+        summaries, table(title, ("id", "held", "kind", "state", "what", "problem"), rows) if rows else title
     )
 
 
@@ -158,27 +160,34 @@ def correct(
         raise typer.BadParameter(
             "give --patient, --original or both, or else --confirm-merge or --reject-merge"
         )
-    edited = None if original is None else read_given(original, ORIGINAL_BYTES_MAX)
+    edited_original = None if original is None else read_given(original, ORIGINAL_BYTES_MAX)
 
-    async def offline(service: ReviewService) -> dict[str, Any]:
-        done = service.reject(number, reason) if edited is None else service.edit(number, edited, reason)
-        return await service.view(await done)
+    async def correct_locally(service: ReviewService) -> dict[str, Any]:
+        decision = (
+            service.reject(number, reason)
+            if edited_original is None
+            else service.edit(number, edited_original, reason)
+        )
+        return await service.view(await decision)
 
-    async def online() -> dict[str, Any]:
-        async with _connected(node) as at_node:
-            service, session = await asyncio.to_thread(_service, at_node.database, by), at_node.institution
+    async def correct_via_node() -> dict[str, Any]:
+        async with _connect(node) as connections:
+            service, session = (
+                await asyncio.to_thread(_service, connections.database, by),
+                connections.institution,
+            )
             if patient is None:
                 return await service.view(await service.confirm(number, reason, session))
             item = await service.assign(number, patient, reason, session)
-            return await service.view(item) if edited is None else await offline(service)
+            return await service.view(item) if edited_original is None else await correct_locally(service)
 
     if patient is not None or confirm_merge:
-        view = asyncio.run(online())
+        item_view = asyncio.run(correct_via_node())
     else:
         with database_of(node) as database:
-            view = asyncio.run(offline(_service(database, by)))
-    advice = f"\nRecord it with: consilium review replay {number}" if "replay" in view["actions"] else ""
-    return Answer(view, _result_line(view) + advice)
+            item_view = asyncio.run(correct_locally(_service(database, by)))
+    advice = f"\nRecord it with: consilium review replay {number}" if "replay" in item_view["actions"] else ""
+    return Answer(item_view, _result_line(item_view) + advice)
 
 
 @app.command(
@@ -201,14 +210,14 @@ def answer(
         raise typer.BadParameter("give either --accept or --decline")
 
     async def run() -> dict[str, Any]:
-        async with _connected(node) as at_node:
-            service = await asyncio.to_thread(_service, at_node.database, by)
+        async with _connect(node) as connections:
+            service = await asyncio.to_thread(_service, connections.database, by)
             return await service.view(
-                await service.answer(number, reason, at_node.institution, accepts=accept)
+                await service.answer(number, reason, connections.institution, accepts=accept)
             )
 
-    view = asyncio.run(run())
-    return Answer(view, _result_line(view))
+    item_view = asyncio.run(run())
+    return Answer(item_view, _result_line(item_view))
 
 
 @app.command("replay", epilog=example("consilium review replay 7 8 --node demo/node-0"))
@@ -225,15 +234,23 @@ def replay(
     from consilium.ingest.review.store import ReviewQueue
 
     async def run() -> list[dict[str, Any]]:
-        async with _connected(node) as at_node:
-            database, senders = at_node.database, SenderProfiles.of(at_node.database.config)
+        async with _connect(node) as connections:
+            database, senders = connections.database, SenderProfiles.of(connections.database.config)
             service, queue = await asyncio.to_thread(lambda: (_service(database, by), ReviewQueue(database)))
-            replayer = await asyncio.to_thread(Replayer, queue, at_node.road, at_node.institution, senders)
-            return await _each(report, numbers, lambda number: service.replay(number, reason, replayer))
+            replayer = await asyncio.to_thread(
+                Replayer, queue, connections.pipeline, connections.institution, senders
+            )
+            return await _decide_each(
+                report, numbers, lambda number: service.replay(number, reason, replayer)
+            )
 
-    done = asyncio.run(run())
-    status = ExitStatus.REFUSED if any(one["state"] == "open" for one in done) else ExitStatus.OK
-    return Answer(done, "\n".join(map(_result_line, done)), status)
+    summaries = asyncio.run(run())
+    status = (
+        ExitStatus.REFUSED
+        if any(item_summary["state"] == "open" for item_summary in summaries)
+        else ExitStatus.OK
+    )
+    return Answer(summaries, "\n".join(map(_result_line, summaries)), status)
 
 
 @app.command(
@@ -246,28 +263,31 @@ def discard(
     """Close items without recording them. Their originals are kept, so they can still be replayed."""
     with database_of(node) as database:
         service = _service(database, by)
-        done = asyncio.run(_each(report, numbers, lambda number: service.discard(number, reason)))
-    return Answer(done, "\n".join(map(_result_line, done)))
+        summaries = asyncio.run(_decide_each(report, numbers, lambda number: service.discard(number, reason)))
+    return Answer(summaries, "\n".join(map(_result_line, summaries)))
 
 
-async def _each(
+async def _decide_each(
     report: Report, numbers: Sequence[int], decide: Callable[[int], Awaitable[Item]]
 ) -> list[dict[str, Any]]:
-    """Decide items in order. If one fails, the command still reports those before it."""
+    """Apply a decision to each item in order. If one fails, the command still reports the items that succeeded."""
     from consilium.gateway.review.views import summary
 
-    done: list[dict[str, Any]] = []
+    summaries: list[dict[str, Any]] = []
     for number in dict.fromkeys(numbers):
         item = await decide(number)
-        done.append(summary(item) | {"outcome": item.decisions[-1].outcome})
+        summaries.append(summary(item) | {"outcome": item.decisions[-1].outcome})
         report.stands(
-            {"items": done}, lambda console: console.print(Text("\n".join(map(_result_line, done))))
+            {"items": summaries}, lambda console: console.print(Text("\n".join(map(_result_line, summaries))))
         )
-    return done
+    return summaries
 
 
-def _service(database: Database, by: str) -> ReviewService:
-    """Return the service of the person at the terminal. A running gateway delivers its audit events."""
+def _service(database: Database, reviewer_name: str) -> ReviewService:
+    """Return a review service that acts as the user who runs the command.
+
+    Its audit events are delivered later by a running gateway.
+    """
     from consilium.gateway.audit.trail import AuditTrail
     from consilium.gateway.review.service import Reviewer, ReviewService
     from consilium.ingest.review.store import ReviewQueue
@@ -281,23 +301,29 @@ def _service(database: Database, by: str) -> ReviewService:
         has_feed, has_log = bool(config.telemetry.audit_address), bool(config.gateway.privacy_officers)
         if has_feed or has_log:
             audit = AuditTrail(database, wallet.identity, has_feed=has_feed, has_log=has_log)
-    return ReviewService(ReviewQueue(database), Reviewer(f"{one_line(by)}, as {user}" if by else user), audit)
+    return ReviewService(
+        ReviewQueue(database),
+        Reviewer(f"{one_line(reviewer_name)}, as {user}" if reviewer_name else user),
+        audit,
+    )
 
 
 @asynccontextmanager
-async def _connected(node: Path) -> AsyncIterator[SidecarConnections]:
+async def _connect(node: Path) -> AsyncIterator[SidecarConnections]:
     """Connect to the node and run the ingestion queue, so that no gateway has to be running."""
     from consilium.gateway.app.sidecar import SidecarConfig, connect_sidecar
     from consilium.runtime.logging.setup import configure_logging
 
-    chosen = target(str(node))
-    if (config := chosen.config) is None:
+    node_target = target(str(node))
+    if (config := node_target.config) is None:
         raise Refused("cli.bad_value", f"{node}: give the node's folder instead")
     configure_logging("error", config.log.format)
     wallet = InstitutionWallet.of(config, wallet_of)
-    beside = SidecarConfig(config, ceremony.read_genesis(config.genesis_path), wallet, chosen, ())
-    async with connect_sidecar(beside) as at_node:
-        yield at_node
+    sidecar_config = SidecarConfig(
+        config, ceremony.read_genesis(config.genesis_path), wallet, node_target, ()
+    )
+    async with connect_sidecar(sidecar_config) as connections:
+        yield connections
 
 
 def _result_line(item: dict[str, Any]) -> str:
@@ -305,33 +331,45 @@ def _result_line(item: dict[str, Any]) -> str:
     return one_line(f"Item {item['id']} is {item['state']}. {outcome}")
 
 
-def _sections(view: dict[str, Any]) -> Iterator[RenderableType]:
-    numbers = "; ".join(", ".join(one["value"] for one in patient) for patient in view["identifiers"])
-    merge = view["merge"] or {}
-    facts = {
-        "kind": view["kind"],
-        "state": view["state"],
-        "held": when(view["held_ms"]),
-        "source": view["source"],
-        "what": view["label"],
-        "problem": f"{view['code']}: {view['message']}" if view["code"] else view["message"],
-        "identifiers": numbers,
-        "accounts": "" if merge else ", ".join(view["accounts"]),
+def _sections(item_view: dict[str, Any]) -> Iterator[RenderableType]:
+    identifiers_text = "; ".join(
+        ", ".join(identifier["value"] for identifier in patient) for patient in item_view["identifiers"]
+    )
+    merge = item_view["merge"] or {}
+    fields = {
+        "kind": item_view["kind"],
+        "state": item_view["state"],
+        "held": when(item_view["held_ms"]),
+        "source": item_view["source"],
+        "what": item_view["label"],
+        "problem": f"{item_view['code']}: {item_view['message']}"
+        if item_view["code"]
+        else item_view["message"],
+        "identifiers": identifiers_text,
+        "accounts": "" if merge else ", ".join(item_view["accounts"]),
         "surviving account": ", ".join(merge.get("surviving", ())),
         "other account": ", ".join(merge.get("other", ())),
-        "assigned account": view["assigned"] or "",
-        "possible actions": ", ".join(view["actions"]),
+        "assigned account": item_view["assigned"] or "",
+        "possible actions": ", ".join(item_view["actions"]),
     }
-    yield sheet(f"Item {view['id']}", [(name, one_line(text)) for name, text in facts.items() if text])
-    if view["details"]:
-        rows = [[one_line(one[name]) for name in ("location", "reason", "value")] for one in view["details"]]
+    yield sheet(f"Item {item_view['id']}", [(name, one_line(text)) for name, text in fields.items() if text])
+    if item_view["details"]:
+        rows = [
+            [one_line(detail[name]) for name in ("location", "reason", "value")]
+            for detail in item_view["details"]
+        ]
         yield table("Problems", ("where", "why", "content"), rows)
-    if view["decisions"]:
-        names = ("action", "by", "reason", "outcome")
-        rows = [[when(one["at_ms"]), *(one_line(one[name]) for name in names)] for one in view["decisions"]]
-        yield table("History", ("when", *names), rows)
-    if lines := view["original"].splitlines():
-        title = f"Revision {view['revision']} of the original" if view["revision"] else "The original"
-        more = ["…"] if len(lines) > SHOWN_LINES_MAX else []
-        shown = [one_line(line[:2_000]) for line in lines[:SHOWN_LINES_MAX]]
-        yield Text("\n".join([f"{title} ({view['original_bytes']} bytes):", *shown, *more]))
+    if item_view["decisions"]:
+        columns = ("action", "by", "reason", "outcome")
+        rows = [
+            [when(decision["at_ms"]), *(one_line(decision[name]) for name in columns)]
+            for decision in item_view["decisions"]
+        ]
+        yield table("History", ("when", *columns), rows)
+    if lines := item_view["original"].splitlines():
+        title = (
+            f"Revision {item_view['revision']} of the original" if item_view["revision"] else "The original"
+        )
+        ellipsis = ["…"] if len(lines) > SHOWN_LINES_MAX else []
+        visible_lines = [one_line(line[:2_000]) for line in lines[:SHOWN_LINES_MAX]]
+        yield Text("\n".join([f"{title} ({item_view['original_bytes']} bytes):", *visible_lines, *ellipsis]))

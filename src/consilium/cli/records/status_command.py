@@ -40,28 +40,31 @@ async def status(
 ) -> Answer:
     """Show whether records are durable: held by enough custodians to survive the loss of an institution.
 
-    The custodians are asked now. A record that too few of them confirm is only anchored.
+    The command queries the custodians directly. If too few of them confirm a record, its status is only "anchored".
     """
     if bool(records) == (patient is not None):
         raise typer.BadParameter("give either the records' ids or --patient")
-    asked = list(map(identifier("a record's id"), records or ()))
+    record_ids = list(map(identifier("a record's id"), records or ()))
     if patient is not None:
         await require_known(session.rpc, patient)
-        asked = [line.record for line in await records_of(session.rpc, patient) if line.visible]
+        record_ids = [line.record for line in await records_of(session.rpc, patient) if line.visible]
     if wait_s is not None:
-        await wait_until_durable(session.rpc, asked, wait_s)
-    found = await durability_of(session.rpc, asked)
+        await wait_until_durable(session.rpc, record_ids, wait_s)
+    durabilities = await durability_of(session.rpc, record_ids)
     rows = [
         (
-            one.record.hex(),
-            f"{one.status}, but no node has its envelope" if one.lost else one.status,
-            f"{one.holders} of {one.needed}" if one.needed else "",
+            durability.record.hex(),
+            f"{durability.status}, but no node has its envelope" if durability.lost else durability.status,
+            f"{durability.holders} of {durability.needed}" if durability.needed else "",
         )
-        for one in found
+        for durability in durabilities
     ]
-    counts = Counter(one.status for one in found)
+    counts = Counter(durability.status for durability in durabilities)
     title = ", ".join(f"{count} {name}" for name, count in sorted(counts.items())) or "0 records"
     if not (await session.rpc.status())["replication"]["replicated"]:
         title += "; this network does not replicate records"
-    value = [{**msgspec.structs.asdict(one), "record": one.record.hex()} for one in found]
-    return Answer(value, table(title, ("record", "status", "custodians"), rows))
+    json_output = [
+        {**msgspec.structs.asdict(durability), "record": durability.record.hex()}
+        for durability in durabilities
+    ]
+    return Answer(json_output, table(title, ("record", "status", "custodians"), rows))

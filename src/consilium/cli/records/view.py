@@ -49,15 +49,17 @@ def view(
     from consilium.formats import views
     from consilium.formats.views import files, output
 
-    parsed = views.read(read_given(definition, views.VIEW_BYTES_MAX))
-    rows = (row for path in paths for file in files.files_in(path) for row in files.rows_in(parsed, file))
+    parsed_view = views.read(read_given(definition, views.VIEW_BYTES_MAX))
+    rows = (
+        row for path in paths for file in files.files_in(path) for row in files.rows_in(parsed_view, file)
+    )
     writers = {
         Format.CSV: output.csv_lines,
         Format.JSON: output.json_lines,
         Format.NDJSON: output.ndjson_lines,
     }
     with SpooledTemporaryFile(BUFFER_BYTES_MAX) as table:
-        for line in writers[Format.JSON if report.as_json else output_format](parsed.names, rows):
+        for line in writers[Format.JSON if report.as_json else output_format](parsed_view.names, rows):
             table.write(line)
         table.seek(0)
         shutil.copyfileobj(table, sys.stdout.buffer)

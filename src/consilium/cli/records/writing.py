@@ -1,5 +1,6 @@
-"""Commands about the right to add records: `records order`, `confirm`, `hide`, `correct`; `governance stop`,
-`unfounded`.
+"""Commands that control which institutions may add records to a chart.
+
+They are `records order`, `confirm`, `hide` and `correct`, and `governance stop` and `unfounded`.
 """
 
 from __future__ import annotations
@@ -43,9 +44,11 @@ async def order(
 
     The patient can sign it, as can an institution that has a reason of its own, or that institution's staff.
     """
-    made, done = await writing.order(session, patient, author, until)
-    value = {"order": made.hex(), "not_after_ms": until, **committed(done)}
-    return Answer(value, f"order {made.hex()}: {author.hex()} has a reason to record until {when(until)}")
+    order_id, commit_result = await writing.order(session, patient, author, until)
+    json_output = {"order": order_id.hex(), "not_after_ms": until, **committed(commit_result)}
+    return Answer(
+        json_output, f"order {order_id.hex()}: {author.hex()} has a reason to record until {when(until)}"
+    )
 
 
 @app.command(
@@ -54,8 +57,8 @@ async def order(
 @signed(by=anybody)
 async def confirm(session: Session, record: Record) -> Answer:
     """Confirm a bundle of records that was added without a reason, as the patient or a representative."""
-    done = await writing.confirm(session, record)
-    return Answer({"record": record.hex(), **committed(done)}, f"record {record.hex()} is confirmed")
+    commit_result = await writing.confirm(session, record)
+    return Answer({"record": record.hex(), **committed(commit_result)}, f"record {record.hex()} is confirmed")
 
 
 @app.command("hide", epilog=example("consilium records hide 31c4… --node demo/node-0 --wallet ada.wallet"))
@@ -65,8 +68,8 @@ async def hide(session: Session, record: Record) -> Answer:
 
     Normal listings omit it, and its author is notified. `records confirm` restores it.
     """
-    done = await writing.hide(session, record)
-    return Answer({"record": record.hex(), **committed(done)}, f"record {record.hex()} is hidden")
+    commit_result = await writing.hide(session, record)
+    return Answer({"record": record.hex(), **committed(commit_result)}, f"record {record.hex()} is hidden")
 
 
 @app.command(
@@ -86,41 +89,44 @@ async def correct(
     Readers get the newest version unless they use `records read --older`. Erasing one version erases all of them.
     `records import` does this automatically if a file contains a new version of an imported resource.
     """
-    told = (await corrections.correct(session, {by: record}))[record]
-    readers = sorted({one.reader.hex() for one in told})
-    value = {"record": by.hex(), "outdated": record.hex(), "told": readers}
-    return Answer(value, f"record {by.hex()} replaces it; readers notified: {len(readers)}")
+    notified_reads = (await corrections.correct(session, {by: record}))[record]
+    readers = sorted({past_read.reader.hex() for past_read in notified_reads})
+    json_output = {"record": by.hex(), "outdated": record.hex(), "told": readers}
+    return Answer(json_output, f"record {by.hex()} replaces it; readers notified: {len(readers)}")
 
 
 @network.command("unfounded", epilog=example("consilium governance unfounded --node demo/node-0"))
 @unsigned
 async def unfounded(session: Session) -> Answer:
     """List the institutions that recently added records without a reason, and how patients responded."""
-    lines = await writing.unfounded(session.rpc)
-    value = [
+    institution_reports = await writing.unfounded(session.rpc)
+    json_output = [
         {
-            "institution": line.institution.hex(),
-            "written": line.written,
-            "confirmed": line.confirmed,
-            "hidden": line.hidden,
-            "stopping": [one.hex() for one in line.stopping],
-            "stopped_until_ms": line.stopped_until_ms or None,
+            "institution": institution_report.institution.hex(),
+            "written": institution_report.written,
+            "confirmed": institution_report.confirmed,
+            "hidden": institution_report.hidden,
+            "stopping": [voter.hex() for voter in institution_report.stopping],
+            "stopped_until_ms": institution_report.stopped_until_ms or None,
         }
-        for line in lines
+        for institution_report in institution_reports
     ]
     rows = [
         (
-            line.institution.hex(),
-            line.written,
-            line.confirmed,
-            line.hidden,
-            len(line.stopping),
-            when(line.stopped_until_ms) if line.stopped_until_ms else "",
+            institution_report.institution.hex(),
+            institution_report.written,
+            institution_report.confirmed,
+            institution_report.hidden,
+            len(institution_report.stopping),
+            when(institution_report.stopped_until_ms) if institution_report.stopped_until_ms else "",
         )
-        for line in lines
+        for institution_report in institution_reports
     ]
     columns = ("institution", "bundles", "confirmed", "hidden", "votes to stop", "stopped until")
-    return Answer(value, table(f"{len(lines)} institutions recorded without a reason", columns, rows))
+    return Answer(
+        json_output,
+        table(f"{len(institution_reports)} institutions recorded without a reason", columns, rows),
+    )
 
 
 @network.command("stop", epilog=example("consilium governance stop 9f3e… --node demo/node-0"))
@@ -133,5 +139,7 @@ async def stop(
 
     The bar takes effect with a quorum of the validators. Records that have a reason are not affected.
     """
-    done = await writing.stop(session, author)
-    return Answer({"institution": author.hex(), **committed(done)}, f"vote counted against {author.hex()}")
+    commit_result = await writing.stop(session, author)
+    return Answer(
+        {"institution": author.hex(), **committed(commit_result)}, f"vote counted against {author.hex()}"
+    )

@@ -33,44 +33,46 @@ class Part:
     problem: str = ""
 
 
-def gather(node: Node, progress: Callable[[int, int], None] = lambda done, total: None) -> list[Part]:
+def gather(
+    node: Node, progress: Callable[[int, int], None] = lambda finished_count, total: None
+) -> list[Part]:
     """Run every collector, recording failures instead of raising them."""
     parts: list[Part] = []
     assign_node_aliases(node)
-    for number, (name, look) in enumerate(PARTS.items()):
+    for number, (name, collector) in enumerate(PARTS.items()):
         progress(number, len(PARTS))
-        what = (look.__doc__ or "").partition("\n")[0]
+        description = (collector.__doc__ or "").partition("\n")[0]
         try:
-            parts.append(Part(name, what, _written(look(node))))
-        except Exception as error:  # noqa: BLE001 - of a broken node anything may fail, and the rest is wanted the more
-            problem = _problem(node, sole_error(error))
-            parts.append(Part(name, what, _written(problem), str(problem["code"])))
+            parts.append(Part(name, description, _encode(collector(node))))
+        except Exception as error:  # noqa: BLE001 - a collector may fail on a broken node, but the rest must run
+            problem = _describe_error(node, sole_error(error))
+            parts.append(Part(name, description, _encode(problem), str(problem["code"])))
     return parts
 
 
-def packed(parts: list[Part]) -> bytes:
+def pack(parts: list[Part]) -> bytes:
     """Pack the parts into a tar.gz archive without host or user names."""
     buffer = io.BytesIO()
     with (
-        gzip.GzipFile(filename="", mode="wb", fileobj=buffer, mtime=0) as zipped,
-        tarfile.open(fileobj=zipped, mode="w") as archive,
+        gzip.GzipFile(filename="", mode="wb", fileobj=buffer, mtime=0) as gzip_stream,
+        tarfile.open(fileobj=gzip_stream, mode="w") as archive,
     ):
         for part in parts:
-            entry = tarfile.TarInfo(f"{FOLDER}/{part.name}")
-            entry.size, entry.mode, entry.mtime = len(part.raw), FILE_MODE, int(wall_s())
-            archive.addfile(entry, io.BytesIO(part.raw))
+            tar_info = tarfile.TarInfo(f"{FOLDER}/{part.name}")
+            tar_info.size, tar_info.mode, tar_info.mtime = len(part.raw), FILE_MODE, int(wall_s())
+            archive.addfile(tar_info, io.BytesIO(part.raw))
     return buffer.getvalue()
 
 
-def _problem(node: Node, error: BaseException) -> dict[str, Any]:
+def _describe_error(node: Node, error: BaseException) -> dict[str, Any]:
     error = disk_errors.refusal_of(error) or error
     if isinstance(error, Refused):
-        said = {"code": error.code, "detail": node.harmless.text(error.detail)}
-        entry = load_all(skip_broken=True).get(error.code)
-        return said if entry is None else {**said, "cause": entry.cause}
-    return {"code": type(error).__name__, "detail": node.harmless.text(str(error))}
+        error_json = {"code": error.code, "detail": node.redactor.text(error.detail)}
+        catalogue_entry = load_all(skip_broken=True).get(error.code)
+        return error_json if catalogue_entry is None else {**error_json, "cause": catalogue_entry.cause}
+    return {"code": type(error).__name__, "detail": node.redactor.text(str(error))}
 
 
-def _written(value: Any) -> bytes:
+def _encode(value: Any) -> bytes:
     text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False, indent=1) + "\n"
     return text.encode("utf-8", "backslashreplace")

@@ -62,21 +62,21 @@ def support(
         require_node(folder)
         path = out or Path(utc_now().strftime("consilium-support-%Y%m%d-%H%M%S.tar.gz"))
         with report.progress("gathered") as progress:
-            parts = bundle.gather(Node(folder, _log(log, stack)), progress)
-        raw = bundle.packed(parts)
-        _write(path, raw)
-        value = {
+            parts = bundle.gather(Node(folder, _open_log(log, stack)), progress)
+        archive = bundle.pack(parts)
+        _write(path, archive)
+        json_output = {
             "file": str(path),
-            "bytes": len(raw),
+            "bytes": len(archive),
             "parts": [
-                {"name": one.name, "what": one.what, "bytes": len(one.raw), "problem": one.problem}
-                for one in parts
+                {"name": part.name, "what": part.what, "bytes": len(part.raw), "problem": part.problem}
+                for part in parts
             ],
         }
-        report.result(value, partial(_show, path, parts))
+        report.result(json_output, partial(_show, path, parts))
 
 
-def _log(path: Path | None, stack: ExitStack) -> BinaryIO | None:
+def _open_log(path: Path | None, stack: ExitStack) -> BinaryIO | None:
     if path is None:
         return None
     if path == STANDARD_INPUT:
@@ -102,9 +102,9 @@ def _write(path: Path, raw: bytes) -> None:
 
 
 def _show(path: Path, parts: list[Part], console: Console) -> None:
-    rows = [(one.name, one.what, len(one.raw), one.problem) for one in parts]
+    rows = [(part.name, part.what, len(part.raw), part.problem) for part in parts]
     console.print(table("Contents", ("file", "what", "bytes", "problem"), rows))
     say(console, f"{path}: nothing was sent. Read it before you send it:")
     # tar treats the text before a colon as a host name.
-    named = f"./{path}" if ":" in str(path) and not path.is_absolute() else str(path)
-    console.print(f"  {shlex.join(['tar', '-xOzf', named])}", markup=False, soft_wrap=True)
+    tar_argument = f"./{path}" if ":" in str(path) and not path.is_absolute() else str(path)
+    console.print(f"  {shlex.join(['tar', '-xOzf', tar_argument])}", markup=False, soft_wrap=True)

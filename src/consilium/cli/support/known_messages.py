@@ -31,10 +31,10 @@ FOLDERS: Final = (
     "storage",
     "testkit/cluster",
 )
-WITHOUT: Final = frozenset({"tests", "demo", "cli"})
+SKIPPED_FOLDERS: Final = frozenset({"tests", "demo", "cli"})
 """The folders that are skipped because their examples contain personal names."""
 LETTERS_MIN: Final = 4
-_DOCUMENTED: Final = re.compile(r'""".*?"""', re.DOTALL)
+_DOCSTRING: Final = re.compile(r'""".*?"""', re.DOTALL)
 _LITERALS: Final = re.compile(r'f?"(?:[^"\\\n]|\\.)*"(?:\s*f?"(?:[^"\\\n]|\\.)*")*')
 _PIECE: Final = re.compile(r'f?"((?:[^"\\\n]|\\.)*)"')
 _SLOT: Final = re.compile(r"\{[^{}]*(?:\{[^{}]*\}[^{}]*)*\}")
@@ -51,23 +51,23 @@ class MessageTemplate(NamedTuple):
 
     def slots(self, text: str) -> list[str] | None:
         """Return the inserted values if the text matches this template, and otherwise None."""
-        first, *others = self.pieces
-        if not text.startswith(first):
+        prefix, *later_pieces = self.pieces
+        if not text.startswith(prefix):
             return None
-        if not others:
-            return [] if text == first else None
-        found: list[str] = []
-        at = len(first)
-        for piece in others[:-1]:
-            end = text.find(piece, at)
+        if not later_pieces:
+            return [] if text == prefix else None
+        inserted_values: list[str] = []
+        position = len(prefix)
+        for piece in later_pieces[:-1]:
+            end = text.find(piece, position)
             if end < 0:
                 return None
-            found.append(text[at:end])
-            at = end + len(piece)
-        end = len(text) - len(others[-1])
-        if end < at or not text.endswith(others[-1]):
+            inserted_values.append(text[position:end])
+            position = end + len(piece)
+        end = len(text) - len(later_pieces[-1])
+        if end < position or not text.endswith(later_pieces[-1]):
             return None
-        return [*found, text[at:end]]
+        return [*inserted_values, text[position:end]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +76,7 @@ class SourceAllowlist:
     module paths.
     """
 
-    sentences: tuple[MessageTemplate, ...]
+    templates: tuple[MessageTemplate, ...]
     names: frozenset[str]
     modules: frozenset[str]
 
@@ -85,34 +85,37 @@ class SourceAllowlist:
 def source_allowlist() -> SourceAllowlist:
     """Build the allowlist from the running program's source."""
     root = Path(consilium.__file__).parent
-    sentences: set[MessageTemplate] = set()
+    templates: set[MessageTemplate] = set()
     names: set[str] = set()
     modules: set[str] = set()
     for path in _sources(root):
-        text = _DOCUMENTED.sub("", path.read_text("utf-8"))
+        text = _DOCSTRING.sub("", path.read_text("utf-8"))
         modules.add(path.relative_to(root).as_posix())
         names.update(_FIELD.findall(text))
         for literal in _LITERALS.findall(text):
-            said = "".join(_PIECE.findall(literal))
-            if _NAME.fullmatch(said):
-                names.add(said)
-            elif sentence := _sentence(said):
-                sentences.add(sentence)
-    ordered = sorted(sentences, key=lambda one: (-sum(map(len, one.pieces)), one.pieces))
-    return SourceAllowlist(tuple(ordered), frozenset(names), frozenset(modules))
+            literal_text = "".join(_PIECE.findall(literal))
+            if _NAME.fullmatch(literal_text):
+                names.add(literal_text)
+            elif template := _parse_template(literal_text):
+                templates.add(template)
+    sorted_templates = sorted(
+        templates,
+        key=lambda message_template: (-sum(map(len, message_template.pieces)), message_template.pieces),
+    )
+    return SourceAllowlist(tuple(sorted_templates), frozenset(names), frozenset(modules))
 
 
 def _sources(root: Path) -> Iterator[Path]:
     for folder in FOLDERS:
         for path in sorted((root / folder).rglob("*.py")):
-            if WITHOUT.isdisjoint(path.relative_to(root).parts):
+            if SKIPPED_FOLDERS.isdisjoint(path.relative_to(root).parts):
                 yield path
 
 
-def _sentence(said: str) -> MessageTemplate | None:
+def _parse_template(literal_text: str) -> MessageTemplate | None:
     """Parse a string literal into a template, or return None if it has too little literal text to be distinctive."""
-    pieces = (*_SLOT.split(said),)
-    letters = sum(one.isalpha() for piece in pieces for one in piece)
-    if letters < LETTERS_MIN or (len(pieces) == 1 and not _WORDS.search(said)):
+    pieces = (*_SLOT.split(literal_text),)
+    letter_count = sum(character.isalpha() for piece in pieces for character in piece)
+    if letter_count < LETTERS_MIN or (len(pieces) == 1 and not _WORDS.search(literal_text)):
         return None
     return MessageTemplate(pieces, max(pieces, key=len))

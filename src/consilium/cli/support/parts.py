@@ -20,7 +20,7 @@ from typing import Any, BinaryIO, Final, Literal, get_args, get_origin
 import consilium
 from consilium.appkit import contract_digests
 from consilium.cli.doctor.examination import examine
-from consilium.cli.doctor.examined import Examined
+from consilium.cli.doctor.examined import ExaminedNode
 from consilium.cli.inspect import blocks, files
 from consilium.cli.support.known_messages import source_allowlist
 from consilium.cli.support.redaction import LEFT_OUT, Redactor
@@ -35,11 +35,11 @@ from consilium.node.stores.disk import CHAIN_FOLDER, FOLDERS, PROMISE_FOLDER
 
 PACKAGE: Final = "consilium"
 LOG_BYTES_MAX: Final = 2 * 1024 * 1024
-"""The most bytes that are read from the end of the log."""
+"""The maximum number of bytes that are read from the end of the log."""
 LOG_LINES_MAX: Final = 5_000
 METRICS_BYTES_MAX: Final = 1024 * 1024
 FILES_MAX: Final = 100_000
-"""The most files whose sizes are summed per store."""
+"""The maximum number of files whose sizes are summed per store."""
 HOSTS: Final = frozenset({"localhost", "127.0.0.1", "::1", "::", "0.0.0.0"})
 SYSTEMS: Final = frozenset({"Linux", "Darwin"})
 MACHINES: Final = frozenset({"x86_64", "aarch64", "arm64"})
@@ -56,12 +56,12 @@ class Node:
 
     folder: Path
     log: BinaryIO | None = None
-    harmless: Redactor = field(default_factory=Redactor)
+    redactor: Redactor = field(default_factory=Redactor)
 
     @cached_property
-    def examined(self) -> Examined:
+    def examined(self) -> ExaminedNode:
         """The doctor's view of the node."""
-        return Examined(self.folder)
+        return ExaminedNode(self.folder)
 
     @property
     def config(self) -> Config:
@@ -75,33 +75,35 @@ def assign_node_aliases(node: Node) -> None:
     If the configuration is unreadable, nodes get generic id aliases.
     """
     with suppress(Refused):
-        names = {one.key.hex(): one.name for one in node.config.p2p.peers}
+        names_by_key = {peer.key.hex(): peer.name for peer in node.config.p2p.peers}
         with suppress(Refused):
-            names[node.examined.key.public.hex()] = node.config.node.name
-        for number, (key, name) in enumerate(sorted(names.items()), 1):
-            node.harmless.call(f"node {number}", key, name)
+            names_by_key[node.examined.key.public.hex()] = node.config.node.name
+        for number, (key, name) in enumerate(sorted(names_by_key.items()), 1):
+            node.redactor.set_alias(f"node {number}", key, name)
 
 
 def about(node: Node) -> dict[str, Any]:
     """Program, contract and package versions; system, memory and limits."""
     import resource
 
-    required = (_REQUIRED.match(one) for one in metadata.requires(PACKAGE) or ())
-    names = sorted({one[0] for one in required if one is not None})
+    requirement_matches = (_REQUIRED.match(requirement) for requirement in metadata.requires(PACKAGE) or ())
+    package_names = sorted({match[0] for match in requirement_matches if match is not None})
     system, machine = platform.system(), platform.machine()
     return {
         "version": consilium.__version__,
         "rules": contract_digests.about(),
-        "packages": {name: version for name in names if (version := _version(name))},
+        "packages": {name: version for name in package_names if (version := _version(name))},
         "python": platform.python_version(),
-        "openssl": _numbers(ssl.OPENSSL_VERSION.partition(" ")[2]),
+        "openssl": _numeric_version(ssl.OPENSSL_VERSION.partition(" ")[2]),
         "system": system if system in SYSTEMS else LEFT_OUT,
-        "kernel": _numbers(platform.release()),
+        "kernel": _numeric_version(platform.release()),
         "machine": machine if machine in MACHINES else LEFT_OUT,
         "processors": os.cpu_count(),
         "memory_bytes": os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"),
         "open_files_max": resource.getrlimit(resource.RLIMIT_NOFILE),
-        "in_a_container": any(Path(one).exists() for one in ("/.dockerenv", "/run/.containerenv")),
+        "in_a_container": any(
+            Path(marker_path).exists() for marker_path in ("/.dockerenv", "/run/.containerenv")
+        ),
         "is_root": os.geteuid() == 0,
         "utf8": sys.getfilesystemencoding() == "utf-8",
     }
@@ -109,33 +111,38 @@ def about(node: Node) -> dict[str, Any]:
 
 def configuration(node: Node) -> dict[str, Any]:
     """The settings, with text values and list contents omitted."""
-    said: dict[str, Any] = {}
-    for name, kind in SECTIONS.items():
+    settings_by_section: dict[str, Any] = {}
+    for name, section_type in SECTIONS.items():
         section = getattr(node.config, name)
-        said[name] = {
-            one.name: _setting(getattr(section, one.name), one.type, one.default) for one in fields_of(kind)
+        settings_by_section[name] = {
+            setting_field.name: _redact_setting(
+                getattr(section, setting_field.name), setting_field.type, setting_field.default
+            )
+            for setting_field in fields_of(section_type)
         }
-    return said
+    return settings_by_section
 
 
 def status(node: Node) -> dict[str, Any]:
     """The running node's status, including consensus and validators."""
-    said = node.examined.status
-    if said is None:
+    node_status = node.examined.status
+    if node_status is None:
         raise Refused("rpc.unreachable", "the node is not running, or does not respond")
-    for one in said["validators"]:
-        node.harmless.call(f"institution of {node.harmless.mark(one['key'])}", one["institution"])
-    return node.harmless.members(said)
+    for validator in node_status["validators"]:
+        node.redactor.set_alias(
+            f"institution of {node.redactor.alias_of(validator['key'])}", validator["institution"]
+        )
+    return node.redactor.redact_fields(node_status)
 
 
 def chain(node: Node) -> dict[str, Any]:
     """A stopped node's latest block and vote log position."""
-    if node.examined.runs:
+    if node.examined.is_running:
         return {"runs": True}
     if node.examined.machine.user != node.examined.machine.user_of(node.config.key_path):
         raise Refused("store.no_rights", "only the user who owns this node may open its stores")
-    found = blocks.block_from_store(node.config, None)["value"]
-    header = found["block"]["header"]
+    latest_block = blocks.block_from_store(node.config, None)["value"]
+    header = latest_block["block"]["header"]
     votes: dict[str, Any] = {}
     path = node.config.data_dir / PROMISE_FOLDER / "votes"
     if path.exists():
@@ -146,8 +153,8 @@ def chain(node: Node) -> dict[str, Any]:
         "time_ms": header["time_ms"],
         "chain_id": header["chain_id"],
         "state_root": header["state_root"],
-        "certificate_view": (found["certificate"] or {}).get("view"),
-        "batches": len(found["block"]["batches"]),
+        "certificate_view": (latest_block["certificate"] or {}).get("view"),
+        "batches": len(latest_block["block"]["batches"]),
         "votes": votes,
     }
 
@@ -155,56 +162,60 @@ def chain(node: Node) -> dict[str, Any]:
 def doctor(node: Node) -> list[dict[str, Any]]:
     """The findings of `consilium doctor`, with codes and causes."""
     return [
-        {"code": one.code, "detail": node.harmless.text(one.detail), "cause": one.value["cause"]}
-        for one in examine(node.examined)
+        {"code": finding.code, "detail": node.redactor.text(finding.detail), "cause": finding.value["cause"]}
+        for finding in examine(node.examined)
     ]
 
 
 def stores(node: Node) -> dict[str, Any]:
     """The size of each store and of its disk."""
-    said: dict[str, Any] = {}
-    data = node.config.data_dir
+    usage_by_store: dict[str, Any] = {}
+    data_dir = node.config.data_dir
     for name in (*FOLDERS, "gateway", "emergency", "."):
-        folder = data / name
+        folder = data_dir / name
         if not folder.exists():
-            said[name] = None
+            usage_by_store[name] = None
             continue
-        system = os.statvfs(folder)
+        disk_stat = os.statvfs(folder)
         sizes = [] if name == "." else list(_sizes(folder))
-        said[name] = {
+        usage_by_store[name] = {
             "bytes": sum(sizes),
             "files": len(sizes),
-            "disk_bytes": system.f_blocks * system.f_frsize,
-            "free_bytes": system.f_bavail * system.f_frsize,
-            "free_files": system.f_favail,
-            "read_only": bool(system.f_flag & os.ST_RDONLY),
+            "disk_bytes": disk_stat.f_blocks * disk_stat.f_frsize,
+            "free_bytes": disk_stat.f_bavail * disk_stat.f_frsize,
+            "free_files": disk_stat.f_favail,
+            "read_only": bool(disk_stat.f_flag & os.ST_RDONLY),
             "mode": f"{folder.stat().st_mode & 0o7777:04o}",
         }
-    said["is_damaged"] = (data / CHAIN_FOLDER / "damaged").exists()
-    return said
+    usage_by_store["is_damaged"] = (data_dir / CHAIN_FOLDER / "damaged").exists()
+    return usage_by_store
 
 
 def series(node: Node) -> str:
     """The running node's metrics."""
     raw = asyncio.run(_metrics(node.config))
     return "".join(
-        f"{line}\n" for one in raw.decode("utf-8", "replace").splitlines() if (line := _series(node, one))
+        f"{redacted_line}\n"
+        for raw_line in raw.decode("utf-8", "replace").splitlines()
+        if (redacted_line := _redact_metric(node, raw_line))
     )
 
 
 def log(node: Node) -> str:
     """The end of the log, one JSON object per line."""
     if node.log is not None:
-        raw = _end_of(node.log)
+        raw = _read_tail(node.log)
     else:
         path = node.folder / LOG_FILE
         if not path.exists():
             raise Refused("cli.unreadable", "the node's folder has no log: specify one with --log")
         with path.open("rb") as file:
-            raw = _end_of(file)
+            raw = _read_tail(file)
     lines = raw.decode("utf-8", "replace").splitlines()[-LOG_LINES_MAX:]
     return "".join(
-        f"{json.dumps(one, ensure_ascii=False)}\n" for line in lines if (one := _logged(node.harmless, line))
+        f"{json.dumps(redacted_entry, ensure_ascii=False)}\n"
+        for line in lines
+        if (redacted_entry := _redact_log_line(node.redactor, line))
     )
 
 
@@ -223,30 +234,32 @@ PARTS: Final[Mapping[str, Callable[[Node], Any]]] = {
 
 def _version(name: str) -> str | None:
     try:
-        return _numbers(metadata.version(name))
+        return _numeric_version(metadata.version(name))
     except metadata.PackageNotFoundError:
         return None  # a dependency for another platform
 
 
-def _numbers(text: str) -> str:
+def _numeric_version(text: str) -> str:
     """Return only the numeric part of a version, because a suffix may contain identifying text."""
-    found = _NUMBERS.match(text)
-    return found[0] if found else LEFT_OUT
+    match = _NUMBERS.match(text)
+    return match[0] if match else LEFT_OUT
 
 
-def _setting(value: Any, kind: Any, default: Any) -> Any:
+def _redact_setting(value: Any, setting_type: Any, default: Any) -> Any:
     if value is None or isinstance(value, bool | int | float):
         return value
     if isinstance(value, str):
-        if _is_choice(kind) or value in HOSTS or not value:
+        if _is_choice(setting_type) or value in HOSTS or not value:
             return value
         return "as by default" if value == default else "given"
     return f"{len(value)} items"
 
 
-def _is_choice(kind: Any) -> bool:
+def _is_choice(setting_type: Any) -> bool:
     """Return whether a type is a `Literal` with a fixed set of values."""
-    return get_origin(kind) is Literal or any(get_origin(one) is Literal for one in get_args(kind))
+    return get_origin(setting_type) is Literal or any(
+        get_origin(member_type) is Literal for member_type in get_args(setting_type)
+    )
 
 
 def _votes(file: BinaryIO) -> dict[str, Any]:
@@ -270,54 +283,54 @@ def _sizes(folder: Path) -> Iterator[int]:
 
 async def _metrics(config: Config) -> bytes:
     raw = b""
-    async for piece in download(rpc_url(config), "/metrics", None, own_tls(config)):
-        raw += piece
+    async for chunk in download(rpc_url(config), "/metrics", None, own_tls(config)):
+        raw += chunk
         if len(raw) > METRICS_BYTES_MAX:
             break
     return raw[:METRICS_BYTES_MAX]
 
 
-def _series(node: Node, line: str) -> str:
+def _redact_metric(node: Node, line: str) -> str:
     """Redact one metrics line, or return an empty string if it is not one of this program's metrics."""
-    found = _SERIES.fullmatch(line)
-    if found is None or found[1] not in SERIES:
+    match = _SERIES.fullmatch(line)
+    if match is None or match[1] not in SERIES:
         return ""
-    name, suffix, labels, value = found.groups()
-    known = source_allowlist().names
-    said = ",".join(
-        f'{label}="{one if one in known or _is_bound(label, one) else node.harmless.text(one)}"'
-        for label, one in _LABEL.findall(labels or "")
-        if label in known or label == "le"
+    name, suffix, labels, value = match.groups()
+    allowed_names = source_allowlist().names
+    label_text = ",".join(
+        f'{label}="{label_value if label_value in allowed_names or _is_bound(label, label_value) else node.redactor.text(label_value)}"'
+        for label, label_value in _LABEL.findall(labels or "")
+        if label in allowed_names or label == "le"
     )
-    return f"{name}{suffix or ''}{f'{{{said}}}' if said else ''} {value}"
+    return f"{name}{suffix or ''}{f'{{{label_text}}}' if label_text else ''} {value}"
 
 
 def _is_bound(label: str, value: str) -> bool:
     return label == "le" and bool(re.fullmatch(r"\+Inf|[\d.e+-]{1,24}", value))
 
 
-def _end_of(file: BinaryIO) -> bytes:
+def _read_tail(file: BinaryIO) -> bytes:
     """Read the last LOG_BYTES_MAX bytes of a file or pipe, starting at a line boundary."""
     if file.seekable():
         length = file.seek(0, os.SEEK_END)
         file.seek(max(0, length - LOG_BYTES_MAX))
-        raw, is_cut = file.read(LOG_BYTES_MAX), length > LOG_BYTES_MAX
+        raw, is_truncated = file.read(LOG_BYTES_MAX), length > LOG_BYTES_MAX
     else:
-        raw, is_cut = b"", False
-        while piece := file.read(LOG_BYTES_MAX):
-            is_cut = is_cut or len(raw) + len(piece) > LOG_BYTES_MAX
-            raw = (raw + piece)[-LOG_BYTES_MAX:]
-    return raw.partition(b"\n")[2] if is_cut else raw
+        raw, is_truncated = b"", False
+        while chunk := file.read(LOG_BYTES_MAX):
+            is_truncated = is_truncated or len(raw) + len(chunk) > LOG_BYTES_MAX
+            raw = (raw + chunk)[-LOG_BYTES_MAX:]
+    return raw.partition(b"\n")[2] if is_truncated else raw
 
 
-def _logged(harmless: Redactor, line: str) -> dict[str, Any]:
+def _redact_log_line(redactor: Redactor, line: str) -> dict[str, Any]:
     """Redact one JSON or plain-text log line. Returns {} if nothing in it is safe."""
     try:
-        members = json.loads(line)
+        log_fields = json.loads(line)
     except (ValueError, RecursionError):
-        found = _LINE.fullmatch(line)
-        said = harmless.text(found[2]) if found else harmless.trace(line)
-        if said in ("", LEFT_OUT):
+        match = _LINE.fullmatch(line)
+        message = redactor.text(match[2]) if match else redactor.trace(line)
+        if message in ("", LEFT_OUT):
             return {}
-        return {"at": found[1], "said": said} if found else {"exception": said}
-    return harmless.members(members) if isinstance(members, dict) else {}
+        return {"at": match[1], "said": message} if match else {"exception": message}
+    return redactor.redact_fields(log_fields) if isinstance(log_fields, dict) else {}

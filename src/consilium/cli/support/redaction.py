@@ -20,19 +20,19 @@ LEFT_OUT: Final = "…"
 TEXT_CHARS_MAX: Final = 4_000
 DEPTH_MAX: Final = 6
 ITEMS_MAX: Final = 200
-SMALL: Final = 1_000
+SAFE_NUMBER_LIMIT: Final = 1_000
 """Numbers below this, such as counts and status codes, cannot identify a person."""
 ID_DIGITS_MIN: Final = 12
 """The length of the prefix by which two ids are treated as the same."""
 PUBLIC: Final = frozenset({"chain_id", "tip_hash"})
 """Network-wide values that are kept, so that two bundles can be compared."""
-COUNTED: Final = re.compile(
+COUNT_FIELD_PATTERN: Final = re.compile(
     r"(?:.*_)?(?:ms|s|bytes|height|heights|floor|top|view|lines|lowest|sequence|pending|batches|transactions|"
     r"blocks|certificates|receipts|state|trie|history|events|chain|promise|vault|p2p|rpc|port|connections|"
     r"envelopes|compartments|records|letters|releases|shares|files|free|total|dropped|unsaid|rows|snapshots|memory)"
 )
 """The names of fields whose numbers are counts or measurements."""
-WORDS: Final = frozenset(
+ENUM_FIELDS: Final = frozenset(
     {"event", "logger", "level", "role", "phase", "part", "memory", "code", "verdict", "outcome", "store", "lane",
      "method", "direction", "is"}
 )  # fmt: skip
@@ -47,34 +47,41 @@ _FAILURES: Final = frozenset(os.strerror(number) for number in errno.errorcode)
 _FRAME: Final = re.compile(r'File "[^"\n]*?/consilium/([\w/]+\.py)", line (\d{1,5})')
 _RAISED: Final = re.compile(r"^([\w.]+)(?:: (.*))?$", re.MULTILINE)
 _ERRORS: Final = frozenset(
-    name for name, one in vars(builtins).items() if isinstance(one, type) and issubclass(one, BaseException)
+    name
+    for name, builtin in vars(builtins).items()
+    if isinstance(builtin, type) and issubclass(builtin, BaseException)
 ) | {"Refused", "InvariantBroken", "PeerFault", "StoreFailed", "Contradicted", "CancelledError"}
 
 
 class Redactor:
-    """The redactor of one support bundle. It assigns an alias to each id on first sight, unless `call` has set one."""
+    """Redacts the values of one support bundle.
+
+    Each id gets an alias when it is first seen, unless `set_alias` has already assigned one.
+    """
 
     def __init__(self) -> None:
-        self._marks: dict[str, str] = {}
-        self._names: dict[str, str] = {}
-        self._texts: dict[str, str] = {}
+        self._aliases_by_id: dict[str, str] = {}
+        self._aliases_by_name: dict[str, str] = {}
+        self._redacted_texts: dict[str, str] = {}
         self._codes = load_all(skip_broken=True)
 
-    def call(self, mark: str, identifier: str, name: str = "") -> None:
+    def set_alias(self, alias: str, identifier: str, name: str = "") -> None:
         """Set the alias of an id, and optionally of the name that belongs to it."""
-        self._marks.setdefault(identifier[:ID_DIGITS_MIN], mark)
+        self._aliases_by_id.setdefault(identifier[:ID_DIGITS_MIN], alias)
         if name:
-            self._names.setdefault(name, self._marks[identifier[:ID_DIGITS_MIN]])
+            self._aliases_by_name.setdefault(name, self._aliases_by_id[identifier[:ID_DIGITS_MIN]])
 
-    def mark(self, identifier: str) -> str:
+    def alias_of(self, identifier: str) -> str:
         """Return the alias of an id or id prefix."""
-        return self._marks.setdefault(identifier[:ID_DIGITS_MIN], f"id {len(self._marks) + 1}")
+        return self._aliases_by_id.setdefault(
+            identifier[:ID_DIGITS_MIN], f"id {len(self._aliases_by_id) + 1}"
+        )
 
-    def members(self, value: Mapping[str, Any], depth: int = DEPTH_MAX) -> dict[str, Any]:
+    def redact_fields(self, fields: Mapping[str, Any], depth: int = DEPTH_MAX) -> dict[str, Any]:
         """Redact a mapping, dropping keys that do not occur in this program's source."""
         return {
-            str(name): self.value(str(name), one, depth)
-            for name, one in value.items()
+            str(name): self.value(str(name), field_value, depth)
+            for name, field_value in fields.items()
             if name in source_allowlist().names
         }
 
@@ -83,25 +90,27 @@ class Redactor:
         if value is None or isinstance(value, bool):
             return value
         if isinstance(value, int | float):
-            return value if abs(value) < SMALL or COUNTED.fullmatch(name) else LEFT_OUT
+            return (
+                value if abs(value) < SAFE_NUMBER_LIMIT or COUNT_FIELD_PATTERN.fullmatch(name) else LEFT_OUT
+            )
         if isinstance(value, str):
-            return self._member(name, value)
+            return self._redact_string(name, value)
         if depth and isinstance(value, Mapping):
-            return self.members(value, depth - 1)
+            return self.redact_fields(value, depth - 1)
         if depth and isinstance(value, Sequence):
-            return [self.value(name, one, depth - 1) for one in value[:ITEMS_MAX]]
+            return [self.value(name, element, depth - 1) for element in value[:ITEMS_MAX]]
         return LEFT_OUT
 
-    def _member(self, name: str, text: str) -> str:
+    def _redact_string(self, name: str, text: str) -> str:
         if name in ("exception", "stack"):
             return self.trace(text)
-        is_word = name in WORDS and text in source_allowlist().names
+        is_enum_value = name in ENUM_FIELDS and text in source_allowlist().names
         is_public = name in PUBLIC and len(text) == 64 and _ID.fullmatch(text)
-        is_said = {"timestamp": _TIME, "version": _VERSION, "program": _RULES}.get(name)
+        safe_pattern = {"timestamp": _TIME, "version": _VERSION, "program": _RULES}.get(name)
         if (
-            is_word
+            is_enum_value
             or is_public
-            or (is_said and is_said.fullmatch(text))
+            or (safe_pattern and safe_pattern.fullmatch(text))
             or (name == "program" and text == "same")
         ):
             return text
@@ -109,9 +118,9 @@ class Redactor:
 
     def text(self, text: str) -> str:
         """Redact a message, keeping only the parts that match this program's own templates."""
-        if text not in self._texts:
-            self._texts[text] = self._said(text[:TEXT_CHARS_MAX], DEPTH_MAX)
-        return self._texts[text]
+        if text not in self._redacted_texts:
+            self._redacted_texts[text] = self._redact_message(text[:TEXT_CHARS_MAX], DEPTH_MAX)
+        return self._redacted_texts[text]
 
     def trace(self, text: str) -> str:
         """Reduce a traceback to this program's module locations and known exception types, without paths."""
@@ -120,34 +129,34 @@ class Redactor:
             for module, line in _FRAME.findall(text)
             if module in source_allowlist().modules
         ]
-        for kind, said in _RAISED.findall(text):
-            known = kind.rpartition(".")[2]
-            if known in _ERRORS:
-                lines.append(f"{known}: {self.text(said)}" if said else known)
+        for qualified_name, message in _RAISED.findall(text):
+            exception_name = qualified_name.rpartition(".")[2]
+            if exception_name in _ERRORS:
+                lines.append(f"{exception_name}: {self.text(message)}" if message else exception_name)
         return "\n".join(lines)
 
-    def _said(self, text: str, depth: int) -> str:
+    def _redact_message(self, text: str, depth: int) -> str:
         if not text or (text.isascii() and text.isdigit() and len(text) < 4):
             return text
-        if text in self._names:
-            return self._names[text]
-        if found := _ID.fullmatch(text):
-            return self.mark(found[1])
+        if text in self._aliases_by_name:
+            return self._aliases_by_name[text]
+        if id_match := _ID.fullmatch(text):
+            return self.alias_of(id_match[1])
         if text in self._codes or text in _ERRORS or text in _FAILURES:
             return text
-        if system := _SYSTEM.fullmatch(text):
-            return f"[Errno {system[1]}] {os.strerror(int(system[1]))}"
+        if errno_match := _SYSTEM.fullmatch(text):
+            return f"[Errno {errno_match[1]}] {os.strerror(int(errno_match[1]))}"
         if not depth:
             return LEFT_OUT
-        for sentence in source_allowlist().sentences:
-            if sentence.longest in text and (slots := sentence.slots(text)) is not None:
-                between = [self._said(one, depth - 1) for one in slots]
+        for template in source_allowlist().templates:
+            if template.longest in text and (slots := template.slots(text)) is not None:
+                redacted_slots = [self._redact_message(fragment, depth - 1) for fragment in slots]
                 return "".join(
-                    part for pair in zip(sentence.pieces, [*between, ""], strict=True) for part in pair
+                    part for pair in zip(template.pieces, [*redacted_slots, ""], strict=True) for part in pair
                 )
-        for mark in ("; ", ", ", ": "):
-            if mark in text:
-                parts = [self._said(one, depth - 1) for one in text.split(mark)]
+        for separator in ("; ", ", ", ": "):
+            if separator in text:
+                parts = [self._redact_message(fragment, depth - 1) for fragment in text.split(separator)]
                 if any(part != LEFT_OUT and not part.isdigit() for part in parts):
-                    return mark.join(parts)
+                    return separator.join(parts)
         return LEFT_OUT

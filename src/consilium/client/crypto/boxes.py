@@ -45,21 +45,21 @@ class BoxKey(NamedTuple):
 
 
 class KeyRing(BoxKey):
-    """A wallet's current key pair. `others` are the pairs of its other generations, which `open_sealed` also tries."""
+    """A wallet's current key pair. `other_pairs` are the pairs of its other generations, which `open_sealed` also tries."""
 
-    others: tuple[BoxKey, ...]
+    other_pairs: tuple[BoxKey, ...]
 
     @classmethod
-    def of(cls, current: BoxKey, others: Iterable[BoxKey]) -> KeyRing:
+    def of(cls, current_pair: BoxKey, other_pairs: Iterable[BoxKey]) -> KeyRing:
         """Return the ring of a current key pair and the others."""
-        ring = cls(*current)
-        ring.others = tuple(others)
+        ring = cls(*current_pair)
+        ring.other_pairs = tuple(other_pairs)
         return ring
 
 
 def key_pairs(key: BoxKey) -> tuple[BoxKey, ...]:
     """Return the single key pairs that a key or key ring holds, starting with the current one."""
-    return (BoxKey(*key), *key.others) if isinstance(key, KeyRing) else (key,)
+    return (BoxKey(*key), *key.other_pairs) if isinstance(key, KeyRing) else (key,)
 
 
 def new_box_key() -> BoxKey:
@@ -93,8 +93,13 @@ def seal_to_custodian(public: bytes, message: bytes) -> bytes:
     keys = None if point is None else point.box_keys(secrets.token_bytes(bindings.crypto_box_SECRETKEYBYTES))
     if keys is None:
         return seal_to(public, message)
-    sender, shared = keys[: bindings.crypto_box_PUBLICKEYBYTES], keys[bindings.crypto_box_PUBLICKEYBYTES :]
-    return sender + bindings.crypto_box_afternm(message, _sealed_nonce(sender, public), shared)
+    sender_public, shared_key = (
+        keys[: bindings.crypto_box_PUBLICKEYBYTES],
+        keys[bindings.crypto_box_PUBLICKEYBYTES :],
+    )
+    return sender_public + bindings.crypto_box_afternm(
+        message, _sealed_nonce(sender_public, public), shared_key
+    )
 
 
 @lru_cache(maxsize=CUSTODIANS_CACHED_MAX)
@@ -133,23 +138,23 @@ def open_sealed_with_pair(key: BoxKey, sealed: bytes) -> tuple[bytes, BoxKey]:
     raise Refused("sealing.wrong_key", "the data is encrypted to another key, or is corrupt")
 
 
-def seal_between(own: BoxKey, public: bytes, message: bytes) -> bytes:
+def seal_between(own_key: BoxKey, public: bytes, message: bytes) -> bytes:
     """Encrypt and authenticate a message between two key pairs, prefixed with a random nonce.
 
     Raises Refused `sealing.bad_recipient`.
     """
     nonce = secrets.token_bytes(CIPHER_NONCE_BYTES)
     try:
-        return nonce + bindings.crypto_box(message, nonce, public, own.secret)
+        return nonce + bindings.crypto_box(message, nonce, public, own_key.secret)
     except (nacl_errors.RuntimeError, nacl_errors.ValueError, nacl_errors.CryptoError):
         raise Refused("sealing.bad_recipient", "the X25519 public key is invalid for key exchange") from None
 
 
-def open_between(own: BoxKey, public: bytes, sealed: bytes) -> bytes:
+def open_between(own_key: BoxKey, public: bytes, ciphertext: bytes) -> bytes:
     """Decrypt the output of `seal_between`. Raises Refused `sealing.wrong_key` if the keys differ or it is corrupt."""
-    nonce, box = sealed[:CIPHER_NONCE_BYTES], sealed[CIPHER_NONCE_BYTES:]
+    nonce, box = ciphertext[:CIPHER_NONCE_BYTES], ciphertext[CIPHER_NONCE_BYTES:]
     try:
-        return bindings.crypto_box_open(box, nonce, public, own.secret)
+        return bindings.crypto_box_open(box, nonce, public, own_key.secret)
     except (nacl_errors.RuntimeError, nacl_errors.ValueError, nacl_errors.CryptoError):
         raise Refused("sealing.wrong_key", "the data is encrypted with other keys, or is corrupt") from None
 

@@ -44,7 +44,7 @@ REFERENCES_MAX: Final = 32
 REFERENCE_TAG_BYTES: Final = 16
 TIME_MS_MIN: Final = -62_135_596_800_000
 TIME_MS_MAX: Final = 253_402_300_799_999
-CONTEXTS_REMEMBERED_MAX: Final = 64
+CONTEXTS_CACHED_MAX: Final = 64
 """The size of the context digest cache. Decrypting one record uses the same digest a dozen times."""
 
 _CONTEXT: Final = Tag("consilium/record-context/1")
@@ -81,7 +81,7 @@ class Context(codec.Wire, frozen=True):
         return _context_digest(self)
 
 
-@lru_cache(maxsize=CONTEXTS_REMEMBERED_MAX)
+@lru_cache(maxsize=CONTEXTS_CACHED_MAX)
 def _context_digest(context: Context) -> bytes:
     return _CONTEXT.digest(codec.encode(context))
 
@@ -287,51 +287,56 @@ def seal_header(
     fields: HeaderFields,
     payload_bytes: int,
     context: Context,
-    signing: SigningKey,
+    signing_key: SigningKey,
     custodians: tuple[bytes, ...],
     data_key: bytes,
 ) -> SealedHeader:
     """Sign the fields for this context, and encrypt them to the custodians (X25519 keys, at most CUSTODIANS_MAX)."""
     if len(custodians) > CUSTODIANS_MAX:
         raise ValueError(f"a record has at most {CUSTODIANS_MAX} custodians, not {len(custodians)}")
-    signature = signing.sign(_HEADER.digest(*_header_parts(fields, payload_bytes, signing.public, context)))
+    signature = signing_key.sign(
+        _HEADER.digest(*_header_parts(fields, payload_bytes, signing_key.public, context))
+    )
     # Decoding checks the field bounds, which constructing a Struct does not.
-    encoded = codec.encode(SignedHeader(fields, payload_bytes, signing.public, signature))
-    codec.decode(encoded, SignedHeader, HEADER_BYTES_MAX - 2)
-    plain = len(encoded).to_bytes(2, "big") + encoded
-    plain += bytes(-len(plain) % HEADER_GRAIN_BYTES)
+    encoded_header = codec.encode(SignedHeader(fields, payload_bytes, signing_key.public, signature))
+    codec.decode(encoded_header, SignedHeader, HEADER_BYTES_MAX - 2)
+    plaintext = len(encoded_header).to_bytes(2, "big") + encoded_header
+    plaintext += bytes(-len(plaintext) % HEADER_GRAIN_BYTES)
     key = _header_key(data_key, context)
     slots = tuple(
-        HeaderSlot(_hint(public, context), boxes.seal_to_custodian(public, key)) for public in custodians
+        HeaderSlot(_hint(public_key, context), boxes.seal_to_custodian(public_key, key))
+        for public_key in custodians
     )
-    body = boxes.encrypt(key, boxes.SINGLE_USE, plain, context.digest())
+    body = boxes.encrypt(key, boxes.SINGLE_USE, plaintext, context.digest())
     return SealedHeader(slots, key_commitment(key, context), body)
 
 
 def open_header_as_custodian(
-    head: EnvelopeHead, context: Context, custodian: boxes.BoxKey, handed: bytes | None = None
+    head: EnvelopeHead, context: Context, custodian: boxes.BoxKey, forwarded_slot: bytes | None = None
 ) -> SignedHeader:
-    """Decrypt and verify a record header with a custodian's key. `handed` is as in `header_key_of`.
+    """Decrypt and verify a record header with a custodian's key. `forwarded_slot` is as in `header_key_of`.
 
     Raises Refused `sealing.wrong_key` if the custodian has no slot, or the errors of `open_header_with_key`.
     """
-    return _open_header(head.header, context, header_key_of(head, context, custodian, handed))
+    return _open_header(head.header, context, header_key_of(head, context, custodian, forwarded_slot))
 
 
 def header_key_of(
-    head: EnvelopeHead, context: Context, custodian: boxes.BoxKey, handed: bytes | None = None
+    head: EnvelopeHead, context: Context, custodian: boxes.BoxKey, forwarded_slot: bytes | None = None
 ) -> bytes:
-    """Return the verified header key from the custodian's slot, or from a slot that another custodian `handed` over.
+    """Return the verified header key from the custodian's own slot, or from another custodian's `forwarded_slot`.
 
     Raises Refused `sealing.wrong_key` if the custodian has no slot, or `sealing.damaged`.
     """
     hints = {_hint(pair.public, context) for pair in boxes.key_pairs(custodian)}
-    sealed = handed or next((slot.sealed_key for slot in head.header.slots if slot.hint in hints), None)
-    if sealed is None:
+    sealed_key = forwarded_slot or next(
+        (slot.sealed_key for slot in head.header.slots if slot.hint in hints), None
+    )
+    if sealed_key is None:
         raise Refused(
             "sealing.wrong_key", "the record header is not encrypted to this custodian in this context"
         )
-    key = boxes.open_sealed(custodian, sealed)
+    key = boxes.open_sealed(custodian, sealed_key)
     _require_header_key(head.header, context, key)
     return key
 
@@ -352,17 +357,23 @@ def _require_header_key(header: SealedHeader, context: Context, key: bytes) -> N
 
 def _open_header(header: SealedHeader, context: Context, key: bytes) -> SignedHeader:
     _require_header_key(header, context, key)
-    plain = boxes.decrypt(key, boxes.SINGLE_USE, header.body, context.digest())
-    end = 2 + int.from_bytes(plain[:2], "big")
-    if len(plain) % HEADER_GRAIN_BYTES or not 0 <= len(plain) - end < HEADER_GRAIN_BYTES or any(plain[end:]):
+    plaintext = boxes.decrypt(key, boxes.SINGLE_USE, header.body, context.digest())
+    end = 2 + int.from_bytes(plaintext[:2], "big")
+    if (
+        len(plaintext) % HEADER_GRAIN_BYTES
+        or not 0 <= len(plaintext) - end < HEADER_GRAIN_BYTES
+        or any(plaintext[end:])
+    ):
         raise Refused("sealing.damaged", "the record header has invalid padding")
-    signed = codec.decode(plain[2:end], SignedHeader, HEADER_BYTES_MAX)
-    digest = _HEADER.digest(*_header_parts(signed.fields, signed.payload_bytes, signed.key, context))
-    if not verify(signed.key, digest, signed.signature):
+    signed_header = codec.decode(plaintext[2:end], SignedHeader, HEADER_BYTES_MAX)
+    digest = _HEADER.digest(
+        *_header_parts(signed_header.fields, signed_header.payload_bytes, signed_header.key, context)
+    )
+    if not verify(signed_header.key, digest, signed_header.signature):
         raise Refused(
             "sealing.bad_signature", "the author's signature is invalid for this record header and context"
         )
-    return signed
+    return signed_header
 
 
 def _header_parts(
@@ -376,6 +387,6 @@ def _header_key(data_key: bytes, context: Context) -> bytes:
     return _HEADER_KEY.digest(data_key, context.digest())
 
 
-def _hint(public: bytes, context: Context) -> bytes:
+def _hint(public_key: bytes, context: Context) -> bytes:
     """Return a custodian's slot hint, salted with the context so that envelopes do not reveal a shared custodian."""
-    return _HINT.digest(context.digest(), public)[:HINT_BYTES]
+    return _HINT.digest(context.digest(), public_key)[:HINT_BYTES]

@@ -38,7 +38,7 @@ COFACTOR_DOUBLINGS: Final = 3
 """The curve has eight times as many points as the group."""
 HASH_TRIES_MAX: Final = 200
 """The attempt limit for hashing to a point. About half of all digests encode a point."""
-POINTS_REMEMBERED_MAX: Final = 256
+POINTS_CACHED_MAX: Final = 256
 """The size of the cache of validated public points.
 
 A record's point is used three times in a row, and a compartment's for all its records. A point that is
@@ -75,8 +75,8 @@ def random_scalar() -> bytes:
 
 def hash_to_scalar(tag: Tag, *parts: bytes) -> bytes:
     """Hash `parts` (as in `Tag.digest`) to a scalar by reducing two concatenated, domain-separated digests."""
-    wide = tag.digest(b"\x00", *parts) + tag.digest(b"\x01", *parts)
-    return bindings.crypto_core_ed25519_scalar_reduce(wide)
+    wide_digest = tag.digest(b"\x00", *parts) + tag.digest(b"\x01", *parts)
+    return bindings.crypto_core_ed25519_scalar_reduce(wide_digest)
 
 
 def invert(scalar: bytes) -> bytes:
@@ -123,8 +123,8 @@ def multiply(scalar: bytes, point: bytes, *, is_public: bool = False) -> bytes:
     """
     if not is_scalar(scalar):
         raise ValueError("a scalar must be canonical and not zero")
-    tested = _tested(point, is_public=is_public)
-    if tested is not None and (product := tested.times(scalar)) is not None:
+    validated_point = _validated_point(point, is_public=is_public)
+    if validated_point is not None and (product := validated_point.times(scalar)) is not None:
         return product
     try:
         return bindings.crypto_scalarmult_ed25519_noclamp(scalar, point)
@@ -134,8 +134,8 @@ def multiply(scalar: bytes, point: bytes, *, is_public: bool = False) -> bytes:
 
 def expect_multiplications(point: bytes, count: int) -> None:
     """Announce that a public point is about to be multiplied `count` times. This only affects speed."""
-    if (tested := _tested(point, is_public=True)) is not None:
-        tested.expect(count)
+    if (validated_point := _validated_point(point, is_public=True)) is not None:
+        validated_point.expect(count)
 
 
 def add(left: bytes, right: bytes) -> bytes:
@@ -176,10 +176,10 @@ def prove_knowledge(secret: bytes, point: bytes, binding: bytes) -> bytes:
 
 def verify_knowledge(point: bytes, binding: bytes, proof: bytes) -> bool:
     """Verify a 64-byte Schnorr proof of knowledge of the logarithm of `point`, bound to `binding`."""
-    parsed = _parse(proof)
-    if parsed is None:
+    proof_scalars = _parse(proof)
+    if proof_scalars is None:
         return False
-    challenge, response = parsed
+    challenge, response = proof_scalars
     try:
         commitment = _commitment(challenge, response, point)
     except Refused:
@@ -203,16 +203,18 @@ def prove_equality(
 
 def verify_equality(key: bytes, base: bytes, power: bytes, binding: bytes, proof: bytes) -> bool:
     """Verify a 64-byte Chaum-Pedersen proof that log_base(power) equals log_G(key)."""
-    parsed = _parse(proof)
-    if parsed is None:
+    proof_scalars = _parse(proof)
+    if proof_scalars is None:
         return False
-    challenge, response = parsed
+    challenge, response = proof_scalars
     try:
-        first = _commitment(challenge, response, key)
-        second = _commitment(challenge, response, power, base)
+        key_commitment = _commitment(challenge, response, key)
+        power_commitment = _commitment(challenge, response, power, base)
     except Refused:
         return False
-    return hash_to_scalar(_EQUALITY, binding, key, base, power, first + second) == challenge
+    return (
+        hash_to_scalar(_EQUALITY, binding, key, base, power, key_commitment + power_commitment) == challenge
+    )
 
 
 def _nonce(secret: bytes, binding: bytes) -> bytes:
@@ -232,26 +234,26 @@ def _commitment(challenge: bytes, response: bytes, power: bytes, base: bytes | N
     """
     # A power of G is a public key. Another base may reveal personal data, and its power may decrypt a record, so
     # neither is cached.
-    tested = _tested(power, is_public=base is None)
-    tested_base = None if base is None else _tested(base, is_public=False)
-    if tested is not None and (base is None or tested_base is not None):
-        commitment = tested.commitment(challenge, response, tested_base)
+    validated_power = _validated_point(power, is_public=base is None)
+    validated_base = None if base is None else _validated_point(base, is_public=False)
+    if validated_power is not None and (base is None or validated_base is not None):
+        commitment = validated_power.commitment(challenge, response, validated_base)
         if commitment is not None:
             return commitment
-    powered = multiply_base(response) if base is None else multiply(response, base)
-    return bindings.crypto_core_ed25519_sub(powered, multiply(challenge, power))
+    response_point = multiply_base(response) if base is None else multiply(response, base)
+    return bindings.crypto_core_ed25519_sub(response_point, multiply(challenge, power))
 
 
-def _tested(point: bytes, *, is_public: bool) -> compiled.Point | None:
+def _validated_point(point: bytes, *, is_public: bool) -> compiled.Point | None:
     """Validate a point with the compiled extension.
 
     Return None if the extension is missing or the point is invalid.
     """
     if compiled.loops is None or type(point) is not bytes or len(point) != POINT_BYTES:
         return None
-    return _remembered(point) if is_public else compiled.loops.point(point)
+    return _cached_point(point) if is_public else compiled.loops.point(point)
 
 
-@lru_cache(maxsize=POINTS_REMEMBERED_MAX)
-def _remembered(point: bytes) -> compiled.Point | None:
-    return _tested(point, is_public=False)
+@lru_cache(maxsize=POINTS_CACHED_MAX)
+def _cached_point(point: bytes) -> compiled.Point | None:
+    return _validated_point(point, is_public=False)

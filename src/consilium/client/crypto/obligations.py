@@ -71,15 +71,15 @@ def seal_conditions(
     """Encrypt consent conditions to the custodians' X25519 keys. Return the encrypted document and its digest."""
     document = codec.encode(Conditions(CONDITIONS_VERSION, chain_id, consent, list(conditions)))
     codec.decode(document, Conditions, CONDITIONS_BYTES_MAX)
-    plain = len(document).to_bytes(4, "big") + document
-    plain += bytes(-len(plain) % GRAIN_BYTES)
+    plaintext = len(document).to_bytes(4, "big") + document
+    plaintext += bytes(-len(plaintext) % GRAIN_BYTES)
     key = random(boxes.CIPHER_KEY_BYTES)
-    sealed = SealedConditions(
-        tuple(boxes.seal_to(public, key) for public in dict.fromkeys(custodians)),
+    sealed_conditions = SealedConditions(
+        tuple(boxes.seal_to(public_key, key) for public_key in dict.fromkeys(custodians)),
         _COMMITMENT.digest(key),
-        boxes.encrypt(key, boxes.SINGLE_USE, plain, _BINDING.digest(chain_id)),
+        boxes.encrypt(key, boxes.SINGLE_USE, plaintext, _BINDING.digest(chain_id)),
     )
-    raw = MAGIC + codec.encode(sealed)
+    raw = MAGIC + codec.encode(sealed_conditions)
     parse_sealed(raw)
     return raw, envelope_digest(raw)
 
@@ -97,11 +97,11 @@ def open_conditions(
     chain_id: bytes,
     consents: Sequence[bytes],
     custodian: boxes.BoxKey,
-    handed: bytes | None = None,
+    forwarded_slot: bytes | None = None,
 ) -> Conditions:
     """Decrypt and verify a consent's conditions. `consents` lists the consent and those it was delegated from.
 
-    `handed` is as in `conditions_key`.
+    `forwarded_slot` is as in `conditions_key`.
 
     Raises:
         Refused: `sealing.damaged` if the document does not match the digest, `sealing.wrong_key` if it is not
@@ -109,11 +109,11 @@ def open_conditions(
     """
     if envelope_digest(raw) != digest:
         raise Refused("sealing.damaged", "the conditions do not match the digest in the consent")
-    sealed = parse_sealed(raw)
-    key = _key(sealed, custodian, handed)
-    plain = boxes.decrypt(key, boxes.SINGLE_USE, sealed.body, _BINDING.digest(chain_id))
-    end = 4 + int.from_bytes(plain[:4], "big")
-    document = codec.decode(plain[4:end], Conditions, CONDITIONS_BYTES_MAX)
+    sealed_conditions = parse_sealed(raw)
+    key = _decrypt_key(sealed_conditions, custodian, forwarded_slot)
+    plaintext = boxes.decrypt(key, boxes.SINGLE_USE, sealed_conditions.body, _BINDING.digest(chain_id))
+    end = 4 + int.from_bytes(plaintext[:4], "big")
+    document = codec.decode(plaintext[4:end], Conditions, CONDITIONS_BYTES_MAX)
     if (document.version, document.chain_id) != (CONDITIONS_VERSION, chain_id):
         raise Refused("sealing.damaged", "the consent conditions belong to another format version or network")
     if document.consent not in consents:
@@ -121,12 +121,12 @@ def open_conditions(
     return document
 
 
-def conditions_key(raw: bytes, custodian: boxes.BoxKey, handed: bytes | None = None) -> bytes:
-    """Return the verified key of encrypted conditions, from the custodian's slot or a slot that was `handed` over.
+def conditions_key(raw: bytes, custodian: boxes.BoxKey, forwarded_slot: bytes | None = None) -> bytes:
+    """Return the verified key of encrypted conditions, from the custodian's own slot or from a `forwarded_slot`.
 
     Raises Refused `sealing.wrong_key`, `sealing.damaged` or `codec.*`.
     """
-    return _key(parse_sealed(raw), custodian, handed)
+    return _decrypt_key(parse_sealed(raw), custodian, forwarded_slot)
 
 
 def facts_of(institution: bytes, fields: HeaderFields) -> RecordFacts:
@@ -147,13 +147,15 @@ def facts_of(institution: bytes, fields: HeaderFields) -> RecordFacts:
     )
 
 
-def _key(sealed: SealedConditions, custodian: boxes.BoxKey, handed: bytes | None) -> bytes:
-    for slot in (handed,) if handed else sealed.slots:
+def _decrypt_key(
+    sealed_conditions: SealedConditions, custodian: boxes.BoxKey, forwarded_slot: bytes | None
+) -> bytes:
+    for slot in (forwarded_slot,) if forwarded_slot else sealed_conditions.slots:
         try:
             key = boxes.open_sealed(custodian, slot)
         except Refused:
             continue
-        if _COMMITMENT.digest(key) != sealed.key_commitment:
+        if _COMMITMENT.digest(key) != sealed_conditions.key_commitment:
             raise Refused(
                 "sealing.damaged", "the key of the consent conditions does not match its commitment"
             )

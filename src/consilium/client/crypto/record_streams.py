@@ -40,7 +40,7 @@ class HeadAndRest(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    """What ties a plaintext to its anchor: the record's data key, and its envelope up to the first encrypted chunk.
+    """The record's data key, and its envelope up to the first encrypted chunk, which link a plaintext to its anchor.
 
     The chunks follow from these two and the plaintext, so a holder needs no second copy of a large record.
     """
@@ -99,24 +99,29 @@ def seal_pieces(
     Arguments and errors match `records.seal_stream`. The function raises ValueError until all pieces have been
     read.
     """
-    sealed = records.seal_stream(
+    sealed_stream = records.seal_stream(
         pieces, payload_bytes, context, compartment_point, author, custodians, header
     )
-    found: list[Seals] = []
+    computed_seals: list[Seals] = []
 
     def read() -> Iterator[bytes]:
-        whole, ciphertext = layout.envelope_hasher(), layout.ciphertext_hasher()
-        for number, piece in enumerate(sealed.pieces):
-            whole.update(piece)
-            if number:  # the first piece is the head
-                ciphertext.update(piece)
+        envelope_hash, ciphertext_hash = layout.envelope_hasher(), layout.ciphertext_hasher()
+        for index, piece in enumerate(sealed_stream.pieces):
+            envelope_hash.update(piece)
+            if index:  # the first piece is the head
+                ciphertext_hash.update(piece)
             yield piece
-        found.append(Seals(whole.digest(), layout.anchor_from(sealed.head, ciphertext.digest(), context)))
+        computed_seals.append(
+            Seals(
+                envelope_hash.digest(),
+                layout.anchor_from(sealed_stream.head, ciphertext_hash.digest(), context),
+            )
+        )
 
     def seals() -> Seals:
-        if not found:
+        if not computed_seals:
             raise ValueError("the envelope has not been read to its end")
-        return found[0]
+        return computed_seals[0]
 
     return read(), seals
 
@@ -127,13 +132,15 @@ def open_pieces_with_partials(
     """Decrypt a streamed envelope with the custodians' partial decryptions, and verify it against the on-chain
     `anchor`.
     """
-    head, head_bytes, rest = split_head(pieces)
-    data_key, liars = data_key_with_partials(head, context, key, partials)
-    return _open(HeadAndRest(head, head_bytes, rest), context, anchor, data_key, liars)
+    head, head_bytes, stream_pieces = split_head(pieces)
+    data_key, faulty_custodians = data_key_with_partials(head, context, key, partials)
+    return _open(HeadAndRest(head, head_bytes, stream_pieces), context, anchor, data_key, faulty_custodians)
 
 
 def evidence_of(beginning: bytes, data_key: bytes) -> Evidence:
-    """Return the evidence for a record, given at least the first BEGINNING_BYTES of its envelope."""
+    """Return the data with which `verify_payload` checks a record. `beginning` must hold at least the first
+    BEGINNING_BYTES of its envelope.
+    """
     end = (head_length(beginning) or 0) + stream.STREAM_HEADER_BYTES
     return Evidence(data_key, beginning[:end])
 
@@ -145,32 +152,31 @@ def verify_payload(
 
     Raises Refused `sealing.*` or `codec.*`.
     """
-    head, head_bytes, rest = split_head((evidence.envelope_head,))
-    stream_header = b"".join(rest)
+    head, head_bytes, remaining_pieces = split_head((evidence.envelope_head,))
+    stream_header = b"".join(remaining_pieces)
     if (len(stream_header), len(evidence.data_key)) != (stream.STREAM_HEADER_BYTES, records.DATA_KEY_BYTES):
         raise Refused("sealing.damaged", "the envelope's head or the data key has the wrong length")
     header = layout.open_header_with_key(head, context, evidence.data_key)
-    binding, ciphertext = layout.stream_binding(head_bytes, context), layout.ciphertext_hasher()
+    binding, ciphertext_hash = layout.stream_binding(head_bytes, context), layout.ciphertext_hasher()
     try:
         for piece in stream.rebuild_stream(
             evidence.data_key, binding, header.payload_bytes, pieces, stream_header
         ):
-            ciphertext.update(piece)
+            ciphertext_hash.update(piece)
     except ValueError:
         raise Refused(
             "sealing.damaged", "the length differs from the length that the author signed"
         ) from None
-    if layout.anchor_from(head, ciphertext.digest(), context) != anchor:
+    if layout.anchor_from(head, ciphertext_hash.digest(), context) != anchor:
         raise Refused("sealing.wrong_anchor", "the content differs from what the author recorded")
     return header
 
 
 class ResumableDecryptor:
-    """A resumable decryptor for an envelope whose pieces the caller supplies from offset `wanted`.
+    """A resumable decryptor for an envelope whose pieces the caller supplies from `resume_offset`.
 
-    `beginning` is the envelope's first BEGINNING_BYTES. Replay the payload already downloaded with `again`, pass
-    the remaining pieces to `take`, then call `finish`. The payload is verified against the anchor only after
-    `finish`.
+    `beginning` is the envelope's first BEGINNING_BYTES. Pass the payload already downloaded to `replay`, pass the
+    remaining pieces to `feed`, then call `finish`. The payload is verified against the anchor only after `finish`.
     """
 
     def __init__(self, beginning: bytes, context: Context, anchor: bytes, data_key: bytes) -> None:
@@ -183,50 +189,53 @@ class ResumableDecryptor:
         self._anchor = anchor
         self.evidence = evidence_of(beginning, data_key)
         self.header = layout.open_header_with_key(self._parts.head, context, data_key)
-        begun = next(self._parts.rest, b"")[: stream.STREAM_HEADER_BYTES]
-        if len(begun) < stream.STREAM_HEADER_BYTES:
+        stream_header = next(self._parts.rest, b"")[: stream.STREAM_HEADER_BYTES]
+        if len(stream_header) < stream.STREAM_HEADER_BYTES:
             raise Refused("sealing.damaged", "the envelope ends before its stream begins")
         binding = layout.stream_binding(self._parts.head_bytes, context)
-        self._stream = stream.StreamDecryptor(data_key, binding, self.header.payload_bytes, begun)
-        self._ciphertext = layout.ciphertext_hasher()
-        self._ciphertext.update(begun)
+        self._stream = stream.StreamDecryptor(data_key, binding, self.header.payload_bytes, stream_header)
+        self._ciphertext_hash = layout.ciphertext_hasher()
+        self._ciphertext_hash.update(stream_header)
 
     @property
-    def wanted(self) -> int:
+    def resume_offset(self) -> int:
         """The envelope offset from which the download should resume."""
-        return HEAD_LENGTH_BYTES + len(self._parts.head_bytes) + self._stream.taken
+        return HEAD_LENGTH_BYTES + len(self._parts.head_bytes) + self._stream.consumed_bytes
 
-    def is_whole(self) -> bool:
+    def is_complete(self) -> bool:
         """Return whether the whole payload has been decrypted."""
-        return self._stream.is_whole
+        return self._stream.is_complete
 
     @property
-    def again_bytes(self) -> int:
-        """The number of payload bytes that `again` consumes next, or 0 if the rest must be downloaded."""
-        return self._stream.again_bytes
+    def replay_bytes(self) -> int:
+        """The number of payload bytes that `replay` consumes next, or 0 if the rest must be downloaded."""
+        return self._stream.replay_bytes
 
-    def again(self, payload: bytes) -> bool:
-        """Replay the next `again_bytes` of the payload already downloaded. Return False if fewer were supplied."""
-        sealed = self._stream.again(payload)
-        if sealed is not None:
-            self._ciphertext.update(sealed)
-        return sealed is not None
+    def replay(self, payload: bytes) -> bool:
+        """Replay the next `replay_bytes` of the payload already downloaded. Return False if fewer were supplied."""
+        ciphertext = self._stream.replay(payload)
+        if ciphertext is not None:
+            self._ciphertext_hash.update(ciphertext)
+        return ciphertext is not None
 
-    def take(self, piece: bytes) -> bytes:
+    def feed(self, piece: bytes) -> bytes:
         """Decrypt a piece of the envelope and return the new payload bytes. Raises Refused `sealing.damaged`."""
-        opened, sealed = self._stream.take(piece)
-        self._ciphertext.update(sealed)
-        return opened
+        plaintext, ciphertext = self._stream.feed(piece)
+        self._ciphertext_hash.update(ciphertext)
+        return plaintext
 
-    def cut_off(self) -> None:
-        """Discard any incomplete chunk, so that the download can resume from `wanted`."""
-        self._stream.cut_off()
+    def discard_partial_chunk(self) -> None:
+        """Discard any incomplete chunk, so that the download can resume from `resume_offset`."""
+        self._stream.discard_partial_chunk()
 
     def finish(self) -> None:
         """Verify the completed download. Raises Refused `sealing.damaged` if truncated, or `sealing.wrong_anchor`."""
-        if not self.is_whole():
+        if not self.is_complete():
             raise Refused("sealing.damaged", "the envelope is truncated")
-        if layout.anchor_from(self._parts.head, self._ciphertext.digest(), self._context) != self._anchor:
+        if (
+            layout.anchor_from(self._parts.head, self._ciphertext_hash.digest(), self._context)
+            != self._anchor
+        ):
             raise Refused("sealing.wrong_anchor", "the envelope does not match its anchor on the chain")
 
 
@@ -242,34 +251,34 @@ def open_pieces_as_author(
 
 
 def _open(
-    parts: HeadAndRest, context: Context, anchor: bytes, data_key: bytes, liars: tuple[int, ...]
+    parts: HeadAndRest, context: Context, anchor: bytes, data_key: bytes, faulty_custodians: tuple[int, ...]
 ) -> DecryptedStream:
     header = layout.open_header_with_key(parts.head, context, data_key)
     binding = layout.stream_binding(parts.head_bytes, context)
 
     def payload() -> Iterator[bytes]:
-        ciphertext = layout.ciphertext_hasher()
+        ciphertext_hash = layout.ciphertext_hasher()
 
-        def hashed() -> Iterator[bytes]:
+        def hashed_pieces() -> Iterator[bytes]:
             for piece in parts.rest:
-                ciphertext.update(piece)
+                ciphertext_hash.update(piece)
                 yield piece
 
-        seen = 0
-        for piece in stream.open_stream(data_key, binding, hashed()):
-            seen += len(piece)
+        decrypted_bytes = 0
+        for piece in stream.open_stream(data_key, binding, hashed_pieces()):
+            decrypted_bytes += len(piece)
             yield piece
-        if seen != header.payload_bytes:
+        if decrypted_bytes != header.payload_bytes:
             raise Refused(
                 "sealing.damaged", "the payload length differs from the length in the signed header"
             )
-        if layout.anchor_from(parts.head, ciphertext.digest(), context) != anchor:
+        if layout.anchor_from(parts.head, ciphertext_hash.digest(), context) != anchor:
             raise Refused("sealing.wrong_anchor", "the envelope does not match its anchor on the chain")
 
-    return DecryptedStream(header, payload(), liars)
+    return DecryptedStream(header, payload(), faulty_custodians)
 
 
-def _chained(first: bytes, rest: Iterator[bytes]) -> Iterator[bytes]:
-    if first:
-        yield first
-    yield from rest
+def _chained(first_piece: bytes, remaining_pieces: Iterator[bytes]) -> Iterator[bytes]:
+    if first_piece:
+        yield first_piece
+    yield from remaining_pieces

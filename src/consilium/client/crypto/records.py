@@ -48,7 +48,7 @@ class SealedStream(NamedTuple):
     pieces: Iterator[bytes]
 
 
-class Opened(NamedTuple):
+class DecryptedRecord(NamedTuple):
     """A decrypted record. `liars` lists the custodians whose partial decryptions were invalid."""
 
     payload: bytes
@@ -77,12 +77,14 @@ def seal(
             "sealing.too_large",
             f"the payload of {len(payload)} bytes is too large for memory; encrypt it as a stream",
         )
-    sealed = seal_stream((payload,), len(payload), context, compartment_point, author, custodians, header)
-    parts, ciphertext = list(sealed.pieces), layout.ciphertext_hasher()
+    sealed_stream = seal_stream(
+        (payload,), len(payload), context, compartment_point, author, custodians, header
+    )
+    parts, ciphertext_hash = list(sealed_stream.pieces), layout.ciphertext_hasher()
     for piece in parts[1:]:
-        ciphertext.update(piece)
+        ciphertext_hash.update(piece)
     envelope = b"".join(parts)
-    anchor = layout.anchor_from(sealed.head, ciphertext.digest(), context)
+    anchor = layout.anchor_from(sealed_stream.head, ciphertext_hash.digest(), context)
     return SealedRecord(envelope, layout.envelope_digest(envelope), anchor)
 
 
@@ -120,7 +122,7 @@ def seal_stream(
 
 def open_with_partials(
     envelope: bytes, context: Context, key: CompartmentKey, partials: Iterable[Partial]
-) -> Opened:
+) -> DecryptedRecord:
     """Decrypt a record with its custodians' partial decryptions. `context` and `key` come from the chain.
 
     Raises:
@@ -130,8 +132,8 @@ def open_with_partials(
             of `envelope.parse`.
     """
     parsed = layout.parse(envelope)
-    data_key, liars = data_key_with_partials(parsed.head, context, key, partials)
-    return open_parsed(parsed, context, data_key)._replace(liars=liars)
+    data_key, faulty_custodians = data_key_with_partials(parsed.head, context, key, partials)
+    return open_parsed(parsed, context, data_key)._replace(liars=faulty_custodians)
 
 
 def data_key_with_partials(
@@ -143,28 +145,32 @@ def data_key_with_partials(
     first k partials yield no such key, to identify the author or the custodians at fault. The wrap's proof protects
     the key shares, so each custodian has verified it. Raises like `open_with_partials`.
     """
-    given = list(partials)
-    first = {partial.index: partial.point for partial in given[: key.threshold]}
-    if len(first) == key.threshold:
+    all_partials = list(partials)
+    points_by_index = {partial.index: partial.point for partial in all_partials[: key.threshold]}
+    if len(points_by_index) == key.threshold:
         with suppress(Refused):
             release.require_same_compartment(key, context)
-            shared = sharing.combine(first, test_points=False)
-            return wrapping.unwrap_key(head, Recipient.COMPARTMENT, key.point, shared, context), ()
+            shared_secret = sharing.combine(points_by_index, test_points=False)
+            return wrapping.unwrap_key(head, Recipient.COMPARTMENT, key.point, shared_secret, context), ()
     wrapping.verify_wrap(head, Recipient.COMPARTMENT, key.point, context)
-    checked = release.check_partials(given, head, context, key)
-    if len(checked.sound) < key.threshold:
-        count = f"{len(checked.sound)} of the {key.threshold} required partial decryptions are valid"
-        if checked.liars:
+    checked_partials = release.check_partials(all_partials, head, context, key)
+    if len(checked_partials.valid) < key.threshold:
+        count_text = (
+            f"{len(checked_partials.valid)} of the {key.threshold} required partial decryptions are valid"
+        )
+        if checked_partials.liars:
             raise Refused(
                 "sealing.bad_partial",
-                f"{count}; custodians that sent an invalid one: {_names(checked.liars)}",
+                f"{count_text}; custodians that sent an invalid one: {_format_indexes(checked_partials.liars)}",
             )
-        raise Refused("sealing.too_few_partials", count)
-    shared = sharing.combine({partial.index: partial.point for partial in checked.sound})
-    return wrapping.unwrap_key(head, Recipient.COMPARTMENT, key.point, shared, context), checked.liars
+        raise Refused("sealing.too_few_partials", count_text)
+    shared_secret = sharing.combine({partial.index: partial.point for partial in checked_partials.valid})
+    return wrapping.unwrap_key(
+        head, Recipient.COMPARTMENT, key.point, shared_secret, context
+    ), checked_partials.liars
 
 
-def open_as_author(envelope: bytes, context: Context, point_secret: bytes) -> Opened:
+def open_as_author(envelope: bytes, context: Context, point_secret: bytes) -> DecryptedRecord:
     """Decrypt an institution's own record with its secret, without custodians. Raises like `open_with_partials`."""
     parsed = layout.parse(envelope)
     return open_parsed(parsed, context, data_key_as_author(parsed.head, context, point_secret))
@@ -175,20 +181,20 @@ def data_key_as_author(head: EnvelopeHead, context: Context, point_secret: bytes
     return wrapping.unwrap_as_author(head, context, point_secret)
 
 
-def open_with_key(envelope: bytes, context: Context, data_key: bytes) -> Opened:
+def open_with_key(envelope: bytes, context: Context, data_key: bytes) -> DecryptedRecord:
     """Decrypt a record with an already unwrapped data key. Raises like `open_with_partials`."""
     return open_parsed(layout.parse(envelope), context, data_key)
 
 
-def open_parsed(parsed: layout.ParsedEnvelope, context: Context, data_key: bytes) -> Opened:
+def open_parsed(parsed: layout.ParsedEnvelope, context: Context, data_key: bytes) -> DecryptedRecord:
     """Decrypt an already parsed envelope like `open_with_key`."""
     header = layout.open_header_with_key(parsed.head, context, data_key)
     binding = layout.stream_binding(parsed.head_bytes, context)
     payload = b"".join(stream.open_stream(data_key, binding, (bytes(parsed.stream),)))
     if header.payload_bytes != len(payload):
         raise Refused("sealing.damaged", "the payload length differs from the length in the signed header")
-    return Opened(payload, header)
+    return DecryptedRecord(payload, header)
 
 
-def _names(indexes: tuple[int, ...]) -> str:
+def _format_indexes(indexes: tuple[int, ...]) -> str:
     return ", ".join(str(index) for index in indexes)

@@ -22,36 +22,40 @@ from consilium.ledger.errors import Refused
 def split_share(share: Share, threshold: int, holders: int) -> CompartmentSecret:
     """Return a random `threshold`-of-`holders` sharing whose secret is an existing share."""
     while True:
-        random = sharing.make_compartment(threshold, holders)
-        secret = CompartmentSecret((share.scalar, *random.coefficients[1:]), holders)
-        if all(group.is_scalar(one.scalar) for one in secret.shares):
+        random_sharing = sharing.make_compartment(threshold, holders)
+        secret = CompartmentSecret((share.scalar, *random_sharing.coefficients[1:]), holders)
+        if all(group.is_scalar(sub_share.scalar) for sub_share in secret.shares):
             return secret
 
 
-def deals_own_share(dealt: Sequence[bytes], previous: tuple[bytes, ...], index: int) -> bool:
-    """Return whether a dealer's commitments share exactly its share of the `previous` sharing.
+def deals_own_share(
+    dealer_commitments: Sequence[bytes], previous_commitments: tuple[bytes, ...], index: int
+) -> bool:
+    """Return whether a dealer's commitments are to its own share of the sharing in `previous_commitments`.
 
     Raises Refused `sealing.bad_point`.
     """
-    return dealt[0] == sharing.verification_key(previous, index)
+    return dealer_commitments[0] == sharing.verification_key(previous_commitments, index)
 
 
-def combine_commitments(dealt: Sequence[Sequence[bytes]], weights: Sequence[bytes]) -> tuple[bytes, ...]:
+def combine_commitments(
+    commitments_by_dealer: Sequence[Sequence[bytes]], weights: Sequence[bytes]
+) -> tuple[bytes, ...]:
     """Return the commitments of the weighted sum of the dealers' polynomials. Raises Refused `sealing.bad_point`."""
-    combined = tuple(
+    combined_commitments = tuple(
         reduce(
             group.add, (group.multiply(weight, point) for weight, point in zip(weights, column, strict=True))
         )
-        for column in zip(*dealt, strict=True)
+        for column in zip(*commitments_by_dealer, strict=True)
     )
-    if not all(group.is_point(point) for point in combined):
+    if not all(group.is_point(point) for point in combined_commitments):
         raise Refused("sealing.bad_point", "the key contributions sum to an invalid group point")
-    return combined
+    return combined_commitments
 
 
-def combine_shares(dealt: Sequence[Share], weights: Sequence[bytes]) -> Share:
+def combine_shares(sub_shares: Sequence[Share], weights: Sequence[bytes]) -> Share:
     """Return the weighted sum of one holder's sub-shares. The caller checks it against the combined commitments."""
     total = bytes(group.SCALAR_BYTES)
-    for share, weight in zip(dealt, weights, strict=True):
+    for share, weight in zip(sub_shares, weights, strict=True):
         total = group.scalar_multiply_add(weight, share.scalar, total)
-    return Share(dealt[0].index, total)
+    return Share(sub_shares[0].index, total)

@@ -57,7 +57,7 @@ class Release(codec.Wire, frozen=True):
 class CheckedPartials(NamedTuple):
     """The valid partial decryptions, one per custodian, and the sorted indexes of custodians that sent invalid ones."""
 
-    sound: tuple[Partial, ...]
+    valid: tuple[Partial, ...]
     liars: tuple[int, ...]
 
 
@@ -72,21 +72,21 @@ def make_partial(
     """
     require_same_compartment(parcel.key, context)
     wrapping.verify_wrap(head, wrapping.Recipient.COMPARTMENT, parcel.key.point, context)
-    ephemeral, scalar = head.wrap.point, parcel.share.scalar
-    power = group.multiply(scalar, ephemeral, is_public=True)
+    ephemeral_point, scalar = head.wrap.point, parcel.share.scalar
+    power = group.multiply(scalar, ephemeral_point, is_public=True)
     if not with_proof:
         return Partial(parcel.share.index, power, NO_PROOF)
-    public = sharing.verification_key(parcel.key.commitments, parcel.share.index)
+    public_share = sharing.verification_key(parcel.key.commitments, parcel.share.index)
     binding = _binding(context, parcel.share.index)
-    proof = group.prove_equality(scalar, public, ephemeral, power, binding, is_public=True)
+    proof = group.prove_equality(scalar, public_share, ephemeral_point, power, binding, is_public=True)
     return Partial(parcel.share.index, power, proof)
 
 
 def partial_is_valid(partial: Partial, head: EnvelopeHead, context: Context, key: CompartmentKey) -> bool:
     """Verify that custodian `partial.index` computed this partial decryption correctly for this record."""
-    public = sharing.verification_key(key.commitments, partial.index)
+    public_share = sharing.verification_key(key.commitments, partial.index)
     binding = _binding(context, partial.index)
-    return group.verify_equality(public, head.wrap.point, partial.point, binding, partial.proof)
+    return group.verify_equality(public_share, head.wrap.point, partial.point, binding, partial.proof)
 
 
 def check_partials(
@@ -97,37 +97,37 @@ def check_partials(
     Raises Refused `sealing.wrong_compartment` if the key does not match the context.
     """
     require_same_compartment(key, context)
-    sound: dict[int, Partial] = {}
-    liars: dict[int, None] = {}
+    valid_partials: dict[int, Partial] = {}
+    faulty_custodians: dict[int, None] = {}
     for partial in partials:
-        if partial.index in sound or len(sound) == key.threshold:
+        if partial.index in valid_partials or len(valid_partials) == key.threshold:
             continue
         if partial_is_valid(partial, head, context, key):
-            sound[partial.index] = partial
+            valid_partials[partial.index] = partial
         else:
-            liars[partial.index] = None
-    return CheckedPartials(tuple(sound.values()), tuple(sorted(liars)))
+            faulty_custodians[partial.index] = None
+    return CheckedPartials(tuple(valid_partials.values()), tuple(sorted(faulty_custodians)))
 
 
-def seal_release(release: Release, ephemeral: bytes) -> bytes:
+def seal_release(release: Release, ephemeral_key: bytes) -> bytes:
     """Encrypt partial decryptions to the request's ephemeral X25519 key. Raises Refused `sealing.bad_recipient`."""
     if len(release.partials) > RELEASE_PARTIALS_MAX:
         raise ValueError(
             f"a release has at most {RELEASE_PARTIALS_MAX} partials, not {len(release.partials)}"
         )
-    return boxes.seal_to(ephemeral, codec.encode(release))
+    return boxes.seal_to(ephemeral_key, codec.encode(release))
 
 
-def open_release(sealed: bytes, ephemeral: boxes.BoxKey, request: bytes) -> Release:
+def open_release(ciphertext: bytes, ephemeral_key: boxes.BoxKey, request: bytes) -> Release:
     """Decrypt a custodian's response to the access request `request`.
 
     Raises:
         Refused: `sealing.wrong_key` if it is encrypted to another key, `sealing.wrong_request` if it is for another
             request, `sealing.wrong_version`, `codec.*`.
     """
-    if len(sealed) > RELEASE_BYTES_MAX + boxes.BOX_OVERHEAD_BYTES:
+    if len(ciphertext) > RELEASE_BYTES_MAX + boxes.BOX_OVERHEAD_BYTES:
         raise Refused("codec.oversized", f"a release has at most {RELEASE_BYTES_MAX} bytes")
-    release = codec.decode(boxes.open_sealed(ephemeral, sealed), Release, RELEASE_BYTES_MAX)
+    release = codec.decode(boxes.open_sealed(ephemeral_key, ciphertext), Release, RELEASE_BYTES_MAX)
     if release.version != RELEASE_VERSION:
         raise Refused(
             "sealing.wrong_version",

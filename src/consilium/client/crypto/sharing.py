@@ -26,12 +26,12 @@ from consilium.ledger.errors import Refused
 CUSTODIANS_MAX: Final = 16
 PARCEL_VERSION: Final = 1
 PARCEL_BYTES_MAX: Final = 1_024
-KEYS_REMEMBERED_MAX: Final = 4_096
+KEYS_CACHED_MAX: Final = 4_096
 """The size of the public share cache.
 
 All records of a compartment use the same shares, and each takes 0.1 ms to compute.
 """
-WEIGHTS_REMEMBERED_MAX: Final = 64
+WEIGHTS_CACHED_MAX: Final = 64
 """The size of the Lagrange coefficient cache. The same custodians answer for all records of a compartment."""
 
 Index = Annotated[int, msgspec.Meta(ge=1, le=CUSTODIANS_MAX)]
@@ -99,10 +99,10 @@ class CompartmentSecret(codec.Wire, frozen=True):
 
     def _share(self, index: int) -> Share:
         abscissa = group.public_scalar(index)
-        value = self.coefficients[-1]
+        scalar = self.coefficients[-1]
         for coefficient in reversed(self.coefficients[:-1]):
-            value = group.scalar_multiply_add(value, abscissa, coefficient)
-        return Share(index, value)
+            scalar = group.scalar_multiply_add(scalar, abscissa, coefficient)
+        return Share(index, scalar)
 
     def __repr__(self) -> str:
         return f"CompartmentSecret({len(self.coefficients)} of {self.custodians})"
@@ -135,21 +135,21 @@ def make_compartment(threshold: int, custodians: int) -> CompartmentSecret:
             return secret
 
 
-@lru_cache(maxsize=KEYS_REMEMBERED_MAX)
+@lru_cache(maxsize=KEYS_CACHED_MAX)
 def verification_key(commitments: tuple[bytes, ...], index: int) -> bytes:
     """Compute custodian `index`'s public share `Y_i` by Horner's rule. Raises Refused `sealing.bad_point`."""
     if not 1 <= index <= CUSTODIANS_MAX:
         raise ValueError(f"a custodian's index is 1 to {CUSTODIANS_MAX}, not {index}")
     abscissa = group.public_scalar(index)
-    value = commitments[-1]
+    public_share = commitments[-1]
     for commitment in reversed(commitments[:-1]):
-        value = group.add(group.multiply(abscissa, value), commitment)
+        public_share = group.add(group.multiply(abscissa, public_share), commitment)
     # The sum would not reveal that the first commitment is the identity.
-    if not group.is_point(value) or not group.is_point(commitments[0]):
+    if not group.is_point(public_share) or not group.is_point(commitments[0]):
         raise Refused(
             "sealing.bad_point", f"the commitments yield no valid public share for custodian {index}"
         )
-    return value
+    return public_share
 
 
 def share_matches(share: Share, commitments: tuple[bytes, ...], *, test_points: bool = True) -> bool:
@@ -161,16 +161,19 @@ def share_matches(share: Share, commitments: tuple[bytes, ...], *, test_points: 
         return False
     try:
         if test_points:
-            expected = verification_key(commitments, share.index)
+            public_share = verification_key(commitments, share.index)
         else:
-            terms = [(group.public_scalar(share.index**power), one) for power, one in enumerate(commitments)]
-            expected = group.weighted_sum(terms, test_points=False)
-        return group.multiply_base(share.scalar) == expected
+            terms = [
+                (group.public_scalar(share.index**power), commitment)
+                for power, commitment in enumerate(commitments)
+            ]
+            public_share = group.weighted_sum(terms, test_points=False)
+        return group.multiply_base(share.scalar) == public_share
     except Refused:
         return False
 
 
-@lru_cache(maxsize=WEIGHTS_REMEMBERED_MAX)
+@lru_cache(maxsize=WEIGHTS_CACHED_MAX)
 def lagrange_at_zero(indexes: tuple[int, ...]) -> tuple[bytes, ...]:
     """Return the Lagrange coefficients for interpolating at zero. The indexes must be distinct."""
     if len(frozenset(indexes)) != len(indexes):
@@ -178,10 +181,10 @@ def lagrange_at_zero(indexes: tuple[int, ...]) -> tuple[bytes, ...]:
     weights = []
     for index in indexes:
         numerator = denominator = 1
-        for other in indexes:
-            if other != index:
-                numerator = numerator * other % group.ORDER
-                denominator = denominator * (other - index) % group.ORDER
+        for other_index in indexes:
+            if other_index != index:
+                numerator = numerator * other_index % group.ORDER
+                denominator = denominator * (other_index - index) % group.ORDER
         weights.append(group.public_scalar(numerator * pow(denominator, -1, group.ORDER)))
     return tuple(weights)
 
@@ -220,7 +223,9 @@ def encrypt_key_shares(
     )
 
 
-def decrypt_key_share(sealed: bytes, recipient: boxes.BoxKey, key: CompartmentKey, index: int) -> ShareParcel:
+def decrypt_key_share(
+    ciphertext: bytes, recipient: boxes.BoxKey, key: CompartmentKey, index: int
+) -> ShareParcel:
     """Decrypt and verify a custodian's key share. `key` and `index` must come from committed state, never from the
     sender.
 
@@ -228,9 +233,9 @@ def decrypt_key_share(sealed: bytes, recipient: boxes.BoxKey, key: CompartmentKe
         Refused: `sealing.wrong_key` if it is for another custodian, `sealing.bad_share` if its compartment, version
             or value is wrong, `codec.*`.
     """
-    if len(sealed) > PARCEL_BYTES_MAX + boxes.BOX_OVERHEAD_BYTES:
+    if len(ciphertext) > PARCEL_BYTES_MAX + boxes.BOX_OVERHEAD_BYTES:
         raise Refused("codec.oversized", f"an encrypted key share may have at most {PARCEL_BYTES_MAX} bytes")
-    parcel = codec.decode(boxes.open_sealed(recipient, sealed), ShareParcel, PARCEL_BYTES_MAX)
+    parcel = codec.decode(boxes.open_sealed(recipient, ciphertext), ShareParcel, PARCEL_BYTES_MAX)
     return verify_key_share(parcel, key, index)
 
 

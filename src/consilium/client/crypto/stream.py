@@ -53,12 +53,12 @@ def padded_size(payload_bytes: int) -> int:
 
 def sealed_size(payload_bytes: int) -> int:
     """Return the encrypted size of a payload, including the stream header."""
-    padded = padded_size(payload_bytes)
-    chunks = -(-padded // CHUNK_BYTES)
-    return STREAM_HEADER_BYTES + padded + chunks * CHUNK_OVERHEAD_BYTES
+    padded_bytes = padded_size(payload_bytes)
+    chunk_count = -(-padded_bytes // CHUNK_BYTES)
+    return STREAM_HEADER_BYTES + padded_bytes + chunk_count * CHUNK_OVERHEAD_BYTES
 
 
-def seal_stream(key: bytes, associated: bytes, length: int, pieces: Iterable[bytes]) -> Iterator[bytes]:
+def seal_stream(key: bytes, associated_data: bytes, length: int, pieces: Iterable[bytes]) -> Iterator[bytes]:
     """Encrypt a payload, yielding the 24-byte stream header and then the chunks. Never reuse the 32-byte `key`.
 
     Raises ValueError if the pieces do not total `length` bytes, and Refused `sealing.too_large` above
@@ -70,11 +70,11 @@ def seal_stream(key: bytes, associated: bytes, length: int, pieces: Iterable[byt
         )
     state = bindings.crypto_secretstream_xchacha20poly1305_state()
     yield bindings.crypto_secretstream_xchacha20poly1305_init_push(state, key)
-    yield from _encrypted_chunks(state, associated, length, pieces)
+    yield from _encrypted_chunks(state, associated_data, length, pieces)
 
 
 def rebuild_stream(
-    key: bytes, associated: bytes, length: int, pieces: Iterable[bytes], header: bytes
+    key: bytes, associated_data: bytes, length: int, pieces: Iterable[bytes], header: bytes
 ) -> Iterator[bytes]:
     """Yield the stream that `seal_stream` produced for this payload, given its 24-byte `header`.
 
@@ -84,51 +84,53 @@ def rebuild_stream(
     state = bindings.crypto_secretstream_xchacha20poly1305_state()
     bindings.crypto_secretstream_xchacha20poly1305_init_pull(state, header, key)
     yield header
-    yield from _encrypted_chunks(state, associated, length, pieces)
+    yield from _encrypted_chunks(state, associated_data, length, pieces)
 
 
 def _encrypted_chunks(
     state: bindings.crypto_secretstream_xchacha20poly1305_state,
-    associated: bytes,
+    associated_data: bytes,
     length: int,
     pieces: Iterable[bytes],
 ) -> Iterator[bytes]:
-    for chunk, last in _cut(_plaintext(length, pieces), CHUNK_BYTES):
-        tag = _FINAL if last else _MESSAGE
-        yield bindings.crypto_secretstream_xchacha20poly1305_push(state, chunk, associated, tag)
+    for chunk, is_last in _split_chunks(_plaintext(length, pieces), CHUNK_BYTES):
+        tag = _FINAL if is_last else _MESSAGE
+        yield bindings.crypto_secretstream_xchacha20poly1305_push(state, chunk, associated_data, tag)
 
 
-def open_stream(key: bytes, associated: bytes, pieces: Iterable[bytes]) -> Iterator[bytes]:
+def open_stream(key: bytes, associated_data: bytes, pieces: Iterable[bytes]) -> Iterator[bytes]:
     """Decrypt a stream, yielding payload pieces that are provisional until the iterator ends without raising.
 
     Raises Refused `sealing.damaged` for a wrong key or associated data, corruption, truncation, trailing bytes or a
     malformed plaintext.
     """
-    received = Unpadded()
+    unpadder = Unpadder()
     state: bindings.crypto_secretstream_xchacha20poly1305_state | None = None
-    for chunk, last in _cut(pieces, _SEALED_CHUNK_BYTES, STREAM_HEADER_BYTES):
+    for chunk, is_last in _split_chunks(pieces, _SEALED_CHUNK_BYTES, STREAM_HEADER_BYTES):
         if state is None:
             state = bindings.crypto_secretstream_xchacha20poly1305_state()
             if len(chunk) < STREAM_HEADER_BYTES:
                 break
             bindings.crypto_secretstream_xchacha20poly1305_init_pull(state, chunk, key)
-            if last:
+            if is_last:
                 break
             continue
         if len(chunk) < CHUNK_OVERHEAD_BYTES:
             break
         try:
-            plain, tag = bindings.crypto_secretstream_xchacha20poly1305_pull(state, chunk, associated)
+            plaintext, tag = bindings.crypto_secretstream_xchacha20poly1305_pull(
+                state, chunk, associated_data
+            )
         except nacl_errors.RuntimeError:
             raise Refused("sealing.damaged", "a chunk's authentication tag does not match") from None
-        if tag != (_FINAL if last else _MESSAGE):
+        if tag != (_FINAL if is_last else _MESSAGE):
             break
-        payload = received.take(plain)
-        if last:
-            received.finish()
+        payload = unpadder.feed(plaintext)
+        if is_last:
+            unpadder.finish()
         if payload:
             yield payload
-        if last:
+        if is_last:
             return
     raise Refused("sealing.damaged", "the encrypted stream is truncated or has trailing data")
 
@@ -136,161 +138,165 @@ def open_stream(key: bytes, associated: bytes, pieces: Iterable[bytes]) -> Itera
 class StreamDecryptor:
     """An incremental decryptor for a payload of known length, to which the caller pushes ciphertext.
 
-    `header` is the 24-byte stream header. The output of `take` is provisional until `is_whole` is true.
+    `header` is the 24-byte stream header. The output of `feed` is provisional until `is_complete` is true.
     """
 
-    def __init__(self, key: bytes, associated: bytes, length: int, header: bytes) -> None:
-        self._associated = associated
+    def __init__(self, key: bytes, associated_data: bytes, length: int, header: bytes) -> None:
+        self._associated_data = associated_data
         self._length = length
-        self._padded = padded_size(length)
+        self._padded_bytes = padded_size(length)
         self._state = bindings.crypto_secretstream_xchacha20poly1305_state()
         bindings.crypto_secretstream_xchacha20poly1305_init_pull(self._state, header, key)
-        self._received = Unpadded()
+        self._unpadder = Unpadder()
         self._pending = bytearray()
-        self._opened = 0
-        self._problem: Refused | None = None
+        self._decrypted_bytes = 0
+        self._error: Refused | None = None
 
     @property
-    def is_whole(self) -> bool:
+    def is_complete(self) -> bool:
         """Whether the last chunk, with the final tag, has been decrypted."""
-        return self._opened == self._padded
+        return self._decrypted_bytes == self._padded_bytes
 
     @property
-    def taken(self) -> int:
+    def consumed_bytes(self) -> int:
         """The number of ciphertext bytes decrypted or replayed so far, including the stream header."""
-        chunks = -(-self._opened // CHUNK_BYTES)
-        return STREAM_HEADER_BYTES + self._opened + chunks * CHUNK_OVERHEAD_BYTES
+        chunk_count = -(-self._decrypted_bytes // CHUNK_BYTES)
+        return STREAM_HEADER_BYTES + self._decrypted_bytes + chunk_count * CHUNK_OVERHEAD_BYTES
 
-    def cut_off(self) -> None:
-        """Discard an incomplete or corrupt chunk, so that it can be downloaded again from offset `taken`."""
+    def discard_partial_chunk(self) -> None:
+        """Discard an incomplete or corrupt chunk, so that it can be downloaded again from offset `consumed_bytes`."""
         self._pending.clear()
-        self._problem = None
+        self._error = None
 
-    def take(self, piece: bytes) -> tuple[bytes, bytes]:
+    def feed(self, piece: bytes) -> tuple[bytes, bytes]:
         """Decrypt all complete chunks and return their payload and their ciphertext.
 
         Raises Refused `sealing.damaged`, but only after all valid data before the corruption has been returned.
         """
         self._pending += piece
-        opened: list[bytes] = []
-        sealed: list[bytes] = []
-        while self._problem is None and not self.is_whole:
-            size = min(CHUNK_BYTES, self._padded - self._opened) + CHUNK_OVERHEAD_BYTES
+        payload_chunks: list[bytes] = []
+        ciphertext_chunks: list[bytes] = []
+        while self._error is None and not self.is_complete:
+            size = min(CHUNK_BYTES, self._padded_bytes - self._decrypted_bytes) + CHUNK_OVERHEAD_BYTES
             if len(self._pending) < size:
                 break
             chunk = bytes(memoryview(self._pending)[:size])
             del self._pending[:size]
             try:
-                opened.append(self._open(chunk))
+                payload_chunks.append(self._decrypt_chunk(chunk))
             except Refused as refusal:
-                self._problem = refusal
+                self._error = refusal
             else:
-                sealed.append(chunk)
-        if self.is_whole and self._pending:
-            self._problem = Refused("sealing.damaged", "the encrypted stream has trailing data")
-        if self._problem is not None and not opened:
-            raise self._problem
-        return b"".join(opened), b"".join(sealed)
+                ciphertext_chunks.append(chunk)
+        if self.is_complete and self._pending:
+            self._error = Refused("sealing.damaged", "the encrypted stream has trailing data")
+        if self._error is not None and not payload_chunks:
+            raise self._error
+        return b"".join(payload_chunks), b"".join(ciphertext_chunks)
 
-    def _open(self, chunk: bytes) -> bytes:
+    def _decrypt_chunk(self, chunk: bytes) -> bytes:
         try:
-            plain, tag = bindings.crypto_secretstream_xchacha20poly1305_pull(
-                self._state, chunk, self._associated
+            plaintext, tag = bindings.crypto_secretstream_xchacha20poly1305_pull(
+                self._state, chunk, self._associated_data
             )
         except nacl_errors.RuntimeError:
             raise Refused("sealing.damaged", "a chunk's authentication tag does not match") from None
-        is_last = self._opened + len(plain) == self._padded
+        is_last = self._decrypted_bytes + len(plaintext) == self._padded_bytes
         if tag != (_FINAL if is_last else _MESSAGE):
             raise Refused("sealing.damaged", "the encrypted stream does not end at its declared length")
-        payload = self._received.take(plain)
-        if self._received.length != self._length:
+        payload = self._unpadder.feed(plaintext)
+        if self._unpadder.length != self._length:
             raise Refused(
                 "sealing.damaged", "the payload length differs from the length in the signed header"
             )
         if is_last:
-            self._received.finish()
-        self._opened += len(plain)
+            self._unpadder.finish()
+        self._decrypted_bytes += len(plaintext)
         return payload
 
-    def again(self, payload: bytes) -> bytes | None:
-        """Re-encrypt the next `again_bytes` of already downloaded payload and return the original ciphertext.
+    def replay(self, payload: bytes) -> bytes | None:
+        """Re-encrypt the next `replay_bytes` of already downloaded payload and return the original ciphertext.
 
-        Returns None if `payload` is too short. If the payload was altered, the next `take` fails.
+        Returns None if `payload` is too short. If the payload was altered, the next `feed` fails.
         """
-        wanted = self.again_bytes
-        if not wanted or len(payload) < wanted:
+        payload_bytes = self.replay_bytes
+        if not payload_bytes or len(payload) < payload_bytes:
             return None
-        prefix = b"" if self._opened else self._length.to_bytes(LENGTH_BYTES, "big")
-        plain = prefix + payload[:wanted]
-        self._received.take(plain)
-        self._opened += CHUNK_BYTES
+        prefix = b"" if self._decrypted_bytes else self._length.to_bytes(LENGTH_BYTES, "big")
+        plaintext = prefix + payload[:payload_bytes]
+        self._unpadder.feed(plaintext)
+        self._decrypted_bytes += CHUNK_BYTES
         return bindings.crypto_secretstream_xchacha20poly1305_push(
-            self._state, plain, self._associated, _MESSAGE
+            self._state, plaintext, self._associated_data, _MESSAGE
         )
 
     @property
-    def again_bytes(self) -> int:
+    def replay_bytes(self) -> int:
         """The payload size of the next chunk, or 0 if that chunk is the last or contains padding."""
-        size = CHUNK_BYTES if self._opened else CHUNK_BYTES - LENGTH_BYTES
-        begun = max(0, self._opened - LENGTH_BYTES)
-        is_last = self._opened + CHUNK_BYTES >= self._padded
-        return 0 if is_last or begun + size > self._length else size
+        size = CHUNK_BYTES if self._decrypted_bytes else CHUNK_BYTES - LENGTH_BYTES
+        payload_offset = max(0, self._decrypted_bytes - LENGTH_BYTES)
+        is_last = self._decrypted_bytes + CHUNK_BYTES >= self._padded_bytes
+        return 0 if is_last or payload_offset + size > self._length else size
 
 
-class Unpadded:
+class Unpadder:
     """Strips and verifies the length field and padding of the plaintext as it arrives."""
 
     def __init__(self) -> None:
         self._prefix = b""
         self._length = 0
-        self._seen = 0
+        self._received_bytes = 0
 
     @property
     def length(self) -> int:
         """The payload length that the plaintext declares, available after the first chunk."""
         return self._length
 
-    def take(self, plain: bytes) -> bytes:
+    def feed(self, plaintext: bytes) -> bytes:
         if not self._prefix:
             # the first chunk holds the whole length: it is the last one, or CHUNK_BYTES long
-            if len(plain) < LENGTH_BYTES:
+            if len(plaintext) < LENGTH_BYTES:
                 raise Refused("sealing.damaged", "the plaintext is shorter than its length field")
-            self._prefix, plain = plain[:LENGTH_BYTES], plain[LENGTH_BYTES:]
+            self._prefix, plaintext = plaintext[:LENGTH_BYTES], plaintext[LENGTH_BYTES:]
             self._length = int.from_bytes(self._prefix, "big")
-        wanted = max(0, self._length - self._seen)
-        self._seen += len(plain)
-        if any(plain[wanted:]):
+        remaining_bytes = max(0, self._length - self._received_bytes)
+        self._received_bytes += len(plaintext)
+        if any(plaintext[remaining_bytes:]):
             raise Refused("sealing.damaged", "the padding is not zero")
-        return plain[:wanted]
+        return plaintext[:remaining_bytes]
 
     def finish(self) -> None:
-        if self._length > PAYLOAD_BYTES_MAX or LENGTH_BYTES + self._seen != padded_size(self._length):
+        if self._length > PAYLOAD_BYTES_MAX or LENGTH_BYTES + self._received_bytes != padded_size(
+            self._length
+        ):
             raise Refused("sealing.damaged", "the plaintext has the wrong amount of padding for its length")
 
 
 def _plaintext(length: int, pieces: Iterable[bytes]) -> Iterator[bytes]:
     yield length.to_bytes(LENGTH_BYTES, "big")
-    seen = 0
+    received_bytes = 0
     for piece in pieces:
-        seen += len(piece)
+        received_bytes += len(piece)
         yield piece
-    if seen != length:
-        raise ValueError(f"received {seen} bytes, but {length} were declared")
-    missing = padded_size(length) - LENGTH_BYTES - length
-    while missing:
-        yield bytes(min(missing, CHUNK_BYTES))
-        missing -= min(missing, CHUNK_BYTES)
+    if received_bytes != length:
+        raise ValueError(f"received {received_bytes} bytes, but {length} were declared")
+    padding_bytes = padded_size(length) - LENGTH_BYTES - length
+    while padding_bytes:
+        yield bytes(min(padding_bytes, CHUNK_BYTES))
+        padding_bytes -= min(padding_bytes, CHUNK_BYTES)
 
 
-def _cut(pieces: Iterable[bytes], size: int, first_size: int | None = None) -> Iterator[tuple[bytes, bool]]:
+def _split_chunks(
+    pieces: Iterable[bytes], size: int, first_size: int | None = None
+) -> Iterator[tuple[bytes, bool]]:
     """Split the input into chunks of `size` bytes (`first_size` for the first), each with a flag for the last one."""
     pending = bytearray()
-    wanted = size if first_size is None else first_size
+    chunk_size = size if first_size is None else first_size
     for piece in pieces:
         pending += piece
         # Yield a chunk only if more data follows, so that the last chunk is identifiable and never empty.
-        while len(pending) > wanted:
-            yield bytes(memoryview(pending)[:wanted]), False
-            del pending[:wanted]
-            wanted = size
+        while len(pending) > chunk_size:
+            yield bytes(memoryview(pending)[:chunk_size]), False
+            del pending[:chunk_size]
+            chunk_size = size
     yield bytes(pending), True

@@ -100,42 +100,52 @@ class Deal(codec.Wire, frozen=True):
 
 def plan(chain_id: bytes, members: Sequence[bytes], threshold: int, previous: TagKey | None = None) -> Plan:
     """Create a key generation plan. Raises Refused `patients.bad_plan` for an invalid member list or threshold."""
-    listed = tuple(sorted(members))
-    if len(frozenset(listed)) != len(listed) or not 1 <= threshold <= len(listed) <= CUSTODIANS_MAX:
+    sorted_members = tuple(sorted(members))
+    if (
+        len(frozenset(sorted_members)) != len(sorted_members)
+        or not 1 <= threshold <= len(sorted_members) <= CUSTODIANS_MAX
+    ):
         raise Refused(
-            "patients.bad_plan", f"cannot share a key as {threshold} of these {len(listed)} institutions"
+            "patients.bad_plan",
+            f"cannot share a key as {threshold} of these {len(sorted_members)} institutions",
         )
-    return Plan(chain_id, listed, threshold, previous)
+    return Plan(chain_id, sorted_members, threshold, previous)
 
 
 def make_deal(
-    chosen: Plan, dealer: bytes, signing: SigningKey, recipients: Sequence[bytes], share: Share | None = None
+    key_plan: Plan,
+    dealer: bytes,
+    signing_key: SigningKey,
+    recipients: Sequence[bytes],
+    share: Share | None = None,
 ) -> Deal:
     """Create a signed deal that shares a new secret or, when resharing, the dealer's `share` of the previous key.
 
     `recipients` are the members' X25519 keys in member order. Raises Refused `patients.not_a_dealer` or
     `sealing.bad_recipient`.
     """
-    if dealer not in dealers(chosen) or (share is None) != (chosen.previous is None):
+    if dealer not in dealers(key_plan) or (share is None) != (key_plan.previous is None):
         raise Refused("patients.not_a_dealer", dealer.hex())
     if share is None:
-        secret = sharing.make_compartment(chosen.threshold, len(chosen.members))
+        secret = sharing.make_compartment(key_plan.threshold, len(key_plan.members))
     else:
-        secret = redistribution.split_share(share, chosen.threshold, len(chosen.members))
+        secret = redistribution.split_share(share, key_plan.threshold, len(key_plan.members))
     parcels = sharing.encrypt_key_shares(
-        secret, _dealt(chosen, dealer, secret.commitments), tuple(recipients)
+        secret, _deal_key(key_plan, dealer, secret.commitments), tuple(recipients)
     )
-    unsigned = Deal(DEAL_VERSION, chosen, dealer, secret.commitments, parcels, signing.public, bytes(64))
-    return msgspec.structs.replace(unsigned, signature=signing.sign(_signed(unsigned)))
+    unsigned_deal = Deal(
+        DEAL_VERSION, key_plan, dealer, secret.commitments, parcels, signing_key.public, bytes(64)
+    )
+    return msgspec.structs.replace(unsigned_deal, signature=signing_key.sign(_signing_digest(unsigned_deal)))
 
 
-def dealers(chosen: Plan) -> tuple[bytes, ...]:
+def dealers(key_plan: Plan) -> tuple[bytes, ...]:
     """Return the institutions that may deal: all members for a new key (all must), or the old members for resharing."""
-    return chosen.members if chosen.previous is None else chosen.previous.members
+    return key_plan.members if key_plan.previous is None else key_plan.previous.members
 
 
-def combine(deals: Sequence[Deal], speaks_for: Callable[[bytes, bytes], bool]) -> TagKey:
-    """Verify the deals and combine them into the public key. `speaks_for` checks that a signing key belongs to an
+def combine(deals: Sequence[Deal], is_authorised_signer: Callable[[bytes, bytes], bool]) -> TagKey:
+    """Verify the deals and combine them into the public key. `is_authorised_signer` checks that a signing key belongs to an
     institution.
 
     Raises:
@@ -144,26 +154,27 @@ def combine(deals: Sequence[Deal], speaks_for: Callable[[bytes, bytes], bool]) -
     """
     if not deals:
         raise Refused("patients.too_few_deals", "no key contributions were given")
-    chosen = deals[0].plan
-    if any(deal.plan != chosen for deal in deals):
+    key_plan = deals[0].plan
+    if any(deal.plan != key_plan for deal in deals):
         raise Refused(
             "patients.bad_deal",
             "the key contributions are for different members, thresholds or previous keys",
         )
-    names = [deal.dealer for deal in deals]
-    if len(frozenset(names)) != len(names):
+    dealer_ids = [deal.dealer for deal in deals]
+    if len(frozenset(dealer_ids)) != len(dealer_ids):
         raise Refused("patients.bad_deal", "one institution has two key contributions")
     for deal in deals:
-        _check(deal, speaks_for)
-    needed = len(chosen.members) if chosen.previous is None else chosen.previous.threshold
-    if len(deals) < needed:
+        _verify_deal(deal, is_authorised_signer)
+    required_count = len(key_plan.members) if key_plan.previous is None else key_plan.previous.threshold
+    if len(deals) < required_count:
         raise Refused(
-            "patients.too_few_deals", f"{len(deals)} of the {needed} required key contributions were given"
+            "patients.too_few_deals",
+            f"{len(deals)} of the {required_count} required key contributions were given",
         )
     commitments = redistribution.combine_commitments([deal.commitments for deal in deals], _weights(deals))
-    if chosen.previous is not None and commitments[0] != chosen.previous.point:
+    if key_plan.previous is not None and commitments[0] != key_plan.previous.point:
         raise Refused("patients.bad_deal", "the key contributions do not add up to the previous key")
-    return TagKey(chosen.chain_id, chosen.members, commitments)
+    return TagKey(key_plan.chain_id, key_plan.members, commitments)
 
 
 def share_of(deals: Sequence[Deal], key: TagKey, member: bytes, recipient: boxes.BoxKey) -> Share | None:
@@ -174,53 +185,61 @@ def share_of(deals: Sequence[Deal], key: TagKey, member: bytes, recipient: boxes
     if member not in key.members:
         return None
     index = key.members.index(member) + 1
-    received: list[Share] = []
+    sub_shares: list[Share] = []
     for deal in deals:
-        dealt = _dealt(deal.plan, deal.dealer, deal.commitments)
+        deal_key = _deal_key(deal.plan, deal.dealer, deal.commitments)
         try:
-            received.append(sharing.decrypt_key_share(deal.parcels[index - 1], recipient, dealt, index).share)
+            sub_shares.append(
+                sharing.decrypt_key_share(deal.parcels[index - 1], recipient, deal_key, index).share
+            )
         except Refused as refusal:
             raise Refused("patients.bad_deal", f"{deal.dealer.hex()}: {refusal.words}") from None
-    share = redistribution.combine_shares(received, _weights(deals))
+    share = redistribution.combine_shares(sub_shares, _weights(deals))
     if not sharing.share_matches(share, key.commitments):
         raise Refused("patients.bad_deal", "the combined key share does not match the commitments")
     return share
 
 
-def _check(deal: Deal, speaks_for: Callable[[bytes, bytes], bool]) -> None:
-    chosen, name = deal.plan, deal.dealer.hex()
-    whole = len(deal.commitments) == chosen.threshold and len(deal.parcels) == len(chosen.members)
-    if deal.version != DEAL_VERSION or not whole or deal.dealer not in dealers(chosen):
+def _verify_deal(deal: Deal, is_authorised_signer: Callable[[bytes, bytes], bool]) -> None:
+    key_plan, dealer_hex = deal.plan, deal.dealer.hex()
+    is_complete = len(deal.commitments) == key_plan.threshold and len(deal.parcels) == len(key_plan.members)
+    if deal.version != DEAL_VERSION or not is_complete or deal.dealer not in dealers(key_plan):
         raise Refused(
-            "patients.bad_deal", f"{name}: the key contribution does not match its key generation plan"
+            "patients.bad_deal", f"{dealer_hex}: the key contribution does not match its key generation plan"
         )
-    if plan(chosen.chain_id, chosen.members, chosen.threshold, chosen.previous) != chosen:
-        raise Refused("patients.bad_deal", f"{name}: the members in the key generation plan are not sorted")
-    if not speaks_for(deal.dealer, deal.key) or not verify(deal.key, _signed(deal), deal.signature):
-        raise Refused("patients.bad_deal", f"{name}: the key contribution is not signed by this institution")
+    if plan(key_plan.chain_id, key_plan.members, key_plan.threshold, key_plan.previous) != key_plan:
+        raise Refused(
+            "patients.bad_deal", f"{dealer_hex}: the members in the key generation plan are not sorted"
+        )
+    if not is_authorised_signer(deal.dealer, deal.key) or not verify(
+        deal.key, _signing_digest(deal), deal.signature
+    ):
+        raise Refused(
+            "patients.bad_deal", f"{dealer_hex}: the key contribution is not signed by this institution"
+        )
     if not all(group.is_point(point) for point in deal.commitments):
-        raise Refused("patients.bad_deal", f"{name}: a commitment is not a valid group point")
-    previous = chosen.previous
-    if previous is not None:
-        index = previous.members.index(deal.dealer) + 1
-        if not redistribution.deals_own_share(deal.commitments, previous.commitments, index):
+        raise Refused("patients.bad_deal", f"{dealer_hex}: a commitment is not a valid group point")
+    previous_key = key_plan.previous
+    if previous_key is not None:
+        index = previous_key.members.index(deal.dealer) + 1
+        if not redistribution.deals_own_share(deal.commitments, previous_key.commitments, index):
             raise Refused(
                 "patients.bad_deal",
-                f"{name}: the contribution does not match this institution's share of the previous key",
+                f"{dealer_hex}: the contribution does not match this institution's share of the previous key",
             )
 
 
-def _dealt(chosen: Plan, dealer: bytes, commitments: tuple[bytes, ...]) -> CompartmentKey:
+def _deal_key(key_plan: Plan, dealer: bytes, commitments: tuple[bytes, ...]) -> CompartmentKey:
     """Describe a deal as a compartment key: the plan id is the compartment and the dealer's index is the epoch."""
-    return CompartmentKey(chosen.chain_id, chosen.place, dealers(chosen).index(dealer) + 1, commitments)
+    return CompartmentKey(key_plan.chain_id, key_plan.place, dealers(key_plan).index(dealer) + 1, commitments)
 
 
 def _weights(deals: Sequence[Deal]) -> tuple[bytes, ...]:
-    previous = deals[0].plan.previous
-    if previous is None:
+    previous_key = deals[0].plan.previous
+    if previous_key is None:
         return (group.public_scalar(1),) * len(deals)
-    return sharing.lagrange_at_zero(tuple(previous.members.index(deal.dealer) + 1 for deal in deals))
+    return sharing.lagrange_at_zero(tuple(previous_key.members.index(deal.dealer) + 1 for deal in deals))
 
 
-def _signed(deal: Deal) -> Digest:
+def _signing_digest(deal: Deal) -> Digest:
     return _DEAL.digest(codec.encode(msgspec.structs.replace(deal, signature=bytes(64))))

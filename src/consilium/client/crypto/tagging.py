@@ -50,8 +50,8 @@ def make_part(share: Share, key: TagKey, point: bytes) -> Partial:
 
     Raises Refused `sealing.bad_point` for an invalid point.
     """
-    public, power = group.multiply_base(share.scalar), group.multiply(share.scalar, point)
-    proof = group.prove_equality(share.scalar, public, point, power, _binding(key, share.index))
+    public_share, power = group.multiply_base(share.scalar), group.multiply(share.scalar, point)
+    proof = group.prove_equality(share.scalar, public_share, point, power, _binding(key, share.index))
     return Partial(share.index, power, proof)
 
 
@@ -59,11 +59,11 @@ def part_is_valid(part: Partial, key: TagKey, point: bytes) -> bool:
     """Verify that member `part.index` computed this partial OPRF evaluation correctly."""
     if part.index > len(key.members):
         return False
-    public = sharing.verification_key(key.commitments, part.index)
-    return group.verify_equality(public, point, part.point, _binding(key, part.index), part.proof)
+    public_share = sharing.verification_key(key.commitments, part.index)
+    return group.verify_equality(public_share, point, part.point, _binding(key, part.index), part.proof)
 
 
-def finish(asked: BlindedRequest, key: TagKey, parts: Iterable[Partial], use: str) -> bytes:
+def finish(request: BlindedRequest, key: TagKey, parts: Iterable[Partial], use: str) -> bytes:
     """Combine verified partial evaluations into the 32-byte tag for one use.
 
     Raises Refused `patients.too_few_parts`.
@@ -73,9 +73,9 @@ def finish(asked: BlindedRequest, key: TagKey, parts: Iterable[Partial], use: st
         raise Refused(
             "patients.too_few_parts", f"{len(powers)} of the {key.threshold} required institutions responded"
         )
-    some = {index: powers[index] for index in sorted(powers)[: key.threshold]}
-    unblinded = group.multiply(group.invert(asked.factor), sharing.combine(some))
-    return _TAG.digest(codec.encode((key.chain_id, key.point, use, asked.number, unblinded)))
+    threshold_powers = {index: powers[index] for index in sorted(powers)[: key.threshold]}
+    unblinded_point = group.multiply(group.invert(request.factor), sharing.combine(threshold_powers))
+    return _TAG.digest(codec.encode((key.chain_id, key.point, use, request.number, unblinded_point)))
 
 
 def _binding(key: TagKey, index: int) -> bytes:

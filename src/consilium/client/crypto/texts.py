@@ -42,14 +42,18 @@ def seal(
     The 24-byte `nonce` is random by default. A caller that supplies one must never reuse it with this key.
     """
     raw = codec.encode(value)
-    packed = zlib.compress(raw, 9)
-    around = 1 + boxes.CIPHER_NONCE_BYTES + boxes.CIPHER_OVERHEAD_BYTES
-    size = next((size for size in lengths if size >= around + _LENGTH_BYTES + len(packed)), None)
+    compressed = zlib.compress(raw, 9)
+    overhead_bytes = 1 + boxes.CIPHER_NONCE_BYTES + boxes.CIPHER_OVERHEAD_BYTES
+    size = next((size for size in lengths if size >= overhead_bytes + _LENGTH_BYTES + len(compressed)), None)
     if size is None or len(raw) > OPEN_BYTES_MAX:
-        raise ValueError(f"the value has {len(packed)} bytes after compression; the limit is {lengths[-1]}")
-    plain = (len(packed).to_bytes(_LENGTH_BYTES, "big") + packed).ljust(size - around, b"\0")
+        raise ValueError(
+            f"the value has {len(compressed)} bytes after compression; the limit is {lengths[-1]}"
+        )
+    plaintext = (len(compressed).to_bytes(_LENGTH_BYTES, "big") + compressed).ljust(
+        size - overhead_bytes, b"\0"
+    )
     nonce = nonce or random(boxes.CIPHER_NONCE_BYTES)
-    return bytes([VERSION]) + nonce + boxes.encrypt(key, nonce, plain, tag.prefix)
+    return bytes([VERSION]) + nonce + boxes.encrypt(key, nonce, plaintext, tag.prefix)
 
 
 def unseal(key: bytes, sealed: bytes, kind: type[_W], tag: Tag) -> _W:
@@ -57,9 +61,9 @@ def unseal(key: bytes, sealed: bytes, kind: type[_W], tag: Tag) -> _W:
     codec.require_known("the encrypted text", sealed[0] if sealed else None, VERSION)
     start = 1 + boxes.CIPHER_NONCE_BYTES
     try:
-        plain = boxes.decrypt(key, sealed[1:start], sealed[start:], tag.prefix)
-        end = _LENGTH_BYTES + int.from_bytes(plain[:_LENGTH_BYTES], "big")
-        raw = zlib.decompressobj().decompress(plain[_LENGTH_BYTES:end], OPEN_BYTES_MAX)
+        plaintext = boxes.decrypt(key, sealed[1:start], sealed[start:], tag.prefix)
+        end = _LENGTH_BYTES + int.from_bytes(plaintext[:_LENGTH_BYTES], "big")
+        raw = zlib.decompressobj().decompress(plaintext[_LENGTH_BYTES:end], OPEN_BYTES_MAX)
         return codec.decode(raw, kind, OPEN_BYTES_MAX)
     except (Refused, ValueError, zlib.error) as error:
         raise ValueError(str(error)) from None

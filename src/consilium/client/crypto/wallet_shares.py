@@ -1,7 +1,7 @@
 """Key shares that a patient's wallet makes for an epoch that its custodians have re-shared.
 
 The wallet knows the compartment's secret, but not the custodians' current polynomial. It therefore shares the secret
-again, and the custodians re-share from that sharing if too few of their own shares are left. The ledger has no
+again, and the custodians re-share from those shares if too few of their own shares are left. The ledger has no
 commitments for it, so each share carries a Schnorr proof that its sender knows the secret.
 """
 
@@ -23,33 +23,35 @@ _BINDING: Final = Tag("consilium/wallet-share/1")
 
 
 class WalletShare(codec.Wire, frozen=True):
-    """A share of the wallet's sharing, with a proof of the compartment's secret that is bound to it."""
+    """A key share that the wallet created, with a proof that its sender knows the compartment's secret. The proof is
+    bound to this share.
+    """
 
     parcel: ShareParcel
     proof: Annotated[bytes, msgspec.Meta(min_length=64, max_length=64)]
 
 
 def encrypt_wallet_shares(
-    secret: CompartmentSecret, current: CompartmentKey, recipients: Sequence[bytes]
+    secret: CompartmentSecret, current_key: CompartmentKey, recipients: Sequence[bytes]
 ) -> tuple[bytes, ...]:
-    """Return an encrypted `WalletShare` for each custodian's X25519 key, with the threshold of the `current` sharing.
+    """Return an encrypted `WalletShare` for each custodian's X25519 key, with the threshold of the `current_key` sharing.
 
     The polynomial is derived from the secret and the current sharing. Shares from separate calls therefore combine,
     but they combine with no share of any other generation.
     """
-    scalar, seed = secret.coefficients[0], codec.encode(current)
-    derived = (
+    scalar, seed = secret.coefficients[0], codec.encode(current_key)
+    derived_coefficients = (
         group.hash_to_scalar(_COEFFICIENT, scalar, bytes([degree]), seed)
-        for degree in range(1, current.threshold)
+        for degree in range(1, current_key.threshold)
     )
-    fresh = CompartmentSecret((scalar, *derived), len(recipients))
-    key = msgspec.structs.replace(current, commitments=fresh.commitments)
-    sealed = []
-    for recipient, share in zip(recipients, fresh.shares, strict=True):
+    new_secret = CompartmentSecret((scalar, *derived_coefficients), len(recipients))
+    key = msgspec.structs.replace(current_key, commitments=new_secret.commitments)
+    encrypted_shares = []
+    for recipient, share in zip(recipients, new_secret.shares, strict=True):
         parcel = ShareParcel(PARCEL_VERSION, key, share)
         proof = group.prove_knowledge(scalar, key.point, _BINDING.digest(codec.encode(parcel)))
-        sealed.append(boxes.seal_to(recipient, codec.encode(WalletShare(parcel, proof))))
-    return tuple(sealed)
+        encrypted_shares.append(boxes.seal_to(recipient, codec.encode(WalletShare(parcel, proof))))
+    return tuple(encrypted_shares)
 
 
 def decode_deposit(raw: bytes) -> ShareParcel | WalletShare:
@@ -60,13 +62,13 @@ def decode_deposit(raw: bytes) -> ShareParcel | WalletShare:
         return codec.decode(raw, ShareParcel, sharing.PARCEL_BYTES_MAX)
 
 
-def verify_wallet_share(share: WalletShare, current: CompartmentKey) -> None:
-    """Check that the holder of `current`'s secret made a valid share. Raises Refused `sealing.bad_share`."""
+def verify_wallet_share(share: WalletShare, current_key: CompartmentKey) -> None:
+    """Check that the holder of `current_key`'s secret made a valid share. Raises Refused `sealing.bad_share`."""
     parcel = share.parcel
-    expected = msgspec.structs.replace(current, commitments=parcel.key.commitments)
+    expected_key = msgspec.structs.replace(current_key, commitments=parcel.key.commitments)
     if not (
-        (parcel.version, parcel.key, parcel.key.point) == (PARCEL_VERSION, expected, current.point)
-        and group.verify_knowledge(current.point, _BINDING.digest(codec.encode(parcel)), share.proof)
+        (parcel.version, parcel.key, parcel.key.point) == (PARCEL_VERSION, expected_key, current_key.point)
+        and group.verify_knowledge(current_key.point, _BINDING.digest(codec.encode(parcel)), share.proof)
         and sharing.share_matches(parcel.share, parcel.key.commitments)
     ):
         raise Refused("sealing.bad_share", "the key share was not made with the compartment's secret")

@@ -42,21 +42,21 @@ class Recipient(Enum):
 
 
 class AuthorSecret(bytes):
-    """An institution's current secret scalar. `others` are those of its other generations of keys."""
+    """An institution's current secret scalar. `other_secrets` are those of its other generations of keys."""
 
-    others: tuple[bytes, ...]
+    other_secrets: tuple[bytes, ...]
 
     @classmethod
-    def of(cls, current: bytes, others: Iterable[bytes]) -> AuthorSecret:
-        """Return a current secret that carries the others."""
-        secret = cls(current)
-        secret.others = tuple(others)
+    def of(cls, current_secret: bytes, other_secrets: Iterable[bytes]) -> AuthorSecret:
+        """Return the current secret, with the secrets of the other key generations attached."""
+        secret = cls(current_secret)
+        secret.other_secrets = tuple(other_secrets)
         return secret
 
 
 def author_secrets(secret: bytes) -> tuple[bytes, ...]:
     """Return the single scalars that an author's secret holds, starting with the current one."""
-    return (secret[:], *secret.others) if isinstance(secret, AuthorSecret) else (secret,)
+    return (secret[:], *secret.other_secrets) if isinstance(secret, AuthorSecret) else (secret,)
 
 
 def unwrap_as_author(head: EnvelopeHead, context: Context, secret: bytes) -> bytes:
@@ -64,21 +64,21 @@ def unwrap_as_author(head: EnvelopeHead, context: Context, secret: bytes) -> byt
 
     Raises the errors of `verify_wrap` and `unwrap_key`.
     """
-    *newer, oldest = author_secrets(secret)
+    *newer_secrets, oldest_secret = author_secrets(secret)
 
     def unwrap(scalar: bytes) -> bytes:
         point = group.multiply_base(scalar)
         verify_wrap(head, Recipient.AUTHOR, point, context)
-        shared = group.multiply(scalar, head.author_wrap.point, is_public=True)
-        return unwrap_key(head, Recipient.AUTHOR, point, shared, context)
+        shared_secret = group.multiply(scalar, head.author_wrap.point, is_public=True)
+        return unwrap_key(head, Recipient.AUTHOR, point, shared_secret, context)
 
-    for scalar in newer:
+    for scalar in newer_secrets:
         try:
             return unwrap(scalar)
         except Refused as refusal:
             if refusal.code != "sealing.bad_proof":  # The proof names the recipient's point.
                 raise
-    return unwrap(oldest)
+    return unwrap(oldest_secret)
 
 
 def wrap_key(
@@ -86,11 +86,11 @@ def wrap_key(
 ) -> Wrap:
     """Wrap a data key (32 bytes) to `point`. Raises Refused `sealing.bad_point` for a point outside the group."""
     secret = group.random_scalar()
-    ephemeral = group.multiply_base(secret)
-    mask = _mask(recipient, group.multiply(secret, point, is_public=True), ephemeral, point, context)
-    sealed = boxes.encrypt(mask, boxes.SINGLE_USE, data_key, context.digest())
-    statement = _statement(recipient, point, sealed, key_commitment(data_key, context), header, context)
-    return Wrap(ephemeral, sealed, group.prove_knowledge(secret, ephemeral, statement))
+    ephemeral_point = group.multiply_base(secret)
+    mask = _mask(recipient, group.multiply(secret, point, is_public=True), ephemeral_point, point, context)
+    sealed_key = boxes.encrypt(mask, boxes.SINGLE_USE, data_key, context.digest())
+    statement = _statement(recipient, point, sealed_key, key_commitment(data_key, context), header, context)
+    return Wrap(ephemeral_point, sealed_key, group.prove_knowledge(secret, ephemeral_point, statement))
 
 
 def verify_wrap(head: EnvelopeHead, recipient: Recipient, point: bytes, context: Context) -> None:
@@ -107,14 +107,14 @@ def verify_wrap(head: EnvelopeHead, recipient: Recipient, point: bytes, context:
 
 
 def unwrap_key(
-    head: EnvelopeHead, recipient: Recipient, point: bytes, shared: bytes, context: Context
+    head: EnvelopeHead, recipient: Recipient, point: bytes, shared_secret: bytes, context: Context
 ) -> bytes:
-    """Unwrap the data key with the shared secret `shared = p · E`.
+    """Unwrap the data key with `shared_secret`, which is `p · E`.
 
     Raises Refused `sealing.damaged` if decryption fails or the key does not match the envelope's commitment.
     """
     wrap = _wrap_of(head, recipient)
-    mask = _mask(recipient, shared, wrap.point, point, context)
+    mask = _mask(recipient, shared_secret, wrap.point, point, context)
     data_key = boxes.decrypt(mask, boxes.SINGLE_USE, wrap.sealed_key, context.digest())
     if key_commitment(data_key, context) != head.key_commitment:
         raise Refused("sealing.damaged", "the wrapped key does not match the envelope's key commitment")
@@ -125,8 +125,10 @@ def _wrap_of(head: EnvelopeHead, recipient: Recipient) -> Wrap:
     return head.wrap if recipient is Recipient.COMPARTMENT else head.author_wrap
 
 
-def _mask(recipient: Recipient, shared: bytes, ephemeral: bytes, point: bytes, context: Context) -> bytes:
-    return recipient.value.digest(shared, ephemeral, point, context.digest())
+def _mask(
+    recipient: Recipient, shared_secret: bytes, ephemeral_point: bytes, point: bytes, context: Context
+) -> bytes:
+    return recipient.value.digest(shared_secret, ephemeral_point, point, context.digest())
 
 
 def _statement(

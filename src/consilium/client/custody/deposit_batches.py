@@ -1,4 +1,4 @@
-"""Let concurrent deliveries of key shares to one custodian share a call, which costs the custodian a sync."""
+"""Batch concurrent deposits of key shares at one custodian, because each call costs the custodian a disk sync."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.batching import Batcher
 
 DEPOSITS_PER_CALL_MAX: Final = 5
-"""The shares of this many patients usually fit in a relayed call."""
+"""The maximum number of deposits per call. The key shares of this many patients usually fit in a relayed call."""
 UNAVAILABLE: Final = SILENT | {"vault.behind", "vault.unavailable"}
-"""The errors that concern the custodian, and not one of the deposits."""
+"""The error codes that mean that the custodian is unavailable, and not that a deposit is invalid."""
 
 
 class Deposit(NamedTuple):
@@ -28,10 +28,12 @@ class Deposit(NamedTuple):
 _batchers: Final[WeakValueDictionary[tuple[int, bytes], Batcher[Deposit, None]]] = WeakValueDictionary()
 
 
-async def deposit_together(own: RpcClient, institution: bytes, one: Deposit) -> None:
-    """Deposit like `fanout.deposit`, together with the other deposits that users of `own` make at this institution."""
-    batcher = _batchers.setdefault((id(own), institution), Batcher(_send, DEPOSITS_PER_CALL_MAX, "rpc.busy"))
-    await batcher.call(one)
+async def deposit_together(local_node: RpcClient, institution: bytes, share_deposit: Deposit) -> None:
+    """Deposit like `fanout.deposit`, batched with other deposits at this institution that go through `local_node`."""
+    batcher = _batchers.setdefault(
+        (id(local_node), institution), Batcher(_send, DEPOSITS_PER_CALL_MAX, "rpc.busy")
+    )
+    await batcher.call(share_deposit)
 
 
 async def _send(deposits: Sequence[Deposit]) -> list[Refused | None]:
@@ -40,7 +42,10 @@ async def _send(deposits: Sequence[Deposit]) -> list[Refused | None]:
         if len(deposits) == 1:
             await deposit(*deposits[0])
         else:
-            await deposit(deposits[0].custodian, [parcel for one in deposits for parcel in one.parcels])
+            await deposit(
+                deposits[0].custodian,
+                [parcel for share_deposit in deposits for parcel in share_deposit.parcels],
+            )
     except Refused as refusal:
         if len(deposits) == 1 or refusal.code in UNAVAILABLE:
             return [refusal] * len(deposits)

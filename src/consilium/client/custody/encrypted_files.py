@@ -49,10 +49,15 @@ def envelope_bytes(payload_bytes: int) -> int:
     return HEAD_LENGTH_BYTES + HEAD_BYTES_MAX + stream.sealed_size(payload_bytes)
 
 
-def fingerprint(source: Path, sealed_to: bytes) -> bytes:
+def fingerprint(source: Path, encryption_targets: bytes) -> bytes:
     """Return a 32-byte fingerprint of a file's path, size, modification time and encryption targets."""
-    known = source.stat()
-    parts = (str(source.absolute()), str(known.st_size), str(known.st_mtime_ns), sealed_to.hex())
+    file_stat = source.stat()
+    parts = (
+        str(source.absolute()),
+        str(file_stat.st_size),
+        str(file_stat.st_mtime_ns),
+        encryption_targets.hex(),
+    )
     return hashlib.sha256("\0".join(parts).encode()).digest()
 
 
@@ -66,7 +71,7 @@ class StagedFile:
         """
         self._source = source
         self.path = scratch / f".{source.name}.sealed"
-        self._note = scratch / f".{source.name}.sending"
+        self._note_path = scratch / f".{source.name}.sending"
         self._file = open_exclusive(self.path)
 
     def __enter__(self) -> StagedFile:
@@ -82,25 +87,25 @@ class StagedFile:
         """The envelope's size in bytes."""
         return os.fstat(self._file.fileno()).st_size
 
-    def found(self, source: bytes) -> Note | None:
+    def load_note(self, source_fingerprint: bytes) -> Note | None:
         """Return the resume state of an earlier attempt with this fingerprint, or None if its encryption did not
         finish.
         """
         try:
-            note = codec.decode(files.read_bounded(self._note, NOTE_BYTES_MAX), Note, NOTE_BYTES_MAX)
+            note = codec.decode(files.read_bounded(self._note_path, NOTE_BYTES_MAX), Note, NOTE_BYTES_MAX)
         except Refused:
             return None
-        return note if (note.version, note.source) == (NOTE_VERSION, source) else None
+        return note if (note.version, note.source) == (NOTE_VERSION, source_fingerprint) else None
 
-    def seal(self, source: bytes, record: bytes, bundle: bytes, sealer: Sealer) -> Note:
+    def seal(self, source_fingerprint: bytes, record: bytes, bundle: bytes, sealer: Sealer) -> Note:
         """Encrypt the file. Raises Refused `cli.no_room` before starting, `cli.unreadable` or `cli.unwritable`."""
-        self._note.unlink(missing_ok=True)
+        self._note_path.unlink(missing_ok=True)
         self._file.seek(0)
         self._file.truncate()
-        with self._open() as original:
-            length = os.fstat(original.fileno()).st_size
+        with self._open() as source_file:
+            length = os.fstat(source_file.fileno()).st_size
             require_disk_space(self.path.parent, envelope_bytes(length))
-            pieces, seals = sealer(_pieces(original), length)
+            pieces, seals = sealer(_pieces(source_file), length)
             try:
                 self._file.writelines(pieces)
                 self._file.flush()
@@ -112,27 +117,27 @@ class StagedFile:
                 ) from None
             except OSError as error:
                 raise Refused("cli.unwritable", f"{self.path}: {error.strerror}") from None
-        note = Note(NOTE_VERSION, source, record, bundle, *seals())
-        self.keep(note)
+        note = Note(NOTE_VERSION, source_fingerprint, record, bundle, *seals())
+        self.save_note(note)
         return note
 
-    def keep(self, note: Note) -> None:
+    def save_note(self, note: Note) -> None:
         """Durably save the resume state for the next attempt."""
-        files.write_atomically(self._note, codec.encode(note), files.SECRET_MODE)
+        files.write_atomically(self._note_path, codec.encode(note), files.SECRET_MODE)
 
-    def committing(self, note: Note, transaction: bytes) -> None:
+    def save_transaction(self, note: Note, transaction: bytes) -> None:
         """Save the id of the transaction that is about to anchor the record."""
-        self.keep(msgspec.structs.replace(note, transaction=transaction))
+        self.save_note(msgspec.structs.replace(note, transaction=transaction))
 
-    async def rest(self, start: int) -> AsyncIterator[bytes]:
+    async def read_from(self, start: int) -> AsyncIterator[bytes]:
         """Yield the envelope's bytes from offset `start`."""
         await asyncio.to_thread(self._file.seek, start)
         while piece := await asyncio.to_thread(self._file.read, READ_BYTES):
             yield piece
 
-    def forget(self) -> None:
+    def delete(self) -> None:
         """Delete the staged copy and resume state after the record is anchored."""
-        self._note.unlink(missing_ok=True)
+        self._note_path.unlink(missing_ok=True)
         self.path.unlink(missing_ok=True)
 
     def _open(self) -> BinaryIO:

@@ -26,36 +26,36 @@ DEPOSIT_RETRY: Final = Retry(attempts=20, first_s=0.5)
 
 
 async def send_to_all(
-    to: Mapping[bytes, RpcClient],
-    hand: Callable[[bytes, RpcClient], Coroutine[Any, Any, None]],
+    nodes_by_id: Mapping[bytes, RpcClient],
+    send: Callable[[bytes, RpcClient], Coroutine[Any, Any, None]],
     is_enough: Callable[[Collection[bytes]], bool],
     *,
     can_spare: Callable[[Refused], bool] = lambda refusal: refusal.code in SILENT,
 ) -> tuple[bytes, ...]:
-    """Call `hand` for all nodes concurrently and return the ids of those that did not respond.
+    """Call `send` for all nodes concurrently and return the ids of those that did not respond.
 
     `can_spare` selects the errors that count as no response. Any other error is raised, and so is one of these if
     the nodes that succeeded do not satisfy `is_enough`.
     """
-    served: set[bytes] = set()
-    silent: dict[bytes, Refused] = {}
-    async with ConcurrentRequests[bytes, None]() as handing:
-        for whom, node in to.items():
-            handing.ask(whom, hand(whom, node))
-        while handing.waiting:
-            answer = await handing.next(LATE_S if is_enough(served) else None)
+    served_ids: set[bytes] = set()
+    errors_by_node: dict[bytes, Refused] = {}
+    async with ConcurrentRequests[bytes, None]() as requests:
+        for node_id, node in nodes_by_id.items():
+            requests.start(node_id, send(node_id, node))
+        while requests.pending_ids:
+            answer = await requests.next(LATE_S if is_enough(served_ids) else None)
             if answer is None:
-                return (*silent, *handing.waiting)
-            whom, refusal = answer
+                return (*errors_by_node, *requests.pending_ids)
+            node_id, refusal = answer
             if refusal is None:
-                served.add(whom)
+                served_ids.add(node_id)
             elif can_spare(refusal):
-                silent[whom] = refusal
+                errors_by_node[node_id] = refusal
             else:
                 raise refusal
-    if silent and not is_enough(served):
-        raise next(iter(silent.values()))
-    return tuple(silent)
+    if errors_by_node and not is_enough(served_ids):
+        raise next(iter(errors_by_node.values()))
+    return tuple(errors_by_node)
 
 
 async def deposit(custodian: RpcClient, parcels: Sequence[bytes], after: bytes | None = None) -> None:
@@ -76,8 +76,8 @@ async def deposit(custodian: RpcClient, parcels: Sequence[bytes], after: bytes |
 async def _deposit_all(custodian: RpcClient, parcels: Sequence[bytes]) -> None:
     """Deposit the shares, retrying while a newly started node catches up on erasures."""
     for start in range(0, len(parcels), PARCELS_PER_CALL_MAX):
-        some = parcels[start : start + PARCELS_PER_CALL_MAX]
-        await DEPOSIT_RETRY.call(partial(custodian.deposit_share, *some), "vault.behind")
+        batch = parcels[start : start + PARCELS_PER_CALL_MAX]
+        await DEPOSIT_RETRY.call(partial(custodian.deposit_share, *batch), "vault.behind")
 
 
 class Vaults:
@@ -87,13 +87,13 @@ class Vaults:
     """
 
     def __init__(self, nodes: Sequence[RpcClient]) -> None:
-        self._nodes = {bytes([place]): node for place, node in enumerate(nodes)}
+        self._nodes = {bytes([index]): node for index, node in enumerate(nodes)}
 
     async def put(self, envelopes: Sequence[bytes]) -> None:
         """Store envelopes on all nodes that still respond, and raise their errors."""
 
-        async def hand(_: bytes, node: RpcClient) -> None:
+        async def send(_: bytes, node: RpcClient) -> None:
             await node.put_envelopes(envelopes)
 
-        for whom in await send_to_all(self._nodes, hand, lambda served: True):
-            del self._nodes[whom]
+        for node_id in await send_to_all(self._nodes, send, lambda served_ids: True):
+            del self._nodes[node_id]

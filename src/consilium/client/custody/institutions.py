@@ -1,4 +1,4 @@
-"""Finds the network's institutions on the ledger, and returns clients that reach them through the caller's own node."""
+"""Find the network's institutions on the ledger, and return clients that reach them through the caller's own node."""
 
 from __future__ import annotations
 
@@ -29,19 +29,21 @@ async def discover(rpc: RpcClient, role: identities.Role | None = None) -> dict[
     get different custodians. With `role`, only active institutions that have this role are returned.
     """
     status = await rpc.status()
-    own = None if status["institution"] is None else bytes.fromhex(status["institution"])
+    own_institution = None if status["institution"] is None else bytes.fromhex(status["institution"])
     ring = sorted({bytes.fromhex(validator["institution"]) for validator in status["validators"]})
-    start = ring.index(own) if own in ring else 0
+    start = ring.index(own_institution) if own_institution in ring else 0
     ring = ring[start:] + ring[:start]
     clients: dict[bytes, RpcClient] = {}
-    entries = await rpc.states([identities.IDENTITIES.key(one) for one in ring])
-    for institution, raw in zip(ring, entries, strict=True):
-        entry = None if raw is None else identities.IDENTITIES.decode(raw)
-        if entry is None or (role is not None and (role not in entry.roles or entry.status != "active")):
+    raw_identities = await rpc.states([identities.IDENTITIES.key(institution) for institution in ring])
+    for institution, raw in zip(ring, raw_identities, strict=True):
+        identity = None if raw is None else identities.IDENTITIES.decode(raw)
+        if identity is None or (
+            role is not None and (role not in identity.roles or identity.status != "active")
+        ):
             continue
         # A client with several addresses may fail over to another institution's node at any time.
-        is_direct = institution == own and len(rpc.urls) == 1
-        clients[institution] = rpc if is_direct else ProxyClient(rpc, institution, entry.encryption_key)
+        is_direct = institution == own_institution and len(rpc.urls) == 1
+        clients[institution] = rpc if is_direct else ProxyClient(rpc, institution, identity.encryption_key)
     return clients
 
 
@@ -56,19 +58,21 @@ async def probe(clients: Sequence[RpcClient], within_s: float | None = None) -> 
     `within_s` limits the wait for each answer, including the first.
     """
     answers: dict[RpcClient, dict[str, Any] | Refused] = {}
-    async with ConcurrentRequests[RpcClient, dict[str, Any]]() as asking:
+    async with ConcurrentRequests[RpcClient, dict[str, Any]]() as requests:
         for client in clients:
-            asking.ask(client, client.status())
-        while (answer := await asking.next(within_s or (STATUS_TIMEOUT_S if answers else None))) is not None:
+            requests.start(client, client.status())
+        while (
+            answer := await requests.next(within_s or (STATUS_TIMEOUT_S if answers else None))
+        ) is not None:
             answers[answer[0]] = answer[1]
-    found = ProbeResult({}, {})
+    probe_result = ProbeResult({}, {})
     for client in clients:
         status = answers.get(client) or Refused("rpc.unreachable", f"{client.urls[0]} does not answer")
         if isinstance(status, Refused):
-            found.errors[client] = status
+            probe_result.errors[client] = status
         elif isinstance(status.get("institution"), str):
-            found.clients.setdefault(_institution_id(status["institution"], client), client)
-    return found
+            probe_result.clients.setdefault(_institution_id(status["institution"], client), client)
+    return probe_result
 
 
 async def available_custodians(rpc: RpcClient) -> dict[bytes, RpcClient]:

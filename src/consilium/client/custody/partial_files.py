@@ -19,17 +19,17 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.files import SECRET_MODE, sync_folder
 
 PART_SUFFIX: Final = ".part"
-ROOM_BYTES: Final = 16 * 1024 * 1024
+RESERVE_BYTES: Final = 16 * 1024 * 1024
 """The free space that must remain on the disk after a large file is written."""
 
 
 def require_disk_space(folder: Path, size: int) -> None:
     """Check that a folder's disk has space for `size` more bytes. Raises Refused `cli.no_room`."""
-    free = shutil.disk_usage(folder).free
-    if size + ROOM_BYTES > free:
+    free_bytes = shutil.disk_usage(folder).free
+    if size + RESERVE_BYTES > free_bytes:
         raise Refused(
             "cli.no_room",
-            f"{folder}: {size + ROOM_BYTES} bytes of disk space are needed, but only {free} are free",
+            f"{folder}: {size + RESERVE_BYTES} bytes of disk space are needed, but only {free_bytes} are free",
         )
 
 
@@ -79,22 +79,22 @@ class PartFile:
         """The hexadecimal SHA-256 of the bytes written so far."""
         return self._sha256.hexdigest()
 
-    def go_on(self, opening: ResumableDecryptor) -> None:
+    def resume(self, decryptor: ResumableDecryptor) -> None:
         """Replay an earlier partial download into the decryptor and check disk space. Raises Refused `cli.no_room`."""
-        self._begin()
-        while wanted := opening.again_bytes:
-            piece = self._file.read(wanted)
-            if len(piece) < wanted or not opening.again(piece):
+        self._rewind()
+        while piece_bytes := decryptor.replay_bytes:
+            piece = self._file.read(piece_bytes)
+            if len(piece) < piece_bytes or not decryptor.replay(piece):
                 break
             self._sha256.update(piece)
-            self.size += wanted
-        self._cut()
-        require_disk_space(self._path.parent, opening.header.payload_bytes - self.size)
+            self.size += piece_bytes
+        self._truncate()
+        require_disk_space(self._path.parent, decryptor.header.payload_bytes - self.size)
 
     def clear(self) -> None:
         """Discard the partial content, because it belongs to another file."""
-        self._begin()
-        self._cut()
+        self._rewind()
+        self._truncate()
 
     def add(self, payload: bytes) -> None:
         """Append payload bytes. Raises Refused `cli.unwritable` if the write fails."""
@@ -113,11 +113,11 @@ class PartFile:
         self._path.replace(self._target)
         sync_folder(self._target.absolute().parent)
 
-    def _begin(self) -> None:
+    def _rewind(self) -> None:
         self._file.seek(0)
         self._sha256 = hashlib.sha256()
         self.size = 0
 
-    def _cut(self) -> None:
+    def _truncate(self) -> None:
         self._file.truncate(self.size)
         self._file.seek(self.size)

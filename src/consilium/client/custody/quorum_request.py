@@ -13,48 +13,50 @@ from typing import Any, Generic, TypeVar
 
 from consilium.ledger.errors import Refused
 
-_Whom = TypeVar("_Whom", bound=Hashable)
+_RequestId = TypeVar("_RequestId", bound=Hashable)
 _T = TypeVar("_T")
 
 
-class ConcurrentRequests(Generic[_Whom, _T]):
+class ConcurrentRequests(Generic[_RequestId, _T]):
     """A set of concurrent requests. As an async context manager, it cancels the outstanding ones on exit."""
 
     def __init__(self) -> None:
-        self._asked: dict[asyncio.Task[_T], _Whom] = {}
+        self._ids_by_task: dict[asyncio.Task[_T], _RequestId] = {}
 
-    def ask(self, whom: _Whom, question: Coroutine[Any, Any, _T]) -> None:
-        """Start a request, identified by `whom`."""
-        self._asked[asyncio.create_task(question)] = whom
+    def start(self, request_id: _RequestId, request: Coroutine[Any, Any, _T]) -> None:
+        """Start a request, identified by `request_id`."""
+        self._ids_by_task[asyncio.create_task(request)] = request_id
 
     @property
-    def waiting(self) -> tuple[_Whom, ...]:
+    def pending_ids(self) -> tuple[_RequestId, ...]:
         """The identifiers of requests whose results `next` has not yet returned."""
-        return tuple(self._asked.values())
+        return tuple(self._ids_by_task.values())
 
-    async def next(self, within_s: float | None = None) -> tuple[_Whom, _T | Refused] | None:
+    async def next(self, within_s: float | None = None) -> tuple[_RequestId, _T | Refused] | None:
         """Return the next finished request's identifier and its result or `Refused` error.
 
         Return None on timeout or if none is pending.
         """
-        if not self._asked:
+        if not self._ids_by_task:
             return None
-        done, _ = await asyncio.wait(self._asked, timeout=within_s, return_when=asyncio.FIRST_COMPLETED)
-        for task in self._asked:  # in request order
-            if task in done:
-                whom = self._asked.pop(task)
+        finished_tasks, _ = await asyncio.wait(
+            self._ids_by_task, timeout=within_s, return_when=asyncio.FIRST_COMPLETED
+        )
+        for task in self._ids_by_task:  # in request order
+            if task in finished_tasks:
+                request_id = self._ids_by_task.pop(task)
                 try:
-                    return whom, task.result()
+                    return request_id, task.result()
                 except Refused as refusal:
-                    return whom, refusal
+                    return request_id, refusal
         return None
 
-    async def __aenter__(self) -> ConcurrentRequests[_Whom, _T]:
+    async def __aenter__(self) -> ConcurrentRequests[_RequestId, _T]:
         return self
 
     async def __aexit__(
         self, _kind: type[BaseException] | None, _error: BaseException | None, _trace: TracebackType | None
     ) -> None:
-        for task in self._asked:
+        for task in self._ids_by_task:
             task.cancel()
-        await asyncio.gather(*self._asked, return_exceptions=True)
+        await asyncio.gather(*self._ids_by_task, return_exceptions=True)

@@ -46,7 +46,7 @@ class Answer:
 async def fetch_release(
     transaction: bytes,
     signature: bytes,
-    ephemeral: BoxKey,
+    ephemeral_key: BoxKey,
     custodian: RpcClient,
     envelope_bytes_max: int | None = None,
     *,
@@ -62,14 +62,14 @@ async def fetch_release(
         options["proofs"] = False
     try:
         async with asyncio.timeout(FETCH_TIMEOUT_S):
-            answer = await _pages(transaction, signature, ephemeral, custodian, options)
+            answer = await _fetch_pages(transaction, signature, ephemeral_key, custodian, options)
             while options and isinstance(answer, Refused) and answer.code == "rpc.invalid_params":
                 # A node of an older release rejects the options that it does not know, so drop the newest one.
                 options.popitem()
-                answer = await _pages(transaction, signature, ephemeral, custodian, options)
+                answer = await _fetch_pages(transaction, signature, ephemeral_key, custodian, options)
             if isinstance(answer, Answer) and isinstance(custodian, ProxyClient):
                 limit = ENVELOPE_BYTES_MAX if envelope_bytes_max is None else envelope_bytes_max
-                await _add_large(answer, transaction, signature, ephemeral, custodian, limit)
+                await _add_large(answer, transaction, signature, ephemeral_key, custodian, limit)
             return answer
     except Refused as refusal:
         return refusal
@@ -78,36 +78,47 @@ async def fetch_release(
 
 
 async def _add_large(
-    answer: Answer, transaction: bytes, signature: bytes, ephemeral: BoxKey, custodian: RpcClient, limit: int
+    answer: Answer,
+    transaction: bytes,
+    signature: bytes,
+    ephemeral_key: BoxKey,
+    custodian: RpcClient,
+    limit: int,
 ) -> None:
     """Stream the envelopes of up to `limit` bytes that were too large for an encrypted, relayed response."""
     if limit <= PIECE_BYTES_MAX:
         return
-    total = sum(map(len, answer.envelopes.values()))
-    for record in {one.record for one in answer.withheld if one.record and one.code == "vault.oversized"}:
-        async with open_record(custodian, transaction, record, signature) as large:
-            if large.size > limit:
+    total_bytes = sum(map(len, answer.envelopes.values()))
+    for record in {
+        withheld_record.record
+        for withheld_record in answer.withheld
+        if withheld_record.record and withheld_record.code == "vault.oversized"
+    }:
+        async with open_record(custodian, transaction, record, signature) as record_stream:
+            if record_stream.size > limit:
                 continue
-            total += large.size
-            if total > FETCH_BYTES_MAX:
+            total_bytes += record_stream.size
+            if total_bytes > FETCH_BYTES_MAX:
                 raise Refused(
                     "custodian.release_too_large", f"the custodian's response exceeds {FETCH_BYTES_MAX} bytes"
                 )
-            partials = open_release(large.sealed_partials, ephemeral, transaction).partials
-            if [one.record for one in partials] != [record]:
+            partials = open_release(record_stream.sealed_partials, ephemeral_key, transaction).partials
+            if [record_partial.record for record_partial in partials] != [record]:
                 raise Refused(
                     "sealing.wrong_request", "a custodian responded with a different record than requested"
                 )
-            envelope = b"".join([piece async for piece in large.pieces])
+            envelope = b"".join([piece async for piece in record_stream.pieces])
         answer.partials[record] = partials[0].partial
         answer.envelopes[await asyncio.to_thread(envelope_digest, envelope)] = envelope
-        answer.withheld = [one for one in answer.withheld if one.record != record]
+        answer.withheld = [
+            withheld_record for withheld_record in answer.withheld if withheld_record.record != record
+        ]
 
 
-async def _pages(
+async def _fetch_pages(
     transaction: bytes,
     signature: bytes,
-    ephemeral: BoxKey,
+    ephemeral_key: BoxKey,
     custodian: RpcClient,
     options: dict[str, Any],
 ) -> Answer | Refused:
@@ -116,16 +127,16 @@ async def _pages(
     start, size = 0, 0
     for _ in range(PAGES_MAX):
         try:
-            page = await _page(custodian, transaction, signature, start, options)
-            opened = open_release(page.sealed_partials, ephemeral, transaction)
+            page = await _fetch_page(custodian, transaction, signature, start, options)
+            release = open_release(page.sealed_partials, ephemeral_key, transaction)
         except Refused as refusal:
             return refusal
-        for item in opened.partials:
-            if item.record in answer.partials:
+        for record_partial in release.partials:
+            if record_partial.record in answer.partials:
                 return Refused(
                     "sealing.wrong_request", "a custodian's response contains the same record twice"
                 )
-            answer.partials[item.record] = item.partial
+            answer.partials[record_partial.record] = record_partial.partial
         answer.envelopes.update((envelope_digest(envelope), envelope) for envelope in page.envelopes)
         answer.withheld += page.withheld
         size += len(page.sealed_partials) + sum(map(len, page.envelopes))
@@ -142,22 +153,22 @@ async def _pages(
     return Refused("custodian.release_too_large", f"the custodian's response exceeds {PAGES_MAX} pages")
 
 
-async def _page(
+async def _fetch_page(
     custodian: RpcClient, transaction: bytes, signature: bytes, start: int, options: dict[str, Any]
 ) -> Released:
     """Fetch one page, waiting as long as the custodian passes a liveness check.
 
     Raises Refused `rpc.timeout` otherwise.
     """
-    page = asyncio.ensure_future(custodian.release(transaction, 0, signature, start, **options))
+    page_task = asyncio.ensure_future(custodian.release(transaction, 0, signature, start, **options))
     try:
-        done, _ = await asyncio.wait({page}, timeout=SILENCE_S)
-        if not done:
+        finished_tasks, _ = await asyncio.wait({page_task}, timeout=SILENCE_S)
+        if not finished_tasks:
             async with asyncio.timeout(SILENCE_S):
                 await custodian.status()
-        return await page
+        return await page_task
     except TimeoutError:
         raise Refused("rpc.timeout", f"the custodian at {custodian.urls[0]} does not respond") from None
     finally:
-        page.cancel()
-        await asyncio.gather(page, return_exceptions=True)
+        page_task.cancel()
+        await asyncio.gather(page_task, return_exceptions=True)

@@ -1,4 +1,4 @@
-"""Decide which custodians a read asks: at first only as many as the threshold needs, and more if those are too few."""
+"""Choose the custodians that a read contacts: first only as many as the threshold needs, then more if necessary."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from consilium.ledger.errors import Refused
 EpochId = tuple[bytes, int]
 """A compartment's id and an epoch number."""
 PROBE_S: Final = 0.25
-"""How long a read waits for a direct client to name its institution."""
+"""How long a read waits for a directly connected node to report its institution."""
 _LOCAL_FAULTS: Final = (
     "custodian.disabled",
     "custodian.no_conditions",
@@ -36,70 +36,92 @@ def is_local_fault(code: str) -> bool:
 
 
 def relayed(clients: Sequence[RpcClient]) -> dict[bytes, int]:
-    """Return the position of each client that reaches its institution through another node."""
-    return {one.institution: place for place, one in enumerate(clients) if isinstance(one, ProxyClient)}
+    """Map each institution that is reached through a relaying node to the index of its client."""
+    return {
+        client.institution: index for index, client in enumerate(clients) if isinstance(client, ProxyClient)
+    }
 
 
 async def identified(clients: Sequence[RpcClient]) -> dict[bytes, int]:
-    """Return the position of each client whose institution is known, after asking several direct clients for theirs.
+    """Map each known institution to the index of its client. If there are several direct clients, their nodes are asked
+    for their institutions.
 
-    If one of them does not answer promptly, only the relayed clients are returned, so the read asks all direct ones.
+    If one of those nodes does not answer promptly, only the relayed clients are returned, so the read asks all direct
+    ones.
     """
-    direct = [one for one in clients if not isinstance(one, ProxyClient)]
-    if len(direct) > 1:
+    direct_clients = [client for client in clients if not isinstance(client, ProxyClient)]
+    if len(direct_clients) > 1:
         with suppress(Refused):
-            found = await institutions.probe(direct, PROBE_S)
-            if not found.errors:
+            probe_result = await institutions.probe(direct_clients, PROBE_S)
+            if not probe_result.errors:
                 return relayed(clients) | {
-                    one: clients.index(client) for one, client in found.clients.items()
+                    institution: clients.index(client) for institution, client in probe_result.clients.items()
                 }
     return relayed(clients)
 
 
 async def needed_clients(
-    session: Session, clients: Sequence[RpcClient], places: Mapping[bytes, int], wanted: Collection[EpochId]
+    session: Session,
+    clients: Sequence[RpcClient],
+    index_by_institution: Mapping[bytes, int],
+    epoch_ids: Collection[EpochId],
 ) -> set[int]:
-    """Return the positions among `places` that complete these epochs' thresholds, preferring earlier ones.
+    """Return the indexes of the identified clients that must be asked to reach each epoch's threshold. Earlier clients
+    are preferred.
 
-    The caller always asks its other clients, which are assumed to be the custodians that `places` lacks.
+    The caller always asks its unidentified clients too. They are assumed to be the remaining custodians.
     """
-    chosen = set[int]()
-    if not places:
-        return chosen
-    for epoch in (await _epochs(session, wanted)).values():
-        reachable = [places[one] for one in epoch.custodians if one in places]
-        direct = min(len(clients) - len(places), len(epoch.custodians) - len(reachable))
-        reachable.sort(key=lambda place: (place not in chosen, place))
-        chosen.update(reachable[: max(0, epoch.threshold - direct)])
-    return chosen
+    chosen_indexes = set[int]()
+    if not index_by_institution:
+        return chosen_indexes
+    for epoch in (await _load_epochs(session, epoch_ids)).values():
+        reachable_indexes = [
+            index_by_institution[custodian]
+            for custodian in epoch.custodians
+            if custodian in index_by_institution
+        ]
+        direct_count = min(
+            len(clients) - len(index_by_institution), len(epoch.custodians) - len(reachable_indexes)
+        )
+        reachable_indexes.sort(key=lambda index: (index not in chosen_indexes, index))
+        chosen_indexes.update(reachable_indexes[: max(0, epoch.threshold - direct_count)])
+    return chosen_indexes
 
 
 async def further_custodians(
-    session: Session, asked: Sequence[RpcClient], answered: Mapping[EpochId, Collection[int]]
+    session: Session,
+    contacted_clients: Sequence[RpcClient],
+    indexes_by_epoch: Mapping[EpochId, Collection[int]],
 ) -> list[RpcClient]:
     """Return clients that reach, through the session's node, the custodians that a caller did not name.
 
-    `answered` has the share indexes that have answered for each epoch that is still below its threshold. A direct
+    `indexes_by_epoch` has the share indexes that have answered for each epoch that is still below its threshold. A direct
     client that released nothing has no known index, so its institution may be asked a second time.
     """
-    known = relayed(asked)
-    lacking = {
+    relayed_institutions = relayed(contacted_clients)
+    missing_custodians = {
         custodian: None
-        for place, epoch in (await _epochs(session, answered)).items()
+        for epoch_id, epoch in (await _load_epochs(session, indexes_by_epoch)).items()
         for index, custodian in enumerate(epoch.custodians, 1)
-        if len(epoch.custodians) > 1 and index not in answered[place] and custodian not in known
+        if len(epoch.custodians) > 1
+        and index not in indexes_by_epoch[epoch_id]
+        and custodian not in relayed_institutions
     }
-    entries = await session.states(identities.IDENTITIES, list(lacking)) if lacking else []
+    custodian_identities = (
+        await session.states(identities.IDENTITIES, list(missing_custodians)) if missing_custodians else []
+    )
     return [
-        ProxyClient(session.rpc, custodian, entry.encryption_key)
-        for custodian, entry in zip(lacking, entries, strict=True)
-        if entry is not None
+        ProxyClient(session.rpc, custodian, custodian_identity.encryption_key)
+        for custodian, custodian_identity in zip(missing_custodians, custodian_identities, strict=True)
+        if custodian_identity is not None
     ]
 
 
-async def _epochs(session: Session, wanted: Collection[EpochId]) -> dict[EpochId, records.Epoch]:
-    keys = [records.EPOCHS.key(compartment, records.epoch_bytes(number)) for compartment, number in wanted]
-    found = await session.rpc.states(keys) if keys else []
+async def _load_epochs(session: Session, epoch_ids: Collection[EpochId]) -> dict[EpochId, records.Epoch]:
+    keys = [records.EPOCHS.key(compartment, records.epoch_bytes(number)) for compartment, number in epoch_ids]
+    raw_epochs = await session.rpc.states(keys) if keys else []
     return {
-        one: records.EPOCHS.decode(raw) for one, raw in zip(wanted, found, strict=True) if raw is not None
+        epoch_id: records.EPOCHS.decode(raw)
+        for epoch_id, raw in zip(epoch_ids, raw_epochs, strict=True)
+        if raw is not None
     }

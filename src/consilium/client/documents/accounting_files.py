@@ -18,7 +18,7 @@ from consilium.formats import csv_reader, csv_writer
 from consilium.formats.json_duplicate_keys import refuse_repeated
 from consilium.ledger.errors import Refused
 
-NAMING: Final = ("number", "digest")
+KEY_COLUMNS: Final = ("number", "digest")
 """The columns that identify an access log entry. Every table must have them."""
 
 
@@ -27,42 +27,47 @@ def compare_csv(expected: bytes, raw: bytes, unread: Set[str] = frozenset()) -> 
 
     Raises Refused `accounting.broken` on a mismatch.
     """
-    wanted, found = _table(expected), _table(raw)
-    head, given = (rows[0] if rows else [] for rows in (wanted, found))
-    if len({*given}) != len(given) or not {*NAMING} <= {*given}:
+    expected_rows, actual_rows = _table(expected), _table(raw)
+    expected_header, actual_header = (rows[0] if rows else [] for rows in (expected_rows, actual_rows))
+    if len({*actual_header}) != len(actual_header) or not {*KEY_COLUMNS} <= {*actual_header}:
         raise Refused(
             "accounting.broken", "the file does not have the columns of an accounting of disclosures"
         )
-    if len(wanted) != len(found) or any(len(row) != len(given) for row in found):
+    if len(expected_rows) != len(actual_rows) or any(len(row) != len(actual_header) for row in actual_rows):
         raise Refused(
             "accounting.broken",
-            f"expected {len(wanted) - 1} rows of {len(given)} columns; the file has {len(found) - 1} rows",
+            f"expected {len(expected_rows) - 1} rows of {len(actual_header)} columns; the file has {len(actual_rows) - 1} rows",
         )
-    for column in (one for one in head if one in given):
-        here, there = head.index(column), given.index(column)
-        for number, (row, other) in enumerate(zip(wanted, found, strict=True)):
-            if row[here] != other[there] and (column in NAMING or unread.isdisjoint(row)):
-                raise Refused("accounting.broken", f"row {number}: {column} differs from the proof")
-    return sorted({*head} ^ {*given})
+    for column in (column_name for column_name in expected_header if column_name in actual_header):
+        expected_index, actual_index = expected_header.index(column), actual_header.index(column)
+        for row_number, (expected_row, actual_row) in enumerate(zip(expected_rows, actual_rows, strict=True)):
+            if expected_row[expected_index] != actual_row[actual_index] and (
+                column in KEY_COLUMNS or unread.isdisjoint(expected_row)
+            ):
+                raise Refused("accounting.broken", f"row {row_number}: {column} differs from the proof")
+    return sorted({*expected_header} ^ {*actual_header})
 
 
 def compare_json(expected: bytes, raw: bytes, unread: Set[str] = frozenset()) -> list[str]:
     """Compare an exported Bundle of AuditEvents like `compare_csv`, and return the field paths not compared."""
     try:
         refuse_repeated(raw, "the file")
-        found = msgspec.json.decode(raw)
+        actual_bundle = msgspec.json.decode(raw)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         raise Refused("accounting.broken", "the file is not valid JSON") from None
-    wanted = msgspec.json.decode(expected)
-    if unread and isinstance(found, dict) and isinstance(found.get("entry"), list):
-        found["entry"] = [one for one in found["entry"] if _id_of(one) not in unread]
-    if not isinstance(found, dict) or _count(found) != _count(wanted):
-        raise Refused("accounting.broken", f"the file has {_count(found)} events, not {_count(wanted)}")
-    told: Counter[tuple[str, str]] = Counter(_compared(wanted, found, ""))
-    for (place, standing), _ in told.items():
-        if standing == "missing" and (place, "both") in told:
-            raise Refused("accounting.broken", f"{place} is missing from some events")
-    return sorted({place.partition(":")[2] for place, standing in told if standing != "both"})
+    expected_bundle = msgspec.json.decode(expected)
+    if unread and isinstance(actual_bundle, dict) and isinstance(actual_bundle.get("entry"), list):
+        actual_bundle["entry"] = [entry for entry in actual_bundle["entry"] if _id_of(entry) not in unread]
+    if not isinstance(actual_bundle, dict) or _entry_count(actual_bundle) != _entry_count(expected_bundle):
+        raise Refused(
+            "accounting.broken",
+            f"the file has {_entry_count(actual_bundle)} events, not {_entry_count(expected_bundle)}",
+        )
+    presence_counts: Counter[tuple[str, str]] = Counter(_compare_fields(expected_bundle, actual_bundle, ""))
+    for (path, presence), _ in presence_counts.items():
+        if presence == "missing" and (path, "both") in presence_counts:
+            raise Refused("accounting.broken", f"{path} is missing from some events")
+    return sorted({path.partition(":")[2] for path, presence in presence_counts if presence != "both"})
 
 
 def _table(raw: bytes) -> list[list[str]]:
@@ -73,33 +78,33 @@ def _table(raw: bytes) -> list[list[str]]:
         raise Refused("accounting.broken", "the file is not valid CSV") from None
 
 
-def _count(bundle: Any) -> int:
+def _entry_count(bundle: Any) -> int:
     entries = bundle.get("entry", []) if isinstance(bundle, dict) else []
     return len(entries) if isinstance(entries, list) else -1
 
 
-def _compared(wanted: Any, found: Any, place: str) -> Iterator[tuple[str, str]]:
+def _compare_fields(expected: Any, actual: Any, path: str) -> Iterator[tuple[str, str]]:
     """Yield each field's path and whether it is in `both`, `missing` from the file, or unknown to this release
     (`more`).
 
     Paths are prefixed with the event kind and a colon.
     """
-    wanted, found = _members(wanted), _members(found)
-    if not isinstance(wanted, dict) or not isinstance(found, dict):
-        if wanted != found or type(wanted) is not type(found):
-            raise Refused("accounting.broken", f"{place.partition(':')[2]}: {str(found)[:80]!r}")
+    expected, actual = _members(expected), _members(actual)
+    if not isinstance(expected, dict) or not isinstance(actual, dict):
+        if expected != actual or type(expected) is not type(actual):
+            raise Refused("accounting.broken", f"{path.partition(':')[2]}: {str(actual)[:80]!r}")
         return
-    for name in {**wanted, **found}:
-        below = f"{place}.{name}" if place else f":{name}"
-        if place == ":entry":
-            below = f"{_kind(wanted[name])}:entry"
-        if name not in found:
-            yield below, "missing"
-        elif name not in wanted:
-            yield below, "more"
+    for name in {**expected, **actual}:
+        child_path = f"{path}.{name}" if path else f":{name}"
+        if path == ":entry":
+            child_path = f"{_kind(expected[name])}:entry"
+        if name not in actual:
+            yield child_path, "missing"
+        elif name not in expected:
+            yield child_path, "more"
         else:
-            yield below, "both"
-            yield from _compared(wanted[name], found[name], below)
+            yield child_path, "both"
+            yield from _compare_fields(expected[name], actual[name], child_path)
 
 
 def _id_of(entry: Any) -> object:
@@ -115,7 +120,10 @@ def _members(value: Any) -> Any:
     """Convert a list to a mapping: audit details keyed by their unique type, other items by index."""
     if not isinstance(value, list):
         return value
-    types = [one.get("type") if isinstance(one, dict) and "valueString" in one else None for one in value]
-    if all(isinstance(one, str) for one in types) and len({*types}) == len(types):
-        return {str(one): value[number]["valueString"] for number, one in enumerate(types)}
-    return {str(number): one for number, one in enumerate(value)}
+    types = [
+        element.get("type") if isinstance(element, dict) and "valueString" in element else None
+        for element in value
+    ]
+    if all(isinstance(detail_type, str) for detail_type in types) and len({*types}) == len(types):
+        return {str(detail_type): value[index]["valueString"] for index, detail_type in enumerate(types)}
+    return {str(index): element for index, element in enumerate(value)}

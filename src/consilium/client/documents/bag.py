@@ -70,23 +70,23 @@ def faults_of(files: PackageFiles, digests: Mapping[str, str]) -> Iterator[str]:
     """Yield a sentence for each difference between the manifests and the files that `digests_of` found."""
     if DECLARATION_FILE not in digests:
         yield f"{DECLARATION_FILE} is missing"
-    listed = {TAG_MANIFEST_FILE}
+    listed_names = {TAG_MANIFEST_FILE}
     for manifest in (MANIFEST_FILE, TAG_MANIFEST_FILE):
         if manifest not in digests:
             yield f"{manifest} is missing"
             return
-        for number, line in enumerate(files.read(manifest, MANIFEST_BYTES_MAX).splitlines(), 1):
+        for line_number, line in enumerate(files.read(manifest, MANIFEST_BYTES_MAX).splitlines(), 1):
             if (match := _LINE.fullmatch(line)) is None:
-                yield f"line {number} of {manifest} is malformed"
+                yield f"line {line_number} of {manifest} is malformed"
                 return
             name = match[2].decode()
             if name.startswith(PAYLOAD) == (manifest == MANIFEST_FILE):
-                listed.add(name)
+                listed_names.add(name)
             if name not in digests:
                 yield f"{name} is missing"
             elif digests[name] != match[1].decode().lower():
                 yield f"{name} does not match its checksum"
-    yield from (f"{name!r} is in no manifest" for name in digests if name not in listed)
+    yield from (f"{name!r} is in no manifest" for name in digests if name not in listed_names)
 
 
 def _lines(digests: Mapping[str, str]) -> bytes:

@@ -48,7 +48,7 @@ RECORDS_FOLDER: Final = "data/records/"
 FHIR_FOLDER: Final = "data/fhir/"
 
 ERASED: Final = "erasure.erased"
-"""The code of an omission that no retry can fill."""
+"""The error code of an item that is omitted because it was erased. Repeating the export cannot recover it."""
 RESOURCE_BYTES_MAX: Final = 32 * 1024 * 1024
 RESOURCE_DEPTH_MAX: Final = 100
 RESOURCE_VALUES_MAX: Final = 1_000_000
@@ -105,7 +105,7 @@ class Omission(msgspec.Struct, frozen=True):
 
     def __str__(self) -> str:
         text = f"{self.part} {self.subject} ({self.code}): {self.reason}"
-        return "".join(one if one.isprintable() else " " for one in text)
+        return "".join(char if char.isprintable() else " " for char in text)
 
 
 class Index(msgspec.Struct, frozen=True):
@@ -122,7 +122,9 @@ class Index(msgspec.Struct, frozen=True):
 
     @property
     def is_complete(self) -> bool:
-        """Whether this is a whole export, from which nothing was withheld, erased or left unanswered."""
+        """Whether the export covers all of the patient's data, with nothing withheld, erased or missing because a node
+        did not answer.
+        """
         return self.scope == "whole" and not self.omissions
 
 
@@ -134,7 +136,7 @@ class Signature(msgspec.Struct, frozen=True):
 
 
 class Facts(NamedTuple):
-    """What the ledger says about a record. `bundle_size` is None while the bundle is unfinished."""
+    """The ledger's facts about a record. `bundle_size` is None while the record's bundle is incomplete."""
 
     record: records.Record
     patient: bytes
@@ -176,8 +178,12 @@ def account_of(state: StateReader, patient: bytes) -> dict[str, object]:
         "preferences": msgspec.structs.asdict(preferences.preferences_of(state, patient)),
         "manager": None if account.manager is None else account.manager.hex(),
         "representatives": [
-            {"identity": one.identity.hex(), "capacity": one.capacity, "not_after_ms": one.not_after}
-            for one in account.representatives
+            {
+                "identity": representative.identity.hex(),
+                "capacity": representative.capacity,
+                "not_after_ms": representative.not_after,
+            }
+            for representative in account.representatives
         ],
     }
 
@@ -187,21 +193,25 @@ def death_of(state: StateReader, patient: bytes) -> dict[str, object]:
     choice, status = death.executor_of(state, patient), vital_status.status_of(state, patient)
     executor = None
     if choice is not None:
-        compartments = None if choice.compartments is None else [one.hex() for one in choice.compartments]
+        compartments = (
+            None
+            if choice.compartments is None
+            else [compartment.hex() for compartment in choice.compartments]
+        )
         executor = {"identity": choice.executor.hex(), "compartments": compartments, "days": choice.days}
     return {
         "executor": executor,
-        "attestations": [{"institution": one.hex()} for one in status.attesters],
+        "attestations": [{"institution": attester.hex()} for attester in status.attesters],
         "effective_ms": status.effective_ms,
     }
 
 
-def is_guardian(state: StateReader, who: bytes, patient: bytes, time_ms: int) -> bool:
+def is_guardian(state: StateReader, identity_id: bytes, patient: bytes, time_ms: int) -> bool:
     """Return whether an identity is the patient's guardian at a block time."""
     guardians = representation.current(
         representation.account_of(state, patient), representation.GUARDIAN, time_ms
     )
-    return any(one.identity == who for one in guardians)
+    return any(guardian.identity == identity_id for guardian in guardians)
 
 
 def file_of(identifier: bytes, header: SignedHeader) -> str:
@@ -256,21 +266,21 @@ def bundles_of(entries: Sequence[Entry]) -> dict[str, list[Entry]]:
 
     Each author has its own Bundle, because two institutions may use the same resource ids.
     """
-    found: dict[str, list[Entry]] = {}
+    entries_by_path: dict[str, list[Entry]] = {}
     for entry in entries:
         if entry.resource_type and entry.status == "current":
-            found.setdefault(f"{FHIR_FOLDER}{entry.author}.json", []).append(entry)
-    return found
+            entries_by_path.setdefault(f"{FHIR_FOLDER}{entry.author}.json", []).append(entry)
+    return entries_by_path
 
 
 def bundle_pieces(files: PackageFiles, entries: Sequence[Entry]) -> Iterator[bytes]:
     """Yield a FHIR collection that contains these records unchanged. A repeated fullUrl is left out (rule bdl-7)."""
     yield b'{"resourceType":"Bundle","type":"collection","entry":['
-    used = {""}
-    for number, entry in enumerate(entries):
-        url = b"" if entry.full_url in used else b'"fullUrl":%b,' % msgspec.json.encode(entry.full_url)
-        used.add(entry.full_url)
-        yield b'%b\n{%b"resource":%b}' % (b"," if number else b"", url, resource_bytes(files, entry))
+    used_urls = {""}
+    for index, entry in enumerate(entries):
+        url = b"" if entry.full_url in used_urls else b'"fullUrl":%b,' % msgspec.json.encode(entry.full_url)
+        used_urls.add(entry.full_url)
+        yield b'%b\n{%b"resource":%b}' % (b"," if index else b"", url, resource_bytes(files, entry))
     yield b"\n]}\n"
 
 

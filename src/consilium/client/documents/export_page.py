@@ -40,35 +40,37 @@ Names = Callable[[bytes], str | None]
 
 
 def page_pieces(
-    files: PackageFiles, index: Index, sections: Mapping[str, object], names: Names
+    files: PackageFiles, index: Index, sections: Mapping[str, object], name_of: Names
 ) -> Iterator[bytes]:
     """Yield the page: what the export lacks, its records by type, and then `sections` under their headings."""
-    return (text.encode("utf-8", "replace") for text in _page(files, index, sections, names))
+    return (text.encode("utf-8", "replace") for text in _page(files, index, sections, name_of))
 
 
-def _page(files: PackageFiles, index: Index, sections: Mapping[str, object], names: Names) -> Iterator[str]:
+def _page(files: PackageFiles, index: Index, sections: Mapping[str, object], name_of: Names) -> Iterator[str]:
     yield _HEAD
     as_of = display.date_at(index.as_of_ms)
     yield f"<p>Account {index.patient} has {len(index.records)} records here, as of {as_of}.</p>"
     if index.scope in SCOPE_NOTES:
         yield f"<p>{escape(SCOPE_NOTES[index.scope])}</p>"
     if index.omissions:
-        yield f"<h2>This export is incomplete</h2><p>It lacks:</p>{_html([*map(str, index.omissions)], names)}"
-    in_order = sorted(index.records, key=lambda one: (one.resource_type, one.recorded_ms))
-    for kind, entries in groupby(in_order, key=lambda one: one.resource_type):
-        yield f"<h2>Records: {escape(kind or 'files')}</h2>\n"
-        yield from (_record(files, entry, index.patient, names) for entry in entries)
-    for heading, value in sections.items():
-        yield f"<h2>{heading}</h2>{_html(value, names) if value else '<p>None in this export.</p>'}\n"
+        yield f"<h2>This export is incomplete</h2><p>It lacks:</p>{_html([*map(str, index.omissions)], name_of)}"
+    sorted_entries = sorted(index.records, key=lambda entry: (entry.resource_type, entry.recorded_ms))
+    for resource_type, entries in groupby(sorted_entries, key=lambda entry: entry.resource_type):
+        yield f"<h2>Records: {escape(resource_type or 'files')}</h2>\n"
+        yield from (_record(files, entry, index.patient, name_of) for entry in entries)
+    for heading, section in sections.items():
+        yield f"<h2>{heading}</h2>{_html(section, name_of) if section else '<p>None in this export.</p>'}\n"
 
 
-def _record(files: PackageFiles, entry: Entry, patient: str, names: Names) -> str:
+def _record(files: PackageFiles, entry: Entry, patient: str, name_of: Names) -> str:
     resource = (resource_in(files, entry.file) if entry.resource_type else None) or {}
     concepts = (
-        display.concept_text(resource[one]) for one in _SUBJECTS if isinstance(resource.get(one), dict)
+        display.concept_text(resource[element_name])
+        for element_name in _SUBJECTS
+        if isinstance(resource.get(element_name), dict)
     )
     title = next(concepts, "") or entry.resource_type or entry.media_type
-    author = f"recorded by {names(bytes.fromhex(entry.author)) or entry.author}"
+    author = f"recorded by {name_of(bytes.fromhex(entry.author)) or entry.author}"
     origin = (
         f"{'patient-supplied' if entry.author == patient else author} at {display.date_at(entry.recorded_ms)}"
     )
@@ -78,21 +80,24 @@ def _record(files: PackageFiles, entry: Entry, patient: str, names: Names) -> st
     return f"<details><summary>{escape(summary)}</summary>{link}{notice}{_html(resource)}</details>\n"
 
 
-def _html(value: object, names: Names | None = None, field: str = "") -> str:
-    """Render JSON as nested lists. With `names`, the value is our own, so ids and times are made readable."""
+def _html(value: object, name_of: Names | None = None, field: str = "") -> str:
+    """Render JSON as nested lists.
+
+    `name_of` is passed only for data that Consilium generated, whose ids and times are then formatted for reading.
+    """
     if isinstance(value, Mapping):
-        shown = (
-            f"<dt>{escape(name.removesuffix('_ms').replace('_', ' ') if names else name)}</dt>"
-            f"<dd>{_html(one, names, name)}</dd>"
-            for name, one in value.items()
-            if names is None or (one not in (None, "") and name not in _NOT_SHOWN)
+        definitions = (
+            f"<dt>{escape(name.removesuffix('_ms').replace('_', ' ') if name_of else name)}</dt>"
+            f"<dd>{_html(child, name_of, name)}</dd>"
+            for name, child in value.items()
+            if name_of is None or (child not in (None, "") and name not in _NOT_SHOWN)
         )
-        return f"<dl>{''.join(shown)}</dl>"
+        return f"<dl>{''.join(definitions)}</dl>"
     if isinstance(value, list):
-        return f"<ul>{''.join(f'<li>{_html(one, names)}</li>' for one in value)}</ul>"
+        return f"<ul>{''.join(f'<li>{_html(child, name_of)}</li>' for child in value)}</ul>"
     text = str(value)
-    if names and isinstance(value, int) and field.endswith("_ms"):
+    if name_of and isinstance(value, int) and field.endswith("_ms"):
         text = str(display.date_at(value)) if EARLIEST_MS <= value <= TIME_MS_MAX else f"{text} ms"
-    elif names and len(text) == 32 and set(text) <= set("0123456789abcdef"):
-        text = names(bytes.fromhex(text)) or text
+    elif name_of and len(text) == 32 and set(text) <= set("0123456789abcdef"):
+        text = name_of(bytes.fromhex(text)) or text
     return escape(text) if len(text) <= TEXT_CHARS_MAX else f"({len(text)} characters: see the original file)"

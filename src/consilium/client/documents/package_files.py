@@ -60,14 +60,14 @@ class Folder(PackageFiles):
         self._path = path
 
     def names(self) -> list[str]:
-        found = []
+        file_names = []
         for path in self._path.rglob("*"):
             name = path.relative_to(self._path).as_posix()
             if path.is_symlink() or not (path.is_dir() or path.is_file()):
                 raise Refused("export.invalid", f"{name!r} is a link or a special file")
             if path.is_file() and not _is_desktop_metadata(name):
-                found.append(name)
-        return sorted(found)
+                file_names.append(name)
+        return sorted(file_names)
 
     def size(self, name: str) -> int:
         return (self._path / name).stat().st_size
@@ -80,17 +80,17 @@ class _Archive(PackageFiles):
     """A package at the top of a ZIP archive, or in its only folder."""
 
     def __init__(self, archive: zipfile.ZipFile, archive_bytes: int) -> None:
-        members = [one for one in archive.infolist() if not _is_folder_or_metadata(one)]
-        if sum(one.file_size for one in members) > max(
+        members = [member for member in archive.infolist() if not _is_folder_or_metadata(member)]
+        if sum(member.file_size for member in members) > max(
             ANY_RATIO_BYTES_MAX, COMPRESSION_RATIO_MAX * archive_bytes
         ):
             raise Refused("export.invalid", "the archive expands too much: extract it, and give its folder")
-        if any(one.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED) for one in members):
+        if any(member.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED) for member in members):
             raise Refused("export.invalid", "the compression is unsupported: extract the archive first")
-        top = members[0].filename.partition("/")[0] + "/" if members else ""
-        root = top if all(one.filename.startswith(top) for one in members) else ""
+        top_folder = members[0].filename.partition("/")[0] + "/" if members else ""
+        root = top_folder if all(member.filename.startswith(top_folder) for member in members) else ""
         self._archive = archive
-        self._members = {one.filename.removeprefix(root): one for one in members}
+        self._members = {member.filename.removeprefix(root): member for member in members}
         if len(self._members) != len(members):
             raise Refused("export.invalid", "two files in the archive have the same name")
 
@@ -127,5 +127,5 @@ def _is_folder_or_metadata(member: zipfile.ZipInfo) -> bool:
 
 
 def _is_desktop_metadata(name: str) -> bool:
-    last = name.rpartition("/")[2]
-    return last in _DESKTOP_FILES or last.startswith("._")
+    base_name = name.rpartition("/")[2]
+    return base_name in _DESKTOP_FILES or base_name.startswith("._")

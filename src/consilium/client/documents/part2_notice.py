@@ -25,9 +25,11 @@ def labelled(fields: HeaderFields, classes: Sequence[int]) -> HeaderFields:
     """Return the header with a substance use label added if one of the record's categories is substance use."""
     if SUBSTANCE_USE not in classes or not LABELS.isdisjoint(fields.labels):
         return fields
-    kept = fields.labels[: LABELS_MAX - 1]
+    retained_labels = fields.labels[: LABELS_MAX - 1]
     return msgspec.structs.replace(
-        fields, labels=(*kept, LABEL), is_cut=fields.is_cut or len(kept) < len(fields.labels)
+        fields,
+        labels=(*retained_labels, LABEL),
+        is_cut=fields.is_cut or len(retained_labels) < len(fields.labels),
     )
 
 

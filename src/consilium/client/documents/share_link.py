@@ -33,12 +33,12 @@ TEXT_CHARS_MAX: Final = 100
 PAGE: Final = "#/open/"
 """The text between the portal's address and the token. Browsers do not send the part after `#` to servers."""
 
-_DOOR: Final = Tag("consilium/guest-door/1")
+_LINK_KEY: Final = Tag("consilium/guest-door/1")
 _ANSWER: Final = Tag("consilium/guest-answer/1")
 _KEY: Final = Tag("consilium/guest-key/1")
 _TOKEN: Final = re.compile(r"[A-Za-z0-9_-]*")
 _TOKEN_CHARS: Final = 22
-_UNSPOKEN: Final = frozenset({"Cc", "Cf", "Pd", "Zl", "Zp", "Zs"})
+_IGNORED_CATEGORIES: Final = frozenset({"Cc", "Cf", "Pd", "Zl", "Zp", "Zs"})
 """The Unicode categories ignored in a passcode: spaces, hyphens and invisible characters."""
 
 Text = Annotated[str, msgspec.Meta(max_length=TEXT_CHARS_MAX)]
@@ -106,8 +106,8 @@ def secret_in(link: str) -> bytes:
 
     Trailing punctuation is ignored, because email clients often include it in a link.
     """
-    found = _TOKEN.match(link.strip().rpartition(PAGE)[2])
-    token = found[0] if found else ""
+    token_match = _TOKEN.match(link.strip().rpartition(PAGE)[2])
+    token = token_match[0] if token_match else ""
     if len(token) != _TOKEN_CHARS:
         raise Refused("guest.bad_link", "a link ends in 22 letters, digits, - and _")
     secret = urlsafe_b64decode(f"{token}==")
@@ -120,7 +120,7 @@ def secret_in(link: str) -> bytes:
 
 def link_key_of(secret: bytes) -> SigningKey:
     """Derive the signing key with which the holder of a link authenticates to nodes."""
-    return SigningKey(_DOOR.digest(secret))
+    return SigningKey(_LINK_KEY.digest(secret))
 
 
 def answer_of(secret: bytes, passcode: str) -> Digest:
@@ -129,41 +129,44 @@ def answer_of(secret: bytes, passcode: str) -> Digest:
     Spaces and hyphens in the passcode are ignored, and digits of any script are accepted. An empty passcode means
     none.
     """
-    spoken = (one for one in passcode if unicodedata.category(one) not in _UNSPOKEN)
-    said = "".join(str(unicodedata.decimal(one, one)) for one in spoken)
-    return _ANSWER.digest(secret, said.encode())
+    significant_chars = (char for char in passcode if unicodedata.category(char) not in _IGNORED_CATEGORIES)
+    normalised_passcode = "".join(str(unicodedata.decimal(char, char)) for char in significant_chars)
+    return _ANSWER.digest(secret, normalised_passcode.encode())
 
 
-def seal(own: Own, shared: Shared, patient: bytes) -> bytes:
+def seal(owner_part: Own, guest_part: Shared, patient: bytes) -> bytes:
     """Build a share link's encrypted private data.
 
     `patient` is the patient's X25519 key. Raises Refused `guest.bad_text`.
     """
-    if max(map(len, (own.passcode, own.label, shared.label, shared.name))) > TEXT_CHARS_MAX:
+    if (
+        max(map(len, (owner_part.passcode, owner_part.label, guest_part.label, guest_part.name)))
+        > TEXT_CHARS_MAX
+    ):
         raise Refused(
             "guest.bad_text", f"a passcode, label or name can have at most {TEXT_CHARS_MAX} characters"
         )
-    answer = answer_of(own.secret, own.passcode)
-    key = _KEY.digest(own.secret, answer)
-    guest = boxes.encrypt(key, boxes.SINGLE_USE, codec.encode(shared), b"")
-    owner = boxes.seal_to(patient, codec.encode(own))
-    return check_of(answer) + codec.encode(GuestLetter(VERSION, owner, guest))
+    answer = answer_of(owner_part.secret, owner_part.passcode)
+    key = _KEY.digest(owner_part.secret, answer)
+    encrypted_guest_part = boxes.encrypt(key, boxes.SINGLE_USE, codec.encode(guest_part), b"")
+    encrypted_owner_part = boxes.seal_to(patient, codec.encode(owner_part))
+    return check_of(answer) + codec.encode(GuestLetter(VERSION, encrypted_owner_part, encrypted_guest_part))
 
 
-def open_own(letter: bytes, key: BoxKey) -> Own:
+def open_own(private_data: bytes, key: BoxKey) -> Own:
     """Decrypt the patient's part of a share link. Raises Refused `codec.*` or `sealing.wrong_key`."""
-    return codec.decode(boxes.open_sealed(key, _halves(letter).owner), Own, LETTER_BYTES_MAX)
+    return codec.decode(boxes.open_sealed(key, _decode_parts(private_data).owner), Own, LETTER_BYTES_MAX)
 
 
-def open_shared(letter: bytes, secret: bytes, answer: bytes) -> Shared:
+def open_shared(private_data: bytes, secret: bytes, answer: bytes) -> Shared:
     """Decrypt the guest's part of a share link. Raises Refused `codec.*` or `sealing.damaged`."""
     key = _KEY.digest(secret, answer)
-    raw = boxes.decrypt(key, boxes.SINGLE_USE, _halves(letter).guest, b"")
+    raw = boxes.decrypt(key, boxes.SINGLE_USE, _decode_parts(private_data).guest, b"")
     return codec.decode(raw, Shared, LETTER_BYTES_MAX)
 
 
-def _halves(letter: bytes) -> GuestLetter:
-    found = codec.decode(letter[CHECK_BYTES:], GuestLetter, LETTER_BYTES_MAX)
-    if found.version != VERSION:
-        raise Refused("codec.newer_version", f"the share link's data has unsupported version {found.version}")
-    return found
+def _decode_parts(private_data: bytes) -> GuestLetter:
+    parts = codec.decode(private_data[CHECK_BYTES:], GuestLetter, LETTER_BYTES_MAX)
+    if parts.version != VERSION:
+        raise Refused("codec.newer_version", f"the share link's data has unsupported version {parts.version}")
+    return parts

@@ -34,51 +34,53 @@ def as_patient(session: Session, wallet: Wallet) -> Session:
 async def links_of(session: Session, wallet: Wallet) -> list[LinkedAccount]:
     """Return the accounts linked to a wallet's account.
 
-    This does not detect that the other account withdrew its half; only the link document (`found`) shows that.
+    This does not detect that the other account withdrew its half; only the link document (`linking.found`) shows that.
     """
-    found = []
-    async for identifier, known in halves_of(session, wallet):
-        end = document.end_of(wallet, identifier)
-        stands = await CertifiedState(session.rpc).judge(
-            partial(_stands, account=wallet.identity, record=identifier, end=end)
+    linked_accounts = []
+    async for identifier, link_record in halves_of(session, wallet):
+        erasure_id = document.end_of(wallet, identifier)
+        is_active = await CertifiedState(session.rpc).judge(
+            partial(_is_half_active, account=wallet.identity, record=identifier, erasure_id=erasure_id)
         )
-        if stands:
-            other = bundle_of(wallet, identifier, known.bundle)
-            found.append(LinkedAccount(other, identifier, end, known.anchored_ms))
-    return found
+        if is_active:
+            other_account = bundle_of(wallet, identifier, link_record.bundle)
+            linked_accounts.append(
+                LinkedAccount(other_account, identifier, erasure_id, link_record.anchored_ms)
+            )
+    return linked_accounts
 
 
-def bundle_of(wallet: Wallet, record: bytes, other: bytes) -> bytes:
+def bundle_of(wallet: Wallet, record: bytes, id_to_convert: bytes) -> bytes:
     """Convert the other account's id to the bundle id that conceals it, or back. The function is its own inverse."""
-    return hidden_id(wallet, other, "linked account", record)
+    return hidden_id(wallet, id_to_convert, "linked account", record)
 
 
 async def halves_of(session: Session, wallet: Wallet) -> AsyncIterator[tuple[bytes, records.Record]]:
     """Yield the id and state entry of every link record that the wallet's account ever had, oldest first."""
     for number in range(LINKS_MAX):
         identifier = _half_id(wallet, number)
-        known = await session.state(records.RECORDS, identifier)
-        if known is None:
+        link_record = await session.state(records.RECORDS, identifier)
+        if link_record is None:
             return
-        yield identifier, known
+        yield identifier, link_record
 
 
 def _half_id(wallet: Wallet, number: int) -> bytes:
     return own_id(wallet, "account link", number.to_bytes(_NUMBER_BYTES, "big"))
 
 
-def _stands(state: StateReader, account: bytes, record: bytes, end: bytes) -> bool:
-    is_there = records.visible_record(state, record) is not None
-    return is_there and not document.is_withdrawn(state, account, end)
+def _is_half_active(state: StateReader, account: bytes, record: bytes, erasure_id: bytes) -> bool:
+    is_visible = records.visible_record(state, record) is not None
+    return is_visible and not document.is_withdrawn(state, account, erasure_id)
 
 
-async def record_for(session: Session, wallet: Wallet, other: bytes) -> bytes:
+async def record_for(session: Session, wallet: Wallet, other_account: bytes) -> bytes:
     """Return the record id for this account's half of a link: the existing one if already linked, otherwise the next
     unused.
     """
-    for linked in await links_of(session, wallet):
-        if linked.account == other:
-            return linked.record
+    for linked_account in await links_of(session, wallet):
+        if linked_account.account == other_account:
+            return linked_account.record
     count = len([identifier async for identifier, _ in halves_of(session, wallet)])
     if count == LINKS_MAX:
         raise Refused("links.too_many", f"an account can have at most {LINKS_MAX} links")

@@ -1,13 +1,12 @@
 """Compute the denials to copy from one account to a linked account.
 
-A denial on either account applies to both, but linking must not remove access that the other account already
-permits. A consent cannot exempt a reader from a denial without permitting access, and that permit would outlive the
-original. A copied denial therefore omits the readers, compartments, purposes and times that an existing permit
-covers, and is recomputed if that permit ends early.
+A denial on either account applies to both, but linking must not remove access that the other account already permits. A
+consent cannot exempt a reader from a denial without permitting access, and that permit would outlive the original. A
+copied denial therefore omits the readers, compartments, purposes and times that an existing permit covers, and is
+recomputed if that permit ends early.
 
-A `AccessRegion` is a region of readers, purposes, compartments and time. `subtract_regions` subtracts boxes,
-and `provisions`
-converts the remainder to consent provisions.
+An `AccessRegion` is a region of readers, purposes, compartments and time. `subtract_regions` subtracts regions, and
+`provisions` converts the remainder to consent provisions.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ from consilium.contracts.access.consent import (
 )
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.conditions import PROVISIONS_MAX
-from consilium.contracts.kernel.purposes import PARENT, PURPOSES, upwards
+from consilium.contracts.kernel.purposes import PARENT, PURPOSES, with_ancestors
 from consilium.ledger.codec import UINT_MAX
 
 EVERY_PURPOSE: Final = frozenset(PURPOSES)
@@ -37,22 +36,21 @@ EVERY_PURPOSE: Final = frozenset(PURPOSES)
 
 @dataclass(frozen=True, slots=True)
 class AccessRegion:
-    """A region of access: one actor (or EVERYBODY), purposes, compartments (`places`) and a time range with an
-    exclusive end.
+    """A region of access: one actor (or EVERYBODY), purposes, compartments and a time range with an exclusive end.
 
     `purposes` lists every covered code, including descendants.
     """
 
     actor: bytes
     purposes: frozenset[str]
-    places: frozenset[bytes]
+    compartments: frozenset[bytes]
     start_ms: int
     end_ms: int
 
 
-Touches = Callable[[bytes, bytes], bool]
+ActorsOverlap = Callable[[bytes, bytes], bool]
 """A predicate for whether two actor ids can cover the same reader."""
-Places = Callable[[Sequence[bytes] | None], frozenset[bytes]]
+CompartmentMapper = Callable[[Sequence[bytes] | None], frozenset[bytes]]
 """A function that maps a provision's compartments (None for all) to those of the target account."""
 
 
@@ -60,17 +58,19 @@ def covered(purposes: Iterable[str] | None) -> frozenset[str]:
     """Return the given purpose codes and all their descendants. None means every purpose."""
     if purposes is None:
         return EVERY_PURPOSE
-    named = {*purposes}
-    return frozenset(one for one in PURPOSES if not named.isdisjoint(upwards(one)))
+    given_purposes = {*purposes}
+    return frozenset(
+        purpose for purpose in PURPOSES if not given_purposes.isdisjoint(with_ancestors(purpose))
+    )
 
 
-def boxes_of(provision: Provision, places: Places) -> list[AccessRegion]:
-    """Convert a provision to one box per actor."""
+def regions_of(provision: Provision, map_compartments: CompartmentMapper) -> list[AccessRegion]:
+    """Convert a provision to one region per actor."""
     return [
         AccessRegion(
             actor,
             covered(provision.purposes),
-            places(provision.compartments),
+            map_compartments(provision.compartments),
             provision.not_before,
             provision.not_after,
         )
@@ -78,115 +78,133 @@ def boxes_of(provision: Provision, places: Places) -> list[AccessRegion]:
     ]
 
 
-def permitted(consent: Consent, places: Places) -> list[AccessRegion]:
-    """Return the boxes that a consent permits, ignoring its exceptions."""
-    found = [boxes_of(one, places) for one in consent.provisions if one.effect == PERMIT]
-    return [box for boxes in found for box in boxes]
+def permitted(consent: Consent, map_compartments: CompartmentMapper) -> list[AccessRegion]:
+    """Return the regions that a consent permits, ignoring its exceptions."""
+    region_lists = [
+        regions_of(provision, map_compartments)
+        for provision in consent.provisions
+        if provision.effect == PERMIT
+    ]
+    return [region for regions in region_lists for region in regions]
 
 
-def denied(consent: Consent, places: Places, touches: Touches) -> list[AccessRegion]:
-    """Return the boxes that a consent denies unconditionally, minus its exceptions.
+def denied(
+    consent: Consent, map_compartments: CompartmentMapper, actors_overlap: ActorsOverlap
+) -> list[AccessRegion]:
+    """Return the regions that a consent denies unconditionally, minus its exceptions.
 
     Times are rounded to whole UTC days, because denials that end in the same millisecond would reveal that two
     accounts are linked.
     """
-    found = []
+    denied_regions = []
     for provision in consent.provisions:
         if provision.effect != DENY or provision.conditional:
             continue
         exceptions = [
-            _whole_days(box)
-            for one in consent.provisions
-            if one.effect == PERMIT and one.depth > provision.depth
-            for box in boxes_of(one, places)
+            _whole_days(region)
+            for exception in consent.provisions
+            if exception.effect == PERMIT and exception.depth > provision.depth
+            for region in regions_of(exception, map_compartments)
         ]
-        for box in boxes_of(provision, places):
-            found += subtract_regions(_whole_days(box), exceptions, touches)
-    return found
+        for region in regions_of(provision, map_compartments):
+            denied_regions += subtract_regions(_whole_days(region), exceptions, actors_overlap)
+    return denied_regions
 
 
-def _whole_days(box: AccessRegion) -> AccessRegion:
-    start_ms, end_ms = box.start_ms // DAY_MS * DAY_MS, -(-box.end_ms // DAY_MS) * DAY_MS
-    return replace(box, start_ms=start_ms, end_ms=min(end_ms, UINT_MAX))
+def _whole_days(region: AccessRegion) -> AccessRegion:
+    start_ms, end_ms = region.start_ms // DAY_MS * DAY_MS, -(-region.end_ms // DAY_MS) * DAY_MS
+    return replace(region, start_ms=start_ms, end_ms=min(end_ms, UINT_MAX))
 
 
 def subtract_regions(
-    box: AccessRegion, openings: Iterable[AccessRegion], touches: Touches
+    region: AccessRegion, permits: Iterable[AccessRegion], actors_overlap: ActorsOverlap
 ) -> list[AccessRegion]:
-    """Subtract permitted boxes from a box and return the remainder as disjoint boxes.
+    """Subtract permitted regions from a region, and return the remainder as disjoint regions.
 
     A purpose remains only if all its descendants remain, because denying treatment also denies emergency treatment.
     """
-    inside = [
-        one
-        for one in openings
-        if touches(one.actor, box.actor) and one.start_ms < box.end_ms and box.start_ms < one.end_ms
+    overlapping_permits = [
+        permit
+        for permit in permits
+        if actors_overlap(permit.actor, region.actor)
+        and permit.start_ms < region.end_ms
+        and region.start_ms < permit.end_ms
     ]
-    edges = {box.start_ms, box.end_ms}
-    for one in inside:
-        edges |= {max(one.start_ms, box.start_ms), min(one.end_ms, box.end_ms)}
-    left: list[AccessRegion] = []
-    for start_ms, end_ms in itertools.pairwise(sorted(edges)):
-        open_then = [one for one in inside if one.start_ms <= start_ms < one.end_ms]
-        together: dict[frozenset[str], set[bytes]] = {}
-        for place in box.places:
-            gone = {purpose for one in open_then if place in one.places for purpose in one.purposes}
-            touched = {above for purpose in gone for above in upwards(purpose)}
-            purposes = box.purposes - touched
-            if purposes:
-                together.setdefault(purposes, set()).add(place)
-        left += [
-            AccessRegion(box.actor, purposes, frozenset(places), start_ms, end_ms)
-            for purposes, places in together.items()
+    time_boundaries = {region.start_ms, region.end_ms}
+    for permit in overlapping_permits:
+        time_boundaries |= {max(permit.start_ms, region.start_ms), min(permit.end_ms, region.end_ms)}
+    remainder: list[AccessRegion] = []
+    for start_ms, end_ms in itertools.pairwise(sorted(time_boundaries)):
+        active_permits = [
+            permit for permit in overlapping_permits if permit.start_ms <= start_ms < permit.end_ms
         ]
-    return _joined(left)
+        compartments_by_purposes: dict[frozenset[str], set[bytes]] = {}
+        for compartment in region.compartments:
+            permitted_purposes = {
+                purpose
+                for permit in active_permits
+                if compartment in permit.compartments
+                for purpose in permit.purposes
+            }
+            affected_purposes = {
+                ancestor for purpose in permitted_purposes for ancestor in with_ancestors(purpose)
+            }
+            purposes = region.purposes - affected_purposes
+            if purposes:
+                compartments_by_purposes.setdefault(purposes, set()).add(compartment)
+        remainder += [
+            AccessRegion(region.actor, purposes, frozenset(compartments), start_ms, end_ms)
+            for purposes, compartments in compartments_by_purposes.items()
+        ]
+    return _merge_adjacent(remainder)
 
 
-def _joined(boxes: Sequence[AccessRegion]) -> list[AccessRegion]:
-    """Merge boxes that are adjacent in time and otherwise equal."""
-    joined: list[AccessRegion] = []
-    for box in boxes:
-        for place, before in enumerate(joined):
+def _merge_adjacent(regions: Sequence[AccessRegion]) -> list[AccessRegion]:
+    """Merge regions that are adjacent in time and otherwise equal."""
+    merged_regions: list[AccessRegion] = []
+    for region in regions:
+        for index, earlier_region in enumerate(merged_regions):
             if (
-                replace(before, start_ms=box.start_ms, end_ms=box.end_ms) == box
-                and before.end_ms == box.start_ms
+                replace(earlier_region, start_ms=region.start_ms, end_ms=region.end_ms) == region
+                and earlier_region.end_ms == region.start_ms
             ):
-                joined[place] = replace(before, end_ms=box.end_ms)
+                merged_regions[index] = replace(earlier_region, end_ms=region.end_ms)
                 break
         else:
-            joined.append(box)
-    return joined
+            merged_regions.append(region)
+    return merged_regions
 
 
 def provisions(
-    boxes: Iterable[AccessRegion], every_place: frozenset[bytes], now_ms: int
+    regions: Iterable[AccessRegion], all_compartments: frozenset[bytes], now_ms: int
 ) -> list[list[Provision]]:
-    """Convert denied boxes to provisions that start no earlier than now, grouped into one list per consent and
-    actor."""
-    by_actor: dict[bytes, dict[AccessRegion, None]] = {}
-    for box in boxes:
-        if box.end_ms > now_ms:
-            later = replace(box, start_ms=max(box.start_ms, now_ms))
-            by_actor.setdefault(box.actor, {})[later] = None
-    found = []
-    for actor, of_actor in sorted(by_actor.items()):
+    """Convert denied regions to provisions that start no earlier than now, grouped into one list per consent and actor."""
+    regions_by_actor: dict[bytes, dict[AccessRegion, None]] = {}
+    for region in regions:
+        if region.end_ms > now_ms:
+            clipped_region = replace(region, start_ms=max(region.start_ms, now_ms))
+            regions_by_actor.setdefault(region.actor, {})[clipped_region] = None
+    rule_groups = []
+    for actor, actor_regions in sorted(regions_by_actor.items()):
         rules = [
             Provision(
                 depth=1,
                 effect=DENY,
                 actors=None if actor == EVERYBODY else [actor],
                 purposes=purposes,
-                compartments=None if box.places == every_place else sorted(box.places),
-                not_before=box.start_ms,
-                not_after=box.end_ms,
+                compartments=None if region.compartments == all_compartments else sorted(region.compartments),
+                not_before=region.start_ms,
+                not_after=region.end_ms,
                 conditional=False,
             )
-            for box in of_actor
-            for purposes in _named(box.purposes)
+            for region in actor_regions
+            for purposes in _purpose_groups(region.purposes)
         ]
         rules.sort(key=_order)
-        found += [rules[start : start + PROVISIONS_MAX] for start in range(0, len(rules), PROVISIONS_MAX)]
-    return [_rooted(rules) for rules in found]
+        rule_groups += [
+            rules[start : start + PROVISIONS_MAX] for start in range(0, len(rules), PROVISIONS_MAX)
+        ]
+    return [_rooted(rules) for rules in rule_groups]
 
 
 def _order(rule: Provision) -> tuple[int, int, list[str], list[bytes]]:
@@ -197,12 +215,12 @@ def _rooted(rules: Sequence[Provision]) -> list[Provision]:
     return [msgspec.structs.replace(rules[0], depth=0), *rules[1:]]
 
 
-def _named(purposes: frozenset[str]) -> list[list[str] | None]:
+def _purpose_groups(purposes: frozenset[str]) -> list[list[str] | None]:
     """Return the minimal codes that cover these purposes, in groups that each fit one provision."""
     if purposes == EVERY_PURPOSE:
         return [None]
-    top = sorted(one for one in purposes if PARENT.get(one) not in purposes)
+    top_purposes = sorted(purpose for purpose in purposes if PARENT.get(purpose) not in purposes)
     return [
-        top[start : start + PURPOSES_PER_CONSENT_MAX]
-        for start in range(0, len(top), PURPOSES_PER_CONSENT_MAX)
+        top_purposes[start : start + PURPOSES_PER_CONSENT_MAX]
+        for start in range(0, len(top_purposes), PURPOSES_PER_CONSENT_MAX)
     ]

@@ -82,7 +82,7 @@ class Link(msgspec.Struct, frozen=True):
 
     def half(self, account: bytes) -> Half | None:
         """Return an account's half of the link, or None if it has not signed."""
-        return next((one for one in self.halves if one.account == account), None)
+        return next((half for half in self.halves if half.account == account), None)
 
     def record_in(self, account: bytes) -> bytes:
         """Return the id of the record that holds the document in an account.
@@ -103,15 +103,17 @@ class Link(msgspec.Struct, frozen=True):
     @property
     def lacks(self) -> str | None:
         """A description of the next missing signature, or None if the link is complete."""
-        unsigned = [one.hex() for one in self.accounts if self.half(one) is None]
-        if unsigned:
-            return f"the signature of account {unsigned[0]}"
-        said = {one.institution for one in self.vouchers}
-        keepers = [one.kept_by for one in self.halves if one.kept_by is not None]
-        silent = [one.hex() for one in keepers if one not in said]
-        if silent:
-            return f"the signature of institution {silent[0]}"
-        if len(keepers) == 2 and len(said) < 2:
+        unsigned_accounts = [account.hex() for account in self.accounts if self.half(account) is None]
+        if unsigned_accounts:
+            return f"the signature of account {unsigned_accounts[0]}"
+        vouching_institutions = {voucher.institution for voucher in self.vouchers}
+        wallet_managers = [half.kept_by for half in self.halves if half.kept_by is not None]
+        unsigned_managers = [
+            manager.hex() for manager in wallet_managers if manager not in vouching_institutions
+        ]
+        if unsigned_managers:
+            return f"the signature of institution {unsigned_managers[0]}"
+        if len(wallet_managers) == 2 and len(vouching_institutions) < 2:
             return "the signature of a second institution"
         return None
 
@@ -142,31 +144,33 @@ def read_link(raw: bytes) -> Link:
         link = decode_json(raw, Link)
         if (link.format, link.version) != (FORMAT, VERSION):
             raise ValueError(f"unsupported format {link.format[:40]!r} version {link.version}")
-        named = [one.account for one in link.halves]
-        if link.accounts[0] >= link.accounts[1] or len({*named}) != len(named):
+        signing_accounts = [half.account for half in link.halves]
+        if link.accounts[0] >= link.accounts[1] or len({*signing_accounts}) != len(signing_accounts):
             raise ValueError("an account is named twice")
-        if not {*named} <= {*link.accounts}:
+        if not {*signing_accounts} <= {*link.accounts}:
             raise ValueError("the document is signed by an account that it does not link")
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
         raise Refused("links.bad_document", str(error)) from None
     return link
 
 
-def signed_by_account(link: Link, wallet: Wallet, record: bytes, kept_by: bytes | None) -> Link:
+def signed_by_account(link: Link, wallet: Wallet, record: bytes, wallet_manager: bytes | None) -> Link:
     """Return the link with the wallet's account's half signed, replacing any earlier one."""
     link.other(wallet.identity)
-    end = end_of(wallet, record)
-    signature = wallet.signing.sign(_half_digest(link, wallet.identity, record, end, kept_by))
+    erasure_id = end_of(wallet, record)
+    signature = wallet.signing.sign(_half_digest(link, wallet.identity, record, erasure_id, wallet_manager))
     half = Half(
         Hex16(wallet.identity),
         Hex16(record),
-        Hex16(end),
-        None if kept_by is None else Hex16(kept_by),
+        Hex16(erasure_id),
+        None if wallet_manager is None else Hex16(wallet_manager),
         Hex32(wallet.signing.public),
         Hex64(signature),
     )
-    others = [one for one in link.halves if one.account != wallet.identity]
-    return msgspec.structs.replace(link, halves=(*others, half))
+    other_halves = [
+        existing_half for existing_half in link.halves if existing_half.account != wallet.identity
+    ]
+    return msgspec.structs.replace(link, halves=(*other_halves, half))
 
 
 def end_of(wallet: Wallet, record: bytes) -> bytes:
@@ -176,27 +180,35 @@ def end_of(wallet: Wallet, record: bytes) -> bytes:
 
 def vouched_for(link: Link, institution: Session) -> Link:
     """Return the link with an institution's attestation added."""
-    signing = institution.wallet.signing
-    signature = signing.sign(_voucher_digest(link, institution.identity))
-    voucher = Voucher(Hex16(institution.identity), Hex32(signing.public), Hex64(signature))
-    others = [one for one in link.vouchers if one.institution != institution.identity]
-    if len(others) == VOUCHERS_MAX:
+    signing_key = institution.wallet.signing
+    signature = signing_key.sign(_voucher_digest(link, institution.identity))
+    voucher = Voucher(Hex16(institution.identity), Hex32(signing_key.public), Hex64(signature))
+    other_vouchers = [
+        existing_voucher
+        for existing_voucher in link.vouchers
+        if existing_voucher.institution != institution.identity
+    ]
+    if len(other_vouchers) == VOUCHERS_MAX:
         raise Refused("links.bad_document", f"at most {VOUCHERS_MAX} institutions can sign a link")
-    return msgspec.structs.replace(link, vouchers=(*others, voucher))
+    return msgspec.structs.replace(link, vouchers=(*other_vouchers, voucher))
 
 
-def _core(link: Link) -> Digest:
-    accounts = [bytes(one) for one in link.accounts]
+def _core_digest(link: Link) -> Digest:
+    accounts = [bytes(account) for account in link.accounts]
     return _LINK.digest(codec.encode((bytes(link.chain), accounts, link.time_ms, link.reason)))
 
 
-def _half_digest(link: Link, account: bytes, record: bytes, end: bytes, kept_by: bytes | None) -> Digest:
-    keeper = None if kept_by is None else bytes(kept_by)
-    return _HALF.digest(codec.encode((_core(link), bytes(account), bytes(record), bytes(end), keeper)))
+def _half_digest(
+    link: Link, account: bytes, record: bytes, erasure_id: bytes, wallet_manager: bytes | None
+) -> Digest:
+    manager_id = None if wallet_manager is None else bytes(wallet_manager)
+    return _HALF.digest(
+        codec.encode((_core_digest(link), bytes(account), bytes(record), bytes(erasure_id), manager_id))
+    )
 
 
 def _voucher_digest(link: Link, institution: bytes) -> Digest:
-    return _VOUCHER.digest(codec.encode((_core(link), bytes(institution))))
+    return _VOUCHER.digest(codec.encode((_core_digest(link), bytes(institution))))
 
 
 # --- verification -----------------------------------------------------------------------------------------------------
@@ -211,24 +223,29 @@ def require_signed(state: StateReader, link: Link, chain_id: bytes, at_ms: int) 
         raise Refused("links.bad_document", "the link document belongs to another network")
     for half in link.halves:
         digest = _half_digest(link, half.account, half.record, half.end, half.kept_by)
-        _require_word(state, half.account, half.key, half.signature, digest, identity.PATIENT, at_ms)
-    for one in link.vouchers:
-        digest = _voucher_digest(link, one.institution)
-        _require_word(state, one.institution, one.key, one.signature, digest, identity.INSTITUTION, at_ms)
+        _require_signature(state, half.account, half.key, half.signature, digest, identity.PATIENT, at_ms)
+    for voucher in link.vouchers:
+        digest = _voucher_digest(link, voucher.institution)
+        _require_signature(
+            state, voucher.institution, voucher.key, voucher.signature, digest, identity.INSTITUTION, at_ms
+        )
 
 
-def _require_word(
-    state: StateReader, who: bytes, key: bytes, signature: bytes, digest: Digest, kind: str, at_ms: int
+def _require_signature(
+    state: StateReader, signer_id: bytes, key: bytes, signature: bytes, digest: Digest, kind: str, at_ms: int
 ) -> None:
-    known, entry = identity.IDENTITIES.get(state, who), identity.KEYS.get(state, key)
-    if known is None or known.kind != kind or entry is None or entry.identity != who:
-        raise Refused("links.bad_document", f"{key.hex()[:16]}… is not a key of {kind} {who.hex()}")
-    if (entry.revoked_ms is not None and entry.revoked_ms <= at_ms) or entry.not_after is not None:
+    signer, key_entry = identity.IDENTITIES.get(state, signer_id), identity.KEYS.get(state, key)
+    if signer is None or signer.kind != kind or key_entry is None or key_entry.identity != signer_id:
+        raise Refused("links.bad_document", f"{key.hex()[:16]}… is not a key of {kind} {signer_id.hex()}")
+    if (
+        key_entry.revoked_ms is not None and key_entry.revoked_ms <= at_ms
+    ) or key_entry.not_after is not None:
         raise Refused(
-            "links.bad_document", f"the key of {who.hex()} was revoked or temporary at the time of linking"
+            "links.bad_document",
+            f"the key of {signer_id.hex()} was revoked or temporary at the time of linking",
         )
     if not verify(key, digest, signature):
-        raise Refused("links.bad_document", f"the signature of {who.hex()} on this link is invalid")
+        raise Refused("links.bad_document", f"the signature of {signer_id.hex()} on this link is invalid")
 
 
 @dataclass(frozen=True, slots=True)
@@ -272,7 +289,7 @@ async def verified_link_in(
     try:
         link = read_link(payload)
         return await CertifiedState(session.rpc).judge(
-            lambda state: _judged(state, link, session.chain_id, record)
+            lambda state: _verify_link(state, link, session.chain_id, record)
         )
     except Refused as refusal:
         if refusal.code != "links.bad_document":
@@ -280,33 +297,35 @@ async def verified_link_in(
         return None
 
 
-def _judged(state: StateReader, link: Link, chain_id: bytes, record: bytes) -> VerifiedLink:
-    here = next((one for one in link.halves if one.record == record), None)
-    known = records.visible_record(state, record)
-    if here is None or known is None or records.patient_of(state, known) != here.account:
+def _verify_link(state: StateReader, link: Link, chain_id: bytes, record: bytes) -> VerifiedLink:
+    own_half = next((half for half in link.halves if half.record == record), None)
+    link_record = records.visible_record(state, record)
+    if own_half is None or link_record is None or records.patient_of(state, link_record) != own_half.account:
         raise Refused("links.bad_document", "the link document belongs to another record")
     if link.lacks is not None:
         raise Refused("links.bad_document", link.lacks)
-    require_signed(state, link, chain_id, known.anchored_ms)
-    is_pending = any(records.RECORDS.get(state, one.record) is None for one in link.halves)
-    other = link.other(here.account)
-    linked = LinkedAccount(other, bytes(here.record), bytes(here.end), known.anchored_ms)
+    require_signed(state, link, chain_id, link_record.anchored_ms)
+    is_pending = any(records.RECORDS.get(state, half.record) is None for half in link.halves)
+    other_account = link.other(own_half.account)
+    linked_account = LinkedAccount(
+        other_account, bytes(own_half.record), bytes(own_half.end), link_record.anchored_ms
+    )
     return VerifiedLink(
         link,
-        other,
-        all(_is_there(state, one) for one in link.halves),
+        other_account,
+        all(_is_half_active(state, half) for half in link.halves),
         is_pending,
-        None if is_withdrawn(state, here.account, here.end) else linked,
+        None if is_withdrawn(state, own_half.account, own_half.end) else linked_account,
     )
 
 
-def _is_there(state: StateReader, half: Half) -> bool:
-    known = records.visible_record(state, half.record)
-    is_here = known is not None and records.patient_of(state, known) == half.account
-    return is_here and not is_withdrawn(state, half.account, half.end)
+def _is_half_active(state: StateReader, half: Half) -> bool:
+    link_record = records.visible_record(state, half.record)
+    is_in_account = link_record is not None and records.patient_of(state, link_record) == half.account
+    return is_in_account and not is_withdrawn(state, half.account, half.end)
 
 
-def is_withdrawn(state: StateReader, account: bytes, end: bytes) -> bool:
+def is_withdrawn(state: StateReader, account: bytes, erasure_id: bytes) -> bool:
     """Return whether an account requested the erasure that ends a link, regardless of the erasure's outcome."""
-    ordered = erasure_types.ERASURES.get(state, end)
-    return ordered is not None and ordered.requested_by == account
+    erasure = erasure_types.ERASURES.get(state, erasure_id)
+    return erasure is not None and erasure.requested_by == account

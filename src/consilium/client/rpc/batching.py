@@ -22,7 +22,7 @@ from consilium.runtime.clock import monotonic_s
 
 CALLS_PER_BATCH: Final = 512
 SHARED_BYTES_MAX: Final = 32 * 1024
-"""A call that sends more than this gains nothing from a batch, and is made alone."""
+"""The size limit of a batched call. A larger call gains nothing from batching, so it is sent separately."""
 SENDING_CALLS_PER_BATCH: Final = 200
 COMMIT_WAIT_S: Final = 2.0
 """How long a batch of transactions waits for its block. Each caller then waits for its own transaction."""
@@ -42,18 +42,18 @@ class _Certification:
 
     def __init__(self, rpc: RpcClient) -> None:
         self._rpc = rpc
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._height = 0
 
     async def wait(self, committed: Committed, timeout_s: float) -> Committed:
         deadline_s = monotonic_s() + timeout_s
-        async with self._turn:
+        async with self._lock:
             if committed.height <= self._height:
                 return replace(committed, certified=True)
-            left_s = max(deadline_s - monotonic_s(), 0.0)
-            certified = await self._rpc.wait(committed.id, timeout_s=left_s, certified=True)
-            self._height = certified.height
-            return certified
+            remaining_s = max(deadline_s - monotonic_s(), 0.0)
+            certified_transaction = await self._rpc.wait(committed.id, timeout_s=remaining_s, certified=True)
+            self._height = certified_transaction.height
+            return certified_transaction
 
 
 class _BatchingClient:
@@ -62,10 +62,10 @@ class _BatchingClient:
         self._status = Batcher(self._read_status, CALLS_PER_BATCH, BUSY)
         self._states = Batcher(self._read_states, CALLS_PER_BATCH, BUSY)
         self._events = Batcher(self._read_events, CALLS_PER_BATCH, BUSY)
-        self._envelopes = Batcher(partial(_joined, self._put), SENDING_CALLS_PER_BATCH, BUSY)
-        self._transactions = Batcher(partial(_joined, self._submit), SENDING_CALLS_PER_BATCH, BUSY)
+        self._envelopes = Batcher(partial(_send_combined, self._put), SENDING_CALLS_PER_BATCH, BUSY)
+        self._transactions = Batcher(partial(_send_combined, self._submit), SENDING_CALLS_PER_BATCH, BUSY)
         self._outcomes: dict[bytes, tuple[Committed, _Certification]] = {}
-        """The outcomes that arrived with a batch's submission, until their callers ask for them."""
+        """The outcomes that a batch's submission returned. Each is stored until its caller asks for it."""
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._rpc, name)
@@ -103,26 +103,30 @@ class _BatchingClient:
     ) -> Committed:
         if transaction not in self._outcomes:
             return await self._rpc.wait(transaction, timeout_s=timeout_s, certified=certified)
-        known, certification = self._outcomes.pop(transaction)
-        return known if known.certified or not certified else await certification.wait(known, timeout_s)
+        committed, certification = self._outcomes.pop(transaction)
+        return (
+            committed
+            if committed.certified or not certified
+            else await certification.wait(committed, timeout_s)
+        )
 
     async def _read_status(self, calls: list[None]) -> list[dict[str, Any]]:
         return [await self._rpc.status()] * len(calls)
 
     async def _read_states(self, calls: list[Sequence[bytes]]) -> list[list[tuple[bytes | None, int]]]:
-        keys = list(dict.fromkeys(key for some in calls for key in some))
+        keys = list(dict.fromkeys(key for call_keys in calls for key in call_keys))
         values = [await self._rpc.state(keys[0])] if len(keys) == 1 else await self._rpc.state_entries(keys)
-        found = dict(zip(keys, values, strict=True))
-        return [[found[key] for key in some] for some in calls]
+        entries_by_key = dict(zip(keys, values, strict=True))
+        return [[entries_by_key[key] for key in call_keys] for call_keys in calls]
 
     async def _read_events(self, calls: list[EventQuery]) -> list[list[EventAt] | Refused]:
         queries = list(dict.fromkeys(calls))
-        pages = await _joined(self._rpc.event_pages, [[one] for one in queries])
-        found = {
-            one: page if isinstance(page, Refused) else page[0]
-            for one, page in zip(queries, pages, strict=True)
+        pages = await _send_combined(self._rpc.event_pages, [[query] for query in queries])
+        pages_by_query = {
+            query: page if isinstance(page, Refused) else page[0]
+            for query, page in zip(queries, pages, strict=True)
         }
-        return [found[one] for one in calls]
+        return [pages_by_query[query] for query in calls]
 
     async def _put(self, envelopes: Sequence[bytes]) -> list[bytes]:
         return await self._rpc.put_envelopes(envelopes)
@@ -134,23 +138,25 @@ class _BatchingClient:
         if len(self._outcomes) > OUTCOMES_MAX:  # Cancelled callers have left theirs behind.
             self._outcomes.clear()
         certification = _Certification(self._rpc)
-        self._outcomes.update((one.id, (one, certification)) for _, one in results if one is not None)
+        self._outcomes.update(
+            (committed.id, (committed, certification)) for _, committed in results if committed is not None
+        )
         return [submission for submission, _ in results]
 
 
-def _is_small(items: Sequence[bytes]) -> bool:
-    return 0 < len(items) <= CALLS_PER_BATCH and sum(map(len, items)) <= SHARED_BYTES_MAX
+def _is_small(payloads: Sequence[bytes]) -> bool:
+    return 0 < len(payloads) <= CALLS_PER_BATCH and sum(map(len, payloads)) <= SHARED_BYTES_MAX
 
 
-async def _joined(
+async def _send_combined(
     send: Callable[[Sequence[Any]], Awaitable[list[_T]]], calls: Sequence[Sequence[Any]]
 ) -> list[list[_T] | Refused]:
-    """Send several calls' items together. If the node refuses them, find the calls that are at fault."""
+    """Send several calls' items in one request. If the node rejects the request, find the calls that caused the error."""
     try:
-        results = iter(await send([item for some in calls for item in some]))
+        results = iter(await send([argument for call_arguments in calls for argument in call_arguments]))
     except Refused as refusal:
         if len(calls) == 1 or refusal.code in ("rpc.behind", BUSY, "rpc.timeout", "rpc.unreachable"):
             return [refusal] * len(calls)
         half = len(calls) // 2
-        return [*await _joined(send, calls[:half]), *await _joined(send, calls[half:])]
-    return [list(islice(results, len(some))) for some in calls]
+        return [*await _send_combined(send, calls[:half]), *await _send_combined(send, calls[half:])]
+    return [list(islice(results, len(call_arguments))) for call_arguments in calls]

@@ -149,15 +149,15 @@ class RpcClient:
         timeout_s: float = CALL_TIMEOUT_S,
         tls: ssl.SSLContext | None = None,
     ) -> None:
-        given = [urls] if isinstance(urls, str) else list(urls)
-        self.urls: tuple[str, ...] = tuple(rpc_url(url) for url in given)
+        addresses = [urls] if isinstance(urls, str) else list(urls)
+        self.urls: tuple[str, ...] = tuple(rpc_url(url) for url in addresses)
         if not self.urls:
             raise Refused("rpc.unreachable", "no node address was given")
         self._token = token
         self._timeout_s = timeout_s
         self._tls = tls
-        self._current = 0
-        self._own = OwnWrites()
+        self._current_index = 0
+        self._own_writes = OwnWrites()
         self._session: aiohttp.ClientSession | None = None
 
     async def __aenter__(self) -> RpcClient:
@@ -171,24 +171,24 @@ class RpcClient:
 
     def share_writes(self, other: RpcClient) -> None:
         """Share read-your-writes tracking with another client. This client's earlier writes are no longer tracked."""
-        self._own = other._own
+        self._own_writes = other._own_writes
 
     def note_write(self, committed: Committed) -> None:
         """Make later reads include a transaction that another node submitted for this client."""
-        self._own.require(committed.height, committed.id)
+        self._own_writes.require(committed.height, committed.id)
 
     async def certified_height(self, at_least: int = 0) -> int:
         """Return a node's certified height, once it is `at_least`. Later reads include that height, on any node.
 
         Raises Refused `rpc.behind` if no node gets there in time. Later reads are then unaffected.
         """
-        number, body = request("state.get", {"key": UNUSED_KEY.hex()})
+        request_id, body = request("state.get", {"key": UNUSED_KEY.hex()})
 
-        def read(raw: bytes, url: str) -> values.StateValue:
-            return result_of(decode_answer(raw, url), number, values.StateValue, url)
+        def decode_response(raw: bytes, url: str) -> values.StateValue:
+            return result_of(decode_answer(raw, url), request_id, values.StateValue, url)
 
-        height = (await self._exchange("state.get", body, read, at_least=at_least)).height
-        self._own.require(height)
+        height = (await self._exchange("state.get", body, decode_response, at_least=at_least)).height
+        self._own_writes.require(height)
         return height
 
     @property
@@ -222,39 +222,39 @@ class RpcClient:
 
     async def genesis(self) -> Genesis:
         """Return the network's genesis document. If the node is untrusted, compare the chain id with a known one."""
-        found = await self._call("node.genesis", {}, values.GenesisValue)
-        return codec.decode(found.genesis, Genesis, GENESIS_BYTES_MAX)
+        response = await self._call("node.genesis", {}, values.GenesisValue)
+        return codec.decode(response.genesis, Genesis, GENESIS_BYTES_MAX)
 
     async def submit(self, transactions: Sequence[bytes]) -> list[Submission]:
         """Submit any number of raw transactions. On a retry, those already admitted report `transaction.duplicate`."""
-        found: list[Submission] = []
+        submissions: list[Submission] = []
         for start in range(0, max(len(transactions), 1), TRANSACTIONS_PER_CALL):
-            part = list(transactions[start : start + TRANSACTIONS_PER_CALL])
-            answer = await self._call("transaction.submit", {"transactions": part}, values.SubmitResult)
-            if len(answer.results) != len(part):
-                told = f"the node returned {len(answer.results)} results for {len(part)} transactions"
-                raise Refused("rpc.remote_error", told)
-            found += [submission_of(one) for one in answer.results]
-        return found
+            batch = list(transactions[start : start + TRANSACTIONS_PER_CALL])
+            response = await self._call("transaction.submit", {"transactions": batch}, values.SubmitResult)
+            if len(response.results) != len(batch):
+                detail = f"the node returned {len(response.results)} results for {len(batch)} transactions"
+                raise Refused("rpc.remote_error", detail)
+            submissions += [submission_of(submission_value) for submission_value in response.results]
+        return submissions
 
     async def commit(
         self, transactions: Sequence[bytes], timeout_s: float
     ) -> list[tuple[Submission, Committed | None]]:
         """Submit raw transactions as `submit` does, and add the outcome of each that commits within `timeout_s`."""
-        found: list[values.SettledValue] = []
+        outcomes: list[values.SettledValue] = []
         for start in range(0, len(transactions), TRANSACTIONS_PER_CALL):
-            part = list(transactions[start : start + TRANSACTIONS_PER_CALL])
-            params = {"transactions": part, "timeout_ms": int(timeout_s * 1_000)}
-            answer = await self._call(
+            batch = list(transactions[start : start + TRANSACTIONS_PER_CALL])
+            params = {"transactions": batch, "timeout_ms": int(timeout_s * 1_000)}
+            response = await self._call(
                 "transaction.commit", params, values.CommitResult, timeout_s=timeout_s + self._timeout_s
             )
-            if len(answer.results) != len(part):
-                told = f"the node returned {len(answer.results)} results for {len(part)} transactions"
-                raise Refused("rpc.remote_error", told)
-            found += answer.results
+            if len(response.results) != len(batch):
+                detail = f"the node returned {len(response.results)} results for {len(batch)} transactions"
+                raise Refused("rpc.remote_error", detail)
+            outcomes += response.results
         return [
-            (submission_of(one), None if one.committed is None else committed_of(one.committed))
-            for one in found
+            (submission_of(outcome), None if outcome.committed is None else committed_of(outcome.committed))
+            for outcome in outcomes
         ]
 
     async def submit_to_all(self, transaction: bytes) -> None:
@@ -262,8 +262,8 @@ class RpcClient:
 
         async def submit(url: str) -> None:
             with contextlib.suppress(Refused):
-                async with RpcClient(url, timeout_s=self._timeout_s, tls=self._tls) as one:
-                    await one.submit([transaction])
+                async with RpcClient(url, timeout_s=self._timeout_s, tls=self._tls) as client:
+                    await client.submit([transaction])
 
         if len(self.urls) > 1:
             await asyncio.gather(*map(submit, self.urls))
@@ -272,13 +272,13 @@ class RpcClient:
         self, transaction: bytes, timeout_s: float = CALL_TIMEOUT_S, certified: bool = False
     ) -> Committed:
         """Wait until a transaction is committed, or also certified. Raises Refused `rpc.timeout`."""
-        deadline = monotonic_s() + timeout_s
+        deadline_s = monotonic_s() + timeout_s
 
         async def long_poll() -> values.CommittedValue:
-            left_s = max(0.0, min(WAIT_SLICE_S, deadline - monotonic_s()))
-            params = {"id": transaction.hex(), "timeout_ms": int(left_s * 1_000), "certified": certified}
+            remaining_s = max(0.0, min(WAIT_SLICE_S, deadline_s - monotonic_s()))
+            params = {"id": transaction.hex(), "timeout_ms": int(remaining_s * 1_000), "certified": certified}
             return await self._call(
-                "transaction.wait", params, values.CommittedValue, timeout_s=left_s + WAIT_SPARE_S
+                "transaction.wait", params, values.CommittedValue, timeout_s=remaining_s + WAIT_SPARE_S
             )
 
         return committed_of(await Retry(within_s=timeout_s).call(long_poll, "rpc.timeout"))
@@ -291,19 +291,23 @@ class RpcClient:
 
     async def block(self, height: int) -> StoredBlock:
         """Return the block at a height with its commit certificate."""
-        found = await self._call("block.get", {"height": height}, values.BlockValue)
+        response = await self._call("block.get", {"height": height}, values.BlockValue)
         certificate = None
-        if found.certificate is not None:
-            certificate = codec.decode(found.certificate, CommitCertificate, CERTIFICATE_BYTES_MAX)
+        if response.certificate is not None:
+            certificate = codec.decode(response.certificate, CommitCertificate, CERTIFICATE_BYTES_MAX)
         block = (
-            codec.decode(found.block, Block, BLOCK_BYTES_MAX) if height == 0 else decode_block(found.block)
+            codec.decode(response.block, Block, BLOCK_BYTES_MAX)
+            if height == 0
+            else decode_block(response.block)
         )
-        return StoredBlock(block, certificate, tuple(bytes(one) for one in found.transactions))
+        return StoredBlock(
+            block, certificate, tuple(bytes(transaction_id) for transaction_id in response.transactions)
+        )
 
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
         """Return a state key's certified value (None if absent) and height, as the node reports them without proof."""
-        found = await self._call("state.get", {"key": key.hex()}, values.StateValue)
-        return found.value, found.height
+        response = await self._call("state.get", {"key": key.hex()}, values.StateValue)
+        return response.value, response.height
 
     async def states(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """Return the certified values of any number of state keys in order, using batched requests."""
@@ -311,8 +315,10 @@ class RpcClient:
 
     async def state_entries(self, keys: Sequence[bytes]) -> list[tuple[bytes | None, int]]:
         """Return what `state` returns for each of any number of keys, using batched requests."""
-        found = await self._call_each("state.get", [{"key": key.hex()} for key in keys], values.StateValue)
-        return [(one.value, one.height) for one in found]
+        responses = await self._call_each(
+            "state.get", [{"key": key.hex()} for key in keys], values.StateValue
+        )
+        return [(response.value, response.height) for response in responses]
 
     async def resolve(self, did: str) -> dict[str, Any]:
         """Resolve a DID (see `client.wallet.did_document`). The result comes from the node without proof.
@@ -363,27 +369,30 @@ class RpcClient:
         params["subject"] = None if subject is None else subject.hex()
         events: list[EventAt] = []
         while True:
-            wanted = EVENTS_PER_CALL if limit is None else min(limit - len(events), EVENTS_PER_CALL)
+            page_size = EVENTS_PER_CALL if limit is None else min(limit - len(events), EVENTS_PER_CALL)
             page = await self._call(
-                "events.list", {**params, "after": str(after), "limit": wanted}, values.EventsResult
+                "events.list", {**params, "after": str(after), "limit": page_size}, values.EventsResult
             )
             events += _events_in(page)
-            if len(page.events) < wanted or len(events) == limit:
+            if len(page.events) < page_size or len(events) == limit:
                 return events
             after = events[-1].cursor
 
     async def event_pages(self, queries: Sequence[EventQuery]) -> list[list[EventAt]]:
         """Return one page of at most EVENTS_PER_CALL events for each query, using batched requests."""
-        given = [
+        query_params = [
             {
-                "after": str(one.after),
-                "limit": one.limit,
-                "kinds": one.kinds,
-                "subject": None if one.subject is None else one.subject.hex(),
+                "after": str(query.after),
+                "limit": query.limit,
+                "kinds": query.kinds,
+                "subject": None if query.subject is None else query.subject.hex(),
             }
-            for one in queries
+            for query in queries
         ]
-        return [_events_in(page) for page in await self._call_each("events.list", given, values.EventsResult)]
+        return [
+            _events_in(page)
+            for page in await self._call_each("events.list", query_params, values.EventsResult)
+        ]
 
     def subscribe(
         self,
@@ -409,15 +418,19 @@ class RpcClient:
     async def put_envelopes(self, envelopes: Sequence[bytes]) -> list[bytes]:
         """Store envelopes durably on the institution's own node and return their digests. Privileged."""
         digests: list[bytes] = []
-        for part in _slices(envelopes):
-            answer = await self._call("vault.put", {"envelopes": part}, values.DigestsResult, privileged=True)
-            digests += [bytes(digest) for digest in answer.digests]
+        for batch in _batch_envelopes(envelopes):
+            response = await self._call(
+                "vault.put", {"envelopes": batch}, values.DigestsResult, privileged=True
+            )
+            digests += [bytes(digest) for digest in response.digests]
         return digests
 
     async def get_envelope(self, digest: bytes) -> bytes:
         """Return the envelope with this digest from the node's vault. Privileged."""
-        found = await self._call("vault.get", {"digest": digest.hex()}, values.EnvelopeValue, privileged=True)
-        return found.envelope
+        response = await self._call(
+            "vault.get", {"digest": digest.hex()}, values.EnvelopeValue, privileged=True
+        )
+        return response.envelope
 
     async def deposit_share(self, parcel: bytes, *more: bytes) -> None:
         """Deposit up to PARCELS_PER_CALL_MAX encrypted key shares with the custodian at the first URL.
@@ -430,8 +443,8 @@ class RpcClient:
         except Refused as refusal:
             if not more or refusal.code != "rpc.invalid_params":
                 raise
-            for one in (parcel, *more):  # Nodes of earlier releases take one share per call.
-                await self.deposit_share(one)
+            for encrypted_share in (parcel, *more):  # Nodes of earlier releases take one share per call.
+                await self.deposit_share(encrypted_share)
 
     async def release(
         self,
@@ -457,8 +470,8 @@ class RpcClient:
             params["envelope_bytes_max"] = envelope_bytes_max
         if not proofs:  # They reject this parameter too.
             params["proofs"] = False
-        found = await self._call("custodian.release", params, values.ReleaseValue)
-        return released_of(found)
+        response = await self._call("custodian.release", params, values.ReleaseValue)
+        return released_of(response)
 
     async def accounting(
         self,
@@ -479,13 +492,13 @@ class RpcClient:
             "after": str(after),
             "limit": limit,
         }
-        found = await self._call("accounting.list", params, values.AccountingResult)
-        rows = [AccountingRow(one.number, one.height, bytes(one.digest), one.line) for one in found.rows]
-        return rows, Cursor.parse(found.next), found.more
+        response = await self._call("accounting.list", params, values.AccountingResult)
+        rows = [AccountingRow(row.number, row.height, bytes(row.digest), row.line) for row in response.rows]
+        return rows, Cursor.parse(response.next), response.more
 
     async def _receipt(self, params: dict[str, Any]) -> bytes:
-        given = {name: value for name, value in params.items() if value is not None}
-        return (await self._call("receipt.get", given, values.ReceiptValue)).receipt
+        present_params = {name: value for name, value in params.items() if value is not None}
+        return (await self._call("receipt.get", present_params, values.ReceiptValue)).receipt
 
     def _open(self) -> aiohttp.ClientSession:
         if self._session is None:
@@ -500,113 +513,124 @@ class RpcClient:
         self,
         method: str,
         params: dict[str, Any],
-        kind: type[_T],
+        result_type: type[_T],
         *,
         timeout_s: float | None = None,
         privileged: bool = False,
     ) -> _T:
-        number, body = request(method, params)
+        request_id, body = request(method, params)
 
-        def read(raw: bytes, url: str) -> _T:
-            return result_of(decode_answer(raw, url), number, kind, url)
+        def decode_response(raw: bytes, url: str) -> _T:
+            return result_of(decode_answer(raw, url), request_id, result_type, url)
 
-        return await self._exchange(method, body, read, timeout_s=timeout_s, privileged=privileged)
+        return await self._exchange(method, body, decode_response, timeout_s=timeout_s, privileged=privileged)
 
-    async def _call_each(self, method: str, params: Sequence[dict[str, Any]], kind: type[_T]) -> list[_T]:
+    async def _call_each(
+        self, method: str, params: Sequence[dict[str, Any]], result_type: type[_T]
+    ) -> list[_T]:
         """Call one public method any number of times, in batches that the node accepts."""
-        room = asyncio.Semaphore(MESSAGES_AT_ONCE)
+        semaphore = asyncio.Semaphore(MESSAGES_AT_ONCE)
 
-        async def part(some: Sequence[dict[str, Any]]) -> list[_T]:
+        async def call_batch(batch_params: Sequence[dict[str, Any]]) -> list[_T]:
             try:
-                async with room:
-                    return await self._batch(method, some, kind)
+                async with semaphore:
+                    return await self._batch(method, batch_params, result_type)
             except Refused as refusal:
-                if refusal.code != "rpc.invalid_request" or len(some) == 1:
+                if refusal.code != "rpc.invalid_request" or len(batch_params) == 1:
                     raise
             # The node is configured with a smaller batch limit.
-            half = len(some) // 2
-            return [*await part(some[:half]), *await part(some[half:])]
+            half = len(batch_params) // 2
+            return [*await call_batch(batch_params[:half]), *await call_batch(batch_params[half:])]
 
-        parts = (
+        batches = (
             params[start : start + STATES_PER_MESSAGE] for start in range(0, len(params), STATES_PER_MESSAGE)
         )
-        return [one for found in await asyncio.gather(*map(part, parts)) for one in found]
+        return [
+            call_result
+            for batch_results in await asyncio.gather(*map(call_batch, batches))
+            for call_result in batch_results
+        ]
 
-    async def _batch(self, method: str, params: Sequence[dict[str, Any]], kind: type[_T]) -> list[_T]:
+    async def _batch(self, method: str, params: Sequence[dict[str, Any]], result_type: type[_T]) -> list[_T]:
         """Call one public method many times in a batch. The first error fails the whole batch."""
-        numbers, bodies = zip(*(request(method, one) for one in params), strict=True)
+        request_ids, bodies = zip(*(request(method, call_params) for call_params in params), strict=True)
 
-        def read(raw: bytes, url: str) -> list[_T]:
-            return results_of(decode_answers(raw, url), numbers, kind, url)
+        def decode_response(raw: bytes, url: str) -> list[_T]:
+            return results_of(decode_answers(raw, url), request_ids, result_type, url)
 
-        return await self._exchange(method, b"[" + b",".join(bodies) + b"]", read)
+        return await self._exchange(method, b"[" + b",".join(bodies) + b"]", decode_response)
 
     async def _exchange(
         self,
         method: str,
         body: bytes,
-        read: Callable[[bytes, str], _T],
+        decode_response: Callable[[bytes, str], _T],
         *,
         timeout_s: float | None = None,
         privileged: bool = False,
         at_least: int = 0,
     ) -> _T:
-        """Send a request to the first node that answers and has caught up. `read` decodes a URL's response."""
+        """Send a request to the first node that answers and has caught up. `decode_response` decodes a URL's response."""
         limit_s = self._timeout_s if timeout_s is None else timeout_s
         session = self._connections()
-        height = max(self._own.height, at_least)
-        asked: list[str] = []
-        lagging: list[Refused] = []
+        height = max(self._own_writes.height, at_least)
+        tried_urls: list[str] = []
+        lag_errors: list[Refused] = []
 
-        async def ask(place: int, heard: Callable[[], None]) -> _T:
-            url = self.urls[place]
-            asked.append(url)
+        async def call_node(node_index: int, on_data: Callable[[], None]) -> _T:
+            url = self.urls[node_index]
+            tried_urls.append(url)
             try:
-                await self._own.reach(session, url, method, height)
-                raw = await post(session, url, body, self._token if privileged else None, heard)
-                answer = read(raw, url)
-                self._own.observe(url, answer, height)
-                return answer
-            except ConnectionLost as lost:
-                raise Unanswered(Refused("rpc.unreachable", f"{url}: {lost.reason}")) from None
+                await self._own_writes.wait_for_height(session, url, method, height)
+                raw = await post(session, url, body, self._token if privileged else None, on_data)
+                response = decode_response(raw, url)
+                self._own_writes.observe(url, response, height)
+                return response
+            except ConnectionLost as error:
+                raise Unanswered(Refused("rpc.unreachable", f"{url}: {error.reason}")) from None
             except RemoteRefusal as refusal:
                 if refusal.code not in NOT_RUN:
                     raise
                 if refusal.code == BEHIND:
-                    lagging.append(refusal)
+                    lag_errors.append(refusal)
                 raise Unanswered(refusal) from None
 
-        first, count = (0, 1) if privileged else (self._current, len(self.urls))
+        first_index, count = (0, 1) if privileged else (self._current_index, len(self.urls))
         silence_s = math.inf if method in ONCE else SILENCE_S + len(body) / UPLOAD_BYTES_PER_S
         try:
             async with asyncio.timeout(limit_s):
-                place, answer = await Failover(ask, first, count, silence_s).answer()
+                node_index, response = await Failover(call_node, first_index, count, silence_s).answer()
         except Refused as refusal:
             # If one node is down and the other lags, the error must not depend on which was tried last.
-            if lagging and refusal.code == "rpc.unreachable":
-                raise lagging[-1] from None
+            if lag_errors and refusal.code == "rpc.unreachable":
+                raise lag_errors[-1] from None
             raise
         except TimeoutError:
-            if lagging:
-                raise lagging[-1] from None
-            at = ", ".join(dict.fromkeys(asked))
-            raise Refused("rpc.timeout", f"no response to {method} at {at} within {limit_s:g} s") from None
+            if lag_errors:
+                raise lag_errors[-1] from None
+            urls_text = ", ".join(dict.fromkeys(tried_urls))
+            raise Refused(
+                "rpc.timeout", f"no response to {method} at {urls_text} within {limit_s:g} s"
+            ) from None
         if not privileged:
-            self._current = place
-        return answer
+            self._current_index = node_index
+        return response
 
 
 def _events_in(page: values.EventsResult) -> list[EventAt]:
-    return [EventAt(Cursor.parse(one.cursor), values.event_of(one.event)) for one in page.events]
+    return [
+        EventAt(Cursor.parse(event_entry.cursor), values.event_of(event_entry.event))
+        for event_entry in page.events
+    ]
 
 
-def _slices(envelopes: Sequence[bytes]) -> list[list[bytes]]:
-    parts: list[list[bytes]] = []
-    room = 0
+def _batch_envelopes(envelopes: Sequence[bytes]) -> list[list[bytes]]:
+    batches: list[list[bytes]] = []
+    free_bytes = 0
     for envelope in envelopes:
-        if not parts or len(envelope) > room or len(parts[-1]) == PUT_ENVELOPES_MAX:
-            parts.append([])
-            room = PUT_BYTES_MAX
-        parts[-1].append(envelope)
-        room -= len(envelope)
-    return parts
+        if not batches or len(envelope) > free_bytes or len(batches[-1]) == PUT_ENVELOPES_MAX:
+            batches.append([])
+            free_bytes = PUT_BYTES_MAX
+        batches[-1].append(envelope)
+        free_bytes -= len(envelope)
+    return batches

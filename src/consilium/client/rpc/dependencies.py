@@ -1,4 +1,4 @@
-"""The RPC method `custody.dependencies`, which counts what depends on an institution."""
+"""The RPC method `custody.dependencies`, which counts the epochs, patients and envelopes that depend on a custodian."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from consilium.runtime.retry import Retry
 
 
 class Dependencies(msgspec.Struct, frozen=True):
-    """What depends on an institution as a custodian.
+    """Counts of the epochs, patients and envelopes that depend on an institution as their custodian.
 
     Attributes:
         epochs: The compartment epochs of which it holds a key share.
@@ -36,8 +36,8 @@ class DependenciesResult(msgspec.Struct, frozen=True):
 async def dependencies(rpc: RpcClient, institution: bytes, within_s: float) -> Dependencies | None:
     """Count what depends on an institution, or return None if that takes too long. It needs the node's token."""
     params = {"institution": institution.hex()}
-    result = await Retry(within_s=within_s).poll(
+    final_response = await Retry(within_s=within_s).poll(
         lambda: rpc.ask("custody.dependencies", params, DependenciesResult, privileged=True),
-        lambda answer: answer.dependencies is not None,
+        lambda response: response.dependencies is not None,
     )
-    return result.dependencies
+    return final_response.dependencies

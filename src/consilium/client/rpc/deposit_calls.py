@@ -17,7 +17,7 @@ _REQUEST: Final = Tag("consilium/deposit-request/1")
 
 
 class Deposit(codec.Wire, frozen=True):
-    """A patient's text about the application's object `reference`. Whoever has the `ticket` can read it.
+    """A patient's text about the application's object `reference`. Any holder of the `ticket` can read it.
 
     It replaces the patient's earlier text about the same object, and an empty text deletes that.
     """

@@ -33,7 +33,7 @@ _DATA_REQUEST: Final = Tag("consilium/patient-data-request/1")
 
 
 class Disclosure(codec.Wire, frozen=True):
-    """The fact that `recipient` received a patient's data.
+    """A statement that `recipient` received a patient's data.
 
     `reference` is the id of the claim, order or inquiry. `application` names the application that disclosed it.
     """
@@ -59,7 +59,9 @@ class DisclosureEntry(codec.Wire, frozen=True):
 
 
 class DisclosureLeaf(codec.Wire, frozen=True):
-    """A disclosure's place in the local read log. It outlives an erasure, and then identifies no patient."""
+    """A disclosure's leaf in the local read log. The leaf remains after an erasure, but no longer identifies the
+    patient.
+    """
 
     version: codec.Uint
     institution: codec.Bytes16
@@ -122,9 +124,9 @@ def json_value(value: object) -> object:
     elif isinstance(value, tuple) and hasattr(value, "_asdict"):
         value = value._asdict()
     if isinstance(value, Mapping):
-        return {str(json_value(name)): json_value(one) for name, one in value.items()}
+        return {str(json_value(name)): json_value(member_value) for name, member_value in value.items()}
     if isinstance(value, list | tuple):
-        return [json_value(one) for one in value]
+        return [json_value(list_value) for list_value in value]
     return value.hex() if isinstance(value, bytes) else msgspec.to_builtins(value)
 
 

@@ -47,7 +47,7 @@ class AlarmsValue(msgspec.Struct, frozen=True):
     @property
     def overdue(self) -> int:
         """The number of overdue reviews in the whole network."""
-        return sum(len(owed.overdue) for owed in self.institutions)
+        return sum(len(backlog.overdue) for backlog in self.institutions)
 
 
 class SignerValue(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -98,12 +98,12 @@ async def open_summary(
     """Ask the node to log offline emergency access and return the encrypted summary. Privileged."""
     signers = [
         {
-            "identity": one.identity.hex(),
-            "credential": one.credential.hex(),
-            "key": one.key.hex(),
-            "signature": one.signature.hex(),
+            "identity": signature.identity.hex(),
+            "credential": signature.credential.hex(),
+            "key": signature.key.hex(),
+            "signature": signature.signature.hex(),
         }
-        for one in persons
+        for signature in persons
     ]
     params = {"patient": patient.hex(), "reason": reason, "opened_ms": opened_ms, "persons": signers}
     return await rpc.ask("summary.open", params, OpenedValue, privileged=True)

@@ -29,30 +29,30 @@ class SealedCall(NamedTuple):
     reply: BoxKey
 
 
-def seal_call(institution: bytes, call: bytes) -> SealedCall:
+def seal_call(institution_key: bytes, call: bytes) -> SealedCall:
     """Encrypt a JSON-RPC request to an institution's encryption key. Raises Refused `sealing.bad_recipient`."""
-    reply = boxes.new_box_key()
-    return SealedCall(boxes.seal_to(institution, reply.public + call), reply)
+    reply_key = boxes.new_box_key()
+    return SealedCall(boxes.seal_to(institution_key, reply_key.public + call), reply_key)
 
 
-def open_call(own: BoxKey, sealed: bytes) -> tuple[bytes, bytes]:
+def open_call(own_key: BoxKey, sealed: bytes) -> tuple[bytes, bytes]:
     """Decrypt a relayed call and return the reply key and the request. Raises Refused `sealing.wrong_key`."""
-    opened = boxes.open_sealed(own, sealed)
-    if len(opened) < REPLY_KEY_BYTES:
+    plaintext = boxes.open_sealed(own_key, sealed)
+    if len(plaintext) < REPLY_KEY_BYTES:
         raise Refused("sealing.wrong_key", "the relayed call contains no reply key")
-    return opened[:REPLY_KEY_BYTES], opened[REPLY_KEY_BYTES:]
+    return plaintext[:REPLY_KEY_BYTES], plaintext[REPLY_KEY_BYTES:]
 
 
-def addressed_key(own: BoxKey, sealed: bytes) -> BoxKey:
+def addressed_key(own_key: BoxKey, sealed: bytes) -> BoxKey:
     """Return the key pair of a key ring to which a call is encrypted. Raises Refused `sealing.wrong_key`."""
-    return boxes.open_sealed_with_pair(own, sealed)[1] if isinstance(own, boxes.KeyRing) else own
+    return boxes.open_sealed_with_pair(own_key, sealed)[1] if isinstance(own_key, boxes.KeyRing) else own_key
 
 
-def seal_answer(own: BoxKey, reply: bytes, answer: bytes) -> bytes:
+def seal_answer(own_key: BoxKey, reply_key: bytes, response: bytes) -> bytes:
     """Encrypt the JSON-RPC response to a relayed call. Raises Refused `sealing.bad_recipient`."""
-    return boxes.seal_between(own, reply, answer)
+    return boxes.seal_between(own_key, reply_key, response)
 
 
-def open_answer(reply: BoxKey, institution: bytes, sealed: bytes) -> bytes:
+def open_answer(reply_key: BoxKey, institution_key: bytes, sealed: bytes) -> bytes:
     """Decrypt and authenticate an institution's response. Raises Refused `sealing.wrong_key`."""
-    return boxes.open_between(reply, institution, sealed)
+    return boxes.open_between(reply_key, institution_key, sealed)

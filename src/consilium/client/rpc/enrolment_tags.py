@@ -28,8 +28,8 @@ class ScopeValue(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     id: Hex16
 
     def payload(self, *fields: bytes | None) -> bytes:
-        """Return what a request about this scope signs, given the request's other parameters."""
-        parts = [None if one is None else bytes(one) for one in fields]
+        """Return the bytes that a request about this scope signs. `fields` are the request's other parameters."""
+        parts = [None if field is None else bytes(field) for field in fields]
         return codec.encode((self.application, bytes(self.id), parts))
 
 
@@ -49,7 +49,7 @@ class LinksValue(msgspec.Struct, frozen=True):
 
 async def find(
     rpc: RpcClient,
-    asker: Asker,
+    requester: Asker,
     institution: bytes,
     scope: ScopeValue,
     via: bytes,
@@ -57,14 +57,14 @@ async def find(
     time_ms: int,
 ) -> TagValue:
     """Ask an institution for the tag that it stores under a locator, in order to enrol a person in `via`."""
-    question = asker.question(institution, FIND, scope.payload(via, locator), time_ms)
-    params = {"question": question, "scope": _json(scope), "via": via.hex(), "locator": locator.hex()}
+    signed_request = requester.question(institution, FIND, scope.payload(via, locator), time_ms)
+    params = {"question": signed_request, "scope": _json(scope), "via": via.hex(), "locator": locator.hex()}
     return await rpc.ask(FIND, params, TagValue)
 
 
 async def store(
     rpc: RpcClient,
-    asker: Asker,
+    requester: Asker,
     institution: bytes,
     scope: ScopeValue,
     *,
@@ -77,11 +77,11 @@ async def store(
     """Store a tag under a locator. `directory_locator` finds the person in that institution's patient directory,
     and `patient` names their account directly.
     """
-    question = asker.question(
+    signed_request = requester.question(
         institution, STORE, scope.payload(locator, tag, directory_locator, patient), time_ms
     )
     params: dict[str, Any] = {
-        "question": question,
+        "question": signed_request,
         "scope": _json(scope),
         "locator": locator.hex(),
         "tag": tag.hex(),
@@ -92,11 +92,18 @@ async def store(
 
 
 async def as_person(
-    rpc: RpcClient, method: PersonMethod, asker: Asker, institution: bytes, scope: ScopeValue, time_ms: int
+    rpc: RpcClient,
+    method: PersonMethod,
+    requester: Asker,
+    institution: bytes,
+    scope: ScopeValue,
+    time_ms: int,
 ) -> LinksValue:
-    """List the lookups of the signer's tag at an institution, or destroy the link to it."""
-    question = asker.question(institution, method, scope.payload(), time_ms)
-    return await rpc.ask(method, {"question": question, "scope": _json(scope)}, LinksValue)
+    """Send a request as the enrolled person. Depending on `method`, it lists the lookups of their tag at an
+    institution, or deletes the link to that tag.
+    """
+    signed_request = requester.question(institution, method, scope.payload(), time_ms)
+    return await rpc.ask(method, {"question": signed_request, "scope": _json(scope)}, LinksValue)
 
 
 def _json(scope: ScopeValue) -> dict[str, str]:

@@ -23,7 +23,7 @@ async def exposed_patients(rpc: RpcClient, institution: bytes, until_ms: int) ->
     while True:
         params = {"institution": institution.hex(), "until_ms": until_ms, "after": after}
         page = await rpc.ask("keys.exposed", params, ExposedPage, privileged=True)
-        yield [bytes(one) for one in page.patients]
+        yield [bytes(patient) for patient in page.patients]
         if page.next is None:
             return
         after = page.next.hex()

@@ -34,22 +34,22 @@ class Unanswered(Exception):
 class Failover(Generic[_T]):
     """One call that any of `count` nodes may answer.
 
-    `ask` takes a node's index and a callback to invoke whenever data arrives. It raises Unanswered if the node did
+    `call_node` takes a node's index and a callback to invoke whenever data arrives. It raises Unanswered if the node did
     not execute the call, or Refused if the node rejected it.
     """
 
     def __init__(
         self,
-        ask: Callable[[int, Callable[[], None]], Awaitable[_T]],
+        call_node: Callable[[int, Callable[[], None]], Awaitable[_T]],
         first: int,
         count: int,
         silence_s: float = SILENCE_S,
     ) -> None:
-        self._ask = ask
-        self._next = first
+        self._call_node = call_node
+        self._next_index = first
         self._count = count
         self._silence_s = silence_s
-        self._running: dict[asyncio.Task[_T], int] = {}
+        self._node_by_task: dict[asyncio.Task[_T], int] = {}
         self._attempts = 0
         self._backoff = Retry(first_s=RETRY_MIN_S, max_s=RETRY_MAX_S, jitter=UPPER_HALF)
         self._failed_rounds = 0
@@ -67,61 +67,65 @@ class Failover(Generic[_T]):
         try:
             while True:
                 self._ask_next()
-                if self._refusal is not None and (not self._running or self._left_s() == 0):
+                if self._refusal is not None and (not self._node_by_task or self._remaining_s() == 0):
                     raise self._refusal
-                if self._running:
-                    if (found := await self._hear()) is not None:
-                        return found
+                if self._node_by_task:
+                    if (index_and_result := await self._wait_for_response()) is not None:
+                        return index_and_result
                 elif self._attempts >= ATTEMPTS_MAX:
                     raise self._failure
                 else:
-                    await asyncio.sleep(self._left_s())
+                    await asyncio.sleep(self._remaining_s())
         finally:
-            for task in self._running:
+            for task in self._node_by_task:
                 task.cancel()
-            await asyncio.gather(*self._running, return_exceptions=True)
+            await asyncio.gather(*self._node_by_task, return_exceptions=True)
 
-    def _heard(self) -> None:
+    def _restart_silence_timer(self) -> None:
         """Restart the silence timer, because a node is sending data."""
         self._due_s = asyncio.get_running_loop().time() + self._silence_s
 
-    def _left_s(self) -> float:
+    def _remaining_s(self) -> float:
         return max(0.0, self._due_s - asyncio.get_running_loop().time())
 
     def _may_ask(self) -> bool:
         """Return whether another node can be tried."""
-        return self._refusal is None and self._attempts < ATTEMPTS_MAX and len(self._running) < self._count
+        return (
+            self._refusal is None and self._attempts < ATTEMPTS_MAX and len(self._node_by_task) < self._count
+        )
 
     def _ask_next(self) -> None:
-        if not self._may_ask() or self._left_s():
+        if not self._may_ask() or self._remaining_s():
             return
-        while self._next in self._running.values():
-            self._next = (self._next + 1) % self._count
-        task = asyncio.ensure_future(self._ask(self._next, self._heard))
-        self._running[task] = self._next
-        self._next = (self._next + 1) % self._count
+        while self._next_index in self._node_by_task.values():
+            self._next_index = (self._next_index + 1) % self._count
+        task = asyncio.ensure_future(self._call_node(self._next_index, self._restart_silence_timer))
+        self._node_by_task[task] = self._next_index
+        self._next_index = (self._next_index + 1) % self._count
         self._attempts += 1
-        self._heard()
+        self._restart_silence_timer()
 
-    async def _hear(self) -> tuple[int, _T] | None:
+    async def _wait_for_response(self) -> tuple[int, _T] | None:
         """Wait for a response, or until it is time to try another node."""
-        is_timed = self._may_ask() or self._refusal is not None
-        done, _ = await asyncio.wait(
-            self._running, timeout=self._left_s() if is_timed else None, return_when=asyncio.FIRST_COMPLETED
+        has_timeout = self._may_ask() or self._refusal is not None
+        finished_tasks, _ = await asyncio.wait(
+            self._node_by_task,
+            timeout=self._remaining_s() if has_timeout else None,
+            return_when=asyncio.FIRST_COMPLETED,
         )
-        for task in done:
-            place = self._running.pop(task)
+        for task in finished_tasks:
+            node_index = self._node_by_task.pop(task)
             try:
-                return place, task.result()
-            except Unanswered as lost:
-                self._failure = lost.refusal
-                self._wait_a_little()
+                return node_index, task.result()
+            except Unanswered as error:
+                self._failure = error.refusal
+                self._schedule_retry()
             except Refused as refusal:
                 self._refusal = self._refusal or refusal
-                self._heard()
+                self._restart_silence_timer()
         return None
 
-    def _wait_a_little(self) -> None:
+    def _schedule_retry(self) -> None:
         """Schedule the next attempt.
 
         Backoff starts only after all addresses failed, so one dead node adds little delay.

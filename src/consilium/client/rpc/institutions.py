@@ -1,4 +1,4 @@
-"""Call another institution's node through a relaying node that cannot read the call (see `sealed_calls`)."""
+"""Call another institution's node through a relaying node that cannot read the call (see `encrypted_calls`)."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ async def ask_institution(
     encryption_key: bytes,
     method: str,
     params: dict[str, Any],
-    kind: type[_T],
+    result_type: type[_T],
 ) -> _T:
     """Call a method on an institution's node through any node. docs/reference/rpc.md lists the available methods.
 
@@ -37,14 +37,16 @@ async def ask_institution(
     Raises:
         Refused: `institutions.unreached`, `sealing.*`, `rpc.*`, `codec.oversized`, and the method's own errors.
     """
-    number, body = request(method, params)
+    request_id, body = request(method, params)
     call = seal_call(encryption_key, body)
     if len(call.sealed) > CALL_BYTES_MAX:
         raise Refused(
             "codec.oversized",
             f"the {method} request has {len(call.sealed)} bytes; the limit is {CALL_BYTES_MAX}",
         )
-    passed = await rpc.ask(ASK, {"institution": institution.hex(), "sealed": call.sealed}, PassedValue)
-    said = open_answer(call.reply, encryption_key, passed.sealed)
-    where = f"institution {institution.hex()}"
-    return result_of(decode_answer(said, where), number, kind, where)
+    relay_response = await rpc.ask(
+        ASK, {"institution": institution.hex(), "sealed": call.sealed}, PassedValue
+    )
+    plaintext = open_answer(call.reply, encryption_key, relay_response.sealed)
+    source = f"institution {institution.hex()}"
+    return result_of(decode_answer(plaintext, source), request_id, result_type, source)

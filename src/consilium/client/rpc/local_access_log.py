@@ -24,7 +24,7 @@ COMMITTED_WITHIN_MS: Final = 60 * 60 * 1000
 
 _REQUEST: Final = Tag("consilium/own-reading-request/1")
 _LINE: Final = Tag("consilium/own-reading/1")
-_LOOK: Final = Tag("consilium/own-readings-look/1")
+_LOG_REQUEST: Final = Tag("consilium/own-readings-look/1")
 
 RecordIds = Annotated[list[codec.Bytes16], msgspec.Meta(min_length=1, max_length=RECORDS_MAX)]
 
@@ -44,8 +44,15 @@ class LocalAccessRequest:
 
     def digest(self, chain_id: bytes, institution: bytes) -> Digest:
         """Return the digest that the reader signs. The node encrypts the records' keys to `ephemeral`."""
-        said = (self.patient, self.reader, self.purpose, list(self.records), self.read_ms, self.ephemeral)
-        return _REQUEST.digest(codec.encode((chain_id, institution, *said)))
+        signed_fields = (
+            self.patient,
+            self.reader,
+            self.purpose,
+            list(self.records),
+            self.read_ms,
+            self.ephemeral,
+        )
+        return _REQUEST.digest(codec.encode((chain_id, institution, *signed_fields)))
 
 
 class OwnReading(codec.Wire, frozen=True):
@@ -111,4 +118,4 @@ class ProvedReading(codec.Wire, frozen=True):
 
 def look_digest(*, chain_id: bytes, institution: bytes, patient: bytes, asked_ms: int) -> Digest:
     """Return the digest that a patient signs to fetch the log entries about them."""
-    return _LOOK.digest(codec.encode((chain_id, institution, patient, asked_ms)))
+    return _LOG_REQUEST.digest(codec.encode((chain_id, institution, patient, asked_ms)))

@@ -19,25 +19,27 @@ READS: Final = frozenset({"events", "state", "states", "status"})
 
 
 class _Gate:
-    """The calls of one kind that are held."""
+    """A barrier that holds back the calls of one kind, reads or submissions, until it is opened."""
 
     def __init__(self) -> None:
-        self.held = 0
-        self._opened = asyncio.Event()
+        self.held_count = 0
+        self._open_event = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
 
     def hold(self) -> asyncio.Event:
-        """Count a call, and return the event that releases it. The first call starts the time limit."""
-        self.held += 1
+        """Register a waiting call, and return the event that releases it. The first call starts the timer that opens
+        the gate.
+        """
+        self.held_count += 1
         if self._timer is None:
             self._timer = asyncio.get_running_loop().call_later(HELD_S_MAX, self.open)
-        return self._opened
+        return self._open_event
 
     def open(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        self._opened.set()
-        self.held, self._opened, self._timer = 0, asyncio.Event(), None
+        self._open_event.set()
+        self.held_count, self._open_event, self._timer = 0, asyncio.Event(), None
 
 
 class LockstepClient:
@@ -59,7 +61,7 @@ class LockstepClient:
 
     @contextlib.contextmanager
     def member(self) -> Iterator[None]:
-        """Count the calling task among those whose calls are awaited."""
+        """Register the calling task as a member. Held calls are released once every member is waiting."""
         self._members += 1
         try:
             yield
@@ -69,16 +71,16 @@ class LockstepClient:
 
     async def _call(self, gate: _Gate, name: str, *arguments: Any, **options: Any) -> Any:
         if self._members > 1:
-            opened = gate.hold()
+            open_event = gate.hold()
             if self._is_complete():
                 # The gate opens after this task has begun to wait, so that all held calls are made together.
                 asyncio.get_running_loop().call_soon(self._open_if_complete)
-            await opened.wait()
+            await open_event.wait()
         return await getattr(self._rpc, name)(*arguments, **options)
 
     def _is_complete(self) -> bool:
-        return self._reads.held + self._submissions.held >= self._members
+        return self._reads.held_count + self._submissions.held_count >= self._members
 
     def _open_if_complete(self) -> None:
         if self._is_complete():
-            (self._reads if self._reads.held else self._submissions).open()
+            (self._reads if self._reads.held_count else self._submissions).open()

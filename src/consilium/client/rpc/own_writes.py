@@ -22,8 +22,9 @@ POLL_INTERVAL_S: Final = 0.05
 COMMITTED_READS: Final = frozenset(
     {"block.get", "events.list", "transaction.commit", "transaction.get", "transaction.submit"}
 )
-"""Methods that need the block to be committed. All others need it to be certified, unless they are in NEVER_WAIT.
-Submitting counts as a read: a lagging node would reject a key that the last write added."""
+"""The methods that only need the client's last write to be committed. All others need it to be certified, unless they
+are in NEVER_WAIT. Submitting counts as a read, because a lagging node would reject a key that the last write added.
+"""
 NEVER_WAIT: Final = frozenset(
     {
         # These describe the node, or do not depend on the chain.
@@ -51,7 +52,9 @@ _T = TypeVar("_T")
 
 
 class OwnWrites:
-    """The minimum height of the clients that share this object, and the known height of each node."""
+    """Tracks the minimum block height that reads must include, and each node's known height. Several clients can share
+    it.
+    """
 
     def __init__(self) -> None:
         self.height = 0
@@ -59,7 +62,7 @@ class OwnWrites:
         self._transaction: bytes | None = None
         """A transaction of that block, if one is known. A node can wait for it, which is faster than polling."""
         self._tips: dict[str, int] = {}
-        """By URL, a height that the node is known to have committed."""
+        """The height that each node is known to have committed, by URL."""
 
     def require(self, height: int, transaction: bytes | None = None) -> None:
         """Raise the minimum height to that of a committed block."""
@@ -81,20 +84,20 @@ class OwnWrites:
         """
         match response:
             case list():
-                for item in response:
-                    self.observe(url, item, height)
+                for batch_response in response:
+                    self.observe(url, batch_response, height)
             case values.CommitResult():
-                self.observe(url, [settled.committed for settled in response.results], height)
+                self.observe(url, [outcome.committed for outcome in response.results], height)
             case values.CommittedValue():
                 self.require(response.height, bytes(response.id))
                 self._advance(url, response.height + response.certified)
             case values.StateValue() if response.height < height:
                 self._tips.pop(url, None)
-                raise _behind(url, response.height, height)
+                raise _behind_error(url, response.height, height)
             case values.StateValue() if response.height > 0:
                 self._advance(url, response.height + 1)
 
-    async def reach(self, session: Connections, url: str, method: str, height: int) -> None:
+    async def wait_for_height(self, session: Connections, url: str, method: str, height: int) -> None:
         """Wait until the node includes `height` in its response to `method`.
 
         Raises:
@@ -105,29 +108,39 @@ class OwnWrites:
             return
         attempts = Retry(first_s=POLL_INTERVAL_S, within_s=CATCH_UP_MS / 1_000).schedule()
         if self._transaction is not None and height == self.height:
-            certified = method not in COMMITTED_READS
-            params = {"id": self._transaction.hex(), "timeout_ms": CATCH_UP_MS, "certified": certified}
+            needs_certification = method not in COMMITTED_READS
+            params = {
+                "id": self._transaction.hex(),
+                "timeout_ms": CATCH_UP_MS,
+                "certified": needs_certification,
+            }
             # A node that started from a later snapshot does not know the transaction. Its status decides below.
             with contextlib.suppress(Refused):
                 self.observe(
-                    url, await _ask(session, url, "transaction.wait", params, values.CommittedValue), 0
+                    url, await _call_node(session, url, "transaction.wait", params, values.CommittedValue), 0
                 )
         while not self.has_reached(url, method, height):
-            tip = int((await _ask(session, url, "node.status", {}, dict[str, Any])).get("height", 0))
-            self._advance(url, tip)
+            tip_height = int(
+                (await _call_node(session, url, "node.status", {}, dict[str, Any])).get("height", 0)
+            )
+            self._advance(url, tip_height)
             if self.has_reached(url, method, height):
                 return
             if not await attempts.pause():
-                raise _behind(url, max(0, tip - 1), height)
+                raise _behind_error(url, max(0, tip_height - 1), height)
 
-    def _advance(self, url: str, tip: int) -> None:
-        self._tips[url] = max(tip, self._tips.get(url, 0))
-
-
-def _behind(url: str, certified: int, height: int) -> RemoteRefusal:
-    return RemoteRefusal(BEHIND, f"{url} has certified block {certified}, and this read needs block {height}")
+    def _advance(self, url: str, tip_height: int) -> None:
+        self._tips[url] = max(tip_height, self._tips.get(url, 0))
 
 
-async def _ask(session: Connections, url: str, method: str, params: dict[str, Any], kind: type[_T]) -> _T:
-    number, body = request(method, params)
-    return result_of(decode_answer(await post(session, url, body, None), url), number, kind, url)
+def _behind_error(url: str, certified_height: int, required_height: int) -> RemoteRefusal:
+    return RemoteRefusal(
+        BEHIND, f"{url} has certified block {certified_height}, and this read needs block {required_height}"
+    )
+
+
+async def _call_node(
+    session: Connections, url: str, method: str, params: dict[str, Any], result_type: type[_T]
+) -> _T:
+    request_id, body = request(method, params)
+    return result_of(decode_answer(await post(session, url, body, None), url), request_id, result_type, url)

@@ -1,4 +1,6 @@
-"""Signed requests to an institution's node: uploads, correction requests and notifications. Both sides share this."""
+"""The formats of signed requests to an institution's node: uploads, correction requests and notifications. The node and
+the client share them.
+"""
 
 from __future__ import annotations
 

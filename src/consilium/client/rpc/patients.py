@@ -124,8 +124,8 @@ def question_digest(
 
 async def tag_key(rpc: RpcClient) -> tuple[Deal, ...]:
     """Return the contributions that form the identifier OPRF key, as the node reports them."""
-    found = await rpc.ask("patients.key", {}, KeyValue)
-    return tuple(codec.decode(raw, Deal, DEAL_BYTES_MAX) for raw in found.deals)
+    response = await rpc.ask("patients.key", {}, KeyValue)
+    return tuple(codec.decode(raw, Deal, DEAL_BYTES_MAX) for raw in response.deals)
 
 
 async def install_key(rpc: RpcClient, deals: Sequence[Deal], *, replace: bool = False) -> None:
@@ -138,21 +138,21 @@ async def install_key(rpc: RpcClient, deals: Sequence[Deal], *, replace: bool = 
 
 
 async def part(
-    rpc: RpcClient, asker: Asker, institution: bytes, key: bytes, point: bytes, time_ms: int
+    rpc: RpcClient, requester: Asker, institution: bytes, key: bytes, point: bytes, time_ms: int
 ) -> Partial:
     """Request a member's partial OPRF evaluation of a blinded point. `key` is the OPRF key's digest."""
-    question = asker.question(institution, "patients.part", key + point, time_ms)
-    params = {"question": question, "key": key.hex(), "point": point.hex()}
-    found = await rpc.ask("patients.part", params, PartValue)
-    return Partial(found.index, bytes(found.point), bytes(found.proof))
+    signed_request = requester.question(institution, "patients.part", key + point, time_ms)
+    params = {"question": signed_request, "key": key.hex(), "point": point.hex()}
+    response = await rpc.ask("patients.part", params, PartValue)
+    return Partial(response.index, bytes(response.point), bytes(response.proof))
 
 
 async def look(
-    rpc: RpcClient, asker: Asker, institution: bytes, locator: bytes, time_ms: int
+    rpc: RpcClient, requester: Asker, institution: bytes, locator: bytes, time_ms: int
 ) -> bytes | None:
     """Look up a locator in an institution's directory. Return the encrypted patient id, or None."""
-    question = asker.question(institution, "patients.look", locator, time_ms)
-    params = {"question": question, "locator": locator.hex()}
+    signed_request = requester.question(institution, "patients.look", locator, time_ms)
+    params = {"question": signed_request, "locator": locator.hex()}
     return (await rpc.ask("patients.look", params, FoundValue)).sealed
 
 
@@ -167,30 +167,32 @@ async def forget(rpc: RpcClient, patient: bytes) -> int:
 
     Privileged.
     """
-    found = await rpc.ask("patients.forget", {"patient": patient.hex()}, CountValue, privileged=True)
-    return found.numbers
+    response = await rpc.ask("patients.forget", {"patient": patient.hex()}, CountValue, privileged=True)
+    return response.numbers
 
 
-async def seen(rpc: RpcClient, asker: Asker, institution: bytes, time_ms: int) -> SeenValue:
+async def seen(rpc: RpcClient, requester: Asker, institution: bytes, time_ms: int) -> SeenValue:
     """Return the searches that found the requesting patient at this institution."""
-    question = asker.question(institution, "patients.seen", b"", time_ms)
-    return await rpc.ask("patients.seen", {"question": question}, SeenValue)
+    signed_request = requester.question(institution, "patients.seen", b"", time_ms)
+    return await rpc.ask("patients.seen", {"question": signed_request}, SeenValue)
 
 
-async def withdraw(rpc: RpcClient, asker: Asker, institution: bytes, time_ms: int) -> int:
+async def withdraw(rpc: RpcClient, requester: Asker, institution: bytes, time_ms: int) -> int:
     """Remove the requesting patient from an institution's directory, and return the identifier count."""
-    question = asker.question(institution, "patients.withdraw", b"", time_ms)
-    return (await rpc.ask("patients.withdraw", {"question": question}, CountValue)).numbers
+    signed_request = requester.question(institution, "patients.withdraw", b"", time_ms)
+    return (await rpc.ask("patients.withdraw", {"question": signed_request}, CountValue)).numbers
 
 
-async def leave_card(rpc: RpcClient, place: bytes, card: str) -> None:
-    """Store a patient card on a node under `place`, the hash of its one-time key."""
-    await rpc.ask("patients.leave", {"place": place.hex(), "card": card}, dict[str, Any])
+async def leave_card(rpc: RpcClient, key_hash: bytes, card: str) -> None:
+    """Store a patient card on a node under the hash of its one-time key."""
+    await rpc.ask("patients.leave", {"place": key_hash.hex(), "card": card}, dict[str, Any])
 
 
 async def take_card(
-    rpc: RpcClient, asker: Asker, institution: bytes, place: bytes, time_ms: int
+    rpc: RpcClient, requester: Asker, institution: bytes, key_hash: bytes, time_ms: int
 ) -> str | None:
     """Retrieve and delete the patient card stored under a one-time key's hash."""
-    question = asker.question(institution, "patients.take", place, time_ms)
-    return (await rpc.ask("patients.take", {"question": question, "place": place.hex()}, CardValue)).card
+    signed_request = requester.question(institution, "patients.take", key_hash, time_ms)
+    return (
+        await rpc.ask("patients.take", {"question": signed_request, "place": key_hash.hex()}, CardValue)
+    ).card

@@ -1,4 +1,4 @@
-"""An RPC client for a portal listener, which tells only authorised callers about a patient."""
+"""An RPC client for a node's portal listener, which returns a patient's data only to authorised callers."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from consilium.ledger.crypto import Digest, SigningKey, Tag
 from consilium.ledger.errors import Refused
 
 GUARDED: Final = frozenset({"events.list", "receipt.get", "state.get"})
-"""The methods that take a token."""
+"""The RPC methods that require a signed token on a portal listener."""
 
 _TOKEN: Final = Tag("consilium/portal-token/1")
 _T = TypeVar("_T")
@@ -23,7 +23,9 @@ def token_digest(chain_id: bytes, key: bytes, time_ms: int) -> Digest:
 
 
 class PortalClient(RpcClient):
-    """A client that proves control of `key` once a node has asked for it. The ordinary listener takes no token."""
+    """A client that sends tokens signed with `key` once a node has demanded one. It sends none at first, because the
+    ordinary listener does not accept them.
+    """
 
     def __init__(
         self, urls: Sequence[str], chain_id: bytes, key: SigningKey, clock_ms: Callable[[], int]
@@ -36,15 +38,17 @@ class PortalClient(RpcClient):
 
     async def _call(self, method: str, params: dict[str, Any], kind: type[_T], **options: Any) -> _T:
         call = super()._call
-        return await self._authorised(method, lambda token: call(method, params | token, kind, **options))
+        return await self._call_authorised(
+            method, lambda token: call(method, params | token, kind, **options)
+        )
 
     async def _batch(self, method: str, params: Sequence[dict[str, Any]], kind: type[_T]) -> list[_T]:
         batch = super()._batch
-        return await self._authorised(
-            method, lambda token: batch(method, [one | token for one in params], kind)
+        return await self._call_authorised(
+            method, lambda token: batch(method, [call_params | token for call_params in params], kind)
         )
 
-    async def _authorised(self, method: str, call: Callable[[dict[str, Any]], Awaitable[_T]]) -> _T:
+    async def _call_authorised(self, method: str, call: Callable[[dict[str, Any]], Awaitable[_T]]) -> _T:
         if method not in GUARDED:
             return await call({})
         if not self._sends_token:
@@ -54,6 +58,6 @@ class PortalClient(RpcClient):
                 if refusal.code != "portal.unauthorised":
                     raise
                 self._sends_token = True
-        public, time_ms = self._key.public, self._clock_ms()
-        signature = self._key.sign(token_digest(self._chain_id, public, time_ms))
-        return await call({"token": f"{public.hex()}.{time_ms}.{signature.hex()}"})
+        public_key, time_ms = self._key.public, self._clock_ms()
+        signature = self._key.sign(token_digest(self._chain_id, public_key, time_ms))
+        return await call({"token": f"{public_key.hex()}.{time_ms}.{signature.hex()}"})

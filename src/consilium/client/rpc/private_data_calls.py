@@ -31,7 +31,7 @@ Letter = Annotated[bytes, msgspec.Meta(min_length=1, max_length=LETTER_BYTES_MAX
 _LETTER: Final = Tag("consilium/letter/1")
 _CHECK: Final = Tag("consilium/guest-check/1")
 _REQUEST: Final = Tag("consilium/letter-request/1")
-_KEPT: Final = b"consilium letter 1\n"
+_VAULT_PREFIX: Final = b"consilium letter 1\n"
 """The prefix of private data in a vault. Envelopes and consent conditions never start with it."""
 
 
@@ -71,23 +71,25 @@ class PrivateDataSigner:
     def request(
         self,
         method: str,
-        thing: bytes,
+        state_key: bytes,
         digest: bytes,
         time_ms: int,
         reply_to: bytes = b"",
-        answer: bytes | None = None,
+        passcode_answer: bytes | None = None,
     ) -> dict[str, Any]:
         """Build a signed private data request as JSON."""
-        key, payload = self.signing.public, reply_to + (answer or b"")
-        signed = request_digest(self.chain_id, method, thing, digest, self.identity, key, time_ms, payload)
+        key, payload = self.signing.public, reply_to + (passcode_answer or b"")
+        signed_digest = request_digest(
+            self.chain_id, method, state_key, digest, self.identity, key, time_ms, payload
+        )
         return {
-            "thing": thing.hex(),
+            "thing": state_key.hex(),
             "digest": digest.hex(),
             "key": key.hex(),
             "time_ms": time_ms,
-            "signature": self.signing.sign(signed).hex(),
+            "signature": self.signing.sign(signed_digest).hex(),
             "asker": None if self.identity is None else self.identity.hex(),
-            "answer": None if answer is None else answer.hex(),
+            "answer": None if passcode_answer is None else passcode_answer.hex(),
         }
 
 
@@ -106,21 +108,21 @@ def in_vault(sealed: bytes) -> tuple[bytes, bytes]:
 
     The vault key cannot be derived from the chain, so an attacker cannot anchor or erase it as a record.
     """
-    kept = _KEPT + sealed
-    return envelope_digest(kept), kept
+    stored_bytes = _VAULT_PREFIX + sealed
+    return envelope_digest(stored_bytes), stored_bytes
 
 
-def from_vault(kept: bytes) -> bytes:
+def from_vault(stored_bytes: bytes) -> bytes:
     """Strip the vault prefix from stored private data."""
-    return kept.removeprefix(_KEPT)
+    return stored_bytes.removeprefix(_VAULT_PREFIX)
 
 
 def request_digest(
     chain_id: bytes,
     method: str,
-    thing: bytes,
+    state_key: bytes,
     digest: bytes,
-    asker: bytes | None,
+    requester: bytes | None,
     key: bytes,
     time_ms: int,
     payload: bytes,
@@ -130,33 +132,39 @@ def request_digest(
     `payload` is the reply key followed by the passcode answer, if any. It is empty for requests that return no
     data.
     """
-    return _REQUEST.digest(codec.encode((chain_id, method, thing, digest, asker, key, time_ms, payload)))
+    return _REQUEST.digest(
+        codec.encode((chain_id, method, state_key, digest, requester, key, time_ms, payload))
+    )
 
 
-async def leave(rpc: RpcClient, who: PrivateDataSigner, thing: bytes, sealed: bytes, time_ms: int) -> None:
-    """Store private data on a node for the state object with key `thing`."""
-    request = who.request("letters.leave", thing, letter_digest(sealed), time_ms)
+async def leave(
+    rpc: RpcClient, signer: PrivateDataSigner, state_key: bytes, sealed: bytes, time_ms: int
+) -> None:
+    """Store private data on a node for the state object with the key `state_key`."""
+    request = signer.request("letters.leave", state_key, letter_digest(sealed), time_ms)
     await rpc.ask("letters.leave", {"request": request, "letter": sealed}, dict[str, Any])
 
 
 async def fetch(
     rpc: RpcClient,
-    who: PrivateDataSigner,
-    thing: bytes,
+    signer: PrivateDataSigner,
+    state_key: bytes,
     digest: bytes,
     time_ms: int,
-    answer: bytes | None = None,
+    passcode_answer: bytes | None = None,
 ) -> bytes:
     """Fetch private data from a node. The caller must verify it against the digest.
 
     Raises Refused `letters.wrong_answer`, `letters.locked`, or the node's errors.
     """
-    reply = boxes.new_box_key()
-    request = who.request("letters.fetch", thing, digest, time_ms, reply.public, answer)
-    found = await rpc.ask("letters.fetch", {"request": request, "reply_to": reply.public.hex()}, LetterValue)
-    if found.sealed is None:
-        if not found.tries_left:
+    reply_key = boxes.new_box_key()
+    request = signer.request("letters.fetch", state_key, digest, time_ms, reply_key.public, passcode_answer)
+    response = await rpc.ask(
+        "letters.fetch", {"request": request, "reply_to": reply_key.public.hex()}, LetterValue
+    )
+    if response.sealed is None:
+        if not response.tries_left:
             raise Refused("letters.locked", digest.hex())
-        tries = "one more try" if found.tries_left == 1 else f"{found.tries_left} more tries"
-        raise Refused("letters.wrong_answer", f"the node allows {tries}")
-    return boxes.open_sealed(reply, found.sealed)
+        tries_text = "one more try" if response.tries_left == 1 else f"{response.tries_left} more tries"
+        raise Refused("letters.wrong_answer", f"the node allows {tries_text}")
+    return boxes.open_sealed(reply_key, response.sealed)

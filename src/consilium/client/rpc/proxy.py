@@ -30,14 +30,14 @@ class ProxyClient(RpcClient):
     """A client for the methods that an institution accepts as relayed calls (docs/reference/rpc.md,
     `institutions.ask`).
 
-    It borrows the connections of `own`, so it needs no `async with`, and it has no token. If the relaying node
+    It borrows the connections of `relay`, so it needs no `async with`, and it has no token. If the relaying node
     cannot reach the institution, calls raise Refused `rpc.unreachable`, as with a direct client.
     """
 
-    def __init__(self, own: RpcClient, institution: bytes, encryption_key: bytes) -> None:
+    def __init__(self, relay: RpcClient, institution: bytes, encryption_key: bytes) -> None:
         super().__init__("proxy.invalid")
         self.urls = (f"institution {institution.hex()}",)  # for messages only: `_open` never connects
-        self._proxy = own
+        self._proxy = relay
         self.institution = institution
         self._encryption_key = encryption_key
         self._key_read_s = monotonic_s()
@@ -93,7 +93,9 @@ class ProxyClient(RpcClient):
             raise Refused("rpc.unreachable", f"{self.urls[0]} does not answer through this node") from None
 
     async def _current_key(self) -> bytes:
-        """Return the institution's encryption key. The institution may replace it, so this reads it again at times."""
+        """Return the institution's encryption key. It is cached for KEY_CACHED_S seconds, because the institution may
+        replace it.
+        """
         if monotonic_s() - self._key_read_s > KEY_CACHED_S:
             raw, _ = await self._proxy.state(IDENTITIES.key(self.institution))
             if raw is not None:
@@ -122,8 +124,8 @@ async def open_record(
     if not isinstance(custodian, ProxyClient):
         async with streaming.released_record(
             custodian.urls[0], transaction, 0, record, signature, start, end, custodian.tls
-        ) as released:
-            yield released
+        ) as release:
+            yield release
         return
     params = {
         "transaction": transaction.hex(),
@@ -141,14 +143,14 @@ async def open_record(
             raise Refused("rpc.remote_error", f"{custodian.urls[0]} sent a piece of the wrong length")
         return piece
 
-    first = await piece_at(start)
+    first_piece = await piece_at(start)
 
     async def pieces() -> AsyncIterator[bytes]:
-        yield first.data
-        offset = start + len(first.data)
-        while offset < (first.size if end is None else min(end, first.size)):
-            data = (await piece_at(offset)).data
-            yield data
-            offset += len(data)
+        yield first_piece.data
+        offset = start + len(first_piece.data)
+        while offset < (first_piece.size if end is None else min(end, first_piece.size)):
+            piece_bytes = (await piece_at(offset)).data
+            yield piece_bytes
+            offset += len(piece_bytes)
 
-    yield ReleasedRecord(first.sealed_partials, first.size, pieces())
+    yield ReleasedRecord(first_piece.sealed_partials, first_piece.size, pieces())

@@ -43,17 +43,17 @@ async def list_reads(rpc: RpcClient, since_ms: int, after: int) -> ReadsPage:
     return await rpc.ask("readings.list", {"since_ms": since_ms, "after": after}, ReadsPage, privileged=True)
 
 
-async def open_readings(rpc: RpcClient, asked: LocalAccessRequest) -> bytes:
+async def open_readings(rpc: RpcClient, request: LocalAccessRequest) -> bytes:
     """Ask the node to log the read and return the records' encrypted data keys. Privileged."""
     params = {
-        "patient": asked.patient.hex(),
-        "reader": asked.reader.hex(),
-        "reader_key": asked.reader_key.hex(),
-        "purpose": asked.purpose,
-        "records": [one.hex() for one in asked.records],
-        "read_ms": asked.read_ms,
-        "ephemeral": asked.ephemeral.hex(),
-        "signature": asked.signature.hex(),
+        "patient": request.patient.hex(),
+        "reader": request.reader.hex(),
+        "reader_key": request.reader_key.hex(),
+        "purpose": request.purpose,
+        "records": [record.hex() for record in request.records],
+        "read_ms": request.read_ms,
+        "ephemeral": request.ephemeral.hex(),
+        "signature": request.signature.hex(),
     }
     return (await rpc.ask("readings.open", params, SealedKeysValue, privileged=True)).keys
 
@@ -72,6 +72,6 @@ async def lines_about(
         "signature": signature.hex(),
         "after": after,
     }
-    found = await rpc.ask("readings.lines", params, LinesValue)
-    lines = [codec.decode(raw, ProvedReading, PROVED_BYTES_MAX) for raw in found.lines]
-    return bytes(found.institution), lines
+    response = await rpc.ask("readings.lines", params, LinesValue)
+    lines = [codec.decode(raw, ProvedReading, PROVED_BYTES_MAX) for raw in response.lines]
+    return bytes(response.institution), lines

@@ -109,58 +109,58 @@ class AccountingRow:
     line: bytes | None
 
 
-def submission_of(answer: values.SubmissionValue | values.SettledValue) -> Submission:
+def submission_of(json_value: values.SubmissionValue | values.SettledValue) -> Submission:
     """Convert a submission result from its JSON form."""
-    identifier = None if answer.id is None else bytes(answer.id)
-    if answer.accepted:
-        return Submission(identifier, None, "")
-    if answer.error is None:
+    transaction_id = None if json_value.id is None else bytes(json_value.id)
+    if json_value.accepted:
+        return Submission(transaction_id, None, "")
+    if json_value.error is None:
         return Submission(
-            identifier, "rpc.remote_error", "the node rejected the transaction without giving a reason"
+            transaction_id, "rpc.remote_error", "the node rejected the transaction without giving a reason"
         )
-    error = answer.error
-    return Submission(identifier, error.code, error.detail, error.retry_after_ms)
+    error = json_value.error
+    return Submission(transaction_id, error.code, error.detail, error.retry_after_ms)
 
 
-def committed_of(found: values.CommittedValue) -> Committed:
+def committed_of(json_value: values.CommittedValue) -> Committed:
     """Convert a committed transaction from its JSON form."""
-    leaf = ReceiptLeaf(bytes(found.id), found.code, found.failed, list(found.results))
+    leaf = ReceiptLeaf(bytes(json_value.id), json_value.code, json_value.failed, list(json_value.results))
     return Committed(
-        bytes(found.id),
-        found.height,
-        found.index,
-        found.time_ms,
+        bytes(json_value.id),
+        json_value.height,
+        json_value.index,
+        json_value.time_ms,
         leaf,
-        found.certified,
-        printable(found.detail),
+        json_value.certified,
+        printable(json_value.detail),
     )
 
 
-def committed_value(found: Committed) -> values.CommittedValue:
+def committed_value(committed: Committed) -> values.CommittedValue:
     """Convert a committed transaction to its JSON form."""
-    leaf = found.leaf
+    leaf = committed.leaf
     return values.CommittedValue(
-        values.Hex32(found.id),
-        found.height,
-        found.index,
-        found.time_ms,
-        found.certified,
+        values.Hex32(committed.id),
+        committed.height,
+        committed.index,
+        committed.time_ms,
+        committed.certified,
         leaf.code,
         leaf.failed,
         list(leaf.results),
-        found.detail,
+        committed.detail,
     )
 
 
-def released_of(found: values.ReleaseValue) -> Released:
+def released_of(json_value: values.ReleaseValue) -> Released:
     """Convert a custodian's release from its JSON form. Unknown error codes become `rpc.remote_error`."""
     withheld = tuple(
         Withheld(
-            one.verdict,
-            None if one.record is None else bytes(one.record),
-            one.code if one.code in CATALOGUE else "rpc.remote_error",
-            printable(one.detail),
+            withheld_record.verdict,
+            None if withheld_record.record is None else bytes(withheld_record.record),
+            withheld_record.code if withheld_record.code in CATALOGUE else "rpc.remote_error",
+            printable(withheld_record.detail),
         )
-        for one in found.withheld
+        for withheld_record in json_value.withheld
     )
-    return Released(found.sealed_partials, tuple(found.envelopes), withheld, found.next)
+    return Released(json_value.sealed_partials, tuple(json_value.envelopes), withheld, json_value.next)

@@ -82,26 +82,26 @@ class SignalingParticipant:
     """A participant in a signaling channel: the channel's state key and the participant's signing key."""
 
     chain_id: bytes
-    thing: bytes
+    state_key: bytes
     signing: SigningKey
 
     def call(self, method: str, time_ms: int, payload: bytes = b"") -> dict[str, Any]:
         """Build the signed authentication of a signaling call as JSON."""
         key = self.signing.public
-        signed = call_digest(self.chain_id, method, self.thing, key, time_ms, payload)
+        digest = call_digest(self.chain_id, method, self.state_key, key, time_ms, payload)
         return {
-            "thing": self.thing.hex(),
+            "thing": self.state_key.hex(),
             "key": key.hex(),
             "time_ms": time_ms,
-            "signature": self.signing.sign(signed).hex(),
+            "signature": self.signing.sign(digest).hex(),
         }
 
 
 def call_digest(
-    chain_id: bytes, method: str, thing: bytes, key: bytes, time_ms: int, payload: bytes
+    chain_id: bytes, method: str, state_key: bytes, key: bytes, time_ms: int, payload: bytes
 ) -> Digest:
     """Return the digest that a signaling call signs.
 
     `payload` is the message, the poll's start time (TIME_BYTES), or empty.
     """
-    return _CALL.digest(codec.encode((chain_id, method, thing, key, time_ms, payload)))
+    return _CALL.digest(codec.encode((chain_id, method, state_key, key, time_ms, payload)))

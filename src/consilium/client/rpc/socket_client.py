@@ -19,18 +19,18 @@ _T = TypeVar("_T")
 class SocketClient(RpcClient):
     """An `RpcClient` that sends calls over one WebSocket and falls back to HTTP."""
 
-    _line: RpcSocket | None = None
+    _websocket: RpcSocket | None = None
 
     async def __aenter__(self) -> SocketClient:
         await super().__aenter__()
         with suppress(ConnectionLost):
-            self._line = await self.socket().__aenter__()
+            self._websocket = await self.socket().__aenter__()
         return self
 
     async def __aexit__(self, *error: object) -> None:
-        line, self._line = self._line, None
-        if line is not None:
-            await line.__aexit__()
+        websocket, self._websocket = self._websocket, None
+        if websocket is not None:
+            await websocket.__aexit__()
         await super().__aexit__(*error)
 
     async def _call(
@@ -42,20 +42,20 @@ class SocketClient(RpcClient):
         timeout_s: float | None = None,
         privileged: bool = False,
     ) -> _T:
-        url, height = self.urls[0], self._own.height
-        if self._line is not None and self._own.has_reached(url, method, height):
+        url, height = self.urls[0], self._own_writes.height
+        if self._websocket is not None and self._own_writes.has_reached(url, method, height):
             limit_s = self._timeout_s if timeout_s is None else timeout_s
             with suppress(ConnectionLost):
-                answer = await self._line.call(method, params, kind, limit_s)
-                self._own.observe(url, answer, height)
-                return answer
+                response = await self._websocket.call(method, params, kind, limit_s)
+                self._own_writes.observe(url, response, height)
+                return response
         return await super()._call(method, params, kind, timeout_s=timeout_s, privileged=privileged)
 
     async def _batch(self, method: str, params: Sequence[dict[str, Any]], kind: type[_T]) -> list[_T]:
-        url, height = self.urls[0], self._own.height
-        if self._line is not None and params and self._own.has_reached(url, method, height):
+        url, height = self.urls[0], self._own_writes.height
+        if self._websocket is not None and params and self._own_writes.has_reached(url, method, height):
             with suppress(ConnectionLost):
-                answers = await self._line.batch(method, params, kind, self._timeout_s)
-                self._own.observe(url, answers, height)
-                return answers
+                responses = await self._websocket.batch(method, params, kind, self._timeout_s)
+                self._own_writes.observe(url, responses, height)
+                return responses
         return await super()._batch(method, params, kind)

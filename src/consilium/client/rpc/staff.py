@@ -31,21 +31,21 @@ class NamesValue(msgspec.Struct, frozen=True):
 
 
 async def staff_names(
-    rpc: RpcClient, institution: bytes, encryption_key: bytes, asked: StaffNamesRequest
+    rpc: RpcClient, institution: bytes, encryption_key: bytes, request: StaffNamesRequest
 ) -> SignedNames:
     """Request staff names from an institution through any node. The caller must verify the response's signature."""
     params = {
-        "asker": asked.asker.hex(),
-        "key": asked.key.hex(),
-        "patients": [one.hex() for one in asked.patients],
-        "practitioners": [one.hex() for one in asked.practitioners],
-        "asked_ms": asked.asked_ms,
-        "signature": asked.signature.hex(),
+        "asker": request.asker.hex(),
+        "key": request.key.hex(),
+        "patients": [patient.hex() for patient in request.patients],
+        "practitioners": [practitioner.hex() for practitioner in request.practitioners],
+        "asked_ms": request.asked_ms,
+        "signature": request.signature.hex(),
     }
-    found = await ask_institution(rpc, institution, encryption_key, "staff.names", params, NamesValue)
+    response = await ask_institution(rpc, institution, encryption_key, "staff.names", params, NamesValue)
     return SignedNames(
-        bytes(found.institution),
-        tuple(StaffName(bytes(one.practitioner), one.name) for one in found.names),
-        bytes(found.key),
-        bytes(found.signature),
+        bytes(response.institution),
+        tuple(StaffName(bytes(staff_name.practitioner), staff_name.name) for staff_name in response.names),
+        bytes(response.key),
+        bytes(response.signature),
     )

@@ -17,8 +17,8 @@ PRACTITIONERS_MAX: Final = 64
 PATIENTS_MAX: Final = 8
 """The maximum number of patients on whose behalf one request is made."""
 
-_ASKED: Final = Tag("consilium/staff-names-question/1")
-_SAID: Final = Tag("consilium/staff-names/1")
+_REQUEST: Final = Tag("consilium/staff-names-question/1")
+_RESPONSE: Final = Tag("consilium/staff-names/1")
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,8 +37,8 @@ class StaffNamesRequest:
 
     def digest(self, chain_id: bytes, institution: bytes) -> Digest:
         """Return the digest that the requester signs."""
-        said = (self.asker, list(self.patients), list(self.practitioners), self.asked_ms)
-        return _ASKED.digest(codec.encode((chain_id, institution, *said)))
+        signed_fields = (self.asker, list(self.patients), list(self.practitioners), self.asked_ms)
+        return _REQUEST.digest(codec.encode((chain_id, institution, *signed_fields)))
 
 
 class StaffName(NamedTuple):
@@ -61,6 +61,8 @@ class SignedNames:
     signature: bytes
 
 
-def names_digest(question: Digest, names: Sequence[StaffName]) -> Digest:
+def names_digest(request_digest: Digest, names: Sequence[StaffName]) -> Digest:
     """Return the digest that the institution signs, which binds the names to the request."""
-    return _SAID.digest(codec.encode((question, [[one.practitioner, one.name] for one in names])))
+    return _RESPONSE.digest(
+        codec.encode((request_digest, [[staff_name.practitioner, staff_name.name] for staff_name in names]))
+    )

@@ -28,7 +28,7 @@ else:
 
 PIECE_TIMEOUT_S: Final = 120.0
 PIECE_BYTES: Final = 64 * 1024
-NOTHING: Final[Mapping[str, str]] = {}
+NO_HEADERS: Final[Mapping[str, str]] = {}
 LARGE_PIECE_BYTES: Final = 1024 * 1024
 REFUSAL_BYTES_MAX: Final = 64 * 1024
 _T = TypeVar("_T")
@@ -41,7 +41,7 @@ def _download_timeout() -> aiohttp.ClientTimeout:
 
 
 @contextmanager
-def _lines_told(address: str) -> Iterator[None]:
+def _translate_connection_errors(address: str) -> Iterator[None]:
     """Convert connection errors and timeouts to Refused `rpc.unreachable` and `rpc.timeout`."""
     try:
         yield
@@ -52,12 +52,12 @@ def _lines_told(address: str) -> Iterator[None]:
         raise Refused("rpc.unreachable", f"{address}: {reason}") from None
 
 
-async def _require(response: aiohttp.ClientResponse, status: int, address: str) -> None:
+async def _require_status(response: aiohttp.ClientResponse, status: int, address: str) -> None:
     """Check a response's HTTP status. Raises the node's Refused, or `rpc.remote_error`."""
     if response.status == 401:
         raise Refused("rpc.unauthorised", address)
     if response.status != status:
-        raise _refusal(await response.content.read(REFUSAL_BYTES_MAX), address, response.status)
+        raise _parse_error(await response.content.read(REFUSAL_BYTES_MAX), address, response.status)
 
 
 async def download(
@@ -71,11 +71,11 @@ async def download(
     """
     address = stream_url(url, path)
     async with open_session(tls, streams=True) as session:
-        with _lines_told(address):
+        with _translate_connection_errors(address):
             async with session.request(
                 method, address, headers=bearer(token), allow_redirects=False, timeout=_download_timeout()
             ) as response:
-                await _require(response, 200, address)
+                await _require_status(response, 200, address)
                 while True:
                     async with asyncio.timeout(PIECE_TIMEOUT_S):
                         piece = await response.content.read(PIECE_BYTES)
@@ -90,7 +90,7 @@ async def upload(
     token: str | None,
     pieces: AsyncIterable[bytes],
     tls: ssl.SSLContext | None = None,
-    headers: Mapping[str, str] = NOTHING,
+    headers: Mapping[str, str] = NO_HEADERS,
 ) -> None:
     """Upload pieces to `path`, and return once the node confirms that they are durable.
 
@@ -100,21 +100,21 @@ async def upload(
     address = stream_url(url, path)
     loop = asyncio.get_running_loop()
 
-    async def taken() -> AsyncIterator[bytes]:
+    async def timed_pieces() -> AsyncIterator[bytes]:
         async for piece in pieces:
             yield piece
-            if not patience.expired():
-                patience.reschedule(loop.time() + PIECE_TIMEOUT_S)
+            if not idle_timeout.expired():
+                idle_timeout.reschedule(loop.time() + PIECE_TIMEOUT_S)
 
     async with open_session(tls, streams=True) as session:
-        with _lines_told(address):
+        with _translate_connection_errors(address):
             async with (
-                asyncio.timeout(PIECE_TIMEOUT_S) as patience,
+                asyncio.timeout(PIECE_TIMEOUT_S) as idle_timeout,
                 session.put(
-                    address, data=taken(), headers={**headers, **bearer(token)}, allow_redirects=False
+                    address, data=timed_pieces(), headers={**headers, **bearer(token)}, allow_redirects=False
                 ) as response,
             ):
-                await _require(response, 201, address)
+                await _require_status(response, 201, address)
 
 
 async def put_envelope(
@@ -144,14 +144,14 @@ class Room(msgspec.Struct, frozen=True):
 
 async def vault_room(url: str, token: str | None, tls: ssl.SSLContext | None = None) -> Room:
     """Return the size limit and free space of a node's vault. Raises like `download`."""
-    return await _json(url, "/vault", token, Room, tls)
+    return await _download_json(url, "/vault", token, Room, tls)
 
 
 async def received_of(
     url: str, digest: bytes, token: str | None, tls: ssl.SSLContext | None = None
 ) -> Received:
     """Return how much of an envelope a node's vault has received. Raises like `download`."""
-    return await _json(url, f"/vault/{digest.hex()}/received", token, Received, tls)
+    return await _download_json(url, f"/vault/{digest.hex()}/received", token, Received, tls)
 
 
 async def put_rest(
@@ -168,7 +168,9 @@ async def put_rest(
     await upload(url, f"/vault/{digest.hex()}", token, pieces, tls=tls, headers=headers)
 
 
-async def _json(url: str, path: str, token: str | None, kind: type[_T], tls: ssl.SSLContext | None) -> _T:
+async def _download_json(
+    url: str, path: str, token: str | None, kind: type[_T], tls: ssl.SSLContext | None
+) -> _T:
     raw = bytearray()
     async for piece in download(url, path, token, tls):
         raw += piece
@@ -219,11 +221,11 @@ async def released_record(
     address = stream_url(url, path)
     headers = {SIGNATURE_HEADER: signature.hex(), "Range": f"bytes={start}-{'' if end is None else end - 1}"}
     async with open_session(tls) as session:
-        with _lines_told(address):
+        with _translate_connection_errors(address):
             async with session.get(
                 address, headers=headers, allow_redirects=False, timeout=_download_timeout()
             ) as response:
-                await _require(response, 206, address)
+                await _require_status(response, 206, address)
                 yield _released(response, address)
 
 
@@ -254,15 +256,15 @@ async def _pieces(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
             return
 
 
-def _refusal(raw: bytes, address: str, status: int) -> Refused:
+def _parse_error(raw: bytes, address: str, status: int) -> Refused:
     """Parse the error in an HTTP response body. Unknown codes become `rpc.remote_error`."""
     try:
-        said = msgspec.json.decode(raw, type=_Refusals).error
+        error_body = msgspec.json.decode(raw, type=_Refusals).error
     except (msgspec.DecodeError, UnicodeDecodeError):
         return Refused("rpc.remote_error", f"{address}: HTTP {status}")
-    if said.code not in CATALOGUE:
-        return Refused("rpc.remote_error", f"{address}: {printable(said.detail)}")
-    return Refused(said.code, printable(said.detail))
+    if error_body.code not in CATALOGUE:
+        return Refused("rpc.remote_error", f"{address}: {printable(error_body.detail)}")
+    return Refused(error_body.code, printable(error_body.detail))
 
 
 class _Said(msgspec.Struct, frozen=True):

@@ -72,26 +72,26 @@ async def follow(
     Raises Refused `rpc.unreachable` after `give_up_s` without a node.
     """
     stream = _Stream(session, after, kinds, subject)
-    heard = monotonic()
+    last_contact_s = monotonic()
     failures = 0
     for attempt, url in enumerate(itertools.cycle(urls)):
-        patience_s = ANSWER_TIMEOUT_S
+        timeout_s = ANSWER_TIMEOUT_S
         if len(urls) > 1:
-            patience_s = min(patience_s, SILENCE_S * (1 + attempt // len(urls)))
-        subscribed = stream.subscribed
+            timeout_s = min(timeout_s, SILENCE_S * (1 + attempt // len(urls)))
+        earlier_subscriptions = stream.subscribed
         try:
-            async with aclosing(stream.at(url, patience_s)) as found:
-                async for event in found:
+            async with aclosing(stream.at(url, timeout_s)) as events:
+                async for event in events:
                     yield event
-        except ConnectionLost as lost:
-            reason = f"{lost.url}: {lost.reason}"
+        except ConnectionLost as error:
+            reason = f"{error.url}: {error.reason}"
         except Refused as refusal:
             if refusal.code not in TRANSIENT:
                 raise
             reason = str(refusal)
-        if stream.subscribed > subscribed:
-            heard, failures = monotonic(), 0
-        if monotonic() - heard >= give_up_s:
+        if stream.subscribed > earlier_subscriptions:
+            last_contact_s, failures = monotonic(), 0
+        if monotonic() - last_contact_s >= give_up_s:
             raise Refused(
                 "rpc.unreachable", f"no node was reachable for {give_up_s:g} s; the last error was {reason}"
             )
@@ -120,46 +120,46 @@ class _Stream:
         if subject is not None:
             self._params["subject"] = subject.hex()
 
-    async def at(self, url: str, patience_s: float) -> AsyncGenerator[EventAt, None]:
+    async def at(self, url: str, timeout_s: float) -> AsyncGenerator[EventAt, None]:
         """Yield events from one connection.
 
         Raises ConnectionLost if it ends or subscribing times out, or the node's Refused.
         """
-        socket = await open_socket(self._session, url, None, patience_s)
+        socket = await open_socket(self._session, url, None, timeout_s)
         try:
-            name = await self._subscribe(socket, url, patience_s)
+            subscription_id = await self._subscribe(socket, url, timeout_s)
             while True:
-                answer = await _receive(socket, url, None)
-                if answer.method == "events.dropped":
-                    notice = _params(answer, DroppedNotice, url)
-                    raise _refusal(notice)
-                if answer.method != "events.event":
+                message = await _receive(socket, url, None)
+                if message.method == "events.dropped":
+                    dropped_notice = _decode_params(message, DroppedNotice, url)
+                    raise _refusal(dropped_notice)
+                if message.method != "events.event":
                     continue
-                found = _params(answer, EventNotice, url)
-                cursor = Cursor.parse(found.cursor)
-                if found.subscription == name and cursor > self._last:
+                event_notice = _decode_params(message, EventNotice, url)
+                cursor = Cursor.parse(event_notice.cursor)
+                if event_notice.subscription == subscription_id and cursor > self._last:
                     self._last = cursor
                     self._after = cursor
-                    yield EventAt(cursor, event_of(found.event))
+                    yield EventAt(cursor, event_of(event_notice.event))
         finally:
             await _close(socket)
 
-    async def _subscribe(self, socket: Socket, url: str, patience_s: float) -> str:
+    async def _subscribe(self, socket: Socket, url: str, timeout_s: float) -> str:
         params = dict(self._params)
         if self._after is not None:
             params["after"] = str(self._after)
-        number, body = request("events.subscribe", params)
+        request_id, body = request("events.subscribe", params)
         try:
             await socket.send_frame(body, aiohttp.WSMsgType.TEXT)
         except ConnectionError as error:
             raise ConnectionLost(url, printable(str(error)), sent=True) from None
-        answer = await _receive(socket, url, patience_s)
-        result = result_of(answer, number, SubscribeResult, url)
+        response = await _receive(socket, url, timeout_s)
+        subscribe_result = result_of(response, request_id, SubscribeResult, url)
         if self._after == NOW:
             # Fix the start position, so that a reconnect does not skip events committed in between.
-            self._after = self._last = Cursor.parse(result.after)
+            self._after = self._last = Cursor.parse(subscribe_result.after)
         self.subscribed += 1
-        return result.subscription
+        return subscribe_result.subscription
 
 
 async def _receive(socket: Socket, url: str, timeout_s: float | None) -> Answer:
@@ -184,9 +184,9 @@ async def _close(socket: Socket) -> None:
         return
 
 
-def _params(answer: Answer, kind: Any, url: str) -> Any:
+def _decode_params(message: Answer, params_type: Any, url: str) -> Any:
     try:
-        return decode_json(answer.params, kind)
+        return decode_json(message.params, params_type)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise Refused("rpc.remote_error", f"{url}: {printable(str(error))}") from None
 

@@ -47,7 +47,7 @@ KEEPALIVE: Final = {"TCP_KEEPIDLE": 5, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 2}
 
 A node that is only slow still answers probes.
 """
-TAKEN_WITHIN: Final = {"TCP_USER_TIMEOUT": 10_000}
+ACK_TIMEOUT: Final = {"TCP_USER_TIMEOUT": 10_000}
 """The time in milliseconds for the peer to acknowledge sent data.
 
 Streams omit it, because they may wait for a slow disk.
@@ -104,13 +104,13 @@ class Answer(msgspec.Struct, frozen=True):
 
 _Answers: Any = list[Answer] | Answer
 
-_numbers = itertools.count(1)
+_request_ids = itertools.count(1)
 
 
 def request(method: str, params: dict[str, Any]) -> tuple[int, bytes]:
     """Encode a JSON-RPC request and return its id and bytes."""
-    number = next(_numbers)
-    return number, encode_json({"jsonrpc": "2.0", "id": number, "method": method, "params": params})
+    request_id = next(_request_ids)
+    return request_id, encode_json({"jsonrpc": "2.0", "id": request_id, "method": method, "params": params})
 
 
 def decode_answer(raw: bytes, url: str) -> Answer:
@@ -127,55 +127,62 @@ def decode_answers(raw: bytes, url: str) -> list[Answer]:
     Raises like `decode_answer`.
     """
     try:
-        found = decode_json(raw, _Answers)
+        decoded_message = decode_json(raw, _Answers)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         raise Refused("rpc.remote_error", f"{url}: the response is not valid JSON-RPC") from None
-    return found if isinstance(found, list) else [found]
+    return decoded_message if isinstance(decoded_message, list) else [decoded_message]
 
 
-def results_of(answers: Sequence[Answer], numbers: Sequence[int], kind: type[_T], url: str) -> list[_T]:
-    """Return a batch's results in the order of the request ids `numbers`. Raises the first error like `result_of`."""
-    refused = next((one.error for one in answers if one.error is not None), None)
-    if refused is not None:
-        raise refusal_of(refused)
-    known = {one.id: one for one in answers}
-    return [result_of(known.get(number, Answer()), number, kind, url) for number in numbers]
+def results_of(
+    responses: Sequence[Answer], request_ids: Sequence[int], result_type: type[_T], url: str
+) -> list[_T]:
+    """Return a batch's results in the order of the request ids `request_ids`. Raises the first error like `result_of`."""
+    first_error = next((response.error for response in responses if response.error is not None), None)
+    if first_error is not None:
+        raise refusal_of(first_error)
+    responses_by_id = {response.id: response for response in responses}
+    return [
+        result_of(responses_by_id.get(request_id, Answer()), request_id, result_type, url)
+        for request_id in request_ids
+    ]
 
 
-def result_of(answer: Answer, number: int, kind: type[_T], url: str) -> _T:
+def result_of(response: Answer, request_id: int, result_type: type[_T], url: str) -> _T:
     """Decode a call's result. Raises Refused with the node's code, or `rpc.remote_error`."""
-    if answer.error is not None:
-        raise refusal_of(answer.error)
-    if answer.id != number or not bytes(answer.result):
+    if response.error is not None:
+        raise refusal_of(response.error)
+    if response.id != request_id or not bytes(response.result):
         raise Refused("rpc.remote_error", f"{url}: the response does not match any request that was sent")
     try:
-        return decode_json(answer.result, kind)
+        return decode_json(response.result, result_type)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise Refused("rpc.remote_error", f"{url}: {printable(str(error))}") from None
 
 
 def refusal_of(error: _Error) -> RemoteRefusal:
     """Convert a JSON-RPC error object to an exception. Unknown codes become `rpc.remote_error`."""
-    data = error.data
-    if data is None or data.code not in CATALOGUE:
-        code = f"{data.code}: " if data is not None else ""
-        return RemoteRefusal("rpc.remote_error", printable(f"{code}{error.message} ({error.code})"))
-    return RemoteRefusal(data.code, printable(data.detail), data.retry_after_ms)
+    error_data = error.data
+    if error_data is None or error_data.code not in CATALOGUE:
+        code_prefix = f"{error_data.code}: " if error_data is not None else ""
+        return RemoteRefusal("rpc.remote_error", printable(f"{code_prefix}{error.message} ({error.code})"))
+    return RemoteRefusal(error_data.code, printable(error_data.detail), error_data.retry_after_ms)
 
 
 def printable(text: str) -> str:
     """Truncate untrusted text and replace its control characters, so that it is safe to print on a terminal."""
-    return "".join(c if c.isprintable() else "\N{REPLACEMENT CHARACTER}" for c in text[:2_000])
+    return "".join(
+        character if character.isprintable() else "\N{REPLACEMENT CHARACTER}" for character in text[:2_000]
+    )
 
 
 def rpc_url(address: str) -> str:
     """Normalise `host:port` or a URL without a path to `http(s)://host:port/rpc`. Raises Refused `rpc.unreachable`."""
     try:
         parts = urlsplit(address if "://" in address else f"http://{address}")
-        valid = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
+        is_valid = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
     except ValueError:
-        valid = False
-    if not valid or parts.query or parts.fragment or parts.username is not None:
+        is_valid = False
+    if not is_valid or parts.query or parts.fragment or parts.username is not None:
         raise Refused(
             "rpc.unreachable", f"{printable(address)} is not a valid node address; use http://host:port"
         )
@@ -184,18 +191,18 @@ def rpc_url(address: str) -> str:
 
 
 def open_session(
-    tls: ssl.SSLContext | None, *, keeps: bool = True, streams: bool = False
+    tls: ssl.SSLContext | None, *, keep_alive: bool = True, streams: bool = False
 ) -> aiohttp.ClientSession:
     """Create an aiohttp session without cookies, compression or environment proxies.
 
-    Set `streams` for large transfers. If `keeps` is false, each connection closes after its call.
+    Set `streams` for large transfers. If `keep_alive` is false, each connection closes after its call.
     """
     return aiohttp.ClientSession(
         connector=aiohttp.TCPConnector(
             limit=CONNECTIONS_MAX,
             ssl=tls if tls is not None else True,
-            force_close=not keeps,
-            socket_factory=partial(_socket, KEEPALIVE if streams else KEEPALIVE | TAKEN_WITHIN),
+            force_close=not keep_alive,
+            socket_factory=partial(_socket, KEEPALIVE if streams else KEEPALIVE | ACK_TIMEOUT),
         ),
         cookie_jar=aiohttp.DummyCookieJar(),
         auto_decompress=False,
@@ -209,12 +216,12 @@ def _socket(options: Mapping[str, int], address: AddrInfoType) -> sockets.socket
     entry.
     """
     family, kind, protocol, *_ = address
-    made = sockets.socket(family, kind, protocol)
-    made.setsockopt(sockets.SOL_SOCKET, sockets.SO_KEEPALIVE, 1)
+    tcp_socket = sockets.socket(family, kind, protocol)
+    tcp_socket.setsockopt(sockets.SOL_SOCKET, sockets.SO_KEEPALIVE, 1)
     for name, value in options.items():
         if hasattr(sockets, name):  # the available options vary by operating system
-            made.setsockopt(sockets.IPPROTO_TCP, getattr(sockets, name), value)
-    return made
+            tcp_socket.setsockopt(sockets.IPPROTO_TCP, getattr(sockets, name), value)
+    return tcp_socket
 
 
 def bearer(token: str | None) -> dict[str, str]:
@@ -227,21 +234,21 @@ async def post(
     url: str,
     body: bytes,
     token: str | None,
-    heard: Callable[[], None] = lambda: None,
+    on_data: Callable[[], None] = lambda: None,
 ) -> bytes:
-    """POST a request and return the response body, calling `heard` whenever data arrives.
+    """POST a request and return the response body, calling `on_data` whenever data arrives.
 
     Raises ConnectionLost, or Refused if the response is too large or not JSON.
     """
     headers = {"Content-Type": "application/json", **bearer(token)}
     if isinstance(session, LoopbackConnections):
         try:
-            response = await session.post(body, headers, ANSWER_BYTES_MAX, heard)
+            response = await session.post(body, headers, ANSWER_BYTES_MAX, on_data)
         except OSError as error:
             reason = printable(str(error)) or type(error).__name__
             raise ConnectionLost(url, reason, sent=not isinstance(error, NotConnected)) from None
     else:
-        response = await _post_with_aiohttp(session, url, body, headers, heard)
+        response = await _post_with_aiohttp(session, url, body, headers, on_data)
     if response.body is None:
         raise Refused("rpc.remote_error", f"{url}: the response exceeds {ANSWER_BYTES_MAX} bytes")
     if response.content_type != "application/json":
@@ -252,12 +259,16 @@ async def post(
 
 
 async def _post_with_aiohttp(
-    session: aiohttp.ClientSession, url: str, body: bytes, headers: dict[str, str], heard: Callable[[], None]
+    session: aiohttp.ClientSession,
+    url: str,
+    body: bytes,
+    headers: dict[str, str],
+    on_data: Callable[[], None],
 ) -> Response:
-    data = body if len(body) <= INLINE_BYTES_MAX else io.BytesIO(body)
+    request_body = body if len(body) <= INLINE_BYTES_MAX else io.BytesIO(body)
     try:
-        async with session.post(url, data=data, headers=headers, allow_redirects=False) as response:
-            return Response(response.status, response.content_type, await _bounded(response, heard))
+        async with session.post(url, data=request_body, headers=headers, allow_redirects=False) as response:
+            return Response(response.status, response.content_type, await _read_limited(response, on_data))
     except aiohttp.ClientConnectorError as error:
         raise ConnectionLost(url, printable(str(error.os_error)), sent=False) from None
     except (aiohttp.ClientError, OSError) as error:
@@ -265,17 +276,17 @@ async def _post_with_aiohttp(
         raise ConnectionLost(url, reason, sent=True) from None
 
 
-async def _bounded(response: aiohttp.ClientResponse, heard: Callable[[], None]) -> bytes | None:
-    parts: list[bytes] = []
+async def _read_limited(response: aiohttp.ClientResponse, on_data: Callable[[], None]) -> bytes | None:
+    chunks: list[bytes] = []
     size = 0
-    async for part in response.content.iter_any():
-        heard()
-        size += len(part)
+    async for chunk in response.content.iter_any():
+        on_data()
+        size += len(chunk)
         if size > ANSWER_BYTES_MAX:
             response.close()
             return None
-        parts.append(part)
-    return b"".join(parts)
+        chunks.append(chunk)
+    return b"".join(chunks)
 
 
 async def open_socket(
@@ -315,9 +326,9 @@ class RpcSocket:
         self._token = token
         self._socket: Socket | None = None
         self._reader: asyncio.Task[None] | None = None
-        self._waiting: dict[int, asyncio.Future[list[Answer]]] = {}
+        self._pending_responses: dict[int, asyncio.Future[list[Answer]]] = {}
         """The pending response of each message, keyed by the id of its first request."""
-        self._room = asyncio.Semaphore(IN_FLIGHT_MAX)
+        self._semaphore = asyncio.Semaphore(IN_FLIGHT_MAX)
 
     async def __aenter__(self) -> RpcSocket:
         self._socket = await open_socket(self._session, self._url, self._token)
@@ -333,28 +344,28 @@ class RpcSocket:
 
     async def call(self, method: str, params: dict[str, Any], kind: type[_T], timeout_s: float) -> _T:
         """Make one call. Raises Refused (including `rpc.timeout`) or ConnectionLost."""
-        number, body = request(method, params)
-        (answer,) = await self._exchange(method, number, body, timeout_s)
-        return result_of(answer, number, kind, self._url)
+        request_id, body = request(method, params)
+        (response,) = await self._exchange(method, request_id, body, timeout_s)
+        return result_of(response, request_id, kind, self._url)
 
     async def batch(
         self, method: str, params: Sequence[dict[str, Any]], kind: type[_T], timeout_s: float
     ) -> list[_T]:
         """Call one method many times in a batch. The first error fails the whole batch. Raises like `call`."""
-        numbers, bodies = zip(*(request(method, one) for one in params), strict=True)
-        answers = await self._exchange(method, numbers[0], b"[" + b",".join(bodies) + b"]", timeout_s)
-        return results_of(answers, numbers, kind, self._url)
+        request_ids, bodies = zip(*(request(method, call_params) for call_params in params), strict=True)
+        responses = await self._exchange(method, request_ids[0], b"[" + b",".join(bodies) + b"]", timeout_s)
+        return results_of(responses, request_ids, kind, self._url)
 
-    async def _exchange(self, method: str, first: int, body: bytes, timeout_s: float) -> list[Answer]:
+    async def _exchange(self, method: str, first_id: int, body: bytes, timeout_s: float) -> list[Answer]:
         if self._socket is None or self._reader is None or self._reader.done():
             raise ConnectionLost(self._url, "the socket is not open", sent=False)
-        async with self._room:
-            answers: asyncio.Future[list[Answer]] = asyncio.get_running_loop().create_future()
-            self._waiting[first] = answers
+        async with self._semaphore:
+            response_future: asyncio.Future[list[Answer]] = asyncio.get_running_loop().create_future()
+            self._pending_responses[first_id] = response_future
             try:
                 async with asyncio.timeout(timeout_s):
                     await self._socket.send_frame(body, aiohttp.WSMsgType.TEXT)
-                    return await answers
+                    return await response_future
             except TimeoutError:
                 raise Refused(
                     "rpc.timeout", f"no response to {method} at {self._url} within {timeout_s:g} s"
@@ -362,7 +373,7 @@ class RpcSocket:
             except ConnectionError as error:
                 raise ConnectionLost(self._url, printable(str(error)), sent=True) from None
             finally:
-                del self._waiting[first]
+                del self._pending_responses[first_id]
 
     async def _read(self, socket: Socket) -> None:
         reason = "the connection was closed"
@@ -370,17 +381,19 @@ class RpcSocket:
             async for message in socket:
                 if message.type is not aiohttp.WSMsgType.TEXT:
                     continue
-                answers = decode_answers(message.data, self._url)
-                for answer in answers:
-                    waiting = self._waiting.get(answer.id) if isinstance(answer.id, int) else None
-                    if waiting is not None and not waiting.done():
-                        waiting.set_result(answers)
+                responses = decode_answers(message.data, self._url)
+                for response in responses:
+                    future = (
+                        self._pending_responses.get(response.id) if isinstance(response.id, int) else None
+                    )
+                    if future is not None and not future.done():
+                        future.set_result(responses)
         except Refused as refusal:
             reason = str(refusal)
             await socket.close()
         except ConnectionError as error:  # The answer to a ping could not be written.
             reason = printable(str(error))
         finally:
-            for waiting in self._waiting.values():
-                if not waiting.done():
-                    waiting.set_exception(ConnectionLost(self._url, reason, sent=True))
+            for future in self._pending_responses.values():
+                if not future.done():
+                    future.set_exception(ConnectionLost(self._url, reason, sent=True))

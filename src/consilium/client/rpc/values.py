@@ -32,12 +32,12 @@ class Hex(bytes):
     @classmethod
     def parse(cls, text: object) -> Self:
         """Parse a hexadecimal string. Raises ValueError with a user-readable message."""
-        low, high = cls.SIZES
-        size = f"{2 * low}" if low == high else f"{2 * low} to {2 * high}"
+        min_bytes, max_bytes = cls.SIZES
+        digits_text = f"{2 * min_bytes}" if min_bytes == max_bytes else f"{2 * min_bytes} to {2 * max_bytes}"
         if not isinstance(text, str):
-            raise ValueError(f"Expected a string of {size} hexadecimal digits")
-        if not 2 * low <= len(text) <= 2 * high or not _HEX.fullmatch(text):
-            raise ValueError(f"Expected {size} lower-case hexadecimal digits, an even number of them")
+            raise ValueError(f"Expected a string of {digits_text} hexadecimal digits")
+        if not 2 * min_bytes <= len(text) <= 2 * max_bytes or not _HEX.fullmatch(text):
+            raise ValueError(f"Expected {digits_text} lower-case hexadecimal digits, an even number of them")
         return cls(bytes.fromhex(text))
 
 
@@ -391,9 +391,11 @@ def _encode_hook(value: Any) -> Any:
 
 def _schema_hook(kind: type[Any]) -> dict[str, Any]:
     if issubclass(kind, Hex):
-        low, high = kind.SIZES
-        count = f"{{{2 * low}}}" if low == high else f"{{{2 * low},{2 * high}}}"
-        return {"type": "string", "pattern": f"^[0-9a-f]{count}$"}
+        min_bytes, max_bytes = kind.SIZES
+        quantifier = (
+            f"{{{2 * min_bytes}}}" if min_bytes == max_bytes else f"{{{2 * min_bytes},{2 * max_bytes}}}"
+        )
+        return {"type": "string", "pattern": f"^[0-9a-f]{quantifier}$"}
     if issubclass(kind, CursorText):
         return {"type": "string", "description": "a cursor, height.index, or now"}
     raise NotImplementedError(f"no JSON form for {kind.__name__}")

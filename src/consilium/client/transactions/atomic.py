@@ -31,115 +31,115 @@ async def as_one(session: Session, *acts: Act) -> tuple[Any, ...]:
 
     If any fails, the first error is raised after all have finished.
     """
-    joint = _AtomicGroup(session, len(acts))
-    tasks = [asyncio.create_task(joint.perform(place, act)) for place, act in enumerate(acts)]
+    group = _AtomicGroup(session, len(acts))
+    tasks = [asyncio.create_task(group.perform(index, function)) for index, function in enumerate(acts)]
     try:
         await asyncio.wait(tasks)
     finally:
-        joint.close()
-        for one in tasks:
-            one.cancel()
+        group.close()
+        for task in tasks:
+            task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-    if joint.failure is not None:
-        raise joint.failure
-    return tuple(one.result() for one in tasks)
+    if group.failure is not None:
+        raise group.failure
+    return tuple(task.result() for task in tasks)
 
 
 class _AtomicGroup:
-    """The shared state of an atomic group. `missing` counts the functions that have neither submitted nor finished."""
+    """The shared state of an atomic group, which counts the functions that have neither submitted nor finished."""
 
-    def __init__(self, session: Session, missing: int) -> None:
+    def __init__(self, session: Session, pending_count: int) -> None:
         self.session = session
         self.failure: BaseException | None = None
-        self._is_taken = False
-        self._missing = missing
+        self._is_committed = False
+        self._pending_count = pending_count
         self._parts: dict[int, BatchPart] = {}
 
-    async def perform(self, place: int, act: Act) -> Any:
-        """Run the function at index `place` with its own session."""
-        own = _MemberSession(self, place)
+    async def perform(self, index: int, function: Act) -> Any:
+        """Run the function at index `index` with its own session."""
+        member_session = _MemberSession(self, index)
         try:
-            result = await act(own)
+            result = await function(member_session)
         except Exception as error:
             self._fail(error)
             raise
-        if not own.has_submitted:
-            await self._count()
+        if not member_session.has_submitted:
+            await self._submit_if_all_ready()
         return result
 
-    async def submit(self, place: int, part: BatchPart) -> Committed:
+    async def submit(self, index: int, part: BatchPart) -> Committed:
         """Add a function's operations to the joint transaction and wait for its outcome."""
         if self.failure is not None:
             raise self.failure
-        self._parts[place] = part
-        await self._count()
-        return await part.answer
+        self._parts[index] = part
+        await self._submit_if_all_ready()
+        return await part.future
 
     async def submit_alone(
         self, operations: Sequence[Operation], certified: bool, keep: Keep | None
     ) -> Committed:
         """Submit a function's later operations separately, unless the joint transaction failed."""
-        if self.failure is not None and not self._is_taken:
+        if self.failure is not None and not self._is_committed:
             raise self.failure
         return await self.session.submit(operations, certified=certified, keep=keep)
 
     def close(self) -> None:
         """Cancel any submissions that are still waiting."""
         for part in self._parts.values():
-            part.answer.cancel()
+            part.future.cancel()
 
     def _fail(self, error: BaseException) -> None:
         if self.failure is None:
             self.failure = error
         for part in self._parts.values():
-            if not part.answer.done():
-                part.answer.set_exception(error)
+            if not part.future.done():
+                part.future.set_exception(error)
 
-    async def _count(self) -> None:
-        self._missing -= 1
-        if self._missing or not self._parts:
+    async def _submit_if_all_ready(self) -> None:
+        self._pending_count -= 1
+        if self._pending_count or not self._parts:
             return
         parts = [part for _, part in sorted(self._parts.items())]
         operations = [operation for part in parts for operation in part.operations]
         certified = any(part.certified for part in parts)
-        submitting = asyncio.create_task(
+        submit_task = asyncio.create_task(
             self.session.submit(operations, certified=certified, keep=combined_keep(parts))
         )
         try:
-            await asyncio.wait([submitting])
+            await asyncio.wait([submit_task])
         finally:
-            submitting.cancel()  # has no effect unless the caller was cancelled
-        self.failure = submitting.exception()
-        self._is_taken = self.failure is None
-        resolve_parts(parts, submitting)
+            submit_task.cancel()  # has no effect unless the caller was cancelled
+        self.failure = submit_task.exception()
+        self._is_committed = self.failure is None
+        resolve_parts(parts, submit_task)
 
 
 class _MemberSession(Session):
     """The session given to one function of an atomic group."""
 
-    def __init__(self, joint: _AtomicGroup, place: int) -> None:
-        of_all = joint.session
+    def __init__(self, group: _AtomicGroup, index: int) -> None:
+        group_session = group.session
         super().__init__(
-            of_all.rpc,
-            of_all.genesis,
-            of_all.wallet,
-            clock_ms=lambda: of_all.clock_ms,
-            sender=of_all.identity,
+            group_session.rpc,
+            group_session.genesis,
+            group_session.wallet,
+            clock_ms=lambda: group_session.clock_ms,
+            sender=group_session.identity,
         )
         self.has_submitted = False
-        self._joint = joint
-        self._place = place
+        self._group = group
+        self._index = index
 
     async def submit(
         self, operations: Sequence[Operation], *, certified: bool = False, keep: Keep | None = None
     ) -> Committed:
         """Submit like `Session.submit`. For the first submission, `keep` receives the joint transaction."""
         if self.has_submitted:
-            return await self._joint.submit_alone(operations, certified, keep)
+            return await self._group.submit_alone(operations, certified, keep)
         self.has_submitted = True
-        answer = asyncio.get_running_loop().create_future()
-        return await self._joint.submit(self._place, BatchPart(operations, certified, keep, answer))
+        future = asyncio.get_running_loop().create_future()
+        return await self._group.submit(self._index, BatchPart(operations, certified, keep, future))
 
     async def send(self, signed: Verified[Transaction], *, certified: bool = False) -> Committed:
         """Send an already signed transaction through the underlying session."""
-        return await self._joint.session.send(signed, certified=certified)
+        return await self._group.session.send(signed, certified=certified)

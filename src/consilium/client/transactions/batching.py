@@ -5,7 +5,7 @@ submission is retried separately. Batching reveals on the chain that the same in
 together; use a plain `Session` if that is sensitive.
 
     pharmacy = Together(rpc, genesis, wallet)
-    await asyncio.gather(*(client.fill(pharmacy, slip, given) for slip, given in at_the_counters))
+    await asyncio.gather(*(client.fill(pharmacy, slip, dispenses) for slip, dispenses in pending_fills))
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from consilium.ledger.transaction import (
     Verified,
 )
 
-GATHERED_S: Final = 0.005
+BATCH_WINDOW_S: Final = 0.005
 """How long the first submission waits for others to join its batch."""
 
 
@@ -46,11 +46,14 @@ class BatchPart:
     operations: Sequence[Operation]
     certified: bool
     keep: Keep | None
-    answer: asyncio.Future[Committed]
+    future: asyncio.Future[Committed]
 
     @property
     def bytes(self) -> int:
-        return sum(len(one.name) + len(one.body) + OPERATION_OVERHEAD_BYTES for one in self.operations)
+        return sum(
+            len(operation.name) + len(operation.body) + OPERATION_OVERHEAD_BYTES
+            for operation in self.operations
+        )
 
 
 class Together(Session):
@@ -60,14 +63,14 @@ class Together(Session):
         """Accept the same arguments as `Session`."""
         super().__init__(*arguments, **options)
         self._parts: list[BatchPart] = []
-        self._handing_in: set[asyncio.Task[None]] = set()
-        self._asking: asyncio.Task[int] | None = None
+        self._flush_tasks: set[asyncio.Task[None]] = set()
+        self._tip_task: asyncio.Task[int] | None = None
 
     async def tip_ms(self) -> int:
         """Return the newest block's time. Concurrent callers share one request."""
-        if self._asking is None or self._asking.done():
-            self._asking = asyncio.create_task(super().tip_ms())
-        return await asyncio.shield(self._asking)
+        if self._tip_task is None or self._tip_task.done():
+            self._tip_task = asyncio.create_task(super().tip_ms())
+        return await asyncio.shield(self._tip_task)
 
     async def submit(
         self, operations: Sequence[Operation], *, certified: bool = False, keep: Keep | None = None
@@ -80,31 +83,31 @@ class Together(Session):
         part = BatchPart(operations, certified, keep, asyncio.get_running_loop().create_future())
         self._parts.append(part)
         if len(self._parts) == 1:
-            task = asyncio.create_task(self._hand_in())
-            self._handing_in.add(task)
-            task.add_done_callback(self._handing_in.discard)
-        return await part.answer
+            task = asyncio.create_task(self._flush())
+            self._flush_tasks.add(task)
+            task.add_done_callback(self._flush_tasks.discard)
+        return await part.future
 
-    async def _hand_in(self) -> None:
-        await asyncio.sleep(GATHERED_S)
+    async def _flush(self) -> None:
+        await asyncio.sleep(BATCH_WINDOW_S)
         parts, self._parts = self._parts, []
-        await asyncio.gather(*map(self._as_one, _groups(parts)))
+        await asyncio.gather(*map(self._submit_group, _groups(parts)))
 
-    async def _as_one(self, parts: Sequence[BatchPart]) -> None:
+    async def _submit_group(self, parts: Sequence[BatchPart]) -> None:
         operations = [operation for part in parts for operation in part.operations]
         certified = any(part.certified for part in parts)
-        submitting = asyncio.create_task(
+        submit_task = asyncio.create_task(
             super().submit(operations, certified=certified, keep=combined_keep(parts))
         )
-        await asyncio.wait([submitting])
-        error = submitting.exception()
+        await asyncio.wait([submit_task])
+        error = submit_task.exception()
         is_refused = isinstance(error, RefusedByLedger) or (
             isinstance(error, Refused) and error.code == "transaction.too_heavy"
         )
         if is_refused and len(parts) > 1:
-            await asyncio.gather(*(self._as_one([part]) for part in parts))
+            await asyncio.gather(*(self._submit_group([part]) for part in parts))
             return
-        resolve_parts(parts, submitting)
+        resolve_parts(parts, submit_task)
 
 
 def combined_keep(parts: Sequence[BatchPart]) -> Keep:
@@ -118,30 +121,30 @@ def combined_keep(parts: Sequence[BatchPart]) -> Keep:
     return keep
 
 
-def resolve_parts(parts: Sequence[BatchPart], submitted: asyncio.Task[Committed]) -> None:
+def resolve_parts(parts: Sequence[BatchPart], submit_task: asyncio.Task[Committed]) -> None:
     """Resolve each part's future with its share of the joint transaction's outcome."""
-    error, start = submitted.exception(), 0
+    error, start = submit_task.exception(), 0
     for part in parts:
         end = start + len(part.operations)
-        if part.answer.done():  # the caller was cancelled
+        if part.future.done():  # the caller was cancelled
             pass
         elif error is not None:
-            part.answer.set_exception(error)
+            part.future.set_exception(error)
         else:
-            part.answer.set_result(_of_part(submitted.result(), start, end))
+            part.future.set_result(_slice_results(submit_task.result(), start, end))
         start = end
 
 
 def _groups(parts: Sequence[BatchPart]) -> list[list[BatchPart]]:
     """Group parts, in order, so that each group fits in one transaction."""
     groups: list[list[BatchPart]] = []
-    count = room = 0
+    operation_count = free_bytes = 0
     for part in parts:
-        count += len(part.operations)
-        room -= part.bytes
-        if not groups or count > OPERATIONS_MAX or room < 0:
+        operation_count += len(part.operations)
+        free_bytes -= part.bytes
+        if not groups or operation_count > OPERATIONS_MAX or free_bytes < 0:
             groups.append([])
-            count, room = (
+            operation_count, free_bytes = (
                 len(part.operations),
                 TRANSACTION_BYTES_MAX - TRANSACTION_OVERHEAD_BYTES - part.bytes,
             )
@@ -149,7 +152,7 @@ def _groups(parts: Sequence[BatchPart]) -> list[list[BatchPart]]:
     return groups
 
 
-def _of_part(done: Committed, start: int, end: int) -> Committed:
+def _slice_results(committed: Committed, start: int, end: int) -> Committed:
     """Return the committed transaction with only the results of operations `start` to `end`."""
-    leaf = msgspec.structs.replace(done.leaf, results=done.leaf.results[start:end])
-    return dataclasses.replace(done, leaf=leaf)
+    leaf = msgspec.structs.replace(committed.leaf, results=committed.leaf.results[start:end])
+    return dataclasses.replace(committed, leaf=leaf)

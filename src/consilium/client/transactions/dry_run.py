@@ -48,17 +48,17 @@ async def rehearse(
             transaction=bytes(32),
         )
         try:
-            for number, operation in enumerate(operations):
-                context.operation = number
+            for index, operation in enumerate(operations):
+                context.operation = index
                 rules.run(operation, context)
         except Refused as refusal:
             return refusal
         return overlay.changes()
 
     async for attempt in FAULT_RETRY.schedule():
-        found = await (state if attempt.number == 1 else state.anew()).judge(run)
-        if not isinstance(found, Refused) or found.code != FAULT:
+        changes_or_error = await (state if attempt.number == 1 else state.anew()).judge(run)
+        if not isinstance(changes_or_error, Refused) or changes_or_error.code != FAULT:
             break
-    if isinstance(found, Refused):
-        raise RefusedByLedger(found.code, found.detail, found.entry)
-    return found
+    if isinstance(changes_or_error, Refused):
+        raise RefusedByLedger(changes_or_error.code, changes_or_error.detail, changes_or_error.entry)
+    return changes_or_error

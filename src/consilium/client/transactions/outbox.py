@@ -34,7 +34,8 @@ _NEVER_ADMITTED: Final = (
     "transaction.too_heavy",
     "transaction.wrong_chain",
 )
-"""Prefixes of admission errors that depend only on the transaction, so that every node returns them."""
+"""Prefixes of the admission errors that depend only on the transaction itself. Every node would return the same error.
+"""
 
 
 class Entry(Protocol):

@@ -35,12 +35,13 @@ KEY_CHARS: Final = 12
 
 _VERSION: Final = 1
 _OPERATION: Final = "patients.show"
-"""A name that is not a ledger operation, so that a card's signature can never be submitted."""
+"""The operation name that a card signs. The ledger has no such operation, so a card's signature can never be submitted.
+"""
 _KEY_ALPHABET: Final = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 """Crockford's base 32, which omits the easily misread I, L, O and U."""
 _MISREAD: Final = str.maketrans("ILO", "110")
 _CHECK: Final = Tag("consilium/card-check/1")
-_PLACE: Final = Tag("consilium/card-place/1")
+_KEY_HASH: Final = Tag("consilium/card-place/1")
 
 
 class Shown(codec.Wire, frozen=True):
@@ -60,8 +61,10 @@ class Card(NamedTuple):
     def is_signed_by(self, key: bytes, chain_id: bytes, reader: bytes) -> bool:
         """Return whether `key` signed the card, either for this reader or for any reader."""
         return any(
-            verify(key, _digest(chain_id, key, one, self.patient, self.not_after_ms), self.signature)
-            for one in (None, reader)
+            verify(
+                key, _digest(chain_id, key, allowed_reader, self.patient, self.not_after_ms), self.signature
+            )
+            for allowed_reader in (None, reader)
         )
 
 
@@ -81,23 +84,25 @@ def make_card(
 
 def read_card(text: str) -> Card:
     """Parse a scanned or typed card, ignoring case, spaces and hyphens. Raises Refused `patients.bad_card`."""
-    bare = re.sub(r"[\s-]+", "", text).upper()
+    normalised_text = re.sub(r"[\s-]+", "", text).upper()
     try:
-        raw = base64.b32decode(bare)
+        raw = base64.b32decode(normalised_text)
     except (binascii.Error, ValueError):
-        raise Refused("patients.bad_card", f"the card is not valid; it has {len(bare)} characters") from None
-    if len(bare) != CARD_CHARS or raw[0] != _VERSION or _CHECK.digest(raw[:-5])[:5] != raw[-5:]:
-        raise Refused("patients.bad_card", f"the card is not valid; it has {len(bare)} characters")
+        raise Refused(
+            "patients.bad_card", f"the card is not valid; it has {len(normalised_text)} characters"
+        ) from None
+    if len(normalised_text) != CARD_CHARS or raw[0] != _VERSION or _CHECK.digest(raw[:-5])[:5] != raw[-5:]:
+        raise Refused("patients.bad_card", f"the card is not valid; it has {len(normalised_text)} characters")
     return Card(raw[1:5], raw[5:21], int.from_bytes(raw[21:26], "big") * 1000, raw[26:90])
 
 
 def new_one_time_key() -> str:
     """Generate a one-time key of twelve characters in three groups. The last character is a check digit."""
     while True:
-        drawn = "".join(_KEY_ALPHABET[one % 32] for one in random(KEY_CHARS - 1))
-        key = drawn + _key_check(drawn)
+        random_characters = "".join(_KEY_ALPHABET[byte % 32] for byte in random(KEY_CHARS - 1))
+        key = random_characters + _key_check(random_characters)
         if not key.isdigit():
-            return "-".join(key[at : at + 4] for at in range(0, KEY_CHARS, 4))
+            return "-".join(key[offset : offset + 4] for offset in range(0, KEY_CHARS, 4))
 
 
 def one_time_key_hash(one_time_key: str) -> bytes:
@@ -106,16 +111,20 @@ def one_time_key_hash(one_time_key: str) -> bytes:
 
     Nodes see this hash, so a national identifier that was typed by mistake must be rejected here.
     """
-    bare = re.sub(r"[\s-]+", "", one_time_key).upper().translate(_MISREAD)
-    if len(bare) != KEY_CHARS or bare.isdigit() or any(one not in _KEY_ALPHABET for one in bare):
+    normalised_key = re.sub(r"[\s-]+", "", one_time_key).upper().translate(_MISREAD)
+    if (
+        len(normalised_key) != KEY_CHARS
+        or normalised_key.isdigit()
+        or any(character not in _KEY_ALPHABET for character in normalised_key)
+    ):
         raise Refused("patients.bad_card", f"a one-time key has {KEY_CHARS} letters and digits")
-    if _key_check(bare[:-1]) != bare[-1]:
+    if _key_check(normalised_key[:-1]) != normalised_key[-1]:
         raise Refused("patients.bad_card", "a character of the one-time key is wrong")
-    return _PLACE.digest(bare.encode("ascii"))
+    return _KEY_HASH.digest(normalised_key.encode("ascii"))
 
 
-def _key_check(drawn: str) -> str:
-    return _KEY_ALPHABET[_CHECK.digest(drawn.encode("ascii"))[0] % 32]
+def _key_check(characters: str) -> str:
+    return _KEY_ALPHABET[_CHECK.digest(characters.encode("ascii"))[0] % 32]
 
 
 def _digest(chain_id: bytes, key: bytes, reader: bytes | None, patient: bytes, not_after_ms: int) -> Digest:

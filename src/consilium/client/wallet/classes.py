@@ -88,15 +88,18 @@ def class_map_of(
     Raises Refused `records.class_map_wrong` if another wallet made a commitment.
     """
     entries = []
-    for identifier in sorted(compartments):
-        known = compartments[identifier].class_commitment
-        blinding = wallet.class_blinding(identifier)
+    for compartment_id in sorted(compartments):
+        stored_commitment = compartments[compartment_id].class_commitment
+        blinding = wallet.class_blinding(compartment_id)
         for code in CLASSES:
-            if class_commitment(chain_id, wallet.identity, identifier, code, blinding) == known:
-                entries.append(ClassEntry(identifier, code, blinding))
+            if (
+                class_commitment(chain_id, wallet.identity, compartment_id, code, blinding)
+                == stored_commitment
+            ):
+                entries.append(ClassEntry(compartment_id, code, blinding))
                 break
         else:
-            raise Refused("records.class_map_wrong", identifier.hex())
+            raise Refused("records.class_map_wrong", compartment_id.hex())
     return ClassMap(CLASS_MAP_VERSION, chain_id, wallet.identity, tuple(entries))
 
 
@@ -107,7 +110,7 @@ def recommit_classes(chain_id: bytes, wallet: Wallet, known: ClassMap | Mapping[
     recovery phrase can recover the class map.
     """
     if isinstance(known, ClassMap):
-        known = {one.compartment: one.class_code for one in known.entries}
+        known = {entry.compartment: entry.class_code for entry in known.entries}
     return [committed(chain_id, wallet, compartment, code) for compartment, code in sorted(known.items())]
 
 
@@ -118,18 +121,20 @@ def verify_class_map(
 
     Raises Refused `records.class_map_wrong`.
     """
-    opened = {entry.compartment: entry for entry in class_map.entries}
+    entries_by_compartment = {entry.compartment: entry for entry in class_map.entries}
     codes = {entry.class_code for entry in class_map.entries}
-    whole = len(codes) == len(class_map.entries) and sorted(opened) == sorted(compartments)
-    if class_map.version != CLASS_MAP_VERSION or class_map.chain_id != chain_id or not whole:
+    is_complete = len(codes) == len(class_map.entries) and sorted(entries_by_compartment) == sorted(
+        compartments
+    )
+    if class_map.version != CLASS_MAP_VERSION or class_map.chain_id != chain_id or not is_complete:
         raise Refused("records.class_map_wrong", class_map.patient.hex())
-    for identifier, known in compartments.items():
-        entry = opened[identifier]
+    for compartment_id, compartment in compartments.items():
+        entry = entries_by_compartment[compartment_id]
         commitment = class_commitment(
-            chain_id, class_map.patient, identifier, entry.class_code, entry.blinding
+            chain_id, class_map.patient, compartment_id, entry.class_code, entry.blinding
         )
-        general = entry.class_code == CLASSES[0]
-        if known.patient != class_map.patient or known.general != general:
-            raise Refused("records.class_map_wrong", identifier.hex())
-        if commitment != known.class_commitment:
-            raise Refused("records.class_map_wrong", identifier.hex())
+        is_general = entry.class_code == CLASSES[0]
+        if compartment.patient != class_map.patient or compartment.general != is_general:
+            raise Refused("records.class_map_wrong", compartment_id.hex())
+        if commitment != compartment.class_commitment:
+            raise Refused("records.class_map_wrong", compartment_id.hex())

@@ -34,15 +34,15 @@ def hidden_id(wallet: Wallet, identifier: bytes, purpose: str, *parts: bytes) ->
     Mask at most one id per purpose and parts, because two would reveal their XOR.
     """
     pad = own_id(wallet, purpose, *parts)
-    return bytes(one ^ other for one, other in zip(identifier, pad, strict=True))
+    return bytes(id_byte ^ pad_byte for id_byte, pad_byte in zip(identifier, pad, strict=True))
 
 
-def shared_id(wallet: Wallet, other: bytes, purpose: str, *parts: bytes) -> bytes:
-    """Derive a 16-byte id that both this wallet and the owner of the X25519 key `other` can compute.
+def shared_id(wallet: Wallet, peer_key: bytes, purpose: str, *parts: bytes) -> bytes:
+    """Derive a 16-byte id that both this wallet and the owner of the X25519 key `peer_key` can compute.
 
     It uses the wallet's first encryption key, so that the id survives a replacement of the keys.
     """
     wallet = wallet.first_generation
-    secret = bindings.crypto_scalarmult(wallet.encryption_secret, other)
-    keys = sorted((wallet.encryption_public, other))
+    secret = bindings.crypto_scalarmult(wallet.encryption_secret, peer_key)
+    keys = sorted((wallet.encryption_public, peer_key))
     return _SHARED.digest(codec.encode((secret, keys, purpose, [bytes(part) for part in parts])))[:ID_BYTES]

@@ -73,8 +73,8 @@ def base58_encode(raw: bytes) -> str:
     while number:
         number, digit = divmod(number, 58)
         digits.append(_ALPHABET[digit])
-    zeros = len(raw) - len(raw.lstrip(b"\x00"))
-    return "1" * zeros + "".join(reversed(digits))
+    leading_zeros = len(raw) - len(raw.lstrip(b"\x00"))
+    return "1" * leading_zeros + "".join(reversed(digits))
 
 
 def base58_decode(text: str) -> bytes:
@@ -84,9 +84,9 @@ def base58_decode(text: str) -> bytes:
     """
     number = 0
     for character in text:
-        value = _VALUES.get(character)
-        if value is None:
+        digit = _VALUES.get(character)
+        if digit is None:
             raise Refused("did.malformed", f"{character!r} is not a base58btc character")
-        number = number * 58 + value
-    zeros = len(text) - len(text.lstrip("1"))
-    return bytes(zeros) + number.to_bytes((number.bit_length() + 7) // 8, "big")
+        number = number * 58 + digit
+    leading_zeros = len(text) - len(text.lstrip("1"))
+    return bytes(leading_zeros) + number.to_bytes((number.bit_length() + 7) // 8, "big")

@@ -103,21 +103,22 @@ def document(
     did = did_of_identity(chain_id, identity)
     if known.status != "active":
         return {"@context": list(CONTEXTS), "id": did}
-    lasting = [_method(did, KeyKind.ED25519, key) for key in known.keys]
-    session = [
-        {**_method(did, KeyKind.ED25519, one.key), "expires": timestamp(one.not_after_ms)} for one in shift
+    permanent_methods = [_method(did, KeyKind.ED25519, key) for key in known.keys]
+    session_methods = [
+        {**_method(did, KeyKind.ED25519, session_key.key), "expires": timestamp(session_key.not_after_ms)}
+        for session_key in shift
     ]
-    agreeing = _method(did, KeyKind.X25519, known.encryption_key)
-    speaking = [method["id"] for method in lasting]
+    agreement_method = _method(did, KeyKind.X25519, known.encryption_key)
+    signing_method_ids = [method["id"] for method in permanent_methods]
     return {
         "@context": list(CONTEXTS),
         "id": did,
         "alsoKnownAs": [did_of_signing_key(key) for key in known.keys],
-        "verificationMethod": [*lasting, *session, agreeing],
-        "authentication": [*speaking, *(method["id"] for method in session)],
-        "assertionMethod": speaking,
-        "capabilityInvocation": speaking,
-        "keyAgreement": [agreeing["id"]],
+        "verificationMethod": [*permanent_methods, *session_methods, agreement_method],
+        "authentication": [*signing_method_ids, *(method["id"] for method in session_methods)],
+        "assertionMethod": signing_method_ids,
+        "capabilityInvocation": signing_method_ids,
+        "keyAgreement": [agreement_method["id"]],
     }
 
 

@@ -225,11 +225,15 @@ class Wallet:
 
     def _with_keys(self, signing: Signing, generations: Generations) -> Wallet:
         """Return a copy in the oldest format that can hold these keys, so that earlier programs can open it."""
-        known = {name: getattr(self._contents, name) for name in _Contents.__struct_fields__}
-        known["speaks_for"] = self.identity
+        content_fields = {name: getattr(self._contents, name) for name in _Contents.__struct_fields__}
+        content_fields["speaks_for"] = self.identity
         if generations != _FIRST_GENERATION:
-            return Wallet(_Contents5(**known, signing=signing, generations=generations))
-        return Wallet(_Contents(**known) if signing == _BY_ROOT else _Contents4(**known, signing=signing))
+            return Wallet(_Contents5(**content_fields, signing=signing, generations=generations))
+        return Wallet(
+            _Contents(**content_fields)
+            if signing == _BY_ROOT
+            else _Contents4(**content_fields, signing=signing)
+        )
 
     @property
     def root(self) -> bytes:
@@ -241,8 +245,8 @@ class Wallet:
 
     def speaking_for(self, identity: bytes) -> Wallet:
         """Return a copy that signs for `identity`, which may have been created with another key."""
-        other = None if identity == identity_of(self.signing.public) else identity
-        return Wallet(msgspec.structs.replace(self._contents, speaks_for=other))
+        speaks_for = None if identity == identity_of(self.signing.public) else identity
+        return Wallet(msgspec.structs.replace(self._contents, speaks_for=speaks_for))
 
     @property
     def label(self) -> str:
@@ -290,7 +294,9 @@ class Wallet:
 
     @property
     def newest_seed(self) -> bytes:
-        """The secret of the current generation. Derive secrets from it that a replacement of the keys must renew."""
+        """The secret seed of the current key generation. Use it to derive secrets that must change when the keys are
+        replaced.
+        """
         return (self.root, *self.generations.seeds)[-1]
 
     @property
@@ -305,18 +311,18 @@ class Wallet:
 
     def compartment_secret(self, compartment: bytes, epoch: int) -> CompartmentSecret | None:
         """Return the secret of a compartment's epoch, or None if this wallet does not have it."""
-        for kept in self._contents.compartments:
-            if (kept.compartment, kept.epoch) == (compartment, epoch):
-                return kept.secret
+        for stored_compartment in self._contents.compartments:
+            if (stored_compartment.compartment, stored_compartment.epoch) == (compartment, epoch):
+                return stored_compartment.secret
         return None
 
     def class_blinding(self, compartment: bytes) -> bytes:
         """Return the blinding value of a compartment's category commitment, either stored (`knowing`) or derived from
         the root.
         """
-        for kept in self._contents.blindings:
-            if kept.compartment == compartment:
-                return kept.blinding
+        for stored_blinding in self._contents.blindings:
+            if stored_blinding.compartment == compartment:
+                return stored_blinding.blinding
         return _CLASS.digest(self._contents.root, compartment)
 
     def keeping(self, *added: KeptCompartment) -> Wallet:
@@ -324,10 +330,13 @@ class Wallet:
 
         Raises Refused `wallet.full` beyond COMPARTMENTS_MAX.
         """
-        places = {(kept.compartment, kept.epoch): kept for kept in (*self._contents.compartments, *added)}
-        if len(places) > COMPARTMENTS_MAX:
+        secrets_by_epoch = {
+            (stored_compartment.compartment, stored_compartment.epoch): stored_compartment
+            for stored_compartment in (*self._contents.compartments, *added)
+        }
+        if len(secrets_by_epoch) > COMPARTMENTS_MAX:
             raise Refused("wallet.full", f"a wallet keeps at most {COMPARTMENTS_MAX} compartment secrets")
-        return self._with_same_keys(compartments=tuple(places.values()))
+        return self._with_same_keys(compartments=tuple(secrets_by_epoch.values()))
 
     def _with_same_keys(self, **changes: Any) -> Wallet:
         """Return a copy with changes that affect neither the keys nor the identity, without deriving them again."""
@@ -342,10 +351,15 @@ class Wallet:
 
         Raises Refused `wallet.full` beyond BLINDINGS_MAX.
         """
-        known = {kept.compartment: kept for kept in (*self._contents.blindings, *blindings)}
-        if len(known) > BLINDINGS_MAX:
+        blindings_by_compartment = {
+            stored_blinding.compartment: stored_blinding
+            for stored_blinding in (*self._contents.blindings, *blindings)
+        }
+        if len(blindings_by_compartment) > BLINDINGS_MAX:
             raise Refused("wallet.full", f"a wallet keeps at most {BLINDINGS_MAX} blindings")
-        return Wallet(msgspec.structs.replace(self._contents, blindings=tuple(known.values())))
+        return Wallet(
+            msgspec.structs.replace(self._contents, blindings=tuple(blindings_by_compartment.values()))
+        )
 
     def with_change(self, before: Wallet, after: Wallet) -> Wallet:
         """Return a copy with the changes from `before` to `after` merged in (a three-way merge).
@@ -354,31 +368,42 @@ class Wallet:
         """
         if not self.root == before.root == after.root:
             raise Refused("wallet.changed", "the file now holds another wallet")
-        mine, old, new = self._contents, before._contents, after._contents
-        secrets, earlier, later = (
-            {(one.compartment, one.epoch): one for one in each.compartments} for each in (mine, old, new)
+        own_contents, old_contents, new_contents = self._contents, before._contents, after._contents
+        secrets, old_secrets, new_secrets = (
+            {
+                (stored_compartment.compartment, stored_compartment.epoch): stored_compartment
+                for stored_compartment in contents.compartments
+            }
+            for contents in (own_contents, old_contents, new_contents)
         )
-        for place in {**earlier, **later}:
-            was, becomes, stands = earlier.get(place), later.get(place), secrets.get(place)
-            if was == becomes or stands == becomes:
+        for epoch_key in {**old_secrets, **new_secrets}:
+            old_secret, new_secret, own_secret = (
+                old_secrets.get(epoch_key),
+                new_secrets.get(epoch_key),
+                secrets.get(epoch_key),
+            )
+            if old_secret == new_secret or own_secret == new_secret:
                 continue
-            if becomes is None:
-                if stands == was:
-                    del secrets[place]
-            elif stands == was:
-                secrets[place] = becomes
+            if new_secret is None:
+                if own_secret == old_secret:
+                    del secrets[epoch_key]
+            elif own_secret == old_secret:
+                secrets[epoch_key] = new_secret
             else:
                 raise Refused(
                     "wallet.changed",
-                    f"conflicting secrets for epoch {place[1]} of compartment {place[0].hex()}",
+                    f"conflicting secrets for epoch {epoch_key[1]} of compartment {epoch_key[0].hex()}",
                 )
-        blindings = {one.compartment: one for one in (*mine.blindings, *new.blindings)}
+        blindings = {
+            stored_blinding.compartment: stored_blinding
+            for stored_blinding in (*own_contents.blindings, *new_contents.blindings)
+        }
         changed_wallet = self._with_same_keys(
             compartments=tuple(secrets.values()), blindings=tuple(blindings.values())
         )
-        if new.speaks_for != old.speaks_for:
+        if new_contents.speaks_for != old_contents.speaks_for:
             changed_wallet = Wallet(
-                msgspec.structs.replace(changed_wallet._contents, speaks_for=new.speaks_for)
+                msgspec.structs.replace(changed_wallet._contents, speaks_for=new_contents.speaks_for)
             )
         if after.generations != before.generations:
             if self.generations != before.generations:
@@ -397,20 +422,20 @@ class Wallet:
     @classmethod
     def decoded(cls, raw: bytes) -> Wallet:
         """Return the wallet that `encoded` wrote. Raises Refused `codec.*`."""
-        kind = _KINDS.get(raw[: len(MAGIC)], _Contents)
-        return cls(codec.decode(raw[len(MAGIC) :], kind, WALLET_BYTES_MAX))
+        contents_type = _KINDS.get(raw[: len(MAGIC)], _Contents)
+        return cls(codec.decode(raw[len(MAGIC) :], contents_type, WALLET_BYTES_MAX))
 
     def sealed(self, passphrase: str, cost: Cost = STANDARD) -> bytes:
         """Encrypt the wallet and return its file's bytes. Raises Refused `wallet.weak_passphrase`.
 
         This takes about 0.1 s and 64 MiB by design, so call it from a thread.
         """
-        secret = _passphrase(passphrase)
+        secret = _encode_passphrase(passphrase)
         _check_cost(cost)
         salt, nonce = random(16), random(boxes.CIPHER_NONCE_BYTES)
         key = _stretch(secret, salt, cost)
         magic = _MAGICS[type(self._contents)]
-        sealed = boxes.encrypt(key, nonce, codec.encode(self._contents), _associated(magic, cost, salt))
+        sealed = boxes.encrypt(key, nonce, codec.encode(self._contents), _associated_data(magic, cost, salt))
         checksum = _checksum(magic, cost, salt, nonce, sealed)
         return magic + codec.encode(_File(cost.passes, cost.memory_bytes, salt, nonce, sealed, checksum))
 
@@ -426,19 +451,28 @@ class Wallet:
         cost = Cost(file.passes, file.memory_bytes)
         _check_cost(cost)
         try:
-            key = _stretch(_passphrase(passphrase), file.salt, cost)
-            plain = boxes.decrypt(key, file.nonce, file.sealed, _associated(magic, cost, file.salt))
+            key = _stretch(_encode_passphrase(passphrase), file.salt, cost)
+            plaintext = boxes.decrypt(key, file.nonce, file.sealed, _associated_data(magic, cost, file.salt))
         except Refused as refusal:
             if refusal.code in ("sealing.damaged", "wallet.weak_passphrase"):
                 raise Refused("wallet.wrong_passphrase") from None
             raise
         try:
             if magic in _KINDS:
-                return cls(codec.decode(plain, _KINDS[magic], WALLET_BYTES_MAX))
-            kind = _Contents2 if magic == MAGIC_2 else _Contents1
-            old = codec.decode(plain, kind, WALLET_BYTES_MAX)
-            speaks_for = old.speaks_for if isinstance(old, _Contents2) else None
-            return cls(_Contents(old.label, old.role, old.root, old.compartments, speaks_for, ()))
+                return cls(codec.decode(plaintext, _KINDS[magic], WALLET_BYTES_MAX))
+            contents_type = _Contents2 if magic == MAGIC_2 else _Contents1
+            old_contents = codec.decode(plaintext, contents_type, WALLET_BYTES_MAX)
+            speaks_for = old_contents.speaks_for if isinstance(old_contents, _Contents2) else None
+            return cls(
+                _Contents(
+                    old_contents.label,
+                    old_contents.role,
+                    old_contents.root,
+                    old_contents.compartments,
+                    speaks_for,
+                    (),
+                )
+            )
         except Refused:
             raise Refused("wallet.damaged", "the wallet's contents do not match its format version") from None
 
@@ -454,20 +488,20 @@ class HeldWallet(Wallet):
     def __init__(self, wallet: Wallet) -> None:
         super().__init__(wallet._contents)
 
-    def as_it_is(self) -> Wallet:
+    def snapshot(self) -> Wallet:
         """Return an immutable snapshot of the wallet."""
         return Wallet(self._contents)
 
-    def take(self, fresh: Wallet) -> None:
-        """Adopt the contents and keys of `fresh`.
+    def take(self, new_wallet: Wallet) -> None:
+        """Adopt the contents and keys of `new_wallet`.
 
         Raises Refused `wallet.changed` if its root or identity differs.
         """
-        if (fresh.root, fresh.identity) != (self.root, self.identity):
+        if (new_wallet.root, new_wallet.identity) != (self.root, self.identity):
             raise Refused("wallet.changed", "the file now holds another wallet")
-        self._contents = fresh._contents
-        self.signing, self.encryption = fresh.signing, fresh.encryption
-        self.point_secret, self.point = fresh.point_secret, fresh.point
+        self._contents = new_wallet._contents
+        self.signing, self.encryption = new_wallet.signing, new_wallet.encryption
+        self.point_secret, self.point = new_wallet.point_secret, new_wallet.point
 
 
 def save(
@@ -501,34 +535,34 @@ def save_change(before: Wallet, after: Wallet, path: Path, passphrase: str, cost
     `save` and `Wallet.with_change`.
     """
     with exclusive_folder_lock(path.parent):
-        kept = load(path, passphrase).with_change(before, after)
-        save(kept, path, passphrase, cost, replace=True)
-    return kept
+        merged_wallet = load(path, passphrase).with_change(before, after)
+        save(merged_wallet, path, passphrase, cost, replace=True)
+    return merged_wallet
 
 
-def change_passphrase(path: Path, old: str, new: str, cost: Cost = STANDARD) -> None:
+def change_passphrase(path: Path, old_passphrase: str, new_passphrase: str, cost: Cost = STANDARD) -> None:
     """Re-encrypt a wallet file with a new passphrase. This is idempotent. Raises Refused as `load` and `save`."""
-    require_passphrase(new, str(path))
+    require_passphrase(new_passphrase, str(path))
     with exclusive_folder_lock(path.parent):
         try:
-            kept = load(path, old)
+            wallet = load(path, old_passphrase)
         except Refused as refusal:
             if refusal.code != "wallet.wrong_passphrase":
                 raise
             try:
-                load(path, new)
+                load(path, new_passphrase)
             except Refused:
                 raise refusal from None
             return
-        save(kept, path, new, cost, replace=True)
+        save(wallet, path, new_passphrase, cost, replace=True)
 
 
-def require_passphrase(passphrase: str, what: str) -> None:
-    """Check that a passphrase is acceptable for the wallet named `what`. Raises Refused `wallet.weak_passphrase`."""
+def require_passphrase(passphrase: str, wallet_name: str) -> None:
+    """Check that a passphrase is acceptable for the wallet named `wallet_name`. Raises Refused `wallet.weak_passphrase`."""
     try:
-        _passphrase(passphrase)
+        _encode_passphrase(passphrase)
     except Refused as refusal:
-        raise Refused(refusal.code, f"{what}: {refusal.detail}") from None
+        raise Refused(refusal.code, f"{wallet_name}: {refusal.detail}") from None
 
 
 def load(path: Path, passphrase: str) -> Wallet:
@@ -543,7 +577,7 @@ def load(path: Path, passphrase: str) -> Wallet:
         if managed is not None:
             return managed
     try:
-        with open(path, "rb", opener=_without_waiting) as file:
+        with open(path, "rb", opener=_open_nonblocking) as file:
             if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
                 raise Refused("wallet.missing", "it is not a regular file")
             return Wallet.opened(file.read(WALLET_BYTES_MAX + 1), passphrase)
@@ -553,31 +587,31 @@ def load(path: Path, passphrase: str) -> Wallet:
         raise Refused(refusal.code, f"{path}: {refusal.detail or refusal.entry.cause}") from None
 
 
-def _without_waiting(path: str, flags: int) -> int:
+def _open_nonblocking(path: str, flags: int) -> int:
     """Open a file without blocking, because opening a named pipe would wait for a writer."""
     return os.open(path, flags | os.O_NONBLOCK)
 
 
 def _write(path: Path, raw: bytes, replace: bool) -> None:
-    descriptor, name = tempfile.mkstemp(prefix=".wallet-", dir=path.parent)  # mode 0600
+    descriptor, temporary_path = tempfile.mkstemp(prefix=".wallet-", dir=path.parent)  # mode 0600
     try:
         with os.fdopen(descriptor, "wb") as file:
             file.write(raw)
             file.flush()
             os.fsync(descriptor)
         if replace:
-            os.replace(name, path)
+            os.replace(temporary_path, path)
         else:
-            os.link(name, path)  # unlike a rename, this never overwrites a file created meanwhile
-            os.unlink(name)
+            os.link(temporary_path, path)  # unlike a rename, this never overwrites a file created meanwhile
+            os.unlink(temporary_path)
     except BaseException:
-        os.unlink(name)
+        os.unlink(temporary_path)
         raise
-    folder = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
+    folder_descriptor = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(folder)
+        os.fsync(folder_descriptor)
     finally:
-        os.close(folder)
+        os.close(folder_descriptor)
 
 
 def _parse(raw: bytes) -> tuple[bytes, _File]:
@@ -587,10 +621,10 @@ def _parse(raw: bytes) -> tuple[bytes, _File]:
     if magic not in (*_KINDS, MAGIC_2, MAGIC_1):
         version, newline, _ = raw[len(MAGIC_WORD) : len(MAGIC_WORD) + 4].partition(b"\n")
         if raw.startswith(MAGIC_WORD) and newline and version.isdigit():
-            newest = int(MAGIC_5[len(MAGIC_WORD) :])
+            newest_version = int(MAGIC_5[len(MAGIC_WORD) :])
             raise Refused(
                 "wallet.wrong_version",
-                f"the wallet has format version {int(version)}; this program supports 1 to {newest}",
+                f"the wallet has format version {int(version)}; this program supports 1 to {newest_version}",
             )
         raise Refused("wallet.damaged", "it is not a Consilium wallet file")
     try:
@@ -611,7 +645,7 @@ def _check_cost(cost: Cost) -> None:
         )
 
 
-def _passphrase(text: str) -> bytes:
+def _encode_passphrase(text: str) -> bytes:
     normalised = unicodedata.normalize("NFC", text)
     try:
         encoded = normalised.encode()
@@ -639,9 +673,9 @@ def _stretch(passphrase: bytes, salt: bytes, cost: Cost) -> bytes:
         ) from None
 
 
-def _associated(magic: bytes, cost: Cost, salt: bytes) -> bytes:
+def _associated_data(magic: bytes, cost: Cost, salt: bytes) -> bytes:
     return magic + codec.encode([cost.passes, cost.memory_bytes, salt])
 
 
-def _checksum(magic: bytes, cost: Cost, salt: bytes, nonce: bytes, sealed: bytes) -> bytes:
-    return _CHECKSUM.digest(_associated(magic, cost, salt), nonce, sealed)
+def _checksum(magic: bytes, cost: Cost, salt: bytes, nonce: bytes, ciphertext: bytes) -> bytes:
+    return _CHECKSUM.digest(_associated_data(magic, cost, salt), nonce, ciphertext)

@@ -47,14 +47,18 @@ class Generations(codec.Wire, frozen=True):
 
 def encryption_key(root: bytes, generations: Generations) -> boxes.BoxKey:
     """Return the current X25519 key pair, which also carries the pairs of the other generations."""
-    current, *others = (boxes.box_key_of(_ENCRYPTION.digest(seed)) for seed in _ordered(root, generations))
-    return boxes.KeyRing.of(current, others) if others else current
+    current_key, *other_keys = (
+        boxes.box_key_of(_ENCRYPTION.digest(seed)) for seed in _ordered_seeds(root, generations)
+    )
+    return boxes.KeyRing.of(current_key, other_keys) if other_keys else current_key
 
 
 def author_secret(root: bytes, generations: Generations) -> bytes:
     """Return the current secret scalar for an author's records, which also carries those of the other generations."""
-    current, *others = (group.hash_to_scalar(_POINT, seed) for seed in _ordered(root, generations))
-    return AuthorSecret.of(current, others) if others else current
+    current_secret, *other_secrets = (
+        group.hash_to_scalar(_POINT, seed) for seed in _ordered_seeds(root, generations)
+    )
+    return AuthorSecret.of(current_secret, other_secrets) if other_secrets else current_secret
 
 
 def database_secret(seed: bytes) -> bytes:
@@ -62,6 +66,6 @@ def database_secret(seed: bytes) -> bytes:
     return bytes(_DATABASE.digest(seed))
 
 
-def _ordered(root: bytes, generations: Generations) -> list[bytes]:
+def _ordered_seeds(root: bytes, generations: Generations) -> list[bytes]:
     """Return the seeds from the current one back to the root, and then the pending one."""
     return [*reversed(generations.seeds), root, *generations.known[len(generations.seeds) :]]

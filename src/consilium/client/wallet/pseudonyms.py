@@ -66,8 +66,10 @@ async def institutions_of(rpc: RpcClient) -> list[bytes]:
         The institutions' ids.
     """
     events = events_of(rpc, [ENROLLED.name], None)
-    enrolled = (codec.decode(item.event.data, Enrolled, EVENT_BYTES_MAX) async for item in events)
-    return [one.identity async for one in enrolled if one.kind == INSTITUTION]
+    enrolments = (
+        codec.decode(event_entry.event.data, Enrolled, EVENT_BYTES_MAX) async for event_entry in events
+    )
+    return [enrolment.identity async for enrolment in enrolments if enrolment.kind == INSTITUTION]
 
 
 async def discover(
@@ -86,15 +88,15 @@ async def discover(
     Returns:
         Each pseudonym's institution and wallet. Those with a revoked key are omitted.
     """
-    room = asyncio.Semaphore(LOOK_UPS_MAX)
+    semaphore = asyncio.Semaphore(LOOK_UPS_MAX)
 
     async def look_up(institution: bytes) -> Pseudonym | None:
-        derived = pseudonym(wallet, chain_id, institution)
-        async with room:
-            entry = await key_entry(rpc, derived.signing.public)
+        derived_wallet = pseudonym(wallet, chain_id, institution)
+        async with semaphore:
+            entry = await key_entry(rpc, derived_wallet.signing.public)
         if entry is None or entry.revoked_ms is not None:
             return None
-        return Pseudonym(institution, derived.speaking_for(entry.identity))
+        return Pseudonym(institution, derived_wallet.speaking_for(entry.identity))
 
-    found = await asyncio.gather(*(look_up(institution) for institution in sorted({*institutions})))
-    return [one for one in found if one is not None]
+    pseudonyms = await asyncio.gather(*(look_up(institution) for institution in sorted({*institutions})))
+    return [match for match in pseudonyms if match is not None]

@@ -1,7 +1,7 @@
 """Recovery phrases: encode a wallet's root as a 24-word BIP-39 mnemonic, and restore the wallet from it and the chain.
 
 Each word encodes 11 bits, and the last includes an 8-bit checksum that detects a misread word with probability
-255/256. The phrase is the root itself, so whoever has it owns the wallet. A replaced signing key adds 24 more
+255/256. The phrase is the root itself, so any holder of it controls the wallet. A replaced signing key adds 24 more
 words, and so does each later generation of decryption keys.
 
 The root yields all other keys and the blinding values of the compartments that this wallet created or claimed.
@@ -59,9 +59,11 @@ def words_of(wallet: Wallet) -> str:
     Returns:
         The words, separated by spaces.
     """
-    later = wallet.generations.known
-    signing = [wallet.signing_seed] if later or wallet.replacing.seed else []
-    return " ".join(_english().to_mnemonic(one) for one in (wallet.root, *signing, *later))
+    generation_seeds = wallet.generations.known
+    signing_seeds = [wallet.signing_seed] if generation_seeds or wallet.replacing.seed else []
+    return " ".join(
+        _english().to_mnemonic(secret) for secret in (wallet.root, *signing_seeds, *generation_seeds)
+    )
 
 
 def wallet_of(words: str, label: str = "", role: str = "") -> Wallet:
@@ -80,25 +82,27 @@ def wallet_of(words: str, label: str = "", role: str = "") -> Wallet:
     """
     if len(words) > WORDS_CHARS_MAX:
         raise Refused("wallet.bad_words", f"the recovery phrase has more than {WORDS_CHARS_MAX} characters")
-    given = unicodedata.normalize("NFKD", words).lower().split()
-    if len(given) % WORDS or not 1 <= len(given) // WORDS <= 2 + GENERATIONS_MAX:
+    phrase_words = unicodedata.normalize("NFKD", words).lower().split()
+    if len(phrase_words) % WORDS or not 1 <= len(phrase_words) // WORDS <= 2 + GENERATIONS_MAX:
         raise Refused(
             "wallet.bad_words",
-            f"{len(given)} words were given; a recovery phrase has {WORDS}, or a multiple of {WORDS} if keys "
+            f"{len(phrase_words)} words were given; a recovery phrase has {WORDS}, or a multiple of {WORDS} if keys "
             "were replaced",
         )
-    known = frozenset(_english().wordlist)
-    for place, word in enumerate(given, 1):
-        if word not in known:
-            raise Refused("wallet.bad_words", f"word {place} is not in the list of BIP-39")
-    root, *seeds = (_secret(given[start : start + WORDS]) for start in range(0, len(given), WORDS))
+    word_list = frozenset(_english().wordlist)
+    for position, word in enumerate(phrase_words, 1):
+        if word not in word_list:
+            raise Refused("wallet.bad_words", f"word {position} is not in the list of BIP-39")
+    root, *seeds = (
+        _decode_secret(phrase_words[start : start + WORDS]) for start in range(0, len(phrase_words), WORDS)
+    )
     wallet = Wallet.of_root(root, label, role)
     if not seeds:
         return wallet
     return wallet.with_signing(Signing(seeds[0], None, None)).with_generations(Generations(tuple(seeds[1:])))
 
 
-def _secret(words: list[str]) -> bytes:
+def _decode_secret(words: list[str]) -> bytes:
     try:
         root = bytes(_english().to_entropy(words))
     except ValueError:
@@ -106,7 +110,7 @@ def _secret(words: list[str]) -> bytes:
             "wallet.bad_words", "the checksum does not match: a word is wrong, or two are swapped"
         ) from None
     if len(root) != ROOT_BYTES:
-        raise Refused("wallet.bad_words", f"{len(root)} bytes; a root has {ROOT_BYTES}")
+        raise Refused("wallet.bad_words", f"{len(root)} bytes were decoded; a wallet's root has {ROOT_BYTES}")
     return root
 
 

@@ -36,33 +36,39 @@ _LOOKALIKES: Final = str.maketrans("0134@5$", "oieaass")
 
 
 def is_common(passphrase: str) -> bool:
-    """Return whether a passphrase is a common word with decoration, one or two runs of keys, or a repeated pattern."""
+    """Return whether a passphrase is easy to guess: a common word with added digits or symbols, one or two character
+    sequences such as `qwerty`, or a repeated pattern.
+    """
     text = re.sub(r"[\s!?.,#*_+=%&-]", "", passphrase.lower())
     word = re.sub(r"\A[0-9]+|[0-9@$]+\Z", "", text).translate(_LOOKALIKES)
     return (
-        any(word in (one, one * 2) for one in WORDS)
-        or any(_is_run(text[:at]) and _is_run(text[at:]) for at in range(len(text) + 1))
+        any(word in (common_word, common_word * 2) for common_word in WORDS)
+        or any(
+            _is_run(text[:split_index]) and _is_run(text[split_index:])
+            for split_index in range(len(text) + 1)
+        )
         or re.fullmatch(r"(.{1,4})\1+", text) is not None
     )
 
 
 def _is_run(text: str) -> bool:
-    return any(text in one or text in one[::-1] for one in RUNS)
+    return any(text in key_run or text in key_run[::-1] for key_run in RUNS)
 
 
-def require_uncommon(passphrase: str, what: str) -> None:
-    """Check a new passphrase for the thing named `what`. Raises Refused `wallet.weak_passphrase`."""
+def require_uncommon(passphrase: str, subject: str) -> None:
+    """Check a new passphrase, and name `subject` in the error. Raises Refused `wallet.weak_passphrase`."""
     if is_common(passphrase):
-        raise Refused("wallet.weak_passphrase", f"{what}: this passphrase is too common")
+        raise Refused("wallet.weak_passphrase", f"{subject}: this passphrase is too common")
 
 
-def warn_if_common(passphrase: str, what: str) -> None:
-    """Check a new passphrase that comes from a file or a variable, because a script cannot choose another one.
+def warn_if_common(passphrase: str, subject: str) -> None:
+    """Warn if a new passphrase from a file or an environment variable is common. It is not rejected by default, because
+    a script cannot choose another one.
 
     Raises:
         Refused: `wallet.weak_passphrase`, if `STRICT_VARIABLE` is 1.
     """
     if os.environ.get(STRICT_VARIABLE) == "1":
-        require_uncommon(passphrase, what)
+        require_uncommon(passphrase, subject)
     elif is_common(passphrase):
-        strict.note(f"Warning: the passphrase for {what} is common, so it is easy to guess.")
+        strict.note(f"Warning: the passphrase for {subject} is common, so it is easy to guess.")

@@ -25,7 +25,7 @@ WITNESS_KEY: Final = 4
 KEY_ID_BYTES: Final = 4
 TIME_BYTES: Final = 8
 TIME_MAX_S: Final = 253_402_300_799
-"""The end of the year 9999. No date type can show a later time."""
+"""The latest accepted time, which is the end of the year 9999. Date types cannot represent later times."""
 SIGNATURES_MAX: Final = 100
 PROOF_BYTES_MAX: Final = 128 * 1024
 PROOF_HEADER: Final = "c2sp.org/tlog-proof@v1"
@@ -73,8 +73,8 @@ class VerifierKey:
     @property
     def id(self) -> bytes:
         """The four bytes that identify the key in a signature line."""
-        named = self.name.encode() + b"\n" + bytes([self.kind]) + self.public
-        return hashlib.sha256(named).digest()[:KEY_ID_BYTES]
+        key_material = self.name.encode() + b"\n" + bytes([self.kind]) + self.public
+        return hashlib.sha256(key_material).digest()[:KEY_ID_BYTES]
 
     def __str__(self) -> str:
         return f"{self.name}+{self.id.hex()}+{to_base64(bytes([self.kind]) + self.public)}"
@@ -129,10 +129,14 @@ class Checkpoint:
         Raises Refused `witness.bad_signature` if a line names the key but does not verify.
         """
         key_id = key.id
-        found = [one for one in self.signatures if one.name == key.name and one.value.startswith(key_id)]
-        if not all(self._verifies(key, one) for one in found):
+        matching_signatures = [
+            signature
+            for signature in self.signatures
+            if signature.name == key.name and signature.value.startswith(key_id)
+        ]
+        if not all(self._verifies(key, signature) for signature in matching_signatures):
             raise Refused("witness.bad_signature", f"the signature of {key.name} is invalid")
-        return found[0] if found else None
+        return matching_signatures[0] if matching_signatures else None
 
     def _verifies(self, key: VerifierKey, signature: Signature) -> bool:
         is_cosignature = key.kind == WITNESS_KEY
@@ -168,8 +172,8 @@ class WitnessProof:
             raise Refused("witness.malformed", f"the proof has more than {PROOF_BYTES_MAX} bytes")
         text = decode_text(raw).removeprefix("\ufeff").replace("\r\n", "\n").rstrip("\n") + "\n"
         head, _, note = text.partition("\n\n")
-        first, *lines = head.split("\n")
-        if first != PROOF_HEADER:
+        first_line, *lines = head.split("\n")
+        if first_line != PROOF_HEADER:
             raise Refused("witness.malformed", f"the proof does not start with {PROOF_HEADER}")
         has_extra = bool(lines) and lines[0].startswith("extra ")
         extra = _from_base64(lines.pop(0).removeprefix("extra ")) if has_extra else b""
@@ -185,7 +189,7 @@ class WitnessProof:
 
 
 def origin_of(name: str, chain_id: bytes) -> str:
-    """Return the origin line of an institution's log. It ends with the chain id, so each chain is another log."""
+    """Return the origin line of an institution's log. It ends with the chain id, so each chain has a separate log."""
     return f"{name}/{chain_id.hex()}"
 
 
@@ -201,9 +205,9 @@ def cosignature_time_s(signature: Signature) -> int:
 
 def parse_signatures(text: str) -> tuple[Signature, ...]:
     """Parse one or more signature lines. Raises Refused `witness.malformed`."""
-    *lines, rest = text.split("\n")
+    *lines, trailing_text = text.split("\n")
     matches = [match for line in lines[:SIGNATURES_MAX] if (match := _SIGNATURE_LINE.fullmatch(line))]
-    if rest or not lines or len(matches) != len(lines):
+    if trailing_text or not lines or len(matches) != len(lines):
         raise Refused("witness.malformed", f"expected 1 to {SIGNATURES_MAX} signature lines")
     return tuple(Signature(match[1], _from_base64(match[2])) for match in matches)
 

@@ -93,22 +93,24 @@ class WitnessPolicy:
 
     def _add_witness(self, name: str, witness: Witness) -> None:
         self._require_unused(name)
-        known = [one.key.public for one in self.witnesses.values()]
-        _require(witness.key.public not in known, "the witness's key is listed twice")
-        _require(len(known) < WITNESSES_MAX, f"the policy has more than {WITNESSES_MAX} witnesses")
+        listed_keys = [listed_witness.key.public for listed_witness in self.witnesses.values()]
+        _require(witness.key.public not in listed_keys, "the witness's key is listed twice")
+        _require(len(listed_keys) < WITNESSES_MAX, f"the policy has more than {WITNESSES_MAX} witnesses")
         self.witnesses[name] = witness
 
     def _add_group(self, name: str, threshold: str, members: list[str]) -> None:
         self._require_unused(name)
-        used = {member for group in self.groups.values() for member in group.members}
+        grouped_members = {member for group in self.groups.values() for member in group.members}
         for member in members:
             _require(self._is_defined(member), f"{member} is not defined on an earlier line")
-            _require(member not in used, f"{member} is listed as a member twice")
-            used.add(member)
-        number = int(threshold) if re.fullmatch("[0-9]{1,4}", threshold) else 0
-        number = {"any": 1, "all": len(members)}.get(threshold, number)
-        _require(1 <= number <= len(members), f"the threshold must be any, all, or 1 to {len(members)}")
-        self.groups[name] = Group(number, tuple(members))
+            _require(member not in grouped_members, f"{member} is listed as a member twice")
+            grouped_members.add(member)
+        required_count = int(threshold) if re.fullmatch("[0-9]{1,4}", threshold) else 0
+        required_count = {"any": 1, "all": len(members)}.get(threshold, required_count)
+        _require(
+            1 <= required_count <= len(members), f"the threshold must be any, all, or 1 to {len(members)}"
+        )
+        self.groups[name] = Group(required_count, tuple(members))
 
     def _is_defined(self, name: str) -> bool:
         return name in self.witnesses or name in self.groups
@@ -121,17 +123,19 @@ class WitnessPolicy:
 
         Raises Refused `witness.bad_signature` if the cosignature of a known witness is invalid.
         """
-        times = {
+        times_by_name = {
             name: cosignature_time_s(signature)
             for name, witness in self.witnesses.items()
             if (signature := checkpoint.signature_of(witness.key))
         }
-        signers = tuple(self.witnesses[name].key.name for name in times)
+        signers = tuple(self.witnesses[name].key.name for name in times_by_name)
         for name, group in self.groups.items():  # Members are defined before their group.
-            reached = sorted(times[member] for member in group.members if member in times)
-            if len(reached) >= group.threshold:
-                times[name] = reached[group.threshold - 1]
-        return Cosigned(1000 * times[self.quorum], signers) if self.quorum in times else None
+            member_times = sorted(
+                times_by_name[member] for member in group.members if member in times_by_name
+            )
+            if len(member_times) >= group.threshold:
+                times_by_name[name] = member_times[group.threshold - 1]
+        return Cosigned(1000 * times_by_name[self.quorum], signers) if self.quorum in times_by_name else None
 
     def require_log(self, checkpoint: Checkpoint) -> None:
         """Check that a listed log signed a checkpoint. Raises Refused `witness.bad_signature`."""

@@ -41,19 +41,19 @@ def require_consistent(checkpoints: Iterable[Checkpoint]) -> int:
 
     Raises Refused `witness.inconsistent`.
     """
-    first: dict[tuple[str, int], Checkpoint] = {}
-    shared = set()
+    first_by_size: dict[tuple[str, int], Checkpoint] = {}
+    shared_sizes = set()
     for checkpoint in checkpoints:
         key = (checkpoint.origin.rpartition("/")[2], checkpoint.size)
-        known = first.setdefault(key, checkpoint)
-        if known.root != checkpoint.root:
+        first_checkpoint = first_by_size.setdefault(key, checkpoint)
+        if first_checkpoint.root != checkpoint.root:
             raise Refused(
                 "witness.inconsistent",
-                f"{known.origin} and {checkpoint.origin} signed different roots for size {checkpoint.size}",
+                f"{first_checkpoint.origin} and {checkpoint.origin} signed different roots for size {checkpoint.size}",
             )
-        if known.origin != checkpoint.origin:
-            shared.add(key)
-    return len(shared)
+        if first_checkpoint.origin != checkpoint.origin:
+            shared_sizes.add(key)
+    return len(shared_sizes)
 
 
 async def fetch_witness_proof(rpc: RpcClient, receipt: bytes, *, timestamped: bool = False) -> bytes:

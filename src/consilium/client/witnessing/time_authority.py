@@ -63,7 +63,10 @@ def _with_sorted_certificates(response: bytes) -> bytes:
     try:
         for position in _PATH_TO_CERTIFICATES:
             _, start, end = _elements(response, start, end)[position]
-        certificates = sorted(response[first:last] for first, _, last in _elements(response, start, end))
+        certificates = sorted(
+            response[element_start:element_end]
+            for element_start, _, element_end in _elements(response, start, end)
+        )
     except IndexError:
         return response
     return b"".join((response[:start], *certificates, response[end:]))
@@ -71,14 +74,14 @@ def _with_sorted_certificates(response: bytes) -> bytes:
 
 def _elements(raw: bytes, start: int, end: int) -> list[tuple[int, int, int]]:
     """Return the offsets of the tag, contents and end of each DER element in a range. Raises IndexError."""
-    found = []
+    offsets = []
     while start < end:
-        contents, length = start + 2, raw[start + 1]
+        contents_start, length = start + 2, raw[start + 1]
         if length & 0x80:
-            contents += length & 0x7F
-            length = int.from_bytes(raw[start + 2 : contents])
-        if contents + length > end:
+            contents_start += length & 0x7F
+            length = int.from_bytes(raw[start + 2 : contents_start])
+        if contents_start + length > end:
             raise IndexError("an element extends beyond its parent")
-        found.append((start, contents, contents + length))
-        start = contents + length
-    return found
+        offsets.append((start, contents_start, contents_start + length))
+        start = contents_start + length
+    return offsets

@@ -53,21 +53,21 @@ def verify_witnessed(
         raise Refused("witness.bad_policy", "the policy has no log line")
     receipt, damage = _decode(raw)
     with _blaming("path"):
-        parsed = WitnessProof.parse(proof)
+        parsed_proof = WitnessProof.parse(proof)
     if not any(is_origin_of(log.name, receipt.header.chain_id) for log in policy.logs):
         raise Refused("receipt.wrong_chain", "the policy lists no log of the receipt's chain")
-    _require_chain(receipt.header, parsed)
+    _require_chain(receipt.header, parsed_proof)
     with _blaming("header"):
-        cosigned = policy.verify(parsed.checkpoint)
-    check_inclusion(receipt.header, parsed)
+        cosigned = policy.verify(parsed_proof.checkpoint)
+    check_inclusion(receipt.header, parsed_proof)
     with _blaming("data"):
-        proved = replace(check_statement(receipt), top_height=receipt.header.height)
+        proven_fact = replace(check_statement(receipt), top_height=receipt.header.height)
     if damage:
-        raise _wrong("data", damage)
+        raise _part_error("data", damage)
     if genesis is not None:
         with _blaming("header"):
-            proved = verify_receipt(raw, genesis, trusted)
-    return Witnessed(proved, parsed.checkpoint, cosigned)
+            proven_fact = verify_receipt(raw, genesis, trusted)
+    return Witnessed(proven_fact, parsed_proof.checkpoint, cosigned)
 
 
 def earliest_by_log(results: Iterable[Witnessed], logs_min: int = 1) -> list[Witnessed]:
@@ -79,12 +79,14 @@ def earliest_by_log(results: Iterable[Witnessed], logs_min: int = 1) -> list[Wit
     Raises:
         Refused: `receipt.bad_header` if fewer than `logs_min` different logs contain the header.
     """
-    earliest: dict[str, Witnessed] = {}
-    for result in sorted(results, key=lambda one: one.cosigned.time_ms):
-        earliest.setdefault(result.checkpoint.origin, result)
-    if len(earliest) < logs_min:
-        raise _wrong("header", f"the proofs show it in only {len(earliest)} of {logs_min} required logs")
-    return list(earliest.values())
+    earliest_by_origin: dict[str, Witnessed] = {}
+    for witnessed in sorted(results, key=lambda witnessed: witnessed.cosigned.time_ms):
+        earliest_by_origin.setdefault(witnessed.checkpoint.origin, witnessed)
+    if len(earliest_by_origin) < logs_min:
+        raise _part_error(
+            "header", f"the proofs show it in only {len(earliest_by_origin)} of {logs_min} required logs"
+        )
+    return list(earliest_by_origin.values())
 
 
 def check_inclusion(header: Header, proof: WitnessProof) -> None:
@@ -101,18 +103,18 @@ def check_inclusion(header: Header, proof: WitnessProof) -> None:
         )
 
     if header.version != BLOCK_VERSION:
-        raise _wrong("header", f"it has the unknown version {header.version}")
+        raise _part_error("header", f"it has the unknown version {header.version}")
     if header.height >= checkpoint.size:
-        raise _wrong("header", f"the checkpoint is stale: it ends before height {header.height}")
+        raise _part_error("header", f"the checkpoint is stale: it ends before height {header.height}")
     if proof.index != header.height:
-        raise _wrong(
+        raise _part_error(
             "path", f"it starts at height {proof.index}, but the header is at height {header.height}"
         )
     if contains(header.hash):
         return
     if contains(proof.extra):
-        raise _wrong("header", f"the checkpoint contains another header at height {header.height}")
-    raise _wrong("path", "it does not lead from the header to the checkpoint's root")
+        raise _part_error("header", f"the checkpoint contains another header at height {header.height}")
+    raise _part_error("path", "it does not lead from the header to the checkpoint's root")
 
 
 def _require_chain(header: Header, proof: WitnessProof) -> None:
@@ -133,16 +135,16 @@ def _decode(raw: bytes) -> tuple[Receipt, str]:
 
 @contextmanager
 def _blaming(part: str) -> Iterator[None]:
-    """Report an error as a fault in this part, unless the error has a more precise meaning."""
+    """Attribute an error in the `with` block to this part of the receipt, unless the error is already more specific."""
     try:
         yield
     except InvalidPart as error:
-        raise _wrong(error.part, error.reason) from None
+        raise _part_error(error.part, error.reason) from None
     except Refused as error:
         if error.code in {"receipt.wrong_chain", "receipt.wrong_version", "receipt.untrusted"}:
             raise
-        raise _wrong(part, error.words) from None
+        raise _part_error(part, error.words) from None
 
 
-def _wrong(part: str, reason: str) -> Refused:
+def _part_error(part: str, reason: str) -> Refused:
     return Refused(_CODES[part], f"the {part} is wrong: {reason}")

@@ -89,7 +89,7 @@ TRANSACTION_ID_BYTES: Final = 32
 OPERATION_INDEX_BYTES: Final = 2
 
 UNKNOWN: Final = "unknown"
-"""The denial basis for something that does not exist or is not yet visible."""
+"""The basis of a denial if the requested record or compartment does not exist or is not yet visible."""
 ERASED: Final = "erased"
 """The denial basis for erased records. The decision table uses the same basis for an erased patient."""
 
@@ -168,7 +168,7 @@ class Decision(codec.Wire, frozen=True):
     automated: Annotated[bool, fields.AUTOMATED] = False
 
 
-class _Place(NamedTuple):
+class _RecordGroup(NamedTuple):
     """A group of requested records: their compartment and the compartments of their additional categories."""
 
     compartment: bytes | None
@@ -216,14 +216,17 @@ def _request(body: AccessRequest, context: OperationContext) -> Decision:
     if reader.kind == identity.GUEST:
         institution = foreign.employer(context.state, context.sender)
     _check_application(body, reader, institution or context.sender, context)
-    named = _by_compartment(body, context.state)
-    if len(named) > COMPARTMENTS_PER_REQUEST_MAX:
+    records_by_group = _by_compartment(body, context.state)
+    if len(records_by_group) > COMPARTMENTS_PER_REQUEST_MAX:
         raise Refused(
             "access.too_many_compartments",
-            f"the request touches {len(named)} compartments; the limit is {COMPARTMENTS_PER_REQUEST_MAX}",
+            f"the request touches {len(records_by_group)} compartments; the limit is {COMPARTMENTS_PER_REQUEST_MAX}",
         )
     weighing = Weighing(context)
-    verdicts = [_verdict(place, chosen, body.purpose, weighing, context) for place, chosen in named.items()]
+    verdicts = [
+        _verdict(group, record_ids, body.purpose, weighing, context)
+        for group, record_ids in records_by_group.items()
+    ]
     decision = Decision(
         version=DECISION_VERSION,
         reader=context.sender,
@@ -249,64 +252,85 @@ def _check_application(
     """Check that a named application is active and belongs to the reader's institution. A patient may use any."""
     if body.application is None:
         return
-    known = identity.IDENTITIES.get(context.state, body.application)
-    stands = identity.standing(context.state, body.application) is None
-    theirs = known is not None and (reader.kind == identity.PATIENT or known.sponsor == institution)
-    if known is None or known.kind != identity.APPLICATION or not (stands and theirs):
+    application = identity.IDENTITIES.get(context.state, body.application)
+    is_active = identity.standing(context.state, body.application) is None
+    is_usable_by_reader = application is not None and (
+        reader.kind == identity.PATIENT or application.sponsor == institution
+    )
+    if (
+        application is None
+        or application.kind != identity.APPLICATION
+        or not (is_active and is_usable_by_reader)
+    ):
         raise Refused("access.bad_application", body.application.hex())
 
 
-def _by_compartment(body: AccessRequest, state: StateReader) -> dict[_Place, list[bytes] | None]:
+def _by_compartment(body: AccessRequest, state: StateReader) -> dict[_RecordGroup, list[bytes] | None]:
     """Group the request's records by compartment, in request order and without duplicates.
 
-    Invisible records have none.
+    Records that are unknown or not yet visible form a group without a compartment.
     """
     if body.compartments is not None:
-        return dict.fromkeys(_Place(compartment) for compartment in body.compartments)
-    named: dict[_Place, list[bytes]] = {}
-    for record in dict.fromkeys(body.records or []):
-        known, erased = records.known_record(state, record)
-        place = _Place(known.compartment, tuple(known.also), erased) if known is not None else _Place(None)
-        named.setdefault(place, []).append(record)
-    return dict(named.items())
+        return dict.fromkeys(_RecordGroup(compartment) for compartment in body.compartments)
+    records_by_group: dict[_RecordGroup, list[bytes]] = {}
+    for record_id in dict.fromkeys(body.records or []):
+        record, is_erased = records.known_record(state, record_id)
+        group = (
+            _RecordGroup(record.compartment, tuple(record.also), is_erased)
+            if record is not None
+            else _RecordGroup(None)
+        )
+        records_by_group.setdefault(group, []).append(record_id)
+    return dict(records_by_group.items())
 
 
 def _verdict(
-    place: _Place,
-    chosen: list[bytes] | None,
+    group: _RecordGroup,
+    record_ids: list[bytes] | None,
     purpose: str,
     weighing: Weighing,
     context: OperationContext,
 ) -> Verdict:
-    compartment, also, erased = place
-    known = records.COMPARTMENTS.get(context.state, compartment) if compartment is not None else None
-    if compartment is None or known is None:
+    compartment, extra_compartments, is_erased = group
+    stored_compartment = (
+        records.COMPARTMENTS.get(context.state, compartment) if compartment is not None else None
+    )
+    if compartment is None or stored_compartment is None:
         # Every member can prove absence from state, so concealing this in the denial would protect nothing.
-        return Verdict(None, compartment, [], 0, chosen, False, UNKNOWN, None, [], 0)
-    if erased:
+        return Verdict(None, compartment, [], 0, record_ids, False, UNKNOWN, None, [], 0)
+    if is_erased:
         return Verdict(
-            known.patient, compartment, list(also), known.epoch, chosen, False, ERASED, None, [], 0
+            stored_compartment.patient,
+            compartment,
+            list(extra_compartments),
+            stored_compartment.epoch,
+            record_ids,
+            False,
+            ERASED,
+            None,
+            [],
+            0,
         )
-    facts = weighing.facts(known.patient)
-    asked = _questions(context.state, facts, (compartment, *also), purpose, context.time_ms)
-    ruling = weighing.decide_all(asked)
-    window = context.time_ms + RELEASE_WINDOW_MS
+    facts = weighing.facts(stored_compartment.patient)
+    questions = _questions(context.state, facts, (compartment, *extra_compartments), purpose, context.time_ms)
+    ruling = weighing.decide_all(questions)
+    window_end_ms = context.time_ms + RELEASE_WINDOW_MS
     return Verdict(
-        patient=known.patient,
+        patient=stored_compartment.patient,
         compartment=compartment,
-        also=list(also),
-        epoch=known.epoch,
-        records=chosen,
+        also=list(extra_compartments),
+        epoch=stored_compartment.epoch,
+        records=record_ids,
         allow=ruling.allow,
         basis=ruling.basis,
         ground=ruling.ground,
         obligations=list(ruling.obligations),
-        valid_until=min(window, ruling.until_ms or window) if ruling.allow else 0,
+        valid_until=min(window_end_ms, ruling.until_ms or window_end_ms) if ruling.allow else 0,
     )
 
 
 def _log_decision(decision: Decision, context: OperationContext) -> None:
-    by_patient: dict[bytes | None, list[AccessLine]] = {}
+    lines_by_patient: dict[bytes | None, list[AccessLine]] = {}
     for index, verdict in enumerate(decision.verdicts):
         line = AccessLine(
             verdict=index,
@@ -318,10 +342,10 @@ def _log_decision(decision: Decision, context: OperationContext) -> None:
             ground=verdict.ground,
             valid_until=verdict.valid_until,
         )
-        by_patient.setdefault(verdict.patient, []).append(line)
+        lines_by_patient.setdefault(verdict.patient, []).append(line)
     _give_notice(decision, context)
-    for patient, lines in by_patient.items():
-        data = AccessDecided(
+    for patient, lines in lines_by_patient.items():
+        event_data = AccessDecided(
             patient=patient,
             reader=decision.reader,
             institution=decision.institution,
@@ -331,7 +355,7 @@ def _log_decision(decision: Decision, context: OperationContext) -> None:
             first=0,
             lines=lines,
         )
-        accounting.log_decided(data, context)
+        accounting.log_decided(event_data, context)
 
 
 def _give_notice(decision: Decision, context: OperationContext) -> None:
@@ -343,14 +367,24 @@ def _give_notice(decision: Decision, context: OperationContext) -> None:
     for verdict in decision.verdicts:
         if not verdict.allow or verdict.basis not in NOTIFIED or verdict.patient is None:
             continue
-        places = [one for one in (verdict.compartment, *verdict.also) if one is not None]
-        found = [records.COMPARTMENTS.get(context.state, one) for one in places]
-        general = all(one is not None and one.general for one in found)
+        compartment_ids = [
+            compartment_id
+            for compartment_id in (verdict.compartment, *verdict.also)
+            if compartment_id is not None
+        ]
+        compartments = [
+            records.COMPARTMENTS.get(context.state, compartment_id) for compartment_id in compartment_ids
+        ]
+        is_all_general = all(compartment is not None and compartment.general for compartment in compartments)
         account = representation.account_of(context.state, verdict.patient)
-        proxies = [one.identity for one in account.representatives if context.time_ms < one.not_after]
+        proxies = [
+            representative.identity
+            for representative in account.representatives
+            if context.time_ms < representative.not_after
+        ]
         if vital_status.has_died(context.state, verdict.patient, context.time_ms):
             proxies = []
-        subjects = [verdict.patient, *(proxies[: EVENT_SUBJECTS_MAX - 1] if general else [])]
+        subjects = [verdict.patient, *(proxies[: EVENT_SUBJECTS_MAX - 1] if is_all_general else [])]
         NOTICE.emit(context, subjects, AccessNotice(decision.reader, verdict.basis, verdict.ground))
 
 
@@ -363,9 +397,9 @@ def opens(verdict: Verdict, record: records.Record, record_id: bytes) -> bool:
     A record with several categories needs a verdict on all of them, so a single-compartment verdict never covers
     it.
     """
-    named = verdict.records is None or record_id in verdict.records
-    same = verdict.compartment == record.compartment and verdict.also == record.also
-    return verdict.allow and named and same
+    is_requested = verdict.records is None or record_id in verdict.records
+    has_same_compartments = verdict.compartment == record.compartment and verdict.also == record.also
+    return verdict.allow and is_requested and has_same_compartments
 
 
 def still_stands(state: StateReader, decision: Decision, verdict: Verdict, time_ms: int) -> str | None:
@@ -378,9 +412,9 @@ def still_stands(state: StateReader, decision: Decision, verdict: Verdict, time_
         return "access.not_allowed"
     if not decision.time_ms <= time_ms < verdict.valid_until:
         return "access.window_closed"
-    problem = identity.key_standing(state, decision.reader, decision.key, time_ms)
-    if problem is not None:
-        return problem
+    error_code = identity.key_standing(state, decision.reader, decision.key, time_ms)
+    if error_code is not None:
+        return error_code
     if verdict.patient is None or verdict.compartment is None:
         return "access.not_allowed"
     if tombstones.patient_erased(state, verdict.patient):
@@ -419,14 +453,14 @@ def owed_conditions(
     """
     if verdict.patient is None:
         return {}
-    owed: dict[bytes, list[bytes]] = {
+    consents_by_digest: dict[bytes, list[bytes]] = {
         digest: [] for digest in _reevaluate(state, decision, verdict, time_ms).obligations
     }
-    for identifier, consent in gather(state, decision.reader, verdict.patient, time_ms).consents:
-        if consent.obligations is not None and consent.obligations in owed:
+    for consent_id, consent in gather(state, decision.reader, verdict.patient, time_ms).consents:
+        if consent.obligations is not None and consent.obligations in consents_by_digest:
             # A delegated consent inherits its parent's conditions.
-            owed[consent.obligations].append(consent.parent or identifier)
-    return owed
+            consents_by_digest[consent.obligations].append(consent.parent or consent_id)
+    return consents_by_digest
 
 
 def _reevaluate(
@@ -440,17 +474,20 @@ def _reevaluate(
     if verdict.patient is None or verdict.compartment is None:
         return Ruling(False, UNKNOWN, None, None)
     facts = gather(state, decision.reader, verdict.patient, time_ms)
-    places = (verdict.compartment, *verdict.also)
-    asked = _questions(state, facts, places, decision.purpose, time_ms)
-    return decide_all([replace(one, record=record, conditions=conditions) for one in asked])
+    compartment_ids = (verdict.compartment, *verdict.also)
+    questions = _questions(state, facts, compartment_ids, decision.purpose, time_ms)
+    return decide_all([replace(question, record=record, conditions=conditions) for question in questions])
 
 
 def _questions(
     state: StateReader, facts: Facts, compartments: Sequence[bytes], purpose: str, time_ms: int
 ) -> list[Question]:
-    found = [(one, records.COMPARTMENTS.get(state, one)) for one in compartments]
+    compartments_with_ids = [
+        (compartment_id, records.COMPARTMENTS.get(state, compartment_id)) for compartment_id in compartments
+    ]
     return [
-        Question(facts, one, known is not None and known.general, purpose, time_ms) for one, known in found
+        Question(facts, compartment_id, compartment is not None and compartment.general, purpose, time_ms)
+        for compartment_id, compartment in compartments_with_ids
     ]
 
 

@@ -277,38 +277,47 @@ def compartments_of(line: Line) -> tuple[bytes, ...]:
 def lines_of(event: Event) -> list[Line]:
     """Return the access log entries that an event produced. Raises Refused `codec.*` if its kind is not in KINDS."""
     if event.kind == DECIDED.name:
-        decided = codec.decode(event.data, AccessDecided, EVENT_BYTES_MAX)
-        if decided.patient is None:
+        decision_data = codec.decode(event.data, AccessDecided, EVENT_BYTES_MAX)
+        if decision_data.patient is None:
             return []
-        contents = _decided(decided)
-        return _numbered(event, decided.patient, decided.first, contents)
+        contents = _decided_contents(decision_data)
+        return _number_lines(event, decision_data.patient, decision_data.first, contents)
     if event.kind == RELEASED.name:
-        released = codec.decode(event.data, RecordsReleased, EVENT_BYTES_MAX)
-        return _numbered(event, released.patient, released.number, [_released(released)])
+        release_data = codec.decode(event.data, RecordsReleased, EVENT_BYTES_MAX)
+        return _number_lines(
+            event, release_data.patient, release_data.number, [_released_content(release_data)]
+        )
     if event.kind == CONSULTED.name:
-        consulted = codec.decode(event.data, AccountingConsulted, EVENT_BYTES_MAX)
-        return _numbered(event, consulted.patient, consulted.number, [_consulted(consulted)])
+        consultation_data = codec.decode(event.data, AccountingConsulted, EVENT_BYTES_MAX)
+        return _number_lines(
+            event,
+            consultation_data.patient,
+            consultation_data.number,
+            [_consulted_content(consultation_data)],
+        )
     if event.kind == OPENED.name:
-        opened = codec.decode(event.data, SummaryDisclosed, EVENT_BYTES_MAX)
-        return _numbered(event, opened.patient, opened.number, [_opened(opened)])
+        opening_data = codec.decode(event.data, SummaryDisclosed, EVENT_BYTES_MAX)
+        return _number_lines(
+            event, opening_data.patient, opening_data.number, [_opened_content(opening_data)]
+        )
     raise Refused("codec.malformed", f"{event.kind} is not an accounting event")
 
 
-def _numbered(event: Event, patient: bytes, first: int, contents: Sequence[Content]) -> list[Line]:
+def _number_lines(event: Event, patient: bytes, first_number: int, contents: Sequence[Content]) -> list[Line]:
     return [
-        Line(patient, first + offset, event.transaction, event.operation, event.time_ms, content)
+        Line(patient, first_number + offset, event.transaction, event.operation, event.time_ms, content)
         for offset, content in enumerate(contents)
     ]
 
 
-def _decided(data: AccessDecided) -> list[Content]:
+def _decided_contents(event_data: AccessDecided) -> list[Content]:
     return [
         Decided(
-            data.reader,
-            data.institution,
-            data.application,
-            data.automated,
-            data.purpose,
+            event_data.reader,
+            event_data.institution,
+            event_data.application,
+            event_data.automated,
+            event_data.purpose,
             line.verdict,
             line.compartment,
             line.also,
@@ -317,81 +326,104 @@ def _decided(data: AccessDecided) -> list[Content]:
             line.basis,
             line.ground,
         )
-        for line in data.lines
+        for line in event_data.lines
     ]
 
 
-def _released(data: RecordsReleased) -> Released:
+def _released_content(event_data: RecordsReleased) -> Released:
     return Released(
-        data.custodian,
-        data.reader,
-        data.institution,
-        data.request,
-        data.request_operation,
-        data.verdict,
-        data.compartment,
-        data.also,
-        data.records,
-        data.released_ms,
+        event_data.custodian,
+        event_data.reader,
+        event_data.institution,
+        event_data.request,
+        event_data.request_operation,
+        event_data.verdict,
+        event_data.compartment,
+        event_data.also,
+        event_data.records,
+        event_data.released_ms,
     )
 
 
-def _consulted(data: AccountingConsulted) -> Consulted:
-    return Consulted(data.reader, data.institution, data.allow, data.basis, data.credential)
+def _consulted_content(event_data: AccountingConsulted) -> Consulted:
+    return Consulted(
+        event_data.reader, event_data.institution, event_data.allow, event_data.basis, event_data.credential
+    )
 
 
-def _opened(data: SummaryDisclosed) -> Opened:
-    return Opened(data.opener, data.second, data.institution, data.glass, data.reason, data.opened_ms)
+def _opened_content(event_data: SummaryDisclosed) -> Opened:
+    return Opened(
+        event_data.opener,
+        event_data.second,
+        event_data.institution,
+        event_data.glass,
+        event_data.reason,
+        event_data.opened_ms,
+    )
 
 
 # --- writing --------------------------------------------------------------------------------------------------------
 
 
-def log_decided(data: AccessDecided, context: OperationContext) -> None:
-    """Append verdicts to the patient's accounting and emit the event, filling in `data.first`."""
-    if data.patient is not None:
-        first = _enter(data.patient, _decided(data), context)
-        data = msgspec.structs.replace(data, first=first)
-    subjects = [one for one in (data.patient, data.reader, data.institution) if one is not None]
-    DECIDED.emit(context, subjects, data)
-
-
-def log_released(data: RecordsReleased, context: OperationContext) -> None:
-    """Append a release to the patient's accounting and emit the event, filling in `data.number`."""
-    number = _enter(data.patient, [_released(data)], context)
+def log_decided(event_data: AccessDecided, context: OperationContext) -> None:
+    """Append verdicts to the patient's accounting and emit the event, filling in `event_data.first`."""
+    if event_data.patient is not None:
+        first_number = _append_lines(event_data.patient, _decided_contents(event_data), context)
+        event_data = msgspec.structs.replace(event_data, first=first_number)
     subjects = [
-        one for one in (data.patient, data.custodian, data.reader, data.institution) if one is not None
+        subject
+        for subject in (event_data.patient, event_data.reader, event_data.institution)
+        if subject is not None
     ]
-    RELEASED.emit(context, subjects, msgspec.structs.replace(data, number=number))
+    DECIDED.emit(context, subjects, event_data)
 
 
-def log_consulted(data: AccountingConsulted, context: OperationContext) -> None:
-    """Append a consultation to the patient's accounting and emit the event, filling in `data.number`."""
-    number = _enter(data.patient, [_consulted(data)], context)
-    subjects = [one for one in (data.patient, data.reader, data.institution) if one is not None]
-    CONSULTED.emit(context, list(dict.fromkeys(subjects)), msgspec.structs.replace(data, number=number))
+def log_released(event_data: RecordsReleased, context: OperationContext) -> None:
+    """Append a release to the patient's accounting, and emit the event with the new entry's number."""
+    line_number = _append_lines(event_data.patient, [_released_content(event_data)], context)
+    subjects = [
+        subject
+        for subject in (event_data.patient, event_data.custodian, event_data.reader, event_data.institution)
+        if subject is not None
+    ]
+    RELEASED.emit(context, subjects, msgspec.structs.replace(event_data, number=line_number))
 
 
-def log_opened(data: SummaryDisclosed, context: OperationContext) -> None:
-    """Append offline emergency access to the patient's accounting and emit the event, filling in `data.number`."""
-    number = _enter(data.patient, [_opened(data)], context)
-    subjects = dict.fromkeys((data.patient, data.opener, data.second, data.institution))
-    OPENED.emit(context, list(subjects), msgspec.structs.replace(data, number=number))
+def log_consulted(event_data: AccountingConsulted, context: OperationContext) -> None:
+    """Append a consultation to the patient's accounting, and emit the event with the new entry's number."""
+    line_number = _append_lines(event_data.patient, [_consulted_content(event_data)], context)
+    subjects = [
+        subject
+        for subject in (event_data.patient, event_data.reader, event_data.institution)
+        if subject is not None
+    ]
+    CONSULTED.emit(
+        context, list(dict.fromkeys(subjects)), msgspec.structs.replace(event_data, number=line_number)
+    )
 
 
-def _enter(patient: bytes, contents: Sequence[Content], context: OperationContext) -> int:
+def log_opened(event_data: SummaryDisclosed, context: OperationContext) -> None:
+    """Append offline emergency access to the patient's accounting, and emit the event with the new entry's number."""
+    line_number = _append_lines(event_data.patient, [_opened_content(event_data)], context)
+    subjects = dict.fromkeys(
+        (event_data.patient, event_data.opener, event_data.second, event_data.institution)
+    )
+    OPENED.emit(context, list(subjects), msgspec.structs.replace(event_data, number=line_number))
+
+
+def _append_lines(patient: bytes, contents: Sequence[Content], context: OperationContext) -> int:
     """Append entries to a patient's hash chain and return the number of the first."""
-    known = head_of(context.state, patient)
-    head: bytes = known.head
+    stored_head = head_of(context.state, patient)
+    chain_hash: bytes = stored_head.head
     for offset, content in enumerate(contents):
         line = Line(
             patient,
-            known.lines + 1 + offset,
+            stored_head.lines + 1 + offset,
             context.transaction,
             context.operation,
             context.time_ms,
             content,
         )
-        head = link(head, line_digest(line))
-    HEADS.put(context.state, AccountingHead(known.lines + len(contents), head), patient)
-    return known.lines + 1
+        chain_hash = link(chain_hash, line_digest(line))
+    HEADS.put(context.state, AccountingHead(stored_head.lines + len(contents), chain_hash), patient)
+    return stored_head.lines + 1

@@ -201,8 +201,8 @@ def consents_between(state: StateReader, patient: bytes, actor: bytes) -> list[t
     grants = GRANTS.get(state, patient, actor)
     if grants is None:
         return []
-    found = [(consent, CONSENTS.get(state, consent)) for consent in grants.consents]
-    return [(consent, value) for consent, value in found if value is not None]
+    consents_with_ids = [(consent_id, CONSENTS.get(state, consent_id)) for consent_id in grants.consents]
+    return [(consent_id, consent) for consent_id, consent in consents_with_ids if consent is not None]
 
 
 def stands(state: StateReader, consent: Consent) -> bool:
@@ -215,10 +215,14 @@ def stands(state: StateReader, consent: Consent) -> bool:
         return False
     if consent.parent is not None:
         parent = CONSENTS.get(state, consent.parent)
-        alive = parent is not None and parent.parent is None and stands(state, parent)
-        return alive and opens(state, consent) and identity.standing(state, consent.granted_by) is None
-    denies = any(provision.effect == DENY for provision in consent.provisions)
-    return opens(state, consent) or (denies and consent.granted_by == consent.patient)
+        is_parent_in_force = parent is not None and parent.parent is None and stands(state, parent)
+        return (
+            is_parent_in_force
+            and opens(state, consent)
+            and identity.standing(state, consent.granted_by) is None
+        )
+    has_denial = any(provision.effect == DENY for provision in consent.provisions)
+    return opens(state, consent) or (has_denial and consent.granted_by == consent.patient)
 
 
 def opens(state: StateReader, consent: Consent) -> bool:
@@ -243,8 +247,10 @@ def without_permits(consent: Consent) -> Consent:
     return msgspec.structs.replace(
         consent,
         provisions=[
-            one if one.effect == DENY else msgspec.structs.replace(one, not_before=0, not_after=0)
-            for one in consent.provisions
+            provision
+            if provision.effect == DENY
+            else msgspec.structs.replace(provision, not_before=0, not_after=0)
+            for provision in consent.provisions
         ],
     )
 
@@ -267,13 +273,13 @@ def grant(body: GrantConsent, context: OperationContext, eligible: Collection[by
 def _grant_released(body: GrantConsent, context: OperationContext, eligible: Collection[bytes] = ()) -> None:
     state = context.state
     representation.require_patient(state, body.patient)
-    _require_may_speak(body, context)
+    _require_may_grant(body, context)
     check_provisions(body.provisions, body.patient, context, eligible)
-    if (body.obligations is not None) != any(one.conditional for one in body.provisions):
+    if (body.obligations is not None) != any(provision.conditional for provision in body.provisions):
         raise Refused("consent.conditions_incomplete", body.consent.hex())
     if body.source is not None:
         _require_source(body.source, body.patient, state)
-    granted = Consent(
+    new_consent = Consent(
         patient=body.patient,
         provisions=body.provisions,
         obligations=body.obligations,
@@ -285,41 +291,50 @@ def _grant_released(body: GrantConsent, context: OperationContext, eligible: Col
         granted_ms=context.time_ms,
         revoked_ms=None,
     )
-    keep(body.consent, granted, context)
-    GRANTED.emit(context, subjects_of(granted), body)
+    keep(body.consent, new_consent, context)
+    GRANTED.emit(context, subjects_of(new_consent), body)
 
 
 def subjects_of(consent: Consent) -> list[bytes]:
     """Return a consent event's subjects: the patient, as many actors as fit, and the grantor."""
-    named = [consent.patient, *actors_of(consent.provisions)[:6], consent.granted_by]
-    return list(dict.fromkeys(named))
+    subjects = [consent.patient, *actors_of(consent.provisions)[:6], consent.granted_by]
+    return list(dict.fromkeys(subjects))
 
 
-def keep(identifier: bytes, consent: Consent, context: OperationContext) -> None:
+def keep(consent_id: bytes, consent: Consent, context: OperationContext) -> None:
     """Store and index a new consent. Raises Refused `consent.id_taken` or `consent.too_many`."""
     state = context.state
-    if CONSENTS.get(state, identifier) is not None:
-        raise Refused("consent.id_taken", identifier.hex())
-    CONSENTS.put(state, consent, identifier)
+    if CONSENTS.get(state, consent_id) is not None:
+        raise Refused("consent.id_taken", consent_id.hex())
+    CONSENTS.put(state, consent, consent_id)
     for actor in actors_of(consent.provisions):
-        current = [
-            (one, value)
-            for one, value in consents_between(state, consent.patient, actor)
-            if value.not_after > context.time_ms and one != identifier and stands(state, value)
+        live_consents = [
+            (indexed_id, indexed_consent)
+            for indexed_id, indexed_consent in consents_between(state, consent.patient, actor)
+            if indexed_consent.not_after > context.time_ms
+            and indexed_id != consent_id
+            and stands(state, indexed_consent)
         ]
-        if len(current) >= CONSENTS_PER_GRANTEE_MAX:
+        if len(live_consents) >= CONSENTS_PER_GRANTEE_MAX:
             raise Refused(
                 "consent.too_many",
                 f"the limit is {CONSENTS_PER_GRANTEE_MAX} consents per patient and grantee",
             )
-        of_others = sum(value.granted_by != value.patient for _, value in current)
-        if consent.granted_by != consent.patient and of_others >= CONSENTS_OF_OTHERS_MAX:
+        granted_by_others = sum(
+            indexed_consent.granted_by != indexed_consent.patient for _, indexed_consent in live_consents
+        )
+        if consent.granted_by != consent.patient and granted_by_others >= CONSENTS_OF_OTHERS_MAX:
             raise Refused(
                 "consent.too_many",
                 f"the limit is {CONSENTS_OF_OTHERS_MAX} consents per grantee that the patient did not "
                 "grant personally",
             )
-        GRANTS.put(state, Grants([*(one for one, _ in current), identifier]), consent.patient, actor)
+        GRANTS.put(
+            state,
+            Grants([*(indexed_id for indexed_id, _ in live_consents), consent_id]),
+            consent.patient,
+            actor,
+        )
 
 
 def check_provisions(
@@ -340,10 +355,10 @@ def check_provisions(
             require_purpose(purpose)
         if provision.purposes is None and provision.effect == PERMIT:
             raise Refused("consent.purpose_missing")
-        for compartment in provision.compartments or []:
-            known = records.COMPARTMENTS.get(state, compartment)
-            if known is None or known.patient != patient:
-                raise Refused("consent.foreign_compartment", compartment.hex())
+        for compartment_id in provision.compartments or []:
+            compartment = records.COMPARTMENTS.get(state, compartment_id)
+            if compartment is None or compartment.patient != patient:
+                raise Refused("consent.foreign_compartment", compartment_id.hex())
         if not provision.not_before < provision.not_after or provision.not_after <= context.time_ms:
             raise Refused(
                 "consent.bad_period",
@@ -352,11 +367,11 @@ def check_provisions(
 
 
 def _is_actor(state: StateReader, actor: bytes, patient: bytes) -> bool:
-    known = identity.IDENTITIES.get(state, actor)
-    if known is not None and known.kind == identity.GUEST:
-        return known.sponsor == patient
-    if known is not None:
-        return known.kind in (identity.INSTITUTION, identity.PRACTITIONER)
+    actor_identity = identity.IDENTITIES.get(state, actor)
+    if actor_identity is not None and actor_identity.kind == identity.GUEST:
+        return actor_identity.sponsor == patient
+    if actor_identity is not None:
+        return actor_identity.kind in (identity.INSTITUTION, identity.PRACTITIONER)
     return teams.TEAMS.get(state, actor) is not None
 
 
@@ -367,7 +382,7 @@ def _require_source(source: bytes, patient: bytes, state: StateReader) -> None:
         raise Refused("consent.unknown_source", source.hex())
 
 
-def _require_may_speak(body: GrantConsent, context: OperationContext) -> None:
+def _require_may_grant(body: GrantConsent, context: OperationContext) -> None:
     """Check that the sender is the patient, or a representative who stays within bounds or has a countersignature."""
     state = context.state
     capacity = representation.speaks_as(context, body.patient)
@@ -375,23 +390,27 @@ def _require_may_speak(body: GrantConsent, context: OperationContext) -> None:
         raise Refused("consent.not_the_patient", body.patient.hex())
     if capacity == representation.PATIENT:
         return
-    lease = representation.lease_end(state, context.sender, body.patient, context.time_ms)
-    ends = max(provision.not_after for provision in body.provisions)
-    if lease is not None and ends > lease:
-        raise Refused("consent.beyond_lease", f"the representative's appointment ends at {lease} ms")
+    appointment_end_ms = representation.lease_end(state, context.sender, body.patient, context.time_ms)
+    consent_end_ms = max(provision.not_after for provision in body.provisions)
+    if appointment_end_ms is not None and consent_end_ms > appointment_end_ms:
+        raise Refused(
+            "consent.beyond_lease", f"the representative's appointment ends at {appointment_end_ms} ms"
+        )
     reason = _beyond_bounds(body, capacity, context)
     if reason is None:
         return
     if body.countersignature is None:
         raise Refused("consent.beyond_bounds", reason)
-    bare = msgspec.structs.replace(body, countersignature=None)
-    involved = (context.sender, *actors_of(body.provisions))
-    require_other_institution(body.countersignature, "consent.grant", bare, involved, context)
+    unsigned_body = msgspec.structs.replace(body, countersignature=None)
+    involved_parties = (context.sender, *actors_of(body.provisions))
+    require_other_institution(
+        body.countersignature, "consent.grant", unsigned_body, involved_parties, context
+    )
 
 
 def _beyond_bounds(body: GrantConsent, capacity: str, context: OperationContext) -> str | None:
     """Return why a consent exceeds what a representative may grant without a countersignature, or None."""
-    longest = context.time_ms + settings.current(context.state).managed_consent_ms_max
+    latest_end_ms = context.time_ms + settings.current(context.state).managed_consent_ms_max
     if body.transferable:
         return "the consent is transferable"
     for provision in body.provisions:
@@ -403,9 +422,12 @@ def _beyond_bounds(body: GrantConsent, capacity: str, context: OperationContext)
             return "the consent permits access for everyone"
         if capacity == representation.GUARDIAN:
             continue
-        if not all(any(covers(care, one) for care in CARE_PURPOSES) for one in provision.purposes or []):
+        if not all(
+            any(covers(care_purpose, purpose) for care_purpose in CARE_PURPOSES)
+            for purpose in provision.purposes or []
+        ):
             return "the consent is for purposes other than care"
-        if provision.not_after > longest:
+        if provision.not_after > latest_end_ms:
             return "the consent lasts too long"
     return None
 
@@ -418,29 +440,37 @@ def revoke(body: RevokeConsent, context: OperationContext) -> None:
         raise Refused("consent.unknown", body.consent.hex())
     if context.sender not in (consent.patient, consent.granted_by):
         capacity = representation.speaks_as(context, consent.patient)
-        if capacity != representation.GUARDIAN or _shuts_out(state, consent):
+        if capacity != representation.GUARDIAN or _is_protected_denial(state, consent):
             raise Refused("consent.not_the_patient", body.consent.hex())
     if consent.revoked_ms is not None:
         raise Refused("consent.already_revoked", body.consent.hex())
     CONSENTS.put(state, msgspec.structs.replace(consent, revoked_ms=context.time_ms), body.consent)
     for actor in actors_of(consent.provisions):
         grants = GRANTS.get(state, consent.patient, actor)
-        left = [one for one in grants.consents if one != body.consent] if grants is not None else []
-        GRANTS.put(state, Grants(left), consent.patient, actor)
+        remaining_ids = (
+            [consent_id for consent_id in grants.consents if consent_id != body.consent]
+            if grants is not None
+            else []
+        )
+        GRANTS.put(state, Grants(remaining_ids), consent.patient, actor)
     REVOKED.emit(context, subjects_of(consent), body)
 
 
-def _shuts_out(state: StateReader, consent: Consent) -> bool:
+def _is_protected_denial(state: StateReader, consent: Consent) -> bool:
     """Return whether this is the patient's own denial beyond the general category, which a guardian cannot revoke."""
-    own = consent.granted_by == consent.patient
-    return own and any(
-        one.effect == DENY and _reaches_beyond_general(state, one) for one in consent.provisions
+    is_patients_own = consent.granted_by == consent.patient
+    return is_patients_own and any(
+        provision.effect == DENY and _reaches_beyond_general(state, provision)
+        for provision in consent.provisions
     )
 
 
 def _reaches_beyond_general(state: StateReader, provision: Provision) -> bool:
-    named = [records.COMPARTMENTS.get(state, one) for one in provision.compartments or [EVERYBODY]]
-    return not all(one is not None and one.general for one in named)
+    compartments = [
+        records.COMPARTMENTS.get(state, compartment_id)
+        for compartment_id in provision.compartments or [EVERYBODY]
+    ]
+    return not all(compartment is not None and compartment.general for compartment in compartments)
 
 
 RELEASED_CONTRACT: Final = Contract(

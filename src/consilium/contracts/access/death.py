@@ -149,43 +149,43 @@ def _attest(body: AttestDeath, context: OperationContext) -> None:
         raise Refused("death.already_attested", body.patient.hex())
     attesters = [*status.attesters, context.sender]
     effective_ms = context.time_ms + VETO_MS if len(attesters) == ATTESTATIONS_NEEDED else None
-    changed = msgspec.structs.replace(status, attesters=attesters, effective_ms=effective_ms)
-    ATTESTED.emit(context, *_store(body.patient, changed, context))
+    new_status = msgspec.structs.replace(status, attesters=attesters, effective_ms=effective_ms)
+    ATTESTED.emit(context, *_store(body.patient, new_status, context))
 
 
 def _veto(body: VetoDeath, context: OperationContext) -> None:
-    status = _attested(context.state, body.patient)
+    status = _require_attested(context.state, body.patient)
     capacity = representation.speaks_as(context, body.patient)
     is_guardian = capacity == representation.GUARDIAN
     if capacity != representation.PATIENT and (not is_guardian or status.guardian_vetoed):
         raise Refused("death.not_yours", body.patient.hex())
-    cleared = msgspec.structs.replace(LIVING, guardian_vetoed=is_guardian)
-    VETOED.emit(context, *_store(body.patient, cleared, context))
+    cleared_status = msgspec.structs.replace(LIVING, guardian_vetoed=is_guardian)
+    VETOED.emit(context, *_store(body.patient, cleared_status, context))
 
 
 def _reverse(body: ReverseDeath, context: OperationContext) -> None:
     _require_institution(context)
-    status = _attested(context.state, body.patient)
+    status = _require_attested(context.state, body.patient)
     if status.objector == context.sender and context.sender not in status.attesters:
         raise Refused("death.already_disputed", body.patient.hex())
     if context.sender in status.attesters or status.objector is not None:
         REVERSED.emit(context, *_store(body.patient, LIVING, context))
     else:
-        disputed = msgspec.structs.replace(status, objector=context.sender)
-        DISPUTED.emit(context, *_store(body.patient, disputed, context))
+        disputed_status = msgspec.structs.replace(status, objector=context.sender)
+        DISPUTED.emit(context, *_store(body.patient, disputed_status, context))
 
 
 def _name_executor(body: NameExecutor, context: OperationContext) -> None:
     state, patient = context.state, context.sender
     representation.require_patient(state, patient)
     _require_unattested(state, patient)
-    known = identity.IDENTITIES.get(state, body.executor)
-    if known is None or known.kind != identity.PATIENT or body.executor == patient:
+    executor_identity = identity.IDENTITIES.get(state, body.executor)
+    if executor_identity is None or executor_identity.kind != identity.PATIENT or body.executor == patient:
         raise Refused("death.bad_executor", body.executor.hex())
-    for compartment in body.compartments or []:
-        found = records.COMPARTMENTS.get(state, compartment)
-        if found is None or found.patient != patient:
-            raise Refused("consent.foreign_compartment", compartment.hex())
+    for compartment_id in body.compartments or []:
+        compartment = records.COMPARTMENTS.get(state, compartment_id)
+        if compartment is None or compartment.patient != patient:
+            raise Refused("consent.foreign_compartment", compartment_id.hex())
     generation = representation.account_of(state, patient).generation
     EXECUTORS.put(state, ExecutorChoice(body.executor, body.compartments, body.days, generation), patient)
     EXECUTOR_NAMED.emit(context, [patient, body.executor], body)
@@ -208,7 +208,7 @@ def _require_institution(context: OperationContext) -> None:
         raise Refused("identity.not_an_institution", context.sender.hex())
 
 
-def _attested(state: StateReader, patient: bytes) -> VitalStatus:
+def _require_attested(state: StateReader, patient: bytes) -> VitalStatus:
     status = vital_status.status_of(state, patient)
     if not status.attesters:
         raise Refused("death.not_attested", patient.hex())
@@ -227,7 +227,7 @@ def _store(
     STATUSES.put(context.state, status, patient)
     account = representation.account_of(context.state, patient)
     guardians = representation.current(account, representation.GUARDIAN, context.time_ms)
-    subjects = list(dict.fromkeys((patient, context.sender, *(one.identity for one in guardians))))
+    subjects = list(dict.fromkeys((patient, context.sender, *(guardian.identity for guardian in guardians))))
     return subjects[:EVENT_SUBJECTS_MAX], DeathChanged(context.sender, status.effective_ms)
 
 

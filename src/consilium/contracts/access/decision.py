@@ -37,7 +37,7 @@ from consilium.contracts.kernel.conditions import (
 )
 from consilium.contracts.kernel.purposes import (
     covers,
-    upwards,
+    with_ancestors,
 )
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OperationContext
@@ -112,9 +112,9 @@ class Ruling:
 
 
 class Opinion(NamedTuple):
-    """The possible effects of one consent on a question: denial, permit until a time, or none.
+    """The possible effects of one consent on an access request: a denial, a permit until a given time, or no effect.
 
-    Several mean that it is open.
+    If several effects are possible, the outcome depends on the individual record.
     """
 
     may_deny: bool
@@ -137,52 +137,56 @@ def opinion_of(consent: Consent, question: Question) -> Opinion:
     may_deny = False
     until_ms: int | None = None
     for depth in sorted({provision.depth for provision in consent.provisions}, reverse=True):
-        found = [
-            (_matches(consent, place, provision, question), provision)
-            for place, provision in enumerate(consent.provisions)
+        provision_matches = [
+            (_matches(consent, index, provision, question), provision)
+            for index, provision in enumerate(consent.provisions)
             if provision.depth == depth
         ]
-        matching = [(truth, provision) for truth, provision in found if truth != Truth.NO]
-        denials = [truth for truth, provision in matching if provision.effect == DENY]
-        if Truth.YES in denials:
+        applicable_provisions = [
+            (truth, provision) for truth, provision in provision_matches if truth != Truth.NO
+        ]
+        denial_matches = [truth for truth, provision in applicable_provisions if provision.effect == DENY]
+        if Truth.YES in denial_matches:
             return Opinion(True, until_ms, False)
-        may_deny = may_deny or bool(denials)
-        ends = [provision.not_after for _, provision in matching if provision.effect != DENY]
-        if ends:
-            until_ms = max(*ends, until_ms or 0)
-        if any(truth == Truth.YES for truth, _ in matching):
+        may_deny = may_deny or bool(denial_matches)
+        permit_ends_ms = [
+            provision.not_after for _, provision in applicable_provisions if provision.effect != DENY
+        ]
+        if permit_ends_ms:
+            until_ms = max(*permit_ends_ms, until_ms or 0)
+        if any(truth == Truth.YES for truth, _ in applicable_provisions):
             return Opinion(may_deny, until_ms, False)
     return Opinion(may_deny, until_ms, True)
 
 
-def _matches(consent: Consent, place: int, provision: Provision, question: Question) -> Truth:
+def _matches(consent: Consent, provision_index: int, provision: Provision, question: Question) -> Truth:
     facts = question.facts
-    speaks = (
+    is_applicable = (
         provision.not_before <= question.time_ms < provision.not_after
         and (provision.actors is None or any(actor in facts.parties for actor in provision.actors))
         and (provision.compartments is None or question.compartment in provision.compartments)
         and (
             provision.purposes is None
-            or any(purpose in provision.purposes for purpose in upwards(question.purpose))
+            or any(purpose in provision.purposes for purpose in with_ancestors(question.purpose))
         )
     )
-    if not speaks:
+    if not is_applicable:
         return Truth.NO
     if not provision.conditional:
         return Truth.YES
     if question.record is None:
         return Truth.MAYBE
-    truth = _meets(consent, place, question, question.record)
+    truth = _meets(consent, provision_index, question, question.record)
     if truth == Truth.MAYBE:
         # If the header leaves the condition undetermined, a denial applies and a permit does not.
         return Truth.YES if provision.effect == DENY else Truth.NO
     return truth
 
 
-def _meets(consent: Consent, place: int, question: Question, record: RecordFacts) -> Truth:
-    opened = (question.conditions or {}).get(consent.obligations or b"")
+def _meets(consent: Consent, provision_index: int, question: Question, record: RecordFacts) -> Truth:
+    decrypted_conditions = (question.conditions or {}).get(consent.obligations or b"")
     # A delegated consent inherits the conditions of its parent's single provision.
-    condition = opened.of(place) if opened is not None else None
+    condition = decrypted_conditions.of(provision_index) if decrypted_conditions is not None else None
     return Truth.MAYBE if condition is None else meets(condition, record)
 
 
@@ -190,50 +194,51 @@ def _meets(consent: Consent, place: int, question: Question, record: RecordFacts
 
 
 def _erased(question: Question) -> Match | None:
-    """The patient was erased."""
+    """Match if the patient was erased."""
     return Match() if question.facts.erased else None
 
 
 def _suspended(question: Question) -> Match | None:
-    """The reader, its employer or the patient is suspended."""
-    return None if question.facts.standing else Match()
+    """Match if the reader, its employer or the patient is suspended."""
+    return None if question.facts.is_in_good_standing else Match()
 
 
 def _unlicensed(question: Question) -> Match | None:
-    """The reader had a licence, and every licence is revoked or expired (from protocol version 5)."""
+    """Match if the reader had a licence and every licence is revoked or expired (from protocol version 5)."""
     return Match() if question.facts.unlicensed else None
 
 
 def _emergency_deny(question: Question) -> Match | None:
-    """The patient refuses emergency access, and the purpose is `ETREAT` or below."""
-    refused = question.facts.emergency_deny and covers(EMERGENCY_PURPOSE, question.purpose)
-    return Match() if refused else None
+    """Match if the patient refuses emergency access and the purpose is `ETREAT` or one of its descendants."""
+    is_refused = question.facts.emergency_deny and covers(EMERGENCY_PURPOSE, question.purpose)
+    return Match() if is_refused else None
 
 
 def _legal_mandate(question: Question) -> Match | None:
-    """A mandate for the reader or its employer covers this compartment and purpose, and its issuer is still an active
-    authority.
+    """Match if a legal mandate for the reader or its employer covers this compartment and purpose.
+
+    The mandate's issuer must still be an active authority.
     """
-    found = [
-        Match(identifier, mandate.not_after)
-        for identifier, mandate in question.facts.mandates
+    matches = [
+        Match(mandate_id, mandate.not_after)
+        for mandate_id, mandate in question.facts.mandates
         if mandate.withdrawn_ms is None
         and mandate.not_before <= question.time_ms < mandate.not_after
         and (mandate.compartments is None or question.compartment in mandate.compartments)
         and any(covers(purpose, question.purpose) for purpose in mandate.purposes)
     ]
-    return _longest(found)
+    return _longest(matches)
 
 
 def _break_glass(question: Question) -> Match | None:
-    """The reader has an active emergency and a valid licence, and the purpose is `ETREAT` or below."""
+    """Match if the reader has an active emergency and a valid licence, and the purpose is `ETREAT` or a descendant."""
     if not covers(EMERGENCY_PURPOSE, question.purpose):
         return None
     return _longest(
         [
-            Match(identifier, glass.not_after)
-            for identifier, glass in question.facts.glasses
-            if glass.declared_ms <= question.time_ms < glass.not_after
+            Match(emergency_id, emergency.not_after)
+            for emergency_id, emergency in question.facts.glasses
+            if emergency.declared_ms <= question.time_ms < emergency.not_after
         ]
     )
 
@@ -245,16 +250,17 @@ def _opinions(question: Question) -> list[Opinion]:
 
 
 def _matching_deny(question: Question) -> Match | None:
-    """A consent certainly denies access."""
-    for (identifier, _), opinion in zip(question.facts.consents, _opinions(question), strict=True):
+    """Match if a consent denies access regardless of the individual record."""
+    for (consent_id, _), opinion in zip(question.facts.consents, _opinions(question), strict=True):
         if opinion.denies:
-            return Match(identifier)
+            return Match(consent_id)
     return None
 
 
 def _executor(question: Question) -> Match | None:
-    """The patient has died, the reader is their executor, the patient's choice covers this compartment and time, and
-    the purpose is `PATRQT` or below (from protocol version 6).
+    """Match if the patient has died and the reader is their executor (from protocol version 6).
+
+    The patient's choice must cover this compartment and time, and the purpose must be `PATRQT` or a descendant.
     """
     if question.facts.executor is None or not covers(REPRESENTATIVE_PURPOSE, question.purpose):
         return None
@@ -264,28 +270,29 @@ def _executor(question: Question) -> Match | None:
 
 
 def _deceased(question: Question) -> Match | None:
-    """The reader is not the patient, and the death of either is in effect (from protocol version 6)."""
+    """Match if the reader is not the patient, and the death of either one is in effect (from protocol version 6)."""
     death_ms = question.facts.death_ms
     return Match() if death_ms is not None and death_ms <= question.time_ms else None
 
 
 def _matching_permit(question: Question) -> Match | None:
-    """A consent permits access or may do so.
+    """Match if a consent permits access, or may permit it depending on the record.
 
     If several do, the one that ends last is used, and the first among equals.
     """
     return _longest(
         [
-            Match(identifier, opinion.permits_until_ms)
-            for (identifier, _), opinion in zip(question.facts.consents, _opinions(question), strict=True)
+            Match(consent_id, opinion.permits_until_ms)
+            for (consent_id, _), opinion in zip(question.facts.consents, _opinions(question), strict=True)
             if opinion.permits_until_ms is not None
         ]
     )
 
 
 def _representative(question: Question) -> Match | None:
-    """The purpose is `PATRQT` or below, and the reader is the patient (any category) or a guardian (general category
-    only).
+    """Match if the reader is the patient (any category) or a guardian (general category only).
+
+    The purpose must be `PATRQT` or one of its descendants.
     """
     facts = question.facts
     if not covers(REPRESENTATIVE_PURPOSE, question.purpose):
@@ -298,17 +305,20 @@ def _representative(question: Question) -> Match | None:
 
 
 def _network_policy(question: Question) -> Match | None:
-    """An attested treatment relationship is active, the category is general, the network's policy covers the purpose,
-    and the patient has not opted out.
+    """Match if the network's default policy allows access through an active, attested treatment relationship.
+
+    The category must be general, the policy must cover the purpose, and the patient must not have opted out.
     """
     facts = question.facts
-    reached = question.general and not facts.opt_out
-    if not reached or not any(covers(one, question.purpose) for one in facts.policy_purposes):
+    is_covered = question.general and not facts.opt_out
+    if not is_covered or not any(
+        covers(policy_purpose, question.purpose) for policy_purpose in facts.policy_purposes
+    ):
         return None
     return _longest(
         [
-            Match(identifier, relationship.not_after)
-            for identifier, relationship in facts.relationships
+            Match(relationship_id, relationship.not_after)
+            for relationship_id, relationship in facts.relationships
             if relationship.ended_ms is None
             and relationship.begun_ms <= question.time_ms < relationship.not_after
             and (relationship.practitioners is None or facts.reader in relationship.practitioners)
@@ -317,12 +327,12 @@ def _network_policy(question: Question) -> Match | None:
 
 
 def _always(_: Question) -> Match | None:
-    """Always holds."""
+    """Match every request. The last row of the decision table uses this condition."""
     return Match()
 
 
-def _longest(found: Sequence[Match]) -> Match | None:
-    return max(found, key=lambda match: match.until_ms or 0) if found else None
+def _longest(matches: Sequence[Match]) -> Match | None:
+    return max(matches, key=lambda match: match.until_ms or 0) if matches else None
 
 
 CONDITIONS: Final[Mapping[str, Callable[[Question], Match | None]]] = {
@@ -346,30 +356,34 @@ AFTER_DENIALS: Final = ("executor", *ENDED_BY_DEATH)
 """The rows after the denial row, whose allows remain subject to encrypted conditions."""
 
 
-def _load() -> Table:
+def _load_table() -> Table:
     raw = resources.files("consilium.contracts.access").joinpath("decision_table.json").read_bytes()
     table = msgspec.json.decode(raw, type=Table)
-    names = [row.condition for row in table.rows]
-    if table.version != TABLE_VERSION or sorted(names) != sorted(CONDITIONS) or names[-1] != "otherwise":
+    condition_names = [row.condition for row in table.rows]
+    if (
+        table.version != TABLE_VERSION
+        or sorted(condition_names) != sorted(CONDITIONS)
+        or condition_names[-1] != "otherwise"
+    ):
         raise ValueError("the decision table does not match this program's version and conditions")
     return table
 
 
-TABLE: Final = _load()
+TABLE: Final = _load_table()
 
 
 def decide_all(questions: Sequence[Question]) -> Ruling:
     """Combine the rulings on several compartments: the first denial, or else the first allow with the earliest end."""
-    return _together([decide(question) for question in questions])
+    return _combine_rulings([decide(question) for question in questions])
 
 
-def _together(rulings: Sequence[Ruling]) -> Ruling:
+def _combine_rulings(rulings: Sequence[Ruling]) -> Ruling:
     for ruling in rulings:
         if not ruling.allow:
             return ruling
-    ends = [ruling.until_ms for ruling in rulings if ruling.until_ms is not None]
-    owed = tuple(dict.fromkeys(one for ruling in rulings for one in ruling.obligations))
-    return replace(rulings[0], until_ms=min(ends) if ends else None, obligations=owed)
+    ends_ms = [ruling.until_ms for ruling in rulings if ruling.until_ms is not None]
+    obligations = tuple(dict.fromkeys(digest for ruling in rulings for digest in ruling.obligations))
+    return replace(rulings[0], until_ms=min(ends_ms) if ends_ms else None, obligations=obligations)
 
 
 class Weighing:
@@ -383,19 +397,21 @@ class Weighing:
 
     def facts(self, patient: bytes) -> Facts:
         """Return the cached facts about the sender and a patient. Raises Refused `transaction.too_heavy`."""
-        known = self._facts.get(patient)
-        if known is None:
+        patient_facts = self._facts.get(patient)
+        if patient_facts is None:
             context = self._context
-            known = self._facts[patient] = gather(context.state, context.sender, patient, context.time_ms)
-            context.charge(weights.FACT * known.count)
-        return known
+            patient_facts = self._facts[patient] = gather(
+                context.state, context.sender, patient, context.time_ms
+            )
+            context.charge(weights.FACT * patient_facts.count)
+        return patient_facts
 
     def decide_all(self, questions: Sequence[Question]) -> Ruling:
         """Combine the rulings on several compartments.
 
         Raises Refused `access.too_many_consents` or `access.too_many_conditions`.
         """
-        ruling = _together([self._decide(question) for question in questions])
+        ruling = _combine_rulings([self._decide(question) for question in questions])
         if len(ruling.obligations) > OBLIGATIONS_MAX:
             raise Refused(
                 "access.too_many_conditions",
@@ -404,8 +420,8 @@ class Weighing:
         return ruling
 
     def _decide(self, question: Question) -> Ruling:
-        known = self._rulings.get(question.compartment)
-        if known is None:
+        ruling = self._rulings.get(question.compartment)
+        if ruling is None:
             self._context.charge(weights.CONSENT * len(question.facts.consents))
             self._context.weighed += len(question.facts.consents)
             if self._context.weighed > CONSENTS_WEIGHED_MAX:
@@ -413,8 +429,8 @@ class Weighing:
                     "access.too_many_consents",
                     f"the limit is {CONSENTS_WEIGHED_MAX} consent evaluations per transaction",
                 )
-            known = self._rulings[question.compartment] = decide(question)
-        return known
+            ruling = self._rulings[question.compartment] = decide(question)
+        return ruling
 
 
 def decide(question: Question) -> Ruling:
@@ -422,19 +438,19 @@ def decide(question: Question) -> Ruling:
     for row in TABLE.rows:
         match = CONDITIONS[row.condition](question)
         if match is not None:
-            owed = _obligations(question) if row.condition in AFTER_DENIALS else ()
+            obligations = _obligations(question) if row.condition in AFTER_DENIALS else ()
             until_ms, death_ms = match.until_ms, question.facts.death_ms
             if death_ms is not None and row.condition in ENDED_BY_DEATH:
                 until_ms = min(death_ms, until_ms or death_ms)
-            return Ruling(row.allow, row.basis, match.ground, until_ms, owed)
+            return Ruling(row.allow, row.basis, match.ground, until_ms, obligations)
     raise LookupError("no row of the decision table matched, although the last must always match")
 
 
 def _obligations(question: Question) -> tuple[bytes, ...]:
     """Return the digests of the encrypted conditions on which the consents' effects depend."""
-    open_ = [
+    digests = [
         consent.obligations
         for (_, consent), opinion in zip(question.facts.consents, _opinions(question), strict=True)
         if consent.obligations is not None and opinion.is_open
     ]
-    return tuple(dict.fromkeys(open_))
+    return tuple(dict.fromkeys(digests))

@@ -57,8 +57,8 @@ def _pass_on(body: PassOn, context: OperationContext) -> None:
         raise Refused("consent.unknown", body.parent.hex())
     representation.require_patient(state, parent.patient)
     vital_status.require_living(context, parent.patient)
-    root = _root_of(parent, body.parent, context)
-    if root.actors is None or context.sender not in root.actors:
+    root_provision = _root_of(parent, body.parent, context)
+    if root_provision.actors is None or context.sender not in root_provision.actors:
         raise Refused("delegation.not_the_grantee", body.parent.hex())
     identity.require_lasting_key(context)
     provision = Provision(
@@ -69,11 +69,11 @@ def _pass_on(body: PassOn, context: OperationContext) -> None:
         compartments=body.compartments,
         not_before=body.not_before,
         not_after=body.not_after,
-        conditional=root.conditional,
+        conditional=root_provision.conditional,
     )
     consent.check_provisions([provision], parent.patient, context)
-    _require_within(root, provision)
-    passed_on = Consent(
+    _require_within(root_provision, provision)
+    delegated_consent = Consent(
         patient=parent.patient,
         provisions=[provision],
         obligations=parent.obligations,
@@ -85,32 +85,40 @@ def _pass_on(body: PassOn, context: OperationContext) -> None:
         granted_ms=context.time_ms,
         revoked_ms=None,
     )
-    consent.keep(body.consent, passed_on, context)
-    PASSED_ON.emit(context, consent.subjects_of(passed_on), body)
+    consent.keep(body.consent, delegated_consent, context)
+    PASSED_ON.emit(context, consent.subjects_of(delegated_consent), body)
 
 
-def _root_of(parent: Consent, identifier: bytes, context: OperationContext) -> Provision:
+def _root_of(parent: Consent, parent_id: bytes, context: OperationContext) -> Provision:
     """Return the single provision of a consent that can be delegated. A consent with exceptions cannot be."""
     if parent.parent is not None:
-        raise Refused("delegation.too_deep", identifier.hex())
+        raise Refused("delegation.too_deep", parent_id.hex())
     if not parent.transferable or len(parent.provisions) != 1 or parent.provisions[0].effect != "permit":
-        raise Refused("delegation.not_transferable", identifier.hex())
+        raise Refused("delegation.not_transferable", parent_id.hex())
     if not consent.permits_still(context.state, parent, context.time_ms):
-        raise Refused("delegation.parent_ended", identifier.hex())
+        raise Refused("delegation.parent_ended", parent_id.hex())
     return parent.provisions[0]
 
 
-def _require_within(root: Provision, new: Provision) -> None:
-    for purpose in new.purposes or []:
-        if not any(covers(one, purpose) for one in root.purposes or []):
+def _require_within(root_provision: Provision, delegated_provision: Provision) -> None:
+    for purpose in delegated_provision.purposes or []:
+        if not any(covers(parent_purpose, purpose) for parent_purpose in root_provision.purposes or []):
             raise Refused("delegation.wider", purpose)
-    if root.compartments is not None:
-        beyond = new.compartments is None or [one for one in new.compartments if one not in root.compartments]
-        if beyond:
+    if root_provision.compartments is not None:
+        is_wider = delegated_provision.compartments is None or [
+            compartment
+            for compartment in delegated_provision.compartments
+            if compartment not in root_provision.compartments
+        ]
+        if is_wider:
             raise Refused("delegation.wider", "compartments")
-    if new.not_before < root.not_before or new.not_after > root.not_after:
+    if (
+        delegated_provision.not_before < root_provision.not_before
+        or delegated_provision.not_after > root_provision.not_after
+    ):
         raise Refused(
-            "delegation.longer", f"the original consent runs from {root.not_before} to {root.not_after} ms"
+            "delegation.longer",
+            f"the original consent runs from {root_provision.not_before} to {root_provision.not_after} ms",
         )
 
 

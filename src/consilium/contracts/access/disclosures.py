@@ -140,10 +140,12 @@ CONSULTATIONS: Final = Slot(
 )
 
 
-def release_place(transaction: bytes, operation: int, verdict: int, custodian: bytes) -> tuple[bytes, ...]:
+def release_key_parts(
+    transaction: bytes, operation: int, verdict: int, custodian: bytes
+) -> tuple[bytes, ...]:
     """Return the key parts of an entry in RELEASES."""
-    number = verdict.to_bytes(VERDICT_BYTES, "big")
-    return (transaction, access.operation_bytes(operation), number, custodian)
+    verdict_bytes = verdict.to_bytes(VERDICT_BYTES, "big")
+    return (transaction, access.operation_bytes(operation), verdict_bytes, custodian)
 
 
 # --- attesting ------------------------------------------------------------------------------------------------------
@@ -151,54 +153,58 @@ def release_place(transaction: bytes, operation: int, verdict: int, custodian: b
 
 def _attest(body: AttestReleases, context: OperationContext) -> None:
     # No role is required, because a former custodian still attests releases of its epochs.
-    for one in body.releases:
-        _attest_one(one, context)
+    for release in body.releases:
+        _attest_release(release, context)
 
 
-def _attest_one(one: AttestedRelease, context: OperationContext) -> None:
+def _attest_release(release: AttestedRelease, context: OperationContext) -> None:
     state = context.state
-    decision = access.DECISIONS.get(state, one.transaction, access.operation_bytes(one.operation))
-    if decision is None or one.verdict >= len(decision.verdicts):
-        raise Refused("disclosure.no_decision", one.transaction.hex())
-    verdict = decision.verdicts[one.verdict]
+    decision = access.DECISIONS.get(state, release.transaction, access.operation_bytes(release.operation))
+    if decision is None or release.verdict >= len(decision.verdicts):
+        raise Refused("disclosure.no_decision", release.transaction.hex())
+    verdict = decision.verdicts[release.verdict]
     if not verdict.allow or verdict.patient is None or verdict.compartment is None:
-        raise Refused("disclosure.not_allowed", one.transaction.hex())
-    epoch = records.EPOCHS.get(state, verdict.compartment, records.epoch_bytes(one.epoch))
+        raise Refused("disclosure.not_allowed", release.transaction.hex())
+    epoch = records.EPOCHS.get(state, verdict.compartment, records.epoch_bytes(release.epoch))
     # Records of an earlier epoch are released by its custodians, and a release may precede a re-sharing.
-    former = sharings.former_custodians(state, verdict.compartment, one.epoch)
-    if one.epoch > verdict.epoch or epoch is None or context.sender not in (*epoch.custodians, *former):
+    former_custodians = sharings.former_custodians(state, verdict.compartment, release.epoch)
+    if (
+        release.epoch > verdict.epoch
+        or epoch is None
+        or context.sender not in (*epoch.custodians, *former_custodians)
+    ):
         raise Refused("disclosure.not_the_custodian", verdict.compartment.hex())
-    if not decision.time_ms <= one.released_ms < verdict.valid_until:
-        raise Refused("disclosure.outside_window", str(one.released_ms))
-    if verdict.records is not None and one.records > len(verdict.records):
+    if not decision.time_ms <= release.released_ms < verdict.valid_until:
+        raise Refused("disclosure.outside_window", str(release.released_ms))
+    if verdict.records is not None and release.records > len(verdict.records):
         raise Refused(
             "disclosure.too_many",
-            f"{one.records} records are attested, but {len(verdict.records)} were allowed",
+            f"{release.records} records are attested, but {len(verdict.records)} were allowed",
         )
-    place = release_place(one.transaction, one.operation, one.verdict, context.sender)
-    known = RELEASES.get(state, *place)
-    if known is not None and known.records >= one.records:
+    key_parts = release_key_parts(release.transaction, release.operation, release.verdict, context.sender)
+    stored_entry = RELEASES.get(state, *key_parts)
+    if stored_entry is not None and stored_entry.records >= release.records:
         return  # already attested; custodians resend if they are unsure
-    entry = ReleaseEntry(one.records, one.released_ms, context.time_ms)
-    RELEASES.put(state, entry, *place)
-    if known is None:
-        size = len(RELEASES.key(*place)) + len(codec.encode(entry))
-        context.caused[decision.reader] = context.caused.get(decision.reader, 0) + size
-    released = RecordsReleased(
+    release_entry = ReleaseEntry(release.records, release.released_ms, context.time_ms)
+    RELEASES.put(state, release_entry, *key_parts)
+    if stored_entry is None:
+        size_bytes = len(RELEASES.key(*key_parts)) + len(codec.encode(release_entry))
+        context.caused[decision.reader] = context.caused.get(decision.reader, 0) + size_bytes
+    event_data = RecordsReleased(
         patient=verdict.patient,
         number=0,
         custodian=context.sender,
         reader=decision.reader,
         institution=decision.institution,
-        request=one.transaction,
-        request_operation=one.operation,
-        verdict=one.verdict,
+        request=release.transaction,
+        request_operation=release.operation,
+        verdict=release.verdict,
         compartment=verdict.compartment,
         also=verdict.also,
-        records=one.records,
-        released_ms=one.released_ms,
+        records=release.records,
+        released_ms=release.released_ms,
     )
-    accounting.log_released(released, context)
+    accounting.log_released(event_data, context)
 
 
 # --- consulting -----------------------------------------------------------------------------------------------------
@@ -226,34 +232,34 @@ def _consult(body: ConsultAccounting, context: OperationContext) -> Consultation
     reader = identity.require(state, context.sender)
     if reader.kind == identity.APPLICATION:
         raise Refused("access.not_a_reader", context.sender.hex())
-    known = identity.IDENTITIES.get(state, body.patient)
-    if known is None or known.kind != identity.PATIENT:
+    patient_identity = identity.IDENTITIES.get(state, body.patient)
+    if patient_identity is None or patient_identity.kind != identity.PATIENT:
         raise Refused("records.not_a_patient", body.patient.hex())
     basis = basis_of(state, context.sender, body.patient, body.credential, context.time_ms)
-    allow = basis != accounting.NO_BASIS
+    is_allowed = basis != accounting.NO_BASIS
     consultation = Consultation(
         version=CONSULTATION_VERSION,
         patient=body.patient,
         reader=context.sender,
         key=context.key,
         time_ms=context.time_ms,
-        allow=allow,
+        allow=is_allowed,
         basis=basis,
         credential=body.credential if basis == accounting.AUDITOR else None,
-        valid_until=context.time_ms + CONSULTATION_WINDOW_MS if allow else 0,
+        valid_until=context.time_ms + CONSULTATION_WINDOW_MS if is_allowed else 0,
     )
-    number = access.operation_bytes(context.operation)
-    CONSULTATIONS.put(state, consultation, context.transaction, number)
-    told = AccountingConsulted(
+    operation_key = access.operation_bytes(context.operation)
+    CONSULTATIONS.put(state, consultation, context.transaction, operation_key)
+    event_data = AccountingConsulted(
         patient=body.patient,
         number=0,
         reader=context.sender,
         institution=reader.sponsor if reader.kind == identity.PRACTITIONER else None,
-        allow=allow,
+        allow=is_allowed,
         basis=basis,
         credential=consultation.credential,
     )
-    accounting.log_consulted(told, context)
+    accounting.log_consulted(event_data, context)
     return consultation
 
 
@@ -263,11 +269,13 @@ def consultation_problem(state: StateReader, consultation: Consultation, time_ms
         return "accounting.denied"
     if not consultation.time_ms <= time_ms < consultation.valid_until:
         return "access.window_closed"
-    problem = identity.key_standing(state, consultation.reader, consultation.key, time_ms)
-    if problem is not None:
-        return problem
-    now = basis_of(state, consultation.reader, consultation.patient, consultation.credential, time_ms)
-    return None if now == consultation.basis else "accounting.denied"
+    error_code = identity.key_standing(state, consultation.reader, consultation.key, time_ms)
+    if error_code is not None:
+        return error_code
+    current_basis = basis_of(
+        state, consultation.reader, consultation.patient, consultation.credential, time_ms
+    )
+    return None if current_basis == consultation.basis else "accounting.denied"
 
 
 CONTRACT: Final = Contract(

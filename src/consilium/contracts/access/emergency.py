@@ -143,7 +143,7 @@ class OpenReview(codec.Wire, frozen=True):
 class Reviews(codec.Wire, frozen=True):
     """An institution's emergencies that await review.
 
-    `uncounted` counts those beyond the list, and `reported` those reported overdue.
+    `uncounted` is the number that did not fit in the list, and `reported` is the number reported as overdue.
     """
 
     open: Annotated[list[OpenReview], msgspec.Meta(max_length=OPEN_REVIEWS_MAX), fields.LIST]
@@ -152,9 +152,9 @@ class Reviews(codec.Wire, frozen=True):
 
 
 class Owing(codec.Wire, frozen=True):
-    """The institutions with outstanding emergency reviews, which alarms scan.
+    """The institutions with outstanding emergency reviews. Nodes scan this list to raise alarms.
 
-    Any beyond the limit are found through events.
+    Institutions that do not fit in the list can be found through events.
     """
 
     institutions: Annotated[list[codec.Bytes16], msgspec.Meta(max_length=OWING_MAX), fields.WHO]
@@ -201,25 +201,29 @@ RATE_ALARM: Final = EventKind("emergency.rate_alarm", RateAlarm)
 
 def glasses_between(state: StateReader, patient: bytes, clinician: bytes) -> list[tuple[bytes, Glass]]:
     """Return a clinician's possibly active emergencies for a patient with their ids, oldest first."""
-    opened = OPENED.get(state, patient, clinician)
-    if opened is None:
+    emergency_index = OPENED.get(state, patient, clinician)
+    if emergency_index is None:
         return []
-    found = [(one, GLASSES.get(state, one)) for one in opened.glasses]
-    return [(one, value) for one, value in found if value is not None]
+    emergencies = [
+        (emergency_id, GLASSES.get(state, emergency_id)) for emergency_id in emergency_index.glasses
+    ]
+    return [(emergency_id, emergency) for emergency_id, emergency in emergencies if emergency is not None]
 
 
-def is_valid(state: StateReader, glass: Glass, time_ms: int) -> bool:
+def is_valid(state: StateReader, emergency: Glass, time_ms: int) -> bool:
     """Return whether an emergency is active at `time_ms` and the clinician's licence is still valid."""
-    if not glass.declared_ms <= time_ms < glass.not_after:
+    if not emergency.declared_ms <= time_ms < emergency.not_after:
         return False
-    problem = credentials.problem_of(state, glass.credential, glass.clinician, credentials.LICENCE, time_ms)
+    problem = credentials.problem_of(
+        state, emergency.credential, emergency.clinician, credentials.LICENCE, time_ms
+    )
     return problem is None
 
 
 def institutions_owing(state: StateReader) -> list[bytes]:
     """Return the institutions with emergencies that await review, in the order they were added."""
-    known = OWING.get(state)
-    return list(known.institutions) if known is not None else []
+    stored_list = OWING.get(state)
+    return list(stored_list.institutions) if stored_list is not None else []
 
 
 def reviews_of(state: StateReader, institution: bytes) -> Reviews:
@@ -227,9 +231,9 @@ def reviews_of(state: StateReader, institution: bytes) -> Reviews:
     return REVIEWS.get(state, institution) or Reviews([], 0, 0)
 
 
-def overdue_reviews(owed: Reviews, time_ms: int) -> tuple[OpenReview, ...]:
+def overdue_reviews(reviews: Reviews, time_ms: int) -> tuple[OpenReview, ...]:
     """Return the listed reviews that are overdue at `time_ms`."""
-    return tuple(one for one in owed.open if time_ms >= one.due_ms)
+    return tuple(review for review in reviews.open if time_ms >= review.due_ms)
 
 
 # --- handlers -------------------------------------------------------------------------------------------------------
@@ -242,16 +246,16 @@ def declare(body: Declare, context: OperationContext) -> None:
     if clinician.kind != identity.PRACTITIONER or clinician.sponsor is None:
         raise Refused("emergency.not_a_clinician", context.sender.hex())
     representation.require_patient(state, body.patient)
-    settled = settings.current(state)
+    network_settings = settings.current(state)
     if GLASSES.get(state, body.glass) is not None:
         raise Refused("emergency.id_taken", body.glass.hex())
-    if not context.time_ms < body.not_after <= context.time_ms + settled.glass_ms_max:
+    if not context.time_ms < body.not_after <= context.time_ms + network_settings.glass_ms_max:
         raise Refused(
             "emergency.bad_period",
-            f"an emergency must end in the future, at most {settled.glass_ms_max} ms from now",
+            f"an emergency must end in the future, at most {network_settings.glass_ms_max} ms from now",
         )
-    _require_persons(body, clinician.sponsor, settled, context)
-    glass = Glass(
+    _require_signers(body, clinician.sponsor, network_settings, context)
+    emergency = Glass(
         patient=body.patient,
         clinician=context.sender,
         institution=clinician.sponsor,
@@ -260,37 +264,39 @@ def declare(body: Declare, context: OperationContext) -> None:
         second=body.second.identity if body.second is not None else None,
         declared_ms=context.time_ms,
         not_after=body.not_after,
-        review_due_ms=context.time_ms + settled.review_ms,
+        review_due_ms=context.time_ms + network_settings.review_ms,
         reviewer=None,
         outcome=None,
         reviewed_ms=None,
         is_reported=False,
     )
-    GLASSES.put(state, glass, body.glass)
-    _index_emergency(body.glass, glass, context)
-    queue_review(body.glass, glass, context)
-    told = Declared(body.glass, body.reason, body.not_after, glass.review_due_ms)
+    GLASSES.put(state, emergency, body.glass)
+    _index_emergency(body.glass, emergency, context)
+    queue_review(body.glass, emergency, context)
+    event_data = Declared(body.glass, body.reason, body.not_after, emergency.review_due_ms)
     subjects = [body.patient, context.sender, clinician.sponsor]
-    DECLARED.emit(context, subjects if glass.second is None else [*subjects, glass.second], told)
-    _count(glass, settled, context)
+    DECLARED.emit(
+        context, subjects if emergency.second is None else [*subjects, emergency.second], event_data
+    )
+    _check_rate(emergency, network_settings, context)
 
 
-def _require_persons(
-    body: Declare, employer: bytes, settled: settings.Settings, context: OperationContext
+def _require_signers(
+    body: Declare, employer: bytes, network_settings: settings.Settings, context: OperationContext
 ) -> None:
     """Check that both signers used the keys of valid licences. Raises Refused `attestation.*` or `credential.*`."""
     state = context.state
     if body.second is None:
-        if settled.second_person:
+        if network_settings.second_person:
             raise Refused("attestation.missing", "emergency.declare")
         employers: tuple[bytes | None, ...] = (employer,)
     else:
-        second = require_attested(
+        co_signer = require_attested(
             body.second, "emergency.declare", msgspec.structs.replace(body, second=None), context
         )
-        if second.kind != identity.PRACTITIONER or body.second.identity == context.sender:
+        if co_signer.kind != identity.PRACTITIONER or body.second.identity == context.sender:
             raise Refused("attestation.not_independent", body.second.identity.hex())
-        employers = (employer, second.sponsor)
+        employers = (employer, co_signer.sponsor)
         credentials.require_held(
             state,
             body.second_credential or bytes(ID_BYTES),
@@ -302,101 +308,119 @@ def _require_persons(
     credentials.require_held(state, body.credential, context.sender, context.key, employers, context.time_ms)
 
 
-def _index_emergency(identifier: bytes, glass: Glass, context: OperationContext) -> None:
-    current = [
-        one
-        for one, value in glasses_between(context.state, glass.patient, glass.clinician)
-        if context.time_ms < value.not_after
+def _index_emergency(emergency_id: bytes, emergency: Glass, context: OperationContext) -> None:
+    active_ids = [
+        indexed_id
+        for indexed_id, indexed_emergency in glasses_between(
+            context.state, emergency.patient, emergency.clinician
+        )
+        if context.time_ms < indexed_emergency.not_after
     ]
-    if len(current) >= GLASSES_PER_PAIR_MAX:
+    if len(active_ids) >= GLASSES_PER_PAIR_MAX:
         raise Refused(
             "emergency.too_many",
             f"the limit is {GLASSES_PER_PAIR_MAX} active emergencies per clinician and patient",
         )
-    OPENED.put(context.state, Opened([*current, identifier]), glass.patient, glass.clinician)
+    OPENED.put(context.state, Opened([*active_ids, emergency_id]), emergency.patient, emergency.clinician)
 
 
-def queue_review(identifier: bytes, glass: Glass, context: OperationContext) -> None:
+def queue_review(emergency_id: bytes, emergency: Glass, context: OperationContext) -> None:
     """Queue an emergency for review.
 
     If the list is full, drop the oldest entry, so that a backlog never blocks emergency care.
     """
-    owed = reviews_of(context.state, glass.institution)
-    kept = owed.open if len(owed.open) < OPEN_REVIEWS_MAX else owed.open[1:]
-    changed = Reviews(
-        [*kept, OpenReview(identifier, glass.review_due_ms)],
-        owed.uncounted + len(owed.open) - len(kept),
-        owed.reported,
+    reviews = reviews_of(context.state, emergency.institution)
+    retained_reviews = reviews.open if len(reviews.open) < OPEN_REVIEWS_MAX else reviews.open[1:]
+    new_reviews = Reviews(
+        [*retained_reviews, OpenReview(emergency_id, emergency.review_due_ms)],
+        reviews.uncounted + len(reviews.open) - len(retained_reviews),
+        reviews.reported,
     )
-    REVIEWS.put(context.state, changed, glass.institution)
-    owing = institutions_owing(context.state)
-    if glass.institution not in owing and len(owing) < OWING_MAX:
-        OWING.put(context.state, Owing([*owing, glass.institution]))
+    REVIEWS.put(context.state, new_reviews, emergency.institution)
+    owing_institutions = institutions_owing(context.state)
+    if emergency.institution not in owing_institutions and len(owing_institutions) < OWING_MAX:
+        OWING.put(context.state, Owing([*owing_institutions, emergency.institution]))
 
 
-def _count(glass: Glass, settled: settings.Settings, context: OperationContext) -> None:
-    known = RECENT.get(context.state, glass.clinician)
-    since = context.time_ms - settled.glass_alarm_ms
-    times = [one for one in (known.declared_ms if known is not None else []) if one > since]
-    times = [*times, context.time_ms][-(settings.ALARM_COUNT_MAX + 1) :]
-    RECENT.put(context.state, Recent(times), glass.clinician)
-    if len(times) > settled.glass_alarm_count:
-        RATE_ALARM.emit(context, [glass.clinician, glass.institution], RateAlarm(len(times)))
+def _check_rate(emergency: Glass, network_settings: settings.Settings, context: OperationContext) -> None:
+    recent_declarations = RECENT.get(context.state, emergency.clinician)
+    window_start_ms = context.time_ms - network_settings.glass_alarm_ms
+    declaration_times_ms = [
+        declared_ms
+        for declared_ms in (recent_declarations.declared_ms if recent_declarations is not None else [])
+        if declared_ms > window_start_ms
+    ]
+    declaration_times_ms = [*declaration_times_ms, context.time_ms][-(settings.ALARM_COUNT_MAX + 1) :]
+    RECENT.put(context.state, Recent(declaration_times_ms), emergency.clinician)
+    if len(declaration_times_ms) > network_settings.glass_alarm_count:
+        RATE_ALARM.emit(
+            context, [emergency.clinician, emergency.institution], RateAlarm(len(declaration_times_ms))
+        )
 
 
 def _close(body: Close, context: OperationContext) -> None:
-    glass = _known(body.glass, context.state)
-    if context.sender not in (glass.clinician, glass.institution):
+    emergency = _require_emergency(body.glass, context.state)
+    if context.sender not in (emergency.clinician, emergency.institution):
         raise Refused("emergency.not_yours", body.glass.hex())
-    if context.time_ms >= glass.not_after:
+    if context.time_ms >= emergency.not_after:
         raise Refused("emergency.over", body.glass.hex())
-    GLASSES.put(context.state, msgspec.structs.replace(glass, not_after=context.time_ms), body.glass)
-    CLOSED.emit(context, [glass.patient, glass.clinician, glass.institution], body)
+    GLASSES.put(context.state, msgspec.structs.replace(emergency, not_after=context.time_ms), body.glass)
+    CLOSED.emit(context, [emergency.patient, emergency.clinician, emergency.institution], body)
 
 
 def _review(body: ReviewEmergency, context: OperationContext) -> None:
     state = context.state
-    glass = _known(body.glass, state)
+    emergency = _require_emergency(body.glass, state)
     reviewer = identity.require(state, context.sender)
-    second = institution_of(state, glass.second) if glass.second is not None else None
-    if reviewer.kind != identity.INSTITUTION or context.sender in (glass.institution, second):
+    co_signer_employer = institution_of(state, emergency.second) if emergency.second is not None else None
+    if reviewer.kind != identity.INSTITUTION or context.sender in (emergency.institution, co_signer_employer):
         raise Refused("emergency.not_independent", context.sender.hex())
-    if glass.reviewed_ms is not None:
+    if emergency.reviewed_ms is not None:
         raise Refused("emergency.reviewed_already", body.glass.hex())
-    changed = msgspec.structs.replace(
-        glass, reviewer=context.sender, outcome=body.outcome, reviewed_ms=context.time_ms
+    reviewed_emergency = msgspec.structs.replace(
+        emergency, reviewer=context.sender, outcome=body.outcome, reviewed_ms=context.time_ms
     )
-    GLASSES.put(state, changed, body.glass)
-    owed = reviews_of(state, glass.institution)
-    left = [one for one in owed.open if one.glass != body.glass]
-    beyond = owed.uncounted if len(left) < len(owed.open) else max(0, owed.uncounted - 1)
-    REVIEWS.put(state, msgspec.structs.replace(owed, open=left, uncounted=beyond), glass.institution)
-    if not left and not beyond:
-        owing = [one for one in institutions_owing(state) if one != glass.institution]
-        OWING.put(state, Owing(owing))
-    told = Reviewed(body.glass, body.outcome, context.time_ms >= glass.review_due_ms)
-    subjects = [glass.patient, glass.clinician, glass.institution, context.sender]
-    REVIEWED.emit(context, list(dict.fromkeys(subjects)), told)
+    GLASSES.put(state, reviewed_emergency, body.glass)
+    reviews = reviews_of(state, emergency.institution)
+    open_reviews = [review for review in reviews.open if review.glass != body.glass]
+    uncounted_reviews = (
+        reviews.uncounted if len(open_reviews) < len(reviews.open) else max(0, reviews.uncounted - 1)
+    )
+    REVIEWS.put(
+        state,
+        msgspec.structs.replace(reviews, open=open_reviews, uncounted=uncounted_reviews),
+        emergency.institution,
+    )
+    if not open_reviews and not uncounted_reviews:
+        owing_institutions = [
+            institution for institution in institutions_owing(state) if institution != emergency.institution
+        ]
+        OWING.put(state, Owing(owing_institutions))
+    event_data = Reviewed(body.glass, body.outcome, context.time_ms >= emergency.review_due_ms)
+    subjects = [emergency.patient, emergency.clinician, emergency.institution, context.sender]
+    REVIEWED.emit(context, list(dict.fromkeys(subjects)), event_data)
 
 
 def _report_overdue(body: ReportOverdue, context: OperationContext) -> None:
     state = context.state
-    glass = _known(body.glass, state)
-    if glass.reviewed_ms is not None or context.time_ms < glass.review_due_ms:
+    emergency = _require_emergency(body.glass, state)
+    if emergency.reviewed_ms is not None or context.time_ms < emergency.review_due_ms:
         raise Refused("emergency.not_overdue", body.glass.hex())
-    if glass.is_reported:
+    if emergency.is_reported:
         raise Refused("emergency.reported_already", body.glass.hex())
-    GLASSES.put(state, msgspec.structs.replace(glass, is_reported=True), body.glass)
-    owed = reviews_of(state, glass.institution)
-    REVIEWS.put(state, msgspec.structs.replace(owed, reported=owed.reported + 1), glass.institution)
-    OVERDUE.emit(context, list(dict.fromkeys((glass.patient, glass.clinician, glass.institution))), body)
+    GLASSES.put(state, msgspec.structs.replace(emergency, is_reported=True), body.glass)
+    reviews = reviews_of(state, emergency.institution)
+    REVIEWS.put(state, msgspec.structs.replace(reviews, reported=reviews.reported + 1), emergency.institution)
+    OVERDUE.emit(
+        context, list(dict.fromkeys((emergency.patient, emergency.clinician, emergency.institution))), body
+    )
 
 
-def _known(identifier: bytes, state: StateReader) -> Glass:
-    glass = GLASSES.get(state, identifier)
-    if glass is None:
-        raise Refused("emergency.unknown", identifier.hex())
-    return glass
+def _require_emergency(emergency_id: bytes, state: StateReader) -> Glass:
+    emergency = GLASSES.get(state, emergency_id)
+    if emergency is None:
+        raise Refused("emergency.unknown", emergency_id.hex())
+    return emergency
 
 
 CONTRACT: Final = Contract(

@@ -41,7 +41,7 @@ from consilium.ledger.state import StateReader
 class Facts:
     """The state that an access decision about one reader and one patient depends on.
 
-    `standing` is False if the reader, its employer or the patient is unknown or suspended. `parties` are the ids by
+    `is_in_good_standing` is False if the reader, its employer or the patient is unknown or suspended. `parties` are the ids by
     which a consent may name the reader. `consents`, `mandates`, `glasses` and `relationships` are unrevoked, but
     may not match the time or purpose. `lease_ms` is the end of the reader's guardianship, if any. `unlicensed` means
     that the reader's last licence has ended. `death_ms` is when the death of the patient or the reader ends the
@@ -50,7 +50,7 @@ class Facts:
 
     patient: bytes
     reader: bytes
-    standing: bool
+    is_in_good_standing: bool
     parties: tuple[bytes, ...] = ()
     consents: tuple[tuple[bytes, Consent], ...] = ()
     mandates: tuple[tuple[bytes, Mandate], ...] = ()
@@ -69,78 +69,93 @@ class Facts:
     @property
     def count(self) -> int:
         """The total number of parties, consents, mandates, emergencies and relationships, used for metering."""
-        named = (self.parties, self.consents, self.mandates, self.glasses, self.relationships)
-        return sum(map(len, named))
+        collections = (self.parties, self.consents, self.mandates, self.glasses, self.relationships)
+        return sum(map(len, collections))
 
 
 def gather(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> Facts:
     """Read the facts about a reader and a patient. `time_ms` is used to drop expired guardianships and emergencies."""
-    standing = identity.standing(state, reader) is None and identity.standing(state, patient) is None
-    known = identity.IDENTITIES.get(state, reader)
-    chosen = preferences.preferences_of(state, patient)
-    if known is None:
+    is_in_good_standing = (
+        identity.standing(state, reader) is None and identity.standing(state, patient) is None
+    )
+    reader_identity = identity.IDENTITIES.get(state, reader)
+    patient_preferences = preferences.preferences_of(state, patient)
+    if reader_identity is None:
         return Facts(patient, reader, False)
-    if known.kind == identity.PATIENT and reader == patient:
+    if reader_identity.kind == identity.PATIENT and reader == patient:
         erased = tombstones.patient_erased(state, patient)
         return Facts(
-            patient, reader, standing, is_patient=True, emergency_deny=chosen.emergency_deny, erased=erased
+            patient,
+            reader,
+            is_in_good_standing,
+            is_patient=True,
+            emergency_deny=patient_preferences.emergency_deny,
+            erased=erased,
         )
     death_ms = vital_status.status_of(state, patient).effective_ms
-    if known.kind == identity.PATIENT:
+    if reader_identity.kind == identity.PATIENT:
         # Only permits that name a relative count, but a denial to everyone excludes relatives and representatives.
-        applicable = relatives.consents_for(state, reader, patient, time_ms)
-        is_named = any(relatives.names(value, reader) for _, value in applicable)
+        applicable_consents = relatives.consents_for(state, reader, patient, time_ms)
+        is_named = any(relatives.names(patient_consent, reader) for _, patient_consent in applicable_consents)
         is_named = is_named and teams.TEAMS.get(state, reader) is None
-        deaths = [
-            one for one in (death_ms, vital_status.status_of(state, reader).effective_ms) if one is not None
+        death_times_ms = [
+            effective_ms
+            for effective_ms in (death_ms, vital_status.status_of(state, reader).effective_ms)
+            if effective_ms is not None
         ]
         guardians = representation.current(
             representation.account_of(state, patient), representation.GUARDIAN, time_ms
         )
-        leases = [one.not_after for one in guardians if one.identity == reader]
+        lease_ends_ms = [guardian.not_after for guardian in guardians if guardian.identity == reader]
         return Facts(
             patient,
             reader,
-            standing,
+            is_in_good_standing,
             parties=(reader, EVERYBODY) if is_named else (EVERYBODY,),
-            consents=applicable,
-            death_ms=min(deaths, default=None),
+            consents=applicable_consents,
+            death_ms=min(death_times_ms, default=None),
             executor=death.executor_access(state, reader, patient, time_ms),
-            lease_ms=leases[0] if leases else None,
-            emergency_deny=chosen.emergency_deny,
+            lease_ms=lease_ends_ms[0] if lease_ends_ms else None,
+            emergency_deny=patient_preferences.emergency_deny,
             erased=tombstones.patient_erased(state, patient),
         )
-    if known.kind == identity.GUEST:
+    if reader_identity.kind == identity.GUEST:
         # Only consents that name the guest can permit, and a denial to everyone still applies.
         if actors := foreign.actors(state, reader):
-            applicable = relatives.consents_for(state, reader, patient, time_ms)
+            applicable_consents = relatives.consents_for(state, reader, patient, time_ms)
         else:
-            named = relatives.guest_consents(state, reader, patient, time_ms)
-            applicable = named + _consents(state, patient, (EVERYBODY,), is_opened=False)
+            guest_consents = relatives.guest_consents(state, reader, patient, time_ms)
+            applicable_consents = guest_consents + _consents(
+                state, patient, (EVERYBODY,), allow_permits=False
+            )
         return Facts(
             patient,
             reader,
-            standing,
+            is_in_good_standing,
             parties=(*(actors or (reader,)), EVERYBODY),
-            consents=applicable,
+            consents=applicable_consents,
             death_ms=death_ms,
-            emergency_deny=chosen.emergency_deny,
+            emergency_deny=patient_preferences.emergency_deny,
             erased=tombstones.patient_erased(state, patient),
         )
-    employer = known.sponsor if known.kind == identity.PRACTITIONER and known.sponsor is not None else None
+    employer = (
+        reader_identity.sponsor
+        if reader_identity.kind == identity.PRACTITIONER and reader_identity.sponsor is not None
+        else None
+    )
     institution = employer or reader
     readers = [reader] if employer is None else [reader, employer]
     parties = (*readers, *teams.teams_of(state, reader), EVERYBODY)
     return Facts(
         patient=patient,
         reader=reader,
-        standing=standing,
+        is_in_good_standing=is_in_good_standing,
         parties=parties,
-        consents=_consents(state, patient, parties, is_opened=True),
+        consents=_consents(state, patient, parties, allow_permits=True),
         mandates=tuple(
             (identifier, mandate)
-            for one in readers
-            for identifier, mandate in mandates.mandates_between(state, patient, one)
+            for party in readers
+            for identifier, mandate in mandates.mandates_between(state, patient, party)
             if mandates.is_accredited(state, mandate)
         ),
         glasses=tuple(
@@ -150,8 +165,8 @@ def gather(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> F
         ),
         relationships=tuple(treatment.relationships_between(state, patient, institution)),
         policy_purposes=tuple(settings.current(state).policy_purposes),
-        emergency_deny=chosen.emergency_deny,
-        opt_out=chosen.opt_out,
+        emergency_deny=patient_preferences.emergency_deny,
+        opt_out=patient_preferences.opt_out,
         death_ms=death_ms,
         unlicensed=employer is not None and licences.has_lapsed(state, reader, time_ms),
         erased=tombstones.patient_erased(state, patient),
@@ -159,19 +174,24 @@ def gather(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> F
 
 
 def _consents(
-    state: StateReader, patient: bytes, parties: tuple[bytes, ...], *, is_opened: bool
+    state: StateReader, patient: bytes, parties: tuple[bytes, ...], *, allow_permits: bool
 ) -> tuple[tuple[bytes, Consent], ...]:
     """Return the consents in force for these parties.
 
-    Permits are disabled unless `is_opened` is set and they are still valid.
+    Permits are disabled unless `allow_permits` is set and they are still valid.
     """
-    found = {
-        identifier: value
+    consents_by_id = {
+        identifier: patient_consent
         for party in parties
-        for identifier, value in consent.consents_between(state, patient, party)
-        if consent.stands(state, value)
+        for identifier, patient_consent in consent.consents_between(state, patient, party)
+        if consent.stands(state, patient_consent)
     }
     return tuple(
-        (identifier, value if is_opened and consent.opens(state, value) else consent.without_permits(value))
-        for identifier, value in found.items()
+        (
+            identifier,
+            patient_consent
+            if allow_permits and consent.opens(state, patient_consent)
+            else consent.without_permits(patient_consent),
+        )
+        for identifier, patient_consent in consents_by_id.items()
     )

@@ -105,11 +105,11 @@ WITHDRAWN: Final = EventKind("mandate.withdrawn", WithdrawMandate)
 
 def mandates_between(state: StateReader, patient: bytes, reader: bytes) -> list[tuple[bytes, Mandate]]:
     """Return the possibly active mandates for a patient and a reader with their ids, oldest first."""
-    mandated = MANDATED.get(state, patient, reader)
-    if mandated is None:
+    mandate_index = MANDATED.get(state, patient, reader)
+    if mandate_index is None:
         return []
-    found = [(one, MANDATES.get(state, one)) for one in mandated.mandates]
-    return [(one, value) for one, value in found if value is not None]
+    mandates = [(mandate_id, MANDATES.get(state, mandate_id)) for mandate_id in mandate_index.mandates]
+    return [(mandate_id, mandate) for mandate_id, mandate in mandates if mandate is not None]
 
 
 def is_accredited(state: StateReader, mandate: Mandate) -> bool:
@@ -129,32 +129,34 @@ def _issue(body: IssueMandate, context: OperationContext) -> None:
         raise Refused("mandate.id_taken", body.mandate.hex())
     if identity.require(state, body.patient).kind != identity.PATIENT:
         raise Refused("records.not_a_patient", body.patient.hex())
-    reader = institution_of(state, body.reader)
-    if reader is None:
+    reader_institution = institution_of(state, body.reader)
+    if reader_institution is None:
         raise Refused("consent.unknown_grantee", body.reader.hex())
     for purpose in body.purposes:
         require_purpose(purpose)
     for compartment in body.compartments or []:
-        known = records.COMPARTMENTS.get(state, compartment)
-        if known is None or known.patient != body.patient:
+        stored_compartment = records.COMPARTMENTS.get(state, compartment)
+        if stored_compartment is None or stored_compartment.patient != body.patient:
             raise Refused("consent.foreign_compartment", compartment.hex())
     if not body.not_before < body.not_after or body.not_after <= context.time_ms:
         raise Refused(
             "consent.bad_period", f"the period from {body.not_before} to {body.not_after} ms is empty or past"
         )
-    bare = msgspec.structs.replace(body, countersignature=None)
-    involved = (issuer, body.reader, reader)
-    signer = require_other_institution(body.countersignature, "mandate.issue", bare, involved, context)
-    current = [
-        one
-        for one, value in mandates_between(state, body.patient, body.reader)
-        if context.time_ms < value.not_after
+    unsigned_body = msgspec.structs.replace(body, countersignature=None)
+    involved_parties = (issuer, body.reader, reader_institution)
+    signer = require_other_institution(
+        body.countersignature, "mandate.issue", unsigned_body, involved_parties, context
+    )
+    active_ids = [
+        mandate_id
+        for mandate_id, mandate in mandates_between(state, body.patient, body.reader)
+        if context.time_ms < mandate.not_after
     ]
-    if len(current) >= MANDATES_PER_PAIR_MAX:
+    if len(active_ids) >= MANDATES_PER_PAIR_MAX:
         raise Refused(
             "mandate.too_many", f"the limit is {MANDATES_PER_PAIR_MAX} active mandates per patient and reader"
         )
-    issued = Mandate(
+    new_mandate = Mandate(
         patient=body.patient,
         reader=body.reader,
         purposes=body.purposes,
@@ -166,25 +168,29 @@ def _issue(body: IssueMandate, context: OperationContext) -> None:
         issued_ms=context.time_ms,
         withdrawn_ms=None,
     )
-    MANDATES.put(state, issued, body.mandate)
-    MANDATED.put(state, Mandated([*current, body.mandate]), body.patient, body.reader)
+    MANDATES.put(state, new_mandate, body.mandate)
+    MANDATED.put(state, Mandated([*active_ids, body.mandate]), body.patient, body.reader)
     subjects = [body.patient, issuer, body.reader, signer]
     ISSUED.emit(context, subjects, MandateIssued(body.mandate, body.not_after))
 
 
 def _withdraw(body: WithdrawMandate, context: OperationContext) -> None:
     state = context.state
-    known = MANDATES.get(state, body.mandate)
-    if known is None:
+    mandate = MANDATES.get(state, body.mandate)
+    if mandate is None:
         raise Refused("mandate.unknown", body.mandate.hex())
-    if known.issuer != context.sender:
+    if mandate.issuer != context.sender:
         raise Refused("mandate.not_yours", body.mandate.hex())
-    if known.withdrawn_ms is not None:
+    if mandate.withdrawn_ms is not None:
         raise Refused("mandate.withdrawn_already", body.mandate.hex())
-    MANDATES.put(state, msgspec.structs.replace(known, withdrawn_ms=context.time_ms), body.mandate)
-    left = [one for one, _ in mandates_between(state, known.patient, known.reader) if one != body.mandate]
-    MANDATED.put(state, Mandated(left), known.patient, known.reader)
-    WITHDRAWN.emit(context, [known.patient, known.issuer, known.reader], body)
+    MANDATES.put(state, msgspec.structs.replace(mandate, withdrawn_ms=context.time_ms), body.mandate)
+    remaining_ids = [
+        mandate_id
+        for mandate_id, _ in mandates_between(state, mandate.patient, mandate.reader)
+        if mandate_id != body.mandate
+    ]
+    MANDATED.put(state, Mandated(remaining_ids), mandate.patient, mandate.reader)
+    WITHDRAWN.emit(context, [mandate.patient, mandate.issuer, mandate.reader], body)
 
 
 CONTRACT: Final = Contract(

@@ -1,4 +1,4 @@
-"""Decide where a patient's denial of a named person holds inside the institution that wrote the records.
+"""Determine which compartments a patient has denied to a named person at the institution that wrote the records.
 
 An institution reads its own records without a ledger decision, so its node and its gateways apply this rule. A denial
 of a team, an institution or everybody does not count, because an institution must be able to use its own records.
@@ -18,7 +18,7 @@ from consilium.contracts.records import records
 from consilium.ledger.state import StateReader
 
 OVERRIDING_BASES: Final = ("break-glass", "legal-mandate")
-"""The bases that precede a denial in the decision table."""
+"""The access bases that override a patient's denial, because their rows come first in the decision table."""
 NO_CHART: Final = bytes(16)
 """A placeholder for the compartments of a patient who has none. Only a denial of everything covers it."""
 
@@ -38,23 +38,23 @@ def denied_compartments(
     With `even_without_chart`, the result can be `NO_CHART`, because applications hold data about such patients too.
     """
     denials = [
-        _naming(one, reader)
-        for _, one in consent.consents_between(state, patient, reader)
-        if any(_denies_by_name(provision, reader) for provision in one.provisions)
-        and consent.stands(state, one)
+        _keep_personal_denials(denial, reader)
+        for _, denial in consent.consents_between(state, patient, reader)
+        if any(_denies_by_name(provision, reader) for provision in denial.provisions)
+        and consent.stands(state, denial)
     ]
     if not denials:
         return frozenset()
-    known = records.PATIENTS.get(state, patient)
-    if known is None and not even_without_chart:
+    patient_entry = records.PATIENTS.get(state, patient)
+    if patient_entry is None and not even_without_chart:
         return frozenset()
     facts = gather(state, reader, patient, time_ms)
     denied = []
-    for compartment in (NO_CHART,) if known is None else known.compartments:
+    for compartment in (NO_CHART,) if patient_entry is None else patient_entry.compartments:
         # Neither a denial nor an overriding basis depends on whether the compartment is the general one.
         question = Question(facts, compartment, False, purpose, time_ms)
-        personal = replace(question, facts=replace(facts, parties=(reader,)))
-        is_denied = any(opinion_of(one, personal).may_deny for one in denials)
+        personal_question = replace(question, facts=replace(facts, parties=(reader,)))
+        is_denied = any(opinion_of(denial, personal_question).may_deny for denial in denials)
         if is_denied and decide(question).basis not in OVERRIDING_BASES:
             denied.append(compartment)
     return frozenset(denied)
@@ -64,7 +64,11 @@ def _denies_by_name(provision: consent.Provision, reader: bytes) -> bool:
     return provision.effect == consent.DENY and reader in (provision.actors or ())
 
 
-def _naming(whole: consent.Consent, reader: bytes) -> consent.Consent:
-    """Return a consent without the denials that do not name the reader."""
-    kept = [one for one in whole.provisions if one.effect != consent.DENY or _denies_by_name(one, reader)]
-    return msgspec.structs.replace(whole, provisions=kept)
+def _keep_personal_denials(full_consent: consent.Consent, reader: bytes) -> consent.Consent:
+    """Return a copy of a consent from which the denials that do not name this reader are removed."""
+    provisions = [
+        provision
+        for provision in full_consent.provisions
+        if provision.effect != consent.DENY or _denies_by_name(provision, reader)
+    ]
+    return msgspec.structs.replace(full_consent, provisions=provisions)

@@ -61,7 +61,7 @@ class ReadingsCommitted(codec.Wire, frozen=True):
 
 
 class ReadingLog(codec.Wire, frozen=True):
-    """The committed extent of an institution's local access log: batch count, entry count and last hash."""
+    """How much of an institution's local access log is committed: the batch count, the entry count and the last hash."""
 
     batches: Annotated[codec.Uint, fields.SEQUENCE]
     lines: Annotated[codec.Uint, _LINES]
@@ -85,7 +85,7 @@ NOTHING_COMMITTED: Final = ReadingLog(0, 0, FIRST)
 
 
 def log_of(state: StateReader, institution: bytes) -> ReadingLog:
-    """Return the committed extent of an institution's local access log."""
+    """Return the batch count, entry count and last hash that an institution has committed for its local access log."""
     return LOGS.get(state, institution) or NOTHING_COMMITTED
 
 
@@ -98,18 +98,18 @@ def _commit(body: CommitReadings, context: OperationContext) -> ReadingsCommitte
     state, sender = context.state, context.sender
     if identity.require(state, sender).kind != identity.INSTITUTION:
         raise Refused("identity.not_an_institution", sender.hex())
-    known = log_of(state, sender)
-    if body.previous != known.last:
+    log = log_of(state, sender)
+    if body.previous != log.last:
         raise Refused(
             "readings.out_of_order",
-            f"the batch does not follow the {known.lines} log entries already committed",
+            f"the batch does not follow the {log.lines} log entries already committed",
         )
-    told = ReadingsCommitted(known.batches + 1, known.lines + 1, body.count)
-    made = ReadingBatch(told.first, body.count, body.root, context.time_ms)
-    BATCHES.put(state, made, sender, batch_bytes(told.batch))
-    LOGS.put(state, ReadingLog(told.batch, known.lines + body.count, body.last), sender)
-    COMMITTED.emit(context, [sender], told)
-    return told
+    event = ReadingsCommitted(log.batches + 1, log.lines + 1, body.count)
+    batch = ReadingBatch(event.first, body.count, body.root, context.time_ms)
+    BATCHES.put(state, batch, sender, batch_bytes(event.batch))
+    LOGS.put(state, ReadingLog(event.batch, log.lines + body.count, body.last), sender)
+    COMMITTED.emit(context, [sender], event)
+    return event
 
 
 CONTRACT: Final = Contract(

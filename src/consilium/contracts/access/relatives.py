@@ -24,9 +24,9 @@ Consents = tuple[tuple[bytes, Consent], ...]
 # --- queries ----------------------------------------------------------------------------------------------------------
 
 
-def names(value: Consent, reader: bytes) -> bool:
+def names(patient_consent: Consent, reader: bytes) -> bool:
     """Return whether any provision of a consent names the reader."""
-    return any(reader in (one.actors or ()) for one in value.provisions)
+    return any(reader in (provision.actors or ()) for provision in patient_consent.provisions)
 
 
 def consents_for(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> Consents:
@@ -37,59 +37,69 @@ def consents_for(state: StateReader, reader: bytes, patient: bytes, time_ms: int
     # A team may have taken the id before the reader enrolled. Its consents must not pass to the reader.
     is_eligible = teams.TEAMS.get(state, reader) is None
     parties = foreign.actors(state, reader) or (reader,)
-    found = {}
+    consents_by_id = {}
     for party in (*parties, EVERYBODY) if is_eligible else (EVERYBODY,):
-        for identifier, value in consent.consents_between(state, patient, party):
-            if not consent.stands(state, value):
+        for identifier, patient_consent in consent.consents_between(state, patient, party):
+            if not consent.stands(state, patient_consent):
                 continue
-            is_named = is_eligible and any(names(value, one) for one in parties)
-            is_valid = is_named and consent.opens(state, value) and _grantor_remains(state, value, time_ms)
-            found[identifier] = (
-                _permitting_only(value, parties) if is_valid else consent.without_permits(value)
+            is_named = is_eligible and any(names(patient_consent, actor) for actor in parties)
+            is_valid = (
+                is_named
+                and consent.opens(state, patient_consent)
+                and _grantor_remains(state, patient_consent, time_ms)
             )
-    return tuple(found.items())
+            consents_by_id[identifier] = (
+                _permitting_only(patient_consent, parties)
+                if is_valid
+                else consent.without_permits(patient_consent)
+            )
+    return tuple(consents_by_id.items())
 
 
 def guest_consents(state: StateReader, guest: bytes, patient: bytes, time_ms: int) -> Consents:
     """Return the consents in force that name a guest. A guardian's link ends with the guardianship."""
-    known = identity.IDENTITIES.get(state, guest)
-    found = []
-    for identifier, value in consent.consents_between(state, patient, guest):
-        if not consent.stands(state, value):
+    guest_identity = identity.IDENTITIES.get(state, guest)
+    consents = []
+    for identifier, patient_consent in consent.consents_between(state, patient, guest):
+        if not consent.stands(state, patient_consent):
             continue
-        is_grantors = known is not None and known.sponsor == value.granted_by
-        is_valid = consent.opens(state, value) and (
-            not is_grantors or _grantor_remains(state, value, time_ms)
+        is_grantors_guest = (
+            guest_identity is not None and guest_identity.sponsor == patient_consent.granted_by
         )
-        found.append((identifier, value if is_valid else consent.without_permits(value)))
-    return tuple(found)
+        is_valid = consent.opens(state, patient_consent) and (
+            not is_grantors_guest or _grantor_remains(state, patient_consent, time_ms)
+        )
+        consents.append(
+            (identifier, patient_consent if is_valid else consent.without_permits(patient_consent))
+        )
+    return tuple(consents)
 
 
 def is_permitted(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> bool:
     """Return whether a current permit names a relative or a guest. Denials and deaths may still prevent reading."""
     return any(
-        one.effect == PERMIT and one.not_before <= time_ms < one.not_after
-        for _, value in consents_for(state, reader, patient, time_ms)
-        for one in value.provisions
+        provision.effect == PERMIT and provision.not_before <= time_ms < provision.not_after
+        for _, patient_consent in consents_for(state, reader, patient, time_ms)
+        for provision in patient_consent.provisions
     )
 
 
-def _grantor_remains(state: StateReader, value: Consent, time_ms: int) -> bool:
+def _grantor_remains(state: StateReader, patient_consent: Consent, time_ms: int) -> bool:
     """Return whether the grantor is the patient, or is still a guardian and has not been blocked since."""
-    capacity = representation.capacity_of(state, value.granted_by, value.patient, time_ms)
+    capacity = representation.capacity_of(state, patient_consent.granted_by, patient_consent.patient, time_ms)
     if capacity != representation.GUARDIAN:
         return capacity == representation.PATIENT
-    return not _is_blocked(state, value.granted_by, value.patient, time_ms)
+    return not _is_blocked(state, patient_consent.granted_by, patient_consent.patient, time_ms)
 
 
-def _permitting_only(value: Consent, parties: tuple[bytes, ...]) -> Consent:
+def _permitting_only(patient_consent: Consent, parties: tuple[bytes, ...]) -> Consent:
     """Return a copy of a consent in which the permits that name none of the parties have expired."""
-    expired = consent.without_permits(value).provisions
+    expired_provisions = consent.without_permits(patient_consent).provisions
     provisions = [
-        one if any(party in (one.actors or ()) for party in parties) else other
-        for one, other in zip(value.provisions, expired, strict=True)
+        provision if any(party in (provision.actors or ()) for party in parties) else expired_provision
+        for provision, expired_provision in zip(patient_consent.provisions, expired_provisions, strict=True)
     ]
-    return msgspec.structs.replace(value, provisions=provisions)
+    return msgspec.structs.replace(patient_consent, provisions=provisions)
 
 
 # --- handlers -------------------------------------------------------------------------------------------------------
@@ -97,31 +107,39 @@ def _permitting_only(value: Consent, parties: tuple[bytes, ...]) -> Consent:
 
 def _grant(body: GrantConsent, context: OperationContext) -> None:
     vital_status.require_living(context, body.patient)
-    personal = [
-        (one.effect, actor)
-        for one in body.provisions
-        for actor in one.actors or ()
+    personal_actors = [
+        (provision.effect, actor)
+        for provision in body.provisions
+        for actor in provision.actors or ()
         if _is_personal(actor, body.patient, context)
     ]
-    may_share = not any(effect == PERMIT for effect, _ in personal) or _may_share(body.patient, context)
-    consent.grant(body, context, [actor for _, actor in personal])
+    may_share = not any(effect == PERMIT for effect, _ in personal_actors) or _may_share(
+        body.patient, context
+    )
+    consent.grant(body, context, [actor for _, actor in personal_actors])
     if not may_share:
         raise Refused("consent.relative_not_allowed", body.patient.hex())
 
 
 def _is_personal(actor: bytes, patient: bytes, context: OperationContext) -> bool:
     """Return whether an actor is another patient, a guest whom a representative invited, or a foreign party."""
-    known = identity.IDENTITIES.get(context.state, actor)
-    if known is None or actor == patient:
+    actor_identity = identity.IDENTITIES.get(context.state, actor)
+    if actor_identity is None or actor == patient:
         return False
-    is_senders_guest = known.kind == identity.GUEST and known.sponsor == context.sender != patient
-    return known.kind == identity.PATIENT or is_senders_guest or bool(foreign.actors(context.state, actor))
+    is_senders_guest = (
+        actor_identity.kind == identity.GUEST and actor_identity.sponsor == context.sender != patient
+    )
+    return (
+        actor_identity.kind == identity.PATIENT
+        or is_senders_guest
+        or bool(foreign.actors(context.state, actor))
+    )
 
 
 def _may_share(patient: bytes, context: OperationContext) -> bool:
-    """Return whether the sender may permit relatives and guests.
+    """Return whether the sender may grant relatives and guests access to this patient's records.
 
-    Anyone who may do so can read through them, so delegates and blocked guardians may not.
+    A sender could use such a grant to read the records itself, so delegates and blocked guardians may not.
     """
     capacity = representation.speaks_as(context, patient)
     if capacity != representation.GUARDIAN:
@@ -131,17 +149,19 @@ def _may_share(patient: bytes, context: OperationContext) -> bool:
 
 def _is_blocked(state: StateReader, guardian: bytes, patient: bytes, time_ms: int) -> bool:
     return any(
-        one.effect == DENY and guardian in (one.actors or ()) and time_ms < one.not_after
-        for _, value in consent.consents_between(state, patient, guardian)
-        if consent.stands(state, value)
-        for one in value.provisions
+        provision.effect == DENY and guardian in (provision.actors or ()) and time_ms < provision.not_after
+        for _, patient_consent in consent.consents_between(state, patient, guardian)
+        if consent.stands(state, patient_consent)
+        for provision in patient_consent.provisions
     )
 
 
 def _revoke(body: RevokeConsent, context: OperationContext) -> None:
-    known = consent.CONSENTS.get(context.state, body.consent)
-    if known is not None and any(one.effect == DENY for one in known.provisions):
-        vital_status.require_living(context, known.patient)
+    stored_consent = consent.CONSENTS.get(context.state, body.consent)
+    if stored_consent is not None and any(
+        provision.effect == DENY for provision in stored_consent.provisions
+    ):
+        vital_status.require_living(context, stored_consent.patient)
     consent.revoke(body, context)
 
 
@@ -151,5 +171,7 @@ _HANDLERS: Final[Mapping[str, Callable[[Any, OperationContext], None]]] = {
 }
 CONSENT: Final = replace(
     consent.CONTRACT,
-    operations=tuple(replace(one, handler=_HANDLERS[one.name]) for one in consent.CONTRACT.operations),
+    operations=tuple(
+        replace(operation, handler=_HANDLERS[operation.name]) for operation in consent.CONTRACT.operations
+    ),
 )

@@ -214,7 +214,7 @@ class Summary(codec.Wire, frozen=True):
 
 
 class Openings(codec.Wire, frozen=True):
-    """The reported extent of an institution's offline access log: entry count, last hash and number of late reports."""
+    """How much of an institution's offline access log is reported: the entry count, last hash and late report count."""
 
     count: Annotated[codec.Uint, fields.SEQUENCE]
     last: Annotated[codec.Bytes32, fields.CHAINED]
@@ -260,8 +260,8 @@ def refusal_to_open(state: StateReader, patient: bytes) -> str | None:
     """Return None if a patient's emergency summaries may be opened, otherwise the error code."""
     if not settings.current(state).emergency_summaries:
         return "summary.switched_off"
-    chosen = preferences.preferences_of(state, patient)
-    if chosen.emergency_deny or chosen.summary_opt_out:
+    patient_preferences = preferences.preferences_of(state, patient)
+    if patient_preferences.emergency_deny or patient_preferences.summary_opt_out:
         return "summary.opted_out"
     return "erasure.erased" if patient_erased(state, patient) else None
 
@@ -284,16 +284,20 @@ def is_sound(state: StateReader, entry: SummaryOpening, chain_id: bytes) -> bool
         second=entry.second,
         opened_ms=entry.opened_ms,
     )
-    for who, credential, signed_with, signature in (
+    for practitioner, credential, signing_key, signature in (
         (entry.opener, entry.opener_credential, entry.opener_key, entry.opener_signature),
         (entry.second, entry.second_credential, entry.second_key, entry.second_signature),
     ):
         licence = credentials.CREDENTIALS.get(state, credential)
-        if who not in key.holders or licence is None or licence.kind != credentials.LICENCE:
+        if practitioner not in key.holders or licence is None or licence.kind != credentials.LICENCE:
             return False
-        if licence.subject != who or licence.holder != signed_with or licence.issuer == entry.institution:
+        if (
+            licence.subject != practitioner
+            or licence.holder != signing_key
+            or licence.issuer == entry.institution
+        ):
             return False
-        if not verify(signed_with, digest, signature):
+        if not verify(signing_key, digest, signature):
             return False
     return True
 
@@ -317,28 +321,28 @@ def _set_key(body: SetSummaryKey, context: OperationContext) -> None:
     if not all(is_group_point(point) for point in body.commitments):
         raise Refused("summary.bad_key", "a commitment is not a valid group point")
     for holder in body.holders:
-        known = identity.require(state, holder)
-        if known.kind != identity.PRACTITIONER or known.sponsor != context.sender:
+        holder_identity = identity.require(state, holder)
+        if holder_identity.kind != identity.PRACTITIONER or holder_identity.sponsor != context.sender:
             raise Refused("summary.not_employed", holder.hex())
-    made = SummaryKey(context.sender, body.commitments, body.holders, context.time_ms)
-    SUMMARY_KEYS.put(state, made, body.key)
+    summary_key = SummaryKey(context.sender, body.commitments, body.holders, context.time_ms)
+    SUMMARY_KEYS.put(state, summary_key, body.key)
     CURRENT_KEYS.put(state, CurrentKey(body.key), context.sender)
     KEY_SET.emit(context, [context.sender], SummaryKeySet(body.key))
 
 
 def _place(body: PlaceSummary, context: OperationContext) -> None:
     state = context.state
-    _require_speaks_for(body.patient, context)
-    problem = refusal_to_open(state, body.patient)
-    if problem is not None:
-        raise Refused(problem, body.patient.hex())
+    _require_acts_for_patient(body.patient, context)
+    error_code = refusal_to_open(state, body.patient)
+    if error_code is not None:
+        raise Refused(error_code, body.patient.hex())
     key = SUMMARY_KEYS.get(state, body.key)
-    current = CURRENT_KEYS.get(state, key.institution) if key is not None else None
-    if key is None or current is None or current.key != body.key:
+    current_key = CURRENT_KEYS.get(state, key.institution) if key is not None else None
+    if key is None or current_key is None or current_key.key != body.key:
         raise Refused("summary.unknown_key", body.key.hex())
     identity.require(state, key.institution)
     note_patient_keeper(state, key.institution, body.patient)
-    placed = Summary(
+    summary = Summary(
         summary=body.summary,
         key=body.key,
         author=context.sender,
@@ -346,14 +350,14 @@ def _place(body: PlaceSummary, context: OperationContext) -> None:
         envelope=body.envelope,
         placed_ms=context.time_ms,
     )
-    SUMMARIES.put(state, placed, body.patient, key.institution)
+    SUMMARIES.put(state, summary, body.patient, key.institution)
     subjects = [body.patient, key.institution, context.sender]
     PLACED.emit(context, subjects, SummaryPlaced(body.summary, body.key))
 
 
 def _withdraw(body: WithdrawSummary, context: OperationContext) -> None:
     if context.sender != body.institution:
-        _require_speaks_for(body.patient, context)
+        _require_acts_for_patient(body.patient, context)
     if SUMMARIES.get(context.state, body.patient, body.institution) is None:
         raise Refused("summary.unknown", body.patient.hex())
     context.state.delete(SUMMARIES.key(body.patient, body.institution))
@@ -364,33 +368,37 @@ def _report(body: ReportOpening, context: OperationContext) -> None:
     state, entry = context.state, body.entry
     if context.sender not in (entry.institution, entry.opener, entry.second):
         raise Refused("summary.not_yours", entry.institution.hex())
-    known = identity.KEYS.get(state, body.institution_key)
-    own = known is not None and known.identity == entry.institution and entry.version == OPENING_VERSION
-    if not own or not verify(body.institution_key, entry.hash, body.signature):
+    key_entry = identity.KEYS.get(state, body.institution_key)
+    is_institution_entry = (
+        key_entry is not None and key_entry.identity == entry.institution and entry.version == OPENING_VERSION
+    )
+    if not is_institution_entry or not verify(body.institution_key, entry.hash, body.signature):
         raise Refused("summary.bad_entry", "the institution did not sign the log entry")
-    reported = openings_of(state, entry.institution)
-    if entry.sequence != reported.count + 1 or entry.previous != reported.last:
-        raise Refused("summary.out_of_order", f"the next entry is number {reported.count + 1}")
+    reported_log = openings_of(state, entry.institution)
+    if entry.sequence != reported_log.count + 1 or entry.previous != reported_log.last:
+        raise Refused("summary.out_of_order", f"the next entry is number {reported_log.count + 1}")
     if not entry.opened_ms <= body.returned_ms <= context.time_ms:
         raise Refused(
             "summary.bad_times",
             f"access ({entry.opened_ms}), quorum return ({body.returned_ms}) and "
             f"report ({context.time_ms}) are not in chronological order",
         )
-    settled = settings.current(state)
-    late = context.time_ms >= body.returned_ms + settled.summary_report_ms
-    kept = Openings(entry.sequence, entry.hash, reported.late + late)
-    OPENINGS.put(state, kept, entry.institution)
-    due_ms = context.time_ms + settled.review_ms
-    sound = is_sound(state, entry, context.chain_id)
-    opener, second = (entry.opener, entry.second) if sound else (entry.institution, entry.institution)
+    network_settings = settings.current(state)
+    is_late = context.time_ms >= body.returned_ms + network_settings.summary_report_ms
+    updated_log = Openings(entry.sequence, entry.hash, reported_log.late + is_late)
+    OPENINGS.put(state, updated_log, entry.institution)
+    due_ms = context.time_ms + network_settings.review_ms
+    is_entry_sound = is_sound(state, entry, context.chain_id)
+    opener, second = (
+        (entry.opener, entry.second) if is_entry_sound else (entry.institution, entry.institution)
+    )
     glass = emergency.Glass(
         patient=entry.patient,
         clinician=opener,
         institution=entry.institution,
         reason=entry.reason,
         credential=entry.opener_credential,
-        second=second if sound else None,
+        second=second if is_entry_sound else None,
         declared_ms=entry.opened_ms,
         # The emergency has already ended, so it grants no access on the chain.
         not_after=entry.opened_ms,
@@ -402,17 +410,26 @@ def _report(body: ReportOpening, context: OperationContext) -> None:
     )
     emergency.GLASSES.put(state, glass, entry.glass)
     emergency.queue_review(entry.glass, glass, context)
-    told = SummaryOpened(
-        entry.glass, entry.sequence, entry.reason, entry.opened_ms, body.returned_ms, due_ms, late, sound
+    event = SummaryOpened(
+        entry.glass,
+        entry.sequence,
+        entry.reason,
+        entry.opened_ms,
+        body.returned_ms,
+        due_ms,
+        is_late,
+        is_entry_sound,
     )
     subjects = dict.fromkeys((entry.patient, opener, second, entry.institution))
-    OPENED.emit(context, list(subjects), told)
-    by = (opener, second, entry.institution)
-    disclosed = accounting.SummaryDisclosed(entry.patient, 0, *by, entry.glass, entry.reason, entry.opened_ms)
-    accounting.log_opened(disclosed, context)
+    OPENED.emit(context, list(subjects), event)
+    accessors = (opener, second, entry.institution)
+    disclosure = accounting.SummaryDisclosed(
+        entry.patient, 0, *accessors, entry.glass, entry.reason, entry.opened_ms
+    )
+    accounting.log_opened(disclosure, context)
 
 
-def _require_speaks_for(patient: bytes, context: OperationContext) -> None:
+def _require_acts_for_patient(patient: bytes, context: OperationContext) -> None:
     representation.require_patient(context.state, patient)
     capacity = representation.speaks_as(context, patient)
     if capacity not in (representation.PATIENT, representation.GUARDIAN, representation.MANAGER):

@@ -102,11 +102,18 @@ def relationships_between(
     state: StateReader, patient: bytes, institution: bytes
 ) -> list[tuple[bytes, Relationship]]:
     """Return the possibly active relationships between a patient and an institution with their ids, oldest first."""
-    current = TREATING.get(state, patient, institution)
-    if current is None:
+    relationship_index = TREATING.get(state, patient, institution)
+    if relationship_index is None:
         return []
-    found = [(one, RELATIONSHIPS.get(state, one)) for one in current.relationships]
-    return [(one, value) for one, value in found if value is not None]
+    relationships = [
+        (relationship_id, RELATIONSHIPS.get(state, relationship_id))
+        for relationship_id in relationship_index.relationships
+    ]
+    return [
+        (relationship_id, relationship)
+        for relationship_id, relationship in relationships
+        if relationship is not None
+    ]
 
 
 def _attest(body: AttestTreatment, context: OperationContext) -> None:
@@ -127,12 +134,12 @@ def _attest(body: AttestTreatment, context: OperationContext) -> None:
         if institution_of(state, practitioner) != institution or practitioner == institution:
             raise Refused("treatment.not_employed", practitioner.hex())
     _require_witness(body, context)
-    current = [
-        (one, value)
-        for one, value in relationships_between(state, body.patient, institution)
-        if context.time_ms < value.not_after
+    active_relationships = [
+        (relationship_id, existing_relationship)
+        for relationship_id, existing_relationship in relationships_between(state, body.patient, institution)
+        if context.time_ms < existing_relationship.not_after
     ]
-    if len(current) >= RELATIONSHIPS_PER_PAIR_MAX:
+    if len(active_relationships) >= RELATIONSHIPS_PER_PAIR_MAX:
         raise Refused(
             "treatment.too_many",
             f"the limit is {RELATIONSHIPS_PER_PAIR_MAX} active relationships per patient and institution",
@@ -147,10 +154,10 @@ def _attest(body: AttestTreatment, context: OperationContext) -> None:
         witness=body.witness.identity if body.witness is not None else None,
     )
     RELATIONSHIPS.put(state, relationship, body.relationship)
-    ids = [one for one, _ in current]
-    TREATING.put(state, Current([*ids, body.relationship]), body.patient, institution)
-    told = TreatmentChanged(body.relationship, body.not_after)
-    ATTESTED.emit(context, [body.patient, institution], told)
+    active_ids = [relationship_id for relationship_id, _ in active_relationships]
+    TREATING.put(state, Current([*active_ids, body.relationship]), body.patient, institution)
+    event = TreatmentChanged(body.relationship, body.not_after)
+    ATTESTED.emit(context, [body.patient, institution], event)
 
 
 def _require_witness(body: AttestTreatment, context: OperationContext) -> None:
@@ -158,34 +165,34 @@ def _require_witness(body: AttestTreatment, context: OperationContext) -> None:
         if settings.current(context.state).witness_required:
             raise Refused("attestation.missing", "treatment.attest")
         return
-    bare = msgspec.structs.replace(body, witness=None)
-    require_attested(body.witness, "treatment.attest", bare, context)
+    unsigned_body = msgspec.structs.replace(body, witness=None)
+    require_attested(body.witness, "treatment.attest", unsigned_body, context)
     # Another patient cannot witness, because an institution can create any number of patients and hold their keys.
-    works_for = institution_of(context.state, body.witness.identity)
-    if body.witness.identity != body.patient and works_for in (None, context.sender):
+    witness_institution = institution_of(context.state, body.witness.identity)
+    if body.witness.identity != body.patient and witness_institution in (None, context.sender):
         raise Refused("attestation.not_independent", body.witness.identity.hex())
 
 
 def end_treatment(body: EndTreatment, context: OperationContext) -> None:
     """Execute `treatment.end`: mark the relationship as ended and remove it from the active index."""
     state = context.state
-    known = RELATIONSHIPS.get(state, body.relationship)
-    if known is None:
+    relationship = RELATIONSHIPS.get(state, body.relationship)
+    if relationship is None:
         raise Refused("treatment.unknown", body.relationship.hex())
-    if context.sender not in (known.institution, known.patient):
+    if context.sender not in (relationship.institution, relationship.patient):
         raise Refused("treatment.not_yours", body.relationship.hex())
-    if known.ended_ms is not None:
+    if relationship.ended_ms is not None:
         raise Refused("treatment.ended_already", body.relationship.hex())
-    ended = msgspec.structs.replace(known, ended_ms=context.time_ms)
-    RELATIONSHIPS.put(state, ended, body.relationship)
-    left = [
-        one
-        for one, _ in relationships_between(state, known.patient, known.institution)
-        if one != body.relationship
+    ended_relationship = msgspec.structs.replace(relationship, ended_ms=context.time_ms)
+    RELATIONSHIPS.put(state, ended_relationship, body.relationship)
+    remaining_ids = [
+        relationship_id
+        for relationship_id, _ in relationships_between(state, relationship.patient, relationship.institution)
+        if relationship_id != body.relationship
     ]
-    TREATING.put(state, Current(left), known.patient, known.institution)
-    told = TreatmentChanged(body.relationship, context.time_ms)
-    ENDED.emit(context, [known.patient, known.institution], told)
+    TREATING.put(state, Current(remaining_ids), relationship.patient, relationship.institution)
+    event = TreatmentChanged(body.relationship, context.time_ms)
+    ENDED.emit(context, [relationship.patient, relationship.institution], event)
 
 
 CONTRACT: Final = Contract(

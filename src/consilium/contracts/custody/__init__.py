@@ -1,1 +1,1 @@
-"""Re-sharing of compartment keys, and the custodians to which it may move them."""
+"""The contracts that re-share compartment keys, and the rules that choose their new custodians."""

@@ -21,19 +21,23 @@ from consilium.ledger.execution import OperationContext
 
 def _request(body: RequestErasure, context: OperationContext) -> ErasureVerdict:
     verdict = corrections.request_erasure(body, context)
-    known = ERASURES.get(context.state, body.erasure)
-    is_whole = body.records is None and body.compartment is None
-    if not is_whole or known is None or known.carried_out_ms is None:
+    erasure = ERASURES.get(context.state, body.erasure)
+    is_whole_patient = body.records is None and body.compartment is None
+    if not is_whole_patient or erasure is None or erasure.carried_out_ms is None:
         return verdict
     validators = () if context.validators is None else context.validators.validators
-    holders = sorted({*known.holders, *(one.institution for one in validators)})
+    holders = sorted({*erasure.holders, *(validator.institution for validator in validators)})
     if len(holders) > HOLDERS_MAX:
         raise Refused(
             "erasure.too_many_holders", f"the erasure has {len(holders)} holders; the limit is {HOLDERS_MAX}"
         )
-    kept = [*known.kept, *kept_by_rules(context.state, context.time_ms)]
-    changes = {"holders": holders, "kept": kept, "outcome": "partly" if kept else known.outcome}
-    ERASURES.put(context.state, msgspec.structs.replace(known, **changes), body.erasure)
+    retained_data = [*erasure.kept, *kept_by_rules(context.state, context.time_ms)]
+    changes = {
+        "holders": holders,
+        "kept": retained_data,
+        "outcome": "partly" if retained_data else erasure.outcome,
+    }
+    ERASURES.put(context.state, msgspec.structs.replace(erasure, **changes), body.erasure)
     return msgspec.structs.replace(verdict, **changes)
 
 

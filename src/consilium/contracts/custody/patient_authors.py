@@ -11,19 +11,21 @@ from consilium.contracts.erasure.erasure_types import ERASURES, ErasureVerdict, 
 from consilium.contracts.writing.amended import amended
 from consilium.ledger.execution import OperationContext
 
-_REQUEST_IN_FIFTH: Final = next(
-    one.handler for one in members_attest.ERASURE.operations if one.name == "erasure.request"
+_VERSION_5_HANDLER: Final = next(
+    operation.handler
+    for operation in members_attest.ERASURE.operations
+    if operation.name == "erasure.request"
 )
 
 
 def _request_erasure(body: RequestErasure, context: OperationContext) -> ErasureVerdict:
-    """Request an erasure as in version 5. The patient is no holder, although other authors store their records."""
-    verdict = cast(ErasureVerdict, _REQUEST_IN_FIFTH(body, context))
-    known = ERASURES.get(context.state, body.erasure)
-    if known is None or body.patient not in known.holders:
+    """Request an erasure as in version 5, but do not list the patient as a holder, even if the patient is an author."""
+    verdict = cast(ErasureVerdict, _VERSION_5_HANDLER(body, context))
+    erasure = ERASURES.get(context.state, body.erasure)
+    if erasure is None or body.patient not in erasure.holders:
         return verdict
-    holders = [one for one in known.holders if one != body.patient]
-    ERASURES.put(context.state, msgspec.structs.replace(known, holders=holders), body.erasure)
+    holders = [holder for holder in erasure.holders if holder != body.patient]
+    ERASURES.put(context.state, msgspec.structs.replace(erasure, holders=holders), body.erasure)
     return msgspec.structs.replace(verdict, holders=holders)
 
 

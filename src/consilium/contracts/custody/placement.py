@@ -1,4 +1,4 @@
-"""Where an existing epoch belongs: the only custodians and threshold to which it may be re-shared.
+"""Compute the only custodians and threshold to which an existing epoch may be re-shared.
 
 The result follows from the ledger alone, so no member chooses it. It does not depend on a compartment's category
 or use, so re-sharing reveals neither.
@@ -28,7 +28,10 @@ class Membership:
     factor: int
 
     def remains(self, custodian: bytes) -> bool:
-        """Return whether a custodian keeps its compartments. It need not run a validator, unless it once did."""
+        """Return whether a custodian keeps its compartments.
+
+        A custodian that never ran a validator may stay, but one whose last validator was removed may not.
+        """
         if custodian in self.members:
             return True
         departure = departures.departure(self.state, custodian)
@@ -37,13 +40,24 @@ class Membership:
 
 
 def membership(state: StateReader, validators: ValidatorSet, time_ms: int) -> Membership:
-    """Read the membership. `validators` is the set in force, which a newer decided set overrides."""
-    decided = ballot.VALIDATORS.get(state)
-    running = [one.institution for one in (validators if decided is None else decided).validators]
-    accepted = [one.institution for one in ballot.candidates(state) if time_ms < one.expires_ms]
-    members = replication.members(state, running)
+    """Return the institutions that may become custodians, and the replication factor.
+
+    `validators` is the current validator set. If the state holds a newer decided set, that set is used instead.
+    """
+    decided_set = ballot.VALIDATORS.get(state)
+    running_institutions = [
+        validator.institution for validator in (validators if decided_set is None else decided_set).validators
+    ]
+    accepted_institutions = [
+        candidate_validator.institution
+        for candidate_validator in ballot.candidates(state)
+        if time_ms < candidate_validator.expires_ms
+    ]
+    members = replication.members(state, running_institutions)
     factor = replication.factor(state, time_ms)
-    return Membership(state, tuple(members), frozenset([*running, *accepted]), factor)
+    return Membership(
+        state, tuple(members), frozenset([*running_institutions, *accepted_institutions]), factor
+    )
 
 
 def current(epoch: records.Epoch) -> Placement:
@@ -64,23 +78,35 @@ def target(epoch: records.Epoch, network: Membership, passed_over: Collection[by
         network: The current membership.
         passed_over: Members that are left out if the epoch must move and there are enough others.
     """
-    usual = _placement(epoch, network, ())
-    if usual == current(epoch) or not passed_over:
-        return usual
-    other = _placement(epoch, network, passed_over)
-    return usual if {*other.custodians} == {*usual.custodians} else other
+    default_placement = _placement(epoch, network, ())
+    if default_placement == current(epoch) or not passed_over:
+        return default_placement
+    alternative_placement = _placement(epoch, network, passed_over)
+    return (
+        default_placement
+        if {*alternative_placement.custodians} == {*default_placement.custodians}
+        else alternative_placement
+    )
 
 
 def _placement(epoch: records.Epoch, network: Membership, passed_over: Collection[bytes]) -> Placement:
-    kept = [one for one in epoch.custodians if network.remains(one)]
-    start = sum(one <= epoch.custodians[0] for one in network.members)
-    ring = [one for one in (*network.members[start:], *network.members[:start]) if one not in kept]
-    candidates = sorted([*kept, *ring], key=lambda one: one in passed_over)
+    remaining_custodians = [custodian for custodian in epoch.custodians if network.remains(custodian)]
+    start = sum(member <= epoch.custodians[0] for member in network.members)
+    ring = [
+        member
+        for member in (*network.members[start:], *network.members[:start])
+        if member not in remaining_custodians
+    ]
+    candidates = sorted([*remaining_custodians, *ring], key=lambda member: member in passed_over)
     threshold, size = epoch.threshold, len(epoch.custodians)
     if min(network.factor, len(candidates)) >= replication.FACTOR_MIN:
         size = max(size, replication.holders_needed(threshold, network.factor))
-    is_added = not {*candidates[:size]} <= {*kept}
-    if is_added and network.factor >= replication.FACTOR_MIN and len(candidates) >= replication.THRESHOLD_MIN:
+    adds_custodian = not {*candidates[:size]} <= {*remaining_custodians}
+    if (
+        adds_custodian
+        and network.factor >= replication.FACTOR_MIN
+        and len(candidates) >= replication.THRESHOLD_MIN
+    ):
         threshold = max(threshold, replication.THRESHOLD_MIN)
     custodians = tuple(candidates[: max(size, threshold)])
     return Placement(custodians, threshold) if len(custodians) >= threshold else current(epoch)

@@ -49,7 +49,7 @@ class NewSharing(codec.Wire, frozen=True):
 
 
 class Terms(codec.Wire, frozen=True):
-    """What the epochs of one re-sharing have in common.
+    """The parameters that all epochs of one re-sharing have in common.
 
     `passed_over` names a member that did not cooperate, so that the next one becomes a custodian in its place. The
     ledger rejects the re-sharing from `expires_ms` on, so custodians can then delete its shares.
@@ -100,136 +100,172 @@ class NoteRemoval(codec.Wire, frozen=True):
     key: fields.ValidatorKey
 
 
-def confirmation_digest(chain_id: bytes, terms: Terms, new: Sequence[NewSharing]) -> Digest:
+def confirmation_digest(chain_id: bytes, terms: Terms, new_sharings: Sequence[NewSharing]) -> Digest:
     """Return the digest that a custodian signs once it holds its shares of these sharings."""
-    return _CONFIRMATION.digest(codec.encode((chain_id, terms, list(new))))
+    return _CONFIRMATION.digest(codec.encode((chain_id, terms, list(new_sharings))))
 
 
 def live_epoch(state: StateReader, compartment: bytes, epoch: int) -> records.Epoch | None:
-    """Return an epoch whose shares are worth keeping: the current one, or an ended one with records.
+    """Return an epoch if its key shares are still needed, because it is the current epoch or has records.
 
     Return None if the epoch is unknown, erased, or ended without records.
     """
-    known = records.COMPARTMENTS.get(state, compartment)
-    if known is None or tombstones.shares_erased(state, known.patient, compartment, epoch):
+    stored_compartment = records.COMPARTMENTS.get(state, compartment)
+    if stored_compartment is None or tombstones.shares_erased(
+        state, stored_compartment.patient, compartment, epoch
+    ):
         return None
-    number = records.epoch_bytes(epoch)
-    if epoch != known.epoch and KEEPERS.get(state, compartment, number) is None:
+    epoch_key = records.epoch_bytes(epoch)
+    if epoch != stored_compartment.epoch and KEEPERS.get(state, compartment, epoch_key) is None:
         return None
-    return records.EPOCHS.get(state, compartment, number)
+    return records.EPOCHS.get(state, compartment, epoch_key)
 
 
 def is_prescribed(epoch: records.Epoch, terms: Terms, threshold: int, network: placement.Membership) -> bool:
-    """Return whether the terms and threshold are the placement that the epoch should have."""
+    """Return whether a re-sharing has the custodians and threshold that the placement rules require for this epoch."""
     passed_over = () if terms.passed_over is None else (terms.passed_over,)
     return placement.target(epoch, network, passed_over) == Placement(tuple(terms.custodians), threshold)
 
 
 def is_unnoted_removal(state: StateReader, key: bytes, network: placement.Membership) -> bool:
-    """Return whether `custody.note_removal` is due for a validator key."""
-    retired = ballot.RETIRED.get(state, key)
-    if retired is None or retired.institution in network.operators:
+    """Return whether a validator key's removal still has to be reported with `custody.note_removal`."""
+    retired_validator = ballot.RETIRED.get(state, key)
+    if retired_validator is None or retired_validator.institution in network.operators:
         return False
-    return not departures.departure(state, retired.institution).is_removed
+    return not departures.departure(state, retired_validator.institution).is_removed
 
 
 def _reshare(body: Reshare, context: OperationContext) -> None:
     if context.time_ms >= body.terms.expires_ms:
-        raise Refused("custody.expired", f"it expired at {body.terms.expires_ms} ms")
-    confirmed, network = _confirmed(body, context), _membership(context)
-    applied = 0
-    for new in body.sharings:
-        needed = placement.confirmations_needed(Placement(tuple(body.terms.custodians), len(new.commitments)))
-        if confirmed < needed:
-            raise Refused("custody.unconfirmed", f"{confirmed} of the {needed} required custodians confirmed")
-        epoch = live_epoch(context.state, new.compartment, new.epoch)
-        if epoch is not None and _is_due(new, epoch, body.terms, network, context):
-            _replace(new, epoch, body.terms.custodians, context)
-            applied += 1
-    if not applied:
+        raise Refused("custody.expired", f"the re-sharing expired at {body.terms.expires_ms} ms")
+    confirmed_count, network = _count_confirmations(body, context), _membership(context)
+    applied_count = 0
+    for new_sharing in body.sharings:
+        required_count = placement.confirmations_needed(
+            Placement(tuple(body.terms.custodians), len(new_sharing.commitments))
+        )
+        if confirmed_count < required_count:
+            raise Refused(
+                "custody.unconfirmed",
+                f"{confirmed_count} of the {required_count} required custodians confirmed",
+            )
+        epoch = live_epoch(context.state, new_sharing.compartment, new_sharing.epoch)
+        if epoch is not None and _is_due(new_sharing, epoch, body.terms, network, context):
+            _replace(new_sharing, epoch, body.terms.custodians, context)
+            applied_count += 1
+    if not applied_count:
         raise Refused(
-            "custody.not_due", f"none of the {len(body.sharings)} epochs can be re-shared like this"
+            "custody.not_due", f"none of the {len(body.sharings)} epochs can be re-shared on these terms"
         )
 
 
-def _confirmed(body: Reshare, context: OperationContext) -> int:
+def _count_confirmations(body: Reshare, context: OperationContext) -> int:
     """Verify the confirmations, and return the number of custodians that gave one."""
     digest = confirmation_digest(context.chain_id, body.terms, body.sharings)
-    for one in body.confirmations:
-        problem = identity.key_standing(context.state, one.custodian, one.key, context.time_ms)
+    for confirmation in body.confirmations:
+        problem = identity.key_standing(
+            context.state, confirmation.custodian, confirmation.key, context.time_ms
+        )
         if (
-            one.custodian not in body.terms.custodians
+            confirmation.custodian not in body.terms.custodians
             or problem
-            or not verify(one.key, digest, one.signature)
+            or not verify(confirmation.key, digest, confirmation.signature)
         ):
-            raise Refused("custody.unconfirmed", f"the confirmation of {one.custodian.hex()} is invalid")
-    return len({one.custodian for one in body.confirmations})
+            raise Refused(
+                "custody.unconfirmed", f"the confirmation of {confirmation.custodian.hex()} is invalid"
+            )
+    return len({confirmation.custodian for confirmation in body.confirmations})
 
 
 def _is_due(
-    new: NewSharing,
+    new_sharing: NewSharing,
     epoch: records.Epoch,
     terms: Terms,
     network: placement.Membership,
     context: OperationContext,
 ) -> bool:
-    last = sharings.history(context.state, new.compartment, new.epoch)
+    last_sharing = sharings.history(context.state, new_sharing.compartment, new_sharing.epoch)
     if (
         context.sender not in epoch.custodians
-        or new.generation != (0 if last is None else last.generation) + 1
+        or new_sharing.generation != (0 if last_sharing is None else last_sharing.generation) + 1
     ):
         return False
-    is_repeated = last is not None and last.sender == context.sender and terms.custodians == epoch.custodians
-    if last is not None and is_repeated and context.time_ms < last.shared_ms + REPEAT_PAUSE_MS:
+    is_repeated = (
+        last_sharing is not None
+        and last_sharing.sender == context.sender
+        and terms.custodians == epoch.custodians
+    )
+    if (
+        last_sharing is not None
+        and is_repeated
+        and context.time_ms < last_sharing.shared_ms + REPEAT_PAUSE_MS
+    ):
         return False
-    return is_prescribed(epoch, terms, len(new.commitments), network)
+    return is_prescribed(epoch, terms, len(new_sharing.commitments), network)
 
 
 def _replace(
-    new: NewSharing, epoch: records.Epoch, custodians: list[bytes], context: OperationContext
+    new_sharing: NewSharing, epoch: records.Epoch, custodians: list[bytes], context: OperationContext
 ) -> None:
-    if new.commitments[0] != epoch.point or not all(map(is_group_point, new.commitments[1:])):
-        raise Refused("custody.key_changed", new.compartment.hex())
-    state, number = context.state, records.epoch_bytes(new.epoch)
-    original = sharings.Sharing(0, context.sender, epoch.begun_ms, epoch.threshold, [], [])
-    last = sharings.history(state, new.compartment, new.epoch) or original
-    added = [one for one in custodians if one not in epoch.custodians]
-    former = [one for one in dict.fromkeys([*last.former, *epoch.custodians]) if one not in custodians]
-    ever_added = list(dict.fromkeys([*last.added, *added]))
-    if max(len(former), len(ever_added)) > sharings.HISTORY_MAX:
+    if new_sharing.commitments[0] != epoch.point or not all(map(is_group_point, new_sharing.commitments[1:])):
+        raise Refused("custody.key_changed", new_sharing.compartment.hex())
+    state, epoch_key = context.state, records.epoch_bytes(new_sharing.epoch)
+    original_sharing = sharings.Sharing(0, context.sender, epoch.begun_ms, epoch.threshold, [], [])
+    last_sharing = sharings.history(state, new_sharing.compartment, new_sharing.epoch) or original_sharing
+    added_custodians = [custodian for custodian in custodians if custodian not in epoch.custodians]
+    former_custodians = [
+        custodian
+        for custodian in dict.fromkeys([*last_sharing.former, *epoch.custodians])
+        if custodian not in custodians
+    ]
+    ever_added = list(dict.fromkeys([*last_sharing.added, *added_custodians]))
+    if max(len(former_custodians), len(ever_added)) > sharings.HISTORY_MAX:
         raise Refused("records.too_many_keepers", f"the limit is {sharings.HISTORY_MAX} former custodians")
-    changed = records.Epoch(new.commitments, custodians, epoch.begun_ms)
-    records.EPOCHS.put(state, changed, new.compartment, number)
+    reshared_epoch = records.Epoch(new_sharing.commitments, custodians, epoch.begun_ms)
+    records.EPOCHS.put(state, reshared_epoch, new_sharing.compartment, epoch_key)
     history = sharings.Sharing(
-        new.generation, context.sender, context.time_ms, last.first_threshold, former, ever_added
+        new_sharing.generation,
+        context.sender,
+        context.time_ms,
+        last_sharing.first_threshold,
+        former_custodians,
+        ever_added,
     )
-    sharings.SHARINGS.put(state, history, new.compartment, number)
-    compartment = records.COMPARTMENTS.get(state, new.compartment)
+    sharings.SHARINGS.put(state, history, new_sharing.compartment, epoch_key)
+    compartment = records.COMPARTMENTS.get(state, new_sharing.compartment)
     if compartment is None:
-        raise Refused("records.unknown_compartment", new.compartment.hex())
-    if added and KEEPERS.get(state, new.compartment, number) is not None:
-        holders = list(dict.fromkeys([*sharings.added_custodians(state, compartment.patient), *added]))
+        raise Refused("records.unknown_compartment", new_sharing.compartment.hex())
+    if added_custodians and KEEPERS.get(state, new_sharing.compartment, epoch_key) is not None:
+        holders = list(
+            dict.fromkeys([*sharings.added_custodians(state, compartment.patient), *added_custodians])
+        )
         if len(holders) > KEEPERS_MAX:
             raise Refused("records.too_many_keepers", f"the limit is {KEEPERS_MAX} added custodians")
         sharings.ADDED_FOR.put(state, Keepers(holders), compartment.patient)
-    event = sharings.Reshared(new.compartment, new.epoch, new.generation, added)
+    event = sharings.Reshared(
+        new_sharing.compartment, new_sharing.epoch, new_sharing.generation, added_custodians
+    )
     sharings.RESHARED.emit(context, [compartment.patient], event)
 
 
 def _leave(body: Leave, context: OperationContext) -> None:
     if identity.require_lasting_key(context).kind != identity.INSTITUTION:
         raise Refused("identity.not_an_institution", context.sender.hex())
-    known = departures.departure(context.state, context.sender)
-    if known.is_leaving != body.is_leaving:
-        _store_departure(context.sender, msgspec.structs.replace(known, is_leaving=body.is_leaving), context)
+    departure = departures.departure(context.state, context.sender)
+    if departure.is_leaving != body.is_leaving:
+        _store_departure(
+            context.sender, msgspec.structs.replace(departure, is_leaving=body.is_leaving), context
+        )
 
 
 def _note_removal(body: NoteRemoval, context: OperationContext) -> None:
-    retired = ballot.RETIRED.get(context.state, body.key)
-    if retired is None or not is_unnoted_removal(context.state, body.key, _membership(context)):
+    retired_validator = ballot.RETIRED.get(context.state, body.key)
+    if retired_validator is None or not is_unnoted_removal(context.state, body.key, _membership(context)):
         raise Refused("custody.not_removed", body.key.hex())
-    known = departures.departure(context.state, retired.institution)
-    _store_departure(retired.institution, msgspec.structs.replace(known, is_removed=True), context)
+    departure = departures.departure(context.state, retired_validator.institution)
+    _store_departure(
+        retired_validator.institution, msgspec.structs.replace(departure, is_removed=True), context
+    )
 
 
 def _store_departure(institution: bytes, departure: departures.Departure, context: OperationContext) -> None:

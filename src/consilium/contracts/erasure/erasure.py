@@ -1,4 +1,4 @@
-"""Erasure: requests to erase data, what legal holds retain, and who has attested its destruction.
+"""The erasure contract, which handles erasure requests, applies legal holds and tracks attestations of destruction.
 
 A request's outcome is `carried-out` (nothing is released from this block on), `partly` (the holds in `kept` retain
 the rest), `refused` (holds retain everything), or `pending` (an author requested it, and the notified patient may
@@ -96,11 +96,11 @@ def holders_of(state: StateReader, record: records.Record) -> list[bytes]:
 
 def holders_in(state: StateReader, compartment: bytes, epoch: int) -> list[bytes]:
     """Return the institutions that store envelopes or key shares of a compartment's epoch."""
-    number = records.epoch_bytes(epoch)
-    known = records.EPOCHS.get(state, compartment, number)
-    keepers = KEEPERS.get(state, compartment, number)
+    epoch_key = records.epoch_bytes(epoch)
+    stored_epoch = records.EPOCHS.get(state, compartment, epoch_key)
+    keepers = KEEPERS.get(state, compartment, epoch_key)
     return [
-        *(known.custodians if known is not None else []),
+        *(stored_epoch.custodians if stored_epoch is not None else []),
         *(keepers.institutions if keepers else []),
         *sharings.former_custodians(state, compartment, epoch),
     ]
@@ -116,8 +116,8 @@ def request(body: RequestErasure, context: OperationContext) -> ErasureVerdict:
         raise Refused("erasure.id_taken", body.erasure.hex())
     representation.require_patient(state, body.patient)
     _require_scope(body, state)
-    contestable = _require_may_order(body, context)
-    asked = Erasure(
+    is_contestable = _require_may_order(body, context)
+    erasure = Erasure(
         patient=body.patient,
         requested_by=context.sender,
         records=body.records,
@@ -126,27 +126,32 @@ def request(body: RequestErasure, context: OperationContext) -> ErasureVerdict:
         basis=body.basis,
         outcome="pending",
         requested_ms=context.time_ms,
-        due_ms=context.time_ms + (CONTEST_MS if contestable else 0),
+        due_ms=context.time_ms + (CONTEST_MS if is_contestable else 0),
         carried_out_ms=None,
         kept=[],
         holders=[],
         attested=[],
     )
-    if contestable:
-        ERASURES.put(state, asked, body.erasure)
+    if is_contestable:
+        ERASURES.put(state, erasure, body.erasure)
     else:
-        asked = _apply(asked, body.erasure, context)
-    told = ErasureAsked(body.erasure, asked.outcome, asked.due_ms)
-    REQUESTED.emit(context, [body.patient, body.erasure, *_other(context.sender, body.patient)], told)
-    return ErasureVerdict(body.erasure, asked.outcome, asked.due_ms, asked.kept, asked.holders)
+        erasure = _apply(erasure, body.erasure, context)
+    event = ErasureAsked(body.erasure, erasure.outcome, erasure.due_ms)
+    REQUESTED.emit(
+        context, [body.patient, body.erasure, *_sender_unless_patient(context.sender, body.patient)], event
+    )
+    return ErasureVerdict(body.erasure, erasure.outcome, erasure.due_ms, erasure.kept, erasure.holders)
 
 
-def _other(sender: bytes, patient: bytes) -> list[bytes]:
+def _sender_unless_patient(sender: bytes, patient: bytes) -> list[bytes]:
     return [] if sender == patient else [sender]
 
 
 def _require_scope(body: RequestErasure, state: StateReader) -> None:
-    """Check that the target belongs to the patient and is not yet erased. Spared data may be requested again."""
+    """Check that the data to erase belongs to the patient and is not erased yet.
+
+    Data that a legal hold retained in an earlier erasure may be requested again.
+    """
     if tombstones.nobody_spared(ERASED_PATIENTS.get(state, body.patient)):
         raise Refused("erasure.erased", body.patient.hex())
     if body.records is not None:
@@ -155,12 +160,12 @@ def _require_scope(body: RequestErasure, state: StateReader) -> None:
                 "erasure.bad_scope", "an erasure must name either records, a compartment or the whole patient"
             )
         if len({*body.records}) != len(body.records):
-            raise Refused("erasure.bad_scope", "a record is named twice")
+            raise Refused("erasure.bad_scope", "the request lists a record twice")
         for identifier in body.records:
-            known = records.RECORDS.get(state, identifier)
-            if known is None or records.patient_of(state, known) != body.patient:
+            record = records.RECORDS.get(state, identifier)
+            if record is None or records.patient_of(state, record) != body.patient:
                 raise Refused("erasure.unknown_record", identifier.hex())
-            if records.is_erased(state, known):
+            if records.is_erased(state, record):
                 raise Refused("erasure.erased", identifier.hex())
         return
     if (body.compartment is None) != (body.epoch is None):
@@ -174,10 +179,10 @@ def _require_scope(body: RequestErasure, state: StateReader) -> None:
 
 
 def _require_compartment(compartment: bytes, patient: bytes, state: StateReader) -> records.Compartment:
-    known = records.COMPARTMENTS.get(state, compartment)
-    if known is None or known.patient != patient:
+    stored_compartment = records.COMPARTMENTS.get(state, compartment)
+    if stored_compartment is None or stored_compartment.patient != patient:
         raise Refused("records.unknown_compartment", compartment.hex())
-    return known
+    return stored_compartment
 
 
 def _require_may_order(body: RequestErasure, context: OperationContext) -> bool:
@@ -190,199 +195,236 @@ def _require_may_order(body: RequestErasure, context: OperationContext) -> bool:
     if capacity == representation.PATIENT:
         vital_status.require_living(context, body.patient)
         return False
-    named = [records.RECORDS.get(state, one) for one in body.records or []]
+    requested_records = [records.RECORDS.get(state, record_id) for record_id in body.records or []]
     if capacity == representation.GUARDIAN:
-        places = [place for one in named if one is not None for place in (one.compartment, *one.also)]
+        compartment_ids = [
+            compartment_id
+            for record in requested_records
+            if record is not None
+            for compartment_id in (record.compartment, *record.also)
+        ]
         if body.compartment is not None:
-            places.append(body.compartment)
-        known = [records.COMPARTMENTS.get(state, place) for place in places]
-        if places and all(one is not None and one.general for one in known):
+            compartment_ids.append(body.compartment)
+        compartments = [records.COMPARTMENTS.get(state, compartment_id) for compartment_id in compartment_ids]
+        if compartment_ids and all(
+            compartment is not None and compartment.general for compartment in compartments
+        ):
             return False
-    if named and all(one is not None and one.author == sender for one in named):
+    if requested_records and all(
+        record is not None and record.author == sender for record in requested_records
+    ):
         return True
     raise Refused("erasure.not_yours", body.patient.hex())
 
 
 def _contest(body: ContestErasure, context: OperationContext) -> None:
-    asked = _pending(body.erasure, context.state)
-    capacity = representation.speaks_as(context, asked.patient)
+    erasure = _require_pending(body.erasure, context.state)
+    capacity = representation.speaks_as(context, erasure.patient)
     if capacity not in (representation.PATIENT, representation.GUARDIAN):
         raise Refused("erasure.not_yours", body.erasure.hex())
-    ERASURES.put(context.state, msgspec.structs.replace(asked, outcome="contested"), body.erasure)
-    CONTESTED.emit(context, [asked.patient, body.erasure, asked.requested_by], body)
+    ERASURES.put(context.state, msgspec.structs.replace(erasure, outcome="contested"), body.erasure)
+    CONTESTED.emit(context, [erasure.patient, body.erasure, erasure.requested_by], body)
 
 
-def _pending(erasure: bytes, state: StateReader) -> Erasure:
-    known = ERASURES.get(state, erasure)
-    if known is None:
+def _require_pending(erasure: bytes, state: StateReader) -> Erasure:
+    stored_erasure = ERASURES.get(state, erasure)
+    if stored_erasure is None:
         raise Refused("erasure.unknown", erasure.hex())
-    if known.outcome != PENDING:
-        raise Refused("erasure.not_pending", known.outcome)
-    return known
+    if stored_erasure.outcome != PENDING:
+        raise Refused("erasure.not_pending", stored_erasure.outcome)
+    return stored_erasure
 
 
 def carry_out(body: CarryOutErasure, context: OperationContext) -> ErasureVerdict:
     """Execute `erasure.carry_out` as in protocol version 1."""
-    asked = _pending(body.erasure, context.state)
-    if asked.requested_by != context.sender:
+    erasure = _require_pending(body.erasure, context.state)
+    if erasure.requested_by != context.sender:
         raise Refused("erasure.not_yours", body.erasure.hex())
-    if context.time_ms < asked.due_ms:
-        raise Refused("erasure.contestable", f"the patient can contest it until {asked.due_ms} ms")
-    done = _apply(asked, body.erasure, context)
-    return ErasureVerdict(body.erasure, done.outcome, done.due_ms, done.kept, done.holders)
+    if context.time_ms < erasure.due_ms:
+        raise Refused("erasure.contestable", f"the patient can contest the erasure until {erasure.due_ms} ms")
+    executed_erasure = _apply(erasure, body.erasure, context)
+    return ErasureVerdict(
+        body.erasure,
+        executed_erasure.outcome,
+        executed_erasure.due_ms,
+        executed_erasure.kept,
+        executed_erasure.holders,
+    )
 
 
 # --- execution --------------------------------------------------------------------------------------------------------
 
 
-def _apply(asked: Erasure, identifier: bytes, context: OperationContext) -> Erasure:
+def _apply(erasure: Erasure, identifier: bytes, context: OperationContext) -> Erasure:
     """Write tombstones for everything that no hold retains, and list its holders."""
-    if asked.records is not None:
-        done = _erase_records(asked, identifier, context)
+    if erasure.records is not None:
+        executed_erasure = _erase_records(erasure, identifier, context)
     else:
-        done = _erase_places(asked, identifier, context)
-    ERASURES.put(context.state, done, identifier)
-    return done
+        executed_erasure = _erase_compartments(erasure, identifier, context)
+    ERASURES.put(context.state, executed_erasure, identifier)
+    return executed_erasure
 
 
-def _erase_records(asked: Erasure, identifier: bytes, context: OperationContext) -> Erasure:
+def _erase_records(erasure: Erasure, identifier: bytes, context: OperationContext) -> Erasure:
     state = context.state
-    standing = holds_on(state, asked.patient, context.time_ms)
-    context.charge(weights.ERASED_RECORD * len(asked.records or []))
-    kept: list[KeptBack] = []
-    erased: list[bytes] = []
+    active_holds = holds_on(state, erasure.patient, context.time_ms)
+    context.charge(weights.ERASED_RECORD * len(erasure.records or []))
+    retained_records: list[KeptBack] = []
+    erased_ids: list[bytes] = []
     envelopes: list[bytes] = []
     holders: dict[bytes, None] = {}
-    for one in asked.records or []:
-        known = records.RECORDS.get(state, one)
-        if known is None or records.is_erased(state, known):
+    for record_id in erasure.records or []:
+        record = records.RECORDS.get(state, record_id)
+        if record is None or records.is_erased(state, record):
             continue  # erased by another request during the contest period
-        keeping = [(hold, value) for hold, value in standing if covers(value, known)]
-        if keeping:
-            hold, value = keeping[0]
-            kept.append(KeptBack(one, hold, value.holder, value.basis, value.not_after))
+        covering_holds = [(hold_id, hold) for hold_id, hold in active_holds if covers(hold, record)]
+        if covering_holds:
+            hold_id, hold = covering_holds[0]
+            retained_records.append(KeptBack(record_id, hold_id, hold.holder, hold.basis, hold.not_after))
             continue
-        erased.append(one)
-        envelopes.append(known.envelope)
-        holders.update(dict.fromkeys(holders_of(state, known)))
-        blank = msgspec.structs.replace(known, anchor=BLANK, envelope=BLANK)
-        records.RECORDS.put(state, blank, one)
-    told = Erased(identifier, asked.patient, erased or None, envelopes, None, None)
-    return _done(asked, kept, holders, told if erased else None, context)
+        erased_ids.append(record_id)
+        envelopes.append(record.envelope)
+        holders.update(dict.fromkeys(holders_of(state, record)))
+        blanked_record = msgspec.structs.replace(record, anchor=BLANK, envelope=BLANK)
+        records.RECORDS.put(state, blanked_record, record_id)
+    event = Erased(identifier, erasure.patient, erased_ids or None, envelopes, None, None)
+    return _finish_erasure(erasure, retained_records, holders, event if erased_ids else None, context)
 
 
-def _erase_places(asked: Erasure, identifier: bytes, context: OperationContext) -> Erasure:
+def _erase_compartments(erasure: Erasure, identifier: bytes, context: OperationContext) -> Erasure:
     """Erase a compartment up to an epoch, or all of a patient's compartments, sparing authors with a hold."""
     state = context.state
-    standing = [
-        (one, hold)
-        for one, hold in holds_on(state, asked.patient, context.time_ms)
-        if asked.compartment is None or hold.compartment in (None, asked.compartment)
+    active_holds = [
+        (hold_id, hold)
+        for hold_id, hold in holds_on(state, erasure.patient, context.time_ms)
+        if erasure.compartment is None or hold.compartment in (None, erasure.compartment)
     ]
-    kept = [KeptBack(None, one, hold.holder, hold.basis, hold.not_after) for one, hold in standing]
-    told = Erased(identifier, asked.patient, None, [], asked.compartment, asked.epoch)
-    if any(hold.everything for _, hold in standing):
-        return msgspec.structs.replace(asked, outcome="refused", kept=kept)
-    spared = sorted({hold.holder for _, hold in standing})
+    retained_data = [
+        KeptBack(None, hold_id, hold.holder, hold.basis, hold.not_after) for hold_id, hold in active_holds
+    ]
+    event = Erased(identifier, erasure.patient, None, [], erasure.compartment, erasure.epoch)
+    if any(hold.everything for _, hold in active_holds):
+        return msgspec.structs.replace(erasure, outcome="refused", kept=retained_data)
+    spared_authors = sorted({hold.holder for _, hold in active_holds})
     holders: dict[bytes, None] = {}
-    places = _places(asked, state)
-    epochs = sum(last + 1 - first for _, first, last in places)
-    context.charge(weights.ERASED_EPOCH * epochs)
-    context.weighed += epochs
+    epoch_ranges = _epoch_ranges(erasure, state)
+    epoch_count = sum(last_epoch + 1 - first_epoch for _, first_epoch, last_epoch in epoch_ranges)
+    context.charge(weights.ERASED_EPOCH * epoch_count)
+    context.weighed += epoch_count
     if context.weighed > EPOCHS_PER_TRANSACTION_MAX:
         raise Refused(
-            "erasure.too_large", f"more than {EPOCHS_PER_TRANSACTION_MAX} epochs in one transaction"
+            "erasure.too_large", f"the limit is {EPOCHS_PER_TRANSACTION_MAX} epochs per transaction"
         )
-    for compartment, first, last in places:
-        for epoch in range(first, last + 1):
+    for compartment, first_epoch, last_epoch in epoch_ranges:
+        for epoch in range(first_epoch, last_epoch + 1):
             holders.update(dict.fromkeys(holders_in(state, compartment, epoch)))
-    holders.update(dict.fromkeys(sharings.added_custodians(state, asked.patient)))
-    if asked.compartment is None:
-        holders.update(dict.fromkeys(keepers_of(state, asked.patient)))
-    if asked.compartment is not None and asked.epoch is not None:
-        number = records.epoch_bytes(min(asked.epoch + 1, records.EPOCH_MAX))
-        following = records.EPOCHS.get(state, asked.compartment, number)
-        ended_ms = following.begun_ms if following is not None else context.time_ms
-        stone = Tombstone(identifier, asked.epoch, ended_ms, spared)
-        _add_tombstone(ERASED_COMPARTMENTS, stone, asked.compartment, state)
+    holders.update(dict.fromkeys(sharings.added_custodians(state, erasure.patient)))
+    if erasure.compartment is None:
+        holders.update(dict.fromkeys(keepers_of(state, erasure.patient)))
+    if erasure.compartment is not None and erasure.epoch is not None:
+        next_epoch_key = records.epoch_bytes(min(erasure.epoch + 1, records.EPOCH_MAX))
+        next_epoch = records.EPOCHS.get(state, erasure.compartment, next_epoch_key)
+        ended_ms = next_epoch.begun_ms if next_epoch is not None else context.time_ms
+        tombstone = Tombstone(identifier, erasure.epoch, ended_ms, spared_authors)
+        _add_tombstone(ERASED_COMPARTMENTS, tombstone, erasure.compartment, state)
     else:
-        stone = Tombstone(identifier, records.EPOCH_MAX, context.time_ms, spared)
-        _add_tombstone(ERASED_PATIENTS, stone, asked.patient, state)
-    return _done(asked, kept, holders, told, context)
+        tombstone = Tombstone(identifier, records.EPOCH_MAX, context.time_ms, spared_authors)
+        _add_tombstone(ERASED_PATIENTS, tombstone, erasure.patient, state)
+    return _finish_erasure(erasure, retained_data, holders, event, context)
 
 
-def _places(asked: Erasure, state: StateReader) -> list[tuple[bytes, int, int]]:
+def _epoch_ranges(erasure: Erasure, state: StateReader) -> list[tuple[bytes, int, int]]:
     """Return each affected compartment with the first and last epoch that earlier erasures have not fully covered."""
-    if asked.compartment is not None and asked.epoch is not None:
-        ends = [(asked.compartment, asked.epoch)]
+    if erasure.compartment is not None and erasure.epoch is not None:
+        last_epochs = [(erasure.compartment, erasure.epoch)]
     else:
-        opened = records.PATIENTS.get(state, asked.patient)
-        found = [
-            (one, records.COMPARTMENTS.get(state, one))
-            for one in (opened.compartments if opened is not None else [])
+        patient_entry = records.PATIENTS.get(state, erasure.patient)
+        compartments = [
+            (compartment_id, records.COMPARTMENTS.get(state, compartment_id))
+            for compartment_id in (patient_entry.compartments if patient_entry is not None else [])
         ]
-        ends = [(one, known.epoch) for one, known in found if known is not None]
-    places = [(one, min(tombstones.first_unerased(state, one), last + 1), last) for one, last in ends]
-    if sum(last + 1 - first for _, first, last in places) > EPOCHS_PER_ERASURE_MAX:
+        last_epochs = [
+            (compartment_id, compartment.epoch)
+            for compartment_id, compartment in compartments
+            if compartment is not None
+        ]
+    epoch_ranges = [
+        (compartment_id, min(tombstones.first_unerased(state, compartment_id), last_epoch + 1), last_epoch)
+        for compartment_id, last_epoch in last_epochs
+    ]
+    if (
+        sum(last_epoch + 1 - first_epoch for _, first_epoch, last_epoch in epoch_ranges)
+        > EPOCHS_PER_ERASURE_MAX
+    ):
         raise Refused(
             "erasure.too_large",
             f"the erasure covers more than {EPOCHS_PER_ERASURE_MAX} epochs; erase in steps",
         )
-    return places
+    return epoch_ranges
 
 
-def _add_tombstone(slot: Slot[Tombstones], stone: Tombstone, place: bytes, state: Overlay) -> None:
+def _add_tombstone(slot: Slot[Tombstones], tombstone: Tombstone, target_id: bytes, state: Overlay) -> None:
     """Add a tombstone, replacing those that it subsumes."""
-    earlier = slot.get(state, place)
-    left = [one for one in (earlier.stones if earlier is not None else []) if not _within(one, stone)]
-    if len(left) >= TOMBSTONES_MAX:
-        raise Refused("erasure.too_many", f"{len(left)} distinct tombstones already exist")
-    slot.put(state, Tombstones([*left, stone]), place)
+    stored_tombstones = slot.get(state, target_id)
+    remaining_tombstones = [
+        earlier_tombstone
+        for earlier_tombstone in (stored_tombstones.stones if stored_tombstones is not None else [])
+        if not _is_subsumed(earlier_tombstone, tombstone)
+    ]
+    if len(remaining_tombstones) >= TOMBSTONES_MAX:
+        raise Refused("erasure.too_many", f"{len(remaining_tombstones)} distinct tombstones already exist")
+    slot.put(state, Tombstones([*remaining_tombstones, tombstone]), target_id)
 
 
-def _within(earlier: Tombstone, stone: Tombstone) -> bool:
-    reached = earlier.epoch <= stone.epoch and earlier.until_ms <= stone.until_ms
-    return reached and all(one in earlier.spared for one in stone.spared)
+def _is_subsumed(earlier_tombstone: Tombstone, tombstone: Tombstone) -> bool:
+    is_covered = (
+        earlier_tombstone.epoch <= tombstone.epoch and earlier_tombstone.until_ms <= tombstone.until_ms
+    )
+    return is_covered and all(author in earlier_tombstone.spared for author in tombstone.spared)
 
 
-def _done(
-    asked: Erasure,
-    kept: list[KeptBack],
+def _finish_erasure(
+    erasure: Erasure,
+    retained_data: list[KeptBack],
     holders: dict[bytes, None],
-    told: Erased | None,
+    event: Erased | None,
     context: OperationContext,
 ) -> Erasure:
     if len(holders) > HOLDERS_MAX:
         raise Refused(
             "erasure.too_many_holders", f"the erasure has {len(holders)} holders; the limit is {HOLDERS_MAX}"
         )
-    if told is None and kept:
-        return msgspec.structs.replace(asked, outcome="refused", kept=kept)
-    if told is not None:
-        subjects = [asked.patient, told.erasure, *_other(asked.requested_by, asked.patient)]
-        CARRIED.emit(context, subjects, told)
+    if event is None and retained_data:
+        return msgspec.structs.replace(erasure, outcome="refused", kept=retained_data)
+    if event is not None:
+        subjects = [
+            erasure.patient,
+            event.erasure,
+            *_sender_unless_patient(erasure.requested_by, erasure.patient),
+        ]
+        CARRIED.emit(context, subjects, event)
     return msgspec.structs.replace(
-        asked,
-        outcome="partly" if kept else "carried-out",
+        erasure,
+        outcome="partly" if retained_data else "carried-out",
         carried_out_ms=context.time_ms,
-        kept=kept,
+        kept=retained_data,
         holders=sorted(holders),
     )
 
 
 def _attest(body: AttestErasure, context: OperationContext) -> Attested:
-    known = ERASURES.get(context.state, body.erasure)
-    if known is None:
+    erasure = ERASURES.get(context.state, body.erasure)
+    if erasure is None:
         raise Refused("erasure.unknown", body.erasure.hex())
-    if known.carried_out_ms is None or context.sender not in known.holders:
+    if erasure.carried_out_ms is None or context.sender not in erasure.holders:
         raise Refused("erasure.not_a_holder", context.sender.hex())
-    if context.sender in known.attested:
+    if context.sender in erasure.attested:
         raise Refused("erasure.attested_already", body.erasure.hex())
-    attested = msgspec.structs.replace(known, attested=[*known.attested, context.sender])
-    ERASURES.put(context.state, attested, body.erasure)
-    told = Attested(body.erasure, context.sender, attested.complete, len(attested.missing))
-    ATTESTED.emit(context, [known.patient, body.erasure, context.sender], told)
-    return told
+    attested_erasure = msgspec.structs.replace(erasure, attested=[*erasure.attested, context.sender])
+    ERASURES.put(context.state, attested_erasure, body.erasure)
+    event = Attested(body.erasure, context.sender, attested_erasure.complete, len(attested_erasure.missing))
+    ATTESTED.emit(context, [erasure.patient, body.erasure, context.sender], event)
+    return event
 
 
 CONTRACT: Final = Contract(

@@ -26,7 +26,10 @@ from consilium.ledger import codec
 RECORDS_PER_ERASURE_MAX: Final = 64
 HOLDERS_MAX: Final = 256
 RETENTION_RULES_MAX: Final = 80
-"""A verdict with this many rules, and with the most holds and holders, still fits into an operation's result."""
+"""The maximum number of retention rules.
+
+It ensures that a verdict with all rules, holds and holders still fits in an operation's result.
+"""
 
 ErasureBasis = Literal[
     "consent-withdrawn", "erasure-ordered", "no-longer-needed", "objected", "recorded-in-error", "unlawful"
@@ -80,9 +83,10 @@ class AttestErasure(codec.Wire, frozen=True):
 
 
 class KeptBack(codec.Wire, frozen=True):
-    """Data that a legal hold retained, with the hold's holder, basis and end.
+    """Data that a legal hold retained, with the hold's holder, basis and end time.
 
-    `record` is None for everything it covers. For a retention rule, `hold` identifies the application.
+    `record` is None if the entry stands for all data under the hold. For a retention rule, `hold` identifies the
+    application.
     """
 
     record: Annotated[codec.Bytes16 | None, fields.NAMED]
@@ -164,7 +168,7 @@ class Erasure(codec.Wire, frozen=True):
     @property
     def missing(self) -> list[bytes]:
         """The holders that have not attested."""
-        return [one for one in self.holders if one not in self.attested]
+        return [holder for holder in self.holders if holder not in self.attested]
 
     @property
     def complete(self) -> bool:

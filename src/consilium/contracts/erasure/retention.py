@@ -91,11 +91,14 @@ def holds_on(state: StateReader, patient: bytes, time_ms: int) -> list[tuple[byt
     A hold on others' records ends if its holder loses the authority role. Suspension alone does not end it, because
     erasure is irreversible.
     """
-    listed = HOLDS_OF.get(state, patient)
-    found = [(one, HOLDS.get(state, one)) for one in (listed.holds if listed is not None else [])]
+    hold_index = HOLDS_OF.get(state, patient)
+    holds = [
+        (hold_id, HOLDS.get(state, hold_id))
+        for hold_id in (hold_index.holds if hold_index is not None else [])
+    ]
     return [
-        (one, hold)
-        for one, hold in found
+        (hold_id, hold)
+        for hold_id, hold in holds
         if hold
         and hold.lifted_ms is None
         and time_ms < hold.not_after
@@ -104,8 +107,8 @@ def holds_on(state: StateReader, patient: bytes, time_ms: int) -> list[tuple[byt
 
 
 def _is_authority(state: StateReader, holder: bytes) -> bool:
-    known = identity.IDENTITIES.get(state, holder)
-    return known is not None and identity.AUTHORITY in known.roles
+    holder_identity = identity.IDENTITIES.get(state, holder)
+    return holder_identity is not None and identity.AUTHORITY in holder_identity.roles
 
 
 def covers(hold: Hold, record: records.Record) -> bool:
@@ -122,22 +125,22 @@ def _hold(body: PlaceHold, context: OperationContext) -> None:
     if HOLDS.get(state, body.hold) is not None:
         raise Refused("retention.id_taken", body.hold.hex())
     if body.compartment is not None:
-        known = records.COMPARTMENTS.get(state, body.compartment)
-        if known is None or known.patient != body.patient:
+        compartment = records.COMPARTMENTS.get(state, body.compartment)
+        if compartment is None or compartment.patient != body.patient:
             raise Refused("records.unknown_compartment", body.compartment.hex())
     if not context.time_ms < body.not_after <= context.time_ms + HOLD_MS_MAX:
         raise Refused(
             "retention.bad_period",
             f"the hold's end at {body.not_after} ms is past or more than 30 years ahead",
         )
-    standing = holds_on(state, body.patient, context.time_ms)
-    own = [one for one, hold in standing if hold.holder == holder]
-    if len(standing) >= HOLDS_PER_PATIENT_MAX or len(own) >= HOLDS_PER_HOLDER_MAX:
+    active_holds = holds_on(state, body.patient, context.time_ms)
+    sender_hold_ids = [hold_id for hold_id, hold in active_holds if hold.holder == holder]
+    if len(active_holds) >= HOLDS_PER_PATIENT_MAX or len(sender_hold_ids) >= HOLDS_PER_HOLDER_MAX:
         raise Refused(
             "retention.too_many_holds",
-            f"the patient has {len(standing)} active holds, of which the sender placed {len(own)}",
+            f"the patient has {len(active_holds)} active holds, of which the sender placed {len(sender_hold_ids)}",
         )
-    placed = Hold(
+    new_hold = Hold(
         patient=body.patient,
         holder=holder,
         compartment=body.compartment,
@@ -147,21 +150,21 @@ def _hold(body: PlaceHold, context: OperationContext) -> None:
         not_after=body.not_after,
         lifted_ms=None,
     )
-    HOLDS.put(state, placed, body.hold)
-    HOLDS_OF.put(state, HoldsOf([*(one for one, _ in standing), body.hold]), body.patient)
+    HOLDS.put(state, new_hold, body.hold)
+    HOLDS_OF.put(state, HoldsOf([*(hold_id for hold_id, _ in active_holds), body.hold]), body.patient)
     HELD.emit(context, [body.patient, holder], body)
 
 
 def _lift(body: LiftHold, context: OperationContext) -> None:
-    known = HOLDS.get(context.state, body.hold)
-    if known is None:
+    hold = HOLDS.get(context.state, body.hold)
+    if hold is None:
         raise Refused("retention.unknown_hold", body.hold.hex())
-    if known.holder != context.sender:
+    if hold.holder != context.sender:
         raise Refused("retention.not_yours", body.hold.hex())
-    if known.lifted_ms is not None:
+    if hold.lifted_ms is not None:
         raise Refused("retention.lifted_already", body.hold.hex())
-    HOLDS.put(context.state, msgspec.structs.replace(known, lifted_ms=context.time_ms), body.hold)
-    LIFTED.emit(context, [known.patient, known.holder], body)
+    HOLDS.put(context.state, msgspec.structs.replace(hold, lifted_ms=context.time_ms), body.hold)
+    LIFTED.emit(context, [hold.patient, hold.holder], body)
 
 
 CONTRACT: Final = Contract(

@@ -43,7 +43,7 @@ class DeclareRetention(codec.Wire, frozen=True):
 
 
 class RetentionRule(codec.Wire, frozen=True):
-    """One institution's rule for one application."""
+    """One institution's retention rule for the data of one application."""
 
     holder: fields.Who
     application: Name
@@ -61,30 +61,38 @@ RULES: Final = Slot(keys.RETENTION_RULES, (), RetentionRules, 12 * 1024)
 
 
 def rule_id(application: str) -> bytes:
-    """Return the id under which an erasure lists the rules for an application among its holds."""
+    """Return the hold id that represents an application's retention rules in an erasure's list of retained data."""
     return _RULE_ID.digest(application.encode())[:ID_BYTES]
 
 
 def rules_in(state: StateReader) -> list[RetentionRule]:
     """Return the current rules."""
-    found = RULES.get(state)
-    return [] if found is None else found.rules
+    stored_rules = RULES.get(state)
+    return [] if stored_rules is None else stored_rules.rules
 
 
 def kept_by_rules(state: StateReader, time_ms: int) -> list[KeptBack]:
-    """Return what the current rules retain of a patient who is erased at `time_ms`."""
+    """Return the data that the current retention rules would retain if a patient were erased at `time_ms`."""
     return [
-        KeptBack(None, rule_id(one.application), one.holder, one.basis, time_ms + one.period_ms)
-        for one in rules_in(state)
+        KeptBack(None, rule_id(rule.application), rule.holder, rule.basis, time_ms + rule.period_ms)
+        for rule in rules_in(state)
     ]
 
 
 def retained_by(state: StateReader, institution: bytes, patient: bytes) -> dict[bytes, int]:
     """Return when each of an institution's rules stops retaining an erased patient's data, by rule id."""
-    found = ERASED_PATIENTS.get(state, patient)
-    stones = [one for one in found.stones if institution not in one.spared] if found is not None else []
-    known = ERASURES.get(state, stones[-1].erasure) if stones else None
-    return {one.hold: one.not_after for one in (known.kept if known else []) if one.holder == institution}
+    stored_tombstones = ERASED_PATIENTS.get(state, patient)
+    tombstones = (
+        [tombstone for tombstone in stored_tombstones.stones if institution not in tombstone.spared]
+        if stored_tombstones is not None
+        else []
+    )
+    erasure = ERASURES.get(state, tombstones[-1].erasure) if tombstones else None
+    return {
+        retained_data.hold: retained_data.not_after
+        for retained_data in (erasure.kept if erasure else [])
+        if retained_data.holder == institution
+    }
 
 
 def _declare(body: DeclareRetention, context: OperationContext) -> None:
@@ -92,14 +100,16 @@ def _declare(body: DeclareRetention, context: OperationContext) -> None:
     if identity.require(context.state, holder).kind != identity.INSTITUTION:
         raise Refused("identity.not_an_institution", holder.hex())
     rules = [
-        one for one in rules_in(context.state) if (one.holder, one.application) != (holder, body.application)
+        rule
+        for rule in rules_in(context.state)
+        if (rule.holder, rule.application) != (holder, body.application)
     ]
     if body.period_ms:
-        own = sum(one.holder == holder for one in rules)
-        if len(rules) >= RETENTION_RULES_MAX or own >= RULES_PER_HOLDER_MAX:
+        sender_rule_count = sum(rule.holder == holder for rule in rules)
+        if len(rules) >= RETENTION_RULES_MAX or sender_rule_count >= RULES_PER_HOLDER_MAX:
             raise Refused(
                 "retention.too_many_rules",
-                f"the network has {len(rules)} rules, of which the sender declared {own}",
+                f"the network has {len(rules)} rules, of which the sender declared {sender_rule_count}",
             )
         rules.append(RetentionRule(holder, body.application, body.basis, body.period_ms))
     RULES.put(context.state, RetentionRules(rules))

@@ -29,7 +29,7 @@ TIME_MS_MIN: Final = -62_135_596_800_000
 TIME_MS_MAX: Final = 253_402_300_799_999
 
 CONFIDENTIALITY: Final = ("U", "L", "M", "N", "R", "V")
-"""v3-Confidentiality, from unrestricted to very restricted."""
+"""The codes of HL7's v3-Confidentiality value set, ordered from unrestricted to very restricted."""
 
 Name = Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_CHARS_MAX)]
 Names = Annotated[list[Name], msgspec.Meta(min_length=1, max_length=NAMES_MAX)]
@@ -100,49 +100,59 @@ class RecordFacts:
 
 def meets(condition: Condition, facts: RecordFacts) -> Truth:
     """Return whether a record meets a condition, or MAYBE if its header cannot tell."""
-    parts = [
-        _listed(condition.resource_types, [facts.resource_type], False),
-        _listed(condition.instances, facts.instances, False),
-        _listed(condition.institutions, [facts.institution], False),
-        _listed(condition.authors, facts.authors, facts.is_cut),
-        _listed(condition.related, (*facts.related, *facts.instances), facts.is_cut),
-        _listed(condition.labels, facts.labels, facts.is_cut),
-        _level(condition, facts),
-        _period(condition, facts),
+    criterion_results = [
+        _matches_any(condition.resource_types, [facts.resource_type], False),
+        _matches_any(condition.instances, facts.instances, False),
+        _matches_any(condition.institutions, [facts.institution], False),
+        _matches_any(condition.authors, facts.authors, facts.is_cut),
+        _matches_any(condition.related, (*facts.related, *facts.instances), facts.is_cut),
+        _matches_any(condition.labels, facts.labels, facts.is_cut),
+        _matches_level(condition, facts),
+        _matches_period(condition, facts),
     ]
-    return min(parts)
+    return min(criterion_results)
 
 
-def _listed(wanted: Sequence[str | bytes] | None, found: Sequence[str | bytes], is_open: bool) -> Truth:
-    if wanted is None or any(one in wanted for one in found):
+def _matches_any(
+    accepted_values: Sequence[str | bytes] | None, record_values: Sequence[str | bytes], is_truncated: bool
+) -> Truth:
+    if accepted_values is None or any(record_value in accepted_values for record_value in record_values):
         return Truth.YES
-    return Truth.MAYBE if is_open else Truth.NO
+    return Truth.MAYBE if is_truncated else Truth.NO
 
 
-def _level(condition: Condition, facts: RecordFacts) -> Truth:
+def _matches_level(condition: Condition, facts: RecordFacts) -> Truth:
     if condition.level_min is None and condition.level_max is None:
         return Truth.YES
     levels = [CONFIDENTIALITY.index(label) for label in facts.labels if label in CONFIDENTIALITY]
     if not levels:
         return Truth.MAYBE
     level = max(levels)
-    low = condition.level_min is None or level >= condition.level_min
-    high = condition.level_max is None or level <= condition.level_max
-    return Truth.YES if low and high else Truth.NO
+    meets_minimum = condition.level_min is None or level >= condition.level_min
+    meets_maximum = condition.level_max is None or level <= condition.level_max
+    return Truth.YES if meets_minimum and meets_maximum else Truth.NO
 
 
-def _period(condition: Condition, facts: RecordFacts) -> Truth:
+def _matches_period(condition: Condition, facts: RecordFacts) -> Truth:
     """Return YES if the record's period is inside the condition's, NO if outside, and MAYBE if it overlaps or is
     unknown.
     """
-    start, end = condition.period_start_ms, condition.period_end_ms
-    if start is None and end is None:
+    condition_start_ms, condition_end_ms = condition.period_start_ms, condition.period_end_ms
+    if condition_start_ms is None and condition_end_ms is None:
         return Truth.YES
-    first, last = facts.period_start_ms, facts.period_end_ms
-    after = end is not None and first is not None and first >= end
-    before = start is not None and last is not None and last <= start
-    if after or before:
+    record_start_ms, record_end_ms = facts.period_start_ms, facts.period_end_ms
+    is_after = (
+        condition_end_ms is not None and record_start_ms is not None and record_start_ms >= condition_end_ms
+    )
+    is_before = (
+        condition_start_ms is not None and record_end_ms is not None and record_end_ms <= condition_start_ms
+    )
+    if is_after or is_before:
         return Truth.NO
-    begins = start is None or (first is not None and first >= start)
-    ends = end is None or (last is not None and last <= end)
-    return Truth.YES if begins and ends else Truth.MAYBE
+    starts_inside = condition_start_ms is None or (
+        record_start_ms is not None and record_start_ms >= condition_start_ms
+    )
+    ends_inside = condition_end_ms is None or (
+        record_end_ms is not None and record_end_ms <= condition_end_ms
+    )
+    return Truth.YES if starts_inside and ends_inside else Truth.MAYBE

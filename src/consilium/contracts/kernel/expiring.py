@@ -55,32 +55,40 @@ class ExpiringList:
 
     def __post_init__(self) -> None:
         if not 0 < self.count_max <= ENTRIES_MAX:
-            raise ValueError(f"a list has 1 to {ENTRIES_MAX} entries, not {self.count_max}")
+            raise ValueError(f"a list's capacity must be 1 to {ENTRIES_MAX} entries, not {self.count_max}")
         slot = application_slot(self.application, self.what, self.parts, ExpiringIds, LIST_BYTES_MAX)
         object.__setattr__(self, "slot", slot)
 
     def current(self, state: StateReader, time_ms: int, *key: bytes) -> list[bytes]:
         """Return the unexpired ids at `time_ms`, oldest first."""
-        return [one.id for one in self.standing(state, time_ms, *key)]
+        return [entry.id for entry in self.standing(state, time_ms, *key)]
 
     def standing(self, state: StateReader, time_ms: int, *key: bytes) -> list[Expiring]:
         """Return the unexpired entries at `time_ms` with their expiry times, oldest first."""
-        known = self.slot.get(state, *key)
-        return [one for one in known.entries if time_ms < one.not_after] if known is not None else []
+        stored_list = self.slot.get(state, *key)
+        return (
+            [entry for entry in stored_list.entries if time_ms < entry.not_after]
+            if stored_list is not None
+            else []
+        )
 
     def add(self, context: OperationContext, identifier: bytes, not_after: int, *key: bytes) -> None:
         """Append an id, replacing any existing entry for it. Raises `refusal` if the list is full."""
-        others = self._others(context, identifier, key)
-        if len(others) >= self.count_max:
+        other_entries = self._other_entries(context, identifier, key)
+        if len(other_entries) >= self.count_max:
             raise self.refusal(f"the limit is {self.count_max}")
-        self._write(context, [*others, Expiring(identifier, not_after)], key)
+        self._write(context, [*other_entries, Expiring(identifier, not_after)], key)
 
     def remove(self, context: OperationContext, identifier: bytes, *key: bytes) -> None:
         """Remove an id before it expires. An absent id is ignored."""
-        self._write(context, self._others(context, identifier, key), key)
+        self._write(context, self._other_entries(context, identifier, key), key)
 
-    def _others(self, context: OperationContext, identifier: bytes, key: tuple[bytes, ...]) -> list[Expiring]:
-        return [one for one in self.standing(context.state, context.time_ms, *key) if one.id != identifier]
+    def _other_entries(
+        self, context: OperationContext, identifier: bytes, key: tuple[bytes, ...]
+    ) -> list[Expiring]:
+        return [
+            entry for entry in self.standing(context.state, context.time_ms, *key) if entry.id != identifier
+        ]
 
     def _write(self, context: OperationContext, entries: list[Expiring], key: tuple[bytes, ...]) -> None:
         if entries:

@@ -65,8 +65,8 @@ class FactKind:
 
     def stands(self, state: StateReader, time_ms: int, maker: bytes, subject: bytes) -> bool:
         """Return whether the fact exists and is neither expired at `time_ms` nor consumed."""
-        known = FACTS.get(state, self.code, maker, subject)
-        return known is not None and time_ms < known.not_after
+        fact = FACTS.get(state, self.code, maker, subject)
+        return fact is not None and time_ms < fact.not_after
 
     def make(
         self,
@@ -78,10 +78,10 @@ class FactKind:
         maker: bytes | None = None,
     ) -> None:
         """Create a fact as the sender, or in the name of `maker`. Raises `refusal` if a valid one already exists."""
-        who = context.sender if maker is None else maker
-        if self.stands(context.state, context.time_ms, who, subject):
+        maker_id = context.sender if maker is None else maker
+        if self.stands(context.state, context.time_ms, maker_id, subject):
             raise refusal(subject.hex())
-        FACTS.put(context.state, Fact(not_after), self.code, who, subject)
+        FACTS.put(context.state, Fact(not_after), self.code, maker_id, subject)
 
     def use_up(self, context: OperationContext, maker: bytes, subject: bytes, refusal: Refusal) -> None:
         """Consume a fact, so that it cannot be used again. Raises `refusal` if it is missing or expired."""

@@ -142,7 +142,7 @@ def reasons_of(kind: type[codec.Wire]) -> dict[str, str]:
 
 
 def _reason(hint: Any) -> str:
-    own = [one for one in getattr(hint, "__metadata__", ()) if isinstance(one, Why)]
-    if own:
-        return str(own[-1])
+    reasons = [annotation for annotation in getattr(hint, "__metadata__", ()) if isinstance(annotation, Why)]
+    if reasons:
+        return str(reasons[-1])
     return next(filter(None, map(_reason, typing.get_args(hint))), "")

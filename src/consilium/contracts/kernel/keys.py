@@ -106,14 +106,14 @@ VERSION: Final = b"#"  # record:16 -> corrections.Version, a record's earlier an
 UNFOUNDED: Final = b"-"  # institution:16 -> writing.Unfounded, its recent writes without a basis
 APPLICATION_PREFIX_BYTES: Final = 9
 
-_GIVEN: Final = {("recovery", "proposals"): b"V"}
+_LEGACY_PREFIXES: Final = {("recovery", "proposals"): b"V"}
 """Prefixes assigned before they were derived from names. Existing networks hold state under them."""
 _PREFIX: Final = Tag("consilium/application-state/1")
 
 
-def prefix_of(application: str, what: str) -> bytes:
+def prefix_of(application: str, slot_name: str) -> bytes:
     """Return the state key prefix of an application's slot."""
-    given = _GIVEN.get((application, what))
-    if given is not None:
-        return given
-    return APPLICATION + _PREFIX.digest(f"{application}/{what}".encode())[: APPLICATION_PREFIX_BYTES - 1]
+    legacy_prefix = _LEGACY_PREFIXES.get((application, slot_name))
+    if legacy_prefix is not None:
+        return legacy_prefix
+    return APPLICATION + _PREFIX.digest(f"{application}/{slot_name}".encode())[: APPLICATION_PREFIX_BYTES - 1]

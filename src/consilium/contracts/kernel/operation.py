@@ -25,7 +25,7 @@ from consilium.ledger.execution import EVENT_BYTES_MAX, EVENT_SUBJECTS_MAX, Oper
 from consilium.ledger.state import Overlay, StateReader
 from consilium.ledger.weight import Weight
 
-DECODED_KEPT_MAX: Final = 2_048
+DECODE_CACHE_MAX: Final = 2_048
 
 _W = TypeVar("_W", bound=codec.Wire)
 
@@ -42,14 +42,15 @@ class Quota(IntEnum):
     """How an operation is treated once its sender reaches the state growth quota (`network.quotas`)."""
 
     ORDINARY = 0
-    """Rejected at the quota, or at twice the quota for a patient."""
+    """The operation is rejected once the sender reaches its quota, or twice its quota if it is a patient."""
     CARE = 1
-    """Rejected at twice the quota."""
+    """The operation is rejected once the sender reaches twice its quota."""
     READING = 2
-    """Rejected at twice the quota, or at the quota for a patient."""
+    """The operation is rejected once the sender reaches twice its quota, or its quota if it is a patient."""
     NEVER_REFUSED = 3
-    """Never rejected. For revocations, governance and emergencies, which write little and cannot be repeated
-    indefinitely.
+    """The operation is never rejected because of a quota.
+
+    This is for revocations, governance and emergencies, which write little and cannot be repeated indefinitely.
     """
 
 
@@ -97,7 +98,10 @@ class EventKind:
 
 @dataclass(frozen=True, slots=True)
 class Slot(Generic[_W]):
-    """State entries under `prefix` followed by parts of the widths `parts` (bytes), each a value of type `kind`."""
+    """A family of state entries whose values have the type `kind`.
+
+    Each key is `prefix` followed by fixed-width parts. `parts` gives their widths in bytes.
+    """
 
     prefix: bytes
     parts: tuple[int, ...]
@@ -106,7 +110,7 @@ class Slot(Generic[_W]):
     memory: dict[bytes, _W] = field(default_factory=dict, init=False, repr=False, compare=False)
     """A cache of decoded values keyed by their bytes, so that frequently read entries are decoded once."""
     width: int = field(init=False, repr=False, compare=False)
-    """The width of a single key part, or -1 otherwise.
+    """The width of the key's only part, or -1 if the key does not have exactly one part.
 
     It enables a fast path, because most of a transaction's keys have one part.
     """
@@ -144,7 +148,7 @@ class Slot(Generic[_W]):
                 raise InvariantBroken(
                     f"state holds an invalid {self.kind.__name__} under {self.prefix!r}"
                 ) from None
-            if len(self.memory) >= DECODED_KEPT_MAX:
+            if len(self.memory) >= DECODE_CACHE_MAX:
                 self.memory.clear()
             self.memory[raw] = value
         return value
@@ -152,8 +156,8 @@ class Slot(Generic[_W]):
     def put(self, state: Overlay, value: _W, *parts: bytes) -> None:
         """Write a value. Raises ValueError if it exceeds its bounds."""
         raw = self.encode(value)
-        one = len(parts) == 1 and len(parts[0]) == self.width
-        state.put(self.prefix + parts[0] if one else self.key(*parts), raw)
+        has_single_part = len(parts) == 1 and len(parts[0]) == self.width
+        state.put(self.prefix + parts[0] if has_single_part else self.key(*parts), raw)
 
     def encode(self, value: _W) -> bytes:
         """Encode a value for the state. Raises ValueError if it exceeds its bounds.
@@ -196,8 +200,8 @@ class Contract:
 
     def __post_init__(self) -> None:
         declared(*self.refusals)
-        off_the_chain = [one.slot for one in self.letters] + [one.slot for one in self.rooms]
-        if any(slot not in self.slots for slot in off_the_chain):
+        off_chain_slots = [kind.slot for kind in self.letters] + [kind.slot for kind in self.rooms]
+        if any(slot not in self.slots for slot in off_chain_slots):
             raise ValueError(
                 f"{self.name} declares private data or signaling channels for slots that are not its own"
             )

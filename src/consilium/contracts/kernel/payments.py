@@ -19,7 +19,7 @@ from consilium.ledger import codec
 from consilium.ledger.crypto import Tag
 
 PAID: Final = FactKind("accounts.paid")
-"""The fact that a `payment` was made. Its maker is the party that authorised the transfer."""
+"""The single-use attestation (fact) that a `payment` was made. The party that authorised the transfer creates it."""
 
 _PAYMENT: Final = Tag("consilium/payment/1")
 
@@ -48,7 +48,7 @@ def pledge(currency: bytes, to: bytes, amount: int, fact: str, subject: bytes, u
 
 
 INSTALMENT_SUFFIX: Final = ".instalment"
-"""The end of the fact names for which an escrow pays out in parts. Every other escrow pays out in full."""
+"""The suffix of the fact names for which an escrow pays out in instalments. Other escrows pay out in full."""
 
 _DRAWDOWN: Final = Tag("consilium/drawdown/1")
 

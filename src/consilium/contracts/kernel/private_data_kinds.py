@@ -21,7 +21,7 @@ from typing import Any, Protocol
 from consilium.ledger.state import StateReader
 
 
-class Things(Protocol):
+class ReadableSlot(Protocol):
     """The subset of `operation.Slot` that private data and signaling channels need."""
 
     @property
@@ -48,7 +48,7 @@ class LetterKind:
     erasure also deletes the data.
     """
 
-    slot: Things
+    slot: ReadableSlot
     digest: str
     readers: tuple[str, ...]
     until: str | None = None
@@ -57,11 +57,15 @@ class LetterKind:
     patient: str | None = None
 
     def __post_init__(self) -> None:
-        outer = (reader.partition(".")[0] for reader in (*self.readers, *self.guarded))
-        named = {self.digest, *outer, *(one for one in (self.until, self.patient) if one)}
-        missing = sorted(named.difference(self.slot.kind.__struct_fields__))
-        if missing or not self.readers:
-            raise ValueError(f"{self.slot.kind.__name__} has no {', '.join(missing) or 'readers'}")
+        reader_fields = (reader.partition(".")[0] for reader in (*self.readers, *self.guarded))
+        declared_fields = {
+            self.digest,
+            *reader_fields,
+            *(field_name for field_name in (self.until, self.patient) if field_name),
+        }
+        missing_fields = sorted(declared_fields.difference(self.slot.kind.__struct_fields__))
+        if missing_fields or not self.readers:
+            raise ValueError(f"{self.slot.kind.__name__} has no {', '.join(missing_fields) or 'readers'}")
 
     def key(self, place: bytes) -> bytes:
         """Return the state key for `place`, the object's joined key parts.
@@ -80,48 +84,48 @@ class LetterKind:
 
     def named(self, state: StateReader, place: bytes, time_ms: int) -> bytes | None:
         """Return the private data digest of the object at `place` at `time_ms`, or None."""
-        thing = self._at(state, place)
-        return None if thing is None else self.named_by(thing, time_ms)
+        state_object = self._load_object(state, place)
+        return None if state_object is None else self.named_by(state_object, time_ms)
 
     def may_read(self, state: StateReader, place: bytes, who: bytes, time_ms: int) -> bool:
         """Return whether the object at `place` has private data and names `who` (an identity or key) as a reader."""
-        return self._names(state, place, self.readers, who, time_ms)
+        return self._is_reader(state, place, self.readers, who, time_ms)
 
     def readers_of(self, state: StateReader, place: bytes) -> tuple[bytes, ...]:
         """Return the identities and keys that the object at `place` names as readers, in the order of `readers`."""
-        return _readers(self._at(state, place), self.readers)
+        return _readers(self._load_object(state, place), self.readers)
 
     def may_try(self, state: StateReader, place: bytes, who: bytes, time_ms: int) -> bool:
         """Return whether the object at `place` names `who` as a guarded reader, who must also give the passcode."""
-        return self._names(state, place, self.guarded, who, time_ms + self.kept_ms)
+        return self._is_reader(state, place, self.guarded, who, time_ms + self.kept_ms)
 
-    def _names(
-        self, state: StateReader, place: bytes, readers: tuple[str, ...], who: bytes, time_ms: int
+    def _is_reader(
+        self, state: StateReader, object_key: bytes, readers: tuple[str, ...], reader: bytes, time_ms: int
     ) -> bool:
-        thing = self._at(state, place)
-        if thing is None or self.named_by(thing, time_ms) is None:
+        state_object = self._load_object(state, object_key)
+        if state_object is None or self.named_by(state_object, time_ms) is None:
             return False
-        return who in _readers(thing, readers)
+        return reader in _readers(state_object, readers)
 
-    def _at(self, state: StateReader, place: bytes) -> Any:
-        key, at, parts = self.key(place), len(self.slot.prefix), list[bytes]()
+    def _load_object(self, state: StateReader, object_key: bytes) -> Any:
+        key, offset, parts = self.key(object_key), len(self.slot.prefix), list[bytes]()
         for width in self.slot.parts:
-            parts.append(key[at : at + width])
-            at += width
+            parts.append(key[offset : offset + width])
+            offset += width
         return self.slot.get(state, *parts)
 
 
-def _readers(thing: Any, paths: tuple[str, ...]) -> tuple[bytes, ...]:
+def _readers(state_object: Any, paths: tuple[str, ...]) -> tuple[bytes, ...]:
     """Return the identities and keys in these fields of a state object, which may be None."""
-    found: list[bytes] = []
-    for value in (_field(thing, path) for path in paths):
-        if value is not None:
-            found += value if isinstance(value, list) else [value]
-    return tuple(found)
+    readers: list[bytes] = []
+    for field_value in (_field_at_path(state_object, path) for path in paths):
+        if field_value is not None:
+            readers += field_value if isinstance(field_value, list) else [field_value]
+    return tuple(readers)
 
 
-def _field(thing: Any, path: str) -> Any:
+def _field_at_path(nested_value: Any, path: str) -> Any:
     """Return the value at a dotted field path, or None if any step is None."""
     for name in path.split("."):
-        thing = None if thing is None else getattr(thing, name)
-    return thing
+        nested_value = None if nested_value is None else getattr(nested_value, name)
+    return nested_value

@@ -38,29 +38,29 @@ CHILDREN: Final[dict[str, tuple[str, ...]]] = {
 
 PARENT: Final[dict[str, str]] = {child: parent for parent in CHILDREN for child in CHILDREN[parent]}
 PURPOSES: Final[tuple[str, ...]] = tuple(sorted({*CHILDREN, *PARENT}))
-_KNOWN: Final[dict[str, bool]] = dict.fromkeys(PURPOSES, True)
+_KNOWN_PURPOSES: Final[dict[str, bool]] = dict.fromkeys(PURPOSES, True)
 
 
 def require_purpose(purpose: str) -> None:
     """Check that a purpose code is known. Raises Refused `consent.unknown_purpose`."""
-    if purpose not in _KNOWN:
+    if purpose not in _KNOWN_PURPOSES:
         raise Refused("consent.unknown_purpose", purpose)
 
 
-def covers(granted: str, asked: str) -> bool:
-    """Return whether the purpose `asked` equals `granted` or is one of its descendants."""
-    return granted in upwards(asked)
+def covers(granted_purpose: str, requested_purpose: str) -> bool:
+    """Return whether the purpose `requested_purpose` equals `granted_purpose` or is one of its descendants."""
+    return granted_purpose in with_ancestors(requested_purpose)
 
 
-def upwards(asked: str) -> tuple[str, ...]:
-    """Return a purpose and its ancestors. A grant of any of them covers `asked`."""
-    return _UPWARDS.get(asked, (asked,))
+def with_ancestors(purpose: str) -> tuple[str, ...]:
+    """Return a purpose and its ancestors. A grant of any of them covers `purpose`."""
+    return _ANCESTORS.get(purpose, (purpose,))
 
 
-def _upwards(purpose: str) -> tuple[str, ...]:
+def _compute_ancestors(purpose: str) -> tuple[str, ...]:
     parent = PARENT.get(purpose)
-    return (purpose,) if parent is None else (purpose, *_upwards(parent))
+    return (purpose,) if parent is None else (purpose, *_compute_ancestors(parent))
 
 
-_UPWARDS: Final[dict[str, tuple[str, ...]]] = {purpose: _upwards(purpose) for purpose in PURPOSES}
+_ANCESTORS: Final[dict[str, tuple[str, ...]]] = {purpose: _compute_ancestors(purpose) for purpose in PURPOSES}
 """The precomputed ancestors of each purpose, because one request may look them up thousands of times."""

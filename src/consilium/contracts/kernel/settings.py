@@ -112,28 +112,28 @@ def require_sound(settings: Settings) -> None:
     """Validate the settings' policy purposes. Raises Refused `settings.bad_policy` or `consent.unknown_purpose`."""
     for purpose in settings.policy_purposes:
         require_purpose(purpose)
-        for kept in ALWAYS_CONSENT:
-            if covers(kept, purpose) or covers(purpose, kept):
+        for consent_only_purpose in ALWAYS_CONSENT:
+            if covers(consent_only_purpose, purpose) or covers(purpose, consent_only_purpose):
                 raise Refused("settings.bad_policy", purpose)
 
 
-def _found(body: Settings, context: OperationContext) -> None:
+def _set_at_genesis(body: Settings, context: OperationContext) -> None:
     require_sound(body)
     if SETTINGS.get(context.state) is not None:
         raise Refused("settings.already_founded")
     SETTINGS.put(context.state, body)
 
 
-def change(settled: Settings, context: OperationContext) -> None:
+def change(new_settings: Settings, context: OperationContext) -> None:
     """Replace all settings. The caller must authorise the change. Raises Refused as `require_sound`."""
-    require_sound(settled)
-    SETTINGS.put(context.state, settled)
-    CHANGED.emit(context, [context.sender], settled)
+    require_sound(new_settings)
+    SETTINGS.put(context.state, new_settings)
+    CHANGED.emit(context, [context.sender], new_settings)
 
 
 CONTRACT: Final = Contract(
     name="settings",
-    operations=(OperationSpec("settings.found", Settings, _found, founding=True),),
+    operations=(OperationSpec("settings.found", Settings, _set_at_genesis, founding=True),),
     slots=(SETTINGS,),
     events=(CHANGED,),
 )

@@ -14,7 +14,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from consilium.contracts.kernel.private_data_kinds import Things
+from consilium.contracts.kernel.private_data_kinds import ReadableSlot
 from consilium.ledger.state import StateReader
 
 
@@ -33,7 +33,7 @@ class Room(NamedTuple):
 
     def side(self, key: bytes) -> int | None:
         """Return a signing key's participant index, 0 or 1, or None if it is not a participant."""
-        return next((at for at, side in enumerate(self.sides) if side == key), None)
+        return next((index for index, side in enumerate(self.sides) if side == key), None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,17 +44,19 @@ class RoomKind:
     holds the institution whose node hosts the channel; without it, any node can.
     """
 
-    slot: Things
+    slot: ReadableSlot
     sides: tuple[str, str]
     opens: str
     until: str
     keeper: str | None = None
 
     def __post_init__(self) -> None:
-        named = {*self.sides, self.opens, self.until, self.keeper or self.until}
-        missing = sorted(named.difference(self.slot.kind.__struct_fields__))
-        if missing or len(self.slot.parts) != 1:
-            raise ValueError(f"{self.slot.kind.__name__} has no {', '.join(missing) or 'key of one part'}")
+        declared_fields = {*self.sides, self.opens, self.until, self.keeper or self.until}
+        missing_fields = sorted(declared_fields.difference(self.slot.kind.__struct_fields__))
+        if missing_fields or len(self.slot.parts) != 1:
+            raise ValueError(
+                f"{self.slot.kind.__name__} has no {', '.join(missing_fields) or 'key of one part'}"
+            )
 
     def key(self, place: bytes) -> bytes:
         """Return the state key of the object at `place`, which also identifies its channel to nodes."""
@@ -62,12 +64,17 @@ class RoomKind:
 
     def find(self, state: StateReader, place: bytes) -> Room | None:
         """Return the channel of the object at `place`, whether open or not, or None if the object does not exist."""
-        thing = self.slot.get(state, place) if len(place) == self.slot.parts[0] else None
-        if thing is None:
+        state_object = self.slot.get(state, place) if len(place) == self.slot.parts[0] else None
+        if state_object is None:
             return None
-        one, other = (getattr(thing, side) for side in self.sides)
-        keeper = None if self.keeper is None else getattr(thing, self.keeper)
-        return Room((one, other), getattr(thing, self.opens), getattr(thing, self.until), keeper)
+        first_key, second_key = (getattr(state_object, side) for side in self.sides)
+        host = None if self.keeper is None else getattr(state_object, self.keeper)
+        return Room(
+            (first_key, second_key),
+            getattr(state_object, self.opens),
+            getattr(state_object, self.until),
+            host,
+        )
 
     def side_of(self, state: StateReader, place: bytes, key: bytes, time_ms: int) -> int | None:
         """Return a key's participant index in the channel at `place`, or None if it is not open or the key is not a

@@ -16,7 +16,7 @@ from consilium.ledger.weight import Weight
 ORDINARY: Final = Weight(fixed=200, each=10)
 """The default weight, which covers two signature checks and a dozen entries read and written, some of them large."""
 UNKNOWN: Final = Weight(fixed=10, each=0)
-"""The weight of an unknown operation, which is rejected by name."""
+"""The weight of an unknown operation, which is rejected without reading its body."""
 
 CONSENT: Final = 12
 """The cost of evaluating one consent for one compartment."""

@@ -62,10 +62,10 @@ class Workflow(Generic[_T]):
     moves: tuple[Move, ...]
 
     def __post_init__(self) -> None:
-        named = {STATE, *(name for move in self.moves for name in move[2:] if name is not None)}
-        missing = sorted(named.difference(self.kind.__struct_fields__))
-        if missing:
-            raise ValueError(f"{self.kind.__name__} has no {', '.join(missing)}")
+        declared_fields = {STATE, *(name for move in self.moves for name in move[2:] if name is not None)}
+        missing_fields = sorted(declared_fields.difference(self.kind.__struct_fields__))
+        if missing_fields:
+            raise ValueError(f"{self.kind.__name__} has no {', '.join(missing_fields)}")
 
     def move(self, thing: _T, after: str, context: OperationContext) -> _T:
         """Return a copy of the object in state `after`.
@@ -73,25 +73,30 @@ class Workflow(Generic[_T]):
         Raises `refusal`, listing the transitions that are possible instead.
         """
         state: str = getattr(thing, STATE)
-        from_here = [one for one in self.moves if one.before == state]
-        in_time = [one for one in from_here if _is_in_time(one, thing, context.time_ms)]
-        if not any(one.after == after and _may(one, thing, context.sender) for one in in_time):
-            possible = "; ".join(_words(one, thing) for one in in_time)
-            raise self.refusal(f"it is {state}, and can become {possible or 'nothing else now'}")
+        outgoing_moves = [transition for transition in self.moves if transition.before == state]
+        timely_moves = [
+            transition for transition in outgoing_moves if _is_in_time(transition, thing, context.time_ms)
+        ]
+        if not any(
+            transition.after == after and _is_sender_allowed(transition, thing, context.sender)
+            for transition in timely_moves
+        ):
+            options_text = "; ".join(_describe_move(transition, thing) for transition in timely_moves)
+            raise self.refusal(f"it is {state}, and can become {options_text or 'nothing else now'}")
         return msgspec.structs.replace(thing, **{STATE: after})
 
 
-def _may(move: Move, thing: Any, sender: bytes) -> bool:
-    return move.by is None or getattr(thing, move.by) == sender
+def _is_sender_allowed(move: Move, state_object: Any, sender: bytes) -> bool:
+    return move.by is None or getattr(state_object, move.by) == sender
 
 
-def _is_in_time(move: Move, thing: Any, time_ms: int) -> bool:
-    since = getattr(thing, move.since) if move.since else None
-    until = getattr(thing, move.until) if move.until else None
-    return (since is None or since <= time_ms) and (until is None or time_ms < until)
+def _is_in_time(move: Move, state_object: Any, time_ms: int) -> bool:
+    since_ms = getattr(state_object, move.since) if move.since else None
+    until_ms = getattr(state_object, move.until) if move.until else None
+    return (since_ms is None or since_ms <= time_ms) and (until_ms is None or time_ms < until_ms)
 
 
-def _words(move: Move, thing: Any) -> str:
-    who = f" by its {move.by}" if move.by else ""
-    until = getattr(thing, move.until) if move.until else None
-    return f"{move.after}{who}" + (f" until {until} ms" if until is not None else "")
+def _describe_move(move: Move, state_object: Any) -> str:
+    actor_text = f" by its {move.by}" if move.by else ""
+    until_ms = getattr(state_object, move.until) if move.until else None
+    return f"{move.after}{actor_text}" + (f" until {until_ms} ms" if until_ms is not None else "")

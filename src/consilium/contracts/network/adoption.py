@@ -28,7 +28,7 @@ from consilium.ledger.validators import ValidatorSet
 from consilium.ledger.weight import Weight
 
 WANTED_MAX: Final = 64
-"""The maximum number of names on which one institution has votes."""
+"""The maximum number of document names for which one institution can have an adoption vote at a time."""
 ADOPTED_MAX: Final = 256
 
 Wish = Annotated[codec.Bytes32, fields.DOCUMENT]
@@ -83,14 +83,14 @@ CHANGED: Final = EventKind("documents.adopted", Counted)
 
 def in_force(state: StateReader) -> list[Adopted]:
     """Return the adopted documents, sorted by name. Their publishers may have withdrawn some since."""
-    known = ADOPTED.get(state)
-    return [] if known is None else known.adopted
+    adopted_index = ADOPTED.get(state)
+    return [] if adopted_index is None else adopted_index.adopted
 
 
 def wanted_by(state: StateReader, institution: bytes) -> list[Adopt]:
     """Return an institution's document adoption votes, whether or not they reached a quorum."""
-    known = WANTED.get(state, institution)
-    return [] if known is None else known.wishes
+    stored_votes = WANTED.get(state, institution)
+    return [] if stored_votes is None else stored_votes.wishes
 
 
 # --- the handler ----------------------------------------------------------------------------------------------------
@@ -99,51 +99,53 @@ def wanted_by(state: StateReader, institution: bytes) -> list[Adopt]:
 def _adopt(body: Adopt, context: OperationContext) -> Counted:
     state = context.state
     validators = _validators(context)
-    if all(one.institution != context.sender for one in validators.validators):
+    if all(validator.institution != context.sender for validator in validators.validators):
         raise Refused("governance.no_validator", context.sender.hex())
     if body.document is not None:
         documents.served(state, body.document)
-    others = [one for one in wanted_by(state, context.sender) if one.name != body.name]
-    if len(others) >= WANTED_MAX:
+    other_votes = [vote for vote in wanted_by(state, context.sender) if vote.name != body.name]
+    if len(other_votes) >= WANTED_MAX:
         raise Refused(
             "documents.too_many",
             f"the institution already votes on {WANTED_MAX} names; vote for no document under one of them "
             "first",
         )
-    _want([*others, body], context)
-    wanting = sum(1 for one in validators.validators if body in wanted_by(state, one.institution))
-    counted = Counted(body.name, body.document, wanting, validators.quorum)
-    WISHED.emit(context, [context.sender], counted)
-    before = {one.name: one for one in in_force(state)}
-    current = before.get(body.name)
-    is_agreed = wanting >= validators.quorum
-    if is_agreed and body.document != (None if current is None else current.document):
-        _put_in_force(body, before, context)
-        CHANGED.emit(context, [context.sender], counted)
-    if body.document is None and (is_agreed or current is None):
-        _want(others, context)  # no adopted document remains to vote against
-    return counted
+    _store_votes([*other_votes, body], context)
+    vote_count = sum(
+        1 for validator in validators.validators if body in wanted_by(state, validator.institution)
+    )
+    tally = Counted(body.name, body.document, vote_count, validators.quorum)
+    WISHED.emit(context, [context.sender], tally)
+    adopted_by_name = {adoption.name: adoption for adoption in in_force(state)}
+    adopted_document = adopted_by_name.get(body.name)
+    is_agreed = vote_count >= validators.quorum
+    if is_agreed and body.document != (None if adopted_document is None else adopted_document.document):
+        _put_in_force(body, adopted_by_name, context)
+        CHANGED.emit(context, [context.sender], tally)
+    if body.document is None and (is_agreed or adopted_document is None):
+        _store_votes(other_votes, context)  # no adopted document remains to vote against
+    return tally
 
 
-def _want(wishes: list[Adopt], context: OperationContext) -> None:
-    WANTED.put(context.state, Wanted(sorted(wishes, key=lambda one: one.name)), context.sender)
+def _store_votes(votes: list[Adopt], context: OperationContext) -> None:
+    WANTED.put(context.state, Wanted(sorted(votes, key=lambda vote: vote.name)), context.sender)
 
 
-def _put_in_force(body: Adopt, before: dict[str, Adopted], context: OperationContext) -> None:
-    kept = [one for name, one in before.items() if name != body.name]
+def _put_in_force(body: Adopt, adopted_by_name: dict[str, Adopted], context: OperationContext) -> None:
+    adoptions = [adoption for name, adoption in adopted_by_name.items() if name != body.name]
     if body.document is not None:
-        if len(kept) >= ADOPTED_MAX:
+        if len(adoptions) >= ADOPTED_MAX:
             raise Refused("documents.too_many", f"the network has already adopted {ADOPTED_MAX} documents")
-        kept.append(Adopted(body.name, body.document, context.time_ms))
-    ADOPTED.put(context.state, AllAdopted(sorted(kept, key=lambda one: one.name)))
+        adoptions.append(Adopted(body.name, body.document, context.time_ms))
+    ADOPTED.put(context.state, AllAdopted(sorted(adoptions, key=lambda adoption: adoption.name)))
 
 
 def _validators(context: OperationContext) -> ValidatorSet:
     if context.validators is None:
         raise ValueError("the operation context has no validator set")
     identity.require(context.state, context.sender)
-    decided = ballot.VALIDATORS.get(context.state)
-    return context.validators if decided is None else ValidatorSet(decided.validators)
+    decided_set = ballot.VALIDATORS.get(context.state)
+    return context.validators if decided_set is None else ValidatorSet(decided_set.validators)
 
 
 CONTRACT: Final[Contract] = replace(

@@ -1,4 +1,4 @@
-"""The vote on an allowance: state that one institution may add beyond its quota, to load its existing records.
+"""The vote that grants one institution extra state beyond its quota, so that it can load its existing records.
 
 `quotas.Meter` spends the allowance. Available from protocol version 5.
 """

@@ -159,7 +159,7 @@ class AdmitMember(codec.Wire, frozen=True, tag=9):
 
 
 class RenewKeys(codec.Wire, frozen=True, tag=20):
-    """A change that lets `renewer` start new epochs for the compartments whose secrets `institution` held whole.
+    """A change that lets `renewer` start new epochs for compartments whose complete secret `institution` once held.
 
     After a theft, the institution is its own renewer. After a departure, the renewer also takes over the patients
     whose wallets it receives. The authorisation lasts RENEWAL_LIFETIME_MS.
@@ -359,7 +359,7 @@ class ProvedFault(codec.Wire, frozen=True):
 
 
 class Faults(codec.Wire, frozen=True):
-    """How many faults of a key are proved, and the height of the latest."""
+    """The number of proved faults of a validator key, and the height of the latest one."""
 
     count: Annotated[
         int,
@@ -377,9 +377,9 @@ class Retired(codec.Wire, frozen=True):
 
 
 class Replaced(codec.Wire, frozen=True):
-    """Links a key of a validator that has had several to its `first` key.
+    """Links one of a validator's successive keys to that validator's `first` key.
 
-    Only the first key's entry has the current `newest`.
+    `newest` is up to date only in the entry of the first key.
     """
 
     first: fields.ValidatorKey
@@ -446,8 +446,8 @@ def admission_digest(
 
 def candidates(state: StateReader) -> list[Candidate]:
     """Return the validator candidates, including lapsed ones, oldest first."""
-    known = CANDIDATES.get(state)
-    return [] if known is None else known.candidates
+    stored_candidates = CANDIDATES.get(state)
+    return [] if stored_candidates is None else stored_candidates.candidates
 
 
 def newest_key(state: StateReader, key: bytes) -> bytes:
@@ -455,8 +455,8 @@ def newest_key(state: StateReader, key: bytes) -> bytes:
 
     This is `key` itself if it was never replaced or was readmitted.
     """
-    if RETIRED.get(state, key) is None or any(one.key == key for one in candidates(state)):
+    if RETIRED.get(state, key) is None or any(candidate.key == key for candidate in candidates(state)):
         return key
-    known = REPLACED.get(state, key)
-    origin = None if known is None else REPLACED.get(state, known.first)
-    return key if origin is None else origin.newest
+    replacement = REPLACED.get(state, key)
+    first_key_entry = None if replacement is None else REPLACED.get(state, replacement.first)
+    return key if first_key_entry is None else first_key_entry.newest

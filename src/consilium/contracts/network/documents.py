@@ -134,8 +134,9 @@ class Newest(codec.Wire, frozen=True):
 
 
 class Shelf(codec.Wire, frozen=True):
-    """An institution's newest document versions, and the total bytes of content and unpublished pieces that it can
-    still withdraw.
+    """The newest version of each of an institution's documents, and its storage usage.
+
+    The usage is the total size of the content and unpublished pieces that the institution can still withdraw.
     """
 
     held: Annotated[codec.Uint, fields.GROWTH]
@@ -167,35 +168,35 @@ def document_digest(publisher: bytes, name: str, version: int, media_type: str, 
 
 def cut(content: bytes) -> list[bytes]:
     """Split a document's content into pieces."""
-    return [content[at : at + PIECE_BYTES] for at in range(0, len(content), PIECE_BYTES)]
+    return [content[offset : offset + PIECE_BYTES] for offset in range(0, len(content), PIECE_BYTES)]
 
 
 def publishers(state: StateReader) -> list[bytes]:
     """Return the institutions that have ever published a document."""
-    known = PUBLISHERS.get(state)
-    return [] if known is None else list(known.institutions)
+    publisher_index = PUBLISHERS.get(state)
+    return [] if publisher_index is None else list(publisher_index.institutions)
 
 
 def newest_of(state: StateReader, publisher: bytes) -> list[Newest]:
     """Return the newest version of each of an institution's documents, including withdrawn ones, oldest first."""
-    shelf = SHELVES.get(state, publisher)
-    return [] if shelf is None else shelf.newest
+    inventory = SHELVES.get(state, publisher)
+    return [] if inventory is None else inventory.newest
 
 
 def about(state: StateReader, document: bytes) -> Document:
     """Return a document's metadata, even if it was withdrawn. Raises Refused `documents.unknown`."""
-    known = DOCUMENTS.get(state, document)
-    if known is None:
+    metadata = DOCUMENTS.get(state, document)
+    if metadata is None:
         raise Refused("documents.unknown", document.hex())
-    return known
+    return metadata
 
 
 def served(state: StateReader, document: bytes) -> Document:
     """Return an available document's metadata. Raises Refused `documents.unknown` or `documents.withdrawn`."""
-    known = about(state, document)
-    if known.withdrawn_ms is not None:
+    metadata = about(state, document)
+    if metadata.withdrawn_ms is not None:
         raise Refused("documents.withdrawn", document.hex())
-    return known
+    return metadata
 
 
 def places(publisher: bytes, document: bytes, size: int) -> list[bytes]:
@@ -203,12 +204,12 @@ def places(publisher: bytes, document: bytes, size: int) -> list[bytes]:
     return [PIECES.key(publisher, document, bytes((number,))) for number in range(-(-size // PIECE_BYTES))]
 
 
-def piece(state: StateReader, place: bytes) -> bytes:
+def piece(state: StateReader, state_key: bytes) -> bytes:
     """Return the piece under a key from `places`, or empty bytes.
 
     Pieces are large, so they bypass the slot's cache.
     """
-    raw = state.get(place)
+    raw = state.get(state_key)
     return b"" if raw is None else PIECES.decode(raw).content
 
 
@@ -217,20 +218,26 @@ def content_of(context: OperationContext, document: bytes) -> bytes:
 
     Raises Refused as `served`.
     """
-    known = served(context.state, document)
-    context.charge(weights.DOCUMENT_PIECE * -(-known.size // PIECE_BYTES))
-    return b"".join(piece(context.state, one) for one in places(known.publisher, document, known.size))
+    metadata = served(context.state, document)
+    context.charge(weights.DOCUMENT_PIECE * -(-metadata.size // PIECE_BYTES))
+    return b"".join(
+        piece(context.state, state_key) for state_key in places(metadata.publisher, document, metadata.size)
+    )
 
 
 def keep(context: OperationContext, document: bytes) -> None:
     """Make a document permanent, so that even its publisher cannot withdraw it. Raises Refused as `served`."""
     state = context.state
-    known = served(state, document)
+    metadata = served(state, document)
     if KEPT.get(state, document) is None:
         KEPT.put(state, Kept(context.time_ms), document)
-        shelf = SHELVES.get(state, known.publisher)
-        if shelf is not None:  # every publisher has one
-            SHELVES.put(state, msgspec.structs.replace(shelf, held=shelf.held - known.size), known.publisher)
+        inventory = SHELVES.get(state, metadata.publisher)
+        if inventory is not None:  # every publisher has one
+            SHELVES.put(
+                state,
+                msgspec.structs.replace(inventory, held=inventory.held - metadata.size),
+                metadata.publisher,
+            )
 
 
 def require_next(
@@ -241,16 +248,20 @@ def require_next(
     Raises Refused `documents.published_already`, `documents.not_newer` or `documents.too_many`.
     """
     _require_new(state, document)
-    newest = newest_of(state, publisher)
-    older = next((one.document for one in newest if one.name == name), None)
-    if older is None:
-        if len(newest) >= NAMES_MAX:
+    newest_versions = newest_of(state, publisher)
+    previous_digest = next(
+        (newest_version.document for newest_version in newest_versions if newest_version.name == name), None
+    )
+    if previous_digest is None:
+        if len(newest_versions) >= NAMES_MAX:
             raise Refused("documents.too_many", f"the limit is {NAMES_MAX} document names per publisher")
         return None
-    latest = about(state, older).version
-    if version <= latest:
-        raise Refused("documents.not_newer", f"the newest version is {latest} ({older.hex()})")
-    return older
+    latest_version = about(state, previous_digest).version
+    if version <= latest_version:
+        raise Refused(
+            "documents.not_newer", f"the newest version is {latest_version} ({previous_digest.hex()})"
+        )
+    return previous_digest
 
 
 # --- handlers -------------------------------------------------------------------------------------------------------
@@ -261,38 +272,41 @@ def _supply(body: Supply, context: OperationContext) -> None:
     if identity.require(state, publisher).kind != identity.INSTITUTION:
         raise Refused("identity.not_an_institution", publisher.hex())
     _require_new(state, body.document)
-    shelf = SHELVES.get(state, publisher) or Shelf(0, [])
-    place = publisher, body.document, bytes((body.number,))
-    held = shelf.held - len(piece(state, PIECES.key(*place))) + len(body.content)
-    if held > HELD_BYTES_MAX:
+    inventory = SHELVES.get(state, publisher) or Shelf(0, [])
+    key_parts = publisher, body.document, bytes((body.number,))
+    stored_bytes = inventory.held - len(piece(state, PIECES.key(*key_parts))) + len(body.content)
+    if stored_bytes > HELD_BYTES_MAX:
         raise Refused(
-            "documents.too_many", f"the institution would store {held} bytes; the limit is {HELD_BYTES_MAX}"
+            "documents.too_many",
+            f"the institution would store {stored_bytes} bytes; the limit is {HELD_BYTES_MAX}",
         )
-    PIECES.put(state, Piece(body.content), *place)
-    SHELVES.put(state, msgspec.structs.replace(shelf, held=held), publisher)
+    PIECES.put(state, Piece(body.content), *key_parts)
+    SHELVES.put(state, msgspec.structs.replace(inventory, held=stored_bytes), publisher)
 
 
 def _publish(body: Publish, context: OperationContext) -> None:
     state, publisher = context.state, context.sender
-    older = require_next(state, publisher, body.document, body.name, body.version)
+    previous_digest = require_next(state, publisher, body.document, body.name, body.version)
     context.charge(weights.DOCUMENT_PIECE * -(-body.size // PIECE_BYTES))
-    content = b"".join(piece(state, one) for one in places(publisher, body.document, body.size))
+    content = b"".join(piece(state, state_key) for state_key in places(publisher, body.document, body.size))
     digest = document_digest(publisher, body.name, body.version, body.media_type, content)
-    shelf = SHELVES.get(state, publisher)
-    if shelf is None or len(content) != body.size or digest != body.document:
+    inventory = SHELVES.get(state, publisher)
+    if inventory is None or len(content) != body.size or digest != body.document:
         raise Refused(
             "documents.other_bytes",
             f"the {len(content)} supplied bytes do not match the document's digest or size ({body.size} bytes)",
         )
-    if not shelf.newest:
-        _list(publisher, context)
-    published = Document(
-        publisher, body.name, body.version, body.media_type, body.size, older, context.time_ms, None
+    if not inventory.newest:
+        _add_publisher(publisher, context)
+    metadata = Document(
+        publisher, body.name, body.version, body.media_type, body.size, previous_digest, context.time_ms, None
     )
-    DOCUMENTS.put(state, published, body.document)
-    others = [one for one in shelf.newest if one.name != body.name]
-    newest = [*others, Newest(body.document, body.name)]
-    SHELVES.put(state, msgspec.structs.replace(shelf, newest=newest), publisher)
+    DOCUMENTS.put(state, metadata, body.document)
+    other_versions = [
+        newest_version for newest_version in inventory.newest if newest_version.name != body.name
+    ]
+    newest_versions = [*other_versions, Newest(body.document, body.name)]
+    SHELVES.put(state, msgspec.structs.replace(inventory, newest=newest_versions), publisher)
     PUBLISHED.emit(context, [publisher], body)
 
 
@@ -300,34 +314,34 @@ def _withdraw(body: Withdraw, context: OperationContext) -> None:
     state, publisher = context.state, context.sender
     context.charge(weights.DOCUMENT_PIECE * PIECES_MAX)
     # Scan all possible pieces, because unpublished ones may exceed the document's size.
-    dropped = 0
-    for place in places(publisher, body.document, DOCUMENT_BYTES_MAX):
-        if found := piece(state, place):
-            dropped += len(found)
-            state.delete(place)
-    shelf = SHELVES.get(state, publisher)
-    if shelf is None or not dropped:
+    deleted_bytes = 0
+    for state_key in places(publisher, body.document, DOCUMENT_BYTES_MAX):
+        if content := piece(state, state_key):
+            deleted_bytes += len(content)
+            state.delete(state_key)
+    inventory = SHELVES.get(state, publisher)
+    if inventory is None or not deleted_bytes:
         raise Refused("documents.unknown", body.document.hex())
-    known = DOCUMENTS.get(state, body.document)
+    metadata = DOCUMENTS.get(state, body.document)
     # One institution may have supplied pieces under a digest that another then published.
-    if known is not None and known.publisher == publisher:
+    if metadata is not None and metadata.publisher == publisher:
         if KEPT.get(state, body.document) is not None:
             raise Refused("documents.kept", body.document.hex())
-        DOCUMENTS.put(state, msgspec.structs.replace(known, withdrawn_ms=context.time_ms), body.document)
+        DOCUMENTS.put(state, msgspec.structs.replace(metadata, withdrawn_ms=context.time_ms), body.document)
         WITHDRAWN.emit(context, [publisher], body)
-    SHELVES.put(state, msgspec.structs.replace(shelf, held=shelf.held - dropped), publisher)
+    SHELVES.put(state, msgspec.structs.replace(inventory, held=inventory.held - deleted_bytes), publisher)
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-def _list(publisher: bytes, context: OperationContext) -> None:
-    known = publishers(context.state)
-    if len(known) >= PUBLISHERS_MAX:
+def _add_publisher(publisher: bytes, context: OperationContext) -> None:
+    publisher_ids = publishers(context.state)
+    if len(publisher_ids) >= PUBLISHERS_MAX:
         raise Refused(
             "documents.too_many", f"the limit of {PUBLISHERS_MAX} publishing institutions is reached"
         )
-    PUBLISHERS.put(context.state, Publishers([*known, publisher]))
+    PUBLISHERS.put(context.state, Publishers([*publisher_ids, publisher]))
 
 
 def _require_new(state: StateReader, document: bytes) -> None:

@@ -124,13 +124,13 @@ from consilium.ledger.weight import Weight
 
 def next_validators(state: StateReader, current: ValidatorSet) -> ValidatorSet:
     """Return the newest decided validator set from state, or else `current`. It votes from the height after next."""
-    decided = VALIDATORS.get(state)
-    if decided is None or decided.validators == list(current.validators):
+    decided_set = VALIDATORS.get(state)
+    if decided_set is None or decided_set.validators == list(current.validators):
         return current
-    return ValidatorSet(decided.validators)
+    return ValidatorSet(decided_set.validators)
 
 
-def needed(change: Votable, validators: ValidatorSet, state: StateReader, height: int) -> int:
+def votes_needed(change: Votable, validators: ValidatorSet, state: StateReader, height: int) -> int:
     """Return the number of validator votes needed to accept a change."""
     if isinstance(change, RemoveValidator):
         faults = FAULTS.get(state, change.key)
@@ -139,12 +139,12 @@ def needed(change: Votable, validators: ValidatorSet, state: StateReader, height
     return validators.quorum
 
 
-def require_free(key: bytes, current: ValidatorSet, context: OperationContext) -> None:
+def require_free(key: bytes, validator_set: ValidatorSet, context: OperationContext) -> None:
     """Check that a key is valid, unused and without proved faults, so that it can become a validator.
 
     Raises Refused `governance.*`.
     """
-    if key in current or any(one.key == key for one in _open_candidates(context)):
+    if key in validator_set or any(candidate.key == key for candidate in _open_candidates(context)):
         raise Refused("governance.already_validator", key.hex())
     if not is_group_point(key):
         raise Refused("governance.bad_key", key.hex())
@@ -157,12 +157,12 @@ def require_free(key: bytes, current: ValidatorSet, context: OperationContext) -
 
 def propose(proposal_id: bytes, change: Votable, context: OperationContext) -> VoteCounted:
     """Open a proposal with the sender's approval. Raises Refused `governance.*` or `identity.*`."""
-    current = _current(context)
-    _require_voter(current, context)
+    validator_set = _current_validators(context)
+    _require_voter(validator_set, context)
     if PROPOSALS.get(context.state, proposal_id) is not None:
         raise Refused("governance.proposal_taken", proposal_id.hex())
-    _check(_retargeted(change, context.state), current, context)
-    _count_open(proposal_id, context)
+    _check(_retargeted(change, context.state), validator_set, context)
+    _track_open_proposal(proposal_id, context)
     expires_ms = context.time_ms + PROPOSAL_LIFETIME_MS
     proposal = Proposal(change, context.sender, expires_ms, [context.sender], [], "open")
     return _settle(proposal, proposal_id, PROPOSED, context)
@@ -182,58 +182,62 @@ def _propose(body: Propose, context: OperationContext) -> VoteCounted:
     return propose(body.proposal, body.change, context)
 
 
-def _count_open(proposal: bytes, context: OperationContext) -> None:
-    earlier = OPEN_PROPOSALS.get(context.state, context.sender)
-    still_open: list[bytes] = []
-    for one in [] if earlier is None else earlier.proposals:
-        known = PROPOSALS.get(context.state, one)
-        if known is not None and known.outcome == "open" and context.time_ms < known.expires_ms:
-            still_open.append(one)
-    if len(still_open) >= PROPOSALS_OPEN_MAX:
+def _track_open_proposal(proposal: bytes, context: OperationContext) -> None:
+    proposal_index = OPEN_PROPOSALS.get(context.state, context.sender)
+    open_ids: list[bytes] = []
+    for proposal_id in [] if proposal_index is None else proposal_index.proposals:
+        stored_proposal = PROPOSALS.get(context.state, proposal_id)
+        if (
+            stored_proposal is not None
+            and stored_proposal.outcome == "open"
+            and context.time_ms < stored_proposal.expires_ms
+        ):
+            open_ids.append(proposal_id)
+    if len(open_ids) >= PROPOSALS_OPEN_MAX:
         raise Refused(
-            "governance.too_many_proposals", f"the institution already has {len(still_open)} open proposals"
+            "governance.too_many_proposals", f"the institution already has {len(open_ids)} open proposals"
         )
-    OPEN_PROPOSALS.put(context.state, OpenProposals([*still_open, proposal]), context.sender)
+    OPEN_PROPOSALS.put(context.state, OpenProposals([*open_ids, proposal]), context.sender)
 
 
 def _vote(body: Vote, context: OperationContext) -> VoteCounted:
-    _require_voter(_current(context), context)
-    known = PROPOSALS.get(context.state, body.proposal)
-    if known is None:
+    _require_voter(_current_validators(context), context)
+    proposal = PROPOSALS.get(context.state, body.proposal)
+    if proposal is None:
         raise Refused("governance.proposal_unknown", body.proposal.hex())
-    if known.outcome != "open" or context.time_ms >= known.expires_ms:
-        raise Refused("governance.proposal_closed", known.outcome)
-    approvals = [voter for voter in known.approvals if voter != context.sender]
-    rejections = [voter for voter in known.rejections if voter != context.sender]
+    if proposal.outcome != "open" or context.time_ms >= proposal.expires_ms:
+        raise Refused("governance.proposal_closed", proposal.outcome)
+    approvals = [voter for voter in proposal.approvals if voter != context.sender]
+    rejections = [voter for voter in proposal.rejections if voter != context.sender]
     (approvals if body.approve else rejections).append(context.sender)
     # Drop voters that no longer run a validator, because they have no weight and must not fill the lists.
-    current = _current(context)
-    counted = msgspec.structs.replace(
-        known, approvals=_voters(approvals, current), rejections=_voters(rejections, current)
+    validator_set = _current_validators(context)
+    updated_proposal = msgspec.structs.replace(
+        proposal, approvals=_voters(approvals, validator_set), rejections=_voters(rejections, validator_set)
     )
-    return _settle(counted, body.proposal, VOTED, context)
+    return _settle(updated_proposal, body.proposal, VOTED, context)
 
 
 def _settle(
-    proposal: Proposal, proposal_id: bytes, kind: EventKind, context: OperationContext
+    proposal: Proposal, proposal_id: bytes, event_kind: EventKind, context: OperationContext
 ) -> VoteCounted:
-    current = _current(context)
+    validator_set = _current_validators(context)
     change = _retargeted(proposal.change, context.state)
-    quota = needed(change, current, context.state, context.height)
-    approving = _weight(proposal.approvals, current)
-    if approving >= quota:
+    required_votes = votes_needed(change, validator_set, context.state, context.height)
+    approving_votes = _weight(proposal.approvals, validator_set)
+    if approving_votes >= required_votes:
         proposal = msgspec.structs.replace(proposal, outcome="accepted")
-        _check(change, current, context)
-        _enact(change, current, context)
-    elif _weight(proposal.rejections, current) > current.n - quota:
+        _check(change, validator_set, context)
+        _enact(change, validator_set, context)
+    elif _weight(proposal.rejections, validator_set) > validator_set.n - required_votes:
         proposal = msgspec.structs.replace(proposal, outcome="rejected")
     PROPOSALS.put(context.state, proposal, proposal_id)
-    counted = VoteCounted(proposal_id, approving, quota, proposal.outcome)
+    tally = VoteCounted(proposal_id, approving_votes, required_votes, proposal.outcome)
     subjects = (
         [context.sender] if proposal.proposer == context.sender else [context.sender, proposal.proposer]
     )
-    kind.emit(context, subjects, counted)
-    return counted
+    event_kind.emit(context, subjects, tally)
+    return tally
 
 
 def _retargeted(change: Votable, state: StateReader) -> Votable:
@@ -243,45 +247,45 @@ def _retargeted(change: Votable, state: StateReader) -> Votable:
     return change
 
 
-def _check(change: Votable, current: ValidatorSet, context: OperationContext) -> None:
+def _check(change: Votable, validator_set: ValidatorSet, context: OperationContext) -> None:
     """Check that a change is valid in the current state. Raises Refused `governance.*` or `identity.*`."""
     state = context.state
     match change:
         case AddValidator(key, institution):
-            require_free(key, current, context)
+            require_free(key, validator_set, context)
             if identity.require(state, institution).kind != identity.INSTITUTION:
                 raise Refused("identity.not_an_institution", institution.hex())
-            _require_room(current, context)
+            _require_capacity(validator_set, context)
         case RemoveValidator(key):
-            if key not in current:
-                if all(one.key != key for one in _open_candidates(context)):
+            if key not in validator_set:
+                if all(candidate.key != key for candidate in _open_candidates(context)):
                     raise Refused("governance.not_validator", key.hex())
-            elif current.n == 1:
+            elif validator_set.n == 1:
                 raise Refused("governance.last_validator", key.hex())
             else:
-                _require_operable(_without(current, key), state)
+                _require_operable(_without_validator(validator_set, key), state)
         case SuspendInstitution(institution):
             identity.require_institution(state, institution, "active")
-            _require_operable(current, state, without=institution)
+            _require_operable(validator_set, state, without=institution)
         case ReinstateInstitution(institution):
             identity.require_institution(state, institution, "suspended")
         case AdmitInstitution():
             _check_admission(change, context)
-        case AdmitMember(_, admitted, validator):
-            _check_admission(admitted, context)
+        case AdmitMember(_, admission, validator):
+            _check_admission(admission, context)
             if validator is not None:
-                require_free(validator, current, context)
-                _require_room(current, context)
+                require_free(validator, validator_set, context)
+                _require_capacity(validator_set, context)
         case ChangeRoles(institution, roles):
             check_roles(institution, roles, context)
         case GrantAllowance():
             identity.require_institution(state, change.institution, "active")
-        case ChangeSettings(settled):
-            settings.require_sound(settled)
+        case ChangeSettings(new_settings):
+            settings.require_sound(new_settings)
         case RenewKeys() | ReplaceValidator() | RestoreKeys():
-            key_votes.check(change, current, context)
+            key_votes.check(change, validator_set, context)
             if isinstance(change, ReplaceValidator):
-                require_free(change.new, current, context)
+                require_free(change.new, validator_set, context)
 
 
 def _check_admission(change: AdmitInstitution, context: OperationContext) -> None:
@@ -294,32 +298,34 @@ def _check_admission(change: AdmitInstitution, context: OperationContext) -> Non
     )
     if not is_group_point(change.key) or not verify(change.key, digest, change.proof):
         raise Refused("identity.bad_proof", change.key.hex())
-    identity.check_new_institution(_founding(change), context)
+    identity.check_new_institution(_as_registration(change), context)
 
 
-def _enact(change: Votable, current: ValidatorSet, context: OperationContext) -> None:
+def _enact(change: Votable, validator_set: ValidatorSet, context: OperationContext) -> None:
     match change:
         case AddValidator(key, institution):
             _accept(key, institution, context)
         case RemoveValidator(key):
-            if key in current:
-                _remove(key, current, context)
+            if key in validator_set:
+                _remove(key, validator_set, context)
             else:
-                _keep_candidates([one for one in _open_candidates(context) if one.key != key], context)
+                _store_candidates(
+                    [candidate for candidate in _open_candidates(context) if candidate.key != key], context
+                )
         case SuspendInstitution(institution):
             identity.change_status(institution, "suspended", [institution], context)
         case ReinstateInstitution(institution):
             identity.change_status(institution, "active", [institution], context)
         case AdmitInstitution():
-            identity.register_institution(_founding(change), context)
-        case AdmitMember(_, admitted, validator):
-            identity.register_institution(_founding(admitted), context)
+            identity.register_institution(_as_registration(change), context)
+        case AdmitMember(_, admission, validator):
+            identity.register_institution(_as_registration(admission), context)
             if validator is not None:
-                _accept(validator, identity_of(admitted.key), context)
+                _accept(validator, identity_of(admission.key), context)
         case ChangeRoles(institution, roles):
             change_roles(institution, roles, context)
-        case ChangeSettings(settled):
-            settings.change(settled, context)
+        case ChangeSettings(new_settings):
+            settings.change(new_settings, context)
         case ChangeReplication():
             REPLICATION.put(context.state, change)
             REPLICATION_CHANGED.emit(context, [context.sender], change)
@@ -328,30 +334,30 @@ def _enact(change: Votable, current: ValidatorSet, context: OperationContext) ->
             RESEARCH_CHANGED.emit(context, [context.sender], change)
         case GrantAllowance():
             quotas.grant(change.institution, change.bytes, context)
-        case ChangeQuotas(allowed):
-            quotas.change(allowed, context)
+        case ChangeQuotas(new_quotas):
+            quotas.change(new_quotas, context)
         case RenewKeys() | ReplaceValidator() | RestoreKeys():
-            key_votes.enact(change, current, context)
+            key_votes.enact(change, validator_set, context)
 
 
 def _accept(key: bytes, institution: bytes, context: OperationContext) -> None:
     expires_ms = context.time_ms + CANDIDATE_LIFETIME_MS
-    _keep_candidates([*_open_candidates(context), Candidate(key, institution, expires_ms)], context)
+    _store_candidates([*_open_candidates(context), Candidate(key, institution, expires_ms)], context)
     CANDIDATE_ACCEPTED.emit(context, [institution], CandidateAccepted(key, expires_ms))
 
 
-def _remove(key: bytes, current: ValidatorSet, context: OperationContext) -> None:
-    (institution,) = (one.institution for one in current.validators if one.key == key)
+def _remove(key: bytes, validator_set: ValidatorSet, context: OperationContext) -> None:
+    (institution,) = (validator.institution for validator in validator_set.validators if validator.key == key)
     height = context.height + TAKES_EFFECT_HEIGHTS
-    _keep_set(_without(current, key), context)
+    _store_validators(_without_validator(validator_set, key), context)
     RETIRED.put(context.state, Retired(institution, height), key)
     VALIDATOR_CHANGED.emit(context, [institution], ValidatorChanged(key, institution, False, height))
 
 
 def _ready(body: Ready, context: OperationContext) -> ValidatorChanged:
-    waiting = _open_candidates(context)
-    found = next((one for one in waiting if one.key == body.key), None)
-    if found is None or found.institution != context.sender:
+    open_candidates = _open_candidates(context)
+    ready_candidate = next((candidate for candidate in open_candidates if candidate.key == body.key), None)
+    if ready_candidate is None or ready_candidate.institution != context.sender:
         raise Refused("governance.not_candidate", body.key.hex())
     if not context.height - READY_HEIGHTS <= body.height < context.height:
         raise Refused(
@@ -365,63 +371,68 @@ def _ready(body: Ready, context: OperationContext) -> ValidatorChanged:
     digest = ready_digest(
         chain_id=context.chain_id,
         key=body.key,
-        institution=found.institution,
+        institution=ready_candidate.institution,
         height=body.height,
         block_hash=body.block_hash,
     )
     if not verify(body.key, digest, body.signature):
         raise Refused("governance.bad_signature", body.key.hex())
-    identity.require(context.state, found.institution)
-    current = _current(context)
-    joined = ValidatorSet([*current.validators, Validator(found.key, found.institution)])
-    _require_operable(joined, context.state)
-    _keep_set(joined, context)
-    _keep_candidates([one for one in waiting if one.key != body.key], context)
+    identity.require(context.state, ready_candidate.institution)
+    validator_set = _current_validators(context)
+    enlarged_set = ValidatorSet(
+        [*validator_set.validators, Validator(ready_candidate.key, ready_candidate.institution)]
+    )
+    _require_operable(enlarged_set, context.state)
+    _store_validators(enlarged_set, context)
+    _store_candidates([candidate for candidate in open_candidates if candidate.key != body.key], context)
     context.state.delete(RETIRED.key(body.key))
     height = context.height + TAKES_EFFECT_HEIGHTS
-    changed = ValidatorChanged(found.key, found.institution, True, height)
-    VALIDATOR_CHANGED.emit(context, [found.institution], changed)
-    return changed
+    event = ValidatorChanged(ready_candidate.key, ready_candidate.institution, True, height)
+    VALIDATOR_CHANGED.emit(context, [ready_candidate.institution], event)
+    return event
 
 
 def _report_evidence(body: ReportEvidence, context: OperationContext) -> None:
     evidence, state = body.evidence, context.state
     key = newest_key(state, evidence.validator)
-    accused = next((one for one in _current(context).validators if one.key == key), None)
-    if accused is None:
+    accused_validator = next(
+        (validator for validator in _current_validators(context).validators if validator.key == key), None
+    )
+    if accused_validator is None:
         raise Refused("governance.not_validator", evidence.validator.hex())
     if not context.height - EVIDENCE_HEIGHTS_MAX <= evidence.height <= context.height:
         raise Refused(
             "governance.evidence_expired",
             f"the evidence is from height {evidence.height}; the current height is {context.height}",
         )
-    place = (evidence.validator, evidence.height.to_bytes(8, "big"), bytes((evidence.kind,)))
-    known = FAULTS.get(state, evidence.validator)
-    is_full = known is not None and known.count >= FAULTS_MAX
-    if is_full or PROVED_FAULTS.get(state, *place) is not None:
+    fault_key_parts = (evidence.validator, evidence.height.to_bytes(8, "big"), bytes((evidence.kind,)))
+    faults = FAULTS.get(state, evidence.validator)
+    is_full = faults is not None and faults.count >= FAULTS_MAX
+    if is_full or PROVED_FAULTS.get(state, *fault_key_parts) is not None:
         raise Refused("governance.evidence_known", evidence.validator.hex())
     verify_evidence(evidence, context.chain_id)
-    PROVED_FAULTS.put(state, ProvedFault(evidence, context.sender, context.height), *place)
-    for at_fault in dict.fromkeys((evidence.validator, key)):
-        _count_fault(at_fault, evidence.height, context)
-    proved = FaultProved(evidence.validator, evidence.height, evidence.view, evidence.kind)
-    subjects = dict.fromkeys((accused.institution, context.sender))
-    EVIDENCE.emit(context, list(subjects), proved)
+    PROVED_FAULTS.put(state, ProvedFault(evidence, context.sender, context.height), *fault_key_parts)
+    for faulty_key in dict.fromkeys((evidence.validator, key)):
+        _count_fault(faulty_key, evidence.height, context)
+    event = FaultProved(evidence.validator, evidence.height, evidence.view, evidence.kind)
+    subjects = dict.fromkeys((accused_validator.institution, context.sender))
+    EVIDENCE.emit(context, list(subjects), event)
 
 
 def _count_fault(key: bytes, height: int, context: OperationContext) -> None:
-    known = FAULTS.get(context.state, key)
-    count, latest = (0, 0) if known is None else (known.count, known.latest_height)
-    FAULTS.put(context.state, Faults(min(count + 1, FAULTS_MAX), max(latest, height)), key)
+    faults = FAULTS.get(context.state, key)
+    count, latest_height = (0, 0) if faults is None else (faults.count, faults.latest_height)
+    FAULTS.put(context.state, Faults(min(count + 1, FAULTS_MAX), max(latest_height, height)), key)
 
 
 def _returned(body: Returned, context: OperationContext) -> None:
-    if Validator(body.key, context.sender) not in _current(context).validators:
+    if Validator(body.key, context.sender) not in _current_validators(context).validators:
         raise Refused("governance.not_validator", body.key.hex())
-    last = RETURNS.get(context.state, body.key)
-    if last is not None and context.height <= last.height + RETURN_HEIGHTS:
+    last_return = RETURNS.get(context.state, body.key)
+    if last_return is not None and context.height <= last_return.height + RETURN_HEIGHTS:
         raise Refused(
-            "governance.returned_already", f"the lost vote log was already reported at height {last.height}"
+            "governance.returned_already",
+            f"the lost vote log was already reported at height {last_return.height}",
         )
     RETURNS.put(context.state, LastReturn(context.height), body.key)
     RETURNED.emit(context, [context.sender], ValidatorReturned(body.key))
@@ -430,64 +441,69 @@ def _returned(body: Returned, context: OperationContext) -> None:
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-def _current(context: OperationContext) -> ValidatorSet:
+def _current_validators(context: OperationContext) -> ValidatorSet:
     if context.validators is None:
         raise ValueError("the operation context has no validator set")
     return next_validators(context.state, context.validators)
 
 
-def _require_voter(current: ValidatorSet, context: OperationContext) -> None:
-    if all(one.institution != context.sender for one in current.validators):
+def _require_voter(validator_set: ValidatorSet, context: OperationContext) -> None:
+    if all(validator.institution != context.sender for validator in validator_set.validators):
         raise Refused("governance.no_validator", context.sender.hex())
 
 
-def _voters(institutions: list[bytes], current: ValidatorSet) -> list[bytes]:
-    return [voter for voter in institutions if any(one.institution == voter for one in current.validators)]
+def _voters(institutions: list[bytes], validator_set: ValidatorSet) -> list[bytes]:
+    return [
+        voter
+        for voter in institutions
+        if any(validator.institution == voter for validator in validator_set.validators)
+    ]
 
 
-def _weight(institutions: list[bytes], current: ValidatorSet) -> int:
-    return sum(1 for one in current.validators if one.institution in institutions)
+def _weight(institutions: list[bytes], validator_set: ValidatorSet) -> int:
+    return sum(1 for validator in validator_set.validators if validator.institution in institutions)
 
 
-def _without(current: ValidatorSet, key: bytes) -> ValidatorSet:
-    return ValidatorSet([one for one in current.validators if one.key != key])
+def _without_validator(validator_set: ValidatorSet, key: bytes) -> ValidatorSet:
+    return ValidatorSet([validator for validator in validator_set.validators if validator.key != key])
 
 
 def _require_operable(validators: ValidatorSet, state: StateReader, without: bytes | None = None) -> None:
     """Check that the active institutions, excluding `without`, still run a quorum of validators."""
-    standing = sum(
+    active_count = sum(
         1
-        for one in validators.validators
-        if one.institution != without and identity.standing(state, one.institution) is None
+        for validator in validators.validators
+        if validator.institution != without and identity.standing(state, validator.institution) is None
     )
-    if standing < validators.quorum:
+    if active_count < validators.quorum:
         raise Refused(
             "governance.would_lock",
-            f"only {standing} of {validators.n} validators would belong to active institutions",
+            f"only {active_count} of {validators.n} validators would belong to active institutions",
         )
 
 
-def _require_room(current: ValidatorSet, context: OperationContext) -> None:
-    waiting = len(_open_candidates(context))
-    if waiting >= CANDIDATES_MAX or current.n + waiting >= VALIDATORS_MAX:
+def _require_capacity(validator_set: ValidatorSet, context: OperationContext) -> None:
+    candidate_count = len(_open_candidates(context))
+    if candidate_count >= CANDIDATES_MAX or validator_set.n + candidate_count >= VALIDATORS_MAX:
         raise Refused(
-            "governance.full", f"the network already has {current.n} validators and {waiting} candidates"
+            "governance.full",
+            f"the network already has {validator_set.n} validators and {candidate_count} candidates",
         )
 
 
 def _open_candidates(context: OperationContext) -> list[Candidate]:
-    return [one for one in candidates(context.state) if context.time_ms < one.expires_ms]
+    return [candidate for candidate in candidates(context.state) if context.time_ms < candidate.expires_ms]
 
 
-def _keep_candidates(waiting: list[Candidate], context: OperationContext) -> None:
-    CANDIDATES.put(context.state, Candidates(waiting))
+def _store_candidates(open_candidates: list[Candidate], context: OperationContext) -> None:
+    CANDIDATES.put(context.state, Candidates(open_candidates))
 
 
-def _keep_set(validators: ValidatorSet, context: OperationContext) -> None:
+def _store_validators(validators: ValidatorSet, context: OperationContext) -> None:
     VALIDATORS.put(context.state, DecidedSet(list(validators.validators)))
 
 
-def _founding(change: AdmitInstitution) -> identity.FoundInstitution:
+def _as_registration(change: AdmitInstitution) -> identity.FoundInstitution:
     return identity.FoundInstitution(change.key, change.encryption_key, change.author_point, change.roles)
 
 

@@ -49,49 +49,51 @@ def replacement_digest(*, chain_id: bytes, institution: bytes, old: bytes, new: 
     return _TAG.digest(codec.encode((chain_id, institution, old, new)))
 
 
-def require_settled(institution: bytes, current: ValidatorSet, context: OperationContext) -> None:
-    """Check that this block has not changed the newest decided set, and that no key was replaced recently.
+def require_settled(institution: bytes, validator_set: ValidatorSet, context: OperationContext) -> None:
+    """Check that the validator set has not changed in this block, and that no validator key was replaced recently.
 
     Raises Refused `governance.changing`.
     """
-    last = LAST_REPLACEMENT.get(context.state)
-    spacing_ms = OWN_SPACING_MS if last is not None and last.by == institution else SPACING_MS
-    is_close = last is not None and context.time_ms < last.time_ms + spacing_ms
-    if is_close or context.validators is None or current.validators != context.validators.validators:
+    last_replacement = LAST_REPLACEMENT.get(context.state)
+    spacing_ms = (
+        OWN_SPACING_MS if last_replacement is not None and last_replacement.by == institution else SPACING_MS
+    )
+    is_too_soon = last_replacement is not None and context.time_ms < last_replacement.time_ms + spacing_ms
+    if is_too_soon or context.validators is None or validator_set.validators != context.validators.validators:
         raise Refused("governance.changing")
 
 
-def require_runs(institution: bytes, key: bytes, current: ValidatorSet) -> None:
+def require_runs(institution: bytes, key: bytes, validator_set: ValidatorSet) -> None:
     """Check that an institution runs a validator. Raises Refused `governance.not_validator`."""
-    if Validator(key, institution) not in current.validators:
+    if Validator(key, institution) not in validator_set.validators:
         raise Refused("governance.not_validator", key.hex())
 
 
-def require_replaceable(old: bytes, new: bytes, context: OperationContext) -> None:
-    """Check that `new` was never a validator and that `old` has no proved fault. Raises Refused `governance.*`."""
-    if RETIRED.get(context.state, new) is not None:
-        raise Refused("governance.already_validator", new.hex())
-    if FAULTS.get(context.state, old) is not None:
-        raise Refused("governance.key_at_fault", old.hex())
+def require_replaceable(old_key: bytes, new_key: bytes, context: OperationContext) -> None:
+    """Check that `new_key` was never a validator and that `old_key` has no proved fault. Raises Refused `governance.*`."""
+    if RETIRED.get(context.state, new_key) is not None:
+        raise Refused("governance.already_validator", new_key.hex())
+    if FAULTS.get(context.state, old_key) is not None:
+        raise Refused("governance.key_at_fault", old_key.hex())
 
 
 def switch(
-    institution: bytes, old: bytes, new: bytes, current: ValidatorSet, context: OperationContext
+    institution: bytes, old_key: bytes, new_key: bytes, validator_set: ValidatorSet, context: OperationContext
 ) -> ValidatorChanged:
-    """Replace a validator's key from two heights later. The caller must authorise and validate this."""
+    """Replace a validator's key, with effect two heights later. The caller must authorise and validate the change."""
     state, height = context.state, context.height + TAKES_EFFECT_HEIGHTS
-    others = [one for one in current.validators if one.key != old]
-    changed = ValidatorSet([*others, Validator(new, institution)])
-    VALIDATORS.put(state, DecidedSet(list(changed.validators)))
-    RETIRED.put(state, Retired(institution, height), old)
-    replaced = Replaced(_first_key(state, old), new)
-    REPLACED.put(state, replaced, replaced.first)
-    REPLACED.put(state, replaced, new)
+    other_validators = [validator for validator in validator_set.validators if validator.key != old_key]
+    new_set = ValidatorSet([*other_validators, Validator(new_key, institution)])
+    VALIDATORS.put(state, DecidedSet(list(new_set.validators)))
+    RETIRED.put(state, Retired(institution, height), old_key)
+    replacement = Replaced(_first_key(state, old_key), new_key)
+    REPLACED.put(state, replacement, replacement.first)
+    REPLACED.put(state, replacement, new_key)
     LAST_REPLACEMENT.put(state, LastReplacement(context.time_ms, institution))
-    VALIDATOR_CHANGED.emit(context, [institution], ValidatorChanged(old, institution, False, height))
-    joined = ValidatorChanged(new, institution, True, height)
-    VALIDATOR_CHANGED.emit(context, [institution], joined)
-    return joined
+    VALIDATOR_CHANGED.emit(context, [institution], ValidatorChanged(old_key, institution, False, height))
+    join_event = ValidatorChanged(new_key, institution, True, height)
+    VALIDATOR_CHANGED.emit(context, [institution], join_event)
+    return join_event
 
 
 def _first_key(state: StateReader, key: bytes) -> bytes:
@@ -99,6 +101,10 @@ def _first_key(state: StateReader, key: bytes) -> bytes:
 
     A key readmitted by vote starts a new lineage, separate from its successor's.
     """
-    known = REPLACED.get(state, key)
-    origin = None if known is None else REPLACED.get(state, known.first)
-    return key if known is None or origin is None or origin.newest != key else known.first
+    replacement = REPLACED.get(state, key)
+    first_key_entry = None if replacement is None else REPLACED.get(state, replacement.first)
+    return (
+        key
+        if replacement is None or first_key_entry is None or first_key_entry.newest != key
+        else replacement.first
+    )

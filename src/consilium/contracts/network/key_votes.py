@@ -36,33 +36,33 @@ def restoration_digest(
     return _RESTORE_TAG.digest(codec.encode((chain_id, institution, key, encryption_key, author_point)))
 
 
-def check(change: KeyChange, current: ValidatorSet, context: OperationContext) -> None:
+def check(change: KeyChange, validator_set: ValidatorSet, context: OperationContext) -> None:
     """Check that a change is valid in the current state. Raises Refused `keys.*`, `governance.*` or `identity.*`."""
     match change:
         case RenewKeys():
             _check_renewal(change, context)
-        case ReplaceValidator(institution, old, new, proof):
-            key_switch.require_settled(institution, current, context)
-            key_switch.require_runs(institution, old, current)
-            key_switch.require_replaceable(old, new, context)
+        case ReplaceValidator(institution, old_key, new_key, proof):
+            key_switch.require_settled(institution, validator_set, context)
+            key_switch.require_runs(institution, old_key, validator_set)
+            key_switch.require_replaceable(old_key, new_key, context)
             digest = key_switch.replacement_digest(
-                chain_id=context.chain_id, institution=institution, old=old, new=new
+                chain_id=context.chain_id, institution=institution, old=old_key, new=new_key
             )
-            if not verify(new, digest, proof):
-                raise Refused("governance.bad_signature", new.hex())
+            if not verify(new_key, digest, proof):
+                raise Refused("governance.bad_signature", new_key.hex())
         case RestoreKeys():
             _check_restoration(change, context)
 
 
-def enact(change: KeyChange, current: ValidatorSet, context: OperationContext) -> None:
+def enact(change: KeyChange, validator_set: ValidatorSet, context: OperationContext) -> None:
     """Apply an accepted change that has passed `check`."""
     match change:
         case RenewKeys(institution, renewer):
             renewal = Renewal(renewer, context.time_ms, context.time_ms + RENEWAL_LIFETIME_MS)
             RENEWALS.put(context.state, renewal, institution)
             RENEWAL_AUTHORISED.emit(context, list(dict.fromkeys((institution, renewer))), change)
-        case ReplaceValidator(institution, old, new, _):
-            key_switch.switch(institution, old, new, current, context)
+        case ReplaceValidator(institution, old_key, new_key, _):
+            key_switch.switch(institution, old_key, new_key, validator_set, context)
         case RestoreKeys(institution, key, encryption_key, author_point, _):
             key_history.replace_signing_keys(institution, key, context)
             key_history.replace_encryption_keys(institution, encryption_key, author_point, context)
@@ -70,8 +70,8 @@ def enact(change: KeyChange, current: ValidatorSet, context: OperationContext) -
 
 def _check_renewal(change: RenewKeys, context: OperationContext) -> None:
     state = context.state
-    exposed = identity.IDENTITIES.get(state, change.institution)
-    if exposed is None or exposed.kind != identity.INSTITUTION:
+    exposed_identity = identity.IDENTITIES.get(state, change.institution)
+    if exposed_identity is None or exposed_identity.kind != identity.INSTITUTION:
         raise Refused("identity.not_an_institution", change.institution.hex())
     identity.require_role(state, change.renewer, identity.CUSTODIAN)
     # New shares that are encrypted to a stolen key would protect nothing.

@@ -72,7 +72,9 @@ class Added(codec.Wire, frozen=True):
 
 
 class LoadAllowance(codec.Wire, frozen=True):
-    """What is left of an institution's allowance, and the data of `allowance.granted`."""
+    """The unused part of an institution's extra allowance for an initial load. It is also the data of
+    `allowance.granted`.
+    """
 
     bytes: Annotated[AllowanceBytes, fields.GROWTH]
     expires_ms: fields.Instant
@@ -109,30 +111,30 @@ def change(quotas: Quotas, context: OperationContext) -> None:
 
 def grant(institution: bytes, size: int, context: OperationContext) -> None:
     """Replace an institution's allowance by one of `size` bytes. The caller must authorise the change."""
-    granted = LoadAllowance(size, context.time_ms + ALLOWANCE_MS)
-    ALLOWANCES.put(context.state, granted, institution)
-    GRANTED.emit(context, [institution], granted)
+    allowance = LoadAllowance(size, context.time_ms + ALLOWANCE_MS)
+    ALLOWANCES.put(context.state, allowance, institution)
+    GRANTED.emit(context, [institution], allowance)
 
 
 def allowance_left(state: StateReader, institution: bytes, time_ms: int) -> int:
     """Return how many bytes of an institution's allowance are left at `time_ms`."""
-    known = ALLOWANCES.get(state, institution)
-    return 0 if known is None or known.expires_ms <= time_ms else known.bytes
+    allowance = ALLOWANCES.get(state, institution)
+    return 0 if allowance is None or allowance.expires_ms <= time_ms else allowance.bytes
 
 
 def available(state: StateReader, institution: bytes, time_ms: int) -> int:
     """Return how many bytes an institution's imports may add at `time_ms`, from its allowance and its quota."""
     quota = current(state).member_bytes
-    unused = max(0, quota - added_by(state, institution, quota, MEMBER_MS, time_ms))
-    return allowance_left(state, institution, time_ms) + unused
+    unused_bytes = max(0, quota - added_by(state, institution, quota, MEMBER_MS, time_ms))
+    return allowance_left(state, institution, time_ms) + unused_bytes
 
 
 def added_by(state: StateReader, payer: bytes, quota: int, period_ms: int, time_ms: int) -> int:
     """Return how many bytes of a payer's quota are in use at `time_ms`."""
-    known = ADDED.get(state, payer)
-    if known is None:
+    usage = ADDED.get(state, payer)
+    if usage is None:
         return 0
-    return max(0, known.bytes - (time_ms - known.at_ms) * quota // period_ms)
+    return max(0, usage.bytes - (time_ms - usage.at_ms) * quota // period_ms)
 
 
 class Meter:
@@ -144,93 +146,103 @@ class Meter:
         self._kinds = kinds
         self._time_ms = time_ms
         self._quotas = current(state)
-        self._added: dict[bytes, int] = {}
+        self._usage_by_payer: dict[bytes, int] = {}
         self._allowances: dict[bytes, _Allowance] = {}
         """A cache by sender, which is safe because an identity's payer never changes."""
-        self._granted: dict[bytes, int] = {}
-        """What was left of each paying institution's allowance when the block first charged it, if anything was."""
-        self._spent: dict[bytes, int] = {}
+        self._granted_by_payer: dict[bytes, int] = {}
+        """The remaining allowance in bytes of each paying institution that had one when the block first charged it."""
+        self._spent_by_payer: dict[bytes, int] = {}
 
     def charge(self, operations: Sequence[Operation], context: OperationContext) -> None:
         """Charge the current transaction's state growth.
 
         Raises Refused `quota.member_full` or `quota.patient_full`.
         """
-        grown, caused = self._state.growth(), context.caused
-        if caused:
-            grown -= sum(caused.values())
+        growth_bytes, growth_by_requester = self._state.growth(), context.caused
+        if growth_by_requester:
+            growth_bytes -= sum(growth_by_requester.values())
         for operation in operations:
             if operation.name == ENROLMENT:
-                grown += self._quotas.patient_bytes
-        if grown > 0:
+                growth_bytes += self._quotas.patient_bytes
+        if growth_bytes > 0:
             allowance = self._allowances.get(context.sender) or self._allowance(context.sender)
-            payer, covered = allowance.payer, 0
-            if payer in self._granted:
-                covered = min(grown, self._granted[payer] - self._spent.get(payer, 0))
-            if grown > covered:
-                grown += self._added_by(allowance) - covered
-                if grown > allowance.strict:
+            payer, covered_bytes = allowance.payer, 0
+            if payer in self._granted_by_payer:
+                covered_bytes = min(
+                    growth_bytes, self._granted_by_payer[payer] - self._spent_by_payer.get(payer, 0)
+                )
+            if growth_bytes > covered_bytes:
+                growth_bytes += self._usage_of(allowance) - covered_bytes
+                if growth_bytes > allowance.strict:
                     limit = self._limit(operations, allowance)
-                    if limit is not None and grown > limit:
-                        raise Refused(allowance.code, f"{grown} of {limit} bytes would be used")
-                self._added[payer] = grown
-            if covered:
-                self._spent[payer] = self._spent.get(payer, 0) + covered
-        for asker in caused:
-            allowance = self._allowance(asker)
+                    if limit is not None and growth_bytes > limit:
+                        raise Refused(allowance.code, f"{growth_bytes} of {limit} bytes would be used")
+                self._usage_by_payer[payer] = growth_bytes
+            if covered_bytes:
+                self._spent_by_payer[payer] = self._spent_by_payer.get(payer, 0) + covered_bytes
+        for requester in growth_by_requester:
+            allowance = self._allowance(requester)
             if allowance.period_ms == MEMBER_MS:
-                self._added[allowance.payer] = self._added_by(allowance) + caused[asker]
+                self._usage_by_payer[allowance.payer] = (
+                    self._usage_of(allowance) + growth_by_requester[requester]
+                )
 
     def close(self) -> None:
         """Write the accumulated usage to state at the end of the block."""
-        for payer, added in self._added.items():
-            ADDED.put(self._state, Added(added, self._time_ms), payer)
-        for payer, spent in self._spent.items():
+        for payer, usage_bytes in self._usage_by_payer.items():
+            ADDED.put(self._state, Added(usage_bytes, self._time_ms), payer)
+        for payer, spent_bytes in self._spent_by_payer.items():
             # A vote in this block may have replaced the allowance.
-            if (known := ALLOWANCES.get(self._state, payer)) is not None:
-                left = LoadAllowance(max(0, known.bytes - spent), known.expires_ms)
-                ALLOWANCES.put(self._state, left, payer)
+            if (allowance := ALLOWANCES.get(self._state, payer)) is not None:
+                remaining_allowance = LoadAllowance(
+                    max(0, allowance.bytes - spent_bytes), allowance.expires_ms
+                )
+                ALLOWANCES.put(self._state, remaining_allowance, payer)
 
     def _limit(self, operations: Sequence[Operation], allowance: _Allowance) -> int | None:
         """Return the usage limit of the most restricted operation, or None if none of them is ever rejected."""
         limit: int | None = None
         for operation in operations:
-            kind = self._kinds.get(operation.name, Quota.ORDINARY)
-            if kind == Quota.NEVER_REFUSED:
+            quota_kind = self._kinds.get(operation.name, Quota.ORDINARY)
+            if quota_kind == Quota.NEVER_REFUSED:
                 continue
-            strict = Quota.READING if allowance.period_ms == PATIENT_MS else Quota.ORDINARY
-            if kind == strict:
+            strict_kind = Quota.READING if allowance.period_ms == PATIENT_MS else Quota.ORDINARY
+            if quota_kind == strict_kind:
                 return allowance.strict
             limit = CARE_FACTOR * allowance.quota
         return limit
 
-    def _added_by(self, allowance: _Allowance) -> int:
-        added = self._added.get(allowance.payer)
-        if added is not None:
-            return added
+    def _usage_of(self, allowance: _Allowance) -> int:
+        usage_bytes = self._usage_by_payer.get(allowance.payer)
+        if usage_bytes is not None:
+            return usage_bytes
         return added_by(self._state, allowance.payer, allowance.quota, allowance.period_ms, self._time_ms)
 
     def _allowance(self, sender: bytes) -> _Allowance:
-        found = self._allowances.get(sender)
-        if found is not None:
-            return found
-        known = identity.IDENTITIES.get(self._state, sender)
-        payer = sender if known is None or known.sponsor is None else known.sponsor
-        is_guest = known is not None and known.kind == identity.GUEST
+        cached_allowance = self._allowances.get(sender)
+        if cached_allowance is not None:
+            return cached_allowance
+        sender_identity = identity.IDENTITIES.get(self._state, sender)
+        payer = (
+            sender if sender_identity is None or sender_identity.sponsor is None else sender_identity.sponsor
+        )
+        is_guest = sender_identity is not None and sender_identity.kind == identity.GUEST
         if is_guest and (lineage := foreign.lineage(self._state, sender)):
-            room = self._quotas.member_bytes
-            allowance = _Allowance(lineage[-1], room, MEMBER_MS, "quota.member_full", room)
-        elif known is not None and known.kind in (identity.PATIENT, identity.GUEST):
-            room = self._quotas.patient_bytes
-            strict = room // GUEST_DIVISOR if is_guest else room
+            quota_bytes = self._quotas.member_bytes
+            allowance = _Allowance(lineage[-1], quota_bytes, MEMBER_MS, "quota.member_full", quota_bytes)
+        elif sender_identity is not None and sender_identity.kind in (identity.PATIENT, identity.GUEST):
+            quota_bytes = self._quotas.patient_bytes
+            strict_limit = quota_bytes // GUEST_DIVISOR if is_guest else quota_bytes
             allowance = _Allowance(
-                payer if is_guest else sender, room, PATIENT_MS, "quota.patient_full", strict
+                payer if is_guest else sender, quota_bytes, PATIENT_MS, "quota.patient_full", strict_limit
             )
         else:
-            room = self._quotas.member_bytes
-            allowance = _Allowance(payer, room, MEMBER_MS, "quota.member_full", room)
-            if payer not in self._granted and (left := allowance_left(self._state, payer, self._time_ms)):
-                self._granted[payer] = left
+            quota_bytes = self._quotas.member_bytes
+            allowance = _Allowance(payer, quota_bytes, MEMBER_MS, "quota.member_full", quota_bytes)
+            if payer not in self._granted_by_payer and (
+                remaining_bytes := allowance_left(self._state, payer, self._time_ms)
+            ):
+                self._granted_by_payer[payer] = remaining_bytes
         self._allowances[sender] = allowance
         return allowance
 

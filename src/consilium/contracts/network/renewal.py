@@ -121,26 +121,26 @@ def _propose(body: ProposeKeyChange, context: OperationContext) -> ballot.VoteCo
 
 def _begin_epochs(body: BeginEpochs, context: OperationContext) -> None:
     renewal = _require_renewer(body.institution, context)
-    for one in body.epochs:
-        compartment = one.epoch.compartment
+    for next_epoch in body.epochs:
+        compartment = next_epoch.epoch.compartment
         if not exposure.is_exposed(context.state, compartment, body.institution, renewal.voted_ms):
             raise Refused("keys.not_exposed", compartment.hex())
-        _begin(one, body.patient, body.institution, context)
-        exposure.DEALERS.put(context.state, exposure.Dealer(context.sender, one.number), compartment)
+        _begin(next_epoch, body.patient, body.institution, context)
+        exposure.DEALERS.put(context.state, exposure.Dealer(context.sender, next_epoch.number), compartment)
 
 
 def _replace_patient(body: ReplacePatientKeys, context: OperationContext) -> None:
     state = context.state
     identity.require_role(state, context.sender, identity.MANAGER)
-    known = representation.require_patient(state, body.patient)
+    patient_identity = representation.require_patient(state, body.patient)
     if tombstones.patient_erased(state, body.patient):
         raise Refused("erasure.erased", body.patient.hex())
-    former = representation.account_of(state, body.patient).manager
-    if former is None:
+    former_manager = representation.account_of(state, body.patient).manager
+    if former_manager is None:
         raise Refused("records.not_yours", body.patient.hex())
-    if former != context.sender:
-        _require_renewer(former, context)
-    if body.old_key not in known.keys:
+    if former_manager != context.sender:
+        _require_renewer(former_manager, context)
+    if body.old_key not in patient_identity.keys:
         raise Refused("identity.not_own_key", body.old_key.hex())
     digest = patient_digest(
         chain_id=context.chain_id,
@@ -156,10 +156,10 @@ def _replace_patient(body: ReplacePatientKeys, context: OperationContext) -> Non
         raise Refused("identity.bad_proof")
     key_history.replace_signing_keys(body.patient, body.key, context)
     key_history.replace_encryption_keys(body.patient, body.encryption_key, None, context)
-    for one in body.epochs:
-        _begin(one, body.patient, former, context)
-    if former != context.sender:
-        _hand_over(body.patient, former, context)
+    for next_epoch in body.epochs:
+        _begin(next_epoch, body.patient, former_manager, context)
+    if former_manager != context.sender:
+        _hand_over(body.patient, former_manager, context)
 
 
 def _require_renewer(institution: bytes, context: OperationContext) -> ballot.Renewal:
@@ -169,37 +169,48 @@ def _require_renewer(institution: bytes, context: OperationContext) -> ballot.Re
     return renewal
 
 
-def _begin(new: NextEpoch, patient: bytes, exposed: bytes, context: OperationContext) -> None:
-    compartment = new.epoch.compartment
-    known = records.COMPARTMENTS.get(context.state, compartment)
-    if known is None or known.patient != patient:
+def _begin(
+    next_epoch: NextEpoch, patient: bytes, exposed_institution: bytes, context: OperationContext
+) -> None:
+    compartment = next_epoch.epoch.compartment
+    stored_compartment = records.COMPARTMENTS.get(context.state, compartment)
+    if stored_compartment is None or stored_compartment.patient != patient:
         raise Refused("records.unknown_compartment", compartment.hex())
-    if new.number != known.epoch + 1:
-        raise Refused("records.epoch_ended", f"the current epoch is {known.epoch}, not {new.number - 1}")
-    if not exposure.accepts_records(context.state, compartment, known):
-        raise Refused("erasure.erased", compartment.hex())
-    if exposed != context.sender and exposed in new.epoch.custodians:
+    if next_epoch.number != stored_compartment.epoch + 1:
         raise Refused(
-            "records.bad_sharing", f"the departing institution {exposed.hex()} cannot be a custodian"
+            "records.epoch_ended",
+            f"the current epoch is {stored_compartment.epoch}, not {next_epoch.number - 1}",
         )
-    records.begin_epoch(new.epoch, context)
+    if not exposure.accepts_records(context.state, compartment, stored_compartment):
+        raise Refused("erasure.erased", compartment.hex())
+    if exposed_institution != context.sender and exposed_institution in next_epoch.epoch.custodians:
+        raise Refused(
+            "records.bad_sharing",
+            f"the departing institution {exposed_institution.hex()} cannot be a custodian",
+        )
+    records.begin_epoch(next_epoch.epoch, context)
 
 
-def _hand_over(patient: bytes, former: bytes, context: OperationContext) -> None:
+def _hand_over(patient: bytes, former_manager: bytes, context: OperationContext) -> None:
     """Make the sender a patient's sponsor and managing organisation, and give it the former one's appointment."""
     state, manager = context.state, context.sender
     account = representation.account_of(state, patient)
-    is_appointed = any(one.identity == manager for one in account.representatives)
+    is_appointed = any(representative.identity == manager for representative in account.representatives)
     representatives = [
-        msgspec.structs.replace(one, identity=manager) if one.identity == former else one
-        for one in account.representatives
-        if one.identity != former or (one.capacity == representation.DELEGATE and not is_appointed)
+        msgspec.structs.replace(representative, identity=manager)
+        if representative.identity == former_manager
+        else representative
+        for representative in account.representatives
+        if representative.identity != former_manager
+        or (representative.capacity == representation.DELEGATE and not is_appointed)
     ]
-    moved = representation.Account(manager, representatives, account.generation, account.changes + 1)
-    representation.ACCOUNTS.put(state, moved, patient)
-    known = identity.require(state, patient)
-    identity.IDENTITIES.put(state, msgspec.structs.replace(known, sponsor=manager), patient)
-    HANDED_OVER.emit(context, [patient, former, manager], HandedOver(former, manager))
+    updated_account = representation.Account(
+        manager, representatives, account.generation, account.changes + 1
+    )
+    representation.ACCOUNTS.put(state, updated_account, patient)
+    patient_identity = identity.require(state, patient)
+    identity.IDENTITIES.put(state, msgspec.structs.replace(patient_identity, sponsor=manager), patient)
+    HANDED_OVER.emit(context, [patient, former_manager, manager], HandedOver(former_manager, manager))
 
 
 CONTRACT: Final = Contract(

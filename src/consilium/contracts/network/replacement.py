@@ -47,10 +47,10 @@ class ReplaceKey(codec.Wire, frozen=True):
 def _replace(body: ReplaceKey, context: OperationContext) -> ValidatorChanged:
     if context.validators is None:
         raise ValueError("the operation context has no validator set")
-    current = governance.next_validators(context.state, context.validators)
-    key_switch.require_settled(context.sender, current, context)
-    key_switch.require_runs(context.sender, body.old, current)
-    governance.require_free(body.new, current, context)
+    validator_set = governance.next_validators(context.state, context.validators)
+    key_switch.require_settled(context.sender, validator_set, context)
+    key_switch.require_runs(context.sender, body.old, validator_set)
+    governance.require_free(body.new, validator_set, context)
     key_switch.require_replaceable(body.old, body.new, context)
     digest = replacement_digest(
         chain_id=context.chain_id, institution=context.sender, old=body.old, new=body.new
@@ -58,7 +58,7 @@ def _replace(body: ReplaceKey, context: OperationContext) -> ValidatorChanged:
     for key, signature in ((body.old, body.old_signature), (body.new, body.new_signature)):
         if not verify(key, digest, signature):
             raise Refused("governance.bad_signature", key.hex())
-    return key_switch.switch(context.sender, body.old, body.new, current, context)
+    return key_switch.switch(context.sender, body.old, body.new, validator_set, context)
 
 
 CONTRACT: Final[Contract] = replace(

@@ -50,14 +50,22 @@ def factor(state: StateReader, time_ms: int) -> int:
     """Return the replication factor in force. It is 1 on a network that has not adopted protocol version 5."""
     if rules.shared_version(state, time_ms) < rules.CUSTODY_VERSION_MIN:
         return UNREPLICATED
-    voted = ballot.REPLICATION.get(state)
-    return FACTOR_DEFAULT if voted is None else voted.factor
+    voted_change = ballot.REPLICATION.get(state)
+    return FACTOR_DEFAULT if voted_change is None else voted_change.factor
 
 
 def members(state: StateReader, institutions: Iterable[bytes]) -> list[bytes]:
-    """Return, in ascending order, those of the validators' `institutions` that may become custodians."""
-    staying = [one for one in sorted({*institutions}) if not departures.is_leaving(state, one)]
-    return [one for one in staying if identity.has_role(state, one, identity.CUSTODIAN)]
+    """Return the validator `institutions` that are eligible to become custodians, in ascending order."""
+    staying_institutions = [
+        institution
+        for institution in sorted({*institutions})
+        if not departures.is_leaving(state, institution)
+    ]
+    return [
+        institution
+        for institution in staying_institutions
+        if identity.has_role(state, institution, identity.CUSTODIAN)
+    ]
 
 
 def holders_needed(threshold: int, factor: int) -> int:
@@ -66,8 +74,8 @@ def holders_needed(threshold: int, factor: int) -> int:
     Every compartment tolerates the same number of losses, which is at least one, so a higher threshold needs more
     custodians than the factor.
     """
-    spare = max(factor, FACTOR_MIN) - THRESHOLD_MIN
-    return min(max(threshold, THRESHOLD_MIN) + spare, ballot.FACTOR_MAX)
+    tolerated_losses = max(factor, FACTOR_MIN) - THRESHOLD_MIN
+    return min(max(threshold, THRESHOLD_MIN) + tolerated_losses, ballot.FACTOR_MAX)
 
 
 def choose(
@@ -91,7 +99,7 @@ def choose(
     Returns:
         The placement. With a factor of 1 or fewer than three candidates, one custodian holds a general compartment.
     """
-    start = sum(one <= first[0] for one in members) if first else 0
+    start = sum(member <= first[0] for member in members) if first else 0
     candidates = tuple(dict.fromkeys([*first, *members[start:], *members[:start]]))
     is_replicated = factor >= FACTOR_MIN and len(candidates) >= FACTOR_MIN
     if is_replicated:

@@ -42,6 +42,6 @@ def check_roles(institution: bytes, roles: Sequence[str], context: OperationCont
 def change_roles(institution: bytes, roles: list[identity.Role], context: OperationContext) -> None:
     """Store an institution's new roles. The caller must authorise the change. Raises Refused `identity.*`."""
     check_roles(institution, roles, context)
-    known = identity.require(context.state, institution)
-    identity.IDENTITIES.put(context.state, msgspec.structs.replace(known, roles=roles), institution)
+    stored_identity = identity.require(context.state, institution)
+    identity.IDENTITIES.put(context.state, msgspec.structs.replace(stored_identity, roles=roles), institution)
     ROLES_CHANGED.emit(context, [institution], RolesChanged(roles))

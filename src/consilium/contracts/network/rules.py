@@ -50,7 +50,7 @@ from consilium.ledger.weight import Weight
 
 CUSTODY_VERSION_MIN: Final = 5
 """The first protocol version with replication, re-sharing and the replacement of encryption keys."""
-ALONE_MAX: Final = 2
+SOLO_PROPOSALS_MAX: Final = 2
 """The maximum number of pending upgrades that only their proposer has approved, so that one institution cannot fill
 the list.
 """
@@ -115,16 +115,18 @@ EQUIPPED: Final = EventKind("rules.equipped", SwitchChanged)
 def in_force(state: StateReader, time_ms: int) -> tuple[Rules, ...]:
     """Return the contract versions, sorted by name, for the block whose parent has this state and block time."""
     if SWITCHES.get(state) is None:
-        last = last_vote(state)
-        if last is None or last[1].outcome != "accepted":
+        last_attempt = last_vote(state)
+        if last_attempt is None or last_attempt[1].outcome != "accepted":
             return RELEASED
-    found = {one.name: one.version for one in past(state, time_ms) if one.is_due}
-    return tuple(Rules(name, found[name]) for name in sorted(found) if found[name])
+    versions_by_name = {upgrade.name: upgrade.version for upgrade in past(state, time_ms) if upgrade.is_due}
+    return tuple(
+        Rules(name, versions_by_name[name]) for name in sorted(versions_by_name) if versions_by_name[name]
+    )
 
 
 def shared_version(state: StateReader, time_ms: int) -> int:
     """Return the protocol version in force, so that clients submit only operations that the network supports."""
-    return next(one.version for one in in_force(state, time_ms) if one.name == SHARED)
+    return next(contract.version for contract in in_force(state, time_ms) if contract.name == SHARED)
 
 
 def first_vote(attempt: int) -> bytes:
@@ -134,176 +136,196 @@ def first_vote(attempt: int) -> bytes:
 
 def last_vote(state: StateReader) -> tuple[int, ballot.Proposal] | None:
     """Return the latest attempt to enable protocol version 2 as (attempt number, proposal), or None."""
-    found = None
+    last_attempt = None
     for attempt in range(FIRST_VOTES_MAX):
         proposal = ballot.PROPOSALS.get(state, first_vote(attempt))
         if proposal is None:
             break
-        found = attempt, proposal
+        last_attempt = attempt, proposal
         if proposal.outcome == "accepted":
             break
-    return found
+    return last_attempt
 
 
 def past(state: StateReader, time_ms: int) -> list[Switched]:
     """Return the upgrades whose activation time has passed: those in force and those that lapsed recently."""
-    known = _switches(state)
-    over = known.past + [_over(one) for one in known.waiting]
-    return [one for one in over if one.from_ms <= time_ms]
+    switches = _switches(state)
+    upgrades = switches.past + [_as_past(upgrade) for upgrade in switches.waiting]
+    return [upgrade for upgrade in upgrades if upgrade.from_ms <= time_ms]
 
 
 def waiting(state: StateReader, time_ms: int) -> list[Switch]:
     """Return the upgrades whose activation time is in the future, whether accepted or not."""
-    return [one for one in _switches(state).waiting if time_ms < one.from_ms]
+    return [upgrade for upgrade in _switches(state).waiting if time_ms < upgrade.from_ms]
 
 
 def founded(rules: Iterable[Rules]) -> FoundRules:
     """Build the genesis operation that activates these contract versions."""
-    return FoundRules(sorted(rules, key=lambda one: one.name))
+    return FoundRules(sorted(rules, key=lambda contract: contract.name))
 
 
 # --- handlers -------------------------------------------------------------------------------------------------------
 
 
-def _found(body: FoundRules, context: OperationContext) -> None:
-    names = [one.name for one in body.rules]
+def _set_at_genesis(body: FoundRules, context: OperationContext) -> None:
+    names = [contract.name for contract in body.rules]
     if names != sorted({*names}) or SHARED not in names or SWITCHES.get(context.state) is not None:
         raise Refused(
             "genesis.malformed",
             "its contract versions must include the shared contracts, be sorted by name and have no "
             "duplicates",
         )
-    SWITCHES.put(context.state, Switches(_at_once(body.rules), []))
+    SWITCHES.put(context.state, Switches(_active_from_genesis(body.rules), []))
 
 
 def _switch(body: SwitchRules, context: OperationContext) -> SwitchChanged:
     validators = _validators(context)
-    if all(one.institution != context.sender for one in validators.validators):
+    if all(validator.institution != context.sender for validator in validators.validators):
         raise Refused("governance.no_validator", context.sender.hex())
-    found = _named(body.name, body.version, context)
-    if found is None:
-        found = _proposed(body, context)
-    elif found.from_ms != body.from_ms:
-        if found.approvals != [context.sender]:
-            raise Refused("rules.other_time", f"the pending proposal activates at {found.from_ms} ms")
-        found = _proposed(body, context)
-    elif context.sender in found.approvals:
+    upgrade = _find_pending(body.name, body.version, context)
+    if upgrade is None:
+        upgrade = _new_upgrade(body, context)
+    elif upgrade.from_ms != body.from_ms:
+        if upgrade.approvals != [context.sender]:
+            raise Refused("rules.other_time", f"the pending proposal activates at {upgrade.from_ms} ms")
+        upgrade = _new_upgrade(body, context)
+    elif context.sender in upgrade.approvals:
         raise Refused("rules.approved_already", body.name)
-    approvals = [*found.approvals, context.sender]
-    weight = sum(1 for one in validators.validators if one.institution in approvals)
-    changed = msgspec.structs.replace(
-        found, approvals=approvals, is_accepted=found.is_accepted or weight >= validators.quorum
+    approvals = [*upgrade.approvals, context.sender]
+    approving_votes = sum(1 for validator in validators.validators if validator.institution in approvals)
+    approved_upgrade = msgspec.structs.replace(
+        upgrade, approvals=approvals, is_accepted=upgrade.is_accepted or approving_votes >= validators.quorum
     )
-    kind = APPROVED if found.approvals else PROPOSED
-    return _store_switch(changed, kind, context)
+    event_kind = APPROVED if upgrade.approvals else PROPOSED
+    return _store_switch(approved_upgrade, event_kind, context)
 
 
-def _equipped(body: Equipped, context: OperationContext) -> SwitchChanged:
+def _report_support(body: Equipped, context: OperationContext) -> SwitchChanged:
     validators = _validators(context)
-    if all((one.key, one.institution) != (body.key, context.sender) for one in validators.validators):
+    if all(
+        (validator.key, validator.institution) != (body.key, context.sender)
+        for validator in validators.validators
+    ):
         raise Refused("governance.not_validator", body.key.hex())
-    found = _named(body.name, body.version, context)
-    if found is None:
+    upgrade = _find_pending(body.name, body.version, context)
+    if upgrade is None:
         raise Refused("rules.not_proposed", f"{body.name}, version {body.version}")
-    if body.key in found.equipped:
+    if body.key in upgrade.equipped:
         raise Refused("rules.equipped_already", body.key.hex())
-    having = [one for one in found.equipped if one in validators] + [body.key]
-    changed = msgspec.structs.replace(
-        found, equipped=having, is_equipped=found.is_equipped or len(having) >= validators.quorum
+    ready_keys = [validator_key for validator_key in upgrade.equipped if validator_key in validators] + [
+        body.key
+    ]
+    updated_upgrade = msgspec.structs.replace(
+        upgrade, equipped=ready_keys, is_equipped=upgrade.is_equipped or len(ready_keys) >= validators.quorum
     )
-    return _store_switch(changed, EQUIPPED, context)
+    return _store_switch(updated_upgrade, EQUIPPED, context)
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-def _upgraded() -> tuple[Rules, ...]:
+def _version_2_rules() -> tuple[Rules, ...]:
     """Return the versions that a first-release network runs after enabling protocol version 2."""
-    return tuple(Rules(one.name, 2 if one.name == SHARED else one.version) for one in RELEASED)
+    return tuple(
+        Rules(contract.name, 2 if contract.name == SHARED else contract.version) for contract in RELEASED
+    )
 
 
 def _switches(state: StateReader) -> Switches:
-    return SWITCHES.get(state) or Switches(_at_once(_upgraded()), [])
+    return SWITCHES.get(state) or Switches(_active_from_genesis(_version_2_rules()), [])
 
 
-def _at_once(rules: Iterable[Rules]) -> list[Switched]:
-    return [Switched(one.name, one.version, 0, True) for one in rules]
+def _active_from_genesis(rules: Iterable[Rules]) -> list[Switched]:
+    return [Switched(contract.name, contract.version, 0, True) for contract in rules]
 
 
-def _over(switch: Switch) -> Switched:
+def _as_past(switch: Switch) -> Switched:
     return Switched(switch.name, switch.version, switch.from_ms, switch.is_due)
 
 
-def _named(name: str, version: int, context: OperationContext) -> Switch | None:
-    wanted = Rules(name, version)
-    return next((one for one in waiting(context.state, context.time_ms) if one.rules == wanted), None)
+def _find_pending(name: str, version: int, context: OperationContext) -> Switch | None:
+    target_version = Rules(name, version)
+    return next(
+        (upgrade for upgrade in waiting(context.state, context.time_ms) if upgrade.rules == target_version),
+        None,
+    )
 
 
-def _proposed(body: SwitchRules, context: OperationContext) -> Switch:
+def _new_upgrade(body: SwitchRules, context: OperationContext) -> Switch:
     if not context.time_ms < body.from_ms <= context.time_ms + AHEAD_MS_MAX:
         raise Refused(
             "rules.bad_time", f"the activation time {body.from_ms} ms is past or more than a year ahead"
         )
     if body.name == SHARED and body.version < 2:
         raise Refused("rules.no_way_back", f"{SHARED}, version {body.version}")
-    wanted = Rules(body.name, body.version)
-    others = [one for one in waiting(context.state, context.time_ms) if one.rules != wanted]
-    current = {one.name: one.version for one in in_force(context.state, context.time_ms)}
+    target_version = Rules(body.name, body.version)
+    other_upgrades = [
+        upgrade for upgrade in waiting(context.state, context.time_ms) if upgrade.rules != target_version
+    ]
+    versions_by_name = {
+        contract.name: contract.version for contract in in_force(context.state, context.time_ms)
+    }
     # The current version may be scheduled after another pending upgrade, which is how an agreed upgrade is
     # reverted.
-    is_changed_before = any(one.name == body.name and one.from_ms < body.from_ms for one in others)
-    if current.get(body.name, 0) == body.version and not is_changed_before:
+    is_changed_before = any(
+        upgrade.name == body.name and upgrade.from_ms < body.from_ms for upgrade in other_upgrades
+    )
+    if versions_by_name.get(body.name, 0) == body.version and not is_changed_before:
         raise Refused("rules.in_force_already", f"{body.name}, version {body.version}")
-    if len(others) >= WAITING_MAX:
+    if len(other_upgrades) >= WAITING_MAX:
         raise Refused("rules.too_many", f"{WAITING_MAX} upgrades are already pending")
-    if sum(one.approvals == [context.sender] for one in others) >= ALONE_MAX:
+    if sum(upgrade.approvals == [context.sender] for upgrade in other_upgrades) >= SOLO_PROPOSALS_MAX:
         raise Refused(
             "rules.too_many",
-            f"this institution already has {ALONE_MAX} pending upgrades that no other has approved",
+            f"this institution already has {SOLO_PROPOSALS_MAX} pending upgrades that no other has approved",
         )
     return Switch(body.name, body.version, body.from_ms, [], [], False, body.version == 0)
 
 
-def _store_switch(switch: Switch, kind: EventKind, context: OperationContext) -> SwitchChanged:
+def _store_switch(switch: Switch, event_kind: EventKind, context: OperationContext) -> SwitchChanged:
     """Store an upgrade and emit its event.
 
     Only active and recently lapsed past upgrades are retained; events hold the rest.
     """
     state, time_ms = context.state, context.time_ms
-    over = past(state, time_ms)
-    last = {one.name: one for one in over if one.is_due}
-    kept = [one for one in last.values() if one.version]
-    kept += [one for one in over if not one.is_due][-WAITING_MAX:]
-    others = [one for one in waiting(state, time_ms) if one.rules != switch.rules]
-    known = Switches(_in_time(kept), _in_time([*others, switch]))
-    if len(known.past) > SWITCHES_MAX:
-        raise Refused("rules.too_many", f"{len(kept)} past upgrades are stored")
-    SWITCHES.put(state, known)
-    validators = _validators(context)
-    approving = sum(1 for one in validators.validators if one.institution in switch.approvals)
-    told = SwitchChanged(
-        switch.name, switch.version, switch.from_ms, approving, len(switch.equipped), validators.quorum
+    past_upgrades = past(state, time_ms)
+    latest_by_name = {upgrade.name: upgrade for upgrade in past_upgrades if upgrade.is_due}
+    retained_upgrades = [upgrade for upgrade in latest_by_name.values() if upgrade.version]
+    retained_upgrades += [upgrade for upgrade in past_upgrades if not upgrade.is_due][-WAITING_MAX:]
+    other_upgrades = [upgrade for upgrade in waiting(state, time_ms) if upgrade.rules != switch.rules]
+    switches = Switches(
+        _sort_by_activation(retained_upgrades), _sort_by_activation([*other_upgrades, switch])
     )
-    kind.emit(context, [context.sender], told)
-    return told
+    if len(switches.past) > SWITCHES_MAX:
+        raise Refused("rules.too_many", f"{len(retained_upgrades)} past upgrades are stored")
+    SWITCHES.put(state, switches)
+    validators = _validators(context)
+    approving_votes = sum(
+        1 for validator in validators.validators if validator.institution in switch.approvals
+    )
+    event = SwitchChanged(
+        switch.name, switch.version, switch.from_ms, approving_votes, len(switch.equipped), validators.quorum
+    )
+    event_kind.emit(context, [context.sender], event)
+    return event
 
 
-def _in_time(switches: list[_S]) -> list[_S]:
-    return sorted(switches, key=lambda one: one.from_ms)
+def _sort_by_activation(switches: list[_S]) -> list[_S]:
+    return sorted(switches, key=lambda upgrade: upgrade.from_ms)
 
 
 def _validators(context: OperationContext) -> ValidatorSet:
     if context.validators is None:
         raise ValueError("the operation context has no validator set")
-    decided = ballot.VALIDATORS.get(context.state)
+    decided_set = ballot.VALIDATORS.get(context.state)
     identity.require(context.state, context.sender)
-    return context.validators if decided is None else ValidatorSet(decided.validators)
+    return context.validators if decided_set is None else ValidatorSet(decided_set.validators)
 
 
 CONTRACT: Final = Contract(
     name="rules",
     operations=(
-        OperationSpec("rules.found", FoundRules, _found, founding=True),
+        OperationSpec("rules.found", FoundRules, _set_at_genesis, founding=True),
         OperationSpec(
             "rules.switch",
             SwitchRules,
@@ -316,7 +338,7 @@ CONTRACT: Final = Contract(
         OperationSpec(
             "rules.equipped",
             Equipped,
-            _equipped,
+            _report_support,
             SwitchChanged,
             weight=Weight(fixed=1_000, each=10),
             quota=Quota.NEVER_REFUSED,

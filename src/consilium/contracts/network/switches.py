@@ -37,9 +37,9 @@ class Rules(codec.Wire, frozen=True):
 
 
 class Switch(codec.Wire, frozen=True):
-    """A pending upgrade with its approvals and ready validators.
+    """A pending upgrade, with the institutions that approve it and the validators that are ready for it.
 
-    `is_accepted` and `is_equipped` never revert, and it is frozen at `from_ms`.
+    Once `is_accepted` or `is_equipped` is true, it stays true. The entry cannot change from `from_ms` on.
     """
 
     name: Name
@@ -81,10 +81,15 @@ SWITCHES: Final = Slot(keys.RULES, (), Switches, 48 * 1024)
 
 
 def protocol_version(state: StateReader, time_ms: int) -> int:
-    """Return the protocol version from this entry alone, or 0 if there is none, as in versions 1 and 2."""
-    known = SWITCHES.get(state) or Switches([], [])
-    upgrades: list[Switched | Switch] = [*known.past, *known.waiting]
+    """Return the protocol version according to the upgrade entry alone.
+
+    Return 0 if the state has no such entry, as in protocol versions 1 and 2.
+    """
+    switches = SWITCHES.get(state) or Switches([], [])
+    upgrades: list[Switched | Switch] = [*switches.past, *switches.waiting]
     versions = [
-        one.version for one in upgrades if one.name == SHARED and one.is_due and one.from_ms <= time_ms
+        upgrade.version
+        for upgrade in upgrades
+        if upgrade.name == SHARED and upgrade.is_due and upgrade.from_ms <= time_ms
     ]
     return versions[-1] if versions else 0

@@ -37,14 +37,14 @@ WITHDRAWN: Final = EventKind("governance.withdrawn", ProposalWithdrawn)
 
 
 def _withdraw(body: WithdrawProposal, context: OperationContext) -> None:
-    known = PROPOSALS.get(context.state, body.proposal)
-    if known is None:
+    proposal = PROPOSALS.get(context.state, body.proposal)
+    if proposal is None:
         raise Refused("governance.proposal_unknown", body.proposal.hex())
-    if known.proposer != context.sender:
-        raise Refused("governance.not_proposer", known.proposer.hex())
-    if known.outcome != "open" or context.time_ms >= known.expires_ms:
-        raise Refused("governance.proposal_closed", known.outcome)
-    PROPOSALS.put(context.state, msgspec.structs.replace(known, outcome="withdrawn"), body.proposal)
+    if proposal.proposer != context.sender:
+        raise Refused("governance.not_proposer", proposal.proposer.hex())
+    if proposal.outcome != "open" or context.time_ms >= proposal.expires_ms:
+        raise Refused("governance.proposal_closed", proposal.outcome)
+    PROPOSALS.put(context.state, msgspec.structs.replace(proposal, outcome="withdrawn"), body.proposal)
     WITHDRAWN.emit(context, [context.sender], ProposalWithdrawn(body.proposal))
 
 

@@ -54,35 +54,35 @@ def require_attested(
 def require_other_institution(
     attestation: Attestation | None,
     operation: str,
-    bare: codec.Wire,
-    involved: tuple[bytes, ...],
+    unsigned_body: codec.Wire,
+    involved_parties: tuple[bytes, ...],
     context: OperationContext,
 ) -> bytes:
     """Verify that an independent institution countersigned, and return its id.
 
-    It must not be one of `involved`, employ one of them or own one of their teams; otherwise an institution acting
+    It must not be one of `involved_parties`, employ one of them or own one of their teams; otherwise an institution acting
     through its staff could countersign itself. Raises Refused `attestation.missing`, `attestation.not_independent`,
     and as `require_attested`.
     """
     if attestation is None:
         raise Refused("attestation.missing", operation)
-    who = require_attested(attestation, operation, bare, context)
-    if who.kind != identity.INSTITUTION or any(
-        attestation.identity in _sides(context.state, one) for one in involved
+    signer = require_attested(attestation, operation, unsigned_body, context)
+    if signer.kind != identity.INSTITUTION or any(
+        attestation.identity in _with_institution(context.state, party) for party in involved_parties
     ):
         raise Refused("attestation.not_independent", attestation.identity.hex())
     return attestation.identity
 
 
-def _sides(state: StateReader, who: bytes) -> tuple[bytes | None, ...]:
+def _with_institution(state: StateReader, party: bytes) -> tuple[bytes | None, ...]:
     """Return an identity or team together with its employer or owning institution."""
-    team = TEAMS.get(state, who)
-    return (who, institution_of(state, who) if team is None else team.owner)
+    team = TEAMS.get(state, party)
+    return (party, institution_of(state, party) if team is None else team.owner)
 
 
 def institution_of(state: StateReader, who: bytes) -> bytes | None:
     """Return the institution that an identity is or works for, or None for a patient, guest or unknown id."""
-    known = identity.IDENTITIES.get(state, who)
-    if known is None or known.kind in (identity.PATIENT, identity.GUEST):
+    stored_identity = identity.IDENTITIES.get(state, who)
+    if stored_identity is None or stored_identity.kind in (identity.PATIENT, identity.GUEST):
         return None
-    return who if known.kind == identity.INSTITUTION else known.sponsor
+    return who if stored_identity.kind == identity.INSTITUTION else stored_identity.sponsor

@@ -91,16 +91,16 @@ def problem_of(state: StateReader, credential: bytes, subject: bytes, kind: str,
 
     The issuer must still be active and accredited, and must not be the subject's current employer.
     """
-    known = CREDENTIALS.get(state, credential)
-    if known is None or known.subject != subject or known.kind != kind:
+    stored_credential = CREDENTIALS.get(state, credential)
+    if stored_credential is None or stored_credential.subject != subject or stored_credential.kind != kind:
         return "credential.unknown"
-    if known.revoked_ms is not None:
+    if stored_credential.revoked_ms is not None:
         return "credential.revoked"
-    if time_ms >= known.not_after:
+    if time_ms >= stored_credential.not_after:
         return "credential.expired"
-    if not identity.has_role(state, known.issuer, identity.ISSUER):
+    if not identity.has_role(state, stored_credential.issuer, identity.ISSUER):
         return "credential.issuer_not_accredited"
-    if institution_of(state, subject) == known.issuer:
+    if institution_of(state, subject) == stored_credential.issuer:
         return "credential.own_employee"
     return None
 
@@ -117,14 +117,14 @@ def require_held(
 
     Raises Refused `credential.*`.
     """
-    problem = problem_of(state, credential, subject, LICENCE, time_ms)
-    if problem is not None:
-        raise Refused(problem, credential.hex())
-    known = CREDENTIALS.get(state, credential)
-    if known is None or known.holder != key:
+    error_code = problem_of(state, credential, subject, LICENCE, time_ms)
+    if error_code is not None:
+        raise Refused(error_code, credential.hex())
+    licence = CREDENTIALS.get(state, credential)
+    if licence is None or licence.holder != key:
         raise Refused("credential.key_not_bound", key.hex())
-    if known.issuer in employers:
-        raise Refused("credential.issuer_not_independent", known.issuer.hex())
+    if licence.issuer in employers:
+        raise Refused("credential.issuer_not_independent", licence.issuer.hex())
 
 
 def issue(body: IssueCredential, context: OperationContext) -> None:
@@ -141,10 +141,10 @@ def issue(body: IssueCredential, context: OperationContext) -> None:
     if body.not_after <= context.time_ms:
         raise Refused("credential.expired", body.credential.hex())
     _require_holder(body, subject, context)
-    issued = Credential(
+    credential = Credential(
         context.sender, body.subject, body.kind, context.time_ms, body.not_after, None, body.holder
     )
-    CREDENTIALS.put(state, issued, body.credential)
+    CREDENTIALS.put(state, credential, body.credential)
     ISSUED.emit(context, [body.subject, context.sender], body)
 
 
@@ -163,16 +163,16 @@ def _require_holder(body: IssueCredential, subject: identity.Identity, context: 
 
 def revoke(body: RevokeCredential, context: OperationContext) -> None:
     """Execute `credential.revoke`."""
-    known = CREDENTIALS.get(context.state, body.credential)
-    if known is None:
+    credential = CREDENTIALS.get(context.state, body.credential)
+    if credential is None:
         raise Refused("credential.unknown", body.credential.hex())
-    if known.issuer != context.sender:
+    if credential.issuer != context.sender:
         raise Refused("credential.not_the_issuer", body.credential.hex())
-    if known.revoked_ms is not None:
+    if credential.revoked_ms is not None:
         raise Refused("credential.revoked", body.credential.hex())
-    revoked = msgspec.structs.replace(known, revoked_ms=context.time_ms)
-    CREDENTIALS.put(context.state, revoked, body.credential)
-    REVOKED.emit(context, [known.subject, context.sender], body)
+    revoked_credential = msgspec.structs.replace(credential, revoked_ms=context.time_ms)
+    CREDENTIALS.put(context.state, revoked_credential, body.credential)
+    REVOKED.emit(context, [credential.subject, context.sender], body)
 
 
 CONTRACT: Final = Contract(

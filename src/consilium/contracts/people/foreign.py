@@ -28,19 +28,19 @@ def local_id(sponsor: bytes | None, remote: bytes) -> bytes:
 
 
 def lineage(state: StateReader, who: bytes) -> tuple[bytes, ...]:
-    """Return a foreign party followed by its sponsors up to its network, or nothing for any other id."""
-    found: list[bytes] = []
-    while (known := identity.IDENTITIES.get(state, who)) is not None and known.kind == identity.GUEST:
-        found.append(who)
-        if known.sponsor is None:
-            return tuple(found)
-        who = known.sponsor
+    """Return the ids of a foreign party and of its sponsors up to its network, or an empty tuple for any other id."""
+    party_ids: list[bytes] = []
+    while (party := identity.IDENTITIES.get(state, who)) is not None and party.kind == identity.GUEST:
+        party_ids.append(who)
+        if party.sponsor is None:
+            return tuple(party_ids)
+        who = party.sponsor
     return ()
 
 
-def actors(state: StateReader, who: bytes) -> tuple[bytes, ...]:
+def actors(state: StateReader, party_id: bytes) -> tuple[bytes, ...]:
     """Return the ids by which a consent may name a foreign party. No consent can name a whole network."""
-    return lineage(state, who)[:-1]
+    return lineage(state, party_id)[:-1]
 
 
 def employer(state: StateReader, who: bytes) -> bytes | None:
@@ -53,16 +53,16 @@ def activate(sponsor: bytes | None, remote: bytes, context: OperationContext) ->
 
     Raises Refused `teams.id_taken` if a team has the id, because its members would inherit the party's consents.
     """
-    key, who = _placeholder_key(sponsor, remote), local_id(sponsor, remote)
-    known = identity.IDENTITIES.get(context.state, who)
-    if known is None:
-        if teams.TEAMS.get(context.state, who) is not None:
-            raise Refused("teams.id_taken", who.hex())
+    key, party_id = _placeholder_key(sponsor, remote), local_id(sponsor, remote)
+    stored_party = identity.IDENTITIES.get(context.state, party_id)
+    if stored_party is None:
+        if teams.TEAMS.get(context.state, party_id) is not None:
+            raise Refused("teams.id_taken", party_id.hex())
         party = identity.Identity("guest", "active", sponsor, [key], key, None, [], context.time_ms)
-        identity.IDENTITIES.put(context.state, party, who)
-    elif known.status != "active":
-        identity.change_status(who, "active", [who], context)
-    return who
+        identity.IDENTITIES.put(context.state, party, party_id)
+    elif stored_party.status != "active":
+        identity.change_status(party_id, "active", [party_id], context)
+    return party_id
 
 
 def suspend(who: bytes, context: OperationContext) -> None:

@@ -138,28 +138,28 @@ def _invite(body: Invite, context: OperationContext) -> identity.Enrolled:
     )
     if not verify(body.key, digest, body.proof):
         raise Refused("identity.bad_proof")
-    place = door_id(body.door)
-    if GUESTS.get(state, place) is not None:
-        raise Refused("guest.door_taken", place.hex())
-    enrolled = identity.register_sponsored("guest", body.key, body.encryption_key, context, body.not_after)
-    guest = Guest(context.sender, enrolled.identity, body.door, body.sealed, body.not_after)
-    GUESTS.put(state, guest, place)
-    DOORS.put(state, Door(place), enrolled.identity)
-    INVITED.emit(context, [context.sender], GuestChanged(enrolled.identity, place, body.not_after))
-    return enrolled
+    link_id = door_id(body.door)
+    if GUESTS.get(state, link_id) is not None:
+        raise Refused("guest.door_taken", link_id.hex())
+    enrolment = identity.register_sponsored("guest", body.key, body.encryption_key, context, body.not_after)
+    guest = Guest(context.sender, enrolment.identity, body.door, body.sealed, body.not_after)
+    GUESTS.put(state, guest, link_id)
+    DOORS.put(state, Door(link_id), enrolment.identity)
+    INVITED.emit(context, [context.sender], GuestChanged(enrolment.identity, link_id, body.not_after))
+    return enrolment
 
 
 def _dismiss(body: Dismiss, context: OperationContext) -> None:
     state = context.state
-    door = DOORS.get(state, body.guest)
-    known = None if door is None else GUESTS.get(state, door.door)
-    if door is None or known is None or known.patient != context.sender:
+    link_index = DOORS.get(state, body.guest)
+    share_link = None if link_index is None else GUESTS.get(state, link_index.door)
+    if link_index is None or share_link is None or share_link.patient != context.sender:
         raise Refused("guest.unknown", body.guest.hex())
-    if known.not_after <= context.time_ms:
+    if share_link.not_after <= context.time_ms:
         return  # already expired
-    GUESTS.put(state, msgspec.structs.replace(known, not_after=context.time_ms), door.door)
+    GUESTS.put(state, msgspec.structs.replace(share_link, not_after=context.time_ms), link_index.door)
     identity.end_keys(body.guest, context)
-    DISMISSED.emit(context, [context.sender], GuestChanged(body.guest, door.door, context.time_ms))
+    DISMISSED.emit(context, [context.sender], GuestChanged(body.guest, link_index.door, context.time_ms))
 
 
 CONTRACT: Final = Contract(
@@ -172,4 +172,4 @@ CONTRACT: Final = Contract(
     events=(INVITED, DISMISSED),
     letters=(LETTER,),
 )
-"""Available from protocol version 4."""
+"""The share link contract, which is available from protocol version 4."""

@@ -214,69 +214,73 @@ def standing(state: StateReader, identity: bytes) -> str | None:
     return _standing_of(state, IDENTITIES.get(state, identity))
 
 
-def _standing_of(state: StateReader, known: Identity | None) -> str | None:
-    if known is None:
+def _standing_of(state: StateReader, stored_identity: Identity | None) -> str | None:
+    if stored_identity is None:
         return "identity.unknown"
-    if known.status != "active":
+    if stored_identity.status != "active":
         return "identity.suspended"
-    if known.kind in (PRACTITIONER, APPLICATION, GUEST) and known.sponsor is not None:
-        return standing(state, known.sponsor)
+    if stored_identity.kind in (PRACTITIONER, APPLICATION, GUEST) and stored_identity.sponsor is not None:
+        return standing(state, stored_identity.sponsor)
     return None
 
 
 def has_role(state: StateReader, identity: bytes, role: Role) -> bool:
     """Return whether an identity is active and currently has the role."""
-    known = IDENTITIES.get(state, identity)
-    return known is not None and _standing_of(state, known) is None and role in known.roles
+    stored_identity = IDENTITIES.get(state, identity)
+    return (
+        stored_identity is not None
+        and _standing_of(state, stored_identity) is None
+        and role in stored_identity.roles
+    )
 
 
 def key_standing(state: StateReader, identity: bytes, key: bytes, time_ms: int) -> str | None:
     """Return None if `key` is authorised to sign for the identity at `time_ms`, otherwise the error code."""
-    problem = standing(state, identity)
-    if problem is not None:
-        return problem
-    entry = KEYS.get(state, key)
-    if entry is None or entry.identity != identity or entry.revoked_ms is not None:
+    error_code = standing(state, identity)
+    if error_code is not None:
+        return error_code
+    key_entry = KEYS.get(state, key)
+    if key_entry is None or key_entry.identity != identity or key_entry.revoked_ms is not None:
         return "identity.key_not_authorised"
-    if entry.not_after is not None and time_ms >= entry.not_after:
+    if key_entry.not_after is not None and time_ms >= key_entry.not_after:
         return "identity.session_over"
     return None
 
 
 def require(state: StateReader, identity: bytes) -> Identity:
     """Return an active identity. Raises Refused `identity.unknown` or `identity.suspended`."""
-    known = IDENTITIES.get(state, identity)
-    problem = _standing_of(state, known)
-    if problem is not None or known is None:
-        raise Refused(problem or "identity.unknown", identity.hex())
-    return known
+    stored_identity = IDENTITIES.get(state, identity)
+    error_code = _standing_of(state, stored_identity)
+    if error_code is not None or stored_identity is None:
+        raise Refused(error_code or "identity.unknown", identity.hex())
+    return stored_identity
 
 
 def require_role(state: StateReader, identity: bytes, role: str) -> Identity:
     """Return an active institution that has the role. Raises Refused `identity.*`."""
-    known = require(state, identity)
-    if known.kind != INSTITUTION or role not in known.roles:
+    institution = require(state, identity)
+    if institution.kind != INSTITUTION or role not in institution.roles:
         raise Refused("identity.role_missing", f"{identity.hex()} is not an institution with the role {role}")
-    return known
+    return institution
 
 
 def require_institution(state: StateReader, identity: bytes, status: Status) -> Identity:
     """Return an institution, checking that its current status is `status`. Raises Refused `identity.*`."""
-    known = IDENTITIES.get(state, identity)
-    if known is None:
+    institution = IDENTITIES.get(state, identity)
+    if institution is None:
         raise Refused("identity.unknown", identity.hex())
-    if known.kind != INSTITUTION:
+    if institution.kind != INSTITUTION:
         raise Refused("identity.not_an_institution", identity.hex())
-    if known.status != status:
+    if institution.status != status:
         raise Refused("identity.status_unchanged", identity.hex())
-    return known
+    return institution
 
 
 def authorise(context: OperationContext) -> None:
     """Check that the transaction's key is authorised to sign for its sender. Raises Refused `identity.*`."""
-    problem = context.state.recall(key_standing, context.sender, context.key, context.time_ms)
-    if problem is not None:
-        raise Refused(problem, context.sender.hex())
+    error_code = context.state.recall(key_standing, context.sender, context.key, context.time_ms)
+    if error_code is not None:
+        raise Refused(error_code, context.sender.hex())
 
 
 def require_lasting_key(context: OperationContext) -> Identity:
@@ -342,7 +346,7 @@ def register_sponsored(
 
     The caller must authorise this. Raises Refused `identity.key_taken`.
     """
-    enrolled = Identity(
+    new_identity = Identity(
         kind=kind,
         status="active",
         sponsor=context.sender,
@@ -352,33 +356,35 @@ def register_sponsored(
         roles=[],
         since_ms=context.time_ms,
     )
-    return _register(enrolled, context, not_after)
+    return _register(new_identity, context, not_after)
 
 
 def _require_free(key: bytes, context: OperationContext) -> None:
-    taken = IDENTITIES.get(context.state, identity_of(key)) is not None
-    if taken or KEYS.get(context.state, key) is not None:
+    is_id_taken = IDENTITIES.get(context.state, identity_of(key)) is not None
+    if is_id_taken or KEYS.get(context.state, key) is not None:
         raise Refused("identity.key_taken", key.hex())
 
 
-def _register(new: Identity, context: OperationContext, not_after: int | None = None) -> Enrolled:
-    key = new.keys[0]
+def _register(new_identity: Identity, context: OperationContext, not_after: int | None = None) -> Enrolled:
+    key = new_identity.keys[0]
     identity = identity_of(key)
     _require_free(key, context)
-    IDENTITIES.put(context.state, new, identity)
+    IDENTITIES.put(context.state, new_identity, identity)
     KEYS.put(context.state, KeyEntry(identity, context.time_ms, None, not_after), key)
-    enrolled = Enrolled(identity, new.kind, new.sponsor)
-    ENROLLED.emit(context, [identity] if new.sponsor is None else [identity, new.sponsor], enrolled)
-    return enrolled
+    enrolment = Enrolled(identity, new_identity.kind, new_identity.sponsor)
+    ENROLLED.emit(
+        context, [identity] if new_identity.sponsor is None else [identity, new_identity.sponsor], enrolment
+    )
+    return enrolment
 
 
 def end_keys(identity: bytes, context: OperationContext) -> None:
     """Revoke all of an identity's keys immediately. The caller must authorise this."""
-    known = IDENTITIES.get(context.state, identity)
-    for key in [] if known is None else known.keys:
-        entry = KEYS.get(context.state, key)
-        if entry is not None:
-            KEYS.put(context.state, msgspec.structs.replace(entry, revoked_ms=context.time_ms), key)
+    stored_identity = IDENTITIES.get(context.state, identity)
+    for key in [] if stored_identity is None else stored_identity.keys:
+        key_entry = KEYS.get(context.state, key)
+        if key_entry is not None:
+            KEYS.put(context.state, msgspec.structs.replace(key_entry, revoked_ms=context.time_ms), key)
 
 
 def _add_key(body: AddKey, context: OperationContext) -> None:
@@ -391,21 +397,21 @@ def _add_key(body: AddKey, context: OperationContext) -> None:
     if KEYS.get(context.state, body.key) is not None:
         raise Refused("identity.key_taken", body.key.hex())
     KEYS.put(context.state, KeyEntry(context.sender, context.time_ms, None), body.key)
-    changed = msgspec.structs.replace(sender, keys=[*sender.keys, body.key])
-    IDENTITIES.put(context.state, changed, context.sender)
+    updated_sender = msgspec.structs.replace(sender, keys=[*sender.keys, body.key])
+    IDENTITIES.put(context.state, updated_sender, context.sender)
     KEY_ADDED.emit(context, [context.sender], KeyChanged(body.key))
 
 
 def _revoke_key(body: RevokeKey, context: OperationContext) -> None:
     sender = require_lasting_key(context)
-    entry = KEYS.get(context.state, body.key)
-    if entry is None or body.key not in sender.keys:
+    key_entry = KEYS.get(context.state, body.key)
+    if key_entry is None or body.key not in sender.keys:
         raise Refused("identity.not_own_key", body.key.hex())
     if len(sender.keys) == 1:
         raise Refused("identity.last_key")
-    KEYS.put(context.state, msgspec.structs.replace(entry, revoked_ms=context.time_ms), body.key)
-    changed = msgspec.structs.replace(sender, keys=[key for key in sender.keys if key != body.key])
-    IDENTITIES.put(context.state, changed, context.sender)
+    KEYS.put(context.state, msgspec.structs.replace(key_entry, revoked_ms=context.time_ms), body.key)
+    updated_sender = msgspec.structs.replace(sender, keys=[key for key in sender.keys if key != body.key])
+    IDENTITIES.put(context.state, updated_sender, context.sender)
     KEY_REVOKED.emit(context, [context.sender], KeyChanged(body.key))
 
 
@@ -419,13 +425,13 @@ def _reinstate(body: Reinstate, context: OperationContext) -> None:
 
 def _change_status(identity: bytes, status: Status, context: OperationContext) -> None:
     require(context.state, context.sender)
-    known = IDENTITIES.get(context.state, identity)
-    if known is None:
+    stored_identity = IDENTITIES.get(context.state, identity)
+    if stored_identity is None:
         raise Refused("identity.unknown", identity.hex())
     # A managing organisation must not be able to lock a patient out.
-    if known.kind not in (PRACTITIONER, APPLICATION) or known.sponsor != context.sender:
+    if stored_identity.kind not in (PRACTITIONER, APPLICATION) or stored_identity.sponsor != context.sender:
         raise Refused("identity.not_the_sponsor", identity.hex())
-    if known.status == status:
+    if stored_identity.status == status:
         raise Refused("identity.status_unchanged", identity.hex())
     change_status(identity, status, [identity, context.sender], context)
 
@@ -434,10 +440,10 @@ def change_status(
     identity: bytes, status: Status, subjects: Sequence[bytes], context: OperationContext
 ) -> None:
     """Store an identity's new status and emit an event for `subjects`. The caller must authorise this."""
-    known = IDENTITIES.get(context.state, identity)
-    if known is None:
+    stored_identity = IDENTITIES.get(context.state, identity)
+    if stored_identity is None:
         raise Refused("identity.unknown", identity.hex())
-    IDENTITIES.put(context.state, msgspec.structs.replace(known, status=status), identity)
+    IDENTITIES.put(context.state, msgspec.structs.replace(stored_identity, status=status), identity)
     STATUS_CHANGED.emit(context, subjects, StatusChanged(status))
 
 

@@ -20,7 +20,7 @@ from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import StateReader
 
 LICENCES_MAX: Final = 16
-"""The index keeps the licences that expire last."""
+"""The maximum number of indexed licences per practitioner. A full index keeps those that expire last."""
 
 
 class IndexedLicence(codec.Wire, frozen=True):
@@ -45,11 +45,13 @@ LICENCES: Final = Slot(keys.LICENCES, (ID_BYTES,), Licences, 512)
 
 def has_lapsed(state: StateReader, practitioner: bytes, time_ms: int) -> bool:
     """Return whether a practitioner had a licence, and every licence is now revoked or expired."""
-    known = LICENCES.get(state, practitioner)
-    return known is not None and all(one.not_after <= time_ms for one in known.unrevoked)
+    licence_index = LICENCES.get(state, practitioner)
+    return licence_index is not None and all(
+        licence.not_after <= time_ms for licence in licence_index.unrevoked
+    )
 
 
-def _index(identifier: bytes, context: OperationContext) -> None:
+def _update_index(identifier: bytes, context: OperationContext) -> None:
     """Update the index after a credential was issued or revoked."""
     state = context.state
     credential = credentials.CREDENTIALS.get(state, identifier)
@@ -58,22 +60,22 @@ def _index(identifier: bytes, context: OperationContext) -> None:
     subject = identity.IDENTITIES.get(state, credential.subject)
     if subject is None or subject.kind != identity.PRACTITIONER:
         return
-    known = LICENCES.get(state, credential.subject) or Licences([])
-    unrevoked = [one for one in known.unrevoked if one.credential != identifier]
+    licence_index = LICENCES.get(state, credential.subject) or Licences([])
+    unrevoked_licences = [licence for licence in licence_index.unrevoked if licence.credential != identifier]
     if credential.revoked_ms is None:
-        unrevoked.append(IndexedLicence(identifier, credential.not_after))
-    unrevoked.sort(key=lambda one: -one.not_after)
-    LICENCES.put(state, Licences(unrevoked[:LICENCES_MAX]), credential.subject)
+        unrevoked_licences.append(IndexedLicence(identifier, credential.not_after))
+    unrevoked_licences.sort(key=lambda licence: -licence.not_after)
+    LICENCES.put(state, Licences(unrevoked_licences[:LICENCES_MAX]), credential.subject)
 
 
 def _issue(body: credentials.IssueCredential, context: OperationContext) -> None:
     credentials.issue(body, context)
-    _index(body.credential, context)
+    _update_index(body.credential, context)
 
 
 def _revoke(body: credentials.RevokeCredential, context: OperationContext) -> None:
     credentials.revoke(body, context)
-    _index(body.credential, context)
+    _update_index(body.credential, context)
 
 
 _HANDLERS: Final[Mapping[str, Callable[[Any, OperationContext], None]]] = {
@@ -82,6 +84,8 @@ _HANDLERS: Final[Mapping[str, Callable[[Any, OperationContext], None]]] = {
 }
 CREDENTIALS: Final = replace(
     credentials.CONTRACT,
-    operations=tuple(replace(one, handler=_HANDLERS[one.name]) for one in credentials.CONTRACT.operations),
+    operations=tuple(
+        replace(operation, handler=_HANDLERS[operation.name]) for operation in credentials.CONTRACT.operations
+    ),
     slots=(*credentials.CONTRACT.slots, LICENCES),
 )

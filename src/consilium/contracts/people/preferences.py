@@ -73,10 +73,10 @@ def _set(body: Preferences, context: OperationContext) -> None:
 
 
 def _change(body: ChangePreferences, context: OperationContext) -> Preferences:
-    said = {name: value for name, value in msgspec.structs.asdict(body).items() if value is not None}
-    chosen = msgspec.structs.replace(preferences_of(context.state, context.sender), **said)
-    _set(chosen, context)
-    return chosen
+    changes = {name: value for name, value in msgspec.structs.asdict(body).items() if value is not None}
+    new_preferences = msgspec.structs.replace(preferences_of(context.state, context.sender), **changes)
+    _set(new_preferences, context)
+    return new_preferences
 
 
 RELEASED_CONTRACT: Final = Contract(

@@ -110,17 +110,25 @@ DISMISSED: Final = EventKind("representation.dismissed", RepresentationChanged)
 
 def account_of(state: StateReader, patient: bytes) -> Account:
     """Return a patient's account. By default, the sponsor is the manager and there are no representatives."""
-    stored = ACCOUNTS.get(state, patient)
-    if stored is not None:
-        return stored
-    known = identity.IDENTITIES.get(state, patient)
-    manager = known.sponsor if known is not None and known.kind == identity.PATIENT else None
+    stored_account = ACCOUNTS.get(state, patient)
+    if stored_account is not None:
+        return stored_account
+    patient_identity = identity.IDENTITIES.get(state, patient)
+    manager = (
+        patient_identity.sponsor
+        if patient_identity is not None and patient_identity.kind == identity.PATIENT
+        else None
+    )
     return Account(manager, [], 0, 0)
 
 
 def current(account: Account, capacity: str, time_ms: int) -> list[Representative]:
     """Return the account's representatives of this capacity whose term has not ended at `time_ms`."""
-    return [one for one in account.representatives if one.capacity == capacity and time_ms < one.not_after]
+    return [
+        representative
+        for representative in account.representatives
+        if representative.capacity == capacity and time_ms < representative.not_after
+    ]
 
 
 def capacity_of(state: StateReader, who: bytes, patient: bytes, time_ms: int) -> str | None:
@@ -130,19 +138,19 @@ def capacity_of(state: StateReader, who: bytes, patient: bytes, time_ms: int) ->
     if who == patient:
         return PATIENT
     capacity = _appointed_as(state, who, patient, time_ms)
-    if capacity is None or any(vital_status.has_died(state, one, time_ms) for one in (patient, who)):
+    if capacity is None or any(vital_status.has_died(state, person, time_ms) for person in (patient, who)):
         return None
     return capacity
 
 
-def _appointed_as(state: StateReader, who: bytes, patient: bytes, time_ms: int) -> str | None:
+def _appointed_as(state: StateReader, actor: bytes, patient: bytes, time_ms: int) -> str | None:
     account = account_of(state, patient)
-    if who == account.manager:  # a manager keeps its own rights if it is also appointed
-        known = identity.IDENTITIES.get(state, who)
-        if known is not None and identity.MANAGER in known.roles:
+    if actor == account.manager:  # a manager keeps its own rights if it is also appointed
+        manager_identity = identity.IDENTITIES.get(state, actor)
+        if manager_identity is not None and identity.MANAGER in manager_identity.roles:
             return MANAGER
     for capacity in (GUARDIAN, DELEGATE):
-        if any(one.identity == who for one in current(account, capacity, time_ms)):
+        if any(representative.identity == actor for representative in current(account, capacity, time_ms)):
             return capacity
     return None
 
@@ -159,22 +167,22 @@ def speaks_as(context: OperationContext, patient: bytes) -> str | None:
     return capacity
 
 
-def lease_end(state: StateReader, who: bytes, patient: bytes, time_ms: int) -> int | None:
-    """Return the end of a guardian's or delegate's current term, or None if `who` is neither."""
+def lease_end(state: StateReader, actor: bytes, patient: bytes, time_ms: int) -> int | None:
+    """Return the end of a guardian's or delegate's current term, or None if `actor` is neither."""
     account = account_of(state, patient)
     for capacity in (GUARDIAN, DELEGATE):
-        for one in current(account, capacity, time_ms):
-            if one.identity == who:
-                return one.not_after
+        for representative in current(account, capacity, time_ms):
+            if representative.identity == actor:
+                return representative.not_after
     return None
 
 
 def require_patient(state: StateReader, patient: bytes) -> identity.Identity:
     """Return an active patient. Raises Refused `identity.*` or `records.not_a_patient`."""
-    known = identity.require(state, patient)
-    if known.kind != identity.PATIENT:
+    patient_identity = identity.require(state, patient)
+    if patient_identity.kind != identity.PATIENT:
         raise Refused("records.not_a_patient", patient.hex())
-    return known
+    return patient_identity
 
 
 # --- handlers -------------------------------------------------------------------------------------------------------
@@ -191,15 +199,15 @@ def _appoint(body: Appoint, context: OperationContext) -> None:
     _appoint_unless(body, context, None if body.capacity == DELEGATE else manager)
 
 
-def _appoint_unless(body: Appoint, context: OperationContext, barred: bytes | None) -> None:
+def _appoint_unless(body: Appoint, context: OperationContext, barred_id: bytes | None) -> None:
     state = context.state
     require_patient(state, body.patient)
     vital_status.require_living(context, body.patient)
     account = account_of(state, body.patient)
     _require_may_appoint(body, account, context)
-    known = identity.require(state, body.representative)
-    is_person = known.kind not in (identity.APPLICATION, identity.GUEST)
-    if not is_person or body.representative in (body.patient, barred):
+    appointee_identity = identity.require(state, body.representative)
+    is_person = appointee_identity.kind not in (identity.APPLICATION, identity.GUEST)
+    if not is_person or body.representative in (body.patient, barred_id):
         raise Refused("representation.bad_representative", body.representative.hex())
     if body.changes != account.changes:
         raise Refused(
@@ -213,22 +221,22 @@ def _appoint_unless(body: Appoint, context: OperationContext, barred: bytes | No
         )
     if body.capacity == GUARDIAN and not is_quarter_day(body.not_after):
         raise Refused("representation.not_a_quarter_day", str(body.not_after))
-    others = [
-        one
-        for one in account.representatives
-        if one.identity != body.representative and context.time_ms < one.not_after
+    other_representatives = [
+        representative
+        for representative in account.representatives
+        if representative.identity != body.representative and context.time_ms < representative.not_after
     ]
-    if len(others) >= REPRESENTATIVES_MAX:
+    if len(other_representatives) >= REPRESENTATIVES_MAX:
         raise Refused(
             "representation.too_many", f"the limit is {REPRESENTATIVES_MAX} representatives per patient"
         )
-    appointed = Representative(body.representative, body.capacity, body.not_after)
-    changed = msgspec.structs.replace(
-        account, representatives=[*others, appointed], changes=account.changes + 1
+    appointee = Representative(body.representative, body.capacity, body.not_after)
+    updated_account = msgspec.structs.replace(
+        account, representatives=[*other_representatives, appointee], changes=account.changes + 1
     )
-    ACCOUNTS.put(state, changed, body.patient)
-    told = RepresentationChanged(body.representative, body.capacity, body.not_after)
-    APPOINTED.emit(context, [body.patient, body.representative], told)
+    ACCOUNTS.put(state, updated_account, body.patient)
+    event = RepresentationChanged(body.representative, body.capacity, body.not_after)
+    APPOINTED.emit(context, [body.patient, body.representative], event)
 
 
 def _require_may_appoint(body: Appoint, account: Account, context: OperationContext) -> None:
@@ -237,9 +245,11 @@ def _require_may_appoint(body: Appoint, account: Account, context: OperationCont
     if context.sender != account.manager or body.capacity != GUARDIAN:
         raise Refused("representation.not_the_patient", body.patient.hex())
     identity.require_role(context.state, context.sender, identity.MANAGER)
-    bare = msgspec.structs.replace(body, countersignature=None)
-    involved = (context.sender, body.representative)
-    require_other_institution(body.countersignature, "representation.appoint", bare, involved, context)
+    unsigned_body = msgspec.structs.replace(body, countersignature=None)
+    involved_parties = (context.sender, body.representative)
+    require_other_institution(
+        body.countersignature, "representation.appoint", unsigned_body, involved_parties, context
+    )
 
 
 def _dismiss(body: Dismiss, context: OperationContext) -> None:
@@ -247,14 +257,24 @@ def _dismiss(body: Dismiss, context: OperationContext) -> None:
     if context.sender not in (body.patient, body.representative):
         raise Refused("representation.not_the_patient", body.patient.hex())
     account = account_of(state, body.patient)
-    found = [one for one in account.representatives if one.identity == body.representative]
-    if not found:
+    appointments = [
+        representative
+        for representative in account.representatives
+        if representative.identity == body.representative
+    ]
+    if not appointments:
         raise Refused("representation.not_appointed", body.representative.hex())
-    left = [one for one in account.representatives if one.identity != body.representative]
-    changed = msgspec.structs.replace(account, representatives=left, changes=account.changes + 1)
-    ACCOUNTS.put(state, changed, body.patient)
-    told = RepresentationChanged(body.representative, found[0].capacity, context.time_ms)
-    DISMISSED.emit(context, [body.patient, body.representative], told)
+    remaining_representatives = [
+        representative
+        for representative in account.representatives
+        if representative.identity != body.representative
+    ]
+    updated_account = msgspec.structs.replace(
+        account, representatives=remaining_representatives, changes=account.changes + 1
+    )
+    ACCOUNTS.put(state, updated_account, body.patient)
+    event = RepresentationChanged(body.representative, appointments[0].capacity, context.time_ms)
+    DISMISSED.emit(context, [body.patient, body.representative], event)
 
 
 RELEASED_CONTRACT: Final = Contract(

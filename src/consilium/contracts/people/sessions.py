@@ -80,11 +80,11 @@ def session_digest(
 
 def _begin(body: BeginSession, context: OperationContext) -> None:
     state = context.state
-    known = identity.require(state, body.practitioner)
-    if known.kind != identity.PRACTITIONER or known.sponsor != context.sender:
+    practitioner_identity = identity.require(state, body.practitioner)
+    if practitioner_identity.kind != identity.PRACTITIONER or practitioner_identity.sponsor != context.sender:
         raise Refused("identity.not_the_sponsor", body.practitioner.hex())
     if not context.time_ms < body.not_after <= context.time_ms + SESSION_MS_MAX:
-        raise Refused("session.bad_period", f"a session lasts at most {SESSION_MS_MAX} ms")
+        raise Refused("session.bad_period", f"a session must end within the next {SESSION_MS_MAX} ms")
     digest = session_digest(
         chain_id=context.chain_id,
         institution=context.sender,
@@ -96,39 +96,46 @@ def _begin(body: BeginSession, context: OperationContext) -> None:
         raise Refused("identity.bad_proof")
     if identity.KEYS.get(state, body.key) is not None:
         raise Refused("identity.key_taken", body.key.hex())
-    current = _current(body.practitioner, context)
-    if len(current) >= SESSIONS_PER_PRACTITIONER_MAX:
+    active_keys = _active_keys(body.practitioner, context)
+    if len(active_keys) >= SESSIONS_PER_PRACTITIONER_MAX:
         raise Refused(
             "session.too_many", f"the limit is {SESSIONS_PER_PRACTITIONER_MAX} session keys per practitioner"
         )
-    entry = identity.KeyEntry(body.practitioner, context.time_ms, None, body.not_after)
-    identity.KEYS.put(state, entry, body.key)
-    SESSIONS.put(state, Sessions([*current, body.key]), body.practitioner)
+    key_entry = identity.KeyEntry(body.practitioner, context.time_ms, None, body.not_after)
+    identity.KEYS.put(state, key_entry, body.key)
+    SESSIONS.put(state, Sessions([*active_keys, body.key]), body.practitioner)
     BEGUN.emit(context, [body.practitioner, context.sender], SessionChanged(body.key, body.not_after))
 
 
 def _end(body: EndSession, context: OperationContext) -> None:
     state = context.state
-    known = identity.IDENTITIES.get(state, body.practitioner)
-    if known is None or context.sender not in (body.practitioner, known.sponsor):
+    practitioner_identity = identity.IDENTITIES.get(state, body.practitioner)
+    if practitioner_identity is None or context.sender not in (
+        body.practitioner,
+        practitioner_identity.sponsor,
+    ):
         raise Refused("identity.not_the_sponsor", body.practitioner.hex())
-    current = _current(body.practitioner, context)
-    entry = identity.KEYS.get(state, body.key)
-    if body.key not in current or entry is None or entry.not_after is None:
+    active_keys = _active_keys(body.practitioner, context)
+    key_entry = identity.KEYS.get(state, body.key)
+    if body.key not in active_keys or key_entry is None or key_entry.not_after is None:
         raise Refused("session.unknown", body.key.hex())
-    ended = msgspec.structs.replace(entry, revoked_ms=context.time_ms)
-    identity.KEYS.put(state, ended, body.key)
-    SESSIONS.put(state, Sessions([key for key in current if key != body.key]), body.practitioner)
-    ENDED.emit(context, [body.practitioner, context.sender], SessionChanged(body.key, entry.not_after))
+    revoked_entry = msgspec.structs.replace(key_entry, revoked_ms=context.time_ms)
+    identity.KEYS.put(state, revoked_entry, body.key)
+    SESSIONS.put(state, Sessions([key for key in active_keys if key != body.key]), body.practitioner)
+    ENDED.emit(context, [body.practitioner, context.sender], SessionChanged(body.key, key_entry.not_after))
 
 
-def _current(practitioner: bytes, context: OperationContext) -> list[bytes]:
-    known = SESSIONS.get(context.state, practitioner)
-    found = [(key, identity.KEYS.get(context.state, key)) for key in known.keys] if known is not None else []
+def _active_keys(practitioner: bytes, context: OperationContext) -> list[bytes]:
+    session_index = SESSIONS.get(context.state, practitioner)
+    key_entries = (
+        [(key, identity.KEYS.get(context.state, key)) for key in session_index.keys]
+        if session_index is not None
+        else []
+    )
     return [
         key
-        for key, entry in found
-        if entry is not None and entry.not_after is not None and context.time_ms < entry.not_after
+        for key, key_entry in key_entries
+        if key_entry is not None and key_entry.not_after is not None and context.time_ms < key_entry.not_after
     ]
 
 

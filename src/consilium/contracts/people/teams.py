@@ -101,15 +101,15 @@ LEFT: Final = EventKind("teams.left", MemberChanged)
 
 def teams_of(state: StateReader, practitioner: bytes) -> list[bytes]:
     """Return the ids of the teams that a practitioner currently belongs to."""
-    found = MEMBERSHIPS.get(state, practitioner)
-    return list(found.teams) if found is not None else []
+    memberships = MEMBERSHIPS.get(state, practitioner)
+    return list(memberships.teams) if memberships is not None else []
 
 
 def _form(body: FormTeam, context: OperationContext) -> None:
     if identity.require(context.state, context.sender).kind != identity.INSTITUTION:
         raise Refused("identity.not_an_institution", context.sender.hex())
-    taken = TEAMS.get(context.state, body.team) or identity.IDENTITIES.get(context.state, body.team)
-    if taken is not None or body.team == bytes(ID_BYTES):
+    id_owner = TEAMS.get(context.state, body.team) or identity.IDENTITIES.get(context.state, body.team)
+    if id_owner is not None or body.team == bytes(ID_BYTES):
         raise Refused("teams.id_taken", body.team.hex())
     TEAMS.put(context.state, Team(context.sender, body.kind, context.time_ms), body.team)
     FORMED.emit(context, [context.sender], body)
@@ -117,14 +117,14 @@ def _form(body: FormTeam, context: OperationContext) -> None:
 
 def _admit(body: AdmitMember, context: OperationContext) -> None:
     state = context.state
-    team = _owned(body.team, context)
+    team = _require_owned_team(body.team, context)
     member = identity.require(state, body.member)
     if member.kind != identity.PRACTITIONER:
         raise Refused("teams.not_a_practitioner", body.member.hex())
     if body.team in teams_of(state, body.member):
         raise Refused("teams.member_already", body.member.hex())
     if member.sponsor == context.sender:
-        _enter(body.team, body.member, context)
+        _add_member(body.team, body.member, context)
         return
     if team.kind == "role":
         raise Refused("teams.not_employed", body.member.hex())
@@ -136,33 +136,33 @@ def _join(body: JoinTeam, context: OperationContext) -> None:
     if INVITATIONS.get(context.state, body.team, context.sender) is None:
         raise Refused("teams.not_invited", body.team.hex())
     context.state.delete(INVITATIONS.key(body.team, context.sender))
-    _enter(body.team, context.sender, context)
+    _add_member(body.team, context.sender, context)
 
 
-def _enter(team: bytes, member: bytes, context: OperationContext) -> None:
-    joined = teams_of(context.state, member)
-    if len(joined) >= TEAMS_PER_MEMBER_MAX:
+def _add_member(team: bytes, member: bytes, context: OperationContext) -> None:
+    team_ids = teams_of(context.state, member)
+    if len(team_ids) >= TEAMS_PER_MEMBER_MAX:
         raise Refused("teams.too_many", f"the limit is {TEAMS_PER_MEMBER_MAX} teams per practitioner")
-    MEMBERSHIPS.put(context.state, Memberships([*joined, team]), member)
+    MEMBERSHIPS.put(context.state, Memberships([*team_ids, team]), member)
     JOINED.emit(context, [member, context.sender], MemberChanged(team, member))
 
 
 def _remove(body: RemoveMember, context: OperationContext) -> None:
     state = context.state
     if context.sender != body.member:
-        _owned(body.team, context)
-    joined = teams_of(state, body.member)
-    invited = INVITATIONS.get(state, body.team, body.member) is not None
-    if body.team not in joined and not invited:
+        _require_owned_team(body.team, context)
+    team_ids = teams_of(state, body.member)
+    is_invited = INVITATIONS.get(state, body.team, body.member) is not None
+    if body.team not in team_ids and not is_invited:
         raise Refused("teams.no_member", body.member.hex())
-    if invited:
+    if is_invited:
         state.delete(INVITATIONS.key(body.team, body.member))
-    left = Memberships([team for team in joined if team != body.team])
-    MEMBERSHIPS.put(state, left, body.member)
+    remaining_memberships = Memberships([team for team in team_ids if team != body.team])
+    MEMBERSHIPS.put(state, remaining_memberships, body.member)
     LEFT.emit(context, [body.member, context.sender], MemberChanged(body.team, body.member))
 
 
-def _owned(identifier: bytes, context: OperationContext) -> Team:
+def _require_owned_team(identifier: bytes, context: OperationContext) -> Team:
     team = TEAMS.get(context.state, identifier)
     if team is None:
         raise Refused("teams.unknown", identifier.hex())

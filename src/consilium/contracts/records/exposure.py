@@ -1,4 +1,5 @@
-"""Which compartments are exposed to an institution: those whose current secret it once held whole.
+"""Determine whether a compartment is *exposed* to an institution, meaning that it once held the complete current
+secret.
 
 Re-sharing cannot take such a secret back, so only a new epoch protects later records. An institution that holds one
 share of several is not covered here, because re-sharing makes that share useless. Neither are the compartments of
@@ -19,7 +20,7 @@ from consilium.ledger.state import StateReader
 
 
 class Dealer(codec.Wire, frozen=True):
-    """The institution that generated the secret of a compartment's epoch under a vote."""
+    """The institution that generated the secret of a compartment's epoch, as authorised by a key renewal vote."""
 
     institution: fields.Who
     epoch: Annotated[records.EpochNumber, fields.EPOCH]
@@ -28,43 +29,50 @@ class Dealer(codec.Wire, frozen=True):
 DEALERS: Final = Slot(keys.DEALER, (ID_BYTES,), Dealer, 32)
 
 
-def accepts_records(state: StateReader, compartment: bytes, known: records.Compartment) -> bool:
+def accepts_records(state: StateReader, compartment: bytes, stored_compartment: records.Compartment) -> bool:
     """Return whether a compartment's current epoch is open. A new epoch must not reopen an erased compartment."""
-    is_erased = tombstones.patient_erased(state, known.patient)
-    return not (is_erased or tombstones.epoch_erased(state, compartment, known.epoch))
+    is_erased = tombstones.patient_erased(state, stored_compartment.patient)
+    return not (is_erased or tombstones.epoch_erased(state, compartment, stored_compartment.epoch))
 
 
 def is_exposed(state: StateReader, compartment: bytes, institution: bytes, until_ms: int) -> bool:
-    """Return whether a compartment's current epoch began by `until_ms`, and an institution held its whole secret."""
-    known = records.COMPARTMENTS.get(state, compartment)
+    """Return whether an institution has held the complete secret of a compartment's current epoch.
+
+    Only an epoch that began by `until_ms` counts.
+    """
+    stored_compartment = records.COMPARTMENTS.get(state, compartment)
     epoch = (
-        None if known is None else records.EPOCHS.get(state, compartment, records.epoch_bytes(known.epoch))
+        None
+        if stored_compartment is None
+        else records.EPOCHS.get(state, compartment, records.epoch_bytes(stored_compartment.epoch))
     )
-    if known is None or epoch is None or epoch.begun_ms > until_ms:
+    if stored_compartment is None or epoch is None or epoch.begun_ms > until_ms:
         return False
-    held_whole = _held_only_share(state, compartment, known.epoch, epoch, institution) or _generated(
-        state, compartment, known, institution
-    )
-    return held_whole and accepts_records(state, compartment, known)
+    held_whole_secret = _held_only_share(
+        state, compartment, stored_compartment.epoch, epoch, institution
+    ) or _generated_secret(state, compartment, stored_compartment, institution)
+    return held_whole_secret and accepts_records(state, compartment, stored_compartment)
 
 
 def _held_only_share(
-    state: StateReader, compartment: bytes, number: int, epoch: records.Epoch, institution: bytes
+    state: StateReader, compartment: bytes, epoch_number: int, epoch: records.Epoch, institution: bytes
 ) -> bool:
     """Return whether the institution is or was a custodian while the epoch's threshold was 1."""
-    history = sharings.history(state, compartment, number)
+    history = sharings.history(state, compartment, epoch_number)
     if institution not in (*epoch.custodians, *([] if history is None else history.former)):
         return False
-    was_first = history is not None and history.first_threshold == 1 and institution not in history.added
-    return epoch.threshold == 1 or was_first
+    was_original_custodian = (
+        history is not None and history.first_threshold == 1 and institution not in history.added
+    )
+    return epoch.threshold == 1 or was_original_custodian
 
 
-def _generated(
-    state: StateReader, compartment: bytes, known: records.Compartment, institution: bytes
+def _generated_secret(
+    state: StateReader, compartment: bytes, stored_compartment: records.Compartment, institution: bytes
 ) -> bool:
     """Return whether the institution generated the secret, under a vote or as the managing organisation."""
     dealer = DEALERS.get(state, compartment)
-    if dealer is not None and dealer.epoch == known.epoch:
+    if dealer is not None and dealer.epoch == stored_compartment.epoch:
         return dealer.institution == institution
-    is_manager = representation.account_of(state, known.patient).manager == institution
+    is_manager = representation.account_of(state, stored_compartment.patient).manager == institution
     return is_manager and OWN_KEYS.get(state, compartment) is None

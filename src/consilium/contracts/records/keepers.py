@@ -28,8 +28,9 @@ KeeperIds = Annotated[list[codec.Bytes16], msgspec.Meta(max_length=KEEPERS_MAX)]
 
 
 class Keepers(codec.Wire, frozen=True):
-    """The authors, and the custodians of records that have this as an additional category, in order of first
-    appearance.
+    """The institutions other than custodians that store a compartment epoch's envelopes, in order of first appearance.
+
+    They are the records' authors, and the custodians of records that list this compartment as an additional category.
     """
 
     institutions: Annotated[KeeperIds, fields.HOLDERS]
@@ -44,24 +45,26 @@ WHOLE: Final = bytes(EPOCH_BYTES)
 
 def keepers_of(state: StateReader, patient: bytes) -> list[bytes]:
     """Return the institutions that store patient-level data, such as an emergency summary."""
-    known = KEEPERS.get(state, patient, WHOLE)
-    return known.institutions if known is not None else []
+    stored_keepers = KEEPERS.get(state, patient, WHOLE)
+    return stored_keepers.institutions if stored_keepers is not None else []
 
 
-def note_keepers(state: Overlay, keeping: Sequence[bytes], compartment: bytes, epoch: bytes) -> None:
+def note_keepers(state: Overlay, institutions: Sequence[bytes], compartment: bytes, epoch: bytes) -> None:
     """Record that these institutions store envelopes of a compartment's epoch.
 
     Raises Refused `records.too_many_keepers`.
     """
-    known = KEEPERS.get(state, compartment, epoch)
-    listed = known.institutions if known is not None else []
-    if len(keeping) == 1 and keeping[0] in listed:
+    stored_keepers = KEEPERS.get(state, compartment, epoch)
+    existing_keepers = stored_keepers.institutions if stored_keepers is not None else []
+    if len(institutions) == 1 and institutions[0] in existing_keepers:
         return  # the common case
-    new = [one for one in dict.fromkeys(keeping) if one not in listed]
-    if len(listed) + len(new) > KEEPERS_MAX:
+    new_keepers = [
+        institution for institution in dict.fromkeys(institutions) if institution not in existing_keepers
+    ]
+    if len(existing_keepers) + len(new_keepers) > KEEPERS_MAX:
         raise Refused("records.too_many_keepers", f"the limit is {KEEPERS_MAX} replica holders per epoch")
-    if new:
-        KEEPERS.put(state, Keepers([*listed, *new]), compartment, epoch)
+    if new_keepers:
+        KEEPERS.put(state, Keepers([*existing_keepers, *new_keepers]), compartment, epoch)
 
 
 def note_patient_keeper(state: Overlay, keeper: bytes, patient: bytes) -> None:

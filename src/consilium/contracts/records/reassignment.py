@@ -1,4 +1,4 @@
-"""What a recovery contract needs to know about a patient's compartments, and the one change that it may make."""
+"""Let an account recovery contract read a patient's compartments and replace their category commitments."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from consilium.ledger.state import StateReader
 
 def compartments_of(state: StateReader, patient: bytes) -> list[bytes]:
     """Return the ids of a patient's compartments, in ascending order."""
-    opened = records.PATIENTS.get(state, patient)
-    return [] if opened is None else opened.compartments
+    patient_entry = records.PATIENTS.get(state, patient)
+    return [] if patient_entry is None else patient_entry.compartments
 
 
 def custody_of(state: StateReader, patient: bytes) -> tuple[list[bytes], int]:
@@ -21,10 +21,10 @@ def custody_of(state: StateReader, patient: bytes) -> tuple[list[bytes], int]:
     custodians: dict[bytes, None] = {}
     threshold = 0
     for compartment in compartments_of(state, patient):
-        known = records.COMPARTMENTS.get(state, compartment)
-        if known is None:
+        stored_compartment = records.COMPARTMENTS.get(state, compartment)
+        if stored_compartment is None:
             continue
-        epoch = records.EPOCHS.get(state, compartment, records.epoch_bytes(known.epoch))
+        epoch = records.EPOCHS.get(state, compartment, records.epoch_bytes(stored_compartment.epoch))
         if epoch is not None:
             custodians.update(dict.fromkeys(epoch.custodians))
             threshold = max(threshold, epoch.threshold)

@@ -266,31 +266,33 @@ def epoch_bytes(epoch: int) -> bytes:
 
 def visible_record(state: StateReader, record: bytes) -> Record | None:
     """Return a record if its bundle is complete and it was not erased, otherwise None."""
-    known, erased = known_record(state, record)
-    return None if erased else known
+    stored_record, was_erased = known_record(state, record)
+    return None if was_erased else stored_record
 
 
 def known_record(state: StateReader, record: bytes) -> tuple[Record | None, bool]:
     """Return a record (None unless it is anchored and its bundle is complete) and whether it was erased."""
-    known = RECORDS.get(state, record)
-    bundle = BUNDLES.get(state, known.author, known.bundle) if known is not None else None
-    if known is None or bundle is None or not bundle.complete:
+    stored_record = RECORDS.get(state, record)
+    bundle = (
+        BUNDLES.get(state, stored_record.author, stored_record.bundle) if stored_record is not None else None
+    )
+    if stored_record is None or bundle is None or not bundle.complete:
         return None, False
-    return known, is_erased(state, known)
+    return stored_record, is_erased(state, stored_record)
 
 
 def is_erased(state: StateReader, record: Record) -> bool:
     """Return whether a record was erased, individually or with its compartment or patient."""
-    blank = record.envelope == tombstones.BLANK
-    return blank or tombstones.covered(state, patient_of(state, record), record)
+    is_blanked = record.envelope == tombstones.BLANK
+    return is_blanked or tombstones.covered(state, patient_of(state, record), record)
 
 
 def patient_of(state: StateReader, record: Record) -> bytes:
     """Return the id of a record's patient."""
-    known = COMPARTMENTS.get(state, record.compartment)
-    if known is None:
+    compartment = COMPARTMENTS.get(state, record.compartment)
+    if compartment is None:
         raise InvariantBroken("a record is in a compartment that was never created")
-    return known.patient
+    return compartment.patient
 
 
 # --- handlers -------------------------------------------------------------------------------------------------------
@@ -298,70 +300,77 @@ def patient_of(state: StateReader, record: Record) -> bytes:
 
 def _open_compartments(body: OpenCompartments, context: OperationContext) -> None:
     state = context.state
-    _require_speaks_for(body.patient, context)
+    _require_acts_for_patient(body.patient, context)
     if PATIENTS.get(state, body.patient) is not None:
         raise Refused("records.already_open", body.patient.hex())
     _require_every_class(body.compartments)
-    for new in body.compartments:
-        if COMPARTMENTS.get(state, new.compartment) is not None:
-            raise Refused("records.id_taken", new.compartment.hex())
-        require_sharing(new.commitments, new.custodians, new.general, context)
-        compartment = Compartment(body.patient, new.general, new.class_commitment, 0)
-        COMPARTMENTS.put(state, compartment, new.compartment)
-        epoch = Epoch(new.commitments, new.custodians, context.time_ms)
-        EPOCHS.put(state, epoch, new.compartment, epoch_bytes(0))
-        note_own_key(new.compartment, body.patient, context)
-    opened = PatientCompartments([new.compartment for new in body.compartments])
-    PATIENTS.put(state, opened, body.patient)
-    OPENED.emit(context, [body.patient, context.sender], opened)
+    for new_compartment in body.compartments:
+        if COMPARTMENTS.get(state, new_compartment.compartment) is not None:
+            raise Refused("records.id_taken", new_compartment.compartment.hex())
+        require_sharing(
+            new_compartment.commitments, new_compartment.custodians, new_compartment.general, context
+        )
+        compartment = Compartment(body.patient, new_compartment.general, new_compartment.class_commitment, 0)
+        COMPARTMENTS.put(state, compartment, new_compartment.compartment)
+        epoch = Epoch(new_compartment.commitments, new_compartment.custodians, context.time_ms)
+        EPOCHS.put(state, epoch, new_compartment.compartment, epoch_bytes(0))
+        note_own_key(new_compartment.compartment, body.patient, context)
+    patient_entry = PatientCompartments(
+        [new_compartment.compartment for new_compartment in body.compartments]
+    )
+    PATIENTS.put(state, patient_entry, body.patient)
+    OPENED.emit(context, [body.patient, context.sender], patient_entry)
 
 
-def _require_every_class(new: list[NewCompartment]) -> None:
-    if len(new) != len(CLASSES) or [one.general for one in new].count(True) != 1:
+def _require_every_class(new_compartments: list[NewCompartment]) -> None:
+    if (
+        len(new_compartments) != len(CLASSES)
+        or [compartment.general for compartment in new_compartments].count(True) != 1
+    ):
         raise Refused(
             "records.classes_incomplete", f"expected {len(CLASSES)} compartments, exactly one of them general"
         )
-    if len({one.class_commitment for one in new}) != len(new):
+    if len({compartment.class_commitment for compartment in new_compartments}) != len(new_compartments):
         raise Refused("records.classes_incomplete", "two compartments have the same category commitment")
-    ids = [one.compartment for one in new]
-    if ids != sorted({*ids}):
+    compartment_ids = [compartment.compartment for compartment in new_compartments]
+    if compartment_ids != sorted({*compartment_ids}):
         raise Refused("records.order_says_something", "the compartments must be sorted by id")
 
 
 def _begin_epoch(body: BeginEpoch, context: OperationContext) -> EpochBegun:
-    known = COMPARTMENTS.get(context.state, body.compartment)
-    if known is None:
+    compartment = COMPARTMENTS.get(context.state, body.compartment)
+    if compartment is None:
         raise Refused("records.unknown_compartment", body.compartment.hex())
-    _require_speaks_for(known.patient, context)
+    _require_acts_for_patient(compartment.patient, context)
 
-    def begun_ms(number: int) -> int:
-        epoch = EPOCHS.get(context.state, body.compartment, epoch_bytes(number))
+    def begun_ms(epoch_number: int) -> int:
+        epoch = EPOCHS.get(context.state, body.compartment, epoch_bytes(epoch_number))
         return epoch.begun_ms if epoch is not None else 0
 
-    require_may_rekey(body.compartment, known.patient, known.epoch, begun_ms, context)
+    require_may_rekey(body.compartment, compartment.patient, compartment.epoch, begun_ms, context)
     return begin_epoch(body, context)
 
 
 def begin_epoch(body: BeginEpoch, context: OperationContext) -> EpochBegun:
     """Start a compartment's next epoch. The caller must authorise this. Raises Refused `records.*`."""
     state = context.state
-    known = COMPARTMENTS.get(state, body.compartment)
-    if known is None:
+    compartment = COMPARTMENTS.get(state, body.compartment)
+    if compartment is None:
         raise Refused("records.unknown_compartment", body.compartment.hex())
-    if known.epoch >= EPOCH_MAX:
+    if compartment.epoch >= EPOCH_MAX:
         raise Refused("records.last_epoch", body.compartment.hex())
-    current = EPOCHS.get(state, body.compartment, epoch_bytes(known.epoch))
-    if current is not None and current.point == body.commitments[0]:
+    current_epoch = EPOCHS.get(state, body.compartment, epoch_bytes(compartment.epoch))
+    if current_epoch is not None and current_epoch.point == body.commitments[0]:
         raise Refused("records.key_unchanged", body.compartment.hex())
-    require_sharing(body.commitments, body.custodians, known.general, context)
-    number = known.epoch + 1
-    COMPARTMENTS.put(state, msgspec.structs.replace(known, epoch=number), body.compartment)
+    require_sharing(body.commitments, body.custodians, compartment.general, context)
+    epoch_number = compartment.epoch + 1
+    COMPARTMENTS.put(state, msgspec.structs.replace(compartment, epoch=epoch_number), body.compartment)
     epoch = Epoch(body.commitments, body.custodians, context.time_ms)
-    EPOCHS.put(state, epoch, body.compartment, epoch_bytes(number))
-    note_own_key(body.compartment, known.patient, context)
-    begun = EpochBegun(body.compartment, number)
-    EPOCH_BEGUN.emit(context, [known.patient, context.sender], begun)
-    return begun
+    EPOCHS.put(state, epoch, body.compartment, epoch_bytes(epoch_number))
+    note_own_key(body.compartment, compartment.patient, context)
+    event = EpochBegun(body.compartment, epoch_number)
+    EPOCH_BEGUN.emit(context, [compartment.patient, context.sender], event)
+    return event
 
 
 def hide_class(compartment: bytes, class_commitment: bytes, context: OperationContext) -> None:
@@ -369,14 +378,14 @@ def hide_class(compartment: bytes, class_commitment: bytes, context: OperationCo
 
     The `general` flag is unchanged. The ledger cannot verify the commitment's content.
     """
-    known = COMPARTMENTS.get(context.state, compartment)
-    if known is None:
+    stored_compartment = COMPARTMENTS.get(context.state, compartment)
+    if stored_compartment is None:
         raise Refused("records.unknown_compartment", compartment.hex())
-    changed = msgspec.structs.replace(known, class_commitment=class_commitment)
-    COMPARTMENTS.put(context.state, changed, compartment)
+    updated_compartment = msgspec.structs.replace(stored_compartment, class_commitment=class_commitment)
+    COMPARTMENTS.put(context.state, updated_compartment, compartment)
 
 
-def _require_speaks_for(patient: bytes, context: OperationContext) -> None:
+def _require_acts_for_patient(patient: bytes, context: OperationContext) -> None:
     """Check that the sender is the patient, a guardian or the managing organisation, and that the patient is not
     erased.
     """
@@ -389,7 +398,10 @@ def _require_speaks_for(patient: bytes, context: OperationContext) -> None:
 
 
 class Destination(msgspec.Struct, frozen=True, gc=False):
-    """What is the same for all records that one author anchors in one epoch of a compartment. A block memoises it."""
+    """The values that all records share if one author anchors them in one epoch of a compartment.
+
+    They are computed once per block.
+    """
 
     author: bytes
     patient: bytes
@@ -403,55 +415,63 @@ class Destination(msgspec.Struct, frozen=True, gc=False):
 def destination_of(state: StateReader, author: bytes, compartment: bytes, epoch: int) -> Destination:
     """Validate an author's target compartment. Raises Refused `records.*` or `identity.*`."""
     identity.require_role(state, author, identity.AUTHOR)
-    known = COMPARTMENTS.get(state, compartment)
-    if known is None:
+    stored_compartment = COMPARTMENTS.get(state, compartment)
+    if stored_compartment is None:
         raise Refused("records.unknown_compartment", compartment.hex())
-    if epoch != known.epoch:
-        raise Refused("records.epoch_ended", f"the current epoch is {known.epoch}, not {epoch}")
-    patient = known.patient
-    erased = tombstones.patient_erased(state, patient) or tombstones.epoch_erased(state, compartment, epoch)
+    if epoch != stored_compartment.epoch:
+        raise Refused("records.epoch_ended", f"the current epoch is {stored_compartment.epoch}, not {epoch}")
+    patient = stored_compartment.patient
+    target_erased = tombstones.patient_erased(state, patient) or tombstones.epoch_erased(
+        state, compartment, epoch
+    )
     single_bundle = codec.encode(Bundle(patient, 1, 1, b""))
-    return Destination(author, patient, erased, [patient, author], single_bundle)
+    return Destination(author, patient, target_erased, [patient, author], single_bundle)
 
 
 def _anchor(body: AnchorRecord, context: OperationContext) -> None:
     anchor(body, context.state.recall(destination_of, context.sender, body.compartment, body.epoch), context)
 
 
-def anchor(body: AnchorRecord, to: Destination, context: OperationContext) -> bool:
+def anchor(body: AnchorRecord, destination: Destination, context: OperationContext) -> bool:
     """Anchor a record, and return whether its bundle is now complete. The caller must check that the sender may act
     for the author. Raises Refused `records.*` or `erasure.erased`.
 
     This is the most frequent operation, so it skips the checks of `Slot.put` and `EventKind.emit`. They cannot fail
     here, because every field comes from the decoded body, the state or the block.
     """
-    state, author, time_ms = context.state, to.author, context.time_ms
+    state, author, time_ms = context.state, destination.author, context.time_ms
     record, compartment, also, epoch = body.record, body.compartment, body.also, body.epoch
     bundle, position, count = body.bundle, body.position, body.count
     record_key, bundle_key = keys.RECORD + record, keys.BUNDLE + author + bundle
     if state.get(record_key) is not None:
         raise Refused("records.id_taken", record.hex())
-    if to.is_erased:
+    if destination.is_erased:
         raise Refused("erasure.erased", compartment.hex())
     if also:
-        _note_further(body, to.patient, author, context)
+        _note_additional_compartments(body, destination.patient, author, context)
     if count == 1 and position == 0 and state.get(bundle_key) is None:
         is_complete = True
-        state.put(bundle_key, to.single_bundle)
+        state.put(bundle_key, destination.single_bundle)
     else:
-        progress = _with_position(body, to.patient, author, context)
-        is_complete = progress.complete
-        state.put(bundle_key, codec.encode(progress))
-    stored = Record(compartment, also, epoch, author, bundle, position, body.anchor, body.envelope, time_ms)
-    state.put(record_key, codec.encode(stored))
+        updated_bundle = _with_position(body, destination.patient, author, context)
+        is_complete = updated_bundle.complete
+        state.put(bundle_key, codec.encode(updated_bundle))
+    stored_record = Record(
+        compartment, also, epoch, author, bundle, position, body.anchor, body.envelope, time_ms
+    )
+    state.put(record_key, codec.encode(stored_record))
     if not state.recall(_is_keeper, author, compartment, epoch):
         note_keepers(state, [author], compartment, epoch_bytes(epoch))
     transaction, operation = context.transaction, context.operation
-    data = codec.encode(Anchored(record, compartment, also, bundle, position, count))
-    context.events.append(Event(ANCHORED.name, to.subjects, transaction, operation, time_ms, data))
+    event_data = codec.encode(Anchored(record, compartment, also, bundle, position, count))
+    context.events.append(
+        Event(ANCHORED.name, destination.subjects, transaction, operation, time_ms, event_data)
+    )
     if is_complete:
-        data = codec.encode(Completed(bundle, count))
-        context.events.append(Event(COMPLETED.name, to.subjects, transaction, operation, time_ms, data))
+        event_data = codec.encode(Completed(bundle, count))
+        context.events.append(
+            Event(COMPLETED.name, destination.subjects, transaction, operation, time_ms, event_data)
+        )
     return is_complete
 
 
@@ -460,9 +480,12 @@ def _is_keeper(state: StateReader, author: bytes, compartment: bytes, epoch: int
     return keepers is not None and author in keepers.institutions
 
 
-def _note_further(body: AnchorRecord, patient: bytes, author: bytes, context: OperationContext) -> None:
-    """Validate a record's additional compartments, and record its replica holders in each, because erasing any one
-    erases it.
+def _note_additional_compartments(
+    body: AnchorRecord, patient: bytes, author: bytes, context: OperationContext
+) -> None:
+    """Validate a record's additional compartments, and register the record's replica holders in each of them.
+
+    This is needed because erasing any of these compartments also erases the record.
     """
     context.charge(weights.FURTHER_CLASS * len(body.also))
     if body.also != sorted({*body.also} - {body.compartment}):
@@ -472,12 +495,12 @@ def _note_further(body: AnchorRecord, patient: bytes, author: bytes, context: Op
             "compartment",
         )
     epoch = EPOCHS.get(context.state, body.compartment, epoch_bytes(body.epoch))
-    keeping = [author, *(epoch.custodians if epoch is not None else [])]
+    replica_holders = [author, *(epoch.custodians if epoch is not None else [])]
     for identifier in body.also:
-        known = COMPARTMENTS.get(context.state, identifier)
-        if known is None or known.patient != patient:
+        compartment = COMPARTMENTS.get(context.state, identifier)
+        if compartment is None or compartment.patient != patient:
             raise Refused("records.bad_classes", identifier.hex())
-        note_keepers(context.state, keeping, identifier, epoch_bytes(known.epoch))
+        note_keepers(context.state, replica_holders, identifier, epoch_bytes(compartment.epoch))
 
 
 def _with_position(body: AnchorRecord, patient: bytes, author: bytes, context: OperationContext) -> Bundle:
@@ -491,16 +514,20 @@ def _with_position(body: AnchorRecord, patient: bytes, author: bytes, context: O
     if bundle.patient != patient or bundle.count != body.count:
         raise Refused("records.bundle_mismatch", body.bundle.hex())
     bit = 1 << body.position
-    taken = int.from_bytes(bundle.positions, "little")
-    if body.position >= body.count or bundle.complete or taken & bit:
+    position_bits = int.from_bytes(bundle.positions, "little")
+    if body.position >= body.count or bundle.complete or position_bits & bit:
         raise Refused(
             "records.position_taken",
             f"position {body.position} of {body.count} in the bundle is taken or out of range",
         )
-    anchored = bundle.anchored + 1
-    taken |= bit
-    positions = b"" if anchored == body.count else taken.to_bytes((taken.bit_length() + 7) // 8, "little")
-    return Bundle(patient, body.count, anchored, positions)
+    anchored_count = bundle.anchored + 1
+    position_bits |= bit
+    positions = (
+        b""
+        if anchored_count == body.count
+        else position_bits.to_bytes((position_bits.bit_length() + 7) // 8, "little")
+    )
+    return Bundle(patient, body.count, anchored_count, positions)
 
 
 CONTRACT: Final = Contract(

@@ -59,8 +59,8 @@ def require_may_rekey(
     if OWN_KEYS.get(context.state, compartment) is not None:
         raise Refused("records.patients_own_key", compartment.hex())
     if epoch >= EPOCHS_OF_OTHERS_MAX:
-        first = begun_ms(epoch + 1 - EPOCHS_OF_OTHERS_MAX)
-        if context.time_ms < first + EPOCHS_OF_OTHERS_MS:
+        window_start_ms = begun_ms(epoch + 1 - EPOCHS_OF_OTHERS_MAX)
+        if context.time_ms < window_start_ms + EPOCHS_OF_OTHERS_MS:
             raise Refused("records.too_many_epochs", f"the limit is {EPOCHS_OF_OTHERS_MAX} in 30 days")
 
 
@@ -75,15 +75,15 @@ def require_sharing(
     if len(commitments) > len(custodians) or len({*custodians}) != len(custodians):
         raise Refused(
             "records.bad_sharing",
-            f"a threshold of {len(commitments)} of {len(custodians)} needs that many distinct custodians",
+            f"the threshold ({len(commitments)}) exceeds the {len(custodians)} custodians, or one is repeated",
         )
     if not all(is_group_point(commitment) for commitment in commitments):
         raise Refused("records.bad_sharing", "a commitment is not a valid group point")
-    least = 1 if general else settings.current(context.state).sensitive_threshold_min
-    if len(commitments) < least:
+    threshold_min = 1 if general else settings.current(context.state).sensitive_threshold_min
+    if len(commitments) < threshold_min:
         raise Refused(
             "records.too_few_custodians",
-            f"the threshold is {len(commitments)}, but the network requires at least {least}",
+            f"the threshold is {len(commitments)}, but the network requires at least {threshold_min}",
         )
     for custodian in custodians:
         identity.require_role(context.state, custodian, identity.CUSTODIAN)

@@ -18,7 +18,7 @@ from consilium.ledger import codec
 from consilium.ledger.state import StateReader
 
 HISTORY_MAX: Final = 128
-"""The maximum number of former custodians of an epoch, and of added ones."""
+"""The maximum length of an epoch's list of former custodians, and of its list of added custodians."""
 
 Institutions = Annotated[list[codec.Bytes16], msgspec.Meta(max_length=HISTORY_MAX)]
 
@@ -61,14 +61,14 @@ def history(state: StateReader, compartment: bytes, epoch: int) -> Sharing | Non
 
 def generation(state: StateReader, compartment: bytes, epoch: int) -> int:
     """Return how often an epoch has been re-shared."""
-    known = history(state, compartment, epoch)
-    return 0 if known is None else known.generation
+    sharing = history(state, compartment, epoch)
+    return 0 if sharing is None else sharing.generation
 
 
 def former_custodians(state: StateReader, compartment: bytes, epoch: int) -> list[bytes]:
     """Return the institutions that were custodians of an epoch, and may still hold its envelopes or an old share."""
-    known = history(state, compartment, epoch)
-    return [] if known is None else known.former
+    sharing = history(state, compartment, epoch)
+    return [] if sharing is None else sharing.former
 
 
 def added_custodians(state: StateReader, patient: bytes) -> list[bytes]:
@@ -76,5 +76,5 @@ def added_custodians(state: StateReader, patient: bytes) -> list[bytes]:
 
     They may hold records that list any of the patient's compartments as an additional category.
     """
-    known = ADDED_FOR.get(state, patient)
-    return [] if known is None else known.institutions
+    added_keepers = ADDED_FOR.get(state, patient)
+    return [] if added_keepers is None else added_keepers.institutions

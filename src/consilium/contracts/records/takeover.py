@@ -85,7 +85,7 @@ def check_new_key(
     Raises Refused `identity.bad_proof`, `identity.key_taken` or `death.in_effect`.
     """
     state = context.state
-    known = representation.require_patient(state, patient)
+    patient_identity = representation.require_patient(state, patient)
     vital_status.require_living(context, patient)
     digest = takeover_digest(
         chain_id=context.chain_id,
@@ -98,7 +98,7 @@ def check_new_key(
         raise Refused("identity.bad_proof")
     if identity.KEYS.get(state, key) is not None:
         raise Refused("identity.key_taken", key.hex())
-    return known
+    return patient_identity
 
 
 def replace_keys(
@@ -109,17 +109,17 @@ def replace_keys(
     Raises Refused `identity.bad_proof` or `.key_taken`.
     """
     state = context.state
-    known = check_new_key(patient, key, encryption_key, proof, context)
-    for old in known.keys:
-        entry = identity.KEYS.get(state, old)
-        if entry is not None:
-            identity.KEYS.put(state, msgspec.structs.replace(entry, revoked_ms=context.time_ms), old)
-            identity.KEY_REVOKED.emit(context, [patient], identity.KeyChanged(old))
+    patient_identity = check_new_key(patient, key, encryption_key, proof, context)
+    for old_key in patient_identity.keys:
+        key_entry = identity.KEYS.get(state, old_key)
+        if key_entry is not None:
+            identity.KEYS.put(state, msgspec.structs.replace(key_entry, revoked_ms=context.time_ms), old_key)
+            identity.KEY_REVOKED.emit(context, [patient], identity.KeyChanged(old_key))
     identity.KEYS.put(state, identity.KeyEntry(patient, context.time_ms, None), key)
-    changed = msgspec.structs.replace(known, keys=[key], encryption_key=encryption_key)
-    identity.IDENTITIES.put(state, changed, patient)
+    updated_identity = msgspec.structs.replace(patient_identity, keys=[key], encryption_key=encryption_key)
+    identity.IDENTITIES.put(state, updated_identity, patient)
     identity.KEY_ADDED.emit(context, [patient], identity.KeyChanged(key))
-    return known
+    return patient_identity
 
 
 def _take_over(body: TakeOver, context: OperationContext) -> None:
@@ -128,30 +128,36 @@ def _take_over(body: TakeOver, context: OperationContext) -> None:
     # The manager is excluded, because it could undetectably become the patient with a key of its own.
     if capacity != representation.PATIENT:
         raise Refused("records.not_yours", body.patient.hex())
-    known = replace_keys(body.patient, body.key, body.encryption_key, body.proof, context)
-    opened = records.PATIENTS.get(state, body.patient)
-    compartments = opened.compartments if opened is not None else []
+    patient_identity = replace_keys(body.patient, body.key, body.encryption_key, body.proof, context)
+    patient_entry = records.PATIENTS.get(state, body.patient)
+    compartments = patient_entry.compartments if patient_entry is not None else []
     if [epoch.compartment for epoch in body.epochs] != compartments:
         raise Refused(
             "takeover.epochs_incomplete",
             f"expected a new epoch for each of the {len(compartments)} compartments, sorted by id",
         )
-    hidden = body.class_commitments
-    if hidden and not len(hidden) == len({*hidden}) == len(compartments):
+    class_commitments = body.class_commitments
+    if class_commitments and not len(class_commitments) == len({*class_commitments}) == len(compartments):
         raise Refused(
             "takeover.classes_incomplete",
             f"expected a distinct commitment for each of the {len(compartments)} compartments",
         )
     for epoch in body.epochs:
         records.begin_epoch(epoch, context)
-    for compartment, commitment in zip(compartments if hidden else [], hidden, strict=True):
+    for compartment, commitment in zip(
+        compartments if class_commitments else [], class_commitments, strict=True
+    ):
         records.hide_class(compartment, commitment, context)
     account = representation.account_of(state, body.patient)
     generation = account.generation + 1
-    emptied = representation.Account(None, [], generation, account.changes + 1)
-    representation.ACCOUNTS.put(state, emptied, body.patient)
-    gone = [one.identity for one in account.representatives]
-    subjects = [body.patient, *([known.sponsor] if known.sponsor is not None else []), *gone]
+    claimed_account = representation.Account(None, [], generation, account.changes + 1)
+    representation.ACCOUNTS.put(state, claimed_account, body.patient)
+    former_representatives = [representative.identity for representative in account.representatives]
+    subjects = [
+        body.patient,
+        *([patient_identity.sponsor] if patient_identity.sponsor is not None else []),
+        *former_representatives,
+    ]
     COMPLETED.emit(context, list(dict.fromkeys(subjects))[:8], TakenOver(body.key, generation))
 
 

@@ -31,8 +31,8 @@ SparedAuthors = Annotated[list[codec.Bytes16], msgspec.Meta(max_length=SPARED_MA
 class Tombstone(codec.Wire, frozen=True):
     """Marks records as erased, except those of the `spared` authors.
 
-    It covers epochs up to `epoch`, and records with this as an additional category that were anchored at or before
-    `until_ms`.
+    It covers the epochs up to `epoch`. It also covers records that list this compartment as an additional category, if
+    they were anchored at or before `until_ms`.
     """
 
     erasure: fields.Id
@@ -60,15 +60,15 @@ def patient_erased(state: StateReader, patient: bytes) -> bool:
     return ERASED_PATIENTS.get(state, patient) is not None
 
 
-def nobody_spared(found: Tombstones | None) -> bool:
-    """Return whether any of these tombstones spares no author."""
-    return found is not None and any(not stone.spared for stone in found.stones)
+def nobody_spared(tombstones: Tombstones | None) -> bool:
+    """Return whether at least one of these tombstones erases the records of all authors, without exemptions."""
+    return tombstones is not None and any(not tombstone.spared for tombstone in tombstones.stones)
 
 
 def epoch_erased(state: StateReader, compartment: bytes, epoch: int) -> bool:
     """Return whether an epoch was erased, so that it accepts no new records even if some are retained."""
-    found = ERASED_COMPARTMENTS.get(state, compartment)
-    return found is not None and any(epoch <= stone.epoch for stone in found.stones)
+    tombstones = ERASED_COMPARTMENTS.get(state, compartment)
+    return tombstones is not None and any(epoch <= tombstone.epoch for tombstone in tombstones.stones)
 
 
 def shares_erased(state: StateReader, patient: bytes, compartment: bytes, epoch: int) -> bool:
@@ -76,18 +76,24 @@ def shares_erased(state: StateReader, patient: bytes, compartment: bytes, epoch:
     shares."""
     if nobody_spared(ERASED_PATIENTS.get(state, patient)):
         return True
-    found = ERASED_COMPARTMENTS.get(state, compartment)
-    return found is not None and any(epoch <= stone.epoch and not stone.spared for stone in found.stones)
+    tombstones = ERASED_COMPARTMENTS.get(state, compartment)
+    return tombstones is not None and any(
+        epoch <= tombstone.epoch and not tombstone.spared for tombstone in tombstones.stones
+    )
 
 
 def first_unerased(state: StateReader, compartment: bytes) -> int:
     """Return a compartment's first epoch that has not been erased for all authors."""
-    found = ERASED_COMPARTMENTS.get(state, compartment)
-    whole = [one.epoch for one in (found.stones if found is not None else []) if not one.spared]
-    return max(whole) + 1 if whole else 0
+    tombstones = ERASED_COMPARTMENTS.get(state, compartment)
+    erased_epochs = [
+        tombstone.epoch
+        for tombstone in (tombstones.stones if tombstones is not None else [])
+        if not tombstone.spared
+    ]
+    return max(erased_epochs) + 1 if erased_epochs else 0
 
 
-class Recorded(Protocol):
+class RecordLike(Protocol):
     """The fields of `records.Record` that tombstone checks need."""
 
     @property
@@ -102,18 +108,26 @@ class Recorded(Protocol):
     def anchored_ms(self) -> int: ...
 
 
-def covered(state: StateReader, patient: bytes, record: Recorded) -> bool:
+def covered(state: StateReader, patient: bytes, record: RecordLike) -> bool:
     """Return whether a tombstone of the patient, or of any of the record's compartments, covers the record."""
     author = record.author
-    whole = ERASED_PATIENTS.get(state, patient)
-    if whole is not None and any(author not in stone.spared for stone in whole.stones):
+    patient_tombstones = ERASED_PATIENTS.get(state, patient)
+    if patient_tombstones is not None and any(
+        author not in tombstone.spared for tombstone in patient_tombstones.stones
+    ):
         return True
-    own = ERASED_COMPARTMENTS.get(state, record.compartment)
-    if own is not None and any(record.epoch <= one.epoch and author not in one.spared for one in own.stones):
+    main_tombstones = ERASED_COMPARTMENTS.get(state, record.compartment)
+    if main_tombstones is not None and any(
+        record.epoch <= tombstone.epoch and author not in tombstone.spared
+        for tombstone in main_tombstones.stones
+    ):
         return True
-    for further in record.also:
-        found = ERASED_COMPARTMENTS.get(state, further)
-        stones = found.stones if found is not None else []
-        if any(record.anchored_ms <= stone.until_ms and author not in stone.spared for stone in stones):
+    for other_compartment in record.also:
+        other_tombstones = ERASED_COMPARTMENTS.get(state, other_compartment)
+        tombstones = other_tombstones.stones if other_tombstones is not None else []
+        if any(
+            record.anchored_ms <= tombstone.until_ms and author not in tombstone.spared
+            for tombstone in tombstones
+        ):
             return True
     return False

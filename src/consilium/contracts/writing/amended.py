@@ -21,27 +21,38 @@ from consilium.ledger.state import StateReader
 
 def _anchor(body: records.AnchorRecord, context: OperationContext) -> None:
     """Anchor a record, for the employer if a practitioner sends it, and store the basis once the bundle is complete."""
-    to = context.state.recall(_destination_of, context.sender, body.compartment, body.epoch)
-    if records.anchor(body, to, context):
+    destination = context.state.recall(_destination_of, context.sender, body.compartment, body.epoch)
+    if records.anchor(body, destination, context):
         context.charge(weights.REASON)
-        writing.record_reason(body.bundle, to.patient, to.author, context)
+        writing.record_reason(body.bundle, destination.patient, destination.author, context)
 
 
 def _destination_of(state: StateReader, sender: bytes, compartment: bytes, epoch: int) -> records.Destination:
-    known = identity.require(state, sender)
-    author = known.sponsor if known.kind == identity.PRACTITIONER and known.sponsor is not None else sender
+    sender_identity = identity.require(state, sender)
+    author = (
+        sender_identity.sponsor
+        if sender_identity.kind == identity.PRACTITIONER and sender_identity.sponsor is not None
+        else sender
+    )
     return records.destination_of(state, author, compartment, epoch)
 
 
 def _end_treatment(body: treatment.EndTreatment, context: OperationContext) -> None:
     """End a treatment relationship and remember it as a basis for writing, because it leaves the active index."""
     treatment.end_treatment(body, context)
-    ended = treatment.RELATIONSHIPS.get(context.state, body.relationship)
-    if ended is None:
+    ended_relationship = treatment.RELATIONSHIPS.get(context.state, body.relationship)
+    if ended_relationship is None:
         return
-    last = reasons.last_treatment(context.state, ended.patient, ended.institution)
-    if last is None or last[0] <= reasons.end_of(ended):
-        reasons.tie(context.state, ended.patient, ended.institution, treatment=body.relationship)
+    last_treatment = reasons.last_treatment(
+        context.state, ended_relationship.patient, ended_relationship.institution
+    )
+    if last_treatment is None or last_treatment[0] <= reasons.end_of(ended_relationship):
+        reasons.tie(
+            context.state,
+            ended_relationship.patient,
+            ended_relationship.institution,
+            treatment=body.relationship,
+        )
 
 
 def _declare(body: emergency.Declare, context: OperationContext) -> None:
@@ -55,8 +66,8 @@ def _declare(body: emergency.Declare, context: OperationContext) -> None:
 def amended(contract: Contract, handlers: Mapping[str, Callable[[Any, OperationContext], Any]]) -> Contract:
     """Return a copy of a contract with the handlers of these operations replaced."""
     operations = [
-        replace(one, handler=handlers[one.name]) if one.name in handlers else one
-        for one in contract.operations
+        replace(operation, handler=handlers[operation.name]) if operation.name in handlers else operation
+        for operation in contract.operations
     ]
     return replace(contract, operations=tuple(operations))
 

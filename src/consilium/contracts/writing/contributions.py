@@ -28,22 +28,26 @@ class Contribute(records.AnchorRecord, frozen=True):
     """
 
 
-def is_patient_supplied(written: writing.Written | None) -> bool:
-    """Return whether `contributions.add` wrote a bundle. An institution's basis `patient` always names an order."""
-    return written is not None and written.reason == "patient" and written.ground is None
+def is_patient_supplied(write_basis: writing.Written | None) -> bool:
+    """Return whether a bundle was written with `contributions.add`.
+
+    Such a bundle has the basis `patient` and no order. If an institution writes on that basis, it always names an
+    order.
+    """
+    return write_basis is not None and write_basis.reason == "patient" and write_basis.ground is None
 
 
 def _contribute(body: Contribute, context: OperationContext) -> None:
     state, sender = context.state, context.sender
-    known = records.COMPARTMENTS.get(state, body.compartment)
-    if known is None:
+    compartment = records.COMPARTMENTS.get(state, body.compartment)
+    if compartment is None:
         raise Refused("records.unknown_compartment", body.compartment.hex())
-    patient = known.patient
+    patient = compartment.patient
     representation.require_patient(state, patient)
     if representation.speaks_as(context, patient) not in CAPACITIES:
         raise Refused("records.cannot_contribute", patient.hex())
-    if body.epoch != known.epoch:
-        raise Refused("records.epoch_ended", f"the current epoch is {known.epoch}, not {body.epoch}")
+    if body.epoch != compartment.epoch:
+        raise Refused("records.epoch_ended", f"the current epoch is {compartment.epoch}, not {body.epoch}")
     is_erased = tombstones.patient_erased(state, patient) or tombstones.epoch_erased(
         state, body.compartment, body.epoch
     )
@@ -55,8 +59,8 @@ def _contribute(body: Contribute, context: OperationContext) -> None:
     ):
         context.charge(weights.REASON)
         representative = None if sender == patient else sender
-        written = writing.Written("patient", None, representative, context.time_ms)
-        writing.WRITTEN.put(state, written, patient, body.bundle)
+        write_basis = writing.Written("patient", None, representative, context.time_ms)
+        writing.WRITTEN.put(state, write_basis, patient, body.bundle)
         writing.RECORDED.emit(
             context, subjects, writing.Recorded(body.bundle, "patient", None, representative)
         )

@@ -96,20 +96,22 @@ READ_BEFORE: Final = EventKind("corrections.read_before", Corrected)
 
 def versions_of(state: StateReader, record: bytes) -> list[bytes]:
     """Return the ids of all versions of a record, oldest first. An uncorrected record is its only version."""
-    found = [record]
-    known = VERSIONS.get(state, record)
-    while known is not None and known.earlier is not None:
-        found.insert(0, known.earlier)
-        known = VERSIONS.get(state, known.earlier)
-    known = VERSIONS.get(state, record)
-    while known is not None and known.later is not None:
-        found.append(known.later)
-        known = VERSIONS.get(state, known.later)
-    return found
+    version_ids = [record]
+    version = VERSIONS.get(state, record)
+    while version is not None and version.earlier is not None:
+        version_ids.insert(0, version.earlier)
+        version = VERSIONS.get(state, version.earlier)
+    version = VERSIONS.get(state, record)
+    while version is not None and version.later is not None:
+        version_ids.append(version.later)
+        version = VERSIONS.get(state, version.later)
+    return version_ids
 
 
 def was_read(record: records.Record, identifier: bytes, verdict: access.Verdict) -> bool:
-    """Return whether a verdict allowed reading a record. One that expired before the record was anchored did not."""
+    """Return whether a verdict allowed reading a record. A verdict that expired before the record was anchored does not
+    count.
+    """
     return access.opens(verdict, record, identifier) and record.anchored_ms < verdict.valid_until
 
 
@@ -119,59 +121,65 @@ def was_read(record: records.Record, identifier: bytes, verdict: access.Verdict)
 def _correct(body: Correct, context: OperationContext) -> None:
     state = context.state
     author = institution_of(state, context.sender)
-    outdated = _own(body.outdated, author, state)
-    record = _own(body.record, author, state)
-    patient = records.patient_of(state, outdated)
+    outdated_record = _require_authored_record(body.outdated, author, state)
+    record = _require_authored_record(body.record, author, state)
+    patient = records.patient_of(state, outdated_record)
     if records.patient_of(state, record) != patient:
         raise Refused("corrections.another_patient", body.record.hex())
-    before = VERSIONS.get(state, body.outdated) or Version(1, None, None)
-    if before.later != body.record:
-        _supersede(body, before, context)
+    outdated_version = VERSIONS.get(state, body.outdated) or Version(1, None, None)
+    if outdated_version.later != body.record:
+        _supersede(body, outdated_version, context)
         CORRECTED.emit(
             context, _unique_subjects(patient, author), Corrected(body.record, body.outdated, patient)
         )
     context.charge(weights.FACT * len(body.readings))
-    told: set[bytes] = set()
+    notified_readers: set[bytes] = set()
     for reading in body.readings:
         decision = access.DECISIONS.get(state, reading.transaction, access.operation_bytes(reading.operation))
         verdicts = [] if decision is None else decision.verdicts[reading.verdict : reading.verdict + 1]
-        if decision is None or not any(was_read(outdated, body.outdated, one) for one in verdicts):
+        if decision is None or not any(
+            was_read(outdated_record, body.outdated, verdict) for verdict in verdicts
+        ):
             raise Refused("corrections.not_read", reading.transaction.hex())
-        if decision.reader in told:
+        if decision.reader in notified_readers:
             continue
-        told.add(decision.reader)
+        notified_readers.add(decision.reader)
         subjects = _unique_subjects(decision.reader, decision.institution)
         READ_BEFORE.emit(context, subjects, Corrected(body.record, body.outdated, patient))
 
 
-def _unique_subjects(*who: bytes | None) -> list[bytes]:
-    return list(dict.fromkeys(one for one in who if one is not None))
+def _unique_subjects(*identities: bytes | None) -> list[bytes]:
+    return list(dict.fromkeys(subject for subject in identities if subject is not None))
 
 
-def _own(identifier: bytes, author: bytes | None, state: StateReader) -> records.Record:
+def _require_authored_record(identifier: bytes, author: bytes | None, state: StateReader) -> records.Record:
     """Return a visible record of this author, or raise Refused."""
-    known, erased = records.known_record(state, identifier)
-    if erased:
+    record, is_erased = records.known_record(state, identifier)
+    if is_erased:
         raise Refused("erasure.erased", identifier.hex())
-    if known is None:
+    if record is None:
         raise Refused("corrections.unknown_record", identifier.hex())
-    if known.author != author:
+    if record.author != author:
         raise Refused("corrections.not_yours", identifier.hex())
-    return known
+    return record
 
 
-def _supersede(body: Correct, before: Version, context: OperationContext) -> None:
-    """Link a new version. Only the newest version can be corrected, by an unversioned record, which prevents forks and
+def _supersede(body: Correct, outdated_version: Version, context: OperationContext) -> None:
+    """Link a new version of a record to the outdated one.
+
+    The outdated version must be the newest, and the new record must have no other versions. This prevents forks and
     cycles.
     """
-    if before.later is not None:
-        raise Refused("corrections.outdated", f"record {before.later.hex()} has already replaced this record")
+    if outdated_version.later is not None:
+        raise Refused(
+            "corrections.outdated", f"record {outdated_version.later.hex()} has already replaced this record"
+        )
     if body.record == body.outdated or VERSIONS.get(context.state, body.record) is not None:
         raise Refused("corrections.has_versions", body.record.hex())
-    if before.number >= VERSIONS_MAX:
+    if outdated_version.number >= VERSIONS_MAX:
         raise Refused("corrections.too_many", f"a record can have at most {VERSIONS_MAX} versions")
-    VERSIONS.put(context.state, msgspec.structs.replace(before, later=body.record), body.outdated)
-    VERSIONS.put(context.state, Version(before.number + 1, body.outdated, None), body.record)
+    VERSIONS.put(context.state, msgspec.structs.replace(outdated_version, later=body.record), body.outdated)
+    VERSIONS.put(context.state, Version(outdated_version.number + 1, body.outdated, None), body.record)
 
 
 # --- erasing --------------------------------------------------------------------------------------------------------
@@ -186,28 +194,32 @@ def request_erasure(body: RequestErasure, context: OperationContext) -> ErasureV
 
 def _carry_out_erasure(body: CarryOutErasure, context: OperationContext) -> ErasureVerdict:
     """Execute an erasure, including versions added during the contest period."""
-    asked = ERASURES.get(context.state, body.erasure)
-    if asked is not None and asked.records is not None and asked.outcome == erasure.PENDING:
-        named = _with_versions(asked.records, context)
-        ERASURES.put(context.state, msgspec.structs.replace(asked, records=named), body.erasure)
+    stored_erasure = ERASURES.get(context.state, body.erasure)
+    if (
+        stored_erasure is not None
+        and stored_erasure.records is not None
+        and stored_erasure.outcome == erasure.PENDING
+    ):
+        record_ids = _with_versions(stored_erasure.records, context)
+        ERASURES.put(context.state, msgspec.structs.replace(stored_erasure, records=record_ids), body.erasure)
     return erasure.carry_out(body, context)
 
 
-def _with_versions(named: list[bytes], context: OperationContext) -> list[bytes]:
+def _with_versions(record_ids: list[bytes], context: OperationContext) -> list[bytes]:
     """Return the named records in order, followed by their other unerased versions."""
     state = context.state
-    more: dict[bytes, None] = {}
-    for one in named:
-        versions = versions_of(state, one)
+    other_versions: dict[bytes, None] = {}
+    for record_id in record_ids:
+        versions = versions_of(state, record_id)
         context.charge(weights.FACT * (len(versions) - 1))
         for version in versions:
-            known = records.RECORDS.get(state, version)
-            if version not in named and known is not None and not records.is_erased(state, known):
-                more[version] = None
-    if len(named) + len(more) > RECORDS_PER_ERASURE_MAX:
-        told = f"{len(named)} records have {len(more)} further versions; at most {RECORDS_PER_ERASURE_MAX} together"
-        raise Refused("erasure.too_large", told)
-    return [*named, *more]
+            record = records.RECORDS.get(state, version)
+            if version not in record_ids and record is not None and not records.is_erased(state, record):
+                other_versions[version] = None
+    if len(record_ids) + len(other_versions) > RECORDS_PER_ERASURE_MAX:
+        detail = f"{len(record_ids)} records have {len(other_versions)} further versions; at most {RECORDS_PER_ERASURE_MAX} together"
+        raise Refused("erasure.too_large", detail)
+    return [*record_ids, *other_versions]
 
 
 CONTRACT: Final = Contract(

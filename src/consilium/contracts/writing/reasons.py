@@ -69,33 +69,39 @@ TIES: Final = Slot(keys.TIES, (ID_BYTES, ID_BYTES), Ties, 128)
 def reason_of(state: StateReader, author: bytes, patient: bytes, time_ms: int) -> Reason:
     """Return the first basis on which an institution may write to a patient's chart at `time_ms`."""
     ties = TIES.get(state, patient, author) or Ties()
-    if _stands(state, ties.invitation, time_ms):
+    if _is_order_valid(state, ties.invitation, time_ms):
         return Reason("patient", ties.invitation)
     if representation.capacity_of(state, author, patient, time_ms) is not None:
         return Reason("representative", patient)
-    treated = last_treatment(state, patient, author)
-    if treated is not None and time_ms < treated[0] + REASON_MS:
-        return Reason("treatment", treated[1])
-    if _stands(state, ties.order, time_ms):
+    latest_treatment = last_treatment(state, patient, author)
+    if latest_treatment is not None and time_ms < latest_treatment[0] + REASON_MS:
+        return Reason("treatment", latest_treatment[1])
+    if _is_order_valid(state, ties.order, time_ms):
         return Reason("order", ties.order)
     glass = None if ties.emergency is None else emergency.GLASSES.get(state, ties.emergency)
     if glass is not None and time_ms < glass.declared_ms + REASON_MS:
         return Reason("emergency", ties.emergency)
-    enrolled = identity.IDENTITIES.get(state, patient)
-    if enrolled is not None and enrolled.sponsor == author and time_ms < enrolled.since_ms + REASON_MS:
+    patient_identity = identity.IDENTITIES.get(state, patient)
+    if (
+        patient_identity is not None
+        and patient_identity.sponsor == author
+        and time_ms < patient_identity.since_ms + REASON_MS
+    ):
         return Reason("birth", patient)
     return NO_REASON
 
 
 def last_treatment(state: StateReader, patient: bytes, institution: bytes) -> tuple[int, bytes] | None:
     """Return the end time and id of the latest treatment relationship between a patient and an institution, or None."""
-    known = treatment.relationships_between(state, patient, institution)
+    relationships = treatment.relationships_between(state, patient, institution)
     ties = TIES.get(state, patient, institution)
-    remembered = ties.treatment if ties is not None else None
-    ended = None if remembered is None else treatment.RELATIONSHIPS.get(state, remembered)
-    if remembered is not None and ended is not None:
-        known.append((remembered, ended))
-    return max(((end_of(value), identifier) for identifier, value in known), default=None)
+    ended_id = ties.treatment if ties is not None else None
+    ended_relationship = None if ended_id is None else treatment.RELATIONSHIPS.get(state, ended_id)
+    if ended_id is not None and ended_relationship is not None:
+        relationships.append((ended_id, ended_relationship))
+    return max(
+        ((end_of(relationship), identifier) for identifier, relationship in relationships), default=None
+    )
 
 
 def end_of(relationship: Relationship) -> int:
@@ -105,17 +111,17 @@ def end_of(relationship: Relationship) -> int:
     return min(relationship.not_after, relationship.ended_ms)
 
 
-def tie(state: Overlay, patient: bytes, institution: bytes, **what: bytes) -> None:
+def tie(state: Overlay, patient: bytes, institution: bytes, **new_ties: bytes) -> None:
     """Store the id of a treatment, emergency or order that links an institution to a patient."""
-    known = TIES.get(state, patient, institution) or Ties()
-    TIES.put(state, msgspec.structs.replace(known, **what), patient, institution)
+    ties = TIES.get(state, patient, institution) or Ties()
+    TIES.put(state, msgspec.structs.replace(ties, **new_ties), patient, institution)
 
 
 def order_end(state: StateReader, order: bytes | None) -> int:
     """Return an order's expiry time, or 0 if there is no order."""
-    known = None if order is None else ORDERS.get(state, order)
-    return 0 if known is None else known.not_after
+    stored_order = None if order is None else ORDERS.get(state, order)
+    return 0 if stored_order is None else stored_order.not_after
 
 
-def _stands(state: StateReader, order: bytes | None, time_ms: int) -> bool:
+def _is_order_valid(state: StateReader, order: bytes | None, time_ms: int) -> bool:
     return time_ms < order_end(state, order)

@@ -173,55 +173,59 @@ STOPPED: Final = EventKind("writing.stopped", Stopped)
 # --- queries ----------------------------------------------------------------------------------------------------------
 
 
-def confirmation_rank(written: Written | None) -> int:
+def confirmation_rank(write_basis: Written | None) -> int:
     """Return a bundle's confirmation rank: 0 if confirmed or older than write bases, 1 if unconfirmed, 2 if hidden."""
-    if written is None or written.is_confirmed:
+    if write_basis is None or write_basis.is_confirmed:
         return 0
-    return 2 if written.is_hidden else 1
+    return 2 if write_basis.is_hidden else 1
 
 
 def unfounded_of(state: StateReader, author: bytes, time_ms: int) -> Unfounded:
     """Return an institution's counts of writes without a basis in the period that contains `time_ms`."""
-    known = UNFOUNDED.get(state, author)
+    counts = UNFOUNDED.get(state, author)
     period = time_ms // COUNTED_MS
-    if known is not None and known.period == period:
-        return known
-    return Unfounded(period, 0, 0, 0, [], 0 if known is None else known.stopped_until_ms)
+    if counts is not None and counts.period == period:
+        return counts
+    return Unfounded(period, 0, 0, 0, [], 0 if counts is None else counts.stopped_until_ms)
 
 
 def record_reason(bundle: bytes, patient: bytes, author: bytes, context: OperationContext) -> None:
     """Store the author's basis for a bundle that has just been completed. Raises Refused `writing.stopped`."""
     state, time_ms = context.state, context.time_ms
-    written, raw, subjects = state.recall(_written_by, context.sender, author, patient, time_ms)
+    write_basis, raw, subjects = state.recall(_write_basis_of, context.sender, author, patient, time_ms)
     state.put(keys.WRITTEN + author + bundle, raw)
-    kind = RECORDED
-    if written.reason == reasons.NONE:
-        kind = WITHOUT_REASON
+    event_kind = RECORDED
+    if write_basis.reason == reasons.NONE:
+        event_kind = WITHOUT_REASON
         _count_unfounded(author, context)
-    data = codec.encode(Recorded(bundle, written.reason, written.ground, written.practitioner))
-    context.events.append(Event(kind.name, subjects, context.transaction, context.operation, time_ms, data))
+    event_data = codec.encode(
+        Recorded(bundle, write_basis.reason, write_basis.ground, write_basis.practitioner)
+    )
+    context.events.append(
+        Event(event_kind.name, subjects, context.transaction, context.operation, time_ms, event_data)
+    )
 
 
-def _written_by(
+def _write_basis_of(
     state: StateReader, sender: bytes, author: bytes, patient: bytes, time_ms: int
 ) -> tuple[Written, bytes, list[bytes]]:
     """Return the basis of a sender's bundles for a patient in one block, its encoding, and its event's subjects."""
     reason = reasons.reason_of(state, author, patient, time_ms)
-    written = Written(reason.kind, reason.ground, None if sender == author else sender, time_ms)
+    write_basis = Written(reason.kind, reason.ground, None if sender == author else sender, time_ms)
     return (
-        written,
-        WRITTEN.encode(written),
+        write_basis,
+        WRITTEN.encode(write_basis),
         [patient, author] if sender == author else [patient, author, sender],
     )
 
 
 def _count_unfounded(author: bytes, context: OperationContext) -> None:
-    known = unfounded_of(context.state, author, context.time_ms)
-    if context.time_ms < known.stopped_until_ms:
+    counts = unfounded_of(context.state, author, context.time_ms)
+    if context.time_ms < counts.stopped_until_ms:
         raise Refused(
-            "writing.stopped", f"writing without a basis is banned until {known.stopped_until_ms} ms"
+            "writing.stopped", f"writing without a basis is banned until {counts.stopped_until_ms} ms"
         )
-    UNFOUNDED.put(context.state, msgspec.structs.replace(known, written=known.written + 1), author)
+    UNFOUNDED.put(context.state, msgspec.structs.replace(counts, written=counts.written + 1), author)
 
 
 # --- handlers -------------------------------------------------------------------------------------------------------
@@ -244,14 +248,14 @@ def _order(body: PlaceOrder, context: OperationContext) -> None:
     reasons.ORDERS.put(state, order, body.order)
     ties = reasons.TIES.get(state, body.patient, body.author) or reasons.Ties()
     if body.not_after > reasons.order_end(state, ties.invitation if by_patient else ties.order):
-        what = {"invitation" if by_patient else "order": body.order}
-        reasons.tie(state, body.patient, body.author, **what)
+        new_ties = {"invitation" if by_patient else "order": body.order}
+        reasons.tie(state, body.patient, body.author, **new_ties)
     subjects = dict.fromkeys((body.patient, body.author, context.sender))
     ORDERED.emit(context, list(subjects), body)
 
 
 def _is_in_person(patient: bytes, context: OperationContext) -> bool:
-    """Return whether the sender is the patient, a guardian or a delegate."""
+    """Return whether the sender is the patient, or is the patient's guardian or delegate."""
     capacity = representation.speaks_as(context, patient)
     return capacity in (representation.PATIENT, representation.GUARDIAN, representation.DELEGATE)
 
@@ -285,57 +289,61 @@ def _hide(body: Hide, context: OperationContext) -> None:
 def _decide(body: Confirm | Hide, outcome: Outcome, context: OperationContext) -> bytes:
     """Store a confirm or hide decision and return the bundle's patient."""
     state = context.state
-    written = WRITTEN.get(state, body.author, body.bundle)
+    write_basis = WRITTEN.get(state, body.author, body.bundle)
     bundle = records.BUNDLES.get(state, body.author, body.bundle)
-    if written is None or bundle is None:
+    if write_basis is None or bundle is None:
         raise Refused("writing.unknown", body.bundle.hex())
     if representation.speaks_as(context, bundle.patient) is None:
         raise Refused("writing.not_yours", bundle.patient.hex())
-    if written.reason != reasons.NONE:
-        raise Refused("writing.has_reason", written.reason)
-    if written.outcome == outcome:
+    if write_basis.reason != reasons.NONE:
+        raise Refused("writing.has_reason", write_basis.reason)
+    if write_basis.outcome == outcome:
         raise Refused("writing.decided_already", outcome)
-    if written.decided_by == bundle.patient != context.sender:
+    if write_basis.decided_by == bundle.patient != context.sender:
         raise Refused("writing.patient_decided", body.bundle.hex())
-    decided = msgspec.structs.replace(written, outcome=outcome, decided_by=context.sender)
-    WRITTEN.put(state, decided, body.author, body.bundle)
-    known = unfounded_of(state, body.author, context.time_ms)
-    if written.written_ms // COUNTED_MS == known.period:
-        changed = msgspec.structs.replace(
-            known,
-            confirmed=known.confirmed + (outcome == CONFIRMED) - (written.outcome == CONFIRMED),
-            hidden=known.hidden + (outcome == HIDDEN) - (written.outcome == HIDDEN),
+    decided_basis = msgspec.structs.replace(write_basis, outcome=outcome, decided_by=context.sender)
+    WRITTEN.put(state, decided_basis, body.author, body.bundle)
+    counts = unfounded_of(state, body.author, context.time_ms)
+    if write_basis.written_ms // COUNTED_MS == counts.period:
+        updated_counts = msgspec.structs.replace(
+            counts,
+            confirmed=counts.confirmed + (outcome == CONFIRMED) - (write_basis.outcome == CONFIRMED),
+            hidden=counts.hidden + (outcome == HIDDEN) - (write_basis.outcome == HIDDEN),
         )
-        UNFOUNDED.put(state, changed, body.author)
+        UNFOUNDED.put(state, updated_counts, body.author)
     return bundle.patient
 
 
 def _stop(body: Stop, context: OperationContext) -> None:
     state, time_ms = context.state, context.time_ms
     validators = _validators(context)
-    if all(one.institution != context.sender for one in validators.validators):
+    if all(validator.institution != context.sender for validator in validators.validators):
         raise Refused("governance.no_validator", context.sender.hex())
     identity.require_role(state, body.author, identity.AUTHOR)
-    known = unfounded_of(state, body.author, time_ms)
-    if context.sender in known.stopping:
+    counts = unfounded_of(state, body.author, time_ms)
+    if context.sender in counts.stopping:
         raise Refused("writing.decided_already", body.author.hex())
-    current = [one for one in known.stopping if any(one == by.institution for by in validators.validators)]
-    stopping = [*current, context.sender]
-    weight = sum(1 for one in validators.validators if one.institution in stopping)
-    if weight < validators.quorum:
-        UNFOUNDED.put(state, msgspec.structs.replace(known, stopping=stopping), body.author)
+    current_voters = [
+        voter
+        for voter in counts.stopping
+        if any(voter == validator.institution for validator in validators.validators)
+    ]
+    ban_voters = [*current_voters, context.sender]
+    approving_votes = sum(1 for validator in validators.validators if validator.institution in ban_voters)
+    if approving_votes < validators.quorum:
+        UNFOUNDED.put(state, msgspec.structs.replace(counts, stopping=ban_voters), body.author)
         return
     until_ms = time_ms + STOPPED_MS
-    stopped = msgspec.structs.replace(known, stopping=[], stopped_until_ms=until_ms)
-    UNFOUNDED.put(state, stopped, body.author)
+    banned_counts = msgspec.structs.replace(counts, stopping=[], stopped_until_ms=until_ms)
+    UNFOUNDED.put(state, banned_counts, body.author)
     STOPPED.emit(context, [body.author], Stopped(until_ms))
 
 
 def _validators(context: OperationContext) -> ValidatorSet:
     if context.validators is None:
         raise ValueError("the operation context has no validator set")
-    decided = ballot.VALIDATORS.get(context.state)
-    return context.validators if decided is None else ValidatorSet(decided.validators)
+    decided_set = ballot.VALIDATORS.get(context.state)
+    return context.validators if decided_set is None else ValidatorSet(decided_set.validators)
 
 
 CONTRACT: Final = Contract(

@@ -44,18 +44,18 @@ class ChartRecord:
 
     @property
     def reference(self) -> str:
-        """The resource's type and id."""
+        """The FHIR reference to the resource, which consists of its type and id."""
         return f"{self.resource.get('resourceType')}/{self.resource.get('id') or self.record}"
 
     @property
     def day(self) -> str:
-        """The day on which it was recorded, or an empty string."""
+        """The day on which the resource was recorded, or an empty string."""
         return dates.day_of(self.recorded_ms).isoformat() if self.recorded_ms else ""
 
     def __str__(self) -> str:
         author = f" by {self.institution}" if self.institution else ""
-        recorded = f", recorded{author}{self.day and f' on {self.day}'}" if author or self.day else ""
-        return f"{self.reference}{recorded}{'' if self.is_confirmed else ', unconfirmed'}"
+        provenance = f", recorded{author}{self.day and f' on {self.day}'}" if author or self.day else ""
+        return f"{self.reference}{provenance}{'' if self.is_confirmed else ', unconfirmed'}"
 
 
 class Rule(NamedTuple):
@@ -67,7 +67,7 @@ class Rule(NamedTuple):
 
     @property
     def id(self) -> str:
-        """The name and the row."""
+        """The rule's identifier, which consists of its name and its table row."""
         return f"{self.name}, row {self.row}" if self.row else self.name
 
     def __str__(self) -> str:
@@ -95,19 +95,19 @@ class Card:
         """Return the card in the form of CDS Hooks. Its extension has the same content without Markdown."""
         records = [
             {
-                "reference": one.reference,
-                "record": one.record,
-                "institution": one.institution,
-                "recorded": one.day,
-                "confirmed": one.is_confirmed,
+                "reference": record.reference,
+                "record": record.record,
+                "institution": record.institution,
+                "recorded": record.day,
+                "confirmed": record.is_confirmed,
             }
-            for one in self.records
+            for record in self.records
         ]
-        plain = {
+        extension = {
             "kind": self.kind,
             "order": self.order,
             "paragraphs": [*map(one_line, self.paragraphs), *self._notices()],
-            "records": [_without_empty(one) for one in records],
+            "records": [_without_empty(record) for record in records],
             "rule": _without_empty(self.rule._asdict()),
             "limits": list(map(one_line, self.limits)),
         }
@@ -116,14 +116,14 @@ class Card:
             "indicator": self.indicator,
             "detail": "\n\n".join(_MARKDOWN.sub(r"\\\g<0>", line) for line in self._lines()),
             "source": {"label": f"Consilium: {self.rule}", "topic": {"system": TOPICS, "code": self.kind}},
-            "extension": {EXTENSION: _without_empty(plain)},
+            "extension": {EXTENSION: _without_empty(extension)},
         }
 
     def _notices(self) -> list[str]:
-        return list(dict.fromkeys(one.notice for one in self.records if one.notice))
+        return list(dict.fromkeys(record.notice for record in self.records if record.notice))
 
     def _lines(self) -> list[str]:
-        sources = [f"Source: {one}." for one in self.records]
+        sources = [f"Source: {record}." for record in self.records]
         lines = (*self.paragraphs, *sources, *self._notices(), f"Rule: {self.rule}.", *self.limits)
         return list(map(one_line, lines))
 
@@ -135,5 +135,5 @@ def one_line(text: str, chars_max: int = 0) -> str:
 
 
 def _without_empty(members: dict[str, Any]) -> dict[str, Any]:
-    """CDS Hooks forbids empty strings and arrays."""
+    """Drop the members that are empty strings or arrays, which CDS Hooks forbids."""
     return {name: value for name, value in members.items() if value not in ("", [])}

@@ -1,4 +1,4 @@
-"""Extract from a patient's records what the rules ask about: allergies, medications and genetic results."""
+"""Extract the data that the rules need from a patient's records: allergies, medications and genetic results."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from consilium.formats.decision_support.cards import ChartRecord
 from consilium.formats.decision_support.phenotypes import GeneResult, read_result
 from consilium.formats.decision_support.rules import Rules
 from consilium.formats.decision_support.substances import (
-    Identified,
+    IdentifiedDrug,
     identify,
     identify_medication,
     name_parts,
@@ -29,13 +29,13 @@ RESOURCE_TYPES: Final = (
     *("Patient", "AllergyIntolerance", "Condition", "Medication", *MEDICATIONS),
     *("Observation", "DiagnosticReport", "Immunization", "Procedure"),
 )
-"""The types that the rules read."""
+"""The FHIR resource types that the decision support rules read."""
 
 _NO_KNOWN_ALLERGY_CODES: Final = frozenset(
     Code(SNOMED, code) for code in ("716186003", "409137002", "429625007", "428607008", "160244002")
 )
 _NO_KNOWN_ALLERGY_IPS: Final = re.compile(r"no-known-(?:\w+-)?allergies")
-"""The codes of the International Patient Summary."""
+"""Matches the International Patient Summary's codes for "no known allergies"."""
 _NO_KNOWN_ALLERGY: Final = re.compile(
     r"(?:no|no known|keine(?: bekannten?)?) (?:\w+ )?\w*allerg\w+(?: bekannt| \(situation\))?|nkd?a|none",
     re.IGNORECASE,
@@ -46,7 +46,7 @@ _REACTION_WORD: Final = re.compile(
 )
 _ALLERGY_WORD: Final = re.compile(rf"allerg|hypersensitiv|intoleran|{_REACTION_WORD.pattern}", re.IGNORECASE)
 _NAMES_ALLERGEN: Final = re.compile(r"allerg(?:y|ie)|\b(?:to|by|of|gegen)\b", re.IGNORECASE)
-"""It tells `allergy to X` and `X allergy` from `allergic rhinitis`."""
+"""The pattern distinguishes `allergy to X` and `X allergy` from `allergic rhinitis`."""
 _DRUG_WORD: Final = re.compile(r"drug|medic|arznei|medikament", re.IGNORECASE)
 _DRUG_ALLERGY_DIAGNOSES: Final = (
     Code(ICD_10, "Z88"),
@@ -60,7 +60,7 @@ class Allergy(NamedTuple):
     """A current allergy or intolerance. `may_be_drug` is false for a food or an environmental allergen."""
 
     record: ChartRecord
-    allergen: Identified
+    allergen: IdentifiedDrug
     is_certain: bool
     may_be_drug: bool
 
@@ -69,13 +69,13 @@ class Medication(NamedTuple):
     """A draft order, or a medication that the patient takes. `record` is None for a draft order."""
 
     resource: Resource
-    drug: Identified
+    drug: IdentifiedDrug
     record: ChartRecord | None = None
     is_certain: bool = True
 
     @property
     def records(self) -> tuple[ChartRecord, ...]:
-        """Its record, if it has one."""
+        """The medication's chart record as a tuple, which is empty for a draft order."""
         return (self.record,) if self.record else ()
 
     @property
@@ -86,23 +86,23 @@ class Medication(NamedTuple):
 
 
 class Chart:
-    """The records that one reader may see, on one day. Each property is computed once, and blocks."""
+    """The records that one reader may see on one day. Each property is cached, and its first use is a blocking call."""
 
     def __init__(self, records: Iterable[ChartRecord], rules: Rules, today: date) -> None:
         self.rules = rules
         self.today = today
         self._by_type: dict[object, list[ChartRecord]] = {}
-        for one in records:
-            self._by_type.setdefault(one.resource.get("resourceType"), []).append(one)
+        for record in records:
+            self._by_type.setdefault(record.resource.get("resourceType"), []).append(record)
 
     def of_types(self, *types: str) -> list[ChartRecord]:
         """Return the records of some resource types."""
-        return [one for kind in types for one in self._by_type.get(kind, ())]
+        return [record for resource_type in types for record in self._by_type.get(resource_type, ())]
 
     @cached_property
     def allergies(self) -> list[Allergy]:
         """The allergies that are not refuted, resolved or entered in error, also those recorded as a diagnosis."""
-        found = []
+        allergies = []
         for record in self.of_types("AllergyIntolerance", "Condition"):
             resource, concepts = record.resource, _allergens(record.resource)
             if not concepts:
@@ -115,40 +115,46 @@ class Chart:
                 may_be_drug = _may_be_drug(resource, allergen)
                 if may_be_drug or resource.get("resourceType") != "Condition":
                     is_certain = certainty is Truth.YES and record.is_confirmed
-                    found.append(Allergy(record, allergen, is_certain, may_be_drug))
-        return found
+                    allergies.append(Allergy(record, allergen, is_certain, may_be_drug))
+        return allergies
 
     @cached_property
     def medications(self) -> list[Medication]:
         """The medications that the patient takes or may be taking, newest record first."""
-        references = References(one.resource for one in self.of_types("Medication"))
-        found = []
-        for record in sorted(self.of_types(*MEDICATIONS), key=lambda one: -one.recorded_ms):
+        references = References(record.resource for record in self.of_types("Medication"))
+        medications = []
+        for record in sorted(self.of_types(*MEDICATIONS), key=lambda record: -record.recorded_ms):
             if (certainty := is_current(record.resource, self.today)) is not Truth.NO:
                 drug = identify_medication(medication_fact(record.resource, references, self.rules.tables))
                 is_certain = certainty is Truth.YES and record.is_confirmed
-                found.append(Medication(record.resource, drug, record, is_certain))
-        return found
+                medications.append(Medication(record.resource, drug, record, is_certain))
+        return medications
 
     @cached_property
     def gene_results(self) -> list[GeneResult]:
         """The Observations that may be about a gene."""
         records = self.of_types("Observation")
-        references = References(one.resource for one in records if "valueQuantity" not in one.resource)
-        results = (read_result(one, lambda target: references.resolve(target, {})) for one in records)
-        return [one for one in results if one is not None]
+        references = References(
+            record.resource for record in records if "valueQuantity" not in record.resource
+        )
+        results = (read_result(record, lambda target: references.resolve(target, {})) for record in records)
+        return [result for result in results if result is not None]
 
     def drafts(self, orders: Sequence[Resource], others: Iterable[Resource]) -> list[Medication]:
-        """Identify draft orders. They may refer to a Medication in `others`, or else in the chart."""
-        own = References(others)
-        charted = References(one.resource for one in self.of_types("Medication"))
-        found = []
+        """Identify the medications of draft orders. A reference to a Medication is resolved in `others` first, and then
+        in the chart.
+        """
+        supplied_references = References(others)
+        chart_references = References(record.resource for record in self.of_types("Medication"))
+        draft_medications = []
         for order in orders:
-            fact = medication_fact(order, own, self.rules.tables)
+            fact = medication_fact(order, supplied_references, self.rules.tables)
             if not fact.is_complete:
-                fact = max(fact, medication_fact(order, charted, self.rules.tables), key=_is_resolved)
-            found.append(Medication(order, identify_medication(fact)))
-        return found
+                fact = max(
+                    fact, medication_fact(order, chart_references, self.rules.tables), key=_is_resolved
+                )
+            draft_medications.append(Medication(order, identify_medication(fact)))
+        return draft_medications
 
 
 def _is_resolved(fact: Fact) -> bool:
@@ -156,43 +162,57 @@ def _is_resolved(fact: Fact) -> bool:
 
 
 def _as_medication(concept: Concept) -> Resource:
-    """Wrap an allergen, so that a drug table supplies the ingredients of a product that it names."""
-    codings = [{"system": one.system, "code": one.code} for one in concept.codes]
+    """Wrap an allergen as a medication resource, so that a drug table can supply its ingredients if it is a product."""
+    codings = [{"system": code.system, "code": code.code} for code in concept.codes]
     return {"medicationCodeableConcept": [{"coding": codings}, *({"text": name} for name in concept.names)]}
 
 
 def _allergens(resource: Resource) -> list[Concept]:
     """Return the substances that a record names. A diagnosis counts only if it is an allergy."""
-    main = Concept.of(resource.get("code"))
+    main_concept = Concept.of(resource.get("code"))
     if resource.get("resourceType") == "Condition":
-        is_named = any(map(_ALLERGY_WORD.search, main.names)) and not _is_none(main)
-        is_coded = _is_drug_allergy_diagnosis(main) or identify(Fact(Concept(main.codes))).classes
-        return [main] if is_named or is_coded else []
-    reactions = [Concept.of(one.get("substance")) for one in values.parts(resource.get("reaction"))]
-    found = [one for one in dict.fromkeys((main, *reactions)) if one.codes or one.names]
-    return [one for one in found or [main] if not _is_none(one)]
+        is_named = any(map(_ALLERGY_WORD.search, main_concept.names)) and not _is_no_known_allergy(
+            main_concept
+        )
+        is_coded = (
+            _is_drug_allergy_diagnosis(main_concept) or identify(Fact(Concept(main_concept.codes))).classes
+        )
+        return [main_concept] if is_named or is_coded else []
+    reaction_substances = [
+        Concept.of(reaction.get("substance")) for reaction in values.parts(resource.get("reaction"))
+    ]
+    substances = [
+        concept
+        for concept in dict.fromkeys((main_concept, *reaction_substances))
+        if concept.codes or concept.names
+    ]
+    return [concept for concept in substances or [main_concept] if not _is_no_known_allergy(concept)]
 
 
 def _is_drug_allergy_diagnosis(concept: Concept) -> bool:
-    return any(code.is_a(one) for code in concept.codes if code.system for one in _DRUG_ALLERGY_DIAGNOSES)
+    return any(
+        code.is_a(diagnosis) for code in concept.codes if code.system for diagnosis in _DRUG_ALLERGY_DIAGNOSES
+    )
 
 
 def _is_past_reaction(resource: Resource) -> bool:
-    """Return whether a diagnosis is a reaction, such as anaphylaxis. The allergy outlasts the episode."""
+    """Return whether a diagnosis is a reaction, such as anaphylaxis. Such an allergy still applies after the episode
+    has ended.
+    """
     is_reaction = any(map(_REACTION_WORD.search, Concept.of(resource.get("code")).names))
     return resource.get("resourceType") == "Condition" and is_reaction and occurred(resource) is not Truth.NO
 
 
-def _is_none(concept: Concept) -> bool:
+def _is_no_known_allergy(concept: Concept) -> bool:
     """Return whether a concept says that no allergy is known."""
     if not _NO_KNOWN_ALLERGY_CODES.isdisjoint(concept.codes):
         return True
-    if any(_NO_KNOWN_ALLERGY_IPS.fullmatch(one.code) for one in concept.codes):
+    if any(_NO_KNOWN_ALLERGY_IPS.fullmatch(code.code) for code in concept.codes):
         return True
     return not concept.codes and any(_NO_KNOWN_ALLERGY.fullmatch(name.strip()) for name in concept.names)
 
 
-def _may_be_drug(resource: Resource, allergen: Identified) -> bool:
+def _may_be_drug(resource: Resource, allergen: IdentifiedDrug) -> bool:
     if allergen.substances or allergen.classes:
         return True
     if resource.get("resourceType") == "Condition":
@@ -203,9 +223,13 @@ def _may_be_drug(resource: Resource, allergen: Identified) -> bool:
             return False
         return all(vocabulary().other_allergens.isdisjoint(words(name)) for name in names)
     category = resource.get("category")
-    categories = {one for one in category if isinstance(one, str)} if isinstance(category, list) else set()
+    categories = (
+        {label for label in category if isinstance(label, str)} if isinstance(category, list) else set()
+    )
     if categories:
         return not categories <= _OTHER_CATEGORIES
-    others = vocabulary().other_allergens
-    parts = [[words(part) for part in name_parts(name)] for name in allergen.concept.names]
-    return not any(one and not any(map(others.isdisjoint, one)) for one in parts)
+    other_allergens = vocabulary().other_allergens
+    parts_by_name = [[words(part) for part in name_parts(name)] for name in allergen.concept.names]
+    return not any(
+        part_words and not any(map(other_allergens.isdisjoint, part_words)) for part_words in parts_by_name
+    )

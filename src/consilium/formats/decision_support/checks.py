@@ -1,4 +1,4 @@
-"""Run the rules, and say what they could not check.
+"""Run the decision support rules, and report what they could not check.
 
 A *gap* is something in this chart or order that could not be evaluated, and it gets its own warning. A *limit* is a
 check for which there is no table or no readable result. Limits are listed on one card, so that they add no alert.
@@ -51,66 +51,83 @@ def check_orders(
         selected: The references of the orders to check. By default, all are checked.
         context: Bundles and further resources in which references are resolved.
     """
-    orders = [one for one in resources if one.get("resourceType") in ORDER_TYPES and not _is_void(one)]
+    orders = [
+        resource
+        for resource in resources
+        if resource.get("resourceType") in ORDER_TYPES and not _is_void(resource)
+    ]
     drafts = chart.drafts(orders, [*resources, *context])
-    checked = [one for one in drafts if selected is None or one.order in selected]
-    unselected = [one for one in drafts if selected is not None and one.order not in selected]
-    current = [
-        one
-        for one in chart.medications
-        if not any(medications.is_replaced_by(one, order) for order in orders)
+    selected_drafts = [draft for draft in drafts if selected is None or draft.order in selected]
+    unselected_drafts = [draft for draft in drafts if selected is not None and draft.order not in selected]
+    current_medications = [
+        medication
+        for medication in chart.medications
+        if not any(medications.is_replaced_by(medication, order) for order in orders)
     ]
     cards, limits = list[Card](), list[str]()
-    for position, order in enumerate(checked):
-        others = [*current, *unselected, *checked[:position]]
+    for position, order in enumerate(selected_drafts):
+        other_medications = [*current_medications, *unselected_drafts, *selected_drafts[:position]]
         cards += medications.allergy_cards(chart, order)
-        cards += medications.duplicate_cards(chart, order, others)
-        cards += medications.interaction_cards(chart, order, others)
+        cards += medications.duplicate_cards(chart, order, other_medications)
+        cards += medications.interaction_cards(chart, order, other_medications)
         cards += gene_cards(chart, order, limits)
-    kinds = {str(one.get("resourceType")) for one in resources} - {*ORDER_TYPES, "Medication", "Patient"}
-    if kinds or not checked:
+    unchecked_types = {str(resource.get("resourceType")) for resource in resources} - {
+        *ORDER_TYPES,
+        "Medication",
+        "Patient",
+    }
+    if unchecked_types or not selected_drafts:
         limits.append(
-            f"Not checked: {_listed(sorted(kinds)) or 'anything'}. Only medication orders are checked."
+            f"Not checked: {_format_names(sorted(unchecked_types)) or 'anything'}. Only medication orders are checked."
         )
-    found, sources = _unidentified(chart, checked, [*current, *unselected]) if checked else ([], [])
-    limits += _table_limits(chart, checked)
-    return _finished(cards, [*gaps, *found], limits, sources)
+    identification_gaps, sources = (
+        _identification_gaps(chart, selected_drafts, [*current_medications, *unselected_drafts])
+        if selected_drafts
+        else ([], [])
+    )
+    limits += _table_limits(chart, selected_drafts)
+    return _finalise_cards(cards, [*gaps, *identification_gaps], limits, sources)
 
 
 def check_patient(chart: Chart, gaps: Iterable[str] = ()) -> list[Card]:
     """List the drug allergies, check the current medications, and report overdue screening and vaccinations."""
     cards, limits, gaps = list[Card](), list[str](), list(gaps)
-    taken: dict[object, Medication] = {}
-    for one in chart.medications:
-        if one.is_certain:
-            taken.setdefault(one.drug.substances or one.drug.name, one)
-    checked = list(taken.values())
-    for position, one in enumerate(checked):
-        cards += medications.allergy_cards(chart, one)
-        cards += medications.interaction_cards(chart, one, checked[:position])
-        cards += [card for card in gene_cards(chart, one, limits) if card.indicator != "info"]
-    if allergies := [one for one in chart.allergies if one.may_be_drug]:
-        names = (f"{one.allergen.name}{'' if one.is_certain else ' (unconfirmed)'}" for one in allergies)
+    medications_by_drug: dict[object, Medication] = {}
+    for medication in chart.medications:
+        if medication.is_certain:
+            medications_by_drug.setdefault(medication.drug.substances or medication.drug.name, medication)
+    current_medications = list(medications_by_drug.values())
+    for position, medication in enumerate(current_medications):
+        cards += medications.allergy_cards(chart, medication)
+        cards += medications.interaction_cards(chart, medication, current_medications[:position])
+        cards += [card for card in gene_cards(chart, medication, limits) if card.indicator != "info"]
+    if allergies := [allergy for allergy in chart.allergies if allergy.may_be_drug]:
+        names = (
+            f"{allergy.allergen.name}{'' if allergy.is_certain else ' (unconfirmed)'}"
+            for allergy in allergies
+        )
         cards.append(
             Card(
                 "allergy",
                 "info",
-                f"Drug allergies in the chart: {_listed(names)}",
+                f"Drug allergies in the chart: {_format_names(names)}",
                 tuple(dict.fromkeys(map(medications.describe, allergies))),
                 chart.rules.built_in("allergy check"),
-                tuple(dict.fromkeys(one.record for one in allergies)),
+                tuple(dict.fromkeys(allergy.record for allergy in allergies)),
             )
         )
-    found, sources = _unidentified(chart, checked, []) if checked else ([], [])
-    limits += _table_limits(chart, checked)
-    cards += _overdue(chart, gaps, limits)
-    return _finished(cards, [*gaps, *found], limits, sources)
+    identification_gaps, sources = (
+        _identification_gaps(chart, current_medications, []) if current_medications else ([], [])
+    )
+    limits += _table_limits(chart, current_medications)
+    cards += _check_overdue(chart, gaps, limits)
+    return _finalise_cards(cards, [*gaps, *identification_gaps], limits, sources)
 
 
 def check_schedule(chart: Chart, gaps: Iterable[str] = ()) -> list[Card]:
     """Report overdue screening and vaccinations."""
     gaps = list(gaps)
-    return _finished(_overdue(chart, gaps, gaps), gaps, [], [])
+    return _finalise_cards(_check_overdue(chart, gaps, gaps), gaps, [], [])
 
 
 def not_checked(reason: str) -> list[Card]:
@@ -121,11 +138,11 @@ def not_checked(reason: str) -> list[Card]:
 
 
 def unreadable(error_code: str) -> list[Card]:
-    """Return the card for a chart that an error kept from being read."""
+    """Return the card for a chart that could not be read because of an error."""
     return not_checked(f"The chart cannot be read at present ({error_code}).")
 
 
-def _overdue(chart: Chart, gaps: list[str], limits: list[str]) -> list[Card]:
+def _check_overdue(chart: Chart, gaps: list[str], limits: list[str]) -> list[Card]:
     rules = chart.rules
     if not rules.schedule:
         limits.append(_NO_SCHEDULE)
@@ -142,62 +159,81 @@ def _is_void(order: Resource) -> bool:
     )
 
 
-def _unidentified(
-    chart: Chart, checked: Sequence[Medication], others: Sequence[Medication]
+def _identification_gaps(
+    chart: Chart, checked_medications: Sequence[Medication], other_medications: Sequence[Medication]
 ) -> tuple[list[str], list[ChartRecord]]:
     """Return a gap for the medications and allergens that could be compared only by name or code, and their records."""
-    unknown = [one for one in (*checked, *others) if not one.drug.is_complete]
-    allergies = [one for one in chart.allergies if one.may_be_drug and not one.allergen.is_complete]
-    names = {
-        "ordered medications": [one.drug.name for one in unknown if one.record is None],
-        "current medications": [one.drug.name for one in unknown if one.record is not None],
-        "allergies": [one.allergen.name for one in allergies],
+    unidentified_medications = [
+        medication
+        for medication in (*checked_medications, *other_medications)
+        if not medication.drug.is_complete
+    ]
+    allergies = [
+        allergy for allergy in chart.allergies if allergy.may_be_drug and not allergy.allergen.is_complete
+    ]
+    names_by_group = {
+        "ordered medications": [
+            medication.drug.name for medication in unidentified_medications if medication.record is None
+        ],
+        "current medications": [
+            medication.drug.name for medication in unidentified_medications if medication.record is not None
+        ],
+        "allergies": [allergy.allergen.name for allergy in allergies],
     }
     gaps = [
-        f"The substances of these {what} are not known, so an alert may be missing: {_listed(found)}."
-        for what, found in names.items()
-        if found
+        f"The substances of these {group} are not known, so an alert may be missing: {_format_names(group_names)}."
+        for group, group_names in names_by_group.items()
+        if group_names
     ]
     gaps += _missing_value_sets(chart.rules.first, chart.rules.second, chart.rules.drugs)
-    return gaps, [*(one.record for one in allergies), *(record for one in unknown for record in one.records)]
+    return gaps, [
+        *(allergy.record for allergy in allergies),
+        *(record for medication in unidentified_medications for record in medication.records),
+    ]
 
 
 def _missing_value_sets(*indexes: TermIndex) -> list[str]:
-    names = sorted({name for one in indexes for name in one.missing_value_sets})
-    return [f"Some rules need value sets that are not loaded: {_listed(names)}."] if names else []
+    names = sorted({name for term_index in indexes for name in term_index.missing_value_sets})
+    return [f"Some rules need value sets that are not loaded: {_format_names(names)}."] if names else []
 
 
-def _table_limits(chart: Chart, checked: Sequence[Medication]) -> list[str]:
+def _table_limits(chart: Chart, checked_medications: Sequence[Medication]) -> list[str]:
     rules, limits = chart.rules, []
-    if not checked:
+    if not checked_medications:
         return []
     if not rules.interactions:
         limits.append("Not checked: interactions, because no interaction table is loaded.")
-    elif absent := [
-        one.drug.name
-        for one in checked
-        if not (rules.first.rows_of_drug(one.drug) | rules.second.rows_of_drug(one.drug))
+    elif unlisted_names := [
+        medication.drug.name
+        for medication in checked_medications
+        if not (rules.first.rows_of_drug(medication.drug) | rules.second.rows_of_drug(medication.drug))
     ]:
-        limits.append(f"Not checked: interactions of {_listed(absent)}, which no interaction table lists.")
+        limits.append(
+            f"Not checked: interactions of {_format_names(unlisted_names)}, which no interaction table lists."
+        )
     if not rules.drug_genes:
         limits.append("Not checked: drug-gene recommendations, because no drug-gene table is loaded.")
     return limits
 
 
-def _finished(
+def _finalise_cards(
     cards: list[Card], gaps: list[str], limits: list[str], sources: Sequence[ChartRecord]
 ) -> list[Card]:
-    """Sort the cards by urgency, add one for the gaps, and put the limits on that card or else on the first."""
-    cards = sorted(cards, key=lambda one: INDICATORS.index(one.indicator))
+    """Sort the cards by urgency and add a card for the gaps. List the limits on that card, or on the first card if
+    there are no gaps.
+    """
+    cards = sorted(cards, key=lambda card: INDICATORS.index(card.indicator))
     if len(cards) > CARDS_MAX:
         gaps = [*gaps, f"Only the {CARDS_MAX} most urgent of {len(cards)} alerts are shown."]
         del cards[CARDS_MAX:]
-    stated = (*dict.fromkeys(limits), NOTICE)
+    stated_limits = (*dict.fromkeys(limits), NOTICE)
     if gaps:
         summary = "Not fully checked: an alert may be missing"
         records = medications.distinct(sources)
-        card = Card("not-checked", "warning", summary, tuple(gaps), _COVERAGE, records, limits=stated)
-        cards.insert(sum(one.indicator != "info" for one in cards), card)
+        gap_card = Card(
+            "not-checked", "warning", summary, tuple(gaps), _COVERAGE, records, limits=stated_limits
+        )
+        cards.insert(sum(card.indicator != "info" for card in cards), gap_card)
         return cards
     if not cards:
         summary = (
@@ -206,10 +242,10 @@ def _finished(
         cards = [
             Card("no-alerts", "info", summary, ("This does not mean that there is no risk.",), _COVERAGE)
         ]
-    return [replace(cards[0], limits=stated), *cards[1:]]
+    return [replace(cards[0], limits=stated_limits), *cards[1:]]
 
 
-def _listed(names: Iterable[str]) -> str:
-    found = list(dict.fromkeys(names))
-    more = f" and {len(found) - LISTED_MAX} more" if len(found) > LISTED_MAX else ""
-    return "; ".join(found[:LISTED_MAX]) + more
+def _format_names(names: Iterable[str]) -> str:
+    distinct_names = list(dict.fromkeys(names))
+    suffix = f" and {len(distinct_names) - LISTED_MAX} more" if len(distinct_names) > LISTED_MAX else ""
+    return "; ".join(distinct_names[:LISTED_MAX]) + suffix

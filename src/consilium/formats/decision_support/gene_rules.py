@@ -19,7 +19,9 @@ _CHANGE: Final = re.compile(r"avoid|alternat|reduc|increas|decreas|lower|limit|%
 
 
 class _Phenotype(NamedTuple):
-    """What all results say about one gene. An uncertain phenotype without `candidates` could be any."""
+    """The combined results for one gene. If the phenotype is uncertain and `candidates` is empty, any phenotype is
+    possible.
+    """
 
     results: Sequence[GeneResult]
     candidates: frozenset[str]
@@ -29,76 +31,103 @@ class _Phenotype(NamedTuple):
 def gene_cards(chart: Chart, medication: Medication, limits: list[str]) -> Iterator[Card]:
     """Yield a card for each set of genes that affects a medication. Add the genes without a result to `limits`."""
     rules, name = chart.rules, medication.drug.name
-    groups: dict[tuple[str, str, tuple[str, ...]], list[RuleRow]] = {}
-    for number in sorted(rules.drugs.rows_of_drug(medication.drug)):
-        row = rules.drug_genes[number]
-        groups.setdefault((row.rule.name, row.cells["drug"], tuple(sorted(_required(row)))), []).append(row)
-    listed = {gene for _, _, genes in groups for gene in genes}
-    unlisted = sorted({gene for one in medication.drug.substances for gene in one.genes} - listed)
-    groups |= {("", "", (gene,)): [] for gene in unlisted}
-    for (_, _, genes), rows in groups.items():
-        known = {gene: found for gene in genes if (found := _phenotype(chart, gene))}
+    rows_by_group: dict[tuple[str, str, tuple[str, ...]], list[RuleRow]] = {}
+    for row_index in sorted(rules.drugs.rows_of_drug(medication.drug)):
+        row = rules.drug_genes[row_index]
+        rows_by_group.setdefault(
+            (row.rule.name, row.cells["drug"], tuple(sorted(_required_phenotypes(row)))), []
+        ).append(row)
+    listed_genes = {gene for _, _, genes in rows_by_group for gene in genes}
+    unlisted_genes = sorted(
+        {gene for substance in medication.drug.substances for gene in substance.genes} - listed_genes
+    )
+    rows_by_group |= {("", "", (gene,)): [] for gene in unlisted_genes}
+    for (_, _, genes), rows in rows_by_group.items():
+        phenotypes_by_gene = {gene: phenotype for gene in genes if (phenotype := _phenotype(chart, gene))}
         # The sentence is the same whether a result does not exist or is withheld.
         limits += [
             f"Not checked: {name} against the gene {gene}. No result is among the records that you may read."
             for gene in genes
-            if gene not in known
+            if gene not in phenotypes_by_gene
         ]
-        if known:
-            yield _card(chart, medication, known, rows)
+        if phenotypes_by_gene:
+            yield _card(chart, medication, phenotypes_by_gene, rows)
 
 
 def _phenotype(chart: Chart, gene: str) -> _Phenotype | None:
     """Combine a gene's results. A certain result settles an uncertain one, unless they contradict each other."""
-    results = [one for one in chart.gene_results if gene in one.genes]
-    results = [one for one in results if not one.is_genotype] or results
+    results = [result for result in chart.gene_results if gene in result.genes]
+    results = [result for result in results if not result.is_genotype] or results
     if not results:
         return None
-    certain = frozenset(
-        phenotype for one in results if one.is_certain for phenotype in one.phenotypes - {"indeterminate"}
+    certain_phenotypes = frozenset(
+        phenotype
+        for result in results
+        if result.is_certain
+        for phenotype in result.phenotypes - {"indeterminate"}
     )
-    informative = [one.phenotypes for one in results if one.phenotypes - {"indeterminate"}]
-    if len(certain) == 1 and all(certain <= one for one in informative):
-        return _Phenotype([one for one in results if one.phenotypes == certain], certain, True)
-    candidates = frozenset().union(*(one.phenotypes for one in results))
-    return _Phenotype(results, candidates, len(candidates) == 1 and all(one.is_certain for one in results))
+    informative_sets = [result.phenotypes for result in results if result.phenotypes - {"indeterminate"}]
+    if len(certain_phenotypes) == 1 and all(
+        certain_phenotypes <= phenotypes for phenotypes in informative_sets
+    ):
+        return _Phenotype(
+            [result for result in results if result.phenotypes == certain_phenotypes],
+            certain_phenotypes,
+            True,
+        )
+    candidates = frozenset().union(*(result.phenotypes for result in results))
+    return _Phenotype(
+        results, candidates, len(candidates) == 1 and all(result.is_certain for result in results)
+    )
 
 
-def _card(chart: Chart, medication: Medication, known: Mapping[str, _Phenotype], rows: list[RuleRow]) -> Card:
-    fitting = [
+def _card(
+    chart: Chart, medication: Medication, phenotypes_by_gene: Mapping[str, _Phenotype], rows: list[RuleRow]
+) -> Card:
+    matching_rows = [
         row
         for row in rows
         if all(
-            wanted in known[gene].candidates if gene in known else not wanted
-            for gene, wanted in _required(row).items()
+            required_phenotype in phenotypes_by_gene[gene].candidates
+            if gene in phenotypes_by_gene
+            else not required_phenotype
+            for gene, required_phenotype in _required_phenotypes(row).items()
         )
     ]
-    results = [one for phenotype in known.values() for one in phenotype.results]
+    results = [result for phenotype in phenotypes_by_gene.values() for result in phenotype.results]
     rule = rows[0].rule._replace(row="") if rows else chart.rules.built_in("drug-gene pairs")
-    stated = ", ".join(
-        f"{gene} {one_line(min(one.candidates), 60) if one.is_certain else 'uncertain'}"
-        for gene, one in known.items()
+    phenotype_summary = ", ".join(
+        f"{gene} {one_line(min(phenotype.candidates), 60) if phenotype.is_certain else 'uncertain'}"
+        for gene, phenotype in phenotypes_by_gene.items()
     )
     indicator: Indicator = "warning"
-    if not all(one.is_certain for one in known.values()):
-        paragraphs = [_doubt(gene, one) for gene, one in known.items() if not one.is_certain]
-        paragraphs += [f"If {_condition(row)}: {_advice(row)}" for row in fitting[:ALTERNATIVES_MAX]]
-    elif fitting:
-        rule, paragraphs, indicator = fitting[0].rule, [_advice(fitting[0])], _indicator(fitting[0])
+    if not all(phenotype.is_certain for phenotype in phenotypes_by_gene.values()):
+        paragraphs = [
+            _uncertainty_message(gene, phenotype)
+            for gene, phenotype in phenotypes_by_gene.items()
+            if not phenotype.is_certain
+        ]
+        paragraphs += [f"If {_condition(row)}: {_advice(row)}" for row in matching_rows[:ALTERNATIVES_MAX]]
+    elif matching_rows:
+        rule, paragraphs, indicator = (
+            matching_rows[0].rule,
+            [_advice(matching_rows[0])],
+            _indicator(matching_rows[0]),
+        )
     else:
-        paragraphs = [_without_row(rule, bool(rows))]
+        paragraphs = [_no_row_message(rule, bool(rows))]
     return Card(
         "gene",
         indicator,
-        f"Drug-gene result: {one_line(medication.drug.name, 50)} ({stated})",
+        f"Drug-gene result: {one_line(medication.drug.name, 50)} ({phenotype_summary})",
         tuple(paragraphs),
         rule,
-        (*distinct(one.record for one in results), *medication.records),
+        (*distinct(result.record for result in results), *medication.records),
         medication.order,
     )
 
 
-def _required(row: RuleRow) -> dict[str, str]:
+def _required_phenotypes(row: RuleRow) -> dict[str, str]:
     """Return the phenotype that a row needs for each gene. An empty phenotype means that there is no result."""
     cells = row.cells
     return {
@@ -107,15 +136,17 @@ def _required(row: RuleRow) -> dict[str, str]:
 
 
 def _condition(row: RuleRow) -> str:
-    stated = " and ".join(f"{gene} is {phenotype}" for gene, phenotype in _required(row).items() if phenotype)
-    return f"{stated} (row {row.rule.row})"
+    condition = " and ".join(
+        f"{gene} is {phenotype}" for gene, phenotype in _required_phenotypes(row).items() if phenotype
+    )
+    return f"{condition} (row {row.rule.row})"
 
 
 def _advice(row: RuleRow) -> str:
     return row.cells["recommendation"] or "The table has no recommendation for this result."
 
 
-def _without_row(rule: Rule, has_table: bool) -> str:
+def _no_row_message(rule: Rule, has_table: bool) -> str:
     if has_table:
         return f"The table {rule.name} does not list this result, so it was not evaluated. Read the source record."
     return (
@@ -123,18 +154,22 @@ def _without_row(rule: Rule, has_table: bool) -> str:
     )
 
 
-def _doubt(gene: str, phenotype: _Phenotype) -> str:
-    candidates = " or ".join(one_line(one, 60) for one in sorted(phenotype.candidates)[:ALTERNATIVES_MAX])
-    possible = f" It may be {candidates}." if candidates else " The record states no phenotype."
-    conclusion = one_line(
-        next(filter(None, (one.conclusion for one in phenotype.results)), ""), CONCLUSION_CHARS_MAX
+def _uncertainty_message(gene: str, phenotype: _Phenotype) -> str:
+    candidates = " or ".join(
+        one_line(candidate, 60) for candidate in sorted(phenotype.candidates)[:ALTERNATIVES_MAX]
     )
-    return f"The {gene} phenotype is uncertain, so do not assume that it is normal.{possible} {conclusion}"
+    candidates_sentence = f" It may be {candidates}." if candidates else " The record states no phenotype."
+    conclusion = one_line(
+        next(filter(None, (result.conclusion for result in phenotype.results)), ""), CONCLUSION_CHARS_MAX
+    )
+    return f"The {gene} phenotype is uncertain, so do not assume that it is normal.{candidates_sentence} {conclusion}"
 
 
 def _indicator(row: RuleRow) -> Indicator:
     """Use the table's indicator. Otherwise warn, unless the recommendation only confirms the usual dose."""
     advice = row.cells["recommendation"]
     is_usual = _USUAL_DOSE.search(advice) and not _CHANGE.search(advice)
-    given = (one for one in INDICATORS if one == row.cells["indicator"].casefold())
-    return next(given, "info" if is_usual else "warning")
+    table_indicators = (
+        indicator for indicator in INDICATORS if indicator == row.cells["indicator"].casefold()
+    )
+    return next(table_indicators, "info" if is_usual else "warning")

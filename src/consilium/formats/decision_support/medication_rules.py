@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from consilium.formats.decision_support.cards import NAME_CHARS_MAX, Card, ChartRecord, Indicator, one_line
 from consilium.formats.decision_support.chart import Allergy, Chart, Medication
-from consilium.formats.decision_support.substances import DrugClass, Identified, Substance, display, words
+from consilium.formats.decision_support.substances import DrugClass, IdentifiedDrug, Substance, display, words
 from consilium.formats.fhir import values
 from consilium.formats.fhir.values import Resource
 from consilium.formats.terminology import ATC, Concept, Truth, match
@@ -21,51 +21,59 @@ _MINOR: Final = re.compile(r"info|low|mild|minor", re.IGNORECASE)
 
 
 class Comparison(NamedTuple):
-    """Whether an allergy applies to a medication, and why. A cross-reaction is possible, and not expected."""
+    """Whether an allergy applies to a medication, and why. `is_cross_reaction` marks a reaction that is only possible."""
 
     truth: Truth
     reason: str = ""
     is_cross_reaction: bool = False
 
 
-def compare(allergen: Identified, drug: Identified) -> Comparison:
+def compare(allergen: IdentifiedDrug, drug: IdentifiedDrug) -> Comparison:
     """Return whether an allergy to a substance or a class applies to a medication."""
-    if shared := allergen.substances & drug.substances:
-        return Comparison(Truth.YES, f"contains {_names(shared)}")
-    applicable = allergen.named_classes.union(one for one in allergen.classes if one.shares_allergy)
-    if classes := applicable & drug.classes:
-        return Comparison(Truth.YES, f"belongs to the {_narrowest(classes)}")
-    coded = [code for code in allergen.concept.codes if code.system]
+    if shared_substances := allergen.substances & drug.substances:
+        return Comparison(Truth.YES, f"contains {_names(shared_substances)}")
+    applicable_classes = allergen.named_classes.union(
+        drug_class for drug_class in allergen.classes if drug_class.shares_allergy
+    )
+    if classes := applicable_classes & drug.classes:
+        return Comparison(Truth.YES, f"belongs to the {_narrowest_class_name(classes)}")
+    allergen_codes = [code for code in allergen.concept.codes if code.system]
     is_named = any(not drug.unknown_names.isdisjoint(words(name)) for name in allergen.concept.names)
     if not drug.is_complete:
         is_named |= any(not allergen.unknown_names.isdisjoint(words(name)) for name in drug.concept.names)
-    if is_named or match((code for code in drug.concept.codes if code.system), coded) is Truth.YES:
+    if is_named or match((code for code in drug.concept.codes if code.system), allergen_codes) is Truth.YES:
         return Comparison(Truth.YES, "matches the allergy's name or code")
-    related = {name for one in allergen.classes for name in one.cross_reacts}
-    if classes := frozenset(one for one in drug.classes if one.name in related):
-        return Comparison(Truth.YES, f"belongs to the {_narrowest(classes)}, which may cross-react", True)
+    cross_reacting_names = {name for drug_class in allergen.classes for name in drug_class.cross_reacts}
+    if classes := frozenset(
+        drug_class for drug_class in drug.classes if drug_class.name in cross_reacting_names
+    ):
+        return Comparison(
+            Truth.YES, f"belongs to the {_narrowest_class_name(classes)}, which may cross-react", True
+        )
     return Comparison(Truth.NO if allergen.is_complete and drug.is_complete else Truth.UNKNOWN)
 
 
 def allergy_cards(chart: Chart, medication: Medication) -> Iterator[Card]:
     """Yield one card for all the allergies that apply to a medication."""
-    compared = ((one, compare(one.allergen, medication.drug)) for one in chart.allergies)
-    found = [(allergy, result) for allergy, result in compared if result.truth is Truth.YES]
-    if not found:
+    comparisons = ((allergy, compare(allergy.allergen, medication.drug)) for allergy in chart.allergies)
+    matches = [(allergy, comparison) for allergy, comparison in comparisons if comparison.truth is Truth.YES]
+    if not matches:
         return
-    found.sort(key=lambda pair: (pair[1].is_cross_reaction, not pair[0].is_certain))
-    (allergy, result), name = found[0], medication.drug.name
-    title = "Possible cross-reaction" if result.is_cross_reaction else "Allergy"
+    matches.sort(key=lambda pair: (pair[1].is_cross_reaction, not pair[0].is_certain))
+    (allergy, comparison), name = matches[0], medication.drug.name
+    title = "Possible cross-reaction" if comparison.is_cross_reaction else "Allergy"
     if not allergy.is_certain:
         title = f"Unconfirmed {title.lower()}"
-    paragraphs = (f"{name} {result.reason}. {describe(one)}" for one, result in found[:SOURCES_MAX])
+    paragraphs = (
+        f"{name} {comparison.reason}. {describe(allergy)}" for allergy, comparison in matches[:SOURCES_MAX]
+    )
     yield Card(
         "allergy",
-        "critical" if allergy.is_certain and not result.is_cross_reaction else "warning",
+        "critical" if allergy.is_certain and not comparison.is_cross_reaction else "warning",
         f"{title}: {one_line(name, 50)} ({allergy.allergen.name})",
         tuple(dict.fromkeys(paragraphs)),
         chart.rules.built_in("allergy check"),
-        (*distinct(one.record for one, _ in found), *medication.records),
+        (*distinct(allergy.record for allergy, _ in matches), *medication.records),
         medication.order,
     )
 
@@ -75,7 +83,9 @@ def describe(allergy: Allergy) -> str:
     resource = allergy.record.resource
     reactions = values.parts(resource.get("reaction"))
     signs = [
-        display(Concept.of(one), "") for each in reactions for one in values.parts(each.get("manifestation"))
+        display(Concept.of(manifestation), "")
+        for reaction in reactions
+        for manifestation in values.parts(reaction.get("manifestation"))
     ]
     facts = {
         "type": "intolerance" if resource.get("type") == "intolerance" else "",
@@ -83,92 +93,119 @@ def describe(allergy: Allergy) -> str:
         "reaction": ", ".join(filter(None, dict.fromkeys(signs))),
     }
     details = "".join(f"; {name}: {one_line(text, NAME_CHARS_MAX)}" for name, text in facts.items() if text)
-    unconfirmed = "" if allergy.is_certain else " This record is not confirmed."
-    return f"The chart records: {allergy.allergen.name}{details}.{unconfirmed}"
+    unconfirmed_note = "" if allergy.is_certain else " This record is not confirmed."
+    return f"The chart records: {allergy.allergen.name}{details}.{unconfirmed_note}"
 
 
-def duplicate_cards(chart: Chart, order: Medication, others: Sequence[Medication]) -> Iterator[Card]:
+def duplicate_cards(
+    chart: Chart, order: Medication, other_medications: Sequence[Medication]
+) -> Iterator[Card]:
     """Yield one card for all the other medications with the same substance or of the same class."""
-    found = [(other, reason) for other in others if (reason := _duplication(order.drug, other.drug))]
-    if not found:
+    duplicates = [
+        (medication, reason)
+        for medication in other_medications
+        if (reason := _duplication_reason(order.drug, medication.drug))
+    ]
+    if not duplicates:
         return
-    found.sort(key=lambda pair: not pair[0].is_certain)
-    other, name = found[0][0], order.drug.name
-    paragraphs = (f"{_taking(one)} {name} {reason}." for one, reason in found[:SOURCES_MAX])
-    title = "Duplicate therapy" if other.is_certain else "Possible duplicate therapy"
+    duplicates.sort(key=lambda pair: not pair[0].is_certain)
+    first_duplicate, name = duplicates[0][0], order.drug.name
+    paragraphs = (
+        f"{_describe_use(medication)} {name} {reason}." for medication, reason in duplicates[:SOURCES_MAX]
+    )
+    title = "Duplicate therapy" if first_duplicate.is_certain else "Possible duplicate therapy"
     yield Card(
         "duplicate",
-        "warning" if other.is_certain else "info",
-        f"{title}: {one_line(name, 50)} and {other.drug.name}",
+        "warning" if first_duplicate.is_certain else "info",
+        f"{title}: {one_line(name, 50)} and {first_duplicate.drug.name}",
         tuple(dict.fromkeys(paragraphs)),
         chart.rules.built_in("duplicate therapy check"),
-        distinct(record for one, _ in found for record in one.records),
+        distinct(record for medication, _ in duplicates for record in medication.records),
         order.order,
     )
 
 
-def interaction_cards(chart: Chart, medication: Medication, others: Sequence[Medication]) -> Iterator[Card]:
+def interaction_cards(
+    chart: Chart, medication: Medication, other_medications: Sequence[Medication]
+) -> Iterator[Card]:
     """Yield one card for each row of the interaction tables that applies."""
     rules, drug = chart.rules, medication.drug
-    first, second = rules.first.rows_of_drug(drug), rules.second.rows_of_drug(drug)
-    found: dict[int, list[Medication]] = {}
-    for other in others if first or second else ():
-        rows = first & rules.second.rows_of_drug(other.drug) | second & rules.first.rows_of_drug(other.drug)
-        for number in rows:
-            found.setdefault(number, []).append(other)
-    for number, partners in sorted(found.items()):
-        partners.sort(key=lambda one: not one.is_certain)
-        (rule, cells), other = rules.interactions[number], partners[0]
+    rows_as_first, rows_as_second = rules.first.rows_of_drug(drug), rules.second.rows_of_drug(drug)
+    partners_by_row: dict[int, list[Medication]] = {}
+    for first_partner in other_medications if rows_as_first or rows_as_second else ():
+        rows = rows_as_first & rules.second.rows_of_drug(
+            first_partner.drug
+        ) | rows_as_second & rules.first.rows_of_drug(first_partner.drug)
+        for row_index in rows:
+            partners_by_row.setdefault(row_index, []).append(first_partner)
+    for row_index, partners in sorted(partners_by_row.items()):
+        partners.sort(key=lambda partner: not partner.is_certain)
+        (rule, cells), first_partner = rules.interactions[row_index], partners[0]
         yield Card(
             "interaction",
-            _indicator(cells["severity"], is_certain=other.is_certain),
-            f"{'Interaction' if other.is_certain else 'Possible interaction'} ({one_line(cells['severity'], 20)}): "
-            f"{one_line(drug.name, 45)} and {other.drug.name}",
-            (cells["sentence"], *dict.fromkeys(map(_taking, partners[:SOURCES_MAX]))),
+            _indicator(cells["severity"], is_certain=first_partner.is_certain),
+            f"{'Interaction' if first_partner.is_certain else 'Possible interaction'} ({one_line(cells['severity'], 20)}): "
+            f"{one_line(drug.name, 45)} and {first_partner.drug.name}",
+            (cells["sentence"], *dict.fromkeys(map(_describe_use, partners[:SOURCES_MAX]))),
             rule,
-            distinct(record for one in (medication, *partners) for record in one.records),
+            distinct(
+                record
+                for involved_medication in (medication, *partners)
+                for record in involved_medication.records
+            ),
             medication.order,
         )
 
 
-def is_replaced_by(current: Medication, order: Resource) -> bool:
+def is_replaced_by(medication: Medication, order: Resource) -> bool:
     """Return whether a record is an earlier copy of a draft order, or the prescription that the order replaces."""
-    if current.resource.get("resourceType") != "MedicationRequest":
+    if medication.resource.get("resourceType") != "MedicationRequest":
         return False
-    prior = next(iter(values.parts(order.get("priorPrescription"))), {})
-    reference = f"MedicationRequest/{current.resource.get('id')}"
-    is_referenced = reference in (prior.get("reference"), f"MedicationRequest/{order.get('id') or ''}")
-    return is_referenced or not _identifiers(current.resource).isdisjoint(
-        _identifiers(order) | _identifiers(prior)
+    prior_prescription = next(iter(values.parts(order.get("priorPrescription"))), {})
+    reference = f"MedicationRequest/{medication.resource.get('id')}"
+    is_referenced = reference in (
+        prior_prescription.get("reference"),
+        f"MedicationRequest/{order.get('id') or ''}",
+    )
+    return is_referenced or not _identifiers(medication.resource).isdisjoint(
+        _identifiers(order) | _identifiers(prior_prescription)
     )
 
 
 def distinct(records: Iterable[ChartRecord]) -> tuple[ChartRecord, ...]:
-    """Return the first few different records."""
+    """Return the first SOURCES_MAX distinct records."""
     return tuple(dict.fromkeys(records))[:SOURCES_MAX]
 
 
 def _identifiers(element: Resource) -> set[tuple[str, str]]:
-    found = values.parts(element.get("identifier"))
-    pairs = {(values.text(one.get("system")), values.text(one.get("value"))) for one in found}
+    identifiers = values.parts(element.get("identifier"))
+    pairs = {
+        (values.text(identifier.get("system")), values.text(identifier.get("value")))
+        for identifier in identifiers
+    }
     return set(filter(all, pairs))
 
 
-def _duplication(drug: Identified, other: Identified) -> str:
-    if shared := drug.substances & other.substances:
-        return f"also contains {_names(shared)}"
-    codes = set(drug.concept.codes).intersection(other.concept.codes)
+def _duplication_reason(drug: IdentifiedDrug, other_drug: IdentifiedDrug) -> str:
+    if shared_substances := drug.substances & other_drug.substances:
+        return f"also contains {_names(shared_substances)}"
+    shared_codes = set(drug.concept.codes).intersection(other_drug.concept.codes)
     is_same = any(
-        code.system and (code.system != ATC or len(code.code) == _ATC_SUBSTANCE_CHARS) for code in codes
+        code.system and (code.system != ATC or len(code.code) == _ATC_SUBSTANCE_CHARS)
+        for code in shared_codes
     )
-    if is_same or (drug.unknown_names & other.unknown_names and not (drug.is_complete and other.is_complete)):
+    if is_same or (
+        drug.unknown_names & other_drug.unknown_names and not (drug.is_complete and other_drug.is_complete)
+    ):
         return "has the same name or code"
-    if classes := frozenset(one for one in drug.classes & other.classes if one.is_duplicate):
-        return f"also belongs to the {_narrowest(classes)}"
+    if classes := frozenset(
+        drug_class for drug_class in drug.classes & other_drug.classes if drug_class.is_duplicate
+    ):
+        return f"also belongs to the {_narrowest_class_name(classes)}"
     return ""
 
 
-def _taking(medication: Medication) -> str:
+def _describe_use(medication: Medication) -> str:
     name = medication.drug.name
     if medication.record is None:
         return f"{name} is also being ordered."
@@ -184,8 +221,8 @@ def _indicator(severity: str, *, is_certain: bool) -> Indicator:
 
 
 def _names(substances: Iterable[Substance]) -> str:
-    return " and ".join(sorted(one.name for one in substances))
+    return " and ".join(sorted(substance.name for substance in substances))
 
 
-def _narrowest(classes: Iterable[DrugClass]) -> str:
-    return min(classes, key=lambda one: (not one.shares_allergy, one.name)).name
+def _narrowest_class_name(classes: Iterable[DrugClass]) -> str:
+    return min(classes, key=lambda drug_class: (not drug_class.shares_allergy, drug_class.name)).name

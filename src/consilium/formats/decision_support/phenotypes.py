@@ -85,37 +85,49 @@ def read_result(record: ChartRecord, resolve: Callable[[Any], Resource | None]) 
     if "valueQuantity" in observation:  # An enzyme's measured activity is not a phenotype.
         return None
     sources = filter(None, map(resolve, values.parts(observation.get("derivedFrom"))))
-    genes = _genes(observation) or {gene for one in sources for gene in _genes(one)}
+    genes = _genes(observation) or {gene for source in sources for gene in _genes(source)}
     if not genes or (certainty := occurred(observation)) is Truth.NO:
         return None
     components = values.parts(observation.get("component"))
-    stated = [_value(one) for one in (observation, *components) if one is observation or _is_implication(one)]
-    texts = [normalised(name) for one in stated for name in one.names]
-    phenotypes = set(_named(texts)) or {
-        _ANSWERS[code.code] for one in stated for code in one.codes if code.code in _ANSWERS
+    stated_concepts = [
+        _value_concept(element)
+        for element in (observation, *components)
+        if element is observation or _is_implication(element)
+    ]
+    texts = [normalised(name) for concept in stated_concepts for name in concept.names]
+    phenotypes = set(_phenotypes_in(texts)) or {
+        _ANSWERS[code.code] for concept in stated_concepts for code in concept.codes if code.code in _ANSWERS
     }
     # A panel's `Likely Poor Metabolizer` may come with LOINC's code and display for a poor metabolizer.
-    phenotypes -= {one.partition(" ")[2] for one in phenotypes if one.startswith(("likely ", "possible "))}
+    phenotypes -= {
+        phenotype.partition(" ")[2]
+        for phenotype in phenotypes
+        if phenotype.startswith(("likely ", "possible "))
+    }
     is_genotype = not phenotypes and _GENOTYPE in _codes(observation)
     if not phenotypes and not is_genotype and texts and not _DOUBT.search(texts[0]):
         phenotypes = {
             texts[0]
         }  # A table may list other results, such as `Indeterminate` or `*57:01 positive`.
     is_certain = len(phenotypes) == len(genes) == 1 and not any(map(_DOUBT.search, texts))
-    notes = [values.text(one.get("valueString")) for one in components if _CONCLUSION in _codes(one)]
-    notes += [values.text(one.get("text")) for one in values.parts(observation.get("note"))]
+    notes = [
+        values.text(component.get("valueString"))
+        for component in components
+        if _CONCLUSION in _codes(component)
+    ]
+    notes += [values.text(note.get("text")) for note in values.parts(observation.get("note"))]
     return GeneResult(
         record,
         frozenset(genes),
-        frozenset(phenotypes or _named(map(normalised, notes))),
+        frozenset(phenotypes or _phenotypes_in(map(normalised, notes))),
         is_certain and certainty is Truth.YES and record.is_confirmed,
         is_genotype,
         " ".join(notes),
     )
 
 
-def _named(texts: Iterable[str]) -> Iterable[str]:
-    """Yield the phenotypes in texts, also both of `intermediate or poor metabolizer`."""
+def _phenotypes_in(texts: Iterable[str]) -> Iterable[str]:
+    """Yield the phenotypes that the texts mention. For example, `intermediate or poor metabolizer` yields two."""
     for text in texts:
         for levels, noun in _PHENOTYPE.findall(text):
             yield from (f"{level} {noun}" for level in re.findall(_LEVEL, levels))
@@ -123,17 +135,19 @@ def _named(texts: Iterable[str]) -> Iterable[str]:
 
 def _genes(observation: Resource) -> set[str]:
     """Return the genes that an Observation is about. Outside the gene component, any word in capitals may be one."""
-    studied = [
-        _value(one) for one in values.parts(observation.get("component")) if _GENE_STUDIED in _codes(one)
+    studied_concepts = [
+        _value_concept(component)
+        for component in values.parts(observation.get("component"))
+        if _GENE_STUDIED in _codes(component)
     ]
-    if studied:
-        codes = [code.code.upper() for one in studied for code in one.codes]
-        named = {_GENES[code] for code in codes if code in _GENES}
-        texts = [name.upper() for one in studied for name in one.names[:1]] or codes
-        return named or {found[0] for text in texts if (found := _SYMBOL.search(text))}
-    if coded := {_GENES[code] for code in _codes(observation) if code in _GENES}:
-        return coded
-    names = (*Concept.of(observation.get("code")).names, *_value(observation).names)
+    if studied_concepts:
+        codes = [code.code.upper() for concept in studied_concepts for code in concept.codes]
+        coded_genes = {_GENES[code] for code in codes if code in _GENES}
+        texts = [name.upper() for concept in studied_concepts for name in concept.names[:1]] or codes
+        return coded_genes or {symbol_match[0] for text in texts if (symbol_match := _SYMBOL.search(text))}
+    if observation_genes := {_GENES[code] for code in _codes(observation) if code in _GENES}:
+        return observation_genes
+    names = (*Concept.of(observation.get("code")).names, *_value_concept(observation).names)
     symbols = {symbol for name in names for symbol in _SYMBOL.findall(name)}
     return symbols.intersection(_GENES.values()) or symbols
 
@@ -146,5 +160,5 @@ def _codes(element: Resource) -> set[str]:
     return values.code(element.get("code"))
 
 
-def _value(element: Resource) -> Concept:
+def _value_concept(element: Resource) -> Concept:
     return Concept.of(element.get("valueCodeableConcept"), {"text": element.get("valueString")})

@@ -1,6 +1,6 @@
 """Read the CSV tables of decision support: interactions, drug-gene recommendations, and a schedule.
 
-The header decides the kind. A file is read whole or refused.
+The header determines the kind of table. If any row is invalid, the whole file is rejected.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ def duration(text: str) -> Duration | None:
     """Parse `50`, `50y`, `18 months`, `6w` or `28d`. Return None for an empty cell. Raises ValueError."""
     if not text:
         return None
-    if (found := _DURATION.fullmatch(text)) is None:
+    if (duration_match := _DURATION.fullmatch(text)) is None:
         raise ValueError(f"{text[:40]!r} is not a duration such as 50y, 18m, 6w or 28d")
-    count, unit = int(found[1]), (found[2] or "y")[0].lower()
+    count, unit = int(duration_match[1]), (duration_match[2] or "y")[0].lower()
     if unit == "y" and count > _YEARS_MAX:
         raise ValueError(f"{text!r} is more than {_YEARS_MAX} years")
     return Duration(count * {"y": 12, "m": 1}.get(unit, 0), count * {"w": 7, "d": 1}.get(unit, 0))
@@ -47,7 +47,7 @@ def duration(text: str) -> Duration | None:
 
 def terms(cell: str) -> list[str]:
     """Split a cell into its codes and names."""
-    return [one for one in map(str.strip, cell.split(";")) if one]
+    return [term for term in map(str.strip, cell.split(";")) if term]
 
 
 def _check_interaction(row: Row) -> None:
@@ -64,10 +64,10 @@ def _check_drug_gene(row: Row) -> None:
 
 def _check_schedule(row: Row) -> None:
     _require(row, "name", "codes", "from_age")
-    first, last, every = (duration(row[name]) for name in ("from_age", "to_age", "every"))
-    if first and last and first.months * 31 + first.days > last.months * 31 + last.days:
+    from_age, to_age, interval = (duration(row[name]) for name in ("from_age", "to_age", "every"))
+    if from_age and to_age and from_age.months * 31 + from_age.days > to_age.months * 31 + to_age.days:
         raise ValueError("from_age is greater than to_age")
-    if every == Duration():
+    if interval == Duration():
         raise ValueError("every must be more than 0, or empty for something that is done once")
     if row["sex"].casefold() not in SEXES:
         raise ValueError("sex must be female, male or empty")
@@ -76,12 +76,12 @@ def _check_schedule(row: Row) -> None:
 
 
 def _require(row: Row, *columns: str) -> None:
-    if missing := [name for name in columns if not terms(row[name])]:
-        raise ValueError(f"{missing[0]} is empty")
+    if empty_columns := [name for name in columns if not terms(row[name])]:
+        raise ValueError(f"{empty_columns[0]} is empty")
 
 
 class _Layout(NamedTuple):
-    """A kind of table. Two of its `required` columns identify it."""
+    """The layout of one kind of rule table. A file is recognised as this kind if it has two of the `required` columns."""
 
     required: tuple[str, ...]
     optional: tuple[str, ...]
@@ -114,7 +114,7 @@ def read_rules(raw: bytes, file: str, name: str = "") -> RuleTable | None:
         if len(name) > NAME_CHARS_MAX or not name.isprintable():
             raise ValueError(f"a table's name must have at most {NAME_CHARS_MAX} printable characters")
         table = csv_reader.read_table(raw, _HEADERS, allow_short_rows=kind == SCHEDULE, rows_max=ROWS_MAX)
-        rows = _rows(table, _LAYOUTS[kind])
+        rows = _read_rows(table, _LAYOUTS[kind])
         if kind == DRUG_GENES:
             _require_consistent(rows)
     except ValueError as error:
@@ -134,19 +134,19 @@ def _kind_of(raw: bytes) -> str | None:
     return None
 
 
-def _rows(table: csv_reader.Table, layout: _Layout) -> list[dict[str, str]]:
-    """Return the checked rows. Each has the cell `row`, which is its line if the file has no such column."""
-    columns = {name: table.column(name) for name in ("row", *layout.required, *layout.optional)}
-    if missing := [name for name in layout.required if columns[name] is None]:
-        raise ValueError(f"it has no column `{missing[0]}`")
+def _read_rows(table: csv_reader.Table, layout: _Layout) -> list[dict[str, str]]:
+    """Return the validated rows. Each has a `row` cell, which defaults to its line number."""
+    index_by_column = {name: table.column(name) for name in ("row", *layout.required, *layout.optional)}
+    if missing_columns := [name for name in layout.required if index_by_column[name] is None]:
+        raise ValueError(f"it has no column `{missing_columns[0]}`")
     if not table.rows:
         raise ValueError("it has no rows")
-    for at, name in enumerate(table.names):
-        if at not in columns.values():
+    for index, name in enumerate(table.names):
+        if index not in index_by_column.values():
             strict.skipped(f"column {name}")
     rows = []
     for line, cells in table.rows:
-        row = {name: "" if at is None else cells[at] for name, at in columns.items()}
+        row = {name: "" if index is None else cells[index] for name, index in index_by_column.items()}
         try:
             layout.check(row)
         except ValueError as error:
@@ -156,11 +156,11 @@ def _rows(table: csv_reader.Table, layout: _Layout) -> list[dict[str, str]]:
 
 
 def _require_consistent(rows: list[dict[str, str]]) -> None:
-    seen: dict[object, Row] = {}
+    rows_by_key: dict[object, Row] = {}
     for row in rows:
         pairs = frozenset((row[f"gene{n}"].casefold(), row[f"phenotype{n}"].casefold()) for n in (1, 2))
-        first = seen.setdefault((row["drug"].casefold(), pairs), row)
-        if first["recommendation"] != row["recommendation"]:
+        first_row = rows_by_key.setdefault((row["drug"].casefold(), pairs), row)
+        if first_row["recommendation"] != row["recommendation"]:
             raise ValueError(
-                f"row {row['row']} contradicts row {first['row']}, which has the same phenotypes"
+                f"row {row['row']} contradicts row {first_row['row']}, which has the same phenotypes"
             )

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from consilium.formats.decision_support import rule_files
 from consilium.formats.decision_support.cards import Rule
-from consilium.formats.decision_support.substances import Identified, phrases, vocabulary, words
+from consilium.formats.decision_support.substances import IdentifiedDrug, phrases, vocabulary, words
 from consilium.formats.terminology import CVX, Code, Concept, Tables, Truth
 from consilium.formats.terminology.tables import RuleTable
 from consilium.formats.terminology.term_syntax import value_set_name
@@ -20,7 +20,7 @@ _CODE_CHARS_MAX: Final = 64
 
 
 class RuleRow(NamedTuple):
-    """A row of a table, with the rule that a card names."""
+    """A row of a rule table, with the rule that a card cites as its source."""
 
     rule: Rule
     cells: dict[str, str]
@@ -41,27 +41,37 @@ class TermIndex:
     """
 
     def __init__(self, rows: Sequence[RuleRow], column: str, tables: Tables) -> None:
-        self._rows: dict[object, set[int]] = {}
-        by_term: dict[str, set[int]] = {}
-        for number, row in enumerate(rows):
+        self._rows_by_key: dict[object, set[int]] = {}
+        rows_by_term: dict[str, set[int]] = {}
+        for row_index, row in enumerate(rows):
             for term in rule_files.terms(row.cells[column]):
-                by_term.setdefault(term, set()).add(number)
-        named = {name: numbers for term, numbers in by_term.items() if (name := value_set_name(term))}
-        self.missing_value_sets = {name for name in named if tables.value_set(name) is None}
-        self._value_sets = [(one, found) for name, found in named.items() if (one := tables.value_set(name))]
-        for term, numbers in by_term.items():
+                rows_by_term.setdefault(term, set()).add(row_index)
+        rows_by_value_set = {
+            name: row_indexes for term, row_indexes in rows_by_term.items() if (name := value_set_name(term))
+        }
+        self.missing_value_sets = {name for name in rows_by_value_set if tables.value_set(name) is None}
+        self._value_sets = [
+            (value_set, row_indexes)
+            for name, row_indexes in rows_by_value_set.items()
+            if (value_set := tables.value_set(name))
+        ]
+        for term, row_indexes in rows_by_term.items():
             for key in () if value_set_name(term) else _keys_of_term(term):
-                self._rows.setdefault(key, set()).update(numbers)
-        self.systems = {key.system for key in self._rows if isinstance(key, _CodeKey)}
+                self._rows_by_key.setdefault(key, set()).update(row_indexes)
+        self.systems = {key.system for key in self._rows_by_key if isinstance(key, _CodeKey)}
         """The code systems that the column uses."""
 
-    def rows_of(self, concept: Concept, entries: Iterable[object] = ()) -> set[int]:
+    def rows_of(self, concept: Concept, vocabulary_entries: Iterable[object] = ()) -> set[int]:
         """Return the numbers of the rows that match a concept, or one of its substances and classes."""
-        found = [self._rows.get(key, ()) for key in (*_keys_of_concept(concept), *entries)]
-        found += [rows for one, rows in self._value_sets if one.contains(concept.codes) is Truth.YES]
-        return set().union(*found)
+        row_sets = [
+            self._rows_by_key.get(key, ()) for key in (*_keys_of_concept(concept), *vocabulary_entries)
+        ]
+        row_sets += [
+            rows for value_set, rows in self._value_sets if value_set.contains(concept.codes) is Truth.YES
+        ]
+        return set().union(*row_sets)
 
-    def rows_of_drug(self, drug: Identified) -> set[int]:
+    def rows_of_drug(self, drug: IdentifiedDrug) -> set[int]:
         """Return the numbers of the rows that match a medication."""
         return self.rows_of(drug.concept, (*drug.substances, *drug.classes))
 
@@ -72,9 +82,9 @@ class Rules:
     def __init__(self, tables: Tables | None = None) -> None:
         self.tables = tables = tables or Tables()
         self.built_in_digest = vocabulary().digest
-        self.interactions = self._rows(rule_files.INTERACTIONS)
-        self.drug_genes = self._rows(rule_files.DRUG_GENES)
-        self.schedule = self._rows(rule_files.SCHEDULE)
+        self.interactions = self._load_rows(rule_files.INTERACTIONS)
+        self.drug_genes = self._load_rows(rule_files.DRUG_GENES)
+        self.schedule = self._load_rows(rule_files.SCHEDULE)
         self.first, self.second = (TermIndex(self.interactions, name, tables) for name in ("first", "second"))
         self.drugs = TermIndex(self.drug_genes, "drug", tables)
         self.done, self.only_if, self.unless = (
@@ -85,7 +95,7 @@ class Rules:
         """Return a rule that depends on the built-in list of substances."""
         return Rule(name, self.built_in_digest)
 
-    def _rows(self, kind: str) -> list[RuleRow]:
+    def _load_rows(self, kind: str) -> list[RuleRow]:
         return [
             RuleRow(Rule(table.name, table.digest, cells["row"]), cells)
             for table in self.tables.tables
@@ -97,7 +107,7 @@ class Rules:
 def _keys_of_term(term: str) -> Iterable[object]:
     if "|" in term or _BARE_CODE.fullmatch(term):
         code = Code.parse(term.removesuffix("*"))
-        return [_CodeKey(one.system, _plain(one), term.endswith("*")) for one in code.forms()]
+        return [_CodeKey(form.system, _normalise_code(form), term.endswith("*")) for form in code.forms()]
     # A brand of several substances matches by its name only, and not through each of them.
     entries = vocabulary().entries.get(words(term), set())
     return [words(term), *(entries if len(entries) == 1 else ())]
@@ -107,15 +117,20 @@ def _keys_of_term(term: str) -> Iterable[object]:
 def _keys_of_concept(concept: Concept) -> frozenset[object]:
     keys: set[object] = {phrase for name in concept.names for phrase in phrases(words(name))}
     keys.update(map(words, concept.names))
-    for code in (one for one in concept.codes if len(one.code) <= _CODE_CHARS_MAX):
-        text = _plain(code)
+    for code in (code for code in concept.codes if len(code.code) <= _CODE_CHARS_MAX):
+        text = _normalise_code(code)
         for system in (code.system, ""):
             keys.update(_CodeKey(system, text[:end], True) for end in range(len(text) + 1))
-        for one in code.lineage():
-            keys.update((_CodeKey(one.system, _plain(one), False), _CodeKey("", _plain(one), False)))
+        for ancestor in code.lineage():
+            keys.update(
+                (
+                    _CodeKey(ancestor.system, _normalise_code(ancestor), False),
+                    _CodeKey("", _normalise_code(ancestor), False),
+                )
+            )
     return frozenset(keys)
 
 
-def _plain(code: Code) -> str:
+def _normalise_code(code: Code) -> str:
     text = code.code.casefold().replace(".", "")
     return text.lstrip("0") if code.system == CVX else text  # Spreadsheets drop the zero of `03`.

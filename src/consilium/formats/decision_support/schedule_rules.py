@@ -34,80 +34,92 @@ class _Event(NamedTuple):
 
 def overdue_cards(chart: Chart, gaps: list[str]) -> Iterator[Card]:
     """Yield a card for each item of the schedule that is overdue. Add what could not be evaluated to `gaps`."""
-    rules, people = chart.rules, sorted(chart.of_types("Patient"), key=lambda one: not one.is_confirmed)
-    if any(_is_deceased(one.resource) for one in people if one.is_confirmed):
+    rules, patient_records = (
+        chart.rules,
+        sorted(chart.of_types("Patient"), key=lambda record: not record.is_confirmed),
+    )
+    if any(_is_deceased(record.resource) for record in patient_records if record.is_confirmed):
         return
-    patient = next((one for one in people if _day(one.resource.get("birthDate"))), None)
-    if patient is None or (born := _day(patient.resource.get("birthDate"))) is None:
+    patient = next((record for record in patient_records if _day(record.resource.get("birthDate"))), None)
+    if patient is None or (birth_date := _day(patient.resource.get("birthDate"))) is None:
         gaps.append("Screening and vaccinations were not checked, because the chart has no date of birth.")
         return
     sex = SEXES.get(values.text(patient.resource.get("gender")), "")
-    done = _events(chart, rules.done, *_EVENTS)
-    required, excluded = (
-        _events(chart, one, "Condition", "Procedure") for one in (rules.only_if, rules.unless)
+    events_by_row = _events_by_row(chart, rules.done, *_EVENTS)
+    prerequisites_by_row, exclusions_by_row = (
+        _events_by_row(chart, term_index, "Condition", "Procedure")
+        for term_index in (rules.only_if, rules.unless)
     )
-    reported = set()
-    for number, row in enumerate(rules.schedule):
-        wanted_sex = SEXES[row.cells["sex"].casefold()]
-        is_excluded = any(one.is_certain for one in excluded.get(number, ()))
+    reported_names = set()
+    for row_index, row in enumerate(rules.schedule):
+        required_sex = SEXES[row.cells["sex"].casefold()]
+        is_excluded = any(event.is_certain for event in exclusions_by_row.get(row_index, ()))
         if (
             is_excluded
-            or (sex and wanted_sex not in ("", sex))
-            or (row.cells["only_if"] and number not in required)
+            or (sex and required_sex not in ("", sex))
+            or (row.cells["only_if"] and row_index not in prerequisites_by_row)
         ):
             continue
-        card = _card(row, patient, born, done.get(number, []), chart.today)
+        card = _card(row, patient, birth_date, events_by_row.get(row_index, []), chart.today)
         # A series has one row for each dose, and only its first missing dose is reported.
-        if card is not None and row.cells["name"] not in reported:
-            reported.add(row.cells["name"])
+        if card is not None and row.cells["name"] not in reported_names:
+            reported_names.add(row.cells["name"])
             yield card
-    if reported and (count := _incomparable_vaccinations(chart)):
+    if reported_names and (count := _incomparable_vaccinations(chart)):
         gaps.append(f"The schedule has no codes to compare with {count} of the chart's vaccinations.")
 
 
-def _card(row: RuleRow, patient: ChartRecord, born: date, events: list[_Event], today: date) -> Card | None:
+def _card(
+    row: RuleRow, patient: ChartRecord, birth_date: date, events: list[_Event], today: date
+) -> Card | None:
     cells = row.cells
-    first, last, every = (duration(cells[name]) for name in ("from_age", "to_age", "every"))
-    due = _after(born, first or Duration())
-    if today < due or (last is not None and today >= _after(born, _next_age(cells["to_age"], last))):
+    from_age, to_age, interval = (duration(cells[name]) for name in ("from_age", "to_age", "every"))
+    due_date = _add_period(birth_date, from_age or Duration())
+    if today < due_date or (
+        to_age is not None and today >= _add_period(birth_date, _next_age(cells["to_age"], to_age))
+    ):
         return None
     # Two institutions may record the same dose, so events on one day count once.
-    counted = {one.day: one for one in events if one.is_certain and (one.day is None or one.day <= today)}
-    days, doses = sorted(filter(None, counted)), int(cells["doses"] or 1)
-    count = len(days) or len(counted)
-    if count < doses:
-        finding = f"The records that you may read show {count} of {doses} doses."
-        finding = finding if doses > 1 else "The records that you may read do not show it."
-    elif every is None or (days and today < _after(days[-1], every)):
+    events_by_day = {
+        event.day: event for event in events if event.is_certain and (event.day is None or event.day <= today)
+    }
+    days, required_doses = sorted(filter(None, events_by_day)), int(cells["doses"] or 1)
+    dose_count = len(days) or len(events_by_day)
+    if dose_count < required_doses:
+        finding = f"The records that you may read show {dose_count} of {required_doses} doses."
+        finding = finding if required_doses > 1 else "The records that you may read do not show it."
+    elif interval is None or (days and today < _add_period(days[-1], interval)):
         return None
     elif days:
-        due = max(due, _after(days[-1], every))
+        due_date = max(due_date, _add_period(days[-1], interval))
         finding = (
             f"The newest record that you may read is from {days[-1]}, and the interval is {cells['every']}."
         )
     else:
         finding = "Its record has no date."
-    doubts = [one.record for one in events if not one.is_certain or one.day is None][-1:]
-    notes = ["An unconfirmed or undated record may show that it was done."] * len(doubts)
-    newest = [counted[days[-1]].record] if days else []
+    doubtful_records = [event.record for event in events if not event.is_certain or event.day is None][-1:]
+    notes = ["An unconfirmed or undated record may show that it was done."] * len(doubtful_records)
+    newest_records = [events_by_day[days[-1]].record] if days else []
     return Card(
         "overdue",
         "info",
-        f"{'Possibly overdue' if doubts else 'Overdue'}: {cells['name']}",
-        (f"It has been due since {due}. {finding}", *notes),
+        f"{'Possibly overdue' if doubtful_records else 'Overdue'}: {cells['name']}",
+        (f"It has been due since {due_date}. {finding}", *notes),
         row.rule,
-        (*newest, *doubts) or (patient,),
+        (*newest_records, *doubtful_records) or (patient,),
     )
 
 
-def _events(chart: Chart, index: TermIndex, *types: str) -> dict[int, list[_Event]]:
+def _events_by_row(chart: Chart, term_index: TermIndex, *types: str) -> dict[int, list[_Event]]:
     """Return the records that match each row."""
-    found: dict[int, list[_Event]] = {}
+    events_by_row: dict[int, list[_Event]] = {}
     for record in chart.of_types(*types):
         resource = record.resource
-        components = [one.get("code") for one in values.parts(resource.get("component"))]
+        component_codes = [component.get("code") for component in values.parts(resource.get("component"))]
         if not (
-            rows := index.rows_of(Concept.of(resource.get("vaccineCode"), resource.get("code"), *components))
+            rows := term_index.rows_of(
+                Concept.of(resource.get("vaccineCode"), resource.get("code"), *component_codes)
+            )
         ):
             continue
         is_diagnosis = resource.get("resourceType") == "Condition"
@@ -119,31 +131,34 @@ def _events(chart: Chart, index: TermIndex, *types: str) -> dict[int, list[_Even
         ):
             continue
         day = next(filter(None, (_day(resource.get(name)) for name in _TIMES)), None)
-        for number in rows:
-            found.setdefault(number, []).append(
+        for row_index in rows:
+            events_by_row.setdefault(row_index, []).append(
                 _Event(record, day, certainty is Truth.YES and record.is_confirmed)
             )
-    return found
+    return events_by_row
 
 
 def _incomparable_vaccinations(chart: Chart) -> int:
     """Count the vaccinations that match no row, and that are not coded in a system which the schedule uses."""
-    index = chart.rules.done
-    records = [one for one in chart.of_types("Immunization") if occurred(one.resource) is not Truth.NO]
-    concepts = [Concept.of(one.resource.get("vaccineCode")) for one in records]
+    term_index = chart.rules.done
+    records = [
+        record for record in chart.of_types("Immunization") if occurred(record.resource) is not Truth.NO
+    ]
+    concepts = [Concept.of(record.resource.get("vaccineCode")) for record in records]
     return sum(
-        not index.rows_of(one) and index.systems.isdisjoint(code.system for code in one.codes)
-        for one in concepts
+        not term_index.rows_of(concept)
+        and term_index.systems.isdisjoint(code.system for code in concept.codes)
+        for concept in concepts
     )
 
 
 def _next_age(text: str, age: Duration) -> Duration:
-    """Return the first age after `to_age`, which includes its whole last year, month, week or day."""
+    """Return the first age above a row's `to_age`. That limit includes the whole of its last year, month, week or day."""
     step = duration("1" + text.lstrip("0123456789")) or Duration()
     return Duration(age.months + step.months, age.days + step.days)
 
 
-def _after(day: date, period: Duration) -> date:
+def _add_period(day: date, period: Duration) -> date:
     year, month = divmod(day.year * 12 + day.month - 1 + period.months, 12)
     if year >= date.max.year - 20:
         return date.max

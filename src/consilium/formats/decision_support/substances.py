@@ -32,10 +32,10 @@ _NEXT_INGREDIENT: Final = re.compile(
     r"(\d ?(?:mg|mcg|g))[ -]{1,3}(?!maxim)(?=[^\W\d_]{6,30}(?: [^\W\d_]{3,30})? \d[\d.]* ?(?:mg|mcg|g)\b)",
     re.IGNORECASE,
 )
-"""A strength that a word with its own strength follows, as in `oxycodone 5 mg-acetaminophen 325 mg`."""
+"""Matches a strength followed by another ingredient and strength, as in `oxycodone 5 mg-acetaminophen 325 mg`."""
 _COMBINATION_SUFFIX: Final = re.compile(r"\b(?:ac|dm|hc|pm)\b|-d\b", re.IGNORECASE)
 _NUMBERED_PRODUCT: Final = re.compile(r"#\s*\d|\bno\.? ?\d|\btylenol [1-4]\b(?![.,]| ?g)", re.IGNORECASE)
-"""These mark a product with a further substance, as in `Advil PM` and `Tylenol #3`."""
+"""Patterns that indicate a product with an additional substance, such as `Advil PM` or `Tylenol #3`."""
 _SPELLING: Final = str.maketrans("yzk", "icc")
 
 
@@ -61,7 +61,7 @@ class DrugClass(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Substance(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """An active ingredient. It has the `codes`, and the concepts in `also_in` contain it. `genes` affect its use."""
+    """An active ingredient. `codes` identify it, the concepts in `also_in` contain it, and `genes` affect its use."""
 
     name: str
     codes: tuple[str, ...] = ()
@@ -78,7 +78,7 @@ class _File(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 @dataclass(frozen=True, slots=True)
-class Identified:
+class IdentifiedDrug:
     """What is known about a medication or an allergen.
 
     Attributes:
@@ -99,7 +99,7 @@ class Identified:
 
 
 class _Part(NamedTuple):
-    """What a part of a name mentions.
+    """The substances and drug classes that one part of a medication's name mentions.
 
     Attributes:
         unknown_name: If it mentions nothing known, its first word that could be the name of a substance.
@@ -121,19 +121,23 @@ class Vocabulary:
         self.filler = frozenset(word for line in file.filler_words for word in words(line))
         self.other_allergens = frozenset(word for line in file.other_allergens for word in words(line))
         self.entries: dict[Code | tuple[str, ...], set[Substance | DrugClass]] = {}
-        known: list[Substance | DrugClass] = [*file.substances, *file.classes]
-        for one in known:
-            if isinstance(one, Substance):
-                codes = [*map(Code.parse, (*one.codes, *one.also_in))]
+        all_entries: list[Substance | DrugClass] = [*file.substances, *file.classes]
+        for entry in all_entries:
+            if isinstance(entry, Substance):
+                codes = [*map(Code.parse, (*entry.codes, *entry.also_in))]
             else:
-                groups = [Code(ATC, group) for group in one.atc if one.shares_allergy]
-                codes = [*map(Code.parse, one.codes), *groups]
-            for key in (*codes, *map(words, (one.name, *one.names))):
-                self.entries.setdefault(key, set()).add(one)
+                groups = [Code(ATC, group) for group in entry.atc if entry.shares_allergy]
+                codes = [*map(Code.parse, entry.codes), *groups]
+            for key in (*codes, *map(words, (entry.name, *entry.names))):
+                self.entries.setdefault(key, set()).add(entry)
 
     def classes_of_word(self, word: str) -> set[DrugClass]:
-        """Return the classes whose members' names have this form."""
-        return {one for one in self.classes if one.stem and re.fullmatch(one.stem, word)}
+        """Return the drug classes whose name stem matches this word."""
+        return {
+            drug_class
+            for drug_class in self.classes
+            if drug_class.stem and re.fullmatch(drug_class.stem, word)
+        }
 
 
 @cache
@@ -144,24 +148,24 @@ def vocabulary() -> Vocabulary:
 
 def words(text: str) -> tuple[str, ...]:
     """Return a text's words in a spelling that is the same for `Penicillins`, `Penizillin` and `penicilina`."""
-    plain = folded(text[:TEXT_CHARS_MAX]).replace("ph", "f").replace("th", "t").translate(_SPELLING)
+    folded_text = folded(text[:TEXT_CHARS_MAX]).replace("ph", "f").replace("th", "t").translate(_SPELLING)
     return tuple(
         re.sub(r"(?<=..)(.)\1", r"\1", re.sub(r"(?<=...)[aeo]?s?$", "", word))
-        for word in _WORD.findall(plain)
+        for word in _WORD.findall(folded_text)
     )
 
 
 def name_parts(name: str) -> list[str]:
     """Split a name where it may list several substances. German joins `allergie` to a substance's name."""
-    separated = _NEXT_INGREDIENT.sub(r"\1/", name[:TEXT_CHARS_MAX])
-    return _PART_SEPARATOR.split(re.sub("(?i)(?=allergie)", " ", separated))
+    separated_name = _NEXT_INGREDIENT.sub(r"\1/", name[:TEXT_CHARS_MAX])
+    return _PART_SEPARATOR.split(re.sub("(?i)(?=allergie)", " ", separated_name))
 
 
-def phrases(spelled: tuple[str, ...]) -> Iterator[tuple[str, ...]]:
+def phrases(name_words: tuple[str, ...]) -> Iterator[tuple[str, ...]]:
     """Yield each short run of consecutive words."""
     for size in range(1, PHRASE_WORDS_MAX + 1):
-        for start in range(len(spelled) - size + 1):
-            yield spelled[start : start + size]
+        for start in range(len(name_words) - size + 1):
+            yield name_words[start : start + size]
 
 
 def display(concept: Concept, default: str) -> str:
@@ -170,42 +174,54 @@ def display(concept: Concept, default: str) -> str:
 
 
 @lru_cache(_CACHED_NAMES)
-def identify(fact: Fact) -> Identified:
+def identify(fact: Fact) -> IdentifiedDrug:
     """Identify a medication or an allergen."""
-    known, concept = vocabulary(), fact.concept
-    found = {one for code in concept.codes for one in known.entries.get(code, ())}
-    atc = [code.code for code in concept.codes if code.system == ATC]
-    names = {name: [_read_part(part) for part in name_parts(name)] for name in concept.names}
-    parts = [part for name in names.values() for part in name]
-    found.update(*(part.entries for part in parts))
-    unknown = {part.unknown_name for part in parts if part.unknown_name}
-    is_complete = _has_known_ingredients(fact) if fact.ingredients else _is_explained(concept.codes, names)
-    substances = frozenset(one for one in found if isinstance(one, Substance))
-    named_classes = frozenset(one for one in found if isinstance(one, DrugClass))
-    added = [Code.parse(code) for one in sorted(substances, key=lambda one: one.name) for code in one.codes]
-    atc += [code.code for code in added if code.system == ATC]
-    classes = {one for one in known.classes if any(code.startswith(one.atc) for code in atc)}
-    classes.update(*(known.classes_of_word(word) for one in substances for word in words(one.name)))
-    return Identified(
+    vocab, concept = vocabulary(), fact.concept
+    matched_entries = {entry for code in concept.codes for entry in vocab.entries.get(code, ())}
+    atc_codes = [code.code for code in concept.codes if code.system == ATC]
+    parts_by_name = {name: [_read_part(part) for part in name_parts(name)] for name in concept.names}
+    parts = [part for parts_of_name in parts_by_name.values() for part in parts_of_name]
+    matched_entries.update(*(part.entries for part in parts))
+    unknown_names = {part.unknown_name for part in parts if part.unknown_name}
+    is_complete = (
+        _has_known_ingredients(fact) if fact.ingredients else _is_explained(concept.codes, parts_by_name)
+    )
+    substances = frozenset(entry for entry in matched_entries if isinstance(entry, Substance))
+    named_classes = frozenset(entry for entry in matched_entries if isinstance(entry, DrugClass))
+    substance_codes = [
+        Code.parse(code)
+        for substance in sorted(substances, key=lambda substance: substance.name)
+        for code in substance.codes
+    ]
+    atc_codes += [code.code for code in substance_codes if code.system == ATC]
+    classes = {
+        drug_class
+        for drug_class in vocab.classes
+        if any(code.startswith(drug_class.atc) for code in atc_codes)
+    }
+    classes.update(
+        *(vocab.classes_of_word(word) for substance in substances for word in words(substance.name))
+    )
+    return IdentifiedDrug(
         name=display(concept, "an unnamed substance"),
-        concept=Concept(tuple(dict.fromkeys((*concept.codes, *added))), concept.names),
+        concept=Concept(tuple(dict.fromkeys((*concept.codes, *substance_codes))), concept.names),
         substances=substances,
-        classes=named_classes.union(classes, _wider(named_classes)),
+        classes=named_classes.union(classes, _parent_classes(named_classes)),
         named_classes=named_classes,
-        unknown_names=frozenset(unknown),
+        unknown_names=frozenset(unknown_names),
         is_complete=is_complete and fact.is_complete,
     )
 
 
-def identify_medication(fact: Fact) -> Identified:
+def identify_medication(fact: Fact) -> IdentifiedDrug:
     """Identify a medication. A broad class, as in `antibiotic ointment`, does not say what it contains."""
-    found = identify(fact)
-    classes = () if found.substances else found.named_classes
-    is_vague = bool(classes) and not any(one.shares_allergy for one in classes)
-    return replace(found, is_complete=False) if is_vague else found
+    drug = identify(fact)
+    classes = () if drug.substances else drug.named_classes
+    is_vague = bool(classes) and not any(drug_class.shares_allergy for drug_class in classes)
+    return replace(drug, is_complete=False) if is_vague else drug
 
 
-def _is_explained(codes: Sequence[Code], names: Mapping[str, Sequence[_Part]]) -> bool:
+def _is_explained(codes: Sequence[Code], parts_by_name: Mapping[str, Sequence[_Part]]) -> bool:
     """Return whether a concept's codes and names identify all its substances.
 
     One concept may list the codes of a product and of each ingredient, so one known code or name is not enough. An
@@ -213,43 +229,47 @@ def _is_explained(codes: Sequence[Code], names: Mapping[str, Sequence[_Part]]) -
     """
     entries = vocabulary().entries
     known_systems = {code.system for code in codes if code in entries}
-    explained = 0
-    for name, parts in names.items():
+    explained_count = 0
+    for name, parts in parts_by_name.items():
         is_recognised = any(part.entries for part in parts)
         if len(name) <= TEXT_CHARS_MAX and is_recognised and all(part.is_explained for part in parts):
-            explained += 1
+            explained_count += 1
         elif is_recognised and (ATC not in known_systems or any(part.unknown_name for part in parts)):
             return False  # The name lists a further substance. Only an ATC code covers a whole product.
     if any(code not in entries and code.system in known_systems for code in codes):
-        return 0 < explained == len(names)
-    return bool(known_systems or explained)
+        return 0 < explained_count == len(parts_by_name)
+    return bool(known_systems or explained_count)
 
 
 def _has_known_ingredients(fact: Fact) -> bool:
     """Return whether each listed ingredient is a known substance, or is classified by an ATC code."""
-    classified = {
+    substance_atc_codes = {
         code for code in fact.concept.codes if code.system == ATC and len(code.code) == _ATC_SUBSTANCE_CHARS
     }
     # The ATC code of one ingredient says nothing about the others.
-    identified = [identify(Fact(ingredient)) for ingredient in fact.ingredients]
-    of_product = classified.difference(*(ingredient.concept.codes for ingredient in identified))
-    if not of_product and not all(identify(Fact(listed)).is_complete for listed in fact.listed):
+    identified_ingredients = [identify(Fact(ingredient)) for ingredient in fact.ingredients]
+    product_atc_codes = substance_atc_codes.difference(
+        *(ingredient.concept.codes for ingredient in identified_ingredients)
+    )
+    if not product_atc_codes and not all(
+        identify(Fact(listed_ingredient)).is_complete for listed_ingredient in fact.listed
+    ):
         return False
     return all(
-        (of_product and _is_comparable(ingredient))
-        or not classified.isdisjoint(ingredient.codes)
+        (product_atc_codes and _is_comparable(ingredient))
+        or not substance_atc_codes.isdisjoint(ingredient.codes)
         or identify(Fact(ingredient)).is_complete
         for ingredient in fact.ingredients
     )
 
 
-def _wider(classes: Iterable[DrugClass]) -> set[DrugClass]:
-    """Return the classes that contain one of these."""
+def _parent_classes(classes: Iterable[DrugClass]) -> set[DrugClass]:
+    """Return the drug classes that contain one of the given classes."""
     return {
-        wide
-        for one in classes
-        for wide in vocabulary().classes
-        if all(code.startswith(wide.atc) for code in one.atc)
+        parent_class
+        for drug_class in classes
+        for parent_class in vocabulary().classes
+        if all(code.startswith(parent_class.atc) for code in drug_class.atc)
     }
 
 
@@ -259,31 +279,42 @@ def _is_comparable(ingredient: Concept) -> bool:
 
 
 def _read_part(text: str) -> _Part:
-    known, spelled, plain = vocabulary(), words(text), folded(text)
-    found: set[Substance | DrugClass] = set()
-    recognised: set[str] = set()
-    for phrase in phrases(spelled):
-        if entries := known.entries.get(phrase):
-            found |= entries
-            recognised.update(phrase)
-    written = list(zip(spelled, _WORD.finditer(plain), strict=False))
-    for word, place in written:
-        if (word,) not in known.entries and (classes := known.classes_of_word(word)):
-            found.add(Substance(place[0]))
+    vocab, part_words, folded_text = vocabulary(), words(text), folded(text)
+    matched_entries: set[Substance | DrugClass] = set()
+    recognised_words: set[str] = set()
+    for phrase in phrases(part_words):
+        if entries := vocab.entries.get(phrase):
+            matched_entries |= entries
+            recognised_words.update(phrase)
+    word_matches = list(zip(part_words, _WORD.finditer(folded_text), strict=False))
+    for word, word_match in word_matches:
+        if (word,) not in vocab.entries and (classes := vocab.classes_of_word(word)):
+            matched_entries.add(Substance(word_match[0]))
             # The stem of a broad class identifies nothing: `Vibramycin` is a brand of doxycycline.
-            if any(one.shares_allergy or one.is_duplicate for one in classes):
-                recognised.add(word)
-    others = [
-        (word, place.start())
-        for word, place in written
-        if len(word) >= _WORD_CHARS_MIN and word not in known.filler and word not in recognised
+            if any(drug_class.shares_allergy or drug_class.is_duplicate for drug_class in classes):
+                recognised_words.add(word)
+    unknown_words = [
+        (word, word_match.start())
+        for word, word_match in word_matches
+        if len(word) >= _WORD_CHARS_MIN and word not in vocab.filler and word not in recognised_words
     ]
-    if not found:
-        return _Part(found, others[0][0] if others else "", not others)
+    if not matched_entries:
+        return _Part(matched_entries, unknown_words[0][0] if unknown_words else "", not unknown_words)
     # The name ends at the strength. What follows describes the form and the dosage.
-    first = next((place.end() for word, place in written if word in recognised), len(plain))
-    end = next((at for at in range(first, len(plain)) if plain[at].isdigit()), len(plain))
-    has_more = _COMBINATION_SUFFIX.search(plain[:end]) or _NUMBERED_PRODUCT.search(plain[: end + 3])
+    first_known_end = next(
+        (word_match.end() for word, word_match in word_matches if word in recognised_words), len(folded_text)
+    )
+    name_end = next(
+        (index for index in range(first_known_end, len(folded_text)) if folded_text[index].isdigit()),
+        len(folded_text),
+    )
+    combination_marker = _COMBINATION_SUFFIX.search(folded_text[:name_end]) or _NUMBERED_PRODUCT.search(
+        folded_text[: name_end + 3]
+    )
     # Any other words describe the class, as in `penicillin-type drugs`.
-    is_class = all(isinstance(one, DrugClass) for one in found)
-    return _Part(found, "", is_class or not (has_more or any(start < end for _, start in others)))
+    is_class = all(isinstance(entry, DrugClass) for entry in matched_entries)
+    return _Part(
+        matched_entries,
+        "",
+        is_class or not (combination_marker or any(start < name_end for _, start in unknown_words)),
+    )

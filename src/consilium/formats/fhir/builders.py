@@ -16,10 +16,14 @@ Json = dict[str, Any]
 def lean(value: Any) -> Any:
     """Remove empty elements at every depth, because FHIR forbids them."""
     if isinstance(value, dict):
-        kept = {name: lean(one) for name, one in value.items()}
-        return {name: one for name, one in kept.items() if one not in (None, "", [], {})}
+        lean_members = {name: lean(child) for name, child in value.items()}
+        return {name: child for name, child in lean_members.items() if child not in (None, "", [], {})}
     # A null in a list stays: it aligns the list with the extensions of its primitives.
-    return [one for one in map(lean, value) if one not in ("", [], {})] if isinstance(value, list) else value
+    return (
+        [child for child in map(lean, value) if child not in ("", [], {})]
+        if isinstance(value, list)
+        else value
+    )
 
 
 def coding(system: str, code: str, display: str | None = None) -> Json:
@@ -34,33 +38,35 @@ def coded(system: str, code: str, text: str = "", *, display: str | None = None)
 
 def concept(names: Iterable[str], text: str = "") -> Json:
     """Build a CodeableConcept from `system|code` tokens. Its text is `text`, or else the first token with no system."""
-    split = [name.rpartition("|") for name in names]
-    text = text or next((code for system, _, code in split if not system), "")
-    built: Json = lean(
-        {"coding": [coding(system, code) for system, _, code in split if system], "text": text}
+    token_parts = [name.rpartition("|") for name in names]
+    text = text or next((code for system, _, code in token_parts if not system), "")
+    codeable_concept: Json = lean(
+        {"coding": [coding(system, code) for system, _, code in token_parts if system], "text": text}
     )
-    return built
+    return codeable_concept
 
 
 def reference(names: Iterable[str]) -> Json:
     """Build a Reference from URL, `Type|id` and `system|value` tokens. It uses the URL or id, and one identifier."""
-    built: Json = {}
+    reference_json: Json = {}
     for system, bar, value in (name.partition("|") for name in names):
         if not bar:
-            built["reference"] = system
+            reference_json["reference"] = system
         elif system not in resource_types():
-            built.setdefault("identifier", {"system": system, "value": value})
+            reference_json.setdefault("identifier", {"system": system, "value": value})
         elif not value.startswith("#"):  # The id of a contained resource has no meaning in another file.
-            built.setdefault("reference", f"{system}/{value}")
-    return built
+            reference_json.setdefault("reference", f"{system}/{value}")
+    return reference_json
 
 
 def identity(resource_type: str, names: Iterable[str]) -> Json:
     """Build the `id` and `identifier` of a resource from `Type|id` and `system|value` tokens."""
-    split = [name.partition("|") for name in names if "|" in name]
+    token_parts = [name.partition("|") for name in names if "|" in name]
     return {
-        "id": next((value for system, _, value in split if system == resource_type), None),
+        "id": next((value for system, _, value in token_parts if system == resource_type), None),
         "identifier": [
-            {"system": system, "value": value} for system, _, value in split if system not in resource_types()
+            {"system": system, "value": value}
+            for system, _, value in token_parts
+            if system not in resource_types()
         ],
     }

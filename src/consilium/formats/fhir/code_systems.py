@@ -30,7 +30,7 @@ ICD_10_PROCEDURES: Final = "icd-10-pcs"
 OPS: Final = "ops"
 CCAM: Final = "ccam"
 
-_REMEMBERED_SYSTEMS: Final = 4_096
+_CACHED_SYSTEMS: Final = 4_096
 _OIDS: Final = "2.16.840.1.113883."
 
 
@@ -96,16 +96,16 @@ KNOWN: Final = frozenset(system.name for system in _SYSTEMS)
 _NO_LETTERS: Final = re.compile(r"[^0-9A-Z]")
 _CONCEPT: Final = re.compile(r"\d{6,18}")
 _DANISH: Final = re.compile(r"D[A-Z]\d")
-_ICD_9_WHOLE: Final = 3
+_ICD_9_CATEGORY_DIGITS: Final = 3
 _DATE: Final = re.compile(r"(?P<month>\d{1,2})/0?1/(?P<year>\d{4})")
 _DAYS: Final = re.compile(r"(?P<days>\d{6,7})(\.0)?")
-_DAY_NONE: Final = date(1899, 12, 30)
-_DAYS_MAX: Final = (date.max - _DAY_NONE).days
+_SPREADSHEET_EPOCH: Final = date(1899, 12, 30)
+_DAYS_MAX: Final = (date.max - _SPREADSHEET_EPOCH).days
 
 
 def plain_code(system: str, code: str) -> str:
     """Normalise a code of the normalised `system`. For a SNOMED CT expression, return its first concept."""
-    return _CODES.get(system, str.strip)(code)
+    return _NORMALISERS.get(system, str.strip)(code)
 
 
 def plain_codes(system: str, code: str) -> tuple[str, ...]:
@@ -115,13 +115,13 @@ def plain_codes(system: str, code: str) -> tuple[str, ...]:
     return (plain_code(system, code),)
 
 
-@lru_cache(_REMEMBERED_SYSTEMS)
+@lru_cache(_CACHED_SYSTEMS)
 def plain_system(system: str) -> str:
     """Return the normalised name of a code system, or its URL without scheme, version and slash if it is unknown."""
     address = system.partition("|")[0].strip().casefold()
     oid = address.removeprefix("urn:oid:")
     if oid and not oid.strip("0123456789."):
-        return _of_oid(oid)
+        return _system_of_oid(oid)
     address = re.sub(r"^https?://(www\.)?", "", address).rstrip("/#")
     for name, pattern in _ADDRESSES:
         if pattern.search(address):
@@ -129,74 +129,74 @@ def plain_system(system: str) -> str:
     return address
 
 
-def _of_oid(oid: str) -> str:
-    above = oid
-    while above:
-        if above in _BY_OID:
-            return _BY_OID[above]
-        above = above.rpartition(".")[0]
+def _system_of_oid(oid: str) -> str:
+    ancestor_oid = oid
+    while ancestor_oid:
+        if ancestor_oid in _BY_OID:
+            return _BY_OID[ancestor_oid]
+        ancestor_oid = ancestor_oid.rpartition(".")[0]
     return oid
 
 
-def _letters(code: str) -> str:
+def _strip_punctuation(code: str) -> str:
     """Remove dots, dashes, spaces and the ICD-10 marks (dagger, asterisk, exclamation mark)."""
     return _NO_LETTERS.sub("", code.upper())
 
 
 def _icd_10(code: str) -> str:
     """Normalise an ICD-10 code. Denmark writes DB20 for B20; no other code starts with two letters."""
-    plain = _letters(code)
-    return plain[1:] if _DANISH.match(plain) else plain
+    stripped_code = _strip_punctuation(code)
+    return stripped_code[1:] if _DANISH.match(stripped_code) else stripped_code
 
 
 def _icd_9(code: str) -> str:
     """Normalise an ICD-9 code, restoring leading zeros that a spreadsheet removed (42 for 042)."""
-    whole, dot, rest = code.strip().upper().partition(".")
-    if whole.isdecimal() and (dot or len(whole) < _ICD_9_WHOLE):
-        whole = whole.zfill(_ICD_9_WHOLE)
-    return _letters(whole + rest)
+    category, dot, subcategory = code.strip().upper().partition(".")
+    if category.isdecimal() and (dot or len(category) < _ICD_9_CATEGORY_DIGITS):
+        category = category.zfill(_ICD_9_CATEGORY_DIGITS)
+    return _strip_punctuation(category + subcategory)
 
 
 def _loinc(code: str) -> str:
     """Normalise a LOINC code, undoing a spreadsheet's conversion of 8171-1 to 1/1/8171 or its serial number."""
-    plain = code.strip().upper()
-    written, counted = _DATE.fullmatch(plain), _DAYS.fullmatch(plain)
-    if written:
-        return f"{written['year']}-{int(written['month'])}"
-    if counted and int(counted["days"]) <= _DAYS_MAX:
-        meant = _DAY_NONE + timedelta(days=int(counted["days"]))
-        return f"{meant.year}-{meant.month}"
-    return plain
+    stripped_code = code.strip().upper()
+    date_match, serial_match = _DATE.fullmatch(stripped_code), _DAYS.fullmatch(stripped_code)
+    if date_match:
+        return f"{date_match['year']}-{int(date_match['month'])}"
+    if serial_match and int(serial_match["days"]) <= _DAYS_MAX:
+        serial_date = _SPREADSHEET_EPOCH + timedelta(days=int(serial_match["days"]))
+        return f"{serial_date.year}-{serial_date.month}"
+    return stripped_code
 
 
-def _service(code: str) -> str:
+def _strip_modifiers(code: str) -> str:
     """Remove modifiers from a CPT or HCPCS code: 59840-26 becomes 59840."""
     return re.split(r"[\s,:-]", code.strip().upper(), maxsplit=1)[0]
 
 
-def _number(code: str) -> str:
+def _strip_leading_zeros(code: str) -> str:
     return code.strip().lstrip("0") or "0"
 
 
-def _concept(code: str) -> str:
-    found = _CONCEPT.search(code)
-    return found.group() if found else code.strip()
+def _first_snomed_concept(code: str) -> str:
+    concept_match = _CONCEPT.search(code)
+    return concept_match.group() if concept_match else code.strip()
 
 
-_CODES: Final[Mapping[str, Callable[[str], str]]] = {
+_NORMALISERS: Final[Mapping[str, Callable[[str], str]]] = {
     ICD_9: _icd_9,
-    ICD_9_PROCEDURES: _letters,
+    ICD_9_PROCEDURES: _strip_punctuation,
     ICD_10: _icd_10,
-    ICD_10_PROCEDURES: _letters,
-    ICD_11: _letters,
-    ICPC: _letters,
-    ATC: _letters,
-    OPS: _letters,
-    CCAM: _letters,
-    SNOMED: _concept,
+    ICD_10_PROCEDURES: _strip_punctuation,
+    ICD_11: _strip_punctuation,
+    ICPC: _strip_punctuation,
+    ATC: _strip_punctuation,
+    OPS: _strip_punctuation,
+    CCAM: _strip_punctuation,
+    SNOMED: _first_snomed_concept,
     LOINC: _loinc,
-    RXNORM: _number,
-    CVX: _number,
-    HCPCS: _service,
-    NDC: _letters,
+    RXNORM: _strip_leading_zeros,
+    CVX: _strip_leading_zeros,
+    HCPCS: _strip_modifiers,
+    NDC: _strip_punctuation,
 }

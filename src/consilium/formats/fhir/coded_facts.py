@@ -12,7 +12,7 @@ from consilium.formats.fhir import values
 
 CODED: Final = ("code", "medicationCodeableConcept", "vaccineCode", "medication", "type")
 """The elements that hold a resource's main code."""
-NOT_SO: Final = frozenset({"entered-in-error", "not-done", "refuted"})
+NEGATED_STATUSES: Final = frozenset({"entered-in-error", "not-done", "refuted"})
 
 Resource = values.Resource
 
@@ -20,10 +20,10 @@ Resource = values.Resource
 def resources(payload: bytes) -> Iterator[Resource]:
     """Yield the resources of a record that holds a FHIR resource or Bundle. Other records yield nothing."""
     try:
-        said = json.loads(payload)
+        parsed_json = json.loads(payload)
     except (ValueError, RecursionError):
         return
-    yield from values.resources(said)
+    yield from values.resources(parsed_json)
 
 
 def codes(resource: Resource) -> list[str]:
@@ -31,20 +31,20 @@ def codes(resource: Resource) -> list[str]:
     concept: Mapping[str, Any] = next(
         (resource[name] for name in CODED if isinstance(resource.get(name), dict)), {}
     )
-    said = [one.get(name) for one in values.codings(concept) for name in ("code", "display")]
-    return [str(one) for one in (*said, concept.get("text")) if one]
+    labels = [coding.get(name) for coding in values.codings(concept) for name in ("code", "display")]
+    return [str(label) for label in (*labels, concept.get("text")) if label]
 
 
 def is_denied(resource: Resource) -> bool:
     """Return whether the resource is refuted, not done or entered in error."""
-    said = {str(resource.get("status", "")), *values.code(resource.get("verificationStatus"))}
-    return not NOT_SO.isdisjoint(said)
+    statuses = {str(resource.get("status", "")), *values.code(resource.get("verificationStatus"))}
+    return not NEGATED_STATUSES.isdisjoint(statuses)
 
 
 def years(born: str, today: date) -> int | None:
     """Return the age in whole years, or None if `born` is not a date. A partial date counts as its first day."""
     try:
-        day = dates.parse(born).start
+        birth_date = dates.parse(born).start
     except ValueError:
         return None
-    return today.year - day.year - ((today.month, today.day) < (day.month, day.day))
+    return today.year - birth_date.year - ((today.month, today.day) < (birth_date.month, birth_date.day))

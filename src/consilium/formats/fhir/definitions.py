@@ -55,7 +55,7 @@ class TypeDefinition:
     """The definition of a resource, data type or backbone element.
 
     Each group in `required` and `choices` lists the JSON keys of one element. `choice_members` holds each choice as
-    a set, including the `_name` keys, for fast lookup. `plain` has the validator of each primitive that occurs at most
+    a set, including the `_name` keys, for fast lookup. `simple_validators` has the validator of each primitive that occurs at most
     once and has neither a binding nor a form, so that nothing else needs checking.
     """
 
@@ -66,7 +66,7 @@ class TypeDefinition:
     required: tuple[tuple[str, ...], ...]
     choices: tuple[tuple[str, ...], ...]
     choice_members: tuple[frozenset[str], ...]
-    plain: Mapping[str, Callable[[Any], str | None]]
+    simple_validators: Mapping[str, Callable[[Any], str | None]]
 
 
 @cache
@@ -82,44 +82,48 @@ def types() -> Mapping[str, TypeDefinition]:
         for name, systems in table["value_sets"].items()
     }
     rows = table["types"]
-    return MappingProxyType({name: _type(name, rows, value_sets) for name in rows})
+    return MappingProxyType({name: _build_type(name, rows, value_sets) for name in rows})
 
 
 @cache
 def resource_types() -> frozenset[str]:
     """Return the names of all concrete resource types."""
-    return frozenset(name for name, kind in types().items() if kind.is_resource and not kind.abstract)
+    return frozenset(
+        name for name, definition in types().items() if definition.is_resource and not definition.abstract
+    )
 
 
-def _type(name: str, rows: Mapping[str, Any], value_sets: Mapping[str, ValueSet]) -> TypeDefinition:
+def _build_type(
+    name: str, rows_by_type: Mapping[str, Any], value_sets: Mapping[str, ValueSet]
+) -> TypeDefinition:
     elements: dict[str, Any] = {}
     base: str | None = name
     while base is not None:
-        elements = rows[base]["elements"] | elements
-        base = rows[base]["base"]
+        elements = rows_by_type[base]["elements"] | elements
+        base = rows_by_type[base]["base"]
     members: dict[str, ElementDefinition] = {}
     required: list[tuple[str, ...]] = []
     choices: list[tuple[str, ...]] = []
-    for element, (kinds, minimum, maximum, bound, targets) in elements.items():
+    for element, (type_names, minimum, maximum, binding_name, targets) in elements.items():
         stem = element.removesuffix("[x]")
         names = []
-        for kind in kinds:
-            member = stem + kind[0].upper() + kind[1:] if stem != element else element
+        for type_name in type_names:
+            member = stem + type_name[0].upper() + type_name[1:] if stem != element else element
             names.append(member)
-            reach = frozenset(targets) if kind == "Reference" else frozenset()
+            target_types = frozenset(targets) if type_name == "Reference" else frozenset()
             members[member] = ElementDefinition(
                 element,
-                kind,
+                type_name,
                 maximum == 0,
-                value_sets[bound] if bound else None,
-                frozenset() if "Resource" in reach else reach,
+                value_sets[binding_name] if binding_name else None,
+                frozenset() if "Resource" in target_types else target_types,
                 FORMS.get((name, member)),
             )
         if minimum:
             required.append(tuple(names))
         if len(names) > 1:
             choices.append(tuple(names))
-    row = rows[name]
+    row = rows_by_type[name]
     return TypeDefinition(
         name,
         row["kind"] == "resource",
@@ -127,10 +131,13 @@ def _type(name: str, rows: Mapping[str, Any], value_sets: Mapping[str, ValueSet]
         members,
         tuple(required),
         tuple(choices),
-        tuple(frozenset(one for name in names for one in (name, "_" + name)) for names in choices),
+        tuple(frozenset(key for name in names for key in (name, "_" + name)) for names in choices),
         {
-            member: REASON[one.type]
-            for member, one in members.items()
-            if one.type in REASON and not one.many and one.binding is None and one.form is None
+            member: REASON[definition.type]
+            for member, definition in members.items()
+            if definition.type in REASON
+            and not definition.many
+            and definition.binding is None
+            and definition.form is None
         },
     )

@@ -79,7 +79,9 @@ class ClinicalDate:
         return f"{self.day} at {self.time}" if self.has_time else self.day
 
     def is_before(self, other: ClinicalDate) -> bool:
-        """Return whether this date is certainly earlier. Without two times, only the parts that both have count."""
+        """Return whether this date is certainly earlier than the other. Unless both have a time of day, only the parts
+        that both have are compared.
+        """
         if self.has_time and other.has_time:
             return self.start < other.start
         length = min(len(self.iso), len(other.iso))
@@ -116,32 +118,39 @@ def items(value: Any) -> list[Any]:
 
 def select(value: Any, path: str) -> list[Any]:
     """Return the values at a dotted path, flattening lists."""
-    found = [value]
+    matches = [value]
     for name in path.split("."):
-        found = [item for parent in found for item in items(mapping(parent).get(name))]
-    return found
+        matches = [item for parent in matches for item in items(mapping(parent).get(name))]
+    return matches
 
 
 def join(phrases: Iterable[str], separator: str = ", ") -> str:
-    """Join the phrases that are not empty. If one runs from right to left, isolate each, so that digits stay apart."""
-    present = list(filter(None, phrases))
-    if len(present) > 1 and any(map(_RIGHT_TO_LEFT.search, present)):
-        present = [f"\u2068{phrase}\u2069" for phrase in present]
-    return separator.join(present)
+    """Join the phrases that are not empty. If any has right-to-left text, wrap each in Unicode isolates, so that their
+    digits do not run together.
+    """
+    nonempty_phrases = list(filter(None, phrases))
+    if len(nonempty_phrases) > 1 and any(map(_RIGHT_TO_LEFT.search, nonempty_phrases)):
+        nonempty_phrases = [f"\u2068{phrase}\u2069" for phrase in nonempty_phrases]
+    return separator.join(nonempty_phrases)
 
 
-def qualified(main: str, *qualifiers: str) -> str:
+def qualified(phrase: str, *qualifiers: str) -> str:
     """Append qualifiers in parentheses."""
     details = join(qualifiers)
-    return join([main, f"({details})"], " ") if main and details else main or details
+    return join([phrase, f"({details})"], " ") if phrase and details else phrase or details
 
 
 def recorded_name(value: Any) -> str:
     """Return the name that the source gave a concept or a reference, or an empty string."""
     concept = mapping(value)
-    named = [coding for coding in parts(concept.get("coding")) if text(coding.get("display")).strip()]
-    named.sort(key=lambda coding: coding.get("userSelected") is not True)
-    names = (value, concept.get("text"), *(coding["display"] for coding in named), concept.get("display"))
+    named_codings = [coding for coding in parts(concept.get("coding")) if text(coding.get("display")).strip()]
+    named_codings.sort(key=lambda coding: coding.get("userSelected") is not True)
+    names = (
+        value,
+        concept.get("text"),
+        *(coding["display"] for coding in named_codings),
+        concept.get("display"),
+    )
     return _SEMANTIC_TAG.sub("", next(filter(None, (text(name).strip() for name in names)), ""))
 
 
@@ -159,10 +168,10 @@ def number(value: Any) -> Decimal | None:
 
 def number_text(value: Any) -> str:
     """Format a number with all of its digits and without a thousands separator, or return an empty string."""
-    found = number(value)
-    if found is None:
+    decimal = number(value)
+    if decimal is None:
         return ""
-    return f"{found:f}" if abs(found.adjusted()) <= EXPONENT_MAX else str(found)
+    return f"{decimal:f}" if abs(decimal.adjusted()) <= EXPONENT_MAX else str(decimal)
 
 
 def unit_text(quantity: Any) -> str:

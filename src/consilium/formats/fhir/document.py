@@ -23,7 +23,7 @@ DOCUMENT_BYTES_MAX: Final = 16 * 1024 * 1024
 DEPTH_MAX: Final = 64
 VALUES_MAX: Final = 1_000_000
 
-_DECLARED: Final = re.compile(rb"""<\?xml[^>]*?\bencoding\s*=\s*["']([A-Za-z0-9._-]+)["']""")
+_XML_ENCODING: Final = re.compile(rb"""<\?xml[^>]*?\bencoding\s*=\s*["']([A-Za-z0-9._-]+)["']""")
 _VERSION: Final = re.compile(r"/_history/[^/]*\Z")
 _json: Final = msgspec.json.Encoder(decimal_format="number")
 
@@ -68,37 +68,41 @@ class Document:
             raise refusal(f"the file has {len(raw)} bytes; the limit is {DOCUMENT_BYTES_MAX}")
         self.raw = raw
         self.refusal = refusal
-        self._of: dict[str, list[Found]] = {}
-        self._named: dict[str, Found] = {}
-        self._contained: dict[tuple[int, str], Found] = {}
-        self.found = list(_found(_value(raw, refusal), ""))
+        self._resources_by_type: dict[str, list[Found]] = {}
+        self._resources_by_name: dict[str, Found] = {}
+        self._contained_by_id: dict[tuple[int, str], Found] = {}
+        self.found = list(_find_resources(_parse_file(raw, refusal), ""))
         if not self.found:
             raise refusal("the file contains no FHIR resource: resourceType is missing")
-        for one in self.found:
-            if one.container is not None:
-                self._contained.setdefault((id(one.container), one.id), one)
+        for resource in self.found:
+            if resource.container is not None:
+                self._contained_by_id.setdefault((id(resource.container), resource.id), resource)
                 continue
-            for name in (one.full_url, f"{one.kind}/{one.id}" if one.id else None, one.id):
+            for name in (
+                resource.full_url,
+                f"{resource.kind}/{resource.id}" if resource.id else None,
+                resource.id,
+            ):
                 if name:
-                    self._named.setdefault(name, one)
+                    self._resources_by_name.setdefault(name, resource)
 
     def of(self, kind: str) -> list[Found]:
         """Return the distinct resources of a type, in file order."""
-        if kind not in self._of:
-            found = [one for one in self.found if one.kind == kind]
-            if len(found) > 1:
-                same = {encoded(one.value): one for one in reversed(found)}
-                found = list(reversed(same.values()))
-            self._of[kind] = found
-        return self._of[kind]
+        if kind not in self._resources_by_type:
+            resources = [resource for resource in self.found if resource.kind == kind]
+            if len(resources) > 1:
+                resources_by_json = {encoded(resource.value): resource for resource in reversed(resources)}
+                resources = list(reversed(resources_by_json.values()))
+            self._resources_by_type[kind] = resources
+        return self._resources_by_type[kind]
 
     def require(self, *kinds: str) -> list[Found]:
         """Return the resources of the given types. If there are none, raise an error that lists the types present."""
-        found = [one for kind in kinds for one in self.of(kind)]
-        if not found:
-            others = ", ".join(sorted({one.kind for one in self.found}))
-            raise self.refusal(f"the file contains no {' or '.join(kinds)}, only {others[:200]}")
-        return found
+        resources = [resource for kind in kinds for resource in self.of(kind)]
+        if not resources:
+            present_types = ", ".join(sorted({resource.kind for resource in self.found}))
+            raise self.refusal(f"the file contains no {' or '.join(kinds)}, only {present_types[:200]}")
+        return resources
 
     def follow(self, reference: Any, source: Found) -> Found | None:
         """Resolve a Reference in `source`. Return None if its target is not in the file."""
@@ -106,16 +110,18 @@ class Document:
         if not isinstance(name, str) or not name:
             return None
         if name.startswith("#"):
-            return self._contained.get((id(source.container or source.value), name[1:]))
+            return self._contained_by_id.get((id(source.container or source.value), name[1:]))
         name = _VERSION.sub("", name)
-        return self._named.get(name) or self._named.get("/".join(name.split("/")[-2:]))
+        return self._resources_by_name.get(name) or self._resources_by_name.get(
+            "/".join(name.split("/")[-2:])
+        )
 
     def reached(self, wanted: Found, without: Collection[str]) -> list[Found]:
         """Return the resources that `wanted` references, directly or indirectly, skipping the types in `without`."""
         reached: dict[int, Found] = {}
-        waiting = [wanted]
-        while waiting:
-            source = waiting.pop()
+        unvisited = [wanted]
+        while unvisited:
+            source = unvisited.pop()
             for reference in _references(source.value):
                 target = self.follow(reference, source)
                 if target is None or target.kind in without or target is wanted or id(target) in reached:
@@ -123,17 +129,19 @@ class Document:
                 if target.container is not None and target.container is not wanted.container:
                     continue  # Its container already includes it.
                 reached[id(target)] = target
-                waiting.append(target)
+                unvisited.append(target)
         return list(reached.values())
 
     def excerpt(self, wanted: Found, around: Collection[Found]) -> bytes:
         """Return a JSON Bundle of a resource and the resources that `reached` returned for it."""
         resource = dict(wanted.value)
-        contained = [one.value for one in around if one.container is not None]
-        if contained:
-            resource["contained"] = contained
+        contained_resources = [related.value for related in around if related.container is not None]
+        if contained_resources:
+            resource["contained"] = contained_resources
         entries = [_entry(wanted.full_url, resource)]
-        entries += [_entry(one.full_url, one.value) for one in around if one.container is None]
+        entries += [
+            _entry(related.full_url, related.value) for related in around if related.container is None
+        ]
         return _json.encode({"resourceType": "Bundle", "type": "collection", "entry": entries})
 
 
@@ -146,66 +154,72 @@ def _entry(full_url: str | None, resource: dict[str, Any]) -> dict[str, Any]:
     return {"resource": resource} if full_url is None else {"fullUrl": full_url, "resource": resource}
 
 
-def _value(raw: bytes, refusal: Refusal) -> Any:
+def _parse_file(raw: bytes, refusal: Refusal) -> Any:
     text = as_utf8(raw)
     if text.lstrip()[:1] == b"<":
-        declared = _DECLARED.match(text.lstrip())
-        if declared is not None and text is raw and declared[1].lower() not in (b"utf-8", b"us-ascii"):
+        encoding_match = _XML_ENCODING.match(text.lstrip())
+        if (
+            encoding_match is not None
+            and text is raw
+            and encoding_match[1].lower() not in (b"utf-8", b"us-ascii")
+        ):
             try:
-                text = raw.decode(declared[1].decode()).encode()
+                text = raw.decode(encoding_match[1].decode()).encode()
             except (LookupError, UnicodeError):
                 raise refusal(
-                    f"the file declares the encoding {declared[1].decode()}, but cannot be decoded with it"
+                    f"the file declares the encoding {encoding_match[1].decode()}, but cannot be decoded with it"
                 ) from None
         text = json_of(text.lstrip(), VALUES_MAX, 2 * DEPTH_MAX)
     try:
         return read_json(text, DEPTH_MAX, VALUES_MAX)
-    except Refused as refused:
+    except Refused as error:
         lines = [line for line in text.splitlines() if line.strip()]
-        if refused.code != "bundle.not_json" or len(lines) < 2 or not lines[0].rstrip().endswith(b"}"):
+        if error.code != "bundle.not_json" or len(lines) < 2 or not lines[0].rstrip().endswith(b"}"):
             raise
         return [read_json(line, DEPTH_MAX, VALUES_MAX) for line in lines]
 
 
-def _found(value: Any, place: str, full_url: str | None = None) -> Iterator[Found]:
+def _find_resources(value: Any, path: str, full_url: str | None = None) -> Iterator[Found]:
     if isinstance(value, list):
-        for position, one in enumerate(value):
-            yield from _found(one, f"{place}[{position}]")
+        for position, element in enumerate(value):
+            yield from _find_resources(element, f"{path}[{position}]")
     elif isinstance(value, dict) and isinstance(value.get("resourceType"), str):
         if value["resourceType"] == "Bundle":
-            yield Found(value, place, full_url)
+            yield Found(value, path, full_url)
             for position, entry in enumerate(parts(value.get("entry"))):
                 url = entry.get("fullUrl")
-                inner = f"{_dotted(place)}entry[{position}].resource"
-                yield from _found(entry.get("resource"), inner, url if isinstance(url, str) else None)
+                entry_path = f"{_path_prefix(path)}entry[{position}].resource"
+                yield from _find_resources(
+                    entry.get("resource"), entry_path, url if isinstance(url, str) else None
+                )
             return
         if value["resourceType"] == "Parameters":
-            yield from _parameters(value.get("parameter"), f"{_dotted(place)}parameter")
+            yield from _find_in_parameters(value.get("parameter"), f"{_path_prefix(path)}parameter")
             return
-        yield Found(value, place, full_url)
-        for position, one in enumerate(parts(value.get("contained"))):
-            if isinstance(one.get("resourceType"), str):
-                yield Found(one, f"{_dotted(place)}contained[{position}]", None, value)
+        yield Found(value, path, full_url)
+        for position, contained_resource in enumerate(parts(value.get("contained"))):
+            if isinstance(contained_resource.get("resourceType"), str):
+                yield Found(contained_resource, f"{_path_prefix(path)}contained[{position}]", None, value)
 
 
-def _parameters(value: Any, place: str) -> Iterator[Found]:
-    for position, one in enumerate(parts(value)):
-        here = f"{place}[{position}]"
-        yield from _found(one.get("resource"), f"{here}.resource")
-        yield from _parameters(one.get("part"), f"{here}.part")
+def _find_in_parameters(value: Any, path: str) -> Iterator[Found]:
+    for position, parameter in enumerate(parts(value)):
+        parameter_path = f"{path}[{position}]"
+        yield from _find_resources(parameter.get("resource"), f"{parameter_path}.resource")
+        yield from _find_in_parameters(parameter.get("part"), f"{parameter_path}.part")
 
 
-def _dotted(place: str) -> str:
-    return f"{place}." if place else ""
+def _path_prefix(path: str) -> str:
+    return f"{path}." if path else ""
 
 
 def _references(value: Any) -> Iterator[dict[str, Any]]:
     if isinstance(value, list):
-        for one in value:
-            yield from _references(one)
+        for child in value:
+            yield from _references(child)
     elif isinstance(value, dict):
         if isinstance(value.get("reference"), str):
             yield value
-        for name, one in value.items():
+        for name, child in value.items():
             if name != "contained":
-                yield from _references(one)
+                yield from _references(child)

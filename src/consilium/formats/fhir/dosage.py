@@ -36,7 +36,7 @@ UNSUPPORTED: Final = (
 PARTIAL: Final = "The original record has further dosage details that cannot be shown here."
 
 _TIMING_EXACT: Final = "http://hl7.org/fhir/StructureDefinition/timing-exact"
-"""This extension only says whether the times must be kept exactly."""
+"""The URL of an extension that only says whether the times must be followed exactly."""
 _UNITS: Final = {
     "s": "second",
     "min": "minute",
@@ -113,16 +113,20 @@ class _Unsupported(Exception):
 def dosage_text(dosage: Any) -> str:
     """Format a list of Dosage elements. Steps with one sequence number apply together, and others follow in order."""
     steps = items(dosage)
-    phases: dict[int, list[Any]] = {}
+    steps_by_sequence: dict[int, list[Any]] = {}
     for step in steps:
         if isinstance(sequence := mapping(step).get("sequence"), int):
-            phases.setdefault(sequence, []).append(step)
-    others = [step for step in steps if not isinstance(mapping(step).get("sequence"), int)]
+            steps_by_sequence.setdefault(sequence, []).append(step)
+    unnumbered_steps = [step for step in steps if not isinstance(mapping(step).get("sequence"), int)]
     # Next to numbered steps, a step without a number has no place in the order unless it is only text.
-    if phases and not all(isinstance(step, Mapping) and set(step) <= {"text"} for step in others):
+    if steps_by_sequence and not all(
+        isinstance(step, Mapping) and set(step) <= {"text"} for step in unnumbered_steps
+    ):
         return UNSUPPORTED
-    ordered = join((_phase(phases[sequence]) for sequence in sorted(phases)), "; then ")
-    return join([_phase(others), ordered], "; ")
+    numbered_text = join(
+        (_phase(steps_by_sequence[sequence]) for sequence in sorted(steps_by_sequence)), "; then "
+    )
+    return join([_phase(unnumbered_steps), numbered_text], "; ")
 
 
 def _phase(steps: list[Any]) -> str:
@@ -131,16 +135,20 @@ def _phase(steps: list[Any]) -> str:
 
 
 def _step(step: Any) -> str:
-    """Show both the prescriber's text and the structured dosage, because either can contain what the other lacks."""
-    written, instruction = (text(mapping(step).get(name)).strip() for name in ("text", "patientInstruction"))
+    """Format one step with both the prescriber's text and the structured dosage, because either can contain what the
+    other lacks.
+    """
+    free_text, instruction = (
+        text(mapping(step).get(name)).strip() for name in ("text", "patientInstruction")
+    )
     if select(step, "modifierExtension") or select(step, "timing.modifierExtension"):
         return UNSUPPORTED
     try:
         details = _structured(step)
     except _Unsupported:
-        details = PARTIAL if written else UNSUPPORTED
-    main = qualified(written, "" if details.lower() == written.lower() else details)
-    return join([main, "" if instruction == written else instruction], "; ")
+        details = PARTIAL if free_text else UNSUPPORTED
+    summary = qualified(free_text, "" if details.lower() == free_text.lower() else details)
+    return join([summary, "" if instruction == free_text else instruction], "; ")
 
 
 def _require(condition: object) -> None:
@@ -157,12 +165,12 @@ def _optional(value: Any, render: Callable[[Any], str], template: str = "{}") ->
     return "" if value is None else template.format(_required(render(value)))
 
 
-def _only(value: Any, *names: str) -> Mapping[str, Any]:
+def _require_only_members(value: Any, *names: str) -> Mapping[str, Any]:
     """Return an element after checking that it has only the members that the caller formats."""
     _require(value is None or isinstance(value, Mapping))
     for name, member in mapping(value).items():
         is_harmless = name == "extension" and all(
-            mapping(item).get("url") == _TIMING_EXACT for item in items(member)
+            mapping(extension).get("url") == _TIMING_EXACT for extension in items(member)
         )
         _require(name in names or name == "id" or is_harmless or not items(member))
     return mapping(value)
@@ -178,24 +186,26 @@ def _limits(repeat: Mapping[str, Any], name: str) -> Limits:
     return low, "" if number(high) == number(low) else high
 
 
-def _listed(phrases: list[str]) -> str:
+def _join_with_and(phrases: list[str]) -> str:
     return " and ".join(filter(None, [", ".join(phrases[:-1]), *phrases[-1:]]))
 
 
 def _duration(limits: Limits, unit: Any) -> str:
     low, high = limits
-    last = _required(high or low)
-    end = f"{last} {_required(_UNITS.get(text(unit), ''))}{'' if last == '1' else 's'}"
+    upper_amount = _required(high or low)
+    upper_phrase = (
+        f"{upper_amount} {_required(_UNITS.get(text(unit), ''))}{'' if upper_amount == '1' else 's'}"
+    )
     if not low:
-        return compared("<=", end)
-    return f"{low} to {end}" if high else end
+        return compared("<=", upper_phrase)
+    return f"{low} to {upper_phrase}" if high else upper_phrase
 
 
 def time_unit(quantity: Any) -> str:
     """Return the UCUM code of a Duration's unit, or an empty string."""
     name = text(mapping(quantity).get("code")) or text(mapping(quantity).get("unit"))
-    spelled = (code for code, word in _UNITS.items() if word == name.lower().removesuffix("s"))
-    return name if name in _UNITS else next(spelled, "")
+    matching_codes = (code for code, word in _UNITS.items() if word == name.lower().removesuffix("s"))
+    return name if name in _UNITS else next(matching_codes, "")
 
 
 def _per(unit: str) -> str:
@@ -211,12 +221,12 @@ def _duration_quantity(value: Any) -> str:
 
 
 def _duration_range(value: Any) -> str:
-    low, high = (_only(value, "low", "high").get(name) for name in ("low", "high"))
+    low, high = (_require_only_members(value, "low", "high").get(name) for name in ("low", "high"))
     if low is None or high is None:
         return compared("<=" if low is None else ">=", _duration_quantity(low or high))
     has_same_unit = time_unit(low) and time_unit(low) == time_unit(high)
-    first = _required(quantity_text(low, with_unit=False)) if has_same_unit else _duration_quantity(low)
-    return f"{first} to {_duration_quantity(high)}"
+    low_text = _required(quantity_text(low, with_unit=False)) if has_same_unit else _duration_quantity(low)
+    return f"{low_text} to {_duration_quantity(high)}"
 
 
 def _times(limits: Limits) -> str:
@@ -232,23 +242,26 @@ def _interval(repeat: Mapping[str, Any]) -> str:
     """Return `2 times a day` or `every 7 days`, or nothing if the other phrases already say how often."""
     frequency, period = _limits(repeat, "frequency"), _limits(repeat, "period")
     unit, count = text(repeat.get("periodUnit")), float(frequency[1] or frequency[0] or 0)
-    days, per_day = (
+    weekday_count, times_per_day = (
         len(select(repeat, "dayOfWeek")),
         len(select(repeat, "timeOfDay") + select(repeat, "when")),
     )
     if not period[0]:
         # A frequency without a period is ambiguous, unless it counts the listed times or the whole course.
-        is_counted = not frequency[1] and count == (per_day or repeat.get("count"))
+        is_counted = not frequency[1] and count == (times_per_day or repeat.get("count"))
         _require(not period[1] and not unit and (not count or is_counted))
         return ""
     # A frequency must not contradict the listed times.
-    _require(not count or count >= (per_day or 1) * ((days or 1) if unit in ("wk", "mo", "a") else 1))
-    every = f"every {_duration(period, unit)}"
+    _require(
+        not count
+        or count >= (times_per_day or 1) * ((weekday_count or 1) if unit in ("wk", "mo", "a") else 1)
+    )
+    period_phrase = f"every {_duration(period, unit)}"
     is_once = not count or frequency == ("1", "")
     if float(period[0]) != 1 or period[1]:
-        return every if is_once else f"{_times(frequency)} {every}"
+        return period_phrase if is_once else f"{_times(frequency)} {period_phrase}"
     # "Once a day, on Mondays" invites a daily dose, so only the weekdays are shown.
-    if days and unit == "d" and is_once:
+    if weekday_count and unit == "d" and is_once:
         return ""
     return f"{_times(frequency)} {_per(unit)}" if count else f"every {_UNITS[unit]}"
 
@@ -259,21 +272,23 @@ def _daily_events(repeat: Mapping[str, Any]) -> str:
     _require(len(events) == 1 or {"C", "AC", "PC"}.isdisjoint(events))
     phrases = [_required(_EVENTS.get(event, "")) for event in events]
     if repeat.get("offset") in (None, 0):
-        return _listed(phrases)
+        return _join_with_and(phrases)
     # An offset needs an event with a direction. "30 minutes in the morning" has no clear meaning.
     _require(events and all(event.startswith(("AC", "PC", "PHS", "WAKE", "HS")) for event in events))
     offset = _duration((_positive(repeat["offset"]), ""), "min")
-    return _listed([f"{offset} {phrase.replace('at bedtime', 'before bedtime')}" for phrase in phrases])
+    return _join_with_and(
+        [f"{offset} {phrase.replace('at bedtime', 'before bedtime')}" for phrase in phrases]
+    )
 
 
 def _timing_code(concept: Any) -> str:
-    standard = (
+    expansions = (
         _ABBREVIATIONS.get(text(coding.get("code")), "")
         for coding in codings(concept)
         if not coding.get("system") or text(coding["system"]).endswith("GTSAbbreviation")
     )
-    spelled, name = next(filter(None, standard), ""), recorded_name(concept)
-    return spelled if spelled and (not mapping(concept).get("text") or name in _ABBREVIATIONS) else name
+    expansion, name = next(filter(None, expansions), ""), recorded_name(concept)
+    return expansion if expansion and (not mapping(concept).get("text") or name in _ABBREVIATIONS) else name
 
 
 def _date(value: Any) -> str:
@@ -282,22 +297,22 @@ def _date(value: Any) -> str:
 
 def _timing(value: Any) -> list[str]:
     """Return the phrases of a Timing. The first is the interval, which can be empty."""
-    timing = _only(value, "event", "repeat", "code")
-    repeat = _only(timing.get("repeat"), *_REPEAT_MEMBERS)
-    bounds = _only(repeat.get("boundsPeriod"), "start", "end")
+    timing = _require_only_members(value, "event", "repeat", "code")
+    repeat = _require_only_members(timing.get("repeat"), *_REPEAT_MEMBERS)
+    bounds = _require_only_members(repeat.get("boundsPeriod"), "start", "end")
     days = list(map(text, select(repeat, "dayOfWeek")))
     _require(set(days) <= set(_WEEKDAYS))
-    often, length, count = _interval(repeat), _limits(repeat, "duration"), _limits(repeat, "count")
+    interval, length, count = _interval(repeat), _limits(repeat, "duration"), _limits(repeat, "count")
     # The code usually restates the schedule. If it has no name, it is needed only if the schedule has no period.
     concept = timing.get("code")
     code = _optional(concept, _timing_code) if repeat.get("period") is None else _timing_code(concept)
-    clock = _listed([_required(time_text(time)) for time in select(repeat, "timeOfDay")])
-    dates = _listed(list(map(_date, select(timing, "event"))))
+    clock_times = _join_with_and([_required(time_text(time)) for time in select(repeat, "timeOfDay")])
+    dates = _join_with_and(list(map(_date, select(timing, "event"))))
     return [
-        qualified(often, code) if often and code != often else code,
-        f"on {_listed([name for day, name in _WEEKDAYS.items() if day in days])}" if days else "",
+        qualified(interval, code) if interval and code != interval else code,
+        f"on {_join_with_and([name for day, name in _WEEKDAYS.items() if day in days])}" if days else "",
         _daily_events(repeat),
-        clock and f"at {clock}",
+        clock_times and f"at {clock_times}",
         dates and f"on {dates}",
         f"each time over {_duration(length, repeat.get('durationUnit'))}" if any(length) else "",
         f"{_times(count)} in total" if any(count) else "",
@@ -309,7 +324,9 @@ def _timing(value: Any) -> list[str]:
 
 
 def _dose_and_rate(value: Any, is_labelled: bool) -> str:
-    dose = _only(value, "type", "doseQuantity", "doseRange", "rateQuantity", "rateRange", "rateRatio")
+    dose = _require_only_members(
+        value, "type", "doseQuantity", "doseRange", "rateQuantity", "rateRange", "rateRatio"
+    )
     rates = (("rateQuantity", quantity_text), ("rateRange", range_text), ("rateRatio", ratio_text))
     rate = join(_optional(dose.get(name), render) for name, render in rates)
     amounts = [
@@ -324,7 +341,7 @@ def _dose_and_rate(value: Any, is_labelled: bool) -> str:
 
 
 def _maximum_per_period(value: Any) -> str:
-    ratio = _only(value, "numerator", "denominator")
+    ratio = _require_only_members(value, "numerator", "denominator")
     amount, period = _required(quantity_text(ratio.get("numerator"))), mapping(ratio.get("denominator"))
     if period.get("value") == 1 and not period.get("comparator") and time_unit(period):
         return f"{amount} {_per(time_unit(period))}"
@@ -333,16 +350,16 @@ def _maximum_per_period(value: Any) -> str:
 
 def _structured(value: Any) -> str:
     """Format everything in a step except its free text."""
-    step = _only(value, *_DOSAGE_MEMBERS)
+    step = _require_only_members(value, *_DOSAGE_MEMBERS)
     _require(isinstance(step.get("asNeededBoolean"), bool | None))
     _require(all(isinstance(step.get(name), str | None) for name in ("text", "patientInstruction")))
     doses = select(step, "doseAndRate")
     amount = join((_dose_and_rate(dose, len(doses) > 1) for dose in doses), " = ")
-    often, *schedule = _timing(step.get("timing"))
+    interval, *schedule = _timing(step.get("timing"))
     as_needed = _optional(step.get("asNeededCodeableConcept"), concept_text, "only if needed for {}")
     return join(
         [
-            join([amount, often], " " if often.startswith("every ") else ", "),
+            join([amount, interval], " " if interval.startswith("every ") else ", "),
             *schedule,
             *(_optional(step.get(name), concept_text) for name in ("route", "site", "method")),
             as_needed or ("only if needed" if step.get("asNeededBoolean") else ""),

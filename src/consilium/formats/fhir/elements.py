@@ -21,7 +21,7 @@ WORD_CHARS_MAX: Final = 200
 NAMES_MAX: Final = 32
 WHOLE_MAX: Final = 100_000
 YEARS: Final = range(1971, 2201)
-"""Other years are probably typing errors, and are outside the range of the ledger's timestamps."""
+"""The accepted years. Other years are probably typing errors, and are outside the range of the ledger's timestamps."""
 
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0e-\x1f\x7f-\x84\x86-\x9f]")
 """Control characters that can alter terminal output. Whitespace is not included."""
@@ -52,8 +52,8 @@ class Member:
         """The element's path for messages, such as `Claim.item[2].net`."""
         if self._parent is None:
             return str(self._name)
-        here = f"[{self._name}]" if isinstance(self._name, int) else f".{self._name}"
-        return self._parent.path + here
+        segment = f"[{self._name}]" if isinstance(self._name, int) else f".{self._name}"
+        return self._parent.path + segment
 
     def __getitem__(self, name: str) -> Member:
         """Return a child element, from the first item if this is a list. Raises an error if this is not an object."""
@@ -72,8 +72,8 @@ class Member:
     def __iter__(self) -> Iterator[Member]:
         """Yield the items of a list. A single value counts as a list of one."""
         if isinstance(self.value, list):
-            for position, one in enumerate(self.value):
-                yield Member(one, position, self.refusal, self)
+            for position, element in enumerate(self.value):
+                yield Member(element, position, self.refusal, self)
         elif self.value is not None:
             yield self
 
@@ -103,17 +103,17 @@ class Member:
         value = self.value
         if value is None:
             return None
-        written = _NUMBER.fullmatch(str(value).strip()) if not isinstance(value, bool) else None
-        if written is None:
+        number_match = _NUMBER.fullmatch(str(value).strip()) if not isinstance(value, bool) else None
+        if number_match is None:
             raise self.refuse(
                 f"{str(value)[:40]!r} is not a valid amount: use at most 12 digits and 6 decimal places"
             )
-        whole, point, rest = written.groups()
-        if point == "," and len(rest) == 3:
+        integer_digits, separator, fraction_digits = number_match.groups()
+        if separator == "," and len(fraction_digits) == 3:
             raise self.refuse(
-                f"{str(value)[:40]!r} may be {whole}{rest} or {whole}.{rest}: write it without a comma"
+                f"{str(value)[:40]!r} may be {integer_digits}{fraction_digits} or {integer_digits}.{fraction_digits}: write it without a comma"
             )
-        return Decimal(f"{whole}.{rest}" if point else whole)
+        return Decimal(f"{integer_digits}.{fraction_digits}" if separator else integer_digits)
 
     def whole(self, most: int = WHOLE_MAX) -> int:
         """Return a whole number up to `most`, or 0 if absent. Any other value raises an error."""
@@ -126,10 +126,12 @@ class Member:
         """Return the value as a boolean, or None if absent. Any other value raises an error."""
         if self.value is None or isinstance(self.value, bool):
             return self.value
-        said = {"true": True, "1": True, "false": False, "0": False}.get(str(self.value).strip().casefold())
-        if said is None:
+        boolean = {"true": True, "1": True, "false": False, "0": False}.get(
+            str(self.value).strip().casefold()
+        )
+        if boolean is None:
             raise self.refuse("neither true nor false")
-        return said
+        return boolean
 
     def day(self, zone: tzinfo | None = None, *, last: bool = False, years: range = YEARS) -> date | None:
         """Return the date of a date or dateTime, or None if absent. An invalid date raises an error.
@@ -139,16 +141,16 @@ class Member:
         if self.value is None:
             return None
         text = str(self.value).strip()
-        parts = _DAY.fullmatch(text)
-        if parts is None:
+        date_match = _DAY.fullmatch(text)
+        if date_match is None:
             raise self.refuse(f"{text[:40]!r} is not a date: use the format 2026-03-30")
-        if int(parts[1]) not in years:
+        if int(date_match[1]) not in years:
             raise self.refuse(f"{text[:40]!r}: the year must be from {years[0]} to {years[-1]}")
         try:
-            if zone is not None and parts[2] and REASON["dateTime"](text) is None:
+            if zone is not None and date_match[2] and REASON["dateTime"](text) is None:
                 return dates.parse_datetime(text).astimezone(zone).date()
-            found = dates.parse(text[:10])
-            return found.last_day if last else found.start.date()
+            timestamp = dates.parse(text[:10])
+            return timestamp.last_day if last else timestamp.start.date()
         except (ValueError, OverflowError) as error:
             raise self.refuse(f"{text[:40]!r}: {error}") from None
 
@@ -156,33 +158,35 @@ class Member:
         """Return `system|value` for each Identifier or coding in this element. A malformed element raises an error."""
         if self.value is None:
             return ()
-        found = []
-        for one in _objects(self.value, self):
-            coding = one.get("coding")
-            for said in (one,) if coding is None else _objects(coding, self):
-                name = in_a_line(said.get("value") or "") or in_a_line(said.get("code") or "")
+        tokens = []
+        for element in _objects(self.value, self):
+            codings = element.get("coding")
+            for coding_or_identifier in (element,) if codings is None else _objects(codings, self):
+                name = in_a_line(coding_or_identifier.get("value") or "") or in_a_line(
+                    coding_or_identifier.get("code") or ""
+                )
                 if name:
-                    found.append(f"{in_a_line(said.get('system') or '')}|{name}")
-        return bounded(found)
+                    tokens.append(f"{in_a_line(coding_or_identifier.get('system') or '')}|{name}")
+        return bounded(tokens)
 
     def codes(self) -> tuple[str, ...]:
         """Return `system|code` for each coding of a CodeableConcept, or `|text` if it has only a text."""
-        found = self.names()
-        text = "" if found else self["text"].text()
-        return (f"|{text}"[:WORD_CHARS_MAX],) if text else found
+        tokens = self.names()
+        text = "" if tokens else self["text"].text()
+        return (f"|{text}"[:WORD_CHARS_MAX],) if text else tokens
 
     def extensions(self, *names: str) -> Iterator[Member]:
         """Yield the extensions whose URL ends with one of the names."""
         if isinstance(self.value, dict) and "extension" not in self.value:
             return  # Most elements have none, and this test is faster than the loop.
-        for one in self["extension"]:
-            if one["url"].text().rpartition("/")[2] in names:
-                yield one
+        for extension in self["extension"]:
+            if extension["url"].text().rpartition("/")[2] in names:
+                yield extension
 
 
 def bounded(names: Iterable[str], names_max: int = NAMES_MAX) -> tuple[str, ...]:
     """Return the first distinct names, without those that are too long."""
-    return tuple(dict.fromkeys(one for one in names if len(one) <= WORD_CHARS_MAX))[:names_max]
+    return tuple(dict.fromkeys(name for name in names if len(name) <= WORD_CHARS_MAX))[:names_max]
 
 
 def in_a_line(value: Any) -> str:
@@ -195,8 +199,8 @@ def in_a_line(value: Any) -> str:
 
 def _objects(value: Any, member: Member) -> list[dict[str, Any]]:
     """Return the objects of a list. A single object counts as a list of one."""
-    found = value if isinstance(value, list) else [value]
-    for one in found:
-        if not isinstance(one, dict):
+    elements = value if isinstance(value, list) else [value]
+    for element in elements:
+        if not isinstance(element, dict):
             raise member.refuse("expected an object")
-    return found
+    return elements

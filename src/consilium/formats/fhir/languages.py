@@ -29,5 +29,5 @@ _TWO_LETTER_CODES: Final = dict(pair.split(":") for pair in _PAIRS.split())
 
 def language_tag(code: str) -> str:
     """Replace a three-letter language code by its two-letter equivalent, if it has one: `eng-US` becomes `en-US`."""
-    language, dash, rest = code.partition("-")
-    return _TWO_LETTER_CODES.get(language.lower(), language) + dash + rest
+    language, dash, subtags = code.partition("-")
+    return _TWO_LETTER_CODES.get(language.lower(), language) + dash + subtags

@@ -66,7 +66,7 @@ def _boolean(value: Any) -> str | None:
     return None if isinstance(value, bool) else "is not a boolean (true or false, without quotes)"
 
 
-def _integer(name: str) -> Callable[[Any], str | None]:
+def _integer_validator(name: str) -> Callable[[Any], str | None]:
     low, high = _INTEGERS[name]
 
     def reason(value: Any) -> str | None:
@@ -78,8 +78,8 @@ def _integer(name: str) -> Callable[[Any], str | None]:
 
 
 def _decimal(value: Any) -> str | None:
-    good = isinstance(value, (int, Decimal)) and not isinstance(value, bool)
-    return None if good else "is not a decimal (a JSON number)"
+    is_number = isinstance(value, (int, Decimal)) and not isinstance(value, bool)
+    return None if is_number else "is not a decimal (a JSON number)"
 
 
 def _text(name: str, value: Any) -> str | None:
@@ -102,11 +102,11 @@ def _markdown(value: Any) -> str | None:
     return _text("markdown", value)
 
 
-def _formatted(name: str) -> Callable[[Any], str | None]:
-    matches = _FORMATS[name].fullmatch
+def _format_validator(name: str) -> Callable[[Any], str | None]:
+    fullmatch = _FORMATS[name].fullmatch
 
     def reason(value: Any) -> str | None:
-        if isinstance(value, str) and matches(value) and len(value) <= STRING_CHARS_MAX:
+        if isinstance(value, str) and fullmatch(value) and len(value) <= STRING_CHARS_MAX:
             return None
         return (
             _text(name, value) or f"does not have the format of {'an' if name[0] in 'aiou' else 'a'} {name}"
@@ -115,16 +115,16 @@ def _formatted(name: str) -> Callable[[Any], str | None]:
     return reason
 
 
-def _moment(name: str) -> Callable[[Any], str | None]:
-    matches = _CALENDAR[name].fullmatch
+def _date_validator(name: str) -> Callable[[Any], str | None]:
+    fullmatch = _CALENDAR[name].fullmatch
 
     def reason(value: Any) -> str | None:
         if not isinstance(value, str):
             return f"is not a valid {name} (a JSON string)"
-        found = matches(value)
-        if found is None:
+        date_match = fullmatch(value)
+        if date_match is None:
             return f"does not have the format of {'an' if name == 'instant' else 'a'} {name}"
-        year, month, day = found.group("year", "month", "day")
+        year, month, day = date_match.group("year", "month", "day")
         if year == "0000":
             return "is in the year 0000, which FHIR does not allow"
         if day in _LATE_DAYS and int(day) > calendar.monthrange(int(year), int(month))[1]:
@@ -137,13 +137,13 @@ def _moment(name: str) -> Callable[[Any], str | None]:
 def _base64(value: Any) -> str | None:
     if not isinstance(value, str):
         return "is not a valid base64Binary (a JSON string)"
-    compact = value.translate(_XML_SPACE)
-    if not compact:
+    base64_text = value.translate(_XML_SPACE)
+    if not base64_text:
         return "is an empty string"
-    if len(compact) % 4:
+    if len(base64_text) % 4:
         return "is not base64 (RFC 4648, with padding): its length is not a multiple of 4"
     try:
-        binascii.a2b_base64(compact.encode("ascii"), strict_mode=True)
+        binascii.a2b_base64(base64_text.encode("ascii"), strict_mode=True)
     except (binascii.Error, UnicodeEncodeError):
         return "is not base64 (RFC 4648, with padding)"
     return None
@@ -165,7 +165,7 @@ REASON: Final[Mapping[str, Callable[[Any], str | None]]] = MappingProxyType(
         "string": _string,
         "xhtml": _xhtml,
     }
-    | {name: _formatted(name) for name in _FORMATS}
-    | {name: _moment(name) for name in _CALENDAR}
-    | {name: _integer(name) for name in _INTEGERS}
+    | {name: _format_validator(name) for name in _FORMATS}
+    | {name: _date_validator(name) for name in _CALENDAR}
+    | {name: _integer_validator(name) for name in _INTEGERS}
 )

@@ -54,36 +54,36 @@ def read_resource(
     for path, url in _modifier_extensions({**resource, "contained": None}, name):
         if url not in understood:
             raise refusal(f"{path}: the modifier extension {url!r} changes the meaning, and is not supported")
-    tracked = strict.track(resource)
-    yield Member(tracked, name, refusal)
-    for path in _unread_modifiers(tracked, name, MODIFIERS_OF_RESOURCES):
+    tracked_resource = strict.track(resource)
+    yield Member(tracked_resource, name, refusal)
+    for path in _unread_modifiers(tracked_resource, name, MODIFIERS_OF_RESOURCES):
         raise refusal(f"{path}: this element changes the meaning, and is not supported here")
-    strict.report_unread(tracked, name, (*HARMLESS, *harmless))
+    strict.report_unread(tracked_resource, name, (*HARMLESS, *harmless))
 
 
 def _modifier_extensions(value: Any, path: str) -> Iterator[tuple[str, str]]:
     if isinstance(value, list):
-        for position, one in enumerate(value):
-            yield from _modifier_extensions(one, f"{path}[{position}]")
+        for position, child in enumerate(value):
+            yield from _modifier_extensions(child, f"{path}[{position}]")
     elif isinstance(value, dict):
-        for key, one in dict.items(value):
-            if key == "modifierExtension" and one:
-                for extension in one if isinstance(one, list) else [one]:
+        for key, child in dict.items(value):
+            if key == "modifierExtension" and child:
+                for extension in child if isinstance(child, list) else [child]:
                     url = extension.get("url") if isinstance(extension, dict) else None
                     yield f"{path}.{key}", in_a_line(url or "")
-            elif isinstance(one, dict | list):
-                yield from _modifier_extensions(one, f"{path}.{in_a_line(key)}")
+            elif isinstance(child, dict | list):
+                yield from _modifier_extensions(child, f"{path}.{in_a_line(key)}")
 
 
 def _unread_modifiers(value: Any, path: str, modifiers: Collection[str]) -> Iterator[str]:
     if isinstance(value, list):
-        for position, one in enumerate(value):
-            yield from _unread_modifiers(one, f"{path}[{position}]", modifiers)
+        for position, child in enumerate(value):
+            yield from _unread_modifiers(child, f"{path}[{position}]", modifiers)
     elif isinstance(value, strict.Tracked) and (value.used or modifiers is MODIFIERS_OF_RESOURCES):
-        for key, one in dict.items(value):
+        for key, child in dict.items(value):
             if key in value.used:
-                yield from _unread_modifiers(one, f"{path}.{key}", MODIFIERS_OF_ELEMENTS)
-            elif key in modifiers and one not in (None, "") and one is not _NEUTRAL.get(key):
+                yield from _unread_modifiers(child, f"{path}.{key}", MODIFIERS_OF_ELEMENTS)
+            elif key in modifiers and child not in (None, "") and child is not _NEUTRAL.get(key):
                 yield f"{path}.{key}"
 
 
@@ -94,4 +94,4 @@ _NEUTRAL: Final = {
     "exclude": False,
     "isSubpotent": False,
 }
-"""The values that mean the same as an absent element."""
+"""For each modifier element, the value that means the same as omitting the element."""

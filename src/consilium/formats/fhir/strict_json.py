@@ -44,9 +44,9 @@ class _Bundle(msgspec.Struct):
     entry: list[_Entry] = []
 
 
-_bundle_in: Final = msgspec.json.Decoder(_Bundle)
+_bundle_decoder: Final = msgspec.json.Decoder(_Bundle)
 """Created at import, because msgspec must not process a new type in two threads concurrently."""
-_any_in: Final = msgspec.json.Decoder()
+_any_decoder: Final = msgspec.json.Decoder()
 
 
 class _RepeatedMember(dict[str, Any]):
@@ -63,11 +63,11 @@ def read_json(raw: bytes, depth_max: int, values_max: int) -> Any:
     """
     if not raw.strip(b" \t\r\n"):
         raise Refused("bundle.empty", "the file contains only whitespace" if raw else "the file has 0 bytes")
-    unmarked = raw.removeprefix(BYTE_ORDER_MARK)
+    without_bom = raw.removeprefix(BYTE_ORDER_MARK)
     try:
-        text = unmarked.decode("utf-8")
+        text = without_bom.decode("utf-8")
     except UnicodeDecodeError as error:
-        position = error.start + len(raw) - len(unmarked)
+        position = error.start + len(raw) - len(without_bom)
         raise Refused("bundle.not_utf8", f"byte {position} is not UTF-8") from None
     _check_shape(raw, depth_max, values_max)
     value = _parse(text)
@@ -77,9 +77,9 @@ def read_json(raw: bytes, depth_max: int, values_max: int) -> Any:
 
 
 def parse_validated(raw: bytes) -> Any:
-    """Return what `json.loads` returns, but sooner. This does not reject what only `read_json` rejects."""
+    """Return the same value as `json.loads`, but faster. It skips the strict checks of `read_json`."""
     try:
-        return _any_in.decode(raw)
+        return _any_decoder.decode(raw)
     except (
         msgspec.DecodeError,
         UnicodeError,
@@ -92,7 +92,7 @@ def original_resources(raw: bytes) -> list[bytes]:
 
     `raw` must have passed `read_json`, and its `entry` must be a list of objects.
     """
-    bundle = _bundle_in.decode(raw.removeprefix(BYTE_ORDER_MARK))
+    bundle = _bundle_decoder.decode(raw.removeprefix(BYTE_ORDER_MARK))
     return [bytes(entry.resource) for entry in bundle.entry]
 
 
@@ -105,13 +105,13 @@ def _check_shape(raw: bytes, depth_max: int, values_max: int) -> None:
     # These two escapes decide whether a quote ends a string. A pattern would take 90 bytes for each match.
     punctuation = raw.replace(b"\\\\", b"").replace(b'\\"', b"").translate(None, _NOT_PUNCTUATION)
     # Most strings are empty by now. Removing two adjacent quotes leaves every other character inside or outside.
-    bare = _STRING.sub(b"", punctuation.replace(b'""', b""))
-    values = bare.count(b",") + bare.count(b"[") + bare.count(b"{")
-    if values > values_max:
+    structure = _STRING.sub(b"", punctuation.replace(b'""', b""))
+    value_count = structure.count(b",") + structure.count(b"[") + structure.count(b"{")
+    if value_count > values_max:
         raise Refused(
-            "bundle.oversized", f"the document has about {values} values; the limit is {values_max}"
+            "bundle.oversized", f"the document has about {value_count} values; the limit is {values_max}"
         )
-    depth = max(accumulate(map(_STEP.__getitem__, bare.translate(None, _NOT_BRACKETS))), default=0)
+    depth = max(accumulate(map(_STEP.__getitem__, structure.translate(None, _NOT_BRACKETS))), default=0)
     if depth > depth_max:
         raise Refused("bundle.too_deep", f"the document nests {depth} levels deep; the limit is {depth_max}")
 
@@ -120,53 +120,53 @@ def _parse(text: str) -> Any:
     """Parse one JSON value. Raises Refused `bundle.not_json`, `bundle.duplicate_key`."""
     has_repeated = False
 
-    def members(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    def build_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
         nonlocal has_repeated
-        found = dict(pairs)
-        if len(found) == len(pairs):
-            return found
+        members = dict(pairs)
+        if len(members) == len(pairs):
+            return members
         has_repeated = True
-        return _marked(found, pairs)
+        return _mark_duplicate(members, pairs)
 
     decoder = json.JSONDecoder(
-        object_pairs_hook=members, parse_float=_number, parse_int=_integer, parse_constant=_constant
+        object_pairs_hook=build_object, parse_float=_number, parse_int=_integer, parse_constant=_constant
     )
     try:
         value = decoder.decode(text)
     except json.JSONDecodeError as error:
-        place = f"line {error.lineno} column {error.colno}"
-        raise Refused("bundle.not_json", f"{place}: {error.msg}") from None
+        location = f"line {error.lineno} column {error.colno}"
+        raise Refused("bundle.not_json", f"{location}: {error.msg}") from None
     except _ConstantFound:
-        raise Refused("bundle.not_json", _constant_at(text)) from None
+        raise Refused("bundle.not_json", _constant_message(text)) from None
     except ValueError as error:
         raise Refused("bundle.not_json", str(error)) from None
     if has_repeated:
-        path, name = next(_repeated(value, ""))
+        path, name = next(_duplicate_keys(value, ""))
         raise Refused("bundle.duplicate_key", f"{path or 'the document'}: duplicate key {name!r:.60}")
     return value
 
 
-def _marked(members: dict[str, Any], pairs: list[tuple[str, Any]]) -> _RepeatedMember:
-    marked = _RepeatedMember(members)
-    seen: set[str] = set()
+def _mark_duplicate(members: dict[str, Any], pairs: list[tuple[str, Any]]) -> _RepeatedMember:
+    marked_object = _RepeatedMember(members)
+    seen_names: set[str] = set()
     for name, _ in pairs:
-        if name in seen:
-            marked.name = name
+        if name in seen_names:
+            marked_object.name = name
             break
-        seen.add(name)
-    return marked
+        seen_names.add(name)
+    return marked_object
 
 
-def _repeated(value: Any, path: str) -> Iterator[tuple[str, str]]:
+def _duplicate_keys(value: Any, path: str) -> Iterator[tuple[str, str]]:
     """Yield the path and name of each duplicate key, outermost first."""
     if isinstance(value, _RepeatedMember):
         yield path, value.name
     if isinstance(value, dict):
-        for key, item in value.items():
-            yield from _repeated(item, f"{path}.{key:.60}" if path else f"{key:.60}")
+        for key, child in value.items():
+            yield from _duplicate_keys(child, f"{path}.{key:.60}" if path else f"{key:.60}")
     elif isinstance(value, list):
-        for position, item in enumerate(value):
-            yield from _repeated(item, f"{path}[{position}]")
+        for position, child in enumerate(value):
+            yield from _duplicate_keys(child, f"{path}[{position}]")
 
 
 def _check_surrogates(text: str) -> None:
@@ -205,8 +205,11 @@ def _constant(text: str) -> NoReturn:
     raise _ConstantFound
 
 
-def _constant_at(text: str) -> str:
+def _constant_message(text: str) -> str:
     """Return a message with the position of the first NaN or Infinity, which the parser does not report."""
-    found = next(one for one in _CONSTANT.finditer(text) if one["constant"])
-    line, column = text.count("\n", 0, found.start()) + 1, found.start() - text.rfind("\n", 0, found.start())
-    return f"line {line} column {column}: {found['constant']} is not a valid JSON number"
+    constant_match = next(match for match in _CONSTANT.finditer(text) if match["constant"])
+    line, column = (
+        text.count("\n", 0, constant_match.start()) + 1,
+        constant_match.start() - text.rfind("\n", 0, constant_match.start()),
+    )
+    return f"line {line} column {column}: {constant_match['constant']} is not a valid JSON number"

@@ -13,7 +13,9 @@ Resource = Mapping[str, Any]
 
 def parts(value: Any) -> list[dict[str, Any]]:
     """Return the objects in a list. Some systems write a single object without its list."""
-    return [one for one in (value if isinstance(value, list) else [value]) if isinstance(one, dict)]
+    return [
+        element for element in (value if isinstance(value, list) else [value]) if isinstance(element, dict)
+    ]
 
 
 def resources(value: Any) -> list[dict[str, Any]]:
@@ -42,18 +44,18 @@ def codes(value: Any) -> set[tuple[str, str]]:
 
 def code(value: Any) -> set[str]:
     """Return the codes of a status, which is either a code or a CodeableConcept."""
-    return {value} if isinstance(value, str) else {one for _, one in codes(value)}
+    return {value} if isinstance(value, str) else {code_text for _, code_text in codes(value)}
 
 
 def references(resource: Resource) -> Iterator[tuple[str, str]]:
     """Yield the type and id of each resource to which this one refers."""
-    waiting: list[Any] = [resource]
-    while waiting:
-        one = waiting.pop()
-        if isinstance(one, Mapping):
-            resource_type, slash, identifier = text(one.get("reference")).partition("/")
+    unvisited: list[Any] = [resource]
+    while unvisited:
+        element = unvisited.pop()
+        if isinstance(element, Mapping):
+            resource_type, slash, identifier = text(element.get("reference")).partition("/")
             if slash:
                 yield resource_type, identifier
-            waiting += one.values()
-        elif isinstance(one, list):
-            waiting += one
+            unvisited += element.values()
+        elif isinstance(element, list):
+            unvisited += element

@@ -48,7 +48,7 @@ def json_of(text: bytes, elements_max: int, depth_max: int, *, strict: bool = Fa
 
 def xml_of(resource: dict[str, Any]) -> str:
     """Serialise a resource as XML. Raises KeyError for a type or element that R4 does not define."""
-    return _written(resource, f' xmlns="{NAMESPACE}"')
+    return _serialise_resource(resource, f' xmlns="{NAMESPACE}"')
 
 
 def parser_for(
@@ -58,10 +58,10 @@ def parser_for(
     parser = expat.ParserCreate("utf-8", "|")
 
     def refuse_document_type(*_: Any) -> None:
-        told = (
+        message = (
             f"line {parser.CurrentLineNumber}: DOCTYPE declarations are not allowed; remove the declaration"
         )
-        raise Refused("bundle.not_xml", told)
+        raise Refused("bundle.not_xml", message)
 
     parser.StartDoctypeDeclHandler = refuse_document_type
     parser.StartElementHandler = begin
@@ -83,8 +83,8 @@ def parse(parser: expat.XMLParserType, text: bytes) -> None:
     try:
         parser.Parse(text, True)
     except expat.ExpatError as error:
-        place = f"line {error.lineno} column {error.offset + 1}"
-        raise Refused("bundle.not_xml", f"{place}: {expat.ErrorString(error.code)}") from None
+        location = f"line {error.lineno} column {error.offset + 1}"
+        raise Refused("bundle.not_xml", f"{location}: {expat.ErrorString(error.code)}") from None
 
 
 # --- reading --------------------------------------------------------------------------------------------------------
@@ -108,11 +108,11 @@ class _Tree:
         self._raw = raw
         self._elements_max = elements_max
         self._depth_max = depth_max
-        self._open: list[_Element] = []
+        self._open_elements: list[_Element] = []
         self._root: _Element | None = None
-        self._count = 0
-        self._narrative = 0
-        self._start = 0
+        self._element_count = 0
+        self._narrative_depth = 0
+        self._narrative_start = 0
         self._parser = parser_for(self._begin, self._end)
         if strict:
             self._parser.CharacterDataHandler = self._reject_text
@@ -128,47 +128,49 @@ class _Tree:
         return self._root
 
     def _begin(self, name: str, attributes: dict[str, str]) -> None:
-        if self._narrative:
-            self._narrative += 1
+        if self._narrative_depth:
+            self._narrative_depth += 1
             return
-        space, _, local = name.rpartition("|")
-        self._count += 1
-        if self._count > self._elements_max:
+        namespace, _, local_name = name.rpartition("|")
+        self._element_count += 1
+        if self._element_count > self._elements_max:
             raise Refused("bundle.oversized", f"the document has more than {self._elements_max} elements")
-        if len(self._open) >= self._depth_max:
+        if len(self._open_elements) >= self._depth_max:
             raise Refused("bundle.too_deep", f"the document nests more than {self._depth_max} levels deep")
-        element = _Element(local, attributes, self._parser.CurrentLineNumber)
-        if space == _XHTML:
-            self._narrative, self._start = 1, self._parser.CurrentByteIndex
-        elif space != NAMESPACE:
-            told = f"line {element.line}: element {local:.40} is not in the FHIR namespace {NAMESPACE}"
-            raise Refused("bundle.not_xml", told)
-        if self._open:
-            self._open[-1].children.append(element)
+        element = _Element(local_name, attributes, self._parser.CurrentLineNumber)
+        if namespace == _XHTML:
+            self._narrative_depth, self._narrative_start = 1, self._parser.CurrentByteIndex
+        elif namespace != NAMESPACE:
+            message = (
+                f"line {element.line}: element {local_name:.40} is not in the FHIR namespace {NAMESPACE}"
+            )
+            raise Refused("bundle.not_xml", message)
+        if self._open_elements:
+            self._open_elements[-1].children.append(element)
         else:
             self._root = element
-        self._open.append(element)
+        self._open_elements.append(element)
 
     def _reject_text(self, text: str) -> None:
-        if not self._narrative and not text.isspace():
-            path = ".".join(f"{one.name:.40}" for one in self._open)
-            told = f"line {self._parser.CurrentLineNumber}: {path} has text; put a value in the attribute `value`"
-            raise Refused("bundle.not_xml", told)
+        if not self._narrative_depth and not text.isspace():
+            path = ".".join(f"{element.name:.40}" for element in self._open_elements)
+            message = f"line {self._parser.CurrentLineNumber}: {path} has text; put a value in the attribute `value`"
+            raise Refused("bundle.not_xml", message)
 
     def _end(self, name: str) -> None:
-        if self._narrative:
-            self._narrative -= 1
-            if self._narrative:
+        if self._narrative_depth:
+            self._narrative_depth -= 1
+            if self._narrative_depth:
                 return
             end = self._raw.index(b">", self._parser.CurrentByteIndex) + 1
-            self._open[-1].text = self._raw[self._start : end].decode()
-        self._open.pop()
+            self._open_elements[-1].text = self._raw[self._narrative_start : end].decode()
+        self._open_elements.pop()
 
 
 def _resource(element: _Element) -> dict[str, Any]:
     """Convert a resource element to JSON, including unknown elements so that validation can report them."""
-    kind = types().get(element.name)
-    return {"resourceType": element.name, **_members(element, kind)}
+    type_definition = types().get(element.name)
+    return {"resourceType": element.name, **_members(element, type_definition)}
 
 
 def _is_resource(type_name: str) -> bool:
@@ -176,43 +178,45 @@ def _is_resource(type_name: str) -> bool:
     return type_name == "Resource" or (type_name in types() and types()[type_name].is_resource)
 
 
-def _members(element: _Element, kind: TypeDefinition | None) -> dict[str, Any]:
-    found: dict[str, Any] = {name: text for name, text in element.attributes.items() if "|" not in name}
-    groups: dict[str, list[_Element]] = {}
+def _members(element: _Element, type_definition: TypeDefinition | None) -> dict[str, Any]:
+    members: dict[str, Any] = {name: text for name, text in element.attributes.items() if "|" not in name}
+    children_by_name: dict[str, list[_Element]] = {}
     for child in element.children:
-        groups.setdefault(child.name, []).append(child)
-    for name, children in groups.items():
-        definition = kind.members.get(name) if kind is not None else None
+        children_by_name.setdefault(child.name, []).append(child)
+    for name, children in children_by_name.items():
+        definition = type_definition.members.get(name) if type_definition is not None else None
         type_name = definition.type if definition is not None else ""
         if type_name in primitives.REASON or (not type_name and "value" in children[0].attributes):
-            many = definition.many if definition is not None else len(children) > 1
-            found.update(_primitives(name, children, type_name, many))
+            is_list = definition.many if definition is not None else len(children) > 1
+            members.update(_primitives(name, children, type_name, is_list))
             continue
         if _is_resource(type_name):
-            values = [_resource(inner) for child in children for inner in child.children]
+            values = [
+                _resource(resource_element) for child in children for resource_element in child.children
+            ]
         else:
             values = [_members(child, types().get(type_name)) for child in children]
-        found[name] = (
+        members[name] = (
             values if len(values) != 1 or (definition is not None and definition.many) else values[0]
         )
-    return found
+    return members
 
 
-def _primitives(name: str, children: list[_Element], type_name: str, many: bool) -> dict[str, Any]:
+def _primitives(name: str, children: list[_Element], type_name: str, is_list: bool) -> dict[str, Any]:
     """Convert primitive elements to their JSON value, with their ids and extensions under `_name`."""
     values = [_value(child, type_name) for child in children]
-    beside = []
+    companions = []
     for child in children:
-        rest = _Element(
+        companion_element = _Element(
             child.name, {k: v for k, v in child.attributes.items() if k == "id"}, child.line, child.children
         )
-        beside.append(_members(rest, types()["Element"]) or None)
-    found: dict[str, Any] = {}
+        companions.append(_members(companion_element, types()["Element"]) or None)
+    members: dict[str, Any] = {}
     if any(value is not None for value in values):
-        found[name] = values if many or len(values) > 1 else values[0]
-    if any(one is not None for one in beside):
-        found["_" + name] = beside if many or len(beside) > 1 else beside[0]
-    return found or {name: None}
+        members[name] = values if is_list or len(values) > 1 else values[0]
+    if any(companion is not None for companion in companions):
+        members["_" + name] = companions if is_list or len(companions) > 1 else companions[0]
+    return members or {name: None}
 
 
 def _value(element: _Element, type_name: str) -> Any:
@@ -229,43 +233,43 @@ def _value(element: _Element, type_name: str) -> Any:
 # --- writing --------------------------------------------------------------------------------------------------------
 
 
-def _written(resource: dict[str, Any], space: str = "") -> str:
-    kind = resource["resourceType"]
-    return f"<{kind}{space}>{''.join(_elements(resource, kind))}</{kind}>"
+def _serialise_resource(resource: dict[str, Any], namespace_attribute: str = "") -> str:
+    resource_type = resource["resourceType"]
+    return f"<{resource_type}{namespace_attribute}>{''.join(_elements(resource, resource_type))}</{resource_type}>"
 
 
-def _elements(value: dict[str, Any], kind: str) -> Iterator[str]:
+def _elements(value: dict[str, Any], type_name: str) -> Iterator[str]:
     """Yield child elements in the order of the R4 definitions, as FHIR XML requires."""
-    members = types()[kind].members
-    said = {name.removeprefix("_") for name in value} - {"resourceType"}
-    for name in sorted(said - members.keys()):
-        raise KeyError(f"{kind}.{name}")
-    for name in [one for one in members if one in said]:
-        if (name == "id" and not types()[kind].is_resource) or (kind, name) == ("Extension", "url"):
+    members = types()[type_name].members
+    present_names = {name.removeprefix("_") for name in value} - {"resourceType"}
+    for name in sorted(present_names - members.keys()):
+        raise KeyError(f"{type_name}.{name}")
+    for name in [member_name for member_name in members if member_name in present_names]:
+        if (name == "id" and not types()[type_name].is_resource) or (type_name, name) == ("Extension", "url"):
             continue  # an attribute
-        items, beside = value.get(name), value.get("_" + name)
+        items, companions = value.get(name), value.get("_" + name)
         if not members[name].many:
-            items, beside = [items], [beside]
-        for position in range(max(len(items or []), len(beside or []))):
+            items, companions = [items], [companions]
+        for position in range(max(len(items or []), len(companions or []))):
             item = items[position] if items else None
-            yield _element(name, members[name].type, item, (beside[position] if beside else None) or {})
+            yield _element(
+                name, members[name].type, item, (companions[position] if companions else None) or {}
+            )
 
 
-def _element(name: str, kind: str, item: Any, beside: dict[str, Any]) -> str:
-    if kind == "xhtml":
-        return str(item)
-    if _is_resource(kind):
-        return f"<{name}>{_written(item)}</{name}>"
-    if kind in primitives.REASON:
-        said = "" if item is None else f" value={quoteattr(_text(item))}"
-        return (
-            f"<{name}{said}{_attributes(beside, 'Element')}>{''.join(_elements(beside, 'Element'))}</{name}>"
-        )
-    return f"<{name}{_attributes(item, kind)}>{''.join(_elements(item, kind))}</{name}>"
+def _element(name: str, type_name: str, value: Any, companion: dict[str, Any]) -> str:
+    if type_name == "xhtml":
+        return str(value)
+    if _is_resource(type_name):
+        return f"<{name}>{_serialise_resource(value)}</{name}>"
+    if type_name in primitives.REASON:
+        value_attribute = "" if value is None else f" value={quoteattr(_text(value))}"
+        return f"<{name}{value_attribute}{_attributes(companion, 'Element')}>{''.join(_elements(companion, 'Element'))}</{name}>"
+    return f"<{name}{_attributes(value, type_name)}>{''.join(_elements(value, type_name))}</{name}>"
 
 
-def _attributes(value: dict[str, Any], kind: str) -> str:
-    names = ("id", "url") if kind == "Extension" else ("id",)
+def _attributes(value: dict[str, Any], type_name: str) -> str:
+    names = ("id", "url") if type_name == "Extension" else ("id",)
     return "".join(f" {name}={quoteattr(value[name])}" for name in names if name in value)
 
 

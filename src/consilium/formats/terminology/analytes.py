@@ -41,7 +41,9 @@ ANALYTES: Final = {
     "chloride": Analyte(35.45, 1, "2075-0 2069-3"),
     HBA1C: Analyte(0, 0, "4548-4 4549-2 17856-6 59261-8"),
 }
-_BY_CODE: Final = {Code(LOINC, code): name for name, one in ANALYTES.items() for code in one.loinc.split()}
+_BY_CODE: Final = {
+    Code(LOINC, code): name for name, analyte in ANALYTES.items() for code in analyte.loinc.split()
+}
 
 
 def analyte_of(codes: Iterable[Code]) -> str | None:

@@ -1,4 +1,5 @@
-"""Compare codes across the spellings of their systems, and along the hierarchies that their form gives.
+"""Compare clinical codes regardless of how their system is spelled, and follow the hierarchy that a code's form
+implies.
 
 The aliases may change in any release. Never put a normalised name on the chain or into a stored hash.
 """
@@ -77,9 +78,9 @@ class Code(NamedTuple):
 
     def printed(self) -> str:
         """Return the code as its system prints it, with the dot of an ICD code."""
-        at = _ICD_CATEGORY_CHARS + (self.system == ICD_9 and self.code.startswith("E"))
-        has_dot = self.system in (ICD_9, ICD_10) and len(self.code) > at
-        return f"{self.code[:at]}.{self.code[at:]}" if has_dot else self.code
+        dot_index = _ICD_CATEGORY_CHARS + (self.system == ICD_9 and self.code.startswith("E"))
+        has_dot = self.system in (ICD_9, ICD_10) and len(self.code) > dot_index
+        return f"{self.code[:dot_index]}.{self.code[dot_index:]}" if has_dot else self.code
 
     def forms(self) -> tuple[Code, ...]:
         """Return this code and the other codes that it may stand for.
@@ -93,27 +94,29 @@ class Code(NamedTuple):
             digits = self.code[3:-1]
         if len(digits) != _NDC_PRINTED_DIGITS:
             return (self,)
-        return (self, *(Code(NDC, f"{digits[:at]}0{digits[at:]}") for at in (0, 5, 9)))
+        return (self, *(Code(NDC, f"{digits[:index]}0{digits[index:]}") for index in (0, 5, 9)))
 
     def lineage(self) -> tuple[Code, ...]:
         """Return the forms of this code and then their ancestors, from the most specific to the most general."""
         if self.system in _HIERARCHICAL:
             return tuple(Code(self.system, self.code[:end]) for end in range(len(self.code), 0, -1))
         forms = self.forms()
-        packages = [one for one in forms if one.system == NDC and len(one.code) == sum(_NDC_SEGMENTS)]
-        return (*forms, *(Code(NDC, one.code[:_NDC_PRODUCT_DIGITS]) for one in packages))
+        package_codes = [
+            form for form in forms if form.system == NDC and len(form.code) == sum(_NDC_SEGMENTS)
+        ]
+        return (*forms, *(Code(NDC, form.code[:_NDC_PRODUCT_DIGITS]) for form in package_codes))
 
     def is_a(self, other: Code) -> bool:
         """Return whether this code is `other` or one of its descendants. A missing system matches any system."""
-        mine, theirs = self, other
-        if not theirs.system:
-            theirs = Code(mine.system, _normalised(mine.system, theirs.code))
-        elif not mine.system:
-            mine = Code(theirs.system, _normalised(theirs.system, mine.code))
-        lineage = mine.lineage()
-        if theirs.system == GTIN and mine.system == GTIN:
-            return mine == theirs
-        return bool(mine.code) and any(form in lineage for form in theirs.forms())
+        own_code, other_code = self, other
+        if not other_code.system:
+            other_code = Code(own_code.system, _normalised(own_code.system, other_code.code))
+        elif not own_code.system:
+            own_code = Code(other_code.system, _normalised(other_code.system, own_code.code))
+        lineage = own_code.lineage()
+        if other_code.system == GTIN and own_code.system == GTIN:
+            return own_code == other_code
+        return bool(own_code.code) and any(form in lineage for form in other_code.forms())
 
 
 class Concept(NamedTuple):
@@ -142,13 +145,15 @@ def match(found: Iterable[Code], wanted: Iterable[Code]) -> Truth:
     The result is unknown if the two have no system in common, or if a found code is too general to tell.
     """
     wanted = tuple(wanted)
-    pairs = [(mine, theirs) for mine in found for theirs in wanted]
-    if any(mine.is_a(theirs) for mine, theirs in pairs):
+    pairs = [(found_code, wanted_code) for found_code in found for wanted_code in wanted]
+    if any(found_code.is_a(wanted_code) for found_code, wanted_code in pairs):
         return Truth.YES
-    if any(theirs.is_a(mine) for mine, theirs in pairs):
+    if any(wanted_code.is_a(found_code) for found_code, wanted_code in pairs):
         return Truth.UNKNOWN
-    comparable = any(mine.system == theirs.system or not theirs.system for mine, theirs in pairs)
-    return Truth.NO if comparable else Truth.UNKNOWN
+    is_comparable = any(
+        found_code.system == wanted_code.system or not wanted_code.system for found_code, wanted_code in pairs
+    )
+    return Truth.NO if is_comparable else Truth.UNKNOWN
 
 
 def _normalised(system: str, code: str) -> str:

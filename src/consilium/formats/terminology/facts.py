@@ -32,7 +32,7 @@ def facts_of(
 ) -> list[Fact]:
     """Return a fact for each resource of these types that is not negated, and that applies on `current_on` if given."""
     references = References(chart if set(kinds).intersection(MEDICATIONS) else ())
-    found = []
+    facts = []
     for resource in chart:
         if resource.get("resourceType") not in kinds:
             continue
@@ -40,13 +40,15 @@ def facts_of(
         if certainty is Truth.NO:
             continue
         if resource["resourceType"] in MEDICATIONS:
-            found.append(medication_fact(resource, references, tables, certainty))
+            facts.append(medication_fact(resource, references, tables, certainty))
         elif resource["resourceType"] == "Observation":
-            found += [Fact(one.concept, certainty) for one in measurements(resource)]
+            facts += [Fact(measurement.concept, certainty) for measurement in measurements(resource)]
         else:
-            main = next((resource[name] for name in _MAIN_CODES if values.parts(resource.get(name))), None)
-            found.append(Fact(Concept.of(main), certainty))
-    return found
+            main_concept = next(
+                (resource[name] for name in _MAIN_CODES if values.parts(resource.get(name))), None
+            )
+            facts.append(Fact(Concept.of(main_concept), certainty))
+    return facts
 
 
 def medication_fact(
@@ -56,17 +58,19 @@ def medication_fact(
     product, ingredients, is_resolved = medication_of(resource, references)
     codes = [code for concept in (product, *ingredients) for code in tables.drug_codes(concept.codes)]
     names = [name for concept in (product, *ingredients) for name in concept.names]
-    listed = () if (drug := tables.drug(product.codes)) is None else drug.ingredients
-    listed_names = [one for one in listed if "|" not in one]
-    listed_codes = [Code.parse(one) for one in listed if "|" in one]
+    table_ingredients = () if (drug := tables.drug(product.codes)) is None else drug.ingredients
+    listed_names = [ingredient for ingredient in table_ingredients if "|" not in ingredient]
+    listed_codes = [Code.parse(ingredient) for ingredient in table_ingredients if "|" in ingredient]
     names += filter(None, (drug.name if drug else "", *listed_names))
     concept = Concept(tuple(dict.fromkeys(codes)), tuple(dict.fromkeys(names)))
-    if listed:
+    if table_ingredients:
         ingredients = (Concept(tuple(listed_codes), tuple(listed_names)),)
     # A table may give each ingredient both a name and a code, so the longer list has them all.
-    by_name = tuple(Concept(names=(name,)) for name in listed_names)
-    by_code = tuple(Concept((code,)) for code in listed_codes)
-    return Fact(concept, certainty, True, is_resolved, ingredients, max(by_name, by_code, key=len))
+    named_ingredients = tuple(Concept(names=(name,)) for name in listed_names)
+    coded_ingredients = tuple(Concept((code,)) for code in listed_codes)
+    return Fact(
+        concept, certainty, True, is_resolved, ingredients, max(named_ingredients, coded_ingredients, key=len)
+    )
 
 
 def latest(chart: Sequence[Resource], term: str, matcher: Matcher) -> list[Measurement] | None:
@@ -74,27 +78,37 @@ def latest(chart: Sequence[Resource], term: str, matcher: Matcher) -> list[Measu
 
     There are several if their times do not say which is the newest. Return None if one of them is uncertain.
     """
-    found = list(_measured(chart, term, matcher))
-    newest_start = max((span[0] for span, _, _ in found), default=0)
-    newest = [(certainty, one) for span, certainty, one in found if span[1] > newest_start]
-    return None if any(certainty is Truth.UNKNOWN for certainty, _ in newest) else [one for _, one in newest]
+    timed_measurements = list(_matching_measurements(chart, term, matcher))
+    newest_start = max((span[0] for span, _, _ in timed_measurements), default=0)
+    newest_measurements = [
+        (certainty, measurement)
+        for span, certainty, measurement in timed_measurements
+        if span[1] > newest_start
+    ]
+    return (
+        None
+        if any(certainty is Truth.UNKNOWN for certainty, _ in newest_measurements)
+        else [measurement for _, measurement in newest_measurements]
+    )
 
 
-def _measured(
+def _matching_measurements(
     chart: Sequence[Resource], term: str, matcher: Matcher
 ) -> Iterator[tuple[tuple[float, float], Truth, Measurement]]:
     for resource in chart:
         if resource.get("resourceType") != "Observation":
             continue
-        for one in measurements(resource):
-            has_value = any(name.startswith(_VALUES) for name in one.element)
-            is_wanted = has_value and matcher.matches(Fact(one.concept), term) is Truth.YES
+        for measurement in measurements(resource):
+            has_value = any(name.startswith(_VALUES) for name in measurement.element)
+            is_wanted = has_value and matcher.matches(Fact(measurement.concept), term) is Truth.YES
             if is_wanted and (certainty := occurred(resource)) is not Truth.NO:
-                yield _span(resource), certainty, one
+                yield _span(resource), certainty, measurement
 
 
 def _span(observation: Resource) -> tuple[float, float]:
-    """Return the span in which an observation was made. One without a time may be the newest."""
+    """Return the time span in which an observation was made. If it has no time, the span is unbounded, because it may
+    be the newest.
+    """
     for name in _TIMES:
         time = observation.get(name)
         if isinstance(time, dict):

@@ -61,14 +61,18 @@ class Quantity(NamedTuple):
         The result is unknown if the units cannot be converted, or if the comparator allows both answers. A limit
         without a unit can be compared only with a score or a quantity without a unit.
         """
-        mine = self.to(unit, analyte) if {unit, self.unit} - _NO_UNIT else self
-        if mine is None:
+        converted_quantity = self.to(unit, analyte) if {unit, self.unit} - _NO_UNIT else self
+        if converted_quantity is None:
             return Truth.UNKNOWN
-        holds, bound = OPERATORS[relation], Decimal(str(limit))
-        if not mine.comparator:
-            return Truth.of(holds(mine.value, bound))
+        comparison, bound = OPERATORS[relation], Decimal(str(limit))
+        if not converted_quantity.comparator:
+            return Truth.of(comparison(converted_quantity.value, bound))
         # The answer can change only at the value and at the limit, so these points represent all possible values.
-        low, high = sorted((mine.value, bound))
+        low, high = sorted((converted_quantity.value, bound))
         points = (low - abs(low) - 1, low, (low + high) / 2, high, high + abs(high) + 1)
-        answers = {holds(one, bound) for one in points if OPERATORS[mine.comparator](one, mine.value)}
+        answers = {
+            comparison(point, bound)
+            for point in points
+            if OPERATORS[converted_quantity.comparator](point, converted_quantity.value)
+        }
         return Truth.of(answers.pop()) if len(answers) == 1 else Truth.UNKNOWN

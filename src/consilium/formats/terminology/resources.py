@@ -22,18 +22,20 @@ class References:
             self._add(resource, "")
             if resource.get("resourceType") == "Bundle":
                 for entry in values.parts(resource.get("entry")):
-                    for one in values.parts(entry.get("resource")):
-                        self._add(one, values.text(entry.get("fullUrl")))
+                    for bundled_resource in values.parts(entry.get("resource")):
+                        self._add(bundled_resource, values.text(entry.get("fullUrl")))
 
     def resolve(self, reference: Any, within: Resource) -> Resource | None:
         """Return the target of a Reference in the resource `within`, or None if it is missing or ambiguous."""
         target = values.text(reference.get("reference")) if isinstance(reference, dict) else ""
         if target.startswith("#"):
-            contained = values.parts(within.get("contained"))
-            return next((one for one in contained if one.get("id") == target[1:]), None)
+            contained_resources = values.parts(within.get("contained"))
+            return next(
+                (resource for resource in contained_resources if resource.get("id") == target[1:]), None
+            )
         target = target.partition("/_history/")[0]
-        relative = "/".join(target.split("/")[-2:])
-        return self._targets.get(target) or self._targets.get(relative)
+        relative_reference = "/".join(target.split("/")[-2:])
+        return self._targets.get(target) or self._targets.get(relative_reference)
 
     def _add(self, resource: Resource, full_url: str) -> None:
         names = [full_url] if full_url else []
@@ -42,15 +44,15 @@ class References:
             names += [f"{resource.get('resourceType')}/{identifier}", f"urn:uuid:{identifier}"]
         for name in names:
             # Two source systems may use one id for different medications.
-            known = self._targets.setdefault(name, resource)
-            if known is not None and any(
-                known.get(key) != resource.get(key) for key in ("code", "ingredient")
+            first_target = self._targets.setdefault(name, resource)
+            if first_target is not None and any(
+                first_target.get(key) != resource.get(key) for key in ("code", "ingredient")
             ):
                 self._targets[name] = None
 
 
 class Medication(NamedTuple):
-    """A product and its active ingredients. `is_resolved` is false if a reference led nowhere."""
+    """A product and its active ingredients. `is_resolved` is false if a reference could not be resolved."""
 
     product: Concept
     ingredients: tuple[Concept, ...] = ()
@@ -60,9 +62,9 @@ class Medication(NamedTuple):
 def medication_of(resource: Resource, references: References | None = None) -> Medication:
     """Return the medication of a request, statement, dispense or administration in FHIR R4 or R5."""
     references = references or References()
-    newer = next(iter(values.parts(resource.get("medication"))), {})
-    concept = [resource.get("medicationCodeableConcept"), newer.get("concept", newer)]
-    reference = resource.get("medicationReference") or newer.get("reference")
+    r5_medication = next(iter(values.parts(resource.get("medication"))), {})
+    concept = [resource.get("medicationCodeableConcept"), r5_medication.get("concept", r5_medication)]
+    reference = resource.get("medicationReference") or r5_medication.get("reference")
     if not reference:
         return Medication(Concept.of(*concept))
     target = references.resolve(reference, resource)
@@ -76,25 +78,31 @@ def medication_of(resource: Resource, references: References | None = None) -> M
 def _ingredients(
     medication: Resource, container: Resource, references: References
 ) -> tuple[tuple[Concept, ...], bool]:
-    found, is_resolved = [], True
-    level, seen = [medication], {id(medication)}
+    ingredients, is_resolved = [], True
+    frontier, seen_ids = [medication], {id(medication)}
     for _ in range(_INGREDIENT_DEPTH_MAX):
-        items = [(owner, item) for owner in level for item in values.parts(owner.get("ingredient"))]
-        level = []
-        for owner, item in items:
-            if item.get("isActive") is False:
+        ingredient_entries = [
+            (owner, ingredient) for owner in frontier for ingredient in values.parts(owner.get("ingredient"))
+        ]
+        frontier = []
+        for owner, ingredient in ingredient_entries:
+            if ingredient.get("isActive") is False:
                 continue
-            newer = next(iter(values.parts(item.get("item"))), {})
+            r5_item = next(iter(values.parts(ingredient.get("item"))), {})
             target = None
-            if reference := item.get("itemReference") or newer.get("reference"):
+            if reference := ingredient.get("itemReference") or r5_item.get("reference"):
                 target = references.resolve(reference, owner) or references.resolve(reference, container)
                 is_resolved &= target is not None
-            if target is not None and id(target) not in seen:
-                seen.add(id(target))
-                level.append(target)
-            concepts = (item.get("itemCodeableConcept"), newer.get("concept"), (target or {}).get("code"))
-            found.append(Concept.of(*concepts, _display(reference)))
-    return tuple(found), is_resolved and not level
+            if target is not None and id(target) not in seen_ids:
+                seen_ids.add(id(target))
+                frontier.append(target)
+            concepts = (
+                ingredient.get("itemCodeableConcept"),
+                r5_item.get("concept"),
+                (target or {}).get("code"),
+            )
+            ingredients.append(Concept.of(*concepts, _display(reference)))
+    return tuple(ingredients), is_resolved and not frontier
 
 
 def _display(reference: Any) -> dict[str, Any]:
@@ -110,9 +118,9 @@ class Measurement(NamedTuple):
 
 
 def measurements(observation: Resource) -> list[Measurement]:
-    """Return an Observation's own measurement, followed by those of its components. Check its status yourself."""
+    """Return an Observation's own measurement, followed by those of its components. The caller must check its status."""
     elements = [observation, *values.parts(observation.get("component"))]
-    return [Measurement(Concept.of(one.get("code")), _quantity(one), one) for one in elements]
+    return [Measurement(Concept.of(element.get("code")), _quantity(element), element) for element in elements]
 
 
 def _quantity(element: Resource) -> Quantity | None:

@@ -34,42 +34,46 @@ _CERTAIN: Final = frozenset(
 _ENDED: Final = frozenset({"stopped", "ended", "revoked", "inactive", "resolved"})
 _PAUSED: Final = frozenset({"on-hold", "remission"})
 _EVENTS: Final = ("MedicationAdministration", "MedicationDispense")
-"""For these, `completed` says that the medication was given, and not that the treatment is over."""
+"""The resource types for which `completed` means that the medication was given, and not that the treatment is over."""
 _EVENT_TIMES: Final = ("whenHandedOver", "whenPrepared", "effectiveDateTime", "occurenceDateTime")
-"""FHIR R5 spells `occurence` this way in MedicationAdministration."""
-_OTHER_WORDS: Final = {"410605003": "confirmed", "410594000": "refuted", "413322009": "resolved"}
+"""The elements that hold an event's time. FHIR R5 spells `occurence` this way in MedicationAdministration."""
+_STATUS_BY_SNOMED_CODE: Final = {"410605003": "confirmed", "410594000": "refuted", "413322009": "resolved"}
 """SNOMED CT codes that some systems send instead of FHIR's."""
 
 
 def occurred(resource: Resource) -> Truth:
     """Return whether a resource states something that is, or once was, true of the patient."""
-    said = [_words(resource.get(name)) for name in ("status", "verificationStatus", "intent")]
-    said.append(_words(resource.get("clinicalStatus")) & _NEVER)
-    adherence = {word for one in values.parts(resource.get("adherence")) for word in _words(one.get("code"))}
+    status_sets = [_status_codes(resource.get(name)) for name in ("status", "verificationStatus", "intent")]
+    status_sets.append(_status_codes(resource.get("clinicalStatus")) & _NEVER)
+    adherence = {
+        status
+        for element in values.parts(resource.get("adherence"))
+        for status in _status_codes(element.get("code"))
+    }
     is_negated = any(resource.get(name) is True for name in ("doNotPerform", "notGiven", "notDone"))
     if resource.get("implicitRules") or _has_modifier_extension(resource):
-        return Truth.NO if "entered-in-error" in said[0] | said[1] else Truth.UNKNOWN
-    if is_negated or resource.get("taken") == "n" or any(words & _NEVER for words in said):
+        return Truth.NO if "entered-in-error" in status_sets[0] | status_sets[1] else Truth.UNKNOWN
+    if is_negated or resource.get("taken") == "n" or any(statuses & _NEVER for statuses in status_sets):
         return Truth.NO
-    if "not-taking" in adherence or any(words and not words & _CERTAIN for words in said):
+    if "not-taking" in adherence or any(statuses and not statuses & _CERTAIN for statuses in status_sets):
         return Truth.UNKNOWN
     return Truth.YES
 
 
 def is_current(resource: Resource, today: date) -> Truth:
     """Return whether a diagnosis or medication applies today. A diagnosis or order without an end applies."""
-    words = _words(resource.get("status")) | _words(resource.get("clinicalStatus"))
+    statuses = _status_codes(resource.get("status")) | _status_codes(resource.get("clinicalStatus"))
     is_event = resource.get("resourceType") in _EVENTS
-    if words & _ENDED or ("completed" in words and not is_event):
+    if statuses & _ENDED or ("completed" in statuses and not is_event):
         return Truth.NO
-    if words & _PAUSED:
+    if statuses & _PAUSED:
         return occurred(resource) & Truth.UNKNOWN
     if is_event:
         is_recent = _is_recent(resource, today)
-        is_contradicted = is_recent is Truth.NO and "in-progress" in words
+        is_contradicted = is_recent is Truth.NO and "in-progress" in statuses
         return occurred(resource) & (Truth.UNKNOWN if is_contradicted else is_recent)
     has_ended = Truth.any(_has_ended(resource, today))
-    if has_ended is Truth.YES and words & {"active", "recurrence", "relapse"}:
+    if has_ended is Truth.YES and statuses & {"active", "recurrence", "relapse"}:
         has_ended = Truth.UNKNOWN  # The status contradicts the date.
     return occurred(resource) & ~has_ended
 
@@ -79,17 +83,17 @@ def _is_recent(event: Resource, today: date) -> Truth:
     period = next(iter(values.parts(event.get("effectivePeriod") or event.get("occurencePeriod"))), {})
     time = next((event[name] for name in _EVENT_TIMES if event.get(name)), None)
     try:
-        first = dates.parse(values.text(time or period.get("start") or period.get("end")))
-        last = dates.parse(values.text(period["end"])) if period.get("end") else first
+        start = dates.parse(values.text(time or period.get("start") or period.get("end")))
+        end = dates.parse(values.text(period["end"])) if period.get("end") else start
     except ValueError:
         return Truth.UNKNOWN
-    if first.last_day > today:
+    if start.last_day > today:
         return Truth.UNKNOWN
     supply_days = _supply_days(event)
-    if (today - last.start.date()).days < (supply_days or 1):
+    if (today - end.start.date()).days < (supply_days or 1):
         return Truth.YES
     limit_days = supply_days + REFILL_GAP_DAYS if supply_days else LOOKBACK_DAYS
-    return Truth.NO if (today - last.last_day).days > limit_days else Truth.UNKNOWN
+    return Truth.NO if (today - end.last_day).days > limit_days else Truth.UNKNOWN
 
 
 def _supply_days(dispense: Resource) -> float:
@@ -127,24 +131,26 @@ def _has_ended(resource: Resource, today: date) -> Iterator[Truth]:
 
 def _bounds(dosage: Resource) -> Resource:
     """Return the period in which a dosage applies, or an empty one."""
-    found = [dosage]
+    elements = [dosage]
     for name in ("timing", "repeat", "boundsPeriod"):
-        found = [part for one in found for part in values.parts(one.get(name))]
-    return found[0] if found else {}
+        elements = [part for element in elements for part in values.parts(element.get(name))]
+    return elements[0] if elements else {}
 
 
-def _words(status: Any) -> set[str]:
-    words = values.code(status) - {""} or {values.text(one.get("text")) for one in values.parts(status)}
-    return {_OTHER_WORDS.get(word, word.strip().casefold()) for word in words if word}
+def _status_codes(status: Any) -> set[str]:
+    codes = values.code(status) - {""} or {
+        values.text(concept.get("text")) for concept in values.parts(status)
+    }
+    return {_STATUS_BY_SNOMED_CODE.get(code, code.strip().casefold()) for code in codes if code}
 
 
 def _has_modifier_extension(resource: Resource) -> bool:
-    waiting: list[Any] = [resource]
-    while waiting:
-        if isinstance(one := waiting.pop(), dict):
-            if one.get("modifierExtension"):
+    unvisited: list[Any] = [resource]
+    while unvisited:
+        if isinstance(element := unvisited.pop(), dict):
+            if element.get("modifierExtension"):
                 return True
-            waiting += one.values()
-        elif isinstance(one, list):
-            waiting += one
+            unvisited += element.values()
+        elif isinstance(element, list):
+            unvisited += element
     return False

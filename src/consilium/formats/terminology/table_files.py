@@ -1,4 +1,4 @@
-"""Read value sets (FHIR ValueSet or CSV) and drug tables (CSV). A file is read whole or refused."""
+"""Read value sets (FHIR ValueSet or CSV) and drug tables (CSV). If any part is invalid, the whole file is rejected."""
 
 from __future__ import annotations
 
@@ -72,14 +72,14 @@ def read_tables(raw: bytes, file: str, name: str = "", system: str = "") -> list
 
 def _tables(raw: bytes, file: str, name: str, system: str) -> list[Table]:
     recognition.refuse_other_formats(raw, expected="a FHIR ValueSet or a CSV table")
-    default = file.rpartition(".")[0] or file
+    default_name = file.rpartition(".")[0] or file
     tables: list[Table]
     if as_utf8(raw).lstrip().startswith((b"{", b"<")):
         resources = Document(raw, BAD_TABLE).require("ValueSet")
-        tables = [_value_set(one.value, name, default) for one in resources]
+        tables = [_value_set(resource.value, name, default_name) for resource in resources]
     else:
         try:
-            tables = [_csv_table(raw, name or default, system)]
+            tables = [_csv_table(raw, name or default_name, system)]
         except ValueError as error:
             raise BAD_TABLE(str(error)) from None
     if len({table.name.casefold() for table in tables}) < len(tables):
@@ -92,35 +92,35 @@ def _tables(raw: bytes, file: str, name: str, system: str) -> list[Table]:
 # --- FHIR -----------------------------------------------------------------------------------------------------------
 
 
-def _value_set(resource: dict[str, object], name: str, default: str) -> ValueSet:
+def _value_set(resource: dict[str, object], name: str, default_name: str) -> ValueSet:
     is_expanded = bool(resource.get("expansion"))
     harmless = (*_HARMLESS, "compose") if is_expanded else _HARMLESS
     with read_resource(resource, BAD_TABLE, harmless) as member:
-        own_name = member["name"].text() or member["id"].text() or default
-        name, url = name or own_name, member["url"].text()
+        declared_name = member["name"].text() or member["id"].text() or default_name
+        name, url = name or declared_name, member["url"].text()
         if (status := member["status"].word(("draft", "active", "retired", "unknown"))) in (
             "draft",
             "retired",
         ):
             strict.note(f"The value set {name} has the status {status}.")
         if is_expanded:
-            found = ValueSet(name, url, _expansion(member["expansion"]))
+            value_set = ValueSet(name, url, _expansion(member["expansion"]))
         else:
             codes, subtrees = _composition(member["compose"]["include"])
-            excluded, excluded_subtrees = _composition(member["compose"]["exclude"])
+            excluded_codes, excluded_subtrees = _composition(member["compose"]["exclude"])
             if excluded_subtrees:
                 raise _needs_expansion(member["compose"]["exclude"])
-            found = ValueSet(name, url, codes, subtrees, excluded)
-        if not (found.codes or found.subtrees):
+            value_set = ValueSet(name, url, codes, subtrees, excluded_codes)
+        if not (value_set.codes or value_set.subtrees):
             raise member.refuse("the value set has no codes")
-    return found
+    return value_set
 
 
 def _expansion(expansion: Member) -> tuple[Pair, ...]:
     entries = list(_entries(expansion))
     if expansion["offset"].whole() or expansion["total"].whole() > len(entries):
         raise expansion.refuse("this is one page of a longer expansion: download the whole expansion")
-    return tuple(_pair(one["system"], one["code"]) for one in entries if not one["abstract"].truth())
+    return tuple(_pair(entry["system"], entry["code"]) for entry in entries if not entry["abstract"].truth())
 
 
 def _entries(parent: Member) -> Iterator[Member]:
@@ -138,11 +138,13 @@ def _composition(groups: Member) -> tuple[tuple[Pair, ...], tuple[Pair, ...]]:
         if group["valueSet"] or len(filters) + bool(group["concept"]) != 1:
             raise _needs_expansion(group)
         codes += [_pair(group["system"], concept["code"]) for concept in group["concept"]]
-        for one in filters:
-            is_subtree = one["property"].text() in ("concept", "code") and one["op"].text() == "is-a"
+        for group_filter in filters:
+            is_subtree = (
+                group_filter["property"].text() in ("concept", "code") and group_filter["op"].text() == "is-a"
+            )
             if not is_subtree or system_name(group["system"].text()) not in code_systems.STRUCTURED:
-                raise _needs_expansion(one)
-            subtrees.append(_pair(group["system"], one["value"]))
+                raise _needs_expansion(group_filter)
+            subtrees.append(_pair(group["system"], group_filter["value"]))
     return tuple(codes), tuple(subtrees)
 
 
@@ -173,41 +175,51 @@ def _is_range(system: str, code: str) -> bool:
 
 def _csv_table(raw: bytes, name: str, system: str) -> Table:
     table = csv_reader.read_table(raw, ("code", *_CODE_COLUMNS), rows_max=ROWS_MAX)
-    columns = {key: at for key, names in _COLUMNS.items() if (at := table.column(*names)) is not None}
-    named = {one: at for one in _CODE_COLUMNS if (at := table.column(one)) is not None}
-    if "code" not in columns and not named:
+    index_by_column = {
+        key: index for key, names in _COLUMNS.items() if (index := table.column(*names)) is not None
+    }
+    index_by_system = {
+        code_system: index
+        for code_system in _CODE_COLUMNS
+        if (index := table.column(code_system)) is not None
+    }
+    if "code" not in index_by_column and not index_by_system:
         raise ValueError("it has no column `code`")
     if not table.rows:
         raise ValueError("it has no rows")
-    is_drugs = not columns.keys().isdisjoint(_DRUG_COLUMNS)
-    if is_drugs:
-        columns.pop("descendants", None)
-    for at, column in enumerate(table.names):
-        if at not in (*columns.values(), *named.values()):
+    is_drug_table = not index_by_column.keys().isdisjoint(_DRUG_COLUMNS)
+    if is_drug_table:
+        index_by_column.pop("descendants", None)
+    for index, column in enumerate(table.names):
+        if index not in (*index_by_column.values(), *index_by_system.values()):
             strict.skipped(f"column {column}")
     drugs: dict[Code, tuple[int, Drug]] = {}
     members: dict[bool, list[Pair]] = {False: [], True: []}
     for line, cells in table.rows:
-        row = dict.fromkeys(_COLUMNS, "") | {key: cells[at] for key, at in columns.items()}
+        row = dict.fromkeys(_COLUMNS, "") | {key: cells[index] for key, index in index_by_column.items()}
         try:
-            pairs = _codes(row, {one: cells[at] for one, at in named.items()}, system)
-            if is_drugs:
+            pairs = _codes(
+                row, {code_system: cells[index] for code_system, index in index_by_system.items()}, system
+            )
+            if is_drug_table:
                 _add_drugs(drugs, line, pairs, row)
             elif (has_descendants := _YES_NO.get(row["descendants"].casefold())) is None:
                 raise ValueError("descendants must be yes or no")
-            elif has_descendants and any(system_name(one) not in code_systems.STRUCTURED for one, _ in pairs):
+            elif has_descendants and any(
+                system_name(code_system) not in code_systems.STRUCTURED for code_system, _ in pairs
+            ):
                 raise ValueError("the form of this system's codes does not give their descendants: list them")
             else:
                 members[has_descendants] += pairs
         except ValueError as error:
             raise ValueError(f"line {line}: {error}") from None
-    if is_drugs:
+    if is_drug_table:
         return DrugTable(name, tuple(drug for _, drug in drugs.values()))
     return ValueSet(name, "", tuple(members[False]), tuple(members[True]))
 
 
-def _codes(row: Mapping[str, str], named: Mapping[str, str], system: str) -> list[Pair]:
-    pairs = [(name, code) for name, code in named.items() if code]
+def _codes(row: Mapping[str, str], codes_by_system: Mapping[str, str], system: str) -> list[Pair]:
+    pairs = [(name, code) for name, code in codes_by_system.items() if code]
     if row["code"]:
         prefix, _, code = row["code"].rpartition("|")
         if not (system := prefix or row["system"] or system):
@@ -225,15 +237,23 @@ def _codes(row: Mapping[str, str], named: Mapping[str, str], system: str) -> lis
 def _add_drugs(
     drugs: dict[Code, tuple[int, Drug]], line: int, pairs: list[Pair], row: Mapping[str, str]
 ) -> None:
-    ingredients, atc = _items(row["ingredients"]), _items(row["atc"].upper().replace(",", ";"))
-    if wrong := next((one for one in atc if not _ATC.fullmatch(one)), None):
-        raise ValueError(f"{wrong[:20]!r} is not an ATC code")
-    facts = (ingredients, row["strength"], row["form"], atc, _schedule(row["schedule"]))
+    ingredients, atc_codes = _items(row["ingredients"]), _items(row["atc"].upper().replace(",", ";"))
+    if invalid_code := next((code for code in atc_codes if not _ATC.fullmatch(code)), None):
+        raise ValueError(f"{invalid_code[:20]!r} is not an ATC code")
+    facts = (ingredients, row["strength"], row["form"], atc_codes, _schedule(row["schedule"]))
     for pair in pairs:
-        first, known = drugs.setdefault(Code.of(*pair), (line, Drug(pair[0], pair[1], row["name"], *facts)))
-        if (known.ingredients, known.strength, known.form, known.atc, known.schedule) != facts:
+        first_line, first_drug = drugs.setdefault(
+            Code.of(*pair), (line, Drug(pair[0], pair[1], row["name"], *facts))
+        )
+        if (
+            first_drug.ingredients,
+            first_drug.strength,
+            first_drug.form,
+            first_drug.atc,
+            first_drug.schedule,
+        ) != facts:
             raise ValueError(
-                f"it contradicts line {first}, which has the same code: use one row for each code"
+                f"it contradicts line {first_line}, which has the same code: use one row for each code"
             )
 
 
@@ -243,6 +263,6 @@ def _items(cell: str) -> tuple[str, ...]:
 
 def _schedule(text: str) -> str:
     """Normalise `CII`, `C-2` and `Schedule 2` to `II`. Keep the text of another scheme."""
-    if found := _SCHEDULE.fullmatch(text.upper()):
-        return _SCHEDULES[int(found[1]) - 1] if found[1].isdecimal() else found[1]
+    if schedule_match := _SCHEDULE.fullmatch(text.upper()):
+        return _SCHEDULES[int(schedule_match[1]) - 1] if schedule_match[1].isdecimal() else schedule_match[1]
     return "none" if text.upper() in _NOT_CONTROLLED else text

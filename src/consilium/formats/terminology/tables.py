@@ -56,10 +56,13 @@ class ValueSet(msgspec.Struct, frozen=True, dict=True, tag="value set"):
         """Return whether one of a concept's codes is a member. It is unknown if the set uses none of their systems."""
         members, subtrees, excluded, ancestors, systems = self._index
         codes = tuple(codes)
-        included = [code for code in codes if code not in excluded]
-        if any(members.intersection(one.forms()) or subtrees.intersection(one.lineage()) for one in included):
+        included_codes = [code for code in codes if code not in excluded]
+        if any(
+            members.intersection(code.forms()) or subtrees.intersection(code.lineage())
+            for code in included_codes
+        ):
             return Truth.YES
-        if ancestors.intersection(included):
+        if ancestors.intersection(included_codes):
             return Truth.UNKNOWN
         return Truth.NO if any(code.system in systems for code in codes) else Truth.UNKNOWN
 
@@ -69,7 +72,7 @@ class ValueSet(msgspec.Struct, frozen=True, dict=True, tag="value set"):
             {form for pair in pairs for form in Code.of(*pair).forms()}
             for pairs in (self.codes, self.subtrees, self.excluded)
         )
-        ancestors = {above for code in members | subtrees for above in code.lineage()}
+        ancestors = {ancestor for code in members | subtrees for ancestor in code.lineage()}
         return members, subtrees, excluded, ancestors, {code.system for code in ancestors}
 
 
@@ -99,8 +102,15 @@ class Tables:
     def value_set(self, name: str) -> ValueSet | None:
         """Return the value set with this name or canonical URL, or None."""
         key = name.partition("|")[0].strip().casefold()
-        sets = [table for table in reversed(self.tables) if isinstance(table, ValueSet)]
-        return next((one for one in sets if key and key in (one.name.casefold(), one.url.casefold())), None)
+        value_sets = [table for table in reversed(self.tables) if isinstance(table, ValueSet)]
+        return next(
+            (
+                value_set
+                for value_set in value_sets
+                if key and key in (value_set.name.casefold(), value_set.url.casefold())
+            ),
+            None,
+        )
 
     def drug(self, codes: Iterable[Code]) -> Drug | None:
         """Return what the drug tables say about a product, or None if they list none of its codes.
@@ -108,8 +118,10 @@ class Tables:
         If several rows match, each field comes from the first that has it: the most specific code, in the newest table.
         """
         lineages = [code.lineage() for code in codes]
-        candidates = [one[0] for one in lineages if one] + [code for one in lineages for code in one[1:]]
-        rows = [astuple(drug) for code in candidates for drug in reversed(self._drugs.get(code, ()))]
+        candidate_codes = [lineage[0] for lineage in lineages if lineage] + [
+            code for lineage in lineages for code in lineage[1:]
+        ]
+        rows = [astuple(drug) for code in candidate_codes for drug in reversed(self._drugs.get(code, ()))]
         fields = [next(filter(None, values), values[0]) for values in zip(*rows, strict=True)]
         return Drug(*fields) if rows else None
 
@@ -118,8 +130,8 @@ class Tables:
         codes = tuple(codes)
         if (drug := self.drug(codes)) is None:
             return codes
-        ingredients = (Code.parse(one) for one in drug.ingredients if "|" in one)
-        return (*codes, *(Code.of("atc", one) for one in drug.atc), *ingredients)
+        ingredients = (Code.parse(ingredient) for ingredient in drug.ingredients if "|" in ingredient)
+        return (*codes, *(Code.of("atc", atc_code) for atc_code in drug.atc), *ingredients)
 
     def is_ingredient(self, codes: Iterable[Code]) -> bool:
         """Return whether a drug table lists one of these codes as an ingredient."""
@@ -131,19 +143,19 @@ class Tables:
 
     @cached_property
     def _products(self) -> dict[Code, list[Drug]]:
-        index: dict[Code, list[Drug]] = {}
+        drugs_by_ingredient: dict[Code, list[Drug]] = {}
         for drugs in self._drugs.values():
             for drug in drugs:
-                for one in drug.ingredients:
-                    if "|" in one:
-                        index.setdefault(Code.parse(one), []).append(drug)
-        return index
+                for ingredient in drug.ingredients:
+                    if "|" in ingredient:
+                        drugs_by_ingredient.setdefault(Code.parse(ingredient), []).append(drug)
+        return drugs_by_ingredient
 
     @cached_property
     def _drugs(self) -> dict[Code, list[Drug]]:
-        index: dict[Code, list[Drug]] = {}
+        drugs_by_code: dict[Code, list[Drug]] = {}
         for table in self.tables:
             for drug in table.drugs if isinstance(table, DrugTable) else ():
                 for form in Code.of(drug.system, drug.code).forms():
-                    index.setdefault(form, []).append(drug)
-        return index
+                    drugs_by_code.setdefault(form, []).append(drug)
+        return drugs_by_code

@@ -73,9 +73,13 @@ def alternatives(term: str) -> tuple[str, ...]:
 
 def codes_of(term: str, kinds: Collection[str] = ()) -> list[Code]:
     """Return the codes that a term may stand for, without those that resources of these types cannot have."""
-    codes = [code for one in alternatives(term) for code in qualified(Code.parse(one))]
-    foreign = [_foreign_systems(kind) for kind in kinds]
-    return [code for code in codes if not foreign or any(code.system not in one for one in foreign)]
+    codes = [code for simple_term in alternatives(term) for code in qualified(Code.parse(simple_term))]
+    foreign_system_sets = [_foreign_systems(kind) for kind in kinds]
+    return [
+        code
+        for code in codes
+        if not foreign_system_sets or any(code.system not in systems for systems in foreign_system_sets)
+    ]
 
 
 def applies_to(term: str, kinds: Collection[str]) -> bool:
@@ -92,28 +96,34 @@ def _foreign_systems(kind: str) -> frozenset[str]:
 def _simple_codes(text: str) -> list[str]:
     """Return the codes that a text stands for, or an empty list if it is a name."""
     system, _, code = text.rpartition("|")
-    spaced = None if system else _SYSTEM_PREFIX.fullmatch(text)
-    if spaced and system_name(spaced[1]) in FORMS and any(map(str.isdecimal, spaced[2])):
-        system, code = spaced.groups()
+    prefix_match = None if system else _SYSTEM_PREFIX.fullmatch(text)
+    if prefix_match and system_name(prefix_match[1]) in FORMS and any(map(str.isdecimal, prefix_match[2])):
+        system, code = prefix_match.groups()
     code = code.strip()
-    if wildcard := _WILDCARD.fullmatch(code):
-        code = (wildcard[1] or wildcard[2]).rstrip(".")
-    elif (ends := _RANGE.fullmatch(code.upper())) and (codes := _between(*ends.groups())):
+    if wildcard_match := _WILDCARD.fullmatch(code):
+        code = (wildcard_match[1] or wildcard_match[2]).rstrip(".")
+    elif (range_match := _RANGE.fullmatch(code.upper())) and (codes := _icd_range(*range_match.groups())):
         system = system or (ICD_9 if code[0].isdecimal() else ICD_10)
-        return [f"{system}|{one}" for one in codes]
+        return [f"{system}|{range_code}" for range_code in codes]
     return [f"{system}|{code}"] if system else [code] if systems_of(code) else []
 
 
-def _between(first: str, last: str) -> list[str]:
+def _icd_range(first: str, last: str) -> list[str]:
     """Return the ICD codes from `first` to `last`: whole categories where possible, and otherwise subcategories."""
     if first.isdecimal() or last.isdecimal():
         is_numeric = first.isdecimal() and last.isdecimal()
         return [f"{number:03}" for number in range(int(first), int(last) + 1)] if is_numeric else []
     low, high = f"{first}.0"[:5], f"{last}.9"[:5]
     letters = map(chr, range(ord(first[0]), ord(last[0]) + 1))
-    found = []
+    codes = []
     for category in (f"{letter}{number:02}" for letter in letters for number in range(100)):
-        inside = [one for digit in range(10) if low <= (one := f"{category}.{digit}") <= high]
-        found += [category] if len(inside) == 10 else inside
+        subcategories = [
+            subcategory for digit in range(10) if low <= (subcategory := f"{category}.{digit}") <= high
+        ]
+        codes += [category] if len(subcategories) == 10 else subcategories
     # A lettered category belongs to the range if the range has all the categories that begin like it.
-    return found + [one for one in _LETTERED_CATEGORIES if {f"{one[:2]}0", f"{one[:2]}9"} <= set(found)]
+    return codes + [
+        category
+        for category in _LETTERED_CATEGORIES
+        if {f"{category[:2]}0", f"{category[:2]}9"} <= set(codes)
+    ]

@@ -83,10 +83,10 @@ class Matcher:
             strict.note(
                 f"The value set {name} is not loaded, so its conditions are unknown: see `terminology load`."
             )
-        codes = [codes_of(term) for term in terms if not value_set_name(term)]
-        if any(code.system == SNOMED for one in codes for code in one):
+        codes_by_term = [codes_of(term) for term in terms if not value_set_name(term)]
+        if any(code.system == SNOMED for term_codes in codes_by_term for code in term_codes):
             strict.note("A SNOMED CT code does not match its descendants. To include them, use a value set.")
-        if not all(codes):
+        if not all(codes_by_term):
             strict.note("A name matches only the same words, and no synonym, brand or class. Prefer codes.")
 
     def concept_of(self, term: str, kinds: Collection[str] = ()) -> Concept:
@@ -100,13 +100,18 @@ class Matcher:
             names = [] if codes_of(term) else [term]
         drugs = [drug for code in codes if (drug := self.tables.drug([code]))]
         drugs += self.tables.products_of(codes)
-        codes += [Code.of(ATC, one) for drug in drugs for one in drug.atc]
-        names += [one for drug in drugs for one in (drug.name, *drug.ingredients) if one and "|" not in one]
+        codes += [Code.of(ATC, atc_code) for drug in drugs for atc_code in drug.atc]
+        names += [
+            drug_name
+            for drug in drugs
+            for drug_name in (drug.name, *drug.ingredients)
+            if drug_name and "|" not in drug_name
+        ]
         return Concept(tuple(dict.fromkeys(codes)), tuple(dict.fromkeys(names)))
 
     def _matches(self, fact: Fact, term: str) -> Truth:
-        found = Truth.any(self._matches_simple(fact, one) for one in alternatives(term))
-        return fact.certainty & (found if fact.is_complete else found | Truth.UNKNOWN)
+        is_match = Truth.any(self._matches_simple(fact, simple_term) for simple_term in alternatives(term))
+        return fact.certainty & (is_match if fact.is_complete else is_match | Truth.UNKNOWN)
 
     def _matches_simple(self, fact: Fact, term: str) -> Truth:
         if name := value_set_name(term):
@@ -121,17 +126,24 @@ class Matcher:
         return Truth.UNKNOWN if value_set is None else value_set.contains(codes)
 
     def _has_code(self, fact: Fact, term: str) -> Truth:
-        wanted = Code.parse(term)
-        candidates = qualified(wanted)
-        coded = [code for code in fact.concept.codes if code.system in FORMS]
-        others = [code for code in fact.concept.codes if code.system not in FORMS]
-        results = {match(coded, candidates), *(_other_code(code, wanted, term) for code in others)}
-        if Truth.YES in results or any(code == Code.of(code.system, term) for code in coded):
+        term_code = Code.parse(term)
+        term_codes = qualified(term_code)
+        standard_codes = [code for code in fact.concept.codes if code.system in FORMS]
+        other_codes = [code for code in fact.concept.codes if code.system not in FORMS]
+        results = {
+            match(standard_codes, term_codes),
+            *(_match_other_code(code, term_code, term) for code in other_codes),
+        }
+        if Truth.YES in results or any(code == Code.of(code.system, term) for code in standard_codes):
             return Truth.YES
-        is_too_general = any(one.is_a(code) for code in coded for one in candidates)
+        is_too_general = any(
+            candidate_code.is_a(code) for code in standard_codes for candidate_code in term_codes
+        )
         if Truth.NO not in results or is_too_general:
             return Truth.UNKNOWN
-        if fact.is_medication and not all(self._is_other_drug(fact, one) for one in candidates):
+        if fact.is_medication and not all(
+            self._is_other_drug(fact, candidate_code) for candidate_code in term_codes
+        ):
             strict.note(
                 f"The code {term} may be an ingredient or a brand of medications with other codes, so they are "
                 "unknown. Load a drug table with ingredient codes, or use a value set: see `terminology load`."
@@ -139,52 +151,61 @@ class Matcher:
             return Truth.UNKNOWN
         return Truth.NO
 
-    def _is_other_drug(self, fact: Fact, wanted: Code) -> bool:
-        """Return whether a medication that lacks a code cannot be a product, brand or ingredient of that code."""
-        if wanted.system not in _HAS_INGREDIENT_CODES:
+    def _is_other_drug(self, fact: Fact, term_code: Code) -> bool:
+        """Return whether a medication that lacks the term's code is certainly a different drug, and not a product,
+        brand or ingredient of that code.
+        """
+        if term_code.system not in _HAS_INGREDIENT_CODES:
             return True
-        product = None if self.tables.is_ingredient([wanted]) else self.tables.drug([wanted])
+        product = None if self.tables.is_ingredient([term_code]) else self.tables.drug([term_code])
         if product is None:
             return bool(fact.ingredients) and all(
-                any(code.system == wanted.system for code in one.codes) for one in fact.ingredients
+                any(code.system == term_code.system for code in ingredient.codes)
+                for ingredient in fact.ingredients
             )
-        if self.tables.is_ingredient(code for code in fact.concept.codes if code.system == wanted.system):
-            theirs = {Code.parse(one) for one in product.ingredients if "|" in one}
-            return bool(theirs) and theirs.isdisjoint(fact.concept.codes)
-        mine = self.tables.drug(fact.concept.codes)
-        if mine is None:
+        if self.tables.is_ingredient(code for code in fact.concept.codes if code.system == term_code.system):
+            product_ingredients = {
+                Code.parse(ingredient) for ingredient in product.ingredients if "|" in ingredient
+            }
+            return bool(product_ingredients) and product_ingredients.isdisjoint(fact.concept.codes)
+        fact_drug = self.tables.drug(fact.concept.codes)
+        if fact_drug is None:
             return False
-        return not {one.casefold() for one in mine.ingredients} & {
-            one.casefold() for one in product.ingredients
+        return not {ingredient.casefold() for ingredient in fact_drug.ingredients} & {
+            ingredient.casefold() for ingredient in product.ingredients
         }
 
 
 def may_be_related(first: str, second: str) -> bool:
-    """Return whether two terms may name the same thing, or one a part of the other, without a drug table."""
+    """Return whether two terms may overlap, judging without a drug table: they may be synonyms, or one may be a part of
+    the other.
+    """
     if value_set_name(first) or value_set_name(second):
         return True
-    mine, theirs = codes_of(first), codes_of(second)
-    if mine and theirs:
-        return match(mine, theirs) is not Truth.NO
-    return bool(mine or theirs) or _words(first) == _words(second)
+    first_codes, second_codes = codes_of(first), codes_of(second)
+    if first_codes and second_codes:
+        return match(first_codes, second_codes) is not Truth.NO
+    return bool(first_codes or second_codes) or _words(first) == _words(second)
 
 
-def _other_code(found: Code, wanted: Code, term: str) -> Truth:
+def _match_other_code(fact_code: Code, term_code: Code, term: str) -> Truth:
     """Compare a code whose system is missing or not well known."""
-    if found.system and wanted.system:
-        return match([found], [wanted])
-    if found.system in code_systems.STRUCTURED and found.is_a(wanted):
+    if fact_code.system and term_code.system:
+        return match([fact_code], [term_code])
+    if fact_code.system in code_systems.STRUCTURED and fact_code.is_a(term_code):
         return Truth.YES
-    mine, theirs = found.code.upper(), term.rpartition("|")[2].strip().upper()
-    shared = systems_of(mine) & ({wanted.system} if wanted.system else systems_of(theirs))
-    if mine == theirs or mine.startswith(f"{theirs}."):
+    fact_text, term_text = fact_code.code.upper(), term.rpartition("|")[2].strip().upper()
+    shared_systems = systems_of(fact_text) & (
+        {term_code.system} if term_code.system else systems_of(term_text)
+    )
+    if fact_text == term_text or fact_text.startswith(f"{term_text}."):
         return Truth.YES
-    if found.system or not shared:
+    if fact_code.system or not shared_systems:
         return Truth.UNKNOWN
     # Without a system, only a dot or the form of an ATC code shows a hierarchy: J4510 may be an HCPCS code.
-    results = {match([Code.of(system, mine)], [Code.of(system, theirs)]) for system in shared}
+    results = {match([Code.of(system, fact_text)], [Code.of(system, term_text)]) for system in shared_systems}
     if Truth.YES in results:
-        return Truth.YES if "." in mine + theirs or ATC in shared else Truth.UNKNOWN
+        return Truth.YES if "." in fact_text + term_text or ATC in shared_systems else Truth.UNKNOWN
     return Truth.any(results)
 
 
@@ -193,30 +214,34 @@ def _words(text: str) -> str:
 
 
 def _is_named(fact: Fact, term: str) -> bool:
-    wanted = _words(term)
-    return bool(wanted.strip()) and any(_words(name) == wanted for name in fact.concept.names)
+    term_words = _words(term)
+    return bool(term_words.strip()) and any(_words(name) == term_words for name in fact.concept.names)
 
 
 def _may_mean(fact: Fact, name: str, term: str) -> bool:
-    """Return whether a name may be a term in other words: `Diabetes mellitus type 2` for `type 2 diabetes`."""
-    mine, theirs = _words(name).split(), _words(term).split()
-    if not (mine and theirs):
+    """Return whether a name may be a rewording of a term, as `Diabetes mellitus type 2` is of `type 2 diabetes`."""
+    name_words, term_words = _words(name).split(), _words(term).split()
+    if not (name_words and term_words):
         return False
-    if fact.is_medication and any(theirs[0] in word for word in mine):
+    if fact.is_medication and any(term_words[0] in word for word in name_words):
         return True  # `statin` is in `simvastatin`, and `warfarin sodium` may be written without the salt.
-    return set(mine) <= set(theirs) or set(theirs) <= set(mine)
+    return set(name_words) <= set(term_words) or set(term_words) <= set(name_words)
 
 
 def _has_name(fact: Fact, term: str) -> Truth:
     """Match a name, or a code of a local system. A name that contains the term matches only for a medication."""
-    codes, folded = fact.concept.codes, term.casefold()
-    if _is_named(fact, term) or any(f"{code.code}.".casefold().startswith(f"{folded}.") for code in codes):
+    codes, folded_term = fact.concept.codes, term.casefold()
+    if _is_named(fact, term) or any(
+        f"{code.code}.".casefold().startswith(f"{folded_term}.") for code in codes
+    ):
         return Truth.YES
     if any(_words(term) in _words(name) for name in fact.concept.names):
         return Truth.YES if fact.is_medication else Truth.UNKNOWN
     if _BEGINS_WITH_CODE.match(term) or any(_may_mean(fact, name, term) for name in fact.concept.names):
         return Truth.UNKNOWN
-    if fact.is_medication and not (fact.ingredients and all(one.names for one in fact.ingredients)):
+    if fact.is_medication and not (
+        fact.ingredients and all(ingredient.names for ingredient in fact.ingredients)
+    ):
         is_generic = any(code.system in _NAMES_INGREDIENTS for code in codes)
         return Truth.NO if is_generic and fact.concept.names else Truth.UNKNOWN
     return Truth.NO if fact.concept.names else Truth.UNKNOWN

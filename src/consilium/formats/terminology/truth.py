@@ -1,4 +1,4 @@
-"""Three-valued logic, in which a question that the data cannot answer is unknown and never false."""
+"""Three-valued logic. If the data cannot answer a question, the result is unknown instead of false."""
 
 from __future__ import annotations
 
@@ -21,8 +21,14 @@ class Truth(Enum):
     @classmethod
     def any(cls, values: Iterable[Truth]) -> Truth:
         """Return yes if one value is yes, no if all are no or there are none, and otherwise unknown."""
-        seen = set(values)
-        return cls.YES if cls.YES in seen else cls.UNKNOWN if cls.UNKNOWN in seen else cls.NO
+        distinct_values = set(values)
+        return (
+            cls.YES
+            if cls.YES in distinct_values
+            else cls.UNKNOWN
+            if cls.UNKNOWN in distinct_values
+            else cls.NO
+        )
 
     @classmethod
     def all(cls, values: Iterable[Truth]) -> Truth:

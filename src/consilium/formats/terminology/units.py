@@ -73,7 +73,9 @@ _ANNOTATION: Final = re.compile(r"\{[^{}]*\}")
 _COUNTED: Final = re.compile(r"\{(cells?|count|score|#)\}", re.IGNORECASE)
 _ARBITRARY: Final = re.compile(r"\[(?:IU|[^\]]*'U|[A-Z]{2,}[^\]]*|pH)\]|osm")
 _UNSAFE: Final = re.compile(r"[0-9]{3}|[0-9]\.[0-9]")
-"""A large exponent is expensive to evaluate, and UCUM reads the decimal point as a multiplication."""
+"""Matches units that are not evaluated: a large exponent is expensive, and UCUM reads a decimal point as a
+multiplication.
+"""
 _IFCC_SLOPE: Final = 10.929
 _IFCC_OFFSET: Final = 2.15
 _lock: Final = threading.Lock()
@@ -81,11 +83,19 @@ _lock: Final = threading.Lock()
 
 def ucum(unit: str) -> str:
     """Return the UCUM code for a common spelling, such as `lbs`, `mmHg` or `°F`. Other text stays as it is."""
-    plain = unit.translate(_SYMBOLS)
-    if whole := _SPELLINGS.get(plain.lower()):
-        return whole
-    parts = [_SPELLINGS.get(part) or _SPELLINGS.get(part.lower(), part) for part in plain.split("/")]
-    return "/".join(parts) if "/".join(parts) != plain else unit.strip() if " " in unit.strip() else plain
+    normalised_unit = unit.translate(_SYMBOLS)
+    if ucum_code := _SPELLINGS.get(normalised_unit.lower()):
+        return ucum_code
+    parts = [
+        _SPELLINGS.get(part) or _SPELLINGS.get(part.lower(), part) for part in normalised_unit.split("/")
+    ]
+    return (
+        "/".join(parts)
+        if "/".join(parts) != normalised_unit
+        else unit.strip()
+        if " " in unit.strip()
+        else normalised_unit
+    )
 
 
 def convert(value: Decimal | float, unit: str, to: str, analyte: str | None = None) -> Decimal | None:
@@ -101,15 +111,15 @@ def convert(value: Decimal | float, unit: str, to: str, analyte: str | None = No
     if max(len(source), len(target)) > UNIT_CHARS_MAX:
         return None
     with _lock:
-        line = _line(source, target, analyte)
-    if line is None:
+        coefficients = _coefficients(source, target, analyte)
+    if coefficients is None:
         return None
-    result = Decimal(f"{float(number) * line[0] + line[1]:.{SIGNIFICANT_DIGITS}g}")
-    return result if result.is_finite() else None
+    converted_value = Decimal(f"{float(number) * coefficients[0] + coefficients[1]:.{SIGNIFICANT_DIGITS}g}")
+    return converted_value if converted_value.is_finite() else None
 
 
 @lru_cache(_CACHED_CONVERSIONS)
-def _line(source: str, target: str, analyte: str | None) -> tuple[float, float] | None:
+def _coefficients(source: str, target: str, analyte: str | None) -> tuple[float, float] | None:
     """Return the factor and the offset of a conversion."""
     if analyte == HBA1C and (source, target) == ("%", "mmol/mol"):
         return _IFCC_SLOPE, -_IFCC_SLOPE * _IFCC_OFFSET
@@ -121,35 +131,44 @@ def _line(source: str, target: str, analyte: str | None) -> tuple[float, float] 
         return None
     if any(_UNSAFE.search(_ANNOTATION.sub("", unit)) for unit in (source, target)):
         return None
-    known = ANALYTES.get(analyte or "")
+    analyte_properties = ANALYTES.get(analyte or "")
     charge = 1.0
     if ("eq" in source) != ("eq" in target):
-        if known is None or not known.charge:
+        if analyte_properties is None or not analyte_properties.charge:
             return None
-        charge = known.charge if "eq" in target else 1 / known.charge
-    line = _library_line(source, target, known.molar_mass if known else 0)
-    return None if line is None else (line[0] * charge, line[1])
+        charge = analyte_properties.charge if "eq" in target else 1 / analyte_properties.charge
+    coefficients = _library_coefficients(
+        source, target, analyte_properties.molar_mass if analyte_properties else 0
+    )
+    return None if coefficients is None else (coefficients[0] * charge, coefficients[1])
 
 
-def _library_line(source: str, target: str, molar_mass: float) -> tuple[float, float] | None:
+def _library_coefficients(source: str, target: str, molar_mass: float) -> tuple[float, float] | None:
     from lark.exceptions import LarkError
     from pint import PintError
 
     try:
-        mine, theirs = _parser()(source), _parser()(target)
-        if mine.dimensionality != theirs.dimensionality and molar_mass:
-            mass = type(mine)(molar_mass, "g/mol")
-            mine = mine / mass if (mine / mass).dimensionality == theirs.dimensionality else mine * mass
-        elif mine.dimensionless and source.count("mol") != target.count("mol"):
+        source_quantity, target_quantity = _parser()(source), _parser()(target)
+        if source_quantity.dimensionality != target_quantity.dimensionality and molar_mass:
+            mass = type(source_quantity)(molar_mass, "g/mol")
+            source_quantity = (
+                source_quantity / mass
+                if (source_quantity / mass).dimensionality == target_quantity.dimensionality
+                else source_quantity * mass
+            )
+        elif source_quantity.dimensionless and source.count("mol") != target.count("mol"):
             return None  # A molar ratio is not a mass ratio or a percentage.
-        zero, one, two = (
-            type(mine)(mine.magnitude * step, mine.units).to(theirs.units).magnitude / theirs.magnitude
+        at_0, at_1000, at_2000 = (
+            type(source_quantity)(source_quantity.magnitude * step, source_quantity.units)
+            .to(target_quantity.units)
+            .magnitude
+            / target_quantity.magnitude
             for step in (0, 1_000, 2_000)
         )
     except (LarkError, PintError, ArithmeticError, AttributeError, TypeError, ValueError):
         return None
-    is_linear = abs((two - one) - (one - zero)) <= abs(one - zero) * 10**-9
-    return ((one - zero) / 1_000, zero) if is_linear else None
+    is_linear = abs((at_2000 - at_1000) - (at_1000 - at_0)) <= abs(at_1000 - at_0) * 10**-9
+    return ((at_1000 - at_0) / 1_000, at_0) if is_linear else None
 
 
 @cache

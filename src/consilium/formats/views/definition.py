@@ -100,8 +100,8 @@ class Select:
     @property
     def output(self) -> tuple[Column, ...]:
         """All columns of the selection's rows, in order."""
-        nested = (column for select in (*self.selects, *self.union[:1]) for column in select.output)
-        return (*self.columns, *nested)
+        nested_columns = (column for select in (*self.selects, *self.union[:1]) for column in select.output)
+        return (*self.columns, *nested_columns)
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,15 +140,20 @@ def view_of(value: object) -> View:
         raise _invalid("resource", "expected a FHIR R4 resource type, such as Patient")
     reader = _Reader(_constants(view))
     where = tuple(
-        reader.expression(_object(one, element, ("path", "description")).get("path"), f"{element}.path")
-        for element, one in _entries(view, "where", "")
+        reader.expression(_object(condition, element, ("path", "description")).get("path"), f"{element}.path")
+        for element, condition in _entries(view, "where", "")
     )
-    select = Select(selects=tuple(reader.select(one, at, 1) for at, one in _entries(view, "select", "")))
+    select = Select(
+        selects=tuple(
+            reader.select(selection, select_path, 1)
+            for select_path, selection in _entries(view, "select", "")
+        )
+    )
     columns = select.output
     if not 0 < len(columns) <= limits.COLUMNS_MAX:
         raise _invalid("select", f"a view must have 1 to {limits.COLUMNS_MAX} columns")
     for position, column in enumerate(columns):
-        if any(other.name == column.name for other in columns[:position]):
+        if any(earlier_column.name == column.name for earlier_column in columns[:position]):
             element = column.path.element.removesuffix("path") + "name"
             raise _invalid(element, f"the column {column.name} is already defined")
     return View(str(view.get("name", "")), resource, where, select, columns)
@@ -158,7 +163,7 @@ class _Reader:
     """Reads the selections of one view, and counts its expressions."""
 
     def __init__(self, constants: Mapping[str, Item]) -> None:
-        self._constants, self._parts = constants, 0
+        self._constants, self._part_count = constants, 0
 
     def expression(self, text: object, element: str) -> Expression:
         self._count(element)
@@ -177,16 +182,24 @@ class _Reader:
             _object(value, element, ("column", "select", "unionAll", *_ITERATIONS)),
             f"{element}.",
         )
-        iteration, *others = [name for name in _ITERATIONS if name in select] or [""]
-        if others:
+        iteration, *other_iterations = [name for name in _ITERATIONS if name in select] or [""]
+        if other_iterations:
             raise _invalid(element, "use only one of forEach, forEachOrNull and repeat")
         if iteration == "repeat":
-            paths = tuple(self.expression(one, at) for at, one in _entries(select, iteration, prefix))
+            paths = tuple(
+                self.expression(expression_text, entry_path)
+                for entry_path, expression_text in _entries(select, iteration, prefix)
+            )
         else:
             paths = (self.expression(select[iteration], prefix + iteration),) if iteration else ()
-        columns = tuple(self._column(one, at) for at, one in _entries(select, "column", prefix))
+        columns = tuple(
+            self._column(column, entry_path) for entry_path, column in _entries(select, "column", prefix)
+        )
         selects, union = (
-            tuple(self.select(one, at, depth + 1) for at, one in _entries(select, key, prefix))
+            tuple(
+                self.select(selection, entry_path, depth + 1)
+                for entry_path, selection in _entries(select, key, prefix)
+            )
             for key in ("select", "unionAll")
         )
         shapes = [[(column.name, column.is_collection) for column in branch.output] for branch in union]
@@ -200,17 +213,17 @@ class _Reader:
 
     def _column(self, value: object, element: str) -> Column:
         column = _object(value, element, ("name", "path", "description", "collection", "type", "tag", "tags"))
-        is_collection, kind = column.get("collection", False), column.get("type", "")
+        is_collection, type_name = column.get("collection", False), column.get("type", "")
         if not isinstance(is_collection, bool):
             raise _invalid(f"{element}.collection", "expected true or false")
-        if not isinstance(kind, str):
+        if not isinstance(type_name, str):
             raise _invalid(f"{element}.type", "expected a FHIR type, such as string")
         path = self.expression(column.get("path"), f"{element}.path")
-        return Column(_name(column, element), path, kind.removeprefix(_TYPE_PREFIX), is_collection)
+        return Column(_name(column, element), path, type_name.removeprefix(_TYPE_PREFIX), is_collection)
 
     def _count(self, element: str) -> None:
-        self._parts += 1
-        if self._parts > limits.EXPRESSIONS_MAX:
+        self._part_count += 1
+        if self._part_count > limits.EXPRESSIONS_MAX:
             raise _invalid(
                 element, f"the view has more than {limits.EXPRESSIONS_MAX:,} expressions and selections"
             )
@@ -229,19 +242,19 @@ def _constants(view: Mapping[str, Any]) -> dict[str, Item]:
     return constants
 
 
-def _constant(value: Any, kind: str, element: str) -> Item:
-    if kind == "integer64" and isinstance(value, str) and re.fullmatch(r"[+-]?[0-9]{1,19}", value):
+def _constant(value: Any, type_name: str, element: str) -> Item:
+    if type_name == "integer64" and isinstance(value, str) and re.fullmatch(r"[+-]?[0-9]{1,19}", value):
         value = int(value)
-    item = items.item_of(value, kind)
-    if kind in temporal.TYPES:
-        is_valid = temporal.parse(value, kind) is not None
-    elif kind == "decimal" or kind in _INTEGERS:
-        is_valid = items.is_number(item.value) and (kind == "decimal" or isinstance(value, int))
+    item = items.item_of(value, type_name)
+    if type_name in temporal.TYPES:
+        is_valid = temporal.parse(value, type_name) is not None
+    elif type_name == "decimal" or type_name in _INTEGERS:
+        is_valid = items.is_number(item.value) and (type_name == "decimal" or isinstance(value, int))
         is_valid = is_valid and Decimal(item.value).is_finite() and abs(Decimal(item.value).adjusted()) < 28
     else:
-        is_valid = isinstance(value, bool if kind == "boolean" else str)
+        is_valid = isinstance(value, bool if type_name == "boolean" else str)
     if not is_valid:
-        raise _invalid(element, f"the value is not a valid {kind}")
+        raise _invalid(element, f"the value is not a valid {type_name}")
     return item
 
 
@@ -252,12 +265,12 @@ def _name(parent: Mapping[str, Any], element: str) -> str:
     return name
 
 
-def _object(value: object, element: str, known: Collection[str]) -> Mapping[str, Any]:
+def _object(value: object, element: str, allowed_keys: Collection[str]) -> Mapping[str, Any]:
     """Reject unknown elements, because a misspelt `where` would silently change the table."""
     if not isinstance(value, Mapping):
         raise _invalid(element, "expected an object")
     for key in value:
-        if key.removeprefix("_") not in known and key not in _ANNOTATIONS:
+        if key.removeprefix("_") not in allowed_keys and key not in _ANNOTATIONS:
             raise _invalid(f"{element}.{key[:64]}", "the element is unknown or not supported")
     return value
 

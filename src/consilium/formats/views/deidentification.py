@@ -65,14 +65,17 @@ def require_deidentified(view: View) -> None:
     if view.resource not in RESOURCE_TYPES:
         raise Refused("views.identifying", f"resource: expected one of {', '.join(RESOURCE_TYPES)}")
     for expression in (*view.where, *_expressions(view.select)):
-        if name := next((one for one in _member_names(expression.tree) if one in _REMOVED_NAMES), None):
+        if name := next(
+            (member_name for member_name in _member_names(expression.tree) if member_name in _REMOVED_NAMES),
+            None,
+        ):
             raise Refused("views.identifying", f"{expression.element}: de-identification removes `{name}`")
 
 
 def _expressions(select: Select) -> Iterator[Expression]:
     yield from (*select.paths, *(column.path for column in select.columns))
-    for nested in (*select.selects, *select.union):
-        yield from _expressions(nested)
+    for nested_select in (*select.selects, *select.union):
+        yield from _expressions(nested_select)
 
 
 def _member_names(node: Node) -> Iterator[str]:
@@ -93,9 +96,10 @@ def _medication_code(resource: Mapping[str, Any], medications: Sequence[Mapping[
     else:
         _, key = target_of(reference, {})
     codes = [
-        one.get("code")
-        for one in medications
-        if isinstance(one, Mapping) and (one.get("resourceType"), one.get("id")) == ("Medication", key)
+        medication.get("code")
+        for medication in medications
+        if isinstance(medication, Mapping)
+        and (medication.get("resourceType"), medication.get("id")) == ("Medication", key)
     ]
     return codes[0] if codes and all(code == codes[0] for code in codes) else None
 
@@ -125,41 +129,51 @@ class Deidentifier:
         A view cannot follow a reference. The copy therefore has the code of the Medication that the resource refers
         to, if that is contained or is one of the chart's `medications`.
         """
-        kind = resource["resourceType"]
+        resource_type = resource["resourceType"]
         if code := _medication_code(resource, medications):
-            resource = {key: one for key, one in resource.items() if key != "medicationReference"}
+            resource = {key: member for key, member in resource.items() if key != "medicationReference"}
             resource = {**resource, "medicationCodeableConcept": code}
-        key = {"id": self._pseudonym(str(resource["id"]))} if "id" in resource else {}
-        return {**self._object(resource, kind), "resourceType": kind, **key}
+        id_member = {"id": self._pseudonym(str(resource["id"]))} if "id" in resource else {}
+        return {**self._object(resource, resource_type), "resourceType": resource_type, **id_member}
 
-    def _object(self, value: Mapping[str, Any], kind: str) -> dict[str, Any]:
-        members, kept = definitions.types()[kind].members, {}
-        for key, found in value.items():
-            if key not in members or (kind == "Extension" and key not in _EXTENSION_KEYS):
+    def _object(self, value: Mapping[str, Any], type_name: str) -> dict[str, Any]:
+        members, deidentified = definitions.types()[type_name].members, {}
+        for key, member_value in value.items():
+            if key not in members or (type_name == "Extension" and key not in _EXTENSION_KEYS):
                 continue
-            is_text, is_list = key in _TEXTS.get(kind, ()), isinstance(found, list)
+            is_text, is_list = key in _TEXTS.get(type_name, ()), isinstance(member_value, list)
             copies = [
-                one if is_text and isinstance(one, str) else self._value(one, members[key].type)
-                for one in (found if is_list else [found])
+                element if is_text and isinstance(element, str) else self._value(element, members[key].type)
+                for element in (member_value if is_list else [member_value])
             ]
-            if copies := [one for one in copies if one is not None]:
-                kept[key] = copies if is_list else copies[0]
-        ranges = [found for found in map(kept.get, _AGE_RANGES) if isinstance(found, dict)]
-        for age in [kept] if kind == "Age" else [bound for one in ranges for bound in one.values()]:
+            if copies := [copy for copy in copies if copy is not None]:
+                deidentified[key] = copies if is_list else copies[0]
+        ranges = [
+            age_range for age_range in map(deidentified.get, _AGE_RANGES) if isinstance(age_range, dict)
+        ]
+        for age in (
+            [deidentified]
+            if type_name == "Age"
+            else [bound for age_range in ranges for bound in age_range.values()]
+        ):
             if isinstance(age, dict):
                 _cap_age(age)
-        return kept
+        return deidentified
 
-    def _value(self, value: Any, kind: str) -> Any:
-        if kind in _DATES:
+    def _value(self, value: Any, type_name: str) -> Any:
+        if type_name in _DATES:
             is_date = isinstance(value, str) and value[:4].isascii() and value[:4].isdigit()
             return str(max(int(value[:4]), self._first_year)) if is_date else None
         if not isinstance(value, dict):
-            return value if kind in _PRIMITIVES and not isinstance(value, list) else None
-        if kind == "Reference":
+            return value if type_name in _PRIMITIVES and not isinstance(value, list) else None
+        if type_name == "Reference":
             target, key = target_of(value, {})
             is_typed = isinstance(target, str) and items.is_known_type(target)
             prefix = f"{target}/" if is_typed else "urn:uuid:"
             return {"reference": prefix + self._pseudonym(key)} if key else None
-        is_kept = kind in _COMPLEX or kind in _TEXTS or ("." in kind and kind != "Patient.contact")
-        return (self._object(value, kind) or None) if is_kept else None
+        is_kept = (
+            type_name in _COMPLEX
+            or type_name in _TEXTS
+            or ("." in type_name and type_name != "Patient.contact")
+        )
+        return (self._object(value, type_name) or None) if is_kept else None

@@ -44,10 +44,10 @@ class Scope(NamedTuple):
 
 def prepare(text: str, constants: Mapping[str, Item]) -> Node:
     """Parse an expression, check its functions and types, and insert its constants. Raises ValueError."""
-    return _prepared(syntax.parse(text), {**_CODE_SYSTEMS, **constants})
+    return _prepare_node(syntax.parse(text), {**_CODE_SYSTEMS, **constants})
 
 
-def _prepared(node: Node, constants: Mapping[str, Item]) -> Node:
+def _prepare_node(node: Node, constants: Mapping[str, Item]) -> Node:
     if node.kind == "variable" and node.name in constants:
         return Node("literal", items=(constants[node.name],))
     if node.kind == "variable" and node.name not in VARIABLES:
@@ -55,14 +55,20 @@ def _prepared(node: Node, constants: Mapping[str, Item]) -> Node:
     if node.kind == "call":
         _check_arguments(node)
         if node.name in _WITH_TYPE:
-            types = (Node("member", _type_name(one, node.name)) for one in node.children[1:])
-            return Node("call", node.name, (_prepared(node.children[0], constants), *types))
-    return Node(node.kind, node.name, tuple(_prepared(one, constants) for one in node.children), node.items)
+            types = (Node("member", _type_name(child, node.name)) for child in node.children[1:])
+            return Node("call", node.name, (_prepare_node(node.children[0], constants), *types))
+    return Node(
+        node.kind, node.name, tuple(_prepare_node(child, constants) for child in node.children), node.items
+    )
 
 
 def _check_arguments(node: Node) -> None:
     function = FUNCTIONS.get(node.name)
-    limits = (function.least, function.most) if function else (_WITH_EXPRESSIONS | _WITH_TYPE).get(node.name)
+    limits = (
+        (function.arguments_min, function.arguments_max)
+        if function
+        else (_WITH_EXPRESSIONS | _WITH_TYPE).get(node.name)
+    )
     if limits is None:
         raise ValueError(f"the function {node.name[:64]}() is not supported")
     if not limits[0] <= len(node.children) - 1 <= limits[1]:
@@ -83,7 +89,7 @@ def _type_name(node: Node, function: str) -> str:
     return name
 
 
-def evaluate(node: Node, this: list[Item], scope: Scope, index: int = 0) -> list[Item]:
+def evaluate(node: Node, this_items: list[Item], scope: Scope, index: int = 0) -> list[Item]:
     """Evaluate a prepared expression. `index` is the value of `$index`.
 
     Raises:
@@ -92,7 +98,7 @@ def evaluate(node: Node, this: list[Item], scope: Scope, index: int = 0) -> list
     """
     match node.kind:
         case "this":
-            return this
+            return this_items
         case "literal":
             result = list(node.items)
         case "index":
@@ -100,12 +106,12 @@ def evaluate(node: Node, this: list[Item], scope: Scope, index: int = 0) -> list
         case "variable":
             result = _variable(node.name, scope)
         case "member":
-            result = _members(node, evaluate(node.children[0], this, scope, index), scope.budget)
+            result = _members(node, evaluate(node.children[0], this_items, scope, index), scope.budget)
         case "operator":
-            left, right = (evaluate(child, this, scope, index) for child in node.children)
+            left, right = (evaluate(child, this_items, scope, index) for child in node.children)
             result = OPERATORS[node.name](left, right, scope.budget)
         case "call":
-            result = _call(node, this, scope, index)
+            result = _call(node, this_items, scope, index)
     scope.budget.spend(1 + len(result))
     return result
 
@@ -121,47 +127,57 @@ def _variable(name: str, scope: Scope) -> list[Item]:
 def _members(node: Node, focus: list[Item], budget: Budget) -> list[Item]:
     if node.name[:1].isupper() and node.children[0].kind == "this":  # A path may start with its type.
         return [item for item in focus if items.has_type(item, node.name)]
-    found: list[Item] = []
+    members: list[Item] = []
     for item in focus:
         children = items.children(item, node.name)
         budget.spend(len(children))
-        found += children
-    return found
+        members += children
+    return members
 
 
-def _call(node: Node, this: list[Item], scope: Scope, index: int) -> list[Item]:
+def _call(node: Node, this_items: list[Item], scope: Scope, index: int) -> list[Item]:
     name, arguments = node.name, node.children[1:]
-    focus = evaluate(node.children[0], this, scope, index)
+    focus = evaluate(node.children[0], this_items, scope, index)
     if name == "getResourceKey" and scope.key and len(focus) == 1 and focus[0] is scope.resource:
         return [Item(scope.key, "id")]
     if name in FUNCTIONS:
-        values = [evaluate(one, this, scope, index) for one in arguments]
-        return FUNCTIONS[name].run(Call(f"{name}()", focus, values, scope.budget))
+        argument_values = [evaluate(argument, this_items, scope, index) for argument in arguments]
+        return FUNCTIONS[name].run(Call(f"{name}()", focus, argument_values, scope.budget))
     if name in _WITH_TYPE:
         return _typed_call(name, focus, arguments[0].name if arguments else None, scope)
     if name == "iif":
-        chosen = (
+        branch = (
             arguments[1:2] if truth(evaluate(arguments[0], focus, scope, index), "iif()") else arguments[2:]
         )
-        return evaluate(chosen[0], focus, scope, index) if chosen else []
+        return evaluate(branch[0], focus, scope, index) if branch else []
     if not arguments:
         return boolean(bool(focus))
     results = [evaluate(arguments[0], [item], scope, position) for position, item in enumerate(focus)]
     if name == "select":
         return [item for result in results for item in result]
-    kept = [item for item, result in zip(focus, results, strict=True) if truth(result, f"{name}()")]
-    return kept if name == "where" else boolean(len(kept) == len(focus) if name == "all" else bool(kept))
+    matching_items = [item for item, result in zip(focus, results, strict=True) if truth(result, f"{name}()")]
+    return (
+        matching_items
+        if name == "where"
+        else boolean(len(matching_items) == len(focus) if name == "all" else bool(matching_items))
+    )
 
 
-def _typed_call(name: str, focus: list[Item], kind: str | None, scope: Scope) -> list[Item]:
+def _typed_call(name: str, focus: list[Item], type_name: str | None, scope: Scope) -> list[Item]:
     if name == "getReferenceKey":
         targets = (target_of(item.value, scope.addresses) for item in focus if isinstance(item.value, dict))
-        return [Item(key, "string") for found, key in targets if key and kind in (None, found)]
-    matching = [item for item in focus if items.has_type(item, str(kind))]
+        return [
+            Item(key, "string") for target_type, key in targets if key and type_name in (None, target_type)
+        ]
+    matching_items = [item for item in focus if items.has_type(item, str(type_name))]
     if name == "is":
-        return [] if items.single(focus, "is") is None else boolean(bool(matching))
+        return [] if items.single(focus, "is") is None else boolean(bool(matching_items))
     # FHIR treats primitive types as independent here, so `value.ofType(string)` does not select a `valueCode`.
-    return [item for item in matching if item.type == kind] if kind in items.PRIMITIVE_BASES else matching
+    return (
+        [item for item in matching_items if item.type == type_name]
+        if type_name in items.PRIMITIVE_BASES
+        else matching_items
+    )
 
 
 def target_of(reference: Mapping[str, object], addresses: Mapping[str, str]) -> tuple[object, str]:

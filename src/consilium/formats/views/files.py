@@ -25,10 +25,14 @@ def files_in(path: Path) -> list[Path]:
     """Return a file itself, or the FHIR files below a folder in the order of their names."""
     if not path.is_dir():
         return [path]
-    found = sorted(one for one in path.rglob("*") if one.is_file() and _name(one).endswith(SUFFIXES))
-    if not found:
+    fhir_files = sorted(
+        child_path
+        for child_path in path.rglob("*")
+        if child_path.is_file() and _name(child_path).endswith(SUFFIXES)
+    )
+    if not fhir_files:
         raise _BAD_INPUT(f"{path} contains no file that ends in {', '.join(SUFFIXES)}")
-    return found
+    return fhir_files
 
 
 def rows_in(view: View, path: Path) -> Iterator[Row]:
@@ -37,40 +41,44 @@ def rows_in(view: View, path: Path) -> Iterator[Row]:
     Raises:
         Refused: `views.*` or `bundle.*`, with the file, the line and the entry.
     """
-    for place, raw in _documents(path):
+    for location, raw in _documents(path):
         try:
             document = Document(raw, _BAD_INPUT)
-        except Refused as refused:
-            raise Refused(refused.code, f"{place}: {refused.detail}") from None
-        resources = [one for one in document.found if one.container is None]
+        except Refused as error:
+            raise Refused(error.code, f"{location}: {error.detail}") from None
+        resources = [resource for resource in document.found if resource.container is None]
         addresses = {
-            one.full_url: f"{one.kind}/{_key(one)}" for one in resources if one.full_url and _key(one)
+            resource.full_url: f"{resource.kind}/{_key(resource)}"
+            for resource in resources
+            if resource.full_url and _key(resource)
         }
-        for one in resources:
+        for resource in resources:
             try:
-                yield from rows_of(view, one.value, addresses=addresses, key=_key(one))
-            except Refused as refused:
-                raise Refused(refused.code, f"{place}, {one.place or one.kind}: {refused.detail}") from None
+                yield from rows_of(view, resource.value, addresses=addresses, key=_key(resource))
+            except Refused as error:
+                raise Refused(
+                    error.code, f"{location}, {resource.place or resource.kind}: {error.detail}"
+                ) from None
 
 
-def _key(found: Found) -> str:
+def _key(resource: Found) -> str:
     """Return a resource's id. An entry of a transaction often has none, and other entries refer to it by its UUID."""
-    address = found.full_url or ""
-    return found.id or (address.removeprefix(_UUID) if address.startswith(_UUID) else "")
+    address = resource.full_url or ""
+    return resource.id or (address.removeprefix(_UUID) if address.startswith(_UUID) else "")
 
 
 def _documents(path: Path) -> Iterator[tuple[str, bytes]]:
     """Yield each line of a large NDJSON file, or the whole of any other file."""
     try:
         with gzip.open(path) if path.suffix.lower() == ".gz" else path.open("rb") as file:
-            start = file.read(DOCUMENT_BYTES_MAX + 1)
-            if not _name(path).endswith((".ndjson", ".jsonl")) or b"\0" in start[:4]:  # NUL marks UTF-16.
-                yield str(path), start
+            head = file.read(DOCUMENT_BYTES_MAX + 1)
+            if not _name(path).endswith((".ndjson", ".jsonl")) or b"\0" in head[:4]:  # NUL marks UTF-16.
+                yield str(path), head
                 return
             file.seek(0)
-            for number, line in enumerate(iter(partial(file.readline, DOCUMENT_BYTES_MAX + 1), b""), 1):
+            for line_number, line in enumerate(iter(partial(file.readline, DOCUMENT_BYTES_MAX + 1), b""), 1):
                 if line.strip():
-                    yield f"{path}, line {number}", line
+                    yield f"{path}, line {line_number}", line
     except (OSError, EOFError, zlib.error) as error:
         raise _BAD_INPUT(f"{path}: {getattr(error, 'strerror', None) or error}") from None
 

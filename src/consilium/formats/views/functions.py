@@ -51,11 +51,11 @@ class Call(NamedTuple):
 
 
 class Function(NamedTuple):
-    """A function, and the least and most arguments that it takes."""
+    """A function with its minimum and maximum number of arguments."""
 
     run: Callable[[Call], list[Item]]
-    least: int = 0
-    most: int = 0
+    arguments_min: int = 0
+    arguments_max: int = 0
 
 
 def text_of(value: Any) -> str:
@@ -72,12 +72,16 @@ def _not(call: Call) -> list[Item]:
 
 def _extension(call: Call) -> list[Item]:
     url = call.argument(0, str)
-    found: list[Item] = []
+    matching_extensions: list[Item] = []
     for item in call.focus:
         extensions = children(item, "extension")
         call.budget.spend(len(extensions))
-        found += [one for one in extensions if isinstance(one.value, dict) and one.value.get("url") == url]
-    return [] if url is None else found
+        matching_extensions += [
+            extension
+            for extension in extensions
+            if isinstance(extension.value, dict) and extension.value.get("url") == url
+        ]
+    return [] if url is None else matching_extensions
 
 
 def _join(call: Call) -> list[Item]:
@@ -94,15 +98,15 @@ def _on_text(compute: Callable[..., Any], call: Call) -> list[Item]:
     if None in texts:
         return []
     result = compute(*texts)
-    return [item_of(one) for one in (result if isinstance(result, list) else [result])]
+    return [item_of(value) for value in (result if isinstance(result, list) else [result])]
 
 
 def _replace(call: Call) -> list[Item]:
-    text, old, new = call.text(), call.argument(0, str), call.argument(1, str)
-    if text is None or old is None or new is None:
+    text, pattern, replacement = call.text(), call.argument(0, str), call.argument(1, str)
+    if text is None or pattern is None or replacement is None:
         return []
-    call.budget.spend_text(len(text) + text.count(old) * len(new))
-    return [Item(text.replace(old, new), "string")]
+    call.budget.spend_text(len(text) + text.count(pattern) * len(replacement))
+    return [Item(text.replace(pattern, replacement), "string")]
 
 
 def _substring(call: Call) -> list[Item]:
@@ -139,12 +143,16 @@ def _to_moment(kind: str, call: Call) -> list[Item]:
     return [Item(item.value.partition("T")[0] if kind == "date" else item.value, kind)]
 
 
-def _filtered(is_shared: bool, call: Call) -> list[Item]:
+def _intersect_or_exclude(is_shared: bool, call: Call) -> list[Item]:
     """Return the distinct items that are also in the argument, or else all items that are not in it."""
-    others = call.arguments[0]
-    call.budget.spend(len(call.focus) * len(others))
-    kept = [one for one in call.focus if any(equal(one, other, call.budget) for other in others) == is_shared]
-    return distinct(kept, call.budget) if is_shared else kept
+    other_items = call.arguments[0]
+    call.budget.spend(len(call.focus) * len(other_items))
+    matching_items = [
+        item
+        for item in call.focus
+        if any(equal(item, other_item, call.budget) for other_item in other_items) == is_shared
+    ]
+    return distinct(matching_items, call.budget) if is_shared else matching_items
 
 
 def _only_item(call: Call) -> list[Item]:
@@ -165,11 +173,11 @@ def _numeric(rounding: str | None, call: Call) -> list[Item]:
     return [] if rounded is None else number(rounded, rounding != ROUND_HALF_UP)
 
 
-def _rounded(value: Decimal, places: int, rounding: str) -> Decimal | None:
-    if not 0 <= places <= DECIMAL_PLACES_MAX:
+def _rounded(value: Decimal, decimal_places: int, rounding: str) -> Decimal | None:
+    if not 0 <= decimal_places <= DECIMAL_PLACES_MAX:
         return None
     try:
-        return value.quantize(Decimal(1).scaleb(-places), rounding)
+        return value.quantize(Decimal(1).scaleb(-decimal_places), rounding)
     except ArithmeticError:
         return None
 
@@ -181,8 +189,8 @@ def _boundary(is_high: bool, call: Call) -> list[Item]:
     if is_number(item.value):
         value = Decimal(item.value)
         # Many JSON libraries write 1.0 as 1, and the specification's tests expect 0.95 and 1.05 for it.
-        half = Decimal(5).scaleb(min(-1, int(value.as_tuple().exponent)) - 1)
-        edge: Decimal | None = value + half if is_high else value - half
+        half_step = Decimal(5).scaleb(min(-1, int(value.as_tuple().exponent)) - 1)
+        edge: Decimal | None = value + half_step if is_high else value - half_step
         if edge is not None and precision is not None:
             edge = _rounded(edge, precision, ROUND_CEILING if is_high else ROUND_FLOOR)
         return [] if edge is None else number(edge, False)
@@ -192,8 +200,8 @@ def _boundary(is_high: bool, call: Call) -> list[Item]:
 
 
 def _resource_key(call: Call) -> list[Item]:
-    resources = [one for one in call.focus if isinstance(one.value, dict) and "resourceType" in one.value]
-    return [key for one in resources for key in children(one, "id")]
+    resources = [item for item in call.focus if isinstance(item.value, dict) and "resourceType" in item.value]
+    return [key for item in resources for key in children(item, "id")]
 
 
 FUNCTIONS: Final[Mapping[str, Function]] = {
@@ -207,13 +215,13 @@ FUNCTIONS: Final[Mapping[str, Function]] = {
     "distinct": Function(lambda call: distinct(call.focus, call.budget)),
     "combine": Function(lambda call: call.focus + call.arguments[0], 1, 1),
     "union": Function(lambda call: distinct(call.focus + call.arguments[0], call.budget), 1, 1),
-    "allTrue": Function(lambda call: boolean(all(one.value is True for one in call.focus))),
-    "anyTrue": Function(lambda call: boolean(any(one.value is True for one in call.focus))),
-    "allFalse": Function(lambda call: boolean(all(one.value is False for one in call.focus))),
-    "anyFalse": Function(lambda call: boolean(any(one.value is False for one in call.focus))),
+    "allTrue": Function(lambda call: boolean(all(item.value is True for item in call.focus))),
+    "anyTrue": Function(lambda call: boolean(any(item.value is True for item in call.focus))),
+    "allFalse": Function(lambda call: boolean(all(item.value is False for item in call.focus))),
+    "anyFalse": Function(lambda call: boolean(any(item.value is False for item in call.focus))),
     "single": Function(_only_item),
-    "intersect": Function(partial(_filtered, True), 1, 1),
-    "exclude": Function(partial(_filtered, False), 1, 1),
+    "intersect": Function(partial(_intersect_or_exclude, True), 1, 1),
+    "exclude": Function(partial(_intersect_or_exclude, False), 1, 1),
     "toBoolean": Function(_to_boolean),
     "toDate": Function(partial(_to_moment, "date")),
     "toDateTime": Function(partial(_to_moment, "dateTime")),
@@ -227,7 +235,9 @@ FUNCTIONS: Final[Mapping[str, Function]] = {
     "endsWith": Function(partial(_on_text, str.endswith), 1, 1),
     "contains": Function(partial(_on_text, str.__contains__), 1, 1),
     "indexOf": Function(partial(_on_text, str.find), 1, 1),
-    "split": Function(partial(_on_text, lambda text, by: text.split(by) if by else list(text)), 1, 1),
+    "split": Function(
+        partial(_on_text, lambda text, separator: text.split(separator) if separator else list(text)), 1, 1
+    ),
     "length": Function(partial(_on_text, len)),
     "lower": Function(partial(_on_text, str.lower)),
     "upper": Function(partial(_on_text, str.upper)),

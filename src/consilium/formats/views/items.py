@@ -37,14 +37,14 @@ class Item(NamedTuple):
     element: Mapping[str, Any] | None = None
 
 
-def item_of(value: Any, kind: str = "", element: Any = None) -> Item:
-    """Wrap a JSON value that the definitions declare to be of type `kind`."""
+def item_of(value: Any, type_name: str = "", element: Any = None) -> Item:
+    """Wrap a JSON value that the definitions declare to be of type `type_name`."""
     if isinstance(value, float):
         value = Decimal(repr(value))
     elif isinstance(value, dict) and isinstance(value.get("resourceType"), str):
-        kind = value["resourceType"]
+        type_name = value["resourceType"]
     return Item(
-        value, kind or _JSON_TYPES.get(type(value), ""), element if isinstance(element, dict) else None
+        value, type_name or _JSON_TYPES.get(type(value), ""), element if isinstance(element, dict) else None
     )
 
 
@@ -58,16 +58,16 @@ def is_number(value: object) -> bool:
     return isinstance(value, int | Decimal) and not isinstance(value, bool)
 
 
-def single(items: Sequence[Item], user: str) -> Item | None:
-    """Return the only item, or None if there is no value. `user` names the operator or function that needs it."""
+def single(items: Sequence[Item], operation: str) -> Item | None:
+    """Return the only item, or None if there is no value. `operation` names the operator or function that needs it."""
     if len(items) > 1:
-        raise EvaluationError(f"{user} needs one value and got several")
+        raise EvaluationError(f"{operation} needs one value and got several")
     return items[0] if items and items[0].value is not None else None
 
 
-def truth(items: Sequence[Item], user: str) -> bool | None:
+def truth(items: Sequence[Item], operation: str) -> bool | None:
     """Convert a collection to a truth value. A single item that is not a boolean is true."""
-    item = single(items, user)
+    item = single(items, operation)
     return None if item is None else item.value is not False
 
 
@@ -91,27 +91,37 @@ def has_type(item: Item, name: str) -> bool:
 
 
 def children(item: Item, name: str) -> list[Item]:
-    """Return an item's elements of one name. The name of a choice, such as `value`, finds each of its types."""
+    """Return an item's child elements with this name. The name of a choice element, such as `value`, matches all its
+    types.
+    """
     parent = item.value if isinstance(item.value, dict) else item.element
     if not parent:
         return []
-    known = _keys(item.type if item.type in definitions.types() else "Element").get(name, {name: ""})
-    found: list[Item] = []
-    for key in known if len(known) == 1 else [one for one in known if one in parent or f"_{one}" in parent]:
-        pairs = zip_longest(_listed(parent.get(key)), _listed(parent.get(f"_{key}")))
-        found += [item_of(value, known[key], extra) for value, extra in pairs if value is not None or extra]
-    return found
+    types_by_key = _keys(item.type if item.type in definitions.types() else "Element").get(name, {name: ""})
+    child_items: list[Item] = []
+    for key in (
+        types_by_key
+        if len(types_by_key) == 1
+        else [json_key for json_key in types_by_key if json_key in parent or f"_{json_key}" in parent]
+    ):
+        pairs = zip_longest(_as_list(parent.get(key)), _as_list(parent.get(f"_{key}")))
+        child_items += [
+            item_of(value, types_by_key[key], companion)
+            for value, companion in pairs
+            if value is not None or companion
+        ]
+    return child_items
 
 
-def _listed(value: Any) -> list[Any]:
+def _as_list(value: Any) -> list[Any]:
     return value if isinstance(value, list) else [] if value is None else [value]
 
 
 @cache
-def _keys(kind: str) -> Mapping[str, Mapping[str, str]]:
+def _keys(type_name: str) -> Mapping[str, Mapping[str, str]]:
     """Map each element name of a type to its JSON keys and their types."""
     keys: dict[str, dict[str, str]] = {}
-    for key, member in definitions.types()[kind].members.items():
+    for key, member in definitions.types()[type_name].members.items():
         for name in (key, member.name.removesuffix("[x]")):
             keys.setdefault(name, {})[key] = member.type
     return keys

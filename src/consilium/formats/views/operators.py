@@ -28,7 +28,7 @@ _ARITHMETIC: Final[Mapping[str, Callable[[Decimal, Decimal], Decimal]]] = {
 
 
 def equal(left: Item, right: Item, budget: Budget) -> bool | None:
-    """Return whether two items are equal, or None if their precisions leave it open."""
+    """Return whether two items are equal, or None if their different precisions make that undecidable."""
     if (moments := _moments(left, right)) is not None:
         budget.spend(4)
         order = temporal.compare(*moments)
@@ -40,12 +40,12 @@ def equal(left: Item, right: Item, budget: Budget) -> bool | None:
 
 def distinct(items: Iterable[Item], budget: Budget) -> list[Item]:
     """Return the items without duplicates, in order."""
-    kept: list[Item] = []
+    distinct_items: list[Item] = []
     for item in items:
-        budget.spend(len(kept))
-        if not any(equal(item, other, budget) for other in kept):
-            kept.append(item)
-    return kept
+        budget.spend(len(distinct_items))
+        if not any(equal(item, earlier_item, budget) for earlier_item in distinct_items):
+            distinct_items.append(item)
+    return distinct_items
 
 
 def number(value: Decimal, is_integer: bool) -> list[Item]:
@@ -62,7 +62,9 @@ def _same_json(left: Any, right: Any, budget: Budget) -> bool:
         return left.keys() == right.keys() and all(_same_json(left[key], right[key], budget) for key in left)
     if isinstance(left, list) and isinstance(right, list):
         pairs = zip(left, right, strict=False)
-        return len(left) == len(right) and all(_same_json(one, other, budget) for one, other in pairs)
+        return len(left) == len(right) and all(
+            _same_json(left_value, right_value, budget) for left_value, right_value in pairs
+        )
     return isinstance(left, bool) == isinstance(right, bool) and bool(left == right)
 
 
@@ -78,21 +80,30 @@ def _moments(left: Item, right: Item) -> tuple[temporal.Moment, temporal.Moment]
 def _equals(is_negated: bool, left: list[Item], right: list[Item], budget: Budget) -> list[Item]:
     if not left or not right:
         return []
-    results = [equal(one, other, budget) for one, other in zip(left, right, strict=False)]
+    results = [
+        equal(left_item, right_item, budget) for left_item, right_item in zip(left, right, strict=False)
+    ]
     if len(left) != len(right) or False in results:
         return boolean(is_negated)
     return [] if None in results else boolean(not is_negated)
 
 
 def _equivalent(is_negated: bool, left: list[Item], right: list[Item], budget: Budget) -> list[Item]:
-    unmatched = list(right)
+    unmatched_items = list(right)
     for item in left:
-        budget.spend(len(unmatched))
-        at = next((at for at, other in enumerate(unmatched) if _alike(item, other, budget)), None)
-        if at is None:
+        budget.spend(len(unmatched_items))
+        match_index = next(
+            (
+                match_index
+                for match_index, other_item in enumerate(unmatched_items)
+                if _alike(item, other_item, budget)
+            ),
+            None,
+        )
+        if match_index is None:
             return boolean(is_negated)
-        del unmatched[at]
-    return boolean(bool(unmatched) == is_negated)
+        del unmatched_items[match_index]
+    return boolean(bool(unmatched_items) == is_negated)
 
 
 def _alike(left: Item, right: Item, budget: Budget) -> bool:
@@ -113,7 +124,9 @@ def _order(name: str, left: list[Item], right: list[Item], budget: Budget) -> li
     if (moments := _moments(first, second)) is not None:
         order = temporal.compare(*moments)
         return boolean(None if order is None else _ORDERS[name](order, 0))
-    are_texts = all(isinstance(one.value, str) and one.type not in temporal.TYPES for one in (first, second))
+    are_texts = all(
+        isinstance(operand.value, str) and operand.type not in temporal.TYPES for operand in (first, second)
+    )
     if not are_texts and not (is_number(first.value) and is_number(second.value)):
         raise EvaluationError(f"{name} needs two numbers, two strings, two dates or two times")
     budget.spend_text(len(first.value) if are_texts else 0)
@@ -128,7 +141,9 @@ def _arithmetic(name: str, left: list[Item], right: list[Item], budget: Budget) 
         return _concatenate(left, right, budget)
     if not (is_number(first.value) and is_number(second.value)):
         raise EvaluationError(f"{name} needs two numbers")
-    are_integers = all(isinstance(one.value, int) and one.type != "decimal" for one in (first, second))
+    are_integers = all(
+        isinstance(operand.value, int) and operand.type != "decimal" for operand in (first, second)
+    )
     try:
         result = _ARITHMETIC[name](Decimal(first.value), Decimal(second.value))
     except ArithmeticError:  # FHIRPath defines a division by zero as empty.
@@ -150,9 +165,13 @@ def _logic(name: str, left: list[Item], right: list[Item], _budget: Budget) -> l
         first = None if first is None else not first
     if name == "xor":
         return boolean(None if first is None or second is None else first != second)
-    decisive = name != "and"
+    deciding_value = name != "and"
     return boolean(
-        decisive if decisive in (first, second) else None if None in (first, second) else not decisive
+        deciding_value
+        if deciding_value in (first, second)
+        else None
+        if None in (first, second)
+        else not deciding_value
     )
 
 

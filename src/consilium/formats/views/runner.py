@@ -83,7 +83,7 @@ def _null_row(select: Select, scope: Scope) -> Row:
 
 
 def _descendants(paths: tuple[Expression, ...], scope: Scope, depth: int) -> Iterator[Item]:
-    """Yield what the paths find, and what they find in each result, depth first."""
+    """Evaluate the paths recursively, as `repeat` requires, and yield the results depth first."""
     if depth > REPEAT_DEPTH_MAX:
         raise Refused(
             "views.over_limit", f"{paths[0].element} repeats more than {REPEAT_DEPTH_MAX} levels deep"
@@ -99,7 +99,7 @@ def _product(select: Select, scope: Scope) -> list[Row]:
     """Return the cross product of a selection's columns, nested selections and union for one focus."""
     scope.budget.spend(1)
     rows: list[Row] = [tuple(_cell(column, scope) for column in select.columns)]
-    parts = [_select(nested, scope) for nested in select.selects]
+    parts = [_select(nested_select, scope) for nested_select in select.selects]
     if select.union:
         parts.append([row for branch in select.union for row in _select(branch, scope)])
     if not all(parts):
@@ -112,7 +112,9 @@ def _product(select: Select, scope: Scope) -> list[Row]:
 
 
 def _weight(value: Any) -> int:
-    """Return the steps that it costs to output a value, so that a product cannot multiply large cells for free."""
+    """Return the cost of outputting a value, in budget steps. This stops a cross product from copying large cells for
+    free.
+    """
     if isinstance(value, str):
         return 1 + len(value) // 64
     if isinstance(value, dict):
@@ -135,6 +137,6 @@ def _cell(column: Column, scope: Scope) -> Any:
     return values[0] if values else None
 
 
-def _check_count(rows: int) -> None:
-    if rows > ROWS_MAX:
+def _check_count(row_count: int) -> None:
+    if row_count > ROWS_MAX:
         raise Refused("views.over_limit", f"one resource produces more than {ROWS_MAX:,} rows")

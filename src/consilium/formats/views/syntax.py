@@ -127,11 +127,11 @@ class _Parser:
     """A precedence-climbing parser."""
 
     def __init__(self, tokens: list[_Token]) -> None:
-        self._tokens, self._at, self._depth = tokens, 0, 0
+        self._tokens, self._position, self._depth = tokens, 0, 0
 
     @property
     def next(self) -> _Token:
-        return self._tokens[self._at]
+        return self._tokens[self._position]
 
     def unexpected(self) -> ValueError:
         if self.next.kind == "end":
@@ -144,7 +144,7 @@ class _Parser:
             raise _too_deep()
         left = self._operand()
         while _PRECEDENCE.get(name := self.next.text, -1) >= level:
-            self._at += 1
+            self._position += 1
             if name in ("is", "as"):
                 left = _node("call", name, left, self._type_name())
             else:
@@ -153,9 +153,9 @@ class _Parser:
         return left
 
     def _accept(self, symbol: str) -> bool:
-        found = self.next.text == symbol
-        self._at += found
-        return found
+        is_match = self.next.text == symbol
+        self._position += is_match
+        return is_match
 
     def _expect(self, symbol: str) -> None:
         if not self._accept(symbol):
@@ -163,7 +163,7 @@ class _Parser:
 
     def _operand(self) -> Node:
         if (sign := self.next.text) in ("+", "-"):
-            self._at += 1
+            self._position += 1
             zero = Node("literal", items=(Item(0, "integer"),))
             return _node("operator", sign, zero, self.expression(len(_LEVELS)))
         node = self._term()
@@ -178,7 +178,7 @@ class _Parser:
 
     def _term(self) -> Node:
         if (item := _literal(self.next)) is not None:
-            self._at += 1
+            self._position += 1
             return Node("literal", items=(item,))
         if self._accept("("):
             node = self.expression(0)
@@ -197,7 +197,7 @@ class _Parser:
         token = self.next
         if token.kind != "name" and token.kind not in quotes:
             raise self.unexpected()
-        self._at += 1
+        self._position += 1
         return token.text if token.kind == "name" else _unquoted(token.text)
 
     def _type_name(self) -> Node:

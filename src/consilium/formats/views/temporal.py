@@ -31,31 +31,31 @@ class Moment(NamedTuple):
     is_time: bool
 
 
-def parse(text: object, kind: str) -> Moment | None:
+def parse(text: object, type_name: str) -> Moment | None:
     """Parse a value of one of `TYPES`, or return None if it is invalid."""
-    match = (_TIME if kind == "time" else _DATE_TIME).fullmatch(text) if isinstance(text, str) else None
+    match = (_TIME if type_name == "time" else _DATE_TIME).fullmatch(text) if isinstance(text, str) else None
     if match is None:
         return None
-    *numbers, fraction, zone = ("1", "1", "1", *match.groups(), "") if kind == "time" else match.groups()
-    fields = tuple(int(one) for one in numbers if one is not None)
-    if not all(low <= one <= high for low, one, high in zip(_LOWEST, fields, _HIGHEST, strict=False)):
+    *numbers, fraction, zone = ("1", "1", "1", *match.groups(), "") if type_name == "time" else match.groups()
+    fields = tuple(int(digits) for digits in numbers if digits is not None)
+    if not all(low <= field <= high for low, field, high in zip(_LOWEST, fields, _HIGHEST, strict=False)):
         return None
     if len(fields) >= _DATE_FIELDS and fields[2] > monthrange(fields[0], fields[1])[1]:
         return None
-    return Moment(fields, fraction or "", zone or "", kind == "time")
+    return Moment(fields, fraction or "", zone or "", type_name == "time")
 
 
 def compare(left: Moment, right: Moment) -> int | None:
-    """Return -1, 0 or 1, or None if the values agree as far as the less precise one goes.
+    """Return -1, 0 or 1, or None if the values differ in precision and agree in all the fields that both have.
 
     A time without a zone counts as UTC, so the result does not depend on the machine.
     """
     in_utc = min(len(left.fields), len(right.fields)) > _DATE_FIELDS
-    first, second = _comparable(left, in_utc), _comparable(right, in_utc)
-    for one, other in zip(first, second, strict=False):
-        if one != other:
-            return -1 if one < other else 1
-    return 0 if len(first) == len(second) else None
+    left_fields, right_fields = _comparable(left, in_utc), _comparable(right, in_utc)
+    for left_field, right_field in zip(left_fields, right_fields, strict=False):
+        if left_field != right_field:
+            return -1 if left_field < right_field else 1
+    return 0 if len(left_fields) == len(right_fields) else None
 
 
 def _comparable(moment: Moment, in_utc: bool) -> list[int | Decimal]:
@@ -63,9 +63,9 @@ def _comparable(moment: Moment, in_utc: bool) -> list[int | Decimal]:
     if in_utc and moment.zone not in ("", "Z") and _LOWEST[0] < moment.fields[0] < _HIGHEST[0]:
         offset = timedelta(hours=int(moment.zone[1:3]), minutes=int(moment.zone[4:]))
         year, month, day, hour, minute = (*moment.fields, 0)[:5]
-        local = datetime(year, month, day, hour, minute)
-        utc = local - offset if moment.zone[0] == "+" else local + offset
-        fields[:5] = utc.timetuple()[: min(5, len(fields))]
+        local_time = datetime(year, month, day, hour, minute)
+        utc_time = local_time - offset if moment.zone[0] == "+" else local_time + offset
+        fields[:5] = utc_time.timetuple()[: min(5, len(fields))]
     if moment.fraction:
         fields[-1] += Decimal(f"0.{moment.fraction}")
     return fields

@@ -25,7 +25,7 @@ from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused
 from consilium.runtime import tracing
 from consilium.runtime.logging.setup import configure_logging, log_uncaught, reopen_log
-from consilium.runtime.signals import Deadline, heard
+from consilium.runtime.signals import Deadline, handle_signals
 from consilium.runtime.threads import ComponentExecutor, share_interpreter
 
 _SECRET: Final = Tag("consilium/following/1")
@@ -35,14 +35,14 @@ _log: Final = structlog.get_logger("gateway")
 class ItemsOpen(Refused):
     """A single run has finished, but some of the server's resources are in the review queue."""
 
-    def __init__(self, changed: int, waiting: int) -> None:
-        super().__init__("review.items_open", f"open items from this server: {waiting}")
-        self.changed = changed
-        self.waiting = waiting
+    def __init__(self, change_count: int, open_count: int) -> None:
+        super().__init__("review.items_open", f"open items from this server: {open_count}")
+        self.changed = change_count
+        self.waiting = open_count
 
 
 def follow(
-    beside: SidecarConfig, source: Source, *, tls: ssl.SSLContext | None, is_once: bool, is_confirmed: bool
+    sidecar: SidecarConfig, source: Source, *, tls: ssl.SSLContext | None, is_once: bool, is_confirmed: bool
 ) -> int:
     """Run the connector until SIGTERM or Ctrl-C, and return the number of changes.
 
@@ -53,74 +53,77 @@ def follow(
         ItemsOpen: If a single run leaves open items in the review queue.
         KeyboardInterrupt: If a signal interrupts a single run. Records may still be queued.
     """
-    config = beside.config
+    config = sidecar.config
     configure_logging(config.log.level, config.log.format)
     log_uncaught()
     deadline = Deadline()
 
     async def run() -> int | None:
-        loop, following = asyncio.get_running_loop(), asyncio.current_task()
+        loop, connector_task = asyncio.get_running_loop(), asyncio.current_task()
         loop.set_default_executor(ComponentExecutor())
 
         def end() -> None:
             deadline.begin()
-            if following is not None:
-                loop.call_soon_threadsafe(following.cancel)
+            if connector_task is not None:
+                loop.call_soon_threadsafe(connector_task.cancel)
 
-        with heard({signal.SIGINT: end, signal.SIGTERM: end, signal.SIGHUP: reopen_log}):
+        with handle_signals({signal.SIGINT: end, signal.SIGTERM: end, signal.SIGHUP: reopen_log}):
             try:
-                return await _follow(beside, source, tls, is_once=is_once, is_confirmed=is_confirmed)
+                return await _follow(sidecar, source, tls, is_once=is_once, is_confirmed=is_confirmed)
             except asyncio.CancelledError:
                 return None
 
     share_interpreter()
-    changed = asyncio.run(run())
-    if changed is None and is_once:
+    change_count = asyncio.run(run())
+    if change_count is None and is_once:
         raise KeyboardInterrupt
-    return changed or 0
+    return change_count or 0
 
 
 async def _follow(
-    beside: SidecarConfig, source: Source, tls: ssl.SSLContext | None, *, is_once: bool, is_confirmed: bool
+    sidecar: SidecarConfig, source: Source, tls: ssl.SSLContext | None, *, is_once: bool, is_confirmed: bool
 ) -> int:
-    config = beside.config
+    config = sidecar.config
     async with AsyncExitStack() as stack:
         await stack.enter_async_context(tracing.exporting(config.telemetry.traces_url, "consilium-connector"))
-        at_node = await stack.enter_async_context(connect_sidecar(beside))
-        rounds = await stack.enter_async_context(
+        connection = await stack.enter_async_context(connect_sidecar(sidecar))
+        connector = await stack.enter_async_context(
             open_connector(
                 source,
-                at_node.road,
-                at_node.database,
-                _SECRET.digest(beside.institution.root),
+                connection.pipeline,
+                connection.database,
+                _SECRET.digest(sidecar.institution.root),
                 OptOutCheck(
-                    at_node.institution,
-                    IntakeJournal(at_node.database),
+                    connection.institution,
+                    IntakeJournal(connection.database),
                     config.intake.record_number_systems,
                 ),
                 tls=tls,
                 is_once=is_once,
                 is_confirmed=is_confirmed,
-                audit=at_node.trail,
+                audit=connection.trail,
             )
         )
         if (port := config.follow.metrics_port) and not is_once:
             await stack.enter_async_context(
                 serving_metrics(
-                    config.follow.metrics_host, port, rounds.status.report, BacklogMetrics(at_node.database)
+                    config.follow.metrics_host,
+                    port,
+                    connector.status.report,
+                    BacklogMetrics(connection.database),
                 )
             )
 
-        async def once() -> int:
+        async def run_once() -> int:
             try:
-                await at_node.road.settle_held()
-                changed = await rounds.run_once()
+                await connection.pipeline.settle_held()
+                change_count = await connector.run_once()
             finally:
-                if at_node.audit is not None:
-                    await at_node.audit.flush()
-            if waiting := await asyncio.to_thread(rounds.open_items):
-                raise ItemsOpen(changed, waiting)
-            return changed
+                if connection.audit is not None:
+                    await connection.audit.flush()
+            if open_count := await asyncio.to_thread(connector.open_items):
+                raise ItemsOpen(change_count, open_count)
+            return change_count
 
         _log.info("following.begins", url=source.base)
         if not is_safe(source.base):
@@ -129,15 +132,19 @@ async def _follow(
                 url=source.base,
                 reason="records are sent unencrypted and can be read in transit",
             )
-        return await _first(once() if is_once else rounds.run(), at_node.running)
+        return await _run_until_first_exit(
+            run_once() if is_once else connector.run(), connection.background_tasks
+        )
 
 
-async def _first(following: Coroutine[Any, Any, int | None], running: Iterable[asyncio.Task[None]]) -> int:
+async def _run_until_first_exit(
+    connector_run: Coroutine[Any, Any, int | None], background_tasks: Iterable[asyncio.Task[None]]
+) -> int:
     """Run the connector until it or a background task ends, and propagate that task's result or exception."""
-    task = asyncio.create_task(following)
+    task = asyncio.create_task(connector_run)
     try:
-        done, _ = await asyncio.wait([task, *running], return_when=asyncio.FIRST_COMPLETED)
-        return next(iter(done)).result() or 0
+        finished_tasks, _ = await asyncio.wait([task, *background_tasks], return_when=asyncio.FIRST_COMPLETED)
+        return next(iter(finished_tasks)).result() or 0
     finally:
         await end_task(task)
 
@@ -159,5 +166,7 @@ class OptOutCheck:
 
     def _accounts(self, patient: Mapping[str, Any]) -> list[bytes]:
         keys = record_number_keys(patient.get("identifier"), self._systems)
-        found = (one.identity for key in keys for one in self._journal.known_by(key))
-        return list(dict.fromkeys(filter(None, found)))
+        account_ids = (
+            known_patient.identity for key in keys for known_patient in self._journal.known_by(key)
+        )
+        return list(dict.fromkeys(filter(None, account_ids)))

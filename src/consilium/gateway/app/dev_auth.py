@@ -26,38 +26,38 @@ SPARE_MS: Final = 60_000
 class DevAuthenticator:
     """Implements `Askers` and `Subscribers` for a single development token."""
 
-    def __init__(self, asker: FhirRequester, token: str) -> None:
-        self._asker = asker
+    def __init__(self, requester: FhirRequester, token: str) -> None:
+        self._requester = requester
         self.token = token
 
     async def asker(self, token: str) -> FhirRequester:
         """Return the requester if the token matches. Raises Refused `gateway.unauthorised`."""
         if not hmac.compare_digest(token.encode(), self.token.encode()):
             raise Refused("gateway.unauthorised", "the token is not valid")
-        return self._asker
+        return self._requester
 
     async def client_of(self, token: str) -> str:
         """Return an empty client id, because the token has no application."""
         return ""
 
-    async def stands(self, who: Subscriber) -> bool:
+    async def is_authorised(self, subscriber: Subscriber) -> bool:
         """Return whether the subscriber is the token's practitioner."""
-        return who.practitioner == self._asker.session.identity and not who.client
+        return subscriber.practitioner == self._requester.session.identity and not subscriber.client
 
-    async def again(self, who: Subscriber) -> FhirRequester | None:
+    async def reauthorise(self, subscriber: Subscriber) -> FhirRequester | None:
         """Return the requester if the subscriber is the token's practitioner."""
-        return self._asker if await self.stands(who) else None
+        return self._requester if await self.is_authorised(subscriber) else None
 
 
 async def begin(institution: Session, practitioner: bytes) -> DevAuthenticator:
     """Start a session for one of the institution's practitioners, and create its token."""
-    shift = Wallet.create("gateway", "practitioner")
+    session_wallet = Wallet.create("gateway", "practitioner")
     until_ms = await institution.tip_ms() + SESSION_MS_MAX - SPARE_MS
-    await sessions.begin(institution, practitioner, shift, until_ms)
+    await sessions.begin(institution, practitioner, session_wallet, until_ms)
     session = Session(
         institution.rpc,
         institution.genesis,
-        shift,
+        session_wallet,
         clock_ms=lambda: institution.clock_ms,
         sender=practitioner,
     )

@@ -44,40 +44,40 @@ from consilium.runtime.logging.setup import configure_logging, log_uncaught, reo
 from consilium.runtime.net.certificate import Certificate
 from consilium.runtime.net.http_listener import HttpListener
 from consilium.runtime.net.ports import Reservation
-from consilium.runtime.signals import Deadline, heard, until_eof
+from consilium.runtime.signals import Deadline, handle_signals, until_eof
 from consilium.runtime.threads import ComponentExecutor, share_interpreter
 
 
 def run_in_foreground(
-    beside: SidecarConfig,
-    tried: bytes | None,
-    say: Callable[[dict[str, Any]], None],
+    sidecar: SidecarConfig,
+    dev_practitioner: bytes | None,
+    announce: Callable[[dict[str, Any]], None],
     *,
     stop_on_eof: bool = False,
 ) -> None:
     """Run the endpoint until SIGTERM, Ctrl-C or, with `stop_on_eof`, the end of standard input.
 
-    `tried` is the practitioner for a development token. `say` receives the URL and that token once the endpoint
+    `dev_practitioner` is the practitioner for a development token. `announce` receives the URL and that token once the endpoint
     listens. SIGHUP reopens the log and reloads the certificate.
 
     Raises:
         Refused: `config.port_taken`, `config.invalid_value` or `rpc.*`.
     """
-    config = beside.config
+    config = sidecar.config
     configure_logging(config.log.level, config.log.format)
     log_uncaught()
-    validate_gateway_settings(config.gateway, is_tried=tried is not None)
+    validate_gateway_settings(config.gateway, has_dev_token=dev_practitioner is not None)
     warn_of_plain_http(config.gateway)
     deadline = Deadline()
 
     async def run() -> None:
         stop, loop = asyncio.Event(), asyncio.get_running_loop()
         loop.set_default_executor(ComponentExecutor())
-        reloads = ConfigReloader(config, ENDPOINT)
+        reloader = ConfigReloader(config, ENDPOINT)
 
-        def on_loop(what: Callable[[], object]) -> None:
+        def on_loop(callback: Callable[[], object]) -> None:
             with contextlib.suppress(RuntimeError):  # The loop is closed if the endpoint has already stopped.
-                loop.call_soon_threadsafe(what)
+                loop.call_soon_threadsafe(callback)
 
         def end() -> None:
             deadline.begin()
@@ -85,71 +85,75 @@ def run_in_foreground(
 
         def renew() -> None:
             reopen_log()
-            on_loop(reloads.wanted.set)
+            on_loop(reloader.wanted.set)
 
-        with heard({signal.SIGINT: end, signal.SIGTERM: end, signal.SIGHUP: renew}):
+        with handle_signals({signal.SIGINT: end, signal.SIGTERM: end, signal.SIGHUP: renew}):
             if stop_on_eof:
                 loop.add_reader(sys.stdin.fileno(), until_eof, loop, end)
-            await _run(beside, tried, say, stop, reloads)
+            await _run(sidecar, dev_practitioner, announce, stop, reloader)
 
     share_interpreter()
     asyncio.run(run())
 
 
 async def _run(
-    beside: SidecarConfig,
-    tried: bytes | None,
-    say: Callable[[dict[str, Any]], None],
+    sidecar: SidecarConfig,
+    dev_practitioner: bytes | None,
+    announce: Callable[[dict[str, Any]], None],
     stop: asyncio.Event,
-    reloads: ConfigReloader,
+    reloader: ConfigReloader,
 ) -> None:
-    config, section = beside.config, beside.config.gateway
+    config, section = sidecar.config, sidecar.config.gateway
     async with AsyncExitStack() as stack:
         await stack.enter_async_context(tracing.exporting(config.telemetry.traces_url, "consilium-gateway"))
-        at_node = await stack.enter_async_context(
-            connect_sidecar(beside, recorder_process=section.recorder_process)
+        connection = await stack.enter_async_context(
+            connect_sidecar(sidecar, recorder_process=section.recorder_process)
         )
-        institution, road = at_node.institution, at_node.road
-        asked = [await stack.enter_async_context(one.client()) for one in beside.institutions]
+        institution, ingestion_queue = connection.institution, connection.pipeline
+        institution_clients = [
+            await stack.enter_async_context(node_address.client()) for node_address in sidecar.institutions
+        ]
         certificate = None
         if section.tls_certificate:
-            certificate = Certificate(*_pair(config), section="gateway")
-        own = [
+            certificate = Certificate(*_tls_paths(config), section="gateway")
+        background_tasks = [
             asyncio.create_task(
-                reloads.run(partial(_reload, certificate, at_node.recorder)), name="gateway.configuration"
+                reloader.run(partial(_reload, certificate, connection.recorder)), name="gateway.configuration"
             )
         ]
         if certificate is not None:
-            own.append(asyncio.create_task(certificate.watch(), name="gateway.certificate"))
-        audit = at_node.audit
-        for task in own:
+            background_tasks.append(asyncio.create_task(certificate.watch(), name="gateway.certificate"))
+        audit = connection.audit
+        for task in background_tasks:
             stack.push_async_callback(end_task, task)
         if section.mllp_port:
             await stack.enter_async_context(
-                running_mllp_listener(config, at_node.database, institution, road, at_node.trail)
+                running_mllp_listener(
+                    config, connection.database, institution, ingestion_queue, connection.trail
+                )
             )
-        held = stack.enter_context(Reservation(0 if section.port else 1))
-        port = section.port or held.ports[0]
-        held.yield_to_nodes()
+        reservation = stack.enter_context(Reservation(0 if section.port else 1))
+        port = section.port or reservation.ports[0]
+        reservation.yield_to_nodes()
         url = section.url.rstrip("/") or f"{'https' if certificate else 'http'}://localhost:{port}/fhir"
         hospital = Hospital(
-            database=at_node.database,
-            names=beside.names,
-            known=IntakeJournal(at_node.database),
+            database=connection.database,
+            names=sidecar.names,
+            known_patients=IntakeJournal(connection.database),
             systems=config.intake.record_number_systems,
-            members=lambda: _members(institution, asked),
+            members=lambda: _members(institution, institution_clients),
         )
-        told = {"url": url}
-        portal = portal_url("" if tried else config.login.patient_portal, _pages(config))
-        if tried is not None:
-            one = await dev_auth.begin(institution, tried)
-            askers: TokenResolver = one
-            subscribers: Subscribers = one
+        announcement = {"url": url}
+        portal = portal_url("" if dev_practitioner else config.login.patient_portal, _pages(config))
+        if dev_practitioner is not None:
+            authenticator = await dev_auth.begin(institution, dev_practitioner)
+            token_resolver: TokenResolver = authenticator
+            subscribers: Subscribers = authenticator
             smart = None
-            told["token"] = one.token
+            announcement["token"] = authenticator.token
         else:
-            named = (
-                partial(new_staff.announce, at_node.database)
+            on_staff_login = (
+                partial(new_staff.announce, connection.database)
                 if section.node
                 else partial(note_login, config.folder)
             )
@@ -161,12 +165,12 @@ async def _run(
                     fhir=url,
                     host=section.host,
                     pages=_pages(config),
-                    named=named,
+                    on_enrolled=on_staff_login,
                     patient_apps=partial(PortalApps, institution, portal),
                     declared=plugins.routes(),
                 )
             )
-            askers, subscribers = smart.askers, smart.standing
+            token_resolver, subscribers = smart.askers, smart.subscriber_access
 
         def listening() -> None:
             if (
@@ -175,30 +179,30 @@ async def _run(
                 address = gateway_address.Word(port, url)
                 gateway_address.publish_address(config.data_dir, address)
                 stack.callback(gateway_address.remove_address, config.data_dir, address)
-            say(told)
+            announce(announcement)
 
         await serve(
             section,
             InstitutionContext(
                 institution,
-                at_node.custodians,
+                connection.custodians,
                 url,
-                road,
+                ingestion_queue,
                 config.folder,
                 plugins.staff_actions(),
                 audit,
-                at_node.recorder,
+                connection.recorder,
                 plugins.routes(),
                 portal,
             ),
             hospital,
-            askers,
+            token_resolver,
             subscribers,
             smart,
             lambda server: HttpListener(server, section.host, port, certificate),
             stop,
             listening,
-            [*at_node.running, *own],
+            [*connection.background_tasks, *background_tasks],
         )
 
 
@@ -212,23 +216,23 @@ def _pages(config: Config) -> tuple[str, ...]:
         return ()
 
 
-def _pair(config: Config) -> tuple[str, str]:
+def _tls_paths(config: Config) -> tuple[str, str]:
     """Return the paths of the endpoint's TLS certificate and key."""
     section = config.gateway
     return str(config.folder / section.tls_certificate), str(config.folder / section.tls_key)
 
 
 async def _reload(
-    certificate: Certificate | None, recorder: RecorderSupervisor | None, fresh: Config
+    certificate: Certificate | None, recorder: RecorderSupervisor | None, new_config: Config
 ) -> None:
     """Reload the configured certificate, and have the recorder process follow the log's rotation and settings.
 
     Switching between HTTP and TLS changes the URL, so it needs a restart.
     """
     if recorder is not None:
-        recorder.reload(fresh.log)
-    if certificate is not None and fresh.gateway.tls_certificate:
-        await asyncio.to_thread(certificate.take, *_pair(fresh))
+        recorder.reload(new_config.log)
+    if certificate is not None and new_config.gateway.tls_certificate:
+        await asyncio.to_thread(certificate.take, *_tls_paths(new_config))
 
 
 def _login(config: Config) -> LoginSection:
@@ -239,7 +243,9 @@ def _login(config: Config) -> LoginSection:
     return msgspec.structs.replace(section, client_secret=str(config.folder / section.client_secret))
 
 
-async def _members(session: Session, named: Sequence[RpcClient]) -> ReachableInstitutions:
-    """Return the institutions that answer: the named ones, or else all, through the session's node."""
-    found = await institutions.probe(named or await institutions.all_nodes(session.rpc))
-    return ReachableInstitutions([Member(*one) for one in found.clients.items()], len(found.errors))
+async def _members(session: Session, configured_clients: Sequence[RpcClient]) -> ReachableInstitutions:
+    """Return the reachable institutions. Probe `configured_clients`, or else all nodes that the session's node knows."""
+    probe_result = await institutions.probe(configured_clients or await institutions.all_nodes(session.rpc))
+    return ReachableInstitutions(
+        [Member(*member) for member in probe_result.clients.items()], len(probe_result.errors)
+    )

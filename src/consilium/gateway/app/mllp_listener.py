@@ -19,7 +19,12 @@ from consilium.gateway.mllp.message_store import ActiveRecordStore
 from consilium.gateway.mllp.record_ids import RecordIds
 from consilium.gateway.mllp.settings import networks
 from consilium.ingest.matching.journal import IntakeJournal
-from consilium.ingest.matching.merge_assertions import SAID, accounts, command, describe_action
+from consilium.ingest.matching.merge_assertions import (
+    ASSERTION_DESCRIPTIONS,
+    build_command,
+    describe_action,
+    find_accounts,
+)
 from consilium.ingest.queue.api import IngestionQueue
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.readers.reader import MergeAssertion
@@ -33,7 +38,7 @@ async def running_mllp_listener(
     config: Config,
     database: Database,
     institution: Session,
-    road: IngestionQueue,
+    ingestion_queue: IngestionQueue,
     audit: AuditTrail | None = None,
 ) -> AsyncIterator[Listener]:
     """Run the MLLP listener for the duration of the context.
@@ -44,14 +49,14 @@ async def running_mllp_listener(
     """
     section = config.gateway
     certificate = _certificate(config)
-    standing = await asyncio.to_thread(ActiveRecordStore, database)
-    taking = await asyncio.to_thread(
+    active_records = await asyncio.to_thread(ActiveRecordStore, database)
+    handler = await asyncio.to_thread(
         MessageHandler,
-        road,
+        ingestion_queue,
         RecordIds(institution.wallet.root),
-        standing,
+        active_records,
         lambda: institution.clock_ms,
-        lambda claim: _log_merge_assertion(config, IntakeJournal(database), claim),
+        lambda assertion: _log_merge_assertion(config, IntakeJournal(database), assertion),
         SenderProfiles.of(config),
         audit,
     )
@@ -60,8 +65,8 @@ async def running_mllp_listener(
         return None if certificate is None else certificate.context
 
     senders = networks(section.mllp_senders)
-    listener = Listener(section.mllp_host, section.mllp_port, senders, tls, taking.answer)
-    watching = (
+    listener = Listener(section.mllp_host, section.mllp_port, senders, tls, handler.answer)
+    certificate_task = (
         None if certificate is None else asyncio.create_task(certificate.watch(), name="mllp.certificate")
     )
     _log.info("mllp.listening", host=section.mllp_host, port=listener.port, tls=certificate is not None)
@@ -69,9 +74,9 @@ async def running_mllp_listener(
         yield listener
     finally:
         await listener.close()
-        if watching is not None:
-            watching.cancel()
-            await asyncio.gather(watching, return_exceptions=True)
+        if certificate_task is not None:
+            certificate_task.cancel()
+            await asyncio.gather(certificate_task, return_exceptions=True)
 
 
 def _certificate(config: Config) -> Certificate | None:
@@ -85,11 +90,17 @@ def _certificate(config: Config) -> Certificate | None:
     )
 
 
-def _log_merge_assertion(config: Config, journal: IntakeJournal, claim: MergeAssertion) -> None:
+def _log_merge_assertion(config: Config, journal: IntakeJournal, assertion: MergeAssertion) -> None:
     """Log a merge or link assertion, with the command that the operator can run after verifying it."""
     sides = [
-        accounts(journal, numbers, config.intake.record_number_systems)
-        for numbers in (claim.patient, claim.other)
+        find_accounts(journal, numbers, config.intake.record_number_systems)
+        for numbers in (assertion.patient, assertion.other)
     ]
-    typed = command(claim, sides, str(config.folder), config.folder / config.intake.patients_folder)
-    _log.warning("mllp.two_patients", says=SAID[claim.says], remedy=describe_action(claim, sides, typed))
+    command_line = build_command(
+        assertion, sides, str(config.folder), config.folder / config.intake.patients_folder
+    )
+    _log.warning(
+        "mllp.two_patients",
+        says=ASSERTION_DESCRIPTIONS[assertion.says],
+        remedy=describe_action(assertion, sides, command_line),
+    )

@@ -32,7 +32,10 @@ class NodeAddress(Protocol):
 
 
 class PipelineConnection(NamedTuple):
-    """An open pipeline that is not recording yet. `custodians` are the configured ones, with the own node first."""
+    """An open pipeline that is not recording yet.
+
+    `custodians` are the configured custodians, starting with the institution's own node.
+    """
 
     database: Database
     institution: Session
@@ -49,10 +52,14 @@ async def connect_pipeline(
         database = await asyncio.to_thread(open_database, config, wallet)
         stack.push_async_callback(asyncio.to_thread, database.close)
         rpc = await stack.enter_async_context(node.client())
-        others = [await stack.enter_async_context(one.client()) for one in custodians if one.url != node.url]
+        other_clients = [
+            await stack.enter_async_context(custodian.client())
+            for custodian in custodians
+            if custodian.url != node.url
+        ]
         institution = Session(rpc, genesis, wallet, clock_ms=named_clock(genesis.chain_id) or wall_ms)
-        named = [rpc, *others] if custodians else []
+        custodian_clients = [rpc, *other_clients] if custodians else []
         pipeline = await wiring.open_pipeline(
-            config, database, institution, named, partial(stored_session, database, institution)
+            config, database, institution, custodian_clients, partial(stored_session, database, institution)
         )
-        yield PipelineConnection(database, institution, named, pipeline)
+        yield PipelineConnection(database, institution, custodian_clients, pipeline)

@@ -29,7 +29,7 @@ from consilium.gateway.app.recorder_supervisor import (
 from consilium.ingest.queue.pipeline import IngestionPipeline
 from consilium.ledger.errors import Refused
 from consilium.runtime.garbage_collection import tune_garbage_collector
-from consilium.runtime.hardening import keep_secrets_in
+from consilium.runtime.hardening import disable_core_dumps
 from consilium.runtime.logging.setup import configure_logging, flush_log, log_uncaught, reopen_log
 
 PATIENTS_AT_ONCE_MAX: Final = 512
@@ -44,17 +44,17 @@ _log: Final = structlog.get_logger("gateway")
 
 def main() -> int:
     """Record until the gateway closes the pipe, and return the exit status."""
-    keep_secrets_in()
+    disable_core_dumps()
     try:
-        setup, first = _receive(), _receive()
+        setup, first_update = _receive(), _receive()
     except EOFError:
         return 0
-    if not isinstance(setup, RecorderSetup) or not isinstance(first, RecorderUpdate):
+    if not isinstance(setup, RecorderSetup) or not isinstance(first_update, RecorderUpdate):
         raise TypeError("only a gateway can start its recorder process")
     configure_logging(setup.config.log.level, setup.config.log.format)
     log_uncaught()
     try:
-        asyncio.run(_run(setup, first))
+        asyncio.run(_run(setup, first_update))
     except Refused as refusal:
         _log.error("receiving.stands_still", code=refusal.code, detail=refusal.detail)
         return 1
@@ -69,76 +69,82 @@ def _receive() -> object:
         raise EOFError from None
 
 
-async def _run(setup: RecorderSetup, first: RecorderUpdate) -> None:
-    loop, wallet, stop = asyncio.get_running_loop(), HeldWallet(Wallet.decoded(first.wallet)), asyncio.Event()
+async def _run(setup: RecorderSetup, first_update: RecorderUpdate) -> None:
+    loop, wallet, stop = (
+        asyncio.get_running_loop(),
+        HeldWallet(Wallet.decoded(first_update.wallet)),
+        asyncio.Event(),
+    )
     loop.set_default_executor(ThreadPoolExecutor(THREADS))
-    async with connect_pipeline(setup.config, setup.genesis, wallet, setup.node, setup.custodians) as opened:
-        opened.pipeline.leases.holder = setup.holder
-        _apply(first, wallet, opened)
+    async with connect_pipeline(
+        setup.config, setup.genesis, wallet, setup.node, setup.custodians
+    ) as connection:
+        connection.pipeline.leases.holder = setup.holder
+        _apply(first_update, wallet, connection)
         os.nice(NICENESS)
         tune_garbage_collector()
 
-        def pass_on(update: object) -> None:
+        def forward_update(update: object) -> None:
             if isinstance(update, RecorderUpdate):
-                loop.call_soon_threadsafe(_apply, update, wallet, opened)
+                loop.call_soon_threadsafe(_apply, update, wallet, connection)
             else:
                 loop.call_soon_threadsafe(stop.set)
 
-        threading.Thread(target=_read_updates, args=(pass_on,), name="updates", daemon=True).start()
+        threading.Thread(target=_read_updates, args=(forward_update,), name="updates", daemon=True).start()
         async with asyncio.TaskGroup() as group:
             tasks = [
-                group.create_task(opened.pipeline.run(PATIENTS_AT_ONCE_MAX, START_INTERVAL_S)),
-                group.create_task(_report(opened.pipeline)),
+                group.create_task(connection.pipeline.run(PATIENTS_AT_ONCE_MAX, START_INTERVAL_S)),
+                group.create_task(_report(connection.pipeline)),
             ]
             await stop.wait()
             for task in tasks:
                 task.cancel()
 
 
-def _read_updates(pass_on: Callable[[object], None]) -> None:
-    """Pass on each update, and None at the end. Then end the process, even if its event loop hangs."""
+def _read_updates(forward_update: Callable[[object], None]) -> None:
+    """Forward each update from the gateway, and None when the input ends. Then exit, even if the event loop hangs."""
     with contextlib.suppress(RuntimeError):  # The event loop has closed.
         with contextlib.suppress(EOFError):
             while True:
-                pass_on(_receive())
-        pass_on(None)
+                forward_update(_receive())
+        forward_update(None)
     time.sleep(STOP_TIMEOUT_S)
     os._exit(1)
 
 
-def _apply(update: RecorderUpdate, wallet: HeldWallet, opened: PipelineConnection) -> None:
-    institution, recorders = opened.institution, opened.pipeline.recorders
+def _apply(update: RecorderUpdate, wallet: HeldWallet, connection: PipelineConnection) -> None:
+    institution, recorders = connection.institution, connection.pipeline.recorders
     if update.wallet:
         wallet.take(Wallet.decoded(update.wallet))
-    for practitioner, encoded in update.sessions.items():
-        known = recorders.find(practitioner)
-        if known is None or known.wallet.encoded() != encoded:
-            known = Session(
+    for practitioner, encoded_wallet in update.sessions.items():
+        session = recorders.find(practitioner)
+        if session is None or session.wallet.encoded() != encoded_wallet:
+            session = Session(
                 institution.rpc,
                 institution.genesis,
-                Wallet.decoded(encoded),
+                Wallet.decoded(encoded_wallet),
                 clock_ms=lambda: institution.clock_ms,
                 sender=practitioner,
             )
-        recorders.note(known)
+        recorders.note(session)
     if update.log is not None:
         configure_logging(update.log.level, update.log.format)
         reopen_log()
-    opened.pipeline.news.set()
+    connection.pipeline.work_available.set()
 
 
 async def _report(pipeline: IngestionPipeline) -> None:
     """Tell the gateway that this process is alive, and when a batch has an outcome."""
-    output, answer = sys.stdout.fileno(), ALIVE
+    output, status_byte = sys.stdout.fileno(), ALIVE
     os.set_blocking(output, False)
     while True:
-        decided = pipeline.decided
+        outcome_event = pipeline.outcome_event
         with contextlib.suppress(BlockingIOError, BrokenPipeError):  # The gateway is busy, or it has ended.
-            os.write(output, answer)
+            os.write(output, status_byte)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(HEARTBEAT_S):
-                await decided.wait()
-        answer = DECIDED if decided.is_set() else ALIVE
+                await outcome_event.wait()
+        status_byte = DECIDED if outcome_event.is_set() else ALIVE
 
 
 if __name__ == "__main__":

@@ -31,7 +31,9 @@ from consilium.runtime.retry import Retry
 
 PROGRAM: Final = (sys.executable, "-P", "-m", "consilium.gateway.app.recorder_process")
 ALIVE, DECIDED = b".", b"!"
-"""The child's answers: it is running, or it has also recorded or rejected a batch."""
+"""The bytes that the child process sends: ALIVE is a heartbeat, and DECIDED also means that it has recorded or rejected
+a batch.
+"""
 HEARTBEAT_S: Final = 1.0
 SILENCE_TIMEOUT_S: Final = 60.0
 """A process that answers nothing for this long is replaced."""
@@ -99,7 +101,7 @@ class RecorderSupervisor:
     def reload(self, settings: LogSection) -> None:
         """Make the process reopen the log and apply its settings."""
         self._log_settings = settings
-        self._pipeline.news.set()
+        self._pipeline.work_available.set()
 
     async def run(self) -> None:
         """Supervise until cancelled, and then stop the process."""
@@ -118,7 +120,7 @@ class RecorderSupervisor:
                 _log.error("receiving.recorder_lost", reason=reason, restarts=self.restarts)
                 await asyncio.sleep(RESTART.delay_s(failures))
         finally:
-            with contextlib.suppress(Refused):  # The leases then expire by themselves.
+            with contextlib.suppress(Refused):  # The leases then expire automatically.
                 await asyncio.to_thread(self._pipeline.leases.release_all)
 
     async def _run_process(self) -> int:
@@ -132,13 +134,13 @@ class RecorderSupervisor:
         )
         if process.stdin is None or process.stdout is None:
             raise RuntimeError("asyncio did not create the pipes")
-        sending = asyncio.create_task(self._send(process.stdin), name="receiving.updates")
+        update_task = asyncio.create_task(self._send(process.stdin), name="receiving.updates")
         try:
             await self._listen(process.stdout)
         finally:
             was_running, self._pipeline.leases.is_recording = self.is_running, False
             self._down_since_s = self._down_since_s or monotonic_s()
-            sending.cancel()
+            update_task.cancel()
             process.stdin.close()
             try:
                 with contextlib.suppress(TimeoutError):
@@ -150,32 +152,34 @@ class RecorderSupervisor:
                 status = await process.wait()
         return status
 
-    async def _listen(self, answers: asyncio.StreamReader) -> None:
+    async def _listen(self, child_output: asyncio.StreamReader) -> None:
         while True:
             async with asyncio.timeout(SILENCE_TIMEOUT_S):
-                received = await answers.read(READ_BYTES)
-            if not received:
+                status_bytes = await child_output.read(READ_BYTES)
+            if not status_bytes:
                 return
             self._down_since_s, self._pipeline.leases.is_recording = None, True
-            if DECIDED in received:
-                self._pipeline.note_decided()
+            if DECIDED in status_bytes:
+                self._pipeline.notify_outcome()
 
     async def _send(self, pipe: asyncio.StreamWriter) -> None:
-        """Send updates. While the pipe is full, they merge into one."""
-        pipeline, sent = self._pipeline, b""
+        """Send updates to the child process. While the pipe is full, pending updates are merged into one."""
+        pipeline, sent_wallet = self._pipeline, b""
         with contextlib.suppress(ConnectionError):  # `_listen` notices that the process has ended.
             pipe.write(pickle.dumps(self._setup))
             while True:
-                has_news = pipeline.news.is_set()
-                pipeline.news.clear()
+                has_work = pipeline.work_available.is_set()
+                pipeline.work_available.clear()
                 wallet = self._institution.encoded()
-                if has_news or wallet != sent:
-                    noted = pipeline.recorders.take_noted(everybody=not sent)
-                    sessions = {one.identity: one.wallet.encoded() for one in noted}
-                    update = RecorderUpdate(b"" if wallet == sent else wallet, sessions, self._log_settings)
-                    sent, self._log_settings = wallet, None
+                if has_work or wallet != sent_wallet:
+                    recent_sessions = pipeline.recorders.take_recent(include_all=not sent_wallet)
+                    sessions = {session.identity: session.wallet.encoded() for session in recent_sessions}
+                    update = RecorderUpdate(
+                        b"" if wallet == sent_wallet else wallet, sessions, self._log_settings
+                    )
+                    sent_wallet, self._log_settings = wallet, None
                     pipe.write(pickle.dumps(update))
                     await pipe.drain()
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(HEARTBEAT_S):
-                        await pipeline.news.wait()
+                        await pipeline.work_available.wait()

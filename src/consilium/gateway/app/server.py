@@ -70,13 +70,13 @@ from consilium.ingest.queue.api import IngestionQueue
 from consilium.ledger.errors import Refused
 from consilium.runtime.periodic import periodically
 
-SWEPT_S: Final = 1.0
+SWEEP_INTERVAL_S: Final = 1.0
 """The interval between evictions of expired charts."""
 EXPIRY_INTERVAL_S: Final = 30.0
 """The interval between deletions of expired rows. No request sees such a row meanwhile."""
 BACKFILL_INTERVAL_S: Final = 2.0
 """The pause before the backfill of the patient index starts, or resumes after an outage."""
-BEGINNING_S: Final = 5.0
+SYNC_WAIT_S: Final = 5.0
 """How long start-up waits for a quorum to confirm that the node is in sync."""
 SHUTDOWN_S: Final = 5.0
 KEEPALIVE_S: Final = 60.0
@@ -107,7 +107,7 @@ class HttpListenerPort(Protocol):
     async def close(self) -> None:
         """Stop accepting connections."""
 
-    def heard(self, protocol: object) -> None:
+    def record_request(self, protocol: object) -> None:
         """Mark a connection as active. Idle connections are dropped first."""
 
 
@@ -119,7 +119,7 @@ class InstitutionContext:
         session: The institution's session, with its own node's token.
         custodians: The custodians that the operator configured, if any.
         url: The endpoint's base URL, ending in `/fhir`.
-        road: The ingestion pipeline.
+        ingestion_queue: The ingestion pipeline.
         folder: The node's folder.
         desks: The applications' staff action handlers.
         audit: The audit feed, if one is configured.
@@ -131,7 +131,7 @@ class InstitutionContext:
     session: Session
     custodians: Sequence[RpcClient]
     url: str
-    road: IngestionQueue
+    ingestion_queue: IngestionQueue
     folder: Path
     desks: StaffActionsByApplication
     audit: AuditFeed | None = None
@@ -141,57 +141,57 @@ class InstitutionContext:
 
 
 def routes_of(
-    askers: TokenResolver,
+    token_resolver: TokenResolver,
     charts: Charts,
     health: Callable[[], Awaitable[dict[str, Any]]],
     *parts: Iterable[web.RouteDef],
-    served: Sequence[DeclaredCapabilities] = SERVED,
+    capabilities: Sequence[DeclaredCapabilities] = SERVED,
     institutions: Institutions = NO_INSTITUTIONS,
     applications: metadata.Applications | None = None,
 ) -> list[web.RouteDef]:
     """Return all routes. The first match wins, so the routes for any resource type come last."""
     routes = [
         *(route for part in parts for route in part),
-        *validate_routes.routes(askers),
-        *searching.routes(askers, charts, institutions=institutions),
-        *reads.routes(askers, charts, institutions),
+        *validate_routes.routes(token_resolver),
+        *searching.routes(token_resolver, charts, institutions=institutions),
+        *reads.routes(token_resolver, charts, institutions),
     ]
-    return [*metadata.routes(served, routes, health, applications), *routes]
+    return [*metadata.routes(capabilities, routes, health, applications), *routes]
 
 
 async def serve(
     settings: Settings,
-    own: InstitutionContext,
+    context: InstitutionContext,
     hospital: Hospital,
-    askers: TokenResolver,
+    token_resolver: TokenResolver,
     subscribers: Subscribers,
     smart: Smart | None,
-    door: Callable[[web.Server], HttpListenerPort],
+    make_listener: Callable[[web.Server], HttpListenerPort],
     stop: asyncio.Event,
-    listening: Callable[[], None],
-    beside: Sequence[asyncio.Task[None]] = (),
+    on_listening: Callable[[], None],
+    background_tasks: Sequence[asyncio.Task[None]] = (),
 ) -> None:
-    """Serve until `stop` is set, and call `listening` once requests are accepted.
+    """Serve until `stop` is set, and call `on_listening` once requests are accepted.
 
-    If a task in `beside` ends, the endpoint stops and re-raises its exception. Raises OSError if the port is in
+    If a task in `background_tasks` ends, the endpoint stops and re-raises its exception. Raises OSError if the port is in
     use.
     """
-    session = own.session
+    session = context.session
 
     def clock_ms() -> int:
         return session.clock_ms
 
-    foreign = ForeignCharts(session, clock_ms)
+    foreign_charts = ForeignCharts(session, clock_ms)
     charts = OpenCharts(
-        own.custodians, memory_bytes_max=settings.memory_bytes, clock_ms=clock_ms, foreign=foreign
+        context.custodians, memory_bytes_max=settings.memory_bytes, clock_ms=clock_ms, foreign=foreign_charts
     )
     database, accountings = hospital.database, AccountingCache()
     stores = await asyncio.to_thread(
-        EndpointStores, hospital, session, own.road, charts, accountings, clock_ms
+        EndpointStores, hospital, session, context.ingestion_queue, charts, accountings, clock_ms
     )
     exports = stores.bulk.exports
     limits = LedgerLimits(session)
-    charts.followers += [exports, accountings, limits]
+    charts.listeners += [exports, accountings, limits]
     roles = await asyncio.to_thread(StaffRoles, database)
 
     async def has_had_role(practitioner: bytes) -> bool:
@@ -201,22 +201,22 @@ async def serve(
     exchange = await asyncio.to_thread(
         ExchangeProfiles, stores.senders, stores.writer, gate, hospital.systems
     )
-    trail = own.audit.trail if own.audit else None
-    patients = Patients(session, hospital.known, hospital.systems)
+    trail = context.audit.trail if context.audit else None
+    patients = Patients(session, hospital.known_patients, hospital.systems)
     services = Services(
         session,
         database,
-        own.folder,
+        context.folder,
         gate,
         patients,
         exchange.directory,
         stores.senders,
         exchange.writer,
         hospital.names,
-        own.portal_url,
+        context.portal_url,
     )
     applications = await asyncio.to_thread(
-        ApplicationRoutes, with_built_in(own.applications), services, askers, BUILT_IN
+        ApplicationRoutes, with_built_in(context.applications), services, token_resolver, BUILT_IN
     )
     decision_support = await asyncio.to_thread(
         DecisionSupport,
@@ -224,25 +224,29 @@ async def serve(
         charts,
         stores.bulk.lists,
         hospital,
-        askers,
+        token_resolver,
         smart.cds_clients if smart else None,
     )
     subscriptions = await asyncio.to_thread(
         Subscriptions,
         database,
         session.rpc,
-        askers,
+        token_resolver,
         subscribers,
         charts,
         accountings,
         stores.proposals,
         clock_ms,
-        base=own.url,
+        base=context.url,
         networks=settings.hook_networks,
         is_tried=smart is None,
         audit=trail,
         gate=gate,
-        feeds={name: one.tasks for name, one in own.applications.items() if one.tasks},
+        feeds={
+            name: application_routes.tasks
+            for name, application_routes in context.applications.items()
+            if application_routes.tasks
+        },
         permissions=applications.permissions_of,
     )
     review = None
@@ -253,48 +257,55 @@ async def serve(
             settings.reviewers,
             session,
             database,
-            own.road,
+            context.ingestion_queue,
             trail,
             applications.permissions_of,
         )
     audit_log = await asyncio.to_thread(
-        AuditLogRoutes, database, askers, stores.cursors, settings.privacy_officers, settings.audit_log_days
+        AuditLogRoutes,
+        database,
+        token_resolver,
+        stores.cursors,
+        settings.privacy_officers,
+        settings.audit_log_days,
     )
-    health = partial(_health, session.rpc, charts, database, own.recorder)
+    health = partial(_health, session.rpc, charts, database, context.recorder)
     routes = routes_of(
-        askers,
+        token_resolver,
         stores.charts,
         health,
         smart.routes if smart else (),
         subscriptions.routes,
-        audit_log.routes(deciding.routes(askers, stores.proposals, accountings, stores.shared_accountings)),
+        audit_log.routes(
+            deciding.routes(token_resolver, stores.proposals, accountings, stores.shared_accountings)
+        ),
         StaffWorkspace(smart.at_portal, session, database, smart.staff.everybody).routes() if smart else (),
-        desks.routes(smart.at_portal, session, own.folder, own.desks, database) if smart else (),
+        desks.routes(smart.at_portal, session, context.folder, context.desks, database) if smart else (),
         review.routes() if review else (),
         chart_status.routes(smart.at_portal, charts, stores.shared_charts) if smart else (),
         deaths.routes(smart.at_portal, session) if smart else (),
-        exchange.routes(askers),
-        stores.bulk.routes(askers, stores.charts, exchange.directory.describe),
+        exchange.routes(token_resolver),
+        stores.bulk.routes(token_resolver, stores.charts, exchange.directory.describe),
         decision_support.routes(),
         applications.routes,
-        writing.routes(askers, stores.senders, exchange.writer),
-        served=[*SERVED, smart.served] if smart else SERVED,
+        writing.routes(token_resolver, stores.senders, exchange.writer),
+        capabilities=[*SERVED, smart.served] if smart else SERVED,
         institutions=Institutions(hospital.names, session.identity),
         applications=applications,
     )
-    entrances: list[HttpListenerPort] = []
+    listeners: list[HttpListenerPort] = []
 
-    def heard(protocol: object) -> None:
-        for one in entrances:
-            one.heard(protocol)
+    def mark_active(protocol: object) -> None:
+        for listener in listeners:
+            listener.record_request(protocol)
 
     app = application(
         routes,
-        base=own.url,
+        base=context.url,
         origins=settings.origins,
         is_registered_origin=smart.clients.allows_origin if smart else None,
-        heard=heard,
-        audit=own.audit.middleware if own.audit else None,
+        on_request=mark_active,
+        audit=context.audit.middleware if context.audit else None,
         gate=gate,
     )
     app[searching.CURSORS] = stores.cursors
@@ -302,49 +313,53 @@ async def serve(
     app[SUBSET] = subset_for_read
     app[searching.PATIENT_FINDER] = exchange.search
     app[SENDERS] = stores.senders
-    registries = [decision_support.metrics, *([own.audit.metrics] if own.audit else [])]
+    registries = [decision_support.metrics, *([context.audit.metrics] if context.audit else [])]
     add_metrics(app, health, BacklogMetrics(database), *registries)
     runner = web.AppRunner(app, access_log=None, keepalive_timeout=KEEPALIVE_S, shutdown_timeout=SHUTDOWN_S)
     await runner.setup()
-    watch = RevocationWatcher(session.rpc, session.chain_id, charts)
+    revocation_watcher = RevocationWatcher(session.rpc, session.chain_id, charts)
     backfill = IndexBackfill(exchange.journal, session)
     own_tasks = [
         asyncio.create_task(upkeep(BACKFILL_INTERVAL_S, backfill.run), name="gateway.patient_index"),
         asyncio.create_task(
-            periodically(SWEPT_S, lambda: _sweep(charts), wait_first=True), name="gateway.sweep"
+            periodically(SWEEP_INTERVAL_S, lambda: _sweep(charts), wait_first=True), name="gateway.sweep"
         ),
-        asyncio.create_task(watch.run(), name="gateway.watch"),
+        asyncio.create_task(revocation_watcher.run(), name="gateway.watch"),
         asyncio.create_task(subscriptions.run(), name="gateway.subscriptions"),
-        asyncio.create_task(upkeep(SWEPT_S, exports.sweep), name="gateway.exports"),
+        asyncio.create_task(upkeep(SWEEP_INTERVAL_S, exports.sweep), name="gateway.exports"),
         asyncio.create_task(upkeep(RENEW_EVERY_S, exports.renew), name="gateway.export_leases"),
         asyncio.create_task(upkeep(EXPIRY_INTERVAL_S, stores.sweep), name="gateway.expiry"),
         asyncio.create_task(upkeep(EXPIRY_INTERVAL_S, audit_log.sweep), name="gateway.audit_log"),
-        asyncio.create_task(applications.run_jobs(own.url), name="gateway.applications"),
+        asyncio.create_task(applications.run_jobs(context.url), name="gateway.applications"),
     ]
     try:
         if runner.server is None:
             raise RuntimeError("aiohttp did not create a server")
-        entrances.append(door(runner.server))
+        listeners.append(make_listener(runner.server))
         # Without the network, the endpoint still serves the institution's own records.
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(watch.told.wait(), BEGINNING_S)
-        entrances[0].open()
-        _log.info("gateway.listening", url=own.url)
-        listening()
+            await asyncio.wait_for(revocation_watcher.ready.wait(), SYNC_WAIT_S)
+        listeners[0].open()
+        _log.info("gateway.listening", url=context.url)
+        on_listening()
         # These tasks close charts and logins. If one fails, the process must exit so that nothing stays open.
-        watched = [*own_tasks, *beside, *([smart.sweeping] if smart else [])]
-        stopping = asyncio.create_task(stop.wait(), name="gateway.stop")
-        done, _ = await asyncio.wait((stopping, *watched), return_when=asyncio.FIRST_COMPLETED)
-        stopping.cancel()
-        for task in done:
+        watched_tasks = [*own_tasks, *background_tasks, *([smart.sweeping] if smart else [])]
+        stop_task = asyncio.create_task(stop.wait(), name="gateway.stop")
+        finished_tasks, _ = await asyncio.wait(
+            (stop_task, *watched_tasks), return_when=asyncio.FIRST_COMPLETED
+        )
+        stop_task.cancel()
+        for task in finished_tasks:
             task.result()
     finally:
         for task in own_tasks:
             task.cancel()
-        await asyncio.gather(*own_tasks, *(one.close() for one in entrances), return_exceptions=True)
+        await asyncio.gather(
+            *own_tasks, *(listener.close() for listener in listeners), return_exceptions=True
+        )
         await runner.cleanup()
         await exports.close()
-        await foreign.close()
+        await foreign_charts.close()
 
 
 async def _sweep(charts: OpenCharts) -> None:
@@ -378,7 +393,7 @@ async def _health(
         reason = "" if status["healthy"] else str(status["reason"])
     except (Refused, TimeoutError) as error:
         reason = f"the node does not answer{f': {error}' if str(error) else ' in time'}"
-    if not reason and not charts.is_told:
+    if not reason and not charts.is_receiving_events:
         reason = "the node is not delivering revocation events"
     reason = reason or await _database_problem(database) or (recorder.problem if recorder else "")
     return {

@@ -15,19 +15,19 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.net.listener import is_loopback
 from consilium.runtime.net.ports import is_free, is_local_host
 
-WEB: Final = frozenset({"http", "https"})
-END: Final = "/fhir"
+WEB_SCHEMES: Final = frozenset({"http", "https"})
+BASE_URL_SUFFIX: Final = "/fhir"
 
 _log = structlog.get_logger("gateway")
 
 
-def validate_gateway_settings(section: GatewaySection, *, is_tried: bool) -> None:
-    """Validate the section. `is_tried` means that a development token is in use, which requires a loopback host.
+def validate_gateway_settings(section: GatewaySection, *, has_dev_token: bool) -> None:
+    """Validate the section. `has_dev_token` means that a development token is in use, which requires a loopback host.
 
     Raises:
         Refused: `config.invalid_value` or `config.port_taken`.
     """
-    if is_tried and not is_loopback(section.host):
+    if has_dev_token and not is_loopback(section.host):
         raise _invalid("host", f"--try works only on a loopback address, not on {section.host}")
     if not is_local_host(section.host):
         raise _invalid("host", f"{section.host} is not an address or host name of this machine")
@@ -46,17 +46,17 @@ def validate_gateway_settings(section: GatewaySection, *, is_tried: bool) -> Non
     if section.port and not is_free(section.host, section.port):
         raise Refused("config.port_taken", describe_port_conflict(section.port, "of the FHIR endpoint"))
     if section.mllp_port:
-        _require_sound_mllp(section)
+        _validate_mllp_settings(section)
 
 
-def _require_sound_mllp(section: GatewaySection) -> None:
+def _validate_mllp_settings(section: GatewaySection) -> None:
     """Validate the MLLP settings. MLLP has no login, so a non-loopback listener must restrict its senders."""
     if not is_local_host(section.mllp_host):
         raise _invalid("mllp_host", f"{section.mllp_host} is not an address or host name of this machine")
-    may_send = networks(section.mllp_senders)
+    sender_networks = networks(section.mllp_senders)
     if section.mllp_clients and not section.tls_certificate:
         raise _invalid("mllp_clients", "client certificates require TLS: set tls_certificate too")
-    if not (is_loopback(section.mllp_host) or may_send or section.mllp_clients):
+    if not (is_loopback(section.mllp_host) or sender_networks or section.mllp_clients):
         raise _invalid(
             "mllp_senders", f"list the senders that may connect to {section.mllp_host}, or set mllp_clients"
         )
@@ -74,13 +74,13 @@ def warn_of_plain_http(section: GatewaySection) -> None:
         _log.warning("gateway.plain_http", host=section.host, remedy=remedy)
 
 
-def _invalid(key: str, told: str) -> Refused:
-    return Refused("config.invalid_value", f"[gateway] {key}: {told}")
+def _invalid(key: str, reason: str) -> Refused:
+    return Refused("config.invalid_value", f"[gateway] {key}: {reason}")
 
 
 def _is_base(url: str) -> bool:
     site = _site(url)
-    return bool(site) and url.removeprefix(site).endswith(END) and not {"?", "#"} & set(url)
+    return bool(site) and url.removeprefix(site).endswith(BASE_URL_SUFFIX) and not {"?", "#"} & set(url)
 
 
 def _is_origin(text: str) -> bool:
@@ -91,7 +91,7 @@ def _site(url: str) -> str:
     """Return the origin (scheme, host and port) of an HTTP URL, or an empty string if it is invalid."""
     try:
         parts = urlsplit(url)
-        is_one = parts.scheme in WEB and bool(parts.hostname) and parts.port != 0
+        is_valid = parts.scheme in WEB_SCHEMES and bool(parts.hostname) and parts.port != 0
     except ValueError:
         return ""
-    return f"{parts.scheme}://{parts.netloc}" if is_one else ""
+    return f"{parts.scheme}://{parts.netloc}" if is_valid else ""

@@ -42,16 +42,16 @@ class SidecarConfig:
 
 @dataclass(frozen=True, slots=True)
 class SidecarConnections:
-    """A sidecar's live connections: its session, the configured custodians (own node first), the ingestion
-    pipeline and the institution's database.
+    """A sidecar's live connections: its session, the custodians, the ingestion pipeline and the database.
 
-    If a task in `running` ends, the process must exit.
+    The configured custodians start with the institution's own node. If one of the `background_tasks` ends, the process
+    must exit.
     """
 
     institution: Session
     custodians: Sequence[RpcClient]
-    road: IngestionPipeline
-    running: Sequence[asyncio.Task[None]]
+    pipeline: IngestionPipeline
+    background_tasks: Sequence[asyncio.Task[None]]
     database: Database
     audit: AuditFeed | None = None
     recorder: RecorderSupervisor | None = None
@@ -64,38 +64,40 @@ class SidecarConnections:
 
 @asynccontextmanager
 async def connect_sidecar(
-    beside: SidecarConfig, *, recorder_process: bool = False
+    sidecar: SidecarConfig, *, recorder_process: bool = False
 ) -> AsyncIterator[SidecarConnections]:
     """Open the database, connect to the node, and run the ingestion pipeline, wallet reloader and audit feed.
 
     With `recorder_process`, a child process records the queued batches. Raises the same errors as `connect_pipeline`.
     """
     async with AsyncExitStack() as stack:
-        database, institution, named, road = await stack.enter_async_context(
+        database, institution, custodian_clients, pipeline = await stack.enter_async_context(
             connect_pipeline(
-                beside.config, beside.genesis, beside.institution, beside.node, beside.custodians
+                sidecar.config, sidecar.genesis, sidecar.institution, sidecar.node, sidecar.custodians
             )
         )
         recorder = None
         if recorder_process:
             setup = RecorderSetup(
-                beside.config, beside.genesis, beside.node, beside.custodians, road.leases.holder
+                sidecar.config, sidecar.genesis, sidecar.node, sidecar.custodians, pipeline.leases.holder
             )
-            recorder = RecorderSupervisor(setup, beside.institution, road)
-            recording = asyncio.create_task(recorder.run(), name="receiving.supervisor")
-            stack.push_async_callback(end_task, recording)
+            recorder = RecorderSupervisor(setup, sidecar.institution, pipeline)
+            recording_task = asyncio.create_task(recorder.run(), name="receiving.supervisor")
+            stack.push_async_callback(end_task, recording_task)
         else:
-            recording = await stack.enter_async_context(background_recording(road))
-        wallet = asyncio.create_task(beside.institution.run(), name="institution.wallet")
-        stack.push_async_callback(end_task, wallet)
-        running, audit = [recording, wallet], None
-        telemetry, has_log = beside.config.telemetry, bool(beside.config.gateway.privacy_officers)
+            recording_task = await stack.enter_async_context(background_recording(pipeline))
+        wallet_task = asyncio.create_task(sidecar.institution.run(), name="institution.wallet")
+        stack.push_async_callback(end_task, wallet_task)
+        background_tasks, audit = [recording_task, wallet_task], None
+        telemetry, has_log = sidecar.config.telemetry, bool(sidecar.config.gateway.privacy_officers)
         if telemetry.audit_address or has_log:
-            siem = SyslogServer(telemetry, beside.config.folder) if telemetry.audit_address else None
+            siem = SyslogServer(telemetry, sidecar.config.folder) if telemetry.audit_address else None
             audit = await database.run(AuditFeed, database, siem, institution.identity, has_log=has_log)
-            running.append(asyncio.create_task(audit.run(), name="gateway.audit"))
-            stack.push_async_callback(end_task, running[-1])
-        yield SidecarConnections(institution, named, road, running, database, audit, recorder)
+            background_tasks.append(asyncio.create_task(audit.run(), name="gateway.audit"))
+            stack.push_async_callback(end_task, background_tasks[-1])
+        yield SidecarConnections(
+            institution, custodian_clients, pipeline, background_tasks, database, audit, recorder
+        )
 
 
 async def end_task(task: asyncio.Task[Any]) -> None:

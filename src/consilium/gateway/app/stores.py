@@ -57,7 +57,7 @@ class EndpointStores:
             WriteStore(database), queue, self.charts, session.chain_id, session.identity, clock_ms
         )
         self.senders = SenderIds(writes)
-        finder = TargetFinder(self.senders, hospital.known, hospital.systems)
+        finder = TargetFinder(self.senders, hospital.known_patients, hospital.systems)
         self.writer = ResourceWriter(self.senders, finder, is_shared=self.shared_charts is not None)
 
     async def sweep(self) -> None:
@@ -67,6 +67,6 @@ class EndpointStores:
         await database.run(self.proposals.sweep)
         for table in WORKSPACE.tables:
             await database.run(rows.delete_expired, database, table, wall_ms())
-        for shared in (self.shared_charts, self.shared_accountings, self.senders.writes):
-            if shared is not None:
-                await shared.sweep()
+        for shared_store in (self.shared_charts, self.shared_accountings, self.senders.writes):
+            if shared_store is not None:
+                await shared_store.sweep()

@@ -17,40 +17,48 @@ def needs_role(requester: FhirRequester) -> bool:
 
 
 def permissions(
-    requester: FhirRequester, roles: Collection[str], application: str, declared: Routes
+    requester: FhirRequester, roles: Collection[str], application: str, application_routes: Routes
 ) -> frozenset[str]:
     """Return the requester's permissions: those of the token's scopes that a staff member's roles also include."""
-    found = set(declared.permissions)
+    permission_names = set(application_routes.permissions)
     if requester.client != PORTAL and not requester.is_development_token:
-        granted = requester.scopes.permissions if isinstance(requester.scopes, ScopeSet) else ()
-        found = {name for name in found if f"{PERMISSION}{application}.{name}" in granted}
+        scope_permissions = requester.scopes.permissions if isinstance(requester.scopes, ScopeSet) else ()
+        permission_names = {
+            name for name in permission_names if f"{PERMISSION}{application}.{name}" in scope_permissions
+        }
     if needs_role(requester):
-        held = [role for name, role in declared.roles.items() if f"{application}.{name}" in roles]
-        found &= {name for role in held for name in role.permissions}
-    return frozenset(found)
+        requester_roles = [
+            role for name, role in application_routes.roles.items() if f"{application}.{name}" in roles
+        ]
+        permission_names &= {name for role in requester_roles for name in role.permissions}
+    return frozenset(permission_names)
 
 
 def require_permission(
     requester: FhirRequester,
-    held: Collection[str],
+    granted_permissions: Collection[str],
     application: str,
-    declared: Routes,
+    application_routes: Routes,
     route: Route | FhirOperation,
 ) -> None:
     """Check that the requester may call a route. Raises Refused `gateway.no_permission`, naming what is missing."""
     if requester.patient is not None and not (isinstance(route, FhirOperation) and route.patient_tokens):
         raise Refused("gateway.no_permission", "a token for one patient cannot call this route")
-    needed = permissions_of(route)
-    if not set(needed).isdisjoint(held):
+    required_permissions = permissions_of(route)
+    if not set(required_permissions).isdisjoint(granted_permissions):
         return
-    wanted = []
+    requirements = []
     if requester.client != PORTAL:
-        wanted.append("the scope " + " or ".join(f"{PERMISSION}{application}.{name}" for name in needed))
+        requirements.append(
+            "the scope " + " or ".join(f"{PERMISSION}{application}.{name}" for name in required_permissions)
+        )
     if needs_role(requester):
         roles = [
-            name for name, role in declared.roles.items() if not set(needed).isdisjoint(role.permissions)
+            name
+            for name, role in application_routes.roles.items()
+            if not set(required_permissions).isdisjoint(role.permissions)
         ]
         if not roles:
             raise Refused("gateway.no_permission", "only a backend service can call this route")
-        wanted.append("the role " + " or ".join(f"{application}.{name}" for name in roles))
-    raise Refused("gateway.no_permission", f"this route needs {' and '.join(wanted)}")
+        requirements.append("the role " + " or ".join(f"{application}.{name}" for name in roles))
+    raise Refused("gateway.no_permission", f"this route needs {' and '.join(requirements)}")

@@ -26,17 +26,23 @@ _T = TypeVar("_T")
 async def parse(request: web.Request, route: Route | FhirOperation, path: Mapping[str, str]) -> Request:
     """Read and decode a request. Raises Refused `gateway.bad_request`, `.too_large` or `.unsupported_media`."""
     query = {name: request.query.getall(name) for name in request.query}
-    parameters = value = None
+    parameters = decoded_body = None
     if isinstance(route, FhirOperation):
-        body, value = await _resource(request, route)
+        body, decoded_body = await _resource(request, route)
     else:
         parameters = None if route.query is None else _parameters(query, route.query)
         _require_media_type(request, route)
         body = await _read(request, route.bytes_max)
         if route.body is not None:
-            value = await _decoded(body.removeprefix(BOM_UTF8) or b"{}", _json_decoder(route.body).decode)
-    headers = {name.lower(): one for name, one in request.headers.items() if name.lower() not in _CREDENTIALS}
-    return Request(request.method, path, query, headers, body, value, parameters, request.content_type)
+            decoded_body = await _decoded(
+                body.removeprefix(BOM_UTF8) or b"{}", _json_decoder(route.body).decode
+            )
+    headers = {
+        name.lower(): header_value
+        for name, header_value in request.headers.items()
+        if name.lower() not in _CREDENTIALS
+    }
+    return Request(request.method, path, query, headers, body, decoded_body, parameters, request.content_type)
 
 
 def encode(result: Any, route: Route | FhirOperation) -> Reply:
@@ -73,11 +79,11 @@ async def _resource(request: web.Request, route: FhirOperation) -> tuple[bytes, 
         body = await responses.json_of_xml(body)
     elif request.content_type not in responses.JSON_TYPES:
         raise Refused("gateway.unsupported_media", f"Content-Type: {request.content_type[:100]}")
-    value = await _decoded(body, responses.decode)
-    if not isinstance(value, dict) or not isinstance(value.get("resourceType"), str):
+    resource = await _decoded(body, responses.decode)
+    if not isinstance(resource, dict) or not isinstance(resource.get("resourceType"), str):
         error = Refused("gateway.bad_request", "the body is not a FHIR resource")
         raise RouteError(error, field="resourceType", issue="structure")
-    return body, value
+    return body, resource
 
 
 def _require_media_type(request: web.Request, route: Route) -> None:
@@ -120,14 +126,14 @@ async def _decoded(raw: bytes, decode: Callable[[bytes], _T]) -> _T:
 
 
 def _parameters(query: Mapping[str, list[str]], kind: type[msgspec.Struct]) -> msgspec.Struct:
-    given: dict[str, Any] = {}
+    arguments: dict[str, Any] = {}
     for name, values in query.items():
         is_list = name in _list_fields(kind)
         if len(values) > 1 and not is_list:
             raise RouteError(Refused("gateway.bad_request", "may be given only once"), field=name[:100])
-        given[name] = values if is_list else values[0]
+        arguments[name] = values if is_list else values[0]
     try:
-        return msgspec.convert(given, kind, strict=False)
+        return msgspec.convert(arguments, kind, strict=False)
     except msgspec.ValidationError as error:
         raise _invalid(error) from None
     except UnicodeError:

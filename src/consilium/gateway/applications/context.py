@@ -114,17 +114,17 @@ class RouteContext(ApplicationContext):
     @property
     def caller(self) -> Caller:
         """The sender of the request."""
-        one = self._requester
+        requester = self._requester
         return Caller(
-            one.session.identity,
-            one.name,
-            one.client,
-            one.session,
+            requester.session.identity,
+            requester.name,
+            requester.client,
+            requester.session,
             self.permissions,
-            one.automated,
-            one.patient,
-            one.purpose,
-            one.application,
+            requester.automated,
+            requester.patient,
+            requester.purpose,
+            requester.application,
         )
 
     @property
@@ -134,7 +134,7 @@ class RouteContext(ApplicationContext):
 
     @property
     def idempotency_key(self) -> str:
-        """A name that is the same in each retry."""
+        """An identifier that is the same in every retry of the request."""
         return self.attempt.secret("key")[:16].hex()
 
     @property
@@ -159,34 +159,38 @@ class RouteContext(ApplicationContext):
         name = name.removeprefix(f"{IDENTITY_SYSTEM}|")
         if "|" not in name:
             identifier = name.removeprefix("Patient/").partition("/_history/")[0]
-            found = await self.services.senders.chart_id(requester, "Patient", identifier)
+            chart_id = await self.services.senders.chart_id(requester, "Patient", identifier)
             # A reference has an id, which must not be mistaken for a record number.
-            name = f"Patient/{found}" if found != name else name
+            name = f"Patient/{chart_id}" if chart_id != name else name
         account = await self.services.patients.find(name)
         return account if covers_patient(requester, account) else None
 
     async def visible(self, accounts: Collection[bytes], *, completely: bool = False) -> set[bytes]:
-        """Return the patients whom neither the token nor the ledger hides from the caller."""
-        covered = covered_patients(self._requester, accounts)
+        """Return the patients whom the caller may see under both the token's limits and the ledger's."""
+        covered_accounts = covered_patients(self._requester, accounts)
         gate = self.services.gate
-        withheld = gate.limited_patients if completely else gate.hidden_patients
-        return set(covered) - await withheld(self._requester, covered)
+        find_withheld = gate.limited_patients if completely else gate.hidden_patients
+        return set(covered_accounts) - await find_withheld(self._requester, covered_accounts)
 
     async def names(self, accounts: Collection[bytes]) -> dict[bytes, str]:
         """Return the names in the institution's own Patient resources."""
-        return {one.patient: name for one in await self._people(accounts) if (name := _name_of(one.resource))}
+        return {
+            entry.patient: name
+            for entry in await self._patient_entries(accounts)
+            if (name := _name_of(entry.resource))
+        }
 
     async def birth_date(self, account: bytes) -> str | None:
         """Return the birth date in the institution's own Patient resource."""
-        dates = [str(one.resource.get("birthDate", "")) for one in await self._people([account])]
+        dates = [str(entry.resource.get("birthDate", "")) for entry in await self._patient_entries([account])]
         return max(dates, key=len, default=None)
 
-    async def _people(self, accounts: Collection[bytes]) -> list[Entry]:
+    async def _patient_entries(self, accounts: Collection[bytes]) -> list[Entry]:
         requester = replace(self._requester, scopes=UnrestrictedScopes())
         charts = await self.services.directory.demographics(requester, sorted(await self.visible(accounts)))
-        people = await self._released(requester, [entry for chart in charts for entry in chart])
-        request_facts.report(patients=[one.patient for one in people])
-        return people
+        patient_entries = await self._released(requester, [entry for chart in charts for entry in chart])
+        request_facts.report(patients=[patient_entry.patient for patient_entry in patient_entries])
+        return patient_entries
 
     async def chart(self, patient: bytes, *types: str) -> list[dict[str, Any]]:
         """Return the current resources that the gate releases to the caller."""
@@ -200,11 +204,13 @@ class RouteContext(ApplicationContext):
         if chart.is_incomplete:
             raise Refused("gateway.unreachable", "some of the chart's records cannot be retrieved at present")
         entries = await self._released(requester, chart.of_types(types))
-        request_facts.report(patients=[patient], records=[one.record for one in entries if one.record])
-        return await asyncio.to_thread(lambda: [decode(one.body or encode(one.resource)) for one in entries])
+        request_facts.report(patients=[patient], records=[entry.record for entry in entries if entry.record])
+        return await asyncio.to_thread(
+            lambda: [decode(entry.body or encode(entry.resource)) for entry in entries]
+        )
 
     async def file(self, *resources: Mapping[str, Any]) -> list[str]:
-        """File resources as updates under ids that belong to the application."""
+        """Write resources to their charts as updates, under ids that belong to the application."""
         if self._requester.is_patient_app:
             raise Refused(
                 "gateway.out_of_scope", "a patient's application can only read the patient's records"
@@ -214,23 +220,35 @@ class RouteContext(ApplicationContext):
         requester = replace(self._requester, scopes=UnrestrictedScopes(), client=sender)
         requests = await asyncio.to_thread(_updates, resources)
         results = await self.services.writer.write(requester, requests, self.fhir_url) if requests else []
-        return [f"{one.entry.type}/{one.entry.id}" if one.entry else "" for one in results]
+        return [
+            f"{write_result.entry.type}/{write_result.entry.id}" if write_result.entry else ""
+            for write_result in results
+        ]
 
     async def _released(self, requester: FhirRequester, entries: list[Entry]) -> list[Entry]:
-        disclosures = {one: Disclosure(one.type, one.patient, one.record, one) for one in entries}
-        withheld = await self.services.gate.withheld(requester, disclosures.values(), is_admitted=True)
-        return [one for one in entries if disclosures[one] not in withheld]
+        disclosures = {entry: Disclosure(entry.type, entry.patient, entry.record, entry) for entry in entries}
+        withheld_disclosures = await self.services.gate.withheld(
+            requester, disclosures.values(), is_admitted=True
+        )
+        return [entry for entry in entries if disclosures[entry] not in withheld_disclosures]
 
 
 def _updates(resources: Collection[Mapping[str, Any]]) -> list[WriteRequest]:
-    found = []
+    requests = []
     for index, resource in enumerate(resources):
-        value = decode(raw := encode(resource))
+        decoded_resource = decode(raw := encode(resource))
         position = index if len(resources) > 1 else None
-        found.append(
-            WriteRequest("PUT", value["resourceType"], value["id"], raw=raw, value=value, index=position)
+        requests.append(
+            WriteRequest(
+                "PUT",
+                decoded_resource["resourceType"],
+                decoded_resource["id"],
+                raw=raw,
+                value=decoded_resource,
+                index=position,
+            )
         )
-    return found
+    return requests
 
 
 def _text_of(reference: object) -> str:
@@ -247,10 +265,11 @@ def _text_of(reference: object) -> str:
 def _name_of(patient: Mapping[str, Any]) -> str:
     """Return a Patient's official name, or else the first one that is in use."""
     names = sorted(
-        parts(patient.get("name")), key=lambda one: (one.get("use") != "official", one.get("use") == "old")
+        parts(patient.get("name")),
+        key=lambda human_name: (human_name.get("use") != "official", human_name.get("use") == "old"),
     )
     for name in names:
         words = [*name.get("given", ()), name.get("family")]
-        if text := name.get("text") or " ".join(one for one in words if one):
+        if text := name.get("text") or " ".join(word for word in words if word):
             return str(text)
     return ""

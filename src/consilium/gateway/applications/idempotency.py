@@ -1,4 +1,4 @@
-"""Give a write one effect, however often a client repeats it with the same `Idempotency-Key`.
+"""Make writes idempotent: a client may repeat a request with the same `Idempotency-Key`, and it executes once.
 
 A gateway leases the key's row while its handler runs. If it crashes or freezes, a retry at any gateway takes over the
 row and resumes the ledger transactions in its outbox. Only the row's current holder can add to that outbox.
@@ -28,20 +28,20 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.retry import Retry
 
-KEPT_MS: Final = 24 * 3_600_000
+KEY_RETENTION_MS: Final = 24 * 3_600_000
 """How long a key is remembered after its first use."""
 WAIT_S: Final = 20.0
 """How long a request waits for another one with the same key. It exceeds the lease of a crashed gateway."""
 RESPONSE_BYTES_MAX: Final = 32 * 1024 * 1024
 SEED_BYTES: Final = 32
 
-_LEASES: Final = LeaseTable(REQUESTS, LEASE_MS, until="held_until_ms", keeps_rows=True)
+_LEASES: Final = LeaseTable(REQUESTS, LEASE_MS, until_column="held_until_ms", keeps_rows=True)
 _WAITING: Final = Retry(first_s=0.05, max_s=0.5, within_s=WAIT_S)
 _T = TypeVar("_T")
 
 
 class Reply(NamedTuple):
-    """A handler's encoded response. An empty `content_type` stands for FHIR JSON that has yet to be negotiated."""
+    """A handler's encoded response. An empty `content_type` means FHIR JSON whose format is negotiated later."""
 
     status: int
     content_type: str
@@ -73,8 +73,11 @@ class Attempt:
             await self._save(step, entry.transaction)
 
         outbox = Outbox[_Step](session, save)
-        saved = await self._load(step)
-        if saved is not None and (committed := await outbox.resume(_Step(saved))) is not None:
+        saved_transaction = await self._load(step)
+        if (
+            saved_transaction is not None
+            and (committed := await outbox.resume(_Step(saved_transaction))) is not None
+        ):
             return committed
         return await outbox.run(perform, _Step)
 
@@ -84,7 +87,7 @@ class Attempt:
     async def _load(self, step: str) -> bytes | None:
         return None
 
-    async def _save(self, step: str, signed: bytes) -> None:
+    async def _save(self, step: str, signed_transaction: bytes) -> None:
         """Save a step's transaction before it is submitted."""
 
 
@@ -122,26 +125,26 @@ class _StoredAttempt(Attempt):
 
         return await self._database.query(load)
 
-    async def _save(self, step: str, signed: bytes) -> None:
+    async def _save(self, step: str, signed_transaction: bytes) -> None:
         def save() -> None:
             with self._database.write() as transaction:
                 self._require_held(transaction)
                 key = {"request": self._request, "step": self._database.lookup("routes.step", step)}
-                value = transaction.encrypt(None, signed)
-                transaction.upsert(STEPS, {**key, "value": value, "until_ms": self._until_ms})
+                ciphertext = transaction.encrypt(None, signed_transaction)
+                transaction.upsert(STEPS, {**key, "value": ciphertext, "until_ms": self._until_ms})
 
         await self._database.write_grouped(save)
 
     def _finish(self, reply: Reply) -> None:
         with self._database.write() as transaction:
-            is_kept = not self._require_held(transaction) and len(reply.body) <= RESPONSE_BYTES_MAX
-            response = transaction.pack(None, reply) if is_kept else None
+            should_store = not self._require_held(transaction) and len(reply.body) <= RESPONSE_BYTES_MAX
+            response = transaction.pack(None, reply) if should_store else None
             values = {"seed": None, "response": response, "names_patients": bool(reply.patients)}
             transaction.execute(REQUESTS.update().where(self._is_held).values(values))
             transaction.execute(STEPS.delete().where(STEPS.c.request == self._request))
             mention = {"request": self._request, "until_ms": self._until_ms}
-            patients = {self._database.patient_ref(one) for one in reply.patients if is_kept}
-            transaction.insert_new(MENTIONS, [{**mention, "patient": one} for one in patients])
+            patients = {self._database.patient_ref(patient) for patient in reply.patients if should_store}
+            transaction.insert_new(MENTIONS, [{**mention, "patient": patient} for patient in patients])
 
     def _require_held(self, transaction: DatabaseTransaction) -> bool:
         """Check that no retry has taken over. Return whether an erasure has happened since this attempt began."""
@@ -168,14 +171,14 @@ class IdempotentRequests:
         request = self._database.lookup("routes.request", key)
         fingerprint = self._database.lookup("routes.fingerprint", fingerprint)
         async for _ in _WAITING.schedule():
-            found = await self._database.run(self._begin, request, fingerprint)
-            if isinstance(found, Reply):
-                return found, True
-            if found is not None:
-                async with found.leased():
-                    reply = await handle(found)
+            reply_or_attempt = await self._database.run(self._begin, request, fingerprint)
+            if isinstance(reply_or_attempt, Reply):
+                return reply_or_attempt, True
+            if reply_or_attempt is not None:
+                async with reply_or_attempt.leased():
+                    reply = await handle(reply_or_attempt)
                     if reply.status < 500:
-                        await found.finish(reply)
+                        await reply_or_attempt.finish(reply)
                 return reply, False
         raise Refused("gateway.in_progress")
 
@@ -190,7 +193,7 @@ class IdempotentRequests:
             now_ms, holder = wall_ms(), new_holder()
             row = rows.first(transaction, REQUESTS, REQUESTS.c.id == request, REQUESTS.c.until_ms > now_ms)
             if row is None:
-                seed, until_ms = secrets.token_bytes(SEED_BYTES), now_ms + KEPT_MS
+                seed, until_ms = secrets.token_bytes(SEED_BYTES), now_ms + KEY_RETENTION_MS
                 for table in (STEPS, MENTIONS):
                     transaction.execute(table.delete().where(table.c.request == request))
             elif row.fingerprint != fingerprint:

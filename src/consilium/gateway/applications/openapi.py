@@ -30,17 +30,17 @@ def describe(applications: Mapping[str, Routes], origin: str) -> dict[str, Any]:
     """Return the OpenAPI document. `origin` is the gateway's public URL without `/fhir`."""
     paths: dict[str, dict[str, Any]] = {}
     schemas: dict[str, Any] = {}
-    for application, declared in applications.items():
-        routes = [one for one in declared.routes if isinstance(one, Route)]
-        types = [kind for one in routes for kind in (one.body, one.query, one.returns)]
+    for application, application_routes in applications.items():
+        routes = [route for route in application_routes.routes if isinstance(route, Route)]
+        types = [kind for route in routes for kind in (route.body, route.query, route.returns)]
         # Each application has its own namespace, because two of them may use the same name for a type.
-        found, components = msgspec.json.schema_components(
+        type_schemas, components = msgspec.json.schema_components(
             types, ref_template=f"{_SCHEMAS}{application}.{{name}}"
         )
-        found, components = _with_ecma_patterns(found), _with_ecma_patterns(components)
+        type_schemas, components = _with_ecma_patterns(type_schemas), _with_ecma_patterns(components)
         schemas |= {f"{application}.{name}": schema for name, schema in components.items()}
         for index, route in enumerate(routes):
-            body, query, returns = found[3 * index : 3 * index + 3]
+            body, query, returns = type_schemas[3 * index : 3 * index + 3]
             query = schemas[query["$ref"].removeprefix(_SCHEMAS)] if route.query else {}
             operation = _operation(application, route, body, query, returns if route.returns else {})
             paths.setdefault(f"{APPS}/{application}/{route.path}", {})[route.method.lower()] = operation
@@ -59,13 +59,15 @@ _ECMA_ANCHORS = {r"\A": "^", r"\Z": "$"}
 def _with_ecma_patterns(schema: Any) -> Any:
     """Replace Python's end anchor with `$`, because JSON Schema's ECMA-262 patterns read it as the letter Z."""
     if isinstance(schema, list | tuple):
-        return [_with_ecma_patterns(one) for one in schema]
+        return [_with_ecma_patterns(subschema) for subschema in schema]
     if not isinstance(schema, dict):
         return schema
-    found = {name: _with_ecma_patterns(value) for name, value in schema.items()}
-    if isinstance(pattern := found.get("pattern"), str):
-        found["pattern"] = re.sub(r"\\.", lambda escape: _ECMA_ANCHORS.get(escape[0], escape[0]), pattern)
-    return found
+    converted_schema = {name: _with_ecma_patterns(value) for name, value in schema.items()}
+    if isinstance(pattern := converted_schema.get("pattern"), str):
+        converted_schema["pattern"] = re.sub(
+            r"\\.", lambda escape: _ECMA_ANCHORS.get(escape[0], escape[0]), pattern
+        )
+    return converted_schema
 
 
 def _operation(
@@ -111,8 +113,8 @@ def _operation(
 def _security(applications: Mapping[str, Routes], origin: str) -> dict[str, Any]:
     scopes = {
         f"{PERMISSION}{application}.{name}": description
-        for application, declared in applications.items()
-        for name, description in declared.permissions.items()
+        for application, application_routes in applications.items()
+        for name, description in application_routes.permissions.items()
     }
     flow = {"tokenUrl": f"{origin}/smart/token", "scopes": scopes}
     return {

@@ -31,7 +31,8 @@ class StaffRoles:
     def assign(self, practitioner: bytes, roles: Iterable[str]) -> None:
         """Replace a practitioner's roles. The change applies to their next request.
 
-        The row outlasts the last role, so that losing a role never gives back the access of a person without roles.
+        The row stays after the last role is removed. Otherwise the practitioner would regain the access of a person who
+        never had a role.
         """
         key, names = self._key(practitioner), sorted(set(roles))
         with self.database.write() as transaction:
@@ -46,6 +47,6 @@ def declared_roles(applications: Mapping[str, Routes]) -> dict[str, Role]:
     """Return the applications' roles by their full names."""
     return {
         f"{application}.{name}": role
-        for application, declared in applications.items()
-        for name, role in declared.roles.items()
+        for application, application_routes in applications.items()
+        for name, role in application_routes.roles.items()
     }

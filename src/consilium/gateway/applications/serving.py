@@ -77,11 +77,11 @@ class RouteHandler:
     """Serves one route of one application."""
 
     def __init__(
-        self, shared: Shared, application: str, declared: Routes, route: Route | FhirOperation
+        self, shared: Shared, application: str, application_routes: Routes, route: Route | FhirOperation
     ) -> None:
         self._shared = shared
         self._application = application
-        self._declared = declared
+        self._application_routes = application_routes
         self._route = route
 
     async def handle(self, request: web.Request) -> web.StreamResponse:
@@ -99,16 +99,16 @@ class RouteHandler:
             raise error
         request[HAS_NO_DATA] = True
         status, (error, headers) = kind_of(error).status, reportable(error)
-        field = error.places[0].path if isinstance(error, HttpError) and error.places else ""
+        field = error.problems[0].path if isinstance(error, HttpError) and error.problems else ""
         message = error.words.encode(errors="replace").decode()
-        rendered = route.render_error(Problem(status, error.code, message, error.entry.remedy, field))
-        reply = bodies.encode(replace(rendered, status=rendered.status or status), route)
+        error_response = route.render_error(Problem(status, error.code, message, error.entry.remedy, field))
+        reply = bodies.encode(replace(error_response, status=error_response.status or status), route)
         return await bodies.http_response(request, reply._replace(headers=headers | reply.headers))
 
     async def _reply(self, request: web.Request) -> Reply:
         shared, route = self._shared, self._route
         path = {name: value for name, value in request.match_info.items() if name != "slash"}
-        requester, held = None, frozenset[str]()
+        requester, permissions = None, frozenset[str]()
         if route.permission == PUBLIC:
             request[HAS_NO_DATA] = True
         else:
@@ -118,11 +118,15 @@ class RouteHandler:
                 "gateway.not_found", f"the network does not run the application {self._application}"
             )
         if requester is not None:
-            held = access.permissions(
-                requester, await shared.roles_of(requester), self._application, self._declared
+            permissions = access.permissions(
+                requester, await shared.roles_of(requester), self._application, self._application_routes
             )
-            access.require_permission(requester, held, self._application, self._declared, route)
-        settings = self._declared.settings and await asyncio.to_thread(shared.settings.of, self._application)
+            access.require_permission(
+                requester, permissions, self._application, self._application_routes, route
+            )
+        settings = self._application_routes.settings and await asyncio.to_thread(
+            shared.settings.of, self._application
+        )
         context = RouteContext(
             shared.services,
             self._application,
@@ -130,7 +134,7 @@ class RouteHandler:
             settings,
             shared.states[self._application],
             requester,
-            held,
+            permissions,
             Attempt(),
         )
         if requester is None:
@@ -143,8 +147,12 @@ class RouteHandler:
                 raise Refused("gateway.denied")
             path["id"] = patient.hex()
         key = _key_of(request) if is_write(route) else ""
-        parsed = await bodies.parse(request, route, path)
-        reply = await (self._run_once(requester, key, context, parsed) if key else self._run(context, parsed))
+        parsed_request = await bodies.parse(request, route, path)
+        reply = await (
+            self._run_once(requester, key, context, parsed_request)
+            if key
+            else self._run(context, parsed_request)
+        )
         return await self._gated(context, reply)
 
     async def _run(self, context: RouteContext, request: Request) -> Reply:
@@ -165,7 +173,10 @@ class RouteHandler:
         return reply._replace(headers={**reply.headers, REPLAYED_HEADER: "true"}) if is_replay else reply
 
     async def _gated(self, context: RouteContext, reply: Reply) -> Reply:
-        """Withhold a body that names a hidden patient. A write has already happened, so it keeps its status."""
+        """Withhold a response body that names a patient who is hidden from the caller.
+
+        The response to a write keeps its status, because the write has already happened.
+        """
         request_facts.report(patients=reply.patients)
         if not reply.patients or await context.visible(reply.patients) == set(reply.patients):
             return reply
@@ -175,22 +186,22 @@ class RouteHandler:
 
     def _with_status(self, error: Refused) -> Refused:
         """Apply the status that the handler or the application has declared for an error."""
-        status, field, issue = self._declared.statuses.get(error.code, 0), "", ""
+        status, field, issue = self._application_routes.statuses.get(error.code, 0), "", ""
         if isinstance(error, RouteError):
             status, field, issue = error.status, error.field, error.issue
         if not status:
             return error
         kind = ErrorStatus(status, issue or _ISSUES.get(status, "invalid"))
-        places = [ElementProblem(field, error.words)] if field else []
-        return HttpError(error.code, error.detail, kind, places, entry=error.entry)
+        element_problems = [ElementProblem(field, error.words)] if field else []
+        return HttpError(error.code, error.detail, kind, element_problems, entry=error.entry)
 
 
 def _key_of(request: web.Request) -> str:
     """Return the idempotency key, which may be quoted, or an empty string if the request has none."""
-    given = request.headers.getall(KEY_HEADER, [])
-    if len(given) > 1 or (given and not _KEY.fullmatch(given[0].strip('"'))):
+    header_values = request.headers.getall(KEY_HEADER, [])
+    if len(header_values) > 1 or (header_values and not _KEY.fullmatch(header_values[0].strip('"'))):
         raise Refused(
             "gateway.bad_request",
             f"{KEY_HEADER}: expected one key of 1 to {KEY_CHARS_MAX} printable ASCII characters",
         )
-    return given[0].strip('"') if given else ""
+    return header_values[0].strip('"') if header_values else ""

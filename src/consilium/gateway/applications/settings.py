@@ -27,36 +27,40 @@ class ApplicationSettings:
 
     def __init__(self, folder: Path, applications: Mapping[str, Routes]) -> None:
         self._path = folder / SETTINGS_FILE
-        self._types = {name: one.settings for name, one in applications.items() if one.settings}
+        self._types_by_application = {
+            name: routes.settings for name, routes in applications.items() if routes.settings
+        }
         self._stamp = self._current_stamp()
-        self._values = self._read(self._stamp)
+        self._settings_by_application = self._read(self._stamp)
 
     def of(self, application: str) -> Any:
         """Return an application's settings. If an edit has made the file invalid, log that and keep the old values."""
         if (stamp := self._current_stamp()) != self._stamp:
             try:
-                self._values = self._read(stamp)
+                self._settings_by_application = self._read(stamp)
             except Refused as refusal:
                 _log.error("gateway.settings_invalid", reason=refusal.words)
             self._stamp = stamp
-        return self._values.get(application)
+        return self._settings_by_application.get(application)
 
     def _current_stamp(self) -> tuple[int, ...]:
         try:
-            found = self._path.stat()
+            file_stat = self._path.stat()
         except FileNotFoundError:
             return ()
-        return (found.st_mtime_ns, found.st_size, found.st_ino)
+        return (file_stat.st_mtime_ns, file_stat.st_size, file_stat.st_ino)
 
     def _read(self, stamp: tuple[int, ...]) -> dict[str, Any]:
         tables = read_toml(self._path, CONFIG_BYTES_MAX).document if stamp else {}
-        if unknown := sorted(tables.keys() - self._types.keys()):
-            known = ", ".join(f"[{name}]" for name in self._types)
-            raise Refused("config.unknown_key", f"{self._path}: {unknown[0]}: expected one of {known}")
-        values = {}
-        for name, kind in self._types.items():
+        if unknown_tables := sorted(tables.keys() - self._types_by_application.keys()):
+            expected_tables = ", ".join(f"[{name}]" for name in self._types_by_application)
+            raise Refused(
+                "config.unknown_key", f"{self._path}: {unknown_tables[0]}: expected one of {expected_tables}"
+            )
+        settings_by_application = {}
+        for name, settings_type in self._types_by_application.items():
             try:
-                values[name] = msgspec.convert(tables.get(name, {}), kind)
+                settings_by_application[name] = msgspec.convert(tables.get(name, {}), settings_type)
             except msgspec.ValidationError as error:
                 raise Refused("config.invalid_value", f"{self._path}: [{name}]: {error}") from None
-        return values
+        return settings_by_application

@@ -37,7 +37,7 @@ EXPIRY_INTERVAL_S: Final = 30.0
 RULES_FRESH_S: Final = 2.0
 RULES_TIMEOUT_S: Final = 3.0
 TIMEOUT_MARGIN_S: Final = 5.0
-"""The server's own timeout is this much later than a route's, so that the route renders the error."""
+"""The server's timeout exceeds a route's by this much, so that the route times out first and renders the error."""
 
 _log = structlog.get_logger("gateway")
 
@@ -74,14 +74,16 @@ class ApplicationRoutes:
             self._require_running,
             {name: {} for name in applications},
         )
-        self.capabilities = {name: _capabilities(name, one) for name, one in applications.items()}
+        self.capabilities = {
+            name: _capabilities(name, application_routes) for name, application_routes in applications.items()
+        }
         self.options: dict[object, RouteOptions] = {}
         self.routes = [
             web.get(f"{APPS}/permissions", self._permissions),
             web.get(f"{APPS}/openapi.json", self._openapi),
         ]
-        for name, declared in applications.items():
-            self._mount(name, declared)
+        for name, application_routes in applications.items():
+            self._mount(name, application_routes)
 
     async def running(self) -> frozenset[str]:
         """Return the installed applications that the network runs, or the last known ones if the node is down."""
@@ -90,12 +92,14 @@ class ApplicationRoutes:
             try:
                 async with asyncio.timeout(RULES_TIMEOUT_S):
                     at_ms = await self._session.tip_ms()
-                    found = await CertifiedState(self._session.rpc).judge(
+                    rules_in_force = await CertifiedState(self._session.rpc).judge(
                         lambda state: rules.in_force(state, at_ms)
                     )
             except (Refused, TimeoutError):
                 return self._running or frozenset()
-            self._running = self._built_in | {one.name for one in found if one.name in self._applications}
+            self._running = self._built_in | {
+                rule.name for rule in rules_in_force if rule.name in self._applications
+            }
         return self._running
 
     async def permissions_of(self, requester: FhirRequester, application: str) -> frozenset[str]:
@@ -106,8 +110,8 @@ class ApplicationRoutes:
     async def run_jobs(self, fhir_url: str) -> None:
         """Run the applications' background jobs until cancelled."""
         async with asyncio.TaskGroup() as group:
-            for name, declared in self._applications.items():
-                for job in declared.jobs:
+            for name, application_routes in self._applications.items():
+                for job in application_routes.jobs:
                     group.create_task(upkeep(job.interval_s, partial(self._run_job, name, job, fhir_url)))
             await upkeep(EXPIRY_INTERVAL_S, self.sweep)
 
@@ -133,15 +137,17 @@ class ApplicationRoutes:
         await self._shared.services.database.run(self._shared.requests.sweep)
 
     async def _require_running(self) -> frozenset[str]:
-        running = await self.running()
+        running_applications = await self.running()
         if self._running is None:
-            raise Refused("gateway.unreachable", "the node has not said which applications the network runs")
-        return running
+            raise Refused(
+                "gateway.unreachable", "the node has not yet reported which applications the network runs"
+            )
+        return running_applications
 
-    def _mount(self, application: str, declared: Routes) -> None:
-        for route in declared.routes:
-            handle = RouteHandler(self._shared, application, declared, route).handle
-            self.options[handle] = RouteOptions(
+    def _mount(self, application: str, application_routes: Routes) -> None:
+        for route in application_routes.routes:
+            handler = RouteHandler(self._shared, application, application_routes, route).handle
+            self.options[handler] = RouteOptions(
                 timeout_s=route.timeout_s + TIMEOUT_MARGIN_S,
                 allows_any_origin=route.permission == PUBLIC,
                 allows_patient_apps=isinstance(route, FhirOperation) and route.patient_tokens,
@@ -152,34 +158,36 @@ class ApplicationRoutes:
                 methods = [hdrs.METH_POST, *([hdrs.METH_GET] if route.is_read else [])]
             else:
                 path, methods = f"{APPS}/{application}/{route.path}", [route.method]
-            self.routes += [web.route(method, path, handle) for method in methods]
+            self.routes += [web.route(method, path, handler) for method in methods]
 
     async def _permissions(self, request: web.Request) -> web.Response:
         requester = await authenticate_request(request, self._shared.tokens)
         roles = await self._shared.roles_of(requester)
-        running = {name: self._applications[name] for name in await self._require_running()}
+        running_applications = {name: self._applications[name] for name in await self._require_running()}
         permissions = [
             f"{application}.{name}"
-            for application, declared in running.items()
-            for name in access.permissions(requester, roles, application, declared)
+            for application, application_routes in running_applications.items()
+            for name in access.permissions(requester, roles, application, application_routes)
         ]
-        known = declared_roles(running)
+        known_roles = declared_roles(running_applications)
         return private_json_response(
-            {"roles": [one for one in roles if one in known], "permissions": sorted(permissions)}
+            {"roles": [role for role in roles if role in known_roles], "permissions": sorted(permissions)}
         )
 
     async def _openapi(self, request: web.Request) -> web.Response:
-        running = {name: self._applications[name] for name in sorted(await self._require_running())}
+        running_applications = {
+            name: self._applications[name] for name in sorted(await self._require_running())
+        }
         origin = base_of(request).removesuffix(ROOT)
-        return private_json_response(await asyncio.to_thread(openapi.describe, running, origin))
+        return private_json_response(await asyncio.to_thread(openapi.describe, running_applications, origin))
 
 
-def _capabilities(application: str, declared: Routes) -> DeclaredCapabilities:
+def _capabilities(application: str, application_routes: Routes) -> DeclaredCapabilities:
     operations: dict[str, dict[str, str]] = {}
-    for route in declared.routes:
+    for route in application_routes.routes:
         if isinstance(route, FhirOperation):
             target, _, name = route.path.rpartition("$")
-            kind = target.partition("/")[0]
-            default = f"urn:consilium:operation:{application}:{kind or 'system'}-{name}"
-            operations.setdefault(kind, {})[name] = route.definition or default
+            resource_type = target.partition("/")[0]
+            default_definition = f"urn:consilium:operation:{application}:{resource_type or 'system'}-{name}"
+            operations.setdefault(resource_type, {})[name] = route.definition or default_definition
     return DeclaredCapabilities(operations=operations)

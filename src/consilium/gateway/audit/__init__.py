@@ -1,1 +1,1 @@
-"""An AuditEvent for each request to the endpoint, sent to a SIEM by syslog and kept for the privacy officers."""
+"""Record an AuditEvent for each request, send it to a SIEM by syslog, and store it for the privacy officers."""

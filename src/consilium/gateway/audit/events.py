@@ -76,39 +76,59 @@ def activity_events(activity: Activity, institution: bytes, at_ms: int) -> Itera
         "agent": [agent],
         "source": source_of(institution),
     }
-    records = [record_entity(one) for one in sorted(set(activity.records)) if one]
-    return with_entities(event, activity.patients, records)
+    record_entities = [record_entity(record_id) for record_id in sorted(set(activity.records)) if record_id]
+    return with_entities(event, activity.patients, record_entities)
 
 
 def with_entities(
-    event: dict[str, Any], patients: Collection[bytes], data: Sequence[dict[str, Any]]
+    event: dict[str, Any], patients: Collection[bytes], data_entities: Sequence[dict[str, Any]]
 ) -> Iterator[dict[str, Any]]:
     """Yield copies of an event that together have all entities. Each names at most one patient, as BALP requires.
 
     If there are several patients, the records get their own events, because it is not known whose they are.
     """
-    people = [[patient_entity(one)] for one in sorted(set(patients))]
-    batches = [list(data[start : start + ENTITIES_MAX]) for start in range(0, len(data), ENTITIES_MAX)]
-    if len(people) == 1 or any("query" in one for one in data):
-        groups = [person + batch for person in people or [[]] for batch in batches or [[]]]
+    patient_groups = [[patient_entity(patient_id)] for patient_id in sorted(set(patients))]
+    batches = [
+        list(data_entities[start : start + ENTITIES_MAX])
+        for start in range(0, len(data_entities), ENTITIES_MAX)
+    ]
+    if len(patient_groups) == 1 or any("query" in data_entity for data_entity in data_entities):
+        groups = [
+            patient_group + batch for patient_group in patient_groups or [[]] for batch in batches or [[]]
+        ]
     else:
-        groups = people + batches
+        groups = patient_groups + batches
     for entities in groups or [[]]:
-        named = {"entity": entities} if entities else {}
-        yield {"resourceType": "AuditEvent", "id": uuid.uuid4().hex, **event, **named}
+        entity_field = {"entity": entities} if entities else {}
+        yield {"resourceType": "AuditEvent", "id": uuid.uuid4().hex, **event, **entity_field}
 
 
 def patient_in(event: Mapping[str, Any]) -> bytes | None:
     """Return the ledger id of an event's patient, or None."""
-    found = (one["what"] for one in event.get("entity", ()) if one["role"]["code"] == "1")
-    return next((bytes.fromhex(one["identifier"]["value"]) for one in found), None)
+    patient_references = (
+        event_entity["what"]
+        for event_entity in event.get("entity", ())
+        if event_entity["role"]["code"] == "1"
+    )
+    return next((bytes.fromhex(reference["identifier"]["value"]) for reference in patient_references), None)
 
 
 def user_in(event: Mapping[str, Any]) -> bytes | None:
     """Return the ledger id of the person who caused an event, or None. The institution itself is not a person."""
-    found = (one.get("who", {}) for one in event["agent"] if one["requestor"])
-    found = (one for one in found if one.get("identifier") != event["source"]["observer"]["identifier"])
-    return next((bytes.fromhex(one["identifier"]["value"]) for one in found if "identifier" in one), None)
+    requester_references = (agent.get("who", {}) for agent in event["agent"] if agent["requestor"])
+    requester_references = (
+        reference
+        for reference in requester_references
+        if reference.get("identifier") != event["source"]["observer"]["identifier"]
+    )
+    return next(
+        (
+            bytes.fromhex(reference["identifier"]["value"])
+            for reference in requester_references
+            if "identifier" in reference
+        ),
+        None,
+    )
 
 
 def entity(kind: str, role: str) -> dict[str, Any]:
@@ -118,8 +138,8 @@ def entity(kind: str, role: str) -> dict[str, Any]:
 
 def patient_entity(patient: bytes) -> dict[str, Any]:
     """Return the entity for a patient."""
-    what = {"reference": f"Patient/{patient.hex()}", **identity_reference(patient, "Patient")}
-    return {"what": what, **entity("1", "1")}
+    reference = {"reference": f"Patient/{patient.hex()}", **identity_reference(patient, "Patient")}
+    return {"what": reference, **entity("1", "1")}
 
 
 def record_entity(record: bytes, role: str = "4") -> dict[str, Any]:

@@ -55,7 +55,7 @@ class AuditFeed:
         self.trail = AuditTrail(database, institution, has_feed=server is not None, has_log=has_log)
         self.metrics = self.trail.metrics
         self._outbox = self.trail.outbox
-        self._waiting = Gauge(
+        self._pending_gauge = Gauge(
             "consilium_gateway_audit_waiting", "Audit events that await delivery.", registry=self.metrics
         )
 
@@ -63,19 +63,21 @@ class AuditFeed:
     async def middleware(
         self, request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
     ) -> web.StreamResponse:
-        """Audit a request. A full queue or a failed database does not keep a clinician from a chart."""
+        """Audit a request. The request is still served if the queue is full or the database fails."""
         route = route_of(request)
         if not route or route in NOT_AUDITED or request.method == hdrs.METH_OPTIONS:
             return await handler(request)
         status = 500
         with request_facts.collecting() as facts:
-            named = request.match_info.get("id", "")
-            if _LEDGER_ID.fullmatch(named) and not route.startswith("/fhir/AuditEvent/"):
+            requested_id = request.match_info.get("id", "")
+            if _LEDGER_ID.fullmatch(requested_id) and not route.startswith("/fhir/AuditEvent/"):
                 (facts.patients if route.startswith("/fhir/Patient/") else facts.records).add(
-                    bytes.fromhex(named)
+                    bytes.fromhex(requested_id)
                 )
-            if _LEDGER_ID.fullmatch(named := request.query.get("patient", "").removeprefix("Patient/")):
-                facts.patients.add(bytes.fromhex(named))
+            if _LEDGER_ID.fullmatch(
+                requested_id := request.query.get("patient", "").removeprefix("Patient/")
+            ):
+                facts.patients.add(bytes.fromhex(requested_id))
             try:
                 response = await handler(request)
                 status = response.status
@@ -84,7 +86,7 @@ class AuditFeed:
                 status = error.status
                 raise
             finally:
-                audited = AuditedRequest(
+                audited_request = AuditedRequest(
                     request.method,
                     route,
                     status,
@@ -95,7 +97,8 @@ class AuditFeed:
                     _target(request),
                 )
                 await self.trail.store(
-                    audit_events(audited, self.trail.institution), is_anonymous=facts.requester is None
+                    audit_events(audited_request, self.trail.institution),
+                    is_anonymous=facts.requester is None,
                 )
 
     async def run(self) -> None:
@@ -121,9 +124,9 @@ class AuditFeed:
         """Send the oldest messages, and return whether there may be more. Raises Refused `database.*` or OSError."""
         if self._server is None:
             return False
-        waiting = await self._database.query(self._outbox.waiting)
-        self._waiting.set(waiting)
-        if not waiting:
+        pending_count = await self._database.query(self._outbox.count_pending)
+        self._pending_gauge.set(pending_count)
+        if not pending_count:
             return False
         async with self._database.exclusive("audit feed", syslog.SEND_TIMEOUT_S):
             if messages := await self._database.query(self._outbox.oldest, MESSAGES_PER_CONNECTION):

@@ -15,7 +15,7 @@ from consilium.formats import dates
 from consilium.gateway.audit.events import patient_in, user_in
 from consilium.gateway.shared import rows
 
-DELETED_AT_ONCE: Final = 500
+DELETE_BATCH_SIZE: Final = 500
 
 SCHEMA: Final = StoreSchema("audit_log")
 EVENTS: Final = SCHEMA.table(
@@ -29,7 +29,7 @@ EVENTS: Final = SCHEMA.table(
 
 
 class Position(NamedTuple):
-    """An event's place in the log, which is ordered by time."""
+    """An event's position in the log, which is ordered by time."""
 
     time_ms: int
     id: str
@@ -55,21 +55,24 @@ class AuditLog:
     def add(self, events: Sequence[dict[str, Any]]) -> None:
         """Append events."""
         database = self.database
-        refs = [None if one is None else database.patient_ref(one) for one in map(patient_in, events)]
+        patient_refs = [
+            None if patient_id is None else database.patient_ref(patient_id)
+            for patient_id in map(patient_in, events)
+        ]
         if len(events) > 1:
-            database.keys.create(set(filter(None, refs)))
+            database.keys.create(set(filter(None, patient_refs)))
         with database.write() as transaction:
-            values = [
+            event_rows = [
                 {
                     "time_ms": dates.parse(event["recorded"]).span_us()[0] // 1_000,
                     "id": event["id"],
-                    "patient": ref,
+                    "patient": patient_ref,
                     "requester": self._user_key(user_in(event) or b""),
-                    "event": transaction.pack(ref, event),
+                    "event": transaction.pack(patient_ref, event),
                 }
-                for event, ref in zip(events, refs, strict=True)
+                for event, patient_ref in zip(events, patient_refs, strict=True)
             ]
-            transaction.insert(EVENTS, values)
+            transaction.insert(EVENTS, event_rows)
 
     def find(self, identifier: str) -> dict[str, Any] | None:
         """Return an event, or None."""
@@ -78,42 +81,54 @@ class AuditLog:
                 iter(_events(transaction, EVENTS.select().where(EVENTS.c.id == identifier)).values()), None
             )
 
-    def read(self, part: LogRange, after: Position | None, count: int) -> dict[Position, dict[str, Any]]:
-        """Return up to `count` events that follow a position, in the order of `part`."""
+    def read(self, log_range: LogRange, after: Position | None, count: int) -> dict[Position, dict[str, Any]]:
+        """Return up to `count` events that follow a position, in the order of `log_range`."""
         columns = (EVENTS.c.time_ms, EVENTS.c.id)
-        wanted = EVENTS.select().where(EVENTS.c.time_ms >= part.start_ms, EVENTS.c.time_ms < part.end_ms)
-        if part.patients:
-            wanted = wanted.where(
-                EVENTS.c.patient.in_([self.database.patient_ref(one) for one in part.patients])
+        statement = EVENTS.select().where(
+            EVENTS.c.time_ms >= log_range.start_ms, EVENTS.c.time_ms < log_range.end_ms
+        )
+        if log_range.patients:
+            statement = statement.where(
+                EVENTS.c.patient.in_(
+                    [self.database.patient_ref(patient_id) for patient_id in log_range.patients]
+                )
             )
         if after is not None:
-            place, last = (
+            row_position, after_position = (
                 sa.tuple_(*columns),
                 sa.tuple_(sa.literal(after.time_ms, sa.BigInteger), sa.literal(after.id)),
             )
-            wanted = wanted.where(place > last if part.is_ascending else place < last)
-        order = [one.asc() if part.is_ascending else one.desc() for one in columns]
+            statement = statement.where(
+                row_position > after_position if log_range.is_ascending else row_position < after_position
+            )
+        order = [column.asc() if log_range.is_ascending else column.desc() for column in columns]
         with self.database.read() as transaction:
-            users = [EVENTS.c.requester == self._user_key(one) for one in part.agents]
+            user_conditions = [
+                EVENTS.c.requester == self._user_key(agent_id) for agent_id in log_range.agents
+            ]
             # The index has only users. Any other agent, such as an application, needs a scan.
-            if users and all(rows.first(transaction, EVENTS, one) for one in users):
-                wanted = wanted.where(sa.or_(*users))
-            return _events(transaction, wanted.order_by(*order).limit(count))
+            if user_conditions and all(
+                rows.first(transaction, EVENTS, condition) for condition in user_conditions
+            ):
+                statement = statement.where(sa.or_(*user_conditions))
+            return _events(transaction, statement.order_by(*order).limit(count))
 
     def delete_before(self, time_ms: int) -> bool:
         """Delete some of the events before a time, and return whether there may be more."""
-        expired = sa.select(EVENTS.c.id).where(EVENTS.c.time_ms < time_ms).limit(DELETED_AT_ONCE)
+        expired_query = sa.select(EVENTS.c.id).where(EVENTS.c.time_ms < time_ms).limit(DELETE_BATCH_SIZE)
         with self.database.read() as transaction:
-            found = transaction.execute(expired).scalars().all()
-        if found:
+            expired_ids = transaction.execute(expired_query).scalars().all()
+        if expired_ids:
             with self.database.write() as transaction:
-                transaction.execute(EVENTS.delete().where(EVENTS.c.id.in_(found)))
-        return len(found) == DELETED_AT_ONCE
+                transaction.execute(EVENTS.delete().where(EVENTS.c.id.in_(expired_ids)))
+        return len(expired_ids) == DELETE_BATCH_SIZE
 
     def _user_key(self, user: bytes) -> bytes:
         return self.database.lookup("audit_log.user", user)
 
 
-def _events(transaction: DatabaseTransaction, wanted: sa.Select[Any]) -> dict[Position, dict[str, Any]]:
-    found = transaction.execute(wanted).all()
-    return {Position(row.time_ms, row.id): transaction.unpack(row.event, dict[str, Any]) for row in found}
+def _events(transaction: DatabaseTransaction, statement: sa.Select[Any]) -> dict[Position, dict[str, Any]]:
+    event_rows = transaction.execute(statement).all()
+    return {
+        Position(row.time_ms, row.id): transaction.unpack(row.event, dict[str, Any]) for row in event_rows
+    }

@@ -31,12 +31,12 @@ class AuditOutbox:
     def add(self, messages: Sequence[bytes]) -> bool:
         """Append messages. Return False, and append nothing, if the queue is full."""
         with self._database.write() as transaction:
-            if self.waiting() + len(messages) > MESSAGES_MAX:
+            if self.count_pending() + len(messages) > MESSAGES_MAX:
                 return False
-            last = transaction.execute(_LAST).scalar() or 0
+            last_number = transaction.execute(_LAST).scalar() or 0
             rows = [
                 {"number": number, "message": transaction.encrypt(None, message)}
-                for number, message in enumerate(messages, last + 1)
+                for number, message in enumerate(messages, last_number + 1)
             ]
             transaction.insert(MESSAGES, rows)
         return True
@@ -47,13 +47,16 @@ class AuditOutbox:
             rows = transaction.execute(MESSAGES.select().order_by(MESSAGES.c.number).limit(count)).all()
             return {row.number: transaction.decrypt(row.message) for row in rows}
 
-    def remove(self, last: int) -> None:
+    def remove(self, last_number: int) -> None:
         """Remove the messages up to and including a number."""
         with self._database.write() as transaction:
-            transaction.execute(MESSAGES.delete().where(MESSAGES.c.number <= last))
+            transaction.execute(MESSAGES.delete().where(MESSAGES.c.number <= last_number))
 
-    def waiting(self) -> int:
+    def count_pending(self) -> int:
         """Return the number of messages."""
         with self._database.read() as transaction:
-            first, last = transaction.execute(_FIRST).scalar(), transaction.execute(_LAST).scalar()
-        return 0 if first is None or last is None else int(last - first + 1)
+            first_number, last_number = (
+                transaction.execute(_FIRST).scalar(),
+                transaction.execute(_LAST).scalar(),
+            )
+        return 0 if first_number is None or last_number is None else int(last_number - first_number + 1)

@@ -100,21 +100,21 @@ class AuditedRequest(NamedTuple):
 
     @property
     def raw_query(self) -> str:
-        """The request line of a search, or an empty string if no event may have it."""
-        is_whole = self.method == "GET" and self.status < 400 and self.target
-        return f"GET {self.target}" if is_whole and len(self.facts.patients) == 1 else ""
+        """The request line of a search, or an empty string if it must not be stored in an event."""
+        is_successful_get = self.method == "GET" and self.status < 400 and self.target
+        return f"GET {self.target}" if is_successful_get and len(self.facts.patients) == 1 else ""
 
 
 def audit_events(request: AuditedRequest, institution: bytes) -> Iterator[dict[str, Any]]:
     """Yield a request's events: at least one, and one for each patient."""
     facts, interaction = request.facts, _interaction(request)
     pattern = _PATTERNS.get(interaction, _OTHER)
-    kind, action = _type_and_action(request, interaction, pattern)
+    event_type, action = _type_and_action(request, interaction, pattern)
     subtypes = [coding(INTERACTIONS, interaction, interaction)] if interaction else []
     if facts.transaction in TRANSACTION_NAMES:
         subtypes.append(coding(IHE_TRANSACTIONS, facts.transaction, TRANSACTION_NAMES[facts.transaction]))
     event = {
-        "type": kind,
+        "type": event_type,
         **({"subtype": subtypes} if subtypes else {}),
         "action": action,
         "recorded": instant(request.at_ms),
@@ -123,22 +123,27 @@ def audit_events(request: AuditedRequest, institution: bytes) -> Iterator[dict[s
         "agent": _agents(request, pattern, institution),
         "source": source_of(institution),
     }
-    may_claim = pattern.profile and request.status < 400 and kind["code"] == "rest" and request.address
-    may_claim = may_claim and (pattern is not _QUERY or request.raw_query)
-    for one in with_entities(event, facts.patients, _data(request, pattern)):
-        roles = [each["role"]["code"] for each in one.get("entity", ())]
-        if may_claim and len(roles) - roles.count("1") == 1:
-            name = f"IHE.BasicAudit.{'Patient' if '1' in roles else ''}{pattern.profile}"
-            one["meta"] = {"profile": [PROFILES + name]}
-        yield one
+    may_claim_profile = (
+        pattern.profile and request.status < 400 and event_type["code"] == "rest" and request.address
+    )
+    may_claim_profile = may_claim_profile and (pattern is not _QUERY or request.raw_query)
+    for split_event in with_entities(event, facts.patients, _data_entities(request, pattern)):
+        roles = [event_entity["role"]["code"] for event_entity in split_event.get("entity", ())]
+        if may_claim_profile and len(roles) - roles.count("1") == 1:
+            profile_name = f"IHE.BasicAudit.{'Patient' if '1' in roles else ''}{pattern.profile}"
+            split_event["meta"] = {"profile": [PROFILES + profile_name]}
+        yield split_event
 
 
 def without_query(event: dict[str, Any]) -> dict[str, Any]:
     """Return an event with the route in place of its query. Such an event does not meet the Query profiles."""
-    if not any("query" in one for one in event.get("entity", ())):
+    if not any("query" in event_entity for event_entity in event.get("entity", ())):
         return event
     route = _base64(event["outcomeDesc"].rpartition(" ")[0])
-    entities = [one | {"query": route} if "query" in one else one for one in event["entity"]]
+    entities = [
+        event_entity | {"query": route} if "query" in event_entity else event_entity
+        for event_entity in event["entity"]
+    ]
     return {name: value for name, value in event.items() if name != "meta"} | {"entity": entities}
 
 
@@ -148,22 +153,22 @@ def _base64(text: str) -> str:
 
 def _interaction(request: AuditedRequest) -> str:
     """Return the code of a request's RESTful interaction, or an empty string if it is not a FHIR request."""
-    root, *steps = request.route.strip("/").split("/")
+    root, *segments = request.route.strip("/").split("/")
     if root != "fhir":
         return ""
-    if not steps:
+    if not segments:
         return "transaction" if request.method == "POST" else "search-system"
-    if any(one.startswith("$") for one in steps) or steps[0] == "notifications":
+    if any(segment.startswith("$") for segment in segments) or segments[0] == "notifications":
         return "search" if request.facts.transaction in _QUERY_OPERATIONS else "operation"
-    if steps[-1] == "_search":
+    if segments[-1] == "_search":
         return "search-type"
     if request.method in _WRITES:
         return "create" if request.method == "PUT" and request.status == 201 else _WRITES[request.method]
-    if steps[-1] == "_history":
-        return "history-instance" if len(steps) > 2 else "history-type"
-    if "_history" in steps:
+    if segments[-1] == "_history":
+        return "history-instance" if len(segments) > 2 else "history-type"
+    if "_history" in segments:
         return "vread"
-    return "read" if len(steps) == 2 else "search-type"
+    return "read" if len(segments) == 2 else "search-type"
 
 
 def _type_and_action(
@@ -181,7 +186,7 @@ def _type_and_action(
     return coding(TERMS + "audit-event-type", "rest", "RESTful Operation"), action
 
 
-def _data(request: AuditedRequest, pattern: _Pattern) -> list[dict[str, Any]]:
+def _data_entities(request: AuditedRequest, pattern: _Pattern) -> list[dict[str, Any]]:
     """Return the entities other than patients: the query, or else the records."""
     facts = request.facts
     if pattern is _QUERY:
@@ -189,7 +194,7 @@ def _data(request: AuditedRequest, pattern: _Pattern) -> list[dict[str, Any]]:
         return [{**entity("2", "24"), "query": query}]
     role = "3" if facts.transaction == "ITI-68" else "4"
     if facts.records:
-        return [record_entity(one, role) for one in sorted(facts.records)]
+        return [record_entity(record_id, role) for record_id in sorted(facts.records)]
     if pattern.profile and len(facts.patients) == 1 and request.route.startswith("/fhir/Patient"):
         return [patient_entity(*facts.patients) | entity("2", role)]
     return []

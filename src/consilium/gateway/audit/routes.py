@@ -33,7 +33,9 @@ from consilium.runtime.clock import wall_ms
 
 DAY_MS: Final = 24 * 60 * 60 * 1_000
 PAGE: Final = "_page"
-"""The parameter of a paging link. It differs from CURSOR, so that the link cannot lead to an accounting."""
+"""The query parameter of the log's paging links. It differs from CURSOR, so that a link is never mistaken for a page of
+a patient's accounting of disclosures.
+"""
 _SEARCH: Final = f"{ROOT}/{{type:{TYPE}}}"
 
 
@@ -43,76 +45,85 @@ class AuditLogRoutes:
     def __init__(
         self,
         database: Database,
-        askers: TokenResolver,
+        tokens: TokenResolver,
         cursors: Cursors,
         officers: Collection[str],
-        kept_days: int,
+        retention_days: int,
     ) -> None:
         self._log = AuditLog(database)
-        self._askers = askers
+        self._tokens = tokens
         self._cursors = cursors
-        self._officers = frozenset(one.lower() for one in officers)
-        self._kept_ms = kept_days * DAY_MS
+        self._officers = frozenset(officer_id.lower() for officer_id in officers)
+        self._retention_ms = retention_days * DAY_MS
 
-    def routes(self, accounting: Iterable[web.RouteDef]) -> list[web.RouteDef]:
+    def routes(self, accounting_routes: Iterable[web.RouteDef]) -> list[web.RouteDef]:
         """Return the accounting's routes and the log's, which share the URL of the search."""
         return [
             *(
-                web.get(one.path, self._or_else(one.handler))
-                if (one.method, one.path) == (hdrs.METH_GET, _SEARCH)
-                else one
-                for one in accounting
+                web.get(route.path, self._search_with_fallback(route.handler))
+                if (route.method, route.path) == (hdrs.METH_GET, _SEARCH)
+                else route
+                for route in accounting_routes
             ),
             web.get(f"{ROOT}/{TYPE}/{{id:[0-9a-f]{{32}}}}", self._read),
         ]
 
     async def sweep(self) -> None:
         """Delete the events whose retention period has ended."""
-        while await self._log.database.run(self._log.delete_before, wall_ms() - self._kept_ms):
+        while await self._log.database.run(self._log.delete_before, wall_ms() - self._retention_ms):
             pass
 
-    def _is_officer(self, asker: FhirRequester) -> bool:
-        """Return whether an officer has logged in. A backend service for which an officer is responsible is not one."""
+    def _is_officer(self, requester: FhirRequester) -> bool:
+        """Return whether the requester is a logged-in privacy officer. A backend service does not count, even if an
+        officer is responsible for it.
+        """
         return (
-            not asker.automated and asker.patient is None and asker.session.identity.hex() in self._officers
+            not requester.automated
+            and requester.patient is None
+            and requester.session.identity.hex() in self._officers
         )
 
-    def _or_else(self, accounting: Handler) -> Handler:
+    def _search_with_fallback(self, accounting_handler: Handler) -> Handler:
         async def search(request: web.Request) -> web.StreamResponse:
             if self._officers and request.query.keys().isdisjoint(("patient", CURSOR)):
-                asker = await authenticate_request(request, self._askers)
-                if self._is_officer(asker):
-                    return await self._search(request, asker)
-            return await accounting(request)
+                requester = await authenticate_request(request, self._tokens)
+                if self._is_officer(requester):
+                    return await self._search(request, requester)
+            return await accounting_handler(request)
 
         return search
 
-    async def _search(self, request: web.Request, asker: FhirRequester) -> web.StreamResponse:
+    async def _search(self, request: web.Request, requester: FhirRequester) -> web.StreamResponse:
         request_facts.report(transaction="ITI-81")
-        require_unrestricted(asker, "s", TYPE)
-        given, after, mark = list(request.query.items()), None, b"audit log\0" + asker.session.identity
+        require_unrestricted(requester, "s", TYPE)
+        parameters, after, cursor_binding = (
+            list(request.query.items()),
+            None,
+            b"audit log\0" + requester.session.identity,
+        )
         if PAGE in request.query:
             if request.query.keys() - {PAGE, *IGNORED}:
                 raise Refused("search.bad_cursor", f"use {PAGE} without other parameters")
-            place = self._cursors.read(request.query[PAGE], mark)
-            given, after = place.given, Position(place.passed, place.last)
+            page_cursor = self._cursors.read(request.query[PAGE], cursor_binding)
+            parameters, after = page_cursor.given, Position(page_cursor.passed, page_cursor.last)
         base = base_of(request)
-        query = parse_log_query(given, base, wall_ms())
-        found = await self._log.database.query(search_log, self._log, query, after)
-        query.total = query.total and after is None and found.further is None
-        bundle = bundle_of(Page(query, found.matches, (), found.total), base, f"{base}/{TYPE}", None)
-        if found.further is not None:
+        query = parse_log_query(parameters, base, wall_ms())
+        log_page = await self._log.database.query(search_log, self._log, query, after)
+        query.total = query.total and after is None and log_page.next_position is None
+        bundle = bundle_of(Page(query, log_page.matches, (), log_page.total), base, f"{base}/{TYPE}", None)
+        if log_page.next_position is not None:
             cursor = self._cursors.write(
-                Place(TYPE, query.given, found.further.id, found.further.time_ms), mark
+                Place(TYPE, query.parameters, log_page.next_position.id, log_page.next_position.time_ms),
+                cursor_binding,
             )
             bundle["link"].append({"relation": "next", "url": f"{base}/{TYPE}?{PAGE}={cursor}"})
         return await fhir_response(request, bundle)
 
     async def _read(self, request: web.Request) -> web.StreamResponse:
-        asker = await authenticate_request(request, self._askers)
-        require_unrestricted(asker, "r", TYPE)
+        requester = await authenticate_request(request, self._tokens)
+        require_unrestricted(requester, "r", TYPE)
         event = None
-        if self._is_officer(asker):
+        if self._is_officer(requester):
             event = await self._log.database.query(self._log.find, request.match_info["id"])
         if event is None:
             raise Refused("gateway.not_found", "there is no such AuditEvent that you may read")

@@ -18,7 +18,7 @@ from consilium.gateway.audit.log import AuditLog, LogRange, Position
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.search import dates
 from consilium.gateway.search.index import index_of
-from consilium.gateway.search.matching import places
+from consilium.gateway.search.matching import matching_positions
 from consilium.gateway.search.predicates import split_prefix
 from consilium.gateway.search.query import Chained, Query, ReverseChain, parse
 from consilium.ledger.errors import Refused
@@ -28,36 +28,37 @@ BATCH_EVENTS: Final = 500
 SCANNED_MAX: Final = 20_000
 """One request examines at most this many events. Its page can therefore be short and still have a next page."""
 _IDENTIFIERS: Final = {
-    f"{one}.identifier": f"{one}:identifier" for one in ("agent", "entity", "patient", "source")
+    f"{parameter}.identifier": f"{parameter}:identifier"
+    for parameter in ("agent", "entity", "patient", "source")
 }
 """ITI-81 writes these parameters as chains, but they match the identifier in the reference itself."""
 _LEDGER_ID: Final = re.compile(r"(?:.*\|)?([0-9a-f]{32})")
 
 
 class LogPage(NamedTuple):
-    """Matches, their number, and the position after which the search continues, or None if it is complete."""
+    """A page of matches, their count, and the position after which the search continues (None at the end)."""
 
     matches: list[Entry]
     total: int
-    further: Position | None
+    next_position: Position | None
 
 
-def parse_log_query(given: Sequence[tuple[str, str]], base: str, now_ms: int) -> Query:
+def parse_log_query(parameters: Sequence[tuple[str, str]], base: str, now_ms: int) -> Query:
     """Parse a search of the log. Raises Refused `search.*`, also if the client prefers lenient handling."""
     query = parse(
-        TYPE, [(_IDENTIFIERS.get(name, name), value) for name, value in given], base=base, now_ms=now_ms
+        TYPE, [(_IDENTIFIERS.get(name, name), value) for name, value in parameters], base=base, now_ms=now_ms
     )
-    if query.including or any(isinstance(one, Chained | ReverseChain) for one in query.criteria):
+    if query.including or any(isinstance(criterion, Chained | ReverseChain) for criterion in query.criteria):
         raise Refused(
             "search.unsupported", "the audit log supports no _include, _revinclude, _has or other chain"
         )
-    if [one.parameter.name for one in query.sort] not in ([], ["date"]):
+    if [sort_key.parameter.name for sort_key in query.sort] not in ([], ["date"]):
         raise Refused("search.unsupported", "_sort: the audit log can be sorted only by date or -date")
-    if all(name != "date" for name, _ in query.given):
+    if all(name != "date" for name, _ in query.parameters):
         raise Refused(
             "search.bad_value", "date is required in a search of the audit log, such as date=ge2026-01-01"
         )
-    if any(name == "patient:identifier" for name, _ in query.given) and not _ledger_ids(
+    if any(name == "patient:identifier" for name, _ in query.parameters) and not _ledger_ids(
         query, "patient:identifier"
     ):
         raise Refused(
@@ -72,19 +73,23 @@ def search_log(log: AuditLog, query: Query, after: Position | None) -> LogPage:
     Raises:
         Refused: `search.over_limit` if a count needs more than SCANNED_MAX events, or `database.*`.
     """
-    part, is_count = _range_of(query), query.summary == "count"
+    log_range, is_count = _range_of(query), query.summary == "count"
     matches: list[Entry] = []
     count = 0
     for _ in range(SCANNED_MAX // BATCH_EVENTS):
-        events = log.read(part, after, BATCH_EVENTS)
+        events = log.read(log_range, after, BATCH_EVENTS)
         chart = OpenChart(b"", [entry_of(event, position.time_ms) for position, event in events.items()], 0)
         index = index_of(chart, TYPE)
-        found = [index.entries[one] for one in places(chart, index, query.criteria)]
-        count += len(found)
-        matches += [] if is_count else found
+        batch_matches = [
+            index.entries[entry_index] for entry_index in matching_positions(chart, index, query.criteria)
+        ]
+        count += len(batch_matches)
+        matches += [] if is_count else batch_matches
         if len(matches) > query.count:
-            last = matches[query.count - 1]
-            return LogPage(matches[: query.count], query.count, Position(last.recorded_ms, last.id))
+            last_match = matches[query.count - 1]
+            return LogPage(
+                matches[: query.count], query.count, Position(last_match.recorded_ms, last_match.id)
+            )
         if len(events) < BATCH_EVENTS:
             return LogPage(matches, count, None)
         after = next(reversed(events))
@@ -103,10 +108,10 @@ def entry_of(event: dict[str, Any], time_ms: int = 0) -> Entry:
 def _range_of(query: Query) -> LogRange:
     """Return a part of the log that contains every match."""
     start_us, end_us = dates.EARLIEST, dates.LATEST
-    for prefix, written in (
-        split_prefix(value) for name, value in query.given if name == "date" and "," not in value
+    for prefix, date_text in (
+        split_prefix(value) for name, value in query.parameters if name == "date" and "," not in value
     ):
-        low_us, high_us = dates.span(written)
+        low_us, high_us = dates.span(date_text)
         if prefix in ("eq", "ge", "gt", "sa"):
             start_us = max(start_us, low_us)
         if prefix in ("eq", "le", "lt", "eb"):
@@ -116,12 +121,12 @@ def _range_of(query: Query) -> LogRange:
         end_us // 1_000 + 1,
         _ledger_ids(query, "patient:identifier"),
         _ledger_ids(query, "agent:identifier"),
-        is_ascending=any(not one.descending for one in query.sort),
+        is_ascending=any(not sort_key.descending for sort_key in query.sort),
     )
 
 
 def _ledger_ids(query: Query, parameter: str) -> list[bytes]:
-    """Return the ids in a parameter's first occurrence, or none if any of its values is not a ledger id."""
-    values = next((value for name, value in query.given if name == parameter), "").split(",")
-    found = [match for one in values if (match := _LEDGER_ID.fullmatch(one))]
-    return [bytes.fromhex(one[1]) for one in found] if len(found) == len(values) else []
+    """Return the ids in a parameter's first occurrence, or an empty list if any value is not a ledger id."""
+    values = next((value for name, value in query.parameters if name == parameter), "").split(",")
+    id_matches = [match for identifier in values if (match := _LEDGER_ID.fullmatch(identifier))]
+    return [bytes.fromhex(id_match[1]) for id_match in id_matches] if len(id_matches) == len(values) else []

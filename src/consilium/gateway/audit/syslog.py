@@ -45,13 +45,13 @@ class SyslogServer:
                 cafile=folder / section.audit_ca_file if section.audit_ca_file else None
             )
             if section.audit_certificate:
-                key = folder / section.audit_key if section.audit_key else None
-                self._tls.load_cert_chain(folder / section.audit_certificate, key)
+                key_path = folder / section.audit_key if section.audit_key else None
+                self._tls.load_cert_chain(folder / section.audit_certificate, key_path)
         except (ValueError, OSError) as error:
             raise Refused("config.invalid_value", f"[telemetry] audit settings: {error}") from None
 
     def send(self, messages: Iterable[bytes]) -> None:
-        """Send messages over a new connection, and close it in order. This blocks.
+        """Send messages over a new connection, and close it cleanly. This blocks.
 
         Syslog has no acknowledgments, so a close without a reset is the only sign that the server has read them.
 
@@ -59,11 +59,13 @@ class SyslogServer:
             OSError: If the server may not have read all of them. This includes timeouts and TLS errors.
         """
         with (
-            socket.create_connection((self._host, self._port), SEND_TIMEOUT_S) as plain,
-            self._tls.wrap_socket(plain, server_hostname=self._host) as connection,
+            socket.create_connection((self._host, self._port), SEND_TIMEOUT_S) as tcp_socket,
+            self._tls.wrap_socket(tcp_socket, server_hostname=self._host) as connection,
         ):
             _require_acceptance(connection)
-            connection.sendall(b"".join(b"%d %s" % (len(one), one) for one in messages))
+            connection.sendall(
+                b"".join(b"%d %s" % (len(syslog_message), syslog_message) for syslog_message in messages)
+            )
             with suppress(ssl.SSLEOFError):  # rsyslog with GnuTLS closes without `close_notify`.
                 connection.unwrap()
 

@@ -23,7 +23,8 @@ from consilium.runtime.rate_limit import RateLimiter
 STORE_WAIT_S: Final = 1.0
 """How long the audited work waits for its event to be stored. After that, the event is stored in the background."""
 ANONYMOUS_PER_MINUTE_MAX: Final = 120
-"""The log keeps this many requests without a valid token, so that they cannot fill the database."""
+"""The log stores at most this many requests per minute that lack a valid token, so that they cannot fill the database.
+"""
 
 _log: Final = structlog.get_logger("gateway")
 
@@ -40,14 +41,14 @@ class AuditTrail:
     ) -> None:
         self._has_feed = has_feed
         self._log = AuditLog(database) if has_log else None
-        self._anonymous = RateLimiter(ANONYMOUS_PER_MINUTE_MAX)
+        self._anonymous_limiter = RateLimiter(ANONYMOUS_PER_MINUTE_MAX)
         self.outbox = AuditOutbox(database)
         self.institution = institution
         self.metrics = CollectorRegistry()
         self._database = database
-        self._storing: set[asyncio.Task[None]] = set()
-        """The events on their way into the database, whose own queue and timeout bound this set."""
-        self._lost = Counter(
+        self._store_tasks: set[asyncio.Task[None]] = set()
+        """The tasks that are storing events. The database's own queue and timeout limit the size of this set."""
+        self._lost_counter = Counter(
             "consilium_gateway_audit_lost", "Audit events that were not stored.", registry=self.metrics
         )
 
@@ -58,33 +59,43 @@ class AuditTrail:
     async def store(self, events: Iterable[dict[str, Any]], *, is_anonymous: bool = False) -> None:
         """Store AuditEvents, and wait for that for at most STORE_WAIT_S."""
         task = asyncio.create_task(self._store(events, is_anonymous), name="gateway.audit_event")
-        self._storing.add(task)
-        task.add_done_callback(self._storing.discard)
+        self._store_tasks.add(task)
+        task.add_done_callback(self._store_tasks.discard)
         await asyncio.wait([task], timeout=STORE_WAIT_S)
 
-    async def _store(self, given: Iterable[dict[str, Any]], is_anonymous: bool) -> None:
-        events = logged = list(given)
+    async def _store(self, new_events: Iterable[dict[str, Any]], is_anonymous: bool) -> None:
+        events = log_events = list(new_events)
         if is_anonymous:  # Such a request can name any id, and each patient in the log gets a key.
-            logged = [] if self._anonymous.take() else [{k: v for k, v in events[0].items() if k != "entity"}]
+            log_events = (
+                []
+                if self._anonymous_limiter.take()
+                else [
+                    {
+                        field_name: field_value
+                        for field_name, field_value in events[0].items()
+                        if field_name != "entity"
+                    }
+                ]
+            )
         try:
-            reason = await self._database.run(self._save, events, logged)
+            loss_reason = await self._database.run(self._save, events, log_events)
         except Refused as refusal:
-            reason = str(refusal)
-        if reason:
-            self._lost.inc()
-            _log.warning("gateway.audit_lost", activity=events[0]["outcomeDesc"], reason=reason)
+            loss_reason = str(refusal)
+        if loss_reason:
+            self._lost_counter.inc()
+            _log.warning("gateway.audit_lost", activity=events[0]["outcomeDesc"], reason=loss_reason)
 
-    def _save(self, events: list[dict[str, Any]], logged: list[dict[str, Any]]) -> str:
+    def _save(self, events: list[dict[str, Any]], log_events: list[dict[str, Any]]) -> str:
         """Store events for the feed and for the log. Return the reason for a loss, or an empty string."""
-        reason = ""
+        loss_reason = ""
         if self._has_feed:
             messages = [
                 syslog.message(event["recorded"], msgspec.json.encode(without_query(event)))
                 for event in events
             ]
-            reason = "" if self.outbox.add(messages) else "the queue is full"
-        if self._log is not None and logged:
-            self._log.add(logged)
+            loss_reason = "" if self.outbox.add(messages) else "the queue is full"
+        if self._log is not None and log_events:
+            self._log.add(log_events)
         elif self._log is not None:
-            reason = reason or "there are too many requests without a valid token"
-        return reason
+            loss_reason = loss_reason or "there are too many requests without a valid token"
+        return loss_reason

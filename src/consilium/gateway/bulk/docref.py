@@ -29,23 +29,23 @@ def documents(
 
     A type is `system|code` or `code`, and no types means all. Documents that were entered in error are omitted.
     """
-    found = [
-        one
-        for one in chart.of_types(["DocumentReference"])
-        if one.resource.get("status") != "entered-in-error"
-        and _is_of(one.resource.get("type"), types)
-        and _covers(one, start, end)
+    matching_documents = [
+        document
+        for document in chart.of_types(["DocumentReference"])
+        if document.resource.get("status") != "entered-in-error"
+        and _matches_type(document.resource.get("type"), types)
+        and _covers(document, start, end)
     ]
-    return sorted(found, key=_start_ms, reverse=True)
+    return sorted(matching_documents, key=_start_ms, reverse=True)
 
 
 def has_summary(types: Sequence[str]) -> bool:
     """Return whether the requested types include the on-demand patient summary."""
-    return _is_of(coded(LOINC, SUMMARY_TYPE), types)
+    return _matches_type(coded(LOINC, SUMMARY_TYPE), types)
 
 
-def summary_reference(chart: OpenChart, base: str, made: str) -> Entry:
-    """Return a DocumentReference for the patient's `$summary`. `made` is a FHIR instant."""
+def summary_reference(chart: OpenChart, base: str, generated_at: str) -> Entry:
+    """Return a DocumentReference for the patient's `$summary`. `generated_at` is a FHIR instant."""
     identifier = f"{SUMMARY_PREFIX}{chart.patient.hex()}"
     patient = f"Patient/{chart.patient.hex()}"
     attachment = {
@@ -60,18 +60,21 @@ def summary_reference(chart: OpenChart, base: str, made: str) -> Entry:
         "type": coded(LOINC, SUMMARY_TYPE, display="Patient summary Document"),
         "category": [coded(_CATEGORIES, "clinical-note")],
         "subject": {"reference": patient},
-        "date": made,
+        "date": generated_at,
         "description": "Generated on demand from the records that the reader may access",
         "content": [{"attachment": attachment}],
     }
     return Entry("DocumentReference", identifier, "1", resource, b"", b"", b"", 0, patient=chart.patient)
 
 
-def _is_of(concept: Any, types: Sequence[str]) -> bool:
-    found = codes(concept)
-    for one in types:
-        system, bar, code = one.rpartition("|")
-        if any(code == known[1] and (not bar or system == known[0]) for known in found):
+def _matches_type(concept: Any, types: Sequence[str]) -> bool:
+    concept_codes = codes(concept)
+    for type_token in types:
+        system, separator, code = type_token.rpartition("|")
+        if any(
+            code == concept_code[1] and (not separator or system == concept_code[0])
+            for concept_code in concept_codes
+        ):
             return True
     return not types
 
@@ -89,12 +92,12 @@ def _start_ms(entry: Entry) -> int:
 
 def _covers(entry: Entry, start: Interval | None, end: Interval | None) -> bool:
     """Return whether a document's period overlaps the range. Undated documents always match."""
-    found = _period(entry)
-    if found is None:
+    period = _period(entry)
+    if period is None:
         return True
-    is_over = start is not None and _before(found.end_ms, start.start_ms)
-    is_ahead = end is not None and _before(end.end_ms, found.start_ms)
-    return not is_over and not is_ahead
+    ends_too_early = start is not None and _before(period.end_ms, start.start_ms)
+    starts_too_late = end is not None and _before(end.end_ms, period.start_ms)
+    return not ends_too_early and not starts_too_late
 
 
 def _before(end_ms: int | None, start_ms: int | None) -> bool:

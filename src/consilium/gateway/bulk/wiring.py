@@ -11,7 +11,7 @@ from aiohttp import web
 from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
 from consilium.database import Database
 from consilium.gateway.bulk.export.jobs import Exports
-from consilium.gateway.bulk.match.network_match import Members, nobody
+from consilium.gateway.bulk.match.network_match import Members, no_institutions
 from consilium.gateway.bulk.routes import (
     bulk_export,
     list_members,
@@ -41,9 +41,9 @@ class Hospital:
 
     database: Database
     names: Names = field(default_factory=lambda: NO_NAMES)
-    known: KnownPatients = field(default_factory=NoKnownPatients)
+    known_patients: KnownPatients = field(default_factory=NoKnownPatients)
     systems: Sequence[str] = ()
-    members: Members = nobody
+    members: Members = no_institutions
 
 
 class BulkOperations:
@@ -56,27 +56,27 @@ class BulkOperations:
         self, hospital: Hospital, charts: Charts, institution: bytes, clock_ms: Callable[[], int]
     ) -> None:
         self.exports = Exports(hospital.database, charts, clock_ms, institution, hospital.names)
-        self.lists = PatientListStore(hospital.database, hospital.known, hospital.systems)
+        self.lists = PatientListStore(hospital.database, hospital.known_patients, hospital.systems)
         self._hospital = hospital
         self._clock_ms = clock_ms
 
     def routes(
-        self, askers: TokenResolver, charts: Charts, describe: matching.Describe = matching.only_id
+        self, tokens: TokenResolver, charts: Charts, describe: matching.Describe = matching.only_id
     ) -> list[web.RouteDef]:
         """Return the routes. Register them before the generic read routes."""
         hospital, lists = self._hospital, self.lists
-        parts = RouteDependencies(
-            askers,
+        dependencies = RouteDependencies(
+            tokens,
             charts,
             self._clock_ms,
             names=lambda: hospital.names,
-            known=hospital.known,
+            known_patients=hospital.known_patients,
             systems=hospital.systems,
         )
         return [
-            *patient_documents.routes(parts),
-            *list_members.routes(parts, lists),
-            *patient_lists.routes(parts, lists),
-            *matching.routes(parts, hospital.members, describe),
-            *bulk_export.routes(parts, lists, self.exports),
+            *patient_documents.routes(dependencies),
+            *list_members.routes(dependencies, lists),
+            *patient_lists.routes(dependencies, lists),
+            *matching.routes(dependencies, hospital.members, describe),
+            *bulk_export.routes(dependencies, lists, self.exports),
         ]

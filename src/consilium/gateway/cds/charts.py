@@ -31,8 +31,9 @@ _CACHE_KEY: Final = "decision support"
 
 @dataclass(frozen=True, slots=True)
 class ReadableChart:
-    """A chart for the rules. `gaps` say which parts are missing, and `general` has the records known not to be
-    sensitive.
+    """A chart for the rules.
+
+    `gaps` describe the missing parts, and `general` has the ids of the records that are known not to be sensitive.
     """
 
     chart: Chart
@@ -41,16 +42,16 @@ class ReadableChart:
     general: frozenset[bytes]
 
     def declare(self, cards: Sequence[Card]) -> None:
-        """Tell the gate and the audit log from which records the cards derive."""
+        """Declare the cards' source records to the gate and to the audit log."""
         sources = [self.entries[record] for card in cards for record in card.records]
-        for one in sources:
-            declare(one.type, one.patient, one.record, one)
-        request_facts.report(records=[one.record for one in sources if one.record])
+        for source in sources:
+            declare(source.type, source.patient, source.record, source)
+        request_facts.report(records=[source.record for source in sources if source.record])
 
     def is_sensitive(self, card: Card) -> bool:
         """Return whether a card may derive from a sensitive record."""
         return card.kind == "gene" or any(
-            self.entries[one].record not in self.general for one in card.records
+            self.entries[chart_record].record not in self.general for chart_record in card.records
         )
 
 
@@ -62,29 +63,38 @@ class ChartSource:
         self._services = services
         self._cache = cache
         self._rules: tuple[tuple[int, ...], Rules] | None = None
-        self._loading = asyncio.Lock()
+        self._rules_lock = asyncio.Lock()
 
     async def find(
         self, requester: FhirRequester, name: str, prefetched: Sequence[Mapping[str, Any]]
     ) -> bytes | None:
-        """Return the one account that a Patient's id, `system|value` or prefetched identifiers name, or None.
+        """Return the only account that matches a Patient's id, `system|value` or prefetched identifiers, or None.
 
-        A bare id is never taken for a record number, which could belong to another patient.
+        A bare id is never treated as a record number, which could belong to another patient.
         """
         identifier = name.removeprefix("Patient/")
         if "|" not in name:
             name = f"Patient/{await self._services.senders.chart_id(requester, 'Patient', identifier)}"
-        people = [one for one in prefetched if one.get("id", identifier) == identifier]
-        numbers = [number for one in people for number in values.parts(one.get("identifier"))][
-            :IDENTIFIERS_MAX
+        patient_resources = [
+            resource for resource in prefetched if resource.get("id", identifier) == identifier
         ]
+        identifiers = [
+            patient_identifier
+            for resource in patient_resources
+            for patient_identifier in values.parts(resource.get("identifier"))
+        ][:IDENTIFIERS_MAX]
         names = [
             name,
-            *(f"{values.text(one.get('system'))}|{values.text(one.get('value'))}" for one in numbers),
+            *(
+                f"{values.text(patient_identifier.get('system'))}|{values.text(patient_identifier.get('value'))}"
+                for patient_identifier in identifiers
+            ),
         ]
-        find = self._services.patients.find
+        find_account = self._services.patients.find
         accounts = {
-            await find(one.removeprefix(f"{IDENTITY_SYSTEM}|")) for one in names if one.isprintable()
+            await find_account(lookup_name.removeprefix(f"{IDENTITY_SYSTEM}|"))
+            for lookup_name in names
+            if lookup_name.isprintable()
         } - {None}
         account = accounts.pop() if len(accounts) == 1 else None
         return account if covers_patient(requester, account) else None
@@ -105,39 +115,51 @@ class ChartSource:
         gate = self._services.gate
         if await gate.hidden_patients(requester, [patient]):
             raise Refused("gateway.denied")
-        opened = await self._services.senders.writes.open(requester, patient)
+        open_chart = await self._services.senders.writes.open(requester, patient)
         details = self._cache.details(requester, patient)
         scope = (
             details.scope
             if details
             else await scope_of(requester.session, requester.purpose, patient, wait=False)
         )
-        relevant = opened.of_types(RESOURCE_TYPES)
-        withheld = await gate.withheld(
-            requester, [Disclosure(one.type, patient, one.record, one) for one in relevant]
+        relevant_entries = open_chart.of_types(RESOURCE_TYPES)
+        withheld_disclosures = await gate.withheld(
+            requester,
+            [
+                Disclosure(chart_entry.type, patient, chart_entry.record, chart_entry)
+                for chart_entry in relevant_entries
+            ],
         )
-        excluded = {one.entry for one in withheld}
+        excluded_entries = {disclosure.entry for disclosure in withheld_disclosures}
         gaps = [] if scope.has_all_general else [checks.OWN_RECORDS_ONLY]
-        if opened.is_incomplete or not self._cache.is_told:
+        if open_chart.is_incomplete or not self._cache.is_receiving_events:
             gaps.append(checks.MISSING_RECORDS)
-        if unreadable := [kind for kind in RESOURCE_TYPES if not may_read_all(requester, kind)]:
+        if unreadable_types := [
+            resource_type for resource_type in RESOURCE_TYPES if not may_read_all(requester, resource_type)
+        ]:
             gaps.append(
-                f"The application's scopes exclude some or all of these records: {', '.join(unreadable)}."
+                f"The application's scopes exclude some or all of these records: {', '.join(unreadable_types)}."
             )
         rules, today = await self.rules(), dates.day_of(requester.session.clock_ms)
-        key = (rules, today, excluded)
-        known = opened.index.get(_CACHE_KEY)
-        if known is None or known[0] != key:
+        cache_key = (rules, today, excluded_entries)
+        cached_chart = open_chart.index.get(_CACHE_KEY)
+        if cached_chart is None or cached_chart[0] != cache_key:
             entries = await asyncio.to_thread(
-                lambda: {self._record(one): one for one in relevant if one not in excluded}
+                lambda: {
+                    self._record(chart_entry): chart_entry
+                    for chart_entry in relevant_entries
+                    if chart_entry not in excluded_entries
+                }
             )
-            known = opened.index[_CACHE_KEY] = (key, Chart(entries, rules, today), entries)
-        general = {one.record for one, _ in details.read} - details.sensitive if details else ()
-        return ReadableChart(known[1], gaps, known[2], frozenset(general))
+            cached_chart = open_chart.index[_CACHE_KEY] = (cache_key, Chart(entries, rules, today), entries)
+        general_records = (
+            {record_entry.record for record_entry, _ in details.read} - details.sensitive if details else ()
+        )
+        return ReadableChart(cached_chart[1], gaps, cached_chart[2], frozenset(general_records))
 
     async def rules(self) -> Rules:
         """Return the rules, and build them again if the operator has changed a table."""
-        async with self._loading:
+        async with self._rules_lock:
             self._rules = await self._services.database.query(self._current_rules)
             return self._rules[1]
 
@@ -151,13 +173,24 @@ class ChartSource:
         return self._rules
 
     def _record(self, entry: Entry) -> ChartRecord:
-        is_patients = entry.author == entry.patient
-        author = "the patient" if is_patients else self._services.names.get(entry.author, entry.author.hex())
-        origin = [one for one in entry.resource.get("meta", {}).get("extension", ()) if _has_url(one, ORIGIN)]
-        notices = [
-            part["valueString"] for one in origin for part in one["extension"] if _has_url(part, "notice")
+        is_patient_authored = entry.author == entry.patient
+        author = (
+            "the patient"
+            if is_patient_authored
+            else self._services.names.get(entry.author, entry.author.hex())
+        )
+        origin_extensions = [
+            extension
+            for extension in entry.resource.get("meta", {}).get("extension", ())
+            if _has_url(extension, ORIGIN)
         ]
-        is_confirmed = entry.confirmed and not is_patients
+        notices = [
+            part["valueString"]
+            for extension in origin_extensions
+            for part in extension["extension"]
+            if _has_url(part, "notice")
+        ]
+        is_confirmed = entry.confirmed and not is_patient_authored
         return ChartRecord(
             entry.resource, author, entry.record.hex(), entry.recorded_ms, is_confirmed, "".join(notices)
         )

@@ -46,15 +46,17 @@ _ACT_CODES: Final = "http://terminology.hl7.org/CodeSystem/v3-ActCode"
 _ISSUE_CODES: Final = {"allergy": "ALGY", "duplicate": "DUPTHPY", "interaction": "DRG"}
 _SEVERITIES: Final = {"critical": "high", "warning": "moderate", "info": "low"}
 _ALL_SENSITIVITIES: Final = ("ADOL", "ETH", "GDIS", "HIV", "PRS", "PSY", "SDV", "SEX")
-"""A reader does not know a record's category, so an override that derives from a sensitive record gets all of them."""
+"""The labels for an override that derives from a sensitive record. It gets all of them, because the reader does not
+know that record's category.
+"""
 _SENDER: Final = "decision support"
-"""The owner of the overrides' ids. The space keeps it apart from the id of any SMART client."""
+"""The sender name under which overrides are written. It contains a space, so it cannot equal a SMART client id."""
 
 _log = structlog.get_logger("gateway")
 
 
 class ShownCard(msgspec.Struct, frozen=True, array_like=True):
-    """What an override must say about a card."""
+    """The details of a card that are needed to record its override."""
 
     kind: str
     indicator: str
@@ -80,11 +82,11 @@ class Overrides:
 
     def __init__(self, services: Services) -> None:
         self._services = services
-        self._shown = ExpiringMap(
+        self._shown_responses = ExpiringMap(
             services.database, "cards", ShownResponse, RESPONSES_MAX, lambda: services.session.clock_ms
         )
         self.metrics = CollectorRegistry()
-        self._overrides = Counter(
+        self._override_counter = Counter(
             "consilium_cds_overrides",
             "Overridden decision support cards, by rule.",
             ["rule"],
@@ -95,25 +97,35 @@ class Overrides:
         self, requester: FhirRequester, user: str, patient: bytes, chart: ReadableChart, cards: Sequence[Card]
     ) -> list[dict[str, Any]]:
         """Return the cards as JSON with their ids. If they cannot be stored, they are returned without ids."""
-        response = UUID(bytes=secrets.token_bytes(15) + b"\0", version=4)
-        shown = [_shown(one, chart.is_sensitive(one)) for one in cards]
-        value = ShownResponse(requester.sender, user, requester.session.identity, patient, shown)
+        response_id = UUID(bytes=secrets.token_bytes(15) + b"\0", version=4)
+        shown_cards = [_shown_card(card, chart.is_sensitive(card)) for card in cards]
+        shown_response = ShownResponse(
+            requester.sender, user, requester.session.identity, patient, shown_cards
+        )
         until_ms = self._services.session.clock_ms + FEEDBACK_WINDOW_MS
         try:
-            await self._services.database.run(self._shown.add, response.hex, value, until_ms, patient)
+            await self._services.database.run(
+                self._shown_responses.add, response_id.hex, shown_response, until_ms, patient
+            )
         except Refused as refusal:
             _log.error("gateway.cards_not_stored", code=refusal.code)
-            return [one.to_json() for one in cards]
+            return [card.to_json() for card in cards]
         # The last byte of a card's id is its position, so that a response needs only one row.
-        return [_with_id(one, UUID(int=response.int + position)) for position, one in enumerate(cards)]
+        return [_with_id(card, UUID(int=response_id.int + position)) for position, card in enumerate(cards)]
 
     async def find(self, requester: FhirRequester, outcome: Outcome) -> tuple[ShownResponse, ShownCard]:
         """Return a card that this caller has received. Raises Refused `gateway.not_found`."""
         with contextlib.suppress(ValueError):
-            response, position = divmod(UUID(outcome.card).int, 256)
-            found = await self._services.database.query(self._shown.find, UUID(int=response * 256).hex)
-            if found is not None and found.caller == requester.sender and position < len(found.cards):
-                return found, found.cards[position]
+            response_id, position = divmod(UUID(outcome.card).int, 256)
+            shown_response = await self._services.database.query(
+                self._shown_responses.find, UUID(int=response_id * 256).hex
+            )
+            if (
+                shown_response is not None
+                and shown_response.caller == requester.sender
+                and position < len(shown_response.cards)
+            ):
+                return shown_response, shown_response.cards[position]
         raise unknown_card(outcome)
 
     async def record(
@@ -122,10 +134,10 @@ class Overrides:
         """Queue an override for the chart. Recording it again changes nothing."""
         writer = replace(requester, scopes=UnrestrictedScopes(), client=_SENDER)
         request = WriteRequest("PUT", issue["resourceType"], issue["id"], raw=encode(issue), value=issue)
-        (result,) = await self._services.writer.write(writer, [request], base)
-        if result.status == 201:
+        (write_result,) = await self._services.writer.write(writer, [request], base)
+        if write_result.status == 201:
             # The metrics need no token, and the row of a sensitive card could reveal a phenotype.
-            self._overrides.labels("sensitive" if card.is_sensitive else card.rule).inc()
+            self._override_counter.labels("sensitive" if card.is_sensitive else card.rule).inc()
 
 
 def unknown_card(outcome: Outcome) -> Refused:
@@ -138,15 +150,20 @@ def unknown_card(outcome: Outcome) -> Refused:
 def detected_issue(response: ShownResponse, card: ShownCard, outcome: Outcome) -> dict[str, Any]:
     """Return the record of an override. Raises Refused `gateway.bad_request`."""
     try:
-        time = dates.format_instant(dates.to_ms(dates.parse_datetime(outcome.outcome_timestamp)))
+        outcome_time = dates.format_instant(dates.to_ms(dates.parse_datetime(outcome.outcome_timestamp)))
     except (ValueError, OverflowError):
         raise Refused("gateway.bad_request", "outcomeTimestamp: expected a date and a time") from None
-    given = outcome.override_reason or OverrideReason()
-    reason = [given.reason.display or given.reason.code] if given.reason else []
-    text = one_line(". ".join(filter(None, (*reason, given.user_comment.strip())))) or "No reason was given"
+    override_reason = outcome.override_reason or OverrideReason()
+    reason_texts = (
+        [override_reason.reason.display or override_reason.reason.code] if override_reason.reason else []
+    )
+    text = (
+        one_line(". ".join(filter(None, (*reason_texts, override_reason.user_comment.strip()))))
+        or "No reason was given"
+    )
     action: dict[str, Any] = {"text": f"Overridden: {text}"}
-    if given.reason is not None:
-        action["coding"] = [msgspec.to_builtins(given.reason)]
+    if override_reason.reason is not None:
+        action["coding"] = [msgspec.to_builtins(override_reason.reason)]
     code: dict[str, Any] = {"text": f"Decision support alert ({card.kind})"}
     if card.kind in _ISSUE_CODES:
         code["coding"] = [{"system": _ACT_CODES, "code": _ISSUE_CODES[card.kind]}]
@@ -159,22 +176,27 @@ def detected_issue(response: ShownResponse, card: ShownCard, outcome: Outcome) -
         "code": code,
         "severity": _SEVERITIES[card.indicator],
         "patient": {"reference": f"Patient/{response.patient.hex()}"},
-        "identifiedDateTime": time,
+        "identifiedDateTime": outcome_time,
         "detail": f"{card.summary}. Rule: {card.rule}.",
-        "mitigation": [{"action": action, "date": time, "author": clinician}],
+        "mitigation": [{"action": action, "date": outcome_time, "author": clinician}],
     }
     if card.digest:
         issue["reference"] = f"urn:sha256:{card.digest}"
     if card.sources:
-        records = [{"identifier": {"system": "urn:consilium:record", "value": one}} for one in card.sources]
+        records = [
+            {"identifier": {"system": "urn:consilium:record", "value": record_id}}
+            for record_id in card.sources
+        ]
         issue["evidence"] = [{"detail": records}]
     if card.is_sensitive:
-        issue["meta"] = {"security": [{"system": _ACT_CODES, "code": one} for one in _ALL_SENSITIVITIES]}
+        issue["meta"] = {
+            "security": [{"system": _ACT_CODES, "code": sensitivity} for sensitivity in _ALL_SENSITIVITIES]
+        }
     return issue
 
 
-def _shown(card: Card, is_sensitive: bool) -> ShownCard:
-    sources = [one.record for one in card.records if one.record]
+def _shown_card(card: Card, is_sensitive: bool) -> ShownCard:
+    sources = [chart_record.record for chart_record in card.records if chart_record.record]
     summary = one_line(card.summary, SUMMARY_CHARS_MAX)
     return ShownCard(
         card.kind, card.indicator, summary, card.rule.id, card.rule.digest, sources, is_sensitive
@@ -182,9 +204,9 @@ def _shown(card: Card, is_sensitive: bool) -> ShownCard:
 
 
 def _with_id(card: Card, identifier: UUID) -> dict[str, Any]:
-    found = {"uuid": str(identifier), **card.to_json()}
+    card_json = {"uuid": str(identifier), **card.to_json()}
     if card.kind not in ("no-alerts", "not-checked"):
-        found["overrideReasons"] = OVERRIDE_REASONS
+        card_json["overrideReasons"] = OVERRIDE_REASONS
     if card.order and card.indicator == "critical":
         action = {"type": "delete", "description": "Remove this draft order.", "resourceId": card.order}
         suggestion = {
@@ -192,5 +214,5 @@ def _with_id(card: Card, identifier: UUID) -> dict[str, Any]:
             "uuid": str(uuid5(identifier, "remove")),
             "actions": [action],
         }
-        found |= {"suggestions": [suggestion], "selectionBehavior": "at-most-one"}
-    return found
+        card_json |= {"suggestions": [suggestion], "selectionBehavior": "at-most-one"}
+    return card_json

@@ -68,42 +68,52 @@ class HookRequest(msgspec.Struct, frozen=True, rename="camel"):
     context: HookContext
     prefetch: dict[str, Any] | None = None
 
-    def prefetched(self, kind: str) -> list[dict[str, Any]]:
+    def prefetched(self, resource_type: str) -> list[dict[str, Any]]:
         """Return the prefetched resources of a type."""
-        found = (one for value in (self.prefetch or {}).values() for one in values.resources(value))
-        return [one for one in found if one.get("resourceType") == kind]
+        resources = (
+            resource
+            for prefetch_result in (self.prefetch or {}).values()
+            for resource in values.resources(prefetch_result)
+        )
+        return [resource for resource in resources if resource.get("resourceType") == resource_type]
 
     def drafts(self, service: str) -> list[dict[str, Any]]:
         """Check the request for a service, and return its draft resources. Raises Refused `gateway.bad_request`."""
         bundle = self.context.draft_orders
         if self.hook != service:
-            raise _bad(f"hook: this service expects {service}")
+            raise _bad_request(f"hook: this service expects {service}")
         if service == PATIENT_VIEW:
             return []
         if bundle is None or bundle.get("resourceType") != "Bundle":
-            raise _bad("context.draftOrders: expected a Bundle")
+            raise _bad_request("context.draftOrders: expected a Bundle")
         entries, resources = bundle.get("entry", []), values.resources(bundle)
-        is_typed = all(isinstance(one.get("resourceType"), str) for one in resources)
+        is_typed = all(isinstance(resource.get("resourceType"), str) for resource in resources)
         if not isinstance(entries, list) or len(entries) != len(resources) or not is_typed:
-            raise _bad("context.draftOrders.entry: expected a list in which each entry has a resource")
+            raise _bad_request(
+                "context.draftOrders.entry: expected a list in which each entry has a resource"
+            )
         if len(resources) > ORDERS_MAX:
-            raise _bad(f"context.draftOrders: at most {ORDERS_MAX} resources can be checked in one request")
+            raise _bad_request(
+                f"context.draftOrders: at most {ORDERS_MAX} resources can be checked in one request"
+            )
         return resources
 
-    def selected(self) -> set[str] | None:
+    def selected_references(self) -> set[str] | None:
         """Return the references of the selected orders, or None for all. Raises Refused `gateway.bad_request`."""
         if self.hook != ORDER_SELECT:
             return None
         if not self.context.selections:
-            raise _bad("context.selections: expected the references of the selected orders")
-        known: dict[str, str] = {}
+            raise _bad_request("context.selections: expected the references of the selected orders")
+        references_by_name: dict[str, str] = {}
         for entry in values.parts((self.context.draft_orders or {}).get("entry")):
-            for one in values.parts(entry.get("resource")):
-                reference = f"{one.get('resourceType')}/{one['id']}" if one.get("id") else ""
-                known |= dict.fromkeys((reference, values.text(entry.get("fullUrl"))), reference)
-        if unknown := [one for one in self.context.selections if one not in known]:
-            raise _bad(f"context.selections: {unknown[0][:100]} is not in draftOrders")
-        return {known[one] for one in self.context.selections}
+            for resource in values.parts(entry.get("resource")):
+                reference = f"{resource.get('resourceType')}/{resource['id']}" if resource.get("id") else ""
+                references_by_name |= dict.fromkeys((reference, values.text(entry.get("fullUrl"))), reference)
+        if unknown_selections := [
+            selection for selection in self.context.selections if selection not in references_by_name
+        ]:
+            raise _bad_request(f"context.selections: {unknown_selections[0][:100]} is not in draftOrders")
+        return {references_by_name[selection] for selection in self.context.selections}
 
 
 class Coding(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -136,5 +146,5 @@ class Feedback(msgspec.Struct, frozen=True):
     feedback: Annotated[list[Outcome], Meta(min_length=1, max_length=FEEDBACK_MAX)]
 
 
-def _bad(reason: str) -> Refused:
+def _bad_request(reason: str) -> Refused:
     return Refused("gateway.bad_request", reason)

@@ -49,7 +49,8 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_transient_error
 
 PAGE_PATIENTS: Final = 24
-"""Three batches of charts fit into the request's timeout, even if each takes as long as it may."""
+"""The number of patients per page. Their three batches of charts fit into the request's timeout even in the worst case.
+"""
 _HOOK: Final = f"{ROOT}/{{hook:{PATIENT_VIEW}|{ORDER_SELECT}|{ORDER_SIGN}}}"
 _UNKNOWN_USER: Final = "The user in context.userId is not a staff member of this institution."
 
@@ -105,10 +106,13 @@ class DecisionSupport:
 
     async def _hook(self, request: web.Request) -> web.Response:
         caller = await self._authenticate(request)
-        call = await read_value(request, HookRequest)
-        drafts, selected = call.drafts(request.match_info["hook"]), call.selected()
+        hook_request = await read_value(request, HookRequest)
+        drafts, selected_references = (
+            hook_request.drafts(request.match_info["hook"]),
+            hook_request.selected_references(),
+        )
         try:
-            return await self._answer(request, caller, call, drafts, selected)
+            return await self._answer(request, caller, hook_request, drafts, selected_references)
         except Refused as refusal:
             if not is_transient_error(refusal):
                 raise
@@ -118,12 +122,12 @@ class DecisionSupport:
         self,
         request: web.Request,
         caller: FhirRequester,
-        call: HookRequest,
+        hook_request: HookRequest,
         drafts: Sequence[dict[str, Any]],
-        selected: set[str] | None,
+        selected_references: set[str] | None,
     ) -> web.Response:
         try:
-            requester = await self._as_user(request, caller, call.context.user_id)
+            requester = await self._as_user(request, caller, hook_request.context.user_id)
         except Refused as refusal:
             if refusal.code != NO_LICENCE:
                 raise
@@ -132,33 +136,44 @@ class DecisionSupport:
             )  # Many clients show nothing for an error.
         if requester is None:
             return _respond(checks.not_checked(_UNKNOWN_USER))
-        patient = await self._charts.find(requester, call.context.patient_id, call.prefetched("Patient"))
+        patient = await self._charts.find(
+            requester, hook_request.context.patient_id, hook_request.prefetched("Patient")
+        )
         if patient is None:
             return _respond(checks.not_checked(checks.NO_ACCESS))
         await self._require_subject(requester, patient, drafts)
-        opened = await self._charts.open(requester, patient)
-        if not isinstance(opened, ReadableChart):
-            return _respond(opened)
-        if call.hook == PATIENT_VIEW:
-            cards = await _run(opened, checks.check_patient)
+        chart_or_cards = await self._charts.open(requester, patient)
+        if not isinstance(chart_or_cards, ReadableChart):
+            return _respond(chart_or_cards)
+        if hook_request.hook == PATIENT_VIEW:
+            cards = await _run_check(chart_or_cards, checks.check_patient)
         else:
-            orders = [await self._with_chart_ids(requester, one) for one in drafts]
-            context = [call.context.draft_orders or {}, *call.prefetched("Medication")]
-            cards = await _run(
-                opened, lambda chart, gaps: checks.check_orders(chart, orders, gaps, selected, context)
+            orders = [await self._with_chart_ids(requester, draft) for draft in drafts]
+            context = [hook_request.context.draft_orders or {}, *hook_request.prefetched("Medication")]
+            cards = await _run_check(
+                chart_or_cards,
+                lambda chart, gaps: checks.check_orders(chart, orders, gaps, selected_references, context),
             )
-        shown = await self._overrides.remember(requester, call.context.user_id, patient, opened, cards)
-        return private_json_response({"cards": shown})
+        cards_json = await self._overrides.remember(
+            requester, hook_request.context.user_id, patient, chart_or_cards, cards
+        )
+        return private_json_response({"cards": cards_json})
 
     async def _feedback(self, request: web.Request) -> web.Response:
-        """Check all outcomes before the first is recorded."""
+        """Record the overrides in a feedback request. All outcomes are validated before any is recorded."""
         caller = await self._authenticate(request)
         overrides = []
         for outcome in (await read_value(request, Feedback)).feedback:
             response, card = await self._overrides.find(caller, outcome)
             requester = await self._as_user(request, caller, response.user)
-            is_own = requester is not None and requester.session.identity == response.practitioner
-            if requester is None or not is_own or requester.patient not in (None, response.patient):
+            is_same_practitioner = (
+                requester is not None and requester.session.identity == response.practitioner
+            )
+            if (
+                requester is None
+                or not is_same_practitioner
+                or requester.patient not in (None, response.patient)
+            ):
                 raise feedback.unknown_card(outcome)
             issue = feedback.detected_issue(response, card, outcome)
             request_facts.report(patients=[response.patient])
@@ -169,42 +184,48 @@ class DecisionSupport:
         return private_json_response({"recorded": len(overrides)})
 
     async def _overdue(self, request: web.Request) -> web.Response:
-        requester, kind = await self._authenticate(request), request.match_info["kind"]
-        require_scope(requester, "r", kind)
-        require_all_patients(requester, kind)
+        requester, list_type = await self._authenticate(request), request.match_info["kind"]
+        require_scope(requester, "r", list_type)
+        require_all_patients(requester, list_type)
         offset = request.query.get("offset", "0")
         if not (offset.isascii() and offset.isdecimal() and len(offset) < 10) or set(request.query) - {
             "offset"
         }:
             raise Refused("gateway.bad_request", "the only parameter is `offset`, which is a whole number")
         query, hospital, now_ms = self._services.database.query, self._hospital, requester.session.clock_ms
-        listed = await query(self._lists.read, kind, request.match_info["id"])
+        patient_list = await query(self._lists.read, list_type, request.match_info["id"])
         if not (await self._charts.rules()).schedule:
             raise Refused("gateway.bad_request", "no schedule is loaded: see `consilium terminology load`")
-        members = await query(named_members, listed, hospital.known, hospital.systems, now_ms)
-        hidden = await self._services.gate.hidden_patients(requester, members)
-        patients = [one for one in members if one not in hidden]
-        declare(kind)
+        members = await query(named_members, patient_list, hospital.known_patients, hospital.systems, now_ms)
+        hidden_patients = await self._services.gate.hidden_patients(requester, members)
+        patients = [patient for patient in members if patient not in hidden_patients]
+        declare(list_type)
         end, rows = int(offset) + PAGE_PATIENTS, []
         page = patients[int(offset) : end]
         for start in range(0, len(page), OPENED_AT_ONCE):
             batch = page[start : start + OPENED_AT_ONCE]
-            rows += await asyncio.gather(*(self._overdue_row(requester, one, members[one]) for one in batch))
-        following = {"next": f"{_url(request)}?offset={end}"} if end < len(patients) else {}
+            rows += await asyncio.gather(
+                *(self._overdue_row(requester, patient, members[patient]) for patient in batch)
+            )
+        next_link = {"next": f"{_url(request)}?offset={end}"} if end < len(patients) else {}
         notice = (
             "Members who are not known here, or who deny you access by name, are neither listed nor checked."
         )
         return private_json_response(
-            {"total": len(patients), "notice": notice, "patients": rows, **following}
+            {"total": len(patients), "notice": notice, "patients": rows, **next_link}
         )
 
     async def _overdue_row(self, requester: FhirRequester, patient: bytes, label: str) -> dict[str, Any]:
-        opened = await self._charts.open(requester, patient)
-        cards = await _run(opened, checks.check_schedule) if isinstance(opened, ReadableChart) else opened
+        chart_or_cards = await self._charts.open(requester, patient)
+        cards = (
+            await _run_check(chart_or_cards, checks.check_schedule)
+            if isinstance(chart_or_cards, ReadableChart)
+            else chart_or_cards
+        )
         return {
             "patient": f"Patient/{patient.hex()}",
             "display": label,
-            "cards": [one.to_json() for one in cards],
+            "cards": [card.to_json() for card in cards],
         }
 
     async def _authenticate(self, request: web.Request) -> FhirRequester:
@@ -226,8 +247,8 @@ class DecisionSupport:
     ) -> None:
         subjects = {
             values.text(subject.get("reference"))
-            for one in drafts
-            for subject in values.parts(one.get("subject"))
+            for draft in drafts
+            for subject in values.parts(draft.get("subject"))
         }
         for reference in subjects:
             if reference.startswith("Patient/") and await self._charts.find(requester, reference, ()) not in (
@@ -239,27 +260,34 @@ class DecisionSupport:
                 )
 
     async def _with_chart_ids(self, requester: FhirRequester, order: dict[str, Any]) -> dict[str, Any]:
-        """Translate the sender's id of the prescription that an order replaces, so that it is not a duplicate."""
-        prior = next(iter(values.parts(order.get("priorPrescription"))), {})
-        kind, _, identifier = values.text(prior.get("reference")).partition("/")
-        if kind != "MedicationRequest" or not identifier.isascii():
+        """Translate the sender's `priorPrescription` id to the chart's id, so that the replaced prescription is not
+        reported as a duplicate.
+        """
+        prior_prescription = next(iter(values.parts(order.get("priorPrescription"))), {})
+        resource_type, _, identifier = values.text(prior_prescription.get("reference")).partition("/")
+        if resource_type != "MedicationRequest" or not identifier.isascii():
             return order
-        found = await self._services.senders.chart_id(requester, kind, identifier)
-        return {**order, "priorPrescription": {**prior, "reference": f"{kind}/{found}"}}
+        chart_id = await self._services.senders.chart_id(requester, resource_type, identifier)
+        return {
+            **order,
+            "priorPrescription": {**prior_prescription, "reference": f"{resource_type}/{chart_id}"},
+        }
 
 
-async def _run(opened: ReadableChart, check: Callable[[Chart, Sequence[str]], list[Card]]) -> list[Card]:
+async def _run_check(
+    readable_chart: ReadableChart, check: Callable[[Chart, Sequence[str]], list[Card]]
+) -> list[Card]:
     try:
-        cards = await asyncio.to_thread(check, opened.chart, opened.gaps)
+        cards = await asyncio.to_thread(check, readable_chart.chart, readable_chart.gaps)
     except Exception as error:  # noqa: BLE001 - Many clients show nothing for an error, which would look like no alert.
         _log.error("gateway.decision_support_failed", error=type(error).__name__)
         return checks.not_checked("The rules failed on this chart or order. Tell the gateway's operator.")
-    opened.declare(cards)
+    readable_chart.declare(cards)
     return cards
 
 
 def _respond(cards: Sequence[Card]) -> web.Response:
-    return private_json_response({"cards": [one.to_json() for one in cards]})
+    return private_json_response({"cards": [card.to_json() for card in cards]})
 
 
 def _url(request: web.Request) -> str:

@@ -51,13 +51,15 @@ PATIENT_SUPPLIED: Final = {
 }
 """Tags a record whose author on the ledger is the patient."""
 PATIENT_SUPPLIED_TYPES: Final = ("DocumentReference", "Immunization", "Observation")
-"""Any other patient-supplied content is served as a Binary, so that it never passes for an order or a diagnosis."""
+"""The types that a patient may supply. Other content from a patient is served as a Binary, so that it cannot be
+mistaken for an order or a diagnosis.
+"""
 IDENTIFIED: Final = frozenset(
     {"Device", "HealthcareService", "Location", "Organization", "Practitioner", "PractitionerRole"}
 )
 """Types that can be referenced by identifier, as in `Practitioner?identifier=system|value`."""
 
-_NAMED: Final = re.compile(rb'("(?:reference|url)"\s*:\s*)("(?:[^"\\]|\\.)*")')
+_REFERENCE_MEMBER: Final = re.compile(rb'("(?:reference|url)"\s*:\s*)("(?:[^"\\]|\\.)*")')
 """Matches a `reference` or `url` member. It cannot match inside a string, in which the quotes would be escaped."""
 _RELATIVE: Final = re.compile(
     r"(?:.*/)?([A-Z][A-Za-z]+/[A-Za-z0-9.-]{1,64})(?:/_history/[A-Za-z0-9.-]{1,64})?"
@@ -69,7 +71,7 @@ _encoder: Final = msgspec.json.Encoder(decimal_format="number")
 
 @dataclass(frozen=True, slots=True)
 class ChartRecord:
-    """A decrypted record. `first` is the id of its oldest version, and `number` counts its versions from 1."""
+    """A decrypted record. `first_record` is the id of its oldest version, and `version_number` counts from 1."""
 
     record: bytes
     author: bytes
@@ -80,9 +82,9 @@ class ChartRecord:
     full_url: str = ""
     decision: tuple[bytes, int] | None = None
     confirmed: bool = True
-    first: bytes = b""
-    number: int = 1
-    standing: bool = True
+    first_record: bytes = b""
+    version_number: int = 1
+    is_current: bool = True
     """Whether this is the current version."""
     notice: str | None = None
     """A legal notice that must accompany the record, such as a prohibition on redisclosure."""
@@ -103,38 +105,38 @@ class AssembledChart:
 class _Part:
     """A record with its raw JSON members and its id in the chart."""
 
-    written: ChartRecord
+    source: ChartRecord
     members: dict[str, msgspec.Raw]
     type: str
     id: str = ""
-    number: int = 1
+    version_number: int = 1
 
 
 def assemble_chart(
-    chain_id: bytes, patient: bytes, own: bytes, found: Sequence[ChartRecord]
+    chain_id: bytes, patient: bytes, own_institution: bytes, records: Sequence[ChartRecord]
 ) -> AssembledChart:
-    """Assemble a chart from records in recording order. `own` is the reading institution.
+    """Assemble a chart from records in recording order. `own_institution` is the reading institution.
 
     Records that are not FHIR resources become Binary resources. This is CPU-heavy, so run it off the event loop.
     """
-    parts = [_part(one) for one in found]
-    _give_ids(parts, patient, own)
-    _give_numbers(parts)
-    names = _ReferenceMap(parts, patient)
-    arranged = AssembledChart()
-    standing: set[tuple[str, str]] = set()
+    parts = [_parse_record(record) for record in records]
+    _assign_ids(parts, patient, own_institution)
+    _assign_version_numbers(parts)
+    reference_map = _ReferenceMap(parts, patient)
+    chart = AssembledChart()
+    current_keys: set[tuple[str, str]] = set()
     for part in parts:
-        entry = _entry(part, chain_id, patient, names)
-        if part.written.standing and not entry.deleted:
-            standing.add((entry.type, entry.id))
-            arranged.entries.append(entry)
+        entry = _entry(part, chain_id, patient, reference_map)
+        if part.source.is_current and not entry.deleted:
+            current_keys.add((entry.type, entry.id))
+            chart.entries.append(entry)
         else:
-            arranged.older.setdefault((entry.type, entry.id), []).append(entry)
-    for versions in arranged.older.values():
-        versions.sort(key=lambda one: int(one.version), reverse=True)
-    if ("Patient", patient.hex()) not in standing:
-        arranged.entries.insert(0, placeholder_patient(patient))
-    return arranged
+            chart.older.setdefault((entry.type, entry.id), []).append(entry)
+    for versions in chart.older.values():
+        versions.sort(key=lambda version: int(version.version), reverse=True)
+    if ("Patient", patient.hex()) not in current_keys:
+        chart.entries.insert(0, placeholder_patient(patient))
+    return chart
 
 
 def placeholder_patient(patient: bytes) -> Entry:
@@ -150,15 +152,17 @@ def placeholder_patient(patient: bytes) -> Entry:
     return Entry("Patient", identifier, "1", resource, body, b"", b"", 0, body=body, patient=patient)
 
 
-def _part(one: ChartRecord) -> _Part:
+def _parse_record(record: ChartRecord) -> _Part:
     try:
-        members = _members.decode(one.payload)
-        kind = msgspec.json.decode(members["resourceType"])
+        members = _members.decode(record.payload)
+        resource_type = msgspec.json.decode(members["resourceType"])
     except (msgspec.DecodeError, UnicodeDecodeError, KeyError, RecursionError):
-        return _Part(one, _binary(one), "Binary")
-    if one.is_patient_supplied and not (kind in PATIENT_SUPPLIED_TYPES and _is_valid(one.payload)):
-        return _Part(one, _binary(one), "Binary")
-    return _Part(one, members, kind if isinstance(kind, str) else one.type)
+        return _Part(record, _binary(record), "Binary")
+    if record.is_patient_supplied and not (
+        resource_type in PATIENT_SUPPLIED_TYPES and _is_valid(record.payload)
+    ):
+        return _Part(record, _binary(record), "Binary")
+    return _Part(record, members, resource_type if isinstance(resource_type, str) else record.type)
 
 
 def _is_valid(payload: bytes) -> bool:
@@ -169,49 +173,57 @@ def _is_valid(payload: bytes) -> bool:
         return False
 
 
-def _binary(one: ChartRecord) -> dict[str, msgspec.Raw]:
+def _binary(record: ChartRecord) -> dict[str, msgspec.Raw]:
     """Wrap a non-FHIR record, such as a PDF, in a Binary resource."""
     return {
         "resourceType": msgspec.Raw(b'"Binary"'),
-        "contentType": msgspec.Raw(_encoder.encode(one.media_type)),
-        "data": msgspec.Raw(_encoder.encode(one.payload)),  # msgspec encodes bytes as base64.
+        "contentType": msgspec.Raw(_encoder.encode(record.media_type)),
+        "data": msgspec.Raw(_encoder.encode(record.payload)),  # msgspec encodes bytes as base64.
     }
 
 
-def _give_ids(parts: Sequence[_Part], patient: bytes, own: bytes) -> None:
+def _assign_ids(parts: Sequence[_Part], patient: bytes, own_institution: bytes) -> None:
     """Give each resource the id of its oldest version. An unconfirmed correction coexists under its own id."""
-    taken: set[bytes] = set()
-    for part in sorted(parts, key=lambda one: not one.written.confirmed):
-        one = part.written
-        first = one.first or one.record
-        if one.standing:
-            first = one.record if first in taken else first
-            taken.add(first)
-        part.id = first.hex()
-    persons = [one for one in parts if one.type == "Patient" and one.written.standing]
-    if persons:
+    used_ids: set[bytes] = set()
+    for part in sorted(parts, key=lambda part: not part.source.confirmed):
+        record = part.source
+        resource_id = record.first_record or record.record
+        if record.is_current:
+            resource_id = record.record if resource_id in used_ids else resource_id
+            used_ids.add(resource_id)
+        part.id = resource_id.hex()
+    patient_parts = [part for part in parts if part.type == "Patient" and part.source.is_current]
+    if patient_parts:
         # Prefer a confirmed Patient, then the institution's own, then the newest.
-        best = max(
-            persons,
-            key=lambda one: (one.written.confirmed, one.written.author == own, one.written.recorded_ms),
+        preferred_patient = max(
+            patient_parts,
+            key=lambda patient_part: (
+                patient_part.source.confirmed,
+                patient_part.source.author == own_institution,
+                patient_part.source.recorded_ms,
+            ),
         )
-        known = best.id
+        preferred_id = preferred_patient.id
         for part in parts:
-            if part.type == "Patient" and part.id == known:
+            if part.type == "Patient" and part.id == preferred_id:
                 part.id = patient.hex()
 
 
-def _give_numbers(parts: Sequence[_Part]) -> None:
+def _assign_version_numbers(parts: Sequence[_Part]) -> None:
     """Number the versions. A resource that was moved from another chart continues the numbers that it had there."""
     offsets: dict[str, int] = {}
     for part in parts:
         meta = part.members.get("meta")
-        if part.written.number == 1 and meta is not None and FIRST_VERSION.encode() in bytes(meta):
-            first = _marks(_values.decode(meta), "extension", "url", FIRST_VERSION)
-            number = first[0].get("valuePositiveInt") if first else None
-            offsets[part.id] = max(number - 1, 0) if isinstance(number, int) else 0
+        if part.source.version_number == 1 and meta is not None and FIRST_VERSION.encode() in bytes(meta):
+            first_version_extensions = _reserved_items(
+                _values.decode(meta), "extension", "url", FIRST_VERSION
+            )
+            first_version = (
+                first_version_extensions[0].get("valuePositiveInt") if first_version_extensions else None
+            )
+            offsets[part.id] = max(first_version - 1, 0) if isinstance(first_version, int) else 0
     for part in parts:
-        part.number = part.written.number + offsets.get(part.id, 0)
+        part.version_number = part.source.version_number + offsets.get(part.id, 0)
 
 
 class _ReferenceMap:
@@ -219,30 +231,32 @@ class _ReferenceMap:
 
     def __init__(self, parts: Sequence[_Part], patient: bytes) -> None:
         self._patient = f"Patient/{patient.hex()}"
-        self._known: dict[tuple[bytes, str], str] = {}
+        self._targets_by_name: dict[tuple[bytes, str], str] = {}
         self._urns: defaultdict[bytes, UrnTargets] = defaultdict(UrnTargets)
         # Current and confirmed versions come last, so that they win any conflict.
-        for part in sorted(parts, key=lambda one: (one.written.standing, one.written.confirmed)):
-            place = self._patient if part.type == "Patient" else f"{part.type}/{part.id}"
+        for part in sorted(parts, key=lambda part: (part.source.is_current, part.source.confirmed)):
+            chart_reference = self._patient if part.type == "Patient" else f"{part.type}/{part.id}"
             for name in _names_of(part):
-                self._known[part.written.author, name] = place
-            if is_urn(part.written.full_url):
-                self._add_urn(part, place)
+                self._targets_by_name[part.source.author, name] = chart_reference
+            if is_urn(part.source.full_url):
+                self._add_urn(part, chart_reference)
 
-    def _add_urn(self, part: _Part, place: str) -> None:
-        record, identifier = part.written, _text(part.members.get("id"))
+    def _add_urn(self, part: _Part, chart_reference: str) -> None:
+        record, identifier = part.source, _text(part.members.get("id"))
         if part.type == "Patient":
-            resource = place
+            resource_key = chart_reference
         elif (
             record.full_url == f"urn:uuid:{identifier}"
         ):  # Earlier releases recorded its versions separately.
-            resource = f"{part.type}/{identifier}"
+            resource_key = f"{part.type}/{identifier}"
         else:
-            resource = (record.first or record.record).hex()
+            resource_key = (record.first_record or record.record).hex()
         bundle = next(iter(record.bundles), b"")
-        self._urns[record.author].add(bundle, record.full_url, place, resource, record.recorded_ms)
+        self._urns[record.author].add(
+            bundle, record.full_url, chart_reference, resource_key, record.recorded_ms
+        )
 
-    def place(self, record: ChartRecord, reference: str) -> str | None:
+    def resolve(self, record: ChartRecord, reference: str) -> str | None:
         """Resolve a record's reference, or return None if its target is not in the chart.
 
         The ids of the sender that wrote the record take precedence.
@@ -251,125 +265,146 @@ class _ReferenceMap:
         if is_urn(reference):
             return self._urns[author].resolve(reference, record.bundles, record.recorded_ms)
         match = _RELATIVE.fullmatch(reference)
-        found = self._known.get((author, f"{base}/{match[1]}")) if base and match else None
-        found = found or self._known.get((author, reference))
-        if found is None and match is not None and base_in(reference) is None:
-            found = self._known.get((author, match[1]))
-        if found is None and "?" in reference:
-            found = self._identified(author, reference)
-        return found
+        chart_reference = (
+            self._targets_by_name.get((author, f"{base}/{match[1]}")) if base and match else None
+        )
+        chart_reference = chart_reference or self._targets_by_name.get((author, reference))
+        if chart_reference is None and match is not None and base_in(reference) is None:
+            chart_reference = self._targets_by_name.get((author, match[1]))
+        if chart_reference is None and "?" in reference:
+            chart_reference = self._resolve_by_identifier(author, reference)
+        return chart_reference
 
-    def _identified(self, author: bytes, reference: str) -> str | None:
-        kind, _, query = reference.partition("?")
-        given = dict(parse_qsl(query))
-        if set(given) != {"identifier"}:
+    def _resolve_by_identifier(self, author: bytes, reference: str) -> str | None:
+        resource_type, _, query = reference.partition("?")
+        parameters = dict(parse_qsl(query))
+        if set(parameters) != {"identifier"}:
             return None
-        return self._known.get((author, f"{kind}?{given['identifier']}"))
+        return self._targets_by_name.get((author, f"{resource_type}?{parameters['identifier']}"))
 
-    def of_person(self, reference: str) -> str | None:
+    def resolve_subject(self, reference: str) -> str | None:
         """Resolve a subject reference to this chart's patient, even if the author's Patient resource is absent."""
         is_person = reference.startswith(("urn:", "Patient?")) or "Patient/" in reference
         return self._patient if is_person else None
 
 
 def _names_of(part: _Part) -> Iterable[str]:
-    if part.written.full_url and not is_urn(part.written.full_url):
-        yield part.written.full_url
+    if part.source.full_url and not is_urn(part.source.full_url):
+        yield part.source.full_url
     identifier = _text(part.members.get("id"))
-    if identifier and base_in(part.written.full_url) is None:  # Two senders may use the same id.
+    if identifier and base_in(part.source.full_url) is None:  # Two senders may use the same id.
         yield f"{part.type}/{identifier}"
     if part.type in IDENTIFIED and "identifier" in part.members:
-        for one in msgspec.json.decode(part.members["identifier"]) or []:
-            if isinstance(one, dict) and isinstance(one.get("value"), str):
-                yield f"{part.type}?{one.get('system', '')}|{one['value']}"
+        for business_identifier in msgspec.json.decode(part.members["identifier"]) or []:
+            if isinstance(business_identifier, dict) and isinstance(business_identifier.get("value"), str):
+                yield f"{part.type}?{business_identifier.get('system', '')}|{business_identifier['value']}"
 
 
 def _text(raw: msgspec.Raw | None) -> str:
-    found = None if raw is None else msgspec.json.decode(raw)
-    return found if isinstance(found, str) else ""
+    decoded_value = None if raw is None else msgspec.json.decode(raw)
+    return decoded_value if isinstance(decoded_value, str) else ""
 
 
-def _entry(part: _Part, chain_id: bytes, patient: bytes, names: _ReferenceMap) -> Entry:
-    one = part.written
-    given = part.members.get("meta")
-    written = None if given is None else _values.decode(given)
-    meta = _meta(one, part.number, written, chain_id)
-    head = {"resourceType": part.type, "id": part.id, "meta": meta}
-    pieces = [_encoder.encode(head)[:-1]]
+def _entry(part: _Part, chain_id: bytes, patient: bytes, reference_map: _ReferenceMap) -> Entry:
+    record = part.source
+    raw_meta = part.members.get("meta")
+    author_meta = None if raw_meta is None else _values.decode(raw_meta)
+    meta = _meta(record, part.version_number, author_meta, chain_id)
+    leading_members = {"resourceType": part.type, "id": part.id, "meta": meta}
+    pieces = [_encoder.encode(leading_members)[:-1]]
     for name, raw in part.members.items():
-        if name not in head:
-            mapped = _mapped(bytes(raw), one, names, about=name in ABOUT)
-            pieces.append(b"," + _encoder.encode(name) + b":" + mapped)
+        if name not in leading_members:
+            rewritten_json = _rewrite_references(bytes(raw), record, reference_map, is_subject=name in ABOUT)
+            pieces.append(b"," + _encoder.encode(name) + b":" + rewritten_json)
     body = b"".join(pieces) + b"}"
     return Entry(
         type=part.type,
         id=part.id,
-        version=str(part.number),
+        version=str(part.version_number),
         resource=_values.decode(body),
-        original=one.payload,
-        record=one.record,
-        author=one.author,
-        recorded_ms=one.recorded_ms,
-        decision=one.decision,
+        original=record.payload,
+        record=record.record,
+        author=record.author,
+        recorded_ms=record.recorded_ms,
+        decision=record.decision,
         body=body,
-        confirmed=one.confirmed,
-        is_patient_supplied=one.is_patient_supplied,
-        deleted=DELETED in _marks(written, "tag", "system", DELETED["system"]),
+        confirmed=record.confirmed,
+        is_patient_supplied=record.is_patient_supplied,
+        deleted=DELETED in _reserved_items(author_meta, "tag", "system", DELETED["system"]),
         patient=patient,
     )
 
 
-def _mapped(raw: bytes, record: ChartRecord, names: _ReferenceMap, *, about: bool) -> bytes:
+def _rewrite_references(
+    raw: bytes, record: ChartRecord, reference_map: _ReferenceMap, *, is_subject: bool
+) -> bytes:
     """Rewrite the references in a raw JSON member to the chart's ids."""
 
-    def lead(match: re.Match[bytes]) -> bytes:
-        name = msgspec.json.decode(match[2])
-        place = names.place(record, name)
+    def rewrite_match(match: re.Match[bytes]) -> bytes:
+        reference = msgspec.json.decode(match[2])
+        chart_reference = reference_map.resolve(record, reference)
         if match[1].startswith(b'"url"'):
             # Only an attachment's URL to a Binary is a reference.
-            place = place if place is not None and place.startswith("Binary/") else None
-        elif place is None and about:
-            place = names.of_person(name)
-        return match[0] if place is None else match[1] + _encoder.encode(place)
+            chart_reference = (
+                chart_reference
+                if chart_reference is not None and chart_reference.startswith("Binary/")
+                else None
+            )
+        elif chart_reference is None and is_subject:
+            chart_reference = reference_map.resolve_subject(reference)
+        return match[0] if chart_reference is None else match[1] + _encoder.encode(chart_reference)
 
-    return _NAMED.sub(lead, raw)
+    return _REFERENCE_MEMBER.sub(rewrite_match, raw)
 
 
-def _meta(one: ChartRecord, number: int, given: Any, chain_id: bytes) -> dict[str, Any]:
+def _meta(record: ChartRecord, version_number: int, author_meta: Any, chain_id: bytes) -> dict[str, Any]:
     """Return the author's `meta` with the endpoint's version, timestamp and origin."""
-    meta: dict[str, Any] = dict(given) if isinstance(given, dict) else {}
+    meta: dict[str, Any] = dict(author_meta) if isinstance(author_meta, dict) else {}
     origin: list[dict[str, Any]] = [
-        {"url": "author", "valueIdentifier": {"system": IDENTITY_SYSTEM, "value": one.author.hex()}},
-        {"url": "record", "valueString": one.record.hex()},
-        {"url": "original", "valueUrl": f"Binary/{one.record.hex()}"},
+        {"url": "author", "valueIdentifier": {"system": IDENTITY_SYSTEM, "value": record.author.hex()}},
+        {"url": "record", "valueString": record.record.hex()},
+        {"url": "original", "valueUrl": f"Binary/{record.record.hex()}"},
     ]
-    if one.decision is not None:
-        transaction, operation = one.decision
+    if record.decision is not None:
+        transaction, operation = record.decision
         origin.append({"url": "decision", "valueString": f"{transaction.hex()}/{operation}"})
-    if one.notice is not None:
-        origin.append({"url": "notice", "valueString": one.notice})
+    if record.notice is not None:
+        origin.append({"url": "notice", "valueString": record.notice})
     # A client that reads and then updates a resource sends back the old origin extension, so replace it.
-    meta["extension"] = _others(meta, "extension", "url", FIRST_VERSION)
-    meta["extension"] = [*_others(meta, "extension", "url", ORIGIN), {"url": ORIGIN, "extension": origin}]
-    meta["versionId"] = str(number)
-    meta["lastUpdated"] = instant(one.recorded_ms)
-    meta["source"] = did_of_identity(chain_id, one.author)
-    tags = _others(meta, "tag", "system", UNCONFIRMED["system"]) + ([] if one.confirmed else [UNCONFIRMED])
-    if one.is_patient_supplied:
+    meta["extension"] = _author_items(meta, "extension", "url", FIRST_VERSION)
+    meta["extension"] = [
+        *_author_items(meta, "extension", "url", ORIGIN),
+        {"url": ORIGIN, "extension": origin},
+    ]
+    meta["versionId"] = str(version_number)
+    meta["lastUpdated"] = instant(record.recorded_ms)
+    meta["source"] = did_of_identity(chain_id, record.author)
+    tags = _author_items(meta, "tag", "system", UNCONFIRMED["system"]) + (
+        [] if record.confirmed else [UNCONFIRMED]
+    )
+    if record.is_patient_supplied:
         tags.append(PATIENT_SUPPLIED)
     meta.pop("tag", None)
     return {**meta, "tag": tags} if tags else meta
 
 
-def _marks(meta: Any, name: str, key: str, own: str) -> list[dict[str, Any]]:
+def _reserved_items(meta: Any, field_name: str, key: str, reserved_value: str) -> list[dict[str, Any]]:
     """Return the items in a `meta` list that are reserved for the endpoint."""
-    given = meta.get(name) if isinstance(meta, dict) else None
-    items = given if isinstance(given, list) else []
-    return [one for one in items if isinstance(one, dict) and one.get(key) == own]
+    meta_field = meta.get(field_name) if isinstance(meta, dict) else None
+    meta_items = meta_field if isinstance(meta_field, list) else []
+    return [
+        meta_item
+        for meta_item in meta_items
+        if isinstance(meta_item, dict) and meta_item.get(key) == reserved_value
+    ]
 
 
-def _others(meta: Mapping[str, Any], name: str, key: str, own: str) -> list[Any]:
+def _author_items(meta: Mapping[str, Any], field_name: str, key: str, reserved_value: str) -> list[Any]:
     """Return the author's items in a `meta` list, without those reserved for the endpoint."""
-    given = meta.get(name)
-    items = given if isinstance(given, list) else []
-    return [one for one in items if not (isinstance(one, dict) and one.get(key) == own)]
+    meta_field = meta.get(field_name)
+    meta_items = meta_field if isinstance(meta_field, list) else []
+    return [
+        meta_item
+        for meta_item in meta_items
+        if not (isinstance(meta_item, dict) and meta_item.get(key) == reserved_value)
+    ]

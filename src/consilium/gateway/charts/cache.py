@@ -62,9 +62,10 @@ class EvictionListener(Protocol):
         """Discard expired data."""
         ...
 
-    def close_of(self, concerned: bytes, *, erased: bool) -> None:
-        """Discard other institutions' records that involve a patient, reader or institution, or all records if
-        `erased`.
+    def close_of(self, ledger_id: bytes, *, erased: bool) -> None:
+        """Discard other institutions' records that involve a patient, reader or institution.
+
+        If `erased` is true, discard all of that patient's records.
         """
         ...
 
@@ -92,44 +93,44 @@ class OpenCharts:
         self._reader = ChartReader(custodians, clock_ms)
         self._memory_bytes_max = memory_bytes_max
         self._clock_ms = clock_ms
-        self._kept: OrderedDict[_Key, _CachedChart] = OrderedDict()
-        self._opening: dict[_Key, asyncio.Task[ReadChart]] = {}
-        self._outdated: set[_Key] = set()
+        self._charts_by_key: OrderedDict[_Key, _CachedChart] = OrderedDict()
+        self._open_tasks: dict[_Key, asyncio.Task[ReadChart]] = {}
+        self._outdated_keys: set[_Key] = set()
         """The charts that got new records while they were being opened."""
         self._polls: PollingDetector[_Key] = PollingDetector()
-        self.followers: list[EvictionListener] = []
-        self.is_told = True
+        self.listeners: list[EvictionListener] = []
+        self.is_receiving_events = True
         """Whether revocation events are arriving. If not, other institutions' records are neither opened nor kept."""
-        self._closed: Counter[bytes] = Counter()
+        self._eviction_counts: Counter[bytes] = Counter()
         """Counts evictions by patient, reader or institution while reads are in progress, to detect races."""
 
     # --- opening ----------------------------------------------------------------------------------------------------
 
-    async def open(self, asker: FhirRequester, patient: bytes) -> OpenChart:
+    async def open(self, requester: FhirRequester, patient: bytes) -> OpenChart:
         """Open a patient's chart within the token's granular scopes. Concurrent requests share one access decision.
 
         Raises:
             Refused: `gateway.ended`, or the errors of `Charts.open`.
         """
-        return await scoped(await self._whole_chart(asker, patient), asker.scopes)
+        return await scoped(await self._whole_chart(requester, patient), requester.scopes)
 
-    async def _whole_chart(self, asker: FhirRequester, patient: bytes) -> OpenChart:
-        request_facts.report(requester=asker, patients=[patient])
-        require_patient(asker, patient)
-        key = (asker.whose, patient)
-        kept = self._cached(key)
-        if kept is not None:
-            self._polls.note(key)
-            if not (kept.is_behind and self.is_told):
-                return kept.read.chart
-        elif not asker.is_patient_app:  # The patient has allowed such an application to read unattended.
-            self._polls.require_hand(key)
-        chart = (await self._shared_read(asker, patient, key)).chart
-        if kept is None and key in self._kept:
-            self._polls.note(key)
+    async def _whole_chart(self, requester: FhirRequester, patient: bytes) -> OpenChart:
+        request_facts.report(requester=requester, patients=[patient])
+        require_patient(requester, patient)
+        key = (requester.cache_key, patient)
+        cached_chart = self._get_cached(key)
+        if cached_chart is not None:
+            self._polls.count_request(key)
+            if not (cached_chart.is_behind and self.is_receiving_events):
+                return cached_chart.read.chart
+        elif not requester.is_patient_app:  # The patient has allowed such an application to read unattended.
+            self._polls.reject_polling(key)
+        chart = (await self._shared_read(requester, patient, key)).chart
+        if cached_chart is None and key in self._charts_by_key:
+            self._polls.count_request(key)
         return chart
 
-    async def reload(self, asker: FhirRequester, patient: bytes, *, permitted_only: bool) -> ReadChart:
+    async def reload(self, requester: FhirRequester, patient: bytes, *, permitted_only: bool) -> ReadChart:
         """Open a chart, or add what is new, newly permitted or failed before, and return it with its details.
 
         With `permitted_only`, nothing is requested that the ledger would refuse.
@@ -137,79 +138,93 @@ class OpenCharts:
         Raises:
             Refused: as `Charts.open`.
         """
-        request_facts.report(requester=asker, patients=[patient])
-        key = (asker.whose, patient)
-        if (running := self._opening.get(key)) is not None:
-            await asyncio.wait([running])  # It may have begun before the change that the caller knows of.
-        if (kept := self._cached(key)) is not None:
-            kept.read, kept.has_news = replace(kept.read, denied=frozenset()), False
-        return await self._shared_read(asker, patient, key, permitted_only=permitted_only)
+        request_facts.report(requester=requester, patients=[patient])
+        key = (requester.cache_key, patient)
+        if (open_task := self._open_tasks.get(key)) is not None:
+            await asyncio.wait([open_task])  # It may have begun before the change that the caller knows of.
+        if (cached_chart := self._get_cached(key)) is not None:
+            cached_chart.read, cached_chart.has_news = replace(cached_chart.read, denied=frozenset()), False
+        return await self._shared_read(requester, patient, key, permitted_only=permitted_only)
 
     async def _shared_read(
-        self, asker: FhirRequester, patient: bytes, key: _Key, *, permitted_only: bool = False
+        self, requester: FhirRequester, patient: bytes, key: _Key, *, permitted_only: bool = False
     ) -> ReadChart:
-        task = self._opening.get(key)
+        task = self._open_tasks.get(key)
         if task is None:
-            task = self._opening[key] = asyncio.create_task(self._open(asker, patient, key, permitted_only))
-            task.add_done_callback(lambda _: self._done(key))
+            task = self._open_tasks[key] = asyncio.create_task(
+                self._open(requester, patient, key, permitted_only)
+            )
+            task.add_done_callback(lambda _: self._finish_opening(key))
         return await asyncio.shield(task)
 
-    async def open_many(self, asker: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
+    async def open_many(self, requester: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
         """Open several charts, each with its own logged access decision. Denied patients are omitted."""
-        room = asyncio.Semaphore(PATIENTS_AT_ONCE)
+        semaphore = asyncio.Semaphore(PATIENTS_AT_ONCE)
 
-        async def one(patient: bytes) -> OpenChart | None:
-            async with room:
+        async def open_if_allowed(patient: bytes) -> OpenChart | None:
+            async with semaphore:
                 try:
-                    return await self.open(asker, patient)
+                    return await self.open(requester, patient)
                 except Refused as refusal:
                     if refusal.code != "gateway.denied":
                         raise
                     return None
 
-        found = await asyncio.gather(*(one(patient) for patient in dict.fromkeys(patients)))
-        return [chart for chart in found if chart is not None]
+        charts = await asyncio.gather(*(open_if_allowed(patient) for patient in dict.fromkeys(patients)))
+        return [chart for chart in charts if chart is not None]
 
-    def opened(self, asker: FhirRequester) -> list[OpenChart]:
+    def opened(self, requester: FhirRequester) -> list[OpenChart]:
         """Return the requester's cached charts, most recently used first, without contacting the network."""
-        mine = [key for key in reversed(self._kept) if key[0] == asker.whose]
-        found = [self._cached(key) for key in mine if covers_patient(asker, key[1])]
-        return [scoped_view(kept.read.chart, asker.scopes) for kept in found if kept is not None]
+        requester_keys = [key for key in reversed(self._charts_by_key) if key[0] == requester.cache_key]
+        cached_charts = [self._get_cached(key) for key in requester_keys if covers_patient(requester, key[1])]
+        return [
+            scoped_view(cached_chart.read.chart, requester.scopes)
+            for cached_chart in cached_charts
+            if cached_chart is not None
+        ]
 
-    def _done(self, key: _Key) -> None:
-        del self._opening[key]
-        self._outdated.discard(key)
-        if not self._opening:
-            self._closed.clear()
+    def _finish_opening(self, key: _Key) -> None:
+        del self._open_tasks[key]
+        self._outdated_keys.discard(key)
+        if not self._open_tasks:
+            self._eviction_counts.clear()
 
-    async def _open(self, asker: FhirRequester, patient: bytes, key: _Key, permitted_only: bool) -> ReadChart:
-        session = asker.session
+    async def _open(
+        self, requester: FhirRequester, patient: bytes, key: _Key, permitted_only: bool
+    ) -> ReadChart:
+        session = requester.session
         try:
             institution = (await session.identity_of(session.identity)).sponsor or session.identity
             async for _ in OPEN_RETRY.schedule():
-                concerned = (patient, session.identity, institution)
-                before = [self._closed[one] for one in concerned]
-                known = self._cached(key)
+                involved_ids = (patient, session.identity, institution)
+                eviction_counts = [self._eviction_counts[identity] for identity in involved_ids]
+                cached_chart = self._get_cached(key)
                 try:
-                    read = await self._read(
-                        asker, patient, institution, known.read if known else None, permitted_only
+                    read_chart = await self._read(
+                        requester,
+                        patient,
+                        institution,
+                        cached_chart.read if cached_chart else None,
+                        permitted_only,
                     )
                 except Refused as refusal:
                     if refusal.code not in ENDED:
                         raise
                     continue  # A custodian saw the revocation first, so request a new decision.
-                if before == [self._closed[one] for one in concerned]:
-                    has_news = key in self._outdated
-                    is_behind = read.is_behind or has_news
-                    self._keep(key, _CachedChart(read, session.identity, institution, is_behind, has_news))
-                    return read
+                if eviction_counts == [self._eviction_counts[identity] for identity in involved_ids]:
+                    has_news = key in self._outdated_keys
+                    is_behind = read_chart.is_behind or has_news
+                    self._store(
+                        key, _CachedChart(read_chart, session.identity, institution, is_behind, has_news)
+                    )
+                    return read_chart
         except Refused as refusal:
             if not is_transient_error(refusal):
                 raise
-            before_it = self._cached(key)
-            if before_it is not None:  # Fall back to the cached chart, which may lack newer records.
-                chart = replace(before_it.read.chart, is_incomplete=True)
-                return replace(before_it.read, chart=chart, is_behind=True)
+            fallback = self._get_cached(key)
+            if fallback is not None:  # Fall back to the cached chart, which may lack newer records.
+                chart = replace(fallback.read.chart, is_incomplete=True)
+                return replace(fallback.read, chart=chart, is_behind=True)
             raise Refused("gateway.unreachable", str(refusal)) from None
         raise Refused(
             "gateway.unreachable", "the patient's permissions kept changing while the chart was opened"
@@ -217,29 +232,34 @@ class OpenCharts:
 
     async def _read(
         self,
-        asker: FhirRequester,
+        requester: FhirRequester,
         patient: bytes,
         institution: bytes,
-        before: ReadChart | None,
+        previous_chart: ReadChart | None,
         permitted_only: bool,
     ) -> ReadChart:
         if not is_foreign(patient):
             return await self._reader.read(
-                asker, patient, institution, before, is_told=self.is_told, permitted_only=permitted_only
+                requester,
+                patient,
+                institution,
+                previous_chart,
+                is_receiving_events=self.is_receiving_events,
+                permitted_only=permitted_only,
             )
         if self._foreign is None:
             raise Refused("gateway.denied")
-        return await self._foreign.read(asker, patient, before)
+        return await self._foreign.read(requester, patient, previous_chart)
 
-    async def is_permitted_abroad(self, asker: FhirRequester, patient: bytes) -> bool:
+    async def is_permitted_abroad(self, requester: FhirRequester, patient: bytes) -> bool:
         """Ask a foreign patient's network whether the requester may still read the chart, and evict it if it changed.
 
         Raises:
             Refused: `gateway.unreachable`.
         """
         try:
-            permitted = (
-                frozenset() if self._foreign is None else await self._foreign.permitted(asker, patient)
+            permitted_compartments = (
+                frozenset() if self._foreign is None else await self._foreign.permitted(requester, patient)
             )
         except Refused as refusal:
             if refusal.code != "gateway.denied":
@@ -247,56 +267,59 @@ class OpenCharts:
                     patient
                 )  # Otherwise the outage would also fail searches across all open charts.
                 raise
-            permitted = frozenset()
-        kept = self._kept.get(key := (asker.whose, patient))
-        before = permitted if kept is None else kept.read.scope.permitted
-        if before != permitted:
-            self._forget(key)
-        return bool(permitted) and before <= permitted
+            permitted_compartments = frozenset()
+        cached_chart = self._charts_by_key.get(key := (requester.cache_key, patient))
+        previous_compartments = (
+            permitted_compartments if cached_chart is None else cached_chart.read.scope.permitted
+        )
+        if previous_compartments != permitted_compartments:
+            self._evict(key)
+        return bool(permitted_compartments) and previous_compartments <= permitted_compartments
 
     # --- caching ------------------------------------------------------------------------------------------------------
 
-    def _cached(self, key: _Key) -> _CachedChart | None:
+    def _get_cached(self, key: _Key) -> _CachedChart | None:
         """Return an unexpired cached chart and mark it as most recently used."""
-        kept = self._kept.get(key)
-        if kept is None:
+        cached_chart = self._charts_by_key.get(key)
+        if cached_chart is None:
             return None
-        if kept.read.chart.until_ms <= self._clock_ms():
-            self._end(key)
+        if cached_chart.read.chart.until_ms <= self._clock_ms():
+            self._expire(key)
             return None
-        self._kept.move_to_end(key)
-        return kept
+        self._charts_by_key.move_to_end(key)
+        return cached_chart
 
-    def _keep(self, key: _Key, kept: _CachedChart) -> None:
-        self._kept[key] = kept
-        self._kept.move_to_end(key)
-        while len(self._kept) > 1 and self.memory_bytes > self._memory_bytes_max:
-            self._forget(self._eviction_candidate())
+    def _store(self, key: _Key, cached_chart: _CachedChart) -> None:
+        self._charts_by_key[key] = cached_chart
+        self._charts_by_key.move_to_end(key)
+        while len(self._charts_by_key) > 1 and self.memory_bytes > self._memory_bytes_max:
+            self._evict(self._eviction_candidate())
 
     def _eviction_candidate(self) -> _Key:
-        """Choose the least recently used chart of the requester who uses most memory, so that an export evicts only
-        its own.
+        """Choose the least recently used chart of the requester who uses the most memory.
+
+        An export therefore evicts only its own charts.
         """
-        held: Counter[object] = Counter()
-        for (whose, _), one in self._kept.items():
-            held[whose] += one.read.bytes
-        *others, _ = self._kept  # Never evict the chart that was just opened.
-        most = max(held[whose] for whose, _ in others)
-        return next(key for key in others if held[key[0]] == most)
+        bytes_by_requester: Counter[object] = Counter()
+        for (requester_key, _), cached_chart in self._charts_by_key.items():
+            bytes_by_requester[requester_key] += cached_chart.read.bytes
+        *older_keys, _ = self._charts_by_key  # Never evict the chart that was just opened.
+        largest_bytes = max(bytes_by_requester[requester_key] for requester_key, _ in older_keys)
+        return next(key for key in older_keys if bytes_by_requester[key[0]] == largest_bytes)
 
     @property
     def memory_bytes(self) -> int:
         """The estimated memory use of all cached charts."""
-        return sum(one.read.bytes for one in self._kept.values())
+        return sum(cached_chart.read.bytes for cached_chart in self._charts_by_key.values())
 
     def __len__(self) -> int:
-        return len(self._kept)
+        return len(self._charts_by_key)
 
     @property
     def has_others(self) -> bool:
         """Whether any chart or listener holds other institutions' records."""
-        return any(one.read.has_others for one in self._kept.values()) or any(
-            one.has_others for one in self.followers
+        return any(cached_chart.read.has_others for cached_chart in self._charts_by_key.values()) or any(
+            listener.has_others for listener in self.listeners
         )
 
     # --- closing ----------------------------------------------------------------------------------------------------
@@ -304,67 +327,71 @@ class OpenCharts:
     def close_ended(self) -> None:
         """Evict the charts whose decisions have expired."""
         now_ms = self._clock_ms()
-        for key in [key for key, one in self._kept.items() if one.read.chart.until_ms <= now_ms]:
-            self._end(key)
-        for follower in self.followers:
-            follower.close_ended()
+        for key in [
+            key
+            for key, cached_chart in self._charts_by_key.items()
+            if cached_chart.read.chart.until_ms <= now_ms
+        ]:
+            self._expire(key)
+        for listener in self.listeners:
+            listener.close_ended()
 
-    def _end(self, key: _Key) -> None:
-        del self._kept[key]
-        self._polls.ended(key)
+    def _expire(self, key: _Key) -> None:
+        del self._charts_by_key[key]
+        self._polls.record_expiry(key)
 
-    def close_of(self, concerned: bytes, *, erased: bool = False) -> None:
+    def close_of(self, ledger_id: bytes, *, erased: bool = False) -> None:
         """Evict the charts of a patient, reader or institution, and invalidate those being opened."""
-        if self._opening:
-            self._closed[concerned] += 1
-        for key, one in list(self._kept.items()):
-            if concerned in (key[1], one.reader, one.institution):
-                self._forget(key)
-        for follower in self.followers:
-            follower.close_of(concerned, erased=erased)
+        if self._open_tasks:
+            self._eviction_counts[ledger_id] += 1
+        for key, cached_chart in list(self._charts_by_key.items()):
+            if ledger_id in (key[1], cached_chart.reader, cached_chart.institution):
+                self._evict(key)
+        for listener in self.listeners:
+            listener.close_of(ledger_id, erased=erased)
 
     def close_all(self) -> None:
         """Evict all charts, and invalidate those being opened."""
-        self._closed.update(key[1] for key in self._opening)
-        for key in list(self._kept):
-            self._forget(key)
-        for follower in self.followers:
-            follower.close_others()
+        self._eviction_counts.update(key[1] for key in self._open_tasks)
+        for key in list(self._charts_by_key):
+            self._evict(key)
+        for listener in self.listeners:
+            listener.close_others()
 
     def close_others(self) -> None:
         """Keep only the institution's own records, because revocations can no longer be detected."""
-        self._closed.update(key[1] for key in self._opening)
-        for key, one in list(self._kept.items()):
-            own = one.read.without_others()
-            if own is None:
-                self._forget(key)
-            elif own is not one.read:
-                one.read, one.is_behind = own, True
-        for follower in self.followers:
-            follower.close_others()
+        self._eviction_counts.update(key[1] for key in self._open_tasks)
+        for key, cached_chart in list(self._charts_by_key.items()):
+            own_chart = cached_chart.read.without_others()
+            if own_chart is None:
+                self._evict(key)
+            elif own_chart is not cached_chart.read:
+                cached_chart.read, cached_chart.is_behind = own_chart, True
+        for listener in self.listeners:
+            listener.close_others()
 
     def note_news(self, patient: bytes) -> None:
         """Mark a patient's cached charts as outdated after new records were committed."""
-        self._outdated.update(key for key in self._opening if key[1] == patient)
-        for key, one in self._kept.items():
+        self._outdated_keys.update(key for key in self._open_tasks if key[1] == patient)
+        for key, cached_chart in self._charts_by_key.items():
             if key[1] == patient:
-                one.is_behind = one.has_news = True
+                cached_chart.is_behind = cached_chart.has_news = True
 
-    def details(self, asker: FhirRequester, patient: bytes) -> ReadChart | None:
+    def details(self, requester: FhirRequester, patient: bytes) -> ReadChart | None:
         """Return the requester's cached chart with its scope and source records, or None."""
-        kept = self._kept.get((asker.whose, patient))
-        return None if kept is None else kept.read
+        cached_chart = self._charts_by_key.get((requester.cache_key, patient))
+        return None if cached_chart is None else cached_chart.read
 
-    def has_news(self, asker: FhirRequester, patient: bytes) -> bool:
+    def has_news(self, requester: FhirRequester, patient: bytes) -> bool:
         """Return whether an event has announced changes to the requester's cached chart."""
-        kept = self._kept.get((asker.whose, patient))
-        return kept is not None and kept.has_news
+        cached_chart = self._charts_by_key.get((requester.cache_key, patient))
+        return cached_chart is not None and cached_chart.has_news
 
-    def is_behind(self, asker: FhirRequester, patient: bytes) -> bool:
+    def is_behind(self, requester: FhirRequester, patient: bytes) -> bool:
         """Return whether the requester's cached chart is absent or may lack new records."""
-        kept = self._kept.get((asker.whose, patient))
-        return kept is None or kept.is_behind
+        cached_chart = self._charts_by_key.get((requester.cache_key, patient))
+        return cached_chart is None or cached_chart.is_behind
 
-    def _forget(self, key: _Key) -> None:
-        del self._kept[key]
+    def _evict(self, key: _Key) -> None:
+        del self._charts_by_key[key]
         self._polls.forget(key)

@@ -66,7 +66,7 @@ class OpenChart:
     _places: dict[tuple[str, str], Entry] = field(init=False, repr=False)
 
     def __post_init__(self) -> None:
-        self._places = {(one.type, one.id): one for one in self.entries}
+        self._places = {(entry.type, entry.id): entry for entry in self.entries}
 
     def __iter__(self) -> Iterator[Entry]:
         return iter(self.entries)
@@ -77,19 +77,22 @@ class OpenChart:
 
     def versions(self, resource_type: str, identifier: str) -> list[Entry]:
         """Return the readable versions of a resource, newest first. The first is `deleted` if the resource is."""
-        current = self.find(resource_type, identifier)
-        return [*([] if current is None else [current]), *self.older.get((resource_type, identifier), ())]
+        current_version = self.find(resource_type, identifier)
+        return [
+            *([] if current_version is None else [current_version]),
+            *self.older.get((resource_type, identifier), ()),
+        ]
 
     def of_types(self, types: Iterable[str]) -> list[Entry]:
         """Return the resources of the given types, in recording order."""
-        wanted = set(types)
-        return [one for one in self.entries if one.type in wanted]
+        type_set = set(types)
+        return [entry for entry in self.entries if entry.type in type_set]
 
 
 class Charts(Protocol):
     """Access to open charts, implemented by `cache.OpenCharts`."""
 
-    async def open(self, asker: FhirRequester, patient: bytes) -> OpenChart:
+    async def open(self, requester: FhirRequester, patient: bytes) -> OpenChart:
         """Return a chart from the cache, or request a new access decision.
 
         Raises:
@@ -97,10 +100,10 @@ class Charts(Protocol):
         """
         ...
 
-    async def open_many(self, asker: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
+    async def open_many(self, requester: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
         """Open several charts, each decided and logged separately. Denied patients are omitted."""
         ...
 
-    def opened(self, asker: FhirRequester) -> list[OpenChart]:
+    def opened(self, requester: FhirRequester) -> list[OpenChart]:
         """Return the requester's cached charts, most recently used first, without contacting the network."""
         ...

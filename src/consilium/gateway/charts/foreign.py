@@ -31,15 +31,19 @@ class ForeignCharts:
         self._clock_ms = clock_ms
         self._readers: ForeignReaders | None = None
 
-    async def read(self, requester: FhirRequester, patient: bytes, before: ReadChart | None) -> ReadChart:
+    async def read(
+        self, requester: FhirRequester, patient: bytes, previous_chart: ReadChart | None
+    ) -> ReadChart:
         """Read a chart like `ChartReader.read`, and tell the patient who reads it."""
         account = patient[NETWORK_BYTES:]
         async with self._session(requester, patient) as (readers, session):
             if (await scope_of(session, requester.purpose, account, wait=False)).permitted:
                 await readers.introduce(session, account, requester.name)
             reader = ChartReader([session.rpc], self._clock_ms)
-            visiting = replace(requester, session=session, application=None)
-            return await reader.read(visiting, account, b"", before, is_told=True, served_as=patient)
+            foreign_requester = replace(requester, session=session, application=None)
+            return await reader.read(
+                foreign_requester, account, b"", previous_chart, is_receiving_events=True, served_as=patient
+            )
 
     async def permitted(self, requester: FhirRequester, patient: bytes) -> frozenset[bytes]:
         """Return the compartments that the patient's network permits now. Its events do not reach this gateway."""
@@ -63,8 +67,8 @@ class ForeignCharts:
             raise Refused("gateway.denied")
         try:
             if self._readers is None:
-                create = await asyncio.to_thread(FOREIGN_READERS.provider)
-                self._readers = self._readers or create(self._institution)
+                create_readers = await asyncio.to_thread(FOREIGN_READERS.provider)
+                self._readers = self._readers or create_readers(self._institution)
             async with asyncio.timeout(TIMEOUT_S):
                 yield (
                     self._readers,
@@ -77,5 +81,5 @@ class ForeignCharts:
                 raise
             if is_transient_error(refusal) or refusal.code.startswith(("carrying.", "institutions.")):
                 raise Refused("gateway.unreachable", str(refusal)) from None
-            is_about_link = refusal.code.startswith("federation.")
-            raise Refused("gateway.denied", str(refusal) if is_about_link else "") from None
+            is_federation_error = refusal.code.startswith("federation.")
+            raise Refused("gateway.denied", str(refusal) if is_federation_error else "") from None

@@ -16,14 +16,14 @@ from typing import Final, Generic, TypeVar
 from consilium.ledger.errors import Refused
 
 POLLED_MIN: Final = 4
-"""High enough that a user who reloads a page twice is not treated as a poller."""
-QUESTIONS_MAX: Final = 256
+"""The number of identical requests that counts as polling. A user who reloads a page twice stays below it."""
+DISTINCT_REQUESTS_MAX: Final = 256
 """The maximum number of distinct requests counted per chart."""
 ENDED_MAX: Final = 10_000
 """The maximum number of expired charts remembered."""
-MARK_BYTES: Final = 16
+DIGEST_BYTES: Final = 16
 
-QUESTION: Final[ContextVar[str]] = ContextVar("question", default="")
+REQUEST_KEY: Final[ContextVar[str]] = ContextVar("question", default="")
 """The key that identifies repeats of the current request, or empty if it never counts as polling."""
 
 _K = TypeVar("_K", bound=Hashable)
@@ -33,42 +33,44 @@ class PollingDetector(Generic[_K]):
     """Counts repeated requests per open chart, and remembers the polled requests of expired charts."""
 
     def __init__(self) -> None:
-        self._open: dict[_K, Counter[bytes]] = {}
-        self._ended: OrderedDict[_K, frozenset[bytes]] = OrderedDict()
+        self._counts_by_chart: dict[_K, Counter[bytes]] = {}
+        self._polled_by_chart: OrderedDict[_K, frozenset[bytes]] = OrderedDict()
 
-    def note(self, chart: _K) -> None:
+    def count_request(self, chart: _K) -> None:
         """Count the current request against an open chart."""
-        counts = self._open.setdefault(chart, Counter())
-        question = _mark(QUESTION.get())
-        if question and (question in counts or len(counts) < QUESTIONS_MAX):
-            counts[question] += 1
+        counts = self._counts_by_chart.setdefault(chart, Counter())
+        request_digest = _digest(REQUEST_KEY.get())
+        if request_digest and (request_digest in counts or len(counts) < DISTINCT_REQUESTS_MAX):
+            counts[request_digest] += 1
 
-    def require_hand(self, chart: _K) -> None:
+    def reject_polling(self, chart: _K) -> None:
         """Raise Refused `gateway.ended` if the current request was polling this chart when it expired."""
-        question = _mark(QUESTION.get())
-        if question and question in self._ended.get(chart, ()):
+        request_digest = _digest(REQUEST_KEY.get())
+        if request_digest and request_digest in self._polled_by_chart.get(chart, ()):
             raise Refused("gateway.ended")
-        self._ended.pop(chart, None)
+        self._polled_by_chart.pop(chart, None)
 
-    def ended(self, chart: _K) -> None:
+    def record_expiry(self, chart: _K) -> None:
         """Remember which requests were polling a chart that has expired."""
-        polled = [
-            question for question, times in self._open.pop(chart, Counter()).items() if times >= POLLED_MIN
+        polled_requests = [
+            request_digest
+            for request_digest, count in self._counts_by_chart.pop(chart, Counter()).items()
+            if count >= POLLED_MIN
         ]
-        if polled:
-            self._ended[chart] = frozenset(polled)
-        while len(self._ended) > ENDED_MAX:
-            self._ended.popitem(last=False)
+        if polled_requests:
+            self._polled_by_chart[chart] = frozenset(polled_requests)
+        while len(self._polled_by_chart) > ENDED_MAX:
+            self._polled_by_chart.popitem(last=False)
 
     def forget(self, chart: _K) -> None:
         """Drop the counts of a chart that was evicted before it expired."""
-        self._open.pop(chart, None)
+        self._counts_by_chart.pop(chart, None)
 
 
-def _mark(question: str) -> bytes:
+def _digest(request_key: str) -> bytes:
     """Hash a request key, so that search terms are not retained after the chart expires."""
     return (
-        blake2b(question.encode("utf-8", "surrogatepass"), digest_size=MARK_BYTES).digest()
-        if question
+        blake2b(request_key.encode("utf-8", "surrogatepass"), digest_size=DIGEST_BYTES).digest()
+        if request_key
         else b""
     )

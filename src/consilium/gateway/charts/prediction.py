@@ -31,15 +31,15 @@ class AccessPredictor(Protocol):
         """Return the visible records of a bundle."""
         ...
 
-    async def successors(self, patient: bytes, known: Collection[bytes]) -> dict[bytes, bytes | None]:
+    async def successors(self, patient: bytes, record_ids: Collection[bytes]) -> dict[bytes, bytes | None]:
         """Map each of the records that is no longer current to its current version, or to None."""
         ...
 
-    async def readable(self, asker: FhirRequester, wanted: Sequence[bytes]) -> set[bytes]:
+    async def readable(self, requester: FhirRequester, record_ids: Sequence[bytes]) -> set[bytes]:
         """Return the records that the requester could read now."""
         ...
 
-    async def may_see_accounting(self, asker: FhirRequester, patient: bytes) -> bool:
+    async def may_see_accounting(self, requester: FhirRequester, patient: bytes) -> bool:
         """Return whether the requester could read a patient's accounting of disclosures."""
         ...
 
@@ -52,46 +52,46 @@ class LedgerAccessPredictor:
 
     async def records_in(self, patient: bytes, bundle: bytes) -> Sequence[bytes]:
         """Return the visible records of a bundle."""
-        lines = await records_of(self._rpc, patient)
-        return [one.record for one in lines if one.bundle == bundle and one.visible]
+        record_lines = await records_of(self._rpc, patient)
+        return [line.record for line in record_lines if line.bundle == bundle and line.visible]
 
-    async def successors(self, patient: bytes, known: Collection[bytes]) -> dict[bytes, bytes | None]:
+    async def successors(self, patient: bytes, record_ids: Collection[bytes]) -> dict[bytes, bytes | None]:
         """Map each of the records that is no longer current to its current version, or to None."""
-        return successors(await records_of(self._rpc, patient), known)
+        return successors(await records_of(self._rpc, patient), record_ids)
 
-    async def readable(self, asker: FhirRequester, wanted: Sequence[bytes]) -> set[bytes]:
+    async def readable(self, requester: FhirRequester, record_ids: Sequence[bytes]) -> set[bytes]:
         """Return the records that the requester could read now, without logging a request."""
-        session, reader = asker.session, asker.session.identity
+        session, reader = requester.session, requester.session.identity
         institution = (await session.identity_of(reader)).sponsor or reader
         time_ms = await session.tip_ms()
-        keys = [records.RECORDS.key(one) for one in wanted]
+        keys = [records.RECORDS.key(record_id) for record_id in record_ids]
         state = CertifiedState(self._rpc, dict(zip(keys, await self._rpc.states(keys), strict=True)))
 
         def is_readable(record: bytes, view: StateReader) -> bool:
-            known = records.visible_record(view, record)
-            if known is None:
+            record_state = records.visible_record(view, record)
+            if record_state is None:
                 return False
-            patient = records.patient_of(view, known)
-            if known.author == institution:
-                denied = denied_compartments(view, reader, patient, asker.purpose, time_ms)
-                return denied.isdisjoint((known.compartment, *known.also))
+            patient = records.patient_of(view, record_state)
+            if record_state.author == institution:
+                denied_ids = denied_compartments(view, reader, patient, requester.purpose, time_ms)
+                return denied_ids.isdisjoint((record_state.compartment, *record_state.also))
             facts = gather(view, reader, patient, time_ms)
-            asked = []
-            for place in (known.compartment, *known.also):
-                compartment = records.COMPARTMENTS.get(view, place)
-                general = compartment is not None and compartment.general
-                asked.append(Question(facts, place, general, asker.purpose, time_ms))
-            return decide_all(asked).allow
+            questions = []
+            for compartment_id in (record_state.compartment, *record_state.also):
+                compartment = records.COMPARTMENTS.get(view, compartment_id)
+                is_general = compartment is not None and compartment.general
+                questions.append(Question(facts, compartment_id, is_general, requester.purpose, time_ms))
+            return decide_all(questions).allow
 
-        found = set()
-        for one in wanted:
-            if await state.judge(partial(is_readable, one)):
-                found.add(one)
-        return found
+        readable_ids = set()
+        for record_id in record_ids:
+            if await state.judge(partial(is_readable, record_id)):
+                readable_ids.add(record_id)
+        return readable_ids
 
-    async def may_see_accounting(self, asker: FhirRequester, patient: bytes) -> bool:
+    async def may_see_accounting(self, requester: FhirRequester, patient: bytes) -> bool:
         """Return whether the requester could read a patient's accounting, without logging a request."""
-        session, reader = asker.session, asker.session.identity
+        session, reader = requester.session, requester.session.identity
         time_ms, credential = await session.tip_ms(), await credentials.auditor_of(session, reader)
         basis = await CertifiedState(self._rpc).judge(
             lambda view: disclosures.basis_of(view, reader, patient, credential, time_ms)

@@ -34,7 +34,7 @@ class Institutions:
     """The names of the member institutions, and the ledger id of the one that runs this gateway, if it is known."""
 
     names: Names = field(default_factory=dict)
-    own: bytes = b""
+    own_id: bytes = b""
 
     def organization(self, identity: bytes) -> Entry:
         """Return a named institution as an Organization, which belongs to no patient."""
@@ -53,10 +53,17 @@ class Institutions:
 
     def reference(self, identity: bytes) -> dict[str, Any]:
         """Return a Reference to an institution. If its name is unknown, the Reference has only its ledger id."""
-        logical = {"type": ORGANIZATION, "identifier": {"system": IDENTITY_SYSTEM, "value": identity.hex()}}
+        logical_reference = {
+            "type": ORGANIZATION,
+            "identifier": {"system": IDENTITY_SYSTEM, "value": identity.hex()},
+        }
         if identity not in self.names:
-            return logical
-        return {"reference": f"{ORGANIZATION}/{identity.hex()}", **logical, "display": self.names[identity]}
+            return logical_reference
+        return {
+            "reference": f"{ORGANIZATION}/{identity.hex()}",
+            **logical_reference,
+            "display": self.names[identity],
+        }
 
 
 NO_INSTITUTIONS: Final = Institutions()
@@ -76,7 +83,7 @@ class Provenances:
 
     def of_entries(self, entries: Iterable[Entry]) -> list[Entry]:
         """Return the Provenances of current resources."""
-        return [self._derived(one, is_superseded=False) for one in entries if self._has_provenance(one)]
+        return [self._derive(entry, is_superseded=False) for entry in entries if self._has_provenance(entry)]
 
     def versions(self, chart: OpenChart, identifier: str) -> list[Entry]:
         """Return the versions of a derived Provenance, newest first, or an empty list if the chart lacks its record.
@@ -87,22 +94,22 @@ class Provenances:
         if target is None or not self._has_provenance(target):
             return []
         is_current = chart.find(target.type, target.id) is target
-        states = (False,) if is_current else (True, False)
-        return [self._derived(target, is_superseded=one) for one in states]
+        superseded_flags = (False,) if is_current else (True, False)
+        return [self._derive(target, is_superseded=is_superseded) for is_superseded in superseded_flags]
 
     def _has_provenance(self, entry: Entry) -> bool:
         is_described = bool(entry.record) and not entry.deleted and entry.type != PROVENANCE
         return is_described and self.may_read(entry.type)
 
-    def _derived(self, target: Entry, *, is_superseded: bool) -> Entry:
+    def _derive(self, target: Entry, *, is_superseded: bool) -> Entry:
         identifier, version = f"{PREFIX}{target.record.hex()}", "2" if is_superseded else "1"
         history = f"/_history/{target.version}" if is_superseded else ""
         patient: dict[str, Any] = {"reference": f"Patient/{target.patient.hex()}"}
         author = patient if target.is_patient_supplied else self.institutions.reference(target.author)
         agents = [{"type": _AUTHOR, "who": author}]
-        if self.institutions.own:
+        if self.institutions.own_id:
             gateway = {"type": "Device", "display": "Consilium FHIR endpoint"}
-            operator = self.institutions.reference(self.institutions.own)
+            operator = self.institutions.reference(self.institutions.own_id)
             agents.append({"type": _TRANSMITTER, "who": gateway, "onBehalfOf": operator})
         original = {"identifier": {"system": RECORD_SYSTEM, "value": target.record.hex()}}
         resource = {
@@ -130,8 +137,10 @@ class Provenances:
 
 def find_record(chart: OpenChart, identifier: str) -> Entry | None:
     """Return the version of a resource that the derived Provenance with this id describes, or None."""
-    by_id: dict[str, Entry] | None = chart.index.get(PREFIX)
-    if by_id is None:
-        older = (one for versions in chart.older.values() for one in versions)
-        by_id = chart.index[PREFIX] = {f"{PREFIX}{one.record.hex()}": one for one in (*older, *chart)}
-    return by_id.get(identifier)
+    entries_by_id: dict[str, Entry] | None = chart.index.get(PREFIX)
+    if entries_by_id is None:
+        older_versions = (version for versions in chart.older.values() for version in versions)
+        entries_by_id = chart.index[PREFIX] = {
+            f"{PREFIX}{version.record.hex()}": version for version in (*older_versions, *chart)
+        }
+    return entries_by_id.get(identifier)

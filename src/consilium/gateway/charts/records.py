@@ -41,9 +41,11 @@ CHART_BYTES_MIN: Final = 16 * 1024
 OPENING_S: Final = 20.0
 """The timeout for the access decision and the custodians' responses."""
 REPAIR_WAIT_S: Final = 1.0
-"""How long to wait for the repair of an older record's envelope. A new record gets longer to be copied."""
+"""How long to wait for the repair of an older record's envelope. The wait is longer for a new record, which may still
+be replicating.
+"""
 OUTAGES: Final = ("rpc.", "custodian.stale", "recovery.unconfirmed")
-"""Prefixes of the errors of a custodian that may answer the next request."""
+"""The prefixes of a custodian's transient errors, after which the next request may succeed."""
 _QUOTA_FULL: Final = "the patient's apps and share links have used up their quota; try again in a few hours"
 
 Read = tuple[Opened, tuple[bytes, int] | None]
@@ -73,36 +75,36 @@ class ReadChart:
     """Whether it includes other institutions' records."""
 
     def __post_init__(self) -> None:
-        size = CHART_BYTES_MIN + PARSED_FACTOR * sum(len(one.payload) for one, _ in self.read)
+        size = CHART_BYTES_MIN + PARSED_FACTOR * sum(len(record.payload) for record, _ in self.read)
         object.__setattr__(self, "bytes", size)
         object.__setattr__(self, "has_others", any(decision is not None for _, decision in self.read))
 
     def without_others(self) -> ReadChart | None:
         """Return the chart with only the institution's own records, or None if there are none."""
-        own = [one for one in self.read if one[1] is None]
-        if not own or not self.has_others:
-            return self if own else None
+        own_reads = [record_read for record_read in self.read if record_read[1] is None]
+        if not own_reads or not self.has_others:
+            return self if own_reads else None
         patient = self.chart.patient
         entries = [entry for entry in self.chart if entry.decision is None]
         if all((entry.type, entry.id) != ("Patient", patient.hex()) for entry in entries):
             entries.insert(0, placeholder_patient(patient))
-        older = {
-            place: [entry for entry in versions if entry.decision is None]
-            for place, versions in self.chart.older.items()
+        older_versions = {
+            resource_key: [entry for entry in versions if entry.decision is None]
+            for resource_key, versions in self.chart.older.items()
         }
-        chart = OpenChart(patient, entries, self.chart.until_ms, older, is_incomplete=True)
-        return replace(self, chart=chart, read=own, denied=frozenset(), is_behind=True, large=())
+        chart = OpenChart(patient, entries, self.chart.until_ms, older_versions, is_incomplete=True)
+        return replace(self, chart=chart, read=own_reads, denied=frozenset(), is_behind=True, large=())
 
 
 @dataclass(slots=True)
-class _Found:
+class _ExternalRead:
     """The result of reading other institutions' records.
 
     `until_ms` is the earliest expiry of the decisions, or None if nothing was allowed. `is_incomplete` is true if a
     custodian's outage kept an allowed record from opening.
     """
 
-    opened: list[Read] = field(default_factory=list)
+    reads: list[Read] = field(default_factory=list)
     until_ms: int | None = None
     denied: set[bytes] = field(default_factory=set)
     is_incomplete: bool = False
@@ -119,16 +121,18 @@ class ChartReader:
 
     async def read(
         self,
-        asker: FhirRequester,
+        requester: FhirRequester,
         patient: bytes,
         institution: bytes,
-        before: ReadChart | None,
+        previous_chart: ReadChart | None,
         *,
-        is_told: bool,
+        is_receiving_events: bool,
         permitted_only: bool = False,
         served_as: bytes | None = None,
     ) -> ReadChart:
-        """Read a chart, reusing the records in `before`. Other institutions' records are read only if `is_told`.
+        """Read a chart, reusing the records in `previous_chart`.
+
+        Other institutions' records are read only if `is_receiving_events` is true.
 
         With `permitted_only`, not even general records are requested outside the reader's scope. `served_as`
         replaces the patient's id in the chart.
@@ -136,103 +140,141 @@ class ChartReader:
         Raises:
             Refused: `gateway.denied` or `gateway.unreachable`.
         """
-        session = asker.session
+        session = requester.session
         lines, scope = await asyncio.gather(
-            records_of(session.rpc, patient), scope_of(session, asker.purpose, patient, wait=is_told)
+            records_of(session.rpc, patient),
+            scope_of(session, requester.purpose, patient, wait=is_receiving_events),
         )
-        early = await _uncertified_corrections(session, lines, institution, before)
-        if early:
+        uncertified_ids = await _uncertified_corrections(session, lines, institution, previous_chart)
+        if uncertified_ids:
             lines = [
-                replace(one, later=None) if one.later in early else one
-                for one in lines
-                if one.record not in early
+                replace(line, later=None) if line.later in uncertified_ids else line
+                for line in lines
+                if line.record not in uncertified_ids
             ]
-        shown = [one for one in lines if one.visible and (one.written is None or not one.written.is_hidden)]
-        shown = [one for one in shown if not one.is_placeholder]
-        visible = {one.record for one in shown if not (one.author == institution and scope.denies(one))}
-        known = [one for one in (before.read if before is not None else ()) if one[0].record in visible]
-        denied = frozenset() if before is None else before.denied & visible
-        new = visible - {one.record for one, _ in known} - denied
-        own = [one.record for one in shown if one.record in new and one.author == institution]
-        others = [one for one in shown if one.record in new and one.author != institution]
-        requested = (
+        shown_lines = [
+            line for line in lines if line.visible and (line.written is None or not line.written.is_hidden)
+        ]
+        shown_lines = [line for line in shown_lines if not line.is_placeholder]
+        visible_ids = {
+            line.record for line in shown_lines if not (line.author == institution and scope.denies(line))
+        }
+        reused_reads = [
+            record_read
+            for record_read in (previous_chart.read if previous_chart is not None else ())
+            if record_read[0].record in visible_ids
+        ]
+        denied_ids = frozenset() if previous_chart is None else previous_chart.denied & visible_ids
+        new_ids = visible_ids - {record.record for record, _ in reused_reads} - denied_ids
+        own_ids = [
+            line.record for line in shown_lines if line.record in new_ids and line.author == institution
+        ]
+        external_lines = [
+            line for line in shown_lines if line.record in new_ids and line.author != institution
+        ]
+        requested_scope = (
             scope if permitted_only else replace(scope, permitted=scope.permitted.union(scope.general))
         )
-        wanted = [one for one in others if requested.permits(one)]
+        requested_lines = [line for line in external_lines if requested_scope.permits(line)]
         # Without records of its own, only a decision can open the chart.
-        compartments = sorted(requested.permitted) if not own and before is None else []
-        ours, theirs = await asyncio.gather(
-            _own(asker, patient, own), self._others(asker, wanted, compartments, is_told=is_told)
+        compartments = sorted(requested_scope.permitted) if not own_ids and previous_chart is None else []
+        own_opened, external_read = await asyncio.gather(
+            _read_own(requester, patient, own_ids),
+            self._read_external(
+                requester, requested_lines, compartments, is_receiving_events=is_receiving_events
+            ),
         )
-        is_behind = isinstance(theirs, Refused) or theirs.is_incomplete or bool(early)
+        is_behind = isinstance(external_read, Refused) or external_read.is_incomplete or bool(uncertified_ids)
         # A record outside the reader's scope must not show that it exists, even during an outage.
-        unreached = (
-            {one.record for one in others if scope.permits(one)} if isinstance(theirs, Refused) else set()
+        unreached_ids = (
+            {line.record for line in external_lines if scope.permits(line)}
+            if isinstance(external_read, Refused)
+            else set()
         )
-        if isinstance(theirs, Refused):
-            if not ours and before is None:
-                raise theirs
-            theirs = _Found()
-        elif not ours and theirs.until_ms is None and before is None:
+        if isinstance(external_read, Refused):
+            if not own_opened and previous_chart is None:
+                raise external_read
+            external_read = _ExternalRead()
+        elif not own_opened and external_read.until_ms is None and previous_chart is None:
             raise Refused("gateway.denied")
-        read = [*known, *((one, None) for one in ours), *theirs.opened]
+        reads = [*reused_reads, *((record, None) for record in own_opened), *external_read.reads]
 
-        def arranged() -> tuple[AssembledChart, set[bytes]]:
-            standing = {one.record for one in newest_lines(lines, shown)}
-            written = _written(lines, standing, read)
-            return assemble_chart(session.chain_id, served_as or patient, institution, written), standing
+        def assemble() -> tuple[AssembledChart, set[bytes]]:
+            current_ids = {line.record for line in newest_lines(lines, shown_lines)}
+            chart_records = _chart_records(lines, current_ids, reads)
+            return assemble_chart(
+                session.chain_id, served_as or patient, institution, chart_records
+            ), current_ids
 
-        made, standing = await asyncio.to_thread(arranged)
-        until_ms = self._clock_ms() + RELEASE_WINDOW_MS if before is None else before.chart.until_ms
+        assembled_chart, current_ids = await asyncio.to_thread(assemble)
+        until_ms = (
+            self._clock_ms() + RELEASE_WINDOW_MS if previous_chart is None else previous_chart.chart.until_ms
+        )
         # A lost record that a newer version has replaced leaves no gap in the chart.
-        failed = standing & (
-            theirs.failed
-            | (set(own) - {one.record for one in ours})
-            | (denied & before.failed if before else set())
+        failed_ids = current_ids & (
+            external_read.failed
+            | (set(own_ids) - {record.record for record in own_opened})
+            | (denied_ids & previous_chart.failed if previous_chart else set())
         )
-        until_ms = min(until_ms, theirs.until_ms or until_ms)
-        large = theirs.large | denied.intersection(one.record for one in (before.large if before else ()))
-        is_incomplete = bool(failed or unreached or large & standing)
+        until_ms = min(until_ms, external_read.until_ms or until_ms)
+        large_ids = external_read.large | denied_ids.intersection(
+            line.record for line in (previous_chart.large if previous_chart else ())
+        )
+        is_incomplete = bool(failed_ids or unreached_ids or large_ids & current_ids)
         chart = OpenChart(
-            served_as or patient, made.entries, until_ms, made.older, is_incomplete=is_incomplete
+            served_as or patient,
+            assembled_chart.entries,
+            until_ms,
+            assembled_chart.older,
+            is_incomplete=is_incomplete,
         )
-        readable = large.union(one.record for one, _ in read)
+        readable_ids = large_ids.union(record.record for record, _ in reads)
         return ReadChart(
             chart,
-            read,
-            denied | theirs.denied | {one.record for one in others if not requested.permits(one)},
+            reads,
+            denied_ids
+            | external_read.denied
+            | {line.record for line in external_lines if not requested_scope.permits(line)},
             is_behind,
             scope,
-            frozenset(failed),
-            [one for one in newest_lines(lines, shown) if one.record in large] if large else (),
+            frozenset(failed_ids),
+            [line for line in newest_lines(lines, shown_lines) if line.record in large_ids]
+            if large_ids
+            else (),
             frozenset(
-                one.record for one in shown if one.record in readable and one.compartment in scope.sensitive
+                line.record
+                for line in shown_lines
+                if line.record in readable_ids and line.compartment in scope.sensitive
             ),
         )
 
-    async def _others(
+    async def _read_external(
         self,
-        asker: FhirRequester,
-        wanted: Sequence[RecordLine],
+        requester: FhirRequester,
+        requested_lines: Sequence[RecordLine],
         compartments: Sequence[bytes],
         *,
-        is_told: bool,
-    ) -> _Found | Refused:
+        is_receiving_events: bool,
+    ) -> _ExternalRead | Refused:
         """Read other institutions' records. If the network is unavailable, return the error instead of raising it.
 
         If none is allowed, request the `compartments`.
         """
-        found = _Found()
-        if not is_told and (wanted or compartments):
+        external_read = _ExternalRead()
+        if not is_receiving_events and (requested_lines or compartments):
             return Refused("gateway.unreachable", "revocations cannot be detected at present")
         try:
             async with asyncio.timeout(OPENING_S):
-                if asker.is_patient_app:
-                    wanted = await self._by_compartment(asker, wanted, found)
-                if wanted:
-                    await self._decided(asker, [one.record for one in wanted], found)
-                if found.until_ms is None and compartments:
-                    await _ask_for_compartments(asker, compartments, found)
+                if requester.is_patient_app:
+                    requested_lines = await self._read_by_compartment(
+                        requester, requested_lines, external_read
+                    )
+                if requested_lines:
+                    await self._read_by_id(
+                        requester, [line.record for line in requested_lines], external_read
+                    )
+                if external_read.until_ms is None and compartments:
+                    await _request_compartments(requester, compartments, external_read)
         except TimeoutError:
             return Refused("gateway.unreachable", f"no access decision within {OPENING_S:g} s")
         except Refused as refusal:
@@ -241,180 +283,234 @@ class ChartReader:
             if not is_transient_error(refusal):
                 raise
             return Refused("gateway.unreachable", str(refusal))
-        return found
+        return external_read
 
-    async def _by_compartment(
-        self, asker: FhirRequester, wanted: Sequence[RecordLine], found: _Found
+    async def _read_by_compartment(
+        self, requester: FhirRequester, requested_lines: Sequence[RecordLine], external_read: _ExternalRead
     ) -> Sequence[RecordLine]:
         """Read whole compartments, and return the records that must still be requested by id."""
-        if (part := await read_whole_compartments(asker, self._custodians, wanted)) is None:
-            return wanted
-        _note_end(found, part.asked.decision.verdicts)
-        found.opened += [(one, (part.asked.transaction, 0)) for one in part.opened]
-        opened = {one.record for one in part.opened}
-        return [one for one in wanted if one.record not in opened]
+        if (part := await read_whole_compartments(requester, self._custodians, requested_lines)) is None:
+            return requested_lines
+        _update_expiry(external_read, part.asked.decision.verdicts)
+        external_read.reads += [(record, (part.asked.transaction, 0)) for record in part.opened]
+        opened_ids = {record.record for record in part.opened}
+        return [line for line in requested_lines if line.record not in opened_ids]
 
-    async def _decided(self, asker: FhirRequester, wanted: Sequence[bytes], found: _Found) -> None:
-        """Read slice by slice. A record that does not open counts as denied, unless a custodian was unavailable: the
-        next request then asks again. If nothing opened during such an outage, this raises the custodian's error."""
+    async def _read_by_id(
+        self, requester: FhirRequester, record_ids: Sequence[bytes], external_read: _ExternalRead
+    ) -> None:
+        """Request decisions for the records in batches, and decrypt the allowed ones.
+
+        A record that does not open counts as denied, unless a custodian was unavailable. In that case the next request
+        tries again. If nothing opened during such an outage, this raises the custodian's error.
+        """
         errors: list[Refused] = []
-        unanswered = set(wanted)
-        about = charts.Asker(asker.application, asker.automated)
+        undecided_ids = set(record_ids)
+        request_origin = charts.Asker(requester.application, requester.automated)
         parts = charts.read_records(
-            asker.session,
+            requester.session,
             self._custodians,
-            asker.purpose,
-            wanted,
-            about,
+            requester.purpose,
+            record_ids,
+            request_origin,
             patience_s=REPAIR_WAIT_S,
             with_files=True,
         )
         try:
             async for part in parts:
-                _note_end(found, part.asked.decision.verdicts)
-                found.opened += [(one, (part.asked.transaction, 0)) for one in part.opened]
-                errors += [one.refusal for one in part.withheld]
-                found.failed.update(one.record for one in part.withheld if one.record is not None)
-                found.large.update(part.files)
-                unanswered.difference_update(*(one.records or () for one in part.asked.decision.verdicts))
+                _update_expiry(external_read, part.asked.decision.verdicts)
+                external_read.reads += [(record, (part.asked.transaction, 0)) for record in part.opened]
+                errors += [withheld_record.refusal for withheld_record in part.withheld]
+                external_read.failed.update(
+                    withheld_record.record
+                    for withheld_record in part.withheld
+                    if withheld_record.record is not None
+                )
+                external_read.large.update(part.files)
+                undecided_ids.difference_update(
+                    *(verdict.records or () for verdict in part.asked.decision.verdicts)
+                )
         except Refused as refusal:
-            if found.until_ms is None:
+            if external_read.until_ms is None:
                 raise
             errors.append(refusal)
-        found.failed |= unanswered
-        outages = [one for one in errors if one.code.startswith(OUTAGES)]
-        if outages and not found.opened:
+        external_read.failed |= undecided_ids
+        outages = [error for error in errors if error.code.startswith(OUTAGES)]
+        if outages and not external_read.reads:
             raise outages[0]
-        found.is_incomplete = bool(outages)
+        external_read.is_incomplete = bool(outages)
         if not outages:
-            found.denied = set(wanted).difference(one.record for one, _ in found.opened)
+            external_read.denied = set(record_ids).difference(
+                record.record for record, _ in external_read.reads
+            )
 
 
 async def read_own_records(
-    asker: FhirRequester, patient: bytes, institution: bytes, wanted: Collection[bytes]
+    requester: FhirRequester, patient: bytes, institution: bytes, record_ids: Collection[bytes]
 ) -> OpenChart:
     """Return a chart with only some of the institution's own records and their later versions.
 
     The chart is not cached, and the node logs the read. It is incomplete if a current record did not open, also if the
     patient has denied it to the reader.
     """
-    session = asker.session
-    lines = await records_of(session.rpc, patient) if wanted else []
-    shown = [one for one in lines if one.visible and (one.written is None or not one.written.is_hidden)]
-    shown = [one for one in shown if not one.is_placeholder]
-    later = {one.record: one.later for one in lines}
-    wanted = {version for one in wanted for version in _chain(one, later)}
-    own = [one.record for one in shown if one.record in wanted and one.author == institution]
-    read = [(one, None) for one in await _own(asker, patient, own)]
+    session = requester.session
+    lines = await records_of(session.rpc, patient) if record_ids else []
+    shown_lines = [
+        line for line in lines if line.visible and (line.written is None or not line.written.is_hidden)
+    ]
+    shown_lines = [line for line in shown_lines if not line.is_placeholder]
+    successor_by_record = {line.record: line.later for line in lines}
+    record_ids = {
+        version for record_id in record_ids for version in _version_chain(record_id, successor_by_record)
+    }
+    own_ids = [
+        line.record for line in shown_lines if line.record in record_ids and line.author == institution
+    ]
+    reads = [(record, None) for record in await _read_own(requester, patient, own_ids)]
 
-    def assembled() -> OpenChart:
-        standing = {one.record for one in newest_lines(lines, shown)}
-        made = assemble_chart(session.chain_id, patient, institution, _written(lines, standing, read))
-        unread = standing.intersection(own).difference(one.record for one, _ in read)
-        return OpenChart(patient, made.entries, session.clock_ms, made.older, is_incomplete=bool(unread))
+    def assemble() -> OpenChart:
+        current_ids = {line.record for line in newest_lines(lines, shown_lines)}
+        assembled_chart = assemble_chart(
+            session.chain_id, patient, institution, _chart_records(lines, current_ids, reads)
+        )
+        unread_ids = current_ids.intersection(own_ids).difference(record.record for record, _ in reads)
+        return OpenChart(
+            patient,
+            assembled_chart.entries,
+            session.clock_ms,
+            assembled_chart.older,
+            is_incomplete=bool(unread_ids),
+        )
 
-    return await asyncio.to_thread(assembled)
+    return await asyncio.to_thread(assemble)
 
 
 async def _uncertified_corrections(
-    session: Session, lines: Sequence[RecordLine], institution: bytes, before: ReadChart | None
+    session: Session, lines: Sequence[RecordLine], institution: bytes, previous_chart: ReadChart | None
 ) -> set[bytes]:
-    """Return the records of the institution's bundles that replace others, but that cannot be opened yet.
+    """Return the records in the institution's correction bundles that cannot be opened yet, because they are not
+    certified.
 
-    Events appear one block before their state. Until then the chart keeps the old versions, so that it never has
-    neither version.
+    An event appears one block before its state is certified. Until then the chart keeps the old versions, so that a
+    corrected record never disappears.
     """
-    unread = {one.later for one in lines}.difference(one.record for one, _ in (before.read if before else ()))
-    corrections = [one for one in lines if one.record in unread and one.author == institution and one.visible]
-    waiting = set()
-    for bundle in dict.fromkeys(one.bundle for one in sorted(corrections, key=lambda one: -one.anchored_ms)):
-        certified = await session.state(BUNDLES, institution, bundle)
-        if certified is not None and certified.complete:
-            break
-        waiting.add(bundle)
-    return {one.record for one in lines if one.author == institution and one.bundle in waiting}
-
-
-async def _own(asker: FhirRequester, patient: bytes, wanted: Sequence[bytes]) -> Sequence[Opened]:
-    if not wanted:
-        return ()
-    read = await own_records.read_own(asker.session, asker.purpose, patient, wanted, partial=True)
-    return read.opened
-
-
-async def _ask_for_compartments(asker: FhirRequester, compartments: Sequence[bytes], found: _Found) -> None:
-    """Request compartments, so that the attempt is logged whether or not records exist."""
-    asked = await reading.request(
-        asker.session,
-        asker.purpose,
-        compartments=compartments,
-        application=asker.application,
-        automated=asker.automated,
+    unread_ids = {line.later for line in lines}.difference(
+        record.record for record, _ in (previous_chart.read if previous_chart else ())
     )
-    _note_end(found, asked.decision.verdicts)
+    corrections = [
+        line for line in lines if line.record in unread_ids and line.author == institution and line.visible
+    ]
+    uncertified_bundles = set()
+    for bundle in dict.fromkeys(
+        line.bundle for line in sorted(corrections, key=lambda line: -line.anchored_ms)
+    ):
+        certified_bundle = await session.state(BUNDLES, institution, bundle)
+        if certified_bundle is not None and certified_bundle.complete:
+            break
+        uncertified_bundles.add(bundle)
+    return {
+        line.record for line in lines if line.author == institution and line.bundle in uncertified_bundles
+    }
 
 
-def _note_end(found: _Found, verdicts: Iterable[Verdict]) -> None:
-    ends = [one.valid_until for one in verdicts if one.allow]
-    if ends:
-        found.until_ms = min(*ends, found.until_ms or ends[0])
+async def _read_own(
+    requester: FhirRequester, patient: bytes, record_ids: Sequence[bytes]
+) -> Sequence[Opened]:
+    if not record_ids:
+        return ()
+    own_read = await own_records.read_own(
+        requester.session, requester.purpose, patient, record_ids, partial=True
+    )
+    return own_read.opened
 
 
-def _written(
+async def _request_compartments(
+    requester: FhirRequester, compartments: Sequence[bytes], external_read: _ExternalRead
+) -> None:
+    """Request compartments, so that the attempt is logged whether or not records exist."""
+    access_request = await reading.request(
+        requester.session,
+        requester.purpose,
+        compartments=compartments,
+        application=requester.application,
+        automated=requester.automated,
+    )
+    _update_expiry(external_read, access_request.decision.verdicts)
+
+
+def _update_expiry(external_read: _ExternalRead, verdicts: Iterable[Verdict]) -> None:
+    expiry_times = [verdict.valid_until for verdict in verdicts if verdict.allow]
+    if expiry_times:
+        external_read.until_ms = min(*expiry_times, external_read.until_ms or expiry_times[0])
+
+
+def _chart_records(
     lines: Sequence[RecordLine],
-    standing: Collection[bytes],
-    opened: Iterable[Read],
+    current_ids: Collection[bytes],
+    reads: Iterable[Read],
 ) -> list[ChartRecord]:
     """Combine decrypted records with their ledger metadata, in recording order.
 
     Only readable versions are numbered, and a record is omitted if its current version is hidden. Otherwise version
     numbers and ids would reveal records that the requester may not see.
     """
-    read = {one.record: (one, decision) for one, decision in opened}
-    later = {one.record: one.later for one in lines}
-    earlier = {after: record for record, after in later.items() if after is not None}
+    reads_by_id = {opened_record.record: (opened_record, decision) for opened_record, decision in reads}
+    successor_by_record = {line.record: line.later for line in lines}
+    predecessor_by_record = {
+        successor: record for record, successor in successor_by_record.items() if successor is not None
+    }
     bundles = {line.record: line.bundle for line in lines}
-    found = []
-    for line in sorted(lines, key=lambda one: (one.anchored_ms, one.bundle, one.position)):
-        if line.record not in read or _is_hidden_by(line.record, later, standing, read):
+    chart_records = []
+    for line in sorted(lines, key=lambda line: (line.anchored_ms, line.bundle, line.position)):
+        if line.record not in reads_by_id or _is_hidden_by(
+            line.record, successor_by_record, current_ids, reads_by_id
+        ):
             continue
-        one, decision = read[line.record]
-        versions = [before for before in _chain(line.record, earlier) if before in read]
-        header = one.header.fields
-        found.append(
+        opened_record, decision = reads_by_id[line.record]
+        versions = [
+            version
+            for version in _version_chain(line.record, predecessor_by_record)
+            if version in reads_by_id
+        ]
+        header = opened_record.header.fields
+        chart_records.append(
             ChartRecord(
-                record=one.record,
+                record=opened_record.record,
                 author=line.author,
                 recorded_ms=line.anchored_ms,
-                payload=one.payload,
+                payload=opened_record.payload,
                 type=header.resource_type,
                 media_type=header.media_type,
                 full_url=header.full_url,
                 decision=decision,
                 confirmed=line.written is None or line.written.is_confirmed,
-                first=versions[-1],
-                number=len(versions),
-                standing=one.record in standing,
-                notice=one.notice,
+                first_record=versions[-1],
+                version_number=len(versions),
+                is_current=opened_record.record in current_ids,
+                notice=opened_record.notice,
                 is_patient_supplied=is_patient_supplied(line.written),
                 bundles=tuple(bundles[version] for version in versions),
             )
         )
-    return found
+    return chart_records
 
 
 def _is_hidden_by(
-    record: bytes, later: Mapping[bytes, bytes | None], standing: Collection[bytes], read: Collection[bytes]
+    record: bytes,
+    successor_by_record: Mapping[bytes, bytes | None],
+    current_ids: Collection[bytes],
+    read_ids: Collection[bytes],
 ) -> bool:
     """Return whether a record was superseded and no current version of it is readable."""
-    return record not in standing and not any(
-        one in standing and one in read for one in _chain(record, later)
+    return record not in current_ids and not any(
+        version in current_ids and version in read_ids
+        for version in _version_chain(record, successor_by_record)
     )
 
 
-def _chain(record: bytes, following: Mapping[bytes, bytes | None]) -> Iterator[bytes]:
-    """Yield a record and the versions that `following` links to it."""
-    found: bytes | None = record
-    while found is not None:
-        yield found
-        found = following.get(found)
+def _version_chain(record: bytes, next_versions: Mapping[bytes, bytes | None]) -> Iterator[bytes]:
+    """Yield a record and the versions that `next_versions` links to it."""
+    version: bytes | None = record
+    while version is not None:
+        yield version
+        version = next_versions.get(version)

@@ -17,7 +17,7 @@ _VIEWS: Final = "scoped views"
 
 
 async def scoped(chart: OpenChart, scopes: Scopes) -> OpenChart:
-    """Return `scoped_view`, and compute it in a thread."""
+    """Return the same chart as `scoped_view`, but compute it in a thread."""
     return await asyncio.to_thread(scoped_view, chart, scopes) if scopes.restrictions else chart
 
 
@@ -30,17 +30,23 @@ def scoped_view(chart: OpenChart, scopes: Scopes) -> OpenChart:
     if (view := views.get(key)) is None:
         if len(views) >= VIEWS_PER_CHART_MAX:
             views.clear()
-        view = views[key] = _filtered(chart, scopes)
+        view = views[key] = _filter_chart(chart, scopes)
     return view
 
 
-def _filtered(chart: OpenChart, scopes: Scopes) -> OpenChart:
-    """Keep a resource if its newest content is allowed, with those older versions that are allowed too."""
-    restricted = {kind for kind in {one.type for one in chart} if scopes.restricts(kind)}
-    entries = [one for one in chart if one.type not in restricted or scopes.covers(one)]
-    older = {}
+def _filter_chart(chart: OpenChart, scopes: Scopes) -> OpenChart:
+    """Return a chart with only the resources whose newest content the scopes allow, and their allowed older versions."""
+    restricted_types = {
+        resource_type for resource_type in {entry.type for entry in chart} if scopes.restricts(resource_type)
+    }
+    entries = [entry for entry in chart if entry.type not in restricted_types or scopes.covers(entry)]
+    older_versions = {}
     for key, versions in chart.older.items():
-        newest = next((one for one in chart.versions(*key) if not one.deleted), None)
-        if not scopes.restricts(key[0]) or (newest is not None and scopes.covers(newest)):
-            older[key] = [one for one in versions if one.deleted or scopes.covers(one)]
-    return OpenChart(chart.patient, entries, chart.until_ms, older, is_incomplete=chart.is_incomplete)
+        newest_version = next((version for version in chart.versions(*key) if not version.deleted), None)
+        if not scopes.restricts(key[0]) or (newest_version is not None and scopes.covers(newest_version)):
+            older_versions[key] = [
+                version for version in versions if version.deleted or scopes.covers(version)
+            ]
+    return OpenChart(
+        chart.patient, entries, chart.until_ms, older_versions, is_incomplete=chart.is_incomplete
+    )

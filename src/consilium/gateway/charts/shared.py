@@ -43,111 +43,120 @@ class SharedCharts:
         self._cache = cache
         self._clock_ms = clock_ms
         self._gateway = new_holder()
-        self._handled: dict[tuple[bytes, bytes], int] = {}
+        self._handled_until_ms: dict[tuple[bytes, bytes], int] = {}
         """For each requester and patient, the expiry of the newest chart that this gateway has recorded or recalled."""
 
-    async def open(self, asker: FhirRequester, patient: bytes) -> OpenChart:
+    async def open(self, requester: FhirRequester, patient: bytes) -> OpenChart:
         """Open a chart as the cache does."""
-        chart = await self._cache.open(asker, patient)
-        await self.record(asker, [chart])
+        chart = await self._cache.open(requester, patient)
+        await self.record(requester, [chart])
         return chart
 
-    async def open_many(self, asker: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
+    async def open_many(self, requester: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
         """Open several charts as the cache does."""
-        charts = await self._cache.open_many(asker, patients)
-        await self.record(asker, charts)
+        charts = await self._cache.open_many(requester, patients)
+        await self.record(requester, charts)
         return charts
 
-    def opened(self, asker: FhirRequester) -> list[OpenChart]:
+    def opened(self, requester: FhirRequester) -> list[OpenChart]:
         """Return the requester's charts at this gateway."""
-        return self._cache.opened(asker)
+        return self._cache.opened(requester)
 
-    async def recall(self, asker: FhirRequester, is_enough: Callable[[OpenChart], bool]) -> None:
-        """Open the charts that the requester has open at other gateways, until one of them `is_enough`.
+    async def recall(self, requester: FhirRequester, is_enough: Callable[[OpenChart], bool]) -> None:
+        """Open the charts that the requester has open at other gateways, until `is_enough` accepts one of them.
 
-        Each is tried once, so a refusal is logged once, and the gateways do not keep a chart open for each other.
+        Each chart is tried only once. A denial is therefore logged once, and two gateways cannot keep renewing a chart
+        for each other.
         """
-        requester = self._requester(asker)
-        for patient, until_ms in await self._database.query(self._elsewhere, requester, asker.patient):
-            if self._handled.get((requester, patient), 0) >= until_ms:
+        requester_key = self._requester_key(requester)
+        for patient, until_ms in await self._database.query(
+            self._find_open_elsewhere, requester_key, requester.patient
+        ):
+            if self._handled_until_ms.get((requester_key, patient), 0) >= until_ms:
                 continue
             chart = None
             try:
-                chart = await self._cache.open(asker, patient)
+                chart = await self._cache.open(requester, patient)
             except Refused as refusal:
                 if refusal.code not in NOT_OPENED:
                     raise
-            self._handled[requester, patient] = until_ms
+            self._handled_until_ms[requester_key, patient] = until_ms
             if chart is not None and is_enough(chart):
                 return
 
     async def sweep(self) -> None:
         """Forget the charts that have expired."""
         now_ms = self._clock_ms()
-        self._handled = {key: until_ms for key, until_ms in self._handled.items() if until_ms > now_ms}
+        self._handled_until_ms = {
+            key: until_ms for key, until_ms in self._handled_until_ms.items() if until_ms > now_ms
+        }
         await self._database.run(rows.delete_expired, self._database, OPEN_CHARTS, now_ms)
 
-    async def record(self, asker: FhirRequester, charts: Sequence[OpenChart]) -> None:
+    async def record(self, requester: FhirRequester, charts: Sequence[OpenChart]) -> None:
         """Record newly opened charts. A failure does not fail the read, because this gateway has the chart."""
-        requester = self._requester(asker)
-        new = {
-            one.patient: one.until_ms
-            for one in charts
-            if self._handled.get((requester, one.patient), 0) < one.until_ms
+        requester_key = self._requester_key(requester)
+        expiry_by_patient = {
+            chart.patient: chart.until_ms
+            for chart in charts
+            if self._handled_until_ms.get((requester_key, chart.patient), 0) < chart.until_ms
         }
-        if not new:
+        if not expiry_by_patient:
             return
         with contextlib.suppress(TimeoutError):
             try:
                 async with asyncio.timeout(RECORD_TIMEOUT_S):
-                    await self._database.run(self._save, requester, new)
+                    await self._database.run(self._save, requester_key, expiry_by_patient)
             except Refused as refusal:
                 _log.warning("gateway.refused", code=refusal.code, detail=refusal.detail)
             else:
-                self._handled.update({(requester, patient): until_ms for patient, until_ms in new.items()})
+                self._handled_until_ms.update(
+                    {(requester_key, patient): until_ms for patient, until_ms in expiry_by_patient.items()}
+                )
 
-    def _save(self, requester: bytes, charts: dict[bytes, int]) -> None:
+    def _save(self, requester_key: bytes, expiry_by_patient: dict[bytes, int]) -> None:
         with self._database.write() as transaction:
-            for patient, until_ms in charts.items():
-                ref = self._database.patient_ref(patient)
+            for patient, until_ms in expiry_by_patient.items():
+                patient_ref = self._database.patient_ref(patient)
                 row = {
-                    "requester": requester,
-                    "patient": ref,
+                    "requester": requester_key,
+                    "patient": patient_ref,
                     "gateway": self._gateway,
-                    "value": transaction.encrypt(ref, patient),
+                    "value": transaction.encrypt(patient_ref, patient),
                     "until_ms": until_ms,
                 }
                 transaction.upsert(OPEN_CHARTS, row)
 
-    def _elsewhere(self, requester: bytes, only: bytes | None) -> list[tuple[bytes, int]]:
-        others = OPEN_CHARTS.select().where(
-            OPEN_CHARTS.c.requester == requester,
+    def _find_open_elsewhere(
+        self, requester_key: bytes, only_patient: bytes | None
+    ) -> list[tuple[bytes, int]]:
+        statement = OPEN_CHARTS.select().where(
+            OPEN_CHARTS.c.requester == requester_key,
             OPEN_CHARTS.c.gateway != self._gateway,
             OPEN_CHARTS.c.until_ms > self._clock_ms(),
         )
-        if only is not None:
-            others = others.where(OPEN_CHARTS.c.patient == self._database.patient_ref(only))
+        if only_patient is not None:
+            statement = statement.where(OPEN_CHARTS.c.patient == self._database.patient_ref(only_patient))
         with self._database.read() as transaction:
-            found = transaction.execute(
-                others.order_by(OPEN_CHARTS.c.until_ms.desc()).limit(RECALLED_MAX)
+            chart_rows = transaction.execute(
+                statement.order_by(OPEN_CHARTS.c.until_ms.desc()).limit(RECALLED_MAX)
             ).all()
-            transaction.load_keys([row.patient for row in found])
-            return [(transaction.decrypt(row.value), row.until_ms) for row in found]
+            transaction.load_keys([row.patient for row in chart_rows])
+            return [(transaction.decrypt(row.value), row.until_ms) for row in chart_rows]
 
-    def _requester(self, asker: FhirRequester) -> bytes:
-        identity, purpose, application = asker.whose
+    def _requester_key(self, requester: FhirRequester) -> bytes:
+        identity, purpose, application = requester.cache_key
         return self._database.lookup("gateway.requester", self._kind, identity, purpose, application or b"")
 
 
-def containing(kind: str, identifier: str) -> Callable[[OpenChart], bool]:
-    """Return the test for a chart that has a resource."""
-    return lambda chart: chart.find(kind, identifier) is not None
+def containing(resource_type: str, identifier: str) -> Callable[[OpenChart], bool]:
+    """Return a predicate that tests whether a chart contains a resource."""
+    return lambda chart: chart.find(resource_type, identifier) is not None
 
 
 async def opened_anywhere(
-    charts: Charts, asker: FhirRequester, is_enough: Callable[[OpenChart], bool] = lambda chart: False
+    charts: Charts, requester: FhirRequester, is_enough: Callable[[OpenChart], bool] = lambda chart: False
 ) -> list[OpenChart]:
     """Return the requester's open charts. Unless one of them `is_enough`, add those that are open at other gateways."""
-    if isinstance(charts, SharedCharts) and not any(map(is_enough, charts.opened(asker))):
-        await charts.recall(asker, is_enough)
-    return charts.opened(asker)
+    if isinstance(charts, SharedCharts) and not any(map(is_enough, charts.opened(requester))):
+        await charts.recall(requester, is_enough)
+    return charts.opened(requester)

@@ -1,4 +1,4 @@
-"""Find out what has become of records that a reader has received earlier."""
+"""Find the current versions of records that a reader received earlier."""
 
 from __future__ import annotations
 
@@ -13,13 +13,17 @@ def successors(lines: Sequence[RecordLine], records: Iterable[bytes]) -> dict[by
 
     `lines` are all of a patient's records. A record has no current version if it was erased or hidden.
     """
-    shown = [one for one in lines if one.visible and (one.written is None or not one.written.is_hidden)]
-    current = {one.record for one in newest_lines(lines, shown)}
-    later = {one.record: one.later for one in lines}
-    found: dict[bytes, bytes | None] = {}
-    for record in (one for one in records if one in later and one not in current):
-        version = later[record]
-        while version is not None and version not in current:
-            version = later.get(version)
-        found[record] = version
-    return found
+    shown_lines = [
+        line for line in lines if line.visible and (line.written is None or not line.written.is_hidden)
+    ]
+    current_ids = {line.record for line in newest_lines(lines, shown_lines)}
+    next_versions = {line.record: line.later for line in lines}
+    successor_by_record: dict[bytes, bytes | None] = {}
+    for record in (
+        record_id for record_id in records if record_id in next_versions and record_id not in current_ids
+    ):
+        version = next_versions[record]
+        while version is not None and version not in current_ids:
+            version = next_versions.get(version)
+        successor_by_record[record] = version
+    return successor_by_record

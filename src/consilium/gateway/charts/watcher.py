@@ -36,8 +36,8 @@ from consilium.runtime.periodic import Failure, Tolerance, periodically
 
 LOST_S: Final = 1.0
 """How long the event stream may be down before other institutions' records are evicted."""
-ASKED_EVERY_S: Final = 1.0
-ANSWER_S: Final = 2.0
+SYNC_CHECK_INTERVAL_S: Final = 1.0
+SYNC_CHECK_TIMEOUT_S: Final = 2.0
 CONFIRMED_S: Final = 4.0
 """The maximum age of the quorum's last confirmation that this node is in sync."""
 NONCE_BYTES: Final = 16
@@ -74,7 +74,7 @@ _NEWS: Final = (
     death.REVERSED,
 )
 """Events that add records to the chart of their first subject, or let more of them be read."""
-KINDS: Final = tuple(one.name for one in (*_ENDING, *_FOR_ALL, *_NEWS))
+KINDS: Final = tuple(event_kind.name for event_kind in (*_ENDING, *_FOR_ALL, *_NEWS))
 
 
 class RevocationWatcher:
@@ -91,16 +91,16 @@ class RevocationWatcher:
         self._chain_id = chain_id
         self._charts = charts
         self._monotonic = monotonic
-        self._hears = self._is_whole = False
-        self.told = asyncio.Event()
+        self._is_subscribed = self._is_in_sync = False
+        self.ready = asyncio.Event()
         """Set once revocations can be detected."""
         self._update_cache()
 
     def _update_cache(self) -> None:
         """Tell the cache whether revocations can be detected."""
-        self._charts.is_told = self._hears and self._is_whole
-        if self._charts.is_told:
-            self.told.set()
+        self._charts.is_receiving_events = self._is_subscribed and self._is_in_sync
+        if self._charts.is_receiving_events:
+            self.ready.set()
         else:
             self._charts.close_others()
 
@@ -117,15 +117,15 @@ class RevocationWatcher:
         async def listen() -> None:
             height = int((await self._rpc.status())["height"])
             # The subscription below covers every later block.
-            self._hears = True
+            self._is_subscribed = True
             self._update_cache()
-            async for item in self._rpc.subscribe(Cursor(height + 1, -1), KINDS, give_up_s=LOST_S):
-                self._handle_event(item.event.kind, item.event.subjects)
+            async for notification in self._rpc.subscribe(Cursor(height + 1, -1), KINDS, give_up_s=LOST_S):
+                self._handle_event(notification.event.kind, notification.event.subjects)
 
         def report(failure: Failure) -> None:
-            if self._hears:
+            if self._is_subscribed:
                 _log.warning("gateway.events_lost", code=failure.error.code, detail=failure.error.detail)
-            self._hears = False
+            self._is_subscribed = False
             self._update_cache()
 
         await periodically(LOST_S, listen, tolerance=Tolerance((Refused,), report))
@@ -137,8 +137,8 @@ class RevocationWatcher:
         async def listen() -> None:
             nonlocal cursor
             cursor = cursor or await EventCursor.from_now(self._rpc, sorted(_NEWS_NAMES))
-            async for item in cursor.follow():
-                self._charts.note_news(item.event.subjects[0])
+            async for notification in cursor.follow():
+                self._charts.note_news(notification.event.subjects[0])
 
         await periodically(LOST_S, listen, tolerance=Tolerance((Refused,)))  # `_follow` reports a lost node.
 
@@ -156,43 +156,44 @@ class RevocationWatcher:
 
         async def check() -> None:
             nonlocal confirmed_s
-            asked_s = self._monotonic()
-            if (self._is_whole and not self._charts.has_others) or await self._has_every_block():
-                confirmed_s = asked_s
-            is_whole = self._monotonic() - confirmed_s < CONFIRMED_S - ASKED_EVERY_S
-            if is_whole is not self._is_whole:
-                self._is_whole = is_whole
+            check_started_s = self._monotonic()
+            if (self._is_in_sync and not self._charts.has_others) or await self._has_every_block():
+                confirmed_s = check_started_s
+            is_in_sync = self._monotonic() - confirmed_s < CONFIRMED_S - SYNC_CHECK_INTERVAL_S
+            if is_in_sync is not self._is_in_sync:
+                self._is_in_sync = is_in_sync
                 self._update_cache()
-                if not is_whole:
+                if not is_in_sync:
                     _log.warning("gateway.network_silent")
 
-        await periodically(ASKED_EVERY_S, check)
+        await periodically(SYNC_CHECK_INTERVAL_S, check)
 
     async def _has_every_block(self) -> bool:
         nonce = random(NONCE_BYTES)
         try:
-            async with asyncio.timeout(ANSWER_S):
-                answers = [
-                    codec.decode(one, Newest, NEWEST_BYTES_MAX) for one in await self._rpc.newest(nonce)
+            async with asyncio.timeout(SYNC_CHECK_TIMEOUT_S):
+                height_reports = [
+                    codec.decode(encoded_report, Newest, NEWEST_BYTES_MAX)
+                    for encoded_report in await self._rpc.newest(nonce)
                 ]
                 status = await self._rpc.status()
         except (Refused, TimeoutError):
             return False
         validators = ValidatorSet(
             [
-                Validator(bytes.fromhex(one["key"]), bytes.fromhex(one["institution"]))
-                for one in status["validators"]
+                Validator(bytes.fromhex(validator["key"]), bytes.fromhex(validator["institution"]))
+                for validator in status["validators"]
             ]
         )
         heights = {
-            one.validator: one.height
-            for one in answers
-            if one.nonce == nonce and is_signed(one, self._chain_id)
+            report.validator: report.height
+            for report in height_reports
+            if report.nonce == nonce and is_signed(report, self._chain_id)
         }
-        needed = needed_height(heights, [validators])
-        return needed is not None and int(status["height"]) >= needed
+        required_height = needed_height(heights, [validators])
+        return required_height is not None and int(status["height"]) >= required_height
 
 
-_FOR_ALL_NAMES: Final = frozenset(one.name for one in _FOR_ALL)
-_NEWS_NAMES: Final = frozenset(one.name for one in _NEWS)
+_FOR_ALL_NAMES: Final = frozenset(event_kind.name for event_kind in _FOR_ALL)
+_NEWS_NAMES: Final = frozenset(event_kind.name for event_kind in _NEWS)
 _log = structlog.get_logger("gateway")

@@ -18,11 +18,13 @@ from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
 
 RECORDS_MIN: Final = 16
-"""For fewer records, a request that names them is about as small, and releases nothing that is already cached."""
+"""The minimum number of records for a request by compartment. Fewer records are requested by id, because that request
+is about as small and does not release cached records again.
+"""
 
 
 async def read_whole_compartments(
-    requester: FhirRequester, custodians: Sequence[RpcClient], wanted: Sequence[RecordLine]
+    requester: FhirRequester, custodians: Sequence[RpcClient], requested_lines: Sequence[RecordLine]
 ) -> Slice | None:
     """Return the wanted records that open under one decision on their compartments, or None if there are too few.
 
@@ -31,25 +33,27 @@ async def read_whole_compartments(
     Raises:
         Refused: as `access.request`, or as `access.collect` unless the compartments are too large for one response.
     """
-    counts = Counter(one.compartment for one in wanted if not one.also)
-    if counts.total() < RECORDS_MIN:
+    counts_by_compartment = Counter(line.compartment for line in requested_lines if not line.also)
+    if counts_by_compartment.total() < RECORDS_MIN:
         return None
-    asked = await reading.request(
+    access_request = await reading.request(
         requester.session,
         requester.purpose,
-        compartments=sorted(counts),
+        compartments=sorted(counts_by_compartment),
         application=requester.application,
         automated=requester.automated,
     )
-    if not any(one.allow for one in asked.decision.verdicts):
+    if not any(verdict.allow for verdict in access_request.decision.verdicts):
         return None
     try:
-        fetched = await reading.collect(
-            requester.session, asked, *custodians, envelope_bytes_max=WHOLE_BYTES_MAX
+        collected_records = await reading.collect(
+            requester.session, access_request, *custodians, envelope_bytes_max=WHOLE_BYTES_MAX
         )
     except Refused as refusal:
         if refusal.code != "custodian.release_too_large":
             raise
         return None
-    identifiers = {one.record for one in wanted}
-    return Slice(asked, tuple(one for one in fetched.opened if one.record in identifiers))
+    requested_ids = {line.record for line in requested_lines}
+    return Slice(
+        access_request, tuple(record for record in collected_records.opened if record.record in requested_ids)
+    )

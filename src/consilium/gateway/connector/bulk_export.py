@@ -24,26 +24,26 @@ from consilium.gateway.connector.http_client import FHIR_JSON, GONE, SourceClien
 from consilium.gateway.connector.pages import page_of
 from consilium.gateway.connector.polling import OVERLAP_S
 from consilium.gateway.connector.refetch import ResourceRefetcher
-from consilium.gateway.connector.search import moment
+from consilium.gateway.connector.search import parse_timestamp
 from consilium.gateway.connector.state_store import SyncStateStore
 from consilium.gateway.connector.submission import ChangeSubmitter
-from consilium.gateway.connector.versions import PATIENT, Version, is_json, is_own, readable
+from consilium.gateway.connector.versions import PATIENT, Version, belongs_to_patient, is_json, parse_versions
 from consilium.ingest.validation.bundle import RESOURCE_BYTES_MAX
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
 from consilium.runtime.retry import Retry
 
 NDJSON: Final = "application/fhir+ndjson"
-ASK_MIN_S: Final = 1.0
-ASK_MAX_S: Final = 120.0
-POLL: Final = Retry(first_s=ASK_MIN_S, max_s=ASK_MAX_S)
+POLL_MIN_S: Final = 1.0
+POLL_MAX_S: Final = 120.0
+POLL: Final = Retry(first_s=POLL_MIN_S, max_s=POLL_MAX_S)
 EXPORT_S_MAX: Final = 24 * 60 * 60.0
 FILES_MAX: Final = 100_000
 FILE_BYTES_MAX: Final = 16 * 1024**3
-TOGETHER: Final = 500
-TOGETHER_BYTES: Final = 16 * 1024 * 1024
-_RUNS: Final = "export"
-_SINCE: Final = "exported"
+BATCH_SIZE: Final = 500
+BATCH_BYTES: Final = 16 * 1024 * 1024
+_STATUS_URL_KEY: Final = "export"
+_SINCE_KEY: Final = "exported"
 FAILED: Final = "following.export_failed"
 _NOT_OFFERED: Final = frozenset({400, 403, 404, 405, 422, 501})
 """The statuses with which servers answer a kind of export that they do not offer to this client."""
@@ -67,107 +67,121 @@ class BulkExportClient:
     """Runs Bulk Data exports on the source server and submits their resources."""
 
     def __init__(
-        self, asking: SourceClient, known: SyncStateStore, handing: ChangeSubmitter, again: ResourceRefetcher
+        self,
+        client: SourceClient,
+        state_store: SyncStateStore,
+        submitter: ChangeSubmitter,
+        refetcher: ResourceRefetcher,
     ) -> None:
-        self._asking = asking
-        self._known = known
-        self._handing = handing
-        self._again = again
+        self._client = client
+        self._state_store = state_store
+        self._submitter = submitter
+        self._refetcher = refetcher
 
-    async def follow(self, types: Sequence[str] = ()) -> int:
+    async def sync(self, types: Sequence[str] = ()) -> int:
         """Submit the changes since the last export and return their number.
 
-        Raises Refused `following.*`, or as `ChangeSubmitter.take`.
+        Raises Refused `following.*`, or as `ChangeSubmitter.submit`.
         """
-        status = await asyncio.to_thread(self._known.said, _RUNS, "")
-        if not status:
-            status = await self._begin(types)
-            await asyncio.to_thread(self._known.say, _RUNS, status)
+        status_url = await asyncio.to_thread(self._state_store.get_value, _STATUS_URL_KEY, "")
+        if not status_url:
+            status_url = await self._begin(types)
+            await asyncio.to_thread(self._state_store.set_value, _STATUS_URL_KEY, status_url)
         try:
-            manifest = await self._manifest(status)
-            changed = await self._take(manifest)
-            if (until := moment(str(manifest.get("transactionTime")))) is not None:
-                await asyncio.to_thread(self._known.say, _SINCE, until.isoformat())
+            manifest = await self._wait_for_manifest(status_url)
+            change_count = await self._submit_files(manifest)
+            if (transaction_time := parse_timestamp(str(manifest.get("transactionTime")))) is not None:
+                await asyncio.to_thread(self._state_store.set_value, _SINCE_KEY, transaction_time.isoformat())
         except Refused as refusal:
             if refusal.code not in ("following.bad_answer", FAILED):
                 raise
-            await asyncio.to_thread(self._known.say, _RUNS, "")  # A new export may succeed.
+            await asyncio.to_thread(
+                self._state_store.set_value, _STATUS_URL_KEY, ""
+            )  # A new export may succeed.
             if refusal.code == FAILED:
-                await self._asking.delete(status)
+                await self._client.delete(status_url)
             raise
-        await asyncio.to_thread(self._known.say, _RUNS, "")
-        await self._asking.delete(status)
-        return changed
+        await asyncio.to_thread(self._state_store.set_value, _STATUS_URL_KEY, "")
+        await self._client.delete(status_url)
+        return change_count
 
     async def _begin(self, types: Sequence[str]) -> str:
         """Start an export and return its status URL."""
-        source = self._asking.source
-        asked = {"_outputFormat": NDJSON}
+        source = self._client.source
+        parameters = {"_outputFormat": NDJSON}
         if types:
-            asked["_type"] = ",".join(types)
-        if since := moment(await asyncio.to_thread(self._known.said, _SINCE, "")):
-            asked["_since"] = (since - timedelta(seconds=OVERLAP_S)).isoformat(timespec="milliseconds")
-        where = f"{source.base}/{source.group}/$export" if source.group else f"{source.base}/$export"
+            parameters["_type"] = ",".join(types)
+        if since := parse_timestamp(await asyncio.to_thread(self._state_store.get_value, _SINCE_KEY, "")):
+            parameters["_since"] = (since - timedelta(seconds=OVERLAP_S)).isoformat(timespec="milliseconds")
+        export_url = f"{source.base}/{source.group}/$export" if source.group else f"{source.base}/$export"
         headers = {"Accept": FHIR_JSON, "Prefer": "respond-async"}
-        answer = await self._asking.read(f"{where}?{urlencode(asked)}", headers=headers, also=_NOT_OFFERED)
-        if answer.status != 202 or "Content-Location" not in answer.headers:
+        response = await self._client.read(
+            f"{export_url}?{urlencode(parameters)}", headers=headers, accepted_statuses=_NOT_OFFERED
+        )
+        if response.status != 202 or "Content-Location" not in response.headers:
             raise ExportUnavailable(
-                "following.denied" if answer.status == 403 else "following.bad_answer",
-                f"$export: status {answer.status} instead of 202 with a Content-Location header",
+                "following.denied" if response.status == 403 else "following.bad_answer",
+                f"$export: status {response.status} instead of 202 with a Content-Location header",
             )
-        return source.within(answer.headers["Content-Location"], answer.url)
+        return source.resolve_url(response.headers["Content-Location"], response.url)
 
-    async def _manifest(self, status: str) -> dict[str, Any]:
+    async def _wait_for_manifest(self, status_url: str) -> dict[str, Any]:
         """Poll the status URL until the export finishes, and return its manifest."""
         until_s = monotonic_s() + EXPORT_S_MAX
         attempts = POLL.schedule()
         while monotonic_s() < until_s:
-            answer = await self._asking.read(status, headers={"Accept": "application/json"}, also=GONE)
-            if answer.status in GONE:
+            response = await self._client.read(
+                status_url, headers={"Accept": "application/json"}, accepted_statuses=GONE
+            )
+            if response.status in GONE:
                 raise Refused(
                     "following.bad_answer", "the server no longer knows the export that was in progress"
                 )
-            if answer.status != 202:
-                return json_of(answer, "")
-            attempts.delay_s = _pause_s(answer, attempts.delay_s)
+            if response.status != 202:
+                return json_of(response, "")
+            attempts.delay_s = _pause_s(response, attempts.delay_s)
             await attempts.pause()
         raise Refused(
             "following.bad_answer", f"the export did not finish within {EXPORT_S_MAX / 3600:.0f} hours"
         )
 
-    async def _take(self, manifest: dict[str, Any]) -> int:
+    async def _submit_files(self, manifest: dict[str, Any]) -> int:
         has_token = manifest.get("requiresAccessToken") is not False
-        output, deleted = _files(manifest, "output"), _files(manifest, "deleted")
-        changed, base = 0, self._asking.source.base
+        output_files, deletion_files = _files(manifest, "output"), _files(manifest, "deleted")
+        change_count, base = 0, self._client.source.base
         # Submit shared resources first, then patients, then their records.
-        for one in sorted(output, key=lambda one: _rank(str(one.get("type")))):
-            async for some in self._versions(one, has_token):
-                changed += await self._handing.take(some)
-        for one in deleted:
-            async for line in self._lines(one, has_token):
-                changed += await self._again.look(page_of(line, base).deleted, is_told_gone=True)
+        for file in sorted(output_files, key=lambda file: _rank(str(file.get("type")))):
+            async for versions in self._read_versions(file, has_token):
+                change_count += await self._submitter.submit(versions)
+        for file in deletion_files:
+            async for line in self._lines(file, has_token):
+                change_count += await self._refetcher.refetch(
+                    page_of(line, base).deleted, is_reported_deleted=True
+                )
         await self._require_complete(manifest, has_token)
-        return changed
+        return change_count
 
-    async def _versions(self, file: dict[str, Any], has_token: bool) -> AsyncIterator[list[Version]]:
-        some: list[bytes] = []
-        size = count = 0
+    async def _read_versions(self, file: dict[str, Any], has_token: bool) -> AsyncIterator[list[Version]]:
+        batch_lines: list[bytes] = []
+        batch_bytes = line_count = 0
         async for line in self._lines(file, has_token):
-            count += 1
-            some.append(line)
-            size += len(line)
-            if len(some) == TOGETHER or size > TOGETHER_BYTES:
-                yield await self._readable(some, file)
-                some, size = [], 0
-        yield await self._readable(some, file)
-        said = file.get("count")
-        if isinstance(said, int) and said > count:
-            raise Refused("following.bad_answer", f"an export file has {count} lines instead of {said}")
+            line_count += 1
+            batch_lines.append(line)
+            batch_bytes += len(line)
+            if len(batch_lines) == BATCH_SIZE or batch_bytes > BATCH_BYTES:
+                yield await self._parse_lines(batch_lines, file)
+                batch_lines, batch_bytes = [], 0
+        yield await self._parse_lines(batch_lines, file)
+        declared_count = file.get("count")
+        if isinstance(declared_count, int) and declared_count > line_count:
+            raise Refused(
+                "following.bad_answer", f"an export file has {line_count} lines instead of {declared_count}"
+            )
 
-    async def _readable(self, lines: list[bytes], file: dict[str, Any]) -> list[Version]:
-        found, unread = readable(lines, self._asking.source.base)
-        await self._handing.skip_unreadable(str(file.get("type")), unread)
-        return found
+    async def _parse_lines(self, lines: list[bytes], file: dict[str, Any]) -> list[Version]:
+        versions, unreadable_lines = parse_versions(lines, self._client.source.base)
+        await self._submitter.skip_unreadable(str(file.get("type")), unreadable_lines)
+        return versions
 
     async def _require_complete(self, manifest: dict[str, Any], has_token: bool) -> None:
         """Raise Refused `following.export_failed` if the server reports that it left something out."""
@@ -182,21 +196,21 @@ class BulkExportClient:
 
     async def _lines(self, file: dict[str, Any], has_token: bool) -> AsyncGenerator[bytes, None]:
         """Yield the lines of an export file. Truncation raises an error; a retry skips the lines already submitted."""
-        address = self._asking.source.within(str(file.get("url", "")))
-        rest, size = b"", 0
-        async with self._asking.opened(address, headers={"Accept": NDJSON}, has_token=has_token) as answer:
-            async for part in answer.content.iter_any():
-                size += len(part)
-                *lines, rest = (rest + part).split(b"\n")
+        file_url = self._client.source.resolve_url(str(file.get("url", "")))
+        partial_line, total_bytes = b"", 0
+        async with self._client.stream(file_url, headers={"Accept": NDJSON}, has_token=has_token) as response:
+            async for chunk in response.content.iter_any():
+                total_bytes += len(chunk)
+                *lines, partial_line = (partial_line + chunk).split(b"\n")
                 for line in lines:
                     if line.strip():
                         yield line
-                if len(rest) > RESOURCE_BYTES_MAX or size > FILE_BYTES_MAX:
+                if len(partial_line) > RESOURCE_BYTES_MAX or total_bytes > FILE_BYTES_MAX:
                     raise Refused("following.bad_answer", "an export file or one of its lines is too large")
-        if rest.strip():
-            if not is_json(rest):
+        if partial_line.strip():
+            if not is_json(partial_line):
                 raise Refused("following.bad_answer", "an export file is truncated")
-            yield rest
+            yield partial_line
 
 
 def _failure(line: bytes) -> str:
@@ -205,32 +219,34 @@ def _failure(line: bytes) -> str:
         issues = msgspec.json.decode(line, type=_Outcome).issue
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         return "unknown"
-    for one in issues:
-        if one.severity != "information" and not (
-            one.severity == "warning" and one.code in _HARMLESS_WARNINGS
+    for issue in issues:
+        if issue.severity != "information" and not (
+            issue.severity == "warning" and issue.code in _HARMLESS_WARNINGS
         ):
-            return one.code if re.fullmatch(r"[a-z-]{1,20}", one.code) else "unknown"
+            return issue.code if re.fullmatch(r"[a-z-]{1,20}", issue.code) else "unknown"
     return ""
 
 
 def _files(manifest: dict[str, Any], name: str) -> list[dict[str, Any]]:
     """Return a file list from the manifest. Raises Refused `following.bad_answer` if it is malformed."""
-    found = manifest.get(name) or []
+    files = manifest.get(name) or []
     if (
-        not isinstance(found, list)
-        or len(found) > FILES_MAX
-        or not all(isinstance(one, dict) for one in found)
+        not isinstance(files, list)
+        or len(files) > FILES_MAX
+        or not all(isinstance(file, dict) for file in files)
     ):
         raise Refused("following.bad_answer", f"{name} in the export manifest is not a valid list of files")
-    return found
+    return files
 
 
-def _rank(kind: str) -> int:
-    return 1 if kind == PATIENT else 2 if is_own(kind) else 0
+def _rank(resource_type: str) -> int:
+    return 1 if resource_type == PATIENT else 2 if belongs_to_patient(resource_type) else 0
 
 
-def _pause_s(answer: SourceResponse, otherwise_s: float) -> float:
-    said = answer.headers.get("Retry-After", "")
+def _pause_s(response: SourceResponse, default_s: float) -> float:
+    retry_after = response.headers.get("Retry-After", "")
     return (
-        min(max(float(said[:6]), ASK_MIN_S), ASK_MAX_S) if said.isascii() and said.isdigit() else otherwise_s
+        min(max(float(retry_after[:6]), POLL_MIN_S), POLL_MAX_S)
+        if retry_after.isascii() and retry_after.isdigit()
+        else default_s
     )

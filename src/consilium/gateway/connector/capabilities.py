@@ -13,7 +13,7 @@ import msgspec
 from consilium.formats.fhir.definitions import resource_types
 from consilium.formats.fhir.values import parts
 from consilium.gateway.connector.http_client import GONE, SourceClient, SourceResponse
-from consilium.gateway.connector.versions import PATIENT, is_own
+from consilium.gateway.connector.versions import PATIENT, belongs_to_patient
 from consilium.ledger.errors import Refused
 
 RELEASE: Final = "4.0"
@@ -34,55 +34,76 @@ class ServerCapabilities:
     has_history: bool = False
     has_export: bool = False
 
-    def tells_deletions(self, kind: str) -> bool:
+    def reports_deletions(self, resource_type: str) -> bool:
         """Return whether the server's history reports deletions of this type."""
-        return self.has_history or kind in self.histories
+        return self.has_history or resource_type in self.histories
 
 
-async def fetch_capabilities(asking: SourceClient) -> ServerCapabilities:
+async def fetch_capabilities(client: SourceClient) -> ServerCapabilities:
     """Fetch and parse the server's CapabilityStatement. Raises Refused `following.*`."""
-    answer = await asking.read(f"{asking.source.base}/metadata", also=GONE)
-    said = {} if answer.status in GONE else json_of(answer, "")
-    if said.get("resourceType") != "CapabilityStatement":
-        said = {}  # Some servers treat `metadata` as a resource type and return an empty search.
-    release = said.get("fhirVersion")
-    if isinstance(release, str) and not release.startswith(_RELEASES):
-        raise Refused("following.unsuited", f"the server uses FHIR {release[:20]}, not {RELEASE}")
-    every = sorted(one for one in resource_types() if is_own(one))
-    rest = next((one for one in parts(said.get("rest")) if one.get("mode", "server") == "server"), None)
+    response = await client.read(f"{client.source.base}/metadata", accepted_statuses=GONE)
+    statement = {} if response.status in GONE else json_of(response, "")
+    if statement.get("resourceType") != "CapabilityStatement":
+        statement = {}  # Some servers treat `metadata` as a resource type and return an empty search.
+    fhir_version = statement.get("fhirVersion")
+    if isinstance(fhir_version, str) and not fhir_version.startswith(_RELEASES):
+        raise Refused("following.unsuited", f"the server uses FHIR {fhir_version[:20]}, not {RELEASE}")
+    patient_types = sorted(
+        resource_type for resource_type in resource_types() if belongs_to_patient(resource_type)
+    )
+    rest = next(
+        (
+            rest_entry
+            for rest_entry in parts(statement.get("rest"))
+            if rest_entry.get("mode", "server") == "server"
+        ),
+        None,
+    )
     if rest is None:
-        return ServerCapabilities(_ordered(every, asking.source.types))
-    resources = {one.get("type"): one for one in parts(rest.get("resource"))}
-    searched = [one for one in every if "search-type" in _codes(resources.get(one, {}))]
+        return ServerCapabilities(_select_types(patient_types, client.source.types))
+    resources_by_type = {resource.get("type"): resource for resource in parts(rest.get("resource"))}
+    searchable_types = [
+        resource_type
+        for resource_type in patient_types
+        if "search-type" in _interaction_codes(resources_by_type.get(resource_type, {}))
+    ]
     operations = [
-        str(one.get("name", "")).removeprefix("$")
-        for where in (rest, *resources.values())
-        for one in parts(where.get("operation"))
+        str(operation.get("name", "")).removeprefix("$")
+        for declaration in (rest, *resources_by_type.values())
+        for operation in parts(declaration.get("operation"))
     ]
     return ServerCapabilities(
-        _ordered(searched, asking.source.types),
-        frozenset(one for one in every if "history-type" in _codes(resources.get(one, {}))),
-        "history-system" in _codes(rest),
+        _select_types(searchable_types, client.source.types),
+        frozenset(
+            resource_type
+            for resource_type in patient_types
+            if "history-type" in _interaction_codes(resources_by_type.get(resource_type, {}))
+        ),
+        "history-system" in _interaction_codes(rest),
         not _EXPORTS.isdisjoint(operations),
     )
 
 
-def json_of(answer: SourceResponse, kind: str) -> dict[str, Any]:
-    """Parse a response as a JSON object, of resource type `kind` if given. Raises Refused `following.bad_answer`."""
+def json_of(response: SourceResponse, resource_type: str) -> dict[str, Any]:
+    """Parse a response as a JSON object, of resource type `resource_type` if given. Raises Refused `following.bad_answer`."""
     try:
-        found = msgspec.json.decode(answer.raw)
+        body = msgspec.json.decode(response.raw)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        found = None
-    if not isinstance(found, dict) or (kind and found.get("resourceType") != kind):
-        raise Refused("following.bad_answer", f"expected {kind or 'a JSON object'}")
-    return found
+        body = None
+    if not isinstance(body, dict) or (resource_type and body.get("resourceType") != resource_type):
+        raise Refused("following.bad_answer", f"expected {resource_type or 'a JSON object'}")
+    return body
 
 
-def _ordered(types: list[str], wanted: tuple[str, ...]) -> tuple[str, ...]:
+def _select_types(types: list[str], configured_types: tuple[str, ...]) -> tuple[str, ...]:
     """Filter the types and put Patient first, because other records refer to it."""
-    chosen = [one for one in types if not wanted or one in wanted or one == PATIENT]
-    return tuple(sorted(chosen, key=lambda one: one != PATIENT))
+    selected_types = [
+        resource_type
+        for resource_type in types
+        if not configured_types or resource_type in configured_types or resource_type == PATIENT
+    ]
+    return tuple(sorted(selected_types, key=lambda resource_type: resource_type != PATIENT))
 
 
-def _codes(where: dict[str, Any]) -> set[Any]:
-    return {one.get("code") for one in parts(where.get("interaction"))}
+def _interaction_codes(declaration: dict[str, Any]) -> set[Any]:
+    return {interaction.get("code") for interaction in parts(declaration.get("interaction"))}

@@ -16,7 +16,7 @@ from consilium.gateway.connector.http_client import SourceClient
 from consilium.gateway.connector.pages import page_of
 from consilium.gateway.connector.polling import OVERLAP_S
 from consilium.gateway.connector.refetch import ResourceRefetcher
-from consilium.gateway.connector.search import PAGE_ENTRIES, moment, server_time
+from consilium.gateway.connector.search import PAGE_ENTRIES, parse_timestamp, server_time
 from consilium.gateway.connector.state_store import SyncStateStore
 from consilium.ledger.errors import Refused
 
@@ -26,44 +26,55 @@ PAGES_MAX: Final = 100_000
 class Deletions:
     """Reads the server's history and submits its deletions."""
 
-    def __init__(self, asking: SourceClient, known: SyncStateStore, again: ResourceRefetcher) -> None:
-        self._asking = asking
-        self._known = known
-        self._again = again
+    def __init__(
+        self, client: SourceClient, state_store: SyncStateStore, refetcher: ResourceRefetcher
+    ) -> None:
+        self._client = client
+        self._state_store = state_store
+        self._refetcher = refetcher
 
-    async def follow(self, served: ServerCapabilities) -> int:
+    async def sync(self, capabilities: ServerCapabilities) -> int:
         """Submit the deletions since the last cycle and return their number. Raises Refused `following.*`."""
-        return sum([await self._of(where, where in served.types) for where in _places(served)])
+        return sum(
+            [
+                await self._sync_history(history_scope, history_scope in capabilities.types)
+                for history_scope in _history_scopes(capabilities)
+            ]
+        )
 
-    async def _of(self, where: str, is_type: bool) -> int:
-        place = f"deleted {where}"
-        since = moment(await asyncio.to_thread(self._known.said, place, ""))
-        asked = {"_count": str(PAGE_ENTRIES)}
+    async def _sync_history(self, history_scope: str, is_type: bool) -> int:
+        position_key = f"deleted {history_scope}"
+        since = parse_timestamp(await asyncio.to_thread(self._state_store.get_value, position_key, ""))
+        parameters = {"_count": str(PAGE_ENTRIES)}
         if since is not None:
-            asked["_since"] = (since - timedelta(seconds=OVERLAP_S)).isoformat(timespec="milliseconds")
+            parameters["_since"] = (since - timedelta(seconds=OVERLAP_S)).isoformat(timespec="milliseconds")
         else:
-            asked["_count"] = "1"
-        base = self._asking.source.base
-        address = f"{base}/{where}/_history" if is_type else f"{base}/_history"
-        answer = await self._asking.read(f"{address}?{urlencode(asked)}")
-        began, read, changed = server_time(answer), set[str](), 0
+            parameters["_count"] = "1"
+        base = self._client.source.base
+        history_url = f"{base}/{history_scope}/_history" if is_type else f"{base}/_history"
+        response = await self._client.read(f"{history_url}?{urlencode(parameters)}")
+        started_at, visited_urls, change_count = server_time(response), set[str](), 0
         while since is not None:
-            page = page_of(answer.raw, base)
-            changed += await self._again.look(list(dict.fromkeys(page.deleted)), is_told_gone=True)
+            page = page_of(response.raw, base)
+            change_count += await self._refetcher.refetch(
+                list(dict.fromkeys(page.deleted)), is_reported_deleted=True
+            )
             if not page.next:
                 break
-            following = self._asking.source.within(page.next, answer.url)
-            if following in read or len(read) == PAGES_MAX:
+            next_url = self._client.source.resolve_url(page.next, response.url)
+            if next_url in visited_urls or len(visited_urls) == PAGES_MAX:
                 raise Refused("following.bad_answer", "the paging of the server's history does not end")
-            read.add(following)
-            answer = await self._asking.read(following)
-        if began is not None:
-            await asyncio.to_thread(self._known.say, place, began.isoformat())
-        return changed
+            visited_urls.add(next_url)
+            response = await self._client.read(next_url)
+        if started_at is not None:
+            await asyncio.to_thread(self._state_store.set_value, position_key, started_at.isoformat())
+        return change_count
 
 
-def _places(served: ServerCapabilities) -> Iterator[str]:
-    if served.has_history:
+def _history_scopes(capabilities: ServerCapabilities) -> Iterator[str]:
+    if capabilities.has_history:
         yield "all"
     else:
-        yield from (one for one in served.types if one in served.histories)
+        yield from (
+            resource_type for resource_type in capabilities.types if resource_type in capabilities.histories
+        )

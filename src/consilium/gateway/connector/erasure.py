@@ -19,7 +19,7 @@ from consilium.gateway.connector.tables import (
     SCHEMA,
     SUBJECT_MARKS,
 )
-from consilium.ingest.queue.erasure import marks_of
+from consilium.ingest.queue.erasure import identifier_hashes
 from consilium.ingest.queue.inbox import ROWS_PER_STATEMENT
 from consilium.ingest.queue.tables import BLOCKED
 
@@ -27,10 +27,10 @@ from consilium.ingest.queue.tables import BLOCKED
 @SCHEMA.before_erasure
 def erase_subjects_of(transaction: DatabaseTransaction, identity: bytes) -> None:
     """Erase the subjects that have one of a patient's references or record numbers. It is idempotent."""
-    marks = marks_of(transaction, identity)
-    for start in range(0, len(marks), ROWS_PER_STATEMENT):
-        some = SUBJECT_MARKS.c.mark.in_(marks[start : start + ROWS_PER_STATEMENT])
-        subjects = transaction.execute(sa.select(SUBJECT_MARKS.c.patient).where(some).distinct())
+    keyed_hashes = identifier_hashes(transaction, identity)
+    for start in range(0, len(keyed_hashes), ROWS_PER_STATEMENT):
+        batch_condition = SUBJECT_MARKS.c.mark.in_(keyed_hashes[start : start + ROWS_PER_STATEMENT])
+        subjects = transaction.execute(sa.select(SUBJECT_MARKS.c.patient).where(batch_condition).distinct())
         erase_subjects(transaction, subjects.scalars().all())
 
 
@@ -46,9 +46,11 @@ def erase_blocked_subjects(transaction: DatabaseTransaction) -> None:
 
     This reads the whole table of blocks, so routine operations must not call it.
     """
-    marks = SUBJECT_MARKS.c
-    blocked = sa.select(marks.patient).where(marks.mark.in_(sa.select(BLOCKED.c.mark))).distinct()
-    erase_subjects(transaction, transaction.execute(blocked).scalars().all())
+    columns = SUBJECT_MARKS.c
+    blocked_subjects = (
+        sa.select(columns.patient).where(columns.mark.in_(sa.select(BLOCKED.c.mark))).distinct()
+    )
+    erase_subjects(transaction, transaction.execute(blocked_subjects).scalars().all())
 
 
 def erase_subjects(transaction: DatabaseTransaction, subjects: Iterable[PatientRef]) -> None:

@@ -24,7 +24,7 @@ from consilium.runtime.clock import wall_s
 from consilium.runtime.retry import Retry
 
 FHIR_JSON: Final = "application/fhir+json"
-ANSWER_BYTES_MAX: Final = 128 * 1024 * 1024
+RESPONSE_BYTES_MAX: Final = 128 * 1024 * 1024
 CONNECT_S_MAX: Final = 30.0
 SILENCE_S_MAX: Final = 120.0
 ANSWER_S_MAX: Final = 600.0
@@ -34,12 +34,12 @@ FAILS_MAX: Final = 4
 """The maximum number of attempts at a request that returns status 500."""
 BACKOFF: Final = Retry(first_s=1.0, max_s=300.0, jitter=(0.75, 1.25))
 RETRY_AFTER_S_MAX: Final = 3_600.0
-NOTHING: Final[Set[int]] = frozenset()
+NO_STATUSES: Final[Set[int]] = frozenset()
 GONE: Final[Set[int]] = frozenset({404, 410})
 
 _REDIRECTS: Final = frozenset({301, 302, 303, 307, 308})
 _BUSY: Final = frozenset({429, 503})
-_PASSING: Final = frozenset({"following.busy", "following.unreachable"})
+_TRANSIENT_CODES: Final = frozenset({"following.busy", "following.unreachable"})
 """The error codes that are retried."""
 
 RetryCallback = Callable[[Refused | None, float], None]
@@ -84,53 +84,59 @@ class SourceClient:
         self.source: Final = source
         self._session = session
         self._login = login
-        self.waits: RetryCallback = lambda refusal, pause_s: None
+        self.on_retry: RetryCallback = lambda refusal, pause_s: None
         self._tries_max = tries_max
 
     async def read(
-        self, address: str, *, also: Set[int] = NOTHING, headers: Mapping[str, str] | None = None
-    ) -> SourceResponse:
-        """GET a URL and return the whole response. Statuses in `also` are not errors. Raises Refused `following.*`."""
-        async with self.opened(address, also=also, headers=headers, within_s=ANSWER_S_MAX) as answer:
-            raw = bytearray()
-            async for part in answer.content.iter_any():
-                raw += part
-                if len(raw) > ANSWER_BYTES_MAX:
-                    raise Refused("following.bad_answer", f"the response exceeds {ANSWER_BYTES_MAX} bytes")
-            return SourceResponse(answer.status, bytes(raw), str(answer.url), answer.headers)
-
-    @asynccontextmanager
-    async def opened(
         self,
         address: str,
         *,
-        also: Set[int] = NOTHING,
+        accepted_statuses: Set[int] = NO_STATUSES,
+        headers: Mapping[str, str] | None = None,
+    ) -> SourceResponse:
+        """GET a URL and return the whole response. Statuses in `accepted_statuses` are not errors. Raises Refused `following.*`."""
+        async with self.stream(
+            address, accepted_statuses=accepted_statuses, headers=headers, timeout_s=ANSWER_S_MAX
+        ) as response:
+            raw = bytearray()
+            async for chunk in response.content.iter_any():
+                raw += chunk
+                if len(raw) > RESPONSE_BYTES_MAX:
+                    raise Refused("following.bad_answer", f"the response exceeds {RESPONSE_BYTES_MAX} bytes")
+            return SourceResponse(response.status, bytes(raw), str(response.url), response.headers)
+
+    @asynccontextmanager
+    async def stream(
+        self,
+        address: str,
+        *,
+        accepted_statuses: Set[int] = NO_STATUSES,
         headers: Mapping[str, str] | None = None,
         has_token: bool = True,
-        within_s: float = FILE_S_MAX,
+        timeout_s: float = FILE_S_MAX,
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """GET a URL like `read`, but stream the body. The caller must retry if the stream breaks."""
         server_errors = 0
         async for attempt in BACKOFF.schedule():
             try:
-                answer = await self._once(
-                    address, also, {"Accept": FHIR_JSON, **(headers or {})}, has_token, within_s
+                response = await self._get_once(
+                    address, accepted_statuses, {"Accept": FHIR_JSON, **(headers or {})}, has_token, timeout_s
                 )
                 break
             except Refused as refusal:
-                if refusal.code not in _PASSING or attempt.number == self._tries_max:
+                if refusal.code not in _TRANSIENT_CODES or attempt.number == self._tries_max:
                     raise
                 server_errors += isinstance(refusal, InternalServerError)
                 if server_errors == FAILS_MAX:
                     raise Refused("following.bad_answer", refusal.detail) from None
                 if isinstance(refusal, ServerBusy):
                     attempt.delay_s = max(refusal.after_s, attempt.delay_s)
-                await asyncio.to_thread(self.waits, refusal, attempt.delay_s)
+                await asyncio.to_thread(self.on_retry, refusal, attempt.delay_s)
         if attempt.number > 1:
-            await asyncio.to_thread(self.waits, None, 0.0)
-        async with answer:
+            await asyncio.to_thread(self.on_retry, None, 0.0)
+        async with response:
             with _mapped_errors():
-                yield answer
+                yield response
 
     async def delete(self, address: str) -> None:
         """Send a best-effort DELETE request, ignoring connection errors."""
@@ -141,56 +147,61 @@ class SourceClient:
             ):
                 pass
 
-    async def _once(
-        self, address: str, also: Set[int], headers: Mapping[str, str], has_token: bool, within_s: float
+    async def _get_once(
+        self,
+        address: str,
+        accepted_statuses: Set[int],
+        headers: Mapping[str, str],
+        has_token: bool,
+        timeout_s: float,
     ) -> aiohttp.ClientResponse:
-        is_renewed = False
-        times = aiohttp.ClientTimeout(total=within_s, sock_connect=CONNECT_S_MAX, sock_read=SILENCE_S_MAX)
+        is_token_renewed = False
+        timeout = aiohttp.ClientTimeout(total=timeout_s, sock_connect=CONNECT_S_MAX, sock_read=SILENCE_S_MAX)
         for _ in range(REDIRECTS_MAX + 2):
             login = self._login if has_token else None
-            token = {} if login is None else await login.headers()
+            auth_headers = {} if login is None else await login.headers()
             with _mapped_errors():
-                answer = await self._session.get(
+                response = await self._session.get(
                     URL(address, encoded=True),
-                    headers={**headers, **token},
+                    headers={**headers, **auth_headers},
                     allow_redirects=False,
-                    timeout=times,
+                    timeout=timeout,
                 )
-            if 200 <= answer.status < 300 or answer.status in also:
-                return answer
-            answer.close()
-            if answer.status in _REDIRECTS:
-                address = self.source.within(answer.headers.get("Location", ""), str(answer.url))
+            if 200 <= response.status < 300 or response.status in accepted_statuses:
+                return response
+            response.close()
+            if response.status in _REDIRECTS:
+                address = self.source.resolve_url(response.headers.get("Location", ""), str(response.url))
                 has_token = has_token and self.source.is_own(address)
-            elif answer.status == 401 and login is not None and not is_renewed:
-                is_renewed = True
+            elif response.status == 401 and login is not None and not is_token_renewed:
+                is_token_renewed = True
                 login.forget()
             else:
-                raise _refusal(answer)
+                raise _status_error(response)
         raise Refused("following.bad_answer", f"more than {REDIRECTS_MAX} redirects")
 
 
-def _refusal(answer: aiohttp.ClientResponse) -> Refused:
+def _status_error(response: aiohttp.ClientResponse) -> Refused:
     """Convert an HTTP error status to an error. The body is omitted because it may identify a patient."""
-    status = f"{answer.url.path}: status {answer.status}"
-    if answer.status in _BUSY:
-        return ServerBusy(status, _retry_after_s(answer.headers))
-    if answer.status in (401, 403):
-        return Refused("following.denied", status)
-    if answer.status == 500:
-        return InternalServerError(status)
-    if answer.status == 408 or answer.status > 500:
-        return Refused("following.unreachable", status)
-    return Refused("following.bad_answer", status)
+    detail = f"{response.url.path}: status {response.status}"
+    if response.status in _BUSY:
+        return ServerBusy(detail, _retry_after_s(response.headers))
+    if response.status in (401, 403):
+        return Refused("following.denied", detail)
+    if response.status == 500:
+        return InternalServerError(detail)
+    if response.status == 408 or response.status > 500:
+        return Refused("following.unreachable", detail)
+    return Refused("following.bad_answer", detail)
 
 
 def _retry_after_s(headers: Mapping[str, str]) -> float:
     """Parse `Retry-After`, which is either seconds or a date on the server's clock."""
-    said = headers.get("Retry-After", "")
-    if said.isascii() and said.isdigit():
-        return min(float(said[:9]), RETRY_AFTER_S_MAX)
+    retry_after = headers.get("Retry-After", "")
+    if retry_after.isascii() and retry_after.isdigit():
+        return min(float(retry_after[:9]), RETRY_AFTER_S_MAX)
     try:
-        until_s = parsedate_to_datetime(said).timestamp()
+        until_s = parsedate_to_datetime(retry_after).timestamp()
         now_s = parsedate_to_datetime(headers["Date"]).timestamp() if "Date" in headers else wall_s()
     except (ValueError, TypeError):
         return 0.0
@@ -205,7 +216,7 @@ def _mapped_errors() -> Iterator[None]:
     except aiohttp.ClientSSLError as error:
         raise Refused("following.untrusted", str(error.__cause__ or error)[:300]) from None
     except aiohttp.ClientConnectorError as error:
-        why = os.strerror(error.os_error.errno) if error.os_error.errno else str(error.os_error)
-        raise Refused("following.unreachable", f"{error.host}:{error.port}: {why}") from None
+        reason = os.strerror(error.os_error.errno) if error.os_error.errno else str(error.os_error)
+        raise Refused("following.unreachable", f"{error.host}:{error.port}: {reason}") from None
     except (aiohttp.ClientError, TimeoutError) as error:
         raise Refused("following.unreachable", str(error)[:300] or "the request timed out") from None

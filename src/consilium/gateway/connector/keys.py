@@ -32,34 +32,34 @@ def read(path: Path) -> PrivateKey:
     """Load a private key from a JWK, JWKS or PEM file. Raises Refused `config.*`, `following.bad_source`."""
     text = read_secret(path)
     try:
-        key = _of_json(json.loads(text)) if text.startswith("{") else _of_pem(text.encode())
+        key = _key_from_json(json.loads(text)) if text.startswith("{") else _key_from_pem(text.encode())
     except (JoseError, ValueError, TypeError, KeyError):
-        raise _bad(path, "expected one private key, as JWK or PEM") from None
+        raise _bad_key_error(path, "expected one private key, as JWK or PEM") from None
     if not isinstance(key, ECKey | RSAKey) or not key.is_private:
-        raise _bad(path, "expected a private key, RSA or EC P-384")
+        raise _bad_key_error(path, "expected a private key, RSA or EC P-384")
     if isinstance(key, ECKey) and key.curve_name != "P-384":
-        raise _bad(path, f"the key uses {key.curve_name}, but SMART's algorithm ES384 needs P-384")
+        raise _bad_key_error(path, f"the key uses {key.curve_name}, but SMART's algorithm ES384 needs P-384")
     if isinstance(key, RSAKey) and key.raw_value.key_size < RSA_BITS_MIN:
-        raise _bad(path, f"RSA with fewer than {RSA_BITS_MIN} bits")
+        raise _bad_key_error(path, f"the RSA key has fewer than {RSA_BITS_MIN} bits")
     return key
 
 
 def public_set(key: PrivateKey) -> dict[str, Any]:
     """Return the public JWKS to register at the source server."""
-    said = {"use": "sig", "alg": ALGORITHMS[key.key_type]}
-    return {"keys": [{**key.as_dict(private=False), **said}]}
+    key_parameters = {"use": "sig", "alg": ALGORITHMS[key.key_type]}
+    return {"keys": [{**key.as_dict(private=False), **key_parameters}]}
 
 
-def _of_json(said: dict[str, Any]) -> Key:
+def _key_from_json(key_json: dict[str, Any]) -> Key:
     """Import a JWK, or the only private key of a JWKS."""
-    (found,) = [one for one in said["keys"] if "d" in one] if "keys" in said else [said]
-    return import_key(found)
+    (private_jwk,) = [jwk for jwk in key_json["keys"] if "d" in jwk] if "keys" in key_json else [key_json]
+    return import_key(private_jwk)
 
 
-def _of_pem(raw: bytes) -> Key:
-    found = load_pem_private_key(raw, None)
-    return import_key(raw, "RSA" if isinstance(found, RSAPrivateKey) else "EC")
+def _key_from_pem(raw: bytes) -> Key:
+    private_key = load_pem_private_key(raw, None)
+    return import_key(raw, "RSA" if isinstance(private_key, RSAPrivateKey) else "EC")
 
 
-def _bad(path: Path, why: str) -> Refused:
-    return Refused("following.bad_source", f"{path}: {why}")
+def _bad_key_error(path: Path, reason: str) -> Refused:
+    return Refused("following.bad_source", f"{path}: {reason}")

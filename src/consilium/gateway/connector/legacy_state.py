@@ -33,29 +33,30 @@ def load(transaction: DatabaseTransaction, path: Path) -> None:
     """Import each server's resources, pending batches and sync positions."""
     database = transaction.database
     for file in sorted(path.glob(f"*/{STATE_FILE}")):
-        with read_sqlite(file) as old:
-            if old.execute("SELECT 1 FROM sqlite_master WHERE name = 'thing'").fetchone() is None:
+        with read_sqlite(file) as legacy_database:
+            if legacy_database.execute("SELECT 1 FROM sqlite_master WHERE name = 'thing'").fetchone() is None:
                 continue  # The earlier release stopped while it created the file.
             try:
-                values = {
-                    what: json.loads(value) for what, value in old.execute("SELECT what, value FROM said")
+                state_values = {
+                    state_key: json.loads(value)
+                    for state_key, value in legacy_database.execute("SELECT what, value FROM said")
                 }
-                status = values.pop(STATUS, {})
+                status = state_values.pop(STATUS, {})
                 store = SyncStateStore(database, source_id(database, file.parent.name), status.get("url", ""))
                 store.register()
-                resources = old.execute("SELECT name, patient, mark, fate, times FROM thing")
+                resources = legacy_database.execute("SELECT name, patient, mark, fate, times FROM thing")
                 while page := resources.fetchmany(ROWS_PER_STATEMENT):
-                    store.note(
+                    store.save_states(
                         [
                             ResourceState._make((*row[:3], SyncStatus(row["fate"]), row["times"]))
                             for row in page
                         ]
                     )
-                for delivery, names in old.execute("SELECT delivery, names FROM handed"):
+                for batch_id, names in legacy_database.execute("SELECT delivery, names FROM handed"):
                     if states := list(store.find(json.loads(names)).values()):
-                        store.track(delivery, json.loads(names), states[0].subject)
-                for what, value in (values | {UNLINKED: "url" not in status}).items():
-                    store.say(what, value)
+                        store.track(batch_id, json.loads(names), states[0].subject)
+                for state_key, value in (state_values | {UNLINKED: "url" not in status}).items():
+                    store.set_value(state_key, value)
                 if status:
                     store.save_status(status)
                 erase_blocked_subjects(transaction)

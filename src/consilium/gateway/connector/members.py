@@ -40,8 +40,8 @@ class Members:
 
     def includes(self, patient: Version) -> bool:
         """Return whether a Patient is certainly a member."""
-        exact = {pair for pair in _identifiers(patient.value) if pair[0]}
-        return patient.name in self.references or not self.identifiers.isdisjoint(exact)
+        qualified_identifiers = {pair for pair in _identifiers(patient.value) if pair[0]}
+        return patient.name in self.references or not self.identifiers.isdisjoint(qualified_identifiers)
 
     def may_include(self, patient: Version) -> bool:
         """Return whether a Patient may be a member.
@@ -52,7 +52,9 @@ class Members:
         if self.includes(patient) or not self.references.isdisjoint(patient.links):
             return True
         return any(
-            ("", value) in self.identifiers if system else any(value == one for _, one in self.identifiers)
+            ("", value) in self.identifiers
+            if system
+            else any(value == member_value for _, member_value in self.identifiers)
             for system, value in _identifiers(patient.value)
         )
 
@@ -71,7 +73,9 @@ def read_members(resource: Mapping[str, Any], name: str, source: Source, *, is_o
             raise Refused("following.bad_list", f"{name}: {problem}")
         _log.warning("following.bad_list", list=name, problem=problem)
 
-    field, element = ("member", "entity") if resource["resourceType"] == "Group" else ("entry", "item")
+    field, reference_field = (
+        ("member", "entity") if resource["resourceType"] == "Group" else ("entry", "item")
+    )
     entries = resource.get(field, [])
     if not isinstance(entries, list):
         report(f"`{field}` is not an array")
@@ -86,7 +90,7 @@ def read_members(resource: Mapping[str, Any], name: str, source: Source, *, is_o
             continue
         if isinstance(entry, dict) and any(entry.get(flag) is True for flag in _REMOVED_FLAGS):
             continue
-        member = _member(entry.get(element) if isinstance(entry, dict) else None, resource, source)
+        member = _member(entry.get(reference_field) if isinstance(entry, dict) else None, resource, source)
         if not member:
             # The message is logged, so it gives the position and not the content, which may identify a patient.
             report(f"{field}[{index}] is neither a reference to a Patient on this server nor an identifier")
@@ -113,7 +117,11 @@ def _incompleteness(resource: Mapping[str, Any], count: int) -> str:
     if isinstance(quantity, int) and quantity > count:
         return f"the Group has {quantity} members but lists only {count}"
     reasons = resource.get("emptyReason")
-    codes = {one.get("code") for one in _objects(reasons.get("coding"))} if isinstance(reasons, dict) else ()
+    codes = (
+        {coding.get("code") for coding in _objects(reasons.get("coding"))}
+        if isinstance(reasons, dict)
+        else ()
+    )
     if "withheld" in codes or "unavailable" in codes:
         return "the entries of the List are withheld or unavailable"
     return ""
@@ -163,4 +171,4 @@ def _identifiers(resource: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
 
 
 def _objects(array: object) -> list[dict[str, Any]]:
-    return [one for one in array if isinstance(one, dict)] if isinstance(array, list) else []
+    return [element for element in array if isinstance(element, dict)] if isinstance(array, list) else []

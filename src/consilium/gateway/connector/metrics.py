@@ -29,7 +29,7 @@ class _StatusCollector(Collector):
     def collect(self) -> Iterator[Metric]:
         status = self._status()
         age_s = (wall_ms() - (status["round_ms"] or self._started_ms)) / 1_000
-        for name, text, value in (
+        for name, description, value in (
             ("sync_age_seconds", "Time since the last complete sync cycle.", age_s),
             ("failing", "1 while the source server keeps failing.", bool(status["trouble"])),
             (
@@ -39,13 +39,13 @@ class _StatusCollector(Collector):
             ),
             ("resources_skipped", "Recent resources that could not be imported.", len(status["left_out"])),
         ):
-            yield GaugeMetricFamily(f"consilium_connector_{name}", text, value=value)
-        changes = CounterMetricFamily(
+            yield GaugeMetricFamily(f"consilium_connector_{name}", description, value=value)
+        changes_metric = CounterMetricFamily(
             "consilium_connector_changes", "Changes, by outcome.", labels=["outcome"]
         )
         for key, outcome in OUTCOMES.items():
-            changes.add_metric([outcome], status[key])
-        yield changes
+            changes_metric.add_metric([outcome], status[key])
+        yield changes_metric
 
 
 @asynccontextmanager

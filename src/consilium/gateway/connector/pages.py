@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from consilium.formats.fhir.strict_json import BYTE_ORDER_MARK
-from consilium.gateway.connector.versions import Version, name_of, readable
+from consilium.gateway.connector.versions import Version, name_of, parse_versions
 from consilium.ledger.errors import Refused
 
 
@@ -40,39 +40,43 @@ class _Bundle(msgspec.Struct):
     entry: list[_Entry] = []
 
 
-_bundle_in: Final = msgspec.json.Decoder(_Bundle)
+_bundle_decoder: Final = msgspec.json.Decoder(_Bundle)
 
 
 @dataclass(frozen=True, slots=True)
 class Page:
     """A result page: its resources, the deleted references (in a history), and the next page's URL."""
 
-    found: list[Version]
+    versions: list[Version]
     deleted: list[str]
     next: str = ""
-    itself: str = ""
+    self_link: str = ""
     """The `self` link, which shows the parameters that the server applied."""
-    unread: Sequence[bytes] = ()
+    unreadable: Sequence[bytes] = ()
     """The entries that could not be parsed."""
 
 
 def page_of(raw: bytes, base: str) -> Page:
     """Parse a Bundle into a page. Raises Refused `following.bad_answer`."""
     try:
-        bundle = _bundle_in.decode(raw.removeprefix(BYTE_ORDER_MARK))
+        bundle = _bundle_decoder.decode(raw.removeprefix(BYTE_ORDER_MARK))
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         raise Refused("following.bad_answer", "expected a Bundle") from None
     if bundle.resourceType != "Bundle":
         raise Refused("following.bad_answer", f"expected a Bundle, but received {bundle.resourceType[:40]}")
-    deleted, raws = [], []
-    for one in bundle.entry:
-        if one.request is not None and one.request.method == "DELETE":
-            deleted += [name for name in (_name(one.request.url, base) or _name(one.fullUrl, base),) if name]
-        elif bytes(one.resource) and (one.search is None or one.search.mode != "outcome"):
-            raws.append(bytes(one.resource))
-    found, unread = readable(raws, base)
-    links = {one.relation: one.url for one in bundle.link}
-    return Page(found, deleted, links.get("next", ""), links.get("self", ""), unread)
+    deleted_references, raw_resources = [], []
+    for entry in bundle.entry:
+        if entry.request is not None and entry.request.method == "DELETE":
+            deleted_references += [
+                name for name in (_name(entry.request.url, base) or _name(entry.fullUrl, base),) if name
+            ]
+        elif bytes(entry.resource) and (entry.search is None or entry.search.mode != "outcome"):
+            raw_resources.append(bytes(entry.resource))
+    versions, unreadable_resources = parse_versions(raw_resources, base)
+    links = {link.relation: link.url for link in bundle.link}
+    return Page(
+        versions, deleted_references, links.get("next", ""), links.get("self", ""), unreadable_resources
+    )
 
 
 def _name(address: str, base: str) -> str | None:

@@ -25,21 +25,21 @@ Find = Callable[[str], Awaitable[Version | None]]
 class Patients:
     """The exclusions of one server. The lists are read again at the start of each sync cycle."""
 
-    def __init__(self, asking: SourceClient, opted_out: OptedOut) -> None:
-        self._asking = asking
+    def __init__(self, client: SourceClient, opted_out: OptedOut) -> None:
+        self._client = client
         self._opted_out = opted_out
-        self._out = Members()
-        self._members: Members | None = None
-        self._excluded: dict[str, bool] = {}
+        self._opt_out_members = Members()
+        self._group_members: Members | None = None
+        self._is_excluded_by_patient: dict[str, bool] = {}
 
     @property
     def is_restricted(self) -> bool:
         """Whether the server's lists exclude any patient."""
-        return bool(self._out) or self._members is not None
+        return bool(self._opt_out_members) or self._group_members is not None
 
     def is_opt_out_list(self, name: str) -> bool:
         """Return whether a resource is an opt-out list, which must not be imported into any chart."""
-        return name in self._asking.source.opted_out
+        return name in self._client.source.opted_out
 
     async def read(self) -> bool:
         """Read the lists, and return whether they changed.
@@ -47,40 +47,46 @@ class Patients:
         Raises:
             Refused: `following.*` if a list cannot be read. The caller must then import nothing.
         """
-        source, before = self._asking.source, (self._out, self._members)
-        out = Members()
+        source, previous_lists = self._client.source, (self._opt_out_members, self._group_members)
+        opt_out_members = Members()
         for name in source.opted_out:
-            out |= await self._read_list(name, is_opt_out=True)
+            opt_out_members |= await self._read_list(name, is_opt_out=True)
         members = await self._read_list(source.group, is_opt_out=False) if source.group else None
-        self._out, self._members = out, members
-        self._excluded.clear()
-        return before != (out, members)
+        self._opt_out_members, self._group_members = opt_out_members, members
+        self._is_excluded_by_patient.clear()
+        return previous_lists != (opt_out_members, members)
 
-    async def is_out(self, patient: str, resource: Version | None, find: Find) -> bool:
+    async def is_excluded(self, patient: str, resource: Version | None, find: Find) -> bool:
         """Return whether `patient` is excluded. If `resource` is None, `find` fetches the Patient."""
-        members = self._members
-        if patient in self._out.references:
+        members = self._group_members
+        if patient in self._opt_out_members.references:
             return True
         if members is not None and not members.identifiers and patient not in members.references:
             return True
-        if patient not in self._excluded or resource is not None:
-            self._excluded[patient] = await self._excludes(patient, resource or await find(patient))
-        return self._excluded[patient]
+        if patient not in self._is_excluded_by_patient or resource is not None:
+            self._is_excluded_by_patient[patient] = await self._excludes(
+                patient, resource or await find(patient)
+            )
+        return self._is_excluded_by_patient[patient]
 
     async def _excludes(self, patient: str, resource: Version | None) -> bool:
-        members = self._members
+        members = self._group_members
         if resource is None:
             # Without the Patient, an identifier on a list can be neither ruled out nor confirmed.
-            return bool(self._out.identifiers) or (members is not None and patient not in members.references)
-        if self._out.may_include(resource) or (members is not None and not members.includes(resource)):
+            return bool(self._opt_out_members.identifiers) or (
+                members is not None and patient not in members.references
+            )
+        if self._opt_out_members.may_include(resource) or (
+            members is not None and not members.includes(resource)
+        ):
             return True
         return await self._opted_out(resource.value)
 
     async def _read_list(self, name: str, *, is_opt_out: bool) -> Members:
-        source = self._asking.source
-        answer = await self._asking.read(f"{source.base}/{name}")
-        resource = json_of(answer, name.partition("/")[0])
-        links = (value for header, value in answer.headers.items() if header.lower() == "link")
-        if is_opt_out and (answer.status != 200 or any(map(_NEXT.search, links))):
+        source = self._client.source
+        response = await self._client.read(f"{source.base}/{name}")
+        resource = json_of(response, name.partition("/")[0])
+        links = (value for header, value in response.headers.items() if header.lower() == "link")
+        if is_opt_out and (response.status != 200 or any(map(_NEXT.search, links))):
             raise Refused("following.bad_list", f"{name}: the server returned only a part of the list")
         return read_members(resource, name, source, is_opt_out=is_opt_out)

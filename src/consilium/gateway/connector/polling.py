@@ -11,7 +11,7 @@ from datetime import timedelta
 from typing import Final
 
 from consilium.gateway.connector.http_client import SourceClient
-from consilium.gateway.connector.search import EVER, Search, moment
+from consilium.gateway.connector.search import EARLIEST, Search, parse_timestamp
 from consilium.gateway.connector.state_store import SyncStateStore
 from consilium.gateway.connector.submission import ChangeSubmitter
 
@@ -21,25 +21,32 @@ OVERLAP_S: Final = 300
 class SearchPoller:
     """Searches for changed resources and submits them."""
 
-    def __init__(self, asking: SourceClient, known: SyncStateStore, handing: ChangeSubmitter) -> None:
-        self._asking = asking
-        self._known = known
-        self._handing = handing
+    def __init__(self, client: SourceClient, state_store: SyncStateStore, submitter: ChangeSubmitter) -> None:
+        self._client = client
+        self._state_store = state_store
+        self._submitter = submitter
 
-    async def poll(self, kind: str) -> int:
+    async def poll(self, resource_type: str) -> int:
         """Submit the changes to one type and return their number.
 
-        Raises Refused `following.*`, or as `ChangeSubmitter.take`.
+        Raises Refused `following.*`, or as `ChangeSubmitter.submit`.
         """
-        place, taken = f"since {kind}", 0
-        since = moment(await asyncio.to_thread(self._known.said, place, "")) or EVER
-        search = Search(self._asking, kind, since - timedelta(seconds=OVERLAP_S) if since > EVER else EVER)
+        position_key, change_count = f"since {resource_type}", 0
+        since = (
+            parse_timestamp(await asyncio.to_thread(self._state_store.get_value, position_key, ""))
+            or EARLIEST
+        )
+        search = Search(
+            self._client,
+            resource_type,
+            since - timedelta(seconds=OVERLAP_S) if since > EARLIEST else EARLIEST,
+        )
         async for page in search.pages():
-            await self._handing.skip_unreadable(kind, page.unread)
-            taken += await self._handing.take(page.found)
+            await self._submitter.skip_unreadable(resource_type, page.unreadable)
+            change_count += await self._submitter.submit(page.versions)
             if search.is_sorted and search.newest > since:
                 since = search.newest
-                await asyncio.to_thread(self._known.say, place, since.isoformat())
+                await asyncio.to_thread(self._state_store.set_value, position_key, since.isoformat())
         if search.reached > since:
-            await asyncio.to_thread(self._known.say, place, search.reached.isoformat())
-        return taken
+            await asyncio.to_thread(self._state_store.set_value, position_key, search.reached.isoformat())
+        return change_count

@@ -10,81 +10,95 @@ from collections.abc import Iterable
 from typing import Final
 
 from consilium.gateway.connector.http_client import SourceClient
-from consilium.gateway.connector.versions import Version, is_own, version_of
+from consilium.gateway.connector.versions import Version, belongs_to_patient, version_of
 from consilium.ledger.errors import Refused
 
-KEPT_BYTES_MAX: Final = 64 * 1024 * 1024
-GIVEN_MAX: Final = 200_000
-STEPS_MAX: Final = 3
+CACHE_BYTES_MAX: Final = 64 * 1024 * 1024
+CACHE_ENTRIES_MAX: Final = 200_000
+DEPTH_MAX: Final = 3
 """The maximum reference depth, as from a prescription to its medication to the manufacturer."""
-ONE_MAX: Final = 500
+SHARED_PER_BATCH_MAX: Final = 500
 """The maximum number of shared resources per batch."""
 _ABSENT: Final = frozenset({400, 403, 404, 405, 410, 501})
-_NEVER: Final = frozenset({"Bundle", "Group"})
+_NEVER_SHARED: Final = frozenset({"Bundle", "Group"})
 
 
 class ReferenceCache:
     """An LRU cache of shared resources, which tracks those already submitted for each patient."""
 
-    def __init__(self, asking: SourceClient) -> None:
-        self._asking = asking
-        self._kept: OrderedDict[str, Version | None] = OrderedDict()
-        self._bytes = 0
-        self._given: OrderedDict[tuple[str, str, bytes], None] = OrderedDict()
+    def __init__(self, client: SourceClient) -> None:
+        self._client = client
+        self._versions_by_name: OrderedDict[str, Version | None] = OrderedDict()
+        self._cached_bytes = 0
+        self._submitted: OrderedDict[tuple[str, str, bytes], None] = OrderedDict()
 
-    def keep(self, one: Version) -> None:
+    def add(self, version: Version) -> None:
         """Cache a resource that the server returned."""
-        self._put(one.name, one)
+        self._put(version.name, version)
 
-    async def of(self, patient: str, records: Iterable[Version]) -> list[Version]:
+    async def needed_for(self, patient: str, records: Iterable[Version]) -> list[Version]:
         """Return the shared resources that these records need and that were not yet submitted for the patient."""
-        wanted = list(dict.fromkeys(name for one in records for name in one.links))
-        met: dict[str, Version] = {}
-        for _ in range(STEPS_MAX):
-            fresh = [name for name in wanted if name not in met and _is_shared(name)][: ONE_MAX - len(met)]
-            found = [one for name in fresh if (one := await self.find(name)) is not None and one.is_nobodys]
-            met |= {one.name: one for one in found}
-            wanted = [name for one in found for name in one.links]
-        return [one for one in met.values() if (patient, one.name, _mark(one)) not in self._given]
+        referenced_names = list(dict.fromkeys(name for version in records for name in version.links))
+        shared_by_name: dict[str, Version] = {}
+        for _ in range(DEPTH_MAX):
+            new_names = [
+                name for name in referenced_names if name not in shared_by_name and _is_shared(name)
+            ][: SHARED_PER_BATCH_MAX - len(shared_by_name)]
+            shared_versions = [
+                version
+                for name in new_names
+                if (version := await self.find(name)) is not None and version.is_shared
+            ]
+            shared_by_name |= {version.name: version for version in shared_versions}
+            referenced_names = [name for version in shared_versions for name in version.links]
+        return [
+            version
+            for version in shared_by_name.values()
+            if (patient, version.name, _fingerprint(version)) not in self._submitted
+        ]
 
-    def given(self, patient: str, went: Iterable[Version]) -> None:
+    def mark_submitted(self, patient: str, versions: Iterable[Version]) -> None:
         """Record that these shared resources were submitted for a patient."""
-        self._given.update(dict.fromkeys((patient, one.name, _mark(one)) for one in went))
-        while len(self._given) > GIVEN_MAX:
-            self._given.popitem(last=False)
+        self._submitted.update(
+            dict.fromkeys((patient, version.name, _fingerprint(version)) for version in versions)
+        )
+        while len(self._submitted) > CACHE_ENTRIES_MAX:
+            self._submitted.popitem(last=False)
 
     async def find(self, name: str) -> Version | None:
         """Return a resource from the cache or the server, or None if it is unavailable.
 
         Raises Refused `following.*`.
         """
-        if name in self._kept:
-            self._kept.move_to_end(name)
-            return self._kept[name]
-        answer = await self._asking.read(f"{self._asking.source.base}/{name}", also=_ABSENT)
+        if name in self._versions_by_name:
+            self._versions_by_name.move_to_end(name)
+            return self._versions_by_name[name]
+        response = await self._client.read(f"{self._client.source.base}/{name}", accepted_statuses=_ABSENT)
         try:
-            found = version_of(answer.raw, self._asking.source.base) if answer.status not in _ABSENT else None
+            version = (
+                version_of(response.raw, self._client.source.base) if response.status not in _ABSENT else None
+            )
         except Refused:
-            found = None
-        self._put(name, found)
-        return found
+            version = None
+        self._put(name, version)
+        return version
 
-    def _put(self, name: str, found: Version | None) -> None:
-        self._bytes += _size(found) - _size(self._kept.pop(name, None))
-        self._kept[name] = found
-        while self._bytes > KEPT_BYTES_MAX or len(self._kept) > GIVEN_MAX:
-            _, oldest = self._kept.popitem(last=False)
-            self._bytes -= _size(oldest)
+    def _put(self, name: str, version: Version | None) -> None:
+        self._cached_bytes += _size(version) - _size(self._versions_by_name.pop(name, None))
+        self._versions_by_name[name] = version
+        while self._cached_bytes > CACHE_BYTES_MAX or len(self._versions_by_name) > CACHE_ENTRIES_MAX:
+            _, oldest_version = self._versions_by_name.popitem(last=False)
+            self._cached_bytes -= _size(oldest_version)
 
 
 def _is_shared(name: str) -> bool:
-    kind = name.partition("/")[0]
-    return kind not in _NEVER and not is_own(kind)
+    resource_type = name.partition("/")[0]
+    return resource_type not in _NEVER_SHARED and not belongs_to_patient(resource_type)
 
 
-def _mark(one: Version) -> bytes:
-    return one.mark.encode() or one.raw
+def _fingerprint(version: Version) -> bytes:
+    return version.version_tag.encode() or version.raw
 
 
-def _size(found: Version | None) -> int:
-    return 0 if found is None else 4 * len(found.raw)
+def _size(version: Version | None) -> int:
+    return 0 if version is None else 4 * len(version.raw)

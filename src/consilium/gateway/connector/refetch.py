@@ -15,8 +15,8 @@ from consilium.gateway.connector.submission import ChangeSubmitter
 from consilium.gateway.connector.versions import Version, version_of
 from consilium.ledger.errors import Refused
 
-AT_ONCE: Final = 8
-TOGETHER: Final = 200
+CONCURRENT_READS_MAX: Final = 8
+BATCH_SIZE: Final = 200
 _HIDDEN: Final = frozenset({400, 403, 405, 501})
 """The statuses returned by servers that support search but not read."""
 
@@ -24,54 +24,70 @@ _HIDDEN: Final = frozenset({400, 403, 405, 501})
 class ResourceRefetcher:
     """Re-reads resources by reference and submits their current state."""
 
-    def __init__(self, asking: SourceClient, known: SyncStateStore, handing: ChangeSubmitter) -> None:
-        self._asking = asking
-        self._known = known
-        self._handing = handing
-        self._turns = asyncio.Semaphore(AT_ONCE)
+    def __init__(self, client: SourceClient, state_store: SyncStateStore, submitter: ChangeSubmitter) -> None:
+        self._client = client
+        self._state_store = state_store
+        self._submitter = submitter
+        self._read_slots = asyncio.Semaphore(CONCURRENT_READS_MAX)
 
-    async def look(self, names: Sequence[str], *, is_told_gone: bool = False) -> int:
+    async def refetch(self, names: Sequence[str], *, is_reported_deleted: bool = False) -> int:
         """Submit the current version or the deletion of each resource, and return the number of changes.
 
-        With `is_told_gone`, the server has reported the deletions, so unreadable resources also count as deleted.
+        With `is_reported_deleted`, the server has reported the deletions, so unreadable resources also count as deleted.
 
         Raises:
-            Refused: `following.*`, or as `ChangeSubmitter.take`.
+            Refused: `following.*`, or as `ChangeSubmitter.submit`.
         """
-        changed = 0
-        for start in range(0, len(names), TOGETHER):
-            some = names[start : start + TOGETHER]
-            there = await asyncio.gather(*map(self._read, some))
-            found = [one for one in there if isinstance(one, Version)]
-            gone = [name for name, one in zip(some, there, strict=True) if one is None]
-            if is_told_gone:
-                gone += [name for name, one in zip(some, there, strict=True) if one is False]
-            changed += await self._handing.take(found, again=True) + await self._handing.gone(gone)
-        return changed
+        change_count = 0
+        for start in range(0, len(names), BATCH_SIZE):
+            batch_names = names[start : start + BATCH_SIZE]
+            read_results = await asyncio.gather(*map(self._read, batch_names))
+            versions = [read_result for read_result in read_results if isinstance(read_result, Version)]
+            deleted_names = [
+                name
+                for name, read_result in zip(batch_names, read_results, strict=True)
+                if read_result is None
+            ]
+            if is_reported_deleted:
+                deleted_names += [
+                    name
+                    for name, read_result in zip(batch_names, read_results, strict=True)
+                    if read_result is False
+                ]
+            change_count += await self._submitter.submit(
+                versions, is_retry=True
+            ) + await self._submitter.submit_deletions(deleted_names)
+        return change_count
 
-    async def unsettled(self) -> int:
+    async def retry_unsettled(self) -> int:
         """Retry held and rejected resources, because an opt-out may have ended or an error may have been fixed."""
-        return await self._all(self._known.unsettled)
+        return await self._refetch_all(self._state_store.unsettled)
 
-    async def of(self, patient: str) -> int:
+    async def refetch_patient(self, patient: str) -> int:
         """Re-read all resources of a patient who was merged into another."""
-        return await self._all(lambda after, most: self._known.of(patient, after, most))
+        return await self._refetch_all(
+            lambda after_name, limit: self._state_store.states_of_patient(patient, after_name, limit)
+        )
 
-    async def _all(self, listed: Callable[[str, int], list[ResourceState]]) -> int:
-        after, changed = "", 0
-        while some := await asyncio.to_thread(listed, after, TOGETHER):
-            after = some[-1].name
-            changed += await self.look([one.name for one in some])
-        return changed
+    async def _refetch_all(self, list_page: Callable[[str, int], list[ResourceState]]) -> int:
+        after_name, change_count = "", 0
+        while states := await asyncio.to_thread(list_page, after_name, BATCH_SIZE):
+            after_name = states[-1].name
+            change_count += await self.refetch([state.name for state in states])
+        return change_count
 
     async def _read(self, name: str) -> Version | bool | None:
         """Read a resource. Return None if it was deleted, or False if the server does not reveal its state."""
-        async with self._turns:
-            answer = await self._asking.read(f"{self._asking.source.base}/{name}", also=GONE | _HIDDEN)
-        if answer.status in GONE:
+        async with self._read_slots:
+            response = await self._client.read(
+                f"{self._client.source.base}/{name}", accepted_statuses=GONE | _HIDDEN
+            )
+        if response.status in GONE:
             return None
         try:
-            found = version_of(answer.raw, self._asking.source.base) if answer.status not in _HIDDEN else None
+            version = (
+                version_of(response.raw, self._client.source.base) if response.status not in _HIDDEN else None
+            )
         except Refused:
             return False
-        return found if found is not None and found.name == name else False
+        return version if version is not None and version.name == name else False

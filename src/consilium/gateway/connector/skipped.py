@@ -1,4 +1,4 @@
-"""Keep what the connector skips in the review queue, and close those items once it has imported a later attempt."""
+"""Store the resources that the connector skips in the review queue, and close their items once a retry succeeds."""
 
 from __future__ import annotations
 
@@ -48,24 +48,28 @@ class SkippedResources:
 
         Raises Refused `erasure.erased` if the patient has been erased.
         """
-        sent = {one.name: one.raw for one in (patient, *versions) if one is not None} if versions else {}
+        raw_by_name = (
+            {version.name: version.raw for version in (patient, *versions) if version is not None}
+            if versions
+            else {}
+        )
         finding = Finding(
             self._key(state.name, state.mark),
             items.NOT_RECORDED,
             self._base,
             state.name,
             items.CHANGES,
-            encode_changes(sent.items() or [(state.name, None)]),
+            encode_changes(raw_by_name.items() or [(state.name, None)]),
             accounts=self._accounts(state.patient),
             identifiers=[_identifiers(patient)] if patient else (),
         )
         with self._queue.database.write():
-            item = self._queue.get(self._queue.hold(findings.rejected(finding, refusal)))
-            if item.state is not State.OPEN and item.decisions[-1].by == CONNECTOR:
+            review_item = self._queue.get(self._queue.hold(findings.rejected(finding, refusal)))
+            if review_item.state is not State.OPEN and review_item.decisions[-1].by == CONNECTOR:
                 decision = Decision("reopen", CONNECTOR, "The server has sent this version again.", wall_ms())
-                self._queue.decide(item.number, decision, state=State.OPEN)
+                self._queue.decide(review_item.number, decision, state=State.OPEN)
 
-    def hold_unreadable(self, kind: str, entries: Iterable[bytes]) -> None:
+    def hold_unreadable(self, resource_type: str, entries: Iterable[bytes]) -> None:
         """Hold entries that are not JSON, are too large, or lack a type or an id."""
         for raw in entries:
             is_readable = is_json(raw)
@@ -74,7 +78,7 @@ class SkippedResources:
                     self._key("", raw),
                     items.UNKNOWN_CONTENT,
                     self._base,
-                    f"an entry among the {kind} resources",
+                    f"an entry among the {resource_type} resources",
                     items.CHANGES if is_readable else items.FILE,
                     encode_changes([("", raw)]) if is_readable else raw,
                     "following.bad_answer",
@@ -84,51 +88,63 @@ class SkippedResources:
 
     def hold_merge(self, merged: Version, survivor: Version | None) -> None:
         """Hold the server's assertion that a Patient was replaced by another."""
-        sides = [self._accounts(name) for name in (merged.replaced_by, merged.name)]
-        base = Finding(
+        accounts_by_side = [self._accounts(name) for name in (merged.replaced_by, merged.name)]
+        finding = Finding(
             self._key(merged.name, merged.replaced_by.encode()),
             items.MERGE,
             self._base,
             f"{merged.name} replaced by {merged.replaced_by}",
             items.CHANGES,
             encode_changes([(merged.name, merged.raw)]),
-            accounts=[one for side in sides for one in side],
-            context={name: side[0].hex() for name, side in zip(findings.SIDES, sides, strict=True) if side},
+            accounts=[account for side_accounts in accounts_by_side for account in side_accounts],
+            context={
+                name: side_accounts[0].hex()
+                for name, side_accounts in zip(findings.SIDES, accounts_by_side, strict=True)
+                if side_accounts
+            },
         )
-        claim = MergeAssertion("one", _identifiers(survivor), _identifiers(merged))
+        assertion = MergeAssertion("one", _identifiers(survivor), _identifiers(merged))
         try:
-            self._queue.hold(findings.merge(base, claim))
+            self._queue.hold(findings.merge(finding, assertion))
         except Refused as refusal:
             if refusal.code != ERASED:  # An erased account cannot be linked.
                 raise
 
-    def decided(self, states: Iterable[ResourceState]) -> dict[str, State]:
-        """Return the state of those rejected resources whose items a person has closed."""
-        found = {one.name: self._queue.find(self._key(one.name, one.mark)) for one in states}
+    def reviewed_states(self, states: Iterable[ResourceState]) -> dict[str, State]:
+        """Return the review state of each rejected resource whose review item a person has closed."""
+        items_by_name = {state.name: self._queue.find(self._key(state.name, state.mark)) for state in states}
         return {
-            name: item.state
-            for name, item in found.items()
-            if item and item.state is not State.OPEN and item.decisions[-1].by != CONNECTOR
+            name: review_item.state
+            for name, review_item in items_by_name.items()
+            if review_item
+            and review_item.state is not State.OPEN
+            and review_item.decisions[-1].by != CONNECTOR
         }
 
     def close(self, states: Iterable[ResourceState], reason: str) -> None:
         """Close the open items of resources that were rejected earlier."""
         for state in states:
             with self._queue.database.write():
-                item = self._queue.find(self._key(state.name, state.mark))
-                if item is not None and item.state is State.OPEN:
+                review_item = self._queue.find(self._key(state.name, state.mark))
+                if review_item is not None and review_item.state is State.OPEN:
                     decision = Decision("close", CONNECTOR, reason, wall_ms())
                     accounts = self._accounts(state.patient)
-                    self._queue.decide(item.number, decision, state=State.RESOLVED, accounts=accounts)
+                    self._queue.decide(review_item.number, decision, state=State.RESOLVED, accounts=accounts)
 
     def _accounts(self, patient: str) -> list[bytes]:
-        found = self._inbox.called([self._hasher.name(f"{self._base}/{patient}")])
-        return [known.identity for known, _ in found.values()]
+        matching_patients = self._inbox.resolve_references(
+            [self._hasher.hash_reference(f"{self._base}/{patient}")]
+        )
+        return [known_patient.identity for known_patient, _ in matching_patients.values()]
 
-    def _key(self, name: str, mark: bytes) -> bytes:
-        return hashlib.sha256(f"{self._base}\0{name}\0".encode() + mark).digest()
+    def _key(self, name: str, version_hash: bytes) -> bytes:
+        return hashlib.sha256(f"{self._base}\0{name}\0".encode() + version_hash).digest()
 
 
 def _identifiers(patient: Version | None) -> tuple[Mapping[str, Any], ...]:
-    found = None if patient is None else patient.value.get("identifier")
-    return tuple(one for one in found if isinstance(one, dict)) if isinstance(found, list) else ()
+    identifiers = None if patient is None else patient.value.get("identifier")
+    return (
+        tuple(identifier for identifier in identifiers if isinstance(identifier, dict))
+        if isinstance(identifiers, list)
+        else ()
+    )

@@ -42,41 +42,49 @@ class Source:
     def __post_init__(self) -> None:
         """Validate the settings. Raises Refused `following.bad_source`."""
         if not _is_base(self.url):
-            raise _bad(f"{self.url}: expected an address such as https://ehr.st-anna.example/fhir")
+            raise _bad_source_error(
+                f"{self.url}: expected an address such as https://ehr.st-anna.example/fhir"
+            )
         if bool(self.client_id) != (self.key is not None):
-            raise _bad("a client id and a key must be given together")
+            raise _bad_source_error("a client id and a key must be given together")
         if self.key is not None and not is_safe(self.url):
-            raise _bad(f"{self.url}: authentication requires https://, or http:// on this computer")
+            raise _bad_source_error(
+                f"{self.url}: authentication requires https://, or http:// on this computer"
+            )
         if "" in self.opted_out:
-            raise _bad("the name of an opt-out list is empty: expected a name such as Group/7")
-        for name in (self.group, *self.opted_out):
-            kind, _, identifier = name.partition("/")
-            if name and (kind not in ("Group", "List") or not identifier or "/" in identifier):
-                raise _bad(f"{name}: expected a list of patients, such as Group/7")
+            raise _bad_source_error("the name of an opt-out list is empty: expected a name such as Group/7")
+        for list_reference in (self.group, *self.opted_out):
+            list_type, _, identifier = list_reference.partition("/")
+            if list_reference and (list_type not in ("Group", "List") or not identifier or "/" in identifier):
+                raise _bad_source_error(f"{list_reference}: expected a list of patients, such as Group/7")
         if self.group.startswith("List"):
-            raise _bad(f"{self.group}: select patients with a Group; a List can be used only for opt-outs")
+            raise _bad_source_error(
+                f"{self.group}: select patients with a Group; a List can be used only for opt-outs"
+            )
 
     @property
     def base(self) -> str:
         """The server's base URL, without a trailing slash."""
         return self.url.rstrip("/")
 
-    def within(self, address: str, seen_from: str = "") -> str:
+    def resolve_url(self, address: str, referrer: str = "") -> str:
         """Resolve a URL from the server to an absolute one.
 
         Raises:
             Refused: `following.elsewhere` if its host is not configured, because tokens and patient queries would
                 leak.
         """
-        found = urljoin(seen_from or f"{self.base}/", address)
+        absolute_url = urljoin(referrer or f"{self.base}/", address)
         try:
-            is_ours = self.is_own(found) or (is_safe(found) and _origin(found)[1] in self.hosts)
+            is_allowed = self.is_own(absolute_url) or (
+                is_safe(absolute_url) and _origin(absolute_url)[1] in self.hosts
+            )
         except ValueError:
-            is_ours = False
-        if not is_ours:
-            told = f"the server referred to {urlsplit(found).netloc or 'no address'}"
-            raise Refused("following.elsewhere", told)
-        return found
+            is_allowed = False
+        if not is_allowed:
+            message = f"the server referred to {urlsplit(absolute_url).netloc or 'no address'}"
+            raise Refused("following.elsewhere", message)
+        return absolute_url
 
     def is_own(self, address: str) -> bool:
         """Return whether an absolute URL has the server's origin. Raises ValueError if it is invalid."""
@@ -98,5 +106,5 @@ def _is_base(url: str) -> bool:
     return url.isascii() and url.isprintable() and not set(url) & set(' "\\#?')
 
 
-def _bad(why: str) -> Refused:
-    return Refused("following.bad_source", why)
+def _bad_source_error(reason: str) -> Refused:
+    return Refused("following.bad_source", reason)

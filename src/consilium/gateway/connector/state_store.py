@@ -38,7 +38,7 @@ ROWS_PER_STATEMENT: Final = 500
 STATUS: Final = "status"
 UNLINKED: Final = "unlinked"
 """The key that is true if an earlier release's state was imported without the server's URL."""
-_NAMING: Final = ("left_out", "merged")
+_PARTS_WITH_NAMES: Final = ("left_out", "merged")
 """The parts of the status that name resources."""
 
 _IS_ABSENT: Final = ~sa.exists().where(
@@ -77,7 +77,7 @@ class ResourceState(NamedTuple):
         return self.patient or self.name
 
     @property
-    def is_there(self) -> bool:
+    def is_submitted(self) -> bool:
         """Whether the queue may hold an active version of the resource."""
         return self.fate is SyncStatus.LEAVING or (self.times > 0 and self.fate is not SyncStatus.GONE)
 
@@ -114,12 +114,12 @@ class SyncStateStore:
         database.prepare(SCHEMA)
         store = cls(database, source_id(database, source_name(base)), base)
         store.register()
-        if store.said(UNLINKED, default=False):
-            after = ""
-            while page := store._page(after, ROWS_PER_STATEMENT, RESOURCES.c.source == store._source):
-                store.note(page)
-                after = page[-1].name
-            store.say(UNLINKED, value=False)
+        if store.get_value(UNLINKED, default=False):
+            after_name = ""
+            while page := store._page(after_name, ROWS_PER_STATEMENT, RESOURCES.c.source == store._source):
+                store.save_states(page)
+                after_name = page[-1].name
+            store.set_value(UNLINKED, value=False)
         with database.write() as transaction:
             erasure.erase_blocked_subjects(transaction)
         database.destroy_retired_keys()
@@ -137,24 +137,30 @@ class SyncStateStore:
 
     def find(self, names: Iterable[str]) -> dict[str, ResourceState]:
         """Return the stored state of the given references, omitting unknown ones."""
-        wanted, found = [self._hash("name", one) for one in names], []
-        for start in range(0, len(wanted), ROWS_PER_STATEMENT):
-            some = RESOURCES.c.name.in_(wanted[start : start + ROWS_PER_STATEMENT])
-            found += self._page("", ROWS_PER_STATEMENT, RESOURCES.c.source == self._source, some)
-        return {one.name: one for one in sorted(found)}
+        name_hashes, states = [self._hash("name", name) for name in names], []
+        for start in range(0, len(name_hashes), ROWS_PER_STATEMENT):
+            batch_condition = RESOURCES.c.name.in_(name_hashes[start : start + ROWS_PER_STATEMENT])
+            states += self._page("", ROWS_PER_STATEMENT, RESOURCES.c.source == self._source, batch_condition)
+        return {state.name: state for state in sorted(states)}
 
-    def erased(self, names: Iterable[str]) -> set[str]:
-        """Return those of the references whose patient has been erased."""
-        wanted = {self._hash("name", one): one for one in names}
+    def erased_names(self, names: Iterable[str]) -> set[str]:
+        """Return the references, among `names`, whose patient has been erased."""
+        names_by_hash = {self._hash("name", name): name for name in names}
         is_erased = (RESOURCES.c.source == self._source) & (RESOURCES.c.status == ERASED_STATUS)
         with self._database.read() as transaction:
-            return {wanted[one] for one in _among(transaction, RESOURCES.c.name, wanted, is_erased)}
+            return {
+                names_by_hash[name_hash]
+                for name_hash in _stored_values(transaction, RESOURCES.c.name, names_by_hash, is_erased)
+            }
 
     def erased_patients(self, patients: Iterable[str]) -> set[str]:
         """Return those of the server's patients who have been erased."""
-        wanted = {self._subject(one): one for one in patients}
+        patients_by_subject = {self._subject(patient): patient for patient in patients}
         with self._database.read() as transaction:
-            return {wanted[PatientRef(one)] for one in _among(transaction, ERASED_SUBJECTS.c.subject, wanted)}
+            return {
+                patients_by_subject[PatientRef(subject)]
+                for subject in _stored_values(transaction, ERASED_SUBJECTS.c.subject, patients_by_subject)
+            }
 
     def erase(self, patients: Iterable[str]) -> None:
         """Erase the ids of these patients."""
@@ -162,43 +168,47 @@ class SyncStateStore:
             erasure.erase_subjects(transaction, map(self._subject, patients))
         self._database.destroy_retired_keys()
 
-    def link(self, numbers: Mapping[str, Iterable[str]]) -> None:
-        """Note the patient keys of patients' record numbers, by which an erasure finds those without records here."""
+    def link(self, keys_by_patient: Mapping[str, Iterable[str]]) -> None:
+        """Store the keys of patients' record numbers, so that an erasure also finds patients who have no records here."""
         with self._database.write() as transaction:
-            kept = numbers.keys() - self.erased_patients(numbers)
-            self._create_keys(transaction, {self._subject(one) for one in kept})
+            unerased_patients = keys_by_patient.keys() - self.erased_patients(keys_by_patient)
+            self._create_keys(transaction, {self._subject(patient) for patient in unerased_patients})
             rows = [
-                {"mark": self._hasher.number(key), "patient": self._subject(patient)}
-                for patient in kept
-                for key in numbers[patient]
+                {"mark": self._hasher.hash_patient_key(key), "patient": self._subject(patient)}
+                for patient in unerased_patients
+                for key in keys_by_patient[patient]
             ]
             transaction.insert_new(SUBJECT_MARKS, rows)
 
-    def note(self, states: Sequence[ResourceState], delivery: bytes = b"") -> None:
-        """Durably store resource states. If `delivery` is given, also track that batch as pending."""
+    def save_states(self, states: Sequence[ResourceState], batch_key: bytes = b"") -> None:
+        """Durably store resource states. If `batch_key` is given, also track that batch as pending."""
         if not states:
             return
         with self._database.write() as transaction:
-            subjects = {one.subject for one in states}
-            kept = {one: self._subject(one) for one in subjects - self.erased_patients(subjects)}
-            self._create_keys(transaction, set(kept.values()))
+            subjects = {state.subject for state in states}
+            subjects_by_name = {
+                subject_name: self._subject(subject_name)
+                for subject_name in subjects - self.erased_patients(subjects)
+            }
+            self._create_keys(transaction, set(subjects_by_name.values()))
             transaction.upsert(
-                RESOURCES, [self._row(transaction, one, kept.get(one.subject)) for one in states]
+                RESOURCES,
+                [self._row(transaction, state, subjects_by_name.get(state.subject)) for state in states],
             )
             if self._base:
-                marks = [
-                    {"mark": self._hasher.name(f"{self._base}/{name}"), "patient": subject}
-                    for name, subject in kept.items()
+                hash_rows = [
+                    {"mark": self._hasher.hash_reference(f"{self._base}/{name}"), "patient": subject}
+                    for name, subject in subjects_by_name.items()
                 ]
-                transaction.insert_new(SUBJECT_MARKS, marks)
-            if delivery and states[0].subject in kept:
-                self.track(delivery, [one.name for one in states], states[0].subject)
+                transaction.insert_new(SUBJECT_MARKS, hash_rows)
+            if batch_key and states[0].subject in subjects_by_name:
+                self.track(batch_key, [state.name for state in states], states[0].subject)
 
-    def track(self, delivery: bytes, names: Sequence[str], patient: str) -> None:
+    def track(self, batch_key: bytes, names: Sequence[str], patient: str) -> None:
         """Track a patient's batch with these references as pending. Its key is a keyed hash already."""
         with self._database.write() as transaction:
             subject = self._subject(patient)
-            row = {"source": self._source, "key": delivery, "patient": subject}
+            row = {"source": self._source, "key": batch_key, "patient": subject}
             transaction.upsert(BATCHES, row | {"names": transaction.pack(subject, names)})
 
     def _create_keys(self, transaction: DatabaseTransaction, subjects: set[PatientRef]) -> None:
@@ -221,36 +231,36 @@ class SyncStateStore:
             "patient": subject,
             "status": int(state.fate),
             "is_unsettled": state.fate in (SyncStatus.HELD, SyncStatus.REFUSED, SyncStatus.LEAVING),
-            "is_submitted": state.is_there,
+            "is_submitted": state.is_submitted,
             "state": transaction.pack(subject, state),
         }
 
-    def handed(self, after: bytes, most: int) -> list[tuple[bytes, list[str]]]:
-        """Return up to `most` pending batches with keys after `after`, each with its references."""
-        query = BATCHES.select().where(BATCHES.c.source == self._source, BATCHES.c.key > after)
+    def pending_batches(self, after_key: bytes, limit: int) -> list[tuple[bytes, list[str]]]:
+        """Return up to `limit` pending batches with keys after `after_key`, each with its references."""
+        query = BATCHES.select().where(BATCHES.c.source == self._source, BATCHES.c.key > after_key)
         with self._database.read() as transaction:
-            rows = transaction.execute(query.order_by(BATCHES.c.key).limit(most)).all()
+            rows = transaction.execute(query.order_by(BATCHES.c.key).limit(limit)).all()
             return [(row.key, transaction.unpack(row.names, list[str])) for row in rows]
 
-    def decided(self, deliveries: Sequence[bytes]) -> None:
+    def untrack(self, batch_keys: Sequence[bytes]) -> None:
         """Stop tracking batches that the ledger has recorded or rejected."""
-        if deliveries:
-            one = BATCHES.delete().where(
+        if batch_keys:
+            delete_statement = BATCHES.delete().where(
                 BATCHES.c.source == self._source, BATCHES.c.key == sa.bindparam("of")
             )
             with self._database.write() as transaction:
-                transaction.execute(one, [{"of": key} for key in deliveries])
+                transaction.execute(delete_statement, [{"of": key} for key in batch_keys])
 
-    def unsettled(self, after: str, most: int) -> list[ResourceState]:
-        """Return the page of held, rejected or possibly unsubmitted resources that follows the reference `after`."""
+    def unsettled(self, after_name: str, limit: int) -> list[ResourceState]:
+        """Return the page of held, rejected or possibly unsubmitted resources that follows the reference `after_name`."""
         return self._page(
-            after, most, RESOURCES.c.source == self._source, RESOURCES.c.is_unsettled == sa.true()
+            after_name, limit, RESOURCES.c.source == self._source, RESOURCES.c.is_unsettled == sa.true()
         )
 
-    def of(self, patient: str, after: str, most: int) -> list[ResourceState]:
-        """Return the page of a patient's resources that follows the reference `after`."""
-        is_theirs = RESOURCES.c.patient == self._subject(patient)
-        return self._page(after, most, is_theirs, RESOURCES.c.status != int(SyncStatus.GONE))
+    def states_of_patient(self, patient: str, after_name: str, limit: int) -> list[ResourceState]:
+        """Return the page of a patient's resources that follows the reference `after_name`."""
+        patient_condition = RESOURCES.c.patient == self._subject(patient)
+        return self._page(after_name, limit, patient_condition, RESOURCES.c.status != int(SyncStatus.GONE))
 
     def counts(self) -> dict[SyncStatus, int]:
         """Return the number of resources with each status."""
@@ -262,75 +272,92 @@ class SyncStateStore:
 
     # --- reconciliation -----------------------------------------------------------------------------------------------
 
-    def meet(self, names: Iterable[str]) -> None:
+    def mark_present(self, names: Iterable[str]) -> None:
         """Mark references as present on the server."""
         with self._database.write() as transaction:
             transaction.insert_new(
-                PRESENT, [{"source": self._source, "name": self._hash("name", one)} for one in names]
+                PRESENT, [{"source": self._source, "name": self._hash("name", name)} for name in names]
             )
 
-    def meet_anew(self) -> None:
+    def clear_present(self) -> None:
         """Clear the marks of the previous reconciliation, in short transactions."""
-        is_own = PRESENT.c.source == self._source
-        some = sa.select(PRESENT.c.name).where(is_own).limit(10 * ROWS_PER_STATEMENT).correlate(None)
+        source_condition = PRESENT.c.source == self._source
+        batch_query = (
+            sa.select(PRESENT.c.name).where(source_condition).limit(10 * ROWS_PER_STATEMENT).correlate(None)
+        )
         while True:
             with self._database.write() as transaction:
-                if not transaction.execute(PRESENT.delete().where(is_own, PRESENT.c.name.in_(some))).rowcount:
+                if not transaction.execute(
+                    PRESENT.delete().where(source_condition, PRESENT.c.name.in_(batch_query))
+                ).rowcount:
                     return
 
-    def unmet(self, kind: str) -> tuple[int, int]:
+    def count_missing(self, resource_type: str) -> tuple[int, int]:
         """Return how many submitted resources of a type are missing from the server, and the type's total."""
-        total = sa.select(sa.func.count()).select_from(RESOURCES).where(self._is_submitted(kind))
+        total_query = (
+            sa.select(sa.func.count()).select_from(RESOURCES).where(self._is_submitted(resource_type))
+        )
         with self._database.read() as transaction:
-            return transaction.execute(total.where(_IS_ABSENT)).scalar_one(), transaction.execute(
-                total
+            return transaction.execute(total_query.where(_IS_ABSENT)).scalar_one(), transaction.execute(
+                total_query
             ).scalar_one()
 
-    def unmet_names(self, kind: str, after: str, most: int) -> list[str]:
+    def missing_names(self, resource_type: str, after_name: str, limit: int) -> list[str]:
         """Return a page of the submitted references that are missing from the server."""
-        return [one.name for one in self._page(after, most, self._is_submitted(kind), _IS_ABSENT)]
+        return [
+            state.name
+            for state in self._page(after_name, limit, self._is_submitted(resource_type), _IS_ABSENT)
+        ]
 
     # --- key-value state ----------------------------------------------------------------------------------------------
 
-    def said(self, what: str, default: Any = None) -> Any:
+    def get_value(self, key: str, default: Any = None) -> Any:
         """Return a stored value, such as a sync position or the URL of a running export."""
-        query = sa.select(VALUES.c.value).where(VALUES.c.name == self._hash("value", what))
+        query = sa.select(VALUES.c.value).where(VALUES.c.name == self._hash("value", key))
         with self._database.read() as transaction:
-            found = transaction.execute(query).scalar()
-            return default if found is None else json.loads(transaction.decrypt(found))
+            encrypted_value = transaction.execute(query).scalar()
+            return default if encrypted_value is None else json.loads(transaction.decrypt(encrypted_value))
 
-    def say(self, what: str, value: Any) -> None:
+    def set_value(self, key: str, value: Any) -> None:
         """Store a JSON value under a key."""
         with self._database.write() as transaction:
-            encrypted = transaction.encrypt(None, json.dumps(value).encode())
+            encrypted_value = transaction.encrypt(None, json.dumps(value).encode())
             transaction.upsert(
-                VALUES, {"name": self._hash("value", what), "source": self._source, "value": encrypted}
+                VALUES, {"name": self._hash("value", key), "source": self._source, "value": encrypted_value}
             )
 
     def save_status(self, status: Mapping[str, Any]) -> None:
         """Store a status report. Each entry that names resources is encrypted under their patients' keys."""
         with self._database.write() as transaction:
-            public, private = dict(status), []
-            for part in _NAMING:
+            public_status, encrypted_entries = dict(status), []
+            for part in _PARTS_WITH_NAMES:
                 entries = dict(status.get(part, {}))
-                public[part] = {kind: why for kind, why in entries.items() if "/" not in kind}
-                known = self.find(text for entry in entries.items() for text in entry)
-                for name in filter(known.__contains__, entries):
-                    layers = [known[text].subject for text in (name, entries[name]) if text in known]
-                    sealed = json.dumps([part, name, entries[name]]).encode()
-                    for subject in layers:
-                        sealed = transaction.encrypt(self._subject(subject), sealed)
-                    private.append([len(layers), sealed.hex()])
-            self.say(STATUS, public | {"encrypted": private})
+                public_status[part] = {
+                    resource_type: reason
+                    for resource_type, reason in entries.items()
+                    if "/" not in resource_type
+                }
+                states_by_name = self.find(text for entry in entries.items() for text in entry)
+                for name in filter(states_by_name.__contains__, entries):
+                    subjects = [
+                        states_by_name[text].subject
+                        for text in (name, entries[name])
+                        if text in states_by_name
+                    ]
+                    ciphertext = json.dumps([part, name, entries[name]]).encode()
+                    for subject in subjects:
+                        ciphertext = transaction.encrypt(self._subject(subject), ciphertext)
+                    encrypted_entries.append([len(subjects), ciphertext.hex()])
+            self.set_value(STATUS, public_status | {"encrypted": encrypted_entries})
 
     def status(self) -> dict[str, Any]:
         """Return the last status report, without the entries about erased patients."""
         with self._database.read() as transaction:
-            status: dict[str, Any] = self.said(STATUS, {})
-            for layers, text in status.pop("encrypted", ()):
-                entry = bytes.fromhex(text)
+            status: dict[str, Any] = self.get_value(STATUS, {})
+            for layer_count, hex_ciphertext in status.pop("encrypted", ()):
+                entry = bytes.fromhex(hex_ciphertext)
                 try:
-                    for _ in range(layers):
+                    for _ in range(layer_count):
                         entry = transaction.decrypt(entry)
                 except Refused as refusal:
                     if refusal.code != "database.erased":
@@ -343,31 +370,32 @@ class SyncStateStore:
     def _subject(self, patient: str) -> PatientRef:
         return PatientRef(self._hash("subject", patient))
 
-    def _is_submitted(self, kind: str) -> sa.ColumnElement[bool]:
-        return (RESOURCES.c.kind == self._hash("kind", kind)) & RESOURCES.c.is_submitted
+    def _is_submitted(self, resource_type: str) -> sa.ColumnElement[bool]:
+        return (RESOURCES.c.kind == self._hash("kind", resource_type)) & RESOURCES.c.is_submitted
 
-    def _page(self, after: str, most: int, *conditions: sa.ColumnElement[bool]) -> list[ResourceState]:
+    def _page(self, after_name: str, limit: int, *conditions: sa.ColumnElement[bool]) -> list[ResourceState]:
         query = sa.select(RESOURCES.c.state).where(*conditions, RESOURCES.c.status != ERASED_STATUS)
-        query = query.order_by(RESOURCES.c.name).limit(most)
-        if after:
-            query = query.where(RESOURCES.c.name > self._hash("name", after))
+        query = query.order_by(RESOURCES.c.name).limit(limit)
+        if after_name:
+            query = query.where(RESOURCES.c.name > self._hash("name", after_name))
         with self._database.read() as transaction:
             return [
-                transaction.unpack(one, ResourceState) for one in transaction.execute(query).scalars().all()
+                transaction.unpack(packed_state, ResourceState)
+                for packed_state in transaction.execute(query).scalars().all()
             ]
 
     def _hash(self, purpose: str, text: str) -> bytes:
         return self._database.lookup(f"connector.{purpose}", self._source, text)
 
 
-def _among(
+def _stored_values(
     transaction: DatabaseTransaction,
     column: sa.Column[bytes],
     values: Collection[bytes],
     *conditions: sa.ColumnElement[bool],
 ) -> Iterator[bytes]:
-    """Yield those of any number of values that a column has."""
-    wanted = list(values)
-    for start in range(0, len(wanted), ROWS_PER_STATEMENT):
-        some = column.in_(wanted[start : start + ROWS_PER_STATEMENT])
-        yield from transaction.execute(sa.select(column).where(some, *conditions)).scalars().all()
+    """Yield the `values` that occur in a column. The query runs in batches, so there may be any number of them."""
+    value_list = list(values)
+    for start in range(0, len(value_list), ROWS_PER_STATEMENT):
+        batch_condition = column.in_(value_list[start : start + ROWS_PER_STATEMENT])
+        yield from transaction.execute(sa.select(column).where(batch_condition, *conditions)).scalars().all()

@@ -16,21 +16,26 @@ class StatusWriter:
     """Saves the FHIR connector's progress and last error. Updates block on disk I/O, but are infrequent."""
 
     def __init__(
-        self, known: SyncStateStore, url: str, told: SubmissionStats, round_ms: int | None = None
+        self, state_store: SyncStateStore, url: str, stats: SubmissionStats, round_ms: int | None = None
     ) -> None:
-        self._known = known
-        self._told = told
-        self._said: dict[str, Any] = {"url": url, "round_ms": round_ms, "trouble": None, "types_left_out": {}}
-        self._trouble: dict[str, Any] | None = None
+        self._state_store = state_store
+        self._stats = stats
+        self._status: dict[str, Any] = {
+            "url": url,
+            "round_ms": round_ms,
+            "trouble": None,
+            "types_left_out": {},
+        }
+        self._last_error: dict[str, Any] | None = None
 
-    def waits(self, refusal: Refused | None, pause_s: float) -> None:
+    def record_retry(self, refusal: Refused | None, pause_s: float) -> None:
         """Record an error and the delay before the retry. None records recovery."""
         if refusal is None:
-            self._trouble = None
+            self._last_error = None
         else:
             now_ms = wall_ms()
-            since_ms = self._trouble["since_ms"] if self._trouble else now_ms
-            self._trouble = {
+            since_ms = self._last_error["since_ms"] if self._last_error else now_ms
+            self._last_error = {
                 "code": refusal.code,
                 "detail": refusal.detail,
                 "since_ms": since_ms,
@@ -38,26 +43,28 @@ class StatusWriter:
             }
         self._write()
 
-    def whole(self, left_out: dict[str, Refused]) -> None:
+    def record_cycle(self, errors_by_type: dict[str, Refused]) -> None:
         """Record a completed sync cycle and the types that it skipped."""
-        self._trouble = None
-        self._said["round_ms"] = wall_ms()
-        self._said["types_left_out"] = {kind: str(refusal) for kind, refusal in left_out.items()}
+        self._last_error = None
+        self._status["round_ms"] = wall_ms()
+        self._status["types_left_out"] = {
+            resource_type: str(refusal) for resource_type, refusal in errors_by_type.items()
+        }
         self._write()
 
     def report(self) -> dict[str, Any]:
         """Return the current status. This does not block."""
-        return self._said | {
-            "trouble": self._trouble,
-            "taken": self._told.taken,
-            "taken_out": self._told.taken_out,
-            "left_out": self._told.left_out,
-            "merged": self._told.merged,
+        return self._status | {
+            "trouble": self._last_error,
+            "taken": self._stats.imported_count,
+            "taken_out": self._stats.retracted_count,
+            "left_out": self._stats.errors_by_name,
+            "merged": self._stats.merged,
         }
 
     def _write(self) -> None:
         try:
-            self._known.save_status(self.report())
+            self._state_store.save_status(self.report())
         except Refused as refusal:
             if refusal.code not in TRANSIENT:  # The connector must outlast an outage, which its log reports.
                 raise
@@ -71,13 +78,17 @@ def statuses(database: Database) -> list[dict[str, Any]]:
     Raises:
         Refused: `database.*`.
     """
-    found, queue = [], ReviewQueue(database)
+    reports, queue = [], ReviewQueue(database)
     for source in stored_sources(database):
-        known = SyncStateStore(database, source)
-        resources = {fate.name.lower(): count for fate, count in known.counts().items()}
-        if (release := database.backend.try_lock(known.lock_name)) is not None:
-            release()
-        status = known.status()
-        review = queue.totals(status.get("url", "")).open
-        found.append({**status, "resources": resources, "runs": release is None, "review": review})
-    return found
+        state_store = SyncStateStore(database, source)
+        counts_by_status = {
+            sync_status.name.lower(): count for sync_status, count in state_store.counts().items()
+        }
+        if (release_lock := database.backend.try_lock(state_store.lock_name)) is not None:
+            release_lock()
+        status = state_store.status()
+        open_items = queue.totals(status.get("url", "")).open
+        reports.append(
+            {**status, "resources": counts_by_status, "runs": release_lock is None, "review": open_items}
+        )
+    return reports

@@ -34,15 +34,15 @@ from consilium.ledger.errors import Refused, refused_by_others
 from consilium.runtime.clock import monotonic_s
 from consilium.runtime.transient_errors import is_transient_error
 
-DELIVERY_CHANGES_MAX: Final = 500
-DELIVERY_BYTES_MAX: Final = 16 * 1024 * 1024
-AT_ONCE_MAX: Final = 16
+BATCH_CHANGES_MAX: Final = 500
+BATCH_BYTES_MAX: Final = 16 * 1024 * 1024
+CONCURRENT_BATCHES_MAX: Final = 16
 """The number of concurrent submissions. The queue commits concurrent batches together."""
-MARK_BYTES: Final = 16
+VERSION_HASH_BYTES: Final = 16
 _UNKNOWN_PATIENT: Final = "receiving.unknown_patient"
-_LATER: Final = ("receiving.full", "review.full", *database_errors.CODES)
+_RETRY_LATER_CODES: Final = ("receiving.full", "review.full", *database_errors.CODES)
 
-_OF_PERSON: Final = (
+_PATIENT_ERROR_CODES: Final = (
     "bundle.person_",
     _UNKNOWN_PATIENT,
     "records.other_custodian",
@@ -51,13 +51,13 @@ _OF_PERSON: Final = (
 )
 """Errors that apply to all of a patient's records, so that bisecting would not help."""
 _FORGOTTEN: Final = "receiving.unusable"
-_WENT: Final = (SyncStatus.TAKEN, SyncStatus.GONE)
+_SUBMITTED_STATUSES: Final = (SyncStatus.TAKEN, SyncStatus.GONE)
 """The statuses of changes that the queue has stored."""
-LOOKED_AT: Final = 1_000
+PENDING_PAGE_SIZE: Final = 1_000
 UNDECIDED_MAX_S: Final = 300.0
 """How long to wait without any batch completing. A first run can take hours, so only stalls time out."""
-TOLD_MAX: Final = 20
-TOLD_CHARS_MAX: Final = 300
+REPORTED_MAX: Final = 20
+REPORTED_CHARS_MAX: Final = 300
 
 _MARK: Final = Tag("consilium/following-version/1")
 _KEY: Final = Tag("consilium/following-delivery/1")
@@ -71,7 +71,7 @@ class IngestionPort(Protocol):
         """Store a batch durably, or raise Refused."""
         ...
 
-    async def standing(self, key: bytes) -> AcceptedBatch | None:
+    async def status(self, key: bytes) -> AcceptedBatch | None:
         """Return a batch's status, or None if it is unknown."""
         ...
 
@@ -79,7 +79,7 @@ class IngestionPort(Protocol):
         """Wait until the ledger has recorded or rejected a batch, and return its status."""
         ...
 
-    def hindrance(self, within_s: float) -> str:
+    def describe_delay(self, within_s: float) -> str:
         """Describe what has recently delayed batches."""
         ...
 
@@ -90,43 +90,47 @@ class _PendingChange:
 
     name: str
     version: Version | None
-    mark: bytes
-    before: ResourceState | None
+    version_hash: bytes
+    previous_state: ResourceState | None
     patient: str
     is_error: bool = False
 
     @property
-    def fate(self) -> SyncStatus:
+    def final_status(self) -> SyncStatus:
         """The resource's status after a successful submission."""
         return SyncStatus.GONE if self.version is None else SyncStatus.TAKEN
 
     @property
-    def is_there(self) -> bool:
+    def was_submitted(self) -> bool:
         """Whether the queue may hold an earlier version."""
-        return self.before is not None and self.before.is_there
+        return self.previous_state is not None and self.previous_state.is_submitted
 
     @property
     def was_rejected(self) -> bool:
         """Whether the previous attempt at this resource was rejected."""
-        return self.before is not None and self.before.fate is SyncStatus.REFUSED
+        return self.previous_state is not None and self.previous_state.fate is SyncStatus.REFUSED
 
     @property
-    def times(self) -> int:
+    def sequence_number(self) -> int:
         """The sequence number of this change to the resource."""
-        return 1 + (0 if self.before is None else self.before.times)
+        return 1 + (0 if self.previous_state is None else self.previous_state.times)
 
-    def settled(self, fate: SyncStatus) -> ResourceState:
+    def new_state(self, status: SyncStatus) -> ResourceState:
         """Return the resource's new state. If the change was not submitted, the earlier version's patient is kept."""
-        went = fate in _WENT
+        is_submitted = status in _SUBMITTED_STATUSES
         patient = (
-            self.before.patient if self.before is not None and self.is_there and not went else self.patient
+            self.previous_state.patient
+            if self.previous_state is not None and self.was_submitted and not is_submitted
+            else self.patient
         )
-        times = self.times if went else max(self.times - 1, int(self.is_there))
-        return ResourceState(self.name, patient, self.mark, fate, times)
+        submission_count = (
+            self.sequence_number if is_submitted else max(self.sequence_number - 1, int(self.was_submitted))
+        )
+        return ResourceState(self.name, patient, self.version_hash, status, submission_count)
 
-    def leaving(self) -> ResourceState:
+    def in_flight_state(self) -> ResourceState:
         """Return the state to store before a first submission. It has no version hash, so a crash causes a retry."""
-        return ResourceState(self.name, self.patient, b"", SyncStatus.LEAVING, self.times - 1)
+        return ResourceState(self.name, self.patient, b"", SyncStatus.LEAVING, self.sequence_number - 1)
 
 
 @dataclass(slots=True)
@@ -135,60 +139,60 @@ class PendingBatches:
 
     count: int = 0
     key: bytes = b""
-    kinds: Counter[str] = field(default_factory=Counter)
+    counts_by_type: Counter[str] = field(default_factory=Counter)
 
     def add(self, key: bytes, names: Iterable[str]) -> None:
         """Count a batch. Only types are kept, because a resource id may be a patient identifier."""
         self.count += 1
         self.key = self.key or key
-        self.kinds.update(name.partition("/")[0] for name in names)
+        self.counts_by_type.update(name.partition("/")[0] for name in names)
 
 
 @dataclass(slots=True)
 class SubmissionStats:
     """Statistics since the process started.
 
-    `left_out` has recent errors by resource, and `merged` recent patient merges.
+    `errors_by_name` has recent errors by resource, and `merged` has recent patient merges.
     """
 
-    taken: int = 0
-    taken_out: int = 0
-    left_out: dict[str, str] = field(default_factory=dict)
+    imported_count: int = 0
+    retracted_count: int = 0
+    errors_by_name: dict[str, str] = field(default_factory=dict)
     merged: dict[str, str] = field(default_factory=dict)
 
     _deletions: Counter[bytes] = field(default_factory=Counter)
     """The number of deletions in each pending batch."""
 
-    def note(self, name: str, version: Version | None, batch: bytes) -> None:
+    def count_change(self, name: str, version: Version | None, batch: bytes) -> None:
         """Count a change that the queue has stored. A deletion counts only once it is recorded."""
-        self.left_out.pop(name, None)
+        self.errors_by_name.pop(name, None)
         if version is None:
             self._deletions[batch] += 1
             return
-        self.taken += 1
+        self.imported_count += 1
         if version.replaced_by:
             _put(self.merged, name, version.replaced_by)
 
     def settle(self, batch: bytes, *, is_recorded: bool) -> None:
         """Count a finished batch's deletions, unless it was rejected and their resources are still in the chart."""
         deletions = self._deletions.pop(batch, 0)
-        self.taken_out += deletions if is_recorded else 0
+        self.retracted_count += deletions if is_recorded else 0
 
-    def leave_out(self, name: str, refusal: Refused) -> None:
+    def record_rejection(self, name: str, refusal: Refused) -> None:
         """Record why a resource was rejected."""
-        _put(self.left_out, name, f"{refusal.code}: {refusal.detail}"[:TOLD_CHARS_MAX])
+        _put(self.errors_by_name, name, f"{refusal.code}: {refusal.detail}"[:REPORTED_CHARS_MAX])
 
-    def unread(self, kind: str, count: int) -> None:
+    def record_unreadable(self, resource_type: str, count: int) -> None:
         """Record the number of entries in a page or file that were invalid JSON or lacked a type or id."""
         if count:
-            _put(self.left_out, kind, f"following.bad_answer: {count} entries cannot be read")
+            _put(self.errors_by_name, resource_type, f"following.bad_answer: {count} entries cannot be read")
 
 
-def _put(told: dict[str, str], name: str, what: str) -> None:
-    told.pop(name, None)
-    told[name] = what
-    if len(told) > TOLD_MAX:
-        del told[next(iter(told))]
+def _put(recent_entries: dict[str, str], name: str, text: str) -> None:
+    recent_entries.pop(name, None)
+    recent_entries[name] = text
+    if len(recent_entries) > REPORTED_MAX:
+        del recent_entries[next(iter(recent_entries))]
 
 
 class ChangeSubmitter:
@@ -196,9 +200,9 @@ class ChangeSubmitter:
 
     def __init__(
         self,
-        road: IngestionPort,
-        known: SyncStateStore,
-        beside: ReferenceCache,
+        pipeline: IngestionPort,
+        state_store: SyncStateStore,
+        reference_cache: ReferenceCache,
         patients: Patients,
         base: str,
         secret: bytes,
@@ -207,57 +211,79 @@ class ChangeSubmitter:
     ) -> None:
         self.skipped: Final = skipped
         self._audit = audit
-        self.told: Final = SubmissionStats()
-        self._road = road
-        self._known = known
-        self._beside = beside
+        self.stats: Final = SubmissionStats()
+        self._pipeline = pipeline
+        self._state_store = state_store
+        self._reference_cache = reference_cache
         self._patients = patients
         self._base = base
         self._secret = secret
-        self._turns = asyncio.Semaphore(AT_ONCE_MAX)
+        self._batch_slots = asyncio.Semaphore(CONCURRENT_BATCHES_MAX)
 
-    async def take(self, found: Iterable[Version], *, again: bool = False) -> int:
-        """Durably submit the new versions among `found`, and return their number.
+    async def submit(self, versions: Iterable[Version], *, is_retry: bool = False) -> int:
+        """Durably submit the new ones among `versions`, and return their number.
 
-        `again` also retries held and rejected ones. Raises Refused if submission is currently impossible.
+        With `is_retry`, held and rejected versions are submitted again. Raises Refused if submission is currently
+        impossible.
         """
-        came = newest(one for one in found if not self._patients.is_opt_out_list(one.name))
-        known = await asyncio.to_thread(self._known.find, came)
-        for one in came.values():
-            if one.is_nobodys or one.kind == PATIENT:
-                self._beside.keep(one)
-        settled = (SyncStatus.TAKEN,) if again else (SyncStatus.TAKEN, SyncStatus.HELD, SyncStatus.REFUSED)
-        fresh = []
-        for one in came.values():
-            before, mark = known.get(one.name), self.mark(one)
-            if one.is_nobodys or (before is not None and before.mark == mark and before.fate in settled):
+        versions_by_name = newest(
+            version for version in versions if not self._patients.is_opt_out_list(version.name)
+        )
+        states_by_name = await asyncio.to_thread(self._state_store.find, versions_by_name)
+        for version in versions_by_name.values():
+            if version.is_shared or version.resource_type == PATIENT:
+                self._reference_cache.add(version)
+        final_statuses = (
+            (SyncStatus.TAKEN,) if is_retry else (SyncStatus.TAKEN, SyncStatus.HELD, SyncStatus.REFUSED)
+        )
+        changes = []
+        for version in versions_by_name.values():
+            previous_state, version_hash = states_by_name.get(version.name), self.hash_version(version)
+            if version.is_shared or (
+                previous_state is not None
+                and previous_state.mark == version_hash
+                and previous_state.fate in final_statuses
+            ):
                 continue
-            patient = one.patient or await self._of_records(one)
-            fresh.append(_PendingChange(one.name, one, mark, before, patient, is_error=one.is_error))
-        fresh = await self._undecided(await self._not_erased(fresh))
-        moved = [one for one in fresh if _is_moved(one)]
-        if moved:
-            await self.gone([one.name for one in moved], is_error=True)
-            known |= await asyncio.to_thread(self._known.find, [one.name for one in moved])
-            fresh = [replace(one, before=known.get(one.name)) for one in fresh]
-        return await self._submit_by_patient([one for one in fresh if not await self._is_held(one)])
+            patient = version.patient or await self._infer_patient(version)
+            changes.append(
+                _PendingChange(
+                    version.name, version, version_hash, previous_state, patient, is_error=version.is_error
+                )
+            )
+        changes = await self._drop_reviewed(await self._drop_erased(changes))
+        moved_changes = [change for change in changes if _is_moved(change)]
+        if moved_changes:
+            await self.submit_deletions([change.name for change in moved_changes], is_error=True)
+            states_by_name |= await asyncio.to_thread(
+                self._state_store.find, [change.name for change in moved_changes]
+            )
+            changes = [replace(change, previous_state=states_by_name.get(change.name)) for change in changes]
+        return await self._submit_by_patient(
+            [change for change in changes if not await self._is_held(change)]
+        )
 
-    async def skip_unreadable(self, kind: str, entries: Sequence[bytes]) -> None:
+    async def skip_unreadable(self, resource_type: str, entries: Sequence[bytes]) -> None:
         """Hold the entries of a page or file that cannot be read. Raises Refused `review.full` or `database.*`."""
         if entries:
-            await asyncio.to_thread(self.skipped.hold_unreadable, kind, entries)
-            self.told.unread(kind, len(entries))
+            await asyncio.to_thread(self.skipped.hold_unreadable, resource_type, entries)
+            self.stats.record_unreadable(resource_type, len(entries))
 
-    async def gone(self, names: Iterable[str], *, is_error: bool = False) -> int:
+    async def submit_deletions(self, names: Iterable[str], *, is_error: bool = False) -> int:
         """Submit the deletion of these resources. `is_error` means that they were filed under the wrong patient."""
-        known = await asyncio.to_thread(self._known.find, names)
-        news = [
-            _PendingChange(one.name, None, b"", one, one.patient, is_error=is_error) for one in known.values()
+        states_by_name = await asyncio.to_thread(self._state_store.find, names)
+        changes = [
+            _PendingChange(state.name, None, b"", state, state.patient, is_error=is_error)
+            for state in states_by_name.values()
         ]
-        never = [one.settled(SyncStatus.GONE) for one in news if not one.is_there]
-        await self._close([one for one in news if not one.is_there], "The server has deleted the resource.")
-        await asyncio.to_thread(self._known.note, never)
-        return await self._submit_by_patient([one for one in news if one.is_there])
+        never_submitted = [
+            change.new_state(SyncStatus.GONE) for change in changes if not change.was_submitted
+        ]
+        await self._close_review_items(
+            [change for change in changes if not change.was_submitted], "The server has deleted the resource."
+        )
+        await asyncio.to_thread(self._state_store.save_states, never_submitted)
+        return await self._submit_by_patient([change for change in changes if change.was_submitted])
 
     async def settle(self) -> None:
         """Wait until no batch is pending, including those from earlier processes.
@@ -265,128 +291,177 @@ class ChangeSubmitter:
         Raises:
             Refused: `following.undecided` after UNDECIDED_MAX_S without progress. The batches stay queued.
         """
-        waiting = await self.look_back()
+        pending = await self.check_pending()
         until_s = monotonic_s() + UNDECIDED_MAX_S
-        while waiting.count:
+        while pending.count:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(until_s - monotonic_s()):
-                    await self._road.settled(waiting.key)
-            before, waiting = waiting, await self.look_back()
-            if waiting.count < before.count:
+                    await self._pipeline.settled(pending.key)
+            previous_pending, pending = pending, await self.check_pending()
+            if pending.count < previous_pending.count:
                 until_s = monotonic_s() + UNDECIDED_MAX_S
             elif monotonic_s() >= until_s:
-                kinds = ", ".join(f"{kind} {count}" for kind, count in sorted(waiting.kinds.items()))
+                type_counts = ", ".join(
+                    f"{resource_type} {count}"
+                    for resource_type, count in sorted(pending.counts_by_type.items())
+                )
                 raise Refused(
                     "following.undecided",
-                    f"nothing was recorded for {UNDECIDED_MAX_S:g} s; what still waits: {kinds}; "
-                    f"{self._road.hindrance(UNDECIDED_MAX_S)}",
+                    f"nothing was recorded for {UNDECIDED_MAX_S:g} s; still pending: {type_counts}; "
+                    f"{self._pipeline.describe_delay(UNDECIDED_MAX_S)}",
                 )
 
-    async def look_back(self) -> PendingBatches:
+    async def check_pending(self) -> PendingBatches:
         """Check the pending batches, mark rejected ones for a later retry, and return those still pending."""
-        after, waiting = b"", PendingBatches()
-        while some := await asyncio.to_thread(self._known.handed, after, LOOKED_AT):
-            after, decided = some[-1][0], []
-            for key, names in some:
-                taken = await self._road.standing(key)
-                if taken is not None and taken.standing is QueuedBatchStatus.PENDING:
-                    waiting.add(key, names)
+        after_key, pending = b"", PendingBatches()
+        while batch_page := await asyncio.to_thread(
+            self._state_store.pending_batches, after_key, PENDING_PAGE_SIZE
+        ):
+            after_key, finished_keys = batch_page[-1][0], []
+            for key, names in batch_page:
+                queued_batch = await self._pipeline.status(key)
+                if queued_batch is not None and queued_batch.status is QueuedBatchStatus.PENDING:
+                    pending.add(key, names)
                     continue
-                decided.append(key)
-                is_recorded = taken is not None and taken.standing is QueuedBatchStatus.ANCHORED
-                self.told.settle(key, is_recorded=is_recorded)
+                finished_keys.append(key)
+                is_recorded = queued_batch is not None and queued_batch.status is QueuedBatchStatus.ANCHORED
+                self.stats.settle(key, is_recorded=is_recorded)
                 if not is_recorded:
-                    code = _FORGOTTEN if taken is None else taken.code
-                    known = await asyncio.to_thread(self._known.find, names)
-                    lost = [
-                        one._replace(fate=SyncStatus.REFUSED) for one in known.values() if one.fate in _WENT
+                    code = _FORGOTTEN if queued_batch is None else queued_batch.code
+                    states_by_name = await asyncio.to_thread(self._state_store.find, names)
+                    rejected_states = [
+                        state._replace(fate=SyncStatus.REFUSED)
+                        for state in states_by_name.values()
+                        if state.fate in _SUBMITTED_STATUSES
                     ]
-                    await asyncio.to_thread(self._known.note, lost)
-                    for one in lost:
-                        self.told.leave_out(one.name, refused_by_others(code, ""))
-            await asyncio.to_thread(self._known.decided, decided)
-        return waiting
+                    await asyncio.to_thread(self._state_store.save_states, rejected_states)
+                    for state in rejected_states:
+                        self.stats.record_rejection(state.name, refused_by_others(code, ""))
+            await asyncio.to_thread(self._state_store.untrack, finished_keys)
+        return pending
 
-    def mark(self, one: Version) -> bytes:
+    def hash_version(self, version: Version) -> bytes:
         """Return the keyed hash that identifies a version."""
-        return _MARK.digest(self._secret, one.mark.encode() or one.raw)[:MARK_BYTES]
+        return _MARK.digest(self._secret, version.version_tag.encode() or version.raw)[:VERSION_HASH_BYTES]
 
     # --- patients -----------------------------------------------------------------------------------------------------
 
-    async def _of_records(self, one: Version) -> str:
+    async def _infer_patient(self, version: Version) -> str:
         """Infer a resource's patient from the records that it references, or return an empty string."""
-        known = await asyncio.to_thread(self._known.find, one.links)
-        whose = {thing.patient for thing in known.values()} - {""}
-        return whose.pop() if len(whose) == 1 else ""
+        states_by_name = await asyncio.to_thread(self._state_store.find, version.links)
+        patients = {state.patient for state in states_by_name.values()} - {""}
+        return patients.pop() if len(patients) == 1 else ""
 
-    async def _not_erased(self, news: list[_PendingChange]) -> list[_PendingChange]:
-        """Drop the changes of erased patients. One that left a living patient's chart is withdrawn from it."""
-        erased = await asyncio.to_thread(
-            self._known.erased_patients, {one.patient or one.name for one in news}
+    async def _drop_erased(self, changes: list[_PendingChange]) -> list[_PendingChange]:
+        """Drop the changes of erased patients. A record that has moved to an erased patient is still withdrawn from its
+        earlier chart.
+        """
+        erased_patients = await asyncio.to_thread(
+            self._state_store.erased_patients, {change.patient or change.name for change in changes}
         )
-        dropped = [one for one in news if (one.patient or one.name) in erased]
-        if dropped:
-            await self.gone([one.name for one in dropped if _is_moved(one)], is_error=True)
-            await asyncio.to_thread(self._known.note, [one.leaving() for one in dropped])
-        kept = [one for one in news if (one.patient or one.name) not in erased]
-        if people := [one.version for one in kept if one.version and one.name == one.patient]:
-            await asyncio.to_thread(self._known.link, {one.name: self.skipped.numbers(one) for one in people})
-        return kept
-
-    async def _undecided(self, news: list[_PendingChange]) -> list[_PendingChange]:
-        """Drop the rejected versions that a reviewer has since replayed or discarded."""
-        retried = [
-            one.before for one in news if one.before and one.was_rejected and one.before.mark == one.mark
+        dropped_changes = [change for change in changes if (change.patient or change.name) in erased_patients]
+        if dropped_changes:
+            await self.submit_deletions(
+                [change.name for change in dropped_changes if _is_moved(change)], is_error=True
+            )
+            await asyncio.to_thread(
+                self._state_store.save_states, [change.in_flight_state() for change in dropped_changes]
+            )
+        remaining_changes = [
+            change for change in changes if (change.patient or change.name) not in erased_patients
         ]
-        decided = await asyncio.to_thread(self.skipped.decided, retried) if retried else {}
-        replayed = [one for one in news if decided.get(one.name) is State.RESOLVED]
-        if replayed:
-            await asyncio.to_thread(self._known.note, [one.settled(SyncStatus.TAKEN) for one in replayed])
-        for name in decided:
-            self.told.left_out.pop(name, None)
-        return [one for one in news if one.name not in decided]
+        if patient_versions := [
+            change.version for change in remaining_changes if change.version and change.name == change.patient
+        ]:
+            await asyncio.to_thread(
+                self._state_store.link,
+                {version.name: self.skipped.numbers(version) for version in patient_versions},
+            )
+        return remaining_changes
 
-    async def _skip(self, news: Sequence[_PendingChange], refusal: Refused) -> None:
+    async def _drop_reviewed(self, changes: list[_PendingChange]) -> list[_PendingChange]:
+        """Drop the rejected versions that a reviewer has since replayed or discarded."""
+        retried_states = [
+            change.previous_state
+            for change in changes
+            if change.previous_state
+            and change.was_rejected
+            and change.previous_state.mark == change.version_hash
+        ]
+        review_states = (
+            await asyncio.to_thread(self.skipped.reviewed_states, retried_states) if retried_states else {}
+        )
+        replayed_changes = [change for change in changes if review_states.get(change.name) is State.RESOLVED]
+        if replayed_changes:
+            await asyncio.to_thread(
+                self._state_store.save_states,
+                [change.new_state(SyncStatus.TAKEN) for change in replayed_changes],
+            )
+        for name in review_states:
+            self.stats.errors_by_name.pop(name, None)
+        return [change for change in changes if change.name not in review_states]
+
+    async def _skip(self, changes: Sequence[_PendingChange], refusal: Refused) -> None:
         """Hold one patient's rejected changes for review, and only then mark them as skipped."""
-        patient = news[0].patient
+        patient = changes[0].patient
         try:
             if refusal.code == ERASED:
                 raise refusal
-            who = await self._beside.find(patient) if patient else None
-            for one in news:
-                sent = (
+            patient_version = await self._reference_cache.find(patient) if patient else None
+            for change in changes:
+                held_versions = (
                     []
-                    if one.version is None
-                    else [*await self._beside.of(patient, [one.version]), one.version]
+                    if change.version is None
+                    else [*await self._reference_cache.needed_for(patient, [change.version]), change.version]
                 )
                 await asyncio.to_thread(
-                    self.skipped.hold, one.settled(SyncStatus.REFUSED), sent, who, refusal
+                    self.skipped.hold,
+                    change.new_state(SyncStatus.REFUSED),
+                    held_versions,
+                    patient_version,
+                    refusal,
                 )
         except Refused as error:
             if error.code != ERASED:
                 raise
-            await asyncio.to_thread(self._known.erase, {one.patient or one.name for one in news})
+            await asyncio.to_thread(
+                self._state_store.erase, {change.patient or change.name for change in changes}
+            )
         else:
-            replaced = [
-                one for one in news if one.before and one.was_rejected and one.before.mark != one.mark
+            replaced_changes = [
+                change
+                for change in changes
+                if change.previous_state
+                and change.was_rejected
+                and change.previous_state.mark != change.version_hash
             ]
-            await self._close(replaced, "The server has sent another version, which is held too.")
-            for one in news:
-                self.told.leave_out(one.name, refusal)
-        await asyncio.to_thread(self._known.note, [one.settled(SyncStatus.REFUSED) for one in news])
-        await self._record(len(news), refusal.code)
+            await self._close_review_items(
+                replaced_changes, "The server has sent another version, which is held too."
+            )
+            for change in changes:
+                self.stats.record_rejection(change.name, refusal)
+        await asyncio.to_thread(
+            self._state_store.save_states, [change.new_state(SyncStatus.REFUSED) for change in changes]
+        )
+        await self._record_audit_event(len(changes), refusal.code)
 
-    async def _close(self, news: Sequence[_PendingChange], reason: str) -> None:
+    async def _close_review_items(self, changes: Sequence[_PendingChange], reason: str) -> None:
         """Close the review items of these resources' rejected versions."""
-        rejected = [one.before for one in news if one.before and one.was_rejected]
-        # An interrupted retry has overwritten the rejected state.
-        rejected += [
-            one.settled(one.fate) for one in news if one.before and one.before.fate is SyncStatus.LEAVING
+        rejected_states = [
+            change.previous_state for change in changes if change.previous_state and change.was_rejected
         ]
-        if rejected:
-            await asyncio.to_thread(self.skipped.close, rejected, reason)
+        # An interrupted retry has overwritten the rejected state.
+        rejected_states += [
+            change.new_state(change.final_status)
+            for change in changes
+            if change.previous_state and change.previous_state.fate is SyncStatus.LEAVING
+        ]
+        if rejected_states:
+            await asyncio.to_thread(self.skipped.close, rejected_states, reason)
 
-    async def _record(self, count: int, code: str = "", batch: AcceptedBatch | None = None) -> None:
+    async def _record_audit_event(
+        self, count: int, code: str = "", batch: AcceptedBatch | None = None
+    ) -> None:
         if self._audit is not None:
             await self._audit.record(
                 Activity(
@@ -396,126 +471,162 @@ class ChangeSubmitter:
                     system=self._base,
                     address=urlsplit(self._base).hostname or "",
                     patients=batch.patients if batch else (),
-                    records=[one for one in batch.records if one] if batch else (),
+                    records=[record_id for record_id in batch.records if record_id] if batch else (),
                 )
             )
 
-    async def _is_held(self, one: _PendingChange) -> bool:
+    async def _is_held(self, change: _PendingChange) -> bool:
         """Return whether a resource must not be imported, and record why. A retraction is never held."""
-        if one.version is None or (one.is_error and one.is_there):
+        if change.version is None or (change.is_error and change.was_submitted):
             return False
-        if not one.patient:
+        if not change.patient:
             if self._patients.is_restricted:
                 reason = (
                     "it does not refer to exactly one Patient by id, so the patient lists cannot be applied"
                 )
-                await self._skip([one], Refused("bundle.no_patient", reason))
+                await self._skip([change], Refused("bundle.no_patient", reason))
             return self._patients.is_restricted
-        who = one.version if one.name == one.patient else None
-        if not await self._patients.is_out(one.patient, who, self._beside.find):
+        patient_version = change.version if change.name == change.patient else None
+        if not await self._patients.is_excluded(change.patient, patient_version, self._reference_cache.find):
             return False
-        if one.before is None or one.before.fate is not SyncStatus.HELD or one.before.mark != one.mark:
-            await asyncio.to_thread(self._known.note, [one.settled(SyncStatus.HELD)])
+        if (
+            change.previous_state is None
+            or change.previous_state.fate is not SyncStatus.HELD
+            or change.previous_state.mark != change.version_hash
+        ):
+            await asyncio.to_thread(self._state_store.save_states, [change.new_state(SyncStatus.HELD)])
         return True
 
     # --- submission ---------------------------------------------------------------------------------------------------
 
-    async def _submit_by_patient(self, news: Sequence[_PendingChange]) -> int:
+    async def _submit_by_patient(self, changes: Sequence[_PendingChange]) -> int:
         """Submit changes grouped by patient, with different patients in parallel."""
-        theirs: dict[str, list[_PendingChange]] = {}
-        for one in news:
-            theirs.setdefault(one.patient, []).append(one)
-        if leaving := [one.leaving() for one in news if not one.is_there]:
-            await asyncio.to_thread(self._known.note, leaving)
+        changes_by_patient: dict[str, list[_PendingChange]] = {}
+        for change in changes:
+            changes_by_patient.setdefault(change.patient, []).append(change)
+        if in_flight_states := [change.in_flight_state() for change in changes if not change.was_submitted]:
+            await asyncio.to_thread(self._state_store.save_states, in_flight_states)
 
-        async def of(patient: str) -> None:
-            async with self._turns:
-                for some in _portions(sorted(theirs[patient], key=lambda one: one.name != patient)):
-                    await self._submit_batch(patient, some)
+        async def submit_patient(patient: str) -> None:
+            async with self._batch_slots:
+                for batch_changes in _split_batches(
+                    sorted(changes_by_patient[patient], key=lambda change: change.name != patient)
+                ):
+                    await self._submit_batch(patient, batch_changes)
 
-        for ended in await asyncio.gather(*map(of, theirs), return_exceptions=True):
-            if ended is not None:
-                raise ended
-        return len(news)
+        for error in await asyncio.gather(*map(submit_patient, changes_by_patient), return_exceptions=True):
+            if error is not None:
+                raise error
+        return len(changes)
 
-    async def _submit_batch(self, patient: str, news: Sequence[_PendingChange]) -> None:
+    async def _submit_batch(self, patient: str, changes: Sequence[_PendingChange]) -> None:
         """Submit one batch, bisecting it if it is rejected."""
         try:
-            batch = await self._deliver(patient, news)
+            batch = await self._enqueue(patient, changes)
         except Refused as refusal:
-            if is_transient_error(refusal) or refusal.code in _LATER or refusal.code.startswith("following."):
+            if (
+                is_transient_error(refusal)
+                or refusal.code in _RETRY_LATER_CODES
+                or refusal.code.startswith("following.")
+            ):
                 raise
-            if len(news) > 1 and not refusal.code.startswith(_OF_PERSON):
-                half = len(news) // 2
-                await self._submit_batch(patient, news[:half])
-                await self._submit_batch(patient, news[half:])
+            if len(changes) > 1 and not refusal.code.startswith(_PATIENT_ERROR_CODES):
+                half = len(changes) // 2
+                await self._submit_batch(patient, changes[:half])
+                await self._submit_batch(patient, changes[half:])
                 return
-            await self._skip(news, refusal)
+            await self._skip(changes, refusal)
             # A resource id may be a patient identifier, so it appears in `--status` but not in the log.
-            _log.warning("following.left_out", code=refusal.code, type=news[0].name.partition("/")[0])
+            _log.warning("following.left_out", code=refusal.code, type=changes[0].name.partition("/")[0])
         else:
-            await self._close(news, "A later attempt has imported the resource.")
-            for merged in (one.version for one in news if one.version and one.version.replaced_by):
-                survivor = await self._beside.find(merged.replaced_by)
-                await asyncio.to_thread(self.skipped.hold_merge, merged, survivor)
-            await asyncio.to_thread(self._known.note, [one.settled(one.fate) for one in news], batch.key)
-            for one in news:
-                self.told.note(one.name, one.version, batch.key)
-            await self._record(len(news), batch=batch)
+            await self._close_review_items(changes, "A later attempt has imported the resource.")
+            for merged_version in (
+                change.version for change in changes if change.version and change.version.replaced_by
+            ):
+                survivor = await self._reference_cache.find(merged_version.replaced_by)
+                await asyncio.to_thread(self.skipped.hold_merge, merged_version, survivor)
+            await asyncio.to_thread(
+                self._state_store.save_states,
+                [change.new_state(change.final_status) for change in changes],
+                batch.key,
+            )
+            for change in changes:
+                self.stats.count_change(change.name, change.version, batch.key)
+            await self._record_audit_event(len(changes), batch=batch)
 
-    async def _deliver(self, patient: str, news: Sequence[_PendingChange]) -> AcceptedBatch:
-        versions = [one.version for one in news if one.version is not None]
-        beside = await self._beside.of(patient, versions) if versions else []
-        says_whose = all(one.kind == PATIENT or is_patient_specific(one.kind) for one in versions)
-        delivery = self._delivery(news, beside if says_whose else await self._with(patient, beside))
+    async def _enqueue(self, patient: str, changes: Sequence[_PendingChange]) -> AcceptedBatch:
+        versions = [change.version for change in changes if change.version is not None]
+        shared_versions = await self._reference_cache.needed_for(patient, versions) if versions else []
+        names_patient = all(
+            version.resource_type == PATIENT or is_patient_specific(version.resource_type)
+            for version in versions
+        )
+        new_batch = self._build_batch(
+            changes, shared_versions if names_patient else await self._with_patient(patient, shared_versions)
+        )
         try:
-            batch = await self._road.take(delivery)
+            batch = await self._pipeline.take(new_batch)
         except Refused as refusal:
-            if refusal.code != _UNKNOWN_PATIENT or not patient or not says_whose:
+            if refusal.code != _UNKNOWN_PATIENT or not patient or not names_patient:
                 raise
             # The queue does not know the patient, so retry with the Patient resource included.
-            delivery = self._delivery(news, await self._with(patient, beside))
-            batch = await self._road.take(delivery)
-        self._beside.given(patient, beside)
+            new_batch = self._build_batch(changes, await self._with_patient(patient, shared_versions))
+            batch = await self._pipeline.take(new_batch)
+        self._reference_cache.mark_submitted(patient, shared_versions)
         return batch
 
-    async def _with(self, patient: str, beside: Sequence[Version]) -> Sequence[Version]:
-        who = await self._beside.find(patient) if patient else None
-        return beside if who is None else [who, *beside]
+    async def _with_patient(self, patient: str, shared_versions: Sequence[Version]) -> Sequence[Version]:
+        patient_version = await self._reference_cache.find(patient) if patient else None
+        return shared_versions if patient_version is None else [patient_version, *shared_versions]
 
-    def _delivery(self, news: Sequence[_PendingChange], beside: Sequence[Version]) -> IngestionBatch:
+    def _build_batch(
+        self, pending_changes: Sequence[_PendingChange], shared_versions: Sequence[Version]
+    ) -> IngestionBatch:
         """Build a batch and its idempotency key.
 
         The key excludes shared resources, whose versions may differ after a crash. A deletion gets a random key,
         because it has no version hash and repeating it is harmless.
         """
-        own = {one.name for one in news}
-        changes = [Change(one.name, one.raw) for one in beside if one.name not in own]
-        said = []
-        for one in news:
-            raw = None if one.version is None else one.version.raw
-            changes.append(Change(one.name, raw, is_error=one.is_error))
-            said += [one.name.encode(), one.times.to_bytes(8, "big"), one.mark or random(MARK_BYTES)]
+        changed_names = {change.name for change in pending_changes}
+        changes = [
+            Change(version.name, version.raw)
+            for version in shared_versions
+            if version.name not in changed_names
+        ]
+        key_parts = []
+        for change in pending_changes:
+            raw = None if change.version is None else change.version.raw
+            changes.append(Change(change.name, raw, is_error=change.is_error))
+            key_parts += [
+                change.name.encode(),
+                change.sequence_number.to_bytes(8, "big"),
+                change.version_hash or random(VERSION_HASH_BYTES),
+            ]
         return IngestionBatch(
-            _KEY.digest(self._secret, self._base.encode(), *said), self._base, tuple(changes)
+            _KEY.digest(self._secret, self._base.encode(), *key_parts), self._base, tuple(changes)
         )
 
 
-def _is_moved(one: _PendingChange) -> bool:
+def _is_moved(change: _PendingChange) -> bool:
     """Return whether the resource previously belonged to another patient."""
-    return one.before is not None and one.is_there and bool(one.patient) and one.before.patient != one.patient
+    return (
+        change.previous_state is not None
+        and change.was_submitted
+        and bool(change.patient)
+        and change.previous_state.patient != change.patient
+    )
 
 
-def _portions(news: Sequence[_PendingChange]) -> Iterator[list[_PendingChange]]:
+def _split_batches(changes: Sequence[_PendingChange]) -> Iterator[list[_PendingChange]]:
     """Split changes into batches within the count and size limits."""
-    some: list[_PendingChange] = []
-    size = 0
-    for one in news:
-        length = 0 if one.version is None else len(one.version.raw)
-        if some and (len(some) == DELIVERY_CHANGES_MAX or size + length > DELIVERY_BYTES_MAX):
-            yield some
-            some, size = [], 0
-        some.append(one)
-        size += length
-    if some:
-        yield some
+    batch: list[_PendingChange] = []
+    batch_bytes = 0
+    for change in changes:
+        change_bytes = 0 if change.version is None else len(change.version.raw)
+        if batch and (len(batch) == BATCH_CHANGES_MAX or batch_bytes + change_bytes > BATCH_BYTES_MAX):
+            yield batch
+            batch, batch_bytes = [], 0
+        batch.append(change)
+        batch_bytes += change_bytes
+    if batch:
+        yield batch

@@ -19,7 +19,7 @@ from consilium.gateway.connector.deletions import Deletions
 from consilium.gateway.connector.http_client import BACKOFF, SourceClient
 from consilium.gateway.connector.patients import Patients
 from consilium.gateway.connector.polling import SearchPoller
-from consilium.gateway.connector.reconciliation import LATER_S, SOON_S, Comparing
+from consilium.gateway.connector.reconciliation import LATER_S, SOON_S, Reconciler
 from consilium.gateway.connector.refetch import ResourceRefetcher
 from consilium.gateway.connector.state_store import SyncStateStore
 from consilium.gateway.connector.status import StatusWriter
@@ -28,7 +28,7 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_s
 from consilium.runtime.periodic import Failure, Tolerance, periodically
 
-_OF_TYPE: Final = frozenset({"following.bad_answer", "following.denied", "following.many_gone"})
+_TYPE_ERROR_CODES: Final = frozenset({"following.bad_answer", "following.denied", "following.many_gone"})
 """Errors that affect one resource type and do not stop the cycle."""
 _log: Final = structlog.get_logger("gateway")
 
@@ -37,111 +37,122 @@ _log: Final = structlog.get_logger("gateway")
 class SyncComponents:
     """The components that a sync cycle uses."""
 
-    asking: SourceClient
-    known: SyncStateStore
-    handing: ChangeSubmitter
+    client: SourceClient
+    state_store: SyncStateStore
+    submitter: ChangeSubmitter
     patients: Patients
-    again: ResourceRefetcher
-    polling: SearchPoller
-    exporting: BulkExportClient
+    refetcher: ResourceRefetcher
+    poller: SearchPoller
+    exporter: BulkExportClient
     deletions: Deletions
-    comparing: Comparing
+    reconciler: Reconciler
     status: StatusWriter
 
 
 class SyncLoop:
     """Runs the sync cycles for one source server."""
 
-    def __init__(self, parts: SyncComponents) -> None:
-        self._parts = parts
-        self.status = parts.status
-        self._served: ServerCapabilities | None = None
-        self._merged: set[str] = set()
-        self._left_out: dict[str, Refused] = {}
+    def __init__(self, components: SyncComponents) -> None:
+        self._components = components
+        self.status = components.status
+        self._capabilities: ServerCapabilities | None = None
+        self._handled_merges: set[str] = set()
+        self._errors_by_type: dict[str, Refused] = {}
 
     async def run(self) -> None:
         """Run sync cycles until cancelled."""
         tolerance = Tolerance((Refused,), self._report, BACKOFF._replace(jitter=None))
         # Exports are expensive, so let the server rest for at least as long as the cycle took.
-        await periodically(self._parts.asking.source.every_s, self.once, rest_factor=1, tolerance=tolerance)
+        await periodically(
+            self._components.client.source.every_s, self.run_cycle, rest_factor=1, tolerance=tolerance
+        )
 
     async def _report(self, failure: Failure) -> None:
         refusal, pause_s = failure.error, failure.pause_s
         _log.warning("following.waits", code=refusal.code, detail=refusal.detail, pause_s=pause_s)
-        await asyncio.to_thread(self._parts.status.waits, refusal, pause_s)
-        self._served = None
+        await asyncio.to_thread(self._components.status.record_retry, refusal, pause_s)
+        self._capabilities = None
 
     async def run_once(self) -> int:
         """Run one cycle, wait for the ledger, and return the number of changes. An error is also stored in the status.
 
         Raises:
-            Refused: As `once` and `settle`.
+            Refused: As `run_cycle` and `settle`.
         """
         try:
-            changed = await self.once()
+            change_count = await self.run_cycle()
         except Refused as refusal:
-            await asyncio.to_thread(self._parts.status.waits, refusal, 0.0)
+            await asyncio.to_thread(self._components.status.record_retry, refusal, 0.0)
             if refusal.code == FAILED:  # Record the part of the export that arrived.
-                await self._parts.handing.settle()
+                await self._components.submitter.settle()
             raise
         await self.settle()
-        return changed
+        return change_count
 
     def open_items(self) -> int:
         """Return the number of the server's open items in the review queue. This blocks."""
-        return self._parts.handing.skipped.open_items()
+        return self._components.submitter.skipped.open_items()
 
-    async def once(self) -> int:
+    async def run_cycle(self) -> int:
         """Run one cycle and return the number of changes. Raises Refused if the server, queue or disk fails."""
-        parts, failure = self._parts, None
-        if self._served is None:
-            self._served = await fetch_capabilities(parts.asking)
-        can, self._left_out = self._served, {}
-        await parts.handing.look_back()
-        came_back = await parts.patients.read()
-        changed = await self._each(["_history"], lambda _: parts.deletions.follow(can))
+        components, failure = self._components, None
+        if self._capabilities is None:
+            self._capabilities = await fetch_capabilities(components.client)
+        capabilities, self._errors_by_type = self._capabilities, {}
+        await components.submitter.check_pending()
+        have_lists_changed = await components.patients.read()
+        change_count = await self._for_each_type(
+            ["_history"], lambda _: components.deletions.sync(capabilities)
+        )
         try:
-            changed += await self._changes(can)
+            change_count += await self._fetch_changes(capabilities)
         except Refused as refusal:
             if refusal.code != FAILED:
                 raise
             failure = (
                 refusal  # The remaining steps do not depend on the export, and may find what it left out.
             )
-        changed += await self._merges()
-        if came_back or wall_s() >= await asyncio.to_thread(parts.known.said, "again", 0.0):
-            changed += await parts.again.unsettled()
-            await asyncio.to_thread(parts.known.say, "again", wall_s() + SOON_S)
-        due = [
-            kind for kind in can.types if kind not in self._left_out and await parts.comparing.is_due(kind)
+        change_count += await self._refetch_merged()
+        if have_lists_changed or wall_s() >= await asyncio.to_thread(
+            components.state_store.get_value, "again", 0.0
+        ):
+            change_count += await components.refetcher.retry_unsettled()
+            await asyncio.to_thread(components.state_store.set_value, "again", wall_s() + SOON_S)
+        due_types = [
+            resource_type
+            for resource_type in capabilities.types
+            if resource_type not in self._errors_by_type and await components.reconciler.is_due(resource_type)
         ]
-        changed += await self._each(
-            due, lambda kind: parts.comparing.compare(kind, LATER_S if can.tells_deletions(kind) else SOON_S)
+        change_count += await self._for_each_type(
+            due_types,
+            lambda resource_type: components.reconciler.compare(
+                resource_type, LATER_S if capabilities.reports_deletions(resource_type) else SOON_S
+            ),
         )
         if failure is not None:
             raise failure
-        await asyncio.to_thread(parts.status.whole, self._left_out)
-        return changed
+        await asyncio.to_thread(components.status.record_cycle, self._errors_by_type)
+        return change_count
 
-    async def _changes(self, can: ServerCapabilities) -> int:
+    async def _fetch_changes(self, capabilities: ServerCapabilities) -> int:
         """Fetch the changes by export, or by searches if the server does not offer the export after all."""
-        parts, source = self._parts, self._parts.asking.source
-        if source.by == "export" or (source.by == "auto" and can.has_export):
+        components, source = self._components, self._components.client.source
+        if source.by == "export" or (source.by == "auto" and capabilities.has_export):
             try:
-                return await parts.exporting.follow(source.types)
+                return await components.exporter.sync(source.types)
             except ExportUnavailable as refusal:
                 if source.by == "export":
                     raise
-                if not can.types:
+                if not capabilities.types:
                     advice = "" if source.group else "; if it exports only Groups, name one with --group"
                     raise Refused(
                         refusal.code, f"{refusal.detail}, and the server has no search{advice}"
                     ) from None
                 _log.warning("following.searches_instead", detail=refusal.detail)
-                self._served = replace(can, has_export=False)
-        if not can.types:
+                self._capabilities = replace(capabilities, has_export=False)
+        if not capabilities.types:
             raise Refused("following.unsuited", "the server supports neither $export nor search")
-        return await self._each(can.types, parts.polling.poll, all_fail=True)
+        return await self._for_each_type(capabilities.types, components.poller.poll, raise_if_all_fail=True)
 
     async def settle(self) -> None:
         """Wait until the ledger has recorded or rejected every submitted batch.
@@ -150,32 +161,44 @@ class SyncLoop:
             Refused: As `ChangeSubmitter.settle`. The error is also stored in the status.
         """
         try:
-            await self._parts.handing.settle()
+            await self._components.submitter.settle()
         except Refused as refusal:
-            await asyncio.to_thread(self._parts.status.waits, refusal, 0.0)
+            await asyncio.to_thread(self._components.status.record_retry, refusal, 0.0)
             raise
-        await asyncio.to_thread(self._parts.status.whole, self._left_out)
+        await asyncio.to_thread(self._components.status.record_cycle, self._errors_by_type)
 
-    async def _each(
-        self, kinds: Iterable[str], what: Callable[[str], Awaitable[int]], *, all_fail: bool = False
+    async def _for_each_type(
+        self,
+        resource_types: Iterable[str],
+        sync_type: Callable[[str], Awaitable[int]],
+        *,
+        raise_if_all_fail: bool = False,
     ) -> int:
-        changed, done, last = 0, 0, None
-        for kind in kinds:
+        change_count, success_count, last_error = 0, 0, None
+        for resource_type in resource_types:
             try:
-                changed += await what(kind)
-                done += 1
+                change_count += await sync_type(resource_type)
+                success_count += 1
             except Refused as refusal:
-                if refusal.code not in _OF_TYPE:
+                if refusal.code not in _TYPE_ERROR_CODES:
                     raise
-                last = self._left_out[kind] = refusal
-                _log.warning("following.type_left_out", type=kind, code=refusal.code, detail=refusal.detail)
-        if all_fail and not done and last is not None:
-            raise last
-        return changed
+                last_error = self._errors_by_type[resource_type] = refusal
+                _log.warning(
+                    "following.type_left_out", type=resource_type, code=refusal.code, detail=refusal.detail
+                )
+        if raise_if_all_fail and not success_count and last_error is not None:
+            raise last_error
+        return change_count
 
-    async def _merges(self) -> int:
+    async def _refetch_merged(self) -> int:
         """Re-read the resources of merged patients, which may now belong to the surviving patient."""
-        fresh = [one for one in self._parts.handing.told.merged if one not in self._merged]
-        changed = sum([await self._parts.again.of(patient) for patient in fresh])
-        self._merged.update(fresh)
-        return changed
+        new_merges = [
+            patient
+            for patient in self._components.submitter.stats.merged
+            if patient not in self._handled_merges
+        ]
+        change_count = sum(
+            [await self._components.refetcher.refetch_patient(patient) for patient in new_merges]
+        )
+        self._handled_merges.update(new_merges)
+        return change_count

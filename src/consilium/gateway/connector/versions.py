@@ -21,7 +21,7 @@ from consilium.ledger.errors import Refused
 
 IN_ERROR: Final = "entered-in-error"
 PATIENT: Final = "Patient"
-OWN: Final = frozenset({"Appointment", PATIENT, "Provenance", "SupplyRequest"})
+OTHER_PATIENT_TYPES: Final = frozenset({"Appointment", PATIENT, "Provenance", "SupplyRequest"})
 """Types that belong to a patient although they have no patient or subject element."""
 _STATUS: Final = ("status", "verificationStatus")
 _REFERENCES_MAX: Final = 10_000
@@ -42,7 +42,7 @@ class Version:
     base: str = ""
 
     @property
-    def kind(self) -> str:
+    def resource_type(self) -> str:
         """The resource type."""
         return self.name.partition("/")[0]
 
@@ -52,10 +52,10 @@ class Version:
         return _meta(self.value, "lastUpdated")
 
     @property
-    def mark(self) -> str:
+    def version_tag(self) -> str:
         """The version id and timestamp, or empty if the server provides neither."""
-        numbered = f"{_meta(self.value, 'versionId')} {self.updated}"
-        return numbered if numbered != " " else ""
+        id_and_time = f"{_meta(self.value, 'versionId')} {self.updated}"
+        return id_and_time if id_and_time != " " else ""
 
     @property
     def is_error(self) -> bool:
@@ -70,47 +70,54 @@ class Version:
     @cached_property
     def patient(self) -> str:
         """The resource's patient as `Patient/id`, or empty unless it references exactly one."""
-        if self.kind == PATIENT:
+        if self.resource_type == PATIENT:
             return self.name
-        about = {one for name in ABOUT for one in self._references(self.value.get(name)) if _is_patient(one)}
-        about = about or {one for one in self.links if _is_patient(one)}
-        return next(iter(about)) if len(about) == 1 else ""
+        patient_references = {
+            reference
+            for name in ABOUT
+            for reference in self._references(self.value.get(name))
+            if _is_patient(reference)
+        }
+        patient_references = patient_references or {
+            reference for reference in self.links if _is_patient(reference)
+        }
+        return next(iter(patient_references)) if len(patient_references) == 1 else ""
 
     @property
-    def is_nobodys(self) -> bool:
-        """Whether this is a shared resource, such as a Practitioner, that is submitted with the records referencing
+    def is_shared(self) -> bool:
+        """Whether this is a shared resource, such as a Practitioner. It is submitted with the records that reference
         it.
         """
-        return not is_own(self.kind) and not self.patient
+        return not belongs_to_patient(self.resource_type) and not self.patient
 
     @property
     def replaced_by(self) -> str:
         """The surviving Patient if this Patient was merged, or else empty."""
-        links = self.value.get("link") if self.kind == PATIENT else None
-        for one in links if isinstance(links, list) else []:
-            if isinstance(one, dict) and one.get("type") == "replaced-by":
-                return next(self._references(one.get("other")), "")
+        links = self.value.get("link") if self.resource_type == PATIENT else None
+        for link in links if isinstance(links, list) else []:
+            if isinstance(link, dict) and link.get("type") == "replaced-by":
+                return next(self._references(link.get("other")), "")
         return ""
 
-    def _references(self, value: Any) -> Iterator[str]:
-        waiting = [value]
-        while waiting:
-            one = waiting.pop()
-            if isinstance(one, dict):
-                said = one.get("reference", one.get("url"))
-                found = name_of(said, self.base) if isinstance(said, str) else None
+    def _references(self, root: Any) -> Iterator[str]:
+        pending_nodes = [root]
+        while pending_nodes:
+            node = pending_nodes.pop()
+            if isinstance(node, dict):
+                reference = node.get("reference", node.get("url"))
+                name = name_of(reference, self.base) if isinstance(reference, str) else None
                 # A `url` counts as a reference only if it points to a Binary.
-                if found is not None and ("reference" in one or found.startswith("Binary/")):
-                    yield found
-                waiting.extend(one.values())
-            elif isinstance(one, list):
-                waiting.extend(one)
+                if name is not None and ("reference" in node or name.startswith("Binary/")):
+                    yield name
+                pending_nodes.extend(node.values())
+            elif isinstance(node, list):
+                pending_nodes.extend(node)
 
 
 def name_of(reference: str, base: str) -> str | None:
     """Reduce a reference to `Type/id`, or return None if it points to another server."""
-    plain = reference_names.normalise_reference(reference).removeprefix(f"{base}/")
-    return reference_names.tail(plain) if "://" not in plain else None
+    relative_reference = reference_names.normalise_reference(reference).removeprefix(f"{base}/")
+    return reference_names.tail(relative_reference) if "://" not in relative_reference else None
 
 
 def version_of(raw: bytes, base: str) -> Version:
@@ -118,25 +125,29 @@ def version_of(raw: bytes, base: str) -> Version:
     if len(raw) > RESOURCE_BYTES_MAX:
         raise Refused("following.bad_answer", f"a resource has more than {RESOURCE_BYTES_MAX} bytes")
     try:
-        value = _resources.decode(raw)
+        resource = _resources.decode(raw)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         raise Refused("following.bad_answer", "a resource is not a JSON object") from None
-    kind, identifier = value.get("resourceType"), value.get("id")
-    name = f"{kind}/{identifier}"
-    if not isinstance(kind, str) or not isinstance(identifier, str) or reference_names.tail(name) != name:
+    resource_type, identifier = resource.get("resourceType"), resource.get("id")
+    name = f"{resource_type}/{identifier}"
+    if (
+        not isinstance(resource_type, str)
+        or not isinstance(identifier, str)
+        or reference_names.tail(name) != name
+    ):
         raise Refused("following.bad_answer", "a resource lacks a FHIR R4 type or an id")
-    return Version(name, raw, value, base)
+    return Version(name, raw, resource, base)
 
 
-def _meta(value: Mapping[str, Any], name: str) -> str:
-    meta = value.get("meta")
-    said = meta.get(name) if isinstance(meta, dict) else None
-    return said if isinstance(said, str) else ""
+def _meta(resource: Mapping[str, Any], name: str) -> str:
+    meta = resource.get("meta")
+    meta_value = meta.get(name) if isinstance(meta, dict) else None
+    return meta_value if isinstance(meta_value, str) else ""
 
 
-def is_own(kind: str) -> bool:
+def belongs_to_patient(resource_type: str) -> bool:
     """Return whether resources of this type belong to a patient."""
-    return kind in OWN or is_patient_specific(kind)
+    return resource_type in OTHER_PATIENT_TYPES or is_patient_specific(resource_type)
 
 
 def _is_patient(name: str) -> bool:
@@ -152,17 +163,17 @@ def is_json(raw: bytes) -> bool:
     return True
 
 
-def newest(found: Iterable[Version]) -> dict[str, Version]:
+def newest(versions: Iterable[Version]) -> dict[str, Version]:
     """Return the last version seen of each resource, by reference."""
-    return {one.name: one for one in found}
+    return {version.name: version for version in versions}
 
 
-def readable(raws: Iterable[bytes], base: str) -> tuple[list[Version], list[bytes]]:
+def parse_versions(raw_resources: Iterable[bytes], base: str) -> tuple[list[Version], list[bytes]]:
     """Parse resources. Return the valid ones and the bytes of the invalid ones."""
-    found, unread = [], []
-    for raw in raws:
+    versions, unreadable_resources = [], []
+    for raw in raw_resources:
         try:
-            found.append(version_of(raw, base))
+            versions.append(version_of(raw, base))
         except Refused:
-            unread.append(raw)
-    return found, unread
+            unreadable_resources.append(raw)
+    return versions, unreadable_resources

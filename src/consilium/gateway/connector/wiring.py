@@ -18,7 +18,7 @@ from consilium.gateway.connector.http_client import SourceClient
 from consilium.gateway.connector.login import Login
 from consilium.gateway.connector.patients import OptedOut, Patients
 from consilium.gateway.connector.polling import SearchPoller
-from consilium.gateway.connector.reconciliation import Comparing
+from consilium.gateway.connector.reconciliation import Reconciler
 from consilium.gateway.connector.references import ReferenceCache
 from consilium.gateway.connector.refetch import ResourceRefetcher
 from consilium.gateway.connector.skipped import SkippedResources
@@ -37,7 +37,7 @@ ONCE_TRIES_MAX: Final = 5
 @asynccontextmanager
 async def open_connector(
     source: Source,
-    road: IngestionPort,
+    pipeline: IngestionPort,
     database: Database,
     secret: bytes,
     opted_out: OptedOut,
@@ -55,10 +55,10 @@ async def open_connector(
     Raises:
         Refused: `store.locked` if another process syncs the same server, or `database.*`.
     """
-    known = await asyncio.to_thread(SyncStateStore.open, database, source.base)
+    state_store = await asyncio.to_thread(SyncStateStore.open, database, source.base)
     async with AsyncExitStack() as stack:
         try:
-            await stack.enter_async_context(database.exclusive(known.lock_name, LOCK_TIMEOUT_S))
+            await stack.enter_async_context(database.exclusive(state_store.lock_name, LOCK_TIMEOUT_S))
         except Refused as refusal:
             if refusal.code != "database.locked":
                 raise
@@ -68,26 +68,28 @@ async def open_connector(
                 connector=aiohttp.TCPConnector(ssl=tls or True), cookie_jar=aiohttp.DummyCookieJar()
             )
         )
-        last = await asyncio.to_thread(known.status)
+        last_status = await asyncio.to_thread(state_store.status)
         skipped = await asyncio.to_thread(SkippedResources, database, source.base)
         login = None if source.key is None else Login(session, source, source.key)
-        asking = SourceClient(session, source, login, tries_max=ONCE_TRIES_MAX if is_once else 0)
-        beside, patients = ReferenceCache(asking), Patients(asking, opted_out)
-        handing = ChangeSubmitter(road, known, beside, patients, source.base, secret, skipped, audit)
-        again = ResourceRefetcher(asking, known, handing)
-        status = StatusWriter(known, source.base, handing.told, last.get("round_ms"))
-        asking.waits = status.waits
+        client = SourceClient(session, source, login, tries_max=ONCE_TRIES_MAX if is_once else 0)
+        reference_cache, patients = ReferenceCache(client), Patients(client, opted_out)
+        submitter = ChangeSubmitter(
+            pipeline, state_store, reference_cache, patients, source.base, secret, skipped, audit
+        )
+        refetcher = ResourceRefetcher(client, state_store, submitter)
+        status = StatusWriter(state_store, source.base, submitter.stats, last_status.get("round_ms"))
+        client.on_retry = status.record_retry
         yield SyncLoop(
             SyncComponents(
-                asking,
-                known,
-                handing,
+                client,
+                state_store,
+                submitter,
                 patients,
-                again,
-                SearchPoller(asking, known, handing),
-                BulkExportClient(asking, known, handing, again),
-                Deletions(asking, known, again),
-                Comparing(asking, known, handing, again, is_confirmed=is_confirmed),
+                refetcher,
+                SearchPoller(client, state_store, submitter),
+                BulkExportClient(client, state_store, submitter, refetcher),
+                Deletions(client, state_store, refetcher),
+                Reconciler(client, state_store, submitter, refetcher, is_confirmed=is_confirmed),
                 status,
             )
         )

@@ -30,13 +30,13 @@ from consilium.runtime.clock import monotonic_s
 TYPE: Final = "AuditEvent"
 FRESH_S: Final = 60.0
 """How long a search reuses a cached accounting."""
-KEPT_S: Final = CONSULTATION_WINDOW_MS / 1_000
-KEPT_MAX: Final = 64
+RETENTION_S: Final = CONSULTATION_WINDOW_MS / 1_000
+CACHE_SIZE_MAX: Final = 64
 """The size of the LRU cache of accountings."""
-NOT_YOURS: Final = ("accounting.denied", "records.not_a_patient")
+DENIAL_CODES: Final = ("accounting.denied", "records.not_a_patient")
 """Errors that must look identical, so that they do not reveal whether a patient exists."""
 
-_Place = tuple[tuple[bytes, str, bytes | None], bytes]
+_CacheKey = tuple[tuple[bytes, str, bytes | None], bytes]
 """A cache key: the requester's key and the patient."""
 
 
@@ -52,58 +52,64 @@ class CachedAccounting:
 class AccountingCache:
     """A per-requester cache of accountings.
 
-    It implements `chart.Charts` for AuditEvents, and `Follower` for eviction.
+    It implements `chart.Charts` for AuditEvents, and `EvictionListener` for eviction.
     """
 
     def __init__(self, clock_s: Callable[[], float] = monotonic_s) -> None:
         self._clock_s = clock_s
-        self._kept: OrderedDict[_Place, tuple[float, asyncio.Task[CachedAccounting]]] = OrderedDict()
+        self._lookups_by_key: OrderedDict[_CacheKey, tuple[float, asyncio.Task[CachedAccounting]]] = (
+            OrderedDict()
+        )
 
-    async def open(self, asker: FhirRequester, patient: bytes) -> OpenChart:
-        """Return a patient's AuditEvents as a chart. Raises the same errors as `ask`."""
-        return (await self.ask(asker, patient)).chart
+    async def open(self, requester: FhirRequester, patient: bytes) -> OpenChart:
+        """Return a patient's AuditEvents as a chart. Raises the same errors as `get_accounting`."""
+        return (await self.get_accounting(requester, patient)).chart
 
-    async def open_many(self, asker: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
+    async def open_many(self, requester: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
         """Raise Refused `gateway.bad_request`, because an accounting covers only one patient."""
         raise Refused("gateway.bad_request", "search AuditEvents for one patient at a time: patient=ID")
 
-    def opened(self, asker: FhirRequester) -> list[OpenChart]:
+    def opened(self, requester: FhirRequester) -> list[OpenChart]:
         """Return no charts, because AuditEvent searches must specify a patient."""
         return []
 
-    async def ask(self, asker: FhirRequester, patient: bytes, within_s: float = FRESH_S) -> CachedAccounting:
-        """Return an accounting that is at most `within_s` old. Concurrent requests share one lookup.
+    async def get_accounting(
+        self, requester: FhirRequester, patient: bytes, max_age_s: float = FRESH_S
+    ) -> CachedAccounting:
+        """Return an accounting that is at most `max_age_s` old. Concurrent requests share one lookup.
 
         Raises:
             Refused: `accounting.denied`, also for an unknown patient, or as `disclosures.consult`.
         """
-        require_patient(asker, patient)
-        place, now_s = (asker.whose, patient), self._clock_s()
-        known = self._kept.get(place)
-        if known is None or known[0] + within_s <= now_s:
-            known = (now_s, asyncio.create_task(_consulted(asker, patient)))
-            self._kept[place] = known
-            while len(self._kept) > KEPT_MAX:
-                self._kept.popitem(last=False)
-        self._kept.move_to_end(place)
+        require_patient(requester, patient)
+        cache_key, now_s = (requester.cache_key, patient), self._clock_s()
+        lookup = self._lookups_by_key.get(cache_key)
+        if lookup is None or lookup[0] + max_age_s <= now_s:
+            lookup = (now_s, asyncio.create_task(_fetch_accounting(requester, patient)))
+            self._lookups_by_key[cache_key] = lookup
+            while len(self._lookups_by_key) > CACHE_SIZE_MAX:
+                self._lookups_by_key.popitem(last=False)
+        self._lookups_by_key.move_to_end(cache_key)
         try:
-            return await asyncio.shield(known[1])
+            return await asyncio.shield(lookup[1])
         except Refused as refusal:
-            if self._kept.get(place) is known:
-                del self._kept[place]
-            if refusal.code in NOT_YOURS:
+            if self._lookups_by_key.get(cache_key) is lookup:
+                del self._lookups_by_key[cache_key]
+            if refusal.code in DENIAL_CODES:
                 raise Refused("accounting.denied") from None
             raise
 
-    def find(self, asker: FhirRequester, identifier: str) -> tuple[Entry, Line] | None:
+    def find(self, requester: FhirRequester, identifier: str) -> tuple[Entry, Line] | None:
         """Return an AuditEvent by id from the requester's cached accountings, or None."""
         self.close_ended()
-        for (whose, _), (_, asked) in self._kept.items():
-            is_whole = asked.done() and not asked.cancelled() and asked.exception() is None
-            if whose == asker.whose and is_whole:
-                entry = asked.result().chart.find(TYPE, identifier)
+        for (requester_key, _), (_, lookup_task) in self._lookups_by_key.items():
+            has_succeeded = (
+                lookup_task.done() and not lookup_task.cancelled() and lookup_task.exception() is None
+            )
+            if requester_key == requester.cache_key and has_succeeded:
+                entry = lookup_task.result().chart.find(TYPE, identifier)
                 if entry is not None:
-                    return entry, asked.result().lines[identifier]
+                    return entry, lookup_task.result().lines[identifier]
         return None
 
     # --- closing ----------------------------------------------------------------------------------------------------
@@ -111,52 +117,56 @@ class AccountingCache:
     @property
     def has_others(self) -> bool:
         """Whether any accounting is cached."""
-        return bool(self._kept)
+        return bool(self._lookups_by_key)
 
     def close_ended(self) -> None:
         """Evict accountings whose consultation has expired."""
-        ended_s = self._clock_s() - KEPT_S
-        self._forget(place for place, (since_s, _) in self._kept.items() if since_s <= ended_s)
+        cutoff_s = self._clock_s() - RETENTION_S
+        self._forget(
+            cache_key for cache_key, (since_s, _) in self._lookups_by_key.items() if since_s <= cutoff_s
+        )
 
-    def close_of(self, concerned: bytes, *, erased: bool = False) -> None:
+    def close_of(self, ledger_id: bytes, *, erased: bool = False) -> None:
         """Evict the accountings of a patient or reader."""
-        self._forget(place for place in self._kept if concerned in (place[0][0], place[1]))
+        self._forget(
+            cache_key for cache_key in self._lookups_by_key if ledger_id in (cache_key[0][0], cache_key[1])
+        )
 
     def close_others(self) -> None:
         """Evict all accountings."""
-        self._kept.clear()
+        self._lookups_by_key.clear()
 
-    def _forget(self, places: Iterable[_Place]) -> None:
-        for place in list(places):
-            del self._kept[place]
+    def _forget(self, cache_keys: Iterable[_CacheKey]) -> None:
+        for cache_key in list(cache_keys):
+            del self._lookups_by_key[cache_key]
 
 
-async def _consulted(asker: FhirRequester, patient: bytes) -> CachedAccounting:
-    session = asker.session
+async def _fetch_accounting(requester: FhirRequester, patient: bytes) -> CachedAccounting:
+    session = requester.session
     credential = None
     if (await session.identity_of(session.identity)).kind != identity.PATIENT:
         credential = await credentials.auditor_of(session, session.identity)
-    found = await disclosures.consult(session, patient, credential)
-    return await asyncio.to_thread(_arranged, found)
+    accounting = await disclosures.consult(session, patient, credential)
+    return await asyncio.to_thread(_to_cached_accounting, accounting)
 
 
-def _arranged(found: Accounting) -> CachedAccounting:
+def _to_cached_accounting(accounting: Accounting) -> CachedAccounting:
     """Convert the visible log entries to resources. This is CPU-heavy for a long accounting."""
     entries, lines = [], {}
-    for one in found.entries:
-        if one.line is not None:
-            entries.append(_entry(found, one, one.line))
-            lines[one.digest.hex()] = one.line
-    until_ms = found.time_ms + CONSULTATION_WINDOW_MS
-    return CachedAccounting(found, OpenChart(found.patient, entries, until_ms), lines)
+    for log_entry in accounting.entries:
+        if log_entry.line is not None:
+            entries.append(_entry(accounting, log_entry, log_entry.line))
+            lines[log_entry.digest.hex()] = log_entry.line
+    until_ms = accounting.time_ms + CONSULTATION_WINDOW_MS
+    return CachedAccounting(accounting, OpenChart(accounting.patient, entries, until_ms), lines)
 
 
-def _entry(found: Accounting, numbered: Numbered, line: Line) -> Entry:
+def _entry(accounting: Accounting, log_entry: Numbered, line: Line) -> Entry:
     """Convert a log entry to an AuditEvent that references the Patient and its `$receipt` URL."""
-    event: dict[str, Any] = audit_event(numbered, line, found)
-    about = event["entity"][0]
-    about["what"]["reference"] = f"Patient/{found.patient.hex()}"
-    for detail in about["detail"]:
+    event: dict[str, Any] = audit_event(log_entry, line, accounting)
+    patient_entity = event["entity"][0]
+    patient_entity["what"]["reference"] = f"Patient/{accounting.patient.hex()}"
+    for detail in patient_entity["detail"]:
         if detail["type"] == "receipt":
             detail["valueString"] = f"{TYPE}/{event['id']}/$receipt"
-    return Entry(TYPE, event["id"], "1", event, b"", b"", b"", line.time_ms, patient=found.patient)
+    return Entry(TYPE, event["id"], "1", event, b"", b"", b"", line.time_ms, patient=accounting.patient)

@@ -20,7 +20,7 @@ KINDS: Final[Mapping[str, str]] = {
 """The FHIR resource type for each kind of identity."""
 TEAM: Final = "CareTeam"
 
-_NAMED: Final = re.compile(f"(?:{'|'.join((*KINDS.values(), TEAM))})/([0-9a-fA-F]{{32}})")
+_LEDGER_REFERENCE: Final = re.compile(f"(?:{'|'.join((*KINDS.values(), TEAM))})/([0-9a-fA-F]{{32}})")
 
 
 def references_in(value: Any) -> Iterator[str]:
@@ -31,24 +31,26 @@ def references_in(value: Any) -> Iterator[str]:
             yield reference
         value = list(value.values())
     if isinstance(value, list):
-        for one in value:
-            yield from references_in(one)
+        for child in value:
+            yield from references_in(child)
 
 
 def identity_in(reference: str) -> bytes | None:
     """Return the identity or team id in a reference, or None."""
-    matched = _NAMED.fullmatch(reference)
-    return None if matched is None else bytes.fromhex(matched[1])
+    match = _LEDGER_REFERENCE.fullmatch(reference)
+    return None if match is None else bytes.fromhex(match[1])
 
 
 def identities_in(resource: Mapping[str, Any]) -> dict[str, bytes]:
     """Map each reference in a resource that contains a ledger id to that id."""
-    found = {one: identity_in(one) for one in references_in(resource)}
-    return {reference: one for reference, one in found.items() if one is not None}
+    ids_by_reference = {reference: identity_in(reference) for reference in references_in(resource)}
+    return {
+        reference: ledger_id for reference, ledger_id in ids_by_reference.items() if ledger_id is not None
+    }
 
 
-async def reference_of_identity(session: Session, one: bytes) -> str:
+async def reference_of_identity(session: Session, ledger_id: bytes) -> str:
     """Return the FHIR reference of an identity or team. Raises Refused `identity.unknown`."""
-    if await session.state(TEAMS, one) is not None:
-        return f"{TEAM}/{one.hex()}"
-    return f"{KINDS.get((await session.identity_of(one)).kind, 'Device')}/{one.hex()}"
+    if await session.state(TEAMS, ledger_id) is not None:
+        return f"{TEAM}/{ledger_id.hex()}"
+    return f"{KINDS.get((await session.identity_of(ledger_id)).kind, 'Device')}/{ledger_id.hex()}"

@@ -58,23 +58,23 @@ def to_fhir(found: Accounting, names: Names = NO_NAMES) -> bytes:
     return msgspec.json.format(msgspec.json.encode(bundle), indent=1)
 
 
-def audit_event(entry: Entry, line: Line, found: Accounting, names: Names = NO_NAMES) -> dict[str, Any]:
+def audit_event(entry: Entry, line: Line, accounting: Accounting, names: Names = NO_NAMES) -> dict[str, Any]:
     """Convert one access log entry to an AuditEvent."""
     match line.content:
         case Decided() as content:
-            event = _decision(content, found, names)
+            event = _decision(content, accounting, names)
         case Released() as content:
-            event = _disclosure(content, found, names)
+            event = _disclosure(content, accounting, names)
         case Opened() as content:
-            event = _opening(content, found, names)
+            event = _emergency_access(content, accounting, names)
         case Consulted() as content:
-            event = _query(content, found, names)
+            event = _query(content, accounting, names)
     patient = {
-        "what": _who(found.patient, "Patient", names),
+        "what": _identity_reference(accounting.patient, "Patient", names),
         "type": coding(_TERMS + "audit-entity-type", "1", "Person"),
         "role": coding(_TERMS + "object-role", "1", "Patient"),
         "detail": [
-            {"type": name, "valueString": text} for name, text in _details(entry, line, found) if text
+            {"type": name, "valueString": text} for name, text in _details(entry, line, accounting) if text
         ],
     }
     event["entity"] = [patient, *event["entity"]]
@@ -86,7 +86,7 @@ def audit_event(entry: Entry, line: Line, found: Accounting, names: Names = NO_N
     }
 
 
-def _details(entry: Entry, line: Line, found: Accounting) -> list[tuple[str, str]]:
+def _details(entry: Entry, line: Line, accounting: Accounting) -> list[tuple[str, str]]:
     """Return the details for which the IHE patterns have no element."""
     content = line.content
     details = [
@@ -95,7 +95,7 @@ def _details(entry: Entry, line: Line, found: Accounting) -> list[tuple[str, str
         ("transaction", line.transaction.hex()),
         ("operation", str(line.operation)),
         ("receipt", receipt_file(line.transaction)),
-        ("data-category", category_of(line, found)),
+        ("data-category", category_of(line, accounting)),
     ]
     if isinstance(content, Decided):
         details += [
@@ -123,17 +123,17 @@ def _details(entry: Entry, line: Line, found: Accounting) -> list[tuple[str, str
     return details
 
 
-def _decision(content: Decided, found: Accounting, names: Names) -> dict[str, Any]:
+def _decision(content: Decided, accounting: Accounting, names: Names) -> dict[str, Any]:
     purpose = coded(_TERMS + "v3-ActReason", content.purpose)
     client = (
-        _who(content.application, "Device", names)
+        _identity_reference(content.application, "Device", names)
         if content.application is not None
         else {"display": "not stated"}
     )
     organisation = (
-        _who(content.institution, "Organization", names)
+        _identity_reference(content.institution, "Organization", names)
         if content.institution is not None
-        else _who(content.reader, "Organization", names)
+        else _identity_reference(content.reader, "Organization", names)
     )
     event: dict[str, Any] = {
         "meta": {"profile": [PROFILES + "IHE.BasicAudit.AuthZconsent"]},
@@ -144,13 +144,13 @@ def _decision(content: Decided, found: Accounting, names: Names) -> dict[str, An
         "outcomeDesc": BASES.get(content.basis, content.basis),
         "purposeOfEvent": [purpose],
         "agent": [
-            _agent(_DCM, "110150", "Application", client, requestor=False, network=_network(found)),
+            _agent(_DCM, "110150", "Application", client, requestor=False, network=_network(accounting)),
             {
                 **_agent(
                     _TERMS + "v3-ParticipationType",
                     "IRCP",
                     "information recipient",
-                    _who(content.reader, None, names),
+                    _identity_reference(content.reader, None, names),
                     requestor=True,
                 ),
                 "purposeOfUse": [purpose],
@@ -160,11 +160,11 @@ def _decision(content: Decided, found: Accounting, names: Names) -> dict[str, An
                 _TERMS + "extra-security-role-type",
                 "authserver",
                 "authorization server",
-                _ledger(found),
+                _ledger(accounting),
                 requestor=False,
             ),
         ],
-        "source": _source(_ledger(found)),
+        "source": _source(_ledger(accounting)),
     }
     ground = (
         {"display": content.basis}
@@ -177,22 +177,22 @@ def _decision(content: Decided, found: Accounting, names: Names) -> dict[str, An
     return event
 
 
-def _disclosure(content: Released, found: Accounting, names: Names) -> dict[str, Any]:
-    places = "; ".join(place.hex() for place in (content.compartment, *content.also))
-    what = {"identifier": {"system": "urn:consilium:compartment", "value": places}}
-    custodian = _who(content.custodian, "Organization", names)
-    reader = _who(content.reader, None, names)
-    return _export(custodian, reader, content.released_ms, what, found, names)
+def _disclosure(content: Released, accounting: Accounting, names: Names) -> dict[str, Any]:
+    compartment_ids = "; ".join(compartment.hex() for compartment in (content.compartment, *content.also))
+    data_reference = {"identifier": {"system": "urn:consilium:compartment", "value": compartment_ids}}
+    custodian = _identity_reference(content.custodian, "Organization", names)
+    reader = _identity_reference(content.reader, None, names)
+    return _export(custodian, reader, content.released_ms, data_reference, accounting, names)
 
 
-def _opening(content: Opened, found: Accounting, names: Names) -> dict[str, Any]:
+def _emergency_access(content: Opened, accounting: Accounting, names: Names) -> dict[str, Any]:
     """Convert an offline emergency access. The institution holding the summary is the source, with a witness."""
-    what = {"display": SUMMARY}
-    institution = _who(content.institution, "Organization", names)
-    opener = _who(content.opener, None, names)
-    event = _export(institution, opener, content.opened_ms, what, found, names)
-    second = _who(content.second, None, names)
-    event["agent"].append(_agent(_TERMS + "v3-ParticipationType", "WIT", "witness", second, requestor=False))
+    data_reference = {"display": SUMMARY}
+    institution = _identity_reference(content.institution, "Organization", names)
+    opener = _identity_reference(content.opener, None, names)
+    event = _export(institution, opener, content.opened_ms, data_reference, accounting, names)
+    witness = _identity_reference(content.second, None, names)
+    event["agent"].append(_agent(_TERMS + "v3-ParticipationType", "WIT", "witness", witness, requestor=False))
     purpose = coded(_TERMS + "v3-ActReason", EMERGENCY_PURPOSE)
     return {**event, "purposeOfEvent": [purpose]}
 
@@ -201,13 +201,13 @@ def _export(
     source: dict[str, Any],
     recipient: dict[str, Any],
     at_ms: int,
-    what: dict[str, Any],
-    found: Accounting,
+    data_reference: dict[str, Any],
+    accounting: Accounting,
     names: Names,
 ) -> dict[str, Any]:
     """Build an IHE PrivacyDisclosure.Source event."""
-    patient = _who(found.patient, "Patient", names)
-    network = _network(found)
+    patient = _identity_reference(accounting.patient, "Patient", names)
+    network = _network(accounting)
     return {
         "meta": {"profile": [PROFILES + "IHE.BasicAudit.PrivacyDisclosure.Source"]},
         "type": coding(_DCM, "110106", "Export"),
@@ -230,7 +230,7 @@ def _export(
         "source": _source(source),
         "entity": [
             {
-                "what": what,
+                "what": data_reference,
                 "type": coding(_TERMS + "audit-entity-type", "2", "System Object"),
                 "role": coding(_TERMS + "object-role", "3", "Report"),
             }
@@ -238,13 +238,15 @@ def _export(
     }
 
 
-def _query(content: Consulted, found: Accounting, names: Names) -> dict[str, Any]:
+def _query(content: Consulted, accounting: Accounting, names: Names) -> dict[str, Any]:
     """Convert a consultation of the accounting.
 
     A denial claims no profile, because the pattern covers only success.
     """
-    reader, network = _who(content.reader, None, names), _network(found)
-    asked = base64.b64encode(f"disclosure.consult?patient={found.patient.hex()}".encode()).decode("ascii")
+    reader, network = _identity_reference(content.reader, None, names), _network(accounting)
+    encoded_query = base64.b64encode(
+        f"disclosure.consult?patient={accounting.patient.hex()}".encode()
+    ).decode("ascii")
     profile = {"meta": {"profile": [PROFILES + "IHE.BasicAudit.PatientQuery"]}} if content.allow else {}
     return {
         **profile,
@@ -254,35 +256,37 @@ def _query(content: Consulted, found: Accounting, names: Names) -> dict[str, Any
         "outcome": "0" if content.allow else "8",
         "agent": [
             _agent(_DCM, "110153", "Source Role ID", reader, requestor=False, network=network),
-            _agent(_DCM, "110152", "Destination Role ID", _ledger(found), requestor=False, network=network),
+            _agent(
+                _DCM, "110152", "Destination Role ID", _ledger(accounting), requestor=False, network=network
+            ),
             _agent(_TERMS + "v3-ParticipationType", "IRCP", "information recipient", reader, requestor=True),
         ],
-        "source": _source(_ledger(found)),
+        "source": _source(_ledger(accounting)),
         "entity": [
             {
                 "type": coding(_TERMS + "audit-entity-type", "2", "System Object"),
                 "role": coding(_TERMS + "object-role", "24", "Query"),
-                "query": asked,
+                "query": encoded_query,
             }
         ],
     }
 
 
-def _who(identity: bytes, kind: str | None, names: Names) -> dict[str, Any]:
-    found: dict[str, Any] = {} if kind is None else {"type": kind}
-    found["identifier"] = {"system": IDENTITY_SYSTEM, "value": identity.hex()}
+def _identity_reference(identity: bytes, resource_type: str | None, names: Names) -> dict[str, Any]:
+    reference: dict[str, Any] = {} if resource_type is None else {"type": resource_type}
+    reference["identifier"] = {"system": IDENTITY_SYSTEM, "value": identity.hex()}
     if identity in names:
-        found["display"] = names[identity]
-    return found
+        reference["display"] = names[identity]
+    return reference
 
 
-def _ledger(found: Accounting) -> dict[str, Any]:
-    value = {"system": "urn:consilium:network", "value": found.chain_id.hex()}
-    return {"type": "Device", "identifier": value, "display": "Consilium ledger"}
+def _ledger(accounting: Accounting) -> dict[str, Any]:
+    identifier = {"system": "urn:consilium:network", "value": accounting.chain_id.hex()}
+    return {"type": "Device", "identifier": identifier, "display": "Consilium ledger"}
 
 
-def _network(found: Accounting) -> dict[str, str]:
-    return {"address": f"urn:consilium:network:{found.chain_id.hex()}", "type": "5"}
+def _network(accounting: Accounting) -> dict[str, str]:
+    return {"address": f"urn:consilium:network:{accounting.chain_id.hex()}", "type": "5"}
 
 
 def _source(observer: dict[str, Any]) -> dict[str, Any]:
@@ -296,14 +300,14 @@ def _agent(
     system: str,
     code: str,
     display: str,
-    who: dict[str, Any],
+    reference: dict[str, Any],
     *,
     requestor: bool,
     network: dict[str, str] | None = None,
 ) -> dict[str, Any]:
     agent: dict[str, Any] = {
         "type": coded(system, code, display=display),
-        "who": who,
+        "who": reference,
         "requestor": requestor,
     }
     return agent if network is None else {**agent, "network": network}

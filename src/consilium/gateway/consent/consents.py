@@ -42,79 +42,96 @@ class Consents:
     def __init__(self, proposals: Drafts) -> None:
         self._proposals = proposals
 
-    async def open(self, asker: FhirRequester, patient: bytes) -> OpenChart:
+    async def open(self, requester: FhirRequester, patient: bytes) -> OpenChart:
         """Return a patient's Consents as a chart. It is empty for an unknown patient."""
-        require_patient(asker, patient)
-        waiting = [as_resource(one) for one in await self._proposals.of(asker.session, patient)]
-        found = [*await in_force(asker.session, patient), *waiting]
-        entries = [Entry("Consent", one["id"], "1", one, b"", b"", b"", 0, patient=patient) for one in found]
+        require_patient(requester, patient)
+        proposed_consents = [
+            as_resource(proposal) for proposal in await self._proposals.of(requester.session, patient)
+        ]
+        resources = [*await in_force(requester.session, patient), *proposed_consents]
+        entries = [
+            Entry("Consent", resource["id"], "1", resource, b"", b"", b"", 0, patient=patient)
+            for resource in resources
+        ]
         return OpenChart(patient, entries, 0)
 
-    async def open_many(self, asker: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
+    async def open_many(self, requester: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
         """Return the Consents of several patients."""
-        return [await self.open(asker, one) for one in patients]
+        return [await self.open(requester, patient) for patient in patients]
 
-    def opened(self, asker: FhirRequester) -> list[OpenChart]:
+    def opened(self, requester: FhirRequester) -> list[OpenChart]:
         """Return no charts, because Consent searches must specify a patient."""
         return []
 
 
 async def in_force(session: Session, patient: bytes) -> list[dict[str, Any]]:
     """Return the active consents that permit the session's user, their institution or their teams, oldest first."""
-    me = await session.identity_of(session.identity)
-    own = {session.identity, *await members_teams(session, session.identity)}
-    if me.sponsor is not None:
-        own.add(me.sponsor)
+    user = await session.identity_of(session.identity)
+    own_ids = {session.identity, *await members_teams(session, session.identity)}
+    if user.sponsor is not None:
+        own_ids.add(user.sponsor)
     is_patient = session.identity == patient
     time_ms = await session.tip_ms()
-    found = []
+    resources = []
     for line in await consents_of(session.rpc, patient):
         if line.patient != patient or line.standing(time_ms) != "active":
             continue
-        held = await session.state(CONSENTS, line.consent)
-        if held is not None and (is_patient or _concerns(held, own)):
-            found.append(await _resource(session, line.consent, held))
-    return found
+        consent = await session.state(CONSENTS, line.consent)
+        if consent is not None and (is_patient or _permits_any(consent, own_ids)):
+            resources.append(await _resource(session, line.consent, consent))
+    return resources
 
 
 async def find(session: Session, identifier: str, patient: bytes | None = None) -> dict[str, Any] | None:
     """Return one applicable consent by id, or None. If `patient` is given, it must be that patient's."""
-    held = await session.state(CONSENTS, bytes.fromhex(identifier.removeprefix(PREFIX)))
-    if held is None or patient not in (None, held.patient):
+    consent = await session.state(CONSENTS, bytes.fromhex(identifier.removeprefix(PREFIX)))
+    if consent is None or patient not in (None, consent.patient):
         return None
-    return next((one for one in await in_force(session, held.patient) if one["id"] == identifier), None)
-
-
-def _concerns(held: Consent, own: set[bytes]) -> bool:
-    root = held.provisions[0]
-    return root.effect == PERMIT and (root.actors is None or not own.isdisjoint(root.actors))
-
-
-async def _resource(session: Session, identifier: bytes, held: Consent) -> dict[str, Any]:
-    try:
-        written = await _written(session, held, held.provisions)
-    except ConsentRefused:
-        root = msgspec.structs.replace(held.provisions[0], compartments=None, conditional=False)
-        written = await _written(session, held, [root])
-        written["modifierExtension"] = [{"url": OUTLINE, "valueBoolean": True}]
-    return {**written, "id": PREFIX + identifier.hex()}
-
-
-async def _written(session: Session, held: Consent, provisions: Sequence[Provision]) -> dict[str, Any]:
-    """Convert provisions to a FHIR Consent. Raises ConsentRefused if they would not round-trip."""
-    general, _, _ = await general_compartment(session, held.patient)
-    entries = (ClassEntry(general, GENERAL, bytes(32)),)
-    people = {await reference_of_identity(session, one): one for one in {held.patient, held.granted_by}}
-    parties = {await reference_of_identity(session, one): one for one in _actors(provisions)}
-    known = Known(
-        held.patient,
-        ClassMap(CLASS_MAP_VERSION, session.chain_id, held.patient, entries),
-        parties=parties,
-        patients=people,
+    return next(
+        (resource for resource in await in_force(session, consent.patient) if resource["id"] == identifier),
+        None,
     )
-    draft = Draft(held.patient, held.granted_by, tuple(provisions), (), transferable=held.transferable)
-    return write_consent(draft, known, held.granted_ms)
+
+
+def _permits_any(consent: Consent, own_ids: set[bytes]) -> bool:
+    root = consent.provisions[0]
+    return root.effect == PERMIT and (root.actors is None or not own_ids.isdisjoint(root.actors))
+
+
+async def _resource(session: Session, identifier: bytes, consent: Consent) -> dict[str, Any]:
+    try:
+        resource = await _to_fhir_consent(session, consent, consent.provisions)
+    except ConsentRefused:
+        root = msgspec.structs.replace(consent.provisions[0], compartments=None, conditional=False)
+        resource = await _to_fhir_consent(session, consent, [root])
+        resource["modifierExtension"] = [{"url": OUTLINE, "valueBoolean": True}]
+    return {**resource, "id": PREFIX + identifier.hex()}
+
+
+async def _to_fhir_consent(
+    session: Session, consent: Consent, provisions: Sequence[Provision]
+) -> dict[str, Any]:
+    """Convert provisions to a FHIR Consent. Raises ConsentRefused if they would not round-trip."""
+    general_id, _, _ = await general_compartment(session, consent.patient)
+    entries = (ClassEntry(general_id, GENERAL, bytes(32)),)
+    patient_references = {
+        await reference_of_identity(session, ledger_id): ledger_id
+        for ledger_id in {consent.patient, consent.granted_by}
+    }
+    parties = {
+        await reference_of_identity(session, ledger_id): ledger_id for ledger_id in _actors(provisions)
+    }
+    context = Known(
+        consent.patient,
+        ClassMap(CLASS_MAP_VERSION, session.chain_id, consent.patient, entries),
+        parties=parties,
+        patients=patient_references,
+    )
+    draft = Draft(
+        consent.patient, consent.granted_by, tuple(provisions), (), transferable=consent.transferable
+    )
+    return write_consent(draft, context, consent.granted_ms)
 
 
 def _actors(provisions: Sequence[Provision]) -> set[bytes]:
-    return {actor for one in provisions for actor in one.actors or []}
+    return {actor for provision in provisions for actor in provision.actors or []}

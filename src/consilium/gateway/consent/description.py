@@ -53,16 +53,20 @@ _LEVELS: Final = ("unrestricted", "low", "moderate", "normal", "restricted", "ve
 
 def sentences(draft: Draft, classes: ClassMap, references: Mapping[bytes, str] | None = None) -> list[str]:
     """Return a sentence for each provision. `references` maps condition tags to the references that they hash."""
-    conditions = {one.provision: one for one in draft.conditions}
-    whose = "your" if draft.patient == draft.performer else f"{draft.patient.hex()}'s"
-    found = []
-    for place, provision in enumerate(draft.provisions):
-        told = _rule(provision, classes, whose)
-        limits = list(_limits(conditions.get(place), provision, references or {}))
+    conditions = {condition.provision: condition for condition in draft.conditions}
+    possessive = "your" if draft.patient == draft.performer else f"{draft.patient.hex()}'s"
+    descriptions = []
+    for index, provision in enumerate(draft.provisions):
+        sentence = _rule_text(provision, classes, possessive)
+        limits = list(_limits(conditions.get(index), provision, references or {}))
         if limits:
-            told += f" This applies only to records {_and(limits)}."
-        found.append(f"But, as an exception: {told}" if provision.depth else told)
-    return [*found, "Each recipient may pass on this permission once."] if draft.transferable else found
+            sentence += f" This applies only to records {_join_with_and(limits)}."
+        descriptions.append(f"But, as an exception: {sentence}" if provision.depth else sentence)
+    return (
+        [*descriptions, "Each recipient may pass on this permission once."]
+        if draft.transferable
+        else descriptions
+    )
 
 
 def purpose_words(code: str) -> str:
@@ -72,29 +76,35 @@ def purpose_words(code: str) -> str:
     return f"{purpose_words(PARENT[code])} ({code})" if code in PARENT else code
 
 
-def _rule(provision: Provision, classes: ClassMap, whose: str) -> str:
-    who = "everybody" if provision.actors is None else _and([one.hex() for one in provision.actors])
+def _rule_text(provision: Provision, classes: ClassMap, possessive: str) -> str:
+    actors_text = (
+        "everybody"
+        if provision.actors is None
+        else _join_with_and([actor.hex() for actor in provision.actors])
+    )
     purposes = "any purpose"
     if provision.purposes is not None:
-        purposes = _and([purpose_words(one) for one in provision.purposes])
-    until = "without end, until it is revoked"
+        purposes = _join_with_and([purpose_words(purpose) for purpose in provision.purposes])
+    end_text = "without end, until it is revoked"
     if provision.not_after < WITHOUT_END_MS:
-        until = f"until {_end(provision.not_after)}"
-    start = f"from {_when(provision.not_before)} " if provision.not_before else ""
-    what = _what(provision, classes, whose)
-    verb = f"{who} may read" if provision.effect == "permit" else f"{who} may not read"
+        end_text = f"until {_end_text(provision.not_after)}"
+    start_text = f"from {_time_text(provision.not_before)} " if provision.not_before else ""
+    records_text = _records_text(provision, classes, possessive)
+    subject_and_verb = (
+        f"{actors_text} may read" if provision.effect == "permit" else f"{actors_text} may not read"
+    )
     if provision.effect == "deny" and provision.actors is None:
-        verb = "nobody may read"
-    return f"{verb} {what} for {purposes}, {start}{until}."
+        subject_and_verb = "nobody may read"
+    return f"{subject_and_verb} {records_text} for {purposes}, {start_text}{end_text}."
 
 
-def _what(provision: Provision, classes: ClassMap, whose: str) -> str:
+def _records_text(provision: Provision, classes: ClassMap, possessive: str) -> str:
     if provision.compartments is None:
-        return f"all {whose} records, the sensitive ones too,"
-    codes = [classes.class_of(one) for one in provision.compartments]
-    names = _and([NAMES.get(-1 if code is None else code, "unknown") for code in codes])
-    closed = ", and no sensitive ones," if codes == [GENERAL] and provision.effect == "permit" else ""
-    return f"{whose} {names} records{closed}"
+        return f"all {possessive} records, the sensitive ones too,"
+    codes = [classes.class_of(compartment) for compartment in provision.compartments]
+    names = _join_with_and([NAMES.get(-1 if code is None else code, "unknown") for code in codes])
+    exclusion_text = ", and no sensitive ones," if codes == [GENERAL] and provision.effect == "permit" else ""
+    return f"{possessive} {names} records{exclusion_text}"
 
 
 def _limits(
@@ -103,32 +113,32 @@ def _limits(
     if condition is None:
         return
 
-    def named(tags: Sequence[bytes]) -> str:
-        return _or([references.get(one, one.hex()) for one in tags])
+    def references_text(tags: Sequence[bytes]) -> str:
+        return _join_with_or([references.get(tag, tag.hex()) for tag in tags])
 
     if condition.resource_types is not None:
-        yield f"of the type {_or(condition.resource_types)}"
+        yield f"of the type {_join_with_or(condition.resource_types)}"
     if condition.instances is not None:
-        yield f"that are {named(condition.instances)}"
+        yield f"that are {references_text(condition.instances)}"
     if condition.authors is not None:
-        yield f"written by {named(condition.authors)}"
+        yield f"written by {references_text(condition.authors)}"
     if condition.institutions is not None:
-        yield f"recorded by {_or([one.hex() for one in condition.institutions])}"
+        yield f"recorded by {_join_with_or([institution.hex() for institution in condition.institutions])}"
     if condition.related is not None:
-        yield f"that are {named(condition.related)} or belong to it"
+        yield f"that are {references_text(condition.related)} or belong to it"
     if condition.labels is not None:
-        yield f"with the label {_or(condition.labels)}"
+        yield f"with the label {_join_with_or(condition.labels)}"
     if condition.level_max is not None:
         yield f"with confidentiality {_LEVELS[condition.level_max]} ({CONFIDENTIALITY[condition.level_max]}) or lower"
     if condition.level_min is not None:
         yield f"with confidentiality {_LEVELS[condition.level_min]} ({CONFIDENTIALITY[condition.level_min]}) or higher"
     if condition.period_start_ms is not None:
-        yield f"from {_when(condition.period_start_ms)} on"
+        yield f"from {_time_text(condition.period_start_ms)} on"
     if condition.period_end_ms is not None:
-        yield f"from no later than {_end(condition.period_end_ms)}"
+        yield f"from no later than {_end_text(condition.period_end_ms)}"
 
 
-def _when(time_ms: int) -> str:
+def _time_text(time_ms: int) -> str:
     """Format a time in UTC, as a date alone if it is midnight."""
     moment = _EPOCH + timedelta(milliseconds=min(time_ms, WITHOUT_END_MS))
     return (
@@ -138,14 +148,14 @@ def _when(time_ms: int) -> str:
     )
 
 
-def _end(time_ms: int) -> str:
+def _end_text(time_ms: int) -> str:
     """Format an exclusive end time. Midnight is shown as the end of the previous day."""
-    return f"the end of {_when(time_ms - _DAY_MS)}" if time_ms % _DAY_MS == 0 else _when(time_ms)
+    return f"the end of {_time_text(time_ms - _DAY_MS)}" if time_ms % _DAY_MS == 0 else _time_text(time_ms)
 
 
-def _and(words: Sequence[str]) -> str:
+def _join_with_and(words: Sequence[str]) -> str:
     return " and ".join([", ".join(words[:-1]), words[-1]] if len(words) > 1 else words)
 
 
-def _or(words: Sequence[str]) -> str:
+def _join_with_or(words: Sequence[str]) -> str:
     return " or ".join([", ".join(words[:-1]), words[-1]] if len(words) > 1 else words)

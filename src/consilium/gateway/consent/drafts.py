@@ -38,7 +38,7 @@ from consilium.runtime.clock import wall_s
 
 DRAFTS_MAX: Final = 10_000
 DRAFTS_PER_PATIENT_MAX: Final = 16
-LISTED_AT_ONCE: Final = 200
+PAGE_SIZE: Final = 200
 PREFIX: Final = "proposed-"
 """The id prefix that distinguishes unsigned Consents from granted ones."""
 WAITING: Final = ("active", "draft", "proposed")
@@ -46,13 +46,13 @@ WAITING: Final = ("active", "draft", "proposed")
 
 
 class ProposedConsent(NamedTuple):
-    """An unsigned Consent. `file` is the document to sign, and `says` describes it in sentences."""
+    """An unsigned Consent. `file` is the document to sign, and `description` describes it in sentences."""
 
     id: str
     patient: bytes
     file: bytes
-    says: tuple[str, ...]
-    made_s: float
+    description: tuple[str, ...]
+    created_s: float
 
 
 class ProposalEntry(NamedTuple):
@@ -82,11 +82,11 @@ class Drafts:
         if len(raw) > CONSENT_BYTES_MAX:
             raise Refused("bundle.oversized", f"{len(raw)} bytes; the limit is {CONSENT_BYTES_MAX}")
         resource = _to_sign(consent_from_json(raw), base)
-        patient, says = await _read(session, resource)
+        patient, description = await _validate(session, resource)
         file = msgspec.json.format(msgspec.json.encode(resource), indent=1) + b"\n"
         identifier = new_id()
-        await self._database.run(self._keep, patient, identifier, file)
-        return ProposedConsent(PREFIX + identifier.hex(), patient, file, says, self._clock_s())
+        await self._database.run(self._store, patient, identifier, file)
+        return ProposedConsent(PREFIX + identifier.hex(), patient, file, description, self._clock_s())
 
     async def find(self, session: Session, identifier: str) -> ProposedConsent | None:
         """Return a proposal by its Consent id, or None if it is unknown or has expired."""
@@ -98,15 +98,18 @@ class Drafts:
 
     def after(self, position: int) -> list[ProposalEntry]:
         """Return the next proposals after a position, a bounded number at a time."""
-        later = (
+        page_query = (
             sa.select(PROPOSALS.c.position, PROPOSALS.c.id, PROPOSALS.c.patient_id)
             .where(PROPOSALS.c.position > position, self._is_current())
             .order_by(PROPOSALS.c.position)
-            .limit(LISTED_AT_ONCE)
+            .limit(PAGE_SIZE)
         )
         with self._database.read() as transaction:
-            found = transaction.execute(later).all()
-            return [ProposalEntry(row.position, row.id, transaction.decrypt(row.patient_id)) for row in found]
+            proposal_rows = transaction.execute(page_query).all()
+            return [
+                ProposalEntry(row.position, row.id, transaction.decrypt(row.patient_id))
+                for row in proposal_rows
+            ]
 
     async def withdraw(self, identifier: str) -> None:
         """Delete a proposal. A copy that the patient already has can still be signed."""
@@ -125,24 +128,30 @@ class Drafts:
 
     async def _load(self, session: Session, condition: sa.ColumnElement[bool]) -> list[ProposedConsent]:
         def read() -> list[tuple[str, bytes, int]]:
-            matching = PROPOSALS.select().where(condition, self._is_current()).order_by(PROPOSALS.c.position)
+            query = PROPOSALS.select().where(condition, self._is_current()).order_by(PROPOSALS.c.position)
             with self._database.read() as transaction:
-                stored = transaction.execute(matching).all()
-                return [(row.id, transaction.decrypt(row.file), row.until_ms - LIFETIME_MS) for row in stored]
+                proposal_rows = transaction.execute(query).all()
+                return [
+                    (row.id, transaction.decrypt(row.file), row.until_ms - LIFETIME_MS)
+                    for row in proposal_rows
+                ]
 
-        found = []
-        for identifier, file, made_ms in await self._database.query(read):
+        proposals = []
+        for identifier, file, created_ms in await self._database.query(read):
             with suppress(ConsentRefused):  # The consent period has ended.
-                patient, says = await _read(session, consent_from_json(file))
-                found.append(ProposedConsent(PREFIX + identifier, patient, file, says, made_ms / 1_000))
-        return found
+                patient, description = await _validate(session, consent_from_json(file))
+                proposals.append(
+                    ProposedConsent(PREFIX + identifier, patient, file, description, created_ms / 1_000)
+                )
+        return proposals
 
-    def _keep(self, patient: bytes, identifier: bytes, file: bytes) -> None:
-        is_own = PROPOSALS.c.patient == self._database.patient_ref(patient)
+    def _store(self, patient: bytes, identifier: bytes, file: bytes) -> None:
+        patient_condition = PROPOSALS.c.patient == self._database.patient_ref(patient)
         with self._database.write() as transaction:
             if (
                 rows.count(transaction, PROPOSALS, self._is_current()) >= DRAFTS_MAX
-                or rows.count(transaction, PROPOSALS, self._is_current(), is_own) >= DRAFTS_PER_PATIENT_MAX
+                or rows.count(transaction, PROPOSALS, self._is_current(), patient_condition)
+                >= DRAFTS_PER_PATIENT_MAX
             ):
                 raise Refused(
                     "gateway.drafts_full",
@@ -157,14 +166,17 @@ class Drafts:
         return int(self._clock_s() * 1_000)
 
 
-def as_resource(one: ProposedConsent) -> dict[str, Any]:
+def as_resource(proposal: ProposedConsent) -> dict[str, Any]:
     """Return a proposal as a Consent with the status `proposed` and a plain-language narrative."""
-    told = "".join(f"<p>{escape(sentence)}</p>" for sentence in one.says)
+    paragraphs = "".join(f"<p>{escape(sentence)}</p>" for sentence in proposal.description)
     return {
-        **msgspec.json.decode(one.file, type=dict[str, Any]),
-        "id": one.id,
+        **msgspec.json.decode(proposal.file, type=dict[str, Any]),
+        "id": proposal.id,
         "status": "proposed",
-        "text": {"status": "generated", "div": f'<div xmlns="http://www.w3.org/1999/xhtml">{told}</div>'},
+        "text": {
+            "status": "generated",
+            "div": f'<div xmlns="http://www.w3.org/1999/xhtml">{paragraphs}</div>',
+        },
     }
 
 
@@ -172,51 +184,58 @@ def _to_sign(resource: dict[str, Any], base: str) -> dict[str, Any]:
     """Return the Consent to sign: active, and with references that are independent of this endpoint."""
     if resource.get("status") not in WAITING:
         raise ConsentRefused("Consent.status", f"{resource.get('status')!r}: propose it as `proposed`")
-    named = _named(resource, base.rstrip("/") + "/" if base else "")
+    relative_resource = _with_relative_references(resource, base.rstrip("/") + "/" if base else "")
     return {
-        **{name: value for name, value in named.items() if name not in ("id", "meta")},
+        **{name: value for name, value in relative_resource.items() if name not in ("id", "meta")},
         "status": "active",
     }
 
 
-def _named(value: Any, base: str) -> Any:
+def _with_relative_references(value: Any, base: str) -> Any:
     """Rewrite absolute URLs and ledger identifiers as relative references."""
     if isinstance(value, list):
-        return [_named(one, base) for one in value]
+        return [_with_relative_references(child, base) for child in value]
     if not isinstance(value, dict):
         return value
-    found = {name: _named(one, base) for name, one in value.items()}
-    reference, known = found.get("reference"), found.get("identifier")
+    rewritten_object = {name: _with_relative_references(child, base) for name, child in value.items()}
+    reference, identifier = rewritten_object.get("reference"), rewritten_object.get("identifier")
     if isinstance(reference, str):
-        found["reference"] = reference.removeprefix(base)
-    elif isinstance(known, dict) and known.get("system") == IDENTITY_SYSTEM and "type" in found:
-        found["reference"] = f"{found['type']}/{known.get('value')}"
-    return found
+        rewritten_object["reference"] = reference.removeprefix(base)
+    elif (
+        isinstance(identifier, dict)
+        and identifier.get("system") == IDENTITY_SYSTEM
+        and "type" in rewritten_object
+    ):
+        rewritten_object["reference"] = f"{rewritten_object['type']}/{identifier.get('value')}"
+    return rewritten_object
 
 
-async def _read(session: Session, resource: dict[str, Any]) -> tuple[bytes, tuple[str, ...]]:
+async def _validate(session: Session, resource: dict[str, Any]) -> tuple[bytes, tuple[str, ...]]:
     """Validate a Consent, and return its patient and its description in sentences."""
-    named = identities_in(resource)
-    about = resource.get("patient")
-    reference = about.get("reference") if isinstance(about, dict) else None
-    patient = named.get(str(reference))
+    ids_by_reference = identities_in(resource)
+    patient_element = resource.get("patient")
+    reference = patient_element.get("reference") if isinstance(patient_element, dict) else None
+    patient = ids_by_reference.get(str(reference))
     if patient is None:
         raise ConsentRefused("Consent.patient", f"{str(reference)[:100]} is not a patient on the ledger")
-    settled = await session.state(SETTINGS) or DEFAULTS
+    network_settings = await session.state(SETTINGS) or DEFAULTS
     class_map = _placeholder_class_map(session.chain_id, patient)
-    known = Known(
+    context = Known(
         patient=patient,
         class_map=class_map,
-        parties=named,
-        patients=named,
-        default_purposes={**DEFAULT_PURPOSES, "patient-privacy": tuple(settled.policy_purposes)},
+        parties=ids_by_reference,
+        patients=ids_by_reference,
+        default_purposes={**DEFAULT_PURPOSES, "patient-privacy": tuple(network_settings.policy_purposes)},
     )
-    draft = read_consent(resource, known, await session.tip_ms())
-    actors = [actor for one in draft.provisions for actor in one.actors or []]
-    for one in dict.fromkeys((patient, draft.performer, *actors)):
-        if await session.state(IDENTITIES, one) is None and await session.state(TEAMS, one) is None:
-            raise Refused("identity.unknown", one.hex())
-    references = {reference_tag(one): one for one in references_in(resource)}
+    draft = read_consent(resource, context, await session.tip_ms())
+    actors = [actor for provision in draft.provisions for actor in provision.actors or []]
+    for party in dict.fromkeys((patient, draft.performer, *actors)):
+        if await session.state(IDENTITIES, party) is None and await session.state(TEAMS, party) is None:
+            raise Refused("identity.unknown", party.hex())
+    references = {
+        reference_tag(resource_reference): resource_reference
+        for resource_reference in references_in(resource)
+    }
     return patient, (*sentences(draft, class_map, references), *draft.notes)
 
 

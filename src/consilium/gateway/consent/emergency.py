@@ -26,7 +26,7 @@ from consilium.ledger.errors import Refused
 REASONS: Final[tuple[Reason, ...]] = get_args(Reason)
 HOUR_MS: Final = 3_600_000
 """The default duration of emergency access."""
-NEXT: Final = (
+NEXT_STEPS: Final = (
     "The second person reads and signs the draft: consilium attestation sign DRAFT --wallet SECOND",
     "You submit it, with the key that your licence is bound to: "
     "consilium attestation submit DRAFT --node NODE --wallet YOURS",
@@ -34,7 +34,9 @@ NEXT: Final = (
 )
 
 
-async def declaration(asker: FhirRequester, patient: bytes, parameters: Mapping[str, Any]) -> dict[str, Any]:
+async def declaration(
+    requester: FhirRequester, patient: bytes, parameters: Mapping[str, Any]
+) -> dict[str, Any]:
     """Return FHIR Parameters with a draft emergency declaration, its description and the next steps.
 
     `parameters` has the `reason`, the `second` person (`Practitioner/…`) and an optional `until`.
@@ -42,21 +44,23 @@ async def declaration(asker: FhirRequester, patient: bytes, parameters: Mapping[
     Raises:
         Refused: `gateway.bad_request`, or `credential.unknown` if either person has no licence bound to a key.
     """
-    given = _given(parameters)
-    reason = next((one for one in REASONS if one == given.get("reason")), None)
+    values_by_name = _parameter_values(parameters)
+    reason = next(
+        (allowed_reason for allowed_reason in REASONS if allowed_reason == values_by_name.get("reason")), None
+    )
     if reason is None:
         raise Refused("gateway.bad_request", f"reason must be one of {', '.join(REASONS)}")
-    second = identity_in(str(given.get("second")))
-    session = asker.session
-    if second is None or second == session.identity:
+    second_person = identity_in(str(values_by_name.get("second")))
+    session = requester.session
+    if second_person is None or second_person == session.identity:
         raise Refused(
             "gateway.bad_request", "second: expected a reference to another practitioner, as Practitioner/ID"
         )
     now_ms = await session.tip_ms()
     longest_ms = (await session.state(SETTINGS) or DEFAULTS).glass_ms_max
     until_ms = now_ms + min(HOUR_MS, longest_ms)
-    if "until" in given:
-        until_ms = _instant(str(given["until"]))
+    if "until" in values_by_name:
+        until_ms = _instant(str(values_by_name["until"]))
     if not now_ms < until_ms <= now_ms + longest_ms:
         raise Refused("gateway.bad_request", f"until: at most {longest_ms // 60_000} minutes from now")
     body = emergency.declaration(
@@ -64,7 +68,7 @@ async def declaration(asker: FhirRequester, patient: bytes, parameters: Mapping[
         reason,
         await credentials.licence_of(session, session.identity),
         until_ms,
-        await credentials.licence_of(session, second),
+        await credentials.licence_of(session, second_person),
     )
     draft = attestation.drafted(session, "emergency.declare", body)
     file = {
@@ -77,27 +81,29 @@ async def declaration(asker: FhirRequester, patient: bytes, parameters: Mapping[
         "parameter": [
             {"name": "emergency", "valueString": body.glass.hex()},
             {"name": "until", "valueInstant": instant(until_ms)},
-            *({"name": "says", "valueString": one} for one in attestation.describe_draft(draft)),
-            *({"name": "next", "valueString": one} for one in NEXT),
+            *({"name": "says", "valueString": sentence} for sentence in attestation.describe_draft(draft)),
+            *({"name": "next", "valueString": step} for step in NEXT_STEPS),
             {"name": "draft", "resource": file},
         ],
     }
 
 
-def _given(parameters: Mapping[str, Any]) -> dict[str, Any]:
+def _parameter_values(parameters: Mapping[str, Any]) -> dict[str, Any]:
     """Return the parameter values by name, with references as strings."""
-    found: dict[str, Any] = {}
-    listed = parameters.get("parameter")
-    for one in listed if isinstance(listed, list) else []:
-        if not isinstance(one, dict):
+    values_by_name: dict[str, Any] = {}
+    parameter_list = parameters.get("parameter")
+    for parameter in parameter_list if isinstance(parameter_list, list) else []:
+        if not isinstance(parameter, dict):
             continue
-        value = next((value for name, value in one.items() if name.startswith("value")), None)
-        found[str(one.get("name"))] = value.get("reference") if isinstance(value, dict) else value
-    if parameters.get("resourceType") != "Parameters" or not found:
+        value = next((value for name, value in parameter.items() if name.startswith("value")), None)
+        values_by_name[str(parameter.get("name"))] = (
+            value.get("reference") if isinstance(value, dict) else value
+        )
+    if parameters.get("resourceType") != "Parameters" or not values_by_name:
         raise Refused(
             "gateway.bad_request", "the body must be a Parameters resource with `reason` and `second`"
         )
-    return found
+    return values_by_name
 
 
 def _instant(text: str) -> int:

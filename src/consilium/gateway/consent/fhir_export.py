@@ -54,17 +54,17 @@ def write_consent(draft: Draft, known: Known, time_ms: int, table: Table | None 
     """
     table = table or network_table()
     conditions = {condition.provision: condition for condition in draft.conditions}
-    root, *below = draft.provisions
-    written = _written(root, conditions.get(0), known, table)
-    open_: list[tuple[int, _Json]] = [(0, written)]
-    for place, provision in enumerate(below, start=1):
+    root, *nested_provisions = draft.provisions
+    root_json = _provision_json(root, conditions.get(0), known, table)
+    json_by_depth: list[tuple[int, _Json]] = [(0, root_json)]
+    for index, provision in enumerate(nested_provisions, start=1):
         # Provisions are stored flat. Each nests under the latest shallower one, and states all its own conditions.
-        parents = [value for depth, value in open_ if depth < provision.depth]
-        value = _written(provision, conditions.get(place), known, table)
-        parents[-1].setdefault("provision", []).append(value)
-        open_.append((provision.depth, value))
-    patient = _name(known.patients, draft.patient, "Consent.patient")
-    performer = _name(known.patients, draft.performer, "Consent.performer")
+        parents = [parent_json for depth, parent_json in json_by_depth if depth < provision.depth]
+        provision_json = _provision_json(provision, conditions.get(index), known, table)
+        parents[-1].setdefault("provision", []).append(provision_json)
+        json_by_depth.append((provision.depth, provision_json))
+    patient = _reference_of(known.patients, draft.patient, "Consent.patient")
+    performer = _reference_of(known.patients, draft.performer, "Consent.performer")
     resource = {
         "resourceType": "Consent",
         "status": "active",
@@ -74,69 +74,74 @@ def write_consent(draft: Draft, known: Known, time_ms: int, table: Table | None 
         "dateTime": _instant(time_ms),
         "performer": [{"reference": performer}],
         **_policy(known, root),
-        "provision": written,
+        "provision": root_json,
     }
     if draft.transferable:
         resource["extension"] = [{"url": TRANSFERABLE, "valueBoolean": True}]
-    again = read_consent(resource, replace(known, zone=UTC), 0, table)
-    if (again.provisions, again.conditions) != (tuple(draft.provisions), tuple(draft.conditions)):
+    parsed_draft = read_consent(resource, replace(known, zone=UTC), 0, table)
+    if (parsed_draft.provisions, parsed_draft.conditions) != (
+        tuple(draft.provisions),
+        tuple(draft.conditions),
+    ):
         raise ConsentRefused(
             PATH, "has conditions that FHIR cannot express, so the exported file would differ in meaning"
         )
     return resource
 
 
-def _policy(known: Known, root: Provision) -> _Json:
+def _policy(context: Known, root: Provision) -> _Json:
     """Return the `policy` or `policyRule` element that invariant ppc-1 requires."""
-    if known.policies:
-        return {"policy": [{"uri": min(known.policies)}]}
+    if context.policies:
+        return {"policy": [{"uri": min(context.policies)}]}
     code = next(code for code, effect in BASE_RULES.items() if effect == root.effect)
     return {"policyRule": coded(POLICY_RULE, code)}
 
 
-def _written(provision: Provision, condition: Condition | None, known: Known, table: Table) -> _Json:
+def _provision_json(provision: Provision, condition: Condition | None, context: Known, table: Table) -> _Json:
     period = {"start": _instant(provision.not_before)}
     if provision.not_after < _WITHOUT_END_MS:
-        period["end"] = _last(provision.not_after)
-    value: _Json = {"type": provision.effect, "period": period}
+        period["end"] = _inclusive_end(provision.not_after)
+    provision_json: _Json = {"type": provision.effect, "period": period}
     if provision.actors is not None:
         role = coded(PARTICIPATION, "IRCP")
-        value["actor"] = [
-            {"role": role, "reference": {"reference": _name(known.parties, actor, f"{PATH}.actor")}}
+        provision_json["actor"] = [
+            {"role": role, "reference": {"reference": _reference_of(context.parties, actor, f"{PATH}.actor")}}
             for actor in provision.actors
         ]
     if provision.purposes is not None:
-        value["purpose"] = [{"system": ACT_REASON, "code": code} for code in provision.purposes]
-    labels = _labels(provision, condition, known, table)
+        provision_json["purpose"] = [{"system": ACT_REASON, "code": code} for code in provision.purposes]
+    labels = _labels(provision, condition, context, table)
     if labels:
-        value["securityLabel"] = labels
+        provision_json["securityLabel"] = labels
     if condition is not None:
-        _conditions(value, condition)
-    return value
+        _add_conditions(provision_json, condition)
+    return provision_json
 
 
 def _labels(
-    provision: Provision, condition: Condition | None, known: Known, table: Table
+    provision: Provision, condition: Condition | None, context: Known, table: Table
 ) -> list[dict[str, str]]:
     level = None
     if condition is not None:
         level = condition.level_max if provision.effect == "permit" else condition.level_min
-    found = [
-        {"system": RECORD_LABEL, "code": one}
-        for one in (condition.labels or [] if condition is not None else [])
+    labels = [
+        {"system": RECORD_LABEL, "code": label}
+        for label in (condition.labels or [] if condition is not None else [])
     ]
     if level is not None:
-        found.append({"system": table.confidentiality_system, "code": CONFIDENTIALITY[level]})
-        if provision.effect == "permit" and provision.compartments == [known.class_map.compartment(GENERAL)]:
-            return found  # The confidentiality label already implies the general compartment.
-    if provision.compartments is None and (found or provision.depth):
-        found.append({"system": RECORD_CLASS, "code": EVERY_CLASS})
-    return [*found, *(_label(one, known, table) for one in provision.compartments or [])]
+        labels.append({"system": table.confidentiality_system, "code": CONFIDENTIALITY[level]})
+        if provision.effect == "permit" and provision.compartments == [
+            context.class_map.compartment(GENERAL)
+        ]:
+            return labels  # The confidentiality label already implies the general compartment.
+    if provision.compartments is None and (labels or provision.depth):
+        labels.append({"system": RECORD_CLASS, "code": EVERY_CLASS})
+    return [*labels, *(_label(compartment, context, table) for compartment in provision.compartments or [])]
 
 
-def _label(compartment: bytes, known: Known, table: Table) -> dict[str, str]:
+def _label(compartment: bytes, context: Known, table: Table) -> dict[str, str]:
     """Return the security label that means exactly a compartment's category."""
-    code = known.class_map.class_of(compartment)
+    code = context.class_map.class_of(compartment)
     if code is None:
         raise ConsentRefused(
             f"{PATH}.securityLabel", f"the sensitivity category of {compartment.hex()} is not known here"
@@ -147,55 +152,59 @@ def _label(compartment: bytes, known: Known, table: Table) -> dict[str, str]:
     return {"system": RECORD_CLASS, "code": NAMES[code]}
 
 
-def _conditions(value: _Json, condition: Condition) -> None:
-    data = [
-        {"meaning": meaning, "reference": {"identifier": {"system": system, "value": one.hex()}}}
+def _add_conditions(provision_json: _Json, condition: Condition) -> None:
+    data_elements = [
+        {"meaning": meaning, "reference": {"identifier": {"system": system, "value": reference_id.hex()}}}
         for meaning, system, ids in (
             ("instance", REFERENCE_TAG, condition.instances),
             ("authoredby", REFERENCE_TAG, condition.authors),
             ("dependents", REFERENCE_TAG, condition.related),
             ("authoredby", IDENTITY_SYSTEM, condition.institutions),
         )
-        for one in ids or []
+        for reference_id in ids or []
     ]
-    if data:
-        value["data"] = data
+    if data_elements:
+        provision_json["data"] = data_elements
     if condition.resource_types is not None:
-        value["class"] = [{"system": RESOURCE_TYPES, "code": code} for code in condition.resource_types]
+        provision_json["class"] = [
+            {"system": RESOURCE_TYPES, "code": code} for code in condition.resource_types
+        ]
     period = {}
     if condition.period_start_ms is not None:
         period["start"] = _instant(condition.period_start_ms)
     if condition.period_end_ms is not None:
-        period["end"] = _last(condition.period_end_ms)
+        period["end"] = _inclusive_end(condition.period_end_ms)
     if period:
-        value["dataPeriod"] = period
+        provision_json["dataPeriod"] = period
 
 
-def _name(names: Mapping[str, bytes], identifier: bytes, path: str) -> str:
-    found: Sequence[str] = sorted(name for name, one in names.items() if one == identifier)
-    if not found:
+def _reference_of(ids_by_reference: Mapping[str, bytes], identifier: bytes, path: str) -> str:
+    references: Sequence[str] = sorted(
+        reference for reference, ledger_id in ids_by_reference.items() if ledger_id == identifier
+    )
+    if not references:
         raise ConsentRefused(
             path, f"no FHIR reference is known for {identifier.hex()}; see the original Consent"
         )
-    return found[0]
+    return references[0]
 
 
-def _last(end_ms: int) -> str:
+def _inclusive_end(end_ms: int) -> str:
     """Convert an exclusive end to FHIR's inclusive one: the previous second if it is whole, else the previous
     millisecond.
     """
     return (
-        _written_time(end_ms - 1_000, "seconds")
+        _format_time(end_ms - 1_000, "seconds")
         if end_ms % 1_000 == 0
-        else _written_time(end_ms - 1, "milliseconds")
+        else _format_time(end_ms - 1, "milliseconds")
     )
 
 
 def _instant(time_ms: int) -> str:
-    return _written_time(time_ms, "milliseconds" if time_ms % 1_000 else "seconds")
+    return _format_time(time_ms, "milliseconds" if time_ms % 1_000 else "seconds")
 
 
-def _written_time(time_ms: int, precision: str) -> str:
+def _format_time(time_ms: int, precision: str) -> str:
     try:
         return (_EPOCH + timedelta(milliseconds=time_ms)).isoformat(timespec=precision)
     except OverflowError:

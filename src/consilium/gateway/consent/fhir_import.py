@@ -71,11 +71,11 @@ DEFAULT_PURPOSES: Final[Mapping[str, tuple[str, ...]]] = {
 """The default purposes of a permit, by consent scope. Other scopes do not concern read access."""
 
 _ID: Final = re.compile(r"[0-9a-f]{32}")
-_UNDERSTOOD: Final = frozenset(
+_PROVISION_ELEMENTS: Final = frozenset(
     {"type", "period", "actor", "action", "securityLabel", "purpose", "class", "dataPeriod", "data"}
     | {"provision", "id", "extension"}
 )
-_HEAD: Final = frozenset(
+_CONSENT_ELEMENTS: Final = frozenset(
     {"resourceType", "id", "meta", "text", "identifier", "status", "scope", "category", "patient", "dateTime"}
     | {
         "performer",
@@ -148,85 +148,104 @@ class _Rule:
 def read_consent(resource: Mapping[str, Any], known: Known, now_ms: int, table: Table | None = None) -> Draft:
     """Convert a FHIR R4 Consent as of block time `now_ms`. Raises ConsentRefused with the element and the reason."""
     table = table or network_table()
-    resource, tidying = normalise_consent(resource, table)
+    resource, normalisation_notes = normalise_consent(resource, table)
     findings = check_resource(resource)
     faults = findings.faults
     if faults or resource.get("resourceType") != "Consent":
         path, reason = faults[0] if faults else ("resourceType", "is not Consent")
         raise ConsentRefused(path, reason)
-    performer = _head(resource, known)
+    performer = _validate_consent(resource, known)
     root = resource.get("provision")
     if root is None:
         raise ConsentRefused(
             "Consent.provision", "is missing: the ledger cannot enforce a policy without provisions"
         )
-    stated = _base_rule(resource)
-    start = None
+    base_effect = _base_rule(resource)
+    start_ms = None
     if "dateTime" in resource and "start" not in root.get("period", {}):
-        start = interval({"start": resource["dateTime"]}, known.zone).start_ms
-    nothing = _Rule(
-        stated or "permit", Interval(start, None), None, None, (), None, None, None, None, None, None, None
+        start_ms = interval({"start": resource["dateTime"]}, known.zone).start_ms
+    default_rule = _Rule(
+        base_effect or "permit",
+        Interval(start_ms, None),
+        None,
+        None,
+        (),
+        None,
+        None,
+        None,
+        None,
+        None,
+        None,
+        None,
     )
-    if stated is None and "type" not in root:
+    if base_effect is None and "type" not in root:
         raise ConsentRefused("Consent.provision.type", "is missing, and no policyRule says permit or deny")
     reader = _Reader(known, table, _scope(resource, known))
-    reader.notes += [*tidying, *(" ".join(remark) for remark in findings.remarks), *_unused(resource)]
-    reader.walk(root, nothing, 0, "Consent.provision")
+    reader.notes += [
+        *normalisation_notes,
+        *(" ".join(remark) for remark in findings.remarks),
+        *_ignored_element_notes(resource),
+    ]
+    reader.walk(root, default_rule, 0, "Consent.provision")
     draft = reader.draft(performer)
     if len(actors_of(list(draft.provisions))) > ACTORS_PER_CONSENT_MAX:
         raise ConsentRefused(
             "Consent.provision", f"names more than {ACTORS_PER_CONSENT_MAX} recipients in all"
         )
-    for place, provision in enumerate(draft.provisions):
+    for index, provision in enumerate(draft.provisions):
         if provision.not_after <= now_ms:
-            raise ConsentRefused("Consent.provision", f"provision {place} has already expired")
+            raise ConsentRefused("Consent.provision", f"provision {index} has already expired")
     extensions = [
-        one.get("valueBoolean") for one in resource.get("extension", []) if one["url"] == TRANSFERABLE
+        extension.get("valueBoolean")
+        for extension in resource.get("extension", [])
+        if extension["url"] == TRANSFERABLE
     ]
     return draft._replace(transferable=extensions == [True])
 
 
-def _scope(resource: Mapping[str, Any], known: Known) -> str:
+def _scope(resource: Mapping[str, Any], context: Known) -> str:
     """Return the consent's scope code, which must concern read access."""
-    codes = {one.get("code") for one in resource["scope"].get("coding", []) if one.get("system") == SCOPE}
+    codes = {
+        coding.get("code") for coding in resource["scope"].get("coding", []) if coding.get("system") == SCOPE
+    }
     for code in codes:
-        if len(codes) == 1 and code in known.default_purposes:
+        if len(codes) == 1 and code in context.default_purposes:
             return str(code)
     raise ConsentRefused("Consent.scope", "is not patient-privacy: the ledger controls read access only")
 
 
-def _unused(resource: Mapping[str, Any]) -> list[str]:
+def _ignored_element_notes(resource: Mapping[str, Any]) -> list[str]:
     """Return a note for each element that has no effect on the ledger."""
-    found = []
-    if any(one.get("verified") is False for one in resource.get("verification", [])):
-        found.append("Consent.verification marks it as not verified: only the signature on the ledger counts")
-    if any(one.get("url") != TRANSFERABLE for one in resource.get("extension", [])):
-        found.append("Consent.extension is not supported and was ignored")
-    return found
+    notes = []
+    if any(verification.get("verified") is False for verification in resource.get("verification", [])):
+        notes.append("Consent.verification marks it as not verified: only the signature on the ledger counts")
+    if any(extension.get("url") != TRANSFERABLE for extension in resource.get("extension", [])):
+        notes.append("Consent.extension is not supported and was ignored")
+    return notes
 
 
-def _head(resource: Mapping[str, Any], known: Known) -> bytes:
+def _validate_consent(resource: Mapping[str, Any], context: Known) -> bytes:
     """Validate everything except the provisions, and return the performer's identity."""
-    _only(resource, _HEAD, "Consent")
+    _require_supported(resource, _CONSENT_ELEMENTS, "Consent")
     if resource["status"] != "active":
         raise ConsentRefused(
             "Consent.status", f"is {resource['status']}: only an active consent can be granted"
         )
-    _scope(resource, known)
+    _scope(resource, context)
     patient = resource.get("patient", {}).get("reference")
-    if known.patients.get(patient) != known.patient:
+    if context.patients.get(patient) != context.patient:
         raise ConsentRefused("Consent.patient", f"{patient} is not the patient")
     for index, policy in enumerate(resource.get("policy", [])):
         uri = policy.get("uri")
-        if uri not in known.policies:
+        if uri not in context.policies:
             raise ConsentRefused(f"Consent.policy[{index}]", f"the policy {uri} is not known here")
-    performers = [one.get("reference") for one in resource.get("performer", [])] or [patient]
-    if len(performers) != 1 or performers[0] not in known.patients:
-        named = ", ".join(str(one) for one in performers)
+    performers = [performer.get("reference") for performer in resource.get("performer", [])] or [patient]
+    if len(performers) != 1 or performers[0] not in context.patients:
+        performer_list = ", ".join(str(performer) for performer in performers)
         raise ConsentRefused(
-            "Consent.performer", f"{named} is not a single person who can sign on the ledger"
+            "Consent.performer", f"{performer_list} is not a single person who can sign on the ledger"
         )
-    return known.patients[performers[0]]
+    return context.patients[performers[0]]
 
 
 def _base_rule(resource: Mapping[str, Any]) -> Effect | None:
@@ -239,40 +258,40 @@ def _base_rule(resource: Mapping[str, Any]) -> Effect | None:
     raise ConsentRefused("Consent.policyRule", "is neither OPTIN nor OPTOUT")
 
 
-def _only(value: Mapping[str, Any], understood: frozenset[str], path: str) -> None:
-    for name in value:
-        if name.removeprefix("_") not in understood:
+def _require_supported(element: Mapping[str, Any], supported_names: frozenset[str], path: str) -> None:
+    for name in element:
+        if name.removeprefix("_") not in supported_names:
             raise ConsentRefused(f"{path}.{name}", "is not supported, and might change what is permitted")
-    if "modifierExtension" in value:
+    if "modifierExtension" in element:
         raise ConsentRefused(
             f"{path}.modifierExtension", "changes the meaning in a way that is not supported"
         )
 
 
 class _Reader:
-    def __init__(self, known: Known, table: Table, scope: str) -> None:
+    def __init__(self, context: Known, table: Table, scope: str) -> None:
         self.notes: list[str] = []
         self._scope = scope
-        self._known = known
+        self._context = context
         self._table = table
         self._rules: list[tuple[int, _Rule]] = []
 
-    def walk(self, value: Mapping[str, Any], parent: _Rule, depth: int, path: str) -> None:
+    def walk(self, provision: Mapping[str, Any], parent: _Rule, depth: int, path: str) -> None:
         """Read a provision and those below it, parents first."""
         if depth > DEPTH_MAX:
             raise ConsentRefused(path, f"is nested deeper than {DEPTH_MAX}")
         if len(self._rules) == PROVISIONS_MAX:
             raise ConsentRefused(path, f"is one of more than {PROVISIONS_MAX} provisions")
-        rule = self._rule(value, parent, path)
+        rule = self._rule(provision, parent, path)
         self._rules.append((depth, rule))
-        for index, below in enumerate(value.get("provision", [])):
-            self.walk(below, rule, depth + 1, f"{path}.provision[{index}]")
+        for index, child in enumerate(provision.get("provision", [])):
+            self.walk(child, rule, depth + 1, f"{path}.provision[{index}]")
 
     def draft(self, performer: bytes) -> Draft:
         """Build the draft, with provisions sorted by depth."""
         provisions: list[Provision] = []
         conditions: list[Condition] = []
-        for depth, rule in sorted(self._rules, key=lambda one: one[0]):
+        for depth, rule in sorted(self._rules, key=lambda depth_and_rule: depth_and_rule[0]):
             compartments = self._compartments(rule)
             condition = self._condition(rule, len(provisions))
             if condition is not None:
@@ -290,114 +309,126 @@ class _Reader:
                     conditional=condition is not None,
                 )
             )
-        return Draft(self._known.patient, performer, tuple(provisions), tuple(conditions), tuple(self.notes))
+        return Draft(
+            self._context.patient, performer, tuple(provisions), tuple(conditions), tuple(self.notes)
+        )
 
     # --- one provision ---
 
-    def _rule(self, value: Mapping[str, Any], parent: _Rule, path: str) -> _Rule:
-        _only(value, _UNDERSTOOD, path)
-        effect: Effect = value.get("type", parent.effect)
-        self._actions(value, path)
-        sensitivities, level = self._labels(value, parent, path)
-        purposes = self._purposes(value, parent, path)
+    def _rule(self, provision: Mapping[str, Any], parent: _Rule, path: str) -> _Rule:
+        _require_supported(provision, _PROVISION_ELEMENTS, path)
+        effect: Effect = provision.get("type", parent.effect)
+        self._check_actions(provision, path)
+        sensitivities, level = self._labels(provision, parent, path)
+        purposes = self._purposes(provision, parent, path)
         if effect == "permit":
-            purposes = self._permitted(purposes, path)
-        if "extension" in value:
+            purposes = self._permit_purposes(purposes, path)
+        if "extension" in provision:
             self.notes.append(f"{path}.extension is not supported and was ignored")
-        data = self._data(value, path, effect)
+        data_references = self._data_references(provision, path, effect)
         return _Rule(
             effect=effect,
-            period=_within(self._period(value, "period", path), parent.period, path),
-            actors=self._actors(value, parent, path),
+            period=_within(self._period(provision, "period", path), parent.period, path),
+            actors=self._actors(provision, parent, path),
             purposes=purposes,
             sensitivities=sensitivities,
             level=level,
-            types=self._types(value, parent, path),
-            data_period=self._period(value, "dataPeriod", path) or parent.data_period,
-            instances=data["instance"] if data is not None else parent.instances,
-            authors=data["authoredby"] if data is not None else parent.authors,
-            related=data["related"] if data is not None else parent.related,
-            institutions=data["institution"] if data is not None else parent.institutions,
+            types=self._types(provision, parent, path),
+            data_period=self._period(provision, "dataPeriod", path) or parent.data_period,
+            instances=data_references["instance"] if data_references is not None else parent.instances,
+            authors=data_references["authoredby"] if data_references is not None else parent.authors,
+            related=data_references["related"] if data_references is not None else parent.related,
+            institutions=data_references["institution"]
+            if data_references is not None
+            else parent.institutions,
         )
 
-    def _period(self, value: Mapping[str, Any], name: str, path: str) -> Interval | None:
-        if name not in value:
+    def _period(self, provision: Mapping[str, Any], name: str, path: str) -> Interval | None:
+        if name not in provision:
             return None
         try:
-            return interval(value[name], self._known.zone)
+            return interval(provision[name], self._context.zone)
         except ValueError as error:
             raise ConsentRefused(f"{path}.{name}", str(error)) from None
 
-    def _actors(self, value: Mapping[str, Any], parent: _Rule, path: str) -> tuple[bytes, ...] | None:
-        if "actor" not in value:
+    def _actors(self, provision: Mapping[str, Any], parent: _Rule, path: str) -> tuple[bytes, ...] | None:
+        if "actor" not in provision:
             return parent.actors
-        found = []
-        for index, actor in enumerate(value["actor"]):
-            place = f"{path}.actor[{index}]"
-            roles = [(c.get("system"), c.get("code")) for c in actor["role"].get("coding", [])]
+        actors = []
+        for index, actor in enumerate(provision["actor"]):
+            actor_path = f"{path}.actor[{index}]"
+            roles = [(coding.get("system"), coding.get("code")) for coding in actor["role"].get("coding", [])]
             if not any((PARTICIPATION, role) in roles for role in RECIPIENTS):
-                raise ConsentRefused(f"{place}.role", "is not an information recipient (IRCP or PRCP)")
+                raise ConsentRefused(f"{actor_path}.role", "is not an information recipient (IRCP or PRCP)")
             reference = actor["reference"].get("reference")
-            if reference not in self._known.parties:
-                raise ConsentRefused(f"{place}.reference", f"{reference} is not on the ledger")
-            found.append(self._known.parties[reference])
-        return tuple(dict.fromkeys(found))
+            if reference not in self._context.parties:
+                raise ConsentRefused(f"{actor_path}.reference", f"{reference} is not on the ledger")
+            actors.append(self._context.parties[reference])
+        return tuple(dict.fromkeys(actors))
 
-    def _actions(self, value: Mapping[str, Any], path: str) -> None:
+    def _check_actions(self, provision: Mapping[str, Any], path: str) -> None:
         """Reject actions that do not include `access`, so that a rule about writing is never applied to reading."""
-        for index, action in enumerate(value.get("action", [])):
-            codes = [c.get("code") for c in action.get("coding", []) if c.get("system") == CONSENT_ACTION]
+        for index, action in enumerate(provision.get("action", [])):
+            codes = [
+                coding.get("code")
+                for coding in action.get("coding", [])
+                if coding.get("system") == CONSENT_ACTION
+            ]
             if "access" not in codes:
                 raise ConsentRefused(
                     f"{path}.action[{index}]", "is not access, the only action that the ledger controls"
                 )
 
-    def _purposes(self, value: Mapping[str, Any], parent: _Rule, path: str) -> tuple[str, ...] | None:
-        if "purpose" not in value:
+    def _purposes(self, provision: Mapping[str, Any], parent: _Rule, path: str) -> tuple[str, ...] | None:
+        if "purpose" not in provision:
             return parent.purposes
-        found = []
-        for index, coding in enumerate(value["purpose"]):
+        purposes = []
+        for index, coding in enumerate(provision["purpose"]):
             code = coding.get("code")
             if coding.get("system") != ACT_REASON or code not in PURPOSES:
-                named = f"{coding.get('system')}|{code}"
-                raise ConsentRefused(f"{path}.purpose[{index}]", f"{named} is not a known purpose of use")
-            found.append(code)
-        return _bounded(found, PURPOSES_PER_CONSENT_MAX, f"{path}.purpose")
+                purpose_token = f"{coding.get('system')}|{code}"
+                raise ConsentRefused(
+                    f"{path}.purpose[{index}]", f"{purpose_token} is not a known purpose of use"
+                )
+            purposes.append(code)
+        return _unique_within_limit(purposes, PURPOSES_PER_CONSENT_MAX, f"{path}.purpose")
 
-    def _permitted(self, purposes: tuple[str, ...] | None, path: str) -> tuple[str, ...]:
+    def _permit_purposes(self, purposes: tuple[str, ...] | None, path: str) -> tuple[str, ...]:
         """Return a permit's purposes, using the network's default for the scope if it states none."""
         if purposes is None:
-            purposes = self._known.default_purposes[self._scope]
+            purposes = self._context.default_purposes[self._scope]
             if not purposes:
                 raise ConsentRefused(
                     f"{path}.purpose", "a permit must state a purpose, because the network has no default"
                 )
-            told = ", ".join(purposes)
+            note_text = ", ".join(purposes)
             self.notes.append(
-                f"{path} permits without a purpose: it applies to {told}, the default for {self._scope}"
+                f"{path} permits without a purpose: it applies to {note_text}, the default for {self._scope}"
             )
         if self._scope == RESEARCH:
-            if not all(covers("HRESCH", one) for one in purposes):
+            if not all(covers("HRESCH", purpose) for purpose in purposes):
                 raise ConsentRefused(
                     "Consent.scope", f"is research, but {path} permits {', '.join(purposes)}"
                 )
-            told = "Consent.scope is research: the ledger controls read access, not participation in a study"
-            if told not in self.notes:
-                self.notes.append(told)
+            note_text = (
+                "Consent.scope is research: the ledger controls read access, not participation in a study"
+            )
+            if note_text not in self.notes:
+                self.notes.append(note_text)
         return purposes
 
     def _labels(
-        self, value: Mapping[str, Any], parent: _Rule, path: str
+        self, provision: Mapping[str, Any], parent: _Rule, path: str
     ) -> tuple[tuple[str, ...], str | None]:
         """Return a provision's sensitivity labels and confidentiality level.
 
         Stating either replaces both of the parent's.
         """
-        if "securityLabel" not in value:
+        if "securityLabel" not in provision:
             return parent.sensitivities, parent.level
         sensitivities: list[str] = []
         levels: list[str] = []
-        for index, label in enumerate(value["securityLabel"]):
+        for index, label in enumerate(provision["securityLabel"]):
             system, code = label.get("system"), label.get("code")
             if system == self._table.confidentiality_system and code in CONFIDENTIALITY:
                 levels.append(code)
@@ -415,40 +446,47 @@ class _Reader:
                 raise ConsentRefused(
                     f"{path}.securityLabel[{index}]", f"{system}|{code} is not a known security label"
                 )
-        permit = value.get("type", parent.effect) == "permit"
-        chosen = (max if permit else min)(levels, key=CONFIDENTIALITY.index) if levels else None
-        return tuple(sensitivities), chosen
+        is_permit = provision.get("type", parent.effect) == "permit"
+        level = (max if is_permit else min)(levels, key=CONFIDENTIALITY.index) if levels else None
+        return tuple(sensitivities), level
 
-    def _types(self, value: Mapping[str, Any], parent: _Rule, path: str) -> tuple[str, ...] | None:
-        if "class" not in value:
+    def _types(self, provision: Mapping[str, Any], parent: _Rule, path: str) -> tuple[str, ...] | None:
+        if "class" not in provision:
             return parent.types
-        for index, coding in enumerate(value["class"]):
+        for index, coding in enumerate(provision["class"]):
             if coding.get("system") != RESOURCE_TYPES or "code" not in coding:
                 raise ConsentRefused(f"{path}.class[{index}]", "is not a resource type")
             if coding["code"] not in resource_types():
                 raise ConsentRefused(
                     f"{path}.class[{index}]", f"{coding['code'][:64]} is not a FHIR R4 resource type"
                 )
-        return _bounded([coding["code"] for coding in value["class"]], NAMES_MAX, f"{path}.class")
+        return _unique_within_limit(
+            [coding["code"] for coding in provision["class"]], NAMES_MAX, f"{path}.class"
+        )
 
-    def _data(
-        self, value: Mapping[str, Any], path: str, effect: Effect
+    def _data_references(
+        self, provision: Mapping[str, Any], path: str, effect: Effect
     ) -> dict[str, tuple[str, ...] | None] | None:
         """Return the records that `provision.data` selects, by meaning.
 
         *instance* is one record, *related* adds what it references, and *dependents* adds what references it.
         Authors often write *related* for *dependents*, so a denial covers both.
         """
-        if "data" not in value:
+        if "data" not in provision:
             return None
-        found: dict[str, list[str]] = {"instance": [], "authoredby": [], "related": [], "institution": []}
-        for index, item in enumerate(value["data"]):
-            meaning, reference = item["meaning"], _named(item["reference"])
+        references_by_meaning: dict[str, list[str]] = {
+            "instance": [],
+            "authoredby": [],
+            "related": [],
+            "institution": [],
+        }
+        for index, data_element in enumerate(provision["data"]):
+            meaning, reference = data_element["meaning"], _reference_text(data_element["reference"])
             if reference is None or reference.startswith("#"):
                 raise ConsentRefused(f"{path}.data[{index}]", "has no literal reference")
             if meaning == "authoredby" and reference.startswith(f"{IDENTITY_SYSTEM}:"):
                 meaning = "institution"
-            if meaning == "related" and reference not in self._known.references:
+            if meaning == "related" and reference not in self._context.references:
                 raise ConsentRefused(
                     f"{path}.data[{index}]", f"the resources that {reference} refers to are not known here"
                 )
@@ -457,16 +495,18 @@ class _Reader:
                 # Record headers may include or omit the server, and a denial must match both forms.
                 names.append(plain_reference(reference))
             if meaning == "related":
-                place = "instance" if effect == "permit" else "related"
-                found[place] += [*names, *self._known.references[reference]]
+                target_meaning = "instance" if effect == "permit" else "related"
+                references_by_meaning[target_meaning] += [*names, *self._context.references[reference]]
             else:
-                found["related" if meaning == "dependents" else meaning] += names
-        if len([meaning for meaning in found if found[meaning]]) > 1:
+                references_by_meaning["related" if meaning == "dependents" else meaning] += names
+        if len([meaning for meaning in references_by_meaning if references_by_meaning[meaning]]) > 1:
             raise ConsentRefused(
                 f"{path}.data", "mixes several meanings, and FHIR does not define how they combine"
             )
         return {
-            meaning: _bounded(found[meaning], REFERENCES_MAX, f"{path}.data") or None for meaning in found
+            meaning: _unique_within_limit(references_by_meaning[meaning], REFERENCES_MAX, f"{path}.data")
+            or None
+            for meaning in references_by_meaning
         }
 
     # --- onto the ledger ---
@@ -476,11 +516,11 @@ class _Reader:
 
         A permit up to normal confidentiality maps to the general one.
         """
-        class_map = self._known.class_map
+        class_map = self._context.class_map
         if f"{RECORD_CLASS}|{EVERY_CLASS}" in rule.sensitivities:
             return None
-        if any(not one.startswith(RECORD_LABEL) for one in rule.sensitivities):
-            codes = sorted({code for one in rule.sensitivities for code in self._classes(one)})
+        if any(not label.startswith(RECORD_LABEL) for label in rule.sensitivities):
+            codes = sorted({code for label in rule.sensitivities for code in self._classes(label)})
             return sorted(class_map.compartment(code) for code in codes)
         if rule.effect == "permit" and rule.level is not None and rule.level not in ("R", "V"):
             return [class_map.compartment(GENERAL)]
@@ -492,49 +532,53 @@ class _Reader:
             return frozenset()
         return frozenset((CODE_OF[name],)) if system == RECORD_CLASS else self._table.classes_of_label(label)
 
-    def _condition(self, rule: _Rule, place: int) -> Condition | None:
+    def _condition(self, rule: _Rule, provision_index: int) -> Condition | None:
         level = None if rule.level is None else CONFIDENTIALITY.index(rule.level)
-        highest = len(CONFIDENTIALITY) - 1
-        permit = rule.effect == "permit"
-        data = rule.data_period
-        labels = [one.rpartition("|")[2] for one in rule.sensitivities if one.startswith(RECORD_LABEL)]
-        found = Condition(
-            provision=place,
+        highest_level = len(CONFIDENTIALITY) - 1
+        is_permit = rule.effect == "permit"
+        data_period = rule.data_period
+        labels = [label.rpartition("|")[2] for label in rule.sensitivities if label.startswith(RECORD_LABEL)]
+        condition = Condition(
+            provision=provision_index,
             resource_types=None if rule.types is None else list(rule.types),
             instances=_tags(rule.instances),
             authors=_tags(rule.authors),
             institutions=_tags(rule.institutions),
             related=_tags(rule.related),
             labels=labels or None,
-            level_min=level if not permit and level != 0 else None,
-            level_max=level if permit and level != highest else None,
-            period_start_ms=None if data is None else data.start_ms,
-            period_end_ms=None if data is None else data.end_ms,
+            level_min=level if not is_permit and level != 0 else None,
+            level_max=level if is_permit and level != highest_level else None,
+            period_start_ms=None if data_period is None else data_period.start_ms,
+            period_end_ms=None if data_period is None else data_period.end_ms,
         )
-        return None if found == Condition(provision=place) else found
+        return None if condition == Condition(provision=provision_index) else condition
 
 
-def _within(own: Interval | None, parent: Interval, path: str) -> Interval:
+def _within(period: Interval | None, parent: Interval, path: str) -> Interval:
     """Intersect a nested provision's period with its parent's."""
-    if own is None:
+    if period is None:
         return parent
-    starts = [one for one in (own.start_ms, parent.start_ms) if one is not None]
-    ends = [one for one in (own.end_ms, parent.end_ms) if one is not None]
-    found = Interval(max(starts) if starts else None, min(ends) if ends else None)
-    if found.start_ms is not None and found.end_ms is not None and found.start_ms >= found.end_ms:
+    starts = [time_ms for time_ms in (period.start_ms, parent.start_ms) if time_ms is not None]
+    ends = [time_ms for time_ms in (period.end_ms, parent.end_ms) if time_ms is not None]
+    intersection = Interval(max(starts) if starts else None, min(ends) if ends else None)
+    if (
+        intersection.start_ms is not None
+        and intersection.end_ms is not None
+        and intersection.start_ms >= intersection.end_ms
+    ):
         raise ConsentRefused(f"{path}.period", "is outside the period of the parent provision")
-    return found
+    return intersection
 
 
-def _bounded(found: Sequence[str], count_max: int, path: str) -> tuple[str, ...]:
+def _unique_within_limit(values: Sequence[str], count_max: int, path: str) -> tuple[str, ...]:
     """Remove duplicates and check the limit here, where the error can name the element."""
-    once = tuple(dict.fromkeys(found))
-    if len(once) > count_max:
-        raise ConsentRefused(path, f"has {len(once)} items; the ledger's limit is {count_max}")
-    return once
+    unique_values = tuple(dict.fromkeys(values))
+    if len(unique_values) > count_max:
+        raise ConsentRefused(path, f"has {len(unique_values)} items; the ledger's limit is {count_max}")
+    return unique_values
 
 
-def _named(reference: Mapping[str, Any]) -> str | None:
+def _reference_text(reference: Mapping[str, Any]) -> str | None:
     """Return a literal reference, or a hashed reference or institution id as `fhir_export` writes them."""
     literal = reference.get("reference")
     if isinstance(literal, str):
@@ -547,7 +591,7 @@ def _named(reference: Mapping[str, Any]) -> str | None:
 
 
 def _tags(references: Sequence[str] | None) -> list[bytes] | None:
-    return None if references is None else [_tag(one) for one in references]
+    return None if references is None else [_tag(reference) for reference in references]
 
 
 def _tag(reference: str) -> bytes:

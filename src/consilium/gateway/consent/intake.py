@@ -33,11 +33,11 @@ class TakenIn(NamedTuple):
     draft: Draft
 
 
-def read_original(raw: bytes, known: Known, now_ms: int) -> Draft:
+def read_original(raw: bytes, context: Known, now_ms: int) -> Draft:
     """Parse and convert a FHIR Consent file. Raises Refused `bundle.oversized`, ConsentRefused."""
     if len(raw) > CONSENT_BYTES_MAX:
         raise Refused("bundle.oversized", f"{len(raw)} bytes; the limit is {CONSENT_BYTES_MAX}")
-    return read_consent(consent_from_json(raw), known, now_ms)
+    return read_consent(consent_from_json(raw), context, now_ms)
 
 
 def original_payload(raw: bytes) -> Payload:
@@ -66,10 +66,10 @@ async def take_consent(
     draft = read_original(raw, known, now_ms)
     if performer.identity != draft.performer:
         raise Refused("consent.not_the_patient", f"the Consent was signed by {draft.performer.hex()}")
-    imported = await records.import_records(
+    import_result = await records.import_records(
         institution, draft.patient, [original_payload(raw)], class_map=known.class_map, vaults=vaults
     )
-    (source,) = imported.records
+    (source,) = import_result.records
     consent, _ = await consenting.grant_provisions(
         performer,
         draft.provisions,

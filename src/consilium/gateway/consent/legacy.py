@@ -15,7 +15,7 @@ _NAME: Final = re.compile(r"([0-9a-f]{32})\.([0-9a-f]{32})\.json")
 
 
 def paths(config: Config) -> list[Path]:
-    """Return the folder that may exist."""
+    """Return the path of the legacy folder of proposals, which may not exist."""
     return endpoint_paths(config, "consents")
 
 
@@ -23,5 +23,7 @@ def load(transaction: DatabaseTransaction, path: Path) -> None:
     """Import the proposals, oldest first. Other files are remains of interrupted writes."""
     require_stopped(path)
     for file in sorted(path.iterdir(), key=modified_ms):
-        if name := _NAME.fullmatch(file.name):
-            save_proposal(transaction, name[2], bytes.fromhex(name[1]), file.read_bytes(), modified_ms(file))
+        if name_match := _NAME.fullmatch(file.name):
+            save_proposal(
+                transaction, name_match[2], bytes.fromhex(name_match[1]), file.read_bytes(), modified_ms(file)
+            )

@@ -42,7 +42,7 @@ _CODES: Final[Mapping[str, tuple[str, ...]]] = {
     "meaning": ("authoredby", "dependents", "instance", "related"),
 }
 """The Consent elements of type `code`, with their allowed values."""
-_BEYOND: Final = re.compile(r"\+?0*[1-9][0-9]{4,}-")
+_BEYOND_YEAR_9999: Final = re.compile(r"\+?0*[1-9][0-9]{4,}-")
 """Matches a year of more than four digits, which some programs write to mean "no end"."""
 _LAST_DATE: Final = "9999-12-31"
 _HARMLESS: Final = frozenset(
@@ -67,8 +67,8 @@ def consent_from_json(raw: bytes) -> dict[str, Any]:
     except UnicodeError:
         raise ConsentRefused("Consent", "is not UTF-8 or UTF-16 text") from None
     except Refused as refusal:
-        told = "" if refusal.code == "bundle.duplicate_key" else "is not valid JSON: "
-        raise ConsentRefused("Consent", f"{told}{refusal.detail}") from None
+        prefix = "" if refusal.code == "bundle.duplicate_key" else "is not valid JSON: "
+        raise ConsentRefused("Consent", f"{prefix}{refusal.detail}") from None
     if not isinstance(resource, dict):
         raise ConsentRefused("Consent", "is not a JSON object")
     return resource
@@ -80,8 +80,8 @@ def normalise_consent(resource: Mapping[str, Any], table: Table) -> tuple[dict[s
     Raises:
         ConsentRefused: If an empty element could restrict a rule.
     """
-    tidy = _Normaliser(table)
-    return tidy.members(resource, "Consent"), tuple(dict.fromkeys(tidy.notes))
+    normaliser = _Normaliser(table)
+    return normaliser.normalise_object(resource, "Consent"), tuple(dict.fromkeys(normaliser.notes))
 
 
 class _Normaliser:
@@ -106,57 +106,59 @@ class _Normaliser:
         if name in _NOT_READ:
             return value
         if isinstance(value, dict):
-            return self.members(value, path)
+            return self.normalise_object(value, path)
         if isinstance(value, list):
-            items = [self.value(name, item, f"{path}[{place}]") for place, item in enumerate(value)]
+            items = [self.value(name, child, f"{path}[{index}]") for index, child in enumerate(value)]
             return self._without_empty(items, path)
         if isinstance(value, str) and name in _CODES:
-            return self._code(value, _CODES[name], path)
-        if name == "end" and isinstance(value, str) and _BEYOND.match(value):
+            return self._normalise_code(value, _CODES[name], path)
+        if name == "end" and isinstance(value, str) and _BEYOND_YEAR_9999.match(value):
             self.notes.append(f"{path} {value[:32]!r} is after the year 9999 and was read as open-ended")
             return _LAST_DATE
         return value
 
-    def members(self, value: Mapping[str, Any], path: str) -> dict[str, Any]:
+    def normalise_object(self, value: Mapping[str, Any], path: str) -> dict[str, Any]:
         """Return a normalised object without its empty elements."""
-        found = {}
-        for name, item in value.items():
-            place = f"{path}.{name}"
+        normalised_object = {}
+        for name, child in value.items():
+            child_path = f"{path}.{name}"
             if name.startswith("_") and path.startswith("Consent.provision") and name[1:] not in value:
                 raise ConsentRefused(
-                    place, "has only an extension and no value, so its effect on the rule is unknown"
+                    child_path, "has only an extension and no value, so its effect on the rule is unknown"
                 )
-            tidy = self.value(name, item, place)
-            if _is_empty(tidy):
-                self._empty(name, place)
+            normalised_child = self.value(name, child, child_path)
+            if _is_empty(normalised_child):
+                self._report_empty(name, child_path)
             else:
-                found[name] = tidy
-        system, code = found.get("system"), found.get("code")
+                normalised_object[name] = normalised_child
+        system, code = normalised_object.get("system"), normalised_object.get("code")
         if isinstance(system, str) and isinstance(code, str) and plain_system(system) in self._systems:
-            found["system"], codes = self._systems[plain_system(system)]
-            found["code"] = self._code(code, codes, f"{path}.code")
-        return found
+            normalised_object["system"], codes = self._systems[plain_system(system)]
+            normalised_object["code"] = self._normalise_code(code, codes, f"{path}.code")
+        return normalised_object
 
     def _without_empty(self, items: list[Any], path: str) -> list[Any]:
-        left = [item for item in items if not _is_empty(item)]
-        if len(left) < len(items):
-            self._empty(path.rpartition(".")[2], path)
-        return left
+        nonempty_items = [item for item in items if not _is_empty(item)]
+        if len(nonempty_items) < len(items):
+            self._report_empty(path.rpartition(".")[2], path)
+        return nonempty_items
 
-    def _empty(self, name: str, path: str) -> None:
+    def _report_empty(self, name: str, path: str) -> None:
         if path.startswith("Consent.provision") and name not in _HARMLESS:
             raise ConsentRefused(path, "is empty, so its effect on the rule is unknown")
         self.notes.append(f"{path} is empty and was ignored")
 
-    def _code(self, code: str, known: Iterable[str], path: str) -> str:
+    def _normalise_code(self, code: str, known_codes: Iterable[str], path: str) -> str:
         """Return the one known code that matches, ignoring case and surrounding spaces, or else the code unchanged."""
-        if code in known:
+        if code in known_codes:
             return code
-        meant = [one for one in known if one.casefold() == code.strip().casefold()]
-        if len(meant) != 1:
+        matching_codes = [
+            known_code for known_code in known_codes if known_code.casefold() == code.strip().casefold()
+        ]
+        if len(matching_codes) != 1:
             return code
-        self.notes.append(f"{path} {code!r} was read as {meant[0]}")
-        return meant[0]
+        self.notes.append(f"{path} {code!r} was read as {matching_codes[0]}")
+        return matching_codes[0]
 
 
 def _is_empty(value: Any) -> bool:

@@ -21,7 +21,7 @@ from consilium.contracts.access.accounting import Line
 from consilium.gateway.charts.chart import Charts, Entry
 from consilium.gateway.charts.shared import containing, opened_anywhere
 from consilium.gateway.consent import accounting, consents, drafts, emergency
-from consilium.gateway.consent.accounting import KEPT_S, AccountingCache
+from consilium.gateway.consent.accounting import RETENTION_S, AccountingCache
 from consilium.gateway.consent.consents import Consents
 from consilium.gateway.consent.drafts import Drafts
 from consilium.gateway.core.capability import DeclaredCapabilities
@@ -57,127 +57,138 @@ SERVED: Final = DeclaredCapabilities(
 
 
 def routes(
-    askers: TokenResolver, proposals: Drafts, accountings: AccountingCache, searched: Charts | None = None
+    tokens: TokenResolver,
+    proposals: Drafts,
+    accountings: AccountingCache,
+    shared_accountings: Charts | None = None,
 ) -> list[web.RouteDef]:
     """Return these routes. Register them before the generic read and search routes.
 
-    `searched` wraps `accountings`, if several gateways share them.
+    `shared_accountings` wraps `accountings`, if several gateways share them.
     """
-    searched = searched or accountings
-    served = _Decisions(askers, proposals, accountings, searched)
-    proposed, granted = f"{drafts.PREFIX}[0-9a-f]{{32}}", f"{consents.PREFIX}[0-9a-f]{{32}}"
-    event = ROOT + "/AuditEvent/{id:[0-9a-f]{64}}"
+    shared_accountings = shared_accountings or accountings
+    handlers = _ConsentHandlers(tokens, proposals, accountings, shared_accountings)
+    proposed_id, granted_id = f"{drafts.PREFIX}[0-9a-f]{{32}}", f"{consents.PREFIX}[0-9a-f]{{32}}"
+    event_path = ROOT + "/AuditEvent/{id:[0-9a-f]{64}}"
     return [
-        web.post(f"{ROOT}/Consent", served.propose),
-        web.get(f"{ROOT}/Consent/{{id:{proposed}}}", served.read_proposal),
-        web.delete(f"{ROOT}/Consent/{{id:{proposed}}}", served.withdraw),
-        web.get(f"{ROOT}/Consent/{{id:{proposed}}}/$to-sign", served.to_sign),
-        web.get(f"{ROOT}/Consent/{{id:{granted}}}", served.read_consent),
-        *searching.routes(askers, Consents(proposals), only="Consent"),
-        web.get(f"{ROOT}/AuditEvent/$proof", served.proof),
-        web.get(event, served.read_event),
-        web.get(f"{event}/$receipt", served.receipt),
-        *searching.routes(askers, searched, only=accounting.TYPE),
-        web.post(f"{ROOT}/Patient/{{id:[0-9a-f]{{32}}}}/$break-the-glass", served.break_the_glass),
+        web.post(f"{ROOT}/Consent", handlers.propose),
+        web.get(f"{ROOT}/Consent/{{id:{proposed_id}}}", handlers.read_proposal),
+        web.delete(f"{ROOT}/Consent/{{id:{proposed_id}}}", handlers.withdraw),
+        web.get(f"{ROOT}/Consent/{{id:{proposed_id}}}/$to-sign", handlers.to_sign),
+        web.get(f"{ROOT}/Consent/{{id:{granted_id}}}", handlers.read_consent),
+        *searching.routes(tokens, Consents(proposals), only_type="Consent"),
+        web.get(f"{ROOT}/AuditEvent/$proof", handlers.proof),
+        web.get(event_path, handlers.read_event),
+        web.get(f"{event_path}/$receipt", handlers.receipt),
+        *searching.routes(tokens, shared_accountings, only_type=accounting.TYPE),
+        web.post(f"{ROOT}/Patient/{{id:[0-9a-f]{{32}}}}/$break-the-glass", handlers.break_the_glass),
     ]
 
 
-class _Decisions:
+class _ConsentHandlers:
     def __init__(
-        self, askers: TokenResolver, proposals: Drafts, accountings: AccountingCache, searched: Charts
+        self,
+        tokens: TokenResolver,
+        proposals: Drafts,
+        accountings: AccountingCache,
+        shared_accountings: Charts,
     ) -> None:
-        self._askers = askers
+        self._tokens = tokens
         self._drafts = proposals
         self._accountings = accountings
-        self._searched = searched
+        self._shared_accountings = shared_accountings
 
     # --- consents ---
 
     async def propose(self, request: web.Request) -> web.StreamResponse:
-        asker = await self._who(request, "c", "Consent")
+        requester = await self._authenticate(request, "c", "Consent")
         await read_resource(request)
-        found = await self._drafts.propose(asker.session, await body_of(request), base_of(request))
-        if not covers_patient(asker, found.patient):
-            await self._drafts.withdraw(found.id)
+        proposal = await self._drafts.propose(requester.session, await body_of(request), base_of(request))
+        if not covers_patient(requester, proposal.patient):
+            await self._drafts.withdraw(proposal.id)
             raise Refused("gateway.denied")
-        place = f"{base_of(request)}/Consent/{found.id}"
+        location = f"{base_of(request)}/Consent/{proposal.id}"
         return await fhir_response(
-            request, drafts.as_resource(found), status=201, headers={hdrs.LOCATION: place}
+            request, drafts.as_resource(proposal), status=201, headers={hdrs.LOCATION: location}
         )
 
     async def read_proposal(self, request: web.Request) -> web.StreamResponse:
         return await fhir_response(request, drafts.as_resource(await self._proposal(request, "r")))
 
     async def to_sign(self, request: web.Request) -> web.StreamResponse:
-        found = await self._proposal(request, "r")
-        return attachment(found.file, JSON, f"consent-{found.id}.json")
+        proposal = await self._proposal(request, "r")
+        return attachment(proposal.file, JSON, f"consent-{proposal.id}.json")
 
     async def withdraw(self, request: web.Request) -> web.StreamResponse:
         await self._drafts.withdraw((await self._proposal(request, "d")).id)
         return web.Response(status=204)
 
     async def _proposal(self, request: web.Request, interaction: str) -> drafts.ProposedConsent:
-        asker = await self._who(request, interaction, "Consent")
-        found = await self._drafts.find(asker.session, request.match_info["id"])
-        if found is None or not covers_patient(asker, found.patient):
+        requester = await self._authenticate(request, interaction, "Consent")
+        proposal = await self._drafts.find(requester.session, request.match_info["id"])
+        if proposal is None or not covers_patient(requester, proposal.patient):
             raise Refused("gateway.not_found", "the proposed consent does not exist or has expired")
         if interaction == "r":
-            declare("Consent", found.patient)
-        return found
+            declare("Consent", proposal.patient)
+        return proposal
 
     async def read_consent(self, request: web.Request) -> web.StreamResponse:
-        asker = await self._who(request, "r", "Consent")
-        found = await consents.find(asker.session, request.match_info["id"], asker.patient)
-        if found is None:
+        requester = await self._authenticate(request, "r", "Consent")
+        consent = await consents.find(requester.session, request.match_info["id"], requester.patient)
+        if consent is None:
             raise Refused("gateway.not_found", "no active consent with this id applies to you")
         declare("Consent")
-        return await fhir_response(request, found)
+        return await fhir_response(request, consent)
 
     # --- access log ---------------------------------------------------------------------------------------------------
 
     async def read_event(self, request: web.Request) -> web.StreamResponse:
-        asker = await self._who(request, "r", accounting.TYPE)
-        found = await self._event(asker, request.match_info["id"])
-        return await fhir_response(request, found[0].resource)
+        requester = await self._authenticate(request, "r", accounting.TYPE)
+        entry_and_line = await self._event(requester, request.match_info["id"])
+        return await fhir_response(request, entry_and_line[0].resource)
 
     async def receipt(self, request: web.Request) -> web.StreamResponse:
-        asker = await self._who(request, "r", accounting.TYPE)
-        found = await self._event(asker, request.match_info["id"])
-        transaction = found[1].transaction
-        raw = await asker.session.rpc.verdict_receipt(transaction)
+        requester = await self._authenticate(request, "r", accounting.TYPE)
+        entry_and_line = await self._event(requester, request.match_info["id"])
+        transaction = entry_and_line[1].transaction
+        raw = await requester.session.rpc.verdict_receipt(transaction)
         return attachment(raw, "application/octet-stream", f"{transaction.hex()}.receipt")
 
-    async def _event(self, asker: FhirRequester, identifier: str) -> tuple[Entry, Line]:
-        if self._accountings.find(asker, identifier) is None:
-            await opened_anywhere(self._searched, asker, containing(accounting.TYPE, identifier))
-        if (found := self._accountings.find(asker, identifier)) is None:
-            raise _forgotten()
-        declare_entry(found[0])
-        return found
+    async def _event(self, requester: FhirRequester, identifier: str) -> tuple[Entry, Line]:
+        if self._accountings.find(requester, identifier) is None:
+            await opened_anywhere(
+                self._shared_accountings, requester, containing(accounting.TYPE, identifier)
+            )
+        if (entry_and_line := self._accountings.find(requester, identifier)) is None:
+            raise _not_cached_error()
+        declare_entry(entry_and_line[0])
+        return entry_and_line
 
     async def proof(self, request: web.Request) -> web.StreamResponse:
-        asker = await self._who(request, "s", accounting.TYPE)
+        requester = await self._authenticate(request, "s", accounting.TYPE)
         patient = patient_of(request.query.get("patient", "").removeprefix("Patient/"))
-        found = await self._accountings.ask(asker, patient, within_s=KEPT_S)
+        cached_accounting = await self._accountings.get_accounting(requester, patient, max_age_s=RETENTION_S)
         declare(accounting.TYPE, patient)
-        return attachment(found.accounting.to_json(), "application/json", "accounting.proof.json")
+        return attachment(cached_accounting.accounting.to_json(), "application/json", "accounting.proof.json")
 
     # --- emergencies ---
 
     async def break_the_glass(self, request: web.Request) -> web.StreamResponse:
-        asker = await self._who(request, "r", "Patient")
+        requester = await self._authenticate(request, "r", "Patient")
         patient = patient_of(request.match_info["id"])
-        require_patient(asker, patient)
+        require_patient(requester, patient)
         parameters = await read_resource(request)
-        return await fhir_response(request, await emergency.declaration(asker, patient, parameters))
+        return await fhir_response(request, await emergency.declaration(requester, patient, parameters))
 
-    async def _who(self, request: web.Request, interaction: str, resource_type: str) -> FhirRequester:
-        asker = await authenticate_request(request, self._askers)
-        require_scope(asker, interaction, resource_type)
-        return asker
+    async def _authenticate(
+        self, request: web.Request, interaction: str, resource_type: str
+    ) -> FhirRequester:
+        requester = await authenticate_request(request, self._tokens)
+        require_scope(requester, interaction, resource_type)
+        return requester
 
 
-def _forgotten() -> Refused:
+def _not_cached_error() -> Refused:
     return Refused(
         "gateway.not_found", "search for AuditEvents by patient first: results are cached for a few minutes"
     )

@@ -24,16 +24,16 @@ PROPOSALS: Final = SCHEMA.table(
 
 
 def save_proposal(
-    transaction: DatabaseTransaction, identifier: str, patient: bytes, file: bytes, made_ms: int
+    transaction: DatabaseTransaction, identifier: str, patient: bytes, file: bytes, created_ms: int
 ) -> None:
     """Write a proposal's row."""
-    ref = transaction.database.patient_ref(patient)
+    patient_ref = transaction.database.patient_ref(patient)
     row = {
         "id": identifier,
         "position": transaction.next_number("consents.proposals"),
-        "patient": ref,
-        "patient_id": transaction.encrypt(ref, patient),
-        "file": transaction.encrypt(ref, file),
-        "until_ms": made_ms + LIFETIME_MS,
+        "patient": patient_ref,
+        "patient_id": transaction.encrypt(patient_ref, patient),
+        "file": transaction.encrypt(patient_ref, file),
+        "until_ms": created_ms + LIFETIME_MS,
     }
     transaction.insert(PROPOSALS, row)

@@ -42,36 +42,45 @@ class DeclaredCapabilities:
     instantiates: Sequence[str] = ()
     implementation_guides: Sequence[str] = ()
 
-    def limited_to(self, routed: Container[Capability]) -> DeclaredCapabilities:
+    def limited_to(self, routed_capabilities: Container[Capability]) -> DeclaredCapabilities:
         """Return these capabilities without the interactions and operations that no route serves."""
         interactions = {
-            name: [code for code in codes if Capability(name, code) in routed]
-            for name, codes in self.interactions.items()
+            resource_type: [code for code in codes if Capability(resource_type, code) in routed_capabilities]
+            for resource_type, codes in self.interactions.items()
         }
         operations = {
-            name: {key: url for key, url in urls.items() if Capability(name, f"${key}") in routed}
-            for name, urls in self.operations.items()
+            resource_type: {
+                operation_name: url
+                for operation_name, url in urls.items()
+                if Capability(resource_type, f"${operation_name}") in routed_capabilities
+            }
+            for resource_type, urls in self.operations.items()
         }
         return replace(self, interactions=interactions, operations=operations)
 
 
 def statement(parts: Iterable[DeclaredCapabilities], base: str, date: str) -> dict[str, Any]:
     """Merge the components' capabilities into a CapabilityStatement. `date` is the process's start time."""
-    served = list(parts)
-    names = {name for part in served for given in (part.interactions, part.operations) for name in given}
+    components = list(parts)
+    resource_types = {
+        name
+        for part in components
+        for declared_by_type in (part.interactions, part.operations)
+        for name in declared_by_type
+    }
     rest = {
         "mode": "server",
-        "security": {key: value for part in served for key, value in part.security.items()},
-        "resource": [{"type": name, **_of_type(name, served)} for name in sorted(names - {""})],
-        **_of_type("", served),
+        "security": {key: value for part in components for key, value in part.security.items()},
+        "resource": [{"type": name, **_of_type(name, components)} for name in sorted(resource_types - {""})],
+        **_of_type("", components),
         "compartment": [PATIENT_COMPARTMENT],
     }
-    found = {
+    capability_statement = {
         "resourceType": "CapabilityStatement",
         "status": "active",
         "date": date,
         "kind": "instance",
-        "instantiates": _distinct(url for part in served for url in part.instantiates),
+        "instantiates": _distinct(url for part in components for url in part.instantiates),
         "software": {"name": "Consilium", "version": consilium.__version__},
         "implementation": {
             "description": "Patient charts, limited to what the requester may read",
@@ -79,36 +88,47 @@ def statement(parts: Iterable[DeclaredCapabilities], base: str, date: str) -> di
         },
         "fhirVersion": FHIR_VERSION,
         "format": ["application/fhir+json", "application/fhir+xml", "json", "xml"],
-        "patchFormat": _distinct(one for part in served for one in part.patch_formats),
-        "implementationGuide": _distinct(url for part in served for url in part.implementation_guides),
+        "patchFormat": _distinct(patch_format for part in components for patch_format in part.patch_formats),
+        "implementationGuide": _distinct(url for part in components for url in part.implementation_guides),
         "rest": [_without_empty(rest)],
     }
-    return _without_empty(found)
+    return _without_empty(capability_statement)
 
 
-def _of_type(name: str, served: Sequence[DeclaredCapabilities]) -> dict[str, Any]:
-    codes = _distinct(code for part in served for code in part.interactions.get(name, ()))
-    found: dict[str, Any] = {
-        "supportedProfile": _distinct(url for part in served for url in part.profiles.get(name, ())),
+def _of_type(resource_type: str, components: Sequence[DeclaredCapabilities]) -> dict[str, Any]:
+    codes = _distinct(code for part in components for code in part.interactions.get(resource_type, ()))
+    element: dict[str, Any] = {
+        "supportedProfile": _distinct(
+            url for part in components for url in part.profiles.get(resource_type, ())
+        ),
         "interaction": [{"code": code} for code in codes],
     }
     if "read" in codes:
         versioning = "versioned" if "vread" in codes else "no-version"
-        found |= {"versioning": versioning, "readHistory": "vread" in codes, "updateCreate": False}
-    for part in served:
-        for key, value in part.details.get(name, {}).items():
+        element |= {"versioning": versioning, "readHistory": "vread" in codes, "updateCreate": False}
+    for part in components:
+        for key, value in part.details.get(resource_type, {}).items():
             if isinstance(value, list | tuple):
-                earlier = found.get(key, [])
-                found[key] = [*earlier, *(one for one in value if one not in earlier)]
-            elif key == "documentation" and key in found:
-                found[key] += f" {value}"
+                earlier_values = element.get(key, [])
+                element[key] = [
+                    *earlier_values,
+                    *(new_value for new_value in value if new_value not in earlier_values),
+                ]
+            elif key == "documentation" and key in element:
+                element[key] += f" {value}"
             else:
-                found[key] = value
-    parameters = {one["name"]: dict(one) for part in served for one in part.parameters.get(name, ())}
-    operations = {key: url for part in served for key, url in part.operations.get(name, {}).items()}
-    found["searchParam"] = list(parameters.values())
-    found["operation"] = [{"name": key, "definition": url} for key, url in operations.items()]
-    return _without_empty(found)
+                element[key] = value
+    parameters = {
+        parameter["name"]: dict(parameter)
+        for part in components
+        for parameter in part.parameters.get(resource_type, ())
+    }
+    operations = {
+        key: url for part in components for key, url in part.operations.get(resource_type, {}).items()
+    }
+    element["searchParam"] = list(parameters.values())
+    element["operation"] = [{"name": key, "definition": url} for key, url in operations.items()]
+    return _without_empty(element)
 
 
 def _distinct(values: Iterable[str]) -> list[str]:

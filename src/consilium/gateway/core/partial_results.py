@@ -63,15 +63,15 @@ def entry() -> dict[str, Any]:
 def as_tag(bundle: dict[str, Any]) -> dict[str, Any]:
     """Return a Bundle with the warning as a tag instead of an entry. Other warnings remain entries."""
     entries, warning = bundle.get("entry", []), outcome()
-    kept = [one for one in entries if one.get("resource") != warning]
-    if len(kept) == len(entries):
+    other_entries = [bundle_entry for bundle_entry in entries if bundle_entry.get("resource") != warning]
+    if len(other_entries) == len(entries):
         return bundle
     meta = bundle.get("meta", {})
-    others = {name: value for name, value in bundle.items() if name != "entry"}
+    other_fields = {name: value for name, value in bundle.items() if name != "entry"}
     return {
-        **others,
+        **other_fields,
         "meta": {**meta, "tag": [*meta.get("tag", ()), TAG]},
-        **({"entry": kept} if kept else {}),
+        **({"entry": other_entries} if other_entries else {}),
     }
 
 

@@ -17,19 +17,19 @@ from consilium.ledger.errors import Refused
 PURPOSE_HEADER: Final = "Purpose-Of-Use"
 
 
-def for_purpose(asker: FhirRequester, stated: str | None) -> FhirRequester:
+def for_purpose(requester: FhirRequester, stated_purpose: str | None) -> FhirRequester:
     """Return the requester with the purpose that the request states, if any.
 
     Raises:
         Refused: `gateway.bad_request` unless it is the token's, the application's or an emergency purpose.
     """
-    purpose = (stated or asker.purpose).strip()
-    if purpose == asker.purpose:
-        return asker
-    if purpose not in asker.purposes and not covers(EMERGENCY_PURPOSE, purpose):
-        known = ", ".join(dict.fromkeys((*asker.purposes, "BTG")))
+    purpose = (stated_purpose or requester.purpose).strip()
+    if purpose == requester.purpose:
+        return requester
+    if purpose not in requester.purposes and not covers(EMERGENCY_PURPOSE, purpose):
+        allowed_purposes = ", ".join(dict.fromkeys((*requester.purposes, "BTG")))
         raise Refused(
             "gateway.bad_request",
-            f"{PURPOSE_HEADER}: {purpose[:16]!r}: the token is for {asker.purpose}; a request may state {known}",
+            f"{PURPOSE_HEADER}: {purpose[:16]!r}: the token is for {requester.purpose}; a request may state {allowed_purposes}",
         )
-    return replace(asker, purpose=purpose)
+    return replace(requester, purpose=purpose)

@@ -21,18 +21,18 @@ class RequestFacts:
     """The code of the IHE transaction, such as `ITI-83`, if the request is one."""
 
 
-_current: ContextVar[RequestFacts | None] = ContextVar("request facts", default=None)
+_current_facts: ContextVar[RequestFacts | None] = ContextVar("request facts", default=None)
 
 
 @contextmanager
 def collecting() -> Iterator[RequestFacts]:
     """Collect the facts that this task and its children report."""
     facts = RequestFacts()
-    token = _current.set(facts)
+    token = _current_facts.set(facts)
     try:
         yield facts
     finally:
-        _current.reset(token)
+        _current_facts.reset(token)
 
 
 def report(
@@ -43,7 +43,7 @@ def report(
     transaction: str = "",
 ) -> None:
     """Add facts about the current request. Outside `collecting`, this has no effect."""
-    if (facts := _current.get()) is not None:
+    if (facts := _current_facts.get()) is not None:
         facts.requester = requester or facts.requester
         facts.patients.update(patients)
         facts.records.update(records)

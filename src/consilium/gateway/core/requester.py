@@ -18,7 +18,7 @@ class Scopes(Protocol):
 
     @property
     def restrictions(self) -> tuple[str, ...]:
-        """A description of the granular scopes, which is equal for equal limits and empty if there are none."""
+        """A comparable description of the granular scopes. It is empty if there are none."""
         ...
 
     def restricts(self, resource_type: str) -> bool:
@@ -34,9 +34,9 @@ class Scopes(Protocol):
         ...
 
     def narrowed_to(self, scope: str) -> Scopes | None:
-        """Return the scopes in a text, or None if they allow reading anything that these scopes do not.
+        """Parse a scope string. Return None if its scopes allow reading anything that these scopes do not.
 
-        An empty text stands for unknown scopes, which only granular scopes fail to include.
+        An empty string means that the scopes are unknown. It gives None only if these scopes are granular.
         """
         ...
 
@@ -121,6 +121,6 @@ class FhirRequester:
         return self.application or self.session.identity
 
     @property
-    def whose(self) -> tuple[bytes, str, bytes | None]:
+    def cache_key(self) -> tuple[bytes, str, bytes | None]:
         """The cache key for open charts: practitioner, purpose and application."""
         return (self.session.identity, self.purpose, self.application)

@@ -36,11 +36,11 @@ class Subscribers(Protocol):
         """Return the client id to which a token was issued."""
         ...
 
-    async def stands(self, who: Subscriber) -> bool:
+    async def is_authorised(self, subscriber: Subscriber) -> bool:
         """Return whether the subscriber is still authorised, without asking the ledger."""
         ...
 
-    async def again(self, who: Subscriber) -> FhirRequester | None:
+    async def reauthorise(self, subscriber: Subscriber) -> FhirRequester | None:
         """Return a current requester for the subscriber, or None if their access has ended.
 
         Raises:
@@ -49,6 +49,8 @@ class Subscribers(Protocol):
         ...
 
 
-def automated_requester(asker: FhirRequester, who: Subscriber) -> FhirRequester:
+def automated_requester(requester: FhirRequester, subscriber: Subscriber) -> FhirRequester:
     """Return the requester with the subscription's purpose and patient, marked as automated for the access log."""
-    return replace(asker, purpose=who.purpose or asker.purpose, patient=who.patient, automated=True)
+    return replace(
+        requester, purpose=subscriber.purpose or requester.purpose, patient=subscriber.patient, automated=True
+    )

@@ -27,24 +27,24 @@ class _Collector:
     is_open: bool = True
 
 
-_current: ContextVar[_Collector | None] = ContextVar("disclosures", default=None)
+_current_collector: ContextVar[_Collector | None] = ContextVar("disclosures", default=None)
 
 
 @contextmanager
 def collecting() -> Iterator[set[Disclosure]]:
     """Collect the disclosures of this task and its children. A child that outlives the block adds nothing more."""
     collector = _Collector()
-    token = _current.set(collector)
+    token = _current_collector.set(collector)
     try:
         yield collector.disclosures
     finally:
         collector.is_open = False
-        _current.reset(token)
+        _current_collector.reset(token)
 
 
 def declare(
     resource_type: str, patient: bytes = b"", record: bytes = b"", entry: object | None = None
 ) -> None:
     """Declare that the current response contains a resource, or data derived from it."""
-    if (collector := _current.get()) is not None and collector.is_open:
+    if (collector := _current_collector.get()) is not None and collector.is_open:
         collector.disclosures.add(Disclosure(resource_type, patient, record, entry))

@@ -40,7 +40,7 @@ class Gate:
         self._has_had_role = has_had_role
         self._is_permitted_abroad = is_permitted_abroad
         self._ledger = ledger
-        self._reads = RateLimiter(reads_per_minute) if reads_per_minute else None
+        self._read_limiter = RateLimiter(reads_per_minute) if reads_per_minute else None
         self._evict = evict
 
     async def admit(self, requester: FhirRequester, *, is_read: bool, uses_chart: bool = True) -> None:
@@ -50,10 +50,14 @@ class Gate:
             Refused: `gateway.too_often`, `identity.suspended`, `credential.lapsed`, `gateway.no_licence`, or as
                 `lacks_licence`.
         """
-        if is_read and self._reads and (wait_s := math.ceil(self._reads.take(requester.session.identity))):
+        if (
+            is_read
+            and self._read_limiter
+            and (wait_s := math.ceil(self._read_limiter.take(requester.session.identity)))
+        ):
             raise Refused(
                 "gateway.too_often",
-                f"the limit is {self._reads.limit} reads per minute; try again in {wait_s} s",
+                f"the limit is {self._read_limiter.limit} reads per minute; try again in {wait_s} s",
             )
         if code := await self._requester_problem(requester):
             raise Refused(code, requester.session.identity.hex())
@@ -98,28 +102,43 @@ class Gate:
             return set(disclosures)
         if not is_admitted and await self.lacks_licence(requester):
             return set(disclosures)
-        types = {
-            kind
-            for kind in {one.type for one in disclosures}
-            if may_read(requester, kind) or (is_search and requester.scopes.may("s", kind))
+        readable_types = {
+            resource_type
+            for resource_type in {disclosure.type for disclosure in disclosures}
+            if may_read(requester, resource_type) or (is_search and requester.scopes.may("s", resource_type))
         }
-        withheld = {
-            one
-            for one in disclosures
-            if one.type not in types or (one.patient and not covers_patient(requester, one.patient))
+        withheld_disclosures = {
+            disclosure
+            for disclosure in disclosures
+            if disclosure.type not in readable_types
+            or (disclosure.patient and not covers_patient(requester, disclosure.patient))
         }
         if requester.scopes.restrictions:
-            withheld |= {one for one in disclosures if one.entry and not requester.scopes.covers(one.entry)}
-        in_charts = [one for one in disclosures if one.patient and one.type not in LEDGER_TYPES]
-        limits = await self._limits(requester, {one.patient for one in in_charts}, may_be_unknown=is_write)
+            withheld_disclosures |= {
+                disclosure
+                for disclosure in disclosures
+                if disclosure.entry and not requester.scopes.covers(disclosure.entry)
+            }
+        chart_disclosures = [
+            disclosure
+            for disclosure in disclosures
+            if disclosure.patient and disclosure.type not in LEDGER_TYPES
+        ]
+        limits = await self._limits(
+            requester, {disclosure.patient for disclosure in chart_disclosures}, may_be_unknown=is_write
+        )
         for patient, limit in limits.items():
-            withheld |= await self._beyond(limit, [one for one in in_charts if one.patient == patient])
-        return withheld
+            withheld_disclosures |= await self._forbidden_by(
+                limit, [disclosure for disclosure in chart_disclosures if disclosure.patient == patient]
+            )
+        return withheld_disclosures
 
     async def hidden_patients(self, requester: FhirRequester, patients: Collection[bytes]) -> set[bytes]:
         """Return the patients whom a list must leave out. Raises Refused `gateway.unreachable`."""
         return {
-            one for one, limit in (await self._limits(requester, patients)).items() if limit.hides_patient
+            patient
+            for patient, limit in (await self._limits(requester, patients)).items()
+            if limit.hides_patient
         }
 
     async def limited_patients(self, requester: FhirRequester, patients: Collection[bytes]) -> set[bytes]:
@@ -137,8 +156,10 @@ class Gate:
             Refused: `gateway.unreachable`.
         """
         limits = await self._limits(requester, patients)
-        described = sorted((patient, limit.code, sorted(limit.denied)) for patient, limit in limits.items())
-        return hashlib.sha256(repr(described).encode()).digest() if limits else b""
+        limit_summaries = sorted(
+            (patient, limit.code, sorted(limit.denied)) for patient, limit in limits.items()
+        )
+        return hashlib.sha256(repr(limit_summaries).encode()).digest() if limits else b""
 
     async def _requester_problem(self, requester: FhirRequester) -> str:
         return "" if self._ledger is None else (await self._ledger.of_requester(requester)).code
@@ -149,22 +170,28 @@ class Gate:
         """Return the limits of those patients who have any."""
         if self._ledger is None:
             return {}
-        found = await self._ledger.of_patients(requester, [one for one in patients if not is_foreign(one)])
-        for one in filter(is_foreign, patients):
+        limits_by_patient = await self._ledger.of_patients(
+            requester, [patient_id for patient_id in patients if not is_foreign(patient_id)]
+        )
+        for patient_id in filter(is_foreign, patients):
             is_permitted = self._is_permitted_abroad is not None and await self._is_permitted_abroad(
-                requester, one
+                requester, patient_id
             )
-            found[one] = NO_LIMIT if is_permitted else Limit("gateway.denied")
-        if not may_be_unknown and any(one not in found for one in patients):
+            limits_by_patient[patient_id] = NO_LIMIT if is_permitted else Limit("gateway.denied")
+        if not may_be_unknown and any(patient_id not in limits_by_patient for patient_id in patients):
             raise Refused("gateway.unreachable", "erasures and denials cannot be checked at present")
-        return {patient: limit for patient, limit in found.items() if limit != NO_LIMIT}
+        return {patient: limit for patient, limit in limits_by_patient.items() if limit != NO_LIMIT}
 
-    async def _beyond(self, limit: Limit, disclosures: Collection[Disclosure]) -> set[Disclosure]:
+    async def _forbidden_by(self, limit: Limit, disclosures: Collection[Disclosure]) -> set[Disclosure]:
         """Return one patient's disclosures that a limit forbids."""
         if limit.code or self._ledger is None:
             return set(disclosures)
-        denied = await self._ledger.denied_records(limit, [one.record for one in disclosures if one.record])
-        found = {one for one in disclosures if one.record in denied}
-        for patient in {one.patient for one in found}:
+        denied_records = await self._ledger.denied_records(
+            limit, [disclosure.record for disclosure in disclosures if disclosure.record]
+        )
+        forbidden_disclosures = {
+            disclosure for disclosure in disclosures if disclosure.record in denied_records
+        }
+        for patient in {disclosure.patient for disclosure in forbidden_disclosures}:
             self._evict(patient)  # A denial can begin, and an emergency can end, without an event.
-        return found
+        return forbidden_disclosures

@@ -30,16 +30,16 @@ from consilium.runtime.transient_errors import is_transient_error
 
 FRESH_MS: Final = 2_000
 RESULTS_MAX: Final = 50_000
-EVENT_KEPT_S: Final = 10.0
-"""For this long after an event, a lookup first waits until the certified state includes it."""
+EVENT_RETENTION_S: Final = 10.0
+"""For this long after an event, a lookup waits until the certified state includes that event."""
 CERTIFIED_WAIT_S: Final = 3.0
 LOOKUP_TIMEOUT_S: Final = 15.0
 SUSPENDED: Final = "identity.suspended"
 NO_LICENCE: Final = "gateway.no_licence"
 _REQUESTER: Final = b""
-"""Takes the place of the patient in the key of the requester's own result."""
+"""A stand-in for the patient in the cache key of the requester's own limit."""
 _LICENCE: Final = b"licence"
-"""Takes the place of the patient in the key of the result about the requester's licence."""
+"""A stand-in for the patient in the cache key of the requester's licence check."""
 
 
 class Limit(NamedTuple):
@@ -79,9 +79,9 @@ class LedgerLimits:
         self._institution = institution
         self._rpc = institution.rpc
         self._results: OrderedDict[tuple[object, bytes], _Result] = OrderedDict()
-        self._events_s: dict[bytes, float] = {}
+        self._last_event_s: dict[bytes, float] = {}
         """The time of the last recent event about each identity."""
-        self._asking: dict[object, asyncio.Event] = {}
+        self._running_lookups: dict[object, asyncio.Event] = {}
         """The requesters whose own limit is being looked up, each with an event that is set afterwards."""
 
     async def of_requester(self, requester: FhirRequester) -> Limit:
@@ -91,16 +91,18 @@ class LedgerLimits:
             rule = partial(_requester_limit, requester, self._institution.clock_ms)
             return [await CertifiedState(self._rpc).judge(rule)]
 
-        whose, done = requester.whose, asyncio.Event()
-        if (running := self._asking.setdefault(whose, done)) is not done:
+        requester_key, own_lookup_done = requester.cache_key, asyncio.Event()
+        if (
+            running_lookup_done := self._running_lookups.setdefault(requester_key, own_lookup_done)
+        ) is not own_lookup_done:
             # Its result is usually fresh enough, so concurrent requests need only one lookup.
-            await running.wait()
+            await running_lookup_done.wait()
         try:
             return (await self._limits(requester, [_REQUESTER], look_up)).get(_REQUESTER, NO_LIMIT)
         finally:
-            if running is done:
-                del self._asking[whose]
-                done.set()
+            if running_lookup_done is own_lookup_done:
+                del self._running_lookups[requester_key]
+                own_lookup_done.set()
 
     async def is_licensed(self, requester: FhirRequester) -> bool:
         """Return whether the practitioner has a valid licence.
@@ -119,31 +121,36 @@ class LedgerLimits:
         return limits[_LICENCE] == NO_LIMIT
 
     async def of_patients(self, requester: FhirRequester, patients: Collection[bytes]) -> dict[bytes, Limit]:
-        """Return each patient's limit. A patient is missing if the node is unreachable and was never asked."""
+        """Return each patient's limit. A patient is omitted if the node is unreachable and no earlier result is cached."""
         return await self._limits(requester, patients, partial(self._look_up_patients, requester))
 
-    async def denied_records(self, limit: Limit, wanted: Sequence[bytes]) -> set[bytes]:
-        """Return the records in a denied compartment. A record that is still queued is in none."""
-        found = await self._institution.states(records.RECORDS, wanted)
+    async def denied_records(self, limit: Limit, record_ids: Sequence[bytes]) -> set[bytes]:
+        """Return the records that are in a denied compartment. A record that is still queued has no compartment yet."""
+        record_states = await self._institution.states(records.RECORDS, record_ids)
         return {
             identifier
-            for identifier, one in zip(wanted, found, strict=True)
-            if one is not None and not limit.denied.isdisjoint((one.compartment, *one.also))
+            for identifier, record_state in zip(record_ids, record_states, strict=True)
+            if record_state is not None
+            and not limit.denied.isdisjoint((record_state.compartment, *record_state.also))
         }
 
     async def _look_up_patients(self, requester: FhirRequester, patients: Sequence[bytes]) -> list[Limit]:
         reader = requester.session.identity
         keys = [
-            key for one in patients for key in (tombstones.ERASED_PATIENTS.key(one), GRANTS.key(one, reader))
+            key
+            for patient in patients
+            for key in (tombstones.ERASED_PATIENTS.key(patient), GRANTS.key(patient, reader))
         ]
-        values = await self._rpc.states(keys)
+        state_values = await self._rpc.states(keys)
         state, time_ms = (
-            CertifiedState(self._rpc, dict(zip(keys, values, strict=True))),
+            CertifiedState(self._rpc, dict(zip(keys, state_values, strict=True))),
             self._institution.clock_ms,
         )
-        if any(values):
+        if any(state_values):
             time_ms = max(time_ms, await self._institution.tip_ms())
-        return [await state.judge(partial(_patient_limit, requester, one, time_ms)) for one in patients]
+        return [
+            await state.judge(partial(_patient_limit, requester, patient, time_ms)) for patient in patients
+        ]
 
     async def _limits(
         self,
@@ -151,51 +158,62 @@ class LedgerLimits:
         subjects: Collection[bytes],
         look_up: Callable[[Sequence[bytes]], Awaitable[list[Limit]]],
     ) -> dict[bytes, Limit]:
-        whose, now_ms, began_s = requester.whose, self._institution.clock_ms, monotonic_s()
+        requester_key, now_ms, began_s = requester.cache_key, self._institution.clock_ms, monotonic_s()
         parties = (requester.session.identity, requester.application or b"", self._institution.identity)
-        known = {one: result for one in subjects if (result := self._results.get((whose, one)))}
-        limits = {one: result.limit for one, result in known.items()}
-        outdated = [
-            one
-            for one in subjects
-            if one not in known or not self._is_fresh(known[one], now_ms, (one, *parties))
+        cached_results = {
+            subject: cached_result
+            for subject in subjects
+            if (cached_result := self._results.get((requester_key, subject)))
+        }
+        limits = {subject: cached_result.limit for subject, cached_result in cached_results.items()}
+        outdated_subjects = [
+            subject
+            for subject in subjects
+            if subject not in cached_results
+            or not self._is_fresh(cached_results[subject], now_ms, (subject, *parties))
         ]
-        if not outdated:
+        if not outdated_subjects:
             return limits
         try:
             async with asyncio.timeout(LOOKUP_TIMEOUT_S):
-                if not self._events_s.keys().isdisjoint((*outdated, *parties)):
+                if not self._last_event_s.keys().isdisjoint((*outdated_subjects, *parties)):
                     with suppress(Refused):  # Without a quorum, the older state is the best that there is.
                         await wait_until_visible(self._rpc, timeout_s=CERTIFIED_WAIT_S)
-                limits.update(zip(outdated, await look_up(outdated), strict=True))
+                limits.update(zip(outdated_subjects, await look_up(outdated_subjects), strict=True))
         except (Refused, TimeoutError) as error:
             if isinstance(error, Refused) and not is_transient_error(error):
                 raise
             now_ms = self._institution.clock_ms  # Otherwise every request would wait for the node again.
-            if _REQUESTER in outdated:
+            if _REQUESTER in outdated_subjects:
                 limits.setdefault(_REQUESTER, NO_LIMIT)
-        for one in limits.keys() & outdated:
-            self._results[whose, one] = _Result(limits[one], now_ms, began_s)
-            self._results.move_to_end((whose, one))
+        for subject in limits.keys() & outdated_subjects:
+            self._results[requester_key, subject] = _Result(limits[subject], now_ms, began_s)
+            self._results.move_to_end((requester_key, subject))
         while len(self._results) > RESULTS_MAX:
             self._results.popitem(last=False)
         return limits
 
-    def _is_fresh(self, result: _Result, now_ms: int, concerned: Sequence[bytes]) -> bool:
+    def _is_fresh(self, cached_result: _Result, now_ms: int, involved_ids: Sequence[bytes]) -> bool:
         return (
-            result.limit == NO_LIMIT
-            and 0 <= now_ms - result.checked_ms < FRESH_MS
-            and all(self._events_s[one] < result.began_s for one in concerned if one in self._events_s)
+            cached_result.limit == NO_LIMIT
+            and 0 <= now_ms - cached_result.checked_ms < FRESH_MS
+            and all(
+                self._last_event_s[ledger_id] < cached_result.began_s
+                for ledger_id in involved_ids
+                if ledger_id in self._last_event_s
+            )
         )
 
-    def close_of(self, concerned: bytes, *, erased: bool = False) -> None:
+    def close_of(self, ledger_id: bytes, *, erased: bool = False) -> None:
         """Stop reusing the results about a patient, reader, application or institution."""
-        self._events_s[concerned] = monotonic_s()
+        self._last_event_s[ledger_id] = monotonic_s()
 
     def close_ended(self) -> None:
         """Forget the events that are older than every reusable result."""
-        oldest_s = monotonic_s() - EVENT_KEPT_S
-        self._events_s = {one: at_s for one, at_s in self._events_s.items() if at_s > oldest_s}
+        oldest_s = monotonic_s() - EVENT_RETENTION_S
+        self._last_event_s = {
+            ledger_id: at_s for ledger_id, at_s in self._last_event_s.items() if at_s > oldest_s
+        }
 
     def close_others(self) -> None:
         """Do nothing. Without events, a result is still reused for no longer than FRESH_MS."""
@@ -204,7 +222,11 @@ class LedgerLimits:
 def _requester_limit(requester: FhirRequester, time_ms: int, state: StateReader) -> Limit:
     reader = requester.session.identity
     # An identity that was enrolled a moment ago is still unknown in certified state, which is not a suspension.
-    if any(identity.standing(state, one) == SUSPENDED for one in (reader, requester.application) if one):
+    if any(
+        identity.standing(state, ledger_id) == SUSPENDED
+        for ledger_id in (reader, requester.application)
+        if ledger_id
+    ):
         return Limit(SUSPENDED)
     return Limit("credential.lapsed") if licences.has_lapsed(state, reader, time_ms) else NO_LIMIT
 
@@ -212,10 +234,12 @@ def _requester_limit(requester: FhirRequester, time_ms: int, state: StateReader)
 def _patient_limit(requester: FhirRequester, patient: bytes, time_ms: int, state: StateReader) -> Limit:
     if tombstones.patient_erased(state, patient):
         return Limit("erasure.erased")
-    denied = denied_compartments(
+    denied_ids = denied_compartments(
         state, requester.session.identity, patient, requester.purpose, time_ms, even_without_chart=True
     )
-    if NO_CHART in denied:
+    if NO_CHART in denied_ids:
         return Limit(is_general_denied=True)
-    compartments = [records.COMPARTMENTS.get(state, one) for one in denied]
-    return Limit("", denied, any(one is not None and one.general for one in compartments))
+    compartments = [records.COMPARTMENTS.get(state, compartment_id) for compartment_id in denied_ids]
+    return Limit(
+        "", denied_ids, any(compartment is not None and compartment.general for compartment in compartments)
+    )

@@ -37,7 +37,7 @@ def require_scope(requester: FhirRequester, interaction: str, resource_type: str
 
 def require_any_read_scope(requester: FhirRequester) -> None:
     """Check that the scopes allow reading some resource type. Raises Refused `gateway.out_of_scope`."""
-    if not any(may_read(requester, kind) for kind in resource_types()):
+    if not any(may_read(requester, resource_type) for resource_type in resource_types()):
         raise Refused("gateway.out_of_scope", "the token may not read any resource type")
 
 
@@ -48,7 +48,7 @@ def covers_patient(requester: FhirRequester, patient: bytes | None) -> bool:
 
 def covered_patients(requester: FhirRequester, patients: Iterable[bytes]) -> list[bytes]:
     """Return the distinct patients whom the token covers, in order."""
-    return [one for one in dict.fromkeys(patients) if covers_patient(requester, one)]
+    return [patient for patient in dict.fromkeys(patients) if covers_patient(requester, patient)]
 
 
 def require_patient(requester: FhirRequester, patient: bytes | None) -> None:

@@ -30,36 +30,48 @@ class IndexBackfill:
         self._journal = journal
         self._database = journal.database
         self._institution = institution
-        self._after = b""
+        self._last_patient_ref = b""
         self._is_done = False
 
     async def run(self) -> None:
         """Continue the pass until it is complete. Raises Refused during an outage, and the next call resumes."""
         while not self._is_done:
-            accounts = await self._database.query(self._journal.unindexed, self._after, ACCOUNTS_PER_QUERY)
+            accounts = await self._database.query(
+                self._journal.unindexed, self._last_patient_ref, ACCOUNTS_PER_QUERY
+            )
             for account in accounts:
                 await self._index(account)
-                self._after = self._database.patient_ref(account)
+                self._last_patient_ref = self._database.patient_ref(account)
             self._is_done = not accounts
 
     async def _index(self, account: bytes) -> None:
         try:
-            found = await self._newest_patient(account)
+            patient_record = await self._newest_patient(account)
         except Refused as refusal:
             if is_transient_error(refusal):
                 raise
             _log.warning("gateway.refused", code=refusal.code, detail=refusal.detail)
             return
-        if found is not None:
-            await self._database.run(patient_index.add_recorded, self._database, account, *found)
+        if patient_record is not None:
+            await self._database.run(patient_index.add_recorded, self._database, account, *patient_record)
 
     async def _newest_patient(self, account: bytes) -> tuple[bytes, bytes] | None:
-        """Return the id and content of the institution's newest Patient record. Only decryption shows a type."""
+        """Return the id and content of the institution's newest Patient record.
+
+        A record must be decrypted to learn its type.
+        """
         session = self._institution
         lines = await records_of(session.rpc, account)
-        own = [one for one in lines if one.visible and one.author == session.identity]
+        own_lines = [
+            record_line
+            for record_line in lines
+            if record_line.visible and record_line.author == session.identity
+        ]
         # A file usually begins with its Patient.
-        for line in sorted(newest_lines(lines, own), key=lambda one: (-one.anchored_ms, one.position)):
+        for line in sorted(
+            newest_lines(lines, own_lines),
+            key=lambda record_line: (-record_line.anchored_ms, record_line.position),
+        ):
             record = await read_own_record(session, line.record)
             if record is not None and record.resource.get("resourceType") == "Patient":
                 return line.record, record.raw

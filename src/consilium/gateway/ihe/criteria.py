@@ -48,39 +48,58 @@ class PatientCriteria:
     @property
     def identifiers(self) -> list[Term]:
         """The identifiers that have both a system and a value."""
-        return [one for group in self.groups for one in group if one.system and one.value]
+        return [term for group in self.groups for term in group if term.system and term.value]
 
 
-def criteria_of(given: Iterable[tuple[str, str]]) -> PatientCriteria | None:
+def criteria_of(parameters: Iterable[tuple[str, str]]) -> PatientCriteria | None:
     """Return the criteria for valid Patient search parameters, or None if none is an identifier or demographic."""
-    known = [(*name.partition(":")[::2], value) for name, value in given if name.partition(":")[0] in _FIELDS]
-    if not known:
+    indexed_parameters = [
+        (*name.partition(":")[::2], value) for name, value in parameters if name.partition(":")[0] in _FIELDS
+    ]
+    if not indexed_parameters:
         return None
-    groups = (_group(name, split(value, ",")) for name, modifier, value in known if modifier in ("", "exact"))
-    ranked = sorted((one for one in groups if one[1]), key=lambda one: one[0])
-    return PatientCriteria(tuple(terms for _, terms in ranked), any(rank < _BROAD for rank, _ in ranked))
+    groups = (
+        _group(name, split(value, ","))
+        for name, modifier, value in indexed_parameters
+        if modifier in ("", "exact")
+    )
+    ranked_groups = sorted(
+        (ranked_group for ranked_group in groups if ranked_group[1]), key=lambda ranked_group: ranked_group[0]
+    )
+    return PatientCriteria(
+        tuple(terms for _, terms in ranked_groups), any(rank < _BROAD for rank, _ in ranked_groups)
+    )
 
 
-def requested_domains(given: Iterable[tuple[str, str]]) -> set[str]:
+def requested_domains(parameters: Iterable[tuple[str, str]]) -> set[str]:
     """Return the identifier systems that a search names without a value, as in `identifier=urn:oid:1.2.3|`."""
-    terms = [_identifier(one) for name, value in given if name == "identifier" for one in split(value, ",")]
-    return {one.system for one in terms if not one.value}
+    terms = [
+        _identifier(token)
+        for name, value in parameters
+        if name == "identifier"
+        for token in split(value, ",")
+    ]
+    return {term.system for term in terms if not term.value}
 
 
 def _group(name: str, values: Sequence[str]) -> tuple[int, frozenset[Term]]:
     """Return a parameter's rank and terms. It has no terms if the index cannot evaluate it."""
     if name == "identifier":
-        terms = {_identifier(one) for one in values}
-        is_broad = any(not one.value for one in terms)
+        terms = {_identifier(search_value) for search_value in values}
+        is_broad = any(not term.value for term in terms)
     elif name == "birthdate":
-        terms = {Term(name, date) for one in values for date in _dates(one)}
-        is_broad = any(len(one.value) < _DAY_CHARS for one in terms)
+        terms = {Term(name, date) for search_value in values for date in _dates(search_value)}
+        is_broad = any(len(term.value) < _DAY_CHARS for term in terms)
     elif name == "gender" or _FIELDS[name] == ("telecom",):
-        codes = [remove_escapes(split(one, "|")[-1]).casefold() for one in values]
-        terms = {Term(_FIELDS[name][0], one) for one in codes} if all(codes) else set()
+        codes = [remove_escapes(split(search_value, "|")[-1]).casefold() for search_value in values]
+        terms = {Term(_FIELDS[name][0], code) for code in codes} if all(codes) else set()
         is_broad = name == "gender"
     else:
-        terms = {Term(field, folded(remove_escapes(one))) for one in values for field in _FIELDS[name]}
+        terms = {
+            Term(field, folded(remove_escapes(search_value)))
+            for search_value in values
+            for field in _FIELDS[name]
+        }
         is_broad = name in ("address-city", "address-state", "address-country")
     return list(_FIELDS).index(name) + _BROAD * is_broad, frozenset(terms)
 
@@ -96,6 +115,6 @@ def _dates(value: str) -> list[str]:
     if prefix == "eq":
         return [date if len(date) == _DAY_CHARS else date[:4]]
     year = int(date[:4])
-    first = year if prefix in ("ge", "gt", "sa") else YEARS[0]
-    last = year if prefix in ("le", "lt", "eb") else YEARS[-1]
-    return [date[:4], *(str(one) for one in YEARS if first <= one <= last)]
+    first_year = year if prefix in ("ge", "gt", "sa") else YEARS[0]
+    last_year = year if prefix in ("le", "lt", "eb") else YEARS[-1]
+    return [date[:4], *(str(birth_year) for birth_year in YEARS if first_year <= birth_year <= last_year)]

@@ -48,12 +48,13 @@ def routes(tokens: TokenResolver, directory: PatientDirectory, ids: SenderIds) -
         request_facts.report(transaction="ITI-83")
         requester = await authenticate_request(request, tokens)
         require_scope(requester, "s", "Patient")
-        asked = await read_parameters(request, {"sourceIdentifier", "targetSystem"})
-        system, value = _source(asked.one("sourceIdentifier"))
+        parameters = await read_parameters(request, {"sourceIdentifier", "targetSystem"})
+        system, value = _source(parameters.one("sourceIdentifier"))
         lookup = _Lookup(directory, ids, requester, base_of(request))
-        found = await lookup.parameters(system, value, set(asked.listed("targetSystem")))
+        output_parameters = await lookup.parameters(system, value, set(parameters.all_values("targetSystem")))
         return await fhir_response(
-            request, {"resourceType": "Parameters", **({"parameter": found} if found else {})}
+            request,
+            {"resourceType": "Parameters", **({"parameter": output_parameters} if output_parameters else {})},
         )
 
     return [web.get(f"{ROOT}/Patient/$ihe-pix", query), web.post(f"{ROOT}/Patient/$ihe-pix", query)]
@@ -71,35 +72,41 @@ class _Lookup:
         self._requester = requester
         self._base = base
 
-    async def parameters(self, system: str, value: str, targets: set[str]) -> list[dict[str, Any]]:
+    async def parameters(self, system: str, value: str, target_systems: set[str]) -> list[dict[str, Any]]:
         """Return the output parameters. Raises Refused with the status and text that the profile prescribes."""
-        opened = await opened_anywhere(self._writes.charts, self._requester)
-        opened = await self._directory.findable_charts(self._requester, opened)
-        chart = await self._find(system, value, opened)
+        open_charts = await opened_anywhere(self._writes.charts, self._requester)
+        open_charts = await self._directory.findable_charts(self._requester, open_charts)
+        chart = await self._find(system, value, open_charts)
         if chart is None:
-            if await self._unknown({system}, opened):
+            if await self._unknown_domains({system}, open_charts):
                 raise _error(400, "code-invalid", "sourceIdentifier Assigning Authority not found")
             raise _error(404, "not-found", "sourceIdentifier Patient Identifier not found")
         request_facts.report(patients=[chart.patient])
-        if not targets or self._missing(chart, targets):  # Only other institutions' records can have more.
+        if not target_systems or self._missing_domains(
+            chart, target_systems
+        ):  # Only other institutions' records can have more.
             chart = next(iter(await self._open(chart.patient)), chart)
-        if chart.is_incomplete and self._missing(chart, targets):
+        if chart.is_incomplete and self._missing_domains(chart, target_systems):
             raise Refused("gateway.unreachable", "some of the patient's records could not be retrieved")
-        if await self._unknown(targets, [chart, *opened]):
+        if await self._unknown_domains(target_systems, [chart, *open_charts]):
             raise _error(403, "code-invalid", "targetSystem not found")
-        for entry in self._people(chart):
+        for entry in self._patient_entries(chart):
             declare_entry(entry)
         identifiers = self._identifiers(chart)
         identifiers.pop(identifier_term(system, value), None)
-        found: list[dict[str, Any]] = [
-            {"name": "targetIdentifier", "valueIdentifier": one}
-            for term, one in identifiers.items()
-            if not targets or term.system in targets
+        output_parameters: list[dict[str, Any]] = [
+            {"name": "targetIdentifier", "valueIdentifier": identifier}
+            for term, identifier in identifiers.items()
+            if not target_systems or term.system in target_systems
         ]
         reference = {"reference": f"{self._base}/Patient/{chart.patient.hex()}"}
-        return found if system == self._base else [*found, {"name": "targetId", "valueReference": reference}]
+        return (
+            output_parameters
+            if system == self._base
+            else [*output_parameters, {"name": "targetId", "valueReference": reference}]
+        )
 
-    async def _find(self, system: str, value: str, opened: Sequence[OpenChart]) -> OpenChart | None:
+    async def _find(self, system: str, value: str, open_charts: Sequence[OpenChart]) -> OpenChart | None:
         """Return the chart of the only patient with an identifier, unless a merge has replaced that patient."""
         requester, term = self._requester, identifier_term(system, value)
         if system in (self._base, IDENTITY_SYSTEM):
@@ -110,40 +117,51 @@ class _Lookup:
                 charts = await self._open(requester.patient)
             else:
                 criteria = PatientCriteria((frozenset([term]),))
-                candidates = await self._directory.candidates(requester, criteria, opened)
-                charts = await self._directory.demographics(requester, candidates)
-                if any(one.is_incomplete and not one.entries for one in charts):
+                candidate_patients = await self._directory.candidates(requester, criteria, open_charts)
+                charts = await self._directory.demographics(requester, candidate_patients)
+                if any(chart.is_incomplete and not chart.entries for chart in charts):
                     raise Refused("gateway.unreachable", "a Patient resource could not be retrieved")
-                charts += [await self._writes.with_writes(requester, one) for one in opened]
-            charts = [one for one in charts if term in self._identifiers(one)]
-        current = {one.patient: one for one in charts if not _is_replaced(one)}
-        patients = await self._directory.findable(requester, list(current))
+                charts += [await self._writes.with_writes(requester, chart) for chart in open_charts]
+            charts = [chart for chart in charts if term in self._identifiers(chart)]
+        charts_by_patient = {chart.patient: chart for chart in charts if not _is_replaced(chart)}
+        patients = await self._directory.findable(requester, list(charts_by_patient))
         if len(patients) > 1:
             raise _error(409, "multiple-matches", "sourceIdentifier belongs to several patients")
-        return current[patients[0]] if patients else None
+        return charts_by_patient[patients[0]] if patients else None
 
     async def _open(self, patient: bytes) -> list[OpenChart]:
         """Return a patient's whole chart, or nothing if the ledger denies it."""
         return await self._writes.open_many(self._requester, [patient])
 
-    async def _unknown(self, domains: set[str], charts: Sequence[OpenChart]) -> set[str]:
+    async def _unknown_domains(self, domains: set[str], charts: Sequence[OpenChart]) -> set[str]:
         return await self._directory.unknown_domains(self._requester, domains - {self._base}, charts)
 
-    def _missing(self, chart: OpenChart, targets: set[str]) -> set[str]:
-        return targets - {self._base, *(one.system for one in self._identifiers(chart))}
+    def _missing_domains(self, chart: OpenChart, target_systems: set[str]) -> set[str]:
+        return target_systems - {self._base, *(term.system for term in self._identifiers(chart))}
 
-    def _people(self, chart: OpenChart) -> list[Entry]:
+    def _patient_entries(self, chart: OpenChart) -> list[Entry]:
         """Return a chart's Patient resources, except those that another institution wrote without a known reason."""
-        own = self._writes.institution
-        return [one for one in chart.of_types(["Patient"]) if one.confirmed or one.author == own]
+        own_institution = self._writes.institution
+        return [
+            entry
+            for entry in chart.of_types(["Patient"])
+            if entry.confirmed or entry.author == own_institution
+        ]
 
     def _identifiers(self, chart: OpenChart) -> dict[Term, dict[str, Any]]:
         """Return the patient's distinct identifiers that have a domain, including the ledger id."""
-        written = [one for entry in self._people(chart) for one in parts(entry.resource.get("identifier"))]
+        recorded_identifiers = [
+            identifier
+            for entry in self._patient_entries(chart)
+            for identifier in parts(entry.resource.get("identifier"))
+        ]
         return {
-            identifier_term(text(one["system"]), text(one["value"])): dict(one)
-            for one in (*written, {"system": IDENTITY_SYSTEM, "value": chart.patient.hex()})
-            if one.get("system") and one.get("value")
+            identifier_term(text(identifier["system"]), text(identifier["value"])): dict(identifier)
+            for identifier in (
+                *recorded_identifiers,
+                {"system": IDENTITY_SYSTEM, "value": chart.patient.hex()},
+            )
+            if identifier.get("system") and identifier.get("value")
         }
 
 
@@ -153,7 +171,7 @@ def _is_replaced(chart: OpenChart) -> bool:
 
 
 def _source(token: str | None) -> tuple[str, str]:
-    pieces = [remove_escapes(one) for one in split(token or "", "|")]
+    pieces = [remove_escapes(piece) for piece in split(token or "", "|")]
     if len(pieces) != 2 or not all(pieces):
         raise Refused("gateway.bad_request", "sourceIdentifier is required, in the form system|value")
     return pieces[0], pieces[1]

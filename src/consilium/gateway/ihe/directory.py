@@ -35,7 +35,9 @@ CANDIDATES_MAX: Final = 100
 SCANNED_MAX: Final = 500
 """A search takes at most this many accounts from the index, including hidden ones."""
 DOMAIN_SAMPLE_MAX: Final = 50
-"""A domain is known if the requester may find one of this many patients who have an identifier in it."""
+"""The number of patients who are sampled for an identifier domain. The domain is known if the requester may find one of
+them.
+"""
 _MEDICAL_RECORD: Final = {"coding": [{"code": "MR"}]}
 
 
@@ -58,62 +60,69 @@ class PatientDirectory:
         self._systems = systems
 
     async def candidates(
-        self, requester: FhirRequester, criteria: PatientCriteria, opened: Sequence[OpenChart]
+        self, requester: FhirRequester, criteria: PatientCriteria, open_charts: Sequence[OpenChart]
     ) -> list[bytes]:
         """Return the patients who may meet the criteria, and whom the requester may find.
 
-        A new search counts against a person's hourly limit, unless it finds only the `opened` charts.
+        A new search counts against a person's hourly limit, unless it finds only the `open_charts` charts.
 
         Raises:
             Refused: `gateway.too_costly`, `gateway.too_often` or `gateway.unreachable`.
         """
-        indexed = await self._query(self._journal.search, criteria.groups, SCANNED_MAX)
-        numbered = await self._query(self._by_record_number, criteria.identifiers)
-        found = await self.findable(requester, [*indexed, *numbered])
-        is_known = bool(found) and {one.patient for one in opened}.issuperset(found)
+        indexed_patients = await self._query(self._journal.search, criteria.groups, SCANNED_MAX)
+        patients_by_number = await self._query(self._by_record_number, criteria.identifiers)
+        findable_patients = await self.findable(requester, [*indexed_patients, *patients_by_number])
+        are_all_open = bool(findable_patients) and {chart.patient for chart in open_charts}.issuperset(
+            findable_patients
+        )
         # A backend service acts for a whole institution or region.
-        if not is_known and not requester.automated:
+        if not are_all_open and not requester.automated:
             self._lookups.take_numbers(requester.session.identity, [criteria.groups])
         # A patient who has denied any category does not count, because their Patient resource may be in it.
-        limited = await self._gate.limited_patients(requester, found)
-        if len(found) - len(limited) > CANDIDATES_MAX or len(indexed) >= SCANNED_MAX:
+        limited_patients = await self._gate.limited_patients(requester, findable_patients)
+        if (
+            len(findable_patients) - len(limited_patients) > CANDIDATES_MAX
+            or len(indexed_patients) >= SCANNED_MAX
+        ):
             raise HttpError(
                 "gateway.too_costly",
                 f"more than {CANDIDATES_MAX} patients may match",
                 ErrorStatus(400, "too-costly"),
                 remedy="Add an identifier, a date of birth or another part of the name.",
             )
-        return found
+        return findable_patients
 
     async def findable(self, requester: FhirRequester, patients: Sequence[bytes]) -> list[bytes]:
         """Return the distinct patients whom neither the token nor the ledger hides from the requester."""
-        covered = covered_patients(requester, patients)
-        hidden = await self._gate.hidden_patients(requester, covered)
-        return sorted(set(covered) - hidden)
+        patients_in_scope = covered_patients(requester, patients)
+        hidden_patients = await self._gate.hidden_patients(requester, patients_in_scope)
+        return sorted(set(patients_in_scope) - hidden_patients)
 
     async def findable_charts(self, requester: FhirRequester, charts: Sequence[OpenChart]) -> list[OpenChart]:
         """Return the charts of findable patients. A chart can still be cached after a denial has begun."""
-        findable = set(await self.findable(requester, [one.patient for one in charts]))
-        return [one for one in charts if one.patient in findable]
+        findable_patients = set(await self.findable(requester, [chart.patient for chart in charts]))
+        return [chart for chart in charts if chart.patient in findable_patients]
 
     async def unknown_domains(
         self, requester: FhirRequester, domains: Collection[str], charts: Sequence[OpenChart]
     ) -> set[str]:
-        """Return the identifier systems that are not configured, and in no Patient that the requester may find."""
-        unknown = set(domains) - {IDENTITY_SYSTEM, *self._systems}
-        unknown -= {
+        """Return the identifier systems that are neither configured nor used by any Patient that the requester may
+        find.
+        """
+        unknown_systems = set(domains) - {IDENTITY_SYSTEM, *self._systems}
+        unknown_systems -= {
             identifier.get("system")
             for chart in charts
             for entry in chart.of_types(["Patient"])
             for identifier in entry.resource.get("identifier", ())
         }
-        for domain in sorted(unknown):
-            sample = await self._query(
+        for domain in sorted(unknown_systems):
+            sample_patients = await self._query(
                 self._journal.search, [[identifier_term(domain, "")]], DOMAIN_SAMPLE_MAX
             )
-            if await self.findable(requester, sample):
-                unknown.remove(domain)
-        return unknown
+            if await self.findable(requester, sample_patients):
+                unknown_systems.remove(domain)
+        return unknown_systems
 
     async def demographics(self, requester: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
         """Return charts with only the institution's own Patient resources. Patients without one are omitted.
@@ -123,10 +132,10 @@ class PatientDirectory:
         Raises:
             Refused: `gateway.unreachable`.
         """
-        room = asyncio.Semaphore(PATIENTS_AT_ONCE)
+        semaphore = asyncio.Semaphore(PATIENTS_AT_ONCE)
 
         async def read(patient: bytes) -> OpenChart:
-            async with room:
+            async with semaphore:
                 chart = await scoped(await self._read(requester, patient), requester.scopes)
                 return await self._writes.with_writes(requester, chart)
 
@@ -136,14 +145,19 @@ class PatientDirectory:
             if not is_transient_error(refusal):
                 raise
             raise Refused("gateway.unreachable", str(refusal)) from None
-        incomplete = {one.patient for one in charts if one.is_incomplete}
+        incomplete_patients = {chart.patient for chart in charts if chart.is_incomplete}
         # A warning would reveal a denial.
-        incomplete -= await self._gate.limited_patients(requester, incomplete)
+        incomplete_patients -= await self._gate.limited_patients(requester, incomplete_patients)
         return [
-            OpenChart(one.patient, people, one.until_ms, is_incomplete=one.patient in incomplete)
-            for one in charts
-            if (people := [entry for entry in one.of_types(["Patient"]) if entry.record])
-            or one.patient in incomplete
+            OpenChart(
+                chart.patient,
+                patient_entries,
+                chart.until_ms,
+                is_incomplete=chart.patient in incomplete_patients,
+            )
+            for chart in charts
+            if (patient_entries := [entry for entry in chart.of_types(["Patient"]) if entry.record])
+            or chart.patient in incomplete_patients
         ]
 
     async def describe(self, requester: FhirRequester, patient: bytes) -> Entry:
@@ -152,19 +166,25 @@ class PatientDirectory:
             charts = await self.demographics(requester, await self.findable(requester, [patient]))
         except Refused:  # A match must also succeed if the node is unreachable or refuses the read.
             charts = []
-        found = charts[0].find("Patient", patient.hex()) if charts else None
-        return found or placeholder_patient(patient)
+        patient_entry = charts[0].find("Patient", patient.hex()) if charts else None
+        return patient_entry or placeholder_patient(patient)
 
     async def _read(self, requester: FhirRequester, patient: bytes) -> OpenChart:
-        recorded = await self._query(self._journal.recorded, patient)
-        wanted = {one.record for one in recorded if one.kind == "Patient"}
-        wanted = wanted or await self._query(indexed_records, self._journal.database, patient)
+        journal_records = await self._query(self._journal.recorded, patient)
+        record_ids = {
+            journal_record.record for journal_record in journal_records if journal_record.kind == "Patient"
+        }
+        record_ids = record_ids or await self._query(indexed_records, self._journal.database, patient)
         # Earlier releases did not note the types of records, so any of theirs can be the Patient.
-        wanted = wanted or {one.record for one in recorded if not one.kind}
-        return await read_own_records(requester, patient, self._writes.institution, wanted)
+        record_ids = record_ids or {
+            journal_record.record for journal_record in journal_records if not journal_record.kind
+        }
+        return await read_own_records(requester, patient, self._writes.institution, record_ids)
 
     def _by_record_number(self, identifiers: Sequence[Term]) -> list[bytes]:
         """Find patients by record number, which also works for those who are not in the index."""
-        numbers = [{"type": _MEDICAL_RECORD, "system": one.system, "value": one.value} for one in identifiers]
-        keys = record_number_keys(numbers, self._systems)
-        return [one.identity for key in keys for one in self._journal.known_by(key)]
+        record_numbers = [
+            {"type": _MEDICAL_RECORD, "system": term.system, "value": term.value} for term in identifiers
+        ]
+        keys = record_number_keys(record_numbers, self._systems)
+        return [person.identity for key in keys for person in self._journal.known_by(key)]

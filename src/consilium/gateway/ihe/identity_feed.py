@@ -28,8 +28,8 @@ def is_feed(request: WriteRequest) -> bool:
 
 def survivors_of(patient: Mapping[str, Any]) -> list[Mapping[str, Any]]:
     """Return the references to the Patients that replace this one."""
-    links = [one for one in parts(patient.get("link")) if one.get("type") == "replaced-by"]
-    return [other for one in links for other in parts(one.get("other"))]
+    links = [link for link in parts(patient.get("link")) if link.get("type") == "replaced-by"]
+    return [reference for link in links for reference in parts(link.get("other"))]
 
 
 def hold_merge(
@@ -44,20 +44,22 @@ def hold_merge(
 
     `survivor` is the reference in the sender's link, and `surviving` is its account, if that is known.
     """
-    identifiers = [dict(one) for one in parts(survivor.get("identifier"))]
-    name = text(survivor.get("reference")) or "".join(
-        f"{text(one.get('system'))}|{text(one.get('value'))}" for one in identifiers
+    identifiers = [dict(identifier) for identifier in parts(survivor.get("identifier"))]
+    survivor_name = text(survivor.get("reference")) or "".join(
+        f"{text(identifier.get('system'))}|{text(identifier.get('value'))}" for identifier in identifiers
     )
-    sides = {side: one for side, one in zip(findings.SIDES, (surviving, replaced), strict=True) if one}
-    base = items.Finding(
-        queue.database.lookup("ihe.merge", requester.sender, replaced, name),
+    accounts_by_side = {
+        side: account for side, account in zip(findings.SIDES, (surviving, replaced), strict=True) if account
+    }
+    finding = items.Finding(
+        queue.database.lookup("ihe.merge", requester.sender, replaced, survivor_name),
         items.MERGE,
         f"FHIR {requester.sender.hex()}",
-        f"Patient/{replaced.hex()} replaced by {name}",
+        f"Patient/{replaced.hex()} replaced by {survivor_name}",
         items.NO_ORIGINAL,
         request.raw,
-        accounts=list(sides.values()),
-        context={side: one.hex() for side, one in sides.items()},
+        accounts=list(accounts_by_side.values()),
+        context={side: account.hex() for side, account in accounts_by_side.items()},
     )
-    claim = MergeAssertion("one", tuple(identifiers), tuple(request.value.get("identifier", ())))
-    queue.hold(findings.merge(base, claim), is_acknowledged=True)
+    assertion = MergeAssertion("one", tuple(identifiers), tuple(request.value.get("identifier", ())))
+    queue.hold(findings.merge(finding, assertion), is_acknowledged=True)

@@ -18,7 +18,7 @@ from consilium.gateway.ihe.criteria import PatientCriteria, criteria_of, request
 from consilium.gateway.ihe.directory import PatientDirectory
 from consilium.gateway.rest.outcomes import ErrorStatus, HttpError
 from consilium.gateway.search.index import index_of
-from consilium.gateway.search.matching import places
+from consilium.gateway.search.matching import matching_positions
 from consilium.gateway.search.pages import Page
 from consilium.gateway.search.projection import SUBSETTED
 from consilium.gateway.search.query import Comparison, Criterion, Missing, Query, parse
@@ -51,7 +51,7 @@ class PatientSearch:
         request_facts.report(transaction=TRANSACTIONS.get(resource_type, ""))
 
     async def charts_for(
-        self, requester: FhirRequester, query: Query, opened: Sequence[OpenChart]
+        self, requester: FhirRequester, query: Query, open_charts: Sequence[OpenChart]
     ) -> SearchScope | None:
         """Return the charts that a search covers, or None if it does not describe a patient.
 
@@ -60,58 +60,66 @@ class PatientSearch:
                 `PatientDirectory.candidates`.
         """
         is_direct = query.type == "Patient"
-        chained = [
-            ("identifier", value) for name, value in query.given if _PATIENT_IDENTIFIER.fullmatch(name)
+        chained_parameters = [
+            ("identifier", value) for name, value in query.parameters if _PATIENT_IDENTIFIER.fullmatch(name)
         ]
-        criteria = criteria_of(query.given if is_direct else chained)
+        criteria = criteria_of(query.parameters if is_direct else chained_parameters)
         if criteria is not None and not is_direct and not criteria.is_selective:
             criteria = None
-        if criteria is None and not (is_direct and opened):
+        if criteria is None and not (is_direct and open_charts):
             return None
-        opened = await self._directory.findable_charts(requester, opened)
+        open_charts = await self._directory.findable_charts(requester, open_charts)
         if criteria is None:
-            return SearchScope(opened)
-        wanted = _own_criteria(query if is_direct else parse("Patient", chained))
+            return SearchScope(open_charts)
+        patient_criteria = _own_criteria(query if is_direct else parse("Patient", chained_parameters))
         if is_direct and requester.strict_search:
-            await self._require_domains(requester, requested_domains(query.given), opened)
+            await self._require_domains(requester, requested_domains(query.parameters), open_charts)
         try:
-            found = await self._matching(requester, wanted, criteria, opened)
+            matching_charts = await self._find_matching(requester, patient_criteria, criteria, open_charts)
         except Refused as refusal:
-            if refusal.code not in _LIMITS or not opened:
+            if refusal.code not in _LIMITS or not open_charts:
                 raise
-            if requester.strict_search and not await asyncio.to_thread(_can_answer, opened, wanted, criteria):
+            if requester.strict_search and not await asyncio.to_thread(
+                _can_answer, open_charts, patient_criteria, criteria
+            ):
                 raise
             # Earlier releases searched only the open charts, so that search must still succeed.
-            return SearchScope(opened, [_index_warning(refusal)])
-        if not is_direct or query.including or len(wanted) < len(query.criteria):
-            found = await self._charts.open_many(requester, [one.patient for one in found])
-        return SearchScope([*opened, *found])
+            return SearchScope(open_charts, [_index_warning(refusal)])
+        if not is_direct or query.including or len(patient_criteria) < len(query.criteria):
+            matching_charts = await self._charts.open_many(
+                requester, [chart.patient for chart in matching_charts]
+            )
+        return SearchScope([*open_charts, *matching_charts])
 
     def restricted(self, page: Page) -> Page:
-        """Remove the identifiers outside the domains that a Patient search has asked for, if it has."""
-        domains = requested_domains(page.query.given) if page.query.type == "Patient" else set()
-        return replace(page, matches=[_in_domains(one, domains) for one in page.matches]) if domains else page
+        """If a Patient search requests identifier domains, remove all other identifiers from its results."""
+        domains = requested_domains(page.query.parameters) if page.query.type == "Patient" else set()
+        return (
+            replace(page, matches=[_in_domains(entry, domains) for entry in page.matches])
+            if domains
+            else page
+        )
 
-    async def _matching(
+    async def _find_matching(
         self,
         requester: FhirRequester,
-        wanted: Sequence[Criterion],
+        patient_criteria: Sequence[Criterion],
         criteria: PatientCriteria,
-        opened: Sequence[OpenChart],
+        open_charts: Sequence[OpenChart],
     ) -> list[OpenChart]:
         """Return the demographics of the matching or unreadable patients whose charts are not open."""
-        candidates = set(await self._directory.candidates(requester, criteria, opened))
-        unread = sorted(candidates.difference(one.patient for one in opened))
-        charts = await self._directory.demographics(requester, unread)
+        candidate_patients = set(await self._directory.candidates(requester, criteria, open_charts))
+        unopened_patients = sorted(candidate_patients.difference(chart.patient for chart in open_charts))
+        charts = await self._directory.demographics(requester, unopened_patients)
         return await asyncio.to_thread(
-            lambda: [one for one in charts if one.is_incomplete or _has_match(one, wanted)]
+            lambda: [chart for chart in charts if chart.is_incomplete or _has_match(chart, patient_criteria)]
         )
 
     async def _require_domains(
-        self, requester: FhirRequester, domains: set[str], opened: Sequence[OpenChart]
+        self, requester: FhirRequester, domains: set[str], open_charts: Sequence[OpenChart]
     ) -> None:
-        if unknown := await self._directory.unknown_domains(requester, domains, opened):
-            detail = f"no patient has an identifier in the domain {min(unknown)[:200]}"
+        if unknown_domains := await self._directory.unknown_domains(requester, domains, open_charts):
+            detail = f"no patient has an identifier in the domain {min(unknown_domains)[:200]}"
             status = ErrorStatus(404, "not-found", severity="warning")
             raise HttpError("gateway.not_found", detail, status, remedy="targetSystem not found")
 
@@ -128,29 +136,38 @@ def _index_warning(refusal: Refused) -> dict[str, Any]:
     return {"resource": outcome, "search": {"mode": "outcome"}}
 
 
-def _has_match(chart: OpenChart, wanted: Sequence[Criterion]) -> bool:
-    return bool(places(chart, index_of(chart, "Patient"), wanted))
+def _has_match(chart: OpenChart, patient_criteria: Sequence[Criterion]) -> bool:
+    return bool(matching_positions(chart, index_of(chart, "Patient"), patient_criteria))
 
 
-def _can_answer(opened: Sequence[OpenChart], wanted: Sequence[Criterion], criteria: PatientCriteria) -> bool:
-    """Return whether the open charts are worth searching alone. An empty result could suggest that a patient is new."""
-    return any(not criteria.is_selective or _has_match(one, wanted) for one in opened)
+def _can_answer(
+    open_charts: Sequence[OpenChart], patient_criteria: Sequence[Criterion], criteria: PatientCriteria
+) -> bool:
+    """Return whether a search of only the open charts gives a useful result.
+
+    An empty result is not useful, because it could wrongly suggest that a patient is new.
+    """
+    return any(not criteria.is_selective or _has_match(chart, patient_criteria) for chart in open_charts)
 
 
 def _own_criteria(query: Query) -> list[Criterion]:
-    """Return the criteria that the Patient resource alone decides."""
-    return [one for one in query.criteria if isinstance(one, Comparison | Missing)]
+    """Return the search criteria that can be evaluated on the Patient resource alone."""
+    return [criterion for criterion in query.criteria if isinstance(criterion, Comparison | Missing)]
 
 
 def _in_domains(entry: Entry, domains: set[str]) -> Entry:
     identifiers = entry.resource.get("identifier", [])
-    kept = [one for one in identifiers if one.get("system") in domains]
-    if kept == identifiers:
+    matching_identifiers = [identifier for identifier in identifiers if identifier.get("system") in domains]
+    if matching_identifiers == identifiers:
         return entry
     meta = entry.resource.get("meta", {})
-    changed = {
+    subsetted_resource = {
         **entry.resource,
         "meta": {**meta, "tag": [*meta.get("tag", ()), SUBSETTED]},
-        "identifier": kept,
+        "identifier": matching_identifiers,
     }
-    return replace(entry, resource={name: part for name, part in changed.items() if part != []}, body=b"")
+    return replace(
+        entry,
+        resource={name: element for name, element in subsetted_resource.items() if element != []},
+        body=b"",
+    )

@@ -37,39 +37,45 @@ def submission_error(code: str, request: WriteRequest | None, element: str, reas
 def is_submission(requests: Sequence[WriteRequest]) -> bool:
     """Return whether a transaction claims an MHD profile or has a SubmissionSet. Its entries may be invalid."""
     return any(
-        one.index is not None
-        and (_is_submission_set(one) or any(MHD in profile for profile in one.bundle_profiles))
-        for one in requests
+        request.index is not None
+        and (_is_submission_set(request) or any(MHD in profile for profile in request.bundle_profiles))
+        for request in requests
     )
 
 
 def new_documents(requests: Sequence[WriteRequest]) -> list[WriteRequest]:
     """Return the entries that create a DocumentReference."""
-    return [one for one in requests if (one.method, one.kind) == ("POST", "DocumentReference")]
+    return [
+        request for request in requests if (request.method, request.kind) == ("POST", "DocumentReference")
+    ]
 
 
 def checked_submission(requests: Sequence[WriteRequest]) -> list[WriteRequest]:
     """Check valid entries, and return them with their security labels. This is CPU-heavy. Raises HttpError."""
     _require_submission_set(requests)
     _require_metadata(requests)
-    changed: dict[int | None, WriteRequest] = {}
-    binaries = {name: one for one in requests if one.kind == "Binary" for name in _names(one)}
+    labelled_by_index: dict[int | None, WriteRequest] = {}
+    binaries = {name: request for request in requests if request.kind == "Binary" for name in _names(request)}
     for document in new_documents(requests):
         labels = _labels(document.value)
-        changed[document.index] = _with(document, labels)
+        labelled_by_index[document.index] = _with_labels(document, labels)
         for path, attachment in _attachments(document):
             if (binary := _binary_of(document, path, attachment, binaries)) is None:
                 continue
-            if binary.index in changed:
+            if binary.index in labelled_by_index:
                 raise submission_error(
-                    METADATA_ERROR, document, f"{path}.url", "is that of another attachment"
+                    METADATA_ERROR, document, f"{path}.url", "is used by another attachment"
                 )
             _require_content(document, path, attachment, binary)
             # The classifier follows this reference, so the document gets the categories of its metadata.
-            changed[binary.index] = _with(binary, labels, securityContext={"reference": document.full_url})
-    for binary in (one for one in requests if one.kind == "Binary" and one.index not in changed):
+            labelled_by_index[binary.index] = _with_labels(
+                binary, labels, securityContext={"reference": document.full_url}
+            )
+    for binary in (
+        request for request in requests if request.kind == "Binary" and request.index not in labelled_by_index
+    ):
         raise submission_error("XDSMissingDocumentMetadata", binary, "", "belongs to no DocumentReference")
-    return [changed.get(one.index, one) for one in requests]
+    return [labelled_by_index.get(request.index, request) for request in requests]
 
 
 def _is_submission_set(request: WriteRequest) -> bool:
@@ -79,37 +85,39 @@ def _is_submission_set(request: WriteRequest) -> bool:
 
 
 def _require_submission_set(requests: Sequence[WriteRequest]) -> None:
-    found = [one for one in requests if _is_submission_set(one)]
-    if [one.method for one in found] != ["POST"]:
+    submission_sets = [request for request in requests if _is_submission_set(request)]
+    if [request.method for request in submission_sets] != ["POST"]:
         raise submission_error(METADATA_ERROR, None, "", "must create exactly one SubmissionSet")
-    urls = [text(one.get("url")) for one in parts(found[0].value.get("extension"))]
-    if not any(one.partition("://")[2] == SOURCE_ID.partition("://")[2] for one in urls):
-        raise submission_error(METADATA_ERROR, found[0], "extension", f"must have the extension {SOURCE_ID}")
+    urls = [text(extension.get("url")) for extension in parts(submission_sets[0].value.get("extension"))]
+    if not any(url.partition("://")[2] == SOURCE_ID.partition("://")[2] for url in urls):
+        raise submission_error(
+            METADATA_ERROR, submission_sets[0], "extension", f"must have the extension {SOURCE_ID}"
+        )
 
 
 def _require_metadata(requests: Sequence[WriteRequest]) -> None:
     subjects, unique_ids = set(), set()
-    for one in requests:
-        if one.kind == "Bundle":
-            raise submission_error("FHIRDocumentNotSupported", one, "", "must be sent as a Binary")
-        if one.kind not in _REQUIRED or not one.value:
+    for request in requests:
+        if request.kind == "Bundle":
+            raise submission_error("FHIRDocumentNotSupported", request, "", "must be sent as a Binary")
+        if request.kind not in _REQUIRED or not request.value:
             continue
-        for name in (each for each in _REQUIRED[one.kind] if each not in one.value):
-            raise submission_error(METADATA_ERROR, one, name, "is missing")
-        subject = one.value["subject"]
+        for name in (element for element in _REQUIRED[request.kind] if element not in request.value):
+            raise submission_error(METADATA_ERROR, request, name, "is missing")
+        subject = request.value["subject"]
         subjects.add(
             normalise_reference(text(subject.get("reference"))) or _token(subject.get("identifier", {}))
         )
         if len(subjects) > 1:
             raise submission_error(
-                "XDSPatientIdDoesNotMatch", one, "subject", "differs from an earlier entry's"
+                "XDSPatientIdDoesNotMatch", request, "subject", "differs from an earlier entry's"
             )
-    for one in new_documents(requests):
-        if not one.full_url:
-            raise submission_error(METADATA_ERROR, one, "", "needs a fullUrl")
-        if (unique_id := _token(one.value["masterIdentifier"])) in unique_ids:
+    for request in new_documents(requests):
+        if not request.full_url:
+            raise submission_error(METADATA_ERROR, request, "", "needs a fullUrl")
+        if (unique_id := _token(request.value["masterIdentifier"])) in unique_ids:
             code = "XDSRegistryDuplicateUniqueIdInMessage"
-            raise submission_error(code, one, "masterIdentifier", "repeats that of an earlier entry")
+            raise submission_error(code, request, "masterIdentifier", "repeats that of an earlier entry")
         unique_ids.add(unique_id)
 
 
@@ -120,19 +128,19 @@ def _token(identifier: Mapping[str, Any]) -> str:
 def _names(binary: WriteRequest) -> list[str]:
     """Return the URLs by which an attachment can refer to a Binary entry."""
     own_id = binary.id or binary.value.get("id")
-    return [normalise_reference(one) for one in (binary.full_url, own_id and f"Binary/{own_id}") if one]
+    return [normalise_reference(url) for url in (binary.full_url, own_id and f"Binary/{own_id}") if url]
 
 
 def _attachments(document: WriteRequest) -> Iterator[tuple[str, Mapping[str, Any]]]:
-    for number, content in enumerate(document.value["content"]):
-        yield f"content[{number}].attachment", content["attachment"]
+    for index, content in enumerate(document.value["content"]):
+        yield f"content[{index}].attachment", content["attachment"]
 
 
 def _binary_of(
     document: WriteRequest, path: str, attachment: Mapping[str, Any], binaries: Mapping[str, WriteRequest]
 ) -> WriteRequest | None:
     """Return an attachment's Binary, or None if another server hosts the document."""
-    for name in (one for one in ("contentType", "url") if one not in attachment):
+    for name in (element for element in ("contentType", "url") if element not in attachment):
         raise submission_error(METADATA_ERROR, document, f"{path}.{name}", "is missing")
     url = normalise_reference(attachment["url"])
     if url not in binaries and (is_urn(url) or "://" not in url):
@@ -149,25 +157,27 @@ def _require_content(
     digest = hashlib.sha1(content, usedforsecurity=False).digest()
     # Some sources encode the hexadecimal digest, which is how XDS writes it.
     hashes = (digest, digest.hex().encode(), digest.hex().upper().encode())
-    for name, is_right in (
+    for name, is_correct in (
         ("size", attachment.get("size", len(content)) == len(content)),
         ("hash", "hash" not in attachment or base64.b64decode(attachment["hash"]) in hashes),
     ):
-        if not is_right:
+        if not is_correct:
             raise submission_error(
-                "XDSRepositoryMetadataError", document, f"{path}.{name}", "is not the document's"
+                "XDSRepositoryMetadataError", document, f"{path}.{name}", "does not match the document"
             )
 
 
 def _labels(document: Mapping[str, Any]) -> list[Mapping[str, Any]]:
-    coded = [one for label in parts(document.get("securityLabel")) for one in parts(label.get("coding"))]
-    return [*document.get("meta", {}).get("security", ()), *coded]
+    label_codings = [
+        coding for label in parts(document.get("securityLabel")) for coding in parts(label.get("coding"))
+    ]
+    return [*document.get("meta", {}).get("security", ()), *label_codings]
 
 
-def _with(request: WriteRequest, labels: Sequence[Mapping[str, Any]], **elements: Any) -> WriteRequest:
+def _with_labels(request: WriteRequest, labels: Sequence[Mapping[str, Any]], **elements: Any) -> WriteRequest:
     """Return an entry with more elements, and with labels in `meta.security`, where the classifier reads them."""
     meta = request.value.get("meta", {})
-    present = meta.get("security", [])
-    security = list({encode(one): one for one in (*present, *labels)}.values())
-    value = {**request.value, **elements, **({"meta": {**meta, "security": security}} if security else {})}
-    return request if value == request.value else replace(request, raw=encode(value), value=value)
+    existing_labels = meta.get("security", [])
+    security = list({encode(label): label for label in (*existing_labels, *labels)}.values())
+    resource = {**request.value, **elements, **({"meta": {**meta, "security": security}} if security else {})}
+    return request if resource == request.value else replace(request, raw=encode(resource), value=resource)

@@ -64,9 +64,15 @@ class ProfileWriter:
     ) -> None:
         for survivor in identity_feed.survivors_of(request.value)[:1]:
             accounts = await self._accounts(requester, survivor, base)
-            surviving = next(iter(accounts)) if len(accounts) == 1 else None
+            surviving_account = next(iter(accounts)) if len(accounts) == 1 else None
             await self._review.database.run(
-                identity_feed.hold_merge, self._review, requester, request, patient, survivor, surviving
+                identity_feed.hold_merge,
+                self._review,
+                requester,
+                request,
+                patient,
+                survivor,
+                surviving_account,
             )
 
     async def _submit(
@@ -76,12 +82,14 @@ class ProfileWriter:
             with located_at(request):
                 require_well_formed(requester, request)
         await require_valid(requests)
-        checked = await asyncio.to_thread(checked_submission, requests)
+        checked_requests = await asyncio.to_thread(checked_submission, requests)
         # A source may build every submission from one template, with the same URNs and ids.
-        checked = [replace(one, keeps_urn=False) for one in checked]
-        added = await self._replacements(requester, checked, base)
+        checked_requests = [replace(checked_request, keeps_urn=False) for checked_request in checked_requests]
+        supersede_requests = await self._replacements(requester, checked_requests, base)
         try:
-            return (await self._writer.write(requester, [*checked, *added], base))[: len(requests)]
+            return (await self._writer.write(requester, [*checked_requests, *supersede_requests], base))[
+                : len(requests)
+            ]
         except HttpError as error:
             if error.code == "receiving.unknown_patient":
                 error.kind = error.kind._replace(profile_code="XDSUnknownPatientId")
@@ -91,10 +99,14 @@ class ProfileWriter:
         self, requester: FhirRequester, requests: Sequence[WriteRequest], base: str
     ) -> list[WriteRequest]:
         """Check the documents that a submission replaces, and return the updates for those that it does not update."""
-        updated = {one.id for one in requests if one.kind == "DocumentReference" and one.method != "POST"}
-        added = []
+        updated_ids = {
+            request.id
+            for request in requests
+            if request.kind == "DocumentReference" and request.method != "POST"
+        }
+        supersede_requests = []
         for document in new_documents(requests):
-            for number, relation in enumerate(document.value.get("relatesTo", ())):
+            for relation_index, relation in enumerate(document.value.get("relatesTo", ())):
                 if relation["code"] != "replaces":
                     continue
                 identifier = _id_in(relation["target"], "DocumentReference", base)
@@ -102,17 +114,17 @@ class ProfileWriter:
                     require_scope(requester, "u", "DocumentReference")
                     target = await self._target(requester, identifier)
                     patients = await self._subjects(requester, document, requests, base)
-                    await self._require_replaceable(requester, document, number, target, patients)
-                if identifier not in updated:
-                    updated.add(identifier)
+                    await self._require_replaceable(requester, document, relation_index, target, patients)
+                if identifier not in updated_ids:
+                    updated_ids.add(identifier)
                     patch = WriteRequest("PATCH", document.kind, identifier, patch=_SUPERSEDE)
-                    added.append(replace(patch, index=document.index))
-        return added
+                    supersede_requests.append(replace(patch, index=document.index))
+        return supersede_requests
 
     async def _target(self, requester: FhirRequester, identifier: str) -> CurrentVersion | None:
-        own = await self._finder.own(requester, "DocumentReference", identifier)
+        own_resource = await self._finder.own(requester, "DocumentReference", identifier)
         try:
-            return await self._finder.by_id(requester, "DocumentReference", identifier, own)
+            return await self._finder.by_id(requester, "DocumentReference", identifier, own_resource)
         except Refused as refusal:
             if refusal.code not in ("gateway.denied", "gateway.not_found"):
                 raise
@@ -122,11 +134,11 @@ class ProfileWriter:
         self,
         requester: FhirRequester,
         document: WriteRequest,
-        number: int,
+        relation_index: int,
         target: CurrentVersion | None,
         patients: set[bytes],
     ) -> None:
-        path = f"relatesTo[{number}].target"
+        path = f"relatesTo[{relation_index}].target"
         if target is None or target.entry.deleted:
             raise submission_error("UnresolvedReferenceException", document, path, "is not a known document")
         if target.patient not in patients:
@@ -135,9 +147,14 @@ class ProfileWriter:
             )
         if target.entry.resource.get("status") != "current":
             chart = await self._ids.writes.open(requester, target.patient)
-            others = [one for one in chart.of_types([document.kind]) if one.id != target.entry.id]
+            other_documents = [
+                chart_entry
+                for chart_entry in chart.of_types([document.kind])
+                if chart_entry.id != target.entry.id
+            ]
             is_retry = any(
-                one.resource.get("masterIdentifier") == document.value["masterIdentifier"] for one in others
+                chart_entry.resource.get("masterIdentifier") == document.value["masterIdentifier"]
+                for chart_entry in other_documents
             )
             if not is_retry:
                 raise submission_error("XDSRegistryDeprecatedDocumentError", document, path, "is not current")
@@ -147,13 +164,18 @@ class ProfileWriter:
     ) -> set[bytes]:
         """Return the accounts that a document's subject can mean. The subject can be a Patient in the submission."""
         subject = document.value["subject"]
-        entries = [
-            one for one in requests if one.kind == "Patient" and one.full_url == subject.get("reference")
+        patient_requests = [
+            request
+            for request in requests
+            if request.kind == "Patient" and request.full_url == subject.get("reference")
         ]
         references = [
-            {"reference": f"Patient/{one.id}", "identifier": one.value.get("identifier")} for one in entries
+            {"reference": f"Patient/{request.id}", "identifier": request.value.get("identifier")}
+            for request in patient_requests
         ]
-        return set().union(*[await self._accounts(requester, one, base) for one in references or [subject]])
+        return set().union(
+            *[await self._accounts(requester, reference, base) for reference in references or [subject]]
+        )
 
     async def _accounts(
         self, requester: FhirRequester, reference: Mapping[str, Any], base: str
@@ -162,16 +184,18 @@ class ProfileWriter:
         account = await self._ids.chart_id(requester, "Patient", _id_in(reference, "Patient", base))
         if LEDGER_ID.fullmatch(account):
             return {bytes.fromhex(account)}
-        tokens = [
-            f"{text(one.get('system'))}|{text(one.get('value'))}"
-            for one in parts(reference.get("identifier"))
+        identifier_tokens = [
+            f"{text(identifier.get('system'))}|{text(identifier.get('value'))}"
+            for identifier in parts(reference.get("identifier"))
         ]
         condition = parse_condition(text(reference.get("reference")))
-        tokens += [value for name, value in condition if name == "identifier"]
-        return set().union(*[await self._finder.accounts_by_identifier(requester, one) for one in tokens])
+        identifier_tokens += [value for name, value in condition if name == "identifier"]
+        return set().union(
+            *[await self._finder.accounts_by_identifier(requester, token) for token in identifier_tokens]
+        )
 
 
-def _id_in(reference: Mapping[str, Any], kind: str, base: str) -> str:
+def _id_in(reference: Mapping[str, Any], resource_type: str, base: str) -> str:
     """Return the id in a reference to one of this endpoint's resources, or an empty string."""
-    found = RELATIVE.fullmatch(text(reference.get("reference")).removeprefix(f"{base}/"))
-    return found[2] if found is not None and found[1] == kind else ""
+    match = RELATIVE.fullmatch(text(reference.get("reference")).removeprefix(f"{base}/"))
+    return match[2] if match is not None and match[1] == resource_type else ""

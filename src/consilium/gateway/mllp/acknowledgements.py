@@ -30,7 +30,7 @@ _ERRORS: Final = {
     204: "Unknown key identifier",
     207: "Application internal error",
 }
-_PLACES: Final = {
+_ERROR_LOCATIONS: Final = {
     "mllp.other_kind": (200, "MSH-9"),
     "mllp.other_version": (203, "MSH-12"),
     "mllp.not_production": (202, "MSH-11"),
@@ -69,38 +69,38 @@ _WARNINGS: Final = {
     ),
     items.PARTLY_CONVERTED: (102, "MSH", "This content was not converted. It is held for review."),
 }
-"""Maps each kind of review item to its HL7 table 0357 code, its default place and its text."""
-_PLACE: Final = re.compile(r"\b([A-Z][A-Z0-9]{2})(?:\[(\d{1,6})\])?(?:-(\d{1,3}))?(?![\w\[-])")
+"""Maps each kind of review item to its HL7 table 0357 code, its default location and its text."""
+_LOCATION: Final = re.compile(r"\b([A-Z][A-Z0-9]{2})(?:\[(\d{1,6})\])?(?:-(\d{1,3}))?(?![\w\[-])")
 _FIELD: Final = re.compile(r"[A-Z][A-Z0-9]{2}(?:\[\d{1,6}\])?-\d{1,3}\b")
 _ENCODED_SINCE: Final = (2, 5)
 """The version from which ERR has separate fields for location and cause. Earlier versions combine them."""
 ERRORS_MAX: Final = 10
-"""The most places that one acknowledgement lists."""
+"""The maximum number of error locations in one acknowledgement."""
 TEXT_CHARS_MAX: Final = 80
 """The length of MSA-3."""
 
 
 class _Error(NamedTuple):
-    """The content of an ERR segment. `place` has the form `OBX[2]-5`, and `severity` is E or W."""
+    """The content of an ERR segment. `location` has the form `OBX[2]-5`, and `severity` is E or W."""
 
     number: int
-    place: str
+    location: str
     severity: str
     code: str
     text: str
 
 
-def accepted(header: Header, findings: Sequence[Finding] = (), *, both: bool = False) -> list[bytes]:
+def accepted(header: Header, findings: Sequence[Finding] = (), *, send_both: bool = False) -> list[bytes]:
     """Return the acknowledgements that the sender wants for a durably stored message: CA, AA or none.
 
-    AA follows CA only if `both` is set, because a sender that reads one answer would take it for the next message's.
+    AA follows CA only if `send_both` is set, because a sender that reads one answer would take it for the next message's.
     Each finding becomes a warning in the last acknowledgement.
     """
     levels = {ACCEPT: "CA", APPLICATION: "AA"}
     codes = [code for level, code in levels.items() if header.wants(level, is_success=True)][
-        : 2 if both else 1
+        : 2 if send_both else 1
     ]
-    warnings = list(dict.fromkeys(one for finding in findings for one in _warnings(finding)))
+    warnings = list(dict.fromkeys(warning for finding in findings for warning in _warnings(finding)))
     return [_message(header, code, warnings if code == codes[-1] else ()) for code in codes]
 
 
@@ -113,54 +113,66 @@ def refused(header: Header, refusal: Refused) -> list[bytes]:
     if header.wants(ACCEPT, is_success=False):
         code = "CR" if refusal.code in _UNSUPPORTED else "CE"
     elif header.wants(APPLICATION, is_success=False):
-        is_fault = refusal.code in _PLACES or refusal.code.startswith("bundle.")
+        is_fault = refusal.code in _ERROR_LOCATIONS or refusal.code.startswith("bundle.")
         code = "AE" if is_fault and refusal.code not in _UNSUPPORTED else "AR"
     else:
         return []
     return [_message(header, code, _errors(refusal))]
 
 
-def batch(answers: list[bytes]) -> bytes:
+def batch(acknowledgements: list[bytes]) -> bytes:
     """Wrap acknowledgements in an HL7 batch."""
-    return b"".join((b"BHS|^~\\&\r", *answers, b"BTS|%d\r" % len(answers)))
+    return b"".join((b"BHS|^~\\&\r", *acknowledgements, b"BTS|%d\r" % len(acknowledgements)))
 
 
 def _warnings(finding: Finding) -> list[_Error]:
-    number, default, text = _WARNINGS.get(finding.kind, (207, "MSH", "The message is held for review."))
-    is_listed = finding.kind == items.PARTLY_CONVERTED
-    places = [one.location for one in finding.details if is_listed and _PLACE.search(one.location)]
-    return [_Error(number, one, "W", finding.code or finding.kind, text) for one in places or [default]]
+    hl7_code, default_location, text = _WARNINGS.get(
+        finding.kind, (207, "MSH", "The message is held for review.")
+    )
+    has_locations = finding.kind == items.PARTLY_CONVERTED
+    locations = [
+        detail.location for detail in finding.details if has_locations and _LOCATION.search(detail.location)
+    ]
+    return [
+        _Error(hl7_code, location, "W", finding.code or finding.kind, text)
+        for location in locations or [default_location]
+    ]
 
 
 def _errors(refusal: Refused) -> list[_Error]:
-    is_content = refusal.code.startswith("bundle.")
-    number, default = _PLACES.get(refusal.code, (102, "MSH") if is_content else _INTERNAL)
+    is_content_error = refusal.code.startswith("bundle.")
+    hl7_code, default_location = _ERROR_LOCATIONS.get(
+        refusal.code, (102, "MSH") if is_content_error else _INTERNAL
+    )
     problems = refusal.problems if isinstance(refusal, BundleRefused) else ()
-    places = [one.path for one in problems if _PLACE.fullmatch(one.path)]
-    if not places and is_content and (named := _FIELD.match(refusal.detail)):
-        places = [named[0]]
+    locations = [problem.path for problem in problems if _LOCATION.fullmatch(problem.path)]
+    if not locations and is_content_error and (field_match := _FIELD.match(refusal.detail)):
+        locations = [field_match[0]]
     text = _CAUSES.get(refusal.code, refusal.entry.cause)
-    if refusal.code == "bundle.oversized" and problems and places:
+    if refusal.code == "bundle.oversized" and problems and locations:
         # The reader states the limit, and quotes nothing from the message.
         text = f"The message exceeds a limit, because {problems[0].reason}."
-    return [_Error(number, one, "E", refusal.code, text) for one in dict.fromkeys(places or [default])]
+    return [
+        _Error(hl7_code, location, "E", refusal.code, text)
+        for location in dict.fromkeys(locations or [default_location])
+    ]
 
 
 def _message(header: Header, code: str, errors: Sequence[_Error]) -> bytes:
-    mark, errors = header.separator, errors[:ERRORS_MAX]
+    field_separator, errors = header.separator, errors[:ERRORS_MAX]
     now = utc_now().strftime("%Y%m%d%H%M%S+0000").encode()
     event = header.text(9, 2).encode("ascii", "replace")[:3]
-    kind = header.separators[:1].join((b"ACK", event, b"ACK") if event else (b"ACK",))
-    own = secrets.token_hex(8).encode()
-    sides = (header.raw(5), header.raw(6), header.raw(3), header.raw(4))
+    message_type = header.separators[:1].join((b"ACK", event, b"ACK") if event else (b"ACK",))
+    control_id = secrets.token_hex(8).encode()
+    routing_fields = (header.raw(5), header.raw(6), header.raw(3), header.raw(4))
     msh = [
         b"MSH",
         header.separators,
-        *sides,
+        *routing_fields,
         now,
         b"",
-        kind,
-        own,
+        message_type,
+        control_id,
         header.raw(11) or b"P",
         header.raw(12) or b"2.5.1",
     ]
@@ -171,34 +183,46 @@ def _message(header: Header, code: str, errors: Sequence[_Error]) -> bytes:
             b"NE",
             b"NE",
         ]  # This message starts a new exchange, and needs no acknowledgement itself.
-    lines = [msh, [b"MSA", code.encode(), header.raw(10)]]
+    segments = [msh, [b"MSA", code.encode(), header.raw(10)]]
     if _version(header) >= _ENCODED_SINCE:
-        lines += [_segment(header, one) for one in errors]
+        segments += [_segment(header, error) for error in errors]
     elif errors:
         if (
             errors[0].severity == "W"
         ):  # These versions have no severity, so the text says that it is a warning.
-            lines[1].append(_escaped(header, f"Warning: {errors[0].text}"[:TEXT_CHARS_MAX]))
-        lines.append([b"ERR", header.separators[1:2].join(_repetition(header, one) for one in errors)])
-    return b"".join(mark.join(line) + b"\r" for line in lines)
+            segments[1].append(_escaped(header, f"Warning: {errors[0].text}"[:TEXT_CHARS_MAX]))
+        segments.append([b"ERR", header.separators[1:2].join(_repetition(header, error) for error in errors)])
+    return b"".join(field_separator.join(segment) + b"\r" for segment in segments)
 
 
 def _segment(header: Header, error: _Error) -> list[bytes]:
-    component = header.separators[:1]
-    own = component.join((error.code.encode(), b"", b"L"))
-    where, what = _location(header, error), component.join(_coded(error))
-    return [b"ERR", b"", where, what, error.severity.encode(), own, b"", b"", _escaped(header, error.text)]
+    component_separator = header.separators[:1]
+    application_code = component_separator.join((error.code.encode(), b"", b"L"))
+    location, hl7_code = _location(header, error), component_separator.join(_coded(error))
+    return [
+        b"ERR",
+        b"",
+        location,
+        hl7_code,
+        error.severity.encode(),
+        application_code,
+        b"",
+        b"",
+        _escaped(header, error.text),
+    ]
 
 
 def _repetition(header: Header, error: _Error) -> bytes:
     """Return an error as one repetition of ERR-1."""
-    part = header.separators[3:4] or b"&"
-    return header.separators[:1].join((_location(header, error), part.join(_coded(error))))
+    subcomponent_separator = header.separators[3:4] or b"&"
+    return header.separators[:1].join((_location(header, error), subcomponent_separator.join(_coded(error))))
 
 
 def _location(header: Header, error: _Error) -> bytes:
-    segment, sequence, field = found.groups("") if (found := _PLACE.search(error.place)) else ("MSH", "", "")
-    return header.separators[:1].join(one.encode() for one in (segment, sequence or "1", field))
+    segment, sequence, field = (
+        match.groups("") if (match := _LOCATION.search(error.location)) else ("MSH", "", "")
+    )
+    return header.separators[:1].join(component.encode() for component in (segment, sequence or "1", field))
 
 
 def _coded(error: _Error) -> tuple[bytes, ...]:
@@ -207,11 +231,17 @@ def _coded(error: _Error) -> tuple[bytes, ...]:
 
 def _escaped(header: Header, text: str) -> bytes:
     """Encode text as ASCII, replacing the message's separators with HL7 escape sequences."""
-    names = (b"S", b"R", b"E", b"T")
-    marks = {header.separator: b"F", **dict(zip(map(bytes, zip(header.separators)), names, strict=False))}
+    escape_letters = (b"S", b"R", b"E", b"T")
+    letters_by_separator = {
+        header.separator: b"F",
+        **dict(zip(map(bytes, zip(header.separators)), escape_letters, strict=False)),
+    }
     escape = header.separators[2:3] or b"\\"
-    raw = (bytes([one]) for one in text.encode("ascii", "replace"))
-    return b"".join(escape + marks[one] + escape if one in marks else one for one in raw)
+    characters = (bytes([byte_value]) for byte_value in text.encode("ascii", "replace"))
+    return b"".join(
+        escape + letters_by_separator[character] + escape if character in letters_by_separator else character
+        for character in characters
+    )
 
 
 def _version(header: Header) -> tuple[int, ...]:

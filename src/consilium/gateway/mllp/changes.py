@@ -57,31 +57,33 @@ _NO_BASE: Final = uuid.UUID(int=0)
 class MessageEffects:
     """The effects of one message on one patient.
 
-    `patient` is submitted with `changes` if `is_told` is set: for an ADT message, which is authoritative for
-    demographics, or if the demographics conflict and the ingestion pipeline must decide. `said` lists the records
-    that become active, and `over` lists those that are retracted.
+    `patient` is submitted with `changes` if `submits_patient` is set: for an ADT message, which is authoritative for
+    demographics, or if the demographics conflict and the ingestion pipeline must decide. `activated` lists the records
+    that become active, and `retracted` lists those that are retracted.
     """
 
     patient: Change
-    is_told: bool
+    submits_patient: bool
     traits: Traits | None
     """The patient's updated demographics, if the message adds to them."""
     changes: list[Change] = field(default_factory=list)
-    said: list[TopicRecord] = field(default_factory=list)
-    over: list[str] = field(default_factory=list)
+    activated: list[TopicRecord] = field(default_factory=list)
+    retracted: list[str] = field(default_factory=list)
     conflict: Refused | None = None
-    """Why the message may be about another person than its record number says. It must then be held."""
+    """The error if the message may be about someone other than the owner of its record number. Such a message must be
+    held for review.
+    """
 
 
 class MessageConverter:
     """Converts one institution's messages to record changes. Methods block on disk I/O."""
 
-    def __init__(self, names: RecordIds, standing: ActiveRecordStore) -> None:
-        self._names = names
-        self._standing = standing
+    def __init__(self, record_ids: RecordIds, active_records: ActiveRecordStore) -> None:
+        self._record_ids = record_ids
+        self._active_records = active_records
 
-    def of(
-        self, found: ParsedMessage, raw: bytes, now_ms: int, account: bytes | None = None
+    def convert(
+        self, message: ParsedMessage, raw: bytes, now_ms: int, account: bytes | None = None
     ) -> MessageEffects:
         """Return the effects of one patient's part of a message, whose original is `raw`.
 
@@ -91,171 +93,260 @@ class MessageConverter:
             Refused: `bundle.*`, `mllp.nobodys` or `database.*`.
         """
         if account is None:
-            changed = self._patient(found, now_ms)
+            effects = self._patient(message, now_ms)
         else:
-            changed = MessageEffects(Change(f"Patient/{account.hex()}", None), is_told=False, traits=None)
-        _Message(found, changed.patient.reference, self._names, self._standing, now_ms).read(raw, changed)
-        return changed
+            effects = MessageEffects(
+                Change(f"Patient/{account.hex()}", None), submits_patient=False, traits=None
+            )
+        _Message(message, effects.patient.reference, self._record_ids, self._active_records, now_ms).read(
+            raw, effects
+        )
+        return effects
 
-    def _patient(self, found: ParsedMessage, now_ms: int) -> MessageEffects:
-        numbers = patients.numbers(found.all("PID")[0], found.authority)
+    def _patient(self, message: ParsedMessage, now_ms: int) -> MessageEffects:
+        numbers = patients.numbers(message.all("PID")[0], message.authority)
         key = patients.key(numbers)
         if key is None:
             raise Refused("mllp.nobodys")
-        patient = found.patient(numbers)
-        name = self._patient_reference(*key, patient)
-        known = self._standing.person(name)
-        told = read_traits(patient, secrets.token_bytes(SALT_BYTES) if known is None else known.salt)
+        patient = message.patient(numbers)
+        reference = self._patient_reference(*key, patient)
+        stored_traits = self._active_records.traits_of(reference)
+        message_traits = read_traits(
+            patient, secrets.token_bytes(SALT_BYTES) if stored_traits is None else stored_traits.salt
+        )
         # Only the name and the birth date identify a patient whose number is a placeholder, such as 9999.
-        if is_placeholder_number(key[1]) and not agree(known or told, told):
+        if is_placeholder_number(key[1]) and not agree(stored_traits or message_traits, message_traits):
             raise Refused("mllp.nobodys")
-        raw = json.dumps(with_reference_id(patient, name, now_ms)).encode()
-        change = Change(name, raw, version=versions.patient_version(found, key))
-        if known is None:
-            return MessageEffects(change, is_told=True, traits=told)
-        is_authoritative, both = found.kind == "ADT" and found.event not in EVENTS, joined(known, told)
-        is_doubtful = len(differences(known, told)) > DIFFERENCES_MAX
-        changed = MessageEffects(change, is_authoritative or is_doubtful, None if both == known else both)
-        if is_another_name(known, told, by_given_name=not is_authoritative):
+        raw = json.dumps(with_reference_id(patient, reference, now_ms)).encode()
+        change = Change(reference, raw, version=versions.patient_version(message, key))
+        if stored_traits is None:
+            return MessageEffects(change, submits_patient=True, traits=message_traits)
+        is_authoritative, merged_traits = (
+            message.kind == "ADT" and message.event not in EVENTS,
+            joined(stored_traits, message_traits),
+        )
+        is_doubtful = len(differences(stored_traits, message_traits)) > DIFFERENCES_MAX
+        effects = MessageEffects(
+            change, is_authoritative or is_doubtful, None if merged_traits == stored_traits else merged_traits
+        )
+        if is_another_name(stored_traits, message_traits, by_given_name=not is_authoritative):
             reason = "Patient.name differs from the name in earlier messages with this record number"
-            changed.conflict = Refused("bundle.person_differs", reason)
-        return changed
+            effects.conflict = Refused("bundle.person_differs", reason)
+        return effects
 
     def _patient_reference(self, system: str, number: str, patient: Json) -> str:
         """Return a patient's reference. If release ef180154 knew the same person, they keep their earlier one."""
-        name, former = (
-            self._names.name("Patient", one, number) for one in (system, former_authority(system))
+        reference, former_reference = (
+            self._record_ids.name("Patient", authority, number)
+            for authority in (system, former_authority(system))
         )
-        if former == name or self._standing.person(name) is not None:
-            return name
-        known = self._standing.person(former)
-        if known is None or len(differences(known, read_traits(patient, known.salt))) > DIFFERENCES_MAX:
-            return name
-        return former
+        if former_reference == reference or self._active_records.traits_of(reference) is not None:
+            return reference
+        stored_traits = self._active_records.traits_of(former_reference)
+        if (
+            stored_traits is None
+            or len(differences(stored_traits, read_traits(patient, stored_traits.salt))) > DIFFERENCES_MAX
+        ):
+            return reference
+        return former_reference
 
 
 class _Message:
     """Converts one message about one patient."""
 
     def __init__(
-        self, found: ParsedMessage, patient: str, names: RecordIds, standing: ActiveRecordStore, now_ms: int
+        self,
+        message: ParsedMessage,
+        patient: str,
+        record_ids: RecordIds,
+        active_records: ActiveRecordStore,
+        now_ms: int,
     ) -> None:
-        self._found = found
+        self._message = message
         self._patient = patient
-        self._names = names
-        self._standing = standing
+        self._record_ids = record_ids
+        self._active_records = active_records
         self._now_ms = now_ms
-        self._about: dict[str, ResourceKey] = {}
+        self._keys_by_reference: dict[str, ResourceKey] = {}
 
-    def read(self, raw: bytes, changed: MessageEffects) -> None:
-        """Add the message's new and retracted records to `changed`."""
-        maker = ResourceBuilder(self._found, self._patient, _NO_BASE, "", self._name)
-        made = {str(one.full_url): one for one in maker.made(lambda segments: True)}
-        stated = {name: self._version(name, one) for name, one in made.items()}
-        ended, deleted = retractions.retracted_topics(self._found), retractions.deleted_diagnoses(self._found)
-        wrong = {name for name, one in made.items() if stage_of(one.value) is Stage.RETRACTED}
-        removed = {name for name in made if self._about[name] in deleted or self._about[name].topic in ended}
-        stands = made.keys() - wrong - removed
+    def read(self, raw: bytes, effects: MessageEffects) -> None:
+        """Add the message's new and retracted records to `effects`."""
+        builder = ResourceBuilder(self._message, self._patient, _NO_BASE, "", self._assign_reference)
+        resources_by_reference = {
+            str(resource.full_url): resource for resource in builder.build(lambda segments: True)
+        }
+        versions_by_reference = {
+            reference: self._version(reference, resource)
+            for reference, resource in resources_by_reference.items()
+        }
+        retracted_topics, deleted_diagnoses = (
+            retractions.retracted_topics(self._message),
+            retractions.deleted_diagnoses(self._message),
+        )
+        erroneous_references = {
+            reference
+            for reference, resource in resources_by_reference.items()
+            if stage_of(resource.value) is Stage.RETRACTED
+        }
+        removed_references = {
+            reference
+            for reference in resources_by_reference
+            if self._keys_by_reference[reference] in deleted_diagnoses
+            or self._keys_by_reference[reference].topic in retracted_topics
+        }
+        active_references = resources_by_reference.keys() - erroneous_references - removed_references
         # If any of a topic's keys says that the message carries the whole topic, that key is the last one.
         keys = sorted(
-            (*self._about.values(), *retractions.lists(self._found).values()), key=attrgetter("is_list")
+            (*self._keys_by_reference.values(), *retractions.list_keys(self._message).values()),
+            key=attrgetter("is_list"),
         )
-        topics = {one.topic: one for one in keys}
-        gone = {name: Change(name, None, name in wrong, version=stated[name]) for name in wrong | removed}
-        kept = stands | wrong | {one.former for one in stated.values()}
-        for words in {**topics, **ended}:
-            key = topics.get(words, ResourceKey(words))
-            is_wrong = ended.get(words, False) or any(self._about[name].topic == words for name in wrong)
-            version = versions.resource_version(self._found, "", key)._replace(key="", group="", replaces=())
-            outdated = self._outdated(key, kept, is_ended=words in ended, is_wrong=is_wrong)
-            gone |= {name: Change(name, None, is_wrong, version=version) for name in outdated}
-        for key, earlier in self._continued_lists(kept).items():
-            version = versions.resource_version(self._found, "", key)._replace(key="", group="", replaces=())
-            gone |= {name: Change(name, None, version=version) for name in earlier - kept}
-            changed.over += sorted(earlier & kept)
-        for name in sorted(stands):
-            changed.changes.append(
-                Change(name, made[name].raw, version=stated[name], checked=made[name].checked)
+        keys_by_topic = {resource_key.topic: resource_key for resource_key in keys}
+        retractions_by_reference = {
+            reference: Change(
+                reference, None, reference in erroneous_references, version=versions_by_reference[reference]
             )
-            changed.said.append(TopicRecord(self._topic(self._about[name].topic), name))
-        version = versions.message_version(self._found)
-        if not (wrong or any(ended.values())):
-            original = self._original(raw, stands, topics.keys() | ended.keys(), version)
-            changed.changes.append(original)
-            changed.said += [TopicRecord(self._topic(words), original.reference) for words in topics]
-            gone.pop(original.reference, None)
+            for reference in erroneous_references | removed_references
+        }
+        retained_references = (
+            active_references
+            | erroneous_references
+            | {source_version.former for source_version in versions_by_reference.values()}
+        )
+        for topic in {**keys_by_topic, **retracted_topics}:
+            key = keys_by_topic.get(topic, ResourceKey(topic))
+            is_erroneous = retracted_topics.get(topic, False) or any(
+                self._keys_by_reference[reference].topic == topic for reference in erroneous_references
+            )
+            version = versions.resource_version(self._message, "", key)._replace(
+                key="", group="", replaces=()
+            )
+            outdated_references = self._outdated_references(
+                key, retained_references, is_ended=topic in retracted_topics, is_erroneous=is_erroneous
+            )
+            retractions_by_reference |= {
+                reference: Change(reference, None, is_erroneous, version=version)
+                for reference in outdated_references
+            }
+        for key, earlier_members in self._continued_lists(retained_references).items():
+            version = versions.resource_version(self._message, "", key)._replace(
+                key="", group="", replaces=()
+            )
+            retractions_by_reference |= {
+                reference: Change(reference, None, version=version)
+                for reference in earlier_members - retained_references
+            }
+            effects.retracted += sorted(earlier_members & retained_references)
+        for reference in sorted(active_references):
+            effects.changes.append(
+                Change(
+                    reference,
+                    resources_by_reference[reference].raw,
+                    version=versions_by_reference[reference],
+                    validated=resources_by_reference[reference].checked,
+                )
+            )
+            effects.activated.append(
+                TopicRecord(self._topic(self._keys_by_reference[reference].topic), reference)
+            )
+        version = versions.message_version(self._message)
+        if not (erroneous_references or any(retracted_topics.values())):
+            original = self._original(
+                raw, active_references, keys_by_topic.keys() | retracted_topics.keys(), version
+            )
+            effects.changes.append(original)
+            effects.activated += [
+                TopicRecord(self._topic(topic), original.reference) for topic in keys_by_topic
+            ]
+            retractions_by_reference.pop(original.reference, None)
         elif version.replaces or version.statuses:
-            changed.changes.append(Change("", None, version=version, patient=self._patient))
-        changed.over += sorted(gone)
-        changed.changes += [replace(gone[name], patient=self._patient) for name in sorted(gone)]
+            effects.changes.append(Change("", None, version=version, patient=self._patient))
+        effects.retracted += sorted(retractions_by_reference)
+        effects.changes += [
+            replace(retractions_by_reference[reference], patient=self._patient)
+            for reference in sorted(retractions_by_reference)
+        ]
 
-    def _name(self, value: Json, about: ResourceKey) -> tuple[Json, str]:
-        name = self._reference(str(value["resourceType"]), about)
-        self._about[name] = about
-        return with_reference_id(value, name, self._now_ms), name
+    def _assign_reference(self, resource: Json, resource_key: ResourceKey) -> tuple[Json, str]:
+        reference = self._reference(str(resource["resourceType"]), resource_key)
+        self._keys_by_reference[reference] = resource_key
+        return with_reference_id(resource, reference, self._now_ms), reference
 
-    def _reference(self, kind: str, about: ResourceKey) -> str:
+    def _reference(self, resource_type: str, resource_key: ResourceKey) -> str:
         """Derive a resource's reference from its key, with a suffix if it was retracted before."""
-        said = [self._patient, self._found.sender, *about.topic, "", *about.name]
-        while self._standing.is_spent(name := self._names.name(kind, *said)):
-            said.append(_AGAIN)
-        return name
+        key_parts = [self._patient, self._message.sender, *resource_key.topic, "", *resource_key.name]
+        while self._active_records.is_retracted(
+            reference := self._record_ids.name(resource_type, *key_parts)
+        ):
+            key_parts.append(_AGAIN)
+        return reference
 
-    def _version(self, name: str, one: Resource) -> SourceVersion:
+    def _version(self, reference: str, resource: Resource) -> SourceVersion:
         """Return a resource's version, with the reference that an earlier release gave to it."""
-        version, former = one.version or SourceVersion(), self._about[name].former
+        version, former_key = resource.version or SourceVersion(), self._keys_by_reference[reference].former
         return (
             version
-            if former is None
-            else version._replace(former=self._reference(name.partition("/")[0], former))
+            if former_key is None
+            else version._replace(former=self._reference(reference.partition("/")[0], former_key))
         )
 
-    def _continued_lists(self, kept: Set[str]) -> dict[ResourceKey, set[str]]:
-        """Return the entries of each list of release ef180154 that this message repeats in part.
+    def _continued_lists(self, retained_references: Set[str]) -> dict[ResourceKey, set[str]]:
+        """Return the entries of each list stored by release ef180154 that shares an entry with this message.
 
-        That release did not note which application sent a list. The first one to repeat an entry takes the list over.
+        That release did not record which application sent a list. The first application to repeat an entry becomes the
+        list's owner.
         """
-        lists = {
+        keys_by_former_topic = {
             key.former.topic: key
-            for key in self._about.values()
+            for key in self._keys_by_reference.values()
             if key.former is not None and key.is_list and key.topic[0] in _SHARED_LISTS
         }
-        found = {key: self._standing.of(self._topic(topic)) for topic, key in lists.items()}
+        members_by_key = {
+            key: self._active_records.references_of(self._topic(topic))
+            for topic, key in keys_by_former_topic.items()
+        }
         return {
-            key: {one for one in members if not one.startswith(ORIGINAL)}
-            for key, members in found.items()
-            if not members.isdisjoint(kept)
+            key: {reference for reference in members if not reference.startswith(ORIGINAL)}
+            for key, members in members_by_key.items()
+            if not members.isdisjoint(retained_references)
         }
 
     def _former_members(self, key: ResourceKey) -> set[str]:
         """Return the active records that an earlier release stored for a report, under its topic of that time."""
         if key.former is None or key.former.topic == key.topic or key.topic[0] in _SHARED_LISTS:
             return set()
-        return self._standing.of(self._topic(key.former.topic))
+        return self._active_records.references_of(self._topic(key.former.topic))
 
-    def _topic(self, words: KeyParts) -> bytes:
-        return self._names.topic(self._patient, self._found.sender, *words)
+    def _topic(self, topic: KeyParts) -> bytes:
+        return self._record_ids.topic(self._patient, self._message.sender, *topic)
 
-    def _outdated(self, key: ResourceKey, kept: Set[str], *, is_ended: bool, is_wrong: bool) -> set[str]:
+    def _outdated_references(
+        self, key: ResourceKey, retained_references: Set[str], *, is_ended: bool, is_erroneous: bool
+    ) -> set[str]:
         """Return the active records of a topic that this message withdraws, with the originals that contain them."""
-        known = self._standing.of(self._topic(key.topic)) | self._former_members(key)
-        originals = {one for one in known if one.startswith(ORIGINAL)}
-        outdated = known - originals - kept if is_ended or key.is_list else set()
-        return outdated | originals if outdated or is_ended or is_wrong else set()
+        active_references = self._active_records.references_of(self._topic(key.topic)) | self._former_members(
+            key
+        )
+        originals = {reference for reference in active_references if reference.startswith(ORIGINAL)}
+        outdated_references = (
+            active_references - originals - retained_references if is_ended or key.is_list else set()
+        )
+        return outdated_references | originals if outdated_references or is_ended or is_erroneous else set()
 
     def _original(
-        self, raw: bytes, stands: Set[str], topics: Set[KeyParts], version: SourceVersion
+        self, raw: bytes, active_references: Set[str], topics: Set[KeyParts], version: SourceVersion
     ) -> Change:
         """Return the record that stores the original message.
 
         It replaces an earlier original about the same records.
         """
-        about = sorted(stands) or sorted("\n".join(words) for words in topics)
-        about += [f"{one.group} {one.status}" for one in version.statuses]
-        while self._standing.is_spent(name := self._names.original(self._patient, self._found.kind, *about)):
-            about.append(_AGAIN)
-        original = original_document(raw, MEDIA_TYPE, "", self._patient, sorted(stands))
+        key_parts = sorted(active_references) or sorted("\n".join(topic) for topic in topics)
+        key_parts += [f"{group_status.group} {group_status.status}" for group_status in version.statuses]
+        while self._active_records.is_retracted(
+            reference := self._record_ids.original(self._patient, self._message.kind, *key_parts)
+        ):
+            key_parts.append(_AGAIN)
+        original = original_document(raw, MEDIA_TYPE, "", self._patient, sorted(active_references))
         if isinstance(original, Problem):
             raise refuse([original])
-        value = with_reference_id(json.loads(original.raw), name, self._now_ms)
-        return Change(name, json.dumps(value).encode(), version=version._replace(key=name))
+        resource = with_reference_id(json.loads(original.raw), reference, self._now_ms)
+        return Change(reference, json.dumps(resource).encode(), version=version._replace(key=reference))

@@ -16,7 +16,7 @@ from consilium.gateway.mllp.header import Header
 from consilium.gateway.mllp.message_store import SOURCE, ActiveRecordStore
 from consilium.gateway.mllp.record_ids import ORIGINAL, RecordIds
 from consilium.ingest.matching.journal import IntakeJournal
-from consilium.ingest.matching.merge_assertions import accounts
+from consilium.ingest.matching.merge_assertions import find_accounts
 from consilium.ingest.matching.patient_matching import OperatorChoice
 from consilium.ingest.queue.api import (
     AcceptedBatch,
@@ -26,7 +26,7 @@ from consilium.ingest.queue.api import (
     QueuedBatchStatus,
 )
 from consilium.ingest.readers.hl7v2.framing import Message
-from consilium.ingest.readers.hl7v2.merge_assertions import charted_parts, claims
+from consilium.ingest.readers.hl7v2.merge_assertions import charted_parts, merge_assertions
 from consilium.ingest.readers.hl7v2.messages import ParsedMessage, read
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.readers.reader import MergeAssertion
@@ -34,7 +34,7 @@ from consilium.ingest.review.items import IDENTITY_CONFLICT, Finding, kind_of
 from consilium.ingest.validation.problems import Problem, refuse
 from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused
-from consilium.runtime.light_work import LIGHT_BYTES, computed
+from consilium.runtime.light_work import LIGHT_BYTES, compute
 from consilium.runtime.transient_errors import is_transient_error
 
 _LOCKS: Final = 1_024
@@ -44,7 +44,7 @@ _UNKNOWN: Final = "receiving.unknown_patient"
 
 
 @dataclass(slots=True)
-class Delivered:
+class DeliveryResult:
     """The result of a delivery. The caller must hold the `findings` before it acknowledges the message."""
 
     batches: list[AcceptedBatch] = field(default_factory=list)
@@ -71,118 +71,137 @@ class MessageDelivery:
     """Delivers one institution's messages. A repeated delivery records nothing, and returns the same findings."""
 
     def __init__(
-        self, road: IngestionQueue, names: RecordIds, standing: ActiveRecordStore, senders: SenderProfiles
+        self,
+        ingestion_queue: IngestionQueue,
+        record_ids: RecordIds,
+        active_records: ActiveRecordStore,
+        senders: SenderProfiles,
     ) -> None:
-        self._road = road
-        self._standing = standing
+        self._ingestion_queue = ingestion_queue
+        self._active_records = active_records
         self._senders = senders
-        self._changes = MessageConverter(names, standing)
+        self._converter = MessageConverter(record_ids, active_records)
         self._locks = [asyncio.Lock() for _ in range(_LOCKS)]
         """These locks serialise the messages of each patient, because each is compared with the earlier ones."""
 
     async def deliver(
         self, message: Message, header: Header, received_ms: int, replay: Replay | None = None
-    ) -> Delivered:
+    ) -> DeliveryResult:
         """Queue a message's changes. Raises Refused if the message is invalid or cannot be stored."""
-        key, result = message_key(message, header), Delivered()
-        size = sum(map(len, message.segments))
-        parsed = await computed(lambda: read(message, "utf-8", senders=self._senders), size)
-        found = MessageFindings(key, message, parsed)
+        key, delivery_result = message_key(message, header), DeliveryResult()
+        size_bytes = sum(map(len, message.segments))
+        parsed = await compute(lambda: read(message, "utf-8", senders=self._senders), size_bytes)
+        message_findings = MessageFindings(key, message, parsed)
         if not parsed.is_converted:
-            return Delivered(findings=[found.unknown()])
+            return DeliveryResult(findings=[message_findings.unknown()])
         parts, account = charted_parts(parsed), replay.account if replay else None
         if parsed.first("PID") is None or (account is not None and len(parts) > 1):
             code = "bundle.several_patients" if parts else "bundle.no_patient"
             raise refuse([Problem(code, "PID", f"the message has {len(parts)} patients")])
         async with AsyncExitStack() as stack:
-            for number in sorted({hash(part.all("PID")[0].source(3)) % _LOCKS for part in parts}):
-                await stack.enter_async_context(self._locks[number])
+            for lock_index in sorted({hash(part.all("PID")[0].source(3)) % _LOCKS for part in parts}):
+                await stack.enter_async_context(self._locks[lock_index])
             # Every part is converted first, so that an invalid message records nothing.
-            convert = self._standing.database.read_grouped if size < LIGHT_BYTES else asyncio.to_thread
-            effects = await convert(
-                lambda: [self._changes.of(one, one.original(message), received_ms, account) for one in parts]
+            run_conversion = (
+                self._active_records.database.read_grouped if size_bytes < LIGHT_BYTES else asyncio.to_thread
             )
-            for number, (part, changed) in enumerate(zip(parts, effects, strict=True)):
-                part_key = _KEY.digest(key, number.to_bytes(4, "big")) if number else key
-                if account is None and await self._only_renumbers(part, changed):
+            effects = await run_conversion(
+                lambda: [
+                    self._converter.convert(part, part.original(message), received_ms, account)
+                    for part in parts
+                ]
+            )
+            for part_index, (part, part_effects) in enumerate(zip(parts, effects, strict=True)):
+                part_key = _KEY.digest(key, part_index.to_bytes(4, "big")) if part_index else key
+                if account is None and await self._only_renumbers(part, part_effects):
                     continue
-                own = MessageFindings(part_key, replace(message, raw=part.original(message)), part)
+                part_findings = MessageFindings(part_key, replace(message, raw=part.original(message)), part)
                 try:
-                    result.batches += await self._take(part_key, changed, replay)
+                    delivery_result.batches += await self._enqueue(part_key, part_effects, replay)
                 except Refused as refusal:
                     # One patient's rejection must not cost the other patients of the message their records.
                     is_final = len(parts) > 1 and not is_retryable(refusal)
                     if not is_final and kind_of(refusal.code) != IDENTITY_CONFLICT:
                         raise
                     if refusal.code != "erasure.erased":
-                        result.findings.append(own.rejected(refusal))
+                        delivery_result.findings.append(part_findings.rejected(refusal))
                 else:
-                    unconverted = await computed(part.unconverted, size)
-                    result.findings += own.partly_converted([one for one in unconverted if one.is_clinical])
-        result.claims += claims(parsed, "")
-        result.findings += found.merges(result.claims)
-        return result
+                    unconverted = await compute(part.unconverted, size_bytes)
+                    delivery_result.findings += part_findings.partly_converted(
+                        [content for content in unconverted if content.is_clinical]
+                    )
+        delivery_result.claims += merge_assertions(parsed, "")
+        delivery_result.findings += message_findings.merges(delivery_result.claims)
+        return delivery_result
 
-    async def _only_renumbers(self, part: ParsedMessage, changed: MessageEffects) -> bool:
+    async def _only_renumbers(self, part: ParsedMessage, effects: MessageEffects) -> bool:
         """Return whether a message only gives a known patient a new number, which must not get a second account.
 
         The message is then kept with its merge in the review queue.
         """
-        if any(not one.reference.startswith(ORIGINAL) for one in changed.changes):
+        if any(not change.reference.startswith(ORIGINAL) for change in effects.changes):
             return False
-        merges = [one for one in claims(part, "") if one.says == "one"]
+        merges = [assertion for assertion in merge_assertions(part, "") if assertion.says == "one"]
         return bool(merges) and await asyncio.to_thread(self._is_new_number, merges[0])
 
     def _is_new_number(self, claim: MergeAssertion) -> bool:
-        database = self._standing.database
+        database = self._active_records.database
         journal, systems = (
             IntakeJournal(database),
             database.config.intake.record_number_systems if database.config else (),
         )
-        return not accounts(journal, claim.patient, systems) and bool(accounts(journal, claim.other, systems))
+        return not find_accounts(journal, claim.patient, systems) and bool(
+            find_accounts(journal, claim.other, systems)
+        )
 
-    async def _take(self, key: bytes, changed: MessageEffects, replay: Replay | None) -> list[AcceptedBatch]:
+    async def _enqueue(
+        self, key: bytes, effects: MessageEffects, replay: Replay | None
+    ) -> list[AcceptedBatch]:
         """Queue the changes, unless they are already queued. Return their batch, if there are any."""
         choice = replay.choice if replay else None
         if choice is not None:
-            changed = replace(changed, is_told=True, conflict=None)
+            effects = replace(effects, submits_patient=True, conflict=None)
         if replay is not None:
-            key = replay.key([changed.patient, *changed.changes])
-        earlier = await self._road.standing(key)
-        if earlier is not None and earlier.standing is not QueuedBatchStatus.REFUSED:
+            key = replay.key([effects.patient, *effects.changes])
+        earlier_batch = await self._ingestion_queue.status(key)
+        if earlier_batch is not None and earlier_batch.status is not QueuedBatchStatus.REFUSED:
             # The earlier attempt may have crashed before this step.
-            await self._standing.database.write_grouped(self._standing.finish, key)
-            return [earlier]
-        if changed.conflict is not None:
-            raise changed.conflict
-        begun = await self._standing.database.write_grouped(
-            self._standing.begin, key, changed.said, changed.over
+            await self._active_records.database.write_grouped(self._active_records.finish, key)
+            return [earlier_batch]
+        if effects.conflict is not None:
+            raise effects.conflict
+        added_records = await self._active_records.database.write_grouped(
+            self._active_records.begin, key, effects.activated, effects.retracted
         )
         try:
-            batches = await self._submit(key, changed, choice)
+            batches = await self._submit(key, effects, choice)
         except Refused as refusal:
             if refusal.code not in TRANSIENT:  # After a lost connection, the batch may have been stored.
-                await self._standing.database.write_grouped(self._standing.undo, key, begun)
+                await self._active_records.database.write_grouped(
+                    self._active_records.undo, key, added_records
+                )
             raise
-        await self._standing.database.write_grouped(
-            self._standing.finish, key, changed.patient.reference, changed.traits
+        await self._active_records.database.write_grouped(
+            self._active_records.finish, key, effects.patient.reference, effects.traits
         )
         return batches
 
     async def _submit(
-        self, key: bytes, changed: MessageEffects, choice: OperatorChoice | None
+        self, key: bytes, effects: MessageEffects, choice: OperatorChoice | None
     ) -> list[AcceptedBatch]:
-        changes = (changed.patient, *changed.changes) if changed.is_told else tuple(changed.changes)
+        changes = (effects.patient, *effects.changes) if effects.submits_patient else tuple(effects.changes)
         try:
             return (
-                [await self._road.take(IngestionBatch(key, SOURCE, changes, choice=choice))]
+                [await self._ingestion_queue.take(IngestionBatch(key, SOURCE, changes, choice=choice))]
                 if changes
                 else []
             )
         except Refused as refusal:
-            if refusal.code != _UNKNOWN or changed.is_told or changed.patient.resource is None:
+            if refusal.code != _UNKNOWN or effects.submits_patient or effects.patient.resource is None:
                 raise
-            return [await self._road.take(IngestionBatch(key, SOURCE, (changed.patient, *changes)))]
+            return [
+                await self._ingestion_queue.take(IngestionBatch(key, SOURCE, (effects.patient, *changes)))
+            ]
 
 
 def is_retryable(refusal: Refused) -> bool:
@@ -192,5 +211,7 @@ def is_retryable(refusal: Refused) -> bool:
 
 def message_key(message: Message, header: Header) -> bytes:
     """Return a message's idempotency key. It excludes MSH-7, which some senders update when they resend."""
-    said = [header.raw(number).hex() for number in (3, 4, 9, 10)]
-    return _KEY.digest(json.dumps([said, [one.hex() for one in message.segments[1:]]]).encode())
+    header_fields = [header.raw(field_number).hex() for field_number in (3, 4, 9, 10)]
+    return _KEY.digest(
+        json.dumps([header_fields, [segment.hex() for segment in message.segments[1:]]]).encode()
+    )

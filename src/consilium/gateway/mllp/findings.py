@@ -1,4 +1,4 @@
-"""Describe for the review queue what an HL7 v2 message did not bring into a chart."""
+"""Build the review queue's findings for the parts of an HL7 v2 message that were not recorded in a chart."""
 
 from __future__ import annotations
 
@@ -41,12 +41,15 @@ class MessageFindings:
 
     def merges(self, claims: Sequence[MergeAssertion]) -> list[Finding]:
         """Return a finding for each merge assertion."""
-        return [findings.merge(self._base(b"merge %d" % index), one) for index, one in enumerate(claims)]
+        return [
+            findings.merge(self._base(b"merge %d" % index), assertion)
+            for index, assertion in enumerate(claims)
+        ]
 
     def _base(self, purpose: bytes) -> Finding:
         parsed = self.parsed
-        persons = [one for one in parsed.segments if one.name in ("PID", "MRG")]
-        numbers = [patients.numbers(one, parsed.authority) for one in persons]
+        person_segments = [segment for segment in parsed.segments if segment.name in ("PID", "MRG")]
+        number_lists = [patients.numbers(segment, parsed.authority) for segment in person_segments]
         sender = " at ".join(dict.fromkeys(filter(None, (parsed.application, parsed.sender))))
         label = f"{parsed.kind}^{parsed.event} {parsed.segments[0].text(10)} from {sender}"
         return Finding(
@@ -56,5 +59,9 @@ class MessageFindings:
             label,
             items.HL7V2,
             self.message.raw,
-            identifiers=[one for index, one in enumerate(numbers) if one and one not in numbers[:index]],
+            identifiers=[
+                segment_numbers
+                for index, segment_numbers in enumerate(number_lists)
+                if segment_numbers and segment_numbers not in number_lists[:index]
+            ],
         )

@@ -47,58 +47,58 @@ class FrameParser:
 
     def __init__(self) -> None:
         self._buffer = bytearray()
-        self._searched = 0
-        self._noise = 0
+        self._search_offset = 0
+        self._stray_bytes = 0
         self.is_inside = False
         """Whether a frame has started and not yet ended."""
 
     @property
-    def begun(self) -> bytes:
+    def partial_frame(self) -> bytes:
         """The bytes received so far of the current frame."""
         return bytes(self._buffer) if self.is_inside else b""
 
     @property
     def is_waiting(self) -> bool:
         """Whether an incomplete frame or stray bytes have been received."""
-        return self.is_inside or self._noise > 0
+        return self.is_inside or self._stray_bytes > 0
 
     @property
     def size(self) -> int:
         """The number of buffered bytes."""
         return len(self._buffer)
 
-    def feed(self, data: bytes) -> Iterator[Frame]:
+    def feed(self, chunk: bytes) -> Iterator[Frame]:
         """Add received bytes and yield the completed frames.
 
         Raises:
             Refused: `mllp.too_large` or `mllp.not_framed`. The stream is then unusable.
         """
-        self._buffer += data
-        while (found := self._next()) is not None:
-            yield found
+        self._buffer += chunk
+        while (frame := self._next()) is not None:
+            yield frame
 
     def _next(self) -> Frame | None:
         if not self.is_inside and not self._begin():
             return None
-        limit = _LIMIT.search(self._buffer, self._searched)
-        if limit is None:
-            self._searched = max(len(self._buffer) - _LIMIT_BYTES, 0)
+        boundary = _LIMIT.search(self._buffer, self._search_offset)
+        if boundary is None:
+            self._search_offset = max(len(self._buffer) - _LIMIT_BYTES, 0)
             if len(self._buffer) > MESSAGE_BYTES_MAX:
                 raise Refused(
                     "mllp.too_large", f"more than {MESSAGE_BYTES_MAX} bytes without an end character"
                 )
             return None
-        is_cut = limit[0] == START
-        content = bytes(self._buffer[: limit.start()])
-        del self._buffer[: limit.start() + (0 if is_cut else 1)]
-        self.is_inside, self._searched, self._noise = False, 0, 0
+        is_cut = boundary[0] == START
+        content = bytes(self._buffer[: boundary.start()])
+        del self._buffer[: boundary.start() + (0 if is_cut else 1)]
+        self.is_inside, self._search_offset, self._stray_bytes = False, 0, 0
         return Frame(content, is_cut)
 
     def _begin(self) -> bool:
         start = self._buffer.find(START)
-        before = self._buffer if start < 0 else self._buffer[:start]
-        self._noise += len(before.translate(None, _LINE_ENDS))
-        if self._noise > NOISE_BYTES_MAX:
+        skipped_bytes = self._buffer if start < 0 else self._buffer[:start]
+        self._stray_bytes += len(skipped_bytes.translate(None, _LINE_ENDS))
+        if self._stray_bytes > NOISE_BYTES_MAX:
             raise Refused("mllp.not_framed", f"{NOISE_BYTES_MAX} bytes without a start character (VT)")
         if start < 0:
             self._buffer.clear()

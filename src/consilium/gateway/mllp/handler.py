@@ -17,7 +17,7 @@ from consilium.database import TRANSIENT
 from consilium.gateway.audit.events import IMPORT, Activity, outcome_of
 from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.mllp import acknowledgements
-from consilium.gateway.mllp.delivery import Delivered, MessageDelivery
+from consilium.gateway.mllp.delivery import DeliveryResult, MessageDelivery
 from consilium.gateway.mllp.frames import Frame, framed
 from consilium.gateway.mllp.header import Header, header_of
 from consilium.gateway.mllp.message_store import ActiveRecordStore
@@ -30,11 +30,11 @@ from consilium.ingest.readers.reader import MergeAssertion
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ingest.validation.problems import refuse
 from consilium.ledger.errors import Refused
-from consilium.runtime.light_work import computed
+from consilium.runtime.light_work import compute
 from consilium.runtime.logging.throttle import LogThrottle
 
 BATCH_MESSAGES_MAX: Final = 10_000
-REFUSALS_SAID: Final = 20
+UNTHROTTLED_ERRORS: Final = 20
 """The number of errors logged per sender and code before throttling starts."""
 _BATCHES: Final = frozenset({b"BHS", b"FHS"})
 _log: Final = structlog.get_logger("gateway")
@@ -43,55 +43,63 @@ _log: Final = structlog.get_logger("gateway")
 class MessageHandler:
     """Delivers HL7 v2 messages and builds their acknowledgements. The constructor blocks on the database.
 
-    `tell` receives patient merge and link assertions, which are never applied automatically. It may block.
+    `on_merge` receives patient merge and link assertions, which are never applied automatically. It may block.
     """
 
     def __init__(
         self,
-        road: IngestionQueue,
-        names: RecordIds,
-        standing: ActiveRecordStore,
+        ingestion_queue: IngestionQueue,
+        record_ids: RecordIds,
+        active_records: ActiveRecordStore,
         clock_ms: Callable[[], int],
-        tell: Callable[[MergeAssertion], None],
+        on_merge: Callable[[MergeAssertion], None],
         senders: SenderProfiles = NO_PROFILES,
         audit: AuditTrail | None = None,
     ) -> None:
-        self._delivery = MessageDelivery(road, names, standing, senders)
-        self._review = ReviewQueue(standing.database)
+        self._delivery = MessageDelivery(ingestion_queue, record_ids, active_records, senders)
+        self._review = ReviewQueue(active_records.database)
         self._senders = senders
         self._clock_ms = clock_ms
-        self._tell = tell
+        self._on_merge = on_merge
         self._audit = audit
-        self._throttle = LogThrottle(at_once=REFUSALS_SAID)
+        self._throttle = LogThrottle(burst=UNTHROTTLED_ERRORS)
 
     async def answer(self, frame: Frame) -> bytes:
         """Process a frame. Return the framed acknowledgements, or empty bytes if the sender wants none."""
-        found = (
+        messages_or_error = (
             Refused("mllp.unfinished")
             if frame.is_cut
-            else await computed(lambda: _messages(frame.content), len(frame.content))
+            else await compute(lambda: _messages(frame.content), len(frame.content))
         )
-        if isinstance(found, Refused):
+        if isinstance(messages_or_error, Refused):
             return b"".join(
-                map(framed, await self._reject(header_of(frame.content) or Header(), found, frame))
+                map(
+                    framed, await self._reject(header_of(frame.content) or Header(), messages_or_error, frame)
+                )
             )
         trailers = Trailers()
-        for message in found:
+        for message in messages_or_error:
             trailers.add(message)
         faults = trailers.faults()
-        answers: list[bytes] = []
+        replies: list[bytes] = []
         outage: Refused | None = None
-        for message in found:
+        for message in messages_or_error:
             # After an outage, each later message would wait in vain, or would overtake the one that failed.
-            some, refusal = await self._one(message, refuse(faults) if faults else outage, frame)
-            answers += some
+            message_replies, refusal = await self._process_message(
+                message, refuse(faults) if faults else outage, frame
+            )
+            replies += message_replies
             if refusal is not None and refusal.code in TRANSIENT:
                 outage = Refused(refusal.code)
-        if answers and any(one[:3] in _BATCHES for message in found for one in message.around):
-            return framed(acknowledgements.batch(answers))
-        return b"".join(map(framed, answers))
+        if replies and any(
+            envelope_segment[:3] in _BATCHES
+            for message in messages_or_error
+            for envelope_segment in message.batch_segments
+        ):
+            return framed(acknowledgements.batch(replies))
+        return b"".join(map(framed, replies))
 
-    async def _one(
+    async def _process_message(
         self, message: Message, fault: Refused | None, frame: Frame
     ) -> tuple[list[bytes], Refused | None]:
         """Process a message. Return its acknowledgements, and the error if its delivery failed."""
@@ -105,63 +113,82 @@ class MessageHandler:
             if fault is not None:
                 raise fault
             header.require_acceptable(profile)
-            delivered = await self._delivery.deliver(message, header, self._clock_ms())
-            numbers = await asyncio.to_thread(self._hold, delivered) if delivered.findings else []
+            delivery_result = await self._delivery.deliver(message, header, self._clock_ms())
+            item_numbers = (
+                await asyncio.to_thread(self._hold, delivery_result) if delivery_result.findings else []
+            )
         except Refused as refusal:
             return await self._reject(header, refusal, frame), refusal
-        for finding, number in zip(delivered.findings, numbers, strict=True):
-            self._warn("mllp.held", finding.kind, header, item=number)
-        await self._record(header, frame, delivered, "", numbers)
+        for finding, item_number in zip(delivery_result.findings, item_numbers, strict=True):
+            self._warn("mllp.held", finding.kind, header, item=item_number)
+        await self._record(header, frame, delivery_result, "", item_numbers)
         return acknowledgements.accepted(
-            header, delivered.findings, both=profile.reads_both_acknowledgements
+            header, delivery_result.findings, send_both=profile.reads_both_acknowledgements
         ), None
 
-    def _hold(self, delivered: Delivered) -> list[int]:
+    def _hold(self, delivery_result: DeliveryResult) -> list[int]:
         """Store a message's findings in one transaction, and return their numbers in the review queue."""
         with self._review.database.write():
-            numbers = [self._review.hold(one) for one in delivered.findings]
-        for claim in delivered.claims:
-            self._tell(claim)
-        return numbers
+            item_numbers = [self._review.hold(finding) for finding in delivery_result.findings]
+        for claim in delivery_result.claims:
+            self._on_merge(claim)
+        return item_numbers
 
     async def _reject(self, header: Header, refusal: Refused, frame: Frame) -> list[bytes]:
         self._warn("mllp.refused", refusal.code, header)
-        await self._record(header, frame, Delivered(), refusal.code, ())
+        await self._record(header, frame, DeliveryResult(), refusal.code, ())
         return acknowledgements.refused(header, refusal)
 
-    def _warn(self, event: str, code: str, header: Header, **more: int) -> None:
+    def _warn(self, event: str, code: str, header: Header, **log_fields: int) -> None:
         sender = header.text(4) or header.text(3)
-        if (unsaid := self._throttle.due((code, sender))) is not None:
-            kind, number = header.text(9), header.text(10)
-            _log.warning(event, code=code, sender=sender, kind=kind, number=number, unsaid=unsaid, **more)
+        if (suppressed_count := self._throttle.due((code, sender))) is not None:
+            message_type, control_id = header.text(9), header.text(10)
+            _log.warning(
+                event,
+                code=code,
+                sender=sender,
+                kind=message_type,
+                number=control_id,
+                unsaid=suppressed_count,
+                **log_fields,
+            )
 
     async def _record(
-        self, header: Header, frame: Frame, delivered: Delivered, code: str, held: Sequence[int]
+        self,
+        header: Header,
+        frame: Frame,
+        delivery_result: DeliveryResult,
+        code: str,
+        item_numbers: Sequence[int],
     ) -> None:
         if self._audit is None:
             return
-        result = code or "".join(["accepted", *(f", review item {one}" for one in held[:10])])
+        outcome_text = code or "".join(
+            ["accepted", *(f", review item {item_number}" for item_number in item_numbers[:10])]
+        )
         await self._audit.record(
             Activity(
                 IMPORT,
-                f"MLLP {header.text(9)[:3]}^{header.text(9, 2)[:3]} {result}",
+                f"MLLP {header.text(9)[:3]}^{header.text(9, 2)[:3]} {outcome_text}",
                 outcome_of(code),
                 system=f"{header.text(3)}|{header.text(4)}",
                 address=frame.host,
-                patients=[one for batch in delivered.batches for one in batch.patients],
-                records=[one for batch in delivered.batches for one in batch.records if one],
+                patients=[patient for batch in delivery_result.batches for patient in batch.patients],
+                records=[
+                    record_id for batch in delivery_result.batches for record_id in batch.records if record_id
+                ],
             )
         )
 
 
 def _messages(content: bytes) -> list[Message] | Refused:
     """Return the messages in a frame, or the error that prevented parsing."""
-    found = []
+    parsed_messages = []
     try:
         for message in messages(io.BytesIO(content)):
-            found.append(message)
-            if len(found) > BATCH_MESSAGES_MAX:
+            parsed_messages.append(message)
+            if len(parsed_messages) > BATCH_MESSAGES_MAX:
                 raise Refused("bundle.oversized", f"more than {BATCH_MESSAGES_MAX} messages in a batch")
     except Refused as refusal:
         return refusal
-    return found
+    return parsed_messages

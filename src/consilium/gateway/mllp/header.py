@@ -37,8 +37,8 @@ class Header:
 
     def raw(self, number: int) -> bytes:
         """Return a field by its HL7 number, truncated and without control characters."""
-        found = self.fields[number - 3] if 3 <= number < len(self.fields) + 3 else b""
-        return found.translate(None, _UNSAFE)[:FIELD_BYTES_MAX]
+        raw_field = self.fields[number - 3] if 3 <= number < len(self.fields) + 3 else b""
+        return raw_field.translate(None, _UNSAFE)[:FIELD_BYTES_MAX]
 
     def text(self, number: int, component: int = 1) -> str:
         """Return a component of a field as text."""
@@ -47,7 +47,10 @@ class Header:
 
     def names(self, number: int) -> list[str]:
         """Return the local name and the universal id in a field that names a system, such as MSH-3."""
-        return [one.decode("utf-8", "replace") for one in self.raw(number).split(self.separators[:1])[:2]]
+        return [
+            component.decode("utf-8", "replace")
+            for component in self.raw(number).split(self.separators[:1])[:2]
+        ]
 
     def require_acceptable(self, profile: SenderProfile) -> None:
         """Check the version, the processing id, the control ID and the message type against the sender's profile.
@@ -86,8 +89,8 @@ class Header:
 
 def header_of(content: bytes) -> Header | None:
     """Return the header of a message or of a batch's first message, or None if there is none."""
-    found = _HEADER.search(content)
-    if found is None:
+    match = _HEADER.search(content)
+    if match is None:
         return None
-    separators, *fields = found[2].split(found[1])
-    return Header(found[1], separators if len(separators) > 1 else _SEPARATORS, tuple(fields))
+    separators, *fields = match[2].split(match[1])
+    return Header(match[1], separators if len(separators) > 1 else _SEPARATORS, tuple(fields))

@@ -26,21 +26,25 @@ def paths(config: Config) -> list[Path]:
 def load(transaction: DatabaseTransaction, path: Path) -> None:
     """Import the active records, retractions and demographics."""
     store = ActiveRecordStore(transaction.database, is_prepared=True)
-    with read_sqlite(path) as old:
-        if old.execute("SELECT 1 FROM sqlite_master WHERE name = 'standing'").fetchone() is None:
+    with read_sqlite(path) as legacy_database:
+        if legacy_database.execute("SELECT 1 FROM sqlite_master WHERE name = 'standing'").fetchone() is None:
             return  # The earlier release stopped while it created the file.
         store.begin(
-            _NO_BATCH, (TopicRecord(*row) for row in old.execute("SELECT topic, reference FROM standing")), ()
+            _NO_BATCH,
+            (TopicRecord(*row) for row in legacy_database.execute("SELECT topic, reference FROM standing")),
+            (),
         )
         store.finish(_NO_BATCH)
-        for delivery, reference in old.execute("SELECT delivery, reference FROM ending"):
-            store.begin(delivery, (), [reference])
-        retracted = old.execute("SELECT reference FROM spent")
-        while page := retracted.fetchmany(ROWS_PER_STATEMENT):
-            transaction.insert_new(RETRACTED, [{"mark": store.mark(reference)} for (reference,) in page])
-        for reference, traits in old.execute("SELECT reference, traits FROM person"):
+        for batch_id, reference in legacy_database.execute("SELECT delivery, reference FROM ending"):
+            store.begin(batch_id, (), [reference])
+        retracted_rows = legacy_database.execute("SELECT reference FROM spent")
+        while page := retracted_rows.fetchmany(ROWS_PER_STATEMENT):
+            transaction.insert_new(
+                RETRACTED, [{"mark": store.hash_reference(reference)} for (reference,) in page]
+            )
+        for reference, encoded_traits in legacy_database.execute("SELECT reference, traits FROM person"):
             try:
-                known = demographics.decode(traits)
+                traits = demographics.decode(encoded_traits)
             except Refused as refusal:
                 raise Refused("mllp.unusable", refusal.detail) from None
-            store.describe(reference, known)
+            store.save_traits(reference, traits)

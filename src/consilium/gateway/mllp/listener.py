@@ -48,8 +48,8 @@ FrameCallback = Callable[[Frame], Awaitable[bytes]]
 @dataclass(eq=False, slots=True)
 class _Connection:
     host: str
-    raw: sockets.socket
-    heard_s: float = field(default_factory=monotonic_s)
+    socket: sockets.socket
+    last_active_s: float = field(default_factory=monotonic_s)
     is_busy: bool = False
 
 
@@ -65,77 +65,79 @@ class Listener:
         port: int,
         senders: Sequence[Network],
         tls: Callable[[], ssl.SSLContext | None],
-        answer: FrameCallback,
+        on_frame: FrameCallback,
     ) -> None:
         self._senders = senders
         self._tls = tls
-        self._answer = answer
-        self._door = PortListener("mllp", host, port)
-        self.port: int = self._door.port
-        self._open: dict[asyncio.Task[None], _Connection] = {}
-        self._large = asyncio.Semaphore(LARGE_AT_ONCE_MAX)
+        self._on_frame = on_frame
+        self._port_listener = PortListener("mllp", host, port)
+        self.port: int = self._port_listener.port
+        self._connections: dict[asyncio.Task[None], _Connection] = {}
+        self._large_message_slots = asyncio.Semaphore(LARGE_AT_ONCE_MAX)
         self._throttle = LogThrottle()
-        self._accepting = asyncio.create_task(self._door.run(self._admit), name="mllp.accept")
+        self._accept_task = asyncio.create_task(self._port_listener.run(self._admit), name="mllp.accept")
 
     async def close(self) -> None:
         """Stop listening and close all connections. Senders will resend unacknowledged messages."""
-        tasks = [self._accepting, *self._open]
+        tasks = [self._accept_task, *self._connections]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        self._door.close()
+        self._port_listener.close()
 
-    def _admit(self, raw: sockets.socket, host: str) -> None:
+    def _admit(self, client_socket: sockets.socket, host: str) -> None:
         if not may_send(host, self._senders):
             self._log_warning("mllp.not_allowed", host)
-            raw.close()
+            client_socket.close()
             return
-        if len(self._open) >= CONNECTIONS_MAX:
-            silent = [task for task, one in self._open.items() if not one.is_busy]
-            if not silent:
+        if len(self._connections) >= CONNECTIONS_MAX:
+            idle_tasks = [task for task, connection in self._connections.items() if not connection.is_busy]
+            if not idle_tasks:
                 self._log_warning("mllp.too_many_connections", host)
-                raw.close()
+                client_socket.close()
                 return
-            min(silent, key=lambda task: self._open[task].heard_s).cancel()
+            min(idle_tasks, key=lambda task: self._connections[task].last_active_s).cancel()
         for option in KEEPALIVE:
-            raw.setsockopt(*option)
-        one = _Connection(host, raw)
-        task = asyncio.create_task(self._serve(one), name="mllp.connection")
-        self._open[task] = one
-        task.add_done_callback(self._closed)
+            client_socket.setsockopt(*option)
+        connection = _Connection(host, client_socket)
+        task = asyncio.create_task(self._serve(connection), name="mllp.connection")
+        self._connections[task] = connection
+        task.add_done_callback(self._on_closed)
 
-    def _closed(self, task: asyncio.Task[None]) -> None:
-        one = self._open.pop(task)
-        if one.raw.fileno() >= 0:
-            one.raw.close()
+    def _on_closed(self, task: asyncio.Task[None]) -> None:
+        connection = self._connections.pop(task)
+        if connection.socket.fileno() >= 0:
+            connection.socket.close()
         if not task.cancelled() and (error := task.exception()) is not None:
-            _log.error("mllp.failed", host=one.host, exc_info=error)
+            _log.error("mllp.failed", host=connection.host, exc_info=error)
 
-    async def _serve(self, one: _Connection) -> None:
+    async def _serve(self, connection: _Connection) -> None:
         reader = asyncio.StreamReader(limit=CHUNK_BYTES)
         protocol = asyncio.StreamReaderProtocol(reader)
         transport: asyncio.Transport | None = None
         try:
             tls = self._tls()
-            limit = {} if tls is None else {"ssl_handshake_timeout": HANDSHAKE_TIMEOUT_S}
+            tls_options = {} if tls is None else {"ssl_handshake_timeout": HANDSHAKE_TIMEOUT_S}
             loop = asyncio.get_running_loop()
-            transport, _ = await loop.connect_accepted_socket(lambda: protocol, one.raw, ssl=tls, **limit)
+            transport, _ = await loop.connect_accepted_socket(
+                lambda: protocol, connection.socket, ssl=tls, **tls_options
+            )
             writer = asyncio.StreamWriter(transport, protocol, reader, loop)
-            await _Conversation(one, reader, writer, self._answer, self._large).run()
+            await _Conversation(connection, reader, writer, self._on_frame, self._large_message_slots).run()
             transport.close()
         except Refused as refusal:
-            self._log_warning(refusal.code, one.host)
+            self._log_warning(refusal.code, connection.host)
             if transport is not None:
                 transport.close()
         except (TimeoutError, OSError) as error:
-            _log.info("mllp.connection_lost", host=one.host, error=str(error) or type(error).__name__)
+            _log.info("mllp.connection_lost", host=connection.host, error=str(error) or type(error).__name__)
         finally:
             if transport is not None and not transport.is_closing():
                 abort_transport(transport)
 
     def _log_warning(self, code: str, host: str) -> None:
-        if (unsaid := self._throttle.due((code, host))) is not None:
-            _log.warning(code, host=host, unsaid=unsaid)
+        if (suppressed_count := self._throttle.due((code, host))) is not None:
+            _log.warning(code, host=host, unsaid=suppressed_count)
 
 
 class _Conversation:
@@ -143,17 +145,17 @@ class _Conversation:
 
     def __init__(
         self,
-        one: _Connection,
+        connection: _Connection,
         reader: asyncio.StreamReader,
         writer: asyncio.StreamWriter,
-        answer: FrameCallback,
-        large: asyncio.Semaphore,
+        on_frame: FrameCallback,
+        large_message_slots: asyncio.Semaphore,
     ) -> None:
-        self._one = one
+        self._connection = connection
         self._reader = reader
         self._writer = writer
-        self._answer = answer
-        self._large = large
+        self._on_frame = on_frame
+        self._large_message_slots = large_message_slots
         self._frames = FrameParser()
 
     async def run(self) -> None:
@@ -165,27 +167,27 @@ class _Conversation:
         """
         while True:
             if self._frames.is_waiting:
-                async with contextlib.AsyncExitStack() as turn:
-                    await self._rest(turn)
+                async with contextlib.AsyncExitStack() as slot_stack:
+                    await self._read_remainder(slot_stack)
             elif chunk := await self._reader.read(CHUNK_BYTES):
                 await self._process_chunk(chunk)
             else:
                 return
 
-    async def _rest(self, turn: contextlib.AsyncExitStack) -> None:
+    async def _read_remainder(self, slot_stack: contextlib.AsyncExitStack) -> None:
         """Read the remainder of a partly received message."""
-        has_turn = False
-        until_s = monotonic_s() + FRAME_TIMEOUT_S
+        has_slot = False
+        deadline_s = monotonic_s() + FRAME_TIMEOUT_S
         while True:
-            if self._frames.size > LARGE_BYTES and not has_turn:
-                waited_s = monotonic_s()
-                await turn.enter_async_context(self._large)
-                has_turn, until_s = True, until_s + monotonic_s() - waited_s
+            if self._frames.size > LARGE_BYTES and not has_slot:
+                wait_started_s = monotonic_s()
+                await slot_stack.enter_async_context(self._large_message_slots)
+                has_slot, deadline_s = True, deadline_s + monotonic_s() - wait_started_s
             try:
-                async with asyncio.timeout(until_s - monotonic_s()):
+                async with asyncio.timeout(deadline_s - monotonic_s()):
                     chunk = await self._reader.read(CHUNK_BYTES)
             except TimeoutError:
-                raise await self._refused(Refused("mllp.unfinished")) from None
+                raise await self._send_rejection(Refused("mllp.unfinished")) from None
             if not chunk:
                 raise Refused("mllp.unfinished")
             if await self._process_chunk(chunk):
@@ -193,22 +195,22 @@ class _Conversation:
 
     async def _process_chunk(self, chunk: bytes) -> int:
         """Process and acknowledge the messages that a chunk completes, and return their number."""
-        self._one.is_busy = True
+        self._connection.is_busy = True
         count = 0
         try:
             for frame in self._frames.feed(chunk):
-                await self._send(await self._answer(replace(frame, host=self._one.host)))
+                await self._send(await self._on_frame(replace(frame, host=self._connection.host)))
                 count += 1
         except Refused as refusal:
-            raise await self._refused(refusal) from None
+            raise await self._send_rejection(refusal) from None
         finally:
-            self._one.is_busy = self._frames.is_waiting
-            self._one.heard_s = monotonic_s()
+            self._connection.is_busy = self._frames.is_waiting
+            self._connection.last_active_s = monotonic_s()
         return count
 
-    async def _refused(self, refusal: Refused) -> Refused:
+    async def _send_rejection(self, refusal: Refused) -> Refused:
         """Send a final negative acknowledgement, if the message's header has arrived, and return the error."""
-        header = header_of(self._frames.begun)
+        header = header_of(self._frames.partial_frame)
         if header is not None:
             await self._send(b"".join(map(framed, acknowledgements.refused(header, refusal))))
             with contextlib.suppress(TimeoutError):
@@ -218,8 +220,8 @@ class _Conversation:
                             break
         return refusal
 
-    async def _send(self, answer: bytes) -> None:
-        if answer:
-            self._writer.write(answer)
+    async def _send(self, reply: bytes) -> None:
+        if reply:
+            self._writer.write(reply)
             async with asyncio.timeout(ANSWER_TIMEOUT_S):
                 await self._writer.drain()

@@ -21,16 +21,16 @@ from consilium.ingest.validation.demographics import Traits
 SOURCE: Final = "hl7v2"
 """All senders share one source name, because a hospital's systems refer to the same patients."""
 
-_OF: Final = sa.bindparam("of", type_=sa.LargeBinary)
-_REFERENCES: Final = sa.select(ACTIVE.c.reference).where(ACTIVE.c.topic == _OF)
-_TRAITS: Final = sa.select(DEMOGRAPHICS.c.traits).where(DEMOGRAPHICS.c.mark == _OF)
+_LOOKUP_KEY: Final = sa.bindparam("of", type_=sa.LargeBinary)
+_REFERENCES: Final = sa.select(ACTIVE.c.reference).where(ACTIVE.c.topic == _LOOKUP_KEY)
+_TRAITS: Final = sa.select(DEMOGRAPHICS.c.traits).where(DEMOGRAPHICS.c.mark == _LOOKUP_KEY)
 _UNOWNED_TRAITS: Final = _TRAITS.where(DEMOGRAPHICS.c.patient.is_(None))
-_IS_RETRACTED: Final = RETRACTED.select().where(RETRACTED.c.mark == _OF)
-_OWNER: Final = sa.select(NAMES.c.patient).where(NAMES.c.mark == _OF)
-_RETRACTIONS: Final = sa.select(RETRACTING.c.mark).where(RETRACTING.c.batch == _OF)
+_IS_RETRACTED: Final = RETRACTED.select().where(RETRACTED.c.mark == _LOOKUP_KEY)
+_OWNER: Final = sa.select(NAMES.c.patient).where(NAMES.c.mark == _LOOKUP_KEY)
+_RETRACTIONS: Final = sa.select(RETRACTING.c.mark).where(RETRACTING.c.batch == _LOOKUP_KEY)
 _ASSIGN_PATIENTS: Final = (
     ACTIVE.update()
-    .where(ACTIVE.c.pending_batch == _OF)
+    .where(ACTIVE.c.pending_batch == _LOOKUP_KEY)
     .values(
         patient=sa.select(NAMES.c.patient).where(NAMES.c.mark == ACTIVE.c.mark).scalar_subquery(),
         pending_batch=None,
@@ -57,81 +57,102 @@ class ActiveRecordStore:
         self.database = database
         self._hasher = QueueHasher.of(database)
 
-    def of(self, topic: bytes) -> set[str]:
+    def references_of(self, topic: bytes) -> set[str]:
         """Return the references of a topic's active records."""
         with self.database.read() as transaction:
-            rows = transaction.execute(_REFERENCES, {"of": topic}).scalars().all()
-            return {transaction.decrypt(one).decode() for one in rows}
+            encrypted_references = transaction.execute(_REFERENCES, {"of": topic}).scalars().all()
+            return {
+                transaction.decrypt(encrypted_reference).decode()
+                for encrypted_reference in encrypted_references
+            }
 
-    def person(self, reference: str) -> Traits | None:
+    def traits_of(self, reference: str) -> Traits | None:
         """Return a patient's stored demographics, or None if there are none."""
         with self.database.read() as transaction:
-            found = transaction.execute(_TRAITS, {"of": self.mark(reference)}).scalar()
-            return None if found is None else transaction.unpack(found, Traits)
+            packed_traits = transaction.execute(_TRAITS, {"of": self.hash_reference(reference)}).scalar()
+            return None if packed_traits is None else transaction.unpack(packed_traits, Traits)
 
-    def begin(self, delivery: bytes, said: Iterable[TopicRecord], over: Iterable[str]) -> list[TopicRecord]:
-        """Durably note a batch's new records (`said`) and pending retractions (`over`).
-
-        Return the rows that were added.
-        """
-        batch, added = batch_key(self.database, delivery), []
+    def begin(
+        self, idempotency_key: bytes, new_records: Iterable[TopicRecord], retracted_references: Iterable[str]
+    ) -> list[TopicRecord]:
+        """Durably store a batch's new records and pending retractions, and return the records that were added."""
+        batch, added_records = batch_key(self.database, idempotency_key), []
         with self.database.write() as transaction:
-            transaction.insert_new(RETRACTING, [{"batch": batch, "mark": self.mark(one)} for one in over])
-            for one in said:
-                row = {"topic": one.topic, "mark": self.mark(one.reference), "pending_batch": batch}
+            transaction.insert_new(
+                RETRACTING,
+                [
+                    {"batch": batch, "mark": self.hash_reference(reference)}
+                    for reference in retracted_references
+                ],
+            )
+            for record in new_records:
+                row = {
+                    "topic": record.topic,
+                    "mark": self.hash_reference(record.reference),
+                    "pending_batch": batch,
+                }
                 if transaction.insert_new(
-                    ACTIVE, row | {"reference": transaction.encrypt(None, one.reference.encode())}
+                    ACTIVE, row | {"reference": transaction.encrypt(None, record.reference.encode())}
                 ):
-                    added.append(one)
-        return added
+                    added_records.append(record)
+        return added_records
 
-    def undo(self, delivery: bytes, begun: Iterable[TopicRecord]) -> None:
+    def undo(self, idempotency_key: bytes, added_records: Iterable[TopicRecord]) -> None:
         """Discard a batch's new records and pending retractions after the ingestion queue rejected the batch."""
         with self.database.write() as transaction:
-            batch = batch_key(self.database, delivery)
+            batch = batch_key(self.database, idempotency_key)
             transaction.execute(RETRACTING.delete().where(RETRACTING.c.batch == batch))
-            for topic, reference in begun:
+            for topic, reference in added_records:
                 transaction.execute(
-                    ACTIVE.delete().where(ACTIVE.c.topic == topic, ACTIVE.c.mark == self.mark(reference))
+                    ACTIVE.delete().where(
+                        ACTIVE.c.topic == topic, ACTIVE.c.mark == self.hash_reference(reference)
+                    )
                 )
 
-    def finish(self, delivery: bytes, patient: str = "", traits: Traits | None = None) -> None:
+    def finish(self, idempotency_key: bytes, patient: str = "", traits: Traits | None = None) -> None:
         """Apply a batch's pending retractions after the queue accepted it, and retire their references. Idempotent.
 
         `patient` is the reference of the message's patient, and `traits` are their demographics if these changed.
         """
-        which = {"of": batch_key(self.database, delivery)}
+        parameters = {"of": batch_key(self.database, idempotency_key)}
         with self.database.write() as transaction:
-            transaction.execute(_ASSIGN_PATIENTS, which)
-            if marks := transaction.execute(_RETRACTIONS, which).scalars().all():
-                transaction.execute(ACTIVE.delete().where(ACTIVE.c.mark.in_(_RETRACTIONS)), which)
-                transaction.insert_new(RETRACTED, [{"mark": one} for one in marks])
-                transaction.execute(RETRACTING.delete().where(RETRACTING.c.batch == _OF), which)
+            transaction.execute(_ASSIGN_PATIENTS, parameters)
+            if reference_hashes := transaction.execute(_RETRACTIONS, parameters).scalars().all():
+                transaction.execute(ACTIVE.delete().where(ACTIVE.c.mark.in_(_RETRACTIONS)), parameters)
+                transaction.insert_new(
+                    RETRACTED, [{"mark": reference_hash} for reference_hash in reference_hashes]
+                )
+                transaction.execute(RETRACTING.delete().where(RETRACTING.c.batch == _LOOKUP_KEY), parameters)
             if patient and traits is None:
                 # A message about two patients leaves demographics that belong to no account yet.
-                unowned = transaction.execute(_UNOWNED_TRAITS, {"of": self.mark(patient)}).scalar()
-                traits = None if unowned is None else transaction.unpack(unowned, Traits)
+                unowned_traits = transaction.execute(
+                    _UNOWNED_TRAITS, {"of": self.hash_reference(patient)}
+                ).scalar()
+                traits = None if unowned_traits is None else transaction.unpack(unowned_traits, Traits)
             if traits is not None:
-                self.describe(patient, traits)
+                self.save_traits(patient, traits)
 
-    def is_spent(self, reference: str) -> bool:
+    def is_retracted(self, reference: str) -> bool:
         """Return whether a reference was retracted. It is never reused, because its record may have been erased."""
         with self.database.read() as transaction:
-            return transaction.execute(_IS_RETRACTED, {"of": self.mark(reference)}).first() is not None
-
-    def describe(self, reference: str, known: Traits) -> None:
-        """Store a patient's demographics, under the key of the account that the ingestion queue has for them."""
-        mark = self.mark(reference)
-        with self.database.write() as transaction:
-            patient = _owner(transaction, mark)
-            transaction.upsert(
-                DEMOGRAPHICS, {"mark": mark, "patient": patient, "traits": transaction.pack(patient, known)}
+            return (
+                transaction.execute(_IS_RETRACTED, {"of": self.hash_reference(reference)}).first() is not None
             )
 
-    def mark(self, reference: str) -> bytes:
+    def save_traits(self, reference: str, traits: Traits) -> None:
+        """Store a patient's demographics, under the key of the account that the ingestion queue has for them."""
+        reference_hash = self.hash_reference(reference)
+        with self.database.write() as transaction:
+            patient = _owner(transaction, reference_hash)
+            transaction.upsert(
+                DEMOGRAPHICS,
+                {"mark": reference_hash, "patient": patient, "traits": transaction.pack(patient, traits)},
+            )
+
+    def hash_reference(self, reference: str) -> bytes:
         """Return the keyed hash under which this store and the ingestion queue know a reference."""
-        return self._hasher.name(f"{SOURCE} {reference}")
+        return self._hasher.hash_reference(f"{SOURCE} {reference}")
 
 
-def _owner(transaction: DatabaseTransaction, mark: bytes) -> PatientRef | None:
-    return transaction.execute(_OWNER, {"of": mark}).scalar()
+def _owner(transaction: DatabaseTransaction, reference_hash: bytes) -> PatientRef | None:
+    return transaction.execute(_OWNER, {"of": reference_hash}).scalar()

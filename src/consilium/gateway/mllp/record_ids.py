@@ -29,28 +29,28 @@ class RecordIds:
     def __init__(self, root: bytes) -> None:
         self._secret = _SECRET.digest(root)
 
-    def name(self, kind: str, *words: str) -> str:
+    def name(self, resource_type: str, *key_parts: str) -> str:
         """Return a reference such as `Observation/v2-…`."""
-        return f"{kind}/v2-{self._id((kind, *words))}"
+        return f"{resource_type}/v2-{self._id((resource_type, *key_parts))}"
 
-    def original(self, *words: str) -> str:
+    def original(self, *key_parts: str) -> str:
         """Return the reference of a stored original message."""
-        return f"{ORIGINAL}{self._id(words)}"
+        return f"{ORIGINAL}{self._id(key_parts)}"
 
-    def topic(self, *words: str) -> bytes:
+    def topic(self, *key_parts: str) -> bytes:
         """Return the keyed hash of a topic."""
-        return _TOPIC.digest(self._secret, _joined(words))
+        return _TOPIC.digest(self._secret, _joined(key_parts))
 
-    def _id(self, words: Iterable[str]) -> str:
-        return _NAME.digest(self._secret, _joined(words))[:ID_BYTES].hex()
+    def _id(self, key_parts: Iterable[str]) -> str:
+        return _NAME.digest(self._secret, _joined(key_parts))[:ID_BYTES].hex()
 
 
-def with_reference_id(value: Json, name: str, now_ms: int) -> Json:
+def with_reference_id(resource: Json, name: str, now_ms: int) -> Json:
     """Return the resource with the id from the reference `name`, and with `meta.lastUpdated` set."""
-    when = datetime.fromtimestamp(now_ms / 1000, UTC).isoformat(timespec="milliseconds")
-    meta = {**value.get("meta", {}), "lastUpdated": when}
-    return {**value, "id": name.rpartition("/")[2], "meta": meta}
+    last_updated = datetime.fromtimestamp(now_ms / 1000, UTC).isoformat(timespec="milliseconds")
+    meta = {**resource.get("meta", {}), "lastUpdated": last_updated}
+    return {**resource, "id": name.rpartition("/")[2], "meta": meta}
 
 
-def _joined(words: Iterable[str]) -> bytes:
-    return json.dumps(list(words)).encode()
+def _joined(key_parts: Iterable[str]) -> bytes:
+    return json.dumps(list(key_parts)).encode()

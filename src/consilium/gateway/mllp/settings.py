@@ -30,15 +30,15 @@ class Settings(Protocol):
 def networks(senders: Sequence[str]) -> list[Network]:
     """Parse the list of allowed senders. Raises Refused `config.invalid_value`."""
     try:
-        return [ipaddress.ip_network(one) for one in senders]
+        return [ipaddress.ip_network(sender) for sender in senders]
     except ValueError as error:
-        told = f"[gateway] mllp_senders: {error}: expected addresses, or networks such as 10.2.0.0/24"
-        raise Refused("config.invalid_value", told) from None
+        message = f"[gateway] mllp_senders: {error}: expected addresses, or networks such as 10.2.0.0/24"
+        raise Refused("config.invalid_value", message) from None
 
 
-def may_send(host: str, allowed: Sequence[Network]) -> bool:
+def may_send(host: str, allowed_networks: Sequence[Network]) -> bool:
     """Return whether an address is in an allowed network. An empty list allows every address."""
-    if not allowed:
+    if not allowed_networks:
         return True
     address = ipaddress.ip_address(host.partition("%")[0])
-    return any(address.version == one.version and address in one for one in allowed)
+    return any(address.version == network.version and address in network for network in allowed_networks)

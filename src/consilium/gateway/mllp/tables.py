@@ -38,6 +38,8 @@ DEMOGRAPHICS: Final = SCHEMA.table(
 @SCHEMA.before_erasure
 def _delete_unassigned_rows(transaction: DatabaseTransaction, patient: bytes) -> None:
     """Delete the patient's rows that a crash left without a value in their patient column."""
-    marks = sa.select(NAMES.c.mark).where(NAMES.c.patient == transaction.database.patient_ref(patient))
+    reference_hashes = sa.select(NAMES.c.mark).where(
+        NAMES.c.patient == transaction.database.patient_ref(patient)
+    )
     for table in (ACTIVE, DEMOGRAPHICS):
-        transaction.execute(table.delete().where(table.c.mark.in_(marks)))
+        transaction.execute(table.delete().where(table.c.mark.in_(reference_hashes)))

@@ -1,4 +1,4 @@
-"""One access to a patient's records, as an auditor sees it, and how each source describes one."""
+"""Describe an access to a patient's records for an auditor, from a ledger event, a decision or the local log."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from consilium.ledger.execution import EVENT_BYTES_MAX, Event
 BREAK_GLASS: Final = "break-glass"
 OWN_RECORDS: Final = "own-records"
 VISIT_MS: Final = 10 * 60 * 1_000
-"""A chart is read in parts. Local reads within this time of the first are one access."""
+"""Local reads within this time of the first one count as a single access, because a chart is read in parts."""
 EVENT_KINDS: Final = (accounting.DECIDED.name, accounting.RELEASED.name, accounting.OPENED.name)
 
 
@@ -52,27 +52,37 @@ class Access(msgspec.Struct, kw_only=True):
 
 def from_events(events: Iterable[Event]) -> list[Access]:
     """Return the accesses that events of EVENT_KINDS describe, oldest first."""
-    found: list[Access] = []
-    released: dict[str, dict[int, int]] = {}
+    accesses: list[Access] = []
+    counts_by_access: dict[str, dict[int, int]] = {}
     for event in events:
         if event.kind == accounting.DECIDED.name:
-            data = codec.decode(event.data, accounting.AccessDecided, EVENT_BYTES_MAX)
-            if data.patient is not None:
-                identifier = _ledger_id(event.transaction, event.operation, data.patient)
-                found.append(_decided(identifier, event.time_ms, data, data.patient, data.lines))
+            decision = codec.decode(event.data, accounting.AccessDecided, EVENT_BYTES_MAX)
+            if decision.patient is not None:
+                identifier = _ledger_id(event.transaction, event.operation, decision.patient)
+                accesses.append(
+                    _ledger_access(identifier, event.time_ms, decision, decision.patient, decision.lines)
+                )
         elif event.kind == accounting.RELEASED.name:
             release = codec.decode(event.data, accounting.RecordsReleased, EVENT_BYTES_MAX)
             identifier = _ledger_id(release.request, release.request_operation, release.patient)
-            counts = released.setdefault(identifier, {})
+            counts = counts_by_access.setdefault(identifier, {})
             # Several custodians release parts of the same records.
             counts[release.verdict] = max(counts.get(release.verdict, 0), release.records)
         elif event.kind == accounting.OPENED.name:
-            one = codec.decode(event.data, accounting.SummaryDisclosed, EVENT_BYTES_MAX)
-            found.append(from_summary(one.glass, one.opened_ms, one.opener, one.institution, one.patient))
-    for access in found:
+            disclosure = codec.decode(event.data, accounting.SummaryDisclosed, EVENT_BYTES_MAX)
+            accesses.append(
+                from_summary(
+                    disclosure.glass,
+                    disclosure.opened_ms,
+                    disclosure.opener,
+                    disclosure.institution,
+                    disclosure.patient,
+                )
+            )
+    for access in accesses:
         if access.source == "ledger":
-            access.released = sum(released.get(access.id, {}).values())
-    return found
+            access.released = sum(counts_by_access.get(access.id, {}).values())
+    return accesses
 
 
 def from_decision(transaction: bytes, operation: int, patient: bytes, decision: Decision) -> Access | None:
@@ -80,19 +90,19 @@ def from_decision(transaction: bytes, operation: int, patient: bytes, decision: 
     lines = [
         accounting.AccessLine(
             index,
-            one.compartment,
-            one.also,
-            None if one.records is None else len(one.records),
-            one.allow,
-            one.basis,
-            one.ground,
-            one.valid_until,
+            verdict.compartment,
+            verdict.also,
+            None if verdict.records is None else len(verdict.records),
+            verdict.allow,
+            verdict.basis,
+            verdict.ground,
+            verdict.valid_until,
         )
-        for index, one in enumerate(decision.verdicts)
-        if one.patient == patient
+        for index, verdict in enumerate(decision.verdicts)
+        if verdict.patient == patient
     ]
     identifier = _ledger_id(transaction, operation, patient)
-    return _decided(identifier, decision.time_ms, decision, patient, lines) if lines else None
+    return _ledger_access(identifier, decision.time_ms, decision, patient, lines) if lines else None
 
 
 def from_summary(glass: bytes, time_ms: int, opener: bytes, institution: bytes, patient: bytes) -> Access:
@@ -115,32 +125,35 @@ def from_summary(glass: bytes, time_ms: int, opener: bytes, institution: bytes, 
 
 def visits(reads: Iterable[OwnReading]) -> list[list[OwnReading]]:
     """Group the entries of the local log by reader, patient and purpose, within VISIT_MS of each group's first."""
-    found: list[list[OwnReading]] = []
-    newest: dict[tuple[bytes, bytes, str], list[OwnReading]] = {}
-    for one in reads:
-        key = (one.reader, one.patient, one.purpose)
-        if key not in newest or abs(one.read_ms - newest[key][0].read_ms) > VISIT_MS:
-            newest[key] = []
-            found.append(newest[key])
-        newest[key].append(one)
-    return found
+    visit_groups: list[list[OwnReading]] = []
+    open_visit_by_key: dict[tuple[bytes, bytes, str], list[OwnReading]] = {}
+    for reading in reads:
+        key = (reading.reader, reading.patient, reading.purpose)
+        if (
+            key not in open_visit_by_key
+            or abs(reading.read_ms - open_visit_by_key[key][0].read_ms) > VISIT_MS
+        ):
+            open_visit_by_key[key] = []
+            visit_groups.append(open_visit_by_key[key])
+        open_visit_by_key[key].append(reading)
+    return visit_groups
 
 
 def from_visit(reads: Sequence[OwnReading]) -> Access:
     """Return the access that one group of `visits` describes."""
-    first, records = reads[0], len({record for one in reads for record in one.records})
+    first_read, record_count = reads[0], len({record for reading in reads for record in reading.records})
     return Access(
-        id=f"local-{first.sequence}",
+        id=f"local-{first_read.sequence}",
         source="local",
-        time_ms=first.read_ms,
-        reader=first.reader.hex(),
-        institution=first.institution.hex(),
-        patient=first.patient.hex(),
-        purpose=first.purpose,
+        time_ms=first_read.read_ms,
+        reader=first_read.reader.hex(),
+        institution=first_read.institution.hex(),
+        patient=first_read.patient.hex(),
+        purpose=first_read.purpose,
         allowed=True,
         bases=[OWN_RECORDS],
-        records=records,
-        released=records,
+        records=record_count,
+        released=record_count,
     )
 
 
@@ -148,15 +161,15 @@ def _ledger_id(transaction: bytes, operation: int, patient: bytes) -> str:
     return f"ledger-{transaction.hex()}-{operation}-{patient.hex()}"
 
 
-def _decided(
+def _ledger_access(
     identifier: str,
     time_ms: int,
     request: accounting.AccessDecided | Decision,
     patient: bytes,
     lines: Sequence[accounting.AccessLine],
 ) -> Access:
-    counted = [one for one in lines if one.allow] or lines
-    counts = [one.records for one in counted if one.records is not None]
+    counted_lines = [line for line in lines if line.allow] or lines
+    counts = [line.records for line in counted_lines if line.records is not None]
     return Access(
         id=identifier,
         source="ledger",
@@ -165,8 +178,10 @@ def _decided(
         institution=(request.institution or b"").hex(),
         patient=patient.hex(),
         purpose=request.purpose,
-        allowed=counted[0].allow,
-        bases=sorted({one.basis for one in counted}),
-        records=sum(counts) if len(counts) == len(counted) else None,
-        emergency=next((one.ground.hex() for one in counted if one.basis == BREAK_GLASS and one.ground), ""),
+        allowed=counted_lines[0].allow,
+        bases=sorted({line.basis for line in counted_lines}),
+        records=sum(counts) if len(counts) == len(counted_lines) else None,
+        emergency=next(
+            (line.ground.hex() for line in counted_lines if line.basis == BREAK_GLASS and line.ground), ""
+        ),
     )

@@ -32,9 +32,11 @@ from consilium.ledger.execution import EVENT_BYTES_MAX
 DEFAULT_DAYS: Final = 7
 PERIOD_DAYS_MAX: Final = 366
 ROWS_MAX: Final = 2_000
-"""The most accesses or flags in a response or an export."""
+"""The maximum number of accesses or flags in a response or an export."""
 ID_DIGITS_MIN: Final = 8
-"""The portal shows this many digits of an id. A shorter text, such as "Ada", is a name."""
+"""The minimum number of digits in a search for an id, as the portal shows them. A shorter text, such as "Ada", is
+treated as a name.
+"""
 NAMES_MAX: Final = 100
 EMERGENCY_DAYS: Final = 90
 EMERGENCY_TIMEOUT_S: Final = 5.0
@@ -77,30 +79,38 @@ class Finding(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 async def search_accesses(context: Context, request: Request) -> dict[str, Any]:
     """Return the matching accesses and their flags. The rules see all of a person's accesses, whatever the filter."""
-    asked, status = request.parameters, await context.session.rpc.status()
-    first_day, last_day, period = _period(asked, status)
-    patient = await _patient(context, asked.patient)
-    data = await audit_data.load(context.session, status, period, context.settings)
-    names, person = await known_names(context, status), asked.person.strip().casefold()
+    search_filter, status = request.parameters, await context.session.rpc.status()
+    first_day, last_day, period = _period(search_filter, status)
+    patient = await _patient(context, search_filter.patient)
+    audit_log = await audit_data.load(context.session, status, period, context.settings)
+    names, person = await known_names(context, status), search_filter.person.strip().casefold()
     digits = "".join(person.split())
 
-    def is_person(one: str) -> bool:
-        return (len(digits) >= ID_DIGITS_MIN and one.startswith(digits)) or person in names.get(
-            one, ""
+    def is_person(reader_id: str) -> bool:
+        return (len(digits) >= ID_DIGITS_MIN and reader_id.startswith(digits)) or person in names.get(
+            reader_id, ""
         ).casefold()
 
-    readers = set(filter(is_person, {one.reader for one in data.accesses}))
-    rows = [one for one in data.accesses if one.reader in readers and patient in ("", one.patient)]
-    met = {(rule, one.reader, one.time_ms // DAY_MS * DAY_MS) for one in rows for rule in one.flags}
-    flags = [one for one in data.flags if (one.rule, one.reader, one.day_ms) in met]
+    matching_readers = set(filter(is_person, {access.reader for access in audit_log.accesses}))
+    matching_accesses = [
+        access
+        for access in audit_log.accesses
+        if access.reader in matching_readers and patient in ("", access.patient)
+    ]
+    flag_keys = {
+        (rule, access.reader, access.time_ms // DAY_MS * DAY_MS)
+        for access in matching_accesses
+        for rule in access.flags
+    }
+    flags = [flag for flag in audit_log.flags if (flag.rule, flag.reader, flag.day_ms) in flag_keys]
     return {
         "first_day": first_day,
         "last_day": last_day,
-        "accesses": rows[:ROWS_MAX],
-        "total": len(rows),
+        "accesses": matching_accesses[:ROWS_MAX],
+        "total": len(matching_accesses),
         "flags": flags[:ROWS_MAX],
         "flags_total": len(flags),
-        "gaps": data.gaps,
+        "gaps": audit_log.gaps,
         "rules": {**msgspec.structs.asdict(context.settings), "baseline_days": BASELINE_DAYS},
         "names": names,
     }
@@ -108,40 +118,51 @@ async def search_accesses(context: Context, request: Request) -> dict[str, Any]:
 
 async def export_accesses(context: Context, request: Request) -> Response:
     """Return the archive of `audit_export` for the selected accesses."""
-    rpc, asked = context.session.rpc, request.value
+    rpc, selection = context.session.rpc, request.value
     status = await rpc.status()
-    data = await audit_data.load(context.session, status, _period(asked, status)[2], context.settings)
-    wanted = set(asked.entries)
-    rows = [one for one in data.accesses if one.id in wanted]
-    if len(rows) < len(wanted):
-        message = f"{len(wanted) - len(rows)} of the entries were not found in this period; search again"
+    audit_log = await audit_data.load(
+        context.session, status, _period(selection, status)[2], context.settings
+    )
+    selected_ids = set(selection.entries)
+    selected_accesses = [access for access in audit_log.accesses if access.id in selected_ids]
+    if len(selected_accesses) < len(selected_ids):
+        message = f"{len(selected_ids) - len(selected_accesses)} of the entries were not found in this period; search again"
         raise RouteError(Refused("gateway.bad_request", message), 422, field="entries")
     await wait_until_visible(rpc)  # State is certified one block after its events.
     wallet = context.session.wallet
-    proved = [key for one in rows for key in audit_export.state_keys(one, data.reads)]
-    keys = list(dict.fromkeys([*audit_export.signer_keys(wallet), *proved]))
+    proof_keys = [
+        key for access in selected_accesses for key in audit_export.state_keys(access, audit_log.reads)
+    ]
+    keys = list(dict.fromkeys([*audit_export.signer_keys(wallet), *proof_keys]))
     receipts = dict(zip(keys, await in_parts(keys, rpc.state_receipt), strict=True))
     manifest = audit_export.Manifest(
         auditor=context.caller.person.hex(),
         exported=instant(status["clock"]["time_ms"]),
-        first_day=str(asked.first_day),
-        last_day=str(asked.last_day),
-        entries=len(rows),
-        period_entries=len(data.accesses),
-        gaps=data.gaps,
+        first_day=str(selection.first_day),
+        last_day=str(selection.last_day),
+        entries=len(selected_accesses),
+        period_entries=len(audit_log.accesses),
+        gaps=audit_log.gaps,
     )
     names, chain_id = await known_names(context, status), context.session.chain_id
     return Response(
         await asyncio.to_thread(
-            audit_export.write, wallet, chain_id, manifest, rows, data.reads, receipts, names
+            audit_export.write,
+            wallet,
+            chain_id,
+            manifest,
+            selected_accesses,
+            audit_log.reads,
+            receipts,
+            names,
         )
     )
 
 
 async def name_patients(context: Context, request: Request) -> Response:
     """Return the names of the institution's own patients. The node logs each lookup as the auditor's read."""
-    names = await context.names([bytes.fromhex(one) for one in request.value.patients])
-    return Response({one.hex(): name for one, name in names.items()}, patients=list(names))
+    names = await context.names([bytes.fromhex(patient) for patient in request.value.patients])
+    return Response({patient.hex(): name for patient, name in names.items()}, patients=list(names))
 
 
 async def list_emergencies(context: Context, _: Request) -> dict[str, Any]:
@@ -151,31 +172,58 @@ async def list_emergencies(context: Context, _: Request) -> dict[str, Any]:
     today = status["tip_time_ms"] // DAY_MS
     period = range((today - EMERGENCY_DAYS) * DAY_MS, (today + 2) * DAY_MS)
     kinds = (emergency.DECLARED.name, accounting.OPENED.name)
-    past = await scan(session.rpc, status, kinds, period, timeout_s=EMERGENCY_TIMEOUT_S)
-    owing = await session.state(emergency.OWING)
-    owed = [
-        one for one in await session.states(emergency.REVIEWS, owing.institutions if owing else []) if one
+    history = await scan(session.rpc, status, kinds, period, timeout_s=EMERGENCY_TIMEOUT_S)
+    owing_institutions = await session.state(emergency.OWING)
+    review_lists = [
+        review_list
+        for review_list in await session.states(
+            emergency.REVIEWS, owing_institutions.institutions if owing_institutions else []
+        )
+        if review_list
     ]
-    recent = [
-        codec.decode(one.data, emergency.Declared, EVENT_BYTES_MAX).glass
-        if one.kind == emergency.DECLARED.name
-        else codec.decode(one.data, accounting.SummaryDisclosed, EVENT_BYTES_MAX).glass
-        for one in reversed(past.events)
+    recent_ids = [
+        codec.decode(event.data, emergency.Declared, EVENT_BYTES_MAX).glass
+        if event.kind == emergency.DECLARED.name
+        else codec.decode(event.data, accounting.SummaryDisclosed, EVENT_BYTES_MAX).glass
+        for event in reversed(history.events)
     ]
-    ids = list(dict.fromkeys([*(one.glass for some in owed for one in some.open), *recent]))
-    found = zip(ids, await session.states(emergency.GLASSES, ids[:ROWS_MAX]), strict=False)
-    glasses = {identifier: one for identifier, one in found if one is not None}
-    seconds = list({one.second for one in glasses.values() if one.second})
-    known = zip(seconds, await session.states(IDENTITIES, seconds), strict=True)
-    employers = {who: one.sponsor for who, one in known if one is not None}
+    emergency_ids = list(
+        dict.fromkeys(
+            [
+                *(open_review.glass for review_list in review_lists for open_review in review_list.open),
+                *recent_ids,
+            ]
+        )
+    )
+    id_state_pairs = zip(
+        emergency_ids, await session.states(emergency.GLASSES, emergency_ids[:ROWS_MAX]), strict=False
+    )
+    emergencies_by_id = {
+        identifier: glass_state for identifier, glass_state in id_state_pairs if glass_state is not None
+    }
+    second_signers = list(
+        {glass_state.second for glass_state in emergencies_by_id.values() if glass_state.second}
+    )
+    signer_identities = zip(second_signers, await session.states(IDENTITIES, second_signers), strict=True)
+    employers = {
+        signer: signer_identity.sponsor
+        for signer, signer_identity in signer_identities
+        if signer_identity is not None
+    }
     return {
         "emergencies": [
             _emergency(
-                identifier, one, employers.get(one.second or b""), session.identity, status["tip_time_ms"]
+                identifier,
+                glass_state,
+                employers.get(glass_state.second or b""),
+                session.identity,
+                status["tip_time_ms"],
             )
-            for identifier, one in glasses.items()
+            for identifier, glass_state in emergencies_by_id.items()
         ],
-        "is_complete": past.is_complete and len(ids) <= ROWS_MAX and not any(one.uncounted for one in owed),
+        "is_complete": history.is_complete
+        and len(emergency_ids) <= ROWS_MAX
+        and not any(review_list.uncounted for review_list in review_lists),
         "history_days": EMERGENCY_DAYS,
         "names": await known_names(context, status),
     }
@@ -183,49 +231,61 @@ async def list_emergencies(context: Context, _: Request) -> dict[str, Any]:
 
 async def review_emergency(context: Context, request: Request) -> dict[str, str]:
     """Record the review with the institution's key. The ledger refuses an institution whose staff took part."""
-    glass, outcome = path_id(request, 16), request.value.outcome
+    emergency_id, outcome = path_id(request, 16), request.value.outcome
 
-    async def submit(keep: Keep) -> None:
-        body = emergency.ReviewEmergency(glass, outcome)
-        await context.session.submit([operation("emergency.review", body)], keep=keep)
+    async def submit(persist: Keep) -> None:
+        body = emergency.ReviewEmergency(emergency_id, outcome)
+        await context.session.submit([operation("emergency.review", body)], keep=persist)
         auditor = context.caller.person.hex()
-        _log.info("gateway.emergency_reviewed", emergency=glass.hex(), outcome=outcome, auditor=auditor)
+        _log.info(
+            "gateway.emergency_reviewed", emergency=emergency_id.hex(), outcome=outcome, auditor=auditor
+        )
 
     await context.once("review", submit)
     return {"outcome": outcome}
 
 
 def _emergency(
-    identifier: bytes, one: emergency.Glass, second_employer: bytes | None, own: bytes, now_ms: int
+    identifier: bytes,
+    glass_state: emergency.Glass,
+    second_employer: bytes | None,
+    own_institution: bytes,
+    now_ms: int,
 ) -> dict[str, Any]:
-    people = ("patient", "clinician", "institution", "second", "reviewer")
+    party_fields = ("patient", "clinician", "institution", "second", "reviewer")
     return {
         "id": identifier.hex(),
-        **{name: (getattr(one, name) or b"").hex() for name in people},
+        **{name: (getattr(glass_state, name) or b"").hex() for name in party_fields},
         **{
-            name: getattr(one, name)
+            name: getattr(glass_state, name)
             for name in ("reason", "declared_ms", "not_after", "review_due_ms", "reviewed_ms")
         },
         "second_institution": (second_employer or b"").hex(),
-        "status": one.outcome or ("overdue" if now_ms >= one.review_due_ms else "open"),
-        "is_independent": own not in (one.institution, second_employer),
+        "status": glass_state.outcome or ("overdue" if now_ms >= glass_state.review_due_ms else "open"),
+        "is_independent": own_institution not in (glass_state.institution, second_employer),
     }
 
 
-def _period(asked: Filter | Selection, status: Mapping[str, Any]) -> tuple[date, date, range]:
+def _period(search_filter: Filter | Selection, status: Mapping[str, Any]) -> tuple[date, date, range]:
     """Return the first day, the last day, and their times. The default is the last DEFAULT_DAYS."""
-    last = asked.last_day or datetime.fromtimestamp(status["clock"]["time_ms"] / 1_000, UTC).date()
-    first = asked.first_day or max(last, _EPOCH) - timedelta(DEFAULT_DAYS - 1)
-    if not 0 <= (last - first).days < PERIOD_DAYS_MAX:
+    last_day = (
+        search_filter.last_day or datetime.fromtimestamp(status["clock"]["time_ms"] / 1_000, UTC).date()
+    )
+    first_day = search_filter.first_day or max(last_day, _EPOCH) - timedelta(DEFAULT_DAYS - 1)
+    if not 0 <= (last_day - first_day).days < PERIOD_DAYS_MAX:
         message = f"the period must have 1 to {PERIOD_DAYS_MAX} days, and must not end before it begins"
         raise RouteError(Refused("gateway.bad_request", message), 422, field="first_day")
-    return first, last, range((first - _EPOCH).days * DAY_MS, ((last - _EPOCH).days + 1) * DAY_MS)
+    return (
+        first_day,
+        last_day,
+        range((first_day - _EPOCH).days * DAY_MS, ((last_day - _EPOCH).days + 1) * DAY_MS),
+    )
 
 
-async def _patient(context: Context, given: str) -> str:
-    if not given.strip():
+async def _patient(context: Context, search_text: str) -> str:
+    if not search_text.strip():
         return ""
-    account = await context.account(given.strip())
+    account = await context.account(search_text.strip())
     if account is None:
         message = (
             "no single patient has this id or record number; try the number with its system, as SYSTEM|NUMBER"

@@ -21,7 +21,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX
 
 LOCAL_PAGES_MAX: Final = 50
-"""The most pages of the local log to read for the period, and again for its baseline."""
+"""The maximum number of local log pages to read for the period. The baseline has the same limit."""
 _LOG_UNAVAILABLE: Final = ("readings.", "rpc.unknown_method", "rpc.unauthorised")
 
 
@@ -43,40 +43,51 @@ async def load(session: Session, status: Mapping[str, Any], period: range, limit
     """Load the period and its baseline. Each has its own limits, so a busy baseline cannot crowd out the period."""
     rpc, kinds = session.rpc, (*accesses.EVENT_KINDS, treatment.ATTESTED.name)
     baseline = range(period.start - BASELINE_DAYS * DAY_MS, period.start)
-    before, during, (reads_before, has_before), (reads_during, has_during) = await asyncio.gather(
+    (
+        baseline_scan,
+        period_scan,
+        (baseline_reads, has_all_baseline_reads),
+        (period_reads, has_all_period_reads),
+    ) = await asyncio.gather(
         scan(rpc, status, kinds, baseline),
         scan(rpc, status, kinds, period),
         _local_reads(rpc, baseline),
         _local_reads(rpc, period),
     )
-    events = [*before.events, *during.events]
-    attested = [
-        codec.decode(one.data, treatment.TreatmentChanged, EVENT_BYTES_MAX).relationship
-        for one in events
-        if one.kind == treatment.ATTESTED.name
+    events = [*baseline_scan.events, *period_scan.events]
+    attested_ids = [
+        codec.decode(event.data, treatment.TreatmentChanged, EVENT_BYTES_MAX).relationship
+        for event in events
+        if event.kind == treatment.ATTESTED.name
     ]
-    if during.events and during.events[-1].time_ms >= status["tip_time_ms"]:
+    if period_scan.events and period_scan.events[-1].time_ms >= status["tip_time_ms"]:
         await wait_until_visible(rpc)  # State is certified one block after its events.
-    relationships = [one for one in await session.states(treatment.RELATIONSHIPS, attested) if one]
-    complete = {
-        "ledger": during.is_complete,
-        "local": has_during,
-        "baseline": before.is_complete and has_before,
+    relationships = [
+        relationship
+        for relationship in await session.states(treatment.RELATIONSHIPS, attested_ids)
+        if relationship
+    ]
+    completeness = {
+        "ledger": period_scan.is_complete,
+        "local": has_all_period_reads,
+        "baseline": baseline_scan.is_complete and has_all_baseline_reads,
     }
 
     def analyse() -> AuditData:
-        visits = [*accesses.visits(reads_before), *accesses.visits(reads_during)]
-        local = [accesses.from_visit(one) for one in visits]
+        visits = [*accesses.visits(baseline_reads), *accesses.visits(period_reads)]
+        local_accesses = [accesses.from_visit(visit_reads) for visit_reads in visits]
         # A summary that was opened during an outage is reported later, and belongs to the period of its report.
-        reported = {one.id for one in accesses.from_events(during.events)}
-        found = [*accesses.from_events(events), *local]
-        flags = find_flags(found, relationships, period.start, limits)
-        listed = [one for one in found if one.time_ms in period or one.id in reported]
+        reported_ids = {access.id for access in accesses.from_events(period_scan.events)}
+        all_accesses = [*accesses.from_events(events), *local_accesses]
+        flags = find_flags(all_accesses, relationships, period.start, limits)
+        period_accesses = [
+            access for access in all_accesses if access.time_ms in period or access.id in reported_ids
+        ]
         return AuditData(
-            sorted(listed, key=lambda one: (one.time_ms, one.id), reverse=True),
+            sorted(period_accesses, key=lambda access: (access.time_ms, access.id), reverse=True),
             flags,
-            {one.id: visit for one, visit in zip(local, visits, strict=True)},
-            [name for name, is_complete in complete.items() if not is_complete],
+            {access.id: visit for access, visit in zip(local_accesses, visits, strict=True)},
+            [name for name, is_complete in completeness.items() if not is_complete],
         )
 
     return await asyncio.to_thread(analyse)
@@ -84,23 +95,23 @@ async def load(session: Session, status: Mapping[str, Any], period: range, limit
 
 async def _local_reads(rpc: RpcClient, period: range) -> tuple[list[OwnReading], bool]:
     """Return the period's local reads, and whether they are complete."""
-    found: list[OwnReading] = []
-    after = 0
+    period_reads: list[OwnReading] = []
+    cursor = 0
     for _ in range(LOCAL_PAGES_MAX):
         try:
-            page = await list_reads(rpc, max(0, period.start), after)
+            page = await list_reads(rpc, max(0, period.start), cursor)
         except Refused as refusal:
             if not refusal.code.startswith(_LOG_UNAVAILABLE):
                 raise
             break
         reads = await asyncio.to_thread(_decoded, page.entries)
-        found += [one for one in reads if one.read_ms in period]
+        period_reads += [reading for reading in reads if reading.read_ms in period]
         # Entries are only roughly in the order of their times.
         if page.next is None or (reads and reads[-1].read_ms >= period.stop + accesses.VISIT_MS):
-            return found, not page.missing
-        after = page.next
-    return found, False
+            return period_reads, not page.missing
+        cursor = page.next
+    return period_reads, False
 
 
 def _decoded(entries: list[bytes]) -> list[OwnReading]:
-    return [codec.decode(one, OwnReading, LINE_BYTES_MAX) for one in entries]
+    return [codec.decode(encoded_entry, OwnReading, LINE_BYTES_MAX) for encoded_entry in entries]

@@ -86,11 +86,11 @@ def signer_keys(institution: Wallet) -> list[bytes]:
 def state_keys(access: Access, reads: Mapping[str, Sequence[OwnReading]]) -> list[bytes]:
     """Return the state keys whose receipts prove an access."""
     if access.source == "local":
-        return [KEYS.key(one.reader_key) for one in reads[access.id]]
-    _, first, *others = access.id.split("-")
+        return [KEYS.key(reading.reader_key) for reading in reads[access.id]]
+    _, first_id_part, *other_id_parts = access.id.split("-")
     if access.source == "summary":
-        return [GLASSES.key(bytes.fromhex(first))]
-    return [DECISIONS.key(bytes.fromhex(first), operation_bytes(int(others[0])))]
+        return [GLASSES.key(bytes.fromhex(first_id_part))]
+    return [DECISIONS.key(bytes.fromhex(first_id_part), operation_bytes(int(other_id_parts[0])))]
 
 
 def write(
@@ -105,13 +105,13 @@ def write(
     """Return the archive. `receipts` has one for each of the `signer_keys` and the rows' `state_keys`."""
     cells = [
         (
-            *_proved_cells(one),
-            one.released,
-            names.get(one.reader),
-            names.get(one.institution),
-            " ".join(one.flags),
+            *_proved_cells(access),
+            access.released,
+            names.get(access.reader),
+            names.get(access.institution),
+            " ".join(access.flags),
         )
-        for one in rows
+        for access in rows
     ]
     table = BOM_UTF8 + csv_writer.write([(*PROVED_COLUMNS, *UNPROVED_COLUMNS), *cells])
     manifest = msgspec.structs.replace(
@@ -120,17 +120,17 @@ def write(
         key=institution.signing.public.hex(),
         table_sha256=hashlib.sha256(table).hexdigest(),
     )
-    raw, content = msgspec.json.format(msgspec.json.encode(manifest)), BytesIO()
+    raw_manifest, content = msgspec.json.format(msgspec.json.encode(manifest)), BytesIO()
     with zipfile.ZipFile(content, "w", zipfile.ZIP_DEFLATED) as archive:
-        archive.writestr(MANIFEST, raw)
-        archive.writestr(SIGNATURE, institution.signing.sign(_MANIFEST_TAG.digest(chain_id, raw)))
+        archive.writestr(MANIFEST, raw_manifest)
+        archive.writestr(SIGNATURE, institution.signing.sign(_MANIFEST_TAG.digest(chain_id, raw_manifest)))
         archive.writestr(TABLE, table)
         for key, receipt in receipts.items():
             archive.writestr(_receipt_file(key), receipt)
-        for one in rows:
-            if one.source == "local":
-                entries = [codec.encode(entry) for entry in reads[one.id]]
-                archive.writestr(f"reads/{one.id}.json", msgspec.json.encode(entries))
+        for access in rows:
+            if access.source == "local":
+                entries = [codec.encode(entry) for entry in reads[access.id]]
+                archive.writestr(f"reads/{access.id}.json", msgspec.json.encode(entries))
     return content.getvalue()
 
 
@@ -140,11 +140,11 @@ def verify(files: PackageFiles, genesis: Genesis) -> Manifest:
     Raises Refused `accounting.broken`, `export.invalid`, `receipt.*`, `codec.*`.
     """
     proofs = _Proofs(files, genesis)
-    raw = proofs.read(MANIFEST, FILE_BYTES_MAX)
-    refuse_newer(raw, "the export", FORMAT, VERSION)
+    raw_manifest = proofs.read(MANIFEST, FILE_BYTES_MAX)
+    refuse_newer(raw_manifest, "the export", FORMAT, VERSION)
     table = proofs.read(TABLE, FILE_BYTES_MAX)
     try:
-        manifest = msgspec.json.decode(raw, type=Manifest)
+        manifest = msgspec.json.decode(raw_manifest, type=Manifest)
         header, *rows = csv_reader.read_exact(table.removeprefix(BOM_UTF8))
     except (msgspec.DecodeError, ValueError) as error:
         raise Refused("export.invalid", f"{MANIFEST} or {TABLE} is malformed: {error}") from None
@@ -154,27 +154,37 @@ def verify(files: PackageFiles, genesis: Genesis) -> Manifest:
         raise Refused("export.invalid", f"a row of {TABLE} does not have {len(header)} columns")
     if not len(rows) == len({row[0] for row in rows}) == manifest.entries:
         raise Refused("accounting.broken", f"{TABLE} does not have {manifest.entries} different entries")
-    for number, row in enumerate(rows, 1):
-        proved = proofs.access(row[0])
-        if proved is None:
-            raise Refused("accounting.broken", f"row {number} has no valid proof")
-        for column, expected, found in zip(PROVED_COLUMNS, _proved_cells(proved), row, strict=False):
-            if expected != found:
-                raise Refused("accounting.broken", f"row {number}: {column} differs from the proof")
-    if not proofs.is_signed(manifest, raw):
+    for row_number, row in enumerate(rows, 1):
+        proved_access = proofs.access(row[0])
+        if proved_access is None:
+            raise Refused("accounting.broken", f"row {row_number} has no valid proof")
+        for column, expected_cell, actual_cell in zip(
+            PROVED_COLUMNS, _proved_cells(proved_access), row, strict=False
+        ):
+            if expected_cell != actual_cell:
+                raise Refused("accounting.broken", f"row {row_number}: {column} differs from the proof")
+    if not proofs.is_signed(manifest, raw_manifest):
         raise Refused("accounting.broken", f"{MANIFEST} is not signed by the institution that it names")
     if hashlib.sha256(table).hexdigest() != manifest.table_sha256:
         raise Refused("accounting.broken", f"{TABLE} has changed since the export")
     return manifest
 
 
-def _proved_cells(one: Access) -> tuple[str, ...]:
+def _proved_cells(access: Access) -> tuple[str, ...]:
     return (
-        *(one.id, one.source, instant(one.time_ms), one.reader, one.institution, one.patient, one.purpose),
-        "allow" if one.allowed else "deny",
-        " ".join(one.bases),
-        "all" if one.records is None else str(one.records),
-        one.emergency,
+        *(
+            access.id,
+            access.source,
+            instant(access.time_ms),
+            access.reader,
+            access.institution,
+            access.patient,
+            access.purpose,
+        ),
+        "allow" if access.allowed else "deny",
+        " ".join(access.bases),
+        "all" if access.records is None else str(access.records),
+        access.emergency,
     )
 
 
@@ -197,10 +207,10 @@ class _Proofs:
 
     def get(self, key: bytes) -> bytes | None:
         if key not in self._state:
-            proved = verify_receipt(self.read(_receipt_file(key), RECEIPT_BYTES_MAX), self._genesis)
-            if proved.key != key:
-                raise Refused("accounting.broken", f"{_receipt_file(key)} proves something else")
-            self._state[key] = proved.value
+            proved_entry = verify_receipt(self.read(_receipt_file(key), RECEIPT_BYTES_MAX), self._genesis)
+            if proved_entry.key != key:
+                raise Refused("accounting.broken", f"{_receipt_file(key)} is not a receipt for its state key")
+            self._state[key] = proved_entry.value
         return self._state[key]
 
     def is_signed(self, manifest: Manifest, raw: bytes) -> bool:
@@ -211,12 +221,12 @@ class _Proofs:
             return False
         if (len(institution), len(key)) != (ID_BYTES, KEY_BYTES):
             return False
-        entry, owner = KEYS.get(self, key), IDENTITIES.get(self, institution)
-        if entry is None or owner is None or entry.revoked_ms is not None:
+        key_entry, owner = KEYS.get(self, key), IDENTITIES.get(self, institution)
+        if key_entry is None or owner is None or key_entry.revoked_ms is not None:
             return False
         digest = _MANIFEST_TAG.digest(self._genesis.chain_id, raw)
-        is_theirs = (entry.identity, owner.kind) == (institution, INSTITUTION)
-        return is_theirs and crypto.verify(key, digest, self.read(SIGNATURE, FILE_BYTES_MAX))
+        is_institution_key = (key_entry.identity, owner.kind) == (institution, INSTITUTION)
+        return is_institution_key and crypto.verify(key, digest, self.read(SIGNATURE, FILE_BYTES_MAX))
 
     def access(self, identifier: str) -> Access | None:
         """Return the access that the proofs show for an id, or None."""
@@ -237,22 +247,32 @@ class _Proofs:
         return None if decision is None else accesses.from_decision(transaction, operation, patient, decision)
 
     def _summary(self, identifier: bytes) -> Access | None:
-        one = GLASSES.get(self, identifier)
-        if one is None or one.not_after != one.declared_ms:  # A summary's emergency ends as it begins.
+        glass_state = GLASSES.get(self, identifier)
+        if (
+            glass_state is None or glass_state.not_after != glass_state.declared_ms
+        ):  # A summary's emergency ends as it begins.
             return None
-        return accesses.from_summary(identifier, one.declared_ms, one.clinician, one.institution, one.patient)
+        return accesses.from_summary(
+            identifier,
+            glass_state.declared_ms,
+            glass_state.clinician,
+            glass_state.institution,
+            glass_state.patient,
+        )
 
     def _visit(self, identifier: str) -> Access | None:
         entries = msgspec.json.decode(self.read(f"reads/{identifier}.json", FILE_BYTES_MAX), type=list[bytes])
-        reads = [codec.decode(one, OwnReading, LINE_BYTES_MAX) for one in entries]
-        for one in reads:
-            key = KEYS.get(self, one.reader_key)
-            digest = one.request.digest(self._genesis.chain_id, one.institution)
+        reads = [codec.decode(encoded_entry, OwnReading, LINE_BYTES_MAX) for encoded_entry in entries]
+        for reading in reads:
+            key = KEYS.get(self, reading.reader_key)
+            digest = reading.request.digest(self._genesis.chain_id, reading.institution)
             is_signed = (
-                key and key.identity == one.reader and crypto.verify(one.reader_key, digest, one.signature)
+                key
+                and key.identity == reading.reader
+                and crypto.verify(reading.reader_key, digest, reading.signature)
             )
-            if not is_signed or one.signature in self._signatures:
+            if not is_signed or reading.signature in self._signatures:
                 return None
         # A retry repeats a signature within an access, but one request must not prove two accesses.
-        self._signatures.update(one.signature for one in reads)
+        self._signatures.update(reading.signature for reading in reads)
         return accesses.from_visit(reads) if len(accesses.visits(reads)) == 1 else None

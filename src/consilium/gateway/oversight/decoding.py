@@ -23,7 +23,9 @@ _TIME_NAMES: Final = ("_ms", "not_before", "not_after", "_until")
 
 
 class Field(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A decoded field. A `group` has `fields`, and its type's name as `value`. The value of `bytes` is their number."""
+    """A decoded field. For a `group`, `fields` holds the members and `value` is the type's name. For `bytes`, `value`
+    is the length.
+    """
 
     name: str
     type: Literal[
@@ -46,8 +48,10 @@ def _types() -> _Types:
     bodies: dict[str, list[type[codec.Wire]]] = {}
     results: dict[str, list[type[codec.Wire]]] = {}
     events: dict[str, list[type[codec.Wire]]] = {}
-    shared = [one for version in sorted(SHARED, reverse=True) for one in SHARED[version]]
-    for contract in (*shared, *plugins.in_every_version()):
+    shared_contracts = [
+        shared_contract for version in sorted(SHARED, reverse=True) for shared_contract in SHARED[version]
+    ]
+    for contract in (*shared_contracts, *plugins.in_every_version()):
         for spec in contract.operations:
             bodies.setdefault(spec.name, []).append(spec.body)
             if spec.result is not None:
@@ -72,10 +76,10 @@ def decode_event(kind: str, raw: bytes) -> list[Field] | None:
     return _decode(_types().events.get(kind, ()), raw)
 
 
-def _decode(candidates: Sequence[type[codec.Wire]], raw: bytes) -> list[Field] | None:
-    for kind in dict.fromkeys(candidates):
+def _decode(wire_types: Sequence[type[codec.Wire]], raw: bytes) -> list[Field] | None:
+    for wire_type in dict.fromkeys(wire_types):
         try:
-            return fields_of(codec.decode(raw, kind, len(raw)))
+            return fields_of(codec.decode(raw, wire_type, len(raw)))
         except Refused:
             continue
     return None
@@ -104,8 +108,10 @@ def _field(name: str, value: Any, hex_bytes_max: int) -> Field:
         case []:
             return Field(name, "empty")
         case list() | tuple():
-            items = [_field(str(number), one, hex_bytes_max) for number, one in enumerate(value, 1)]
-            return Field(name, "group", "", items)
+            child_fields = [
+                _field(str(position), element, hex_bytes_max) for position, element in enumerate(value, 1)
+            ]
+            return Field(name, "group", "", child_fields)
         case bytes() if len(value) > hex_bytes_max:
             text = _readable(value)
             return Field(name, "text", text) if text else Field(name, "bytes", str(len(value)))

@@ -30,13 +30,13 @@ def first_height(status: Mapping[str, Any]) -> int:
 
 
 async def height_at(rpc: RpcClient, status: Mapping[str, Any], time_ms: int) -> int:
-    """Return the lowest height from which the node has no event before a time."""
+    """Return the lowest height from which all of the node's events are at or after a given time."""
     low, high = first_height(status), int(status["height"]) + 1
     while low < high:
         middle = (low + high) // 2
-        found = await rpc.events(Cursor(middle, -1), 1)
-        if found and found[0].event.time_ms < time_ms:
-            low = found[0].cursor.height + 1
+        first_events = await rpc.events(Cursor(middle, -1), 1)
+        if first_events and first_events[0].event.time_ms < time_ms:
+            low = first_events[0].cursor.height + 1
         else:
             high = middle
     return low
@@ -54,15 +54,15 @@ async def scan(
     """Return at most EVENTS_MAX events of these kinds whose block times are in `period`."""
     start = await height_at(rpc, status, period.start)
     has_start = start == 0 or start > first_height(status)
-    after, events = Cursor(start, -1), list[Event]()
+    cursor, events = Cursor(start, -1), list[Event]()
     try:
         async with asyncio.timeout(timeout_s):
             while len(events) < EVENTS_MAX:
-                page = await rpc.events(after, PAGE_EVENTS, kinds, subject)
-                events += [one.event for one in page if one.event.time_ms in period]
+                page = await rpc.events(cursor, PAGE_EVENTS, kinds, subject)
+                events += [event_at.event for event_at in page if event_at.event.time_ms in period]
                 if len(page) < PAGE_EVENTS or page[-1].event.time_ms >= period.stop:
                     return Scan(events, has_start)
-                after = page[-1].cursor
+                cursor = page[-1].cursor
     except TimeoutError:
         pass
     except Refused as refusal:

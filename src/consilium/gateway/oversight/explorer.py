@@ -29,10 +29,10 @@ from consilium.ledger.transaction import TRANSACTION_BYTES_MAX, Operation, Trans
 
 PAGE_ROWS: Final = 25
 EVENTS_MAX: Final = 100
-"""The most events on one page."""
+"""The maximum number of events on one page."""
 HEIGHT_MAX: Final = 10**15 - 1
 
-_NOT_KEPT: Final = {"chain.height_pruned": "pruned", "chain.before_snapshot": "snapshot"}
+_MISSING_BLOCK_REASONS: Final = {"chain.height_pruned": "pruned", "chain.before_snapshot": "snapshot"}
 _HEIGHT: Final = re.compile(r"#?([0-9]{1,15}|[0-9]{1,3}(?:[,.][0-9]{3}){1,4})")
 _ID: Final = re.compile(r"(?:did:consilium:[0-9a-f]+:|0x)?([0-9a-f]{32}|[0-9a-f]{64})")
 
@@ -64,34 +64,39 @@ class Search(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def search(context: Context, request: Request) -> dict[str, Any]:
-    """Return the `kind` and `id` of what a text names. The kind is `ambiguous` or `none` without a single match."""
+    """Return the `kind` and `id` of the object that a search text identifies.
+
+    The kind is `ambiguous` if several objects match, and `none` if none does.
+    """
     rpc, text = context.session.rpc, request.parameters.q.strip().casefold()
-    status, compact = await rpc.status(), "".join(text.split())
-    if found := _ID.fullmatch(compact):
-        return await _find_id(context, bytes.fromhex(found[1]), first_height(status))
-    if found := _HEIGHT.fullmatch(compact):
-        height = int(re.sub("[,.]", "", found[1]))
+    status, compact_text = await rpc.status(), "".join(text.split())
+    if match := _ID.fullmatch(compact_text):
+        return await _find_id(context, bytes.fromhex(match[1]), first_height(status))
+    if match := _HEIGHT.fullmatch(compact_text):
+        height = int(re.sub("[,.]", "", match[1]))
         return {"kind": "block" if height <= status["height"] else "none", "id": str(height)}
-    names = {one: name.casefold() for one, name in (await known_names(context, status)).items()}
-    matches = [one for one, name in names.items() if name == text]
-    matches = matches or [one for one, name in names.items() if text and text in name]
+    names = {
+        identity_id: name.casefold() for identity_id, name in (await known_names(context, status)).items()
+    }
+    matches = [identity_id for identity_id, name in names.items() if name == text]
+    matches = matches or [identity_id for identity_id, name in names.items() if text and text in name]
     if len(matches) == 1:
         return {"kind": "identity", "id": matches[0]}
     return {"kind": "ambiguous" if matches else "none", "id": ""}
 
 
-async def _find_id(context: Context, identifier: bytes, lowest: int) -> dict[str, Any]:
+async def _find_id(context: Context, identifier: bytes, lowest_height: int) -> dict[str, Any]:
     rpc = context.session.rpc
     if len(identifier) == 16:
         is_known = await context.session.state(IDENTITIES, identifier) or await rpc.events(
-            Cursor(lowest, -1), 1, None, identifier
+            Cursor(lowest_height, -1), 1, None, identifier
         )
         return {"kind": "identity" if is_known else "none", "id": identifier.hex()}
     height = (await rpc.call("block.find", hash=identifier.hex()))["height"]
     if height is not None:
         return {"kind": "block", "id": str(height)}
     # The transaction's page explains why the node may not have it.
-    is_unknown = await _committed(rpc, identifier) == "unknown"
+    is_unknown = await _load_outcome(rpc, identifier) == "unknown"
     return {"kind": "none" if is_unknown else "transaction", "id": identifier.hex()}
 
 
@@ -99,12 +104,12 @@ async def list_blocks(context: Context, request: Request) -> dict[str, Any]:
     """Return a page of blocks, newest first."""
     rpc = context.session.rpc
     status = await rpc.status()
-    top = min(request.parameters.top, status["height"])
-    heights = range(top, max(-1, top - PAGE_ROWS), -1)
-    found = await in_parts(heights, lambda height: _stored(rpc, height))
+    top_height = min(request.parameters.top, status["height"])
+    heights = range(top_height, max(-1, top_height - PAGE_ROWS), -1)
+    blocks = await in_parts(heights, lambda height: _load_block(rpc, height))
     return {
         "height": status["height"],
-        "blocks": [_summary(height, one, status) for height, one in zip(heights, found, strict=True)],
+        "blocks": [_summary(height, block, status) for height, block in zip(heights, blocks, strict=True)],
         "names": await known_names(context, status),
     }
 
@@ -116,47 +121,54 @@ async def read_block(context: Context, request: Request) -> dict[str, Any]:
     if not re.fullmatch("[0-9]{1,15}", text) or int(text) > status["height"]:
         raise Refused("gateway.not_found", f"the newest block is {status['height']}")
     height, start = int(text), request.parameters.start
-    stored = await _stored(rpc, height)
-    answer = _summary(height, stored, status) | {"names": await known_names(context, status), "rows": []}
-    if isinstance(stored, str):
-        events = await rpc.events(Cursor(height, start - 1), EVENTS_MAX + 1) if stored == "pruned" else []
-        events = [one for one in events if one.cursor.height == height]
-        following = start + EVENTS_MAX if len(events) > EVENTS_MAX else None
-        return answer | {"events": await _events(events[:EVENTS_MAX]), "next": following}
-    answer["header"] = fields_of(stored.block.header)
+    stored_block = await _load_block(rpc, height)
+    response = _summary(height, stored_block, status) | {
+        "names": await known_names(context, status),
+        "rows": [],
+    }
+    if isinstance(stored_block, str):
+        events = (
+            await rpc.events(Cursor(height, start - 1), EVENTS_MAX + 1) if stored_block == "pruned" else []
+        )
+        events = [event_at for event_at in events if event_at.cursor.height == height]
+        next_start = start + EVENTS_MAX if len(events) > EVENTS_MAX else None
+        return response | {"events": await _events(events[:EVENTS_MAX]), "next": next_start}
+    response["header"] = fields_of(stored_block.block.header)
     if height == 0:
-        return answer | {"operations": await _operations(context.session.genesis.operations, ())}
+        return response | {"operations": await _operations(context.session.genesis.operations, ())}
 
     async def row(identifier: bytes) -> dict[str, Any]:
-        committed, signed = await asyncio.gather(rpc.transaction(identifier), _signed(rpc, identifier))
+        committed, transaction = await asyncio.gather(
+            rpc.transaction(identifier), _load_transaction(rpc, identifier)
+        )
         return {
             "id": identifier.hex(),
-            "sender": signed.sender.hex(),
-            "operations": list(dict.fromkeys(one.name for one in signed.operations)),
+            "sender": transaction.sender.hex(),
+            "operations": list(dict.fromkeys(operation.name for operation in transaction.operations)),
             "code": committed.leaf.code,
         }
 
     end = start + PAGE_ROWS
-    rows = await in_parts(stored.transactions[start:end], row)
-    return answer | {"rows": rows, "next": end if end < len(stored.transactions) else None}
+    rows = await in_parts(stored_block.transactions[start:end], row)
+    return response | {"rows": rows, "next": end if end < len(stored_block.transactions) else None}
 
 
 async def read_transaction(context: Context, request: Request) -> dict[str, Any]:
     """Return a transaction with its decoded operations and results, or `missing` with the reason."""
     rpc, identifier = context.session.rpc, path_id(request, 32)
-    committed = await _committed(rpc, identifier)
+    committed = await _load_outcome(rpc, identifier)
     if isinstance(committed, str):
         return {"id": identifier.hex(), "missing": committed}
-    signed, leaf = await _signed(rpc, identifier), committed.leaf
+    transaction, leaf = await _load_transaction(rpc, identifier), committed.leaf
     return {
         "id": identifier.hex(),
         "height": committed.height,
         "time_ms": committed.time_ms,
-        "sender": signed.sender.hex(),
+        "sender": transaction.sender.hex(),
         "code": leaf.code,
         "cause": CATALOGUE[leaf.code].cause if leaf.code != OK and leaf.code in CATALOGUE else "",
         "failed": leaf.failed,
-        "operations": await _operations(signed.operations, leaf.results),
+        "operations": await _operations(transaction.operations, leaf.results),
         "names": await known_names(context, await rpc.status()),
     }
 
@@ -164,7 +176,7 @@ async def read_transaction(context: Context, request: Request) -> dict[str, Any]
 async def read_receipt(context: Context, request: Request) -> Response:
     """Return the receipt of a transaction's outcome. If necessary, wait until it is certified."""
     rpc, identifier = context.session.rpc, path_id(request, 32)
-    if isinstance(await _committed(rpc, identifier), str):
+    if isinstance(await _load_outcome(rpc, identifier), str):
         raise Refused("gateway.not_found", "this node has no such transaction")
     await rpc.wait(identifier, certified=True)
     return Response(await rpc.verdict_receipt(identifier))
@@ -178,12 +190,12 @@ async def read_identity(context: Context, request: Request) -> dict[str, Any]:
         after = max(Cursor.parse(request.parameters.after or "0.-1"), Cursor(first_height(status), -1))
     except ValueError:
         raise Refused("gateway.bad_request", "after: expected a cursor such as 12.0") from None
-    known = await context.session.state(IDENTITIES, identifier)
+    identity_state = await context.session.state(IDENTITIES, identifier)
     events = await rpc.events(after, EVENTS_MAX + 1, None, identifier)
     return {
         "id": identifier.hex(),
-        "kind": known.kind if known else "",
-        "fields": fields_of(known) if known else [],
+        "kind": identity_state.kind if identity_state else "",
+        "fields": fields_of(identity_state) if identity_state else [],
         "events": await _events(events[:EVENTS_MAX]),
         "next": str(events[EVENTS_MAX - 1].cursor) if len(events) > EVENTS_MAX else None,
         "first_height": first_height(status),
@@ -198,29 +210,29 @@ def path_id(request: Request, size: int) -> bytes:
     return bytes.fromhex(request.path["id"])
 
 
-async def _stored(rpc: RpcClient, height: int) -> StoredBlock | str:
+async def _load_block(rpc: RpcClient, height: int) -> StoredBlock | str:
     """Return a block of the chain, or the reason why the node does not keep it."""
     try:
         return await rpc.block(height)
     except Refused as refusal:
-        if refusal.code not in _NOT_KEPT:
+        if refusal.code not in _MISSING_BLOCK_REASONS:
             raise
         status = await rpc.status()
-        return "snapshot" if height < first_height(status) else _NOT_KEPT[refusal.code]
+        return "snapshot" if height < first_height(status) else _MISSING_BLOCK_REASONS[refusal.code]
 
 
-async def _committed(rpc: RpcClient, identifier: bytes) -> Committed | str:
+async def _load_outcome(rpc: RpcClient, identifier: bytes) -> Committed | str:
     """Return a transaction's outcome, or the reason why the node does not have the transaction."""
     try:
-        found = await rpc.transaction(identifier)
+        outcome = await rpc.transaction(identifier)
     except Refused as refusal:
-        if refusal.code not in (*_NOT_KEPT, "transaction.unknown"):
+        if refusal.code not in (*_MISSING_BLOCK_REASONS, "transaction.unknown"):
             raise
-        return _NOT_KEPT.get(refusal.code, "unknown")
-    return found if found.height else "genesis"
+        return _MISSING_BLOCK_REASONS.get(refusal.code, "unknown")
+    return outcome if outcome.height else "genesis"
 
 
-async def _signed(rpc: RpcClient, identifier: bytes) -> Transaction:
+async def _load_transaction(rpc: RpcClient, identifier: bytes) -> Transaction:
     """Return a committed transaction. The RPC serves its bytes only within a receipt."""
     statement = decode_receipt(await rpc.transaction_receipt(identifier)).statement
     if not isinstance(statement, TransactionStatement):
@@ -228,17 +240,17 @@ async def _signed(rpc: RpcClient, identifier: bytes) -> Transaction:
     return codec.decode(statement.transaction, Transaction, TRANSACTION_BYTES_MAX)
 
 
-def _summary(height: int, stored: StoredBlock | str, status: dict[str, Any]) -> dict[str, Any]:
-    if not isinstance(stored, StoredBlock):
-        return {"height": height, "missing": stored}
-    header = stored.block.header
-    runners = {one["key"]: one["institution"] for one in status["validators"]}
+def _summary(height: int, stored_block: StoredBlock | str, status: dict[str, Any]) -> dict[str, Any]:
+    if not isinstance(stored_block, StoredBlock):
+        return {"height": height, "missing": stored_block}
+    header = stored_block.block.header
+    institutions_by_key = {validator["key"]: validator["institution"] for validator in status["validators"]}
     return {
         "height": height,
         "id": header.hash.hex(),
         "time_ms": header.time_ms,
-        "proposer": runners.get(header.primary.hex(), "") if height else "",
-        "transactions": len(stored.transactions) if height else 0,
+        "proposer": institutions_by_key.get(header.primary.hex(), "") if height else "",
+        "transactions": len(stored_block.transactions) if height else 0,
     }
 
 
@@ -246,26 +258,26 @@ async def _operations(operations: Sequence[Operation], results: Sequence[bytes])
     return await asyncio.to_thread(
         lambda: [
             {
-                "name": one.name,
-                "fields": decode_body(one.name, one.body),
-                "result": decode_result(one.name, results[index] if results else b""),
+                "name": operation.name,
+                "fields": decode_body(operation.name, operation.body),
+                "result": decode_result(operation.name, results[index] if results else b""),
             }
-            for index, one in enumerate(operations)
+            for index, operation in enumerate(operations)
         ]
     )
 
 
-async def _events(found: Sequence[EventAt]) -> list[dict[str, Any]]:
+async def _events(events: Sequence[EventAt]) -> list[dict[str, Any]]:
     return await asyncio.to_thread(
         lambda: [
             {
-                "cursor": str(one.cursor),
-                "height": one.cursor.height,
-                "kind": one.event.kind,
-                "time_ms": one.event.time_ms,
-                "transaction": one.event.transaction.hex(),
-                "fields": decode_event(one.event.kind, one.event.data),
+                "cursor": str(event_at.cursor),
+                "height": event_at.cursor.height,
+                "kind": event_at.event.kind,
+                "time_ms": event_at.event.time_ms,
+                "transaction": event_at.event.transaction.hex(),
+                "fields": decode_event(event_at.event.kind, event_at.event.data),
             }
-            for one in found
+            for event_at in events
         ]
     )

@@ -1,6 +1,6 @@
 """The rules that flag unusual access. Each looks at one staff member's accesses on one UTC day.
 
-A flag is a reason to ask, and not a finding.
+A flag is a reason for an auditor to investigate. It does not prove misuse.
 """
 
 from __future__ import annotations
@@ -16,9 +16,13 @@ from consilium.gateway.oversight.accesses import BREAK_GLASS, Access
 from consilium.gateway.oversight.event_scan import DAY_MS
 
 BASELINE_DAYS: Final = 30
-"""This is also the longest treatment relationship, so the same history shows all that were in force."""
+"""The days of history that the flags compare with. No treatment relationship lasts longer, so this history also shows
+all that were in force.
+"""
 EXEMPT_BASES: Final = frozenset({BREAK_GLASS, "legal-mandate", "policy", "representative"})
-"""The ledger has checked a relationship or an authority for these bases, and every emergency has its own review."""
+"""The access bases that are exempt from the relationship rule. The ledger has already checked a relationship or an
+authority for them, and every emergency has its own review.
+"""
 
 Rule = Literal["volume", "relationship", "denials"]
 
@@ -63,62 +67,88 @@ def find_flags(
 
     `accesses` and `relationships` must reach BASELINE_DAYS further back.
     """
-    days: dict[str, dict[int, list[Access]]] = {}
+    days_by_reader: dict[str, dict[int, list[Access]]] = {}
     for access in accesses:
         if access.institution:  # Patients, relatives and guests have no employer.
-            days.setdefault(access.reader, {}).setdefault(access.time_ms // DAY_MS, []).append(access)
-    treating: dict[tuple[str, str], list[Relationship]] = {}
-    for one in relationships:
-        treating.setdefault((one.patient.hex(), one.institution.hex()), []).append(one)
+            days_by_reader.setdefault(access.reader, {}).setdefault(access.time_ms // DAY_MS, []).append(
+                access
+            )
+    relationships_by_pair: dict[tuple[str, str], list[Relationship]] = {}
+    for relationship in relationships:
+        relationships_by_pair.setdefault(
+            (relationship.patient.hex(), relationship.institution.hex()), []
+        ).append(relationship)
     flags: list[Flag] = []
-    for by_day in days.values():
-        charts = {day: _charts(filter(opens_chart, some)) for day, some in by_day.items()}
-        for day, some in by_day.items():
+    for accesses_by_day in days_by_reader.values():
+        chart_counts = {
+            day: _count_charts(filter(opens_chart, day_accesses))
+            for day, day_accesses in accesses_by_day.items()
+        }
+        for day, day_accesses in accesses_by_day.items():
             if day * DAY_MS >= from_ms:
-                earlier = [charts[one] for one in range(day - BASELINE_DAYS, day) if charts.get(one)]
-                flags += _flags_of_day(some, earlier, treating, limits)
-    return sorted(flags, key=lambda one: (-one.day_ms, -one.count, one.reader, one.rule))
+                baseline_counts = [
+                    chart_counts[earlier_day]
+                    for earlier_day in range(day - BASELINE_DAYS, day)
+                    if chart_counts.get(earlier_day)
+                ]
+                flags += _flags_of_day(day_accesses, baseline_counts, relationships_by_pair, limits)
+    return sorted(flags, key=lambda flag: (-flag.day_ms, -flag.count, flag.reader, flag.rule))
 
 
 def _flags_of_day(
     accesses: Sequence[Access],
-    earlier: Sequence[int],
-    treating: Mapping[tuple[str, str], Sequence[Relationship]],
+    baseline_counts: Sequence[int],
+    relationships_by_pair: Mapping[tuple[str, str], Sequence[Relationship]],
     limits: Thresholds,
 ) -> Iterable[Flag]:
-    opened = [one for one in accesses if opens_chart(one)]
-    charts, usual = _charts(opened), median(earlier) if earlier else None
-    is_many = charts >= limits.charts_min and charts > limits.charts_factor * (usual or 0)
-    untreated = [one for one in opened if not _is_treating(one, treating)]
-    denied = [one for one in accesses if not one.allowed]
-    met: list[tuple[Rule, Sequence[Access], int]] = [
-        ("volume", opened if is_many else [], charts),
-        ("relationship", untreated, _charts(untreated)),
-        ("denials", denied if len(denied) >= limits.denials_min else [], len(denied)),
+    chart_accesses = [access for access in accesses if opens_chart(access)]
+    chart_count, usual_count = (
+        _count_charts(chart_accesses),
+        median(baseline_counts) if baseline_counts else None,
+    )
+    is_high_volume = chart_count >= limits.charts_min and chart_count > limits.charts_factor * (
+        usual_count or 0
+    )
+    unrelated_accesses = [
+        access for access in chart_accesses if not _is_treating(access, relationships_by_pair)
     ]
-    for rule, some, count in met:
-        for access in some:
+    denied_accesses = [access for access in accesses if not access.allowed]
+    rule_matches: list[tuple[Rule, Sequence[Access], int]] = [
+        ("volume", chart_accesses if is_high_volume else [], chart_count),
+        ("relationship", unrelated_accesses, _count_charts(unrelated_accesses)),
+        (
+            "denials",
+            denied_accesses if len(denied_accesses) >= limits.denials_min else [],
+            len(denied_accesses),
+        ),
+    ]
+    for rule, flagged_accesses, count in rule_matches:
+        for access in flagged_accesses:
             access.flags.append(rule)
-        if some:
+        if flagged_accesses:
             yield Flag(
                 rule=rule,
-                reader=some[0].reader,
-                institution=some[0].institution,
-                day_ms=some[0].time_ms // DAY_MS * DAY_MS,
+                reader=flagged_accesses[0].reader,
+                institution=flagged_accesses[0].institution,
+                day_ms=flagged_accesses[0].time_ms // DAY_MS * DAY_MS,
                 count=count,
-                charts=charts,
-                usual=usual,
-                baseline_days=len(earlier),
+                charts=chart_count,
+                usual=usual_count,
+                baseline_days=len(baseline_counts),
             )
 
 
-def _charts(accesses: Iterable[Access]) -> int:
-    return len({one.patient for one in accesses})
+def _count_charts(accesses: Iterable[Access]) -> int:
+    return len({access.patient for access in accesses})
 
 
-def _is_treating(access: Access, treating: Mapping[tuple[str, str], Sequence[Relationship]]) -> bool:
+def _is_treating(
+    access: Access, relationships_by_pair: Mapping[tuple[str, str], Sequence[Relationship]]
+) -> bool:
     return not EXEMPT_BASES.isdisjoint(access.bases) or any(
-        one.begun_ms <= access.time_ms < min(one.not_after, one.ended_ms or one.not_after)
-        and (one.practitioners is None or bytes.fromhex(access.reader) in one.practitioners)
-        for one in treating.get((access.patient, access.institution), ())
+        relationship.begun_ms
+        <= access.time_ms
+        < min(relationship.not_after, relationship.ended_ms or relationship.not_after)
+        and (relationship.practitioners is None or bytes.fromhex(access.reader) in relationship.practitioners)
+        for relationship in relationships_by_pair.get((access.patient, access.institution), ())
     )

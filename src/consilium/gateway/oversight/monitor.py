@@ -1,4 +1,4 @@
-"""The route for the validators' present state and the node's history."""
+"""The console route that reports the validators' current state and the node's history."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from consilium.gateway.oversight.names import known_names
 
 
 class Period(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The length of the history."""
+    """The number of hours of node history to return."""
 
     hours: Annotated[int, msgspec.Meta(ge=1, le=24)] = 1
 

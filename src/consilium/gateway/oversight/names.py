@@ -11,10 +11,13 @@ from consilium.runtime.clock import wall_ms
 
 
 async def known_names(context: Context, status: Mapping[str, Any]) -> dict[str, str]:
-    """Return names by hexadecimal id. `status` is the node's, which names the institutions that run validators."""
+    """Return the display names of staff and institutions by hexadecimal id.
+
+    `status` is the result of `node.status`, which lists the institutions that run validators.
+    """
     people = await context.database.run(lambda: Store(context.database, wall_ms).people())
-    names = {one.practitioner.hex(): one.name or one.subject for one in people}
-    for one in status["validators"]:
-        if name := context.institution_name(bytes.fromhex(one["institution"])) or one.get("name"):
-            names[one["institution"]] = name
+    names = {person.practitioner.hex(): person.name or person.subject for person in people}
+    for validator in status["validators"]:
+        if name := context.institution_name(bytes.fromhex(validator["institution"])) or validator.get("name"):
+            names[validator["institution"]] = name
     return names

@@ -1,4 +1,4 @@
-"""Make and withdraw the institution's proposals. Those that need a new key are left to the command line."""
+"""Create and withdraw the institution's proposals. A proposal that needs a new key requires the command line."""
 
 from __future__ import annotations
 
@@ -89,70 +89,78 @@ Change = (
 
 
 class NewProposal(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A proposal, which also counts as the institution's approval."""
+    """The request body of a new proposal. Submitting it also counts as the institution's approval."""
 
     change: Change
 
 
 async def make_proposal(context: Context, request: Request) -> dict[str, str]:
     """Sign a proposal with the institution's key, and return its id."""
-    session, identifier = context.session, context.stable_secret("proposal")[:ID_BYTES]
+    session, proposal_id = context.session, context.stable_secret("proposal")[:ID_BYTES]
 
     async def submit(keep: Keep) -> None:
-        await session.submit([await _operation(session, identifier, request.value.change)], keep=keep)
-        _log.info("gateway.proposal_made", ballot=identifier.hex(), operator=context.caller.person.hex())
+        await session.submit(
+            [await _proposal_operation(session, proposal_id, request.value.change)], keep=keep
+        )
+        _log.info("gateway.proposal_made", ballot=proposal_id.hex(), operator=context.caller.person.hex())
 
     await context.once("propose", submit)
-    return {"ballot": identifier.hex()}
+    return {"ballot": proposal_id.hex()}
 
 
 async def withdraw_proposal(context: Context, request: Request) -> dict[str, str]:
     """Withdraw one of the institution's open proposals."""
-    identifier = path_id(request, ID_BYTES)
+    proposal_id = path_id(request, ID_BYTES)
 
     async def submit(keep: Keep) -> None:
         await context.session.submit(
-            [operation("governance.withdraw", WithdrawProposal(identifier))], keep=keep
+            [operation("governance.withdraw", WithdrawProposal(proposal_id))], keep=keep
         )
-        _log.info("gateway.proposal_withdrawn", ballot=identifier.hex(), operator=context.caller.person.hex())
+        _log.info(
+            "gateway.proposal_withdrawn", ballot=proposal_id.hex(), operator=context.caller.person.hex()
+        )
 
     await context.once("withdraw", submit)
     return {"outcome": "withdrawn"}
 
 
-async def _operation(session: Session, identifier: bytes, wanted: Change) -> Operation:
+async def _proposal_operation(session: Session, proposal_id: bytes, requested_change: Change) -> Operation:
     change: ballot.Change
-    match wanted:
+    match requested_change:
         case GrantAllowance():
-            allowance = ballot.GrantAllowance(bytes.fromhex(wanted.institution), wanted.bytes)
-            return operation("allowance.propose", ProposeAllowance(identifier, allowance))
+            allowance = ballot.GrantAllowance(
+                bytes.fromhex(requested_change.institution), requested_change.bytes
+            )
+            return operation("allowance.propose", ProposeAllowance(proposal_id, allowance))
         case ChangeReplication():
-            factor = ballot.ChangeReplication(wanted.factor)
-            return operation("replication.propose", ProposeReplication(identifier, factor))
+            factor = ballot.ChangeReplication(requested_change.factor)
+            return operation("replication.propose", ProposeReplication(proposal_id, factor))
         case ChangeResearch():
             budget = (await session.state(ballot.RESEARCH) or research.DEFAULTS).person_budget
-            rules = ballot.ChangeResearch(wanted.opt_out, budget)
-            return operation("research.propose", ProposeResearch(identifier, rules))
+            rules = ballot.ChangeResearch(requested_change.opt_out, budget)
+            return operation("research.propose", ProposeResearch(proposal_id, rules))
         case SuspendInstitution():
-            change = ballot.SuspendInstitution(bytes.fromhex(wanted.institution))
+            change = ballot.SuspendInstitution(bytes.fromhex(requested_change.institution))
         case ReinstateInstitution():
-            change = ballot.ReinstateInstitution(bytes.fromhex(wanted.institution))
+            change = ballot.ReinstateInstitution(bytes.fromhex(requested_change.institution))
         case RemoveValidator():
-            change = ballot.RemoveValidator(bytes.fromhex(wanted.key))
+            change = ballot.RemoveValidator(bytes.fromhex(requested_change.key))
         case ChangeSettings():
-            current = await CertifiedState(session.rpc).judge(settings.current)
-            change = ballot.ChangeSettings(_with_changes(current, wanted.settings))
-    return operation("governance.propose", ballot.Propose(identifier, change))
+            current_settings = await CertifiedState(session.rpc).judge(settings.current)
+            change = ballot.ChangeSettings(_with_changes(current_settings, requested_change.settings))
+    return operation("governance.propose", ballot.Propose(proposal_id, change))
 
 
-def _with_changes(current: settings.Settings, changes: dict[str, Any]) -> settings.Settings:
-    values = msgspec.structs.asdict(current)
-    if unknown := sorted(changes.keys() - values.keys()):
-        raise RouteError(Refused("gateway.bad_request", f"there is no setting {unknown[0][:64]!r}"), 422)
-    values |= changes
+def _with_changes(current_settings: settings.Settings, changes: dict[str, Any]) -> settings.Settings:
+    values_by_name = msgspec.structs.asdict(current_settings)
+    if unknown_names := sorted(changes.keys() - values_by_name.keys()):
+        raise RouteError(
+            Refused("gateway.bad_request", f"there is no setting {unknown_names[0][:64]!r}"), 422
+        )
+    values_by_name |= changes
     try:
-        # The checks of a wire type's fields apply when it is converted.
-        return msgspec.convert(list(values.values()), settings.Settings)
+        # The conversion validates the constraints on each field.
+        return msgspec.convert(list(values_by_name.values()), settings.Settings)
     except msgspec.ValidationError as error:
         message = f"the ledger does not allow this value of {', '.join(changes)}: {error}"
         raise RouteError(Refused("gateway.bad_request", message), 422, field="value") from None

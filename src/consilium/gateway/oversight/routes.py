@@ -119,7 +119,12 @@ BUILT_IN: Final[Mapping[str, Routes]] = {"console": CONSOLE, "audit": AUDIT}
 
 
 def with_built_in(applications: Mapping[str, Routes]) -> dict[str, Routes]:
-    """Add the built-in routes. Raises Refused `application.broken` if an application's routes have their name."""
-    if taken := sorted(applications.keys() & BUILT_IN.keys()):
-        raise Refused("application.broken", f"{taken[0]}: the gateway's own routes have this name")
+    """Return the applications' routes together with the built-in routes.
+
+    Raises Refused `application.broken` if an application uses the name of a built-in group of routes.
+    """
+    if conflicting_names := sorted(applications.keys() & BUILT_IN.keys()):
+        raise Refused(
+            "application.broken", f"{conflicting_names[0]}: the gateway's own routes have this name"
+        )
     return {**applications, **BUILT_IN}

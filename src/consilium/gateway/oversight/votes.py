@@ -1,4 +1,4 @@
-"""List the network's votes of all three kinds in one form, and cast the institution's vote."""
+"""List the votes on proposals, upgrades and documents in one format, and cast the institution's vote."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from consilium.client.operations.network.history import in_parts
 from consilium.client.session import Keep, Session
 from consilium.contracts.kernel import settings
 from consilium.contracts.network import adoption, ballot, documents, quotas, replication, research, rules
-from consilium.contracts.network.governance import needed, next_validators
+from consilium.contracts.network.governance import next_validators, votes_needed
 from consilium.contracts.people.identity import IDENTITIES
 from consilium.contracts.registry import operation
 from consilium.gateway.oversight.decoding import Field, fields_of
@@ -33,7 +33,7 @@ from consilium.ledger.validators import Validator, ValidatorSet
 HISTORY_DAYS: Final = 90
 HISTORY_TIMEOUT_S: Final = 5.0
 PROPOSALS_MAX: Final = 200
-"""The most closed proposals that the list has."""
+"""The maximum number of closed proposals in the list."""
 
 _log = structlog.get_logger("gateway")
 
@@ -49,7 +49,7 @@ class Ballot(msgspec.Struct, frozen=True, kw_only=True):
         approving: The number of validators whose institutions approve.
         deadline_ms: When a proposal lapses or an upgrade takes effect.
         ready: The number of validators that support an upgrade.
-        digest: That of the document, or empty for a vote to have none.
+        digest: The document's digest, or empty for a vote to withdraw the document.
     """
 
     id: str
@@ -82,16 +82,18 @@ async def list_votes(context: Context, _: Request) -> dict[str, Any]:
     status = await session.rpc.status()
     today = status["tip_time_ms"] // DAY_MS
     period = range((today - HISTORY_DAYS) * DAY_MS, (today + 2) * DAY_MS)
-    past = await scan(session.rpc, status, [ballot.PROPOSED.name], period, timeout_s=HISTORY_TIMEOUT_S)
-    proposals = [codec.decode(one.data, ballot.VoteCounted, EVENT_BYTES_MAX).proposal for one in past.events]
+    event_scan = await scan(session.rpc, status, [ballot.PROPOSED.name], period, timeout_s=HISTORY_TIMEOUT_S)
+    proposal_ids = [
+        codec.decode(event.data, ballot.VoteCounted, EVENT_BYTES_MAX).proposal for event in event_scan.events
+    ]
     return {
-        "ballots": await ballots(session, status, proposals[-PROPOSALS_MAX:]),
-        "is_complete": past.is_complete and len(proposals) <= PROPOSALS_MAX,
+        "ballots": await ballots(session, status, proposal_ids[-PROPOSALS_MAX:]),
+        "is_complete": event_scan.is_complete and len(proposal_ids) <= PROPOSALS_MAX,
         "history_days": HISTORY_DAYS,
         "institution": session.identity.hex(),
-        "voters": sorted({one["institution"] for one in status["validators"]}),
+        "voters": sorted({validator["institution"] for validator in status["validators"]}),
         "names": await known_names(context, status),
-        "validators": {one["key"]: one["institution"] for one in status["validators"]},
+        "validators": {validator["key"]: validator["institution"] for validator in status["validators"]},
     }
 
 
@@ -99,29 +101,41 @@ async def cast_vote(context: Context, request: Request) -> dict[str, str]:
     """Sign a vote with the institution's key, and return the outcome once it is certified."""
     session, choice = context.session, request.value
 
-    async def current() -> Ballot | None:
-        named = [bytes.fromhex(choice.ballot)] if _is_proposal(choice.ballot) else []
-        found = await ballots(session, await session.rpc.status(), named)
-        return next((one for one in found if one.id == choice.ballot), None)
+    async def read_ballot() -> Ballot | None:
+        proposal_ids = [bytes.fromhex(choice.ballot)] if _is_proposal(choice.ballot) else []
+        current_ballots = await ballots(session, await session.rpc.status(), proposal_ids)
+        return next(
+            (listed_ballot for listed_ballot in current_ballots if listed_ballot.id == choice.ballot), None
+        )
 
     async def submit(keep: Keep) -> None:
-        chosen = await current()
-        if chosen is None:
-            raise RouteError(Refused("governance.proposal_unknown", "it has changed or ended"), 409)
-        await _submit(session, chosen, choice.approve, keep)
+        chosen_ballot = await read_ballot()
+        if chosen_ballot is None:
+            raise RouteError(
+                Refused("governance.proposal_unknown", "the proposal has changed or its vote has ended"), 409
+            )
+        await _submit_vote(session, chosen_ballot, choice.approve, keep)
         person = context.caller.person.hex()
-        _log.info("gateway.vote_cast", ballot=chosen.id, approve=choice.approve, operator=person)
+        _log.info("gateway.vote_cast", ballot=chosen_ballot.id, approve=choice.approve, operator=person)
 
     await context.once("vote", submit)
-    after = await current()
-    return {"outcome": after.outcome if after else await _outcome_without_ballot(session, choice.ballot)}
+    updated_ballot = await read_ballot()
+    return {
+        "outcome": updated_ballot.outcome
+        if updated_ballot
+        else await _outcome_without_ballot(session, choice.ballot)
+    }
 
 
-async def _outcome_without_ballot(session: Session, identifier: str) -> str:
-    """Return `accepted` if a vote for no document has taken effect, which deletes it. Otherwise return `unknown`."""
-    if identifier.startswith("document:") and identifier.endswith(":"):
-        adopted = await CertifiedState(session.rpc).judge(adoption.in_force)
-        if all(f"document:{one.name}:" != identifier for one in adopted):
+async def _outcome_without_ballot(session: Session, ballot_id: str) -> str:
+    """Return the outcome of a vote that is no longer listed.
+
+    An accepted vote to withdraw a document deletes its own ballot, so this returns `accepted` in that case and
+    `unknown` otherwise.
+    """
+    if ballot_id.startswith("document:") and ballot_id.endswith(":"):
+        adopted_documents = await CertifiedState(session.rpc).judge(adoption.in_force)
+        if all(f"document:{document.name}:" != ballot_id for document in adopted_documents):
             return "accepted"
     return "unknown"
 
@@ -130,141 +144,158 @@ def _is_proposal(identifier: str) -> bool:
     return len(identifier) == 32 and set(identifier) <= set("0123456789abcdef")
 
 
-async def _submit(session: Session, chosen: Ballot, approve: bool, keep: Keep) -> None:
-    if chosen.kind == "proposal":
-        await governance.vote(session, bytes.fromhex(chosen.id), approve=approve, keep=keep)
+async def _submit_vote(session: Session, chosen_ballot: Ballot, approve: bool, keep: Keep) -> None:
+    if chosen_ballot.kind == "proposal":
+        await governance.vote(session, bytes.fromhex(chosen_ballot.id), approve=approve, keep=keep)
         return
     if not approve:
         message = "an upgrade or a document can only be approved; to oppose it, do not vote"
         raise RouteError(Refused("gateway.bad_request", message), 422, field="approve")
-    if chosen.kind == "upgrade":
-        switch = rules.SwitchRules(chosen.subject, chosen.version or 0, chosen.deadline_ms or 0)
-        signed = operation("rules.switch", switch)
-    else:
-        signed = operation(
-            "documents.adopt", adoption.Adopt(chosen.subject, bytes.fromhex(chosen.digest) or None)
+    if chosen_ballot.kind == "upgrade":
+        switch = rules.SwitchRules(
+            chosen_ballot.subject, chosen_ballot.version or 0, chosen_ballot.deadline_ms or 0
         )
-    await session.submit([signed], keep=keep)
+        vote_operation = operation("rules.switch", switch)
+    else:
+        vote_operation = operation(
+            "documents.adopt",
+            adoption.Adopt(chosen_ballot.subject, bytes.fromhex(chosen_ballot.digest) or None),
+        )
+    await session.submit([vote_operation], keep=keep)
 
 
 async def ballots(session: Session, status: Mapping[str, Any], proposals: Sequence[bytes]) -> list[Ballot]:
-    """Return the votes that certified state lists, and the named proposals."""
+    """Return all the ballots listed in certified state, plus those of the proposals with the given ids."""
     state, now_ms = CertifiedState(session.rpc), status["tip_time_ms"]
-    running = [
-        Validator(bytes.fromhex(one["key"]), bytes.fromhex(one["institution"]))
-        for one in status["validators"]
+    running_validators = [
+        Validator(bytes.fromhex(validator["key"]), bytes.fromhex(validator["institution"]))
+        for validator in status["validators"]
     ]
-    validators = await state.judge(partial(next_validators, current=ValidatorSet(running)))
+    validators = await state.judge(partial(next_validators, current=ValidatorSet(running_validators)))
 
     def open_proposals(reader: StateReader) -> list[bytes]:
-        lists = (ballot.OPEN_PROPOSALS.get(reader, one.institution) for one in validators.validators)
-        return [proposal for one in lists if one is not None for proposal in one.proposals]
+        proposal_lists = (
+            ballot.OPEN_PROPOSALS.get(reader, validator.institution) for validator in validators.validators
+        )
+        return [
+            proposal
+            for proposal_list in proposal_lists
+            if proposal_list is not None
+            for proposal in proposal_list.proposals
+        ]
 
-    found = await in_parts(
+    proposal_ballots = await in_parts(
         dict.fromkeys([*await state.judge(open_proposals), *proposals]),
-        lambda one: state.judge(partial(_proposal, one, validators, status)),
+        lambda proposal_id: state.judge(partial(_proposal_ballot, proposal_id, validators, status)),
     )
     return [
-        *(one for one in found if one is not None),
-        *await state.judge(partial(_upgrades, validators, now_ms)),
-        *await state.judge(partial(_documents, validators)),
+        *(proposal_ballot for proposal_ballot in proposal_ballots if proposal_ballot is not None),
+        *await state.judge(partial(_upgrade_ballots, validators, now_ms)),
+        *await state.judge(partial(_document_ballots, validators)),
     ]
 
 
-def _weight(institutions: Sequence[bytes], validators: ValidatorSet) -> int:
-    return sum(one.institution in institutions for one in validators.validators)
+def _count_validators(institutions: Sequence[bytes], validators: ValidatorSet) -> int:
+    return sum(validator.institution in institutions for validator in validators.validators)
 
 
-def _proposal(
-    identifier: bytes, validators: ValidatorSet, status: Mapping[str, Any], state: StateReader
+def _proposal_ballot(
+    proposal_id: bytes, validators: ValidatorSet, status: Mapping[str, Any], state: StateReader
 ) -> Ballot | None:
-    known = ballot.PROPOSALS.get(state, identifier)
-    if known is None:
+    proposal = ballot.PROPOSALS.get(state, proposal_id)
+    if proposal is None:
         return None
-    outcome = governance.ProposalLine(identifier, known).standing(status["tip_time_ms"])
+    outcome = governance.ProposalLine(proposal_id, proposal).standing(status["tip_time_ms"])
     is_open = outcome == "open"  # The validator set may have changed since a proposal was closed.
     return Ballot(
-        id=identifier.hex(),
+        id=proposal_id.hex(),
         kind="proposal",
-        subject=type(known.change).__name__,
-        fields=fields_of(known.change, sys.maxsize),
+        subject=type(proposal.change).__name__,
+        fields=fields_of(proposal.change, sys.maxsize),
         outcome=outcome,
-        replaced=_replaced(known.change, state, status["tip_time_ms"]) if is_open else [],
-        proposer=known.proposer.hex(),
-        approvals=[one.hex() for one in known.approvals],
-        rejections=[one.hex() for one in known.rejections],
-        approving=_weight(known.approvals, validators) if is_open else None,
-        needed=needed(known.change, validators, state, status["height"]) if is_open else None,
-        deadline_ms=known.expires_ms,
+        replaced=_replaced_fields(proposal.change, state, status["tip_time_ms"]) if is_open else [],
+        proposer=proposal.proposer.hex(),
+        approvals=[institution.hex() for institution in proposal.approvals],
+        rejections=[institution.hex() for institution in proposal.rejections],
+        approving=_count_validators(proposal.approvals, validators) if is_open else None,
+        needed=votes_needed(proposal.change, validators, state, status["height"]) if is_open else None,
+        deadline_ms=proposal.expires_ms,
     )
 
 
-def _replaced(change: ballot.Votable, state: StateReader, now_ms: int) -> list[Field]:
+def _replaced_fields(change: ballot.Votable, state: StateReader, now_ms: int) -> list[Field]:
     match change:
         case ballot.ChangeSettings():
-            current, proposed = fields_of(settings.current(state)), fields_of(change.settings)
+            current_fields, proposed_fields = fields_of(settings.current(state)), fields_of(change.settings)
         case ballot.ChangeQuotas():
-            current, proposed = fields_of(quotas.current(state)), fields_of(change.quotas)
+            current_fields, proposed_fields = fields_of(quotas.current(state)), fields_of(change.quotas)
         case ballot.ChangeResearch():
-            current, proposed = fields_of(research.current(state)), fields_of(change)
+            current_fields, proposed_fields = fields_of(research.current(state)), fields_of(change)
         case ballot.ChangeReplication():
             factor = ballot.ChangeReplication(replication.factor(state, now_ms))
-            current, proposed = fields_of(factor), fields_of(change)
-        case ballot.ChangeRoles() if known := IDENTITIES.get(state, change.institution):
-            current, proposed = (
-                fields_of(ballot.ChangeRoles(change.institution, known.roles)),
+            current_fields, proposed_fields = fields_of(factor), fields_of(change)
+        case ballot.ChangeRoles() if institution := IDENTITIES.get(state, change.institution):
+            current_fields, proposed_fields = (
+                fields_of(ballot.ChangeRoles(change.institution, institution.roles)),
                 fields_of(change),
             )
         case _:
             return []
-    return [one for one in current if one not in proposed]
+    return [field for field in current_fields if field not in proposed_fields]
 
 
-def _upgrades(validators: ValidatorSet, now_ms: int, state: StateReader) -> list[Ballot]:
-    def upgrade(one: rules.Switch | rules.Switched, outcome: str, **counts: Any) -> Ballot:
+def _upgrade_ballots(validators: ValidatorSet, now_ms: int, state: StateReader) -> list[Ballot]:
+    def to_ballot(switch: rules.Switch | rules.Switched, outcome: str, **counts: Any) -> Ballot:
         return Ballot(
-            id=f"upgrade:{one.name}:{one.version}:{one.from_ms}",
+            id=f"upgrade:{switch.name}:{switch.version}:{switch.from_ms}",
             kind="upgrade",
-            subject=one.name,
+            subject=switch.name,
             fields=[],
             outcome=outcome,
-            version=one.version,
-            deadline_ms=one.from_ms,
+            version=switch.version,
+            deadline_ms=switch.from_ms,
             **counts,
         )
 
-    pending = [
-        upgrade(
-            one,
-            "accepted" if one.is_accepted else "open",
-            proposer=one.approvals[0].hex(),
-            approvals=[voter.hex() for voter in one.approvals],
-            approving=_weight(one.approvals, validators),
+    pending_ballots = [
+        to_ballot(
+            switch,
+            "accepted" if switch.is_accepted else "open",
+            proposer=switch.approvals[0].hex(),
+            approvals=[voter.hex() for voter in switch.approvals],
+            approving=_count_validators(switch.approvals, validators),
             needed=validators.quorum,
-            ready=len(one.equipped) if one.version else None,
+            ready=len(switch.equipped) if switch.version else None,
         )
-        for one in rules.waiting(state, now_ms)
+        for switch in rules.waiting(state, now_ms)
     ]
     # The versions of the genesis document have the time 0, and were never voted on.
-    past = [one for one in rules.past(state, now_ms) if one.from_ms]
-    return [*pending, *(upgrade(one, "accepted" if one.is_due else "lapsed") for one in past)]
+    past_switches = [switch for switch in rules.past(state, now_ms) if switch.from_ms]
+    return [
+        *pending_ballots,
+        *(to_ballot(switch, "accepted" if switch.is_due else "lapsed") for switch in past_switches),
+    ]
 
 
-def _documents(validators: ValidatorSet, state: StateReader) -> list[Ballot]:
-    adopted = {one.name: one.document for one in adoption.in_force(state)}
-    voters: dict[tuple[str, bytes | None], list[bytes]] = {one: [] for one in adopted.items()}
-    for institution in dict.fromkeys(one.institution for one in validators.validators):
-        for wish in adoption.wanted_by(state, institution):
-            voters.setdefault((wish.name, wish.document), []).append(institution)
+def _document_ballots(validators: ValidatorSet, state: StateReader) -> list[Ballot]:
+    digests_by_name = {
+        adopted_document.name: adopted_document.document for adopted_document in adoption.in_force(state)
+    }
+    voters: dict[tuple[str, bytes | None], list[bytes]] = {
+        name_and_digest: [] for name_and_digest in digests_by_name.items()
+    }
+    for institution in dict.fromkeys(validator.institution for validator in validators.validators):
+        for vote in adoption.wanted_by(state, institution):
+            voters.setdefault((vote.name, vote.document), []).append(institution)
     return [
         Ballot(
             id=f"document:{name}:{(digest or b'').hex()}",
             kind="document",
             subject=name,
             fields=fields_of(documents.about(state, digest)) if digest else [],
-            outcome="accepted" if adopted.get(name) == digest else "open",
-            approvals=[one.hex() for one in institutions],
-            approving=_weight(institutions, validators),
+            outcome="accepted" if digests_by_name.get(name) == digest else "open",
+            approvals=[voter.hex() for voter in institutions],
+            approving=_count_validators(institutions, validators),
             needed=validators.quorum,
             digest=(digest or b"").hex(),
         )

@@ -74,7 +74,7 @@ class Choice(msgspec.Struct, frozen=True):
 
 
 class _Scope(NamedTuple):
-    """A resource scope as the application wrote it, so that it recognises the granted scope."""
+    """A resource scope in the application's own spelling, so that the application recognises the granted scope."""
 
     type: str
     permissions: str
@@ -97,12 +97,12 @@ class _Scope(NamedTuple):
         return f"{_PREFIX}{self.type}.{self.permissions}{'?' if self.restriction else ''}{self.restriction}"
 
 
-def choices_for(allowed: str) -> tuple[Choice, ...]:
+def choices_for(allowed_scope: str) -> tuple[Choice, ...]:
     """Return the choices for a requested scope string that the client's registration has already narrowed."""
-    return _tree([_parse(word) for word in allowed.split() if word.startswith(_PREFIX)])
+    return _choice_tree([_parse(scope) for scope in allowed_scope.split() if scope.startswith(_PREFIX)])
 
 
-def granted_scope(allowed: str, chosen: Sequence[str]) -> str:
+def granted_scope(allowed_scope: str, chosen_scopes: Sequence[str]) -> str:
     """Return the scope string that results from the patient's choice.
 
     The patient chooses the resource scopes and `offline_access`. The other scopes are granted as requested.
@@ -110,39 +110,55 @@ def granted_scope(allowed: str, chosen: Sequence[str]) -> str:
     Raises:
         Refused: `gateway.bad_request` if a chosen scope was not offered, or if nothing would be granted.
     """
-    words = allowed.split()
-    offered = {*_all_scopes(choices_for(allowed)), *({scopes.OFFLINE} & set(words))}
-    for scope in chosen:
-        if scope not in offered:
+    requested_scopes = allowed_scope.split()
+    offered_scopes = {*_all_scopes(choices_for(allowed_scope)), *({scopes.OFFLINE} & set(requested_scopes))}
+    for scope in chosen_scopes:
+        if scope not in offered_scopes:
             raise Refused("gateway.bad_request", f"the application did not request the scope {scope[:200]}")
-    if scopes.OPENID not in words and not any(one.startswith(_PREFIX) for one in chosen):
+    if scopes.OPENID not in requested_scopes and not any(
+        chosen_scope.startswith(_PREFIX) for chosen_scope in chosen_scopes
+    ):
         raise Refused("gateway.bad_request", "choose at least one resource scope, or decline the request")
-    fixed = [word for word in words if word != scopes.OFFLINE and not word.startswith(_PREFIX)]
-    return " ".join(dict.fromkeys([*fixed, *chosen]))
+    fixed_scopes = [
+        requested_scope
+        for requested_scope in requested_scopes
+        if requested_scope != scopes.OFFLINE and not requested_scope.startswith(_PREFIX)
+    ]
+    return " ".join(dict.fromkeys([*fixed_scopes, *chosen_scopes]))
 
 
-def _parse(word: str) -> _Scope:
-    resource, _, restriction = word.removeprefix(_PREFIX).partition("?")
+def _parse(scope: str) -> _Scope:
+    resource, _, restriction = scope.removeprefix(_PREFIX).partition("?")
     resource_type, _, permissions = resource.partition(".")
     return _Scope(resource_type, permissions, restriction)
 
 
-def _tree(wanted: Sequence[_Scope]) -> tuple[Choice, ...]:
+def _choice_tree(requested_scopes: Sequence[_Scope]) -> tuple[Choice, ...]:
     """Nest each scope under those that cover it. Otherwise a patient could decline a scope and still grant it."""
-    distinct = list({(one.type, one.letters, one.restriction): one for one in wanted}.values())
+    distinct_scopes = list(
+        {(scope.type, scope.letters, scope.restriction): scope for scope in requested_scopes}.values()
+    )
     return tuple(
-        Choice(str(one), one.type, one.restriction, _tree([*_parts(one), *filter(one.covers, distinct)]))
-        for one in distinct
-        if not any(other.covers(one) for other in distinct)
+        Choice(
+            str(scope),
+            scope.type,
+            scope.restriction,
+            _choice_tree([*_narrower_scopes(scope), *filter(scope.covers, distinct_scopes)]),
+        )
+        for scope in distinct_scopes
+        if not any(other.covers(scope) for other in distinct_scopes)
     )
 
 
-def _parts(scope: _Scope) -> list[_Scope]:
+def _narrower_scopes(scope: _Scope) -> list[_Scope]:
     if scope.restriction:
         return []
     if scope.type == scopes.ALL:
-        return [_Scope(one, scope.permissions) for one in TYPES]
-    return [_Scope(scope.type, scope.letters, f"category={one}") for one in CATEGORIES.get(scope.type, ())]
+        return [_Scope(resource_type, scope.permissions) for resource_type in TYPES]
+    return [
+        _Scope(scope.type, scope.letters, f"category={category}")
+        for category in CATEGORIES.get(scope.type, ())
+    ]
 
 
 def _all_scopes(choices: Sequence[Choice]) -> Iterator[str]:

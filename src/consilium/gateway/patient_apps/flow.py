@@ -60,7 +60,7 @@ class Description:
 
 @dataclass(frozen=True, slots=True)
 class _Pending:
-    """A request between two steps. `login` is set if the patient has approved it."""
+    """An authorisation request that is stored between two steps. `login` is set if the patient has approved it."""
 
     parameters: dict[str, str]
     browser: str
@@ -69,7 +69,10 @@ class _Pending:
 
 
 class ApprovalFlow:
-    """Tracks the requests that wait for a patient. `portal` is the portal's URL. The constructor blocks."""
+    """Tracks the authorisation requests that await a patient's decision.
+
+    `portal` is the portal's URL. The constructor does blocking I/O.
+    """
 
     def __init__(self, server: Server, institution: Session, portal: str) -> None:
         self._server = server
@@ -83,21 +86,21 @@ class ApprovalFlow:
         """Store a valid request, and return the portal's URL for it. Raises Refused `smart.no_portal`, `smart.busy`."""
         if not self._portal:
             raise Refused("smart.no_portal")
-        request = secrets.token_urlsafe(SECRET_BYTES)
+        request_id = secrets.token_urlsafe(SECRET_BYTES)
         pending = _Pending(parameters, browser, self._server.clock_ms() + LOGIN_S * 1_000)
-        await self._database.run(self._requests.add, request, pending, pending.until_ms)
-        return f"{self._portal}#/apps/{request}"
+        await self._database.run(self._requests.add, request_id, pending, pending.until_ms)
+        return f"{self._portal}#/apps/{request_id}"
 
     async def describe(self, request: str) -> Description:
         """Describe a pending request. Raises Refused `gateway.not_found`."""
         _, grant = await self._find(request)
-        allowed = grant.request.scope
+        allowed_scope = grant.request.scope
         return Description(
             name=grant.request.client.client.name,
             host=urlsplit(grant.redirect_uri).hostname or "",
             institution=self._institution.identity.hex(),
-            offline=scopes.OFFLINE in allowed.split(),
-            choices=choices_for(allowed),
+            offline=scopes.OFFLINE in allowed_scope.split(),
+            choices=choices_for(allowed_scope),
         )
 
     async def decide(self, request: str, approval: Approval | None) -> str:
@@ -112,7 +115,7 @@ class ApprovalFlow:
             login = await self._login(request, approval)
             pending = replace(pending, parameters={**pending.parameters, "scope": scope}, login=login)
         if await self._database.run(self._requests.take, request) is None:
-            raise _unknown()
+            raise _unknown_request_error()
         ticket = secrets.token_urlsafe(SECRET_BYTES)
         patient = None if pending.login is None else pending.login.patient
         until_ms = self._server.clock_ms() + LOGIN_S * 1_000
@@ -128,7 +131,7 @@ class ApprovalFlow:
             raise InvalidRequestError(
                 "The application was opened in another browser, or this browser blocks cookies."
             )
-        grant, respond = await self._validated(pending), self._server.create_authorization_response
+        grant, respond = await self._validate_request(pending), self._server.create_authorization_response
         return await self._server.transact(
             lambda: respond(grant.request, grant_user=pending.login, grant=grant)
         )
@@ -149,39 +152,43 @@ class ApprovalFlow:
         )
 
     async def _require_capacity(self, subject: str) -> None:
-        own, total = await self._database.query(self._active_grants, subject)
-        if len(own) >= APPS_PER_PATIENT_MAX:
+        patient_grants, total_grants = await self._database.query(self._active_grants, subject)
+        if len(patient_grants) >= APPS_PER_PATIENT_MAX:
             # A revoked application's grant remains until the application uses it again, so check each one.
-            sessions = [await guest_session(self._institution, self._server.store, one) for one in own]
+            sessions = [
+                await guest_session(self._institution, self._server.store, grant) for grant in patient_grants
+            ]
             if len(sessions) - sessions.count(None) >= APPS_PER_PATIENT_MAX:
                 raise Refused("gateway.too_often", f"a patient can have {APPS_PER_PATIENT_MAX} applications")
-        if total >= SHARED_GRANTS_MAX:
-            raise Refused("gateway.too_often", "the gateway has no room for another application")
+        if total_grants >= SHARED_GRANTS_MAX:
+            raise Refused("gateway.too_often", "the gateway has reached its limit of applications")
 
     def _active_grants(self, subject: str) -> tuple[list[Grant], int]:
-        """Return a patient's active grants, and the number of everybody's."""
+        """Return a patient's active grants, and the total number of active grants."""
         is_active = GRANTS.c.until_ms > self._server.clock_ms()
         is_own = GRANTS.c.subject == lookup(self._database, "subject", subject)
         with self._database.read() as transaction:
-            values = transaction.execute(sa.select(GRANTS.c.value).where(is_active, is_own)).scalars().all()
-            own = [transaction.unpack(one, Grant) for one in values]
-            return own, rows.count(transaction, GRANTS, is_active)
+            packed_grants = (
+                transaction.execute(sa.select(GRANTS.c.value).where(is_active, is_own)).scalars().all()
+            )
+            patient_grants = [transaction.unpack(packed_grant, Grant) for packed_grant in packed_grants]
+            return patient_grants, rows.count(transaction, GRANTS, is_active)
 
     async def _find(self, request: str) -> tuple[_Pending, Any]:
         if (pending := await self._database.query(self._requests.find, request)) is None:
-            raise _unknown()
+            raise _unknown_request_error()
         try:
-            return pending, await self._validated(pending)
+            return pending, await self._validate_request(pending)
         except OAuth2Error:  # The institution has removed the application meanwhile.
-            raise _unknown() from None
+            raise _unknown_request_error() from None
 
-    async def _validated(self, pending: _Pending) -> Any:
+    async def _validate_request(self, pending: _Pending) -> Any:
         """Return Authlib's grant, whose scope the client's registration has narrowed. Raises OAuth2Error."""
         request = Request("GET", f"{self._server.place.issuer}/authorize", {}, pending.parameters)
         return await self._database.query(self._server.get_consent_grant, request)
 
 
-def _unknown() -> Refused:
+def _unknown_request_error() -> Refused:
     return Refused(
         "gateway.not_found", f"the request is unknown, already decided, or older than {LOGIN_S // 60} minutes"
     )

@@ -28,7 +28,9 @@ from consilium.ledger.state import StateReader
 from consilium.runtime.transient_errors import is_transient_error
 
 PASSCODE: Final = "SMART app"
-"""The passcode of every application's link. It is no secret: the portal uses it to tell applications from people."""
+"""The passcode of every application's link. It is not secret: the portal uses it to distinguish applications from
+people.
+"""
 
 _TAG: Final = Tag("consilium/app-approval/1")
 
@@ -52,7 +54,9 @@ class Approval(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Guest(NamedTuple):
-    """An application's guest. `sealed_root` is the root of its wallet, encrypted to the institution."""
+    """The guest identity that an application reads as. `sealed_root` is its wallet's root, encrypted to the
+    institution.
+    """
 
     identity: bytes
     patient: bytes
@@ -66,7 +70,7 @@ def approval_digest(*, chain_id: bytes, endpoint: str, request: str, link: str, 
 
 
 async def approved_guest(institution: Session, request: str, approval: Approval) -> Guest:
-    """Return the guest of an approval that the guest's own patient has signed.
+    """Verify that the approval is signed by the patient who created its link, and return the link's guest.
 
     Raises:
         Refused: `gateway.bad_request`, or a transient error if the node is unavailable.
@@ -82,19 +86,19 @@ async def approved_guest(institution: Session, request: str, approval: Approval)
     if not verify(key, digest, bytes.fromhex(approval.signature)):
         raise Refused("gateway.bad_request", "the approval's signature is not valid")
     try:
-        opened = await open_link(institution, approval.link, PASSCODE)
+        opened_link = await open_link(institution, approval.link, PASSCODE)
     except Refused as refusal:
         if is_transient_error(refusal):
             raise
         raise Refused("gateway.bad_request", f"the link cannot be opened: {refusal.code}") from None
-    wallet, patient = opened.wallet, opened.shared.patient
+    wallet, patient = opened_link.wallet, opened_link.shared.patient
 
     def is_valid(state: StateReader) -> bool:
         # The link's creator chose its content, so only the ledger can say whose guest this is.
-        known = identity.IDENTITIES.get(state, wallet.identity)
+        guest_identity = identity.IDENTITIES.get(state, wallet.identity)
         return (
-            known is not None
-            and (known.kind, known.sponsor) == (identity.GUEST, patient)
+            guest_identity is not None
+            and (guest_identity.kind, guest_identity.sponsor) == (identity.GUEST, patient)
             and identity.key_standing(state, patient, key, institution.clock_ms) is None
             and not _has_ended(wallet, patient, institution.clock_ms, state)
         )
@@ -102,19 +106,21 @@ async def approved_guest(institution: Session, request: str, approval: Approval)
     if not await CertifiedState(institution.rpc).judge(is_valid):
         raise Refused("gateway.bad_request", "the link is not an active link of the patient who signed")
     sealed_root = boxes.seal_to(institution.wallet.encryption_public, wallet.root)
-    return Guest(wallet.identity, patient, sealed_root, opened.not_after_ms)
+    return Guest(wallet.identity, patient, sealed_root, opened_link.not_after_ms)
 
 
 async def guest_session(institution: Session, store: Store, grant: Grant) -> Session | None:
-    """Return a session that signs as a grant's guest. If the ledger has ended its access, revoke it and return None.
+    """Return a session that signs as a grant's guest.
+
+    If the guest's access has ended on the ledger, revoke the grant and return None.
 
     Raises:
         Refused: `gateway.unreachable` if the ledger's state cannot be read.
     """
     wallet = Wallet.of_root(boxes.open_sealed(institution.wallet.encryption, grant.guest_key), "app", "guest")
     try:
-        rule = partial(_has_ended, wallet, grant.patient or b"", institution.clock_ms)
-        has_ended = await CertifiedState(institution.rpc).judge(rule)
+        check_ended = partial(_has_ended, wallet, grant.patient or b"", institution.clock_ms)
+        has_ended = await CertifiedState(institution.rpc).judge(check_ended)
     except Refused as refusal:
         if not is_transient_error(refusal):
             raise
@@ -135,8 +141,8 @@ def _has_ended(guest: Wallet, patient: bytes, time_ms: int, state: StateReader) 
     if key.revoked_ms is not None or time_ms >= (key.not_after or 0):
         return True
     return tombstones.patient_erased(state, patient) or not any(
-        consent.stands(state, one)
-        and consent.opens(state, one)
-        and any(provision.effect == consent.PERMIT for provision in one.provisions)
-        for _, one in consent.consents_between(state, patient, guest.identity)
+        consent.stands(state, guest_consent)
+        and consent.opens(state, guest_consent)
+        and any(provision.effect == consent.PERMIT for provision in guest_consent.provisions)
+        for _, guest_consent in consent.consents_between(state, patient, guest.identity)
     )

@@ -26,23 +26,27 @@ from consilium.ledger.errors import Refused
 _REQUEST: Final = "/smart/apps/requests/{request:[A-Za-z0-9_-]{1,64}}"
 
 
-def portal_url(configured: str, known: Sequence[str]) -> str:
-    """Choose the URL to which patients are sent, among the portal's `known` URLs. It is empty if there are none.
+def portal_url(configured_url: str, known_urls: Sequence[str]) -> str:
+    """Choose the portal URL to send patients to from `known_urls`. Return "" if no URL is known.
 
     Raises:
         Refused: `config.invalid_value` if the configured URL is not the portal's, because CORS would block that page.
     """
-    urls = [f"{one.rstrip('/')}/" for one in known]
-    if not configured:
-        return next((one for one in urls if one.startswith("https:")), urls[0] if urls else "")
-    if (url := f"{configured.rstrip('/')}/") not in urls:
-        expected = ", ".join(urls) or "none is known"
-        raise Refused("config.invalid_value", f"login.patient_portal: {url} is not a portal URL ({expected})")
+    urls = [f"{known_url.rstrip('/')}/" for known_url in known_urls]
+    if not configured_url:
+        return next(
+            (known_url for known_url in urls if known_url.startswith("https:")), urls[0] if urls else ""
+        )
+    if (url := f"{configured_url.rstrip('/')}/") not in urls:
+        expected_urls = ", ".join(urls) or "none is known"
+        raise Refused(
+            "config.invalid_value", f"login.patient_portal: {url} is not a portal URL ({expected_urls})"
+        )
     return url
 
 
 class PortalApps:
-    """Implements `smart.patient_apps.PatientApps`. `portal` is the portal's URL. The constructor blocks."""
+    """Implements `smart.patient_apps.PatientApps`. `portal` is the portal's URL. The constructor does blocking I/O."""
 
     def __init__(self, institution: Session, portal: str, server: Server) -> None:
         self._institution = institution

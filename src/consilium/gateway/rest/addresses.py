@@ -37,8 +37,8 @@ def route_of(request: web.Request) -> str:
     if (resource := request.match_info.route.resource) is None:
         return ""
     route = resource.canonical.removesuffix("{slash}")
-    kind = request.match_info.get("type", "")
-    return route.replace("{type}", kind) if kind in resource_types() else route
+    resource_type = request.match_info.get("type", "")
+    return route.replace("{type}", resource_type) if resource_type in resource_types() else route
 
 
 def self_of(request: web.Request) -> str:
@@ -58,5 +58,5 @@ def patient_of(text: str) -> bytes:
 
 
 def chart_of(text: str) -> bytes:
-    """Convert a Patient resource id like `patient_of`, for a read that also serves the patients of other networks."""
+    """Convert a Patient resource id to a ledger id like `patient_of`, but also accept patients of other networks."""
     return bytes.fromhex(text) if _FOREIGN_PATIENT.fullmatch(text) else patient_of(text)

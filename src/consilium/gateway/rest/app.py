@@ -15,7 +15,7 @@ from typing import Final, Protocol, runtime_checkable
 from aiohttp import hdrs, web
 from aiohttp.typedefs import Middleware
 
-from consilium.gateway.charts.polling import QUESTION
+from consilium.gateway.charts.polling import REQUEST_KEY
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.rest.addresses import BASE, route_of
 from consilium.gateway.rest.enforcement import GATE, gate_middleware
@@ -32,11 +32,11 @@ from consilium.ledger.errors import Refused
 from consilium.runtime import tracing
 from consilium.runtime.net.abort import abort_transport
 
-ANSWERED_S: Final = 60.0
+HANDLER_TIMEOUT_S: Final = 60.0
 """The timeout for handling a request, including reading its body and waiting for access decisions."""
-WRITTEN_S: Final = 60.0
+WRITE_TIMEOUT_S: Final = 60.0
 PREFLIGHT_AGE_S: Final = 600
-EXPOSED: Final = (
+EXPOSED_HEADERS: Final = (
     "ETag, Last-Modified, Location, Content-Location, Retry-After, WWW-Authenticate, Idempotent-Replayed"
 )
 DISCOVERY: Final = frozenset(
@@ -52,12 +52,12 @@ DISCOVERY: Final = frozenset(
 )
 """The public documents that every origin may read, as SMART requires."""
 
-MOVING: Final = frozenset({"_count", "_format", "_lastUpdated", "_since"})
+VARYING_PARAMETERS: Final = frozenset({"_count", "_format", "_lastUpdated", "_since"})
 """Parameters that vary between repeats of the same polling request."""
 
 SLASH: Final = "{slash:/?}"
 """An optional trailing slash for every route. Some clients send `[type]/?query`."""
-_A_PATIENT: Final = re.compile(r"/fhir/Patient/(?:[0-9a-f]{32}){1,2}")
+_PATIENT_PATH: Final = re.compile(r"/fhir/Patient/(?:[0-9a-f]{32}){1,2}")
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 OriginCheck = Callable[[str], Awaitable[bool]]
 _ALLOWS_ORIGIN: Final = web.AppKey[OriginCheck]("allows origin")
@@ -78,7 +78,7 @@ def application(
     base: str = "",
     origins: Container[str] = (),
     is_registered_origin: OriginCheck | None = None,
-    heard: Callable[[object], object] = lambda protocol: None,
+    on_request: Callable[[object], object] = lambda protocol: None,
     audit: Middleware | None = None,
     gate: Gate | None = None,
 ) -> web.Application:
@@ -89,7 +89,7 @@ def application(
         base: The public base URL, with `/fhir` and no trailing slash. If empty, it is derived from each request.
         origins: The web origins that CORS allows.
         is_registered_origin: Decides about any other origin.
-        heard: Called with the connection of each request.
+        on_request: Called with the connection of each request.
         audit: A middleware that sees each response before it is written.
         gate: The authorization gate. The default checks only tokens.
     """
@@ -100,12 +100,12 @@ def application(
         return is_registered_origin is not None and await is_registered_origin(origin)
 
     @web.middleware
-    async def bounded(request: web.Request, handler: _Handler) -> web.StreamResponse:
-        heard(request.protocol)
+    async def tracing_middleware(request: web.Request, handler: _Handler) -> web.StreamResponse:
+        on_request(request.protocol)
         route = route_of(request)
         method = request.method if route and request.method in hdrs.METH_ALL else "HTTP"
         with tracing.span(f"{method} {route}".strip(), headers=request.headers) as attributes:
-            response = await _written(request, handler)
+            response = await _handle_and_write(request, handler)
             attributes |= {"http.route": route, "http.response.status_code": response.status}
             if response.status >= 500:
                 attributes["error.type"] = str(response.status)
@@ -113,7 +113,7 @@ def application(
 
     app = web.Application(
         middlewares=[
-            bounded,
+            tracing_middleware,
             *([audit] if audit else []),
             _cors_middleware,
             _error_middleware,
@@ -124,27 +124,32 @@ def application(
     app[BASE] = base
     app[GATE] = gate or Gate()
     app[_ALLOWS_ORIGIN] = allows_origin
-    app.add_routes([web.RouteDef(one.method, one.path + SLASH, one.handler, one.kwargs) for one in routes])
+    app.add_routes(
+        [
+            web.RouteDef(route_def.method, route_def.path + SLASH, route_def.handler, route_def.kwargs)
+            for route_def in routes
+        ]
+    )
     return app
 
 
-async def _written(request: web.Request, handler: _Handler) -> web.StreamResponse:
+async def _handle_and_write(request: web.Request, handler: _Handler) -> web.StreamResponse:
     """Handle a request and write its response, each with a timeout, so that a stalled client cannot hold resources."""
-    timeout_s = options_of(request).timeout_s or ANSWERED_S
+    timeout_s = options_of(request).timeout_s or HANDLER_TIMEOUT_S
     try:
         async with asyncio.timeout(timeout_s):
             response = await handler(request)
     except TimeoutError:
-        response = _plain(
+        response = _json_response(
             503, outcome_of("error", "timeout", f"The request timed out after {timeout_s:g} s.")
         )
         response.headers[hdrs.RETRY_AFTER] = str(RETRY_AFTER_S)
         response.force_close()
-    limit_s = WRITTEN_S
+    write_timeout_s = WRITE_TIMEOUT_S
     if type(response) is not web.Response and isinstance(response, SlowResponse):  # The second check is slow.
-        limit_s = response.written_s(WRITTEN_S)
+        write_timeout_s = response.written_s(WRITE_TIMEOUT_S)
     try:
-        async with asyncio.timeout(limit_s):
+        async with asyncio.timeout(write_timeout_s):
             await response.prepare(request)
             await response.write_eof()
     except TimeoutError:
@@ -157,58 +162,60 @@ async def _written(request: web.Request, handler: _Handler) -> web.StreamRespons
 def polling_key(request: web.Request) -> str:
     """Return a key that identifies repeats of a request, which `polling` uses to detect automated requests."""
     path = request.path.rstrip("/")
-    if request.method != hdrs.METH_GET or _A_PATIENT.fullmatch(path):
+    if request.method != hdrs.METH_GET or _PATIENT_PATH.fullmatch(path):
         return ""
-    asked = sorted(f"{name}={value}" for name, value in request.query.items() if name not in MOVING)
-    return f"{path}?{'&'.join(asked)}"
+    query_pairs = sorted(
+        f"{name}={value}" for name, value in request.query.items() if name not in VARYING_PARAMETERS
+    )
+    return f"{path}?{'&'.join(query_pairs)}"
 
 
 @web.middleware
 async def _error_middleware(request: web.Request, handler: _Handler) -> web.StreamResponse:
     """Convert `Refused` errors and aiohttp's own errors to OperationOutcomes."""
-    QUESTION.set(polling_key(request))
+    REQUEST_KEY.set(polling_key(request))
     try:
         require_readable_body(request)
         return await handler(request)
     except Refused as refusal:
-        return await _refused(request, refusal)
+        return await _error_response(request, refusal)
     except web.RequestPayloadError:
         reason = "the body does not match its Content-Encoding or Transfer-Encoding"
-        response = await _refused(request, Refused("gateway.bad_request", reason))
+        response = await _error_response(request, Refused("gateway.bad_request", reason))
         response.force_close()
         return response
     except web.HTTPNotFound:
-        return await _refused(
+        return await _error_response(
             request, Refused("gateway.not_found", f"nothing is served at {request.path[:200]}")
         )
     except web.HTTPRequestEntityTooLarge:
-        told = outcome_of("error", "too-long", f"The body has more than {BODY_BYTES_MAX} bytes.")
-        return _plain(413, told)
+        error_outcome = outcome_of("error", "too-long", f"The body has more than {BODY_BYTES_MAX} bytes.")
+        return _json_response(413, error_outcome)
     except web.HTTPMethodNotAllowed as error:
-        allowed = ", ".join(sorted(error.allowed_methods))
-        told = outcome_of(
+        allowed_methods = ", ".join(sorted(error.allowed_methods))
+        error_outcome = outcome_of(
             "error",
             "not-supported",
-            f"The method {request.method} is not allowed at this URL. Use {allowed}.",
+            f"The method {request.method} is not allowed at this URL. Use {allowed_methods}.",
         )
-        return _plain(405, told, {hdrs.ALLOW: allowed})
+        return _json_response(405, error_outcome, {hdrs.ALLOW: allowed_methods})
 
 
-async def _refused(request: web.Request, refusal: Refused) -> web.StreamResponse:
-    kind = kind_of(refusal)
+async def _error_response(request: web.Request, refusal: Refused) -> web.StreamResponse:
+    error_status = kind_of(refusal)
     refusal, headers = reportable(refusal)
     if refusal.code == "gateway.no_format":
-        return _plain(kind.status, outcome(refusal), headers)
+        return _json_response(error_status.status, outcome(refusal), headers)
     try:
-        return await fhir_response(request, outcome(refusal), status=kind.status, headers=headers)
+        return await fhir_response(request, outcome(refusal), status=error_status.status, headers=headers)
     except Refused:  # The client accepts none of the supported formats.
-        return _plain(kind.status, outcome(refusal), headers)
+        return _json_response(error_status.status, outcome(refusal), headers)
 
 
-def _plain(status: int, told: object, headers: dict[str, str] | None = None) -> web.Response:
+def _json_response(status: int, body: object, headers: dict[str, str] | None = None) -> web.Response:
     """Return a JSON response, ignoring the Accept header."""
     return web.Response(
-        status=status, body=encode(told), content_type="application/fhir+json", headers=headers
+        status=status, body=encode(body), content_type="application/fhir+json", headers=headers
     )
 
 
@@ -222,14 +229,16 @@ async def _cors_middleware(request: web.Request, handler: _Handler) -> web.Strea
     if request.method == hdrs.METH_OPTIONS and (
         hdrs.ACCESS_CONTROL_REQUEST_METHOD in request.headers or not is_routed
     ):
-        asked = request.headers.get(hdrs.ACCESS_CONTROL_REQUEST_HEADERS, "authorization, content-type")
+        requested_headers = request.headers.get(
+            hdrs.ACCESS_CONTROL_REQUEST_HEADERS, "authorization, content-type"
+        )
         response: web.StreamResponse = web.Response(status=204)
         response.headers[hdrs.ACCESS_CONTROL_ALLOW_METHODS] = "GET, POST, PUT, PATCH, DELETE"
-        response.headers[hdrs.ACCESS_CONTROL_ALLOW_HEADERS] = asked
+        response.headers[hdrs.ACCESS_CONTROL_ALLOW_HEADERS] = requested_headers
         response.headers[hdrs.ACCESS_CONTROL_MAX_AGE] = str(PREFLIGHT_AGE_S)
     else:
         response = await handler(request)
     response.headers[hdrs.ACCESS_CONTROL_ALLOW_ORIGIN] = origin
-    response.headers[hdrs.ACCESS_CONTROL_EXPOSE_HEADERS] = EXPOSED
+    response.headers[hdrs.ACCESS_CONTROL_EXPOSE_HEADERS] = EXPOSED_HEADERS
     response.headers.add(hdrs.VARY, hdrs.ORIGIN)
     return response

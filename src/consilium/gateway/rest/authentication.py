@@ -31,12 +31,14 @@ class TokenResolver(Protocol):
         ...
 
 
-async def authenticate_request(request: web.Request, askers: TokenResolver) -> FhirRequester:
-    """Authenticate a request and apply its purpose header. In the URL of a read, resolve the sender's own id.
+async def authenticate_request(request: web.Request, token_resolver: TokenResolver) -> FhirRequester:
+    """Authenticate a request, apply its purpose header, and return the requester.
 
-    Raises Refused `gateway.unauthorised`, or as `for_purpose`, `require_patient_app_route` and `Gate.admit`.
+    If the URL of a read contains an id that the sending system assigned, replace it with the chart's id.
+
+    Raises Refused `gateway.unauthorised`, or any error of `for_purpose`, `require_patient_app_route` and `Gate.admit`.
     """
-    requester = for_purpose(await askers.asker(bearer(request)), request.headers.get(PURPOSE_HEADER))
+    requester = for_purpose(await token_resolver.asker(bearer(request)), request.headers.get(PURPOSE_HEADER))
     request_facts.report(requester=requester)
     if requester.is_patient_app:
         require_patient_app_route(request)
@@ -47,16 +49,18 @@ async def authenticate_request(request: web.Request, askers: TokenResolver) -> F
     request[ADMITTED] = requester
     request[OUTCOME_AS_TAG] = requester.outcome_as_tag
     senders = request.app.get(SENDERS)
-    # A write may give the sender its first own id, so it needs no lookup.
+    # A write may create the sender's first local id, so it skips the `has_own_ids` check.
     if senders is not None and (not is_read(request) or await senders.has_own_ids(requester)):
         request[SENDER] = requester
         if (
             request.method in (hdrs.METH_GET, hdrs.METH_HEAD)
             or request.path.rstrip("/").rpartition("/")[2][:1] == "$"
         ):
-            kind = request.path.removeprefix(f"{ROOT}/").partition("/")[0]
+            resource_type = request.path.removeprefix(f"{ROOT}/").partition("/")[0]
             for name in request.match_info.keys() & {"id", "patient"}:
-                request.match_info[name] = await senders.chart_id(requester, kind, request.match_info[name])
+                request.match_info[name] = await senders.chart_id(
+                    requester, resource_type, request.match_info[name]
+                )
     return requester
 
 
@@ -69,7 +73,7 @@ def bearer(request: web.Request) -> str:
     return token.strip()
 
 
-def requester_practitioner(asker: FhirRequester) -> dict[str, Any]:
+def requester_practitioner(requester: FhirRequester) -> dict[str, Any]:
     """Return the requester as the Practitioner resource to which `fhirUser` refers."""
-    person = {"resourceType": "Practitioner", "id": asker.session.identity.hex(), "active": True}
-    return {**person, "name": [{"text": asker.name}]} if asker.name else person
+    person = {"resourceType": "Practitioner", "id": requester.session.identity.hex(), "active": True}
+    return {**person, "name": [{"text": requester.name}]} if requester.name else person

@@ -23,7 +23,7 @@ def declare_entry(entry: Entry) -> None:
 
 
 def raw(entry: Entry) -> msgspec.Raw:
-    """Declare a resource to the gate, and return its encoded JSON with the author's decimal digits."""
+    """Declare a resource to the gate, and return its encoded JSON with the original precision of its decimals."""
     declare_entry(entry)
     return msgspec.Raw(entry.body or encode(entry.resource))
 
@@ -38,7 +38,7 @@ def bundle_entry(entry: Entry, base: str, mode: str = "match") -> dict[str, Any]
 
 
 def with_full_url(entry: dict[str, Any]) -> dict[str, Any]:
-    """Give a `urn:uuid:` to an entry that has no URL. It depends only on the content, so equal results are equal."""
+    """Add a `urn:uuid:` URL to an entry that has none. The UUID is derived from the content, so it is deterministic."""
     if "fullUrl" in entry:
         return entry
     return {"fullUrl": uuid.uuid5(uuid.NAMESPACE_URL, encode(entry["resource"]).decode()).urn, **entry}
@@ -59,25 +59,25 @@ def ignored_entries(names: Sequence[str]) -> list[dict[str, Any]]:
 
 def searchset(
     entries: Iterable[dict[str, Any]],
-    address: str,
+    self_url: str,
     total: int | None,
-    further: str | None = None,
+    next_url: str | None = None,
     *,
     is_incomplete: bool = False,
 ) -> dict[str, Any]:
     """Return a searchset Bundle, with the warning that results may be incomplete.
 
-    `total` counts the matches on all pages, and `further` is the URL of the next page. `is_incomplete` adds the
+    `total` counts the matches on all pages, and `next_url` is the URL of the next page. `is_incomplete` adds the
     warning that allowed records are missing.
     """
-    missing = [partial_results.missing_entry()] if is_incomplete else []
-    links = [{"relation": "self", "url": address}]
-    if further is not None:
-        links.append({"relation": "next", "url": further})
+    missing_warnings = [partial_results.missing_entry()] if is_incomplete else []
+    links = [{"relation": "self", "url": self_url}]
+    if next_url is not None:
+        links.append({"relation": "next", "url": next_url})
     return {
         "resourceType": "Bundle",
         "type": "searchset",
         **({} if total is None else {"total": total}),
         "link": links,
-        "entry": [with_full_url(one) for one in (*entries, *missing, partial_results.entry())],
+        "entry": [with_full_url(entry) for entry in (*entries, *missing_warnings, partial_results.entry())],
     }

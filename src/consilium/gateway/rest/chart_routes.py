@@ -32,7 +32,10 @@ READ_ROUTES: Final = frozenset(
         "/staff/unfinished",
     }
 )
-"""The logs, the applications' tasks, and what the first page loads. It gets no patient lists and no handover notes."""
+"""The routes that may be read without a licence: logs, application tasks, and the data of the start page.
+
+A reader without a licence receives no patient lists and no handover notes from them.
+"""
 STAFF_ACTIONS: Final = "/staff/desk/"
 DEMOGRAPHICS: Final = frozenset({"identifier", "name", "family", "given", "birthdate", "gender", "_count"})
 """The parameters with which work pages find a patient. Others, such as `_has`, could reveal clinical content."""

@@ -15,15 +15,15 @@ from consilium.gateway.rest.responses import accepted_ranges
 
 def metadata_id(binary: Entry) -> str:
     """Return the id of a shared document's DocumentReference, or an empty string for any other Binary."""
-    references = [text(one.get("reference")) for one in parts(binary.resource.get("securityContext"))]
-    kind, _, identifier = "".join(references).partition("/")
-    return identifier if kind == "DocumentReference" else ""
+    references = [text(context.get("reference")) for context in parts(binary.resource.get("securityContext"))]
+    resource_type, _, identifier = "".join(references).partition("/")
+    return identifier if resource_type == "DocumentReference" else ""
 
 
 def require_current(binary: Entry, chart: OpenChart) -> None:
     """Raise Refused `gateway.deleted` if a shared document has been replaced or withdrawn."""
-    for newest in chart.versions("DocumentReference", metadata_id(binary))[:1]:
-        if newest.deleted or newest.resource.get("status") != "current":
+    for newest_version in chart.versions("DocumentReference", metadata_id(binary))[:1]:
+        if newest_version.deleted or newest_version.resource.get("status") != "current":
             remedy = "Search for the patient's current documents. The Binary's history still has this one."
             raise HttpError(
                 "gateway.deleted", "the document is deprecated", ErrorStatus(410, "deleted"), (), remedy
@@ -33,10 +33,10 @@ def require_current(binary: Entry, chart: OpenChart) -> None:
 def is_sent_as_resource(request: web.Request, binary: Entry, *, accepts_fhir: bool) -> bool:
     """Return whether to wrap a shared document in a Binary. Raises Refused `gateway.no_format`."""
     media_type = text(binary.resource.get("contentType")).partition(";")[0].strip().lower()
-    accepted = {one.partition(";")[0].lower() for one in accepted_ranges(request)}
-    if media_type in accepted and "_format" not in request.query:
+    accepted_types = {media_range.partition(";")[0].lower() for media_range in accepted_ranges(request)}
+    if media_type in accepted_types and "_format" not in request.query:
         return False
-    if not accepts_fhir and accepted.isdisjoint(("*/*", f"{media_type.partition('/')[0]}/*")):
+    if not accepts_fhir and accepted_types.isdisjoint(("*/*", f"{media_type.partition('/')[0]}/*")):
         detail = f"Accept: {request.headers.get(hdrs.ACCEPT, '')[:100]}"
         remedy = "Accept the contentType in the DocumentReference, or a FHIR format."
         raise HttpError("gateway.no_format", detail, ErrorStatus(406, "not-supported"), (), remedy)

@@ -60,8 +60,8 @@ _log = structlog.get_logger("gateway")
 
 def is_read(request: web.Request) -> bool:
     """Return whether a request reads data: a GET, a search, an operation such as `$everything`, or a CDS hook."""
-    parent, _, last = request.path.rstrip("/").rpartition("/")
-    is_query = last == "_search" or last.startswith("$") or parent == "/cds-services"
+    parent_path, _, last_segment = request.path.rstrip("/").rpartition("/")
+    is_query = last_segment == "_search" or last_segment.startswith("$") or parent_path == "/cds-services"
     return request.method in (hdrs.METH_GET, hdrs.METH_HEAD) or is_query
 
 
@@ -69,25 +69,30 @@ def is_read(request: web.Request) -> bool:
 async def gate_middleware(
     request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
 ) -> web.StreamResponse:
-    """Check a response before it is sent. A write has already happened, so it keeps its status and loses its body."""
-    with disclosures.collecting() as declared:
+    """Check a response with the gate before sending it.
+
+    If the gate withholds the response to a write, the write has already happened, so only the body is removed.
+    """
+    with disclosures.collecting() as declared_resources:
         response = await handler(request)
-    request_facts.report(patients=[one.patient for one in declared if one.patient])
+    request_facts.report(
+        patients=[disclosure.patient for disclosure in declared_resources if disclosure.patient]
+    )
     requester = request.get(ADMITTED)
     if requester is None:
-        if declared or not (route_of(request) in OPEN_ROUTES or HAS_NO_DATA in request):
+        if declared_resources or not (route_of(request) in OPEN_ROUTES or HAS_NO_DATA in request):
             _log.error("gateway.gate_bypassed", route=route_of(request))
             raise Refused("gateway.unauthorised", "the request did not pass the authorization gate")
         return response
-    reads = is_read(request)
-    is_search = reads and "id" not in request.match_info
+    is_read_request = is_read(request)
+    is_search = is_read_request and "id" not in request.match_info
     if not await request.app[GATE].withheld(
-        requester, declared, is_search=is_search, is_write=not reads, is_admitted=True
+        requester, declared_resources, is_search=is_search, is_write=not is_read_request, is_admitted=True
     ):
         return response
-    if reads:
+    if is_read_request:
         raise Refused("gateway.denied")
-    kept: dict[str, str] = {
+    retained_headers: dict[str, str] = {
         name: response.headers[name] for name in (hdrs.ETAG, hdrs.LOCATION) if name in response.headers
     }
-    return web.Response(status=response.status, headers={**kept, **PRIVATE})
+    return web.Response(status=response.status, headers={**retained_headers, **PRIVATE})

@@ -22,7 +22,7 @@ SLOWEST_BYTES_S: Final = 256 * 1024
 
 
 class FileDownload(web.StreamResponse):
-    """The download of a file that never changes. `read` returns the bytes that follow an offset, or none if it is gone.
+    """A streamed download of an immutable file. `read` returns the bytes from an offset, or b"" if the file is gone.
 
     If the file disappears during the download, the connection is aborted, so that the client notices.
     """
@@ -36,7 +36,7 @@ class FileDownload(web.StreamResponse):
     ) -> None:
         super().__init__(headers={hdrs.CONTENT_TYPE: media_type, hdrs.ACCEPT_RANGES: "bytes", **PRIVATE})
         self._read = read
-        self._first = b""
+        self._first_chunk = b""
         self._range = range(size_bytes)
         if hdrs.RANGE in request.headers and hdrs.IF_RANGE not in request.headers:
             try:
@@ -44,15 +44,15 @@ class FileDownload(web.StreamResponse):
             except ValueError:
                 self._range = range(0)
             self.set_status(206 if self._range else 416)
-            part = f"{self._range[0]}-{self._range[-1]}" if self._range else "*"
-            self.headers[hdrs.CONTENT_RANGE] = f"bytes {part}/{size_bytes}"
+            range_text = f"{self._range[0]}-{self._range[-1]}" if self._range else "*"
+            self.headers[hdrs.CONTENT_RANGE] = f"bytes {range_text}/{size_bytes}"
         self.content_length = len(self._range)
 
     async def opened(self) -> Self:
         """Read the first part before the status is sent. Raises Refused `gateway.not_found` if the file is gone."""
         if self._range:
-            self._first = await self._read(self._range.start)
-            if not self._first:
+            self._first_chunk = await self._read(self._range.start)
+            if not self._first_chunk:
                 raise Refused("gateway.not_found", "the file does not exist or has expired")
         return self
 
@@ -65,16 +65,16 @@ class FileDownload(web.StreamResponse):
         if self.prepared:
             return None
         writer = await super().prepare(request)
-        left = range(0) if request.method == hdrs.METH_HEAD else self._range
-        data, self._first = self._first, b""
-        while left:
+        remaining_range = range(0) if request.method == hdrs.METH_HEAD else self._range
+        chunk, self._first_chunk = self._first_chunk, b""
+        while remaining_range:
             try:
-                data = data or await self._read(left.start)
+                chunk = chunk or await self._read(remaining_range.start)
             except Refused:
-                data = b""
-            if not data:
+                chunk = b""
+            if not chunk:
                 abort_transport(request.transport)
                 raise ConnectionResetError("the file is no longer available")
-            await self.write(data[: len(left)])
-            left, data = left[len(data) :], b""
+            await self.write(chunk[: len(remaining_range)])
+            remaining_range, chunk = remaining_range[len(chunk) :], b""
         return writer

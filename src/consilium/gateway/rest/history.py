@@ -21,18 +21,28 @@ from consilium.gateway.rest.parameters import OperationParameters
 PARAMETERS: Final = ("_at", "_count", "_from", "_since")
 
 
-def bundle(request: web.Request, asked: OperationParameters, versions: Sequence[Entry]) -> dict[str, Any]:
+def bundle(
+    request: web.Request, parameters: OperationParameters, versions: Sequence[Entry]
+) -> dict[str, Any]:
     """Return a page of the matching versions, which are newest first. Raises Refused `gateway.bad_request`."""
     declare_entry(versions[0])  # Even an empty page reveals that the resource exists.
-    found = list(_matching(versions, asked))
-    page, further = page_of(request, asked, found)
+    matching_versions = list(_matching_versions(versions, parameters))
+    page, next_url = page_of(request, parameters, matching_versions)
     # A history cannot have an outcome entry, so the self link shows which parameters were used.
-    used = urlencode([one for one in request.query.items() if one[0] not in asked.ignored])
-    links = [{"relation": "self", "url": f"{self_of(request).partition('?')[0]}?{used}".rstrip("?")}]
-    if further is not None:
-        links.append({"relation": "next", "url": further})
-    entries = {"entry": [_entry(one, base_of(request)) for one in page]} if page else {}
-    return {"resourceType": "Bundle", "type": "history", "total": len(found), "link": links, **entries}
+    used_query = urlencode(
+        [query_pair for query_pair in request.query.items() if query_pair[0] not in parameters.ignored]
+    )
+    links = [{"relation": "self", "url": f"{self_of(request).partition('?')[0]}?{used_query}".rstrip("?")}]
+    if next_url is not None:
+        links.append({"relation": "next", "url": next_url})
+    entries = {"entry": [_entry(version, base_of(request)) for version in page]} if page else {}
+    return {
+        "resourceType": "Bundle",
+        "type": "history",
+        "total": len(matching_versions),
+        "link": links,
+        **entries,
+    }
 
 
 def etag(entry: Entry) -> str:
@@ -40,9 +50,9 @@ def etag(entry: Entry) -> str:
     return f'W/"{entry.version}"'
 
 
-def _matching(versions: Sequence[Entry], asked: OperationParameters) -> Iterator[Entry]:
+def _matching_versions(versions: Sequence[Entry], parameters: OperationParameters) -> Iterator[Entry]:
     """Yield the versions that were created at or after `_since`, and were current at some time during `_at`."""
-    since, at = asked.time("_since"), asked.time("_at")
+    since, at = parameters.time("_since"), parameters.time("_at")
     replaced_ms: int | None = None
     for version in versions:
         is_old = since is not None and version.recorded_ms < (since.start_ms or 0)

@@ -40,26 +40,30 @@ class Applications(Protocol):
 
 def routes(
     parts: Sequence[DeclaredCapabilities],
-    others: Iterable[web.RouteDef],
+    other_routes: Iterable[web.RouteDef],
     health: Callable[[], Awaitable[dict[str, Any]]],
     applications: Applications | None = None,
 ) -> list[web.RouteDef]:
     """Return the metadata and health routes.
 
-    The CapabilityStatement lists an interaction or operation of `parts` only if one of the `others` serves it.
+    The CapabilityStatement lists an interaction or operation of `parts` only if one of the `other_routes` serves it.
     `health` returns a status object with the key `healthy`.
     """
-    started = instant(wall_ms())
-    routed = {capability for route in others for capability in capabilities_of(route)}
-    served = [part.limited_to(routed) for part in parts]
+    start_time = instant(wall_ms())
+    routed_capabilities = {capability for route in other_routes for capability in capabilities_of(route)}
+    served_capabilities = [part.limited_to(routed_capabilities) for part in parts]
 
     @lru_cache(maxsize=1)
     def statement_at(base: str, running: frozenset[str]) -> dict[str, Any]:
         websocket = {"url": WEBSOCKET_EXTENSION, "valueUri": f"ws{base.removeprefix('http')}/notifications"}
-        extensions = [websocket] if Capability("Subscription", "create") in routed else []
-        own = DeclaredCapabilities(details={"": {"extension": extensions}})
-        added = [applications.capabilities[name] for name in sorted(running)] if applications else []
-        return statement([*served, *added, own], base, started)
+        extensions = [websocket] if Capability("Subscription", "create") in routed_capabilities else []
+        server_capabilities = DeclaredCapabilities(details={"": {"extension": extensions}})
+        application_capabilities = (
+            [applications.capabilities[name] for name in sorted(running)] if applications else []
+        )
+        return statement(
+            [*served_capabilities, *application_capabilities, server_capabilities], base, start_time
+        )
 
     async def metadata(request: web.Request) -> web.StreamResponse:
         for mode in request.query.getall("mode", ()):
@@ -68,15 +72,15 @@ def routes(
         running = await applications.running() if applications else frozenset()
         return await fhir_response(request, statement_at(base_of(request), running))
 
-    async def say(request: web.Request) -> web.StreamResponse:
-        told = await health()
-        return web.json_response(told, status=200 if told["healthy"] else 503)
+    async def report_health(request: web.Request) -> web.StreamResponse:
+        health_status = await health()
+        return web.json_response(health_status, status=200 if health_status["healthy"] else 503)
 
-    async def live(request: web.Request) -> web.StreamResponse:
+    async def report_alive(request: web.Request) -> web.StreamResponse:
         return web.json_response({"alive": True})
 
     return [
         web.get(f"{ROOT}/metadata", metadata),
-        web.get(ALIVE, live),
-        *(web.get(path, say) for path in HEALTH),
+        web.get(ALIVE, report_alive),
+        *(web.get(path, report_health) for path in HEALTH),
     ]

@@ -18,13 +18,13 @@ def add_metrics(
     app: web.Application,
     health: Callable[[], Awaitable[dict[str, Any]]],
     backlog: BacklogMetrics,
-    *others: CollectorRegistry,
+    *other_registries: CollectorRegistry,
 ) -> None:
-    """Count the application's responses, and serve these counts with the figures of the other arguments."""
+    """Add a `/metrics` route that reports response counts, health, the backlog and the other registries."""
     registry = CollectorRegistry()
     add_process_metrics(registry)
-    for other in (backlog.registry, *others):
-        registry.register(other)
+    for other_registry in (backlog.registry, *other_registries):
+        registry.register(other_registry)
     responses = Counter(
         "consilium_gateway_responses", "HTTP responses, by status code.", ["status"], registry=registry
     )
@@ -34,14 +34,14 @@ def add_metrics(
         "memory_bytes": Gauge("consilium_gateway_chart_bytes", "Memory that charts use.", registry=registry),
     }
 
-    async def count(request: web.Request, response: web.StreamResponse) -> None:
+    async def count_response(request: web.Request, response: web.StreamResponse) -> None:
         responses.labels(str(response.status)).inc()
 
     async def scrape(request: web.Request) -> web.StreamResponse:
-        figures, _ = await asyncio.gather(health(), backlog.refresh())
+        health_status, _ = await asyncio.gather(health(), backlog.refresh())
         for name, gauge in gauges.items():
-            gauge.set(figures[name])
+            gauge.set(health_status[name])
         return web.Response(body=generate_latest(registry), headers={hdrs.CONTENT_TYPE: CONTENT_TYPE_LATEST})
 
-    app.on_response_prepare.append(count)
+    app.on_response_prepare.append(count_response)
     app.router.add_get("/metrics", scrape)

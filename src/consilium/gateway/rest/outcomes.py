@@ -36,9 +36,9 @@ class ErrorStatus(NamedTuple):
 
 INVALID: Final = ErrorStatus(400, "invalid")
 """The default for unlisted error codes."""
-AWAY: Final = ErrorStatus(503, "transient")
+UNAVAILABLE: Final = ErrorStatus(503, "transient")
 
-KINDS: Final[Mapping[str, ErrorStatus]] = {
+STATUSES_BY_CODE: Final[Mapping[str, ErrorStatus]] = {
     "accounting.denied": ErrorStatus(403, "forbidden"),
     "database.erased": ErrorStatus(404, "not-found"),
     "gateway.deleted": ErrorStatus(410, "deleted"),
@@ -57,18 +57,18 @@ KINDS: Final[Mapping[str, ErrorStatus]] = {
     "gateway.too_costly": ErrorStatus(400, "too-costly"),
     "gateway.too_often": ErrorStatus(429, "throttled"),
     "gateway.unauthorised": ErrorStatus(401, "login"),
-    "gateway.unreachable": AWAY,
+    "gateway.unreachable": UNAVAILABLE,
     "gateway.unsupported_media": ErrorStatus(415, "not-supported"),
     "identity.key_not_authorised": ErrorStatus(401, "login"),
     "identity.session_over": ErrorStatus(401, "login"),
     "identity.suspended": ErrorStatus(401, "login"),
-    "review.full": AWAY,
+    "review.full": UNAVAILABLE,
     "review.not_a_reviewer": ErrorStatus(403, "forbidden"),
     "review.unknown_item": ErrorStatus(404, "not-found"),
     "review.wrong_action": ErrorStatus(409, "conflict"),
     "search.unknown_parameter": ErrorStatus(400, "not-supported"),
     "search.unsupported": ErrorStatus(400, "not-supported"),
-    "smart.suspended": AWAY,
+    "smart.suspended": UNAVAILABLE,
     "staffroom.changed_elsewhere": ErrorStatus(409, "conflict"),
     "staffroom.unknown_code": ErrorStatus(404, "not-found"),
 }
@@ -84,29 +84,31 @@ class ElementProblem(NamedTuple):
 class HttpError(Refused):
     """An error with an explicit HTTP status.
 
-    `places` lists validation problems, and `remedy` overrides the catalogue's.
+    `problems` lists validation problems, and `remedy` overrides the remedy in the error catalogue.
     """
 
     def __init__(
         self,
         code: str,
         detail: str,
-        kind: ErrorStatus,
-        places: Sequence[ElementProblem] = (),
+        status: ErrorStatus,
+        problems: Sequence[ElementProblem] = (),
         remedy: str = "",
         entry: CatalogueEntry | None = None,
     ) -> None:
         super().__init__(code, detail, entry)
         self.remedy = remedy
-        self.kind = kind
-        self.places = places
+        self.kind = status
+        self.problems = problems
 
 
 def kind_of(refusal: Refused) -> ErrorStatus:
     """Return the HTTP status and issue type for an error."""
     if isinstance(refusal, HttpError):
         return refusal.kind
-    return KINDS.get(refusal.code, AWAY if is_outage(refusal) or is_transient_error(refusal) else INVALID)
+    return STATUSES_BY_CODE.get(
+        refusal.code, UNAVAILABLE if is_outage(refusal) or is_transient_error(refusal) else INVALID
+    )
 
 
 def is_outage(refusal: Refused) -> bool:
@@ -116,7 +118,7 @@ def is_outage(refusal: Refused) -> bool:
 
 
 def public_refusal(refusal: Refused) -> Refused:
-    """Return an error without the details of an outage, which name servers and files. Log those details."""
+    """If the error is an outage, log its details and return it without them, because they name servers and files."""
     if not is_outage(refusal):
         return refusal
     _log.warning("gateway.refused", code=refusal.code, detail=refusal.detail)
@@ -124,7 +126,7 @@ def public_refusal(refusal: Refused) -> Refused:
 
 
 def reportable(refusal: Refused) -> tuple[Refused, dict[str, str]]:
-    """Return an error as a client may see it, and the headers of its response. Log the details that it loses."""
+    """Return the error in a form that is safe for clients, and its response headers. Log any details that are removed."""
     status, headers = kind_of(refusal).status, dict[str, str]()
     if status == 401:
         headers["WWW-Authenticate"] = 'Bearer realm="fhir"'
@@ -141,17 +143,19 @@ def reportable(refusal: Refused) -> tuple[Refused, dict[str, str]]:
 
 def outcome(refusal: Refused) -> dict[str, Any]:
     """Return an error as an OperationOutcome, with one issue per validation problem."""
-    kind, remedy = kind_of(refusal), refusal.entry.remedy
-    places: Sequence[ElementProblem] = ()
+    error_status, remedy = kind_of(refusal), refusal.entry.remedy
+    problems: Sequence[ElementProblem] = ()
     if isinstance(refusal, HttpError):
-        remedy, places = refusal.remedy or remedy, refusal.places
+        remedy, problems = refusal.remedy or remedy, refusal.problems
     issues = []
-    for path, reason in places or [ElementProblem("", refusal.words)]:
+    for path, reason in problems or [ElementProblem("", refusal.words)]:
         text = f"{path} {reason}".strip()
-        (one,) = outcome_of(kind.severity, kind.issue, text, remedy, code=refusal.code)["issue"]
-        if kind.profile_code:
-            one["details"]["coding"].append({"system": XDS_CODES, "code": kind.profile_code})
-        issues.append({**one, "expression": [path]} if path else one)
+        (issue,) = outcome_of(error_status.severity, error_status.issue, text, remedy, code=refusal.code)[
+            "issue"
+        ]
+        if error_status.profile_code:
+            issue["details"]["coding"].append({"system": XDS_CODES, "code": error_status.profile_code})
+        issues.append({**issue, "expression": [path]} if path else issue)
     return {"resourceType": "OperationOutcome", "issue": issues}
 
 
@@ -159,7 +163,11 @@ def outcome_of(severity: str, issue: str, text: str, remedy: str = "", *, code: 
     """Return an OperationOutcome with one issue."""
     text = text.encode(errors="replace").decode()  # The text may quote a header with invalid UTF-8.
     details: dict[str, Any] = {"coding": [{"system": CODES, "code": code}]} if code else {}
-    found: dict[str, Any] = {"severity": severity, "code": issue, "details": {**details, "text": text}}
+    outcome_issue: dict[str, Any] = {
+        "severity": severity,
+        "code": issue,
+        "details": {**details, "text": text},
+    }
     if remedy:
-        found["diagnostics"] = remedy
-    return {"resourceType": "OperationOutcome", "issue": [found]}
+        outcome_issue["diagnostics"] = remedy
+    return {"resourceType": "OperationOutcome", "issue": [outcome_issue]}

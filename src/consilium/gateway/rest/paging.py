@@ -13,15 +13,17 @@ from consilium.gateway.rest.parameters import OperationParameters
 
 
 def page_of(
-    request: web.Request, asked: OperationParameters, found: Sequence[Entry]
+    request: web.Request, parameters: OperationParameters, entries: Sequence[Entry]
 ) -> tuple[Sequence[Entry], str | None]:
     """Return the requested page, and the URL of the next page if there is one. Raises Refused `gateway.bad_request`."""
-    start, count = asked.number("_from") or 0, asked.number("_count")
+    start, count = parameters.number("_from") or 0, parameters.number("_count")
     if count is None:
-        return found[start:], None
-    page = found[start : start + count]
-    if not count or start + count >= len(found):
+        return entries[start:], None
+    page = entries[start : start + count]
+    if not count or start + count >= len(entries):
         return page, None
-    kept = [(name, text) for name, texts in asked.texts.items() for text in texts if name != "_from"]
-    query = urlencode([*kept, ("_from", start + count)])
+    retained_pairs = [
+        (name, text) for name, texts in parameters.texts.items() for text in texts if name != "_from"
+    ]
+    query = urlencode([*retained_pairs, ("_from", start + count)])
     return page, f"{base_of(request)}{request.path.removeprefix(ROOT)}?{query}"

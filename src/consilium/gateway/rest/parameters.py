@@ -20,7 +20,7 @@ from consilium.ledger.errors import Refused
 VALUES_MAX: Final = 200
 """The maximum number of parameter values per request."""
 NUMBER_DIGITS_MAX: Final = 9
-ABOUT_THE_ANSWER: Final = frozenset({"_format", "_pretty"})
+FORMAT_PARAMETERS: Final = frozenset({"_format", "_pretty"})
 
 
 @dataclass(slots=True)
@@ -33,21 +33,23 @@ class OperationParameters:
 
     def one(self, name: str) -> str | None:
         """Return a parameter's only value, or None. Raises Refused `gateway.bad_request` if it is repeated."""
-        found = self.texts.get(name, [])
-        if len(found) > 1:
-            raise Refused("gateway.bad_request", f"{name} is given {len(found)} times")
-        return found[0] if found else None
+        values = self.texts.get(name, [])
+        if len(values) > 1:
+            raise Refused("gateway.bad_request", f"{name} is given {len(values)} times")
+        return values[0] if values else None
 
-    def listed(self, name: str) -> Sequence[str]:
+    def all_values(self, name: str) -> Sequence[str]:
         """Return all values of a repeated or comma-separated parameter."""
         return [part for text in self.texts.get(name, []) for part in text.split(",") if part]
 
     def resource_types(self, name: str) -> frozenset[str]:
         """Return the resource types that a parameter lists. Raises Refused `gateway.bad_request`."""
-        found = frozenset(self.listed(name))
-        if unknown := found - definitions.resource_types():
-            raise Refused("gateway.bad_request", f"{name}={min(unknown)[:100]}: FHIR R4 has no such type")
-        return found
+        requested_types = frozenset(self.all_values(name))
+        if unknown_types := requested_types - definitions.resource_types():
+            raise Refused(
+                "gateway.bad_request", f"{name}={min(unknown_types)[:100]}: FHIR R4 has no such type"
+            )
+        return requested_types
 
     def flag(self, name: str) -> bool | None:
         """Return a boolean parameter, or None if absent. Raises Refused `gateway.bad_request`."""
@@ -79,77 +81,81 @@ class OperationParameters:
 
 
 async def read_parameters(
-    request: web.Request, known: Collection[str], form: Sequence[tuple[str, str]] | None = None
+    request: web.Request, supported_names: Collection[str], form: Sequence[tuple[str, str]] | None = None
 ) -> OperationParameters:
     """Read a request's operation parameters. `form` is the parsed body of a search by POST.
 
     Raises:
-        Refused: `gateway.bad_request` for a parameter not in `known`, unless handling is lenient, or
+        Refused: `gateway.bad_request` for a parameter not in `supported_names`, unless handling is lenient, or
             `gateway.unsupported_media`.
     """
-    found = OperationParameters()
+    parameters = OperationParameters()
     for name, text in (*request.query.items(), *(form or ())):
-        found.texts.setdefault(name, []).append(text)
+        parameters.texts.setdefault(name, []).append(text)
     if form is None and request.method == hdrs.METH_POST and request.body_exists:
-        _take(await read_resource(request), found, known)
-    count = len(found.resources) + sum(map(len, found.texts.values()))
+        _add_body_values(await read_resource(request), parameters, supported_names)
+    count = len(parameters.resources) + sum(map(len, parameters.texts.values()))
     if count > VALUES_MAX:
         raise Refused(
             "gateway.bad_request", f"the request has {count} parameter values; the limit is {VALUES_MAX}"
         )
-    unknown = (found.texts.keys() | found.resources.keys()) - set(known) - ABOUT_THE_ANSWER
-    if unknown and "handling=lenient" not in prefer_values(request):
-        told = f"{', '.join(sorted(unknown))[:200]}: unknown parameter"
-        raise Refused("gateway.bad_request", f"{told}; supported: {', '.join(sorted(known)) or 'none'}")
-    found.ignored = sorted(unknown)
-    return found
+    unknown_names = (
+        (parameters.texts.keys() | parameters.resources.keys()) - set(supported_names) - FORMAT_PARAMETERS
+    )
+    if unknown_names and "handling=lenient" not in prefer_values(request):
+        problem = f"{', '.join(sorted(unknown_names))[:200]}: unknown parameter"
+        raise Refused(
+            "gateway.bad_request", f"{problem}; supported: {', '.join(sorted(supported_names)) or 'none'}"
+        )
+    parameters.ignored = sorted(unknown_names)
+    return parameters
 
 
 def prefer_values(request: web.Request) -> set[str]:
     """Return the normalised values of the Prefer header, such as `respond-async`."""
-    told = ";".join(request.headers.getall("Prefer", ())).replace(",", ";").split(";")
-    return {"".join(one.split()).lower() for one in told}
+    preferences = ";".join(request.headers.getall("Prefer", ())).replace(",", ";").split(";")
+    return {"".join(preference.split()).lower() for preference in preferences}
 
 
-def _take(body: Any, found: OperationParameters, known: Collection[str]) -> None:
-    """Add the values of a Parameters body.
+def _add_body_values(body: Any, parameters: OperationParameters, supported_names: Collection[str]) -> None:
+    """Add the values of a Parameters body to `parameters`.
 
-    Any other resource is taken as the `resource` parameter, if there is one.
+    If the operation has a `resource` parameter, a body of any other resource type becomes its value.
     """
-    if "resource" in known and isinstance(body, dict) and body.get("resourceType") != "Parameters":
-        found.resources["resource"] = body
+    if "resource" in supported_names and isinstance(body, dict) and body.get("resourceType") != "Parameters":
+        parameters.resources["resource"] = body
         return
     if not isinstance(body, dict) or body.get("resourceType") != "Parameters":
         raise Refused("gateway.bad_request", "the body is not a Parameters resource")
-    parameters = body.get("parameter", [])
-    if not isinstance(parameters, list) or len(parameters) > VALUES_MAX:
+    body_parameters = body.get("parameter", [])
+    if not isinstance(body_parameters, list) or len(body_parameters) > VALUES_MAX:
         raise Refused(
             "gateway.bad_request", f"Parameters.parameter must be a list of at most {VALUES_MAX} items"
         )
-    for one in parameters:
-        name = one.get("name") if isinstance(one, dict) else None
+    for parameter in body_parameters:
+        name = parameter.get("name") if isinstance(parameter, dict) else None
         if not isinstance(name, str):
             raise Refused("gateway.bad_request", "a parameter has no name")
-        if isinstance(one.get("resource"), dict):
-            found.resources[name] = one["resource"]
+        if isinstance(parameter.get("resource"), dict):
+            parameters.resources[name] = parameter["resource"]
             continue
-        value = next((value for key, value in one.items() if key.startswith("value")), None)
+        value = next((value for key, value in parameter.items() if key.startswith("value")), None)
         if isinstance(value, bool):
             value = str(value).lower()
         if isinstance(value, dict) and isinstance(value.get("reference"), str):
             value = value["reference"]
         if isinstance(value, dict) and (tokens := _tokens(value)):
-            found.texts.setdefault(name, []).extend(tokens)
+            parameters.texts.setdefault(name, []).extend(tokens)
             continue
         if not isinstance(value, str | int):
             raise Refused("gateway.bad_request", f"{name[:100]} has no value of a supported type")
-        found.texts.setdefault(name, []).append(str(value))
+        parameters.texts.setdefault(name, []).append(str(value))
 
 
 def _tokens(value: dict[str, Any]) -> list[str]:
     """Return the codes of a Coding or CodeableConcept as `system|code`, or as `code` if there is no system."""
     return [
-        f"{one['system']}|{one['code']}" if "system" in one else one["code"]
-        for one in parts(value.get("coding", value))
-        if isinstance(one.get("code"), str)
+        f"{coding['system']}|{coding['code']}" if "system" in coding else coding["code"]
+        for coding in parts(value.get("coding", value))
+        if isinstance(coding.get("code"), str)
     ]

@@ -31,7 +31,10 @@ _NOT_RECORDS: Final = frozenset({"AuditEvent", "Consent", "Group", "Subscription
 
 
 def require_patient_app_route(request: web.Request) -> None:
-    """Check that a request only reads the chart, at the patient's request. Raises Refused `gateway.out_of_scope`."""
+    """Check that a patient's application only reads the chart and does not override the purpose of use.
+
+    Raises Refused `gateway.out_of_scope`.
+    """
     resource = request.match_info.route.resource
     route = "" if resource is None else resource.canonical.removesuffix("{slash}")
     is_record = request.match_info.get("type") not in _NOT_RECORDS

@@ -59,14 +59,14 @@ NEWEST_FIRST: Final = "-_lastUpdated"
 
 
 def routes(
-    askers: TokenResolver, charts: Charts, institutions: Institutions = NO_INSTITUTIONS
+    token_resolver: TokenResolver, charts: Charts, institutions: Institutions = NO_INSTITUTIONS
 ) -> list[web.RouteDef]:
     """Return the read routes. The `institutions` are served as Organization resources."""
-    reader = _Reader(askers, charts, institutions)
-    everything = f"{ROOT}/Patient/{ID}/$everything"
+    reader = _Reader(token_resolver, charts, institutions)
+    everything_path = f"{ROOT}/Patient/{ID}/$everything"
     return [
-        web.get(everything, reader.everything),
-        web.post(everything, reader.everything),
+        web.get(everything_path, reader.everything),
+        web.post(everything_path, reader.everything),
         web.get(f"{ROOT}/{PROVENANCE}/{ID}/$receipt", reader.receipt),
         web.get(f"{ROOT}/Binary/{ID}", reader.original),
         web.get(f"{ROOT}/{TYPE}/{ID}", reader.read),
@@ -76,207 +76,246 @@ def routes(
 
 
 class _Reader:
-    def __init__(self, askers: TokenResolver, charts: Charts, institutions: Institutions) -> None:
-        self._askers = askers
+    def __init__(self, token_resolver: TokenResolver, charts: Charts, institutions: Institutions) -> None:
+        self._token_resolver = token_resolver
         self._charts = charts
         self._institutions = institutions
-        self._organizations = {one.id: one for one in institutions.organizations()}
+        self._organizations = {organization.id: organization for organization in institutions.organizations()}
 
     async def read(self, request: web.Request) -> web.StreamResponse:
-        asker = await authenticate_request(request, self._askers)
-        kind, identifier = request.match_info["type"], request.match_info["id"]
-        if (kind, identifier) == ("Practitioner", asker.session.identity.hex()):
-            return await fhir_response(request, requester_practitioner(asker))
-        require_scope(asker, "r", kind)
-        queued = await _queued(request, asker, kind)
-        return await _one(request, queued or (await self._versions(request, asker))[0])
+        requester = await authenticate_request(request, self._token_resolver)
+        resource_type, identifier = request.match_info["type"], request.match_info["id"]
+        if (resource_type, identifier) == ("Practitioner", requester.session.identity.hex()):
+            return await fhir_response(request, requester_practitioner(requester))
+        require_scope(requester, "r", resource_type)
+        queued_version = await _queued_version(request, requester, resource_type)
+        return await _resource_response(
+            request, queued_version or (await self._versions(request, requester))[0]
+        )
 
     async def vread(self, request: web.Request) -> web.StreamResponse:
-        asker = await authenticate_request(request, self._askers)
-        kind, version = request.match_info["type"], request.match_info["version"]
-        require_scope(asker, "r", kind)
-        queued = await _queued(request, asker, kind)
+        requester = await authenticate_request(request, self._token_resolver)
+        resource_type, version = request.match_info["type"], request.match_info["version"]
+        require_scope(requester, "r", resource_type)
+        queued_version = await _queued_version(request, requester, resource_type)
         for entry in (
-            [queued] if queued and queued.version == version else await self._versions(request, asker)
+            [queued_version]
+            if queued_version and queued_version.version == version
+            else await self._versions(request, requester)
         ):
             if entry.version == version:
-                return await _one(request, entry)
-        raise _missing(kind, request.match_info["id"])
+                return await _resource_response(request, entry)
+        raise _not_found_error(resource_type, request.match_info["id"])
 
     async def history(self, request: web.Request) -> web.StreamResponse:
-        asker = await authenticate_request(request, self._askers)
-        require_scope(asker, "r", request.match_info["type"])
-        asked = await read_parameters(request, history.PARAMETERS)
+        requester = await authenticate_request(request, self._token_resolver)
+        require_scope(requester, "r", request.match_info["type"])
+        parameters = await read_parameters(request, history.PARAMETERS)
         return await fhir_response(
-            request, history.bundle(request, asked, await self._versions(request, asker))
+            request, history.bundle(request, parameters, await self._versions(request, requester))
         )
 
     async def everything(self, request: web.Request) -> web.StreamResponse:
-        asker = await authenticate_request(request, self._askers)
-        require_scope(asker, "r", "Patient")
-        asked = await read_parameters(request, EVERYTHING)
-        chart = await charts_of(request, self._charts).open(asker, chart_of(request.match_info["id"]))
+        requester = await authenticate_request(request, self._token_resolver)
+        require_scope(requester, "r", "Patient")
+        parameters = await read_parameters(request, EVERYTHING)
+        chart = await charts_of(request, self._charts).open(requester, chart_of(request.match_info["id"]))
         base = base_of(request)
-        wanted = await asyncio.to_thread(
-            lambda: list(_wanted(chart, asked))
+        filtered_entries = await asyncio.to_thread(
+            lambda: list(_filter_entries(chart, parameters))
         )  # Filtering may parse 10,000 dates, so it runs in a thread.
-        found = [one for one in wanted if may_read(asker, one.type)]
-        if (order := asked.one("_sort")) == NEWEST_FIRST:
-            found.reverse()
+        readable_entries = [entry for entry in filtered_entries if may_read(requester, entry.type)]
+        if (order := parameters.one("_sort")) == NEWEST_FIRST:
+            readable_entries.reverse()
         elif order is not None:
             raise Refused("gateway.bad_request", f"_sort={order[:100]}: only {NEWEST_FIRST} is supported")
-        page, further = page_of(request, asked, found)
-        entries = [*(bundle_entry(one, base) for one in page), *ignored_entries(asked.ignored)]
-        bundle = searchset(entries, self_of(request), len(found), further, is_incomplete=chart.is_incomplete)
+        page, next_url = page_of(request, parameters, readable_entries)
+        entries = [*(bundle_entry(entry, base) for entry in page), *ignored_entries(parameters.ignored)]
+        bundle = searchset(
+            entries, self_of(request), len(readable_entries), next_url, is_incomplete=chart.is_incomplete
+        )
         return await fhir_response(request, bundle)
 
     async def original(self, request: web.Request) -> web.StreamResponse:
         """Serve a record's original bytes, wrapped in a Binary if the client accepts only FHIR."""
-        asker = await authenticate_request(request, self._askers)
+        requester = await authenticate_request(request, self._token_resolver)
         request_facts.report(transaction="ITI-68")
-        require_any_read_scope(asker)  # The record's type is known only after its chart is opened.
+        require_any_read_scope(requester)  # The record's type is known only after its chart is opened.
         identifier = request.match_info["id"]
-        queued = await _queued(request, asker, "Binary")
-        if queued is not None and not documents.metadata_id(queued):  # A shared document needs its chart.
-            return await _binary(request, asker, queued)
+        queued_version = await _queued_version(request, requester, "Binary")
+        if queued_version is not None and not documents.metadata_id(
+            queued_version
+        ):  # A shared document needs its chart.
+            return await _binary_response(request, requester, queued_version)
         senders = request.app.get(SENDERS)
-        patient = None if senders is None else await senders.writes.patient_of(asker, "Binary", identifier)
-        written = (
-            [] if patient is None else await charts_of(request, self._charts).open_many(asker, [patient])
+        patient = (
+            None if senders is None else await senders.writes.patient_of(requester, "Binary", identifier)
         )
-        for chart in written or await self._where(asker, "Binary", identifier):
+        written_charts = (
+            [] if patient is None else await charts_of(request, self._charts).open_many(requester, [patient])
+        )
+        for chart in written_charts or await self._candidate_charts(requester, "Binary", identifier):
             if versions := chart.versions("Binary", identifier):
                 request_facts.report(patients=[chart.patient])
-                require_scope(asker, "r", "Binary")
+                require_scope(requester, "r", "Binary")
                 documents.require_current(versions[0], chart)
-                return await _binary(request, asker, versions[0])
-            for entry in _all(chart):
+                return await _binary_response(request, requester, versions[0])
+            for entry in _all_versions(chart):
                 if entry.original and entry.record.hex() == identifier:
                     request_facts.report(patients=[chart.patient])
-                    require_scope(asker, "r", entry.type)
+                    require_scope(requester, "r", entry.type)
                     declare_entry(entry)
                     if not _wants_fhir(request):
                         return attachment(entry.original, JSON)
-                    data = base64.b64encode(entry.original).decode()
-                    made = {"resourceType": "Binary", "id": identifier, "contentType": JSON, "data": data}
-                    return await fhir_response(request, made)
-        raise _missing("Binary", identifier)
+                    base64_content = base64.b64encode(entry.original).decode()
+                    binary = {
+                        "resourceType": "Binary",
+                        "id": identifier,
+                        "contentType": JSON,
+                        "data": base64_content,
+                    }
+                    return await fhir_response(request, binary)
+        raise _not_found_error("Binary", identifier)
 
     async def receipt(self, request: web.Request) -> web.StreamResponse:
         """Serve a state receipt. A transaction receipt could reveal other records, which the requester may not read."""
-        asker = await authenticate_request(request, self._askers)
-        require_scope(asker, "r", PROVENANCE)
-        provenance = (await self._provenance(request, asker))[0]
+        requester = await authenticate_request(request, self._token_resolver)
+        require_scope(requester, "r", PROVENANCE)
+        provenance = (await self._provenance(request, requester))[0]
         declare_entry(provenance)
-        if await asker.session.state(RECORDS, provenance.record) is None:
+        if await requester.session.state(RECORDS, provenance.record) is None:
             raise Refused("gateway.not_found", "the record is not on the ledger yet, so it has no receipt")
-        receipt = await asker.session.rpc.state_receipt(RECORDS.key(provenance.record))
+        receipt = await requester.session.rpc.state_receipt(RECORDS.key(provenance.record))
         return attachment(receipt, "application/octet-stream", f"{provenance.record.hex()}.receipt")
 
-    async def _provenance(self, request: web.Request, asker: FhirRequester) -> list[Entry]:
+    async def _provenance(self, request: web.Request, requester: FhirRequester) -> list[Entry]:
         """Return the versions of the requested derived Provenance, newest first. There is at least one."""
         identifier, senders = request.match_info["id"], request.app.get(SENDERS)
-        provenances = Provenances(self._institutions, base_of(request), partial(may_read, asker))
+        provenances = Provenances(self._institutions, base_of(request), partial(may_read, requester))
 
         def has_record(chart: OpenChart) -> bool:
             return bool(provenances.versions(chart, identifier))
 
-        patient = asker.patient
+        patient = requester.patient
         if patient is None:
-            opened = await opened_anywhere(self._charts, asker, has_record)
-            patient = next((one.patient for one in opened if has_record(one)), None)
+            open_charts = await opened_anywhere(self._charts, requester, has_record)
+            patient = next((open_chart.patient for open_chart in open_charts if has_record(open_chart)), None)
         if patient is None and senders is not None:
-            patient = await senders.writes.patient_of(asker, PROVENANCE, identifier.removeprefix(PREFIX))
+            patient = await senders.writes.patient_of(requester, PROVENANCE, identifier.removeprefix(PREFIX))
         if patient is not None:
-            chart = await charts_of(request, self._charts).open(asker, patient)
-            if found := provenances.versions(chart, identifier):
-                return found
-        raise _missing(PROVENANCE, identifier)
+            chart = await charts_of(request, self._charts).open(requester, patient)
+            if versions := provenances.versions(chart, identifier):
+                return versions
+        raise _not_found_error(PROVENANCE, identifier)
 
-    async def _versions(self, request: web.Request, asker: FhirRequester) -> list[Entry]:
+    async def _versions(self, request: web.Request, requester: FhirRequester) -> list[Entry]:
         """Return all readable versions of the requested resource, newest first. There is at least one."""
-        kind, identifier = request.match_info["type"], request.match_info["id"]
-        if kind == PROVENANCE and identifier.startswith(PREFIX):
-            return await self._provenance(request, asker)
-        if kind == "Organization" and identifier in self._organizations:
+        resource_type, identifier = request.match_info["type"], request.match_info["id"]
+        if resource_type == PROVENANCE and identifier.startswith(PREFIX):
+            return await self._provenance(request, requester)
+        if resource_type == "Organization" and identifier in self._organizations:
             return [self._organizations[identifier]]
         senders = request.app.get(SENDERS)
-        if senders is not None and (found := await senders.writes.versions(asker, kind, identifier)):
-            return found
-        for chart in await self._where(asker, kind, identifier):
-            if found := chart.versions(kind, identifier):
-                request_facts.report(patients=[chart.patient])
-                return found
-        raise _missing(kind, identifier)
-
-    async def _where(self, asker: FhirRequester, kind: str, identifier: str) -> Sequence[OpenChart]:
-        """Return the charts to look in: the requested Patient's, the launch patient's, or all that are open."""
-        if kind == "Patient" and not any(
-            one.find(kind, identifier) is not None for one in self._charts.opened(asker)
+        if senders is not None and (
+            versions := await senders.writes.versions(requester, resource_type, identifier)
         ):
-            return [await self._charts.open(asker, chart_of(identifier))]
-        if asker.patient is not None:
-            return [await self._charts.open(asker, asker.patient)]
+            return versions
+        for chart in await self._candidate_charts(requester, resource_type, identifier):
+            if versions := chart.versions(resource_type, identifier):
+                request_facts.report(patients=[chart.patient])
+                return versions
+        raise _not_found_error(resource_type, identifier)
+
+    async def _candidate_charts(
+        self, requester: FhirRequester, resource_type: str, identifier: str
+    ) -> Sequence[OpenChart]:
+        """Return the charts to look in: the requested Patient's, the launch patient's, or all that are open."""
+        if resource_type == "Patient" and not any(
+            open_chart.find(resource_type, identifier) is not None
+            for open_chart in self._charts.opened(requester)
+        ):
+            return [await self._charts.open(requester, chart_of(identifier))]
+        if requester.patient is not None:
+            return [await self._charts.open(requester, requester.patient)]
 
         def has_resource(chart: OpenChart) -> bool:
-            return bool(chart.versions(kind, identifier))
+            return bool(chart.versions(resource_type, identifier))
 
         def has_original(chart: OpenChart) -> bool:
-            return has_resource(chart) or any(one.record.hex() == identifier for one in _all(chart))
+            return has_resource(chart) or any(
+                entry.record.hex() == identifier for entry in _all_versions(chart)
+            )
 
-        return await opened_anywhere(self._charts, asker, has_original if kind == "Binary" else has_resource)
+        return await opened_anywhere(
+            self._charts, requester, has_original if resource_type == "Binary" else has_resource
+        )
 
 
-async def _queued(request: web.Request, asker: FhirRequester, kind: str) -> Entry | None:
+async def _queued_version(request: web.Request, requester: FhirRequester, resource_type: str) -> Entry | None:
     """Return the requester's own version of the requested resource, if it is still queued."""
     senders = request.app.get(SENDERS)
-    return None if senders is None else await senders.writes.own_newest(asker, kind, request.match_info["id"])
+    return (
+        None
+        if senders is None
+        else await senders.writes.own_newest(requester, resource_type, request.match_info["id"])
+    )
 
 
-async def _binary(request: web.Request, asker: FhirRequester, binary: Entry) -> web.StreamResponse:
-    require_scope(asker, "r", "Binary")
+async def _binary_response(
+    request: web.Request, requester: FhirRequester, binary: Entry
+) -> web.StreamResponse:
+    require_scope(requester, "r", "Binary")
     declare_entry(binary)
     is_wrapped = _wants_fhir(request)
     if documents.metadata_id(binary):
         is_wrapped = documents.is_sent_as_resource(request, binary, accepts_fhir=is_wrapped)
     if binary.deleted or is_wrapped:
-        return await _one(request, binary)
+        return await _resource_response(request, binary)
     return attachment(_content(binary), str(binary.resource.get("contentType", "")))
 
 
-def _wanted(chart: OpenChart, asked: OperationParameters) -> Iterator[Entry]:
+def _filter_entries(chart: OpenChart, parameters: OperationParameters) -> Iterator[Entry]:
     """Yield the entries that match `_type`, `_since`, `start` and `end`. Undated entries pass the care date filter."""
-    types = asked.resource_types("_type")
-    since, start, end = (asked.time(name) for name in ("_since", "start", "end"))
+    types = parameters.resource_types("_type")
+    since, start, end = (parameters.time(name) for name in ("_since", "start", "end"))
     for entry in chart:
         if (types and entry.type not in types) or (since and entry.recorded_ms < (since.start_ms or 0)):
             continue
         if start or end:
-            of = data_period(entry.resource) if entry.type != "Patient" else None
-            is_before = start and of and of.end_ms is not None and of.end_ms <= (start.start_ms or 0)
-            is_after = end and of and end.end_ms is not None and (of.start_ms or 0) >= end.end_ms
+            care_period = data_period(entry.resource) if entry.type != "Patient" else None
+            is_before = (
+                start
+                and care_period
+                and care_period.end_ms is not None
+                and care_period.end_ms <= (start.start_ms or 0)
+            )
+            is_after = (
+                end and care_period and end.end_ms is not None and (care_period.start_ms or 0) >= end.end_ms
+            )
             if is_before or is_after:
                 continue
         yield entry
 
 
-def _all(chart: OpenChart) -> list[Entry]:
-    return [*chart, *(one for versions in chart.older.values() for one in versions)]
+def _all_versions(chart: OpenChart) -> list[Entry]:
+    return [*chart, *(older_version for versions in chart.older.values() for older_version in versions)]
 
 
-def _missing(kind: str, identifier: str) -> Refused:
-    return Refused("gateway.not_found", f"{kind}/{identifier} is not in any chart that you have open")
+def _not_found_error(resource_type: str, identifier: str) -> Refused:
+    return Refused(
+        "gateway.not_found", f"{resource_type}/{identifier} is not in any chart that you have open"
+    )
 
 
-async def _one(request: web.Request, entry: Entry) -> web.StreamResponse:
+async def _resource_response(request: web.Request, entry: Entry) -> web.StreamResponse:
     if entry.deleted:
-        raise Refused("gateway.deleted", f"in version {entry.version}")
+        raise Refused("gateway.deleted", f"the resource was deleted in version {entry.version}")
     declare_entry(entry)  # A 304 response also reveals the version.
     headers: dict[str, str] = {hdrs.ETAG: history.etag(entry)}
     if entry.recorded_ms:
         headers[hdrs.LAST_MODIFIED] = http_date(entry.recorded_ms)
-    known = [one.strip() for one in request.headers.get(hdrs.IF_NONE_MATCH, "").split(",")]
-    if "*" in known or headers[hdrs.ETAG] in known or f'"{entry.version}"' in known:
+    cached_etags = [etag.strip() for etag in request.headers.get(hdrs.IF_NONE_MATCH, "").split(",")]
+    if "*" in cached_etags or headers[hdrs.ETAG] in cached_etags or f'"{entry.version}"' in cached_etags:
         return web.Response(status=304, headers={**headers, hdrs.CACHE_CONTROL: "no-store"})
     subset = request.app[SUBSET](entry, request.query.items()) if SUBSET in request.app else None
     return await fhir_response(request, subset or raw(entry), headers=headers)

@@ -30,7 +30,7 @@ JSON_TYPES: Final = (JSON, "application/json")
 XML_TYPES: Final = (XML, "application/xml", "text/xml")
 FHIR_VERSION: Final = "4.0"
 CONTENT_CODINGS: Final = ("", "identity", "gzip", "deflate")
-PACKED_FROM_BYTES: Final = 2_048
+COMPRESSED_BYTES_MIN: Final = 2_048
 HEAVY_BYTES: Final = 256 * 1024
 """Larger responses are compressed and pretty-printed in a worker thread."""
 HEAVY_XML_BYTES: Final = 16 * 1024
@@ -39,7 +39,8 @@ BODY_BYTES_MAX: Final = 1024 * 1024
 XML_DEPTH_MAX: Final = 128
 XML_ELEMENTS_MIN: Final = 2_000
 XML_BYTES_PER_ELEMENT_MIN: Final = 20
-"""Beyond XML_ELEMENTS_MIN, a body may have one element for this many bytes, which bounds memory by its size."""
+"""Beyond XML_ELEMENTS_MIN, a body may have one more element per this many bytes, so memory use is bounded by its size.
+"""
 
 PRIVATE: Final = {hdrs.CACHE_CONTROL: "no-store", "X-Content-Type-Options": "nosniff"}
 """Headers that forbid caching and MIME sniffing, for every response with patient data."""
@@ -81,37 +82,37 @@ def decode(raw: bytes) -> Any:
 
 def format_of(request: web.Request) -> str:
     """Choose JSON or XML from `_format` or the Accept header. Raises Refused `gateway.no_format`."""
-    asked = request.query.get("_format", request.get(FORM_FORMAT))
-    if asked is not None:
+    requested_format = request.query.get("_format", request.get(FORM_FORMAT))
+    if requested_format is not None:
         # An unescaped plus arrives as a space.
-        found = _format(asked.strip().replace(" ", "+"))
-        if found is None:
-            raise Refused("gateway.no_format", f"_format={asked[:100]}")
-        return found
-    for name in accepted_ranges(request):
-        if (found := _format(name)) is not None:
-            return found
+        media_type = _format(requested_format.strip().replace(" ", "+"))
+        if media_type is None:
+            raise Refused("gateway.no_format", f"_format={requested_format[:100]}")
+        return media_type
+    for media_range in accepted_ranges(request):
+        if (media_type := _format(media_range)) is not None:
+            return media_type
     raise Refused("gateway.no_format", f"Accept: {request.headers.get(hdrs.ACCEPT, '')[:100]}")
 
 
 def accepted_ranges(request: web.Request) -> list[str]:
     """Return the media ranges in the Accept header, most preferred first."""
-    accepted = request.headers.get(hdrs.ACCEPT, "") or "*/*"
-    wishes = sorted(
+    accept_header = request.headers.get(hdrs.ACCEPT, "") or "*/*"
+    ranked_ranges = sorted(
         (
-            (-weight, place, name)
-            for place, part in enumerate(accepted.split(","))
-            for name, weight in [_wish(part)]
+            (-weight, position, media_range)
+            for position, part in enumerate(accept_header.split(","))
+            for media_range, weight in [_parse_accept_item(part)]
             if weight > 0
         )
     )
-    return [name for _, _, name in wishes]
+    return [media_range for _, _, media_range in ranked_ranges]
 
 
-def _wish(part: str) -> tuple[str, float]:
+def _parse_accept_item(part: str) -> tuple[str, float]:
     """Split an Accept item into its media range and its q weight."""
-    name, *parameters = (one.strip() for one in part.split(";"))
-    weight, kept = 1.0, [name]
+    name, *parameters = (segment.strip() for segment in part.split(";"))
+    weight, range_parts = 1.0, [name]
     for parameter in parameters:
         key, _, value = parameter.partition("=")
         if key.strip().lower() == "q":
@@ -120,18 +121,18 @@ def _wish(part: str) -> tuple[str, float]:
             except ValueError:
                 weight = 0.0
         else:
-            kept.append(parameter)
-    return ";".join(kept), weight
+            range_parts.append(parameter)
+    return ";".join(range_parts), weight
 
 
 def _format(name: str) -> str | None:
     """Return the response format for a media type, or None if the type or its FHIR version is unsupported."""
-    kind, *parameters = (one.strip() for one in name.lower().split(";"))
+    media_type, *parameters = (segment.strip() for segment in name.lower().split(";"))
     for parameter in parameters:
         key, _, value = parameter.partition("=")
         if key.strip() == "fhirversion" and not _VERSION.fullmatch(value.strip('" ')):
             return None
-    return _FORMATS.get(kind)
+    return _FORMATS.get(media_type)
 
 
 async def fhir_response(
@@ -149,9 +150,11 @@ async def fhir_response(
     if (sender := request.get(SENDER)) is not None and SENDERS in request.app:
         body = await request.app[SENDERS].with_own_ids(sender, body, request.path_qs)
     if media_type == XML:
-        body = await _off_loop(len(body) >= HEAVY_XML_BYTES, lambda: _as_xml(body))
+        body = await _run_in_thread_if(len(body) >= HEAVY_XML_BYTES, lambda: _as_xml(body))
     elif request.query.get("_pretty") == "true":
-        body = await _off_loop(len(body) >= HEAVY_BYTES, lambda: msgspec.json.format(body, indent=2) + b"\n")
+        body = await _run_in_thread_if(
+            len(body) >= HEAVY_BYTES, lambda: msgspec.json.format(body, indent=2) + b"\n"
+        )
     response = web.Response(
         status=status,
         body=body,
@@ -162,7 +165,7 @@ async def fhir_response(
         },
         zlib_executor_size=HEAVY_BYTES,
     )
-    if len(body) >= PACKED_FROM_BYTES and "gzip" in request.headers.get(hdrs.ACCEPT_ENCODING, "").lower():
+    if len(body) >= COMPRESSED_BYTES_MIN and "gzip" in request.headers.get(hdrs.ACCEPT_ENCODING, "").lower():
         response.enable_compression(web.ContentCoding.gzip)
         response.headers[hdrs.VARY] = hdrs.ACCEPT_ENCODING
     return response
@@ -191,12 +194,12 @@ def http_date(time_ms: int) -> str:
     return formatdate(time_ms / 1000, usegmt=True)
 
 
-async def _off_loop(is_heavy: bool, work: Callable[[], bytes]) -> bytes:
+async def _run_in_thread_if(is_heavy: bool, work: Callable[[], bytes]) -> bytes:
     return await asyncio.to_thread(work) if is_heavy else work()
 
 
 def require_utf8(request: web.Request) -> None:
-    """Raise Refused `gateway.unsupported_media` if a body declares another character set than FHIR's."""
+    """Raise Refused `gateway.unsupported_media` if the body declares a character set other than UTF-8."""
     if (request.charset or "utf-8").lower() not in ("utf-8", "utf8", "us-ascii"):
         raise Refused("gateway.unsupported_media", "the character set must be UTF-8")
 
@@ -216,7 +219,7 @@ def require_readable_body(request: web.Request) -> None:
 async def json_of_xml(raw: bytes) -> bytes:
     """Convert a body from FHIR XML to JSON. Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`."""
     elements_max = XML_ELEMENTS_MIN + len(raw) // XML_BYTES_PER_ELEMENT_MIN
-    return await _off_loop(
+    return await _run_in_thread_if(
         len(raw) >= HEAVY_XML_BYTES, lambda: xml.json_of(raw, elements_max, XML_DEPTH_MAX, strict=True)
     )
 

@@ -34,20 +34,24 @@ _INTERACTIONS: Final[Mapping[tuple[str, str], str]] = {
 
 
 def capabilities_of(route: web.RouteDef) -> set[Capability]:
-    """Return what a route serves. The result is empty if FHIR's RESTful API defines nothing at its URL."""
+    """Return the FHIR interactions and operations that a route serves, or an empty set if it is not a FHIR route."""
     if route.path == ROOT and route.method == "POST":
         return {Capability("", "transaction"), Capability("", "batch")}
     if not route.path.startswith(f"{ROOT}/"):
         return set()
-    first, _, rest = _VARIABLE.sub("*", route.path).removeprefix(f"{ROOT}/").partition("/")
-    if first.startswith("$"):
-        return set() if rest else {Capability("", first)}
+    first_segment, _, remaining_path = _VARIABLE.sub("*", route.path).removeprefix(f"{ROOT}/").partition("/")
+    if first_segment.startswith("$"):
+        return set() if remaining_path else {Capability("", first_segment)}
     pattern = dict(_VARIABLE.findall(route.path)).get("type")
-    if (route.method, first, rest) == ("GET", "Patient", "*/*") and pattern:  # A compartment search.
-        first, rest = "*", ""
-    last = rest.rpartition("/")[2]
-    code = last if last.startswith("$") else _INTERACTIONS.get((route.method, rest))
+    if (route.method, first_segment, remaining_path) == (
+        "GET",
+        "Patient",
+        "*/*",
+    ) and pattern:  # A compartment search.
+        first_segment, remaining_path = "*", ""
+    last_segment = remaining_path.rpartition("/")[2]
+    code = last_segment if last_segment.startswith("$") else _INTERACTIONS.get((route.method, remaining_path))
     if code is None:
         return set()
-    matches = re.compile((pattern or "") if first == "*" else re.escape(first)).fullmatch
+    matches = re.compile((pattern or "") if first_segment == "*" else re.escape(first_segment)).fullmatch
     return {Capability(name, code) for name in resource_types() if matches(name)}

@@ -1,4 +1,4 @@
-"""The ways in which a route can differ from the middleware's defaults."""
+"""Per-route overrides of the middleware's defaults."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The port through which reads and searches see a sender's own ids and accepted writes.
+"""The interfaces that let reads and searches use a sending system's own resource ids and see its queued writes.
 
-`gateway.writes` implements it. Without it, the endpoint serves the charts as they are.
+`gateway.writes` implements them. Without an implementation, the endpoint serves the charts unchanged.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from consilium.gateway.core.requester import FhirRequester
 
 
 class TranslatedSearch(NamedTuple):
-    """Search parameters with the chart's ids, and the patients whom the sender's own names in them lead to.
+    """Search parameters translated to the chart's ids, and the patients that the sender's ids in them refer to.
 
-    `is_by_name` means that a sender searches by an id or identifier, so that no result is an answer and not an error.
+    `is_by_name` means that the sender searches by id or identifier, so an empty result is valid and not an error.
     """
 
-    given: list[tuple[str, str]]
+    parameters: list[tuple[str, str]]
     patients: Sequence[bytes] = ()
     is_by_name: bool = False
 
@@ -32,15 +32,15 @@ class OwnWrites(Charts, Protocol):
         """Return a chart with the requester's accepted writes."""
         ...
 
-    async def own_newest(self, requester: FhirRequester, kind: str, identifier: str) -> Entry | None:
+    async def own_newest(self, requester: FhirRequester, resource_type: str, identifier: str) -> Entry | None:
         """Return the requester's version of a resource if it is the newest and is still queued."""
         ...
 
-    async def patient_of(self, requester: FhirRequester, kind: str, identifier: str) -> bytes | None:
-        """Return the patient of a resource that the requester has open or that came through the queue, or None."""
+    async def patient_of(self, requester: FhirRequester, resource_type: str, identifier: str) -> bytes | None:
+        """Return the patient id of a resource that is in an open chart or was written through the queue, or None."""
         ...
 
-    async def versions(self, requester: FhirRequester, kind: str, identifier: str) -> list[Entry]:
+    async def versions(self, requester: FhirRequester, resource_type: str, identifier: str) -> list[Entry]:
         """Return the versions of a resource that came through the queue, newest first, or an empty list."""
         ...
 
@@ -57,12 +57,12 @@ class SenderView(Protocol):
         """Return whether the sender has assigned any id."""
         ...
 
-    async def chart_id(self, requester: FhirRequester, kind: str, identifier: str) -> str:
+    async def chart_id(self, requester: FhirRequester, resource_type: str, identifier: str) -> str:
         """Return the chart's id for one of the sender's own ids. Any other id is returned unchanged."""
         ...
 
     async def translate_search(
-        self, requester: FhirRequester, kind: str, given: Sequence[tuple[str, str]], base: str
+        self, requester: FhirRequester, resource_type: str, parameters: Sequence[tuple[str, str]], base: str
     ) -> TranslatedSearch:
         """Replace the sender's own ids in search parameters."""
         ...

@@ -14,10 +14,10 @@ from consilium.ledger.errors import Refused
 T = TypeVar("T")
 
 
-async def read_value(request: web.Request, kind: type[T]) -> T:
-    """Decode a request's JSON body as `kind`. Raises Refused `gateway.bad_request`."""
+async def read_value(request: web.Request, body_type: type[T]) -> T:
+    """Decode a request's JSON body as `body_type`. Raises Refused `gateway.bad_request`."""
     try:
-        return msgspec.json.decode(await request.read(), type=kind)
+        return msgspec.json.decode(await request.read(), type=body_type)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise Refused("gateway.bad_request", str(error)) from None
 

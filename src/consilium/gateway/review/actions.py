@@ -35,5 +35,5 @@ def actions_of(item: Item, *, is_proposal: bool) -> list[str]:
         return [REPLAY] if can_replay and item.state is State.DISCARDED else []
     if not can_replay:
         return [CONFIRM, REJECT, DISCARD] if is_proposal else [DISCARD]
-    # The rest of a partly converted item is in a chart already, and an assignment would not take it out.
+    # A partly converted item cannot be reassigned, because its converted records are already in a chart.
     return [*([] if item.kind == items.PARTLY_CONVERTED else [ASSIGN]), EDIT, REPLAY, DISCARD]

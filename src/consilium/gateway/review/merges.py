@@ -13,7 +13,7 @@ from consilium.database import wallet_folder
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.gateway.review.actions import Confirmed
 from consilium.ingest.matching.journal import IntakeJournal
-from consilium.ingest.matching.merge_assertions import command
+from consilium.ingest.matching.merge_assertions import build_command
 from consilium.ingest.readers.reader import MergeAssertion
 from consilium.ingest.review.findings import ASSERTION, SIDES
 from consilium.ingest.review.items import Item
@@ -34,31 +34,38 @@ _COMMANDS: Final = {
 
 
 def sides_of(queue: ReviewQueue, item: Item) -> list[list[bytes]]:
-    """Return today's accounts of the surviving patient and of the other one. This blocks."""
-    journal, held, sides = IntakeJournal(queue.database), item.description, []
-    for name, identifiers in zip(SIDES, held.identifiers, strict=True):
+    """Return the current account ids of the surviving patient and of the merged patient. This does blocking I/O."""
+    journal, description, sides = IntakeJournal(queue.database), item.description, []
+    for name, identifiers in zip(SIDES, description.identifiers, strict=True):
         keys = record_number_keys(identifiers, queue.systems)
-        matched = [one.identity for key in keys for one in journal.known_by(key) if one.identity]
+        matched_accounts = [
+            known_patient.identity
+            for key in keys
+            for known_patient in journal.known_by(key)
+            if known_patient.identity
+        ]
         sides.append(
-            [bytes.fromhex(held.context[name])] if name in held.context else list(dict.fromkeys(matched))
+            [bytes.fromhex(description.context[name])]
+            if name in description.context
+            else list(dict.fromkeys(matched_accounts))
         )
     return sides
 
 
 def describe(queue: ReviewQueue, item: Item) -> dict[str, Any]:
     """Return a merge's assertion (`one`, `two` or `moved`) and its accounts as JSON. This blocks."""
-    surviving, other = ([one.hex() for one in side] for side in sides_of(queue, item))
-    return {"assertion": item.description.context[ASSERTION], "surviving": surviving, "other": other}
+    surviving, merged = ([account.hex() for account in side] for side in sides_of(queue, item))
+    return {"assertion": item.description.context[ASSERTION], "surviving": surviving, "other": merged}
 
 
 async def apply(queue: ReviewQueue, session: Session, item: Item) -> Confirmed:
-    """Apply as much of a merge as the institution can on its own, and say what remains. It is idempotent.
+    """Apply the parts of a merge that the institution can do alone, and report the remaining steps. It is idempotent.
 
     A link between two accounts needs the signature of the patient or of a second institution. The item therefore
     stays open until the accounts are linked and it is confirmed again.
     """
     sides = await asyncio.to_thread(sides_of, queue, item)
-    accounts = list(dict.fromkeys(one for side in sides for one in side))
+    accounts = list(dict.fromkeys(account for side in sides for account in side))
     assertion = item.description.context[ASSERTION]
     if not accounts:
         return Confirmed("Neither patient has an account, so nothing was changed.", is_complete=True)
@@ -69,47 +76,49 @@ async def apply(queue: ReviewQueue, session: Session, item: Item) -> Confirmed:
     if is_linked is (assertion == "one"):
         return Confirmed(f"The accounts are {'linked' if is_linked else 'not linked'}.", is_complete=True)
     config = queue.database.config
-    claim = MergeAssertion(cast("Literal['one', 'two', 'moved']", assertion), (), ())
-    typed = config and command(claim, sides, str(config.folder), wallet_folder.folder_of(config))
-    then = "discard the item" if is_linked is None else "confirm it again"
+    merge_assertion = MergeAssertion(cast("Literal['one', 'two', 'moved']", assertion), (), ())
+    command_line = config and build_command(
+        merge_assertion, sides, str(config.folder), wallet_folder.folder_of(config)
+    )
+    next_step = "discard the item" if is_linked is None else "confirm it again"
     return Confirmed(
-        f"{_REMAINING[assertion]} An operator runs `{typed or _COMMANDS[assertion]}`. Then {then}."
+        f"{_REMAINING[assertion]} An operator runs `{command_line or _COMMANDS[assertion]}`. Then {next_step}."
     )
 
 
 async def _is_linked(queue: ReviewQueue, session: Session, accounts: list[bytes]) -> bool | None:
     """Return whether two accounts are linked, or None if the institution can open neither wallet."""
-    wallets = await asyncio.to_thread(_wallets, queue, accounts) if len(accounts) == 2 else []
-    halves = [
+    wallets = await asyncio.to_thread(_open_wallets, queue, accounts) if len(accounts) == 2 else []
+    is_linked_per_wallet = [
         any(link.account in accounts for link in await linking.links_of(session, wallet))
         for wallet in wallets
     ]
-    return all(halves) if halves else None
+    return all(is_linked_per_wallet) if is_linked_per_wallet else None
 
 
 def _add_numbers(queue: ReviewQueue, item: Item, account: bytes) -> None:
-    """Make later messages with either number reach the only account that exists."""
+    """Register both patients' record numbers for the only existing account, so that later messages reach it."""
     journal = IntakeJournal(queue.database)
     identifiers = [
-        one
+        identifier
         for side in item.description.identifiers
-        for one in side
-        if record_number_keys([one], queue.systems)
+        for identifier in side
+        if record_number_keys([identifier], queue.systems)
     ]
-    if (known := journal.known(account)) is not None:
+    if (known_patient := journal.duplicates(account)) is not None:
         journal.note_known(
-            known._replace(numbers=says_who({"identifier": identifiers}, None, queue.systems).all)
+            known_patient._replace(numbers=says_who({"identifier": identifiers}, None, queue.systems).all)
         )
 
 
-def _wallets(queue: ReviewQueue, accounts: list[bytes]) -> list[Wallet]:
-    """Open those of the accounts' wallets that the institution manages without a private passphrase."""
+def _open_wallets(queue: ReviewQueue, accounts: list[bytes]) -> list[Wallet]:
+    """Open the accounts' wallets that the institution manages, skipping those that need a private passphrase."""
 
     def no_passphrase() -> str:
         raise Refused("wallet.wrong_passphrase")
 
     store, wallets = ManagedWallets(queue.database), []
-    for stored in filter(None, map(store.of_account, accounts)):
+    for stored_wallet in filter(None, map(store.of_account, accounts)):
         with suppress(Refused):
-            wallets.append(store.open(stored, no_passphrase))
+            wallets.append(store.open(stored_wallet, no_passphrase))
     return wallets

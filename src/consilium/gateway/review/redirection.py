@@ -1,7 +1,7 @@
-"""Send FHIR changes to an account that a reviewer chose, instead of to the patient whom they name.
+"""Redirect FHIR changes to the account that a reviewer chose, instead of the patient that they refer to.
 
-The sender's Patient is left out, because its record number belongs to somebody else. Only the references change, so
-that every other byte, such as the precision of a decimal, is kept.
+The sender's Patient resource is dropped, because its record number belongs to a different patient. Only the references
+are rewritten, so all other bytes, such as the precision of a decimal, are preserved.
 """
 
 from __future__ import annotations
@@ -23,24 +23,39 @@ _REFERENCE: Final = re.compile(rb'(?<!\\)("reference"\s*:\s*)("(?:[^"\\]|\\.)*")
 
 
 def redirected(changes: Sequence[Change], account: bytes) -> tuple[Change, ...]:
-    """Return one patient's changes as changes to an account. This blocks. Raises Refused `bundle.*`."""
-    checked = {index: check(Resource(one.resource, "")) for index, one in enumerate(changes) if one.resource}
-    people = {index for index, one in checked.items() if one.kind == "Patient"}
-    if faults := [fault for index, one in checked.items() if index not in people for fault in one.faults]:
+    """Rewrite one patient's changes so that they refer to `account`. This blocks. Raises Refused `bundle.*`."""
+    checked_by_index = {
+        index: check(Resource(change.resource, "")) for index, change in enumerate(changes) if change.resource
+    }
+    patient_indexes = {index for index, resource in checked_by_index.items() if resource.kind == "Patient"}
+    if faults := [
+        fault
+        for index, resource in checked_by_index.items()
+        if index not in patient_indexes
+        for fault in resource.faults
+    ]:
         raise refuse(faults)
-    names = {name for one in checked.values() if one.kind != "Patient" for name in one.about}
-    if len(people) > 1 or len({reference_names.tail(name) or name for name in names}) > 1:
+    patient_references = {
+        name
+        for resource in checked_by_index.values()
+        if resource.kind != "Patient"
+        for name in resource.about
+    }
+    if (
+        len(patient_indexes) > 1
+        or len({reference_names.tail(name) or name for name in patient_references}) > 1
+    ):
         raise Refused("bundle.several_patients", "only one patient's records can be assigned to an account")
     target = f"Patient/{account.hex()}"
 
-    def rewrite(found: re.Match[bytes]) -> bytes:
-        is_patient = reference_names.normalise_reference(json.loads(found[2])) in names
-        return found[1] + json.dumps(target).encode() if is_patient else found[0]
+    def rewrite(match: re.Match[bytes]) -> bytes:
+        is_patient = reference_names.normalise_reference(json.loads(match[2])) in patient_references
+        return match[1] + json.dumps(target).encode() if is_patient else match[0]
 
     return tuple(
-        replace(one, resource=_REFERENCE.sub(rewrite, one.resource))
-        if one.resource
-        else replace(one, patient=target)
-        for index, one in enumerate(changes)
-        if index not in people
+        replace(change, resource=_REFERENCE.sub(rewrite, change.resource))
+        if change.resource
+        else replace(change, patient=target)
+        for index, change in enumerate(changes)
+        if index not in patient_indexes
     )

@@ -1,4 +1,4 @@
-"""Read a review item's original again, with today's converters and sender profiles, and record it.
+"""Convert a review item's original again with the current converters and sender profiles, and record the result.
 
 A batch's idempotency key derives from the item and from the converted content. A repeated replay therefore records
 nothing, unless an edit, an assignment or a better converter has changed the result.
@@ -16,7 +16,7 @@ from typing import Final
 import msgspec
 
 from consilium.client.session import Session
-from consilium.gateway.mllp.delivery import Delivered, MessageDelivery, Replay, is_retryable
+from consilium.gateway.mllp.delivery import DeliveryResult, MessageDelivery, Replay, is_retryable
 from consilium.gateway.mllp.header import header_of
 from consilium.gateway.mllp.message_store import ActiveRecordStore
 from consilium.gateway.mllp.record_ids import RecordIds
@@ -48,7 +48,7 @@ _KEY: Final = Tag("consilium/review-replay/1")
 
 @dataclass(frozen=True, slots=True)
 class Replayed:
-    """The result of a replay: a sentence, what is still wrong, and the accounts that received records."""
+    """The result of a replay: an outcome message, any remaining problem, and the accounts that received records."""
 
     outcome: str
     is_complete: bool = False
@@ -71,109 +71,134 @@ class Replayer:
 
     async def replay(self, item: Item) -> Replayed:
         """Replay an item. Raises Refused only if the node or the database is unavailable."""
-        held = item.description
-        original = await asyncio.to_thread(self._queue.original, item.number, held.revision)
-        base = Finding(_key(item, ()), item.kind, held.source, held.label, held.format, original)
-        read = {items.HL7V2: self._message, items.CHANGES: self._changes, items.FILE: self._file}[held.format]
-        delivered = Delivered()
+        description = item.description
+        original = await asyncio.to_thread(self._queue.original, item.number, description.revision)
+        base_finding = Finding(
+            _idempotency_key(item, ()),
+            item.kind,
+            description.source,
+            description.label,
+            description.format,
+            original,
+        )
+        replay_format = {
+            items.HL7V2: self._replay_message,
+            items.CHANGES: self._replay_changes,
+            items.FILE: self._replay_file,
+        }[description.format]
+        delivered = DeliveryResult()
         try:
-            await read(item, base, delivered)
+            await replay_format(item, base_finding, delivered)
         except Refused as refusal:
             if is_retryable(refusal):
                 raise
-            delivered.findings.insert(0, findings.rejected(base, refusal))
-        problems = [one for one in delivered.findings if one.kind != items.MERGE]
-        for other in (one for one in delivered.findings if not problems or one is not problems[0]):
-            await asyncio.to_thread(self._queue.hold, other, is_acknowledged=True)
-        accounts = [one for batch in delivered.batches for one in batch.patients]
-        settled = await self._settled(delivered.batches)
+            delivered.findings.insert(0, findings.rejected(base_finding, refusal))
+        problems = [finding for finding in delivered.findings if finding.kind != items.MERGE]
+        for other_finding in (
+            finding for finding in delivered.findings if not problems or finding is not problems[0]
+        ):
+            await asyncio.to_thread(self._queue.hold, other_finding, is_acknowledged=True)
+        accounts = [patient for batch in delivered.batches for patient in batch.patients]
+        settled_batches = await self._wait_until_settled(delivered.batches)
         if problems:
             return Replayed(f"Still open: {problems[0].message}", finding=problems[0], accounts=accounts)
-        if code := next((one.code for one in settled if one.code), ""):
-            return Replayed(f"Still open: the records were not recorded ({code}).", accounts=accounts)
-        if any(one.standing is QueuedBatchStatus.PENDING for one in settled):
+        if code := next((batch.code for batch in settled_batches if batch.code), ""):
+            return Replayed(f"Still open: the ledger did not accept the records ({code}).", accounts=accounts)
+        if any(batch.status is QueuedBatchStatus.PENDING for batch in settled_batches):
             return Replayed("The records are queued. Replay again to close the item.", accounts=accounts)
         return Replayed("Recorded.", is_complete=True, accounts=accounts)
 
-    async def _message(self, item: Item, base: Finding, delivered: Delivered) -> None:
-        found = await asyncio.to_thread(
-            lambda: [one for one in messages(io.BytesIO(base.original)) if one.segments]
+    async def _replay_message(self, item: Item, base_finding: Finding, delivered: DeliveryResult) -> None:
+        parsed_messages = await asyncio.to_thread(
+            lambda: [message for message in messages(io.BytesIO(base_finding.original)) if message.segments]
         )
-        header = header_of(found[0].segments[0]) if len(found) == 1 else None
+        header = header_of(parsed_messages[0].segments[0]) if len(parsed_messages) == 1 else None
         if header is None:
             raise Refused("review.bad_original", "expected exactly one HL7 v2 message")
         choice, account = _destination(item)
-        replay = Replay(lambda changes: _key(item, changes), account, choice)
+        replay = Replay(lambda changes: _idempotency_key(item, changes), account, choice)
         # The time of arrival keeps an old message from replacing newer ones, and keeps the content the same.
-        done = await self._messages.deliver(found[0], header, item.held_ms, replay)
-        delivered.batches += done.batches
-        delivered.findings += done.findings
+        message_result = await self._messages.deliver(parsed_messages[0], header, item.held_ms, replay)
+        delivered.batches += message_result.batches
+        delivered.findings += message_result.findings
 
-    async def _changes(self, item: Item, base: Finding, delivered: Delivered) -> None:
-        held = item.description
-        owner = held.accounts[0] if len(held.accounts) == 1 and _destination(item)[1] is None else None
-        changes = await asyncio.to_thread(held_changes, base.original, held.context, owner)
-        delivered.batches.append(await self._take(item, held.source, changes))
+    async def _replay_changes(self, item: Item, base_finding: Finding, delivered: DeliveryResult) -> None:
+        description = item.description
+        owner = (
+            description.accounts[0]
+            if len(description.accounts) == 1 and _destination(item)[1] is None
+            else None
+        )
+        changes = await asyncio.to_thread(held_changes, base_finding.original, description.context, owner)
+        delivered.batches.append(await self._enqueue(item, description.source, changes))
 
-    async def _file(self, item: Item, base: Finding, delivered: Delivered) -> None:
+    async def _replay_file(self, item: Item, base_finding: Finding, delivered: DeliveryResult) -> None:
         with contextlib.closing(Reader(_same_patients(item), self._senders)) as reader:
-            read = await asyncio.to_thread(
-                reader.read_content, in_memory(base.original, item.description.label)
+            read_result = await asyncio.to_thread(
+                reader.read_content, in_memory(base_finding.original, item.description.label)
             )
-            (outcome,) = read.outcomes
+            (outcome,) = read_result.outcomes
             if any(_destination(item)) and outcome.charts > 1:
                 raise Refused(
                     "bundle.several_patients", "only one patient's records can be assigned to an account"
                 )
-            delivered.findings += files.problems_of(base, outcome)
-            delivered.findings += files.merges_of(base, outcome)
-            for part in read.parts:
+            delivered.findings += files.problems_of(base_finding, outcome)
+            delivered.findings += files.merges_of(base_finding, outcome)
+            for part in read_result.parts:
                 entries = await asyncio.to_thread(files.entries_of, part)
                 changes = [
-                    Change(files.reference_of(one), one.raw, condition=one.condition, version=one.version)
-                    for one in entries
+                    Change(
+                        files.reference_of(entry), entry.raw, condition=entry.condition, version=entry.version
+                    )
+                    for entry in entries
                 ]
-                # Unlike a server's ids, those in one file mean nothing in another.
+                # Resource ids are unique only within a file, so each file is a separate source.
                 source = f"{files.SOURCE} {part.sha256.hex()}"
-                delivered.batches.append(await self._take(item, source, changes))
+                delivered.batches.append(await self._enqueue(item, source, changes))
                 part.release()
-            if not read.parts and not delivered.findings:
+            if not read_result.parts and not delivered.findings:
                 raise Refused("bundle.no_patient", "no record in the original is about a patient")
 
-    async def _take(self, item: Item, source: str, changes: Sequence[Change]) -> AcceptedBatch:
+    async def _enqueue(self, item: Item, source: str, changes: Sequence[Change]) -> AcceptedBatch:
         choice, account = _destination(item)
         if account is not None:
             changes = await asyncio.to_thread(redirected, changes, account)
-        batch = IngestionBatch(_key(item, changes), source, tuple(changes), choice=choice)
+        batch = IngestionBatch(_idempotency_key(item, changes), source, tuple(changes), choice=choice)
         return await self._ingestion.take(batch)
 
-    async def _settled(self, batches: Sequence[AcceptedBatch]) -> list[AcceptedBatch]:
-        found = list(batches)
+    async def _wait_until_settled(self, batches: Sequence[AcceptedBatch]) -> list[AcceptedBatch]:
+        latest_batches = list(batches)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(SETTLE_TIMEOUT_S):
                 for index, batch in enumerate(batches):
-                    found[index] = await self._ingestion.settled(batch.key) or batch
-        return found
+                    latest_batches[index] = await self._ingestion.settled(batch.key) or batch
+        return latest_batches
 
 
 def _destination(item: Item) -> tuple[OperatorChoice | None, bytes | None]:
-    """Return the confirmation that the sender's patient is an account's, or else another account to redirect to."""
-    held = item.description
-    if held.assigned is None:
-        imported = held.context.get(files.ACCOUNT)
-        return (OperatorChoice(bytes.fromhex(imported), basis="verified") if imported else None), None
-    if held.assigned not in held.accounts:
-        return None, held.assigned
-    reason = next(one.reason for one in reversed(item.decisions) if one.action == ASSIGN)
-    return OperatorChoice(held.assigned, reason=reason), None
+    """Return where a replay sends the item's records, as `(choice, account)`.
+
+    `choice` confirms that the sender's patient matches an account. `account` is a different account to redirect the
+    records to. At most one of them is set.
+    """
+    description = item.description
+    if description.assigned is None:
+        imported_account = description.context.get(files.ACCOUNT)
+        return (
+            OperatorChoice(bytes.fromhex(imported_account), basis="verified") if imported_account else None
+        ), None
+    if description.assigned not in description.accounts:
+        return None, description.assigned
+    reason = next(decision.reason for decision in reversed(item.decisions) if decision.action == ASSIGN)
+    return OperatorChoice(description.assigned, reason=reason), None
 
 
 def _same_patients(item: Item) -> dict[str, str]:
     return msgspec.json.decode(item.description.context.get(files.SAME_PATIENTS, "{}"), type=dict[str, str])
 
 
-def _key(item: Item, changes: Sequence[Change]) -> bytes:
-    content = [(one.reference, one.resource, one.is_error) for one in changes]
+def _idempotency_key(item: Item, changes: Sequence[Change]) -> bytes:
+    content = [(change.reference, change.resource, change.is_error) for change in changes]
     return _KEY.digest(
         msgspec.msgpack.encode((item.number, item.held_ms, item.description.assigned, content))
     )

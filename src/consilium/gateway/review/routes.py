@@ -33,18 +33,18 @@ from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
 
 PAGE_ITEMS: Final = 50
-WITHHELD: Final = "You may not read this patient's records. Another reviewer must handle this item."
+WITHHELD_MESSAGE: Final = "You may not read this patient's records. Another reviewer must handle this item."
 
 
 class PageRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The query of a list."""
+    """The query parameters for listing review items."""
 
     state: State = State.OPEN
     after: Annotated[int, msgspec.Meta(ge=0, le=2**53)] = 0
 
 
 class DecisionRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A decision. `account` belongs to `assign`, and `original` to `edit`."""
+    """A reviewer's decision. `account` is used only by `assign`, and `original` only by `edit`."""
 
     action: Literal["assign", "edit", "confirm", "reject", "replay", "discard", "accept", "decline"]
     reason: str = ""
@@ -53,11 +53,11 @@ class DecisionRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ReviewRoutes:
-    """Handles the review page's requests. `reviewers` are ledger ids in hexadecimal. The constructor blocks."""
+    """Handles the review page's requests. `reviewers` are hexadecimal ledger ids. The constructor does blocking I/O."""
 
     def __init__(
         self,
-        askers: TokenResolver,
+        token_resolver: TokenResolver,
         reviewers: Collection[str],
         institution: Session,
         database: Database,
@@ -66,8 +66,8 @@ class ReviewRoutes:
         permissions: Callable[[FhirRequester, str], Awaitable[Collection[str]]] | None = None,
     ) -> None:
         self._permissions = permissions
-        self._askers = askers
-        self._reviewers = frozenset(one.lower() for one in reviewers)
+        self._token_resolver = token_resolver
+        self._reviewers = frozenset(reviewer.lower() for reviewer in reviewers)
         self._institution = institution
         self._queue = ReviewQueue(database)
         self._replayer = Replayer(self._queue, ingestion, institution, SenderProfiles.of(database.config))
@@ -75,39 +75,39 @@ class ReviewRoutes:
 
     def routes(self) -> list[web.RouteDef]:
         """Return the routes."""
-        item = f"{ROOT}/review/{{number:[0-9]{{1,15}}}}"
+        item_path = f"{ROOT}/review/{{number:[0-9]{{1,15}}}}"
         return [
             web.get(f"{ROOT}/review/access", self._access),
             web.get(f"{ROOT}/review", self._list),
-            web.get(item, self._show),
-            web.post(item, self._decide),
+            web.get(item_path, self._show),
+            web.post(item_path, self._decide),
         ]
 
     async def _access(self, request: web.Request) -> web.Response:
-        asker = await person(request, self._askers)
-        return private_json_response({"is_reviewer": await self._is_reviewer(asker)})
+        requester = await person(request, self._token_resolver)
+        return private_json_response({"is_reviewer": await self._is_reviewer(requester)})
 
-    async def _is_reviewer(self, asker: FhirRequester) -> bool:
-        if asker.session.identity.hex() in self._reviewers:
+    async def _is_reviewer(self, requester: FhirRequester) -> bool:
+        if requester.session.identity.hex() in self._reviewers:
             return True
-        return self._permissions is not None and "review" in await self._permissions(asker, "console")
+        return self._permissions is not None and "review" in await self._permissions(requester, "console")
 
     async def _list(self, request: web.Request) -> web.Response:
         await self._service(request)
         try:
-            asked = msgspec.convert(dict(request.query), PageRequest, strict=False)
+            page_request = msgspec.convert(dict(request.query), PageRequest, strict=False)
         except msgspec.ValidationError as error:
             raise Refused("gateway.bad_request", str(error)) from None
         query = self._queue.database.query
-        page = await query(self._queue.page, asked.state, None, asked.after, PAGE_ITEMS + 1)
-        withheld = await self._withheld(request, page[:PAGE_ITEMS])
-        notice = {"label": "", "code": "", "message": WITHHELD, "accounts": []}
+        page = await query(self._queue.page, page_request.state, None, page_request.after, PAGE_ITEMS + 1)
+        withheld_numbers = await self._withheld_numbers(request, page[:PAGE_ITEMS])
+        notice = {"label": "", "code": "", "message": WITHHELD_MESSAGE, "accounts": []}
         return private_json_response(
             {
                 "open": (await query(self._queue.totals)).open,
                 "items": [
-                    views.summary(one) | (notice if one.number in withheld else {})
-                    for one in page[:PAGE_ITEMS]
+                    views.summary(item) | (notice if item.number in withheld_numbers else {})
+                    for item in page[:PAGE_ITEMS]
                 ],
                 "next": page[PAGE_ITEMS - 1].number if len(page) > PAGE_ITEMS else None,
             }
@@ -119,58 +119,64 @@ class ReviewRoutes:
 
     async def _decide(self, request: web.Request) -> web.Response:
         service = await self._service(request)
-        asked = await read_value(request, DecisionRequest)
+        decision = await read_value(request, DecisionRequest)
         return private_json_response(
-            await service.view(await self._act(service, await self._allowed_number(request), asked))
+            await service.view(
+                await self._apply_decision(service, await self._allowed_number(request), decision)
+            )
         )
 
-    async def _act(self, service: ReviewService, number: int, asked: DecisionRequest) -> Item:
-        match asked.action:
+    async def _apply_decision(self, service: ReviewService, number: int, decision: DecisionRequest) -> Item:
+        match decision.action:
             case "assign":
-                if not asked.account:
+                if not decision.account:
                     raise Refused("gateway.bad_request", "account: expected a patient's id")
                 return await service.assign(
-                    number, bytes.fromhex(asked.account), asked.reason, self._institution
+                    number, bytes.fromhex(decision.account), decision.reason, self._institution
                 )
             case "edit":
                 item = await self._queue.database.query(self._queue.get, number)
                 is_message = item.description.format == items.HL7V2
                 # A browser's text field turns every segment terminator into a line feed.
-                text = asked.original.replace("\n", "\r") if is_message else asked.original
-                return await service.edit(number, text.encode(), asked.reason)
+                text = decision.original.replace("\n", "\r") if is_message else decision.original
+                return await service.edit(number, text.encode(), decision.reason)
             case "confirm":
-                return await service.confirm(number, asked.reason, self._institution)
+                return await service.confirm(number, decision.reason, self._institution)
             case "reject":
-                return await service.reject(number, asked.reason)
+                return await service.reject(number, decision.reason)
             case "replay":
-                return await service.replay(number, asked.reason, self._replayer)
+                return await service.replay(number, decision.reason, self._replayer)
             case "accept" | "decline":
                 return await service.answer(
-                    number, asked.reason, self._institution, accepts=asked.action == "accept"
+                    number, decision.reason, self._institution, accepts=decision.action == "accept"
                 )
             case "discard":
-                return await service.discard(number, asked.reason)
+                return await service.discard(number, decision.reason)
 
     async def _allowed_number(self, request: web.Request) -> int:
         """Return the number of the requested item. Raises Refused `gateway.denied` or `review.unknown_item`."""
         item = await self._queue.database.query(self._queue.get, int(request.match_info["number"]))
-        if await self._withheld(request, [item]):
+        if await self._withheld_numbers(request, [item]):
             raise Refused("gateway.denied", "another reviewer must handle this item")
         return item.number
 
-    async def _withheld(self, request: web.Request, found: Sequence[Item]) -> set[int]:
+    async def _withheld_numbers(self, request: web.Request, review_items: Sequence[Item]) -> set[int]:
         """Return the numbers of the items that the gate withholds from this reviewer."""
-        accounts = await self._queue.database.query(
-            lambda: {one.number: self._queue.accounts_of(one) for one in found}
+        accounts_by_number = await self._queue.database.query(
+            lambda: {item.number: self._queue.accounts_of(item) for item in review_items}
         )
-        patients = {one for some in accounts.values() for one in some}
-        limited = await request.app[GATE].limited_patients(request[ADMITTED], patients)
-        return {number for number, some in accounts.items() if some & limited}
+        patients = {account for item_accounts in accounts_by_number.values() for account in item_accounts}
+        limited_patients = await request.app[GATE].limited_patients(request[ADMITTED], patients)
+        return {
+            number for number, item_accounts in accounts_by_number.items() if item_accounts & limited_patients
+        }
 
     async def _service(self, request: web.Request) -> ReviewService:
-        """Authenticate a reviewer."""
-        asker = await person(request, self._askers)
-        who = asker.session.identity
-        if not await self._is_reviewer(asker):
+        """Authenticate the reviewer, and return a ReviewService that acts in their name."""
+        requester = await person(request, self._token_resolver)
+        reviewer_id = requester.session.identity
+        if not await self._is_reviewer(requester):
             raise Refused("review.not_a_reviewer")
-        return ReviewService(self._queue, Reviewer(asker.name or "a practitioner", who), self._audit)
+        return ReviewService(
+            self._queue, Reviewer(requester.name or "a practitioner", reviewer_id), self._audit
+        )

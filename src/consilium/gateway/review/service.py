@@ -68,11 +68,13 @@ class ReviewService:
     async def show(self, number: int) -> dict[str, Any]:
         """Return an item with its problems, its history and its original."""
         item = await self._database.query(self._queue.get, number)
-        await self._record(INSPECTION, "show", item)
+        await self._record_audit_event(INSPECTION, "show", item)
         return await self.view(item)
 
     async def view(self, item: Item) -> dict[str, Any]:
-        """Return an item as `show` does, after a decision that has been audited already."""
+        """Return an item as `show` does, but without an audit event, because the preceding decision already produced
+        one.
+        """
         actions = actions_of(item, is_proposal=item.kind in CONFIRMATIONS)
         return await self._database.query(views.detailed, self._queue, item, actions)
 
@@ -97,9 +99,9 @@ class ReviewService:
     async def confirm(self, number: int, reason: str, session: Session) -> Item:
         """Apply what an item proposes, such as a merge, and close the item if nothing remains to be done."""
         async with self._deciding(number, CONFIRM, reason) as item:
-            done = await CONFIRMATIONS[item.kind](self._queue, session, item)
-            state = State.RESOLVED if done.is_complete else State.OPEN
-            return await self._decide(number, CONFIRM, reason, done.outcome, state=state)
+            confirmation = await CONFIRMATIONS[item.kind](self._queue, session, item)
+            state = State.RESOLVED if confirmation.is_complete else State.OPEN
+            return await self._decide(number, CONFIRM, reason, confirmation.outcome, state=state)
 
     async def reject(self, number: int, reason: str) -> Item:
         """Close an item without applying what it proposes."""
@@ -107,12 +109,14 @@ class ReviewService:
             return await self._decide(number, REJECT, reason, state=State.DISCARDED)
 
     async def answer(self, number: int, reason: str, session: Session, *, accepts: bool) -> Item:
-        """Answer a correction request, and notify those who can read the answer. `reason` is addressed to them."""
+        """Accept or decline a correction request, and notify the patient and the requester. They can read `reason`."""
         action = ACCEPT if accepts else DECLINE
         async with self._deciding(number, action, reason):
             item = await self._decide(number, action, reason, state=State.RESOLVED)
-        held = item.description
-        for person in dict.fromkeys((held.accounts[0], bytes.fromhex(held.context["requester"]))):
+        description = item.description
+        for person in dict.fromkeys(
+            (description.accounts[0], bytes.fromhex(description.context["requester"]))
+        ):
             await notify(session, person, representatives=False)
         return item
 
@@ -131,10 +135,10 @@ class ReviewService:
             if item.state is State.RESOLVED:
                 return item
             _require_allowed(item, REPLAY, reason or REPLAY)
-            done = await replayer.replay(item)
-            state = State.RESOLVED if done.is_complete else State.OPEN
-            effects = {"state": state, "finding": done.finding, "accounts": done.accounts}
-            return await self._decide(number, REPLAY, reason, done.outcome, **effects)
+            replay_result = await replayer.replay(item)
+            state = State.RESOLVED if replay_result.is_complete else State.OPEN
+            effects = {"state": state, "finding": replay_result.finding, "accounts": replay_result.accounts}
+            return await self._decide(number, REPLAY, reason, replay_result.outcome, **effects)
 
     @asynccontextmanager
     async def _deciding(self, number: int, action: str, reason: str) -> AsyncIterator[Item]:
@@ -146,28 +150,28 @@ class ReviewService:
     async def _decide(self, number: int, action: str, reason: str, outcome: str = "", **effects: Any) -> Item:
         decision = Decision(action, str(self._reviewer), reason.strip(), wall_ms(), outcome)
         item = await self._database.run(self._queue.decide, number, decision, **effects)
-        await self._record(REVIEW, action, item)
+        await self._record_audit_event(REVIEW, action, item)
         return item
 
-    async def _record(self, kind: tuple[str, str, str], action: str, item: Item) -> None:
+    async def _record_audit_event(self, kind: tuple[str, str, str], action: str, item: Item) -> None:
         if self._audit is not None:
-            held, who = item.description, self._reviewer
+            description, reviewer = item.description, self._reviewer
             await self._audit.record(
                 Activity(
                     kind,
                     f"review item {item.number} ({item.kind}): {action}, now {item.state}",
-                    system="" if who.practitioner else who.name,
-                    person=who.practitioner,
-                    patients=[*held.accounts, *filter(None, [held.assigned])],
+                    system="" if reviewer.practitioner else reviewer.name,
+                    person=reviewer.practitioner,
+                    patients=[*description.accounts, *filter(None, [description.assigned])],
                 )
             )
 
 
 def _require_allowed(item: Item, action: str, reason: str) -> None:
-    allowed = actions_of(item, is_proposal=item.kind in CONFIRMATIONS)
-    if action not in allowed:
-        possible = ", ".join(allowed) or "nothing"
-        told = f"item {item.number} ({item.kind}, {item.state}) allows {possible}, but not {action}"
-        raise Refused("review.wrong_action", told)
+    allowed_actions = actions_of(item, is_proposal=item.kind in CONFIRMATIONS)
+    if action not in allowed_actions:
+        allowed_text = ", ".join(allowed_actions) or "nothing"
+        message = f"item {item.number} ({item.kind}, {item.state}) allows {allowed_text}, but not {action}"
+        raise Refused("review.wrong_action", message)
     if not 0 < len(reason.strip()) <= REASON_CHARS_MAX:
         raise Refused("review.no_reason", f"the reason must have 1 to {REASON_CHARS_MAX} characters")

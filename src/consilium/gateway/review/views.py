@@ -17,36 +17,39 @@ SHOWN_BYTES_MAX: Final = 256 * 1024
 
 
 def summary(item: Item) -> dict[str, Any]:
-    """Return what a list shows of an item."""
-    held = item.description
+    """Return the fields of an item that the review list shows."""
+    description = item.description
     return {
         "id": item.number,
         "kind": item.kind,
         "state": item.state.value,
         "held_ms": item.held_ms,
-        "source": held.source,
-        "label": held.label,
-        "code": held.code,
-        "message": held.message,
-        "accounts": [one.hex() for one in held.accounts],
+        "source": description.source,
+        "label": description.label,
+        "code": description.code,
+        "message": description.message,
+        "accounts": [account.hex() for account in description.accounts],
     }
 
 
 def detailed(queue: ReviewQueue, item: Item, actions: Sequence[str]) -> dict[str, Any]:
-    """Return all of an item. This blocks.
+    """Return all the details of an item as JSON. This does blocking I/O.
 
     `original` is the text of its latest revision. `is_editable` means that this text is complete and exact.
     """
-    held = item.description
-    original = queue.original(item.number, held.revision)
+    description = item.description
+    original = queue.original(item.number, description.revision)
     text = original[:SHOWN_BYTES_MAX].decode(errors="replace")
     return summary(item) | {
-        "format": held.format,
-        "details": msgspec.to_builtins(held.details),
-        "identifiers": [[_identifier(one) for one in patient] for patient in held.identifiers],
-        "assigned": None if held.assigned is None else held.assigned.hex(),
+        "format": description.format,
+        "details": msgspec.to_builtins(description.details),
+        "identifiers": [
+            [_identifier(identifier) for identifier in patient_identifiers]
+            for patient_identifiers in description.identifiers
+        ],
+        "assigned": None if description.assigned is None else description.assigned.hex(),
         "merge": merges.describe(queue, item) if item.kind == items.MERGE else None,
-        "revision": held.revision,
+        "revision": description.revision,
         "original": text,
         "original_bytes": len(original),
         "is_editable": text.encode() == original,

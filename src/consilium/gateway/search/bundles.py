@@ -13,7 +13,7 @@ from consilium.gateway.charts.chart import Entry
 from consilium.gateway.core import partial_results
 from consilium.gateway.rest.bundles import bundle_entry, ignored_entries, searchset, with_full_url
 from consilium.gateway.search.pages import Page
-from consilium.gateway.search.projection import is_whole, shown
+from consilium.gateway.search.projection import is_whole, subset_of
 from consilium.gateway.search.query import Query
 
 CURSOR: Final = "_cursor"
@@ -22,25 +22,25 @@ CURSOR: Final = "_cursor"
 def bundle_of(
     page: Page,
     base: str,
-    address: str,
+    search_url: str,
     cursor: str | None,
     *,
     is_incomplete: bool = False,
     warnings: Sequence[dict[str, Any]] = (),
 ) -> dict[str, Any]:
-    """Return a page's Bundle. `address` is the search URL without its query, and `cursor` leads to the next page."""
+    """Return a page's Bundle. `search_url` is the search URL without its query, and `cursor` leads to the next page."""
     query = page.query
     is_count = query.summary == "count"
     bundle = searchset(
         [
-            *(_entry(one, query, base, "match") for one in page.matches),
-            *(_entry(one, query, base, "include") for one in page.included),
+            *(_entry(entry, query, base, "match") for entry in page.matches),
+            *(_entry(entry, query, base, "include") for entry in page.included),
             *ignored_entries(query.ignored),
             *warnings,
         ],
-        f"{address}?{urlencode(query.given)}".rstrip("?"),
+        f"{search_url}?{urlencode(query.parameters)}".rstrip("?"),
         page.total if query.total or is_count else None,
-        None if cursor is None else f"{address}?{CURSOR}={cursor}",
+        None if cursor is None else f"{search_url}?{CURSOR}={cursor}",
         is_incomplete=is_incomplete,
     )
     if is_count:
@@ -51,10 +51,14 @@ def bundle_of(
         ]
         del bundle["entry"]
         if warnings:
-            bundle["entry"] = [with_full_url(one) for one in warnings]
+            bundle["entry"] = [with_full_url(warning) for warning in warnings]
     return bundle
 
 
 def _entry(entry: Entry, query: Query, base: str, mode: str) -> dict[str, Any]:
-    found = bundle_entry(entry, base, mode)
-    return found if is_whole(query, entry.type) else {**found, "resource": shown(entry.resource, query)}
+    full_entry = bundle_entry(entry, base, mode)
+    return (
+        full_entry
+        if is_whole(query, entry.type)
+        else {**full_entry, "resource": subset_of(entry.resource, query)}
+    )

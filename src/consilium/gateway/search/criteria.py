@@ -20,15 +20,15 @@ def parse_criteria(text: str, source: str, base: str = "", now_ms: int = 0) -> Q
     Raises:
         Refused: `gateway.bad_request` or `search.*`. No parameter is ignored, because that would select more.
     """
-    kind, _, given = text.partition("?")
-    if kind not in definitions.resource_types():
+    resource_type, _, query_string = text.partition("?")
+    if resource_type not in definitions.resource_types():
         raise Refused("gateway.bad_request", f"{source}: expected a search such as Observation?status=final")
-    pairs = parse_qsl(given, keep_blank_values=True)
+    pairs = parse_qsl(query_string, keep_blank_values=True)
     for name, value in pairs:
         if not value or name.partition(":")[0] in RESULT_PARAMETERS:
             reason = "is not allowed here, because it does not select resources" if value else "has no value"
             raise Refused("gateway.bad_request", f"{source}: {name[:60]} {reason}")
     try:
-        return parse(kind, pairs, base=base, now_ms=now_ms)
+        return parse(resource_type, pairs, base=base, now_ms=now_ms)
     except Refused as refusal:
         raise Refused(refusal.code, f"{source}: {refusal.detail}") from None

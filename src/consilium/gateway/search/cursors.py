@@ -41,22 +41,25 @@ class Cursors:
 
     key: bytes
 
-    def write(self, place: Place, asker: bytes) -> str:
-        """Encrypt a paging position for the requester identified by `asker`."""
-        message = msgspec.msgpack.encode(place)
+    def write(self, position: Place, requester_id: bytes) -> str:
+        """Encrypt a paging position for the requester identified by `requester_id`."""
+        plaintext = msgspec.msgpack.encode(position)
         # The nonce is a keyed hash of the content, so different positions never share one.
-        told = len(asker).to_bytes(4, "big") + asker + message
-        nonce = hashlib.blake2b(told, key=self.key, digest_size=boxes.CIPHER_NONCE_BYTES).digest()
-        sealed = nonce + boxes.encrypt(self.key, nonce, message, asker)
-        return base64.urlsafe_b64encode(sealed).decode().rstrip("=")
+        nonce_input = len(requester_id).to_bytes(4, "big") + requester_id + plaintext
+        nonce = hashlib.blake2b(nonce_input, key=self.key, digest_size=boxes.CIPHER_NONCE_BYTES).digest()
+        encrypted_cursor = nonce + boxes.encrypt(self.key, nonce, plaintext, requester_id)
+        return base64.urlsafe_b64encode(encrypted_cursor).decode().rstrip("=")
 
-    def read(self, cursor: str, asker: bytes) -> Place:
+    def read(self, cursor: str, requester_id: bytes) -> Place:
         """Decrypt a cursor. Raises Refused `search.bad_cursor` if it is damaged or for another user."""
         try:
-            sealed = base64.urlsafe_b64decode(cursor[:CURSOR_CHARS_MAX] + "=" * (-len(cursor) % 4))
-            nonce, box = sealed[: boxes.CIPHER_NONCE_BYTES], sealed[boxes.CIPHER_NONCE_BYTES :]
+            encrypted_cursor = base64.urlsafe_b64decode(cursor[:CURSOR_CHARS_MAX] + "=" * (-len(cursor) % 4))
+            nonce, ciphertext = (
+                encrypted_cursor[: boxes.CIPHER_NONCE_BYTES],
+                encrypted_cursor[boxes.CIPHER_NONCE_BYTES :],
+            )
             if len(nonce) < boxes.CIPHER_NONCE_BYTES:
                 raise Refused("search.bad_cursor")
-            return _decoder.decode(boxes.decrypt(self.key, nonce, box, asker))
+            return _decoder.decode(boxes.decrypt(self.key, nonce, ciphertext, requester_id))
         except (Refused, binascii.Error, ValueError):
             raise Refused("search.bad_cursor") from None

@@ -20,25 +20,27 @@ LATEST: Final = 10**18
 """The bounds of an open-ended Period: before the year 1, and after 9999."""
 
 
-def span(written: str) -> Span:
+def span(text: str) -> Span:
     """Return the span of a date, dateTime or instant at its written precision. Raises ValueError."""
-    found = dates.parse(written.replace(" ", "+"))  # An unescaped plus in a URL arrives as a space.
-    if found.precision == "hour":
+    parsed_date = dates.parse(text.replace(" ", "+"))  # An unescaped plus in a URL arrives as a space.
+    if parsed_date.precision == "hour":
         raise ValueError("FHIR requires the minutes with the hour")
-    return found.span_us()
+    return parsed_date.span_us()
 
 
 def read(value: Any, data_type: str) -> Iterator[Span]:
     """Yield an element's span, or nothing if it has no valid time. A Timing gives its outer limits."""
     if data_type == "Period":
-        yield from _between(value)
+        yield from _period_span(value)
     elif data_type == "Timing":
-        events = [one for event in value.get("event", ()) for one in read(event, "dateTime")]
+        event_spans = [
+            event_span for event in value.get("event", ()) for event_span in read(event, "dateTime")
+        ]
         bounds = value.get("repeat", {}).get("boundsPeriod")
-        if events:
-            yield min(low for low, _ in events), max(high for _, high in events)
+        if event_spans:
+            yield min(low for low, _ in event_spans), max(high for _, high in event_spans)
         elif bounds:
-            yield from _between(bounds)
+            yield from _period_span(bounds)
     elif isinstance(value, str):
         try:
             yield span(value)
@@ -46,7 +48,7 @@ def read(value: Any, data_type: str) -> Iterator[Span]:
             return
 
 
-def _between(period: Mapping[str, Any]) -> Iterator[Span]:
+def _period_span(period: Mapping[str, Any]) -> Iterator[Span]:
     starts, ends = (list(read(period.get(name), "dateTime")) for name in ("start", "end"))
     if starts or ends:
         yield starts[0][0] if starts else EARLIEST, ends[0][1] if ends else LATEST
@@ -54,9 +56,9 @@ def _between(period: Mapping[str, Any]) -> Iterator[Span]:
 
 def parse_date_predicate(text: str, now: int) -> ValuePredicate:
     """Parse a date search value with its prefix. `now`, in microseconds, is used for `ap`. Raises Refused."""
-    prefix, written = split_prefix(text)
+    prefix, date_text = split_prefix(text)
     try:
-        low, high = span(written)
+        low, high = span(date_text)
     except ValueError:
         raise bad_value(text, "is not a date such as 2024-03-01 or ge2024-03-01T08:00:00Z") from None
     if prefix == "ap":
@@ -67,13 +69,13 @@ def parse_date_predicate(text: str, now: int) -> ValuePredicate:
 
 
 _TESTS: Final[Mapping[str, Callable[[int, int], Callable[[Span], bool]]]] = {
-    "eq": lambda low, high: lambda one: low <= one[0] and one[1] <= high,
-    "ne": lambda low, high: lambda one: not (low <= one[0] and one[1] <= high),
-    "gt": lambda low, high: lambda one: one[1] > high,
-    "lt": lambda low, high: lambda one: one[0] < low,
-    "ge": lambda low, high: lambda one: one[1] > high or low <= one[0],
-    "le": lambda low, high: lambda one: one[0] < low or one[1] <= high,
-    "sa": lambda low, high: lambda one: one[0] >= high,
-    "eb": lambda low, high: lambda one: one[1] <= low,
-    "ap": lambda low, high: lambda one: one[0] < high and low < one[1],
+    "eq": lambda low, high: lambda interval: low <= interval[0] and interval[1] <= high,
+    "ne": lambda low, high: lambda interval: not (low <= interval[0] and interval[1] <= high),
+    "gt": lambda low, high: lambda interval: interval[1] > high,
+    "lt": lambda low, high: lambda interval: interval[0] < low,
+    "ge": lambda low, high: lambda interval: interval[1] > high or low <= interval[0],
+    "le": lambda low, high: lambda interval: interval[0] < low or interval[1] <= high,
+    "sa": lambda low, high: lambda interval: interval[0] >= high,
+    "eb": lambda low, high: lambda interval: interval[1] <= low,
+    "ap": lambda low, high: lambda interval: interval[0] < high and low < interval[1],
 }

@@ -14,33 +14,37 @@ from consilium.gateway.search.query import Query, types_of
 
 
 def for_matching(charts: Sequence[OpenChart], query: Query, provenances: Provenances) -> list[OpenChart]:
-    """Return the charts in which to look for matches."""
+    """Return the charts to match against, with derived Provenances and Organizations added if the query needs them."""
     types = types_of(query)
     if PROVENANCE in types:
-        # The institutions are here for chains. They must not match once for each chart.
+        # Chained parameters need the institutions. A search for Organizations must not find them once per chart.
         members = [] if query.type == ORGANIZATION else provenances.institutions.organizations()
-        charts = [_extended(one, [*provenances.of_entries(one), *members], types) for one in charts]
+        charts = [_extend_chart(chart, [*provenances.of_entries(chart), *members], types) for chart in charts]
     if query.type == ORGANIZATION:
         return [*charts, OpenChart(b"", provenances.institutions.organizations(), 0)]
     return list(charts)
 
 
 def for_including(
-    chart: OpenChart, matched: Sequence[Entry], query: Query, provenances: Provenances
+    chart: OpenChart, matches: Sequence[Entry], query: Query, provenances: Provenances
 ) -> OpenChart:
     """Return the chart in which to resolve includes. `chart` is one of those that `for_matching` returned."""
     types = {rule.type for rule in query.including}
     if PROVENANCE not in types or PROVENANCE in types_of(query):
         return chart
     rules = [rule for rule in query.including if rule.type == PROVENANCE and rule.reverse]
-    needs_all = any(rule.again or any(one.name != "target" for one in rule.parameters) for rule in rules)
-    derived = provenances.of_entries(chart if needs_all else matched)
-    return _extended(chart, [*derived, *provenances.institutions.organizations()], types)
+    needs_all = any(
+        rule.iterate or any(parameter.name != "target" for parameter in rule.parameters) for rule in rules
+    )
+    derived_provenances = provenances.of_entries(chart if needs_all else matches)
+    return _extend_chart(chart, [*derived_provenances, *provenances.institutions.organizations()], types)
 
 
-def _extended(chart: OpenChart, added: Sequence[Entry], types: Iterable[str]) -> OpenChart:
+def _extend_chart(chart: OpenChart, added_entries: Sequence[Entry], types: Iterable[str]) -> OpenChart:
     """Return a chart with more entries. It shares the original's indexes for those `types` that are unchanged."""
-    shared = {
-        (TypeIndex, one): index_of(chart, one) for one in types if one not in (PROVENANCE, ORGANIZATION)
+    shared_indexes = {
+        (TypeIndex, resource_type): index_of(chart, resource_type)
+        for resource_type in types
+        if resource_type not in (PROVENANCE, ORGANIZATION)
     }
-    return OpenChart(chart.patient, [*chart, *added], chart.until_ms, chart.older, shared)
+    return OpenChart(chart.patient, [*chart, *added_entries], chart.until_ms, chart.older, shared_indexes)

@@ -9,8 +9,8 @@ _MHD: Final = "https://profiles.ihe.net/ITI/MHD"
 _FHIR: Final = "http://hl7.org/fhir"
 
 
-def _row(kind: str, definition: str, path: str, data_type: str) -> dict[str, Any]:
-    return {"type": kind, "definition": definition, "paths": {path: data_type}}
+def _row(parameter_type: str, definition: str, path: str, data_type: str) -> dict[str, Any]:
+    return {"type": parameter_type, "definition": definition, "paths": {path: data_type}}
 
 
 ROWS: Final[Mapping[str, Mapping[str, Mapping[str, Any]]]] = {

@@ -19,48 +19,51 @@ INCLUDED_MAX: Final = 2_000
 
 
 def included(
-    chart: OpenChart, matched: Sequence[Entry], including: Sequence[IncludeRule], may: Callable[[str], bool]
+    chart: OpenChart, matches: Sequence[Entry], rules: Sequence[IncludeRule], may_read: Callable[[str], bool]
 ) -> list[Entry]:
-    """Return the distinct resources to include, limited to the types that `may` allows. Raises `search.over_limit`."""
-    known = {(one.type, one.id) for one in matched}
-    found: list[Entry] = []
-    reached = list(matched)
-    for further in range(ROUNDS_MAX):
-        following: list[Entry] = []
-        for rule in including:
-            if further and not rule.again:
+    """Return the distinct resources to include, limited to the types that `may_read` allows. Raises `search.over_limit`."""
+    seen_keys = {(entry.type, entry.id) for entry in matches}
+    included_entries: list[Entry] = []
+    frontier = list(matches)
+    for depth in range(ROUNDS_MAX):
+        next_frontier: list[Entry] = []
+        for rule in rules:
+            if depth and not rule.iterate:
                 continue
-            for one in _led_to(chart, reached, rule):
-                key = (one.type, one.id)
-                if key not in known and may(one.type):
-                    known.add(key)
-                    following.append(one)
-        found += following
-        if len(found) > INCLUDED_MAX:
+            for entry in _follow_rule(chart, frontier, rule):
+                key = (entry.type, entry.id)
+                if key not in seen_keys and may_read(entry.type):
+                    seen_keys.add(key)
+                    next_frontier.append(entry)
+        included_entries += next_frontier
+        if len(included_entries) > INCLUDED_MAX:
             raise Refused(
                 "search.over_limit",
                 f"more than {INCLUDED_MAX} resources would be included: ask for a smaller _count",
             )
-        reached = following
-        if not reached:
+        frontier = next_frontier
+        if not frontier:
             break
-    return found
+    return included_entries
 
 
-def _led_to(chart: OpenChart, reached: Sequence[Entry], rule: IncludeRule) -> Iterator[Entry]:
+def _follow_rule(chart: OpenChart, frontier: Sequence[Entry], rule: IncludeRule) -> Iterator[Entry]:
     if rule.reverse:
         index = index_of(chart, rule.type)
         for parameter in rule.parameters:
-            places = index.places(parameter)
-            for one in reached:
-                if rule.target in ("", one.type):
-                    yield from (index.entries[place] for place in places.get((one.type, one.id), ()))
+            positions_by_reference = index.inverted_index(parameter)
+            for entry in frontier:
+                if rule.target in ("", entry.type):
+                    yield from (
+                        index.entries[position]
+                        for position in positions_by_reference.get((entry.type, entry.id), ())
+                    )
         return
-    for one in reached:
-        if one.type != rule.type:
+    for entry in frontier:
+        if entry.type != rule.type:
             continue
         for parameter in rule.parameters:
-            for kind, identifier in values_of(one, parameter):
-                target = chart.find(kind, identifier) if rule.target in ("", kind) else None
+            for resource_type, identifier in values_of(entry, parameter):
+                target = chart.find(resource_type, identifier) if rule.target in ("", resource_type) else None
                 if target is not None:
                     yield target

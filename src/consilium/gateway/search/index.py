@@ -25,7 +25,7 @@ Reader = Callable[[Parameter, Path, Any], Iterator[Any]]
 
 
 def _folded(values: Iterator[str]) -> Iterator[str]:
-    return (texts.folded(one) for one in values)
+    return (texts.folded(text) for text in values)
 
 
 def _identifiers(value: Any) -> Iterator[tokens.Key]:
@@ -37,7 +37,9 @@ _READERS: Final[Mapping[tuple[str, str], Reader]] = {
     ("date", PLAIN): lambda _, path, value: dates.read(value, path.data_type),
     ("number", PLAIN): lambda _, path, value: quantities.read(value, path.data_type),
     ("quantity", PLAIN): lambda _, path, value: quantities.read(value, path.data_type),
-    ("reference", PLAIN): lambda one, path, value: references.read(value, path.data_type, one.targets),
+    ("reference", PLAIN): lambda parameter, path, value: references.read(
+        value, path.data_type, parameter.targets
+    ),
     ("reference", IDENTIFIER): lambda _, path, value: _identifiers(value),
     ("string", PLAIN): lambda _, path, value: _folded(texts.read(value, path.data_type)),
     ("string", WRITTEN): lambda _, path, value: texts.read(value, path.data_type),
@@ -53,56 +55,58 @@ class TypeIndex:
     def __init__(self, resource_type: str, entries: Sequence[Entry]) -> None:
         self.type = resource_type
         self.entries = entries
-        self._kept: dict[Hashable, Any] = {}
+        self._cache: dict[Hashable, Any] = {}
 
-    def kept(self, key: Hashable, find_out: Callable[[], T]) -> T:
+    def cached(self, key: Hashable, compute: Callable[[], T]) -> T:
         """Return the cached value for `key`, computing it on first use."""
-        if key not in self._kept:
-            self._kept[key] = find_out()
-        found: T = self._kept[key]
-        return found
+        if key not in self._cache:
+            self._cache[key] = compute()
+        cached_value: T = self._cache[key]
+        return cached_value
 
     def values(self, parameter: Parameter, aspect: str = PLAIN) -> Values:
         """Return each entry's values for a parameter. `aspect` selects the variant that a modifier needs."""
-        return self.kept(("values", parameter.name, aspect), lambda: self._read(parameter, aspect))
+        return self.cached(("values", parameter.name, aspect), lambda: self._read(parameter, aspect))
 
     def _read(self, parameter: Parameter, aspect: str) -> Values:
         # Many entries have equal values, so share the tuples.
-        known: dict[tuple[Any, ...], tuple[Any, ...]] = {}
-        read = (values_of(one, parameter, aspect) for one in self.entries)
-        return [known.setdefault(values, values) for values in read]
+        interned_values: dict[tuple[Any, ...], tuple[Any, ...]] = {}
+        values_per_entry = (values_of(entry, parameter, aspect) for entry in self.entries)
+        return [interned_values.setdefault(values, values) for values in values_per_entry]
 
-    def places(self, parameter: Parameter, aspect: str = PLAIN) -> Mapping[Hashable, frozenset[int]]:
+    def inverted_index(self, parameter: Parameter, aspect: str = PLAIN) -> Mapping[Hashable, frozenset[int]]:
         """Return the inverted index from each value to its entries' positions."""
-        return self.kept(("places", parameter.name, aspect), lambda: _places(self.values(parameter, aspect)))
+        return self.cached(
+            ("places", parameter.name, aspect), lambda: _build_inverted_index(self.values(parameter, aspect))
+        )
 
 
-def _places(values: Values) -> Mapping[Hashable, frozenset[int]]:
-    places: dict[Hashable, list[int]] = {}
-    for place, of_one in enumerate(values):
-        for value in set(of_one):
-            places.setdefault(value, []).append(place)
-    known: dict[
+def _build_inverted_index(values: Values) -> Mapping[Hashable, frozenset[int]]:
+    positions_by_value: dict[Hashable, list[int]] = {}
+    for position, entry_values in enumerate(values):
+        for value in set(entry_values):
+            positions_by_value.setdefault(value, []).append(position)
+    interned_sets: dict[
         frozenset[int], frozenset[int]
     ] = {}  # Share equal sets: a code with and without its system has the same entries.
-    sets = ((value, frozenset(those)) for value, those in places.items())
-    return {value: known.setdefault(those, those) for value, those in sets}
+    sets = ((value, frozenset(positions)) for value, positions in positions_by_value.items())
+    return {value: interned_sets.setdefault(positions, positions) for value, positions in sets}
 
 
 def values_of(entry: Entry, parameter: Parameter, aspect: str = PLAIN) -> tuple[Any, ...]:
     """Return a resource's values for a parameter. Invalid FHIR gives no values, so that it cannot break the search."""
     try:
-        found = tuple(_read(parameter, aspect, entry.resource, entry.resource))
-        hash(found)
+        values = tuple(_read(parameter, aspect, entry.resource, entry.resource))
+        hash(values)
     except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError):
         return ()
-    return found
+    return values
 
 
-def _read(parameter: Parameter, aspect: str, within: Any, resource: Any) -> Iterator[Any]:
+def _read(parameter: Parameter, aspect: str, parent_element: Any, resource: Any) -> Iterator[Any]:
     """Yield a parameter's values in an element. A composite yields one tuple per element that has all components."""
     for path in parameter.paths:
-        for element in path.elements(resource if path.from_resource else within):
+        for element in path.elements(resource if path.from_resource else parent_element):
             if parameter.components:
                 parts = tuple(tuple(_read(part, aspect, element, resource)) for part in parameter.components)
                 if all(parts):
@@ -114,7 +118,7 @@ def _read(parameter: Parameter, aspect: str, within: Any, resource: Any) -> Iter
 def index_of(chart: OpenChart, resource_type: str) -> TypeIndex:
     """Return a chart's index for a resource type, creating it if necessary."""
     key = (TypeIndex, resource_type)
-    found: TypeIndex | None = chart.index.get(key)
-    if found is None:
-        found = chart.index.setdefault(key, TypeIndex(resource_type, chart.of_types([resource_type])))
-    return found
+    type_index: TypeIndex | None = chart.index.get(key)
+    if type_index is None:
+        type_index = chart.index.setdefault(key, TypeIndex(resource_type, chart.of_types([resource_type])))
+    return type_index

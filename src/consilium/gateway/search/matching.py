@@ -15,69 +15,88 @@ from consilium.gateway.search.query import Chained, Comparison, Criterion, Missi
 from consilium.gateway.search.references import ADDRESS
 
 
-def places(chart: OpenChart, index: TypeIndex, criteria: Sequence[Criterion]) -> Sequence[int]:
+def matching_positions(chart: OpenChart, index: TypeIndex, criteria: Sequence[Criterion]) -> Sequence[int]:
     """Return the positions of the entries that match all criteria, in chart order."""
-    known: list[frozenset[int]] = []
-    others: list[Criterion] = []
+    indexed_matches: list[frozenset[int]] = []
+    unindexed_criteria: list[Criterion] = []
     for criterion in criteria:
         if isinstance(criterion, Comparison) and criterion.is_look_up:
-            known.append(_known(index, criterion))
+            indexed_matches.append(_look_up_positions(index, criterion))
         else:
-            others.append(criterion)
-    found: Sequence[int] = range(len(index.entries))
-    if known:
-        known.sort(key=len)
-        found = sorted(known[0].intersection(*known[1:]))
-    for criterion in others:
-        found = _meeting(chart, index, criterion, found)
-    return found
+            unindexed_criteria.append(criterion)
+    positions: Sequence[int] = range(len(index.entries))
+    if indexed_matches:
+        indexed_matches.sort(key=len)
+        positions = sorted(indexed_matches[0].intersection(*indexed_matches[1:]))
+    for criterion in unindexed_criteria:
+        positions = _filter_positions(chart, index, criterion, positions)
+    return positions
 
 
-def _known(index: TypeIndex, criterion: Comparison) -> frozenset[int]:
-    of_value = index.places(criterion.parameter, criterion.aspect)
-    found = [of_value.get(one.exact, frozenset()) for one in criterion.wanted]
-    return found[0] if len(found) == 1 else frozenset().union(*found)
+def _look_up_positions(index: TypeIndex, criterion: Comparison) -> frozenset[int]:
+    positions_by_value = index.inverted_index(criterion.parameter, criterion.aspect)
+    position_sets = [
+        positions_by_value.get(predicate.exact, frozenset()) for predicate in criterion.predicates
+    ]
+    return position_sets[0] if len(position_sets) == 1 else frozenset().union(*position_sets)
 
 
-def _meeting(chart: OpenChart, index: TypeIndex, criterion: Criterion, among: Iterable[int]) -> list[int]:
-    """Filter the positions in `among` by one criterion, preserving order."""
+def _filter_positions(
+    chart: OpenChart, index: TypeIndex, criterion: Criterion, positions: Iterable[int]
+) -> list[int]:
+    """Filter the positions in `positions` by one criterion, preserving order."""
     match criterion:
-        case Comparison(parameter, wanted, aspect, negated):
+        case Comparison(parameter, predicates, aspect, negated):
             values = index.values(parameter, aspect)
-            tests = [one.holds for one in wanted]
+            tests = [predicate.holds for predicate in predicates]
             return [
-                place
-                for place in among
-                if any(test(value) for value in values[place] for test in tests) is not negated
+                position
+                for position in positions
+                if any(test(value) for value in values[position] for test in tests) is not negated
             ]
         case Missing(parameter, is_missing):
             values = index.values(parameter)
-            return [place for place in among if (not values[place]) is is_missing]
-        case Chained(parameter, there):
-            names: set[tuple[str, str]] = set()
-            for kind, one in there.items():
-                those = index_of(chart, kind)
-                names.update((kind, those.entries[place].id) for place in places(chart, those, [one]))
+            return [position for position in positions if (not values[position]) is is_missing]
+        case Chained(parameter, source_criterion):
+            target_keys: set[tuple[str, str]] = set()
+            for target_type, target_criterion in source_criterion.items():
+                related_index = index_of(chart, target_type)
+                target_keys.update(
+                    (target_type, related_index.entries[position].id)
+                    for position in matching_positions(chart, related_index, [target_criterion])
+                )
             values = index.values(parameter)
             return [
-                place
-                for place in among
-                if not names.isdisjoint(values[place])
-                or _contains_match(index.entries[place], values[place], there)
+                position
+                for position in positions
+                if not target_keys.isdisjoint(values[position])
+                or _contains_match(index.entries[position], values[position], source_criterion)
             ]
-        case ReverseChain(source, parameter, there):
-            those = index_of(chart, source)
-            referring = those.values(parameter)
-            keys = {key for place in places(chart, those, [there]) for key in referring[place]}
-            return [place for place in among if (index.type, index.entries[place].id) in keys]
+        case ReverseChain(source, parameter, source_criterion):
+            related_index = index_of(chart, source)
+            source_references = related_index.values(parameter)
+            keys = {
+                key
+                for position in matching_positions(chart, related_index, [source_criterion])
+                for key in source_references[position]
+            }
+            return [position for position in positions if (index.type, index.entries[position].id) in keys]
 
 
-def _contains_match(entry: Entry, references: Collection[object], there: Mapping[str, Criterion]) -> bool:
+def _contains_match(
+    entry: Entry, references: Collection[object], criteria_by_type: Mapping[str, Criterion]
+) -> bool:
     """Return whether one of an entry's references leads to a contained resource that meets its type's criterion."""
     for resource in parts(entry.resource["contained"]) if "contained" in entry.resource else ():
-        kind = text(resource.get("resourceType"))
-        if kind in there and (ADDRESS, f"#{resource.get('id')}") in references:
-            alone = OpenChart(entry.patient, [replace(entry, type=kind, resource=resource)], 0)
-            if places(alone, index_of(alone, kind), [there[kind]]):
+        resource_type = text(resource.get("resourceType"))
+        if resource_type in criteria_by_type and (ADDRESS, f"#{resource.get('id')}") in references:
+            single_resource_chart = OpenChart(
+                entry.patient, [replace(entry, type=resource_type, resource=resource)], 0
+            )
+            if matching_positions(
+                single_resource_chart,
+                index_of(single_resource_chart, resource_type),
+                [criteria_by_type[resource_type]],
+            ):
                 return True
     return False

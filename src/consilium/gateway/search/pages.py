@@ -14,20 +14,20 @@ from consilium.gateway.search import derived
 from consilium.gateway.search.cursors import Place
 from consilium.gateway.search.includes import included
 from consilium.gateway.search.index import TypeIndex, index_of
-from consilium.gateway.search.matching import places
+from consilium.gateway.search.matching import matching_positions
 from consilium.gateway.search.query import Query
 from consilium.gateway.search.sorting import in_order
 
 
 @dataclass(slots=True)
 class Page:
-    """A page of results. `total` counts all matches, and `further` is the next page's position, or None."""
+    """A page of results. `total` counts all matches, and `next_position` is where the next page starts, or None."""
 
     query: Query
     matches: Sequence[Entry]
     included: Sequence[Entry]
     total: int
-    further: Place | None = None
+    next_position: Place | None = None
 
 
 def search(
@@ -35,10 +35,10 @@ def search(
     query: Query,
     *,
     after: Place | None = None,
-    may: Callable[[str], bool] = lambda _: True,
+    may_read: Callable[[str], bool] = lambda _: True,
     provenances: Provenances | None = None,
 ) -> Page:
-    """Return the page after position `after`, or the first page. Includes are limited to types that `may` allows.
+    """Return the page after position `after`, or the first page. Includes are limited to types that `may_read` allows.
 
     With `provenances`, the search also finds derived Provenances and member institutions. The first search indexes a
     chart, so run this off the event loop. Raises Refused `search.over_limit`.
@@ -46,45 +46,60 @@ def search(
     if provenances is not None:
         charts = derived.for_matching(charts, query, provenances)
     indexes = [index_of(chart, query.type) for chart in charts]
-    found: list[int] = []  # Use plain integers: 10,000 small objects would trigger garbage collection.
-    before = 0
+    positions: list[int] = []  # Use plain integers: 10,000 small objects would trigger garbage collection.
+    chart_offset = 0
     for chart, index in zip(charts, indexes, strict=True):
-        found += [before + place for place in places(chart, index, query.criteria)]
-        before += len(index.entries)
+        positions += [
+            chart_offset + position for position in matching_positions(chart, index, query.criteria)
+        ]
+        chart_offset += len(index.entries)
     if query.summary == "count":
-        return Page(query, (), (), len(found))
-    ordered = in_order(indexes, found, query.sort)
-    start = 0 if after is None else _start(indexes, ordered, after)
-    matched = [_entry(indexes, place) for place in ordered[start : start + query.count]]
-    along: dict[tuple[bytes, str, str], Entry] = {}
+        return Page(query, (), (), len(positions))
+    sorted_positions = in_order(indexes, positions, query.sort)
+    start = 0 if after is None else _resume_offset(indexes, sorted_positions, after)
+    matches = [_entry_at(indexes, position) for position in sorted_positions[start : start + query.count]]
+    included_by_key: dict[tuple[bytes, str, str], Entry] = {}
     for chart in charts if query.including else ():
-        if own := _of_chart(chart, matched):
-            source = chart if provenances is None else derived.for_including(chart, own, query, provenances)
-            along |= {
-                (one.patient, one.type, one.id): one for one in included(source, own, query.including, may)
+        if chart_matches := _matches_in_chart(chart, matches):
+            include_chart = (
+                chart
+                if provenances is None
+                else derived.for_including(chart, chart_matches, query, provenances)
+            )
+            included_by_key |= {
+                (entry.patient, entry.type, entry.id): entry
+                for entry in included(include_chart, chart_matches, query.including, may_read)
             }
-    end = start + len(matched)
-    further = Place(query.type, query.given, matched[-1].id, end) if matched and end < len(ordered) else None
-    return Page(query, matched, list(along.values()), len(ordered), further)
+    end = start + len(matches)
+    next_position = (
+        Place(query.type, query.parameters, matches[-1].id, end)
+        if matches and end < len(sorted_positions)
+        else None
+    )
+    return Page(query, matches, list(included_by_key.values()), len(sorted_positions), next_position)
 
 
-def _entry(indexes: Sequence[TypeIndex], place: int) -> Entry:
+def _entry_at(indexes: Sequence[TypeIndex], position: int) -> Entry:
     """Return the entry at a position in the concatenation of all indexes."""
     for index in indexes:
-        if place < len(index.entries):
-            return index.entries[place]
-        place -= len(index.entries)
-    raise IndexError(place)
+        if position < len(index.entries):
+            return index.entries[position]
+        position -= len(index.entries)
+    raise IndexError(position)
 
 
-def _start(indexes: Sequence[TypeIndex], ordered: Sequence[int], after: Place) -> int:
+def _resume_offset(indexes: Sequence[TypeIndex], sorted_positions: Sequence[int], after: Place) -> int:
     """Return the offset after the last match sent, or its former offset if it no longer matches."""
-    passed = min(after.passed, len(ordered))
-    if passed and _entry(indexes, ordered[passed - 1]).id == after.last:
-        return passed
-    moved = (number for number, place in enumerate(ordered, 1) if _entry(indexes, place).id == after.last)
-    return next(moved, max(passed - 1, 0))
+    sent_count = min(after.passed, len(sorted_positions))
+    if sent_count and _entry_at(indexes, sorted_positions[sent_count - 1]).id == after.last:
+        return sent_count
+    new_offsets = (
+        offset
+        for offset, position in enumerate(sorted_positions, 1)
+        if _entry_at(indexes, position).id == after.last
+    )
+    return next(new_offsets, max(sent_count - 1, 0))
 
 
-def _of_chart(chart: OpenChart, matched: Sequence[Entry]) -> list[Entry]:
-    return [one for one in matched if chart.find(one.type, one.id) is one]
+def _matches_in_chart(chart: OpenChart, matches: Sequence[Entry]) -> list[Entry]:
+    return [entry for entry in matches if chart.find(entry.type, entry.id) is entry]

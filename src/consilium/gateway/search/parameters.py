@@ -33,9 +33,9 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Path:
-    """A path to elements of one data type, from the resource or a composite's root.
+    """A path to elements of one data type, starting at the resource or at the root of a composite parameter.
 
-    `systems` are implied code systems.
+    `systems` are the code systems that the element's binding implies.
     """
 
     steps: tuple[Step, ...]
@@ -80,79 +80,79 @@ def _walk(value: Any, steps: tuple[Step, ...]) -> Iterator[Any]:
     if not steps:
         yield value
         return
-    step, further = steps[0], steps[1:]
+    step, remaining_steps = steps[0], steps[1:]
     if step.exists:
         names = (name for name in value if name.startswith(step.name))
         yield any(value[name] is not False for name in names)
         return
-    found = value.get(step.name)
-    for one in found if isinstance(found, list) else (found,):
-        if one is not None and (step.only is None or one.get(step.only[0]) == step.only[1]):
-            yield from _walk(one, further)
+    children = value.get(step.name)
+    for child in children if isinstance(children, list) else (children,):
+        if child is not None and (step.only is None or child.get(step.only[0]) == step.only[1]):
+            yield from _walk(child, remaining_steps)
 
 
 @cache
 def _table() -> Mapping[str, Mapping[str, Parameter]]:
     rows = json.loads((files(__package__) / "parameters_r4.json").read_text(encoding="utf-8"))
-    for kind, added in (*us_core_parameters.ROWS.items(), *ihe_parameters.ROWS.items()):
-        rows[kind] |= added
+    for resource_type, extra_rows in (*us_core_parameters.ROWS.items(), *ihe_parameters.ROWS.items()):
+        rows[resource_type] |= extra_rows
     return MappingProxyType(
         {
-            kind: MappingProxyType(
+            resource_type: MappingProxyType(
                 {
-                    name: _parameter(name, row, kind)
-                    for name, row in sorted((rows[COMMON] | rows[kind]).items())
+                    name: _parameter(name, row, resource_type)
+                    for name, row in sorted((rows[COMMON] | rows[resource_type]).items())
                 }
             )
-            for kind in rows
+            for resource_type in rows
         }
     )
 
 
-def _parameter(name: str, row: Mapping[str, Any], kind: str) -> Parameter:
-    paths = tuple(_path(path, data_type, kind) for path, data_type in row["paths"].items())
+def _parameter(name: str, row: Mapping[str, Any], resource_type: str) -> Parameter:
+    paths = tuple(_path(path, data_type, resource_type) for path, data_type in row["paths"].items())
     targets = frozenset(row.get("targets", ()))
     return Parameter(
         name,
         row["type"],
         paths,
         targets,
-        targets or _leads_to(paths, kind),
-        tuple(_parameter(name, one, kind) for one in row.get("components", ())),
+        targets or _target_types(paths, resource_type),
+        tuple(_parameter(name, component_row, resource_type) for component_row in row.get("components", ())),
         row.get("definition", ""),
     )
 
 
-def _path(written: str, data_type: str, kind: str) -> Path:
+def _path(path_text: str, data_type: str, resource_type: str) -> Path:
     steps = tuple(
         Step(
-            found["name"],
-            (found["member"], found["value"]) if found["member"] else None,
-            bool(found["exists"]),
+            match["name"],
+            (match["member"], match["value"]) if match["member"] else None,
+            bool(match["exists"]),
         )
-        for found in _STEP.finditer(written)
+        for match in _STEP.finditer(path_text)
     )
-    element = _element(steps, kind) if data_type == "code" else None
+    element = _element(steps, resource_type) if data_type == "code" else None
     systems = () if element is None or element.binding is None else tuple(sorted(element.binding.by_system))
-    return Path(steps, data_type, written.startswith("/"), systems)
+    return Path(steps, data_type, path_text.startswith("/"), systems)
 
 
-def _leads_to(paths: Iterable[Path], kind: str) -> frozenset[str]:
-    found: set[str] = set()
+def _target_types(paths: Iterable[Path], resource_type: str) -> frozenset[str]:
+    target_types: set[str] = set()
     for path in paths:
         if path.data_type == "Reference":
-            element = _element(path.steps, kind)
-            found |= set() if element is None else element.targets or definitions.resource_types()
-    return frozenset(found)
+            element = _element(path.steps, resource_type)
+            target_types |= set() if element is None else element.targets or definitions.resource_types()
+    return frozenset(target_types)
 
 
-def _element(steps: tuple[Step, ...], kind: str) -> definitions.ElementDefinition | None:
+def _element(steps: tuple[Step, ...], type_name: str) -> definitions.ElementDefinition | None:
     """Return the definition of the element at a path, or None if the path is relative to a composite."""
     for step in steps:
-        element = definitions.types()[kind].members.get(step.name)
+        element = definitions.types()[type_name].members.get(step.name)
         if element is None:
             return None
-        kind = element.type
+        type_name = element.type
         if step is steps[-1]:
             return element
     return None

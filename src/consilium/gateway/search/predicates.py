@@ -13,7 +13,7 @@ from typing import Any, Final
 from consilium.ledger.errors import Refused
 
 PREFIXES: Final = frozenset({"eq", "ne", "gt", "lt", "ge", "le", "sa", "eb", "ap"})
-_TOLD_CHARS_MAX: Final = 60
+_QUOTED_CHARS_MAX: Final = 60
 _PIECES: Final = re.compile(r"\\.|.", re.DOTALL)
 _ESCAPED: Final = re.compile(r"\\([\\,$|])")
 
@@ -28,7 +28,7 @@ class ValuePredicate:
 
 def equal_to(value: Hashable) -> ValuePredicate:
     """Return a predicate that tests equality with a value."""
-    return ValuePredicate(lambda one: one == value, value)
+    return ValuePredicate(lambda indexed_value: indexed_value == value, value)
 
 
 def split(text: str, separator: str) -> list[str]:
@@ -54,4 +54,4 @@ def split_prefix(text: str) -> tuple[str, str]:
 
 def bad_value(text: str, reason: str) -> Refused:
     """Return the `search.bad_value` error for an invalid value."""
-    return Refused("search.bad_value", f"{text[:_TOLD_CHARS_MAX]!r} {reason}")
+    return Refused("search.bad_value", f"{text[:_QUOTED_CHARS_MAX]!r} {reason}")

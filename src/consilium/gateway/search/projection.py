@@ -25,76 +25,87 @@ _ALWAYS: Final = frozenset({"resourceType", "id", "meta"})
 
 
 def is_whole(query: Query, resource_type: str) -> bool:
-    """Return whether this type is returned in full.
+    """Return whether the query returns resources of this type in full.
 
-    `_elements` skips included types, and unknown types are never cut.
+    `_elements` does not apply to included types, and a resource of an unknown type is never reduced.
     """
     if resource_type not in definitions.resource_types():
         return True
     return query.summary == "false" and (not query.elements or resource_type != query.type)
 
 
-def shown(resource: Mapping[str, Any], query: Query) -> dict[str, Any]:
+def subset_of(resource: Mapping[str, Any], query: Query) -> dict[str, Any]:
     """Return the subset of a resource that the query requests."""
-    kind = resource["resourceType"]
+    resource_type = resource["resourceType"]
     if query.elements:
-        part = _named(resource, kind, query.elements)
+        subset = _select_elements(resource, resource_type, query.elements)
     elif query.summary == "text":
-        part = _named(resource, kind, ("text",))
+        subset = _select_elements(resource, resource_type, ("text",))
     elif query.summary == "data":
-        part = {name: value for name, value in resource.items() if name != "text"}
+        subset = {name: value for name, value in resource.items() if name != "text"}
     else:
-        part = _summary(resource, kind, "", _summaries().get(kind, frozenset()))
+        subset = _summary(resource, resource_type, "", _summaries().get(resource_type, frozenset()))
     meta = dict(resource.get("meta", {}))
     meta["tag"] = [*meta.get("tag", ()), SUBSETTED]
-    return {"resourceType": kind, **part, "meta": meta}
+    return {"resourceType": resource_type, **subset, "meta": meta}
 
 
-def subset_for_read(entry: Entry, given: Iterable[tuple[str, str]]) -> dict[str, Any] | None:
+def subset_for_read(entry: Entry, query_pairs: Iterable[tuple[str, str]]) -> dict[str, Any] | None:
     """Return the subset that a read requests, or None for the whole resource. Raises Refused for a bad value."""
-    query = parse(entry.type, [one for one in given if one[0] in ("_summary", "_elements")])
+    query = parse(entry.type, [pair for pair in query_pairs if pair[0] in ("_summary", "_elements")])
     if query.summary == "count":
         raise Refused("gateway.bad_request", "_summary=count applies only to searches")
-    return None if is_whole(query, entry.type) else shown(entry.resource, query)
+    return None if is_whole(query, entry.type) else subset_of(entry.resource, query)
 
 
-def _named(resource: Mapping[str, Any], kind: str, names: Collection[str]) -> dict[str, Any]:
+def _select_elements(
+    resource: Mapping[str, Any], resource_type: str, names: Collection[str]
+) -> dict[str, Any]:
     """Return the named elements and the mandatory ones. A choice element is named without its type suffix."""
-    known = definitions.types()[kind]
-    wanted = {*_ALWAYS, *(name for group in known.required for name in group)}
+    type_definition = definitions.types()[resource_type]
+    mandatory_names = {*_ALWAYS, *(name for group in type_definition.required for name in group)}
     return {
         name: value
         for name, value in resource.items()
-        if name.removeprefix("_") in wanted or _element(known, name).removesuffix("[x]") in names
+        if name.removeprefix("_") in mandatory_names
+        or _element_name(type_definition, name).removesuffix("[x]") in names
     }
 
 
-def _element(known: definitions.TypeDefinition, name: str) -> str:
-    found = known.members.get(name.removeprefix("_"))
-    return "" if found is None else found.name
+def _element_name(type_definition: definitions.TypeDefinition, name: str) -> str:
+    element = type_definition.members.get(name.removeprefix("_"))
+    return "" if element is None else element.name
 
 
-def _summary(value: Mapping[str, Any], kind: str, above: str, summary: Collection[str]) -> dict[str, Any]:
-    known = definitions.types()[kind]
-    part: dict[str, Any] = {}
-    for name, one in value.items():
-        path = above + _element(known, name)
+def _summary(
+    value: Mapping[str, Any], type_name: str, path_prefix: str, summary_paths: Collection[str]
+) -> dict[str, Any]:
+    type_definition = definitions.types()[type_name]
+    subset: dict[str, Any] = {}
+    for name, child in value.items():
+        path = path_prefix + _element_name(type_definition, name)
         if name in _ALWAYS:
-            part[name] = one
-        elif path in summary:
-            element = known.members[name.removeprefix("_")]
-            part[name] = _within(one, element.type, f"{path}.", summary) if "." in element.type else one
-    return part
+            subset[name] = child
+        elif path in summary_paths:
+            element = type_definition.members[name.removeprefix("_")]
+            subset[name] = (
+                _summarise_backbone(child, element.type, f"{path}.", summary_paths)
+                if "." in element.type
+                else child
+            )
+    return subset
 
 
-def _within(value: Any, kind: str, above: str, summary: Collection[str]) -> Any:
+def _summarise_backbone(value: Any, type_name: str, path_prefix: str, summary_paths: Collection[str]) -> Any:
     """Reduce a backbone element to its summary children."""
     if isinstance(value, list):
-        return [_within(one, kind, above, summary) for one in value]
-    return _summary(value, kind, above, summary) if isinstance(value, Mapping) else value
+        return [
+            _summarise_backbone(repetition, type_name, path_prefix, summary_paths) for repetition in value
+        ]
+    return _summary(value, type_name, path_prefix, summary_paths) if isinstance(value, Mapping) else value
 
 
 @cache
 def _summaries() -> Mapping[str, frozenset[str]]:
     rows = json.loads((files(__package__) / "summaries_r4.json").read_text(encoding="utf-8"))
-    return {kind: frozenset(paths) for kind, paths in rows.items()}
+    return {resource_type: frozenset(paths) for resource_type, paths in rows.items()}

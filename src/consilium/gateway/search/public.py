@@ -9,7 +9,7 @@ from urllib.parse import urlencode
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.search.cursors import Place
 from consilium.gateway.search.pages import search
-from consilium.gateway.search.projection import is_whole, shown
+from consilium.gateway.search.projection import is_whole, subset_of
 from consilium.gateway.search.query import parse
 from consilium.ledger.errors import Refused
 
@@ -18,35 +18,41 @@ AFTER: Final = "_after"
 
 
 def search_public(
-    resources: Sequence[Mapping[str, Any]], kind: str, given: Mapping[str, Sequence[str]], base: str
+    resources: Sequence[Mapping[str, Any]],
+    resource_type: str,
+    query_values: Mapping[str, Sequence[str]],
+    base: str,
 ) -> dict[str, Any]:
     """Return one page of a search as a Bundle. This call blocks. Raises Refused `search.*` or `gateway.bad_request`."""
-    pairs = [(name, value) for name, values in given.items() if name != AFTER for value in values]
-    query = parse(kind, pairs, base=base)
+    pairs = [(name, value) for name, values in query_values.items() if name != AFTER for value in values]
+    query = parse(resource_type, pairs, base=base)
     after = None
-    if AFTER in given:
-        passed, _, last = given[AFTER][0].partition(".")
-        if not (passed.isascii() and passed.isdigit() and len(passed) < 10):
+    if AFTER in query_values:
+        sent_count, _, last_id = query_values[AFTER][0].partition(".")
+        if not (sent_count.isascii() and sent_count.isdigit() and len(sent_count) < 10):
             raise Refused("gateway.bad_request", f"{AFTER}: use the `next` link of the previous page")
-        after = Place(kind, query.given, last, int(passed))
-    entries = [Entry(one["resourceType"], one["id"], "1", one, b"", b"", b"", 0) for one in resources]
+        after = Place(resource_type, query.parameters, last_id, int(sent_count))
+    entries = [
+        Entry(resource["resourceType"], resource["id"], "1", resource, b"", b"", b"", 0)
+        for resource in resources
+    ]
     page = search([OpenChart(b"", entries, 0)], query, after=after)
 
     def link(relation: str, *positions: str) -> dict[str, str]:
-        parameters = [*query.given, *((AFTER, one) for one in positions)]
-        return {"relation": relation, "url": f"{base}/{kind}?{urlencode(parameters)}".rstrip("?")}
+        parameters = [*query.parameters, *((AFTER, position) for position in positions)]
+        return {"relation": relation, "url": f"{base}/{resource_type}?{urlencode(parameters)}".rstrip("?")}
 
-    links = [link("self", *given.get(AFTER, ())[:1])]
-    if page.further is not None:
-        links.append(link("next", f"{page.further.passed}.{page.further.last}"))
-    found = [
+    links = [link("self", *query_values.get(AFTER, ())[:1])]
+    if page.next_position is not None:
+        links.append(link("next", f"{page.next_position.passed}.{page.next_position.last}"))
+    bundle_entries = [
         {
-            "fullUrl": f"{base}/{one.type}/{one.id}",
-            "resource": one.resource if is_whole(query, one.type) else shown(one.resource, query),
+            "fullUrl": f"{base}/{entry.type}/{entry.id}",
+            "resource": entry.resource if is_whole(query, entry.type) else subset_of(entry.resource, query),
             "search": {"mode": mode},
         }
-        for mode, some in (("match", page.matches), ("include", page.included))
-        for one in some
+        for mode, mode_entries in (("match", page.matches), ("include", page.included))
+        for entry in mode_entries
     ]
     bundle = {"resourceType": "Bundle", "type": "searchset", "total": page.total, "link": links}
-    return bundle | ({"entry": found} if found else {})
+    return bundle | ({"entry": bundle_entries} if bundle_entries else {})

@@ -34,7 +34,7 @@ class Amount(NamedTuple):
 def read(value: Any, data_type: str) -> Iterator[Amount]:
     """Yield an element's amount, or nothing if it has no value."""
     if data_type == "Range":
-        yield from _between(value)
+        yield from _range_amount(value)
     elif data_type == "Money":
         if "value" in value:
             number = _decimal(value["value"])
@@ -52,7 +52,7 @@ def read(value: Any, data_type: str) -> Iterator[Amount]:
         )
 
 
-def _between(value: Mapping[str, Any]) -> Iterator[Amount]:
+def _range_amount(value: Mapping[str, Any]) -> Iterator[Amount]:
     low, high = value.get("low", {}), value.get("high", {})
     if "value" in low or "value" in high:
         yield Amount(
@@ -67,15 +67,15 @@ def _unit(value: Mapping[str, Any]) -> tuple[str, str, str]:
 
 
 def _decimal(value: Any) -> Decimal:
-    found = value if isinstance(value, Decimal) else Decimal(str(value))
-    if not found.is_finite():
+    number = value if isinstance(value, Decimal) else Decimal(str(value))
+    if not number.is_finite():
         raise ValueError(value)
-    return found
+    return number
 
 
-def wanted_number(text: str) -> ValuePredicate:
+def parse_number_predicate(text: str) -> ValuePredicate:
     """Parse a number search value with its prefix. Raises Refused `search.bad_value`."""
-    return ValuePredicate(_test(text, text))
+    return ValuePredicate(_amount_test(text, text))
 
 
 def parse_quantity_predicate(text: str) -> ValuePredicate:
@@ -83,17 +83,19 @@ def parse_quantity_predicate(text: str) -> ValuePredicate:
     number, *unit = (remove_escapes(part) for part in split(text, "|"))
     if len(unit) not in (0, 2):
         raise bad_value(text, "is not a quantity: write 5.4, 5.4|system|code or 5.4||unit")
-    test = _test(number, text)
+    test = _amount_test(number, text)
     system, code = unit or ("", "")
     if not system and not code:
         return ValuePredicate(test)
     if not system:
-        return ValuePredicate(lambda one: code in (one.code, one.unit) and test(one))
-    return ValuePredicate(lambda one: one.system == system and (not code or code == one.code) and test(one))
+        return ValuePredicate(lambda amount: code in (amount.code, amount.unit) and test(amount))
+    return ValuePredicate(
+        lambda amount: amount.system == system and (not code or code == amount.code) and test(amount)
+    )
 
 
-def _test(written: str, text: str) -> Callable[[Amount], bool]:
-    prefix, digits = split_prefix(written)
+def _amount_test(prefixed_number: str, text: str) -> Callable[[Amount], bool]:
+    prefix, digits = split_prefix(prefixed_number)
     try:
         number = Decimal(digits) if len(digits) <= NUMBER_CHARS_MAX else Decimal("NaN")
     except InvalidOperation:
@@ -101,20 +103,26 @@ def _test(written: str, text: str) -> Callable[[Amount], bool]:
     if not number.is_finite() or abs(number.adjusted()) > EXPONENT_MAX:
         raise bad_value(text, "does not contain a valid number")
     exponent = number.as_tuple().exponent
-    half = Decimal(5).scaleb(int(exponent) - 1)
+    tolerance = Decimal(5).scaleb(int(exponent) - 1)
     if prefix == "ap":
-        half = max(half, abs(number) / 10)
-    return _TESTS[prefix](number, half)
+        tolerance = max(tolerance, abs(number) / 10)
+    return _TESTS[prefix](number, tolerance)
 
 
 _TESTS: Final[Mapping[str, Callable[[Decimal, Decimal], Callable[[Amount], bool]]]] = {
-    "eq": lambda number, half: lambda one: number - half <= one.low and (one.high < number + half),
-    "ne": lambda number, half: lambda one: not (number - half <= one.low and one.high < number + half),
-    "gt": lambda number, half: lambda one: one.high > number,
-    "lt": lambda number, half: lambda one: one.low < number,
-    "ge": lambda number, half: lambda one: one.high >= number,
-    "le": lambda number, half: lambda one: one.low <= number,
-    "sa": lambda number, half: lambda one: one.low > number,
-    "eb": lambda number, half: lambda one: one.high < number,
-    "ap": lambda number, half: lambda one: one.low <= number + half and number - half <= one.high,
+    "eq": lambda number, tolerance: (
+        lambda amount: number - tolerance <= amount.low and (amount.high < number + tolerance)
+    ),
+    "ne": lambda number, tolerance: (
+        lambda amount: not (number - tolerance <= amount.low and amount.high < number + tolerance)
+    ),
+    "gt": lambda number, tolerance: lambda amount: amount.high > number,
+    "lt": lambda number, tolerance: lambda amount: amount.low < number,
+    "ge": lambda number, tolerance: lambda amount: amount.high >= number,
+    "le": lambda number, tolerance: lambda amount: amount.low <= number,
+    "sa": lambda number, tolerance: lambda amount: amount.low > number,
+    "eb": lambda number, tolerance: lambda amount: amount.high < number,
+    "ap": lambda number, tolerance: (
+        lambda amount: amount.low <= number + tolerance and number - tolerance <= amount.high
+    ),
 }

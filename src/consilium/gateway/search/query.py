@@ -42,14 +42,14 @@ class Comparison:
     """Matches resources with any of the values, or with none if `negated`. `aspect` selects the part to compare."""
 
     parameter: Parameter
-    wanted: tuple[ValuePredicate, ...]
+    predicates: tuple[ValuePredicate, ...]
     aspect: str = index.PLAIN
     negated: bool = False
 
     @property
     def is_look_up(self) -> bool:
         """Whether the inverted index can answer this criterion."""
-        return not self.negated and all(one.exact is not None for one in self.wanted)
+        return not self.negated and all(predicate.exact is not None for predicate in self.predicates)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,19 +62,21 @@ class Missing:
 
 @dataclass(frozen=True, slots=True)
 class Chained:
-    """A chained criterion. `there` holds the criterion to apply to each target type."""
+    """A chained search criterion. `criteria_by_type` holds the criterion to apply to each target type."""
 
     parameter: Parameter
-    there: Mapping[str, Criterion]
+    criteria_by_type: Mapping[str, Criterion]
 
 
 @dataclass(frozen=True, slots=True)
 class ReverseChain:
-    """A reverse chain (`_has`): matches resources referenced by a resource of `type` that meets `there`."""
+    """A reverse chain (`_has`). It matches resources that are referenced by a resource of `type` that meets
+    `criterion`.
+    """
 
     type: str
     parameter: Parameter
-    there: Criterion
+    criterion: Criterion
 
 
 Criterion = Comparison | Missing | Chained | ReverseChain
@@ -82,13 +84,13 @@ Criterion = Comparison | Missing | Chained | ReverseChain
 
 @dataclass(frozen=True, slots=True)
 class IncludeRule:
-    """An `_include`, or a `_revinclude` if `reverse` is set. `again` means `:iterate`."""
+    """An `_include`, or a `_revinclude` if `reverse` is set. `iterate` is set by the `:iterate` modifier."""
 
     type: str
     parameters: tuple[Parameter, ...]
     target: str = ""
     reverse: bool = False
-    again: bool = False
+    iterate: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,10 +103,10 @@ class SortKey:
 
 @dataclass(slots=True)
 class Query:
-    """A parsed search. `given` holds the original parameters, except for the `ignored` ones."""
+    """A parsed search. `parameters` holds the original name and value pairs, except for the `ignored` ones."""
 
     type: str
-    given: list[tuple[str, str]] = field(default_factory=list)
+    parameters: list[tuple[str, str]] = field(default_factory=list)
     ignored: list[str] = field(default_factory=list)
     criteria: list[Criterion] = field(default_factory=list)
     including: list[IncludeRule] = field(default_factory=list)
@@ -125,7 +127,7 @@ class UnsupportedModifier(Refused):
 
 def parse(
     resource_type: str,
-    given: Sequence[tuple[str, str]],
+    query_pairs: Sequence[tuple[str, str]],
     *,
     base: str = "",
     now_ms: int = 0,
@@ -136,16 +138,16 @@ def parse(
 
     `strict_modifiers` rejects an unsupported modifier even if handling is `lenient`, as FHIR requires.
     """
-    _require_bounds(given)
+    _require_bounds(query_pairs)
     reader = _Reader(base, now_ms)
     query = Query(resource_type)
-    for name, value in given:
+    for name, value in query_pairs:
         if name in IGNORED:
             continue
         try:
             if not value:
-                raise _unknown(f"{name} has no value")
-            _read(reader, query, name, value)
+                raise _unknown_parameter(f"{name} has no value")
+            _add_parameter(reader, query, name, value)
         except UnsupportedParameter:
             if value and not lenient:
                 raise
@@ -155,21 +157,25 @@ def parse(
                 raise
             query.ignored.append(name)
         else:
-            query.given.append((name, value))
+            query.parameters.append((name, value))
     return query
 
 
-def _require_bounds(given: Sequence[tuple[str, str]]) -> None:
-    for number, limit, what in (
-        (len(given), PARAMETERS_MAX, "parameters"),
-        (sum(len(name.encode()) + len(value.encode()) for name, value in given), QUERY_BYTES_MAX, "bytes"),
-        (sum(value.count(",") + 1 for _, value in given), VALUES_MAX, "values"),
+def _require_bounds(query_pairs: Sequence[tuple[str, str]]) -> None:
+    for count, limit, unit in (
+        (len(query_pairs), PARAMETERS_MAX, "parameters"),
+        (
+            sum(len(name.encode()) + len(value.encode()) for name, value in query_pairs),
+            QUERY_BYTES_MAX,
+            "bytes",
+        ),
+        (sum(value.count(",") + 1 for _, value in query_pairs), VALUES_MAX, "values"),
     ):
-        if number > limit:
-            raise Refused("search.over_limit", f"the search has {number} {what}; the limit is {limit}")
+        if count > limit:
+            raise Refused("search.over_limit", f"the search has {count} {unit}; the limit is {limit}")
 
 
-def _unknown(detail: str) -> Refused:
+def _unknown_parameter(detail: str) -> Refused:
     return UnsupportedParameter("search.unknown_parameter", detail)
 
 
@@ -177,15 +183,15 @@ def _unsupported_modifier(name: str, modifier: str) -> Refused:
     return UnsupportedModifier("search.unsupported", f"{name} does not support the modifier :{modifier[:40]}")
 
 
-def _read(reader: _Reader, query: Query, name: str, value: str) -> None:
-    plain_name = name.partition(":")[0]
-    shape = _SHAPES.get(plain_name)
-    if shape is None:
+def _add_parameter(reader: _Reader, query: Query, name: str, value: str) -> None:
+    base_name = name.partition(":")[0]
+    apply_result_parameter = _RESULT_PARAMETER_HANDLERS.get(base_name)
+    if apply_result_parameter is None:
         query.criteria.append(reader.criterion(query.type, name, value))
-    elif name != plain_name and plain_name not in ("_include", "_revinclude"):
-        raise _unsupported_modifier(plain_name, name.partition(":")[2])
+    elif name != base_name and base_name not in ("_include", "_revinclude"):
+        raise _unsupported_modifier(base_name, name.partition(":")[2])
     else:
-        shape(query, name, value)
+        apply_result_parameter(query, name, value)
 
 
 class _Reader:
@@ -193,84 +199,90 @@ class _Reader:
 
     def __init__(self, base: str, now_ms: int) -> None:
         self._base = base
-        self._now = now_ms * 1_000
+        self._now_us = now_ms * 1_000
 
-    def criterion(self, kind: str, name: str, value: str, *, chained: bool = False) -> Criterion:
+    def criterion(self, resource_type: str, name: str, value: str, *, chained: bool = False) -> Criterion:
         """Parse one parameter of a resource type into a criterion. Raises Refused `search.*`."""
         if name.startswith("_has:"):
-            self._require_first(name, chained)
-            return self._referred_to(kind, name, value)
-        head, chain, rest = name.partition(".")
-        plain_name, _, modifier = head.partition(":")
-        parameter = parameter_of(kind, plain_name)
-        if chain:
-            self._require_first(name, chained)
-            return self._chained(parameter, modifier, rest, value)
+            self._reject_nested_chain(name, chained)
+            return self._reverse_chain(resource_type, name, value)
+        head, dot, chained_name = name.partition(".")
+        base_name, _, modifier = head.partition(":")
+        parameter = parameter_of(resource_type, base_name)
+        if dot:
+            self._reject_nested_chain(name, chained)
+            return self._chained(parameter, modifier, chained_name, value)
         if modifier == "missing":
             if value not in _BOOLEANS:
                 raise bad_value(value, "is neither true nor false")
             return Missing(parameter, _BOOLEANS[value])
         return self._comparison(parameter, modifier, split(value, ","))
 
-    def _require_first(self, name: str, chained: bool) -> None:
+    def _reject_nested_chain(self, name: str, chained: bool) -> None:
         if chained:
             raise Refused(
                 "search.over_limit",
                 f"{name[:60]}: a chain may follow only one reference",
             )
 
-    def _chained(self, parameter: Parameter, kind: str, rest: str, value: str) -> Criterion:
+    def _chained(self, parameter: Parameter, type_modifier: str, chained_name: str, value: str) -> Criterion:
         if parameter.type != "reference":
-            raise _unknown(f"{parameter.name} is not a reference, so it cannot be chained")
-        there: dict[str, Criterion] = {}
+            raise _unknown_parameter(f"{parameter.name} is not a reference, so it cannot be chained")
+        criteria_by_type: dict[str, Criterion] = {}
         refusal: Refused | None = None
-        for target in sorted(parameter.leads_to & ({kind} if kind else set(types()))):
+        for target in sorted(parameter.leads_to & ({type_modifier} if type_modifier else set(types()))):
             try:
-                there[target] = self.criterion(target, rest, value, chained=True)
-            except UnsupportedParameter as unknown:
-                refusal = refusal or unknown
-            except Refused as other:
-                if other.code != "search.unsupported":
+                criteria_by_type[target] = self.criterion(target, chained_name, value, chained=True)
+            except UnsupportedParameter as unknown_error:
+                refusal = refusal or unknown_error
+            except Refused as other_error:
+                if other_error.code != "search.unsupported":
                     raise
-                refusal = (
-                    other  # Another target type may have a parameter of this name that takes the modifier.
-                )
-        if not there:
-            raise refusal or _unknown(f"{parameter.name} cannot refer to {kind}")
-        return Chained(parameter, there)
+                refusal = other_error  # Another target type may have a parameter of this name that takes the modifier.
+        if not criteria_by_type:
+            raise refusal or _unknown_parameter(f"{parameter.name} cannot refer to {type_modifier}")
+        return Chained(parameter, criteria_by_type)
 
-    def _referred_to(self, kind: str, name: str, value: str) -> Criterion:
+    def _reverse_chain(self, resource_type: str, name: str, value: str) -> Criterion:
         parts = name.split(":", 3)
         if len(parts) != 4:
-            raise _unknown(f"{name[:60]}: write _has:Observation:patient:code")
-        _, source, reference, rest = parts
-        parameter = parameter_of(source, reference)
-        if kind not in parameter.leads_to:
-            raise _unknown(f"{reference} of {source} cannot refer to {kind}")
-        return ReverseChain(source, parameter, self.criterion(source, rest, value, chained=True))
+            raise _unknown_parameter(f"{name[:60]}: write _has:Observation:patient:code")
+        _, source_type, reference, chained_name = parts
+        parameter = parameter_of(source_type, reference)
+        if resource_type not in parameter.leads_to:
+            raise _unknown_parameter(f"{reference} of {source_type} cannot refer to {resource_type}")
+        return ReverseChain(
+            source_type, parameter, self.criterion(source_type, chained_name, value, chained=True)
+        )
 
     def _comparison(self, parameter: Parameter, modifier: str, values: Sequence[str]) -> Comparison:
         if parameter.type == "reference" and modifier in parameter.leads_to:
             return Comparison(
                 parameter,
-                tuple(references.parse_reference_predicate(one, self._base, modifier) for one in values),
+                tuple(
+                    references.parse_reference_predicate(value_text, self._base, modifier)
+                    for value_text in values
+                ),
             )
-        known = _MODIFIERS.get((parameter.type, modifier))
-        if known is None:
+        modifier_rule = _MODIFIERS.get((parameter.type, modifier))
+        if modifier_rule is None:
             raise _unsupported_modifier(parameter.name, modifier)
-        wanted = tuple(self._wanted(parameter, known.wanted, one) for one in values)
-        return Comparison(parameter, wanted, known.aspect, known.negated)
+        predicates = tuple(
+            self._parse_predicate(parameter, modifier_rule.parse_predicate, value_text)
+            for value_text in values
+        )
+        return Comparison(parameter, predicates, modifier_rule.aspect, modifier_rule.negated)
 
-    def _wanted(
+    def _parse_predicate(
         self, parameter: Parameter, read: Callable[[str], ValuePredicate] | None, value: str
     ) -> ValuePredicate:
         if read is not None:
             return read(value)
         match parameter.type:
             case "date":
-                return dates.parse_date_predicate(value, self._now)
+                return dates.parse_date_predicate(value, self._now_us)
             case "number":
-                return quantities.wanted_number(value)
+                return quantities.parse_number_predicate(value)
             case "quantity":
                 return quantities.parse_quantity_predicate(value)
             case "reference":
@@ -288,28 +300,38 @@ class _Reader:
         parts = split(value, "$")
         if len(parts) != len(parameter.components):
             raise bad_value(value, f"must have {len(parameter.components)} parts separated by $")
-        wanted = [
-            self._wanted(component, None, part)
+        predicates = [
+            self._parse_predicate(component, None, part)
             for component, part in zip(parameter.components, parts, strict=True)
         ]
         return ValuePredicate(
-            lambda one: all(
-                any(part.holds(value) for value in values) for part, values in zip(wanted, one, strict=True)
+            lambda component_values: all(
+                any(predicate.holds(value) for value in values)
+                for predicate, values in zip(predicates, component_values, strict=True)
             )
         )
 
 
 @dataclass(frozen=True, slots=True)
 class _Modifier:
-    wanted: Callable[[str], ValuePredicate] | None = None
+    parse_predicate: Callable[[str], ValuePredicate] | None = None
     aspect: str = index.PLAIN
     negated: bool = False
 
 
 _MODIFIERS: Final[Mapping[tuple[str, str], _Modifier]] = {
     **{
-        (kind, ""): _Modifier()
-        for kind in ("composite", "date", "number", "quantity", "reference", "string", "token", "uri")
+        (parameter_type, ""): _Modifier()
+        for parameter_type in (
+            "composite",
+            "date",
+            "number",
+            "quantity",
+            "reference",
+            "string",
+            "token",
+            "uri",
+        )
     },
     ("reference", "identifier"): _Modifier(tokens.parse_token_predicate, index.IDENTIFIER),
     ("string", "contains"): _Modifier(texts.containing),
@@ -321,18 +343,18 @@ _MODIFIERS: Final[Mapping[tuple[str, str], _Modifier]] = {
 }
 
 
-def parameter_of(kind: str, name: str) -> Parameter:
+def parameter_of(resource_type: str, name: str) -> Parameter:
     """Return a resource type's search parameter. Raises Refused `search.unknown_parameter`."""
-    found = parameters(kind).get(name)
-    if found is None:
-        raise _unknown(f"{kind[:40]} has no search parameter {name[:60]}")
-    return found
+    parameter = parameters(resource_type).get(name)
+    if parameter is None:
+        raise _unknown_parameter(f"{resource_type[:40]} has no search parameter {name[:60]}")
+    return parameter
 
 
 def _sort(query: Query, name: str, value: str) -> None:
     query.sort += tuple(
-        SortKey(parameter_of(query.type, one.removeprefix("-")), one.startswith("-"))
-        for one in value.split(",")
+        SortKey(parameter_of(query.type, sort_text.removeprefix("-")), sort_text.startswith("-"))
+        for sort_text in value.split(",")
     )
     for key in query.sort:
         if key.parameter.type == "composite":
@@ -347,48 +369,50 @@ def _count(query: Query, name: str, value: str) -> None:
         query.summary = "count"
 
 
-def _chosen(name: str, value: str, among: Iterable[str]) -> str:
-    if value not in among:
-        raise bad_value(value, f"is not valid for {name}: write one of {', '.join(among)}")
+def _require_choice(name: str, value: str, choices: Iterable[str]) -> str:
+    if value not in choices:
+        raise bad_value(value, f"is not valid for {name}: write one of {', '.join(choices)}")
     return value
 
 
 def _summary(query: Query, name: str, value: str) -> None:
-    query.summary = _chosen(name, value, SUMMARIES)  # type: ignore[assignment]
+    query.summary = _require_choice(name, value, SUMMARIES)  # type: ignore[assignment]
 
 
 def _total(query: Query, name: str, value: str) -> None:
-    query.total = _chosen(name, value, TOTALS) != "none"
+    query.total = _require_choice(name, value, TOTALS) != "none"
 
 
 def _elements(query: Query, name: str, value: str) -> None:
-    query.elements += tuple(one.removeprefix(f"{query.type}.") for one in value.split(","))
+    query.elements += tuple(element_name.removeprefix(f"{query.type}.") for element_name in value.split(","))
 
 
 def _including(query: Query, name: str, value: str) -> None:
-    plain_name, _, modifier = name.partition(":")
+    base_name, _, modifier = name.partition(":")
     if modifier not in ("", "iterate", "recurse"):
-        raise _unsupported_modifier(plain_name, modifier)
-    reverse, again = plain_name == "_revinclude", bool(modifier)
-    kind, _, rest = value.partition(":")
+        raise _unsupported_modifier(base_name, modifier)
+    reverse, iterate = base_name == "_revinclude", bool(modifier)
+    source_type, _, rest = value.partition(":")
     parameter, _, target = rest.partition(":")
-    if kind == "*" and not rest and not reverse:
-        kind, parameter = query.type, "*"
-    for named in filter(None, (kind, target)):
-        if named not in resource_types():
-            raise _unknown(f"{plain_name}={value[:80]}: {named[:40]} is not a resource type")
+    if source_type == "*" and not rest and not reverse:
+        source_type, parameter = query.type, "*"
+    for type_name in filter(None, (source_type, target)):
+        if type_name not in resource_types():
+            raise _unknown_parameter(f"{base_name}={value[:80]}: {type_name[:40]} is not a resource type")
     if parameter == "*":
-        found = tuple(one for one in parameters(kind).values() if one.type == "reference")
+        reference_parameters = tuple(
+            definition for definition in parameters(source_type).values() if definition.type == "reference"
+        )
     else:
-        found = (parameter_of(kind, parameter),)
-    if any(one.type != "reference" for one in found):
+        reference_parameters = (parameter_of(source_type, parameter),)
+    if any(definition.type != "reference" for definition in reference_parameters):
         raise bad_value(value, "is not a reference parameter")
-    if target and not any(target in one.leads_to for one in found):
+    if target and not any(target in definition.leads_to for definition in reference_parameters):
         raise bad_value(value, f"cannot refer to {target}")
-    query.including.append(IncludeRule(kind, found, target, reverse, again))
+    query.including.append(IncludeRule(source_type, reference_parameters, target, reverse, iterate))
 
 
-_SHAPES: Final[Mapping[str, Callable[[Query, str, str], None]]] = {
+_RESULT_PARAMETER_HANDLERS: Final[Mapping[str, Callable[[Query, str, str], None]]] = {
     "_count": _count,
     "_elements": _elements,
     "_include": _including,
@@ -401,13 +425,13 @@ _SHAPES: Final[Mapping[str, Callable[[Query, str, str], None]]] = {
 
 def types_of(query: Query) -> set[str]:
     """Return the resource types that the results can reveal: the searched type and those used in chains."""
-    found = {query.type}
-    for one in query.criteria:
-        if isinstance(one, Chained):
-            found.update(one.there)
-        elif isinstance(one, ReverseChain):
-            found.add(one.type)
-    return found
+    revealed_types = {query.type}
+    for criterion in query.criteria:
+        if isinstance(criterion, Chained):
+            revealed_types.update(criterion.criteria_by_type)
+        elif isinstance(criterion, ReverseChain):
+            revealed_types.add(criterion.type)
+    return revealed_types
 
 
 def patients_of(query: Query, *, with_foreign: bool = False) -> list[bytes]:
@@ -417,36 +441,46 @@ def patients_of(query: Query, *, with_foreign: bool = False) -> list[bytes]:
         Refused: `gateway.denied` for a malformed id. A missing patient must look the same as a denied one.
     """
     pattern = _CHART if with_foreign else _IDENTITY
-    for one in query.criteria:
-        if isinstance(one, Comparison) and one.aspect == index.PLAIN and not one.negated:
-            keys = [wanted.exact for wanted in one.wanted if isinstance(wanted.exact, tuple)]
-            if query.type == "Patient" and one.parameter.name == "_id":
+    for criterion in query.criteria:
+        if isinstance(criterion, Comparison) and criterion.aspect == index.PLAIN and not criterion.negated:
+            keys = [
+                predicate.exact for predicate in criterion.predicates if isinstance(predicate.exact, tuple)
+            ]
+            if query.type == "Patient" and criterion.parameter.name == "_id":
                 return _identities((str(identifier) for _, identifier in keys), pattern)
-            if one.parameter.leads_to and "Patient" in one.parameter.leads_to:
-                names = [str(identifier) for kind, identifier in keys if _is_person(kind, one.parameter)]
-                if names:
-                    return _identities(names, pattern)
+            if criterion.parameter.leads_to and "Patient" in criterion.parameter.leads_to:
+                patient_ids = [
+                    str(identifier)
+                    for resource_type, identifier in keys
+                    if _is_person(resource_type, criterion.parameter)
+                ]
+                if patient_ids:
+                    return _identities(patient_ids, pattern)
     return []
 
 
 def untyped_subjects(query: Query) -> list[bytes]:
     """Return the ledger ids in `subject=[id]`. Without a type, each may be a patient or another resource."""
-    names = (
-        str(wanted.exact[1])
-        for one in query.criteria
-        if isinstance(one, Comparison) and one.parameter.name == "subject" and one.aspect == index.PLAIN
-        for wanted in one.wanted
-        if "Patient" in one.parameter.leads_to and isinstance(wanted.exact, tuple) and not wanted.exact[0]
+    subject_ids = (
+        str(predicate.exact[1])
+        for criterion in query.criteria
+        if isinstance(criterion, Comparison)
+        and criterion.parameter.name == "subject"
+        and criterion.aspect == index.PLAIN
+        for predicate in criterion.predicates
+        if "Patient" in criterion.parameter.leads_to
+        and isinstance(predicate.exact, tuple)
+        and not predicate.exact[0]
     )
-    return _identities(filter(_CHART.fullmatch, names), _CHART)
+    return _identities(filter(_CHART.fullmatch, subject_ids), _CHART)
 
 
-def _is_person(kind: object, parameter: Parameter) -> bool:
-    return kind == "Patient" or (kind == "" and parameter.leads_to == {"Patient"})
+def _is_person(resource_type: object, parameter: Parameter) -> bool:
+    return resource_type == "Patient" or (resource_type == "" and parameter.leads_to == {"Patient"})
 
 
-def _identities(names: Iterable[str], pattern: re.Pattern[str]) -> list[bytes]:
-    found = dict.fromkeys(names)
-    if not all(pattern.fullmatch(one) for one in found):
+def _identities(hex_ids: Iterable[str], pattern: re.Pattern[str]) -> list[bytes]:
+    distinct_ids = dict.fromkeys(hex_ids)
+    if not all(pattern.fullmatch(hex_id) for hex_id in distinct_ids):
         raise Refused("gateway.denied")
-    return [bytes.fromhex(one) for one in found]
+    return [bytes.fromhex(hex_id) for hex_id in distinct_ids]

@@ -23,30 +23,30 @@ _ID: Final = re.compile(r"[A-Za-z0-9.-]{1,64}")
 
 def read(value: Any, data_type: str, targets: Collection[str] = ()) -> Iterator[Key]:
     """Yield an element's index keys. If `targets` is given, only references to those types count."""
-    written = value.get("reference") if data_type == "Reference" else value
-    if not isinstance(written, str):
+    reference = value.get("reference") if data_type == "Reference" else value
+    if not isinstance(reference, str):
         return
-    found = _LITERAL.fullmatch(written)
-    kind = found["type"] if found else value.get("type") if data_type == "Reference" else None
-    if targets and kind not in targets:
+    match = _LITERAL.fullmatch(reference)
+    resource_type = match["type"] if match else value.get("type") if data_type == "Reference" else None
+    if targets and resource_type not in targets:
         return
-    if found and not found["server"]:
-        yield found["type"], found["id"]
-        yield "", found["id"]
+    if match and not match["server"]:
+        yield match["type"], match["id"]
+        yield "", match["id"]
     else:
-        yield ADDRESS, written
-        if data_type == "canonical" and "|" in written:
-            yield ADDRESS, written.partition("|")[0]
+        yield ADDRESS, reference
+        if data_type == "canonical" and "|" in reference:
+            yield ADDRESS, reference.partition("|")[0]
 
 
 def parse_reference_predicate(text: str, base: str, target: str = "") -> ValuePredicate:
     """Parse `Patient/1`, `1` or a URL. URLs under `base` are local. `target` is the type modifier. Raises Refused."""
-    written = remove_escapes(text).removeprefix(f"{base}/")
-    found = _LITERAL.fullmatch(written)
-    if found and not found["server"]:
-        if target and found["type"] != target:
+    reference = remove_escapes(text).removeprefix(f"{base}/")
+    match = _LITERAL.fullmatch(reference)
+    if match and not match["server"]:
+        if target and match["type"] != target:
             raise bad_value(text, f"is not a reference to {target}")
-        return equal_to((found["type"], found["id"]))
-    if _ID.fullmatch(written):
-        return equal_to((target, written))
-    return equal_to((ADDRESS, written))
+        return equal_to((match["type"], match["id"]))
+    if _ID.fullmatch(reference):
+        return equal_to((target, reference))
+    return equal_to((ADDRESS, reference))

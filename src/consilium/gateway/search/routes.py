@@ -52,7 +52,7 @@ CHARSETS: Final = {"utf-8": "utf-8", "us-ascii": "utf-8", "iso-8859-1": "latin-1
 """Maps each accepted form charset to the codec that decodes it."""
 KEY_BYTES: Final = 32
 CURSORS: Final = web.AppKey("cursors", Cursors)
-"""The cursors that all of an institution's gateways can read. Without this key, each set of routes has its own."""
+"""The cursor cipher that all of an institution's gateways share. If it is not set, each set of routes has its own."""
 
 
 class SearchScope(NamedTuple):
@@ -66,27 +66,30 @@ class PatientFinder(Protocol):
     """Extends searches to patients whose charts are not open. `gateway.ihe` implements it."""
 
     def begin(self, resource_type: str) -> None:
-        """Note that an authenticated search has begun."""
+        """Record that an authenticated search has started."""
         ...
 
     async def charts_for(
-        self, requester: FhirRequester, query: Query, opened: Sequence[OpenChart]
+        self, requester: FhirRequester, query: Query, open_charts: Sequence[OpenChart]
     ) -> SearchScope | None:
-        """Return the charts to search instead of the `opened` ones, or None if the query describes no patient."""
+        """Return the charts to search instead of `open_charts`, or None if the query does not describe a patient."""
         ...
 
     def restricted(self, page: Page) -> Page:
-        """Return a page without what the query has asked to omit under PDQm's rules."""
+        """Return the page without the data that the query excludes under the rules of IHE PDQm."""
         ...
 
 
 PATIENT_FINDER: Final = web.AppKey[PatientFinder]("patient finder")
 
 
-def _referring(name: str) -> list[str]:
+def _referring_parameters(target_type: str) -> list[str]:
     """Return the search parameters, of any type, that can reference this type."""
     return [
-        f"{kind}:{one.name}" for kind in types() for one in parameters(kind).values() if name in one.leads_to
+        f"{resource_type}:{parameter.name}"
+        for resource_type in types()
+        for parameter in parameters(resource_type).values()
+        if target_type in parameter.leads_to
     ]
 
 
@@ -99,11 +102,15 @@ _SEARCHED: Final = sorted(definitions.resource_types() - {"Subscription"})
 """Subscriptions are not in charts, and have their own search."""
 SERVED: Final = DeclaredCapabilities(
     interactions=dict.fromkeys(_SEARCHED, ("search-type",)),
-    parameters={name: [_declared(one) for one in parameters(name).values()] for name in _SEARCHED},
+    parameters={
+        name: [_declared(parameter) for parameter in parameters(name).values()] for name in _SEARCHED
+    },
     details={
         name: {
-            "searchInclude": [f"{name}:{one.name}" for one in parameters(name).values() if one.leads_to],
-            "searchRevInclude": _referring(name),
+            "searchInclude": [
+                f"{name}:{parameter.name}" for parameter in parameters(name).values() if parameter.leads_to
+            ],
+            "searchRevInclude": _referring_parameters(name),
         }
         for name in _SEARCHED
     },
@@ -111,29 +118,29 @@ SERVED: Final = DeclaredCapabilities(
 
 
 def routes(
-    askers: TokenResolver,
+    token_resolver: TokenResolver,
     charts: Charts,
     *,
-    only: str | None = None,
+    only_type: str | None = None,
     institutions: Institutions = NO_INSTITUTIONS,
 ) -> list[web.RouteDef]:
-    """Return the search routes, restricted to one resource type if `only` is given."""
-    searcher = _Searcher(askers, charts, institutions, has_records=only is None)
-    kind = TYPE if only is None else f"{{type:{only}}}"
+    """Return the search routes, restricted to one resource type if `only_type` is given."""
+    searcher = _Searcher(token_resolver, charts, institutions, has_records=only_type is None)
+    type_pattern = TYPE if only_type is None else f"{{type:{only_type}}}"
     return [
-        web.get(f"{ROOT}/{kind}", searcher.search),
-        web.post(f"{ROOT}/{kind}/_search", searcher.search_by_form),
-        web.get(f"{ROOT}/Patient/{{patient:[A-Za-z0-9.\\-]{{1,64}}}}/{kind}", searcher.search),
+        web.get(f"{ROOT}/{type_pattern}", searcher.search),
+        web.post(f"{ROOT}/{type_pattern}/_search", searcher.search_by_form),
+        web.get(f"{ROOT}/Patient/{{patient:[A-Za-z0-9.\\-]{{1,64}}}}/{type_pattern}", searcher.search),
     ]
 
 
 class _Searcher:
     def __init__(
-        self, askers: TokenResolver, charts: Charts, institutions: Institutions, *, has_records: bool
+        self, token_resolver: TokenResolver, charts: Charts, institutions: Institutions, *, has_records: bool
     ) -> None:
         self._institutions = institutions
         self._has_records = has_records
-        self._askers = askers
+        self._token_resolver = token_resolver
         self._charts = charts
         self._cursors = Cursors(secrets.token_bytes(KEY_BYTES))
 
@@ -143,106 +150,146 @@ class _Searcher:
     async def search_by_form(self, request: web.Request) -> web.StreamResponse:
         return await self._answer(request, [*request.query.items(), *await read_form(request)])
 
-    async def _answer(self, request: web.Request, given: Sequence[tuple[str, str]]) -> web.StreamResponse:
-        asker = await authenticate_request(request, self._askers)
-        kind, base, mark = request.match_info["type"], base_of(request), _mark(asker)
-        if kind not in definitions.resource_types():
-            raise Refused("gateway.not_found", f"FHIR R4 has no type {kind}")
+    async def _answer(
+        self, request: web.Request, query_pairs: Sequence[tuple[str, str]]
+    ) -> web.StreamResponse:
+        requester = await authenticate_request(request, self._token_resolver)
+        resource_type, base, cursor_binding = (
+            request.match_info["type"],
+            base_of(request),
+            _cursor_binding(requester),
+        )
+        if resource_type not in definitions.resource_types():
+            raise Refused("gateway.not_found", f"FHIR R4 has no type {resource_type}")
         if finder := request.app.get(PATIENT_FINDER) if self._has_records else None:
-            finder.begin(kind)
+            finder.begin(resource_type)
         cursors = request.app.get(CURSORS, self._cursors)
-        after = self._after(cursors, kind, given, mark)
+        resume_position = self._resume_position(cursors, resource_type, query_pairs, cursor_binding)
         # A route that is restricted to one type serves resources that no sender writes.
         senders = request.app.get(SENDERS) if self._has_records else None
-        asked = TranslatedSearch(list(given if after is None else after.given))
-        if senders is not None:
-            asked = await senders.translate_search(asker, kind, asked.given, base)
-        query = parse(
-            kind,
-            asked.given,
-            base=base,
-            now_ms=asker.session.clock_ms,
-            lenient="handling=lenient" in request.headers.get("Prefer", "").replace(" ", ""),
-            strict_modifiers=asker.strict_search,
+        translated_search = TranslatedSearch(
+            list(query_pairs if resume_position is None else resume_position.given)
         )
-        for searched in types_of(query):
-            require_scope(asker, "s", searched)
+        if senders is not None:
+            translated_search = await senders.translate_search(
+                requester, resource_type, translated_search.parameters, base
+            )
+        query = parse(
+            resource_type,
+            translated_search.parameters,
+            base=base,
+            now_ms=requester.session.clock_ms,
+            lenient="handling=lenient" in request.headers.get("Prefer", "").replace(" ", ""),
+            strict_modifiers=requester.strict_search,
+        )
+        for searched_type in types_of(query):
+            require_scope(requester, "s", searched_type)
         patient = request.match_info.get("patient")
         charts, warnings = await self._charts_for(
-            asker, query, patient, asked, senders.writes if senders else None, finder
+            requester, query, patient, translated_search, senders.writes if senders else None, finder
         )
-        may = partial(may_read, asker)
-        provenances = Provenances(self._institutions, base, lambda one: one == kind or may(one))
-        page = await asyncio.to_thread(search, charts, query, after=after, may=may, provenances=provenances)
-        cursor = None if page.further is None else cursors.write(page.further, mark)
-        if cursor is not None and (encoding := [one for one in given if one[0] in IGNORED]):
-            cursor += f"&{urlencode(encoding)}"
-        address = f"{base}/{kind}" if patient is None else f"{base}/Patient/{patient}/{kind}"
-        page = finder.restricted(page) if finder and asker.strict_search else page
+        is_readable = partial(may_read, requester)
+        provenances = Provenances(
+            self._institutions,
+            base,
+            lambda provenance_type: provenance_type == resource_type or is_readable(provenance_type),
+        )
+        page = await asyncio.to_thread(
+            search, charts, query, after=resume_position, may=is_readable, provenances=provenances
+        )
+        cursor = None if page.next_position is None else cursors.write(page.next_position, cursor_binding)
+        if cursor is not None and (format_pairs := [pair for pair in query_pairs if pair[0] in IGNORED]):
+            cursor += f"&{urlencode(format_pairs)}"
+        search_url = (
+            f"{base}/{resource_type}" if patient is None else f"{base}/Patient/{patient}/{resource_type}"
+        )
+        page = finder.restricted(page) if finder and requester.strict_search else page
         is_incomplete = any(chart.is_incomplete for chart in charts)
         return await fhir_response(
-            request, bundle_of(page, base, address, cursor, is_incomplete=is_incomplete, warnings=warnings)
+            request, bundle_of(page, base, search_url, cursor, is_incomplete=is_incomplete, warnings=warnings)
         )
 
-    def _after(
-        self, cursors: Cursors, kind: str, given: Sequence[tuple[str, str]], mark: bytes
+    def _resume_position(
+        self,
+        cursors: Cursors,
+        resource_type: str,
+        query_pairs: Sequence[tuple[str, str]],
+        cursor_binding: bytes,
     ) -> Place | None:
         """Return the position in the request's cursor, or None. A cursor cannot be combined with search parameters."""
-        sent = [value for name, value in given if name == CURSOR]
-        if not sent:
+        sent_cursors = [value for name, value in query_pairs if name == CURSOR]
+        if not sent_cursors:
             return None
-        place = cursors.read(sent[0], mark)
-        if place.type != kind or any(name not in {CURSOR, *IGNORED} for name, _ in given):
+        position = cursors.read(sent_cursors[0], cursor_binding)
+        if position.type != resource_type or any(name not in {CURSOR, *IGNORED} for name, _ in query_pairs):
             raise Refused(
                 "search.bad_cursor",
                 f"use {CURSOR} only in the paging link that it came in, without other parameters",
             )
-        return place
+        return position
 
     async def _charts_for(
         self,
-        asker: FhirRequester,
+        requester: FhirRequester,
         query: Query,
         patient: str | None,
-        asked: TranslatedSearch,
+        translated_search: TranslatedSearch,
         writes: OwnWrites | None,
         finder: PatientFinder | None,
     ) -> SearchScope:
-        source = writes or self._charts
-        named = patients_of(query, with_foreign=True) if patient is None else [chart_of(patient)]
-        if not named and asker.patient is not None:
-            named = [asker.patient]
-        if len(named) == 1:
-            return SearchScope([await source.open(asker, named[0])])
-        charts = await source.open_many(asker, named or asked.patients) if named or asked.patients else []
-        if not named:
-            opened = [
-                one for one in await opened_anywhere(self._charts, asker) if one.patient not in asked.patients
+        chart_source = writes or self._charts
+        patient_ids = patients_of(query, with_foreign=True) if patient is None else [chart_of(patient)]
+        if not patient_ids and requester.patient is not None:
+            patient_ids = [requester.patient]
+        if len(patient_ids) == 1:
+            return SearchScope([await chart_source.open(requester, patient_ids[0])])
+        charts = (
+            await chart_source.open_many(requester, patient_ids or translated_search.patients)
+            if patient_ids or translated_search.patients
+            else []
+        )
+        if not patient_ids:
+            open_charts = [
+                open_chart
+                for open_chart in await opened_anywhere(self._charts, requester)
+                if open_chart.patient not in translated_search.patients
             ]
-            charts += opened if writes is None else [await writes.with_writes(asker, one) for one in opened]
-            charts += await _open_subjects(source, asker, query, charts)
-        found = None if named or finder is None else await finder.charts_for(asker, query, charts)
-        charts = charts if found is None else list(found.charts)
-        if not named:  # The cache's order changes with every read, but all pages need the same order.
-            charts = sorted(charts, key=lambda one: one.patient)
+            charts += (
+                open_charts
+                if writes is None
+                else [await writes.with_writes(requester, open_chart) for open_chart in open_charts]
+            )
+            charts += await _open_subjects(chart_source, requester, query, charts)
+        finder_scope = (
+            None if patient_ids or finder is None else await finder.charts_for(requester, query, charts)
+        )
+        charts = charts if finder_scope is None else list(finder_scope.charts)
+        if not patient_ids:  # The cache's order changes with every read, but all pages need the same order.
+            charts = sorted(charts, key=lambda open_chart: open_chart.patient)
         request_facts.report(patients=[chart.patient for chart in charts])
-        if not named and not charts and not asked.is_by_name and found is None:
+        if not patient_ids and not charts and not translated_search.is_by_name and finder_scope is None:
             raise Refused("search.no_patient")
-        return SearchScope(charts, () if found is None else found.warnings)
+        return SearchScope(charts, () if finder_scope is None else finder_scope.warnings)
 
 
 async def _open_subjects(
-    source: Charts | OwnWrites, asker: FhirRequester, query: Query, opened: Sequence[OpenChart]
+    chart_source: Charts | OwnWrites, requester: FhirRequester, query: Query, open_charts: Sequence[OpenChart]
 ) -> list[OpenChart]:
-    """Open the charts of `subject=[id]`. An id is taken for a patient unless an open chart has it as a subject."""
+    """Open the charts named by `subject=[id]`. Each id is treated as a patient's unless it names a resource in an open
+    chart.
+    """
     subjects = untyped_subjects(query)
-    kinds = parameters(query.type)["subject"].leads_to if subjects else ()
+    subject_types = parameters(query.type)["subject"].leads_to if subjects else ()
     patients = [
-        one for one in subjects if not any(chart.find(kind, one.hex()) for chart in opened for kind in kinds)
+        subject
+        for subject in subjects
+        if not any(
+            chart.find(subject_type, subject.hex()) for chart in open_charts for subject_type in subject_types
+        )
     ]
     if len(subjects) == 1 and patients:
-        return [await source.open(asker, patients[0])]
-    return await source.open_many(asker, patients) if patients else []
+        return [await chart_source.open(requester, patients[0])]
+    return await chart_source.open_many(requester, patients) if patients else []
 
 
 async def read_form(request: web.Request) -> list[tuple[str, str]]:
@@ -255,21 +302,21 @@ async def read_form(request: web.Request) -> list[tuple[str, str]]:
         return []
     charset = CHARSETS.get((request.charset or "utf-8").lower())
     if request.content_type != FORM or charset is None:
-        told = request.headers.get(hdrs.CONTENT_TYPE, "there is none")
-        raise Refused("gateway.unsupported_media", f"Content-Type: {told[:100]}")
+        content_type = request.headers.get(hdrs.CONTENT_TYPE, "there is none")
+        raise Refused("gateway.unsupported_media", f"Content-Type: {content_type[:100]}")
     raw = await request.read()
-    number = raw.count(b"&") + 1
-    if number > PARAMETERS_MAX:
+    parameter_count = raw.count(b"&") + 1
+    if parameter_count > PARAMETERS_MAX:
         raise Refused(
-            "search.over_limit", f"the search has {number} parameters; the limit is {PARAMETERS_MAX}"
+            "search.over_limit", f"the search has {parameter_count} parameters; the limit is {PARAMETERS_MAX}"
         )
     form = parse_qsl(raw.decode(charset, "replace").strip(), keep_blank_values=True, encoding=charset)
-    if asked_format := dict(form).get("_format"):
-        request[FORM_FORMAT] = asked_format
+    if requested_format := dict(form).get("_format"):
+        request[FORM_FORMAT] = requested_format
     return form
 
 
-def _mark(asker: FhirRequester) -> bytes:
+def _cursor_binding(requester: FhirRequester) -> bytes:
     """Return the bytes that bind a cursor to its requester."""
-    identity, purpose, application = asker.whose
+    identity, purpose, application = requester.cache_key
     return b"\0".join((identity, purpose.encode(), application or b""))

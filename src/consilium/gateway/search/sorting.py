@@ -17,31 +17,37 @@ from consilium.gateway.search.query import SortKey
 
 _COMPARABLE: Final[Mapping[str, Callable[[Sequence[Any]], list[Any]]]] = {
     "date": list,
-    "number": lambda amounts: [(one.low, one.high) for one in amounts],
-    "quantity": lambda amounts: [(one.low, one.high) for one in amounts],
-    "reference": lambda keys: ["/".join(one) for one in keys if one[0]],
+    "number": lambda amounts: [(amount.low, amount.high) for amount in amounts],
+    "quantity": lambda amounts: [(amount.low, amount.high) for amount in amounts],
+    "reference": lambda keys: ["/".join(key) for key in keys if key[0]],
     "string": list,
     "token": lambda keys: [code for _, code in keys if code is not None],
-    "uri": lambda addresses: [texts.folded(one) for one in addresses],
+    "uri": lambda addresses: [texts.folded(address) for address in addresses],
 }
 
 
-def in_order(indexes: Sequence[TypeIndex], places: Sequence[int], keys: Sequence[SortKey]) -> Sequence[int]:
+def in_order(
+    indexes: Sequence[TypeIndex], positions: Sequence[int], keys: Sequence[SortKey]
+) -> Sequence[int]:
     """Sort positions by the keys, most significant first. Positions refer to the concatenation of all indexes."""
-    ordered = places
+    sorted_positions = positions
     for key in reversed(keys):
-        first = [one for index in indexes for one in _firsts(index, key)]
-        valued = [place for place in ordered if first[place] is not None]
-        valued.sort(key=first.__getitem__, reverse=key.descending)
-        ordered = valued + [place for place in ordered if first[place] is None]
-    return ordered
+        sort_values = [sort_value for index in indexes for sort_value in _sort_values(index, key)]
+        positions_with_value = [
+            position for position in sorted_positions if sort_values[position] is not None
+        ]
+        positions_with_value.sort(key=sort_values.__getitem__, reverse=key.descending)
+        sorted_positions = positions_with_value + [
+            position for position in sorted_positions if sort_values[position] is None
+        ]
+    return sorted_positions
 
 
-def _firsts(index: TypeIndex, key: SortKey) -> Sequence[Any]:
+def _sort_values(index: TypeIndex, key: SortKey) -> Sequence[Any]:
     """Return each entry's sort value, or None if it has none."""
     comparable = _COMPARABLE[key.parameter.type]
     extreme = max if key.descending else min
-    return index.kept(
+    return index.cached(
         ("first", key.parameter.name, key.descending),
-        lambda: [extreme(comparable(one), default=None) for one in index.values(key.parameter)],
+        lambda: [extreme(comparable(values), default=None) for values in index.values(key.parameter)],
     )

@@ -24,19 +24,19 @@ def read(value: Any, data_type: str) -> Iterator[str]:
         return
     for name in _PARTS[data_type]:
         part = value.get(name, ())
-        yield from (one for one in ([part] if isinstance(part, str) else part) if one is not None)
+        yield from (text for text in ([part] if isinstance(part, str) else part) if text is not None)
 
 
 def starting(text: str) -> ValuePredicate:
     """Match normalised strings that start with this text."""
-    start = folded(remove_escapes(text))
-    return ValuePredicate(lambda one: one.startswith(start))
+    prefix = folded(remove_escapes(text))
+    return ValuePredicate(lambda indexed_text: indexed_text.startswith(prefix))
 
 
 def containing(text: str) -> ValuePredicate:
     """Match normalised strings that contain this text."""
-    part = folded(remove_escapes(text))
-    return ValuePredicate(lambda one: part in one)
+    substring = folded(remove_escapes(text))
+    return ValuePredicate(lambda indexed_text: substring in indexed_text)
 
 
 def exactly(text: str) -> ValuePredicate:
@@ -46,11 +46,15 @@ def exactly(text: str) -> ValuePredicate:
 
 def below(text: str) -> ValuePredicate:
     """Match this URI and the URIs below it (`:below`)."""
-    start = remove_escapes(text)
-    return ValuePredicate(lambda one: one == start or one.startswith(start.rstrip("/") + "/"))
+    parent_uri = remove_escapes(text)
+    return ValuePredicate(
+        lambda indexed_uri: indexed_uri == parent_uri or indexed_uri.startswith(parent_uri.rstrip("/") + "/")
+    )
 
 
 def above(text: str) -> ValuePredicate:
     """Match this URI and its ancestors (`:above`)."""
-    whole = remove_escapes(text)
-    return ValuePredicate(lambda one: whole == one or whole.startswith(one.rstrip("/") + "/"))
+    child_uri = remove_escapes(text)
+    return ValuePredicate(
+        lambda indexed_uri: child_uri == indexed_uri or child_uri.startswith(indexed_uri.rstrip("/") + "/")
+    )

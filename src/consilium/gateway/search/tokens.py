@@ -29,8 +29,8 @@ def read(value: Any, data_type: str, systems: Iterable[str] = ()) -> Iterator[Ke
         for coding in value.get("coding", ()):
             yield from read(coding, "Coding")
     elif data_type in _MEMBERS:
-        of_system, of_code = _MEMBERS[data_type]
-        yield from _keys(value.get(of_system, ""), value.get(of_code))
+        system_field, code_field = _MEMBERS[data_type]
+        yield from _keys(value.get(system_field, ""), value.get(code_field))
     elif data_type == "boolean":
         yield from _keys("", "true" if value else "false")
     elif data_type == "id":
@@ -45,9 +45,9 @@ def read(value: Any, data_type: str, systems: Iterable[str] = ()) -> Iterator[Ke
 
 def _keys(system: str, code: str | None) -> Iterator[Key]:
     if code is not None:
-        folded = code.casefold()
-        yield None, folded
-        yield system, folded
+        folded_code = code.casefold()
+        yield None, folded_code
+        yield system, folded_code
     if system:
         yield system, None
 

@@ -8,9 +8,9 @@ from typing import Any, Final
 _US_CORE: Final = "http://hl7.org/fhir/us/core"
 
 
-def _row(definition: str, kind: str, path: str, data_type: str) -> dict[str, Any]:
+def _row(definition: str, parameter_type: str, path: str, data_type: str) -> dict[str, Any]:
     url = f"{_US_CORE}/SearchParameter/us-core-{definition}"
-    return {"type": kind, "paths": {path: data_type}, "definition": url}
+    return {"type": parameter_type, "paths": {path: data_type}, "definition": url}
 
 
 def _omb_codes(name: str) -> dict[str, Any]:

@@ -39,17 +39,19 @@ class ExpiringMap(Generic[T]):
         self._full_code = full_code
 
     def add(self, secret: str, value: T, until_ms: int, patient: bytes | None = None) -> None:
-        """Store a value until `until_ms`, under the key of the patient whom it names. Raises Refused if full."""
-        ref = None if patient is None else self._database.patient_ref(patient)
+        """Store a value until `until_ms`, encrypted with the key of `patient` if given. Raises Refused if the map is
+        full.
+        """
+        patient_ref = None if patient is None else self._database.patient_ref(patient)
         with self._database.write() as transaction:
-            current = (SECRETS.c.kind == self._kind, SECRETS.c.until_ms > self._clock_ms())
-            if rows.count(transaction, SECRETS, *current) >= self._entries_max:
-                raise Refused(self._full_code, f"at most {self._entries_max} {self._kind} at the same time")
+            unexpired_conditions = (SECRETS.c.kind == self._kind, SECRETS.c.until_ms > self._clock_ms())
+            if rows.count(transaction, SECRETS, *unexpired_conditions) >= self._entries_max:
+                raise Refused(self._full_code, f"at most {self._entries_max} {self._kind} can exist at once")
             row = {
                 "digest": self._digest(secret),
                 "kind": self._kind,
-                "patient": ref,
-                "value": transaction.pack(ref, value),
+                "patient": patient_ref,
+                "value": transaction.pack(patient_ref, value),
                 "until_ms": until_ms,
             }
             transaction.upsert(SECRETS, row)
@@ -71,11 +73,13 @@ class ExpiringMap(Generic[T]):
 
     def take(self, secret: str) -> T | None:
         """Remove an entry and return its value. If several gateways try this at once, only one gets the value."""
-        if (found := self.find(secret)) is None:
+        if (value := self.find(secret)) is None:
             return None
         with self._database.write() as transaction:
-            deleted = transaction.execute(SECRETS.delete().where(SECRETS.c.digest == self._digest(secret)))
-            return found if deleted.rowcount else None
+            delete_result = transaction.execute(
+                SECRETS.delete().where(SECRETS.c.digest == self._digest(secret))
+            )
+            return value if delete_result.rowcount else None
 
     def _digest(self, secret: str) -> bytes:
         return self._database.lookup("gateway.secret", self._kind, rows.utf8(secret))

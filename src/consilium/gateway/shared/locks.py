@@ -8,11 +8,11 @@ from typing import Final
 from consilium.database import Database
 
 LOCKS_PER_KIND: Final = 64
-"""Subjects share this many locks, because each name costs SQLite a lock file."""
+"""Subjects share this many locks per kind, because SQLite needs a lock file for each lock name."""
 LOCK_TIMEOUT_S: Final = 20.0
 
 
 def exclusive(database: Database, kind: str, subject: bytes) -> AbstractAsyncContextManager[None]:
     """Return a context that holds a subject's lock. It is not reentrant, and raises Refused `database.*`."""
-    number = database.lookup("gateway.lock", kind, subject)[0] % LOCKS_PER_KIND
-    return database.exclusive(f"{kind}-{number}", LOCK_TIMEOUT_S)
+    lock_number = database.lookup("gateway.lock", kind, subject)[0] % LOCKS_PER_KIND
+    return database.exclusive(f"{kind}-{lock_number}", LOCK_TIMEOUT_S)

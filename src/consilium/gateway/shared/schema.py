@@ -1,4 +1,4 @@
-"""The tables of the gateways' short-lived shared state. A restore brings none of it back."""
+"""The tables of the gateways' short-lived shared state. They are not backed up or restored."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from consilium.database import StoreSchema, patient_column
 from consilium.database.leases import LeaseTable
 
 LEASE_MS: Final = 8_000
-"""How long a job, an export or a request waits for a gateway that has stopped."""
+"""The lease duration: how long a job, an export or a request stays assigned to a gateway that has stopped."""
 
 SCHEMA: Final = StoreSchema("gateway")
 SECRETS: Final = SCHEMA.table(

@@ -1,4 +1,4 @@
-"""The error policy of the gateway's housekeeping, which outlasts an outage of the database or the node."""
+"""The error policy of the gateway's periodic cleanup, which keeps running through a database or node outage."""
 
 from __future__ import annotations
 
@@ -14,4 +14,4 @@ upkeep: Final = partial(
     wait_first=True,
     tolerance=log_outages(structlog.get_logger("gateway"), "gateway.sweep_failed"),
 )
-"""Repeats work at an interval, starting after the first one. A refusal is logged once for each outage."""
+"""Runs a task periodically, waiting one interval before the first run. It logs one error per outage."""

@@ -33,9 +33,9 @@ class Assertion(JWTBearerClientAssertion):
 
     CLIENT_AUTH_METHOD = KEY_METHOD
 
-    def __init__(self, place: EndpointUrls, store: Store) -> None:
+    def __init__(self, urls: EndpointUrls, store: Store) -> None:
         super().__init__(leeway=LEEWAY_S)
-        self._place = place
+        self._urls = urls
         self._store = store
 
     def __call__(
@@ -44,10 +44,10 @@ class Assertion(JWTBearerClientAssertion):
         """Return the client that signed the request's assertion. Raises InvalidClientError."""
         self._keys = request.keys
         try:
-            found: AuthlibClient | None = super().__call__(query_client, request)
+            client: AuthlibClient | None = super().__call__(query_client, request)
         except JoseError as error:
             raise InvalidClientError(sanitise_description(error.description or str(error))) from None
-        return found
+        return client
 
     def resolve_client_public_key(self, client: AuthlibClient) -> KeySet:
         """Return the client's keys, which were fetched before Authlib was called."""
@@ -60,14 +60,16 @@ class Assertion(JWTBearerClientAssertion):
         try:
             token = jwt.decode(assertion, resolve_key, algorithms=ALGORITHMS)
         except (JoseError, ValueError, TypeError) as error:
-            told = f"The assertion is not signed with {' or '.join(ALGORITHMS)} by a registered key: {error}"
-            raise InvalidClientError(sanitise_description(told)) from None
+            message = (
+                f"The assertion is not signed with {' or '.join(ALGORITHMS)} by a registered key: {error}"
+            )
+            raise InvalidClientError(sanitise_description(message)) from None
         self.verify_claims(token.claims)
         return token.claims
 
     def get_audiences(self) -> list[str]:
         """Return the accepted values of `aud`."""
-        return self._place.audiences
+        return self._urls.audiences
 
     def validate_jti(self, claims: Mapping[str, Any], jti: Any) -> bool:
         """Check the assertion's lifetime, and return whether its `jti` is unused."""

@@ -55,7 +55,7 @@ class BrowserSessions:
         self._institution = institution
         self._database = database
 
-    async def about(self, grant: Grant) -> dict[str, str | int]:
+    async def describe_login(self, grant: Grant) -> dict[str, str | int]:
         """Return the logged-in user and the latest allowed expiry of a session key."""
         tip_ms = min(self._institution.clock_ms, await self._institution.tip_ms())
         return {
@@ -65,8 +65,8 @@ class BrowserSessions:
             "until_ms": min(grant.until_ms, tip_ms + SHIFT_MS),
         }
 
-    async def begin(self, grant: Grant, asked: Asked) -> None:
-        """Authorise a browser's key, revoking the user's oldest if they have too many.
+    async def begin(self, grant: Grant, key_request: Asked) -> None:
+        """Authorise a browser's session key. If the user has too many keys, revoke the oldest first.
 
         Raises:
             Refused: `smart.busy`, or as `sessions.admit`.
@@ -74,35 +74,43 @@ class BrowserSessions:
         database = self._database
         async with locks.exclusive(database, "browser-keys", grant.practitioner):
             is_own = BROWSER_KEYS.c.practitioner == lookup(database, "practitioner", grant.practitioner)
-            own = await database.query(self._screens, is_own)
-            await self._end(own[: max(0, len(own) - SCREENS_PER_PERSON_MAX + 1)])
+            practitioner_keys = await database.query(self._screens, is_own)
+            await self._revoke(
+                practitioner_keys[: max(0, len(practitioner_keys) - SCREENS_PER_PERSON_MAX + 1)]
+            )
             # Store the key first, so that a crash cannot leave it untracked.
             await database.run(
-                self._add, Screen(asked.key, grant.practitioner.hex(), grant.id.hex(), asked.not_after)
+                self._add,
+                Screen(key_request.key, grant.practitioner.hex(), grant.id.hex(), key_request.not_after),
             )
-            key, proof = bytes.fromhex(asked.key), bytes.fromhex(asked.proof)
-            await sessions.admit(self._institution, grant.practitioner, key, asked.not_after, proof)
+            key, proof = bytes.fromhex(key_request.key), bytes.fromhex(key_request.proof)
+            await sessions.admit(self._institution, grant.practitioner, key, key_request.not_after, proof)
 
     async def sweep(self) -> None:
         """Revoke the keys whose logins have ended."""
         now_ms = self._institution.clock_ms
         await self._database.run(rows.delete_expired, self._database, BROWSER_KEYS, now_ms)
         has_login = sa.exists().where(GRANTS.c.id == BROWSER_KEYS.c.grant_id, GRANTS.c.until_ms > now_ms)
-        await self._end(await self._database.query(self._screens, ~has_login))
+        await self._revoke(await self._database.query(self._screens, ~has_login))
 
-    async def _end(self, screens: Collection[Screen]) -> None:
-        for one in screens:
+    async def _revoke(self, screens: Collection[Screen]) -> None:
+        for screen in screens:
             try:
-                await sessions.end(self._institution, bytes.fromhex(one.practitioner), bytes.fromhex(one.key))
+                await sessions.end(
+                    self._institution, bytes.fromhex(screen.practitioner), bytes.fromhex(screen.key)
+                )
             except Refused as refusal:
                 if refusal.code != "session.unknown":
                     raise
-            await self._database.run(self._delete, one)
+            await self._database.run(self._delete, screen)
 
     def _screens(self, condition: sa.ColumnElement[bool]) -> list[Screen]:
         statement = sa.select(BROWSER_KEYS.c.value).where(condition).order_by(BROWSER_KEYS.c.position)
         with self._database.read() as transaction:
-            return [transaction.unpack(one, Screen) for one in transaction.execute(statement).scalars().all()]
+            return [
+                transaction.unpack(packed_screen, Screen)
+                for packed_screen in transaction.execute(statement).scalars().all()
+            ]
 
     def _add(self, screen: Screen) -> None:
         with self._database.write() as transaction:
@@ -131,5 +139,7 @@ def save_screen(transaction: DatabaseTransaction, screen: Screen) -> None:
 
 
 def _id(database: Database, screen: Screen) -> bytes:
-    """Hash all fields, so that a request with somebody else's public key cannot replace their row."""
+    """Return a browser key's row id. It hashes all fields, so a request with another user's public key cannot replace
+    their row.
+    """
     return lookup(database, "browser key", msgspec.json.encode(screen))

@@ -48,25 +48,25 @@ class CdsClients:
     async def requester(self, token: str, audience: str) -> FhirRequester:
         """Return the service that signed a token for the URL `audience`. Raises Refused `gateway.unauthorised`."""
         try:
-            unverified = jws.extract_compact(token.encode())
-            claims = msgspec.json.decode(unverified.payload, type=_Claims)
-            client = await self._store.database.query(self._with_issuer, claims.iss)
-            jwt.decode(token, await self._keys(client, unverified.headers()), algorithms=ALGORITHMS)
+            unverified_token = jws.extract_compact(token.encode())
+            claims = msgspec.json.decode(unverified_token.payload, type=_Claims)
+            client = await self._store.database.query(self._client_with_issuer, claims.iss)
+            jwt.decode(token, await self._keys(client, unverified_token.headers()), algorithms=ALGORITHMS)
         except msgspec.ValidationError as error:
             raise _unauthorised(f"the token's claims are invalid: {error}") from None
         except (JoseError, msgspec.DecodeError, ValueError, TypeError, RecursionError):
             raise _unauthorised(
                 f"a registered key must sign the token with {', '.join(ALGORITHMS)}"
             ) from None
-        _check(claims, audience)
+        _check_claims(claims, audience)
         until_ms = int((claims.exp + LEEWAY_S + 1) * 1_000)
         if not await self._store.database.run(self._store.see, client.id, claims.jti, until_ms):
             raise _unauthorised("the token has been used before: sign a new one for each request")
-        granted = scopes.read(AuthlibClient(client).get_allowed_scope(None))
+        granted_scopes = scopes.read(AuthlibClient(client).get_allowed_scope(None))
         return FhirRequester(
             session=await self._shifts.session(bytes.fromhex(client.answers)),
-            purpose=granted.purpose or client.purposes[0],
-            scopes=granted,
+            purpose=granted_scopes.purpose or client.purposes[0],
+            scopes=granted_scopes,
             application=bytes.fromhex(client.application) if client.application else None,
             automated=True,
             purposes=client.purposes,
@@ -75,7 +75,7 @@ class CdsClients:
         )
 
     async def for_user(self, requester: FhirRequester, user: str) -> FhirRequester | None:
-        """Return the requester as the staff member `user`, or None if that is nobody here.
+        """Return a requester that acts as the staff member `user`, or None if there is no such staff member.
 
         If the requester is not trusted to name a user, it is returned unchanged.
         """
@@ -83,25 +83,38 @@ class CdsClients:
         client = await query(self._clients.find, requester.client) if requester.automated else None
         if client is None or not client.cds_issuer:
             return requester
-        if (person := await query(self._person, user)) is None:
+        if (person := await query(self._find_person, user)) is None:
             return None
         session = await self._shifts.session(person.practitioner)
         return replace(requester, session=session, name=person.name, is_service=False)
 
-    def _person(self, user: str) -> Person | None:
-        """Find a staff member whose subject is the reference or its id, or whose ledger id it names."""
-        kind, _, identifier = user.rpartition("/")
-        if (found := self._store.person(user)) is not None or kind.rpartition("/")[2] != "Practitioner":
-            return found
-        if (found := self._store.person(identifier)) is not None:
-            return found
-        return next((one for one in self._store.people() if one.practitioner.hex() == identifier), None)
+    def _find_person(self, user: str) -> Person | None:
+        """Find the staff member for a `Practitioner/[id]` reference, by their login subject or their ledger id."""
+        reference_prefix, _, identifier = user.rpartition("/")
+        if (person := self._store.person(user)) is not None or reference_prefix.rpartition("/")[
+            2
+        ] != "Practitioner":
+            return person
+        if (person := self._store.person(identifier)) is not None:
+            return person
+        return next(
+            (
+                staff_member
+                for staff_member in self._store.people()
+                if staff_member.practitioner.hex() == identifier
+            ),
+            None,
+        )
 
-    def _with_issuer(self, issuer: str) -> Client:
-        registered = (one for one in self._clients.all().values() if issuer and one.cds_issuer == issuer)
-        found = next(registered, None)
+    def _client_with_issuer(self, issuer: str) -> Client:
+        matching_clients = (
+            registered_client
+            for registered_client in self._clients.all().values()
+            if issuer and registered_client.cds_issuer == issuer
+        )
+        first_match = next(matching_clients, None)
         # Only `find` refuses a client after a restore has suspended all access.
-        if found is None or (client := self._clients.find(found.id)) is None:
+        if first_match is None or (client := self._clients.find(first_match.id)) is None:
             raise _unauthorised("no application is registered with this token's issuer (`--cds-issuer`)")
         return client
 
@@ -113,10 +126,11 @@ class CdsClients:
         return await self._fetcher.keys(client.jwks_url, kid if isinstance(kid, str) else None)
 
 
-def _check(claims: _Claims, audience: str) -> None:
+def _check_claims(claims: _Claims, audience: str) -> None:
     now_s = wall_s()
     if audience not in (
-        one.rstrip("/") for one in ([claims.aud] if isinstance(claims.aud, str) else claims.aud)
+        claimed_audience.rstrip("/")
+        for claimed_audience in ([claims.aud] if isinstance(claims.aud, str) else claims.aud)
     ):
         raise _unauthorised(f"the token's audience must be {audience}")
     if claims.exp < now_s - LEEWAY_S or max(claims.iat, claims.nbf) > now_s + LEEWAY_S:

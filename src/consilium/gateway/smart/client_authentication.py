@@ -21,7 +21,7 @@ FindClient = Callable[[str], AuthlibClient | None]
 
 
 def basic_credentials(headers: Mapping[str, str]) -> tuple[str, list[str]] | None:
-    """Return the client id and the possible readings of the secret, or None without HTTP Basic authentication.
+    """Return the client id and the possible decodings of its secret, or None if there is no HTTP Basic header.
 
     OAuth requires form encoding, but many clients send the secret as it is.
 
@@ -42,12 +42,12 @@ def basic_credentials(headers: Mapping[str, str]) -> tuple[str, list[str]] | Non
     return unquote(client), [secret, unquote(secret), unquote_plus(secret)]
 
 
-def require_one_method(headers: Mapping[str, str], data: Mapping[str, str]) -> None:
+def require_one_method(headers: Mapping[str, str], form: Mapping[str, str]) -> None:
     """Raise InvalidRequestError if a request has several credentials, or names two clients."""
     client, secrets = basic_credentials(headers) or ("", [])
-    if sum(map(bool, (any(secrets), data.get("client_secret"), "client_assertion" in data))) > 1:
+    if sum(map(bool, (any(secrets), form.get("client_secret"), "client_assertion" in form))) > 1:
         raise InvalidRequestError("Use only one of Basic authentication, client_secret and client_assertion.")
-    if client and data.get("client_id", client) != client:
+    if client and form.get("client_id", client) != client:
         raise InvalidRequestError("The client_id differs from the one in the Basic credentials.")
 
 
@@ -74,35 +74,36 @@ def by_bearer_token(store: Store, find: FindClient, request: Request) -> Authlib
     """Return the client to which the request's access token was issued. Raises InvalidClientError."""
     if (token := _authorization(request.headers, "bearer")) is None:
         return None
-    if (known := store.token(token)) is None or known.kind != ACCESS:
+    if (stored_token := store.token(token)) is None or stored_token.kind != ACCESS:
         raise InvalidClientError("The bearer token is unknown or has expired.", status_code=401)
-    return find(known.grant.client)
+    return find(stored_token.grant.client)
 
 
 def as_public(store: Store, find: FindClient, request: Request) -> AuthlibClient | None:
-    """Implement `none`. A public client need not name itself when it refreshes, because the token identifies it.
+    """Implement the `none` authentication method, for public clients.
 
-    Authlib then rejects any client that has a key or a secret.
+    A refresh request may omit `client_id`, because the token identifies the client. Authlib then rejects any client
+    that has a key or a secret.
     """
     form = request.form
     if form.get("client_id"):
-        named: AuthlibClient | None = authenticate_none(find, request)
-        return named
-    if (basic := basic_credentials(request.headers)) is not None:
-        return find(basic[0])
+        client: AuthlibClient | None = authenticate_none(find, request)
+        return client
+    if (credentials := basic_credentials(request.headers)) is not None:
+        return find(credentials[0])
     if form.get("grant_type") != "refresh_token":
         return None
-    if (known := store.token(form.get("refresh_token", ""))) is None or known.kind != REFRESH:
+    if (stored_token := store.token(form.get("refresh_token", ""))) is None or stored_token.kind != REFRESH:
         raise InvalidGrantError
-    return find(known.grant.client)
+    return find(stored_token.grant.client)
 
 
 def _with_secret(client: AuthlibClient | None, secrets: list[str]) -> AuthlibClient:
-    if client is None or not any(client.check_client_secret(one) for one in secrets):
+    if client is None or not any(client.check_client_secret(secret) for secret in secrets):
         raise InvalidClientError("The client id or the client secret is wrong.", status_code=401)
     return client
 
 
 def _authorization(headers: Mapping[str, str], scheme: str) -> str | None:
-    given, _, value = headers.get("Authorization", "").partition(" ")
-    return value.strip() if given.lower() == scheme else None
+    header_scheme, _, credentials = headers.get("Authorization", "").partition(" ")
+    return credentials.strip() if header_scheme.lower() == scheme else None

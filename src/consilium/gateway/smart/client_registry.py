@@ -28,7 +28,7 @@ _CLIENT: Final = CLIENTS.select().where(CLIENTS.c.id == sa.bindparam("of"))
 
 
 class Clients:
-    """The client registry, including the portal at `pages`.
+    """The registry of SMART clients. It includes the portal as a built-in client whose URLs are `pages`.
 
     The constructor and all methods except `allows_origin` block, and raise Refused `database.*`.
     """
@@ -45,8 +45,8 @@ class Clients:
         """Return all clients by id, even if they are suspended."""
         with self._database.read() as transaction:
             pages = transaction.pages(CLIENTS)
-            found = [transaction.unpack(row.value, Client) for page in pages for row in page]
-        return {one.id: one for one in found} | self._built_in
+            stored_clients = [transaction.unpack(row.value, Client) for page in pages for row in page]
+        return {client.id: client for client in stored_clients} | self._built_in
 
     def listing(self) -> list[dict[str, Any]]:
         """Return every client's description, ordered by id."""
@@ -65,23 +65,30 @@ class Clients:
     def add(self, client: Client) -> None:
         """Register an application. Raises Refused `smart.bad_client`, `smart.client_exists`."""
         validate_client(client)
-        others = (one for one in self.all().values() if one.id != client.id) if client.cds_issuer else ()
-        if taken := next((one for one in others if one.cds_issuer == client.cds_issuer), None):
-            raise Refused("smart.bad_client", f"{taken.id} already has this CDS Hooks issuer")
+        other_clients = (
+            (other_client for other_client in self.all().values() if other_client.id != client.id)
+            if client.cds_issuer
+            else ()
+        )
+        if conflicting_client := next(
+            (other_client for other_client in other_clients if other_client.cds_issuer == client.cds_issuer),
+            None,
+        ):
+            raise Refused("smart.bad_client", f"{conflicting_client.id} already has this CDS Hooks issuer")
         with self._database.write() as transaction:
             if client.id == PORTAL or not save_client(transaction, client):
                 raise Refused("smart.client_exists", client.id)
             if rows.count(transaction, CLIENTS) > CLIENTS_MAX:
                 raise Refused("smart.bad_client", f"at most {CLIENTS_MAX} applications can be registered")
 
-    def remove(self, identifier: str) -> None:
+    def remove(self, client_id: str) -> None:
         """Unregister an application, and revoke its tokens. Raises Refused `smart.unknown_client`."""
-        hashed = lookup(self._database, "client", identifier)
+        client_hash = lookup(self._database, "client", client_id)
         with self._database.write() as transaction:
-            if not transaction.execute(CLIENTS.delete().where(CLIENTS.c.id == hashed)).rowcount:
-                raise Refused("smart.unknown_client", identifier)
-            transaction.execute(ORIGINS.delete().where(ORIGINS.c.client == hashed))
-            revoke_grants(transaction, GRANTS.c.client == hashed)
+            if not transaction.execute(CLIENTS.delete().where(CLIENTS.c.id == client_hash)).rowcount:
+                raise Refused("smart.unknown_client", client_id)
+            transaction.execute(ORIGINS.delete().where(ORIGINS.c.client == client_hash))
+            revoke_grants(transaction, GRANTS.c.client == client_hash)
 
     async def allows_origin(self, origin: str) -> bool:
         """Return whether an origin is that of a registered redirect URI.
@@ -105,11 +112,15 @@ class Clients:
 
 def save_client(transaction: DatabaseTransaction, client: Client) -> bool:
     """Write a client's rows. Return False, and change nothing, if its id is taken."""
-    hashed = lookup(transaction.database, "client", client.id)
-    if not transaction.insert_new(CLIENTS, {"id": hashed, "value": transaction.pack(None, client)}):
+    client_hash = lookup(transaction.database, "client", client.id)
+    if not transaction.insert_new(CLIENTS, {"id": client_hash, "value": transaction.pack(None, client)}):
         return False
-    origins = {lookup(transaction.database, "origin", _origin(one)) for one in client.redirects}
-    transaction.insert(ORIGINS, [{"origin": one, "client": hashed} for one in origins])
+    origin_hashes = {
+        lookup(transaction.database, "origin", _origin(redirect_uri)) for redirect_uri in client.redirects
+    }
+    transaction.insert(
+        ORIGINS, [{"origin": origin_hash, "client": client_hash} for origin_hash in origin_hashes]
+    )
     return True
 
 

@@ -122,7 +122,9 @@ def describe_client(client: Client) -> dict[str, Any]:
 def digest_secret(secret: str) -> str:
     """Return the digest under which a new client secret is stored. Raises Refused `smart.bad_client`."""
     if not SECRET_CHARS_MIN <= len(secret) <= SECRET_CHARS_MAX or not secret.isprintable():
-        raise _bad(f"a client secret must have {SECRET_CHARS_MIN} to {SECRET_CHARS_MAX} printable characters")
+        raise _bad_client(
+            f"a client secret must have {SECRET_CHARS_MIN} to {SECRET_CHARS_MAX} printable characters"
+        )
     return _digest(secret)
 
 
@@ -135,75 +137,83 @@ def validate_client(client: Client) -> None:
     try:
         msgspec.convert(msgspec.to_builtins(client), Client)  # msgspec checks constraints only on decoding.
     except msgspec.ValidationError as error:
-        raise _bad(str(error)) from None
+        raise _bad_client(str(error)) from None
     if not _ID.fullmatch(client.id):
-        raise _bad("a client id must have 1 to 64 letters, digits, dots, dashes or underscores")
+        raise _bad_client("a client id must have 1 to 64 letters, digits, dots, dashes or underscores")
     for address in (*client.redirects, client.launch, client.jwks_url):
         if address and not is_safe(address):
-            raise _bad(f"{address}: expected https://, or http:// on this computer, without a fragment")
+            raise _bad_client(
+                f"{address}: expected https://, or http:// on this computer, without a fragment"
+            )
     for purpose in client.purposes:
         require_purpose(purpose)
     for identity in (client.answers, client.application):
         if identity and not re.fullmatch(rf"[0-9a-f]{{{2 * ID_BYTES}}}", identity):
-            raise _bad(f"{identity}: expected an id of {2 * ID_BYTES} hexadecimal digits")
+            raise _bad_client(f"{identity}: expected an id of {2 * ID_BYTES} hexadecimal digits")
     _validate_credentials(client)
     if client.is_service == bool(client.redirects):
-        raise _bad(
+        raise _bad_client(
             "an application needs either a redirect URI or, for a backend service, a responsible practitioner"
         )
     if client.cds_issuer and not client.is_service:
-        raise _bad("only a backend service can have a CDS Hooks issuer")
+        raise _bad_client("only a backend service can have a CDS Hooks issuer")
     if client.offline and client.is_service:
-        raise _bad("a backend service needs no offline access, because it has no user")
+        raise _bad_client("a backend service needs no offline access, because it has no user")
     try:
         dropped = scopes.read(client.scope).dropped
     except scopes.BadScope as error:
-        raise _bad(str(error)) from None
+        raise _bad_client(str(error)) from None
     if dropped:
-        raise _bad(dropped[0])
+        raise _bad_client(dropped[0])
     if client.for_patients:
         _validate_patient_app(client)
 
 
 def _validate_credentials(client: Client) -> None:
     if client.jwks is not None and client.jwks_url:
-        raise _bad("give its keys as a file or as a URL, not both")
+        raise _bad_client("provide the application's keys as a file or as a URL, not both")
     if client.has_keys and client.secret_digest:
-        raise _bad("give it keys or a secret, not both")
+        raise _bad_client("an application can have keys or a secret, but not both")
     if client.is_service and not client.has_keys:
-        raise _bad("a backend service must authenticate with a key: give its JWKS")
+        raise _bad_client("a backend service must authenticate with a key: provide its JWKS")
     if (client.starts or client.checks) and client.is_public:
-        raise _bad("an application that launches others or introspects tokens needs a key or a secret")
+        raise _bad_client("an application that launches others or introspects tokens needs a key or a secret")
 
 
 def _validate_patient_app(client: Client) -> None:
     if client.is_service or client.starts or client.launch or client.application:
-        raise _bad("an application for patients supports only the standalone launch, and reads as a guest")
+        raise _bad_client(
+            "an application for patients supports only the standalone launch, without a ledger identity"
+        )
     # An invisible character, such as a right-to-left override, could change how the consent page reads.
     if not client.name.isprintable() or not client.name.strip():
-        raise _bad("the name of an application for patients must be visible text, without control characters")
+        raise _bad_client(
+            "the name of an application for patients must be visible text, without control characters"
+        )
     if client.purposes != (PATIENT_REQUEST,):
-        raise _bad(f"the only purpose of an application for patients is {PATIENT_REQUEST}")
+        raise _bad_client(f"the only purpose of an application for patients is {PATIENT_REQUEST}")
     for right in scopes.read(client.scope).rights:
         if right.whose != scopes.PATIENT or set(right.letters) - set("rs"):
-            raise _bad(f"{right}: an application for patients can only read, with patient/ scopes")
+            raise _bad_client(f"{right}: an application for patients can only read, with patient/ scopes")
 
 
-def _bad(why: str) -> Refused:
-    return Refused("smart.bad_client", why)
+def _bad_client(reason: str) -> Refused:
+    return Refused("smart.bad_client", reason)
 
 
 def _allowed_scopes(client: Client) -> scopes.ScopeSet:
     """Return the scopes that a registration allows. Offline access for staff depends on `offline` alone."""
-    registered = scopes.read(client.scope)
-    plain = [one for one in registered.plain if one != scopes.OFFLINE or client.for_patients]
-    if client.offline or scopes.OFFLINE in registered.plain:
-        plain.append(scopes.ONLINE)
+    registered_scopes = scopes.read(client.scope)
+    plain_scopes = [
+        scope for scope in registered_scopes.plain if scope != scopes.OFFLINE or client.for_patients
+    ]
+    if client.offline or scopes.OFFLINE in registered_scopes.plain:
+        plain_scopes.append(scopes.ONLINE)
     if client.offline:
-        plain.append(scopes.OFFLINE)
-    if scopes.LAUNCH in plain:
-        plain.append(scopes.LAUNCH_ENCOUNTER)
-    return replace(registered, plain=tuple(plain)).asked_by(is_service=client.is_service)
+        plain_scopes.append(scopes.OFFLINE)
+    if scopes.LAUNCH in plain_scopes:
+        plain_scopes.append(scopes.LAUNCH_ENCOUNTER)
+    return replace(registered_scopes, plain=tuple(plain_scopes)).for_client_type(is_service=client.is_service)
 
 
 class AuthlibClient(ClientMixin):
@@ -225,15 +235,17 @@ class AuthlibClient(ClientMixin):
     def get_allowed_scope(self, scope: str | None) -> str:
         """Return the allowed part of the requested scope. Raises InvalidScopeError."""
         try:
-            asked = scopes.read(scope or self.client.scope)
-            granted = scopes.grant(asked, self._allowed, self.client.purposes)
-            scopes.read(str(granted))  # Restrictions can make the result longer than the limit.
+            requested_scopes = scopes.read(scope or self.client.scope)
+            granted_scopes = scopes.grant(requested_scopes, self._allowed, self.client.purposes)
+            scopes.read(str(granted_scopes))  # Restrictions can make the result longer than the limit.
         except scopes.BadScope as error:
             raise InvalidScopeError(sanitise_description(str(error))) from None
-        if not (granted.rights or granted.plain or granted.permissions):
-            unregistered = f"The application is not registered for any of these scopes: {scope}"
-            raise InvalidScopeError(sanitise_description(" ".join(asked.dropped) or unregistered))
-        return str(granted)
+        if not (granted_scopes.rights or granted_scopes.plain or granted_scopes.permissions):
+            fallback_message = f"The application is not registered for any of these scopes: {scope}"
+            raise InvalidScopeError(
+                sanitise_description(" ".join(requested_scopes.dropped) or fallback_message)
+            )
+        return str(granted_scopes)
 
     def check_redirect_uri(self, redirect_uri: str) -> bool:
         """Return whether the URI exactly matches a registered one."""

@@ -11,16 +11,17 @@ from consilium.gateway.writes.store import IDENTIFIER, OWN_ID, Name, WriteStore
 
 
 def find_encounter(store: WriteStore, client: str, patient: bytes | None, text: str) -> str | None:
-    """Return the chart's id for the client's own id, a `system|value` identifier or a chart's id. This blocks.
+    """Resolve an encounter to its id in the chart. This does blocking I/O.
 
-    Return None unless an own id or an identifier names exactly one of the patient's encounters. A chart's id is not
-    looked up, because only an access decision reveals its type.
+    `text` is an id that the client assigned, a `system|value` identifier, or already a chart id. The first two must
+    match exactly one of the patient's encounters, or the result is None. A chart id is returned without a lookup,
+    because only an access decision reveals its type.
     """
     text = text.removeprefix("Encounter/")
     is_identifier = "|" in text.lstrip("|")
     name = Name("Encounter", IDENTIFIER if is_identifier else OWN_ID, text)
-    known = store.named([name], None if is_identifier else sender_of(client)).get(name)
-    if not known:
+    named_resources = store.resources_by_name([name], None if is_identifier else sender_of(client)).get(name)
+    if not named_resources:
         return text if LEDGER_ID.fullmatch(text) else None
-    found = {one.id for one in known if one.patient == patient}
-    return found.pop() if len(found) == 1 else None
+    encounter_ids = {resource.id for resource in named_resources if resource.patient == patient}
+    return encounter_ids.pop() if len(encounter_ids) == 1 else None

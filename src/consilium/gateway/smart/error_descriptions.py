@@ -17,11 +17,13 @@ SENTENCES: Final = {
 
 def sanitise_description(text: str) -> str:
     """Truncate a description and replace the characters that OAuth forbids."""
-    shown = text.replace('"', "'").replace("\\", "/")
-    return "".join(one if " " <= one <= "~" else "?" for one in shown)[:SENTENCE_CHARS_MAX]
+    without_quotes = text.replace('"', "'").replace("\\", "/")
+    return "".join(character if " " <= character <= "~" else "?" for character in without_quotes)[
+        :SENTENCE_CHARS_MAX
+    ]
 
 
 def sentence_of(error: OAuth2Error) -> str:
     """Return an error's description, or the default for its code."""
-    told = error.get_error_description() or SENTENCES.get(str(error.error), str(error.error))
-    return sanitise_description(str(told))
+    description = error.get_error_description() or SENTENCES.get(str(error.error), str(error.error))
+    return sanitise_description(str(description))

@@ -34,8 +34,8 @@ class Pkce(CodeChallenge):
     SUPPORTED_CODE_CHALLENGE_METHOD: Final = ["S256"]
 
     def validate_code_challenge(self, grant: Any, redirect_uri: Any) -> None:
-        data = grant.request.payload.data
-        if not data.get("code_challenge") or data.get("code_challenge_method") != "S256":
+        parameters = grant.request.payload.data
+        if not parameters.get("code_challenge") or parameters.get("code_challenge_method") != "S256":
             raise InvalidRequestError("Send a code_challenge, with the code_challenge_method S256.")
         super().validate_code_challenge(grant, redirect_uri)
 
@@ -44,16 +44,18 @@ class CodeGrant(AuthorizationCodeGrant):
     TOKEN_ENDPOINT_AUTH_METHODS: Final = METHODS
 
     def save_authorization_code(self, code: str, request: Request) -> None:
-        data, client = request.payload.data, request.client
-        unmet = () if request.user.encounter else (scopes.LAUNCH_ENCOUNTER,)
+        parameters, client = request.payload.data, request.client
+        unmet_scopes = () if request.user.encounter else (scopes.LAUNCH_ENCOUNTER,)
         self.server.codes.add(
             code,
             Code(
                 client=client.client_id,
-                redirect=data.get("redirect_uri") or client.get_default_redirect_uri(),
-                scope=" ".join(one for one in request.scope.split() if one not in unmet),
-                challenge=data["code_challenge"],
-                nonce=data.get("nonce"),
+                redirect=parameters.get("redirect_uri") or client.get_default_redirect_uri(),
+                scope=" ".join(
+                    scope_name for scope_name in request.scope.split() if scope_name not in unmet_scopes
+                ),
+                challenge=parameters["code_challenge"],
+                nonce=parameters.get("nonce"),
                 login=request.user,
             ),
             self.server.clock_ms() + CODE_S * 1_000,
@@ -62,16 +64,16 @@ class CodeGrant(AuthorizationCodeGrant):
 
     def query_authorization_code(self, code: str, client: AuthlibClient) -> Code | None:
         """Return a code on its first use only. Reuse indicates theft, so it revokes the tokens issued for the code."""
-        found: Code | None = self.server.codes.find(code)
-        if found is None:
+        stored_code: Code | None = self.server.codes.find(code)
+        if stored_code is None:
             return None
-        if found.is_tried:
-            if found.grant is not None:
-                self.server.store.end(found.grant)
+        if stored_code.is_tried:
+            if stored_code.grant is not None:
+                self.server.store.end(stored_code.grant)
             return None
-        found.is_tried = True
-        self.server.codes.replace(code, found)
-        return found if found.client == client.client_id else None
+        stored_code.is_tried = True
+        self.server.codes.replace(code, stored_code)
+        return stored_code if stored_code.client == client.client_id else None
 
     def delete_authorization_code(self, authorization_code: Code) -> None:
         """Do nothing. A used code is kept until it expires, to detect reuse."""
@@ -91,35 +93,46 @@ class RefreshGrant(RefreshTokenGrant):
     INCLUDE_NEW_REFRESH_TOKEN: Final = True
 
     def authenticate_refresh_token(self, refresh_token: str) -> AuthlibToken | None:
-        found = self.server.store.token(refresh_token)
-        if found is None or found.kind != REFRESH:
+        stored_token = self.server.store.token(refresh_token)
+        if stored_token is None or stored_token.kind != REFRESH:
             return None
-        if found.used:
-            self.server.store.end(found.grant)
+        if stored_token.used:
+            self.server.store.end(stored_token.grant)
             return None
-        return AuthlibToken(found)
+        return AuthlibToken(stored_token)
 
     def _validate_token_scope(self, token: AuthlibToken) -> None:
         """Compare the scopes by meaning, so that `patient/*.rs` can be narrowed to one type or category."""
         try:
-            asked = scopes.read(self.request.payload.scope or "")
+            requested_scopes = scopes.read(self.request.payload.scope or "")
         except scopes.BadScope as error:
             raise InvalidScopeError(sanitise_description(str(error))) from None
-        if asked.dropped:
-            raise InvalidScopeError(sanitise_description(" ".join(asked.dropped)))
-        if wider := scopes.beyond(asked, scopes.read(token.get_scope())):
+        if requested_scopes.dropped:
+            raise InvalidScopeError(sanitise_description(" ".join(requested_scopes.dropped)))
+        if excess_scopes := scopes.beyond(requested_scopes, scopes.read(token.get_scope())):
             raise InvalidScopeError(
-                sanitise_description(f"The original grant does not include {' '.join(wider)}")
+                sanitise_description(f"The original grant does not include {' '.join(excess_scopes)}")
             )
 
     def issue_token(self, user: Login, refresh_token: AuthlibToken) -> dict[str, Any]:
-        """Issue a token with the original purpose and kind of access, which a narrower request need not repeat."""
-        original = scopes.read(refresh_token.get_scope())
-        asked = scopes.read(self.request.payload.scope) if self.request.payload.scope else original
-        lasting = (scopes.ONLINE, scopes.OFFLINE)
-        plain = tuple(one for one in original.plain if one in asked.plain or one in lasting)
-        narrowed = scopes.ScopeSet(plain, asked.rights, original.purpose, permissions=asked.permissions)
-        token: dict[str, Any] = self.generate_token(user=user, scope=str(narrowed))
+        """Issue a token that keeps the original purpose and online or offline access, even if the request omits them."""
+        original_scopes = scopes.read(refresh_token.get_scope())
+        requested_scopes = (
+            scopes.read(self.request.payload.scope) if self.request.payload.scope else original_scopes
+        )
+        access_scopes = (scopes.ONLINE, scopes.OFFLINE)
+        plain_scopes = tuple(
+            scope_name
+            for scope_name in original_scopes.plain
+            if scope_name in requested_scopes.plain or scope_name in access_scopes
+        )
+        narrowed_scopes = scopes.ScopeSet(
+            plain_scopes,
+            requested_scopes.rights,
+            original_scopes.purpose,
+            permissions=requested_scopes.permissions,
+        )
+        token: dict[str, Any] = self.generate_token(user=user, scope=str(narrowed_scopes))
         return token
 
     def authenticate_user(self, refresh_token: AuthlibToken) -> Login:
@@ -139,10 +152,10 @@ class ServiceGrant(ClientCredentialsGrant):
 class IdToken(OpenIDCode):
     """Issues ID tokens to applications that request `openid`."""
 
-    def __init__(self, place: EndpointUrls, signing: RSAKey) -> None:
+    def __init__(self, urls: EndpointUrls, signing_key: RSAKey) -> None:
         super().__init__()
-        self._place = place
-        self._signing = signing
+        self._urls = urls
+        self._signing_key = signing_key
 
     def exists_nonce(self, nonce: str, request: Request) -> bool:
         """Return False. Each nonce belongs to a single-use code."""
@@ -152,19 +165,19 @@ class IdToken(OpenIDCode):
         return ID_TOKEN_ALGORITHM
 
     def get_encode_header(self, client: AuthlibClient) -> dict[str, str]:
-        return {"alg": ID_TOKEN_ALGORITHM, "kid": self._signing.kid or ""}
+        return {"alg": ID_TOKEN_ALGORITHM, "kid": self._signing_key.kid or ""}
 
     def resolve_client_private_key(self, client: AuthlibClient) -> RSAKey:
-        return self._signing
+        return self._signing_key
 
     def get_compatible_claims(self, request: Request) -> dict[str, Any]:
         now_s = int(wall_s())
         return {
-            "iss": self._place.issuer,
+            "iss": self._urls.issuer,
             "aud": request.client.client_id,
             "iat": now_s,
             "exp": now_s + ACCESS_S,
         }
 
     def generate_user_info(self, user: Login, scope: str) -> dict[str, str]:
-        return self._place.user_claims(user, scope)
+        return self._urls.user_claims(user, scope)

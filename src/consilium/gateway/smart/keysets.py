@@ -24,9 +24,9 @@ from consilium.runtime.clock import monotonic_s
 KEYS_MAX: Final = 16
 JSON_BYTES_MAX: Final = 256 * 1024
 FETCH_TIMEOUT_S: Final = 5.0
-KEPT_S: Final = 3_600.0
+CACHE_LIFETIME_S: Final = 3_600.0
 REFRESH_MIN_S: Final = 30.0
-ADDRESSES_KEPT_MAX: Final = 1_024
+CACHED_URLS_MAX: Final = 1_024
 
 
 class Fetcher:
@@ -34,9 +34,9 @@ class Fetcher:
 
     def __init__(self, session: aiohttp.ClientSession) -> None:
         self.session: Final = session
-        self._sets: dict[str, tuple[float, float, KeySet]] = {}
+        self._cache_by_url: dict[str, tuple[float, float, KeySet]] = {}
         """The fetch time, lifetime in seconds and keys of each URL."""
-        self._turns: dict[str, asyncio.Lock] = {}
+        self._locks_by_url: dict[str, asyncio.Lock] = {}
 
     async def json(self, url: str) -> dict[str, Any]:
         """Fetch a JSON object. Raises Refused `smart.unreachable`."""
@@ -45,38 +45,42 @@ class Fetcher:
     async def _fetch(self, url: str) -> tuple[dict[str, Any], float]:
         """Return a JSON object, and the seconds for which it may be reused."""
         if not is_safe(url):
-            raise Refused("smart.unreachable", f"{url}: neither HTTPS nor on this computer")
+            raise Refused("smart.unreachable", f"{url}: the URL must use HTTPS or point to this computer")
         try:
             async with self.session.get(
                 url,
                 allow_redirects=False,
                 headers={"Accept": "application/json"},
                 timeout=aiohttp.ClientTimeout(total=FETCH_TIMEOUT_S),
-            ) as answer:
-                return await read_object(answer, url), _lifetime_s(answer.headers.get("Cache-Control", ""))
+            ) as response:
+                return await read_object(response, url), _lifetime_s(
+                    response.headers.get("Cache-Control", "")
+                )
         except (aiohttp.ClientError, TimeoutError) as error:
             raise Refused("smart.unreachable", f"{url}: {str(error) or 'no answer'}") from None
 
-    async def keys(self, url: str, lacking: str | None = None) -> KeySet:
-        """Return the key set at a URL, refreshing the cache if it lacks the key id `lacking`.
+    async def keys(self, url: str, required_kid: str | None = None) -> KeySet:
+        """Return the key set at a URL. Fetch it again if the cached set does not contain the key id `required_kid`.
 
         Raises:
             Refused: `smart.bad_keys` or `smart.unreachable`.
         """
-        async with self._turns.setdefault(url, asyncio.Lock()):
+        async with self._locks_by_url.setdefault(url, asyncio.Lock()):
             now_s = monotonic_s()
-            known = self._sets.get(url)
-            if known is not None:
-                fetched_s, lifetime_s, found = known
-                is_there = lacking is None or lacking in kids_of(found)
-                if now_s - fetched_s < min(lifetime_s, KEPT_S if is_there else REFRESH_MIN_S):
-                    return found
+            cache_entry = self._cache_by_url.get(url)
+            if cache_entry is not None:
+                fetched_s, lifetime_s, key_set_at_url = cache_entry
+                has_required_key = required_kid is None or required_kid in kids_of(key_set_at_url)
+                if now_s - fetched_s < min(
+                    lifetime_s, CACHE_LIFETIME_S if has_required_key else REFRESH_MIN_S
+                ):
+                    return key_set_at_url
             document, lifetime_s = await self._fetch(url)
-            found = key_set(document, url)
-            if len(self._sets) >= ADDRESSES_KEPT_MAX:
-                self._sets.clear()
-            self._sets[url] = (now_s, lifetime_s, found)
-            return found
+            key_set_at_url = key_set(document, url)
+            if len(self._cache_by_url) >= CACHED_URLS_MAX:
+                self._cache_by_url.clear()
+            self._cache_by_url[url] = (now_s, lifetime_s, key_set_at_url)
+            return key_set_at_url
 
 
 def _lifetime_s(cache_control: str) -> float:
@@ -84,47 +88,50 @@ def _lifetime_s(cache_control: str) -> float:
     if "no-store" in directives or "no-cache" in directives:
         return 0.0
     age = re.search(r"\bmax-age=([0-9]{1,9})", directives)
-    return KEPT_S if age is None else float(age[1])
+    return CACHE_LIFETIME_S if age is None else float(age[1])
 
 
-async def read_object(answer: aiohttp.ClientResponse, url: str) -> dict[str, Any]:
+async def read_object(response: aiohttp.ClientResponse, url: str) -> dict[str, Any]:
     """Read a JSON object from a response, with a size limit. Raises Refused `smart.unreachable`."""
     raw = b""
-    async for part in answer.content.iter_any():
-        raw += part
+    async for chunk in response.content.iter_any():
+        raw += chunk
         if len(raw) > JSON_BYTES_MAX:
             raise Refused("smart.unreachable", f"{url}: more than {JSON_BYTES_MAX} bytes")
     try:
-        found = msgspec.json.decode(raw)
+        document = msgspec.json.decode(raw)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        found = None
-    if answer.status != 200 or not isinstance(found, dict):
-        told = found.get("error_description") or found.get("error") if isinstance(found, dict) else None
-        raise Refused(
-            "smart.unreachable", f"{url}: status {answer.status}: {str(told or 'no JSON object')[:200]}"
+        document = None
+    if response.status != 200 or not isinstance(document, dict):
+        error_text = (
+            document.get("error_description") or document.get("error") if isinstance(document, dict) else None
         )
-    return found
+        raise Refused(
+            "smart.unreachable",
+            f"{url}: status {response.status}: {str(error_text or 'no JSON object')[:200]}",
+        )
+    return document
 
 
-def key_set(found: dict[str, Any], where: str) -> KeySet:
+def key_set(document: dict[str, Any], source: str) -> KeySet:
     """Validate and import a set of public keys. Raises Refused `smart.bad_keys`."""
-    keys = found.get("keys")
+    keys = document.get("keys")
     if (
         not isinstance(keys, list)
         or not 0 < len(keys) <= KEYS_MAX
-        or not all(isinstance(one, dict) for one in keys)
+        or not all(isinstance(key, dict) for key in keys)
     ):
-        raise Refused("smart.bad_keys", f"{where}: expected a JWK set with 1 to {KEYS_MAX} keys")
-    if any("d" in one or one.get("kty") == "oct" for one in keys):
+        raise Refused("smart.bad_keys", f"{source}: expected a JWK set with 1 to {KEYS_MAX} keys")
+    if any("d" in key or key.get("kty") == "oct" for key in keys):
         raise Refused(
-            "smart.bad_keys", f"{where}: the key set contains a secret key. Give only the public keys"
+            "smart.bad_keys", f"{source}: the key set contains a secret key. Give only the public keys"
         )
     try:
         return KeySet.import_key_set({"keys": keys})
     except (JoseError, ValueError, TypeError, KeyError) as error:
-        raise Refused("smart.bad_keys", f"{where}: {error}") from None
+        raise Refused("smart.bad_keys", f"{source}: {error}") from None
 
 
 def kids_of(keys: KeySet) -> set[str | None]:
     """Return the key ids in a set."""
-    return {one.kid for one in keys.keys}
+    return {key.kid for key in keys.keys}

@@ -45,8 +45,8 @@ class LaunchEndpoint(TokenEndpoint):
         client = self.authenticate_endpoint_client(request)
         if not client.client.starts:
             raise UnauthorizedClientError("The application is not registered to launch other applications.")
-        opened = self.server.query_client(request.form.get("app", ""))
-        if opened is None or not opened.client.launch:
+        launched_app = self.server.query_client(request.form.get("app", ""))
+        if launched_app is None or not launched_app.client.launch:
             raise InvalidRequestError(
                 "The parameter app must name an application that is registered with a launch URL."
             )
@@ -64,10 +64,15 @@ class LaunchEndpoint(TokenEndpoint):
                 "The parameter encounter must be the id or the identifier (system|value) of one of the patient's "
                 "Encounters at this endpoint."
             )
-        word = secrets.token_urlsafe(LAUNCH_BYTES)
+        launch_token = secrets.token_urlsafe(LAUNCH_BYTES)
         until_ms = self.server.clock_ms() + LAUNCH_S * 1_000
         self.server.launches.add(
-            word, Launch(opened.client_id, request.patient, encounter), until_ms, request.patient
+            launch_token,
+            Launch(launched_app.client_id, request.patient, encounter),
+            until_ms,
+            request.patient,
         )
-        url = add_params_to_uri(opened.client.launch, [("iss", self.server.place.fhir), ("launch", word)])
-        return 200, {"launch": word, "url": url, "expires_in": LAUNCH_S}, default_json_headers
+        url = add_params_to_uri(
+            launched_app.client.launch, [("iss", self.server.place.fhir), ("launch", launch_token)]
+        )
+        return 200, {"launch": launch_token, "url": url, "expires_in": LAUNCH_S}, default_json_headers

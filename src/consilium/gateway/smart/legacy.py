@@ -74,20 +74,20 @@ def _copy_logins(transaction: DatabaseTransaction, file: sqlite3.Connection) -> 
         store.save_person(transaction, store.Person(*row))
     for row in file.execute("SELECT key, practitioner, sealed, until_ms FROM shift"):
         store.save_shift(transaction, store.Shift(*row))
-    tokens = defaultdict(list)
+    token_rows_by_grant = defaultdict(list)
     for row in file.execute("SELECT granted, digest, kind, scope, since_ms, until_ms, used FROM token"):
-        tokens[row["granted"]].append(row)
+        token_rows_by_grant[row["granted"]].append(row)
     columns = "id, client, practitioner, scope, patient, until_ms, subject, name, login, browser"
     for row in file.execute(f"SELECT {columns} FROM granted ORDER BY rowid"):
         grant = store.Grant(*row)
-        own = [
-            store.Token(digest, grant, kind, scope, since_ms, until_ms, bool(used))
-            for _, digest, kind, scope, since_ms, until_ms, used in tokens[grant.id]
+        grant_tokens = [
+            store.Token(digest, grant, kind, scope, since_ms, until_ms, bool(is_used))
+            for _, digest, kind, scope, since_ms, until_ms, is_used in token_rows_by_grant[grant.id]
         ]
-        store.save_tokens(transaction, grant, own)
+        store.save_tokens(transaction, grant, grant_tokens)
     for digest, until_ms in file.execute("SELECT digest, until_ms FROM seen"):
-        hashed = store.lookup(transaction.database, "assertion", digest)
-        transaction.upsert(ASSERTIONS, {"digest": hashed, "until_ms": until_ms})
+        assertion_hash = store.lookup(transaction.database, "assertion", digest)
+        transaction.upsert(ASSERTIONS, {"digest": assertion_hash, "until_ms": until_ms})
 
 
 _LOADERS: Final = {

@@ -1,11 +1,11 @@
 """The browser flow from an authorisation request to an authorisation code.
 
-    begin      validates the request and redirects to the identity provider
-    returned   resolves the practitioner, starts a session, and asks for a patient if necessary
-    chosen     resolves the selected patient and issues the code
+`begin` validates the request and redirects to the identity provider. `handle_callback` resolves the practitioner,
+starts a session, and asks for a patient if necessary. `select_patient` resolves the selected patient and issues the
+code.
 
-A cookie binds every step to the browser that started the flow. Errors are returned to the application as OAuth
-errors once its redirect URI has been validated. Each step may reach a different gateway.
+A cookie binds every step to the browser that started the flow. Errors are returned to the application as OAuth errors
+once its redirect URI has been validated. Each step may reach a different gateway.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class PatientPrompt:
 
     application: str
     choice: str
-    wrong: str = ""
+    error_message: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +70,7 @@ class _Pending:
 
 
 class Logins:
-    """Runs the login flow and tracks pending logins. The constructor blocks."""
+    """Runs the login flow and tracks pending logins. The constructor does blocking I/O."""
 
     def __init__(
         self,
@@ -90,80 +90,86 @@ class Logins:
         self._database = server.store.database
         self._pending = ExpiringMap(self._database, "logins", _Pending, PENDING_MAX, server.clock_ms)
 
-    async def begin(self, data: dict[str, str], browser: str) -> OAuthResponse:
+    async def begin(self, parameters: dict[str, str], browser: str) -> OAuthResponse:
         """Start a login and return the redirect.
 
         Raises OAuth2Error if there is no valid redirect URI to report it to.
         """
-        request = self._request(data)
+        request = self._request(parameters)
         try:
-            require_plain(data)
-            pending = await self._database.query(self._sound, request, browser)
+            require_plain(parameters)
+            pending = await self._database.query(self._validate_request, request, browser)
             if request.client.client.for_patients:
-                address = await self._patient_apps.begin(pending.parameters, browser)
+                redirect_url = await self._patient_apps.begin(pending.parameters, browser)
             else:
                 await self._store(pending.attempt.state, pending)
-                address = await self._provider.address(pending.attempt)
+                redirect_url = await self._provider.address(pending.attempt)
         except OAuth2Error as error:
             if not error.redirect_uri:
                 raise
-            answer: OAuthResponse = self._server.handle_error_response(request, error)
-            return answer
+            error_response: OAuthResponse = self._server.handle_error_response(request, error)
+            return error_response
         except Refused as refusal:
-            return await self._denied(data, refusal)
-        return OAuthResponse(302, "", (("Location", address),))
+            return await self._access_denied_response(parameters, refusal)
+        return OAuthResponse(302, "", (("Location", redirect_url),))
 
-    async def returned(self, data: Mapping[str, str], browser: str) -> OAuthResponse | PatientPrompt:
+    async def handle_callback(
+        self, parameters: Mapping[str, str], browser: str
+    ) -> OAuthResponse | PatientPrompt:
         """Handle the identity provider's callback. Return a redirect or a patient prompt. Raises OAuth2Error."""
-        pending = await self._take(data.get("state", ""), browser)
+        pending = await self._take_pending(parameters.get("state", ""), browser)
         try:
-            who = await self._provider.who(pending.attempt, data)
-            person = await self._staff.find(who.subject, who.name)
+            user = await self._provider.identify_user(pending.attempt, parameters)
+            person = await self._staff.find(user.subject, user.name)
             shift = await self._shifts.begin(person.practitioner)
         except Refused as refusal:
-            return await self._denied(pending.parameters, refusal)
+            return await self._access_denied_response(pending.parameters, refusal)
         login = Login(
             subject=person.subject,
             practitioner=person.practitioner,
             until_ms=shift.until_ms,
-            since_s=who.authenticated_s,
+            since_s=user.authenticated_s,
             patient=pending.patient,
-            name=person.name or who.name,
-            login=who.login,
-            browser=who.browser,
+            name=person.name or user.name,
+            login=user.login,
+            browser=user.browser,
             encounter=pending.encounter,
         )
         if not pending.asks_patient:
-            return await self._done(pending, login)
-        return await self._ask(replace(pending, login=login))
+            return await self._issue_code(pending, login)
+        return await self._prompt_for_patient(replace(pending, login=login))
 
-    async def chosen(self, data: Mapping[str, str], browser: str) -> OAuthResponse | PatientPrompt:
+    async def select_patient(
+        self, parameters: Mapping[str, str], browser: str
+    ) -> OAuthResponse | PatientPrompt:
         """Handle the patient selection. Return the redirect with a code, or prompt again. Raises OAuth2Error."""
-        pending = await self._take(data.get("choice", ""), browser)
+        pending = await self._take_pending(parameters.get("choice", ""), browser)
         if pending.login is None:
             raise InvalidRequestError("The user has not logged in yet.")
         try:
-            patient = await self._patients.find(data.get("patient", ""))
+            patient = await self._patients.find(parameters.get("patient", ""))
         except Refused as refusal:
-            return await self._denied(pending.parameters, refusal)
+            return await self._access_denied_response(pending.parameters, refusal)
         if patient is None:
-            return await self._ask(pending, "No patient has this number, or more than one patient has it.")
-        return await self._done(pending, replace(pending.login, patient=patient))
+            return await self._prompt_for_patient(
+                pending, "No patient has this number, or more than one patient has it."
+            )
+        return await self._issue_code(pending, replace(pending.login, patient=patient))
 
-    async def left(self, token: str) -> None:
+    async def handle_logout(self, token: str) -> None:
         """Handle a back-channel logout by revoking the user's tokens and session.
 
-        Raises the same errors as `Provider.left`.
+        Raises the same errors as `Provider.validate_logout`.
         """
-        found = await self._provider.left(token)
+        logout = await self._provider.validate_logout(token)
         store = self._server.store
 
         def revoke() -> set[bytes]:
             with (
                 self._database.write()
             ):  # If the revocation fails, the provider can send the same token again.
-                is_new = store.see(LOGOUT, found.word, found.until_s * 1_000)
-                return store.leave(found.login, found.browser) if is_new else set()
+                is_new = store.see(LOGOUT, logout.token_id, logout.until_s * 1_000)
+                return store.revoke_for_logout(logout.login, logout.browser) if is_new else set()
 
         for practitioner in await self._database.run(revoke):
             await self._shifts.end(practitioner)
@@ -174,14 +180,14 @@ class Logins:
     async def _store(self, secret: str, pending: _Pending) -> None:
         await self._database.run(self._pending.add, secret, pending, pending.until_ms, pending.patient)
 
-    async def _validated(self, parameters: dict[str, str]) -> Any:
+    async def _consent_grant(self, parameters: dict[str, str]) -> Any:
         """Return Authlib's grant for a request. Raises OAuth2Error, for example if the client has been removed."""
         return await self._database.query(self._server.get_consent_grant, self._request(parameters))
 
-    def _sound(self, request: Request, browser: str) -> _Pending:
+    def _validate_request(self, request: Request, browser: str) -> _Pending:
         grant = self._server.get_consent_grant(request)
-        data = request.payload.data
-        if (unsupported := _unsupported(data)) is not None:
+        parameters = request.payload.data
+        if (unsupported := _unsupported(parameters)) is not None:
             code, description = unsupported
             raise OAuth2Error(
                 sanitise_description(description),
@@ -189,115 +195,124 @@ class Logins:
                 redirect_uri=grant.redirect_uri,
                 error=code,
             )
-        aud = data.get("aud") or data.get("resource", "")
+        aud = parameters.get("aud") or parameters.get("resource", "")
         if not is_same(aud, self._server.place.fhir):
-            raise self._told(request, grant, f"aud is {aud or 'missing'}; expected {self._server.place.fhir}")
-        granted = scopes.read(request.scope)
-        patient, encounter, word = None, "", data.get("launch")
-        if word is not None:
-            launch = self._server.launches.find(word)
+            raise self._invalid_request_error(
+                request, grant, f"aud is {aud or 'missing'}; expected {self._server.place.fhir}"
+            )
+        granted_scopes = scopes.read(request.scope)
+        patient, encounter, launch_token = None, "", parameters.get("launch")
+        if launch_token is not None:
+            launch = self._server.launches.find(launch_token)
             if launch is None or launch.client != request.client.client_id:
-                raise self._told(
+                raise self._invalid_request_error(
                     request, grant, "The launch is unknown or has expired: open the application again."
                 )
             patient, encounter = launch.patient, launch.encounter
-        is_wanted = scopes.LAUNCH_PATIENT in granted.plain or granted.concerns(scopes.PATIENT)
+        needs_patient = scopes.LAUNCH_PATIENT in granted_scopes.plain or granted_scopes.has_context(
+            scopes.PATIENT
+        )
         return _Pending(
             parameters=request.form,
             browser=browser,
             attempt=Attempt(
-                prompt="login" if "login" in data.get("prompt", "").split() else "",
-                max_age=data.get("max_age", ""),
+                prompt="login" if "login" in parameters.get("prompt", "").split() else "",
+                max_age=parameters.get("max_age", ""),
             ),
             until_ms=self._server.clock_ms() + LOGIN_S * 1_000,
-            asks_patient=patient is None and is_wanted,
+            asks_patient=patient is None and needs_patient,
             patient=patient,
             encounter=encounter,
         )
 
-    def _told(self, request: Request, grant: Any, sentence: str) -> OAuth2Error:
+    def _invalid_request_error(self, request: Request, grant: Any, description: str) -> OAuth2Error:
         return InvalidRequestError(
-            sanitise_description(sentence), state=request.payload.state, redirect_uri=grant.redirect_uri
+            sanitise_description(description), state=request.payload.state, redirect_uri=grant.redirect_uri
         )
 
-    async def _denied(self, parameters: dict[str, str], refusal: Refused) -> OAuthResponse:
+    async def _access_denied_response(self, parameters: dict[str, str], refusal: Refused) -> OAuthResponse:
         if is_outage(refusal):
             raise refusal
-        request = (await self._validated(parameters)).request
+        request = (await self._consent_grant(parameters)).request
         # Keep user names out of the log. The user sees the message and can tell the operator.
         detail = "" if refusal.code == "smart.unknown_person" else refusal.detail
         _log.warning("gateway.login_refused", code=refusal.code, detail=detail)
-        told = AccessDeniedError(
+        error = AccessDeniedError(
             sanitise_description(f"{refusal.words} {refusal.entry.remedy}"),
             state=request.payload.state,
             redirect_uri=request.payload.redirect_uri or request.client.get_default_redirect_uri(),
         )
-        answer: OAuthResponse = self._server.handle_error_response(request, told)
-        return answer
+        error_response: OAuthResponse = self._server.handle_error_response(request, error)
+        return error_response
 
-    async def _ask(self, pending: _Pending, wrong: str = "") -> PatientPrompt:
-        grant, choice = await self._validated(pending.parameters), secrets.token_urlsafe(BROWSER_BYTES)
+    async def _prompt_for_patient(self, pending: _Pending, error_message: str = "") -> PatientPrompt:
+        grant, choice = await self._consent_grant(pending.parameters), secrets.token_urlsafe(BROWSER_BYTES)
         await self._store(choice, pending)
-        return PatientPrompt(grant.request.client.client.name, choice, wrong)
+        return PatientPrompt(grant.request.client.client.name, choice, error_message)
 
-    async def _done(self, pending: _Pending, login: Login) -> OAuthResponse:
-        grant = await self._validated(pending.parameters)
+    async def _issue_code(self, pending: _Pending, login: Login) -> OAuthResponse:
+        grant = await self._consent_grant(pending.parameters)
         respond = self._server.create_authorization_response
         return await self._server.transact(lambda: respond(grant.request, grant_user=login, grant=grant))
 
-    async def _take(self, name: str, browser: str) -> _Pending:
-        found = await self._database.query(self._pending.find, name)
-        if found is not None and not hmac.compare_digest(found.browser.encode(), browser.encode()):
+    async def _take_pending(self, secret: str, browser: str) -> _Pending:
+        pending = await self._database.query(self._pending.find, secret)
+        if pending is not None and not hmac.compare_digest(pending.browser.encode(), browser.encode()):
             raise InvalidRequestError(
                 "This login was started in another browser, or this browser blocks cookies."
             )
-        if found is None or await self._database.run(self._pending.take, name) is None:
+        if pending is None or await self._database.run(self._pending.take, secret) is None:
             raise InvalidRequestError(
                 f"This login is unknown, or has taken more than {LOGIN_S // 60} minutes."
             )
-        return found
+        return pending
 
 
-def _unsupported(data: Mapping[str, str]) -> tuple[str, str] | None:
+def _unsupported(parameters: Mapping[str, str]) -> tuple[str, str] | None:
     """Return the error code and description that OpenID Connect prescribes for an unsupported parameter, if any."""
     for name in ("request", "request_uri", "registration"):
-        if name in data:
+        if name in parameters:
             return f"{name}_not_supported", f"The parameter {name} is not supported."
-    if data.get("response_mode", "query") != "query":
-        return "invalid_request", f"The response_mode {data['response_mode']} is not supported. Use query."
-    if "none" in data.get("prompt", "").split():
+    if parameters.get("response_mode", "query") != "query":
+        return (
+            "invalid_request",
+            f"The response_mode {parameters['response_mode']} is not supported. Use query.",
+        )
+    if "none" in parameters.get("prompt", "").split():
         return "login_required", "The parameter prompt=none is not supported: the user must log in."
-    if not _SECONDS.fullmatch(data.get("max_age") or "0"):
+    if not _SECONDS.fullmatch(parameters.get("max_age") or "0"):
         return "invalid_request", "The parameter max_age must be a number of seconds."
     return None
 
 
-def require_plain(data: Mapping[str, str]) -> None:
+def require_plain(parameters: Mapping[str, str]) -> None:
     """Raise InvalidRequestError for overlong values or invalid characters.
 
     `state` may contain quotes and backslashes, and `client_secret` any character.
     """
-    for name, value in data.items():
+    for name, value in parameters.items():
         if len(value) > PARAMETER_CHARS_MAX:
             raise InvalidRequestError(
                 sanitise_description(f"{name} has more than {PARAMETER_CHARS_MAX} characters.")
             )
         if name == "client_secret":
             continue
-        is_printed = value.isascii() and value.isprintable()
-        if not is_printed or (name != "state" and _FORBIDDEN & set(value)):
+        is_printable_ascii = value.isascii() and value.isprintable()
+        if not is_printable_ascii or (name != "state" and _FORBIDDEN & set(value)):
             raise InvalidRequestError(
                 sanitise_description(f"{name} contains characters that are not allowed.")
             )
 
 
-def is_same(one: str, other: str) -> bool:
+def is_same(first_url: str, second_url: str) -> bool:
     """Return whether two URLs are the same endpoint, treating all loopback hosts as equal."""
     try:
-        found, known = urlsplit(one.rstrip("/")), urlsplit(other.rstrip("/"))
-        here = is_loopback(found.hostname or "") and is_loopback(known.hostname or "")
-        return found == known or (
-            here and (found.scheme, found.port, found.path) == (known.scheme, known.port, known.path)
+        first_parts, second_parts = urlsplit(first_url.rstrip("/")), urlsplit(second_url.rstrip("/"))
+        are_loopback = is_loopback(first_parts.hostname or "") and is_loopback(second_parts.hostname or "")
+        return first_parts == second_parts or (
+            are_loopback
+            and (first_parts.scheme, first_parts.port, first_parts.path)
+            == (second_parts.scheme, second_parts.port, second_parts.path)
         )
     except ValueError:
         return False

@@ -125,8 +125,8 @@ class Request(OAuth2Request):
     @property
     def form(self) -> dict[str, str]:
         """The form parameters."""
-        data: dict[str, str] = self.payload.data
-        return data
+        parameters: dict[str, str] = self.payload.data
+        return parameters
 
     @property
     def args(self) -> dict[str, str]:
@@ -165,8 +165,10 @@ class EndpointUrls:
 
     def user_claims(self, user: Login | Grant, scope: str) -> dict[str, str]:
         """Return the `sub` claim, and `fhirUser` if the scope has it. The user of a patient's app is the patient."""
-        kind, identity = "Practitioner", user.practitioner.hex()
+        resource_type, identity = "Practitioner", user.practitioner.hex()
         if user.guest_key and user.patient is not None:
-            kind, identity = "Patient", user.patient.hex()
-        fhir_user = {FHIR_USER: f"{self.fhir}/{kind}/{identity}"} if FHIR_USER in scope.split() else {}
+            resource_type, identity = "Patient", user.patient.hex()
+        fhir_user = (
+            {FHIR_USER: f"{self.fhir}/{resource_type}/{identity}"} if FHIR_USER in scope.split() else {}
+        )
         return {"sub": identity, **fhir_user}

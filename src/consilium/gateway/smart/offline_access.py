@@ -1,4 +1,5 @@
-"""The lifetime of a staff member's offline access, which outlasts their login but not their employment or licence.
+"""The lifetime of a staff member's offline access. It continues after logout, but ends with their employment or
+licence.
 
 Source: SMART App Launch 2.2.0, scopes-and-launch-context.html#scopes-for-requesting-a-refresh-token.
 """
@@ -23,8 +24,8 @@ async def has_left(institution: Session, practitioner: bytes) -> bool:
     """Return whether a practitioner is suspended or has lost their licence. Raises Refused `rpc.*`."""
     time_ms = institution.clock_ms
 
-    def rule(state: StateReader) -> bool:
+    def is_suspended_or_unlicensed(state: StateReader) -> bool:
         is_suspended = identity.standing(state, practitioner) == "identity.suspended"
         return is_suspended or licences.has_lapsed(state, practitioner, time_ms)
 
-    return await CertifiedState(institution.rpc).judge(rule)
+    return await CertifiedState(institution.rpc).judge(is_suspended_or_unlicensed)

@@ -56,32 +56,34 @@ def page(title: str, body: str, status: int = 200) -> web.Response:
 
 def failed(sentence: str, remedy: str = "", status: int = 400) -> web.Response:
     """Return an error page, for errors that cannot be sent to the application."""
-    told = "".join(f"<p>{escape(one)}</p>" for one in (sentence, remedy) if one)
-    return page("You could not be logged in", told, status)
+    paragraphs_html = "".join(f"<p>{escape(text)}</p>" for text in (sentence, remedy) if text)
+    return page("You could not be logged in", paragraphs_html, status)
 
 
-def patient_selection_page(application: str, choice: str, wrong: str = "") -> web.Response:
+def patient_selection_page(application: str, choice: str, error_message: str = "") -> web.Response:
     """Return the patient selection page."""
-    told = f'<p class="wrong" role="alert">{escape(wrong)}</p>' if wrong else ""
+    error_html = f'<p class="wrong" role="alert">{escape(error_message)}</p>' if error_message else ""
     return page(
         "Which patient?",
-        f"<p>{escape(application)} opens the chart of one patient.</p>{told}"
+        f"<p>{escape(application)} opens the chart of one patient.</p>{error_html}"
         f'<form method="post" action="patient"><input type="hidden" name="choice" value="{escape(choice)}">'
         '<label for="patient">Patient’s id or record number</label>'
         '<input id="patient" name="patient" required autofocus autocomplete="off" spellcheck="false" maxlength="512">'
         "<button>Open the chart</button></form>",
-        400 if wrong else 200,
+        400 if error_message else 200,
     )
 
 
 def demo_login_page(state: str, people: Iterable[tuple[str, str]]) -> web.Response:
     """Return the passwordless demo login page."""
-    known = "".join(f'<option value="{escape(subject)}">{escape(name)}</option>' for subject, name in people)
+    options_html = "".join(
+        f'<option value="{escape(subject)}">{escape(name)}</option>' for subject, name in people
+    )
     return page(
         "Who are you?",
         '<p class="wrong">This login is for trying things out: it asks for no password. It works on this computer '
         "alone.</p>"
         f'<form action="callback"><input type="hidden" name="state" value="{escape(state)}">'
-        f'<label for="subject">Log in as</label><select id="subject" name="subject">{known}</select>'
+        f'<label for="subject">Log in as</label><select id="subject" name="subject">{options_html}</select>'
         "<button>Log in</button></form>",
     )

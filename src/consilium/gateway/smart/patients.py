@@ -14,11 +14,11 @@ NAME_CHARS_MAX: Final = 512
 
 
 class Patients:
-    """Looks up patients among those imported (`known`), using the medical record number `systems`."""
+    """Looks up imported patients in `known_patients`, by ledger id or by a medical record number in one of `systems`."""
 
-    def __init__(self, institution: Session, known: KnownPatients, systems: Sequence[str]) -> None:
+    def __init__(self, institution: Session, known_patients: KnownPatients, systems: Sequence[str]) -> None:
         self._institution = institution
-        self._known = known
+        self._known_patients = known_patients
         self._systems = systems
 
     async def find(self, name: str) -> bytes | None:
@@ -28,17 +28,21 @@ class Patients:
         """
         if len(name) > NAME_CHARS_MAX:
             return None
-        asked = {"entry": [{"item": one} for one in self._references(name.strip())]}
+        lookup_list = {"entry": [{"item": reference} for reference in self._references(name.strip())]}
         now_ms = self._institution.clock_ms
-        found = await asyncio.to_thread(members, asked, self._known, self._systems, now_ms)
-        if len(found) != 1:
+        account_ids = await asyncio.to_thread(
+            members, lookup_list, self._known_patients, self._systems, now_ms
+        )
+        if len(account_ids) != 1:
             return None
-        account = await self._institution.state(identity.IDENTITIES, found[0])
-        return found[0] if account is not None and account.kind == identity.PATIENT else None
+        account = await self._institution.state(identity.IDENTITIES, account_ids[0])
+        return account_ids[0] if account is not None and account.kind == identity.PATIENT else None
 
     def _references(self, name: str) -> list[dict[str, Any]]:
-        system, bar, value = name.rpartition("|")
-        if bar:
+        system, separator, value = name.rpartition("|")
+        if separator:
             return [{"identifier": {"system": system, "value": value}}]
-        numbers = [{"identifier": {"system": one, "value": name}} for one in self._systems]
-        return [{"reference": f"Patient/{name.removeprefix('Patient/')}"}, *numbers]
+        number_references = [
+            {"identifier": {"system": number_system, "value": name}} for number_system in self._systems
+        ]
+        return [{"reference": f"Patient/{name.removeprefix('Patient/')}"}, *number_references]

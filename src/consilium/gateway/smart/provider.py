@@ -56,11 +56,11 @@ class AuthenticatedUser(NamedTuple):
 
 
 class LogoutEvent(NamedTuple):
-    """A back-channel logout. `login` (`sub`) or `browser` (`sid`) may be empty. `word` is the single-use `jti`."""
+    """A back-channel logout. `login` (`sub`) or `browser` (`sid`) may be empty. `token_id` is the single-use `jti`."""
 
     login: str
     browser: str
-    word: str
+    token_id: str
     until_s: int
 
 
@@ -82,11 +82,13 @@ class Provider(Protocol):
         """Return the login URL to redirect the browser to."""
         ...
 
-    async def who(self, attempt: Attempt, returned: Mapping[str, str]) -> AuthenticatedUser:
+    async def identify_user(
+        self, attempt: Attempt, callback_parameters: Mapping[str, str]
+    ) -> AuthenticatedUser:
         """Return the user identified by the callback's parameters."""
         ...
 
-    async def left(self, token: str) -> LogoutEvent:
+    async def validate_logout(self, token: str) -> LogoutEvent:
         """Validate a logout token and return its contents."""
         ...
 
@@ -110,14 +112,14 @@ class OpenIdProvider:
         self._client_secret = client_secret
         self._callback = callback
         self._claim = claim
-        self._found: dict[str, Any] | None = None
+        self._cached_metadata: dict[str, Any] | None = None
 
     async def address(self, attempt: Attempt) -> str:
         """Return the provider's authorisation URL for this attempt."""
-        about = await self._about()
+        metadata = await self._provider_metadata()
         return str(
             prepare_grant_uri(
-                about["authorization_endpoint"],
+                metadata["authorization_endpoint"],
                 client_id=self._client_id,
                 response_type="code",
                 redirect_uri=self._callback,
@@ -131,27 +133,33 @@ class OpenIdProvider:
             )
         )
 
-    async def who(self, attempt: Attempt, returned: Mapping[str, str]) -> AuthenticatedUser:
+    async def identify_user(
+        self, attempt: Attempt, callback_parameters: Mapping[str, str]
+    ) -> AuthenticatedUser:
         """Exchange the code, validate the ID token, and return the user."""
-        if "code" not in returned:
-            told = returned.get("error_description") or returned.get("error") or "it sent no code"
-            raise Refused("smart.login_failed", told[:200])
-        if returned.get("iss", self._issuer) != self._issuer:
+        if "code" not in callback_parameters:
+            error_text = (
+                callback_parameters.get("error_description")
+                or callback_parameters.get("error")
+                or "the provider sent no code"
+            )
+            raise Refused("smart.login_failed", error_text[:200])
+        if callback_parameters.get("iss", self._issuer) != self._issuer:
             raise Refused("smart.login_failed", "the response comes from another issuer")
-        tokens = await self._exchange(returned["code"], attempt)
-        claims = await self._completed(await self._claims(tokens, attempt), tokens)
+        tokens = await self._exchange(callback_parameters["code"], attempt)
+        claims = await self._add_user_info(await self._claims(tokens, attempt), tokens)
         subject = claims.get(self._claim)
         if not isinstance(subject, str) or not subject:
             raise Refused(
                 "smart.login_failed", f"neither the id token nor UserInfo has the claim {self._claim}"
             )
-        name, login, browser = (_text(claims.get(one)) for one in ("name", "sub", "sid"))
+        name, login, browser = (_text(claims.get(claim_name)) for claim_name in ("name", "sub", "sid"))
         return AuthenticatedUser(subject, name, login, browser, int(claims.get("auth_time") or 0))
 
-    async def left(self, token: str) -> LogoutEvent:
+    async def validate_logout(self, token: str) -> LogoutEvent:
         """Validate a back-channel logout token and return its contents."""
-        claims = (await self._signed(token)).claims
-        rules = JWTClaimsRegistry(
+        claims = (await self._verify_token(token)).claims
+        claim_rules = JWTClaimsRegistry(
             leeway=LEEWAY_S,
             iss={"essential": True, "value": self._issuer},
             aud={"essential": True, "value": self._client_id},
@@ -159,11 +167,11 @@ class OpenIdProvider:
             jti={"essential": True},
         )
         try:
-            rules.validate(claims)
+            claim_rules.validate(claims)
         except (JoseError, ValueError, TypeError) as error:
             raise Refused("smart.login_failed", f"the logout token is invalid: {error}") from None
         events = claims.get("events")
-        found = LogoutEvent(
+        logout = LogoutEvent(
             _text(claims.get("sub")),
             _text(claims.get("sid")),
             _text(claims["jti"]),
@@ -172,60 +180,61 @@ class OpenIdProvider:
         is_recent = abs(wall_s() - claims["iat"]) <= LOGOUT_S
         if not isinstance(events, dict) or LOGOUT not in events or "nonce" in claims or not is_recent:
             raise Refused("smart.login_failed", "the token is not a logout token, or is too old")
-        if not found.word or not (found.login or found.browser):
+        if not logout.token_id or not (logout.login or logout.browser):
             raise Refused("smart.login_failed", "the logout token has no jti, or neither sub nor sid")
-        return found
+        return logout
 
-    async def _about(self) -> dict[str, Any]:
-        if self._found is None:
-            found = await self._fetcher.json(get_well_known_url(self._issuer, external=True))
-            if found.get("issuer") != self._issuer:
+    async def _provider_metadata(self) -> dict[str, Any]:
+        if self._cached_metadata is None:
+            metadata = await self._fetcher.json(get_well_known_url(self._issuer, external=True))
+            if metadata.get("issuer") != self._issuer:
                 raise Refused(
-                    "smart.login_failed", f"{self._issuer} reports a different issuer: {found.get('issuer')}"
+                    "smart.login_failed",
+                    f"{self._issuer} reports a different issuer: {metadata.get('issuer')}",
                 )
             for name in ("authorization_endpoint", "token_endpoint", "jwks_uri"):
-                if not isinstance(found.get(name), str) or not is_safe(found[name]):
+                if not isinstance(metadata.get(name), str) or not is_safe(metadata[name]):
                     raise Refused("smart.login_failed", f"{self._issuer}: {name} is not an HTTPS URL")
-            self._found = found
-        return self._found
+            self._cached_metadata = metadata
+        return self._cached_metadata
 
     async def _exchange(self, code: str, attempt: Attempt) -> dict[str, Any]:
-        about = await self._about()
+        metadata = await self._provider_metadata()
         body = prepare_token_request(
             "authorization_code", redirect_uri=self._callback, code=code, code_verifier=attempt.verifier
         )
         headers = {"Accept": "application/json", "Content-Type": "application/x-www-form-urlencoded"}
-        url, headers, body = self._auth(about).prepare("POST", about["token_endpoint"], headers, body)
+        url, headers, body = self._auth(metadata).prepare("POST", metadata["token_endpoint"], headers, body)
         return await self._request("POST", url, headers, body)
 
-    def _auth(self, about: Mapping[str, Any]) -> ClientAuth:
+    def _auth(self, metadata: Mapping[str, Any]) -> ClientAuth:
         """Return the client authentication. It is HTTP Basic unless the provider offers only form parameters."""
         if not self._client_secret:
             return ClientAuth(self._client_id, "", "none")
-        methods = about.get("token_endpoint_auth_methods_supported")
+        methods = metadata.get("token_endpoint_auth_methods_supported")
         if isinstance(methods, list) and POST_METHOD in methods and BASIC_METHOD not in methods:
             return ClientAuth(self._client_id, self._client_secret, POST_METHOD)
         # OAuth requires form encoding inside the Basic credentials, and Authlib does not apply it.
         return ClientAuth(quote(self._client_id, safe=""), quote(self._client_secret, safe=""), BASIC_METHOD)
 
-    async def _completed(self, claims: Mapping[str, Any], tokens: Mapping[str, Any]) -> Mapping[str, Any]:
+    async def _add_user_info(self, claims: Mapping[str, Any], tokens: Mapping[str, Any]) -> Mapping[str, Any]:
         """Add the user's claim and name from UserInfo if the ID token lacks them, as is usual in the code flow."""
         self._require_verified(claims)
-        url = (await self._about()).get("userinfo_endpoint")
-        missing = [one for one in (self._claim, "name") if not claims.get(one)]
-        if not missing or not isinstance(url, str):
+        url = (await self._provider_metadata()).get("userinfo_endpoint")
+        missing_claims = [claim_name for claim_name in (self._claim, "name") if not claims.get(claim_name)]
+        if not missing_claims or not isinstance(url, str):
             return claims
         try:
-            found = await self._user_info(url, _text(tokens.get("access_token")), claims["sub"])
+            user_info = await self._user_info(url, _text(tokens.get("access_token")), claims["sub"])
         except Refused:
-            if self._claim in missing:
+            if self._claim in missing_claims:
                 raise
             return claims  # A login does not need the name.
-        self._require_verified(found)
-        return {**claims, **{one: found.get(one) for one in missing}}
+        self._require_verified(user_info)
+        return {**claims, **{claim_name: user_info.get(claim_name) for claim_name in missing_claims}}
 
     def _require_verified(self, claims: Mapping[str, Any]) -> None:
-        """Refuse a claim that the provider marks as unverified. Amazon Cognito sends the mark as a string."""
+        """Reject a claim that the provider marks as unverified. Amazon Cognito sends that flag as a string."""
         if str(claims.get(f"{self._claim}_verified")).lower() == "false":
             raise Refused("smart.login_failed", f"the provider has not verified the claim {self._claim}")
 
@@ -235,10 +244,10 @@ class OpenIdProvider:
         if not (access_token and access_token.isascii() and access_token.isprintable()):
             raise Refused("smart.login_failed", "the provider sent no valid access token for UserInfo")
         headers = {"Accept": "application/json", "Authorization": f"Bearer {access_token}"}
-        found = await self._request("GET", url, headers)
-        if found.get("sub") != subject:
-            raise Refused("smart.login_failed", "UserInfo describes another user than the id token")
-        return found
+        user_info = await self._request("GET", url, headers)
+        if user_info.get("sub") != subject:
+            raise Refused("smart.login_failed", "UserInfo and the id token describe different users")
+        return user_info
 
     async def _request(
         self, method: str, url: str, headers: Mapping[str, str], body: str | None = None
@@ -251,8 +260,8 @@ class OpenIdProvider:
                 headers=headers,
                 allow_redirects=False,
                 timeout=aiohttp.ClientTimeout(total=FETCH_TIMEOUT_S),
-            ) as answer:
-                return await read_object(answer, url)
+            ) as response:
+                return await read_object(response, url)
         except (aiohttp.ClientError, TimeoutError) as error:
             raise Refused("smart.unreachable", f"{url}: {str(error) or 'no answer'}") from None
 
@@ -261,7 +270,7 @@ class OpenIdProvider:
         if not isinstance(raw, str):
             raise Refused("smart.login_failed", "the provider sent no id token")
         try:
-            token = await self._signed(raw)
+            token = await self._verify_token(raw)
             claims = CodeIDToken(
                 token.claims,
                 token.header,
@@ -281,12 +290,12 @@ class OpenIdProvider:
             raise Refused("smart.login_failed", f"the id token is invalid: {error}") from None
         return dict(claims)
 
-    async def _signed(self, raw: str) -> jwt.Token:
+    async def _verify_token(self, raw: str) -> jwt.Token:
         """Verify a token's signature with the provider's keys, and decode it."""
-        about = await self._about()
+        metadata = await self._provider_metadata()
         try:
-            named = jws.extract_compact(raw.encode()).headers().get("kid")
-            keys = await self._fetcher.keys(about["jwks_uri"], named if isinstance(named, str) else None)
+            key_id = jws.extract_compact(raw.encode()).headers().get("kid")
+            keys = await self._fetcher.keys(metadata["jwks_uri"], key_id if isinstance(key_id, str) else None)
             return jwt.decode(raw, keys, algorithms=ALGORITHMS)
         except (JoseError, ValueError, TypeError) as error:
             raise Refused("smart.login_failed", f"the id token is invalid: {error}") from None

@@ -14,23 +14,26 @@ from consilium.ledger.errors import Refused
 
 
 class TokenAskers:
-    """Implements `Askers` for SMART tokens. `only` restricts it to one client, for staff routes that have no scope."""
+    """Implements `TokenResolver` for SMART tokens.
+
+    `only_client` accepts the tokens of one client only, for staff routes that have no scope.
+    """
 
     def __init__(
         self,
         clients: Clients,
         store: Store,
         shifts: SessionKeyManager,
-        only: str | None = None,
+        only_client: str | None = None,
         patient_apps: PatientApps | None = None,
     ) -> None:
         self._clients = clients
         self._store = store
         self._shifts = shifts
-        self._only = only
+        self._only_client = only_client
         self._patient_apps = patient_apps or NoPatientApps()
 
-    async def known(self, token: str) -> Token:
+    async def token_record(self, token: str) -> Token:
         """Return a valid access token's record.
 
         Raises:
@@ -39,29 +42,29 @@ class TokenAskers:
         return (await self._store.database.query(self._resolve, token))[0]
 
     def _resolve(self, token: str) -> tuple[Token, Client]:
-        known = self._store.token(token)
-        if known is None or known.kind != ACCESS:
+        stored_token = self._store.token(token)
+        if stored_token is None or stored_token.kind != ACCESS:
             raise Refused("gateway.unauthorised", "the token is unknown or has expired")
-        if self._only not in (None, known.grant.client):
-            raise Refused("gateway.out_of_scope", f"only {self._only} may use this route")
-        if (client := self._clients.find(known.grant.client)) is None:
+        if self._only_client not in (None, stored_token.grant.client):
+            raise Refused("gateway.out_of_scope", f"only {self._only_client} may use this route")
+        if (client := self._clients.find(stored_token.grant.client)) is None:
             raise Refused(
-                "gateway.unauthorised", f"the application {known.grant.client} is no longer registered"
+                "gateway.unauthorised", f"the application {stored_token.grant.client} is no longer registered"
             )
-        return known, client
+        return stored_token, client
 
     async def asker(self, token: str) -> FhirRequester:
         """Return the requester for a token.
 
-        Raises the same errors as `known`, or as `SessionKeyManager.begin` if a new session key is needed.
+        Raises the same errors as `token_record`, or as `SessionKeyManager.begin` if a new session key is needed.
         """
-        known, client = await self._store.database.query_grouped(self._resolve, token)
-        grant = known.grant
-        granted = scopes.read(known.scope)
+        stored_token, client = await self._store.database.query_grouped(self._resolve, token)
+        grant = stored_token.grant
+        granted_scopes = scopes.read(stored_token.scope)
         return FhirRequester(
             session=await self._session(grant),
-            purpose=granted.purpose or TREATMENT,
-            scopes=granted,
+            purpose=granted_scopes.purpose or TREATMENT,
+            scopes=granted_scopes,
             patient=grant.patient,
             application=bytes.fromhex(client.application) if client.application else None,
             automated=not grant.subject,

@@ -44,22 +44,30 @@ def criteria(resource_type: str, restriction: Restriction) -> tuple[Comparison, 
     """Parse a restriction. Raises ValueError if the gateway cannot enforce it."""
     if resource_type in UNSUPPORTED_TYPES:
         raise ValueError(f"a scope for {resource_type} cannot have search parameters")
-    given = [
-        (unquote(name), unquote(value)) for name, _, value in (one.partition("=") for one in restriction)
+    query_pairs = [
+        (unquote(name), unquote(value)) for name, _, value in (term.partition("=") for term in restriction)
     ]
     try:
-        parsed = parse(resource_type, given).criteria
+        parsed_criteria = parse(resource_type, query_pairs).criteria
     except Refused as refusal:
         raise ValueError(refusal.detail) from None
-    found = tuple(one for one in parsed if isinstance(one, Comparison) and one.parameter.type == "token")
-    if len(found) != len(given) or any(":" in name for name, _ in given):
+    token_criteria = tuple(
+        criterion
+        for criterion in parsed_criteria
+        if isinstance(criterion, Comparison) and criterion.parameter.type == "token"
+    )
+    if len(token_criteria) != len(query_pairs) or any(":" in name for name, _ in query_pairs):
         raise ValueError("a scope may use only token parameters with a value and without a modifier")
-    return found
+    return token_criteria
 
 
 def matches(entry: Entry, restriction: Restriction) -> bool:
     """Return whether a resource matches all terms of a valid restriction."""
     return not restriction or all(
-        any(wanted.holds(value) for value in values_of(entry, one.parameter) for wanted in one.wanted)
-        for one in criteria(entry.type, restriction)
+        any(
+            predicate.holds(value)
+            for value in values_of(entry, criterion.parameter)
+            for predicate in criterion.predicates
+        )
+        for criterion in criteria(entry.type, restriction)
     )

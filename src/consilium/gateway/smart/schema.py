@@ -91,7 +91,9 @@ ASSERTIONS: Final = SCHEMA.table(
 @SCHEMA.after_restore
 def _suspend_clients(transaction: DatabaseTransaction, has_journal: bool) -> list[str]:
     """Suspend all clients if the restore cannot know which clients and staff were removed after the backup."""
-    if has_journal or not any(transaction.execute(one.select().limit(1)).first() for one in (CLIENTS, STAFF)):
+    if has_journal or not any(
+        transaction.execute(table.select().limit(1)).first() for table in (CLIENTS, STAFF)
+    ):
         return []
     suspensions.suspend(transaction, CLIENT_ACCESS)
     return [

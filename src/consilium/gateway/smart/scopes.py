@@ -107,14 +107,14 @@ class ScopeSet:
     @property
     def restrictions(self) -> tuple[str, ...]:
         """The scopes for each resource type that has a granular scope, in a fixed order."""
-        restricted = {one.type for one in self.rights if one.restriction}
-        if not restricted:
+        restricted_types = {right.type for right in self.rights if right.restriction}
+        if not restricted_types:
             return ()
-        return tuple(sorted(str(one) for one in self.rights if one.type in (ALL, *restricted)))
+        return tuple(sorted(str(right) for right in self.rights if right.type in (ALL, *restricted_types)))
 
     def restricts(self, resource_type: str) -> bool:
         """Return whether granular scopes limit reading or searching to some resources of a type."""
-        return any(one and all(one) for one in self._alternatives(resource_type))
+        return any(alternatives and all(alternatives) for alternatives in self._alternatives(resource_type))
 
     def covers(self, entry: Entry) -> bool:
         """Return whether the granular scopes allow a resource.
@@ -122,14 +122,16 @@ class ScopeSet:
         Reads and searches share one view of a chart. If their restrictions differ, a resource must match both.
         """
         return all(
-            not alternatives or any(matches(entry, one) for one in alternatives)
+            not alternatives or any(matches(entry, restriction) for restriction in alternatives)
             for alternatives in self._alternatives(entry.type)
         )
 
     def _alternatives(self, resource_type: str) -> set[frozenset[Restriction]]:
         """Return the restrictions of a type's read scopes, and those of its search scopes."""
-        rights = [one for one in self.rights if one.type in (ALL, resource_type)]
-        return {frozenset(one.restriction for one in rights if letter in one.letters) for letter in READS}
+        rights = [right for right in self.rights if right.type in (ALL, resource_type)]
+        return {
+            frozenset(right.restriction for right in rights if letter in right.letters) for letter in READS
+        }
 
     def may(self, interaction: str, resource_type: str) -> bool:
         """Return whether an interaction is both supported for the type and covered by a scope."""
@@ -137,32 +139,36 @@ class ScopeSet:
             return False
         # Only a service may change a patient list, although a user's `*.ud` covers every type.
         needs_system = interaction in "ud" and resource_type in SERVED_TO_SYSTEMS.keys() - SERVED.keys()
-        rights = [one for one in self.rights if one.whose == SYSTEM or not needs_system]
-        return any(interaction in one.letters and one.type in (ALL, resource_type) for one in rights)
+        rights = [right for right in self.rights if right.whose == SYSTEM or not needs_system]
+        return any(interaction in right.letters and right.type in (ALL, resource_type) for right in rights)
 
     def narrowed_to(self, scope: str) -> ScopeSet | None:
-        """Return the scopes in a text, or None if they allow reading anything that this set does not.
+        """Parse `scope` and return it, or return None if it allows reading anything that this set does not.
 
-        An empty text stands for unknown scopes, which only granular scopes fail to include.
+        An empty `scope` means that the scopes are unknown. The result is then this set, or None if this set has
+        granular scopes.
         """
         if not scope:
             return None if self.restrictions else self
-        narrower = read(scope)
+        narrower_scopes = read(scope)
         is_included = all(
-            any(given.includes(replace(one, whose=given.whose, letters=letter)) for given in self.rights)
-            for one in narrower.rights
-            for letter in one.letters
+            any(
+                held_right.includes(replace(requested_right, whose=held_right.whose, letters=letter))
+                for held_right in self.rights
+            )
+            for requested_right in narrower_scopes.rights
+            for letter in requested_right.letters
             if letter in READS
         )
-        return narrower if is_included else None
+        return narrower_scopes if is_included else None
 
-    def concerns(self, whose: str) -> bool:
+    def has_context(self, context: str) -> bool:
         """Return whether any resource scope has this context: `patient`, `user` or `system`."""
-        return any(one.whose == whose for one in self.rights)
+        return any(right.whose == context for right in self.rights)
 
-    def asked_by(self, *, is_service: bool) -> ScopeSet:
+    def for_client_type(self, *, is_service: bool) -> ScopeSet:
         """Return only the scopes that apply to a backend service, or only those that apply to a user."""
-        rights = tuple(one for one in self.rights if (one.whose == SYSTEM) is is_service)
+        rights = tuple(right for right in self.rights if (right.whose == SYSTEM) is is_service)
         return ScopeSet(() if is_service else self.plain, rights, self.purpose, permissions=self.permissions)
 
     def __str__(self) -> str:
@@ -176,101 +182,132 @@ def read(text: str) -> ScopeSet:
     Raises:
         BadScope: If the text is too long or has an invalid purpose. Dropping a purpose would select another one.
     """
-    if len(text) > SCOPE_CHARS_MAX or len(words := text.split()) > WORDS_MAX:
+    if len(text) > SCOPE_CHARS_MAX or len(scope_names := text.split()) > WORDS_MAX:
         raise BadScope(f"The limit is {WORDS_MAX} scopes and {SCOPE_CHARS_MAX} characters.")
-    plain: dict[str, None] = {}
+    plain_scopes: dict[str, None] = {}
     rights: dict[ResourceScope, None] = {}
-    dropped: list[str] = []
+    drop_reasons: list[str] = []
     purpose: str | None = None
-    for word in words:
-        if word in PLAIN:
-            plain[word] = None
-        elif word.startswith(PURPOSE):
+    for scope in scope_names:
+        if scope in PLAIN:
+            plain_scopes[scope] = None
+        elif scope.startswith(PURPOSE):
             if purpose is not None:
-                raise BadScope(f"{word}: a token can have only one purpose.")
-            purpose = _purpose(word)
-        elif "/" in word and word.partition("/")[0] in (PATIENT, USER, SYSTEM):
+                raise BadScope(f"{scope}: a token can have only one purpose.")
+            purpose = _purpose(scope)
+        elif "/" in scope and scope.partition("/")[0] in (PATIENT, USER, SYSTEM):
             try:
-                rights[_right(word)] = None
+                rights[_parse_resource_scope(scope)] = None
             except ValueError as error:
-                dropped.append(f"{word}: {error}.")
-    permissions = tuple(dict.fromkeys(filter(_PERMISSION.fullmatch, words)))
-    return ScopeSet(tuple(plain), tuple(rights), purpose, tuple(dropped), permissions)
+                drop_reasons.append(f"{scope}: {error}.")
+    permissions = tuple(dict.fromkeys(filter(_PERMISSION.fullmatch, scope_names)))
+    return ScopeSet(tuple(plain_scopes), tuple(rights), purpose, tuple(drop_reasons), permissions)
 
 
-def grant(asked: ScopeSet, allowed: ScopeSet, purposes: Iterable[str] = (TREATMENT,)) -> ScopeSet:
+def grant(requested: ScopeSet, allowed: ScopeSet, purposes: Iterable[str] = (TREATMENT,)) -> ScopeSet:
     """Narrow the requested scopes to the allowed ones. The first of `purposes` is the default. Raises BadScope.
 
-    If offline access is requested and not allowed, online access takes its place.
+    If offline access is requested and not allowed, online access is granted instead.
     """
-    usual, *others = purposes
-    purpose = asked.purpose or usual
-    if purpose not in (usual, *others):
+    default_purpose, *other_purposes = purposes
+    purpose = requested.purpose or default_purpose
+    if purpose not in (default_purpose, *other_purposes):
         raise BadScope(f"{PURPOSE}{purpose}: the application is not registered for this purpose.")
-    wanted = (ONLINE if one == OFFLINE and one not in allowed.plain else one for one in asked.plain)
-    plain = tuple(one for one in dict.fromkeys(wanted) if one in allowed.plain)
-    rights = (right for one in asked.rights for given in allowed.rights for right in _common(one, given))
-    permissions = tuple(one for one in asked.permissions if one in allowed.permissions)
-    return ScopeSet(plain, _without_redundant(rights), purpose, permissions=permissions)
+    requested_plain = (
+        ONLINE if scope == OFFLINE and scope not in allowed.plain else scope for scope in requested.plain
+    )
+    plain_scopes = tuple(scope for scope in dict.fromkeys(requested_plain) if scope in allowed.plain)
+    rights = (
+        right
+        for requested_right in requested.rights
+        for allowed_right in allowed.rights
+        for right in _intersect(requested_right, allowed_right)
+    )
+    permissions = tuple(
+        permission for permission in requested.permissions if permission in allowed.permissions
+    )
+    return ScopeSet(plain_scopes, _without_redundant(rights), purpose, permissions=permissions)
 
 
-def beyond(asked: ScopeSet, granted: ScopeSet) -> list[str]:
+def beyond(requested: ScopeSet, granted: ScopeSet) -> list[str]:
     """Return the requested scopes that an earlier grant does not include."""
-    plain = {*granted.plain, *((OFFLINE,) if ONLINE in granted.plain else ())}
+    granted_plain = {*granted.plain, *((OFFLINE,) if ONLINE in granted.plain else ())}
     return [
-        *(one for one in asked.plain if one not in plain),
-        *(str(one) for one in asked.rights if not any(given.includes(one) for given in granted.rights)),
-        *(one for one in asked.permissions if one not in granted.permissions),
-        *([f"{PURPOSE}{asked.purpose}"] if asked.purpose not in (None, granted.purpose) else []),
+        *(scope for scope in requested.plain if scope not in granted_plain),
+        *(
+            str(right)
+            for right in requested.rights
+            if not any(granted_right.includes(right) for granted_right in granted.rights)
+        ),
+        *(permission for permission in requested.permissions if permission not in granted.permissions),
+        *([f"{PURPOSE}{requested.purpose}"] if requested.purpose not in (None, granted.purpose) else []),
     ]
 
 
 def _without_redundant(rights: Iterable[ResourceScope]) -> tuple[ResourceScope, ...]:
     """Leave out each scope that another scope for the same type includes. Raises BadScope if too many remain."""
-    kept: list[ResourceScope] = []
+    distinct_rights: list[ResourceScope] = []
     for right in rights:
-        if not any(one.type == right.type and one.includes(right) for one in kept):
-            kept = [*(one for one in kept if not (one.type == right.type and right.includes(one))), right]
-        if len(kept) > WORDS_MAX:
+        if not any(
+            earlier_right.type == right.type and earlier_right.includes(right)
+            for earlier_right in distinct_rights
+        ):
+            distinct_rights = [
+                *(
+                    earlier_right
+                    for earlier_right in distinct_rights
+                    if not (earlier_right.type == right.type and right.includes(earlier_right))
+                ),
+                right,
+            ]
+        if len(distinct_rights) > WORDS_MAX:
             raise BadScope(f"The request would be granted as more than {WORDS_MAX} scopes.")
-    return tuple(kept)
+    return tuple(distinct_rights)
 
 
-def _common(one: ResourceScope, other: ResourceScope) -> list[ResourceScope]:
+def _intersect(first: ResourceScope, second: ResourceScope) -> list[ResourceScope]:
     """Return the intersection of two scopes, limited to supported interactions."""
-    if one.whose != other.whose or (ALL not in (one.type, other.type) and one.type != other.type):
+    if first.whose != second.whose or (ALL not in (first.type, second.type) and first.type != second.type):
         return []
-    kind = other.type if one.type == ALL else one.type
-    restriction = tuple(dict.fromkeys((*one.restriction, *other.restriction)))
-    served = (
-        READS if restriction else (SERVED_TO_SYSTEMS if one.whose == SYSTEM else SERVED).get(kind, RECORDS)
+    resource_type = second.type if first.type == ALL else first.type
+    restriction = tuple(dict.fromkeys((*first.restriction, *second.restriction)))
+    supported_letters = (
+        READS
+        if restriction
+        else (SERVED_TO_SYSTEMS if first.whose == SYSTEM else SERVED).get(resource_type, RECORDS)
     )
-    kept = "".join(letter for letter in one.letters if letter in other.letters and letter in served)
-    return [ResourceScope(one.whose, kind, kept, restriction, one.is_version_1)] if kept else []
+    common_letters = "".join(
+        letter for letter in first.letters if letter in second.letters and letter in supported_letters
+    )
+    return (
+        [ResourceScope(first.whose, resource_type, common_letters, restriction, first.is_version_1)]
+        if common_letters
+        else []
+    )
 
 
-def _right(word: str) -> ResourceScope:
+def _parse_resource_scope(scope: str) -> ResourceScope:
     """Parse a resource scope. A granular scope keeps only `r` and `s`. Raises ValueError."""
-    found = _RESOURCE.fullmatch(word)
-    if found is None:
+    match = _RESOURCE.fullmatch(scope)
+    if match is None:
         raise ValueError("expected a scope such as patient/Observation.rs")
-    whose, kind, permissions, query = found.groups()
-    if kind != ALL and kind not in resource_types():
-        raise ValueError(f"FHIR R4 has no resource type {kind}")
+    context, resource_type, permissions, query = match.groups()
+    if resource_type != ALL and resource_type not in resource_types():
+        raise ValueError(f"FHIR R4 has no resource type {resource_type}")
     letters = _VERSION_1.get(permissions, permissions)
     if not letters or not _LETTERS.fullmatch(letters):
         raise ValueError("the permissions after the dot must be letters of cruds, in that order")
     if query is None:
-        return ResourceScope(whose, kind, letters, is_version_1=permissions in _VERSION_1)
+        return ResourceScope(context, resource_type, letters, is_version_1=permissions in _VERSION_1)
     restriction = tuple(query.split("&"))
-    criteria(kind, restriction)
-    if not (reads := "".join(letter for letter in letters if letter in READS)):
+    criteria(resource_type, restriction)
+    if not (read_letters := "".join(letter for letter in letters if letter in READS)):
         raise ValueError("search parameters can restrict only reading and searching")
-    return ResourceScope(whose, kind, reads, restriction)
+    return ResourceScope(context, resource_type, read_letters, restriction)
 
 
-def _purpose(word: str) -> str:
-    code = word.removeprefix(PURPOSE).rpartition("|")[2]
+def _purpose(scope: str) -> str:
+    code = scope.removeprefix(PURPOSE).rpartition("|")[2]
     if code not in PURPOSES:
-        raise BadScope(f"{word}: not an HL7 PurposeOfUse code.")
+        raise BadScope(f"{scope}: not an HL7 PurposeOfUse code.")
     return code

@@ -45,18 +45,18 @@ TOKEN_BYTES: Final = 32
 
 
 class Server(AuthorizationServer):
-    """The OAuth authorisation server. `signing` is the key for ID tokens. The constructor blocks."""
+    """The OAuth authorisation server. `signing` is the key that signs ID tokens. The constructor does blocking I/O."""
 
     def __init__(
         self,
-        place: EndpointUrls,
+        urls: EndpointUrls,
         clients: Clients,
         store: Store,
         signing: RSAKey,
         clock_ms: Callable[[], int],
     ) -> None:
         super().__init__()
-        self.place: Final = place
+        self.place: Final = urls
         self.store: Final = store
         self.signing: Final = signing
         self.clock_ms: Final = clock_ms
@@ -64,12 +64,12 @@ class Server(AuthorizationServer):
         self.launches: Final = ExpiringMap(store.database, "launches", Launch, LAUNCHES_MAX, clock_ms)
         self.writes: Final = WriteStore(store.database)
         self._clients = clients
-        self.register_client_auth_method(KEY_METHOD, Assertion(place, store))
+        self.register_client_auth_method(KEY_METHOD, Assertion(urls, store))
         self.register_client_auth_method(BASIC_METHOD, client_authentication.by_basic_secret)
         self.register_client_auth_method(POST_METHOD, client_authentication.by_posted_secret)
         self.register_client_auth_method(BEARER_METHOD, partial(client_authentication.by_bearer_token, store))
         self.register_client_auth_method(PUBLIC_METHOD, partial(client_authentication.as_public, store))
-        self.register_grant(CodeGrant, [Pkce(), IdToken(place, signing)])
+        self.register_grant(CodeGrant, [Pkce(), IdToken(urls, signing)])
         self.register_grant(RefreshGrant)
         self.register_grant(ServiceGrant)
         self.register_endpoint(Introspection)
@@ -87,8 +87,8 @@ class Server(AuthorizationServer):
 
     def query_client(self, client_id: str) -> AuthlibClient | None:
         """Return a registered client, or None."""
-        found = self._clients.find(client_id)
-        return None if found is None else AuthlibClient(found)
+        client = self._clients.find(client_id)
+        return None if client is None else AuthlibClient(client)
 
     def authenticate_client(self, request: Request, methods: Sequence[str], endpoint: str = "token") -> Any:
         """Return the request's client. Raises InvalidClientError.
@@ -116,32 +116,38 @@ class Server(AuthorizationServer):
         include_refresh_token: bool = True,
     ) -> dict[str, Any]:
         """Generate a random access token, and a refresh token if online or offline access was granted."""
-        granted = client.get_allowed_scope(scope)
+        granted_scope = client.get_allowed_scope(scope)
         token: dict[str, Any] = {
             "access_token": secrets.token_urlsafe(TOKEN_BYTES),
             "token_type": "Bearer",
             "expires_in": SERVICE_ACCESS_S if user is None else ACCESS_S,
-            "scope": granted,
+            "scope": granted_scope,
         }
-        if include_refresh_token and {scopes.ONLINE, scopes.OFFLINE} & set(granted.split()):
+        if include_refresh_token and {scopes.ONLINE, scopes.OFFLINE} & set(granted_scope.split()):
             token["refresh_token"] = secrets.token_urlsafe(TOKEN_BYTES)
         return token
 
     def save_token(self, token: dict[str, Any], request: Request) -> None:
         """Store the tokens, and add the launch context to the token response."""
         now_ms = self.clock_ms()
-        code, spent = request.authorization_code, request.refresh_token
-        grant = spent.token.grant if spent is not None else _grant(request, token["scope"], now_ms)
+        code, used_refresh_token = request.authorization_code, request.refresh_token
+        grant = (
+            used_refresh_token.token.grant
+            if used_refresh_token is not None
+            else _new_grant(request, token["scope"], now_ms)
+        )
         if code is not None:
             code.grant = grant
             self.codes.replace(request.form["code"], code)
         until_ms = min(now_ms + token["expires_in"] * 1_000, grant.until_ms)
         token["expires_in"] = max(0, until_ms - now_ms) // 1_000
-        made = {ACCESS: (token["access_token"], token["scope"], until_ms)}
+        tokens_by_kind = {ACCESS: (token["access_token"], token["scope"], until_ms)}
         if "refresh_token" in token:
-            lasts_ms = min(grant.until_ms, now_ms + OFFLINE_REFRESH_MS)
-            made[REFRESH] = (token["refresh_token"], grant.scope, lasts_ms)
-        self.store.add_tokens(grant, made, None if spent is None else spent.token)
+            refresh_until_ms = min(grant.until_ms, now_ms + OFFLINE_REFRESH_MS)
+            tokens_by_kind[REFRESH] = (token["refresh_token"], grant.scope, refresh_until_ms)
+        self.store.add_tokens(
+            grant, tokens_by_kind, None if used_refresh_token is None else used_refresh_token.token
+        )
         token.update(self.place.launch_context(grant))
 
     def create_oauth2_request(self, request: Request) -> Request:
@@ -149,7 +155,7 @@ class Server(AuthorizationServer):
         return request
 
     def handle_response(self, status: int, body: Any, headers: list[tuple[str, str]]) -> OAuthResponse:
-        """Wrap Authlib's response in an `Answer`."""
+        """Wrap Authlib's response in an `OAuthResponse`."""
         return OAuthResponse(status, body, tuple(headers))
 
     def handle_error_response(self, request: Request | None, error: OAuth2Error) -> OAuthResponse:
@@ -161,7 +167,7 @@ class Server(AuthorizationServer):
         """Ignore Authlib's signals."""
 
 
-def _grant(request: Request, scope: str, now_ms: int) -> Grant:
+def _new_grant(request: Request, scope: str, now_ms: int) -> Grant:
     client, login = request.client.client, request.user
     if login is None:
         until_ms = now_ms + SERVICE_ACCESS_S * 1_000

@@ -36,73 +36,80 @@ class SessionKeyManager:
         self._institution = institution
         self._store = store
         self._database = store.database
-        self._open: dict[bytes, tuple[list[Shift], Session]] = {}
+        self._cached_sessions: dict[bytes, tuple[list[Shift], Session]] = {}
         """Each practitioner's stored keys and open session. Another gateway may add or revoke a key at any time."""
-        self._turns: dict[bytes, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._locks: dict[bytes, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     async def begin(self, practitioner: bytes, lasting_ms: int = LOGIN_MS_MIN) -> Shift:
         """Return a session key that is valid for at least `lasting_ms`, creating one if needed.
 
         Raises the same errors as `sessions.begin`, or Refused `database.*`.
         """
-        async with self._turns[practitioner]:
-            if (shift := await self._usable(practitioner, lasting_ms)) is not None:
-                return shift
+        async with self._locks[practitioner]:
+            if (session_key := await self._find_usable_key(practitioner, lasting_ms)) is not None:
+                return session_key
             async with locks.exclusive(self._database, "session-keys", practitioner):
-                return await self._usable(practitioner, lasting_ms) or await self._create(practitioner)
+                return await self._find_usable_key(practitioner, lasting_ms) or await self._create(
+                    practitioner
+                )
 
-    async def _usable(self, practitioner: bytes, lasting_ms: int) -> Shift | None:
-        for shift in await self._database.query(self._store.shifts, practitioner):
-            if shift.until_ms >= self._institution.clock_ms + lasting_ms and await self._is_valid(shift):
-                return shift
+    async def _find_usable_key(self, practitioner: bytes, lasting_ms: int) -> Shift | None:
+        for session_key in await self._database.query(self._store.shifts, practitioner):
+            if session_key.until_ms >= self._institution.clock_ms + lasting_ms and await self._is_valid(
+                session_key
+            ):
+                return session_key
         return None
 
     async def _create(self, practitioner: bytes) -> Shift:
         wallet = Wallet.create("shift", "practitioner")
         until_ms = min(self._institution.clock_ms, await self._institution.tip_ms()) + SHIFT_MS
         await sessions.begin(self._institution, practitioner, wallet, until_ms)
-        sealed = boxes.seal_to(self._institution.wallet.encryption_public, wallet.root)
-        shift = Shift(wallet.signing.public, practitioner, sealed, until_ms)
-        await self._database.run(self._store.put_shift, shift)
-        return shift
+        encrypted_root = boxes.seal_to(self._institution.wallet.encryption_public, wallet.root)
+        session_key = Shift(wallet.signing.public, practitioner, encrypted_root, until_ms)
+        await self._database.run(self._store.put_shift, session_key)
+        return session_key
 
-    async def _is_valid(self, shift: Shift) -> bool:
+    async def _is_valid(self, session_key: Shift) -> bool:
         """Return whether a key is still valid on the ledger. `consilium sessions end` may have revoked it."""
-        entry = await self._institution.state(identity.KEYS, shift.key)
-        return entry is not None and entry.revoked_ms is None
+        ledger_key = await self._institution.state(identity.KEYS, session_key.key)
+        return ledger_key is not None and ledger_key.revoked_ms is None
 
     async def session(self, practitioner: bytes) -> Session:
         """Return a session that signs as the practitioner. Raises the same errors as `begin`."""
-        stored = await self._database.query_grouped(self._store.shifts, practitioner)
-        known = self._open.get(practitioner)
-        if known is None or known[0] != stored:
-            shift = await self.begin(practitioner, lasting_ms=1)
-            session = _session_of(self._institution, shift)
-            known = self._open[practitioner] = (stored if shift in stored else [shift, *stored], session)
-        return known[1]
+        stored_keys = await self._database.query_grouped(self._store.shifts, practitioner)
+        cache_entry = self._cached_sessions.get(practitioner)
+        if cache_entry is None or cache_entry[0] != stored_keys:
+            session_key = await self.begin(practitioner, lasting_ms=1)
+            session = _session_of(self._institution, session_key)
+            cache_entry = self._cached_sessions[practitioner] = (
+                stored_keys if session_key in stored_keys else [session_key, *stored_keys],
+                session,
+            )
+        return cache_entry[1]
 
     async def end(self, practitioner: bytes) -> None:
         """Revoke a practitioner's session keys, unless they still have an active login."""
-        async with self._turns[practitioner]:
-            for shift in await self._database.run(self._store.take_unused_shifts, practitioner):
-                self._open.pop(practitioner, None)
+        async with self._locks[practitioner]:
+            for session_key in await self._database.run(self._store.take_unused_shifts, practitioner):
+                self._cached_sessions.pop(practitioner, None)
                 # The private key is already deleted, so a failed revocation is harmless: the key will expire.
                 with contextlib.suppress(Refused):
-                    await sessions.end(self._institution, practitioner, shift.key)
+                    await sessions.end(self._institution, practitioner, session_key.key)
 
 
 def stored_session(database: Database, institution: Session, practitioner: bytes) -> Session | None:
     """Return a session with a practitioner's newest key, or None if they are not logged in. This blocks."""
-    shifts = Store(database, lambda: institution.clock_ms).shifts(practitioner)
-    return _session_of(institution, shifts[0]) if shifts else None
+    session_keys = Store(database, lambda: institution.clock_ms).shifts(practitioner)
+    return _session_of(institution, session_keys[0]) if session_keys else None
 
 
-def _session_of(institution: Session, shift: Shift) -> Session:
-    root = boxes.open_sealed(institution.wallet.encryption, shift.sealed)
+def _session_of(institution: Session, session_key: Shift) -> Session:
+    root = boxes.open_sealed(institution.wallet.encryption, session_key.sealed)
     return Session(
         institution.rpc,
         institution.genesis,
         Wallet.of_root(root, "shift", "practitioner"),
         clock_ms=lambda: institution.clock_ms,
-        sender=shift.practitioner,
+        sender=session_key.practitioner,
     )

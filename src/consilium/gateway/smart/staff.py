@@ -31,11 +31,11 @@ Named = Callable[[bytes, str], None]
 class Staff:
     """Resolves and enrols staff, using the institution's session."""
 
-    def __init__(self, institution: Session, store: Store, enrols: bool, named: Named) -> None:
+    def __init__(self, institution: Session, store: Store, enrols: bool, on_enrolled: Named) -> None:
         self._institution = institution
         self._store = store
         self._enrols = enrols
-        self._named = named
+        self._on_enrolled = on_enrolled
 
     async def find(self, subject: str, name: str = "") -> Person:
         """Return the staff member for a subject, enrolling them if allowed.
@@ -46,23 +46,23 @@ class Staff:
         if not 0 < len(subject) <= SUBJECT_CHARS_MAX:
             raise Refused("smart.login_failed", f"the subject must have 1 to {SUBJECT_CHARS_MAX} characters")
         database = self._store.database
-        if (known := await database.query(self._store.person, subject)) is not None:
-            return known
+        if (person := await database.query(self._store.person, subject)) is not None:
+            return person
         if not self._enrols:
             raise Refused("smart.unknown_person", f"the user {subject} is not linked to a practitioner")
         async with locks.exclusive(database, "staff", rows.utf8(subject)):
-            known = await database.query(self._store.person, subject)
-            return known or await self._enrol(subject, name[:NAME_CHARS_MAX])
+            person = await database.query(self._store.person, subject)
+            return person or await self._enrol(subject, name[:NAME_CHARS_MAX])
 
     def everybody(self) -> list[tuple[bytes, str]]:
         """Return each staff member's practitioner id and name. This blocks."""
-        return [(one.practitioner, one.name or one.subject) for one in self._store.people()]
+        return [(person.practitioner, person.name or person.subject) for person in self._store.people()]
 
     async def _enrol(self, subject: str, name: str) -> Person:
         wallet = Wallet.create(name, "practitioner")
-        sealed = boxes.seal_to(self._institution.wallet.encryption_public, wallet.root)
-        person = Person(subject, wallet.identity, name, sealed)
+        encrypted_root = boxes.seal_to(self._institution.wallet.encryption_public, wallet.root)
+        person = Person(subject, wallet.identity, name, encrypted_root)
         await records.enrol(self._institution, identity.PRACTITIONER, wallet)
         await self._store.database.run(self._store.put_person, person)
-        await asyncio.to_thread(self._named, wallet.identity, name)
+        await asyncio.to_thread(self._on_enrolled, wallet.identity, name)
         return person

@@ -1,7 +1,7 @@
-"""Revoke the practitioners' keys that a copy of the database reveals.
+"""Revoke the practitioner keys that a leaked copy of the database would expose.
 
-The endpoint stores the permanent key of each practitioner whom it enrolled, and all session keys. A new
-permanent key derives from the institution's newest generation of keys, so it needs no storage.
+The endpoint stores all session keys, and the permanent key of each practitioner that it enrolled. A replacement
+permanent key is derived from the institution's newest key generation, so it does not need to be stored.
 """
 
 from __future__ import annotations
@@ -31,22 +31,23 @@ async def renew_keys(institution: Session, person: Person) -> None:
     seeds = institution.wallet.generations.seeds
     if not seeds:
         raise Refused("keys.not_replaced", institution.identity.hex())
-    known = await institution.state(IDENTITIES, person.practitioner)
-    if person.sealed is not None and known is not None and known.status == "active":
-        first = Wallet.of_root(boxes.open_sealed(institution.wallet.encryption, person.sealed))
-        later = [
-            first.with_signing(Signing(_SEED.digest(seed, person.practitioner), None, None)) for seed in seeds
+    practitioner = await institution.state(IDENTITIES, person.practitioner)
+    if person.sealed is not None and practitioner is not None and practitioner.status == "active":
+        original_wallet = Wallet.of_root(boxes.open_sealed(institution.wallet.encryption, person.sealed))
+        derived_wallets = [
+            original_wallet.with_signing(Signing(_SEED.digest(seed, person.practitioner), None, None))
+            for seed in seeds
         ]
-        await _replace(institution, [first, *later], known.keys)
-    current, now_ms = await institution.state(SESSIONS, person.practitioner), await institution.tip_ms()
-    for key in [] if current is None else current.keys:
-        entry = await institution.state(KEYS, key)
-        if entry is not None and now_ms < (entry.not_after or 0):
+        await _replace(institution, [original_wallet, *derived_wallets], practitioner.keys)
+    session_list, now_ms = await institution.state(SESSIONS, person.practitioner), await institution.tip_ms()
+    for key in [] if session_list is None else session_list.keys:
+        ledger_key = await institution.state(KEYS, key)
+        if ledger_key is not None and now_ms < (ledger_key.not_after or 0):
             await sessions.end(institution, person.practitioner, key)
 
 
-async def _replace(institution: Session, wallets: list[Wallet], current: list[bytes]) -> None:
-    """Leave the last wallet's key as the practitioner's only one."""
+async def _replace(institution: Session, wallets: list[Wallet], current_keys: list[bytes]) -> None:
+    """Add the last wallet's key to the practitioner's identity, and revoke all their other keys."""
 
     def session_of(wallet: Wallet) -> Session:
         return Session(
@@ -57,14 +58,21 @@ async def _replace(institution: Session, wallets: list[Wallet], current: list[by
             certified=True,
         )
 
-    newest = wallets[-1]
-    if newest.signing.public not in current:
-        valid = next((one for one in wallets if one.signing.public in current), None)
-        if valid is None:
+    newest_wallet = wallets[-1]
+    if newest_wallet.signing.public not in current_keys:
+        authorised_wallet = next(
+            (
+                candidate_wallet
+                for candidate_wallet in wallets
+                if candidate_wallet.signing.public in current_keys
+            ),
+            None,
+        )
+        if authorised_wallet is None:
             raise Refused(
-                "identity.key_not_authorised", "somebody has revoked the endpoint's key; suspend this person"
+                "identity.key_not_authorised", "the endpoint's key was revoked; suspend this practitioner"
             )
-        await identity.add_key(session_of(valid), newest)
-    for key in current:
-        if key != newest.signing.public:
-            await identity.revoke_key(session_of(newest), key)
+        await identity.add_key(session_of(authorised_wallet), newest_wallet)
+    for key in current_keys:
+        if key != newest_wallet.signing.public:
+            await identity.revoke_key(session_of(newest_wallet), key)

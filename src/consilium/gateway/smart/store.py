@@ -22,12 +22,15 @@ from consilium.gateway.smart.scopes import OFFLINE
 from consilium.ledger.errors import Refused
 
 GRANTS_MAX: Final = 20_000
-"""The maximum number of active grants. Those that outlast a day are counted separately, here and per person."""
+"""The maximum number of active grants.
+
+Grants that last longer than a day are counted separately, both for this limit and for the limit per person.
+"""
 GRANTS_PER_PERSON_MAX: Final = 64
 """At this limit, a new grant revokes the person's oldest."""
 DAY_MS: Final = 24 * 3_600_000
 SPENT_KEPT_MS: Final = 7 * DAY_MS
-"""How long a used refresh token is remembered at most, to detect its reuse."""
+"""The maximum time for which a used refresh token is stored, so that its reuse can be detected."""
 STAFF_MAX: Final = 100_000
 SEEN_MAX: Final = 100_000
 """The maximum number of used, unexpired assertions. Further ones are rejected until some expire."""
@@ -139,14 +142,14 @@ def save_shift(transaction: DatabaseTransaction, shift: Shift) -> None:
 def save_tokens(transaction: DatabaseTransaction, grant: Grant, tokens: list[Token]) -> None:
     """Write a grant's row if it is new, and the rows of its new tokens, whose `digest` is their SHA-256 digest."""
     database = transaction.database
-    ref = None if grant.patient is None else database.patient_ref(grant.patient)
+    patient_ref = None if grant.patient is None else database.patient_ref(grant.patient)
     if rows.first(transaction, GRANTS, GRANTS.c.id == grant.id) is None:
-        hashed = ("client", "practitioner", "subject", "login", "browser")
+        hashed_columns = ("client", "practitioner", "subject", "login", "browser")
         row: dict[str, object] = {
-            **{name: lookup(database, name, getattr(grant, name)) for name in hashed},
+            **{name: lookup(database, name, getattr(grant, name)) for name in hashed_columns},
             "id": grant.id,
-            "patient": ref,
-            "value": transaction.pack(ref, grant),
+            "patient": patient_ref,
+            "value": transaction.pack(patient_ref, grant),
             "position": transaction.next_number("logins"),
             "until_ms": 0,
         }
@@ -155,7 +158,7 @@ def save_tokens(transaction: DatabaseTransaction, grant: Grant, tokens: list[Tok
         row = {
             "digest": lookup(database, "token", token.digest),
             "grant_id": grant.id,
-            "patient": ref,
+            "patient": patient_ref,
             "kind": token.kind,
             "scope": transaction.pack(None, token.scope),
             "since_ms": token.since_ms,
@@ -175,14 +178,14 @@ def revoke_grants(transaction: DatabaseTransaction, *conditions: sa.ColumnElemen
 
 def _update_expiry(transaction: DatabaseTransaction, grant: Grant) -> None:
     """End a grant when its last token expires."""
-    last = sa.select(sa.func.max(TOKENS.c.until_ms)).where(TOKENS.c.grant_id == grant.id)
-    until_ms = min(grant.until_ms, transaction.execute(last).scalar() or 0)
+    last_expiry_query = sa.select(sa.func.max(TOKENS.c.until_ms)).where(TOKENS.c.grant_id == grant.id)
+    until_ms = min(grant.until_ms, transaction.execute(last_expiry_query).scalar() or 0)
     transaction.execute(GRANTS.update().where(GRANTS.c.id == grant.id).values(until_ms=until_ms))
 
 
 def _grants(transaction: DatabaseTransaction, *conditions: sa.ColumnElement[bool]) -> list[Grant]:
-    found = transaction.execute(sa.select(GRANTS.c.value).where(*conditions).order_by(GRANTS.c.position))
-    return [transaction.unpack(value, Grant) for value in found.scalars().all()]
+    grant_rows = transaction.execute(sa.select(GRANTS.c.value).where(*conditions).order_by(GRANTS.c.position))
+    return [transaction.unpack(packed_grant, Grant) for packed_grant in grant_rows.scalars().all()]
 
 
 class Store:
@@ -204,10 +207,10 @@ class Store:
     def people(self) -> list[Person]:
         """Return all staff members, ordered by subject."""
         with self.database.read() as transaction:
-            found = [
+            staff_members = [
                 transaction.unpack(row.value, Person) for page in transaction.pages(STAFF) for row in page
             ]
-        return sorted(found, key=lambda one: one.subject)
+        return sorted(staff_members, key=lambda person: person.subject)
 
     def staff_listing(self) -> list[dict[str, str]]:
         """Return all staff members as JSON objects without their keys, ordered by subject."""
@@ -236,13 +239,13 @@ class Store:
 
     def shifts(self, practitioner: bytes) -> list[Shift]:
         """Return a practitioner's unexpired session keys, latest expiry first."""
-        values = {
+        bindings = {
             "practitioner": lookup(self.database, "practitioner", practitioner),
             "now_ms": self._clock_ms(),
         }
         with self.database.read() as transaction:
-            found = transaction.execute(_SESSION_KEYS, values).scalars().all()
-            return [transaction.unpack(value, Shift) for value in found]
+            packed_keys = transaction.execute(_SESSION_KEYS, bindings).scalars().all()
+            return [transaction.unpack(packed_key, Shift) for packed_key in packed_keys]
 
     def put_shift(self, shift: Shift) -> None:
         """Store a session key."""
@@ -254,10 +257,10 @@ class Store:
         with self.database.write() as transaction:
             if self.grants_of(practitioner):
                 return []
-            found = self.shifts(practitioner)
+            session_keys = self.shifts(practitioner)
             is_own = self._equals(SESSION_KEYS.c.practitioner, practitioner)
             transaction.execute(SESSION_KEYS.delete().where(is_own))
-        return found
+        return session_keys
 
     # --- grants and tokens ---
 
@@ -273,11 +276,11 @@ class Store:
             if spent is not None:
                 values = {"used": True, "until_ms": min(spent.until_ms, now_ms + SPENT_KEPT_MS)}
                 transaction.execute(TOKENS.update().where(self._is_token(spent)).values(values))
-            new = [
+            new_tokens = [
                 Token(digest(token), grant, kind, scope, now_ms, until_ms, False)
                 for kind, (token, scope, until_ms) in tokens.items()
             ]
-            save_tokens(transaction, grant, new)
+            save_tokens(transaction, grant, new_tokens)
 
     def token(self, token: str) -> Token | None:
         """Return a token's record, or None if it is unknown or has expired."""
@@ -305,34 +308,36 @@ class Store:
         with self.database.write() as transaction:
             revoke_grants(transaction, GRANTS.c.id == grant.id)
 
-    def leave(self, login: str, browser: str) -> set[bytes]:
+    def revoke_for_logout(self, login: str, browser: str) -> set[bytes]:
         """Revoke the grants that match a logout's `sub` and `sid`, either of which may be empty.
 
-        The end of one browser session spares offline grants, and a logout without `sid` does not. Return the
-        practitioners whose grants ended.
+        A logout with a `sid` ends one browser session and keeps offline grants. A logout without a `sid` also revokes
+        offline grants. Return the practitioners whose grants were revoked.
         """
         if not login and not browser:
             return set()
-        matches = self._equals(GRANTS.c.login, login) if login else self._equals(GRANTS.c.browser, browser)
+        is_match = self._equals(GRANTS.c.login, login) if login else self._equals(GRANTS.c.browser, browser)
         if login and browser:
-            matches &= self._equals(GRANTS.c.browser, browser) | self._equals(GRANTS.c.browser, "")
+            is_match &= self._equals(GRANTS.c.browser, browser) | self._equals(GRANTS.c.browser, "")
         with self.database.write() as transaction:
-            ended = [one for one in _grants(transaction, matches) if not (browser and one.is_offline)]
-            revoke_grants(transaction, GRANTS.c.id.in_([one.id for one in ended]))
-        return {one.practitioner for one in ended}
+            revoked_grants = [
+                grant for grant in _grants(transaction, is_match) if not (browser and grant.is_offline)
+            ]
+            revoke_grants(transaction, GRANTS.c.id.in_([grant.id for grant in revoked_grants]))
+        return {grant.practitioner for grant in revoked_grants}
 
     # --- assertions ---
 
     def see(self, client: str, jti: str, until_ms: int) -> bool:
         """Record an assertion's `jti`, and return whether it is new. Raises Refused `smart.busy`."""
-        name = lookup(self.database, "assertion", digest(f"{len(client)}:{client}{jti}"))
+        assertion_hash = lookup(self.database, "assertion", digest(f"{len(client)}:{client}{jti}"))
         is_current = ASSERTIONS.c.until_ms > self._clock_ms()
         with self.database.write() as transaction:
-            if rows.first(transaction, ASSERTIONS, ASSERTIONS.c.digest == name, is_current):
+            if rows.first(transaction, ASSERTIONS, ASSERTIONS.c.digest == assertion_hash, is_current):
                 return False
             if rows.count(transaction, ASSERTIONS, is_current) >= SEEN_MAX:
                 raise Refused("smart.busy", f"the limit of {SEEN_MAX} unexpired assertions is reached")
-            transaction.upsert(ASSERTIONS, {"digest": name, "until_ms": until_ms})
+            transaction.upsert(ASSERTIONS, {"digest": assertion_hash, "until_ms": until_ms})
         return True
 
     def sweep(self) -> set[bytes]:
@@ -341,24 +346,31 @@ class Store:
         for table in (SESSION_KEYS, ASSERTIONS, TOKENS):
             rows.delete_expired(self.database, table, now_ms)
         with self.database.read() as transaction:
-            ended = _grants(transaction, GRANTS.c.until_ms <= now_ms)
-        if ended:
+            expired_grants = _grants(transaction, GRANTS.c.until_ms <= now_ms)
+        if expired_grants:
             with self.database.write() as transaction:
                 revoke_grants(transaction, GRANTS.c.until_ms <= now_ms)
-        return {one.practitioner for one in ended}
+        return {grant.practitioner for grant in expired_grants}
 
     # --- internals ----------------------------------------------------------------------------------------------------
 
     def _make_room(self, transaction: DatabaseTransaction, grant: Grant) -> None:
-        """Limit the grants of the same kind, so that logins and offline grants do not evict each other."""
+        """Enforce the grant limits before adding `grant`.
+
+        Short and long grants are counted separately, so that logins and offline grants do not evict each other.
+        """
         now_ms = self._clock_ms()
         is_long = GRANTS.c.until_ms > now_ms + DAY_MS
-        is_alike = is_long if grant.until_ms > now_ms + DAY_MS else ~is_long
-        own = sa.select(GRANTS.c.id).where(self._equals(GRANTS.c.practitioner, grant.practitioner), is_alike)
-        surplus = own.order_by(GRANTS.c.position.desc()).offset(GRANTS_PER_PERSON_MAX - 1)
-        if oldest := transaction.execute(surplus).scalars().all():
-            revoke_grants(transaction, GRANTS.c.id.in_(oldest))
-        if rows.count(transaction, GRANTS, GRANTS.c.until_ms > now_ms, is_alike) >= GRANTS_MAX:
+        is_same_kind = is_long if grant.until_ms > now_ms + DAY_MS else ~is_long
+        practitioner_grants = sa.select(GRANTS.c.id).where(
+            self._equals(GRANTS.c.practitioner, grant.practitioner), is_same_kind
+        )
+        surplus_query = practitioner_grants.order_by(GRANTS.c.position.desc()).offset(
+            GRANTS_PER_PERSON_MAX - 1
+        )
+        if oldest_ids := transaction.execute(surplus_query).scalars().all():
+            revoke_grants(transaction, GRANTS.c.id.in_(oldest_ids))
+        if rows.count(transaction, GRANTS, GRANTS.c.until_ms > now_ms, is_same_kind) >= GRANTS_MAX:
             raise Refused("smart.busy", f"at most {GRANTS_MAX} logins can be active at the same time")
 
     def _equals(self, column: sa.ColumnClause[bytes], value: bytes | str) -> sa.ColumnElement[bool]:

@@ -18,7 +18,7 @@ from consilium.gateway.smart.session_keys import SessionKeyManager
 from consilium.gateway.smart.store import Store
 from consilium.ledger.errors import Refused
 
-GONE: Final = ("identity.", "session")
+ACCESS_ENDED_PREFIXES: Final = ("identity.", "session")
 """The prefixes of ledger errors that mean that a user's access has ended."""
 
 
@@ -32,45 +32,49 @@ class SubscriberAccess:
 
     async def client_of(self, token: str) -> str:
         """Return the client id to which a token was issued. Raises Refused `gateway.unauthorised`."""
-        known = await self._store.database.query(self._store.token, token)
-        if known is None:
+        stored_token = await self._store.database.query(self._store.token, token)
+        if stored_token is None:
             raise Refused("gateway.unauthorised", "the token is unknown or has expired")
-        return known.grant.client
+        return stored_token.grant.client
 
-    async def stands(self, who: Subscriber) -> bool:
+    async def is_authorised(self, subscriber: Subscriber) -> bool:
         """Return whether the subscriber still has an active login or registration."""
-        return await self._store.database.query(self._access, who) is not None
+        return await self._store.database.query(self._access, subscriber) is not None
 
-    async def again(self, who: Subscriber) -> FhirRequester | None:
+    async def reauthorise(self, subscriber: Subscriber) -> FhirRequester | None:
         """Return a current requester for the subscriber, or None if their access has ended."""
-        if (access := await self._store.database.query(self._access, who)) is None:
+        if (access := await self._store.database.query(self._access, subscriber)) is None:
             return None
-        client, granted = access
+        client, granted_scopes = access
         try:
-            session = await self._shifts.session(who.practitioner)
+            session = await self._shifts.session(subscriber.practitioner)
         except Refused as refusal:
-            if not refusal.code.startswith(GONE):
+            if not refusal.code.startswith(ACCESS_ENDED_PREFIXES):
                 raise
             return None
         return FhirRequester(
             session=session,
-            purpose=granted.purpose or TREATMENT,
-            scopes=granted,
-            patient=who.patient,
+            purpose=granted_scopes.purpose or TREATMENT,
+            scopes=granted_scopes,
+            patient=subscriber.patient,
             application=bytes.fromhex(client.application) if client.application else None,
             automated=True,
             is_service=client.is_service,
         )
 
-    def _access(self, who: Subscriber) -> tuple[Client, scopes.ScopeSet] | None:
-        """Return the subscriber's client and scopes, or None if no registration or login includes these any longer."""
-        client = self._clients.find(who.client)
+    def _access(self, subscriber: Subscriber) -> tuple[Client, scopes.ScopeSet] | None:
+        """Return the subscriber's client and scopes, or None if no current registration or login includes those scopes."""
+        client = self._clients.find(subscriber.client)
         if client is None:
             return None
         if client.is_service:
-            current = [client.scope] if client.answers == who.practitioner.hex() else []
+            current_scopes = [client.scope] if client.answers == subscriber.practitioner.hex() else []
         else:
-            grants = self._store.grants_of(who.practitioner)
-            current = [one.scope for one in grants if (one.client, one.patient) == (who.client, who.patient)]
-        narrowed = (scopes.read(one).narrowed_to(who.scope) for one in current)
-        return next(((client, one) for one in narrowed if one is not None), None)
+            grants = self._store.grants_of(subscriber.practitioner)
+            current_scopes = [
+                grant.scope
+                for grant in grants
+                if (grant.client, grant.patient) == (subscriber.client, subscriber.patient)
+            ]
+        narrowed_sets = (scopes.read(scope).narrowed_to(subscriber.scope) for scope in current_scopes)
+        return next(((client, scope_set) for scope_set in narrowed_sets if scope_set is not None), None)

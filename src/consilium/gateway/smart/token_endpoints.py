@@ -17,24 +17,24 @@ class Introspection(IntrospectionEndpoint):
     CLIENT_AUTH_METHODS: Final = (*CONFIDENTIAL_METHODS, BEARER_METHOD, PUBLIC_METHOD)
 
     def query_token(self, token_string: str, token_type_hint: str | None) -> AuthlibToken | None:
-        found = self.server.store.token(token_string)
-        return None if found is None else AuthlibToken(found)
+        stored_token = self.server.store.token(token_string)
+        return None if stored_token is None else AuthlibToken(stored_token)
 
     def check_permission(self, token: AuthlibToken, client: AuthlibClient, request: Request) -> bool:
         """Allow a client to introspect its own tokens, or any token if it is registered for that."""
         return client.client.checks or token.check_client(client)
 
     def introspect_token(self, token: AuthlibToken) -> dict[str, Any]:
-        known, grant = token.token, token.token.grant
+        stored_token, grant = token.token, token.token.grant
         return {
             "active": True,
-            "scope": known.scope,
+            "scope": stored_token.scope,
             "client_id": grant.client,
             "token_type": "Bearer",
-            "exp": known.until_ms // 1_000,
-            "iat": known.since_ms // 1_000,
+            "exp": stored_token.until_ms // 1_000,
+            "iat": stored_token.since_ms // 1_000,
             "iss": self.server.place.issuer,
-            **self.server.place.user_claims(grant, known.scope),
+            **self.server.place.user_claims(grant, stored_token.scope),
             **self.server.place.launch_context(grant),
         }
 
@@ -43,8 +43,8 @@ class Revocation(RevocationEndpoint):
     CLIENT_AUTH_METHODS: Final = METHODS
 
     def query_token(self, token_string: str, token_type_hint: str | None) -> AuthlibToken | None:
-        found = self.server.store.token(token_string)
-        return None if found is None else AuthlibToken(found)
+        stored_token = self.server.store.token(token_string)
+        return None if stored_token is None else AuthlibToken(stored_token)
 
     def revoke_token(self, token: AuthlibToken, request: Request) -> None:
         """Revoke an access token alone, or a refresh token together with its whole grant."""

@@ -45,7 +45,7 @@ from consilium.gateway.smart.subscriber_access import SubscriberAccess
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import read_secret
 
-SWEPT_S: Final = 5.0
+SWEEP_INTERVAL_S: Final = 5.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +63,7 @@ class Smart:
     served: DeclaredCapabilities
     clients: Clients
     sweeping: asyncio.Task[None]
-    standing: SubscriberAccess
+    subscriber_access: SubscriberAccess
     cds_clients: CdsClients
 
 
@@ -76,62 +76,64 @@ async def open_smart_server(
     fhir: str,
     host: str,
     pages: Sequence[str] = (),
-    named: Named = lambda practitioner, name: None,
+    on_enrolled: Named = lambda practitioner, name: None,
     patient_apps: Callable[[Server], PatientApps] = lambda server: NoPatientApps(),
     declared: Mapping[str, Routes] | None = None,
 ) -> AsyncIterator[Smart]:
     """Start the SMART server and yield its components.
 
-    `fhir` is the endpoint's public URL, `host` its listening address, and `pages` the portal's URLs. `named` is
+    `fhir` is the endpoint's public URL, `host` its listening address, and `pages` the portal's URLs. `on_enrolled` is
     passed to `Staff`, and discovery lists the scopes of the `declared` applications.
     Raises Refused `smart.*`, `config.*`, `database.*`.
     """
-    database, place = hospital.database, EndpointUrls(fhir.rstrip("/"))
+    database, urls = hospital.database, EndpointUrls(fhir.rstrip("/"))
     clients = await asyncio.to_thread(Clients, database, pages)
     store = Store(database, lambda: institution.clock_ms)
-    signing = await asyncio.to_thread(load_signing_key, database)
-    server = await asyncio.to_thread(Server, place, clients, store, signing, lambda: institution.clock_ms)
+    signing_key = await asyncio.to_thread(load_signing_key, database)
+    server = await asyncio.to_thread(Server, urls, clients, store, signing_key, lambda: institution.clock_ms)
     apps = await asyncio.to_thread(patient_apps, server)
-    shifts = SessionKeyManager(institution, store)
-    at_portal = TokenAskers(clients, store, shifts, PORTAL)
-    screens = BrowserSessions(institution, database)
+    session_keys = SessionKeyManager(institution, store)
+    portal_tokens = TokenAskers(clients, store, session_keys, PORTAL)
+    browser_sessions = BrowserSessions(institution, database)
 
     async def sweep() -> None:
         for practitioner in await database.run(store.sweep):
-            await shifts.end(practitioner)
-        await screens.sweep()
+            await session_keys.end(practitioner)
+        await browser_sessions.sweep()
 
     async with aiohttp.ClientSession() as http:
         fetcher = Fetcher(http)
-        provider = _provider(settings, fetcher, place, host)
-        staff = Staff(institution, store, settings.enrols_staff, named)
-        patients = Patients(institution, hospital.known, hospital.systems)
-        logins = Logins(server, provider, staff, shifts, patients, apps)
-        tokens = applications.Applications(server, clients, shifts, patients, fetcher, apps, institution)
-        sweeping = asyncio.create_task(upkeep(SWEPT_S, sweep), name="gateway.logins")
+        provider = _provider(settings, fetcher, urls, host)
+        staff = Staff(institution, store, settings.enrols_staff, on_enrolled)
+        patients = Patients(institution, hospital.known_patients, hospital.systems)
+        logins = Logins(server, provider, staff, session_keys, patients, apps)
+        token_routes = applications.Applications(
+            server, clients, session_keys, patients, fetcher, apps, institution
+        )
+        sweep_task = asyncio.create_task(upkeep(SWEEP_INTERVAL_S, sweep), name="gateway.logins")
         try:
             yield Smart(
-                askers=TokenAskers(clients, store, shifts, patient_apps=apps),
-                at_portal=at_portal,
+                askers=TokenAskers(clients, store, session_keys, patient_apps=apps),
+                at_portal=portal_tokens,
                 staff=staff,
                 routes=[
                     *discovery.routes(server, declared or {}),
                     *people.routes(
                         server, logins, is_demo=settings.demo, network=institution.genesis.network
                     ),
-                    *tokens.routes(),
+                    *token_routes.routes(),
                     *apps.routes(),
-                    *at_screens.routes(at_portal, screens),
+                    *at_screens.routes(portal_tokens, browser_sessions),
                 ],
-                served=discovery.security_section(place.issuer),
+                served=discovery.security_section(urls.issuer),
                 clients=clients,
-                sweeping=sweeping,
-                standing=SubscriberAccess(clients, store, shifts),
-                cds_clients=CdsClients(clients, store, shifts, fetcher),
+                sweeping=sweep_task,
+                subscriber_access=SubscriberAccess(clients, store, session_keys),
+                cds_clients=CdsClients(clients, store, session_keys, fetcher),
             )
         finally:
-            sweeping.cancel()
-            await asyncio.gather(sweeping, return_exceptions=True)
+            sweep_task.cancel()
+            await asyncio.gather(sweep_task, return_exceptions=True)
 
 
 class _NoProvider:
@@ -140,16 +142,18 @@ class _NoProvider:
     async def address(self, attempt: Attempt) -> str:
         raise Refused("smart.no_login")
 
-    async def who(self, attempt: Attempt, returned: Mapping[str, str]) -> AuthenticatedUser:
+    async def identify_user(
+        self, attempt: Attempt, callback_parameters: Mapping[str, str]
+    ) -> AuthenticatedUser:
         raise Refused("smart.no_login")
 
-    async def left(self, token: str) -> LogoutEvent:
+    async def validate_logout(self, token: str) -> LogoutEvent:
         raise Refused("smart.no_login")
 
 
-def _provider(settings: LoginSettings, fetcher: Fetcher, place: EndpointUrls, host: str) -> Provider:
+def _provider(settings: LoginSettings, fetcher: Fetcher, urls: EndpointUrls, host: str) -> Provider:
     if settings.demo:
-        return DemoLogin(place, host)
+        return DemoLogin(urls, host)
     if not settings.issuer:
         return _NoProvider()
     return OpenIdProvider(
@@ -157,6 +161,6 @@ def _provider(settings: LoginSettings, fetcher: Fetcher, place: EndpointUrls, ho
         issuer=settings.issuer,
         client_id=settings.client_id,
         client_secret=read_secret(Path(settings.client_secret)) if settings.client_secret else "",
-        callback=f"{place.issuer}/callback",
+        callback=f"{urls.issuer}/callback",
         claim=settings.person_claim,
     )

@@ -30,15 +30,15 @@ def routes(
 ) -> list[web.RouteDef]:
     """Return a route for each staff action. `folder` is the gateway's folder."""
 
-    async def handle(act: Act, request: web.Request) -> web.Response:
-        asker = await person(request, askers)
-        asked = await read_value(request, act.asked)
+    async def handle(action: Act, request: web.Request) -> web.Response:
+        requester = await person(request, askers)
+        body = await read_value(request, action.asked)
         return private_json_response(
-            await act.perform(Desk(institution, asker.session.identity, folder, database), asked)
+            await action.perform(Desk(institution, requester.session.identity, folder, database), body)
         )
 
     return [
-        web.post(f"{DESK}/{application}/{name}", partial(handle, act))
-        for application, acts in desks.items()
-        for name, act in acts.items()
+        web.post(f"{DESK}/{application}/{name}", partial(handle, action))
+        for application, actions in desks.items()
+        for name, action in actions.items()
     ]

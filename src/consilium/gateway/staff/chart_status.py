@@ -1,7 +1,7 @@
-"""Routes that let the portal keep a displayed chart current, and say what it lacks.
+"""Routes that let the portal refresh a displayed chart and report which records are missing from it.
 
-    GET    /staff/charts/PATIENT             a hash of the open chart, or empty if it is closed
-    POST   /staff/charts/PATIENT             open or update the chart, and report its scope and what is missing
+`GET /staff/charts/PATIENT` returns a hash of the open chart, or an empty string if it is closed. `POST
+/staff/charts/PATIENT` opens or updates the chart, and reports its scope and what is missing.
 
 The GET request opens no chart and adds nothing to the patient's access log, unless the chart is open only at another
 gateway.
@@ -47,41 +47,55 @@ def routes(
     """Return the chart status routes. `shared` wraps `charts`, if several gateways serve the institution."""
 
     async def status(request: web.Request) -> web.Response:
-        asker, patient = await person(request, askers), bytes.fromhex(request.match_info["patient"])
+        requester, patient = await person(request, askers), bytes.fromhex(request.match_info["patient"])
         if shared is not None:
-            await opened_anywhere(shared, replace(asker, patient=patient), lambda chart: True)
-        found = next((one for one in charts.opened(asker) if one.patient == patient), None)
+            await opened_anywhere(shared, replace(requester, patient=patient), lambda chart: True)
+        displayed_chart = next(
+            (
+                candidate_chart
+                for candidate_chart in charts.opened(requester)
+                if candidate_chart.patient == patient
+            ),
+            None,
+        )
         return private_json_response(
             {
-                "mark": chart_fingerprint(found) if found else "",
-                "outdated": charts.has_news(asker, patient),
-                "connected": charts.is_told,
+                "mark": chart_fingerprint(displayed_chart) if displayed_chart else "",
+                "outdated": charts.has_news(requester, patient),
+                "connected": charts.is_receiving_events,
             }
         )
 
     async def open_chart(request: web.Request) -> web.Response:
-        asker, patient = await person(request, askers), bytes.fromhex(request.match_info["patient"])
+        requester, patient = await person(request, askers), bytes.fromhex(request.match_info["patient"])
         automated = (await read_value(request, OpenRequest)).automated
-        read, is_unreachable = None, False
+        chart_read, is_unreachable = None, False
         try:
-            read = await charts.reload(replace(asker, automated=automated), patient, permitted_only=automated)
+            chart_read = await charts.reload(
+                replace(requester, automated=automated), patient, permitted_only=automated
+            )
         except Refused as refusal:
             if refusal.code not in ("gateway.denied", "gateway.unreachable"):
                 raise
             is_unreachable = refusal.code == "gateway.unreachable"
-        if shared is not None and read is not None:
-            await shared.record(asker, [read.chart])
-        session = asker.session
+        if shared is not None and chart_read is not None:
+            await shared.record(requester, [chart_read.chart])
+        session = requester.session
         institution = (await session.identity_of(session.identity)).sponsor or session.identity
-        scope = read.scope if read else await scope_of(session, asker.purpose, patient, wait=False)
+        scope = (
+            chart_read.scope
+            if chart_read
+            else await scope_of(session, requester.purpose, patient, wait=False)
+        )
         return private_json_response(
             {
-                **await asyncio.to_thread(_contents, read, institution),
+                **await asyncio.to_thread(_contents, chart_read, institution),
                 "scope": {
                     "general": _coverage(scope, scope.general),
                     "sensitive": _coverage(scope, scope.sensitive),
                 },
-                "incomplete": is_unreachable or (read is not None and (read.is_behind or bool(read.failed))),
+                "incomplete": is_unreachable
+                or (chart_read is not None and (chart_read.is_behind or bool(chart_read.failed))),
                 "write_basis": await _has_write_basis(session, institution, patient),
             }
         )
@@ -93,33 +107,37 @@ def routes(
 def chart_fingerprint(chart: OpenChart) -> str:
     """Return a hash of a chart's resource versions, independent of the decisions that allowed them."""
     digest = blake2b(digest_size=MARK_BYTES)
-    for entry in sorted(
-        f"{one.type}/{one.id}/{one.version}/{one.record.hex()}/{one.confirmed}\n" for one in chart
+    for version_line in sorted(
+        f"{resource.type}/{resource.id}/{resource.version}/{resource.record.hex()}/{resource.confirmed}\n"
+        for resource in chart
     ):
-        digest.update(entry.encode())
+        digest.update(version_line.encode())
     return digest.hexdigest()
 
 
-def _contents(read: ReadChart | None, institution: bytes) -> dict[str, Any]:
+def _contents(chart_read: ReadChart | None, institution: bytes) -> dict[str, Any]:
     """Describe the records that the clinician may read: which are sensitive, releasable, or too large for a chart."""
-    if read is None:
+    if chart_read is None:
         return {"mark": "", "sensitive": [], "releasable": [], "large": []}
-    large = [
+    large_records = [
         {
             "record": line.record.hex(),
             "author": line.author.hex(),
             "recorded_ms": line.anchored_ms,
             "confirmed": line.written is None or line.written.is_confirmed,
         }
-        for line in read.large
+        for line in chart_read.large
     ]
-    sensitive = sorted(one.hex() for one in read.sensitive)
-    releasable = [one.hex() for one in releasable_documents(read.chart, read.sensitive, institution)]
+    sensitive_ids = sorted(record_id.hex() for record_id in chart_read.sensitive)
+    releasable_ids = [
+        record_id.hex()
+        for record_id in releasable_documents(chart_read.chart, chart_read.sensitive, institution)
+    ]
     return {
-        "mark": chart_fingerprint(read.chart),
-        "sensitive": sensitive,
-        "releasable": releasable,
-        "large": large,
+        "mark": chart_fingerprint(chart_read.chart),
+        "sensitive": sensitive_ids,
+        "releasable": releasable_ids,
+        "large": large_records,
     }
 
 

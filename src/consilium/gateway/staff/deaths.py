@@ -26,7 +26,7 @@ from consilium.ledger.errors import Refused
 
 DEATHS: Final = f"{ROOT}/deaths/{{patient:[0-9a-f]{{32}}}}"
 ALREADY_DONE: Final = frozenset({"death.already_attested", "death.already_disputed", "death.not_attested"})
-"""The ledger's answers to a repeated request."""
+"""The ledger's error codes for a repeated request. The routes treat them as success."""
 
 Operation = Callable[[Session, bytes], Awaitable[object]]
 
@@ -35,9 +35,9 @@ def routes(askers: TokenResolver, institution: Session) -> list[web.RouteDef]:
     """Return the routes. Each answers with the patient's stage (`death.DeathStatus`)."""
 
     async def handle(submit: Operation, request: web.Request) -> web.Response:
-        asker, patient = await person(request, askers), bytes.fromhex(request.match_info["patient"])
-        request_facts.report(requester=asker, patients=[patient])
-        await _require_licence(institution, asker.session.identity)
+        requester, patient = await person(request, askers), bytes.fromhex(request.match_info["patient"])
+        request_facts.report(requester=requester, patients=[patient])
+        await _require_licence(institution, requester.session.identity)
         try:
             await submit(institution, patient)
         except Refused as refusal:

@@ -69,54 +69,58 @@ class Declarations:
         self._institution = institution
         self._clock_ms = clock_ms
         self._database = database
-        self._words = ExpiringMap(database, "declarations", Waiting, WAITING_MAX, clock_ms)
+        self._pending_by_code = ExpiringMap(database, "declarations", Waiting, WAITING_MAX, clock_ms)
 
-    def begin(self, sender: bytes, name: str, asked: Asked) -> tuple[str, Waiting]:
+    def begin(self, sender: bytes, name: str, request: Asked) -> tuple[str, Waiting]:
         """Store an emergency declaration; return its code and entry. Raises Refused `codec.malformed`, `smart.busy`."""
-        patient = decode_declaration(asked.body).patient
+        patient = decode_declaration(request.body).patient
         code = "".join(secrets.choice(LETTERS) for _ in range(CODE_LETTERS))
         until_ms = self._clock_ms() + LIFE_MS
-        made = Waiting(sender.hex(), name, self._institution.hex(), asked.body, asked.patient, until_ms)
-        self._words.add(code, made, until_ms, patient)
-        return code, made
+        declaration = Waiting(
+            sender.hex(), name, self._institution.hex(), request.body, request.patient, until_ms
+        )
+        self._pending_by_code.add(code, declaration, until_ms, patient)
+        return code, declaration
 
     def find(self, code: str) -> Waiting:
         """Return the pending emergency declaration with this code. Raises Refused `staffroom.unknown_code`."""
-        found = self._words.find(code.upper())
-        if found is None:
+        declaration = self._pending_by_code.find(code.upper())
+        if declaration is None:
             raise Refused("staffroom.unknown_code")
-        return found
+        return declaration
 
-    def sign(self, code: str, second: Second) -> None:
+    def sign(self, code: str, co_signature: Second) -> None:
         """Verify and attach a co-signature.
 
         Raises:
             Refused: `staffroom.unknown_code`, `attestation.not_independent` or `attestation.bad_signature`.
         """
-        found = self.find(code)
-        self._verify(found, second)
+        declaration = self.find(code)
+        self._verify(declaration, co_signature)
         with self._database.write():
-            if self.find(code).second not in (None, second):
-                raise Refused("attestation.not_independent", second.identity)
-            self._words.replace(code.upper(), msgspec.structs.replace(found, second=second))
+            if self.find(code).second not in (None, co_signature):
+                raise Refused("attestation.not_independent", co_signature.identity)
+            self._pending_by_code.replace(
+                code.upper(), msgspec.structs.replace(declaration, second=co_signature)
+            )
 
-    def _verify(self, found: Waiting, second: Second) -> None:
-        if second.identity == found.sender or found.second not in (None, second):
-            raise Refused("attestation.not_independent", second.identity)
+    def _verify(self, declaration: Waiting, co_signature: Second) -> None:
+        if co_signature.identity == declaration.sender or declaration.second not in (None, co_signature):
+            raise Refused("attestation.not_independent", co_signature.identity)
         body = msgspec.structs.replace(
-            decode_declaration(found.body), second_credential=bytes.fromhex(second.credential)
+            decode_declaration(declaration.body), second_credential=bytes.fromhex(co_signature.credential)
         )
         digest = attestation_digest(
             chain_id=self._chain_id,
-            sender=bytes.fromhex(found.sender),
+            sender=bytes.fromhex(declaration.sender),
             operation="emergency.declare",
             body=body,
         )
-        if not verify(bytes.fromhex(second.key), digest, bytes.fromhex(second.signature)):
-            raise Refused("attestation.bad_signature", second.identity)
+        if not verify(bytes.fromhex(co_signature.key), digest, bytes.fromhex(co_signature.signature)):
+            raise Refused("attestation.bad_signature", co_signature.identity)
 
 
 def decode_declaration(body: str) -> Declare:
     """Decode an emergency declaration and remove any co-signer fields. Raises Refused `codec.*`."""
-    found = codec.decode(bytes.fromhex(body), Declare, BODY_BYTES_MAX)
-    return msgspec.structs.replace(found, second_credential=None, second=None)
+    declaration = codec.decode(bytes.fromhex(body), Declare, BODY_BYTES_MAX)
+    return msgspec.structs.replace(declaration, second_credential=None, second=None)

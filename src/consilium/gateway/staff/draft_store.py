@@ -20,7 +20,10 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_s
 
 LAYERS_MAX: Final = 128
-"""An item that mentions more patients is encrypted for the first ones only. An erasure still deletes it."""
+"""The maximum number of encryption layers.
+
+An item that mentions more patients is encrypted only for the first ones, but erasing any of them still deletes it.
+"""
 _ID: Final = re.compile(r"\b[0-9a-f]{32}\b")
 
 
@@ -34,7 +37,7 @@ class Limits(NamedTuple):
 
 
 class DraftStore:
-    """The items of one `kind`. The constructor and all methods block."""
+    """Stores the expiring items of one `kind`. The constructor and all methods do blocking I/O."""
 
     def __init__(
         self, database: Database, kind: str, limits: Limits, clock_s: Callable[[], float] = wall_s
@@ -71,16 +74,16 @@ class DraftStore:
 
     def drop(self, owner: bytes, subject: str) -> None:
         """Delete an item if it exists."""
-        item = _item_id(self.database, self._kind, owner, subject)
+        item_id = _item_id(self.database, self._kind, owner, subject)
         with self.database.write() as transaction:
-            transaction.execute(ITEMS.delete().where(ITEMS.c.id == item))
-            transaction.execute(MENTIONS.delete().where(MENTIONS.c.item == item))
+            transaction.execute(ITEMS.delete().where(ITEMS.c.id == item_id))
+            transaction.execute(MENTIONS.delete().where(MENTIONS.c.item == item_id))
 
     def _read(self, condition: sa.ColumnElement[bool]) -> dict[str, bytes]:
         with self.database.read() as transaction:
-            found = transaction.execute(ITEMS.select().where(condition, self._is_current())).all()
-            transaction.load_keys([row.patient for row in found if row.patient is not None])
-            return dict(filter(None, (_decrypt(transaction, row) for row in found)))
+            item_rows = transaction.execute(ITEMS.select().where(condition, self._is_current())).all()
+            transaction.load_keys([row.patient for row in item_rows if row.patient is not None])
+            return dict(filter(None, (_decrypt(transaction, row) for row in item_rows)))
 
     def _is_item(self, owner: bytes, subject: str) -> sa.ColumnElement[bool]:
         return ITEMS.c.id == _item_id(self.database, self._kind, owner, subject)
@@ -96,29 +99,34 @@ def save_item(
     transaction: DatabaseTransaction, kind: str, owner: bytes, subject: str, value: bytes, until_ms: int
 ) -> None:
     """Write an item's rows."""
-    database, item = transaction.database, _item_id(transaction.database, kind, owner, subject)
-    is_about_one = _ID.fullmatch(subject) is not None
-    named = [subject] if is_about_one else dict.fromkeys(_ID.findall(value.decode(errors="replace")))
-    refs = [database.patient_ref(bytes.fromhex(one)) for one in named]
-    layers: Sequence[PatientRef | None] = refs[:LAYERS_MAX] if refs else (None,)
-    if len(refs) > 1:
-        database.keys.create(refs[:LAYERS_MAX])
-    encrypted = msgspec.msgpack.encode((subject, value))
-    for ref in layers:
-        encrypted = transaction.encrypt(ref, encrypted)
+    database, item_id = transaction.database, _item_id(transaction.database, kind, owner, subject)
+    is_about_one_patient = _ID.fullmatch(subject) is not None
+    patient_ids = (
+        [subject] if is_about_one_patient else dict.fromkeys(_ID.findall(value.decode(errors="replace")))
+    )
+    patient_refs = [database.patient_ref(bytes.fromhex(patient_id)) for patient_id in patient_ids]
+    layers: Sequence[PatientRef | None] = patient_refs[:LAYERS_MAX] if patient_refs else (None,)
+    if len(patient_refs) > 1:
+        database.keys.create(patient_refs[:LAYERS_MAX])
+    ciphertext = msgspec.msgpack.encode((subject, value))
+    for patient_ref in layers:
+        ciphertext = transaction.encrypt(patient_ref, ciphertext)
     row = {
-        "id": item,
+        "id": item_id,
         "kind": kind,
         "owner": database.lookup("workspace.owner", kind, owner),
         "patient": layers[-1],
         "layers": len(layers),
-        "value": encrypted,
+        "value": ciphertext,
         "until_ms": until_ms,
     }
     transaction.upsert(ITEMS, row)
-    if not is_about_one:
-        transaction.execute(MENTIONS.delete().where(MENTIONS.c.item == item))
-        transaction.insert(MENTIONS, [{"item": item, "patient": ref, "until_ms": until_ms} for ref in refs])
+    if not is_about_one_patient:
+        transaction.execute(MENTIONS.delete().where(MENTIONS.c.item == item_id))
+        transaction.insert(
+            MENTIONS,
+            [{"item": item_id, "patient": patient_ref, "until_ms": until_ms} for patient_ref in patient_refs],
+        )
 
 
 def _item_id(database: Database, kind: str, owner: bytes, subject: str) -> bytes:
@@ -126,7 +134,7 @@ def _item_id(database: Database, kind: str, owner: bytes, subject: str) -> bytes
 
 
 def _decrypt(transaction: DatabaseTransaction, row: sa.Row[Any]) -> tuple[str, bytes] | None:
-    """Return an item's subject and value, or None if it comes from a backup and mentions a patient erased since."""
+    """Return an item's subject and value, or None if it was restored from a backup and mentions an erased patient."""
     value: bytes = row.value
     try:
         for _ in range(row.layers):

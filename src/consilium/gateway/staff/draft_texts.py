@@ -19,7 +19,7 @@ LIMITS: Final = Limits(life_s=7 * 86_400, bytes_max=2 * TEXT_BYTES_MAX, own_max=
 
 
 class Text(msgspec.Struct, frozen=True):
-    """A draft. `id` is stable and `kept_ms` changes only on edits, which makes recording the draft idempotent."""
+    """A draft. `id` never changes and `kept_ms` changes only on edits, so saving it to the chart is idempotent."""
 
     id: str
     version: int
@@ -28,38 +28,43 @@ class Text(msgspec.Struct, frozen=True):
 
 
 class DraftTexts:
-    """The store of draft texts. Calls block."""
+    """The store of draft texts. All methods do blocking I/O."""
 
-    def __init__(self, shelf: DraftStore) -> None:
-        self._shelf = shelf
+    def __init__(self, draft_store: DraftStore) -> None:
+        self._draft_store = draft_store
 
-    def find(self, practitioner: bytes, about: str) -> Text | None:
+    def find(self, practitioner: bytes, subject: str) -> Text | None:
         """Return a practitioner's draft on a subject, or None."""
-        raw = self._shelf.find(practitioner, about)
+        raw = self._draft_store.find(practitioner, subject)
         return None if raw is None else msgspec.json.decode(raw, type=Text)
 
-    def keep(self, practitioner: bytes, about: str, text: str, after: int, now_ms: int) -> Text:
-        """Save a draft. `after` is the version that the writer last saw, or 0 for a new draft.
+    def keep(self, practitioner: bytes, subject: str, text: str, last_seen_version: int, now_ms: int) -> Text:
+        """Save a draft. `last_seen_version` is the version that the writer last saw, or 0 for a new draft.
 
         Raises:
             Refused: `staffroom.changed_elsewhere` or `staffroom.full`.
         """
-        with self._shelf.database.write():
-            before = self.find(practitioner, about)
-            if after != (before.version if before else 0):
-                raise Refused("staffroom.changed_elsewhere", f"version {before.version if before else 0}")
-            kept = Text(before.id if before else new_id().hex(), after + 1, text, now_ms)
-            self._shelf.put(practitioner, about, msgspec.json.encode(kept))
-        return kept
+        with self._draft_store.database.write():
+            previous_draft = self.find(practitioner, subject)
+            if last_seen_version != (previous_draft.version if previous_draft else 0):
+                raise Refused(
+                    "staffroom.changed_elsewhere",
+                    f"version {previous_draft.version if previous_draft else 0}",
+                )
+            draft = Text(
+                previous_draft.id if previous_draft else new_id().hex(), last_seen_version + 1, text, now_ms
+            )
+            self._draft_store.put(practitioner, subject, msgspec.json.encode(draft))
+        return draft
 
-    def drop(self, practitioner: bytes, about: str, after: int) -> None:
-        """Delete a draft if it is still at version `after`. Raises Refused `staffroom.changed_elsewhere`."""
-        with self._shelf.database.write():
-            before = self.find(practitioner, about)
-            if before is not None and after != before.version:
-                raise Refused("staffroom.changed_elsewhere", f"version {before.version}")
-            self._shelf.drop(practitioner, about)
+    def drop(self, practitioner: bytes, subject: str, last_seen_version: int) -> None:
+        """Delete a draft if it is still at version `last_seen_version`. Raises Refused `staffroom.changed_elsewhere`."""
+        with self._draft_store.database.write():
+            stored_draft = self.find(practitioner, subject)
+            if stored_draft is not None and last_seen_version != stored_draft.version:
+                raise Refused("staffroom.changed_elsewhere", f"version {stored_draft.version}")
+            self._draft_store.drop(practitioner, subject)
 
     def of(self, practitioner: bytes) -> list[str]:
         """Return the subjects of a practitioner's drafts, such as patient ids."""
-        return sorted(self._shelf.of(practitioner))
+        return sorted(self._draft_store.of(practitioner))

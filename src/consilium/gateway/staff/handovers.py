@@ -59,18 +59,23 @@ class Handovers:
         database.prepare(SCHEMA)
         self._database = database
 
-    def give(self, giver: bytes, asked: Asked, now_ms: int) -> Handover:
+    def give(self, giver: bytes, request: Asked, now_ms: int) -> Handover:
         """Store a handover. Resending an identical unconfirmed one returns the original.
 
         Raises Refused `staffroom.full`.
         """
-        said = (giver.hex(), asked.to, None, asked.lines)
+        expected_fields = (giver.hex(), request.to, None, request.lines)
         with self._database.write() as transaction:
-            for one in self.of(giver):
-                if (one.giver, one.taker, one.confirmed_ms, one.lines) == said:
-                    return one
+            for existing_handover in self.of(giver):
+                if (
+                    existing_handover.giver,
+                    existing_handover.taker,
+                    existing_handover.confirmed_ms,
+                    existing_handover.lines,
+                ) == expected_fields:
+                    return existing_handover
             is_current = HANDOVERS.c.until_ms > wall_ms()
-            is_own = HANDOVERS.c.giver == _person(self._database, giver.hex())
+            is_own = HANDOVERS.c.giver == _person_hash(self._database, giver.hex())
             if (
                 rows.count(transaction, HANDOVERS, is_current, is_own) >= HANDOVERS_PER_GIVER_MAX
                 or rows.count(transaction, HANDOVERS, is_current) >= HANDOVERS_MAX
@@ -79,71 +84,71 @@ class Handovers:
                     "staffroom.full",
                     f"the limits are {HANDOVERS_PER_GIVER_MAX} per person and {HANDOVERS_MAX} in total",
                 )
-            made = Handover(new_id().hex(), giver.hex(), asked.to, now_ms, None, asked.lines)
-            save_handover(transaction, made, wall_ms())
-        return made
+            handover = Handover(new_id().hex(), giver.hex(), request.to, now_ms, None, request.lines)
+            save_handover(transaction, handover, wall_ms())
+        return handover
 
     def confirm(self, taker: bytes, identifier: str, now_ms: int) -> Handover:
         """Record that the recipient has read a handover. Raises Refused `gateway.not_found`."""
         with self._database.write() as transaction:
-            found = next(iter(self._read(HANDOVERS.c.id == identifier)), None)
-            if found is None or found.taker != taker.hex():
+            handover = next(iter(self._read(HANDOVERS.c.id == identifier)), None)
+            if handover is None or handover.taker != taker.hex():
                 raise Refused("gateway.not_found", "this handover was not sent to you, or has expired")
-            if found.confirmed_ms is not None:
-                return found
-            confirmed = msgspec.structs.replace(found, confirmed_ms=now_ms)
-            save_handover(transaction, confirmed, wall_ms())
-        return confirmed
+            if handover.confirmed_ms is not None:
+                return handover
+            confirmed_handover = msgspec.structs.replace(handover, confirmed_ms=now_ms)
+            save_handover(transaction, confirmed_handover, wall_ms())
+        return confirmed_handover
 
     def of(self, person: bytes) -> list[Handover]:
         """Return the handovers that a person sent or received, newest first."""
-        hashed = _person(self._database, person.hex())
-        found = self._read((HANDOVERS.c.giver == hashed) | (HANDOVERS.c.taker == hashed))
-        return sorted(found, key=lambda one: (one.given_ms, one.id), reverse=True)
+        person_hash = _person_hash(self._database, person.hex())
+        handovers = self._read((HANDOVERS.c.giver == person_hash) | (HANDOVERS.c.taker == person_hash))
+        return sorted(handovers, key=lambda handover: (handover.given_ms, handover.id), reverse=True)
 
     def _read(self, condition: sa.ColumnElement[bool]) -> list[Handover]:
-        found = []
+        handovers = []
         with self._database.read() as transaction:
             for row in transaction.execute(
                 HANDOVERS.select().where(condition, HANDOVERS.c.until_ms > wall_ms())
             ).all():
-                own = HANDOVER_LINES.select().where(HANDOVER_LINES.c.handover == row.id)
-                stored = transaction.execute(own.order_by(HANDOVER_LINES.c.position)).all()
-                transaction.load_keys([line.patient for line in stored])
-                if lines := [transaction.unpack(line.value, Line) for line in stored]:
-                    found.append(
+                lines_query = HANDOVER_LINES.select().where(HANDOVER_LINES.c.handover == row.id)
+                line_rows = transaction.execute(lines_query.order_by(HANDOVER_LINES.c.position)).all()
+                transaction.load_keys([line.patient for line in line_rows])
+                if lines := [transaction.unpack(line.value, Line) for line in line_rows]:
+                    handovers.append(
                         msgspec.structs.replace(transaction.unpack(row.value, Handover), lines=lines)
                     )
-        return found
+        return handovers
 
 
-def save_handover(transaction: DatabaseTransaction, one: Handover, written_ms: int) -> None:
+def save_handover(transaction: DatabaseTransaction, handover: Handover, written_ms: int) -> None:
     """Write a handover's rows. Each line is encrypted under its patient's key."""
     database, until_ms = transaction.database, written_ms + LIFETIME_MS
     row = {
-        "id": one.id,
-        "giver": _person(database, one.giver),
-        "taker": _person(database, one.taker),
-        "value": transaction.pack(None, msgspec.structs.replace(one, lines=[])),
+        "id": handover.id,
+        "giver": _person_hash(database, handover.giver),
+        "taker": _person_hash(database, handover.taker),
+        "value": transaction.pack(None, msgspec.structs.replace(handover, lines=[])),
         "until_ms": until_ms,
     }
     transaction.upsert(HANDOVERS, row)
-    transaction.execute(HANDOVER_LINES.delete().where(HANDOVER_LINES.c.handover == one.id))
-    refs = [database.patient_ref(bytes.fromhex(line.patient)) for line in one.lines]
-    database.keys.create(refs)
-    transaction.load_keys(refs)
+    transaction.execute(HANDOVER_LINES.delete().where(HANDOVER_LINES.c.handover == handover.id))
+    patient_refs = [database.patient_ref(bytes.fromhex(line.patient)) for line in handover.lines]
+    database.keys.create(patient_refs)
+    transaction.load_keys(patient_refs)
     lines = [
         {
-            "handover": one.id,
+            "handover": handover.id,
             "position": position,
             "patient": ref,
             "value": transaction.pack(ref, line),
             "until_ms": until_ms,
         }
-        for position, (ref, line) in enumerate(zip(refs, one.lines, strict=True))
+        for position, (ref, line) in enumerate(zip(patient_refs, handover.lines, strict=True))
     ]
     transaction.insert(HANDOVER_LINES, lines)
 
 
-def _person(database: Database, identity: str) -> bytes:
+def _person_hash(database: Database, identity: str) -> bytes:
     return database.lookup("workspace.person", identity)

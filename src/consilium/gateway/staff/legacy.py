@@ -1,4 +1,4 @@
-"""Import an earlier release's folders of drafts, patients of the shift, and handovers."""
+"""Import the folders in which an earlier release stored drafts, per-shift patient lists and handovers."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from consilium.ledger.errors import Refused
 
 HANDOVERS_FOLDER: Final = "handovers"
 _LIMITS: Final = {draft_texts.KIND: draft_texts.LIMITS, patients.KIND: patients.LIMITS}
-"""The folders have the names of the kinds."""
+"""The limits for each kind of item. Each kind's folder has the same name as the kind."""
 
 
 def paths(config: Config) -> list[Path]:
@@ -27,7 +27,9 @@ def paths(config: Config) -> list[Path]:
 
 
 def load(transaction: DatabaseTransaction, path: Path) -> None:
-    """Import one folder. Each item keeps its expiry. Other files are remains of interrupted writes."""
+    """Import one folder, keeping each item's expiry. Skip files without `.sealed`, which interrupted writes left
+    behind.
+    """
     require_stopped(path)
     for file in path.glob("*.sealed"):
         try:

@@ -22,16 +22,18 @@ class Attended(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Patients:
-    """The store of per-shift patient lists. Calls block."""
+    """The store of per-shift patient lists. All methods do blocking I/O."""
 
-    def __init__(self, shelf: DraftStore) -> None:
-        self._shelf = shelf
+    def __init__(self, draft_store: DraftStore) -> None:
+        self._draft_store = draft_store
 
     def attend(self, practitioner: bytes, patient: Attended) -> None:
         """Add a patient to a practitioner's list. Raises Refused `staffroom.full`."""
-        self._shelf.put(practitioner, patient.id, msgspec.json.encode(patient))
+        self._draft_store.put(practitioner, patient.id, msgspec.json.encode(patient))
 
     def of(self, practitioner: bytes) -> list[Attended]:
         """Return a practitioner's patients, sorted by name."""
-        patients = [msgspec.json.decode(raw, type=Attended) for raw in self._shelf.of(practitioner).values()]
-        return sorted(patients, key=lambda one: (one.name, one.id))
+        patients = [
+            msgspec.json.decode(raw, type=Attended) for raw in self._draft_store.of(practitioner).values()
+        ]
+        return sorted(patients, key=lambda patient: (patient.name, patient.id))

@@ -16,20 +16,24 @@ from consilium.ingest.classification.table import network_table
 
 
 def releasable_documents(chart: OpenChart, sensitive: Collection[bytes], institution: bytes) -> list[bytes]:
-    """Return the record ids of the documents and files that the label N would make general. This is CPU-heavy."""
+    """Return the record ids of the documents that would stop being sensitive if labelled N (normal). This is CPU-heavy."""
     table = network_table()
     label = {"security": [{"system": table.confidentiality_system, "code": "N"}]}
-    own = [one for one in chart if one.author == institution and one.record in sensitive]
+    restricted_entries = [
+        entry for entry in chart if entry.author == institution and entry.record in sensitive
+    ]
 
     def is_candidate(entry: Entry) -> bool:
         return is_document(entry.resource, table) and not entry.resource["meta"].get("security")
 
-    released = [
-        SourcedResource(None, {**one.resource, "meta": label} if is_candidate(one) else one.resource)
-        for one in own
+    relabelled_resources = [
+        SourcedResource(None, {**entry.resource, "meta": label} if is_candidate(entry) else entry.resource)
+        for entry in restricted_entries
     ]
     return [
-        one.record
-        for one, classified in zip(own, classify(released, table), strict=True)
-        if is_candidate(one) and classified.classes == (GENERAL,)
+        entry.record
+        for entry, classification in zip(
+            restricted_entries, classify(relabelled_resources, table), strict=True
+        )
+        if is_candidate(entry) and classification.classes == (GENERAL,)
     ]

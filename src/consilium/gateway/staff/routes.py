@@ -47,10 +47,10 @@ A whole hospital may share one proxy, and each waiting page polls once a second.
 guessing one of the 28⁸ codes in ten minutes is one in six million.
 """
 VERSION_DIGITS_MAX: Final = 15
-WITHHELD: Final = "You may not read this patient's records. Another colleague must take over."
+WITHHELD_MESSAGE: Final = "You may not read this patient's records. Another colleague must take over."
 
 People = Callable[[], Iterable[tuple[bytes, str]]]
-"""Returns each staff member's id and name. It blocks."""
+"""A blocking callback that returns each staff member's id and name."""
 
 
 class Kept(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -80,19 +80,22 @@ class StaffWorkspace:
 
     def routes(self) -> list[web.RouteDef]:
         """Return the routes."""
-        code, about = f"{ROOT}/declarations/{{code}}", f"{ROOT}/unfinished/{{about:[0-9a-z-]{{1,40}}}}"
+        declaration_path, draft_path = (
+            f"{ROOT}/declarations/{{code}}",
+            f"{ROOT}/unfinished/{{about:[0-9a-z-]{{1,40}}}}",
+        )
         return [
             web.post(f"{ROOT}/declarations", self._declare),
-            web.get(code, self._waiting),
-            web.post(code, self._sign),
-            web.get(f"{ROOT}/unfinished", self._all_unfinished),
-            web.get(about, self._find),
-            web.post(about, self._keep),
-            web.delete(about, self._drop),
-            web.get(f"{ROOT}/patients", self._attended),
-            web.post(f"{ROOT}/patients", self._attend),
-            web.get(f"{ROOT}/handovers", self._given),
-            web.post(f"{ROOT}/handovers", self._give),
+            web.get(declaration_path, self._get_declaration),
+            web.post(declaration_path, self._sign),
+            web.get(f"{ROOT}/unfinished", self._list_drafts),
+            web.get(draft_path, self._get_draft),
+            web.post(draft_path, self._save_draft),
+            web.delete(draft_path, self._delete_draft),
+            web.get(f"{ROOT}/patients", self._list_patients),
+            web.post(f"{ROOT}/patients", self._add_patient),
+            web.get(f"{ROOT}/handovers", self._list_handovers),
+            web.post(f"{ROOT}/handovers", self._send_handover),
             web.post(f"{ROOT}/handovers/{{id:[0-9a-f]{{32}}}}/confirmed", self._confirm),
             web.get(f"{ROOT}/people", self._colleagues),
         ]
@@ -100,129 +103,152 @@ class StaffWorkspace:
     # --- emergencies ---
 
     async def _declare(self, request: web.Request) -> web.Response:
-        asker = await self._person(request)
-        asked = await read_value(request, declarations.Asked)
-        code, made = await self._database.run(
-            self._declarations.begin, asker.session.identity, asker.name, asked
+        requester = await self._person(request)
+        body = await read_value(request, declarations.Asked)
+        code, declaration = await self._database.run(
+            self._declarations.begin, requester.session.identity, requester.name, body
         )
-        return private_json_response({"code": code, "until_ms": made.until_ms}, 201)
+        return private_json_response({"code": code, "until_ms": declaration.until_ms}, 201)
 
-    async def _waiting(self, request: web.Request) -> web.Response:
-        self._require_pace(request)
+    async def _get_declaration(self, request: web.Request) -> web.Response:
+        self._enforce_rate_limit(request)
         return private_json_response(
             await self._database.query(self._declarations.find, request.match_info["code"])
         )
 
     async def _sign(self, request: web.Request) -> web.Response:
-        self._require_pace(request)
-        second = await read_value(request, declarations.Second)
-        await self._database.run(self._declarations.sign, request.match_info["code"], second)
+        self._enforce_rate_limit(request)
+        co_signature = await read_value(request, declarations.Second)
+        await self._database.run(self._declarations.sign, request.match_info["code"], co_signature)
         return private_json_response({}, 201)
 
-    def _require_pace(self, request: web.Request) -> None:
+    def _enforce_rate_limit(self, request: web.Request) -> None:
         if wait_s := math.ceil(self._limiter.take(request.remote)):
             raise Refused("gateway.too_often", f"try again in {wait_s} s")
 
     # --- drafts -------------------------------------------------------------------------------------------------------
 
-    async def _all_unfinished(self, request: web.Request) -> web.Response:
-        asker = await self._person(request)
-        return private_json_response(await self._database.query(self._unfinished.of, asker.session.identity))
-
-    async def _find(self, request: web.Request) -> web.Response:
-        asker = await self._person(request)
-        about = request.match_info["about"]
+    async def _list_drafts(self, request: web.Request) -> web.Response:
+        requester = await self._person(request)
         return private_json_response(
-            await self._database.query(self._unfinished.find, asker.session.identity, about)
+            await self._database.query(self._unfinished.of, requester.session.identity)
         )
 
-    async def _keep(self, request: web.Request) -> web.Response:
-        asker = await self._person(request)
-        asked, about = await read_value(request, Kept), request.match_info["about"]
-        keep, who = self._unfinished.keep, asker.session.identity
+    async def _get_draft(self, request: web.Request) -> web.Response:
+        requester = await self._person(request)
+        subject = request.match_info["about"]
         return private_json_response(
-            await self._database.run(keep, who, about, asked.text, asked.after, self._clock_ms())
+            await self._database.query(self._unfinished.find, requester.session.identity, subject)
         )
 
-    async def _drop(self, request: web.Request) -> web.Response:
-        asker = await self._person(request)
-        about, after = request.match_info["about"], request.query.get("after", "")
-        if not (after.isascii() and after.isdigit() and len(after) <= VERSION_DIGITS_MAX):
+    async def _save_draft(self, request: web.Request) -> web.Response:
+        requester = await self._person(request)
+        body, subject = await read_value(request, Kept), request.match_info["about"]
+        save, practitioner = self._unfinished.keep, requester.session.identity
+        return private_json_response(
+            await self._database.run(save, practitioner, subject, body.text, body.after, self._clock_ms())
+        )
+
+    async def _delete_draft(self, request: web.Request) -> web.Response:
+        requester = await self._person(request)
+        subject, version_text = request.match_info["about"], request.query.get("after", "")
+        if not (
+            version_text.isascii() and version_text.isdigit() and len(version_text) <= VERSION_DIGITS_MAX
+        ):
             raise Refused(
                 "gateway.bad_request", "after: expected the version that you last saw, or 0 for none"
             )
-        await self._database.run(self._unfinished.drop, asker.session.identity, about, int(after))
+        await self._database.run(
+            self._unfinished.drop, requester.session.identity, subject, int(version_text)
+        )
         return private_json_response({})
 
     # --- handovers ----------------------------------------------------------------------------------------------------
 
-    async def _attended(self, request: web.Request) -> web.Response:
-        asker = await self._person(request)
-        return private_json_response(await self._database.query(self._patients.of, asker.session.identity))
+    async def _list_patients(self, request: web.Request) -> web.Response:
+        requester = await self._person(request)
+        return private_json_response(
+            await self._database.query(self._patients.of, requester.session.identity)
+        )
 
-    async def _attend(self, request: web.Request) -> web.Response:
-        asker = await self._person(request)
+    async def _add_patient(self, request: web.Request) -> web.Response:
+        requester = await self._person(request)
         patient = await read_value(request, Attended)
-        await self._database.run(self._patients.attend, asker.session.identity, patient)
+        await self._database.run(self._patients.attend, requester.session.identity, patient)
         return private_json_response({}, 201)
 
-    async def _given(self, request: web.Request) -> web.Response:
-        asker = await self._person(request)
-        found = await self._database.query(self._handovers.of, asker.session.identity)
-        return private_json_response(await _released(request, asker, found))
+    async def _list_handovers(self, request: web.Request) -> web.Response:
+        requester = await self._person(request)
+        stored_handovers = await self._database.query(self._handovers.of, requester.session.identity)
+        return private_json_response(await _redact_handovers(request, requester, stored_handovers))
 
-    async def _give(self, request: web.Request) -> web.Response:
-        asker = await self._person(request)
-        asked = await read_value(request, handovers.Asked)
+    async def _send_handover(self, request: web.Request) -> web.Response:
+        requester = await self._person(request)
+        body = await read_value(request, handovers.Asked)
         people = await self._database.query(self._people)
-        if asked.to == asker.session.identity.hex() or asked.to not in {who.hex() for who, _ in people}:
+        if body.to == requester.session.identity.hex() or body.to not in {
+            colleague_id.hex() for colleague_id, _ in people
+        }:
             raise Refused("gateway.bad_request", "to: expected a colleague at this institution")
         give = self._handovers.give
         return private_json_response(
-            await self._database.run(give, asker.session.identity, asked, self._clock_ms()), 201
+            await self._database.run(give, requester.session.identity, body, self._clock_ms()), 201
         )
 
     async def _confirm(self, request: web.Request) -> web.Response:
-        asker = await self._person(request)
-        taker, identifier = asker.session.identity, request.match_info["id"]
-        stored = await self._database.run(self._handovers.confirm, taker, identifier, self._clock_ms())
-        (confirmed,) = await _released(request, asker, [stored])
-        await self._database.run(self._take_over, taker, confirmed)
-        return private_json_response(confirmed)
+        requester = await self._person(request)
+        recipient, identifier = requester.session.identity, request.match_info["id"]
+        stored_handover = await self._database.run(
+            self._handovers.confirm, recipient, identifier, self._clock_ms()
+        )
+        (confirmed_handover,) = await _redact_handovers(request, requester, [stored_handover])
+        await self._database.run(self._take_over, recipient, confirmed_handover)
+        return private_json_response(confirmed_handover)
 
-    def _take_over(self, taker: bytes, confirmed: Handover) -> None:
+    def _take_over(self, recipient: bytes, handover: Handover) -> None:
         """Add a handover's patients to the recipient's list."""
         try:
-            for line in confirmed.lines:
-                self._patients.attend(taker, Attended(line.patient, line.name))
+            for line in handover.lines:
+                self._patients.attend(recipient, Attended(line.patient, line.name))
         except Refused as refusal:
             if refusal.code != "staffroom.full":  # A full patient list must not block the handover.
                 raise
 
     async def _colleagues(self, request: web.Request) -> web.Response:
-        asker = await self._person(request)
-        found = dict(await self._database.query(self._people))
-        others = [{"id": who.hex(), "name": name} for who, name in found.items()]
-        return private_json_response([one for one in others if one["id"] != asker.session.identity.hex()])
+        requester = await self._person(request)
+        names_by_id = dict(await self._database.query(self._people))
+        staff_members = [{"id": staff_id.hex(), "name": name} for staff_id, name in names_by_id.items()]
+        return private_json_response(
+            [member for member in staff_members if member["id"] != requester.session.identity.hex()]
+        )
 
     async def _person(self, request: web.Request) -> FhirRequester:
         return await person(request, self._askers)
 
 
-async def _released(request: web.Request, asker: FhirRequester, found: list[Handover]) -> list[Handover]:
-    """Replace the notes that the gate withholds. Dropping them would hide that a patient has no clinician."""
-    named = {bytes.fromhex(line.patient) for one in found for line in one.lines}
+async def _redact_handovers(
+    request: web.Request, requester: FhirRequester, stored_handovers: list[Handover]
+) -> list[Handover]:
+    """Replace each note that the gate withholds with a notice.
+
+    Dropping the note would hide the fact that no clinician has taken over the patient.
+    """
+    patient_ids = {bytes.fromhex(line.patient) for handover in stored_handovers for line in handover.lines}
     gate = request.app[GATE]
-    is_barred = named and await gate.lacks_licence(asker)
-    hidden = {one.hex() for one in (named if is_barred else await gate.hidden_patients(asker, named))}
+    is_barred = patient_ids and await gate.lacks_licence(requester)
+    hidden_ids = {
+        patient_id.hex()
+        for patient_id in (patient_ids if is_barred else await gate.hidden_patients(requester, patient_ids))
+    }
     return [
         msgspec.structs.replace(
-            one,
+            handover,
             lines=[
-                Line(line.patient, "", WITHHELD) if line.patient in hidden else line for line in one.lines
+                Line(line.patient, "", WITHHELD_MESSAGE) if line.patient in hidden_ids else line
+                for line in handover.lines
             ],
         )
-        for one in found
+        for handover in stored_handovers
     ]
 
 
@@ -232,7 +258,7 @@ async def person(request: web.Request, askers: TokenResolver) -> FhirRequester:
     Raises:
         Refused: `gateway.unauthorised`, or `gateway.denied` for a backend service or a single-patient token.
     """
-    asker = await authenticate_request(request, askers)
-    if asker.automated or asker.patient is not None:
+    requester = await authenticate_request(request, askers)
+    if requester.automated or requester.patient is not None:
         raise Refused("gateway.denied")
-    return asker
+    return requester

@@ -48,15 +48,17 @@ HANDOVER_LINES: Final = SCHEMA.table(
 
 @SCHEMA.before_erasure
 def _forget_patient(transaction: DatabaseTransaction, patient: bytes) -> None:
-    """Delete the drafts that mention the patient, and the handovers that are about nobody else."""
-    ref = transaction.database.patient_ref(patient)
-    mentioning = (
-        transaction.execute(sa.select(MENTIONS.c.item).where(MENTIONS.c.patient == ref)).scalars().all()
+    """Delete the drafts that mention the patient, and the handovers that concern only this patient."""
+    patient_ref = transaction.database.patient_ref(patient)
+    item_ids = (
+        transaction.execute(sa.select(MENTIONS.c.item).where(MENTIONS.c.patient == patient_ref))
+        .scalars()
+        .all()
     )
-    transaction.execute(ITEMS.delete().where(ITEMS.c.id.in_(mentioning)))
-    transaction.execute(MENTIONS.delete().where(MENTIONS.c.item.in_(mentioning)))
-    with_patient = sa.select(HANDOVER_LINES.c.handover).where(HANDOVER_LINES.c.patient == ref)
+    transaction.execute(ITEMS.delete().where(ITEMS.c.id.in_(item_ids)))
+    transaction.execute(MENTIONS.delete().where(MENTIONS.c.item.in_(item_ids)))
+    patient_handovers = sa.select(HANDOVER_LINES.c.handover).where(HANDOVER_LINES.c.patient == patient_ref)
     has_others = sa.exists().where(
-        HANDOVER_LINES.c.handover == HANDOVERS.c.id, HANDOVER_LINES.c.patient != ref
+        HANDOVER_LINES.c.handover == HANDOVERS.c.id, HANDOVER_LINES.c.patient != patient_ref
     )
-    transaction.execute(HANDOVERS.delete().where(HANDOVERS.c.id.in_(with_patient), ~has_others))
+    transaction.execute(HANDOVERS.delete().where(HANDOVERS.c.id.in_(patient_handovers), ~has_others))

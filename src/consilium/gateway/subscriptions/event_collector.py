@@ -24,17 +24,17 @@ from consilium.gateway.subscriptions.store import Store
 from consilium.ledger.errors import Refused
 from consilium.runtime.periodic import Failure, Tolerance, periodically
 
-LOST_S: Final = 1.0
-BEGUN_S: Final = 10.0
-KEPT_EVERY: Final = 1_000
+RECONNECT_DELAY_S: Final = 1.0
+START_TIMEOUT_S: Final = 10.0
+CURSOR_SAVE_INTERVAL: Final = 1_000
 """The cursor is also saved after this many irrelevant events."""
-SCANNED_S: Final = 1.0
+SCAN_INTERVAL_S: Final = 1.0
 
 _log = structlog.get_logger("gateway")
 
 
 class EventCollector:
-    """Follows the event sources. `news` is called with the id of each subscription that gets a queued event."""
+    """Follows the event sources. `on_queued` is called with the id of each subscription that gets a queued event."""
 
     def __init__(
         self,
@@ -42,7 +42,7 @@ class EventCollector:
         store: Store,
         drafts: Drafts,
         clock_ms: Callable[[], int],
-        news: Callable[[str], None],
+        on_queued: Callable[[str], None],
         base: str = "",
         feeds: Mapping[str, TaskFeed] | None = None,
     ) -> None:
@@ -52,10 +52,10 @@ class EventCollector:
         self._database = store.database
         self._drafts = drafts
         self._clock_ms = clock_ms
-        self._news = news
+        self._on_queued = on_queued
         self._base = base
-        self._begun = asyncio.Event()
-        self._scanning = asyncio.Lock()
+        self._started = asyncio.Event()
+        self._scan_lock = asyncio.Lock()
 
     async def position(self, topic: str = "") -> Cursor:
         """Return the cursor after the newest block, at which a new subscription to a topic starts.
@@ -63,8 +63,8 @@ class EventCollector:
         Raises `gateway.unreachable`.
         """
         try:
-            async with asyncio.timeout(BEGUN_S):
-                await self._begun.wait()
+            async with asyncio.timeout(START_TIMEOUT_S):
+                await self._started.wait()
         except TimeoutError:
             raise Refused("gateway.unreachable", "the node's event stream is unavailable") from None
         await self.scan()
@@ -82,99 +82,133 @@ class EventCollector:
         """Follow ledger events and proposed consents until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._follow())
-            group.create_task(upkeep(SCANNED_S, self._scan_if_subscribed))
+            group.create_task(upkeep(SCAN_INTERVAL_S, self._scan_if_subscribed))
 
     # --- the ledger ---
 
     async def _follow(self) -> None:
-        silent = False
+        is_outage_logged = False
 
         async def listen() -> None:
-            nonlocal silent
+            nonlocal is_outage_logged
             if fork := await fork_since(self._rpc, await self._database.query(self._store.generation)):
                 await self._database.run(self._store.rewind, fork)
-            after = await self._database.run(self._store.start, await self._after_tip())
-            cursor = EventCursor(self._rpc, topics.KINDS, after=after)
-            self._begun.set()
-            passed, height, active = 0, -1, list[Subscription]()
-            async for item in cursor.follow():
-                silent = False
-                if item.cursor.height != height:  # A new subscription starts with a later block.
-                    height, active = item.cursor.height, await self._active()
-                passed = await self._queue_event(item, active, passed)
+            start_cursor = await self._database.run(self._store.start, await self._after_tip())
+            cursor = EventCursor(self._rpc, topics.KINDS, after=start_cursor)
+            self._started.set()
+            skipped_count, height, active_subscriptions = 0, -1, list[Subscription]()
+            async for ledger_event in cursor.follow():
+                is_outage_logged = False
+                if ledger_event.cursor.height != height:  # A new subscription starts with a later block.
+                    height, active_subscriptions = (
+                        ledger_event.cursor.height,
+                        await self._active_subscriptions(),
+                    )
+                skipped_count = await self._queue_event(ledger_event, active_subscriptions, skipped_count)
 
         def report(failure: Failure) -> None:
-            nonlocal silent
-            if not silent:
+            nonlocal is_outage_logged
+            if not is_outage_logged:
                 _log.warning("gateway.news_not_heard", code=failure.error.code, detail=failure.error.detail)
-            silent = True
+            is_outage_logged = True
 
-        await periodically(LOST_S, listen, tolerance=Tolerance((Refused,), report))
+        await periodically(RECONNECT_DELAY_S, listen, tolerance=Tolerance((Refused,), report))
 
-    async def _queue_event(self, item: EventAt, active: Iterable[Subscription], passed: int) -> int:
+    async def _queue_event(
+        self, ledger_event: EventAt, active_subscriptions: Iterable[Subscription], skipped_count: int
+    ) -> int:
         """Queue an event. Return the number of irrelevant events since the cursor was last saved."""
-        found = topics.concerns(item.event)
-        told = [] if found is None else self._for(active, found[0], found[1], item.cursor)
-        if not told and passed < KEPT_EVERY:
-            return passed + 1
-        patient, about = (b"", b"") if found is None else found[1:]
-        await self._database.run(self._store.hear, item.cursor, told, patient, about, item.event.time_ms)
-        for one in told:
-            self._news(one)
+        topic_match = topics.concerns(ledger_event.event)
+        subscription_ids = (
+            []
+            if topic_match is None
+            else self._matching_ids(active_subscriptions, topic_match[0], topic_match[1], ledger_event.cursor)
+        )
+        if not subscription_ids and skipped_count < CURSOR_SAVE_INTERVAL:
+            return skipped_count + 1
+        patient, ledger_id = (b"", b"") if topic_match is None else topic_match[1:]
+        await self._database.run(
+            self._store.queue_event,
+            ledger_event.cursor,
+            subscription_ids,
+            patient,
+            ledger_id,
+            ledger_event.event.time_ms,
+        )
+        for subscription_id in subscription_ids:
+            self._on_queued(subscription_id)
         return 0
 
-    async def _active(self) -> list[Subscription]:
-        return [one for _, one in (await self._database.query(self._store.active)).values()]
+    async def _active_subscriptions(self) -> list[Subscription]:
+        return [subscription for _, subscription in (await self._database.query(self._store.active)).values()]
 
-    def _for(
-        self, active: Iterable[Subscription], urls: frozenset[str], patient: bytes, cursor: Cursor | None
+    def _matching_ids(
+        self,
+        active_subscriptions: Iterable[Subscription],
+        topic_urls: frozenset[str],
+        patient: bytes,
+        cursor: Cursor | None,
     ) -> list[str]:
         """Return the ids of the active subscriptions whose topic and patients match an event."""
-        found = []
-        for one in active:
-            is_new = cursor is None or Cursor.parse(one.since) < cursor
-            if one.asked.topic in urls and is_new:
-                whose = requests.patients(one.asked, one.who.patient, self._base)
-                if whose is None or patient in whose:
-                    found.append(one.id)
-        return found
+        subscription_ids = []
+        for subscription in active_subscriptions:
+            is_new = cursor is None or Cursor.parse(subscription.since) < cursor
+            if subscription.asked.topic in topic_urls and is_new:
+                covered_patients = requests.patients(subscription.asked, subscription.who.patient, self._base)
+                if covered_patients is None or patient in covered_patients:
+                    subscription_ids.append(subscription.id)
+        return subscription_ids
 
     # --- proposed consents and tasks ---
 
     async def _scan_if_subscribed(self) -> None:
-        subscribed = {one.asked.topic for one in await self._active()}
-        if topics.CONSENT.url in subscribed:
+        subscribed_topics = {subscription.asked.topic for subscription in await self._active_subscriptions()}
+        if topics.CONSENT.url in subscribed_topics:
             await self.scan()
-        if topics.TASK.url in subscribed:
+        if topics.TASK.url in subscribed_topics:
             await self._scan_tasks()
 
     async def _scan_tasks(self) -> None:
         """Queue events for the tasks that applications have published since the last scan."""
         topic = frozenset({topics.TASK.url})
         for application, feed in self._feeds.items():
-            last = await self._database.query(self._store.last_task, application)
-            while tasks := await feed.after(self._database, last):
-                active = await self._active()
-                news = [(one, self._for(active, topic, one.patient, None)) for one in tasks]
-                await self._database.run(self._store.hear_tasks, application, news, self._clock_ms())
-                for identifier in {each for _, told in news for each in told}:
-                    self._news(identifier)
-                last = tasks[-1].position
+            last_position = await self._database.query(self._store.last_task, application)
+            while tasks := await feed.after(self._database, last_position):
+                active_subscriptions = await self._active_subscriptions()
+                task_recipients = [
+                    (task, self._matching_ids(active_subscriptions, topic, task.patient, None))
+                    for task in tasks
+                ]
+                await self._database.run(
+                    self._store.queue_tasks, application, task_recipients, self._clock_ms()
+                )
+                for identifier in {
+                    subscription_id
+                    for _, subscription_ids in task_recipients
+                    for subscription_id in subscription_ids
+                }:
+                    self._on_queued(identifier)
+                last_position = tasks[-1].position
 
     async def scan(self) -> None:
         """Queue events for the consents proposed since the last scan."""
-        async with self._scanning:
-            last = await self._database.query(self._store.last_proposal)
-            while proposals := await self._database.query(self._drafts.after, last):
-                active = await self._active()
+        async with self._scan_lock:
+            last_position = await self._database.query(self._store.last_proposal)
+            while proposals := await self._database.query(self._drafts.after, last_position):
+                active_subscriptions = await self._active_subscriptions()
                 topic = frozenset({topics.CONSENT.url})
-                news = [self._for(active, topic, one.patient, None) for one in proposals]
-                await self._database.run(self._queue_proposals, proposals, news)
-                for identifier in set().union(*news):
-                    self._news(identifier)
-                last = proposals[-1].position
+                ids_per_proposal = [
+                    self._matching_ids(active_subscriptions, topic, proposal.patient, None)
+                    for proposal in proposals
+                ]
+                await self._database.run(self._queue_proposals, proposals, ids_per_proposal)
+                for identifier in set().union(*ids_per_proposal):
+                    self._on_queued(identifier)
+                last_position = proposals[-1].position
 
-    def _queue_proposals(self, proposals: list[ProposalEntry], news: list[list[str]]) -> None:
+    def _queue_proposals(self, proposals: list[ProposalEntry], ids_per_proposal: list[list[str]]) -> None:
         with self._database.write():
-            for one, told in zip(proposals, news, strict=True):
-                self._store.hear_proposal(one.position, one.id, told, one.patient, self._clock_ms())
+            for proposal, subscription_ids in zip(proposals, ids_per_proposal, strict=True):
+                self._store.queue_proposal(
+                    proposal.position, proposal.id, subscription_ids, proposal.patient, self._clock_ms()
+                )

@@ -8,7 +8,7 @@ from typing import Final
 
 from consilium.formats.fhir import xml
 from consilium.gateway.charts.chart import Entry
-from consilium.gateway.charts.polling import QUESTION
+from consilium.gateway.charts.polling import REQUEST_KEY
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.disclosures import Disclosure
 from consilium.gateway.gate.gate import Gate
@@ -19,7 +19,7 @@ from consilium.gateway.subscriptions.sources import DENIED, Records, Source, fil
 from consilium.gateway.subscriptions.store import Store
 from consilium.ledger.errors import Refused
 
-LOOKED_AT_ONCE: Final = 8
+CONCURRENT_CHECKS_MAX: Final = 8
 NOTIFICATION_BYTES_MAX: Final = 4 * 1024 * 1024
 """Resources beyond this size are omitted from a notification. Their events still reference them."""
 
@@ -40,126 +40,156 @@ class EventEvaluator:
         self._sources = sources
         self._base = base
         self._clock_ms = clock_ms
-        self._room = asyncio.Semaphore(LOOKED_AT_ONCE)
+        self._check_slots = asyncio.Semaphore(CONCURRENT_CHECKS_MAX)
 
-    async def look(self, one: Subscription, asker: FhirRequester, waiting: QueuedEvent) -> None:
-        """Dequeue an event and number the resources that the subscriber may see.
+    async def process(
+        self, subscription: Subscription, requester: FhirRequester, queued_event: QueuedEvent
+    ) -> None:
+        """Dequeue an event, and create a numbered event for each of its resources that the subscriber may see.
 
-        Changes of the resources that the subscriber has been notified of ignore the filters. If access cannot be
-        determined, this raises Refused and the event stays queued.
+        A change to a resource that the subscriber was already notified of is reported even if it no longer matches the
+        filters. If access cannot be determined, this raises Refused and the event stays queued.
         """
-        if await self._gate.lacks_licence(asker):  # Opening the chart would log a read.
-            await self._store.database.run(self._store.tell, one.id, waiting, [])
+        if await self._gate.lacks_licence(requester):  # Opening the chart would log a read.
+            await self._store.database.run(self._store.number_event, subscription.id, queued_event, [])
             return
-        source = self._sources[one.asked.topic]
+        source = self._sources[subscription.asked.topic]
         # Each event is checked once, so repeated `$events` requests must not count as polling.
-        asking = QUESTION.set("")
+        context_token = REQUEST_KEY.set("")
         try:
-            async with self._room:
-                found = await self._matching(one, asker, waiting)
-                if isinstance(source, Records) and (notified := await self._notified(one, waiting)):
-                    found = {
-                        focus: record for focus, record in found.items() if notified.get(focus) != record
+            async with self._check_slots:
+                records_by_focus = await self._matching(subscription, requester, queued_event)
+                if isinstance(source, Records) and (
+                    notified_records := await self._notified_records(subscription, queued_event)
+                ):
+                    records_by_focus = {
+                        focus: record
+                        for focus, record in records_by_focus.items()
+                        if notified_records.get(focus) != record
                     }
-                    found = await source.changes(asker, waiting.patient, notified) | found
+                    records_by_focus = (
+                        await source.changes(requester, queued_event.patient, notified_records)
+                        | records_by_focus
+                    )
         finally:
-            QUESTION.reset(asking)
-        disclosures = {item: _disclosure(waiting.patient, *item) for item in found.items()}
-        withheld = await self._gate.withheld(asker, disclosures.values())
-        news = [item for item, disclosure in disclosures.items() if disclosure not in withheld]
-        await self._store.database.run(self._store.tell, one.id, waiting, news)
+            REQUEST_KEY.reset(context_token)
+        disclosures = {
+            focus_and_record: _disclosure(queued_event.patient, *focus_and_record)
+            for focus_and_record in records_by_focus.items()
+        }
+        withheld_disclosures = await self._gate.withheld(requester, disclosures.values())
+        visible_resources = [
+            focus_and_record
+            for focus_and_record, disclosure in disclosures.items()
+            if disclosure not in withheld_disclosures
+        ]
+        await self._store.database.run(
+            self._store.number_event, subscription.id, queued_event, visible_resources
+        )
 
     async def _matching(
-        self, one: Subscription, asker: FhirRequester, waiting: QueuedEvent
+        self, subscription: Subscription, requester: FhirRequester, queued_event: QueuedEvent
     ) -> dict[str, bytes]:
         """Map the reference of each readable new resource that matches the filters to its ledger id."""
-        source = self._sources[one.asked.topic]
+        source = self._sources[subscription.asked.topic]
         try:
-            news = await source.news(asker, waiting.patient, waiting.about)
-            queries = requests.queries(one.asked, self._base, self._clock_ms())
-            if news and queries:
+            new_resources = await source.news(requester, queued_event.patient, queued_event.ledger_id)
+            queries = requests.queries(subscription.asked, self._base, self._clock_ms())
+            if new_resources and queries:
                 # The scopes may have shrunk since the subscription was created.
-                allowed = [query for query in queries if not requests.missing_scopes(query, asker)]
-                chart = await source.chart(asker, waiting.patient)
-                news = await filter_matching(chart, allowed, news) if allowed else []
+                allowed_queries = [
+                    query for query in queries if not requests.missing_scopes(query, requester)
+                ]
+                chart = await source.chart(requester, queued_event.patient)
+                new_resources = (
+                    await filter_matching(chart, allowed_queries, new_resources) if allowed_queries else []
+                )
         except Refused as refusal:
             if refusal.code not in DENIED:
                 raise
             return {}
-        return {f"{entry.type}/{entry.id}": about for entry, about in news}
+        return {f"{entry.type}/{entry.id}": ledger_id for entry, ledger_id in new_resources}
 
-    async def _notified(self, one: Subscription, waiting: QueuedEvent) -> dict[str, bytes]:
-        return await self._store.database.query(self._store.notified, one.id, waiting.patient)
+    async def _notified_records(
+        self, subscription: Subscription, queued_event: QueuedEvent
+    ) -> dict[str, bytes]:
+        return await self._store.database.query(self._store.notified, subscription.id, queued_event.patient)
 
-    async def sift(self, one: Subscription, asker: FhirRequester, waiting: QueuedEvent) -> None:
-        """Dequeue an event only if it is certainly irrelevant to the subscriber. Raises the same errors as `look`."""
-        source = self._sources[one.asked.topic]
-        async with self._room:
-            is_news = await source.may_be(asker, waiting.patient, waiting.about)
+    async def drop_if_irrelevant(
+        self, subscription: Subscription, requester: FhirRequester, queued_event: QueuedEvent
+    ) -> None:
+        """Dequeue an event only if it is certainly irrelevant to the subscriber. Raises the same errors as `process`."""
+        source = self._sources[subscription.asked.topic]
+        async with self._check_slots:
+            is_relevant = await source.may_be(requester, queued_event.patient, queued_event.ledger_id)
             if (
-                not is_news
+                not is_relevant
                 and isinstance(source, Records)
-                and (notified := await self._notified(one, waiting))
+                and (notified_records := await self._notified_records(subscription, queued_event))
             ):
-                is_news = await source.has_changes(waiting.patient, notified)
-        if not is_news:
-            await self._store.database.run(self._store.tell, one.id, waiting, [])
+                is_relevant = await source.has_changes(queued_event.patient, notified_records)
+        if not is_relevant:
+            await self._store.database.run(self._store.number_event, subscription.id, queued_event, [])
 
-    async def standing(
-        self, one: Subscription, asker: FhirRequester, events: Sequence[NumberedEvent]
+    async def visible_events(
+        self, subscription: Subscription, requester: FhirRequester, events: Sequence[NumberedEvent]
     ) -> list[NumberedEvent]:
-        """Return the events that the subscriber may still see. Raises the same errors as `look`."""
-        source, found = self._sources[one.asked.topic], []
-        disclosures = [_disclosure(event.patient, event.focus, event.about) for event in events]
-        withheld = await self._gate.withheld(asker, disclosures)
+        """Return the events that the subscriber may still see. Raises the same errors as `process`."""
+        source, allowed_events = self._sources[subscription.asked.topic], []
+        disclosures = [_disclosure(event.patient, event.focus, event.ledger_id) for event in events]
+        withheld_disclosures = await self._gate.withheld(requester, disclosures)
         for event, disclosure in zip(events, disclosures, strict=True):
-            if disclosure not in withheld and await source.stands(asker, event.patient, event.about):
-                found.append(event)
-        return found
+            if disclosure not in withheld_disclosures and await source.stands(
+                requester, event.patient, event.ledger_id
+            ):
+                allowed_events.append(event)
+        return allowed_events
 
     async def notification(
         self,
-        one: Subscription,
-        asker: FhirRequester | None,
+        subscription: Subscription,
+        requester: FhirRequester | None,
         kind: str,
         events: Sequence[NumberedEvent] = (),
         content: str = "",
     ) -> bytes:
         """Encode a notification, including the currently readable resources if requested.
 
-        Raises the same errors as `look`.
+        Raises the same errors as `process`.
         """
-        content, room = content or one.asked.content, NOTIFICATION_BYTES_MAX
+        content, remaining_bytes = content or subscription.asked.content, NOTIFICATION_BYTES_MAX
         resources: dict[str, Entry] = {}
-        if content == requests.FULL and asker is not None:
-            for event in (each for each in events if each.about != REMOVED):
-                entry = await self._opened(one, asker, event)
-                room -= 0 if entry is None else len(entry.body or encode(entry.resource))
-                if entry is not None and room >= 0:
+        if content == requests.FULL and requester is not None:
+            for event in (numbered_event for numbered_event in events if numbered_event.ledger_id != REMOVED):
+                entry = await self._read_focus(subscription, requester, event)
+                remaining_bytes -= 0 if entry is None else len(entry.body or encode(entry.resource))
+                if entry is not None and remaining_bytes >= 0:
                     resources[event.focus] = entry
         now_ms = self._clock_ms()
-        return encode(notifications.notification(one, kind, self._base, now_ms, events, content, resources))
+        return encode(
+            notifications.notification(subscription, kind, self._base, now_ms, events, content, resources)
+        )
 
     async def message(
-        self, one: Subscription, asker: FhirRequester, events: Sequence[NumberedEvent]
+        self, subscription: Subscription, requester: FhirRequester, events: Sequence[NumberedEvent]
     ) -> Message | None:
-        """Return the notification of some events, or None if its resource is no longer readable.
+        """Return the notification for some events, or None if its resource is no longer readable.
 
-        A plain R4 subscription has one event per notification. Raises the same errors as `look`.
+        A plain R4 subscription has one event per notification. Raises the same errors as `process`.
         """
-        asked, event = one.asked, events[0]
-        if not asked.plain_type:
-            return Message(await self.notification(one, asker, notifications.EVENTS, events))
-        if not asked.payload:
-            return Message(b"" if asked.channel == requests.HOOK else f"ping {one.id}".encode())
-        if event.about == REMOVED:
+        settings, event = subscription.asked, events[0]
+        if not settings.plain_type:
+            return Message(await self.notification(subscription, requester, notifications.EVENTS, events))
+        if not settings.payload:
+            return Message(b"" if settings.channel == requests.HOOK else f"ping {subscription.id}".encode())
+        if event.ledger_id == REMOVED:
             return Message(method="DELETE", path=event.focus)
-        entry = await self._opened(one, asker, event)
+        entry = await self._read_focus(subscription, requester, event)
         if entry is None or await self._gate.withheld(
-            asker, [Disclosure(entry.type, event.patient, entry.record)]
+            requester, [Disclosure(entry.type, event.patient, entry.record)]
         ):
             return None
-        body, media_type = entry.body or encode(entry.resource), asked.payload
+        body, media_type = entry.body or encode(entry.resource), settings.payload
         if media_type in XML_TYPES:
             try:
                 body = (await asyncio.to_thread(xml.xml_of, dict(entry.resource))).encode()
@@ -167,18 +197,25 @@ class EventEvaluator:
                 media_type = JSON  # A resource with elements that R4 does not define has no XML form.
         return Message(body, media_type, "PUT", event.focus)
 
-    async def _opened(self, one: Subscription, asker: FhirRequester, event: NumberedEvent) -> Entry | None:
+    async def _read_focus(
+        self, subscription: Subscription, requester: FhirRequester, event: NumberedEvent
+    ) -> Entry | None:
         try:
-            chart = await self._sources[one.asked.topic].chart(asker, event.patient)
+            chart = await self._sources[subscription.asked.topic].chart(requester, event.patient)
         except Refused as refusal:
             if refusal.code not in DENIED:
                 raise
             return None
-        kind, _, identifier = event.focus.partition("/")
-        return chart.find(kind, identifier)
+        resource_type, _, identifier = event.focus.partition("/")
+        return chart.find(resource_type, identifier)
 
 
-def _disclosure(patient: bytes, focus: str, about: bytes) -> Disclosure:
-    """Describe an event to the gate. A subscriber must learn of a removal, also after an erasure or a denial."""
-    kind = focus.partition("/")[0]
-    return Disclosure(kind) if about == REMOVED else Disclosure(kind, patient, about)
+def _disclosure(patient: bytes, focus: str, ledger_id: bytes) -> Disclosure:
+    """Describe an event to the gate.
+
+    A removal names no patient, because the subscriber must learn of it even after an erasure or a denial.
+    """
+    resource_type = focus.partition("/")[0]
+    return (
+        Disclosure(resource_type) if ledger_id == REMOVED else Disclosure(resource_type, patient, ledger_id)
+    )

@@ -24,7 +24,7 @@ SETTINGS_KEY: Final = Tag("consilium/subscriptions/1")
 
 
 def paths(config: Config) -> list[Path]:
-    """Return the file that may exist."""
+    """Return the path of the earlier release's database, which may not exist."""
     return endpoint_paths(config, "subscriptions.sqlite")
 
 
@@ -41,20 +41,20 @@ def load(transaction: DatabaseTransaction, path: Path) -> None:
 
 def _copy(transaction: DatabaseTransaction, file: sqlite3.Connection) -> None:
     key = SETTINGS_KEY.digest(wallet_of(transaction).root)
-    for identifier, who, asked, *rest in file.execute(
+    for identifier, subscriber_json, encrypted_settings, *other_fields in file.execute(
         "SELECT id, who, asked, status, error, since, told FROM subscription ORDER BY rowid"
     ):
-        settings = msgspec.json.decode(boxes.unlock(key, asked), type=Asked)
-        subscriber = msgspec.json.decode(who, type=Subscriber)
-        save_subscription(transaction, Subscription(identifier, subscriber, settings, *rest))
+        settings = msgspec.json.decode(boxes.unlock(key, encrypted_settings), type=Asked)
+        subscriber = msgspec.json.decode(subscriber_json, type=Subscriber)
+        save_subscription(transaction, Subscription(identifier, subscriber, settings, *other_fields))
     for row in file.execute("SELECT subscription, patient, about, time_ms FROM waiting ORDER BY place"):
         enqueue(transaction, *row)
-    for identifier, sent, *event in file.execute(
+    for identifier, is_sent, *event_fields in file.execute(
         "SELECT subscription, sent, number, patient, about, focus, time_ms FROM event"
     ):
-        save_event(transaction, identifier, NumberedEvent(*event), is_sent=bool(sent))
+        save_event(transaction, identifier, NumberedEvent(*event_fields), is_sent=bool(is_sent))
     for (cursor,) in file.execute("SELECT cursor FROM heard WHERE what = 'ledger'"):
         transaction.upsert(PROGRESS, {"name": LEDGER, "value": cursor})
     transaction.insert_new(
-        QUEUED_PROPOSALS, [{"id": one} for (one,) in file.execute("SELECT id FROM proposal")]
+        QUEUED_PROPOSALS, [{"id": proposal_id} for (proposal_id,) in file.execute("SELECT id FROM proposal")]
     )

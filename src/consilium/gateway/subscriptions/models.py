@@ -11,7 +11,7 @@ from consilium.gateway.subscriptions.requests import Asked
 
 REQUESTED, ACTIVE, ERROR, OFF = "requested", "active", "error", "off"
 REMOVED: Final = b""
-"""The `about` of a numbered event whose resource was deleted, moved, erased or restricted."""
+"""The `ledger_id` of a numbered event whose resource was deleted, moved, erased or restricted."""
 
 
 class Subscription(msgspec.Struct, frozen=True):
@@ -38,17 +38,17 @@ class Message(NamedTuple):
 class QueuedEvent(NamedTuple):
     """A queued event whose visibility to the subscriber has not been checked yet."""
 
-    place: int
+    position: int
     patient: bytes
-    about: bytes
+    ledger_id: bytes
     time_ms: int
 
 
 class NumberedEvent(NamedTuple):
-    """A numbered event. `focus` is a reference such as `Observation/…`, and `about` is its id on the ledger."""
+    """A numbered event. `focus` is a reference such as `Observation/…`, and `ledger_id` is its id on the ledger."""
 
     number: int
     patient: bytes
-    about: bytes
+    ledger_id: bytes
     focus: str
     time_ms: int

@@ -22,36 +22,40 @@ BUNDLE_PROFILE: Final = f"{DEFINITIONS}backport-subscription-notification-r4"
 
 
 def status_of(
-    one: Subscription, kind: str, base: str, events: Sequence[NumberedEvent] = (), content: str = EMPTY
+    subscription: Subscription,
+    kind: str,
+    base: str,
+    events: Sequence[NumberedEvent] = (),
+    content: str = EMPTY,
 ) -> dict[str, Any]:
     """Return the Parameters resource with a subscription's status and events."""
-    given: list[dict[str, Any]] = [
-        {"name": "subscription", "valueReference": {"reference": f"{base}/Subscription/{one.id}"}},
-        {"name": "topic", "valueCanonical": one.asked.topic},
-        {"name": "status", "valueCode": one.status},
+    parameters: list[dict[str, Any]] = [
+        {"name": "subscription", "valueReference": {"reference": f"{base}/Subscription/{subscription.id}"}},
+        {"name": "topic", "valueCanonical": subscription.asked.topic},
+        {"name": "status", "valueCode": subscription.status},
         {"name": "type", "valueCode": kind},
-        {"name": "events-since-subscription-start", "valueString": str(one.told)},
+        {"name": "events-since-subscription-start", "valueString": str(subscription.told)},
     ]
     for event in events:
-        part: list[dict[str, Any]] = [
+        event_parts: list[dict[str, Any]] = [
             {"name": "event-number", "valueString": str(event.number)},
             {"name": "timestamp", "valueInstant": instant(event.time_ms)},
         ]
         if content != EMPTY:
-            part.append({"name": "focus", "valueReference": {"reference": f"{base}/{event.focus}"}})
-        given.append({"name": "notification-event", "part": part})
-    if one.error:
-        given.append({"name": "error", "valueCodeableConcept": {"text": one.error}})
+            event_parts.append({"name": "focus", "valueReference": {"reference": f"{base}/{event.focus}"}})
+        parameters.append({"name": "notification-event", "part": event_parts})
+    if subscription.error:
+        parameters.append({"name": "error", "valueCodeableConcept": {"text": subscription.error}})
     return {
         "resourceType": "Parameters",
-        "id": one.id,
+        "id": subscription.id,
         "meta": {"profile": [STATUS_PROFILE]},
-        "parameter": given,
+        "parameter": parameters,
     }
 
 
 def notification(
-    one: Subscription,
+    subscription: Subscription,
     kind: str,
     base: str,
     now_ms: int,
@@ -63,8 +67,8 @@ def notification(
     entries: list[dict[str, Any]] = [
         {
             "fullUrl": uuid.uuid4().urn,
-            "resource": status_of(one, kind, base, events, content),
-            "request": {"method": "GET", "url": f"Subscription/{one.id}/$status"},
+            "resource": status_of(subscription, kind, base, events, content),
+            "request": {"method": "GET", "url": f"Subscription/{subscription.id}/$status"},
             "response": {"status": "200"},
         }
     ]
@@ -77,15 +81,15 @@ def notification(
                 "response": {"status": "200"},
             }
         )
-    last = {event.focus: event.about for event in events} if content != EMPTY else {}
+    latest_id_by_focus = {event.focus: event.ledger_id for event in events} if content != EMPTY else {}
     entries += [
         {
             "fullUrl": f"{base}/{focus}",
             "request": {"method": "DELETE", "url": focus},
             "response": {"status": "204"},
         }
-        for focus, about in last.items()
-        if about == REMOVED
+        for focus, ledger_id in latest_id_by_focus.items()
+        if ledger_id == REMOVED
     ]
     return {
         "resourceType": "Bundle",

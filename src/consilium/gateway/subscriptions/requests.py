@@ -29,7 +29,7 @@ FILTER: Final = f"{DEFINITIONS}backport-filter-criteria"
 CONTENT: Final = f"{DEFINITIONS}backport-payload-content"
 HEARTBEAT: Final = f"{DEFINITIONS}backport-heartbeat-period"
 TIMEOUT: Final = f"{DEFINITIONS}backport-timeout"
-AT_ONCE: Final = f"{DEFINITIONS}backport-max-count"
+MAX_COUNT: Final = f"{DEFINITIONS}backport-max-count"
 
 HOOK, WEBSOCKET = "rest-hook", "websocket"
 EMPTY, ID_ONLY, FULL = "empty", "id-only", "full-resource"
@@ -45,10 +45,10 @@ ANSWER_S_MAX: Final = 30
 EVENTS_AT_ONCE_MAX: Final = 100
 """The maximum number of events per notification."""
 
-REMEMBERED_MAX: Final = 5_000
+CACHE_SIZE: Final = 5_000
 
 _HEADER: Final = re.compile(r"([!#$%&'*+.^_`|~0-9A-Za-z-]+): ?([\x20-\x7e]*)")
-_OURS: Final = frozenset(
+_RESERVED_HEADERS: Final = frozenset(
     {"connection", "content-length", "content-type", "expect", "host", "te", "trailer", "transfer-encoding"}
     | {"upgrade"}
 )
@@ -86,143 +86,169 @@ def read(resource: Any) -> Asked:
         raise Refused("gateway.bad_request", "the body is not a Subscription")
     channel = resource.get("channel")
     if not isinstance(channel, Mapping) or channel.get("type") not in (HOOK, WEBSOCKET):
-        raise _bad("channel.type", f"expected {HOOK} or {WEBSOCKET}")
+        raise _bad_element("channel.type", f"expected {HOOK} or {WEBSOCKET}")
     is_hook = channel["type"] == HOOK
-    asked = Asked(
+    settings = Asked(
         topic=text(resource.get("criteria")),
-        endpoint=_short(channel.get("endpoint"), "channel.endpoint", ENDPOINT_CHARS_MAX) if is_hook else "",
-        filters=tuple(text(one) for one in _extended(resource.get("_criteria"), FILTER)),
+        endpoint=_bounded_text(channel.get("endpoint"), "channel.endpoint", ENDPOINT_CHARS_MAX)
+        if is_hook
+        else "",
+        filters=tuple(
+            text(filter_value) for filter_value in _extension_values(resource.get("_criteria"), FILTER)
+        ),
         headers=_headers(channel.get("header", [])) if is_hook else (),
         heartbeat_s=_number(channel, HEARTBEAT, (HEARTBEAT_S_MIN, HEARTBEAT_S_MAX), 0),
         answer_s=_number(channel, TIMEOUT, (1, ANSWER_S_MAX), ANSWER_S_MAX),
-        events_at_once=_number(channel, AT_ONCE, (1, EVENTS_AT_ONCE_MAX), EVENTS_AT_ONCE_MAX),
+        events_at_once=_number(channel, MAX_COUNT, (1, EVENTS_AT_ONCE_MAX), EVENTS_AT_ONCE_MAX),
         end_ms=_end(resource.get("end")),
-        reason=_short(resource.get("reason", ""), "reason", REASON_CHARS_MAX),
+        reason=_bounded_text(resource.get("reason", ""), "reason", REASON_CHARS_MAX),
         channel=channel["type"],
     )
-    asked = _with_topic(asked, channel) if asked.topic in TOPICS else _with_search(asked, channel)
-    queries(asked)
-    return asked
+    settings = _with_topic(settings, channel) if settings.topic in TOPICS else _with_search(settings, channel)
+    queries(settings)
+    return settings
 
 
-def _with_topic(asked: Asked, channel: Mapping[str, Any]) -> Asked:
+def _with_topic(settings: Asked, channel: Mapping[str, Any]) -> Asked:
     if channel.get("payload", "application/fhir+json") not in ("application/fhir+json", "application/json"):
-        raise _bad("channel.payload", "expected application/fhir+json")
-    content = _extended(channel.get("_payload"), CONTENT) or [EMPTY]
+        raise _bad_element("channel.payload", "expected application/fhir+json")
+    content = _extension_values(channel.get("_payload"), CONTENT) or [EMPTY]
     if content[0] not in (EMPTY, ID_ONLY, FULL):
-        raise _bad("channel.payload.extension", f"expected {EMPTY}, {ID_ONLY} or {FULL}")
-    if len(asked.filters) > FILTERS_MAX:
-        raise _bad("criteria.extension", f"{len(asked.filters)} filters; the limit is {FILTERS_MAX}")
-    for one in asked.filters:
-        for name, value in parse_qsl(one.partition("?")[2], keep_blank_values=True):
+        raise _bad_element("channel.payload.extension", f"expected {EMPTY}, {ID_ONLY} or {FULL}")
+    if len(settings.filters) > FILTERS_MAX:
+        raise _bad_element(
+            "criteria.extension", f"{len(settings.filters)} filters; the limit is {FILTERS_MAX}"
+        )
+    for filter_text in settings.filters:
+        for name, value in parse_qsl(filter_text.partition("?")[2], keep_blank_values=True):
             if not value:  # A search ignores such a parameter, so `patient=` would select all patients.
-                raise _bad("criteria.extension", f"{name[:60]} has no value")
-    return msgspec.structs.replace(asked, content=content[0])
+                raise _bad_element("criteria.extension", f"{name[:60]} has no value")
+    return msgspec.structs.replace(settings, content=content[0])
 
 
-def _with_search(asked: Asked, channel: Mapping[str, Any]) -> Asked:
-    """Complete a subscription whose `criteria`, which `asked.topic` still holds, is a plain R4 search."""
-    criteria = asked.topic
+def _with_search(settings: Asked, channel: Mapping[str, Any]) -> Asked:
+    """Complete the settings of a plain R4 subscription. Its search `criteria` arrives in `settings.topic`."""
+    criteria = settings.topic
     if not criteria.partition("?")[0].isalpha():
-        raise _bad(
+        raise _bad_element(
             "criteria", f"expected a search such as Observation?status=final, or a topic: {', '.join(TOPICS)}"
         )
-    kind = parse_criteria(criteria, "Subscription.criteria").type
-    if kind in ("Consent", "Subscription"):
-        raise _bad(
-            "criteria", f"a search for {kind} is not supported; {CONSENT.url} reports proposed consents"
+    resource_type = parse_criteria(criteria, "Subscription.criteria").type
+    if resource_type in ("Consent", "Subscription"):
+        raise _bad_element(
+            "criteria",
+            f"a search for {resource_type} is not supported; {CONSENT.url} reports proposed consents",
         )
-    content = _extended(channel.get("_payload"), CONTENT)
-    for url, given in ((FILTER, asked.filters), (HEARTBEAT, asked.heartbeat_s), (CONTENT, content)):
-        if given:
-            raise _bad("criteria", f"the extension {url.rpartition('/')[2]} needs a topic, not a search")
+    content = _extension_values(channel.get("_payload"), CONTENT)
+    for url, extension_value in (
+        (FILTER, settings.filters),
+        (HEARTBEAT, settings.heartbeat_s),
+        (CONTENT, content),
+    ):
+        if extension_value:
+            raise _bad_element(
+                "criteria", f"the extension {url.rpartition('/')[2]} needs a topic, not a search"
+            )
     payload = channel.get("payload", "")
     if payload not in ("", *JSON_TYPES, *XML_TYPES):
-        raise _bad("channel.payload", "expected application/fhir+json, application/fhir+xml or no payload")
-    payload = payload if asked.channel == HOOK else ""  # A WebSocket's `ping` has no payload.
+        raise _bad_element(
+            "channel.payload", "expected application/fhir+json, application/fhir+xml or no payload"
+        )
+    payload = payload if settings.channel == HOOK else ""  # A WebSocket's `ping` has no payload.
     return msgspec.structs.replace(
-        asked,
-        topic=(ACCESS if kind in ACCESS.types else RECORD).url,
+        settings,
+        topic=(ACCESS if resource_type in ACCESS.types else RECORD).url,
         filters=(criteria,),
         content=FULL if payload else EMPTY,
         events_at_once=1,
-        plain_type=kind,
+        plain_type=resource_type,
         payload=payload,
     )
 
 
-def queries(asked: Asked, base: str = "", now_ms: int = 0) -> list[Query]:
+def queries(settings: Asked, base: str = "", now_ms: int = 0) -> list[Query]:
     """Parse a subscription's filters as queries. Raises the same errors as `read`."""
-    topic, found = TOPICS[asked.topic], []
-    for one in asked.filters:
-        kind, _, given = one.partition("?")
-        if (topic.types and kind not in topic.types) or not kind.isalpha():
-            raise _bad(
+    topic, parsed_queries = TOPICS[settings.topic], []
+    for filter_text in settings.filters:
+        resource_type, _, query_string = filter_text.partition("?")
+        if (topic.types and resource_type not in topic.types) or not resource_type.isalpha():
+            raise _bad_element(
                 "criteria.extension",
                 f"expected a filter such as {min(topic.types or ['Observation'])}?patient=ID",
             )
-        found.append(parse(kind, parse_qsl(given, keep_blank_values=True), base=base, now_ms=now_ms))
-    return found
+        parsed_queries.append(
+            parse(resource_type, parse_qsl(query_string, keep_blank_values=True), base=base, now_ms=now_ms)
+        )
+    return parsed_queries
 
 
-def missing_scopes(query: Query, asker: FhirRequester) -> list[str]:
+def missing_scopes(query: Query, requester: FhirRequester) -> list[str]:
     """Return the types whose content a filter's chains would reveal, but that the requester may not read or search."""
-    chained = types_of(query) - {query.type}
-    return sorted(one for one in chained if not (asker.scopes.may("r", one) or asker.scopes.may("s", one)))
+    chained_types = types_of(query) - {query.type}
+    return sorted(
+        resource_type
+        for resource_type in chained_types
+        if not (requester.scopes.may("r", resource_type) or requester.scopes.may("s", resource_type))
+    )
 
 
-@lru_cache(maxsize=REMEMBERED_MAX)
-def patients(asked: Asked, launched_for: bytes | None, base: str = "") -> frozenset[bytes] | None:
-    """Return the patients that a subscription covers, or None for all. `launched_for` is the launch patient, if any.
+@lru_cache(maxsize=CACHE_SIZE)
+def patients(settings: Asked, launch_patient: bytes | None, base: str = "") -> frozenset[bytes] | None:
+    """Return the patients that a subscription covers, or None for all. `launch_patient` is the launch patient, if any.
 
     Raises:
         Refused: `gateway.bad_request` if the topic needs a patient and none is given, or `gateway.denied`.
     """
-    topic, named = TOPICS[asked.topic], [frozenset(patients_of(one)) for one in queries(asked, base)]
-    everybody = not named or not all(named)
-    if launched_for is not None:
-        if not everybody and launched_for not in frozenset().union(*named):
+    topic, patients_per_filter = (
+        TOPICS[settings.topic],
+        [frozenset(patients_of(query)) for query in queries(settings, base)],
+    )
+    covers_everyone = not patients_per_filter or not all(patients_per_filter)
+    if launch_patient is not None:
+        if not covers_everyone and launch_patient not in frozenset().union(*patients_per_filter):
             raise Refused("gateway.denied")
-        return frozenset({launched_for})
-    if everybody and topic.named:
-        place = "criteria" if asked.plain_type else "criteria.extension"
-        raise _bad(place, f"name the patient: {min(topic.types)}?patient=ID")
-    return None if everybody else frozenset().union(*named)
+        return frozenset({launch_patient})
+    if covers_everyone and topic.needs_patient:
+        element_path = "criteria" if settings.plain_type else "criteria.extension"
+        raise _bad_element(element_path, f"name the patient: {min(topic.types)}?patient=ID")
+    return None if covers_everyone else frozenset().union(*patients_per_filter)
 
 
-def written(asked: Asked, identifier: str, status: str, error: str) -> dict[str, Any]:
+def to_resource(settings: Asked, identifier: str, status: str, error: str) -> dict[str, Any]:
     """Return the Subscription resource. Its headers are omitted because they may contain credentials."""
-    found: dict[str, Any] = {
+    resource: dict[str, Any] = {
         "resourceType": "Subscription",
         "id": identifier,
         "status": status,
-        **({} if asked.end_ms is None else {"end": instant(asked.end_ms)}),
-        "reason": asked.reason or topic_name(TOPICS[asked.topic]),
+        **({} if settings.end_ms is None else {"end": instant(settings.end_ms)}),
+        "reason": settings.reason or topic_name(TOPICS[settings.topic]),
         **({"error": error} if error else {}),
     }
-    channel = {"type": asked.channel, **({"endpoint": asked.endpoint} if asked.endpoint else {})}
-    if asked.plain_type:
+    channel = {"type": settings.channel, **({"endpoint": settings.endpoint} if settings.endpoint else {})}
+    if settings.plain_type:
         criteria = next(
-            iter(asked.filters), asked.plain_type
+            iter(settings.filters), settings.plain_type
         )  # An erasure removes a search that names the patient.
-        payload = {"payload": asked.payload} if asked.payload else {}
-        return found | {"criteria": criteria, "channel": channel | payload}
+        payload = {"payload": settings.payload} if settings.payload else {}
+        return resource | {"criteria": criteria, "channel": channel | payload}
     extensions = [
-        {"url": TIMEOUT, "valueUnsignedInt": asked.answer_s},
-        {"url": AT_ONCE, "valuePositiveInt": asked.events_at_once},
+        {"url": TIMEOUT, "valueUnsignedInt": settings.answer_s},
+        {"url": MAX_COUNT, "valuePositiveInt": settings.events_at_once},
     ]
-    if asked.heartbeat_s:
-        extensions.insert(0, {"url": HEARTBEAT, "valueUnsignedInt": asked.heartbeat_s})
-    found |= {"meta": {"profile": [PROFILE]}, "criteria": asked.topic}
-    if asked.filters:
-        found["_criteria"] = {"extension": [{"url": FILTER, "valueString": one} for one in asked.filters]}
-    found["channel"] = {
+    if settings.heartbeat_s:
+        extensions.insert(0, {"url": HEARTBEAT, "valueUnsignedInt": settings.heartbeat_s})
+    resource |= {"meta": {"profile": [PROFILE]}, "criteria": settings.topic}
+    if settings.filters:
+        resource["_criteria"] = {
+            "extension": [{"url": FILTER, "valueString": filter_text} for filter_text in settings.filters]
+        }
+    resource["channel"] = {
         "extension": extensions,
         **channel,
         "payload": "application/fhir+json",
-        "_payload": {"extension": [{"url": CONTENT, "valueCode": asked.content}]},
+        "_payload": {"extension": [{"url": CONTENT, "valueCode": settings.content}]},
     }
-    return found
+    return resource
 
 
 def topic_name(topic: Topic) -> str:
@@ -235,35 +261,39 @@ def instant(time_ms: int) -> str:
     return datetime.fromtimestamp(time_ms / 1_000, UTC).isoformat(timespec="milliseconds")
 
 
-def _extended(element: Any, url: str) -> list[Any]:
+def _extension_values(element: Any, url: str) -> list[Any]:
     """Return the values of an element's extensions with this URL."""
-    found = element.get("extension") if isinstance(element, Mapping) else None
+    extensions = element.get("extension") if isinstance(element, Mapping) else None
     return [
         value
-        for one in parts(found)
-        if one.get("url") == url
-        for name, value in one.items()
+        for extension in parts(extensions)
+        if extension.get("url") == url
+        for name, value in extension.items()
         if name.startswith("value")
     ]
 
 
 def _number(channel: Mapping[str, Any], url: str, bounds: tuple[int, int], default: int) -> int:
-    least, most = bounds
-    for value in _extended(channel, url):
-        if type(value) is not int or not least <= value <= most:
-            raise _bad("channel.extension", f"{url.rpartition('/')[2]}: expected {least} to {most}")
+    minimum, maximum = bounds
+    for value in _extension_values(channel, url):
+        if type(value) is not int or not minimum <= value <= maximum:
+            raise _bad_element(
+                "channel.extension", f"{url.rpartition('/')[2]}: expected {minimum} to {maximum}"
+            )
         return value
     return default
 
 
-def _headers(given: Any) -> tuple[str, ...]:
-    if not isinstance(given, Sequence) or isinstance(given, str) or len(given) > HEADERS_MAX:
-        raise _bad("channel.header", f"expected a list of at most {HEADERS_MAX}")
-    for one in given:
-        found = _HEADER.fullmatch(one) if isinstance(one, str) and len(one) <= HEADER_CHARS_MAX else None
-        if found is None or found[1].lower() in _OURS:
-            raise _bad("channel.header", "expected a header such as `Authorization: Bearer …`")
-    return tuple(given)
+def _headers(headers: Any) -> tuple[str, ...]:
+    if not isinstance(headers, Sequence) or isinstance(headers, str) or len(headers) > HEADERS_MAX:
+        raise _bad_element("channel.header", f"expected a list of at most {HEADERS_MAX}")
+    for header in headers:
+        match = (
+            _HEADER.fullmatch(header) if isinstance(header, str) and len(header) <= HEADER_CHARS_MAX else None
+        )
+        if match is None or match[1].lower() in _RESERVED_HEADERS:
+            raise _bad_element("channel.header", "expected a header such as `Authorization: Bearer …`")
+    return tuple(headers)
 
 
 def split_header(header: str) -> tuple[str, str]:
@@ -272,20 +302,20 @@ def split_header(header: str) -> tuple[str, str]:
     return name, value.strip()
 
 
-def _end(given: Any) -> int | None:
-    if given is None:
+def _end(end_value: Any) -> int | None:
+    if end_value is None:
         return None
     try:
-        return moment(text(given)).start_ms
+        return moment(text(end_value)).start_ms
     except (ValueError, OverflowError):
-        raise _bad("end", "expected a time") from None
+        raise _bad_element("end", "expected a time") from None
 
 
-def _short(given: Any, place: str, chars_max: int) -> str:
-    if not isinstance(given, str) or len(given) > chars_max:
-        raise _bad(place, f"expected a text of at most {chars_max} characters")
-    return given
+def _bounded_text(value: Any, element_path: str, chars_max: int) -> str:
+    if not isinstance(value, str) or len(value) > chars_max:
+        raise _bad_element(element_path, f"expected a text of at most {chars_max} characters")
+    return value
 
 
-def _bad(place: str, why: str) -> Refused:
-    return Refused("gateway.bad_request", f"Subscription.{place}: {why}")
+def _bad_element(element_path: str, reason: str) -> Refused:
+    return Refused("gateway.bad_request", f"Subscription.{element_path}: {reason}")

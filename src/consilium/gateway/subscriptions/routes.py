@@ -40,35 +40,35 @@ from consilium.gateway.subscriptions.store import Store
 from consilium.gateway.subscriptions.tasks import Tasks
 from consilium.gateway.subscriptions.topics import TASK, TOPICS
 from consilium.gateway.subscriptions.webhooks import WebhookClient
-from consilium.gateway.subscriptions.websocket_channel import WORD_S, WebSocketChannel
+from consilium.gateway.subscriptions.websocket_channel import TOKEN_LIFETIME_S, WebSocketChannel
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_s
 
 TYPE: Final = "Subscription"
-EVENTS_PER_ANSWER: Final = 100
+EVENTS_PER_RESPONSE: Final = 100
 EVENT_DIGITS_MAX: Final = 18
 """Event numbers have 64 bits, because a restore skips far ahead."""
-LOOKS_PER_ANSWER: Final = 100
+CHECKS_PER_RESPONSE: Final = 100
 """The maximum number of queued events that one `$events` request processes."""
 WEBSOCKET_PATH: Final = f"{ROOT}/notifications"
-_WORD: Final = "$get-ws-binding-token"
+_TOKEN_OPERATION: Final = "$get-ws-binding-token"
 _PATH: Final = f"{ROOT}/{TYPE}"
-_ONE: Final = f"{_PATH}/{{id:[0-9a-f]{{32}}}}"
+_INSTANCE_PATH: Final = f"{_PATH}/{{id:[0-9a-f]{{32}}}}"
 _OPERATION: Final = "http://hl7.org/fhir/uv/subscriptions-backport/OperationDefinition/backport-subscription-"
 _SEARCH_PARAMETERS: Final = {"_id": "token", "status": "token", "url": "uri"}
 
 SERVED: Final = DeclaredCapabilities(
     interactions={TYPE: ("create", "read", "update", "delete", "search-type")},
-    operations={TYPE: {name: f"{_OPERATION}{name}" for name in ("status", "events", _WORD[1:])}},
+    operations={TYPE: {name: f"{_OPERATION}{name}" for name in ("status", "events", _TOKEN_OPERATION[1:])}},
     parameters={TYPE: [{"name": name, "type": kind} for name, kind in _SEARCH_PARAMETERS.items()]},
     details={
         TYPE: {
             "extension": [
                 {
                     "url": f"{requests.DEFINITIONS}capabilitystatement-subscriptiontopic-canonical",
-                    "valueCanonical": one,
+                    "valueCanonical": topic_url,
                 }
-                for one in TOPICS
+                for topic_url in TOPICS
             ],
             "supportedProfile": [requests.PROFILE],
         }
@@ -84,11 +84,11 @@ class SubscriptionHandler:
         askers: TokenResolver,
         subscribers: Subscribers,
         store: Store,
-        hearing: EventCollector,
-        sending: NotificationSender,
-        looking: EventEvaluator,
-        hooks: WebhookClient,
-        lines: WebSocketChannel,
+        collector: EventCollector,
+        sender: NotificationSender,
+        evaluator: EventEvaluator,
+        webhooks: WebhookClient,
+        websockets: WebSocketChannel,
         tasks: Tasks,
     ) -> None:
         self._tasks = tasks
@@ -96,11 +96,11 @@ class SubscriptionHandler:
         self._subscribers = subscribers
         self._store = store
         self._database = store.database
-        self._hearing = hearing
-        self._sending = sending
-        self._looking = looking
-        self._hooks = hooks
-        self._lines = lines
+        self._collector = collector
+        self._sender = sender
+        self._evaluator = evaluator
+        self._webhooks = webhooks
+        self._websockets = websockets
 
     def routes(self) -> list[web.RouteDef]:
         """Return the routes. Register them before the generic read routes."""
@@ -110,145 +110,175 @@ class SubscriptionHandler:
             web.get(_PATH, self.search),
             web.post(f"{_PATH}/_search", self.search_by_form),
             web.get(WEBSOCKET_PATH, self.connect),
-            *(make(f"{_PATH}/$status", self.statuses) for make in (web.get, web.post)),
-            *(make(f"{_PATH}/{_WORD}", self.bind) for make in (web.get, web.post)),
-            *(make(f"{_ONE}/{_WORD}", self.bind) for make in (web.get, web.post)),
-            web.get(_ONE, self.read),
-            web.put(_ONE, self.update),
-            web.delete(_ONE, self.remove),
-            *(make(f"{_ONE}/$status", self.status) for make in (web.get, web.post)),
-            *(make(f"{_ONE}/$events", self.events) for make in (web.get, web.post)),
+            *(make_route(f"{_PATH}/$status", self.statuses) for make_route in (web.get, web.post)),
+            *(make_route(f"{_PATH}/{_TOKEN_OPERATION}", self.bind) for make_route in (web.get, web.post)),
+            *(
+                make_route(f"{_INSTANCE_PATH}/{_TOKEN_OPERATION}", self.bind)
+                for make_route in (web.get, web.post)
+            ),
+            web.get(_INSTANCE_PATH, self.read),
+            web.put(_INSTANCE_PATH, self.update),
+            web.delete(_INSTANCE_PATH, self.remove),
+            *(make_route(f"{_INSTANCE_PATH}/$status", self.status) for make_route in (web.get, web.post)),
+            *(make_route(f"{_INSTANCE_PATH}/$events", self.events) for make_route in (web.get, web.post)),
         ]
 
     # --- subscribing ---
 
     async def create(self, request: web.Request) -> web.StreamResponse:
         """Create a subscription. The webhook handshake follows asynchronously."""
-        asker, who = await self._who(request)
+        requester, subscriber = await self._authenticate(request)
         resource = await read_resource(request)
-        wanted = await self._read(resource, asker, base_of(request))
-        since = str(await self._hearing.position(wanted.topic))
-        made = Subscription(new_id().hex(), who, wanted, _initial_status(resource, wanted), "", since)
-        await self._database.run(self._store.add, made)
-        self._sending.changed(made.id)
-        place = f"{base_of(request)}/{TYPE}/{made.id}"
-        return await fhir_response(request, _resource(made), status=201, headers={hdrs.LOCATION: place})
+        settings = await self._read(resource, requester, base_of(request))
+        start_cursor = str(await self._collector.position(settings.topic))
+        subscription = Subscription(
+            new_id().hex(), subscriber, settings, _initial_status(resource, settings), "", start_cursor
+        )
+        await self._database.run(self._store.add, subscription)
+        self._sender.changed(subscription.id)
+        location = f"{base_of(request)}/{TYPE}/{subscription.id}"
+        return await fhir_response(
+            request, _resource(subscription), status=201, headers={hdrs.LOCATION: location}
+        )
 
     async def update(self, request: web.Request) -> web.StreamResponse:
         """Update a subscription, or restart one in error. Omitted headers are kept if the webhook URL is unchanged."""
-        asker, who, known = await self._own(request)
-        _as_subscriber(asker, known)
+        requester, subscriber, subscription = await self._own_subscription(request)
+        _as_subscriber(requester, subscription)
         resource = await read_resource(request)
-        wanted = await self._read(resource, asker, base_of(request))
-        if wanted.endpoint == known.asked.endpoint and "header" not in resource["channel"]:
-            wanted = msgspec.structs.replace(wanted, headers=known.asked.headers)
-        status = _initial_status(resource, wanted)
+        settings = await self._read(resource, requester, base_of(request))
+        if settings.endpoint == subscription.asked.endpoint and "header" not in resource["channel"]:
+            settings = msgspec.structs.replace(settings, headers=subscription.asked.headers)
+        status = _initial_status(resource, settings)
         # Tasks are not scanned while they have no subscriber, so a new subscriber must first skip the old ones.
-        is_new = known.status == OFF or (wanted.topic == TASK.url and known.asked.topic != TASK.url)
-        since = str(await self._hearing.position(wanted.topic)) if is_new else known.since
-        made = await self._database.run(self._store.change, known.id, wanted, status, since, who.scope)
-        if made is None:
+        is_new = subscription.status == OFF or (
+            settings.topic == TASK.url and subscription.asked.topic != TASK.url
+        )
+        start_cursor = str(await self._collector.position(settings.topic)) if is_new else subscription.since
+        updated_subscription = await self._database.run(
+            self._store.change, subscription.id, settings, status, start_cursor, subscriber.scope
+        )
+        if updated_subscription is None:
             raise _unknown()
-        self._sending.changed(made.id)
-        return await fhir_response(request, _resource(made))
+        self._sender.changed(updated_subscription.id)
+        return await fhir_response(request, _resource(updated_subscription))
 
-    async def _read(self, resource: Any, asker: FhirRequester, base: str) -> requests.Asked:
+    async def _read(self, resource: Any, requester: FhirRequester, base: str) -> requests.Asked:
         """Parse and validate a Subscription. Raises Refused `gateway.*` or `search.*`."""
-        wanted = requests.read(resource)
-        requests.patients(wanted, asker.patient, base)
-        if wanted.topic == TASK.url:
-            require_scope(asker, "r", "Task")
-            await self._tasks.require_any(asker)
-        if wanted.plain_type:
-            require_scope(asker, "r", wanted.plain_type)
-        for query in requests.queries(wanted, base):
-            require_scope(asker, "r", query.type)
-            for kind in requests.missing_scopes(query, asker):
-                require_scope(asker, "s", kind)
-        if wanted.channel == requests.HOOK:
-            self._hooks.require(wanted.endpoint)
-        return wanted
+        settings = requests.read(resource)
+        requests.patients(settings, requester.patient, base)
+        if settings.topic == TASK.url:
+            require_scope(requester, "r", "Task")
+            await self._tasks.require_any(requester)
+        if settings.plain_type:
+            require_scope(requester, "r", settings.plain_type)
+        for query in requests.queries(settings, base):
+            require_scope(requester, "r", query.type)
+            for resource_type in requests.missing_scopes(query, requester):
+                require_scope(requester, "s", resource_type)
+        if settings.channel == requests.HOOK:
+            self._webhooks.require(settings.endpoint)
+        return settings
 
     async def remove(self, request: web.Request) -> web.StreamResponse:
         """Delete a subscription."""
-        _, _, known = await self._own(request)
-        await self._database.run(self._store.remove, known.id)
-        self._sending.changed(known.id)
+        _, _, subscription = await self._own_subscription(request)
+        await self._database.run(self._store.remove, subscription.id)
+        self._sender.changed(subscription.id)
         return web.Response(status=204)
 
     # --- queries ------------------------------------------------------------------------------------------------------
 
     async def read(self, request: web.Request) -> web.StreamResponse:
         """Return one of the requester's subscriptions."""
-        _, _, known = await self._own(request)
-        return await fhir_response(request, _resource(known))
+        _, _, subscription = await self._own_subscription(request)
+        return await fhir_response(request, _resource(subscription))
 
     async def search(self, request: web.Request) -> web.StreamResponse:
         """List the requester's subscriptions."""
-        return await self._listed(request, _resource)
+        return await self._list_response(request, _resource)
 
     async def search_by_form(self, request: web.Request) -> web.StreamResponse:
         """List the requester's subscriptions that match the parameters in the URL and in a form."""
-        return await self._listed(request, _resource, has_form=True)
+        return await self._list_response(request, _resource, has_form=True)
 
     async def statuses(self, request: web.Request) -> web.StreamResponse:
         """Return the status of the requester's subscriptions."""
         base = base_of(request)
-        return await self._listed(
-            request, lambda one: notifications.status_of(one, notifications.QUERY_STATUS, base)
+        return await self._list_response(
+            request,
+            lambda subscription: notifications.status_of(subscription, notifications.QUERY_STATUS, base),
         )
 
     async def status(self, request: web.Request) -> web.StreamResponse:
         """Return the status of one subscription."""
-        _, _, known = await self._own(request)
-        found = notifications.status_of(known, notifications.QUERY_STATUS, base_of(request))
-        return await fhir_response(request, _searchset(request, [found]))
+        _, _, subscription = await self._own_subscription(request)
+        status_resource = notifications.status_of(subscription, notifications.QUERY_STATUS, base_of(request))
+        return await fhir_response(request, _searchset(request, [status_resource]))
 
     async def events(self, request: web.Request) -> web.StreamResponse:
         """Return a subscription's past and pending events that the requester may still see."""
-        asker, _, known = await self._own(request)
-        asker = _as_subscriber(asker, known)
-        wanted = await read_parameters(request, {"eventsSinceNumber", "eventsUntilNumber", "content"})
+        requester, _, subscription = await self._own_subscription(request)
+        requester = _as_subscriber(requester, subscription)
+        parameters = await read_parameters(request, {"eventsSinceNumber", "eventsUntilNumber", "content"})
         since, until = (
-            wanted.number("eventsSinceNumber", EVENT_DIGITS_MAX) or 0,
-            wanted.number("eventsUntilNumber", EVENT_DIGITS_MAX),
+            parameters.number("eventsSinceNumber", EVENT_DIGITS_MAX) or 0,
+            parameters.number("eventsUntilNumber", EVENT_DIGITS_MAX),
         )
-        content = wanted.one("content") or known.asked.content
+        content = parameters.one("content") or subscription.asked.content
         if content not in (requests.EMPTY, requests.ID_ONLY, requests.FULL):
             raise Refused(
                 "gateway.bad_request",
                 f"content must be {requests.EMPTY}, {requests.ID_ONLY} or {requests.FULL}",
             )
-        for _ in range(LOOKS_PER_ANSWER):
-            waiting = await self._database.query(self._store.waiting, known.id)
-            if waiting is None:
+        for _ in range(CHECKS_PER_RESPONSE):
+            queued_event = await self._database.query(self._store.next_queued, subscription.id)
+            if queued_event is None:
                 break
-            await self._looking.look(known, asker, waiting)
-        current = await self._database.query(self._store.find, known.id)
-        known = current or known
-        last = known.told if until is None else until
-        kept = await self._database.query(self._store.events, known.id, since, last, EVENTS_PER_ANSWER)
-        found = await self._looking.standing(known, asker, kept)
-        body = await self._looking.notification(known, asker, notifications.QUERY_EVENTS, found, content)
+            await self._evaluator.process(subscription, requester, queued_event)
+        refreshed_subscription = await self._database.query(self._store.find, subscription.id)
+        subscription = refreshed_subscription or subscription
+        last_number = subscription.told if until is None else until
+        stored_events = await self._database.query(
+            self._store.events, subscription.id, since, last_number, EVENTS_PER_RESPONSE
+        )
+        visible_events = await self._evaluator.visible_events(subscription, requester, stored_events)
+        body = await self._evaluator.notification(
+            subscription, requester, notifications.QUERY_EVENTS, visible_events, content
+        )
         return await fhir_response(request, msgspec.Raw(body))
 
     async def bind(self, request: web.Request) -> web.StreamResponse:
         """Issue a WebSocket binding token for the specified subscriptions, or for all of the requester's."""
-        asker, who = await self._who(request)
-        wanted = await read_parameters(request, {"id", "ids"})
-        one = request.match_info.get("id")
-        ids = {one} if one else {*wanted.listed("id"), *wanted.listed("ids")}
-        own = [known for known in await self._owned_by(who) if known.id in ids or not ids]
-        found = [known.id for known in own]
-        if not found or not ids <= {*found}:
+        requester, subscriber = await self._authenticate(request)
+        operation_parameters = await read_parameters(request, {"id", "ids"})
+        path_id = request.match_info.get("id")
+        ids = (
+            {path_id}
+            if path_id
+            else {*operation_parameters.all_values("id"), *operation_parameters.all_values("ids")}
+        )
+        subscriptions = [
+            subscription
+            for subscription in await self._owned_by(subscriber)
+            if subscription.id in ids or not ids
+        ]
+        subscription_ids = [subscription.id for subscription in subscriptions]
+        if not subscription_ids or not ids <= {*subscription_ids}:
             raise _unknown()
-        for each in own:
-            _as_subscriber(asker, each)
+        for subscription in subscriptions:
+            _as_subscriber(requester, subscription)
         base = base_of(request)
         parameters = [
-            {"name": "token", "valueString": await self._lines.word(found)},
-            {"name": "expiration", "valueDateTime": requests.instant(int((wall_s() + WORD_S) * 1_000))},
-            *({"name": "subscription", "valueString": known} for known in found),
+            {"name": "token", "valueString": await self._websockets.issue_token(subscription_ids)},
+            {
+                "name": "expiration",
+                "valueDateTime": requests.instant(int((wall_s() + TOKEN_LIFETIME_S) * 1_000)),
+            },
+            *(
+                {"name": "subscription", "valueString": subscription_id}
+                for subscription_id in subscription_ids
+            ),
             {
                 "name": "websocket-url",
                 "valueUrl": f"ws{base.removeprefix('http').removesuffix(ROOT)}{WEBSOCKET_PATH}",
@@ -261,82 +291,98 @@ class SubscriptionHandler:
 
         async def owns(identifier: str) -> bool:
             try:
-                asker, who = await self._who(request)
+                requester, subscriber = await self._authenticate(request)
             except Refused as refusal:
                 if refusal.code != "gateway.unauthorised":
                     raise
                 return False
             return any(
-                one.id == identifier and asker.scopes.narrowed_to(one.who.scope) is not None
-                for one in await self._owned_by(who)
+                subscription.id == identifier
+                and requester.scopes.narrowed_to(subscription.who.scope) is not None
+                for subscription in await self._owned_by(subscriber)
             )
 
-        return await self._lines.open(owns)
+        return await self._websockets.open(owns)
 
-    async def _listed(
-        self, request: web.Request, shown: Callable[[Subscription], dict[str, Any]], *, has_form: bool = False
+    async def _list_response(
+        self,
+        request: web.Request,
+        to_resource: Callable[[Subscription], dict[str, Any]],
+        *,
+        has_form: bool = False,
     ) -> web.StreamResponse:
-        _, who = await self._who(request)
+        _, subscriber = await self._authenticate(request)
         form = await read_form(request) if has_form else None
-        wanted = await read_parameters(request, {"id", *_SEARCH_PARAMETERS}, form)
-        ids, statuses = {*wanted.listed("id"), *wanted.listed("_id")}, wanted.listed("status")
-        url = wanted.one("url")
-        found = [
-            one
-            for one in await self._owned_by(who)
-            if (not ids or one.id in ids)
-            and (not statuses or one.status in statuses)
-            and url in (None, one.asked.endpoint)
+        parameters = await read_parameters(request, {"id", *_SEARCH_PARAMETERS}, form)
+        ids, statuses = (
+            {*parameters.all_values("id"), *parameters.all_values("_id")},
+            parameters.all_values("status"),
+        )
+        url = parameters.one("url")
+        subscriptions = [
+            subscription
+            for subscription in await self._owned_by(subscriber)
+            if (not ids or subscription.id in ids)
+            and (not statuses or subscription.status in statuses)
+            and url in (None, subscription.asked.endpoint)
         ]
         return await fhir_response(
-            request, _searchset(request, [shown(one) for one in found], wanted.ignored)
+            request,
+            _searchset(
+                request, [to_resource(subscription) for subscription in subscriptions], parameters.ignored
+            ),
         )
 
     # --- authentication -----------------------------------------------------------------------------------------------
 
-    async def _who(self, request: web.Request) -> tuple[FhirRequester, Subscriber]:
-        asker = await authenticate_request(request, self._askers)
+    async def _authenticate(self, request: web.Request) -> tuple[FhirRequester, Subscriber]:
+        requester = await authenticate_request(request, self._askers)
         token = request.headers[hdrs.AUTHORIZATION].partition(" ")[2].strip()
         client = await self._subscribers.client_of(token)
-        scope = str(asker.scopes)
-        return asker, Subscriber(asker.session.identity, client, asker.patient, asker.purpose, scope)
+        scope = str(requester.scopes)
+        return requester, Subscriber(
+            requester.session.identity, client, requester.patient, requester.purpose, scope
+        )
 
-    async def _owned_by(self, who: Subscriber) -> list[Subscription]:
-        found = await self._database.query(self._store.of, who.practitioner)
-        return [one for one in found if one.who.owner == who.owner]
+    async def _owned_by(self, subscriber: Subscriber) -> list[Subscription]:
+        subscriptions = await self._database.query(self._store.of, subscriber.practitioner)
+        return [subscription for subscription in subscriptions if subscription.who.owner == subscriber.owner]
 
-    async def _own(self, request: web.Request) -> tuple[FhirRequester, Subscriber, Subscription]:
+    async def _own_subscription(self, request: web.Request) -> tuple[FhirRequester, Subscriber, Subscription]:
         """Return the requester and their subscription. Raises `gateway.not_found` if it is missing or not theirs."""
-        asker, who = await self._who(request)
-        known = await self._database.query(self._store.find, request.match_info["id"])
-        if known is None or known.who.owner != who.owner:
+        requester, subscriber = await self._authenticate(request)
+        subscription = await self._database.query(self._store.find, request.match_info["id"])
+        if subscription is None or subscription.who.owner != subscriber.owner:
             raise _unknown()
-        return asker, who, known
+        return requester, subscriber, subscription
 
 
-def _as_subscriber(asker: FhirRequester, one: Subscription) -> FhirRequester:
+def _as_subscriber(requester: FhirRequester, subscription: Subscription) -> FhirRequester:
     """Return the requester with a subscription's scopes. Raises Refused `gateway.out_of_scope` if it lacks any.
 
     A narrower token could otherwise receive the subscription's notifications, or discard its events.
     """
-    if (scopes := asker.scopes.narrowed_to(one.who.scope)) is None:
-        raise Refused("gateway.out_of_scope", f"the scopes with which {TYPE}/{one.id} was written")
-    return replace(asker, scopes=scopes)
+    if (scopes := requester.scopes.narrowed_to(subscription.who.scope)) is None:
+        raise Refused(
+            "gateway.out_of_scope",
+            f"the token lacks the scopes with which {TYPE}/{subscription.id} was written",
+        )
+    return replace(requester, scopes=scopes)
 
 
-def _initial_status(resource: dict[str, Any], wanted: requests.Asked) -> str:
-    """Return a subscription's initial status. Only the webhook of a topic needs a handshake first."""
+def _initial_status(resource: dict[str, Any], settings: requests.Asked) -> str:
+    """Return a subscription's initial status. Only a topic-based webhook subscription needs a handshake first."""
     if resource.get("status") == OFF:
         return OFF
-    return REQUESTED if wanted.channel == requests.HOOK and not wanted.plain_type else ACTIVE
+    return REQUESTED if settings.channel == requests.HOOK and not settings.plain_type else ACTIVE
 
 
 def _unknown() -> Refused:
     return Refused("gateway.not_found", "you have no such subscription")
 
 
-def _resource(one: Subscription) -> dict[str, Any]:
-    return requests.written(one.asked, one.id, one.status, one.error)
+def _resource(subscription: Subscription) -> dict[str, Any]:
+    return requests.to_resource(subscription.asked, subscription.id, subscription.status, subscription.error)
 
 
 def _full_url(request: web.Request, resource: dict[str, Any]) -> dict[str, str]:
@@ -345,17 +391,17 @@ def _full_url(request: web.Request, resource: dict[str, Any]) -> dict[str, str]:
 
 
 def _searchset(
-    request: web.Request, found: list[dict[str, Any]], ignored: Sequence[str] = ()
+    request: web.Request, resources: list[dict[str, Any]], ignored: Sequence[str] = ()
 ) -> dict[str, Any]:
     entries = [
-        with_full_url({**_full_url(request, one), "resource": one, "search": {"mode": "match"}})
-        for one in found
+        with_full_url({**_full_url(request, resource), "resource": resource, "search": {"mode": "match"}})
+        for resource in resources
     ]
     entries += map(with_full_url, ignored_entries(ignored))
     return {
         "resourceType": "Bundle",
         "type": "searchset",
-        "total": len(found),
+        "total": len(resources),
         "link": [{"relation": "self", "url": self_of(request)}],
         **({"entry": entries} if entries else {}),
     }

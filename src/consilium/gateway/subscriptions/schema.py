@@ -14,7 +14,10 @@ from consilium.gateway.subscriptions.models import OFF, Subscription
 from consilium.runtime.clock import wall_ms
 
 SKIPPED_WITH_JOURNAL: Final = 1_000_000
-"""Far more than a subscription can use in the seconds by which the journal may lag."""
+"""How many event numbers a restore with the journal skips.
+
+This is far more than a subscription can use in the few seconds by which the journal may lag.
+"""
 SKIPPED_WITHOUT_JOURNAL: Final = 1_000_000_000
 REVISION: Final = "revision"
 ERASED: Final = (
@@ -73,7 +76,7 @@ NOTIFIED: Final = SCHEMA.table(
     sa.Column("focus", sa.LargeBinary, primary_key=True),
     sa.Column("value", sa.LargeBinary, nullable=False),
 )
-"""The newest version of each resource that a subscriber has been notified of. Its changes ignore the filters."""
+"""The newest version of each resource that a subscriber was notified of. Its later changes bypass the filters."""
 PROGRESS: Final = SCHEMA.table(
     "progress",
     sa.Column("name", sa.Text, primary_key=True),
@@ -91,35 +94,37 @@ CONNECTIONS: Final = SCHEMA.table(
 """The gateway at which each subscription was last bound to a WebSocket."""
 
 
-def save_subscription(transaction: DatabaseTransaction, one: Subscription) -> None:
+def save_subscription(transaction: DatabaseTransaction, subscription: Subscription) -> None:
     """Write a subscription, except for its event number. If it is switched off, clear its queue."""
     database = transaction.database
-    named = {patient for text in one.asked.filters for patient in _ids_in(text)}
-    only = one.who.patient
-    if only is None and len(named) == 1 and all(map(_ids_in, one.asked.filters)):
-        (only,) = named
-    ref = None if only is None else database.patient_ref(only)
+    filter_patients = {patient for text in subscription.asked.filters for patient in _ids_in(text)}
+    sole_patient = subscription.who.patient
+    if sole_patient is None and len(filter_patients) == 1 and all(map(_ids_in, subscription.asked.filters)):
+        (sole_patient,) = filter_patients
+    patient_ref = None if sole_patient is None else database.patient_ref(sole_patient)
     revision = _next_revision(transaction)
     position = transaction.execute(
-        sa.select(SUBSCRIPTIONS.c.position).where(SUBSCRIPTIONS.c.id == one.id)
+        sa.select(SUBSCRIPTIONS.c.position).where(SUBSCRIPTIONS.c.id == subscription.id)
     ).scalar()
     row = {
-        "id": one.id,
-        "patient": ref,
-        "practitioner": database.lookup("subscriptions.practitioner", one.who.practitioner),
+        "id": subscription.id,
+        "patient": patient_ref,
+        "practitioner": database.lookup("subscriptions.practitioner", subscription.who.practitioner),
         "position": position or revision,
         "revision": revision,
-        "status": one.status,
-        "value": transaction.pack(ref, msgspec.structs.replace(one, told=0)),
+        "status": subscription.status,
+        "value": transaction.pack(patient_ref, msgspec.structs.replace(subscription, told=0)),
     }
     transaction.upsert(SUBSCRIPTIONS, row)
-    transaction.insert_new(EVENT_NUMBERS, {"subscription": one.id, "last": one.told})
-    transaction.execute(MENTIONS.delete().where(MENTIONS.c.subscription == one.id))
-    refs = {ref, *map(database.patient_ref, named)} - {None}
-    transaction.insert(MENTIONS, [{"subscription": one.id, "patient": patient} for patient in refs])
-    if one.status == OFF:
-        transaction.execute(QUEUE.delete().where(QUEUE.c.subscription == one.id))
-        transaction.execute(EVENTS.delete().where(EVENTS.c.subscription == one.id, ~EVENTS.c.sent))
+    transaction.insert_new(EVENT_NUMBERS, {"subscription": subscription.id, "last": subscription.told})
+    transaction.execute(MENTIONS.delete().where(MENTIONS.c.subscription == subscription.id))
+    patient_refs = {patient_ref, *map(database.patient_ref, filter_patients)} - {None}
+    transaction.insert(
+        MENTIONS, [{"subscription": subscription.id, "patient": patient} for patient in patient_refs]
+    )
+    if subscription.status == OFF:
+        transaction.execute(QUEUE.delete().where(QUEUE.c.subscription == subscription.id))
+        transaction.execute(EVENTS.delete().where(EVENTS.c.subscription == subscription.id, ~EVENTS.c.sent))
 
 
 def delete_subscription(transaction: DatabaseTransaction, identifier: str) -> None:
@@ -131,7 +136,7 @@ def delete_subscription(transaction: DatabaseTransaction, identifier: str) -> No
 
 
 def _next_revision(transaction: DatabaseTransaction) -> int:
-    """Tell all gateways that a subscription has changed."""
+    """Increment and return the revision, from which all gateways learn that a subscription has changed."""
     revision = transaction.next_number("subscriptions.revision")
     transaction.upsert(PROGRESS, {"name": REVISION, "value": str(revision)})
     return revision
@@ -140,29 +145,39 @@ def _next_revision(transaction: DatabaseTransaction) -> int:
 def _ids_in(search: str) -> list[bytes]:
     """Return the ledger ids of the patients whom a filter names."""
     return [
-        bytes.fromhex(one) for value in _PATIENT_FILTER.findall(unquote(search)) for one in _ID.findall(value)
+        bytes.fromhex(hex_id)
+        for patient_filter in _PATIENT_FILTER.findall(unquote(search))
+        for hex_id in _ID.findall(patient_filter)
     ]
 
 
 @SCHEMA.before_erasure
 def _forget_patient(transaction: DatabaseTransaction, patient: bytes) -> None:
-    """Delete the patient's own subscriptions. Switch off those that also name others, without the patient's filters."""
-    ref = transaction.database.patient_ref(patient)
-    naming = sa.select(MENTIONS.c.subscription).where(MENTIONS.c.patient == ref)
-    for row in transaction.execute(SUBSCRIPTIONS.select().where(SUBSCRIPTIONS.c.id.in_(naming))).all():
-        if row.patient == ref:
+    """Delete the subscriptions that concern only this patient.
+
+    Switch off those that also name other patients, and remove this patient's filters from them.
+    """
+    patient_ref = transaction.database.patient_ref(patient)
+    mentioning_query = sa.select(MENTIONS.c.subscription).where(MENTIONS.c.patient == patient_ref)
+    for row in transaction.execute(
+        SUBSCRIPTIONS.select().where(SUBSCRIPTIONS.c.id.in_(mentioning_query))
+    ).all():
+        if row.patient == patient_ref:
             delete_subscription(transaction, row.id)
             continue
-        one = transaction.unpack(row.value, Subscription)
-        asked = msgspec.structs.replace(
-            one.asked, filters=tuple(text for text in one.asked.filters if patient not in _ids_in(text))
+        subscription = transaction.unpack(row.value, Subscription)
+        settings = msgspec.structs.replace(
+            subscription.asked,
+            filters=tuple(text for text in subscription.asked.filters if patient not in _ids_in(text)),
         )
-        save_subscription(transaction, msgspec.structs.replace(one, asked=asked, status=OFF, error=ERASED))
+        save_subscription(
+            transaction, msgspec.structs.replace(subscription, asked=settings, status=OFF, error=ERASED)
+        )
 
 
 @SCHEMA.after_restore
 def _skip_event_numbers(transaction: DatabaseTransaction, has_journal: bool) -> list[str]:
-    """Continue each subscription above any number that it may have used, and renumber its undelivered events."""
+    """After a restore, skip all the event numbers that a subscription may have used, and renumber its unsent events."""
     subscriptions = transaction.execute(sa.select(SUBSCRIPTIONS.c.id)).scalars().all()
     for table in (
         MENTIONS,
@@ -173,16 +188,24 @@ def _skip_event_numbers(transaction: DatabaseTransaction, has_journal: bool) -> 
     ):  # The journal or an erasure may have removed subscriptions.
         transaction.execute(table.delete().where(table.c.subscription.not_in(sa.select(SUBSCRIPTIONS.c.id))))
     for subscription in subscriptions:
-        stored = sa.select(EVENT_NUMBERS.c.last).where(EVENT_NUMBERS.c.subscription == subscription)
-        last = transaction.execute(stored).scalar() or 0
+        last_number_query = sa.select(EVENT_NUMBERS.c.last).where(
+            EVENT_NUMBERS.c.subscription == subscription
+        )
+        last_number = transaction.execute(last_number_query).scalar() or 0
         # The time differs for each restore, so two restores of one backup do not continue at the same number.
-        last = last + SKIPPED_WITH_JOURNAL if has_journal else max(last + SKIPPED_WITHOUT_JOURNAL, wall_ms())
+        last_number = (
+            last_number + SKIPPED_WITH_JOURNAL
+            if has_journal
+            else max(last_number + SKIPPED_WITHOUT_JOURNAL, wall_ms())
+        )
         is_own = EVENTS.c.subscription == subscription
-        unsent = sa.select(EVENTS.c.number).where(is_own, ~EVENTS.c.sent).order_by(EVENTS.c.number)
-        for number in transaction.execute(unsent).scalars().all():
-            last += 1
-            transaction.execute(EVENTS.update().where(is_own, EVENTS.c.number == number).values(number=last))
-        transaction.upsert(EVENT_NUMBERS, {"subscription": subscription, "last": last})
+        unsent_query = sa.select(EVENTS.c.number).where(is_own, ~EVENTS.c.sent).order_by(EVENTS.c.number)
+        for number in transaction.execute(unsent_query).scalars().all():
+            last_number += 1
+            transaction.execute(
+                EVENTS.update().where(is_own, EVENTS.c.number == number).values(number=last_number)
+            )
+        transaction.upsert(EVENT_NUMBERS, {"subscription": subscription, "last": last_number})
     if not subscriptions:
         return []
     return [

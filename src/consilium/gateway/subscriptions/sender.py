@@ -42,15 +42,17 @@ from consilium.runtime.retry import Retry
 BACKOFF: Final = Retry(first_s=1.0, max_s=3_600.0)
 TRIES_MAX: Final = 16
 """These attempts span about five hours."""
-AWAY_S: Final = 1.0
+OUTAGE_RETRY_S: Final = 1.0
 """The initial retry delay while the ledger is unavailable. It doubles each time."""
-CHECKED_S: Final = 60.0
+ACCESS_CHECK_INTERVAL_S: Final = 60.0
 """How often an idle subscriber's authorisation is checked."""
 POLL_S: Final = 0.5
 """How often the sender looks for the changes and events that other gateways have stored."""
 RELEASE_TIMEOUT_S: Final = 2.0
 LEASE: Final = "webhooks"
-GONE: Final = "The subscriber is no longer authorised: they logged out, or the application was unregistered."
+ACCESS_ENDED_MESSAGE: Final = (
+    "The subscriber is no longer authorised: they logged out, or the application was unregistered."
+)
 
 _log = structlog.get_logger("gateway")
 
@@ -58,20 +60,20 @@ _log = structlog.get_logger("gateway")
 class Channels(Protocol):
     """The delivery channels: webhooks and WebSockets."""
 
-    def is_open(self, one: Subscription) -> bool:
+    def is_open(self, subscription: Subscription) -> bool:
         """Return whether the subscription's channel can receive notifications."""
         ...
 
-    async def post(self, one: Subscription, message: Message) -> str:
+    async def post(self, subscription: Subscription, message: Message) -> str:
         """Send a notification. Return an empty string on success, or else the reason for the failure."""
         ...
 
 
 @dataclass(slots=True)
 class _Signals:
-    """Wake-up events: `news` is set when an event is queued, and `changed` when the subscription is modified."""
+    """Wake-up events: `queued` is set when an event is queued, and `changed` when the subscription is modified."""
 
-    news: asyncio.Event = field(default_factory=asyncio.Event)
+    queued: asyncio.Event = field(default_factory=asyncio.Event)
     changed: asyncio.Event = field(default_factory=asyncio.Event)
 
 
@@ -79,18 +81,18 @@ class _Signals:
 class _DeliveryState:
     """One subscription's delivery state: consecutive failures, last success, and the last ledger error."""
 
-    bell: _Signals
-    asked: Asked | None = None
+    signals: _Signals
+    settings: Asked | None = None
     failures: int = 0
     sent_s: float = field(default_factory=monotonic_s)
-    refused: str = ""
-    away_s: float = AWAY_S
-    sifted: int = 0
+    last_error_code: str = ""
+    retry_delay_s: float = OUTAGE_RETRY_S
+    checked_position: int = 0
     """The queue position up to which irrelevant events were removed."""
 
-    def quiet_s(self, heartbeat_s: int) -> float:
+    def until_heartbeat_s(self, heartbeat_s: int) -> float:
         """Return the seconds until the next heartbeat is due."""
-        return self.sent_s + heartbeat_s - monotonic_s() if heartbeat_s else CHECKED_S
+        return self.sent_s + heartbeat_s - monotonic_s() if heartbeat_s else ACCESS_CHECK_INTERVAL_S
 
 
 class NotificationSender:
@@ -99,7 +101,7 @@ class NotificationSender:
     def __init__(
         self,
         store: Store,
-        looking: EventEvaluator,
+        evaluator: EventEvaluator,
         subscribers: Subscribers,
         channels: Channels,
         clock_ms: Callable[[], int],
@@ -107,47 +109,47 @@ class NotificationSender:
     ) -> None:
         self._audit = audit
         self._store = store
-        self._looking = looking
+        self._evaluator = evaluator
         self._subscribers = subscribers
         self._channels = channels
         self._clock_ms = clock_ms
-        self._bells: dict[str, _Signals] = {}
-        self._added = asyncio.Event()
+        self._signals_by_id: dict[str, _Signals] = {}
+        self._poll_requested = asyncio.Event()
         self._database = store.database
         store.database.prepare(shared_schema.SCHEMA)
         self._lease = Lease(store.database, shared_schema.JOB_LEASES, LEASE)
         self._revisions: dict[str, int] = {}
         self._position = 0
 
-    def news(self, identifier: str) -> None:
+    def notify_queued(self, identifier: str) -> None:
         """Wake a subscription's task because an event was queued."""
-        if (bell := self._bells.get(identifier)) is not None:
-            bell.news.set()
+        if (signals := self._signals_by_id.get(identifier)) is not None:
+            signals.queued.set()
 
     def changed(self, identifier: str) -> None:
         """Signal that a subscription was created, modified or deleted."""
-        if (bell := self._bells.get(identifier)) is not None:
-            bell.changed.set()
-            bell.news.set()
-        self._added.set()
+        if (signals := self._signals_by_id.get(identifier)) is not None:
+            signals.changed.set()
+            signals.queued.set()
+        self._poll_requested.set()
 
     async def run(self) -> None:
         """Start and run the delivery tasks until cancelled."""
-        failure = ""
+        last_error_code = ""
         try:
             async with asyncio.TaskGroup() as group:
                 while True:
-                    self._added.clear()
+                    self._poll_requested.clear()
                     try:
                         for identifier in await self._poll():
-                            bell = self._bells[identifier] = _Signals()
-                            group.create_task(self._serve(identifier, bell), name="gateway.subscription")
-                        failure = ""
+                            signals = self._signals_by_id[identifier] = _Signals()
+                            group.create_task(self._serve(identifier, signals), name="gateway.subscription")
+                        last_error_code = ""
                     except Refused as refusal:
-                        if refusal.code != failure:
+                        if refusal.code != last_error_code:
                             _log.warning("gateway.news_waits", code=refusal.code, detail=refusal.detail)
-                        failure = refusal.code
-                    await _wait_for(self._added, POLL_S)
+                        last_error_code = refusal.code
+                    await _wait_for(self._poll_requested, POLL_S)
         finally:
             with contextlib.suppress(Refused, TimeoutError):  # Otherwise the lease expires.
                 async with asyncio.timeout(RELEASE_TIMEOUT_S):
@@ -155,107 +157,127 @@ class NotificationSender:
 
     async def _poll(self) -> list[str]:
         """Renew the lease and wake the tasks that have work. Return the subscriptions that need a task."""
-        active = await self._database.query(self._store.active)
-        revisions = {identifier: revision for identifier, (revision, _) in active.items()}
-        for identifier, bell in self._bells.items():
+        active_by_id = await self._database.query(self._store.active)
+        revisions = {identifier: revision for identifier, (revision, _) in active_by_id.items()}
+        for identifier, signals in self._signals_by_id.items():
             if revisions.get(identifier) != self._revisions.get(identifier):
-                bell.changed.set()
-                bell.news.set()
+                signals.changed.set()
+                signals.queued.set()
         self._revisions = revisions
-        if not active:
+        if not active_by_id:
             return []
         had_lease = self._lease.is_held
         await self._database.run(self._lease.renew)
         if self._lease.is_held and not had_lease:  # The previous holder may have left undelivered events.
-            for identifier in self._bells:
+            for identifier in self._signals_by_id:
                 self.changed(identifier)
         for identifier, position in (
             await self._database.query(self._store.queued_after, self._position)
         ).items():
             self._position = max(self._position, position)
-            self.news(identifier)
+            self.notify_queued(identifier)
         return [
-            one.id for _, one in active.values() if one.id not in self._bells and self._is_responsible(one)
+            subscription.id
+            for _, subscription in active_by_id.values()
+            if subscription.id not in self._signals_by_id and self._is_responsible(subscription)
         ]
 
-    def _is_responsible(self, one: Subscription) -> bool:
-        """Return whether this gateway serves a subscription. The lease holder also tends unconnected WebSockets."""
-        return self._lease.is_held or (one.asked.channel != HOOK and self._channels.is_open(one))
+    def _is_responsible(self, subscription: Subscription) -> bool:
+        """Return whether this gateway serves a subscription.
 
-    async def _serve(self, identifier: str, bell: _Signals) -> None:
+        The lease holder also serves the WebSocket subscriptions that have no connection.
+        """
+        return self._lease.is_held or (
+            subscription.asked.channel != HOOK and self._channels.is_open(subscription)
+        )
+
+    async def _serve(self, identifier: str, signals: _Signals) -> None:
         try:
-            courier = _DeliveryState(bell)
+            state = _DeliveryState(signals)
             is_served = True
             while is_served:
-                bell.news.clear()
-                bell.changed.clear()
+                signals.queued.clear()
+                signals.changed.clear()
                 try:
-                    one = await self._database.query(self._store.find, identifier)
-                    if one is None or one.status == OFF or not self._is_responsible(one):
+                    subscription = await self._database.query(self._store.find, identifier)
+                    if (
+                        subscription is None
+                        or subscription.status == OFF
+                        or not self._is_responsible(subscription)
+                    ):
                         is_served = False
                     else:
-                        await self._step(one, courier)
+                        await self._step(subscription, state)
                 except Refused as refusal:
-                    if refusal.code != courier.refused:
+                    if refusal.code != state.last_error_code:
                         _log.warning("gateway.news_waits", code=refusal.code, detail=refusal.detail)
-                    courier.refused = refusal.code
-                    courier.away_s = min(CHECKED_S, 2 * courier.away_s)
-                    await _wait_for(bell.changed, courier.away_s)
+                    state.last_error_code = refusal.code
+                    state.retry_delay_s = min(ACCESS_CHECK_INTERVAL_S, 2 * state.retry_delay_s)
+                    await _wait_for(signals.changed, state.retry_delay_s)
         finally:
-            del self._bells[identifier]
-            self._added.set()  # The subscription may have been reactivated meanwhile.
+            del self._signals_by_id[identifier]
+            self._poll_requested.set()  # The subscription may have been reactivated meanwhile.
 
-    async def _step(self, one: Subscription, courier: _DeliveryState) -> None:
+    async def _step(self, subscription: Subscription, state: _DeliveryState) -> None:
         """Send one notification, or wait for one. Raises Refused if the ledger or the database is unavailable."""
-        if one.asked.end_ms is not None and one.asked.end_ms <= self._clock_ms():
-            await self._set_status(one, OFF, "The subscription has reached its end time.")
-        elif not await self._subscribers.stands(one.who):
-            await self._set_status(one, OFF, GONE)
-        elif one.status == ERROR or not self._channels.is_open(one):
-            await self._pause(one, courier, CHECKED_S)
-        elif one.status == REQUESTED:
-            body = await self._looking.notification(one, None, notifications.HANDSHAKE)
-            if await self._sent(one, courier, Message(body)):
-                await self._set_status(one, ACTIVE)
+        if subscription.asked.end_ms is not None and subscription.asked.end_ms <= self._clock_ms():
+            await self._set_status(subscription, OFF, "The subscription has reached its end time.")
+        elif not await self._subscribers.is_authorised(subscription.who):
+            await self._set_status(subscription, OFF, ACCESS_ENDED_MESSAGE)
+        elif subscription.status == ERROR or not self._channels.is_open(subscription):
+            await self._pause(subscription, state, ACCESS_CHECK_INTERVAL_S)
+        elif subscription.status == REQUESTED:
+            body = await self._evaluator.notification(subscription, None, notifications.HANDSHAKE)
+            if await self._send(subscription, state, Message(body)):
+                await self._set_status(subscription, ACTIVE)
         else:
-            await self._deliver_next(one, courier)
+            await self._deliver_next(subscription, state)
 
-    async def _deliver_next(self, one: Subscription, courier: _DeliveryState) -> None:
+    async def _deliver_next(self, subscription: Subscription, state: _DeliveryState) -> None:
         """Resend undelivered events, or else process the next queued event, or else send a heartbeat if one is due."""
-        limit = one.asked.events_at_once
-        events = await self._database.query(self._store.unsent, one.id, limit)
-        waiting = None if events else await self._database.query(self._store.waiting, one.id)
-        if not events and waiting is None:
-            quiet_s = courier.quiet_s(one.asked.heartbeat_s)
-            if quiet_s > 0:
-                await _wait_for(courier.bell.news, min(CHECKED_S, quiet_s))
+        limit = subscription.asked.events_at_once
+        events = await self._database.query(self._store.unsent, subscription.id, limit)
+        queued_event = (
+            None if events else await self._database.query(self._store.next_queued, subscription.id)
+        )
+        if not events and queued_event is None:
+            until_heartbeat_s = state.until_heartbeat_s(subscription.asked.heartbeat_s)
+            if until_heartbeat_s > 0:
+                await _wait_for(state.signals.queued, min(ACCESS_CHECK_INTERVAL_S, until_heartbeat_s))
             else:
-                body = await self._looking.notification(one, None, notifications.HEARTBEAT)
-                await self._sent(one, courier, Message(body))
+                body = await self._evaluator.notification(subscription, None, notifications.HEARTBEAT)
+                await self._send(subscription, state, Message(body))
             return
-        asker = await self._subscribers.again(one.who)
-        if asker is None:
-            await self._set_status(one, OFF, GONE)
+        requester = await self._subscribers.reauthorise(subscription.who)
+        if requester is None:
+            await self._set_status(subscription, OFF, ACCESS_ENDED_MESSAGE)
             return
-        asker = automated_requester(asker, one.who)
-        if waiting is not None:
-            await self._looking.look(one, asker, waiting)
-            events = await self._database.query(self._store.unsent, one.id, limit)
+        requester = automated_requester(requester, subscription.who)
+        if queued_event is not None:
+            await self._evaluator.process(subscription, requester, queued_event)
+            events = await self._database.query(self._store.unsent, subscription.id, limit)
         else:
-            known, events = events, await self._looking.standing(one, asker, events)
-            if gone := [event.number for event in known if event not in events]:
-                await self._database.run(self._store.forget, one.id, gone)
-        fresh = await self._database.query(self._store.find, one.id)  # This has the new event count.
-        if events and fresh is not None:
-            events = events[: fresh.asked.events_at_once]
-            message = await self._looking.message(fresh, asker, events)
-            if message is None or await self._sent(fresh, courier, message, events):
-                await self._database.run(self._store.sent, one.id, [event.number for event in events])
+            unsent_events, events = (
+                events,
+                await self._evaluator.visible_events(subscription, requester, events),
+            )
+            if hidden_numbers := [event.number for event in unsent_events if event not in events]:
+                await self._database.run(self._store.forget, subscription.id, hidden_numbers)
+        refreshed_subscription = await self._database.query(
+            self._store.find, subscription.id
+        )  # This has the new event count.
+        if events and refreshed_subscription is not None:
+            events = events[: refreshed_subscription.asked.events_at_once]
+            message = await self._evaluator.message(refreshed_subscription, requester, events)
+            if message is None or await self._send(refreshed_subscription, state, message, events):
+                await self._database.run(
+                    self._store.mark_sent, subscription.id, [event.number for event in events]
+                )
 
-    async def _sent(
+    async def _send(
         self,
-        one: Subscription,
-        courier: _DeliveryState,
+        subscription: Subscription,
+        state: _DeliveryState,
         message: Message,
         events: Sequence[NumberedEvent] = (),
     ) -> bool:
@@ -263,71 +285,75 @@ class NotificationSender:
 
         On failure, back off or set the status to `error`.
         """
-        courier.refused, courier.away_s = "", AWAY_S
-        if one.asked != courier.asked:
-            courier.asked, courier.failures = one.asked, 0
-        if not self._is_responsible(one):
+        state.last_error_code, state.retry_delay_s = "", OUTAGE_RETRY_S
+        if subscription.asked != state.settings:
+            state.settings, state.failures = subscription.asked, 0
+        if not self._is_responsible(subscription):
             return False
-        failure = await self._channels.post(one, message)
+        failure = await self._channels.post(subscription, message)
         if events and self._audit is not None:  # A failed attempt may have reached the recipient too.
-            await self._audit.record(_activity(one, events, is_delivered=not failure))
+            await self._audit.record(_activity(subscription, events, is_delivered=not failure))
         if not failure:
-            courier.failures, courier.sent_s = 0, monotonic_s()
+            state.failures, state.sent_s = 0, monotonic_s()
             return True
-        if not self._channels.is_open(one):  # The WebSocket has disconnected.
+        if not self._channels.is_open(subscription):  # The WebSocket has disconnected.
             return False
-        courier.failures += 1
-        if courier.failures >= TRIES_MAX:
-            _log.warning("gateway.hook_failed", subscription=one.id, detail=failure)
-            await self._set_status(one, ERROR, failure)
-            courier.failures = 0
+        state.failures += 1
+        if state.failures >= TRIES_MAX:
+            _log.warning("gateway.hook_failed", subscription=subscription.id, detail=failure)
+            await self._set_status(subscription, ERROR, failure)
+            state.failures = 0
         else:
-            if courier.failures == 1:
-                _log.info("gateway.hook_tried_again", subscription=one.id, detail=failure)
-            await self._pause(one, courier, BACKOFF.delay_s(courier.failures))
+            if state.failures == 1:
+                _log.info("gateway.hook_tried_again", subscription=subscription.id, detail=failure)
+            await self._pause(subscription, state, BACKOFF.delay_s(state.failures))
         return False
 
-    async def _pause(self, one: Subscription, courier: _DeliveryState, within_s: float) -> None:
-        """Wait up to `within_s` or until the subscription changes.
+    async def _pause(self, subscription: Subscription, state: _DeliveryState, timeout_s: float) -> None:
+        """Wait up to `timeout_s` or until the subscription changes.
 
         Irrelevant events are dequeued meanwhile, so that they do not fill the queue while the webhook is down.
         """
-        bell, end_s = courier.bell, monotonic_s() + within_s
+        signals, end_s = state.signals, monotonic_s() + timeout_s
         with contextlib.suppress(Refused):
-            asker = None
-            while not bell.changed.is_set() and monotonic_s() < end_s:
-                bell.news.clear()
-                waiting = await self._database.query(self._store.waiting, one.id, courier.sifted)
-                if waiting is None:
-                    await _wait_for(bell.news, end_s - monotonic_s())
+            requester = None
+            while not signals.changed.is_set() and monotonic_s() < end_s:
+                signals.queued.clear()
+                queued_event = await self._database.query(
+                    self._store.next_queued, subscription.id, state.checked_position
+                )
+                if queued_event is None:
+                    await _wait_for(signals.queued, end_s - monotonic_s())
                     continue
-                asker = asker or await self._subscribers.again(one.who)
-                if asker is None:
+                requester = requester or await self._subscribers.reauthorise(subscription.who)
+                if requester is None:
                     break
-                await self._looking.sift(one, automated_requester(asker, one.who), waiting)
-                courier.sifted = waiting.place
-        await _wait_for(bell.changed, end_s - monotonic_s())
+                await self._evaluator.drop_if_irrelevant(
+                    subscription, automated_requester(requester, subscription.who), queued_event
+                )
+                state.checked_position = queued_event.position
+        await _wait_for(signals.changed, end_s - monotonic_s())
 
-    async def _set_status(self, one: Subscription, status: str, why: str = "") -> None:
-        await self._database.run(self._store.say, one, status, why)
+    async def _set_status(self, subscription: Subscription, status: str, reason: str = "") -> None:
+        await self._database.run(self._store.set_status, subscription, status, reason)
 
 
-def _activity(one: Subscription, events: Sequence[NumberedEvent], *, is_delivered: bool) -> Activity:
-    """Describe a delivery attempt. It names only the webhook's host, because its path may contain a secret."""
+def _activity(subscription: Subscription, events: Sequence[NumberedEvent], *, is_delivered: bool) -> Activity:
+    """Return the audit event for a delivery attempt. It names only the webhook's host, because the path may be secret."""
     return Activity(
         EXPORT,
-        f"Subscription/{one.id} {one.asked.channel} {'delivered' if is_delivered else 'failed'}",
+        f"Subscription/{subscription.id} {subscription.asked.channel} {'delivered' if is_delivered else 'failed'}",
         "0" if is_delivered else "8",
-        system=one.who.client,
-        address=urlsplit(one.asked.endpoint).hostname or "",
-        person=one.who.practitioner,
+        system=subscription.who.client,
+        address=urlsplit(subscription.asked.endpoint).hostname or "",
+        person=subscription.who.practitioner,
         patients=[event.patient for event in events],
-        records=[event.about for event in events],
+        records=[event.ledger_id for event in events],
     )
 
 
-async def _wait_for(bell: asyncio.Event, within_s: float) -> None:
+async def _wait_for(event: asyncio.Event, timeout_s: float) -> None:
     """Wait for an event, with a timeout."""
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(within_s):
-            await bell.wait()
+        async with asyncio.timeout(timeout_s):
+            await event.wait()

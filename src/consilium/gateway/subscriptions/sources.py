@@ -21,14 +21,14 @@ from consilium.gateway.gate.token_limits import (
     covers_patient,
 )
 from consilium.gateway.search.index import index_of
-from consilium.gateway.search.matching import places
+from consilium.gateway.search.matching import matching_positions
 from consilium.gateway.search.query import Query
 from consilium.gateway.subscriptions import topics
 from consilium.gateway.subscriptions.models import REMOVED
 from consilium.gateway.subscriptions.topics import RECHECK
 from consilium.ledger.errors import Refused
 
-LOOKS_MAX: Final = 2
+READS_MAX: Final = 2
 """A chart that was being read when a record arrived may lack it, so a second read is allowed."""
 DENIED: Final = frozenset({"accounting.denied", "gateway.denied", "gateway.ended"})
 
@@ -43,7 +43,7 @@ class OpenedCharts(Charts, Protocol):
         """Mark a patient's cached charts as outdated."""
         ...
 
-    def is_behind(self, asker: FhirRequester, patient: bytes) -> bool:
+    def is_behind(self, requester: FhirRequester, patient: bytes) -> bool:
         """Return whether the cached chart may lack new records."""
         ...
 
@@ -51,19 +51,19 @@ class OpenedCharts(Charts, Protocol):
 class Source(Protocol):
     """The event source of one topic."""
 
-    async def news(self, asker: FhirRequester, patient: bytes, about: bytes) -> Sequence[News]:
+    async def news(self, requester: FhirRequester, patient: bytes, ledger_id: bytes) -> Sequence[News]:
         """Return an event's new resources, without denied ones. Raises Refused if access cannot be determined now."""
         ...
 
-    async def may_be(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
+    async def may_be(self, requester: FhirRequester, patient: bytes, ledger_id: bytes) -> bool:
         """Return whether an event may be visible, without a logged access request. Raises the same errors as `news`."""
         ...
 
-    async def stands(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
+    async def stands(self, requester: FhirRequester, patient: bytes, ledger_id: bytes) -> bool:
         """Return whether the requester may still see an earlier event. Raises the same errors as `news`."""
         ...
 
-    async def chart(self, asker: FhirRequester, patient: bytes) -> OpenChart:
+    async def chart(self, requester: FhirRequester, patient: bytes) -> OpenChart:
         """Return the chart that holds the events' resources. Raises Refused `gateway.denied`."""
         ...
 
@@ -75,109 +75,129 @@ class Records:
         self._charts = charts
         self._ledger = ledger
 
-    async def news(self, asker: FhirRequester, patient: bytes, about: bytes) -> Sequence[News]:
+    async def news(self, requester: FhirRequester, patient: bytes, ledger_id: bytes) -> Sequence[News]:
         """Return the readable records of a new bundle."""
-        _, entries = await self._new(asker, patient, about)
-        return [(one, one.record) for one in entries]
+        _, entries = await self._bundle_entries(requester, patient, ledger_id)
+        return [(entry, entry.record) for entry in entries]
 
-    async def _new(
-        self, asker: FhirRequester, patient: bytes, bundle: bytes
+    async def _bundle_entries(
+        self, requester: FhirRequester, patient: bytes, bundle: bytes
     ) -> tuple[OpenChart | None, list[Entry]]:
         """Return the refreshed chart and the bundle's records in it."""
-        wanted = await self._readable(asker, patient, bundle)
-        if not wanted:
+        readable_records = await self._readable_records(requester, patient, bundle)
+        if not readable_records:
             return None, []
-        chart = await self._refreshed(asker, patient, wanted)
-        return chart, [one for one in chart if one.record in wanted]
+        chart = await self._refresh_chart(requester, patient, readable_records)
+        return chart, [entry for entry in chart if entry.record in readable_records]
 
-    async def _refreshed(self, asker: FhirRequester, patient: bytes, wanted: set[bytes]) -> OpenChart:
-        """Return the chart with these records, as far as the subscriber may read them."""
-        for _ in range(LOOKS_MAX):
+    async def _refresh_chart(
+        self, requester: FhirRequester, patient: bytes, record_ids: set[bytes]
+    ) -> OpenChart:
+        """Reopen the chart until it contains those of `record_ids` that the subscriber may read, and return it."""
+        for _ in range(READS_MAX):
             self._charts.note_news(patient)
-            chart = await self._charts.open(asker, patient)
-            older = (one for versions in chart.older.values() for one in versions)
-            if wanted <= {one.record for one in (*chart, *older)}:
+            chart = await self._charts.open(requester, patient)
+            older_versions = (entry for versions in chart.older.values() for entry in versions)
+            if record_ids <= {entry.record for entry in (*chart, *older_versions)}:
                 return chart
-        if self._charts.is_behind(asker, patient):
+        if self._charts.is_behind(requester, patient):
             raise Refused("gateway.unreachable", "access decisions are still missing for some records")
         return chart
 
-    async def _readable(self, asker: FhirRequester, patient: bytes, bundle: bytes) -> set[bytes]:
+    async def _readable_records(self, requester: FhirRequester, patient: bytes, bundle: bytes) -> set[bytes]:
         if bundle == RECHECK:
             return set()
-        return await self._ledger.readable(asker, await self._ledger.records_in(patient, bundle))
+        return await self._ledger.readable(requester, await self._ledger.records_in(patient, bundle))
 
     async def has_changes(self, patient: bytes, notified: Mapping[str, bytes]) -> bool:
         """Return whether any version that a subscriber has received is no longer current."""
         return bool(await self._ledger.successors(patient, notified.values()))
 
     async def changes(
-        self, asker: FhirRequester, patient: bytes, notified: Mapping[str, bytes]
+        self, requester: FhirRequester, patient: bytes, notified: Mapping[str, bytes]
     ) -> dict[str, bytes]:
         """Map each changed resource among those in `notified` to its new version's ledger id, or to REMOVED.
 
         A resource whose new version the subscriber may not read looks the same as a deleted one.
         """
-        current = await self._ledger.successors(patient, notified.values())
-        entries: dict[bytes, str] = {}
-        if wanted := await self._ledger.readable(asker, list(filter(None, current.values()))):
+        successors = await self._ledger.successors(patient, notified.values())
+        focus_by_record: dict[bytes, str] = {}
+        if readable_records := await self._ledger.readable(
+            requester, list(filter(None, successors.values()))
+        ):
             try:
-                entries = {
-                    one.record: f"{one.type}/{one.id}"
-                    for one in await self._refreshed(asker, patient, wanted)
+                focus_by_record = {
+                    entry.record: f"{entry.type}/{entry.id}"
+                    for entry in await self._refresh_chart(requester, patient, readable_records)
                 }
             except Refused as refusal:
                 if refusal.code not in DENIED:
                     raise
-        found = {focus: REMOVED for focus, record in notified.items() if record in current}
-        versions = {entries[one]: one for one in current.values() if one is not None and one in entries}
-        return found | {focus: record for focus, record in versions.items() if notified.get(focus) != record}
+        removals = {focus: REMOVED for focus, record in notified.items() if record in successors}
+        records_by_focus = {
+            focus_by_record[successor]: successor
+            for successor in successors.values()
+            if successor is not None and successor in focus_by_record
+        }
+        return removals | {
+            focus: record for focus, record in records_by_focus.items() if notified.get(focus) != record
+        }
 
-    async def may_be(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
+    async def may_be(self, requester: FhirRequester, patient: bytes, ledger_id: bytes) -> bool:
         """Return whether any record of the bundle is readable."""
-        return bool(await self._readable(asker, patient, about))
+        return bool(await self._readable_records(requester, patient, ledger_id))
 
-    async def stands(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
-        """Return whether the record is still readable. The notice of a removal always is."""
-        return about == REMOVED or bool(await self._ledger.readable(asker, [about]))
+    async def stands(self, requester: FhirRequester, patient: bytes, ledger_id: bytes) -> bool:
+        """Return whether the record is still readable. A removal notice is always readable."""
+        return ledger_id == REMOVED or bool(await self._ledger.readable(requester, [ledger_id]))
 
-    async def chart(self, asker: FhirRequester, patient: bytes) -> OpenChart:
+    async def chart(self, requester: FhirRequester, patient: bytes) -> OpenChart:
         """Open the patient's chart."""
-        return await self._charts.open(asker, patient)
+        return await self._charts.open(requester, patient)
 
 
 class Results(Records):
     """The event source for results of the subscriber's institution's orders, matched by reference or order number."""
 
-    async def news(self, asker: FhirRequester, patient: bytes, about: bytes) -> Sequence[News]:
+    async def news(self, requester: FhirRequester, patient: bytes, ledger_id: bytes) -> Sequence[News]:
         """Return the bundle's readable results that belong to the institution's orders."""
-        chart, entries = await self._new(asker, patient, about)
+        chart, entries = await self._bundle_entries(requester, patient, ledger_id)
         if chart is None:
             return []
-        session = asker.session
+        session = requester.session
         institution = (await session.identity_of(session.identity)).sponsor or session.identity
-        orders = [one for one in chart.of_types(["ServiceRequest"]) if one.author == institution]
-        places = {f"{one.type}/{one.id}" for one in orders}
-        numbers = {name for one in orders for name in _numbers(one.resource)}
-        numbers |= {("", value) for _, value in numbers}  # HL7 v2 identifies an order by its number alone.
+        orders = [order for order in chart.of_types(["ServiceRequest"]) if order.author == institution]
+        order_references = {f"{order.type}/{order.id}" for order in orders}
+        order_numbers = {
+            order_number for order in orders for order_number in _identifier_pairs(order.resource)
+        }
+        order_numbers |= {
+            ("", value) for _, value in order_numbers
+        }  # HL7 v2 identifies an order by its number alone.
         return [
-            (one, one.record)
-            for one in entries
-            if one.type in topics.RESULT.types and _is_for(one.resource, places, numbers)
+            (entry, entry.record)
+            for entry in entries
+            if entry.type in topics.RESULT.types
+            and _belongs_to_order(entry.resource, order_references, order_numbers)
         ]
 
 
-def _is_for(result: Mapping[str, Any], orders: set[str], numbers: set[tuple[str, str]]) -> bool:
+def _belongs_to_order(
+    result: Mapping[str, Any], order_references: set[str], order_numbers: set[tuple[str, str]]
+) -> bool:
     based_on = parts(result.get("basedOn"))
-    return any(text(one.get("reference")) in orders for one in based_on) or any(
-        numbers & _numbers(one) for one in (result, *based_on)
+    return any(text(reference.get("reference")) in order_references for reference in based_on) or any(
+        order_numbers & _identifier_pairs(element) for element in (result, *based_on)
     )
 
 
-def _numbers(named: Mapping[str, Any]) -> set[tuple[str, str]]:
+def _identifier_pairs(element: Mapping[str, Any]) -> set[tuple[str, str]]:
     """Return the system and value of each identifier of a resource or reference."""
-    found = {(text(one.get("system")), text(one.get("value"))) for one in parts(named.get("identifier"))}
-    return {(system, value) for system, value in found if value}
+    pairs = {
+        (text(identifier.get("system")), text(identifier.get("value")))
+        for identifier in parts(element.get("identifier"))
+    }
+    return {(system, value) for system, value in pairs if value}
 
 
 class AccessLogSource:
@@ -187,28 +207,30 @@ class AccessLogSource:
         self._accountings = accountings
         self._ledger = ledger
 
-    async def news(self, asker: FhirRequester, patient: bytes, about: bytes) -> Sequence[News]:
+    async def news(self, requester: FhirRequester, patient: bytes, ledger_id: bytes) -> Sequence[News]:
         """Return a transaction's log entries. The cache is tried first, because each consultation is itself logged."""
-        if not await self._ledger.may_see_accounting(asker, patient):
+        if not await self._ledger.may_see_accounting(requester, patient):
             return []
-        for within_s in (FRESH_S, 0.0):
-            found = await self._accountings.ask(asker, patient, within_s)
-            new = [one for one in found.chart if found.lines[one.id].transaction == about]
-            if new:
-                return [(one, about) for one in new]
+        for max_age_s in (FRESH_S, 0.0):
+            access_log = await self._accountings.get_accounting(requester, patient, max_age_s)
+            new_entries = [
+                entry for entry in access_log.chart if access_log.lines[entry.id].transaction == ledger_id
+            ]
+            if new_entries:
+                return [(entry, ledger_id) for entry in new_entries]
         return []
 
-    async def may_be(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
+    async def may_be(self, requester: FhirRequester, patient: bytes, ledger_id: bytes) -> bool:
         """Return whether the requester may read the patient's access log."""
-        return await self._ledger.may_see_accounting(asker, patient)
+        return await self._ledger.may_see_accounting(requester, patient)
 
-    async def stands(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
+    async def stands(self, requester: FhirRequester, patient: bytes, ledger_id: bytes) -> bool:
         """Return whether the requester may still read the patient's access log."""
-        return await self._ledger.may_see_accounting(asker, patient)
+        return await self._ledger.may_see_accounting(requester, patient)
 
-    async def chart(self, asker: FhirRequester, patient: bytes) -> OpenChart:
+    async def chart(self, requester: FhirRequester, patient: bytes) -> OpenChart:
         """Return the patient's AuditEvents as a chart."""
-        return await self._accountings.open(asker, patient)
+        return await self._accountings.open(requester, patient)
 
 
 class Proposals:
@@ -217,35 +239,44 @@ class Proposals:
     def __init__(self, consents: Consents) -> None:
         self._consents = consents
 
-    async def news(self, asker: FhirRequester, patient: bytes, about: bytes) -> Sequence[News]:
+    async def news(self, requester: FhirRequester, patient: bytes, ledger_id: bytes) -> Sequence[News]:
         """Return the proposed Consent, if it still exists."""
-        found = (await self.chart(asker, patient)).find("Consent", PREFIX + about.hex())
-        return [] if found is None else [(found, about)]
+        consent = (await self.chart(requester, patient)).find("Consent", PREFIX + ledger_id.hex())
+        return [] if consent is None else [(consent, ledger_id)]
 
-    async def may_be(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
+    async def may_be(self, requester: FhirRequester, patient: bytes, ledger_id: bytes) -> bool:
         """Return whether the requester's token covers the patient."""
-        return covers_patient(asker, patient)
+        return covers_patient(requester, patient)
 
-    async def stands(self, asker: FhirRequester, patient: bytes, about: bytes) -> bool:
+    async def stands(self, requester: FhirRequester, patient: bytes, ledger_id: bytes) -> bool:
         """Return whether the requester's token still covers the patient."""
-        return covers_patient(asker, patient)
+        return covers_patient(requester, patient)
 
-    async def chart(self, asker: FhirRequester, patient: bytes) -> OpenChart:
+    async def chart(self, requester: FhirRequester, patient: bytes) -> OpenChart:
         """Return the patient's Consents as a chart."""
-        return await self._consents.open(asker, patient)
+        return await self._consents.open(requester, patient)
 
 
-async def filter_matching(chart: OpenChart, queries: Sequence[Query], among: Sequence[News]) -> list[News]:
+async def filter_matching(
+    chart: OpenChart, queries: Sequence[Query], new_resources: Sequence[News]
+) -> list[News]:
     """Return the resources that match any of a subscription's filters."""
-    if not queries or not among:
-        return list(among)
+    if not queries or not new_resources:
+        return list(new_resources)
 
-    def found() -> set[tuple[str, str]]:
-        meant: set[tuple[str, str]] = set()
+    def find_matches() -> set[tuple[str, str]]:
+        matched_keys: set[tuple[str, str]] = set()
         for query in queries:
             index = index_of(chart, query.type)
-            meant.update((query.type, index.entries[one].id) for one in places(chart, index, query.criteria))
-        return meant
+            matched_keys.update(
+                (query.type, index.entries[position].id)
+                for position in matching_positions(chart, index, query.criteria)
+            )
+        return matched_keys
 
-    meant = await asyncio.to_thread(found)
-    return [one for one in among if (one[0].type, one[0].id) in meant]
+    matching_keys = await asyncio.to_thread(find_matches)
+    return [
+        new_resource
+        for new_resource in new_resources
+        if (new_resource[0].type, new_resource[0].id) in matching_keys
+    ]

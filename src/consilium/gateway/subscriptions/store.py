@@ -70,7 +70,7 @@ class Store:
     def __init__(self, database: Database) -> None:
         database.prepare(SCHEMA)
         self.database: Final = database
-        self._reloading = threading.Lock()
+        self._reload_lock = threading.Lock()
         self._revision: str | None = ""  # No stored revision is empty, so the first call reads.
         self._active: dict[str, tuple[int, Subscription]] = {}
 
@@ -81,18 +81,21 @@ class Store:
 
         Only changed subscriptions are read again, so `told` may be outdated. Do not call this inside a transaction.
         """
-        with self._reloading, self.database.read() as transaction:
+        with self._reload_lock, self.database.read() as transaction:
             if (revision := _progress(transaction, REVISION)) != self._revision:
-                revisions = sa.select(SUBSCRIPTIONS.c.id, SUBSCRIPTIONS.c.revision).where(
+                revisions_query = sa.select(SUBSCRIPTIONS.c.id, SUBSCRIPTIONS.c.revision).where(
                     SUBSCRIPTIONS.c.status != OFF
                 )
-                found = {}
-                for row in transaction.execute(revisions.order_by(SUBSCRIPTIONS.c.position)).all():
-                    known = self._active.get(row.id)
-                    if known is None or known[0] != row.revision:
-                        known = (row.revision, _subscriptions(transaction, SUBSCRIPTIONS.c.id == row.id)[0])
-                    found[row.id] = known
-                self._active, self._revision = found, revision
+                active_by_id = {}
+                for row in transaction.execute(revisions_query.order_by(SUBSCRIPTIONS.c.position)).all():
+                    cache_entry = self._active.get(row.id)
+                    if cache_entry is None or cache_entry[0] != row.revision:
+                        cache_entry = (
+                            row.revision,
+                            _subscriptions(transaction, SUBSCRIPTIONS.c.id == row.id)[0],
+                        )
+                    active_by_id[row.id] = cache_entry
+                self._active, self._revision = active_by_id, revision
             return self._active
 
     def find(self, identifier: str) -> Subscription | None:
@@ -105,52 +108,61 @@ class Store:
         with self.database.read() as transaction:
             return _subscriptions(transaction, self._belongs_to(practitioner))
 
-    def add(self, one: Subscription) -> None:
+    def add(self, subscription: Subscription) -> None:
         """Store a subscription, evicting a switched-off one if necessary.
 
         Raises Refused `gateway.subscriptions_full`.
         """
         limits = (
-            (self._belongs_to(one.who.practitioner), SUBSCRIPTIONS_PER_PERSON_MAX),
+            (self._belongs_to(subscription.who.practitioner), SUBSCRIPTIONS_PER_PERSON_MAX),
             (sa.true(), SUBSCRIPTIONS_MAX),
         )
         with self.database.write() as transaction:
-            for scope, limit in limits:
-                if rows.count(transaction, SUBSCRIPTIONS, scope) < limit:
+            for condition, limit in limits:
+                if rows.count(transaction, SUBSCRIPTIONS, condition) < limit:
                     continue
-                off = sa.select(SUBSCRIPTIONS.c.id).where(scope, SUBSCRIPTIONS.c.status == OFF)
+                switched_off_query = sa.select(SUBSCRIPTIONS.c.id).where(
+                    condition, SUBSCRIPTIONS.c.status == OFF
+                )
                 if (
-                    oldest := transaction.execute(off.order_by(SUBSCRIPTIONS.c.position).limit(1)).scalar()
+                    oldest_id := transaction.execute(
+                        switched_off_query.order_by(SUBSCRIPTIONS.c.position).limit(1)
+                    ).scalar()
                 ) is None:
                     raise Refused(
                         "gateway.subscriptions_full",
                         f"the limits are {SUBSCRIPTIONS_PER_PERSON_MAX} per person and {SUBSCRIPTIONS_MAX} in total",
                     )
-                delete_subscription(transaction, oldest)
-            save_subscription(transaction, one)
+                delete_subscription(transaction, oldest_id)
+            save_subscription(transaction, subscription)
 
     def change(
-        self, identifier: str, asked: Asked, status: str, since: str, scope: str = ""
+        self, identifier: str, settings: Asked, status: str, since: str, scope: str = ""
     ) -> Subscription | None:
         """Replace a subscription's settings and scope and return it, or return None if it no longer exists."""
         with self.database.write() as transaction:
-            if (known := self.find(identifier)) is not None:
-                who = msgspec.structs.replace(known.who, scope=scope)
-                known = msgspec.structs.replace(
-                    known, who=who, asked=asked, status=status, error="", since=since
+            if (subscription := self.find(identifier)) is not None:
+                subscriber = msgspec.structs.replace(subscription.who, scope=scope)
+                subscription = msgspec.structs.replace(
+                    subscription, who=subscriber, asked=settings, status=status, error="", since=since
                 )
-                save_subscription(transaction, known)
-        return known
+                save_subscription(transaction, subscription)
+        return subscription
 
-    def say(self, one: Subscription, status: str, error: str = "") -> None:
+    def set_status(self, subscription: Subscription, status: str, error: str = "") -> None:
         """Set a subscription's status, unless its owner has changed it meanwhile.
 
         Switching it off clears its queue.
         """
         with self.database.write() as transaction:
-            known = self.find(one.id)
-            if known is not None and (known.asked, known.status) == (one.asked, one.status):
-                save_subscription(transaction, msgspec.structs.replace(known, status=status, error=error))
+            stored_subscription = self.find(subscription.id)
+            if stored_subscription is not None and (
+                stored_subscription.asked,
+                stored_subscription.status,
+            ) == (subscription.asked, subscription.status):
+                save_subscription(
+                    transaction, msgspec.structs.replace(stored_subscription, status=status, error=error)
+                )
 
     def remove(self, identifier: str) -> None:
         """Delete a subscription and its events."""
@@ -159,20 +171,22 @@ class Store:
 
     # --- queuing ------------------------------------------------------------------------------------------------------
 
-    def heard(self) -> Cursor | None:
+    def saved_cursor(self) -> Cursor | None:
         """Return the saved event cursor, or None."""
         with self.database.read() as transaction:
-            saved = _progress(transaction, LEDGER)
-        return None if saved is None else Cursor.parse(saved)
+            cursor_text = _progress(transaction, LEDGER)
+        return None if cursor_text is None else Cursor.parse(cursor_text)
 
     def start(self, tip: Cursor) -> Cursor:
         """Return the cursor from which to follow the ledger: the saved one, or `tip` if there is no subscription."""
         with self.database.write() as transaction:
-            saved = self.heard()
-            if saved is None or (saved < tip and rows.first(transaction, SUBSCRIPTIONS) is None):
+            stored_cursor = self.saved_cursor()
+            if stored_cursor is None or (
+                stored_cursor < tip and rows.first(transaction, SUBSCRIPTIONS) is None
+            ):
                 transaction.upsert(PROGRESS, {"name": LEDGER, "value": str(tip)})
                 return tip
-        return saved
+        return stored_cursor
 
     def generation(self) -> int:
         """Return the generation of the latest recovery for which the cursors have been rewound, or 0."""
@@ -185,17 +199,21 @@ class Store:
             if fork.generation <= self.generation():
                 return
             transaction.upsert(PROGRESS, {"name": GENERATION, "value": str(fork.generation)})
-            if (saved := self.heard()) is not None and saved > fork.position:
+            if (stored_cursor := self.saved_cursor()) is not None and stored_cursor > fork.position:
                 transaction.upsert(PROGRESS, {"name": LEDGER, "value": str(fork.position)})
-            for one in _subscriptions(transaction, sa.true()):
-                if Cursor.parse(one.since) > fork.position:
-                    save_subscription(transaction, msgspec.structs.replace(one, since=str(fork.position)))
+            for subscription in _subscriptions(transaction, sa.true()):
+                if Cursor.parse(subscription.since) > fork.position:
+                    save_subscription(
+                        transaction, msgspec.structs.replace(subscription, since=str(fork.position))
+                    )
 
-    def hear(self, cursor: Cursor, news: Iterable[str], patient: bytes, about: bytes, time_ms: int) -> None:
-        """Queue an event for the subscriptions in `news` and save the cursor, unless another gateway has done so."""
+    def queue_event(
+        self, cursor: Cursor, subscription_ids: Iterable[str], patient: bytes, ledger_id: bytes, time_ms: int
+    ) -> None:
+        """Queue an event for the subscriptions in `subscription_ids` and save the cursor, unless another gateway has done so."""
         with self.database.write() as transaction:
-            if (saved := self.heard()) is None or saved < cursor:
-                self._add(transaction, news, patient, about, time_ms)
+            if (stored_cursor := self.saved_cursor()) is None or stored_cursor < cursor:
+                self._add(transaction, subscription_ids, patient, ledger_id, time_ms)
                 transaction.upsert(PROGRESS, {"name": LEDGER, "value": str(cursor)})
 
     def last_proposal(self) -> int:
@@ -203,17 +221,17 @@ class Store:
         with self.database.read() as transaction:
             return int(_progress(transaction, PROPOSALS) or 0)
 
-    def hear_proposal(
-        self, position: int, identifier: str, news: Iterable[str], patient: bytes, time_ms: int
+    def queue_proposal(
+        self, position: int, identifier: str, subscription_ids: Iterable[str], patient: bytes, time_ms: int
     ) -> None:
-        """Queue a proposed consent for the subscriptions in `news`, unless it has been queued before."""
+        """Queue a proposed consent for the subscriptions in `subscription_ids`, unless it has been queued before."""
         with self.database.write() as transaction:
             if position <= self.last_proposal():
                 return
             if not transaction.execute(
                 QUEUED_PROPOSALS.delete().where(QUEUED_PROPOSALS.c.id == identifier)
             ).rowcount:
-                self._add(transaction, news, patient, bytes.fromhex(identifier), time_ms)
+                self._add(transaction, subscription_ids, patient, bytes.fromhex(identifier), time_ms)
             transaction.upsert(PROGRESS, {"name": PROPOSALS, "value": str(position)})
 
     def last_task(self, application: str) -> int:
@@ -221,42 +239,42 @@ class Store:
         with self.database.read() as transaction:
             return int(_progress(transaction, f"{TASKS} {application}") or 0)
 
-    def hear_tasks(
+    def queue_tasks(
         self, application: str, tasks: Sequence[tuple[StaffTask, Sequence[str]]], time_ms: int
     ) -> None:
         """Queue each task for its listed subscriptions, unless it has been queued before."""
         with self.database.write() as transaction:
-            last = self.last_task(application)
-            for task, news in tasks:
-                if task.position > last:
-                    self._add(transaction, news, task.patient, task.id, time_ms)
-                    last = task.position
-            transaction.upsert(PROGRESS, {"name": f"{TASKS} {application}", "value": str(last)})
+            last_position = self.last_task(application)
+            for task, subscription_ids in tasks:
+                if task.position > last_position:
+                    self._add(transaction, subscription_ids, task.patient, task.id, time_ms)
+                    last_position = task.position
+            transaction.upsert(PROGRESS, {"name": f"{TASKS} {application}", "value": str(last_position)})
 
     def _add(
         self,
         transaction: DatabaseTransaction,
-        news: Iterable[str],
+        subscription_ids: Iterable[str],
         patient: bytes,
-        about: bytes,
+        ledger_id: bytes,
         time_ms: int,
     ) -> None:
-        for identifier in news:
-            if (known := self.find(identifier)) is None or known.status == OFF:
+        for identifier in subscription_ids:
+            if (subscription := self.find(identifier)) is None or subscription.status == OFF:
                 continue
-            if about == RECHECK and not self._may_have_received(transaction, identifier, patient):
+            if ledger_id == RECHECK and not self._may_have_received(transaction, identifier, patient):
                 continue
-            queued = rows.count(transaction, QUEUE, QUEUE.c.subscription == identifier)
-            unsent = rows.count(transaction, EVENTS, EVENTS.c.subscription == identifier, _IS_UNSENT)
-            if queued + unsent >= QUEUE_MAX:
-                self.say(known, OFF, f"More than {QUEUE_MAX} events were waiting for delivery.")
+            queued_count = rows.count(transaction, QUEUE, QUEUE.c.subscription == identifier)
+            unsent_count = rows.count(transaction, EVENTS, EVENTS.c.subscription == identifier, _IS_UNSENT)
+            if queued_count + unsent_count >= QUEUE_MAX:
+                self.set_status(subscription, OFF, f"More than {QUEUE_MAX} events were waiting for delivery.")
             else:
-                enqueue(transaction, identifier, patient, about, time_ms)
+                enqueue(transaction, identifier, patient, ledger_id, time_ms)
 
     def _may_have_received(self, transaction: DatabaseTransaction, identifier: str, patient: bytes) -> bool:
-        ref = self.database.patient_ref(patient)
+        patient_ref = self.database.patient_ref(patient)
         return any(
-            rows.first(transaction, table, table.c.subscription == identifier, table.c.patient == ref)
+            rows.first(transaction, table, table.c.subscription == identifier, table.c.patient == patient_ref)
             for table in (NOTIFIED, QUEUE)
         )
 
@@ -264,42 +282,56 @@ class Store:
 
     def queued_after(self, position: int) -> dict[str, int]:
         """Map each subscription that has queued events after a position to the position of its last one."""
-        last = sa.select(QUEUE.c.subscription, sa.func.max(QUEUE.c.position).label("last")).where(
-            QUEUE.c.position > position
-        )
+        last_positions_query = sa.select(
+            QUEUE.c.subscription, sa.func.max(QUEUE.c.position).label("last")
+        ).where(QUEUE.c.position > position)
         with self.database.read() as transaction:
             return {
-                row.subscription: row.last for row in transaction.execute(last.group_by(QUEUE.c.subscription))
+                row.subscription: row.last
+                for row in transaction.execute(last_positions_query.group_by(QUEUE.c.subscription))
             }
 
-    def waiting(self, identifier: str, after: int = 0) -> QueuedEvent | None:
+    def next_queued(self, identifier: str, after: int = 0) -> QueuedEvent | None:
         """Return a subscription's oldest queued event after a queue position, or None."""
-        later = QUEUE.select().where(QUEUE.c.subscription == identifier, QUEUE.c.position > after)
+        later_events_query = QUEUE.select().where(
+            QUEUE.c.subscription == identifier, QUEUE.c.position > after
+        )
         with self.database.read() as transaction:
-            if (row := transaction.execute(later.order_by(QUEUE.c.position).limit(1)).first()) is None:
+            if (
+                row := transaction.execute(later_events_query.order_by(QUEUE.c.position).limit(1)).first()
+            ) is None:
                 return None
             return QueuedEvent(row.position, *transaction.unpack(row.value, tuple[bytes, bytes, int]))
 
     def notified(self, identifier: str, patient: bytes) -> dict[str, bytes]:
-        """Map each of a patient's resources that a subscriber has been notified of to the version's ledger id."""
+        """Return the ledger id of the last version that a subscriber was notified of, for each of a patient's
+        resources.
+        """
         is_own = (
             NOTIFIED.c.subscription == identifier,
             NOTIFIED.c.patient == self.database.patient_ref(patient),
         )
         with self.database.read() as transaction:
-            values = transaction.execute(sa.select(NOTIFIED.c.value).where(*is_own)).scalars().all()
-            return dict(transaction.unpack(one, tuple[str, bytes]) for one in values)
+            packed_pairs = transaction.execute(sa.select(NOTIFIED.c.value).where(*is_own)).scalars().all()
+            return dict(transaction.unpack(packed_pair, tuple[str, bytes]) for packed_pair in packed_pairs)
 
-    def tell(self, identifier: str, looked_at: QueuedEvent, news: Sequence[tuple[str, bytes]]) -> None:
-        """Dequeue an event, and number each of its `news`: a focus reference and a ledger id."""
+    def number_event(
+        self, identifier: str, queued_event: QueuedEvent, visible_resources: Sequence[tuple[str, bytes]]
+    ) -> None:
+        """Dequeue an event, and store a numbered event for each `(focus, ledger_id)` pair in `visible_resources`."""
         with self.database.write() as transaction:
-            taken = transaction.execute(QUEUE.delete().where(QUEUE.c.position == looked_at.place)).rowcount
-            if not taken or not news or (known := self.find(identifier)) is None:
+            deleted_count = transaction.execute(
+                QUEUE.delete().where(QUEUE.c.position == queued_event.position)
+            ).rowcount
+            if not deleted_count or not visible_resources or (subscription := self.find(identifier)) is None:
                 return
-            for number, (focus, about) in enumerate(news, known.told + 1):
-                event = NumberedEvent(number, looked_at.patient, about, focus, looked_at.time_ms)
+            for number, (focus, ledger_id) in enumerate(visible_resources, subscription.told + 1):
+                event = NumberedEvent(number, queued_event.patient, ledger_id, focus, queued_event.time_ms)
                 save_event(transaction, identifier, event, is_sent=False)
-            transaction.upsert(EVENT_NUMBERS, {"subscription": identifier, "last": known.told + len(news)})
+            transaction.upsert(
+                EVENT_NUMBERS,
+                {"subscription": identifier, "last": subscription.told + len(visible_resources)},
+            )
 
     def unsent(self, identifier: str, limit: int) -> list[NumberedEvent]:
         """Return the numbered events that are not delivered yet, oldest first."""
@@ -309,14 +341,16 @@ class Store:
         """Return the stored events in an inclusive range of numbers."""
         return self._events(identifier, EVENTS.c.number.between(since, until), limit)
 
-    def sent(self, identifier: str, numbers: Sequence[int]) -> None:
+    def mark_sent(self, identifier: str, numbers: Sequence[int]) -> None:
         """Mark events as delivered, and delete delivered events older than the last EVENTS_KEPT_MAX."""
         is_own = EVENTS.c.subscription == identifier
         with self.database.write() as transaction:
             transaction.execute(EVENTS.update().where(is_own, EVENTS.c.number.in_(numbers)).values(sent=True))
-            last = transaction.execute(sa.select(sa.func.max(EVENTS.c.number)).where(is_own)).scalar() or 0
+            last_number = (
+                transaction.execute(sa.select(sa.func.max(EVENTS.c.number)).where(is_own)).scalar() or 0
+            )
             transaction.execute(
-                EVENTS.delete().where(is_own, EVENTS.c.sent, EVENTS.c.number <= last - EVENTS_KEPT_MAX)
+                EVENTS.delete().where(is_own, EVENTS.c.sent, EVENTS.c.number <= last_number - EVENTS_KEPT_MAX)
             )
 
     def forget(self, identifier: str, numbers: Sequence[int]) -> None:
@@ -339,11 +373,11 @@ class Store:
         return row is not None and row.gateway == gateway
 
     def _events(self, identifier: str, condition: sa.ColumnElement[bool], limit: int) -> list[NumberedEvent]:
-        matching = EVENTS.select().where(EVENTS.c.subscription == identifier, condition)
+        events_query = EVENTS.select().where(EVENTS.c.subscription == identifier, condition)
         with self.database.read() as transaction:
             return [
                 NumberedEvent(row.number, *transaction.unpack(row.value, tuple[bytes, bytes, str, int]))
-                for row in transaction.execute(matching.order_by(EVENTS.c.number).limit(limit)).all()
+                for row in transaction.execute(events_query.order_by(EVENTS.c.number).limit(limit)).all()
             ]
 
     def _belongs_to(self, practitioner: bytes) -> sa.ColumnElement[bool]:
@@ -353,15 +387,15 @@ class Store:
 
 
 def enqueue(
-    transaction: DatabaseTransaction, identifier: str, patient: bytes, about: bytes, time_ms: int
+    transaction: DatabaseTransaction, identifier: str, patient: bytes, ledger_id: bytes, time_ms: int
 ) -> None:
     """Append an event to a subscription's queue."""
-    ref = transaction.database.patient_ref(patient)
+    patient_ref = transaction.database.patient_ref(patient)
     row = {
         "position": transaction.next_number("subscriptions.queue"),
         "subscription": identifier,
-        "patient": ref,
-        "value": transaction.pack(ref, (patient, about, time_ms)),
+        "patient": patient_ref,
+        "value": transaction.pack(patient_ref, (patient, ledger_id, time_ms)),
     }
     transaction.insert(QUEUE, row)
 
@@ -370,27 +404,29 @@ def save_event(
     transaction: DatabaseTransaction, identifier: str, event: NumberedEvent, *, is_sent: bool
 ) -> None:
     """Write a numbered event's row, and remember which version the subscriber receives."""
-    ref = transaction.database.patient_ref(event.patient)
-    value = transaction.pack(ref, event[1:])
+    patient_ref = transaction.database.patient_ref(event.patient)
+    value = transaction.pack(patient_ref, event[1:])
     row = {
         "subscription": identifier,
         "number": event.number,
-        "patient": ref,
+        "patient": patient_ref,
         "value": value,
         "sent": is_sent,
     }
     transaction.insert(EVENTS, row)
     key = {
         "subscription": identifier,
-        "patient": ref,
+        "patient": patient_ref,
         "focus": transaction.database.lookup("subscriptions.focus", event.focus),
     }
-    if event.about == REMOVED:
+    if event.ledger_id == REMOVED:
         transaction.execute(
             NOTIFIED.delete().where(*(NOTIFIED.c[name] == part for name, part in key.items()))
         )
     elif not event.focus.startswith(_NOT_RECORDS):
-        transaction.upsert(NOTIFIED, {**key, "value": transaction.pack(ref, (event.focus, event.about))})
+        transaction.upsert(
+            NOTIFIED, {**key, "value": transaction.pack(patient_ref, (event.focus, event.ledger_id))}
+        )
 
 
 def _subscriptions(transaction: DatabaseTransaction, condition: sa.ColumnElement[bool]) -> list[Subscription]:

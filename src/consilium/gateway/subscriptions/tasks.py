@@ -43,20 +43,23 @@ class Tasks:
             requester.client and not requester.automated
         ):  # A delivery could not check a staff member's roles again.
             raise Refused("gateway.no_permission", "only a backend service can subscribe to tasks")
-        if not await self._permitted(requester):
-            needed = " or ".join(f"{name}.{feed.permission}" for name, feed in self.feeds.items())
-            raise Refused("gateway.no_permission", f"this topic needs the permission {needed or 'of a task'}")
+        if not await self._permitted_applications(requester):
+            needed_permissions = " or ".join(f"{name}.{feed.permission}" for name, feed in self.feeds.items())
+            raise Refused(
+                "gateway.no_permission",
+                f"this topic needs the permission {needed_permissions or 'of a task'}",
+            )
 
-    async def news(self, requester: FhirRequester, patient: bytes, about: bytes) -> Sequence[News]:
+    async def news(self, requester: FhirRequester, patient: bytes, ledger_id: bytes) -> Sequence[News]:
         """Return the task, if it still exists and the requester may see it."""
-        for application in await self._permitted(requester, patient):
-            if (task := await self.feeds[application].find(self._database, about)) is not None:
-                return [(_entry(application, task), about)]
+        for application in await self._permitted_applications(requester, patient):
+            if (task := await self.feeds[application].find(self._database, ledger_id)) is not None:
+                return [(_entry(application, task), ledger_id)]
         return []
 
-    async def may_be(self, requester: FhirRequester, patient: bytes, about: bytes) -> bool:
+    async def may_be(self, requester: FhirRequester, patient: bytes, ledger_id: bytes) -> bool:
         """Return whether the requester may see the task."""
-        return bool(await self.news(requester, patient, about))
+        return bool(await self.news(requester, patient, ledger_id))
 
     stands = may_be
 
@@ -64,7 +67,7 @@ class Tasks:
         """Return the patient's tasks that the requester may see, as a chart."""
         entries = [
             _entry(application, task)
-            for application in await self._permitted(requester, patient)
+            for application in await self._permitted_applications(requester, patient)
             for task in await self.feeds[application].of_patient(self._database, patient)
         ]
         return OpenChart(patient, entries, 0)
@@ -79,7 +82,7 @@ class Tasks:
             task = await self.feeds[application].find(self._database, bytes.fromhex(identifier))
             if (
                 task is None
-                or application not in await self._permitted(requester, task.patient)
+                or application not in await self._permitted_applications(requester, task.patient)
                 or await self._gate.withheld(requester, [Disclosure(TYPE, task.patient)], is_admitted=True)
             ):
                 raise Refused("gateway.not_found", "no such task is visible to you")
@@ -87,7 +90,9 @@ class Tasks:
 
         return [web.get(f"{ROOT}/{TYPE}/{{id:{name}-[0-9a-f]{{32}}}}", read) for name in self.feeds]
 
-    async def _permitted(self, requester: FhirRequester, patient: bytes | None = None) -> list[str]:
+    async def _permitted_applications(
+        self, requester: FhirRequester, patient: bytes | None = None
+    ) -> list[str]:
         """Return the applications whose tasks the requester may see.
 
         A task belongs to no compartment, so any denial by the patient withholds it.

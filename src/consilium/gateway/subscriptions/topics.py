@@ -15,50 +15,56 @@ from consilium.ledger.execution import EVENT_BYTES_MAX, Event
 
 PREFIX: Final = "urn:consilium:topic:"
 RECHECK: Final = b""
-"""The `about` of a queued event that adds no record, but may have changed those that a subscriber has received."""
+"""The `ledger_id` of a queued event that adds no record, but may have changed records that a subscriber has received.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Topic:
     """A topic's canonical URL and resource types (empty for any).
 
-    `named` means that subscribers must specify a patient.
+    `needs_patient` means that subscribers must specify a patient.
     """
 
     url: str
     types: frozenset[str] = frozenset()
-    named: bool = False
+    needs_patient: bool = False
 
 
 RECORD: Final = Topic(f"{PREFIX}record")
 """A new record in a chart that the subscriber may read."""
 RESULT: Final = Topic(f"{PREFIX}result", frozenset({"DiagnosticReport", "Observation"}))
 """A result for an order from the subscriber's institution."""
-ACCESS: Final = Topic(f"{PREFIX}access", frozenset({"AuditEvent"}), named=True)
+ACCESS: Final = Topic(f"{PREFIX}access", frozenset({"AuditEvent"}), needs_patient=True)
 """A request for a patient's records."""
-CONSENT: Final = Topic(f"{PREFIX}consent", frozenset({"Consent"}), named=True)
+CONSENT: Final = Topic(f"{PREFIX}consent", frozenset({"Consent"}), needs_patient=True)
 """A consent was proposed, and waits for the patient's signature."""
 TASK: Final = Topic(f"{PREFIX}task", frozenset({"Task"}))
 """An application has a new task for the institution's staff, such as a home device's alert."""
 
-TOPICS: Final[Mapping[str, Topic]] = {one.url: one for one in (RECORD, RESULT, ACCESS, CONSENT, TASK)}
-_CHANGING: Final = (
+TOPICS: Final[Mapping[str, Topic]] = {topic.url: topic for topic in (RECORD, RESULT, ACCESS, CONSENT, TASK)}
+_RECORD_CHANGE_EVENTS: Final = (
     corrections.CORRECTED.name,
     erasure_types.CARRIED.name,
     writing.HIDDEN_BY.name,
     writing.CONFIRMED_BY.name,
 )
-"""The events that can supersede or remove records of their first subject."""
-KINDS: Final = (records.COMPLETED.name, *_CHANGING, accounting.DECIDED.name, accounting.OPENED.name)
+"""The events that can supersede or remove records of the patient who is their first subject."""
+KINDS: Final = (
+    records.COMPLETED.name,
+    *_RECORD_CHANGE_EVENTS,
+    accounting.DECIDED.name,
+    accounting.OPENED.name,
+)
 """The ledger events that can trigger a topic. Proposed consents and tasks are local and have no event."""
 
 
 def concerns(event: Event) -> tuple[frozenset[str], bytes, bytes] | None:
     """Return an event's topics, patient, and bundle or transaction id, or None if it concerns no patient."""
     if event.kind == records.COMPLETED.name:
-        completed = codec.decode(event.data, records.Completed, EVENT_BYTES_MAX)
-        return frozenset({RECORD.url, RESULT.url}), event.subjects[0], completed.bundle
-    if event.kind in _CHANGING:
+        completed_event = codec.decode(event.data, records.Completed, EVENT_BYTES_MAX)
+        return frozenset({RECORD.url, RESULT.url}), event.subjects[0], completed_event.bundle
+    if event.kind in _RECORD_CHANGE_EVENTS:
         return frozenset({RECORD.url, RESULT.url}), event.subjects[0], RECHECK
     if event.kind == accounting.DECIDED.name:
         patient = codec.decode(event.data, accounting.AccessDecided, EVENT_BYTES_MAX).patient

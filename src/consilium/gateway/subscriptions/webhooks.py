@@ -25,10 +25,12 @@ from consilium.gateway.subscriptions.requests import Asked, split_header
 from consilium.ledger.errors import Refused
 from consilium.runtime.net.listener import LOOPBACK, is_address
 
-HOOKS_AT_ONCE: Final = 32
+CONCURRENT_CALLS_MAX: Final = 32
 NOT_DELETED: Final = frozenset({404, 405, 410, 501})
-"""Responses to a DELETE that a retry cannot change. R4 does not require a webhook to accept that method."""
-_CARRIERS: Final = [ipaddress.ip_network(one) for one in ("64:ff9b::/96", "2002::/16", "2001::/32")]
+"""The statuses for which a DELETE is not retried, because FHIR R4 does not require a webhook to accept that method."""
+_IPV4_EMBEDDING_RANGES: Final = [
+    ipaddress.ip_network(cidr) for cidr in ("64:ff9b::/96", "2002::/16", "2001::/32")
+]
 """IPv6 ranges that embed an IPv4 address, which may be private."""
 
 
@@ -42,20 +44,24 @@ class WebhookClient:
     def __init__(
         self, networks: Sequence[str], *, is_tried: bool, resolver: AbstractResolver | None = None
     ) -> None:
-        listed = [*networks, *(["127.0.0.0/8", "::1/128"] if is_tried else [])]
-        self._listed = [ipaddress.ip_network(one) for one in listed]
+        allowed_cidrs = [*networks, *(["127.0.0.0/8", "::1/128"] if is_tried else [])]
+        self._allowed_networks = [ipaddress.ip_network(cidr) for cidr in allowed_cidrs]
         self._resolver = resolver
         self._http: aiohttp.ClientSession | None = None
-        self._room = asyncio.Semaphore(HOOKS_AT_ONCE)
+        self._call_slots = asyncio.Semaphore(CONCURRENT_CALLS_MAX)
 
     def may_call(self, address: str) -> bool:
         """Return whether an IP address is public or in an allowed network."""
-        found = ipaddress.ip_address(address.partition("%")[0])
-        if isinstance(found, ipaddress.IPv6Address) and found.ipv4_mapped is not None:
-            found = found.ipv4_mapped
-        if any(found in one for one in self._listed):
+        ip = ipaddress.ip_address(address.partition("%")[0])
+        if isinstance(ip, ipaddress.IPv6Address) and ip.ipv4_mapped is not None:
+            ip = ip.ipv4_mapped
+        if any(ip in network for network in self._allowed_networks):
             return True
-        return found.is_global and not found.is_multicast and not any(found in one for one in _CARRIERS)
+        return (
+            ip.is_global
+            and not ip.is_multicast
+            and not any(ip in network for network in _IPV4_EMBEDDING_RANGES)
+        )
 
     def require(self, endpoint: str) -> None:
         """Validate a webhook URL without resolving its host. Raises Refused `gateway.hook_refused`."""
@@ -67,18 +73,18 @@ class WebhookClient:
         ):
             raise Refused("gateway.hook_refused", f"{host} is inside the institution's network")
 
-    async def post(self, asked: Asked, message: Message) -> str:
+    async def post(self, settings: Asked, message: Message) -> str:
         """Send a notification. Return an empty string on success, or else the reason for the failure."""
         try:
-            self.require(asked.endpoint)
+            self.require(settings.endpoint)
         except Refused as refusal:
             return f"The webhook is not allowed: {refusal.detail}."
-        headers = {hdrs.CONTENT_TYPE: message.media_type, **dict(map(split_header, asked.headers))}
-        url = urlsplit(asked.endpoint)
+        headers = {hdrs.CONTENT_TYPE: message.media_type, **dict(map(split_header, settings.headers))}
+        url = urlsplit(settings.endpoint)
         if message.path:
             url = url._replace(path=f"{url.path.rstrip('/')}/{message.path}")
-        limit = aiohttp.ClientTimeout(total=asked.answer_s)
-        async with self._room:
+        timeout = aiohttp.ClientTimeout(total=settings.answer_s)
+        async with self._call_slots:
             try:
                 async with self._session().request(
                     message.method,
@@ -86,11 +92,11 @@ class WebhookClient:
                     data=message.body,
                     headers=headers,
                     allow_redirects=False,
-                    timeout=limit,
-                ) as answer:
-                    status = answer.status
+                    timeout=timeout,
+                ) as response:
+                    status = response.status
             except TimeoutError:
-                return f"The webhook did not respond within {asked.answer_s} s."
+                return f"The webhook did not respond within {settings.answer_s} s."
             except aiohttp.ClientConnectorError as error:
                 if isinstance(error.os_error, ForbiddenAddress):
                     return (
@@ -131,13 +137,13 @@ class _FilteringResolver(AbstractResolver):
         self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_UNSPEC
     ) -> list[ResolveResult]:
         """Resolve a host. Raises `ForbiddenAddress` if any of its addresses is not allowed."""
-        found = await self._resolver.resolve(host, port, family)
-        for one in found:
-            address = one["host"]
-            is_elsewhere = host == LOOPBACK and not ipaddress.ip_address(address).is_loopback
-            if is_elsewhere or not self._hooks.may_call(address):
+        resolved_hosts = await self._resolver.resolve(host, port, family)
+        for resolved_host in resolved_hosts:
+            address = resolved_host["host"]
+            is_fake_loopback = host == LOOPBACK and not ipaddress.ip_address(address).is_loopback
+            if is_fake_loopback or not self._hooks.may_call(address):
                 raise ForbiddenAddress(f"{host} resolves to an address that is not allowed")
-        return found
+        return resolved_hosts
 
     async def close(self) -> None:
         """Close the underlying resolver."""

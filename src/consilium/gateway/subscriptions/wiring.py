@@ -79,50 +79,64 @@ class Subscriptions:
             topics.TASK.url: tasks,
         }
         self._store = Store(database)
-        self._hooks = WebhookClient(networks, is_tried=is_tried)
-        looking = EventEvaluator(self._store, sources, base, clock_ms, gate)
+        self._webhooks = WebhookClient(networks, is_tried=is_tried)
+        evaluator = EventEvaluator(self._store, sources, base, clock_ms, gate)
 
         async def greeting(identifier: str) -> bytes:
-            one = await database.query(self._store.find, identifier)
-            if one is not None and one.asked.plain_type:
+            subscription = await database.query(self._store.find, identifier)
+            if subscription is not None and subscription.asked.plain_type:
                 return f"bound {identifier}".encode()
-            return b"{}" if one is None else await looking.notification(one, None, notifications.HANDSHAKE)
+            return (
+                b"{}"
+                if subscription is None
+                else await evaluator.notification(subscription, None, notifications.HANDSHAKE)
+            )
 
-        self._lines = lines = WebSocketChannel(
-            self._store, greeting, lambda identifier: self._sending.changed(identifier)
+        self._websockets = websockets = WebSocketChannel(
+            self._store, greeting, lambda identifier: self._sender.changed(identifier)
         )
-        self._sending = NotificationSender(
-            self._store, looking, subscribers, _Channels(self._hooks, lines), clock_ms, audit
+        self._sender = NotificationSender(
+            self._store, evaluator, subscribers, _Channels(self._webhooks, websockets), clock_ms, audit
         )
-        self._hearing = EventCollector(rpc, self._store, drafts, clock_ms, self._sending.news, base, feeds)
+        self._collector = EventCollector(
+            rpc, self._store, drafts, clock_ms, self._sender.notify_queued, base, feeds
+        )
         self.routes = SubscriptionHandler(
-            askers, subscribers, self._store, self._hearing, self._sending, looking, self._hooks, lines, tasks
+            askers,
+            subscribers,
+            self._store,
+            self._collector,
+            self._sender,
+            evaluator,
+            self._webhooks,
+            websockets,
+            tasks,
         ).routes()
 
     async def run(self) -> None:
         """Collect events and deliver notifications until cancelled."""
         try:
             async with asyncio.TaskGroup() as group:
-                group.create_task(self._hearing.run())
-                group.create_task(self._sending.run())
+                group.create_task(self._collector.run())
+                group.create_task(self._sender.run())
         finally:
-            await self._lines.close()
-            await self._hooks.close()
+            await self._websockets.close()
+            await self._webhooks.close()
 
 
 class _Channels:
     """Routes each notification to its webhook or WebSocket."""
 
-    def __init__(self, hooks: WebhookClient, lines: WebSocketChannel) -> None:
-        self._hooks = hooks
-        self._lines = lines
+    def __init__(self, webhooks: WebhookClient, websockets: WebSocketChannel) -> None:
+        self._webhooks = webhooks
+        self._websockets = websockets
 
-    def is_open(self, one: Subscription) -> bool:
+    def is_open(self, subscription: Subscription) -> bool:
         """Return True for a webhook, and for a WebSocket that is connected."""
-        return one.asked.channel == HOOK or self._lines.has(one.id)
+        return subscription.asked.channel == HOOK or self._websockets.has(subscription.id)
 
-    async def post(self, one: Subscription, message: Message) -> str:
+    async def post(self, subscription: Subscription, message: Message) -> str:
         """Send a notification. Return an empty string on success, or else the reason for the failure."""
-        if one.asked.channel == HOOK:
-            return await self._hooks.post(one.asked, message)
-        return await self._lines.post(one.id, message.body)
+        if subscription.asked.channel == HOOK:
+            return await self._webhooks.post(subscription.asked, message)
+        return await self._websockets.post(subscription.id, message.body)

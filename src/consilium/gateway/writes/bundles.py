@@ -28,7 +28,7 @@ from consilium.ingest.validation.bundle import LIMITS
 from consilium.ledger.errors import Refused
 
 BATCH_ENTRIES_MAX: Final = 1_000
-AT_ONCE_MAX: Final = 32
+CONCURRENT_ENTRIES_MAX: Final = 32
 PROFILES_MAX: Final = 16
 
 
@@ -42,25 +42,33 @@ class BundleProcessor:
         self._prefer = prefer
         self._profiles: tuple[str, ...] = ()
 
-    async def process(self, raw: bytes, value: Mapping[str, Any]) -> dict[str, Any]:
+    async def process(self, raw: bytes, bundle: Mapping[str, Any]) -> dict[str, Any]:
         """Process a transaction or batch, and return the response Bundle. Raises Refused with an HTTP status."""
-        kind, entries = value.get("type"), value.get("entry", [])
-        if value.get("resourceType") != "Bundle" or kind not in ("batch", "transaction"):
+        bundle_type, entries = bundle.get("type"), bundle.get("entry", [])
+        if bundle.get("resourceType") != "Bundle" or bundle_type not in ("batch", "transaction"):
             raise Refused(
                 "gateway.bad_request", "this URL accepts only a Bundle of type transaction or batch"
             )
-        if not isinstance(entries, list) or not entries or not all(isinstance(one, dict) for one in entries):
+        if (
+            not isinstance(entries, list)
+            or not entries
+            or not all(isinstance(entry, dict) for entry in entries)
+        ):
             raise _malformed("Bundle.entry", "must be a list of at least one object")
-        limit = BATCH_ENTRIES_MAX if kind == "batch" else LIMITS.entries_max
+        limit = BATCH_ENTRIES_MAX if bundle_type == "batch" else LIMITS.entries_max
         if len(entries) > limit:
-            raise HttpError("bundle.oversized", f"a {kind} may have at most {limit} entries", TOO_LARGE)
-        claimed = next(iter(parts(value.get("meta"))), {}).get("profile")
-        self._profiles = tuple(map(text, claimed[:PROFILES_MAX])) if isinstance(claimed, list) else ()
+            raise HttpError(
+                "bundle.oversized", f"a {bundle_type} may have at most {limit} entries", TOO_LARGE
+            )
+        claimed_profiles = next(iter(parts(bundle.get("meta"))), {}).get("profile")
+        self._profiles = (
+            tuple(map(text, claimed_profiles[:PROFILES_MAX])) if isinstance(claimed_profiles, list) else ()
+        )
         originals = await asyncio.to_thread(original_resources, raw)
-        process = self._transaction if kind == "transaction" else self._batch
+        process = self._transaction if bundle_type == "transaction" else self._batch
         return {
             "resourceType": "Bundle",
-            "type": f"{kind}-response",
+            "type": f"{bundle_type}-response",
             "entry": await process(entries, originals),
         }
 
@@ -68,13 +76,22 @@ class BundleProcessor:
         self, entries: Sequence[Mapping[str, Any]], originals: Sequence[bytes]
     ) -> list[dict[str, Any]]:
         requests = [
-            await self._request(index, *one) for index, one in enumerate(zip(entries, originals, strict=True))
+            await self._request(index, *entry_and_original)
+            for index, entry_and_original in enumerate(zip(entries, originals, strict=True))
         ]
-        first: dict[str, int | None] = {}
-        for one in (one for one in requests if one.full_url):
-            if first.setdefault(reference_names.normalise_reference(one.full_url), one.index) != one.index:
-                raise _malformed(f"Bundle.entry[{one.index}].fullUrl", "repeats that of an earlier entry")
-        return [self._entry(one) for one in await self._writer.write(self._requester, requests, self._base)]
+        first_index_by_url: dict[str, int | None] = {}
+        for request in (request for request in requests if request.full_url):
+            if (
+                first_index_by_url.setdefault(
+                    reference_names.normalise_reference(request.full_url), request.index
+                )
+                != request.index
+            ):
+                raise _malformed(f"Bundle.entry[{request.index}].fullUrl", "repeats that of an earlier entry")
+        return [
+            self._entry(write_result)
+            for write_result in await self._writer.write(self._requester, requests, self._base)
+        ]
 
     async def _batch(
         self, entries: Sequence[Mapping[str, Any]], originals: Sequence[bytes]
@@ -85,10 +102,10 @@ class BundleProcessor:
         """
         outages: list[Refused] = []
         responses: dict[int, dict[str, Any]] = {}
-        room = asyncio.Semaphore(AT_ONCE_MAX)
+        semaphore = asyncio.Semaphore(CONCURRENT_ENTRIES_MAX)
 
         async def process(index: int) -> None:
-            async with room:
+            async with semaphore:
                 try:
                     if outages:
                         raise Refused(outages[0].code)
@@ -105,12 +122,14 @@ class BundleProcessor:
                         "response": {"status": status, "outcome": outcome(public_refusal(refusal))}
                     }
 
-        stages = [_stage(one) for one in entries]
+        stages = [_stage(entry) for entry in entries]
         for index in sorted(range(len(entries)), key=stages.__getitem__):
             if stages[index] < _CONCURRENT:
                 await process(index)
         await asyncio.gather(*(process(index) for index, stage in enumerate(stages) if stage == _CONCURRENT))
-        if outages and not any(one["response"]["status"].startswith("2") for one in responses.values()):
+        if outages and not any(
+            response_entry["response"]["status"].startswith("2") for response_entry in responses.values()
+        ):
             raise outages[0]
         return [responses[index] for index in range(len(entries))]
 
@@ -119,11 +138,11 @@ class BundleProcessor:
         path, request, resource = f"Bundle.entry[{index}]", entry.get("request"), entry.get("resource")
         if not isinstance(request, dict):
             raise _malformed(f"{path}.request", "is missing")
-        for name, given in (
+        for name, field_value in (
             ("fullUrl", entry.get("fullUrl")),
-            *((f"request.{one}", request.get(one)) for one in _TEXTS),
+            *((f"request.{field_name}", request.get(field_name)) for field_name in _TEXTS),
         ):
-            if not isinstance(given, str | None):
+            if not isinstance(field_value, str | None):
                 raise _malformed(f"{path}.{name}", "must be a string")
         method = request.get("method") or ""
         if method not in SCOPE_LETTERS:
@@ -132,8 +151,8 @@ class BundleProcessor:
             if name in request:
                 raise _malformed(f"{path}.request.{name}", f"does not apply to {method}")
         location, is_search, query = request.get("url", "").removeprefix(self._base).partition("?")
-        kind, _, identifier = location.strip("/").partition("/")
-        if kind not in definitions.resource_types() or (is_search and identifier):
+        resource_type, _, identifier = location.strip("/").partition("/")
+        if resource_type not in definitions.resource_types() or (is_search and identifier):
             raise _malformed(f"{path}.request.url", "must be a resource type, `Type/id` or `Type?search`")
         if isinstance(resource, dict) == (method == "DELETE"):
             raise _malformed(
@@ -143,9 +162,9 @@ class BundleProcessor:
             version = incoming.version_of(request.get("ifMatch"))
         except Refused:
             raise _malformed(f"{path}.request.ifMatch", 'must name a version, as in W/"3"') from None
-        parsed = WriteRequest(
+        write_request = WriteRequest(
             method,
-            kind,
+            resource_type,
             id="" if method == "POST" else identifier,
             condition=query if is_search else request.get("ifNoneExist"),
             version=version,
@@ -154,12 +173,12 @@ class BundleProcessor:
             bundle_profiles=self._profiles,
         )
         if method == "PATCH":
-            return await _with_patch(parsed, resource, f"{path}.resource")
-        return replace(parsed, raw=raw, value=resource) if resource is not None else parsed
+            return await _with_patch(write_request, resource, f"{path}.resource")
+        return replace(write_request, raw=raw, value=resource) if resource is not None else write_request
 
     def _entry(self, result: WriteResult) -> dict[str, Any]:
         response: dict[str, Any] = {"status": _status_line(result.status)}
-        entry, found = result.entry, {}
+        entry, resource_fields = result.entry, {}
         if entry is not None:
             if not entry.deleted:
                 response["location"] = f"{entry.type}/{entry.id}/_history/{entry.version}"
@@ -167,10 +186,13 @@ class BundleProcessor:
             if entry.recorded_ms:
                 response["lastModified"] = instant(entry.recorded_ms)
             if self._prefer == "representation" and result.is_readable and not entry.deleted:
-                found = {"fullUrl": f"{self._base}/{entry.type}/{entry.id}", "resource": encoded(entry)}
+                resource_fields = {
+                    "fullUrl": f"{self._base}/{entry.type}/{entry.id}",
+                    "resource": encoded(entry),
+                }
         if self._prefer == "OperationOutcome" or result.warning:
             response["outcome"] = result_outcome(result)
-        return {**found, "response": response}
+        return {**resource_fields, "response": response}
 
 
 _TEXTS: Final = ("method", "url", "ifNoneExist")
@@ -200,18 +222,22 @@ async def _with_patch(request: WriteRequest, binary: Any, path: str) -> WriteReq
     return replace(request, patch=patch, merges=media_type != incoming.PATCH)
 
 
-def _status_patch(kind: str, parameters: Mapping[str, Any], path: str) -> list[dict[str, str]]:
+def _status_patch(resource_type: str, parameters: Mapping[str, Any], path: str) -> list[dict[str, str]]:
     """Convert the only supported FHIRPath Patch, by which IHE MHD supersedes a document, to a JSON Patch."""
     operations = parts(parameters.get("parameter"))
-    given = {
+    parts_by_name = {
         text(part.get("name")): text(part.get("valueCode") or part.get("valueString"))
         for operation in operations
         for part in parts(operation.get("part"))
     }
-    status = given.pop("value", "")
-    if len(operations) != 1 or not status or given != {"type": "replace", "path": f"{kind}.status"}:
+    status = parts_by_name.pop("value", "")
+    if (
+        len(operations) != 1
+        or not status
+        or parts_by_name != {"type": "replace", "path": f"{resource_type}.status"}
+    ):
         raise _malformed(
-            path, f"may only replace {kind}.status; send other changes as a JSON Patch in a Binary"
+            path, f"may only replace {resource_type}.status; send other changes as a JSON Patch in a Binary"
         )
     return [{"op": "replace", "path": "/status", "value": status}]
 

@@ -46,10 +46,13 @@ from consilium.ingest.validation.conditions import Condition
 from consilium.ingest.validation.problems import BundleRefused, refuse
 from consilium.ingest.validation.sender_addresses import sender_base
 from consilium.ledger.errors import Refused
-from consilium.runtime.light_work import computed
+from consilium.runtime.light_work import compute
 
 PLANS_MAX: Final = 4
-"""A request fails if concurrent writes change its patients this many times while it waits for their locks."""
+"""The maximum number of times that a request is planned.
+
+A request is planned again if concurrent writes change its patients while it waits for their locks.
+"""
 SHARED_LOCKS: Final = 8
 """Patients share this many locks among gateways, because each lock that is held costs a database connection."""
 NEW_PATIENTS: Final = b""
@@ -76,101 +79,125 @@ class ResourceWriter:
         for request in requests:
             with located_at(request):
                 require_well_formed(requester, request)
-        validated = await require_valid(requests)
+        validated_resource = await require_valid(requests)
         digest = _digest(requester, requests)
 
         async def plan() -> list[Step]:
             return await WritePlanner(self._ids, self._finder, requester, requests, digest, base).plan()
 
         steps = await plan()
-        if all(one.method == "POST" and one.condition is None and one.kind != "Patient" for one in requests):
-            return await self._commit(requester, steps, validated)
-        locked: set[bytes] = set()
+        if all(
+            write_request.method == "POST"
+            and write_request.condition is None
+            and write_request.kind != "Patient"
+            for write_request in requests
+        ):
+            return await self._commit(requester, steps, validated_resource)
+        locked_patients: set[bytes] = set()
         for _ in range(PLANS_MAX):
-            locked |= _patients(steps)
-            async with self._holding(locked):
+            locked_patients |= _patients(steps)
+            async with self._lock_patients(locked_patients):
                 steps = await plan()
-                if _patients(steps) <= locked:
-                    return await self._commit(requester, steps, validated)
+                if _patients(steps) <= locked_patients:
+                    return await self._commit(requester, steps, validated_resource)
         raise HttpError("gateway.stale", "other requests keep changing the same resources", CONFLICT)
 
     @asynccontextmanager
-    async def _holding(self, patients: Collection[bytes]) -> AsyncIterator[None]:
+    async def _lock_patients(self, patients: Collection[bytes]) -> AsyncIterator[None]:
         database = self._writes.store.database
         async with AsyncExitStack() as stack:
             for patient in sorted(patients):
                 await stack.enter_async_context(self._locks.setdefault(patient, asyncio.Lock()))
-            numbers = {database.lookup("writes.lock", one)[0] % SHARED_LOCKS for one in patients}
-            for number in sorted(numbers) if self._is_shared else ():
+            lock_numbers = {
+                database.lookup("writes.lock", patient_id)[0] % SHARED_LOCKS for patient_id in patients
+            }
+            for number in sorted(lock_numbers) if self._is_shared else ():
                 await stack.enter_async_context(database.exclusive(f"writes-{number}", LOCK_TIMEOUT_S))
             yield
 
     async def _commit(
-        self, requester: FhirRequester, steps: Sequence[Step], validated: ValidatedResource | None
+        self, requester: FhirRequester, steps: Sequence[Step], validated_resource: ValidatedResource | None
     ) -> list[WriteResult]:
-        has_subject = any(one.record and not one.is_shared for one in steps)
+        has_subject = any(planned_step.record and not planned_step.is_shared for planned_step in steps)
         changes = [
             (step, change)
             for step in steps
-            for change in _changes(requester, step, validated, has_subject=has_subject)
+            for change in _changes(requester, step, validated_resource, has_subject=has_subject)
         ]
         key = hashlib.sha256(b"".join(change.record or new_id() for _, change in changes)).digest()
         await self._writes.retry_held(
-            one.before.accepted for one in steps if one.before and one.before.accepted
+            planned_step.before.accepted
+            for planned_step in steps
+            if planned_step.before and planned_step.before.accepted
         )
         if changes:
-            accepted = await self._take(requester, key, changes)
-            await self._place(steps, changes, accepted)
+            accepted_batch = await self._enqueue(requester, key, changes)
+            await self._assign_patients(steps, changes, accepted_batch)
         request_facts.report(patients=_patients(steps) - {NEW_PATIENTS})
 
         def finish() -> tuple[WriteEffects, list[WriteResult]]:
             effects = _Effects(requester, key, self._writes.clock_ms())
-            current = {step: self._current(step, effects.add(step)) for step in steps if step.same_as is None}
-            results = [_result(requester, step, current[step.same_as or step]) for step in steps]
+            versions_by_step = {
+                step: self._current(step, effects.add(step)) for step in steps if step.same_as is None
+            }
+            results = [_result(requester, step, versions_by_step[step.same_as or step]) for step in steps]
             return WriteEffects(effects.versions, effects.names, effects.moves), results
 
-        effects, results = await computed(finish, size_of(steps))
+        effects, results = await compute(finish, size_of(steps))
         if any(effects):
             await self._writes.save(effects)
         return results
 
-    async def _take(
+    async def _enqueue(
         self, requester: FhirRequester, key: bytes, changes: Sequence[tuple[Step, Change]]
     ) -> AcceptedBatch:
         source = f"FHIR {requester.sender.hex()}"
         batch = IngestionBatch(key, source, tuple(change for _, change in changes), requester.session)
         try:
-            accepted = await self._writes.queue.take(batch)
+            accepted_batch = await self._writes.queue.take(batch)
         except BundleRefused as refusal:
-            places = {f"entry[{index}]": step.request.index for index, (step, _) in enumerate(changes)}
-            places[""] = changes[0][0].request.index if len(changes) == 1 else None
+            request_indexes = {
+                f"entry[{index}]": step.request.index for index, (step, _) in enumerate(changes)
+            }
+            request_indexes[""] = changes[0][0].request.index if len(changes) == 1 else None
             problems = [
-                replace(one, place="" if (index := places.get(one.place)) is None else f"entry[{index}]")
-                for one in refusal.problems
+                replace(
+                    problem,
+                    place="" if (index := request_indexes.get(problem.place)) is None else f"entry[{index}]",
+                )
+                for problem in refusal.problems
             ]
             raise as_http_error(refuse(problems) if problems else refusal) from None
         except Refused as refusal:
             raise as_http_error(refusal) from None
-        if accepted.standing is QueuedBatchStatus.REFUSED:
-            raise HttpError(accepted.code, "the ledger has rejected this request before", INVALID)
-        if not any(accepted.records) and any(step.record for step, _ in changes):
-            told = f"{changes[0][0].kind}: it names no patient, and records are kept in patients' charts"
-            raise as_http_error(Refused("bundle.no_patient", told))
-        request_facts.report(patients=accepted.patients, records=filter(None, accepted.records))
-        return accepted
+        if accepted_batch.status is QueuedBatchStatus.REFUSED:
+            raise HttpError(accepted_batch.code, "the ledger has rejected this request before", INVALID)
+        if not any(accepted_batch.records) and any(step.record for step, _ in changes):
+            detail = (
+                f"{changes[0][0].kind}: the resource names no patient, but every record must belong to one"
+            )
+            raise as_http_error(Refused("bundle.no_patient", detail))
+        request_facts.report(patients=accepted_batch.patients, records=filter(None, accepted_batch.records))
+        return accepted_batch
 
-    async def _place(
-        self, steps: Sequence[Step], changes: Sequence[tuple[Step, Change]], accepted: AcceptedBatch
+    async def _assign_patients(
+        self, steps: Sequence[Step], changes: Sequence[tuple[Step, Change]], accepted_batch: AcceptedBatch
     ) -> None:
-        """Note in which chart the pipeline has put each resource whose patient was not known."""
-        for (step, change), record in zip(changes, accepted.records, strict=True):
+        """Set the patient of each step that had none, from the chart in which the pipeline stored its resource."""
+        for (step, change), record in zip(changes, accepted_batch.records, strict=True):
             if change.resource is not None and record is None:
                 step.record, step.before, step.status, step.warning = b"", None, 204, NOT_STORED
-        for step in sorted((one for one in steps if one.record), key=lambda one: one.kind != "Patient"):
+        for step in sorted(
+            (written_step for written_step in steps if written_step.record),
+            key=lambda written_step: written_step.kind != "Patient",
+        ):
             if step.patient is None and step.subject is not None:
                 step.patient = (step.subject.same_as or step.subject).patient
-            if step.patient is None and (kept := await self._writes.queue.find(step.record)) is not None:
-                step.patient = kept.patient
+            if (
+                step.patient is None
+                and (queued_record := await self._writes.queue.find(step.record)) is not None
+            ):
+                step.patient = queued_record.patient
 
     def _current(self, step: Step, version: AcceptedVersion | None) -> CurrentVersion | None:
         return (
@@ -193,25 +220,35 @@ class _Effects:
 
     def add(self, step: Step) -> AcceptedVersion | None:
         """Add a step, and return the version that it has written, if any."""
-        before, version = step.before, None
-        if before is not None and (step.deletes or (step.moves and not before.entry.deleted)):
-            empty = encode({"resourceType": step.kind})
+        previous_version, version = step.before, None
+        if previous_version is not None and (
+            step.deletes or (step.moves and not previous_version.entry.deleted)
+        ):
+            empty_resource = encode({"resourceType": step.kind})
             version = self._version(
-                step, before.patient, before.entry.id, before.entry.record, empty, deleted=True
+                step,
+                previous_version.patient,
+                previous_version.entry.id,
+                previous_version.entry.record,
+                empty_resource,
+                deleted=True,
             )
-        patient = step.patient if step.record or before is None else before.patient
+        patient = step.patient if step.record or previous_version is None else previous_version.patient
         if patient is None or step.request.method == "DELETE":
             return version
         if step.record:
-            served = encode(served_form(step))
+            served_json = encode(served_form(step))
             version = self._version(
-                step, patient, step.id, step.record, step.raw, b"" if served == step.raw else served
+                step, patient, step.id, step.record, step.raw, b"" if served_json == step.raw else served_json
             )
-        if before is not None and step.moves:
+        if previous_version is not None and step.moves:
             self.moves.append(
-                Move(before.entry.id, self._named(Name(step.kind, OWN_ID, before.entry.id), step, patient))
+                Move(
+                    previous_version.entry.id,
+                    self._named_resource(Name(step.kind, OWN_ID, previous_version.entry.id), step, patient),
+                )
             )
-        self.names += [self._named(name, step, patient) for name in self._new_names(step)]
+        self.names += [self._named_resource(name, step, patient) for name in self._new_names(step)]
         if step.record:
             self.names += [
                 NamedResource(name, self._requester.sender, patient, patient.hex(), at_ms=self._now_ms)
@@ -229,11 +266,11 @@ class _Effects:
             yield Name(step.kind, FULL_URL, reference_names.normalise_reference(step.request.full_url))
         names = identifier_names(step.kind, step.value)
         if is_matched and step.before is not None:  # The body was ignored.
-            stored = identifier_names(step.kind, step.before.entry.resource)
-            names = [one for one in names if one in stored]
+            stored_names = identifier_names(step.kind, step.before.entry.resource)
+            names = [name for name in names if name in stored_names]
         yield from names
 
-    def _named(self, name: Name, step: Step, patient: bytes) -> NamedResource:
+    def _named_resource(self, name: Name, step: Step, patient: bytes) -> NamedResource:
         return NamedResource(name, self._requester.sender, patient, step.id, step.address, self._now_ms)
 
     def _version(
@@ -267,33 +304,37 @@ class _Effects:
 
 
 def _changes(
-    requester: FhirRequester, step: Step, validated: ValidatedResource | None, *, has_subject: bool
+    requester: FhirRequester, step: Step, validated_resource: ValidatedResource | None, *, has_subject: bool
 ) -> Iterator[Change]:
-    """Yield a step's changes. A move withdraws the record from the first chart, where it was entered in error.
+    """Yield a step's changes. A move marks the record in the original chart as entered in error.
 
-    `has_subject` means that the batch has a patient's record, by which the pipeline places the shared resources.
+    `has_subject` means that the batch contains a patient's record, which determines the chart of the shared resources.
     """
-    before = step.before
-    if before is not None and (step.deletes or (step.moves and not before.entry.deleted)):
+    previous_version = step.before
+    if previous_version is not None and (step.deletes or (step.moves and not previous_version.entry.deleted)):
         yield Change(
-            f"{sender_base(requester.sender)}/{step.kind}/{before.entry.id}",
+            f"{sender_base(requester.sender)}/{step.kind}/{previous_version.entry.id}",
             None,
             is_error=step.moves,
-            condition=Condition(record=before.entry.record),
-            patient=f"Patient/{before.patient.hex()}",
+            condition=Condition(record=previous_version.entry.record),
+            patient=f"Patient/{previous_version.patient.hex()}",
         )
     if step.record:
-        replaced = b"" if before is None or step.moves else before.entry.record
-        condition = Condition(is_update=True, record=replaced) if replaced or step.own_id else None
-        is_placed = step.is_shared and (bool(replaced) or not has_subject)
-        patient = f"Patient/{step.patient.hex()}" if is_placed and step.patient is not None else ""
+        replaced_record = b"" if previous_version is None or step.moves else previous_version.entry.record
+        condition = (
+            Condition(is_update=True, record=replaced_record) if replaced_record or step.own_id else None
+        )
+        needs_explicit_patient = step.is_shared and (bool(replaced_record) or not has_subject)
+        patient = (
+            f"Patient/{step.patient.hex()}" if needs_explicit_patient and step.patient is not None else ""
+        )
         yield Change(
             step.address,
             step.raw,
             record=step.record,
             condition=condition,
             patient=patient,
-            checked=validated,
+            validated=validated_resource,
         )
 
 
@@ -309,14 +350,16 @@ def _result(requester: FhirRequester, step: Step, current: CurrentVersion | None
 
 
 def _patients(steps: Sequence[Step]) -> set[bytes]:
-    earlier = {one.before.patient for one in steps if one.before is not None}
-    return earlier | {one.patient or NEW_PATIENTS for one in steps}
+    previous_patients = {step.before.patient for step in steps if step.before is not None}
+    return previous_patients | {step.patient or NEW_PATIENTS for step in steps}
 
 
 def _digest(requester: FhirRequester, requests: Sequence[WriteRequest]) -> bytes:
-    """Return a hash of who sends which bytes."""
+    """Return a hash of the requester's identity and the content of the requests."""
     digest = hashlib.sha256(requester.session.identity + requester.sender)
-    for one in requests:
-        head = encode([one.method, one.kind, one.id, one.full_url, len(one.raw)])
-        digest.update(head + (one.condition or "").encode("utf-8", "surrogatepass") + b"\0" + one.raw)
+    for request in requests:
+        header = encode([request.method, request.kind, request.id, request.full_url, len(request.raw)])
+        digest.update(
+            header + (request.condition or "").encode("utf-8", "surrogatepass") + b"\0" + request.raw
+        )
     return digest.digest()

@@ -21,7 +21,7 @@ STALE: Final = ErrorStatus(412, "conflict")
 CONFLICT: Final = ErrorStatus(409, "conflict")
 FULL: Final = ErrorStatus(507, "no-store")
 
-KINDS: Final[Mapping[str, ErrorStatus]] = {
+STATUSES_BY_CODE: Final[Mapping[str, ErrorStatus]] = {
     **dict.fromkeys(
         (
             *("bundle.duplicate_key", "bundle.empty", "bundle.not_json", "bundle.not_utf8", "bundle.not_xml"),
@@ -50,7 +50,7 @@ KINDS: Final[Mapping[str, ErrorStatus]] = {
     "records.enrolment_suspended": ErrorStatus(503, "transient"),
     "receiving.unusable": ErrorStatus(503, "transient"),
 }
-_ABOUT_A_PERSON: Final = ("bundle.another_patient", "bundle.person_differs", "bundle.person_unclear")
+_PATIENT_MATCH_ERRORS: Final = ("bundle.another_patient", "bundle.person_differs", "bundle.person_unclear")
 """The details of these errors name accounts, which the sender may not be allowed to learn."""
 REMEDIES: Final[Mapping[str, str]] = {
     "bundle.invalid_resource": "Correct the element that the message names.",
@@ -58,7 +58,8 @@ REMEDIES: Final[Mapping[str, str]] = {
     "bundle.no_patient": "Reference the patient, or send the resource in a transaction with a patient's records.",
     "receiving.unknown_patient": "Send the Patient first or in the same transaction, or correct the reference.",
     **dict.fromkeys(
-        _ABOUT_A_PERSON, "Check the patient's record number, name, birth date and sex against the chart."
+        _PATIENT_MATCH_ERRORS,
+        "Check the patient's record number, name, birth date and sex against the chart.",
     ),
 }
 """Replacements for catalogue remedies that refer to file imports."""
@@ -71,31 +72,32 @@ _BEGINNINGS: Final = ("is ", "has ", "may ", "must ", "does ")
 
 def as_http_error(refusal: Refused) -> Refused:
     """Attach an HTTP status and element paths to a write error. Other errors are returned unchanged."""
-    kind = KINDS.get(refusal.code)
-    if kind is None or isinstance(refusal, HttpError):
+    status = STATUSES_BY_CODE.get(refusal.code)
+    if status is None or isinstance(refusal, HttpError):
         return refusal
     problems = refusal.problems if isinstance(refusal, BundleRefused) else ()
     if not problems:
-        detail = "" if refusal.code in _ABOUT_A_PERSON else refusal.detail
-        return HttpError(refusal.code, detail, kind, remedy=REMEDIES.get(refusal.code, ""))
-    places = tuple(_place(one) for one in problems)
-    return HttpError(refusal.code, "", kind, places, REMEDIES.get(refusal.code, ""))
+        detail = "" if refusal.code in _PATIENT_MATCH_ERRORS else refusal.detail
+        return HttpError(refusal.code, detail, status, remedy=REMEDIES.get(refusal.code, ""))
+    element_problems = tuple(_element_problem(problem) for problem in problems)
+    return HttpError(refusal.code, "", status, element_problems, REMEDIES.get(refusal.code, ""))
 
 
 def several_match(path: str = "") -> HttpError:
-    """Return the error for a condition that is not selective enough. `path` is that of a conditional reference."""
-    places = [ElementProblem(path, "matches several resources")] if path else []
+    """Return the error for a condition that matches several resources. `path` locates a conditional reference."""
+    problems = [ElementProblem(path, "matches several resources")] if path else []
     remedy = "Add search parameters, so that at most one resource matches."
     return HttpError(
-        "gateway.stale", "several resources match", ErrorStatus(412, "multiple-matches"), places, remedy
+        "gateway.stale", "several resources match", ErrorStatus(412, "multiple-matches"), problems, remedy
     )
 
 
-def _place(problem: Problem) -> ElementProblem:
-    where = f"Bundle.{problem.place}.resource" if problem.place.startswith("entry[") else ""
-    inside = problem.path.partition(".")[2] if where else problem.path
+def _element_problem(problem: Problem) -> ElementProblem:
+    entry_path = f"Bundle.{problem.place}.resource" if problem.place.startswith("entry[") else ""
+    inner_path = problem.path.partition(".")[2] if entry_path else problem.path
     return ElementProblem(
-        ".".join(filter(None, (where, inside))), _REASONS.get(problem.code) or _reason(problem.reason)
+        ".".join(filter(None, (entry_path, inner_path))),
+        _REASONS.get(problem.code) or _reason(problem.reason),
     )
 
 

@@ -22,7 +22,7 @@ HEAVY_BYTES: Final = 64 * 1024
 """Larger bodies are parsed in a worker thread."""
 VALUES_MIN: Final = 10_000
 BYTES_PER_VALUE_MIN: Final = 8
-"""Beyond VALUES_MIN, a body may have one value for this many bytes. That bounds memory by a multiple of its size."""
+"""Beyond VALUES_MIN, a body may have one more value per this many bytes, so memory use is bounded by its size."""
 VERSION_CHARS_MAX: Final = 64
 PATCH: Final = "application/json-patch+json"
 MERGES: Final = ("application/merge-patch+json", "application/json", JSON)
@@ -31,18 +31,18 @@ MERGES: Final = ("application/merge-patch+json", "application/json", JSON)
 async def body(request: web.Request, *media_types: str) -> bytes:
     """Read a body of one of the given media types. Raises Refused `gateway.unsupported_media`, `bundle.oversized`."""
     if request.content_type not in media_types:
-        told = f"Content-Type: {request.content_type[:100]}; expected {media_types[0]}"
-        raise Refused("gateway.unsupported_media", told)
+        detail = f"Content-Type: {request.content_type[:100]}; expected {media_types[0]}"
+        raise Refused("gateway.unsupported_media", detail)
     require_utf8(request)
     if (request.content_length or 0) > BODY_BYTES_MAX:
         raise _too_long()
-    parts, size = [], 0
-    async for part in request.content.iter_any():
-        size += len(part)
-        if size > BODY_BYTES_MAX:
+    chunks, size_bytes = [], 0
+    async for chunk in request.content.iter_any():
+        size_bytes += len(chunk)
+        if size_bytes > BODY_BYTES_MAX:
             raise _too_long()
-        parts.append(part)
-    return b"".join(parts).removeprefix(BYTE_ORDER_MARK)
+        chunks.append(chunk)
+    return b"".join(chunks).removeprefix(BYTE_ORDER_MARK)
 
 
 def _too_long() -> HttpError:
@@ -70,10 +70,14 @@ async def parsed(raw: bytes) -> Any:
 
 def preferred_return(request: web.Request, default: str) -> str:
     """Return the `Prefer: return` value: `minimal`, `representation` or `OperationOutcome`."""
-    told = ";".join(request.headers.getall("Prefer", ())).replace(",", ";").split(";")
-    found = [one.partition("=")[2].strip(' "') for one in told if one.strip().startswith("return")]
-    known = ("minimal", "representation", "OperationOutcome")
-    return next((one for one in known if one in found), default)
+    preferences = ";".join(request.headers.getall("Prefer", ())).replace(",", ";").split(";")
+    requested_returns = [
+        preference.partition("=")[2].strip(' "')
+        for preference in preferences
+        if preference.strip().startswith("return")
+    ]
+    supported_returns = ("minimal", "representation", "OperationOutcome")
+    return next((option for option in supported_returns if option in requested_returns), default)
 
 
 def expected_version(request: web.Request) -> str | None:

@@ -21,24 +21,24 @@ STEPS_MAX: Final = 200
 COPIES_MAX: Final = 8
 
 
-def patched(value: Any, steps: Any, *, merges: bool = False) -> bytes:
+def patched(resource: Any, patch: Any, *, merges: bool = False) -> bytes:
     """Apply a patch and return the resulting JSON. If `merges` is set, an object is treated as a merge patch.
 
     Raises:
         Refused: `gateway.bad_request` for an invalid patch, or `gateway.not_patched` if it does not apply.
     """
-    if merges and isinstance(steps, dict):
-        if steps.get("resourceType") not in (None, value["resourceType"]):
+    if merges and isinstance(patch, dict):
+        if patch.get("resourceType") not in (None, resource["resourceType"]):
             raise Refused(
                 "gateway.bad_request", "expected a JSON Patch, or a merge patch for the same resource type"
             )
-        return _sound(_merged(value, steps), value["resourceType"])
-    if not isinstance(steps, list) or not 1 <= len(steps) <= STEPS_MAX:
+        return _encode_patched(_merged(resource, patch), resource["resourceType"])
+    if not isinstance(patch, list) or not 1 <= len(patch) <= STEPS_MAX:
         raise Refused("gateway.bad_request", f"a JSON Patch is a list of 1 to {STEPS_MAX} operations")
-    if sum(isinstance(one, dict) and one.get("op") == "copy" for one in steps) > COPIES_MAX:
+    if sum(isinstance(operation, dict) and operation.get("op") == "copy" for operation in patch) > COPIES_MAX:
         raise Refused("gateway.bad_request", f"a JSON Patch may have at most {COPIES_MAX} copy operations")
     try:
-        made = jsonpatch.JsonPatch(steps).apply(value)
+        patched_resource = jsonpatch.JsonPatch(patch).apply(resource)
     except (
         jsonpatch.JsonPatchConflict,
         jsonpatch.JsonPatchTestFailed,
@@ -52,21 +52,23 @@ def patched(value: Any, steps: Any, *, merges: bool = False) -> bytes:
         raise HttpError("gateway.not_patched", reason, INVALID) from None
     except (jsonpatch.JsonPatchException, TypeError, ValueError, AttributeError):
         raise Refused("gateway.bad_request", "the body is not a valid JSON Patch") from None
-    return _sound(made, value["resourceType"])
+    return _encode_patched(patched_resource, resource["resourceType"])
 
 
-def reads_content(steps: Any) -> bool:
+def reads_content(patch: Any) -> bool:
     """Return whether a JSON Patch has an operation whose success or error could reveal the resource's values."""
-    return isinstance(steps, list) and any(
-        isinstance(one, dict) and one.get("op") in ("test", "copy", "move") for one in steps
+    return isinstance(patch, list) and any(
+        isinstance(operation, dict) and operation.get("op") in ("test", "copy", "move") for operation in patch
     )
 
 
-def _sound(made: Any, kind: str) -> bytes:
+def _encode_patched(patched_resource: Any, resource_type: str) -> bytes:
     """Encode a patched resource, checking that its type is unchanged and its size is within the limit."""
-    if not isinstance(made, dict) or made.get("resourceType") != kind:
-        raise HttpError("gateway.not_patched", f"the result is not a resource of type {kind}", INVALID)
-    raw = encode(made)
+    if not isinstance(patched_resource, dict) or patched_resource.get("resourceType") != resource_type:
+        raise HttpError(
+            "gateway.not_patched", f"the result is not a resource of type {resource_type}", INVALID
+        )
+    raw = encode(patched_resource)
     if len(raw) > BODY_BYTES_MAX:
         raise Refused("gateway.bad_request", f"the patched resource has more than {BODY_BYTES_MAX} bytes")
     return raw
@@ -76,10 +78,10 @@ def _merged(value: Any, changes: Any) -> Any:
     """Apply a JSON Merge Patch: null removes a key, objects merge, and other values replace."""
     if not isinstance(changes, dict):
         return changes
-    made = dict(value) if isinstance(value, dict) else {}
+    merged_object = dict(value) if isinstance(value, dict) else {}
     for name, change in changes.items():
         if change is None:
-            made.pop(name, None)
+            merged_object.pop(name, None)
         else:
-            made[name] = _merged(made.get(name), change)
-    return made
+            merged_object[name] = _merged(merged_object.get(name), change)
+    return merged_object

@@ -33,9 +33,9 @@ from consilium.runtime.batching import Batcher
 
 LEDGER_ID: Final = re.compile(r"[0-9a-f]{32}")
 SAVED_AT_ONCE_MAX: Final = 256
-_OF_ONE_PATIENT: Final = frozenset({"database.erased", "database.damaged"})
+_PER_PATIENT_ERRORS: Final = frozenset({"database.erased", "database.damaged"})
 _NOT_OPENED: Final = frozenset({"gateway.denied", "gateway.unreachable"})
-"""A new patient has no chart until their first records are on the ledger."""
+"""The errors that opening a new patient's chart raises until their first records are on the ledger."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,139 +82,167 @@ class PendingWrites:
             if refusal.code not in _NOT_OPENED or not covers_patient(requester, patient):
                 raise
             is_incomplete = refusal.code == "gateway.unreachable"
-            empty = OpenChart(
+            empty_chart = OpenChart(
                 patient, [placeholder_patient(patient)], self.clock_ms(), is_incomplete=is_incomplete
             )
-            chart = await self.with_writes(requester, empty)
-            if chart is empty:
+            chart = await self.with_writes(requester, empty_chart)
+            if chart is empty_chart:
                 raise
             return chart
         return await self.with_writes(requester, chart)
 
     async def open_many(self, requester: FhirRequester, patients: Sequence[bytes]) -> list[OpenChart]:
         """Open several charts with the requester's accepted writes. Denied patients are omitted."""
-        opened = {one.patient: one for one in await self.charts.open_many(requester, patients)}
-        found = []
+        charts_by_patient = {
+            open_chart.patient: open_chart for open_chart in await self.charts.open_many(requester, patients)
+        }
+        charts = []
         for patient in covered_patients(requester, patients):
-            empty = OpenChart(patient, [placeholder_patient(patient)], self.clock_ms())
-            if (chart := await self.with_writes(requester, opened.get(patient, empty))) is not empty:
-                found.append(chart)
-        return found
+            empty_chart = OpenChart(patient, [placeholder_patient(patient)], self.clock_ms())
+            if (
+                chart := await self.with_writes(requester, charts_by_patient.get(patient, empty_chart))
+            ) is not empty_chart:
+                charts.append(chart)
+        return charts
 
     def opened(self, requester: FhirRequester) -> list[OpenChart]:
-        """Return the requester's cached charts as they are. `with_writes` completes them."""
+        """Return the requester's cached charts without their pending writes, which `with_writes` adds."""
         return self.charts.opened(requester)
 
     async def with_writes(self, requester: FhirRequester, chart: OpenChart) -> OpenChart:
         """Return a chart with the requester's accepted writes, or the same chart if it lacks none."""
-        accepted = await self._database.query(self.store.versions_in, chart.patient)
-        missing = await self._missing(
-            chart, [one for one in accepted if one.writer == requester.session.identity]
+        accepted_versions = await self._database.query(self.store.versions_in, chart.patient)
+        missing_versions = await self._missing_versions(
+            chart, [version for version in accepted_versions if version.writer == requester.session.identity]
         )
-        if not missing:
+        if not missing_versions:
             return chart
         key = ("accepted", requester.session.identity)
-        known = chart.index.get(key)
-        if known is None or known[0] != missing:
-            known = chart.index[key] = (missing, await asyncio.to_thread(self._combined, chart, missing))
-        combined: OpenChart = known[1]
-        return await scoped(combined, requester.scopes)
+        cache_entry = chart.index.get(key)
+        if cache_entry is None or cache_entry[0] != missing_versions:
+            cache_entry = chart.index[key] = (
+                missing_versions,
+                await asyncio.to_thread(self._add_versions, chart, missing_versions),
+            )
+        combined_chart: OpenChart = cache_entry[1]
+        return await scoped(combined_chart, requester.scopes)
 
-    def _combined(self, chart: OpenChart, missing: Sequence[AcceptedVersion]) -> OpenChart:
-        current = {(one.type, one.id): one for one in chart}
-        older = dict(chart.older)
-        for one in sorted(missing, key=lambda one: (one.accepted_ms, one.number)):
-            key, entry = (one.kind, one.id), self.entry_of(one)
-            before = current.pop(key, None)
-            earlier = [*([before] if before is not None and before.record else []), *older.get(key, ())]
-            older[key] = [entry, *earlier] if entry.deleted else earlier
+    def _add_versions(self, chart: OpenChart, missing_versions: Sequence[AcceptedVersion]) -> OpenChart:
+        entries_by_key = {(chart_entry.type, chart_entry.id): chart_entry for chart_entry in chart}
+        older_by_key = dict(chart.older)
+        for version in sorted(
+            missing_versions,
+            key=lambda accepted_version: (accepted_version.accepted_ms, accepted_version.number),
+        ):
+            key, entry = (version.kind, version.id), self.entry_of(version)
+            previous_entry = entries_by_key.pop(key, None)
+            history = [
+                *([previous_entry] if previous_entry is not None and previous_entry.record else []),
+                *older_by_key.get(key, ()),
+            ]
+            older_by_key[key] = [entry, *history] if entry.deleted else history
             if not entry.deleted:
-                current[key] = entry
+                entries_by_key[key] = entry
         return OpenChart(
-            chart.patient, list(current.values()), chart.until_ms, older, is_incomplete=chart.is_incomplete
+            chart.patient,
+            list(entries_by_key.values()),
+            chart.until_ms,
+            older_by_key,
+            is_incomplete=chart.is_incomplete,
         )
 
     # --- single resources ---------------------------------------------------------------------------------------------
 
-    async def versions(self, requester: FhirRequester, kind: str, identifier: str) -> list[Entry]:
-        """Return the versions of a resource that came through the queue, newest first. Others yield an empty list."""
-        patient = await self.patient_of(requester, kind, identifier)
+    async def versions(self, requester: FhirRequester, resource_type: str, identifier: str) -> list[Entry]:
+        """Return the versions of a resource that was written through the queue, newest first, or else an empty list."""
+        patient = await self.patient_of(requester, resource_type, identifier)
         if patient is None:
             return []
         chart = await self.open(requester, patient)
         request_facts.report(patients=[patient])
-        return await self._versions_in(requester, chart, kind, identifier)
+        return await self._versions_in(requester, chart, resource_type, identifier)
 
-    async def own_newest(self, requester: FhirRequester, kind: str, identifier: str) -> Entry | None:
+    async def own_newest(self, requester: FhirRequester, resource_type: str, identifier: str) -> Entry | None:
         """Return the requester's version of a resource if it is the newest and is still queued. This opens no chart."""
-        found = await self._queued(kind, identifier)
+        queued_version = await self._queued_version(resource_type, identifier)
         if (
-            found is None
-            or not found.is_visible_to(requester)
-            or not covers_patient(requester, found.patient)
-            or not requester.scopes.covers(found.entry)
+            queued_version is None
+            or not queued_version.is_visible_to(requester)
+            or not covers_patient(requester, queued_version.patient)
+            or not requester.scopes.covers(queued_version.entry)
         ):
             return None
-        request_facts.report(patients=[found.patient])
-        return found.entry
+        request_facts.report(patients=[queued_version.patient])
+        return queued_version.entry
 
-    async def patient_of(self, requester: FhirRequester, kind: str, identifier: str) -> bytes | None:
-        """Return the patient of a resource that the requester has open or that came through the queue, or None."""
+    async def patient_of(self, requester: FhirRequester, resource_type: str, identifier: str) -> bytes | None:
+        """Return the patient id of a resource that is in an open chart or was written through the queue, or None."""
         if not LEDGER_ID.fullmatch(identifier):
             return None
-        found = next(
+        patient = next(
             (
-                one.patient
-                for one in self.charts.opened(requester)
-                if one.versions(kind, identifier) and not is_foreign(one.patient)
+                chart.patient
+                for chart in self.charts.opened(requester)
+                if chart.versions(resource_type, identifier) and not is_foreign(chart.patient)
             ),
             None,
         )
-        if kind == "Patient":
-            return found or bytes.fromhex(identifier)
-        if found is None:
-            accepted = await self._database.query_grouped(self.store.versions_of, kind, identifier)
-            found = accepted[0].patient if accepted else None
-        if found is None and (kept := await self.queue.find(bytes.fromhex(identifier))) is not None:
-            found = kept.patient
-        return found if covers_patient(requester, found) else None
+        if resource_type == "Patient":
+            return patient or bytes.fromhex(identifier)
+        if patient is None:
+            accepted_versions = await self._database.query_grouped(
+                self.store.versions_of, resource_type, identifier
+            )
+            patient = accepted_versions[0].patient if accepted_versions else None
+        if (
+            patient is None
+            and (queued_record := await self.queue.find(bytes.fromhex(identifier))) is not None
+        ):
+            patient = queued_record.patient
+        return patient if covers_patient(requester, patient) else None
 
     async def newest(
-        self, requester: FhirRequester, patient: bytes, kind: str, identifier: str
+        self, requester: FhirRequester, patient: bytes, resource_type: str, identifier: str
     ) -> CurrentVersion | None:
         """Return a resource's newest version by any writer, or None. Raises the same errors as `Charts.open`."""
         require_patient(requester, patient)
-        if (queued := await self._queued(kind, identifier)) is not None:
-            return queued
-        accepted = await self._database.query_grouped(self.store.versions_of, kind, identifier)
+        if (queued_version := await self._queued_version(resource_type, identifier)) is not None:
+            return queued_version
+        accepted_versions = await self._database.query_grouped(
+            self.store.versions_of, resource_type, identifier
+        )
         try:
             # A write must find its target even if a granular scope hides it from reads.
             chart = await self.charts.open(replace(requester, scopes=UnrestrictedScopes()), patient)
         except Refused as refusal:
-            if refusal.code not in _NOT_OPENED or not accepted:
+            if refusal.code not in _NOT_OPENED or not accepted_versions:
                 raise
             chart = OpenChart(patient, (), 0)
-        if missing := await self._missing(chart, accepted):
-            return CurrentVersion(patient, self.entry_of(missing[0]), missing[0])
-        found = await self._versions_in(requester, chart, kind, identifier)
-        return CurrentVersion(patient, found[0]) if found else None
+        if missing_versions := await self._missing_versions(chart, accepted_versions):
+            return CurrentVersion(patient, self.entry_of(missing_versions[0]), missing_versions[0])
+        chart_versions = await self._versions_in(requester, chart, resource_type, identifier)
+        return CurrentVersion(patient, chart_versions[0]) if chart_versions else None
 
-    async def _queued(self, kind: str, identifier: str) -> CurrentVersion | None:
-        accepted = await self._database.query_grouped(self.store.versions_of, kind, identifier)
-        if accepted and await self.status(accepted[0]) is QueuedBatchStatus.PENDING:
-            return CurrentVersion(accepted[0].patient, self.entry_of(accepted[0]), accepted[0])
+    async def _queued_version(self, resource_type: str, identifier: str) -> CurrentVersion | None:
+        accepted_versions = await self._database.query_grouped(
+            self.store.versions_of, resource_type, identifier
+        )
+        if accepted_versions and await self.status(accepted_versions[0]) is QueuedBatchStatus.PENDING:
+            return CurrentVersion(
+                accepted_versions[0].patient, self.entry_of(accepted_versions[0]), accepted_versions[0]
+            )
         return None
 
     async def _versions_in(
-        self, requester: FhirRequester, chart: OpenChart, kind: str, identifier: str
+        self, requester: FhirRequester, chart: OpenChart, resource_type: str, identifier: str
     ) -> list[Entry]:
-        """Return a resource's versions, also if the pipeline found it to be a duplicate of another resource."""
-        found = chart.versions(kind, identifier)
-        entry = None if found else await self._recorded_as(chart, bytes.fromhex(identifier))
-        if entry is None or entry.type != kind:
-            return found
+        """Return a resource's versions. If the pipeline found it to be a duplicate, return those of the original."""
+        versions = chart.versions(resource_type, identifier)
+        entry = None if versions else await self._recorded_as(chart, bytes.fromhex(identifier))
+        if entry is None or entry.type != resource_type:
+            return versions
         await self.save(WriteEffects(moves=[_merge(requester.sender, chart.patient, identifier, entry)]))
-        return chart.versions(kind, entry.id)
+        return chart.versions(resource_type, entry.id)
 
     def entry_of(self, version: AcceptedVersion) -> Entry:
         """Return an accepted version as its chart will serve it."""
@@ -224,66 +252,76 @@ class PendingWrites:
             version.accepted_ms,
             version.served or version.original,
             version.kind,
-            first=bytes.fromhex(version.id),
-            number=version.number,
+            first_record=bytes.fromhex(version.id),
+            version_number=version.number,
         )
-        assembled = assemble_chart(self._chain_id, version.patient, self.institution, [record])
-        entry = next(one for one in assembled.entries if one.record == version.record)
+        assembled_chart = assemble_chart(self._chain_id, version.patient, self.institution, [record])
+        entry = next(
+            chart_entry for chart_entry in assembled_chart.entries if chart_entry.record == version.record
+        )
         return replace(entry, original=version.original, deleted=version.deleted)
 
-    async def _missing(self, chart: OpenChart, accepted: Sequence[AcceptedVersion]) -> list[AcceptedVersion]:
+    async def _missing_versions(
+        self, chart: OpenChart, accepted_versions: Sequence[AcceptedVersion]
+    ) -> list[AcceptedVersion]:
         """Return the accepted versions that a chart lacks, except for those that the ledger has rejected."""
-        missing, moves = [], []
+        missing_versions, moves = [], []
         statuses: dict[bytes, QueuedBatchStatus] = {}
         duplicates: set[bytes] = chart.index.setdefault("duplicates", set())
-        for one in accepted:
-            known = chart.versions(one.kind, one.id)
+        for version in accepted_versions:
+            chart_versions = chart.versions(version.kind, version.id)
             is_recorded = (
-                known and known[0].author == self.institution and int(known[0].version) >= one.number
+                chart_versions
+                and chart_versions[0].author == self.institution
+                and int(chart_versions[0].version) >= version.number
             )
-            if is_recorded or one.record in duplicates:
+            if is_recorded or version.record in duplicates:
                 continue
-            if one.batch not in statuses:
-                statuses[one.batch] = await self.status(one)
-            is_anchored = statuses[one.batch] is QueuedBatchStatus.ANCHORED
-            if is_anchored and not one.deleted and (entry := await self._recorded_as(chart, one.record)):
-                duplicates.add(one.record)
-                if one.kind != "Patient" and entry.id != one.id:
-                    moves.append(_merge(one.sender, one.patient, one.id, entry))
-            elif statuses[one.batch] is not QueuedBatchStatus.REFUSED:
-                missing.append(one)
+            if version.batch not in statuses:
+                statuses[version.batch] = await self.status(version)
+            is_anchored = statuses[version.batch] is QueuedBatchStatus.ANCHORED
+            if (
+                is_anchored
+                and not version.deleted
+                and (entry := await self._recorded_as(chart, version.record))
+            ):
+                duplicates.add(version.record)
+                if version.kind != "Patient" and entry.id != version.id:
+                    moves.append(_merge(version.sender, version.patient, version.id, entry))
+            elif statuses[version.batch] is not QueuedBatchStatus.REFUSED:
+                missing_versions.append(version)
         if moves:
             await self.save(WriteEffects(moves=moves))
-        return missing
+        return missing_versions
 
     async def _recorded_as(self, chart: OpenChart, record: bytes) -> Entry | None:
-        """Return the version in a chart that stands for an accepted record, which may have been a duplicate."""
-        kept = await self.queue.find(record)
-        return None if kept is None else _by_record(chart).get(kept.record)
+        """Return the chart entry for an accepted record, or for the original if the record was a duplicate."""
+        queued_record = await self.queue.find(record)
+        return None if queued_record is None else _by_record(chart).get(queued_record.record)
 
     async def status(self, version: AcceptedVersion) -> QueuedBatchStatus:
         """Return the status of a version's batch."""
-        found = await self.batch_of(version)
-        return QueuedBatchStatus.ANCHORED if found is None else found.standing
+        batch = await self.batch_of(version)
+        return QueuedBatchStatus.ANCHORED if batch is None else batch.status
 
     async def batch_of(self, version: AcceptedVersion) -> AcceptedBatch | None:
         """Return the batch that last carried a version, or None if the queue has pruned it.
 
         A version that is held for an automatic retry is still pending.
         """
-        found = await self.queue.standing(version.batch)
-        if found is None or found.standing is not QueuedBatchStatus.REFUSED:
-            return found
+        batch = await self.queue.status(version.batch)
+        if batch is None or batch.status is not QueuedBatchStatus.REFUSED:
+            return batch
         if version.record in await self.queue.held_records(version.patient):
-            return replace(found, standing=QueuedBatchStatus.PENDING)
-        retried = None if version.deleted else await self.queue.find(version.record)
-        return found if retried is None else retried.taken
+            return replace(batch, status=QueuedBatchStatus.PENDING)
+        retried_record = None if version.deleted else await self.queue.find(version.record)
+        return batch if retried_record is None else retried_record.batch
 
     async def retry_held(self, versions: Iterable[AcceptedVersion]) -> None:
-        """Queue those of the versions again that are held, so that they are recorded before whatever follows them."""
-        for patient, batch in {(one.patient, one.batch) for one in versions}:
-            found = await self.queue.standing(batch)
-            if found is not None and found.standing is QueuedBatchStatus.REFUSED:
+        """Requeue any of these versions that are held for a retry, so that they are recorded before later writes."""
+        for patient, batch in {(version.patient, version.batch) for version in versions}:
+            accepted_batch = await self.queue.status(batch)
+            if accepted_batch is not None and accepted_batch.status is QueuedBatchStatus.REFUSED:
                 await self.queue.retry_held(patient)
 
     # --- storing ------------------------------------------------------------------------------------------------------
@@ -297,36 +335,49 @@ class PendingWrites:
         try:
             await self._database.write_grouped(self.store.save, effects)
         except Exception as error:
-            if len(effects) == 1 or (isinstance(error, Refused) and error.code not in _OF_ONE_PATIENT):
+            if len(effects) == 1 or (isinstance(error, Refused) and error.code not in _PER_PATIENT_ERRORS):
                 raise
-            separate = (self._database.write_grouped(self.store.save, [one]) for one in effects)
-            return cast("list[Exception | None]", await asyncio.gather(*separate, return_exceptions=True))
+            separate_writes = (
+                self._database.write_grouped(self.store.save, [request_effects])
+                for request_effects in effects
+            )
+            return cast(
+                "list[Exception | None]", await asyncio.gather(*separate_writes, return_exceptions=True)
+            )
         return [None] * len(effects)
 
     async def sweep(self) -> None:
-        """Delete the expired versions that are on the ledger or were rejected, and keep the others for longer."""
+        """Delete the expired versions that are on the ledger or were rejected, and extend the expiry of the others."""
         now_ms = self.clock_ms()
-        while expired := await self._database.query(self.store.expired, now_ms):
-            samples = {(one.patient, one.batch): one for one in expired}
-            statuses = {part: await self.status(one) for part, one in samples.items()}
-            pending = [
-                one for one in expired if statuses[one.patient, one.batch] is QueuedBatchStatus.PENDING
+        while expired_versions := await self._database.query(self.store.expired, now_ms):
+            version_per_batch = {(version.patient, version.batch): version for version in expired_versions}
+            statuses = {
+                batch_key: await self.status(version) for batch_key, version in version_per_batch.items()
+            }
+            pending_versions = [
+                version
+                for version in expired_versions
+                if statuses[version.patient, version.batch] is QueuedBatchStatus.PENDING
             ]
-            done = [
-                one for one in expired if statuses[one.patient, one.batch] is not QueuedBatchStatus.PENDING
+            settled_versions = [
+                version
+                for version in expired_versions
+                if statuses[version.patient, version.batch] is not QueuedBatchStatus.PENDING
             ]
-            await self._database.run(self.store.sweep, done, pending, now_ms)
+            await self._database.run(self.store.sweep, settled_versions, pending_versions, now_ms)
 
 
-def _merge(sender: bytes, patient: bytes, assigned: str, entry: Entry) -> Move:
-    """Let a sender keep the id that it was given for a resource that the chart already had."""
-    return Move(assigned, NamedResource(Name(entry.type, OWN_ID, assigned), sender, patient, entry.id))
+def _merge(sender: bytes, patient: bytes, assigned_id: str, entry: Entry) -> Move:
+    """Return a Move that keeps the sender's id valid for a resource that turned out to be in the chart already."""
+    return Move(assigned_id, NamedResource(Name(entry.type, OWN_ID, assigned_id), sender, patient, entry.id))
 
 
 def _by_record(chart: OpenChart) -> dict[bytes, Entry]:
     """Return every version in a chart by its ledger id."""
-    found: dict[bytes, Entry] | None = chart.index.get("records")
-    if found is None:
-        older = (one for versions in chart.older.values() for one in versions)
-        found = chart.index["records"] = {one.record: one for one in (*chart.entries, *older)}
-    return found
+    entries_by_record: dict[bytes, Entry] | None = chart.index.get("records")
+    if entries_by_record is None:
+        older_versions = (entry for versions in chart.older.values() for entry in versions)
+        entries_by_record = chart.index["records"] = {
+            entry.record: entry for entry in (*chart.entries, *older_versions)
+        }
+    return entries_by_record

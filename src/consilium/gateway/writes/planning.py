@@ -18,7 +18,7 @@ from consilium.gateway.gate.token_limits import covers_patient, may_read_all
 from consilium.gateway.rest.outcomes import HttpError
 from consilium.gateway.rest.responses import decode, encode
 from consilium.gateway.writes import incoming
-from consilium.gateway.writes.errors import CONFLICT, KINDS, STALE, several_match
+from consilium.gateway.writes.errors import CONFLICT, STALE, STATUSES_BY_CODE, several_match
 from consilium.gateway.writes.patch import patched, reads_content
 from consilium.gateway.writes.pending_writes import CurrentVersion
 from consilium.gateway.writes.references import links_in
@@ -34,12 +34,12 @@ from consilium.ingest.readers import reference_names
 from consilium.ingest.validation.demographics import SALT_BYTES, read_traits, something_agrees
 from consilium.ingest.validation.sender_addresses import FIRST_VERSION, sender_base
 from consilium.ledger.errors import Refused
-from consilium.runtime.light_work import computed
+from consilium.runtime.light_work import compute
 
 REPEATS_MAX: Final = 8
 """An identical create is recognised as a retry until its resource has been changed or deleted this many times."""
 STEPS_AT_ONCE: Final = 64
-"""Other requests get a turn after this many steps."""
+"""The planner yields to other requests after this many steps."""
 _RESULTS: Final = ("DiagnosticReport", "Observation")
 NOTHING_MATCHED: Final = (
     "Nothing was deleted, because no resource matched. If the resource did not come through this endpoint, add "
@@ -65,7 +65,7 @@ class WritePlanner:
         self._requester = requester
         self._digest = digest
         self._base = base
-        self._steps = [Step(one, one.raw, one.value) for one in requests]
+        self._steps = [Step(request, request.raw, request.value) for request in requests]
         self._references = ReferenceResolver(finder, requester, base, self._steps)
         self._creating: dict[tuple[str, str, object], Step] = {}
         self._owners: set[bytes | Step] = set()
@@ -76,31 +76,33 @@ class WritePlanner:
         """Return the decided steps, in the request's order. Raises Refused with an HTTP status."""
         steps = self._steps
         await self._load_names(steps)
-        others = [one for one in steps if one.kind != "Patient"]
-        await _for_each([one for one in steps if one.kind == "Patient"], self._plan_patient)
-        await _for_each(others, self._plan_subject)
-        self._owners = {one.patient or one.subject or one for one in steps if _has_owner(one)}
-        await _for_each(others, self._plan_record)
+        record_steps = [step for step in steps if step.kind != "Patient"]
+        await _for_each([step for step in steps if step.kind == "Patient"], self._plan_patient)
+        await _for_each(record_steps, self._plan_subject)
+        self._owners = {step.patient or step.subject or step for step in steps if _has_owner(step)}
+        await _for_each(record_steps, self._plan_record)
         self._require_distinct()
         await _for_each(steps, self._references.resolve_others)
-        await computed(self._finish, size_of(steps))
+        await compute(self._finish, size_of(steps))
         return steps
 
     async def _load_names(self, steps: Sequence[Step]) -> None:
-        names = await computed(lambda: self._references.names_used(steps), size_of(steps))
-        names |= {Name(one.kind, OWN_ID, one.request.id) for one in steps if one.request.id}
+        names = await compute(lambda: self._references.names_used(steps), size_of(steps))
+        names |= {Name(step.kind, OWN_ID, step.request.id) for step in steps if step.request.id}
         if names:
             store = self._writes.store
             read = store.database.query_grouped if len(steps) == 1 else store.database.query
-            self._references.known |= await read(store.named, names, self._requester.sender)
+            self._references.stored_names |= await read(
+                store.resources_by_name, names, self._requester.sender
+            )
 
     # --- patients -----------------------------------------------------------------------------------------------------
 
     async def _plan_patient(self, step: Step) -> None:
         requester, request = self._requester, step.request
-        await self._find(step)
+        await self._find_target(step)
         if step.before is not None and step.same_as is None:
-            is_open = any(one.patient == step.before.patient for one in self._writes.opened(requester))
+            is_open = any(chart.patient == step.before.patient for chart in self._writes.opened(requester))
             step.is_account_known = bool(request.id) or await self._finder.knows(
                 requester, "Patient", step.id
             )
@@ -130,7 +132,7 @@ class WritePlanner:
 
     async def _plan_subject(self, step: Step) -> None:
         if step.request.method in ("PATCH", "DELETE"):
-            await self._find(step)
+            await self._find_target(step)
             if step.request.method == "DELETE":
                 step.patient = None if step.before is None else step.before.patient
                 return
@@ -152,17 +154,17 @@ class WritePlanner:
         if step.is_shared:
             await self._place_shared(step)
         if request.method != "PATCH":
-            await self._find(step)
-        if (before := step.before) is not None and request.method != "POST":
-            if step.is_shared and _names_a_patient(before.entry.resource):
+            await self._find_target(step)
+        if (previous_version := step.before) is not None and request.method != "POST":
+            if step.is_shared and _names_a_patient(previous_version.entry.resource):
                 raise Refused(
                     "bundle.no_patient", "the update no longer names a patient; delete the resource instead"
                 )
-            if request.method == "PUT" and request.version is None and _is_late(step, before):
-                told = "a later or final version is already recorded; send If-Match to replace it anyway"
-                raise HttpError("gateway.stale", told, CONFLICT)
-        if step.is_shared and before is not None:
-            step.patient = before.patient
+            if request.method == "PUT" and request.version is None and _is_late(step, previous_version):
+                message = "a later or final version is already recorded; send If-Match to replace it anyway"
+                raise HttpError("gateway.stale", message, CONFLICT)
+        if step.is_shared and previous_version is not None:
+            step.patient = previous_version.patient
         if request.method == "POST" and request.condition is None:
             await self._plan_create(step)
         elif step.same_as is None and (step.before is None or request.method != "POST"):
@@ -173,8 +175,12 @@ class WritePlanner:
         owners = self._owners
         if len(owners) != 1 and not any(link.is_subject for link in step.links):
             await self._references.resolve_others(step)
-            targets = [one for one in step.targets.values() if not (isinstance(one, Step) and one.is_shared)]
-            owners = {one.patient for one in targets if one.patient} or owners
+            targets = [
+                target
+                for target in step.targets.values()
+                if not (isinstance(target, Step) and target.is_shared)
+            ]
+            owners = {target.patient for target in targets if target.patient} or owners
         if len(owners) == 1:
             (owner,) = owners
             step.patient, step.subject = (None, owner) if isinstance(owner, Step) else (owner, None)
@@ -184,55 +190,63 @@ class WritePlanner:
     async def _plan_create(self, step: Step) -> None:
         """Derive the record's id from the request, so that a retry finds the resource instead of repeating it."""
         requester, database = self._requester, self._writes.store.database
-        released = await self._released_record(step)
+        legacy_record_id = await self._released_record(step)
         for repeat in range(REPEATS_MAX):
             record = database.lookup("writes.record", self._digest, step.request.index or 0, repeat)
-            record = released if released is not None and not repeat else record
-            kept = None if self._is_retry is False else await self._writes.queue.find(record)
+            record = legacy_record_id if legacy_record_id is not None and not repeat else record
+            queued_record = None if self._is_retry is False else await self._writes.queue.find(record)
             if self._is_retry is None:
-                self._is_retry = kept is not None
-            earlier = kept and await self._writes.newest(requester, kept.patient, step.kind, record.hex())
-            if not earlier:
+                self._is_retry = queued_record is not None
+            existing_version = queued_record and await self._writes.newest(
+                requester, queued_record.patient, step.kind, record.hex()
+            )
+            if not existing_version:
                 step.record = record
                 return
-            if earlier.entry.version == "1":
-                step.before, step.patient = earlier, earlier.patient
+            if existing_version.entry.version == "1":
+                step.before, step.patient = existing_version, existing_version.patient
                 return
         step.record = new_id()
 
     async def _released_record(self, step: Step) -> bytes | None:
-        """Return the id that release ef180154 gave to the same single create, under its own idempotency key."""
+        """Return the record id that release ef180154 assigned to an identical create request, or None."""
         request, requester = step.request, self._requester
         if request.method != "POST" or request.index is not None:
             return None
         digest = hashlib.sha256(requester.session.identity + (requester.application or bytes(16)))
         for part in (b"POST", step.kind.encode(), b"", request.raw):
             digest.update(len(part).to_bytes(8, "big") + part)
-        batch = await self._writes.queue.standing(digest.digest())
+        batch = await self._writes.queue.status(digest.digest())
         return batch.records[0] if batch is not None and batch.records else None
 
     # --- finding the target -------------------------------------------------------------------------------------------
 
-    async def _find(self, step: Step) -> None:
-        """Find the resource that a step means, set its status, and check `If-Match` and the author."""
+    async def _find_target(self, step: Step) -> None:
+        """Find the resource that a step targets, set its status, and check `If-Match` and the author."""
         request = step.request
         if request.id:
             await self._find_by_id(step, request.id)
         elif request.condition is not None:
             await self._find_by_condition(step, request.condition)
-        before = step.before
-        exists = step.same_as is not None or (before is not None and not before.entry.deleted)
-        if request.version is not None and (before is None or before.entry.version != request.version):
-            told = (
+        previous_version = step.before
+        exists = step.same_as is not None or (
+            previous_version is not None and not previous_version.entry.deleted
+        )
+        if request.version is not None and (
+            previous_version is None or previous_version.entry.version != request.version
+        ):
+            reason = (
                 "the resource does not exist"
-                if before is None
-                else f"version {before.entry.version} is the newest"
+                if previous_version is None
+                else f"version {previous_version.entry.version} is the newest"
             )
-            raise HttpError("gateway.stale", told, STALE)
+            raise HttpError("gateway.stale", reason, STALE)
         if request.method == "PATCH" and not exists:
-            raise Refused("gateway.deleted" if before else "gateway.not_found", f"no such {step.kind} exists")
-        if request.method != "POST" and before is not None and not self._is_own(before):
-            raise HttpError("corrections.not_yours", "", KINDS["corrections.not_yours"])
+            raise Refused(
+                "gateway.deleted" if previous_version else "gateway.not_found", f"no such {step.kind} exists"
+            )
+        if request.method != "POST" and previous_version is not None and not self._is_own(previous_version):
+            raise HttpError("corrections.not_yours", "", STATUSES_BY_CODE["corrections.not_yours"])
         if request.method == "DELETE":
             step.status, step.warning = (
                 (200, NOTHING_MATCHED) if request.condition and not exists else (204, "")
@@ -246,52 +260,52 @@ class WritePlanner:
         return is_person or version.entry.author == self._writes.institution
 
     async def _find_by_id(self, step: Step, identifier: str) -> None:
-        named = self._references.known.get(Name(step.kind, OWN_ID, identifier), [])
+        named_resources = self._references.stored_names.get(Name(step.kind, OWN_ID, identifier), [])
         if step.is_shared and len(self._steps) > 1:  # Each chart has its own copy.
-            named = [one for one in named if one.patient == step.patient]
-        step.before = await self._finder.by_id(self._requester, step.kind, identifier, named)
-        step.is_named = bool(named)
-        if named or step.before is None:
+            named_resources = [resource for resource in named_resources if resource.patient == step.patient]
+        step.before = await self._finder.by_id(self._requester, step.kind, identifier, named_resources)
+        step.is_named = bool(named_resources)
+        if named_resources or step.before is None:
             step.own_id = identifier
 
     async def _find_by_condition(self, step: Step, condition: str) -> None:
         request, requester = step.request, self._requester
-        found = await self._finder.matching(requester, step.kind, condition, step.patient, self._base)
+        matches = await self._finder.matching(requester, step.kind, condition, step.patient, self._base)
         if step.is_shared and len(self._steps) > 1:
-            found = [one for one in found if one.patient == step.patient]
-        own = [one for one in found if self._is_own(one)]
-        found = own or (found if request.method == "POST" else [])
-        if len(found) > 1:
+            matches = [match for match in matches if match.patient == step.patient]
+        own_matches = [match for match in matches if self._is_own(match)]
+        matches = own_matches or (matches if request.method == "POST" else [])
+        if len(matches) > 1:
             raise several_match()
-        step.before = found[0] if found else None
+        step.before = matches[0] if matches else None
         if step.before is None and request.method in ("POST", "PUT"):
             key = (step.kind, str(sorted(parse_condition(condition))), step.is_shared and step.patient)
-            first = self._creating.setdefault(key, step)
-            if first is not step and request.method == "PUT":
+            first_step = self._creating.setdefault(key, step)
+            if first_step is not step and request.method == "PUT":
                 raise Refused(
                     "gateway.bad_request", "another entry of the transaction has the same condition"
                 )
-            step.same_as = None if first is step else first
+            step.same_as = None if first_step is step else first_step
         if request.method == "PUT" and "id" in step.value:
             await self._check_id(step, step.value["id"])
 
     async def _check_id(self, step: Step, identifier: str) -> None:
         """Apply the id in the body of a conditional update. A sender may give its id to another source's resource."""
-        requester, matched = self._requester, step.before
-        self._references.known[Name(step.kind, OWN_ID, identifier)] = await self._finder.own(
+        requester, version_by_condition = self._requester, step.before
+        self._references.stored_names[Name(step.kind, OWN_ID, identifier)] = await self._finder.own(
             requester, step.kind, identifier
         )
         await self._find_by_id(step, identifier)
-        named, step.before = step.before, matched or step.before
-        if matched is None:
-            if named is not None and not named.entry.deleted:
+        version_by_id, step.before = step.before, version_by_condition or step.before
+        if version_by_condition is None:
+            if version_by_id is not None and not version_by_id.entry.deleted:
                 raise HttpError(
                     "gateway.stale", "a resource with this id exists, but does not match", CONFLICT
                 )
         elif (
-            named.entry.id != matched.entry.id
-            if named is not None
-            else await self._finder.knows(requester, step.kind, matched.entry.id)
+            version_by_id.entry.id != version_by_condition.entry.id
+            if version_by_id is not None
+            else await self._finder.knows(requester, step.kind, version_by_condition.entry.id)
         ):
             raise Refused(
                 "gateway.bad_request", "the resource's id differs from that of the matching resource"
@@ -299,15 +313,17 @@ class WritePlanner:
 
     async def _apply_patch(self, step: Step) -> None:
         """Apply a patch to the current version as the sender sees it."""
-        requester, request, before = self._requester, step.request, step.before
-        if before is None:
+        requester, request, current_version = self._requester, step.request, step.before
+        if current_version is None:
             return
         if reads_content(request.patch) and not (
-            may_read_all(requester, step.kind) and before.is_visible_to(requester)
+            may_read_all(requester, step.kind) and current_version.is_visible_to(requester)
         ):
             raise Refused("gateway.out_of_scope", f"{step.kind}.r, which `test`, `copy` and `move` need")
         target = dict(
-            decode(await self._ids.with_own_ids(requester, encode(before.entry.resource), request.id))
+            decode(
+                await self._ids.with_own_ids(requester, encode(current_version.entry.resource), request.id)
+            )
         )
         step.value = await incoming.parsed(patched(target, request.patch, merges=request.merges))
         if step.value.get("id") != target["id"]:
@@ -321,43 +337,53 @@ class WritePlanner:
         await self._load_names([step])
 
     def _require_distinct(self) -> None:
-        seen: set[tuple[str, str]] = set()
+        seen_keys: set[tuple[str, str]] = set()
         for step in self._steps:
             if step.request.method == "POST":
                 continue
-            names = {(step.kind, one) for one in (step.own_id, step.before and step.before.entry.id) if one}
+            keys = {
+                (step.kind, resource_id)
+                for resource_id in (step.own_id, step.before and step.before.entry.id)
+                if resource_id
+            }
             with located_at(step.request):
-                if not names.isdisjoint(seen):
+                if not keys.isdisjoint(seen_keys):
                     raise Refused("gateway.bad_request", "a transaction cannot change one resource twice")
-            seen |= names
+            seen_keys |= keys
 
     # --- the records --------------------------------------------------------------------------------------------------
 
     def _finish(self) -> None:
-        """Drop the updates that change nothing, and give the others their address and their stored form."""
-        own = sender_base(self._requester.sender)
+        """Drop the updates that change nothing, and assign each remaining step its address and stored form."""
+        sender_url = sender_base(self._requester.sender)
         for step in self._steps:
-            before = step.before
-            if step.record and before and before.entry.record and not before.entry.deleted and not step.moves:
-                original = decode(before.entry.original)
-                is_same = has_same_content(served_form(step), before.entry.resource, original)
+            previous_version = step.before
+            if (
+                step.record
+                and previous_version
+                and previous_version.entry.record
+                and not previous_version.entry.deleted
+                and not step.moves
+            ):
+                original = decode(previous_version.entry.original)
+                is_same = has_same_content(served_form(step), previous_version.entry.resource, original)
                 step.record = b"" if is_same or has_same_content(step.value, original) else step.record
-        for step in (one for one in self._steps if one.record):
-            name = step.id if step.is_account_known else step.own_id or step.record.hex()
+        for step in (planned_step for planned_step in self._steps if planned_step.record):
+            address_id = step.id if step.is_account_known else step.own_id or step.record.hex()
             if step.before is not None and not step.moves and not step.own_id and step.kind != "Patient":
-                name = step.id
+                address_id = step.id
             is_local = step.request.method == "POST" and reference_names.is_urn(step.request.full_url)
             step.address = (
                 step.request.full_url
                 if is_local and step.request.keeps_urn and not step.is_account_known
-                else f"{own}/{step.kind}/{name}"
+                else f"{sender_url}/{step.kind}/{address_id}"
             )
-        for step in (one for one in self._steps if one.record):
-            stored = self._references.stored_form(step)
+        for step in (planned_step for planned_step in self._steps if planned_step.record):
+            stored_resource = self._references.stored_form(step)
             if step.moves:
-                stored = _with_first_version(stored, step.number)
-            if stored is not step.value:
-                step.raw = encode(stored)
+                stored_resource = _with_first_version(stored_resource, step.number)
+            if stored_resource is not step.value:
+                step.raw = encode(stored_resource)
 
 
 async def _for_each(steps: Sequence[Step], plan: Callable[[Step], Awaitable[None]]) -> None:
@@ -379,19 +405,21 @@ def _has_owner(step: Step) -> bool:
     return step.kind == "Patient" or step.patient is not None or step.subject is not None
 
 
-def _is_late(step: Step, current: CurrentVersion) -> bool:
+def _is_late(step: Step, current_version: CurrentVersion) -> bool:
     """Return whether an update is older than the current version by its sender's time or status."""
-    new, old = step.value, current.entry.resource
-    new_ms, old_ms = time_ms(new.get("issued")), time_ms(old.get("issued"))
-    if current.entry.deleted or not (step.own_id or step.request.condition):
+    new_resource, old_resource = step.value, current_version.entry.resource
+    new_ms, old_ms = time_ms(new_resource.get("issued")), time_ms(old_resource.get("issued"))
+    if current_version.entry.deleted or not (step.own_id or step.request.condition):
         return False
-    if (stage_of(new) is Stage.PRELIMINARY) != (stage_of(old) is Stage.PRELIMINARY):
-        return stage_of(new) is Stage.PRELIMINARY and step.kind in _RESULTS and not 0 < old_ms < new_ms
+    if (stage_of(new_resource) is Stage.PRELIMINARY) != (stage_of(old_resource) is Stage.PRELIMINARY):
+        return (
+            stage_of(new_resource) is Stage.PRELIMINARY and step.kind in _RESULTS and not 0 < old_ms < new_ms
+        )
     return 0 < new_ms < old_ms
 
 
-def _require_evidence(step: Step, matched: CurrentVersion, *, is_searchable: bool) -> None:
-    """Keep a conditional request from turning a record number alone into an account id, which `$match` forbids.
+def _require_evidence(step: Step, matched_version: CurrentVersion, *, is_searchable: bool) -> None:
+    """Reject a conditional request that would reveal an account id from a record number alone, as `$match` does.
 
     The pipeline checks the demographics of an update.
     """
@@ -399,7 +427,9 @@ def _require_evidence(step: Step, matched: CurrentVersion, *, is_searchable: boo
         raise Refused("gateway.not_found", "no such Patient exists")
     if step.request.method == "POST":
         salt = secrets.token_bytes(SALT_BYTES)
-        if not something_agrees(read_traits(matched.entry.resource, salt), read_traits(step.value, salt)):
+        if not something_agrees(
+            read_traits(matched_version.entry.resource, salt), read_traits(step.value, salt)
+        ):
             raise Refused("bundle.person_differs")
 
 

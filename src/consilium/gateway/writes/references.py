@@ -26,9 +26,9 @@ class FoundLink(NamedTuple):
 
 def links_in(resource: Mapping[str, Any]) -> list[FoundLink]:
     """Return the references of a valid resource, including those of its contained resources."""
-    found: list[FoundLink] = []
-    rewritten(resource, found.append)
-    return found
+    links: list[FoundLink] = []
+    rewritten(resource, links.append)
+    return links
 
 
 def rewritten(resource: Mapping[str, Any], replacement: Callable[[FoundLink], str | None]) -> Any:
@@ -39,26 +39,30 @@ def rewritten(resource: Mapping[str, Any], replacement: Callable[[FoundLink], st
 def _walk(value: Any, path: str, replacement: Callable[[FoundLink], str | None], *, is_subject: bool) -> Any:
     if isinstance(value, list):
         items = [
-            _walk(one, f"{path}[{index}]", replacement, is_subject=is_subject)
-            for index, one in enumerate(value)
+            _walk(item, f"{path}[{index}]", replacement, is_subject=is_subject)
+            for index, item in enumerate(value)
         ]
-        return items if any(new is not old for new, old in zip(items, value, strict=True)) else value
+        return (
+            items
+            if any(new_item is not old_item for new_item, old_item in zip(items, value, strict=True))
+            else value
+        )
     if value.get("resourceType") == "Bundle":  # Its references resolve inside it.
         return value
-    changed = {}
+    changed_members = {}
     for name, part in value.items():
         if isinstance(part, _CONTAINERS) and name != "meta" and _has_objects(part):
-            new = _walk(part, f"{path}.{name}", replacement, is_subject=_is_subject(value, name))
-            if new is not part:
-                changed[name] = new
+            new_part = _walk(part, f"{path}.{name}", replacement, is_subject=_is_subject(value, name))
+            if new_part is not part:
+                changed_members[name] = new_part
     link = _link(value, path, is_subject=is_subject)
     if link is not None and (text := replacement(link)) not in (None, link.text):
-        changed["url" if link.is_url else "reference"] = text
-    return {**value, **changed} if changed else value
+        changed_members["url" if link.is_url else "reference"] = text
+    return {**value, **changed_members} if changed_members else value
 
 
 def _has_objects(part: dict[str, Any] | list[Any]) -> bool:
-    return isinstance(part, dict) or all(isinstance(one, dict) for one in part)
+    return isinstance(part, dict) or all(isinstance(item, dict) for item in part)
 
 
 def _is_subject(holder: Mapping[str, Any], name: str) -> bool:

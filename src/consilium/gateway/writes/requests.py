@@ -11,11 +11,11 @@ from consilium.gateway.charts.chart import Entry
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.outcomes import outcome_of
 
-NOT_HERE: Final = frozenset(
+EXCLUDED_TYPES: Final = frozenset(
     {"AuditEvent", "Bundle", "Consent", "Group", "List", "OperationOutcome", "Parameters", "Subscription"}
 )
 """Types that are not chart records, or that have their own routes."""
-WRITTEN: Final = sorted(definitions.resource_types() - NOT_HERE)
+WRITTEN: Final = sorted(definitions.resource_types() - EXCLUDED_TYPES)
 SCOPE_LETTERS: Final[Mapping[str, str]] = {"POST": "c", "PUT": "u", "PATCH": "u", "DELETE": "d"}
 
 
@@ -79,5 +79,5 @@ def result_outcome(result: WriteResult) -> dict[str, Any]:
         return outcome_of("warning", "not-found", result.warning)
     if result.entry is None or result.entry.deleted:
         return outcome_of("information", "informational", "The resource has been deleted, or does not exist.")
-    told = "The resource was saved and will be on the ledger shortly. Use $anchor to check."
-    return outcome_of("information", "informational", told)
+    message = "The resource was saved and will be on the ledger shortly. Use $anchor to check."
+    return outcome_of("information", "informational", message)

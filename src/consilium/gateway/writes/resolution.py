@@ -36,54 +36,62 @@ class ReferenceResolver:
         self._finder = finder
         self._requester = requester
         self._base = base
-        self.known: dict[Name, list[NamedResource]] = {}
-        """The sender's stored names, as far as the request uses them."""
+        self.stored_names: dict[Name, list[NamedResource]] = {}
+        """The stored resources for each of the sender's names that the request uses."""
         self._searched: dict[tuple[str, bytes | None], Step | Existing] = {}
         self._entries: dict[str | Name, Step] = {}
-        written = [one for one in steps if one.request.method != "DELETE"]
-        for step in written:
+        writing_steps = [
+            candidate_step for candidate_step in steps if candidate_step.request.method != "DELETE"
+        ]
+        for step in writing_steps:
             self._entries |= dict.fromkeys(identifier_names(step.kind, step.value), step)
             full_url = reference_names.normalise_reference(step.request.full_url)
-            own = f"{step.kind}/{step.value['id']}" if "id" in step.value else None
-            self._entries |= dict.fromkeys(filter(None, (reference_names.tail(full_url), own)), step)
+            relative_reference = f"{step.kind}/{step.value['id']}" if "id" in step.value else None
+            self._entries |= dict.fromkeys(
+                filter(None, (reference_names.tail(full_url), relative_reference)), step
+            )
         # The id in a request's URL takes precedence, because a server ignores the id of a created resource.
-        self._entries |= {f"{one.kind}/{one.request.id}": one for one in written if one.request.id}
         self._entries |= {
-            reference_names.normalise_reference(one.request.full_url): one
-            for one in written
-            if one.request.full_url
+            f"{candidate_step.kind}/{candidate_step.request.id}": candidate_step
+            for candidate_step in writing_steps
+            if candidate_step.request.id
+        }
+        self._entries |= {
+            reference_names.normalise_reference(candidate_step.request.full_url): candidate_step
+            for candidate_step in writing_steps
+            if candidate_step.request.full_url
         }
 
     def names_used(self, steps: Sequence[Step]) -> set[Name]:
-        """Find the steps' references, and return the sender's names that they may be. This is CPU-heavy."""
+        """Find the steps' references, and return the sender's names that they may refer to. This is CPU-heavy."""
         for step in steps:
             step.links = links_in(step.value)
         names = {self._name(link.text) for step in steps for link in step.links}
-        return {one for one in names if one is not None}
+        return {name for name in names if name is not None}
 
     def add_patient(self, step: Step) -> None:
-        """Let references by ledger id find the entry that writes an account's Patient."""
+        """Register the step that writes an account's Patient, so that references by ledger id resolve to it."""
         if step.patient is not None and step.id == step.patient.hex():
             self._entries[f"Patient/{step.id}"] = step
 
     async def resolve_subject(self, step: Step) -> bool:
         """Find a resource's patient. Return False if it names a patient whom only the pipeline can resolve."""
-        is_resolved, people = True, {}
+        is_resolved, patient_targets = True, {}
         for link in step.links:
             if not link.is_subject:
                 continue
             target = await self._resolve(step, link)
             if target is not None and target.kind == "Patient":
-                people[target.patient or target] = target
+                patient_targets[target.patient or target] = target
             elif target is None and (link.text.startswith(("?", "urn:")) or "Patient/" in link.text):
                 is_resolved = False
-        if len(people) > 1:
+        if len(patient_targets) > 1:
             raise _unresolved(
                 step, "bundle.several_patients", f"{step.kind}.subject", "is about several patients"
             )
-        for target in people.values():
+        for target in patient_targets.values():
             step.patient, step.subject = target.patient, target if isinstance(target, Step) else None
-        step.is_shared = is_resolved and not people
+        step.is_shared = is_resolved and not patient_targets
         return is_resolved
 
     async def resolve_others(self, step: Step) -> None:
@@ -102,103 +110,120 @@ class ReferenceResolver:
         return target
 
     def _literal(self, step: Step, text: str) -> Step | Existing | None:
-        plain = reference_names.normalise_reference(text)
-        local = plain.removeprefix(f"{self._base}/")
-        if (entry := self._entries.get(plain) or self._entries.get(local)) is not None:
+        reference = reference_names.normalise_reference(text)
+        relative_reference = reference.removeprefix(f"{self._base}/")
+        if (entry := self._entries.get(reference) or self._entries.get(relative_reference)) is not None:
             return entry
         name = self._name(text)
-        known = [] if name is None else self.known.get(name, [])
+        named_resources = [] if name is None else self.stored_names.get(name, [])
         # A shared resource has a copy in each chart.
-        found = next((one for one in known if one.patient == step.patient), next(iter(known), None))
-        if found is not None:
-            return Existing(found.name.kind, found.id, found.patient, found.address)
-        kind, _, identifier = (reference_names.tail(plain) or "").partition("/")
-        if kind == "Patient" and LEDGER_ID.fullmatch(identifier):
+        named_resource = next(
+            (resource for resource in named_resources if resource.patient == step.patient),
+            next(iter(named_resources), None),
+        )
+        if named_resource is not None:
+            return Existing(
+                named_resource.name.kind, named_resource.id, named_resource.patient, named_resource.address
+            )
+        resource_type, _, identifier = (reference_names.tail(reference) or "").partition("/")
+        if resource_type == "Patient" and LEDGER_ID.fullmatch(identifier):
             return self._entries.get(f"Patient/{identifier}") or Existing(
-                kind, identifier, bytes.fromhex(identifier)
+                resource_type, identifier, bytes.fromhex(identifier)
             )
         return None
 
     def _name(self, text: str) -> Name | None:
-        plain = reference_names.normalise_reference(text).removeprefix(f"{self._base}/")
-        if (relative := RELATIVE.fullmatch(plain)) is not None:
-            return Name(relative[1], OWN_ID, relative[2])
-        tail = reference_names.tail(plain)
-        return None if tail is None else Name(tail.partition("/")[0], FULL_URL, plain)
+        reference = reference_names.normalise_reference(text).removeprefix(f"{self._base}/")
+        if (relative_match := RELATIVE.fullmatch(reference)) is not None:
+            return Name(relative_match[1], OWN_ID, relative_match[2])
+        tail = reference_names.tail(reference)
+        return None if tail is None else Name(tail.partition("/")[0], FULL_URL, reference)
 
     async def _search(self, step: Step, link: FoundLink) -> Step | Existing | None:
         """Resolve a conditional or logical reference, which must match exactly one resource."""
-        kind, _, query = link.text.removeprefix(f"{self._base}/").partition("?")
-        given = parse_condition(query) if kind else []
-        is_by_identifier = not kind or [name for name, _ in given] == ["identifier"]
-        token = query if not kind else remove_escapes(given[0][1]) if is_by_identifier else ""
-        kind = kind or "Patient"
-        if kind in IDENTIFIED or reference_names.type_of(kind) is None:
+        resource_type, _, query = link.text.removeprefix(f"{self._base}/").partition("?")
+        query_pairs = parse_condition(query) if resource_type else []
+        is_by_identifier = not resource_type or [name for name, _ in query_pairs] == ["identifier"]
+        token = query if not resource_type else remove_escapes(query_pairs[0][1]) if is_by_identifier else ""
+        resource_type = resource_type or "Patient"
+        if resource_type in IDENTIFIED or reference_names.type_of(resource_type) is None:
             return None  # The chart resolves it if it has the target, which belongs to no patient.
-        if (entry := self._entries.get(Name(kind, IDENTIFIER, token))) is not None:
+        if (entry := self._entries.get(Name(resource_type, IDENTIFIER, token))) is not None:
             return entry
-        if kind == "Patient" and token:
-            step.names += [Name(kind, IDENTIFIER, token)] if link.is_subject else []
-        key = (link.text, None if kind == "Patient" else step.patient)
+        if resource_type == "Patient" and token:
+            step.names += [Name(resource_type, IDENTIFIER, token)] if link.is_subject else []
+        key = (link.text, None if resource_type == "Patient" else step.patient)
         if key not in self._searched:
-            found = await self._matches(step, kind, query, token)
-            if len(found) > 1:
+            matches = await self._matches(step, resource_type, query, token)
+            if len(matches) > 1:
                 raise several_match(element_path(step.request, link.path))
-            if not found:
-                code = "receiving.unknown_patient" if kind == "Patient" else "bundle.dangling_reference"
-                raise _unresolved(step, code, link.path, f"matches no {kind}")
-            self._searched[key] = found[0]
+            if not matches:
+                code = (
+                    "receiving.unknown_patient" if resource_type == "Patient" else "bundle.dangling_reference"
+                )
+                raise _unresolved(step, code, link.path, f"matches no {resource_type}")
+            self._searched[key] = matches[0]
         return self._searched[key]
 
-    async def _matches(self, step: Step, kind: str, query: str, token: str) -> list[Step | Existing]:
+    async def _matches(self, step: Step, resource_type: str, query: str, token: str) -> list[Step | Existing]:
         requester = self._requester
-        if kind == "Patient" and token:
+        if resource_type == "Patient" and token:
             accounts = await self._finder.accounts_by_identifier(requester, token)
             if requester.patient is not None and accounts != {requester.patient}:
                 raise Refused("gateway.denied")
             return [
-                self._entries.get(f"Patient/{one.hex()}") or Existing(kind, one.hex(), one)
-                for one in accounts
+                self._entries.get(f"Patient/{account.hex()}")
+                or Existing(resource_type, account.hex(), account)
+                for account in accounts
             ]
         return [
-            Existing(kind, one.entry.id, one.patient, one.accepted.address if one.accepted else "")
-            for one in await self._finder.matching(requester, kind, query, step.patient, self._base)
+            Existing(
+                resource_type,
+                version.entry.id,
+                version.patient,
+                version.accepted.address if version.accepted else "",
+            )
+            for version in await self._finder.matching(
+                requester, resource_type, query, step.patient, self._base
+            )
         ]
 
     def stored_form(self, step: Step) -> Mapping[str, Any]:
         """Return a resource with the references that its record must have."""
-        own = sender_base(self._requester.sender)
+        sender_url = sender_base(self._requester.sender)
 
-        def stored(text: str) -> str | None:
+        def stored_reference(text: str) -> str | None:
             target = _final(step.targets.get(text))
             if target is None:
                 return None
             is_recorded_now = isinstance(target, Step) and bool(target.record)
             if not target.address or (target.kind == "Patient" and not is_recorded_now):
                 return _with_version(text, f"{target.kind}/{target.id}")
-            plain = reference_names.normalise_reference(text)
-            if target.address == f"{own}/{plain}" and base_in(step.address) == own:
+            reference = reference_names.normalise_reference(text)
+            if target.address == f"{sender_url}/{reference}" and base_in(step.address) == sender_url:
                 return None
-            is_same = reference_names.normalise_reference(target.address) == plain
+            is_same = reference_names.normalise_reference(target.address) == reference
             return None if is_same else target.address
 
-        return _with_references(step, stored)
+        return _with_references(step, stored_reference)
 
 
 def served_form(step: Step) -> Mapping[str, Any]:
     """Return a resource with the references that its chart will serve."""
 
-    def served(text: str) -> str | None:
+    def served_reference(text: str) -> str | None:
         target = _final(step.targets.get(text))
         return None if target is None or not target.id else f"{target.kind}/{target.id}"
 
-    return _with_references(step, served)
+    return _with_references(step, served_reference)
 
 
 def _with_references(step: Step, replacement: Callable[[str], str | None]) -> Mapping[str, Any]:
     """Return a step's resource with its resolved references replaced, or the same object if none changes."""
-    changed = {text: new for text in step.targets if (new := replacement(text)) not in (None, text)}
-    return rewritten(step.value, lambda link: changed.get(link.text)) if changed else step.value
+    replacements = {
+        text: new_text for text in step.targets if (new_text := replacement(text)) not in (None, text)
+    }
+    return rewritten(step.value, lambda link: replacements.get(link.text)) if replacements else step.value
 
 
 def _final(target: Step | Existing | None) -> Step | Existing | None:

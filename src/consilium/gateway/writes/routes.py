@@ -33,7 +33,7 @@ from consilium.gateway.writes.bundles import BundleProcessor
 from consilium.gateway.writes.errors import as_http_error
 from consilium.gateway.writes.pending_writes import LEDGER_ID
 from consilium.gateway.writes.requests import (
-    NOT_HERE,
+    EXCLUDED_TYPES,
     SCOPE_LETTERS,
     WRITTEN,
     Writer,
@@ -47,7 +47,7 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.transient_errors import is_transient_error
 from consilium.runtime.waves import Waves
 
-_TYPE: Final = f"{{type:(?!(?:{'|'.join(sorted(NOT_HERE))})(?:/|$))[A-Z][A-Za-z]{{1,63}}}}"
+_TYPE: Final = f"{{type:(?!(?:{'|'.join(sorted(EXCLUDED_TYPES))})(?:/|$))[A-Z][A-Za-z]{{1,63}}}}"
 
 SERVED: Final = DeclaredCapabilities(
     interactions={
@@ -99,11 +99,11 @@ class _WriteHandler:
             require_scope(requester, SCOPE_LETTERS[request.method], request.match_info["type"])
         format_of(request)  # Refuse an unsupported response format before anything is stored.
         try:
-            parsed = await _parse(request)
+            write_request = await _parse(request)
         except Refused as refusal:
             raise as_http_error(refusal) from None
         async with self._waves.joined():
-            (result,) = await self._writer.write(requester, [parsed], base_of(request))
+            (result,) = await self._writer.write(requester, [write_request], base_of(request))
         return await self._respond(request, requester, result)
 
     async def bundle(self, request: web.Request) -> web.StreamResponse:
@@ -122,27 +122,33 @@ class _WriteHandler:
     async def anchor(self, request: web.Request) -> web.StreamResponse:
         """Report whether the current version is on the ledger, at which height, and whether it is durable."""
         requester, writes = await self._authenticate(request), self._ids.writes
-        kind, identifier = request.match_info["type"], request.match_info["id"]
-        require_scope(requester, "r", kind)
-        await opened_anywhere(writes.charts, requester, containing(kind, identifier))
-        patient = await writes.patient_of(requester, kind, identifier) or requester.patient
-        newest = None if patient is None else await writes.newest(requester, patient, kind, identifier)
-        if newest is None:
+        resource_type, identifier = request.match_info["type"], request.match_info["id"]
+        require_scope(requester, "r", resource_type)
+        await opened_anywhere(writes.charts, requester, containing(resource_type, identifier))
+        patient = await writes.patient_of(requester, resource_type, identifier) or requester.patient
+        newest_version = (
+            None if patient is None else await writes.newest(requester, patient, resource_type, identifier)
+        )
+        if newest_version is None:
             # A write that release ef180154 accepted is only in the queue until the chart has it.
             is_queued = patient is not None and LEDGER_ID.fullmatch(identifier)
-            kept = await writes.queue.find(bytes.fromhex(identifier)) if is_queued else None
-            is_found = kept is not None and kept.patient == patient
-            record = kept.record if kept is not None and is_found else None
+            queued_record = await writes.queue.find(bytes.fromhex(identifier)) if is_queued else None
+            is_found = queued_record is not None and queued_record.patient == patient
+            record = queued_record.record if queued_record is not None and is_found else None
         else:
-            is_readable = newest.is_visible_to(requester) and requester.scopes.covers(newest.entry)
-            record = newest.entry.record if is_readable else None
+            is_readable = newest_version.is_visible_to(requester) and requester.scopes.covers(
+                newest_version.entry
+            )
+            record = newest_version.entry.record if is_readable else None
         if record is None:
-            raise Refused("gateway.not_found", f"{kind}/{identifier} is not in any chart that you have open")
-        if newest is not None and newest.accepted is not None:
-            batch = await writes.batch_of(newest.accepted)
+            raise Refused(
+                "gateway.not_found", f"{resource_type}/{identifier} is not in any chart that you have open"
+            )
+        if newest_version is not None and newest_version.accepted is not None:
+            batch = await writes.batch_of(newest_version.accepted)
         else:
-            batch = kept.taken if (kept := await writes.queue.find(record)) else None
-        status = QueuedBatchStatus.ANCHORED if batch is None else batch.standing
+            batch = queued_record.batch if (queued_record := await writes.queue.find(record)) else None
+        status = QueuedBatchStatus.ANCHORED if batch is None else batch.status
         parameters: list[dict[str, Any]] = [
             {"name": "standing", "valueCode": status.value},
             {"name": "record", "valueString": record.hex()},
@@ -153,10 +159,10 @@ class _WriteHandler:
         return await fhir_response(request, {"resourceType": "Parameters", "parameter": parameters})
 
     async def _authenticate(self, request: web.Request) -> FhirRequester:
-        kind = request.match_info["type"]
+        resource_type = request.match_info["type"]
         requester = await authenticate_request(request, self._tokens)
-        if kind not in definitions.resource_types():
-            raise Refused("gateway.not_found", f"FHIR R4 has no type {kind}")
+        if resource_type not in definitions.resource_types():
+            raise Refused("gateway.not_found", f"FHIR R4 has no type {resource_type}")
         return requester
 
     async def _respond(
@@ -185,16 +191,16 @@ class _WriteHandler:
 
 
 async def _durability(requester: FhirRequester, record: bytes) -> list[dict[str, Any]]:
-    """Return the parameters that say whether a record is durable. It is not, if the node cannot tell."""
+    """Return the parameters that say whether a record is durable. If the node cannot be reached, report false."""
     try:
-        (found,) = await durability_of(requester.session.rpc, [record])
+        (durability,) = await durability_of(requester.session.rpc, [record])
     except Refused as refusal:
         if not is_transient_error(refusal):
             raise
         return [{"name": "durable", "valueBoolean": False}]
-    counts = {"holders": found.holders, "holders-needed": found.needed} if found.needed else {}
+    counts = {"holders": durability.holders, "holders-needed": durability.needed} if durability.needed else {}
     return [
-        {"name": "durable", "valueBoolean": found.status == DURABLE},
+        {"name": "durable", "valueBoolean": durability.status == DURABLE},
         *({"name": name, "valueUnsignedInt": count} for name, count in counts.items()),
     ]
 
@@ -214,11 +220,11 @@ async def _parse(request: web.Request) -> WriteRequest:
     else:
         condition = None if identifier else request.rel_url.raw_query_string or None
     version = None if method == hdrs.METH_POST else incoming.expected_version(request)
-    parsed = WriteRequest(method, request.match_info["type"], identifier, condition, version)
+    write_request = WriteRequest(method, request.match_info["type"], identifier, condition, version)
     if method == hdrs.METH_DELETE:
-        return parsed
+        return write_request
     if method == hdrs.METH_PATCH:
         patch = await incoming.parsed(await incoming.body(request, incoming.PATCH, *incoming.MERGES))
-        return replace(parsed, patch=patch, merges=request.content_type in incoming.MERGES)
+        return replace(write_request, patch=patch, merges=request.content_type in incoming.MERGES)
     raw, value = await incoming.resource(request)
-    return replace(parsed, raw=raw, value=value)
+    return replace(write_request, raw=raw, value=value)

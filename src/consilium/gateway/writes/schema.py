@@ -20,7 +20,7 @@ NAMES: Final = SCHEMA.table(
     sa.Index("ix_writes_names_resource", "resource"),
     sa.Index("ix_writes_names_sender", "sender", "form"),
 )
-"""The resource that each client-assigned id, business identifier or full URL stands for."""
+"""Maps each client-assigned id, business identifier or full URL to its resource."""
 VERSIONS: Final = SCHEMA.table(
     "versions",
     sa.Column("version", sa.LargeBinary, primary_key=True),

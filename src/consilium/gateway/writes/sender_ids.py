@@ -45,69 +45,101 @@ class SenderIds:
         """Return whether the sender has assigned any id."""
         return await self._database.query_grouped(self._store.has_names, requester.sender, OWN_ID)
 
-    async def chart_id(self, requester: FhirRequester, kind: str, identifier: str) -> str:
+    async def chart_id(self, requester: FhirRequester, resource_type: str, identifier: str) -> str:
         """Return the chart's id for one of the sender's own ids. Any other id is returned unchanged."""
-        name = Name(kind, OWN_ID, identifier)
-        found = await self._database.query_grouped(self._store.named, [name], requester.sender)
+        name = Name(resource_type, OWN_ID, identifier)
+        resources_by_name = await self._database.query_grouped(
+            self._store.resources_by_name, [name], requester.sender
+        )
         return next(
-            (one.id for one in found.get(name, ()) if covers_patient(requester, one.patient)), identifier
+            (
+                resource.id
+                for resource in resources_by_name.get(name, ())
+                if covers_patient(requester, resource.patient)
+            ),
+            identifier,
         )
 
     async def translate_search(
-        self, requester: FhirRequester, kind: str, given: Sequence[tuple[str, str]], base: str
+        self, requester: FhirRequester, resource_type: str, query_pairs: Sequence[tuple[str, str]], base: str
     ) -> TranslatedSearch:
         """Replace the sender's own ids in search parameters, and find the patients of its ids and identifiers."""
-        if len(given) > PARAMETERS_MAX or sum(value.count(",") for _, value in given) > VALUES_MAX:
-            return TranslatedSearch(list(given))  # The parser rejects it.
-        given = [_with_ledger_id(name, value) for name, value in given]
-        names = {
-            (name, item): list(_names_in(kind, name, item.removeprefix(f"{base}/")))
-            for name, value in given
+        if (
+            len(query_pairs) > PARAMETERS_MAX
+            or sum(value.count(",") for _, value in query_pairs) > VALUES_MAX
+        ):
+            return TranslatedSearch(list(query_pairs))  # The parser rejects it.
+        query_pairs = [_with_ledger_id(name, value) for name, value in query_pairs]
+        names_by_item = {
+            (name, item): list(_names_in(resource_type, name, item.removeprefix(f"{base}/")))
+            for name, value in query_pairs
             for item in split(value, ",")
         }
-        wanted = {one for some in names.values() for one in some}
-        if not wanted or not await self._database.query_grouped(self._store.has_names, requester.sender):
-            return TranslatedSearch(list(given))
-        known = await self._database.query(self._store.named, wanted, requester.sender)
+        names_to_look_up = {
+            candidate_name for item_names in names_by_item.values() for candidate_name in item_names
+        }
+        if not names_to_look_up or not await self._database.query_grouped(
+            self._store.has_names, requester.sender
+        ):
+            return TranslatedSearch(list(query_pairs))
+        resources_by_name = await self._database.query(
+            self._store.resources_by_name, names_to_look_up, requester.sender
+        )
         patients: dict[bytes, None] = {}
-        translated = []
-        for name, value in given:
+        translated_pairs = []
+        for name, value in query_pairs:
             items = []
             for item in split(value, ","):
-                found = [one for each in names[name, item] for one in known.get(each, ())]
-                found = [one for one in found if covers_patient(requester, one.patient)]
-                patients |= dict.fromkeys(one.patient for one in found)
-                own = [one for one in found if one.name.form == OWN_ID]
-                prefix = name.rpartition(".")[2] != "_id"
-                items += [f"{one.name.kind}/{one.id}" if prefix else one.id for one in own] or [item]
-            translated.append((name, ",".join(items)))
-        is_by_name = any(name in ("_id", "identifier") or _OF_PATIENT.fullmatch(name) for name, _ in given)
-        return TranslatedSearch(translated, list(patients), is_by_name)
+                resources = [
+                    resource
+                    for item_name in names_by_item[name, item]
+                    for resource in resources_by_name.get(item_name, ())
+                ]
+                resources = [
+                    resource for resource in resources if covers_patient(requester, resource.patient)
+                ]
+                patients |= dict.fromkeys(resource.patient for resource in resources)
+                own_resources = [resource for resource in resources if resource.name.form == OWN_ID]
+                needs_type_prefix = name.rpartition(".")[2] != "_id"
+                items += [
+                    f"{resource.name.kind}/{resource.id}" if needs_type_prefix else resource.id
+                    for resource in own_resources
+                ] or [item]
+            translated_pairs.append((name, ",".join(items)))
+        is_by_name = any(
+            name in ("_id", "identifier") or _OF_PATIENT.fullmatch(name) for name, _ in query_pairs
+        )
+        return TranslatedSearch(translated_pairs, list(patients), is_by_name)
 
     async def with_own_ids(self, requester: FhirRequester, body: bytes, url: str) -> bytes:
         """Put the sender's own ids into a JSON response, except for the ids that the request's `url` contains."""
 
-        def served() -> set[tuple[str, str]]:
-            found = {((one or other).decode(), id_.decode()) for one, other, id_ in _SERVED_ID.findall(body)}
-            return {one for one in found if one[1] not in url}
+        def find_served_ids() -> set[tuple[str, str]]:
+            served_keys = {
+                ((resource_type or referenced_type).decode(), id_.decode())
+                for resource_type, referenced_type, id_ in _SERVED_ID.findall(body)
+            }
+            return {key for key in served_keys if key[1] not in url}
 
         is_heavy = len(body) >= HEAVY_BYTES
-        resources = await asyncio.to_thread(served) if is_heavy else served()
+        resources = await asyncio.to_thread(find_served_ids) if is_heavy else find_served_ids()
         read = self._database.query_grouped if len(resources) == 1 else self._database.query
         names = await read(self._store.names_of, requester.sender, resources) if resources else []
         # If a sender has several ids for one patient, the one in the URL or else the newest applies.
-        in_url = set(re.split(r"[^A-Za-z0-9.-]", url))
-        ordered = sorted(names, key=lambda one: (one.name.text in in_url, one.at_ms))
-        own = {
-            (one.name.kind.encode(), one.id.encode()): one.name.text.encode()
-            for one in ordered
-            if one.name.form == OWN_ID
+        url_segments = set(re.split(r"[^A-Za-z0-9.-]", url))
+        sorted_names = sorted(
+            names, key=lambda resource: (resource.name.text in url_segments, resource.at_ms)
+        )
+        own_ids = {
+            (resource.name.kind.encode(), resource.id.encode()): resource.name.text.encode()
+            for resource in sorted_names
+            if resource.name.form == OWN_ID
         }
 
         def renamed(match: re.Match[bytes]) -> bytes:
-            return match[0].removesuffix(match[3]) + own.get((match[1] or match[2], match[3]), match[3])
+            return match[0].removesuffix(match[3]) + own_ids.get((match[1] or match[2], match[3]), match[3])
 
-        if not own:
+        if not own_ids:
             return body
         return (
             await asyncio.to_thread(_SERVED_ID.sub, renamed, body)
@@ -116,15 +148,15 @@ class SenderIds:
         )
 
 
-def identifier_names(kind: str, resource: Mapping[str, Any]) -> list[Name]:
+def identifier_names(resource_type: str, resource: Mapping[str, Any]) -> list[Name]:
     """Return the tokens by which a search finds a resource's identifiers: `system|value`, and the value alone."""
-    found = [
-        Name(kind, IDENTIFIER, token)
-        for one in parts(resource.get("identifier"))
-        if isinstance(one.get("value"), str)
-        for token in (f"{one.get('system', '')}|{one['value']}", one["value"])
+    names = [
+        Name(resource_type, IDENTIFIER, token)
+        for identifier in parts(resource.get("identifier"))
+        if isinstance(identifier.get("value"), str)
+        for token in (f"{identifier.get('system', '')}|{identifier['value']}", identifier["value"])
     ]
-    return list(dict.fromkeys(found))
+    return list(dict.fromkeys(names))
 
 
 def _with_ledger_id(parameter: str, value: str) -> tuple[str, str]:
@@ -136,22 +168,24 @@ def _with_ledger_id(parameter: str, value: str) -> tuple[str, str]:
     return parameter, value
 
 
-def _names_in(kind: str, parameter: str, value: str) -> Iterator[Name]:
-    """Yield the names that a search value may be."""
+def _names_in(resource_type: str, parameter: str, value: str) -> Iterator[Name]:
+    """Yield the sender's names that a search value may refer to."""
     if parameter == "identifier" or _OF_PATIENT.fullmatch(parameter):
-        yield Name(kind if parameter == "identifier" else "Patient", IDENTIFIER, remove_escapes(value))
+        yield Name(
+            resource_type if parameter == "identifier" else "Patient", IDENTIFIER, remove_escapes(value)
+        )
         return
     if parameter == "_id":
-        yield Name(kind, OWN_ID, value)
+        yield Name(resource_type, OWN_ID, value)
         return
-    plain, _, modifier = parameter.removesuffix("._id").partition(":")
-    known = parameters(kind).get(plain)
-    if known is None or known.type != "reference":
+    base_name, _, modifier = parameter.removesuffix("._id").partition(":")
+    definition = parameters(resource_type).get(base_name)
+    if definition is None or definition.type != "reference":
         return
-    if (relative := RELATIVE.fullmatch(value)) is not None:
-        yield Name(relative[1], OWN_ID, relative[2])
+    if (relative_match := RELATIVE.fullmatch(value)) is not None:
+        yield Name(relative_match[1], OWN_ID, relative_match[2])
         return
-    targets = known.leads_to & {modifier} if modifier else known.leads_to
+    targets = definition.leads_to & {modifier} if modifier else definition.leads_to
     # A bare id under `subject` means the patient, not a device or location that has the same id.
-    for target in {"Patient"} if "Patient" in targets and plain in ("patient", "subject") else targets:
+    for target in {"Patient"} if "Patient" in targets and base_name in ("patient", "subject") else targets:
         yield Name(target, OWN_ID, value)

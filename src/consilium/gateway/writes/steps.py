@@ -22,7 +22,7 @@ from consilium.ingest.validation.sender_addresses import DELETED, FIRST_VERSION
 from consilium.ledger.errors import Refused
 
 STEP_BYTES: Final = 512
-"""The size that a step counts for in addition to its resources."""
+"""The fixed overhead that `size_of` adds for each step."""
 _SET_BY_SERVER: Final = ("versionId", "lastUpdated", "source")
 _canonical: Final = msgspec.json.Encoder(decimal_format="number", order="sorted")
 _decoder: Final = msgspec.json.Decoder(float_hook=Decimal)
@@ -100,7 +100,7 @@ class Step:
 def size_of(steps: Sequence[Step]) -> int:
     """Return the bytes of the steps' resources and of the versions that they replace, as a measure of their work."""
     return sum(
-        STEP_BYTES + len(one.raw) + (len(one.before.entry.original) if one.before else 0) for one in steps
+        STEP_BYTES + len(step.raw) + (len(step.before.entry.original) if step.before else 0) for step in steps
     )
 
 
@@ -121,11 +121,11 @@ def located_at(request: WriteRequest) -> Iterator[None]:
         yield
     except Refused as refusal:
         error = as_http_error(refusal)
-        if request.index is None or (isinstance(error, HttpError) and error.places):
+        if request.index is None or (isinstance(error, HttpError) and error.problems):
             raise error from None
-        place = ElementProblem(f"Bundle.entry[{request.index}]", f"failed. {error.words}")
+        problem = ElementProblem(f"Bundle.entry[{request.index}]", f"failed. {error.words}")
         remedy = error.remedy if isinstance(error, HttpError) else ""
-        raise HttpError(error.code, error.detail, kind_of(error), [place], remedy) from None
+        raise HttpError(error.code, error.detail, kind_of(error), [problem], remedy) from None
 
 
 def element_path(request: WriteRequest, path: str) -> str:
@@ -135,19 +135,25 @@ def element_path(request: WriteRequest, path: str) -> str:
     )
 
 
-def has_same_content(value: Mapping[str, Any], *others: Mapping[str, Any] | bytes) -> bool:
+def has_same_content(value: Mapping[str, Any], *other_resources: Mapping[str, Any] | bytes) -> bool:
     """Return whether a resource equals any of the others, apart from what the server sets. Decimal digits count."""
     content = _content(value)
-    return any(content == _content(_decoder.decode(one) if isinstance(one, bytes) else one) for one in others)
+    return any(
+        content
+        == _content(_decoder.decode(other_resource) if isinstance(other_resource, bytes) else other_resource)
+        for other_resource in other_resources
+    )
 
 
 def authors_meta(resource: Mapping[str, Any]) -> dict[str, Any]:
     """Return a resource's `meta` without the elements that the endpoint sets."""
     meta = {name: part for name, part in resource.get("meta", {}).items() if name not in _SET_BY_SERVER}
     meta["extension"] = [
-        one for one in parts(meta.get("extension")) if one.get("url") not in (ORIGIN, FIRST_VERSION)
+        extension
+        for extension in parts(meta.get("extension"))
+        if extension.get("url") not in (ORIGIN, FIRST_VERSION)
     ]
-    meta["tag"] = [one for one in parts(meta.get("tag")) if one.get("system") != DELETED["system"]]
+    meta["tag"] = [tag for tag in parts(meta.get("tag")) if tag.get("system") != DELETED["system"]]
     return {name: part for name, part in meta.items() if part}
 
 

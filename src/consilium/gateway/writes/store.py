@@ -14,26 +14,26 @@ from consilium.database import Database, DatabaseTransaction
 from consilium.gateway.shared import rows
 from consilium.gateway.writes.schema import NAMES, SCHEMA, VERSIONS
 
-KEPT_MS: Final = 5 * 60 * 1_000
+RETENTION_MS: Final = 5 * 60 * 1_000
 """How long an accepted version is kept. The time starts again if the version is still not on the ledger."""
 SWEPT_AT_ONCE: Final = 500
 CACHED_BYTES_MAX: Final = 64 * 1024 * 1024
 OWN_ID, IDENTIFIER, FULL_URL = "id", "identifier", "url"
 
 _OF: Final = sa.bindparam("of", type_=sa.LargeBinary)
-_SOME: Final = sa.bindparam("some", expanding=True, type_=sa.LargeBinary)
+_KEYS: Final = sa.bindparam("some", expanding=True, type_=sa.LargeBinary)
 _IS_SENDERS: Final = NAMES.c.sender == _OF
 _ANY_NAME: Final = sa.select(NAMES.c.form).where(_IS_SENDERS).limit(1)
 _ANY_NAME_OF_FORM: Final = _ANY_NAME.where(NAMES.c.form == sa.bindparam("form"))
-_BY_NAME: Final = NAMES.select().where(NAMES.c.name.in_(_SOME))
+_BY_NAME: Final = NAMES.select().where(NAMES.c.name.in_(_KEYS))
 _SENDERS_BY_NAME: Final = _BY_NAME.where(_IS_SENDERS)
-_SENDERS_BY_RESOURCE: Final = NAMES.select().where(NAMES.c.resource.in_(_SOME), _IS_SENDERS)
+_SENDERS_BY_RESOURCE: Final = NAMES.select().where(NAMES.c.resource.in_(_KEYS), _IS_SENDERS)
 _VERSIONS_OF: Final = sa.select(VERSIONS.c.version).where(VERSIONS.c.resource == _OF)
 _VERSIONS_IN: Final = sa.select(VERSIONS.c.version).where(VERSIONS.c.patient == _OF)
 _EXPIRED: Final = (
     sa.select(VERSIONS.c.version).where(VERSIONS.c.until_ms <= sa.bindparam("of")).limit(SWEPT_AT_ONCE)
 )
-_VERSIONS: Final = VERSIONS.select().where(VERSIONS.c.version.in_(_SOME))
+_VERSIONS: Final = VERSIONS.select().where(VERSIONS.c.version.in_(_KEYS))
 
 
 class Name(NamedTuple):
@@ -85,14 +85,17 @@ class AcceptedVersion(msgspec.Struct, frozen=True):
 
 
 class Move(NamedTuple):
-    """Says that the resource with the id `former` now has the patient, id and address of `to`."""
+    """Records that the resource with the id `former` now has the patient, id and address of `to`."""
 
     former: str
     to: NamedResource
 
 
 class WriteEffects(NamedTuple):
-    """What one request adds to the store. Identifiers of the `versions` that are not in `names` are removed."""
+    """The changes that one request makes to the store.
+
+    Saving it also removes each identifier of the `versions` that is missing from `names`.
+    """
 
     versions: Sequence[AcceptedVersion] = ()
     names: Sequence[NamedResource] = ()
@@ -100,7 +103,10 @@ class WriteEffects(NamedTuple):
 
 
 class WriteStore:
-    """The constructor and all methods block, and raise Refused `database.*`."""
+    """Stores senders' names for resources and recently accepted versions.
+
+    The constructor and all methods do blocking I/O, and raise Refused `database.*`.
+    """
 
     def __init__(self, database: Database) -> None:
         database.prepare(SCHEMA)
@@ -108,26 +114,31 @@ class WriteStore:
         self._cache: OrderedDict[bytes, AcceptedVersion] = OrderedDict()
         """Decrypted versions. A row's key depends on its batch, so its value never changes."""
         self._cached_bytes = 0
-        self._caching = threading.Lock()
+        self._cache_lock = threading.Lock()
 
     def save(self, effects: Sequence[WriteEffects]) -> None:
         """Store the effects of several requests in one transaction."""
-        versions = [version for one in effects for version in one.versions]
+        versions = [version for request_effects in effects for version in request_effects.versions]
         with self.database.write() as transaction:
-            for some in rows.batches(list({self.database.patient_ref(one.patient) for one in versions})):
-                transaction.load_keys(some)
-            for one in effects:
-                for move in one.moves:
+            for patient_refs in rows.batches(
+                list({self.database.patient_ref(accepted_version.patient) for accepted_version in versions})
+            ):
+                transaction.load_keys(patient_refs)
+            for request_effects in effects:
+                for move in request_effects.moves:
                     self._move(transaction, move)
-                names = {
-                    row["name"] + row["resource"]: row for row in self._name_rows(transaction, one.names)
+                name_rows = {
+                    row["name"] + row["resource"]: row
+                    for row in self._name_rows(transaction, request_effects.names)
                 }
-                kept = {row["name"] for row in names.values()}
-                for version in one.versions:
+                retained_names = {row["name"] for row in name_rows.values()}
+                for version in request_effects.versions:
                     if version.number > 1 and not version.deleted:
-                        self._remove_identifiers(transaction, version, kept)
-                transaction.upsert(NAMES, list(names.values()))
-            transaction.upsert(VERSIONS, [self._version_row(transaction, one) for one in versions])
+                        self._remove_identifiers(transaction, version, retained_names)
+                transaction.upsert(NAMES, list(name_rows.values()))
+            transaction.upsert(
+                VERSIONS, [self._version_row(transaction, accepted_version) for accepted_version in versions]
+            )
 
     # --- names --------------------------------------------------------------------------------------------------------
 
@@ -137,70 +148,80 @@ class WriteStore:
             query = _ANY_NAME_OF_FORM if form else _ANY_NAME
             return transaction.execute(query, {"of": self._sender(sender), "form": form}).first() is not None
 
-    def named(self, names: Collection[Name], sender: bytes | None) -> dict[Name, list[NamedResource]]:
+    def resources_by_name(
+        self, names: Collection[Name], sender: bytes | None
+    ) -> dict[Name, list[NamedResource]]:
         """Map each known name to its resources, newest first. If `sender` is None, every sender's names count."""
-        keys = [self._name(one) for one in names]
-        found: dict[Name, list[NamedResource]] = {}
-        for one in self._select_names(_BY_NAME if sender is None else _SENDERS_BY_NAME, keys, sender):
-            found.setdefault(one.name, []).append(one)
-        return found
+        keys = [self._name(name) for name in names]
+        grouped_resources: dict[Name, list[NamedResource]] = {}
+        for resource in self._select_names(_BY_NAME if sender is None else _SENDERS_BY_NAME, keys, sender):
+            grouped_resources.setdefault(resource.name, []).append(resource)
+        return grouped_resources
 
     def names_of(self, sender: bytes, resources: Collection[tuple[str, str]]) -> list[NamedResource]:
         """Return a sender's names for the resources with these types and ids, newest first."""
-        keys = [self._resource(*one) for one in resources]
+        keys = [self._resource(*type_and_id) for type_and_id in resources]
         return self._select_names(_SENDERS_BY_RESOURCE, keys, sender)
 
     def _select_names(
         self, query: sa.Executable, keys: Sequence[bytes], sender: bytes | None
     ) -> list[NamedResource]:
-        found: list[NamedResource] = []
+        resources: list[NamedResource] = []
         with self.database.read() as transaction:
-            for some in rows.batches(keys):
-                matching = transaction.execute(
-                    query, {"some": some, "of": sender and self._sender(sender)}
+            for key_batch in rows.batches(keys):
+                name_rows = transaction.execute(
+                    query, {"some": key_batch, "of": sender and self._sender(sender)}
                 ).all()
-                if len(patients := {row.patient for row in matching}) > 1:
+                if len(patients := {row.patient for row in name_rows}) > 1:
                     transaction.load_keys(list(patients))
-                found += [transaction.unpack(row.value, NamedResource) for row in matching]
-        return sorted(found, key=lambda one: -one.at_ms)
+                resources += [transaction.unpack(row.value, NamedResource) for row in name_rows]
+        return sorted(resources, key=lambda resource: -resource.at_ms)
 
     def _move(self, transaction: DatabaseTransaction, move: Move) -> None:
         """Point every sender's names to the new resource. If `move.to.sender` has no own id, it keeps the former id."""
-        to, is_former = move.to, NAMES.c.resource == self._resource(move.to.name.kind, move.former)
-        stored = transaction.execute(sa.select(NAMES.c.value).where(is_former)).scalars().all()
+        target, is_former = move.to, NAMES.c.resource == self._resource(move.to.name.kind, move.former)
+        packed_names = transaction.execute(sa.select(NAMES.c.value).where(is_former)).scalars().all()
         names = [
             msgspec.structs.replace(
-                transaction.unpack(one, NamedResource), patient=to.patient, id=to.id, address=to.address
+                transaction.unpack(packed_name, NamedResource),
+                patient=target.patient,
+                id=target.id,
+                address=target.address,
             )
-            for one in stored
+            for packed_name in packed_names
         ]
-        present = self.names_of(to.sender, [(to.name.kind, to.id)])
-        if not any(one.sender == to.sender and one.name.form == OWN_ID for one in (*names, *present)):
-            names.append(to)
+        existing_names = self.names_of(target.sender, [(target.name.kind, target.id)])
+        if not any(
+            resource.sender == target.sender and resource.name.form == OWN_ID
+            for resource in (*names, *existing_names)
+        ):
+            names.append(target)
         transaction.execute(NAMES.delete().where(is_former))
         transaction.upsert(NAMES, self._name_rows(transaction, names))
 
     def _remove_identifiers(
-        self, transaction: DatabaseTransaction, version: AcceptedVersion, kept: Collection[bytes]
+        self, transaction: DatabaseTransaction, version: AcceptedVersion, retained_names: Collection[bytes]
     ) -> None:
         is_own = (NAMES.c.resource == self._resource(version.kind, version.id)) & (NAMES.c.form == IDENTIFIER)
-        stored = transaction.execute(sa.select(NAMES.c.name).where(is_own)).scalars().all()
-        for some in rows.batches([one for one in stored if one not in kept]):
-            transaction.execute(NAMES.delete().where(is_own, NAMES.c.name.in_(some)))
+        stored_names = transaction.execute(sa.select(NAMES.c.name).where(is_own)).scalars().all()
+        for name_batch in rows.batches(
+            [name_hash for name_hash in stored_names if name_hash not in retained_names]
+        ):
+            transaction.execute(NAMES.delete().where(is_own, NAMES.c.name.in_(name_batch)))
 
     def _name_rows(
         self, transaction: DatabaseTransaction, names: Iterable[NamedResource]
     ) -> list[dict[str, Any]]:
         return [
             {
-                "name": self._name(one.name),
-                "sender": self._sender(one.sender),
-                "resource": self._resource(one.name.kind, one.id),
-                "form": one.name.form,
-                "patient": (ref := self.database.patient_ref(one.patient)),
-                "value": transaction.pack(ref, one),
+                "name": self._name(resource.name),
+                "sender": self._sender(resource.sender),
+                "resource": self._resource(resource.name.kind, resource.id),
+                "form": resource.name.form,
+                "patient": (patient_ref := self.database.patient_ref(resource.patient)),
+                "value": transaction.pack(patient_ref, resource),
             }
-            for one in names
+            for resource in names
         ]
 
     # --- versions -----------------------------------------------------------------------------------------------------
@@ -214,36 +235,43 @@ class WriteStore:
         return self._versions(_VERSIONS_IN, self.database.patient_ref(patient))
 
     def expired(self, now_ms: int) -> list[AcceptedVersion]:
-        """Return some of the versions whose time has passed."""
+        """Return a batch of the versions whose retention time has passed."""
         return self._versions(_EXPIRED, now_ms)
 
-    def sweep(self, done: Sequence[AcceptedVersion], pending: Sequence[AcceptedVersion], now_ms: int) -> None:
-        """Delete the `done` versions, and keep the `pending` ones for longer."""
+    def sweep(
+        self, settled: Sequence[AcceptedVersion], pending: Sequence[AcceptedVersion], now_ms: int
+    ) -> None:
+        """Delete the `settled` versions, and extend the expiry of the `pending` ones."""
         with self.database.write() as transaction:
-            is_pending = VERSIONS.c.version.in_([self._version(one) for one in pending])
-            transaction.execute(VERSIONS.update().where(is_pending).values(until_ms=now_ms + KEPT_MS))
-            transaction.execute(VERSIONS.delete().where(VERSIONS.c.version.in_(map(self._version, done))))
-        with self._caching:
-            for one in done:
-                self._uncache(self._version(one))
+            is_pending = VERSIONS.c.version.in_([self._version(version) for version in pending])
+            transaction.execute(VERSIONS.update().where(is_pending).values(until_ms=now_ms + RETENTION_MS))
+            transaction.execute(VERSIONS.delete().where(VERSIONS.c.version.in_(map(self._version, settled))))
+        with self._cache_lock:
+            for version in settled:
+                self._uncache(self._version(version))
 
     def _versions(self, query: sa.Executable, value: bytes | int) -> list[AcceptedVersion]:
         with self.database.read() as transaction:
             keys = transaction.execute(query, {"of": value}).scalars()
-            found = {key: self._cache.get(key) for key in keys.all()}
-            for some in rows.batches([key for key, known in found.items() if known is None]):
-                for row in transaction.execute(_VERSIONS, {"some": some}).all():
-                    found[row.version] = self._keep(
+            versions_by_key = {key: self._cache.get(key) for key in keys.all()}
+            for key_batch in rows.batches(
+                [key for key, cached_version in versions_by_key.items() if cached_version is None]
+            ):
+                for row in transaction.execute(_VERSIONS, {"some": key_batch}).all():
+                    versions_by_key[row.version] = self._add_to_cache(
                         row.version, transaction.unpack(row.value, AcceptedVersion)
                     )
-        return sorted(filter(None, found.values()), key=lambda one: (-one.number, -one.accepted_ms))
+        return sorted(
+            filter(None, versions_by_key.values()),
+            key=lambda version: (-version.number, -version.accepted_ms),
+        )
 
-    def _keep(self, key: bytes, version: AcceptedVersion) -> AcceptedVersion:
-        with self._caching:
+    def _add_to_cache(self, key: bytes, version: AcceptedVersion) -> AcceptedVersion:
+        with self._cache_lock:
             self._uncache(key)
             self._cache[key] = version
             self._cached_bytes += _size(version)
-            oldest_ms = version.accepted_ms - KEPT_MS  # Another gateway may have deleted such rows.
+            oldest_ms = version.accepted_ms - RETENTION_MS  # Another gateway may have deleted such rows.
             while self._cached_bytes > CACHED_BYTES_MAX or (
                 self._cache and next(iter(self._cache.values())).accepted_ms < oldest_ms
             ):
@@ -251,17 +279,17 @@ class WriteStore:
         return version
 
     def _uncache(self, key: bytes) -> None:
-        if (gone := self._cache.pop(key, None)) is not None:
-            self._cached_bytes -= _size(gone)
+        if (evicted_version := self._cache.pop(key, None)) is not None:
+            self._cached_bytes -= _size(evicted_version)
 
     def _version_row(self, transaction: DatabaseTransaction, version: AcceptedVersion) -> dict[str, Any]:
-        ref = self.database.patient_ref(version.patient)
+        patient_ref = self.database.patient_ref(version.patient)
         return {
             "version": self._version(version),
             "resource": self._resource(version.kind, version.id),
-            "patient": ref,
-            "value": transaction.pack(ref, version),
-            "until_ms": version.accepted_ms + KEPT_MS,
+            "patient": patient_ref,
+            "value": transaction.pack(patient_ref, version),
+            "until_ms": version.accepted_ms + RETENTION_MS,
         }
 
     # --- keyed hashes -------------------------------------------------------------------------------------------------
@@ -275,8 +303,8 @@ class WriteStore:
     def _resource(self, kind: str, identifier: str) -> bytes:
         return self.database.lookup("writes.resource", kind, identifier)
 
-    def _version(self, one: AcceptedVersion) -> bytes:
-        return self.database.lookup("writes.version", one.kind, one.id, one.number, one.batch)
+    def _version(self, version: AcceptedVersion) -> bytes:
+        return self.database.lookup("writes.version", version.kind, version.id, version.number, version.batch)
 
 
 def _size(version: AcceptedVersion) -> int:

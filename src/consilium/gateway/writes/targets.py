@@ -1,4 +1,4 @@
-"""Find the resource that a write means, by its id or by a search.
+"""Find the resource that a write targets, by its id or by a search.
 
 A search covers the patients that it names, the resource's own patient, and the patients for whom this endpoint has
 received the identifier. If those give no patient, it covers the requester's open charts.
@@ -28,7 +28,7 @@ from consilium.gateway.gate.token_limits import (
     require_unrestricted,
 )
 from consilium.gateway.search.index import index_of
-from consilium.gateway.search.matching import places
+from consilium.gateway.search.matching import matching_positions
 from consilium.gateway.search.predicates import remove_escapes, split
 from consilium.gateway.search.query import IGNORED, Query, parse, patients_of, types_of
 from consilium.gateway.writes.pending_writes import LEDGER_ID, CurrentVersion
@@ -49,49 +49,57 @@ _MEDICAL_RECORD: Final = {"coding": [{"code": "MR"}]}
 class TargetFinder:
     """Finds resources and patients. `systems` are the institution's medical record number systems."""
 
-    def __init__(self, ids: SenderIds, known: KnownPatients, systems: Sequence[str]) -> None:
+    def __init__(self, ids: SenderIds, known_patients: KnownPatients, systems: Sequence[str]) -> None:
         self._ids = ids
         self._writes = ids.writes
         self._store = ids.writes.store
         self._database = ids.writes.store.database
-        self._known = known
+        self._known_patients = known_patients
         self._systems = systems
 
     async def by_id(
-        self, requester: FhirRequester, kind: str, identifier: str, own: Sequence[NamedResource]
+        self,
+        requester: FhirRequester,
+        resource_type: str,
+        identifier: str,
+        own_resources: Sequence[NamedResource],
     ) -> CurrentVersion | None:
-        """Return the newest version of a resource, or None. `own` are the sender's resources with this id.
+        """Return the newest version of a resource, or None. `own_resources` are the sender's resources with this id.
 
         Raises:
             Refused: `gateway.denied` if the requester may not open the resource's chart.
         """
-        if own:
-            patient, identifier = own[0].patient, own[0].id
-        elif (found := await self._patient_of(requester, kind, identifier)) is not None:
-            patient = found
+        if own_resources:
+            patient, identifier = own_resources[0].patient, own_resources[0].id
+        elif (owner := await self._patient_of(requester, resource_type, identifier)) is not None:
+            patient = owner
         else:
             return None
-        if kind == "Patient" and identifier == patient.hex():
+        if resource_type == "Patient" and identifier == patient.hex():
             return await self.person(requester, patient)
-        newest = await self._writes.newest(requester, patient, kind, identifier)
-        if newest is None and not own:
-            raise Refused("gateway.not_found", f"{kind}/{identifier} is not in any chart that you can open")
-        return newest
+        newest_version = await self._writes.newest(requester, patient, resource_type, identifier)
+        if newest_version is None and not own_resources:
+            raise Refused(
+                "gateway.not_found", f"{resource_type}/{identifier} is not in any chart that you can open"
+            )
+        return newest_version
 
-    async def _patient_of(self, requester: FhirRequester, kind: str, identifier: str) -> bytes | None:
+    async def _patient_of(
+        self, requester: FhirRequester, resource_type: str, identifier: str
+    ) -> bytes | None:
         """Return the patient of the record or account with this ledger id, or None if the id is free."""
         if not LEDGER_ID.fullmatch(identifier):
             return None
         session, key = requester.session, bytes.fromhex(identifier)
-        found = await self._writes.patient_of(requester, kind, identifier)
-        if found is not None and found != key:
-            return found
-        if kind == "Patient":
-            is_queued = await self._database.query(self._store.versions_of, kind, identifier)
+        patient = await self._writes.patient_of(requester, resource_type, identifier)
+        if patient is not None and patient != key:
+            return patient
+        if resource_type == "Patient":
+            is_queued = await self._database.query(self._store.versions_of, resource_type, identifier)
             if is_queued or await session.state(identity.IDENTITIES, key) is not None:
                 return key
-        elif (kept := await self._writes.queue.find(key)) is not None:
-            return kept.patient
+        elif (queued_record := await self._writes.queue.find(key)) is not None:
+            return queued_record.patient
         record = await session.state(records.RECORDS, key)
         compartment = (
             None if record is None else await session.state(records.COMPARTMENTS, record.compartment)
@@ -101,19 +109,21 @@ class TargetFinder:
     async def person(self, requester: FhirRequester, patient: bytes) -> CurrentVersion:
         """Return an account's Patient. It is a placeholder if the requester can read none."""
         try:
-            found = await self._writes.newest(requester, patient, "Patient", patient.hex())
+            version = await self._writes.newest(requester, patient, "Patient", patient.hex())
         except Refused as refusal:
             if refusal.code != "gateway.denied" or not covers_patient(requester, patient):
                 raise
-            found = None
-        return found or CurrentVersion(patient, placeholder_patient(patient))
+            version = None
+        return version or CurrentVersion(patient, placeholder_patient(patient))
 
     async def accounts_of(self, patient: Mapping[str, Any]) -> set[bytes]:
         """Return the accounts that have one of a valid Patient's medical record numbers."""
 
         def find() -> set[bytes]:
             keys = says_who(patient, systems=self._systems).keys
-            return {one.identity for key in keys for one in self._known.known_by(key)} - {b""}
+            return {
+                known_patient.identity for key in keys for known_patient in self._known_patients.known_by(key)
+            } - {b""}
 
         return await self._database.query(find)
 
@@ -122,11 +132,11 @@ class TargetFinder:
         system, has_system, value = token.partition("|")
         if system == IDENTITY_SYSTEM:
             return {bytes.fromhex(value)} if LEDGER_ID.fullmatch(value) else set()
-        found = {one.patient for one in await self._identified(requester, "Patient", [token])}
-        if not found and has_system and system and value:
-            number = {"type": _MEDICAL_RECORD, "system": system, "value": value}
-            found = await self.accounts_of({"identifier": [number]})
-        return found
+        accounts = {resource.patient for resource in await self._identified(requester, "Patient", [token])}
+        if not accounts and has_system and system and value:
+            record_number = {"type": _MEDICAL_RECORD, "system": system, "value": value}
+            accounts = await self.accounts_of({"identifier": [record_number]})
+        return accounts
 
     async def knows(self, requester: FhirRequester, kind: str, identifier: str) -> bool:
         """Return whether the sender has an id or identifier for a resource."""
@@ -135,40 +145,60 @@ class TargetFinder:
     async def own(self, requester: FhirRequester, kind: str, identifier: str) -> list[NamedResource]:
         """Return the resources to which the sender has given an id, newest first."""
         name = Name(kind, OWN_ID, identifier)
-        return (await self._database.query(self._store.named, [name], requester.sender)).get(name, [])
+        return (await self._database.query(self._store.resources_by_name, [name], requester.sender)).get(
+            name, []
+        )
 
     async def matching(
-        self, requester: FhirRequester, kind: str, condition: str, patient: bytes | None, base: str
+        self, requester: FhirRequester, resource_type: str, condition: str, patient: bytes | None, base: str
     ) -> list[CurrentVersion]:
         """Return the current resources that match a search. `patient` is the written resource's patient, if known.
 
         Raises:
             Refused: `search.*`, `gateway.bad_request` or `gateway.out_of_scope`.
         """
-        given = parse_condition(condition)
-        translated = await self._ids.translate_search(requester, kind, given, base)
-        query = parse(kind, translated.given, base=base, now_ms=self._writes.clock_ms())
-        if not query.criteria or len(query.criteria) != len(given):
-            told = "a condition needs at least one search parameter, and each must have a value and select resources"
-            raise Refused("gateway.bad_request", told)
-        if any(name not in _BY_NAME for name, _ in given):
-            for searched in types_of(query):
-                require_unrestricted(requester, "s", searched)
+        query_pairs = parse_condition(condition)
+        translated_search = await self._ids.translate_search(requester, resource_type, query_pairs, base)
+        query = parse(resource_type, translated_search.parameters, base=base, now_ms=self._writes.clock_ms())
+        if not query.criteria or len(query.criteria) != len(query_pairs):
+            message = "a condition needs at least one search parameter, and each must have a value and select resources"
+            raise Refused("gateway.bad_request", message)
+        if any(name not in _BY_NAME for name, _ in query_pairs):
+            for searched_type in types_of(query):
+                require_unrestricted(requester, "s", searched_type)
         tokens = [
-            remove_escapes(one) for name, value in given if name == "identifier" for one in split(value, ",")
+            remove_escapes(token)
+            for name, value in query_pairs
+            if name == "identifier"
+            for token in split(value, ",")
         ]
-        if kind == "Patient" and tokens:
-            accounts = set().union(*[await self.accounts_by_identifier(requester, one) for one in tokens])
-            found = [await self.person(requester, one) for one in accounts if covers_patient(requester, one)]
-            if found:
-                return found if len(given) == 1 else [one for one in found if _matches(one, query)]
-        only = patients_of(query)
-        named = await self._identified(requester, kind, tokens)
-        patients = only or [*translated.patients, *filter(None, (patient, requester.patient))]
-        for name, value in given:
-            if name.endswith(".identifier") and name in _BY_NAME and not only:
+        if resource_type == "Patient" and tokens:
+            accounts = set().union(*[await self.accounts_by_identifier(requester, token) for token in tokens])
+            patient_versions = [
+                await self.person(requester, account)
+                for account in accounts
+                if covers_patient(requester, account)
+            ]
+            if patient_versions:
+                return (
+                    patient_versions
+                    if len(query_pairs) == 1
+                    else [version for version in patient_versions if _matches(version, query)]
+                )
+        query_patients = patients_of(query)
+        identified_resources = await self._identified(requester, resource_type, tokens)
+        patients = query_patients or [
+            *translated_search.patients,
+            *filter(None, (patient, requester.patient)),
+        ]
+        for name, value in query_pairs:
+            if name.endswith(".identifier") and name in _BY_NAME and not query_patients:
                 patients += await self.accounts_by_identifier(requester, remove_escapes(value))
-        candidates = [(one.patient, one.id) for one in named if not only or one.patient in only]
+        candidates = [
+            (resource.patient, resource.id)
+            for resource in identified_resources
+            if not query_patients or resource.patient in query_patients
+        ]
         return await self._current_matches(requester, query, patients, candidates)
 
     async def _current_matches(
@@ -176,58 +206,68 @@ class TargetFinder:
         requester: FhirRequester,
         query: Query,
         patients: Sequence[bytes],
-        named: Sequence[tuple[bytes, str]],
+        identified_keys: Sequence[tuple[bytes, str]],
     ) -> list[CurrentVersion]:
-        """Search the charts, and check each result and each `named` resource against its newest version."""
+        """Search the charts, and check each hit and each of `identified_keys` against the resource's newest version."""
         # A granular scope limits reads. If it hid a match, the write would change or duplicate the wrong resource.
         requester = replace(requester, scopes=UnrestrictedScopes())
-        allowed = covered_patients(requester, patients)
+        allowed_patients = covered_patients(requester, patients)
         # Accepted writes with an identifier are among the named resources, so such a search needs no combined chart.
-        has_identifier = any(name == "identifier" for name, _ in query.given) and len(query.criteria) == 1
+        has_identifier = (
+            any(name == "identifier" for name, _ in query.parameters) and len(query.criteria) == 1
+        )
         charts = self._writes.charts if has_identifier else self._writes
-        opened = await charts.open_many(requester, allowed) if allowed else []
-        if not patients and not named:
-            opened = await opened_anywhere(self._writes.charts, requester)
-        results = {
+        open_charts = await charts.open_many(requester, allowed_patients) if allowed_patients else []
+        if not patients and not identified_keys:
+            open_charts = await opened_anywhere(self._writes.charts, requester)
+        hits_by_key = {
             (chart.patient, entry.id): entry
-            for chart in opened
+            for chart in open_charts
             if not is_foreign(chart.patient)
             for entry in await asyncio.to_thread(_search, chart, query)
         }
-        found: dict[str, CurrentVersion] = {}
-        wanted = [one for one in dict.fromkeys((*named, *results)) if covers_patient(requester, one[0])]
-        for patient, identifier in wanted[:CANDIDATES_MAX]:
-            newest = await self._writes.newest(requester, patient, query.type, identifier)
-            if newest is None or newest.entry.deleted:
+        matches_by_id: dict[str, CurrentVersion] = {}
+        candidate_keys = [
+            key
+            for key in dict.fromkeys((*identified_keys, *hits_by_key))
+            if covers_patient(requester, key[0])
+        ]
+        for patient, identifier in candidate_keys[:CANDIDATES_MAX]:
+            newest_version = await self._writes.newest(requester, patient, query.type, identifier)
+            if newest_version is None or newest_version.entry.deleted:
                 continue
-            result = results.get((patient, identifier))
-            if (result is not None and result.record == newest.entry.record) or _matches(newest, query):
-                found[newest.entry.id] = newest
-        return list(found.values())
+            hit = hits_by_key.get((patient, identifier))
+            if (hit is not None and hit.record == newest_version.entry.record) or _matches(
+                newest_version, query
+            ):
+                matches_by_id[newest_version.entry.id] = newest_version
+        return list(matches_by_id.values())
 
     async def _identified(
-        self, requester: FhirRequester, kind: str, tokens: Collection[str]
+        self, requester: FhirRequester, resource_type: str, tokens: Collection[str]
     ) -> list[NamedResource]:
-        names = [Name(kind, IDENTIFIER, one) for one in tokens]
-        known = await self._database.query(self._store.named, names, None) if names else {}
+        names = [Name(resource_type, IDENTIFIER, token) for token in tokens]
+        resources_by_name = (
+            await self._database.query(self._store.resources_by_name, names, None) if names else {}
+        )
         return [
-            one
-            for name, some in known.items()
-            for one in some
-            if one.sender == requester.sender or "|" in name.text.lstrip("|")
+            resource
+            for name, resources in resources_by_name.items()
+            for resource in resources
+            if resource.sender == requester.sender or "|" in name.text.lstrip("|")
         ]
 
 
 def parse_condition(condition: str) -> list[tuple[str, str]]:
     """Split a query, which may follow a resource type or URL, into its search parameters."""
-    head, mark, tail = (text := condition.encode(errors="replace").decode()).partition("?")
-    query = tail if mark and "=" not in head else text
-    return [one for one in parse_qsl(query, keep_blank_values=True) if one[0] not in IGNORED]
+    head, separator, tail = (text := condition.encode(errors="replace").decode()).partition("?")
+    query = tail if separator and "=" not in head else text
+    return [pair for pair in parse_qsl(query, keep_blank_values=True) if pair[0] not in IGNORED]
 
 
 def _search(chart: OpenChart, query: Query) -> list[Entry]:
     index = index_of(chart, query.type)
-    return [index.entries[one] for one in places(chart, index, query.criteria)]
+    return [index.entries[position] for position in matching_positions(chart, index, query.criteria)]
 
 
 def _matches(version: CurrentVersion, query: Query) -> bool:

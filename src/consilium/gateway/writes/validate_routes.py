@@ -21,7 +21,7 @@ from consilium.gateway.gate.token_limits import require_scope
 from consilium.gateway.rest.addresses import ID, ROOT, TYPE
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
 from consilium.gateway.rest.outcomes import ErrorStatus, HttpError
-from consilium.gateway.rest.parameters import ABOUT_THE_ANSWER
+from consilium.gateway.rest.parameters import FORMAT_PARAMETERS
 from consilium.gateway.rest.responses import fhir_response, format_of
 from consilium.gateway.writes import incoming
 from consilium.gateway.writes.errors import as_http_error
@@ -51,20 +51,22 @@ def routes(tokens: TokenResolver) -> list[web.RouteDef]:
 
     async def validate(request: web.Request) -> web.StreamResponse:
         identifier = request.match_info.get("id")  # Authentication replaces a sender's own id.
-        requester, kind = await authenticate_request(request, tokens), request.match_info["type"]
-        if kind not in definitions.resource_types():
-            raise Refused("gateway.not_found", f"FHIR R4 has no type {kind}")
-        if not any(requester.scopes.may(letter, kind) for letter in "cu"):
-            require_scope(requester, "r", kind)
+        requester, resource_type = await authenticate_request(request, tokens), request.match_info["type"]
+        if resource_type not in definitions.resource_types():
+            raise Refused("gateway.not_found", f"FHIR R4 has no type {resource_type}")
+        if not any(requester.scopes.may(letter, resource_type) for letter in "cu"):
+            require_scope(requester, "r", resource_type)
         format_of(request)
         try:
             raw, body = await incoming.resource(request)
         except Refused as refusal:
             raise as_http_error(refusal) from None
-        given = _parameters(request, kind, body)
-        _require_supported(given, kind, identifier)
-        updated = identifier if given.get("mode") == "update" else None
-        issues = await asyncio.to_thread(lambda: list(_issues(raw, given["resource"], kind, updated)))
+        parameters = _parameters(request, resource_type, body)
+        _require_supported(parameters, resource_type, identifier)
+        updated_id = identifier if parameters.get("mode") == "update" else None
+        issues = await asyncio.to_thread(
+            lambda: list(_issues(raw, parameters["resource"], resource_type, updated_id))
+        )
         return await fhir_response(request, _outcome(issues))
 
     return [
@@ -73,81 +75,89 @@ def routes(tokens: TokenResolver) -> list[web.RouteDef]:
     ]
 
 
-def _parameters(request: web.Request, kind: str, body: Mapping[str, Any]) -> dict[str, Any]:
+def _parameters(request: web.Request, resource_type: str, body: Mapping[str, Any]) -> dict[str, Any]:
     """Return the operation's parameters. The body is either the resource or a Parameters that contains it."""
-    given: list[tuple[str, Any]] = [one for one in request.query.items() if one[0] not in ABOUT_THE_ANSWER]
+    pairs: list[tuple[str, Any]] = [
+        pair for pair in request.query.items() if pair[0] not in FORMAT_PARAMETERS
+    ]
     items = parts(body.get("parameter")) if body.get("resourceType") == "Parameters" else None
-    if items is None or (kind == "Parameters" and all(one.get("name") != "resource" for one in items)):
-        given.append(("resource", body))
+    if items is None or (
+        resource_type == "Parameters" and all(parameter.get("name") != "resource" for parameter in items)
+    ):
+        pairs.append(("resource", body))
     else:
         for item in items:
             values = (value for key, value in item.items() if key == "resource" or key.startswith("value"))
-            given.append((text(item.get("name")), next(values, None)))
-    found: dict[str, Any] = {}
-    for name, value in given:
+            pairs.append((text(item.get("name")), next(values, None)))
+    values_by_name: dict[str, Any] = {}
+    for name, value in pairs:
         if name not in _PARAMETERS:
             supported = ", ".join(_PARAMETERS)
             raise Refused("gateway.bad_request", f"{name[:100]}: unknown parameter; supported: {supported}")
-        if name in found:
+        if name in values_by_name:
             raise Refused("gateway.bad_request", f"{name} is given more than once")
         if not isinstance(value, dict if name == "resource" else str):
             raise Refused("gateway.bad_request", f"{name} has no value of a supported type")
-        found[name] = value
-    return found
+        values_by_name[name] = value
+    return values_by_name
 
 
-def _require_supported(given: Mapping[str, Any], kind: str, identifier: str | None) -> None:
-    mode, profile = given.get("mode"), given.get("profile")
+def _require_supported(parameters: Mapping[str, Any], resource_type: str, identifier: str | None) -> None:
+    mode, profile = parameters.get("mode"), parameters.get("profile")
     if mode not in (None, *_MODES):
         detail = f"mode={mode[:40]} is not supported"
         raise HttpError(
             "gateway.bad_request", detail, _NOT_SUPPORTED, remedy="Use create or update, or no mode."
         )
-    if profile is not None and not _is_base(profile, kind):
+    if profile is not None and not _is_base(profile, resource_type):
         remedy = (
             "Omit `profile` to check the resource against FHIR R4, or use HL7's validator for the profile."
         )
         detail = f"the profile {profile[:200]} is not available"
         raise HttpError("gateway.bad_request", detail, _NOT_SUPPORTED, remedy=remedy)
-    if "resource" not in given:
+    if "resource" not in parameters:
         raise Refused("gateway.bad_request", "`resource` is missing: send the resource to validate")
     if mode == "update" and identifier is None:
-        raise Refused("gateway.bad_request", f"mode=update needs the URL {kind}/[id]/$validate")
+        raise Refused("gateway.bad_request", f"mode=update needs the URL {resource_type}/[id]/$validate")
 
 
-def _is_base(profile: str, kind: str) -> bool:
-    return profile.removesuffix(f"|{FHIR_VERSION}") == f"http://hl7.org/fhir/StructureDefinition/{kind}"
+def _is_base(profile: str, resource_type: str) -> bool:
+    return (
+        profile.removesuffix(f"|{FHIR_VERSION}") == f"http://hl7.org/fhir/StructureDefinition/{resource_type}"
+    )
 
 
-def _issues(raw: bytes, value: Mapping[str, Any], kind: str, updated: str | None) -> Iterator[dict[str, Any]]:
-    """Yield a resource's errors and warnings. `updated` is the id of the resource that it is meant to replace."""
-    if value.get("resourceType") != kind:
-        yield _issue("error", "invalid", f"The resource must be of type {kind}, as in the URL.")
+def _issues(
+    raw: bytes, resource: Mapping[str, Any], resource_type: str, updated_id: str | None
+) -> Iterator[dict[str, Any]]:
+    """Yield a resource's errors and warnings. `updated_id` is the id of the resource that it is meant to replace."""
+    if resource.get("resourceType") != resource_type:
+        yield _issue("error", "invalid", f"The resource must be of type {resource_type}, as in the URL.")
         return
-    if updated is not None and value.get("id") != updated:
-        yield _issue("error", "invalid", f"must match the id in the URL, {updated}", f"{kind}.id")
+    if updated_id is not None and resource.get("id") != updated_id:
+        yield _issue("error", "invalid", f"must match the id in the URL, {updated_id}", f"{resource_type}.id")
     try:
-        checked = check(Resource(raw, "", value=value))
+        validation = check(Resource(raw, "", value=resource))
     except Refused as refusal:
         yield _issue("error", "structure", refusal.words)
         return
-    for problem in checked.faults or reserved_meta_problems(checked):
+    for problem in validation.faults or reserved_meta_problems(validation):
         yield _issue("error", "invalid", problem.reason, problem.path)
-    for problem in checked.remarks:
+    for problem in validation.remarks:
         yield _issue("warning", "invalid", problem.reason, problem.path)
-    for meta in parts(value.get("meta")):
-        claimed = meta.get("profile")
-        for number, profile in enumerate(claimed if isinstance(claimed, list) else ()):
-            if not _is_base(text(profile), kind):
+    for meta in parts(resource.get("meta")):
+        claimed_profiles = meta.get("profile")
+        for number, profile in enumerate(claimed_profiles if isinstance(claimed_profiles, list) else ()):
+            if not _is_base(text(profile), resource_type):
                 reason = f"the profile {text(profile)[:200]} is not available, so it was not checked"
-                yield _issue("warning", "not-supported", reason, f"{kind}.meta.profile[{number}]")
+                yield _issue("warning", "not-supported", reason, f"{resource_type}.meta.profile[{number}]")
 
 
 def _outcome(issues: list[dict[str, Any]]) -> dict[str, Any]:
-    errors = sum(one["severity"] == "error" for one in issues)
-    summary = f"Errors: {errors}. Warnings: {len(issues) - errors}. {_LIMITS}"
-    listed = [*issues[:LISTED_MAX], _issue("information", "informational", summary)]
-    return {"resourceType": "OperationOutcome", "issue": listed}
+    error_count = sum(issue["severity"] == "error" for issue in issues)
+    summary = f"Errors: {error_count}. Warnings: {len(issues) - error_count}. {_LIMITS}"
+    reported_issues = [*issues[:LISTED_MAX], _issue("information", "informational", summary)]
+    return {"resourceType": "OperationOutcome", "issue": reported_issues}
 
 
 def _issue(severity: str, code: str, reason: str, path: str = "") -> dict[str, Any]:

@@ -26,55 +26,57 @@ NOT_ALLOWED: Final = ErrorStatus(405, "not-supported")
 
 def require_well_formed(requester: FhirRequester, request: WriteRequest) -> None:
     """Check the token's scope, and that the URL and the body agree. Raises Refused `gateway.*`."""
-    method, kind = request.method, request.kind
-    if (method, kind) == ("DELETE", "Patient"):
+    method, resource_type = request.method, request.kind
+    if (method, resource_type) == ("DELETE", "Patient"):
         raise HttpError("gateway.bad_request", "a Patient cannot be deleted; request an erasure", NOT_ALLOWED)
-    require_scope(requester, SCOPE_LETTERS[method], kind)
+    require_scope(requester, SCOPE_LETTERS[method], resource_type)
     if method != "POST" and not request.id and request.condition is None:
         raise Refused("gateway.bad_request", f"{method} needs an id or search parameters in its URL")
     identifier = request.id or (request.value.get("id", "") if method == "PUT" else "")
     if not isinstance(identifier, str) or (identifier and not _ID.fullmatch(identifier)):
         raise Refused("gateway.bad_request", "an id has 1 to 64 letters, digits, hyphens and dots")
-    if method in ("POST", "PUT") and request.value.get("resourceType") != kind:
-        raise Refused("gateway.bad_request", f"the body must be a resource of type {kind}")
+    if method in ("POST", "PUT") and request.value.get("resourceType") != resource_type:
+        raise Refused("gateway.bad_request", f"the body must be a resource of type {resource_type}")
     if method == "PUT" and request.id and request.value.get("id") != request.id:
         raise Refused("gateway.bad_request", f"the resource id must match the id in the URL, {request.id}")
 
 
 async def require_valid(requests: Sequence[WriteRequest]) -> ValidatedResource | None:
-    """Validate the requests' resources. If a small resource is the whole request, return its result for the queue.
+    """Validate the requests' resources.
+
+    If the request is a single small resource, return its validation result, so that the queue can reuse it.
 
     Raises:
         Refused: `bundle.*` with the path of each invalid element.
     """
     try:
-        is_heavy = sum(len(one.raw) for one in requests) >= HEAVY_BYTES
-        last = await asyncio.to_thread(_validate, requests) if is_heavy else _validate(requests)
+        is_heavy = sum(len(request.raw) for request in requests) >= HEAVY_BYTES
+        last_result = await asyncio.to_thread(_validate, requests) if is_heavy else _validate(requests)
     except Refused as refusal:
         raise as_http_error(refusal) from None
-    return last if len(requests) == 1 and requests[0].index is None and not is_heavy else None
+    return last_result if len(requests) == 1 and requests[0].index is None and not is_heavy else None
 
 
-def reserved_meta_problems(checked: ValidatedResource) -> list[Problem]:
+def reserved_meta_problems(resource: ValidatedResource) -> list[Problem]:
     """Return a problem if an otherwise valid resource has metadata that only the endpoint may set."""
-    meta = checked.value.get("meta", {})
-    is_tagged = any(DELETED.items() <= one.items() for one in parts(meta.get("tag")))
-    if is_tagged or any(one.get("url") == FIRST_VERSION for one in parts(meta.get("extension"))):
+    meta = resource.value.get("meta", {})
+    is_tagged = any(DELETED.items() <= tag.items() for tag in parts(meta.get("tag")))
+    if is_tagged or any(extension.get("url") == FIRST_VERSION for extension in parts(meta.get("extension"))):
         reason = "has a tag or extension that only the endpoint may set"
-        return [checked.problem("bundle.invalid_resource", f"{checked.kind}.meta", reason)]
+        return [resource.problem("bundle.invalid_resource", f"{resource.kind}.meta", reason)]
     return []
 
 
 def _validate(requests: Sequence[WriteRequest]) -> ValidatedResource | None:
     """Raise Refused `bundle.*` if a resource is invalid, and otherwise return the result for the last one."""
-    checked = None
+    validation = None
     problems: list[Problem] = []
-    for request in (one for one in requests if one.raw):
-        place = "" if request.index is None else f"entry[{request.index}]"
-        checked = check(Resource(request.raw, place, value=request.value))
-        problems += checked.faults or reserved_meta_problems(checked)
+    for request in (write_request for write_request in requests if write_request.raw):
+        entry_path = "" if request.index is None else f"entry[{request.index}]"
+        validation = check(Resource(request.raw, entry_path, value=request.value))
+        problems += validation.faults or reserved_meta_problems(validation)
         if len(problems) >= PROBLEMS_MAX:
             break
     if problems:
         raise refuse(problems)
-    return checked
+    return validation

@@ -117,7 +117,7 @@ NOT_PART2: Final = Author()
 
 @dataclass(slots=True)
 class _Evidence:
-    """A resource's classification in progress. `firm` are the categories that do not rest on keywords alone."""
+    """A resource's classification in progress. `firm` holds the categories that have evidence other than keywords."""
 
     reasons: list[Reason] = field(default_factory=list)
     classes: set[int] = field(default_factory=set)
@@ -139,155 +139,165 @@ def classify(
     resources: Sequence[SourcedResource],
     table: Table | None = None,
     author: Author = NOT_PART2,
-    known: Mapping[str, tuple[int, ...]] | None = None,
+    classes_by_reference: Mapping[str, tuple[int, ...]] | None = None,
     birth_date: str = "",
-    given: Sequence[tuple[int, ...]] = (),
+    imported_classes: Sequence[tuple[int, ...]] = (),
 ) -> list[Classified]:
     """Classify one patient's resources together.
 
-    `known` maps earlier resources' references to their categories. `birth_date` applies if no Patient gives one.
-    `given` has, for each resource, the categories that it keeps from another network.
+    `classes_by_reference` maps earlier resources' references to their categories. `birth_date` applies if no Patient gives one.
+    `imported_classes` has, for each resource, the categories that it keeps from another network.
     """
     table = table or network_table()
-    found = [_Evidence() for _ in resources]
-    for one, classes in zip(found, given, strict=False):
-        one.add("label", classes, "its category in the exporting network")
+    evidence_list = [_Evidence() for _ in resources]
+    for evidence, classes in zip(evidence_list, imported_classes, strict=False):
+        evidence.add("label", classes, "its category in the exporting network")
     has_part2 = author != NOT_PART2
-    for one, sourced in zip(found, resources, strict=True):
-        _by_content(one, sourced.resource, table)
+    for evidence, sourced in zip(evidence_list, resources, strict=True):
+        _by_content(evidence, sourced.resource, table)
         if has_part2:
-            _by_author(one, sourced.resource, table, author)
-    _follow_links(found, resources, table, known or {})
-    born = _birth(resources, birth_date)
-    for one, sourced in zip(found, resources, strict=True):
-        _minor(one, sourced.resource, table, born)
-        _free_text(one, sourced.resource, table)
-    return [_settled(one) for one in found]
+            _by_author(evidence, sourced.resource, table, author)
+    _follow_links(evidence_list, resources, table, classes_by_reference or {})
+    born_ms = _birth_ms(resources, birth_date)
+    for evidence, sourced in zip(evidence_list, resources, strict=True):
+        _by_age(evidence, sourced.resource, table, born_ms)
+        _by_free_text(evidence, sourced.resource, table)
+    return [_final_classification(evidence) for evidence in evidence_list]
 
 
 def count_rules(classified: Iterable[Classified]) -> dict[str, int]:
     """Return the number of resources that each rule matched."""
-    counted = Counter(rule for one in classified for rule in {reason.rule for reason in one.reasons})
-    return {rule: counted[rule] for rule in RULES}
+    counts_by_rule = Counter(
+        rule for classification in classified for rule in {reason.rule for reason in classification.reasons}
+    )
+    return {rule: counts_by_rule[rule] for rule in RULES}
 
 
 def is_withheld_by_label(resource: Mapping[str, Any], table: Table) -> bool:
     """Return whether a resource's own security labels make it sensitive."""
-    found = _Evidence()
-    _by_labels(found, _objects(resource, []), table)
-    return bool(found.classes) or found.confidentiality in _RESTRICTING
+    evidence = _Evidence()
+    _by_labels(evidence, _objects(resource, []), table)
+    return bool(evidence.classes) or evidence.confidentiality in _RESTRICTING
 
 
-def _settled(found: _Evidence) -> Classified:
-    if not found.reasons and not found.labels and found.confidentiality is None:
+def _final_classification(evidence: _Evidence) -> Classified:
+    if not evidence.reasons and not evidence.labels and evidence.confidentiality is None:
         return _UNREMARKABLE
-    classes = found.classes - {GENERAL}
+    classes = evidence.classes - {GENERAL}
     if not classes:
-        found.reasons.append(_DEFAULT)
+        evidence.reasons.append(_DEFAULT)
         classes = {GENERAL}
-    sensitive = classes != {GENERAL}
-    stated = found.confidentiality
-    least = "R" if sensitive else "N"
-    level = max((stated or least, least if sensitive else "U"), key=CONFIDENTIALITY.index)
-    return Classified(tuple(sorted(classes)), level, tuple(dict.fromkeys(found.labels)), tuple(found.reasons))
+    is_sensitive = classes != {GENERAL}
+    stated_level = evidence.confidentiality
+    minimum_level = "R" if is_sensitive else "N"
+    level = max(
+        (stated_level or minimum_level, minimum_level if is_sensitive else "U"), key=CONFIDENTIALITY.index
+    )
+    return Classified(
+        tuple(sorted(classes)), level, tuple(dict.fromkeys(evidence.labels)), tuple(evidence.reasons)
+    )
 
 
 # --- rules 1 to 4: the resource's content -----------------------------------------------------------------------------
 
 
-def _by_content(found: _Evidence, resource: Mapping[str, Any], table: Table) -> None:
+def _by_content(evidence: _Evidence, resource: Mapping[str, Any], table: Table) -> None:
     objects = _objects(resource, [])
     elements = set[str]().union(*objects)
     if not _LABEL_HOLDERS.isdisjoint(elements):
-        _by_labels(found, objects, table)
-    kind = resource.get("resourceType")
-    if kind != _ALLERGY:
-        classes_of = table.classes_of_diagnosis if kind in DIAGNOSED else table.classes_of_code
+        _by_labels(evidence, objects, table)
+    resource_type = resource.get("resourceType")
+    if resource_type != _ALLERGY:
+        classes_of = table.classes_of_diagnosis if resource_type in DIAGNOSED else table.classes_of_code
         for system, code in _codings(objects):
             if classes := classes_of(system, code):
-                found.add("code", classes, f"{system}|{code}")
-        _words(found, resource, table)
+                evidence.add("code", classes, f"{system}|{code}")
+        _by_keywords(evidence, resource, table)
         if not link_elements(resource, table).isdisjoint(elements):
-            found.links = links_of(resource, table)
-    restricted = found.confidentiality in _RESTRICTING
-    if restricted and not found.classes:
-        found.add("confidentiality", [RESTRICTED], f"confidentiality {found.confidentiality}")
+            evidence.links = links_of(resource, table)
+    is_restricted = evidence.confidentiality in _RESTRICTING
+    if is_restricted and not evidence.classes:
+        evidence.add("confidentiality", [RESTRICTED], f"confidentiality {evidence.confidentiality}")
 
 
-def _words(found: _Evidence, resource: Mapping[str, Any], table: Table) -> None:
-    kind = resource.get("resourceType")
-    if kind in table.administrative or kind in _PERSONS:
+def _by_keywords(evidence: _Evidence, resource: Mapping[str, Any], table: Table) -> None:
+    resource_type = resource.get("resourceType")
+    if resource_type in table.administrative or resource_type in _PERSONS:
         return
     for text in dict.fromkeys(texts_of(resource)):
         # The keyword search is cached and rarely finds anything, so it runs before the allergy check.
         if not is_timestamp(text) and (words := sensitive_words(text)) and not names_allergy(text):
             for class_, word in words.items():
-                if class_ not in found.classes:
-                    found.add("word", [class_], word, firm=False)
+                if class_ not in evidence.classes:
+                    evidence.add("word", [class_], word, firm=False)
 
 
-def _by_labels(found: _Evidence, objects: Sequence[Mapping[str, Any]], table: Table) -> None:
+def _by_labels(evidence: _Evidence, objects: Sequence[Mapping[str, Any]], table: Table) -> None:
     for label in _labels(objects):
-        _label(found, label, table)
+        _apply_label(evidence, label, table)
     # Many systems fill in `securityLabel` with N by default, so it can restrict a document but does not clear it.
-    is_labelled = found.labelled
+    is_labelled = evidence.labelled
     for label in _document_labels(objects):
         if label.get("system") != table.confidentiality_system or label.get("code") not in _UNRESTRICTING:
-            _label(found, label, table)
-    found.labelled = is_labelled
+            _apply_label(evidence, label, table)
+    evidence.labelled = is_labelled
 
 
-def _label(found: _Evidence, label: Mapping[str, Any], table: Table) -> None:
+def _apply_label(evidence: _Evidence, label: Mapping[str, Any], table: Table) -> None:
     system, code = label.get("system"), label.get("code")
     if not isinstance(code, str) or system in table.indifferent:
         return
     if system == table.confidentiality_system and code in CONFIDENTIALITY:
-        found.labelled = True
-        if found.confidentiality is None or _higher(code, found.confidentiality):
-            found.confidentiality = code
+        evidence.labelled = True
+        if evidence.confidentiality is None or _is_higher(code, evidence.confidentiality):
+            evidence.confidentiality = code
         return
-    found.labelled = True
+    evidence.labelled = True
     classes = table.classes_of_label(code) if system == table.sensitivity_system else frozenset()
     if system == table.sensitivity_system:
-        found.labels.append(code)
+        evidence.labels.append(code)
     if classes:
-        found.add("label", classes, code)
+        evidence.add("label", classes, code)
     else:
-        found.add("label", [RESTRICTED], f"unknown label {code}")
+        evidence.add("label", [RESTRICTED], f"unknown label {code}")
 
 
-def _higher(one: str, other: str) -> bool:
-    return CONFIDENTIALITY.index(one) > CONFIDENTIALITY.index(other)
+def _is_higher(level: str, other_level: str) -> bool:
+    return CONFIDENTIALITY.index(level) > CONFIDENTIALITY.index(other_level)
 
 
-def _objects(value: Any, found: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Append every JSON object outside `meta` to `found` in document order, and return `found`."""
+def _objects(value: Any, objects: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Append every JSON object outside `meta` to `objects` in document order, and return `objects`."""
     if isinstance(value, dict):
-        found.append(value)
-        for name, item in value.items():
-            if type(item) is not str and name != "meta":
-                _objects(item, found)
+        objects.append(value)
+        for name, child in value.items():
+            if type(child) is not str and name != "meta":
+                _objects(child, objects)
     elif isinstance(value, list):
-        for item in value:
-            _objects(item, found)
-    return found
+        for child in value:
+            _objects(child, objects)
+    return objects
 
 
 def _labels(objects: Sequence[Mapping[str, Any]]) -> Iterator[Mapping[str, Any]]:
     """Yield the security labels of a resource, its contained resources and its elements (DS4P)."""
-    for value in objects:
-        meta = value.get("meta")
+    for json_object in objects:
+        meta = json_object.get("meta")
         if isinstance(meta, dict):
             yield from (label for label in meta.get("security", []) if isinstance(label, dict))
-        if value.get("url") == INLINE_LABEL and isinstance(value.get("valueCoding"), dict):
-            yield value["valueCoding"]
+        if json_object.get("url") == INLINE_LABEL and isinstance(json_object.get("valueCoding"), dict):
+            yield json_object["valueCoding"]
 
 
 def _document_labels(objects: Sequence[Mapping[str, Any]]) -> Iterator[Mapping[str, Any]]:
     """Yield the codings in `DocumentReference.securityLabel`."""
-    for value in objects:
-        if "securityLabel" in value and value.get("resourceType") == "DocumentReference":
-            yield from (one for label in parts(value["securityLabel"]) for one in parts(label.get("coding")))
+    for json_object in objects:
+        if "securityLabel" in json_object and json_object.get("resourceType") == "DocumentReference":
+            yield from (
+                coding
+                for label in parts(json_object["securityLabel"])
+                for coding in parts(label.get("coding"))
+            )
 
 
 def codings_of(value: Any) -> Iterator[tuple[str, str]]:
@@ -296,8 +306,8 @@ def codings_of(value: Any) -> Iterator[tuple[str, str]]:
 
 
 def _codings(objects: Sequence[Mapping[str, Any]]) -> Iterator[tuple[str, str]]:
-    for value in objects:
-        system, code = value.get("system"), value.get("code")
+    for json_object in objects:
+        system, code = json_object.get("system"), json_object.get("code")
         if isinstance(system, str) and isinstance(code, str):
             yield system, code
 
@@ -315,91 +325,109 @@ def _is_nameless(concept: Any) -> bool:
 
 def authors_of(resource: Mapping[str, Any]) -> tuple[str, ...]:
     """Return the distinct references to a resource's authors and performers."""
-    found: list[str] = []
+    references: list[str] = []
     for name in ("author", "performer", "recorder", "asserter", "requester", "sender", "informant", "source"):
         if name not in resource:
             continue
-        values = resource[name]
-        for item in values if isinstance(values, list) else [values]:
-            actor = item.get("actor", item) if isinstance(item, dict) else None
+        participants = resource[name]
+        for participant in participants if isinstance(participants, list) else [participants]:
+            actor = participant.get("actor", participant) if isinstance(participant, dict) else None
             if isinstance(actor, dict) and isinstance(actor.get("reference"), str):
-                found.append(actor["reference"])
-    return tuple(dict.fromkeys(found))
+                references.append(actor["reference"])
+    return tuple(dict.fromkeys(references))
 
 
-def _by_author(found: _Evidence, resource: Mapping[str, Any], table: Table, author: Author) -> None:
+def _by_author(evidence: _Evidence, resource: Mapping[str, Any], table: Table, author: Author) -> None:
     if resource.get("resourceType") in table.administrative:
         return
-    named = [
-        one
-        for one in authors_of(resource)
-        if one in author.part2_references or plain_reference(one) in author.part2_references
+    part2_authors = [
+        reference
+        for reference in authors_of(resource)
+        if reference in author.part2_references or plain_reference(reference) in author.part2_references
     ]
-    if author.is_part2 or named:
-        found.add("author", [SUBSTANCE_USE], "Part 2 program" if author.is_part2 else named[0])
+    if author.is_part2 or part2_authors:
+        evidence.add("author", [SUBSTANCE_USE], "Part 2 program" if author.is_part2 else part2_authors[0])
 
 
 def _follow_links(
-    found: Sequence[_Evidence],
+    evidence_list: Sequence[_Evidence],
     resources: Sequence[SourcedResource],
     table: Table,
-    known: Mapping[str, tuple[int, ...]],
+    classes_by_reference: Mapping[str, tuple[int, ...]],
 ) -> None:
     """Propagate categories along links until nothing changes."""
-    by_reference = targets(resources, table)
-    earlier = {plain_reference(reference): classes for reference, classes in known.items()}
-    for one in found:
-        for reference in one.links:
-            if reference in earlier:
-                one.add("link", set(earlier[reference]) - {GENERAL} - one.classes, reference)
-    changed = True
-    while changed:
-        changed = False
-        for one in found:
-            for reference in one.links:
-                target = by_reference.get(reference)
-                if target is not None and found[target].classes and _inherit(one, found[target], reference):
-                    changed = True
+    index_by_reference = targets(resources, table)
+    earlier_classes = {
+        plain_reference(reference): classes for reference, classes in classes_by_reference.items()
+    }
+    for evidence in evidence_list:
+        for reference in evidence.links:
+            if reference in earlier_classes:
+                evidence.add(
+                    "link", set(earlier_classes[reference]) - {GENERAL} - evidence.classes, reference
+                )
+    has_changed = True
+    while has_changed:
+        has_changed = False
+        for evidence in evidence_list:
+            for reference in evidence.links:
+                target_index = index_by_reference.get(reference)
+                if (
+                    target_index is not None
+                    and evidence_list[target_index].classes
+                    and _inherit(evidence, evidence_list[target_index], reference)
+                ):
+                    has_changed = True
 
 
-def _inherit(found: _Evidence, other: _Evidence, reference: str) -> bool:
+def _inherit(evidence: _Evidence, linked_evidence: _Evidence, reference: str) -> bool:
     """Inherit a linked resource's categories, keeping keyword-only ones tentative. Return whether any was new."""
-    firm = other.firm - found.firm
-    guessed = other.classes - other.firm - found.classes
-    found.add("link", firm, reference)
-    found.add("link", guessed, reference, firm=False)
-    return bool(firm or guessed)
+    firm_classes = linked_evidence.firm - evidence.firm
+    tentative_classes = linked_evidence.classes - linked_evidence.firm - evidence.classes
+    evidence.add("link", firm_classes, reference)
+    evidence.add("link", tentative_classes, reference, firm=False)
+    return bool(firm_classes or tentative_classes)
 
 
-def _birth(resources: Sequence[SourcedResource], known: str) -> int | None:
-    patients = (one.resource for one in resources if one.resource.get("resourceType") == "Patient")
-    born = next((one["birthDate"] for one in patients if isinstance(one.get("birthDate"), str)), known)
+def _birth_ms(resources: Sequence[SourcedResource], fallback_date: str) -> int | None:
+    patients = (
+        sourced.resource for sourced in resources if sourced.resource.get("resourceType") == "Patient"
+    )
+    birth_date = next(
+        (patient["birthDate"] for patient in patients if isinstance(patient.get("birthDate"), str)),
+        fallback_date,
+    )
     try:
-        return moment(born).start_ms if born else None
+        return moment(birth_date).start_ms if birth_date else None
     except ValueError:
         return None
 
 
-def _minor(found: _Evidence, resource: Mapping[str, Any], table: Table, born_ms: int | None) -> None:
-    if table.minor is None or born_ms is None or not found.classes:
+def _by_age(evidence: _Evidence, resource: Mapping[str, Any], table: Table, born_ms: int | None) -> None:
+    if table.minor is None or born_ms is None or not evidence.classes:
         return
-    concerned = found.classes & {CODE_OF[name] for name in table.minor.classes}
-    when = data_period(resource) if concerned else None
-    at_ms = when.start_ms if when is not None else None
+    protected_classes = evidence.classes & {CODE_OF[name] for name in table.minor.classes}
+    period = data_period(resource) if protected_classes else None
+    at_ms = period.start_ms if period is not None else None
     if at_ms is None:
         return
-    years = int((at_ms - born_ms) / DAY_MS / _YEAR_DAYS)
-    if table.minor.from_years <= years < table.minor.until_years:
-        found.add("minor", [ADOLESCENT], f"aged {years}", firm=bool(concerned & found.firm))
+    age_years = int((at_ms - born_ms) / DAY_MS / _YEAR_DAYS)
+    if table.minor.from_years <= age_years < table.minor.until_years:
+        evidence.add("minor", [ADOLESCENT], f"aged {age_years}", firm=bool(protected_classes & evidence.firm))
 
 
-def _free_text(found: _Evidence, resource: Mapping[str, Any], table: Table) -> None:
-    kind = str(resource.get("resourceType"))
-    if found.labelled or found.firm or kind in table.administrative or kind == _ALLERGY:
+def _by_free_text(evidence: _Evidence, resource: Mapping[str, Any], table: Table) -> None:
+    resource_type = str(resource.get("resourceType"))
+    if (
+        evidence.labelled
+        or evidence.firm
+        or resource_type in table.administrative
+        or resource_type == _ALLERGY
+    ):
         return
-    if not found.classes and any(map(_is_nameless, map(resource.get, _CONCEPTS))):
-        found.add("free-text", [RESTRICTED], f"{kind}: text without a code")
+    if not evidence.classes and any(map(_is_nameless, map(resource.get, _CONCEPTS))):
+        evidence.add("free-text", [RESTRICTED], f"{resource_type}: text without a code")
     elif is_document(resource, table):
-        types = resource.get("type") if kind != "DiagnosticReport" else resource.get("code")
-        if not any(table.is_cleared(system, code) for system, code in codings_of(types)):
-            found.add("free-text", [RESTRICTED], kind)
+        document_type = resource.get("type") if resource_type != "DiagnosticReport" else resource.get("code")
+        if not any(table.is_cleared(system, code) for system, code in codings_of(document_type)):
+            evidence.add("free-text", [RESTRICTED], resource_type)

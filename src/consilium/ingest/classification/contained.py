@@ -48,61 +48,67 @@ class ExtractedResource:
 
     entry: Entry
     resource: Mapping[str, Any]
-    found: Classified
+    classification: Classified
 
 
 def extract_contained(
-    entry: Entry, resource: Mapping[str, Any], found: Classified, table: Table
+    entry: Entry, resource: Mapping[str, Any], classification: Classified, table: Table
 ) -> list[ExtractedResource]:
     """Extract the treatment-relevant resources from a sensitive document. Other entries give an empty list."""
-    if found.classes == (GENERAL,) or not resource.get("contained") or not is_document(resource, table):
+    if (
+        classification.classes == (GENERAL,)
+        or not resource.get("contained")
+        or not is_document(resource, table)
+    ):
         return []
-    if is_withheld_by_label(resource, table) or any(reason.rule == "author" for reason in found.reasons):
+    if is_withheld_by_label(resource, table) or any(
+        reason.rule == "author" for reason in classification.reasons
+    ):
         return []
-    listed = [bytes(raw) for raw in _container_in.decode(entry.raw).contained]
-    raws = {f"#{json.loads(raw).get('id')}": raw for raw in listed}
+    contained_resources = [bytes(raw) for raw in _container_in.decode(entry.raw).contained]
+    raw_by_reference = {f"#{json.loads(raw).get('id')}": raw for raw in contained_resources}
     return [
-        _freed(entry, name, _with_its_own(raw, name, raws), table)
-        for name, raw in raws.items()
+        _extract(entry, reference, _embed_referenced(raw, reference, raw_by_reference), table)
+        for reference, raw in raw_by_reference.items()
         if json.loads(raw).get("resourceType") in NEEDED_TO_TREAT
     ]
 
 
-def _freed(entry: Entry, name: str, raw: bytes, table: Table) -> ExtractedResource:
+def _extract(entry: Entry, reference: str, raw: bytes, table: Table) -> ExtractedResource:
     resource = json.loads(raw)
-    alone = Entry(
+    standalone_entry = Entry(
         index=entry.index,
-        full_url=f"{entry.full_url or ''}{name}",
+        full_url=f"{entry.full_url or ''}{reference}",
         resource_type=resource["resourceType"],
         resource_id=None,
         span=entry.span,
         raw=raw,
     )
-    (found,) = classify([SourcedResource(None, resource)], table)
-    return ExtractedResource(alone, resource, found)
+    (classification,) = classify([SourcedResource(None, resource)], table)
+    return ExtractedResource(standalone_entry, resource, classification)
 
 
-def _with_its_own(raw: bytes, name: str, raws: Mapping[str, bytes]) -> bytes:
+def _embed_referenced(raw: bytes, own_reference: str, raw_by_reference: Mapping[str, bytes]) -> bytes:
     """Embed the contained resources that a resource references, such as a prescription's Medication."""
-    needed: dict[str, bytes] = {}
-    waiting = [raw]
-    while waiting:
-        for reference in _local(json.loads(waiting.pop())):
-            if reference in raws and reference not in (name, *needed):
-                needed[reference] = raws[reference]
-                waiting.append(raws[reference])
-    if not needed:
+    needed_by_reference: dict[str, bytes] = {}
+    unvisited = [raw]
+    while unvisited:
+        for reference in _local_references(json.loads(unvisited.pop())):
+            if reference in raw_by_reference and reference not in (own_reference, *needed_by_reference):
+                needed_by_reference[reference] = raw_by_reference[reference]
+                unvisited.append(raw_by_reference[reference])
+    if not needed_by_reference:
         return raw
-    return b'{"contained":[' + b",".join(needed.values()) + b"]," + raw.lstrip()[1:]
+    return b'{"contained":[' + b",".join(needed_by_reference.values()) + b"]," + raw.lstrip()[1:]
 
 
-def _local(value: Any) -> Iterable[str]:
+def _local_references(value: Any) -> Iterable[str]:
     if isinstance(value, list):
-        for item in value:
-            yield from _local(item)
+        for child in value:
+            yield from _local_references(child)
     elif isinstance(value, dict):
         reference = value.get("reference")
         if isinstance(reference, str) and reference.startswith("#"):
             yield reference
-        for item in value.values():
-            yield from _local(item)
+        for child in value.values():
+            yield from _local_references(child)

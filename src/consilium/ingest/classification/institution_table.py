@@ -18,13 +18,13 @@ def table_of(config: Config | None) -> Table:
     Raises:
         Refused: `classification.bad_table`, naming the file and the position of the error.
     """
-    name = "" if config is None else config.intake.classification_file
-    if config is None or not name:
+    file_name = "" if config is None else config.intake.classification_file
+    if config is None or not file_name:
         return network_table()
-    path = config.folder / name
+    path = config.folder / file_name
     try:
         return extended_table(read_edited(path, TABLE_BYTES_MAX))
     except Refused as refusal:
-        told = refusal.detail.removeprefix(f"{path}: ")
-        way = f"Correct the file, or remove {KEY} from the configuration"
-        raise Refused("classification.bad_table", f"{path}: {told}. {way}") from None
+        problem = refusal.detail.removeprefix(f"{path}: ")
+        remedy = f"Correct the file, or remove {KEY} from the configuration"
+        raise Refused("classification.bad_table", f"{path}: {problem}. {remedy}") from None

@@ -29,20 +29,22 @@ from consilium.runtime.batching import WAITING_CALLS_MAX, Batcher
 
 PART2: Final = "part2"
 IDENTITIES_MAX: Final = 10_000
-_STANDING: Final = (None, "credential.unknown")
+_VALID_RESULTS: Final = (None, "credential.unknown")
 """`credential.unknown` counts as valid, because certified state lags one block behind a new credential."""
 _PRACTITIONERS: Final = ("Practitioner", "PractitionerRole")
 
 
 class IssuedCredentials:
-    """The Part 2 credentials that were ever issued to each identity. A long-running importer shares one instance.
+    """A cache of the Part 2 credentials that were ever issued to each identity. A long-running importer shares one
+    instance.
 
-    An institution is a subject of each of its records' events, so each lookup continues where the last one ended.
+    An institution has an event for every record that it writes, so each lookup resumes where the previous one ended
+    instead of scanning all events again.
     """
 
     def __init__(self, rpc: RpcClient) -> None:
         self._rpc = rpc
-        self._known: dict[bytes, tuple[Bookmark, set[bytes]]] = {}
+        self._cache: dict[bytes, tuple[Bookmark, set[bytes]]] = {}
         self._lookups = Batcher(self._look_up, WAITING_CALLS_MAX, "rpc.busy")
 
     async def of(self, identity: bytes) -> set[bytes]:
@@ -50,18 +52,22 @@ class IssuedCredentials:
         return await self._lookups.call(identity)
 
     async def _look_up(self, identities: list[bytes]) -> list[set[bytes]]:
-        if len(self._known) > IDENTITIES_MAX:
-            self._known.clear()
+        if len(self._cache) > IDENTITIES_MAX:
+            self._cache.clear()
         for identity in set(identities):
-            stored, found = self._known.get(identity, (None, set[bytes]()))
-            bookmark = await Bookmark.resume(self._rpc, None if stored is None else str(stored))
+            stored_bookmark, credential_ids = self._cache.get(identity, (None, set[bytes]()))
+            bookmark = await Bookmark.resume(
+                self._rpc, None if stored_bookmark is None else str(stored_bookmark)
+            )
             height = await self._rpc.certified_height()
-            async for item in events_of(self._rpc, (credentials.ISSUED.name,), identity, bookmark.position):
-                issued = codec.decode(item.event.data, credentials.IssueCredential, EVENT_BYTES_MAX)
-                if issued.subject == identity and issued.kind == PART2:
-                    found = found | {issued.credential}
-            self._known[identity] = bookmark.at(Cursor(height + 1, -1)), found
-        return [self._known[one][1] for one in identities]
+            async for event_entry in events_of(
+                self._rpc, (credentials.ISSUED.name,), identity, bookmark.position
+            ):
+                issuance = codec.decode(event_entry.event.data, credentials.IssueCredential, EVENT_BYTES_MAX)
+                if issuance.subject == identity and issuance.kind == PART2:
+                    credential_ids = credential_ids | {issuance.credential}
+            self._cache[identity] = bookmark.at(Cursor(height + 1, -1)), credential_ids
+        return [self._cache[identity][1] for identity in identities]
 
 
 class Part2Lookup:
@@ -70,53 +76,59 @@ class Part2Lookup:
     def __init__(self, session: Session, issued: IssuedCredentials | None = None) -> None:
         self._session = session
         self._issued = issued or IssuedCredentials(session.rpc)
-        self._known: dict[bytes, bool] = {}
+        self._status_by_identity: dict[bytes, bool] = {}
 
     async def author_of(self, bundle: Bundle) -> Author:
         """Return the Part 2 status of the session's institution and of the bundle's practitioners."""
         if await self._is_program(self._session.identity):
             return Author(is_part2=True)
-        named = _practitioners(bundle)
+        identities_by_reference = _practitioners(bundle)
         return Author(
-            part2_references=frozenset([one for one in named if await self._is_program(named[one])])
+            part2_references=frozenset(
+                [
+                    reference
+                    for reference in identities_by_reference
+                    if await self._is_program(identities_by_reference[reference])
+                ]
+            )
         )
 
     async def _is_program(self, identity: bytes) -> bool:
-        if identity not in self._known:
-            self._known[identity] = await self._holds_valid(identity)
-        return self._known[identity]
+        if identity not in self._status_by_identity:
+            self._status_by_identity[identity] = await self._holds_valid(identity)
+        return self._status_by_identity[identity]
 
     async def _holds_valid(self, identity: bytes) -> bool:
         state = CertifiedState(self._session.rpc)
         for credential in await self._issued.of(identity):
-            asked = partial(
+            check_credential = partial(
                 credentials.problem_of,
                 credential=credential,
                 subject=identity,
                 kind=PART2,
                 time_ms=await self._session.tip_ms(),
             )
-            if await state.judge(asked) in _STANDING:
+            if await state.judge(check_credential) in _VALID_RESULTS:
                 return True
         return False
 
 
 def _practitioners(bundle: Bundle) -> dict[str, bytes]:
     """Map references to ledger identities, for the bundle's practitioners that state one."""
-    found: dict[str, bytes] = {}
+    identities_by_reference: dict[str, bytes] = {}
     for entry in bundle.entries:
         if entry.resource_type not in _PRACTITIONERS:
             continue
         identity = _identity(json.loads(entry.raw))
         if identity is not None:
             references = (entry.full_url, entry.resource_id and f"{entry.resource_type}/{entry.resource_id}")
-            found.update((reference, identity) for reference in references if reference)
-    return found
+            identities_by_reference.update((reference, identity) for reference in references if reference)
+    return identities_by_reference
 
 
 def _identity(practitioner: Mapping[str, Any]) -> bytes | None:
-    for one in practitioner.get("identifier", []):
-        system, value = one.get("system"), str(one.get("value", ""))
+    for identifier in practitioner.get("identifier", []):
+        system, value = identifier.get("system"), str(identifier.get("value", ""))
         if value.startswith("did:key:"):
             try:
                 return identity_of(parse_did(value).key)

@@ -27,7 +27,7 @@ _NOT_CLINICAL: Final = (
     "2.16.840.1.113883.12.",
 )
 """Non-clinical code systems: statuses, categories, units, languages and locations."""
-_LEFT_OUT: Final = ("adjudication", "coding", "identifier", "meta")
+_SKIPPED_ELEMENTS: Final = ("adjudication", "coding", "identifier", "meta")
 """Elements that hold no clinical concepts of their own, such as payments and identifiers."""
 
 
@@ -54,45 +54,45 @@ class Survey:
 
     def add(self, resources: Sequence[Any], classified: Sequence[Classified], table: Table) -> None:
         """Add a bundle's resources and their classifications to the counts."""
-        for resource, found in zip(resources, classified, strict=True):
+        for resource, classification in zip(resources, classified, strict=True):
             self.records += 1
-            for name, code in zip(found.names, found.classes, strict=True):
+            for name, code in zip(classification.names, classification.classes, strict=True):
                 self.classes[name] += 1
-                spoke = {reason.rule for reason in found.reasons if code in reason.classes}
-                self.rules.setdefault(name, Counter()).update(spoke)
+                matched_rules = {reason.rule for reason in classification.reasons if code in reason.classes}
+                self.rules.setdefault(name, Counter()).update(matched_rules)
             is_diagnosis = resource.get("resourceType") in DIAGNOSED
-            for one in _coded(resource):
-                if not (is_diagnosis and table.classes_of_diagnosis(one.system, one.code)):
-                    self._look(one, table)
+            for coding in _codings(resource):
+                if not (is_diagnosis and table.classes_of_diagnosis(coding.system, coding.code)):
+                    self._count_if_unknown(coding, table)
 
-    def _look(self, one: Coded, table: Table) -> None:
-        system = plain_system(one.system)
-        if system.startswith(_NOT_CLINICAL) or table.classes_of_code(one.system, one.code):
+    def _count_if_unknown(self, coding: Coded, table: Table) -> None:
+        system = plain_system(coding.system)
+        if system.startswith(_NOT_CLINICAL) or table.classes_of_code(coding.system, coding.code):
             return
-        if system not in KNOWN and not table.lists(one.system):
-            self.systems[one.system] += 1
-            self.codes[one] += 1
-        elif system not in STRUCTURED and not one.named:
-            self.codes[one] += 1
+        if system not in KNOWN and not table.lists(coding.system):
+            self.systems[coding.system] += 1
+            self.codes[coding] += 1
+        elif system not in STRUCTURED and not coding.named:
+            self.codes[coding] += 1
 
 
-def _coded(value: Any) -> Iterator[Coded]:
+def _codings(value: Any) -> Iterator[Coded]:
     if isinstance(value, list):
-        for item in value:
-            yield from _coded(item)
+        for child in value:
+            yield from _codings(child)
     elif isinstance(value, dict):
         codings = value.get("coding")
         if isinstance(codings, list):
-            named = bool(value.get("text")) or any(
-                isinstance(one, dict) and one.get("display") for one in codings
+            has_display = bool(value.get("text")) or any(
+                isinstance(coding, dict) and coding.get("display") for coding in codings
             )
-            for one in codings:
-                if isinstance(one, dict) and _is_coding(one):
-                    yield Coded(one["system"], one["code"], named)
-        for name, item in value.items():
-            if isinstance(item, dict | list) and name not in _LEFT_OUT:
-                yield from _coded(item)
+            for coding in codings:
+                if isinstance(coding, dict) and _is_coding(coding):
+                    yield Coded(coding["system"], coding["code"], has_display)
+        for name, child in value.items():
+            if isinstance(child, dict | list) and name not in _SKIPPED_ELEMENTS:
+                yield from _codings(child)
 
 
-def _is_coding(one: Mapping[str, Any]) -> bool:
-    return isinstance(one.get("system"), str) and isinstance(one.get("code"), str)
+def _is_coding(json_object: Mapping[str, Any]) -> bool:
+    return isinstance(json_object.get("system"), str) and isinstance(json_object.get("code"), str)

@@ -84,16 +84,20 @@ class Table:
         self.sensitivity_system = parts[0].sensitivity_system
         self.minor = parts[0].minor
         self.indifferent: frozenset[str] = frozenset(
-            one for part in parts for one in part.indifferent_systems
+            system for part in parts for system in part.indifferent_systems
         )
-        self.links = frozenset(one for part in parts for one in part.links)
-        self.visit_links = frozenset(one for part in parts for one in part.visit_links)
+        self.links = frozenset(element for part in parts for element in part.links)
+        self.visit_links = frozenset(element for part in parts for element in part.visit_links)
         """Elements that reference a resource's visit. They pass a category only to `visit_followers`."""
-        self.visit_followers = frozenset(one for part in parts for one in part.visit_followers)
-        self.no_links_to = frozenset(one for part in parts for one in part.no_links_to)
-        self.administrative = frozenset(one for part in parts for one in part.administrative)
-        self.free_text = frozenset(one for part in parts for one in part.free_text)
-        self.whole_class = frozenset(one for part in parts for one in part.whole_class)
+        self.visit_followers = frozenset(
+            resource_type for part in parts for resource_type in part.visit_followers
+        )
+        self.no_links_to = frozenset(resource_type for part in parts for resource_type in part.no_links_to)
+        self.administrative = frozenset(
+            resource_type for part in parts for resource_type in part.administrative
+        )
+        self.free_text = frozenset(resource_type for part in parts for resource_type in part.free_text)
+        self.whole_class = frozenset(label for part in parts for label in part.whole_class)
         """Labels that cover their categories completely, so that consent to the label is consent to those
         compartments.
         """
@@ -101,41 +105,48 @@ class Table:
         self._parents: dict[str, str] = {}
         self._sensitivities: dict[str, frozenset[int]] = {}
         self._codes: dict[tuple[str, str], frozenset[int]] = {}
-        self._beginnings: dict[str, dict[int, list[str]]] = {}
+        self._prefix_patterns: dict[str, dict[int, list[str]]] = {}
         self._cleared: set[tuple[str, str]] = set()
         for part in parts:
             self._add(part)
         self._prefixes = {
-            system: [(code, re.compile("|".join(patterns))) for code, patterns in by_class.items()]
-            for system, by_class in self._beginnings.items()
+            system: [(code, re.compile("|".join(patterns))) for code, patterns in patterns_by_class.items()]
+            for system, patterns_by_class in self._prefix_patterns.items()
         }
-        self._listed = {*self._prefixes, *(named for named, _ in (*self._codes, *self._cleared))}
+        self._listed_systems = {*self._prefixes, *(system for system, _ in (*self._codes, *self._cleared))}
         self.classes_of_code = lru_cache(_REMEMBERED_CODES)(self._classes_of_code)
         """Returns the categories of a system and code, or an empty set if the code is not listed."""
 
     def label_of(self, class_: int) -> str | None:
         """Return a sensitivity label that means exactly this category, or None for the general category."""
-        own = frozenset((class_,))
-        return next((one for one, classes in sorted(self._sensitivities.items()) if classes == own), None)
+        exact_classes = frozenset((class_,))
+        return next(
+            (label for label, classes in sorted(self._sensitivities.items()) if classes == exact_classes),
+            None,
+        )
 
     def classes_of_label(self, label: str) -> frozenset[int]:
         """Return the categories of a label or of its nearest listed ancestor, or an empty set if it is unknown."""
-        current: str | None = label
+        ancestor: str | None = label
         for _ in range(len(self._parents) + 1):
-            if current is None:
+            if ancestor is None:
                 break
-            if current in self._sensitivities:
-                return self._sensitivities[current]
-            current = self._parents.get(current)
+            if ancestor in self._sensitivities:
+                return self._sensitivities[ancestor]
+            ancestor = self._parents.get(ancestor)
         return frozenset()
 
     def _classes_of_code(self, system: str, code: str) -> frozenset[int]:
-        named = plain_system(system)
+        system_name = plain_system(system)
         classes: frozenset[int] = frozenset()
-        for plain in plain_codes(named, code):
-            classes |= self._codes.get((named, plain), frozenset())
-            bare = plain.replace(".", "")
-            classes |= {class_ for class_, begins in self._prefixes.get(named, ()) if begins.match(bare)}
+        for normalised_code in plain_codes(system_name, code):
+            classes |= self._codes.get((system_name, normalised_code), frozenset())
+            undotted_code = normalised_code.replace(".", "")
+            classes |= {
+                class_
+                for class_, prefix_pattern in self._prefixes.get(system_name, ())
+                if prefix_pattern.match(undotted_code)
+            }
         return classes
 
     def classes_of_diagnosis(self, system: str, code: str) -> frozenset[int]:
@@ -150,27 +161,37 @@ class Table:
 
     def has_sensitive_codes_under(self, system: str, code: str) -> bool:
         """Return whether a code, or in a hierarchical system one of its descendants, has a category."""
-        named = plain_system(system)
+        system_name = plain_system(system)
         if self.classes_of_code(system, code):
             return True
-        if named not in STRUCTURED:
+        if system_name not in STRUCTURED:
             return False
-        plain = plain_code(named, code)
-        patterns = (one for listed in self._beginnings.get(named, {}).values() for one in listed)
+        normalised_code = plain_code(system_name, code)
+        patterns = (
+            pattern
+            for class_patterns in self._prefix_patterns.get(system_name, {}).values()
+            for pattern in class_patterns
+        )
         return any(
-            all(wanted in (".", letter) for wanted, letter in zip(pattern, plain, strict=False))
+            all(
+                pattern_letter in (".", letter)
+                for pattern_letter, letter in zip(pattern, normalised_code, strict=False)
+            )
             for pattern in patterns
-        ) or any(of == named and listed.startswith(plain) for of, listed in self._codes)
+        ) or any(
+            listed_system == system_name and listed_code.startswith(normalised_code)
+            for listed_system, listed_code in self._codes
+        )
 
     def lists(self, system: str) -> bool:
         """Return whether the table lists any code of this system, which shows that the system was reviewed."""
-        named = plain_system(system)
-        return named in self._listed
+        system_name = plain_system(system)
+        return system_name in self._listed_systems
 
     def is_cleared(self, system: str, code: str) -> bool:
         """Return whether this document type was reviewed and is not treated as sensitive merely for being free text."""
-        named = plain_system(system)
-        return (named, plain_code(named, code)) in self._cleared
+        system_name = plain_system(system)
+        return (system_name, plain_code(system_name, code)) in self._cleared
 
     def _add(self, part: TableFile) -> None:
         if part.version != TABLE_VERSION:
@@ -181,60 +202,64 @@ class Table:
                 f"sensitivities > {label}", names
             )
         for system, by_class in part.codes.items():
-            named = plain_system(system)
+            system_name = plain_system(system)
             for name, codes in by_class.items():
                 classes = _codes(f"codes > {system}", [name])
                 for code in codes:
-                    key = (named, plain_code(named, code))
+                    key = (system_name, plain_code(system_name, code))
                     self._codes[key] = self._codes.get(key, frozenset()) | classes
         for system, by_class in part.code_prefixes.items():
-            named = plain_system(system)
-            for name, beginnings in by_class.items():
+            system_name = plain_system(system)
+            for name, prefixes in by_class.items():
                 (class_,) = _codes(f"code_prefixes > {system}", [name])
-                patterns = self._beginnings.setdefault(named, {}).setdefault(class_, [])
-                patterns += [one for beginning in beginnings for one in _patterns(named, beginning)]
-        for kind, elements in part.structured_by.items():
-            self.structured_by.setdefault(kind, []).extend(elements)
-        for system, cleared in part.cleared_documents.items():
-            named = plain_system(system)
-            self._cleared |= {(named, plain_code(named, code)) for code in cleared}
+                patterns = self._prefix_patterns.setdefault(system_name, {}).setdefault(class_, [])
+                patterns += [pattern for prefix in prefixes for pattern in _patterns(system_name, prefix)]
+        for resource_type, elements in part.structured_by.items():
+            self.structured_by.setdefault(resource_type, []).extend(elements)
+        for system, cleared_codes in part.cleared_documents.items():
+            system_name = plain_system(system)
+            self._cleared |= {(system_name, plain_code(system_name, code)) for code in cleared_codes}
 
 
-def _patterns(system: str, beginning: str) -> list[str]:
+def _patterns(system: str, prefix: str) -> list[str]:
     """Expand a prefix entry to regular expressions. `F20-F99` is a range, and `?` matches any one character."""
-    ranged = _RANGE.fullmatch(beginning)
-    if ranged is None or len(ranged["first"]) != len(ranged["last"]):
-        return [_pattern(system, beginning)]
-    digits, rest = len(ranged["first"]), ranged["rest"] or ""
+    range_match = _RANGE.fullmatch(prefix)
+    if range_match is None or len(range_match["first"]) != len(range_match["last"]):
+        return [_pattern(system, prefix)]
+    digits, suffix = len(range_match["first"]), range_match["rest"] or ""
     return [
-        _pattern(system, f"{ranged['same']}{number:0{digits}}{rest}")
-        for number in range(int(ranged["first"]), int(ranged["last"]) + 1)
+        _pattern(system, f"{range_match['same']}{number:0{digits}}{suffix}")
+        for number in range(int(range_match["first"]), int(range_match["last"]) + 1)
     ]
 
 
-def _pattern(system: str, beginning: str) -> str:
-    known, any_one, rest = beginning.partition("?")
-    plain = plain_code(system, known).replace(".", "")
-    return re.escape(plain) + "".join("." if one == "?" else re.escape(one) for one in any_one + rest)
+def _pattern(system: str, prefix: str) -> str:
+    literal_start, wildcard, suffix = prefix.partition("?")
+    normalised_start = plain_code(system, literal_start).replace(".", "")
+    return re.escape(normalised_start) + "".join(
+        "." if character == "?" else re.escape(character) for character in wildcard + suffix
+    )
 
 
-def _codes(where: str, names: list[str]) -> frozenset[int]:
-    unknown = [name for name in names if name not in CODE_OF]
-    if unknown:
-        told = f"{where}: unknown sensitivity category {unknown[0]!r}; use one of: {', '.join(CODE_OF)}"
-        raise Refused("classification.bad_table", told)
+def _codes(table_path: str, names: list[str]) -> frozenset[int]:
+    unknown_names = [name for name in names if name not in CODE_OF]
+    if unknown_names:
+        detail = f"{table_path}: unknown sensitivity category {unknown_names[0]!r}; use one of: {', '.join(CODE_OF)}"
+        raise Refused("classification.bad_table", detail)
     return frozenset(CODE_OF[name] for name in names)
 
 
 def read_table(raw: bytes) -> TableFile:
     """Parse a table file. Raises Refused `classification.bad_table`, naming the invalid line or key."""
     if len(raw) > TABLE_BYTES_MAX:
-        raise Refused("classification.bad_table", f"{len(raw)} bytes; the limit is {TABLE_BYTES_MAX}")
+        raise Refused(
+            "classification.bad_table", f"the table has {len(raw)} bytes; the limit is {TABLE_BYTES_MAX}"
+        )
     try:
         document = json.loads(raw.decode("utf-8-sig"), object_pairs_hook=_unique_keys)
     except json.JSONDecodeError as error:
-        where = f"line {error.lineno}, column {error.colno}"
-        raise Refused("classification.bad_table", f"{where}: {error.msg}") from None
+        location = f"line {error.lineno}, column {error.colno}"
+        raise Refused("classification.bad_table", f"{location}: {error.msg}") from None
     except (UnicodeDecodeError, RecursionError) as error:
         raise Refused("classification.bad_table", str(error)) from None
     if not isinstance(document, dict):
@@ -242,17 +267,21 @@ def read_table(raw: bytes) -> TableFile:
     try:
         return msgspec.convert(document, type=TableFile)
     except msgspec.ValidationError as error:
-        where = _wrong_member(document)
-        raise Refused("classification.bad_table", f"{where}: {error}" if where else str(error)) from None
+        location = _wrong_member(document)
+        raise Refused(
+            "classification.bad_table", f"{location}: {error}" if location else str(error)
+        ) from None
 
 
 def _unique_keys(members: list[tuple[str, Any]]) -> dict[str, Any]:
     """Build an object and reject duplicate keys, of which a decoder would silently keep the last."""
-    found = dict(members)
-    if len(found) < len(members):
-        twice = next(name for name, count in Counter(name for name, _ in members).items() if count > 1)
-        raise Refused("classification.bad_table", f"duplicate key {twice!r}: merge the two entries")
-    return found
+    json_object = dict(members)
+    if len(json_object) < len(members):
+        duplicate_key = next(
+            name for name, count in Counter(name for name, _ in members).items() if count > 1
+        )
+        raise Refused("classification.bad_table", f"duplicate key {duplicate_key!r}: merge the two entries")
+    return json_object
 
 
 def _wrong_member(document: Mapping[str, Any]) -> str:
@@ -260,24 +289,24 @@ def _wrong_member(document: Mapping[str, Any]) -> str:
     types = get_type_hints(TableFile, include_extras=True)
     for name, value in document.items():
         if name in types and not _fits(value, types[name]):
-            return " > ".join((name, *_below(value, types[name])))
+            return " > ".join((name, *_invalid_keys(value, types[name])))
     return ""
 
 
-def _below(value: Any, kind: Any) -> Iterator[str]:
+def _invalid_keys(value: Any, expected_type: Any) -> Iterator[str]:
     """Yield the keys that lead to the invalid value in nested objects."""
-    if get_origin(kind) is dict and isinstance(value, dict):
-        inner = get_args(kind)[1]
-        for name, item in value.items():
-            if not _fits(item, inner):
+    if get_origin(expected_type) is dict and isinstance(value, dict):
+        value_type = get_args(expected_type)[1]
+        for name, child in value.items():
+            if not _fits(child, value_type):
                 yield str(name)
-                yield from _below(item, inner)
+                yield from _invalid_keys(child, value_type)
                 return
 
 
-def _fits(value: Any, kind: Any) -> bool:
+def _fits(value: Any, expected_type: Any) -> bool:
     try:
-        msgspec.convert(value, type=kind)
+        msgspec.convert(value, type=expected_type)
     except msgspec.ValidationError:
         return False
     return True

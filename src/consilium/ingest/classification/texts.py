@@ -65,7 +65,7 @@ _PLACES: Final = frozenset({"facility", "location", "serviceProvider"})
 _VISITS: Final = frozenset({"Appointment", "Encounter", "EpisodeOfCare"})
 _SKIPPED_IN_VISITS: Final = _TECHNICAL | _VACCINES | _PEOPLE
 _SKIPPED: Final = _SKIPPED_IN_VISITS | _PLACES
-_SAID_ELSEWHERE: Final = ("generated", "extensions")
+_GENERATED_STATUSES: Final = ("generated", "extensions")
 """Narrative statuses that mean that the text was generated from the structured elements."""
 _READABLE: Final = re.compile(r"text/|application/(xhtml\+|[a-z0-9.+-]*)xml", re.IGNORECASE)
 _TAG: Final = re.compile(r"<[^<>]*>")
@@ -76,8 +76,8 @@ _ALLERGY: Final = re.compile(
     r"|adverse (drug )?(reaction|effect|event)|unerwunschte (arzneimittel)?wirkung|(effet|reaction)s? indesirable"
     r"|reaccion(es)? adversa|reazion[ei] avvers|reac(ao|oes) adversa)"
 )
-_SEVERAL: Final = re.compile(r"[.;\n]\s*\w|,|\b(and|und|et|y|e|en|with|mit|avec|con|com|met)\b")
-_ELSEWHERE: Final = re.compile(
+_ENUMERATION: Final = re.compile(r"[.;\n]\s*\w|,|\b(and|und|et|y|e|en|with|mit|avec|con|com|met)\b")
+_CROSS_REFERENCE: Final = re.compile(
     r"(please |bitte )?((see|siehe|voir|ver|vease|vedi|vide|zie) |vgl\.|cf\. |s\. ?(o\.|u\.|brief|arztbrief|befund))"
     r"|.*\b(attached|beiliegend|ci-joint)"
 )
@@ -86,26 +86,28 @@ _ELSEWHERE: Final = re.compile(
 def texts_of(resource: Mapping[str, Any]) -> list[str]:
     """Return each text that can reveal a resource's subject, including readable attachments."""
     narrative = resource.get("text")
-    if isinstance(narrative, dict) and narrative.get("status") in _SAID_ELSEWHERE:
+    if isinstance(narrative, dict) and narrative.get("status") in _GENERATED_STATUSES:
         resource = {name: value for name, value in resource.items() if name != "text"}
-    found: list[str] = []
-    _add_texts(resource, _SKIPPED_IN_VISITS if resource.get("resourceType") in _VISITS else _SKIPPED, found)
-    return found
+    texts: list[str] = []
+    _add_texts(resource, _SKIPPED_IN_VISITS if resource.get("resourceType") in _VISITS else _SKIPPED, texts)
+    return texts
 
 
 def is_name(text: str) -> bool:
     """Return whether uncoded text names a concept: it is short, mostly in Latin script, and not a cross-reference."""
     if len(text) > NAME_CHARS_MAX or "\n" in text or "\r" in text:
         return False
-    plain = _plain(text)
-    letters = [letter for letter in plain if letter.isalpha()]
-    foreign = sum(not "a" <= letter <= "z" for letter in letters)
-    known = bool(letters) and foreign <= FOREIGN_SHARE_MAX * len(letters)
-    return known and _ELSEWHERE.match(plain) is None
+    normalised_text = _normalise(text)
+    letters = [letter for letter in normalised_text if letter.isalpha()]
+    non_latin_count = sum(not "a" <= letter <= "z" for letter in letters)
+    is_mostly_latin = bool(letters) and non_latin_count <= FOREIGN_SHARE_MAX * len(letters)
+    return is_mostly_latin and _CROSS_REFERENCE.match(normalised_text) is None
 
 
 def is_timestamp(text: str) -> bool:
-    """Return whether a text is only a FHIR instant, which has no keyword and would displace cached displays."""
+    """Return whether a text is only a FHIR instant. Such a text has no keyword, and would evict useful entries from the
+    search cache.
+    """
     return _TIMESTAMP.fullmatch(text) is not None
 
 
@@ -113,50 +115,54 @@ def names_allergy(text: str) -> bool:
     """Return whether the text names exactly one allergy, intolerance or adverse drug reaction."""
     if len(text) > NAME_CHARS_MAX:
         return False
-    plain = _plain(text.strip())
-    return bool(_ALLERGY.search(plain)) and not _SEVERAL.search(plain)
+    normalised_text = _normalise(text.strip())
+    return bool(_ALLERGY.search(normalised_text)) and not _ENUMERATION.search(normalised_text)
 
 
-def _add_texts(value: Any, left_out: frozenset[str], found: list[str]) -> None:
+def _add_texts(value: Any, skipped_elements: frozenset[str], texts: list[str]) -> None:
     if isinstance(value, dict):
-        for name, item in value.items():
+        for name, child in value.items():
             if name == "data":
-                found += _attached(value)
-            elif name in left_out:
+                texts += _attachment_texts(value)
+            elif name in skipped_elements:
                 continue
-            elif not isinstance(item, str):
-                _add_texts(item, left_out, found)
+            elif not isinstance(child, str):
+                _add_texts(child, skipped_elements, texts)
             elif name not in _TOKENS:
-                found.append(_without_tags(item) if name == "div" else item)
+                texts.append(_without_tags(child) if name == "div" else child)
     elif isinstance(value, list):
-        for item in value:
-            _add_texts(item, left_out, found)
+        for child in value:
+            _add_texts(child, skipped_elements, texts)
     elif isinstance(value, str):
-        found.append(value)
+        texts.append(value)
 
 
-def _attached(attachment: Mapping[str, Any]) -> Iterator[str]:
-    kind, data = attachment.get("contentType"), attachment.get("data")
-    if not isinstance(kind, str) or not isinstance(data, str) or not _READABLE.match(kind):
+def _attachment_texts(attachment: Mapping[str, Any]) -> Iterator[str]:
+    content_type, base64_text = attachment.get("contentType"), attachment.get("data")
+    if (
+        not isinstance(content_type, str)
+        or not isinstance(base64_text, str)
+        or not _READABLE.match(content_type)
+    ):
         return
     try:
-        raw = base64.b64decode(data)
+        raw = base64.b64decode(base64_text)
     except (binascii.Error, ValueError):
         return
     try:
         text = raw.decode("utf-8")
     except UnicodeDecodeError:
         text = raw.decode("latin-1")
-    yield text if kind.casefold().startswith("text/plain") else _without_tags(text)
+    yield text if content_type.casefold().startswith("text/plain") else _without_tags(text)
 
 
 def _without_tags(text: str) -> str:
     return html.unescape(_TAG.sub(" ", text))
 
 
-def _plain(text: str) -> str:
+def _normalise(text: str) -> str:
     """Return the text in lower case, without accents."""
     if text.isascii():
         return text.lower()
-    apart = unicodedata.normalize("NFKD", text.casefold())
-    return "".join(letter for letter in apart if not unicodedata.combining(letter))
+    decomposed = unicodedata.normalize("NFKD", text.casefold())
+    return "".join(letter for letter in decomposed if not unicodedata.combining(letter))

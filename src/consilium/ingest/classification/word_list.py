@@ -74,13 +74,13 @@ class PhraseKind(Enum):
 
 
 class Phrase(NamedTuple):
-    """A compiled phrase. Each of its `places` is a slot that several words can fill.
+    """A compiled phrase. Several words can fill each of its `slots`.
 
-    `near` allows gaps and any order.
+    If `allows_gaps` is set, the words may be apart and in any order.
     """
 
-    places: tuple[int, ...]
-    near: bool
+    slots: tuple[int, ...]
+    allows_gaps: bool
     kind: PhraseKind
     class_code: int
     language: str
@@ -88,102 +88,102 @@ class Phrase(NamedTuple):
 
 SlotMatches = Mapping[int, str]
 """Maps each slot that a word of the text can fill to the keyword that it matched."""
-NOTHING: Final[SlotMatches] = {}
+NO_MATCHES: Final[SlotMatches] = {}
 
 
 class Lexicon:
     """An index of all phrases by word."""
 
-    def __init__(self, listed: WordsFile) -> None:
-        self._sets = listed.sets
-        self._places: dict[str, int] = {}
+    def __init__(self, words_file: WordsFile) -> None:
+        self._sets = words_file.sets
+        self._slot_by_choice: dict[str, int] = {}
         self._singles: dict[int, list[Phrase]] = {}
         self._longer: dict[int, dict[int, list[Phrase]]] = {}
-        self._exactly: dict[str, dict[int, str]] = {}
-        self._whole: dict[str, dict[int, str]] = {}
-        self._starts: dict[str, dict[int, str]] = {}
-        self._ends: dict[str, dict[int, str]] = {}
-        self._parts: dict[str, dict[int, str]] = {}
+        self._case_sensitive: dict[str, dict[int, str]] = {}
+        self._whole_words: dict[str, dict[int, str]] = {}
+        self._prefixes: dict[str, dict[int, str]] = {}
+        self._suffixes: dict[str, dict[int, str]] = {}
+        self._substrings: dict[str, dict[int, str]] = {}
         self._words = {
-            (False, False): self._whole,
-            (False, True): self._starts,
-            (True, False): self._ends,
-            (True, True): self._parts,
+            (False, False): self._whole_words,
+            (False, True): self._prefixes,
+            (True, False): self._suffixes,
+            (True, True): self._substrings,
         }
         codes = {name: code for code, name in NAMES.items()}
-        for name, by_language in listed.classes.items():
-            for language, phrases in by_language.items():
+        for name, phrases_by_language in words_file.classes.items():
+            for language, phrases in phrases_by_language.items():
                 self._add(phrases, PhraseKind.SPEAKS, language, codes[name])
-        others = {
-            PhraseKind.ORDINARY: listed.ordinary,
-            PhraseKind.DENIES: listed.denials,
-            PhraseKind.EXCLUDES: listed.exclusions,
+        phrases_by_kind = {
+            PhraseKind.ORDINARY: words_file.ordinary,
+            PhraseKind.DENIES: words_file.denials,
+            PhraseKind.EXCLUDES: words_file.exclusions,
         }
-        for kind, by_language in others.items():
-            for language, phrases in by_language.items():
+        for kind, phrases_by_language in phrases_by_kind.items():
+            for language, phrases in phrases_by_language.items():
                 self._add(phrases, kind, language)
-        self._any_part = re.compile("|".join(map(re.escape, self._parts)))
-        self._start_chars = sorted({len(start) for start in self._starts})
-        self._end_chars = sorted({len(end) for end in self._ends})
-        self.places_of = lru_cache(_REMEMBERED_WORDS)(self._places_of)
+        self._substring_pattern = re.compile("|".join(map(re.escape, self._substrings)))
+        self._prefix_lengths = sorted({len(prefix) for prefix in self._prefixes})
+        self._suffix_lengths = sorted({len(suffix) for suffix in self._suffixes})
+        self.slots_of = lru_cache(_REMEMBERED_WORDS)(self._slots_of)
         """Returns the slots that a word can fill, each with the matching keyword."""
 
-    def single(self, place: int) -> list[Phrase]:
+    def single(self, slot: int) -> list[Phrase]:
         """Return the one-word phrases for a slot."""
-        return self._singles.get(place, [])
+        return self._singles.get(slot, [])
 
-    def longer(self, first: int) -> dict[int, list[Phrase]]:
+    def longer(self, first_slot: int) -> dict[int, list[Phrase]]:
         """Return the multi-word phrases that start with a slot, keyed by their second slot."""
-        return self._longer.get(first, {})
+        return self._longer.get(first_slot, {})
 
-    def _places_of(self, word: str) -> SlotMatches:
+    def _slots_of(self, word: str) -> SlotMatches:
         """Return the slots that a word can fill."""
-        folded = _folded(word)
-        found = dict(self._exactly.get(word, NOTHING))
-        for whole in _singulars(folded):
-            found.update(self._whole.get(whole, NOTHING))
-        for length in self._start_chars:
-            found.update(self._starts.get(folded[:length], NOTHING))
-        for length in self._end_chars:
-            found.update(self._ends.get(folded[-length:], NOTHING))
-        if self._any_part.search(folded):
-            for part, places in self._parts.items():
-                if part in folded:
-                    found.update(places)
-        return found or NOTHING
+        folded_word = _folded(word)
+        matches = dict(self._case_sensitive.get(word, NO_MATCHES))
+        for singular in _singulars(folded_word):
+            matches.update(self._whole_words.get(singular, NO_MATCHES))
+        for length in self._prefix_lengths:
+            matches.update(self._prefixes.get(folded_word[:length], NO_MATCHES))
+        for length in self._suffix_lengths:
+            matches.update(self._suffixes.get(folded_word[-length:], NO_MATCHES))
+        if self._substring_pattern.search(folded_word):
+            for substring, slot_matches in self._substrings.items():
+                if substring in folded_word:
+                    matches.update(slot_matches)
+        return matches or NO_MATCHES
 
     def _add(self, phrases: list[str], kind: PhraseKind, language: str, class_code: int = GENERAL) -> None:
-        for written in phrases:
-            near = " & " in written
-            for words in _spellings(written.replace(" & ", " ")):
-                places = tuple(self._place(word) for word in words)
-                phrase = Phrase(places, near, kind, class_code, language)
-                if len(places) == 1:
-                    self._singles.setdefault(places[0], []).append(phrase)
+        for phrase_text in phrases:
+            allows_gaps = " & " in phrase_text
+            for words in _spellings(phrase_text.replace(" & ", " ")):
+                slots = tuple(self._register_slot(word) for word in words)
+                phrase = Phrase(slots, allows_gaps, kind, class_code, language)
+                if len(slots) == 1:
+                    self._singles.setdefault(slots[0], []).append(phrase)
                 else:
-                    self._longer.setdefault(places[0], {}).setdefault(places[1], []).append(phrase)
+                    self._longer.setdefault(slots[0], {}).setdefault(slots[1], []).append(phrase)
 
-    def _place(self, choice: str) -> int:
+    def _register_slot(self, choice: str) -> int:
         """Return the slot number for a set of alternative words, registering it if it is new."""
-        if choice in self._places:
-            return self._places[choice]
-        place = self._places[choice] = len(self._places)
-        for one in choice.split("|"):
-            for word in self._sets[one[1:-1]] if one.startswith("<") else [one]:
-                self._learn(word, place)
-        return place
+        if choice in self._slot_by_choice:
+            return self._slot_by_choice[choice]
+        slot = self._slot_by_choice[choice] = len(self._slot_by_choice)
+        for alternative in choice.split("|"):
+            for word in self._sets[alternative[1:-1]] if alternative.startswith("<") else [alternative]:
+                self._index_word(word, slot)
+        return slot
 
-    def _learn(self, word: str, place: int) -> None:
+    def _index_word(self, word: str, slot: int) -> None:
         if word.startswith("="):
-            self._exactly.setdefault(word[1:], {})[place] = word[1:]
+            self._case_sensitive.setdefault(word[1:], {})[slot] = word[1:]
             return
         if word.endswith(ALONE):
-            self._whole.setdefault(word, {})[place] = word[:-1]
+            self._whole_words.setdefault(word, {})[slot] = word[:-1]
             return
-        bare = word.strip("*")
-        known = self._words[word.startswith("*"), word.endswith("*")]
-        for spelling in {bare, bare.translate(_UMLAUTS)}:
-            known.setdefault(_folded(without_accents(spelling)), {})[place] = bare
+        stem = word.strip("*")
+        word_index = self._words[word.startswith("*"), word.endswith("*")]
+        for spelling in {stem, stem.translate(_UMLAUTS)}:
+            word_index.setdefault(_folded(without_accents(spelling)), {})[slot] = stem
 
 
 def without_accents(text: str) -> str:

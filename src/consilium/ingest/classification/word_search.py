@@ -19,7 +19,7 @@ from consilium.contracts.kernel.classes import PSYCHIATRY, SUBSTANCE_USE
 from consilium.ingest.classification.word_list import (
     ALONE,
     ANY_LANGUAGE,
-    NOTHING,
+    NO_MATCHES,
     SMALL_WORDS,
     Lexicon,
     Phrase,
@@ -40,7 +40,7 @@ A person who denies violence may be the perpetrator, and a negative HIV or genet
 one.
 """
 NAME_CHARS_MAX: Final = 120
-NAMES_KEPT_MAX: Final = 8_192
+NAMES_CACHED_MAX: Final = 8_192
 """The size of the result cache for short texts."""
 _WORD_CHARS_MAX: Final = 48
 """Longer tokens are identifiers or data, not words."""
@@ -60,29 +60,35 @@ _WORD: Final = re.compile(rf"[^\W_]+(?:{_JOINT}[^\W_]+)*|[,\n]|[.;](?!\d)")
 
 def sensitive_words(text: str) -> Mapping[int, str]:
     """Map each sensitivity category found in the text (a `contracts.kernel.classes` code) to the matching keyword."""
-    return _of_name(text) if len(text) <= NAME_CHARS_MAX else _of_text(text)
+    return _classify_short_text(text) if len(text) <= NAME_CHARS_MAX else _classify_text(text)
 
 
-@lru_cache(maxsize=NAMES_KEPT_MAX)
-def _of_name(text: str) -> Mapping[int, str]:
+@lru_cache(maxsize=NAMES_CACHED_MAX)
+def _classify_short_text(text: str) -> Mapping[int, str]:
     """Classify a short text, with caching because the same displays recur in thousands of records."""
-    return MappingProxyType(_of_text(text))
+    return MappingProxyType(_classify_text(text))
 
 
-def _of_text(text: str) -> dict[int, str]:
-    listed = _listed_words(text)
-    if not listed.words:
+def _classify_text(text: str) -> dict[int, str]:
+    tokens = _tokenise(text)
+    if not tokens.words:
         return {}
-    found: dict[PhraseKind, list[PhraseMatch]] = {kind: [] for kind in PhraseKind}
-    for phrase, where in _phrases_found(listed, lexicon()):
-        found[phrase.kind].append((phrase, where))
-    silent = {place for _, where in found[PhraseKind.ORDINARY] for place in where}
-    if found[PhraseKind.SPEAKS] and (found[PhraseKind.DENIES] or found[PhraseKind.EXCLUDES]):
-        silent |= _denied(found, listed, is_form=bool(_FORM.search(text)))
+    matches_by_kind: dict[PhraseKind, list[PhraseMatch]] = {kind: [] for kind in PhraseKind}
+    for phrase, words_by_position in _find_phrases(tokens, lexicon()):
+        matches_by_kind[phrase.kind].append((phrase, words_by_position))
+    ignored_positions = {
+        position
+        for _, words_by_position in matches_by_kind[PhraseKind.ORDINARY]
+        for position in words_by_position
+    }
+    if matches_by_kind[PhraseKind.SPEAKS] and (
+        matches_by_kind[PhraseKind.DENIES] or matches_by_kind[PhraseKind.EXCLUDES]
+    ):
+        ignored_positions |= _negated_positions(matches_by_kind, tokens, is_form=bool(_FORM.search(text)))
     classes: dict[int, str] = {}
-    for phrase, where in found[PhraseKind.SPEAKS]:
-        if phrase.class_code not in classes and silent.isdisjoint(where):
-            classes[phrase.class_code] = " ".join(where.values())
+    for phrase, words_by_position in matches_by_kind[PhraseKind.SPEAKS]:
+        if phrase.class_code not in classes and ignored_positions.isdisjoint(words_by_position):
+            classes[phrase.class_code] = " ".join(words_by_position.values())
     return classes
 
 
@@ -90,7 +96,7 @@ PhraseMatch = tuple[Phrase, dict[int, str]]
 """A phrase found in a text, with its words by position."""
 
 
-class _Listed(NamedTuple):
+class _Tokens(NamedTuple):
     """A tokenised text: keyword matches by position, the positions of clause ends, and the positions of "or"."""
 
     words: dict[int, SlotMatches]
@@ -98,68 +104,78 @@ class _Listed(NamedTuple):
     ors: set[int]
 
 
-def _denied(found: Mapping[PhraseKind, list[PhraseMatch]], listed: _Listed, *, is_form: bool) -> set[int]:
+def _negated_positions(
+    matches_by_kind: Mapping[PhraseKind, list[PhraseMatch]], tokens: _Tokens, *, is_form: bool
+) -> set[int]:
     """Return the positions of negated phrases.
 
     A denial negates the next phrase, and phrases that overlap it or follow it after "or", if the phrase ends the
     clause. An exclusion negates the phrase directly before it, if the exclusion ends the clause.
     """
-    reached: dict[int, set[str]] = {}
-    for phrase, where in () if is_form else found[PhraseKind.DENIES]:
-        if max(where) + 1 not in listed.ends:
-            reached.setdefault(max(where) + 1, set()).add(phrase.language)
-    excluded = {min(where) for _, where in found[PhraseKind.EXCLUDES] if max(where) + 1 in listed.ends}
-    closing = listed.ends | listed.ors
-    denied: set[int] = set()
-    for phrase, where in sorted(found[PhraseKind.SPEAKS], key=lambda one: min(one[1])):
-        first, after = min(where), max(where) + 1
-        places = range(first, after)
+    denial_languages_by_position: dict[int, set[str]] = {}
+    for phrase, words_by_position in () if is_form else matches_by_kind[PhraseKind.DENIES]:
+        if max(words_by_position) + 1 not in tokens.ends:
+            denial_languages_by_position.setdefault(max(words_by_position) + 1, set()).add(phrase.language)
+    exclusion_starts = {
+        min(words_by_position)
+        for _, words_by_position in matches_by_kind[PhraseKind.EXCLUDES]
+        if max(words_by_position) + 1 in tokens.ends
+    }
+    clause_boundaries = tokens.ends | tokens.ors
+    negated_positions: set[int] = set()
+    for phrase, words_by_position in sorted(
+        matches_by_kind[PhraseKind.SPEAKS], key=lambda match: min(match[1])
+    ):
+        start, end = min(words_by_position), max(words_by_position) + 1
+        positions = range(start, end)
         if (
             phrase.class_code not in DENIABLE
-            or len(places) > len(phrase.places)
-            or not listed.ends.isdisjoint(places[1:])
+            or len(positions) > len(phrase.slots)
+            or not tokens.ends.isdisjoint(positions[1:])
         ):
             continue
-        languages = reached.get(first, set())
-        is_any = phrase.language == ANY_LANGUAGE and len(places) > 1
-        is_denied = phrase.language in languages or (is_any and bool(languages))
-        if after in excluded or (is_denied and after in closing):
-            denied.update(places)
+        languages = denial_languages_by_position.get(start, set())
+        is_any_language = phrase.language == ANY_LANGUAGE and len(positions) > 1
+        is_denied = phrase.language in languages or (is_any_language and bool(languages))
+        if end in exclusion_starts or (is_denied and end in clause_boundaries):
+            negated_positions.update(positions)
         if is_denied:
-            onward = (after + 1,) if after in listed.ors else places[1:]
-            for place in onward:
-                reached.setdefault(place, set()).update(languages)
-    return denied
+            next_positions = (end + 1,) if end in tokens.ors else positions[1:]
+            for position in next_positions:
+                denial_languages_by_position.setdefault(position, set()).update(languages)
+    return negated_positions
 
 
-def _listed_words(text: str) -> _Listed:
-    listed_words = lexicon()
-    plain = _normalised(text)
-    first_words = list(islice((word for word in _words(plain) if word[0].isalnum()), _SHOUTED_WORDS_MIN + 1))
+def _tokenise(text: str) -> _Tokens:
+    keyword_index = lexicon()
+    normalised_text = _normalised(text)
+    first_words = list(
+        islice((word for word in _words(normalised_text) if word[0].isalnum()), _SHOUTED_WORDS_MIN + 1)
+    )
     if len(first_words) == 1:
         word = first_words[0]
-        alone = {
-            **listed_words.places_of(word.upper()),
-            **listed_words.places_of(word),
-            **listed_words.places_of(word + ALONE),
+        slot_matches = {
+            **keyword_index.slots_of(word.upper()),
+            **keyword_index.slots_of(word),
+            **keyword_index.slots_of(word + ALONE),
         }
-        return _Listed({0: alone}, set(), set())
-    shouted = len(first_words) > _SHOUTED_WORDS_MIN and text.isupper()
-    listed = _Listed({}, set(), set())
-    place = 0
-    for word in _words(plain):
+        return _Tokens({0: slot_matches}, set(), set())
+    is_all_capitals = len(first_words) > _SHOUTED_WORDS_MIN and text.isupper()
+    tokens = _Tokens({}, set(), set())
+    position = 0
+    for word in _words(normalised_text):
         if word in (_STOP, _COMMA):
-            listed.ends.add(place)
-            place += NEAR_WORDS if word == _STOP else 0
+            tokens.ends.add(position)
+            position += NEAR_WORDS if word == _STOP else 0
             continue
         if word.lower() in _OR:
-            listed.ors.add(place)
-        places = listed_words.places_of(word.lower() if shouted else word)
-        if places:
-            listed.words[place] = places
-        place += 1
-    listed.ends.add(place)
-    return listed
+            tokens.ors.add(position)
+        word_slots = keyword_index.slots_of(word.lower() if is_all_capitals else word)
+        if word_slots:
+            tokens.words[position] = word_slots
+        position += 1
+    tokens.ends.add(position)
+    return tokens
 
 
 def _normalised(text: str) -> str:
@@ -186,45 +202,65 @@ def _words(text: str) -> Iterator[str]:
             yield word
 
 
-def _phrases_found(listed: _Listed, phrases: Lexicon) -> Iterator[tuple[Phrase, dict[int, str]]]:
+def _find_phrases(tokens: _Tokens, keyword_index: Lexicon) -> Iterator[tuple[Phrase, dict[int, str]]]:
     """Yield each phrase that occurs in the text, with its positions."""
-    words, ends, _ = listed
+    words, ends, _ = tokens
     repeats: Counter[int] = Counter()
-    for at, found in words.items():
-        repeats[id(found)] += 1
-        if repeats[id(found)] > REPEATS_MAX:
+    for position, slot_matches in words.items():
+        repeats[id(slot_matches)] += 1
+        if repeats[id(slot_matches)] > REPEATS_MAX:
             continue
-        around = [other for other in range(at - NEAR_WORDS, at + NEAR_WORDS + 1) if other in words]
-        for first in found:
-            for phrase in phrases.single(first):
-                yield phrase, {at: found[first]}
-            longer = phrases.longer(first)
-            for other in around if longer else ():
-                for second in longer.keys() & words[other].keys():
-                    for phrase in longer[second]:
-                        where = _locate_phrase(phrase, at, other, words)
-                        if where and not (
-                            _is_close_ordinary(phrase) and ends.intersection(range(at + 1, max(where) + 1))
+        nearby_positions = [
+            other_position
+            for other_position in range(position - NEAR_WORDS, position + NEAR_WORDS + 1)
+            if other_position in words
+        ]
+        for first_slot in slot_matches:
+            for phrase in keyword_index.single(first_slot):
+                yield phrase, {position: slot_matches[first_slot]}
+            phrases_by_second_slot = keyword_index.longer(first_slot)
+            for other_position in nearby_positions if phrases_by_second_slot else ():
+                for second_slot in phrases_by_second_slot.keys() & words[other_position].keys():
+                    for phrase in phrases_by_second_slot[second_slot]:
+                        words_by_position = _locate_phrase(phrase, position, other_position, words)
+                        if words_by_position and not (
+                            _is_close_ordinary(phrase)
+                            and ends.intersection(range(position + 1, max(words_by_position) + 1))
                         ):
-                            yield phrase, where
+                            yield phrase, words_by_position
 
 
 def _is_close_ordinary(phrase: Phrase) -> bool:
     """Return whether a comma breaks this phrase: "depression, cardiac failure" is not "cardiac depression"."""
-    return phrase.kind is not PhraseKind.SPEAKS and not phrase.near
+    return phrase.kind is not PhraseKind.SPEAKS and not phrase.allows_gaps
 
 
-def _locate_phrase(phrase: Phrase, at: int, other: int, words: Mapping[int, SlotMatches]) -> dict[int, str]:
-    """Locate all words of a phrase, given its first two. One compound word can fill two slots of a `near` phrase."""
-    if not phrase.near and other != at + 1:
+def _locate_phrase(
+    phrase: Phrase, first_position: int, second_position: int, words: Mapping[int, SlotMatches]
+) -> dict[int, str]:
+    """Locate all words of a phrase, given its first two.
+
+    One compound word can fill two slots of a phrase that allows gaps.
+    """
+    if not phrase.allows_gaps and second_position != first_position + 1:
         return {}
-    where = {at: words[at][phrase.places[0]]}
-    for offset, place in enumerate(phrase.places[1:], 1):
-        near = range(at - NEAR_WORDS, at + NEAR_WORDS + 1)
-        allowed = (other,) if offset == 1 else near if phrase.near else (at + offset,)
-        found = next((one for one in allowed if place in words.get(one, NOTHING)), None)
-        if found is None:
+    words_by_position = {first_position: words[first_position][phrase.slots[0]]}
+    for offset, slot in enumerate(phrase.slots[1:], 1):
+        nearby_positions = range(first_position - NEAR_WORDS, first_position + NEAR_WORDS + 1)
+        allowed_positions = (
+            (second_position,)
+            if offset == 1
+            else nearby_positions
+            if phrase.allows_gaps
+            else (first_position + offset,)
+        )
+        matched_position = next(
+            (position for position in allowed_positions if slot in words.get(position, NO_MATCHES)), None
+        )
+        if matched_position is None:
             return {}
-        word = words[found][place]
-        where[found] = f"{where[found]} {word}" if found in where else word
-    return where
+        word = words[matched_position][slot]
+        words_by_position[matched_position] = (
+            f"{words_by_position[matched_position]} {word}" if matched_position in words_by_position else word
+        )
+    return words_by_position

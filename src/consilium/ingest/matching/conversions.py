@@ -1,7 +1,8 @@
-"""Pair converted resources with earlier conversions of the same facts, although they have no common name.
+"""Match resources converted from a document with earlier conversions of the same facts, even though their ids differ.
 
-A converter derives ids from the whole document, so a new export of a chart has new ids. A better converter also gives
-other resources for the same document. Each earlier record is paired at most once, by the strongest evidence first.
+A converter derives ids from the whole document, so a new export of a chart has new ids. An improved converter also
+produces different resources from the same document. Each earlier record is paired at most once, by the strongest
+evidence first.
 """
 
 from __future__ import annotations
@@ -21,93 +22,135 @@ Condition = Callable[[RecordFingerprint, RecordFingerprint], bool]
 
 
 def pair_conversions(
-    new: Mapping[int, RecordFingerprint], resources: Sequence[Versions]
+    new_by_position: Mapping[int, RecordFingerprint], resources: Sequence[Versions]
 ) -> dict[int, tuple[Versions, RecordFingerprint]]:
     """Return, by the position of each paired new fingerprint, the earlier resource and its matching version."""
-    earlier = [
-        (versions, one)
+    earlier_conversions = [
+        (versions, fingerprint)
         for versions in resources
         if not versions[-1].key
-        for one in reversed(versions)
-        if one.source and not one.is_original
+        for fingerprint in reversed(versions)
+        if fingerprint.source and not fingerprint.is_original
     ]
     # If several documents gave the same entry a record, the newest one continues.
-    earlier.sort(key=lambda pair: -pair[1].updated_ms if pair[1].successor else 0)
-    if not earlier:
+    earlier_conversions.sort(key=lambda pair: -pair[1].updated_ms if pair[1].successor else 0)
+    if not earlier_conversions:
         return {}
     # Some systems give many entries the same identifier, which then identifies nothing.
-    uses = Counter(mark for one in new.values() for mark in one.identifiers)
-    earlier_uses = Counter(mark for versions in resources for mark in versions[-1].identifiers)
+    identifier_counts = Counter(
+        identifier_hash
+        for fingerprint in new_by_position.values()
+        for identifier_hash in fingerprint.identifiers
+    )
+    earlier_identifier_counts = Counter(
+        identifier_hash for versions in resources for identifier_hash in versions[-1].identifiers
+    )
 
-    def unique(one: RecordFingerprint) -> list[bytes]:
-        return [mark for mark in one.identifiers[::2] if uses[mark] == 1 == earlier_uses[mark]]
+    def unique_identifiers(fingerprint: RecordFingerprint) -> list[bytes]:
+        return [
+            identifier_hash
+            for identifier_hash in fingerprint.identifiers[::2]
+            if identifier_counts[identifier_hash] == 1 == earlier_identifier_counts[identifier_hash]
+        ]
 
-    def coded(one: RecordFingerprint) -> list[Hashable]:
-        return [(one.source, one.kind, code) for code in sorted(one.codes)]
+    def code_keys(fingerprint: RecordFingerprint) -> list[Hashable]:
+        return [(fingerprint.source, fingerprint.kind, code) for code in sorted(fingerprint.codes)]
 
     rules: list[tuple[Evidence, Condition | None]] = [
-        (lambda one: [(one.source, one.kind, one.successor or one.name)], None),
-        (lambda one: [(one.kind, one.successor or one.name)], None),
-        (lambda one: [(one.source, one.essence)], None),
-        (lambda one: [(one.source, mark) for mark in unique(one)], None),
-        (coded, overlap),
-        (coded, None),
-        (lambda one: [(one.source, mark) for mark in one.identifiers[::2]], _resembles),
-        (lambda one: [one.essence], None),
-        (unique, _resembles),
-        (lambda one: [(one.source, one.kind)], _resembles),
+        (
+            lambda fingerprint: [
+                (fingerprint.source, fingerprint.kind, fingerprint.successor or fingerprint.name)
+            ],
+            None,
+        ),
+        (lambda fingerprint: [(fingerprint.kind, fingerprint.successor or fingerprint.name)], None),
+        (lambda fingerprint: [(fingerprint.source, fingerprint.essence)], None),
+        (
+            lambda fingerprint: [
+                (fingerprint.source, identifier_hash) for identifier_hash in unique_identifiers(fingerprint)
+            ],
+            None,
+        ),
+        (code_keys, overlap),
+        (code_keys, None),
+        (
+            lambda fingerprint: [
+                (fingerprint.source, identifier_hash) for identifier_hash in fingerprint.identifiers[::2]
+            ],
+            _resembles,
+        ),
+        (lambda fingerprint: [fingerprint.essence], None),
+        (unique_identifiers, _resembles),
+        (lambda fingerprint: [(fingerprint.source, fingerprint.kind)], _resembles),
     ]
     pairs: dict[int, tuple[Versions, RecordFingerprint]] = {}
-    taken: set[int] = set()
+    paired_ids: set[int] = set()
     for evidence, condition in rules:
-        candidates: dict[Hashable, deque[tuple[Versions, RecordFingerprint]]] = {}
-        for versions, old in earlier:
-            for value in () if id(versions) in taken else evidence(old):
-                candidates.setdefault(value, deque()).append((versions, old))
-        for position, one in new.items():
-            for waiting in (candidates.get(value) for value in evidence(one)):
-                while waiting and id(waiting[0][0]) in taken:
-                    waiting.popleft()
-                if waiting and position not in pairs:
-                    free = (pair for pair in waiting if id(pair[0]) not in taken)
-                    found = next(
-                        (pair for pair in free if condition is None or condition(one, pair[1])), None
+        candidates_by_evidence: dict[Hashable, deque[tuple[Versions, RecordFingerprint]]] = {}
+        for versions, old_fingerprint in earlier_conversions:
+            for evidence_key in () if id(versions) in paired_ids else evidence(old_fingerprint):
+                candidates_by_evidence.setdefault(evidence_key, deque()).append((versions, old_fingerprint))
+        for position, fingerprint in new_by_position.items():
+            for candidate_queue in (
+                candidates_by_evidence.get(evidence_key) for evidence_key in evidence(fingerprint)
+            ):
+                while candidate_queue and id(candidate_queue[0][0]) in paired_ids:
+                    candidate_queue.popleft()
+                if candidate_queue and position not in pairs:
+                    unpaired = (pair for pair in candidate_queue if id(pair[0]) not in paired_ids)
+                    matching_pair = next(
+                        (pair for pair in unpaired if condition is None or condition(fingerprint, pair[1])),
+                        None,
                     )
-                    if found is not None:
-                        pairs[position] = found
-                        taken.add(id(found[0]))
+                    if matching_pair is not None:
+                        pairs[position] = matching_pair
+                        paired_ids.add(id(matching_pair[0]))
     return pairs
 
 
-def obsolete_conversions(new: Sequence[RecordFingerprint], resources: Sequence[Versions]) -> list[Versions]:
-    """Return the earlier conversions of the originals that are converted again. Unpaired ones must be withdrawn.
+def obsolete_conversions(
+    new_fingerprints: Sequence[RecordFingerprint], resources: Sequence[Versions]
+) -> list[Versions]:
+    """Return the earlier conversions of the original documents that are being converted again. The caller must withdraw
+    those that stay unpaired.
 
     Converters group measurements and text differently, so those are always included. Other records are included only if
-    the new conversion has their type, so that an allergy never goes because a converter cannot read it. A record is
-    also included if its successor arrives, from a document that is not older.
+    the new conversion has their type, so that an allergy is never withdrawn because a converter cannot read it. A
+    record is also included if its successor arrives from a document that is not older.
     """
-    kinds = {(one.source, one.kind) for one in new if one.source and not one.is_original}
-    kinds |= {(source, kind) for source, _ in kinds for kind in GROUPED_KINDS}
-    arriving = {one.name: one.updated_ms for one in new}
+    converted_kinds = {
+        (fingerprint.source, fingerprint.kind)
+        for fingerprint in new_fingerprints
+        if fingerprint.source and not fingerprint.is_original
+    }
+    converted_kinds |= {(source, kind) for source, _ in converted_kinds for kind in GROUPED_KINDS}
+    updated_ms_by_name = {fingerprint.name: fingerprint.updated_ms for fingerprint in new_fingerprints}
     return [
         versions
-        for versions in (resources if kinds else ())
+        for versions in (resources if converted_kinds else ())
         if versions
         and not (newest := versions[-1]).key
         and not newest.is_original
         and newest.kind != "Patient"
-        if (newest.source, newest.kind) in kinds
-        or (newest.successor in arriving and not 0 < arriving[newest.successor] < newest.updated_ms)
+        if (newest.source, newest.kind) in converted_kinds
+        or (
+            newest.successor in updated_ms_by_name
+            and not 0 < updated_ms_by_name[newest.successor] < newest.updated_ms
+        )
     ]
 
 
-def overlap(one: RecordFingerprint, other: RecordFingerprint) -> bool:
+def overlap(first: RecordFingerprint, second: RecordFingerprint) -> bool:
     """Return whether two resources may be about the same time."""
-    bounds = ((one.period[0], other.period[1]), (other.period[0], one.period[1]))
+    bounds = ((first.period[0], second.period[1]), (second.period[0], first.period[1]))
     return all(start is None or end is None or start < end for start, end in bounds)
 
 
-def _resembles(new: RecordFingerprint, old: RecordFingerprint) -> bool:
-    """Return whether neither the code nor the time contradicts a pairing. An earlier converter may have lost both."""
-    is_same_code = not old.concept or bool(old.codes & new.codes)
-    return is_same_code and (new.source == old.source or overlap(new, old))
+def _resembles(new_fingerprint: RecordFingerprint, old_fingerprint: RecordFingerprint) -> bool:
+    """Return whether two resources' codes and times are compatible. Missing values are accepted, because an earlier
+    converter may have lost both.
+    """
+    is_same_code = not old_fingerprint.concept or bool(old_fingerprint.codes & new_fingerprint.codes)
+    return is_same_code and (
+        new_fingerprint.source == old_fingerprint.source or overlap(new_fingerprint, old_fingerprint)
+    )

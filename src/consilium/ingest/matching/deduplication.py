@@ -86,7 +86,7 @@ class DeduplicationResult:
 
     Attributes:
         payloads: The records to write.
-        noted: The fingerprint of each payload.
+        fingerprints: The fingerprint of each payload.
         withdrawn: The fingerprints of the final versions that must be written for withdrawn resources.
         copies: The new versions that must be made from earlier records.
         unresolved: The changes that a person must check.
@@ -102,7 +102,7 @@ class DeduplicationResult:
     """
 
     payloads: list[Payload] = field(default_factory=list)
-    noted: list[RecordFingerprint] = field(default_factory=list)
+    fingerprints: list[RecordFingerprint] = field(default_factory=list)
     withdrawn: list[RecordFingerprint] = field(default_factory=list)
     copies: list[RecordCopy] = field(default_factory=list)
     unresolved: list[UnresolvedChange] = field(default_factory=list)
@@ -112,7 +112,7 @@ class DeduplicationResult:
     history: dict[bytes, Versions] = field(default_factory=dict)
     same: dict[bytes, bytes] = field(default_factory=dict)
     about_patient: dict[str, int] = field(default_factory=dict)
-    known: int = 0
+    duplicates: int = 0
     older: int = 0
     erased: int = 0
     alike: int = 0
@@ -120,25 +120,40 @@ class DeduplicationResult:
     moved: int = 0
     unwithdrawn: int = 0
 
-    def drop(self, identifiers: Collection[bytes]) -> int:
+    def drop(self, record_ids: Collection[bytes]) -> int:
         """Remove the payloads and withdrawals with these ids, and return the number of those payloads."""
-        count = len(self.payloads)
-        self.payloads = [one for one in self.payloads if one.record not in identifiers]
-        self.noted = [one for one in self.noted if one.record not in identifiers]
-        self.withdrawn = [one for one in self.withdrawn if one.record not in identifiers]
-        self.copies = [one for one in self.copies if one.new.record not in identifiers]
-        self.corrected = {new: old for new, old in self.corrected.items() if new not in identifiers}
-        return count - len(self.payloads)
+        initial_count = len(self.payloads)
+        self.payloads = [payload for payload in self.payloads if payload.record not in record_ids]
+        self.fingerprints = [
+            fingerprint for fingerprint in self.fingerprints if fingerprint.record not in record_ids
+        ]
+        self.withdrawn = [
+            fingerprint for fingerprint in self.withdrawn if fingerprint.record not in record_ids
+        ]
+        self.copies = [record_copy for record_copy in self.copies if record_copy.new.record not in record_ids]
+        self.corrected = {
+            new_record: old_record
+            for new_record, old_record in self.corrected.items()
+            if new_record not in record_ids
+        }
+        return initial_count - len(self.payloads)
 
-    def rename(self, assigned: bytes, record: bytes) -> None:
+    def rename(self, assigned_id: bytes, record: bytes) -> None:
         """Give a payload another ledger id."""
         self.payloads = [
-            replace(one, record=record) if one.record == assigned else one for one in self.payloads
+            replace(payload, record=record) if payload.record == assigned_id else payload
+            for payload in self.payloads
         ]
-        self.noted = [one._replace(record=record) if one.record == assigned else one for one in self.noted]
-        self.history[record] = self.history.pop(assigned, [])
-        self.same = {new: record if known == assigned else known for new, known in self.same.items()}
-        self.same[assigned] = record
+        self.fingerprints = [
+            fingerprint._replace(record=record) if fingerprint.record == assigned_id else fingerprint
+            for fingerprint in self.fingerprints
+        ]
+        self.history[record] = self.history.pop(assigned_id, [])
+        self.same = {
+            skipped_id: record if existing_id == assigned_id else existing_id
+            for skipped_id, existing_id in self.same.items()
+        }
+        self.same[assigned_id] = record
 
     @property
     def notes(self) -> tuple[str, ...]:
@@ -167,12 +182,12 @@ class DeduplicationResult:
                 "They stay visible until `consilium erasure request` removes them",
             ),
         )
-        unresolved = tuple(f"{one.label} needs review. {one.reason}" for one in self.unresolved)
+        unresolved = tuple(f"{change.label} needs review. {change.reason}" for change in self.unresolved)
         return tuple(text.format(count) for count, text in notes if count) + unresolved
 
 
 class _Incoming(NamedTuple):
-    """A payload with its fingerprint and what its sender stated."""
+    """An incoming payload with its fingerprint and its sender's version and conditions."""
 
     payload: Payload
     new: RecordFingerprint
@@ -191,19 +206,19 @@ class RecordDeduplicator:
     If `seed` is given, the ids that it assigns are the same whenever the batch is retried.
     """
 
-    def __init__(self, marks: Fingerprinter, index: RecordIndex, seed: bytes = b"") -> None:
-        self._marks = marks
+    def __init__(self, fingerprinter: Fingerprinter, index: RecordIndex, seed: bytes = b"") -> None:
+        self._fingerprinter = fingerprinter
         self._index = index
         self._seed = seed
-        self._found = DeduplicationResult()
-        self._added: set[bytes] = set()
-        self._current: set[int] = set()
-        """The resources that this batch contains, by the identity of their list of versions."""
+        self._changes = DeduplicationResult()
+        self._added_ids: set[bytes] = set()
+        self._batch_resources: set[int] = set()
+        """The resources that this batch contains. Each is identified by the `id()` of its list of versions."""
         self._renamed: dict[str, str] = {}
         """Maps the reference of each skipped conversion to that of the record in the chart."""
-        self._lost: set[bytes] = set()
+        self._lost_ids: set[bytes] = set()
         self._false_duplicates: set[bytes] = set()
-        self._identified: dict[bytes, dict[int, Versions]] = {}
+        self._by_identifier: dict[bytes, dict[int, Versions]] = {}
 
     def sort(
         self,
@@ -211,560 +226,683 @@ class RecordDeduplicator:
         entries: Sequence[Entry] = (),
         deletions: Sequence[Deletion] = (),
         *,
-        again: bool = False,
-        recorded: Collection[bytes] = (),
-        lost: Collection[bytes] = (),
+        include_duplicates: bool = False,
+        recorded_ids: Collection[bytes] = (),
+        lost_ids: Collection[bytes] = (),
     ) -> DeduplicationResult:
-        """Select the payloads to record, or all of them if `again` is set, and the resources to withdraw.
+        """Select the payloads to record, or all of them if `include_duplicates` is set, and the resources to withdraw.
 
-        `entries` belong to the first payloads, in order. The ledger already has the payloads with ids in `recorded`.
-        A duplicate of a record in `lost` becomes that record's next version.
+        `entries` belong to the first payloads, in order. The ledger already has the payloads with ids in `recorded_ids`.
+        A duplicate of a record in `lost_ids` becomes that record's next version.
 
         Raises:
             Refused: `bundle.condition_failed`.
         """
-        found, incoming = self._found, self._fingerprinted(payloads, entries)
-        self._lost = set(lost)
-        if again:
-            found.payloads, found.noted = [one.payload for one in incoming], [one.new for one in incoming]
-            return found
-        if any(one.condition.unless or one.condition.instead for one in incoming):
+        changes, arrivals = self._changes, self._fingerprinted(payloads, entries)
+        self._lost_ids = set(lost_ids)
+        if include_duplicates:
+            changes.payloads, changes.fingerprints = (
+                [arrival.payload for arrival in arrivals],
+                [arrival.new for arrival in arrivals],
+            )
+            return changes
+        if any(arrival.condition.unless or arrival.condition.instead for arrival in arrivals):
             for versions in self._index.resources:
-                self._identify(versions)
+                self._index_identifiers(versions)
         self._false_duplicates = false_duplicates(
-            [(entry.new, entry.payload.raw) for entry in incoming],
-            {entry.new.record for entry in incoming if _has_identity(entry)},
+            [(arrival.new, arrival.payload.raw) for arrival in arrivals],
+            {arrival.new.record for arrival in arrivals if _has_identity(arrival)},
             self._index,
         )
-        stated = [*(one.version for one in incoming), *(one.version for one in deletions if one.version)]
-        replaced, changed = self._replace_groups(stated), self._note_statuses(stated)
-        self._restore_serial_results(incoming)
-        replacing = {
-            self._marks.mark("group", name): (position, one.version)
-            for position, one in enumerate(incoming)
-            for name in one.version.replaces
+        source_versions = [
+            *(arrival.version for arrival in arrivals),
+            *(deletion.version for deletion in deletions if deletion.version),
+        ]
+        replaced_groups, changed_orders = (
+            self._replace_groups(source_versions),
+            self._note_statuses(source_versions),
+        )
+        self._restore_serial_results(arrivals)
+        replacements_by_group = {
+            self._fingerprinter.mark("group", name): (position, arrival.version)
+            for position, arrival in enumerate(arrivals)
+            for name in arrival.version.replaces
         }
-        pairs, reports = self._paired(incoming), []
-        for position, one in enumerate(incoming):
-            if one.new.record in recorded:
-                found.known += 1
-                self._current.add(id(self._index.find(one.new.record)))
-            elif one.new.group in replacing and _precedes(position, one, replacing[one.new.group]):
-                self._skip(one, None, is_older=True)
-            elif one.new.kind == "DiagnosticReport" and one.new.group:
-                reports.append((one, pairs.get(position)))
+        pairs, reports = self._pair_conversions(arrivals), []
+        for position, arrival in enumerate(arrivals):
+            if arrival.new.record in recorded_ids:
+                changes.duplicates += 1
+                self._batch_resources.add(id(self._index.find(arrival.new.record)))
+            elif arrival.new.group in replacements_by_group and _precedes(
+                position, arrival, replacements_by_group[arrival.new.group]
+            ):
+                self._skip(arrival, None, is_older=True)
+            elif arrival.new.kind == "DiagnosticReport" and arrival.new.group:
+                reports.append((arrival, pairs.get(position)))
             else:
-                self._take(self._with_latest_status(one), pairs.get(position))
-        self._change_statuses(changed)
+                self._record_or_skip(self._with_latest_status(arrival), pairs.get(position))
+        self._change_statuses(changed_orders)
         for deletion in deletions:
             self._delete(deletion)
-        self._withdraw_omitted(replaced, "Observation")
-        for final, versions in settled_preliminaries(self._index.resources):
-            self._withdraw(_bare(sent_ms=final.sent_ms, sequence=final.sequence), versions)
+        self._withdraw_omitted(replaced_groups, "Observation")
+        for final_result, versions in settled_preliminaries(self._index.resources):
+            self._withdraw(
+                _empty_fingerprint(sent_ms=final_result.sent_ms, sequence=final_result.sequence), versions
+            )
         self._replace_retimed("Observation")
-        self._take_reports(reports, incoming, deletions)
-        self._withdraw_omitted(replaced)
+        self._record_reports(reports, arrivals, deletions)
+        self._withdraw_omitted(replaced_groups)
         self._replace_retimed("DiagnosticReport")
         for (sent_ms, sequence), versions in outdated_duplicates(self._index):
-            self._withdraw(_bare(sent_ms=sent_ms, sequence=sequence), versions)
-        for versions in obsolete_conversions([one.new for one in incoming], self._index.resources):
-            if id(versions) not in self._current:
-                self._withdraw(_bare(), versions)
+            self._withdraw(_empty_fingerprint(sent_ms=sent_ms, sequence=sequence), versions)
+        for versions in obsolete_conversions([arrival.new for arrival in arrivals], self._index.resources):
+            if id(versions) not in self._batch_resources:
+                self._withdraw(_empty_fingerprint(), versions)
         if self._renamed:
-            pending = zip(found.payloads, found.noted, strict=True)
-            found.payloads = [self._relinked(one) if new.essence else one for one, new in pending]
-        return found
+            payloads_with_fingerprints = zip(changes.payloads, changes.fingerprints, strict=True)
+            changes.payloads = [
+                self._relinked(payload) if fingerprint.essence else payload
+                for payload, fingerprint in payloads_with_fingerprints
+            ]
+        return changes
 
     # --- resources ----------------------------------------------------------------------------------------------------
 
     def _fingerprinted(self, payloads: Sequence[Payload], entries: Sequence[Entry]) -> list[_Incoming]:
-        incoming = []
+        arrivals = []
         for position, payload in enumerate(payloads):
             entry = entries[position] if position < len(entries) else None
             resource, record = parse(payload.raw), payload.record or self._new_id(str(position))
             condition, version = (None, None) if entry is None else (entry.condition, entry.version)
-            new = self._marks.of(record, payload.header, resource, version)
-            incoming.append(
+            fingerprint = self._fingerprinter.of(record, payload.header, resource, version)
+            arrivals.append(
                 _Incoming(
                     replace(payload, record=record),
-                    new,
+                    fingerprint,
                     condition or _UNCONDITIONAL,
                     version or _UNVERSIONED,
                 )
             )
-        sources = {
-            reference: one.new.source
-            for one in incoming
-            if one.new.is_original
-            for reference in derived_references(one.resource)
+        source_by_reference = {
+            reference: arrival.new.source
+            for arrival in arrivals
+            if arrival.new.is_original
+            for reference in derived_references(arrival.resource)
         }
-        for position, one in enumerate(incoming):
-            if source := sources.get(one.new.reference):
-                if one.new.essence and not one.new.is_original:
-                    new = one.new._replace(source=source)
+        for position, arrival in enumerate(arrivals):
+            if source := source_by_reference.get(arrival.new.reference):
+                if arrival.new.essence and not arrival.new.is_original:
+                    fingerprint = arrival.new._replace(source=source)
                 else:
-                    new = self._marks.converted(one.new, one.resource, source)
-                incoming[position] = one._replace(new=new)
-        flagged = retimed_corrections.flag_corrections([one.new for one in incoming])
+                    fingerprint = self._fingerprinter.converted(arrival.new, arrival.resource, source)
+                arrivals[position] = arrival._replace(new=fingerprint)
+        flagged_fingerprints = retimed_corrections.flag_corrections([arrival.new for arrival in arrivals])
         return [
-            one if new is one.new else one._replace(new=new)
-            for one, new in zip(incoming, flagged, strict=True)
+            arrival if fingerprint is arrival.new else arrival._replace(new=fingerprint)
+            for arrival, fingerprint in zip(arrivals, flagged_fingerprints, strict=True)
         ]
 
-    def _paired(self, incoming: Sequence[_Incoming]) -> dict[int, _Pair]:
-        """Pair the converted resources whose names are unknown with records that this batch does not name."""
-        if not any(one.new.source for one in incoming):
+    def _pair_conversions(self, arrivals: Sequence[_Incoming]) -> dict[int, _Pair]:
+        """Pair converted resources that match no record by key or name with existing records that nothing else in this
+        batch matches.
+        """
+        if not any(arrival.new.source for arrival in arrivals):
             return {}
-        named = [self._index.find(one.new.key, one.new.name) for one in incoming]
-        unnamed = {
-            position: one.new
-            for position, one in enumerate(incoming)
-            if one.new.source and not one.new.is_original and not named[position]
+        versions_by_position = [self._index.find(arrival.new.key, arrival.new.name) for arrival in arrivals]
+        unknown_by_position = {
+            position: arrival.new
+            for position, arrival in enumerate(arrivals)
+            if arrival.new.source and not arrival.new.is_original and not versions_by_position[position]
         }
-        if not unnamed:
+        if not unknown_by_position:
             return {}
-        claimed = set(map(id, named))
+        claimed_ids = set(map(id, versions_by_position))
         return pair_conversions(
-            unnamed, [one for one in self._index.resources if one and id(one) not in claimed]
+            unknown_by_position,
+            [versions for versions in self._index.resources if versions and id(versions) not in claimed_ids],
         )
 
-    def _take(self, one: _Incoming, pair: _Pair | None) -> None:
+    def _record_or_skip(self, arrival: _Incoming, pair: _Pair | None) -> None:
         """Record a resource, or skip it as a duplicate or an older version."""
-        new, condition = one.new, one.condition
-        if condition.unless and (matches := self._with_identifier(new.kind, condition.unless)):
-            return self._skip(one, matches[-1][-1])
-        if new.is_original and (stored := self._index.originals.get(new.source)) is not None:
-            return self._skip(one, stored)
-        if pair is not None and self._index.find(new.key):
+        fingerprint, condition = arrival.new, arrival.condition
+        if condition.unless and (matches := self._with_identifier(fingerprint.kind, condition.unless)):
+            return self._skip(arrival, matches[-1][-1])
+        if (
+            fingerprint.is_original
+            and (stored_original := self._index.originals.get(fingerprint.source)) is not None
+        ):
+            return self._skip(arrival, stored_original)
+        if pair is not None and self._index.find(fingerprint.key):
             # An earlier release imported each version in a file as a record of its own.
-            self._withdraw(_bare(), pair[0])
+            self._withdraw(_empty_fingerprint(), pair[0])
             pair = None
-        versions = self._versions_of(one) if pair is None else pair[0]
-        expected = self._marks.mark("version", condition.version)
-        if expected and (not versions or versions[-1].version != expected):
-            raise _failed(f"the newest {new.kind} recorded here is not version {condition.version}")
-        if new.updated_ms and _names_its_patient(one):
-            self._found.about_patient[new.reference] = new.updated_ms
+        versions = self._versions_of(arrival) if pair is None else pair[0]
+        expected_version = self._fingerprinter.mark("version", condition.version)
+        if expected_version and (not versions or versions[-1].version != expected_version):
+            raise _condition_error(
+                f"the newest {fingerprint.kind} recorded here is not version {condition.version}"
+            )
+        if fingerprint.updated_ms and _names_its_patient(arrival):
+            self._changes.about_patient[fingerprint.reference] = fingerprint.updated_ms
         if condition.record:
             # The sender saw the current version, so this one follows it even if it repeats old content.
-            updated_ms = max([new.updated_ms, *(old.updated_ms for old in versions[-1:])])
-            return self._add(one._replace(new=new._replace(updated_ms=updated_ms)), versions)
-        if new.sent_ms and (new.sent_ms, new.sequence) < self._index.replaced.get(new.group, (0, 0)):
+            updated_ms = max(
+                [fingerprint.updated_ms, *(old_version.updated_ms for old_version in versions[-1:])]
+            )
+            return self._add(arrival._replace(new=fingerprint._replace(updated_ms=updated_ms)), versions)
+        if fingerprint.sent_ms and (fingerprint.sent_ms, fingerprint.sequence) < self._index.replaced.get(
+            fingerprint.group, (0, 0)
+        ):
             if pair is not None:  # An earlier release kept this version beside the one that replaced it.
-                self._withdraw(_bare(), versions)
-            return self._skip(one, last_record(versions), is_older=True)
-        if pair is not None and pair[1] is not versions[-1] and new.source == pair[1].source:
-            return self._skip(one, last_record(versions), is_older=True)
-        return self._compare(one, versions, is_paired=pair is not None)
+                self._withdraw(_empty_fingerprint(), versions)
+            return self._skip(arrival, last_record(versions), is_older=True)
+        if pair is not None and pair[1] is not versions[-1] and fingerprint.source == pair[1].source:
+            return self._skip(arrival, last_record(versions), is_older=True)
+        return self._compare(arrival, versions, is_paired=pair is not None)
 
-    def _compare(self, one: _Incoming, versions: Versions, *, is_paired: bool) -> None:
-        new, found = one.new, self._found
-        is_lasting = is_paired or _has_identity(one)
+    def _compare(self, arrival: _Incoming, versions: Versions, *, is_paired: bool) -> None:
+        fingerprint, changes = arrival.new, self._changes
+        is_lasting = is_paired or _has_identity(arrival)
         if not versions or not is_lasting:
             # A search identifies a resource by URL, and a bulk export by id.
-            known = self._index.contents.get(new.content)
-            is_known = known is not None and known.record not in self._added and not new.key
-            if is_known and (versions or "id" in one.resource) and new.record not in self._false_duplicates:
-                return self._skip(one, known)
-            found.alike += any(old.record not in self._added for old in versions)
-            return self._add(one, [])
-        if new.alias and not versions[-1].alias:
-            self._note_alias(new, versions)
+            same_content = self._index.contents.get(fingerprint.content)
+            is_known = (
+                same_content is not None
+                and same_content.record not in self._added_ids
+                and not fingerprint.key
+            )
+            if (
+                is_known
+                and (versions or "id" in arrival.resource)
+                and fingerprint.record not in self._false_duplicates
+            ):
+                return self._skip(arrival, same_content)
+            changes.alike += any(old_version.record not in self._added_ids for old_version in versions)
+            return self._add(arrival, [])
+        if fingerprint.alias and not versions[-1].alias:
+            self._note_alias(fingerprint, versions)
         newest = versions[-1]
-        is_newer = (is_paired and new.source == newest.source) or supersedes(new, versions)
-        is_same = new.content == newest.content or (
-            bool(new.essence) and new.essence == newest.essence and new.name != newest.name
+        is_newer = (is_paired and fingerprint.source == newest.source) or supersedes(fingerprint, versions)
+        is_same = fingerprint.content == newest.content or (
+            bool(fingerprint.essence)
+            and fingerprint.essence == newest.essence
+            and fingerprint.name != newest.name
         )
-        self._current.add(id(versions))
+        self._batch_resources.add(id(versions))
         if is_same and not newest.withdrawal:
-            if new.key or new.updated_ms > newest.updated_ms:
-                self._observe(_restated(newest, new) if is_newer or not new.key else newest, versions)
-            return self._skip(one, newest)
+            if fingerprint.key or fingerprint.updated_ms > newest.updated_ms:
+                self._observe(
+                    _restated(newest, fingerprint) if is_newer or not fingerprint.key else newest, versions
+                )
+            return self._skip(arrival, newest)
         if not is_newer:
-            return self._skip(one, last_record(versions), is_older=True)
-        return self._add(one, versions)
+            return self._skip(arrival, last_record(versions), is_older=True)
+        return self._add(arrival, versions)
 
-    def _note_alias(self, new: RecordFingerprint, versions: Versions) -> None:
-        """Remember a resource's other key, even if the version that states it is skipped."""
-        newest = versions[-1]._replace(alias=new.alias, alias_group=new.alias_group)
-        if newest.record not in self._added:
+    def _note_alias(self, fingerprint: RecordFingerprint, versions: Versions) -> None:
+        """Store a resource's alternative key, even if the version that carries it is skipped."""
+        newest = versions[-1]._replace(alias=fingerprint.alias, alias_group=fingerprint.alias_group)
+        if newest.record not in self._added_ids:
             self._observe(newest, versions)
-        elif versions[-1] in self._found.noted:
-            self._found.noted[self._found.noted.index(versions[-1])] = newest
+        elif versions[-1] in self._changes.fingerprints:
+            self._changes.fingerprints[self._changes.fingerprints.index(versions[-1])] = newest
             versions[-1] = newest
 
-    def _take_reports(
+    def _record_reports(
         self,
         reports: Sequence[tuple[_Incoming, _Pair | None]],
-        incoming: Sequence[_Incoming],
+        arrivals: Sequence[_Incoming],
         deletions: Sequence[Deletion],
     ) -> None:
-        """Take the senders' reports, each with all of its current results. A report that has lost them all goes too."""
+        """Record the senders' reports, each with all of its current results. Withdraw a report that has no results
+        left.
+        """
         if not reports:
             return
-        sent = {one.new.reference: self._index.find(one.new.key, one.new.name) for one in incoming}
-        sent |= {one.reference: self._deleted(one) for one in deletions}
-        gone = {name for name, versions in sent.items() if versions and _is_retracted(versions[-1])}
-        in_message = {(one.new.source, one.new.key) for one in incoming}
-        current: dict[bytes, dict[bytes, str]] = {}
+        versions_by_reference = {
+            arrival.new.reference: self._index.find(arrival.new.key, arrival.new.name) for arrival in arrivals
+        }
+        versions_by_reference |= {
+            deletion.reference: self._deleted_versions(deletion) for deletion in deletions
+        }
+        retracted_references = {
+            name
+            for name, versions in versions_by_reference.items()
+            if versions and _is_retracted(versions[-1])
+        }
+        in_message = {(arrival.new.source, arrival.new.key) for arrival in arrivals}
+        results_by_group: dict[bytes, dict[bytes, str]] = {}
         for *_, newest in filter(None, self._index.resources):
             if newest.kind == "Observation" and not _is_retracted(newest):
-                current.setdefault(newest.group, {})[newest.key] = newest.reference
-        for one, pair in reports:
-            members, listed = current.get(one.new.group, {}), listed_results(one.resource)
-            results = [name for key, name in members.items() if (one.new.source, key) not in in_message]
-            results += [name for name in listed if name not in gone]
-            if results == listed:
-                self._take(one, pair)
-            elif (raw := with_results(one.payload.raw, results)) is None:
-                self._delete(Deletion(one.new.kind, one.new.reference, b"", one.version, is_error=True))
-                self._skip(one, None)
+                results_by_group.setdefault(newest.group, {})[newest.key] = newest.reference
+        for arrival, pair in reports:
+            members, listed_references = (
+                results_by_group.get(arrival.new.group, {}),
+                listed_results(arrival.resource),
+            )
+            results = [name for key, name in members.items() if (arrival.new.source, key) not in in_message]
+            results += [name for name in listed_references if name not in retracted_references]
+            if results == listed_references:
+                self._record_or_skip(arrival, pair)
+            elif (raw := with_results(arrival.payload.raw, results)) is None:
+                self._delete(
+                    Deletion(arrival.new.kind, arrival.new.reference, b"", arrival.version, is_error=True)
+                )
+                self._skip(arrival, None)
             else:
-                self._take(self._rewritten(one, raw), pair)
+                self._record_or_skip(self._rewritten(arrival, raw), pair)
 
-    def _rewritten(self, one: _Incoming, raw: bytes) -> _Incoming:
-        new = self._marks.rewritten(one.new, one.payload.header, raw)
-        return one._replace(payload=replace(one.payload, raw=raw), new=new)
+    def _rewritten(self, arrival: _Incoming, raw: bytes) -> _Incoming:
+        fingerprint = self._fingerprinter.rewritten(arrival.new, arrival.payload.header, raw)
+        return arrival._replace(payload=replace(arrival.payload, raw=raw), new=fingerprint)
 
-    def _versions_of(self, one: _Incoming) -> Versions:
+    def _versions_of(self, arrival: _Incoming) -> Versions:
         """Return the known versions of an incoming resource."""
-        new, condition = one.new, one.condition
+        fingerprint, condition = arrival.new, arrival.condition
         if condition.instead:
-            matches = self._with_identifier(new.kind, condition.instead)
+            matches = self._with_identifier(fingerprint.kind, condition.instead)
             if len(matches) > 1:
-                raise _failed(f"{condition.instead} names {len(matches)} records")
+                raise _condition_error(f"{condition.instead} names {len(matches)} records")
             if matches:
                 return matches[0]
             # A resource may lack the identifier that its condition names. A repeat of it is still a duplicate.
-            same = self._index.find(new.name)
-            is_repeat = bool(same) and same[-1].content == new.content and same[-1].record not in self._added
-            return same if is_repeat else []
-        if versions := self._index.find(condition.record, new.key, new.name):
+            same_name_versions = self._index.find(fingerprint.name)
+            is_repeat = (
+                bool(same_name_versions)
+                and same_name_versions[-1].content == fingerprint.content
+                and same_name_versions[-1].record not in self._added_ids
+            )
+            return same_name_versions if is_repeat else []
+        if versions := self._index.find(condition.record, fingerprint.key, fingerprint.name):
             return versions
-        if new.stage >= Stage.CORRECTED and (
-            versions := only_measurement(self._index.resources, new.key, new.series)
+        if fingerprint.stage >= Stage.CORRECTED and (
+            versions := only_measurement(self._index.resources, fingerprint.key, fingerprint.series)
         ):
             return versions
-        versions = self._index.find(self._marks.mark("name", one.version.former))
+        versions = self._index.find(self._fingerprinter.mark("name", arrival.version.former))
         # An earlier release gave serial results one name, so only the result of the same time continues its record.
         is_free = bool(versions) and not versions[-1].key
-        is_timed = new.kind in ("Observation", "DiagnosticReport")
-        return versions if is_free and (not is_timed or overlap(new, versions[-1])) else []
+        is_timed = fingerprint.kind in ("Observation", "DiagnosticReport")
+        return versions if is_free and (not is_timed or overlap(fingerprint, versions[-1])) else []
 
-    def _add(self, one: _Incoming, versions: Versions) -> None:
-        found, new = self._found, one.new
+    def _add(self, arrival: _Incoming, versions: Versions) -> None:
+        changes, fingerprint = self._changes, arrival.new
         if (previous := retimed_corrections.last_stated(versions)) is not None:
-            new = new._replace(lacks_original=previous.lacks_original)
-        if versions and not new.alias:
-            new = new._replace(alias=versions[-1].alias, alias_group=versions[-1].alias_group)
-        while versions and versions[-1].record in self._added:
+            fingerprint = fingerprint._replace(lacks_original=previous.lacks_original)
+        if versions and not fingerprint.alias:
+            fingerprint = fingerprint._replace(alias=versions[-1].alias, alias_group=versions[-1].alias_group)
+        while versions and versions[-1].record in self._added_ids:
             # The batch has two versions of this resource, and only the newer one is recorded.
-            older = versions.pop()
-            found.older += found.drop({older.record})
-            found.same[older.record] = new.record
-            if older.essence and older.reference not in ("", new.reference):
-                self._renamed[older.reference] = new.reference
-        before = last_record(versions)
-        outdated = one.condition.record if before is None else before.record
-        if (earlier := b"" if before is None else before.record) != new.earlier:
-            new = new._replace(earlier=earlier)
-        if before is not None and one.condition.record:
-            new = new._replace(key=before.key, group=before.group, sent_ms=before.sent_ms)
+            older_version = versions.pop()
+            changes.older += changes.drop({older_version.record})
+            changes.same[older_version.record] = fingerprint.record
+            if older_version.essence and older_version.reference not in ("", fingerprint.reference):
+                self._renamed[older_version.reference] = fingerprint.reference
+        last_recorded = last_record(versions)
+        outdated_id = arrival.condition.record if last_recorded is None else last_recorded.record
+        if (earlier_id := b"" if last_recorded is None else last_recorded.record) != fingerprint.earlier:
+            fingerprint = fingerprint._replace(earlier=earlier_id)
+        if last_recorded is not None and arrival.condition.record:
+            fingerprint = fingerprint._replace(
+                key=last_recorded.key, group=last_recorded.group, sent_ms=last_recorded.sent_ms
+            )
         # A pending erasure covers all later versions, so a resource that returns starts a new record.
-        if outdated and (before is None or before.withdrawal is not Withdrawal.ERASED):
-            found.corrected[new.record] = outdated
-            found.history[new.record] = [old for old in versions if old.record]
-        found.payloads.append(one.payload)
-        found.noted.append(new)
-        self._added.add(new.record)
-        self._index.add(new, versions)
-        indexed = self._index.find(new.record)
-        self._current.add(id(indexed))
-        self._identify(indexed)
+        if outdated_id and (last_recorded is None or last_recorded.withdrawal is not Withdrawal.ERASED):
+            changes.corrected[fingerprint.record] = outdated_id
+            changes.history[fingerprint.record] = [
+                old_version for old_version in versions if old_version.record
+            ]
+        changes.payloads.append(arrival.payload)
+        changes.fingerprints.append(fingerprint)
+        self._added_ids.add(fingerprint.record)
+        self._index.add(fingerprint, versions)
+        indexed_versions = self._index.find(fingerprint.record)
+        self._batch_resources.add(id(indexed_versions))
+        self._index_identifiers(indexed_versions)
 
-    def _skip(self, one: _Incoming, known: RecordFingerprint | None, *, is_older: bool = False) -> None:
-        if known is not None and known.record in self._lost and known.content == one.new.content:
-            self._restore(one, known)
+    def _skip(
+        self, arrival: _Incoming, existing: RecordFingerprint | None, *, is_older: bool = False
+    ) -> None:
+        if (
+            existing is not None
+            and existing.record in self._lost_ids
+            and existing.content == arrival.new.content
+        ):
+            self._restore(arrival, existing)
             return
-        self._found.older += is_older
-        self._found.known += not is_older
-        if known is not None:
-            self._found.same[one.new.record] = known.record
-            self._current.add(id(self._index.find(known.record)))
-            if one.new.essence and known.reference not in ("", one.new.reference):
-                self._renamed[one.new.reference] = known.reference
+        self._changes.older += is_older
+        self._changes.duplicates += not is_older
+        if existing is not None:
+            self._changes.same[arrival.new.record] = existing.record
+            self._batch_resources.add(id(self._index.find(existing.record)))
+            if arrival.new.essence and existing.reference not in ("", arrival.new.reference):
+                self._renamed[arrival.new.reference] = existing.reference
 
-    def _restore(self, one: _Incoming, lost: RecordFingerprint) -> None:
-        """Record a resource again, as the next version of a record that has the same content and is lost."""
-        found, versions = self._found, self._index.find(lost.record)
-        stated = next(old for old in versions if old.record == lost.record)
-        new = stated._replace(record=one.new.record, earlier=lost.record)
-        self._lost.remove(lost.record)
-        found.restored += 1
-        found.corrected[new.record] = lost.record
-        found.history[new.record] = [old for old in versions if old.record]
-        found.payloads.append(one.payload)
-        found.noted.append(new)
-        self._added.add(new.record)
-        self._index.add(new, versions)
+    def _restore(self, arrival: _Incoming, lost_fingerprint: RecordFingerprint) -> None:
+        """Restore a lost record by recording an incoming resource with the same content as its next version."""
+        changes, versions = self._changes, self._index.find(lost_fingerprint.record)
+        lost_version = next(
+            old_version for old_version in versions if old_version.record == lost_fingerprint.record
+        )
+        fingerprint = lost_version._replace(record=arrival.new.record, earlier=lost_fingerprint.record)
+        self._lost_ids.remove(lost_fingerprint.record)
+        changes.restored += 1
+        changes.corrected[fingerprint.record] = lost_fingerprint.record
+        changes.history[fingerprint.record] = [old_version for old_version in versions if old_version.record]
+        changes.payloads.append(arrival.payload)
+        changes.fingerprints.append(fingerprint)
+        self._added_ids.add(fingerprint.record)
+        self._index.add(fingerprint, versions)
 
     def _relinked(self, payload: Payload) -> Payload:
         """Make a converted resource's references to skipped resources point to the records in the chart."""
 
         def relink(match: re.Match[bytes]) -> bytes:
-            name, seen = match[2][1:-1].decode(), set()
-            while name in self._renamed and name not in seen:
-                seen.add(name)
+            name, visited_names = match[2][1:-1].decode(), set()
+            while name in self._renamed and name not in visited_names:
+                visited_names.add(name)
                 name = self._renamed[name]
-            return match[1] + json.dumps(name).encode() if seen else match[0]
+            return match[1] + json.dumps(name).encode() if visited_names else match[0]
 
         return replace(payload, raw=_REFERENCE.sub(relink, payload.raw))
 
-    def _copy(self, old: RecordFingerprint, versions: Versions, status: str = "") -> None:
-        """Add a new version of a resource with the content of its `old` one, which is on the ledger."""
-        before = last_record(versions) or old
-        new = old._replace(record=self._new_id(f"copy of {before.record.hex()}"), earlier=before.record)
-        self._found.copies.append(RecordCopy(new, old.record, status))
-        self._found.corrected[new.record] = before.record
-        self._found.history[new.record] = [one for one in versions if one.record]
-        self._added.add(new.record)
-        self._index.add(new, versions)
+    def _copy(self, old_version: RecordFingerprint, versions: Versions, status: str = "") -> None:
+        """Add a new version of a resource with the content of `old_version`, which is on the ledger."""
+        last_recorded = last_record(versions) or old_version
+        fingerprint = old_version._replace(
+            record=self._new_id(f"copy of {last_recorded.record.hex()}"), earlier=last_recorded.record
+        )
+        self._changes.copies.append(RecordCopy(fingerprint, old_version.record, status))
+        self._changes.corrected[fingerprint.record] = last_recorded.record
+        self._changes.history[fingerprint.record] = [version for version in versions if version.record]
+        self._added_ids.add(fingerprint.record)
+        self._index.add(fingerprint, versions)
 
     # --- status changes -----------------------------------------------------------------------------------------------
 
-    def _note_statuses(self, stated: Sequence[SourceVersion]) -> dict[bytes, str]:
+    def _note_statuses(self, source_versions: Sequence[SourceVersion]) -> dict[bytes, str]:
         """Note each order's latest status change. Return the numbers of the orders that have a new one, by group."""
-        changed = {}
-        for version, change in [(one, change) for one in stated for change in one.statuses]:
-            group = self._marks.mark("group", change.group)
+        changed_orders = {}
+        for version, change in [
+            (source_version, change)
+            for source_version in source_versions
+            for change in source_version.statuses
+        ]:
+            group = self._fingerprinter.mark("group", change.group)
             name = order_status.status_key(group)
-            note = _bare(name=name, status=change.status, withdrawal=Withdrawal.WITHDRAWN)
+            note = _empty_fingerprint(name=name, status=change.status, withdrawal=Withdrawal.WITHDRAWN)
             note = note._replace(sent_ms=version.sent_ms, sequence=version.message_ms)
-            known = self._index.find(name)
-            if not known or (note != known[-1] and note.sent_at >= known[-1].sent_at):
-                self._observe(note, known)
-                changed[group] = change.number
-        return changed
+            earlier_notes = self._index.find(name)
+            if not earlier_notes or (note != earlier_notes[-1] and note.sent_at >= earlier_notes[-1].sent_at):
+                self._observe(note, earlier_notes)
+                changed_orders[group] = change.number
+        return changed_orders
 
-    def _with_latest_status(self, one: _Incoming) -> _Incoming:
-        if not (status := order_status.later_status(self._index, one.new)):
-            return one
-        return self._rewritten(one, order_status.with_status(one.payload.raw, one.new.kind, status))
+    def _with_latest_status(self, arrival: _Incoming) -> _Incoming:
+        if not (status := order_status.later_status(self._index, arrival.new)):
+            return arrival
+        return self._rewritten(
+            arrival, order_status.with_status(arrival.payload.raw, arrival.new.kind, status)
+        )
 
-    def _change_statuses(self, changed: Mapping[bytes, str]) -> None:
+    def _change_statuses(self, changed_orders: Mapping[bytes, str]) -> None:
         """Give the orders on the ledger their new status, and report each change whose order is unknown."""
-        unknown = dict(changed)
-        for versions in filter(None, self._index.resources if changed else ()):
+        unknown_orders = dict(changed_orders)
+        for versions in filter(None, self._index.resources if changed_orders else ()):
             order = versions[-1]
             if order.kind in order_status.ORDERS and (
-                groups := changed.keys() & {order.group, order.alias_group}
+                groups := changed_orders.keys() & {order.group, order.alias_group}
             ):
                 for group in groups:
-                    unknown.pop(group, None)
+                    unknown_orders.pop(group, None)
                 status = order_status.later_status(self._index, order)
-                if status and order.record not in self._added:
+                if status and order.record not in self._added_ids:
                     self._copy(order, versions, status)
-        for group, number in unknown.items():
+        for group, order_number in unknown_orders.items():
             status = self._index.find(order_status.status_key(group))[-1].status
             reason = (
                 f"The sender changed its status to {status}, but the chart has no such order from this sender. "
                 "The change applies if the order arrives."
             )
-            self._found.unresolved.append(
-                UnresolvedChange(group + status.encode(), f"Order {number}", reason)
+            self._changes.unresolved.append(
+                UnresolvedChange(group + status.encode(), f"Order {order_number}", reason)
             )
 
     # --- corrections that change a time -------------------------------------------------------------------------------
 
     def _replace_retimed(self, kind: str) -> None:
-        for correction, replaced in retimed_corrections.replacements(self._index, kind, self._added):
-            if replaced is None:
+        for correction, replaced_resources in retimed_corrections.replacements(
+            self._index, kind, self._added_ids
+        ):
+            if replaced_resources is None:
                 reason = (
                     "The correction has a new time, and the earlier result that it replaces is uncertain. All results "
                     "stay in the chart. Ask the sender to retract the wrong one."
                 )
                 label = f"{kind} {correction.record.hex()}"
-                self._found.unresolved.append(UnresolvedChange(correction.key, label, reason))
-            gone = _bare(sent_ms=correction.sent_ms, sequence=correction.sequence, replaced_by=correction.key)
-            for versions in replaced or ():
-                old = versions[-1]
-                self._withdraw(gone, versions)
+                self._changes.unresolved.append(UnresolvedChange(correction.key, label, reason))
+            withdrawal = _empty_fingerprint(
+                sent_ms=correction.sent_ms, sequence=correction.sequence, replaced_by=correction.key
+            )
+            for versions in replaced_resources or ():
+                old_version = versions[-1]
+                self._withdraw(withdrawal, versions)
                 if not versions:  # It was never recorded, but the correction must not replace another one.
-                    note = old._replace(
+                    note = old_version._replace(
                         record=b"", withdrawal=Withdrawal.WITHDRAWN, replaced_by=correction.key
                     )
                     self._observe(note, versions)
 
-    def _restore_serial_results(self, incoming: Sequence[_Incoming]) -> None:
-        """Restore what a correction replaced, if the version that it really corrects has arrived after it."""
-        matched = set()
-        for key, sent_at in retimed_corrections.original_times([one.new for one in incoming]).items():
+    def _restore_serial_results(self, arrivals: Sequence[_Incoming]) -> None:
+        """Restore a result that a correction replaced by mistake, once the version that it really corrects has arrived."""
+        matched_keys = set()
+        for key, sent_at in retimed_corrections.original_times([arrival.new for arrival in arrivals]).items():
             versions = self._index.find(key)
-            known = retimed_corrections.last_stated(versions)
-            if known is not None and known.lacks_original and sent_at <= known.sent_at:
-                self._observe(known._replace(lacks_original=False), versions)
-                matched.add(key)
-        for versions in filter(None, self._index.resources if matched else ()):
-            old = retimed_corrections.last_stated(versions)
-            if versions[-1].replaced_by in matched and old is not None and old.record:
-                self._copy(old, versions)
+            last_stated_version = retimed_corrections.last_stated(versions)
+            if (
+                last_stated_version is not None
+                and last_stated_version.lacks_original
+                and sent_at <= last_stated_version.sent_at
+            ):
+                self._observe(last_stated_version._replace(lacks_original=False), versions)
+                matched_keys.add(key)
+        for versions in filter(None, self._index.resources if matched_keys else ()):
+            old_version = retimed_corrections.last_stated(versions)
+            if versions[-1].replaced_by in matched_keys and old_version is not None and old_version.record:
+                self._copy(old_version, versions)
 
     # --- withdrawals --------------------------------------------------------------------------------------------------
 
-    def _replace_groups(self, stated: Sequence[SourceVersion]) -> dict[bytes, tuple[int, int]]:
-        """Note the groups that the batch carries completely, and return the time of each."""
-        replaced: dict[bytes, tuple[int, int]] = {}
-        for version in stated:
-            for group in (self._marks.mark("group", name) for name in version.replaces):
-                replaced[group] = max(replaced.get(group, (0, 0)), (version.sent_ms, version.message_ms))
-        for group, (sent_ms, sequence) in replaced.items():
+    def _replace_groups(self, source_versions: Sequence[SourceVersion]) -> dict[bytes, tuple[int, int]]:
+        """Record which groups the batch replaces completely, and return each group's replacement time and sequence
+        number.
+        """
+        replaced_groups: dict[bytes, tuple[int, int]] = {}
+        for version in source_versions:
+            for group in (self._fingerprinter.mark("group", name) for name in version.replaces):
+                replaced_groups[group] = max(
+                    replaced_groups.get(group, (0, 0)), (version.sent_ms, version.message_ms)
+                )
+        for group, (sent_ms, sequence) in replaced_groups.items():
             if (sent_ms, sequence) > self._index.replaced.get(group, (0, 0)):
-                self._observe(_bare(group=group, sent_ms=sent_ms, sequence=sequence))
-        return replaced
+                self._observe(_empty_fingerprint(group=group, sent_ms=sent_ms, sequence=sequence))
+        return replaced_groups
 
-    def _withdraw_omitted(self, replaced: Mapping[bytes, tuple[int, int]], kind: str | None = None) -> None:
+    def _withdraw_omitted(
+        self, replaced_groups: Mapping[bytes, tuple[int, int]], kind: str | None = None
+    ) -> None:
         """Withdraw the members of replaced groups that the batch lacks, or only those of one resource type."""
-        for versions in filter(None, self._index.resources if replaced else ()):
+        for versions in filter(None, self._index.resources if replaced_groups else ()):
             newest = versions[-1]
-            if newest.group in replaced and id(versions) not in self._current and kind in (None, newest.kind):
-                sent_ms, sequence = replaced[newest.group]
-                self._withdraw(_bare(sent_ms=sent_ms, sequence=sequence), versions)
-                self._current.add(id(versions))
+            if (
+                newest.group in replaced_groups
+                and id(versions) not in self._batch_resources
+                and kind in (None, newest.kind)
+            ):
+                sent_ms, sequence = replaced_groups[newest.group]
+                self._withdraw(_empty_fingerprint(sent_ms=sent_ms, sequence=sequence), versions)
+                self._batch_resources.add(id(versions))
 
     def _delete(self, deletion: Deletion) -> None:
         version = deletion.version or _UNVERSIONED
-        name, key = self._marks.mark("name", deletion.reference), self._marks.mark("key", version.key)
+        name, key = (
+            self._fingerprinter.mark("name", deletion.reference),
+            self._fingerprinter.mark("key", version.key),
+        )
         if not name and not key:
             return  # The change only replaces groups.
-        gone = _bare(
+        withdrawal = _empty_fingerprint(
             name=name or key,
             kind=deletion.kind,
             reference=deletion.reference,
             key=key,
-            alias=self._marks.mark("key", version.alias),
-            group=self._marks.mark("group", version.group),
+            alias=self._fingerprinter.mark("key", version.alias),
+            group=self._fingerprinter.mark("group", version.group),
             sent_ms=version.sent_ms,
             sequence=version.message_ms,
             stage=Stage.RETRACTED if deletion.is_error else Stage.FINAL,
             withdrawal=Withdrawal.ERASED if deletion.is_error else Withdrawal.WITHDRAWN,
         )
-        if versions := self._deleted(deletion):
-            self._withdraw(gone, versions)
-            self._current.add(id(versions))
+        if versions := self._deleted_versions(deletion):
+            self._withdraw(withdrawal, versions)
+            self._batch_resources.add(id(versions))
         elif deletion.record:
-            self._withdraw(gone, [gone._replace(record=deletion.record, withdrawal=Withdrawal.NONE)])
-        elif gone.sent_ms:
-            self._observe(gone._replace(updated_ms=gone.sent_ms))
+            self._withdraw(
+                withdrawal, [withdrawal._replace(record=deletion.record, withdrawal=Withdrawal.NONE)]
+            )
+        elif withdrawal.sent_ms:
+            self._observe(withdrawal._replace(updated_ms=withdrawal.sent_ms))
 
-    def _deleted(self, deletion: Deletion) -> Versions:
+    def _deleted_versions(self, deletion: Deletion) -> Versions:
         """Return the known versions of the resource that a deletion names."""
-        version, mark = deletion.version or _UNVERSIONED, self._marks.mark
+        version, keyed_hash = deletion.version or _UNVERSIONED, self._fingerprinter.mark
         versions = self._index.find(
-            mark("key", version.key), deletion.record, mark("name", deletion.reference)
+            keyed_hash("key", version.key), deletion.record, keyed_hash("name", deletion.reference)
         )
-        series = mark("key", version.series)
-        versions = versions or only_measurement(self._index.resources, mark("key", version.key), series)
-        former = self._index.find(mark("name", version.former))
-        return versions or ([] if former and former[-1].key else former)
+        series = keyed_hash("key", version.series)
+        versions = versions or only_measurement(self._index.resources, keyed_hash("key", version.key), series)
+        former_versions = self._index.find(keyed_hash("name", version.former))
+        return versions or ([] if former_versions and former_versions[-1].key else former_versions)
 
-    def _withdraw(self, gone: RecordFingerprint, versions: Versions) -> None:
+    def _withdraw(self, deletion_fingerprint: RecordFingerprint, versions: Versions) -> None:
         """Withdraw a resource, unless it is newer than the deletion."""
         newest = versions[-1]
-        if not is_deleted_by(gone, newest):
+        if not is_deleted_by(deletion_fingerprint, newest):
             return
-        is_error = gone.stage is Stage.RETRACTED
-        final = _bare(
+        is_error = deletion_fingerprint.stage is Stage.RETRACTED
+        final_version = _empty_fingerprint(
             name=newest.name,
-            updated_ms=newest.updated_ms if newest.key else max(newest.updated_ms, gone.sent_ms),
-            kind=newest.kind or gone.kind,
-            reference=gone.reference if base_in(gone.reference) else newest.reference or gone.reference,
+            updated_ms=newest.updated_ms
+            if newest.key
+            else max(newest.updated_ms, deletion_fingerprint.sent_ms),
+            kind=newest.kind or deletion_fingerprint.kind,
+            reference=deletion_fingerprint.reference
+            if base_in(deletion_fingerprint.reference)
+            else newest.reference or deletion_fingerprint.reference,
             earlier=newest.record,
-            key=newest.key or gone.key,
-            group=newest.group or gone.group,
-            sent_ms=gone.sent_ms or newest.sent_ms,
-            sequence=gone.sequence if gone.sent_ms else newest.sequence,
+            key=newest.key or deletion_fingerprint.key,
+            group=newest.group or deletion_fingerprint.group,
+            sent_ms=deletion_fingerprint.sent_ms or newest.sent_ms,
+            sequence=deletion_fingerprint.sequence if deletion_fingerprint.sent_ms else newest.sequence,
             stage=Stage.RETRACTED if is_error else min(newest.stage, Stage.FINAL),
-            withdrawal=max(gone.withdrawal, newest.withdrawal, Withdrawal.WITHDRAWN),
-            replaced_by=gone.replaced_by,
-            alias=newest.alias or gone.alias,
+            withdrawal=max(deletion_fingerprint.withdrawal, newest.withdrawal, Withdrawal.WITHDRAWN),
+            replaced_by=deletion_fingerprint.replaced_by,
+            alias=newest.alias or deletion_fingerprint.alias,
         )
-        if newest.record in self._added:
-            self._found.drop({versions.pop().record})
+        if newest.record in self._added_ids:
+            self._changes.drop({versions.pop().record})
             if versions:
-                self._withdraw(gone, versions)
+                self._withdraw(deletion_fingerprint, versions)
         elif newest.withdrawal:
-            stage = max(final.stage, newest.stage)
-            self._observe(final._replace(record=newest.record, earlier=newest.earlier, stage=stage), versions)
-            if newest.record and final.withdrawal is not newest.withdrawal:
-                self._found.to_erase.append(newest.record)
+            stage = max(final_version.stage, newest.stage)
+            self._observe(
+                final_version._replace(record=newest.record, earlier=newest.earlier, stage=stage), versions
+            )
+            if newest.record and final_version.withdrawal is not newest.withdrawal:
+                self._changes.to_erase.append(newest.record)
         else:
-            final = final._replace(record=self._new_id(newest.record.hex()))
-            self._found.withdrawn.append(final)
-            self._found.corrected[final.record] = newest.record
-            self._found.history[final.record] = [one for one in versions if one.record]
-            self._index.add(final, versions)
+            final_version = final_version._replace(record=self._new_id(newest.record.hex()))
+            self._changes.withdrawn.append(final_version)
+            self._changes.corrected[final_version.record] = newest.record
+            self._changes.history[final_version.record] = [version for version in versions if version.record]
+            self._index.add(final_version, versions)
 
     # --- lookups ------------------------------------------------------------------------------------------------------
 
-    def _observe(self, one: RecordFingerprint, versions: Versions | None = None) -> None:
-        if not versions or one != versions[-1]:
-            self._found.observed.append(one)
-            self._index.add(one, versions)
+    def _observe(self, fingerprint: RecordFingerprint, versions: Versions | None = None) -> None:
+        if not versions or fingerprint != versions[-1]:
+            self._changes.observed.append(fingerprint)
+            self._index.add(fingerprint, versions)
 
-    def _identify(self, versions: Versions) -> None:
-        for mark in versions[-1].identifiers:
-            self._identified.setdefault(mark, {})[id(versions)] = versions
+    def _index_identifiers(self, versions: Versions) -> None:
+        for identifier_hash in versions[-1].identifiers:
+            self._by_identifier.setdefault(identifier_hash, {})[id(versions)] = versions
 
     def _with_identifier(self, kind: str, token: str) -> list[Versions]:
-        mark = self._marks.mark("identifier", f"{kind} {token}")
-        return [one for one in self._identified.get(mark, {}).values() if one and not one[-1].withdrawal]
+        identifier_hash = self._fingerprinter.mark("identifier", f"{kind} {token}")
+        return [
+            versions
+            for versions in self._by_identifier.get(identifier_hash, {}).values()
+            if versions and not versions[-1].withdrawal
+        ]
 
     def _new_id(self, purpose: str) -> bytes:
-        return self._marks.mark("record", f"{self._seed.hex()} {purpose}") if self._seed else new_id()
+        return self._fingerprinter.mark("record", f"{self._seed.hex()} {purpose}") if self._seed else new_id()
 
 
-def _bare(**fields: Any) -> RecordFingerprint:
+def _empty_fingerprint(**fields: Any) -> RecordFingerprint:
     """Return a fingerprint without content."""
     return RecordFingerprint(b"", b"", b"", b"", 0, b"")._replace(**fields)
 
 
-def _restated(known: RecordFingerprint, new: RecordFingerprint) -> RecordFingerprint:
-    """Return a known version with the later time at which its sender repeated it, which a late version must exceed."""
-    return known._replace(
-        updated_ms=known.updated_ms if new.key else new.updated_ms,
-        key=new.key or known.key,
-        group=new.group or known.group,
-        series=new.series or known.series,
-        source=new.source if new.key and new.source else known.source,
-        sent_ms=new.sent_ms,
-        sequence=new.sequence,
+def _restated(known_version: RecordFingerprint, repeated_version: RecordFingerprint) -> RecordFingerprint:
+    """Return a known version updated to the time at which its sender repeated it. A delayed version must be newer than
+    that time to replace it.
+    """
+    return known_version._replace(
+        updated_ms=known_version.updated_ms if repeated_version.key else repeated_version.updated_ms,
+        key=repeated_version.key or known_version.key,
+        group=repeated_version.group or known_version.group,
+        series=repeated_version.series or known_version.series,
+        source=repeated_version.source
+        if repeated_version.key and repeated_version.source
+        else known_version.source,
+        sent_ms=repeated_version.sent_ms,
+        sequence=repeated_version.sequence,
     )
 
 
-def _is_retracted(one: RecordFingerprint) -> bool:
-    return bool(one.withdrawal) or one.stage is Stage.RETRACTED
+def _is_retracted(fingerprint: RecordFingerprint) -> bool:
+    return bool(fingerprint.withdrawal) or fingerprint.stage is Stage.RETRACTED
 
 
 def _precedes(position: int, member: _Incoming, replacing: tuple[int, SourceVersion]) -> bool:
-    """Return whether a later message of the same file, which carries the same times, replaces a member's group."""
-    own, (later, other) = member.version, replacing
-    is_tie = (own.sent_ms, own.message_ms) == (other.sent_ms, other.message_ms)
-    return is_tie and position < later and own.group not in own.replaces
+    """Return whether a member's group is replaced by a later message in the same file that has the same timestamps."""
+    own_version, (replacing_position, replacing_version) = member.version, replacing
+    is_tie = (own_version.sent_ms, own_version.message_ms) == (
+        replacing_version.sent_ms,
+        replacing_version.message_ms,
+    )
+    return is_tie and position < replacing_position and own_version.group not in own_version.replaces
 
 
-def _names_its_patient(one: _Incoming) -> bool:
-    """Return whether a resource on a source server has a subject. The FHIR endpoint moves its own resources."""
-    url = one.new.reference
-    return is_address(url) and base_in(url) is None and not {"subject", "patient"}.isdisjoint(one.resource)
+def _names_its_patient(arrival: _Incoming) -> bool:
+    """Return whether a resource comes from a source server and has a subject. Resources from the FHIR endpoint are
+    excluded, because it moves them itself.
+    """
+    url = arrival.new.reference
+    return (
+        is_address(url) and base_in(url) is None and not {"subject", "patient"}.isdisjoint(arrival.resource)
+    )
 
 
-def _has_identity(entry: _Incoming) -> bool:
-    return bool(entry.new.key) or entry.condition.is_update or _is_lasting(entry.payload)
+def _has_identity(arrival: _Incoming) -> bool:
+    return bool(arrival.new.key) or arrival.condition.is_update or _is_lasting(arrival.payload)
 
 
 def _is_lasting(payload: Payload) -> bool:
     return is_address(payload.header.full_url) or len(payload.header.resource_id) >= LASTING_ID_CHARS
 
 
-def _failed(why: str) -> Refused:
-    return Refused("bundle.condition_failed", why)
+def _condition_error(reason: str) -> Refused:
+    return Refused("bundle.condition_failed", reason)

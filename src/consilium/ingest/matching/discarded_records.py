@@ -19,12 +19,18 @@ async def forget_discarded(session: Session, journal: IntakeJournal, patient: by
     """Remove from the journal those of a patient's records that the ledger no longer has."""
     if not await may_have_lost_blocks(session):
         return
-    known = list(
-        {one.record: None for one in await asyncio.to_thread(journal.recorded, patient) if one.record}
+    record_ids = list(
+        {
+            fingerprint.record: None
+            for fingerprint in await asyncio.to_thread(journal.recorded, patient)
+            if fingerprint.record
+        }
     )
-    if not known:
+    if not record_ids:
         return
     await wait_until_visible(session.rpc)
-    entries = await session.states(records.RECORDS, known)
-    if discarded := {record for record, entry in zip(known, entries, strict=True) if entry is None}:
-        await asyncio.to_thread(journal.forget, patient, discarded)
+    record_states = await session.states(records.RECORDS, record_ids)
+    if discarded_ids := {
+        record for record, record_state in zip(record_ids, record_states, strict=True) if record_state is None
+    }:
+        await asyncio.to_thread(journal.forget, patient, discarded_ids)

@@ -28,17 +28,19 @@ class EarlierClasses:
         self._journal = journal
         self._root = institution.root
 
-    def known(self, patient: bytes, references: Iterable[str]) -> dict[str, tuple[int, ...]]:
+    def duplicates(self, patient: bytes, references: Iterable[str]) -> dict[str, tuple[int, ...]]:
         """Return the sensitive categories of the given references, for those that have any."""
-        marks = self._journal.marks(patient)
-        if not marks:
+        stored_hashes = self._journal.marks(patient)
+        if not stored_hashes:
             return {}
         secret = self._secret(patient)
-        found = {
-            reference: tuple(code for code in SENSITIVE if _mark(secret, code, reference) in marks)
+        classes_by_reference = {
+            reference: tuple(
+                code for code in SENSITIVE if _category_hash(secret, code, reference) in stored_hashes
+            )
             for reference in set(references)
         }
-        return {reference: classes for reference, classes in found.items() if classes}
+        return {reference: classes for reference, classes in classes_by_reference.items() if classes}
 
     def note(self, patient: bytes, classes: Mapping[str, Sequence[int]]) -> None:
         """Durably store the sensitive categories of these references."""
@@ -46,7 +48,7 @@ class EarlierClasses:
         self._journal.mark(
             patient,
             [
-                _mark(secret, code, name)
+                _category_hash(secret, code, name)
                 for name, codes in classes.items()
                 for code in codes
                 if code in SENSITIVE
@@ -57,5 +59,5 @@ class EarlierClasses:
         return _SECRET.digest(self._root, patient)
 
 
-def _mark(secret: bytes, code: int, reference: str) -> bytes:
+def _category_hash(secret: bytes, code: int, reference: str) -> bytes:
     return _MARK.digest(secret, bytes([code]), reference.encode())[:MARK_BYTES]

@@ -28,9 +28,9 @@ VERSION_DIGITS_MAX: Final = 15
 
 _SECRET: Final = Tag("consilium/intake-records/1")
 _MARK: Final = Tag("consilium/intake-record/1")
-_OF_SERVERS: Final = ("lastUpdated", "versionId")
+_SERVER_META_FIELDS: Final = ("lastUpdated", "versionId")
 _CONCEPTS: Final = ("code", "medicationCodeableConcept", "vaccineCode")
-_exact_in: Final = msgspec.json.Decoder(float_hook=as_written)
+_exact_decoder: Final = msgspec.json.Decoder(float_hook=as_written)
 
 
 class Stage(IntEnum):
@@ -117,7 +117,7 @@ class RecordFingerprint(NamedTuple):
 
     @property
     def sent_at(self) -> tuple[int, int]:
-        """The version's place in its sender's order."""
+        """The version's position in its sender's order."""
         return self.sent_ms, self.sequence
 
     @property
@@ -155,62 +155,66 @@ class Fingerprinter:
         resource: Mapping[str, Any],
         version: SourceVersion | None = None,
     ) -> RecordFingerprint:
-        """Return a resource's fingerprint, without what depends on the chart or on the resource's original."""
-        kind, meta, content = header.resource_type, _meta(resource), canonical_content(resource)
-        local = f"{kind}/{resource['id']}" if isinstance(resource.get("id"), str) else ""
-        number = meta["versionId"] if isinstance(meta.get("versionId"), str) else ""
-        is_number = number.isascii() and number.isdigit() and len(number) <= VERSION_DIGITS_MAX
+        """Return a resource's fingerprint, without the fields that depend on the chart or on the original document."""
+        resource_type, meta, content = header.resource_type, _meta(resource), canonical_content(resource)
+        local_reference = f"{resource_type}/{resource['id']}" if isinstance(resource.get("id"), str) else ""
+        version_id = meta["versionId"] if isinstance(meta.get("versionId"), str) else ""
+        is_number = version_id.isascii() and version_id.isdigit() and len(version_id) <= VERSION_DIGITS_MAX
         version = version or SourceVersion(
-            sent_ms=time_ms(resource.get("issued")), message_ms=int(number) if is_number else 0
+            sent_ms=time_ms(resource.get("issued")), message_ms=int(version_id) if is_number else 0
         )
         key = self.mark("key", version.key)
-        name = self.mark("name", header.full_url if is_address(header.full_url) else local)
-        found = RecordFingerprint(
+        name = self.mark("name", header.full_url if is_address(header.full_url) else local_reference)
+        fingerprint = RecordFingerprint(
             record,
             name or key or self.mark("name", content),
             # Two senders at the FHIR endpoint may use the same id for resources that look alike.
             self.mark("content", (base_in(header.full_url) or "") + content),
-            self.mark("version", number),
+            self.mark("version", version_id),
             time_ms(meta.get("lastUpdated")),
-            self.identifiers(kind, resource),
-            kind=kind,
-            reference=header.full_url or local,
+            self.identifiers(resource_type, resource),
+            kind=resource_type,
+            reference=header.full_url or local_reference,
             key=key,
             group=self.mark("group", version.group),
             sent_ms=version.sent_ms,
             sequence=version.message_ms,
             stage=stage_of(resource),
             period=(header.period_start_ms, header.period_end_ms),
-            birth_date=str(resource.get("birthDate", "")) if kind == "Patient" else "",
+            birth_date=str(resource.get("birthDate", "")) if resource_type == "Patient" else "",
             series=self.mark("key", version.series),
             alias=self.mark("key", version.alias),
             alias_group=self.mark("group", version.alias_group),
         )
-        if original := self.mark("original", _original_text(resource)):
-            return found._replace(source=original, essence=original)
-        return self.converted(found, resource, b"") if key else found
+        if original_hash := self.mark("original", _original_text(resource)):
+            return fingerprint._replace(source=original_hash, essence=original_hash)
+        return self.converted(fingerprint, resource, b"") if key else fingerprint
 
-    def rewritten(self, one: RecordFingerprint, header: HeaderFields, raw: bytes) -> RecordFingerprint:
+    def rewritten(
+        self, fingerprint: RecordFingerprint, header: HeaderFields, raw: bytes
+    ) -> RecordFingerprint:
         """Return a converted resource's fingerprint after the importer has changed its content to `raw`."""
         resource = parse(raw)
-        new = self.converted(self.of(one.record, header, resource), resource, b"")
-        return one._replace(content=new.content, essence=new.essence)
+        rewritten_fingerprint = self.converted(self.of(fingerprint.record, header, resource), resource, b"")
+        return fingerprint._replace(
+            content=rewritten_fingerprint.content, essence=rewritten_fingerprint.essence
+        )
 
     def identifiers(self, kind: str, resource: Mapping[str, Any]) -> bytes:
         """Return the concatenated hashes of the identifiers of a resource of this type."""
         if "identifier" not in resource:
             return b""
-        return b"".join(self.mark("identifier", f"{kind} {one}") for one in _identifiers(resource))
+        return b"".join(self.mark("identifier", f"{kind} {token}") for token in _identifiers(resource))
 
     def converted(
-        self, one: RecordFingerprint, resource: Mapping[str, Any], source: bytes
+        self, fingerprint: RecordFingerprint, resource: Mapping[str, Any], source: bytes
     ) -> RecordFingerprint:
         """Return a fingerprint with the fields by which other conversions of the same resource are recognised."""
-        if one.is_original:
-            return one
-        return one._replace(
+        if fingerprint.is_original:
+            return fingerprint
+        return fingerprint._replace(
             source=source,
-            essence=one.essence or self.mark("essence", canonical_content(_without_names(resource))),
+            essence=fingerprint.essence or self.mark("essence", canonical_content(_without_names(resource))),
             concept=b"".join(self.mark("concept", code) for code in _codes(resource)),
         )
 
@@ -218,7 +222,7 @@ class Fingerprinter:
 def parse(raw: bytes) -> Mapping[str, Any]:
     """Parse a resource, keeping the digits of its decimals."""
     try:
-        value = _exact_in.decode(raw)
+        value = _exact_decoder.decode(raw)
     except (
         msgspec.DecodeError,
         UnicodeError,
@@ -231,17 +235,21 @@ def canonical_content(resource: Mapping[str, Any]) -> str:
     """Return a resource's canonical JSON without the `meta` fields that servers update."""
     if "meta" not in resource:
         return in_one_form(dict(resource))
-    meta = {name: part for name, part in _meta(resource).items() if name not in _OF_SERVERS}
-    kept = {name: part for name, part in resource.items() if name != "meta"}
-    return in_one_form({**kept, "meta": meta} if meta else kept)
+    meta = {
+        name: field_value for name, field_value in _meta(resource).items() if name not in _SERVER_META_FIELDS
+    }
+    other_fields = {name: field_value for name, field_value in resource.items() if name != "meta"}
+    return in_one_form({**other_fields, "meta": meta} if meta else other_fields)
 
 
 def derived_references(original: Mapping[str, Any]) -> list[str]:
     """Return the references of the resources that were converted from an original, including its patient."""
     contexts = values.parts(original.get("context"))
-    related = [one for context in contexts for one in values.parts(context.get("related"))]
-    named = (one.get("reference") for one in (*related, *values.parts(original.get("subject"))))
-    return [one for one in named if isinstance(one, str)]
+    related = [
+        related_resource for context in contexts for related_resource in values.parts(context.get("related"))
+    ]
+    references = (target.get("reference") for target in (*related, *values.parts(original.get("subject"))))
+    return [reference for reference in references if isinstance(reference, str)]
 
 
 def holds_original(resource: Mapping[str, Any]) -> bool:
@@ -258,8 +266,8 @@ def stage_of(resource: Mapping[str, Any]) -> Stage:
     """Return the stage of a resource's status."""
     codes = [resource.get("status"), resource.get("docStatus")]
     if "verificationStatus" in resource:
-        codes += [one.get("code") for one in _codings(resource["verificationStatus"])]
-    stages = [_STAGES[one] for one in codes if isinstance(one, str) and one in _STAGES]
+        codes += [coding.get("code") for coding in _codings(resource["verificationStatus"])]
+    stages = [_STAGES[code] for code in codes if isinstance(code, str) and code in _STAGES]
     return max(stages) if stages else Stage.FINAL
 
 
@@ -280,21 +288,25 @@ def _codings(concept: Any) -> Iterable[Mapping[str, Any]]:
     return values.parts(concept.get("coding")) if isinstance(concept, dict) else ()
 
 
-def _split(marks: bytes) -> list[bytes]:
-    return [marks[start : start + MARK_BYTES] for start in range(0, len(marks), MARK_BYTES)]
+def _split(hashes: bytes) -> list[bytes]:
+    return [hashes[start : start + MARK_BYTES] for start in range(0, len(hashes), MARK_BYTES)]
 
 
 def _codes(resource: Mapping[str, Any]) -> list[str]:
-    codes = (one.get("code") for name in _CONCEPTS for one in _codings(resource.get(name)))
-    return list(dict.fromkeys(one for one in codes if isinstance(one, str)))
+    codes = (coding.get("code") for name in _CONCEPTS for coding in _codings(resource.get(name)))
+    return list(dict.fromkeys(code for code in codes if isinstance(code, str)))
 
 
 def _without_names(value: Any) -> Any:
     if isinstance(value, list):
-        return [_without_names(one) for one in value]
+        return [_without_names(child) for child in value]
     if not isinstance(value, dict):
         return value
-    return {name: _without_names(part) for name, part in value.items() if name not in ("id", "reference")}
+    return {
+        name: _without_names(field_value)
+        for name, field_value in value.items()
+        if name not in ("id", "reference")
+    }
 
 
 def _original_text(resource: Mapping[str, Any]) -> str:
@@ -303,7 +315,9 @@ def _original_text(resource: Mapping[str, Any]) -> str:
         return ""
     contents = resource.get("content")
     for attachment in (
-        one for part in values.parts(contents) for one in values.parts(part.get("attachment"))
+        content_attachment
+        for content in values.parts(contents)
+        for content_attachment in values.parts(content.get("attachment"))
     ):
         if attachment.get("title") == ORIGINAL_TITLE and isinstance(attachment.get("data"), str):
             try:
@@ -316,9 +330,9 @@ def _original_text(resource: Mapping[str, Any]) -> str:
 
 def _identifiers(resource: Mapping[str, Any]) -> list[str]:
     """Return a resource's identifiers as search tokens: both `system|value` and the value alone."""
-    found: dict[str, None] = {}
-    for one in values.parts(resource.get("identifier")):
-        if isinstance(one.get("value"), str):
-            found[f"{one.get('system', '')}|{one['value']}"] = None
-            found[one["value"]] = None
-    return list(found)
+    tokens: dict[str, None] = {}
+    for identifier in values.parts(resource.get("identifier")):
+        if isinstance(identifier.get("value"), str):
+            tokens[f"{identifier.get('system', '')}|{identifier['value']}"] = None
+            tokens[identifier["value"]] = None
+    return list(tokens)

@@ -71,7 +71,7 @@ class StartedImport(NamedTuple):
 
     bundle: bytes
     patient: bytes
-    done: bool
+    is_done: bool
     closing: bytes | None = None
 
 
@@ -135,33 +135,38 @@ class IntakeJournal:
     def require_same_person(self, identity: bytes, person: PatientKey) -> None:
         """Raise Refused `bundle.another_patient` if the account is registered under a different patient key."""
         if self.person(identity) not in (None, person):
-            raise _another(identity)
+            raise _another_patient_error(identity)
 
     def person(self, identity: bytes) -> PatientKey | None:
         """Return an account's patient key, or None if the account is unknown."""
-        known = self.known(identity)
-        return None if known is None else known.person
+        known_person = self.duplicates(identity)
+        return None if known_person is None else known_person.person
 
-    def known(self, identity: bytes) -> KnownPerson | None:
+    def duplicates(self, identity: bytes) -> KnownPerson | None:
         """Return the patient behind an account, or None if the account is unknown."""
         with self.database.read() as transaction:
-            found = transaction.execute(_PERSON, {"of": self.database.patient_ref(identity)}).scalar()
-            return None if found is None else transaction.unpack(found, KnownPerson)
+            packed_person = transaction.execute(_PERSON, {"of": self.database.patient_ref(identity)}).scalar()
+            return None if packed_person is None else transaction.unpack(packed_person, KnownPerson)
 
     def known_by(self, person: PatientKey) -> list[KnownPerson]:
         """Return the patients that have this key, as their main key or as a medical record number."""
         with self.database.read() as transaction:
             rows = transaction.execute(_PEOPLE_BY_NUMBER, {"number": self._number(person)}).scalars().all()
             return sorted(
-                (transaction.unpack(one, KnownPerson) for one in rows), key=lambda one: one.identity
+                (transaction.unpack(packed_person, KnownPerson) for packed_person in rows),
+                key=lambda known_person: known_person.identity,
             )
 
     def search(self, groups: Sequence[Collection[Term]], limit: int) -> list[bytes]:
-        """Return at most `limit` accounts that have a term of each group. Pass the most selective group first."""
+        """Return at most `limit` accounts that match at least one search term in each group. Pass the most selective
+        group first.
+        """
         return sorted(self._accounts(accounts_query(self.database, groups, limit)))
 
     def unindexed(self, after: bytes, limit: int) -> list[bytes]:
-        """Return at most `limit` accounts without terms, ordered by their `PatientRef`, which must follow `after`."""
+        """Return at most `limit` accounts that have no search terms yet, in the order of their `PatientRef` and
+        starting after `after`.
+        """
         return self._accounts(unindexed_query(after, limit))
 
     def _accounts(self, query: sa.Executable) -> list[bytes]:
@@ -171,32 +176,43 @@ class IntakeJournal:
             return [transaction.unpack(row.person, KnownPerson).identity for row in rows]
 
     def note_known(
-        self, known: KnownPerson, confirmed: Confirmation | None = None, resource: bytes = b""
+        self, known_person: KnownPerson, confirmation: Confirmation | None = None, resource: bytes = b""
     ) -> None:
         """Durably store a patient's numbers, demographics and any confirmation, and index their Patient `resource`.
 
         Raises the same errors as `require_same_person`.
         """
-        patient = self.database.patient_ref(known.identity)
+        patient = self.database.patient_ref(known_person.identity)
         with self.database.write() as transaction:
             self._fence(transaction, patient)
-            if (stored := self.known(known.identity)) is not None:
-                if stored.person != known.person:
-                    raise _another(known.identity)
-                numbers = {one.key: one for one in (*stored.numbers, *known.numbers)}
-                known = known._replace(numbers=tuple(numbers.values()), traits=known.traits or stored.traits)
-            if known != stored:
-                transaction.upsert(ACCOUNTS, {"patient": patient, "person": transaction.pack(patient, known)})
+            if (stored_person := self.duplicates(known_person.identity)) is not None:
+                if stored_person.person != known_person.person:
+                    raise _another_patient_error(known_person.identity)
+                numbers = {
+                    record_number.key: record_number
+                    for record_number in (*stored_person.numbers, *known_person.numbers)
+                }
+                known_person = known_person._replace(
+                    numbers=tuple(numbers.values()), traits=known_person.traits or stored_person.traits
+                )
+            if known_person != stored_person:
+                transaction.upsert(
+                    ACCOUNTS, {"patient": patient, "person": transaction.pack(patient, known_person)}
+                )
                 transaction.insert_new(
-                    NUMBERS, [{"number": self._number(one), "patient": patient} for one in known.keys]
+                    NUMBERS,
+                    [
+                        {"number": self._number(person_key), "patient": patient}
+                        for person_key in known_person.keys
+                    ],
                 )
             if resource:
                 add_terms(transaction, patient, resource)
-            if confirmed is not None:
+            if confirmation is not None:
                 row = {
                     "patient": patient,
                     "position": _next_position(transaction, CONFIRMATIONS, patient),
-                    "confirmation": transaction.pack(patient, confirmed),
+                    "confirmation": transaction.pack(patient, confirmation),
                 }
                 transaction.insert(CONFIRMATIONS, row)
 
@@ -209,7 +225,8 @@ class IntakeJournal:
         )
         with self.database.read() as transaction:
             return [
-                transaction.unpack(one, Confirmation) for one in transaction.execute(query).scalars().all()
+                transaction.unpack(packed_confirmation, Confirmation)
+                for packed_confirmation in transaction.execute(query).scalars().all()
             ]
 
     # --- records ------------------------------------------------------------------------------------------------------
@@ -224,13 +241,13 @@ class IntakeJournal:
     def mark(self, identity: bytes, marks: Iterable[bytes]) -> None:
         """Durably add category hashes for an account."""
         patient = self.database.patient_ref(identity)
-        if rows := [{"patient": patient, "mark": one} for one in marks]:
+        if rows := [{"patient": patient, "mark": category_hash} for category_hash in marks]:
             with self.database.write() as transaction:
                 self._fence(transaction, patient)
                 transaction.insert_new(CATEGORIES, rows)
 
     def note_filed(self, identity: bytes, types: Iterable[str], now_ms: int) -> None:
-        """Tell the applications' worklists that resources of these types have changed in a chart."""
+        """Notify the applications' worklists that resources of these types have changed in a chart."""
         with self.database.write() as transaction:
             self._fence(transaction, self.database.patient_ref(identity))
             filings.note(transaction, identity, types, now_ms)
@@ -239,14 +256,17 @@ class IntakeJournal:
         """Return the fingerprints of an account's records from finished imports, oldest first."""
         with self.database.read() as transaction:
             rows = transaction.execute(_FINISHED_FINGERPRINTS, {"of": self.database.patient_ref(identity)})
-            bundles = [transaction.unpack(one, list[RecordFingerprint]) for one in rows.scalars().all()]
-        return [one for bundle in bundles for one in bundle]
+            bundles = [
+                transaction.unpack(packed_fingerprints, list[RecordFingerprint])
+                for packed_fingerprints in rows.scalars().all()
+            ]
+        return [fingerprint for bundle in bundles for fingerprint in bundle]
 
     def note_recorded(
         self,
         identity: bytes,
         bundle: bytes,
-        noted: Iterable[RecordFingerprint],
+        new_fingerprints: Iterable[RecordFingerprint],
         outdated: Mapping[bytes, bytes],
     ) -> None:
         """Durably store a bundle's fingerprints and version replacements.
@@ -254,81 +274,97 @@ class IntakeJournal:
         They take effect when the import finishes, or at once if `bundle` is empty.
         """
         patient = self.database.patient_ref(identity)
-        common = {"patient": patient, "bundle": bundle and self._bundle(bundle)}
+        shared_columns = {"patient": patient, "bundle": bundle and self._bundle(bundle)}
         with self.database.write() as transaction:
             self._fence(transaction, patient)
-            if fingerprints := list(noted):
+            if fingerprints := list(new_fingerprints):
                 row = {
                     "position": _next_position(transaction, FINGERPRINTS, patient),
                     "fingerprints": transaction.pack(patient, fingerprints),
                 }
-                transaction.insert(FINGERPRINTS, common | row)
+                transaction.insert(FINGERPRINTS, shared_columns | row)
             if outdated:
-                first = _next_position(transaction, CORRECTIONS, patient)
+                first_position = _next_position(transaction, CORRECTIONS, patient)
                 rows = [
                     {
                         "record": self._record(ids[0]),
                         "position": position,
                         "ids": transaction.pack(patient, ids),
                     }
-                    for position, ids in enumerate(outdated.items(), first)
+                    for position, ids in enumerate(outdated.items(), first_position)
                 ]
-                transaction.upsert(CORRECTIONS, [common | row for row in rows])
+                transaction.upsert(CORRECTIONS, [shared_columns | row for row in rows])
 
     def forget(self, identity: bytes, records: Collection[bytes]) -> None:
-        """Durably remove records' fingerprints, and the version replacements that they still owe."""
+        """Durably remove records' fingerprints and their pending version replacements."""
         patient = self.database.patient_ref(identity)
         with self.database.write() as transaction:
             self._fence(transaction, patient)
-            of_patient = FINGERPRINTS.c.patient == patient
-            for row in transaction.execute(FINGERPRINTS.select().where(of_patient)).all():
-                stored = transaction.unpack(row.fingerprints, list[RecordFingerprint])
-                if (kept := [one for one in stored if one.record not in records]) != stored:
-                    update = FINGERPRINTS.update().where(of_patient, FINGERPRINTS.c.position == row.position)
-                    transaction.execute(update.values(fingerprints=transaction.pack(patient, kept)))
-            owed = CORRECTIONS.delete().where(CORRECTIONS.c.record == sa.bindparam("of"))
-            transaction.execute(owed, [{"of": self._record(one)} for one in records])
+            patient_filter = FINGERPRINTS.c.patient == patient
+            for row in transaction.execute(FINGERPRINTS.select().where(patient_filter)).all():
+                stored_fingerprints = transaction.unpack(row.fingerprints, list[RecordFingerprint])
+                if (
+                    remaining_fingerprints := [
+                        fingerprint
+                        for fingerprint in stored_fingerprints
+                        if fingerprint.record not in records
+                    ]
+                ) != stored_fingerprints:
+                    update = FINGERPRINTS.update().where(
+                        patient_filter, FINGERPRINTS.c.position == row.position
+                    )
+                    transaction.execute(
+                        update.values(fingerprints=transaction.pack(patient, remaining_fingerprints))
+                    )
+            delete_statement = CORRECTIONS.delete().where(CORRECTIONS.c.record == sa.bindparam("of"))
+            transaction.execute(delete_statement, [{"of": self._record(record)} for record in records])
 
     def corrections(self, identity: bytes) -> dict[bytes, bytes]:
         """Map each new version to the record that it must still replace, for finished imports, oldest first."""
         with self.database.read() as transaction:
             rows = transaction.execute(_FINISHED_CORRECTIONS, {"of": self.database.patient_ref(identity)})
-            return dict(transaction.unpack(one, tuple[bytes, bytes]) for one in rows.scalars().all())
+            return dict(
+                transaction.unpack(packed_ids, tuple[bytes, bytes]) for packed_ids in rows.scalars().all()
+            )
 
     def corrected(self, *records: bytes) -> None:
         """Durably mark the replacements by these new versions as done."""
         with self.database.write() as transaction:
-            done = CORRECTIONS.delete().where(CORRECTIONS.c.record == sa.bindparam("of"))
-            transaction.execute(done, [{"of": self._record(one)} for one in records])
+            delete_statement = CORRECTIONS.delete().where(CORRECTIONS.c.record == sa.bindparam("of"))
+            transaction.execute(delete_statement, [{"of": self._record(record)} for record in records])
 
-    def place(self, identity: bytes, updated: Mapping[str, int]) -> list[Placement]:
+    def place(self, identity: bytes, updated_ms_by_url: Mapping[str, int]) -> list[Placement]:
         """Durably note that the resources at these URLs belonged to an account at these times.
 
-        Return where else their source has placed them.
+        Return the placements of the same URLs in other accounts.
         """
         patient = self.database.patient_ref(identity)
-        urls = {self.database.lookup("intake.url", url): url for url in updated}
-        marks, newest, elsewhere = list(urls), dict(updated), []
+        urls_by_hash = {self.database.lookup("intake.url", url): url for url in updated_ms_by_url}
+        url_hashes, newest_ms_by_url, other_placements = list(urls_by_hash), dict(updated_ms_by_url), []
         with self.database.write() as transaction:
             self._fence(transaction, patient)
-            for start in range(0, len(marks), NAMES_PER_STATEMENT):
-                some = PLACEMENTS.c.url.in_(marks[start : start + NAMES_PER_STATEMENT])
-                for row in transaction.execute(PLACEMENTS.select().where(some)).all():
-                    found = Placement(urls[row.url], *transaction.unpack(row.placement, tuple[bytes, int]))
-                    if found.identity == identity:
-                        newest[found.url] = max(newest[found.url], found.updated_ms)
+            for start in range(0, len(url_hashes), NAMES_PER_STATEMENT):
+                url_filter = PLACEMENTS.c.url.in_(url_hashes[start : start + NAMES_PER_STATEMENT])
+                for row in transaction.execute(PLACEMENTS.select().where(url_filter)).all():
+                    placement = Placement(
+                        urls_by_hash[row.url], *transaction.unpack(row.placement, tuple[bytes, int])
+                    )
+                    if placement.identity == identity:
+                        newest_ms_by_url[placement.url] = max(
+                            newest_ms_by_url[placement.url], placement.updated_ms
+                        )
                     else:
-                        elsewhere.append(found)
+                        other_placements.append(placement)
             rows = [
                 {
-                    "url": mark,
+                    "url": url_hash,
                     "patient": patient,
-                    "placement": transaction.pack(patient, (identity, newest[url])),
+                    "placement": transaction.pack(patient, (identity, newest_ms_by_url[url])),
                 }
-                for mark, url in urls.items()
+                for url_hash, url in urls_by_hash.items()
             ]
             transaction.upsert(PLACEMENTS, rows)
-        return elsewhere
+        return other_placements
 
     # --- imports ------------------------------------------------------------------------------------------------------
 
@@ -336,36 +372,38 @@ class IntakeJournal:
         """Return the started imports of a file, given its SHA-256."""
         with self.database.read() as transaction:
             rows = transaction.execute(_IMPORTS_OF_FILE, {"file": self._file(file)}).all()
-            return [_started(transaction, row) for row in rows]
+            return [_started_import(transaction, row) for row in rows]
 
     def unsettled(self, identity: bytes) -> list[StartedImport]:
         """Return an account's imports whose completing transaction is saved, but has no known outcome."""
         with self.database.read() as transaction:
             rows = transaction.execute(_UNSETTLED, {"of": self.database.patient_ref(identity)}).all()
-            return [_started(transaction, row) for row in rows]
+            return [_started_import(transaction, row) for row in rows]
 
     def has_finished(self, bundles: Iterable[bytes]) -> bool:
         """Return whether all these bundles belong to finished imports."""
         with self.database.read() as transaction:
-            rows = (transaction.execute(_IMPORT, {"of": self._bundle(one)}).first() for one in bundles)
+            rows = (transaction.execute(_IMPORT, {"of": self._bundle(bundle)}).first() for bundle in bundles)
             return all(row is not None and row.is_done for row in rows)
 
     def has_records(self, identity: bytes) -> bool:
         """Return whether an import for an account has finished."""
         with self.database.read() as transaction:
-            found = transaction.execute(_FINISHED_IMPORT, {"of": self.database.patient_ref(identity)})
-            return found.first() is not None
+            finished_imports = transaction.execute(
+                _FINISHED_IMPORT, {"of": self.database.patient_ref(identity)}
+            )
+            return finished_imports.first() is not None
 
-    def is_legacy(self, started: StartedImport) -> bool:
+    def is_legacy(self, started_import: StartedImport) -> bool:
         """Return whether release ef180154 made an import. Its fingerprints have no resource type."""
         query = sa.select(FINGERPRINTS.c.fingerprints).where(
-            FINGERPRINTS.c.patient == self.database.patient_ref(started.patient),
-            FINGERPRINTS.c.bundle == self._bundle(started.bundle),
+            FINGERPRINTS.c.patient == self.database.patient_ref(started_import.patient),
+            FINGERPRINTS.c.bundle == self._bundle(started_import.bundle),
         )
         with self.database.read() as transaction:
             row = transaction.execute(query).scalar()
             return row is not None and not any(
-                one.kind for one in transaction.unpack(row, list[RecordFingerprint])
+                fingerprint.kind for fingerprint in transaction.unpack(row, list[RecordFingerprint])
             )
 
     def count_imports(self, identity: bytes) -> int:
@@ -387,12 +425,14 @@ class IntakeJournal:
 
         Raises Refused `database.erased` if the patient was erased after `begin`.
         """
-        which = {"of": self._bundle(bundle)}
+        import_params = {"of": self._bundle(bundle)}
         with self.database.write() as transaction:
-            if (row := transaction.execute(_IMPORT, which).first()) is None:
+            if (row := transaction.execute(_IMPORT, import_params).first()) is None:
                 raise Refused("database.erased")
             self._fence(transaction, row.patient)
-            transaction.execute(_UPDATE_IMPORT, {**which, "closing": transaction.encrypt(row.patient, raw)})
+            transaction.execute(
+                _UPDATE_IMPORT, {**import_params, "closing": transaction.encrypt(row.patient, raw)}
+            )
 
     def abandon(self, bundle: bytes) -> None:
         """Remove the transaction that `close` saved, because it will never take effect. Durable on return."""
@@ -402,7 +442,7 @@ class IntakeJournal:
     def finish(self, *bundles: bytes) -> None:
         """Durably mark imports as finished."""
         with self.database.write() as transaction:
-            rows = [{"of": self._bundle(one), "closing": None, "is_done": True} for one in bundles]
+            rows = [{"of": self._bundle(bundle), "closing": None, "is_done": True} for bundle in bundles]
             transaction.execute(_UPDATE_IMPORT, rows)
 
     def _number(self, key: PatientKey) -> bytes:
@@ -418,15 +458,15 @@ class IntakeJournal:
         return self.database.lookup("intake.record", record)
 
 
-def _started(transaction: DatabaseTransaction, row: sa.Row[Any]) -> StartedImport:
+def _started_import(transaction: DatabaseTransaction, row: sa.Row[Any]) -> StartedImport:
     bundle, patient = transaction.unpack(row.ids, tuple[bytes, bytes])
     return StartedImport(bundle, patient, row.is_done, row.closing and transaction.decrypt(row.closing))
 
 
 def _next_position(transaction: DatabaseTransaction, table: sa.Table, patient: PatientRef) -> int:
-    last = transaction.execute(_LAST_POSITION[table], {"of": patient})
-    return (last.scalar() or 0) + 1
+    last_position = transaction.execute(_LAST_POSITION[table], {"of": patient})
+    return (last_position.scalar() or 0) + 1
 
 
-def _another(identity: bytes) -> Refused:
+def _another_patient_error(identity: bytes) -> Refused:
     return Refused("bundle.another_patient", f"the account {identity.hex()} belongs to another person")

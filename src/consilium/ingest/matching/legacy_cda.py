@@ -25,7 +25,7 @@ from consilium.ingest.validation.periods import data_period
 from consilium.ledger.errors import Refused
 
 MEDIA_TYPE: Final = "application/hl7-sda+xml"
-"""Only that release stored originals with this media type."""
+"""The media type under which only release ef180154 stored original documents."""
 
 _URI: Final = "urn:ietf:rfc:3986"
 _PLACEHOLDERS: Final = frozenset(
@@ -38,9 +38,9 @@ _PLACEHOLDERS: Final = frozenset(
         "Medication information not provided",
     }
 )
-"""The texts that the release invented for entries that name nothing."""
+"""The placeholder texts that release ef180154 generated for entries without a name."""
 _DEBUG_TEXT: Final = re.compile(r"\w+=(?:None|'[^']*') \w+=")
-"""Matches the text that the release gave a null code, or an age that it mistook for a problem."""
+"""Matches the debug text that release ef180154 wrote for a null code, or for an age that it mistook for a problem."""
 _FINDINGS: Final = ("value", "component", "conclusion", "presentedForm", "note", "period")
 
 
@@ -55,78 +55,106 @@ class _Entry(NamedTuple):
 class LegacyDocuments:
     """Collects a chart's records one at a time, and keeps only their hashes. The methods are CPU-heavy."""
 
-    def __init__(self, marks: Fingerprinter) -> None:
-        self._marks = marks
+    def __init__(self, fingerprinter: Fingerprinter) -> None:
+        self._fingerprinter = fingerprinter
         self._reconverted: dict[bytes, list[_Entry]] = {}
         self._recorded: dict[bytes, _Entry] = {}
 
-    def note(self, one: RecordFingerprint, resource: Mapping[str, Any]) -> None:
+    def note(self, fingerprint: RecordFingerprint, resource: Mapping[str, Any]) -> None:
         """Remember what `link` needs to know about a record."""
-        if one.is_original:
-            if one.source not in self._reconverted and (document := _document(resource)) is not None:
-                self._reconverted[one.source] = list(self._convert(document))
-        elif one.reference.startswith("urn:uuid:"):
-            self._recorded[one.record] = self._entry(one, _comparable(resource))
+        if fingerprint.is_original:
+            if fingerprint.source not in self._reconverted and (document := _document(resource)) is not None:
+                self._reconverted[fingerprint.source] = list(self._convert(document))
+        elif fingerprint.reference.startswith("urn:uuid:"):
+            self._recorded[fingerprint.record] = self._entry(fingerprint, _comparable(resource))
 
     def link(self, fingerprints: Iterable[RecordFingerprint]) -> dict[bytes, RecordFingerprint]:
         """Return the fingerprints that have a successor, by record."""
-        groups: dict[bytes, list[RecordFingerprint]] = {}
-        for one in fingerprints:
-            if one.source in self._reconverted and one.record in self._recorded:
-                groups.setdefault(one.source, []).append(one)
-        return {one.record: one for source, olds in groups.items() for one in self._linked(source, olds)}
+        fingerprints_by_source: dict[bytes, list[RecordFingerprint]] = {}
+        for fingerprint in fingerprints:
+            if fingerprint.source in self._reconverted and fingerprint.record in self._recorded:
+                fingerprints_by_source.setdefault(fingerprint.source, []).append(fingerprint)
+        return {
+            fingerprint.record: fingerprint
+            for source, old_fingerprints in fingerprints_by_source.items()
+            for fingerprint in self._linked(source, old_fingerprints)
+        }
 
-    def _linked(self, source: bytes, olds: Sequence[RecordFingerprint]) -> Iterator[RecordFingerprint]:
+    def _linked(
+        self, source: bytes, old_fingerprints: Sequence[RecordFingerprint]
+    ) -> Iterator[RecordFingerprint]:
         entries = self._reconverted[source]
-        news = [one.fingerprint._replace(source=source) for one in entries]
-        recorded = [[self._recorded[one.record].fingerprint._replace(source=source)] for one in olds]
-        pairs = pair_conversions(dict(enumerate(news)), recorded)
-        successors = {old.record: news[position] for position, (_, old) in pairs.items()}
-        patient = next((one for one in news if one.kind == "Patient"), None)
-        for old in olds:
-            if (new := successors.get(old.record)) is not None:
+        new_fingerprints = [new_entry.fingerprint._replace(source=source) for new_entry in entries]
+        old_resources = [
+            [self._recorded[fingerprint.record].fingerprint._replace(source=source)]
+            for fingerprint in old_fingerprints
+        ]
+        pairs = pair_conversions(dict(enumerate(new_fingerprints)), old_resources)
+        successors = {
+            old_fingerprint.record: new_fingerprints[position]
+            for position, (_, old_fingerprint) in pairs.items()
+        }
+        patient = next(
+            (fingerprint for fingerprint in new_fingerprints if fingerprint.kind == "Patient"), None
+        )
+        for old_fingerprint in old_fingerprints:
+            if (successor := successors.get(old_fingerprint.record)) is not None:
                 # The identifiers and codes also find the record if a later export changes the entry's name.
-                yield old._replace(
-                    successor=new.name, updated_ms=new.updated_ms, marks=new.marks, concept=new.concept
+                yield old_fingerprint._replace(
+                    successor=successor.name,
+                    updated_ms=successor.updated_ms,
+                    marks=successor.marks,
+                    concept=successor.concept,
                 )
                 continue
             # An empty record has nothing to lose, so any export of this patient withdraws it.
-            entry = self._recorded[old.record]
-            if (new := patient if entry.is_empty else _same_entry(entry, entries)) is not None:
-                yield old._replace(successor=new.name, updated_ms=new.updated_ms)
+            entry = self._recorded[old_fingerprint.record]
+            if (successor := patient if entry.is_empty else _same_entry(entry, entries)) is not None:
+                yield old_fingerprint._replace(successor=successor.name, updated_ms=successor.updated_ms)
 
     def _convert(self, document: bytes) -> Iterator[_Entry]:
         """Yield a document's resources, or nothing if today's reader refuses it."""
         with contextlib.suppress(Refused), contextlib.closing(in_memory(document)) as content:
-            (read,) = ClinicalDocuments().read(content)
-            for item in read.items:
-                if isinstance(item, Resource) and item.full_url:
-                    resource = parse(item.raw)
-                    header = HeaderFields(resource["resourceType"], resource["id"], "", item.full_url)
-                    one = self._marks.of(b"", header, resource)
+            (parsed_document,) = ClinicalDocuments().read(content)
+            for document_part in parsed_document.items:
+                if isinstance(document_part, Resource) and document_part.full_url:
+                    resource = parse(document_part.raw)
+                    header = HeaderFields(
+                        resource["resourceType"], resource["id"], "", document_part.full_url
+                    )
+                    fingerprint = self._fingerprinter.of(b"", header, resource)
                     if (period := data_period(resource)) is not None:
-                        one = one._replace(period=(period.start_ms, period.end_ms))
-                    yield self._entry(one, resource)
+                        fingerprint = fingerprint._replace(period=(period.start_ms, period.end_ms))
+                    yield self._entry(fingerprint, resource)
 
-    def _entry(self, one: RecordFingerprint, resource: Mapping[str, Any]) -> _Entry:
-        one = one._replace(marks=self._marks.identifiers(one.kind, resource))
-        untyped = one._replace(marks=self._marks.identifiers("", resource))
+    def _entry(self, fingerprint: RecordFingerprint, resource: Mapping[str, Any]) -> _Entry:
+        fingerprint = fingerprint._replace(marks=self._fingerprinter.identifiers(fingerprint.kind, resource))
+        untyped_fingerprint = fingerprint._replace(marks=self._fingerprinter.identifiers("", resource))
         return _Entry(
-            self._marks.converted(one, resource, b""),
-            frozenset(untyped.identifiers[::2]),
+            self._fingerprinter.converted(fingerprint, resource, b""),
+            frozenset(untyped_fingerprint.identifiers[::2]),
             _is_empty(resource),
         )
 
 
-def _same_entry(old: _Entry, entries: Sequence[_Entry]) -> RecordFingerprint | None:
-    """Return the resource for an entry that the release converted twice, or to another type."""
-    was = old.fingerprint
-    with_id = (one.fingerprint for one in entries if one.ids & old.ids)
-    return next((new for new in with_id if was.codes & new.codes and overlap(was, new)), None)
+def _same_entry(old_entry: _Entry, entries: Sequence[_Entry]) -> RecordFingerprint | None:
+    """Return the new fingerprint for an entry that release ef180154 converted twice, or converted to another resource
+    type.
+    """
+    old_fingerprint = old_entry.fingerprint
+    same_id_fingerprints = (entry.fingerprint for entry in entries if entry.ids & old_entry.ids)
+    return next(
+        (
+            fingerprint
+            for fingerprint in same_id_fingerprints
+            if old_fingerprint.codes & fingerprint.codes and overlap(old_fingerprint, fingerprint)
+        ),
+        None,
+    )
 
 
 def _document(original: Mapping[str, Any]) -> bytes | None:
-    """Return the document that an original holds, if the release stored it."""
+    """Return the C-CDA document inside an original's resource, or None if release ef180154 did not store it."""
     for part in values.parts(original.get("content")):
         for attachment in values.parts(part.get("attachment")):
             if attachment.get("contentType") == MEDIA_TYPE and isinstance(attachment.get("data"), str):
@@ -137,21 +165,26 @@ def _document(original: Mapping[str, Any]) -> bytes | None:
 
 def _comparable(resource: Mapping[str, Any]) -> dict[str, Any]:
     """Return a resource with today's form of its identifiers. A blood pressure panel gets its components' codes."""
-    found = {**resource, "identifier": [_identifier(one) for one in values.parts(resource.get("identifier"))]}
+    comparable_resource = {
+        **resource,
+        "identifier": [_identifier(identifier) for identifier in values.parts(resource.get("identifier"))],
+    }
     if components := values.parts(resource.get("component")):
-        concepts = (one for part in (resource, *components) for one in values.parts(part.get("code")))
-        found["code"] = {"coding": [coding for one in concepts for coding in values.parts(one.get("coding"))]}
-    return found
+        concepts = (concept for part in (resource, *components) for concept in values.parts(part.get("code")))
+        comparable_resource["code"] = {
+            "coding": [coding for concept in concepts for coding in values.parts(concept.get("coding"))]
+        }
+    return comparable_resource
 
 
-def _identifier(one: Mapping[str, Any]) -> Mapping[str, Any]:
-    system, value = str(one.get("system", "")), one.get("value")
+def _identifier(identifier: Mapping[str, Any]) -> Mapping[str, Any]:
+    system, value = str(identifier.get("system", "")), identifier.get("value")
     if system in (value, f"urn:oid:{value}") and system.startswith("urn:"):
         return {"system": _URI, "value": system.lower()}
     if not system and isinstance(value, str) and ":" in value:  # Some encounters have "root:extension".
         root, _, extension = value.partition(":")
         return {"system": system_of(root), "value": extension}
-    return {**one, "system": system.lower()} if system.startswith("urn:uuid:") else one
+    return {**identifier, "system": system.lower()} if system.startswith("urn:uuid:") else identifier
 
 
 def _is_empty(resource: Mapping[str, Any]) -> bool:
@@ -159,7 +192,7 @@ def _is_empty(resource: Mapping[str, Any]) -> bool:
     if any(name.startswith(_FINDINGS) for name in resource):
         return False
     concepts = (*values.parts(resource.get("code")), *values.parts(resource.get("medicationCodeableConcept")))
-    texts = [str(one.get("text")) for one in concepts if "coding" not in one]
+    texts = [str(concept.get("text")) for concept in concepts if "coding" not in concept]
     kind = resource.get("resourceType")
-    is_placeholder = any(one in _PLACEHOLDERS or _DEBUG_TEXT.match(one) for one in texts)
+    is_placeholder = any(text in _PLACEHOLDERS or _DEBUG_TEXT.match(text) for text in texts)
     return kind in GROUPED_KINDS or is_placeholder or (kind == "Encounter" and "type" not in resource)

@@ -30,40 +30,50 @@ def load(transaction: DatabaseTransaction, path: Path) -> None:
     """Import the journal's patients, imports and records."""
     database = transaction.database
     journal = IntakeJournal(database, is_prepared=True)
-    with read_sqlite(path) as old:
-        tables = {row["name"] for row in old.execute("SELECT name FROM sqlite_master")}
+    with read_sqlite(path) as connection:
+        tables = {row["name"] for row in connection.execute("SELECT name FROM sqlite_master")}
 
-        def rows(table: str, rest: str = "", *values: bytes) -> Iterator[sqlite3.Row]:
-            return old.execute(f"SELECT * FROM {table} {rest}", values) if table in tables else iter(())
+        def rows(table: str, sql_suffix: str = "", *values: bytes) -> Iterator[sqlite3.Row]:
+            return (
+                connection.execute(f"SELECT * FROM {table} {sql_suffix}", values)
+                if table in tables
+                else iter(())
+            )
 
-        accounts = old.execute("SELECT identity FROM account") if "account" in tables else None
+        accounts = connection.execute("SELECT identity FROM account") if "account" in tables else None
         while accounts and (page := accounts.fetchmany(KEYS_PER_TRANSACTION)):
             database.keys.create(database.patient_ref(identity) for (identity,) in page)
         for identity, person in rows("account"):
             numbers = rows("number", "WHERE identity = ? ORDER BY rowid", identity)
             traits = next(rows("traits", "WHERE identity = ?", identity), None)
-            known = KnownPerson(
+            known_person = KnownPerson(
                 identity,
                 PatientKey(person),
-                tuple(RecordNumber(PatientKey(one["person"]), one["system"]) for one in numbers),
+                tuple(RecordNumber(PatientKey(row["person"]), row["system"]) for row in numbers),
                 None if traits is None else demographics.decode(traits["marks"]),
             )
-            journal.note_known(known)
-        for identity, *confirmed in rows("confirmation", "ORDER BY at_ms, rowid"):
-            if (owner := journal.known(identity)) is not None:
-                journal.note_known(owner, Confirmation(*confirmed))
-        for identity, marks in groupby(rows("class_mark", "ORDER BY identity"), lambda one: one["identity"]):
-            journal.mark(identity, [one["mark"] for one in marks])
+            journal.note_known(known_person)
+        for identity, *confirmation_fields in rows("confirmation", "ORDER BY at_ms, rowid"):
+            if (owner := journal.duplicates(identity)) is not None:
+                journal.note_known(owner, Confirmation(*confirmation_fields))
+        for identity, mark_rows in groupby(
+            rows("class_mark", "ORDER BY identity"), lambda row: row["identity"]
+        ):
+            journal.mark(identity, [row["mark"] for row in mark_rows])
         for bundle, file, identity, is_done in rows("import"):
             journal.begin(file, identity, bundle)
             if is_done:
                 journal.finish(bundle)
             elif (closing := next(rows("closing", "WHERE bundle = ?", bundle), None)) is not None:
                 journal.close(bundle, closing["raw"])
-        for (identity, bundle), some in groupby(rows("recorded", "ORDER BY identity, rowid"), _import_of):
-            journal.note_recorded(identity, bundle, [RecordFingerprint(*one[:6]) for one in some], {})
-        for (identity, bundle), some in groupby(rows("correction", "ORDER BY rowid"), _import_of):
-            journal.note_recorded(identity, bundle, (), {one["record"]: one["outdated"] for one in some})
+        for (identity, bundle), bundle_rows in groupby(
+            rows("recorded", "ORDER BY identity, rowid"), _import_of
+        ):
+            journal.note_recorded(identity, bundle, [RecordFingerprint(*row[:6]) for row in bundle_rows], {})
+        for (identity, bundle), bundle_rows in groupby(rows("correction", "ORDER BY rowid"), _import_of):
+            journal.note_recorded(
+                identity, bundle, (), {row["record"]: row["outdated"] for row in bundle_rows}
+            )
 
 
 def _import_of(row: sqlite3.Row) -> tuple[bytes, bytes]:

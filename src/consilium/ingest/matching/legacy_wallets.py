@@ -27,34 +27,48 @@ def paths(config: Config) -> Iterator[Path]:
 
 
 def load(transaction: DatabaseTransaction, path: Path) -> None:
-    """Import a wallet file without opening it, unless only its contents tell its account or it must be merged."""
-    if (name := WALLET_NAME.fullmatch(path.name)) is None:
+    """Import a wallet file. Decrypt it only if its account cannot be identified otherwise, or if it must be merged."""
+    if (name_match := WALLET_NAME.fullmatch(path.name)) is None:
         raise ValueError("it is not a managed wallet")
     wallets = ManagedWallets(transaction.database, is_prepared=True)
-    stored = StoredWallet(
-        bytes.fromhex(name["account"] or ""),
-        name["digits"] or name["key"][:KEY_DIGITS],
+    file_wallet = StoredWallet(
+        bytes.fromhex(name_match["account"] or ""),
+        name_match["digits"] or name_match["key"][:KEY_DIGITS],
         read_bounded(path, WALLET_BYTES_MAX),
         is_sealed=True,
         folder_passphrase=wallet_folder.folder_passphrase(path.parent),
         added_ms=max(0, path.stat().st_mtime_ns // 1_000_000),
     )
-    if not stored.identity:
-        known = IntakeJournal(transaction.database, is_prepared=True).known_by(PatientKey(name["key"]))
-        owners = [one.identity for one in known if one.person == name["key"]]
-        stored = stored._replace(identity=owners[0] if len(owners) == 1 else stored.open(_ask)[0].identity)
-    existing = wallets.of_account(stored.identity)
-    if existing is None:
-        wallets.put(stored)
-    elif existing.contents != stored.contents:  # An operator has put an older or newer copy of the file back.
-        current, copy = existing.open(_ask)[0], stored.open(_ask)[0]
-        if copy.root != current.root:
+    if not file_wallet.identity:
+        known_patients = IntakeJournal(transaction.database, is_prepared=True).known_by(
+            PatientKey(name_match["key"])
+        )
+        account_ids = [patient.identity for patient in known_patients if patient.person == name_match["key"]]
+        file_wallet = file_wallet._replace(
+            identity=account_ids[0]
+            if len(account_ids) == 1
+            else file_wallet.open(_reject_passphrase_prompt)[0].identity
+        )
+    database_wallet = wallets.of_account(file_wallet.identity)
+    if database_wallet is None:
+        wallets.put(file_wallet)
+    elif (
+        database_wallet.contents != file_wallet.contents
+    ):  # An operator has put an older or newer copy of the file back.
+        current_wallet, imported_wallet = (
+            database_wallet.open(_reject_passphrase_prompt)[0],
+            file_wallet.open(_reject_passphrase_prompt)[0],
+        )
+        if imported_wallet.root != current_wallet.root:
             raise Refused("wallet.changed", "the database has another wallet for this account")
-        merged = current.keeping(*copy.compartments, *current.compartments)
-        wallets.put(existing._replace(contents=merged.encoded(), is_sealed=False, folder_passphrase=""))
+        merged_wallet = current_wallet.keeping(*imported_wallet.compartments, *current_wallet.compartments)
+        wallets.put(
+            database_wallet._replace(contents=merged_wallet.encoded(), is_sealed=False, folder_passphrase="")
+        )
 
 
-def _ask() -> str:
+def _reject_passphrase_prompt() -> str:
     raise Refused(
-        "wallet.wrong_passphrase", "the folder's passphrase does not open it; move it to another folder"
+        "wallet.wrong_passphrase",
+        "the folder's passphrase does not open this wallet; move it to another folder",
     )

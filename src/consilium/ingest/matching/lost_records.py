@@ -11,21 +11,35 @@ from consilium.ingest.matching.fingerprints import RecordFingerprint
 
 
 async def _may_have_lost_records(session: Session) -> bool:
-    """Return whether the institution's node lacks envelopes, or has not finished looking for them.
+    """Return whether the institution's node lacks envelopes, or has not finished checking for missing ones.
 
-    An author keeps all its envelopes, so none of its records can be lost otherwise.
+    An author's node stores the envelopes of all its records, so none of them is lost if that node has every envelope.
     """
-    section = (await session.rpc.status()).get("replication")
-    return section is not None and bool(section["missing"] or section["verified_ms"] is None)
+    replication_status = (await session.rpc.status()).get("replication")
+    return replication_status is not None and bool(
+        replication_status["missing"] or replication_status["verified_ms"] is None
+    )
 
 
-async def lost_records(session: Session, imported: Iterable[RecordFingerprint]) -> frozenset[bytes]:
+async def lost_records(session: Session, fingerprints: Iterable[RecordFingerprint]) -> frozenset[bytes]:
     """Return the ids of the records that the author and all custodians lack, and that no correction has replaced."""
-    asked = list({one.record: None for one in imported if one.record and not one.withdrawal})
-    if not asked or not await _may_have_lost_records(session):
+    record_ids = list(
+        {
+            fingerprint.record: None
+            for fingerprint in fingerprints
+            if fingerprint.record and not fingerprint.withdrawal
+        }
+    )
+    if not record_ids or not await _may_have_lost_records(session):
         return frozenset()
-    lost = [bytes(one.record) for one in await durability_of(session.rpc, asked) if one.lost]
-    versions = await session.states(corrections.VERSIONS, lost) if lost else []
+    lost_ids = [
+        bytes(durability.record)
+        for durability in await durability_of(session.rpc, record_ids)
+        if durability.lost
+    ]
+    versions = await session.states(corrections.VERSIONS, lost_ids) if lost_ids else []
     return frozenset(
-        one for one, version in zip(lost, versions, strict=True) if not version or not version.later
+        record_id
+        for record_id, version in zip(lost_ids, versions, strict=True)
+        if not version or not version.later
     )

@@ -14,57 +14,85 @@ from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.readers.reader import MergeAssertion
 from consilium.ingest.validation.patient_identifiers import says_who
 
-SAID: Final = {
+ASSERTION_DESCRIPTIONS: Final = {
     "one": "reports that two patients are the same person",
     "two": "reports that two linked patients are different people",
     "moved": "reports that records belong to another patient",
 }
 
 
-def accounts(
+def find_accounts(
     journal: IntakeJournal, numbers: Sequence[Mapping[str, Any]], systems: Iterable[str]
 ) -> list[bytes]:
     """Return the accounts that have any of these identifiers."""
-    said = says_who({"identifier": list(numbers)}, None, systems)
+    identifiers = says_who({"identifier": list(numbers)}, None, systems)
     return list(
-        dict.fromkeys(one.identity for key in said.keys for one in journal.known_by(key) if one.identity)
+        dict.fromkeys(
+            patient.identity
+            for key in identifiers.keys
+            for patient in journal.known_by(key)
+            if patient.identity
+        )
     )
 
 
-def command(
-    claim: MergeAssertion, sides: Sequence[Sequence[bytes]], node: str, patients: Path | None
+def build_command(
+    assertion: MergeAssertion, sides: Sequence[Sequence[bytes]], node_folder: str, wallet_folder: Path | None
 ) -> str | None:
     """Return the command that applies an assertion, or None unless each side is exactly one distinct account.
 
-    `node` is the node's folder, and `patients` is the folder of patient wallets.
+    `node_folder` is the node's folder, and `wallet_folder` is the folder of patient wallets.
     """
     if any(len(side) != 1 for side in sides) or sides[0] == sides[1]:
         return None
-    mine, theirs = (side[0].hex() for side in sides)
-    kept = [str(patients / one) if patients is not None else one for one in (mine, theirs)]
-    if claim.says == "one":
-        wallets = ["--kept-wallet", kept[0], "--kept-wallet", kept[1]] if patients is not None else []
-        words = ["patients", "link", "--node", node, *wallets, "--out", "link"]
-        return shlex.join(["consilium", *words]) if wallets else None
-    if claim.says == "two":
-        words = ["patients", "unlink", "--node", node, "--wallet", kept[0], "--account", theirs, "--list"]
-        return shlex.join(["consilium", *words]) if patients is not None else None
-    return f"consilium records move RECORD {shlex.join(['--account', mine, '--node', node])}"
+    patient_account, other_account = (side[0].hex() for side in sides)
+    wallet_paths = [
+        str(wallet_folder / account) if wallet_folder is not None else account
+        for account in (patient_account, other_account)
+    ]
+    if assertion.says == "one":
+        wallet_options = (
+            ["--kept-wallet", wallet_paths[0], "--kept-wallet", wallet_paths[1]]
+            if wallet_folder is not None
+            else []
+        )
+        arguments = ["patients", "link", "--node", node_folder, *wallet_options, "--out", "link"]
+        return shlex.join(["consilium", *arguments]) if wallet_options else None
+    if assertion.says == "two":
+        arguments = [
+            "patients",
+            "unlink",
+            "--node",
+            node_folder,
+            "--wallet",
+            wallet_paths[0],
+            "--account",
+            other_account,
+            "--list",
+        ]
+        return shlex.join(["consilium", *arguments]) if wallet_folder is not None else None
+    return (
+        f"consilium records move RECORD {shlex.join(['--account', patient_account, '--node', node_folder])}"
+    )
 
 
-def describe_action(claim: MergeAssertion, sides: Sequence[Sequence[bytes]], typed: str | None) -> str:
-    """Return a sentence that tells the operator what to do. `typed` is the command, if there is one."""
-    mine, theirs = (", ".join(one.hex() for one in side) for side in sides)
-    if not mine or not theirs:
-        if not mine and not theirs:
+def describe_action(
+    assertion: MergeAssertion, sides: Sequence[Sequence[bytes]], command_line: str | None
+) -> str:
+    """Return a sentence that tells the operator what to do. `command_line` is the command, if there is one."""
+    patient_accounts, other_accounts = (", ".join(account.hex() for account in side) for side in sides)
+    if not patient_accounts or not other_accounts:
+        if not patient_accounts and not other_accounts:
             return "No account here has these identifiers: there is nothing to do."
-        return f"Only account {mine or theirs} is known here: there is nothing to do."
-    if mine == theirs:
-        way = (
+        return f"Only account {patient_accounts or other_accounts} is known here: there is nothing to do."
+    if patient_accounts == other_accounts:
+        advice = (
             "check which patient each of its records belongs to"
-            if claim.says == "two"
+            if assertion.says == "two"
             else "there is nothing to do"
         )
-        return f"Both identifiers belong to account {mine}: {way}."
-    way = f": {typed}" if typed is not None else ", with both wallets (docs/guides/users/cli.md)"
-    return f"Nothing was changed. If you have verified this for accounts {mine} and {theirs}, apply it{way}"
+        return f"Both identifiers belong to account {patient_accounts}: {advice}."
+    advice = (
+        f": {command_line}" if command_line is not None else ", with both wallets (docs/guides/users/cli.md)"
+    )
+    return f"Nothing was changed. If you have verified this for accounts {patient_accounts} and {other_accounts}, apply it{advice}"

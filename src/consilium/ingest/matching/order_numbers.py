@@ -14,22 +14,32 @@ from consilium.ingest.matching.record_index import RecordIndex, Versions
 
 
 def outdated_duplicates(index: RecordIndex) -> Iterator[tuple[tuple[int, int], Versions]]:
-    """Yield each resource that has a newer version under its other key, with the later of their two times."""
-    claims: dict[bytes, list[Versions]] = {}
+    """Yield each resource that has a newer version under its other order number, with the later of the two times."""
+    resources_by_alias: dict[bytes, list[Versions]] = {}
     for versions in index.resources:
         if versions and versions[-1].alias:
-            claims.setdefault(versions[-1].alias, []).append(versions)
-    for alias, (own, *others) in claims.items():
-        other = index.find(alias)
+            resources_by_alias.setdefault(versions[-1].alias, []).append(versions)
+    for alias, (aliasing_versions, *rival_resources) in resources_by_alias.items():
+        aliased_versions = index.find(alias)
         # A number that several orders share identifies none of them.
-        if others or other is own or not own or not other or _differ(own[-1], other[-1]):
+        if (
+            rival_resources
+            or aliased_versions is aliasing_versions
+            or not aliasing_versions
+            or not aliased_versions
+            or _have_different_codes(aliasing_versions[-1], aliased_versions[-1])
+        ):
             continue
-        newer, older = (own, other) if supersedes(own[-1], other) else (other, own)
-        is_stated = not newer[-1].withdrawal or newer[-1].stage is Stage.RETRACTED
-        if is_stated and not older[-1].withdrawal:
+        newer, older = (
+            (aliasing_versions, aliased_versions)
+            if supersedes(aliasing_versions[-1], aliased_versions)
+            else (aliased_versions, aliasing_versions)
+        )
+        is_sender_version = not newer[-1].withdrawal or newer[-1].stage is Stage.RETRACTED
+        if is_sender_version and not older[-1].withdrawal:
             yield max(newer[-1].sent_at, older[-1].sent_at), older
 
 
-def _differ(one: RecordFingerprint, other: RecordFingerprint) -> bool:
+def _have_different_codes(first: RecordFingerprint, second: RecordFingerprint) -> bool:
     """Return whether two resources have different codes, such as two medications."""
-    return bool(one.codes and other.codes) and one.codes.isdisjoint(other.codes)
+    return bool(first.codes and second.codes) and first.codes.isdisjoint(second.codes)

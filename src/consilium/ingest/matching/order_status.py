@@ -10,28 +10,30 @@ from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.record_index import RecordIndex
 
 ORDERS: Final = frozenset({"MedicationRequest", "ServiceRequest"})
-_members: Final = msgspec.json.Decoder(dict[str, msgspec.Raw])
+_members_decoder: Final = msgspec.json.Decoder(dict[str, msgspec.Raw])
 
 
 def status_key(group: bytes) -> bytes:
-    """Return the name under which the index keeps an order's latest status change."""
+    """Return the key under which the index stores an order's latest status change."""
     return b"status " + group
 
 
 def later_status(index: RecordIndex, order: RecordFingerprint) -> str:
-    """Return the status of the latest change under either of an order's numbers, unless the order is more recent."""
+    """Return the latest status change for either of an order's numbers, unless the order is newer than that change."""
     if order.kind not in ORDERS or order.withdrawal:
         return ""
     changes = [
-        one for group in (order.group, order.alias_group) for one in index.find(status_key(group))[-1:]
+        change for group in (order.group, order.alias_group) for change in index.find(status_key(group))[-1:]
     ]
-    latest = max(changes, key=lambda one: one.sent_at, default=None)
-    return latest.status if latest is not None and latest.sent_at >= order.sent_at else ""
+    latest_change = max(changes, key=lambda change: change.sent_at, default=None)
+    return (
+        latest_change.status if latest_change is not None and latest_change.sent_at >= order.sent_at else ""
+    )
 
 
 def with_status(order: bytes, kind: str, status: str) -> bytes:
     """Return an order with another status, given as a code of MedicationRequest. Other elements keep their bytes."""
     is_revoked = kind == "ServiceRequest" and status in ("cancelled", "stopped")
-    members = _members.decode(order)
+    members = _members_decoder.decode(order)
     members["status"] = msgspec.Raw(msgspec.json.encode("revoked" if is_revoked else status))
     return msgspec.json.encode(members)

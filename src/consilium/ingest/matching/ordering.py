@@ -11,28 +11,35 @@ from collections.abc import Sequence
 from consilium.ingest.matching.fingerprints import RecordFingerprint, Stage
 
 
-def supersedes(new: RecordFingerprint, versions: Sequence[RecordFingerprint]) -> bool:
+def supersedes(incoming: RecordFingerprint, versions: Sequence[RecordFingerprint]) -> bool:
     """Return whether a version is newer than the last of a resource's known `versions`."""
     newest = versions[-1]
-    if new.key:
-        return _follows_by_sender(new, newest) or _is_new_value(new, versions)
-    is_setback = new.stage is Stage.PRELIMINARY and newest.stage is not Stage.PRELIMINARY
-    if is_setback and (0 < new.sent_ms <= newest.sent_ms or not newest.updated_ms):
+    if incoming.key:
+        return _follows_by_sender(incoming, newest) or _is_new_value(incoming, versions)
+    is_setback = incoming.stage is Stage.PRELIMINARY and newest.stage is not Stage.PRELIMINARY
+    if is_setback and (0 < incoming.sent_ms <= newest.sent_ms or not newest.updated_ms):
         return False
-    if new.updated_ms and new.updated_ms != newest.updated_ms:
-        return new.updated_ms > newest.updated_ms
-    if newest.withdrawal and new.updated_ms:
+    if incoming.updated_ms and incoming.updated_ms != newest.updated_ms:
+        return incoming.updated_ms > newest.updated_ms
+    if newest.withdrawal and incoming.updated_ms:
         return False
-    if new.sequence and newest.sequence and new.sequence != newest.sequence and not newest.withdrawal:
-        return new.sequence > newest.sequence
-    if not _follows_by_sender(new._replace(sequence=0), newest._replace(sequence=0)):
+    if (
+        incoming.sequence
+        and newest.sequence
+        and incoming.sequence != newest.sequence
+        and not newest.withdrawal
+    ):
+        return incoming.sequence > newest.sequence
+    if not _follows_by_sender(incoming._replace(sequence=0), newest._replace(sequence=0)):
         return False
     # Without any time, content that was replaced before comes from an older export.
-    return all(new.content != one.content for one in versions)
+    return all(incoming.content != version.content for version in versions)
 
 
 def is_deleted_by(deletion: RecordFingerprint, newest: RecordFingerprint) -> bool:
-    """Return whether a deletion applies to a resource's newest version, which it does unless it is older."""
+    """Return whether a deletion applies to a resource's newest version. It applies unless it is older than that
+    version.
+    """
     if not deletion.sent_ms:
         return True
     if not newest.key:
@@ -43,16 +50,28 @@ def is_deleted_by(deletion: RecordFingerprint, newest: RecordFingerprint) -> boo
     return (deletion.sent_ms, deletion.sequence) >= (newest.sent_ms, newest.sequence)
 
 
-def _is_new_value(new: RecordFingerprint, versions: Sequence[RecordFingerprint]) -> bool:
-    """Return whether a version has the times of a retraction, but is not what was retracted."""
-    newest, retracted = versions[-1], {one.essence for one in versions} - {b""}
-    is_tie = bool(newest.withdrawal) and (new.sent_ms, new.sequence) == (newest.sent_ms, newest.sequence)
-    return is_tie and new.stage is not Stage.PRELIMINARY and bool(retracted) and new.essence not in retracted
+def _is_new_value(incoming: RecordFingerprint, versions: Sequence[RecordFingerprint]) -> bool:
+    """Return whether a version has the same timestamps as a retraction, but differs from the retracted content."""
+    newest, retracted_essences = versions[-1], {version.essence for version in versions} - {b""}
+    is_tie = bool(newest.withdrawal) and (incoming.sent_ms, incoming.sequence) == (
+        newest.sent_ms,
+        newest.sequence,
+    )
+    return (
+        is_tie
+        and incoming.stage is not Stage.PRELIMINARY
+        and bool(retracted_essences)
+        and incoming.essence not in retracted_essences
+    )
 
 
-def _follows_by_sender(new: RecordFingerprint, newest: RecordFingerprint) -> bool:
-    if (new.stage is Stage.PRELIMINARY) != (newest.stage is Stage.PRELIMINARY):
+def _follows_by_sender(incoming: RecordFingerprint, newest: RecordFingerprint) -> bool:
+    if (incoming.stage is Stage.PRELIMINARY) != (newest.stage is Stage.PRELIMINARY):
         return newest.stage is Stage.PRELIMINARY
-    if not new.sent_ms or not newest.sent_ms:
+    if not incoming.sent_ms or not newest.sent_ms:
         return True
-    return (new.sent_ms, new.stage, new.sequence) >= (newest.sent_ms, newest.stage, newest.sequence)
+    return (incoming.sent_ms, incoming.stage, incoming.sequence) >= (
+        newest.sent_ms,
+        newest.stage,
+        newest.sequence,
+    )

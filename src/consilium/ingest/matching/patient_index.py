@@ -18,14 +18,16 @@ _HAS_TERM: Final = sa.select(TERMS.c.term).where(
 
 
 def add_terms(transaction: DatabaseTransaction, patient: PatientRef, resource: bytes) -> None:
-    """Index a valid Patient resource. One more row stands for the whole resource, so that a repeat costs one lookup."""
+    """Index a valid Patient resource. An extra row marks the whole resource, so that a repeat costs one lookup."""
     database = transaction.database
     marker = database.lookup("intake.indexed", resource)
     if transaction.execute(_HAS_TERM, {"term": marker, "of": patient}).first() is None:
         # A resource without terms leaves no row, so that the account still counts as not indexed.
-        hashes = _hashes(database, terms_of(json.loads(resource)))
+        hashes = _hash_terms(database, terms_of(json.loads(resource)))
         if hashes:
-            transaction.insert_new(TERMS, [{"term": one, "patient": patient} for one in (marker, *hashes)])
+            transaction.insert_new(
+                TERMS, [{"term": term_hash, "patient": patient} for term_hash in (marker, *hashes)]
+            )
 
 
 def add_recorded(database: Database, account: bytes, record: bytes, resource: bytes) -> None:
@@ -59,18 +61,23 @@ def accounts_query(database: Database, groups: Sequence[Collection[Term]], limit
     """
     if not groups:
         return ACCOUNTS.select().limit(limit)
-    first = TERMS.alias("first")
-    patients = sa.select(first.c.patient).where(first.c.term.in_(_hashes(database, groups[0])))
+    first_terms = TERMS.alias("first")
+    patients = sa.select(first_terms.c.patient).where(
+        first_terms.c.term.in_(_hash_terms(database, groups[0]))
+    )
     for group in groups[1:]:
-        other = TERMS.alias()
+        other_terms = TERMS.alias()
         patients = patients.where(
-            sa.exists().where(other.c.patient == first.c.patient, other.c.term.in_(_hashes(database, group)))
+            sa.exists().where(
+                other_terms.c.patient == first_terms.c.patient,
+                other_terms.c.term.in_(_hash_terms(database, group)),
+            )
         )
     return ACCOUNTS.select().where(ACCOUNTS.c.patient.in_(patients.distinct().limit(limit)))
 
 
-def _hashes(database: Database, terms: Collection[Term]) -> list[bytes]:
+def _hash_terms(database: Database, terms: Collection[Term]) -> list[bytes]:
     return [
-        database.lookup("intake.term", *(part.encode("utf-8", "surrogatepass") for part in one))
-        for one in terms
+        database.lookup("intake.term", *(part.encode("utf-8", "surrogatepass") for part in term))
+        for term in terms
     ]

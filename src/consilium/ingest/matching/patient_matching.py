@@ -63,15 +63,15 @@ class Document(Protocol):
 class Wallets(Protocol):
     """A lookup of the patient wallets that are available locally."""
 
-    def known(self, key: PatientKey) -> bytes | None:
+    def duplicates(self, key: PatientKey) -> bytes | None:
         """Return the identity of the wallet for a patient key, or None."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class OperatorChoice:
-    """The operator's instruction: use this account (16 bytes), create a new patient, or accept differences for
-    `reason`.
+    """The operator's choice for a file: use a given account (16 bytes), create a new patient, or accept demographic
+    differences for a stated `reason`.
 
     `basis` says who chose the account. A source's `reference` to it is checked like a record number, and a match
     that the ingestion queue has `verified` is not checked again.
@@ -89,11 +89,11 @@ class OperatorChoice:
 
 @dataclass(frozen=True, slots=True)
 class MatchedPatient:
-    """A file's matched patient, with warnings. `known.identity` is empty until the account is created."""
+    """A file's matched patient, with warnings. `patient.identity` is empty until the account is created."""
 
-    known: KnownPerson
+    duplicates: KnownPerson
     notes: tuple[str, ...] = ()
-    confirmed: Confirmation | None = None
+    confirmation: Confirmation | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,16 +101,18 @@ class _Candidate:
     """A file with its Patient resource and identifiers."""
 
     file: Document
-    said: PatientIdentifiers
+    identifiers: PatientIdentifiers
     patient: Mapping[str, Any]
 
-    def traits(self, known: Traits | None) -> Traits:
-        """Hash the file's demographics with the salt of `known`, so that they can be compared."""
-        return read_traits(self.patient, secrets.token_bytes(SALT_BYTES) if known is None else known.salt)
+    def hash_traits(self, stored_traits: Traits | None) -> Traits:
+        """Hash the file's demographics with the salt of `stored_traits`, so that they can be compared."""
+        return read_traits(
+            self.patient, secrets.token_bytes(SALT_BYTES) if stored_traits is None else stored_traits.salt
+        )
 
-    def confirmed(self, differing: Sequence[str], reason: str) -> Confirmation:
+    def build_confirmation(self, differing_fields: Sequence[str], reason: str) -> Confirmation:
         """Return a record of the operator's confirmation."""
-        return Confirmation(self.file.sha256, ", ".join(differing), reason, wall_ms())
+        return Confirmation(self.file.sha256, ", ".join(differing_fields), reason, wall_ms())
 
 
 class PatientMatcher:
@@ -121,23 +123,23 @@ class PatientMatcher:
         wallets: Wallets,
         journal: IntakeJournal,
         systems: Iterable[str] = (),
-        word: OperatorChoice | None = None,
+        choice: OperatorChoice | None = None,
     ) -> None:
         self._wallets = wallets
         self._journal = journal
         self._systems = tuple(systems)
-        self._word = word or OperatorChoice()
-        self._found: dict[PatientKey, bytes | None] = {}
-        self._people: dict[PatientKey, KnownPerson] = {}
+        self._choice = choice or OperatorChoice()
+        self._accounts_by_key: dict[PatientKey, bytes | None] = {}
+        self._patients_by_key: dict[PatientKey, KnownPerson] = {}
         """The patients seen in this run, by main key."""
-        self._names: dict[PatientKey, dict[PatientKey, None]] = {}
+        self._main_keys_by_key: dict[PatientKey, dict[PatientKey, None]] = {}
         """Maps each key to the main keys of the patients that have it."""
-        self._owners: dict[bytes, MatchedPatient] = {}
+        self._matches_by_file: dict[bytes, MatchedPatient] = {}
 
     @property
-    def named(self) -> bool:
+    def has_specified_account(self) -> bool:
         """Whether the operator specified the account."""
-        return self._word.patient is not None
+        return self._choice.patient is not None
 
     def owner(self, file: Document) -> MatchedPatient:
         """Return the file's patient.
@@ -146,288 +148,364 @@ class PatientMatcher:
             Refused: `bundle.another_patient`, `bundle.person_differs`, `bundle.person_unclear`,
                 `database.*` or `wallet.*`.
         """
-        found = self._owners.get(file.sha256)
-        if found is None:
-            found = self._decide(file)
-            self.adopt(file, found)
-        return found
+        match = self._matches_by_file.get(file.sha256)
+        if match is None:
+            match = self._match(file)
+            self.adopt(file, match)
+        return match
 
     def adopt(self, file: Document, owner: MatchedPatient) -> None:
         """Use a match that may come from another matcher of the same run, unless the file already has one."""
-        if self._owners.setdefault(file.sha256, owner) is owner:
-            self._people[owner.known.person] = owner.known
-            for key in owner.known.keys:
-                self._names.setdefault(key, {})[owner.known.person] = None
+        if self._matches_by_file.setdefault(file.sha256, owner) is owner:
+            self._patients_by_key[owner.duplicates.person] = owner.duplicates
+            for key in owner.duplicates.keys:
+                self._main_keys_by_key.setdefault(key, {})[owner.duplicates.person] = None
 
-    def opened(self, file: Document, identity: bytes) -> None:
+    def record_account(self, file: Document, identity: bytes) -> None:
         """Durably record the file's patient under their account, once that exists."""
         owner = self.owner(file)
         self._store(file, owner, identity)
         self._remember(file, owner, identity)
 
-    async def opened_grouped(self, file: Document, identity: bytes) -> None:
-        """Do as `opened` does for a file that has been matched, in a commit that concurrent imports share."""
-        owner = self._owners[file.sha256]
+    async def record_account_grouped(self, file: Document, identity: bytes) -> None:
+        """Run `record_account` for a file that has been matched, in a commit that concurrent imports share."""
+        owner = self._matches_by_file[file.sha256]
         await self._journal.database.write_grouped(self._store, file, owner, identity)
         self._remember(file, owner, identity)
 
     def _store(self, file: Document, owner: MatchedPatient, identity: bytes) -> None:
         # Details from later files of the run are stored when those files are imported.
-        known = owner.known._replace(identity=identity)
-        self._journal.note_known(known, owner.confirmed, file.bundle.patient.raw)
+        patient = owner.duplicates._replace(identity=identity)
+        self._journal.note_known(patient, owner.confirmation, file.bundle.patient.raw)
 
     def _remember(self, file: Document, owner: MatchedPatient, identity: bytes) -> None:
-        known = owner.known._replace(identity=identity)
-        self._owners[file.sha256] = replace(owner, known=known, confirmed=None)
-        self._found[known.person] = identity
-        self._people[known.person] = self._people[known.person]._replace(identity=identity)
+        patient = owner.duplicates._replace(identity=identity)
+        self._matches_by_file[file.sha256] = replace(owner, duplicates=patient, confirmation=None)
+        self._accounts_by_key[patient.person] = identity
+        self._patients_by_key[patient.person] = self._patients_by_key[patient.person]._replace(
+            identity=identity
+        )
 
     # --- matching -----------------------------------------------------------------------------------------------------
 
-    def _decide(self, file: Document) -> MatchedPatient:
+    def _match(self, file: Document) -> MatchedPatient:
         entry = file.bundle.patient
         patient = json.loads(entry.raw)
-        said = says_who(patient, entry.full_url, self._systems)
-        asked = _Candidate(file, said, patient)
-        if self._word.patient is not None:
-            return self._named(asked, self._word.patient)
-        by_number = self._by_number(said)
-        if self._word.new:
-            return self._new(asked, taken=bool(by_number))
-        return self._same_file(asked) or self._numbered(asked, by_number) or self._released(asked)
+        identifiers = says_who(patient, entry.full_url, self._systems)
+        incoming = _Candidate(file, identifiers, patient)
+        if self._choice.patient is not None:
+            return self._match_specified(incoming, self._choice.patient)
+        number_matches = self._find_by_number(identifiers)
+        if self._choice.new:
+            return self._new_patient(incoming, is_number_taken=bool(number_matches))
+        return (
+            self._match_same_file(incoming)
+            or self._match_by_number(incoming, number_matches)
+            or self._match_legacy_key(incoming)
+        )
 
-    def _named(self, asked: _Candidate, identity: bytes) -> MatchedPatient:
+    def _match_specified(self, incoming: _Candidate, identity: bytes) -> MatchedPatient:
         """Check the file against the account that the operator specified."""
-        known = self._known(identity)
-        found = {one.identity for key in asked.said.keys for one in self._journal.known_by(key)} - {identity}
-        if known is None:
-            key = self._name(asked, taken=bool(found))
-            known = KnownPerson(identity, key, (), read_traits({}, secrets.token_bytes(SALT_BYTES)))
-        if self._wallet(known.person) != identity:
+        patient = self._find_by_account(identity)
+        other_accounts = {
+            stored_patient.identity
+            for key in incoming.identifiers.keys
+            for stored_patient in self._journal.known_by(key)
+        } - {identity}
+        if patient is None:
+            key = self._choose_key(incoming, is_number_taken=bool(other_accounts))
+            patient = KnownPerson(identity, key, (), read_traits({}, secrets.token_bytes(SALT_BYTES)))
+        if self._wallet_account(patient.person) != identity:
             raise Refused(
                 "bundle.person_unclear",
                 f"no wallet was found for account {identity.hex()}: give --patient-wallet or the folder that "
                 "has it, or omit --patients to record without the wallet",
             )
-        if self._word.basis == "verified":
-            return MatchedPatient(known)
-        told = asked.traits(known.traits)
-        if known.traits is None:
+        if self._choice.basis == "verified":
+            return MatchedPatient(patient)
+        file_traits = incoming.hash_traits(patient.traits)
+        if patient.traits is None:
             # Release 499cb9f stored only the patient key.
-            same = known.person in (*asked.said.keys, *(one.key for one in asked.said.released))
-            return self._accept(asked, known, () if same else (NUMBER,), refused=not same, named=True)
-        differing = differences(known.traits, told)
-        is_conflict = self._word.basis == "reference" and is_another_name(known.traits, told)
-        refused = len(differing) > DIFFERENCES_MAX or is_conflict
-        if differing and not {number.key for number in known.numbers} & set(asked.said.keys):
+            has_same_key = patient.person in (
+                *incoming.identifiers.keys,
+                *(legacy_key.key for legacy_key in incoming.identifiers.legacy_keys),
+            )
+            return self._accept(
+                incoming,
+                patient,
+                () if has_same_key else (NUMBER,),
+                needs_confirmation=not has_same_key,
+                is_specified=True,
+            )
+        differing_fields = differences(patient.traits, file_traits)
+        is_conflict = self._choice.basis == "reference" and is_another_name(patient.traits, file_traits)
+        needs_confirmation = len(differing_fields) > DIFFERENCES_MAX or is_conflict
+        if differing_fields and not {number.key for number in patient.numbers} & set(
+            incoming.identifiers.keys
+        ):
             # No record number matches, so at least the name or birth date must agree.
-            refused = refused or not something_agrees(known.traits, told)
-        if _other_number(known, asked.said):
-            differing, refused = (NUMBER, *differing), not agree(known.traits, told)
-        owner = self._accept(asked, known, differing, refused=refused, named=True)
-        if found:
+            needs_confirmation = needs_confirmation or not something_agrees(patient.traits, file_traits)
+        if _has_other_number(patient, incoming.identifiers):
+            differing_fields, needs_confirmation = (
+                (NUMBER, *differing_fields),
+                not agree(patient.traits, file_traits),
+            )
+        owner = self._accept(
+            incoming, patient, differing_fields, needs_confirmation=needs_confirmation, is_specified=True
+        )
+        if other_accounts:
             note = (
-                f"account {_listed(one.hex() for one in found)} has the same record number: this patient may "
+                f"account {_join_with_and(account.hex() for account in other_accounts)} has the same record number: this patient may "
                 "have two accounts"
             )
             return replace(owner, notes=(*owner.notes, note))
         return owner
 
-    def _same_file(self, asked: _Candidate) -> MatchedPatient | None:
+    def _match_same_file(self, incoming: _Candidate) -> MatchedPatient | None:
         """Match the account for which the identical file was imported before."""
-        for noted in self._journal.imports(asked.file.sha256):
-            known = self._known(noted.patient)
-            if known is not None and self._wallet(known.person) == noted.patient:
-                differing = (
-                    () if known.traits is None else differences(known.traits, asked.traits(known.traits))
+        for earlier_import in self._journal.imports(incoming.file.sha256):
+            patient = self._find_by_account(earlier_import.patient)
+            if patient is not None and self._wallet_account(patient.person) == earlier_import.patient:
+                differing_fields = (
+                    ()
+                    if patient.traits is None
+                    else differences(patient.traits, incoming.hash_traits(patient.traits))
                 )
-                return self._accept(asked, known, differing, refused=False)
-            if noted.done:
-                raise _elsewhere([noted.patient])
+                return self._accept(incoming, patient, differing_fields, needs_confirmation=False)
+            if earlier_import.is_done:
+                raise _wallet_missing_error([earlier_import.patient])
         return None
 
-    def _numbered(self, asked: _Candidate, found: Sequence[KnownPerson]) -> MatchedPatient | None:
+    def _match_by_number(
+        self, incoming: _Candidate, number_matches: Sequence[KnownPerson]
+    ) -> MatchedPatient | None:
         """Match the account that has one of the file's medical record numbers."""
-        if not found:
+        if not number_matches:
             return None
-        here = [
-            known for known in found if not known.identity or self._wallet(known.person) == known.identity
+        local_matches = [
+            patient
+            for patient in number_matches
+            if not patient.identity or self._wallet_account(patient.person) == patient.identity
         ]
-        if not here:
-            raise _elsewhere([known.identity for known in found])
-        if len(here) > 1:
-            here = [
-                one for one in here if one.traits is not None and agree(one.traits, asked.traits(one.traits))
+        if not local_matches:
+            raise _wallet_missing_error([patient.identity for patient in number_matches])
+        if len(local_matches) > 1:
+            local_matches = [
+                match
+                for match in local_matches
+                if match.traits is not None and agree(match.traits, incoming.hash_traits(match.traits))
             ]
-        if len(here) != 1:
-            several = _listed(dict.fromkeys(one.identity.hex() or "that of an earlier file" for one in found))
+        if len(local_matches) != 1:
+            account_list = _join_with_and(
+                dict.fromkeys(match.identity.hex() or "that of an earlier file" for match in number_matches)
+            )
             raise Refused(
                 "bundle.person_unclear",
-                f"its record numbers belong to several accounts: {several}. Import this file separately, and "
+                f"its record numbers belong to several accounts: {account_list}. Import this file separately, and "
                 "choose the account with --patient ID",
             )
-        (known,) = here
-        if known.traits is None:
-            return self._accept(asked, known, (), refused=False)
-        told = asked.traits(known.traits)
-        differing = differences(known.traits, told)
-        refused = len(differing) > DIFFERENCES_MAX or is_another_name(known.traits, told)
-        return self._accept(asked, known, differing, refused=refused)
+        (patient,) = local_matches
+        if patient.traits is None:
+            return self._accept(incoming, patient, (), needs_confirmation=False)
+        file_traits = incoming.hash_traits(patient.traits)
+        differing_fields = differences(patient.traits, file_traits)
+        needs_confirmation = len(differing_fields) > DIFFERENCES_MAX or is_another_name(
+            patient.traits, file_traits
+        )
+        return self._accept(incoming, patient, differing_fields, needs_confirmation=needs_confirmation)
 
-    def _released(self, asked: _Candidate) -> MatchedPatient:
+    def _match_legacy_key(self, incoming: _Candidate) -> MatchedPatient:
         """Match an account that release 499cb9f keyed by a non-unique identifier, or else create a new patient.
 
         The match must be certain or confirmed by the operator.
         """
         notes: dict[str, None] = {}
-        for released, known in self._by_released(asked.said):
-            told = asked.traits(known.traits)
-            if known.traits is not None and agree(known.traits, told):
-                return self._accept(asked, known, (), refused=False)
-            differing = () if known.traits is None else differences(known.traits, told)
-            if released.trusted:
-                return self._accept(asked, known, differing, refused=len(differing) > DIFFERENCES_MAX)
-            if len(differing) > DIFFERENCES_MAX:
+        for legacy_key, patient in self._find_by_legacy_key(incoming.identifiers):
+            file_traits = incoming.hash_traits(patient.traits)
+            if patient.traits is not None and agree(patient.traits, file_traits):
+                return self._accept(incoming, patient, (), needs_confirmation=False)
+            differing_fields = () if patient.traits is None else differences(patient.traits, file_traits)
+            if legacy_key.is_trusted:
+                return self._accept(
+                    incoming,
+                    patient,
+                    differing_fields,
+                    needs_confirmation=len(differing_fields) > DIFFERENCES_MAX,
+                )
+            if len(differing_fields) > DIFFERENCES_MAX:
                 continue
-            if self._word.reason:
-                return self._accept(asked, known, differing or (NUMBER,), refused=True)
-            if not released.nobody:
+            if self._choice.reason:
+                return self._accept(incoming, patient, differing_fields or (NUMBER,), needs_confirmation=True)
+            if not legacy_key.is_placeholder:
                 raise Refused(
                     "bundle.person_unclear",
-                    f"account {known.identity.hex()} was opened under an identifier that several people can "
+                    f"account {patient.identity.hex()} was opened under an identifier that several people can "
                     'have. Import this file separately: with --confirm-person "HOW YOU KNOW" if it is the '
                     "same person, or with --patient new if not",
                 )
             note = (
-                f"account {known.identity.hex()} was opened under a placeholder identifier that this file "
+                f"account {patient.identity.hex()} was opened under a placeholder identifier that this file "
                 "also has"
             )
             notes[f"{note}: if it is the same person, import their files with --patient"] = None
-        opened = self._new(asked, taken=False)
-        return replace(opened, notes=(*notes, *opened.notes))
+        new_match = self._new_patient(incoming, is_number_taken=False)
+        return replace(new_match, notes=(*notes, *new_match.notes))
 
-    def _new(self, asked: _Candidate, *, taken: bool) -> MatchedPatient:
+    def _new_patient(self, incoming: _Candidate, *, is_number_taken: bool) -> MatchedPatient:
         """Treat the file's patient as new."""
-        key = self._name(asked, taken=taken)
-        known = KnownPerson(self._wallet(key) or b"", key, asked.said.all, asked.traits(None))
-        return MatchedPatient(known, () if asked.said.keys else (NO_NUMBER,))
+        key = self._choose_key(incoming, is_number_taken=is_number_taken)
+        patient = KnownPerson(
+            self._wallet_account(key) or b"", key, incoming.identifiers.all, incoming.hash_traits(None)
+        )
+        return MatchedPatient(patient, () if incoming.identifiers.keys else (NO_NUMBER,))
 
-    def _name(self, asked: _Candidate, *, taken: bool) -> PatientKey:
+    def _choose_key(self, incoming: _Candidate, *, is_number_taken: bool) -> PatientKey:
         """Choose a new account's key: its best record number, or the file's hash if there is none or it is taken."""
-        return asked.said.keys[0] if asked.said.keys and not taken else document_key(asked.file.sha256)
+        return (
+            incoming.identifiers.keys[0]
+            if incoming.identifiers.keys and not is_number_taken
+            else document_key(incoming.file.sha256)
+        )
 
     def _accept(
         self,
-        asked: _Candidate,
-        known: KnownPerson,
-        differing: Sequence[str],
+        incoming: _Candidate,
+        patient: KnownPerson,
+        differing_fields: Sequence[str],
         *,
-        refused: bool,
-        named: bool = False,
+        needs_confirmation: bool,
+        is_specified: bool = False,
     ) -> MatchedPatient:
         """Accept a match with its differences.
 
-        If `refused` is set, raise an error unless the operator confirmed it.
+        If `needs_confirmation` is set, raise an error unless the operator confirmed it.
         """
-        reason = self._word.reason
-        if refused and not reason:
-            raise _differs(known, differing, named=named)
-        if differing and not reason:
+        reason = self._choice.reason
+        if needs_confirmation and not reason:
+            raise _mismatch_error(patient, differing_fields, is_specified=is_specified)
+        if differing_fields and not reason:
             # Do not store unconfirmed details, because they may be another person's.
-            account = f"account {known.identity.hex()}" if known.identity else "a patient of an earlier file"
+            account = (
+                f"account {patient.identity.hex()}" if patient.identity else "a patient of an earlier file"
+            )
             note = (
-                f"{_told(differing)} the stored demographics of {account}: check that it is the same person, and "
+                f"{_describe_differences(differing_fields)} the stored demographics of {account}: check that it is the same person, and "
                 'confirm with --confirm-person "HOW YOU KNOW"'
             )
-            return MatchedPatient(known, (note,))
-        told = asked.traits(known.traits)
-        learnt = known._replace(
-            numbers=tuple(dict.fromkeys((*known.numbers, *asked.said.all))),
-            traits=told if known.traits is None else joined(known.traits, told),
+            return MatchedPatient(patient, (note,))
+        file_traits = incoming.hash_traits(patient.traits)
+        updated_patient = patient._replace(
+            numbers=tuple(dict.fromkeys((*patient.numbers, *incoming.identifiers.all))),
+            traits=file_traits if patient.traits is None else joined(patient.traits, file_traits),
         )
-        return MatchedPatient(learnt, (), asked.confirmed(differing, reason) if differing else None)
+        return MatchedPatient(
+            updated_patient,
+            (),
+            incoming.build_confirmation(differing_fields, reason) if differing_fields else None,
+        )
 
     # --- lookups ------------------------------------------------------------------------------------------------------
 
-    def _by_number(self, said: PatientIdentifiers) -> list[KnownPerson]:
+    def _find_by_number(self, identifiers: PatientIdentifiers) -> list[KnownPerson]:
         """Return the patients with one of the current record numbers, or failing that, a former one."""
-        for numbers in (said.numbers, said.former):
-            found = {one.identity or one.person: one for number in numbers for one in self._with(number.key)}
-            if found:
-                return list(found.values())
+        for numbers in (identifiers.numbers, identifiers.former):
+            patients_by_id = {
+                patient.identity or patient.person: patient
+                for number in numbers
+                for patient in self._find_by_key(number.key)
+            }
+            if patients_by_id:
+                return list(patients_by_id.values())
         return []
 
-    def _by_released(self, said: PatientIdentifiers) -> list[tuple[LegacyKey, KnownPerson]]:
+    def _find_by_legacy_key(self, identifiers: PatientIdentifiers) -> list[tuple[LegacyKey, KnownPerson]]:
         """Return the local accounts that release 499cb9f may have created for this patient, most reliable first."""
         return [
-            (released, known)
-            for released in sorted(said.released, key=lambda one: (not one.trusted, one.nobody))
-            for known in self._with(released.key)
-            if known.identity and self._wallet(known.person) == known.identity
+            (legacy_key, patient)
+            for legacy_key in sorted(
+                identifiers.legacy_keys,
+                key=lambda legacy_key: (not legacy_key.is_trusted, legacy_key.is_placeholder),
+            )
+            for patient in self._find_by_key(legacy_key.key)
+            if patient.identity and self._wallet_account(patient.person) == patient.identity
         ]
 
-    def _with(self, key: PatientKey) -> list[KnownPerson]:
+    def _find_by_key(self, key: PatientKey) -> list[KnownPerson]:
         """Return the patients with this key, from the journal, the current run and the wallet names."""
-        found = {known.identity: self._newest(known) for known in self._journal.known_by(key)}
-        wallet = self._wallet(key)
-        if wallet is not None and wallet not in found:
-            found[wallet] = self._known(wallet) or KnownPerson(wallet, key)
-        met = [self._people[name] for name in self._names.get(key, ())]
-        return [*found.values(), *(known for known in met if known.identity not in found)]
+        patients_by_account = {
+            patient.identity: self._latest_details(patient) for patient in self._journal.known_by(key)
+        }
+        wallet_account = self._wallet_account(key)
+        if wallet_account is not None and wallet_account not in patients_by_account:
+            patients_by_account[wallet_account] = self._find_by_account(wallet_account) or KnownPerson(
+                wallet_account, key
+            )
+        run_patients = [self._patients_by_key[main_key] for main_key in self._main_keys_by_key.get(key, ())]
+        return [
+            *patients_by_account.values(),
+            *(patient for patient in run_patients if patient.identity not in patients_by_account),
+        ]
 
-    def _known(self, identity: bytes) -> KnownPerson | None:
-        known = self._journal.known(identity)
-        if known is not None:
-            return self._newest(known)
-        return next((one for one in self._people.values() if one.identity == identity), None)
+    def _find_by_account(self, identity: bytes) -> KnownPerson | None:
+        stored_patient = self._journal.duplicates(identity)
+        if stored_patient is not None:
+            return self._latest_details(stored_patient)
+        return next(
+            (patient for patient in self._patients_by_key.values() if patient.identity == identity), None
+        )
 
-    def _newest(self, known: KnownPerson) -> KnownPerson:
-        met = self._people.get(known.person)
-        return known if met is None or met.identity != known.identity else met
+    def _latest_details(self, stored_patient: KnownPerson) -> KnownPerson:
+        run_patient = self._patients_by_key.get(stored_patient.person)
+        return (
+            stored_patient
+            if run_patient is None or run_patient.identity != stored_patient.identity
+            else run_patient
+        )
 
-    def _wallet(self, key: PatientKey) -> bytes | None:
-        if key not in self._found:  # Cache the result, because opening a wallet is slow.
-            self._found[key] = self._wallets.known(key)
-        return self._found[key]
+    def _wallet_account(self, key: PatientKey) -> bytes | None:
+        if key not in self._accounts_by_key:  # Cache the result, because opening a wallet is slow.
+            self._accounts_by_key[key] = self._wallets.duplicates(key)
+        return self._accounts_by_key[key]
 
 
-def _other_number(known: KnownPerson, said: PatientIdentifiers) -> bool:
+def _has_other_number(patient: KnownPerson, identifiers: PatientIdentifiers) -> bool:
     """Return whether the patient and the file have different numbers in the same identifier system."""
-    for system in {number.system for number in said.numbers} - {""}:
-        theirs = {number.key for number in known.numbers if number.system == system}
-        if theirs and theirs.isdisjoint(said.keys):
+    for system in {number.system for number in identifiers.numbers} - {""}:
+        stored_keys = {number.key for number in patient.numbers if number.system == system}
+        if stored_keys and stored_keys.isdisjoint(identifiers.keys):
             return True
     return False
 
 
-def _differs(known: KnownPerson, differing: Sequence[str], *, named: bool) -> Refused:
-    account = f"account {known.identity.hex()}" if known.identity else "a patient of an earlier file"
-    same = 'If it is the same person, import this file separately with --confirm-person "HOW YOU KNOW"'
-    if named:
+def _mismatch_error(patient: KnownPerson, differing_fields: Sequence[str], *, is_specified: bool) -> Refused:
+    account = f"account {patient.identity.hex()}" if patient.identity else "a patient of an earlier file"
+    advice = 'If it is the same person, import this file separately with --confirm-person "HOW YOU KNOW"'
+    if is_specified:
         return Refused(
-            "bundle.another_patient", f"{_told(differing)} the stored demographics of {account}. {same}"
+            "bundle.another_patient",
+            f"{_describe_differences(differing_fields)} the stored demographics of {account}. {advice}",
         )
     detail = (
-        f"{_told(differing)} the stored demographics of {account}, which has the same record number. "
-        f"{same}; if it is another, "
+        f"{_describe_differences(differing_fields)} the stored demographics of {account}, which has the same record number. "
+        f"{advice}; if it is another, "
         "with --patient ID or --patient new"
     )
     return Refused("bundle.person_differs", detail)
 
 
-def _told(differing: Sequence[str]) -> str:
-    return f"{_listed(differing)} {'differs' if len(differing) == 1 else 'differ'} from"
+def _describe_differences(differing_fields: Sequence[str]) -> str:
+    return f"{_join_with_and(differing_fields)} {'differs' if len(differing_fields) == 1 else 'differ'} from"
 
 
-def _elsewhere(accounts: Iterable[bytes]) -> Refused:
+def _wallet_missing_error(accounts: Iterable[bytes]) -> Refused:
     return Refused(
         "bundle.person_unclear",
-        f"its patient has account {_listed(one.hex() for one in accounts)}, whose wallet is not in this "
+        f"its patient has account {_join_with_and(account.hex() for account in accounts)}, whose wallet is not in this "
         "folder. Give the folder that has it, or --patient-wallet, or --patient ID alone to record without "
         "the wallet. If it is another person, import this file separately with --patient new",
     )
 
 
-def _listed(words: Iterable[str]) -> str:
-    *first, last = words
-    return f"{', '.join(first)} and {last}" if first else last
+def _join_with_and(words: Iterable[str]) -> str:
+    *leading_words, last_word = words
+    return f"{', '.join(leading_words)} and {last_word}" if leading_words else last_word

@@ -1,7 +1,7 @@
 """Bring the import journal up to date with the records that the institution has written to a patient's chart.
 
-The journal lacks the records that the SDK or release 499cb9f wrote, and those from after the backup that it was
-restored from. Release ef180154 stored too little about each record to order its versions. The institution can decrypt
+The journal lacks the records that the SDK or release 499cb9f wrote. After a restore, it also lacks those that are newer
+than the backup. Release ef180154 stored too little about each record to order its versions. The institution can decrypt
 its own records, so it fingerprints such records once.
 """
 
@@ -52,21 +52,23 @@ class OwnRecord(NamedTuple):
     raw: bytes = b""
 
 
-async def read_own_record(session: Session, identifier: bytes) -> OwnRecord | None:
+async def read_own_record(session: Session, record_id: bytes) -> OwnRecord | None:
     """Decrypt one of the institution's records, or return None if it cannot be read. Raises Refused `rpc.*`."""
-    record = await session.state(records.RECORDS, identifier)
+    record = await session.state(records.RECORDS, record_id)
     if record is None:
         return None
     try:
-        opened = await open_own(session, identifier, record)
+        decrypted_record = await open_own(session, record_id, record)
     except Refused as refusal:
         if refusal.code.startswith(_UNREADABLE):
             return None
         raise
-    header = opened.header.fields
+    header = decrypted_record.header.fields
     try:
         return OwnRecord(
-            header, parse(opened.payload) if header.media_type == _FHIR_JSON else {}, opened.payload
+            header,
+            parse(decrypted_record.payload) if header.media_type == _FHIR_JSON else {},
+            decrypted_record.payload,
         )
     except (ValueError, RecursionError):
         return OwnRecord(header, {})
@@ -75,140 +77,181 @@ async def read_own_record(session: Session, identifier: bytes) -> OwnRecord | No
 async def reconcile(
     session: Session, journal: IntakeJournal, patient: bytes, after: Cursor | None = None
 ) -> tuple[list[Fingerprinted], Cursor]:
-    """Fingerprint the institution's records in a chart that the journal does not fully know. The caller stores them.
+    """Fingerprint the institution's records in a chart if their journal entries are missing or incomplete. The caller
+    must store the fingerprints.
 
     Also return the position to pass as `after` next time, with which an unchanged chart costs one request.
 
     Raises:
         Refused: `rpc.*` or `database.*`.
     """
-    kinds = [records.COMPLETED.name]
-    events = [one async for one in events_of(session.rpc, kinds, patient, after or BEFORE_ALL)]
+    event_kinds = [records.COMPLETED.name]
+    events = [event async for event in events_of(session.rpc, event_kinds, patient, after or BEFORE_ALL)]
     cursor = events[-1].cursor if events else after or BEFORE_ALL
     bundles = [
-        codec.decode(one.event.data, records.Completed, EVENT_BYTES_MAX)
-        for one in events
-        if one.event.subjects[1] == session.identity
+        codec.decode(event.event.data, records.Completed, EVENT_BYTES_MAX)
+        for event in events
+        if event.event.subjects[1] == session.identity
     ]
     if not bundles:
         return [], cursor
     if after is not None:
-        is_known = await journal.database.read_grouped(journal.has_finished, [one.bundle for one in bundles])
+        is_known = await journal.database.read_grouped(
+            journal.has_finished, [completion.bundle for completion in bundles]
+        )
     else:
         is_known = await asyncio.to_thread(_knows_chart, journal, patient, bundles)
     if is_known:
         return [], cursor
-    lines = await own_lines(session, patient)
-    known = await asyncio.to_thread(_by_record, journal, patient)
-    if unknown := {one.bundle for one in lines if one.record not in known}:
-        # An import may have completed without learning so, and its own fingerprints are the better ones.
-        await asyncio.to_thread(journal.finish, *unknown)
+    record_lines = await own_lines(session, patient)
+    fingerprints_by_record = await asyncio.to_thread(_load_fingerprints, journal, patient)
+    if unknown_bundles := {line.bundle for line in record_lines if line.record not in fingerprints_by_record}:
+        # An import may have completed without receiving its receipt. Its own fingerprints are more accurate.
+        await asyncio.to_thread(journal.finish, *unknown_bundles)
         await wait_until_visible(session.rpc)
-        known = await asyncio.to_thread(_by_record, journal, patient)
-    return await fingerprint_records(session, patient, lines, known), cursor
+        fingerprints_by_record = await asyncio.to_thread(_load_fingerprints, journal, patient)
+    return await fingerprint_records(session, patient, record_lines, fingerprints_by_record), cursor
 
 
 async def own_lines(session: Session, patient: bytes) -> list[RecordLine]:
     """Return the institution's readable records in a chart, with all their versions."""
     lines = await records_of(session.rpc, patient)
-    return [one for one in lines if one.visible and one.author == session.identity]
+    return [line for line in lines if line.visible and line.author == session.identity]
 
 
 async def fingerprint_records(
-    session: Session, patient: bytes, lines: Sequence[RecordLine], known: Mapping[bytes, RecordFingerprint]
+    session: Session,
+    patient: bytes,
+    lines: Sequence[RecordLine],
+    stored_fingerprints: Mapping[bytes, RecordFingerprint],
 ) -> list[Fingerprinted]:
-    """Decrypt and fingerprint those of `own_lines` that are not fully `known`, oldest first."""
-    missing = [one for one in _oldest_first(lines) if one.record not in known or not known[one.record].kind]
-    if not missing:
+    """Decrypt and fingerprint the records in `lines` that lack a complete stored fingerprint, oldest first."""
+    missing_lines = [
+        line
+        for line in _oldest_first(lines)
+        if line.record not in stored_fingerprints or not stored_fingerprints[line.record].kind
+    ]
+    if not missing_lines:
         return []
-    marks, found, sources = Fingerprinter(session.wallet.root, patient), {}, {}
-    legacy = LegacyDocuments(marks)
-    for start in range(0, len(missing), READ_AT_ONCE_MAX):
-        some = [one.record for one in missing[start : start + READ_AT_ONCE_MAX]]
-        for record, own in zip(
-            some, await in_parts(some, lambda one: read_own_record(session, one)), strict=True
+    fingerprinter, new_fingerprints, references_by_record = (
+        Fingerprinter(session.wallet.root, patient),
+        {},
+        {},
+    )
+    legacy_documents = LegacyDocuments(fingerprinter)
+    for start in range(0, len(missing_lines), READ_AT_ONCE_MAX):
+        record_ids = [line.record for line in missing_lines[start : start + READ_AT_ONCE_MAX]]
+        for record, own_record in zip(
+            record_ids,
+            await in_parts(record_ids, lambda record_id: read_own_record(session, record_id)),
+            strict=True,
         ):
-            if own is not None:
-                found[record] = one = await asyncio.to_thread(_fingerprint, marks, legacy, record, own)
-                if one.is_original:
-                    sources[record] = derived_references(own.resource)
-    completed = await asyncio.to_thread(_completed, lines, missing, known, found, sources)
-    linked = await asyncio.to_thread(legacy.link, [one for _, one in completed])
-    return [(line, linked.get(one.record, one)) for line, one in completed]
+            if own_record is not None:
+                new_fingerprints[record] = fingerprint = await asyncio.to_thread(
+                    _fingerprint, fingerprinter, legacy_documents, record, own_record
+                )
+                if fingerprint.is_original:
+                    references_by_record[record] = derived_references(own_record.resource)
+    fingerprinted_lines = await asyncio.to_thread(
+        _link_versions, lines, missing_lines, stored_fingerprints, new_fingerprints, references_by_record
+    )
+    linked_fingerprints = await asyncio.to_thread(
+        legacy_documents.link, [fingerprint for _, fingerprint in fingerprinted_lines]
+    )
+    return [
+        (line, linked_fingerprints.get(fingerprint.record, fingerprint))
+        for line, fingerprint in fingerprinted_lines
+    ]
 
 
 def _knows_chart(journal: IntakeJournal, patient: bytes, bundles: Sequence[records.Completed]) -> bool:
     """Return whether the journal has a full fingerprint of every record in the institution's bundles."""
-    if not journal.has_finished(one.bundle for one in bundles):
+    if not journal.has_finished(completion.bundle for completion in bundles):
         return False
-    known = _by_record(journal, patient).values()
-    return len(known) == sum(one.count for one in bundles) and all(one.kind for one in known)
+    fingerprints = _load_fingerprints(journal, patient).values()
+    return len(fingerprints) == sum(completion.count for completion in bundles) and all(
+        fingerprint.kind for fingerprint in fingerprints
+    )
 
 
-def _by_record(journal: IntakeJournal, patient: bytes) -> dict[bytes, RecordFingerprint]:
-    return {one.record: one for one in journal.recorded(patient) if one.record}
+def _load_fingerprints(journal: IntakeJournal, patient: bytes) -> dict[bytes, RecordFingerprint]:
+    return {
+        fingerprint.record: fingerprint for fingerprint in journal.recorded(patient) if fingerprint.record
+    }
 
 
 def _oldest_first(lines: Sequence[RecordLine]) -> list[RecordLine]:
     """Sort records by their time of recording, with every version after the one that it replaces."""
-    by_id, later = {one.record: one for one in lines}, {one.later for one in lines}
-    ordered = []
-    for first in sorted(lines, key=lambda one: one.anchored_ms):
-        line = None if first.record in later else first
+    lines_by_id, replacement_ids = {line.record: line for line in lines}, {line.later for line in lines}
+    ordered_lines = []
+    for first_line in sorted(lines, key=lambda line: line.anchored_ms):
+        line = None if first_line.record in replacement_ids else first_line
         while line is not None:
-            ordered.append(line)
-            line = by_id.get(line.later or b"")
-    return ordered
+            ordered_lines.append(line)
+            line = lines_by_id.get(line.later or b"")
+    return ordered_lines
 
 
 def _fingerprint(
-    marks: Fingerprinter, legacy: LegacyDocuments, record: bytes, own: OwnRecord
+    fingerprinter: Fingerprinter, legacy_documents: LegacyDocuments, record: bytes, own_record: OwnRecord
 ) -> RecordFingerprint:
-    if not own.resource:
-        return RecordFingerprint(record, record, record, b"", 0, b"", own.header.resource_type)
-    one = marks.converted(marks.of(record, own.header, own.resource), own.resource, b"")
-    legacy.note(one, own.resource)
-    is_final = one.stage is Stage.RETRACTED and "id" not in own.resource
+    if not own_record.resource:
+        return RecordFingerprint(record, record, record, b"", 0, b"", own_record.header.resource_type)
+    fingerprint = fingerprinter.converted(
+        fingerprinter.of(record, own_record.header, own_record.resource), own_record.resource, b""
+    )
+    legacy_documents.note(fingerprint, own_record.resource)
+    is_final = fingerprint.stage is Stage.RETRACTED and "id" not in own_record.resource
     # Whether an erasure is pending is unknown, so a resource that returns starts a new record.
-    return one._replace(withdrawal=Withdrawal.ERASED) if is_final else one
+    return fingerprint._replace(withdrawal=Withdrawal.ERASED) if is_final else fingerprint
 
 
-def _completed(
+def _link_versions(
     lines: Sequence[RecordLine],
-    missing: Sequence[RecordLine],
-    known: Mapping[bytes, RecordFingerprint],
-    found: Mapping[bytes, RecordFingerprint],
-    derived: Mapping[bytes, Sequence[str]],
+    missing_lines: Sequence[RecordLine],
+    stored_fingerprints: Mapping[bytes, RecordFingerprint],
+    new_fingerprints: Mapping[bytes, RecordFingerprint],
+    references_by_record: Mapping[bytes, Sequence[str]],
 ) -> list[Fingerprinted]:
-    """Add to the new fingerprints their previous versions and their originals."""
-    earlier = {one.later: one.record for one in lines if one.later}
+    """Link each new fingerprint to its previous version and to the original from which it was converted."""
+    previous_ids = {line.later: line.record for line in lines if line.later}
     sources: dict[tuple[bytes, str], bytes] = {}
-    for line in missing:
-        for reference in derived.get(line.record, ()):
+    for line in missing_lines:
+        for reference in references_by_record.get(line.record, ()):
             for bundle in (line.bundle, b""):  # A large file is recorded in several bundles.
-                sources.setdefault((bundle, reference), found[line.record].source)
-    index, completed = RecordIndex(known.values()), []
-    for line in missing:
-        if (one := found.get(line.record)) is None:
+                sources.setdefault((bundle, reference), new_fingerprints[line.record].source)
+    index, fingerprinted_lines = RecordIndex(stored_fingerprints.values()), []
+    for line in missing_lines:
+        if (fingerprint := new_fingerprints.get(line.record)) is None:
             continue
-        if not one.is_original:
-            source = sources.get((line.bundle, one.reference)) or sources.get((b"", one.reference), b"")
-            one = one._replace(source=source) if source else one._replace(essence=b"", concept=b"")
-        if one.source:
-            one = one._replace(
-                sent_ms=0
-            )  # The resource does not say which time its sender would be ordered by.
-        if (stored := known.get(line.record)) is not None:
-            one = one._replace(name=stored.name, content=stored.content, updated_ms=stored.updated_ms)
-        elif versions := index.find(earlier.get(line.record, b"")):
-            before = versions[-1]
-            one = one._replace(
-                earlier=before.record,
-                updated_ms=max(one.updated_ms, before.updated_ms),
-                key=before.key,
-                group=before.group,
-                sent_ms=max(one.sent_ms, before.sent_ms),
+        if not fingerprint.is_original:
+            source = sources.get((line.bundle, fingerprint.reference)) or sources.get(
+                (b"", fingerprint.reference), b""
             )
-        index.add(one)
-        completed.append((line, one))
-    return completed
+            fingerprint = (
+                fingerprint._replace(source=source)
+                if source
+                else fingerprint._replace(essence=b"", concept=b"")
+            )
+        if fingerprint.source:
+            fingerprint = fingerprint._replace(
+                sent_ms=0
+            )  # The resource does not contain the sender's timestamp, by which versions are ordered.
+        if (stored_fingerprint := stored_fingerprints.get(line.record)) is not None:
+            fingerprint = fingerprint._replace(
+                name=stored_fingerprint.name,
+                content=stored_fingerprint.content,
+                updated_ms=stored_fingerprint.updated_ms,
+            )
+        elif versions := index.find(previous_ids.get(line.record, b"")):
+            previous_version = versions[-1]
+            fingerprint = fingerprint._replace(
+                earlier=previous_version.record,
+                updated_ms=max(fingerprint.updated_ms, previous_version.updated_ms),
+                key=previous_version.key,
+                group=previous_version.group,
+                sent_ms=max(fingerprint.sent_ms, previous_version.sent_ms),
+            )
+        index.add(fingerprint)
+        fingerprinted_lines.append((line, fingerprint))
+    return fingerprinted_lines

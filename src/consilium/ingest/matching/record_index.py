@@ -26,48 +26,63 @@ class RecordIndex:
         self.originals: dict[bytes, RecordFingerprint] = {}
         self.replaced: dict[bytes, tuple[int, int]] = {}
         self._versions: dict[bytes, Versions] = {}
-        for one in fingerprints:
-            self.add(one)
+        for fingerprint in fingerprints:
+            self.add(fingerprint)
 
     def find(self, *names: bytes) -> Versions:
-        """Return the versions of the resource with the first known ledger id, key or name, or an empty list."""
+        """Look up a resource by each ledger id, key or name in turn. Return the first match's versions, or an empty
+        list.
+        """
         for name in names:
             if name in self._versions:
                 return self._versions[name]
         return []
 
-    def add(self, one: RecordFingerprint, versions: Versions | None = None) -> None:
-        """Add a fingerprint to its resource's `versions`, which by default are looked up."""
-        if not one.name:
-            self.replaced[one.group] = max(self.replaced.get(one.group, (0, 0)), (one.sent_ms, one.sequence))
+    def add(self, fingerprint: RecordFingerprint, versions: Versions | None = None) -> None:
+        """Add a fingerprint to a resource's list of versions. If the caller passes no list, the index looks it up."""
+        if not fingerprint.name:
+            self.replaced[fingerprint.group] = max(
+                self.replaced.get(fingerprint.group, (0, 0)), (fingerprint.sent_ms, fingerprint.sequence)
+            )
             return
-        versions = versions or self.find(one.record, one.earlier, one.key, one.name)
+        versions = versions or self.find(
+            fingerprint.record, fingerprint.earlier, fingerprint.key, fingerprint.name
+        )
         # A resource has no versions left if a batch has dropped its only one.
-        named = self._versions
-        if not versions and named.get(one.key) is not versions and named.get(one.name) is not versions:
+        versions_by_name = self._versions
+        if (
+            not versions
+            and versions_by_name.get(fingerprint.key) is not versions
+            and versions_by_name.get(fingerprint.name) is not versions
+        ):
             self.resources.append(versions)
-        for position, old in enumerate(versions):
-            if one.record and old.record == one.record:
-                versions[position] = one
+        for position, version in enumerate(versions):
+            if fingerprint.record and version.record == fingerprint.record:
+                versions[position] = fingerprint
                 break
         else:
-            versions.append(one)
-        for name in (one.record, one.key, one.name):
+            versions.append(fingerprint)
+        for name in (fingerprint.record, fingerprint.key, fingerprint.name):
             if name:
-                named[name] = versions
-        if one.record and not one.withdrawal:
-            self.contents[one.content] = one
-        if one.is_original:
-            self.originals[one.source] = one
+                versions_by_name[name] = versions
+        if fingerprint.record and not fingerprint.withdrawal:
+            self.contents[fingerprint.content] = fingerprint
+        if fingerprint.is_original:
+            self.originals[fingerprint.source] = fingerprint
 
     @property
     def birth_date(self) -> str:
         """The birth date in the chart's most recently added Patient that has one, or an empty text."""
         return next(
-            (one[-1].birth_date for one in reversed(self.resources) if one and one[-1].birth_date), ""
+            (
+                versions[-1].birth_date
+                for versions in reversed(self.resources)
+                if versions and versions[-1].birth_date
+            ),
+            "",
         )
 
 
 def last_record(versions: Versions) -> RecordFingerprint | None:
     """Return the newest version that is on the ledger, or None."""
-    return next((one for one in reversed(versions) if one.record), None)
+    return next((version for version in reversed(versions) if version.record), None)

@@ -16,7 +16,7 @@ REPORT: Final = "DiagnosticReport"
 
 
 class Replacement(NamedTuple):
-    """A correction and the resources that it replaces, or None if it could mean several."""
+    """A correction and the resources that it replaces. The resources are None if the correction's target is ambiguous."""
 
     correction: RecordFingerprint
     replaced: list[Versions] | None
@@ -24,94 +24,135 @@ class Replacement(NamedTuple):
 
 def flag_corrections(batch: Sequence[RecordFingerprint]) -> list[RecordFingerprint]:
     """Set `lacks_original` on each correction, unless the batch also has the version that it corrects."""
-    corrected = {(one.source, one.group) for one in batch if one.stage is Stage.CORRECTED}
-    flagged = [
-        one._replace(lacks_original=True)
-        if one.series
-        and (one.stage is Stage.CORRECTED or (one.kind == REPORT and (one.source, one.group) in corrected))
-        else one
-        for one in batch
+    corrected_groups = {
+        (fingerprint.source, fingerprint.group)
+        for fingerprint in batch
+        if fingerprint.stage is Stage.CORRECTED
+    }
+    flagged_batch = [
+        fingerprint._replace(lacks_original=True)
+        if fingerprint.series
+        and (
+            fingerprint.stage is Stage.CORRECTED
+            or (fingerprint.kind == REPORT and (fingerprint.source, fingerprint.group) in corrected_groups)
+        )
+        else fingerprint
+        for fingerprint in batch
     ]
-    first = original_times(flagged)
+    original_times_by_key = original_times(flagged_batch)
     return [
-        one._replace(lacks_original=False) if one.key in first and first[one.key] <= one.sent_at else one
-        for one in flagged
+        fingerprint._replace(lacks_original=False)
+        if fingerprint.key in original_times_by_key
+        and original_times_by_key[fingerprint.key] <= fingerprint.sent_at
+        else fingerprint
+        for fingerprint in flagged_batch
     ]
 
 
 def original_times(batch: Sequence[RecordFingerprint]) -> dict[bytes, tuple[int, int]]:
-    """Return, by key, when each report or result was first sent as neither a correction nor a retraction."""
+    """Map each report's or result's key to the time at which it was first sent, ignoring corrections and retractions."""
     originals = (
-        one for one in batch if one.series and not one.lacks_original and one.stage < Stage.RETRACTED
+        fingerprint
+        for fingerprint in batch
+        if fingerprint.series and not fingerprint.lacks_original and fingerprint.stage < Stage.RETRACTED
     )
-    return {one.key: one.sent_at for one in sorted(originals, key=lambda one: one.sent_at, reverse=True)}
+    return {
+        fingerprint.key: fingerprint.sent_at
+        for fingerprint in sorted(originals, key=lambda fingerprint: fingerprint.sent_at, reverse=True)
+    }
 
 
-def replacements(index: RecordIndex, kind: str, added: Collection[bytes]) -> Iterator[Replacement]:
-    """Yield what the corrections of one resource type replace, now that the records in `added` have arrived.
+def replacements(index: RecordIndex, kind: str, added_records: Collection[bytes]) -> Iterator[Replacement]:
+    """Yield what the corrections of one resource type replace, now that the records in `added_records` have arrived.
 
     The caller must apply each replacement before it asks for the next.
     """
-    by_series: dict[bytes, list[tuple[RecordFingerprint, Versions]]] = {}
+    members_by_series: dict[bytes, list[tuple[RecordFingerprint, Versions]]] = {}
     for versions in index.resources:
-        if (one := last_stated(versions)) is not None and one.series and one.kind == kind:
-            by_series.setdefault(one.series, []).append((one, versions))
-    for members in by_series.values():
-        if any(one.record in added for one, _ in members):
+        if (
+            (fingerprint := last_stated(versions)) is not None
+            and fingerprint.series
+            and fingerprint.kind == kind
+        ):
+            members_by_series.setdefault(fingerprint.series, []).append((fingerprint, versions))
+    for members in members_by_series.values():
+        if any(fingerprint.record in added_records for fingerprint, _ in members):
             members.sort(key=lambda member: member[0].sent_at)
-            for correction in [one for one, _ in members if one.lacks_original]:
-                yield from _replacement(index, correction, members, added)
+            for correction in [fingerprint for fingerprint, _ in members if fingerprint.lacks_original]:
+                yield from _find_replacement(index, correction, members, added_records)
 
 
 def last_stated(versions: Versions) -> RecordFingerprint | None:
     """Return the last version that has content, or None."""
-    for one in reversed(versions):
-        if one.content:
-            return one
+    for version in reversed(versions):
+        if version.content:
+            return version
     return None
 
 
-def _replacement(
+def _find_replacement(
     index: RecordIndex,
     correction: RecordFingerprint,
     members: Sequence[tuple[RecordFingerprint, Versions]],
-    added: Collection[bytes],
+    added_records: Collection[bytes],
 ) -> Iterator[Replacement]:
     # A withdrawn member still counts, because the correction may have meant it.
-    earlier = [
-        (one, versions)
-        for one, versions in members
-        if _precedes(one, correction)
+    earlier_members = [
+        (member, versions)
+        for member, versions in members
+        if _precedes(member, correction)
         and versions
         and versions[-1].replaced_by in (b"", correction.key)
-        and not (versions[-1].withdrawal and one.stage is Stage.PRELIMINARY)
+        and not (versions[-1].withdrawal and member.stage is Stage.PRELIMINARY)
     ]
-    current = [one for one, versions in earlier if not versions[-1].withdrawal]
-    if not current or not any(one.record in added for one in (correction, *current)):
+    active_members = [member for member, versions in earlier_members if not versions[-1].withdrawal]
+    if not active_members or not any(
+        member.record in added_records for member in (correction, *active_members)
+    ):
         return
-    old, versions = earlier[0]
+    original, versions = earlier_members[0]
     # A late arrival that is skipped cannot be restored, so it must not be an earlier measurement of the series.
-    may_be_serial = correction.record not in added and (correction.period[0] or 0) > old.sent_ms
-    if len(earlier) > 1 or may_be_serial:
+    may_be_serial = correction.record not in added_records and (correction.period[0] or 0) > original.sent_ms
+    if len(earlier_members) > 1 or may_be_serial:
         yield Replacement(correction, None)
     else:
-        yield Replacement(correction, [versions, *_results_of(index, old, correction)])
+        yield Replacement(correction, [versions, *_results_of(index, original, correction)])
 
 
-def _precedes(one: RecordFingerprint, correction: RecordFingerprint) -> bool:
-    is_tie = one.sent_at == correction.sent_at and one.source != correction.source and not one.lacks_original
-    return is_tie or one.sent_at < correction.sent_at
+def _precedes(member: RecordFingerprint, correction: RecordFingerprint) -> bool:
+    is_tie = (
+        member.sent_at == correction.sent_at
+        and member.source != correction.source
+        and not member.lacks_original
+    )
+    return is_tie or member.sent_at < correction.sent_at
 
 
-def _results_of(index: RecordIndex, old: RecordFingerprint, correction: RecordFingerprint) -> list[Versions]:
-    """Return an old report's results and specimens: all for a complete correction, or else the repeated ones."""
-    if old.kind != REPORT:
+def _results_of(
+    index: RecordIndex, old_report: RecordFingerprint, correction: RecordFingerprint
+) -> list[Versions]:
+    """Return the results and specimens of an old report that a correction replaces.
+
+    A complete correction replaces all of them. A partial correction replaces only those that it repeats.
+    """
+    if old_report.kind != REPORT:
         return []
-    current = [one for one in index.resources if one and not one[-1].withdrawal and one[-1].kind != REPORT]
-    repeated = {(one[-1].kind, one[-1].concept) for one in current if one[-1].group == correction.group}
+    active_resources = [
+        versions
+        for versions in index.resources
+        if versions and not versions[-1].withdrawal and versions[-1].kind != REPORT
+    ]
+    repeated_concepts = {
+        (versions[-1].kind, versions[-1].concept)
+        for versions in active_resources
+        if versions[-1].group == correction.group
+    }
     return [
-        one
-        for one in current
-        if one[-1].group == old.group
-        and (correction.group in index.replaced or (one[-1].kind, one[-1].concept) in repeated)
+        versions
+        for versions in active_resources
+        if versions[-1].group == old_report.group
+        and (
+            correction.group in index.replaced
+            or (versions[-1].kind, versions[-1].concept) in repeated_concepts
+        )
     ]

@@ -17,45 +17,50 @@ _URN: Final = re.compile(rb'"(?:reference|url)"\s*:\s*"(urn:[^"\\]*)"')
 
 
 def false_duplicates(
-    entries: Sequence[tuple[RecordFingerprint, bytes]], lasting: Collection[bytes], index: RecordIndex
+    entries: Sequence[tuple[RecordFingerprint, bytes]],
+    identified_records: Collection[bytes],
+    index: RecordIndex,
 ) -> set[bytes]:
     """Return the ids of the entries that must be recorded even if the chart has their content.
 
     Args:
         entries: The fingerprint and the bytes of each entry of a batch.
-        lasting: The entries that have an identity of their own, so that other content makes a new version.
+        identified_records: The entries that have an identity of their own, so that other content makes a new version.
         index: The chart's records.
     """
-    by_urn = {
+    entries_by_urn = {
         entry.reference: entry
         for entry, _ in entries
-        if entry.reference.startswith("urn:") and entry.kind != "Patient" and entry.record not in lasting
+        if entry.reference.startswith("urn:")
+        and entry.kind != "Patient"
+        and entry.record not in identified_records
     }
-    reused = {
+    reused_records = {
         entry.record
-        for versions in (index.resources if by_urn else ())
-        for stored in versions
-        if (entry := by_urn.get(stored.reference)) is not None and entry.content != stored.content
+        for versions in (index.resources if entries_by_urn else ())
+        for stored_version in versions
+        if (entry := entries_by_urn.get(stored_version.reference)) is not None
+        and entry.content != stored_version.content
     }
-    if not reused:
+    if not reused_records:
         return set()
-    new = {entry.record for entry, _ in entries if entry.content not in index.contents}
+    new_records = {entry.record for entry, _ in entries if entry.content not in index.contents}
     targets: dict[bytes, set[bytes]] = {}
     referrers: dict[bytes, set[bytes]] = {}
     for entry, raw in entries:
         for urn in _URN.findall(raw):
-            if (target := by_urn.get(urn.decode(errors="replace"))) is not None:
+            if (target := entries_by_urn.get(urn.decode(errors="replace"))) is not None:
                 referrers.setdefault(target.record, set()).add(entry.record)
-                if target.record in reused:
+                if target.record in reused_records:
                     targets.setdefault(entry.record, set()).add(target.record)
-    changed = _reachable(new & reused, referrers)
-    return _reachable(new | changed, targets) - new
+    changed_records = _reachable(new_records & reused_records, referrers)
+    return _reachable(new_records | changed_records, targets) - new_records
 
 
-def _reachable(start: set[bytes], edges: Mapping[bytes, set[bytes]]) -> set[bytes]:
-    reached, waiting = set(start), list(start)
-    while waiting:
-        following = edges.get(waiting.pop(), set()) - reached
-        reached |= following
-        waiting += following
-    return reached
+def _reachable(start_ids: set[bytes], edges: Mapping[bytes, set[bytes]]) -> set[bytes]:
+    reached_ids, pending_ids = set(start_ids), list(start_ids)
+    while pending_ids:
+        next_ids = edges.get(pending_ids.pop(), set()) - reached_ids
+        reached_ids |= next_ids
+        pending_ids += next_ids
+    return reached_ids

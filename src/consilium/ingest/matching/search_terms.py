@@ -29,20 +29,22 @@ class Term(NamedTuple):
 
 
 def identifier_term(system: str, value: str) -> Term:
-    """Return the term for an identifier. An empty argument stands for any system or any value."""
+    """Return the term for an identifier. An empty argument matches any system or any value."""
     return Term("identifier", value.casefold(), system)
 
 
 def terms_of(patient: Mapping[str, Any]) -> set[Term]:
     """Return a valid Patient's terms."""
-    return set(islice((one for one in _terms(patient) if one.value or one.system), TERMS_PER_RESOURCE_MAX))
+    return set(
+        islice((term for term in _terms(patient) if term.value or term.system), TERMS_PER_RESOURCE_MAX)
+    )
 
 
 def _terms(patient: Mapping[str, Any]) -> Iterator[Term]:
-    born = text(patient.get("birthDate"))
+    birth_date = text(patient.get("birthDate"))
     yield from (
-        Term("birthdate", born),
-        Term("birthdate", born[:4]),
+        Term("birthdate", birth_date),
+        Term("birthdate", birth_date[:4]),
         Term("gender", text(patient.get("gender"))),
     )
     for identifier in parts(patient.get("identifier")):
@@ -59,18 +61,20 @@ def _terms(patient: Mapping[str, Any]) -> Iterator[Term]:
             yield from _string_terms("maiden", extension.get("valueString"))
     for address in parts(patient.get("address")):
         for part in _ADDRESS_PARTS:
-            yield from (Term("address", one) for one in _strings(address.get(part)))
+            yield from (Term("address", address_text) for address_text in _strings(address.get(part)))
 
 
 def _string_terms(field: str, element: object) -> Iterator[Term]:
     """Yield each string and its first word, so that `Garcia` finds `García Lorca`."""
-    for whole in _strings(element):
-        yield Term(field, whole)
-        if (first := _FIRST_WORD.match(whole)) is not None:
-            yield Term(field, first[0])
+    for full_text in _strings(element):
+        yield Term(field, full_text)
+        if (first_word := _FIRST_WORD.match(full_text)) is not None:
+            yield Term(field, first_word[0])
 
 
 def _strings(element: object) -> list[str]:
     return [
-        folded(one) for one in (element if isinstance(element, list) else [element]) if isinstance(one, str)
+        folded(string)
+        for string in (element if isinstance(element, list) else [element])
+        if isinstance(string, str)
     ]

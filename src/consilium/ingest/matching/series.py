@@ -13,21 +13,35 @@ from consilium.ingest.matching.record_index import Versions
 
 
 def settled_preliminaries(resources: Sequence[Versions]) -> Iterator[tuple[RecordFingerprint, Versions]]:
-    """Yield the latest final result of a series with each preliminary result from an older message."""
-    current = [one for one in resources if one and one[-1].series and not one[-1].withdrawal]
-    current = [one for one in current if one[-1].kind == "Observation"]
-    by_time = sorted((one[-1] for one in current), key=lambda one: one.sent_at)
-    finals = {one.series: one for one in by_time if one.stage in (Stage.FINAL, Stage.CORRECTED)}
-    for versions in current:
+    """Yield each preliminary result that a later final result supersedes, as a pair of the final result and the
+    preliminary result's versions.
+    """
+    active_resources = [
+        versions for versions in resources if versions and versions[-1].series and not versions[-1].withdrawal
+    ]
+    active_resources = [versions for versions in active_resources if versions[-1].kind == "Observation"]
+    sorted_results = sorted(
+        (versions[-1] for versions in active_resources), key=lambda version: version.sent_at
+    )
+    finals_by_series = {
+        version.series: version
+        for version in sorted_results
+        if version.stage in (Stage.FINAL, Stage.CORRECTED)
+    }
+    for versions in active_resources:
         newest = versions[-1]
-        final = finals.get(newest.series)
+        final = finals_by_series.get(newest.series)
         if newest.stage is Stage.PRELIMINARY and final is not None and newest.sent_at < final.sent_at:
             yield final, versions
 
 
 def only_measurement(resources: Sequence[Versions], key: bytes, series: bytes) -> Versions:
-    """Return the result that a correction or retraction without a time of its own means, if its series has only one."""
+    """Return the result that an untimed correction or retraction refers to, if its series has only one result."""
     if not series or key != series:
         return []
-    members = [one for one in resources if one and one[-1].series == series and not one[-1].withdrawal]
+    members = [
+        versions
+        for versions in resources
+        if versions and versions[-1].series == series and not versions[-1].withdrawal
+    ]
     return members[0] if len(members) == 1 else []

@@ -13,7 +13,8 @@ from consilium.ledger.errors import Refused
 
 
 class Accounts:
-    """Implements `patient_matching.Wallets`. Methods block and raise Refused `database.*`.
+    """Implements the `patient_matching.Wallets` lookup for the ingestion queue. Methods block and raise Refused
+    `database.*`.
 
     Without a wallet `folder`, new patients are rejected.
     """
@@ -25,9 +26,11 @@ class Accounts:
 
     def known(self, key: PatientKey) -> bytes | None:
         """Return the account for a patient key, including one whose wallet is held elsewhere, or None."""
-        if (stored := self._wallets.of_person(key)) is not None:
-            return stored.identity
-        return next((one.identity for one in self._journal.known_by(key) if one.person == key), None)
+        if (wallet := self._wallets.of_person(key)) is not None:
+            return wallet.identity
+        return next(
+            (patient.identity for patient in self._journal.known_by(key) if patient.person == key), None
+        )
 
     def admit(self, key: PatientKey) -> bytes:
         """Create a new patient's wallet and return its account id. Enrolment follows with the first records.
@@ -40,8 +43,8 @@ class Accounts:
         self._journal.require_enrolment_open()
         return ManagedAccounts(self._wallets, self._folder).patient(key).identity
 
-    def of(self, identity: bytes) -> ManagedAccounts | ExternalAccount:
+    def wallet_source(self, identity: bytes) -> ManagedAccounts | ExternalAccount:
         """Return the wallet source for an account, managed or external."""
         if self._folder is None or not self._wallets.has_account(identity):
             return ExternalAccount(identity)
-        return ManagedAccounts(self._wallets, self._folder, only=identity, reads_folder=True)
+        return ManagedAccounts(self._wallets, self._folder, only_account=identity, reads_folder=True)

@@ -35,7 +35,7 @@ class Change:
         patient: For a deletion, the reference of the resource's patient, if the source knows it. The deletion then
             also applies to a resource that came from another source, or that arrives late. For a resource without a
             subject, such as a Practitioner, it names the chart in which to store it.
-        checked: The source's own validation of `resource`, if it has one. The queue then does not repeat it.
+        validated: The source's own validation of `resource`, if it has one. The queue then does not repeat it.
     """
 
     reference: str
@@ -45,7 +45,7 @@ class Change:
     condition: Condition | None = None
     version: SourceVersion | None = None
     patient: str = ""
-    checked: ValidatedResource | None = field(default=None, repr=False, compare=False)
+    validated: ValidatedResource | None = field(default=None, repr=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +90,7 @@ class AcceptedBatch:
 
     key: bytes
     records: tuple[bytes | None, ...]
-    standing: QueuedBatchStatus = QueuedBatchStatus.PENDING
+    status: QueuedBatchStatus = QueuedBatchStatus.PENDING
     height: int | None = None
     code: str = ""
     patients: tuple[bytes, ...] = field(default=(), compare=False)
@@ -106,7 +106,7 @@ class AcceptedRecord:
 
     patient: bytes
     record: bytes
-    taken: AcceptedBatch
+    batch: AcceptedBatch
     resource: bytes | None = None
     recorder: bytes = b""
 
@@ -114,7 +114,7 @@ class AcceptedRecord:
 class IngestionQueue(Protocol):
     """The ingestion pipeline's interface."""
 
-    async def take(self, delivery: IngestionBatch) -> AcceptedBatch:
+    async def take(self, batch: IngestionBatch) -> AcceptedBatch:
         """Validate a batch and store it durably.
 
         Raises:
@@ -122,7 +122,7 @@ class IngestionQueue(Protocol):
         """
         ...
 
-    async def standing(self, key: bytes) -> AcceptedBatch | None:
+    async def status(self, key: bytes) -> AcceptedBatch | None:
         """Return a batch's status, or None if it is unknown or has been pruned."""
         ...
 
@@ -139,5 +139,5 @@ class IngestionQueue(Protocol):
         ...
 
     async def retry_held(self, patient: bytes | None = None) -> list[bytes]:
-        """Queue those records again, for one patient or for all, and return the keys of their batches."""
+        """Requeue the records that `held_records` returns, for one patient or for all, and return their batch keys."""
         ...

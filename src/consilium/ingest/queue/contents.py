@@ -1,4 +1,4 @@
-"""The ingestion queue's stored formats, and the keyed hashes that stand for source references."""
+"""The ingestion queue's stored formats, and the keyed hashes that replace source references."""
 
 from __future__ import annotations
 
@@ -39,13 +39,13 @@ class Item(msgspec.Struct, frozen=True, array_like=True):
         """The source's name for the resource, or an empty text."""
         return self.full_url or (f"{self.kind}/{self.id}" if self.id else "")
 
-    def meaning(self, stands: Callable[[bytes], bytes]) -> Item:
-        """Return the item with its target record id mapped through `stands`, which resolves duplicates."""
+    def meaning(self, resolve_id: Callable[[bytes], bytes]) -> Item:
+        """Return the item with its target record id mapped through `resolve_id`, which resolves duplicates."""
         if self.raw is None:
-            return msgspec.structs.replace(self, record=stands(self.record))
+            return msgspec.structs.replace(self, record=resolve_id(self.record))
         if self.condition is None or not self.condition.record:
             return self
-        condition = self.condition._replace(record=stands(self.condition.record))
+        condition = self.condition._replace(record=resolve_id(self.condition.record))
         return msgspec.structs.replace(self, condition=condition)
 
 
@@ -83,21 +83,21 @@ class QueueHasher:
             raise ValueError("the ingestion queue needs a database that an institution's wallet opened")
         return cls(database.wallet)
 
-    def mark(self, what: str, said: str) -> bytes:
-        """Return the keyed hash of a value in the namespace `what`."""
-        return _MARK.digest(self.key, f"{what}\0{said}".encode("utf-8", "surrogatepass"))[:MARK_BYTES]
+    def keyed_hash(self, namespace: str, text: str) -> bytes:
+        """Return the keyed hash of a value in the namespace `namespace`."""
+        return _MARK.digest(self.key, f"{namespace}\0{text}".encode("utf-8", "surrogatepass"))[:MARK_BYTES]
 
-    def number(self, key: str) -> bytes:
+    def hash_patient_key(self, key: str) -> bytes:
         """Return the keyed hash of a patient key (`ingest.validation.patient_identifiers`)."""
-        return self.mark("number", key)
+        return self.keyed_hash("number", key)
 
-    def record(self, batch: bytes, position: int, identity: bytes) -> bytes:
+    def record_id(self, batch: bytes, position: int, identity: bytes) -> bytes:
         """Return the ledger id of a change's record in a chart. It is the same if the batch is sent again."""
-        return self.mark("record", f"{batch.hex()} {position} {identity.hex()}")
+        return self.keyed_hash("record", f"{batch.hex()} {position} {identity.hex()}")
 
-    def name(self, reference: str) -> bytes:
+    def hash_reference(self, reference: str) -> bytes:
         """Return the keyed hash of a reference that includes its source."""
-        return self.mark("name", reference)
+        return self.keyed_hash("name", reference)
 
 
 encode: Final = msgspec.msgpack.Encoder().encode

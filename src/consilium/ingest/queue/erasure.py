@@ -45,7 +45,7 @@ class ErasureReport(NamedTuple):
 
 
 def wallet_file_mark(database: Database, identity: bytes, key: str) -> bytes:
-    """Return the keyed hash by which an erased account's wallet file is recognised if only a patient key names it."""
+    """Return the keyed hash that identifies an erased account's wallet file if the file is named after a patient key."""
     return database.lookup("queue.wallet file", identity, key)
 
 
@@ -73,27 +73,35 @@ def prepare_erasure(transaction: DatabaseTransaction, identity: bytes) -> None:
         database.keys.of_patient(patient) is not None
     ):  # Without the key, only unreadable copies of rows remain.
         journal = IntakeJournal(database, is_prepared=True)
-        known, imports = journal.known(identity), journal.count_imports(identity)
+        known_patient, import_count = journal.duplicates(identity), journal.count_imports(identity)
         has_wallet = ManagedWallets(database, is_prepared=True).of_account(identity) is not None
-        if known is not None or imports or has_wallet:
-            file_mark = (
-                b"" if known is None or has_wallet else wallet_file_mark(database, identity, known.person)
+        if known_patient is not None or import_count or has_wallet:
+            file_hash = (
+                b""
+                if known_patient is None or has_wallet
+                else wallet_file_mark(database, identity, known_patient.person)
             )
             _set_report(
-                transaction, identity, ErasureReport(known is not None, imports, has_wallet, file_mark)
+                transaction,
+                identity,
+                ErasureReport(known_patient is not None, import_count, has_wallet, file_hash),
             )
-    transaction.insert_new(BLOCKED, [{"mark": one} for one in marks_of(transaction, identity)])
+    transaction.insert_new(
+        BLOCKED, [{"mark": blocked_hash} for blocked_hash in identifier_hashes(transaction, identity)]
+    )
 
 
-def marks_of(transaction: DatabaseTransaction, identity: bytes) -> list[bytes]:
+def identifier_hashes(transaction: DatabaseTransaction, identity: bytes) -> list[bytes]:
     """Return the sorted keyed hashes of a patient's source references and record numbers."""
     database = transaction.database
     patient = database.patient_ref(identity)
-    marks = set(transaction.execute(sa.select(NAMES.c.mark).where(NAMES.c.patient == patient)).scalars())
+    hashes = set(transaction.execute(sa.select(NAMES.c.mark).where(NAMES.c.patient == patient)).scalars())
     if database.keys.of_patient(patient) is not None:
-        known = IntakeJournal(database, is_prepared=True).known(identity)
-        marks.update(map(QueueHasher.of(database).number, known.keys if known else ()))
-    return sorted(marks)
+        known_patient = IntakeJournal(database, is_prepared=True).duplicates(identity)
+        hashes.update(
+            map(QueueHasher.of(database).hash_patient_key, known_patient.keys if known_patient else ())
+        )
+    return sorted(hashes)
 
 
 def report_of(database: Database, identity: bytes) -> ErasureReport:
@@ -102,8 +110,8 @@ def report_of(database: Database, identity: bytes) -> ErasureReport:
         ERASED_ACCOUNTS.c.account == inbox.account_key(database, identity)
     )
     with database.read() as transaction:
-        found = transaction.execute(query).scalar()
-        return ErasureReport() if found is None else transaction.unpack(found, ErasureReport)
+        packed_report = transaction.execute(query).scalar()
+        return ErasureReport() if packed_report is None else transaction.unpack(packed_report, ErasureReport)
 
 
 def forget_report(database: Database, identity: bytes) -> None:
@@ -114,8 +122,8 @@ def forget_report(database: Database, identity: bytes) -> None:
 
 def _set_report(transaction: DatabaseTransaction, identity: bytes, report: ErasureReport | None) -> None:
     account = inbox.account_key(transaction.database, identity)
-    packed = None if report is None else transaction.pack(None, report)
-    transaction.upsert(ERASED_ACCOUNTS, {"account": account, "report": packed})
+    packed_report = None if report is None else transaction.pack(None, report)
+    transaction.upsert(ERASED_ACCOUNTS, {"account": account, "report": packed_report})
 
 
 def _drop_pending(transaction: DatabaseTransaction, identity: bytes) -> None:
@@ -123,9 +131,11 @@ def _drop_pending(transaction: DatabaseTransaction, identity: bytes) -> None:
     database = transaction.database
     patient = database.patient_ref(identity)
     transaction.insert_new(ERASED_ACCOUNTS, {"account": inbox.account_key(database, identity)})
-    pending = sa.select(PARTS.c.number).where(PARTS.c.patient == patient).limit(inbox.ROWS_PER_STATEMENT)
-    while numbers := transaction.execute(pending).scalars().all():
-        inbox.remove_parts(transaction, patient, numbers, 0, ERASED)
+    pending_query = (
+        sa.select(PARTS.c.number).where(PARTS.c.patient == patient).limit(inbox.ROWS_PER_STATEMENT)
+    )
+    while part_numbers := transaction.execute(pending_query).scalars().all():
+        inbox.remove_parts(transaction, patient, part_numbers, 0, ERASED)
     for table in (LEASES, RUNS):
         transaction.execute(table.delete().where(table.c.patient == patient))
 
@@ -133,17 +143,26 @@ def _drop_pending(transaction: DatabaseTransaction, identity: bytes) -> None:
 def _leave_shared_batches(transaction: DatabaseTransaction, patient: PatientRef) -> None:
     """Delete the finished batches that the patient shares with others, and remove their ids from pending ones."""
     database = transaction.database
-    shared = (
+    shared_batches_query = (
         BATCHES.select().join(MEMBERS, MEMBERS.c.batch == BATCHES.c.key).where(MEMBERS.c.patient == patient)
     )
-    batches = transaction.execute(shared).all()
-    theirs = sa.select(RECORDS.c.record).where(RECORDS.c.patient == patient)
-    own = set(transaction.execute(theirs).scalars()) if any(one.waiting for one in batches) else set()
+    batches = transaction.execute(shared_batches_query).all()
+    records_query = sa.select(RECORDS.c.record).where(RECORDS.c.patient == patient)
+    patient_record_keys = (
+        set(transaction.execute(records_query).scalars())
+        if any(batch.waiting for batch in batches)
+        else set()
+    )
     for batch in batches:
         if not batch.waiting:
             inbox.delete_batches(transaction, [batch.key])
             continue
         key, records = transaction.unpack(batch.ids, inbox.BatchIds)
-        others = [None if one is None or inbox.record_key(database, one) in own else one for one in records]
+        remaining_records = [
+            None
+            if record_id is None or inbox.record_key(database, record_id) in patient_record_keys
+            else record_id
+            for record_id in records
+        ]
         update = BATCHES.update().where(BATCHES.c.key == batch.key)
-        transaction.execute(update, {"ids": transaction.pack(None, (key, others))})
+        transaction.execute(update, {"ids": transaction.pack(None, (key, remaining_records))})

@@ -1,7 +1,7 @@
-"""Hold acknowledged changes that cannot be recorded in the review queue, and submit them again.
+"""Move acknowledged changes to the review queue if they cannot be recorded, and resubmit them later.
 
-An item's original has the resources, so that a person can read and edit them. Its context has the rest of each change:
-the ledger id that the sender was promised, the condition and the sender's version.
+A review item's original contains the resources, so that a person can read and edit them. Its context contains the rest
+of each change: the ledger id that the sender was promised, the condition and the sender's version.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
-RETRIED: Final = ("wallet.",)
+RETRIED_CODE_PREFIXES: Final = ("wallet.",)
 """Prefixes of the errors that an operator repairs outside the review queue. Their items are retried automatically."""
 ACTOR: Final = "the ingestion queue"
 
@@ -34,59 +34,65 @@ class HeldParts:
     def __init__(self, review: ReviewQueue) -> None:
         self._review = review
 
-    def hold(self, identity: bytes, share: Share, refusal: Refused) -> None:
-        """Hold a patient's part of a batch. If it has failed before and its item was closed, reopen that item."""
-        key, references = _key(identity, share), [one.reference for one in share.items]
-        without_resources = [msgspec.structs.replace(one, raw=None) for one in share.items]
+    def hold(self, identity: bytes, part: Share, refusal: Refused) -> None:
+        """Add a patient's part of a batch to the review queue. If an earlier failure's item was closed, reopen it."""
+        key, references = _part_key(identity, part), [change.reference for change in part.items]
+        without_resources = [msgspec.structs.replace(change, raw=None) for change in part.items]
         finding = Finding(
             key,
             NOT_RECORDED,
-            share.source,
-            next((one for one in references if one), share.items[0].kind),
+            part.source,
+            next((reference for reference in references if reference), part.items[0].kind),
             CHANGES,
-            encode_changes(zip(references, (one.raw for one in share.items), strict=True)),
+            encode_changes(zip(references, (change.raw for change in part.items), strict=True)),
             refusal.code,
             refusal.detail or refusal.entry.cause,
             accounts=[identity],
             context={_CHANGES: msgspec.json.encode(without_resources).decode(), _KEY: key.hex()},
         )
-        item = self._review.get(self._review.hold(finding, is_acknowledged=True))
-        if item.state is not State.OPEN or item.description.code != refusal.code:
+        review_item = self._review.get(self._review.hold(finding, is_acknowledged=True))
+        if review_item.state is not State.OPEN or review_item.description.code != refusal.code:
             decision = Decision("retry", ACTOR, "it was submitted again", wall_ms(), refusal.code)
-            self._review.decide(item.number, decision, state=State.OPEN, finding=finding)
+            self._review.decide(review_item.number, decision, state=State.OPEN, finding=finding)
 
-    def resolve(self, identity: bytes, share: Share) -> None:
+    def resolve(self, identity: bytes, part: Share) -> None:
         """Close the open item of a part that has now been recorded, if there is one."""
-        item = self._review.find(_key(identity, share))
-        if item is not None and item.state is State.OPEN:
+        review_item = self._review.find(_part_key(identity, part))
+        if review_item is not None and review_item.state is State.OPEN:
             decision = Decision("retry", ACTOR, "it was submitted again", wall_ms(), "recorded")
-            self._review.decide(item.number, decision, state=State.RESOLVED)
+            self._review.decide(review_item.number, decision, state=State.RESOLVED)
 
-    def to_retry(self, identity: bytes | None = None) -> Iterator[IngestionBatch]:
+    def batches_to_retry(self, identity: bytes | None = None) -> Iterator[IngestionBatch]:
         """Yield a batch for each item that is retried automatically, of one patient or of all, oldest first."""
-        for number, held in self._retried(identity):
-            changes = held_changes(self._review.original(number), held.context, held.accounts[0])
-            yield IngestionBatch(bytes.fromhex(held.context[_KEY]), held.source, changes, is_retry=True)
+        for number, description in self._retryable_items(identity):
+            changes = held_changes(
+                self._review.original(number), description.context, description.accounts[0]
+            )
+            yield IngestionBatch(
+                bytes.fromhex(description.context[_KEY]), description.source, changes, is_retry=True
+            )
 
     def records(self, identity: bytes) -> set[bytes]:
         """Return the records that a patient's automatically retried items write or delete."""
         return {
-            one.record for _, held in self._retried(identity) for one in _decode_items(held.context[_CHANGES])
+            change.record
+            for _, description in self._retryable_items(identity)
+            for change in _decode_items(description.context[_CHANGES])
         }
 
-    def _retried(self, identity: bytes | None) -> Iterator[tuple[int, Description]]:
-        """Yield the open items whose cause an operator can repair, unless somebody has changed them."""
-        after = 0
-        while page := self._review.page(kind=NOT_RECORDED, after=after, account=identity):
-            after = page[-1].number
-            for item in page:
-                held = item.description
+    def _retryable_items(self, identity: bytes | None) -> Iterator[tuple[int, Description]]:
+        """Yield the open items whose cause an operator can repair, unless a reviewer has edited or assigned them."""
+        last_number = 0
+        while page := self._review.page(kind=NOT_RECORDED, after=last_number, account=identity):
+            last_number = page[-1].number
+            for review_item in page:
+                description = review_item.description
                 if (
-                    _KEY in held.context
-                    and held.code.startswith(RETRIED)
-                    and not (held.revision or held.assigned)
+                    _KEY in description.context
+                    and description.code.startswith(RETRIED_CODE_PREFIXES)
+                    and not (description.revision or description.assigned)
                 ):
-                    yield item.number, held
+                    yield review_item.number, description
 
 
 def held_changes(original: bytes, context: Mapping[str, str], account: bytes | None) -> tuple[Change, ...]:
@@ -95,26 +101,34 @@ def held_changes(original: bytes, context: Mapping[str, str], account: bytes | N
     `account` is the patient for whom the changes were accepted. If it is None, because they go to another account, they
     get new ledger ids and continue no record.
     """
-    details: dict[str, list[Item]] = {}
-    for item in _decode_items(context.get(_CHANGES, "[]")):
-        details.setdefault(item.reference, []).append(item)
+    queued_by_reference: dict[str, list[Item]] = {}
+    for queued_change in _decode_items(context.get(_CHANGES, "[]")):
+        queued_by_reference.setdefault(queued_change.reference, []).append(queued_change)
     changes = []
     for reference, resource in decode_changes(original):
         change = Change(reference, resource)
-        if details.get(reference):
-            item = details[reference].pop(0)
-            change = Change(reference, resource, item.is_error, version=item.version)
+        if queued_by_reference.get(reference):
+            queued_change = queued_by_reference[reference].pop(0)
+            change = Change(reference, resource, queued_change.is_error, version=queued_change.version)
             if account is not None:
-                record = item.record if resource is not None else None
+                record = queued_change.record if resource is not None else None
                 patient = f"Patient/{account.hex()}"
                 change = Change(
-                    reference, resource, item.is_error, record, item.condition, item.version, patient
+                    reference,
+                    resource,
+                    queued_change.is_error,
+                    record,
+                    queued_change.condition,
+                    queued_change.version,
+                    patient,
                 )
         changes.append(change)
     return tuple(changes)
 
 
-def _key(identity: bytes, share: Share) -> bytes:
-    """Return a key that is the same whenever the same part is submitted, because its new records keep their ids."""
-    changes = [item.record if item.raw else (item.reference, item.version) for item in share.items]
-    return hashlib.sha256(encode(("held part", identity, share.source, changes))).digest()
+def _part_key(identity: bytes, part: Share) -> bytes:
+    """Return an idempotency key for a patient's part of a batch. It is stable, because resubmitted records keep their
+    ids.
+    """
+    changes = [change.record if change.raw else (change.reference, change.version) for change in part.items]
+    return hashlib.sha256(encode(("held part", identity, part.source, changes))).digest()

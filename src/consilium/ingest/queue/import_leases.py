@@ -34,7 +34,7 @@ _IN_FLIGHT: Final = (
 
 @contextlib.asynccontextmanager
 async def import_lease(database: Database, identity: bytes) -> AsyncIterator[None]:
-    """Hold a patient's chart for an import. This is not reentrant.
+    """Lock a patient's chart for an import. The lease is not reentrant.
 
     Raises:
         Refused: `database.locked` if another writer keeps the chart for WAIT_MAX_S, or another `database.*`.

@@ -32,49 +32,49 @@ from consilium.ingest.queue.tables import (
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
-KEPT_MS: Final = 90 * 24 * 60 * 60 * 1000
+STATUS_RETENTION_MS: Final = 90 * 24 * 60 * 60 * 1000
 """How long a finished batch's status is kept."""
 GROUP_PARTS_MAX: Final = 100
 GROUP_BYTES_MAX: Final = 16 * 1024 * 1024
 ROWS_PER_STATEMENT: Final = 500
 ERASURES_AT_ONCE_MAX: Final = 100
 
-_OF: Final = sa.bindparam("of", type_=sa.LargeBinary)
-_SOME: Final = sa.bindparam("some", expanding=True, type_=sa.LargeBinary)
+_KEY: Final = sa.bindparam("of", type_=sa.LargeBinary)
+_KEYS: Final = sa.bindparam("some", expanding=True, type_=sa.LargeBinary)
 _NUMBERS: Final = sa.bindparam("numbers", expanding=True, type_=sa.BigInteger)
-_BATCHES: Final = BATCHES.select().where(BATCHES.c.key.in_(_SOME))
-_ERASED: Final = sa.select(ERASED_ACCOUNTS.c.account).where(ERASED_ACCOUNTS.c.account.in_(_SOME))
-_BLOCKED: Final = BLOCKED.select().where(BLOCKED.c.mark.in_(_SOME))
-_NAMES: Final = NAMES.select().where(NAMES.c.mark.in_(_SOME))
-_CALLED: Final = (
+_BATCHES: Final = BATCHES.select().where(BATCHES.c.key.in_(_KEYS))
+_ERASED: Final = sa.select(ERASED_ACCOUNTS.c.account).where(ERASED_ACCOUNTS.c.account.in_(_KEYS))
+_BLOCKED: Final = BLOCKED.select().where(BLOCKED.c.mark.in_(_KEYS))
+_NAMES: Final = NAMES.select().where(NAMES.c.mark.in_(_KEYS))
+_RESOLVE_REFERENCES: Final = (
     sa.select(NAMES.c.mark, PEOPLE.c.person, RECORDS.c.ledger_id)
     .join(PEOPLE, PEOPLE.c.patient == NAMES.c.patient)
     .join(RECORDS, RECORDS.c.record == NAMES.c.record)
-    .where(NAMES.c.mark.in_(_SOME))
+    .where(NAMES.c.mark.in_(_KEYS))
 )
-_PERSON: Final = PEOPLE.select().where(PEOPLE.c.patient == _OF)
-_RECORD: Final = RECORDS.select().where(RECORDS.c.record == _OF)
-_UPDATE_RECORD: Final = RECORDS.update().where(RECORDS.c.record == _OF)
+_PERSON: Final = PEOPLE.select().where(PEOPLE.c.patient == _KEY)
+_RECORD: Final = RECORDS.select().where(RECORDS.c.record == _KEY)
+_UPDATE_RECORD: Final = RECORDS.update().where(RECORDS.c.record == _KEY)
 _NEXT_PARTS: Final = (
     sa.select(PARTS.c.number, PARTS.c.group_id, PARTS.c.session_at, PARTS.c.size)
-    .where(PARTS.c.patient == _OF)
+    .where(PARTS.c.patient == _KEY)
     .order_by(PARTS.c.number)
     .limit(GROUP_PARTS_MAX)
 )
 _NEXT_PART: Final = _NEXT_PARTS.limit(1)
-_ARE_THESE: Final = (PARTS.c.patient == _OF) & PARTS.c.number.in_(_NUMBERS)
-_CONTENTS: Final = sa.select(PARTS.c.contents).where(_ARE_THESE).order_by(PARTS.c.number)
-_SIZES: Final = sa.select(PARTS.c.batch, PARTS.c.size).where(_ARE_THESE)
-_ASSIGN_GROUP: Final = PARTS.update().where(_ARE_THESE)
-_DELETE_PARTS: Final = PARTS.delete().where(_ARE_THESE)
-_DELETE_RUNS: Final = RUNS.delete().where(RUNS.c.patient == _OF)
-_UPDATE_PERSON: Final = PEOPLE.update().where(PEOPLE.c.patient == _OF)
+_IS_SELECTED_PART: Final = (PARTS.c.patient == _KEY) & PARTS.c.number.in_(_NUMBERS)
+_CONTENTS: Final = sa.select(PARTS.c.contents).where(_IS_SELECTED_PART).order_by(PARTS.c.number)
+_SIZES: Final = sa.select(PARTS.c.batch, PARTS.c.size).where(_IS_SELECTED_PART)
+_ASSIGN_GROUP: Final = PARTS.update().where(_IS_SELECTED_PART)
+_DELETE_PARTS: Final = PARTS.delete().where(_IS_SELECTED_PART)
+_DELETE_RUNS: Final = RUNS.delete().where(RUNS.c.patient == _KEY)
+_UPDATE_PERSON: Final = PEOPLE.update().where(PEOPLE.c.patient == _KEY)
 _TOTALS: Final = TOTALS.select()
 _UPDATE_TOTALS: Final = TOTALS.update()
 _HEIGHT, _CODE = sa.bindparam("at", type_=sa.BigInteger), sa.bindparam("error", type_=sa.Text)
 _PART_DONE: Final = (
     BATCHES.update()
-    .where(BATCHES.c.key == _OF)
+    .where(BATCHES.c.key == _KEY)
     .values(
         waiting=BATCHES.c.waiting - 1,
         height=sa.case((BATCHES.c.height > _HEIGHT, BATCHES.c.height), else_=_HEIGHT),
@@ -93,8 +93,8 @@ class QueuedPatient(NamedTuple):
 class ReferenceMapping(NamedTuple):
     """Maps a hashed source reference (None if there is none) to a patient and an assigned record id."""
 
-    mark: bytes | None
-    person: bytes
+    reference_hash: bytes | None
+    account: bytes
     record: bytes
 
 
@@ -106,18 +106,18 @@ class Row(NamedTuple):
 
     key: bytes
     records: Sequence[bytes | None]
-    shares: Sequence[tuple[bytes, bytes]]
-    people: Sequence[QueuedPatient]
-    names: Sequence[ReferenceMapping]
+    parts: Sequence[tuple[bytes, bytes]]
+    patients: Sequence[QueuedPatient]
+    references: Sequence[ReferenceMapping]
     has_session: bool = False
 
 
 class State(NamedTuple):
-    """A stored batch's status. `waiting` is the number of its per-patient parts that are not recorded yet."""
+    """A stored batch's status. `pending_parts` is the number of its per-patient parts that are not recorded yet."""
 
     key: bytes
     records: tuple[bytes | None, ...]
-    waiting: int
+    pending_parts: int
     height: int
     code: str
 
@@ -165,16 +165,16 @@ class Inbox:
         self.leases = Leases(database)
         self._bytes_max = bytes_max
         insert = database.backend.insert(RECORDS)
-        kept = {
+        conflict_updates = {
             "earlier": sa.func.coalesce(RECORDS.c.earlier, insert.excluded.earlier),
             "batch": insert.excluded.batch,
             "ledger_id": insert.excluded.ledger_id,
         }
-        self._insert_records = insert.on_conflict_do_update(index_elements=["record"], set_=kept)
+        self._insert_records = insert.on_conflict_do_update(index_elements=["record"], set_=conflict_updates)
 
     # --- enqueuing ----------------------------------------------------------------------------------------------------
 
-    def keep(self, rows: Sequence[Row]) -> list[State | None]:
+    def store_batches(self, rows: Sequence[Row]) -> list[State | None]:
         """Store batches in one durable transaction, skipping those whose key is known and has not failed.
 
         Return each batch's status, or None if it was not stored because one of its patients has just been erased.
@@ -184,69 +184,95 @@ class Inbox:
         """
         database = self.database
         with database.write() as transaction:
-            stored = _select(transaction, _BATCHES, [batch_key(database, row.key) for row in rows])
-            states = {state.key: state for state in (_state(transaction, one) for one in stored)}
-            if failed := [key for key, state in states.items() if state.code and not state.waiting]:
-                delete_batches(transaction, [batch_key(database, states.pop(key).key) for key in failed])
-            identities = {one.identity for row in rows for one in row.people}
-            accounts = {account_key(database, one): one for one in identities}
-            erased = {accounts[one.account] for one in _select(transaction, _ERASED, accounts)}
+            stored_rows = _select(transaction, _BATCHES, [batch_key(database, row.key) for row in rows])
+            states = {
+                state.key: state for state in (_state(transaction, batch_row) for batch_row in stored_rows)
+            }
+            if failed_keys := [
+                key for key, state in states.items() if state.code and not state.pending_parts
+            ]:
+                delete_batches(transaction, [batch_key(database, states.pop(key).key) for key in failed_keys])
+            identities = {patient.identity for row in rows for patient in row.patients}
+            identities_by_key = {account_key(database, identity): identity for identity in identities}
+            erased_identities = {
+                identities_by_key[erased_row.account]
+                for erased_row in _select(transaction, _ERASED, identities_by_key)
+            }
             if 1 < len(identities) <= ROWS_PER_STATEMENT:
-                transaction.load_keys([database.patient_ref(one) for one in identities - erased])
-            new = []
+                transaction.load_keys(
+                    [database.patient_ref(identity) for identity in identities - erased_identities]
+                )
+            new_rows = []
             for row in rows:
-                is_erased = any(one.identity in erased for one in row.people)
+                is_erased = any(patient.identity in erased_identities for patient in row.patients)
                 if row.key not in states and not is_erased:
-                    states[row.key] = State(row.key, tuple(row.records), len(row.shares), 0, "")
-                    new.append(row)
-            self._insert_parts(transaction, new)
+                    states[row.key] = State(row.key, tuple(row.records), len(row.parts), 0, "")
+                    new_rows.append(row)
+            self._insert_parts(transaction, new_rows)
             now_ms = wall_ms()
             insert_batches(
-                transaction, [(states[row.key], now_ms, [one for one, _ in row.shares]) for row in new]
+                transaction,
+                [(states[row.key], now_ms, [identity for identity, _ in row.parts]) for row in new_rows],
             )
-            upsert_people(transaction, [one for row in new for one in row.people])
-            self._insert_names(transaction, new)
+            upsert_people(transaction, [patient for row in new_rows for patient in row.patients])
+            self._insert_references(transaction, new_rows)
         return [states.get(row.key) for row in rows]
 
     def _insert_parts(self, transaction: DatabaseTransaction, rows: Sequence[Row]) -> None:
-        parts = [(row, identity, contents) for row in rows for identity, contents in row.shares]
+        parts = [(row, identity, contents) for row in rows for identity, contents in row.parts]
         if not parts:
             return
-        held, first = add_to_totals(transaction, sum(len(contents) for *_, contents in parts), len(parts))
-        if held > self._bytes_max:
+        pending_bytes, first_number = add_to_totals(
+            transaction, sum(len(contents) for *_, contents in parts), len(parts)
+        )
+        if pending_bytes > self._bytes_max:
             raise Refused(
-                "receiving.full", f"{held} bytes wait to be recorded; the limit is {self._bytes_max}"
+                "receiving.full",
+                f"{pending_bytes} bytes are waiting to be recorded; the limit is {self._bytes_max}",
             )
-        values, leases = [], {}
-        for number, (row, identity, contents) in enumerate(parts, first):
-            value = part_row(transaction, identity, number, batch_key(self.database, row.key), contents)
+        part_rows, leases = [], {}
+        for number, (row, identity, contents) in enumerate(parts, first_number):
+            columns = part_row(transaction, identity, number, batch_key(self.database, row.key), contents)
             is_signed_here = row.has_session and self.leases.is_recording
-            values.append(value | {"session_at": self.leases.holder if is_signed_here else None})
+            part_rows.append(columns | {"session_at": self.leases.holder if is_signed_here else None})
             if identity not in leases:
-                leases[identity] = self.leases.first_lease(value["patient"], number)
-        transaction.insert(PARTS, values)
+                leases[identity] = self.leases.first_lease(columns["patient"], number)
+        transaction.insert(PARTS, part_rows)
         transaction.insert_new(LEASES, list(leases.values()))
 
-    def _insert_names(self, transaction: DatabaseTransaction, rows: Sequence[Row]) -> None:
+    def _insert_references(self, transaction: DatabaseTransaction, rows: Sequence[Row]) -> None:
         database = self.database
-        marks = [one.mark for row in rows for one in row.names if one.mark is not None]
-        names = {one.mark: one._asdict() for one in _select(transaction, _NAMES, marks)}
-        records: dict[bytes, dict[str, Any]] = {}
+        reference_hashes = [
+            mapping.reference_hash
+            for row in rows
+            for mapping in row.references
+            if mapping.reference_hash is not None
+        ]
+        name_rows = {
+            name_row.mark: name_row._asdict() for name_row in _select(transaction, _NAMES, reference_hashes)
+        }
+        record_rows: dict[bytes, dict[str, Any]] = {}
         for row in rows:
             batch = batch_key(database, row.key)
-            for mark, identity, record in row.names:
-                patient, key, earlier = database.patient_ref(identity), record_key(database, record), None
-                if mark is not None:
-                    before = names.get(mark)
-                    if before is not None and before["patient"] == patient and before["record"] != key:
-                        earlier = before["record"]
-                    names[mark] = {"mark": mark, "patient": patient, "record": key}
-                value = {"record": key, "patient": patient, "batch": batch, "earlier": None}
-                first = records.setdefault(key, value | {"ledger_id": transaction.encrypt(patient, record)})
-                first["earlier"] = first["earlier"] or earlier
-        transaction.upsert(NAMES, list(names.values()))
-        if records:
-            transaction.execute(self._insert_records, list(records.values()))
+            for reference_hash, identity, record in row.references:
+                patient, key, earlier_key = database.patient_ref(identity), record_key(database, record), None
+                if reference_hash is not None:
+                    previous_row = name_rows.get(reference_hash)
+                    if (
+                        previous_row is not None
+                        and previous_row["patient"] == patient
+                        and previous_row["record"] != key
+                    ):
+                        earlier_key = previous_row["record"]
+                    name_rows[reference_hash] = {"mark": reference_hash, "patient": patient, "record": key}
+                columns = {"record": key, "patient": patient, "batch": batch, "earlier": None}
+                record_row = record_rows.setdefault(
+                    key, columns | {"ledger_id": transaction.encrypt(patient, record)}
+                )
+                record_row["earlier"] = record_row["earlier"] or earlier_key
+        transaction.upsert(NAMES, list(name_rows.values()))
+        if record_rows:
+            transaction.execute(self._insert_records, list(record_rows.values()))
 
     # --- lookups ------------------------------------------------------------------------------------------------------
 
@@ -255,33 +281,35 @@ class Inbox:
         with self.database.read() as transaction:
             return _find_state(transaction, batch_key(self.database, key))
 
-    def called(self, marks: Collection[bytes]) -> dict[bytes, tuple[QueuedPatient, bytes]]:
+    def resolve_references(
+        self, reference_hashes: Collection[bytes]
+    ) -> dict[bytes, tuple[QueuedPatient, bytes]]:
         """Map each known hashed reference to its patient and current record id."""
         with self.database.read() as transaction:
             return {
                 row.mark: (transaction.unpack(row.person, QueuedPatient), transaction.decrypt(row.ledger_id))
-                for row in _select(transaction, _CALLED, marks)
+                for row in _select(transaction, _RESOLVE_REFERENCES, reference_hashes)
             }
 
-    def is_erased(self, identity: bytes, marks: Iterable[bytes]) -> bool:
+    def is_erased(self, identity: bytes, identifier_hashes: Iterable[bytes]) -> bool:
         """Return whether an account was erased or, without an account, whether a hashed identifier is blocked."""
         with self.database.read() as transaction:
             if identity:
                 return bool(_select(transaction, _ERASED, [account_key(self.database, identity)]))
-            return bool(_select(transaction, _BLOCKED, marks))
+            return bool(_select(transaction, _BLOCKED, identifier_hashes))
 
-    def knows(self, identity: bytes) -> bool:
+    def has_account(self, identity: bytes) -> bool:
         """Return whether the queue has seen this account."""
         with self.database.read() as transaction:
             return (
                 transaction.execute(_PERSON, {"of": self.database.patient_ref(identity)}).first() is not None
             )
 
-    def stands(self, record: bytes) -> bytes:
+    def ledger_id(self, record: bytes) -> bytes:
         """Return the actual ledger id for an assigned record id."""
         with self.database.read() as transaction:
-            found = transaction.execute(_RECORD, {"of": record_key(self.database, record)}).first()
-            return record if found is None else transaction.decrypt(found.ledger_id)
+            row = transaction.execute(_RECORD, {"of": record_key(self.database, record)}).first()
+            return record if row is None else transaction.decrypt(row.ledger_id)
 
     def record(self, record: bytes) -> tuple[bytes, bytes, State | None, list[bytes]] | None:
         """Look up an assigned record id.
@@ -289,18 +317,21 @@ class Inbox:
         Return its patient, ledger id, batch status and pending encoded parts, or None.
         """
         with self.database.read() as transaction:
-            found = transaction.execute(_RECORD, {"of": record_key(self.database, record)}).first()
-            if found is None:
+            row = transaction.execute(_RECORD, {"of": record_key(self.database, record)}).first()
+            if row is None:
                 return None
-            person = transaction.execute(_PERSON, {"of": found.patient}).one().person
-            state, parts = _find_state(transaction, found.batch), []
-            if state is not None and state.waiting:
-                pending = sa.select(PARTS.c.contents).where(
-                    PARTS.c.patient == found.patient, PARTS.c.batch == found.batch
+            packed_patient = transaction.execute(_PERSON, {"of": row.patient}).one().person
+            state, parts = _find_state(transaction, row.batch), []
+            if state is not None and state.pending_parts:
+                pending_query = sa.select(PARTS.c.contents).where(
+                    PARTS.c.patient == row.patient, PARTS.c.batch == row.batch
                 )
-                parts = [transaction.decrypt(one) for one in transaction.execute(pending).scalars().all()]
-            identity = transaction.unpack(person, QueuedPatient).identity
-            return identity, transaction.decrypt(found.ledger_id), state, parts
+                parts = [
+                    transaction.decrypt(ciphertext)
+                    for ciphertext in transaction.execute(pending_query).scalars().all()
+                ]
+            identity = transaction.unpack(packed_patient, QueuedPatient).identity
+            return identity, transaction.decrypt(row.ledger_id), state, parts
 
     # --- recording ----------------------------------------------------------------------------------------------------
 
@@ -325,105 +356,109 @@ class Inbox:
                 numbers.append(row.number)
             if not numbers:
                 return None
-            person = transaction.execute(_PERSON, {"of": patient}).one()
-            wanted = numbers if bytes_max is None or size <= bytes_max else []
-            parts = transaction.execute(_CONTENTS, {"of": patient, "numbers": wanted}).scalars().all()
+            patient_row = transaction.execute(_PERSON, {"of": patient}).one()
+            numbers_to_load = numbers if bytes_max is None or size <= bytes_max else []
+            parts = (
+                transaction.execute(_CONTENTS, {"of": patient, "numbers": numbers_to_load}).scalars().all()
+            )
             return Group(
-                transaction.unpack(person.person, QueuedPatient).identity,
+                transaction.unpack(patient_row.person, QueuedPatient).identity,
                 rows[0].group_id,
                 numbers,
-                [transaction.decrypt(one) for one in parts],
-                person.recorded_by not in (None, self.leases.holder),
+                [transaction.decrypt(ciphertext) for ciphertext in parts],
+                patient_row.recorded_by not in (None, self.leases.holder),
             )
 
-    def leave(self, person: bytes, group: bytes, numbers: Sequence[int]) -> None:
+    def assign_group(self, identity: bytes, group_id: bytes, numbers: Sequence[int]) -> None:
         """Durably assign a patient's parts to a group before they are sent to the ledger."""
-        patient = self.database.patient_ref(person)
+        patient = self.database.patient_ref(identity)
         with self.database.write() as transaction:
             self.leases.require(transaction, patient)
             self.leases.require_no_import(transaction, patient)
-            values = {"of": patient, "numbers": list(numbers), "group_id": group}
+            values = {"of": patient, "numbers": list(numbers), "group_id": group_id}
             transaction.execute(_ASSIGN_GROUP, values)
 
-    def note_run(self, person: bytes, digest: bytes, run: Run) -> None:
-        """Durably store an import's progress until `arrived` is called."""
+    def save_run(self, identity: bytes, digest: bytes, run: Run) -> None:
+        """Durably store an import's progress until `finish_parts` is called."""
         with self.database.write() as transaction:
-            self.leases.require(transaction, self.database.patient_ref(person))
-            transaction.upsert(RUNS, run_row(transaction, person, digest, run))
+            self.leases.require(transaction, self.database.patient_ref(identity))
+            transaction.upsert(RUNS, run_row(transaction, identity, digest, run))
 
-    def noted_run(self, digest: bytes) -> Run:
+    def load_run(self, digest: bytes) -> Run:
         """Return the stored progress of an import."""
         with self.database.read() as transaction:
-            found = transaction.execute(sa.select(RUNS.c.run).where(RUNS.c.digest == digest)).scalar()
-            return Run({}, is_done=False) if found is None else transaction.unpack(found, Run)
+            packed_run = transaction.execute(sa.select(RUNS.c.run).where(RUNS.c.digest == digest)).scalar()
+            return Run({}, is_done=False) if packed_run is None else transaction.unpack(packed_run, Run)
 
-    def arrived(
+    def finish_parts(
         self,
-        person: bytes,
+        identity: bytes,
         numbers: Sequence[int],
         *,
         height: int,
         code: str,
-        same: Mapping[bytes, bytes],
+        ledger_ids: Mapping[bytes, bytes],
     ) -> None:
         """Durably remove parts that the ledger recorded, or rejected with `code`.
 
-        `same` maps assigned ids to ledger ids.
+        `ledger_ids` maps assigned ids to ledger ids.
         """
-        patient = self.database.patient_ref(person)
+        patient = self.database.patient_ref(identity)
         with self.database.write() as transaction:
             self.leases.require(transaction, patient)
-            first = transaction.execute(_NEXT_PART, {"of": patient}).first()
+            first_part = transaction.execute(_NEXT_PART, {"of": patient}).first()
             batches = remove_parts(transaction, patient, numbers, height, code)
             if code:
                 _restore_earlier_versions(transaction, patient, batches)
-            if same:
+            if ledger_ids:
                 rows = [
                     {
-                        "of": record_key(self.database, assigned),
-                        "ledger_id": transaction.encrypt(patient, actual),
+                        "of": record_key(self.database, assigned_id),
+                        "ledger_id": transaction.encrypt(patient, ledger_id),
                     }
-                    for assigned, actual in same.items()
+                    for assigned_id, ledger_id in ledger_ids.items()
                 ]
                 transaction.execute(_UPDATE_RECORD, rows)
             transaction.execute(_DELETE_RUNS, {"of": patient})
             transaction.execute(_UPDATE_PERSON, {"of": patient, "recorded_by": self.leases.holder})
-            following = transaction.execute(_NEXT_PART, {"of": patient}).first()
-            self.leases.finish(transaction, patient, None if following is None else following.number)
-            if following and following.session_at not in (
+            next_part = transaction.execute(_NEXT_PART, {"of": patient}).first()
+            self.leases.finish(transaction, patient, None if next_part is None else next_part.number)
+            if next_part and next_part.session_at not in (
                 None,
                 self.leases.holder,
-                first and first.session_at,
+                first_part and first_part.session_at,
             ):
                 # Only that process can have the practitioner sign the next part.
-                self.leases.pass_on(transaction, patient, following.session_at)
+                self.leases.transfer(transaction, patient, next_part.session_at)
 
     # --- maintenance --------------------------------------------------------------------------------------------------
 
-    def order(self, erasure: bytes, due_ms: int) -> None:
+    def schedule_erasure(self, erasure: bytes, due_ms: int) -> None:
         """Durably schedule an erasure."""
         with self.database.write() as transaction:
             transaction.upsert(SCHEDULED_ERASURES, erasure_row(transaction, erasure, due_ms))
 
-    def due(self, now_ms: int) -> list[bytes]:
+    def due_erasures(self, now_ms: int) -> list[bytes]:
         """Return the scheduled erasures that are due."""
         query = sa.select(SCHEDULED_ERASURES.c.erasure).where(SCHEDULED_ERASURES.c.due_ms <= now_ms)
         with self.database.read() as transaction:
             rows = transaction.execute(query.limit(ERASURES_AT_ONCE_MAX)).scalars().all()
-            return [transaction.decrypt(one) for one in rows]
+            return [transaction.decrypt(ciphertext) for ciphertext in rows]
 
-    def settled(self, erasure: bytes) -> None:
+    def unschedule_erasure(self, erasure: bytes) -> None:
         """Remove an erasure from the schedule."""
         with self.database.write() as transaction:
-            mark = erasure_row(transaction, erasure, 0)["mark"]
-            transaction.execute(SCHEDULED_ERASURES.delete().where(SCHEDULED_ERASURES.c.mark == mark))
+            erasure_hash = erasure_row(transaction, erasure, 0)["mark"]
+            transaction.execute(SCHEDULED_ERASURES.delete().where(SCHEDULED_ERASURES.c.mark == erasure_hash))
 
     def sweep(self) -> None:
-        """Delete the status of finished batches older than KEPT_MS, in short transactions."""
-        old = sa.select(BATCHES.c.key).where(BATCHES.c.waiting == 0, BATCHES.c.at_ms < wall_ms() - KEPT_MS)
+        """Delete the status of finished batches older than STATUS_RETENTION_MS, in short transactions."""
+        expired_query = sa.select(BATCHES.c.key).where(
+            BATCHES.c.waiting == 0, BATCHES.c.at_ms < wall_ms() - STATUS_RETENTION_MS
+        )
         while True:
             with self.database.write() as transaction:
-                keys = transaction.execute(old.limit(ROWS_PER_STATEMENT)).scalars().all()
+                keys = transaction.execute(expired_query.limit(ROWS_PER_STATEMENT)).scalars().all()
                 if not keys:
                     return
                 delete_batches(transaction, keys)
@@ -461,8 +496,8 @@ def run_row(transaction: DatabaseTransaction, identity: bytes, digest: bytes, ru
 
 def erasure_row(transaction: DatabaseTransaction, erasure: bytes, due_ms: int) -> dict[str, Any]:
     """Return the row for a scheduled erasure."""
-    mark = transaction.database.lookup("queue.erasure", erasure)
-    return {"mark": mark, "erasure": transaction.encrypt(None, erasure), "due_ms": due_ms}
+    erasure_hash = transaction.database.lookup("queue.erasure", erasure)
+    return {"mark": erasure_hash, "erasure": transaction.encrypt(None, erasure), "due_ms": due_ms}
 
 
 def insert_batches(
@@ -471,13 +506,16 @@ def insert_batches(
     """Store the status of batches, each with its time of arrival and its patients' accounts."""
     database, rows, members = transaction.database, [], []
     for state, at_ms, accounts in batches:
-        key, patients = batch_key(database, state.key), [database.patient_ref(one) for one in accounts]
+        key, patients = (
+            batch_key(database, state.key),
+            [database.patient_ref(account) for account in accounts],
+        )
         owner = patients[0] if len(patients) == 1 else None
         if owner is None:
-            members += [{"batch": key, "patient": one} for one in patients]
+            members += [{"batch": key, "patient": patient} for patient in patients]
         row = {"key": key, "patient": owner, "ids": transaction.pack(owner, (state.key, state.records))}
         rows.append(
-            row | {"waiting": state.waiting, "height": state.height, "code": state.code, "at_ms": at_ms}
+            row | {"waiting": state.pending_parts, "height": state.height, "code": state.code, "at_ms": at_ms}
         )
     transaction.insert(BATCHES, rows)
     transaction.insert(MEMBERS, members)
@@ -489,58 +527,64 @@ def delete_batches(transaction: DatabaseTransaction, keys: Sequence[bytes]) -> N
     transaction.execute(MEMBERS.delete().where(MEMBERS.c.batch.in_(keys)))
 
 
-def upsert_people(transaction: DatabaseTransaction, people: Iterable[QueuedPatient]) -> None:
+def upsert_people(transaction: DatabaseTransaction, patients: Iterable[QueuedPatient]) -> None:
     """Store patients' latest Patient resources."""
-    latest = {transaction.database.patient_ref(one.identity): one for one in people}
+    patients_by_ref = {transaction.database.patient_ref(patient.identity): patient for patient in patients}
     transaction.upsert(
-        PEOPLE, [{"patient": ref, "person": transaction.pack(ref, one)} for ref, one in latest.items()]
+        PEOPLE,
+        [
+            {"patient": ref, "person": transaction.pack(ref, patient)}
+            for ref, patient in patients_by_ref.items()
+        ],
     )
 
 
-def add_to_totals(transaction: DatabaseTransaction, size: int, parts: int = 0) -> tuple[int, int]:
+def add_to_totals(transaction: DatabaseTransaction, size: int, part_count: int = 0) -> tuple[int, int]:
     """Add to the pending bytes and reserve numbers for new parts. Return the new total and the first number."""
     totals = transaction.execute(_TOTALS).first()
-    held, last = (0, 0) if totals is None else (totals.pending_bytes, totals.last_number)
-    values = {"one": 1, "pending_bytes": held + size, "last_number": last + parts}
+    pending_bytes, last_number = (0, 0) if totals is None else (totals.pending_bytes, totals.last_number)
+    values = {"one": 1, "pending_bytes": pending_bytes + size, "last_number": last_number + part_count}
     transaction.execute(TOTALS.insert() if totals is None else _UPDATE_TOTALS, values)
-    return held + size, last + 1
+    return pending_bytes + size, last_number + 1
 
 
 def remove_parts(
     transaction: DatabaseTransaction, patient: PatientRef, numbers: Sequence[int], height: int, code: str
 ) -> list[bytes]:
     """Delete a patient's parts, and add their outcome to their batches' status. Return those batches' keyed hashes."""
-    which = {"of": patient, "numbers": list(numbers)}
-    if parts := transaction.execute(_SIZES, which).all():
-        transaction.execute(_DELETE_PARTS, which)
-        transaction.execute(_PART_DONE, [{"of": one.batch, "at": height, "error": code} for one in parts])
-        add_to_totals(transaction, -sum(one.size for one in parts))
-    return [one.batch for one in parts]
+    parameters = {"of": patient, "numbers": list(numbers)}
+    if parts := transaction.execute(_SIZES, parameters).all():
+        transaction.execute(_DELETE_PARTS, parameters)
+        transaction.execute(_PART_DONE, [{"of": part.batch, "at": height, "error": code} for part in parts])
+        add_to_totals(transaction, -sum(part.size for part in parts))
+    return [part.batch for part in parts]
 
 
 def _restore_earlier_versions(
     transaction: DatabaseTransaction, patient: PatientRef, batches: Sequence[bytes]
 ) -> None:
     """Make the references of rejected records point to their previous versions again."""
-    earlier = RECORDS.alias()
+    earlier_records = RECORDS.alias()
     previous_id = (
-        sa.select(earlier.c.ledger_id).where(earlier.c.record == RECORDS.c.earlier).scalar_subquery()
+        sa.select(earlier_records.c.ledger_id)
+        .where(earlier_records.c.record == RECORDS.c.earlier)
+        .scalar_subquery()
     )
-    rejected = RECORDS.update().where(
+    update_rejected = RECORDS.update().where(
         RECORDS.c.patient == patient, RECORDS.c.batch.in_(batches), RECORDS.c.earlier.is_not(None)
     )
-    transaction.execute(rejected.values(ledger_id=sa.func.coalesce(previous_id, RECORDS.c.ledger_id)))
+    transaction.execute(update_rejected.values(ledger_id=sa.func.coalesce(previous_id, RECORDS.c.ledger_id)))
 
 
 def _select(
     transaction: DatabaseTransaction, query: sa.Executable, keys: Iterable[bytes]
 ) -> list[sa.Row[Any]]:
     """Return the rows of a query for any number of keys."""
-    wanted = list(dict.fromkeys(keys))
+    unique_keys = list(dict.fromkeys(keys))
     return [
         row
-        for start in range(0, len(wanted), ROWS_PER_STATEMENT)
-        for row in transaction.execute(query, {"some": wanted[start : start + ROWS_PER_STATEMENT]}).all()
+        for start in range(0, len(unique_keys), ROWS_PER_STATEMENT)
+        for row in transaction.execute(query, {"some": unique_keys[start : start + ROWS_PER_STATEMENT]}).all()
     ]
 
 

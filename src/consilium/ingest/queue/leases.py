@@ -55,42 +55,44 @@ class Leases:
         self._database = database
         self.holder = new_holder().encode()
         self.is_recording = False
-        self._claimed: dict[PatientRef, int] = {}
+        self._claimed_numbers: dict[PatientRef, int] = {}
         """The numbers of the leases under which this process is recording."""
 
     def first_lease(self, patient: PatientRef, number: int) -> dict[str, object]:
-        """Return the row for a patient who had no pending part before the one with this number."""
+        """Return the initial lease row for a patient whose only pending part has this number."""
         lease = (
             RECORDERS.columns(self.holder) if self.is_recording else {"holder": self.holder, "until_ms": 0}
         )
         return {"patient": patient, "due_ms": 0, "number": number, **lease}
 
-    def available(self, busy: Collection[PatientRef], most: int) -> list[PatientRef]:
-        """Return the due patients who are neither `busy` nor leased to another process, longest waiting first."""
-        values = {**RECORDERS.parameters(self.holder), "most": most + len(busy)}
+    def available(self, busy_patients: Collection[PatientRef], limit: int) -> list[PatientRef]:
+        """Return the due patients who are neither `busy_patients` nor leased to another process, longest waiting first."""
+        values = {**RECORDERS.parameters(self.holder), "most": limit + len(busy_patients)}
         with self._database.read() as transaction:
-            return [one for one in transaction.execute(_AVAILABLE, values).scalars() if one not in busy][
-                :most
-            ]
+            return [
+                patient
+                for patient in transaction.execute(_AVAILABLE, values).scalars()
+                if patient not in busy_patients
+            ][:limit]
 
     def claim(self, patient: PatientRef) -> bool:
         """Take a patient's lease. Return False if another process was faster or nothing is pending."""
         with self._database.read() as transaction:
             lease = transaction.execute(_LEASE, {"of": patient}).first()
         if lease is not None and lease.holder == self.holder and lease.until_ms > wall_ms() + LEASE_MS // 2:
-            self._claimed[patient] = lease.number
+            self._claimed_numbers[patient] = lease.number
             return True
         with self._database.write() as transaction:
             values = RECORDERS.parameters(self.holder) | RECORDERS.columns(self.holder)
             if not transaction.execute(_CLAIM, {"of": patient, **values}).rowcount:
                 return False
-            self._claimed[patient] = transaction.execute(_LEASE, {"of": patient}).one().number
+            self._claimed_numbers[patient] = transaction.execute(_LEASE, {"of": patient}).one().number
         return True
 
     def require(self, transaction: DatabaseTransaction, patient: PatientRef) -> None:
         """Raise Refused `receiving.taken_over` unless this process still has the lease that it claimed."""
         lease = transaction.execute(_LEASE, {"of": patient}).first()
-        if lease is None or (lease.holder, lease.number) != (self.holder, self._claimed.get(patient)):
+        if lease is None or (lease.holder, lease.number) != (self.holder, self._claimed_numbers.get(patient)):
             raise Refused("receiving.taken_over")
 
     def require_no_import(self, transaction: DatabaseTransaction, patient: PatientRef) -> None:
@@ -98,25 +100,25 @@ class Leases:
         if IMPORTS.holder_of(transaction, patient) is not None:
             raise Refused("receiving.taken_over", "a file import is changing the patient's chart")
 
-    def finish(self, transaction: DatabaseTransaction, patient: PatientRef, following: int | None) -> None:
-        """End the work under a claimed lease. `following` is the number of the patient's next part, if there is one."""
-        if following is None:
+    def finish(self, transaction: DatabaseTransaction, patient: PatientRef, next_number: int | None) -> None:
+        """End the work under a claimed lease. `next_number` is the number of the patient's next part, if there is one."""
+        if next_number is None:
             transaction.execute(_DELETE, {"of": patient})
         else:
-            transaction.execute(_UPDATE, {"of": patient, "number": following})
-        self._claimed.pop(patient, None)
+            transaction.execute(_UPDATE, {"of": patient, "number": next_number})
+        self._claimed_numbers.pop(patient, None)
 
     def renew(self, patients: Collection[PatientRef]) -> None:
         """Extend those of the patients' leases that this process holds."""
         RECORDERS.renew(self._database, patients, self.holder)
 
-    def pass_on(self, transaction: DatabaseTransaction, patient: PatientRef, holder: bytes) -> None:
+    def transfer(self, transaction: DatabaseTransaction, patient: PatientRef, holder: bytes) -> None:
         """Give a patient's lease to another process."""
         transaction.execute(_UPDATE, {"of": patient, **RECORDERS.columns(holder)})
 
     def postpone(self, patient: PatientRef, until_ms: int) -> None:
         """Postpone a patient's pending records until `until_ms`. Any process may then take the lease."""
-        self._claimed.pop(patient, None)
+        self._claimed_numbers.pop(patient, None)
         with self._database.write() as transaction:
             values = {"of": patient, "me": self.holder, "due_ms": until_ms, "until_ms": until_ms}
             transaction.execute(_UPDATE_OWN, values)

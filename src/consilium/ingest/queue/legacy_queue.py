@@ -36,105 +36,120 @@ def paths(config: Config) -> list[Path]:
 def load(transaction: DatabaseTransaction, path: Path) -> None:
     """Import the queue's patients, references, batches and pending records."""
     database = transaction.database
-    with read_sqlite(path) as old:
-        if old.execute("SELECT 1 FROM sqlite_master WHERE name = 'room'").fetchone() is None:
+    with read_sqlite(path) as legacy_db:
+        if legacy_db.execute("SELECT 1 FROM sqlite_master WHERE name = 'room'").fetchone() is None:
             return  # The earlier release stopped while it created the file.
-        for page in _pages(old, "SELECT identity, sealed FROM person"):
+        for page in _pages(legacy_db, "SELECT identity, sealed FROM person"):
             database.keys.create(database.patient_ref(identity) for identity, _ in page)
-            people = [
-                inbox.QueuedPatient(one, sealed and _decrypt(transaction, sealed)) for one, sealed in page
+            patients = [
+                inbox.QueuedPatient(identity, ciphertext and _decrypt(transaction, ciphertext))
+                for identity, ciphertext in page
             ]
-            inbox.upsert_people(transaction, people)
-            erased = [inbox.account_key(database, one.identity) for one in people if not one.resource]
-            transaction.insert_new(ERASED_ACCOUNTS, [{"account": one} for one in erased])
-        for page in _pages(old, "SELECT mark FROM unlinked"):
-            transaction.insert_new(BLOCKED, [{"mark": mark} for (mark,) in page])
-        for erasure, due_ms in old.execute("SELECT erasure, due_ms FROM ordered"):
+            inbox.upsert_people(transaction, patients)
+            erased_keys = [
+                inbox.account_key(database, patient.identity) for patient in patients if not patient.resource
+            ]
+            transaction.insert_new(ERASED_ACCOUNTS, [{"account": account_key} for account_key in erased_keys])
+        for page in _pages(legacy_db, "SELECT mark FROM unlinked"):
+            transaction.insert_new(BLOCKED, [{"mark": blocked_hash} for (blocked_hash,) in page])
+        for erasure, due_ms in legacy_db.execute("SELECT erasure, due_ms FROM ordered"):
             transaction.upsert(SCHEDULED_ERASURES, inbox.erasure_row(transaction, erasure, due_ms))
-        _load_references(transaction, old)
-        _load_batches(transaction, old)
-        _load_pending(transaction, old)
+        _load_references(transaction, legacy_db)
+        _load_batches(transaction, legacy_db)
+        _load_pending(transaction, legacy_db)
 
 
-def _load_references(transaction: DatabaseTransaction, old: sqlite3.Connection) -> None:
+def _load_references(transaction: DatabaseTransaction, legacy_db: sqlite3.Connection) -> None:
     database = transaction.database
     query = (
         "SELECT record, person, stands, before, coalesce(key, x'') FROM record "
         "LEFT JOIN delivery ON delivery = delivery.number"
     )
-    for page in _pages(old, query):
+    for page in _pages(legacy_db, query):
         rows = [
             {
                 "record": inbox.record_key(database, record),
-                "patient": database.patient_ref(person),
+                "patient": database.patient_ref(identity),
                 "batch": inbox.batch_key(database, key),
-                "ledger_id": transaction.encrypt(database.patient_ref(person), ledger_id),
-                "earlier": earlier and inbox.record_key(database, earlier),
+                "ledger_id": transaction.encrypt(database.patient_ref(identity), ledger_id),
+                "earlier": earlier_record and inbox.record_key(database, earlier_record),
             }
-            for record, person, ledger_id, earlier, key in page
+            for record, identity, ledger_id, earlier_record, key in page
         ]
         transaction.upsert(RECORDS, rows)
-    for page in _pages(old, "SELECT mark, person, record FROM name"):
-        names = [
+    for page in _pages(legacy_db, "SELECT mark, person, record FROM name"):
+        name_rows = [
             {
-                "mark": mark,
-                "patient": database.patient_ref(person),
+                "mark": reference_hash,
+                "patient": database.patient_ref(identity),
                 "record": inbox.record_key(database, record),
             }
-            for mark, person, record in page
+            for reference_hash, identity, record in page
         ]
-        transaction.upsert(NAMES, names)
+        transaction.upsert(NAMES, name_rows)
 
 
-def _load_batches(transaction: DatabaseTransaction, old: sqlite3.Connection) -> None:
-    pending: dict[int, set[bytes]] = {}
-    for number, person in old.execute("SELECT delivery, person FROM share"):
-        pending.setdefault(number, set()).add(person)
-    for page in _pages(old, "SELECT number, key, records, waiting, height, code, at_ms FROM delivery"):
+def _load_batches(transaction: DatabaseTransaction, legacy_db: sqlite3.Connection) -> None:
+    patients_by_batch: dict[int, set[bytes]] = {}
+    for number, identity in legacy_db.execute("SELECT delivery, person FROM share"):
+        patients_by_batch.setdefault(number, set()).add(identity)
+    for page in _pages(legacy_db, "SELECT number, key, records, waiting, height, code, at_ms FROM delivery"):
         batches = []
-        for number, key, joined, waiting, height, code, at_ms in page:
-            records = tuple(one if any(one) else None for one in _ids_in(joined))
-            owners = (old.execute("SELECT person FROM record WHERE record = ?", (one,)) for one in records)
-            patients = pending.get(number, set()) | {person for rows in owners for (person,) in rows}
-            batches.append((inbox.State(key, records, waiting, height, code), at_ms, patients))
+        for number, key, concatenated_ids, pending_parts, height, code, at_ms in page:
+            records = tuple(
+                record_id if any(record_id) else None for record_id in _split_ids(concatenated_ids)
+            )
+            owner_cursors = (
+                legacy_db.execute("SELECT person FROM record WHERE record = ?", (record_id,))
+                for record_id in records
+            )
+            patients = patients_by_batch.get(number, set()) | {
+                identity for rows in owner_cursors for (identity,) in rows
+            }
+            batches.append((inbox.State(key, records, pending_parts, height, code), at_ms, patients))
         inbox.insert_batches(transaction, batches)
 
 
-def _load_pending(transaction: DatabaseTransaction, old: sqlite3.Connection) -> None:
+def _load_pending(transaction: DatabaseTransaction, legacy_db: sqlite3.Connection) -> None:
     query = (
         "SELECT person, batch, sealed, key FROM share JOIN delivery ON delivery = delivery.number "
         "ORDER BY share.number"
     )
-    for person, group, sealed, key in old.execute(query):
-        contents = _decrypt(transaction, sealed)
+    for identity, group_id, ciphertext, key in legacy_db.execute(query):
+        contents = _decrypt(transaction, ciphertext)
         _, number = inbox.add_to_totals(transaction, len(contents), 1)
         row = inbox.part_row(
-            transaction, person, number, inbox.batch_key(transaction.database, key), contents
+            transaction, identity, number, inbox.batch_key(transaction.database, key), contents
         )
-        transaction.insert(PARTS, row | {"group_id": group})
+        transaction.insert(PARTS, row | {"group_id": group_id})
         transaction.insert_new(
             LEASES, {"patient": row["patient"], "due_ms": 0, "number": number, "until_ms": 0}
         )
-    for digest, person, same, is_done in old.execute("SELECT digest, person, same, is_done FROM run"):
-        ids = _ids_in(same)
+    for digest, identity, id_pairs, is_done in legacy_db.execute(
+        "SELECT digest, person, same, is_done FROM run"
+    ):
+        ids = _split_ids(id_pairs)
         run = inbox.Run(dict(zip(ids[::2], ids[1::2], strict=True)), bool(is_done))
-        transaction.upsert(RUNS, inbox.run_row(transaction, person, digest, run))
+        transaction.upsert(RUNS, inbox.run_row(transaction, identity, digest, run))
 
 
-def _decrypt(transaction: DatabaseTransaction, sealed: bytes) -> bytes:
+def _decrypt(transaction: DatabaseTransaction, ciphertext: bytes) -> bytes:
     try:
-        return boxes.unlock(QueueHasher.of(transaction.database).key, sealed)
+        return boxes.unlock(QueueHasher.of(transaction.database).key, ciphertext)
     except Refused:
         raise Refused(
             "receiving.unusable", "the institution's wallet does not decrypt a queued record"
         ) from None
 
 
-def _pages(old: sqlite3.Connection, query: str) -> Iterator[list[sqlite3.Row]]:
-    rows = old.execute(query)
+def _pages(legacy_db: sqlite3.Connection, query: str) -> Iterator[list[sqlite3.Row]]:
+    rows = legacy_db.execute(query)
     while page := rows.fetchmany(inbox.ROWS_PER_STATEMENT):
         yield page
 
 
-def _ids_in(joined: bytes) -> list[bytes]:
-    return [joined[start : start + RECORD_BYTES] for start in range(0, len(joined), RECORD_BYTES)]
+def _split_ids(concatenated_ids: bytes) -> list[bytes]:
+    return [
+        concatenated_ids[start : start + RECORD_BYTES]
+        for start in range(0, len(concatenated_ids), RECORD_BYTES)
+    ]

@@ -23,7 +23,7 @@ from consilium.ingest.readers import reference_names
 from consilium.ingest.validation.bundle import Bundle, Entry, patient_key
 from consilium.ledger.errors import Refused
 
-SOUND_ACCOUNTS_MAX: Final = 100_000
+VERIFIED_ACCOUNTS_MAX: Final = 100_000
 _ACCOUNT: Final = re.compile(r"(?:.*/)?Patient/(?P<id>[0-9a-f]{32})")
 
 
@@ -46,9 +46,11 @@ class _Document:
 def document(person: Person, entries: Sequence[Entry] = (), digest: bytes | None = None) -> _Document:
     """Wrap a patient's records as a file for the importer. `digest` defaults to the hash of the Patient resource."""
     digest = digest or hashlib.sha256(person.raw).digest()
-    beside = Entry(-1, person.full_url, "Patient", None, (0, 0), person.raw)
+    patient_entry = Entry(-1, person.full_url, "Patient", None, (0, 0), person.raw)
     key = patient_key(json.loads(person.raw), person.full_url, digest)
-    return _Document(Bundle(tuple(entries), -1, key, sum(len(one.raw) for one in entries), beside), digest)
+    return _Document(
+        Bundle(tuple(entries), -1, key, sum(len(entry.raw) for entry in entries), patient_entry), digest
+    )
 
 
 class PatientResolver:
@@ -69,135 +71,149 @@ class PatientResolver:
         self._accounts = accounts
         self._journal = journal
         self._systems = tuple(systems)
-        self._sound: set[bytes] = set()
+        self._verified_accounts: set[bytes] = set()
         """The accounts for which this institution is known to be able to record."""
 
-    def mark(self, source: str, name: str) -> bytes:
+    def hash_reference(self, source: str, reference: str) -> bytes:
         """Return the keyed hash of a source's reference."""
-        return self._hasher.name(address(source, name) or f"{source} {name}")
+        return self._hasher.hash_reference(absolute_url(source, reference) or f"{source} {reference}")
 
-    async def called(self, source: str, named: Iterable[str]) -> dict[str, ResolvedPatient]:
+    async def resolve(self, source: str, references: Iterable[str]) -> dict[str, ResolvedPatient]:
         """Resolve patient references from the source's earlier batches or from the ledger.
 
         Raises:
             Refused: `records.other_custodian`, `records.unknown_compartment` or `erasure.erased`.
         """
-        wanted = set(named)
-        people = await asyncio.to_thread(self.at_hand, source, wanted)
-        for name in wanted - people.keys():
-            account = _ACCOUNT.fullmatch(name)
-            if account is not None and await self._is_patient(bytes.fromhex(account["id"])):
-                people[name] = nameless(bytes.fromhex(account["id"]))
-        return people
+        unique_references = set(references)
+        patients = await asyncio.to_thread(self.resolve_locally, source, unique_references)
+        for reference in unique_references - patients.keys():
+            account_match = _ACCOUNT.fullmatch(reference)
+            if account_match is not None and await self._is_patient(bytes.fromhex(account_match["id"])):
+                patients[reference] = minimal_patient(bytes.fromhex(account_match["id"]))
+        return patients
 
-    def at_hand(self, source: str, named: Iterable[str]) -> dict[str, ResolvedPatient]:
-        """Resolve patient references like `called`, using only local data. Blocks on disk I/O."""
-        marks = {name: self.mark(source, name) for name in named}
-        found = self._inbox.called(marks.values())
-        people = {}
-        for name, mark in marks.items():
-            if mark in found:
-                known, _ = found[mark]
-                if not known.resource:
+    def resolve_locally(self, source: str, references: Iterable[str]) -> dict[str, ResolvedPatient]:
+        """Resolve patient references like `resolve`, using only local data. This method blocks on disk I/O."""
+        hashes_by_reference = {reference: self.hash_reference(source, reference) for reference in references}
+        matches_by_hash = self._inbox.resolve_references(hashes_by_reference.values())
+        patients = {}
+        for reference, reference_hash in hashes_by_reference.items():
+            if reference_hash in matches_by_hash:
+                queued_patient, _ = matches_by_hash[reference_hash]
+                if not queued_patient.resource:
                     raise Refused("erasure.erased", "the patient")
-                people[name] = ResolvedPatient(known.identity, decode_person(known.resource))
-            elif (account := _ACCOUNT.fullmatch(name)) is not None:
-                identity = bytes.fromhex(account["id"])
+                patients[reference] = ResolvedPatient(
+                    queued_patient.identity, decode_person(queued_patient.resource)
+                )
+            elif (account_match := _ACCOUNT.fullmatch(reference)) is not None:
+                identity = bytes.fromhex(account_match["id"])
                 if self._inbox.is_erased(identity, ()):
-                    self._sound.discard(identity)
+                    self._verified_accounts.discard(identity)
                     raise Refused("erasure.erased", "the patient")
-                if identity in self._sound:
-                    people[name] = nameless(identity)
-        return people
+                if identity in self._verified_accounts:
+                    patients[reference] = minimal_patient(identity)
+        return patients
 
     async def _is_patient(self, identity: bytes) -> bool:
         if await self._inbox.database.query_grouped(self._journal.has_records, identity):
             await self._require_not_erased(identity)
-            self._note_sound(identity)
+            self._cache_verified(identity)
             return True
-        known = await self._session.state(identities.IDENTITIES, identity)
-        if known is None:  # A newly created account may not be enrolled yet.
-            return await asyncio.to_thread(self._inbox.knows, identity)
-        if known.kind != identities.PATIENT:
+        ledger_identity = await self._session.state(identities.IDENTITIES, identity)
+        if ledger_identity is None:  # A newly created account may not be enrolled yet.
+            return await asyncio.to_thread(self._inbox.has_account, identity)
+        if ledger_identity.kind != identities.PATIENT:
             return False
         await self._require_not_erased(identity)
         try:
             await enrolment.require_custody(self._session, identity)
         except Refused as refusal:
             is_enrolling = refusal.code == "records.unknown_compartment"
-            if is_enrolling and await asyncio.to_thread(self._inbox.knows, identity):
+            if is_enrolling and await asyncio.to_thread(self._inbox.has_account, identity):
                 return True
             raise
-        self._note_sound(identity)
+        self._cache_verified(identity)
         return True
 
     async def _require_not_erased(self, identity: bytes) -> None:
         if await self._session.state(tombstones.ERASED_PATIENTS, identity) is not None:
             raise Refused("erasure.erased", "the patient")
 
-    def _note_sound(self, identity: bytes) -> None:
-        if len(self._sound) >= SOUND_ACCOUNTS_MAX:
-            self._sound.clear()
-        self._sound.add(identity)
+    def _cache_verified(self, identity: bytes) -> None:
+        if len(self._verified_accounts) >= VERIFIED_ACCOUNTS_MAX:
+            self._verified_accounts.clear()
+        self._verified_accounts.add(identity)
 
-    async def met(
+    async def match(
         self,
         person: Person,
-        before: ResolvedPatient | None,
-        marks: Sequence[bytes],
+        earlier_match: ResolvedPatient | None,
+        reference_hashes: Sequence[bytes],
         choice: OperatorChoice | None = None,
     ) -> ResolvedPatient:
         """Match a Patient resource to an account, creating one if needed.
 
-        `before` is its earlier match, if any, and `marks` are the keyed hashes of the source's references to it.
+        `earlier_match` is its earlier match, if any, and `reference_hashes` are the keyed hashes of the source's references to it.
         A person's `choice` overrides the earlier match.
 
         Raises:
             Refused: `erasure.erased`, or as `PatientMatcher.owner` and `Accounts.admit`.
         """
-        if before is not None and before.person == person and choice is None:
-            return before
+        if earlier_match is not None and earlier_match.person == person and choice is None:
+            return earlier_match
         choice = choice or OperatorChoice()
-        if before is not None and choice.patient is None and not choice.new:
-            choice = OperatorChoice(before.identity, reason=choice.reason, basis="reference")
-        return ResolvedPatient(await asyncio.to_thread(self._met, person, choice, marks), person)
+        if earlier_match is not None and choice.patient is None and not choice.new:
+            choice = OperatorChoice(earlier_match.identity, reason=choice.reason, basis="reference")
+        return ResolvedPatient(
+            await asyncio.to_thread(self._match_in_transaction, person, choice, reference_hashes), person
+        )
 
-    def _met(self, person: Person, word: OperatorChoice, marks: Sequence[bytes]) -> bytes:
+    def _match_in_transaction(
+        self, person: Person, choice: OperatorChoice, reference_hashes: Sequence[bytes]
+    ) -> bytes:
         # One transaction matches and enrols, so that concurrent processes give a patient only one account.
         with self._inbox.database.write():
-            return self._owner(person, word, marks)
+            return self._match_or_enrol(person, choice, reference_hashes)
 
-    def _owner(self, person: Person, word: OperatorChoice, marks: Sequence[bytes]) -> bytes:
-        wallets = self._accounts if word.patient is None else _Named(word.patient)
-        whose, told = PatientMatcher(wallets, self._journal, self._systems, word), document(person)
-        owner = whose.owner(told)
-        numbers = map(self._hasher.number, owner.known.keys)
-        if self._inbox.is_erased(owner.known.identity, [*numbers, *marks]):
+    def _match_or_enrol(
+        self, person: Person, choice: OperatorChoice, reference_hashes: Sequence[bytes]
+    ) -> bytes:
+        wallets = self._accounts if choice.patient is None else _FixedAccountLookup(choice.patient)
+        matcher, patient_document = (
+            PatientMatcher(wallets, self._journal, self._systems, choice),
+            document(person),
+        )
+        owner = matcher.owner(patient_document)
+        number_hashes = map(self._hasher.hash_patient_key, owner.duplicates.keys)
+        if self._inbox.is_erased(owner.duplicates.identity, [*number_hashes, *reference_hashes]):
             raise Refused("erasure.erased", "the patient")
-        identity = owner.known.identity or self._accounts.admit(owner.known.person)
-        whose.opened(told, identity)
+        identity = owner.duplicates.identity or self._accounts.admit(owner.duplicates.person)
+        matcher.record_account(patient_document, identity)
         return identity
 
 
-def nameless(identity: bytes) -> ResolvedPatient:
+def minimal_patient(identity: bytes) -> ResolvedPatient:
     """Return a patient with a minimal Patient resource that has only the account id."""
-    said = json.dumps({"resourceType": "Patient", "id": identity.hex()}).encode()
-    return ResolvedPatient(identity, Person(said, None))
+    resource_json = json.dumps({"resourceType": "Patient", "id": identity.hex()}).encode()
+    return ResolvedPatient(identity, Person(resource_json, None))
 
 
-def as_referenced(whose: ResolvedPatient, source: str, name: str) -> Person:
-    """Return the Patient resource that a source's reference stands for.
+def as_referenced(patient: ResolvedPatient, source: str, reference: str) -> Person:
+    """Return the Patient resource that a source's reference points to.
 
     The queue stores one Patient for each account, and it may be another source's, with another id.
     """
-    url, identifier = address(source, name), (reference_names.tail(name) or "").partition("/")[2]
-    if whose.person.full_url == url and json.loads(whose.person.raw).get("id", "") == identifier:
-        return whose.person
-    minimal = {"resourceType": "Patient", **({"id": identifier} if identifier else {})}
-    return Person(json.dumps(minimal).encode(), url)
+    url, identifier = (
+        absolute_url(source, reference),
+        (reference_names.tail(reference) or "").partition("/")[2],
+    )
+    if patient.person.full_url == url and json.loads(patient.person.raw).get("id", "") == identifier:
+        return patient.person
+    minimal_resource = {"resourceType": "Patient", **({"id": identifier} if identifier else {})}
+    return Person(json.dumps(minimal_resource).encode(), url)
 
 
-class _Named:
+class _FixedAccountLookup:
     """A `Wallets` lookup that returns one fixed account."""
 
     def __init__(self, identity: bytes) -> None:
@@ -208,8 +224,8 @@ class _Named:
         return self._identity
 
 
-def address(source: str, name: str) -> str | None:
+def absolute_url(source: str, reference: str) -> str | None:
     """Return a reference as an absolute URL or URN, or None if the source has no base URL."""
-    if "://" in name or reference_names.is_urn(name):
-        return name
-    return f"{source.rstrip('/')}/{name}" if source.startswith(("http://", "https://")) else None
+    if "://" in reference or reference_names.is_urn(reference):
+        return reference
+    return f"{source.rstrip('/')}/{reference}" if source.startswith(("http://", "https://")) else None

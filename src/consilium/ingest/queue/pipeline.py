@@ -39,22 +39,24 @@ from consilium.runtime.periodic import Tolerance, periodically
 from consilium.runtime.threads import own_threads
 from consilium.runtime.transient_errors import is_transient_error
 
-AT_ONCE_MAX: Final = 64
+CONCURRENT_PATIENTS_MAX: Final = 64
 """The number of patients whose records are submitted concurrently, unless the caller of `run` chooses another."""
 PAUSE_PER_PART_S: Final = 0.02
 PAUSE_MAX_S: Final = 1.0
-"""A paced recorder pauses longer after a round with many parts, because each round costs the network two blocks."""
+"""The longest pause between rounds. The pause grows after a round with many parts, because each round costs the network
+two blocks.
+"""
 LARGE_AT_ONCE_MAX: Final = 8
 """The number of large or retried groups that are recorded concurrently, which bounds the memory."""
 STORED_AT_ONCE_MAX: Final = 256
-LOOK_EVERY_S: Final = 0.5
+POLL_INTERVAL_S: Final = 0.5
 """The polling interval for batches that another process has queued."""
 TRY_AGAIN_MS: Final = 2_000
 SWEEP_EVERY_S: Final = 600.0
 HELD_WAIT_S: Final = 60.0
 BATCH_BYTES: Final = 16
 RECORDERS_MAX: Final = 1_000
-_LATER: Final = frozenset(
+_TRANSIENT_CODES: Final = frozenset(
     {
         "transaction.expired",
         # Another process has written to the chart in the meantime, and the retry takes that into account.
@@ -79,49 +81,54 @@ StoredSessions = Callable[[bytes], Session | None]
 class Recorders:
     """An LRU cache of practitioners' sessions, used to sign their records while they are logged in.
 
-    `stored` blocks, and returns the session of a practitioner whose write another process has accepted.
+    `load_session` is a blocking function. It returns the session of a practitioner who wrote through another process.
     """
 
-    def __init__(self, stored: StoredSessions | None = None) -> None:
-        self._stored = stored
-        self._ended: deque[bytes] = deque(maxlen=RECORDERS_MAX)
+    def __init__(self, load_session: StoredSessions | None = None) -> None:
+        self._load_session = load_session
+        self._rejected_keys: deque[bytes] = deque(maxlen=RECORDERS_MAX)
         """The keys that the ledger has rejected, although they may still be stored."""
-        self._known: OrderedDict[bytes, Session] = OrderedDict()
-        self._noted: set[bytes] = set()
+        self._sessions: OrderedDict[bytes, Session] = OrderedDict()
+        self._recent_identities: set[bytes] = set()
 
     def note(self, session: Session) -> bool:
         """Remember a practitioner's session, and return whether its key is new."""
-        before = self._known.get(session.identity)
-        self._known[session.identity] = session
-        self._known.move_to_end(session.identity)
-        self._noted.add(session.identity)
-        while len(self._known) > RECORDERS_MAX:
-            self._noted.discard(self._known.popitem(last=False)[0])
-        return before is None or before.wallet.signing.public != session.wallet.signing.public
+        previous_session = self._sessions.get(session.identity)
+        self._sessions[session.identity] = session
+        self._sessions.move_to_end(session.identity)
+        self._recent_identities.add(session.identity)
+        while len(self._sessions) > RECORDERS_MAX:
+            self._recent_identities.discard(self._sessions.popitem(last=False)[0])
+        return (
+            previous_session is None
+            or previous_session.wallet.signing.public != session.wallet.signing.public
+        )
 
-    def take_noted(self, *, everybody: bool = False) -> list[Session]:
-        """Return the sessions that were noted since the last call, or all of them."""
-        noted, self._noted = self._noted, set()
-        return [self._known[one] for one in (self._known if everybody else noted)]
+    def take_recent(self, *, include_all: bool = False) -> list[Session]:
+        """Return the sessions that were remembered since the last call, or all of them."""
+        recent_identities, self._recent_identities = self._recent_identities, set()
+        return [
+            self._sessions[identity] for identity in (self._sessions if include_all else recent_identities)
+        ]
 
-    async def recall(self, identities: Iterable[bytes]) -> None:
+    async def load_missing(self, identities: Iterable[bytes]) -> None:
         """Load the stored sessions of those practitioners whom this process does not know."""
-        if self._stored is None:
+        if self._load_session is None:
             return
-        for identity in set(identities) - {b""} - self._known.keys():
-            session = await asyncio.to_thread(self._stored, identity)
-            if session is not None and session.wallet.signing.public not in self._ended:
+        for identity in set(identities) - {b""} - self._sessions.keys():
+            session = await asyncio.to_thread(self._load_session, identity)
+            if session is not None and session.wallet.signing.public not in self._rejected_keys:
                 self.note(session)
 
     def find(self, identity: bytes) -> Session | None:
         """Return a practitioner's session, or None if the institution must sign instead."""
-        return self._known.get(identity)
+        return self._sessions.get(identity)
 
     def forget(self, identity: bytes) -> bool:
         """Drop an ended session, and return whether it was cached."""
-        self._noted.discard(identity)
-        if (session := self._known.pop(identity, None)) is not None:
-            self._ended.append(session.wallet.signing.public)
+        self._recent_identities.discard(identity)
+        if (session := self._sessions.pop(identity, None)) is not None:
+            self._rejected_keys.append(session.wallet.signing.public)
         return session is not None
 
 
@@ -129,111 +136,117 @@ class IngestionPipeline:
     """Implements `IngestionQueue`. Any number of processes can accept and record batches (`ingest.queue.leases`).
 
     Attributes:
-        news: Set when there may be something new to record. Whatever records clears it.
+        work_available: Set if there may be something new to record. The recording loop clears it.
     """
 
     def __init__(
         self,
         inbox: Inbox,
-        sorting: BatchSplitter,
-        recording: QueueRecorder,
-        withdrawing: RecordWithdrawer,
+        splitter: BatchSplitter,
+        queue_recorder: QueueRecorder,
+        withdrawer: RecordWithdrawer,
         recorders: Recorders,
-        held: HeldParts,
+        held_parts: HeldParts,
     ) -> None:
-        self._held = held
+        self._held_parts = held_parts
         self._inbox = inbox
-        self._sorting = sorting
-        self._recording = recording
-        self._withdrawing = withdrawing
+        self._splitter = splitter
+        self._queue_recorder = queue_recorder
+        self._withdrawer = withdrawer
         self.recorders = recorders
         self.leases = inbox.leases
         self._database = inbox.database
-        self._storing = Batcher(self._store, STORED_AT_ONCE_MAX, "receiving.full")
-        self._large = asyncio.Semaphore(LARGE_AT_ONCE_MAX)
-        self.news = asyncio.Event()
-        self._decided = asyncio.Event()
+        self._store_batcher = Batcher(self._store, STORED_AT_ONCE_MAX, "receiving.full")
+        self._large_group_slots = asyncio.Semaphore(LARGE_AT_ONCE_MAX)
+        self.work_available = asyncio.Event()
+        self._outcome_event = asyncio.Event()
         """Set and replaced whenever a batch is recorded or rejected."""
-        self._swept_s = -SWEEP_EVERY_S
+        self._last_sweep_s = -SWEEP_EVERY_S
         self._throttle = LogThrottle()
-        self._busy: set[PatientRef] = set()
+        self._busy_patients: set[PatientRef] = set()
         """The patients whose records are in flight."""
         self._started_parts = 0
         """The number of parts that were started in the current round."""
-        self._hindered: tuple[float, str] | None = None
+        self._last_delay: tuple[float, str] | None = None
         """The monotonic time and error of the last delay."""
 
     # --- enqueuing ----------------------------------------------------------------------------------------------------
 
-    async def take(self, delivery: IngestionBatch) -> AcceptedBatch:
+    async def take(self, batch: IngestionBatch) -> AcceptedBatch:
         """Validate a batch and store it durably. See `IngestionQueue.take`."""
         with tracing.span("ingest.accept") as attributes:
-            attributes["consilium.changes"] = len(delivery.changes)
-            accepted = await self._take(delivery)
-        tracing.follow("ingest.commit", lambda: self._outcome(delivery.key))
-        return accepted
+            attributes["consilium.changes"] = len(batch.changes)
+            accepted_batch = await self._take(batch)
+        tracing.follow("ingest.commit", lambda: self._outcome(batch.key))
+        return accepted_batch
 
     async def _outcome(self, key: bytes) -> tracing.Attributes:
         """Wait until a batch is recorded or rejected, and return the attributes of its span."""
-        found = await self.settled(key)
-        if found is not None and found.code:
-            return {"error.type": found.code}
-        return {"consilium.height": found.height} if found is not None and found.height else {}
-
-    async def _take(self, delivery: IngestionBatch) -> AcceptedBatch:
-        if delivery.recorder is not None and self.recorders.note(delivery.recorder):
-            self.news.set()  # A recorder process must have the key before it finds the batch.
-        if sum(len(one.resource or b"") for one in delivery.changes) <= SMALL_BYTES:
-            known, row = await self._database.read_grouped(self._known_or_sorted, delivery)
-        else:
-            known, row = await asyncio.to_thread(self._known_or_sorted, delivery)
-        if known is not None and not known.code:
-            return _taken(known)
-        row = row or await self._sorting.sort(
-            replace(delivery, is_retry=delivery.is_retry or known is not None)
+        accepted_batch = await self.settled(key)
+        if accepted_batch is not None and accepted_batch.code:
+            return {"error.type": accepted_batch.code}
+        return (
+            {"consilium.height": accepted_batch.height}
+            if accepted_batch is not None and accepted_batch.height
+            else {}
         )
-        if (state := await self._storing.call(row)) is None:
-            raise Refused("erasure.erased", "the patient")
-        return replace(_taken(state), patients=tuple(one.identity for one in row.people))
 
-    def _known_or_sorted(self, delivery: IngestionBatch) -> tuple[State | None, Row | None]:
-        """Return the status of a known batch, or else the row for a new one if local data suffice to split it."""
-        known = self._inbox.state(delivery.key)
-        return known, self._sorting.sort_at_hand(delivery) if known is None else None
+    async def _take(self, batch: IngestionBatch) -> AcceptedBatch:
+        if batch.recorder is not None and self.recorders.note(batch.recorder):
+            self.work_available.set()  # A recorder process must have the key before it finds the batch.
+        if sum(len(change.resource or b"") for change in batch.changes) <= SMALL_BYTES:
+            known_state, row = await self._database.read_grouped(self._find_or_split, batch)
+        else:
+            known_state, row = await asyncio.to_thread(self._find_or_split, batch)
+        if known_state is not None and not known_state.code:
+            return _accepted_batch(known_state)
+        row = row or await self._splitter.split(
+            replace(batch, is_retry=batch.is_retry or known_state is not None)
+        )
+        if (state := await self._store_batcher.call(row)) is None:
+            raise Refused("erasure.erased", "the patient")
+        return replace(_accepted_batch(state), patients=tuple(patient.identity for patient in row.patients))
+
+    def _find_or_split(self, batch: IngestionBatch) -> tuple[State | None, Row | None]:
+        """Return the status of a batch that is already known. For a new batch, return its queue row if local data
+        suffice to split it by patient.
+        """
+        known_state = self._inbox.state(batch.key)
+        return known_state, self._splitter.split_locally(batch) if known_state is None else None
 
     async def _store(self, rows: list[Row]) -> list[State | None]:
-        states = await self._database.write_grouped(self._inbox.keep, rows)
-        self.news.set()
+        states = await self._database.write_grouped(self._inbox.store_batches, rows)
+        self.work_available.set()
         return states
 
-    async def standing(self, key: bytes) -> AcceptedBatch | None:
+    async def status(self, key: bytes) -> AcceptedBatch | None:
         """Return a batch's status, or None if it is unknown."""
         state = await self._database.query_grouped(self._inbox.state, key)
-        return None if state is None else _taken(state)
+        return None if state is None else _accepted_batch(state)
 
     async def settled(self, key: bytes) -> AcceptedBatch | None:
         """Wait until a batch is recorded or rejected. This also polls, because another process may record it."""
         while True:
-            news = self.decided
-            found = await self.standing(key)
-            if found is None or found.standing is not QueuedBatchStatus.PENDING:
-                return found
-            await _wait_or_poll(news)
+            outcome_event = self.outcome_event
+            accepted_batch = await self.status(key)
+            if accepted_batch is None or accepted_batch.status is not QueuedBatchStatus.PENDING:
+                return accepted_batch
+            await _wait_or_poll(outcome_event)
 
     @property
-    def decided(self) -> asyncio.Event:
+    def outcome_event(self) -> asyncio.Event:
         """An event that is set when the next batch is recorded or rejected."""
-        return self._decided
+        return self._outcome_event
 
-    def note_decided(self) -> None:
-        """Wake those who wait for a batch's outcome."""
-        self._decided.set()
-        self._decided = asyncio.Event()
+    def notify_outcome(self) -> None:
+        """Wake the tasks that are waiting for a batch's outcome."""
+        self._outcome_event.set()
+        self._outcome_event = asyncio.Event()
 
-    def hindrance(self, within_s: float) -> str:
+    def describe_delay(self, within_s: float) -> str:
         """Describe what has delayed batches in the last `within_s` seconds, as far as this process knows."""
-        if self._hindered is not None and monotonic_s() - self._hindered[0] <= within_s:
-            return f"recording was last postponed because of {self._hindered[1]}"
+        if self._last_delay is not None and monotonic_s() - self._last_delay[0] <= within_s:
+            return f"recording was last postponed because of {self._last_delay[1]}"
         return (
             "no errors occurred in this process: the network is slow, earlier records are ahead in the queue, or "
             "another process is recording them"
@@ -244,16 +257,18 @@ class IngestionPipeline:
         return await self._database.query_grouped(self._find, record)
 
     def _find(self, record: bytes) -> AcceptedRecord | None:
-        found = self._inbox.record(record)
-        if found is None:
+        lookup = self._inbox.record(record)
+        if lookup is None:
             return None
-        identity, stands, state, parts = found
-        taken = AcceptedBatch(b"", (), QueuedBatchStatus.ANCHORED) if state is None else _taken(state)
-        for share in map(decode_share, parts):
-            for item in share.items:
-                if item.record == record:
-                    return AcceptedRecord(identity, stands, taken, item.raw, share.recorder)
-        return AcceptedRecord(identity, stands, taken)
+        identity, ledger_id, state, parts = lookup
+        accepted_batch = (
+            AcceptedBatch(b"", (), QueuedBatchStatus.ANCHORED) if state is None else _accepted_batch(state)
+        )
+        for part in map(decode_share, parts):
+            for change in part.items:
+                if change.record == record:
+                    return AcceptedRecord(identity, ledger_id, accepted_batch, change.raw, part.recorder)
+        return AcceptedRecord(identity, ledger_id, accepted_batch)
 
     # --- recording ----------------------------------------------------------------------------------------------------
 
@@ -265,64 +280,64 @@ class IngestionPipeline:
         """
         self.leases.is_recording = True
         try:
-            async with asyncio.TaskGroup() as group:
-                group.create_task(self._renew_leases(), name="receiving.leases")
-                await self._record(group, at_once_max or AT_ONCE_MAX, interval_s)
+            async with asyncio.TaskGroup() as task_group:
+                task_group.create_task(self._renew_leases(), name="receiving.leases")
+                await self._record(task_group, at_once_max or CONCURRENT_PATIENTS_MAX, interval_s)
         finally:
             self.leases.is_recording = False
-            with contextlib.suppress(Refused):  # The leases then expire by themselves.
+            with contextlib.suppress(Refused):  # The leases then expire automatically.
                 await asyncio.to_thread(self.leases.release_all)
 
     async def _renew_leases(self) -> None:
         async def renew() -> None:
-            if self._busy:
-                await asyncio.to_thread(self.leases.renew, set(self._busy))
+            if self._busy_patients:
+                await asyncio.to_thread(self.leases.renew, set(self._busy_patients))
 
         tolerance = Tolerance(
             (Refused,), lambda failure: self._log_delay("receiving.stands_still", failure.error)
         )
         await periodically(RENEW_EVERY_S, renew, wait_first=True, tolerance=tolerance)
 
-    async def _record(self, group: asyncio.TaskGroup, at_once_max: int, interval_s: float) -> None:
+    async def _record(self, task_group: asyncio.TaskGroup, at_once_max: int, interval_s: float) -> None:
         """Run the recording loop. Errors such as a full disk are logged and retried, so that reads keep working."""
         has_caught_up = False
         while True:
-            self.news.clear()
+            self.work_available.clear()
             try:
                 if not has_caught_up:
-                    await self._recording.catch_up()
+                    await self._queue_recorder.catch_up()
                     has_caught_up = True
                 await self._sweep()
                 self._started_parts = 0
-                if await self._begin(group, at_once_max):
-                    await self._pause(interval_s, is_full=len(self._busy) >= at_once_max)
+                if await self._start_patient_tasks(task_group, at_once_max):
+                    await self._pause(interval_s, is_full=len(self._busy_patients) >= at_once_max)
             except Refused as refusal:
                 self._log_delay("receiving.stands_still", refusal)
-            await _wait_or_poll(self.news)
+            await _wait_or_poll(self.work_available)
 
     async def _pause(self, interval_s: float, *, is_full: bool) -> None:
-        """Let the next round accumulate. After a full round, it is waiting already."""
+        """Pause so that the next round can accumulate. After a full round, more work is already waiting."""
         await asyncio.sleep(interval_s)
         if interval_s and not is_full:
             await asyncio.sleep(min(self._started_parts * PAUSE_PER_PART_S, PAUSE_MAX_S) - interval_s)
 
     async def _sweep(self) -> None:
-        if monotonic_s() - self._swept_s > SWEEP_EVERY_S:
-            self._swept_s = monotonic_s()
+        if monotonic_s() - self._last_sweep_s > SWEEP_EVERY_S:
+            self._last_sweep_s = monotonic_s()
             await asyncio.to_thread(self._inbox.sweep)
             await self.retry_held()
-            await self._withdrawing.carry_out()
+            await self._withdrawer.carry_out()
 
     async def held_records(self, patient: bytes) -> set[bytes]:
         """Return the patient's accepted records that wait in the review queue for an automatic retry."""
-        return await asyncio.to_thread(self._held.records, patient)
+        return await asyncio.to_thread(self._held_parts.records, patient)
 
     async def retry_held(self, patient: bytes | None = None) -> list[bytes]:
-        """Queue the held parts again whose cause an operator may have repaired, for one patient or for all.
+        """Requeue the parts in the review queue that failed for a reason that an operator may have repaired.
 
-        Return the keys of their batches.
+        Do this for one patient or for all, and return the keys of the new batches.
         """
-        batches, keys = self._held.to_retry(patient), []
+        batches, keys = self._held_parts.batches_to_retry(patient), []
         while (batch := await asyncio.to_thread(next, batches, None)) is not None:
             try:
                 keys.append((await self._take(batch)).key)
@@ -331,168 +346,188 @@ class IngestionPipeline:
         return keys
 
     async def settle_held(self) -> None:
-        """Retry the held parts, and wait up to HELD_WAIT_S for their outcome. A short-lived process must call this."""
+        """Retry the parts in the review queue, and wait up to HELD_WAIT_S for their outcome.
+
+        A short-lived process must call this method.
+        """
         keys = await self.retry_held()
         with contextlib.suppress(TimeoutError):  # Their items stay open.
             async with asyncio.timeout(HELD_WAIT_S):
                 for key in keys:
                     await self.settled(key)
 
-    async def _begin(self, group: asyncio.TaskGroup, at_once_max: int) -> bool:
+    async def _start_patient_tasks(self, task_group: asyncio.TaskGroup, at_once_max: int) -> bool:
         """Start tasks for patients with pending records, and return whether there were any."""
-        room = at_once_max - len(self._busy)
-        people = await asyncio.to_thread(self.leases.available, set(self._busy), room) if room > 0 else []
-        for person in people:
-            self._busy.add(person)
-            group.create_task(self._of(person, at_once_max), name="receiving.record")
-        return bool(people)
+        free_slots = at_once_max - len(self._busy_patients)
+        patients = (
+            await asyncio.to_thread(self.leases.available, set(self._busy_patients), free_slots)
+            if free_slots > 0
+            else []
+        )
+        for patient in patients:
+            self._busy_patients.add(patient)
+            task_group.create_task(self._record_patient(patient, at_once_max), name="receiving.record")
+        return bool(patients)
 
-    async def _of(self, person: PatientRef, at_once_max: int) -> None:
+    async def _record_patient(self, patient: PatientRef, at_once_max: int) -> None:
         """Record a patient's next group of batches, postponing it after a transient error."""
         try:
-            # A full group has left parts behind. They need not wait for the next round, unless others need the place.
-            while await self._next(person) == GROUP_PARTS_MAX and len(self._busy) < at_once_max:
+            # A full group has left parts behind. They need not wait for the next round, unless others need the slot.
+            while (
+                await self._record_next_group(patient) == GROUP_PARTS_MAX
+                and len(self._busy_patients) < at_once_max
+            ):
                 continue
         except Refused as refusal:
             self._log_delay("receiving.put_off", refusal)
             until_ms = wall_ms() + TRY_AGAIN_MS
             with contextlib.suppress(Refused):
-                await self._database.write_grouped(self.leases.postpone, person, until_ms)
+                await self._database.write_grouped(self.leases.postpone, patient, until_ms)
             # Holding the slot limits the request rate while the network is down.
             await asyncio.sleep(TRY_AGAIN_MS / 1000)
         finally:
-            self._busy.discard(person)
-            self.news.set()
+            self._busy_patients.discard(patient)
+            self.work_available.set()
 
     def _log_delay(self, event: str, refusal: Refused) -> None:
         """Log a delay, with throttling because one cause usually affects thousands of patients."""
-        self._hindered = monotonic_s(), f"{refusal.code}: {refusal.detail}"
-        if (unsaid := self._throttle.due((event, refusal.code))) is not None:
-            _log.warning(event, code=refusal.code, detail=refusal.detail, unsaid=unsaid)
+        self._last_delay = monotonic_s(), f"{refusal.code}: {refusal.detail}"
+        if (suppressed_count := self._throttle.due((event, refusal.code))) is not None:
+            _log.warning(event, code=refusal.code, detail=refusal.detail, unsaid=suppressed_count)
 
-    async def _next(self, patient: PatientRef) -> int:
+    async def _record_next_group(self, patient: PatientRef) -> int:
         """Record a patient's next group, and return its number of parts. A large or retried one waits for its turn."""
-        started = await self._database.write_grouped(self._start, patient, SMALL_BYTES)
-        if started is None:
+        started_group = await self._database.write_grouped(self._start_group, patient, SMALL_BYTES)
+        if started_group is None:
             return 0
-        group, batch = started
+        group, group_id = started_group
         self._started_parts += len(group.numbers)
         if group.parts and group.id is None:
             await self._record_group(
-                group, batch, await self._database.read_grouped(self._as_they_stand, group.parts)
+                group, group_id, await self._database.read_grouped(self._decode_parts, group.parts)
             )
             return len(group.numbers)
-        async with self._large:
-            if (started := await asyncio.to_thread(self._start, patient, None)) is not None:
-                group, batch = started
+        async with self._large_group_slots:
+            if (started_group := await asyncio.to_thread(self._start_group, patient, None)) is not None:
+                group, group_id = started_group
                 await self._record_group(
-                    group, batch, await asyncio.to_thread(self._as_they_stand, group.parts)
+                    group, group_id, await asyncio.to_thread(self._decode_parts, group.parts)
                 )
         return len(group.numbers)
 
-    def _start(self, patient: PatientRef, bytes_max: int | None) -> tuple[Group, bytes] | None:
+    def _start_group(self, patient: PatientRef, bytes_max: int | None) -> tuple[Group, bytes] | None:
         """Return a patient's next group with its id, which is stored unless the group exceeds `bytes_max`."""
         if (group := self._inbox.next_group(patient, bytes_max)) is None:
             return None
-        batch = group.id or secrets.token_bytes(BATCH_BYTES)
+        group_id = group.id or secrets.token_bytes(BATCH_BYTES)
         if group.parts and group.id is None:
-            self._inbox.leave(group.identity, batch, group.numbers)
-        return group, batch
+            self._inbox.assign_group(group.identity, group_id, group.numbers)
+        return group, group_id
 
-    async def _record_group(self, group: Group, batch: bytes, shares: Sequence[Share]) -> None:
-        person, numbers, is_again = group.identity, group.numbers, group.id is not None
-        if is_again or group.follows_another:
-            await self._recording.catch_up()
-        await self.recorders.recall(one.recorder for one in shares)
-        arrived = RecordingProgress()
+    async def _record_group(self, group: Group, group_id: bytes, parts: Sequence[Share]) -> None:
+        identity, numbers, is_retry = group.identity, group.numbers, group.id is not None
+        if is_retry or group.follows_another:
+            await self._queue_recorder.catch_up()
+        await self.recorders.load_missing(part.recorder for part in parts)
+        progress = RecordingProgress()
         try:
-            await self._recording.record(person, batch, shares, arrived, is_again=is_again)
-            await self._settle(person, numbers, shares, arrived)
+            await self._queue_recorder.record(identity, group_id, parts, progress, is_retry=is_retry)
+            await self._settle(identity, numbers, parts, progress)
         except Refused as refusal:
-            if is_transient_error(refusal) or refusal.code in _LATER:
+            if is_transient_error(refusal) or refusal.code in _TRANSIENT_CODES:
                 raise
             if refusal.code in _LOGGED_OUT:
-                left = [self.recorders.forget(one.recorder) for one in shares]
-                if any(left):
+                were_cached = [self.recorders.forget(part.recorder) for part in parts]
+                if any(were_cached):
                     return  # The retry will be signed by the institution.
-            await self._split_group(person, numbers, shares, arrived, refusal)
+            await self._split_group(identity, numbers, parts, progress, refusal)
 
-    def _as_they_stand(self, parts: Sequence[bytes]) -> list[Share]:
+    def _decode_parts(self, encoded_parts: Sequence[bytes]) -> list[Share]:
         """Decode batch parts, and map their target record ids to ledger ids."""
         return [
-            msgspec.structs.replace(share, items=[item.meaning(self._inbox.stands) for item in share.items])
-            for share in map(decode_share, parts)
+            msgspec.structs.replace(
+                part, items=[change.meaning(self._inbox.ledger_id) for change in part.items]
+            )
+            for part in map(decode_share, encoded_parts)
         ]
 
     async def _split_group(
         self,
-        person: bytes,
+        identity: bytes,
         numbers: Sequence[int],
-        shares: Sequence[Share],
-        arrived: RecordingProgress,
+        parts: Sequence[Share],
+        progress: RecordingProgress,
         refusal: Refused,
     ) -> None:
         """Handle a rejection: hold a single part for review, or split the group so that the remaining parts are retried
         separately.
         """
-        if len(shares) == 1:
-            _log.error("receiving.refused", code=refusal.code, detail=refusal.detail, source=shares[0].source)
-            await self._settle(person, numbers, shares, RecordingProgress(same=arrived.same), refusal)
+        if len(parts) == 1:
+            _log.error("receiving.refused", code=refusal.code, detail=refusal.detail, source=parts[0].source)
+            await self._settle(
+                identity, numbers, parts, RecordingProgress(ledger_ids=progress.ledger_ids), refusal
+            )
             return
-        whole = sum(1 for items in accumulate(len(one.items) for one in shares) if items <= arrived.items)
+        finished_count = sum(
+            1 for item_count in accumulate(len(part.items) for part in parts) if item_count <= progress.items
+        )
         # Split from the end, so that after a crash the remaining group keeps its import numbers.
-        for number in reversed(numbers[whole:]):
-            await asyncio.to_thread(self._inbox.leave, person, secrets.token_bytes(BATCH_BYTES), [number])
-        if whole:
-            await self._settle(person, numbers[:whole], shares[:whole], arrived)
+        for number in reversed(numbers[finished_count:]):
+            await asyncio.to_thread(
+                self._inbox.assign_group, identity, secrets.token_bytes(BATCH_BYTES), [number]
+            )
+        if finished_count:
+            await self._settle(identity, numbers[:finished_count], parts[:finished_count], progress)
 
     async def _settle(
         self,
-        person: bytes,
+        identity: bytes,
         numbers: Sequence[int],
-        shares: Sequence[Share],
-        arrived: RecordingProgress,
+        parts: Sequence[Share],
+        progress: RecordingProgress,
         refusal: Refused | None = None,
     ) -> None:
         """Remove finished parts from the queue. The same transaction moves a rejected one to the review queue."""
 
         def settle() -> None:
             code = "" if refusal is None else refusal.code
-            self._inbox.arrived(person, numbers, height=arrived.height, code=code, same=arrived.same)
-            for share in shares:
-                if refusal is None and share.is_retry:
-                    self._held.resolve(person, share)
-                elif refusal is not None and not self._inbox.is_erased(person, ()):
-                    self._held.hold(person, share, refusal)
+            self._inbox.finish_parts(
+                identity, numbers, height=progress.height, code=code, ledger_ids=progress.ledger_ids
+            )
+            for part in parts:
+                if refusal is None and part.is_retry:
+                    self._held_parts.resolve(identity, part)
+                elif refusal is not None and not self._inbox.is_erased(identity, ()):
+                    self._held_parts.hold(identity, part, refusal)
 
         await self._database.write_grouped(settle)
-        self.note_decided()
+        self.notify_outcome()
 
 
-async def _wait_or_poll(news: asyncio.Event) -> None:
+async def _wait_or_poll(event: asyncio.Event) -> None:
     """Wait for an event or the polling interval, whichever comes first."""
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(LOOK_EVERY_S):
-            await news.wait()
+        async with asyncio.timeout(POLL_INTERVAL_S):
+            await event.wait()
 
 
-def _taken(state: State) -> AcceptedBatch:
-    standing = (
+def _accepted_batch(state: State) -> AcceptedBatch:
+    status = (
         QueuedBatchStatus.REFUSED
         if state.code
         else QueuedBatchStatus.PENDING
-        if state.waiting
+        if state.pending_parts
         else QueuedBatchStatus.ANCHORED
     )
-    height = None if state.waiting or not state.height else state.height
-    return AcceptedBatch(state.key, state.records, standing, height, state.code)
+    height = None if state.pending_parts or not state.height else state.height
+    return AcceptedBatch(state.key, state.records, status, height, state.code)
 
 
 @asynccontextmanager
-async def background_recording(receiving: IngestionPipeline) -> AsyncIterator[asyncio.Task[None]]:
+async def background_recording(pipeline: IngestionPipeline) -> AsyncIterator[asyncio.Task[None]]:
     """Run the recording loop for the duration of the context, with its own thread pool."""
     with own_threads("recording"):
-        task = asyncio.create_task(receiving.run(), name="receiving.run")
+        task = asyncio.create_task(pipeline.run(), name="receiving.run")
     try:
         yield task
     finally:

@@ -35,7 +35,7 @@ from consilium.ingest.matching.patient_matching import OperatorChoice
 from consilium.ingest.queue.accounts import Accounts
 from consilium.ingest.queue.contents import Item, Person, Share, encode
 from consilium.ingest.queue.inbox import Inbox, QueuedPatient, Row, Run
-from consilium.ingest.queue.patients import document, nameless
+from consilium.ingest.queue.patients import document, minimal_patient
 from consilium.ingest.queue.withdrawals import RecordWithdrawer
 from consilium.ingest.validation.bundle import Bundle, Entry
 from consilium.ledger.errors import Refused
@@ -43,18 +43,20 @@ from consilium.runtime.clock import monotonic_s
 
 RUN_ITEMS_MAX: Final = 1_000
 JOINED_ITEMS_MAX: Final = 100
-"""Parts are joined into one run up to this size, at which one transaction still holds its records and their links."""
+"""The maximum number of items in a run that joins several parts. One transaction can hold that many records and their
+links.
+"""
 RUN_BYTES_MAX: Final = 32 * 1024 * 1024
 SMALL_BYTES: Final = 32 * 1024
 """Up to this size, a batch, group or run counts as small, and is processed together with others."""
-WELCOMED_S: Final = 300.0
+SETUP_CACHE_S: Final = 300.0
 """How long an account's completed set-up is cached."""
-WELCOMED_MAX: Final = 20_000
+SETUP_CACHE_MAX: Final = 20_000
 ENROLMENTS_AT_ONCE_MAX: Final = 16
 """The number of patients without records whose accounts are set up concurrently."""
-_BEFORE: Final = "records.imported_before"
+_IMPORTED_BEFORE: Final = "records.imported_before"
 _FIRST, _RESUME, _AFRESH = range(3)
-"""The attempts at a run: without looking at the ledger, continuing what it has, and abandoning that."""
+"""The first attempt at a run ignores the ledger, the second resumes a partial bundle, and the third starts over."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,12 +74,12 @@ class RecordingProgress:
 
     height: int = 0
     items: int = 0
-    same: dict[bytes, bytes] = field(default_factory=dict)
+    ledger_ids: dict[bytes, bytes] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
 class _EarlierAttempt:
-    """What the ledger has of a run: ids that are `recorded` or `unusable`, and a `bundle` to resume."""
+    """The ledger's traces of an earlier attempt: ids that are `recorded` or `unusable`, and a `bundle` to resume."""
 
     recorded: set[bytes] = field(default_factory=set)
     unusable: set[bytes] = field(default_factory=set)
@@ -96,7 +98,7 @@ class QueueRecorder:
         accounts: Accounts,
         journal: IntakeJournal,
         inbox: Inbox,
-        withdrawing: RecordWithdrawer,
+        withdrawer: RecordWithdrawer,
         *,
         custodians: Callable[[], Awaitable[Mapping[bytes, RpcClient]]],
         recorder: Callable[[bytes], Session | None],
@@ -107,16 +109,16 @@ class QueueRecorder:
         self._accounts = accounts
         self._journal = journal
         self._inbox = inbox
-        self._withdrawing = withdrawing
+        self._withdrawer = withdrawer
         self._custodians = custodians
         self._recorder = recorder
         self._systems = tuple(systems)
         self._table = table
-        self._welcomed: dict[bytes, ClassMap] = {}
-        self._reconciled: dict[bytes, Cursor] = {}
+        self._class_maps: dict[bytes, ClassMap] = {}
+        self._reconciled_cursors: dict[bytes, Cursor] = {}
         self._since_s = monotonic_s()
-        self._issued = IssuedCredentials(session.rpc)
-        self._enrolling = asyncio.Semaphore(ENROLMENTS_AT_ONCE_MAX)
+        self._issued_credentials = IssuedCredentials(session.rpc)
+        self._enrolment_slots = asyncio.Semaphore(ENROLMENTS_AT_ONCE_MAX)
 
     async def catch_up(self) -> None:
         """Wait until certified state includes all committed blocks, so that another process's records are visible.
@@ -129,104 +131,136 @@ class QueueRecorder:
     async def record(
         self,
         identity: bytes,
-        batch: bytes,
-        shares: Sequence[Share],
-        arrived: RecordingProgress,
+        group_id: bytes,
+        parts: Sequence[Share],
+        progress: RecordingProgress,
         *,
-        is_again: bool,
+        is_retry: bool,
     ) -> None:
-        """Record a patient's batch parts in order, tracking progress in `arrived`.
+        """Record a patient's batch parts in order, tracking progress in `progress`.
 
         Errors from `Intake.take` and `RecordWithdrawer` propagate.
         """
         journal = self._journal
-        is_known = identity in self._welcomed or await journal.database.read_grouped(
+        is_known = identity in self._class_maps or await journal.database.read_grouped(
             journal.has_records, identity
         )
-        async with contextlib.nullcontext() if is_known else self._enrolling:
-            for number, (share, promised) in enumerate(runs(shares)):
-                items = [item.meaning(lambda one: arrived.same.get(one, one)) for item in promised]
-                digest = hashlib.sha256(batch + number.to_bytes(4, "big")).digest()
-                if not (is_again and await self._arrived_before(identity, share, items, digest, arrived)):
-                    await self._run(identity, share, items, digest, arrived, _RESUME if is_again else _FIRST)
-                arrived.items += len(promised)
+        async with contextlib.nullcontext() if is_known else self._enrolment_slots:
+            for number, (part, queued_items) in enumerate(split_into_runs(parts)):
+                items = [
+                    item.meaning(lambda record_id: progress.ledger_ids.get(record_id, record_id))
+                    for item in queued_items
+                ]
+                digest = hashlib.sha256(group_id + number.to_bytes(4, "big")).digest()
+                if not (
+                    is_retry and await self._finish_interrupted_run(identity, part, items, digest, progress)
+                ):
+                    await self._run(identity, part, items, digest, progress, _RESUME if is_retry else _FIRST)
+                progress.items += len(queued_items)
 
     async def _run(
         self,
         identity: bytes,
-        share: Share,
+        part: Share,
         items: Sequence[Item],
         digest: bytes,
-        arrived: RecordingProgress,
+        progress: RecordingProgress,
         attempt: int,
     ) -> None:
-        """Record a run. A record keeps its promised id, unless the ledger has an unusable record under it."""
-        earlier = _EarlierAttempt()
+        """Record one run of changes. Each record keeps its assigned id, unless the ledger has an unusable record with
+        that id.
+        """
+        earlier_attempt = _EarlierAttempt()
         if attempt != _FIRST:
-            earlier = await self._earlier_attempt(items, may_resume=attempt == _RESUME)
-        ids = {
-            one.record: new_id() if one.record in earlier.unusable else one.record for one in items if one.raw
+            earlier_attempt = await self._earlier_attempt(items, may_resume=attempt == _RESUME)
+        sent_ids = {
+            item.record: new_id() if item.record in earlier_attempt.unusable else item.record
+            for item in items
+            if item.raw
         }
-        renamed = [msgspec.structs.replace(one, record=ids[one.record]) for one in items if one.raw]
+        items_to_send = [
+            msgspec.structs.replace(item, record=sent_ids[item.record]) for item in items if item.raw
+        ]
 
-        def meant(known: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
-            stand = {promised: known.get(sent, sent) for promised, sent in ids.items()}
-            return {promised: record for promised, record in stand.items() if record != promised}
+        def changed_ids(duplicate_ids: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
+            ledger_ids = {
+                promised_id: duplicate_ids.get(sent_id, sent_id) for promised_id, sent_id in sent_ids.items()
+            }
+            return {
+                promised_id: ledger_id
+                for promised_id, ledger_id in ledger_ids.items()
+                if ledger_id != promised_id
+            }
 
-        async def keep(known: Mapping[bytes, bytes]) -> None:
-            if same := meant(known):
+        async def save_progress(duplicate_ids: Mapping[bytes, bytes]) -> None:
+            if id_mapping := changed_ids(duplicate_ids):
                 await self._inbox.database.write_grouped(
-                    self._inbox.note_run, identity, digest, Run(same, is_done=False)
+                    self._inbox.save_run, identity, digest, Run(id_mapping, is_done=False)
                 )
 
         run = QueuedRun(
-            [_deletion(one) for one in items if one.raw is None],
-            keep,
-            self._withdrawing.erase,
-            partial(self._queue_deletions, share.source, digest),
-            earlier.recorded,
-            earlier.bundle,
+            [_deletion(item) for item in items if item.raw is None],
+            save_progress,
+            self._withdrawer.erase,
+            partial(self._queue_deletions, part.source, digest),
+            earlier_attempt.recorded,
+            earlier_attempt.bundle,
             b"" if attempt == _AFRESH else digest,
-            attempt == _FIRST and sum(len(one.raw or b"") for one in items) <= SMALL_BYTES,
+            attempt == _FIRST and sum(len(item.raw or b"") for item in items) <= SMALL_BYTES,
         )
         try:
-            intake = await self._intake(share, identity)
-            taken = await intake.take(self._file(share, renamed, digest), run=run)
+            intake = await self._build_importer(part, identity)
+            import_result = await intake.take(self._file(part, items_to_send, digest), run=run)
         except Refused as refusal:
-            self._welcomed.pop(identity, None)  # The patient's compartments may have changed.
+            self._class_maps.pop(identity, None)  # The patient's compartments may have changed.
             if attempt == _AFRESH or refusal.code != "records.id_taken":
                 raise
             # The run was recorded after the backup that the queue was restored from, or an earlier attempt's
             # transaction was still on its way.
             await self.catch_up()
-            await self._run(identity, share, items, digest, arrived, attempt + 1)
+            await self._run(identity, part, items, digest, progress, attempt + 1)
             return
-        if not taken.imported.records:
+        if not import_result.imported.records:
             # The journal has no entry for this run, and repeating it would undo later runs.
             await self._inbox.database.write_grouped(
-                self._inbox.note_run, identity, digest, Run(meant(taken.same), is_done=True)
+                self._inbox.save_run, identity, digest, Run(changed_ids(import_result.same), is_done=True)
             )
-        arrived.height = max(arrived.height, taken.imported.height)
-        arrived.same |= meant(taken.same)
+        progress.height = max(progress.height, import_result.imported.height)
+        progress.ledger_ids |= changed_ids(import_result.same)
 
     async def _earlier_attempt(self, items: Sequence[Item], *, may_resume: bool) -> _EarlierAttempt:
-        """Return what the ledger has under the items' ids."""
-        identifiers = [one.record for one in items if one.raw]
-        known = zip(identifiers, await self._session.states(records.RECORDS, identifiers), strict=True)
-        taken = {identifier: record for identifier, record in known if record is not None}
-        own = {one.bundle for one in taken.values() if one.author == self._session.identity}
-        bundles = {
-            one: await self._session.state(records.BUNDLES, self._session.identity, one) for one in own
+        """Return what an earlier attempt has stored on the ledger under the items' ids."""
+        record_ids = [item.record for item in items if item.raw]
+        lookups = zip(record_ids, await self._session.states(records.RECORDS, record_ids), strict=True)
+        records_by_id = {record_id: record for record_id, record in lookups if record is not None}
+        own_bundle_ids = {
+            record.bundle for record in records_by_id.values() if record.author == self._session.identity
         }
-        complete = {one for one, bundle in bundles.items() if bundle is not None and bundle.complete}
-        found = _EarlierAttempt(bundle=min(own - complete, default=None) if may_resume else None)
-        finished = [one for one, record in taken.items() if record.bundle in complete]
-        is_kept = await in_parts(finished, lambda one: self._is_kept(taken[one]))
-        found.recorded = set(itertools.compress(finished, is_kept))
-        found.unusable = {one for one in taken.keys() - found.recorded if taken[one].bundle != found.bundle}
-        return found
+        bundles = {
+            bundle_id: await self._session.state(records.BUNDLES, self._session.identity, bundle_id)
+            for bundle_id in own_bundle_ids
+        }
+        complete_bundle_ids = {
+            bundle_id for bundle_id, bundle in bundles.items() if bundle is not None and bundle.complete
+        }
+        attempt = _EarlierAttempt(
+            bundle=min(own_bundle_ids - complete_bundle_ids, default=None) if may_resume else None
+        )
+        finished_ids = [
+            record_id for record_id, record in records_by_id.items() if record.bundle in complete_bundle_ids
+        ]
+        intact_flags = await in_parts(
+            finished_ids, lambda record_id: self._is_intact(records_by_id[record_id])
+        )
+        attempt.recorded = set(itertools.compress(finished_ids, intact_flags))
+        attempt.unusable = {
+            record_id
+            for record_id in records_by_id.keys() - attempt.recorded
+            if records_by_id[record_id].bundle != attempt.bundle
+        }
+        return attempt
 
-    async def _is_kept(self, record: records.Record) -> bool:
+    async def _is_intact(self, record: records.Record) -> bool:
         """Return whether a record is readable or erased. If its envelope is lost, the queue has the only copy."""
         if record.envelope == tombstones.BLANK:
             return True
@@ -242,122 +276,134 @@ class QueueRecorder:
         self, source: str, digest: bytes, identity: bytes, deletions: Sequence[Deletion]
     ) -> None:
         """Queue deletions for another patient, whose chart only the holder of their lease may change."""
-        person = nameless(identity).person
+        person = minimal_patient(identity).person
         items = [
-            Item(b"", one.kind, None, one.reference, None, None, one.is_error, one.version)
-            for one in deletions
+            Item(
+                b"", deletion.kind, None, deletion.reference, None, None, deletion.is_error, deletion.version
+            )
+            for deletion in deletions
         ]
-        share = encode(Share(source, person.raw, None, items))
+        encoded_part = encode(Share(source, person.raw, None, items))
         key = hashlib.sha256(digest + identity).digest()
         row = Row(
-            key, [None] * len(items), [(identity, share)], [QueuedPatient(identity, encode(person))], []
+            key,
+            [None] * len(items),
+            [(identity, encoded_part)],
+            [QueuedPatient(identity, encode(person))],
+            [],
         )
-        await asyncio.to_thread(self._inbox.keep, [row])
+        await asyncio.to_thread(self._inbox.store_batches, [row])
 
-    async def _arrived_before(
-        self, identity: bytes, share: Share, items: Sequence[Item], digest: bytes, arrived: RecordingProgress
+    async def _finish_interrupted_run(
+        self, identity: bytes, part: Share, items: Sequence[Item], digest: bytes, progress: RecordingProgress
     ) -> bool:
         """Return whether an interrupted run reached the ledger, and finish it if so.
 
         Raises Refused if that is unknown.
         """
-        intake = await self._intake(share, identity)
-        run = await asyncio.to_thread(self._inbox.noted_run, digest)
-        if not run.is_done and await _is_new(intake, self._file(share, items, digest)):
+        intake = await self._build_importer(part, identity)
+        run = await asyncio.to_thread(self._inbox.load_run, digest)
+        if not run.is_done and await _is_new(intake, self._file(part, items, digest)):
             return False
         await intake.correct(identity)
-        arrived.same |= run.same
-        arrived.height = int((await self._session.rpc.status())["height"])
+        progress.ledger_ids |= run.same
+        progress.height = int((await self._session.rpc.status())["height"])
         return True
 
-    async def _intake(self, share: Share, identity: bytes) -> Intake:
-        others = await self._custodians()
-        if monotonic_s() - self._since_s > WELCOMED_S or len(self._reconciled) > WELCOMED_MAX:
-            self._welcomed.clear()
-            self._reconciled.clear()
+    async def _build_importer(self, part: Share, identity: bytes) -> Intake:
+        other_custodians = await self._custodians()
+        if monotonic_s() - self._since_s > SETUP_CACHE_S or len(self._reconciled_cursors) > SETUP_CACHE_MAX:
+            self._class_maps.clear()
+            self._reconciled_cursors.clear()
             self._since_s = monotonic_s()
         return Intake(
             self._session.rpc,
             self._session.genesis,
             self._session.wallet,
-            await self._journal.database.read_grouped(self._accounts.of, identity),
+            await self._journal.database.read_grouped(self._accounts.wallet_source, identity),
             self._journal,
-            others=others,
+            other_custodians=other_custodians,
             systems=self._systems,
-            word=OperatorChoice(identity, basis="verified"),
+            operator_choice=OperatorChoice(identity, basis="verified"),
             table=self._table,
-            recorder=self._signer(share.recorder),
-            welcomed=self._welcomed,
-            reconciled=self._reconciled,
-            issued=self._issued,
+            recorder=self._signer(part.recorder),
+            class_map_cache=self._class_maps,
+            reconciled=self._reconciled_cursors,
+            issued=self._issued_credentials,
         )
 
     def _signer(self, practitioner: bytes) -> Session | None:
         """Return a logged-in practitioner's session on the recorder's own client, which batches its requests."""
-        if not practitioner or (known := self._recorder(practitioner)) is None:
+        if not practitioner or (practitioner_session := self._recorder(practitioner)) is None:
             return None
-        own = self._session
+        institution_session = self._session
         return Session(
-            own.rpc, own.genesis, known.wallet, clock_ms=lambda: known.clock_ms, sender=practitioner
+            institution_session.rpc,
+            institution_session.genesis,
+            practitioner_session.wallet,
+            clock_ms=lambda: practitioner_session.clock_ms,
+            sender=practitioner,
         )
 
-    def _file(self, share: Share, items: Sequence[Item], digest: bytes) -> QueuedBundle:
-        person = Person(share.patient, share.patient_url)
-        return QueuedBundle(Path(share.source), document(person, _entries(items), digest).bundle, digest)
+    def _file(self, part: Share, items: Sequence[Item], digest: bytes) -> QueuedBundle:
+        person = Person(part.patient, part.patient_url)
+        return QueuedBundle(Path(part.source), document(person, _entries(items), digest).bundle, digest)
 
 
 async def _is_new(intake: Intake, file: QueuedBundle) -> bool:
     try:
         await intake.require_new(file)
     except Refused as refusal:
-        if refusal.code != _BEFORE:
+        if refusal.code != _IMPORTED_BEFORE:
             raise
         return False
     return True
 
 
-def runs(shares: Sequence[Share]) -> Iterator[tuple[Share, list[Item]]]:
+def split_into_runs(parts: Sequence[Share]) -> Iterator[tuple[Share, list[Item]]]:
     """Split batch parts into runs of independent changes, preserving order."""
     run: list[Item] = []
-    named: set[str] = set()
-    last, size = None, 0
-    for share in shares:
-        for items in _independent(share.items):
+    run_names: set[str] = set()
+    last_part, run_bytes = None, 0
+    for part in parts:
+        for items in _split_independent(part.items):
             names = {name for item in items for name in (*_names(item), *_groups(item))}
-            length = sum(len(item.raw or b"") for item in items)
-            if last is not None and (
-                share.recorder != last.recorder
-                or not named.isdisjoint(names)
+            added_bytes = sum(len(item.raw or b"") for item in items)
+            if last_part is not None and (
+                part.recorder != last_part.recorder
+                or not run_names.isdisjoint(names)
                 or len(run) + len(items) > JOINED_ITEMS_MAX
-                or size + length > RUN_BYTES_MAX
+                or run_bytes + added_bytes > RUN_BYTES_MAX
             ):
-                yield last, run
-                run, named, size = [], set(), 0
-            last = share
+                yield last_part, run
+                run, run_names, run_bytes = [], set(), 0
+            last_part = part
             run += items
-            named |= names
-            size += length
-    if last is not None:
-        yield last, run
+            run_names |= names
+            run_bytes += added_bytes
+    if last_part is not None:
+        yield last_part, run
 
 
-def _independent(items: Sequence[Item]) -> Iterator[list[Item]]:
+def _split_independent(items: Sequence[Item]) -> Iterator[list[Item]]:
     """Divide one part's items where a resource occurs again, or where they exceed a run's limits."""
-    some: list[Item] = []
-    named: set[str] = set()
-    size = 0
+    run_items: list[Item] = []
+    run_names: set[str] = set()
+    run_bytes = 0
     for item in items:
-        names, length = _names(item), len(item.raw or b"")
-        if some and (
-            not named.isdisjoint(names) or len(some) == RUN_ITEMS_MAX or size + length > RUN_BYTES_MAX
+        names, item_bytes = _names(item), len(item.raw or b"")
+        if run_items and (
+            not run_names.isdisjoint(names)
+            or len(run_items) == RUN_ITEMS_MAX
+            or run_bytes + item_bytes > RUN_BYTES_MAX
         ):
-            yield some
-            some, named, size = [], set(), 0
-        some.append(item)
-        named |= names
-        size += length
-    if some:
-        yield some
+            yield run_items
+            run_items, run_names, run_bytes = [], set(), 0
+        run_items.append(item)
+        run_names |= names
+        run_bytes += item_bytes
+    if run_items:
+        yield run_items
 
 
 def _names(item: Item) -> set[str]:
@@ -369,7 +415,7 @@ def _names(item: Item) -> set[str]:
         item.condition and item.condition.record.hex(),
         item.version and item.version.key,
     )
-    return {one for one in names if one}
+    return {name for name in names if name}
 
 
 def _groups(item: Item) -> set[str]:
@@ -383,20 +429,20 @@ def _deletion(item: Item) -> Deletion:
 def _entries(items: Sequence[Item]) -> list[Entry]:
     entries: list[Entry] = []
     start = 0
-    for one in items:
-        if one.raw is not None:
-            span = (start, start + len(one.raw))
+    for item in items:
+        if item.raw is not None:
+            span = (start, start + len(item.raw))
             entries.append(
                 Entry(
                     len(entries),
-                    one.full_url,
-                    one.kind,
-                    one.id,
+                    item.full_url,
+                    item.kind,
+                    item.id,
                     span,
-                    one.raw,
-                    one.condition,
-                    one.record,
-                    one.version,
+                    item.raw,
+                    item.condition,
+                    item.record,
+                    item.version,
                 )
             )
             start = span[1]

@@ -15,7 +15,7 @@ from typing import Final
 from consilium.ingest.queue.api import IngestionBatch
 from consilium.ingest.queue.contents import Item, Person, QueueHasher, Share, decode_person, encode
 from consilium.ingest.queue.inbox import Inbox, QueuedPatient, ReferenceMapping, Row
-from consilium.ingest.queue.patients import PatientResolver, ResolvedPatient, address, as_referenced
+from consilium.ingest.queue.patients import PatientResolver, ResolvedPatient, absolute_url, as_referenced
 from consilium.ingest.readers import reference_names as names
 from consilium.ingest.readers.charts import Assembly, Chart, GroupingResult
 from consilium.ingest.readers.reader import Resource
@@ -24,7 +24,7 @@ from consilium.ingest.readers.spool import Spool
 from consilium.ingest.validation.problems import Problem, refuse, shown
 from consilium.ledger.errors import Refused
 
-AT_HAND_MAX: Final = 100
+LOCAL_SPLIT_CHANGES_MAX: Final = 100
 CHANGES_MAX: Final = 20_000
 """The maximum number of changes in a batch."""
 
@@ -32,308 +32,405 @@ _PLAIN_PATIENT: Final = re.compile(r"Patient/[A-Za-z0-9.-]{1,64}")
 
 
 @dataclass(slots=True)
-class _Shares:
+class _PatientParts:
     """Accumulates each patient's items and each change's record id."""
 
     records: list[bytes | None]
-    people: dict[bytes, ResolvedPatient] = field(default_factory=dict)
+    patients: dict[bytes, ResolvedPatient] = field(default_factory=dict)
     items: dict[bytes, list[tuple[int, Item]]] = field(default_factory=dict)
-    names: list[ReferenceMapping] = field(default_factory=list)
+    references: list[ReferenceMapping] = field(default_factory=list)
 
-    def add(self, whose: ResolvedPatient, place: int, item: Item) -> None:
-        """Add an item for the change at index `place`."""
-        self.people[whose.identity] = whose
-        self.items.setdefault(whose.identity, []).append((place, item))
+    def add(self, patient: ResolvedPatient, change_index: int, item: Item) -> None:
+        """Add an item for the change at index `change_index`."""
+        self.patients[patient.identity] = patient
+        self.items.setdefault(patient.identity, []).append((change_index, item))
 
 
 class BatchSplitter:
     """Validates batches and converts them to queue rows."""
 
-    def __init__(self, people: PatientResolver, inbox: Inbox, hasher: QueueHasher) -> None:
+    def __init__(self, resolver: PatientResolver, inbox: Inbox, hasher: QueueHasher) -> None:
         self._hasher = hasher
-        self._people = people
+        self._resolver = resolver
         self._inbox = inbox
 
-    def sort_at_hand(self, delivery: IngestionBatch) -> Row | None:
-        """Split a small batch of new records for known patients, using only local data. Blocks on disk I/O.
+    def split_locally(self, batch: IngestionBatch) -> Row | None:
+        """Split a small batch of new records for known patients, using only local data. This method blocks on disk I/O.
 
-        This is the fast path for most batches. It returns None if `sort` is needed.
+        This is the fast path for most batches. It returns None if `split` is needed.
         """
-        if len(delivery.changes) > AT_HAND_MAX or any(
-            one.resource is None or one.patient for one in delivery.changes
+        if len(batch.changes) > LOCAL_SPLIT_CHANGES_MAX or any(
+            change.resource is None or change.patient for change in batch.changes
         ):
             return None
-        checked = _checked(delivery)
-        about = {name for one in checked.values() for name in one.about}
-        known = self._people.at_hand(delivery.source, about)
-        if any(one.kind == "Patient" for one in checked.values()) or not about or known.keys() != about:
+        validated_resources = _validate_batch(batch)
+        patient_references = {
+            reference for resource in validated_resources.values() for reference in resource.about
+        }
+        known_patients = self._resolver.resolve_locally(batch.source, patient_references)
+        if (
+            any(resource.kind == "Patient" for resource in validated_resources.values())
+            or not patient_references
+            or known_patients.keys() != patient_references
+        ):
             return None
-        shares = _Shares([None] * len(delivery.changes))
-        name, whose = next(iter(known.items()))
-        if _are_plainly_about(checked.values(), name):
-            for number, one in checked.items():
-                self._add(delivery, number, one, whose, shares)
-            return self._row(delivery, shares)
-        assembly = _Assembled(checked, delivery.source, known)
+        parts = _PatientParts([None] * len(batch.changes))
+        reference, patient = next(iter(known_patients.items()))
+        if _all_reference_only(validated_resources.values(), reference):
+            for change_index, resource in validated_resources.items():
+                self._add(batch, change_index, resource, patient, parts)
+            return self._row(batch, parts)
+        assembly = _BatchAssembly(validated_resources, batch.source, known_patients)
         with closing(assembly.spool):
-            for chart in assembly.settle().charts:
+            for chart in assembly.group().charts:
                 if chart.person is None or not chart.person.places:
                     return None
-                whose = assembly.beside[chart.person.places[0]]
-                for place in chart.places:
-                    if place in assembly.changes:
-                        self._take(delivery, assembly, place, whose, shares)
-        return self._row(delivery, shares)
+                patient = assembly.patients_by_position[chart.person.places[0]]
+                for position in chart.places:
+                    if position in assembly.changes:
+                        self._add_from_spool(batch, assembly, position, patient, parts)
+        return self._row(batch, parts)
 
-    async def sort(self, delivery: IngestionBatch) -> Row:
-        """Validate and split a batch. Raises Refused `bundle.*`, and as `People`."""
-        changes = delivery.changes
+    async def split(self, batch: IngestionBatch) -> Row:
+        """Validate and split a batch. Raises Refused `bundle.*`, and the errors of `PatientResolver`."""
+        changes = batch.changes
         if not 1 <= len(changes) <= CHANGES_MAX:
             raise Refused("bundle.oversized", f"{len(changes)} changes; a batch must have 1 to {CHANGES_MAX}")
-        checked = await asyncio.to_thread(_checked, delivery)
-        shares = _Shares([None] * len(changes))
-        placed = {place: one for place, one in checked.items() if changes[place].patient and not one.about}
-        if grouped := {place: one for place, one in checked.items() if place not in placed}:
-            await self._sort(delivery, grouped, shares)
-        await self._place(delivery, placed, shares)
-        await self._gone(delivery, shares)
-        return await asyncio.to_thread(self._row, delivery, shares)
+        validated_resources = await asyncio.to_thread(_validate_batch, batch)
+        parts = _PatientParts([None] * len(changes))
+        subjectless_resources = {
+            change_index: resource
+            for change_index, resource in validated_resources.items()
+            if changes[change_index].patient and not resource.about
+        }
+        if resources_to_group := {
+            change_index: resource
+            for change_index, resource in validated_resources.items()
+            if change_index not in subjectless_resources
+        }:
+            await self._add_grouped(batch, resources_to_group, parts)
+        await self._add_subjectless(batch, subjectless_resources, parts)
+        await self._add_deletions(batch, parts)
+        return await asyncio.to_thread(self._row, batch, parts)
 
-    async def _sort(
-        self, delivery: IngestionBatch, checked: Mapping[int, ValidatedResource], shares: _Shares
-    ) -> None:
-        source = delivery.source
-        own = {name for one in checked.values() if one.kind == "Patient" for name in _called(one)}
-        about = {name for one in checked.values() if one.kind != "Patient" for name in one.about}
-        known = await self._people.called(source, own | about)
-        _require_known(checked, own | known.keys())
-        assembly = _Assembled(checked, source, {name: one for name, one in known.items() if name not in own})
-        with closing(assembly.spool):
-            found = await asyncio.to_thread(assembly.settle)
-            for chart in found.charts:
-                whose = await self._whose(delivery, chart, assembly, known)
-                for place in chart.places:
-                    if place in assembly.changes:
-                        self._take(delivery, assembly, place, whose, shares)
-
-    async def _whose(
+    async def _add_grouped(
         self,
-        delivery: IngestionBatch,
+        batch: IngestionBatch,
+        validated_resources: Mapping[int, ValidatedResource],
+        parts: _PatientParts,
+    ) -> None:
+        source = batch.source
+        batch_patient_names = {
+            name
+            for resource in validated_resources.values()
+            if resource.kind == "Patient"
+            for name in _reference_names(resource)
+        }
+        patient_references = {
+            name
+            for resource in validated_resources.values()
+            if resource.kind != "Patient"
+            for name in resource.about
+        }
+        known_patients = await self._resolver.resolve(source, batch_patient_names | patient_references)
+        _require_known(validated_resources, batch_patient_names | known_patients.keys())
+        assembly = _BatchAssembly(
+            validated_resources,
+            source,
+            {
+                name: known_patient
+                for name, known_patient in known_patients.items()
+                if name not in batch_patient_names
+            },
+        )
+        with closing(assembly.spool):
+            grouping = await asyncio.to_thread(assembly.group)
+            for chart in grouping.charts:
+                patient = await self._resolve_chart_patient(batch, chart, assembly, known_patients)
+                for position in chart.places:
+                    if position in assembly.changes:
+                        self._add_from_spool(batch, assembly, position, patient, parts)
+
+    async def _resolve_chart_patient(
+        self,
+        batch: IngestionBatch,
         chart: Chart,
-        assembly: _Assembled,
-        known: Mapping[str, ResolvedPatient],
+        assembly: _BatchAssembly,
+        known_patients: Mapping[str, ResolvedPatient],
     ) -> ResolvedPatient:
         person = chart.person
         if person is None and not chart.called:
             raise Refused("bundle.no_patient", "it does not reference a patient")
         if person is None or not person.places:
             raise Refused("receiving.unknown_patient", chart.called)
-        before = next((known[name] for name in sorted(person.names) if name in known), None)
-        came = [place for place in person.places if place in assembly.changes]
-        if not came:
-            return assembly.beside[person.places[0]]
-        kept = assembly.spool.get(came[-1])
-        marks = [self._people.mark(delivery.source, name) for name in person.names]
-        return await self._people.met(Person(kept.raw, kept.full_url), before, marks, delivery.choice)
+        earlier_match = next(
+            (known_patients[name] for name in sorted(person.names) if name in known_patients), None
+        )
+        batch_positions = [position for position in person.places if position in assembly.changes]
+        if not batch_positions:
+            return assembly.patients_by_position[person.places[0]]
+        patient_resource = assembly.spool.get(batch_positions[-1])
+        reference_hashes = [self._resolver.hash_reference(batch.source, name) for name in person.names]
+        return await self._resolver.match(
+            Person(patient_resource.raw, patient_resource.full_url),
+            earlier_match,
+            reference_hashes,
+            batch.choice,
+        )
 
-    def _take(
+    def _add_from_spool(
         self,
-        delivery: IngestionBatch,
-        assembly: _Assembled,
-        place: int,
-        whose: ResolvedPatient,
-        shares: _Shares,
+        batch: IngestionBatch,
+        assembly: _BatchAssembly,
+        position: int,
+        patient: ResolvedPatient,
+        parts: _PatientParts,
     ) -> None:
-        number = assembly.changes[place]
-        self._add(delivery, number, assembly.checked[number], whose, shares)
+        change_index = assembly.changes[position]
+        self._add(batch, change_index, assembly.validated_resources[change_index], patient, parts)
 
     def _add(
         self,
-        delivery: IngestionBatch,
-        number: int,
-        one: ValidatedResource,
-        whose: ResolvedPatient,
-        shares: _Shares,
+        batch: IngestionBatch,
+        change_index: int,
+        validated: ValidatedResource,
+        patient: ResolvedPatient,
+        parts: _PatientParts,
     ) -> None:
-        change = delivery.changes[number]
+        change = batch.changes[change_index]
         # A shared resource becomes a separate record in each chart.
-        is_first = shares.records[number] is None
-        record = (change.record if is_first else None) or self._hasher.record(
-            delivery.key, number, whose.identity
+        is_first = parts.records[change_index] is None
+        record = (change.record if is_first else None) or self._hasher.record_id(
+            batch.key, change_index, patient.identity
         )
         item = Item(
             record,
-            one.kind,
-            one.resource.raw,
-            one.resource.full_url,
-            one.id,
+            validated.kind,
+            validated.resource.raw,
+            validated.resource.full_url,
+            validated.id,
             change.condition,
             version=change.version,
         )
-        shares.add(whose, number, item)
+        parts.add(patient, change_index, item)
         if is_first:
-            shares.records[number] = record
-            name = self._people.mark(delivery.source, change.reference) if change.reference else None
-            shares.names.append(ReferenceMapping(name, whose.identity, record))
+            parts.records[change_index] = record
+            reference_hash = (
+                self._resolver.hash_reference(batch.source, change.reference) if change.reference else None
+            )
+            parts.references.append(ReferenceMapping(reference_hash, patient.identity, record))
 
-    async def _place(
-        self, delivery: IngestionBatch, placed: Mapping[int, ValidatedResource], shares: _Shares
+    async def _add_subjectless(
+        self,
+        batch: IngestionBatch,
+        subjectless_resources: Mapping[int, ValidatedResource],
+        parts: _PatientParts,
     ) -> None:
         """Add each resource without a subject to the patient whom its change names."""
-        people = (
-            await self._people.called(delivery.source, {delivery.changes[place].patient for place in placed})
-            if placed
+        patients = (
+            await self._resolver.resolve(
+                batch.source, {batch.changes[change_index].patient for change_index in subjectless_resources}
+            )
+            if subjectless_resources
             else {}
         )
-        for place, one in placed.items():
-            change = delivery.changes[place]
-            if (whose := people.get(change.patient)) is None:
+        for change_index, validated in subjectless_resources.items():
+            change = batch.changes[change_index]
+            if (patient := patients.get(change.patient)) is None:
                 raise Refused("receiving.unknown_patient", change.patient)
-            record = change.record or self._hasher.record(delivery.key, place, whose.identity)
+            record = change.record or self._hasher.record_id(batch.key, change_index, patient.identity)
             item = Item(
                 record,
-                one.kind,
-                one.resource.raw,
-                one.resource.full_url,
-                one.id,
+                validated.kind,
+                validated.resource.raw,
+                validated.resource.full_url,
+                validated.id,
                 change.condition,
                 version=change.version,
             )
-            shares.add(shares.people.get(whose.identity, whose), place, item)
-            shares.records[place] = record
-            name = self._people.mark(delivery.source, change.reference) if change.reference else None
-            shares.names.append(ReferenceMapping(name, whose.identity, record))
+            parts.add(parts.patients.get(patient.identity, patient), change_index, item)
+            parts.records[change_index] = record
+            reference_hash = (
+                self._resolver.hash_reference(batch.source, change.reference) if change.reference else None
+            )
+            parts.references.append(ReferenceMapping(reference_hash, patient.identity, record))
 
-    async def _gone(self, delivery: IngestionBatch, shares: _Shares) -> None:
+    async def _add_deletions(self, batch: IngestionBatch, parts: _PatientParts) -> None:
         """Add each deletion to its patient's items. If the patient is unknown, there is nothing to delete."""
-        gone = {place: one for place, one in enumerate(delivery.changes) if one.resource is None}
-        if not gone:
+        deletions = {
+            change_index: deletion
+            for change_index, deletion in enumerate(batch.changes)
+            if deletion.resource is None
+        }
+        if not deletions:
             return
-        marks = {place: self._people.mark(delivery.source, one.reference) for place, one in gone.items()}
-        found = await asyncio.to_thread(self._inbox.called, marks.values())
-        people = await self._named_patients(delivery.source, {one.patient for one in gone.values()}, shares)
-        for place, change in gone.items():
-            whose, record = people.get(change.patient), b""
-            if marks[place] in found:
-                known, named = found[marks[place]]
-                if whose is None and known.resource:  # Without the resource, the patient is already erased.
-                    whose = ResolvedPatient(known.identity, decode_person(known.resource))
-                record = named if whose is not None and whose.identity == known.identity else b""
-            if whose is None:
+        reference_hashes = {
+            change_index: self._resolver.hash_reference(batch.source, deletion.reference)
+            for change_index, deletion in deletions.items()
+        }
+        matches_by_hash = await asyncio.to_thread(self._inbox.resolve_references, reference_hashes.values())
+        patients = await self._resolve_deletion_patients(
+            batch.source, {deletion.patient for deletion in deletions.values()}, parts
+        )
+        for change_index, change in deletions.items():
+            patient, record = patients.get(change.patient), b""
+            if reference_hashes[change_index] in matches_by_hash:
+                queued_patient, mapped_record = matches_by_hash[reference_hashes[change_index]]
+                if (
+                    patient is None and queued_patient.resource
+                ):  # Without the resource, the patient is already erased.
+                    patient = ResolvedPatient(queued_patient.identity, decode_person(queued_patient.resource))
+                record = (
+                    mapped_record
+                    if patient is not None and patient.identity == queued_patient.identity
+                    else b""
+                )
+            if patient is None:
                 continue
             record = (change.condition.record if change.condition else b"") or record
             *_, kind, identifier = f"/{change.reference}".split("/")
-            url = address(delivery.source, change.reference) if change.reference else None
+            url = absolute_url(batch.source, change.reference) if change.reference else None
             item = Item(
                 record, kind, None, url, identifier, change.condition, change.is_error, change.version
             )
-            shares.add(shares.people.get(whose.identity, whose), place, item)
-            shares.records[place] = record or None
+            parts.add(parts.patients.get(patient.identity, patient), change_index, item)
+            parts.records[change_index] = record or None
 
-    async def _named_patients(
-        self, source: str, named: Set[str], shares: _Shares
+    async def _resolve_deletion_patients(
+        self, source: str, references: Set[str], parts: _PatientParts
     ) -> dict[str, ResolvedPatient]:
         """Resolve the patient references of deletions, also to Patients in the same batch. Erased ones are omitted."""
-        in_batch = {one.mark: one.person for one in shares.names}
-        people: dict[str, ResolvedPatient] = {}
-        for name in named - {""}:
-            if (identity := in_batch.get(self._people.mark(source, name))) is not None:
-                people[name] = shares.people[identity]
+        accounts_by_hash = {mapping.reference_hash: mapping.account for mapping in parts.references}
+        patients: dict[str, ResolvedPatient] = {}
+        for reference in references - {""}:
+            if (
+                identity := accounts_by_hash.get(self._resolver.hash_reference(source, reference))
+            ) is not None:
+                patients[reference] = parts.patients[identity]
                 continue
             try:
-                people |= await self._people.called(source, [name])
+                patients |= await self._resolver.resolve(source, [reference])
             except Refused as refusal:
                 if refusal.code != "erasure.erased":
                     raise
-        return people
+        return patients
 
-    def _row(self, delivery: IngestionBatch, shares: _Shares) -> Row:
-        recorder = b"" if delivery.recorder is None else delivery.recorder.identity
-        kept = []
-        for identity, items in shares.items.items():
-            person = shares.people[identity].person
-            ordered = [item for _, item in sorted(items, key=lambda one: one[0])]
-            share = Share(delivery.source, person.raw, person.full_url, ordered, recorder, delivery.is_retry)
-            kept.append((identity, encode(share)))
-        people = [QueuedPatient(one.identity, encode(one.person)) for one in shares.people.values()]
-        return Row(delivery.key, shares.records, kept, people, shares.names, has_session=bool(recorder))
+    def _row(self, batch: IngestionBatch, parts: _PatientParts) -> Row:
+        recorder = b"" if batch.recorder is None else batch.recorder.identity
+        encoded_parts = []
+        for identity, items in parts.items.items():
+            person = parts.patients[identity].person
+            ordered_items = [item for _, item in sorted(items, key=lambda indexed_item: indexed_item[0])]
+            part = Share(batch.source, person.raw, person.full_url, ordered_items, recorder, batch.is_retry)
+            encoded_parts.append((identity, encode(part)))
+        patients = [
+            QueuedPatient(patient.identity, encode(patient.person)) for patient in parts.patients.values()
+        ]
+        return Row(
+            batch.key, parts.records, encoded_parts, patients, parts.references, has_session=bool(recorder)
+        )
 
 
-class _Assembled:
+class _BatchAssembly:
     """A batch's resources together with the Patients that its source sent earlier."""
 
     def __init__(
-        self, checked: Mapping[int, ValidatedResource], source: str, known: Mapping[str, ResolvedPatient]
+        self,
+        validated_resources: Mapping[int, ValidatedResource],
+        source: str,
+        known_patients: Mapping[str, ResolvedPatient],
     ) -> None:
         self.spool = Spool()
-        self.checked = checked
+        self.validated_resources = validated_resources
         self.changes: dict[int, int] = {}
         """Maps each spool position to its change's index."""
-        self.beside: dict[int, ResolvedPatient] = {}
-        self._known = {as_referenced(whose, source, name): whose for name, whose in known.items()}
+        self.patients_by_position: dict[int, ResolvedPatient] = {}
+        self._known_patients = {
+            as_referenced(patient, source, reference): patient
+            for reference, patient in known_patients.items()
+        }
 
-    def settle(self) -> GroupingResult:
+    def group(self) -> GroupingResult:
         """Group the resources by patient. Raises Refused `bundle.*` if any cannot be assigned."""
         assembly = Assembly(self.spool)
-        for person, whose in self._known.items():
-            self.beside[self.spool.end] = whose
+        for person, patient in self._known_patients.items():
+            self.patients_by_position[self.spool.end] = patient
             assembly.add(Resource(person.raw, "Patient", person.full_url))
-        for number, one in self.checked.items():
-            self.changes[self.spool.end] = number
-            assembly.add(replace(one.resource, checked=one))
-        found = assembly.settle()
-        if found.left_out:
-            raise refuse(found.left_out.listed)
-        return found
+        for change_index, validated in self.validated_resources.items():
+            self.changes[self.spool.end] = change_index
+            assembly.add(replace(validated.resource, checked=validated))
+        grouping = assembly.settle()
+        if grouping.left_out:
+            raise refuse(grouping.left_out.listed)
+        return grouping
 
 
-def _checked(delivery: IngestionBatch) -> dict[int, ValidatedResource]:
+def _validate_batch(batch: IngestionBatch) -> dict[int, ValidatedResource]:
     """Validate a batch's resources and return them by index. Raises Refused `bundle.*` with all problems."""
-    checked: dict[int, ValidatedResource] = {}
+    validated_resources: dict[int, ValidatedResource] = {}
     problems: list[Problem] = []
-    for number, change in enumerate(delivery.changes):
+    for change_index, change in enumerate(batch.changes):
         if change.resource is None:
             continue
-        place = f"entry[{number}]" if len(delivery.changes) > 1 else ""
-        url = address(delivery.source, change.reference) if change.reference else None
-        resource, earlier = Resource(change.resource, place, url, condition=change.condition), change.checked
-        if earlier is not None and not earlier.faults and earlier.resource.raw == resource.raw:
-            one = replace(earlier, resource=resource)
+        location = f"entry[{change_index}]" if len(batch.changes) > 1 else ""
+        url = absolute_url(batch.source, change.reference) if change.reference else None
+        resource, earlier_validation = (
+            Resource(change.resource, location, url, condition=change.condition),
+            change.validated,
+        )
+        if (
+            earlier_validation is not None
+            and not earlier_validation.faults
+            and earlier_validation.resource.raw == resource.raw
+        ):
+            validated = replace(earlier_validation, resource=resource)
         else:
-            one = check(resource)
-        problems += one.faults
-        checked[number] = one
+            validated = check(resource)
+        problems += validated.faults
+        validated_resources[change_index] = validated
     if problems:
         raise refuse(problems)
-    return checked
+    return validated_resources
 
 
-def _are_plainly_about(checked: Iterable[ValidatedResource], name: str) -> bool:
-    """Return whether all resources have the same relative reference as their only patient, and need no grouping."""
-    return _PLAIN_PATIENT.fullmatch(name) is not None and all(
-        one.about == (name,) and not one.open and name not in _called(one) for one in checked
+def _all_reference_only(resources: Iterable[ValidatedResource], reference: str) -> bool:
+    """Return whether every resource names only this relative patient reference, so that the batch needs no grouping."""
+    return _PLAIN_PATIENT.fullmatch(reference) is not None and all(
+        resource.about == (reference,) and not resource.open and reference not in _reference_names(resource)
+        for resource in resources
     )
 
 
-def _require_known(checked: Mapping[int, ValidatedResource], known: Set[str]) -> None:
+def _require_known(validated_resources: Mapping[int, ValidatedResource], known_references: Set[str]) -> None:
     """Raise Refused `receiving.unknown_patient` if a record references a patient who was never received."""
-    tails = {names.tail(one) for one in known}
+    tails = {names.tail(known_reference) for known_reference in known_references}
     problems = [
-        Problem("receiving.unknown_patient", "", f"is about {shown(name)}", place=one.resource.place)
-        for one in checked.values()
-        for name in one.about
-        if not (name in known or names.is_urn(name) or name.startswith("?") or names.tail(name) in tails)
+        Problem(
+            "receiving.unknown_patient", "", f"is about {shown(reference)}", place=resource.resource.place
+        )
+        for resource in validated_resources.values()
+        for reference in resource.about
+        if not (
+            reference in known_references
+            or names.is_urn(reference)
+            or reference.startswith("?")
+            or names.tail(reference) in tails
+        )
     ]
     if problems:
         raise refuse(problems)
 
 
-def _called(one: ValidatedResource) -> set[str]:
+def _reference_names(validated: ValidatedResource) -> set[str]:
     """Return the names by which other resources may reference this one."""
-    found = set() if one.id is None else {f"{one.kind}/{one.id}"}
-    if one.resource.full_url is not None:
-        found.add(names.normalise_reference(one.resource.full_url))
-    if one.kind == "Patient":
-        said = one.value.get("identifier") or ()
-        found.update(f"?{each.get('system') or ''}|{each['value']}" for each in said if "value" in each)
-    return found
+    references = set() if validated.id is None else {f"{validated.kind}/{validated.id}"}
+    if validated.resource.full_url is not None:
+        references.add(names.normalise_reference(validated.resource.full_url))
+    if validated.kind == "Patient":
+        identifiers = validated.value.get("identifier") or ()
+        references.update(
+            f"?{identifier.get('system') or ''}|{identifier['value']}"
+            for identifier in identifiers
+            if "value" in identifier
+        )
+    return references

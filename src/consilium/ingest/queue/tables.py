@@ -27,7 +27,7 @@ MEMBERS: Final = SCHEMA.table(
     sa.Column("batch", sa.LargeBinary, primary_key=True),
     patient_column(primary_key=True),
 )
-"""The patients of the batches that have several."""
+"""The patients of each batch that has more than one patient."""
 PARTS: Final = SCHEMA.table(
     "parts",
     patient_column(primary_key=True),
@@ -74,7 +74,7 @@ NAMES: Final = SCHEMA.table(
     patient_column(),
     sa.Column("record", sa.LargeBinary, nullable=False),
 )
-"""The record that each source reference stands for."""
+"""The record that each source reference points to."""
 RECORDS: Final = SCHEMA.table(
     "records",
     sa.Column("record", sa.LargeBinary, primary_key=True),
@@ -98,7 +98,7 @@ ERASED_ACCOUNTS: Final = SCHEMA.table(
 )
 """The erased accounts. `report` says what was erased, until `erasure unlink` has shown it to the operator."""
 BLOCKED: Final = SCHEMA.table("blocked", sa.Column("mark", sa.LargeBinary, primary_key=True), journaled=True)
-"""The record numbers and source references of erased patients, which lead to no account."""
+"""The record numbers and source references of erased patients. They are not linked to any account."""
 TOTALS: Final = SCHEMA.table(
     "totals",
     sa.Column("one", sa.Integer, primary_key=True),
@@ -116,9 +116,9 @@ def _recount(transaction: DatabaseTransaction, has_journal: bool) -> list[str]:
     """End all leases, and correct the totals for the parts of erased patients, which a restore omits."""
     transaction.execute(LEASES.update().values(holder=None, until_ms=0))
     transaction.execute(IMPORT_LEASES.delete())
-    size = sa.select(sa.func.coalesce(sa.func.sum(PARTS.c.size), 0)).scalar_subquery()
-    transaction.execute(TOTALS.update().values(pending_bytes=size))
-    count = (
+    total_size = sa.select(sa.func.coalesce(sa.func.sum(PARTS.c.size), 0)).scalar_subquery()
+    transaction.execute(TOTALS.update().values(pending_bytes=total_size))
+    part_count = (
         sa.select(sa.func.count())
         .select_from(
             MEMBERS.join(PARTS, (PARTS.c.patient == MEMBERS.c.patient) & (PARTS.c.batch == MEMBERS.c.batch))
@@ -126,6 +126,6 @@ def _recount(transaction: DatabaseTransaction, has_journal: bool) -> list[str]:
         .where(MEMBERS.c.batch == BATCHES.c.key)
         .scalar_subquery()
     )
-    shortened = BATCHES.update().where(BATCHES.c.patient.is_(None), BATCHES.c.waiting > count)
-    transaction.execute(shortened.values(waiting=count, code="erasure.erased"))
+    update_shortened = BATCHES.update().where(BATCHES.c.patient.is_(None), BATCHES.c.waiting > part_count)
+    transaction.execute(update_shortened.values(waiting=part_count, code="erasure.erased"))
     return []

@@ -30,10 +30,12 @@ from consilium.ingest.review.store import ReviewQueue
 from consilium.runtime.batching import WAITING_CALLS_MAX, Batcher
 from consilium.runtime.clock import monotonic_s
 
-KNOWN_S: Final = 60.0
+CUSTODIAN_CACHE_S: Final = 60.0
 """How long the list of available custodians is cached."""
-INCOMPLETE_S: Final = 2.0
-"""How long it is cached if a custodian is missing: a new patient's key shares go only to those on the list."""
+INCOMPLETE_CACHE_S: Final = 2.0
+"""How long an incomplete list of custodians is cached. The time is short, because a new patient's key shares go only to
+the listed custodians.
+"""
 
 
 async def open_pipeline(
@@ -51,34 +53,36 @@ async def open_pipeline(
     Raises:
         Refused: `database.*` or `classification.bad_table`.
     """
-    section = config.intake
-    inbox = await asyncio.to_thread(Inbox, database, section.waiting_bytes)
+    intake_config = config.intake
+    inbox = await asyncio.to_thread(Inbox, database, intake_config.waiting_bytes)
     await asyncio.to_thread(wallet_folder.create_folder, config)
     hasher, table, recorders = QueueHasher(session.wallet), table_of(config), Recorders(stored_sessions)
-    systems, folder = section.record_number_systems, wallet_folder.folder_of(config)
+    systems, folder = intake_config.record_number_systems, wallet_folder.folder_of(config)
     journal = IntakeJournal(database)
     accounts = Accounts(folder, ManagedWallets(database), journal)
     # The recorder's writes succeed only while this process has the patient's lease.
     fenced_journal = IntakeJournal(database, inbox.leases.require)
-    withdrawing = RecordWithdrawer(session, inbox, hasher)
-    batching = Session(
+    withdrawer = RecordWithdrawer(session, inbox, hasher)
+    batching_session = Session(
         batching_client(session.rpc), session.genesis, session.wallet, clock_ms=lambda: session.clock_ms
     )
     return IngestionPipeline(
         inbox,
-        BatchSplitter(PatientResolver(batching, inbox, hasher, accounts, journal, systems), inbox, hasher),
+        BatchSplitter(
+            PatientResolver(batching_session, inbox, hasher, accounts, journal, systems), inbox, hasher
+        ),
         QueueRecorder(
-            batching,
+            batching_session,
             Accounts(folder, ManagedWallets(database, inbox.leases.require), fenced_journal),
             fenced_journal,
             inbox,
-            withdrawing,
-            custodians=_Custodians(session, custodians).answering,
+            withdrawer,
+            custodians=_Custodians(session, custodians).reachable,
             recorder=recorders.find,
             systems=systems,
             table=table,
         ),
-        withdrawing,
+        withdrawer,
         recorders,
         HeldParts(await asyncio.to_thread(ReviewQueue, database)),
     )
@@ -87,27 +91,33 @@ async def open_pipeline(
 class _Custodians:
     """A cache of the other custodians whose nodes are reachable."""
 
-    def __init__(self, session: Session, named: Sequence[RpcClient]) -> None:
+    def __init__(self, session: Session, configured_clients: Sequence[RpcClient]) -> None:
         self._session = session
-        self._named = named
-        self._known: dict[bytes, RpcClient] = {}
+        self._configured_clients = configured_clients
+        self._reachable_clients: dict[bytes, RpcClient] = {}
         self._expires_s = -math.inf
-        self._probing = Batcher(self._probe, WAITING_CALLS_MAX, "rpc.busy")
+        self._probe_batcher = Batcher(self._probe, WAITING_CALLS_MAX, "rpc.busy")
 
-    async def answering(self) -> Mapping[bytes, RpcClient]:
+    async def reachable(self) -> Mapping[bytes, RpcClient]:
         """Return the recently reachable custodians by institution.
 
         Raises Refused `rpc.*` if the local node is down.
         """
         if monotonic_s() >= self._expires_s:
-            await self._probing.call(None)
-        return self._known
+            await self._probe_batcher.call(None)
+        return self._reachable_clients
 
     async def _probe(self, callers: list[None]) -> list[None]:
         if monotonic_s() >= self._expires_s:
             session = self._session
-            clients = self._named or list((await institutions.discover(session.rpc, CUSTODIAN)).values())
-            found, errors = await institutions.probe(clients)
-            self._known = {one: client for one, client in found.items() if one != session.identity}
-            self._expires_s = monotonic_s() + (INCOMPLETE_S if errors else KNOWN_S)
+            clients = self._configured_clients or list(
+                (await institutions.discover(session.rpc, CUSTODIAN)).values()
+            )
+            responding_clients, errors = await institutions.probe(clients)
+            self._reachable_clients = {
+                institution: client
+                for institution, client in responding_clients.items()
+                if institution != session.identity
+            }
+            self._expires_s = monotonic_s() + (INCOMPLETE_CACHE_S if errors else CUSTODIAN_CACHE_S)
         return callers

@@ -33,28 +33,32 @@ class RecordWithdrawer:
         self._inbox = inbox
         self._hasher = hasher
 
-    async def erase(self, identity: bytes, named: Sequence[bytes]) -> None:
+    async def erase(self, identity: bytes, record_ids: Sequence[bytes]) -> None:
         """Request the erasure of a patient's records. This is idempotent."""
-        for record in named:
-            order = self._hasher.mark("erasure", record.hex())
+        for record in record_ids:
+            erasure_id = self._hasher.keyed_hash("erasure", record.hex())
             try:
                 verdict, _ = await erasure.request(
-                    self._session, RECORDED_IN_ERROR, patient=identity, record_ids=[record], identifier=order
+                    self._session,
+                    RECORDED_IN_ERROR,
+                    patient=identity,
+                    record_ids=[record],
+                    identifier=erasure_id,
                 )
             except Refused as refusal:
                 if refusal.code not in _DONE:
                     raise
                 continue
             if verdict.outcome == "pending":
-                await asyncio.to_thread(self._inbox.order, order, verdict.due_ms)
+                await asyncio.to_thread(self._inbox.schedule_erasure, erasure_id, verdict.due_ms)
 
     async def carry_out(self) -> None:
         """Carry out the requested erasures whose contest period has ended."""
-        for order in await asyncio.to_thread(self._inbox.due, self._session.clock_ms):
+        for erasure_id in await asyncio.to_thread(self._inbox.due_erasures, self._session.clock_ms):
             try:
-                await erasure.carry_out(self._session, order)
+                await erasure.carry_out(self._session, erasure_id)
             except Refused as refusal:
                 if is_transient_error(refusal) or refusal.code == "erasure.contestable":
                     return
-                _log.info("receiving.not_erased", erasure=order.hex(), code=refusal.code)
-            await asyncio.to_thread(self._inbox.settled, order)
+                _log.info("receiving.not_erased", erasure=erasure_id.hex(), code=refusal.code)
+            await asyncio.to_thread(self._inbox.unschedule_erasure, erasure_id)

@@ -24,7 +24,7 @@ from consilium.ingest.readers.resource_checks import (
     check,
     wrong_target_message,
 )
-from consilium.ingest.readers.shared_resources import SharedResource, is_patient_specific, share
+from consilium.ingest.readers.shared_resources import SharedResource, assign_shared, is_patient_specific
 from consilium.ingest.readers.spool import Spool, SpooledResource
 from consilium.ingest.validation.problems import Problem, Problems, shown
 from consilium.ledger.errors import Refused
@@ -34,11 +34,11 @@ RESOURCES_MAX: Final = 4_000_000
 PATIENTS_MAX: Final = 100_000
 """The limit per run. Each patient's names take about a kilobyte of memory."""
 
-LOOSE_MAX: Final = 500_000
+SHARED_RESOURCES_MAX: Final = 500_000
 """The limit per run of resources without a patient, whose references are kept in memory."""
 _GROUP: Final = "Group"
 
-About = tuple[str, ...]
+PatientReferences = tuple[str, ...]
 Owner = int | str
 """A patient's index, or the reference to a patient who is not in the document."""
 
@@ -67,7 +67,7 @@ class GroupingResult:
     charts: list[Chart] = field(default_factory=list)
     left_out: Problems = field(default_factory=Problems)
     remarks: Problems = field(default_factory=Problems)
-    nobodys: Counter[str] = field(default_factory=Counter)
+    unassigned_counts: Counter[str] = field(default_factory=Counter)
 
 
 class Assembly:
@@ -76,7 +76,7 @@ class Assembly:
     def __init__(
         self,
         spool: Spool,
-        same: Mapping[str, str] | None = None,
+        id_replacements: Mapping[str, str] | None = None,
         *,
         is_export: bool = False,
         source: str = "",
@@ -85,29 +85,29 @@ class Assembly:
         self._source = source
         self._spool = spool
         self.is_export = is_export
-        self._same = same or {}
+        self._id_replacements = id_replacements or {}
         self.people: list[Person] = []
-        self._met: dict[str, Person] = {}
-        self._groups: dict[About, array[int]] = {}
-        self._links: dict[About, set[str]] = {}
-        self._loose: list[SharedResource] = []
+        self._people_by_name: dict[str, Person] = {}
+        self._groups: dict[PatientReferences, array[int]] = {}
+        self._links: dict[PatientReferences, set[str]] = {}
+        self._shared_resources: list[SharedResource] = []
         self._kinds: dict[str, str] = {}
         """The resource type of each fullUrl, for checking `urn:` references."""
-        self._named: dict[int, About] = {}
+        self._patients_by_record: dict[int, PatientReferences] = {}
         """Each record's patient references, by the hash of its `Type/id` and fullUrl."""
-        self._open: list[tuple[int, tuple[UnresolvedReference, ...]]] = []
-        self._gone: set[int] = set()
-        self.found = GroupingResult()
+        self._unresolved_references: list[tuple[int, tuple[UnresolvedReference, ...]]] = []
+        self._skipped_positions: set[int] = set()
+        self.grouping = GroupingResult()
         self.count = 0
 
     def read(self, document: Document) -> None:
         """Add a document's resources. Raises Refused if the whole document is rejected."""
         for item in document.items:
             if isinstance(item, Problem):
-                self.found.left_out.add(item)
+                self.grouping.left_out.add(item)
             else:
                 self.add(item)
-        self.found.remarks.add(*document.remarks)
+        self.grouping.remarks.add(*document.remarks)
 
     def add(self, resource: Resource) -> None:
         """Validate and add a resource."""
@@ -116,214 +116,265 @@ class Assembly:
             raise Refused(
                 "bundle.oversized", f"more than {RESOURCES_MAX} resources: import them in several runs"
             )
-        checked = check(resource)
-        if checked.remarks:
-            self.found.remarks.add(*checked.remarks)
-        called = _names(checked)
+        validated = check(resource)
+        if validated.remarks:
+            self.grouping.remarks.add(*validated.remarks)
+        resource_names = _names(validated)
         if resource.full_url is not None:
-            self._kinds.setdefault(reference_names.normalise_reference(resource.full_url), checked.kind)
-        place: int | None = None
-        if checked.faults:
-            self.found.left_out.add(*checked.faults)
+            self._kinds.setdefault(reference_names.normalise_reference(resource.full_url), validated.kind)
+        position: int | None = None
+        if validated.faults:
+            self.grouping.left_out.add(*validated.faults)
         else:
-            place = self._spool.add(
+            position = self._spool.add(
                 SpooledResource(
                     resource.raw,
                     f"{self._source}{resource.place}",
                     resource.full_url,
-                    checked.kind,
-                    checked.id,
+                    validated.kind,
+                    validated.id,
                     resource.condition,
                     resource.version,
                 )
             )
-            if checked.open:
-                self._open.append((place, checked.open))
-        if checked.kind == "Patient":
-            self._meet(person_of(checked, place, called))
-        elif place is not None:
-            self._record(checked, place, called)
+            if validated.open:
+                self._unresolved_references.append((position, validated.open))
+        if validated.kind == "Patient":
+            self._add_patient(person_of(validated, position, resource_names))
+        elif position is not None:
+            self._add_record(validated, position, resource_names)
 
-    def _meet(self, person: Person) -> None:
+    def _add_patient(self, person: Person) -> None:
         """Add a Patient, merging it with an earlier one that has the same name and no conflicting identifiers."""
-        known = next((self._met[name] for name in sorted(person.names) if name in self._met), None)
-        if known is not None and known.may_be(person):
-            known.places += person.places
-            known.names |= person.names
-            known.aliases |= person.aliases
+        earlier_person = next(
+            (self._people_by_name[name] for name in sorted(person.names) if name in self._people_by_name),
+            None,
+        )
+        if earlier_person is not None and earlier_person.may_be(person):
+            earlier_person.places += person.places
+            earlier_person.names |= person.names
+            earlier_person.aliases |= person.aliases
             return
         if len(self.people) == PATIENTS_MAX:
             raise Refused(
                 "bundle.oversized", f"more than {PATIENTS_MAX} patients: import them in several runs"
             )
         self.people.append(person)
-        self._met.update((name, person) for name in person.names if not name.startswith("?"))
+        self._people_by_name.update((name, person) for name in person.names if not name.startswith("?"))
 
-    def _record(self, checked: ValidatedResource, place: int, called: set[str]) -> None:
-        if not checked.about:
-            if len(self._loose) == LOOSE_MAX:
-                told = f"more than {LOOSE_MAX} resources without a patient: import them in several runs"
-                raise Refused("bundle.oversized", told)
-            self._loose.append(SharedResource(place, checked.kind, tuple(called), checked.links))
-            return
-        about = checked.about
-        if self._same:
-            about = tuple(
-                dict.fromkeys(self._same.get(reference_names.tail(one) or one, one) for one in about)
+    def _add_record(self, validated: ValidatedResource, position: int, resource_names: set[str]) -> None:
+        if not validated.about:
+            if len(self._shared_resources) == SHARED_RESOURCES_MAX:
+                message = f"more than {SHARED_RESOURCES_MAX} resources without a patient: import them in several runs"
+                raise Refused("bundle.oversized", message)
+            self._shared_resources.append(
+                SharedResource(position, validated.kind, tuple(resource_names), validated.links)
             )
-        self._groups.setdefault(about, array("q")).append(place)
-        self._links.setdefault(about, set()).update(checked.links)
-        for name in called:
-            self._named[hash(name)] = about
+            return
+        patient_references = validated.about
+        if self._id_replacements:
+            patient_references = tuple(
+                dict.fromkeys(
+                    self._id_replacements.get(reference_names.tail(reference) or reference, reference)
+                    for reference in patient_references
+                )
+            )
+        self._groups.setdefault(patient_references, array("q")).append(position)
+        self._links.setdefault(patient_references, set()).update(validated.links)
+        for name in resource_names:
+            self._patients_by_record[hash(name)] = patient_references
 
     def absorb(self, other: Assembly) -> None:
         """Merge in another document of the same export."""
         for person in other.people:
-            self._meet(person)
-        for about, places in other._groups.items():
-            self._groups.setdefault(about, array("q")).extend(places)
-            self._links.setdefault(about, set()).update(other._links[about])
-        self._loose += other._loose
+            self._add_patient(person)
+        for patient_references, positions in other._groups.items():
+            self._groups.setdefault(patient_references, array("q")).extend(positions)
+            self._links.setdefault(patient_references, set()).update(other._links[patient_references])
+        self._shared_resources += other._shared_resources
         self._kinds |= other._kinds
-        self._named |= other._named
-        self._open += other._open
+        self._patients_by_record |= other._patients_by_record
+        self._unresolved_references += other._unresolved_references
         self.count += other.count
-        self.found.left_out.join(other.found.left_out)
-        self.found.remarks.join(other.found.remarks)
+        self.grouping.left_out.join(other.grouping.left_out)
+        self.grouping.remarks.join(other.grouping.remarks)
 
     # --- grouping -----------------------------------------------------------------------------------------------------
 
     def settle(self) -> GroupingResult:
         """Group the resources by patient, after all have been added."""
-        self._close_references()
-        people = Directory(self.people)
-        owners: dict[About, Owner | None] = {about: self._owner(about, people) for about in self._groups}
+        self._check_references()
+        directory = Directory(self.people)
+        owners: dict[PatientReferences, Owner | None] = {
+            patient_references: self._owner(patient_references, directory)
+            for patient_references in self._groups
+        }
         charts: dict[Owner, Chart] = {
-            number: Chart(person, person.called, array("q")) for number, person in enumerate(self.people)
+            patient_index: Chart(person, person.called, array("q"))
+            for patient_index, person in enumerate(self.people)
         }
         for owner in owners.values():
             if isinstance(owner, str):
                 charts.setdefault(owner, Chart(None, owner, array("q")))
-        self._share(owners, charts)
-        for about, owner in owners.items():
+        self._distribute_shared(owners, charts)
+        for patient_references, owner in owners.items():
             if owner is not None:
-                charts[owner].places.extend(self._groups[about])
+                charts[owner].places.extend(self._groups[patient_references])
         for chart in charts.values():
             if chart.person is not None:
                 chart.places.extend(chart.person.places)
-            kept = sorted(set(chart.places) - self._gone)
-            chart.places = array("q", kept)
-        self.found.charts = [chart for chart in charts.values() if chart.places]
-        return self.found
+            kept_positions = sorted(set(chart.places) - self._skipped_positions)
+            chart.places = array("q", kept_positions)
+        self.grouping.charts = [chart for chart in charts.values() if chart.places]
+        return self.grouping
 
-    def _owner(self, about: About, people: Directory) -> Owner | None:
+    def _owner(self, patient_references: PatientReferences, directory: Directory) -> Owner | None:
         """Return the records' patient index or unresolved reference, or None if they are skipped or have none."""
-        known = {people.find(name) for name in about if self._kinds.get(name, "Patient") == "Patient"}
-        known.discard(Directory.ANYBODY)
-        if len(known) == 1 and None not in known:
-            return known.pop()
-        if not known:
-            self._unsaid(about)
+        patient_indexes = {
+            directory.find(name)
+            for name in patient_references
+            if self._kinds.get(name, "Patient") == "Patient"
+        }
+        patient_indexes.discard(Directory.ANYBODY)
+        if len(patient_indexes) == 1 and None not in patient_indexes:
+            return patient_indexes.pop()
+        if not patient_indexes:
+            self._treat_as_shared(patient_references)
             return None
-        if not self.people and len(about) == 1:
-            return about[0]
-        for place in self._groups[about]:
-            self._leave_out(place, *_not_theirs(about, known, people))
+        if not self.people and len(patient_references) == 1:
+            return patient_references[0]
+        for position in self._groups[patient_references]:
+            self._leave_out(position, *_unknown_patient_error(patient_references, patient_indexes, directory))
         return None
 
-    def _unsaid(self, about: About) -> None:
+    def _treat_as_shared(self, patient_references: PatientReferences) -> None:
         """Treat records whose subject is a group, device or location as shared resources."""
-        for place in self._groups[about]:
-            kept = self._spool.get(place)
-            self._loose.append(
-                SharedResource(place, kept.kind, tuple(_own_names(kept)), tuple(self._links[about]))
+        for position in self._groups[patient_references]:
+            resource = self._spool.get(position)
+            self._shared_resources.append(
+                SharedResource(
+                    position,
+                    resource.kind,
+                    tuple(_own_names(resource)),
+                    tuple(self._links[patient_references]),
+                )
             )
 
-    def _share(self, owners: Mapping[About, Owner | None], charts: dict[Owner, Chart]) -> None:
+    def _distribute_shared(
+        self, owners: Mapping[PatientReferences, Owner | None], charts: dict[Owner, Chart]
+    ) -> None:
         """Add to each chart the shared resources that it references, and those that reference its records."""
-        if not charts and any(is_patient_specific(one.kind) for one in self._loose):
+        if not charts and any(is_patient_specific(resource.kind) for resource in self._shared_resources):
             charts[""] = Chart(None, "", array("q"))
-        alone = next(iter(charts)) if len(charts) == 1 else None
-        if alone is not None and not self.is_export:
-            charts[alone].places.extend(one.place for one in self._loose)
+        only_owner = next(iter(charts)) if len(charts) == 1 else None
+        if only_owner is not None and not self.is_export:
+            charts[only_owner].places.extend(resource.position for resource in self._shared_resources)
             return
-        wanted: dict[Owner, set[str]] = {}
-        for about, owner in owners.items():
+        links_by_owner: dict[Owner, set[str]] = {}
+        for patient_references, owner in owners.items():
             if owner is not None:
-                wanted.setdefault(owner, set()).update(self._links[about])
-        people = Directory(self.people)
-        told_of = [self._told_of(one, owners, people) for one in self._loose]
-        shared = share(self._loose, wanted, told_of)
-        for owner, numbers in shared.items():
-            charts[owner].places.extend(self._loose[number].place for number in numbers)
-        taken = {number for numbers in shared.values() for number in numbers}
-        for number, one in enumerate(self._loose):
-            whose = told_of[number]
-            if number in taken:
+                links_by_owner.setdefault(owner, set()).update(self._links[patient_references])
+        directory = Directory(self.people)
+        referenced_owners = [
+            self._referenced_owners(resource, owners, directory) for resource in self._shared_resources
+        ]
+        indexes_by_owner = assign_shared(self._shared_resources, links_by_owner, referenced_owners)
+        for owner, indexes in indexes_by_owner.items():
+            charts[owner].places.extend(self._shared_resources[index].position for index in indexes)
+        assigned_indexes = {index for indexes in indexes_by_owner.values() for index in indexes}
+        for index, resource in enumerate(self._shared_resources):
+            resource_owners = referenced_owners[index]
+            if index in assigned_indexes:
                 continue
-            if len(whose) == 1 or (alone is not None and is_patient_specific(one.kind)):
-                charts[next(iter(whose)) if whose else alone or ""].places.append(one.place)
-            elif one.kind == _GROUP or not (whose or is_patient_specific(one.kind)):
-                self.found.nobodys[one.kind] += 1
-            elif whose:
-                self._leave_out(one.place, "bundle.several_patients", "refers to records of several patients")
+            if len(resource_owners) == 1 or (only_owner is not None and is_patient_specific(resource.kind)):
+                charts[next(iter(resource_owners)) if resource_owners else only_owner or ""].places.append(
+                    resource.position
+                )
+            elif resource.kind == _GROUP or not (resource_owners or is_patient_specific(resource.kind)):
+                self.grouping.unassigned_counts[resource.kind] += 1
+            elif resource_owners:
+                self._leave_out(
+                    resource.position, "bundle.several_patients", "refers to records of several patients"
+                )
             else:
-                told = "does not reference a patient, and the file is about several patients"
-                self._leave_out(one.place, "bundle.no_patient", told)
+                message = "does not reference a patient, and the file is about several patients"
+                self._leave_out(resource.position, "bundle.no_patient", message)
 
-    def _told_of(
-        self, one: SharedResource, owners: Mapping[About, Owner | None], people: Directory
+    def _referenced_owners(
+        self, resource: SharedResource, owners: Mapping[PatientReferences, Owner | None], directory: Directory
     ) -> frozenset[Owner]:
         """Return the patients that a shared resource references, directly or through their records."""
-        found: set[Owner | None] = {
-            owners.get(self._named[hash(name)]) for name in one.links if hash(name) in self._named
+        possible_owners: set[Owner | None] = {
+            owners.get(self._patients_by_record[hash(name)])
+            for name in resource.links
+            if hash(name) in self._patients_by_record
         }
-        found.update(people.find(name) for name in one.links)
-        return frozenset(owner for owner in found if owner is not None and owner != Directory.ANYBODY)
+        possible_owners.update(directory.find(name) for name in resource.links)
+        return frozenset(
+            owner for owner in possible_owners if owner is not None and owner != Directory.ANYBODY
+        )
 
-    def _close_references(self) -> None:
+    def _check_references(self) -> None:
         """Skip resources whose document-local references are dangling or point to a disallowed type."""
-        for place, references in self._open:
-            for one in references:
-                kind = self._kinds.get(one.name)
+        for position, references in self._unresolved_references:
+            for reference in references:
+                kind = self._kinds.get(reference.name)
                 if kind is None:
-                    told = f"{one.name:.60} is not the fullUrl of any entry in the bundle"
-                    self._leave_out(place, "bundle.dangling_reference", told, one.path)
-                elif one.targets and kind not in one.targets:
+                    message = f"{reference.name:.60} is not the fullUrl of any entry in the bundle"
+                    self._leave_out(position, "bundle.dangling_reference", message, reference.path)
+                elif reference.targets and kind not in reference.targets:
                     self._leave_out(
-                        place, "bundle.invalid_resource", wrong_target_message(kind, one.targets), one.path
+                        position,
+                        "bundle.invalid_resource",
+                        wrong_target_message(kind, reference.targets),
+                        reference.path,
                     )
 
-    def _leave_out(self, place: int, code: str, reason: str, path: str = "") -> None:
-        kept = self._spool.get(place)
-        self._gone.add(place)
-        self.found.left_out.add(Problem(code, path, reason, full_url=kept.full_url, place=kept.place))
+    def _leave_out(self, position: int, code: str, reason: str, path: str = "") -> None:
+        resource = self._spool.get(position)
+        self._skipped_positions.add(position)
+        self.grouping.left_out.add(
+            Problem(code, path, reason, full_url=resource.full_url, place=resource.place)
+        )
 
 
-def _not_theirs(about: About, known: set[int | None], people: Directory) -> tuple[str, str]:
-    if None not in known:
+def _unknown_patient_error(
+    patient_references: PatientReferences, patient_indexes: set[int | None], directory: Directory
+) -> tuple[str, str]:
+    if None not in patient_indexes:
         return "bundle.several_patients", "is about several patients"
-    strange = next((one for one in about if people.find(one) is None), about[0])
-    called = "an identifier that no Patient here has" if strange.startswith("?") else shown(strange)
-    told = (
-        f"is about {called}, which is not one of the file's patients. If it is an older id of one of them, "
+    unknown_reference = next(
+        (reference for reference in patient_references if directory.find(reference) is None),
+        patient_references[0],
+    )
+    description = (
+        "an identifier that no Patient here has"
+        if unknown_reference.startswith("?")
+        else shown(unknown_reference)
+    )
+    message = (
+        f"is about {description}, which is not one of the file's patients. If it is an older id of one of them, "
         "use:"
     )
-    way = (
-        f"--same-patient {strange.rpartition('/')[2]}=ID"
-        if not strange.startswith("?")
+    advice = (
+        f"--same-patient {unknown_reference.rpartition('/')[2]}=ID"
+        if not unknown_reference.startswith("?")
         else "correct its subject"
     )
-    return "bundle.another_patient", f"{told} {way}"
+    return "bundle.another_patient", f"{message} {advice}"
 
 
-def _names(checked: ValidatedResource) -> set[str]:
-    found = set() if checked.id is None else {f"{checked.kind}/{checked.id}"}
-    if checked.resource.full_url is not None:
-        found.add(reference_names.normalise_reference(checked.resource.full_url))
-    return found
+def _names(validated: ValidatedResource) -> set[str]:
+    names = set() if validated.id is None else {f"{validated.kind}/{validated.id}"}
+    if validated.resource.full_url is not None:
+        names.add(reference_names.normalise_reference(validated.resource.full_url))
+    return names
 
 
-def _own_names(kept: SpooledResource) -> set[str]:
-    found = set() if kept.id is None else {f"{kept.kind}/{kept.id}"}
-    return found if kept.full_url is None else found | {reference_names.normalise_reference(kept.full_url)}
+def _own_names(resource: SpooledResource) -> set[str]:
+    names = set() if resource.id is None else {f"{resource.kind}/{resource.id}"}
+    return (
+        names
+        if resource.full_url is None
+        else names | {reference_names.normalise_reference(resource.full_url)}
+    )

@@ -49,10 +49,10 @@ class Content:
         self.size = size
         self._file = file
         head = self.head()
-        self._mark, self.encoding = encoding_of(head)
-        self.mark = head[: self._mark]
+        self._bom_length, self.encoding = encoding_of(head)
+        self.mark = head[: self._bom_length]
         decoder = codecs.getincrementaldecoder(self.encoding)("replace")
-        self.beginning = decoder.decode(head[self._mark :]).lstrip(" \t\r\n")
+        self.beginning = decoder.decode(head[self._bom_length :]).lstrip(" \t\r\n")
         self._utf8: IO[bytes] | None = None
 
     def whole(self, bytes_max: int = WHOLE_BYTES_MAX) -> bytes:
@@ -62,7 +62,7 @@ class Content:
                 "bundle.oversized",
                 f"{self.size} bytes in one document; the limit is {bytes_max}. NDJSON may be longer",
             )
-        raw = _reading(self._file, 0, self.size + 1)
+        raw = _read_at(self._file, 0, self.size + 1)
         if not raw:
             raise Refused("bundle.empty", "the file has 0 bytes")
         return raw
@@ -70,10 +70,10 @@ class Content:
     def text(self) -> IO[bytes]:
         """Return a UTF-8 stream positioned after any byte order mark. Raises Refused `bundle.not_utf8`."""
         if self.encoding == "utf-8":
-            self._file.seek(self._mark)
+            self._file.seek(self._bom_length)
             return self._file
         if self._utf8 is None:
-            self._utf8 = self._recoded()
+            self._utf8 = self._recode_to_utf8()
         self._utf8.seek(0)
         return self._utf8
 
@@ -99,22 +99,22 @@ class Content:
 
     def head(self) -> bytes:
         """Return the first bytes of the file."""
-        return _reading(self._file, 0, BEGINNING_BYTES)
+        return _read_at(self._file, 0, BEGINNING_BYTES)
 
-    def _recoded(self) -> IO[bytes]:
+    def _recode_to_utf8(self) -> IO[bytes]:
         decoder = codecs.getincrementaldecoder(self.encoding)()
-        written = _spool()
-        self._file.seek(self._mark)
+        utf8_file = _spool()
+        self._file.seek(self._bom_length)
         try:
             while chunk := self._file.read(CHUNK_BYTES):
-                written.write(decoder.decode(chunk).encode())
-            written.write(decoder.decode(b"", final=True).encode())
+                utf8_file.write(decoder.decode(chunk).encode())
+            utf8_file.write(decoder.decode(b"", final=True).encode())
         except UnicodeError:
-            written.close()
+            utf8_file.close()
             raise Refused(
                 "bundle.not_utf8", f"the file starts as {self.encoding}, but is not valid in that encoding"
             ) from None
-        return written
+        return utf8_file
 
 
 def contents_of(path: Path) -> Iterator[Content]:
@@ -124,19 +124,19 @@ def contents_of(path: Path) -> Iterator[Content]:
         Refused: `bundle.unreadable`, `bundle.empty` or `bundle.oversized`.
     """
     with ExitStack() as stack:
-        file, size = _opened(path, stack)
-        start = _reading(file, 0, len(_ZIP))
-        if start == _ZIP:
-            yield from _unzipped(path, file)
+        file, size = _open_file(path, stack)
+        magic_bytes = _read_at(file, 0, len(_ZIP))
+        if magic_bytes == _ZIP:
+            yield from _unzip(path, file)
             return
-        if start.startswith(_GZIP):
-            file, size = _gunzipped(file, stack)
+        if magic_bytes.startswith(_GZIP):
+            file, size = _gunzip(file, stack)
         content = Content(str(path), file, size)
         stack.callback(content.close)
         yield content
 
 
-def _opened(path: Path, stack: ExitStack) -> tuple[IO[bytes], int]:
+def _open_file(path: Path, stack: ExitStack) -> tuple[IO[bytes], int]:
     try:
         status = os.stat(path)
         if not stat.S_ISREG(status.st_mode):
@@ -155,7 +155,7 @@ def _opened(path: Path, stack: ExitStack) -> tuple[IO[bytes], int]:
         raise Refused("bundle.unreadable", "the path holds a NUL character") from None
 
 
-def _reading(file: IO[bytes], position: int, count: int) -> bytes:
+def _read_at(file: IO[bytes], position: int, count: int) -> bytes:
     try:
         file.seek(position)
         return file.read(count)
@@ -163,42 +163,46 @@ def _reading(file: IO[bytes], position: int, count: int) -> bytes:
         raise Refused("bundle.unreadable", str(error.strerror)) from None
 
 
-def _gunzipped(packed: IO[bytes], stack: ExitStack) -> tuple[IO[bytes], int]:
-    packed.seek(0)
-    unpacked = stack.enter_context(_spool())
-    with gzip.GzipFile(fileobj=packed) as reader:
-        return unpacked, _copied(reader, unpacked, "gzip")
+def _gunzip(compressed_file: IO[bytes], stack: ExitStack) -> tuple[IO[bytes], int]:
+    compressed_file.seek(0)
+    unpacked_file = stack.enter_context(_spool())
+    with gzip.GzipFile(fileobj=compressed_file) as reader:
+        return unpacked_file, _copy_bounded(reader, unpacked_file, "gzip")
 
 
-def _unzipped(path: Path, packed: IO[bytes]) -> Iterator[Content]:
+def _unzip(path: Path, compressed_file: IO[bytes]) -> Iterator[Content]:
     try:
-        archive = zipfile.ZipFile(packed)
-        members = [one for one in archive.infolist() if not (one.is_dir() or _HIDDEN.search(one.filename))]
+        archive = zipfile.ZipFile(compressed_file)
+        members = [
+            member
+            for member in archive.infolist()
+            if not (member.is_dir() or _HIDDEN.search(member.filename))
+        ]
     except (zipfile.BadZipFile, OSError, ValueError, NotImplementedError) as error:
         raise Refused("bundle.unreadable", f"the ZIP archive is damaged: {error}") from None
-    if len(members) > ARCHIVE_FILES_MAX or sum(one.file_size for one in members) > FILE_BYTES_MAX:
-        told = f"the archive has more than {ARCHIVE_FILES_MAX} files, or unpacks to more than {FILE_BYTES_MAX} bytes"
-        raise Refused("bundle.oversized", told)
+    if len(members) > ARCHIVE_FILES_MAX or sum(member.file_size for member in members) > FILE_BYTES_MAX:
+        message = f"the archive has more than {ARCHIVE_FILES_MAX} files, or unpacks to more than {FILE_BYTES_MAX} bytes"
+        raise Refused("bundle.oversized", message)
     for member in members:
         with ExitStack() as stack:
-            unpacked = stack.enter_context(_spool())
+            unpacked_file = stack.enter_context(_spool())
             try:
                 reader = stack.enter_context(archive.open(member))
             except (zipfile.BadZipFile, NotImplementedError, RuntimeError, OSError) as error:
                 raise Refused("bundle.unreadable", f"{member.filename} in the archive: {error}") from None
-            size = _copied(reader, unpacked, "ZIP")
+            size = _copy_bounded(reader, unpacked_file, "ZIP")
             if size:
-                yield Content(f"{path}/{member.filename}", unpacked, size)
+                yield Content(f"{path}/{member.filename}", unpacked_file, size)
 
 
-def _copied(reader: IO[bytes] | gzip.GzipFile, unpacked: IO[bytes], kind: str) -> int:
+def _copy_bounded(reader: IO[bytes] | gzip.GzipFile, unpacked_file: IO[bytes], kind: str) -> int:
     size = 0
     try:
         while chunk := reader.read(CHUNK_BYTES):
             size += len(chunk)
             if size > FILE_BYTES_MAX:
                 raise Refused("bundle.oversized", f"it unpacks to more than {FILE_BYTES_MAX} bytes")
-            unpacked.write(chunk)
+            unpacked_file.write(chunk)
     except (EOFError, zlib.error, zipfile.BadZipFile, gzip.BadGzipFile) as error:
         raise Refused("bundle.unreadable", f"the {kind} archive is damaged: {error}") from None
     except OSError as error:

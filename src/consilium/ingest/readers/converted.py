@@ -25,23 +25,25 @@ _CONFIDENTIALITY: Final = "http://terminology.hl7.org/CodeSystem/v3-Confidential
 _json: Final = msgspec.json.Encoder()
 
 
-def resource(value: Json, place: str, full_url: str) -> Resource:
+def resource(value: Json, location: str, full_url: str) -> Resource:
     """Encode a converted value as a `Resource`."""
     raw = _json.encode(value)
-    return Resource(raw, place, full_url, read_json(raw, JSON_DEPTH_MAX, RESOURCE_VALUES_MAX))
+    return Resource(raw, location, full_url, read_json(raw, JSON_DEPTH_MAX, RESOURCE_VALUES_MAX))
 
 
-def valid_resources(made: Iterable[Resource], remarks: list[Problem]) -> Iterator[Resource]:
+def valid_resources(resources: Iterable[Resource], remarks: list[Problem]) -> Iterator[Resource]:
     """Yield the valid resources, and add a warning to `remarks` for each invalid one."""
-    for one in made:
-        checked = check(one)
-        if not checked.faults:
-            yield replace(one, checked=checked)
+    for converted in resources:
+        validated = check(converted)
+        if not validated.faults:
+            yield replace(converted, checked=validated)
             continue
-        first = checked.faults[0]
-        told = f"{first.reason}: this entry is kept only in the original"
+        first_fault = validated.faults[0]
+        message = f"{first_fault.reason}: this entry is kept only in the original"
         if len(remarks) < LISTED_MAX:
-            remarks.append(Problem(first.code, first.path or checked.kind, told, place=one.place))
+            remarks.append(
+                Problem(first_fault.code, first_fault.path or validated.kind, message, place=converted.place)
+            )
 
 
 def labelled(value: Json, confidentiality: str) -> Json:
@@ -53,7 +55,7 @@ def labelled(value: Json, confidentiality: str) -> Json:
     return {**value, "meta": {**meta, "security": [*meta.get("security", []), label]}}
 
 
-def names(digest: bytes) -> uuid.UUID:
+def document_namespace(digest: bytes) -> uuid.UUID:
     """Return the UUID namespace for a document's resources.
 
     It is deterministic, but unguessable without the document.
@@ -61,11 +63,11 @@ def names(digest: bytes) -> uuid.UUID:
     return uuid.UUID(bytes=digest[:16], version=4)
 
 
-def resource_urn(base: uuid.UUID, *what: object) -> str:
+def resource_urn(namespace: uuid.UUID, *name_parts: object) -> str:
     """Return the deterministic URN of one resource in a document."""
-    return uuid.uuid5(base, " ".join(map(str, what))).urn
+    return uuid.uuid5(namespace, " ".join(map(str, name_parts))).urn
 
 
-def references(made: Sequence[Resource]) -> list[str]:
+def references(resources: Sequence[Resource]) -> list[str]:
     """Return the fullUrls of converted resources, for the original's DocumentReference."""
-    return [one.full_url for one in made if one.full_url is not None]
+    return [converted.full_url for converted in resources if converted.full_url is not None]

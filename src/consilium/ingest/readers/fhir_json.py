@@ -21,14 +21,14 @@ from consilium.ingest.validation.problems import Problem, refuse, shown
 from consilium.ingest.validation.structure import check_element
 from consilium.ledger.errors import Refused
 
-HOLDING: Final = frozenset(
+RECORD_BUNDLE_TYPES: Final = frozenset(
     {
         *("batch", "batch-response", "collection", "document", "message", "searchset"),
         *("transaction", "transaction-response"),
     }
 )
-_ASKING: Final = frozenset({"batch", "transaction"})
-_RECORDING: Final = ("POST", "PUT")
+_REQUEST_BUNDLE_TYPES: Final = frozenset({"batch", "transaction"})
+_SUPPORTED_METHODS: Final = ("POST", "PUT")
 _OUTCOME: Final = "OperationOutcome"
 
 
@@ -46,86 +46,103 @@ class FhirJson:
         yield read_document(content.whole_text())
 
 
-def read_document(raw: bytes, place: str = "") -> Document:
-    """Parse a Bundle or resource. `place` is its location in the file, for messages. Raises Refused `bundle.*`."""
-    value = read_json(raw, JSON_DEPTH_MAX, LIMITS.values_max)
-    if isinstance(value, list) and value and isinstance(value[0], dict) and "resourceType" in value[0]:
-        told = "it is a JSON list of resources: put each on its own line, and name the file .ndjson"
-        raise Refused("bundle.other_format", told)
-    if not isinstance(value, dict):
+def read_document(raw: bytes, location: str = "") -> Document:
+    """Parse a Bundle or resource. `location` is its location in the file, for messages. Raises Refused `bundle.*`."""
+    document = read_json(raw, JSON_DEPTH_MAX, LIMITS.values_max)
+    if (
+        isinstance(document, list)
+        and document
+        and isinstance(document[0], dict)
+        and "resourceType" in document[0]
+    ):
+        message = "it is a JSON list of resources: put each on its own line, and name the file .ndjson"
+        raise Refused("bundle.other_format", message)
+    if not isinstance(document, dict):
         raise Refused("bundle.not_bundle", "the document is not a JSON object")
-    kind = value.get("resourceType")
+    kind = document.get("resourceType")
     if not isinstance(kind, str):
-        said = f"its resourceType is {shown(kind)}" if kind is not None else "it has no resourceType"
-        raise Refused("bundle.not_bundle", said)
+        reason = f"its resourceType is {shown(kind)}" if kind is not None else "it has no resourceType"
+        raise Refused("bundle.not_bundle", reason)
     if kind != "Bundle":
-        alone = raw.removeprefix(BYTE_ORDER_MARK).strip(b" \t\r\n")
-        return Document([Resource(alone, place or kind, None, value)], is_part=True)
-    before = f"{place} " if place else ""
-    items = list(_entries(raw, value, before))
-    odd = [Problem("bundle.malformed", path, reason, place=place) for path, reason in _around(value)]
-    return Document(items, remarks=tuple(odd))
+        resource_bytes = raw.removeprefix(BYTE_ORDER_MARK).strip(b" \t\r\n")
+        return Document([Resource(resource_bytes, location or kind, None, document)], is_part=True)
+    location_prefix = f"{location} " if location else ""
+    items = list(_entries(raw, document, location_prefix))
+    warnings = [
+        Problem("bundle.malformed", path, reason, place=location) for path, reason in _bundle_faults(document)
+    ]
+    return Document(items, remarks=tuple(warnings))
 
 
-def _entries(raw: bytes, bundle: Mapping[str, Any], before: str) -> Iterator[Resource | Problem]:
+def _entries(raw: bytes, bundle: Mapping[str, Any], location_prefix: str) -> Iterator[Resource | Problem]:
     kind = bundle.get("type")
-    if "type" in bundle and kind not in HOLDING:
-        way = (
+    if "type" in bundle and kind not in RECORD_BUNDLE_TYPES:
+        advice = (
             "export the current chart, not its history"
             if kind == "history"
             else "use a Bundle type that holds records, such as collection"
         )
-        raise Refused("bundle.not_transaction", f"its type is {shown(kind)}: {way}")
-    items: Any = bundle.get("entry", [])
-    if not isinstance(items, list) or not all(isinstance(item, dict) for item in items):
+        raise Refused("bundle.not_transaction", f"its type is {shown(kind)}: {advice}")
+    entries: Any = bundle.get("entry", [])
+    if not isinstance(entries, list) or not all(isinstance(entry, dict) for entry in entries):
         raise refuse([Problem("bundle.malformed", "Bundle.entry", "is not a list of objects")])
-    if not items:
+    if not entries:
         raise Refused("bundle.empty", "the bundle has no entries")
-    if len(items) > LIMITS.entries_max:
-        told = f"the bundle has {len(items)} entries; the limit is {LIMITS.entries_max}. As NDJSON there may be more"
-        raise Refused("bundle.oversized", told)
-    if kind in _ASKING:
-        wrong = list(_wrongly_asked(items, before, whole=kind == "transaction"))
-        if wrong:
-            raise refuse(wrong)
-    for index, (item, original) in enumerate(zip(items, original_resources(raw), strict=True)):
-        place = f"{before}entry[{index}]"
-        full_url = item.get("fullUrl") if isinstance(item.get("fullUrl"), str) else None
-        resource = item.get("resource")
+    if len(entries) > LIMITS.entries_max:
+        message = f"the bundle has {len(entries)} entries; the limit is {LIMITS.entries_max}. As NDJSON there may be more"
+        raise Refused("bundle.oversized", message)
+    if kind in _REQUEST_BUNDLE_TYPES:
+        request_problems = list(
+            _request_problems(entries, location_prefix, is_transaction=kind == "transaction")
+        )
+        if request_problems:
+            raise refuse(request_problems)
+    for index, (entry, original) in enumerate(zip(entries, original_resources(raw), strict=True)):
+        location = f"{location_prefix}entry[{index}]"
+        full_url = entry.get("fullUrl") if isinstance(entry.get("fullUrl"), str) else None
+        resource = entry.get("resource")
         if isinstance(resource, dict) and resource.get("resourceType") == _OUTCOME:
             continue  # An OperationOutcome describes the search and is not a record.
-        if _is_answer(kind, resource):
+        if _is_nested_searchset(kind, resource):
             if resource.get("entry"):
-                yield from _entries(original, resource, f"{place} ")
+                yield from _entries(original, resource, f"{location} ")
             continue
         if isinstance(resource, dict):
-            condition = condition_of(item.get("request")) if kind in _ASKING else None
-            yield Resource(original, place, full_url, resource, condition=condition)
-        elif "response" not in item:
-            yield Problem("bundle.malformed", "", "has no resource to record", full_url=full_url, place=place)
+            condition = condition_of(entry.get("request")) if kind in _REQUEST_BUNDLE_TYPES else None
+            yield Resource(original, location, full_url, resource, condition=condition)
+        elif "response" not in entry:
+            yield Problem(
+                "bundle.malformed", "", "has no resource to record", full_url=full_url, place=location
+            )
 
 
-def _is_answer(kind: Any, resource: Any) -> TypeGuard[dict[str, Any]]:
+def _is_nested_searchset(kind: Any, resource: Any) -> TypeGuard[dict[str, Any]]:
     """Return whether an entry is a nested searchset to unpack. In a transaction or batch, it is recorded as it is."""
     is_bundle = isinstance(resource, dict) and resource.get("resourceType") == "Bundle"
-    return is_bundle and kind not in _ASKING and resource.get("type") == "searchset"
+    return is_bundle and kind not in _REQUEST_BUNDLE_TYPES and resource.get("type") == "searchset"
 
 
-def _wrongly_asked(items: Sequence[Mapping[str, Any]], before: str, *, whole: bool) -> Iterator[Problem]:
+def _request_problems(
+    entries: Sequence[Mapping[str, Any]], location_prefix: str, *, is_transaction: bool
+) -> Iterator[Problem]:
     """Yield the unsupported or conflicting requests in a transaction or batch."""
-    urls: dict[str, int] = {}
-    ids: dict[str, int] = {}
-    for index, item in enumerate(items):
-        reason = _wrong(item) or (_again(item, index, urls, ids) if whole else None)
+    indexes_by_url: dict[str, int] = {}
+    indexes_by_id: dict[str, int] = {}
+    for index, entry in enumerate(entries):
+        reason = _request_error(entry) or (
+            _duplicate_error(entry, index, indexes_by_url, indexes_by_id) if is_transaction else None
+        )
         if reason is not None:
-            url = item.get("fullUrl") if isinstance(item.get("fullUrl"), str) else None
-            yield Problem("bundle.malformed", "", reason, full_url=url, place=f"{before}entry[{index}]")
+            url = entry.get("fullUrl") if isinstance(entry.get("fullUrl"), str) else None
+            yield Problem(
+                "bundle.malformed", "", reason, full_url=url, place=f"{location_prefix}entry[{index}]"
+            )
 
 
-def _wrong(item: Mapping[str, Any]) -> str | None:
-    request, resource = item.get("request"), item.get("resource")
+def _request_error(entry: Mapping[str, Any]) -> str | None:
+    request, resource = entry.get("request"), entry.get("resource")
     method = request.get("method") if isinstance(request, dict) else None
-    if method is not None and method not in _RECORDING:
+    if method is not None and method not in _SUPPORTED_METHODS:
         return f"asks for {shown(method)}: the importer supports only POST and PUT"
     if not isinstance(resource, dict):
         return "has no resource to record"
@@ -136,28 +153,30 @@ def _wrong(item: Mapping[str, Any]) -> str | None:
     return None
 
 
-def _again(item: Mapping[str, Any], index: int, urls: dict[str, int], ids: dict[str, int]) -> str | None:
+def _duplicate_error(
+    entry: Mapping[str, Any], index: int, indexes_by_url: dict[str, int], indexes_by_id: dict[str, int]
+) -> str | None:
     """Return an error message if an entry repeats an earlier fullUrl or id, which a transaction forbids."""
-    url, resource = item.get("fullUrl"), item["resource"]
+    url, resource = entry.get("fullUrl"), entry["resource"]
     if isinstance(url, str):
-        first = urls.setdefault(reference_names.normalise_reference(url), index)
-        if first != index:
-            return f"has the fullUrl of entry[{first}] again (bdl-7)"
+        first_index = indexes_by_url.setdefault(reference_names.normalise_reference(url), index)
+        if first_index != index:
+            return f"has the fullUrl of entry[{first_index}] again (bdl-7)"
     if isinstance(resource.get("id"), str):
-        called = f"{resource.get('resourceType')}/{resource['id']}"
-        first = ids.setdefault(called, index)
-        if first != index:
+        reference = f"{resource.get('resourceType')}/{resource['id']}"
+        first_index = indexes_by_id.setdefault(reference, index)
+        if first_index != index:
             return (
-                f"is {called:.80} again, as entry[{first}]: a transaction cannot repeat a resource. Remove "
+                f"is {reference:.80} again, as entry[{first_index}]: a transaction cannot repeat a resource. Remove "
                 "the outdated one"
             )
     return None
 
 
-def _around(bundle: Mapping[str, Any]) -> list[tuple[str, str]]:
+def _bundle_faults(bundle: Mapping[str, Any]) -> list[tuple[str, str]]:
     """Validate the Bundle's own elements, without its resources."""
-    bare = [
-        {name: part for name, part in item.items() if name != "resource"} or {"id": "bare"}
-        for item in bundle["entry"]
+    bare_entries = [
+        {name: part for name, part in entry.items() if name != "resource"} or {"id": "bare"}
+        for entry in bundle["entry"]
     ]
-    return check_element({**bundle, "entry": bare}, "Bundle").faults
+    return check_element({**bundle, "entry": bare_entries}, "Bundle").faults

@@ -54,7 +54,7 @@ _DSTU2: Final[Mapping[str, frozenset[str]]] = {
     "Procedure": frozenset({"notPerformed", "reasonNotPerformed", "request"}),
 }
 """The types (empty set) and elements that exist only in DSTU2."""
-_OF_ANOTHER: Final = re.compile(
+_RELEASE_MISMATCH: Final = re.compile(
     r"is not an element of|is not a resource of|is a list, but may occur|is not a list, but may repeat"
     r"|is not a JSON object"
 )
@@ -67,16 +67,16 @@ _NEWEST, _OLD, _OLDER = "R5", "STU3", "DSTU2"
 
 def other_release(resource: Mapping[str, Any], faults: Sequence[tuple[str, str]]) -> str | None:
     """Return the release that explains a resource's validation errors, or None if it is just invalid R4."""
-    if not any(_OF_ANOTHER.search(reason) for _, reason in faults):
+    if not any(_RELEASE_MISMATCH.search(reason) for _, reason in faults):
         return None
     kind = resource["resourceType"]
-    unknown = {
+    unknown_elements = {
         path.partition(".")[2]
         for path, reason in faults
         if "is not an element of" in reason and path.count(".") == 1
     }
-    only = _DSTU2.get(kind)
-    if only is not None and (not only or only & unknown):
+    dstu2_elements = _DSTU2.get(kind)
+    if dstu2_elements is not None and (not dstu2_elements or dstu2_elements & unknown_elements):
         return _OLDER
     if any(path.endswith(".family") and "is a list" in reason for path, reason in faults):
         return _OLDER  # DSTU2 allowed several family names.
@@ -86,8 +86,8 @@ def other_release(resource: Mapping[str, Any], faults: Sequence[tuple[str, str]]
             continue
         if kind not in resource_types() or _is_valid(model, resource):
             return release
-        known = {one.alias or name for name, one in model.model_fields.items()}
-        if unknown and unknown <= known:
+        release_elements = {model_field.alias or name for name, model_field in model.model_fields.items()}
+        if unknown_elements and unknown_elements <= release_elements:
             return release
     return None
 
@@ -100,8 +100,10 @@ def r4b_findings(resource: Mapping[str, Any]) -> Findings:
         return Findings(
             faults=[("resourceType", f"{kind} is not a resource of FHIR R4, and this one is not valid R4B")]
         )
-    told = [("resourceType", f"{kind} is a resource of R4B, which R4 does not have")]
-    return Findings(remarks=told, references=list(_references(resource, kind, kind)), resource_types={kind})
+    remarks = [("resourceType", f"{kind} is a resource of R4B, which R4 does not have")]
+    return Findings(
+        remarks=remarks, references=list(_references(resource, kind, kind)), resource_types={kind}
+    )
 
 
 def _is_valid(model: type[BaseModel], resource: Mapping[str, Any]) -> bool:
@@ -120,20 +122,20 @@ def _model(release: str, kind: str) -> type[BaseModel] | None:
     from fhir.resources.STU3 import get_fhir_model_class as old
 
     try:
-        found: type[BaseModel] = {_NEWEST: newest, "R4B": near, _OLD: old}[release](kind)
+        model: type[BaseModel] = {_NEWEST: newest, "R4B": near, _OLD: old}[release](kind)
     except (ValueError, LookupError, ImportError):
         return None
-    return found
+    return model
 
 
 def _references(value: Any, path: str, member: str) -> Iterator[FoundReference]:
     """Yield all references in a resource whose type has no R4 definition."""
     if isinstance(value, list):
-        for position, item in enumerate(value):
-            yield from _references(item, f"{path}[{position}]", member)
+        for position, child in enumerate(value):
+            yield from _references(child, f"{path}[{position}]", member)
     elif isinstance(value, dict):
         if isinstance(value.get("reference"), str):
             yield FoundReference(path, member, "", value, frozenset())
-        for name, item in value.items():
-            if isinstance(item, dict | list) and name != "contained":
-                yield from _references(item, f"{path}.{name}", name)
+        for name, child in value.items():
+            if isinstance(child, dict | list) and name != "contained":
+                yield from _references(child, f"{path}.{name}", name)

@@ -30,22 +30,32 @@ class FhirXml:
 
     def read(self, content: Content) -> Iterator[Document]:
         """Yield the file's single document."""
-        made_of_it = json_of(xml_text(content), LIMITS.values_max, 2 * JSON_DEPTH_MAX)
-        document = read_document(made_of_it)
+        json_bytes = json_of(xml_text(content), LIMITS.values_max, 2 * JSON_DEPTH_MAX)
+        document = read_document(json_bytes)
         items = list(document.items)
-        found = [one for one in items if isinstance(one, Resource)]
-        patients = [one for one in found if one.value["resourceType"] == "Patient"]
+        resources = [item for item in items if isinstance(item, Resource)]
+        patients = [resource for resource in resources if resource.value["resourceType"] == "Patient"]
         if len(patients) < 2:
-            subject = _name(patients[0]) if patients else next(filter(None, map(_about, found)), None)
-            made = [name for one in found if one not in patients and (name := _name(one)) is not None]
-            items.append(original_document(content.whole(), MEDIA_TYPE, "the original", subject, made))
+            subject = (
+                _name(patients[0])
+                if patients
+                else next(filter(None, map(_subject_reference, resources)), None)
+            )
+            resource_names = [
+                name
+                for resource in resources
+                if resource not in patients and (name := _name(resource)) is not None
+            ]
+            items.append(
+                original_document(content.whole(), MEDIA_TYPE, "the original", subject, resource_names)
+            )
         yield Document(items, document.is_part)
 
 
-def _about(resource: Resource) -> str | None:
+def _subject_reference(resource: Resource) -> str | None:
     """Return a resource's subject or patient reference, or None."""
-    said = resource.value.get("subject", resource.value.get("patient"))
-    reference = said.get("reference") if isinstance(said, dict) else None
+    subject = resource.value.get("subject", resource.value.get("patient"))
+    reference = subject.get("reference") if isinstance(subject, dict) else None
     return reference if isinstance(reference, str) else None
 
 

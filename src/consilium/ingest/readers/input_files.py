@@ -37,9 +37,9 @@ from consilium.runtime.workers import Workers
 FILES_MAX: Final = 100_000
 """The maximum number of files per run, including those in folders."""
 PARALLEL_BYTES_MIN: Final = 8 * 1024**2
-"""The input size from which worker processes repay their start."""
+"""The smallest input for which worker processes save more time than they take to start."""
 DELEGATED_BYTES_MAX: Final = 4 * 1024**2
-"""The largest file that a worker reads whole, which bounds the memory of the results that wait for their turn."""
+"""The largest file that a worker process reads whole. This bounds the memory of results that are not yet merged."""
 
 
 @dataclass(slots=True)
@@ -84,13 +84,13 @@ class Outcome:
     claims: list[MergeAssertion] = field(default_factory=list)
     unconverted: list[Unconverted] = field(default_factory=list)
 
-    def take(self, found: GroupingResult) -> None:
+    def take(self, grouping: GroupingResult) -> None:
         """Add a grouping's counts, errors and warnings."""
-        self.left_out.join(found.left_out)
-        self.remarks.join(found.remarks)
-        self.nobodys += found.nobodys
-        self.charts += len(found.charts)
-        self.records += sum(len(chart.places) for chart in found.charts)
+        self.left_out.join(grouping.left_out)
+        self.remarks.join(grouping.remarks)
+        self.nobodys += grouping.unassigned_counts
+        self.charts += len(grouping.charts)
+        self.records += sum(len(chart.places) for chart in grouping.charts)
 
 
 @dataclass(slots=True)
@@ -104,7 +104,7 @@ class InputFiles:
     def outcome_of(self, path: Path) -> Outcome:
         """Return the first outcome for a part's path."""
         if path not in self._by_path:
-            self._by_path = {one.path: one for one in reversed(self.outcomes)}
+            self._by_path = {outcome.path: outcome for outcome in reversed(self.outcomes)}
         return self._by_path[path]
 
 
@@ -112,21 +112,21 @@ class _ReadBundle(NamedTuple):
     """A FHIR bundle that a worker has read: its outcome, its spool, and each part's digest, chart and positions."""
 
     outcome: Outcome
-    spooled: bytes
+    spool_bytes: bytes
     parts: list[tuple[bytes, Chart, Sequence[int]]]
 
 
 class Reader:
     """Reads the files of one import run.
 
-    `same` maps old patient references to new ones: `Patient/2` to `Patient/12`. `senders` are the profiles of HL7 v2
+    `id_replacements` maps old patient references to new ones: `Patient/2` to `Patient/12`. `senders` are the profiles of HL7 v2
     senders. Outcomes list the clinical content that was not converted, and for a preview the administrative too.
     `workers` validate large inputs, with the same results.
     """
 
     def __init__(
         self,
-        same: Mapping[str, str] | None = None,
+        id_replacements: Mapping[str, str] | None = None,
         senders: SenderProfiles = NO_PROFILES,
         *,
         is_preview: bool = False,
@@ -135,150 +135,174 @@ class Reader:
         self._workers = workers
         self._is_preview = is_preview
         self._formats = format_readers(senders, is_preview=is_preview)
-        self._same = dict(same or {})
+        self._id_replacements = dict(id_replacements or {})
         self._spool = Spool()
         self._exports: dict[Path, Assembly] = {}
         self._members: dict[Path, list[Outcome]] = {}
         self._patient_files: dict[int, Path] = {}
-        self._delivery = InputFiles()
+        self._input_files = InputFiles()
 
     def read(self, paths: Iterable[Path], progress: Callable[[Path], None] = lambda path: None) -> InputFiles:
         """Read files and folders. Errors in a file are reported in its outcome instead of being raised."""
         files = list(files_in(paths))
         if self._workers is not None and sum(map(_size, files)) < PARALLEL_BYTES_MIN:
             self._workers = None
-        ahead: Iterable[tuple[Path, _ReadBundle | None]] = ((path, None) for path in files)
+        prefetched_bundles: Iterable[tuple[Path, _ReadBundle | None]] = ((path, None) for path in files)
         if self._workers is not None:
-            ahead = self._workers.map(partial(Reader._read_bundle, self._same), files)
-        for path, bundle in ahead:
+            prefetched_bundles = self._workers.map(partial(Reader._read_bundle, self._id_replacements), files)
+        for path, bundle in prefetched_bundles:
             if bundle is None:
-                self._file(path)
+                self._read_file(path)
             else:
                 self._adopt(bundle)
             progress(path)
-        return self._settled()
+        return self._finish()
 
     def read_content(self, content: Content) -> InputFiles:
         """Read content that is already in memory."""
-        self._one(content)
-        return self._settled()
+        self._read_member(content)
+        return self._finish()
 
     @staticmethod
-    def _read_bundle(same: Mapping[str, str], path: Path) -> _ReadBundle | None:
-        """Read a file in a worker. Return None unless it is an accepted FHIR JSON bundle, which needs no other file."""
+    def _read_bundle(id_replacements: Mapping[str, str], path: Path) -> _ReadBundle | None:
+        """Read a file in a worker process. Return None unless the file is a valid, self-contained FHIR JSON bundle."""
         if path.suffix != ".json" or not 0 < _size(path) <= DELEGATED_BYTES_MAX:
             return None
-        reader = Reader(same)
-        reader._formats = tuple(one for one in reader._formats if isinstance(one, Ndjson | FhirJson))
+        reader = Reader(id_replacements)
+        reader._formats = tuple(
+            format_reader for format_reader in reader._formats if isinstance(format_reader, Ndjson | FhirJson)
+        )
         try:
-            reader._file(path)
-            read = reader._delivery
-            if reader._exports or len(read.outcomes) != 1 or read.outcomes[0].refusal is not None:
+            reader._read_file(path)
+            input_files = reader._input_files
+            if (
+                reader._exports
+                or len(input_files.outcomes) != 1
+                or input_files.outcomes[0].refusal is not None
+            ):
                 return None
-            parts = [(one.sha256, one.chart, one.places) for one in read.parts]
-            return _ReadBundle(read.outcomes[0], reader._spool.contents(), parts)
+            parts = [(part.sha256, part.chart, part.places) for part in input_files.parts]
+            return _ReadBundle(input_files.outcomes[0], reader._spool.contents(), parts)
         finally:
             reader.close()
 
     def _adopt(self, bundle: _ReadBundle) -> None:
         """Add what a worker has read, with its positions moved to the end of this spool."""
-        shift = self._spool.extend(bundle.spooled)
-        self._delivery.outcomes.append(bundle.outcome)
+        offset = self._spool.extend(bundle.spool_bytes)
+        self._input_files.outcomes.append(bundle.outcome)
         for chart in {id(chart): chart for _, chart, _ in bundle.parts}.values():
-            chart.places = array("q", (place + shift for place in chart.places))
+            chart.places = array("q", (position + offset for position in chart.places))
             if chart.person is not None:
-                chart.person.places = [place + shift for place in chart.person.places]
-        for digest, chart, places in bundle.parts:
-            moved = array("q", (place + shift for place in places))
-            self._delivery.parts.append(Part(bundle.outcome.path, digest, chart, self._spool, moved))
+                chart.person.places = [position + offset for position in chart.person.places]
+        for digest, chart, positions in bundle.parts:
+            shifted_positions = array("q", (position + offset for position in positions))
+            self._input_files.parts.append(
+                Part(bundle.outcome.path, digest, chart, self._spool, shifted_positions)
+            )
 
-    def _settled(self) -> InputFiles:
+    def _finish(self) -> InputFiles:
         for folder, assembly in self._exports.items():
             self._settle_export(folder, assembly)
         self._exports.clear()
-        name_patients(self._delivery.parts, self._spool)
-        return self._delivery
+        name_patients(self._input_files.parts, self._spool)
+        return self._input_files
 
     def close(self) -> None:
         """Discard the spool. The parts can no longer load their records."""
         self._spool.close()
 
-    def _file(self, path: Path) -> None:
-        taken = len(self._delivery.parts)
+    def _read_file(self, path: Path) -> None:
+        start_index = len(self._input_files.parts)
         try:
             for content in contents_of(path):
-                self._one(content)
+                self._read_member(content)
         except Refused as refusal:
             # Discard everything from a damaged archive.
-            del self._delivery.parts[taken:]
-            self._delivery.outcomes.append(Outcome(path, refusal=refusal))
+            del self._input_files.parts[start_index:]
+            self._input_files.outcomes.append(Outcome(path, refusal=refusal))
             return
-        parts = self._delivery.parts[taken:]
-        if len(parts) == 1 and not self._delivery.outcomes[-1].left_out:
+        parts = self._input_files.parts[start_index:]
+        if len(parts) == 1 and not self._input_files.outcomes[-1].left_out:
             parts[0].sha256 = _digest(path)
 
-    def _one(self, content: Content) -> None:
+    def _read_member(self, content: Content) -> None:
         """Read one file or archive member."""
         path = Path(content.name)
         outcome = Outcome(path)
-        self._delivery.outcomes.append(outcome)
-        taken = len(self._delivery.parts)
+        self._input_files.outcomes.append(outcome)
+        start_index = len(self._input_files.parts)
         try:
-            self._content(content, path, outcome)
+            self._read_documents(content, path, outcome)
         except Refused as refusal:
             # Discard the partial results of a rejected file.
-            del self._delivery.parts[taken:]
+            del self._input_files.parts[start_index:]
             outcome.refusal, outcome.records, outcome.charts = refusal, 0, 0
 
-    def _content(self, content: Content, path: Path, outcome: Outcome) -> None:
-        form = next((one for one in self._formats if one.is_form_of(content)), None)
-        if form is None:
+    def _read_documents(self, content: Content, path: Path, outcome: Outcome) -> None:
+        format_reader = next((reader for reader in self._formats if reader.is_form_of(content)), None)
+        if format_reader is None:
             raise unsupported_format_error(content)
-        outcome.form = form.name
-        for document in form.read(content):
-            assembly = Assembly(self._spool, self._same, source=f"{path.name} " if document.is_part else "")
-            if self._workers is not None and document.is_part and isinstance(form, Ndjson):
+        outcome.form = format_reader.name
+        for document in format_reader.read(content):
+            assembly = Assembly(
+                self._spool, self._id_replacements, source=f"{path.name} " if document.is_part else ""
+            )
+            if self._workers is not None and document.is_part and isinstance(format_reader, Ndjson):
                 assembly.read(replace(document, items=validated(document.items, self._workers)))
             else:
                 assembly.read(document)
             outcome.claims += document.claims
             outcome.unconverted += (
-                one for one in document.unconverted if one.is_clinical or self._is_preview
+                leftover for leftover in document.unconverted if leftover.is_clinical or self._is_preview
             )
             if document.is_part:
-                outcome.left_out.join(assembly.found.left_out)
-                outcome.remarks.join(assembly.found.remarks)
-                assembly.found = GroupingResult()
+                outcome.left_out.join(assembly.grouping.left_out)
+                outcome.remarks.join(assembly.grouping.remarks)
+                assembly.grouping = GroupingResult()
                 if len(assembly.people) == 1:
                     self._patient_files.update(dict.fromkeys(assembly.people[0].places, path))
                 self._export(path.parent).absorb(assembly)
                 self._members.setdefault(path.parent, []).append(outcome)
                 continue
-            found = assembly.settle()
-            outcome.take(found)
-            self._keep(found, path)
+            grouping = assembly.settle()
+            outcome.take(grouping)
+            self._add_parts(grouping, path)
 
     def _export(self, folder: Path) -> Assembly:
-        return self._exports.setdefault(folder, Assembly(self._spool, self._same, is_export=True))
+        return self._exports.setdefault(folder, Assembly(self._spool, self._id_replacements, is_export=True))
 
     def _settle_export(self, folder: Path, assembly: Assembly) -> None:
         members = self._members[folder]
-        found = assembly.settle()
+        grouping = assembly.settle()
         if len(members) == 1:
             (outcome,) = members
         else:
             outcome = Outcome(folder, "an export of several files")
-            self._delivery.outcomes.append(outcome)
-        outcome.take(found)
-        self._keep(found, outcome.path)
+            self._input_files.outcomes.append(outcome)
+        outcome.take(grouping)
+        self._add_parts(grouping, outcome.path)
 
-    def _keep(self, found: GroupingResult, path: Path) -> None:
-        for chart in found.charts:
-            own = () if chart.person is None else chart.person.places
-            file = next((self._patient_files[place] for place in own if place in self._patient_files), None)
-            for places in parts_of(chart, self._spool):
-                self._delivery.parts.append(
-                    Part(path, digest_of(places, self._spool), chart, self._spool, array("q", places), file)
+    def _add_parts(self, grouping: GroupingResult, path: Path) -> None:
+        for chart in grouping.charts:
+            patient_positions = () if chart.person is None else chart.person.places
+            file = next(
+                (
+                    self._patient_files[position]
+                    for position in patient_positions
+                    if position in self._patient_files
+                ),
+                None,
+            )
+            for positions in parts_of(chart, self._spool):
+                self._input_files.parts.append(
+                    Part(
+                        path,
+                        digest_of(positions, self._spool),
+                        chart,
+                        self._spool,
+                        array("q", positions),
+                        file,
+                    )
                 )
 
 
@@ -292,19 +316,19 @@ def read_chart(raw: bytes, left_out: Problems | None = None) -> Bundle:
     """
     reader = Reader()
     try:
-        delivery = reader.read_content(in_memory(raw))
-        for outcome in delivery.outcomes:
+        input_files = reader.read_content(in_memory(raw))
+        for outcome in input_files.outcomes:
             if outcome.refusal is not None:
                 raise outcome.refusal
             if left_out is not None:
                 left_out.join(outcome.left_out)
             elif outcome.left_out:
                 raise refuse(outcome.left_out.listed)
-        if not delivery.parts or not delivery.parts[0].chart.says_who:
+        if not input_files.parts or not input_files.parts[0].chart.says_who:
             raise Refused("bundle.no_patient", "the records have no Patient resource")
-        if len(delivery.parts) > 1:
-            raise Refused("bundle.several_patients", f"the records make {len(delivery.parts)} charts")
-        return delivery.parts[0].bundle
+        if len(input_files.parts) > 1:
+            raise Refused("bundle.several_patients", f"the records belong to {len(input_files.parts)} charts")
+        return input_files.parts[0].bundle
     finally:
         reader.close()
 
@@ -317,14 +341,14 @@ def files_in(paths: Iterable[Path]) -> Iterator[Path]:
     """
     count = 0
     for path in paths:
-        for one in _below(path) if path.is_dir() else [path]:
+        for file in _walk_files(path) if path.is_dir() else [path]:
             count += 1
             if count > FILES_MAX:
                 raise Refused("bundle.oversized", f"more than {FILES_MAX} files: import them in several runs")
-            yield one
+            yield file
 
 
-def _below(folder: Path) -> Iterator[Path]:
+def _walk_files(folder: Path) -> Iterator[Path]:
     for base, folders, names in os.walk(folder):
         folders[:] = sorted(name for name in folders if not name.startswith("."))
         yield from (Path(base) / name for name in sorted(names) if not name.startswith("."))

@@ -22,7 +22,7 @@ from consilium.ingest.validation.bundle import RESOURCE_BYTES_MAX
 from consilium.ingest.validation.problems import Problem
 from consilium.ledger.errors import Refused
 
-_CALLED: Final = re.compile(r"\.(?:ndjson|jsonl)(?:\.gz)?$", re.IGNORECASE)
+_FILE_NAME: Final = re.compile(r"\.(?:ndjson|jsonl)(?:\.gz)?$", re.IGNORECASE)
 _BUNDLE_LINE: Final = b'"Bundle"'
 
 
@@ -30,7 +30,7 @@ class _Typed(msgspec.Struct):
     resourceType: str = ""
 
 
-_typed_in: Final = msgspec.json.Decoder(_Typed)
+_type_decoder: Final = msgspec.json.Decoder(_Typed)
 
 
 class Ndjson:
@@ -46,12 +46,12 @@ class Ndjson:
             return False
         try:
             lines = _lines(content.text())
-            (_, first), (_, second) = next(lines), next(lines)
-            if not (_CALLED.search(content.name) and first != b"{"):
-                _typed_in.decode(first)
+            (_, first_line), (_, second_line) = next(lines), next(lines)
+            if not (_FILE_NAME.search(content.name) and first_line != b"{"):
+                _type_decoder.decode(first_line)
         except (Refused, StopIteration, msgspec.MsgspecError, UnicodeError):
             return False
-        return second.startswith(b"{")
+        return second_line.startswith(b"{")
 
     def read(self, content: Content) -> Iterator[Document]:
         """Yield one document with the single resources, then each Bundle.
@@ -63,50 +63,50 @@ class Ndjson:
             raise Refused(
                 "bundle.oversized", f"{count} lines; the limit is {RESOURCES_MAX}: export in several files"
             )
-        bundles: list[int] = []
-        yield Document(_resources(content.text(), bundles), is_part=True)
-        if bundles:
-            waiting = iter(bundles)
-            wanted = next(waiting)
-            for number, line in _lines(content.text()):
-                if number == wanted:
-                    yield _bundle(line, number)
-                    wanted = next(waiting, -1)
+        bundle_line_numbers: list[int] = []
+        yield Document(_resources(content.text(), bundle_line_numbers), is_part=True)
+        if bundle_line_numbers:
+            remaining_numbers = iter(bundle_line_numbers)
+            next_bundle_number = next(remaining_numbers)
+            for line_number, line in _lines(content.text()):
+                if line_number == next_bundle_number:
+                    yield _bundle(line, line_number)
+                    next_bundle_number = next(remaining_numbers, -1)
 
 
-def _resources(text: IO[bytes], bundles: list[int]) -> Iterator[Resource | Problem]:
-    for number, line in _lines(text):
+def _resources(text: IO[bytes], bundle_line_numbers: list[int]) -> Iterator[Resource | Problem]:
+    for line_number, line in _lines(text):
         if _BUNDLE_LINE in line and _is_bundle(line):
-            bundles.append(number)
+            bundle_line_numbers.append(line_number)
         else:
-            yield Resource(line, f"line {number}")
+            yield Resource(line, f"line {line_number}")
 
 
-def _bundle(line: bytes, number: int) -> Document:
-    place = f"line {number}"
+def _bundle(line: bytes, line_number: int) -> Document:
+    location = f"line {line_number}"
     try:
-        return read_document(line, place)
+        return read_document(line, location)
     except Refused as refusal:
-        return Document([Problem(refusal.code, "", refusal.detail, place=place)])
+        return Document([Problem(refusal.code, "", refusal.detail, place=location)])
 
 
 def _is_bundle(line: bytes) -> bool:
     try:
-        return _typed_in.decode(line).resourceType == "Bundle"
+        return _type_decoder.decode(line).resourceType == "Bundle"
     except (msgspec.MsgspecError, UnicodeError):
         return False
 
 
 def _lines(text: IO[bytes]) -> Iterator[tuple[int, bytes]]:
     """Yield the number and stripped bytes of each non-empty line."""
-    number = 0
+    line_number = 0
     while line := text.readline(RESOURCE_BYTES_MAX + 2):
-        number += 1
+        line_number += 1
         if len(line) > RESOURCE_BYTES_MAX and not line.endswith(b"\n"):
-            raise Refused("bundle.oversized", f"line {number} has more than {RESOURCE_BYTES_MAX} bytes")
-        bare = line.strip(b" \t\r\n")
-        if bare:
-            yield number, bare
+            raise Refused("bundle.oversized", f"line {line_number} has more than {RESOURCE_BYTES_MAX} bytes")
+        stripped_line = line.strip(b" \t\r\n")
+        if stripped_line:
+            yield line_number, stripped_line
 
 
 def _count(text: IO[bytes]) -> int:

@@ -22,17 +22,18 @@ ORIGINAL_TITLE: Final = "The original of records that were made from it"
 
 
 def original_document(
-    raw: bytes, media_type: str, place: str, patient: str | None, made: Sequence[str]
+    raw: bytes, media_type: str, location: str, patient: str | None, converted_references: Sequence[str]
 ) -> Resource | Problem:
-    """Wrap an original in a DocumentReference for `patient` that references `made`, or return a Problem if it is too
-    large.
+    """Wrap an original file in a DocumentReference for `patient` that links to `converted_references`.
+
+    Return a Problem instead if the file is too large.
     """
     if len(raw) > ORIGINAL_BYTES_MAX:
-        told = (
+        message = (
             f"the original has {len(raw)} bytes; the limit for storing it with the records is "
             f"{ORIGINAL_BYTES_MAX}"
         )
-        return Problem("bundle.oversized", "", told, place=place)
+        return Problem("bundle.oversized", "", message, place=location)
     attachment = {
         "contentType": media_type,
         "data": base64.b64encode(raw).decode(),
@@ -40,11 +41,15 @@ def original_document(
         "hash": base64.b64encode(hashlib.sha1(raw, usedforsecurity=False).digest()).decode(),
         "title": ORIGINAL_TITLE,
     }
-    value = {
+    document_reference = {
         "resourceType": "DocumentReference",
         "status": "current",
         **({} if patient is None else {"subject": {"reference": patient}}),
         "content": [{"attachment": attachment}],
-        **({"context": {"related": [{"reference": one} for one in made]}} if made else {}),
+        **(
+            {"context": {"related": [{"reference": reference} for reference in converted_references]}}
+            if converted_references
+            else {}
+        ),
     }
-    return Resource(json.dumps(value, ensure_ascii=False).encode(), place)
+    return Resource(json.dumps(document_reference, ensure_ascii=False).encode(), location)

@@ -18,8 +18,8 @@ from consilium.ingest.readers.spool import Spool
 
 RANDOM_CHARS_MIN: Final = 16
 """Shorter ids may be sequential or based on initials."""
-_COUNTED: Final = re.compile(r"[^0-9]*[0-9]*")
-_OF_RECORD: Final = re.compile(r"(?P<base>https?://.+)/[A-Z][A-Za-z]+/[^/]+")
+_SEQUENTIAL_ID: Final = re.compile(r"[^0-9]*[0-9]*")
+_RECORD_URL: Final = re.compile(r"(?P<base>https?://.+)/[A-Z][A-Za-z]+/[^/]+")
 
 
 class ChartSource(Protocol):
@@ -38,24 +38,24 @@ class ChartSource(Protocol):
 
 def name_patients(parts: Sequence[ChartSource], spool: Spool) -> None:
     """Give each chart without a Patient the one from its folder, if exactly one matches with certainty."""
-    nameless = {id(part.chart): part for part in parts if part.chart.person is None}
-    if not nameless:
+    parts_without_patient = {id(part.chart): part for part in parts if part.chart.person is None}
+    if not parts_without_patient:
         return
-    known: dict[tuple[Path, str], list[Person]] = {}
+    patients_by_name: dict[tuple[Path, str], list[Person]] = {}
     for part in parts:
         person = part.chart.person
         for name in person.names if person is not None else ():
-            found = known.setdefault((_folder(part.path), name), [])
-            if all(one is not person for one in found):
-                found.append(person)  # type: ignore[arg-type]
-    for part in nameless.values():
-        found = [
+            matching_patients = patients_by_name.setdefault((_folder(part.path), name), [])
+            if all(match is not person for match in matching_patients):
+                matching_patients.append(person)  # type: ignore[arg-type]
+    for part in parts_without_patient.values():
+        matching_patients = [
             person
-            for name in _sure(part.chart, spool)
-            for person in known.get((_folder(part.path), name), ())
+            for name in _unique_names(part.chart, spool)
+            for person in patients_by_name.get((_folder(part.path), name), ())
         ]
-        if len({id(person) for person in found}) == 1:
-            part.chart.person = found[0]
+        if len({id(person) for person in matching_patients}) == 1:
+            part.chart.person = matching_patients[0]
 
 
 def _folder(path: Path) -> Path:
@@ -63,15 +63,15 @@ def _folder(path: Path) -> Path:
     return path if path.is_dir() else path.parent
 
 
-def _sure(chart: Chart, spool: Spool) -> Iterable[str]:
+def _unique_names(chart: Chart, spool: Spool) -> Iterable[str]:
     """Yield the globally unique names of a chart's patient."""
-    called = chart.called
-    if "://" in called or reference_names.is_urn(called):
-        yield called
+    patient_reference = chart.called
+    if "://" in patient_reference or reference_names.is_urn(patient_reference):
+        yield patient_reference
         return
-    record = _OF_RECORD.fullmatch(spool.get(chart.places[0]).full_url or "")
-    if record is not None:
-        yield f"{record['base']}/{called}"
-    identifier = called.partition("/")[2]
-    if len(identifier) >= RANDOM_CHARS_MIN and not _COUNTED.fullmatch(identifier):
-        yield called
+    url_match = _RECORD_URL.fullmatch(spool.get(chart.places[0]).full_url or "")
+    if url_match is not None:
+        yield f"{url_match['base']}/{patient_reference}"
+    identifier = patient_reference.partition("/")[2]
+    if len(identifier) >= RANDOM_CHARS_MIN and not _SEQUENTIAL_ID.fullmatch(identifier):
+        yield patient_reference

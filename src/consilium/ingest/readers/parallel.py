@@ -18,12 +18,12 @@ BATCH_BYTES: Final = 256 * 1024
 def validated(items: Iterable[Resource | Problem], workers: Workers) -> Iterator[Resource | Problem]:
     """Yield the items in order, with the result of `check` attached to each resource that it does not reject."""
     for batch, results in workers.map(_check_all, _batches(items)):
-        for item, checked in zip(batch, results, strict=True):
-            if checked is None or not isinstance(item, Resource):
+        for item, validation in zip(batch, results, strict=True):
+            if validation is None or not isinstance(item, Resource):
                 yield item
             else:
-                checked.resource = item
-                yield replace(item, checked=checked)
+                validation.resource = item
+                yield replace(item, checked=validation)
 
 
 def _batches(items: Iterable[Resource | Problem]) -> Iterator[list[Resource | Problem]]:
@@ -44,15 +44,15 @@ def _check_all(batch: Sequence[Resource | Problem]) -> list[ValidatedResource | 
 
 
 def _checked(resource: Resource) -> ValidatedResource | None:
-    """Return the result without what the parent already has or does not need."""
+    """Validate a resource, and omit from the result what the parent process already has or does not need."""
     try:
-        checked = check(resource)
+        validation = check(resource)
     except Refused:
         return None  # The parent repeats the check, and raises the error in its place.
-    checked.resource = _OMITTED
-    if checked.kind != "Patient":
-        checked.value = {}
-    return checked
+    validation.resource = _OMITTED
+    if validation.kind != "Patient":
+        validation.value = {}
+    return validation
 
 
 _OMITTED: Final = Resource(b"", "")

@@ -14,19 +14,19 @@ from consilium.ingest.validation.bundle import Bundle, Entry, patient_key
 
 PART_BYTES_MAX: Final = 64 * 1024**2
 """The maximum size of one part in memory."""
-NOBODY: Final = b'{"resourceType":"Patient"}'
+EMPTY_PATIENT: Final = b'{"resourceType":"Patient"}'
 
 
 def parts_of(chart: Chart, spool: Spool) -> Iterator[Sequence[int]]:
     """Yield the spool positions of each part's records."""
     part: list[int] = []
     size = 0
-    for place in chart.places:
-        length = spool.size(place)
+    for position in chart.places:
+        length = spool.size(position)
         if part and (len(part) == BUNDLE_RECORDS_MAX or size + length > PART_BYTES_MAX):
             yield part
             part, size = [], 0
-        part.append(place)
+        part.append(position)
         size += length
     if part:
         yield part
@@ -35,8 +35,8 @@ def parts_of(chart: Chart, spool: Spool) -> Iterator[Sequence[int]]:
 def digest_of(part: Sequence[int], spool: Spool) -> bytes:
     """Return a SHA-256 that identifies a part by its records' bytes."""
     digest = hashlib.sha256()
-    for place in part:
-        digest.update(hashlib.sha256(spool.get(place).raw).digest())
+    for position in part:
+        digest.update(hashlib.sha256(spool.get(position).raw).digest())
     return digest.digest()
 
 
@@ -44,38 +44,47 @@ def bundle_of(chart: Chart, part: Sequence[int], spool: Spool, digest: bytes) ->
     """Load a part's records as a Bundle, with its Patient."""
     entries = []
     start = 0
-    for index, place in enumerate(part):
-        kept = spool.get(place)
-        entries.append(_entry(kept, index, start))
-        start += len(kept.raw)
+    for index, position in enumerate(part):
+        resource = spool.get(position)
+        entries.append(_entry(resource, index, start))
+        start += len(resource.raw)
     person = chart.person
-    index = next((part.index(one) for one in (person.places if person else ()) if one in part), -1)
-    beside = None
+    index = next(
+        (
+            part.index(patient_position)
+            for patient_position in (person.places if person else ())
+            if patient_position in part
+        ),
+        -1,
+    )
+    separate_patient = None
     if index < 0 and person is not None and person.places:
-        beside = _entry(spool.get(person.places[0]), -1, 0)
+        separate_patient = _entry(spool.get(person.places[0]), -1, 0)
     elif index < 0:
-        said = (
-            NOBODY
+        patient_json = (
+            EMPTY_PATIENT
             if person is None or person.left_out is None
             else json.dumps(person.left_out, default=str).encode()
         )
-        beside = Entry(-1, None if person is None else person.full_url, "Patient", None, (0, 0), said)
-    patient = beside or entries[index]
+        separate_patient = Entry(
+            -1, None if person is None else person.full_url, "Patient", None, (0, 0), patient_json
+        )
+    patient = separate_patient or entries[index]
     key = patient_key(json.loads(patient.raw), patient.full_url, digest)
-    return Bundle(tuple(entries), index, key, start, beside)
+    return Bundle(tuple(entries), index, key, start, separate_patient)
 
 
-def _entry(kept: SpooledResource, index: int, start: int) -> Entry:
-    span = (start, start + len(kept.raw))
+def _entry(resource: SpooledResource, index: int, start: int) -> Entry:
+    span = (start, start + len(resource.raw))
     return Entry(
         index,
-        kept.full_url,
-        kept.kind,
-        kept.id,
+        resource.full_url,
+        resource.kind,
+        resource.id,
         span,
-        kept.raw,
-        kept.condition,
+        resource.raw,
+        resource.condition,
         None,
-        kept.version,
-        kept.classes,
+        resource.version,
+        resource.classes,
     )

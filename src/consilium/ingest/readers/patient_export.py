@@ -53,69 +53,73 @@ def read_export(folder: Path, files: PackageFiles, index: Index, spool: Spool) -
 
     Superseded and hidden records are not part of the chart. This blocks on the disk.
     """
-    found, chart = InputFiles(), Chart(None, "", array("q"))
+    input_files, chart = InputFiles(), Chart(None, "", array("q"))
     for name, entries in bundles_of(index.records).items():
         outcome = Outcome(folder / name, FORM, charts=1)
-        found.outcomes.append(outcome)
+        input_files.outcomes.append(outcome)
         for batch in _batches(entries):
-            places: array[int] = array("q")
+            positions: array[int] = array("q")
             targets: dict[tuple[int, tuple[str, ...]], list[tuple[Entry, str]]] = {}
             for entry in batch:
-                checked = _checked(files, entry)
-                outcome.remarks.add(*checked.remarks)
-                outcome.left_out.add(*checked.faults)
-                if checked.faults:
+                validated = _checked(files, entry)
+                outcome.remarks.add(*validated.remarks)
+                outcome.left_out.add(*validated.faults)
+                if validated.faults:
                     continue
-                places.append(_add(spool, checked, entry))
-                reference = checked.resource.full_url or f"{checked.kind}/{checked.id}"
+                positions.append(_add(spool, validated, entry))
+                reference = validated.resource.full_url or f"{validated.kind}/{validated.id}"
                 targets.setdefault((entry.recorded_ms, entry.categories), []).append((entry, reference))
-                if checked.kind == "Patient" and chart.person is None:
-                    chart.person = person_of(checked, places[-1], ())
-                elif checked.kind == "Patient" and chart.person is not None:
-                    chart.person.places.append(places[-1])
+                if validated.kind == "Patient" and chart.person is None:
+                    chart.person = person_of(validated, positions[-1], ())
+                elif validated.kind == "Patient" and chart.person is not None:
+                    chart.person.places.append(positions[-1])
             for group in targets.values():
-                places.extend(_add(spool, check(one), group[0][0]) for one in _provenances(index, group))
-            outcome.records += len(places)
-            for part in parts_of(Chart(None, "", places), spool):
-                found.parts.append(Part(outcome.path, digest_of(part, spool), chart, spool, part))
+                positions.extend(
+                    _add(spool, check(provenance), group[0][0]) for provenance in _provenances(index, group)
+                )
+            outcome.records += len(positions)
+            for part in parts_of(Chart(None, "", positions), spool):
+                input_files.parts.append(Part(outcome.path, digest_of(part, spool), chart, spool, part))
     for entry in index.records:
-        if (reason := _obstacle(entry)) is not None:
-            found.outcomes.append(Outcome(folder / entry.file, FORM))
-            found.outcomes[-1].left_out.add(Problem("bundle.malformed", "", reason))
-    return found
+        if (reason := _skip_reason(entry)) is not None:
+            input_files.outcomes.append(Outcome(folder / entry.file, FORM))
+            input_files.outcomes[-1].left_out.add(Problem("bundle.malformed", "", reason))
+    return input_files
 
 
 def _batches(entries: Sequence[Entry]) -> list[Sequence[Entry]]:
     """Split an author's records wherever a later bundle reused a URN, so that each order keeps its own drug."""
     batches: list[list[Entry]] = [[]]
-    used: set[str] = set()
-    in_order = sorted(entries, key=lambda entry: entry.recorded_ms)
-    for _, group in groupby(in_order, key=lambda entry: entry.recorded_ms):
+    used_urns: set[str] = set()
+    sorted_entries = sorted(entries, key=lambda entry: entry.recorded_ms)
+    for _, group in groupby(sorted_entries, key=lambda entry: entry.recorded_ms):
         block = list(group)
         urns = {
             entry.full_url
             for entry in block
             if entry.full_url.startswith("urn:") and entry.resource_type != "Patient"
         }
-        if not used.isdisjoint(urns):
+        if not used_urns.isdisjoint(urns):
             batches.append([])
-            used.clear()
+            used_urns.clear()
         batches[-1] += block
-        used |= urns
+        used_urns |= urns
     # The order decides a part's digest, by which an interrupted import resumes.
     return [*batches] if len(batches) > 1 else [entries]
 
 
 def not_imported(files: PackageFiles, index: Index) -> Iterator[Problem]:
-    """Yield a warning for each part of a verified export that has no place in the new chart. This blocks."""
+    """Yield a warning for each part of a verified export that the new chart cannot hold. This blocks on disk I/O."""
     if index.scope in layout.SCOPE_NOTES:
         yield Problem("export.not_imported", "", layout.SCOPE_NOTES[index.scope])
     names = set(files.names())
     counts: dict[str, int | str] = {
-        "hidden or superseded records": sum(one.status in ("hidden", "superseded") for one in index.records)
+        "hidden or superseded records": sum(
+            entry.status in ("hidden", "superseded") for entry in index.records
+        )
     }
-    counts |= {what: _length(files, name) for name, what in _LISTS.items() if name in names}
-    parts = [f"{what} ({count})" for what, count in counts.items() if count != 0]
+    counts |= {description: _length(files, name) for name, description in _LISTS.items() if name in names}
+    parts = [f"{description} ({count})" for description, count in counts.items() if count != 0]
     if layout.ACCOUNT_FILE in names:
         account = json.loads(files.read(layout.ACCOUNT_FILE, FILE_BYTES_MAX))
         parts += [f"the preference {name}" for name, is_set in account["preferences"].items() if is_set]
@@ -125,29 +129,29 @@ def not_imported(files: PackageFiles, index: Index) -> Iterator[Problem]:
         parts.append("the executor and any reports of death")
     if layout.ACCOUNTING_PROOF_FILE in names:
         parts.append("the accounting of requests")
-    yield from (Problem("export.not_imported", "", f"not imported: {one}") for one in parts)
+    yield from (Problem("export.not_imported", "", f"not imported: {part}") for part in parts)
 
 
 def lost_restrictions(files: PackageFiles) -> Problem | None:
     """Return a warning if the export has denials or preferences, none of which an import applies. This blocks."""
-    names, found = set(files.names()), []
+    names, restrictions = set(files.names()), []
     if layout.CONSENTS_FILE in names:
         try:
             consents = msgspec.json.decode(
                 files.read(layout.CONSENTS_FILE, FILE_BYTES_MAX), type=list[_Consent]
             )
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            found.append("any denials in its unreadable list of consents")
+            restrictions.append("any denials in its unreadable list of consents")
         else:
-            if count := sum(one.restricts for one in consents):
-                found.append(f"denials ({count})")
+            if count := sum(consent.restricts for consent in consents):
+                restrictions.append(f"denials ({count})")
     if layout.ACCOUNT_FILE in names:
         preferences = json.loads(files.read(layout.ACCOUNT_FILE, FILE_BYTES_MAX))["preferences"]
-        found += [f"the preference {name}" for name, is_set in preferences.items() if is_set]
-    if not found:
+        restrictions += [f"the preference {name}" for name, is_set in preferences.items() if is_set]
+    if not restrictions:
         return None
     reason = (
-        f"The patient's restrictions DO NOT APPLY on this network: {', '.join(found)}. People whom the patient "
+        f"The patient's restrictions DO NOT APPLY on this network: {', '.join(restrictions)}. People whom the patient "
         "had blocked may be able to read the imported records. Ask the patient to set these restrictions again now."
     )
     return Problem("export.not_imported", "", reason)
@@ -162,20 +166,22 @@ class _Consent(msgspec.Struct):
 
     @property
     def restricts(self) -> bool:
-        """Whether it is a denial that has not ended. A permit's nested provisions are exceptions, and so deny."""
+        """Whether the consent is active or pending and denies anything. A permit's nested provisions count as denials."""
         count = len(self.provisions) if isinstance(self.provisions, list) else self.provisions
         return self.status in ("active", "pending") and (self.effect == "deny" or count != 1)
 
 
 def _length(files: PackageFiles, name: str) -> int | str:
-    """Count the items of a list that only the signature covers, so that it may contain anything."""
+    """Count the items in an exported JSON list, or return "unreadable". Only the export's signature covers the list, so
+    it may be malformed.
+    """
     try:
         return len(msgspec.json.decode(files.read(name, FILE_BYTES_MAX), type=list[msgspec.Raw]))
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         return "unreadable"
 
 
-def _obstacle(entry: Entry) -> str | None:
+def _skip_reason(entry: Entry) -> str | None:
     if entry.status == "unconfirmed":
         return "its author had no basis to record it, and the patient has not confirmed it"
     if entry.status == "current" and not entry.resource_type:
@@ -187,37 +193,42 @@ def _obstacle(entry: Entry) -> str | None:
 def _checked(files: PackageFiles, entry: Entry) -> ValidatedResource:
     """Validate a record. One that has neither a URL nor an id gets a URL, so that its Provenance can name it."""
     raw = resource_bytes(files, entry)
-    checked = check(Resource(raw, entry.file, entry.full_url or None))
-    if entry.full_url or checked.id:
-        return checked
+    validated = check(Resource(raw, entry.file, entry.full_url or None))
+    if entry.full_url or validated.id:
+        return validated
     return check(Resource(raw, entry.file, uuid.UUID(entry.record).urn))
 
 
-def _add(spool: Spool, checked: ValidatedResource, entry: Entry) -> int:
+def _add(spool: Spool, validated: ValidatedResource, entry: Entry) -> int:
     """Spool a resource with the categories of `entry`, so that the import never lowers a record's protection."""
-    one = checked.resource
+    resource = validated.resource
     classes = tuple(_CODES[name] for name in entry.categories if _CODES[name] != GENERAL)
     return spool.add(
-        SpooledResource(one.raw, one.place, one.full_url, checked.kind, checked.id, classes=classes)
+        SpooledResource(
+            resource.raw, resource.place, resource.full_url, validated.kind, validated.id, classes=classes
+        )
     )
 
 
 def _provenances(index: Index, group: Sequence[tuple[Entry, str]]) -> Iterator[Resource]:
-    """Yield the Provenance of records with one author, time and set of categories. Another export yields the same."""
-    first = group[0][0]
-    author: dict[str, object] = {"identifier": {"system": IDENTITY_SYSTEM, "value": first.author}}
+    """Yield the Provenance of records with one author, time and set of categories.
+
+    The result is deterministic, so a repeated export yields the same resources.
+    """
+    first_entry = group[0][0]
+    author: dict[str, object] = {"identifier": {"system": IDENTITY_SYSTEM, "value": first_entry.author}}
     for start in range(0, len(group), TARGETS_MAX):
-        some = group[start : start + TARGETS_MAX]
-        sources = [(NETWORK_SYSTEM, index.network), *((RECORD_SYSTEM, entry.record) for entry, _ in some)]
-        value = {
+        batch = group[start : start + TARGETS_MAX]
+        sources = [(NETWORK_SYSTEM, index.network), *((RECORD_SYSTEM, entry.record) for entry, _ in batch)]
+        provenance = {
             "resourceType": "Provenance",
             "id": hashlib.sha256(json.dumps(sources).encode()).hexdigest(),
-            "target": [{"reference": reference} for _, reference in some],
-            "recorded": instant(first.recorded_ms),
-            "agent": [{"who": author | ({"type": "Patient"} if first.author == index.patient else {})}],
+            "target": [{"reference": reference} for _, reference in batch],
+            "recorded": instant(first_entry.recorded_ms),
+            "agent": [{"who": author | ({"type": "Patient"} if first_entry.author == index.patient else {})}],
             "entity": [
                 {"role": "source", "what": {"identifier": {"system": system, "value": name}}}
                 for system, name in sources
             ],
         }
-        yield Resource(json.dumps(value).encode(), f"the Provenance of {first.file}")
+        yield Resource(json.dumps(provenance).encode(), f"the Provenance of {first_entry.file}")

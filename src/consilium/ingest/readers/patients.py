@@ -32,8 +32,12 @@ class Person:
 
     def may_be(self, other: Person) -> bool:
         """Return whether two Patients with the same reference have no conflicting identifiers."""
-        ours, theirs = ({name for name in one.names if name.startswith("?")} for one in (self, other))
-        return not ours or not theirs or not ours.isdisjoint(theirs)
+        own_identifiers, other_identifiers = (
+            {name for name in person.names if name.startswith("?")} for person in (self, other)
+        )
+        return (
+            not own_identifiers or not other_identifiers or not own_identifiers.isdisjoint(other_identifiers)
+        )
 
     @property
     def called(self) -> str:
@@ -41,18 +45,21 @@ class Person:
         return next((name for name in sorted(self.names) if not name.startswith("?")), "the patient")
 
 
-def person_of(checked: ValidatedResource, place: int | None, called: Iterable[str]) -> Person:
-    """Build a Person from a validated Patient. `place` is its spool position, or None if it is invalid."""
-    value = _sound(checked) if checked.faults else checked.value
-    numbers = [one for one in value.get("identifier", []) if "value" in one]
-    links = [link for link in value.get("link", []) if link.get("type") in _SAME_PERSON]
-    others = {link.get("other", {}).get("reference") for link in links} - {None}
+def person_of(validated: ValidatedResource, position: int | None, resource_names: Iterable[str]) -> Person:
+    """Build a Person from a validated Patient. `position` is its spool position, or None if it is invalid."""
+    patient = _valid_elements(validated) if validated.faults else validated.value
+    numbers = [identifier for identifier in patient.get("identifier", []) if "value" in identifier]
+    links = [link for link in patient.get("link", []) if link.get("type") in _SAME_PERSON]
+    linked_references = {link.get("other", {}).get("reference") for link in links} - {None}
     return Person(
-        checked.resource.full_url,
-        [] if place is None else [place],
-        {*called, *(f"?{one.get('system') or ''}|{one['value']}" for one in numbers)},
-        {names.normalise_reference(other) for other in others},
-        value if place is None and "resourceType" in value else None,
+        validated.resource.full_url,
+        [] if position is None else [position],
+        {
+            *resource_names,
+            *(f"?{identifier.get('system') or ''}|{identifier['value']}" for identifier in numbers),
+        },
+        {names.normalise_reference(reference) for reference in linked_references},
+        patient if position is None and "resourceType" in patient else None,
     )
 
 
@@ -68,36 +75,41 @@ class Directory:
         self._by_tail: dict[str, set[int]] = {}
         self._by_alias: dict[str, set[int]] = {}
         self._systems: set[str] = set()
-        for number, person in enumerate(self._people):
+        for index, person in enumerate(self._people):
             for name in person.names:
-                self._by_name.setdefault(name, set()).add(number)
+                self._by_name.setdefault(name, set()).add(index)
                 if name.startswith("?"):
                     self._systems.add(name.partition("|")[0])
             for name in person.aliases:
-                self._by_alias.setdefault(name, set()).add(number)
+                self._by_alias.setdefault(name, set()).add(index)
             if person.full_url is None or names.is_urn(person.full_url) or "://" not in person.full_url:
                 for name in person.names:
-                    self._by_tail.setdefault(name, set()).add(number)
+                    self._by_tail.setdefault(name, set()).add(index)
 
     def find(self, name: str) -> int | None:
         """Return the index of the patient with this name, `ANYBODY`, or None unless exactly one matches."""
-        found = self._by_name.get(name)
-        if not found and "://" in name:
-            found = self._by_tail.get(names.tail(name) or "")
-        found = found or self._by_alias.get(name)
-        if found:
-            return next(iter(found)) if len(found) == 1 else None
+        indexes = self._by_name.get(name)
+        if not indexes and "://" in name:
+            indexes = self._by_tail.get(names.tail(name) or "")
+        indexes = indexes or self._by_alias.get(name)
+        if indexes:
+            return next(iter(indexes)) if len(indexes) == 1 else None
         if name.startswith("?") and name.partition("|")[0] not in self._systems:
             return self.ANYBODY
         return None
 
 
-def _sound(checked: ValidatedResource) -> Mapping[str, Any]:
+def _valid_elements(validated: ValidatedResource) -> Mapping[str, Any]:
     """Return an invalid Patient's valid identifying elements, or nothing if its identifiers are invalid."""
-    bad = {
-        re.split(r"[.\[]", problem.path.removeprefix("Patient."))[0].lstrip("_") for problem in checked.faults
+    invalid_elements = {
+        re.split(r"[.\[]", problem.path.removeprefix("Patient."))[0].lstrip("_")
+        for problem in validated.faults
     }
-    if bad & {"", "identifier"} or len(checked.faults) >= PROBLEMS_MAX:
+    if invalid_elements & {"", "identifier"} or len(validated.faults) >= PROBLEMS_MAX:
         return {}
-    kept = ("resourceType", "id", "identifier", "name", "gender", "birthDate", "link")
-    return {name: checked.value[name] for name in kept if name in checked.value and name not in bad}
+    identifying_elements = ("resourceType", "id", "identifier", "name", "gender", "birthDate", "link")
+    return {
+        name: validated.value[name]
+        for name in identifying_elements
+        if name in validated.value and name not in invalid_elements
+    }

@@ -10,7 +10,7 @@ To add a format, implement `FormatReader` and list it in `ingest/readers/registr
             return content.beginning.startswith("LETTER")
 
         def read(self, content: Content) -> Iterator[Document]:
-            original = kept(content.whole(), "text/plain", "line 1", patient, [])
+            original = original_document(content.whole(), "text/plain", "line 1", patient, [])
             yield Document([Resource(converted, "line 1"), original])
 
 A reader that converts its input must also yield the original, using `original.original_document`.

@@ -29,8 +29,8 @@ def tail(name: str) -> str | None:
     """Return the `Type/id` at the end of a normalised reference, or None."""
     if is_urn(name):
         return None
-    found = _RELATIVE.fullmatch(name)
-    return found[1] if found is not None and type_of(found[1]) is not None else None
+    match = _RELATIVE.fullmatch(name)
+    return match[1] if match is not None and type_of(match[1]) is not None else None
 
 
 def type_of(relative: str) -> str | None:

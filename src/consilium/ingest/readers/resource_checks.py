@@ -71,41 +71,43 @@ def check(resource: Resource) -> ValidatedResource:
     """
     if isinstance(resource.checked, ValidatedResource):
         return resource.checked
-    checked = ValidatedResource(resource)
+    validated = ValidatedResource(resource)
     try:
-        value = _value(resource)
+        parsed_json = _value(resource)
     except Refused as refusal:
         # Only NDJSON lines are parsed here, and `place` already has the line number.
-        checked.faults.append(checked.problem(refusal.code, "", refusal.detail.removeprefix("line 1 ")))
-        return checked
-    kind = value.get("resourceType") if isinstance(value, dict) else None
-    if not isinstance(value, dict) or not isinstance(kind, str):
-        said = (
-            "is not a JSON object" if not isinstance(value, dict) else "resourceType: it has no resourceType"
+        validated.faults.append(validated.problem(refusal.code, "", refusal.detail.removeprefix("line 1 ")))
+        return validated
+    kind = parsed_json.get("resourceType") if isinstance(parsed_json, dict) else None
+    if not isinstance(parsed_json, dict) or not isinstance(kind, str):
+        reason = (
+            "is not a JSON object"
+            if not isinstance(parsed_json, dict)
+            else "resourceType: it has no resourceType"
         )
-        checked.faults.append(checked.problem("bundle.malformed", "", said))
-        return checked
-    checked.value, checked.kind = value, kind
-    checked.id = value["id"] if isinstance(value.get("id"), str) else None
-    found = r4b_findings(value) if kind in R4B_ONLY else check_resource(value)
-    if found.faults:
-        release = other_release(value, found.faults)
+        validated.faults.append(validated.problem("bundle.malformed", "", reason))
+        return validated
+    validated.value, validated.kind = parsed_json, kind
+    validated.id = parsed_json["id"] if isinstance(parsed_json.get("id"), str) else None
+    findings = r4b_findings(parsed_json) if kind in R4B_ONLY else check_resource(parsed_json)
+    if findings.faults:
+        release = other_release(parsed_json, findings.faults)
         if release is not None:
-            where = f"{resource.place} {found.faults[0][0]}".strip()
-            raise Refused("bundle.other_release", f"{where}: this is FHIR {release}")
-    if found.faults or found.remarks:
+            location = f"{resource.place} {findings.faults[0][0]}".strip()
+            raise Refused("bundle.other_release", f"{location}: this is FHIR {release}")
+    if findings.faults or findings.remarks:
         is_known = kind in resource_types() or kind in R4B_ONLY
         code = "bundle.invalid_resource" if is_known else "bundle.malformed"
-        checked.faults += [checked.problem(code, path, reason) for path, reason in found.faults]
-        checked.remarks += [checked.problem(code, path, reason) for path, reason in found.remarks]
-    _References(checked, found).judge()
-    return checked
+        validated.faults += [validated.problem(code, path, reason) for path, reason in findings.faults]
+        validated.remarks += [validated.problem(code, path, reason) for path, reason in findings.remarks]
+    _References(validated, findings).check_all()
+    return validated
 
 
 def _value(resource: Resource) -> Any:
     if len(resource.raw) > RESOURCE_BYTES_MAX:
-        told = f"the resource has {len(resource.raw)} bytes; the limit is {RESOURCE_BYTES_MAX}"
-        raise Refused("bundle.oversized", told)
+        message = f"the resource has {len(resource.raw)} bytes; the limit is {RESOURCE_BYTES_MAX}"
+        raise Refused("bundle.oversized", message)
     if resource.value is not None:
         return resource.value
     return read_json(resource.raw, JSON_DEPTH_MAX, RESOURCE_VALUES_MAX)
@@ -114,89 +116,97 @@ def _value(resource: Resource) -> Any:
 class _References:
     """Validates a resource's references and sorts them into patients, links and `urn:` references."""
 
-    def __init__(self, checked: ValidatedResource, found: Findings) -> None:
-        self._checked = checked
-        self._found = found
-        self._about: dict[str, None] = {}
+    def __init__(self, validated: ValidatedResource, findings: Findings) -> None:
+        self._validated = validated
+        self._findings = findings
+        self._patient_references: dict[str, None] = {}
         self._links: dict[str, None] = {}
-        self._open: list[UnresolvedReference] = []
-        held = checked.value.get("contained")
+        self._unresolved_references: list[UnresolvedReference] = []
+        contained_resources = validated.value.get("contained")
         self._contained: dict[str, Mapping[str, Any]] = {
-            str(one["id"]): one
-            for one in (held if isinstance(held, list) else [])
-            if isinstance(one, dict) and "id" in one
+            str(resource["id"]): resource
+            for resource in (contained_resources if isinstance(contained_resources, list) else [])
+            if isinstance(resource, dict) and "id" in resource
         }
 
-    def judge(self) -> None:
-        for found in self._found.references:
-            if not _INSIDE.search(found.path):
-                self._one(found)
-        self._checked.about = tuple(self._about)
-        self._checked.links = tuple(self._links)
-        self._checked.open = tuple(self._open)
+    def check_all(self) -> None:
+        for reference in self._findings.references:
+            if not _INSIDE.search(reference.path):
+                self._check_reference(reference)
+        self._validated.about = tuple(self._patient_references)
+        self._validated.links = tuple(self._links)
+        self._validated.open = tuple(self._unresolved_references)
 
-    def _one(self, found: FoundReference) -> None:
-        is_about = found.member in ABOUT and _ABOUT_PATH.fullmatch(found.path) is not None
-        said = found.value.get("type")
-        said_type = said.rpartition("/")[2] if isinstance(said, str) else None
-        literal = found.value.get("reference")
+    def _check_reference(self, reference: FoundReference) -> None:
+        is_patient_reference = reference.member in ABOUT and _ABOUT_PATH.fullmatch(reference.path) is not None
+        type_element = reference.value.get("type")
+        declared_type = type_element.rpartition("/")[2] if isinstance(type_element, str) else None
+        literal = reference.value.get("reference")
         if not isinstance(literal, str):
-            if is_about and said_type in (None, "Patient") and "Patient" in (found.targets or {"Patient"}):
-                self._about.update(dict.fromkeys(_identified(found.value.get("identifier"))))
+            if (
+                is_patient_reference
+                and declared_type in (None, "Patient")
+                and "Patient" in (reference.targets or {"Patient"})
+            ):
+                self._patient_references.update(dict.fromkeys(_identified(reference.value.get("identifier"))))
             return
         if literal.startswith("#"):
-            self._inside(found, literal[1:], is_about)
+            self._check_contained(reference, literal[1:], is_patient_reference)
             return
         conditional = _CONDITIONAL.fullmatch(literal)
         if conditional is not None:
-            if is_about and conditional["type"] == "Patient":
-                wanted = [value for name, value in parse_qsl(conditional["query"]) if name == "identifier"]
-                self._about.update(dict.fromkeys(f"?{one}" for one in wanted))
-            self._allowed(found, conditional["type"])
+            if is_patient_reference and conditional["type"] == "Patient":
+                identifiers = [
+                    value for name, value in parse_qsl(conditional["query"]) if name == "identifier"
+                ]
+                self._patient_references.update(dict.fromkeys(f"?{identifier}" for identifier in identifiers))
+            self._check_target_type(reference, conditional["type"])
             return
         name = reference_names.normalise_reference(literal)
         if reference_names.is_urn(name):
-            self._open.append(UnresolvedReference(found.path, name, found.targets))
-            (self._about if is_about else self._links)[name] = None
+            self._unresolved_references.append(UnresolvedReference(reference.path, name, reference.targets))
+            (self._patient_references if is_patient_reference else self._links)[name] = None
             return
         relative = reference_names.tail(name)
         if relative is None:
             if not _ABSOLUTE.match(name):
-                told = f"{shown(literal)} is not a reference: expected a URL, Type/id or #id"
-                self._checked.remarks.append(self._problem("bundle.invalid_resource", found.path, told))
+                message = f"{shown(literal)} is not a reference: expected a URL, Type/id or #id"
+                self._validated.remarks.append(
+                    self._problem("bundle.invalid_resource", reference.path, message)
+                )
             self._links[name] = None
             return
         kind = reference_names.type_of(relative) or ""
-        self._allowed(found, kind)
-        if said_type in resource_types() and said_type != kind:
-            told = f"says type {said_type}, but refers to {kind}"
-            self._checked.faults.append(self._problem("bundle.invalid_resource", found.path, told))
-        if is_about and kind == "Patient":
-            self._about[name] = None
+        self._check_target_type(reference, kind)
+        if declared_type in resource_types() and declared_type != kind:
+            message = f"says type {declared_type}, but refers to {kind}"
+            self._validated.faults.append(self._problem("bundle.invalid_resource", reference.path, message))
+        if is_patient_reference and kind == "Patient":
+            self._patient_references[name] = None
         else:
             self._links.update(dict.fromkeys((name, relative)))
 
-    def _inside(self, found: FoundReference, fragment: str, is_about: bool) -> None:
+    def _check_contained(self, reference: FoundReference, fragment: str, is_patient_reference: bool) -> None:
         """Check a reference to a contained resource. `#` alone means the container."""
         if not fragment:
             return
-        held = self._contained.get(fragment)
-        if held is None:
-            told = f"#{fragment:.60} is not the id of any contained resource"
-            self._checked.faults.append(self._problem("bundle.dangling_reference", found.path, told))
+        contained_resource = self._contained.get(fragment)
+        if contained_resource is None:
+            message = f"#{fragment:.60} is not the id of any contained resource"
+            self._validated.faults.append(self._problem("bundle.dangling_reference", reference.path, message))
             return
-        kind = str(held.get("resourceType"))
-        self._allowed(found, kind)
-        if is_about and kind == "Patient":
-            self._about.update(dict.fromkeys(_identified(held.get("identifier"))))
+        kind = str(contained_resource.get("resourceType"))
+        self._check_target_type(reference, kind)
+        if is_patient_reference and kind == "Patient":
+            self._patient_references.update(dict.fromkeys(_identified(contained_resource.get("identifier"))))
 
-    def _allowed(self, found: FoundReference, kind: str) -> None:
-        if found.targets and kind in resource_types() and kind not in found.targets:
-            told = wrong_target_message(kind, found.targets)
-            self._checked.faults.append(self._problem("bundle.invalid_resource", found.path, told))
+    def _check_target_type(self, reference: FoundReference, kind: str) -> None:
+        if reference.targets and kind in resource_types() and kind not in reference.targets:
+            message = wrong_target_message(kind, reference.targets)
+            self._validated.faults.append(self._problem("bundle.invalid_resource", reference.path, message))
 
     def _problem(self, code: str, path: str, reason: str) -> Problem:
-        return self._checked.problem(code, path, reason)
+        return self._validated.problem(code, path, reason)
 
 
 def wrong_target_message(kind: str, targets: frozenset[str]) -> str:
@@ -206,6 +216,6 @@ def wrong_target_message(kind: str, targets: frozenset[str]) -> str:
 
 def _identified(identifier: Any) -> Iterator[str]:
     """Yield `?system|value` for each business identifier."""
-    for one in identifier if isinstance(identifier, list) else [identifier]:
-        if isinstance(one, dict) and isinstance(one.get("value"), str):
-            yield f"?{one.get('system') or ''}|{one['value']}"
+    for business_identifier in identifier if isinstance(identifier, list) else [identifier]:
+        if isinstance(business_identifier, dict) and isinstance(business_identifier.get("value"), str):
+            yield f"?{business_identifier.get('system') or ''}|{business_identifier['value']}"

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple, TypeVar
 from consilium.formats.fhir.definitions import types
 from consilium.ingest.validation.references import ABOUT
 
-_OF_HOSPITALS: Final = frozenset({"Device", "Group"})
+_USUALLY_SHARED_TYPES: Final = frozenset({"Device", "Group"})
 """Types that can have a patient but usually do not."""
 
 _Owner = TypeVar("_Owner")
@@ -21,7 +21,7 @@ _Owner = TypeVar("_Owner")
 class SharedResource(NamedTuple):
     """A resource without a patient: its spool position, type, names and references."""
 
-    place: int
+    position: int
     kind: str
     names: tuple[str, ...]
     links: tuple[str, ...]
@@ -29,27 +29,32 @@ class SharedResource(NamedTuple):
 
 def is_patient_specific(kind: str) -> bool:
     """Return whether this resource type always belongs to a patient, even if it references none."""
-    return kind not in _OF_HOSPITALS and kind in types() and not ABOUT.isdisjoint(types()[kind].members)
+    return (
+        kind not in _USUALLY_SHARED_TYPES and kind in types() and not ABOUT.isdisjoint(types()[kind].members)
+    )
 
 
-def share(
-    loose: Sequence[SharedResource], wanted: Mapping[_Owner, set[str]], told_of: Sequence[frozenset[_Owner]]
+def assign_shared(
+    resources: Sequence[SharedResource],
+    links_by_owner: Mapping[_Owner, set[str]],
+    referenced_owners: Sequence[frozenset[_Owner]],
 ) -> dict[_Owner, set[int]]:
     """Return the indexes of the shared resources that each owner needs.
 
-    `wanted` holds each owner's references, and `blurred_parts` holds the owners that each resource itself references.
+    `links_by_owner` holds each owner's references, and `referenced_owners` holds the owners that each resource itself
+    references.
     """
-    by_name: dict[str, list[int]] = {}
-    for number, one in enumerate(loose):
-        for name in one.names:
-            by_name.setdefault(name, []).append(number)
-    found: dict[_Owner, set[int]] = {}
-    for owner, names in wanted.items():
-        waiting = list(names)
-        met = found.setdefault(owner, set())
-        while waiting:
-            for number in by_name.get(waiting.pop(), ()):
-                if number not in met and told_of[number] <= {owner}:
-                    met.add(number)
-                    waiting.extend(loose[number].links)
-    return found
+    indexes_by_name: dict[str, list[int]] = {}
+    for index, resource in enumerate(resources):
+        for name in resource.names:
+            indexes_by_name.setdefault(name, []).append(index)
+    indexes_by_owner: dict[_Owner, set[int]] = {}
+    for owner, names in links_by_owner.items():
+        pending_names = list(names)
+        reached_indexes = indexes_by_owner.setdefault(owner, set())
+        while pending_names:
+            for index in indexes_by_name.get(pending_names.pop(), ()):
+                if index not in reached_indexes and referenced_owners[index] <= {owner}:
+                    reached_indexes.add(index)
+                    pending_names.extend(resources[index].links)
+    return indexes_by_owner

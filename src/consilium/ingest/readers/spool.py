@@ -30,8 +30,8 @@ class SpooledResource(NamedTuple):
     classes: tuple[int, ...] = ()
 
 
-_out: Final = msgspec.msgpack.Encoder()
-_in: Final = msgspec.msgpack.Decoder(SpooledResource)
+_encoder: Final = msgspec.msgpack.Encoder()
+_decoder: Final = msgspec.msgpack.Decoder(SpooledResource)
 """Created at import, because msgspec must not process a new type in two threads concurrently."""
 _LENGTH_BYTES: Final = 4
 
@@ -43,45 +43,45 @@ class Spool:
         self._file: IO[bytes] = tempfile.SpooledTemporaryFile(max_size=bytes_max)  # noqa: SIM115 - `close` does
         self._end = 0
 
-    def add(self, kept: SpooledResource) -> int:
+    def add(self, resource: SpooledResource) -> int:
         """Append a resource and return its byte offset. Raises Refused `bundle.oversized` if the disk is full."""
-        encoded = _out.encode(kept)
-        return self.extend(len(encoded).to_bytes(_LENGTH_BYTES, "big") + encoded)
+        encoded_resource = _encoder.encode(resource)
+        return self.extend(len(encoded_resource).to_bytes(_LENGTH_BYTES, "big") + encoded_resource)
 
     def extend(self, contents: bytes) -> int:
         """Append another spool's `contents`, and return the amount by which its offsets shift. Raises as `add`."""
-        place = self._end
+        offset = self._end
         try:
-            self._file.seek(place)
+            self._file.seek(offset)
             self._file.write(contents)
         except OSError as error:
-            told = (
+            message = (
                 f"cannot write temporary data in {tempfile.gettempdir()}: {error.strerror}. Set TMPDIR to "
                 "another folder"
             )
-            raise Refused("bundle.oversized", told) from None
+            raise Refused("bundle.oversized", message) from None
         self._end += len(contents)
-        return place
+        return offset
 
     def contents(self) -> bytes:
         """Return all stored resources in their encoded form."""
         self._file.seek(0)
         return self._file.read()
 
-    def get(self, place: int) -> SpooledResource:
+    def get(self, offset: int) -> SpooledResource:
         """Return the resource at a byte offset in the spool."""
-        self._file.seek(place)
+        self._file.seek(offset)
         length = int.from_bytes(self._file.read(_LENGTH_BYTES), "big")
-        return _in.decode(self._file.read(length))
+        return _decoder.decode(self._file.read(length))
 
     @property
     def end(self) -> int:
         """The byte offset of the next resource to be added."""
         return self._end
 
-    def size(self, place: int) -> int:
+    def size(self, offset: int) -> int:
         """Return the encoded size of the resource at a byte offset in the spool."""
-        self._file.seek(place)
+        self._file.seek(offset)
         return int.from_bytes(self._file.read(_LENGTH_BYTES), "big")
 
     def close(self) -> None:

@@ -13,16 +13,17 @@ _DECLARED: Final = re.compile(r"""<\?xml[^>]*?\bencoding\s*=\s*["']([A-Za-z0-9._
 
 def xml_text(content: Content) -> bytes:
     """Return an XML document as UTF-8, honouring its declared encoding. Raises Refused `bundle.not_utf8`."""
-    declared = _DECLARED.match(content.beginning)
+    declaration = _DECLARED.match(content.beginning)
     if (
         content.encoding != "utf-8"
-        or declared is None
-        or declared[1].lower() in ("utf-8", "utf8", "us-ascii")
+        or declaration is None
+        or declaration[1].lower() in ("utf-8", "utf8", "us-ascii")
     ):
         return content.whole_text().removeprefix(b"\xef\xbb\xbf")
     try:
-        return content.whole().decode(declared[1]).encode()
+        return content.whole().decode(declaration[1]).encode()
     except (UnicodeError, LookupError):
         raise Refused(
-            "bundle.not_utf8", f"the file declares the encoding {declared[1]}, but cannot be decoded with it"
+            "bundle.not_utf8",
+            f"the file declares the encoding {declaration[1]}, but cannot be decoded with it",
         ) from None

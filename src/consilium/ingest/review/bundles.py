@@ -55,4 +55,4 @@ def decode_changes(original: bytes) -> list[HeldChange]:
             raise Refused(
                 "review.bad_original", f"entry[{index}] needs either a resource or the method DELETE"
             )
-    return [HeldChange(one.request.url, bytes(one.resource) or None) for one in entries]
+    return [HeldChange(entry.request.url, bytes(entry.resource) or None) for entry in entries]

@@ -14,44 +14,46 @@ SOURCE: Final = "portal"
 OPEN_PER_PATIENT_MAX: Final = 20
 
 
-def hold(queue: ReviewQueue, patient: bytes, requester: bytes, asked: NewCorrectionRequest) -> None:
+def hold(queue: ReviewQueue, patient: bytes, requester: bytes, request: NewCorrectionRequest) -> None:
     """Store a request, unless it is stored already. Raises Refused `corrections.too_many_requests`, or as `hold`."""
     finding = Finding(
-        key=b"".join((b"correction request", patient, requester, bytes.fromhex(asked.id))),
+        key=b"".join((b"correction request", patient, requester, bytes.fromhex(request.id))),
         kind=CORRECTION_REQUEST,
         source=SOURCE,
-        label=asked.title,
+        label=request.title,
         format=NO_ORIGINAL,
         original=b"",
         message=f"{'The patient' if requester == patient else 'A guardian'} asks you to correct a record.",
-        details=[Detail(f"record {asked.record}", "", asked.text)],
+        details=[Detail(f"record {request.record}", "", request.text)],
         accounts=[patient],
-        context={"id": asked.id, "record": asked.record, "requester": requester.hex()},
+        context={"id": request.id, "record": request.record, "requester": requester.hex()},
     )
     with queue.database.write() as transaction:
-        waiting = sum(one.status == "open" for one in requests_of(transaction, patient))
-        if waiting >= OPEN_PER_PATIENT_MAX and queue.find(finding.key) is None:
-            raise Refused("corrections.too_many_requests", f"{waiting} requests are waiting for an answer")
+        open_count = sum(
+            earlier_request.status == "open" for earlier_request in requests_of(transaction, patient)
+        )
+        if open_count >= OPEN_PER_PATIENT_MAX and queue.find(finding.key) is None:
+            raise Refused("corrections.too_many_requests", f"{open_count} requests are waiting for an answer")
         queue.hold(finding)
 
 
 def requests_of(transaction: DatabaseTransaction, patient: bytes) -> list[CorrectionRequest]:
     """Return the requests about a patient's records, oldest first."""
-    return [describe(one) for one in items_of(transaction, patient, CORRECTION_REQUEST)]
+    return [describe(review_item) for review_item in items_of(transaction, patient, CORRECTION_REQUEST)]
 
 
 def describe(item: Item) -> CorrectionRequest:
     """Describe an item for the patient, without the reviewer's name."""
-    held = item.description
-    answer = None if item.state is State.OPEN else item.decisions[-1]
+    description = item.description
+    decision = None if item.state is State.OPEN else item.decisions[-1]
     return CorrectionRequest(
-        id=held.context["id"],
-        record=held.context["record"],
-        requester=held.context["requester"],
-        title=held.label,
-        text=held.details[0].value,
+        id=description.context["id"],
+        record=description.context["record"],
+        requester=description.context["requester"],
+        title=description.label,
+        text=description.details[0].value,
         asked_ms=item.held_ms,
-        status="open" if answer is None else "accepted" if answer.action == "accept" else "declined",
-        answer="" if answer is None else answer.reason,
-        answered_ms=None if answer is None else answer.at_ms,
+        status="open" if decision is None else "accepted" if decision.action == "accept" else "declined",
+        answer="" if decision is None else decision.reason,
+        answered_ms=None if decision is None else decision.at_ms,
     )

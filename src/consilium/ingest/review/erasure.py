@@ -31,13 +31,15 @@ NOTICE: Final = (
 def erase_items(transaction: DatabaseTransaction, identity: bytes) -> None:
     """Delete every item that concerns a patient, and prevent new ones. It is idempotent."""
     database = transaction.database
-    marks = {account_mark(database, identity)}
+    link_hashes = {account_mark(database, identity)}
     if database.keys.of_patient(database.patient_ref(identity)) is not None:
-        known = IntakeJournal(database, is_prepared=True).known(identity)
-        marks.update(number_mark(database, key) for key in (known.keys if known else ()))
-    transaction.insert_new(ERASED, [{"mark": one} for one in sorted(marks)])
-    linked = sa.select(LINKS.c.number).where(LINKS.c.mark.in_(marks))
-    for page in transaction.pages(ITEMS, ITEMS.c.number.in_(linked)):
+        known_patient = IntakeJournal(database, is_prepared=True).duplicates(identity)
+        link_hashes.update(
+            number_mark(database, key) for key in (known_patient.keys if known_patient else ())
+        )
+    transaction.insert_new(ERASED, [{"mark": link_hash} for link_hash in sorted(link_hashes)])
+    linked_numbers_query = sa.select(LINKS.c.number).where(LINKS.c.mark.in_(link_hashes))
+    for page in transaction.pages(ITEMS, ITEMS.c.number.in_(linked_numbers_query)):
         for row in page:
             _erase(transaction, row)
 
@@ -49,10 +51,14 @@ def _erase(transaction: DatabaseTransaction, row: sa.Row[Any]) -> None:
         return
     transaction.retire_key(row.patient)
     try:
-        was = transaction.unpack(row.description, Description)
+        old_description = transaction.unpack(row.description, Description)
     except Refused:  # An unreadable item must not prevent the erasure.
         return
-    if row.state == State.OPEN and row.kind != MERGE and max(len(was.accounts), len(was.identifiers)) > 1:
-        notice = Description(was.source, "", NO_ORIGINAL, "erasure.erased", NOTICE)
+    if (
+        row.state == State.OPEN
+        and row.kind != MERGE
+        and max(len(old_description.accounts), len(old_description.identifiers)) > 1
+    ):
+        notice = Description(old_description.source, "", NO_ORIGINAL, "erasure.erased", NOTICE)
         values = {"patient": None, "kind": NOT_RECORDED, "size": 0, "decisions": transaction.pack(None, ())}
         transaction.insert(ITEMS, row._asdict() | values | {"description": transaction.pack(None, notice)})

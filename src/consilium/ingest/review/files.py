@@ -1,4 +1,4 @@
-"""Hold what a file import did not bring into a chart."""
+"""Add the content that a file import could not record to the review queue."""
 
 from __future__ import annotations
 
@@ -23,35 +23,37 @@ from consilium.ledger.errors import Refused
 
 SOURCE: Final = "file"
 ACCOUNT: Final = "account"
-"""The context key of the account, in hexadecimal, into which the rest of a file about one patient was imported."""
+"""The context key for the account (in hexadecimal) that received the valid records of a single-patient file."""
 SAME_PATIENTS: Final = "same_patients"
 """The context key of the import's `--same-patient` mapping, as JSON."""
 
 
-def problems_of(base: Finding, outcome: Outcome) -> list[Finding]:
-    """Return one finding that lists everything in a file that is not recorded, or nothing if all of it is."""
+def problems_of(base_finding: Finding, outcome: Outcome) -> list[Finding]:
+    """Return one finding that lists a file's unrecorded content, or an empty list if the whole file was recorded."""
     if outcome.refusal is not None:
-        return [findings.rejected(base, outcome.refusal)]
-    partly = findings.partly_converted(base, outcome.unconverted)
+        return [findings.rejected(base_finding, outcome.refusal)]
+    partial_findings = findings.partly_converted(base_finding, outcome.unconverted)
     if not outcome.left_out:
-        return partly
-    listed = outcome.left_out.listed
-    details = [Detail(f"{one.place} {one.path}".strip(), one.reason) for one in listed]
-    kind = items.PARTLY_CONVERTED if outcome.records > 0 else items.kind_of(listed[0].code)
+        return partial_findings
+    problems = outcome.left_out.listed
+    details = [Detail(f"{problem.place} {problem.path}".strip(), problem.reason) for problem in problems]
+    kind = items.PARTLY_CONVERTED if outcome.records > 0 else items.kind_of(problems[0].code)
     message = f"Entries that were left out: {outcome.left_out.count}."
-    details += partly[0].details if partly else ()
-    return [replace(base, kind=kind, code=listed[0].code, message=message, details=details)]
+    details += partial_findings[0].details if partial_findings else ()
+    return [replace(base_finding, kind=kind, code=problems[0].code, message=message, details=details)]
 
 
-def merges_of(base: Finding, outcome: Outcome) -> list[Finding]:
-    """Return a finding for each of a file's merge assertions. They keep no original, which concerns others too."""
-    found = []
-    for claim in outcome.claims:
-        key = json.dumps([claim.says, claim.patient, claim.other], sort_keys=True).encode()
-        label = f"{base.label} {claim.place}"
-        key = hashlib.sha256(hashlib.sha256(base.original).digest() + key).digest()
-        found.append(findings.merge(Finding(key, items.MERGE, SOURCE, label, items.NO_ORIGINAL, b""), claim))
-    return found
+def merges_of(base_finding: Finding, outcome: Outcome) -> list[Finding]:
+    """Return a finding for each of a file's merge assertions. They omit the file, which covers other patients too."""
+    merge_findings = []
+    for assertion in outcome.claims:
+        key = json.dumps([assertion.says, assertion.patient, assertion.other], sort_keys=True).encode()
+        label = f"{base_finding.label} {assertion.place}"
+        key = hashlib.sha256(hashlib.sha256(base_finding.original).digest() + key).digest()
+        merge_findings.append(
+            findings.merge(Finding(key, items.MERGE, SOURCE, label, items.NO_ORIGINAL, b""), assertion)
+        )
+    return merge_findings
 
 
 def entries_of(part: Part) -> list[Entry]:
@@ -70,46 +72,57 @@ class ImportFindings:
 
     Args:
         queue: The review queue.
-        delivery: What the import has read.
+        input_files: What the import has read.
         paths: The files and folders that it was given.
-        same: Its mapping between Patient references.
+        id_replacements: Its mapping between Patient references.
     """
 
     def __init__(
-        self, queue: ReviewQueue, delivery: InputFiles, paths: Sequence[Path], same: Mapping[str, str]
+        self,
+        queue: ReviewQueue,
+        input_files: InputFiles,
+        paths: Sequence[Path],
+        id_replacements: Mapping[str, str],
     ) -> None:
         self.numbers: dict[Path, list[int]] = {}
         """The numbers of each file's items."""
         self._queue = queue
-        self._delivery = delivery
+        self._input_files = input_files
         self._paths = paths
-        self._context = {SAME_PATIENTS: json.dumps(same)} if same else {}
+        self._context = {SAME_PATIENTS: json.dumps(id_replacements)} if id_replacements else {}
         self._whole_files: dict[Path, int] = {}
 
     def hold(self, outcomes: Sequence[Outcome], conflicts: Sequence[tuple[Part, Refused]]) -> None:
-        """Hold the problems of these files, and the parts whose patient is uncertain. Call it before importing."""
-        uncertain = {part.path: refusal for part, refusal in conflicts}
-        wanted = {
-            one.path: one
-            for one in outcomes
-            if one.refusal or one.left_out or one.unconverted or one.claims or one.path in uncertain
+        """Add these files' problems, and the parts whose patient is uncertain, to the review queue.
+
+        The caller must do this before it imports the files.
+        """
+        refusals_by_path = {part.path: refusal for part, refusal in conflicts}
+        outcomes_by_path = {
+            file_outcome.path: file_outcome
+            for file_outcome in outcomes
+            if file_outcome.refusal
+            or file_outcome.left_out
+            or file_outcome.unconverted
+            or file_outcome.claims
+            or file_outcome.path in refusals_by_path
         }
-        held_whole = set()
-        for path, original in self._originals(set(wanted)):
-            outcome, base = wanted[path], self._base(path, original)
-            if path in uncertain and outcome.charts == 1 and original:
-                held_whole.add(path)
-                problems = [findings.rejected(base, uncertain[path])]
+        whole_file_paths = set()
+        for path, original in self._originals(set(outcomes_by_path)):
+            outcome, base_finding = outcomes_by_path[path], self._file_finding(path, original)
+            if path in refusals_by_path and outcome.charts == 1 and original:
+                whole_file_paths.add(path)
+                problems = [findings.rejected(base_finding, refusals_by_path[path])]
             else:
-                problems = problems_of(base, outcome)
+                problems = problems_of(base_finding, outcome)
             for finding in problems:
-                if (number := self._hold(path, finding)) is not None:
-                    self._whole_files[path] = number
-            for finding in merges_of(base, outcome):
+                if (item_number := self._hold(path, finding)) is not None:
+                    self._whole_files[path] = item_number
+            for finding in merges_of(base_finding, outcome):
                 self._hold(path, finding)
         for part, refusal in conflicts:
-            if part.path not in held_whole:
-                self._hold(part.path, findings.rejected(self._of_part(part), refusal))
+            if part.path not in whole_file_paths:
+                self._hold(part.path, findings.rejected(self._part_finding(part), refusal))
 
     def imported(self, path: Path, account: bytes) -> None:
         """Link a file's item to an account that has received records from it."""
@@ -119,14 +132,14 @@ class ImportFindings:
     @cached_property
     def _charts(self) -> Counter[Path]:
         charts: Counter[Path] = Counter()
-        for one in self._delivery.outcomes:
-            charts[one.path] += one.charts
+        for outcome in self._input_files.outcomes:
+            charts[outcome.path] += outcome.charts
         return charts
 
     @cached_property
     def _parts(self) -> dict[Path, list[Part]]:
         parts: dict[Path, list[Part]] = {}
-        for part in self._delivery.parts:
+        for part in self._input_files.parts:
             parts.setdefault(part.path, []).append(part)
         return parts
 
@@ -147,46 +160,46 @@ class ImportFindings:
         self.numbers.setdefault(path, []).append(number)
         return number
 
-    def _originals(self, wanted: set[Path]) -> Iterator[tuple[Path, bytes]]:
-        """Yield each wanted file or archive member with its bytes, which are empty if it is too large or damaged."""
-        names = sorted(map(str, wanted))
-        for file in files_in(self._paths) if wanted else ():
+    def _originals(self, pending_paths: set[Path]) -> Iterator[tuple[Path, bytes]]:
+        """Yield each requested file or archive member with its bytes, which are empty if it is too large or damaged."""
+        names = sorted(map(str, pending_paths))
+        for file in files_in(self._paths) if pending_paths else ():
             # The name of an archive member begins with that of its file.
-            first = bisect_left(names, str(file))
-            if first == len(names) or not names[first].startswith(str(file)):
+            first_index = bisect_left(names, str(file))
+            if first_index == len(names) or not names[first_index].startswith(str(file)):
                 continue
             try:
                 for content in contents_of(file):
-                    if (path := Path(content.name)) in wanted and content.size <= ORIGINAL_BYTES_MAX:
+                    if (path := Path(content.name)) in pending_paths and content.size <= ORIGINAL_BYTES_MAX:
                         original = content.whole(ORIGINAL_BYTES_MAX)
-                        wanted.remove(path)
+                        pending_paths.remove(path)
                         yield path, original
             except Refused:
                 continue  # The file's outcome reports this error.
-        yield from ((path, b"") for path in sorted(wanted))
+        yield from ((path, b"") for path in sorted(pending_paths))
 
-    def _base(self, path: Path, original: bytes) -> Finding:
-        patients = {}
+    def _file_finding(self, path: Path, original: bytes) -> Finding:
+        identifiers_by_chart = {}
         for part in (*self._parts.get(path, ()), *self._parts.get(path.parent, ())):
-            if id(part.chart) not in patients:
-                patients[id(part.chart)] = _identifiers(part)
+            if id(part.chart) not in identifiers_by_chart:
+                identifiers_by_chart[id(part.chart)] = _identifiers(part)
         key = hashlib.sha256(b"file " + (original or bytes(path.resolve()))).digest()
-        form = items.FILE if original else items.NO_ORIGINAL
-        identifiers = list(patients.values())
+        original_format = items.FILE if original else items.NO_ORIGINAL
+        identifiers = list(identifiers_by_chart.values())
         return Finding(
             key,
             items.NOT_RECORDED,
             SOURCE,
             str(path),
-            form,
+            original_format,
             original,
             identifiers=identifiers,
             context=self._context,
         )
 
-    def _of_part(self, part: Part) -> Finding:
-        """Return the base for one patient's records from a file about several."""
-        original = encode_changes((reference_of(one), one.raw) for one in entries_of(part))
+    def _part_finding(self, part: Part) -> Finding:
+        """Return the base finding for one patient's records from a file that covers several patients."""
+        original = encode_changes((reference_of(entry), entry.raw) for entry in entries_of(part))
         return Finding(
             hashlib.sha256(b"part " + part.sha256).digest(),
             items.NOT_RECORDED,
@@ -199,6 +212,10 @@ class ImportFindings:
 
 
 def _identifiers(part: Part) -> list[dict[str, Any]]:
-    found = json.loads(part.bundle.patient.raw).get("identifier")
+    identifiers = json.loads(part.bundle.patient.raw).get("identifier")
     part.release()
-    return [one for one in found if isinstance(one, dict)] if isinstance(found, list) else []
+    return (
+        [identifier for identifier in identifiers if isinstance(identifier, dict)]
+        if isinstance(identifiers, list)
+        else []
+    )

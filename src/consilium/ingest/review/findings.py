@@ -1,6 +1,6 @@
-"""Complete a finding with what is wrong, in the same words for every source.
+"""Add the description of a problem to a finding, with the same wording for every source.
 
-Each function receives a `base` that names the source, the original and its patients.
+Each function receives a `base_finding` that names the source, the original and its patients.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
 
-from consilium.ingest.matching.merge_assertions import SAID
+from consilium.ingest.matching.merge_assertions import ASSERTION_DESCRIPTIONS
 from consilium.ingest.readers.reader import MergeAssertion
 from consilium.ingest.readers.unconverted import Unconverted
 from consilium.ingest.review.items import MERGE, PARTLY_CONVERTED, Detail, Finding, kind_of
@@ -22,30 +22,38 @@ SIDES: Final = ("surviving_account", "other_account")
 """The context keys for the accounts of a merge, in hexadecimal, if the source knows them."""
 
 
-def rejected(base: Finding, refusal: Refused) -> Finding:
+def rejected(base_finding: Finding, refusal: Refused) -> Finding:
     """Return the finding for content that was not recorded because of an error."""
     problems = refusal.problems if isinstance(refusal, BundleRefused) else ()
-    details = [Detail(f"{one.place} {one.path}".strip(), one.reason) for one in problems]
+    details = [Detail(f"{problem.place} {problem.path}".strip(), problem.reason) for problem in problems]
     if refusal.detail and not details:
         details = [Detail("", refusal.detail)]
     return replace(
-        base, kind=kind_of(refusal.code), code=refusal.code, message=refusal.entry.cause, details=details
+        base_finding,
+        kind=kind_of(refusal.code),
+        code=refusal.code,
+        message=refusal.entry.cause,
+        details=details,
     )
 
 
-def partly_converted(base: Finding, unconverted: Iterable[Unconverted]) -> list[Finding]:
+def partly_converted(base_finding: Finding, unconverted: Iterable[Unconverted]) -> list[Finding]:
     """Return the finding for the clinical content that a reader did not convert, or nothing if there is none."""
-    details = [Detail(one.location, one.reason, one.value) for one in unconverted if one.is_clinical]
+    details = [
+        Detail(leftover.location, leftover.reason, leftover.value)
+        for leftover in unconverted
+        if leftover.is_clinical
+    ]
     message = "Some clinical content was not converted. The rest is in the chart."
-    return [replace(base, kind=PARTLY_CONVERTED, message=message, details=details)] if details else []
+    return [replace(base_finding, kind=PARTLY_CONVERTED, message=message, details=details)] if details else []
 
 
-def merge(base: Finding, claim: MergeAssertion) -> Finding:
+def merge(base_finding: Finding, assertion: MergeAssertion) -> Finding:
     """Return the finding for a merge assertion. Its identifiers are those of the surviving and the other patient."""
     return replace(
-        base,
+        base_finding,
         kind=MERGE,
-        message=f"The sender {SAID[claim.says]}. No chart was changed.",
-        identifiers=[claim.patient, claim.other],
-        context={**base.context, ASSERTION: claim.says},
+        message=f"The sender {ASSERTION_DESCRIPTIONS[assertion.says]}. No chart was changed.",
+        identifiers=[assertion.patient, assertion.other],
+        context={**base_finding.context, ASSERTION: assertion.says},
     )

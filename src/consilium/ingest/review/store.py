@@ -83,7 +83,7 @@ class ReviewQueue:
         self._journal = IntakeJournal(database)
 
     def hold(self, finding: Finding, *, is_acknowledged: bool = False) -> int:
-        """Durably store a finding, unless its key is already held, and return the item's number.
+        """Durably store a finding, unless an item with its key exists, and return the item's number.
 
         Set `is_acknowledged` if the sender can no longer be told to retry. The queue's limits then do not apply.
 
@@ -94,17 +94,19 @@ class ReviewQueue:
         with database.write() as transaction:
             if (number := _number_of(transaction, key)) is not None:
                 return number
-            accounts, marks, is_certain = self._patients(finding)
-            _require_not_erased(transaction, marks)
+            accounts, link_hashes, is_certain = self._patients(finding)
+            _require_not_erased(transaction, link_hashes)
             if not is_acknowledged:
-                self._require_room(len(finding.original))
+                self._require_capacity(len(finding.original))
             number = transaction.next_number("review")
             owner = database.patient_ref(accounts[0]) if is_certain else own_key(database, number, key)
             row = {"number": number, "key": key, "kind": finding.kind, "size": len(finding.original)}
             row |= {"state": State.OPEN.value, "held_ms": wall_ms(), "source": self._source(finding.source)}
             _write(transaction, row, PatientRef(owner), _description(finding, accounts), ())
             _write_original(transaction, number, 0, PatientRef(owner), finding.original)
-            transaction.insert(LINKS, [{"mark": one, "number": number, "patient": owner} for one in marks])
+            transaction.insert(
+                LINKS, [{"mark": link_hash, "number": number, "patient": owner} for link_hash in link_hashes]
+            )
         return number
 
     def find(self, key: bytes) -> Item | None:
@@ -133,25 +135,33 @@ class ReviewQueue:
         if kind is not None:
             query = query.where(ITEMS.c.kind == kind)
         if account is not None:
-            linked = sa.select(LINKS.c.number).where(LINKS.c.mark == account_mark(self.database, account))
-            query = query.where(ITEMS.c.number.in_(linked))
+            linked_numbers_query = sa.select(LINKS.c.number).where(
+                LINKS.c.mark == account_mark(self.database, account)
+            )
+            query = query.where(ITEMS.c.number.in_(linked_numbers_query))
         with self.database.read() as transaction:
             rows = transaction.execute(query.limit(min(limit, PAGE_ITEMS_MAX))).all()
             return [_item(transaction, row) for row in rows]
 
     def original(self, number: int, revision: int = 0) -> bytes:
         """Return what the sender delivered, or an edited revision. It is empty if the item has no original."""
-        which = (ORIGINALS.c.number == number) & (ORIGINALS.c.revision == revision)
+        condition = (ORIGINALS.c.number == number) & (ORIGINALS.c.revision == revision)
         with self.database.read() as transaction:
-            found = transaction.execute(sa.select(ORIGINALS.c.content).where(which)).scalar()
-            return b"" if found is None else transaction.decrypt(found)
+            ciphertext = transaction.execute(sa.select(ORIGINALS.c.content).where(condition)).scalar()
+            return b"" if ciphertext is None else transaction.decrypt(ciphertext)
 
     def accounts_of(self, item: Item) -> set[bytes]:
         """Return the accounts that an item concerns, including those that were created after it was held."""
-        held = item.description
-        keys = [key for patient in held.identifiers for key in record_number_keys(patient, self.systems)]
-        matched = [one.identity for key in keys for one in self._journal.known_by(key)]
-        return {one for one in (*held.accounts, held.assigned, *matched) if one}
+        description = item.description
+        keys = [
+            key for patient in description.identifiers for key in record_number_keys(patient, self.systems)
+        ]
+        matched_accounts = [
+            known_patient.identity for key in keys for known_patient in self._journal.known_by(key)
+        ]
+        return {
+            account for account in (*description.accounts, description.assigned, *matched_accounts) if account
+        }
 
     def totals(self, source: str | None = None) -> Totals:
         """Count the open items, of all sources or of one."""
@@ -160,17 +170,19 @@ class ReviewQueue:
             return open_totals(transaction.connection, *conditions)
 
     def link(self, number: int, account: bytes, context: Mapping[str, str]) -> None:
-        """Note an account that an item has turned out to concern, unless the item has been erased meanwhile."""
+        """Link an item to an account that it turned out to concern, unless the item has been erased meanwhile."""
         with self.database.write() as transaction:
             if (row := transaction.execute(ITEMS.select().where(ITEMS.c.number == number)).first()) is None:
                 return
             item = _item(transaction, row)
-            held = item.description
-            accounts = tuple(dict.fromkeys((*held.accounts, account)))
-            held = msgspec.structs.replace(held, accounts=accounts, context={**held.context, **context})
-            _write(transaction, row._asdict(), row.patient, held, item.decisions)
-            mark = account_mark(self.database, account)
-            transaction.insert_new(LINKS, {"mark": mark, "number": number, "patient": row.patient})
+            description = item.description
+            accounts = tuple(dict.fromkeys((*description.accounts, account)))
+            description = msgspec.structs.replace(
+                description, accounts=accounts, context={**description.context, **context}
+            )
+            _write(transaction, row._asdict(), row.patient, description, item.decisions)
+            link_hash = account_mark(self.database, account)
+            transaction.insert_new(LINKS, {"mark": link_hash, "number": number, "patient": row.patient})
 
     def decide(
         self,
@@ -198,27 +210,30 @@ class ReviewQueue:
             Refused: `review.unknown_item` or `erasure.erased`.
         """
         with self.database.write() as transaction:
-            stored = _row(transaction, number)
-            item, row, owner = _item(transaction, stored), stored._asdict(), stored.patient
-            description, marks = item.description, {account_mark(self.database, one) for one in accounts}
+            stored_row = _row(transaction, number)
+            item, row, owner = _item(transaction, stored_row), stored_row._asdict(), stored_row.patient
+            description, link_hashes = (
+                item.description,
+                {account_mark(self.database, account) for account in accounts},
+            )
             if finding is not None:
-                matched, more, _ = self._patients(finding)
-                marks |= more
-                description = _with_problems(description, _description(finding, matched))
+                matched_accounts, finding_hashes, _ = self._patients(finding)
+                link_hashes |= finding_hashes
+                description = _with_problems(description, _description(finding, matched_accounts))
                 row["kind"] = finding.kind
             if assigned is not None:
-                marks.add(account_mark(self.database, assigned))
+                link_hashes.add(account_mark(self.database, assigned))
                 description = msgspec.structs.replace(description, assigned=assigned)
-            _require_not_erased(transaction, marks)
+            _require_not_erased(transaction, link_hashes)
             if assigned is not None and owner != self.database.patient_ref(assigned):
-                owner = _give_own_key(transaction, stored)
+                owner = _give_own_key(transaction, stored_row)
             if edited is not None:
                 description = msgspec.structs.replace(description, revision=description.revision + 1)
                 _write_original(transaction, number, description.revision, owner, edited)
             row["state"] = (state or item.state).value
             _write(transaction, row, owner, description, (*item.decisions, decision))
             transaction.insert_new(
-                LINKS, [{"mark": one, "number": number, "patient": owner} for one in marks]
+                LINKS, [{"mark": link_hash, "number": number, "patient": owner} for link_hash in link_hashes]
             )
             return self.get(number)
 
@@ -229,20 +244,25 @@ class ReviewQueue:
         return self.database.lookup("review.source", _short(source))
 
     def _patients(self, finding: Finding) -> tuple[list[bytes], set[bytes], bool]:
-        """Return a finding's accounts, the marks that link it to patients, and whether it has one certain patient."""
-        accounts, marks, unmatched = dict.fromkeys(finding.accounts), set[bytes](), 0
+        """Return a finding's accounts, the hashes that link it to patients, and whether it has one certain patient."""
+        accounts, link_hashes, unmatched_count = dict.fromkeys(finding.accounts), set[bytes](), 0
         for identifiers in finding.identifiers:
             keys = record_number_keys(identifiers, self.systems)
-            matched = [one.identity for key in keys for one in self._journal.known_by(key) if one.identity]
-            accounts.update(dict.fromkeys(matched))
-            marks.update(number_mark(self.database, key) for key in keys)
-            unmatched += not matched
-        marks.update(account_mark(self.database, one) for one in accounts)
-        has_strangers = unmatched > 0 and len(finding.identifiers) > 1
-        is_certain = len(accounts) == 1 and not has_strangers and finding.kind != IDENTITY_CONFLICT
-        return list(accounts), marks, is_certain
+            matched_accounts = [
+                known_patient.identity
+                for key in keys
+                for known_patient in self._journal.known_by(key)
+                if known_patient.identity
+            ]
+            accounts.update(dict.fromkeys(matched_accounts))
+            link_hashes.update(number_mark(self.database, key) for key in keys)
+            unmatched_count += not matched_accounts
+        link_hashes.update(account_mark(self.database, account) for account in accounts)
+        has_unknown_patients = unmatched_count > 0 and len(finding.identifiers) > 1
+        is_certain = len(accounts) == 1 and not has_unknown_patients and finding.kind != IDENTITY_CONFLICT
+        return list(accounts), link_hashes, is_certain
 
-    def _require_room(self, size: int) -> None:
+    def _require_capacity(self, size: int) -> None:
         totals = self.totals()
         if totals.open >= OPEN_ITEMS_MAX or totals.size + size > self.bytes_max:
             raise Refused("review.full", f"{totals.open} items with {totals.size} bytes are open")
@@ -262,11 +282,11 @@ def open_totals(connection: sa.Connection, *conditions: sa.ColumnElement[bool]) 
 
 def _description(finding: Finding, accounts: Sequence[bytes]) -> Description:
     details = [
-        Detail(_short(one.location), _short(one.reason), _short(one.value))
-        for one in finding.details[:DETAILS_MAX]
+        Detail(_short(detail.location), _short(detail.reason), _short(detail.value))
+        for detail in finding.details[:DETAILS_MAX]
     ]
-    if (more := len(finding.details) - DETAILS_MAX) > 0:
-        details.append(Detail("", f"{more} more problems are not listed."))
+    if (unlisted_count := len(finding.details) - DETAILS_MAX) > 0:
+        details.append(Detail("", f"{unlisted_count} more problems are not listed."))
     return Description(
         _short(finding.source),
         _short(finding.label),
@@ -275,20 +295,20 @@ def _description(finding: Finding, accounts: Sequence[bytes]) -> Description:
         _short(finding.message),
         tuple(details),
         tuple(accounts),
-        tuple(tuple(map(dict, one)) for one in finding.identifiers),
+        tuple(tuple(map(dict, identifiers)) for identifiers in finding.identifiers),
         dict(finding.context),
     )
 
 
-def _with_problems(stored: Description, new: Description) -> Description:
+def _with_problems(old_description: Description, new_description: Description) -> Description:
     return msgspec.structs.replace(
-        stored,
-        code=new.code,
-        message=new.message,
-        details=new.details,
-        accounts=new.accounts or stored.accounts,
-        identifiers=new.identifiers or stored.identifiers,
-        context=stored.context | new.context,
+        old_description,
+        code=new_description.code,
+        message=new_description.message,
+        details=new_description.details,
+        accounts=new_description.accounts or old_description.accounts,
+        identifiers=new_description.identifiers or old_description.identifiers,
+        context=old_description.context | new_description.context,
     )
 
 
@@ -298,10 +318,10 @@ def _short(text: str) -> str:
     return text.encode(errors="replace").decode()
 
 
-def _require_not_erased(transaction: DatabaseTransaction, marks: Iterable[bytes]) -> None:
-    wanted = list(marks)
-    for start in range(0, len(wanted), MARKS_PER_STATEMENT):
-        query = ERASED.select().where(ERASED.c.mark.in_(wanted[start : start + MARKS_PER_STATEMENT]))
+def _require_not_erased(transaction: DatabaseTransaction, link_hashes: Iterable[bytes]) -> None:
+    hash_list = list(link_hashes)
+    for start in range(0, len(hash_list), MARKS_PER_STATEMENT):
+        query = ERASED.select().where(ERASED.c.mark.in_(hash_list[start : start + MARKS_PER_STATEMENT]))
         if transaction.execute(query).first() is not None:
             raise Refused("erasure.erased", "the patient")
 
@@ -330,9 +350,9 @@ def _write(
     description: Description,
     decisions: Sequence[Decision],
 ) -> None:
-    packed = {"description": transaction.pack(owner, description)}
+    packed_columns = {"description": transaction.pack(owner, description)}
     transaction.upsert(
-        ITEMS, row | packed | {"patient": owner, "decisions": transaction.pack(owner, decisions)}
+        ITEMS, row | packed_columns | {"patient": owner, "decisions": transaction.pack(owner, decisions)}
     )
 
 
@@ -344,10 +364,12 @@ def _write_original(
 
 
 def _give_own_key(transaction: DatabaseTransaction, row: sa.Row[Any]) -> PatientRef:
-    """Move an item's originals and links to a key of its own, because it concerns another patient than assumed."""
+    """Re-encrypt an item's originals and links under a separate key, because its assumed patient was wrong."""
     owner = PatientRef(own_key(transaction.database, row.number, row.key))
     if owner != row.patient:
-        for one in transaction.execute(ORIGINALS.select().where(ORIGINALS.c.number == row.number)).all():
-            _write_original(transaction, row.number, one.revision, owner, transaction.decrypt(one.content))
+        for original in transaction.execute(ORIGINALS.select().where(ORIGINALS.c.number == row.number)).all():
+            _write_original(
+                transaction, row.number, original.revision, owner, transaction.decrypt(original.content)
+            )
         transaction.execute(LINKS.update().where(LINKS.c.number == row.number).values(patient=owner))
     return owner

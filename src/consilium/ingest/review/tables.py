@@ -49,7 +49,7 @@ LINKS: Final = SCHEMA.table(
 )
 """The keyed hashes of the accounts and record numbers that each item concerns."""
 ERASED: Final = SCHEMA.table("erased", sa.Column("mark", sa.LargeBinary, primary_key=True), journaled=True)
-"""The keyed hashes of erased patients' accounts and record numbers, about which nothing is held again."""
+"""The keyed hashes of erased patients' accounts and record numbers. They block new items about those patients."""
 
 # Without row ids, SQLite does not reveal which hashes were inserted together.
 ERASED.dialect_options["sqlite"]["with_rowid"] = False

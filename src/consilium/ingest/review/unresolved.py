@@ -1,4 +1,4 @@
-"""Hold a notice for each change that an import could not match to exactly one record in the chart."""
+"""Add a notice to the review queue for each change that an import could not match to exactly one record."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ def hold_unresolved(
 ) -> None:
     """Durably store the notices. This blocks, is idempotent, and raises Refused `database.*` or `erasure.erased`."""
     queue = ReviewQueue(database)
-    for one in changes:
+    for change in changes:
         notice = Finding(
-            one.key,
+            change.key,
             PARTLY_CONVERTED,
             source,
-            one.label,
+            change.label,
             NO_ORIGINAL,
             b"",
-            message=one.reason,
+            message=change.reason,
             accounts=[patient],
         )
         queue.hold(notice, is_acknowledged=True)

@@ -22,18 +22,20 @@ def binding_violation(value: Any, type_name: str, value_set: ValueSet) -> str | 
     if type_name in ("code", "string", "uri"):
         if value in value_set.codes:
             return None
-        return f"{shown(value)} is not a code of {value_set.name}{_listed(value_set)}"
+        return f"{shown(value)} is not a code of {value_set.name}{_code_list(value_set)}"
     if type_name == "CodeableConcept":
         codings = value.get("coding")
         if not isinstance(codings, list):
             return (
-                None if "extension" in value else f"has no coding from {value_set.name}{_listed(value_set)}"
+                None
+                if "extension" in value
+                else f"has no coding from {value_set.name}{_code_list(value_set)}"
             )
         if any(_is_bound(coding, value_set) for coding in codings):
             return None
-        return f"has no coding from {value_set.name}{_listed(value_set)} with its system"
+        return f"has no coding from {value_set.name}{_code_list(value_set)} with its system"
     if type_name == "Coding" and not _is_bound(value, value_set):
-        return f"is not a coding from {value_set.name}{_listed(value_set)} with its system"
+        return f"is not a coding from {value_set.name}{_code_list(value_set)} with its system"
     return None
 
 
@@ -55,7 +57,7 @@ def _is_bound(coding: Any, value_set: ValueSet) -> bool:
     return isinstance(system, str) and isinstance(code, str) and code in value_set.by_system.get(system, ())
 
 
-def _listed(value_set: ValueSet) -> str:
+def _code_list(value_set: ValueSet) -> str:
     if len(value_set.codes) > CODES_SHOWN_MAX:
         return ""
     return f" ({', '.join(sorted(value_set.codes))})"

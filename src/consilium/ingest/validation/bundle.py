@@ -84,12 +84,12 @@ class Entry:
         return Entry, _entry_values(self)
 
 
-_entry_values: Final = attrgetter(*(one.name for one in fields(Entry)))
+_entry_values: Final = attrgetter(*(entry_field.name for entry_field in fields(Entry)))
 
 
 @dataclass(frozen=True, slots=True)
 class Bundle:
-    """One patient's validated records. `beside` holds the Patient if it is not among the entries."""
+    """One patient's validated records. `separate_patient` holds the Patient if it is not among the entries."""
 
     entries: tuple[Entry, ...]
     patient_index: int
@@ -129,8 +129,8 @@ def read_bundle_file(path: str | os.PathLike[str], limits: BundleLimits = LIMITS
     return raw
 
 
-def _oversized(what: str, size: int, limit: int) -> Refused:
-    return Refused("bundle.oversized", f"{what} has {size} bytes; the limit is {limit}")
+def _oversized(subject: str, size: int, limit: int) -> Refused:
+    return Refused("bundle.oversized", f"{subject} has {size} bytes; the limit is {limit}")
 
 
 def parse_bundle(raw: bytes, limits: BundleLimits = LIMITS) -> Bundle:
@@ -142,11 +142,11 @@ def parse_bundle(raw: bytes, limits: BundleLimits = LIMITS) -> Bundle:
     """
     if len(raw) > limits.bytes_max:
         raise _oversized("the bundle", len(raw), limits.bytes_max)
-    items = _envelope(read_json(raw, limits.depth_max, limits.values_max), limits)
-    entries, problems = _entries(raw, items, limits)
+    json_entries = _envelope(read_json(raw, limits.depth_max, limits.values_max), limits)
+    entries, problems = _entries(raw, json_entries, limits)
     if problems:
         raise refuse(problems)
-    nodes, problems = _resources(entries, items)
+    nodes, problems = _resources(entries, json_entries)
     if problems:
         raise refuse(problems)
     patient = _one_patient(nodes)
@@ -157,82 +157,84 @@ def parse_bundle(raw: bytes, limits: BundleLimits = LIMITS) -> Bundle:
     return Bundle(tuple(entries), patient.index, key, len(raw))
 
 
-def patient_key(patient: Mapping[str, Any], full_url: str | None, document: bytes) -> PatientKey:
+def patient_key(patient: Mapping[str, Any], full_url: str | None, document_sha256: bytes) -> PatientKey:
     """Return a valid Patient's key, which is the same in every bundle with the same medical record number.
 
-    Without such a number, the key derives from `document`, the bundle's SHA-256, so two bundles never match by
+    Without such a number, the key derives from `document_sha256`, the bundle's SHA-256, so two bundles never match by
     accident.
     """
-    said = says_who(patient, full_url)
-    released = released_key(patient, full_url)
-    if released in said.keys:
-        return released
-    return said.keys[0] if said.keys else document_key(document)
+    identifiers = says_who(patient, full_url)
+    legacy_key = released_key(patient, full_url)
+    if legacy_key in identifiers.keys:
+        return legacy_key
+    return identifiers.keys[0] if identifiers.keys else document_key(document_sha256)
 
 
-def _envelope(value: Any, limits: BundleLimits) -> list[dict[str, Any]]:
+def _envelope(document: Any, limits: BundleLimits) -> list[dict[str, Any]]:
     """Validate a transaction Bundle's own elements, and return its entries."""
-    if not isinstance(value, dict):
+    if not isinstance(document, dict):
         raise Refused("bundle.not_bundle", "the document is not a JSON object")
-    kind = value.get("resourceType")
+    kind = document.get("resourceType")
     if kind != "Bundle":
-        said = f"its resourceType is {shown(kind)}" if kind is not None else "it has no resourceType"
-        raise Refused("bundle.not_bundle", said)
-    if "type" in value and value["type"] != "transaction":
-        raise Refused("bundle.not_transaction", f"its type is {shown(value['type'])}")
-    items: Any = value.get("entry", [])
-    if items == [] and value.get("type") == "transaction":
+        message = f"its resourceType is {shown(kind)}" if kind is not None else "it has no resourceType"
+        raise Refused("bundle.not_bundle", message)
+    if "type" in document and document["type"] != "transaction":
+        raise Refused("bundle.not_transaction", f"its type is {shown(document['type'])}")
+    entries: Any = document.get("entry", [])
+    if entries == [] and document.get("type") == "transaction":
         raise Refused("bundle.empty", "the bundle has no entries")
-    if isinstance(items, list):
-        if len(items) > limits.entries_max:
-            detail = f"the bundle has {len(items)} entries; the limit is {limits.entries_max}"
+    if isinstance(entries, list):
+        if len(entries) > limits.entries_max:
+            detail = f"the bundle has {len(entries)} entries; the limit is {limits.entries_max}"
             raise Refused("bundle.oversized", detail)
-        bare = [_without_resource(item) for item in items]
-        faults = check_element({**value, "entry": bare} if "entry" in value else value, "Bundle").faults
+        bare_entries = [_without_resource(entry) for entry in entries]
+        faults = check_element(
+            {**document, "entry": bare_entries} if "entry" in document else document, "Bundle"
+        ).faults
     else:
         faults = [("Bundle.entry", "is not a list")]
     if faults:
         raise refuse([Problem("bundle.malformed", path, reason) for path, reason in faults])
-    if "total" in value:
+    if "total" in document:
         raise refuse([Problem("bundle.malformed", "Bundle.total", "is not allowed in a transaction (bdl-1)")])
-    checked: list[dict[str, Any]] = items
-    return checked
+    validated_entries: list[dict[str, Any]] = entries
+    return validated_entries
 
 
-def _without_resource(item: Any) -> Any:
-    if not isinstance(item, dict):
-        return item
+def _without_resource(entry: Any) -> Any:
+    if not isinstance(entry, dict):
+        return entry
     # Never return an empty object. A missing request is reported later with a clearer message.
-    return {name: part for name, part in item.items() if name != "resource"} or {"id": "bare"}
+    return {name: part for name, part in entry.items() if name != "resource"} or {"id": "bare"}
 
 
 def _entries(
-    raw: bytes, items: Sequence[Mapping[str, Any]], limits: BundleLimits
+    raw: bytes, json_entries: Sequence[Mapping[str, Any]], limits: BundleLimits
 ) -> tuple[list[Entry], list[Problem]]:
     entries: list[Entry] = []
     problems: list[Problem] = []
-    seen: dict[str, int] = {}
+    indexes_by_url: dict[str, int] = {}
     end = 0
-    for index, (item, original) in enumerate(zip(items, original_resources(raw), strict=True)):
-        full_url = item.get("fullUrl")
-        reason = _entry_fault(item, seen)
+    for index, (json_entry, original) in enumerate(zip(json_entries, original_resources(raw), strict=True)):
+        full_url = json_entry.get("fullUrl")
+        reason = _entry_fault(json_entry, indexes_by_url)
         if reason is not None:
             problems.append(Problem("bundle.malformed", "", reason, index, full_url))
         elif len(original) > limits.resource_bytes_max:
-            size = f"the resource has {len(original)} bytes; the limit is {limits.resource_bytes_max}"
-            problems.append(Problem("bundle.oversized", "", size, index, full_url))
+            size_message = f"the resource has {len(original)} bytes; the limit is {limits.resource_bytes_max}"
+            problems.append(Problem("bundle.oversized", "", size_message, index, full_url))
         else:
-            start = _place(original, raw, end)
+            start = _find_offset(original, raw, end)
             end = start + len(original)
-            kind, resource_id = item["resource"]["resourceType"], item["resource"].get("id")
-            condition = condition_of(item["request"])
+            kind, resource_id = json_entry["resource"]["resourceType"], json_entry["resource"].get("id")
+            condition = condition_of(json_entry["request"])
             entries.append(Entry(index, full_url, kind, resource_id, (start, end), original, condition))
         if full_url is not None:
-            seen.setdefault(full_url, index)
+            indexes_by_url.setdefault(full_url, index)
     return entries, problems
 
 
-def _place(original: bytes, raw: bytes, after: int) -> int:
+def _find_offset(original: bytes, raw: bytes, after: int) -> int:
     """Return a resource's offset in `raw`, searching from `after`.
 
     The first match is correct, because quotes inside strings are escaped. Searching for a prefix first is much
@@ -242,12 +244,16 @@ def _place(original: bytes, raw: bytes, after: int) -> int:
     return start if raw.startswith(original, start) else raw.index(original, start)
 
 
-def _entry_fault(item: Mapping[str, Any], seen: Mapping[str, int]) -> str | None:
-    """Return the transaction rule that an entry breaks, or None. `seen` maps earlier fullUrls to their indexes."""
-    request, resource, full_url = item.get("request"), item.get("resource"), item.get("fullUrl")
+def _entry_fault(json_entry: Mapping[str, Any], indexes_by_url: Mapping[str, int]) -> str | None:
+    """Return the transaction rule that an entry breaks, or None. `indexes_by_url` maps earlier fullUrls to their indexes."""
+    request, resource, full_url = (
+        json_entry.get("request"),
+        json_entry.get("resource"),
+        json_entry.get("fullUrl"),
+    )
     if request is None:
         return "has no request, which every entry of a transaction needs (bdl-3)"
-    if "response" in item or "search" in item:
+    if "response" in json_entry or "search" in json_entry:
         return "has a response or search, which a transaction does not have (bdl-2, bdl-4)"
     method, url = request.get("method"), request.get("url")
     if method not in ("POST", "PUT"):
@@ -260,14 +266,14 @@ def _entry_fault(item: Mapping[str, Any], seen: Mapping[str, int]) -> str | None
         return str(error)
     kind = resource.get("resourceType")
     if not isinstance(kind, str) or kind not in resource_types():
-        said = "it has no resourceType" if kind is None else f"{shown(kind)} is not a resource of FHIR R4"
-        return f"resource.resourceType: {said}"
+        reason = "it has no resourceType" if kind is None else f"{shown(kind)} is not a resource of FHIR R4"
+        return f"resource.resourceType: {reason}"
     if kind in _NO_RECORDS:
         return f"holds a {kind}, which has resources inside: import these as entries of the bundle"
     if not isinstance(resource.get("id", ""), str):
         return f"{kind}.id: is not a JSON string"
-    if full_url is not None and full_url in seen:
-        return f"has the fullUrl of entry[{seen[full_url]}] again (bdl-7)"
+    if full_url is not None and full_url in indexes_by_url:
+        return f"has the fullUrl of entry[{indexes_by_url[full_url]}] again (bdl-7)"
     return _url_fault(method, str(url), kind, resource.get("id"), full_url)
 
 
@@ -283,18 +289,20 @@ def _url_fault(method: str, url: str, kind: str, resource_id: str | None, full_u
         return None
     if "/_history/" in full_url:
         return "fullUrl: names a version (bdl-8)"
-    rest = _REST_URL.fullmatch(full_url)
-    disagrees = rest is not None and (rest["type"] != kind or resource_id not in (None, rest["id"]))
+    rest_match = _REST_URL.fullmatch(full_url)
+    disagrees = rest_match is not None and (
+        rest_match["type"] != kind or resource_id not in (None, rest_match["id"])
+    )
     return "fullUrl: disagrees with the resource's type or id" if disagrees else None
 
 
 def _resources(
-    entries: Sequence[Entry], items: Sequence[Mapping[str, Any]]
+    entries: Sequence[Entry], json_entries: Sequence[Mapping[str, Any]]
 ) -> tuple[list[Node], list[Problem]]:
     nodes: list[Node] = []
     problems: list[Problem] = []
     for entry in entries:
-        resource = items[entry.index]["resource"]
+        resource = json_entries[entry.index]["resource"]
         findings = check_resource(resource)
         for path, reason in findings.faults:
             problems.append(Problem("bundle.invalid_resource", path, reason, entry.index, entry.full_url))
@@ -308,13 +316,13 @@ def _one_patient(nodes: Sequence[Node]) -> Node:
     if not patients:
         raise Refused("bundle.no_patient", f"none of the {len(nodes)} entries is a Patient")
     if len(patients) > 1:
-        first = patients[0].index
+        first_index = patients[0].index
         raise refuse(
             [
                 Problem(
                     "bundle.several_patients",
                     "Patient",
-                    f"is a second patient in addition to entry[{first}]",
+                    f"is a second patient in addition to entry[{first_index}]",
                     node.index,
                     node.full_url,
                 )

@@ -48,24 +48,28 @@ def condition_of(request: Any) -> Condition | None:
             raise ValueError(f"request.{name} applies only to reads: remove it")
     is_update = request.get("method") == "PUT"
     _, is_search, query = str(request.get("url", "")).partition("?")
-    unless = version = ""
+    skip_identifier = version = ""
     if "ifNoneExist" in request:
         if is_update:
             raise ValueError("request.ifNoneExist applies only to POST")
-        unless = _identifier(str(request["ifNoneExist"]).partition("?")[2] or str(request["ifNoneExist"]))
+        skip_identifier = _identifier(
+            str(request["ifNoneExist"]).partition("?")[2] or str(request["ifNoneExist"])
+        )
     if "ifMatch" in request:
-        found = _VERSION.fullmatch(str(request["ifMatch"]))
-        if not is_update or found is None:
+        version_match = _VERSION.fullmatch(str(request["ifMatch"]))
+        if not is_update or version_match is None:
             raise ValueError('request.ifMatch applies only to PUT, and must name a version, as in W/"3"')
-        version = found["version"]
-    instead = _identifier(query) if is_update and is_search else ""
-    found_any = is_update or unless
-    return Condition(is_update, unless, instead, version) if found_any else None
+        version = version_match["version"]
+    update_identifier = _identifier(query) if is_update and is_search else ""
+    has_condition = is_update or skip_identifier
+    return Condition(is_update, skip_identifier, update_identifier, version) if has_condition else None
 
 
 def _identifier(query: str) -> str:
-    asked = parse_qsl(query, keep_blank_values=True)
-    if len(asked) != 1 or asked[0][0] != "identifier" or not asked[0][1].strip("|"):
-        by = ", ".join(f"{name:.40}" for name, _ in asked[:3])
-        raise ValueError(f"asks for a search by {by or 'nothing'}: only identifier=system|value is supported")
-    return asked[0][1]
+    parameters = parse_qsl(query, keep_blank_values=True)
+    if len(parameters) != 1 or parameters[0][0] != "identifier" or not parameters[0][1].strip("|"):
+        parameter_names = ", ".join(f"{name:.40}" for name, _ in parameters[:3])
+        raise ValueError(
+            f"asks for a search by {parameter_names or 'nothing'}: only identifier=system|value is supported"
+        )
+    return parameters[0][1]

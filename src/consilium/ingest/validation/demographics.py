@@ -100,57 +100,74 @@ def read_traits(patient: Mapping[str, Any], salt: bytes) -> Traits:
     parts = str(patient.get("birthDate", "")).split("-")
     if not parts[0] or int(parts[0]) <= _NO_BIRTH_YEAR:
         parts = []
-    born = tuple(_mark(salt, "born", "-".join(parts[: end + 1])) for end in range(len(parts)))
+    birth_hashes = tuple(_salted_hash(salt, "born", "-".join(parts[: end + 1])) for end in range(len(parts)))
     sex = patient.get("gender")
-    return Traits(salt, born, _mark(salt, "sex", sex) if sex in _SEXES else b"", _names(patient, salt))
+    return Traits(
+        salt, birth_hashes, _salted_hash(salt, "sex", sex) if sex in _SEXES else b"", _names(patient, salt)
+    )
 
 
-def differences(known: Traits, told: Traits) -> tuple[str, ...]:
+def differences(stored_traits: Traits, incoming_traits: Traits) -> tuple[str, ...]:
     """Return the elements that conflict, ignoring unknown values. Both arguments must use the same salt."""
-    found = []
-    if any(one != other for one, other in zip(known.born, told.born, strict=False)):
-        found.append(BIRTH_DATE)
-    if known.sex and told.sex and known.sex != told.sex:
-        found.append(SEX)
-    if known.names and told.names and not _share_a_name(known, told):
-        found.append(NAME)
-    return tuple(found)
+    differing_elements = []
+    if any(
+        stored_hash != incoming_hash
+        for stored_hash, incoming_hash in zip(stored_traits.born, incoming_traits.born, strict=False)
+    ):
+        differing_elements.append(BIRTH_DATE)
+    if stored_traits.sex and incoming_traits.sex and stored_traits.sex != incoming_traits.sex:
+        differing_elements.append(SEX)
+    if stored_traits.names and incoming_traits.names and not _share_a_name(stored_traits, incoming_traits):
+        differing_elements.append(NAME)
+    return tuple(differing_elements)
 
 
-def is_another_name(known: Traits, told: Traits, *, by_given_name: bool = False) -> bool:
+def is_another_name(stored_traits: Traits, incoming_traits: Traits, *, by_given_name: bool = False) -> bool:
     """Return whether the names share no word, which suggests another person rather than a changed name.
 
     With `by_given_name`, only the first given name counts, so that twins differ too.
     """
-    if NAME not in differences(known, told):
+    if NAME not in differences(stored_traits, incoming_traits):
         return False
-    words = {word.whole for name in known.names for word in name.words if not word.single}
-    compared = (word for name in told.names for word in (name.words[:1] if by_given_name else name.words))
-    return all(word.whole not in words for word in compared)
+    stored_words = {word.whole for name in stored_traits.names for word in name.words if not word.single}
+    incoming_words = (
+        word for name in incoming_traits.names for word in (name.words[:1] if by_given_name else name.words)
+    )
+    return all(word.whole not in stored_words for word in incoming_words)
 
 
-def agree(known: Traits, told: Traits) -> bool:
+def agree(stored_traits: Traits, incoming_traits: Traits) -> bool:
     """Return whether name and full birth date are both known and match, and nothing conflicts."""
-    days = len(known.born) == len(told.born) == 3
-    return days and bool(known.names and told.names) and not differences(known, told)
-
-
-def something_agrees(known: Traits, told: Traits) -> bool:
-    """Return whether the name or the full birth date matches, regardless of conflicts."""
-    return (len(known.born) == 3 and known.born == told.born) or (
-        bool(known.names and told.names) and _share_a_name(known, told)
+    has_full_dates = len(stored_traits.born) == len(incoming_traits.born) == 3
+    return (
+        has_full_dates
+        and bool(stored_traits.names and incoming_traits.names)
+        and not differences(stored_traits, incoming_traits)
     )
 
 
-def joined(known: Traits, told: Traits) -> Traits:
-    """Merge two sets of demographics. Both sets of names are kept, and `told` wins other conflicts."""
-    names = [*known.names]
-    for name in told.names:
-        if not any(_covers(other, name) for other in names):
-            names = [other for other in names if not _covers(name, other)] + [name]
-    contradicts = BIRTH_DATE in differences(known, told)
-    born = told.born if contradicts or len(told.born) > len(known.born) else known.born
-    return Traits(known.salt, born, told.sex or known.sex, tuple(names[-NAMES_MAX:]))
+def something_agrees(stored_traits: Traits, incoming_traits: Traits) -> bool:
+    """Return whether the name or the full birth date matches, regardless of conflicts."""
+    return (len(stored_traits.born) == 3 and stored_traits.born == incoming_traits.born) or (
+        bool(stored_traits.names and incoming_traits.names) and _share_a_name(stored_traits, incoming_traits)
+    )
+
+
+def joined(stored_traits: Traits, incoming_traits: Traits) -> Traits:
+    """Merge two sets of demographics. Both sets of names are kept, and `incoming_traits` wins other conflicts."""
+    names = [*stored_traits.names]
+    for name in incoming_traits.names:
+        if not any(_covers(existing_name, name) for existing_name in names):
+            names = [existing_name for existing_name in names if not _covers(name, existing_name)] + [name]
+    contradicts = BIRTH_DATE in differences(stored_traits, incoming_traits)
+    birth_hashes = (
+        incoming_traits.born
+        if contradicts or len(incoming_traits.born) > len(stored_traits.born)
+        else stored_traits.born
+    )
+    return Traits(
+        stored_traits.salt, birth_hashes, incoming_traits.sex or stored_traits.sex, tuple(names[-NAMES_MAX:])
+    )
 
 
 def encode(traits: Traits) -> bytes:
@@ -167,67 +184,80 @@ def decode(raw: bytes) -> Traits:
 
 
 def _names(patient: Mapping[str, Any], salt: bytes) -> tuple[Name, ...]:
-    told: Sequence[Mapping[str, Any]] = patient.get("name", [])
+    all_names: Sequence[Mapping[str, Any]] = patient.get("name", [])
     # Ignore nicknames if a full name exists, because they match too many people.
-    whole = [one for one in told if one.get("family") or one.get("text")] or told
-    found: dict[Name, None] = {}
-    for one in whole[:NAMES_MAX]:
-        given = [text for text in one.get("given", []) if text]
-        for parts in ([*given, one.get("family") or ""], [one.get("text") or ""]):
+    full_names = [
+        human_name for human_name in all_names if human_name.get("family") or human_name.get("text")
+    ] or all_names
+    hashed_names: dict[Name, None] = {}
+    for human_name in full_names[:NAMES_MAX]:
+        given = [text for text in human_name.get("given", []) if text]
+        for parts in ([*given, human_name.get("family") or ""], [human_name.get("text") or ""]):
             name = _name(parts, salt)
             if name is not None:
-                found[name] = None
-    return tuple(found)[:NAMES_MAX]
+                hashed_names[name] = None
+    return tuple(hashed_names)[:NAMES_MAX]
 
 
 def _name(parts: Sequence[str], salt: bytes) -> Name | None:
-    split = [_words(part) for part in parts]
-    words = [word for part in split for word in part]
+    words_by_part = [_words(part) for part in parts]
+    words = [word for part in words_by_part for word in part]
     if not words or any(word in _NO_NAMES for word in words):
         return None
-    turned = [
-        *(split[-1] if len(split) > 1 else words[-1:]),
-        *(words[: -len(split[-1])] if len(split) > 1 else words[:-1]),
+    rotated_words = [
+        *(words_by_part[-1] if len(words_by_part) > 1 else words[-1:]),
+        *(words[: -len(words_by_part[-1])] if len(words_by_part) > 1 else words[:-1]),
     ]
     return Name(
         tuple(
-            Word(_mark(salt, "word", word), _mark(salt, "initial", word[0]), len(word) == 1)
+            Word(_salted_hash(salt, "word", word), _salted_hash(salt, "initial", word[0]), len(word) == 1)
             for word in words[:WORDS_MAX]
         ),
-        tuple(_mark(salt, "joined", "".join(order)) for order in (words, turned)),
+        tuple(_salted_hash(salt, "joined", "".join(order)) for order in (words, rotated_words)),
     )
 
 
 def _words(text: str) -> list[str]:
-    plain = folded(text)
-    for written, meant in _SPELLINGS:
-        plain = plain.replace(written, meant)
-    plain = re.sub(r"['’`ʼ´]", "", plain)
-    apart = "".join(one if unicodedata.category(one)[0] in "LNM" else " " for one in plain).split()
-    words = [_VOWELS.sub("", word) for word in apart]
+    folded_text = folded(text)
+    for letter, replacement in _SPELLINGS:
+        folded_text = folded_text.replace(letter, replacement)
+    folded_text = re.sub(r"['’`ʼ´]", "", folded_text)
+    raw_words = "".join(
+        character if unicodedata.category(character)[0] in "LNM" else " " for character in folded_text
+    ).split()
+    words = [_VOWELS.sub("", word) for word in raw_words]
     return [word for word in words if word not in _TITLES] or words
 
 
-def _share_a_name(known: Traits, told: Traits) -> bool:
+def _share_a_name(stored_traits: Traits, incoming_traits: Traits) -> bool:
     return any(
-        set(one.joined) & set(other.joined) or _covers(one, other) or _covers(other, one)
-        for one in known.names
-        for other in told.names
+        set(stored_name.joined) & set(incoming_name.joined)
+        or _covers(stored_name, incoming_name)
+        or _covers(incoming_name, stored_name)
+        for stored_name in stored_traits.names
+        for incoming_name in incoming_traits.names
     )
 
 
-def _covers(whole: Name, part: Name) -> bool:
-    """Return whether each word of `part` matches a word of `whole`, in full or by initial."""
-    left = list(whole.words)
-    for word in sorted(part.words, key=lambda one: one.single):
-        match = next((one for one in left if one.whole == word.whole), None) or next(
-            (one for one in left if (one.single or word.single) and one.initial == word.initial), None
+def _covers(full_name: Name, partial_name: Name) -> bool:
+    """Return whether each word of `partial_name` matches a word of `full_name`, in full or by initial."""
+    unmatched_words = list(full_name.words)
+    for word in sorted(partial_name.words, key=lambda name_word: name_word.single):
+        match = next(
+            (name_word for name_word in unmatched_words if name_word.whole == word.whole), None
+        ) or next(
+            (
+                name_word
+                for name_word in unmatched_words
+                if (name_word.single or word.single) and name_word.initial == word.initial
+            ),
+            None,
         )
         if match is None:
             return False
-        left.remove(match)
+        unmatched_words.remove(match)
     return True
 
 
-def _mark(salt: bytes, kind: str, text: str) -> bytes:
+def _salted_hash(salt: bytes, kind: str, text: str) -> bytes:
     return blake2b(text.encode(), key=salt, digest_size=MARK_BYTES, person=kind.encode()).digest()

@@ -65,13 +65,13 @@ _TYPE_WORDS: Final = frozenset(
     }
 )
 """The type texts that mean a record number, reduced to letters. Any text with the word "MRN" also counts."""
-_OTHERS_WORDS: Final = re.compile(
+_OTHER_PERSON_WORDS: Final = re.compile(
     r"mother|matern|mutter|\bmere\b|\bmadre\b|\bmae\b|moeder|father|parent|\bvater\b|famil|household|guarantor|sponsor"
     r"|insur|subscriber|policy|temporary"
 )
 """Matches texts that mark another person's number. A newborn's chart may carry the mother's record number."""
 
-_NOBODY_WORDS: Final = frozenset(
+_PLACEHOLDER_WORDS: Final = frozenset(
     {
         *(
             "",
@@ -147,22 +147,22 @@ class RecordNumber:
 class LegacyKey:
     """A legacy key that release 499cb9f may have derived from an unreliable identifier.
 
-    `trusted` means that it is a record number in an unconfigured system. `nobody` means that many patients share
-    it.
+    `is_trusted` means that it is a record number in an unconfigured system. `is_placeholder` means that many patients
+    share it.
     """
 
     key: PatientKey
-    trusted: bool = False
-    nobody: bool = False
+    is_trusted: bool = False
+    is_placeholder: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class PatientIdentifiers:
-    """A Patient's keys: current record `numbers`, `former` ones, and legacy keys of release 499cb9f (`released`)."""
+    """A Patient's keys: current record `numbers`, `former` ones, and the `legacy_keys` of release 499cb9f."""
 
     numbers: tuple[RecordNumber, ...] = ()
     former: tuple[RecordNumber, ...] = ()
-    released: tuple[LegacyKey, ...] = ()
+    legacy_keys: tuple[LegacyKey, ...] = ()
 
     @property
     def all(self) -> tuple[RecordNumber, ...]:
@@ -179,58 +179,69 @@ def says_who(
     patient: Mapping[str, Any], full_url: str | None = None, systems: Iterable[str] = ()
 ) -> PatientIdentifiers:
     """Extract a valid Patient's keys. `systems` are the institution's configured record number systems, if any."""
-    named = frozenset(filter(None, map(normalise_system, systems)))
-    counted = [one for one in patient.get("identifier", []) if _counts(one, named)]
+    configured_systems = frozenset(filter(None, map(normalise_system, systems)))
+    record_identifiers = [
+        identifier
+        for identifier in patient.get("identifier", [])
+        if _is_record_number(identifier, configured_systems)
+    ]
     numbers: list[dict[PatientKey, RecordNumber]] = [{}, {}]
-    for one in sorted(counted, key=lambda one: (one["system"], one["value"])):
-        system = normalise_system(one["system"])
-        mark = _SYSTEM_TAG.digest(system.encode()).hex()[:SYSTEM_CHARS]
-        found = numbers[one.get("use") == _FORMER_USE]
+    for identifier in sorted(
+        record_identifiers, key=lambda identifier: (identifier["system"], identifier["value"])
+    ):
+        system = normalise_system(identifier["system"])
+        system_hash = _SYSTEM_TAG.digest(system.encode()).hex()[:SYSTEM_CHARS]
+        numbers_by_key = numbers[identifier.get("use") == _FORMER_USE]
         # Use both the normalised key and the literal one, which release 499cb9f used.
         for key in (
-            _key("identifier", system, normalise_number(one["value"])),
-            released_key({"identifier": [one]}),
-            *_root_keys(one),
+            _key("identifier", system, normalise_number(identifier["value"])),
+            released_key({"identifier": [identifier]}),
+            *_root_keys(identifier),
         ):
-            found.setdefault(key, RecordNumber(key, mark))
-    others = [
-        one for one in patient.get("identifier", []) if one.get("value") is not None and one not in counted
+            numbers_by_key.setdefault(key, RecordNumber(key, system_hash))
+    other_identifiers = [
+        identifier
+        for identifier in patient.get("identifier", [])
+        if identifier.get("value") is not None and identifier not in record_identifiers
     ]
-    released = [
+    legacy_keys = [
         LegacyKey(
-            released_key({"identifier": [one]}),
-            _counts(one, frozenset()),
-            is_placeholder_number(one["value"]),
+            released_key({"identifier": [identifier]}),
+            _is_record_number(identifier, frozenset()),
+            is_placeholder_number(identifier["value"]),
         )
-        for one in others
+        for identifier in other_identifiers
     ]
     # Release ef180154 gave one system to all HL7 v2 authorities whose names differ only outside ASCII.
-    released += [
-        LegacyKey(_key("identifier", normalise_system(spelling), normalise_number(one["value"])))
-        for one in counted
-        if (spelling := former_authority(one["system"])) != one["system"]
+    legacy_keys += [
+        LegacyKey(_key("identifier", normalise_system(spelling), normalise_number(identifier["value"])))
+        for identifier in record_identifiers
+        if (spelling := former_authority(identifier["system"])) != identifier["system"]
     ]
     # The resource id was the legacy key only for patients without identifiers, so it is weak evidence otherwise.
-    address = LegacyKey(released_key({"id": patient.get("id")}, full_url), nobody=bool(counted or others))
-    current, former = (tuple(found.values()) for found in numbers)
-    return PatientIdentifiers(current, former, (*released, address))
+    resource_id_key = LegacyKey(
+        released_key({"id": patient.get("id")}, full_url),
+        is_placeholder=bool(record_identifiers or other_identifiers),
+    )
+    current_numbers, former_numbers = (tuple(numbers_by_key.values()) for numbers_by_key in numbers)
+    return PatientIdentifiers(current_numbers, former_numbers, (*legacy_keys, resource_id_key))
 
 
 def record_number_keys(identifiers: object, systems: Iterable[str] = ()) -> list[PatientKey]:
     """Return the keys of the record numbers among identifiers that have not been validated."""
     keys: list[PatientKey] = []
-    for one in identifiers if isinstance(identifiers, (list, tuple)) else ():
+    for identifier in identifiers if isinstance(identifiers, (list, tuple)) else ():
         with suppress(KeyError, TypeError, AttributeError, UnicodeError):
-            keys += says_who({"identifier": [one]}, None, systems).keys
+            keys += says_who({"identifier": [identifier]}, None, systems).keys
     return keys
 
 
 def released_key(patient: Mapping[str, Any], full_url: str | None = None) -> PatientKey:
     """Return the key that release 499cb9f gave a Patient, for finding the accounts that it created."""
-    chosen = _chosen_by_released(patient)
-    if chosen is None:
+    identifier = _legacy_identifier(patient)
+    if identifier is None:
         return _key("resource", patient.get("id") or full_url or "")
-    return _key("identifier", chosen.get("system", ""), chosen["value"])
+    return _key("identifier", identifier.get("system", ""), identifier["value"])
 
 
 def document_key(document: bytes) -> PatientKey:
@@ -240,21 +251,23 @@ def document_key(document: bytes) -> PatientKey:
 
 def normalise_system(system: str) -> str:
     """Normalise an identifier system, ignoring case, the URL or OID prefix, and a trailing slash."""
-    plain = "".join(unicodedata.normalize("NFKC", system).split()).casefold()
-    return re.sub(r"^(?:urn:oid:|oid:|https?://)", "", plain).rstrip("/")
+    compact_system = "".join(unicodedata.normalize("NFKC", system).split()).casefold()
+    return re.sub(r"^(?:urn:oid:|oid:|https?://)", "", compact_system).rstrip("/")
 
 
 def is_placeholder_number(value: str) -> bool:
     """Return whether a number is a placeholder, such as 000…, 999-99-9999, 123456789 or "unknown"."""
-    plain = _letters(value)
-    digits = _NUMBER_PREFIX.sub("", plain)
-    if plain in _NOBODY_WORDS or digits in _KNOWN_DUMMIES or _ZEROS.fullmatch(plain):
+    alphanumerics = _letters(value)
+    digits = _NUMBER_PREFIX.sub("", alphanumerics)
+    if alphanumerics in _PLACEHOLDER_WORDS or digits in _KNOWN_DUMMIES or _ZEROS.fullmatch(alphanumerics):
         return True
     if len(set(digits)) == 1:
         return len(digits) >= _REPEATED_MIN
-    rises = digits in (_RISING[: len(digits)], _RISING[1 : len(digits) + 1])
-    falls = digits in _FALLING and digits[-1] in "01"
-    return len(digits) >= _SEQUENCE_MIN and (rises or falls or digits == _FALLING[: len(digits)])
+    is_ascending = digits in (_RISING[: len(digits)], _RISING[1 : len(digits) + 1])
+    is_descending = digits in _FALLING and digits[-1] in "01"
+    return len(digits) >= _SEQUENCE_MIN and (
+        is_ascending or is_descending or digits == _FALLING[: len(digits)]
+    )
 
 
 def _root_keys(identifier: Mapping[str, Any]) -> list[PatientKey]:
@@ -265,17 +278,17 @@ def _root_keys(identifier: Mapping[str, Any]) -> list[PatientKey]:
     return [_key("identifier", normalise_system(urn), normalise_number(urn.removeprefix("urn:oid:")))]
 
 
-def _counts(identifier: Mapping[str, Any], named: frozenset[str]) -> bool:
+def _is_record_number(identifier: Mapping[str, Any], configured_systems: frozenset[str]) -> bool:
     system, value = identifier.get("system"), identifier.get("value")
     if not system or not value or identifier.get("use") == _PASSING_USE or is_placeholder_number(value):
         return False
     kind = identifier.get("type", {})
     codings = kind.get("coding", [])
-    said = [kind.get("text", ""), *(coding.get("display", "") for coding in codings)]
-    if any(_OTHERS_WORDS.search(folded(text)) for text in said):
+    type_texts = [kind.get("text", ""), *(coding.get("display", "") for coding in codings)]
+    if any(_OTHER_PERSON_WORDS.search(folded(text)) for text in type_texts):
         return False
-    if named:
-        return not named.isdisjoint(map(normalise_system, (system, former_authority(system))))
+    if configured_systems:
+        return not configured_systems.isdisjoint(map(normalise_system, (system, former_authority(system))))
     codes = {
         coding["code"].upper()
         for coding in codings
@@ -284,11 +297,11 @@ def _counts(identifier: Mapping[str, Any], named: frozenset[str]) -> bool:
     if codes - {_INTERNAL}:
         return codes <= {_MEDICAL_RECORD, _INTERNAL}
     return any(
-        _letters(text) in _TYPE_WORDS or "mrn" in re.findall(r"[^\W_]+", folded(text)) for text in said
+        _letters(text) in _TYPE_WORDS or "mrn" in re.findall(r"[^\W_]+", folded(text)) for text in type_texts
     )
 
 
-def _chosen_by_released(patient: Mapping[str, Any]) -> Mapping[str, Any] | None:
+def _legacy_identifier(patient: Mapping[str, Any]) -> Mapping[str, Any] | None:
     """Return the identifier that release 499cb9f chose for a patient.
 
     It preferred current identifiers, then record numbers, then those with a system, and broke ties by sort order.
@@ -302,7 +315,9 @@ def _chosen_by_released(patient: Mapping[str, Any]) -> Mapping[str, Any] | None:
         return outdated, 0 if is_record_number else 1 if system else 2, system, identifier["value"]
 
     return min(
-        (one for one in patient.get("identifier", []) if one.get("value") is not None), key=rank, default=None
+        (identifier for identifier in patient.get("identifier", []) if identifier.get("value") is not None),
+        key=rank,
+        default=None,
     )
 
 
@@ -314,14 +329,16 @@ def normalise_number(value: str) -> str:
 def folded(text: str) -> str:
     """Return text in lower case, without accents."""
     return "".join(
-        one for one in unicodedata.normalize("NFKD", text.casefold()) if not unicodedata.combining(one)
+        character
+        for character in unicodedata.normalize("NFKD", text.casefold())
+        if not unicodedata.combining(character)
     )
 
 
 def _letters(text: str) -> str:
-    return "".join(one for one in folded(text) if one.isalnum())
+    return "".join(character for character in folded(text) if character.isalnum())
 
 
 def _key(*parts: str) -> PatientKey:
-    framed = b"".join(len(part.encode()).to_bytes(8, "big") + part.encode() for part in parts)
-    return PatientKey(_PATIENT_TAG.digest(framed).hex())
+    framed_parts = b"".join(len(part.encode()).to_bytes(8, "big") + part.encode() for part in parts)
+    return PatientKey(_PATIENT_TAG.digest(framed_parts).hex())

@@ -20,7 +20,7 @@ from consilium.formats.fhir.primitives import REASON
 _FIRST_YEAR: Final = "0001"
 _LAST_YEAR: Final = "9999"
 
-_WHEN: Final = (
+_TIME_ELEMENTS: Final = (
     *("effectivePeriod", "effectiveDateTime", "effectiveInstant", "performedPeriod", "performedDateTime"),
     *("occurrencePeriod", "occurrenceDateTime", "billablePeriod", "servicedPeriod", "period", "started"),
     *("onsetPeriod", "onsetDateTime", "recordedDate", "authoredOn", "dateAsserted", "date", "sent", "issued"),
@@ -47,29 +47,29 @@ def moment(text: str, zone: tzinfo = UTC) -> Interval:
 
 @lru_cache(maxsize=MOMENTS_CACHED_MAX)
 def _covered(text: str, zone: tzinfo) -> Interval:
-    found = dates.parse(text)
-    start_ms, end_ms = found.span_ms(zone)
-    if not found.has_time and found.last_day == date.max:
+    parsed_date = dates.parse(text)
+    start_ms, end_ms = parsed_date.span_ms(zone)
+    if not parsed_date.has_time and parsed_date.last_day == date.max:
         end_ms = TIME_MS_MAX
     # A time with a fraction is one millisecond long, however many digits the fraction has.
-    return _interval(start_ms, start_ms + 1 if found.fraction else end_ms)
+    return _interval(start_ms, start_ms + 1 if parsed_date.fraction else end_ms)
 
 
 def interval(period: Mapping[str, Any], zone: tzinfo = UTC) -> Interval:
     """Convert a FHIR Period. Raises ValueError if a bound is invalid or the period is empty."""
     start, end = period.get("start"), period.get("end")
-    found = Interval(
+    bounds = Interval(
         None if start is None else _bound(start, _FIRST_YEAR, moment(start, zone).start_ms),
         None if end is None else _bound(end, _LAST_YEAR, moment(end, zone).end_ms),
     )
-    if found.start_ms is not None and found.end_ms is not None and found.start_ms >= found.end_ms:
+    if bounds.start_ms is not None and bounds.end_ms is not None and bounds.start_ms >= bounds.end_ms:
         raise ValueError("the period ends before it starts")
-    return found
+    return bounds
 
 
 def data_period(resource: Mapping[str, Any], zone: tzinfo = UTC) -> Interval | None:
     """Return a resource's clinical time, or None if it has no valid one."""
-    for name in _WHEN:
+    for name in _TIME_ELEMENTS:
         if name not in resource:
             continue
         value = resource[name]
@@ -83,8 +83,8 @@ def data_period(resource: Mapping[str, Any], zone: tzinfo = UTC) -> Interval | N
     return None
 
 
-def _bound(text: str, boundless: str, time_ms: int | None) -> int | None:
-    return None if text.startswith(boundless) else time_ms
+def _bound(text: str, placeholder_year: str, time_ms: int | None) -> int | None:
+    return None if text.startswith(placeholder_year) else time_ms
 
 
 def _interval(start_ms: int, end_ms: int) -> Interval:

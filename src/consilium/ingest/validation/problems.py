@@ -34,12 +34,12 @@ class Problem:
     place: str = ""
 
     def __str__(self) -> str:
-        told = f"{self.path}: {self.reason}" if self.path else self.reason
-        place = self.place if self.entry_index is None else f"entry[{self.entry_index}]"
-        if not place:
-            return told
-        named = f" ({self.full_url:.{URL_CHARS_MAX}})" if self.full_url else ""
-        return f"{place}{named} {told}"
+        description = f"{self.path}: {self.reason}" if self.path else self.reason
+        location = self.place if self.entry_index is None else f"entry[{self.entry_index}]"
+        if not location:
+            return description
+        url_suffix = f" ({self.full_url:.{URL_CHARS_MAX}})" if self.full_url else ""
+        return f"{location}{url_suffix} {description}"
 
 
 class Problems:
@@ -73,18 +73,18 @@ class BundleRefused(Refused):
 
 def refuse(problems: Sequence[Problem]) -> BundleRefused:
     """Return the error for a non-empty list of problems."""
-    listed = tuple(problems[:PROBLEMS_MAX])
-    more = len(problems) - len(listed)
+    listed_problems = tuple(problems[:PROBLEMS_MAX])
+    omitted_count = len(problems) - len(listed_problems)
     text = ""
-    for position, problem in enumerate(listed):
+    for position, problem in enumerate(listed_problems):
         addition = f"; {problem}" if text else str(problem)
         if len(text) + len(addition) > DETAIL_CHARS_MAX - 40:
-            more += len(listed) - position
+            omitted_count += len(listed_problems) - position
             break
         text += addition
-    if more:
-        text += f"; and {more} more" if text else ""
-    return BundleRefused(listed[0].code, text or str(listed[0]), listed)
+    if omitted_count:
+        text += f"; and {omitted_count} more" if text else ""
+    return BundleRefused(listed_problems[0].code, text or str(listed_problems[0]), listed_problems)
 
 
 def shown(value: object) -> str:

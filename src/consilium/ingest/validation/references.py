@@ -58,8 +58,8 @@ class _Resolver:
     def __init__(self, nodes: Sequence[Node], patient: Node) -> None:
         self._nodes = nodes
         self._patient = patient
-        self._contained_of = -1
-        self._contained_now: dict[str, str] = {}
+        self._cached_entry_index = -1
+        self._cached_contained_types: dict[str, str] = {}
         self._by_url = {node.full_url: node for node in nodes if node.full_url}
         self._by_id = {
             f"{node.resource['resourceType']}/{node.resource['id']}": node
@@ -67,102 +67,111 @@ class _Resolver:
             if "id" in node.resource
         }
         self._identifiers = [
-            (item.get("system"), item.get("value")) for item in patient.resource.get("identifier", [])
+            (identifier.get("system"), identifier.get("value"))
+            for identifier in patient.resource.get("identifier", [])
         ]
 
     def problems(self) -> Iterable[Problem]:
         for node in self._nodes:
-            for found in node.references:
-                problem = self._judge(node, found)
+            for reference in node.references:
+                problem = self._check_reference(node, reference)
                 if problem is not None:
                     yield problem
 
-    def _judge(self, node: Node, found: FoundReference) -> Problem | None:
-        said = found.value.get("type")
-        said_type = said.rpartition("/")[2] if isinstance(said, str) else None
-        if said_type not in resource_types():
-            said_type = None
-        literal = found.value.get("reference")
-        target = self._resolve(node, found, literal) if isinstance(literal, str) else Target(said_type)
+    def _check_reference(self, node: Node, reference: FoundReference) -> Problem | None:
+        type_element = reference.value.get("type")
+        declared_type = type_element.rpartition("/")[2] if isinstance(type_element, str) else None
+        if declared_type not in resource_types():
+            declared_type = None
+        literal = reference.value.get("reference")
+        target = (
+            self._resolve(node, reference, literal) if isinstance(literal, str) else Target(declared_type)
+        )
         if target.fault is not None:
             return target.fault
-        if target.type and found.targets and target.type not in found.targets:
-            allowed = ", ".join(sorted(found.targets))
-            reason = f"may not refer to {_a(target.type)} (only to: {allowed})"
-            return self._problem(node, found, "bundle.invalid_resource", reason)
-        if target.type and said_type and target.type != said_type:
-            reason = f"says type {said_type}, but refers to {_a(target.type)}"
-            return self._problem(node, found, "bundle.invalid_resource", reason)
-        if self._about_another(found, target, literal):
+        if target.type and reference.targets and target.type not in reference.targets:
+            allowed_types = ", ".join(sorted(reference.targets))
+            reason = f"may not refer to {_with_article(target.type)} (only to: {allowed_types})"
+            return self._problem(node, reference, "bundle.invalid_resource", reason)
+        if target.type and declared_type and target.type != declared_type:
+            reason = f"says type {declared_type}, but refers to {_with_article(target.type)}"
+            return self._problem(node, reference, "bundle.invalid_resource", reason)
+        if self._is_another_patient(reference, target, literal):
             reason = "refers to a patient other than the bundle's"
-            return self._problem(node, found, "bundle.another_patient", reason)
+            return self._problem(node, reference, "bundle.another_patient", reason)
         return None
 
-    def _resolve(self, node: Node, found: FoundReference, literal: str) -> Target:
+    def _resolve(self, node: Node, reference: FoundReference, literal: str) -> Target:
         if literal.startswith("#"):
-            return self._contained(node, found, literal[1:])
-        exact = self._by_url.get(literal)
-        if exact is not None:
-            return Target(exact.resource["resourceType"], exact.index)
-        plain = literal.partition("#")[0]
-        versionless = self._by_url.get(plain.partition("/_history/")[0])
-        if versionless is not None:
-            return Target(versionless.resource["resourceType"], versionless.index)
-        if plain.startswith(("urn:uuid:", "urn:oid:")):
+            return self._contained(node, reference, literal[1:])
+        exact_match = self._by_url.get(literal)
+        if exact_match is not None:
+            return Target(exact_match.resource["resourceType"], exact_match.index)
+        url = literal.partition("#")[0]
+        versionless_match = self._by_url.get(url.partition("/_history/")[0])
+        if versionless_match is not None:
+            return Target(versionless_match.resource["resourceType"], versionless_match.index)
+        if url.startswith(("urn:uuid:", "urn:oid:")):
             reason = f"{literal:.60} is not the fullUrl of any entry in the bundle"
-            return Target(fault=self._problem(node, found, "bundle.dangling_reference", reason))
-        if _ABSOLUTE.match(plain):
-            tail = _RELATIVE.fullmatch("/".join(plain.partition("/_history/")[0].rsplit("/", 2)[-2:]))
-            known = tail is not None and tail["type"] in resource_types()
-            return Target(tail["type"] if tail is not None and known else None)
-        relative = _RELATIVE.fullmatch(plain) or _CONDITIONAL.fullmatch(plain)
-        if relative is None or relative["type"] not in resource_types():
+            return Target(fault=self._problem(node, reference, "bundle.dangling_reference", reason))
+        if _ABSOLUTE.match(url):
+            tail = _RELATIVE.fullmatch("/".join(url.partition("/_history/")[0].rsplit("/", 2)[-2:]))
+            is_known_type = tail is not None and tail["type"] in resource_types()
+            return Target(tail["type"] if tail is not None and is_known_type else None)
+        relative_match = _RELATIVE.fullmatch(url) or _CONDITIONAL.fullmatch(url)
+        if relative_match is None or relative_match["type"] not in resource_types():
             reason = f"{shown(literal)} is not a reference: expected a URL, Type/id or #id"
-            return Target(fault=self._problem(node, found, "bundle.invalid_resource", reason))
-        inside = self._by_id.get(plain.partition("/_history/")[0])
-        return Target(relative["type"], inside.index if inside else None)
+            return Target(fault=self._problem(node, reference, "bundle.invalid_resource", reason))
+        target_node = self._by_id.get(url.partition("/_history/")[0])
+        return Target(relative_match["type"], target_node.index if target_node else None)
 
-    def _contained(self, node: Node, found: FoundReference, fragment: str) -> Target:
+    def _contained(self, node: Node, reference: FoundReference, fragment: str) -> Target:
         if not fragment:
             return Target(node.resource["resourceType"], node.index)
-        inside = self._contained_types(node).get(fragment)
-        if inside is not None:
-            return Target(inside)
+        contained_type = self._contained_types(node).get(fragment)
+        if contained_type is not None:
+            return Target(contained_type)
         reason = f"#{fragment:.60} is not the id of any contained resource"
-        return Target(fault=self._problem(node, found, "bundle.dangling_reference", reason))
+        return Target(fault=self._problem(node, reference, "bundle.dangling_reference", reason))
 
     def _contained_types(self, node: Node) -> dict[str, str]:
         """Map an entry's contained resource ids to their types, caching the last entry."""
-        if self._contained_of != node.index:
-            self._contained_of = node.index
-            self._contained_now = {
-                item["id"]: item["resourceType"]
-                for item in node.resource.get("contained", [])
-                if "id" in item
+        if self._cached_entry_index != node.index:
+            self._cached_entry_index = node.index
+            self._cached_contained_types = {
+                resource["id"]: resource["resourceType"]
+                for resource in node.resource.get("contained", [])
+                if "id" in resource
             }
-        return self._contained_now
+        return self._cached_contained_types
 
-    def _about_another(self, found: FoundReference, target: Target, literal: object) -> bool:
-        if target.type != "Patient" or found.member not in ABOUT or not _ABOUT_PATH.fullmatch(found.path):
+    def _is_another_patient(self, reference: FoundReference, target: Target, literal: object) -> bool:
+        if (
+            target.type != "Patient"
+            or reference.member not in ABOUT
+            or not _ABOUT_PATH.fullmatch(reference.path)
+        ):
             return False
         if target.entry is not None:
             return target.entry != self._patient.index
         if isinstance(literal, str):
             conditional = _CONDITIONAL.fullmatch(literal)
             return conditional is None or not self._names_patient(conditional["query"])
-        identifier = found.value.get("identifier", {})
+        identifier = reference.value.get("identifier", {})
         pair = (identifier.get("system"), identifier.get("value"))
-        same_system = [known for known in self._identifiers if known[0] == pair[0]]
-        return bool(same_system) and pair not in same_system
+        same_system_identifiers = [
+            patient_identifier for patient_identifier in self._identifiers if patient_identifier[0] == pair[0]
+        ]
+        return bool(same_system_identifiers) and pair not in same_system_identifiers
 
     def _names_patient(self, query: str) -> bool:
         """Return whether a conditional reference searches for one of the patient's identifiers."""
-        wanted = [value for name, value in parse_qsl(query) if name == "identifier"]
-        return any(f"{system or ''}|{value}" in wanted for system, value in self._identifiers)
+        searched_identifiers = [value for name, value in parse_qsl(query) if name == "identifier"]
+        return any(f"{system or ''}|{value}" in searched_identifiers for system, value in self._identifiers)
 
-    def _problem(self, node: Node, found: FoundReference, code: str, reason: str) -> Problem:
-        return Problem(code, found.path, reason, node.index, node.full_url)
+    def _problem(self, node: Node, reference: FoundReference, code: str, reason: str) -> Problem:
+        return Problem(code, reference.path, reason, node.index, node.full_url)
 
 
-def _a(name: str) -> str:
+def _with_article(name: str) -> str:
     return f"{'an' if name[0] in 'AEIO' else 'a'} {name}"

@@ -1,4 +1,4 @@
-"""The addresses of resources that were written through the FHIR endpoint, and the marks that those records carry.
+"""The URLs of resources that were written through the FHIR endpoint, and the tags and extensions on those records.
 
 Each sender has its own base URL, so its ids cannot collide with another sender's. The host does not exist (RFC 2606).
 """

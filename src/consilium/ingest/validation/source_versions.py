@@ -1,4 +1,4 @@
-"""What a sender states about a version of a resource, so that versions are ordered independently of their arrival."""
+"""The sender's metadata about a resource version, which orders versions independently of their arrival."""
 
 from __future__ import annotations
 

@@ -80,8 +80,8 @@ class _Walk:
             return
         name = value.get("resourceType")
         if not isinstance(name, str) or name not in resource_types():
-            said = "is missing" if name is None else f"{shown(name)} is not a resource of FHIR R4"
-            self.fault(f"{path}.resourceType" if path else "resourceType", said)
+            reason = "is missing" if name is None else f"{shown(name)} is not a resource of FHIR R4"
+            self.fault(f"{path}.resourceType" if path else "resourceType", reason)
             return
         self.findings.resource_types.add(name)
         if contained and value.get("contained") is not None:
@@ -96,15 +96,15 @@ class _Walk:
         if not value:
             self.fault(path, "is an empty object")
             return
-        members, plain = kind.members, kind.plain
-        for name, item in value.items():
-            if name in plain and plain[name](item) is None:
+        members, primitive_checks = kind.members, kind.simple_validators
+        for name, member_value in value.items():
+            if name in primitive_checks and primitive_checks[name](member_value) is None:
                 continue
             element = members.get(name)
             if element is not None:
-                self._member(value, name, item, element, path, holder)
+                self._member(value, name, member_value, element, path, holder)
             elif name != "resourceType" or not kind.is_resource:
-                self._other_member(value, name, item, kind, path, holder)
+                self._other_member(value, name, member_value, kind, path, holder)
         if kind.required or kind.choices:
             self._groups(value, kind, path)
         if kind.name == "Extension" and not self._extension_holds_one(value):
@@ -119,11 +119,11 @@ class _Walk:
         for names, members in zip(kind.choices, kind.choice_members, strict=True):
             if len(members.intersection(value)) < 2:
                 continue
-            present = [name for name in names if name in value or "_" + name in value]
-            if len(present) > 1:
-                chosen = " and ".join(present[:3])
+            present_names = [name for name in names if name in value or "_" + name in value]
+            if len(present_names) > 1:
+                name_list = " and ".join(present_names[:3])
                 self.fault(
-                    f"{path}.{kind.members[names[0]].name}", f"is a choice of one type, but has {chosen}"
+                    f"{path}.{kind.members[names[0]].name}", f"is a choice of one type, but has {name_list}"
                 )
 
     def _extension_holds_one(self, value: Mapping[str, Any]) -> bool:
@@ -134,90 +134,96 @@ class _Walk:
         self,
         owner: Mapping[str, Any],
         name: str,
-        item: Any,
+        member_value: Any,
         element: ElementDefinition,
         path: str,
         holder: str,
     ) -> None:
-        where = f"{path}.{name}"
+        member_path = f"{path}.{name}"
         if not element.many:
-            if isinstance(item, list):
-                self.fault(where, "is a list, but may occur only once")
-            elif item is None:
-                self.fault(where, "is null")
+            if isinstance(member_value, list):
+                self.fault(member_path, "is a list, but may occur only once")
+            elif member_value is None:
+                self.fault(member_path, "is null")
             else:
-                self._value(item, element, name, where, holder)
+                self._value(member_value, element, name, member_path, holder)
             return
-        if not isinstance(item, list):
-            self.fault(where, "is not a list, but may repeat")
+        if not isinstance(member_value, list):
+            self.fault(member_path, "is not a list, but may repeat")
             return
-        if not item:
-            self.remark(where, "is an empty list")
+        if not member_value:
+            self.remark(member_path, "is an empty list")
             return
-        for position, single in enumerate(item):
-            place = f"{where}[{position}]"
-            if single is not None:
-                self._value(single, element, name, place, holder)
+        for position, repetition in enumerate(member_value):
+            repetition_path = f"{member_path}[{position}]"
+            if repetition is not None:
+                self._value(repetition, element, name, repetition_path, holder)
             elif not (
                 element.type in primitives.REASON
                 and isinstance(siblings := owner.get("_" + name), list)
                 and position < len(siblings)
                 and siblings[position] is not None
             ):
-                self.fault(place, "is null")
+                self.fault(repetition_path, "is null")
 
-    def _value(self, value: Any, element: ElementDefinition, name: str, where: str, holder: str) -> None:
+    def _value(self, value: Any, element: ElementDefinition, name: str, path: str, holder: str) -> None:
         if element.type in primitives.REASON:
             reason = primitives.REASON[element.type](value)
             if reason is not None and element.type == "id" and primitives.is_odd_id(value):
-                self.remark(where, reason)
+                self.remark(path, reason)
                 return
             if reason is None and element.binding is not None:
                 reason = binding_violation(value, element.type, element.binding)
             if reason is None and element.form is not None and not element.form.fullmatch(value):
                 reason = f"{shown(value)} is not a code of the form that {element.name} must have"
             if reason is not None:
-                self.fault(where, reason)
+                self.fault(path, reason)
             return
         if element.type == "Resource":
-            self.resource(value, where, contained=name == "contained")
+            self.resource(value, path, contained=name == "contained")
             return
-        self.object(value, self._types[element.type], where, holder)
+        self.object(value, self._types[element.type], path, holder)
         if not isinstance(value, dict):
             return
         if element.binding is not None:
             reason = binding_violation(value, element.type, element.binding)
             if reason is not None and has_code_of(value, element.type, element.binding):
-                self.remark(where, reason)
+                self.remark(path, reason)
             elif reason is not None:
-                self.fault(where, reason)
+                self.fault(path, reason)
         if element.type == "Reference":
-            found = FoundReference(where, name, holder, value, element.targets)
-            self.findings.references.append(found)
+            reference = FoundReference(path, name, holder, value, element.targets)
+            self.findings.references.append(reference)
 
     def _other_member(
-        self, owner: Mapping[str, Any], name: str, item: Any, kind: TypeDefinition, path: str, holder: str
+        self,
+        owner: Mapping[str, Any],
+        name: str,
+        member_value: Any,
+        kind: TypeDefinition,
+        path: str,
+        holder: str,
     ) -> None:
         """Validate a key that is not an element: either a primitive's `_name` extension or an unknown key."""
         element = kind.members.get(name[1:]) if name.startswith("_") else None
         if element is None or element.type not in primitives.REASON:
-            known = name if _MEMBER_NAME.fullmatch(name) else "?"
-            tell = self.remark if kind.name == "Meta" else self.fault
-            tell(f"{path}.{known}", f"{shown(name)} is not an element of {kind.name} in FHIR R4")
+            safe_name = name if _MEMBER_NAME.fullmatch(name) else "?"
+            report = self.remark if kind.name == "Meta" else self.fault
+            report(f"{path}.{safe_name}", f"{shown(name)} is not an element of {kind.name} in FHIR R4")
             return
-        where = f"{path}.{name}"
-        extra = self._types["Element"]
+        member_path = f"{path}.{name}"
+        element_type = self._types["Element"]
         if not element.many:
-            self.object(item, extra, where, holder)
+            self.object(member_value, element_type, member_path, holder)
             return
-        if not isinstance(item, list) or not item:
-            self.fault(where, "is not a non-empty list, although its element may repeat")
+        if not isinstance(member_value, list) or not member_value:
+            self.fault(member_path, "is not a non-empty list, although its element may repeat")
             return
         values = owner.get(name[1:])
-        if isinstance(values, list) and len(values) != len(item):
-            self.fault(where, "is not as long as the list of values")
-        for position, single in enumerate(item):
-            if single is not None:
-                self.object(single, extra, f"{where}[{position}]", holder)
+        if isinstance(values, list) and len(values) != len(member_value):
+            self.fault(member_path, "is not as long as the list of values")
+        for position, repetition in enumerate(member_value):
+            if repetition is not None:
+                self.object(repetition, element_type, f"{member_path}[{position}]", holder)
             elif not isinstance(values, list):
-                self.fault(f"{where}[{position}]", "is null, and so is its value")
+                self.fault(f"{member_path}[{position}]", "is null, and so is its value")

@@ -31,7 +31,7 @@ SENTENCES: Final[Mapping[str, str]] = {
     "log.lines_dropped": "{lines} log lines were dropped: the log was not being read, or the disk was full",
 }
 """The message template of each event. If a field is missing, the event is shown by its name instead."""
-OWN: Final = ("event", "level", "logger", "timestamp", "exception", "stack")
+STANDARD_FIELDS: Final = ("event", "level", "logger", "timestamp", "exception", "stack")
 KEY_CHARS: Final = 64
 """Values of this length (keys and digests) are shortened to SHORT_CHARS. The JSON format shows them in full."""
 SHORT_CHARS: Final = 12
@@ -48,8 +48,8 @@ def console_renderer(*, colours: bool) -> Callable[[WrappedLogger, str, EventDic
         if level in _COLOURS:
             text = text if sentence else f"{level}: {text}"
             text = f"\x1b[{_COLOURS[level]}m{text}\x1b[0m" if colours else text
-        raised = [str(event[name]) for name in ("exception", "stack") if event.get(name)]
-        return "\n".join([f"{_clock(event.get('timestamp'))}  {text}", *map(_printable, raised)])
+        tracebacks = [str(event[name]) for name in ("exception", "stack") if event.get(name)]
+        return "\n".join([f"{_clock(event.get('timestamp'))}  {text}", *map(_printable, tracebacks)])
 
     return render
 
@@ -66,21 +66,24 @@ def _sentence(event: Mapping[str, Any]) -> str:
     template = SENTENCES.get(str(event.get("event")))
     if template is None:
         return ""
-    peer = {"peer_name": f"node {_short(event['peer'])}"} if "peer" in event else {}
+    peer_fields = {"peer_name": f"node {_short(event['peer'])}"} if "peer" in event else {}
     try:
-        return template.format_map({**peer, **event})
+        return template.format_map({**peer_fields, **event})
     except KeyError:
         return ""
 
 
 def _columns(event: Mapping[str, Any]) -> str:
-    fields = (f"{name}={_short(value)}" for name, value in event.items() if name not in OWN)
+    fields = (f"{name}={_short(value)}" for name, value in event.items() if name not in STANDARD_FIELDS)
     return "  ".join([str(event.get("event", "")), *fields])
 
 
 def _printable(text: str) -> str:
     """Escape control characters, so that untrusted text cannot control the terminal."""
-    return "".join(one if one.isprintable() or one == "\n" else ascii(one)[1:-1] for one in text)
+    return "".join(
+        character if character.isprintable() or character == "\n" else ascii(character)[1:-1]
+        for character in text
+    )
 
 
 def _short(value: Any) -> str:

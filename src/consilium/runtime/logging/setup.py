@@ -65,7 +65,7 @@ def configure_logging(level: str = "info", style: str = "auto", stream: TextIO |
     `style` is `json`, `console`, or `auto`, which chooses `console` on a terminal. If `stream` is given, lines are
     written to it synchronously.
     """
-    chain: list[Any] = [
+    processors: list[Any] = [
         structlog.contextvars.merge_contextvars,
         structlog.stdlib.add_log_level,
         structlog.stdlib.add_logger_name,
@@ -82,7 +82,7 @@ def configure_logging(level: str = "info", style: str = "auto", stream: TextIO |
         else structlog.processors.JSONRenderer(sort_keys=False)
     )
     formatter = structlog.stdlib.ProcessorFormatter(
-        foreign_pre_chain=[structlog.stdlib.ExtraAdder(), *chain],
+        foreign_pre_chain=[structlog.stdlib.ExtraAdder(), *processors],
         processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, renderer],
     )
     handler = logging.StreamHandler(target) if stream is not None else _Handler(_own_writer())
@@ -95,7 +95,7 @@ def configure_logging(level: str = "info", style: str = "auto", stream: TextIO |
     structlog.configure(
         processors=[
             structlog.stdlib.filter_by_level,
-            *chain,
+            *processors,
             structlog.stdlib.ProcessorFormatter.wrap_for_formatter,
         ],
         logger_factory=structlog.stdlib.LoggerFactory(),
@@ -110,15 +110,17 @@ def log_uncaught() -> None:
     Python's default writes them to standard error and can block.
     """
 
-    def in_thread(failed: threading.ExceptHookArgs) -> None:
-        name = "" if failed.thread is None else failed.thread.name
-        _log.error("thread.failed", thread=name, exc_info=_exception(failed.exc_value, failed.exc_traceback))
+    def in_thread(hook_args: threading.ExceptHookArgs) -> None:
+        name = "" if hook_args.thread is None else hook_args.thread.name
+        _log.error(
+            "thread.failed", thread=name, exc_info=_exception(hook_args.exc_value, hook_args.exc_traceback)
+        )
 
-    def unraisable(failed: Any) -> None:
+    def unraisable(hook_args: Any) -> None:
         _log.error(
             "thread.failed",
             thread=threading.current_thread().name,
-            exc_info=_exception(failed.exc_value, failed.exc_traceback),
+            exc_info=_exception(hook_args.exc_value, hook_args.exc_traceback),
         )
 
     threading.excepthook = in_thread
@@ -150,7 +152,9 @@ def _own_writer() -> LogWriter:
             descriptor = None if None in (sys.stderr, sys.__stderr__) else sys.stderr.fileno()
         except (OSError, ValueError):  # closed, or not a file
             descriptor = None
-        _writer = LogWriter(descriptor, lambda missing: _log.warning("log.lines_dropped", lines=missing))
+        _writer = LogWriter(
+            descriptor, lambda dropped_count: _log.warning("log.lines_dropped", lines=dropped_count)
+        )
     return _writer
 
 
@@ -209,43 +213,45 @@ class _RepeatFilter(logging.Filter):
     def filter(self, record: logging.LogRecord) -> bool:
         """Return whether the record should be logged now."""
         event = record.msg
-        said = (
+        line_key = (
             sorted((name, repr(value)) for name, value in event.items() if name != "timestamp")
             if isinstance(event, dict)
             else (event, repr(record.args))
         )
         with self._lock:
-            unsaid = self._throttle.due(hash((record.name, str(said))))
-        if unsaid and isinstance(event, dict):
-            event["unsaid"] = unsaid
-        return unsaid is not None
+            suppressed_count = self._throttle.due(hash((record.name, str(line_key))))
+        if suppressed_count and isinstance(event, dict):
+            event["unsaid"] = suppressed_count
+        return suppressed_count is not None
 
 
 def redact(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
     """Redact secret fields and truncate long values (a structlog processor)."""
     # Names with a leading underscore are internal to structlog, and are removed before output.
     return {
-        name: value if name.startswith("_") else _field(name, value, DEPTH_MAX)
+        name: value if name.startswith("_") else _redact_field(name, value, DEPTH_MAX)
         for name, value in event.items()
     }
 
 
-_called: Final[dict[str, str]] = {}
+_names_by_id: Final[dict[str, str]] = {}
 
 
 def register_log_names(names: Mapping[bytes, str]) -> None:
     """Register the names of nodes and institutions, by key or id, for use in logs. Never register a patient."""
-    _called.update({one.hex(): sanitise_name(name) for one, name in names.items() if sanitise_name(name)})
+    _names_by_id.update(
+        {identifier.hex(): sanitise_name(name) for identifier, name in names.items() if sanitise_name(name)}
+    )
 
 
 def add_known_names(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
     """Add a `<field>_name` for each field that holds a known key or id (a structlog processor)."""
-    named: EventDict = {}
+    annotated_event: EventDict = {}
     for field, value in event.items():
-        named[field] = value
-        if isinstance(value, str) and value in _called:
-            named[f"{field}_name"] = _called[value]
-    return named
+        annotated_event[field] = value
+        if isinstance(value, str) and value in _names_by_id:
+            annotated_event[f"{field}_name"] = _names_by_id[value]
+    return annotated_event
 
 
 def is_secret(name: str) -> bool:
@@ -261,25 +267,25 @@ def is_secret(name: str) -> bool:
     return False
 
 
-def _field(name: str, value: Any, depth: int) -> Any:
+def _redact_field(name: str, value: Any, depth: int) -> Any:
     if is_secret(name):
         return REDACTED
     limit = TRACE_CHARS_MAX if name in ("exception", "stack") else TEXT_CHARS_MAX
-    return _plain(value, depth, limit)
+    return _to_loggable(value, depth, limit)
 
 
-def _plain(value: Any, depth: int, limit: int) -> Any:
+def _to_loggable(value: Any, depth: int, limit: int) -> Any:
     if isinstance(value, str):
         return value if len(value) <= limit else f"{value[:limit]}… ({len(value)} characters)"
     if value is None or isinstance(value, bool | int | float):
         return value
     if isinstance(value, bytes | bytearray | memoryview):
-        shown = bytes(value[:BYTES_SHOWN_MAX]).hex()
-        return shown if len(value) <= BYTES_SHOWN_MAX else f"{shown}… ({len(value)} bytes)"
+        hex_prefix = bytes(value[:BYTES_SHOWN_MAX]).hex()
+        return hex_prefix if len(value) <= BYTES_SHOWN_MAX else f"{hex_prefix}… ({len(value)} bytes)"
     if depth == 0:
         return f"<{type(value).__name__}>"
     if isinstance(value, Mapping):
-        return {str(name): _field(str(name), item, depth - 1) for name, item in value.items()}
+        return {str(name): _redact_field(str(name), item, depth - 1) for name, item in value.items()}
     if isinstance(value, list | tuple | set | frozenset):
-        return [_plain(item, depth - 1, limit) for item in value]
-    return _plain(str(value), depth, limit)
+        return [_to_loggable(item, depth - 1, limit) for item in value]
+    return _to_loggable(str(value), depth, limit)

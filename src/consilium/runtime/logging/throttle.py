@@ -12,8 +12,8 @@ from typing import Final
 
 from consilium.runtime.clock import stopwatch_s
 
-AGAIN_FIRST_S: Final = 600.0
-AGAIN_MAX_S: Final = 12 * 3_600.0
+FIRST_INTERVAL_S: Final = 600.0
+INTERVAL_MAX_S: Final = 12 * 3_600.0
 THROTTLED_KEYS_MAX: Final = 1_024
 """The most keys that are tracked. The least recently seen one is evicted first."""
 
@@ -21,49 +21,49 @@ THROTTLED_KEYS_MAX: Final = 1_024
 class _ThrottleState:
     """The throttling state of one key."""
 
-    __slots__ = ("due_s", "last_s", "left", "unsaid", "wait_s")
+    __slots__ = ("due_s", "last_s", "remaining_burst", "suppressed_count", "wait_s")
 
-    def __init__(self, now_s: float, left: int) -> None:
-        self.left = left
+    def __init__(self, now_s: float, remaining_burst: int) -> None:
+        self.remaining_burst = remaining_burst
         """How many more occurrences are logged without throttling."""
         self.last_s = now_s
-        self.wait_s = AGAIN_FIRST_S
-        self.due_s = now_s + AGAIN_FIRST_S
-        self.unsaid = 0
+        self.wait_s = FIRST_INTERVAL_S
+        self.due_s = now_s + FIRST_INTERVAL_S
+        self.suppressed_count = 0
 
 
 class LogThrottle:
-    """Throttles log messages by key, after the first `at_once` occurrences. It is not thread-safe.
+    """Throttles log messages by key, after the first `burst` occurrences. It is not thread-safe.
 
     A key is reset if it has not occurred for longer than its current interval.
     """
 
-    def __init__(self, at_once: int = 1, clock: Callable[[], float] = stopwatch_s) -> None:
-        self._at_once = at_once
+    def __init__(self, burst: int = 1, clock: Callable[[], float] = stopwatch_s) -> None:
+        self._burst = burst
         self._clock = clock
-        self._said: dict[Hashable, _ThrottleState] = {}
+        self._states_by_key: dict[Hashable, _ThrottleState] = {}
 
-    def due(self, matter: Hashable) -> int | None:
+    def due(self, key: Hashable) -> int | None:
         """Record an occurrence. Return None to suppress it, or else the number suppressed since it was last logged."""
         now_s = self._clock()
-        said = self._said.pop(matter, None)
-        if said is None or now_s - said.last_s > said.wait_s:
-            said = _ThrottleState(now_s, self._at_once)
-        self._said[matter] = said
-        if len(self._said) > THROTTLED_KEYS_MAX:
-            del self._said[next(iter(self._said))]
-        said.last_s = now_s
-        if said.left:
-            said.left -= 1
+        state = self._states_by_key.pop(key, None)
+        if state is None or now_s - state.last_s > state.wait_s:
+            state = _ThrottleState(now_s, self._burst)
+        self._states_by_key[key] = state
+        if len(self._states_by_key) > THROTTLED_KEYS_MAX:
+            del self._states_by_key[next(iter(self._states_by_key))]
+        state.last_s = now_s
+        if state.remaining_burst:
+            state.remaining_burst -= 1
             return 0
-        if now_s < said.due_s:
-            said.unsaid += 1
+        if now_s < state.due_s:
+            state.suppressed_count += 1
             return None
-        unsaid, said.unsaid = said.unsaid, 0
-        said.wait_s = min(2 * said.wait_s, AGAIN_MAX_S)
-        said.due_s = now_s + said.wait_s
-        return unsaid
+        suppressed_count, state.suppressed_count = state.suppressed_count, 0
+        state.wait_s = min(2 * state.wait_s, INTERVAL_MAX_S)
+        state.due_s = now_s + state.wait_s
+        return suppressed_count
 
-    def over(self, matter: Hashable) -> None:
+    def reset(self, key: Hashable) -> None:
         """Reset a key, so that its next occurrence is logged immediately."""
-        self._said.pop(matter, None)
+        self._states_by_key.pop(key, None)

@@ -51,7 +51,7 @@ class LogWriter:
     def __init__(
         self,
         descriptor: int | None,
-        recovered: Callable[[int], object] = lambda missing: None,
+        recovered: Callable[[int], object] = lambda dropped_count: None,
         *,
         waiting_bytes_max: int = WAITING_BYTES_MAX,
     ) -> None:
@@ -66,8 +66,8 @@ class LogWriter:
         self._since_s: float | None = None
         """When the thread started its current write."""
         self._error = "" if descriptor is not None else "standard error is closed"
-        self._dropped = self._missing = 0
-        self._torn = False
+        self._dropped = self._unreported_drops = 0
+        self._is_line_partial = False
         threading.Thread(target=self._run, name="log", daemon=True).start()
 
     def put(self, line: str) -> None:
@@ -76,7 +76,7 @@ class LogWriter:
         with self._changed:
             if self._descriptor is None or self._waiting_bytes + len(raw) > self._waiting_bytes_max:
                 self._dropped += 1
-                self._missing += 1
+                self._unreported_drops += 1
                 return
             self._waiting.append(raw)
             self._waiting_bytes += len(raw)
@@ -100,11 +100,11 @@ class LogWriter:
     def state(self) -> LogState:
         """Return the number of dropped lines and the current problem."""
         with self._changed:
-            problem, since_s, waiting = self._error, self._since_s, len(self._waiting)
-            dropped = self._dropped
+            problem, since_s, queued_count = self._error, self._since_s, len(self._waiting)
+            dropped_count = self._dropped
         if since_s is not None and (stuck_s := stopwatch_s() - since_s) >= STUCK_S:
-            problem = f"the log has not been read for {stuck_s:.0f} s; {waiting + 1} lines are waiting"
-        return LogState(dropped, problem)
+            problem = f"the log has not been read for {stuck_s:.0f} s; {queued_count + 1} lines are waiting"
+        return LogState(dropped_count, problem)
 
     # The methods below run in the writer thread.
 
@@ -118,7 +118,7 @@ class LogWriter:
                 self._waiting_bytes -= len(raw or b"")
                 self._since_s = stopwatch_s()
             if raw is None:
-                self._open_anew()
+                self._reopen_file()
                 continue
             try:
                 self._write(raw)
@@ -129,34 +129,36 @@ class LogWriter:
                 with self._changed:
                     self._error = getattr(error, "strerror", None) or str(error)
                     self._dropped += 1
-                    self._missing += 1
+                    self._unreported_drops += 1
                 continue
             with self._changed:
                 self._error = ""
-                missing = 0 if self._waiting else self._missing
-                self._missing -= missing
-            if missing:
-                self._recovered(missing)
+                unreported_drops = 0 if self._waiting else self._unreported_drops
+                self._unreported_drops -= unreported_drops
+            if unreported_drops:
+                self._recovered(unreported_drops)
 
     def _write(self, raw: bytes) -> None:
         if self._descriptor is None:
             return
-        left = memoryview(b"\n" + raw if self._torn else raw)
-        while left:
+        remaining_bytes = memoryview(b"\n" + raw if self._is_line_partial else raw)
+        while remaining_bytes:
             try:
-                written = os.write(self._descriptor, left)
+                written_count = os.write(self._descriptor, remaining_bytes)
             except BlockingIOError:  # another process that shares the descriptor made it non-blocking
                 select.select([], [self._descriptor], [])
                 continue
-            left = left[written:]
-            self._torn = bool(left)
+            remaining_bytes = remaining_bytes[written_count:]
+            self._is_line_partial = bool(remaining_bytes)
 
-    def _open_anew(self) -> None:
+    def _reopen_file(self) -> None:
         """Reopen the log's original path, so that a rotated file is left alone and a new one is started."""
         if self._path is None or self._descriptor is None:
             return
         try:
-            fresh = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, LOG_MODE)
+            new_descriptor = os.open(
+                self._path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, LOG_MODE
+            )
         except OSError as error:
             with self._changed:
                 self._error = f"{self._path} cannot be opened: {error.strerror}"
@@ -164,10 +166,10 @@ class LogWriter:
         try:
             with contextlib.suppress(OSError):
                 if os.path.sameopenfile(self._descriptor, STANDARD_OUTPUT):
-                    os.dup2(fresh, STANDARD_OUTPUT)
-            os.dup2(fresh, self._descriptor)
+                    os.dup2(new_descriptor, STANDARD_OUTPUT)
+            os.dup2(new_descriptor, self._descriptor)
         finally:
-            os.close(fresh)
+            os.close(new_descriptor)
 
 
 def path_of(descriptor: int) -> str | None:
@@ -176,8 +178,8 @@ def path_of(descriptor: int) -> str | None:
         if not stat.S_ISREG(os.fstat(descriptor).st_mode):
             return None
         if sys.platform == "darwin":
-            found = fcntl.fcntl(descriptor, _F_GETPATH, bytes(_PATH_BYTES))
-            return os.fsdecode(found.partition(b"\0")[0])
+            path_buffer = fcntl.fcntl(descriptor, _F_GETPATH, bytes(_PATH_BYTES))
+            return os.fsdecode(path_buffer.partition(b"\0")[0])
         path = os.readlink(f"/proc/self/fd/{descriptor}")
         return path if os.path.samestat(os.stat(path), os.fstat(descriptor)) else None
     except OSError:

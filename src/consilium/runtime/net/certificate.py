@@ -19,7 +19,7 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.files import FileVersion, change_marker
 from consilium.runtime.periodic import Tolerance, periodically
 
-LOOK_EVERY_S: Final = 2.0
+POLL_INTERVAL_S: Final = 2.0
 
 _log = structlog.get_logger("rpc")
 
@@ -37,8 +37,8 @@ class Certificate:
         self.problem = ""
         """Why the current files could not be loaded, or empty if they are in use."""
         try:
-            self._taken: list[FileVersion] | None = self._marks()
-            self._seen = self._taken
+            self._loaded_versions: list[FileVersion] | None = self._file_versions()
+            self._polled_versions = self._loaded_versions
             self.context: ssl.SSLContext = self._load()
         except (OSError, ValueError) as error:  # an SSLError is an OSError
             raise Refused("config.invalid_value", f"[{section}] tls_certificate, tls_key: {error}") from None
@@ -47,9 +47,9 @@ class Certificate:
         """Load these files immediately. If that fails, the previous certificate stays in use and `watch` retries."""
         if self._files != (chain, key):
             self._files = (chain, key)
-            self._taken = None
+            self._loaded_versions = None
         with contextlib.suppress(OSError, ValueError):  # `look` hits the same error and reports it
-            self._seen = self._marks()
+            self._polled_versions = self._file_versions()
         self.look()
 
     async def watch(self) -> None:
@@ -59,35 +59,35 @@ class Certificate:
         """
         tolerance = Tolerance((OSError,))  # The thread queue is full, and the next poll follows soon.
         await periodically(
-            LOOK_EVERY_S, lambda: asyncio.to_thread(self.look), wait_first=True, tolerance=tolerance
+            POLL_INTERVAL_S, lambda: asyncio.to_thread(self.look), wait_first=True, tolerance=tolerance
         )
 
     def look(self) -> None:
         """Reload the files if they have changed and have been stable since the previous poll."""
         try:
-            marks = self._marks()
-            if marks == self._taken:
-                self._say("")
+            file_versions = self._file_versions()
+            if file_versions == self._loaded_versions:
+                self._report_problem("")
                 return
-            if marks != self._seen:
-                self._seen = marks
+            if file_versions != self._polled_versions:
+                self._polled_versions = file_versions
                 return
             context = self._load()
-            if self._marks() != marks:
+            if self._file_versions() != file_versions:
                 return  # the files changed while they were being read
         except (OSError, ValueError) as error:
-            self._say(str(error) or type(error).__name__)
+            self._report_problem(str(error) or type(error).__name__)
             return
-        self.context, self._taken = context, marks
+        self.context, self._loaded_versions = context, file_versions
         _log.info("rpc.certificate_renewed", file=self._files[0])
-        self._say("")
+        self._report_problem("")
 
-    def _say(self, problem: str) -> None:
+    def _report_problem(self, problem: str) -> None:
         if problem and problem != self.problem:
             _log.warning("rpc.certificate_not_taken", files=self._files, problem=problem)
         self.problem = problem
 
-    def _marks(self) -> list[FileVersion]:
+    def _file_versions(self) -> list[FileVersion]:
         return [change_marker(Path(file)) for file in (*self._files, self._clients) if file]
 
     def _load(self) -> ssl.SSLContext:

@@ -27,49 +27,56 @@ class ConnectionSlots(Generic[Caller]):
 
     def __init__(
         self,
-        places_max: int,
+        slots_max: int,
         per_host_max: int,
         fair: int,
         choose: Callable[[Sequence[Caller]], Caller],
     ) -> None:
-        self._places_max = places_max
+        self._slots_max = slots_max
         self._per_host_max = per_host_max
         self._fair = fair
         self._choose = choose
         self._host_of: dict[Caller, str] = {}
-        self._inside: dict[str, set[Caller]] = {}
+        self._callers_by_host: dict[str, set[Caller]] = {}
 
     def __len__(self) -> int:
         return len(self._host_of)
 
-    def enter(self, address: str, newcomer: Caller) -> Caller | None:
+    def enter(self, address: str, new_caller: Caller) -> Caller | None:
         """Give a new connection a slot, and return the connection that was evicted for it, if any."""
         host = address_group(address)
-        gone: Caller | None = None
-        if len(self._inside.get(host, ())) >= self._per_host_max:
-            gone = self._choose(list(self._inside[host]))
-        elif len(self) >= self._places_max:
-            gone = self._choose(self._crowd(host))
-        if gone is not None:
-            self.leave(gone)
-        self._host_of[newcomer] = host
-        self._inside.setdefault(host, set()).add(newcomer)
-        return gone
+        evicted_caller: Caller | None = None
+        if len(self._callers_by_host.get(host, ())) >= self._per_host_max:
+            evicted_caller = self._choose(list(self._callers_by_host[host]))
+        elif len(self) >= self._slots_max:
+            evicted_caller = self._choose(self._eviction_candidates(host))
+        if evicted_caller is not None:
+            self.leave(evicted_caller)
+        self._host_of[new_caller] = host
+        self._callers_by_host.setdefault(host, set()).add(new_caller)
+        return evicted_caller
 
     def leave(self, caller: Caller) -> None:
         """Release a slot. Does nothing if it was already released."""
         host = self._host_of.pop(caller, None)
         if host is not None:
-            self._inside[host].discard(caller)
-            if not self._inside[host]:
-                del self._inside[host]
+            self._callers_by_host[host].discard(caller)
+            if not self._callers_by_host[host]:
+                del self._callers_by_host[host]
 
-    def _crowd(self, newcomers: str) -> list[Caller]:
+    def _eviction_candidates(self, new_host: str) -> list[Caller]:
         """Return the eviction candidates: the connections of the most loaded hosts, counting the new connection."""
-        held = {host: max(self._fair, len(inside)) for host, inside in self._inside.items()}
-        held[newcomers] = max(self._fair, len(self._inside.get(newcomers, ())) + 1)
-        most = max(held.values())
-        return [caller for host, inside in self._inside.items() if held[host] == most for caller in inside]
+        load_by_host = {
+            host: max(self._fair, len(callers)) for host, callers in self._callers_by_host.items()
+        }
+        load_by_host[new_host] = max(self._fair, len(self._callers_by_host.get(new_host, ())) + 1)
+        highest_load = max(load_by_host.values())
+        return [
+            caller
+            for host, callers in self._callers_by_host.items()
+            if load_by_host[host] == highest_load
+            for caller in callers
+        ]
 
 
 def address_group(address: str) -> str:

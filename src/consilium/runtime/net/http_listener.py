@@ -35,73 +35,73 @@ class HttpListener:
         self._server = server
         self.certificate = certificate
         """The certificate for new connections. Open connections keep theirs."""
-        self._door = PortListener("rpc", host, port)
-        self.port: int = self._door.port
-        self._places: ConnectionSlots[_Task] = ConnectionSlots(
+        self._port_listener = PortListener("rpc", host, port)
+        self.port: int = self._port_listener.port
+        self._slots: ConnectionSlots[_Task] = ConnectionSlots(
             OPENING_MAX, OPENING_MAX, OPENING_FAIR, self._choose
         )
-        self._opening: dict[_Task, sockets.socket] = {}
+        self._sockets_by_task: dict[_Task, sockets.socket] = {}
         """The sockets that no transport owns yet. They are closed when their tasks are cancelled."""
-        self._silent: dict[object, asyncio.Future[None]] = {}
+        self._first_requests: dict[object, asyncio.Future[None]] = {}
         """A future per aiohttp protocol, which completes when its first request arrives."""
-        self._accepting: _Task | None = None
+        self._accept_task: _Task | None = None
 
     def open(self) -> None:
         """Start accepting connections."""
-        self._accepting = asyncio.create_task(self._door.run(self._let_in), name="rpc.accept")
+        self._accept_task = asyncio.create_task(self._port_listener.run(self._admit), name="rpc.accept")
 
     async def close(self) -> None:
         """Stop accepting, and close the connections that have not sent a request yet."""
-        tasks = [*self._opening, *([self._accepting] if self._accepting is not None else [])]
+        tasks = [*self._sockets_by_task, *([self._accept_task] if self._accept_task is not None else [])]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        self._door.close()
+        self._port_listener.close()
 
-    def heard(self, protocol: object) -> None:
+    def record_request(self, protocol: object) -> None:
         """Record that a request has arrived on a connection."""
-        spoke = self._silent.get(protocol)
-        if spoke is not None and not spoke.done():
-            spoke.set_result(None)
+        first_request = self._first_requests.get(protocol)
+        if first_request is not None and not first_request.done():
+            first_request.set_result(None)
 
     @property
     def silent(self) -> int:
         """The number of connections that have not sent a complete first request."""
-        return len(self._opening)
+        return len(self._sockets_by_task)
 
-    def _let_in(self, raw: sockets.socket, host: str) -> None:
-        task = asyncio.create_task(self._open(raw), name="rpc.open")
-        self._opening[task] = raw
-        task.add_done_callback(self._opened)
-        if (displaced := self._places.enter(host, task)) is not None:
-            displaced.cancel()
+    def _admit(self, client_socket: sockets.socket, host: str) -> None:
+        task = asyncio.create_task(self._open(client_socket), name="rpc.open")
+        self._sockets_by_task[task] = client_socket
+        task.add_done_callback(self._release_slot)
+        if (evicted_task := self._slots.enter(host, task)) is not None:
+            evicted_task.cancel()
 
-    def _opened(self, task: _Task) -> None:
-        self._places.leave(task)
-        raw = self._opening.pop(task)
-        if task.cancelled() and raw.fileno() >= 0:
-            raw.close()
+    def _release_slot(self, task: _Task) -> None:
+        self._slots.leave(task)
+        client_socket = self._sockets_by_task.pop(task)
+        if task.cancelled() and client_socket.fileno() >= 0:
+            client_socket.close()
 
-    async def _open(self, raw: sockets.socket) -> None:
+    async def _open(self, client_socket: sockets.socket) -> None:
         protocol = self._server()
-        spoke = self._silent[protocol] = asyncio.get_running_loop().create_future()
+        first_request = self._first_requests[protocol] = asyncio.get_running_loop().create_future()
         transport: asyncio.Transport | None = None
         try:
             async with asyncio.timeout(OPENING_TIMEOUT_S):
                 tls = self.certificate.context if self.certificate is not None else None
                 transport, _ = await asyncio.get_running_loop().connect_accepted_socket(
-                    lambda: protocol, raw, ssl=tls
+                    lambda: protocol, client_socket, ssl=tls
                 )
-                await spoke
+                await first_request
         except (TimeoutError, OSError):
             abort_transport(transport)
         except asyncio.CancelledError:
             abort_transport(transport)
             raise
         finally:
-            del self._silent[protocol]
+            del self._first_requests[protocol]
 
     def _choose(self, callers: Sequence[_Task]) -> _Task:
         """Choose a connection to evict: one that is already closed, or else a random one."""
-        gone = [task for task in callers if self._opening[task].fileno() < 0]
-        return (gone or [random.choice(callers)])[0]
+        closed_tasks = [task for task in callers if self._sockets_by_task[task].fileno() < 0]
+        return (closed_tasks or [random.choice(callers)])[0]

@@ -25,7 +25,10 @@ LOOPBACK: Final = "localhost"
 BOTH_FAMILIES: Final = {ANY_ADDRESS: ("0.0.0.0", "::"), LOOPBACK: ("127.0.0.1", "::1")}
 BACKLOG: Final = 128
 ACCEPTS_PER_TURN_MAX: Final = 16
-"""Several connections are accepted per loop iteration, so that a flood does not fill the backlog of a busy loop."""
+"""The maximum number of connections accepted per event loop iteration.
+
+Accepting several at once keeps a flood from filling the backlog while the loop is busy.
+"""
 ACCEPT_PAUSE_S: Final = 0.5
 """How long to pause after running out of file descriptors."""
 PORTS_TRIED_MAX: Final = 16
@@ -60,9 +63,9 @@ def addresses_of(host: str) -> list[tuple[sockets.AddressFamily, str]]:
     with contextlib.suppress(ValueError):  # skip DNS for an IP address, because the resolver may hang
         family = sockets.AF_INET if ipaddress.ip_address(host).version == 4 else sockets.AF_INET6
         return [(family, host)]
-    found = sockets.getaddrinfo(host, None, type=sockets.SOCK_STREAM, flags=sockets.AI_PASSIVE)
-    addresses = {(family, str(place[0])) for family, _, _, _, place in found}
-    return sorted(addresses, key=lambda one: (one[0] != sockets.AF_INET, one[1]))
+    address_infos = sockets.getaddrinfo(host, None, type=sockets.SOCK_STREAM, flags=sockets.AI_PASSIVE)
+    addresses = {(family, str(socket_address[0])) for family, _, _, _, socket_address in address_infos}
+    return sorted(addresses, key=lambda address: (address[0] != sockets.AF_INET, address[1]))
 
 
 def listen(host: str, port: int) -> list[sockets.socket]:
@@ -71,37 +74,37 @@ def listen(host: str, port: int) -> list[sockets.socket]:
     Raises OSError if the port is in use, or if none of the addresses belongs to this machine.
     """
     addresses = addresses_of(host)
-    for left in reversed(range(PORTS_TRIED_MAX)):
-        opened: list[sockets.socket] = []
+    for remaining_attempts in reversed(range(PORTS_TRIED_MAX)):
+        listeners: list[sockets.socket] = []
         try:
-            _open(addresses, port, opened)
+            _open(addresses, port, listeners)
         except OSError as error:
-            for one in opened:
-                one.close()
-            if port or not opened or error.errno != errno.EADDRINUSE or not left:
+            for listener in listeners:
+                listener.close()
+            if port or not listeners or error.errno != errno.EADDRINUSE or not remaining_attempts:
                 raise
         else:
-            return opened
-    raise OSError(errno.EADDRINUSE, "no port is free in both families")
+            return listeners
+    raise OSError(errno.EADDRINUSE, "no port is free on both IPv4 and IPv6")
 
 
 def _open(
-    addresses: Sequence[tuple[sockets.AddressFamily, str]], port: int, opened: list[sockets.socket]
+    addresses: Sequence[tuple[sockets.AddressFamily, str]], port: int, listeners: list[sockets.socket]
 ) -> None:
-    absent: OSError | None = None
+    absent_error: OSError | None = None
     for family, address in addresses:
-        place = (address, opened[0].getsockname()[1] if opened else port)
+        socket_address = (address, listeners[0].getsockname()[1] if listeners else port)
         try:
-            one = sockets.create_server(place, family=family, backlog=BACKLOG)
+            listener = sockets.create_server(socket_address, family=family, backlog=BACKLOG)
         except OSError as error:
             if error.errno not in ABSENT:
                 raise
-            absent = error
+            absent_error = error
         else:
-            one.setblocking(False)
-            opened.append(one)
-    if not opened and absent is not None:
-        raise absent
+            listener.setblocking(False)
+            listeners.append(listener)
+    if not listeners and absent_error is not None:
+        raise absent_error
 
 
 class PortListener:
@@ -113,7 +116,7 @@ class PortListener:
         self._sockets = listen(host, port)
         self.port: int = self._sockets[0].getsockname()[1]
 
-    async def run(self, let_in: AcceptCallback) -> None:
+    async def run(self, on_accept: AcceptCallback) -> None:
         """Accept connections until cancelled.
 
         This uses reader callbacks, because `sock_accept` can leak a connection if it is cancelled at the wrong
@@ -121,37 +124,37 @@ class PortListener:
         """
         loop = asyncio.get_running_loop()
         while True:
-            failed: asyncio.Future[OSError] = loop.create_future()
-            for one in self._sockets:
-                loop.add_reader(one, self._accept, one, let_in, failed)
+            accept_failure: asyncio.Future[OSError] = loop.create_future()
+            for listener in self._sockets:
+                loop.add_reader(listener, self._accept, listener, on_accept, accept_failure)
             try:
-                error = await failed
+                error = await accept_failure
             finally:
-                for one in self._sockets:
-                    loop.remove_reader(one)
-            if (unsaid := self._throttle.due(error.errno)) is not None:
+                for listener in self._sockets:
+                    loop.remove_reader(listener)
+            if (suppressed_count := self._throttle.due(error.errno)) is not None:
                 import structlog  # imported late, because commands use this module without logging
 
                 log = structlog.get_logger("consilium.door")
-                log.warning(f"{self._name}.accept_failed", error=str(error), unsaid=unsaid)
+                log.warning(f"{self._name}.accept_failed", error=str(error), unsaid=suppressed_count)
             await asyncio.sleep(ACCEPT_PAUSE_S)
 
     def close(self) -> None:
         """Close the sockets. `run` must have ended first."""
-        for one in self._sockets:
-            one.close()
+        for listener in self._sockets:
+            listener.close()
 
     def _accept(
-        self, listening: sockets.socket, let_in: AcceptCallback, failed: asyncio.Future[OSError]
+        self, listener: sockets.socket, on_accept: AcceptCallback, accept_failure: asyncio.Future[OSError]
     ) -> None:
         for _ in range(ACCEPTS_PER_TURN_MAX):
             try:
-                raw, name = listening.accept()
+                client_socket, client_address = listener.accept()
             except (BlockingIOError, InterruptedError, ConnectionAbortedError):
                 return
             except OSError as error:  # out of descriptors
-                if not failed.done():
-                    failed.set_result(error)
+                if not accept_failure.done():
+                    accept_failure.set_result(error)
                 return
-            raw.setblocking(False)
-            let_in(raw, str(name[0]))
+            client_socket.setblocking(False)
+            on_accept(client_socket, str(client_address[0]))

@@ -35,7 +35,7 @@ class Reservation:
         except OSError:
             self.release()
             raise
-        self.ports: tuple[int, ...] = tuple(held.getsockname()[1] for held in self._sockets)
+        self.ports: tuple[int, ...] = tuple(bound_socket.getsockname()[1] for bound_socket in self._sockets)
 
     def yield_to_nodes(self) -> None:
         """Allow nodes to listen on the ports, releasing them if the system cannot share a reservation."""
@@ -57,28 +57,28 @@ class Reservation:
 
 
 @contextlib.contextmanager
-def reserve_node_ports(places: Iterable[tuple[str, int]]) -> Iterator[None]:
+def reserve_node_ports(addresses: Iterable[tuple[str, int]]) -> Iterator[None]:
     """Reserve the nodes' ports while they start, so that no outgoing connection takes one.
 
     A port that cannot be reserved is skipped; the node reports the conflict when it starts.
     """
     with contextlib.ExitStack() as stack:
-        for host, port in places if SHARES_RESERVED else ():
+        for host, port in addresses if SHARES_RESERVED else ():
             with contextlib.suppress(OSError):
                 stack.enter_context(bound(host, port))
         yield
 
 
 @contextlib.contextmanager
-def reserve_port(host: str, wanted: int) -> Iterator[int]:
+def reserve_port(host: str, preferred_port: int) -> Iterator[int]:
     """Reserve a port on all of a host's addresses for a process that starts in the block.
 
-    Yields `wanted`, or a free port if that is 0 or in use. Yields 0 if none is found, so that the process chooses
+    Yields `preferred_port`, or a free port if that is 0 or in use. Yields 0 if none is found, so that the process chooses
     its own.
     """
-    for asked in (wanted, *[0] * PORTS_TRIED_MAX):
+    for requested_port in (preferred_port, *[0] * PORTS_TRIED_MAX):
         with contextlib.ExitStack() as stack:
-            port = asked
+            port = requested_port
             try:
                 for _, address in addresses_of(host):
                     try:
@@ -98,14 +98,14 @@ def reserve_port(host: str, wanted: int) -> Iterator[int]:
 def bound(host: str, port: int) -> socket.socket:
     """Return a socket that is bound to a port without listening. Raises OSError if the port is in use."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    held = socket.socket(family, socket.SOCK_STREAM)
+    bound_socket = socket.socket(family, socket.SOCK_STREAM)
     try:
-        held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        held.bind((host, port))
+        bound_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        bound_socket.bind((host, port))
     except OSError:
-        held.close()
+        bound_socket.close()
         raise
-    return held
+    return bound_socket
 
 
 def is_free(host: str, port: int) -> bool:
@@ -131,10 +131,17 @@ def is_local_host(host: str) -> bool:
     return False
 
 
-def first_free(host: str, port: int, besides: Collection[int] = ()) -> int:
-    """Return the first free port from `port` upwards that is not in `besides`.
+def first_free(host: str, port: int, excluded_ports: Collection[int] = ()) -> int:
+    """Return the first free port from `port` upwards that is not in `excluded_ports`.
 
     If none is found within TRIED_MAX, return `port`; the node reports the conflict when it starts.
     """
-    reach = range(port, port + TRIED_MAX)
-    return next((one for one in reach if one not in besides and is_free(host, one)), port)
+    port_range = range(port, port + TRIED_MAX)
+    return next(
+        (
+            candidate_port
+            for candidate_port in port_range
+            if candidate_port not in excluded_ports and is_free(host, candidate_port)
+        ),
+        port,
+    )

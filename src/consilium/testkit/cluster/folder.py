@@ -146,32 +146,36 @@ def create_cluster(
         Refused: `founding.folder_taken`, `founding.bad_cards`, `founding.bad_terms`, `config.*` or `clock.*`.
     """
     if not 1 <= nodes <= VALIDATORS_MAX:
-        raise Refused("founding.bad_cards", f"{nodes} nodes; a network has 1 to {VALIDATORS_MAX}")
+        raise Refused("founding.bad_cards", f"a network needs 1 to {VALIDATORS_MAX} nodes, not {nodes}")
     founding.make_empty(folder)
-    building = folder.parent / f".{folder.name}.{secrets.token_hex(4)}"
-    building.mkdir(mode=0o700)
+    staging_folder = folder.parent / f".{folder.name}.{secrets.token_hex(4)}"
+    staging_folder.mkdir(mode=0o700)
     try:
-        with Reservation(0 if hosts or ports or places else 2 * nodes) as reserved:
-            chosen = places or _places(nodes, hosts, ports or reserved.ports, settings or {})
-            _build(building, network, chosen, decided, names, begins_ms, progress)
-        building.rename(folder)
+        with Reservation(0 if hosts or ports or places else 2 * nodes) as reservation:
+            endpoints = places or _default_endpoints(nodes, hosts, ports or reservation.ports, settings or {})
+            _build(staging_folder, network, endpoints, decided, names, begins_ms, progress)
+        staging_folder.rename(folder)
     except BaseException:
-        shutil.rmtree(building, ignore_errors=True)
+        shutil.rmtree(staging_folder, ignore_errors=True)
         raise
     return open_cluster(folder)
 
 
 def open_cluster(folder: Path) -> list[NodeFolder]:
     """Return the nodes in a cluster's folder. Raises Refused `cluster.missing`."""
-    found = {path.name: path for path in folder.glob("node-*") if (path / CONFIG_FILE).is_file()}
-    nodes = [NodeFolder(index, folder / f"node-{index}") for index in range(len(found))]
-    if not nodes or not (folder / GENESIS_FILE).is_file() or any(node.name not in found for node in nodes):
+    paths_by_name = {path.name: path for path in folder.glob("node-*") if (path / CONFIG_FILE).is_file()}
+    nodes = [NodeFolder(index, folder / f"node-{index}") for index in range(len(paths_by_name))]
+    if (
+        not nodes
+        or not (folder / GENESIS_FILE).is_file()
+        or any(node.name not in paths_by_name for node in nodes)
+    ):
         raise Refused("cluster.missing", str(folder))
     return nodes
 
 
 def cluster_genesis(folder: Path) -> Genesis:
-    """The cluster's genesis document."""
+    """Return the cluster's genesis document."""
     return founding.read_genesis(folder / GENESIS_FILE)
 
 
@@ -190,44 +194,46 @@ async def start_cluster(
         Refused: `cluster.node_died` or `cluster.not_ready`, with the node's name and the end of its log.
     """
     nodes = open_cluster(folder)
-    chosen = [node for node in nodes if only is None or node.index in only]
-    starting = [node for node in chosen if node.running() is None]
-    await asyncio.to_thread(_settle_ports, nodes, starting)
+    selected_nodes = [node for node in nodes if only is None or node.index in only]
+    stopped_nodes = [node for node in selected_nodes if node.running() is None]
+    await asyncio.to_thread(_reassign_taken_ports, nodes, stopped_nodes)
     async with entered(
-        lambda: reserve_node_ports([one for node in starting for one in _ports(node.config())])
+        lambda: reserve_node_ports([address for node in stopped_nodes for address in _ports(node.config())])
     ):
-        await _start_all(folder, starting, timeout_s, progress)
-    return starting
+        await _start_all(folder, stopped_nodes, timeout_s, progress)
+    return stopped_nodes
 
 
 async def _start_all(
-    folder: Path, starting: Sequence[NodeFolder], timeout_s: float, progress: Callable[[str], None]
+    folder: Path, nodes: Sequence[NodeFolder], timeout_s: float, progress: Callable[[str], None]
 ) -> None:
     async def statuses() -> list[readiness.Status]:
-        return [one.status for one in await cluster_status(folder) if one.status is not None]
+        return [report.status for report in await cluster_status(folder) if report.status is not None]
 
-    marks: dict[int, ProcessMark] = {}
+    processes_by_index: dict[int, ProcessMark] = {}
     try:
-        for node in starting:
+        for node in nodes:
             forget_ports(node.config())
-            marks[node.index] = processes.start_node(
+            processes_by_index[node.index] = processes.start_node(
                 node.path, owned=False, environment=clock_environment(folder, node.config())
             ).mark
-        progress(f"{len(starting)} {'process' if len(starting) == 1 else 'processes'} started")
+        progress(f"{len(nodes)} {'process' if len(nodes) == 1 else 'processes'} started")
         async with asyncio.timeout(timeout_s):
-            for node in starting:
-                await wait_healthy(node, marks[node.index])
+            for node in nodes:
+                await wait_healthy(node, processes_by_index[node.index])
                 progress(f"{node.name} is ready")
         await readiness.wait_connected(statuses)
     except BaseException as error:
         await asyncio.shield(
-            _end_all([(node, marks[node.index]) for node in starting if node.index in marks])
+            _end_all(
+                [(node, processes_by_index[node.index]) for node in nodes if node.index in processes_by_index]
+            )
         )
         if isinstance(error, TimeoutError):
-            slow = next((node for node in starting if not _has_recorded_ports(node.config())), starting[0])
-            tail = processes.log_tail(slow.path)
+            slow_node = next((node for node in nodes if not _has_recorded_ports(node.config())), nodes[0])
+            tail = processes.log_tail(slow_node.path)
             raise Refused(
-                "cluster.not_ready", f"{slow.name} is not healthy after {timeout_s:g} s\n{tail}"
+                "cluster.not_ready", f"{slow_node.name} is not healthy after {timeout_s:g} s\n{tail}"
             ) from None
         raise
 
@@ -239,9 +245,9 @@ async def stop_cluster(
 
     Return each node with a flag that is true if it stopped gracefully.
     """
-    chosen = [node for node in open_cluster(folder) if only is None or node.index in only]
-    pairs = [(node, mark) for node in chosen if (mark := node.running()) is not None]
-    return await _end_all(pairs, timeout_s)
+    selected_nodes = [node for node in open_cluster(folder) if only is None or node.index in only]
+    running_nodes = [(node, process) for node in selected_nodes if (process := node.running()) is not None]
+    return await _end_all(running_nodes, timeout_s)
 
 
 async def cluster_status(folder: Path) -> list[NodeReport]:
@@ -264,10 +270,10 @@ def cluster_clock(folder: Path) -> ForwardClock:
 async def reach_time(folder: Path, time_ms: int, timeout_s: float = CLOCK_TIMEOUT_S) -> None:
     """Wait until every running node has a block at or after this time. Raises Refused `clock.not_followed`."""
     genesis = cluster_genesis(folder)
-    running = [node for node in open_cluster(folder) if node.running() is not None]
+    running_nodes = [node for node in open_cluster(folder) if node.running() is not None]
     async with contextlib.AsyncExitStack() as stack:
         sessions = []
-        for node in running:
+        for node in running_nodes:
             rpc = await stack.enter_async_context(RpcClient(node.url()))
             sessions.append(Session(rpc, genesis, node.institution()))
         try:
@@ -292,8 +298,8 @@ async def wait_healthy(node: NodeFolder, mark: ProcessMark, *, only_answering: b
             if await _is_healthy(session, config, only_answering):
                 return
             if not await asyncio.to_thread(lambda: mark.alive):
-                said = processes.exit_reason(node.path, DETAIL_CHARS_MAX - len(node.name) - 1)
-                raise Refused("cluster.node_died", f"{node.name}\n{said}")
+                exit_reason = processes.exit_reason(node.path, DETAIL_CHARS_MAX - len(node.name) - 1)
+                raise Refused("cluster.node_died", f"{node.name}\n{exit_reason}")
 
 
 def forget_ports(config: Config) -> None:
@@ -301,7 +307,7 @@ def forget_ports(config: Config) -> None:
     config.ports_path.unlink(missing_ok=True)
 
 
-def _places(
+def _default_endpoints(
     nodes: int, hosts: str | None, ports: Sequence[int], settings: Mapping[str, Mapping[str, Any]]
 ) -> list[NodeEndpoints]:
     if hosts is not None:
@@ -332,8 +338,8 @@ def _places(
 def _build(
     folder: Path,
     network: str,
-    places: Sequence[NodeEndpoints],
-    decided: Mapping[str, Any],
+    endpoints: Sequence[NodeEndpoints],
+    network_settings: Mapping[str, Any],
     names: Sequence[str],
     begins_ms: int | None,
     progress: Callable[[str], None],
@@ -341,17 +347,17 @@ def _build(
     # This import loads the whole node, which the other functions here do not need.
     from consilium.node.stores.disk import init_stores
 
-    roots = [secrets.token_bytes(ROOT_BYTES) for _ in places]
+    roots = [secrets.token_bytes(ROOT_BYTES) for _ in endpoints]
     roots.sort(key=lambda root: Wallet.of_root(root).identity)
     cards = []
-    for index, place in enumerate(places):
+    for index, node_endpoints in enumerate(endpoints):
         path = folder / f"node-{index}"
         passphrase = secrets.token_hex(PASSPHRASE_BYTES)
         cards.append(
             founding.make_folder(
                 path,
                 names[index] if names else path.name,
-                place,
+                node_endpoints,
                 passphrase,
                 passphrase_file=PASSPHRASE_FILE,
                 cost=LOCAL_COST,
@@ -360,10 +366,12 @@ def _build(
         )
         files.create_secret(path / PASSPHRASE_FILE, passphrase)
         progress(f"{path.name}: keys")
-    agreed = terms.local_terms([card.institution for card in cards], decided)
-    genesis = founding.found(network, cards, wall_ms() if begins_ms is None else begins_ms, agreed)
+    network_terms = terms.local_terms([card.institution for card in cards], network_settings)
+    genesis = founding.build_genesis(
+        network, cards, wall_ms() if begins_ms is None else begins_ms, network_terms
+    )
     files.write_atomically(folder / GENESIS_FILE, genesis_to_json(genesis))
-    configs = [founding.join(folder / f"node-{index}", genesis, cards, {}) for index in range(len(places))]
+    configs = [founding.join(folder / f"node-{index}", genesis, cards, {}) for index in range(len(endpoints))]
     if begins_ms is not None:
         if not all(on_loopback(config) for config in configs):
             raise Refused("clock.real_network", "only a cluster on loopback can start at a simulated time")
@@ -385,45 +393,45 @@ def _deal_tag_key(chain_id: bytes, configs: Sequence[Config]) -> None:
         )
         for config in configs[:CUSTODIANS_MAX]
     ]
-    plan = tag_keys.plan(chain_id, [one.identity for one in owners], (len(owners) + 1) // 2)
-    keys = {one.identity: one.encryption_public for one in owners}
-    recipients = [keys[member] for member in plan.members]
-    deals = [tag_keys.make_deal(plan, one.identity, one.signing, recipients) for one in owners]
+    plan = tag_keys.plan(chain_id, [owner.identity for owner in owners], (len(owners) + 1) // 2)
+    keys_by_identity = {owner.identity: owner.encryption_public for owner in owners}
+    recipients = [keys_by_identity[member] for member in plan.members]
+    deals = [tag_keys.make_deal(plan, owner.identity, owner.signing, recipients) for owner in owners]
     for config in configs:
         write_deals(config.data_dir / PATIENTS_FOLDER, deals)
 
 
-def _settle_ports(nodes: Sequence[NodeFolder], starting: Sequence[NodeFolder]) -> None:
+def _reassign_taken_ports(nodes: Sequence[NodeFolder], starting_nodes: Sequence[NodeFolder]) -> None:
     """Assign new ports to a stopped cluster if other programs have taken its ports.
 
     Raises Refused `cluster.port_taken` if some nodes are running, because they know the old addresses.
     """
-    taken = [node for node in starting if not _ports_free(node.config())]
-    if not taken:
+    blocked_nodes = [node for node in starting_nodes if not _ports_free(node.config())]
+    if not blocked_nodes:
         return
-    if len(starting) < len(nodes):
-        raise Refused("cluster.port_taken", _taken_port(taken[0]))
-    with Reservation(2 * len(taken)) as reserved:
-        for place, node in enumerate(taken):
-            p2p, rpc = reserved.ports[2 * place : 2 * place + 2]
+    if len(starting_nodes) < len(nodes):
+        raise Refused("cluster.port_taken", _describe_taken_port(blocked_nodes[0]))
+    with Reservation(2 * len(blocked_nodes)) as reservation:
+        for index, node in enumerate(blocked_nodes):
+            p2p, rpc = reservation.ports[2 * index : 2 * index + 2]
             change_config(node.path / CONFIG_FILE, {"p2p.port": str(p2p), "rpc.port": str(rpc)}, {})
     peers = [_peer(node) for node in nodes]
-    for node, own in zip(nodes, peers, strict=True):
-        write_peers(node.config().peers_path, [peer for peer in peers if peer is not own])
+    for node, own_peer in zip(nodes, peers, strict=True):
+        write_peers(node.config().peers_path, [peer for peer in peers if peer is not own_peer])
 
 
-def _taken_port(node: NodeFolder) -> str:
+def _describe_taken_port(node: NodeFolder) -> str:
     """Describe which port is in use and by which process. This scans all processes, so use it only for errors."""
     from consilium.config.port_owners import describe_port_conflict
 
     config = node.config()
-    wanted = ((config.p2p, "for nodes"), (config.rpc, "of the RPC"))
-    found = [
-        describe_port_conflict(place.port, what)
-        for place, what in wanted
-        if place.port and not is_free(place.host, place.port)
+    listeners = ((config.p2p, "for nodes"), (config.rpc, "of the RPC"))
+    conflicts = [
+        describe_port_conflict(section.port, port_label)
+        for section, port_label in listeners
+        if section.port and not is_free(section.host, section.port)
     ]
-    return f"{node.name}: {found[0]}" if found else node.name
+    return f"{node.name}: {conflicts[0]}" if conflicts else node.name
 
 
 def _peer(node: NodeFolder) -> Peer:
@@ -439,7 +447,7 @@ def _ports_free(config: Config) -> bool:
 
 def _ports(config: Config) -> list[tuple[str, int]]:
     """Return the addresses that a node is configured to listen on, except those with system-assigned ports."""
-    return [(place.host, place.port) for place in (config.p2p, config.rpc) if place.port]
+    return [(section.host, section.port) for section in (config.p2p, config.rpc) if section.port]
 
 
 async def _is_healthy(session: aiohttp.ClientSession, config: Config, only_answering: bool) -> bool:
@@ -457,26 +465,30 @@ def _has_recorded_ports(config: Config) -> bool:
 
 
 async def _end_all(
-    pairs: Sequence[tuple[NodeFolder, ProcessMark]], timeout_s: float = STOP_TIMEOUT_S
+    running_nodes: Sequence[tuple[NodeFolder, ProcessMark]], timeout_s: float = STOP_TIMEOUT_S
 ) -> list[tuple[NodeFolder, bool]]:
-    went = await asyncio.gather(*(asyncio.to_thread(mark.end, timeout_s) for _, mark in pairs))
-    for node, _ in pairs:
+    graceful_flags = await asyncio.gather(
+        *(asyncio.to_thread(process.end, timeout_s) for _, process in running_nodes)
+    )
+    for node, _ in running_nodes:
         processes.forget(node.path)
         with contextlib.suppress(Refused):
             forget_ports(node.config())
-    return [(node, by_itself) for (node, _), by_itself in zip(pairs, went, strict=True)]
+    return [
+        (node, was_graceful) for (node, _), was_graceful in zip(running_nodes, graceful_flags, strict=True)
+    ]
 
 
 async def _report(node: NodeFolder) -> NodeReport:
-    mark = node.running()
-    if mark is None:
+    process = node.running()
+    if process is None:
         return NodeReport(node.index, node.name, None, None, None, "stopped")
     try:
         url = node.url()
     except Refused:
-        return NodeReport(node.index, node.name, mark.pid, None, None, "starting")
+        return NodeReport(node.index, node.name, process.pid, None, None, "starting")
     try:
         async with RpcClient(url, timeout_s=STATUS_TIMEOUT_S, tls=own_tls(node.config())) as rpc:
-            return NodeReport(node.index, node.name, mark.pid, url, await rpc.status(), None)
+            return NodeReport(node.index, node.name, process.pid, url, await rpc.status(), None)
     except Refused as refusal:
-        return NodeReport(node.index, node.name, mark.pid, url, None, refusal.code)
+        return NodeReport(node.index, node.name, process.pid, url, None, refusal.code)

@@ -29,9 +29,9 @@ class _End(asyncio.Protocol):
         self._link = link
         self.transport: asyncio.Transport | None = None
         self.other: _End | None = None
-        self._late: deque[tuple[float, bytes]] = deque()
+        self._delayed_chunks: deque[tuple[float, bytes]] = deque()
         """The delayed chunks, each with its arrival time."""
-        self._late_bytes = 0
+        self._delayed_bytes = 0
         self._blocked = False
         self._arrival: asyncio.TimerHandle | None = None
 
@@ -43,32 +43,32 @@ class _End(asyncio.Protocol):
         self._link.adopt(self)
 
     def data_received(self, data: bytes) -> None:
-        if self._link.delay_s <= 0 and not self._late:
-            self._hand_over(data)
+        if self._link.delay_s <= 0 and not self._delayed_chunks:
+            self._forward_chunk(data)
             return
-        self._late.append((asyncio.get_running_loop().time() + self._link.delay_s, data))
-        self._late_bytes += len(data)
-        if self._late_bytes > LATE_BYTES_MAX:
+        self._delayed_chunks.append((asyncio.get_running_loop().time() + self._link.delay_s, data))
+        self._delayed_bytes += len(data)
+        if self._delayed_bytes > LATE_BYTES_MAX:
             self.read(blocked=self._blocked)
         if self._arrival is None:
             self._await_arrival()
 
     def _await_arrival(self) -> None:
-        self._arrival = asyncio.get_running_loop().call_at(self._late[0][0], self._arrive)
+        self._arrival = asyncio.get_running_loop().call_at(self._delayed_chunks[0][0], self._arrive)
 
     def _arrive(self) -> None:
         self._arrival = None
-        now_s, full = asyncio.get_running_loop().time(), self._late_bytes > LATE_BYTES_MAX
-        while self._late and self._late[0][0] <= now_s:
-            _, data = self._late.popleft()
-            self._late_bytes -= len(data)
-            self._hand_over(data)
-        if self._late:
+        now_s, was_full = asyncio.get_running_loop().time(), self._delayed_bytes > LATE_BYTES_MAX
+        while self._delayed_chunks and self._delayed_chunks[0][0] <= now_s:
+            _, data = self._delayed_chunks.popleft()
+            self._delayed_bytes -= len(data)
+            self._forward_chunk(data)
+        if self._delayed_chunks:
             self._await_arrival()
-        if full:
+        if was_full:
             self.read(blocked=self._blocked)
 
-    def _hand_over(self, data: bytes) -> None:
+    def _forward_chunk(self, data: bytes) -> None:
         if self.other is not None and self.other.transport is not None:
             self.other.transport.write(data)
 
@@ -85,7 +85,7 @@ class _End(asyncio.Protocol):
         self._blocked = blocked
         if self.transport is None:
             return
-        if blocked or self._late_bytes > LATE_BYTES_MAX:
+        if blocked or self._delayed_bytes > LATE_BYTES_MAX:
             self.transport.pause_reading()
         else:
             self.transport.resume_reading()
@@ -145,26 +145,26 @@ class Link:
         """Unregister a closed connection end."""
         self._ends.discard(end)
 
-    def forward(self, accepted: _End) -> None:
+    def forward(self, accepted_end: _End) -> None:
         """Connect an accepted end with the target."""
-        task = asyncio.get_running_loop().create_task(self._forward(accepted))
+        task = asyncio.get_running_loop().create_task(self._forward(accepted_end))
         self._dials.add(task)
         task.add_done_callback(self._dials.discard)
 
-    async def _forward(self, accepted: _End) -> None:
+    async def _forward(self, accepted_end: _End) -> None:
         loop = asyncio.get_running_loop()
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                _, dialled = await loop.create_connection(lambda: _End(self), LOOPBACK, self._target_port)
+                _, target_end = await loop.create_connection(lambda: _End(self), LOOPBACK, self._target_port)
         except OSError:  # TimeoutError is also an OSError.
-            accepted.end()
+            accepted_end.end()
             return
-        transport = accepted.transport
+        transport = accepted_end.transport
         if self.is_cut or transport is None or transport.is_closing():
-            accepted.end()
-            dialled.end()
+            accepted_end.end()
+            target_end.end()
             return
-        accepted.other, dialled.other = dialled, accepted
+        accepted_end.other, target_end.other = target_end, accepted_end
         transport.resume_reading()
 
     def _hang_up(self) -> None:
@@ -209,9 +209,9 @@ class Network:
 
     def partition(self, *groups: Iterable[int]) -> None:
         """Connect only nodes that are in the same group. A node that is in no group is isolated."""
-        place = {node: number for number, group in enumerate(groups) for node in group}
+        group_by_node = {node: number for number, group in enumerate(groups) for node in group}
         for (source, target), link in self._links.items():
-            if place.get(source, -1 - source) == place.get(target, -1 - target):
+            if group_by_node.get(source, -1 - source) == group_by_node.get(target, -1 - target):
                 link.heal()
             else:
                 link.cut()

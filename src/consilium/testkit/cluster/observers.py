@@ -34,29 +34,29 @@ def add_observers(
     from consilium.node.stores.disk import init_stores
 
     genesis = cluster_genesis(folder)
-    made = []
+    observers = []
     for number in range(len(ports) // 2):
         node = NodeFolder(len(nodes) + number, folder / f"node-{len(nodes) + number}")
         p2p, rpc = ports[2 * number : 2 * number + 2]
-        place = NodeEndpoints(
+        endpoints = NodeEndpoints(
             f"{LOOPBACK}:{p2p}", (LOOPBACK, p2p), (LOOPBACK, rpc), role="observer", settings=settings or {}
         )
         passphrase = secrets.token_hex(PASSPHRASE_BYTES)
         ceremony.make_folder(
             node.path,
             node.name,
-            place,
+            endpoints,
             passphrase,
             passphrase_file=PASSPHRASE_FILE,
             cost=LOCAL_COST,
         )
         files.create_secret(node.path / PASSPHRASE_FILE, passphrase)
-        made.append(node)
-    cards = [node.card() for node in (*nodes, *made)]
-    for node in made:
+        observers.append(node)
+    cards = [node.card() for node in (*nodes, *observers)]
+    for node in observers:
         init_stores(ceremony.join(node.path, genesis, cards, {}))
     for node in nodes:
         path = node.config().peers_path
-        known = read_peers(path)
-        write_peers(path, [*known, *(card.peer for card in cards[len(nodes) :])])
-    return made
+        existing_peers = read_peers(path)
+        write_peers(path, [*existing_peers, *(card.peer for card in cards[len(nodes) :])])
+    return observers

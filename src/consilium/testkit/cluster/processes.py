@@ -48,7 +48,7 @@ class ProcessMark(msgspec.Struct, frozen=True):
     @property
     def alive(self) -> bool:
         """Whether this process is still running. A zombie does not count."""
-        return _started(self.pid) == self.started
+        return _start_time(self.pid) == self.started
 
     def send(self, number: signal.Signals) -> bool:
         """Send a signal to this process. Return False if it has exited."""
@@ -146,7 +146,7 @@ def start_node(
 
 def mark_of(pid: int) -> ProcessMark:
     """Return the identity of a process that was just started."""
-    return ProcessMark(pid, _started(pid) or "")
+    return ProcessMark(pid, _start_time(pid) or "")
 
 
 def running(folder: Path, pid_file: str = PID_FILE) -> ProcessMark | None:
@@ -178,33 +178,35 @@ def log_tail(folder: Path, lines: int = LOG_TAIL_LINES) -> str:
 
 def exit_reason(folder: Path, chars_max: int) -> str:
     """Return the error at the end of a node's log, or its last lines if there is no error."""
-    said = log_tail(folder)
-    _, error, rest = said.rpartition("\nerror: ")
-    return (error[1:] + rest if error else said)[-chars_max:]
+    tail = log_tail(folder)
+    _, error, rest = tail.rpartition("\nerror: ")
+    return (error[1:] + rest if error else tail)[-chars_max:]
 
 
 def node_environment(environment: Mapping[str, str]) -> dict[str, str]:
     """Return the environment without secrets and without settings that apply to a single node."""
-    own = tuple(f"CONSILIUM_{section}_" for section in OWN_SECTIONS)
+    node_prefixes = tuple(f"CONSILIUM_{section}_" for section in OWN_SECTIONS)
     return {
-        name: value for name, value in environment.items() if not name.startswith(own) and name not in SECRETS
+        name: value
+        for name, value in environment.items()
+        if not name.startswith(node_prefixes) and name not in SECRETS
     }
 
 
-def _started(pid: int) -> str | None:
+def _start_time(pid: int) -> str | None:
     """Return a process's start time as opaque text, or None if the process does not exist or has exited."""
     try:
         stat = Path(f"/proc/{pid}/stat").read_bytes()
         boot = Path("/proc/sys/kernel/random/boot_id").read_text("ascii").strip()
     except (FileNotFoundError, ProcessLookupError):
-        return None if Path("/proc/self").exists() else _started_by_ps(pid)
+        return None if Path("/proc/self").exists() else _start_time_from_ps(pid)
     # Fields are counted from the last parenthesis: the name before it may hold anything. proc(5): 3 state, 22 start.
     fields = stat.rpartition(b")")[2].split()
     return None if fields[0] in (b"Z", b"X") else f"{boot} {fields[19].decode('ascii')}"
 
 
-def _started_by_ps(pid: int) -> str | None:
+def _start_time_from_ps(pid: int) -> str | None:
     command = ["ps", "-o", "stat=,lstart=", "-p", str(pid)]
-    found = subprocess.run(command, capture_output=True, check=False, timeout=PS_TIMEOUT_S)
-    state, _, started = found.stdout.decode("ascii", errors="replace").strip().partition(" ")
-    return None if found.returncode != 0 or state.startswith("Z") else started.strip()
+    process = subprocess.run(command, capture_output=True, check=False, timeout=PS_TIMEOUT_S)
+    state, _, start_time = process.stdout.decode("ascii", errors="replace").strip().partition(" ")
+    return None if process.returncode != 0 or state.startswith("Z") else start_time.strip()

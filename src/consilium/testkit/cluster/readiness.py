@@ -13,7 +13,10 @@ from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.runtime.retry import Retry
 
 CONNECTION_POLL: Final = Retry(first_s=0.05, within_s=10.0)
-"""The wait ends without an error, because a node may have banned a peer or have a wrong address for it."""
+"""The polling schedule of `wait_connected`.
+
+A timeout is not an error, because a node may have banned a peer or have a wrong address for it.
+"""
 
 Status = Mapping[str, Any]
 
@@ -28,24 +31,26 @@ async def level_height(clients: Sequence[RpcClient], statuses: Sequence[Status])
 
     If the group has no quorum, it cannot certify its newest block, and the result is that block's height.
     """
-    client, newest = max(zip(clients, statuses, strict=True), key=lambda pair: pair[1]["height"])
-    height = int(newest["height"])
+    client, newest_status = max(zip(clients, statuses, strict=True), key=lambda pair: pair[1]["height"])
+    height = int(newest_status["height"])
     validators = ValidatorSet(
         [
-            Validator(bytes.fromhex(one["key"]), bytes.fromhex(one["institution"]))
-            for one in newest["validators"]
+            Validator(bytes.fromhex(validator["key"]), bytes.fromhex(validator["institution"]))
+            for validator in newest_status["validators"]
         ]
     )
-    voters = sum(one["healthy"] and bytes.fromhex(one["node_id"]) in validators for one in statuses)
-    if height and voters >= validators.quorum and (await client.block(height)).transactions:
+    voter_count = sum(
+        status["healthy"] and bytes.fromhex(status["node_id"]) in validators for status in statuses
+    )
+    if height and voter_count >= validators.quorum and (await client.block(height)).transactions:
         return height + 1
     return height
 
 
 def _are_connected(statuses: Sequence[Status]) -> bool:
     links = {
-        (status["node_id"], one["key"]): one["connected"]
+        (status["node_id"], validator["key"]): validator["connected"]
         for status in statuses
-        for one in status["validators"]
+        for validator in status["validators"]
     }
     return all(is_connected for (node, peer), is_connected in links.items() if (peer, node) in links)

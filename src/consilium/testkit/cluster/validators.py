@@ -12,7 +12,7 @@ from consilium.ledger.block import CommitCertificate, Seal, sign_seal
 from consilium.ledger.errors import Refused
 from consilium.ledger.receipt import validators_of
 from consilium.ledger.receipt_format import decode_receipt, encode_receipt
-from consilium.node.membership.keys.node_key import coming_key
+from consilium.node.membership.keys.node_key import pending_key
 from consilium.node.membership.keys.rotation import replace_node_key
 from consilium.node.stores.receipts import sealing_of
 from consilium.runtime.files import load_node_key
@@ -22,25 +22,25 @@ from consilium.testkit.cluster.folder import NodeFolder
 async def replace_validator(node: NodeFolder, session: Session) -> None:
     """Give a running validator a new key, and wait until its node has switched. `session` is its institution's."""
     config = node.config()
-    old, new = await asyncio.to_thread(lambda: (load_node_key(config.key_path), coming_key(config)))
-    await replace_node_key(session, old, new)
+    old_key, new_key = await asyncio.to_thread(lambda: (load_node_key(config.key_path), pending_key(config)))
+    await replace_node_key(session, old_key, new_key)
 
 
 async def conflicting_receipts(nodes: Sequence[NodeFolder], session: Session) -> tuple[bytes, bytes]:
     """Return a receipt, and a copy whose header differs and is also signed with the validators' current keys."""
-    keys = await asyncio.to_thread(lambda: [load_node_key(one.config().key_path) for one in nodes])
+    keys = await asyncio.to_thread(lambda: [load_node_key(node.config().key_path) for node in nodes])
     raw = await session.rpc.state_receipt(bytes(1))
     receipt = decode_receipt(raw)
     header, validators = (
         replace(receipt.header, time_ms=receipt.header.time_ms + 1),
         validators_of(receipt, session.genesis),
     )
-    by_key = {one.public: one for one in keys}
+    by_key = {signing_key.public: signing_key for signing_key in keys}
     if validators is None or by_key.keys() != {*validators.keys}:
         raise Refused("receipt.invalid", "the nodes' current keys did not sign the newest header")
     seals = [
-        Seal(place, sign_seal(by_key[key], header.chain_id, header.height, 0, header.hash))
-        for place, key in enumerate(validators.keys[: validators.quorum])
+        Seal(index, sign_seal(by_key[key], header.chain_id, header.height, 0, header.hash))
+        for index, key in enumerate(validators.keys[: validators.quorum])
     ]
     sealing = sealing_of(CommitCertificate(header.height, 0, header.hash, seals))
     return raw, encode_receipt(replace(receipt, header=header, sealing=sealing))

@@ -62,7 +62,7 @@ def some(label: str, size: int = 16) -> bytes:
 
 
 def wallet_of(name: str) -> Wallet:
-    """A wallet that is the same in every run."""
+    """Return a wallet that is the same in every run."""
     contents = wallets._Contents(name, "", some(f"root/{name}", 32), (), None, ())
     return Wallet(contents)
 
@@ -124,11 +124,11 @@ class FakeOutlet:
         return self.peers
 
     def sent(self, kind: int, peer: bytes | None = None) -> list[bytes]:
-        """Bodies of this kind that were sent to the peer, or broadcast."""
+        """Return the bodies of the messages of this kind that were sent to the peer, or broadcast if `peer` is None."""
         return [entry[3] for entry in self.log if entry[1] == peer and entry[2] == kind]
 
-    def asked(self, kind: int) -> list[bytes]:
-        """Peers that were sent a message of this kind, in order."""
+    def recipients(self, kind: int) -> list[bytes]:
+        """Return the peers that were sent a message of this kind, in order."""
         return [entry[1] for entry in self.log if entry[0] == "send" and entry[2] == kind]
 
 
@@ -136,26 +136,29 @@ ORDINARY_ROLES: identity.Roles = ["author", "custodian", "manager"]
 
 
 class ChainHarness:
-    """A network of `n` institutions, each with a wallet and a validator, and `more` institutions without."""
+    """A network of `n` institutions with a wallet and a validator each, plus `non_validators` with only a wallet."""
 
     def __init__(
         self,
         n: int = 1,
         network: str = "harness",
-        more: int = 0,
+        non_validators: int = 0,
         roles: identity.Roles = ORDINARY_ROLES,
         *,
         by_first_release: bool = False,
     ) -> None:
-        self.wallets = [wallet_of(f"institution {index}") for index in range(n + more)]
+        self.wallets = [wallet_of(f"institution {index}") for index in range(n + non_validators)]
         keys = [SigningKey(some(f"validator {index}", 32)) for index in range(n)]
         self.genesis = Genesis(
             GENESIS_VERSION,
             network,
             START_MS,
-            [Validator(key.public, who.identity) for key, who in zip(keys, self.wallets[:n], strict=True)],
             [
-                *(operation("identity.found", _founding(who, roles)) for who in self.wallets),
+                Validator(key.public, wallet.identity)
+                for key, wallet in zip(keys, self.wallets[:n], strict=True)
+            ],
+            [
+                *(operation("identity.found", _founding(wallet, roles)) for wallet in self.wallets),
                 *([] if by_first_release else first_rules()),
             ],
         )
@@ -178,7 +181,7 @@ class ChainHarness:
 
     def transaction(
         self,
-        who: Wallet,
+        wallet: Wallet,
         *operations: Operation,
         valid_until: int = START_MS + VALID_MS,
         nonce: int | None = None,
@@ -186,9 +189,9 @@ class ChainHarness:
     ) -> Verified[Transaction]:
         self._counter += 1
         return sign_transaction(
-            who.signing,
+            wallet.signing,
             chain_id=self.chain_id,
-            sender=who.identity if sender is None else sender,
+            sender=wallet.identity if sender is None else sender,
             nonce=(self._counter if nonce is None else nonce).to_bytes(16, "big"),
             valid_until=valid_until,
             operations=list(operations) or [Operation("no.such", b"")],
@@ -224,25 +227,25 @@ class ChainHarness:
         time_ms: int | None = None,
     ) -> Commit:
         """Commit the next block with these batches."""
-        decided = self.decide(executor.context, batches, time_ms=time_ms)
-        return executor.commit(decided.block, decided.certificate, list(batches))
+        decided_block = self.decide(executor.context, batches, time_ms=time_ms)
+        return executor.commit(decided_block.block, decided_block.certificate, list(batches))
 
     def act(
-        self, executor: Executor, who: Wallet, *operations: Operation, certify: bool = True
+        self, executor: Executor, wallet: Wallet, *operations: Operation, certify: bool = True
     ) -> ReceiptLeaf:
         """Commit a transaction in a block of its own, and by default the block that certifies it."""
         valid_until = executor.store.tip.time_ms + VALID_MS
-        transaction = self.transaction(who, *operations, valid_until=valid_until)
-        done = self.commit(executor, [self.batch([transaction])])
+        transaction = self.transaction(wallet, *operations, valid_until=valid_until)
+        commit = self.commit(executor, [self.batch([transaction])])
         if certify:
             self.commit(executor)
-        return codec.decode(done.outcome.leaves[0], ReceiptLeaf, LEAF_BYTES_MAX)
+        return codec.decode(commit.outcome.leaves[0], ReceiptLeaf, LEAF_BYTES_MAX)
 
 
 def enrolment(
     harness: ChainHarness, sponsor: Wallet, kind: identity.EnrolledKind, newcomer: Wallet
 ) -> identity.Enrol:
-    """The body with which `sponsor` enrols the owner of a wallet."""
+    """Return the operation body with which `sponsor` enrols the owner of a wallet."""
     digest = identity.enrolment_digest(
         chain_id=harness.chain_id,
         sponsor=sponsor.identity,
@@ -254,15 +257,16 @@ def enrolment(
     return identity.Enrol(kind, newcomer.signing.public, newcomer.encryption_public, proof)
 
 
-def _founding(who: Wallet, roles: identity.Roles) -> identity.FoundInstitution:
-    return identity.FoundInstitution(who.signing.public, who.encryption_public, who.point, roles)
+def _founding(wallet: Wallet, roles: identity.Roles) -> identity.FoundInstitution:
+    return identity.FoundInstitution(wallet.signing.public, wallet.encryption_public, wallet.point, roles)
 
 
-def contradiction(harness: ChainHarness, of: int, height: int, view: int = 0) -> Evidence:
-    one, other = (
-        sign_commit(harness.keys[of], harness.chain_id, height, view, bytes([label]) * 32) for label in (1, 2)
+def contradiction(harness: ChainHarness, validator_index: int, height: int, view: int = 0) -> Evidence:
+    first_commit, second_commit = (
+        sign_commit(harness.keys[validator_index], harness.chain_id, height, view, bytes([label]) * 32)
+        for label in (1, 2)
     )
-    return make_evidence(one, other)
+    return make_evidence(first_commit, second_commit)
 
 
 @dataclass
@@ -295,18 +299,18 @@ class FakeSynchroniser:
         self.hints.append((peer, height))
 
     def tip_of(self, peer: bytes) -> int:
-        return max((height for one, height in self.hints if one == peer), default=0)
+        return max((height for hint_peer, height in self.hints if hint_peer == peer), default=0)
 
 
 class RecordingVoteLog:
     """An in-memory vote log that appends an entry to `log` for each durable write."""
 
     def __init__(self, promises: MemoryVoteLog, log: list[tuple[Any, ...]]) -> None:
-        self._keeper = VoteLogWriter(promises)
+        self._writer = VoteLogWriter(promises)
         self._log = log
 
     def keep(self, promise: object, batches: object) -> None:
-        self._keeper.keep(promise, batches)  # type: ignore[arg-type]
+        self._writer.keep(promise, batches)  # type: ignore[arg-type]
         self._log.append(("kept", None, -1, promise))
 
 
@@ -347,7 +351,7 @@ class HostedNode:
             replica=self.replica,
             executor=self.executor,
             mempool=self.mempool,
-            keeper=RecordingVoteLog(self.promises, self.log),
+            vote_log=RecordingVoteLog(self.promises, self.log),
             outlet=self.outlet,
             clock=self.clock,
             inbox=self.inbox,

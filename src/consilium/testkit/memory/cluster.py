@@ -30,10 +30,10 @@ class MemoryCluster:
 
     async def __aenter__(self) -> Self:
         self._stack = AsyncExitStack()
-        self._care = await self._stack.enter_async_context(empty_network(EVERY_ROLE))
+        self._network = await self._stack.enter_async_context(empty_network(EVERY_ROLE))
         self.clients = [self.session(index).rpc for index in range(3)]
-        self.genesis = self._care.harness.genesis
-        await self._forward(self._begins_ms - self._care.node.clock.now_ms())
+        self.genesis = self._network.harness.genesis
+        await self._forward(self._begins_ms - self._network.node.clock.now_ms())
         return self
 
     async def __aexit__(self, *error: object) -> None:
@@ -41,18 +41,18 @@ class MemoryCluster:
 
     def institution(self, index: int) -> Wallet:
         """Return an institution's wallet."""
-        return self._care.harness.wallets[index]
+        return self._network.harness.wallets[index]
 
     def session(self, index: int, wallet: Wallet | None = None) -> Session:
         """Return a session at an institution's node, by default with that institution's wallet."""
-        client = self._care.session(self.institution(index)).rpc
-        return self._care.session(wallet or self.institution(index), client)
+        client = self._network.session(self.institution(index)).rpc
+        return self._network.session(wallet or self.institution(index), client)
 
     async def pass_time(self, *, seconds: float) -> None:
         """Move block time forward, and wait until every node has a block of that time."""
         await self._forward(round(seconds * 1000))
 
     async def _forward(self, ms: int) -> None:
-        self._care.node.clock.wall_ms += max(0, ms)
+        self._network.node.clock.wall_ms += max(0, ms)
         async with asyncio.timeout(CLOCK_TIMEOUT_S):
-            await reach([self.session(index) for index in range(3)], self._care.node.clock.now_ms())
+            await reach([self.session(index) for index in range(3)], self._network.node.clock.now_ms())

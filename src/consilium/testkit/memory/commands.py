@@ -16,12 +16,12 @@ from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.network import MemoryNetwork, network
 
 
-async def as_it_is(care: MemoryNetwork) -> None:
+async def as_it_is(memory_network: MemoryNetwork) -> None:
     """Leave the network unchanged. This is the default `prepare` function."""
 
 
 class MemoryNode:
-    """Implements `appkit.cli.nodes.Node`. Each command finds the network as `prepare` leaves it."""
+    """Implements `appkit.cli.nodes.Node`. Each command gets a new in-memory network, which `prepare` sets up first."""
 
     def __init__(self, prepare: Callable[[MemoryNetwork], Awaitable[object]] = as_it_is) -> None:
         self.prepare = prepare
@@ -33,22 +33,24 @@ class MemoryNode:
 
     @asynccontextmanager
     async def connect(self) -> AsyncIterator[tuple[Any, Genesis]]:
-        async with network() as care:
-            care.share_writes()
-            await self.prepare(care)
-            await care.catch_up()
-            yield care.rpc, care.harness.genesis
+        async with network() as memory_network:
+            memory_network.share_writes()
+            await self.prepare(memory_network)
+            await memory_network.catch_up()
+            yield memory_network.rpc, memory_network.harness.genesis
 
     def run(self, app: Typer, *arguments: str, status: int = 0) -> Any:
         """Run a command with `--json` as this node's institution, and return the parsed output."""
-        asked_before = len(self.asked)
-        done = CliRunner().invoke(app, [*arguments, "--node", "there", "--json"], obj=self.find)
-        if done.exit_code != status:
-            raise AssertionError(f"the command exited with {done.exit_code}, not {status}: {done.output}")
+        earlier_lookups = len(self.asked)
+        invocation = CliRunner().invoke(app, [*arguments, "--node", "there", "--json"], obj=self.find)
+        if invocation.exit_code != status:
+            raise AssertionError(
+                f"the command exited with {invocation.exit_code}, not {status}: {invocation.output}"
+            )
         # A command may reject its arguments before it looks for the node.
-        if self.asked[asked_before:][-1:] not in ([], ["there"]):
+        if self.asked[earlier_lookups:][-1:] not in ([], ["there"]):
             raise AssertionError(f"the command ignored --node and asked for {self.asked[-1]}")
-        return json.loads(done.stdout)
+        return json.loads(invocation.stdout)
 
     def institution(self) -> Wallet:
         return wallet_of("institution 0")

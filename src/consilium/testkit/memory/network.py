@@ -70,11 +70,11 @@ class MemoryNetwork:
     def patient(self) -> Session:
         return self.session(self.petra)
 
-    def session(self, who: Wallet, client: Any = None) -> Session:
+    def session(self, wallet: Wallet, client: Any = None) -> Session:
         client = client or (
-            self.lagging_rpc if who.identity == self.harness.wallets[1].identity else self.rpc
+            self.lagging_rpc if wallet.identity == self.harness.wallets[1].identity else self.rpc
         )
-        return Session(client, self.harness.genesis, who, clock_ms=self.node.clock.now_ms)
+        return Session(client, self.harness.genesis, wallet, clock_ms=self.node.clock.now_ms)
 
     async def admit_petra(self) -> None:
         """Enrol the patient and open the compartments."""
@@ -100,9 +100,9 @@ class MemoryNetwork:
     async def tick(self) -> None:
         """Commit one block, and the block that certifies it."""
         tip_ms = self.node.executor.store.tip.time_ms
-        one = self.harness.transaction(self.harness.wallets[0], valid_until=tip_ms + 500_000)
-        await self.service.submit([one.raw])
-        await self.service.wait(one.id, 20, certified=True)
+        transaction = self.harness.transaction(self.harness.wallets[0], valid_until=tip_ms + 500_000)
+        await self.service.submit([transaction.raw])
+        await self.service.wait(transaction.id, 20, certified=True)
         await self.catch_up()
 
     def share_writes(self) -> None:
@@ -112,9 +112,9 @@ class MemoryNetwork:
     async def catch_up(self) -> None:
         """Wait until both nodes have certified every committed transaction."""
         tip = self.node.height
-        needed = tip + bool(self.node.executor.store.block(tip).batches)
+        target_height = tip + bool(self.node.executor.store.block(tip).batches)
         for client in (self.rpc, self.lagging_rpc):
-            await client.view.reach(needed)
+            await client.view.reach(target_height)
 
 
 def note(label: str, index: int) -> bytes:
@@ -126,8 +126,8 @@ def note(label: str, index: int) -> bytes:
 async def empty_network(
     roles: Roles = ORDINARY_ROLES, *, by_first_release: bool = False
 ) -> AsyncIterator[MemoryNetwork]:
-    """A running node with a custodian; its founders are institutions 0, 1 and 2, all with these roles."""
-    harness = ChainHarness(1, more=2, roles=roles, by_first_release=by_first_release)
+    """Run a node with a custodian. Its founders are institutions 0, 1 and 2, all with these roles."""
+    harness = ChainHarness(1, non_validators=2, roles=roles, by_first_release=by_first_release)
     node = HostedNode(harness)
     vault = Vault(MemoryKV(), envelope_digest, create=True)
     store = MemoryKV()
@@ -144,21 +144,21 @@ async def empty_network(
         clock_ms=node.clock.now_ms,
     )
     disclosures = FakeDisclosureLog()
-    keeper = service_of(node, vault, custodian, disclosures)
+    service = service_of(node, vault, custodian, disclosures)
     async with running(node):
-        client = MemoryRpcClient(keeper, NodeView(node))
+        client = MemoryRpcClient(service, NodeView(node))
         is_virtual = isinstance(asyncio.get_running_loop(), VirtualTimeLoop)
-        lagging = LaggingRpcClient(client, NodeView(node, LAG_S)) if is_virtual else client
-        yield MemoryNetwork(harness, node, keeper, custodian, client, lagging, journal, disclosures)
+        lagging_client = LaggingRpcClient(client, NodeView(node, LAG_S)) if is_virtual else client
+        yield MemoryNetwork(harness, node, service, custodian, client, lagging_client, journal, disclosures)
 
 
 @asynccontextmanager
 async def network(*, by_first_release: bool = False) -> AsyncIterator[MemoryNetwork]:
     """Run a network in which `north` has enrolled the patient `petra` and opened her compartments."""
-    async with empty_network(EVERY_ROLE, by_first_release=by_first_release) as care:
-        await care.admit_petra()
-        await care.tick()
-        yield care
+    async with empty_network(EVERY_ROLE, by_first_release=by_first_release) as memory_network:
+        await memory_network.admit_petra()
+        await memory_network.tick()
+        yield memory_network
 
 
 async def staff(session: Session, name: str, kind: Any = "practitioner") -> Wallet:
@@ -177,6 +177,6 @@ async def code_of(call: Awaitable[object]) -> str:
     return "ok"
 
 
-def later(care: MemoryNetwork, ms: int = DAY_MS) -> int:
+def later(memory_network: MemoryNetwork, ms: int = DAY_MS) -> int:
     """Return the time `ms` milliseconds from now on the network's clock."""
-    return int(care.node.clock.wall_ms) + ms
+    return int(memory_network.node.clock.wall_ms) + ms

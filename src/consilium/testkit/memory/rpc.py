@@ -26,7 +26,7 @@ CERTIFY_S = 0.05
 LAG_S = 0.25
 """How long the lagging node trails the other node."""
 CATCH_UP_S = 20.0
-ASKED = (
+GENERIC_METHODS = (
     "acts.carry",
     "disclosures.log",
     "institutions.ask",
@@ -90,7 +90,7 @@ class MemoryRpcClient:
     def __init__(self, service: Service, view: NodeView) -> None:
         self.service = service
         self.view = view
-        self._own = OwnWrites()
+        self._own_writes = OwnWrites()
         self.urls = ("direct",)
         self.tls = None
         self.calls: list[str] = []
@@ -104,13 +104,13 @@ class MemoryRpcClient:
 
     async def _tip(self) -> int:
         await asyncio.sleep(0)  # Other tasks run during a real request.
-        await self.view.reach(self._own.height)
+        await self.view.reach(self._own_writes.height)
         return self.view.tip
 
     async def _certified(self) -> int:
         await asyncio.sleep(0)
-        if self._own.height:
-            await self.view.reach(self._own.height + 1)
+        if self._own_writes.height:
+            await self.view.reach(self._own_writes.height + 1)
         return max(0, self.view.tip - 1)
 
     async def _observe(self, committed: rpc.Committed) -> rpc.Committed:
@@ -122,15 +122,15 @@ class MemoryRpcClient:
         self, method: str, params: dict[str, Any], kind: type[Any], *, privileged: bool = False
     ) -> Any:
         self._called(method)
-        row = METHODS.get(method) if method in ASKED else None
-        if row is None:
+        method_spec = METHODS.get(method) if method in GENERIC_METHODS else None
+        if method_spec is None:
             raise Refused("rpc.unknown_method", method)
         if method not in NEVER_WAIT:
             await self._certified()
-        given = from_json_value(json.loads(encode_json(params)), row.params)
+        parsed_params = from_json_value(json.loads(encode_json(params)), method_spec.params)
         api: Any = self.service
-        result = await row.handler(Context(api, Caller(privileged=False), {}), given)
-        return decode_json(encode_json(result), kind)
+        response = await method_spec.handler(Context(api, Caller(privileged=False), {}), parsed_params)
+        return decode_json(encode_json(response), kind)
 
     async def status(self) -> dict[str, Any]:
         self._called("status")
@@ -151,13 +151,13 @@ class MemoryRpcClient:
     async def commit(
         self, transactions: Sequence[bytes], timeout_s: float
     ) -> list[tuple[rpc.Submission, rpc.Committed | None]]:
-        async def outcome(one: rpc.Submission) -> rpc.Committed | None:
-            if one.id is not None and one.code is None:
+        async def outcome(submission: rpc.Submission) -> rpc.Committed | None:
+            if submission.id is not None and submission.code is None:
                 with contextlib.suppress(Refused):
-                    return await self.wait(one.id, timeout_s)
+                    return await self.wait(submission.id, timeout_s)
             return None
 
-        return [(one, await outcome(one)) for one in await self.submit(transactions)]
+        return [(submission, await outcome(submission)) for submission in await self.submit(transactions)]
 
     async def wait(self, transaction: bytes, timeout_s: float = 20, certified: bool = False) -> rpc.Committed:
         self._called("wait")
@@ -185,10 +185,10 @@ class MemoryRpcClient:
         return self.service._store.state_at(height).get(key), height
 
     def note_write(self, committed: rpc.Committed) -> None:
-        self._own.require(committed.height)
+        self._own_writes.require(committed.height)
 
     def share_writes(self, other: MemoryRpcClient) -> None:
-        self._own = other._own
+        self._own_writes = other._own_writes
 
     async def certified_height(self, at_least: int = 0) -> int:
         if at_least:
@@ -200,11 +200,11 @@ class MemoryRpcClient:
         return list(self.service._store.state_at(await self._certified()).get_all(keys))
 
     async def state_entries(self, keys: Sequence[bytes]) -> list[tuple[bytes | None, int]]:
-        found, height = await self.states(keys), await self._certified()
-        return [(value, height) for value in found]
+        values, height = await self.states(keys), await self._certified()
+        return [(value, height) for value in values]
 
     async def event_pages(self, queries: Sequence[EventQuery]) -> list[list[rpc.EventAt]]:
-        return [await self.events(one.after, one.limit, one.kinds, one.subject) for one in queries]
+        return [await self.events(query.after, query.limit, query.kinds, query.subject) for query in queries]
 
     async def events(
         self,
@@ -214,9 +214,9 @@ class MemoryRpcClient:
         subject: bytes | None = None,
     ) -> list[rpc.EventAt]:
         self._called("events")
-        wanted = None if kinds is None else frozenset(kinds)
-        tip, found = await self._tip(), await self.service.events(after, limit, wanted, subject)
-        return [item for item in found if item.cursor.height <= tip]
+        kind_filter = None if kinds is None else frozenset(kinds)
+        tip, events = await self._tip(), await self.service.events(after, limit, kind_filter, subject)
+        return [event for event in events if event.cursor.height <= tip]
 
     async def put_envelopes(self, envelopes: Sequence[bytes]) -> list[bytes]:
         self._called("put_envelopes")
@@ -226,10 +226,10 @@ class MemoryRpcClient:
         self._called("get_envelope")
         return await self.service.get_envelope(digest)
 
-    async def deposit_share(self, parcel: bytes, *more: bytes) -> None:
+    async def deposit_share(self, parcel: bytes, *other_parcels: bytes) -> None:
         self._called("deposit_share")
         await self._certified()
-        await self.service.deposit_share(parcel, *more)
+        await self.service.deposit_share(parcel, *other_parcels)
 
     async def release(
         self, transaction: bytes, operation: int, signature: bytes, start: int = 0, **options: Any

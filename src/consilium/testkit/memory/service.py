@@ -90,10 +90,10 @@ class FakeDisclosureLog:
     by_patient: dict[bytes, list[Disclosure]] = field(default_factory=dict)
 
     def log(self, disclosure: Disclosure, patients: list[bytes], signed: object) -> int:
-        new = [one for one in patients if disclosure not in self.by_patient.get(one, ())]
-        for patient in new:
+        new_patients = [patient for patient in patients if disclosure not in self.by_patient.get(patient, ())]
+        for patient in new_patients:
             self.by_patient.setdefault(patient, []).append(disclosure)
-        return len(new)
+        return len(new_patients)
 
     def page(self, *request: object) -> NoReturn:
         """Refuse a patient's request, as a node without an institution's database does."""
@@ -167,15 +167,15 @@ def carrying_of(node: HostedNode, wallet: Wallet | None, **section: Any) -> Rela
     )
 
 
-def rooms_of(node: HostedNode, own: bytes | None, **section: Any) -> SignalingService:
+def rooms_of(node: HostedNode, institution: bytes | None, **section: Any) -> SignalingService:
     """Build an institution's signaling service."""
-    rules: Any = node.executor
+    executor: Any = node.executor
     return SignalingService(
-        own=own,
+        institution=institution,
         is_first=lambda: True,
         chain_id=node.harness.chain_id,
         state=lambda: node.executor.store.state,
-        kinds=lambda: [kind for one in rules.contracts.contracts for kind in one.rooms],
+        kinds=lambda: [kind for contract in executor.contracts.contracts for kind in contract.rooms],
         clock=NodeClock(node.clock.now_ms),
         relays=RelayServers(RoomsSection(**section), Path.cwd()),
         rooms_max=section.get("rooms_max", 10),
@@ -188,28 +188,30 @@ class LocalCallRelay:
     def __init__(self, node: HostedNode) -> None:
         self.service: Service | None = None
         self._node = node
-        self._answers: dict[bytes, EncryptedCallHandler] = {}
+        self._handlers: dict[bytes, EncryptedCallHandler] = {}
 
     async def ask(self, institution: bytes, sealed: bytes) -> bytes:
-        wallet = next((one for one in self._node.harness.wallets if one.identity == institution), None)
+        wallet = next(
+            (member for member in self._node.harness.wallets if member.identity == institution), None
+        )
         if wallet is None:
             raise Refused("institutions.unreached", institution.hex())
-        if institution not in self._answers:
-            own: Any = copy.copy(self.service)
-            own._carrying = carrying_of(self._node, wallet)
-            if own._rooms._own != institution:
-                own._rooms = rooms_of(self._node, institution)
-            self._answers[institution] = EncryptedCallHandler(
-                lambda: wallet.encryption, own, METHODS, metrics=Metrics(), on_broken=_break
+        if institution not in self._handlers:
+            institution_service: Any = copy.copy(self.service)
+            institution_service._carrying = carrying_of(self._node, wallet)
+            if institution_service._rooms._institution != institution:
+                institution_service._rooms = rooms_of(self._node, institution)
+            self._handlers[institution] = EncryptedCallHandler(
+                lambda: wallet.encryption, institution_service, METHODS, metrics=Metrics(), on_broken=_break
             )
-        said = await self._answers[institution].answer(sealed)
-        if said is None:
+        response = await self._handlers[institution].answer(sealed)
+        if response is None:
             raise Refused("institutions.unreached", institution.hex())
-        return said
+        return response
 
 
-def _break(broken: InvariantBroken) -> None:
-    raise broken
+def _break(error: InvariantBroken) -> None:
+    raise error
 
 
 def _letters(node: HostedNode, vault: EnvelopeStore) -> PrivateDataService:

@@ -13,7 +13,7 @@ from datetime import timedelta
 from typing import Any, Final, NamedTuple
 
 from consilium.formats.fhir.builders import coded
-from consilium.testkit.synthetic.layout import LAYOUTS, written
+from consilium.testkit.synthetic.layout import LAYOUTS, serialise_json
 from consilium.testkit.synthetic.patients import FIRST_VISIT, SeededRandom
 from consilium.testkit.synthetic.terms import (
     DOCUMENTS,
@@ -27,17 +27,17 @@ from consilium.testkit.synthetic.terms import (
 
 ADULT_BORN: Final = "1978-05-17"
 MINOR_BORN: Final = "2004-05-17"
-"""Fifteen years old at most of the visits."""
+"""The birth date of the minor patient, who is fifteen years old during most of the visits."""
 ICD10CM: Final = "http://hl7.org/fhir/sid/icd-10-cm"
 CONFIDENTIALITY: Final = f"{TERMINOLOGY}/v3-Confidentiality"
 SENSITIVITY: Final = f"{TERMINOLOGY}/v3-ActCode"
-TOLD_BY_MINORS: Final = ("psychiatry", "substance-use", "hiv", "reproductive", "violence")
+CONFIDENTIAL_FOR_MINORS: Final = ("psychiatry", "substance-use", "hiv", "reproductive", "violence")
 
 _Resource = dict[str, Any]
 
 
 class Labelled(NamedTuple):
-    """A transaction bundle, and for each of its entries the names of its classes."""
+    """A transaction bundle, and the names of the expected sensitivity categories of each of its entries."""
 
     raw: bytes
     expected: tuple[frozenset[str], ...]
@@ -60,7 +60,7 @@ def generate_labelled(seed: int, *, minor: bool = False) -> Labelled:
         ],
     }
     layout = LAYOUTS[seed % len(LAYOUTS)]
-    raw = (written(bundle, layout) + layout.newline).encode("utf-8")
+    raw = (serialise_json(bundle, layout) + layout.newline).encode("utf-8")
     return Labelled(raw, tuple(frozenset(names) for _, names in entries))
 
 
@@ -76,14 +76,16 @@ class _Story:
         groups: list[Callable[[], list[tuple[_Resource, set[str]]]]] = [
             self._labels, self._codes, self._confidentiality, self._linked, self._texts, self._harmless,
         ]  # fmt: skip
-        found = [(self._person(), {"general"})]
+        entries = [(self._person(), {"general"})]
         while groups:
-            found += groups.pop(self._numbers.below(len(groups)))()
-        return [(resource, self._with_age(resource, names)) for resource, names in found]
+            entries += groups.pop(self._numbers.below(len(groups)))()
+        return [(resource, self._with_age(resource, names)) for resource, names in entries]
 
     def _with_age(self, resource: _Resource, names: set[str]) -> set[str]:
-        told = self._minor and resource["resourceType"] != "Patient" and names & {*TOLD_BY_MINORS}
-        return names | {"adolescent-confidential"} if told else names
+        is_confidential = (
+            self._minor and resource["resourceType"] != "Patient" and names & {*CONFIDENTIAL_FOR_MINORS}
+        )
+        return names | {"adolescent-confidential"} if is_confidential else names
 
     def _labels(self) -> list[tuple[_Resource, set[str]]]:
         return [

@@ -28,24 +28,31 @@ LAYOUTS: Final = (
 )
 
 
-def written(value: Any, layout: Layout, depth: int = 0) -> str:
+def serialise_json(value: Any, layout: Layout, depth: int = 0) -> str:
     """Serialise a value as JSON in a layout. The standard library cannot preserve the digits of a Decimal."""
     if isinstance(value, dict):
         parts = [
-            written(name, layout) + layout.colon + written(item, layout, depth + 1)
-            for name, item in value.items()
+            serialise_json(name, layout) + layout.colon + serialise_json(member, layout, depth + 1)
+            for name, member in value.items()
         ]
-        return _enclosed("{", parts, "}", layout, depth)
+        return _enclose("{", parts, "}", layout, depth)
     if isinstance(value, list):
-        return _enclosed("[", [written(item, layout, depth + 1) for item in value], "]", layout, depth)
+        return _enclose("[", [serialise_json(item, layout, depth + 1) for item in value], "]", layout, depth)
     if isinstance(value, Decimal):
         return str(value)
     text = json.dumps(value, ensure_ascii=layout.ascii_only)
     return text.replace("/", "\\/") if layout.escaped_slashes else text
 
 
-def _enclosed(opening: str, parts: Sequence[str], closing: str, layout: Layout, depth: int) -> str:
+def _enclose(opening: str, parts: Sequence[str], closing: str, layout: Layout, depth: int) -> str:
     if layout.indent is None:
         return opening + ",".join(parts) + closing
-    inner = layout.newline + layout.indent * (depth + 1)
-    return opening + inner + f",{inner}".join(parts) + layout.newline + layout.indent * depth + closing
+    inner_break = layout.newline + layout.indent * (depth + 1)
+    return (
+        opening
+        + inner_break
+        + f",{inner_break}".join(parts)
+        + layout.newline
+        + layout.indent * depth
+        + closing
+    )

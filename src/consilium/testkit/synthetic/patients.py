@@ -19,7 +19,7 @@ from itertools import count, islice
 from typing import Any, Final, TypeVar
 from uuid import UUID
 
-from consilium.testkit.synthetic.layout import LAYOUTS, written
+from consilium.testkit.synthetic.layout import LAYOUTS, serialise_json
 from consilium.testkit.synthetic.terms import (
     ALLERGIES,
     CONDITIONS,
@@ -69,15 +69,15 @@ def generate_bundle(seed: int, resources: int = RESOURCES_DEFAULT) -> bytes:
         ],
     }
     layout = LAYOUTS[seed % len(LAYOUTS)]
-    return (written(bundle, layout) + layout.newline).encode("utf-8")
+    return (serialise_json(bundle, layout) + layout.newline).encode("utf-8")
 
 
 def generate_population(seed: int, patients: int, resources: int = RESOURCES_DEFAULT) -> tuple[bytes, ...]:
     """Generate `patients` bundles of different patients, each with 0.5 to 1.5 times `resources` entries."""
-    numbers = SeededRandom(f"population/{seed}")
-    first = numbers.below(2**48) // len(LAYOUTS) * len(LAYOUTS)
-    sizes = [max(RESOURCES_MIN, resources // 2 + numbers.below(resources + 1)) for _ in range(patients)]
-    return tuple(generate_bundle(first + position, size) for position, size in enumerate(sizes))
+    rng = SeededRandom(f"population/{seed}")
+    first_seed = rng.below(2**48) // len(LAYOUTS) * len(LAYOUTS)
+    sizes = [max(RESOURCES_MIN, resources // 2 + rng.below(resources + 1)) for _ in range(patients)]
+    return tuple(generate_bundle(first_seed + position, size) for position, size in enumerate(sizes))
 
 
 class SeededRandom:
@@ -87,27 +87,27 @@ class SeededRandom:
         self._label = label
         self._counter = count()
 
-    def block(self) -> bytes:
+    def next_block(self) -> bytes:
         return hashlib.sha256(f"consilium/synthetic/{self._label}/{next(self._counter)}".encode()).digest()
 
     def below(self, limit: int) -> int:
-        return int.from_bytes(self.block()[:16], "big") % limit
+        return int.from_bytes(self.next_block()[:16], "big") % limit
 
     def one_of(self, items: Sequence[_T]) -> _T:
         return items[self.below(len(items))]
 
     def uuid(self) -> str:
-        return str(UUID(bytes=self.block()[:16], version=4))
+        return str(UUID(bytes=self.next_block()[:16], version=4))
 
 
 class _Patient:
     """One synthetic patient, as an endless stream of resources."""
 
-    def __init__(self, numbers: SeededRandom) -> None:
-        self._numbers = numbers
-        self._ids = {name: numbers.uuid() for name in ("Patient", "Organization", "Practitioner")}
-        self._when = FIRST_VISIT + timedelta(days=numbers.below(300), minutes=numbers.below(400))
-        self._encounter = ""
+    def __init__(self, rng: SeededRandom) -> None:
+        self._rng = rng
+        self._ids = {name: rng.uuid() for name in ("Patient", "Organization", "Practitioner")}
+        self._visit_time = FIRST_VISIT + timedelta(days=rng.below(300), minutes=rng.below(400))
+        self._encounter_id = ""
 
     def resources(self) -> Iterator[_Resource]:
         yield self._person()
@@ -118,43 +118,43 @@ class _Patient:
             yield from self._visit()
 
     def _visit(self) -> Iterator[_Resource]:
-        self._when += timedelta(days=20 + self._numbers.below(70), minutes=self._numbers.below(60))
+        self._visit_time += timedelta(days=20 + self._rng.below(70), minutes=self._rng.below(60))
         yield self._encounter_resource()
-        if self._numbers.below(3) == 0:
+        if self._rng.below(3) == 0:
             yield self._condition()
         for measure in VITAL_SIGNS:
             yield self._observation(measure, "vital-signs")
         yield self._blood_pressure()
-        if self._numbers.below(2) == 0:
+        if self._rng.below(2) == 0:
             results = [self._observation(measure, "laboratory") for measure in LABORATORY]
             yield from results
             yield self._report(results)
-        if self._numbers.below(2) == 0:
+        if self._rng.below(2) == 0:
             yield self._medication_request()
-        if self._numbers.below(3) == 0:
+        if self._rng.below(3) == 0:
             yield self._immunization()
-        if self._numbers.below(4) == 0:
+        if self._rng.below(4) == 0:
             yield self._procedure()
         yield self._document()
 
-    def _new(self, kind: str, resource_id: str | None = None) -> _Resource:
-        return {"resourceType": kind, "id": resource_id or self._numbers.uuid()}
+    def _new_resource(self, resource_type: str, resource_id: str | None = None) -> _Resource:
+        return {"resourceType": resource_type, "id": resource_id or self._rng.uuid()}
 
-    def _to(self, kind: str) -> _Resource:
-        return {"reference": f"urn:uuid:{self._ids[kind]}"}
+    def _reference_to(self, resource_type: str) -> _Resource:
+        return {"reference": f"urn:uuid:{self._ids[resource_type]}"}
 
-    def _in_encounter(self) -> _Resource:
-        return {"reference": f"urn:uuid:{self._encounter}"}
+    def _encounter_reference(self) -> _Resource:
+        return {"reference": f"urn:uuid:{self._encounter_id}"}
 
     def _time(self, minutes: int = 0) -> str:
-        return (self._when + timedelta(minutes=minutes)).isoformat()
+        return (self._visit_time + timedelta(minutes=minutes)).isoformat()
 
     def _person(self) -> _Resource:
-        given, family = self._numbers.one_of(GIVEN_NAMES), self._numbers.one_of(FAMILY_NAMES)
-        town, country = self._numbers.one_of(TOWNS)
-        born = f"{1935 + self._numbers.below(80)}-{1 + self._numbers.below(12):02}-{1 + self._numbers.below(28):02}"
-        number = f"{self._numbers.below(10**9):09}"
-        return self._new("Patient", self._ids["Patient"]) | {
+        given, family = self._rng.one_of(GIVEN_NAMES), self._rng.one_of(FAMILY_NAMES)
+        town, country = self._rng.one_of(TOWNS)
+        birth_date = f"{1935 + self._rng.below(80)}-{1 + self._rng.below(12):02}-{1 + self._rng.below(28):02}"
+        record_number = f"{self._rng.below(10**9):09}"
+        return self._new_resource("Patient", self._ids["Patient"]) | {
             "text": {
                 "status": "generated",
                 "div": f'<div xmlns="http://www.w3.org/1999/xhtml">{given} {family}, an invented patient</div>',
@@ -163,28 +163,28 @@ class _Patient:
                 {
                     "type": {"coding": [{"system": f"{TERMINOLOGY}/v2-0203", "code": "MR"}]},
                     "system": "https://hospital.example/medical-record-number",
-                    "value": number,
+                    "value": record_number,
                 }
             ],
             "active": True,
             "name": [{"use": "official", "family": family, "given": [given]}],
-            "gender": self._numbers.one_of(("female", "male", "other", "unknown")),
-            "birthDate": born,
+            "gender": self._rng.one_of(("female", "male", "other", "unknown")),
+            "birthDate": birth_date,
             "_birthDate": {
                 "extension": [
                     {
                         "url": "http://hl7.org/fhir/StructureDefinition/patient-birthTime",
-                        "valueDateTime": f"{born}T04:{self._numbers.below(60):02}:00Z",
+                        "valueDateTime": f"{birth_date}T04:{self._rng.below(60):02}:00Z",
                     }
                 ]
             },
-            "address": [{"line": [f"№ {1 + self._numbers.below(200)}"], "city": town, "country": country}],
-            "managingOrganization": self._to("Organization"),
+            "address": [{"line": [f"№ {1 + self._rng.below(200)}"], "city": town, "country": country}],
+            "managingOrganization": self._reference_to("Organization"),
         }
 
     def _organization(self) -> _Resource:
-        town, country = self._numbers.one_of(TOWNS)
-        return self._new("Organization", self._ids["Organization"]) | {
+        town, country = self._rng.one_of(TOWNS)
+        return self._new_resource("Organization", self._ids["Organization"]) | {
             "active": True,
             "name": f"Example Hospital of {town}",
             "telecom": [{"system": "url", "value": "https://hospital.example/"}],
@@ -192,118 +192,121 @@ class _Patient:
         }
 
     def _practitioner(self) -> _Resource:
-        return self._new("Practitioner", self._ids["Practitioner"]) | {
+        return self._new_resource("Practitioner", self._ids["Practitioner"]) | {
             "name": [
                 {
-                    "family": self._numbers.one_of(FAMILY_NAMES),
-                    "given": [self._numbers.one_of(GIVEN_NAMES)],
+                    "family": self._rng.one_of(FAMILY_NAMES),
+                    "given": [self._rng.one_of(GIVEN_NAMES)],
                     "prefix": ["Dr."],
                 }
             ],
-            "gender": self._numbers.one_of(("female", "male")),
+            "gender": self._rng.one_of(("female", "male")),
         }
 
     def _allergy(self) -> _Resource:
-        code, display = self._numbers.one_of(ALLERGIES)
-        return self._new("AllergyIntolerance") | {
+        code, display = self._rng.one_of(ALLERGIES)
+        return self._new_resource("AllergyIntolerance") | {
             "clinicalStatus": _concept(f"{TERMINOLOGY}/allergyintolerance-clinical", "active"),
             "verificationStatus": _concept(f"{TERMINOLOGY}/allergyintolerance-verification", "confirmed"),
             "type": "allergy",
-            "criticality": self._numbers.one_of(("low", "high")),
+            "criticality": self._rng.one_of(("low", "high")),
             "code": _concept(SNOMED, code, display),
-            "patient": self._to("Patient"),
+            "patient": self._reference_to("Patient"),
             "recordedDate": self._time(),
         }
 
     def _encounter_resource(self) -> _Resource:
-        self._encounter = self._numbers.uuid()
-        return self._new("Encounter", self._encounter) | {
+        self._encounter_id = self._rng.uuid()
+        return self._new_resource("Encounter", self._encounter_id) | {
             "status": "finished",
             "class": {"system": f"{TERMINOLOGY}/v3-ActCode", "code": "AMB"},
             "type": [_concept(SNOMED, "185349003", "Encounter for check up")],
-            "subject": self._to("Patient"),
-            "participant": [{"individual": self._to("Practitioner")}],
+            "subject": self._reference_to("Patient"),
+            "participant": [{"individual": self._reference_to("Practitioner")}],
             "period": {"start": self._time(), "end": self._time(45)},
-            "serviceProvider": self._to("Organization"),
+            "serviceProvider": self._reference_to("Organization"),
         }
 
     def _condition(self) -> _Resource:
-        code, display = self._numbers.one_of(CONDITIONS)
-        status = self._numbers.one_of(("active", "resolved", "remission"))
-        ended = {} if status == "active" else {"abatementDateTime": self._time(30)[:10]}
+        code, display = self._rng.one_of(CONDITIONS)
+        status = self._rng.one_of(("active", "resolved", "remission"))
+        abatement = {} if status == "active" else {"abatementDateTime": self._time(30)[:10]}
         return (
-            self._new("Condition")
+            self._new_resource("Condition")
             | {
                 "clinicalStatus": _concept(f"{TERMINOLOGY}/condition-clinical", status),
                 "verificationStatus": _concept(f"{TERMINOLOGY}/condition-ver-status", "confirmed"),
                 "category": [_concept(f"{TERMINOLOGY}/condition-category", "encounter-diagnosis")],
                 "code": _concept(SNOMED, code, display),
-                "subject": self._to("Patient"),
-                "encounter": self._in_encounter(),
+                "subject": self._reference_to("Patient"),
+                "encounter": self._encounter_reference(),
                 "onsetDateTime": self._time()[:7],
             }
-            | ended
+            | abatement
         )
 
-    def _value(self, measure: Measure) -> _Resource:
-        span = int((measure.high - measure.low) / measure.step)
-        value = measure.low + measure.step * self._numbers.below(span + 1)
+    def _quantity(self, measure: Measure) -> _Resource:
+        step_count = int((measure.high - measure.low) / measure.step)
+        value = measure.low + measure.step * self._rng.below(step_count + 1)
         return {"value": value, "unit": measure.unit, "system": UCUM, "code": measure.unit}
 
     def _observation(self, measure: Measure, category: str) -> _Resource:
-        return self._new("Observation") | {
+        return self._new_resource("Observation") | {
             "status": "final",
             "category": [_concept(f"{TERMINOLOGY}/observation-category", category)],
             "code": _concept(LOINC, measure.code, measure.display),
-            "subject": self._to("Patient"),
-            "encounter": self._in_encounter(),
+            "subject": self._reference_to("Patient"),
+            "encounter": self._encounter_reference(),
             "effectiveDateTime": self._time(5),
             "issued": self._time(9).replace("+00:00", ".250Z"),
-            "valueQuantity": self._value(measure),
+            "valueQuantity": self._quantity(measure),
         }
 
     def _blood_pressure(self) -> _Resource:
-        parts = (
+        components = (
             Measure("8480-6", "Systolic blood pressure", "mm[Hg]", Decimal(95), Decimal(165), Decimal(1)),
             Measure("8462-4", "Diastolic blood pressure", "mm[Hg]", Decimal(55), Decimal(98), Decimal(1)),
         )
-        return self._new("Observation") | {
+        return self._new_resource("Observation") | {
             "status": "final",
             "category": [_concept(f"{TERMINOLOGY}/observation-category", "vital-signs")],
             "code": _concept(LOINC, "85354-9", "Blood pressure panel"),
-            "subject": self._to("Patient"),
-            "encounter": self._in_encounter(),
+            "subject": self._reference_to("Patient"),
+            "encounter": self._encounter_reference(),
             "effectiveDateTime": self._time(6),
             "component": [
-                {"code": _concept(LOINC, part.code, part.display), "valueQuantity": self._value(part)}
-                for part in parts
+                {
+                    "code": _concept(LOINC, component.code, component.display),
+                    "valueQuantity": self._quantity(component),
+                }
+                for component in components
             ],
         }
 
     def _report(self, results: Sequence[_Resource]) -> _Resource:
-        return self._new("DiagnosticReport") | {
+        return self._new_resource("DiagnosticReport") | {
             "status": "final",
             "code": _concept(LOINC, "51990-0", "Basic metabolic panel"),
-            "subject": self._to("Patient"),
-            "encounter": self._in_encounter(),
+            "subject": self._reference_to("Patient"),
+            "encounter": self._encounter_reference(),
             "effectiveDateTime": self._time(5),
             "issued": self._time(12),
-            "performer": [self._to("Organization")],
+            "performer": [self._reference_to("Organization")],
             "result": [{"reference": f"urn:uuid:{result['id']}"} for result in results],
             "conclusion": "Nothing remarkable. No change to therapy.",
         }
 
     def _medication_request(self) -> _Resource:
-        code, display = self._numbers.one_of(MEDICATIONS)
-        return self._new("MedicationRequest") | {
-            "status": self._numbers.one_of(("active", "completed", "stopped")),
+        code, display = self._rng.one_of(MEDICATIONS)
+        return self._new_resource("MedicationRequest") | {
+            "status": self._rng.one_of(("active", "completed", "stopped")),
             "intent": "order",
             "contained": [{"resourceType": "Medication", "id": "m", "code": _concept(RXNORM, code, display)}],
             "medicationReference": {"reference": "#m"},
-            "subject": self._to("Patient"),
-            "encounter": self._in_encounter(),
+            "subject": self._reference_to("Patient"),
+            "encounter": self._encounter_reference(),
             "authoredOn": self._time(20),
-            "requester": self._to("Practitioner"),
+            "requester": self._reference_to("Practitioner"),
             "dosageInstruction": [
                 {
                     "text": "one tablet daily",
@@ -313,51 +316,51 @@ class _Patient:
         }
 
     def _immunization(self) -> _Resource:
-        code, display = self._numbers.one_of(VACCINES)
-        return self._new("Immunization") | {
+        code, display = self._rng.one_of(VACCINES)
+        return self._new_resource("Immunization") | {
             "status": "completed",
             "vaccineCode": _concept("http://hl7.org/fhir/sid/cvx", code, display),
-            "patient": self._to("Patient"),
-            "encounter": self._in_encounter(),
+            "patient": self._reference_to("Patient"),
+            "encounter": self._encounter_reference(),
             "occurrenceDateTime": self._time(25),
             "primarySource": True,
             "doseQuantity": {"value": Decimal("0.50"), "system": UCUM, "code": "mL"},
         }
 
     def _procedure(self) -> _Resource:
-        code, display = self._numbers.one_of(PROCEDURES)
-        return self._new("Procedure") | {
+        code, display = self._rng.one_of(PROCEDURES)
+        return self._new_resource("Procedure") | {
             "status": "completed",
             "code": _concept(SNOMED, code, display),
-            "subject": self._to("Patient"),
-            "encounter": self._in_encounter(),
+            "subject": self._reference_to("Patient"),
+            "encounter": self._encounter_reference(),
             "performedPeriod": {"start": self._time(10), "end": self._time(35)},
-            "performer": [{"actor": self._to("Practitioner")}],
+            "performer": [{"actor": self._reference_to("Practitioner")}],
         }
 
     def _document(self) -> _Resource:
-        title, sentences = self._numbers.one_of(DOCUMENTS)
-        lines = [self._numbers.one_of(sentences) for _ in range(3 + self._numbers.below(12))]
+        title, sentences = self._rng.one_of(DOCUMENTS)
+        lines = [self._rng.one_of(sentences) for _ in range(3 + self._rng.below(12))]
         text = f"{title}\n\n" + "\n".join(lines) + "\n"
-        data = text.encode("utf-8")
-        return self._new("DocumentReference") | {
+        content = text.encode("utf-8")
+        return self._new_resource("DocumentReference") | {
             "status": "current",
             "type": _concept(LOINC, "34108-1", "Outpatient note"),
-            "subject": self._to("Patient"),
+            "subject": self._reference_to("Patient"),
             "date": self._time(40),
-            "author": [self._to("Practitioner")],
+            "author": [self._reference_to("Practitioner")],
             "content": [
                 {
                     "attachment": {
                         "contentType": "text/plain; charset=utf-8",
-                        "data": base64.b64encode(data).decode("ascii"),
-                        "size": len(data),
-                        "hash": base64.b64encode(hashlib.sha1(data).digest()).decode("ascii"),
+                        "data": base64.b64encode(content).decode("ascii"),
+                        "size": len(content),
+                        "hash": base64.b64encode(hashlib.sha1(content).digest()).decode("ascii"),
                         "title": title,
                     }
                 }
             ],
-            "context": {"encounter": [self._in_encounter()]},
+            "context": {"encounter": [self._encounter_reference()]},
         }
 
 

@@ -26,12 +26,12 @@ def small() -> typer.Typer:
     return app
 
 
-def test_a_group_of_one_command_is_a_group() -> None:
+def test_a_group_with_one_command_still_takes_the_command_name() -> None:
     done = CliRunner().invoke(small(), ["show", "abcd"])
     assert (done.exit_code, done.stdout) == (0, f"{bytes.fromhex('abcd')!r}\n")
 
 
-def test_what_cannot_be_read_is_one_line_or_one_value() -> None:
+def test_an_invalid_argument_is_reported_as_text_or_as_one_json_value() -> None:
     people = CliRunner().invoke(small(), ["show", "12"])
     assert (people.exit_code, people.stdout) == (2, "")
     assert people.stderr.startswith("error: cli.bad_value: '12': a key has 4 hexadecimal digits")
@@ -39,7 +39,7 @@ def test_what_cannot_be_read_is_one_line_or_one_value() -> None:
     assert (programs.exit_code, json.loads(programs.stdout)["error"]["code"]) == (2, "cli.bad_value")
 
 
-def test_a_group_is_loaded_when_it_is_asked_for() -> None:
+def test_a_deferred_group_is_loaded_on_first_use() -> None:
     loaded: list[str] = []
 
     def load() -> typer.Typer:
@@ -58,7 +58,7 @@ def test_a_group_is_loaded_when_it_is_asked_for() -> None:
     assert set(loaded) == {"small"}
 
 
-def test_a_default_that_is_no_text_is_not_read_again() -> None:
+def test_a_default_that_is_not_text_is_not_parsed() -> None:
     app = group()
 
     @app.command("wait")

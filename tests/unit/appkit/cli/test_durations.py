@@ -43,17 +43,17 @@ async def until(asked: Asked, text: str) -> int:
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(durations, "WAIT_S", 0.05)
-    monkeypatch.setattr(durations, "LOOK_S", 0.001)
+    monkeypatch.setattr(durations, "POLL_INTERVAL_S", 0.001)
 
 
-async def test_a_duration_counts_from_block_time_whatever_this_computer_says() -> None:
+async def test_a_duration_counts_from_block_time_and_ignores_the_local_clock() -> None:
     asked = Asked(BLOCK_MS + MINUTE_MS // 2, own_ms=BLOCK_MS + DAY_MS)
     assert await until(asked, "30d") == BLOCK_MS + 30 * DAY_MS
     assert await durations.quorum_clock_time(cast("Session", asked)) == BLOCK_MS + MINUTE_MS // 2
 
 
 @pytest.mark.parametrize("apart_ms", [8 * 60 * MINUTE_MS, -8 * 60 * MINUTE_MS])
-async def test_it_is_refused_with_the_moment_to_give_where_clocks_say_otherwise(apart_ms: int) -> None:
+async def test_clock_skew_rejects_a_duration_and_suggests_an_explicit_time(apart_ms: int) -> None:
     with pytest.raises(Refused) as refused:
         await until(Asked(BLOCK_MS + apart_ms), "1d")
     assert refused.value.code == "clock.apart"
@@ -61,7 +61,7 @@ async def test_it_is_refused_with_the_moment_to_give_where_clocks_say_otherwise(
     assert await until(Asked(BLOCK_MS + apart_ms), instead) == BLOCK_MS + apart_ms + DAY_MS
 
 
-async def test_the_moment_to_give_is_not_over_by_a_block_time_that_is_ahead() -> None:
+async def test_the_suggested_time_is_after_block_time_if_block_time_is_ahead() -> None:
     asked = Asked(BLOCK_MS - DAY_MS // 3)
     with pytest.raises(Refused) as refused:
         await until(asked, "2h")
@@ -69,9 +69,9 @@ async def test_the_moment_to_give_is_not_over_by_a_block_time_that_is_ahead() ->
     assert await until(asked, instead) == BLOCK_MS + 60_000
 
 
-async def test_a_network_that_has_just_started_is_given_a_moment() -> None:
+async def test_resolving_a_duration_waits_for_the_first_block_of_a_new_network() -> None:
     assert await until(Asked(BLOCK_MS + DAY_MS, BLOCK_MS + DAY_MS, BLOCK_MS), "1d") == BLOCK_MS + DAY_MS
 
 
-async def test_with_a_node_that_knows_no_clocks_block_time_is_all_there_is() -> None:
+async def test_block_time_is_used_if_the_node_reports_no_clock_time() -> None:
     assert await until(Asked(None, own_ms=BLOCK_MS + DAY_MS), "1h") == BLOCK_MS + 60 * MINUTE_MS

@@ -40,7 +40,7 @@ def typed_now() -> Iterator[None]:
     start_time._BEGAN.set(None)
 
 
-async def test_what_nobody_was_shown_is_shown_however_late(storage) -> None:
+async def test_the_however_late_option_returns_an_old_unreported_result(storage) -> None:
     async with network() as care:
         clerk = Clerk(care, storage)
         care.rpc.fail["wait"] = [lost()]
@@ -50,7 +50,7 @@ async def test_what_nobody_was_shown_is_shown_however_late(storage) -> None:
 
 
 @pytest.mark.parametrize("call", ["submit", "wait"])
-async def test_after_a_lost_answer_the_same_words_mean_the_same(storage, call: str) -> None:
+async def test_repeating_a_command_after_a_lost_response_takes_effect_once(storage, call: str) -> None:
     async with network() as care:
         clerk = Clerk(care, storage)
         care.rpc.fail[call] = [lost()]
@@ -62,7 +62,7 @@ async def test_after_a_lost_answer_the_same_words_mean_the_same(storage, call: s
         assert len(clerk.formed) == await clerk.standing() == 2
 
 
-async def test_other_words_mean_something_else(storage) -> None:
+async def test_a_different_idempotency_key_starts_a_new_operation(storage) -> None:
     async with network() as care:
         clerk = Clerk(care, storage)
         care.rpc.fail["wait"] = [lost()]
@@ -71,7 +71,7 @@ async def test_other_words_mean_something_else(storage) -> None:
         assert (await clerk.type("one")).is_again
 
 
-async def test_what_is_refused_is_forgotten(storage) -> None:
+async def test_a_rejected_command_leaves_no_outbox_entry(storage) -> None:
     async with network() as care:
         clerk = Clerk(care, storage)
         clerk.session = care.session(care.petra)
@@ -81,7 +81,7 @@ async def test_what_is_refused_is_forgotten(storage) -> None:
 
 
 @pytest.mark.integration
-async def test_what_can_take_effect_no_more_is_done_anew(storage) -> None:
+async def test_a_command_whose_transaction_expired_is_submitted_again(storage) -> None:
     async with network() as care:
         clerk = Clerk(care, storage)
         care.rpc.fail["submit"] = [lost()]
@@ -91,7 +91,7 @@ async def test_what_can_take_effect_no_more_is_done_anew(storage) -> None:
         assert await clerk.standing() == 1
 
 
-async def test_until_somebody_was_told_the_same_words_mean_the_same(storage) -> None:
+async def test_a_repeated_command_is_a_retry_until_its_result_is_reported(storage) -> None:
     async with network() as care:
         clerk = Clerk(care, storage)
         told: list[Callable[[], None]] = []
@@ -104,7 +104,7 @@ async def test_until_somebody_was_told_the_same_words_mean_the_same(storage) -> 
 
 
 @pytest.mark.integration
-async def test_of_two_who_find_it_dead_one_does_it_anew(storage) -> None:
+async def test_only_one_of_two_concurrent_retries_replaces_an_expired_transaction(storage) -> None:
     async with network() as care:
         clerk = Clerk(care, storage)
         care.rpc.fail["submit"] = [lost()]
@@ -115,7 +115,7 @@ async def test_of_two_who_find_it_dead_one_does_it_anew(storage) -> None:
         assert await clerk.standing() == 1
 
 
-async def test_two_who_type_it_in_one_moment_do_it_once(storage) -> None:
+async def test_two_concurrent_identical_commands_take_effect_once(storage) -> None:
     async with network() as care:
         clerk = Clerk(care, storage)
         found = await asyncio.gather(clerk.type(), clerk.type())
@@ -123,7 +123,7 @@ async def test_two_who_type_it_in_one_moment_do_it_once(storage) -> None:
         assert await clerk.standing() == 1
 
 
-async def test_a_call_that_is_overtaken_by_its_twin_does_not_repeat_it(storage) -> None:
+async def test_a_command_overtaken_by_an_identical_one_does_not_submit_again(storage) -> None:
     async with network() as care:
         clerk = Clerk(care, storage)
 
@@ -135,7 +135,7 @@ async def test_a_call_that_is_overtaken_by_its_twin_does_not_repeat_it(storage) 
         assert await clerk.standing() == 1
 
 
-async def test_who_typed_before_the_answer_came_means_the_same(storage) -> None:
+async def test_a_command_started_before_the_result_was_reported_is_a_retry(storage) -> None:
     """The second command was loaded while the first one ended."""
     async with network() as care:
         clerk = Clerk(care, storage)
@@ -146,7 +146,7 @@ async def test_who_typed_before_the_answer_came_means_the_same(storage) -> None:
         assert not (await clerk.type()).is_again
 
 
-async def test_the_rent_of_last_month_is_not_this_month_s(storage) -> None:
+async def test_repeating_an_old_unreported_command_fails_once_and_then_runs_again(storage) -> None:
     async with network() as care:
         clerk = Clerk(care, storage)
         care.rpc.fail["wait"] = [lost()]
@@ -156,7 +156,7 @@ async def test_the_rent_of_last_month_is_not_this_month_s(storage) -> None:
         assert not (await clerk.type()).is_again
 
 
-async def test_what_was_told_long_ago_is_thrown_away(storage) -> None:
+async def test_old_reported_entries_are_deleted(storage) -> None:
     async with network() as care:
         clerk = Clerk(care, storage)
         await clerk.type("one")
@@ -165,7 +165,7 @@ async def test_what_was_told_long_ago_is_thrown_away(storage) -> None:
         assert len(storage.entries()) == 1
 
 
-async def test_a_file_that_is_none_is_named(tmp_path: Path) -> None:
+async def test_the_error_for_a_malformed_entry_names_its_file(tmp_path: Path) -> None:
     async with network() as care:
         clerk = Clerk(care, Storage(tmp_path))
         care.rpc.fail["wait"] = [lost()]

@@ -19,7 +19,7 @@ def _ms(text: str) -> int:
     return int(datetime.fromisoformat(text).timestamp()) * 1000
 
 
-def test_an_identity_is_named_by_its_id_or_its_key() -> None:
+def test_an_identity_is_parsed_from_its_id_or_its_did() -> None:
     wallet = Wallet.create("x")
     assert inputs.identity_id(wallet.identity.hex()) == wallet.identity
     assert inputs.identity_id(wallet.identity.hex().upper()) == wallet.identity
@@ -39,13 +39,13 @@ def test_an_identity_is_named_by_its_id_or_its_key() -> None:
         ("did:web:example.org", "did.malformed"),
     ],
 )
-def test_what_names_nobody_is_refused(text: str, code: str) -> None:
+def test_an_invalid_identity_is_rejected(text: str, code: str) -> None:
     with pytest.raises(Refused) as refused:
         inputs.identity_id(text)
     assert refused.value.code == code
 
 
-def test_an_encryption_key_names_nobody() -> None:
+def test_an_encryption_key_is_rejected_as_an_identity() -> None:
     from consilium.client.wallet.did import did_of_encryption_key
 
     with pytest.raises(Refused, match="signing key"):
@@ -72,17 +72,17 @@ def test_an_encryption_key_names_nobody() -> None:
         ("2026-12-31 18:00:00Z", _ms("2026-12-31T18:00:00+00:00")),
     ],
 )
-def test_moments(text: str, expected_ms: int) -> None:
+def test_durations_dates_and_times_are_parsed_into_milliseconds(text: str, expected_ms: int) -> None:
     assert inputs.moment(text, NOW_MS) == expected_ms
 
 
-def test_a_day_may_have_a_month_name() -> None:
+def test_a_date_may_contain_a_month_name() -> None:
     for text in ("31 October 2026", "31-OCT-2026", "31. 10. 2026"):
         assert inputs.beginning(text) == _ms("2026-10-31T00:00:00+00:00")
         assert inputs.moment(text, NOW_MS) == _ms("2026-11-01T00:00:00+00:00")
 
 
-def test_what_begins_on_a_day_begins_with_it() -> None:
+def test_a_date_as_a_start_time_means_the_start_of_that_day() -> None:
     assert inputs.beginning("2022-03-01") == _ms("2022-03-01T00:00:00+00:00")
     assert inputs.beginning("2022-03-01T09:00:00+01:00") == _ms("2022-03-01T08:00:00+00:00")
 
@@ -103,13 +103,13 @@ def test_what_begins_on_a_day_begins_with_it() -> None:
         "9999-12-31",
     ],
 )
-def test_what_is_no_moment_is_refused(text: str) -> None:
+def test_an_invalid_time_is_rejected(text: str) -> None:
     with pytest.raises(Refused) as refused:
         inputs.moment(text, NOW_MS)
     assert refused.value.code == "cli.bad_value"
 
 
-def test_moments_are_shown_in_utc() -> None:
+def test_times_are_shown_in_utc() -> None:
     assert inputs.when(_ms("2026-12-31T18:00:00+01:00")) == "2026-12-31 17:00:00 UTC"
     assert inputs.when(2**63) == f"{2**63} ms"
     assert datetime.fromtimestamp(0, UTC).year == 1970
@@ -127,7 +127,7 @@ def test_a_passphrase_comes_from_file_then_environment(
     assert inputs.passphrase(None, "w") == "from the environment"
 
 
-def test_nobody_to_ask_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_passphrase_is_an_error_without_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv(inputs.PASSPHRASE_VARIABLE, raising=False)
     with pytest.raises(Refused) as refused:
         inputs.passphrase(None, "ada.wallet")
@@ -151,13 +151,13 @@ def test_a_passphrase_that_others_can_read_is_refused(tmp_path: Path) -> None:
     assert refused.value.code == "config.insecure_file"
 
 
-def test_a_missing_wallet_is_found_missing_before_a_passphrase_is_asked_for(tmp_path: Path) -> None:
+def test_a_missing_wallet_is_reported_before_the_passphrase_prompt(tmp_path: Path) -> None:
     with pytest.raises(Refused) as refused:
         inputs.open_wallet(tmp_path / "no.wallet", None)
     assert refused.value.code == "wallet.missing"
 
 
-def test_nobody_types_a_passphrase_in_vain(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_node_is_checked_once_before_any_passphrase_prompt(monkeypatch: pytest.MonkeyPatch) -> None:
     """What else can be refused is refused first, and checked once."""
     asked: list[str] = []
     monkeypatch.delenv(inputs.PASSPHRASE_VARIABLE, raising=False)

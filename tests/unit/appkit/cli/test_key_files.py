@@ -21,7 +21,9 @@ def act(folder: Path, error: BaseException | None, contents: dict[str, bytes]) -
             raise error
 
 
-def test_what_the_ledger_refused_leaves_nothing(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_key_files_are_deleted_if_the_ledger_rejects_the_keys(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     with pytest.raises(typer.Exit):
         act(tmp_path / "new", RefusedByLedger("identity.key_taken"), {"a": b"a", "b": b"b"})
     assert list(tmp_path.iterdir()) == []
@@ -30,7 +32,7 @@ def test_what_the_ledger_refused_leaves_nothing(tmp_path: Path, capsys: pytest.C
     assert "kept" not in told.err
 
 
-def test_what_was_there_before_stays(tmp_path: Path) -> None:
+def test_a_rejection_does_not_delete_existing_files(tmp_path: Path) -> None:
     (tmp_path / "own").write_bytes(b"own")
     with pytest.raises(typer.Exit):
         act(tmp_path, RefusedByLedger("identity.key_taken"), {"a": b"a"})
@@ -38,7 +40,7 @@ def test_what_was_there_before_stays(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("error", [Refused("rpc.timeout"), Refused("identity.unknown"), KeyboardInterrupt()])
-def test_a_key_that_may_speak_is_kept_and_named(
+def test_a_key_file_is_kept_and_reported_if_the_outcome_is_unknown(
     error: BaseException, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(typer.Exit):
@@ -50,7 +52,7 @@ def test_a_key_that_may_speak_is_kept_and_named(
         assert list(json.loads(told.out)) == ["folder", "error"]
 
 
-def test_a_key_that_was_accepted_is_kept_in_silence(
+def test_an_accepted_key_is_kept_with_private_permissions_and_no_warning(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     act(tmp_path / "new", None, {"a": b"a"})
@@ -59,7 +61,7 @@ def test_a_key_that_was_accepted_is_kept_in_silence(
     assert capsys.readouterr() == ("", "")
 
 
-def test_secrets_are_written_all_or_none(tmp_path: Path) -> None:
+def test_either_all_secret_files_are_written_or_none(tmp_path: Path) -> None:
     (tmp_path / "b").write_bytes(b"own")
     with pytest.raises(Refused, match=r"cli\.unwritable"):
         write_secrets(tmp_path, {"a": b"a", "b": b"b"})

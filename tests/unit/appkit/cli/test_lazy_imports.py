@@ -8,7 +8,7 @@ import ssl
 from consilium.appkit.cli import lazy_imports
 
 
-def test_a_context_trusts_the_system_from_its_first_connection_on() -> None:
+def test_a_tls_context_loads_the_system_cas_at_its_first_connection() -> None:
     with lazy_imports.fast_imports():
         context = ssl.create_default_context()
         assert not gc.isenabled()

@@ -56,7 +56,7 @@ def in_berlin(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         "28 Dec 14:00 GMT+5:30",
     ],
 )
-def test_one_moment_in_many_spellings(text: str) -> None:
+def test_different_spellings_are_parsed_to_the_same_time(text: str) -> None:
     assert local_times.read(text, NOW_MS) == NINE_MS
 
 
@@ -81,45 +81,45 @@ def test_one_moment_in_many_spellings(text: str) -> None:
         ("x" * 5_000, "a time of day is missing"),
     ],
 )
-def test_what_is_unclear_is_asked_for(text: str, why: str) -> None:
+def test_an_ambiguous_or_invalid_time_is_rejected_with_a_reason(text: str, why: str) -> None:
     with pytest.raises(Refused, match=why) as refusal:
         local_times.read(text, NOW_MS)
     assert refusal.value.code == "cli.bad_value"
 
 
-def test_a_weekday_is_the_next_one() -> None:
+def test_a_weekday_means_its_next_occurrence() -> None:
     """It is Sunday, eight in the evening."""
     nine, seven = (local_times.read(f"sunday {hour}:00 pm", NOW_MS) for hour in (9, 7))
     assert local_times.written(nine) == "Sun 27 Dec 2026, 21:00 CET (UTC+01:00)"
     assert local_times.written(seven) == "Sun 3 Jan 2027, 19:00 CET (UTC+01:00)"
 
 
-def test_a_day_without_its_year_is_the_next_one() -> None:
+def test_a_date_without_a_year_means_its_next_occurrence() -> None:
     assert (
         local_times.written(local_times.read("5 Jan 9:30", NOW_MS)) == "Tue 5 Jan 2027, 09:30 CET (UTC+01:00)"
     )
 
 
-def test_an_hour_that_comes_twice_is_told_apart_by_its_offset() -> None:
+def test_an_offset_disambiguates_an_hour_repeated_by_daylight_saving() -> None:
     first, second = (local_times.read(f"2026-10-25 02:30 +0{at}:00", NOW_MS) for at in (2, 1))
     assert second - first == 3_600_000
     assert [local_times.read(f"2026-10-25 02:30 {one}", NOW_MS) for one in ("CEST", "CET")] == [first, second]
 
 
-def test_what_people_read_names_their_zone() -> None:
+def test_a_formatted_time_names_the_time_zone() -> None:
     assert local_times.written(NINE_MS) == "Mon 28 Dec 2026, 09:30 CET (UTC+01:00)"
     assert local_times.written(local_times.read("2026-07-01 9:05", NOW_MS)).endswith("09:05 CEST (UTC+02:00)")
     assert (local_times.day(NINE_MS), local_times.clock(NINE_MS)) == ("Mon 28 Dec 2026", "09:30")
 
 
 @pytest.mark.parametrize("zone", ["Europe/Berlin", "America/Sao_Paulo", "Asia/Kolkata", "UTC"])
-def test_what_people_read_can_be_typed(monkeypatch: pytest.MonkeyPatch, zone: str) -> None:
+def test_a_formatted_time_can_be_parsed_again(monkeypatch: pytest.MonkeyPatch, zone: str) -> None:
     monkeypatch.setenv("TZ", zone)
     time.tzset()
     assert local_times.read(local_times.written(NINE_MS), NOW_MS) == NINE_MS
 
 
-def test_a_zone_without_a_name_has_its_offset(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_zone_without_a_name_is_shown_as_its_offset(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TZ", "UTC")
     time.tzset()
     assert local_times.zone_of(NINE_MS) == "UTC"

@@ -108,12 +108,12 @@ def at_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(naming, "sys", Streams)
 
 
-def test_a_look_up_takes_a_name_as_it_is() -> None:
+def test_a_read_only_command_resolves_a_name_without_confirmation() -> None:
     assert ANNA.hex() in run("look", "st. anna").stdout
     assert ANNA.hex() in run("look", "a1a1a1").stdout
 
 
-def test_who_signs_for_a_name_must_be_sure() -> None:
+def test_a_signing_command_requires_confirmation_of_a_name() -> None:
     done = run("sign", "St. Anna")
     assert done.exit_code == 2
     assert "cli.unconfirmed" in done.stderr
@@ -126,7 +126,7 @@ def test_who_signs_for_a_name_must_be_sure() -> None:
     assert run("sign", ANNA.hex()).exit_code == run("sign", "a1a1a1a1").exit_code == 0
 
 
-def test_the_id_to_compare_is_shown_where_only_the_answers_go_to_a_terminal(
+def test_the_confirmation_error_shows_the_full_id_on_a_terminal(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     class Streams:
@@ -141,14 +141,14 @@ def test_the_id_to_compare_is_shown_where_only_the_answers_go_to_a_terminal(
 
 
 @pytest.mark.usefixtures("at_a_terminal")
-def test_whoever_is_there_is_asked() -> None:
+def test_a_name_is_confirmed_by_a_prompt_on_a_terminal() -> None:
     assert run("sign", "St. Anna", input="y\n").exit_code == 0
     done = run("sign", "St. Anna", input="n\n")
     assert (done.exit_code, "signed" in done.stdout) == (1, False)
 
 
-def test_an_own_name_needs_no_more_unless_another_has_it(book: AddressBook) -> None:
-    book.call(OTHER, "Dr Lee")
+def test_an_address_book_name_needs_confirmation_only_if_it_is_not_unique(book: AddressBook) -> None:
+    book.set_name(OTHER, "Dr Lee")
     assert run("sign", "Dr Lee").exit_code == 0
     impostor = KnownName(BERT, "Dr. L\u0435e")
     done = run("sign", "Dr Lee", known=[impostor])
@@ -156,7 +156,7 @@ def test_an_own_name_needs_no_more_unless_another_has_it(book: AddressBook) -> N
     assert done.exit_code == 2
 
 
-def test_two_with_one_name_are_told_apart_by_their_ids() -> None:
+def test_an_ambiguous_name_is_rejected_with_the_matching_ids() -> None:
     done = run("sign", "St. Anna", "--yes", known=[*KNOWN, KnownName(OTHER, "ST ANNA")])
     assert (done.exit_code, "cli.ambiguous" in done.stderr) == (2, True)
     assert (
@@ -165,26 +165,26 @@ def test_two_with_one_name_are_told_apart_by_their_ids() -> None:
     )
 
 
-def test_an_unknown_name_brings_the_nearest() -> None:
+def test_an_unknown_name_is_rejected_with_similar_names() -> None:
     done = run("look", "St. Ana")
     assert (done.exit_code, "similar names: St. Anna" in done.stderr) == (2, True)
     assert "config.missing" in run("look", "St. Anna", node="elsewhere").stderr
 
 
-def test_programs_get_whole_ids(book: AddressBook) -> None:
+def test_piped_output_contains_full_ids(book: AddressBook) -> None:
     assert f"signed for {ANNA.hex()} as {DIGEST.hex()}\n" == run("sign", ANNA.hex()).stdout
     assert not book.path.exists()
 
 
 @pytest.mark.usefixtures("at_a_terminal")
-def test_people_see_names_and_can_type_what_they_saw(book: AddressBook) -> None:
+def test_a_terminal_shows_names_and_prefixes_that_later_commands_accept(book: AddressBook) -> None:
     assert run("sign", ANNA.hex()).stdout == f"signed for St. Anna as {DIGEST.hex()}\n"
     shown = run("look", BERT.hex()).stdout
     assert "Bert?" in shown
     assert "d4d4d4d4 " in shown
     assert "c3c3c3c3 " in shown
     assert f"/tmp/{OTHER.hex()}.json" in shown
-    assert {one.id for one in book.known()} == {ANNA, BERT, OTHER, DIGEST}
+    assert {one.id for one in book.entries()} == {ANNA, BERT, OTHER, DIGEST}
     whole = run("show", "c3c3c3c3").stdout
     assert OTHER.hex() in whole
     assert f"St. Anna, {ANNA.hex()}" in whole
@@ -193,19 +193,19 @@ def test_people_see_names_and_can_type_what_they_saw(book: AddressBook) -> None:
 
 
 @pytest.mark.usefixtures("at_a_terminal")
-def test_what_cannot_be_kept_is_shown_whole(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(AddressBook, "is_kept", lambda book: False)
+def test_ids_are_shown_in_full_if_the_address_book_cannot_be_saved(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(AddressBook, "is_writable", lambda book: False)
     assert OTHER.hex() in run("look", BERT.hex()).stdout
 
 
-def test_outside_of_commands_nobody_is_known() -> None:
+def test_names_are_not_resolved_outside_a_command() -> None:
     assert sys.stdout is not None
     with pytest.raises(Refused, match=r"cli\.bad_value"):
         identity_id("St. Anna")
 
 
 @pytest.mark.usefixtures("at_a_terminal")
-def test_what_people_compare_is_shown_and_typed_whole(book: AddressBook) -> None:
+def test_values_that_must_be_compared_are_never_abbreviated(book: AddressBook) -> None:
     book.remember([DIGEST])
     assert digits(32, "a key")("d4d4d4d4" * 8) == exact(32, "a key")("d4d4d4d4" * 8) == DIGEST
     with naming.naming((), None) as called:

@@ -11,7 +11,7 @@ from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import empty_network
 
 
-async def test_somebody_is_known_or_it_is_said() -> None:
+async def test_require_known_rejects_an_unknown_identity() -> None:
     async with empty_network() as care:
         rpc: Any = care.rpc
         await nodes.require_known(rpc, care.north.identity)

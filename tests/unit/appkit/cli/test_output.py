@@ -46,7 +46,7 @@ def _end(error: BaseException, as_json: bool = False) -> int:
         ("rpc.internal", ExitStatus.INTERNAL),
     ],
 )
-def test_the_status_tells_what_happened(
+def test_an_error_sets_its_exit_status_and_prints_its_remedy(
     code: str, status: ExitStatus, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert exit_status(code) is status
@@ -60,16 +60,16 @@ def test_the_status_tells_what_happened(
 
 
 @for_each("code", sorted(load_all()))
-def test_every_code_has_a_status_other_than_done(code: str) -> None:
+def test_every_error_code_has_a_nonzero_exit_status(code: str) -> None:
     assert exit_status(code) in (1, 2, 3, 4)
 
 
-def test_without_a_detail_the_cause_is_said(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_error_without_a_detail_prints_its_cause(capsys: pytest.CaptureFixture[str]) -> None:
     _end(Refused("bundle.empty"))
     assert CATALOGUE["bundle.empty"].cause in capsys.readouterr().err
 
 
-def test_a_refusal_with_json_is_one_value_on_standard_output(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_json_error_is_one_value_on_standard_output(capsys: pytest.CaptureFixture[str]) -> None:
     assert _end(Refused("consent.unknown", "ab"), as_json=True) == 1
     error = json.loads(capsys.readouterr().out)["error"]
     assert error == {
@@ -80,7 +80,7 @@ def test_a_refusal_with_json_is_one_value_on_standard_output(capsys: pytest.Capt
     }
 
 
-def test_a_result_that_is_a_refusal_too_stays_one_value(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_error_after_a_result_prints_no_second_json_value(capsys: pytest.CaptureFixture[str]) -> None:
     def command() -> None:
         with reporting(True) as report:
             report.result({"denied": 1}, lambda console: None)
@@ -93,30 +93,30 @@ def test_a_result_that_is_a_refusal_too_stays_one_value(capsys: pytest.CaptureFi
     assert "access.not_allowed" in said.err
 
 
-def test_a_refusal_from_a_task_group_is_the_same(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_error_from_a_task_group_is_unwrapped(capsys: pytest.CaptureFixture[str]) -> None:
     assert _end(ExceptionGroup("tasks", [Refused("rpc.timeout", "slow")])) == 3
     assert "Traceback" not in capsys.readouterr().err
 
 
-def test_a_broken_invariant_is_status_4(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_broken_invariant_exits_with_status_4(capsys: pytest.CaptureFixture[str]) -> None:
     assert _end(InvariantBroken("roots differ")) == 4
     assert _end(ExceptionGroup("tasks", [InvariantBroken("roots differ")])) == 4
     assert "roots differ" in capsys.readouterr().err
 
 
-def test_who_the_network_contradicts_is_told_to_compare_versions(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_diverged_chain_error_advises_comparing_versions_first(capsys: pytest.CaptureFixture[str]) -> None:
     assert _end(Contradicted("the certified block contradicts this replica's own state root")) == 4
     said = capsys.readouterr().err
     assert "chain.contradicted" in said
     assert said.index("version") < said.index("resync") < said.index("report")
 
 
-def test_ctrl_c_is_status_130_without_a_traceback(capsys: pytest.CaptureFixture[str]) -> None:
+def test_ctrl_c_exits_with_status_130_without_a_traceback(capsys: pytest.CaptureFixture[str]) -> None:
     assert _end(KeyboardInterrupt()) == 130
     assert capsys.readouterr().err == "interrupted\n"
 
 
-def test_what_was_done_before_an_interruption_is_told(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_partial_result_is_printed_after_an_interruption(capsys: pytest.CaptureFixture[str]) -> None:
     def work(report: Report) -> None:
         report.stands({"done": 1}, lambda console: console.print("one"))
         raise KeyboardInterrupt
@@ -127,25 +127,25 @@ def test_what_was_done_before_an_interruption_is_told(capsys: pytest.CaptureFixt
         assert capsys.readouterr() == (told, "interrupted\n")
 
 
-def test_a_bug_shows_where_it_is(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_unexpected_exception_prints_a_traceback(capsys: pytest.CaptureFixture[str]) -> None:
     assert _end(ZeroDivisionError("a bug")) == 4
     said = capsys.readouterr()
     assert "Traceback" in said.err
     assert "cli.internal" in said.err
 
 
-def test_wrong_usage_is_left_to_the_parser() -> None:
+def test_a_usage_error_propagates_to_the_parser() -> None:
     with pytest.raises(typer.BadParameter), reporting(False):
         raise typer.BadParameter("--watch is for people")
 
 
-def test_exits_pass() -> None:
+def test_an_explicit_exit_keeps_its_status() -> None:
     with pytest.raises(typer.Exit) as ended, reporting(False):
         raise typer.Exit(1)
     assert ended.value.exit_code == 1
 
 
-def test_brackets_and_colons_are_text(capsys: pytest.CaptureFixture[str]) -> None:
+def test_brackets_and_colons_are_not_interpreted_as_markup(capsys: pytest.CaptureFixture[str]) -> None:
     _end(Refused("bundle.malformed", "entry[2] [bold]x[/] did:key:z6Mk"))
     assert "entry[2] [bold]x[/] did:key:z6Mk" in capsys.readouterr().err
     with reporting(False) as report:
@@ -155,7 +155,9 @@ def test_brackets_and_colons_are_text(capsys: pytest.CaptureFixture[str]) -> Non
     assert "[a]" in shown
 
 
-def test_times_that_a_contract_tells_are_dates_for_people(capsys: pytest.CaptureFixture[str]) -> None:
+def test_timestamps_in_errors_are_formatted_as_dates_except_in_json(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     with pytest.raises(typer.Exit), reporting(as_json=True):
         raise Refused("rules.other_time", "until 1798648271951 ms, at most 86400000 ms")
     said = capsys.readouterr()
@@ -163,7 +165,7 @@ def test_times_that_a_contract_tells_are_dates_for_people(capsys: pytest.Capture
     assert json.loads(said.out)["error"]["detail"] == "until 1798648271951 ms, at most 86400000 ms"
 
 
-def test_notes_are_for_people(capsys: pytest.CaptureFixture[str]) -> None:
+def test_notes_are_not_printed_in_json_mode(capsys: pytest.CaptureFixture[str]) -> None:
     with reporting(True) as report:
         report.note("on the way")
     assert capsys.readouterr().err == ""
@@ -172,25 +174,25 @@ def test_notes_are_for_people(capsys: pytest.CaptureFixture[str]) -> None:
     assert capsys.readouterr().err == "on the way\n"
 
 
-def test_there_is_no_bar_where_standard_error_is_no_terminal(capsys: pytest.CaptureFixture[str]) -> None:
+def test_no_progress_bar_is_shown_without_a_terminal(capsys: pytest.CaptureFixture[str]) -> None:
     with reporting(False) as report, report.progress("work") as bar:
         bar(1, 2)
     assert capsys.readouterr().err == ""
 
 
-def test_examples_stand_on_lines_of_their_own() -> None:
+def test_each_help_example_is_a_separate_paragraph() -> None:
     assert example("a") == "Example:\n\na"
     assert example("a", "b") == "Examples:\n\na\n\nb"
 
 
-def test_a_halt_in_a_task_is_one_line_and_no_traceback(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_broken_invariant_in_a_task_prints_no_traceback(capsys: pytest.CaptureFixture[str]) -> None:
     assert _end(ExceptionGroup("tasks", [InvariantBroken("the disk is full")])) == 4
     told = capsys.readouterr().err
     assert "halted: the disk is full" in told
     assert "Traceback" not in told
 
 
-def test_a_terminal_breaks_no_word_and_no_command() -> None:
+def test_terminal_wrapping_does_not_split_words_or_commands() -> None:
     shown = io.StringIO()
     console = Console(file=shown, force_terminal=True, width=40, soft_wrap=True, color_system=None)
     say(console, "the node is not running: start it with `consilium node start demo/node-2` and ask again")

@@ -53,6 +53,6 @@ def test_a_variant_rejects_an_unknown_setting():
         variant(options.Patient, minimum=1)
 
 
-def test_every_identity_is_completed_by_name():
+def test_identity_parameters_get_shell_completion_by_name():
     assert option("--to ID", "The recipient.", parser=identity_id).autocompletion is completion.names
     assert argument("WHO", "The recipient.", parser=identity_id).autocompletion is completion.names

@@ -13,7 +13,7 @@ from consilium.ledger.errors import Refused
 TEXT = "A2" * 76
 
 
-def test_a_terminal_shows_two_modules_in_a_character() -> None:
+def test_a_terminal_qr_code_packs_two_modules_into_each_character() -> None:
     dark = {"█": (1, 1), "▀": (1, 0), "▄": (0, 1), " ": (0, 0)}
     lines = qr.shown(TEXT).plain.split("\n")
     rows = [[dark[one][half] for one in line] for line in lines for half in (0, 1)]
@@ -22,7 +22,7 @@ def test_a_terminal_shows_two_modules_in_a_character() -> None:
     assert not any(map(any, rows[len(made) :]))
 
 
-def test_a_picture_is_png_or_svg(tmp_path: Path) -> None:
+def test_an_image_is_written_as_png_or_svg(tmp_path: Path) -> None:
     qr.draw(TEXT, tmp_path / "card.png")
     qr.draw(TEXT, tmp_path / "card.SVG")
     assert (tmp_path / "card.png").read_bytes().startswith(b"\x89PNG")
@@ -36,7 +36,7 @@ def test_a_picture_is_png_or_svg(tmp_path: Path) -> None:
         assert refused.value.code == code
 
 
-def test_a_page_can_draw_it_smaller() -> None:
+def test_an_inline_svg_is_scalable() -> None:
     element = qr.inline(TEXT)
     width, height = segno.make_qr(TEXT, error="m").symbol_size(scale=8, border=4)
     assert element.startswith(f'<svg width="{width}" height="{height}" viewBox="0 0 {width} {height}"')

@@ -40,12 +40,12 @@ async def made(what: object) -> object:
     return what
 
 
-def test_a_long_result_is_returned_and_not_written_out() -> None:
+def test_complete_returns_a_result_without_computing_its_repr() -> None:
     result = Long()
     assert complete(made(result)) is result
 
 
-def test_what_it_raises_is_raised() -> None:
+def test_complete_propagates_the_exception_of_its_coroutine() -> None:
     with pytest.raises(ValueError, match="no"):
         complete(made(ValueError("no")))
 
@@ -56,7 +56,7 @@ def test_a_reported_command_prints_its_answer_and_its_notes(text, shown):
     assert (result.exit_code, result.stdout, result.stderr) == (0, shown, "counting\n")
 
 
-def test_a_reported_command_takes_json():
+def test_a_reported_command_prints_only_json_with_the_json_option():
     result = CliRunner().invoke(app, ["count", "one two", "--json"])
     assert (json.loads(result.stdout), result.stderr) == ({"words": ["one", "two"]}, "")
 

@@ -126,7 +126,7 @@ def run(*arguments: str, status: int = 0, node: Unasked | None = None) -> Any:
     return json.loads(done.stdout)
 
 
-def test_whoever_is_named_signs_and_else_the_institution() -> None:
+def test_the_given_wallet_signs_and_the_institution_is_the_default() -> None:
     assert run("any", OTHER)["signer"] == INSTITUTION.identity.hex()
     assert run("any", OTHER, "--wallet", "lee.wallet")["signer"] == LEE.identity.hex()
     assert run("any", OTHER, "--wallet", "lee.wallet", "--as", OTHER)["signer"] == OTHER
@@ -134,7 +134,7 @@ def test_whoever_is_named_signs_and_else_the_institution() -> None:
     assert run("person", "--first", "a", status=2)["error"]["code"] == "cli.bad_value"
 
 
-def test_people_get_the_sentence_as_it_is() -> None:
+def test_the_text_result_is_printed_without_interpreting_markup() -> None:
     done = CliRunner().invoke(app, ["any", OTHER, "--node", "here"], obj=Unasked().find)
     assert (done.exit_code, done.stdout) == (0, "somebody [signed]\n")
 
@@ -150,24 +150,26 @@ def test_people_get_the_sentence_as_it_is() -> None:
         (("person", "--first", "a", "--last", "a", "--wallet", "lee.wallet"), "cli.bad_value"),
     ],
 )
-def test_nobody_is_asked_before_all_that_is_given_is_read(arguments: tuple[str, ...], code: str) -> None:
+def test_invalid_input_is_rejected_before_the_node_is_contacted(
+    arguments: tuple[str, ...], code: str
+) -> None:
     node = Unasked()
     assert run(*arguments, status=2, node=node)["error"]["code"] == code
     assert node.connected == 0
 
 
-def test_a_node_that_is_not_there_is_refused() -> None:
+def test_a_missing_node_folder_is_an_error() -> None:
     done = CliRunner().invoke(app, ["look", "--node", "elsewhere"], obj=Unasked().find)
     assert (done.exit_code, done.stdout) == (2, "")
     assert "config.missing" in done.stderr
 
 
-def test_a_refusal_and_a_status_end_the_command() -> None:
+def test_an_error_or_a_result_status_sets_the_exit_status() -> None:
     assert run("fail", status=1)["error"]["code"] == "consent.unknown"
     assert run("look", status=1) == []
 
 
-def test_an_act_of_two_is_written_down_for_the_other() -> None:
+def test_an_operation_with_two_signers_is_written_as_a_draft() -> None:
     given = ("attest", "--patient", OTHER, "--until", "2030-01-01", "--draft", "it.draft")
     assert run(*given) == {"about": "it", "draft": "it.draft", "operation": "treatment.attest"}
     draft = attestation.draft_from_json(Path("it.draft").read_bytes())
@@ -175,7 +177,7 @@ def test_an_act_of_two_is_written_down_for_the_other() -> None:
     assert run(*given, status=2)["error"]["code"] == "cli.unwritable"
 
 
-def test_options_stand_in_the_order_of_what_is_needed() -> None:
+def test_required_options_are_listed_before_optional_ones() -> None:
     command = typer.main.get_group(app).commands["person"]
     names = [one.opts[0] for one in command.params]
     assert names == [
@@ -193,7 +195,7 @@ def test_options_stand_in_the_order_of_what_is_needed() -> None:
     assert "--yes" in [one.opts[0] for one in typer.main.get_group(app).commands["any"].params]
 
 
-def test_the_next_command_finds_what_was_done() -> None:
+def test_a_signing_command_waits_until_its_transaction_is_certified() -> None:
     """State is read as certified: the command waits for that."""
     awaited: list[bool] = []
 

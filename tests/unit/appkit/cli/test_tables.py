@@ -25,7 +25,9 @@ def shown(rows: list[tuple[str, str, str]], width: int) -> str:
 
 
 @given(st.lists(st.tuples(CELLS, CELLS, CELLS), max_size=6), st.integers(8, 60))
-def test_a_row_looks_the_same_whoever_writes_it(rows: list[tuple[str, str, str]], width: int) -> None:
+def test_the_fast_path_renders_rows_exactly_as_rich_does(
+    rows: list[tuple[str, str, str]], width: int
+) -> None:
     found = shown(rows, width)
     has_room, tables._has_room = tables._has_room, lambda row, widths: False
     try:

@@ -29,7 +29,7 @@ def closed(tmp_path: Path) -> Iterator[Path]:
     folder.chmod(0o700)
 
 
-def test_what_lies_in_a_closed_folder_is_for_the_command_to_tell(closed: Path) -> None:
+def test_a_path_in_an_inaccessible_folder_is_passed_to_the_command(closed: Path) -> None:
     app = group()
 
     @app.command("look")

@@ -30,15 +30,17 @@ def exported(tmp_path: Path, form: access.Format) -> tuple[Path, Accounting]:
 
 
 @pytest.mark.parametrize("form", list(access.Format))
-def test_a_file_that_says_the_same_is_compared(tmp_path: Path, form: access.Format) -> None:
+def test_an_unchanged_export_matches_the_proof_and_a_missing_one_is_skipped(
+    tmp_path: Path, form: access.Format
+) -> None:
     path, found = exported(tmp_path, form)
-    assert access._compared(path, found, form) == []
+    assert access._compare_file(path, found, form) == []
     path.unlink()
-    assert access._compared(path, found, form) is None
+    assert access._compare_file(path, found, form) is None
 
 
 @pytest.mark.parametrize("form", list(access.Format))
-def test_a_file_that_was_changed_is_broken(tmp_path: Path, form: access.Format) -> None:
+def test_a_modified_export_file_fails_verification(tmp_path: Path, form: access.Format) -> None:
     path, found = exported(tmp_path, form)
     raw = path.read_bytes()
     for changed in (
@@ -50,7 +52,7 @@ def test_a_file_that_was_changed_is_broken(tmp_path: Path, form: access.Format) 
     ):
         path.write_bytes(changed)
         with pytest.raises(Refused) as refused:
-            access._compared(path, found, form)
+            access._compare_file(path, found, form)
         assert refused.value.code == "accounting.broken"
 
 
@@ -63,14 +65,14 @@ def petra(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
 
 
 @pytest.mark.parametrize("form", list(access.Format))
-def test_what_is_printed_is_what_is_written(petra: Path, form: access.Format) -> None:
+def test_the_printed_accounting_equals_the_exported_file(petra: Path, form: access.Format) -> None:
     asked = ("accounting", "--node", "here", "--wallet", str(petra), "--out", "out", "--format", form.value)
     done = CliRunner().invoke(access.app, asked, obj=MemoryNode().find)
     assert done.exit_code == 0, done.output
     assert done.stdout_bytes == Path("out", access.FILES[form]).read_bytes()
 
 
-def test_a_patient_with_a_later_key_gets_the_accounting(petra: Path) -> None:
+def test_a_patient_can_request_the_accounting_with_an_added_key(petra: Path) -> None:
     """A key that was given by guardians speaks for the patient, and is no part of the patient's first wallet."""
     card = Wallet.create("card")
     wallets.save(card, Path("card.wallet"), "a sentence of words", Cost(1, 8 * 1024))

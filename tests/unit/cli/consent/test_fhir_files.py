@@ -42,7 +42,7 @@ async def granted(care: MemoryNetwork, **given: Any) -> dict[str, Any]:
     return answer.value
 
 
-async def test_a_grant_with_conditions_opens_what_it_says_and_no_more(care: MemoryNetwork) -> None:
+async def test_a_conditional_grant_allows_only_the_matching_records(care: MemoryNetwork) -> None:
     made = await imported(care)
     value = await granted(care, limits=_parse_restrictions(types=["condition"], labels=["n"]))
     assert "of the type Condition" in value["says"][0]
@@ -52,7 +52,7 @@ async def test_a_grant_with_conditions_opens_what_it_says_and_no_more(care: Memo
     assert [one.payload for one in opened] == [b"Condition 1"]
 
 
-async def test_what_is_only_checked_is_not_granted(care: MemoryNetwork) -> None:
+async def test_the_check_option_does_not_grant_the_consent(care: MemoryNetwork) -> None:
     value = await granted(care, check=True)
     assert value.keys() == {"says", "classes"}
     assert "may read all your records" in value["says"][0]
@@ -86,7 +86,7 @@ async def test_an_export_imported_again_is_the_same_consent(care: MemoryNetwork,
     assert opened[0] == opened[1] != ()
 
 
-async def test_a_file_of_a_hospital_is_imported_with_the_names_that_are_given(
+async def test_a_hospital_consent_file_is_imported_with_the_given_name_mappings(
     care: MemoryNetwork, tmp_path: Path
 ) -> None:
     await imported(care)
@@ -139,7 +139,7 @@ def test_conditions_that_no_record_could_meet_are_refused(given: dict[str, Any])
     assert refused.value.code == "cli.bad_value"
 
 
-def test_levels_are_the_most_for_a_permit_and_the_least_for_a_denial() -> None:
+def test_confidentiality_labels_set_a_maximum_for_permit_and_a_minimum_for_deny() -> None:
     asked = _parse_restrictions(labels=["N", "R", "ETHUD"])
     permit, deny = asked.condition("permit"), asked.condition("deny")
     assert (permit.level_min, permit.level_max, permit.labels) == (None, 4, ["ETHUD"])
@@ -147,6 +147,6 @@ def test_levels_are_the_most_for_a_permit_and_the_least_for_a_denial() -> None:
     assert ConsentRestrictions().condition("permit") is None
 
 
-def test_the_last_of_all_dates_is_no_end() -> None:
-    assert commands._end("9999-12-31") == FOREVER
-    assert commands._end("2026-12-31") < FOREVER
+def test_an_end_date_in_the_year_9999_means_no_expiry() -> None:
+    assert commands._parse_end("9999-12-31") == FOREVER
+    assert commands._parse_end("2026-12-31") < FOREVER

@@ -36,13 +36,13 @@ def cluster(tmp_path: Path) -> Path:
 URLS = ["http://127.0.0.1:7000", "http://127.0.0.1:7001"]
 
 
-def test_a_clusters_folder_means_its_running_nodes(cluster: Path) -> None:
+def test_a_cluster_folder_resolves_to_its_running_nodes(cluster: Path) -> None:
     found = custodians.custodian_targets([str(cluster)])
     assert [one.url for one in found] == URLS
     assert all(one.token for one in found)
 
 
-def test_custodians_are_named_one_by_one_and_counted_once(cluster: Path) -> None:
+def test_individually_named_custodians_are_deduplicated(cluster: Path) -> None:
     named = ["https://a.example", str(cluster / "node-1"), "https://a.example"]
     found = custodians.custodian_targets(named)
     assert [(one.url, one.token is not None) for one in found] == [
@@ -55,7 +55,7 @@ def test_custodians_are_named_one_by_one_and_counted_once(cluster: Path) -> None
         custodians.custodian_targets([f"http://{n}" for n in range(65)])
 
 
-async def test_a_frozen_custodian_is_reported_soon(
+async def test_an_unresponsive_custodian_is_reported_quickly(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(institutions, "STATUS_TIMEOUT_S", 0.1)
@@ -73,13 +73,13 @@ async def test_a_frozen_custodian_is_reported_soon(
                 pass
 
 
-def test_what_is_said_ends_as_a_sentence() -> None:
-    assert import_run.said(Refused("bundle.empty", "no entries")) == "no entries."
-    assert import_run.said(Refused("bundle.empty", "no entries.")) == "no entries."
-    assert import_run.said(Refused("bundle.empty")).endswith(".")
+def test_an_error_message_ends_with_one_full_stop() -> None:
+    assert import_run.as_sentence(Refused("bundle.empty", "no entries")) == "no entries."
+    assert import_run.as_sentence(Refused("bundle.empty", "no entries.")) == "no entries."
+    assert import_run.as_sentence(Refused("bundle.empty")).endswith(".")
 
 
-def test_classes_are_named_by_the_network() -> None:
+def test_category_names_are_converted_to_codes_and_unknown_ones_are_refused() -> None:
     assert class_codes(["hiv", "general", "hiv"]) == [0, 3]
     assert class_codes(["general", "all"]) is None
     with pytest.raises(Refused, match=r"cli\.bad_value"):

@@ -18,7 +18,9 @@ from consilium.testkit.memory.chain import wallet_of
 from tests.databases import institution_config
 
 
-def test_an_account_is_named_by_its_folder_and_id(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_managed_account_is_selected_by_its_folder_and_id(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.delenv("CONSILIUM_PASSPHRASE", raising=False)
     node, institution = tmp_path / "node", wallet_of("institution")
     monkeypatch.setattr(managed_wallets, "wallet_of", lambda config: institution)

@@ -23,7 +23,7 @@ def test_an_address_needs_no_scheme(address: str) -> None:
     assert target(f"https://{address}").url == f"https://{address}"
 
 
-def test_a_folder_that_is_called_like_an_address_is_a_folder(
+def test_a_folder_whose_name_looks_like_an_address_is_treated_as_a_folder(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -33,7 +33,7 @@ def test_a_folder_that_is_called_like_an_address_is_a_folder(
 
 
 @pytest.mark.integration
-async def test_another_nodes_word_is_not_taken_for_this_ones(tmp_path: Path) -> None:
+async def test_another_node_on_the_port_of_a_stopped_node_is_detected(tmp_path: Path) -> None:
     """It has the port of one that was stopped."""
     async with served(FakeNode()) as running:
         folder = tmp_path / "a node"
@@ -53,7 +53,7 @@ async def test_another_nodes_word_is_not_taken_for_this_ones(tmp_path: Path) -> 
 
 
 @pytest.mark.integration
-async def test_a_folder_is_enough_to_reach_a_node_whose_certificate_is_for_others(tmp_path: Path) -> None:
+async def test_connecting_by_folder_trusts_the_nodes_own_tls_certificate(tmp_path: Path) -> None:
     certificate, key = self_signed(tmp_path)
     async with served(FakeNode(), tls_certificate=certificate, tls_key=key) as running:
         written = f'[rpc]\nhost = "127.0.0.1"\ntls_certificate = "{certificate}"\ntls_key = "{key}"\n'

@@ -39,7 +39,7 @@ async def tell(stage: Stage) -> None:
     stage.teller.tell(f"{stage.sessions[1].name} is here.")
 
 
-def test_it_is_given_a_network_that_is_gone_afterwards(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_application_demo_runs_on_a_temporary_network(monkeypatch: pytest.MonkeyPatch) -> None:
     demo = SimpleNamespace(INSTITUTIONS=("Hillside", "Linden"), tell=tell)
     monkeypatch.setattr(application, "LocalCluster", Network)
     monkeypatch.setitem(sys.modules, "consilium.applications.visit.demo.story", demo)
@@ -51,12 +51,12 @@ def test_it_is_given_a_network_that_is_gone_afterwards(monkeypatch: pytest.Monke
 
 
 @pytest.mark.parametrize("typed", [("nobody",), ("prescription", "--stop"), ("prescription", "--once")])
-def test_what_shows_nothing_is_refused(typed: tuple[str, ...]) -> None:
+def test_invalid_demo_arguments_exit_with_status_2(typed: tuple[str, ...]) -> None:
     done = CliRunner().invoke(app, ["demo", *typed])
     assert done.exit_code == 2
 
 
-def test_whoever_has_a_demo_is_found() -> None:
+def test_every_application_demo_declares_institutions_and_a_story() -> None:
     for name in plugins.demos():
         plugin = plugins.installed()[name]
         demo = plugin.module(str(plugin.manifest.demo))

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from consilium.cli.demo import canaries
-from consilium.cli.demo.canaries import STEM, CanaryMatch, find, needles_of, plant
+from consilium.cli.demo.canaries import CANARY_PREFIX, CanaryMatch, find, needles_of, plant
 from consilium.ingest.payloads import prepare
 from consilium.ingest.validation.bundle import parse_bundle
 from consilium.testkit.synthetic.patients import generate_bundle
@@ -41,45 +41,43 @@ def sightings(tmp_path: Path, content: bytes, texts: tuple[str, ...] = ()) -> li
         lambda raw: base64.b64encode(raw).rstrip(b"="),
     ],
 )
-def test_every_form_is_found_wherever_it_stands(tmp_path: Path, encode, length: int) -> None:
-    text = "é" * length + "x" * length + STEM + "0123456789 and more"
+def test_a_canary_is_found_in_every_encoding_and_alignment(tmp_path: Path, encode, length: int) -> None:
+    text = "é" * length + "x" * length + CANARY_PREFIX + "0123456789 and more"
     assert sightings(tmp_path, NOISE + encode(text.encode()) + NOISE)
 
 
 @pytest.mark.parametrize("algorithm", canaries.DIGESTS)
 def test_digests_of_a_field_are_found(tmp_path: Path, algorithm: str) -> None:
-    texts = ("Ada " + STEM + "1", "Bob " + STEM + "2")
+    texts = ("Ada " + CANARY_PREFIX + "1", "Bob " + CANARY_PREFIX + "2")
     digest = hashlib.new(algorithm, texts[1].encode()).digest()
     assert sightings(tmp_path, NOISE + digest, texts)
     assert sightings(tmp_path, NOISE + digest.hex().encode(), texts)
 
 
-def test_what_lies_across_two_pieces_of_a_file_is_found(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_canary_that_spans_two_chunks_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(canaries, "CHUNK_BYTES", 300)
     for before in range(290, 305):
-        (found,) = sightings(tmp_path, os.urandom(1).replace(b"z", b"a") * before + STEM.encode())
+        (found,) = sightings(tmp_path, os.urandom(1).replace(b"z", b"a") * before + CANARY_PREFIX.encode())
         assert found.offset == before
 
 
-def test_nothing_is_found_in_noise(tmp_path: Path) -> None:
+def test_random_bytes_contain_no_canary(tmp_path: Path) -> None:
     texts = plant(generate_bundle(1), "noise").texts
     assert sightings(tmp_path, os.urandom(1 << 20), texts) == []
 
 
-def test_a_planted_bundle_is_still_a_bundle() -> None:
+def test_a_bundle_with_canaries_is_still_valid() -> None:
     planted = plant(generate_bundle(7), "ada")
     prepared = prepare(parse_bundle(planted.raw))
     assert len(prepared.payloads) == len(parse_bundle(generate_bundle(7)).entries)
     patient = json.loads(planted.raw)["entry"][0]["resource"]
-    assert STEM in patient["name"][0]["family"]
-    assert STEM in patient["identifier"][0]["value"]
+    assert CANARY_PREFIX in patient["name"][0]["family"]
+    assert CANARY_PREFIX in patient["identifier"][0]["value"]
     assert len(set(planted.texts)) == len(planted.texts) > 100
     assert set(planted.texts).isdisjoint(plant(generate_bundle(7), "bob").texts)
 
 
-def test_words_are_those_of_people_and_long_enough() -> None:
+def test_words_in_returns_only_long_personal_names_addresses_and_identifiers() -> None:
     raw = json.dumps(
         {
             "name": [{"family": "Featherstonehaugh", "given": ["Jo"]}],

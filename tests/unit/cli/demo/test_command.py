@@ -13,18 +13,16 @@ from consilium.cli.main import app
     ("typed", "meant"),
     [("trial", "trials"), ("Visits", "visit"), ("claims", "claims"), ("presc", "prescription")],
 )
-def test_an_application_is_found_by_what_people_call_it(
+def test_a_demo_can_be_selected_by_a_prefix_or_plural_of_its_name(
     monkeypatch: pytest.MonkeyPatch, typed: str, meant: str
 ) -> None:
     shown: list[str] = []
-    monkeypatch.setattr(application, "show", lambda name, teller: shown.append(name))
+    monkeypatch.setattr(application, "run_application_demo", lambda name, teller: shown.append(name))
     assert CliRunner().invoke(app, ["demo", typed]).exit_code == 0
     assert shown == [meant]
 
 
 @pytest.mark.parametrize("typed", ["re", "s", "", "visitation"])
-def test_what_could_be_several_or_none_is_asked_for_again(
-    monkeypatch: pytest.MonkeyPatch, typed: str
-) -> None:
-    monkeypatch.setattr(application, "show", lambda name, teller: pytest.fail(name))
+def test_an_ambiguous_or_unknown_demo_name_is_rejected(monkeypatch: pytest.MonkeyPatch, typed: str) -> None:
+    monkeypatch.setattr(application, "run_application_demo", lambda name, teller: pytest.fail(name))
     assert CliRunner().invoke(app, ["demo", typed]).exit_code != 0

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from consilium.cli.demo.decision_text import answer
+from consilium.cli.demo.decision_text import describe_decision
 from consilium.contracts.descriptions import BASES
 
 
@@ -17,10 +17,10 @@ from consilium.contracts.descriptions import BASES
         (True, ["legal-mandate"], "Yes: on a legal mandate"),
     ],
 )
-def test_an_answer_names_the_patient(allowed: bool, bases: list[str], said: str) -> None:
-    assert answer(allowed, bases, "Ada") == said
+def test_the_decision_text_names_the_patient(allowed: bool, bases: list[str], said: str) -> None:
+    assert describe_decision(allowed, bases, "Ada") == said
 
 
-def test_every_basis_has_words() -> None:
+def test_every_decision_basis_has_a_description() -> None:
     for basis in BASES:
-        assert "{" not in answer(True, [basis], "Ada")
+        assert "{" not in describe_decision(True, [basis], "Ada")

@@ -18,7 +18,7 @@ def code_of(call: object, *arguments: object) -> str:
 
 
 @pytest.mark.integration
-def test_a_folder_of_somebody_else_is_left_alone(tmp_path: Path) -> None:
+def test_a_folder_that_is_not_a_demo_is_never_removed(tmp_path: Path) -> None:
     create_cluster(tmp_path / "cluster", 1, network="a real one")
     (tmp_path / "letters").mkdir()
     (tmp_path / "letters" / "a").write_text("mine")
@@ -30,7 +30,7 @@ def test_a_folder_of_somebody_else_is_left_alone(tmp_path: Path) -> None:
 
 
 @pytest.mark.integration
-def test_its_own_folder_goes(tmp_path: Path) -> None:
+def test_removing_the_demo_network_deletes_its_folder(tmp_path: Path) -> None:
     create_cluster(tmp_path / "demo", 2, network=demo_folder.NETWORK)
     assert demo_folder.is_demo(tmp_path / "demo")
     assert demo_folder.remove_network(tmp_path / "demo") == 0
@@ -38,7 +38,7 @@ def test_its_own_folder_goes(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_two_at_once(tmp_path: Path) -> None:
+def test_the_demo_folder_cannot_be_locked_twice(tmp_path: Path) -> None:
     with demo_folder.lock_demo_folder(tmp_path / "demo"):
         assert code_of(demo_folder.lock_demo_folder(tmp_path / "demo").__enter__) == "demo.busy"
     with demo_folder.lock_demo_folder(tmp_path / "demo"):
@@ -46,7 +46,7 @@ def test_two_at_once(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_where_nothing_can_be_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unwritable_demo_folder_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "file").write_text("")
     for folder in (tmp_path / "file" / "demo", tmp_path / "missing" / "demo"):
         assert code_of(demo_folder.lock_demo_folder(folder).__enter__) == "demo.unwritable"
@@ -56,7 +56,7 @@ def test_where_nothing_can_be_written(tmp_path: Path, monkeypatch: pytest.Monkey
     assert code_of(demo_folder.require_free, tmp_path / "demo") == "demo.unwritable"
 
 
-def test_a_folder_is_shown_as_people_type_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_home_folder_is_displayed_as_a_tilde(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HOME", str(tmp_path))
-    assert demo_folder.shown(demo_folder.default_demo_folder()) == "~/consilium-demo"
-    assert demo_folder.shown(Path("/elsewhere/demo")) == "/elsewhere/demo"
+    assert demo_folder.display_path(demo_folder.default_demo_folder()) == "~/consilium-demo"
+    assert demo_folder.display_path(Path("/elsewhere/demo")) == "/elsewhere/demo"

@@ -48,7 +48,9 @@ def can_be_taken(port: int) -> list[bool]:
     return found
 
 
-def test_the_port_is_held_when_the_process_begins(node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_gateway_port_is_reserved_when_the_process_starts(
+    node: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     seen: list[bool] = []
 
     def start(*_: object, **__: object) -> Any:
@@ -62,7 +64,9 @@ def test_the_port_is_held_when_the_process_begins(node: Any, monkeypatch: pytest
     assert all(can_be_taken(node.config().gateway.port))
 
 
-def test_it_is_held_until_the_endpoint_listens(node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_port_stays_reserved_until_the_gateway_listens(
+    node: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     starts(monkeypatch)
     seen: list[bool] = []
     with ExitStack() as endpoint:
@@ -78,14 +82,16 @@ def test_it_is_held_until_the_endpoint_listens(node: Any, monkeypatch: pytest.Mo
     assert seen == [False] * 3
 
 
-def test_an_endpoint_that_never_listens_is_not_waited_for(node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_waiting_for_a_gateway_that_never_listens_times_out(
+    node: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     starts(monkeypatch)
     monkeypatch.setattr(doctor, "START_TIMEOUT_S", 0.05)
     assert not doctor.open_endpoint(node)
 
 
 @pytest.mark.parametrize("address", ["127.0.0.1", "::1"])
-def test_it_keeps_its_port_unless_another_has_it(
+def test_the_gateway_reuses_its_port_unless_the_port_is_taken(
     node: Any, monkeypatch: pytest.MonkeyPatch, address: str
 ) -> None:
     if not is_local_host(address):

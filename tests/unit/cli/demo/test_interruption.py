@@ -10,7 +10,7 @@ import pytest
 from consilium.cli.demo.interruption import Interruption
 
 
-def test_what_waits_is_cancelled_and_cleans_up() -> None:
+def test_ctrl_c_cancels_the_task_and_lets_it_clean_up() -> None:
     ended = []
 
     async def work() -> None:
@@ -28,7 +28,7 @@ def test_what_waits_is_cancelled_and_cleans_up() -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
-def test_a_closed_terminal_counts(number: signal.Signals) -> None:
+def test_hangup_and_termination_signals_act_like_ctrl_c(number: signal.Signals) -> None:
     inherited = signal.signal(number, signal.SIG_DFL)  # under nohup, a hangup is to be ignored
     interruption = Interruption()
     with pytest.raises(KeyboardInterrupt), interruption:
@@ -38,7 +38,7 @@ def test_a_closed_terminal_counts(number: signal.Signals) -> None:
         interruption.check()
 
 
-def test_without_a_signal_nothing_changes() -> None:
+def test_run_returns_the_result_if_no_signal_arrives() -> None:
     async def work() -> int:
         return 7
 

@@ -17,7 +17,7 @@ from typer.testing import CliRunner
 
 from consilium.cli import main
 from consilium.cli.doctor.examination import examine
-from consilium.cli.doctor.examined import Examined
+from consilium.cli.doctor.examined import ExaminedNode
 from consilium.cli.doctor.finding import Finding
 from consilium.cli.doctor.machine import Machine
 from consilium.cli.doctor.peer_probe import PeerProbeResult, call
@@ -56,7 +56,7 @@ class Sick:
 
     @property
     def config(self) -> Config:
-        return Examined(self.folder).config
+        return ExaminedNode(self.folder).config
 
     @property
     def file(self) -> Path:
@@ -74,7 +74,7 @@ class Sick:
         return used
 
     def findings(self) -> list[Finding]:
-        return examine(Examined(self.folder, self.machine))
+        return examine(ExaminedNode(self.folder, self.machine))
 
     def type(self, command: str, then: str = "") -> None:
         """Type a line into a shell, `then` what it asks for, and go on there: with its environment and limits."""

@@ -62,37 +62,39 @@ def own() -> Signer:
     return signer(HOST)
 
 
-def test_a_sound_certificate_has_no_findings(sick: Any, own: Signer) -> None:
+def test_a_valid_certificate_has_no_findings(sick: Any, own: Signer) -> None:
     shows(sick, own, certificate(own, own))
     assert sick.findings() == []
 
 
 @pytest.mark.parametrize(("days", "word"), [(3, "ends"), (-1, "ended")])
-def test_a_certificate_that_ends(sick: Any, own: Signer, days: int, word: str) -> None:
+def test_doctor_suggests_renewing_an_expiring_certificate(
+    sick: Any, own: Signer, days: int, word: str
+) -> None:
     shows(sick, own, certificate(own, own, days=days))
     finding = sick.is_healed("certificate.ending", types="openssl req -x509")
     assert f" {word} at " in finding.detail
 
 
-def test_a_certificate_for_another_name(sick: Any, own: Signer) -> None:
+def test_doctor_reports_a_certificate_for_another_host_name(sick: Any, own: Signer) -> None:
     shows(sick, own, certificate(own, own, "old.st-anna.example"))
     finding = sick.is_healed("certificate.other_name", types=f"DNS:old.st-anna.example,DNS:{HOST}")
     assert HOST in finding.detail
 
 
-def test_a_star_stands_for_one_label(sick: Any, own: Signer) -> None:
+def test_a_wildcard_certificate_covers_the_host(sick: Any, own: Signer) -> None:
     shows(sick, own, certificate(own, own, "*.st-anna.example"))
     assert sick.findings() == []
 
 
-def test_a_chain_with_a_gap(sick: Any, own: Signer) -> None:
+def test_doctor_suggests_appending_a_missing_intermediate_certificate(sick: Any, own: Signer) -> None:
     root, between = signer("Root"), signer("Between")
     shows(sick, own, certificate(own, between))
     (sick.folder / "chain.pem").write_bytes(certificate(between, root))
     sick.is_healed("certificate.incomplete", types=">>")
 
 
-def test_a_file_without_the_chain_beside_one_that_has_it(sick: Any, own: Signer) -> None:
+def test_doctor_suggests_the_full_chain_file_in_the_same_folder(sick: Any, own: Signer) -> None:
     root, between = signer("Root"), signer("Between")
     alone, above = certificate(own, between), certificate(between, root)
     shows(sick, own, alone)
@@ -101,25 +103,25 @@ def test_a_file_without_the_chain_beside_one_that_has_it(sick: Any, own: Signer)
     sick.is_healed("certificate.incomplete", types="fullchain.pem")
 
 
-def test_the_hospitals_own_authority_is_no_gap(sick: Any, own: Signer) -> None:
+def test_an_omitted_root_certificate_is_not_reported(sick: Any, own: Signer) -> None:
     root = signer("Root")
     shows(sick, own, certificate(own, root))
     (sick.folder / "root.pem").write_bytes(certificate(root, root))
     assert sick.findings() == []
 
 
-def test_what_an_authority_signed_only_it_renews(sick: Any, own: Signer) -> None:
+def test_no_renewal_command_is_suggested_for_a_ca_signed_certificate(sick: Any, own: Signer) -> None:
     shows(sick, own, certificate(own, signer("Root"), days=3))
     (finding,) = sick.findings()
     assert (finding.code, finding.command) == ("certificate.ending", "")
 
 
-def test_a_key_of_another_certificate(sick: Any, own: Signer) -> None:
+def test_doctor_reports_a_key_that_does_not_match_the_certificate(sick: Any, own: Signer) -> None:
     shows(sick, own, certificate(signer(HOST), own))
     sick.is_healed("config.invalid_value", types="openssl req -x509")
 
 
-def test_a_key_that_anybody_reads(sick: Any, own: Signer, tmp_path: Path) -> None:
+def test_doctor_reports_a_world_readable_tls_key(sick: Any, own: Signer, tmp_path: Path) -> None:
     shows(sick, own, certificate(own, own))
     (sick.folder / "rpc.key").chmod(0o644)
     sick.is_healed("config.insecure_file", types="chmod 600")

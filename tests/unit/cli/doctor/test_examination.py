@@ -10,7 +10,7 @@ import pytest
 from rich.console import Console
 
 from consilium.cli.doctor import examination
-from consilium.cli.doctor.command import show
+from consilium.cli.doctor.command import print_findings
 from consilium.cli.doctor.examination import examine
 from consilium.cli.doctor.finding import CHECKS, Check, Finding
 from consilium.ledger.catalogue import CATALOGUE
@@ -18,12 +18,12 @@ from consilium.ledger.errors import Refused
 from tests.architecture.rules import PROJECT
 
 
-def test_every_check_says_what_holds() -> None:
+def test_every_check_has_a_sentence_as_its_docstring() -> None:
     assert len(CHECKS) > 20
-    assert [one.look for one in CHECKS if not re.fullmatch(r"[A-Z].*\.", one.sentence)] == []
+    assert [one.function for one in CHECKS if not re.fullmatch(r"[A-Z].*\.", one.sentence)] == []
 
 
-def test_every_code_that_is_found_is_in_the_catalogue() -> None:
+def test_every_finding_code_is_in_the_catalogue() -> None:
     folder = PROJECT / "src" / "consilium" / "cli" / "doctor"
     text = "".join(path.read_text() for path in folder.glob("*.py") if path.name != "__init__.py")
     codes = set(re.findall(r'Finding\(\s*"([a-z_.0-9]+)"', text))
@@ -32,7 +32,9 @@ def test_every_code_that_is_found_is_in_the_catalogue() -> None:
 
 
 @pytest.mark.integration
-def test_one_cause_is_told_once(sick: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_duplicate_findings_are_merged_and_dependent_checks_are_skipped(
+    sick: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Two checks that need the same file find one thing, and who comes after one that found something is not asked."""
 
     def first(node: object) -> Iterator[Finding]:
@@ -50,11 +52,11 @@ def test_one_cause_is_told_once(sick: Any, monkeypatch: pytest.MonkeyPatch) -> N
     assert [one.code for one in examine(sick)] == ["config.missing", "disk.slow"]
 
 
-def test_a_line_to_type_is_not_broken() -> None:
+def test_a_suggested_command_is_not_wrapped() -> None:
     command = "consilium node set /var/lib/consilium/node rpc.port=7201"
     console = Console(width=40, force_terminal=True, soft_wrap=True, highlight=False)
     with console.capture() as shown:
-        show(
+        print_findings(
             [Finding("config.port_taken", "port 7200\x1b[2J", command), Finding("disk.slow", "250 ms")],
             console,
         )

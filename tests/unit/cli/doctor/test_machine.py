@@ -9,7 +9,7 @@ import pytest
 from consilium.cli.doctor.machine import SUDO_FOLDERS, program, shell_command
 
 
-def test_a_line_names_the_program_as_the_shell_finds_it(
+def test_a_suggested_command_uses_the_full_path_if_the_program_is_not_on_path(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     own = tmp_path / "opt" / "consilium"

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from consilium.appkit import contract_digests
-from consilium.cli.doctor.examined import Examined
-from consilium.cli.doctor.network import address, parts
+from consilium.cli.doctor.examined import ExaminedNode
+from consilium.cli.doctor.network import address, components
 from consilium.cli.doctor.peer_probe import clock_offset_ms
 from consilium.config.loader import write_peers
 from consilium.config.sections import Peer
@@ -37,8 +37,8 @@ class Two:
         sick.folder = own.path
         self.sick = sick
         self.key = load_node_key(self.other.config().key_path)
-        self.chain_id = Examined(own.path).genesis.chain_id
-        self.own = Examined(own.path).key.public
+        self.chain_id = ExaminedNode(own.path).genesis.chain_id
+        self.own = ExaminedNode(own.path).key.public
 
     def answers(self, *, knows: Sequence[bytes] | None = None, **other: Any) -> Any:
         """The other node runs."""
@@ -57,12 +57,12 @@ def joining(node: Path, peer: Path) -> str:
     return f"consilium node join {node} --genesis {node / 'genesis.json'} {peer / 'card.json'}"
 
 
-def test_a_node_that_is_reached_is_no_finding(two: Two) -> None:
+def test_a_reachable_peer_has_no_findings(two: Two) -> None:
     with two.answers():
         assert two.sick.findings() == []
 
 
-def test_a_node_that_does_not_run(two: Two) -> None:
+def test_doctor_reports_a_peer_that_is_not_running(two: Two) -> None:
     (finding,) = two.sick.findings()
     assert finding.code == "peer.away"
     assert finding.command == ""  # the other node's operator must act, even if its folder is next to this one
@@ -70,7 +70,7 @@ def test_a_node_that_does_not_run(two: Two) -> None:
     assert "connection refused" in finding.detail
 
 
-def test_a_node_that_has_moved(two: Two) -> None:
+def test_doctor_reports_another_node_at_a_peers_address(two: Two) -> None:
     """Its old port is somebody else's."""
     stranger = SigningKey(bytes([7]) * 32)
     with two.answers(), answering(stranger, two.chain_id, []) as old:
@@ -80,14 +80,14 @@ def test_a_node_that_has_moved(two: Two) -> None:
         assert two.sick.findings() == []
 
 
-def test_a_node_of_another_network(two: Two) -> None:
+def test_doctor_reports_a_peer_of_another_network(two: Two) -> None:
     with two.answers(chain_id=bytes(32)):
         (finding,) = two.sick.findings()
     assert finding.code == "peer.other_network"
     assert "chain 0000000000000000" in finding.detail
 
 
-def test_a_node_that_does_not_know_this_one(two: Two) -> None:
+def test_doctor_reports_a_peer_that_rejects_this_nodes_key(two: Two) -> None:
     with two.answers(knows=[]):
         (finding,) = two.sick.findings()
     assert finding.code == "peer.shut_out"
@@ -98,7 +98,7 @@ def test_a_node_that_does_not_know_this_one(two: Two) -> None:
         assert two.sick.findings() == []
 
 
-def test_who_is_on_the_way_in_is_not_shut_out(two: Two) -> None:
+def test_rejection_by_peers_is_not_reported_while_a_node_awaits_admission(two: Two) -> None:
     """The others hang up until they have voted, and on an observer always."""
     kept = two.sick.folder / KEPT_FILE
     kept.write_text("{}")
@@ -115,13 +115,13 @@ def test_who_is_on_the_way_in_is_not_shut_out(two: Two) -> None:
         ("invitation.taken_back: ask for another", "invitation.taken_back", "ask for another"),
     ],
 )
-def test_a_running_newcomer_says_what_it_waits_for(reason: str, code: str, detail: str) -> None:
+def test_doctor_reports_why_a_joining_node_is_not_admitted_yet(reason: str, code: str, detail: str) -> None:
     status = {"standing": {"removed": False, "doubled": False, "reason": reason}, "healthy": False}
-    (finding,) = parts(SimpleNamespace(status=status))  # type: ignore[arg-type]
+    (finding,) = components(SimpleNamespace(status=status))  # type: ignore[arg-type]
     assert (finding.code, finding.detail) == (code, detail)
 
 
-def test_a_node_with_another_program(two: Two) -> None:
+def test_doctor_reports_a_peer_with_other_contract_versions(two: Two) -> None:
     older = contract_digests.about().replace("shared=", "shared=1:00 once=")
     with two.answers(about=older):
         (finding,) = two.sick.findings()
@@ -129,7 +129,7 @@ def test_a_node_with_another_program(two: Two) -> None:
     assert "node-1 has shared 1, this node has " in finding.detail
 
 
-def test_a_clock_that_is_wrong(two: Two) -> None:
+def test_doctor_suggests_ntp_for_a_wrong_clock(two: Two) -> None:
     used = two.sick.tool("timedatectl")
     two.sick.reads(user=0, clock_ms=lambda: wall_ms() + (0 if used.exists() else 60_000))
     with two.answers():
@@ -141,12 +141,12 @@ def test_a_clock_that_is_wrong(two: Two) -> None:
     ("told_ms", "ahead_ms"),
     [(9_000, 0), (10_000, 0), (13_000, 0), (8_000, 3_000), (14_000, -3_000)],
 )
-def test_a_slow_way_is_no_wrong_clock(told_ms: int, ahead_ms: int) -> None:
+def test_network_delay_is_not_mistaken_for_a_clock_offset(told_ms: int, ahead_ms: int) -> None:
     """Asked at 9.5 s, answered at 13.5 s, by somebody who tells whole seconds."""
     assert clock_offset_ms(9_500, 13_500, told_ms) == ahead_ms
 
 
-def test_the_same_key_at_its_own_address(two: Two) -> None:
+def test_doctor_reports_a_node_with_the_same_key_at_the_advertised_address(two: Two) -> None:
     """Its old machine still runs, and this one is to take its place."""
     own = load_node_key(two.sick.config.key_path)
     with two.answers(), two.answers(key=own, knows=[two.key.public], port=two.sick.config.p2p.port):
@@ -154,7 +154,7 @@ def test_the_same_key_at_its_own_address(two: Two) -> None:
     assert finding.code == "key.doubled"
 
 
-def test_it_listens_where_nobody_looks(sick: Any, tmp_path: Path) -> None:
+def test_doctor_reports_a_node_that_listens_only_on_loopback(sick: Any, tmp_path: Path) -> None:
     """The card names a host, and the node listens on loopback."""
     with Reservation(1) as held:
         sick.folder = _founded(tmp_path, f"node.st-anna.example:{held.ports[0]}").path
@@ -162,14 +162,14 @@ def test_it_listens_where_nobody_looks(sick: Any, tmp_path: Path) -> None:
         sick.is_healed("address.closed", types="p2p.host=::")
 
 
-def test_a_private_address_is_of_no_use_to_others(sick: Any, tmp_path: Path) -> None:
+def test_doctor_reports_a_private_address_if_a_peer_is_public(sick: Any, tmp_path: Path) -> None:
     """Nobody is called here either."""
     sick.folder = _founded(tmp_path, "192.168.1.5:7100").path
     sick.type(f"consilium node set {sick.folder} p2p.host=::")
     peer = Peer(key=bytes(32), address="8.8.8.8:7100", name="west")
     write_peers(sick.config.peers_path, [peer])
     sick.reads(call=call_nobody)
-    (finding,) = address(Examined(sick.folder, sick.machine))
+    (finding,) = address(ExaminedNode(sick.folder, sick.machine))
     assert finding.code == "address.private"
 
 
@@ -179,7 +179,7 @@ def _founded(tmp_path: Path, told: str) -> NodeFolder:
     return node
 
 
-def test_a_node_that_hangs_is_told_of_whoever_else_is_away(two: Two) -> None:
+def test_a_hanging_node_is_reported_together_with_unreachable_peers(two: Two) -> None:
     own = two.sick.folder
     two.sick.monkeypatch.setattr("consilium.cli.doctor.examined.node_processes", lambda: iter([(812, own)]))
     assert {one.code for one in two.sick.findings()} == {"node.failing", "peer.away"}

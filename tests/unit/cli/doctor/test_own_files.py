@@ -23,49 +23,49 @@ def edit(path: Path, old: str, new: str) -> None:
     path.write_text(text.replace(old, new, 1))
 
 
-def test_a_sound_node_has_no_findings(sick: Any) -> None:
+def test_a_healthy_node_has_no_findings(sick: Any) -> None:
     assert sick.findings() == []
 
 
-def test_a_node_in_a_container_of_its_own_is_left_alone(sick: Any) -> None:
+def test_a_node_that_runs_in_another_container_has_no_findings(sick: Any) -> None:
     """Only its lock is seen from here."""
     with folder_lock(sick.config.data_dir / "chain"):
         assert sick.findings() == []
 
 
-def test_a_misspelt_key(sick: Any) -> None:
+def test_doctor_suggests_removing_a_misspelt_setting(sick: Any) -> None:
     edit(sick.file, "[rpc]\n", "[rpc]\nprot = 7200\n")
     sick.is_healed("config.unknown_key", types="consilium node set")
 
 
-def test_a_value_that_does_not_fit(sick: Any) -> None:
+def test_doctor_suggests_resetting_an_invalid_setting(sick: Any) -> None:
     edit(sick.file, "# connections_max = 512", "connections_max = 0")
     sick.is_healed("config.invalid_value", types="consilium node set")
 
 
-def test_a_line_that_is_no_toml(sick: Any) -> None:
+def test_doctor_suggests_commenting_out_a_malformed_toml_line(sick: Any) -> None:
     edit(sick.file, "[rpc]\n", "[rpc]\nport 7200\n")
     sick.is_healed("config.malformed", types="sed")
 
 
-def test_a_stray_variable(sick: Any) -> None:
+def test_doctor_suggests_unsetting_an_unknown_environment_variable(sick: Any) -> None:
     sick.monkeypatch.setenv("CONSILIUM_RPC_PROT", "7200")
     sick.is_healed("config.unknown_key", types="unset")
 
 
-def test_the_clock_of_a_test_network(sick: Any, tmp_path: Path) -> None:
+def test_doctor_suggests_unsetting_a_malformed_test_clock(sick: Any, tmp_path: Path) -> None:
     (tmp_path / "clock.json").write_text("{}")
     sick.monkeypatch.setenv(CLOCK_VARIABLE, str(tmp_path / "clock.json"))
     sick.is_healed("clock.malformed", types="unset")
 
 
 @pytest.mark.parametrize("name", ["node.key", "rpc.token"])
-def test_a_secret_that_others_can_read(sick: Any, name: str) -> None:
+def test_doctor_suggests_chmod_for_a_world_readable_secret(sick: Any, name: str) -> None:
     (sick.folder / name).chmod(0o644)
     sick.is_healed("config.insecure_file", types="chmod")
 
 
-def test_the_secret_of_turn_servers_that_others_can_read(sick: Any) -> None:
+def test_doctor_suggests_chmod_for_a_world_readable_turn_secret(sick: Any) -> None:
     edit(sick.file, "# relay_urls = []", 'relay_urls = ["turns:[::1]:5349?transport=tcp"]')
     secret = sick.folder / "relay.secret"
     secret.write_text("between us")
@@ -73,7 +73,7 @@ def test_the_secret_of_turn_servers_that_others_can_read(sick: Any) -> None:
     sick.is_healed("config.insecure_file", types="chmod")
 
 
-def test_files_of_another_user(sick: Any) -> None:
+def test_doctor_suggests_chown_for_files_of_another_user(sick: Any) -> None:
     """As root this is tried for real; else the machine is read as if a file were another's."""
     lost = sick.config.data_dir / "chain" / "CURRENT"
     if os.geteuid() == 0:
@@ -85,7 +85,7 @@ def test_files_of_another_user(sick: Any) -> None:
     sick.is_healed("store.no_rights", types="sudo chown -R")
 
 
-def test_files_that_the_node_may_use_are_no_finding(sick: Any) -> None:
+def test_group_writable_files_of_another_user_are_not_reported(sick: Any) -> None:
     """Such as the folder of a volume that a container was given."""
     shared = sick.config.data_dir / "chain"
     shared.chmod(0o770)
@@ -95,7 +95,7 @@ def test_files_that_the_node_may_use_are_no_finding(sick: Any) -> None:
     assert sick.findings() == []
 
 
-def test_somebody_else_asks(sick: Any) -> None:
+def test_doctor_suggests_rerunning_as_the_nodes_owner(sick: Any) -> None:
     """Whatever else they would see is theirs and not the node's."""
     sick.reads(user=12_345)
     (finding,) = sick.findings()
@@ -103,12 +103,12 @@ def test_somebody_else_asks(sick: Any) -> None:
     assert finding.command.startswith("sudo -u ")
 
 
-def test_a_passphrase_that_nobody_names(sick: Any) -> None:
+def test_doctor_suggests_configuring_an_existing_passphrase_file(sick: Any) -> None:
     edit(sick.file, 'passphrase_file = "passphrase"', "")
     sick.is_healed("config.missing", types="custodian.passphrase_file")
 
 
-def test_a_passphrase_that_only_people_know(sick: Any) -> None:
+def test_doctor_suggests_typing_the_passphrase_if_no_file_has_it(sick: Any) -> None:
     """The next start is from the shell in which it was typed."""
     edit(sick.file, 'passphrase_file = "passphrase"', "")
     secret = (sick.folder / "passphrase").read_text().strip()
@@ -126,28 +126,28 @@ def is_healed_by_the_networks_genesis(sick: Any, code: str) -> None:
     assert sick.findings() == []
 
 
-def test_a_genesis_that_is_lost(sick: Any) -> None:
+def test_doctor_reports_a_missing_genesis(sick: Any) -> None:
     sick.config.genesis_path.unlink()
     is_healed_by_the_networks_genesis(sick, "config.missing")
 
 
-def test_a_genesis_that_was_edited(sick: Any) -> None:
+def test_doctor_reports_a_malformed_genesis(sick: Any) -> None:
     edit(sick.config.genesis_path, '"time_ms"', '"time"')
     is_healed_by_the_networks_genesis(sick, "genesis.malformed")
 
 
-def test_the_genesis_of_another_network(sick: Any, tmp_path: Path) -> None:
+def test_doctor_reports_the_genesis_of_another_network(sick: Any, tmp_path: Path) -> None:
     create_cluster(tmp_path / "other", 1)
     shutil.copy(tmp_path / "other" / "genesis.json", sick.folder)
     is_healed_by_the_networks_genesis(sick, "store.wrong_chain")
 
 
-def test_a_data_folder_that_is_another(sick: Any) -> None:
+def test_doctor_suggests_the_folder_that_really_holds_the_stores(sick: Any) -> None:
     edit(sick.file, '# data_dir = "data"', 'data_dir = "date"')
     sick.is_healed("store.missing", types="node.data_dir=data")
 
 
-def test_a_disk_that_is_not_mounted(sick: Any) -> None:
+def test_doctor_suggests_mounting_a_disk_that_fstab_lists(sick: Any) -> None:
     """What lies on it is not to be made anew."""
     used, chain = sick.tool("mount"), sick.config.data_dir / "chain"
     away = chain.rename(sick.folder.parent / "disk")
@@ -162,7 +162,7 @@ def test_a_disk_that_is_not_mounted(sick: Any) -> None:
     assert sick.findings() == []
 
 
-def test_a_disk_that_nobody_knows_is_not_made_anew(sick: Any) -> None:
+def test_no_resync_is_suggested_for_an_empty_folder_that_may_be_unmounted(sick: Any) -> None:
     promise = sick.config.data_dir / "promise"
     shutil.rmtree(promise)
     promise.mkdir()
@@ -171,30 +171,30 @@ def test_a_disk_that_nobody_knows_is_not_made_anew(sick: Any) -> None:
     assert "not mounted" in finding.detail
 
 
-def test_a_chain_that_is_damaged(sick: Any) -> None:
+def test_doctor_suggests_a_resync_for_a_damaged_chain(sick: Any) -> None:
     (sick.config.data_dir / "chain" / "CURRENT").unlink()
     sick.is_healed("store.corrupt", types="consilium node resync")
 
 
-def test_a_promise_that_is_lost(sick: Any) -> None:
+def test_doctor_suggests_a_resync_for_a_lost_vote_log(sick: Any) -> None:
     shutil.rmtree(sick.config.data_dir / "promise")
     sick.is_healed("promise.missing", types="consilium node resync")
 
 
-def test_a_chain_that_the_network_contradicts(sick: Any) -> None:
+def test_doctor_suggests_a_resync_for_a_chain_that_the_network_contradicts(sick: Any) -> None:
     note_contradiction(sick.config, "another state at height 7")
     sick.is_healed("chain.contradicted", types="consilium node resync")
 
 
 @pytest.mark.parametrize("left", [0, 400, 900])
-def test_a_configuration_that_was_cut_off(sick: Any, left: int) -> None:
+def test_doctor_reports_a_truncated_configuration(sick: Any, left: int) -> None:
     """What is left can be read, and defaults would stand for the rest: nobody would keep the institution's shares."""
     whole = sick.file.read_text("utf-8")
     sick.file.write_text(whole[: whole.rfind("\n", 0, left) + 1], "utf-8")
     sick.is_healed("config.cut_off", types="custodian.wallet_file=institution.wallet")
 
 
-def test_a_node_that_keeps_no_shares_is_no_finding(sick: Any) -> None:
+def test_a_node_configured_without_a_wallet_has_no_findings(sick: Any) -> None:
     edit(sick.file, 'wallet_file = "institution.wallet"', '# wallet_file = ""')
     edit(sick.file, 'passphrase_file = "passphrase"', "")
     assert sick.findings() == []

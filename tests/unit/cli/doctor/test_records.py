@@ -17,7 +17,7 @@ NOTE = "2 envelopes are missing or damaged on this node"
 
 
 @pytest.mark.parametrize("overdue", [False, True])
-def test_only_an_overdue_shortfall_is_reported(overdue: bool) -> None:
+def test_under_replication_is_reported_only_once_it_is_overdue(overdue: bool) -> None:
     status = {"name": "west", "height": 3, "validators": [], "healthy": True}
     node: Any = SimpleNamespace(status=status | {"replication": {"overdue": overdue, "note": NOTE}})
     found = [(one.code, one.detail) for one in records.replication(node)]
@@ -35,7 +35,7 @@ def test_the_doctor_explains_a_waiting_repair_although_a_peer_is_unreachable(mon
     def peer_is_away(_):
         yield Finding("peer.away", "south")
 
-    kept = [one for one in examination.CHECKS if one.look in (network.parts, records.shares)]
+    kept = [one for one in examination.CHECKS if one.function in (network.components, records.shares)]
     stand_ins = [
         replace(one, after=tuple(peer_is_away if look is network.peers else look for look in one.after))
         for one in kept

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from consilium.cli.gateway.connector import _source
+from consilium.cli.gateway.connector import _build_source
 from consilium.cli.main import app
 from consilium.config.loader import load_config
 from consilium.ledger.errors import Refused
@@ -22,7 +22,7 @@ def run(*arguments: str, status: int = 0) -> dict[str, object]:
     return json.loads(done.stdout)
 
 
-def test_a_key_is_made_once_and_its_public_half_shown(tmp_path: Path) -> None:
+def test_new_key_prints_the_public_key_and_never_overwrites_the_file(tmp_path: Path) -> None:
     path = tmp_path / "follow.jwk"
     (shown,) = run("--node", str(tmp_path), "--new-key", str(path))["keys"]
     kept = json.loads(path.read_text())
@@ -35,22 +35,26 @@ def test_a_key_is_made_once_and_its_public_half_shown(tmp_path: Path) -> None:
 
 def source_of(folder: Path, section: str, url: str, opted_out=None, environment=None):
     (folder / "consilium.toml").write_text(f"[follow]\n{section}\n")
-    return _source(load_config(folder / "consilium.toml", environment or {}), url, "", None, "", opted_out)[0]
+    return _build_source(
+        load_config(folder / "consilium.toml", environment or {}), url, "", None, "", opted_out
+    )[0]
 
 
-def test_the_section_applies_if_it_has_no_url(tmp_path: Path) -> None:
+def test_the_follow_section_applies_to_any_server_if_it_has_no_url(tmp_path: Path) -> None:
     source = source_of(tmp_path, 'opted_out = ["Group/out"]\ngroup = "Group/in"\ntypes = ["Condition"]', URL)
     assert (source.url, source.opted_out, source.group) == (URL, ("Group/out",), "Group/in")
     assert source.types == ("Condition",)
 
 
-def test_the_option_adds_to_the_configured_opt_out_lists(tmp_path: Path) -> None:
+def test_the_opted_out_option_adds_to_the_configured_lists(tmp_path: Path) -> None:
     source = source_of(tmp_path, f'url = "{URL}"\nopted_out = ["Group/out"]', "", ["List/more"])
     assert source.opted_out == ("Group/out", "List/more")
 
 
 @pytest.mark.parametrize(("setting", "value"), [("opted_out", '["Group/7"]'), ("group", '"Group/7"')])
-def test_another_address_does_not_silently_drop_a_list(tmp_path: Path, setting: str, value: str) -> None:
+def test_another_server_url_does_not_silently_drop_a_configured_patient_list(
+    tmp_path: Path, setting: str, value: str
+) -> None:
     section, variable = f'url = "{URL}"\n{setting} = {value}', f"CONSILIUM_FOLLOW_{setting.upper()}"
     with pytest.raises(Refused, match=rf"following\.bad_source.*`{setting}`.*{variable}"):
         source_of(tmp_path, section, OTHER_URL)

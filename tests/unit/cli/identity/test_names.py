@@ -41,7 +41,7 @@ def run(*arguments: str, status: int = 0) -> Any:
     return json.loads(done.stdout)
 
 
-def test_names_are_given_listed_and_taken_back(tmp_path: Path) -> None:
+def test_names_can_be_added_listed_and_removed(tmp_path: Path) -> None:
     cluster(tmp_path / "demo")
     anna, bert = (
         read_card(tmp_path / "demo" / node / "card.json").institution for node in ("node-0", "node-1")
@@ -63,7 +63,7 @@ def test_names_are_given_listed_and_taken_back(tmp_path: Path) -> None:
     assert [one["name"] for one in run("names", "list")] == ["St. Anna"]
 
 
-def test_a_folder_knows_whose_cards_it_was_given(tmp_path: Path) -> None:
+def test_a_node_folder_provides_the_names_of_the_node_and_its_peers(tmp_path: Path) -> None:
     cluster(tmp_path / "demo")
     known = target("demo/node-0").acquaintances()
     assert [(one.name, one.voucher) for one in known] == [

@@ -28,7 +28,7 @@ def said(*arguments: object, status: int = 0, given: bytes | None = None) -> dic
     return value
 
 
-def test_a_nodes_own_files_are_read(node: Path) -> None:
+def test_inspect_reads_a_nodes_card_genesis_and_wallet(node: Path) -> None:
     assert said(node / "card.json")["kind"] == "card"
     genesis = said(node / "genesis.json")
     assert genesis["kind"] == "genesis"
@@ -42,12 +42,12 @@ def test_a_nodes_own_files_are_read(node: Path) -> None:
     )  # it has not voted yet
 
 
-def test_standard_input_is_a_file(node: Path) -> None:
+def test_inspect_reads_standard_input_like_a_file(node: Path) -> None:
     raw = (node / "genesis.json").read_bytes()
     assert said("-", given=raw) == said(node / "genesis.json")
 
 
-def test_a_stopped_node_gives_a_block(node: Path) -> None:
+def test_inspect_reads_a_block_from_a_stopped_node(node: Path) -> None:
     found = said(node, "--height", 0)
     assert found["kind"] == "block"
     assert found["value"]["block"]["header"]["height"] == 0
@@ -56,17 +56,17 @@ def test_a_stopped_node_gives_a_block(node: Path) -> None:
     assert said(node, "--height", 38, status=1)["error"]["code"] == "chain.unknown_height"
 
 
-def test_what_cannot_be_shown_is_told_in_a_word(node: Path, tmp_path: Path) -> None:
+def test_inspect_reports_unsupported_input_with_an_error_code(node: Path, tmp_path: Path) -> None:
     assert said(node / "node.key", status=2)["error"]["code"] in ("cli.not_ours", "cli.cut_off")
     assert said(tmp_path / "nothing", status=2)["error"]["code"] == "cli.unreadable"
     assert said(node / "card.json", "--height", 1, status=2)["error"]["code"] == "cli.bad_value"
 
 
-def test_what_was_pasted_for_a_file_is_told_in_a_word() -> None:
+def test_data_pasted_in_place_of_a_file_name_is_reported_as_unreadable() -> None:
     assert said("ab" * 300, status=2)["error"]["code"] == "cli.unreadable"
 
 
-def test_people_read_names_and_no_terminal_is_changed(tmp_path: Path) -> None:
+def test_inspect_keeps_unicode_names_and_escapes_terminal_control_characters(tmp_path: Path) -> None:
     file = tmp_path / "card.json"
     file.write_text(
         json.dumps({"format": "consilium-card/1", "name": "Spital Zürich\x9b31m\u202e"}, ensure_ascii=False)
@@ -75,7 +75,7 @@ def test_people_read_names_and_no_terminal_is_changed(tmp_path: Path) -> None:
     assert "Spital Zürich\\u009b31m\\u202e" in shown
 
 
-def test_a_stopped_nodes_store_is_left_to_its_own_user(node: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_the_owner_may_open_a_stopped_nodes_store(node: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Opened by root, it would have files of root's, and the node could not start."""
     before = sorted((node / "data" / "chain").iterdir())
     monkeypatch.setattr("consilium.cli.inspect.blocks.os.geteuid", lambda: 12_345)

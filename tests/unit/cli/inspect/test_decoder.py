@@ -59,7 +59,7 @@ def by_the_product(kind: type[msgspec.Struct], raw: bytes) -> Any:
 
 def by_msgpack(name: str, value: Any) -> Any:
     try:
-        return without_dates(decoder.structure(name, value))
+        return without_dates(decoder.decode_fields(name, value))
     except ShapeMismatch:
         return None
 
@@ -70,7 +70,7 @@ def as_json(value: Any) -> Any:
         tag = value.__struct_config__.tag
         return fields if tag is None else {"is": type(value).__name__, **fields}
     if isinstance(value, bytes):
-        return decoder.octets(value)
+        return decoder.format_bytes(value)
     return [as_json(one) for one in value] if isinstance(value, list | tuple) else value
 
 
@@ -84,7 +84,7 @@ def test_the_golden_files_of_the_applications_are_found() -> None:
     assert "accounts.bind" in {path.stem for path in APPLICATIONS_GOLDEN}
 
 
-def test_the_table_names_the_fields_of_the_types() -> None:
+def test_the_shape_table_matches_the_fields_of_the_wire_types() -> None:
     assert product_types().keys() == shapes().types.keys()
     for name, kind in product_types().items():
         assert [*shapes().types[name]] == [*kind.__struct_fields__], name
@@ -93,13 +93,15 @@ def test_the_table_names_the_fields_of_the_types() -> None:
 
 @pytest.mark.integration
 @for_each("path", GOLDEN, ids=lambda path: f"{path.parent.name}/{path.stem}")
-def test_both_readers_say_the_same(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_inspect_decoder_agrees_with_the_product_codec(
+    path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Over all recorded bytes, held against every type: either both refuse them, or both read the same values."""
-    for name in ("HELD", "OPENED", "SECRET", "IDENTIFIERS"):  # what stands within bytes is read by itself
+    for name in ("EMBEDDED_TYPES", "DEPENDENT_DECODERS", "SECRET_FIELDS", "IDENTIFIERS"):  # tested separately
         monkeypatch.setattr(decoder, name, {})
     for raw in {*recorded(json.loads(path.read_bytes()))}:
         try:
-            value = decoder.unpacked(raw)
+            value = decoder.unpack(raw)
         except ShapeMismatch:
             value = None
         if value is None or not decoder.is_canonical(raw):
@@ -112,14 +114,14 @@ def test_both_readers_say_the_same(path: Path, monkeypatch: pytest.MonkeyPatch) 
 @for_each(
     "path", [one for one in GOLDEN if "." in one.stem], ids=lambda path: f"{path.parent.name}/{path.stem}"
 )
-def test_what_stands_within_bytes_is_read_by_its_name(path: Path) -> None:
+def test_embedded_operation_bodies_and_state_values_are_decoded(path: Path) -> None:
     registry = plugins.registry()
     for case in json.loads(path.read_bytes()):
         body = bytes.fromhex(case["body"])
         kind = registry.operations[case["operation"]].body
-        operation = without_dates(decoder.structure("Operation", (case["operation"], body)))
+        operation = without_dates(decoder.decode_fields("Operation", (case["operation"], body)))
         decoded = by_the_product(kind, body)
-        assert operation["body"] == (decoder.octets(body) if decoded is None else decoded)
+        assert operation["body"] == (decoder.format_bytes(body) if decoded is None else decoded)
         for key, raw in {**case["pre"], **case.get("post", {})}.items():
             slot = registry.slot_of(bytes.fromhex(key))
             if slot is not None and raw is not None:
@@ -128,7 +130,7 @@ def test_what_stands_within_bytes_is_read_by_its_name(path: Path) -> None:
 
 
 @pytest.mark.parametrize("module", ["decoder", "files", "shapes", "identifiers", "documents"])
-def test_the_second_reader_does_not_lean_on_the_first(module: str) -> None:
+def test_the_inspect_decoder_does_not_import_the_product_codec(module: str) -> None:
     tree = ast.parse((PROJECT / "src" / "consilium" / "cli" / "inspect" / f"{module}.py").read_bytes())
     imported = {one.module or "" for one in ast.walk(tree) if isinstance(one, ast.ImportFrom)}
     imported |= {name.name for one in ast.walk(tree) if isinstance(one, ast.Import) for name in one.names}
@@ -148,7 +150,7 @@ def test_the_second_reader_does_not_lean_on_the_first(module: str) -> None:
     ("name", "called"),
     [("Transaction", "id"), ("Batch", "digest"), ("Header", "hash"), ("Genesis", "chain_id")],
 )
-def test_a_value_is_called_as_the_network_calls_it(name: str, called: str) -> None:
+def test_computed_ids_match_the_golden_files(name: str, called: str) -> None:
     cases = [
         one
         for one in json.loads((PROJECT / f"tests/golden/ledger/{name}.json").read_bytes())
@@ -156,11 +158,11 @@ def test_a_value_is_called_as_the_network_calls_it(name: str, called: str) -> No
     ]
     assert cases
     for case in cases:
-        assert decoder.named(name, bytes.fromhex(case["raw"]))[called] == case[called]
+        assert decoder.decode_as(name, bytes.fromhex(case["raw"]))[called] == case[called]
 
 
 def test_a_secret_share_is_not_shown() -> None:
-    assert decoder.structure("Share", (1, bytes(32))) == {"index": 1, "scalar": "a secret, not shown"}
+    assert decoder.decode_fields("Share", (1, bytes(32))) == {"index": 1, "scalar": "a secret, not shown"}
 
 
 @pytest.mark.parametrize(
@@ -178,6 +180,6 @@ def test_a_secret_share_is_not_shown() -> None:
     ],
     ids=lambda raw: raw[:8].hex() or "nothing",
 )
-def test_what_is_no_whole_value_is_refused_in_little_room(raw: bytes) -> None:
+def test_incomplete_or_oversized_messagepack_is_rejected(raw: bytes) -> None:
     with pytest.raises(ShapeMismatch):
-        decoder.unpacked(raw)
+        decoder.unpack(raw)

@@ -58,20 +58,20 @@ WALLET = bytes.fromhex(golden("client/wallet.json")["file"])
         ("piece of a snapshot", bytes.fromhex(golden("node/peer_messages.json")["part_with_rows"][1])),
     ],
 )
-def test_each_kind_is_known_and_has_a_version_where_it_says_one(kind: str, raw: bytes) -> None:
+def test_each_file_kind_is_recognised_with_its_version(kind: str, raw: bytes) -> None:
     said = shown(raw)
     assert said["kind"] == kind
     assert said["version"] in (None, 1, 3)
     json.dumps(said)
 
 
-def test_a_time_has_its_date_beside_it() -> None:
+def test_a_timestamp_is_also_shown_as_a_utc_date() -> None:
     said = shown(TRANSACTION)["value"]
     assert said["valid_until"] == 1_700_000_060_000
     assert said["valid_until_utc"] == "2023-11-14T22:14:20.000Z"
 
 
-def test_bytes_that_somebody_copied_as_text_are_the_same_bytes() -> None:
+def test_hexadecimal_and_base64_input_decode_like_raw_bytes() -> None:
     plain = shown(RECEIPT)
     for how, text in (
         ("hexadecimal", RECEIPT.hex(" ", 32)),
@@ -86,7 +86,7 @@ def test_json_is_read_with_a_byte_order_mark_too(encoding: str) -> None:
     assert shown(GENESIS.decode().encode(encoding)) == shown(GENESIS)
 
 
-def test_operations_in_json_are_read_and_secrets_left_out() -> None:
+def test_json_operation_bodies_are_decoded_and_secrets_are_redacted() -> None:
     case = golden("contracts/teams.form.json")[0]
     body = bytes.fromhex(case["body"])
     draft = {
@@ -103,14 +103,14 @@ def test_operations_in_json_are_read_and_secrets_left_out() -> None:
     assert said["value"]["ends_ms_utc"] == "2023-11-14T22:14:20.000Z"
 
 
-def test_a_list_of_one_kind_is_read_too() -> None:
+def test_a_list_of_values_of_one_type_is_decoded() -> None:
     deals = [bytes.fromhex(one) for one in golden("client/tags.json")["deals"]]
     said = shown(bytes((0x90 + len(deals),)) + b"".join(deals))
     assert said["kind"] == "share of a tag key"
     assert said["value"] == [shown(one)["value"] for one in deals]
 
 
-def test_of_a_wallet_nothing_sealed_is_shown(tmp_path: Path) -> None:
+def test_the_encrypted_part_of_a_wallet_is_not_shown(tmp_path: Path) -> None:
     wallet = wallets.Wallet.create("Anna Ott", "patient")
     wallets.save(wallet, tmp_path / "anna.wallet", "correct horse", wallets.Cost(1, 8 * 1024))
     raw = (tmp_path / "anna.wallet").read_bytes()
@@ -120,7 +120,7 @@ def test_of_a_wallet_nothing_sealed_is_shown(tmp_path: Path) -> None:
     assert msgpack.unpackb(raw.partition(b"\n")[2])[4].hex()[:32] not in json.dumps(said)
 
 
-def test_a_backup_says_what_it_has_and_whether_it_is_whole() -> None:
+def test_a_backup_shows_its_row_counts_and_whether_it_is_intact() -> None:
     said = shown(BACKUP)
     assert said["is_whole"]
     assert said["value"]["head"]["height"] == 7
@@ -131,7 +131,7 @@ def test_a_backup_says_what_it_has_and_whether_it_is_whole() -> None:
 
 
 @pytest.mark.parametrize("raw", [TRANSACTION, RECEIPT, GENESIS, BACKUP, ENVELOPE, WALLET])
-def test_what_is_cut_off_says_so_wherever_it_is_cut(raw: bytes) -> None:
+def test_a_file_truncated_at_any_point_is_rejected(raw: bytes) -> None:
     head = (
         4 + int.from_bytes(raw[:4], "big") if raw is ENVELOPE else len(raw)
     )  # a payload may be of any length
@@ -150,7 +150,7 @@ def test_what_is_cut_off_says_so_wherever_it_is_cut(raw: bytes) -> None:
         WALLET.replace(b"wallet 3", b"wallet 6"),
     ],
 )
-def test_what_a_newer_program_wrote_says_so(raw: bytes) -> None:
+def test_a_file_from_a_newer_version_is_reported_as_newer(raw: bytes) -> None:
     assert refused(raw) == "codec.newer_version"
 
 
@@ -167,22 +167,22 @@ def test_what_a_newer_program_wrote_says_so(raw: bytes) -> None:
         b"\0" * 64,
     ],
 )
-def test_what_is_none_of_ours_says_so(raw: bytes) -> None:
+def test_a_file_in_an_unknown_format_is_rejected(raw: bytes) -> None:
     assert refused(raw) == "cli.not_ours"
 
 
-def test_no_value_has_so_many_fields_that_its_beginning_is_another() -> None:
+def test_every_top_level_type_has_fewer_than_16_fields() -> None:
     assert max(len(shapes().types[name]) for name in shapes().kinds.values()) < 16
 
 
-def test_a_key_in_a_file_is_not_repeated() -> None:
+def test_the_error_for_a_key_file_does_not_contain_the_key() -> None:
     secret = "5f" * 32
     with pytest.raises(Refused) as refusal:
         shown(secret.encode())
     assert secret[:8] not in str(refusal.value)
 
 
-def test_a_file_without_an_end_is_refused_after_its_first_part() -> None:
+def test_an_endless_stream_is_rejected_after_a_bounded_read() -> None:
     class Endless(io.RawIOBase):
         given = 0
 
@@ -193,4 +193,4 @@ def test_a_file_without_an_end_is_refused_after_its_first_part() -> None:
 
     endless = Endless()
     assert refused(endless) == "cli.not_ours"  # type: ignore[arg-type]
-    assert endless.given < 2 * files.NAMELESS_BYTES_MAX
+    assert endless.given < 2 * files.UNPREFIXED_BYTES_MAX

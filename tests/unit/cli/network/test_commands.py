@@ -47,7 +47,7 @@ def test_founders_name_issuers_authorities_and_settings(cards: list[str], tmp_pa
     assert shown["settings"]["second_person"] is True
 
 
-def test_without_issuers_it_says_what_cannot_be_done(cards: list[str], tmp_path: Path) -> None:
+def test_found_warns_if_the_network_has_no_credential_issuer(cards: list[str], tmp_path: Path) -> None:
     done = CliRunner().invoke(app, ["network", "found", *cards, "--out", str(tmp_path / "g.json")])
     assert done.exit_code == 0
     assert "has no credential issuer" in done.output
@@ -60,7 +60,7 @@ def test_without_issuers_it_says_what_cannot_be_done(cards: list[str], tmp_path:
         (("--authority", "00" * 16), "founding.bad_terms"),
     ],
 )
-def test_who_is_no_founder_gets_no_role(
+def test_found_rejects_a_role_for_an_institution_that_is_not_a_founder(
     cards: list[str], tmp_path: Path, arguments: tuple[str, ...], code: str
 ) -> None:
     out = tmp_path / "g.json"
@@ -70,7 +70,7 @@ def test_who_is_no_founder_gets_no_role(
 
 
 @pytest.mark.integration
-def test_a_cluster_has_issuers_of_its_own(tmp_path: Path) -> None:
+def test_cluster_create_assigns_issuers_and_applies_settings(tmp_path: Path) -> None:
     settings = tmp_path / "settings.toml"
     settings.write_text("glass_alarm_count = 1\n")
     made = run("cluster", "create", str(tmp_path / "demo"), "--nodes", "3", "--settings", str(settings))

@@ -29,7 +29,7 @@ def trusting(case: Case) -> list[str]:
 
 
 @pytest.mark.parametrize("case", cases(), ids=lambda case: case.name)
-def test_it_says_what_is_proved(case: Case, tmp_path: Path) -> None:
+def test_verify_reports_what_a_receipt_proves(case: Case, tmp_path: Path) -> None:
     answer = verify(case, tmp_path, *trusting(case))
     assert answer["valid"] is True
     for name in {"kind", "height", "top_height", "set_changes", "trusted_height"} & set(case.proves):
@@ -37,7 +37,7 @@ def test_it_says_what_is_proved(case: Case, tmp_path: Path) -> None:
     assert answer["words"]
 
 
-def test_a_header_that_must_be_trusted(tmp_path: Path) -> None:
+def test_verify_requires_the_trusted_header_that_a_receipt_starts_from(tmp_path: Path) -> None:
     case = next(case for case in cases() if case.trusted is not None)
     for more in ([], ["--trusted-header", "00" * 32]):
         assert verify(case, tmp_path, *more, status=1)["error"]["code"] == "receipt.untrusted"

@@ -5,7 +5,7 @@ import json
 from typer.testing import CliRunner
 
 from consilium.cli.doctor import database_checks
-from consilium.cli.doctor.examined import Examined
+from consilium.cli.doctor.examined import ExaminedNode
 from consilium.cli.main import app
 from consilium.config.institution_wallet import open_wallet
 from consilium.config.layout import node_config
@@ -29,7 +29,7 @@ def opened(folder):
 
 def diagnosed(folder):
     try:
-        return [one.code for one in database_checks.database(Examined(folder))]
+        return [one.code for one in database_checks.database(ExaminedNode(folder))]
     except Refused as refusal:
         return [refusal.code]
 

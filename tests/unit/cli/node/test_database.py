@@ -12,7 +12,7 @@ from consilium.applications.claims.database.schema import SCHEMA as CLAIMS_SCHEM
 from consilium.applications.claims.database.store import BOOK_FILE
 from consilium.applications.claims.tests.store_fixtures import EARLIER_TABLES
 from consilium.cli.doctor import database_checks
-from consilium.cli.doctor.examined import Examined
+from consilium.cli.doctor.examined import ExaminedNode
 from consilium.config.backup_status import RESTORED_FILE
 from consilium.config.layout import node_config
 from consilium.database import backends, checking, copying, legacy, suspensions
@@ -76,7 +76,7 @@ def test_check_ignores_a_patient_who_is_erased_while_it_runs(node, monkeypatch):
     assert (result.rows["discovery"], result.faults) == (1, [])
 
 
-def test_doctor_names_an_empty_identity_and_a_missing_table_of_keys(node):
+def test_doctor_reports_an_empty_identity_table_and_a_missing_key_table(node):
     with opened(node) as database:
         with database.write() as transaction:
             transaction.execute(IDENTITY.delete())
@@ -88,7 +88,7 @@ def test_doctor_names_an_empty_identity_and_a_missing_table_of_keys(node):
             checking.probe(database.config, [])
 
 
-def test_doctor_names_a_suspension_a_lock_and_a_newer_version(node, monkeypatch):
+def test_doctor_reports_a_suspension_a_lock_and_a_newer_version(node, monkeypatch):
     assert diagnosed(node) == []
     with opened(node) as database:
         with database.write() as transaction:
@@ -106,14 +106,14 @@ def test_doctor_names_a_suspension_a_lock_and_a_newer_version(node, monkeypatch)
     assert diagnosed(node) == ["database.newer_version"]
 
 
-def test_doctor_names_a_locked_key_store(node, monkeypatch):
+def test_doctor_reports_a_locked_key_store(node, monkeypatch):
     with opened(node) as database, database.keys.backend.transaction(write=True):
         monkeypatch.setattr(backends, "LOCK_TIMEOUT_S", 0.01)
         assert diagnosed(node) == ["database.locked"]
 
 
 @pytest.mark.parametrize("file", [DATA_FILE, KEYS_FILE])
-def test_doctor_names_a_full_file(tmp_path, monkeypatch, file):
+def test_doctor_reports_a_full_database_file(tmp_path, monkeypatch, file):
     node = new_node(tmp_path / "node")
     monkeypatch.setattr(backends, "_SQLITE_SETTINGS", ("max_page_count = 1",))
     for other in {DATA_FILE, KEYS_FILE} - {file}:  # Only this file has free pages.
@@ -123,7 +123,7 @@ def test_doctor_names_a_full_file(tmp_path, monkeypatch, file):
         checking.probe(node_config(node), [])
 
 
-def test_doctor_names_a_missing_database(tmp_path):
+def test_doctor_reports_a_missing_database(tmp_path):
     node = new_node(tmp_path / "node")
     shutil.rmtree(node / "database")
     assert diagnosed(node) == ["database.missing"]
@@ -179,20 +179,22 @@ def test_copy_keeps_a_foreign_table_and_accepts_a_database_without_an_encoding(t
     assert run("database", "check", node)["rows"]["discovery"] == 1
 
 
-def test_an_earlier_file_is_reported_and_its_import_asks_the_node_to_erase_again(tmp_path):
+def test_a_legacy_file_is_reported_and_importing_it_reapplies_erasures(tmp_path):
     folder = new_node(tmp_path / "node")
     config = node_config(folder)
     config.data_dir.mkdir(exist_ok=True)
     with closing(sqlite3.connect(folder / BOOK_FILE)) as file:
         file.executescript(EARLIER_TABLES)
-    assert [one.code for one in database_checks.earlier_files(Examined(folder))] == ["database.earlier_files"]
+    assert [one.code for one in database_checks.earlier_files(ExaminedNode(folder))] == [
+        "database.earlier_files"
+    ]
     with opened(folder) as database:
         database.prepare(CLAIMS_SCHEMA)
-    assert not list(database_checks.earlier_files(Examined(folder)))
+    assert not list(database_checks.earlier_files(ExaminedNode(folder)))
     assert (config.data_dir / RESTORED_FILE).exists()
 
 
-def test_the_request_to_erase_again_survives_a_crash_after_the_import(tmp_path, monkeypatch):
+def test_the_request_to_reapply_erasures_survives_a_crash_after_the_import(tmp_path, monkeypatch):
     folder = new_node(tmp_path / "node")
     request = node_config(folder).data_dir / RESTORED_FILE
     request.parent.mkdir(exist_ok=True)
@@ -213,7 +215,7 @@ def test_the_request_to_erase_again_survives_a_crash_after_the_import(tmp_path, 
 
 
 @pytest.mark.integration
-def test_copy_keeps_review_items_and_their_erasure(tmp_path, postgresql):
+def test_review_items_stay_readable_and_erasable_after_a_database_copy(tmp_path, postgresql):
     node = new_node(tmp_path / "node")
     with opened(node) as database:
         queue = ReviewQueue(database)

@@ -16,7 +16,7 @@ from consilium.testkit.cluster import folder
 pytestmark = pytest.mark.integration
 
 
-def test_a_sound_chain_stays_unless_somebody_insists(tmp_path: Path) -> None:
+def test_resync_keeps_an_undamaged_chain_unless_forced(tmp_path: Path) -> None:
     (node,) = folder.create_cluster(tmp_path / "cluster", 1)
     data = node.config().data_dir
     app = typer.Typer()

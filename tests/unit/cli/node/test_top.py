@@ -7,7 +7,7 @@ from typing import Any
 from rich.console import Console
 from rich.live import Live
 
-from consilium.cli.node.top import BlockRate, view
+from consilium.cli.node.top import BlockRate, render_status
 
 SAID: dict[str, Any] = {
     "name": "west",
@@ -33,10 +33,10 @@ SAID: dict[str, Any] = {
 }
 
 
-def test_a_screen_has_who_is_there_and_what_fails() -> None:
+def test_the_screen_shows_validators_and_failing_components() -> None:
     console = Console(width=100)
     with console.capture() as shown:
-        console.print(view(SAID, BlockRate()))
+        console.print(render_status(SAID, BlockRate()))
     lines = [" ".join(line.split()) for line in shown.get().splitlines()]
     assert lines[0] == "west, height 38, 2 of 3 connected, waits for north: 2 of 4 answer, 3 are needed"
     assert "east connected primary different software" in lines
@@ -47,16 +47,16 @@ def test_a_screen_has_who_is_there_and_what_fails() -> None:
 
 def test_blocks_are_counted_over_the_last_minute() -> None:
     pace = BlockRate()
-    pace.note(0, 1)
+    pace.record(0, 1)
     assert str(pace) == "-"
-    pace.note(30, 11)
+    pace.record(30, 11)
     assert str(pace) == "20 a minute"
-    pace.note(90, 12)
+    pace.record(90, 12)
     assert str(pace) == "1 a minute"
 
 
 def test_a_narrow_terminal_still_shows_why_the_chain_waits() -> None:
     console = Console(width=50, soft_wrap=True, force_terminal=True, no_color=True)  # as commands have it
     with console.capture() as shown, Live(console=console, auto_refresh=False, screen=True) as live:
-        live.update(view(SAID, BlockRate()), refresh=True)
+        live.update(render_status(SAID, BlockRate()), refresh=True)
     assert "3 are needed" in shown.get()

@@ -31,18 +31,18 @@ def refused(*arguments: str, typed: str = "") -> tuple[str, int]:
         ("us-ssn: 536-22-8143", "config.missing", 2),
     ],
 )
-def test_what_is_typed_is_checked_first(typed: str, code: str, status: int) -> None:
+def test_input_is_validated_before_a_node_is_contacted(typed: str, code: str, status: int) -> None:
     assert refused("find", typed=typed) == (code, status)
     if code != "config.missing":
         patient = ("--patient", "0" * 32, "--agreed", "patient")
         assert refused("register", *patient, typed=typed) == (code, status)
 
 
-def test_a_number_is_no_argument(tmp_path: Path) -> None:
+def test_a_national_identifier_is_rejected_as_a_command_line_argument(tmp_path: Path) -> None:
     done = CliRunner().invoke(app, ["patients", "find", "us-ssn:536-22-8143", *NOWHERE])
     assert (json.loads(done.stdout)["error"]["code"], done.exit_code) == ("cli.bad_value", 2)
 
 
-def test_a_number_without_its_kind_is_refused() -> None:
+def test_a_national_identifier_without_a_scheme_is_rejected() -> None:
     patient = ("--patient", "0" * 32, "--agreed", "patient")
     assert refused("register", *patient, typed="536-22-8143") == ("patients.unknown_scheme", 2)

@@ -41,10 +41,10 @@ def request(*arguments: str, status: int = 0) -> Any:
     return json.loads(done.stdout)
 
 
-def test_a_key_that_was_added_later_orders_an_erasure() -> None:
+def test_an_added_key_can_order_an_erasure_with_the_as_option() -> None:
     assert request("--as", PETRA.identity.hex())["outcome"] == "carried-out"
     assert request(status=1)["error"]["code"] == "identity.unknown"
 
 
-def test_an_epoch_is_of_a_compartment() -> None:
+def test_the_epoch_option_requires_a_compartment() -> None:
     assert request("--epoch", "1", status=2)["error"]["code"] == "cli.bad_value"

@@ -36,7 +36,7 @@ def run(*arguments: str, node: MemoryNode | None = None, status: int = 0) -> str
     return done.stdout
 
 
-def test_the_link_is_shown_as_a_code_and_the_passcode_apart() -> None:
+def test_invite_shows_the_link_as_a_qr_code_and_the_passcode_separately() -> None:
     said = run("invite", "Dr Miller", "--for", "2d")
     assert "#/open/" in said
     assert "passcode: " in said
@@ -46,7 +46,7 @@ def test_the_link_is_shown_as_a_code_and_the_passcode_apart() -> None:
     assert (made["label"], made["passcode"]) == ("Dr Miller", None)
 
 
-def test_a_link_is_listed_with_all_that_it_takes_to_send_it_again() -> None:
+def test_list_includes_each_links_token_and_passcode() -> None:
     made: list[guests.Invited] = []
 
     async def invited(care: MemoryNetwork) -> None:
@@ -61,13 +61,13 @@ def test_a_link_is_listed_with_all_that_it_takes_to_send_it_again() -> None:
     assert "Aunt Jo" in run("list", node=MemoryNode(invited))
 
 
-def test_what_cannot_be_a_link_is_refused_before_a_node_is_asked() -> None:
+def test_a_malformed_link_is_rejected_before_a_node_is_contacted() -> None:
     asked = ("open", "https://hospital.example/#/open/abc", "--node", "http://x", "--out", "o", "--json")
     done = CliRunner().invoke(app, asked)
     assert json.loads(done.stdout)["error"]["code"] == "guest.bad_link"
 
 
-def test_the_ledger_decides_how_long_and_which_classes() -> None:
+def test_invite_rejects_too_long_a_period_and_an_unknown_category() -> None:
     assert (
         json.loads(run("invite", "x", "--for", "91d", "--json", status=1))["error"]["code"]
         == "guest.bad_period"

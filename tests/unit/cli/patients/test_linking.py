@@ -23,24 +23,28 @@ def happened() -> list[Meanwhile]:
     return [Meanwhile(ACCOUNT, (), tuple(lines))]
 
 
-def test_an_answer_for_a_bundle_counts_for_its_records() -> None:
+def test_an_unlink_answer_for_a_bundle_applies_to_its_records() -> None:
     answers = {FIRST: True, RECORDS[1]: False, RECORDS[2]: True}
-    assert linking._by_record(happened(), answers) == {RECORDS[0]: True, RECORDS[1]: False, RECORDS[2]: True}
+    assert linking._moves_by_record(happened(), answers) == {
+        RECORDS[0]: True,
+        RECORDS[1]: False,
+        RECORDS[2]: True,
+    }
 
 
-def test_who_sits_at_the_terminal_is_asked_as_little_as_can_be(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unlink_prompts_per_bundle_and_per_record_only_on_request(monkeypatch: pytest.MonkeyPatch) -> None:
     said = iter(["Moves", "perhaps", "each", "stays", "moves"])
     monkeypatch.setattr("typer.prompt", lambda question, **_: next(said))
     answers = linking._prompt_for_moves(happened())
-    assert linking._by_record(happened(), answers) == dict(
+    assert linking._moves_by_record(happened(), answers) == dict(
         zip(RECORDS, (True, True, False, True), strict=True)
     )
     assert next(said, None) is None
 
 
 @pytest.mark.parametrize("written", ["", "[]", '{"12": "moves"}', '{"%s": "goes"}' % ("0" * 32), "[" * 9_000])
-def test_answers_that_are_none_are_refused(tmp_path: Path, written: str) -> None:
+def test_a_malformed_answers_file_is_rejected(tmp_path: Path, written: str) -> None:
     path = tmp_path / "answers.json"
     path.write_text(written)
     with pytest.raises(Refused, match=r"cli\.bad_value"):
-        linking._answers(path)
+        linking._read_answers(path)

@@ -133,7 +133,7 @@ async def test_an_import_resumes_after_a_crash(hospital, monkeypatch, sent, take
             await hospital.load(*files)
     assert raised.group_contains(Killed)
     await hospital.care.tick()
-    await hospital.load(*files, left_out=lambda part, refusal: None)
+    await hospital.load(*files, on_skip=lambda part, refusal: None)
     assert await hospital.charts() == [2, 4]
     assert await hospital.enrolled() == before + 2
     assert len([one async for one in events_of(hospital.care.rpc, (records.ANCHORED.name,), None)]) == 6
@@ -142,7 +142,7 @@ async def test_an_import_resumes_after_a_crash(hospital, monkeypatch, sent, take
 @pytest.mark.parametrize(
     ("code", "imported"), [("records.other_custodian", [1, 2]), ("rpc.unreachable", [1])]
 )
-async def test_only_an_error_that_concerns_everybody_stops_later_groups(
+async def test_only_an_error_that_affects_all_patients_stops_later_groups(
     hospital, monkeypatch, code, imported
 ):
     files, take = (chart(100, 1), chart(200, 1), chart(300, 1), chart(100, 2)), Intake.take
@@ -157,7 +157,7 @@ async def test_only_an_error_that_concerns_everybody_stops_later_groups(
         patched.setattr(Intake, "take", failing)
         with pytest.raises(Refused, match=rf"{code}: .*0\.json.*Files imported: {len(imported)} of 4"):
             await hospital.load(*files)
-    standing, _ = hospital.report._standing
+    standing, _ = hospital.report._partial_result
     assert [one["file"] for one in standing["imported"]] == [
         str(hospital.folder / f"{one}.json") for one in imported
     ]
@@ -247,11 +247,11 @@ async def test_a_patients_finished_files_are_reported_after_an_interruption(hosp
     loading = asyncio.create_task(hospital.load(chart(100, 1), chart(100, 2), again=True))
     with pytest.raises(error, match="--again would record these twice" if error is Refused else None):
         await loading
-    listed = hospital.report._standing[0]["imported"]
+    listed = hospital.report._partial_result[0]["imported"]
     assert [(one["file"], len(one["records"])) for one in listed] == [(str(hospital.folder / "0.json"), 2)]
 
 
-async def test_ctrl_c_waits_for_the_workers_groups_and_starts_no_other(hospital, monkeypatch):
+async def test_ctrl_c_finishes_the_groups_in_progress_and_starts_no_more(hospital, monkeypatch):
     (done,) = await hospital.load(chart(100, 1))
     groups, running = [], Future()
 
@@ -317,7 +317,7 @@ async def test_a_group_gets_no_wallets_while_enrolment_is_suspended(hospital):
     assert not list(hospital.wallets.all())
 
 
-async def test_wallets_that_are_created_together_replace_no_existing_wallet(hospital):
+async def test_creating_wallets_in_bulk_does_not_replace_an_existing_wallet(hospital):
     keys = [digit * 64 for digit in "abc"]
     accounts, other = (ManagedAccounts(hospital.wallets, hospital.folder) for _ in range(2))
     existing = other.patient(keys[0]).identity

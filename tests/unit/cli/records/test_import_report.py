@@ -27,7 +27,7 @@ def accept(tmp_path: Path) -> Iterator[Accept]:
         context = import_report.read(report, paths, {}, None)
         delivery = context.__enter__()
         opened.append(context)
-        return import_report.accepted(
+        return import_report.accepted_parts(
             report, delivery, paths, partial=partial, is_named=is_named, is_check=False
         )
 
@@ -49,7 +49,7 @@ def _spoiled(*entries: int) -> dict[str, Any]:
     return bundle
 
 
-def test_every_file_and_every_fault_is_listed(
+def test_a_rejected_import_lists_every_faulty_file_and_entry(
     tmp_path: Path, accept: Accept, capsys: pytest.CaptureFixture[str]
 ) -> None:
     good = _saved(tmp_path / "good.json", generate_bundle(1, 8))
@@ -68,7 +68,7 @@ def test_every_file_and_every_fault_is_listed(
     assert refused.value.code == "bundle.not_json"
 
 
-def test_what_is_no_chart_in_a_folder_is_skipped(
+def test_files_without_patient_data_in_a_folder_are_skipped(
     tmp_path: Path, accept: Accept, capsys: pytest.CaptureFixture[str]
 ) -> None:
     _saved(tmp_path / "in" / "ada.json", generate_bundle(1, 8))
@@ -90,7 +90,7 @@ def test_what_is_no_chart_in_a_folder_is_skipped(
     assert refused.value.code == "bundle.not_fhir"
 
 
-def test_whose_results_without_a_patient_are_must_be_said(tmp_path: Path, accept: Accept) -> None:
+def test_results_without_a_patient_require_the_patient_option(tmp_path: Path, accept: Accept) -> None:
     result = {
         "resourceType": "Observation",
         "status": "final",
@@ -106,7 +106,9 @@ def test_whose_results_without_a_patient_are_must_be_said(tmp_path: Path, accept
     assert [entry.resource_type for entry in part.bundle.entries] == ["Observation"]
 
 
-def test_one_wallet_takes_no_two_patients(tmp_path: Path, accept: Accept) -> None:
+def test_a_file_with_two_patients_is_rejected_if_one_patient_is_specified(
+    tmp_path: Path, accept: Accept
+) -> None:
     two = [{"resource": {"resourceType": "Patient", "id": name}} for name in ("a", "b")]
     path = _saved(tmp_path / "two.json", {"resourceType": "Bundle", "type": "collection", "entry": two})
     assert len(accept(path)) == 2

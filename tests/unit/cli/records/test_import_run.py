@@ -22,7 +22,7 @@ FOLDER = ("--patients", "patients")
         (("a.json", "b.json", *FOLDER, "--patient", "new"), "import that file separately"),
     ],
 )
-def test_a_word_that_says_too_much_or_too_little(arguments: tuple[str, ...], told: str) -> None:
+def test_conflicting_or_missing_patient_options_are_rejected(arguments: tuple[str, ...], told: str) -> None:
     done = CliRunner().invoke(app, ["records", "import", *arguments, "--node", "nowhere"])
     assert done.exit_code == 2
     assert told in " ".join(done.output.replace("│", " ").split())

@@ -63,12 +63,12 @@ def test_a_merge_names_the_accounts_and_how_to_link_them(tmp_path, capsys):
 @pytest.mark.parametrize(
     ("event", "way"), [("A37", "patients unlink"), ("A43", "records move RECORD --account")]
 )
-def test_parting_and_moving(event, way, tmp_path, capsys):
+def test_unmerge_and_move_messages_suggest_the_matching_command(event, way, tmp_path, capsys):
     _, value = told(tmp_path, event, capsys, MINE, THEIRS, patients=Path("patients"))
     assert way in value["command"]
 
 
-def test_there_is_nothing_to_do_for_whom_nobody_knows(tmp_path, capsys):
+def test_no_command_is_suggested_if_one_patient_is_unknown(tmp_path, capsys):
     said, value = told(tmp_path, "A40", capsys, MINE)
     assert value["command"] is None
     assert f"Only account {MINE.hex()} is known here" in said

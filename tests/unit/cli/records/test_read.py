@@ -14,12 +14,12 @@ from consilium.client.documents import part2_notice
 from consilium.client.operations.charts.access import Opened
 
 
-def test_the_notice_of_substance_use_stands_in_the_index_and_on_the_terminal(tmp_path: Path) -> None:
+def test_the_substance_use_notice_appears_in_the_index_and_on_the_terminal(tmp_path: Path) -> None:
     found = records._ReadResults()
     for number, labels in enumerate([("N",), ("R", "SUD"), ("R", "ETH")]):
         fields = HeaderFields("Condition", str(number), "application/fhir+json", labels=labels)
         header = SignedHeader(fields, 2, bytes(32), bytes(64))
-        found.files.append(records._write(Opened(bytes([number]) * 16, b"{}", header), tmp_path))
+        found.files.append(records._write_record(Opened(bytes([number]) * 16, b"{}", header), tmp_path))
     records._write_index(found, tmp_path)
     index = json.loads((tmp_path / "index.json").read_bytes())
     assert [one["notice"] for one in index] == [None, part2_notice.NOTICE, part2_notice.NOTICE]

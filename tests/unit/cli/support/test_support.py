@@ -86,7 +86,7 @@ def log_of(canary: str) -> list[str]:
     ]
 
 
-def test_nothing_of_a_log_or_a_configuration_slips_through(node: Path) -> None:
+def test_no_secret_or_personal_data_leaks_from_the_log_or_configuration(node: Path) -> None:
     (node / "node.log").write_text("\n".join(line for one in CANARIES for line in log_of(one)), "utf-8")
     change_config(
         node / "consilium.toml",
@@ -103,7 +103,7 @@ def test_nothing_of_a_log_or_a_configuration_slips_through(node: Path) -> None:
     assert problems["log.ndjson"] == problems["configuration.json"] == ""
 
 
-def test_a_log_still_says_what_happened_and_where(node: Path) -> None:
+def test_a_redacted_log_keeps_events_and_code_locations(node: Path) -> None:
     (node / "node.log").write_text("\n".join(log_of("Öttinger")), "utf-8")
     log = [json.loads(line) for line in contents(gathered(node)[0])["log.ndjson"].splitlines()]
     assert log[0]["event"] == "vault.unavailable"
@@ -132,21 +132,21 @@ def test_a_log_still_says_what_happened_and_where(node: Path) -> None:
         ("", ""),
     ],
 )
-def test_of_a_text_the_programs_own_words_are_left(text: str, shown: str) -> None:
+def test_redaction_keeps_only_the_programs_own_message_text(text: str, shown: str) -> None:
     assert Redactor().text(text) == shown
 
 
-def test_a_number_needs_a_name_that_counts_or_measures() -> None:
+def test_a_large_number_is_kept_only_in_a_count_or_measurement_field() -> None:
     harmless = Redactor()
-    assert harmless.members({"height": 9_434_765, "number": 9_434_765_919, "rose_of_anna": 1}) == {
+    assert harmless.redact_fields({"height": 9_434_765, "number": 9_434_765_919, "rose_of_anna": 1}) == {
         "height": 9_434_765,
         "number": "…",
     }
 
 
-def test_an_id_has_one_mark_in_the_whole_bundle() -> None:
+def test_an_id_has_the_same_alias_throughout_the_bundle() -> None:
     harmless = Redactor()
-    harmless.call("node 2", "ab" * 32, "north")
+    harmless.set_alias("node 2", "ab" * 32, "north")
     assert harmless.text("ab" * 32) == harmless.text(f"{'ab' * 8}…") == harmless.text("north") == "node 2"
     first, second = harmless.text(PATIENT), harmless.text(RECORD)
     assert first != second
@@ -156,7 +156,7 @@ def test_an_id_has_one_mark_in_the_whole_bundle() -> None:
     )
 
 
-def test_a_huge_log_is_taken_from_its_end(node: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_the_end_of_a_large_log_is_included(node: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(parts, "LOG_BYTES_MAX", 2_000)
     lines = [json.dumps({"event": "node.started", "height": height}) for height in range(1_000)]
     (node / "node.log").write_text("\n".join(lines), "utf-8")
@@ -165,13 +165,13 @@ def test_a_huge_log_is_taken_from_its_end(node: Path, monkeypatch: pytest.Monkey
     assert 10 < len(log) < 100
 
 
-def test_a_log_can_come_through_a_pipe(node: Path) -> None:
+def test_the_log_can_be_read_from_standard_input(node: Path) -> None:
     bundle, problems = gathered(node, "--log", "-", given=b'{"event": "node.started", "height": 7}\n')
     assert json.loads(contents(bundle)["log.ndjson"]) == {"event": "node.started", "height": 7}
     assert problems["log.ndjson"] == ""
 
 
-def test_it_works_whatever_is_broken(node: Path) -> None:
+def test_a_bundle_is_created_even_if_the_node_is_broken(node: Path) -> None:
     """What cannot be read says why in its place; everything else is there."""
     sound = contents(gathered(node)[0])
     (node / "data" / "chain" / "CURRENT").write_bytes(b"nonsense\n")
@@ -189,7 +189,7 @@ def test_it_works_whatever_is_broken(node: Path) -> None:
     assert contents(bundle).keys() == sound.keys()
 
 
-def test_it_says_where_it_cannot_write(node: Path, tmp_path: Path) -> None:
+def test_an_unwritable_output_path_is_reported(node: Path, tmp_path: Path) -> None:
     taken = tmp_path / "taken"
     taken.write_text("mine", "utf-8")
     for path in (taken, tmp_path / "nowhere" / "file"):
@@ -199,19 +199,19 @@ def test_it_says_where_it_cannot_write(node: Path, tmp_path: Path) -> None:
     assert taken.read_text("utf-8") == "mine"
 
 
-def test_only_its_owner_reads_the_bundle_and_it_names_nobody(node: Path) -> None:
+def test_the_bundle_is_private_and_contains_no_local_paths(node: Path) -> None:
     bundle, _ = gathered(node)
     assert bundle.stat().st_mode & 0o777 == 0o600
     assert leaks(bundle, [str(node.parent)]) == []
 
 
-def test_the_line_that_shows_a_bundle_can_be_typed(node: Path, tmp_path: Path) -> None:
+def test_the_suggested_tar_command_is_shell_quoted(node: Path, tmp_path: Path) -> None:
     path = tmp_path / "of 'ours' $(touch x).tar.gz"
     answer = CliRunner().invoke(main.app, ["support", str(node), "--out", str(path)])
     assert shlex.split(answer.stdout.splitlines()[-1]) == ["tar", "-xOzf", str(path)]
 
 
-def test_a_bundle_that_is_named_by_the_time_can_be_shown(
+def test_the_suggested_tar_command_works_for_a_name_with_a_colon(
     node: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)

@@ -23,7 +23,7 @@ def test_a_box_opens_for_its_recipient_only(message: bytes) -> None:
     assert refused.value.code == "sealing.wrong_key"
 
 
-def test_every_flipped_or_missing_byte_of_a_box_shows() -> None:
+def test_a_corrupted_or_truncated_box_is_rejected() -> None:
     mine = boxes.new_box_key()
     sealed = boxes.seal_to(mine.public, b"partial")
     changed = [sealed[:i] + bytes((sealed[i] ^ 1,)) + sealed[i + 1 :] for i in range(len(sealed))]
@@ -38,14 +38,16 @@ def test_every_flipped_or_missing_byte_of_a_box_shows() -> None:
     [bytes(32), (1).to_bytes(32, "little"), (2**255 - 20).to_bytes(32, "little"), b"short"],
     ids=["zero", "one", "minus one", "short"],
 )
-def test_nothing_is_sealed_to_a_key_of_small_order(public: bytes) -> None:
+def test_encrypting_to_a_small_order_key_is_rejected(public: bytes) -> None:
     with pytest.raises(Refused) as refused:
         boxes.seal_to(public, b"secret")
     assert refused.value.code == "sealing.bad_recipient"
 
 
 @given(st.binary(max_size=100), st.binary(max_size=40), st.binary(min_size=24, max_size=24))
-def test_the_cipher_opens_with_everything_right_only(message: bytes, associated: bytes, nonce: bytes) -> None:
+def test_decryption_needs_the_right_key_nonce_associated_data_and_ciphertext(
+    message: bytes, associated: bytes, nonce: bytes
+) -> None:
     sealed = boxes.encrypt(KEY, nonce, message, associated)
     assert boxes.decrypt(KEY, nonce, sealed, associated) == message
     other_nonce = bytes((nonce[0] ^ 1,)) + nonce[1:]
@@ -63,13 +65,13 @@ def test_the_cipher_opens_with_everything_right_only(message: bytes, associated:
         assert refused.value.code == "sealing.damaged"
 
 
-def test_a_pair_shows_no_secret() -> None:
+def test_a_key_pairs_repr_hides_its_secret() -> None:
     pair = boxes.new_box_key()
     assert pair.secret.hex()[:12] not in repr(pair)
     assert repr(pair.secret) not in repr(pair)
 
 
-def test_a_box_of_a_given_key_is_the_same_each_time_and_opens_as_any() -> None:
+def test_a_box_from_a_given_sender_key_is_deterministic_and_decrypts_normally() -> None:
     once, reader = boxes.box_key_of(b"\x01" * 32), boxes.box_key_of(b"\x02" * 32)
     sealed = boxes.seal_from(once, reader.public, b"a secret")
     assert sealed == boxes.seal_from(once, reader.public, b"a secret")

@@ -31,7 +31,7 @@ def code_of(action, *arguments) -> str:
     return refused.value.code
 
 
-def test_digests_are_what_the_document_says(single) -> None:
+def test_digests_match_the_documented_format(single) -> None:
     raw, context = single.record.envelope, single.context
     size = int.from_bytes(raw[:4], "big")
     head_bytes, stream_bytes = raw[4 : 4 + size], raw[4 + size :]
@@ -52,7 +52,7 @@ def test_digests_are_what_the_document_says(single) -> None:
     )
 
 
-def test_the_anchor_names_one_envelope_in_one_context(single) -> None:
+def test_the_anchor_binds_one_envelope_to_one_context(single) -> None:
     raw, anchor = single.record.envelope, single.record.anchor
     envelope.verify_anchor(raw, single.context, anchor)
     other = msgspec.structs.replace(single.context, epoch=4)
@@ -61,7 +61,7 @@ def test_the_anchor_names_one_envelope_in_one_context(single) -> None:
     assert code_of(envelope.verify_anchor, changed, single.context, anchor) == "sealing.wrong_anchor"
 
 
-def test_every_field_of_the_context_counts() -> None:
+def test_every_context_field_changes_the_digest() -> None:
     digests = {CONTEXT.digest()}
     changes = {
         "chain_id": b"\x09" * 32,
@@ -81,7 +81,7 @@ def test_parsing_garbage_is_refused(raw: bytes) -> None:
         envelope.parse(raw)
 
 
-def test_parsing_names_what_is_wrong(single, monkeypatch) -> None:
+def test_parsing_reports_the_specific_error(single, monkeypatch) -> None:
     raw = single.record.envelope
     head = envelope.parse(raw).head
     newer = codec.encode(msgspec.structs.replace(head, version=2))
@@ -116,12 +116,12 @@ def test_header_fields_beyond_their_limits_are_refused(change: dict) -> None:
     assert code_of(envelope.seal_header, fields, 1, CONTEXT, SIGNING, (), DATA_KEY) == "codec.malformed"
 
 
-def test_too_many_custodians_are_the_callers_error() -> None:
+def test_too_many_custodians_raise_value_error() -> None:
     with pytest.raises(ValueError, match="custodians"):
         envelope.seal_header(FIELDS, 1, CONTEXT, SIGNING, (bytes(32),) * 17, DATA_KEY)
 
 
-def test_a_custodian_of_small_order_is_refused() -> None:
+def test_a_custodian_key_of_small_order_is_rejected() -> None:
     assert (
         code_of(envelope.seal_header, FIELDS, 1, CONTEXT, SIGNING, (bytes(32),), DATA_KEY)
         == "sealing.bad_recipient"
@@ -142,14 +142,14 @@ def test_custodians_and_key_holders_read_the_same_header(shared) -> None:
     )
 
 
-def test_headers_of_different_types_have_one_size() -> None:
+def test_headers_of_different_resource_types_have_the_same_size() -> None:
     short = envelope.seal_header(FIELDS, 1, CONTEXT, SIGNING, (), DATA_KEY)
     fields = HeaderFields("MedicationAdministration", "2", "application/fhir+json")
     longer = envelope.seal_header(fields, 1, CONTEXT, SIGNING, (), DATA_KEY)
     assert len(short.body) == len(longer.body)
 
 
-def test_two_envelopes_do_not_show_a_common_custodian(single) -> None:
+def test_two_envelopes_do_not_reveal_a_common_custodian(single) -> None:
     _, other = single.seal(b"more", b"\x09" * 16)
     first, second = single.head.header.slots[0], envelope.parse(other.envelope).head.header.slots[0]
     assert first.hint != second.hint
@@ -200,14 +200,14 @@ def test_a_signed_header_moved_to_another_context_is_refused() -> None:
     assert code_of(envelope.open_header_with_key, head, other, DATA_KEY) == "sealing.bad_signature"
 
 
-def test_a_header_with_other_padding_is_refused() -> None:
+def test_a_header_with_invalid_padding_is_rejected() -> None:
     size = -(2 + len(codec.encode(honest()))) % 256
     for pad in (b"\x00", b"\x01" * size, bytes(size + 256)):
         head = forged_header(CONTEXT, honest(), pad)
         assert code_of(envelope.open_header_with_key, head, CONTEXT, DATA_KEY) == "sealing.damaged"
 
 
-def test_two_headers_under_two_keys_are_caught(single) -> None:
+def test_a_header_with_a_wrong_key_commitment_is_rejected(single) -> None:
     """The cipher does not commit to its key; the header's own commitment does."""
     lying = msgspec.structs.replace(single.head.header, key_commitment=bytes(32))
     head = msgspec.structs.replace(single.head, header=lying)
@@ -216,6 +216,6 @@ def test_two_headers_under_two_keys_are_caught(single) -> None:
     )
 
 
-def test_seals_of_equals_what_sealing_returned(single) -> None:
+def test_recomputed_digests_match_those_returned_by_encryption(single) -> None:
     seals = envelope.envelope_digests_of(single.record.envelope, single.context)
     assert records.SealedRecord(single.record.envelope, *seals) == single.record

@@ -56,7 +56,7 @@ BASE = (twin_x(BASE_Y, 0), BASE_Y)
 
 @settings(max_examples=15)
 @given(secrets, secrets)
-def test_multiplication_and_addition_equal_the_twins(left: int, right: int) -> None:
+def test_multiplication_and_addition_match_the_reference_implementation(left: int, right: int) -> None:
     product = group.multiply_base(group.public_scalar(left))
     assert product == twin_encode(twin_multiply(left, BASE))
     twice = group.multiply(group.public_scalar(right), product)
@@ -66,7 +66,7 @@ def test_multiplication_and_addition_equal_the_twins(left: int, right: int) -> N
 
 
 @given(secrets, secrets, secrets)
-def test_scalar_arithmetic_equals_integers(factor: int, scalar: int, addend: int) -> None:
+def test_scalar_arithmetic_matches_integer_arithmetic(factor: int, scalar: int, addend: int) -> None:
     result = group.scalar_multiply_add(*(group.public_scalar(n) for n in (factor, scalar, addend)))
     assert int.from_bytes(result, "little") == (factor * scalar + addend) % group.ORDER
 
@@ -104,7 +104,7 @@ def test_points_outside_the_group_are_refused(outsiders: tuple[bytes, ...]) -> N
         assert refused.value.code == "sealing.bad_point"
 
 
-def test_adding_what_is_no_point_is_refused() -> None:
+def test_adding_an_invalid_point_is_rejected() -> None:
     with pytest.raises(Refused) as refused:
         group.add(twin_encode(BASE), (2).to_bytes(32, "little"))
     assert refused.value.code == "sealing.bad_point"
@@ -123,7 +123,7 @@ def test_a_proof_of_knowledge_holds_for_its_statement_only(secret: int, binding:
     assert not group.verify_knowledge(other, binding, group.prove_knowledge(scalar, other, binding))
 
 
-def test_a_proof_of_knowledge_is_the_equation_that_rfc_8235_gives() -> None:
+def test_a_proof_of_knowledge_satisfies_the_rfc_8235_equation() -> None:
     """Recomputed with the twin: response * G = commitment + challenge * point."""
     secret = group.random_scalar()
     point = group.multiply_base(secret)
@@ -157,7 +157,7 @@ def test_a_proof_of_equality_holds_for_its_statement_only(secret: int, base: int
     assert not group.verify_equality(key, other_base, power, bytes(a ^ 1 for a in binding), proof)
 
 
-def test_an_unequal_pair_cannot_be_proved() -> None:
+def test_a_proof_of_equality_fails_for_unequal_logarithms() -> None:
     first, second = group.random_scalar(), group.random_scalar()
     base = group.multiply_base(group.random_scalar())
     key, power = group.multiply_base(first), group.multiply(second, base)
@@ -166,7 +166,7 @@ def test_an_unequal_pair_cannot_be_proved() -> None:
         assert not group.verify_equality(key, base, power, bytes(32), proof)
 
 
-def test_every_flipped_bit_of_a_proof_shows() -> None:
+def test_any_flipped_bit_invalidates_a_proof() -> None:
     secret = group.random_scalar()
     key, base = group.multiply_base(secret), group.multiply_base(group.random_scalar())
     power = group.multiply(secret, base)
@@ -181,7 +181,7 @@ def test_every_flipped_bit_of_a_proof_shows() -> None:
         assert not group.verify_equality(key, base, power, bytes(32), flipped)
 
 
-def test_proofs_have_one_form() -> None:
+def test_non_canonical_proofs_are_rejected() -> None:
     """A response plus the order satisfies the equation too: it must be refused, and so must short or long proofs."""
     secret = group.random_scalar()
     point = group.multiply_base(secret)

@@ -40,7 +40,7 @@ def both(work, *arguments, **options):
     return expected
 
 
-def test_it_takes_the_points_that_libsodium_takes(outsiders: tuple[bytes, ...]) -> None:
+def test_the_extension_accepts_the_same_points_as_libsodium(outsiders: tuple[bytes, ...]) -> None:
     """Every y that has two encodings, with either sign; and of random bytes one in sixteen is in the group."""
     draw = random.Random(0)
     edges = [
@@ -53,7 +53,7 @@ def test_it_takes_the_points_that_libsodium_takes(outsiders: tuple[bytes, ...]) 
 
 
 @pytest.mark.parametrize("is_public", [False, True])
-def test_products_and_refusals_are_the_same(outsiders: tuple[bytes, ...], is_public: bool) -> None:
+def test_products_and_errors_match_libsodium(outsiders: tuple[bytes, ...], is_public: bool) -> None:
     for point in POINTS[-3:]:
         for scalar in SCALARS:
             both(group.multiply, scalar, point, is_public=is_public)
@@ -62,38 +62,38 @@ def test_products_and_refusals_are_the_same(outsiders: tuple[bytes, ...], is_pub
 
 
 @pytest.mark.parametrize("base", [None, POINTS[-1]])
-def test_commitments_are_the_same(base: bytes | None) -> None:
+def test_commitments_match_libsodium(base: bytes | None) -> None:
     for challenge in SCALARS:
         for response in SCALARS[::3]:
             both(group._commitment, challenge, response, POINTS[-2], base)
     assert both(group._commitment, SCALARS[-1], SCALARS[-1], base or POINTS[0], base) == NEUTRAL_POINT
 
 
-def test_no_commitment_is_made_of_what_is_outside_the_group(outsiders: tuple[bytes, ...]) -> None:
+def test_no_commitment_is_computed_for_points_outside_the_group(outsiders: tuple[bytes, ...]) -> None:
     """Also where the scalar, a multiple of eight, would hide a part of small order."""
     for point in outsiders:
         for power, base in ((point, None), (point, POINTS[-1]), (POINTS[-1], point)):
             assert both(group._commitment, SCALARS[2], SCALARS[2], power, base)[0] == "sealing.bad_point"
 
 
-def test_products_with_the_generator_are_the_same() -> None:
+def test_products_with_the_generator_match_libsodium() -> None:
     for scalar in SCALARS:
         both(group.multiply_base, scalar)
 
 
-def test_products_stay_the_same_after_a_point_gets_its_table() -> None:
+def test_products_are_unchanged_after_a_point_gets_a_precomputed_table() -> None:
     point = compiled.loops.point(POINTS[-1])
     for scalar in SCALARS * 10:
         assert point.times(scalar) == bindings.crypto_scalarmult_ed25519_noclamp(scalar, POINTS[-1])
 
 
-def test_announced_multiplications_give_the_same_products(outsiders: tuple[bytes, ...]) -> None:
+def test_products_are_unchanged_after_expect_multiplications(outsiders: tuple[bytes, ...]) -> None:
     for point in (POINTS[-4], *outsiders):
         group.expect_multiplications(point, 100)
         both(group.multiply, SCALARS[-1], point, is_public=True)
 
 
-def test_weighted_sums_are_the_same(outsiders: tuple[bytes, ...]) -> None:
+def test_weighted_sums_match_libsodium(outsiders: tuple[bytes, ...]) -> None:
     for count in range(1, len(SCALARS) + 1):
         both(group.weighted_sum, list(zip(SCALARS[-count:], POINTS, strict=False)), test_points=False)
     opposite = [(group.public_scalar(weight), POINTS[-1]) for weight in (5, -5)]
@@ -104,7 +104,7 @@ def test_weighted_sums_are_the_same(outsiders: tuple[bytes, ...]) -> None:
     assert both(group.weighted_sum, [(SCALARS[2], off_curve)], test_points=False)[0] == "sealing.bad_point"
 
 
-def test_what_is_no_scalar_is_left_to_python() -> None:
+def test_the_extension_returns_none_for_invalid_scalars() -> None:
     point = compiled.loops.point(POINTS[-1])
     for scalar in (b"", b"\x01" * 31, bytes(32), group.ORDER.to_bytes(32, "little"), b"\xff" * 32):
         assert point.times(scalar) is None
@@ -114,7 +114,7 @@ def test_what_is_no_scalar_is_left_to_python() -> None:
         assert point.commitment(SCALARS[0], scalar, point) is None
 
 
-def test_a_proof_of_either_path_holds_on_both(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_proofs_verify_across_the_extension_and_libsodium(monkeypatch: pytest.MonkeyPatch) -> None:
     secret, key, base = SCALARS[-1], POINTS[-1], POINTS[-2]
     power = group.multiply(secret, base)
     monkeypatch.setattr(group, "random", bytes)
@@ -126,18 +126,20 @@ def test_a_proof_of_either_path_holds_on_both(monkeypatch: pytest.MonkeyPatch) -
     assert not both(group.verify_knowledge, base, BINDING, known)
 
 
-def test_libsodium_multiplies_no_sound_point_and_no_partial_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_extension_multiplies_valid_points_and_caches_only_public_ones(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     secret, key, base = SCALARS[-1], POINTS[-1], POINTS[-2]
     monkeypatch.delattr(bindings, "crypto_scalarmult_ed25519_noclamp")
-    group._remembered.cache_clear()
+    group._cached_point.cache_clear()
     power = group.multiply(secret, base)
     proof = group.prove_equality(secret, key, base, power, BINDING)
     assert group.verify_equality(key, base, power, BINDING, proof)
     group.multiply(secret, power)
-    assert group._remembered.cache_info().currsize == len({key})
+    assert group._cached_point.cache_info().currsize == len({key})
 
 
-def test_box_keys_are_those_of_libsodium_with_and_without_a_table() -> None:
+def test_box_keys_match_libsodium_with_and_without_a_table() -> None:
     draw = random.Random(1)
     secrets = [bytes(32), b"\xff" * 32, *(draw.randbytes(32) for _ in range(80))]
     for public in (bindings.crypto_scalarmult_base(draw.randbytes(32)) for _ in range(4)):
@@ -155,7 +157,7 @@ def test_libsodium_opens_a_box_for_a_custodian() -> None:
     assert {bindings.crypto_box_seal_open(one, public, secret) for one in sealed} == {b"key"}
 
 
-def test_unusual_box_keys_are_left_to_libsodium() -> None:
+def test_unusual_box_keys_fall_back_to_libsodium() -> None:
     """Most random keys are on the twist or have a component of small order. libsodium accepts those."""
     draw = random.Random(2)
     small_order = [u.to_bytes(32, "little") for u in (0, 1, PRIME - 1, PRIME, PRIME + 1)]
@@ -171,7 +173,7 @@ def test_unusual_box_keys_are_left_to_libsodium() -> None:
 
 
 @pytest.mark.parametrize("threshold", [1, 2, 5, 16])
-def test_a_share_is_judged_alike_without_testing_the_points(threshold: int) -> None:
+def test_share_verification_gives_the_same_result_without_point_checks(threshold: int) -> None:
     secret = sharing.make_compartment(threshold, 16)
     for share in (secret.shares[0], secret.shares[-1]):
         assert both(sharing.share_matches, share, secret.commitments, test_points=False) is True

@@ -26,7 +26,7 @@ def sealed() -> tuple[bytes, bytes]:
     return seal_conditions(CHAIN, CONSENT, CONDITIONS, [ONE.public, TWO.public])
 
 
-def test_every_custodian_reads_the_same_document(sealed: tuple[bytes, bytes]) -> None:
+def test_every_custodian_decrypts_the_same_conditions(sealed: tuple[bytes, bytes]) -> None:
     raw, digest = sealed
     found = [open_conditions(raw, digest, CHAIN, [CONSENT], key) for key in (ONE, TWO)]
     assert found[0] == found[1]
@@ -35,14 +35,14 @@ def test_every_custodian_reads_the_same_document(sealed: tuple[bytes, bytes]) ->
     assert found[0].of(1) is None
 
 
-def test_nobody_else_reads_it(sealed: tuple[bytes, bytes]) -> None:
+def test_only_custodians_can_decrypt_conditions(sealed: tuple[bytes, bytes]) -> None:
     raw, digest = sealed
     with pytest.raises(Refused, match="wrong_key"):
         open_conditions(raw, digest, CHAIN, [CONSENT], STRANGER)
     assert b"Observation" not in raw
 
 
-def test_it_is_of_one_consent_network_and_digest(sealed: tuple[bytes, bytes]) -> None:
+def test_conditions_are_bound_to_their_consent_network_and_digest(sealed: tuple[bytes, bytes]) -> None:
     raw, digest = sealed
     for chain, consents, named in (
         (bytes(32), [CONSENT], digest),
@@ -55,7 +55,7 @@ def test_it_is_of_one_consent_network_and_digest(sealed: tuple[bytes, bytes]) ->
     open_conditions(raw, digest, CHAIN, [bytes(16), CONSENT], ONE)
 
 
-def test_every_changed_byte_shows(sealed: tuple[bytes, bytes]) -> None:
+def test_any_changed_byte_of_the_conditions_is_detected(sealed: tuple[bytes, bytes]) -> None:
     raw, digest = sealed
     for place in range(0, len(raw), 97):
         changed = raw[:place] + bytes([raw[place] ^ 1]) + raw[place + 1 :]
@@ -67,7 +67,7 @@ def test_every_changed_byte_shows(sealed: tuple[bytes, bytes]) -> None:
         open_conditions(changed, envelope_digest(changed), CHAIN, [CONSENT], ONE)
 
 
-def test_one_key_commitment_for_all_custodians(sealed: tuple[bytes, bytes]) -> None:
+def test_a_slot_whose_key_differs_from_the_commitment_is_rejected(sealed: tuple[bytes, bytes]) -> None:
     """A patient who gives two custodians two keys is found out by the one whose key is not committed to."""
     other, _ = seal_conditions(CHAIN, CONSENT, CONDITIONS[:1], [TWO.public])
     first = obligations.parse_sealed(sealed[0])
@@ -81,13 +81,13 @@ def test_one_key_commitment_for_all_custodians(sealed: tuple[bytes, bytes]) -> N
         open_conditions(raw, digest, CHAIN, [CONSENT], TWO)
 
 
-def test_the_length_says_little() -> None:
+def test_padding_hides_the_size_of_the_conditions() -> None:
     short, _ = seal_conditions(CHAIN, CONSENT, CONDITIONS[:1], [ONE.public])
     long, _ = seal_conditions(CHAIN, CONSENT, [Condition(0, instances=[b"i" * 16] * 20)], [ONE.public])
     assert len(short) == len(long)
 
 
-def test_no_envelope_passes_for_conditions_nor_the_reverse(sealed: tuple[bytes, bytes]) -> None:
+def test_envelopes_and_conditions_are_not_mistaken_for_each_other(sealed: tuple[bytes, bytes]) -> None:
     assert is_sealed_conditions(sealed[0])
     with pytest.raises(Refused):
         parse(sealed[0])
@@ -95,7 +95,7 @@ def test_no_envelope_passes_for_conditions_nor_the_reverse(sealed: tuple[bytes, 
         obligations.parse_sealed(b"\x00\x00\x00\x01x")
 
 
-def test_facts_are_what_the_header_says() -> None:
+def test_record_facts_come_from_the_header() -> None:
     fields = HeaderFields(
         "Observation", "7", "x", "urn:uuid:1", 1, 2, ("R",), (b"a" * 16,), (b"r" * 16,), True
     )

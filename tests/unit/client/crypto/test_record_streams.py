@@ -50,7 +50,7 @@ def partials_for(envelope: bytes) -> list[Partial]:
 
 @settings(max_examples=25, deadline=None)
 @given(st.integers(0, len(LARGE)), st.integers(1_000, 90_000), st.integers(1_000, 90_000))
-def test_streams_and_wholes_agree(size: int, seal_step: int, open_step: int) -> None:
+def test_streaming_and_in_memory_encryption_are_compatible(size: int, seal_step: int, open_step: int) -> None:
     payload = LARGE[:size]
     envelope, seals = sealed(payload, seal_step)
     assert layout.envelope_digests_of(envelope, CONTEXT) == seals
@@ -82,7 +82,7 @@ def test_every_kind_of_damage_is_refused_before_the_end() -> None:
             )
 
 
-def test_another_anchor_is_refused_at_the_end() -> None:
+def test_a_wrong_anchor_is_rejected_at_the_end_of_the_stream() -> None:
     envelope, _ = sealed(LARGE)
     opened = open_pieces_as_author(cut(envelope, 9_000), CONTEXT, bytes(32), AUTHOR_SECRET)
     with pytest.raises(Refused) as refused:
@@ -90,7 +90,7 @@ def test_another_anchor_is_refused_at_the_end() -> None:
     assert refused.value.code == "sealing.wrong_anchor"
 
 
-def test_too_few_or_false_partials_are_refused() -> None:
+def test_too_few_or_invalid_partials_are_rejected() -> None:
     envelope, seals = sealed(b"payload")
     first, second = partials_for(envelope)
     with pytest.raises(Refused) as refused:
@@ -102,7 +102,7 @@ def test_too_few_or_false_partials_are_refused() -> None:
     assert refused.value.code == "sealing.bad_partial"
 
 
-def test_heads_are_bounded() -> None:
+def test_the_envelope_head_size_is_limited() -> None:
     assert head_length(b"\x00\x00") is None
     for beginning in (b"\x00\x00\x00\x00", b"\xff\xff\xff\xff"):
         with pytest.raises(Refused) as refused:

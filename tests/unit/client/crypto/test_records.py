@@ -23,7 +23,7 @@ def code_of(action, *arguments) -> str:
 
 @settings(max_examples=40)
 @given(st.binary(max_size=2_000))
-def test_what_is_sealed_comes_back_to_reader_and_author(single, payload: bytes) -> None:
+def test_reader_and_author_can_decrypt_an_encrypted_record(single, payload: bytes) -> None:
     context, record = single.seal(payload, b"\x11" * 16)
     head = envelope.parse(record.envelope).head
     partial = release.make_partial(single.parcels[0], head, context)
@@ -33,7 +33,7 @@ def test_what_is_sealed_comes_back_to_reader_and_author(single, payload: bytes) 
     assert records.open_as_author(record.envelope, context, single.author_secret) == opened
 
 
-def test_any_k_custodians_open_and_fewer_do_not(shared) -> None:
+def test_any_k_custodians_can_decrypt_and_fewer_cannot(shared) -> None:
     for chosen in combinations(shared.partials, 3):
         assert shared.open(chosen).payload == shared.payload
     for count in (0, 1, 2):
@@ -41,7 +41,7 @@ def test_any_k_custodians_open_and_fewer_do_not(shared) -> None:
             assert code_of(shared.open, chosen) == "sealing.too_few_partials"
 
 
-def test_liars_are_named_and_the_honest_suffice(shared) -> None:
+def test_faulty_custodians_are_identified_and_the_honest_ones_suffice(shared) -> None:
     first, second, third, fourth, _ = shared.partials
     false = [Partial(5, first.point, first.proof)]
     opened = shared.open([*false, first, second, third])
@@ -52,7 +52,7 @@ def test_liars_are_named_and_the_honest_suffice(shared) -> None:
     assert "2, 5" in refused.value.detail
 
 
-def test_the_partials_proofs_are_not_verified_if_the_key_matches(shared, monkeypatch) -> None:
+def test_proofs_of_partial_decryptions_are_skipped_if_the_key_matches(shared, monkeypatch) -> None:
     monkeypatch.delattr(group, "verify_equality")
     assert shared.open(shared.partials).payload == shared.payload
 
@@ -69,7 +69,7 @@ def test_a_custodian_that_sends_a_wrong_point_is_identified(shared, outsiders, p
             shared.open(given[:3])
 
 
-def test_a_large_record_comes_back(single) -> None:
+def test_a_large_record_round_trips(single) -> None:
     payload = bytes(i % 253 for i in range(300_000))
     context, record = single.seal(payload, b"\x12" * 16)
     assert records.open_as_author(record.envelope, context, single.author_secret).payload == payload
@@ -95,7 +95,7 @@ def test_every_truncation_of_an_envelope_is_refused(single) -> None:
 
 
 @pytest.mark.parametrize("field", ["chain_id", "record", "compartment", "epoch", "author"])
-def test_another_context_opens_nothing(single, field: str) -> None:
+def test_decryption_fails_in_another_context(single, field: str) -> None:
     value = 9 if field == "epoch" else bytes(len(getattr(single.context, field)))
     other = msgspec.structs.replace(single.context, **{field: value})
     opening = (single.record.envelope, other, single.author_secret)
@@ -104,7 +104,7 @@ def test_another_context_opens_nothing(single, field: str) -> None:
         single.open(context=other)
 
 
-def test_another_authors_secret_opens_nothing(single) -> None:
+def test_decryption_fails_with_another_authors_secret(single) -> None:
     opening = (single.record.envelope, single.context, group.random_scalar())
     assert code_of(records.open_as_author, *opening) == "sealing.bad_proof"
 
@@ -120,7 +120,7 @@ def test_streams_of_two_records_cannot_be_exchanged(single) -> None:
     assert records.open_as_author(other.envelope, context, single.author_secret).payload == b"other payload"
 
 
-def test_nothing_repeats_between_two_seals_of_the_same_payload(single) -> None:
+def test_encrypting_the_same_payload_twice_repeats_no_values(single) -> None:
     first = single.seal(single.payload, b"\x14" * 16)[1]
     second = single.seal(single.payload, b"\x14" * 16)[1]
     heads = [envelope.parse(record.envelope).head for record in (first, second)]
@@ -133,7 +133,7 @@ def test_nothing_repeats_between_two_seals_of_the_same_payload(single) -> None:
     assert first.digest != second.digest
 
 
-def test_the_payload_and_its_header_do_not_show(single) -> None:
+def test_an_envelope_reveals_neither_payload_nor_header(single) -> None:
     raw = single.record.envelope
     for secret in (
         single.payload,
@@ -145,12 +145,12 @@ def test_the_payload_and_its_header_do_not_show(single) -> None:
         assert secret not in raw
 
 
-def test_sizes_show_in_steps_only(single) -> None:
+def test_padding_gives_small_payloads_the_same_envelope_size(single) -> None:
     sizes = {len(single.seal(bytes(size), b"\x15" * 16)[1].envelope) for size in range(0, 240, 40)}
     assert len(sizes) == 1
 
 
-def test_sealing_takes_no_nonce_and_no_key() -> None:
+def test_encryption_accepts_no_nonce_or_key_argument() -> None:
     names = set(inspect.signature(records.seal).parameters)
     assert names == {"payload", "context", "compartment_point", "author", "custodians", "header"}
 
@@ -160,7 +160,7 @@ def test_a_record_may_have_no_custodians_for_its_header(single) -> None:
     assert records.open_as_author(record.envelope, single.context, single.author_secret).payload == b"x"
 
 
-def test_a_stream_gives_the_same_envelope_in_pieces(single) -> None:
+def test_streamed_encryption_yields_a_valid_envelope_in_pieces(single) -> None:
     pieces = [b"a" * 50_000] * 5
     arguments = (single.context, single.key.point, single.author, (), single.fields)
     sealed = records.seal_stream(iter(pieces), 250_000, *arguments)
@@ -169,7 +169,7 @@ def test_a_stream_gives_the_same_envelope_in_pieces(single) -> None:
     assert records.open_as_author(raw, single.context, single.author_secret).payload == b"".join(pieces)
 
 
-def test_what_is_too_large_for_memory_is_refused_before_any_work(single, monkeypatch) -> None:
+def test_a_payload_too_large_for_memory_is_rejected_before_encryption(single, monkeypatch) -> None:
     monkeypatch.setattr(envelope, "ENVELOPE_BYTES_MAX", 16 * 1024)
     arguments = (single.context, single.key.point, single.author, (), single.fields)
     assert code_of(records.seal, bytes(8 * 1024), *arguments) == "sealing.too_large"
@@ -183,7 +183,7 @@ def test_a_compartment_point_outside_the_group_is_refused(single, outsiders: tup
         assert code_of(records.seal, *arguments) == "sealing.bad_point"
 
 
-def test_a_header_that_lies_about_the_length_is_refused(single) -> None:
+def test_a_header_with_a_wrong_payload_length_is_rejected(single) -> None:
     """`seal_stream` is told a length for header and stream alike; a forger could sign another."""
     context, signing = single.context, single.author.signing
     key, other = bytes(range(32)), b"payload"
@@ -196,7 +196,7 @@ def test_a_header_that_lies_about_the_length_is_refused(single) -> None:
     assert code_of(records.open_as_author, *opening) == "sealing.damaged"
 
 
-def test_the_key_must_be_the_compartments(single) -> None:
+def test_decryption_with_another_compartments_key_is_rejected(single) -> None:
     stranger = sharing.make_compartment(1, 1)
     key = msgspec.structs.replace(single.key, commitments=stranger.commitments)
     opening = (single.record.envelope, single.context, key, single.partials)

@@ -17,7 +17,7 @@ def code_of(action, *arguments) -> str:
     return refused.value.code
 
 
-def test_a_partial_is_the_shares_power_and_proves_it(shared) -> None:
+def test_a_partial_is_the_share_times_the_point_and_has_a_valid_proof(shared) -> None:
     for parcel, partial in zip(shared.parcels, shared.partials, strict=True):
         assert partial.index == parcel.share.index
         assert partial.point == group.multiply(parcel.share.scalar, shared.head.wrap.point)
@@ -25,7 +25,7 @@ def test_a_partial_is_the_shares_power_and_proves_it(shared) -> None:
 
 
 @pytest.mark.parametrize("field", ["chain_id", "compartment", "epoch"])
-def test_a_share_helps_its_own_compartment_only(single, field: str) -> None:
+def test_a_share_makes_partials_only_for_its_own_compartment(single, field: str) -> None:
     value = single.context.epoch + 1 if field == "epoch" else bytes(len(getattr(single.context, field)))
     context = msgspec.structs.replace(single.context, **{field: value})
     make = (single.parcels[0], single.head, context)
@@ -35,12 +35,12 @@ def test_a_share_helps_its_own_compartment_only(single, field: str) -> None:
 
 
 @pytest.mark.parametrize("field", ["record", "author"])
-def test_no_partial_for_a_wrap_of_another_record(single, field: str) -> None:
+def test_a_key_wrap_from_another_record_gets_no_partial(single, field: str) -> None:
     context = msgspec.structs.replace(single.context, **{field: b"\x77" * 16})
     assert code_of(release.make_partial, single.parcels[0], single.head, context) == "sealing.bad_proof"
 
 
-def test_an_insiders_copy_of_a_point_gets_no_partial(single) -> None:
+def test_an_ephemeral_point_copied_from_another_record_gets_no_partial(single) -> None:
     """The attack that the proof is there for: a stranger's E in one's own record of the same compartment."""
     context, own = single.seal(b"mine", b"\x55" * 16)
     head = envelope.parse(own.envelope).head
@@ -57,14 +57,14 @@ def test_an_insiders_copy_of_a_point_gets_no_partial(single) -> None:
         assert code_of(release.make_partial, single.parcels[0], stolen, context) == "sealing.bad_proof"
 
 
-def test_no_partial_for_points_outside_the_group(single, outsiders: tuple[bytes, ...]) -> None:
+def test_points_outside_the_group_get_no_partial(single, outsiders: tuple[bytes, ...]) -> None:
     for point in outsiders:
         wrap = msgspec.structs.replace(single.head.wrap, point=point)
         head = msgspec.structs.replace(single.head, wrap=wrap)
         assert code_of(release.make_partial, single.parcels[0], head, single.context) == "sealing.bad_proof"
 
 
-def test_a_liar_is_named(shared) -> None:
+def test_a_custodian_with_an_invalid_partial_is_identified(shared) -> None:
     first, second, third, fourth, fifth = shared.partials
     other_point = Partial(1, second.point, first.proof)
     other_index = Partial(2, first.point, first.proof)
@@ -72,24 +72,24 @@ def test_a_liar_is_named(shared) -> None:
     lies = (other_point, other_index, broken)
     checked = release.check_partials((*lies, fourth, fifth), shared.head, shared.context, shared.key)
     assert checked.liars == (1, 2, 3)
-    assert checked.sound == (fourth, fifth)
+    assert checked.valid == (fourth, fifth)
 
 
-def test_a_lie_does_not_hide_the_truth_of_the_same_index(shared) -> None:
+def test_a_forged_partial_does_not_displace_a_valid_one_with_the_same_index(shared) -> None:
     """Anybody may send a false partial in a custodian's name."""
     first, second, third, *_ = shared.partials
     false = Partial(1, second.point, first.proof)
     checked = release.check_partials((false, first, second, third), shared.head, shared.context, shared.key)
-    assert {partial.index for partial in checked.sound} == {1, 2, 3}
+    assert {partial.index for partial in checked.valid} == {1, 2, 3}
 
 
-def test_repeats_count_once_and_no_more_than_needed_are_taken(shared) -> None:
+def test_duplicate_partials_count_once_and_checking_stops_at_the_threshold(shared) -> None:
     repeated = (shared.partials[0],) * 5
-    assert len(release.check_partials(repeated, shared.head, shared.context, shared.key).sound) == 1
-    assert len(release.check_partials(shared.partials, shared.head, shared.context, shared.key).sound) == 3
+    assert len(release.check_partials(repeated, shared.head, shared.context, shared.key).valid) == 1
+    assert len(release.check_partials(shared.partials, shared.head, shared.context, shared.key).valid) == 3
 
 
-def test_partials_of_another_record_are_lies(single) -> None:
+def test_partials_of_another_record_are_invalid(single) -> None:
     context, other = single.seal(b"other", b"\x66" * 16)
     head = envelope.parse(other.envelope).head
     foreign = release.make_partial(single.parcels[0], head, context)
@@ -122,13 +122,13 @@ def test_the_largest_release_fits_its_limit(single) -> None:
         release.seal_release(beyond, reader.public)
 
 
-def test_a_share_of_the_wrong_polynomial_makes_no_sound_partial(shared) -> None:
+def test_a_share_of_the_wrong_polynomial_makes_an_invalid_partial(shared) -> None:
     false = sharing.ShareParcel(1, shared.key, sharing.Share(1, group.random_scalar()))
     partial = release.make_partial(false, shared.head, shared.context)
     assert not release.partial_is_valid(partial, shared.head, shared.context, shared.key)
 
 
-def test_a_partial_outside_the_group_is_unsound_even_with_a_proof_made_for_it(single, outsiders) -> None:
+def test_a_partial_outside_the_group_is_invalid_even_with_a_matching_proof(single, outsiders) -> None:
     """A single partial is the shared secret as it is: its proof is all that keeps it within the group."""
     share, base = single.parcels[0].share, single.head.wrap.point
     power, binding = group.multiply(share.scalar, base), release._binding(single.context, share.index)

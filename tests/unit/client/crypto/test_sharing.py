@@ -57,7 +57,7 @@ def test_shares_lie_on_the_polynomial_and_any_k_give_the_secret(size: tuple[int,
 
 
 @given(st.lists(st.integers(1, sharing.CUSTODIANS_MAX), unique=True, min_size=1, max_size=8))
-def test_weights_equal_the_textbook(indexes: list[int]) -> None:
+def test_lagrange_weights_match_the_textbook_formula(indexes: list[int]) -> None:
     for position, weight in enumerate(sharing.lagrange_at_zero(tuple(indexes))):
         unit = {index: int(place == position) for place, index in enumerate(indexes)}
         assert number(weight) == twin_interpolate(unit)
@@ -65,7 +65,7 @@ def test_weights_equal_the_textbook(indexes: list[int]) -> None:
 
 @settings(max_examples=20)
 @given(sizes, st.randoms(use_true_random=False))
-def test_partials_combine_to_the_secrets_power_from_any_k(size: tuple[int, int], chance) -> None:
+def test_any_k_partials_combine_to_the_shared_secret(size: tuple[int, int], chance) -> None:
     threshold, custodians = size
     secret = sharing.make_compartment(threshold, custodians)
     base = group.multiply_base(group.random_scalar())
@@ -74,7 +74,7 @@ def test_partials_combine_to_the_secrets_power_from_any_k(size: tuple[int, int],
     assert sharing.combine(powers) == group.multiply(secret.coefficients[0], base)
 
 
-def test_fewer_than_k_give_something_else() -> None:
+def test_fewer_than_k_partials_do_not_give_the_shared_secret() -> None:
     secret = sharing.make_compartment(3, 5)
     base = group.multiply_base(group.random_scalar())
     wanted = group.multiply(secret.coefficients[0], base)
@@ -84,7 +84,7 @@ def test_fewer_than_k_give_something_else() -> None:
             assert sharing.combine(powers) != wanted
 
 
-def test_what_lies_outside_the_group_or_cancels_out_combines_to_nothing(outsiders: tuple[bytes, ...]) -> None:
+def test_partials_outside_the_group_or_summing_to_identity_are_rejected(outsiders: tuple[bytes, ...]) -> None:
     point = group.multiply_base(group.random_scalar())
     cancelling = group.add(point, point)  # the weights of 1 and 2 are 2 and -1
     for second in (*outsiders, cancelling):
@@ -93,7 +93,7 @@ def test_what_lies_outside_the_group_or_cancels_out_combines_to_nothing(outsider
         assert refused.value.code == "sealing.bad_point"
 
 
-def test_a_false_share_does_not_match() -> None:
+def test_a_wrong_share_does_not_match_the_commitments() -> None:
     secret = sharing.make_compartment(2, 3)
     first, second = secret.shares[:2]
     assert not sharing.share_matches(Share(1, second.scalar), secret.commitments)
@@ -132,7 +132,7 @@ def test_impossible_thresholds_are_refused(threshold: int, custodians: int) -> N
         sharing.make_compartment(threshold, custodians)
 
 
-def test_indexes_are_distinct_and_in_range() -> None:
+def test_indexes_must_be_distinct_and_in_range() -> None:
     with pytest.raises(ValueError, match="distinct"):
         sharing.lagrange_at_zero((1, 2, 1))
     for index in (0, -1, 17):
@@ -140,7 +140,7 @@ def test_indexes_are_distinct_and_in_range() -> None:
             sharing.verification_key(sharing.make_compartment(1, 1).commitments, index)
 
 
-def test_a_parcel_opens_for_its_custodian_and_compartment_only() -> None:
+def test_a_key_share_decrypts_only_for_its_custodian_and_compartment() -> None:
     secret = sharing.make_compartment(2, 3)
     key = key_of(secret)
     pairs = [boxes.new_box_key() for _ in range(3)]
@@ -170,7 +170,7 @@ def test_a_parcel_opens_for_its_custodian_and_compartment_only() -> None:
 
 
 @pytest.mark.parametrize("version", [0, 2])
-def test_a_parcel_of_another_version_or_with_a_false_share_is_refused(version: int) -> None:
+def test_a_key_share_with_a_wrong_version_or_value_is_rejected(version: int) -> None:
     secret = sharing.make_compartment(1, 1)
     key, pair = key_of(secret), boxes.new_box_key()
     other = codec.encode(ShareParcel(version, key, secret.shares[0]))
@@ -181,13 +181,13 @@ def test_a_parcel_of_another_version_or_with_a_false_share_is_refused(version: i
         assert refused.value.code == "sealing.bad_share"
 
 
-def test_the_largest_parcel_fits_its_limit() -> None:
+def test_the_largest_key_share_fits_its_size_limit() -> None:
     secret = sharing.make_compartment(sharing.CUSTODIANS_MAX, sharing.CUSTODIANS_MAX)
     key = CompartmentKey(b"\xff" * 32, b"\xff" * 16, codec.UINT_MAX, secret.commitments)
     assert len(codec.encode(ShareParcel(1, key, secret.shares[-1]))) <= sharing.PARCEL_BYTES_MAX
 
 
-def test_parcels_are_made_for_the_secrets_own_key_and_custodians() -> None:
+def test_key_share_encryption_requires_the_secrets_own_key_and_custodians() -> None:
     secret = sharing.make_compartment(1, 2)
     public = boxes.new_box_key().public
     with pytest.raises(ValueError, match="belong"):
@@ -196,7 +196,7 @@ def test_parcels_are_made_for_the_secrets_own_key_and_custodians() -> None:
         sharing.encrypt_key_shares(secret, key_of(sharing.make_compartment(1, 2)), (public, public))
 
 
-def test_nothing_shows_its_secret() -> None:
+def test_reprs_hide_secret_values() -> None:
     secret = sharing.make_compartment(2, 2)
     parcel = ShareParcel(1, key_of(secret), secret.shares[0])
     for value, scalar in ((secret, secret.coefficients[0]), (parcel, secret.shares[0].scalar)):

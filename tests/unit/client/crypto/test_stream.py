@@ -40,19 +40,19 @@ def twin_padme(length: int) -> int:
 
 
 @given(st.integers(2, 2**40))
-def test_padme_equals_the_paper_and_costs_at_most_an_eighth(length: int) -> None:
+def test_padme_matches_the_paper_and_adds_at_most_an_eighth(length: int) -> None:
     assert stream.padme(length) == twin_padme(length)
     assert length <= stream.padme(length) <= length * 1.12 + 1
     assert stream.padme(stream.padme(length)) == stream.padme(length)
 
 
-def test_few_sizes_show() -> None:
+def test_padding_yields_few_distinct_sizes() -> None:
     assert len({stream.sealed_size(size) for size in range(249)}) == 1
     assert len({stream.padded_size(size) for size in range(100_000)}) < 150
 
 
 @pytest.mark.parametrize("length", EDGES)
-def test_every_length_comes_back(length: int) -> None:
+def test_payloads_of_every_length_round_trip(length: int) -> None:
     payload = bytes(i % 251 for i in range(length))
     raw = sealed(payload)
     assert len(raw) == stream.sealed_size(length)
@@ -64,7 +64,7 @@ def test_every_length_comes_back(length: int) -> None:
     st.lists(st.integers(0, 700), max_size=4),
     st.lists(st.integers(0, 2_000), max_size=4),
 )
-def test_where_the_pieces_are_cut_does_not_matter(
+def test_piece_boundaries_do_not_affect_the_result(
     payload: bytes, cuts: list[int], later_cuts: list[int]
 ) -> None:
     raw = b"".join(stream.seal_stream(KEY, ASSOCIATED, len(payload), split(payload, cuts)))
@@ -76,7 +76,7 @@ def split(raw: bytes, cuts: list[int]) -> list[bytes]:
     return [raw[start:end] for start, end in pairwise(places)]
 
 
-def test_a_large_payload_passes_in_small_pieces() -> None:
+def test_a_large_payload_is_streamed_in_small_pieces() -> None:
     """Neither side ever holds more than a few chunks: pieces come out while pieces go in."""
     length, held = 1_000_000, 0
     supplied = 0
@@ -96,21 +96,21 @@ def test_a_large_payload_passes_in_small_pieces() -> None:
 
 
 @pytest.mark.parametrize("length", [0, 100, 70_000])
-def test_every_truncation_shows(length: int) -> None:
+def test_every_truncation_is_detected(length: int) -> None:
     raw = sealed(bytes(length))
     step = max(1, len(raw) // 400)
     for end in (*range(0, len(raw), step), len(raw) - 1):
         assert refused(raw[:end])
 
 
-def test_truncation_at_a_chunks_border_shows() -> None:
+def test_truncation_at_a_chunk_boundary_is_detected() -> None:
     raw = sealed(bytes(200_000))
     chunk = stream.CHUNK_BYTES + stream.CHUNK_OVERHEAD_BYTES
     for count in range(4):
         assert refused(raw[: stream.STREAM_HEADER_BYTES + count * chunk])
 
 
-def test_chunks_out_of_order_repeated_or_appended_show() -> None:
+def test_reordered_repeated_or_appended_chunks_are_detected() -> None:
     raw = sealed(bytes(300_000))
     size = stream.CHUNK_BYTES + stream.CHUNK_OVERHEAD_BYTES
     header, body = raw[: stream.STREAM_HEADER_BYTES], raw[stream.STREAM_HEADER_BYTES :]
@@ -123,13 +123,13 @@ def test_chunks_out_of_order_repeated_or_appended_show() -> None:
         assert refused(header + b"".join(bad))
 
 
-def test_every_flipped_byte_shows() -> None:
+def test_every_flipped_byte_is_detected() -> None:
     raw = sealed(b"short")
     for place in range(len(raw)):
         assert refused(raw[:place] + bytes((raw[place] ^ 0x40,)) + raw[place + 1 :])
 
 
-def test_associated_data_and_key_matter() -> None:
+def test_a_wrong_key_or_associated_data_is_rejected() -> None:
     raw = sealed(b"payload")
     for key, associated in ((KEY, bytes(32)), (KEY[::-1], ASSOCIATED)):
         with pytest.raises(Refused):
@@ -152,7 +152,7 @@ REKEY = bindings.crypto_secretstream_xchacha20poly1305_TAG_REKEY
 PLAIN = (5).to_bytes(8, "big") + b"hello" + bytes(243)
 
 
-def test_the_plaintext_by_hand_is_the_honest_one() -> None:
+def test_a_manually_built_valid_plaintext_is_accepted() -> None:
     assert opened(by_hand(PLAIN, [FINAL])) == b"hello"
 
 
@@ -175,11 +175,11 @@ def test_the_plaintext_by_hand_is_the_honest_one() -> None:
         "no length", "absurd length", "length beyond the plaintext", "empty",
     ],
 )  # fmt: skip
-def test_other_plaintexts_than_the_honest_one_are_refused(plain: bytes, tags: list[int], size: int) -> None:
+def test_non_canonical_plaintexts_are_rejected(plain: bytes, tags: list[int], size: int) -> None:
     assert refused(by_hand(plain, tags, size))
 
 
-def test_a_wrong_length_is_the_callers_error() -> None:
+def test_a_wrong_declared_length_raises_value_error() -> None:
     for length in (4, 6):
         with pytest.raises(ValueError, match="were declared"):
             list(stream.seal_stream(KEY, ASSOCIATED, length, [b"hello"]))
@@ -193,29 +193,29 @@ def opening(length: int, raw: bytes) -> stream.StreamDecryptor:
 
 
 @given(st.sampled_from(EDGES), st.integers(0, 200_000), st.integers(1, 150_000))
-def test_an_opening_goes_on_with_any_part_of_the_payload(length: int, there: int, step: int) -> None:
+def test_the_decryptor_resumes_from_any_downloaded_prefix(length: int, there: int, step: int) -> None:
     payload = bytes(i % 251 for i in range(length))
     raw = sealed(payload)
     again = opening(length, raw)
     found, sealed_again = b"", raw[: stream.STREAM_HEADER_BYTES]
-    while (wanted := again.again_bytes) and len(found) + wanted <= min(there, length):
-        sealed_again += again.again(payload[len(found) :]) or b""
+    while (wanted := again.replay_bytes) and len(found) + wanted <= min(there, length):
+        sealed_again += again.replay(payload[len(found) :]) or b""
         found += payload[len(found) :][:wanted]
-    assert sealed_again == raw[: again.taken], "sealing again gives the bytes that came"
-    for at in range(again.taken, len(raw), step):
-        more, _ = again.take(raw[at : at + step])
+    assert sealed_again == raw[: again.consumed_bytes], "sealing again gives the bytes that came"
+    for at in range(again.consumed_bytes, len(raw), step):
+        more, _ = again.feed(raw[at : at + step])
         found += more
-    assert again.is_whole
+    assert again.is_complete
     assert found == payload
 
 
 def drain(begun: stream.StreamDecryptor, sealed_bytes: bytes) -> None:
     """What was right before the damage is given first, and the damage told with the next piece."""
-    begun.take(sealed_bytes)
-    begun.take(b"")
+    begun.feed(sealed_bytes)
+    begun.feed(b"")
 
 
-def test_an_opening_refuses_what_open_stream_refuses() -> None:
+def test_the_decryptor_rejects_the_same_streams_as_open_stream() -> None:
     payload = bytes(200_000)
     raw = sealed(payload)
     for damaged in (raw[:-1] + bytes([raw[-1] ^ 1]), raw + b"?", raw[:30] + bytes([raw[30] ^ 1]) + raw[31:]):
@@ -223,8 +223,8 @@ def test_an_opening_refuses_what_open_stream_refuses() -> None:
         with pytest.raises(Refused):
             drain(begun, damaged[stream.STREAM_HEADER_BYTES :])
     other = opening(len(payload), raw)
-    other.again(b"?" * 100_000)
+    other.replay(b"?" * 100_000)
     with pytest.raises(Refused):
-        other.take(raw[other.taken :])
+        other.feed(raw[other.consumed_bytes :])
     with pytest.raises(Refused):  # as long when padded, and not as long as its author's header says
-        opening(len(payload) - 1, raw).take(raw[stream.STREAM_HEADER_BYTES :])
+        opening(len(payload) - 1, raw).feed(raw[stream.STREAM_HEADER_BYTES :])

@@ -57,7 +57,7 @@ def code_of(call, *arguments) -> str:
 
 @settings(max_examples=15, deadline=None)
 @given(sizes)
-def test_any_k_shares_give_the_secret_that_nobody_had(size: tuple[int, int]) -> None:
+def test_any_k_shares_reconstruct_the_jointly_generated_secret(size: tuple[int, int]) -> None:
     threshold, count = size
     deals = deals_of(tag_keys.plan(CHAIN, NAMES[:count], threshold))
     key = tag_keys.combine(deals, speaks_for)
@@ -68,7 +68,7 @@ def test_any_k_shares_give_the_secret_that_nobody_had(size: tuple[int, int]) -> 
         assert group.multiply_base(group.public_scalar(secret)) == key.point
 
 
-def test_members_change_and_the_secret_stays() -> None:
+def test_resharing_to_new_members_preserves_the_secret() -> None:
     first = deals_of(tag_keys.plan(CHAIN, NAMES[:3], 2))
     old = tag_keys.combine(first, speaks_for)
     shares = shares_of(first, old)
@@ -90,7 +90,7 @@ def test_impossible_plans_are_refused() -> None:
         assert code_of(tag_keys.plan, CHAIN, members, threshold) == "patients.bad_plan"
 
 
-def test_every_member_deals_a_first_key() -> None:
+def test_a_new_key_needs_exactly_one_deal_from_every_member() -> None:
     plan = tag_keys.plan(CHAIN, NAMES[:3], 2)
     deals = deals_of(plan)
     assert code_of(tag_keys.combine, deals[:2], speaks_for) == "patients.too_few_deals"
@@ -99,14 +99,14 @@ def test_every_member_deals_a_first_key() -> None:
     assert code_of(deals_of, plan, [NAMES[4]]) == "patients.not_a_dealer"
 
 
-def test_a_bad_deal_has_a_name() -> None:
+def test_the_error_for_an_invalid_deal_identifies_its_dealer() -> None:
     plan = tag_keys.plan(CHAIN, NAMES[:3], 2)
     good = deals_of(plan)
     liar = NAMES[1]
 
     def signed(**changes) -> list[Deal]:
         changed = msgspec.structs.replace(good[1], **changes)
-        signature = SIGNING[liar].sign(tag_keys._signed(changed))
+        signature = SIGNING[liar].sign(tag_keys._signing_digest(changed))
         return [good[0], msgspec.structs.replace(changed, signature=signature), good[2]]
 
     unsigned = [good[0], msgspec.structs.replace(good[1], version=2), good[2]]
@@ -128,7 +128,7 @@ def test_a_bad_deal_has_a_name() -> None:
         tag_keys.share_of(deals, key, NAMES[0], BOXES[NAMES[0]])
 
 
-def test_whoever_passes_on_another_secret_is_named() -> None:
+def test_a_dealer_that_reshares_a_different_secret_is_identified() -> None:
     first = deals_of(tag_keys.plan(CHAIN, NAMES[:2], 2))
     old = tag_keys.combine(first, speaks_for)
     shares = shares_of(first, old)

@@ -27,7 +27,7 @@ def twin(number: bytes, use: str) -> bytes:
 
 @settings(max_examples=15, deadline=None)
 @given(st.binary(max_size=40), st.sampled_from(["patients", "trial"]))
-def test_any_k_parts_give_the_tag(number: bytes, use: str) -> None:
+def test_any_k_partial_evaluations_give_the_same_tag(number: bytes, use: str) -> None:
     asked = tagging.blind(number)
     parts = [tagging.make_part(share, KEY, asked.point) for share in SECRET.shares]
     assert all(tagging.part_is_valid(part, KEY, asked.point) for part in parts)
@@ -35,12 +35,12 @@ def test_any_k_parts_give_the_tag(number: bytes, use: str) -> None:
         assert tagging.finish(asked, KEY, some, use) == twin(number, use)
 
 
-def test_a_question_shows_another_point_each_time() -> None:
+def test_blinding_gives_a_different_point_each_time() -> None:
     points = {tagging.blind(b"943").point for _ in range(20)}
     assert len(points) == 20
 
 
-def test_a_wrong_part_is_noticed_and_too_few_are_refused() -> None:
+def test_invalid_or_too_few_partial_evaluations_are_rejected() -> None:
     asked = tagging.blind(b"943")
     first, second, _ = (tagging.make_part(share, KEY, asked.point) for share in SECRET.shares)
     other = tagging.make_part(SECRET.shares[0], KEY, tagging.blind(b"943").point)
@@ -55,14 +55,14 @@ def test_a_wrong_part_is_noticed_and_too_few_are_refused() -> None:
     assert refused.value.code == "patients.too_few_parts"
 
 
-def test_a_point_outside_the_group_gets_no_part() -> None:
+def test_a_point_outside_the_group_gets_no_partial_evaluation() -> None:
     with pytest.raises(Refused):
         tagging.make_part(SECRET.shares[0], KEY, bytes(32))
 
 
 @settings(max_examples=50)
 @given(st.binary(max_size=40))
-def test_hashes_lie_in_the_group(text: bytes) -> None:
+def test_hash_to_point_returns_group_points(text: bytes) -> None:
     point = group.hash_to_point(Tag("test/point"), text)
     assert group.is_point(point)
     assert point == group.hash_to_point(Tag("test/point"), text)

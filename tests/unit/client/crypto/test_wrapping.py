@@ -27,7 +27,7 @@ def test_a_wrap_opens_with_the_recipients_secret_only(single) -> None:
     assert code_of(wrapping.unwrap_key, *arguments, wrong, single.context) == "sealing.damaged"
 
 
-def test_both_wraps_hold_the_same_key(single) -> None:
+def test_the_author_and_compartment_wraps_hold_the_same_data_key(single) -> None:
     as_author = group.multiply(single.author_secret, single.head.author_wrap.point)
     as_compartment = group.multiply(single.secret.coefficients[0], single.head.wrap.point)
     first = wrapping.unwrap_key(single.head, Recipient.AUTHOR, single.author.point, as_author, single.context)
@@ -37,7 +37,7 @@ def test_both_wraps_hold_the_same_key(single) -> None:
     assert first == second
 
 
-def test_the_two_kinds_never_pass_for_each_other() -> None:
+def test_author_and_compartment_wraps_cannot_be_swapped() -> None:
     secret = group.random_scalar()
     point = group.multiply_base(secret)
     context = envelope.Context(bytes(32), bytes(16), bytes(16), 0, bytes(16))
@@ -62,7 +62,7 @@ def test_a_wrap_copied_into_another_record_is_refused(single, field: str) -> Non
     assert code_of(wrapping.verify_wrap, *arguments) == "sealing.bad_proof"
 
 
-def test_a_wrap_in_another_head_is_refused(single) -> None:
+def test_a_wrap_copied_into_another_envelope_head_is_rejected(single) -> None:
     """Same author, same compartment, even the same context: the header and the key commitment are part of the proof."""
     _, other = single.seal(b"other", single.context.record)
     own = envelope.parse(other.envelope).head
@@ -96,7 +96,7 @@ def test_points_outside_the_group_are_refused(single, outsiders: tuple[bytes, ..
         assert code_of(wrapping.verify_wrap, *arguments) == "sealing.bad_proof"
 
 
-def test_a_key_that_is_not_the_committed_one_is_refused(single) -> None:
+def test_a_key_that_differs_from_the_commitment_is_rejected(single) -> None:
     """Whoever wraps one key and commits to another can prove it, but not have it opened."""
     secret = group.random_scalar()
     point = group.multiply_base(secret)

@@ -30,21 +30,23 @@ async def served(nodes: Mapping[bytes, str], enough: int) -> tuple[bytes, ...]:
         return await send_to_all(to, hand, lambda found: len(found) >= enough)
 
 
-async def test_who_is_silent_is_named_once_enough_are_served(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unresponsive_nodes_are_returned_once_enough_have_confirmed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(fanout, "LATE_S", 0.01)
     assert await served({b"a": "", b"b": ""}, 2) == ()
     assert await served({b"a": FROZEN, b"b": "", b"c": ""}, 2) == (b"a",)
     assert await served({b"a": "rpc.unreachable", b"b": "", b"c": FROZEN, b"d": ""}, 2) == (b"a", b"c")
 
 
-async def test_too_few_is_refused_with_the_reason() -> None:
+async def test_too_few_confirmations_raise_the_nodes_error() -> None:
     with pytest.raises(Refused, match=r"rpc\.unreachable"):
         await served({b"a": "rpc.unreachable", b"b": ""}, 2)
     with pytest.raises(Refused, match=r"custodian\.disabled"):
         await served({b"a": "custodian.disabled", b"b": "", b"c": ""}, 2)
 
 
-async def test_a_frozen_vault_is_waited_for_once(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_unresponsive_vault_is_dropped_after_one_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fanout, "LATE_S", 0.01)
 
     class Vault:

@@ -64,7 +64,7 @@ def code_of(act: Callable[[], object]) -> str:
         (each(lambda row: row.update(kind=row.pop("kind"))), []),
     ],
 )
-def test_a_table_with_a_column_more_or_less_says_the_same(
+def test_a_csv_with_an_extra_or_missing_column_still_matches(
     change: Callable[[Rows], object], apart: list[str]
 ) -> None:
     assert compare_csv(to_csv(exported()), rewritten(change)) == apart
@@ -80,7 +80,7 @@ def test_a_table_with_a_column_more_or_less_says_the_same(
         each(lambda row: row.pop("digest")),
     ],
 )
-def test_a_table_that_was_changed_is_broken(change: Callable[[Rows], object]) -> None:
+def test_a_tampered_csv_is_rejected(change: Callable[[Rows], object]) -> None:
     assert code_of(lambda: compare_csv(to_csv(exported()), rewritten(change))) == "accounting.broken"
 
 
@@ -90,7 +90,7 @@ def events(change: Callable[[list[dict[str, Any]]], object]) -> bytes:
     return json.dumps(bundle).encode()
 
 
-def test_events_with_a_member_more_or_less_say_the_same() -> None:
+def test_audit_events_with_an_extra_or_missing_field_still_match() -> None:
     def change(event: dict[str, Any]) -> None:
         event["language"] = "de"
         event["entity"][0]["detail"].append({"type": "ward", "valueString": "3"})
@@ -114,17 +114,17 @@ def test_events_with_a_member_more_or_less_say_the_same() -> None:
         lambda found: found[0].update(agent="nobody"),
     ],
 )
-def test_events_that_were_changed_are_broken(change: Callable[[list[dict[str, Any]]], object]) -> None:
+def test_tampered_audit_events_are_rejected(change: Callable[[list[dict[str, Any]]], object]) -> None:
     assert code_of(lambda: compare_json(to_fhir(exported()), events(change))) == "accounting.broken"
 
 
 @pytest.mark.parametrize("raw", [b"", b"{", b"[]", b"{}", b'{"entry": 5}', b'{"entry": [1, 2, 3]}', b"\xff"])
-def test_what_is_no_export_is_broken(raw: bytes) -> None:
+def test_a_file_that_is_not_an_export_is_rejected(raw: bytes) -> None:
     assert code_of(lambda: compare_json(to_fhir(exported()), raw)) == "accounting.broken"
     assert code_of(lambda: compare_csv(to_csv(exported()), raw)) == "accounting.broken"
 
 
-def test_of_a_line_that_cannot_be_read_here_nothing_else_is_compared() -> None:
+def test_an_entry_from_a_newer_release_is_compared_only_by_number_and_digest() -> None:
     """A newer program wrote all of it; this one knows its number and digest."""
     found = exported()
     first = found.entries[0]
@@ -142,7 +142,7 @@ def test_of_a_line_that_cannot_be_read_here_nothing_else_is_compared() -> None:
     assert code_of(lambda: compare_csv(to_csv(lacking), to_csv(found))) == "accounting.broken"
 
 
-def test_a_cell_that_an_earlier_release_escaped_still_agrees():
+def test_a_cell_that_an_earlier_release_escaped_still_matches():
     expected = b"number,digest,name\r\n1,ab,+4930\r\n"
     assert compare_csv(expected, expected.replace(b"+", b"'+")) == []
     with pytest.raises(Refused, match="row 1: name"):

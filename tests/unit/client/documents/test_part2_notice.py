@@ -23,30 +23,30 @@ def opened(fields: HeaderFields) -> Opened:
 
 
 @pytest.mark.parametrize("code", CLASSES)
-def test_the_notice_goes_with_substance_use_and_no_other_class(code: int) -> None:
+def test_only_substance_use_records_get_the_notice(code: int) -> None:
     expected = part2_notice.NOTICE if code == SUBSTANCE_USE else None
     assert opened(part2_notice.labelled(PLAIN, (code,))).notice == expected
 
 
-def test_a_record_of_several_classes_has_it_too() -> None:
+def test_a_record_in_several_categories_gets_the_notice() -> None:
     assert opened(part2_notice.labelled(PLAIN, (SUBSTANCE_USE, HIV))).notice == part2_notice.NOTICE
 
 
 @pytest.mark.parametrize("label", sorted(part2_notice.LABELS))
-def test_what_its_author_labelled_is_left_as_it_is(label: str) -> None:
+def test_an_existing_substance_use_label_is_left_unchanged(label: str) -> None:
     fields = msgspec.structs.replace(PLAIN, labels=("R", label))
     assert part2_notice.labelled(fields, (SUBSTANCE_USE,)) is fields
     assert opened(fields).notice == part2_notice.NOTICE
 
 
-def test_a_header_full_of_labels_has_room_for_it_and_says_that_it_is_cut() -> None:
+def test_a_full_label_list_is_truncated_to_fit_the_label_and_marked_as_cut() -> None:
     full = msgspec.structs.replace(PLAIN, labels=tuple(f"L{number}" for number in range(LABELS_MAX)))
     marked = part2_notice.labelled(full, (SUBSTANCE_USE,))
     assert (len(marked.labels), marked.is_cut) == (LABELS_MAX, True)
     assert opened(marked).notice == part2_notice.NOTICE
 
 
-async def test_an_import_seals_the_label_with_the_record() -> None:
+async def test_an_import_stores_the_label_in_the_encrypted_header() -> None:
     async with empty_network() as care:
         await care.admit_petra()
         compartments = {}

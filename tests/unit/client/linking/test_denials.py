@@ -18,7 +18,7 @@ from consilium.contracts.access.consent import DENY, EVERYBODY, PERMIT, Consent,
 from consilium.contracts.access.facts import Facts
 from consilium.contracts.access.treatment import Relationship
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.kernel.purposes import upwards
+from consilium.contracts.kernel.purposes import with_ancestors
 
 pytestmark = pytest.mark.integration
 
@@ -128,9 +128,9 @@ def is_touched(
     exceptions = list(denials.permitted(there, places))
     actors = {actor for one in there.provisions if one.effect == DENY for actor in one.actors or [EVERYBODY]}
     return any(
-        place in box.places
+        place in box.compartments
         and box.start_ms <= now < box.end_ms
-        and any(purpose in upwards(one) for one in box.purposes)
+        and any(purpose in with_ancestors(one) for one in box.purposes)
         and any(touches(box.actor, actor) for actor in actors if actor in PARTIES[reader])
         for box in (*open_here, *exceptions)
     )
@@ -138,7 +138,7 @@ def is_touched(
 
 @settings(max_examples=150, deadline=None)
 @given(consents, consents, st.sampled_from((None, NORTH, SOUTH)))
-def test_linking_against_the_table(
+def test_copied_denials_apply_without_removing_existing_access(
     here: list[Consent], there: list[Consent], treated_by: bytes | None
 ) -> None:
     open_here = openings(here, treated_by)
@@ -162,7 +162,9 @@ def test_linking_against_the_table(
 
 @settings(max_examples=100, deadline=None)
 @given(consents, consents)
-def test_a_denial_after_the_link_counts_in_full(here: list[Consent], there: list[Consent]) -> None:
+def test_a_denial_made_after_linking_applies_fully_to_the_other_account(
+    here: list[Consent], there: list[Consent]
+) -> None:
     """Unless the denial itself has exceptions, whoever it shuts out there is shut out here."""
     copies = copied(there, [])
     for reader in PARTIES:
@@ -181,7 +183,7 @@ def deny(actor: bytes | None, start: int, end: int, *purposes: str) -> Provision
     return Provision(0, DENY, actors, list(purposes) or None, None, start, end, False)
 
 
-def test_what_ends_within_a_day_ends_with_it() -> None:
+def test_copied_denial_times_are_rounded_to_whole_days() -> None:
     """Two accounts with a denial until the same millisecond would be known to belong together."""
     (rules,) = denials.provisions(
         denials.denied(consent(deny(NORTH, NOW + 5, NOW + DAY_MS + 7)), places, touches),
@@ -193,22 +195,22 @@ def test_what_ends_within_a_day_ends_with_it() -> None:
     assert forever.end_ms == 2**63 - 1
 
 
-def test_a_permit_leaves_a_gap_of_its_own_size() -> None:
+def test_subtracting_a_permit_removes_only_its_own_region() -> None:
     box = AccessRegion(NORTH, denials.EVERY_PURPOSE, frozenset(PLACES), 0, 100)
     permit = AccessRegion(LEE, denials.covered(("ETREAT",)), frozenset(PLACES[:1]), 20, 50)
     left = denials.subtract_regions(box, [permit], touches)
-    assert [(one.start_ms, one.end_ms) for one in left if one.places == frozenset(PLACES)] == [
+    assert [(one.start_ms, one.end_ms) for one in left if one.compartments == frozenset(PLACES)] == [
         (0, 20),
         (50, 100),
     ]
-    (gap,) = [one for one in left if one.places == frozenset(PLACES[:1])]
+    (gap,) = [one for one in left if one.compartments == frozenset(PLACES[:1])]
     assert (gap.start_ms, gap.end_ms) == (20, 50)
     # Nobody can be denied treatment and be let in for emergencies.
     assert denials.EVERY_PURPOSE - gap.purposes == {"TREAT", "ETREAT", "BTG", "ERTREAT"}
 
 
 @pytest.mark.parametrize("count", [1, 8, 9, 30])
-def test_many_rules_are_several_consents(count: int) -> None:
+def test_many_provisions_are_split_into_several_consents(count: int) -> None:
     boxes = [
         AccessRegion(NORTH, denials.covered(("TREAT",)), frozenset(PLACES[:1]), 2 * n, 2 * n + 1)
         for n in range(count)

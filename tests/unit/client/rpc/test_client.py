@@ -34,20 +34,20 @@ pytestmark = pytest.mark.integration
         ("http://[::1]:5/ledger/rpc", "http://[::1]:5/ledger/rpc"),
     ],
 )
-def test_addresses_are_completed(given: str, url: str) -> None:
+def test_node_addresses_are_expanded_to_rpc_urls(given: str, url: str) -> None:
     assert rpc_url(given) == url
 
 
 @pytest.mark.parametrize(
     "given", ["", "ftp://x", "http://", "http://u:p@x", "http://x:99999", "http://x?y=1", "http://x:y"]
 )
-def test_what_is_no_address_is_refused(given: str) -> None:
+def test_an_invalid_address_is_refused(given: str) -> None:
     with pytest.raises(Refused) as refused:
         RpcClient(given)
     assert refused.value.code == "rpc.unreachable"
 
 
-async def test_every_method_reaches_the_node_and_comes_back_typed() -> None:
+async def test_every_method_reaches_the_node_and_returns_a_typed_result() -> None:
     node = FakeNode(events_log=[event_at(1, 0), event_at(2, 0, "x")])
     async with served(node) as running, RpcClient(running.url, TOKEN) as rpc:
         assert (await rpc.status())["height"] == 2
@@ -101,20 +101,20 @@ async def test_every_method_reaches_the_node_and_comes_back_typed() -> None:
         assert (await rpc.release(ID, 2, b"\x01" * 64, start=7)).next == 14
 
 
-async def test_state_is_asked_for_many_keys_to_a_message() -> None:
+async def test_many_state_keys_are_read_in_one_batch() -> None:
     async with served() as running, RpcClient(running.url) as rpc:
         keys = [b"known" if number % 7 == 0 else b"%d" % number for number in range(120)]
         assert await rpc.states(keys) == [b"value" if key == b"known" else None for key in keys]
         assert await rpc.states([]) == []
 
 
-async def test_a_node_that_takes_shorter_batches_is_sent_those(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_batches_are_split_for_a_node_with_a_smaller_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client_rpc, "STATES_PER_MESSAGE", 120)
     async with served() as running, RpcClient(running.url) as rpc:
         assert await rpc.states([b"known"] * 120) == [b"value"] * 120
 
 
-async def test_an_accounting_comes_with_its_cursor() -> None:
+async def test_an_accounting_page_includes_its_cursor() -> None:
     async with served() as running, RpcClient(running.url) as rpc:
         rows, after, more = await rpc.accounting(ID, 0, b"\x01" * 64, Cursor(5, 1), 9)
         assert [(row.number, row.height, row.line) for row in rows] == [(1, 5, b"line"), (2, 6, None)]
@@ -124,7 +124,7 @@ async def test_an_accounting_comes_with_its_cursor() -> None:
             await rpc.accounting(ID, 0, bytes(64))
 
 
-async def test_a_refusal_has_the_nodes_code() -> None:
+async def test_a_remote_error_keeps_the_nodes_error_code() -> None:
     async with served() as running, RpcClient(running.url) as rpc:
         with pytest.raises(RemoteRefusal) as refused:
             await rpc.release(ID, 0, bytes(64))
@@ -139,7 +139,7 @@ async def test_a_refusal_has_the_nodes_code() -> None:
         assert running.node.parcels == [b"share"]
 
 
-async def test_envelopes_are_put_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_envelopes_are_uploaded_in_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client_rpc, "PUT_BYTES_MAX", 100)
     monkeypatch.setattr(client_rpc, "PUT_ENVELOPES_MAX", 3)
     envelopes = [bytes([number]) * size for number, size in enumerate((60, 60, 500, 1, 1, 1, 1))]
@@ -149,7 +149,7 @@ async def test_envelopes_are_put_in_slices(monkeypatch: pytest.MonkeyPatch) -> N
         assert await rpc.put_envelopes([]) == []
 
 
-async def test_a_long_wait_is_asked_for_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_long_wait_is_split_into_several_long_polls(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client_rpc, "WAIT_SLICE_S", 0.02)
     node = FakeNode(hold=True)
     async with served(node) as running, RpcClient(running.url) as rpc:
@@ -170,7 +170,7 @@ async def test_calls_go_to_the_first_node_that_answers_and_stay_there() -> None:
         assert running.metrics.value("consilium_rpc_seconds_count", method="node.status", outcome="ok") == 3
 
 
-async def test_a_transaction_goes_to_every_node_that_takes_it() -> None:
+async def test_submit_to_all_sends_a_transaction_to_every_reachable_node() -> None:
     async with served() as one, served() as other:
         async with RpcClient([one.url, await dead_url(), other.url]) as rpc:
             await rpc.submit_to_all(b"raw")
@@ -179,7 +179,7 @@ async def test_a_transaction_goes_to_every_node_that_takes_it() -> None:
             assert node.metrics.value("consilium_rpc_seconds_count", **submitted) == 1
 
 
-async def test_a_call_outlives_a_restart_of_the_node() -> None:
+async def test_a_call_succeeds_across_a_node_restart() -> None:
     node = FakeNode()
     async with served(node) as running:
         port = running.server.port
@@ -193,7 +193,7 @@ async def test_a_call_outlives_a_restart_of_the_node() -> None:
         await rpc.__aexit__(None, None, None)
 
 
-async def test_nobody_there_is_unreachable(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_call_without_a_listening_node_raises_unreachable(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(failover, "RETRY_MIN_S", 0.001)
     url = await dead_url()
     async with RpcClient(url) as rpc:
@@ -203,7 +203,7 @@ async def test_nobody_there_is_unreachable(monkeypatch: pytest.MonkeyPatch) -> N
     assert url in refused.value.detail
 
 
-async def test_the_token_goes_to_the_first_node_with_privileged_calls_and_nowhere_else(
+async def test_the_token_is_sent_only_to_the_first_node_and_only_with_privileged_calls(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(failover, "RETRY_MIN_S", 0.001)
@@ -228,7 +228,7 @@ async def test_the_token_goes_to_the_first_node_with_privileged_calls_and_nowher
         assert set(seen) == {None}
 
 
-async def test_a_busy_node_is_asked_again() -> None:
+async def test_a_call_to_a_busy_node_is_retried() -> None:
     node = FakeNode(hold=True)
     async with served(node, in_flight_max=1) as running, RpcClient(running.url) as rpc:
         waiting = asyncio.create_task(rpc.wait(ID))
@@ -241,7 +241,7 @@ async def test_a_busy_node_is_asked_again() -> None:
         assert (await asking)["height"] == 0
 
 
-async def test_a_silent_server_times_out() -> None:
+async def test_a_call_to_an_unresponsive_server_times_out() -> None:
     async def silent(_: web.Request) -> web.Response:
         await asyncio.sleep(60)
         return web.Response()
@@ -271,7 +271,7 @@ async def test_a_silent_server_times_out() -> None:
         (replies(b" " * 3_000), "exceeds 2000 bytes"),
     ],
 )
-async def test_what_is_no_answer_of_a_node_is_a_remote_error(
+async def test_an_invalid_response_raises_a_remote_error(
     answer: Any, reason: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(transport, "ANSWER_BYTES_MAX", 2_000 if "bytes" in reason else 2**20)
@@ -291,14 +291,14 @@ async def test_a_result_of_another_shape_is_a_remote_error() -> None:
             await rpc.submit([b"one"])
 
 
-async def test_a_client_is_opened_before_it_is_used() -> None:
+async def test_a_client_must_be_opened_before_use() -> None:
     with pytest.raises(RuntimeError, match="context manager"):
         await RpcClient("127.0.0.1:1").status()
     with pytest.raises(Refused):
         RpcClient([])
 
 
-async def test_many_calls_at_a_time_over_one_socket() -> None:
+async def test_one_socket_carries_many_concurrent_calls() -> None:
     node = FakeNode(hold=True)
     async with served(node) as running, RpcClient(running.url) as rpc, rpc.socket() as socket:
         waiting = asyncio.create_task(
@@ -318,7 +318,7 @@ async def test_many_calls_at_a_time_over_one_socket() -> None:
             await socket.call("transaction.wait", {"id": ID.hex()}, Any, timeout_s=0.01)
 
 
-async def test_a_lost_socket_fails_the_calls_that_wait() -> None:
+async def test_a_lost_socket_fails_its_pending_calls() -> None:
     async def hang_up(request: web.Request) -> web.StreamResponse:
         socket = web.WebSocketResponse()
         await socket.prepare(request)
@@ -333,5 +333,5 @@ async def test_a_lost_socket_fails_the_calls_that_wait() -> None:
             await socket.call("node.status", {}, Any, timeout_s=10)
 
 
-def test_before_all_is_before_every_event() -> None:
+def test_the_before_all_cursor_precedes_every_event() -> None:
     assert Cursor(0, 0) > BEFORE_ALL

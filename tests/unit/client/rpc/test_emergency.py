@@ -43,7 +43,7 @@ async def test_alarms_are_public_and_counted_over_all_institutions() -> None:
     assert rpc.calls == [("emergency.alarms", {}, False)]
 
 
-async def test_a_summary_is_opened_by_two_with_the_token() -> None:
+async def test_opening_a_summary_sends_two_signatures_as_a_privileged_call() -> None:
     rpc: Any = Asked(
         {"envelope": "ZW52", "entry": "ZW50cnk=", "institution_key": "03" * 32, "signature": "04" * 64}
     )
@@ -60,7 +60,7 @@ async def test_a_summary_is_opened_by_two_with_the_token() -> None:
     assert set(params["persons"][0]) == {"identity", "credential", "key", "signature"}
 
 
-async def test_a_summary_is_handed_over_to_the_institutions_own_node() -> None:
+async def test_a_summary_is_deposited_on_the_institutions_own_node() -> None:
     rpc: Any = Asked({})
     await emergency.deposit_summary(rpc, b"p" * 16, b"sealed")
     assert rpc.calls == [("summary.deposit", {"patient": (b"p" * 16).hex(), "envelope": b"sealed"}, True)]

@@ -18,7 +18,7 @@ from consilium.ledger.errors import Refused
 NORTH, SOUTH = new_box_key(), new_box_key()
 
 
-def test_a_call_and_its_answer_come_back() -> None:
+def test_an_encrypted_call_and_its_response_round_trip() -> None:
     call = seal_call(NORTH.public, b"a question")
     reply, said = open_call(NORTH, call.sealed)
     assert (reply, said) == (call.reply.public, b"a question")
@@ -28,7 +28,7 @@ def test_a_call_and_its_answer_come_back() -> None:
     assert seal_answer(NORTH, reply, b"an answer") != answer
 
 
-def test_nobody_else_opens_or_makes_them() -> None:
+def test_a_third_party_cannot_decrypt_or_forge_a_call_or_response() -> None:
     call = seal_call(NORTH.public, b"a question")
     answer = seal_answer(NORTH, call.reply.public, b"an answer")
     forged = seal_answer(SOUTH, call.reply.public, b"an answer")

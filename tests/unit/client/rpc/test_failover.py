@@ -17,7 +17,9 @@ from tests.unit.node.fake_node import FakeNode, event_at, served
 
 
 @pytest.mark.integration
-async def test_a_silent_node_is_left_and_not_asked_again(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_client_leaves_an_unresponsive_node_and_does_not_retry_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(client_rpc, "SILENCE_S", 0.05)
     async with (
         silent() as (url, heard),
@@ -36,7 +38,7 @@ async def test_a_silent_node_is_left_and_not_asked_again(monkeypatch: pytest.Mon
 
 
 @pytest.mark.integration
-async def test_a_transaction_that_a_silent_node_has_may_go_to_another(
+async def test_a_transaction_sent_to_an_unresponsive_node_is_also_sent_to_another(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The same bytes, under the same id: the ledger counts them once."""
@@ -49,14 +51,16 @@ async def test_a_transaction_that_a_silent_node_has_may_go_to_another(
 
 @pytest.mark.integration
 @pytest.mark.parametrize("method", sorted(client_rpc.ONCE))
-async def test_what_is_used_up_is_asked_of_one_node(monkeypatch: pytest.MonkeyPatch, method: str) -> None:
+async def test_a_single_use_method_is_sent_to_only_one_node(
+    monkeypatch: pytest.MonkeyPatch, method: str
+) -> None:
     monkeypatch.setattr(client_rpc, "SILENCE_S", 0.01)
     async with silent() as (url, _), served() as running, RpcClient([url, running.url], timeout_s=0.2) as rpc:
         with pytest.raises(Refused, match=r"rpc\.timeout"):
             await rpc.call(method)
 
 
-async def test_a_refusal_waits_for_whom_was_asked_before() -> None:
+async def test_a_refusal_is_delayed_while_an_earlier_request_may_succeed() -> None:
     async def ask(place: int, heard: object) -> str:
         if place == 1:
             raise Refused("custodian.not_ours")
@@ -75,7 +79,7 @@ async def test_a_refusal_waits_for_whom_was_asked_before() -> None:
         await failover.Failover(refuse, 0, 2, silence_s=0.01).answer()
 
 
-async def test_a_long_answer_is_no_silence() -> None:
+async def test_a_slowly_arriving_response_does_not_trigger_failover() -> None:
     asked: list[int] = []
 
     async def ask(place: int, heard: object) -> str:
@@ -89,7 +93,7 @@ async def test_a_long_answer_is_no_silence() -> None:
     assert asked == [0]
 
 
-async def test_all_attempts_are_used_up(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_call_fails_after_the_last_attempt(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(failover, "RETRY_MIN_S", 0.001)
     asked: list[int] = []
 
@@ -103,7 +107,7 @@ async def test_all_attempts_are_used_up(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 @pytest.mark.integration
-async def test_events_are_followed_at_another_node_where_one_is_silent(
+async def test_a_subscription_fails_over_from_an_unresponsive_node(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(subscription, "SILENCE_S", 0.1)
@@ -119,7 +123,7 @@ async def test_events_are_followed_at_another_node_where_one_is_silent(
 
 
 @pytest.mark.integration
-async def test_of_a_names_addresses_one_may_be_dead(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_host_name_may_have_one_unreachable_address(monkeypatch: pytest.MonkeyPatch) -> None:
     names.resolve(monkeypatch)
     async with served(host="127.0.0.1", hosts=[names.NAME]) as running:
         port = running.server.port

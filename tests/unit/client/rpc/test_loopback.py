@@ -72,7 +72,7 @@ async def outcome(pool, url):
     ],
     ids=range(12),
 )
-async def test_both_clients_give_the_same_result(monkeypatch, response, expected):
+async def test_the_loopback_and_aiohttp_clients_give_the_same_result(monkeypatch, response, expected):
     monkeypatch.setattr(transport, "ANSWER_BYTES_MAX", 8)
     async with answering(response) as (url, _), transport.open_session(None) as session:
         pool = loopback.LoopbackConnections(url, 1)
@@ -99,7 +99,7 @@ async def test_a_request_that_outlives_its_pool_leaves_no_connection_open():
     async with answering(KEPT, requests_per_connection=2) as (url, _):
         pool = loopback.LoopbackConnections(url, 1)
         pool.close()
-        assert (await outcome(pool, url), pool._idle) == (b"{}", [])
+        assert (await outcome(pool, url), pool._idle_connections) == (b"{}", [])
 
 
 async def test_a_cancelled_request_closes_its_connection():
@@ -112,7 +112,7 @@ async def test_a_cancelled_request_closes_its_connection():
     assert request.cancelled()
 
 
-async def test_a_token_cannot_add_a_header():
+async def test_a_token_cannot_inject_an_http_header():
     url = "http://127.0.0.1:1/rpc"
     with pytest.raises(ValueError, match="control character"):
         await transport.post(loopback.LoopbackConnections(url, 1), url, b"", "a\r\nHost: b")
@@ -121,7 +121,7 @@ async def test_a_token_cannot_add_a_header():
 @pytest.mark.parametrize(
     "url", ["https://127.0.0.1:1", "http://127.0.0.1.example:1", "http://127.0.0.1:1/proxy", "http://[::1]:1"]
 )
-def test_other_addresses_are_left_to_aiohttp(url):
+def test_other_addresses_are_not_treated_as_loopback(url):
     assert not loopback.is_loopback(url)
 
 
@@ -130,6 +130,6 @@ async def test_a_local_client_calls_a_node_and_opens_a_websocket_on_demand():
         large = bytes(2 * 1024 * 1024)
         (digest,) = await rpc.put_envelopes([large])
         assert await rpc.get_envelope(digest) == large
-        assert (len(rpc._loopback._idle), rpc._session) == (1, None)
+        assert (len(rpc._loopback._idle_connections), rpc._session) == (1, None)
         async with rpc.socket() as websocket:
             assert await websocket.call("node.status", {}, dict, 30) == await rpc.status()

@@ -57,7 +57,7 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(failover, "ATTEMPTS_MAX", 2)
 
 
-async def test_clients_that_share_their_writes_find_each_others() -> None:
+async def test_clients_that_share_write_tracking_see_each_others_writes() -> None:
     ahead, behind = Follower(), Follower()
     ahead.tip, behind.tip = 8, 7
     async with (
@@ -74,7 +74,7 @@ async def test_clients_that_share_their_writes_find_each_others() -> None:
         assert await asking == (b"new", 7)
 
 
-async def test_state_is_answered_once_the_next_header_certifies_what_was_done() -> None:
+async def test_a_state_read_waits_until_the_last_write_is_certified() -> None:
     node = Follower()
     node.tip = 7
     async with served(node) as running, RpcClient(running.url) as rpc:
@@ -89,7 +89,7 @@ async def test_state_is_answered_once_the_next_header_certifies_what_was_done() 
         assert node.waiting.locked()  # what is known is not asked for again
 
 
-async def test_a_node_that_is_behind_is_waited_for() -> None:
+async def test_a_read_waits_for_a_lagging_node() -> None:
     first, second = Follower(), Follower()
     first.tip = 8
     async with served(second) as other:
@@ -106,7 +106,7 @@ async def test_a_node_that_is_behind_is_waited_for() -> None:
         await rpc.__aexit__(None, None, None)
 
 
-async def test_one_that_does_not_catch_up_gives_no_old_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_node_that_does_not_catch_up_returns_no_stale_state(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(own_writes, "CATCH_UP_MS", 1)
     monkeypatch.setattr(failover, "RETRY_MIN_S", 0.001)
     first, second = Follower(), Follower()
@@ -117,7 +117,7 @@ async def test_one_that_does_not_catch_up_gives_no_old_answer(monkeypatch: pytes
         RpcClient([running.url, behind.url]) as rpc,
     ):
         await rpc.wait(ID, certified=True)
-        rpc._current = 1  # as after a call that the first did not answer
+        rpc._current_index = 1  # as after a call that the first did not answer
         assert await rpc.state(b"k") == (b"new", 7)
         await running.server.stop()
         with pytest.raises(Refused) as refused:
@@ -126,7 +126,9 @@ async def test_one_that_does_not_catch_up_gives_no_old_answer(monkeypatch: pytes
         assert second.asked == 0
 
 
-async def test_a_node_that_began_with_a_later_snapshot_is_believed(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_node_started_from_a_later_snapshot_counts_as_caught_up(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """It does not know the transaction, and has what it did."""
     monkeypatch.setattr(own_writes, "CATCH_UP_MS", 1)
     first, second = Follower(), Follower()
@@ -138,7 +140,7 @@ async def test_a_node_that_began_with_a_later_snapshot_is_believed(monkeypatch: 
     second.wait = unknown  # type: ignore[method-assign]
     async with served(first) as running, served(second) as other, RpcClient([running.url, other.url]) as rpc:
         await rpc.wait(ID)
-        rpc._current = 1
+        rpc._current_index = 1
         assert await rpc.state(b"k") == (b"new", 19)
 
 
@@ -187,7 +189,7 @@ async def test_every_read_refuses_a_node_that_lacks_the_last_write(impatient) ->
     }
 
 
-async def test_a_node_that_falls_back_gives_no_old_state(impatient) -> None:
+async def test_a_node_whose_height_drops_returns_no_stale_state(impatient) -> None:
     """A node falls back if it is restored from a backup, or if a load balancer picks another node."""
     node = Follower()
     node.tip = 8
@@ -222,7 +224,7 @@ async def test_a_certified_height_is_kept_after_a_failover(impatient) -> None:
         assert await rpc.state(b"k") == (b"new", 7)
 
 
-async def test_a_height_that_never_arrives_does_not_block_later_reads(impatient) -> None:
+async def test_a_failed_wait_for_a_height_does_not_block_later_reads(impatient) -> None:
     node = Follower()
     node.tip = 7
     async with served(node) as running, RpcClient(running.url) as rpc:

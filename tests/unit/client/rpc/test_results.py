@@ -12,19 +12,19 @@ def submission(**fields: object) -> results.Submission:
     return results.submission_of(values.decode_json(msgspec.json.encode(fields), values.SubmissionValue))
 
 
-def test_an_admitted_transaction_has_no_code() -> None:
+def test_an_admitted_transaction_has_no_error_code() -> None:
     found = submission(id="ab" * 32, accepted=True)
     assert (found.id, found.code, found.detail) == (b"\xab" * 32, None, "")
 
 
-def test_a_refusal_says_why_and_when_to_try_again() -> None:
+def test_a_rejected_submission_has_its_reason_and_retry_delay() -> None:
     error = {"code": "mempool.full", "detail": "5 wait", "retry_after_ms": 250}
     found = submission(id=None, accepted=False, error=error)
     assert (found.id, found.code, found.detail, found.retry_after_ms) == (None, "mempool.full", "5 wait", 250)
     assert submission(id=None, accepted=False).code == "rpc.remote_error"
 
 
-def test_what_a_custodian_withholds_is_named_and_cleaned() -> None:
+def test_withheld_records_are_listed_with_sanitised_errors() -> None:
     withheld = [
         {"verdict": 0, "record": "cd" * 16, "code": "vault.unknown", "detail": "gone\x1b[31m"},
         {"verdict": 1, "record": None, "code": "nothing.we_know", "detail": ""},
@@ -40,7 +40,7 @@ def test_what_a_custodian_withholds_is_named_and_cleaned() -> None:
 
 
 @pytest.mark.parametrize("certified", [True, False])
-def test_a_committed_transaction_carries_the_leaf_that_the_chain_has(certified: bool) -> None:
+def test_a_committed_transaction_is_decoded_with_its_leaf_and_a_sanitised_detail(certified: bool) -> None:
     raw = {
         "id": "ab" * 32, "height": 4, "index": 2, "time_ms": 9, "code": "consent.unknown", "failed": 1,
         "results": [], "certified": certified, "detail": "evil\x07words",

@@ -49,11 +49,11 @@ async def code_of(url: str) -> str:
     return refused.value.code
 
 
-def test_streams_are_beside_the_rpc() -> None:
+def test_a_stream_url_uses_the_same_server_as_the_rpc_url() -> None:
     assert stream_url("https://a:7/rpc", "/vault/00") == "https://a:7/vault/00"
 
 
-async def test_bytes_go_out_and_come_back_with_the_token() -> None:
+async def test_an_upload_and_download_with_the_token_round_trip() -> None:
     kept: dict[str, bytes] = {}
     seen: list[str] = []
 
@@ -73,7 +73,7 @@ async def test_bytes_go_out_and_come_back_with_the_token() -> None:
     assert seen == ["Bearer secret", ""]
 
 
-async def test_a_nodes_refusal_keeps_its_code_and_others_do_not() -> None:
+async def test_only_a_known_error_code_from_a_node_is_preserved() -> None:
     for status, body, code in (
         (404, b'{"error": {"code": "vault.unknown", "detail": "x"}}', "vault.unknown"),
         (404, b'{"error": {"code": "made.up", "detail": "x"}}', "rpc.remote_error"),
@@ -94,7 +94,7 @@ async def test_a_nodes_refusal_keeps_its_code_and_others_do_not() -> None:
             assert refused.value.code == code
 
 
-async def test_what_breaks_off_is_no_end() -> None:
+async def test_a_truncated_download_raises_unreachable() -> None:
     async def breaking(request: web.BaseRequest) -> web.StreamResponse:
         response = web.StreamResponse(headers={"Content-Length": "1000"})
         await response.prepare(request)
@@ -108,7 +108,7 @@ async def test_what_breaks_off_is_no_end() -> None:
     assert await code_of("http://127.0.0.1:9/rpc") == "rpc.unreachable"
 
 
-async def test_a_node_that_falls_silent_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_stream_times_out_if_the_node_stops_sending(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(streaming, "PIECE_TIMEOUT_S", 0.05)
     over = asyncio.Event()
 
@@ -124,7 +124,9 @@ async def test_a_node_that_falls_silent_is_given_up(monkeypatch: pytest.MonkeyPa
         over.set()
 
 
-async def test_a_server_that_says_nothing_is_given_up_both_ways(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_uploads_and_downloads_time_out_on_an_unresponsive_server(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(streaming, "PIECE_TIMEOUT_S", 0.1)
     over = asyncio.Event()
 

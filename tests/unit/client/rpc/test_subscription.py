@@ -27,7 +27,7 @@ async def take(stream: Any, count: int) -> list[str]:
     return found
 
 
-async def test_the_past_then_the_present() -> None:
+async def test_a_stream_yields_past_events_and_then_live_ones() -> None:
     node = FakeNode(events_log=[event_at(1, 0), event_at(1, 1)])
     async with served(node) as running, RpcClient(running.url) as rpc, aclosing(rpc.subscribe()) as stream:
         assert await take(stream, 2) == ["1.0", "1.1"]
@@ -36,7 +36,7 @@ async def test_the_past_then_the_present() -> None:
         assert found.event == node.events_log[-1].event
 
 
-async def test_after_kinds_and_subject() -> None:
+async def test_a_stream_filters_by_cursor_kinds_and_subject() -> None:
     node = FakeNode(events_log=[event_at(1, 0, "a"), event_at(2, 0, "a"), event_at(2, 1, "b")])
     async with (
         served(node) as running,
@@ -82,7 +82,7 @@ async def test_a_stream_reconnects_if_it_cannot_answer_a_ping(monkeypatch: pytes
     assert len(node.subscribed) == 2
 
 
-async def test_a_stream_goes_on_at_another_node_even_one_that_lags() -> None:
+async def test_a_stream_continues_at_another_node_even_if_it_lags() -> None:
     history = [event_at(height, 0) for height in range(1, 6)]
     ahead, behind = FakeNode(events_log=history[:3]), FakeNode(events_log=history[:1])
     async with served(behind) as second:
@@ -99,7 +99,7 @@ async def test_a_stream_goes_on_at_another_node_even_one_that_lags() -> None:
         await rpc.__aexit__()
 
 
-async def test_from_now_on_stays_that_moment_across_reconnects() -> None:
+async def test_a_subscription_from_now_keeps_its_start_across_reconnects() -> None:
     node = FakeNode(events_log=[event_at(1, 0)])
     async with served(node) as running:
         port = running.server.port
@@ -116,7 +116,7 @@ async def test_from_now_on_stays_that_moment_across_reconnects() -> None:
         await rpc.__aexit__()
 
 
-async def test_an_application_that_pauses_is_dropped_and_misses_nothing() -> None:
+async def test_a_paused_consumer_is_disconnected_but_misses_no_event() -> None:
     node = FakeNode(endless=True)
     async with (
         served(node, slow_subscriber_timeout_ms=30) as running,
@@ -131,7 +131,7 @@ async def test_an_application_that_pauses_is_dropped_and_misses_nothing() -> Non
         assert await take(stream, 1_499) == [f"{height}.0" for height in range(2, 1_501)]
 
 
-async def test_a_node_that_repeats_itself_is_not_believed() -> None:
+async def test_duplicate_events_from_a_node_are_dropped() -> None:
     class Repeating(FakeNode):
         async def subscribe(self, after: Any, kinds: Any, subject: Any) -> Any:
             for height in (1, 2, 1, 2, 3):
@@ -163,7 +163,7 @@ async def test_without_any_node_the_stream_gives_up(monkeypatch: pytest.MonkeyPa
             await anext(rpc.subscribe(give_up_s=0.05))
 
 
-async def test_a_server_that_is_no_node_ends_the_stream() -> None:
+async def test_a_server_that_is_not_a_node_ends_the_stream() -> None:
     async with foreign(replies(b"{}", status=404)) as url, RpcClient(url) as rpc:
         with pytest.raises(Refused, match=r"rpc\.remote_error.*404"):
             await anext(rpc.subscribe())
@@ -183,7 +183,7 @@ steps = st.lists(st.sampled_from(["commit", "commit", "commit", "stop", "start",
 
 @settings(max_examples=15)
 @given(steps)
-def test_whatever_happens_every_event_comes_once_and_in_order(history: list[str]) -> None:
+def test_every_event_arrives_once_and_in_order_despite_faults(history: list[str]) -> None:
     async def run() -> None:
         node = FakeNode()
         async with served(node) as running:

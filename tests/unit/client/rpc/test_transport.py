@@ -25,7 +25,7 @@ def result(value: object, number: int, kind: type = int) -> object:
     return result_of(decode_answer(json.dumps(value).encode(), URL), number, kind, URL)
 
 
-def test_requests_are_numbered_and_answers_belong_to_theirs() -> None:
+def test_responses_are_matched_to_requests_by_id() -> None:
     (first, raw), (second, _) = request("node.status", {}), request("node.status", {})
     assert first != second
     assert json.loads(raw) == {"jsonrpc": "2.0", "id": first, "method": "node.status", "params": {}}
@@ -36,17 +36,17 @@ def test_requests_are_numbered_and_answers_belong_to_theirs() -> None:
 
 
 @pytest.mark.parametrize("raw", [b"", b"{", b"[]", b"\xff", b"[" * 100_000, b'"text"', b'{"id": []}'])
-def test_what_is_no_answer_is_a_remote_error(raw: bytes) -> None:
+def test_an_invalid_response_raises_a_remote_error(raw: bytes) -> None:
     with pytest.raises(Refused, match=r"rpc\.remote_error"):
         decode_answer(raw, URL)
 
 
-def test_a_result_of_another_shape_is_a_remote_error_and_keeps_its_words_clean() -> None:
+def test_a_result_of_the_wrong_type_raises_a_remote_error() -> None:
     with pytest.raises(Refused, match=r"rpc\.remote_error"):
         result({"id": 1, "result": "text"}, 1)
 
 
-def test_a_nodes_refusal_keeps_its_code_and_an_unknown_one_does_not() -> None:
+def test_a_known_error_code_is_preserved_and_an_unknown_one_is_replaced() -> None:
     def refused(data: object) -> Refused:
         answer = decode_answer(
             json.dumps({"id": 1, "error": {"code": -32000, "message": "no\x1b[2J", "data": data}}).encode(),
@@ -64,17 +64,17 @@ def test_a_nodes_refusal_keeps_its_code_and_an_unknown_one_does_not() -> None:
         assert "\x1b" not in unknown.detail
 
 
-def test_foreign_text_is_short_and_without_control_characters() -> None:
+def test_untrusted_text_is_truncated_and_has_no_control_characters() -> None:
     assert printable("a\nb\x00c\x1b[31m\u202e") == "a�b�c�[31m�"
     assert len(printable("x" * 10_000)) == 2_000
 
 
-def test_a_token_is_sent_only_where_there_is_one() -> None:
+def test_the_authorization_header_is_sent_only_with_a_token() -> None:
     assert bearer(None) == {}
     assert bearer("t") == {"Authorization": "Bearer t"}
 
 
 @pytest.mark.parametrize("address", ["", "ftp://a:1", "http://", "a:0", "http://u:p@a:1", "a:1?x", "a:99999"])
-def test_what_is_no_address_is_refused(address: str) -> None:
+def test_an_invalid_address_is_refused(address: str) -> None:
     with pytest.raises(Refused, match=r"rpc\.unreachable"):
         rpc_url(address)

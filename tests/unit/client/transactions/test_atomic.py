@@ -36,7 +36,7 @@ async def silent(session) -> int:
     return await session.tip_ms()
 
 
-async def test_all_are_one_transaction_and_each_is_told_its_own() -> None:
+async def test_functions_share_one_transaction_and_each_gets_its_own_results() -> None:
     async with network() as care:
         kept: list[bytes] = []
         one, time_ms, two = await as_one(care.north, enrolling("ada", kept), silent, enrolling("bob", kept))
@@ -46,7 +46,7 @@ async def test_all_are_one_transaction_and_each_is_told_its_own() -> None:
         assert (len(one.leaf.results), len(two.leaf.results)) == (1, 1)
 
 
-async def test_what_one_relies_on_stands_before_it_however_long_it_takes() -> None:
+async def test_operations_keep_argument_order_even_if_the_first_function_is_slow() -> None:
     async with network() as care:
         ada, bob = Wallet.create("ada", "practitioner"), Wallet.create("bob", "practitioner")
         is_waiting = asyncio.Event()
@@ -71,7 +71,7 @@ async def test_what_one_relies_on_stands_before_it_however_long_it_takes() -> No
 
 
 @pytest.mark.parametrize("refuses_first", [True, False])
-async def test_where_one_says_no_nothing_is_sent(refuses_first: bool) -> None:
+async def test_nothing_is_sent_if_one_function_fails(refuses_first: bool) -> None:
     async with network() as care:
         kept: list[bytes] = []
         acts = [refusing, enrolling("ada", kept)]
@@ -80,7 +80,7 @@ async def test_where_one_says_no_nothing_is_sent(refuses_first: bool) -> None:
         assert not kept
 
 
-async def test_where_the_ledger_refuses_one_it_refuses_all() -> None:
+async def test_all_functions_fail_if_the_ledger_rejects_one_operation() -> None:
     async with network() as care:
         known = records.enrolment(care.north, "practitioner", Wallet.create("ada", "practitioner"))
         other = records.enrolment(care.north, "practitioner", Wallet.create("bob", "practitioner"))
@@ -90,7 +90,7 @@ async def test_where_the_ledger_refuses_one_it_refuses_all() -> None:
         assert (await care.north.submit([other])).leaf.results
 
 
-async def test_who_tries_again_after_a_refusal_does_nothing_alone() -> None:
+async def test_a_retry_after_a_rejection_is_not_submitted_separately() -> None:
     async with network() as care:
         known = records.enrolment(care.north, "practitioner", Wallet.create("ada", "practitioner"))
         await care.north.submit([known])
@@ -107,7 +107,7 @@ async def test_who_tries_again_after_a_refusal_does_nothing_alone() -> None:
             await care.north.identity_of(bob.identity)
 
 
-async def test_what_follows_goes_by_itself() -> None:
+async def test_later_submissions_are_separate_transactions() -> None:
     async with network() as care:
 
         async def twice(session):
@@ -117,7 +117,7 @@ async def test_what_follows_goes_by_itself() -> None:
         assert first.id == other.id != second.id
 
 
-async def test_who_is_not_waited_for_sends_nothing_more() -> None:
+async def test_a_timeout_cancels_the_pending_functions() -> None:
     async with network() as care:
 
         async def endless(session) -> None:

@@ -21,7 +21,7 @@ def enrolment(session, name: str):
     return records.enrolment(session, "practitioner", Wallet.create(name, "practitioner"))
 
 
-async def test_acts_of_one_moment_are_one_transaction_and_each_is_told_its_own() -> None:
+async def test_concurrent_submissions_share_a_transaction_and_get_their_own_results() -> None:
     async with network() as care:
         clinic, kept = together(care.north), []
 
@@ -38,7 +38,7 @@ async def test_acts_of_one_moment_are_one_transaction_and_each_is_told_its_own()
         assert alone.id != first.id
 
 
-async def test_what_is_refused_takes_no_others_along() -> None:
+async def test_a_rejected_submission_does_not_fail_the_others() -> None:
     async with network() as care:
         clinic = together(care.north)
         known = enrolment(clinic, "ada")
@@ -50,7 +50,7 @@ async def test_what_is_refused_takes_no_others_along() -> None:
         assert isinstance(refused, RefusedByLedger)
 
 
-async def test_more_than_fits_goes_as_several() -> None:
+async def test_an_oversized_batch_of_duplicate_enrolments_is_rejected_by_the_ledger() -> None:
     async with network() as care:
         clinic = together(care.north)
         one = enrolment(clinic, "ada")

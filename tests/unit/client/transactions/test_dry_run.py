@@ -24,7 +24,7 @@ async def tried(world: ContractHarness, who: Actor, *bodies: Any) -> dict[bytes,
     return dict(await rehearse(node.session(who), REGISTRY, operations, state, world.time_ms))
 
 
-async def test_it_says_what_would_change_and_changes_nothing() -> None:
+async def test_a_dry_run_returns_the_changes_without_applying_them() -> None:
     world = ContractHarness(registry=REGISTRY)
     before = dict(world.state.values)
     changes = await tried(world, NORTH, issuing())
@@ -33,7 +33,7 @@ async def test_it_says_what_would_change_and_changes_nothing() -> None:
     assert changes[slips.SLIPS.key(SLIP)] == world.state.values[slips.SLIPS.key(SLIP)]
 
 
-async def test_it_refuses_as_the_ledger_would_and_with_its_code() -> None:
+async def test_a_dry_run_raises_the_ledgers_error_code() -> None:
     world = ContractHarness(registry=REGISTRY)
     world.ok(NORTH, issuing())
     claim = claiming(world, SOUTH)

@@ -86,7 +86,9 @@ async def program(monkeypatch):
 
 @pytest.mark.parametrize("restart_after_ms", [0, VALIDITY_MAX_MS + 1])
 @pytest.mark.parametrize("step", STEPS)
-async def test_a_crash_at_any_step_leaves_one_effect(program, step, restart_after_ms):
+async def test_an_operation_takes_effect_exactly_once_after_a_crash_at_any_step(
+    program, step, restart_after_ms
+):
     program.crash_at = step
     with pytest.raises(Crash):
         await program.run()
@@ -100,7 +102,7 @@ async def test_a_crash_at_any_step_leaves_one_effect(program, step, restart_afte
 
 
 @pytest.mark.parametrize("method", ["submit", "wait"])
-async def test_lost_responses_keep_the_entry(program, method):
+async def test_an_outbox_entry_stays_pending_after_a_lost_response(program, method):
     for _ in range(2):
         lose_response(program.care, method)
         assert await code_of(program.run()) == "rpc.timeout"

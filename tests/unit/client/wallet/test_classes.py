@@ -43,7 +43,9 @@ def state(wallet: Wallet) -> dict[bytes, Compartment]:
     }
 
 
-def test_the_wallet_and_the_chain_give_the_map_back(wallet: Wallet, state: dict[bytes, Compartment]) -> None:
+def test_the_class_map_is_recovered_from_the_wallet_and_the_chain(
+    wallet: Wallet, state: dict[bytes, Compartment]
+) -> None:
     made = class_map_of(CHAIN, wallet, state)
     assert [made.class_of(identifier) for identifier in sorted(state)] == list(CLASSES)
     assert [made.compartment(code) for code in CLASSES] == sorted(state)
@@ -52,14 +54,16 @@ def test_the_wallet_and_the_chain_give_the_map_back(wallet: Wallet, state: dict[
     assert codec.decode(raw, ClassMap, CLASS_MAP_BYTES_MAX) == made
 
 
-def test_another_wallet_or_network_makes_no_map(wallet: Wallet, state: dict[bytes, Compartment]) -> None:
+def test_another_wallet_or_network_cannot_recover_the_class_map(
+    wallet: Wallet, state: dict[bytes, Compartment]
+) -> None:
     with pytest.raises(Refused, match="class_map_wrong"):
         class_map_of(CHAIN, Wallet.create("Eve"), state)
     with pytest.raises(Refused, match="class_map_wrong"):
         class_map_of(b"\x02" * 32, wallet, state)
 
 
-def test_classes_that_are_hidden_anew_are_found_by_the_other_wallets_root_alone(
+def test_recommitted_categories_are_recovered_from_the_new_wallets_root(
     wallet: Wallet, state: dict[bytes, Compartment]
 ) -> None:
     """As after a take-over: `of_root` is all that recovery words give."""
@@ -83,7 +87,7 @@ def test_classes_that_are_hidden_anew_are_found_by_the_other_wallets_root_alone(
         verify_class_map(made, CHAIN, later)
 
 
-def test_a_map_that_lies_is_refused(wallet: Wallet, state: dict[bytes, Compartment]) -> None:
+def test_an_incorrect_class_map_is_refused(wallet: Wallet, state: dict[bytes, Compartment]) -> None:
     made = class_map_of(CHAIN, wallet, state)
     psychiatry = next(entry for entry in made.entries if entry.class_code == PSYCHIATRY)
     hiv = next(entry for entry in made.entries if entry.class_code == HIV)
@@ -106,7 +110,7 @@ def test_a_map_that_lies_is_refused(wallet: Wallet, state: dict[bytes, Compartme
         lies[1].compartment(GENERAL)
 
 
-def test_a_map_is_not_printed(wallet: Wallet, state: dict[bytes, Compartment]) -> None:
+def test_the_repr_of_a_class_map_hides_its_entries(wallet: Wallet, state: dict[bytes, Compartment]) -> None:
     made = class_map_of(CHAIN, wallet, state)
     assert made.entries[0].blinding.hex() not in repr(made)
     assert "blinding" not in repr(made)

@@ -8,7 +8,7 @@ from consilium.testkit.memory.chain import wallet_of
 ADA, BOB, EVE = (wallet_of(name) for name in ("ada", "bob", "eve"))
 
 
-def test_an_id_follows_from_wallet_purpose_and_parts() -> None:
+def test_an_id_is_determined_by_wallet_purpose_and_parts() -> None:
     ids = {
         own_id(wallet, purpose, *parts)
         for wallet in (ADA, BOB)
@@ -20,13 +20,13 @@ def test_an_id_follows_from_wallet_purpose_and_parts() -> None:
     assert own_id(ADA, "a", b"b") in ids
 
 
-def test_what_is_hidden_comes_back_to_its_owner_alone() -> None:
+def test_only_the_owner_can_unmask_a_hidden_id() -> None:
     hidden = hidden_id(ADA, b"0123456789abcdef", "link")
     assert hidden_id(ADA, hidden, "link") == b"0123456789abcdef"
     assert hidden_id(BOB, hidden, "link") != b"0123456789abcdef"
 
 
-def test_two_wallets_find_the_same_id_and_a_third_does_not() -> None:
+def test_two_wallets_derive_the_same_shared_id_and_a_third_does_not() -> None:
     one, other, third = (
         shared_id(wallet, public, "denial", b"1")
         for wallet, public in (

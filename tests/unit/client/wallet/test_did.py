@@ -28,20 +28,20 @@ def refused(text: str) -> bool:
 
 
 @given(st.binary(max_size=50))
-def test_base58_equals_its_twin(raw: bytes) -> None:
+def test_base58_encoding_matches_the_reference_library(raw: bytes) -> None:
     text = did.base58_encode(raw)
     assert text == base58.b58encode(raw).decode()
     assert did.base58_decode(text) == raw
 
 
 @given(st.text(alphabet="123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz", max_size=60))
-def test_base58_decodes_as_its_twin(text: str) -> None:
+def test_base58_decoding_matches_the_reference_library(text: str) -> None:
     assert did.base58_decode(text) == base58.b58decode(text)
     assert did.base58_encode(did.base58_decode(text)) == text
 
 
 @given(seeds)
-def test_a_signing_key_has_one_identifier(seed: bytes) -> None:
+def test_a_signing_key_round_trips_through_its_did(seed: bytes) -> None:
     key = public_key(seed)
     text = did.did_of_signing_key(key)
     assert text.startswith("did:key:z6Mk")
@@ -50,14 +50,14 @@ def test_a_signing_key_has_one_identifier(seed: bytes) -> None:
 
 
 @given(seeds)
-def test_an_encryption_key_has_one_identifier(key: bytes) -> None:
+def test_an_encryption_key_round_trips_through_its_did(key: bytes) -> None:
     text = did.did_of_encryption_key(key)
     assert text.startswith("did:key:z6LS")
     assert did.parse_did(text) == DidKey(KeyKind.X25519, key)
     assert str(did.parse_did(text)) == text
 
 
-def test_a_known_key() -> None:
+def test_a_known_key_gives_its_expected_did() -> None:
     assert did.did_of_signing_key(RFC_KEY) == RFC_DID
     assert did.parse_did(RFC_DID).key == RFC_KEY
 
@@ -82,7 +82,7 @@ def test_a_known_key() -> None:
         "did:key:z" + "1" * 1_000_000,
     ],
 )
-def test_other_texts_are_refused(text: str) -> None:
+def test_malformed_dids_are_refused(text: str) -> None:
     assert refused(text)
 
 
@@ -100,5 +100,5 @@ def test_other_texts_are_refused(text: str) -> None:
     ],
     ids=["secp256k1", "short", "long", "no varint", "long varint", "unknown", "small order", "no point"],
 )
-def test_other_keys_are_refused(raw: bytes) -> None:
+def test_unsupported_or_invalid_keys_are_refused(raw: bytes) -> None:
     assert refused("did:key:z" + base58.b58encode(raw).decode())

@@ -32,7 +32,7 @@ KNOWN = Identity(
 NOT_AFTER = 1_700_043_200_000
 
 
-def test_a_did_names_the_identity_whatever_its_keys_are() -> None:
+def test_an_identitys_did_does_not_depend_on_its_keys() -> None:
     did = did_of_identity(CHAIN, WHO)
     assert did == f"did:consilium:{CHAIN.hex()}:{WHO.hex()}"
     assert parse_subject(did, CHAIN) == WHO
@@ -54,13 +54,13 @@ def test_a_did_names_the_identity_whatever_its_keys_are() -> None:
         (f"did:consilium:{CHAIN.hex()}:" + "٣" * 32, "did.malformed"),
     ],
 )
-def test_what_names_nobody_is_refused(text: str, code: str) -> None:
+def test_an_invalid_did_is_refused(text: str, code: str) -> None:
     with pytest.raises(Refused) as refused:
         parse_subject(text, CHAIN)
     assert refused.value.code == code
 
 
-def test_every_key_has_its_purposes() -> None:
+def test_the_document_lists_each_key_under_its_purposes() -> None:
     made = document(CHAIN, WHO, KNOWN, [ShiftKey(SHIFT, NOT_AFTER)])
     did = made["id"]
     methods = {method["id"]: method for method in made["verificationMethod"]}
@@ -102,7 +102,7 @@ def test_a_suspended_identity_is_deactivated_and_shows_no_key() -> None:
     assert set(found["didDocument"]) == {"@context", "id"}
 
 
-def test_a_key_leads_to_its_identitys_own_did() -> None:
+def test_a_did_key_resolves_to_its_identitys_did() -> None:
     found = resolution(CHAIN, WHO, KNOWN, [], 7, did_of_signing_key(SECOND))
     assert (
         found["didDocumentMetadata"]["canonicalId"]

@@ -51,7 +51,7 @@ def same(left: Wallet, right: Wallet) -> bool:
     return parts(left) == parts(right)
 
 
-def test_what_is_saved_comes_back(mine: Wallet, tmp_path: Path) -> None:
+def test_a_saved_wallet_loads_unchanged(mine: Wallet, tmp_path: Path) -> None:
     path = tmp_path / "wallet"
     wallet.save(mine, path, PASSPHRASE, CHEAP)
     assert same(wallet.load(path, PASSPHRASE), mine)
@@ -59,13 +59,13 @@ def test_what_is_saved_comes_back(mine: Wallet, tmp_path: Path) -> None:
     assert os.listdir(tmp_path) == ["wallet"]
 
 
-def test_the_standard_cost_opens_too(mine: Wallet) -> None:
+def test_a_wallet_saved_with_the_standard_cost_opens(mine: Wallet) -> None:
     assert same(Wallet.opened(mine.sealed(PASSPHRASE), PASSPHRASE), mine)
     assert wallet.STANDARD.memory_bytes >= 64 * 1024 * 1024
     assert wallet.STANDARD.passes >= 3
 
 
-def test_keys_are_derived_and_belong_together(mine: Wallet) -> None:
+def test_derived_public_and_secret_keys_match(mine: Wallet) -> None:
     assert mine.identity == identity_of(mine.signing.public)
     assert mine.encryption_public == bindings.crypto_scalarmult_base(mine.encryption_secret)
     assert mine.point == group.multiply_base(mine.point_secret)
@@ -76,7 +76,7 @@ def test_keys_are_derived_and_belong_together(mine: Wallet) -> None:
     assert Wallet.create("a").signing.seed != Wallet.create("a").signing.seed
 
 
-def test_compartments_are_kept_and_replaced(mine: Wallet) -> None:
+def test_compartment_secrets_are_stored_and_replaced(mine: Wallet) -> None:
     third = kept(2)
     changed = mine.keeping(third)
     assert len(changed.compartments) == 2
@@ -84,7 +84,7 @@ def test_compartments_are_kept_and_replaced(mine: Wallet) -> None:
     assert mine.compartment_secret(third.compartment, 0) != third.secret
 
 
-def test_a_wallet_is_bounded_and_its_largest_file_opens(monkeypatch) -> None:
+def test_a_full_wallet_rejects_more_secrets_and_still_opens(monkeypatch) -> None:
     secret = sharing.make_compartment(16, 16)
     many = tuple(KeptCompartment(i.to_bytes(16, "big"), 0, secret) for i in range(wallet.COMPARTMENTS_MAX))
     full = Wallet.create("x").keeping(*many)
@@ -92,13 +92,13 @@ def test_a_wallet_is_bounded_and_its_largest_file_opens(monkeypatch) -> None:
     assert same(Wallet.opened(full.sealed(PASSPHRASE, CHEAP), PASSPHRASE), full)
 
 
-def test_a_wrong_passphrase_is_told_from_a_damaged_file(raw: bytes) -> None:
+def test_a_wrong_passphrase_is_distinguished_from_a_damaged_file(raw: bytes) -> None:
     assert code_of(Wallet.opened, raw, PASSPHRASE + "!") == "wallet.wrong_passphrase"
     assert code_of(Wallet.opened, raw, "") == "wallet.wrong_passphrase"
     assert code_of(Wallet.opened, raw, "\ud800" * 9) == "wallet.wrong_passphrase"
 
 
-def test_every_flipped_byte_is_called_damage(raw: bytes) -> None:
+def test_every_flipped_byte_is_reported_as_damage(raw: bytes) -> None:
     for place in range(
         len(raw)
     ):  # the digit of the version too: it becomes another that is read, whose checksum differs
@@ -106,13 +106,13 @@ def test_every_flipped_byte_is_called_damage(raw: bytes) -> None:
         assert code_of(Wallet.opened, changed, PASSPHRASE) == "wallet.damaged"
 
 
-def test_every_truncation_is_called_damage(raw: bytes) -> None:
+def test_every_truncation_is_reported_as_damage(raw: bytes) -> None:
     for end in range(len(raw)):
         assert code_of(Wallet.opened, raw[:end], PASSPHRASE) == "wallet.damaged"
 
 
 @given(st.binary(max_size=200))
-def test_garbage_is_called_damage(garbage: bytes) -> None:
+def test_garbage_is_reported_as_damage(garbage: bytes) -> None:
     assert code_of(Wallet.opened, garbage, PASSPHRASE) == "wallet.damaged"
     assert code_of(Wallet.opened, wallet.MAGIC + garbage, PASSPHRASE) == "wallet.damaged"
 
@@ -120,7 +120,9 @@ def test_garbage_is_called_damage(garbage: bytes) -> None:
 @pytest.mark.parametrize(
     "cost", [Cost(2**40, 8192), Cost(1, 2**50), Cost(0, 8192), Cost(1, 0), Cost(9, 8192)]
 )
-def test_a_file_that_asks_too_much_is_refused_before_any_work(raw: bytes, cost: Cost, mine: Wallet) -> None:
+def test_a_file_with_an_excessive_cost_is_refused_before_key_derivation(
+    raw: bytes, cost: Cost, mine: Wallet
+) -> None:
     file = codec.decode(raw[len(wallet.MAGIC) :], wallet._File, len(raw))
     checksum = wallet._checksum(wallet.MAGIC, cost, file.salt, file.nonce, file.sealed)
     hostile = msgspec.structs.replace(
@@ -139,7 +141,7 @@ def test_weaker_parameters_in_a_forged_file_do_not_open(raw: bytes) -> None:
     assert code_of(Wallet.opened, wallet.MAGIC + forged, PASSPHRASE) == "wallet.wrong_passphrase"
 
 
-def test_a_newer_wallet_is_told_from_a_damaged_one() -> None:
+def test_a_newer_wallet_is_distinguished_from_a_damaged_one() -> None:
     with pytest.raises(
         Refused,
         match=r"^wallet\.wrong_version: the wallet has format version 6; this program supports 1 to 5$",
@@ -149,10 +151,12 @@ def test_a_newer_wallet_is_told_from_a_damaged_one() -> None:
     assert code_of(Wallet.opened, bytes(wallet.WALLET_BYTES_MAX + 1), PASSPHRASE) == "wallet.too_large"
 
 
-def test_contents_of_another_shape_are_called_damage() -> None:
+def test_contents_with_the_wrong_structure_are_reported_as_damage() -> None:
     salt, nonce = bytes(16), bytes(24)
     key = wallet._stretch(PASSPHRASE.encode(), salt, CHEAP)
-    sealed = boxes.encrypt(key, nonce, codec.encode(["label"]), wallet._associated(wallet.MAGIC, CHEAP, salt))
+    sealed = boxes.encrypt(
+        key, nonce, codec.encode(["label"]), wallet._associated_data(wallet.MAGIC, CHEAP, salt)
+    )
     checksum = wallet._checksum(wallet.MAGIC, CHEAP, salt, nonce, sealed)
     file = codec.encode(wallet._File(*CHEAP, salt, nonce, sealed, checksum))
     assert code_of(Wallet.opened, wallet.MAGIC + file, PASSPHRASE) == "wallet.damaged"
@@ -163,7 +167,7 @@ def test_weak_passphrases_are_refused(mine: Wallet, passphrase: str) -> None:
     assert code_of(mine.sealed, passphrase, CHEAP) == "wallet.weak_passphrase"
 
 
-def test_a_passphrase_typed_on_another_keyboard_opens() -> None:
+def test_a_passphrase_works_in_any_unicode_normalisation_form() -> None:
     composed, decomposed = (unicodedata.normalize(form, "Blåbærgrød é") for form in ("NFC", "NFD"))
     assert composed != decomposed
     mine = Wallet.create("x")
@@ -180,7 +184,7 @@ def test_an_existing_file_is_not_overwritten_unless_asked(mine: Wallet, tmp_path
     assert os.listdir(tmp_path) == ["wallet"]
 
 
-def test_a_change_leaves_what_another_command_wrote_meanwhile(mine: Wallet, tmp_path: Path) -> None:
+def test_saving_a_change_preserves_another_commands_concurrent_change(mine: Wallet, tmp_path: Path) -> None:
     """Two commands open the wallet, and each keeps the secret of another compartment; the second takes its own back."""
     path = tmp_path / "mine.wallet"
     wallet.save(mine, path, PASSPHRASE, CHEAP)
@@ -201,7 +205,7 @@ def test_a_change_leaves_what_another_command_wrote_meanwhile(mine: Wallet, tmp_
     assert third in wallet.load(path, PASSPHRASE).compartments
 
 
-def test_a_file_that_appears_meanwhile_is_not_overwritten(mine: Wallet, tmp_path: Path, monkeypatch) -> None:
+def test_a_file_created_during_a_save_is_not_overwritten(mine: Wallet, tmp_path: Path, monkeypatch) -> None:
     path = tmp_path / "wallet"
     monkeypatch.setattr(os.path, "lexists", lambda _: False)
     path.write_bytes(b"precious")
@@ -226,7 +230,7 @@ def test_a_failed_write_leaves_the_old_file(mine: Wallet, tmp_path: Path, monkey
     assert os.listdir(tmp_path) == ["wallet"]
 
 
-def test_paths_that_are_no_wallet_are_refused(mine: Wallet, tmp_path: Path) -> None:
+def test_paths_that_are_not_wallet_files_are_refused(mine: Wallet, tmp_path: Path) -> None:
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
     for path in (tmp_path / "none", tmp_path, pipe):
@@ -238,7 +242,7 @@ def test_paths_that_are_no_wallet_are_refused(mine: Wallet, tmp_path: Path) -> N
     assert code_of(wallet.load, large, PASSPHRASE) == "wallet.too_large"
 
 
-def test_no_secret_shows_in_text_or_errors(mine: Wallet, raw: bytes) -> None:
+def test_no_secret_appears_in_reprs_or_errors(mine: Wallet, raw: bytes) -> None:
     secrets = (mine.signing.seed, mine.encryption_secret, mine.point_secret, mine._contents.root)
     shown = [
         repr(mine),
@@ -274,7 +278,7 @@ def replaced(
     return mine.with_signing(wallet.Signing(seed, coming, former))
 
 
-def test_a_replaced_signing_key_leaves_everything_else_as_it_is(tmp_path: Path) -> None:
+def test_replacing_the_signing_key_keeps_the_identity_and_other_keys(tmp_path: Path) -> None:
     mine = Wallet.create("St. Anna").keeping(kept(1))
     path = tmp_path / "one.wallet"
     wallet.save(replaced(mine, b"s" * 32, former=mine.signing.public), path, PASSPHRASE, CHEAP)
@@ -291,7 +295,7 @@ def test_a_replaced_signing_key_leaves_everything_else_as_it_is(tmp_path: Path) 
     assert replaced(mine, None).sealed(PASSPHRASE, CHEAP).startswith(wallet.MAGIC)
 
 
-def test_two_commands_do_not_replace_a_key_at_once(tmp_path: Path) -> None:
+def test_concurrent_key_replacements_conflict(tmp_path: Path) -> None:
     mine = Wallet.create("St. Anna")
     path = tmp_path / "one.wallet"
     wallet.save(mine, path, PASSPHRASE, CHEAP)
@@ -306,7 +310,7 @@ def kept_in(mine: Wallet, number: int) -> KeptCompartment:
     return next(one for one in mine.compartments if one.compartment == number.to_bytes(16, "big"))
 
 
-def test_a_held_wallet_goes_on_with_another_key_of_the_same_identity() -> None:
+def test_a_held_wallet_adopts_a_new_key_only_for_the_same_identity() -> None:
     mine = Wallet.create("St. Anna")
     held = wallet.HeldWallet(mine)
     held.take(replaced(mine, b"s" * 32))
@@ -315,7 +319,7 @@ def test_a_held_wallet_goes_on_with_another_key_of_the_same_identity() -> None:
     assert code_of(held.take, Wallet.create("another")) == "wallet.changed"
 
 
-def test_another_passphrase_and_again_is_no_error(tmp_path: Path) -> None:
+def test_changing_the_passphrase_twice_succeeds(tmp_path: Path) -> None:
     mine, path, new = Wallet.create("St. Anna"), tmp_path / "one.wallet", "another passphrase"
     wallet.save(mine, path, PASSPHRASE, CHEAP)
     for _ in range(2):

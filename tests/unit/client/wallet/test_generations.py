@@ -45,7 +45,7 @@ def test_the_newest_wallet_opens_the_data_of_every_generation():
 
 
 @pytest.mark.parametrize(("copy", "author"), [(FIRST, SECOND), (FIRST, THIRD), (SECOND, THIRD)])
-def test_an_earlier_wallet_opens_nothing_of_a_later_generation(copy, author):
+def test_an_earlier_wallet_cannot_decrypt_data_of_a_later_generation(copy, author):
     for opens in openers(author):
         with pytest.raises(Refused, match=r"sealing\."):
             opens(copy)
@@ -56,7 +56,7 @@ def test_a_pending_generation_decrypts_but_does_not_encrypt():
     assert all(opens(PENDING) for opens in openers(SECOND))
 
 
-def test_each_purpose_has_its_own_key_and_the_identity_stays():
+def test_each_generation_has_distinct_keys_and_the_same_identity():
     keys = [key for one in (FIRST, SECOND, THIRD) for key in (one.encryption_secret, one.point_secret)]
     keys += map(database_secret, SEEDS)
     assert len(set(keys)) == 8
@@ -77,7 +77,7 @@ def test_files_and_recovery_phrases_keep_all_generations():
         assert copy.identity == FIRST.identity
 
 
-def test_a_running_program_takes_the_new_keys_and_two_replacements_do_not_merge():
+def test_a_held_wallet_adopts_new_keys_and_two_replacements_do_not_merge():
     held = HeldWallet(FIRST)
     held.take(FIRST.with_change(FIRST, SECOND))
     assert (held.encryption_public, held.point) == (SECOND.encryption_public, SECOND.point)

@@ -25,7 +25,7 @@ class Chain:
         return self.kept.get(key), 9
 
 
-def test_nothing_of_two_pseudonyms_is_the_same() -> None:
+def test_two_pseudonyms_share_no_keys_or_ids() -> None:
     wallet = Wallet.create("Ada", "patient")
     derived = [pseudonym(wallet, CHAIN, one) for one in INSTITUTIONS]
     derived += [pseudonym(wallet, OTHER_CHAIN, INSTITUTIONS[0]), wallet]
@@ -42,7 +42,7 @@ def test_nothing_of_two_pseudonyms_is_the_same() -> None:
     assert pseudonym(Wallet.create("Eve"), CHAIN, INSTITUTIONS[3]).identity != derived[3].identity
 
 
-async def test_they_are_found_again_by_the_root_alone() -> None:
+async def test_pseudonyms_are_rediscovered_from_the_root() -> None:
     wallet = Wallet.create("Ada", "patient")
     chain = Chain()
     rotated, plain, gone = INSTITUTIONS[2], INSTITUTIONS[5], INSTITUTIONS[7]

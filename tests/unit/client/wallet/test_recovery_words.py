@@ -46,13 +46,13 @@ def chain() -> Any:
 
 
 @pytest.mark.parametrize("root", sorted(VECTORS))
-def test_the_standards_own_vectors(root: str) -> None:
+def test_phrases_match_the_bip39_test_vectors(root: str) -> None:
     wallet = Wallet.of_root(bytes.fromhex(root))
     assert recovery_words.words_of(wallet) == VECTORS[root]
     assert recovery_words.wallet_of(VECTORS[root]).identity == wallet.identity
 
 
-def test_a_signing_key_that_was_replaced_has_words_of_its_own() -> None:
+def test_a_replaced_signing_key_adds_words_to_the_phrase() -> None:
     wallet = Wallet.create("St. Anna").with_signing(Signing(b"s" * 32, None, None))
     words = recovery_words.words_of(wallet)
     assert len(words.split()) == 48
@@ -63,7 +63,7 @@ def test_a_signing_key_that_was_replaced_has_words_of_its_own() -> None:
 
 
 @given(st.binary(min_size=32, max_size=32))
-def test_words_give_the_wallet_back(root: bytes) -> None:
+def test_a_recovery_phrase_restores_the_wallet(root: bytes) -> None:
     wallet = Wallet.of_root(root)
     again = recovery_words.wallet_of("  " + recovery_words.words_of(wallet).upper().replace(" ", "\n"))
     assert again.root == root
@@ -85,14 +85,14 @@ def test_words_give_the_wallet_back(root: bytes) -> None:
         pytest.param("abandon " * 5_000, "more than", id="oversized"),
     ],
 )
-def test_bad_words_are_refused_and_never_repeated(words: str, why: str) -> None:
+def test_an_invalid_phrase_is_refused_without_quoting_its_words(words: str, why: str) -> None:
     with pytest.raises(Refused, match=why) as refused:
         recovery_words.wallet_of(words)
     assert refused.value.code == "wallet.bad_words"
     assert "secretword" not in str(refused.value)
 
 
-def test_no_two_words_can_be_swapped_unnoticed_most_of_the_time() -> None:
+def test_the_checksum_detects_most_swapped_words() -> None:
     words = recovery_words.words_of(Wallet.of_root(bytes(range(32)))).split()
     noticed = 0
     for place in range(23):
@@ -105,7 +105,7 @@ def test_no_two_words_can_be_swapped_unnoticed_most_of_the_time() -> None:
     assert noticed >= 22
 
 
-async def test_the_chain_says_for_whom_the_words_speak(chain: Any) -> None:
+async def test_restoring_looks_up_the_identity_on_the_chain(chain: Any) -> None:
     wallet = Wallet.of_root(b"\x01" * 32)
     words = recovery_words.words_of(wallet)
     unknown = await recovery_words.restore(chain, words, "Ada")
@@ -121,7 +121,7 @@ async def test_the_chain_says_for_whom_the_words_speak(chain: Any) -> None:
     assert (found.wallet.identity, found.wallet.role, found.wallet.label) == (WHO, "patient", "Ada")
 
 
-async def test_words_of_a_revoked_key_are_an_older_wallets(chain: Any) -> None:
+async def test_the_phrase_of_a_revoked_key_is_refused(chain: Any) -> None:
     wallet = Wallet.of_root(b"\x01" * 32)
     entry = KeyEntry(WHO, 1, None)
     chain.put(KEYS.key(wallet.signing.public), msgspec.structs.replace(entry, revoked_ms=2))

@@ -29,11 +29,11 @@ def outcome(case, proof=None):
 
 
 @for_each("name", list(CASES))
-def test_each_case_has_its_expected_result(name):
+def test_each_receipt_verification_case_gives_its_expected_result(name):
     assert outcome(CASES[name]) == CASES[name].expected
 
 
-def test_the_genesis_file_alone_accepts_the_second_history():
+def test_the_genesis_file_alone_accepts_a_forked_history():
     forged, genesis = CASES["second history with the true proof"].receipt, receipts_world.quiet().genesis
     assert (
         verify_receipt(forged, genesis).time_ms
@@ -41,7 +41,7 @@ def test_the_genesis_file_alone_accepts_the_second_history():
     )
 
 
-def test_a_second_history_in_a_log_that_the_witnesses_have_never_seen():
+def test_a_fork_in_an_unused_log_fails_if_two_logs_are_required():
     """A witness cosigns any first checkpoint of a log that it knows."""
     case, key = CASES["second history without cosignatures"], key_of("idle log")
     proof = WitnessProof.parse(case.proof.encode())
@@ -56,7 +56,7 @@ def test_a_second_history_in_a_log_that_the_witnesses_have_never_seen():
         earliest_by_log([in_one_log, in_one_log], logs_min=2)
 
 
-def test_a_failure_without_a_policy_also_names_the_part():
+def test_a_failure_without_a_policy_also_names_the_invalid_part():
     case = CASES["bad validator signatures with genesis"]
     with pytest.raises(Refused, match=r"receipt\.invalid: the header is wrong"):
         verify_receipt(case.receipt, case.genesis)

@@ -33,7 +33,7 @@ def world() -> ContractHarness:
     return world
 
 
-def test_without_consent_the_verdict_is_deny_and_stands(world: ContractHarness) -> None:
+def test_a_request_without_consent_is_denied_and_logged(world: ContractHarness) -> None:
     decision = world.ask(SOUTH, records_=[R0, R1])
     (verdict,) = decision.verdicts
     assert verdict == access.Verdict(PETRA.id, PETRAS, [], 0, [R0, R1], False, "no-basis", None, [], 0)
@@ -42,7 +42,7 @@ def test_without_consent_the_verdict_is_deny_and_stands(world: ContractHarness) 
     assert (event.kind, event.subjects) == ("access.decided", [PETRA.id, SOUTH.id])
 
 
-def test_the_journey_of_the_issue(world: ContractHarness) -> None:
+def test_access_is_allowed_after_a_grant_and_denied_after_its_revocation(world: ContractHarness) -> None:
     assert not world.ask(SOUTH, records_=[R0]).verdicts[0].allow
     world.ok(PETRA, w.granting("c", SOUTH))
     (verdict,) = world.ask(SOUTH, records_=[R0]).verdicts
@@ -52,7 +52,7 @@ def test_the_journey_of_the_issue(world: ContractHarness) -> None:
     assert not world.ask(SOUTH, records_=[R0]).verdicts[0].allow
 
 
-def test_the_decision_is_in_state_and_is_the_result(world: ContractHarness) -> None:
+def test_the_decision_is_stored_in_state_and_returned_as_the_result(world: ContractHarness) -> None:
     transaction = world.sign(SOUTH, w.asking(records_=[R0]), w.asking(compartments=[PAULS]))
     outcome = world.block([transaction])
     leaf = codec.decode(outcome.leaves[0], ReceiptLeaf, 1 << 20)
@@ -64,7 +64,7 @@ def test_the_decision_is_in_state_and_is_the_result(world: ContractHarness) -> N
     assert decision.ephemeral == w.some("ephemeral", 32)
 
 
-def test_a_denial_fails_nobody_elses_verdict(world: ContractHarness) -> None:
+def test_a_denial_does_not_affect_the_other_verdicts(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", SOUTH))
     decision = world.ask(SOUTH, records_=[OTHER, R0, w.record_id("none"), R1, R0])
     assert [(v.patient, v.compartment, v.records, v.allow, v.basis) for v in decision.verdicts] == [
@@ -83,7 +83,7 @@ def test_a_denial_fails_nobody_elses_verdict(world: ContractHarness) -> None:
     assert (line.compartment, line.records, line.allow, line.basis) == (PETRAS, 2, True, "consent")
 
 
-def test_whole_compartments(world: ContractHarness) -> None:
+def test_a_request_for_compartments_gets_one_verdict_for_each(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", SOUTH))
     decision = world.ask(SOUTH, compartments=[PETRAS, w.some("none"), PETRAS])
     assert [(v.compartment, v.records, v.allow, v.basis) for v in decision.verdicts] == [
@@ -100,7 +100,7 @@ def test_records_of_an_unfinished_bundle_are_unknown(world: ContractHarness) -> 
     assert world.ask(SOUTH, records_=[w.record_id("early")]).verdicts[0].allow
 
 
-def test_a_practitioner_reads_with_the_employers_consent_and_not_the_reverse(world: ContractHarness) -> None:
+def test_a_consent_to_an_employer_covers_its_staff_but_not_the_reverse(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", SOUTH))
     decision = world.ask(DORA, records_=[R0])
     assert decision.verdicts[0].allow
@@ -116,19 +116,23 @@ def test_a_practitioner_reads_with_the_employers_consent_and_not_the_reverse(wor
     ("granted", "asked", "allow"),
     [("TREAT", "ETREAT", True), ("ETREAT", "TREAT", False), ("TREAT", "HRESCH", False)],
 )
-def test_purposes(world: ContractHarness, granted: str, asked: str, allow: bool) -> None:
+def test_a_consent_allows_only_the_purposes_that_it_covers(
+    world: ContractHarness, granted: str, asked: str, allow: bool
+) -> None:
     world.ok(PETRA, w.granting("c", SOUTH, purposes=[granted]))
     assert world.ask(SOUTH, records_=[R0], purpose=asked).verdicts[0].allow is allow
 
 
-def test_a_denial_by_the_patient_wins(world: ContractHarness) -> None:
+def test_a_patients_denial_of_a_practitioner_overrides_a_permit_for_the_employer(
+    world: ContractHarness,
+) -> None:
     world.ok(PETRA, w.granting("all", SOUTH), w.granting("not her", DORA, effect="deny"))
     (verdict,) = world.ask(DORA, records_=[R0]).verdicts
     assert (verdict.allow, verdict.basis, verdict.ground) == (False, "denied", w.some("consent/not her"))
     assert world.ask(SOUTH, records_=[R0]).verdicts[0].allow
 
 
-def test_the_consents_end_closes_the_window(world: ContractHarness) -> None:
+def test_the_release_window_ends_no_later_than_the_consent(world: ContractHarness) -> None:
     end = world.time_ms + 60_000
     world.ok(PETRA, w.granting("c", SOUTH, not_after=end))
     assert world.ask(SOUTH, records_=[R0]).verdicts[0].valid_until == end
@@ -136,7 +140,7 @@ def test_the_consents_end_closes_the_window(world: ContractHarness) -> None:
     assert not world.ask(SOUTH, records_=[R0]).verdicts[0].allow
 
 
-def test_what_is_refused(world: ContractHarness) -> None:
+def test_invalid_access_requests_are_rejected(world: ContractHarness) -> None:
     assert world.refused(SOUTH, w.asking(records_=[R0], purpose="treat")) == "consent.unknown_purpose"
     assert world.refused(SOUTH, w.asking()) == "access.nothing_named"
     assert world.refused(SOUTH, w.asking(records_=[R0], compartments=[PETRAS])) == "access.nothing_named"
@@ -147,7 +151,7 @@ def test_what_is_refused(world: ContractHarness) -> None:
     assert world.refused(SOUTH, body) == "codec.malformed"
 
 
-def test_a_suspended_patient_is_read_by_nobody(world: ContractHarness) -> None:
+def test_a_suspended_patients_records_cannot_be_read(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", SOUTH))
     decision = world.ask(SOUTH, records_=[R0])
     petra = identity.IDENTITIES.get(world.state, PETRA.id)
@@ -169,7 +173,7 @@ def test_revocations_run_before_requests_of_the_same_block(world: ContractHarnes
     assert not access.DECISIONS.decode(leaf.results[0]).verdicts[0].allow
 
 
-def test_a_denial_of_the_same_block_counts_too(world: ContractHarness) -> None:
+def test_a_denial_granted_in_the_same_block_applies(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", SOUTH))
     request = world.sign(SOUTH, w.asking(records_=[R0]))
     outcome = world.block([request, world.sign(PETRA, w.granting("d", SOUTH, effect="deny"))])
@@ -177,7 +181,7 @@ def test_a_denial_of_the_same_block_counts_too(world: ContractHarness) -> None:
     assert access.DECISIONS.decode(leaf.results[0]).verdicts[0].basis == "denied"
 
 
-def test_a_record_of_several_classes_takes_a_permit_for_each(world: ContractHarness) -> None:
+def test_a_record_in_several_categories_needs_a_permit_for_each(world: ContractHarness) -> None:
     psychiatry, hiv = w.compartment_of(PETRA, PSYCHIATRY), w.compartment_of(PETRA, HIV)
     both = w.record_id("both")
     world.ok(NORTH, w.anchoring("both", PETRA, bundle="s", classes=(PSYCHIATRY, HIV)))
@@ -201,7 +205,9 @@ def test_a_record_of_several_classes_takes_a_permit_for_each(world: ContractHarn
     assert access.still_stands(world.state, decision, verdict, world.time_ms) == "access.not_allowed"
 
 
-def test_a_decision_that_no_result_holds_is_refused_and_not_a_fault(world: ContractHarness) -> None:
+def test_a_decision_too_large_for_a_result_is_rejected_without_a_contract_fault(
+    world: ContractHarness,
+) -> None:
     patients = _many_patients(world, access.COMPARTMENTS_PER_REQUEST_MAX)
     further = [w.some(f"further/{i}") for i in range(32)]
     for patient in patients:
@@ -258,7 +264,7 @@ def test_the_largest_decision_fits_a_result_and_its_events(world: ContractHarnes
     assert len(codec.encode(worst)) <= RESULT_BYTES_MAX
 
 
-def test_records_of_too_many_compartments(world: ContractHarness) -> None:
+def test_a_request_that_spans_too_many_compartments_is_rejected(world: ContractHarness) -> None:
     patients = _many_patients(world, access.COMPARTMENTS_PER_REQUEST_MAX + 1)
     named = [w.record_id(f"{patient.name}/0") for patient in patients]
     assert world.refused(SOUTH, w.asking(records_=named)) == "access.too_many_compartments"
@@ -278,7 +284,7 @@ def allowed(world: ContractHarness) -> tuple[ContractHarness, access.Decision, a
 Allowed = tuple[ContractHarness, access.Decision, access.Verdict]
 
 
-def test_an_allow_stands_within_its_window(allowed: Allowed) -> None:
+def test_an_allow_is_valid_within_its_release_window(allowed: Allowed) -> None:
     world, decision, verdict = allowed
 
     def at(time_ms: int) -> str | None:
@@ -290,7 +296,7 @@ def test_an_allow_stands_within_its_window(allowed: Allowed) -> None:
     assert at(decision.time_ms - 1) == "access.window_closed"
 
 
-def test_a_denial_and_a_strange_verdict_open_nothing(allowed: Allowed) -> None:
+def test_a_denial_or_a_verdict_outside_the_decision_releases_nothing(allowed: Allowed) -> None:
     world, decision, verdict = allowed
     wider = msgspec.structs.replace(verdict, records=None)
     assert access.still_stands(world.state, decision, wider, world.time_ms) == "access.not_allowed"
@@ -298,7 +304,7 @@ def test_a_denial_and_a_strange_verdict_open_nothing(allowed: Allowed) -> None:
     assert access.still_stands(world.state, denied, denied.verdicts[0], world.time_ms) == "access.not_allowed"
 
 
-def test_a_revocation_after_the_decision_stops_it_though_another_consent_remains(allowed: Allowed) -> None:
+def test_a_later_revocation_stops_the_release_even_if_another_consent_remains(allowed: Allowed) -> None:
     world, decision, verdict = allowed
     world.ok(PETRA, w.revoking("c"))
     assert access.still_stands(world.state, decision, verdict, world.time_ms) == "access.consent_ended"
@@ -306,13 +312,13 @@ def test_a_revocation_after_the_decision_stops_it_though_another_consent_remains
     assert access.still_stands(world.state, again, again.verdicts[0], world.time_ms) is None
 
 
-def test_a_later_denial_stops_it(allowed: Allowed) -> None:
+def test_a_later_denial_stops_the_release(allowed: Allowed) -> None:
     world, decision, verdict = allowed
     world.ok(PETRA, w.granting("d", DORA, effect="deny"))
     assert access.still_stands(world.state, decision, verdict, world.time_ms) == "access.not_allowed"
 
 
-def test_a_suspension_a_rotated_key_and_an_ended_epoch_stop_it(allowed: Allowed) -> None:
+def test_a_suspension_a_rotated_key_or_an_ended_epoch_stops_the_release(allowed: Allowed) -> None:
     world, decision, verdict = allowed
     second = w.actor("dora's second")
     digest = identity.addition_digest(chain_id=world.chain_id, identity=DORA.id, key=second.key.public)
@@ -332,7 +338,7 @@ def test_a_suspension_a_rotated_key_and_an_ended_epoch_stop_it(allowed: Allowed)
     assert now() == "identity.key_not_authorised"
 
 
-def test_a_verdict_opens_the_records_it_names(allowed: Allowed) -> None:
+def test_a_verdict_covers_the_records_that_it_names(allowed: Allowed) -> None:
     world, _, verdict = allowed
     first, second, other = (records.visible_record(world.state, r) for r in (R0, R1, OTHER))
     assert first is not None

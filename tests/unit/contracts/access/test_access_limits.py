@@ -36,7 +36,7 @@ def consent_to(
     return GrantConsent(some(f"consent/{label}"), patient.id, [rule], obligations)
 
 
-def test_more_conditions_than_a_verdict_has_room_for_are_refused_by_name(world: ContractHarness) -> None:
+def test_too_many_conditions_for_a_verdict_are_rejected_with_a_specific_error(world: ContractHarness) -> None:
     fill = decision.OBLIGATIONS_MAX // CONSENTS_PER_GRANTEE_MAX
     for team in TEAMS[:fill]:
         grants = [consent_to(team, i, conditional=True) for i in range(CONSENTS_PER_GRANTEE_MAX)]
@@ -48,7 +48,7 @@ def test_more_conditions_than_a_verdict_has_room_for_are_refused_by_name(world: 
     assert world.refused(DORA, asked) == "access.too_many_conditions"
 
 
-def test_a_request_weighs_a_bounded_number_of_consents(
+def test_a_request_evaluates_a_bounded_number_of_consents(
     world: ContractHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for patient in (PETRA, PAUL):
@@ -60,7 +60,7 @@ def test_a_request_weighs_a_bounded_number_of_consents(
     assert world.refused(DORA, w.asking(compartments=both)) == "access.too_many_consents"
 
 
-def test_the_bound_is_of_all_requests_of_a_transaction(
+def test_the_consent_limit_applies_across_all_requests_of_a_transaction(
     world: ContractHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world.ok(PETRA, *(consent_to(TEAMS[0], number) for number in range(10)))
@@ -71,7 +71,7 @@ def test_the_bound_is_of_all_requests_of_a_transaction(
     world.ok(DORA, asked)
 
 
-def test_what_is_asked_of_one_compartment_twice_is_weighed_once(
+def test_a_compartment_that_is_requested_twice_is_evaluated_once(
     world: ContractHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(decision, "CONSENTS_WEIGHED_MAX", 3)
@@ -86,7 +86,7 @@ def test_what_is_asked_of_one_compartment_twice_is_weighed_once(
     assert [verdict.allow for verdict in world.ask(DORA, records_=named).verdicts] == [True] * 4
 
 
-def test_all_consents_that_one_reader_can_have_are_weighed_for_a_record_of_every_class() -> None:
+def test_a_readers_maximum_consents_can_be_evaluated_for_a_record_in_every_category() -> None:
     """So what is refused as too many can always be asked for in parts."""
     parties = teams.TEAMS_PER_MEMBER_MAX + 3  # the reader, its employer, and everybody
     assert parties * CONSENTS_PER_GRANTEE_MAX * len(CLASSES) <= decision.CONSENTS_WEIGHED_MAX

@@ -24,7 +24,7 @@ def world() -> ContractHarness:
     return ContractHarness().populate()
 
 
-def test_a_grant_is_kept_and_told(world: ContractHarness) -> None:
+def test_a_grant_is_stored_and_emits_an_event(world: ContractHarness) -> None:
     body = w.granting("c", SOUTH, purposes=["TREAT", "HPAYMT"], compartments=[w.compartment_of(PETRA)])
     world.ok(PETRA, body)
     kept = consent.CONSENTS.get(world.state, body.consent)
@@ -46,7 +46,7 @@ def test_a_grant_is_kept_and_told(world: ContractHarness) -> None:
     assert codec.decode(event.data, consent.GrantConsent, 4_096) == body
 
 
-def test_a_revoked_consent_is_remembered_and_decides_nothing(world: ContractHarness) -> None:
+def test_a_revoked_consent_stays_in_state_but_has_no_effect(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", SOUTH), w.granting("d", SOUTH))
     world.ok(PETRA, w.revoking("c"))
     kept = consent.CONSENTS.get(world.state, w.some("consent/c"))
@@ -59,7 +59,7 @@ def test_a_revoked_consent_is_remembered_and_decides_nothing(world: ContractHarn
     assert world.refused(PETRA, w.revoking("c")) == "consent.already_revoked"
 
 
-def test_a_third_party_neither_grants_nor_revokes(world: ContractHarness) -> None:
+def test_a_third_party_cannot_grant_or_revoke_a_consent(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", SOUTH))
     # A manager, the grantee, another patient, a practitioner.
     for who in (NORTH, SOUTH, PAUL, DORA):
@@ -69,12 +69,12 @@ def test_a_third_party_neither_grants_nor_revokes(world: ContractHarness) -> Non
     assert world.refused(NORTH, w.granting("d", SOUTH), sender=PETRA.id) == "identity.key_not_authorised"
 
 
-def test_an_unknown_consent_removes_no_other(world: ContractHarness) -> None:
+def test_revoking_an_unknown_consent_removes_no_other_consent(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", SOUTH))
     assert world.refused(PETRA, w.revoking("unknown")) == "consent.unknown"
 
 
-def test_ids_are_used_once_even_after_revocation(world: ContractHarness) -> None:
+def test_a_consent_id_cannot_be_reused_even_after_revocation(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", SOUTH))
     assert world.refused(PAUL, w.granting("c", SOUTH, patient=PAUL)) == "consent.id_taken"
     world.ok(PETRA, w.revoking("c"))
@@ -92,13 +92,13 @@ def test_unknown_purposes_are_refused(world: ContractHarness, purpose: str) -> N
     assert world.refused(PETRA, body) == "consent.unknown_purpose"
 
 
-def test_compartments_are_the_patients_own(world: ContractHarness) -> None:
+def test_a_consent_can_name_only_the_patients_own_compartments(world: ContractHarness) -> None:
     for foreign in (w.compartment_of(PAUL), w.some("none")):
         body = w.granting("c", SOUTH, compartments=[w.compartment_of(PETRA), foreign])
         assert world.refused(PETRA, body) == "consent.foreign_compartment"
 
 
-def test_periods_are_half_open_and_not_over(world: ContractHarness) -> None:
+def test_a_period_must_be_non_empty_and_end_in_the_future(world: ContractHarness) -> None:
     later = world.time_ms + w.DAY_MS
     empty = w.granting("c", SOUTH, not_before=later, not_after=later)
     assert world.refused(PETRA, empty) == "consent.bad_period"
@@ -142,14 +142,18 @@ def test_current_consents_are_bounded_and_expired_ones_make_room(world: Contract
         {"depth": -1},
     ],
 )
-def test_bounds_of_the_body(world: ContractHarness, changes: dict[str, object]) -> None:
+def test_a_provision_beyond_its_field_limits_is_malformed(
+    world: ContractHarness, changes: dict[str, object]
+) -> None:
     body = w.granting("c", SOUTH)
     root = msgspec.structs.replace(body.provisions[0], **changes)
     assert world.refused(PETRA, msgspec.structs.replace(body, provisions=[root])) == "codec.malformed"
 
 
 @pytest.mark.parametrize("changes", [{"provisions": []}, {"patient": bytes(15)}, {"obligations": bytes(31)}])
-def test_bounds_of_the_consent(world: ContractHarness, changes: dict[str, object]) -> None:
+def test_a_consent_beyond_its_field_limits_is_malformed(
+    world: ContractHarness, changes: dict[str, object]
+) -> None:
     body = msgspec.structs.replace(w.granting("c", SOUTH), **changes)
     assert world.refused(PETRA, body) == "codec.malformed"
     many = msgspec.structs.replace(body, provisions=w.granting("c", SOUTH).provisions * 9)
@@ -178,7 +182,9 @@ def nested(*provisions: consent.Provision) -> consent.GrantConsent:
 
 
 @pytest.mark.parametrize("depths", [(1,), (0, 0), (0, 2, 1), (1, 0)])
-def test_a_consent_has_one_root_and_goes_down(world: ContractHarness, depths: tuple[int, ...]) -> None:
+def test_provisions_need_one_root_followed_by_increasing_depths(
+    world: ContractHarness, depths: tuple[int, ...]
+) -> None:
     body = nested(*(w.provision(SOUTH, depth=depth) for depth in depths))
     assert world.refused(PETRA, body) == "consent.bad_depths"
 
@@ -207,7 +213,7 @@ def test_the_deepest_provision_that_matches_wins(world: ContractHarness) -> None
     assert (verdict.basis, verdict.ground) == ("denied", w.some("consent/n"))
 
 
-def test_a_consent_to_everybody_is_found_once_for_all(world: ContractHarness) -> None:
+def test_a_consent_for_everyone_has_one_index_entry_that_serves_all_readers(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("all", None))
     assert [i for i, _ in consent.consents_between(world.state, PETRA.id, consent.EVERYBODY)] == [
         w.some("consent/all")
@@ -218,7 +224,7 @@ def test_a_consent_to_everybody_is_found_once_for_all(world: ContractHarness) ->
     assert not world.ask(DORA, compartments=[w.compartment_of(PETRA)]).verdicts[0].allow
 
 
-def test_a_permit_says_for_what(world: ContractHarness) -> None:
+def test_a_permit_must_name_a_purpose(world: ContractHarness) -> None:
     assert world.refused(PETRA, w.granting("c", SOUTH, purposes=None)) == "consent.purpose_missing"
     world.ok(PETRA, w.granting("c", SOUTH, purposes=None, effect="deny"))
     for purpose in ("TREAT", "HRESCH", "PATRQT"):
@@ -226,7 +232,7 @@ def test_a_permit_says_for_what(world: ContractHarness) -> None:
         assert verdict.basis == "denied"
 
 
-def test_conditions_stand_in_a_document_or_nowhere(world: ContractHarness) -> None:
+def test_conditional_provisions_and_a_conditions_digest_require_each_other(world: ContractHarness) -> None:
     hidden = w.provision(SOUTH, conditional=True)
     assert world.refused(PETRA, nested(hidden)) == "consent.conditions_incomplete"
     plain = msgspec.structs.replace(w.granting("c", SOUTH), obligations=bytes(32))
@@ -234,7 +240,7 @@ def test_conditions_stand_in_a_document_or_nowhere(world: ContractHarness) -> No
     world.ok(PETRA, msgspec.structs.replace(nested(hidden), obligations=bytes(32)))
 
 
-def test_what_conditions_leave_open_is_owed(world: ContractHarness) -> None:
+def test_a_conditional_consent_adds_an_obligation_to_the_verdict(world: ContractHarness) -> None:
     root, exception = w.provision(SOUTH), w.provision(SOUTH, depth=1, effect="deny", conditional=True)
     world.ok(PETRA, msgspec.structs.replace(nested(root, exception), obligations=b"o" * 32))
     decision = world.ask(DORA, compartments=[w.compartment_of(PETRA)])
@@ -250,7 +256,7 @@ def test_what_conditions_leave_open_is_owed(world: ContractHarness) -> None:
         assert not access.permits_record(world.state, decision, verdict, world.time_ms, facts, {})
 
 
-def test_a_source_is_a_record_of_the_patient(world: ContractHarness) -> None:
+def test_the_source_must_be_a_record_of_the_patient(world: ContractHarness) -> None:
     body = msgspec.structs.replace(w.granting("c", SOUTH), source=w.record_id("original"))
     assert world.refused(PETRA, body) == "consent.unknown_source"
     world.ok(SOUTH, w.anchoring("original", PAUL))
@@ -259,7 +265,7 @@ def test_a_source_is_a_record_of_the_patient(world: ContractHarness) -> None:
     world.ok(PETRA, msgspec.structs.replace(body, source=w.record_id("mine")))
 
 
-def test_actors_are_few(world: ContractHarness) -> None:
+def test_a_consent_with_too_many_actors_is_rejected(world: ContractHarness) -> None:
     many = msgspec.structs.replace(w.provision(SOUTH), actors=[SOUTH.id] * 9)
     assert world.refused(PETRA, nested(many)) == "codec.malformed"
     new = [w.actor(f"staff {number}") for number in range(9)]

@@ -72,7 +72,7 @@ def bases(world: ContractHarness) -> dict[str, str]:
     return {name: basis(world, *reader) for name, reader in READERS.items()}
 
 
-def test_one_institution_cannot_cause_a_death(world: ContractHarness) -> None:
+def test_one_institutions_attestation_does_not_put_a_death_into_effect(world: ContractHarness) -> None:
     before = bases(world)
     world.ok(NORTH, ATTEST)
     assert [(one.kind, one.subjects) for one in world.events] == [
@@ -113,7 +113,7 @@ def test_custodians_stop_serving_an_earlier_decision(world: ContractHarness) -> 
         assert access.still_stands(world.state, decision, verdict, effective_ms) == "access.window_closed"
 
 
-def test_representations_end(world: ContractHarness) -> None:
+def test_representations_end_when_the_death_takes_effect(world: ContractHarness) -> None:
     def capacities() -> list[str | None]:
         return [
             representation.capacity_of(world.state, one.id, PETRA.id, world.time_ms)
@@ -220,7 +220,7 @@ def test_a_reversal_stops_the_executors_open_decision(world: ContractHarness) ->
     )
 
 
-def test_a_denial_binds_the_executor(world: ContractHarness) -> None:
+def test_a_patients_denial_also_applies_to_the_executor(world: ContractHarness) -> None:
     world.ok(PETRA, death.NameExecutor(EXECUTOR.id, None, 30))
     world.ok(PETRA, w.granting("secret", None, effect="deny", purposes=None, compartments=[SENSITIVE]))
     die(world)
@@ -247,7 +247,7 @@ def test_an_account_claim_removes_an_executor_whom_the_old_key_named(world: Cont
     assert basis(world, EXECUTOR) == "deceased"
 
 
-def test_the_portal_listener_follows_the_same_rules(world: ContractHarness) -> None:
+def test_after_a_death_only_the_patient_and_the_executor_can_read_events(world: ContractHarness) -> None:
     def admitted() -> list[Actor]:
         return [
             one
@@ -260,7 +260,7 @@ def test_the_portal_listener_follows_the_same_rules(world: ContractHarness) -> N
     assert admitted() == [PETRA, EXECUTOR]
 
 
-def test_an_attestation_notifies_urgently_and_representatives_hear_nothing_after_the_death(
+def test_an_attestation_notifies_urgently_and_a_death_ends_notices_to_proxies(
     world: ContractHarness,
 ) -> None:
     world.ok(NORTH, ATTEST)
@@ -276,7 +276,7 @@ def test_an_attestation_notifies_urgently_and_representatives_hear_nothing_after
     assert recipients(completed, world.state, world.time_ms) == {PETRA.id: False}
 
 
-def test_an_ordinary_decision_reads_one_more_entry(world: ContractHarness) -> None:
+def test_the_death_check_adds_one_state_read_to_an_ordinary_decision(world: ContractHarness) -> None:
     attest_twice(world)
     state = Recording(world.state)
     gather(state, DORA.id, PETRA.id, world.time_ms)
@@ -284,5 +284,5 @@ def test_an_ordinary_decision_reads_one_more_entry(world: ContractHarness) -> No
     assert [key for key in state.read if key.startswith(prefixes)] == [vital_status.STATUSES.key(PETRA.id)]
 
 
-def test_earlier_versions_have_no_deaths() -> None:
+def test_earlier_protocol_versions_do_not_support_deaths() -> None:
     assert not [name for name in Registry(SHARED[5]).operations if name.startswith("death.")]

@@ -41,7 +41,7 @@ PURPOSES = ("TREAT", "BTG", "HPAYMT", "PWATRNY")
 DIGEST = b"D" * 32
 
 
-def test_the_table_is_the_file_in_the_order_of_the_design() -> None:
+def test_the_decision_table_matches_its_file_and_the_designed_row_order() -> None:
     rows = json.loads(TABLE.read_text())["rows"]
     assert [(r.condition, r.allow, r.basis) for r in decision.TABLE.rows] == [
         (r["condition"], r["allow"], r["basis"]) for r in rows
@@ -102,7 +102,7 @@ def facts_of(twin: Twin, reader: str) -> Facts:
     return Facts(
         patient=PETRA.id,
         reader=IDS[reader],
-        standing=not {*readers, "petra"} & twin.suspended,
+        is_in_good_standing=not {*readers, "petra"} & twin.suspended,
         erased="petra" in twin.erased,
         parties=(*(IDS[one] for one in readers), *member, EVERYBODY),
         consents=tuple((g.name, consent_of(g)) for g in twin._speaking(reader, "petra")),
@@ -219,7 +219,7 @@ def small_world() -> Twin:
 
 
 @pytest.mark.integration
-def test_every_consent_alone_and_with_every_flag() -> None:
+def test_single_consents_match_the_reference_under_every_flag_combination() -> None:
     """Each consent under each combination of everything else there is, asked with and without the record."""
     seen = set()
     chosen = [RULES[index] for index in range(0, len(RULES), 5)] + RULES[-12:]
@@ -246,7 +246,7 @@ def test_every_consent_alone_and_with_every_flag() -> None:
 
 
 @pytest.mark.integration
-def test_every_pair_of_consents() -> None:
+def test_every_pair_of_consents_matches_the_reference() -> None:
     """Of a third of all consents each with each; what is hidden is asked again with records of two types."""
     chosen = [RULES[index] for index in range(0, len(RULES), 6)] + RULES[-8:]
     for one, other in itertools.product(chosen, chosen):
@@ -258,7 +258,7 @@ def test_every_pair_of_consents() -> None:
             compare(twin, "dora", "Y")
 
 
-def test_every_single_consent_for_every_reader() -> None:
+def test_every_single_consent_matches_the_reference_for_every_reader() -> None:
     for one in RULES:
         for reader in ("dora", "south"):
             for member in (True, False):
@@ -285,7 +285,9 @@ trees = st.lists(
 
 
 @given(st.sampled_from(RULES), trees, st.sampled_from((None, "X", "Y")))
-def test_deep_consents(root: tuple[Rule, ...], below: list[Rule], record: str | None) -> None:
+def test_nested_consents_match_the_reference(
+    root: tuple[Rule, ...], below: list[Rule], record: str | None
+) -> None:
     twin = small_world()
     tree = (root[0], *sorted(below, key=lambda rule: rule.depth))
     twin.grants = [Grant(b"1" * 16, "petra", tree)]
@@ -293,14 +295,14 @@ def test_deep_consents(root: tuple[Rule, ...], below: list[Rule], record: str | 
 
 
 @pytest.mark.parametrize(("now", "allow"), [(NOW - 1, False), (NOW, True), (NOW + 4, True), (NOW + 5, False)])
-def test_periods_are_half_open(now: int, allow: bool) -> None:
+def test_a_consent_period_includes_its_start_and_excludes_its_end(now: int, allow: bool) -> None:
     twin = small_world()
     twin.grants = [Grant(b"1" * 16, "petra", (Rule("permit", NOW, NOW + 5),))]
     asked = decision.Question(facts_of(twin, "south"), GENERAL, True, "TREAT", now)
     assert decision.decide(asked).allow is allow
 
 
-def test_a_condition_that_nobody_can_open_counts_against_the_reader() -> None:
+def test_a_condition_that_cannot_be_decrypted_counts_against_the_reader() -> None:
     record = RecordFacts(NORTH.id, "X", ())
     for effect, allow in (("permit", False), ("deny", False)):
         twin = small_world()
@@ -323,7 +325,9 @@ def test_a_condition_that_nobody_can_open_counts_against_the_reader() -> None:
         ("late", "PWATRNY", True, False),
     ],
 )
-def test_the_patient_and_who_represents_one(reader: str, purpose: str, general: bool, allow: bool) -> None:
+def test_patients_and_current_guardians_read_on_the_representative_basis(
+    reader: str, purpose: str, general: bool, allow: bool
+) -> None:
     lease = {"guardian": NOW + 1, "late": NOW}.get(reader)
     facts = Facts(PETRA.id, PAUL.id, True, is_patient=reader == "patient", lease_ms=lease)
     ruling = decision.decide(decision.Question(facts, GENERAL, general, purpose, NOW))
@@ -352,7 +356,7 @@ requests = st.tuples(st.just("ask"), st.sampled_from(("dora", "south", "north"))
 
 
 @given(st.lists(st.one_of(grants, revocations, status, requests, requests), max_size=14))
-def test_histories_against_the_twin(steps: list[tuple]) -> None:
+def test_random_histories_match_the_reference(steps: list[tuple]) -> None:
     """Grants, revocations, suspensions and requests in any order."""
     world, twin = _SHARED.copy(), Twin(employer={"dora": "south"})
     for number, step in enumerate(steps):

@@ -31,7 +31,7 @@ def part(**changes: object) -> object:
     return care.passing_on(**{"compartments": [PLACE], **changes})  # type: ignore[arg-type]
 
 
-def test_a_part_is_passed_on_and_opens(world: ContractHarness) -> None:
+def test_a_delegated_subset_of_a_consent_allows_access(world: ContractHarness) -> None:
     assert not world.ask(DAN, compartments=[PLACE]).verdicts[0].allow
     world.ok(SOUTH, part(purposes=["ETREAT"]))  # type: ignore[arg-type]
     verdict = world.ask(DAN, compartments=[PLACE], purpose="BTG").verdicts[0]
@@ -49,29 +49,31 @@ def test_a_part_is_passed_on_and_opens(world: ContractHarness) -> None:
         ({"not_after": END + 1}, "delegation.longer"),
     ],
 )
-def test_never_wider_never_longer(world: ContractHarness, changes: dict[str, object], code: str) -> None:
+def test_a_delegation_cannot_be_wider_or_longer_than_its_parent(
+    world: ContractHarness, changes: dict[str, object], code: str
+) -> None:
     assert world.refused(SOUTH, part(**changes)) == code  # type: ignore[arg-type]
 
 
-def test_not_before_the_parent_begins(world: ContractHarness) -> None:
+def test_a_delegation_cannot_begin_before_its_parent(world: ContractHarness) -> None:
     later = w.granting("l", SOUTH, not_before=world.time_ms + 60_000, transferable=True)
     world.ok(PETRA, later)
     body = care.passing_on("l", not_before=world.time_ms)
     assert world.refused(SOUTH, body) == "delegation.longer"
 
 
-def test_only_the_grantee_itself_passes_on(world: ContractHarness) -> None:
+def test_only_the_grantee_itself_can_delegate(world: ContractHarness) -> None:
     for who in (NORTH, DORA, DAN, PETRA):
         assert world.refused(who, part()) == "delegation.not_the_grantee"  # type: ignore[arg-type]
 
 
-def test_depth_one(world: ContractHarness) -> None:
+def test_a_delegated_consent_cannot_be_delegated_again(world: ContractHarness) -> None:
     world.ok(SOUTH, part())  # type: ignore[arg-type]
     again = care.passing_on("passed", NORTH, label="again", compartments=[PLACE])
     assert world.refused(DAN, again) == "delegation.too_deep"
 
 
-def test_it_dies_with_its_parent_and_stays_dead_at_release(world: ContractHarness) -> None:
+def test_a_delegation_ends_with_its_parent_and_stops_pending_releases(world: ContractHarness) -> None:
     world.ok(SOUTH, part())  # type: ignore[arg-type]
     decision = world.ask(DAN, compartments=[PLACE])
     assert decision.verdicts[0].allow
@@ -82,7 +84,7 @@ def test_it_dies_with_its_parent_and_stays_dead_at_release(world: ContractHarnes
     assert world.refused(SOUTH, part(label="new")) == "delegation.parent_ended"  # type: ignore[arg-type]
 
 
-def test_it_sleeps_while_who_passed_it_on_is_suspended(world: ContractHarness) -> None:
+def test_a_delegation_allows_nothing_while_the_delegator_is_suspended(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("d", DORA, transferable=True))
     world.ok(DORA, care.passing_on("d"))
     assert world.ask(DAN, compartments=[PLACE]).verdicts[0].allow
@@ -93,14 +95,14 @@ def test_it_sleeps_while_who_passed_it_on_is_suspended(world: ContractHarness) -
 
 
 @pytest.mark.parametrize("by", [PETRA, SOUTH])
-def test_the_patient_and_who_passed_it_on_revoke_it(world: ContractHarness, by: w.Actor) -> None:
+def test_the_patient_or_the_delegator_can_revoke_a_delegation(world: ContractHarness, by: w.Actor) -> None:
     world.ok(SOUTH, part())  # type: ignore[arg-type]
     assert world.refused(DAN, w.revoking("passed")) == "consent.not_the_patient"
     world.ok(by, w.revoking("passed"))
     assert not world.ask(DAN, compartments=[PLACE]).verdicts[0].allow
 
 
-def test_what_may_not_be_passed_on(world: ContractHarness) -> None:
+def test_non_transferable_denying_or_nested_consents_cannot_be_delegated(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("fixed", SOUTH))
     world.ok(PETRA, w.granting("no", SOUTH, effect="deny", transferable=True))
     nested = msgspec.structs.replace(
@@ -114,7 +116,7 @@ def test_what_may_not_be_passed_on(world: ContractHarness) -> None:
     assert world.refused(SOUTH, care.passing_on("none")) == "consent.unknown"
 
 
-def test_hidden_conditions_hold_for_what_is_passed_on(world: ContractHarness) -> None:
+def test_a_delegation_inherits_the_encrypted_conditions(world: ContractHarness) -> None:
     hidden = msgspec.structs.replace(
         w.granting("h", SOUTH, transferable=True),
         provisions=[w.provision(SOUTH, conditional=True)],
@@ -129,7 +131,7 @@ def test_hidden_conditions_hold_for_what_is_passed_on(world: ContractHarness) ->
     assert owed == {b"o" * 32: [w.some("consent/h")]}
 
 
-def test_what_died_with_its_parent_takes_nobodys_place(world: ContractHarness) -> None:
+def test_delegations_of_a_revoked_parent_no_longer_count_towards_the_limit(world: ContractHarness) -> None:
     """Whoever may pass on must not be able to keep the patient from saying anything about the same actor."""
     for number in range(consent.CONSENTS_OF_OTHERS_MAX):
         world.ok(SOUTH, part(label=f"passed {number}"))  # type: ignore[arg-type]

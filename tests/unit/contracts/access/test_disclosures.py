@@ -127,7 +127,7 @@ def attest(*releases: AttestedRelease) -> AttestReleases:
 # --- the chain of lines ---------------------------------------------------------------------------------------------
 
 
-def test_every_verdict_release_and_consultation_is_a_numbered_line(world: ContractHarness) -> None:
+def test_every_verdict_release_and_consultation_is_a_numbered_log_entry(world: ContractHarness) -> None:
     told = Told(world)
     transaction, decision = told.ask(SOUTH, w.asking(records_=[R0, R1]))
     told.ok(NORTH, attest(releasing(transaction, decision)))
@@ -152,7 +152,7 @@ def test_every_verdict_release_and_consultation_is_a_numbered_line(world: Contra
     assert told.committed(PAUL) == (0, accounting.EMPTY_HEAD)
 
 
-def test_patients_have_chains_of_their_own(world: ContractHarness) -> None:
+def test_each_patient_has_a_separate_hash_chain(world: ContractHarness) -> None:
     told = Told(world)
     told.ask(SOUTH, w.asking(compartments=[PLACE, w.compartment_of(PAUL), w.some("none")]))
     told.ask(SOUTH, w.asking(compartments=[w.compartment_of(PAUL)]))
@@ -161,7 +161,7 @@ def test_patients_have_chains_of_their_own(world: ContractHarness) -> None:
         assert told.head(one) == told.committed(one)
 
 
-def test_several_requests_in_one_transaction_and_in_one_block(world: ContractHarness) -> None:
+def test_several_requests_in_one_transaction_or_block_are_all_logged(world: ContractHarness) -> None:
     told = Told(world)
     one = world.sign(SOUTH, w.asking(compartments=[PLACE]), w.asking(records_=[R0]))
     other = world.sign(DAN, w.asking(records_=[R1]))
@@ -171,14 +171,16 @@ def test_several_requests_in_one_transaction_and_in_one_block(world: ContractHar
     assert told.head(PETRA) == told.committed(PETRA)
 
 
-def test_a_refused_transaction_leaves_no_line(world: ContractHarness) -> None:
+def test_a_rejected_transaction_leaves_no_log_entry(world: ContractHarness) -> None:
     before = accounting.head_of(world.state, PETRA.id)
     assert world.refused(SOUTH, w.asking(records_=[R0]), w.asking()) == "access.nothing_named"
     assert accounting.head_of(world.state, PETRA.id) == before
 
 
 @pytest.mark.parametrize("change", ["drop", "swap", "edit", "add", "renumber"])
-def test_what_is_missing_changed_or_exchanged_leads_elsewhere(world: ContractHarness, change: str) -> None:
+def test_missing_changed_or_reordered_entries_give_a_different_chain_head(
+    world: ContractHarness, change: str
+) -> None:
     told = Told(world)
     for _ in range(3):
         told.ask(SOUTH, w.asking(records_=[R0]))
@@ -212,7 +214,7 @@ STEPS = st.one_of(
 
 @settings(max_examples=25, deadline=None)
 @given(st.lists(STEPS, max_size=12))
-def test_whatever_happens_the_events_lead_to_the_head(steps: list[tuple[Any, ...]]) -> None:
+def test_replaying_the_events_always_reproduces_the_chain_head(steps: list[tuple[Any, ...]]) -> None:
     """The twin is the list of events: each line once, numbered without a gap, for each patient on its own."""
     told = Told(copied(WITH_CONSENT))
     asked: list[tuple[bytes, access.Decision]] = []
@@ -234,14 +236,16 @@ def test_whatever_happens_the_events_lead_to_the_head(steps: list[tuple[Any, ...
         assert told.head(patient) == told.committed(patient)
 
 
-def test_other_events_make_no_lines(world: ContractHarness) -> None:
+def test_other_events_produce_no_log_entries(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("d", DORA))
     (event,) = world.events
     with pytest.raises(Exception, match=r"codec\.malformed"):
         accounting.lines_of(event)
 
 
-def test_who_asked_through_what_and_by_hand_or_not(world: ContractHarness) -> None:
+def test_a_log_entry_records_the_reader_the_application_and_the_automated_flag(
+    world: ContractHarness,
+) -> None:
     told = Told(world)
     body = msgspec.structs.replace(w.asking(records_=[R0]), application=APP.id, automated=True)
     _, decision = told.ask(DORA, body)
@@ -252,7 +256,7 @@ def test_who_asked_through_what_and_by_hand_or_not(world: ContractHarness) -> No
     assert (line.content.reader, line.content.institution) == (DORA.id, SOUTH.id)
 
 
-def test_an_application_that_is_not_the_readers_institutions_is_refused(world: ContractHarness) -> None:
+def test_an_application_of_another_institution_is_rejected(world: ContractHarness) -> None:
     body = msgspec.structs.replace(w.asking(records_=[R0]), application=APP.id)
     assert world.refused(DAN, body) == "access.bad_application"
     for other in (DORA.id, SOUTH.id, w.some("nobody")):
@@ -266,7 +270,7 @@ def test_an_application_that_is_not_the_readers_institutions_is_refused(world: C
     assert world.refused(PETRA, patients) == "access.bad_application"
 
 
-def test_an_emergency_summary_that_was_opened_without_a_quorum_is_a_line_too(world: ContractHarness) -> None:
+def test_opening_an_emergency_summary_without_a_quorum_is_logged(world: ContractHarness) -> None:
     summarising.switch_on(world)
     world.ok(SOUTH, summarising.setting_key(world))
     world.ok(PETRA, summarising.placing(world))
@@ -286,7 +290,7 @@ def test_an_emergency_summary_that_was_opened_without_a_quorum_is_a_line_too(wor
 # --- attesting ------------------------------------------------------------------------------------------------------
 
 
-def test_a_custodian_attests_and_says_it_again_without_effect(world: ContractHarness) -> None:
+def test_attesting_a_release_is_idempotent(world: ContractHarness) -> None:
     told = Told(world)
     transaction, decision = told.ask(SOUTH, w.asking(records_=[R0, R1]))
     told.ok(NORTH, attest(releasing(transaction, decision, 1)))
@@ -295,14 +299,14 @@ def test_a_custodian_attests_and_says_it_again_without_effect(world: ContractHar
     assert told.ok(NORTH, attest(releasing(transaction, decision, 1))) == []
     counts = [line.content.records for line in told.of(PETRA) if isinstance(line.content, Released)]
     assert counts == [1, 2]
-    place = disclosures.release_place(transaction, 0, 0, NORTH.id)
+    place = disclosures.release_key_parts(transaction, 0, 0, NORTH.id)
     entry = disclosures.RELEASES.get(world.state, *place)
     assert entry is not None
     assert (entry.records, entry.released_ms) == (2, decision.time_ms + 5)
     assert told.head(PETRA) == told.committed(PETRA)
 
 
-def test_each_custodian_of_a_sensitive_compartment_attests_its_own(world: ContractHarness) -> None:
+def test_each_custodian_of_a_sensitive_compartment_attests_its_own_releases(world: ContractHarness) -> None:
     secret = w.compartment_of(PETRA, PSYCHIATRY)
     told = Told(world)
     transaction, decision = told.ask(SOUTH, w.asking(compartments=[secret]))
@@ -313,7 +317,7 @@ def test_each_custodian_of_a_sensitive_compartment_attests_its_own(world: Contra
     assert world.refused(WEST, attest(releasing(transaction, decision))) == "disclosure.not_the_custodian"
 
 
-def test_what_may_not_be_attested(world: ContractHarness) -> None:
+def test_invalid_release_attestations_are_rejected(world: ContractHarness) -> None:
     told = Told(world)
     transaction, decision = told.ask(SOUTH, w.asking(records_=[R0, R1]))
     end = decision.verdicts[0].valid_until
@@ -351,7 +355,7 @@ def test_a_custodian_of_an_earlier_epoch_attests_what_it_still_releases(world: C
     )
 
 
-def test_a_full_attestation_is_one_small_operation(world: ContractHarness) -> None:
+def test_the_largest_release_attestation_fits_in_one_operation(world: ContractHarness) -> None:
     one = AttestedRelease(bytes(32), 255, 119, 65_535, 65_536, 2**62)
     full = attest(*[one] * disclosures.ATTESTATIONS_MAX)
     raw = codec.encode(full)
@@ -375,7 +379,7 @@ def problem(told: Told, found: Consultation, after_ms: int = 0) -> str | None:
     return disclosures.consultation_problem(told.world.state, found, told.world.time_ms + after_ms)
 
 
-def test_only_the_patient_a_representative_or_an_auditor_sees_it(world: ContractHarness) -> None:
+def test_only_the_patient_a_representative_or_an_auditor_sees_the_accounting(world: ContractHarness) -> None:
     told = Told(world)
     for stranger in (NORTH, SOUTH, WEST, DORA, DAN, PAUL):
         _, found = consult(told, stranger)
@@ -392,7 +396,7 @@ def test_only_the_patient_a_representative_or_an_auditor_sees_it(world: Contract
     assert told.head(PETRA) == told.committed(PETRA)
 
 
-def test_a_representative_while_the_lease_runs(world: ContractHarness) -> None:
+def test_a_representative_sees_the_accounting_only_during_the_appointment(world: ContractHarness) -> None:
     told = Told(world)
     care.with_guardians(world, PAUL)
     _, found = consult(told, PAUL)
@@ -405,7 +409,7 @@ def test_a_representative_while_the_lease_runs(world: ContractHarness) -> None:
     assert not consult(told, PAUL)[1].allow
 
 
-def test_an_auditor_with_a_credential_that_stands(world: ContractHarness) -> None:
+def test_an_auditor_sees_the_accounting_only_with_a_valid_credential(world: ContractHarness) -> None:
     told = Told(world)
     world.ok(WEST, care.licensing(world, DAN, "audit", "auditor"), care.licensing(world, DAN))
     audit, licence = w.some("credential/audit"), w.some("credential/licence")
@@ -420,7 +424,7 @@ def test_an_auditor_with_a_credential_that_stands(world: ContractHarness) -> Non
     assert not consult(told, DAN, audit)[1].allow
 
 
-def test_a_consultation_is_answered_for_minutes_and_to_a_key_that_stands(world: ContractHarness) -> None:
+def test_a_consultation_is_served_only_within_its_window_and_to_a_valid_key(world: ContractHarness) -> None:
     told = Told(world)
     _, found = consult(told, PETRA)
     last = disclosures.CONSULTATION_WINDOW_MS
@@ -434,7 +438,7 @@ def test_a_consultation_is_answered_for_minutes_and_to_a_key_that_stands(world: 
     assert problem(told, found) == "identity.key_not_authorised"
 
 
-def test_the_places_in_a_key_keep_their_widths() -> None:
-    place = disclosures.release_place(bytes(32), 258, 3, bytes(16))
+def test_the_parts_of_a_state_key_have_fixed_widths() -> None:
+    place = disclosures.release_key_parts(bytes(32), 258, 3, bytes(16))
     assert disclosures.RELEASES.key(*place)[33:37] == bytes((1, 2, 0, 3))
     assert records.epoch_bytes(1) == bytes((0, 1))

@@ -36,7 +36,7 @@ def ask(
     return world.ask(who, compartments=[compartment], purpose=purpose).verdicts[0]
 
 
-def test_the_glass_opens_for_emergencies_and_nothing_else(world: ContractHarness) -> None:
+def test_break_glass_allows_only_emergency_purposes(world: ContractHarness) -> None:
     assert ask(world).basis == "no-basis"
     world.ok(DORA, care.declaring(world))
     for purpose in ("ETREAT", "BTG", "ERTREAT"):
@@ -50,14 +50,14 @@ def test_the_glass_opens_for_emergencies_and_nothing_else(world: ContractHarness
     assert not ask(world, who=SOUTH).allow
 
 
-def test_it_opens_sensitive_classes_against_a_denial(world: ContractHarness) -> None:
+def test_break_glass_overrides_a_denial_even_for_sensitive_categories(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("no", None, purposes=None, effect="deny"))
     assert ask(world, compartment=SENSITIVE).basis == "denied"
     world.ok(DORA, care.declaring(world))
     assert ask(world, compartment=SENSITIVE).basis == "break-glass"
 
 
-def test_it_ends_by_itself_and_is_closed_early(world: ContractHarness) -> None:
+def test_an_emergency_expires_automatically_and_can_be_closed_early(world: ContractHarness) -> None:
     world.ok(DORA, care.declaring(world))
     verdict = ask(world)
     assert verdict.valid_until == world.time_ms + access.RELEASE_WINDOW_MS
@@ -73,7 +73,7 @@ def test_it_ends_by_itself_and_is_closed_early(world: ContractHarness) -> None:
     assert world.refused(SOUTH, emergency.Close(care.glass("second"))) == "emergency.over"
 
 
-def test_the_patients_emergency_denial_comes_first(world: ContractHarness) -> None:
+def test_the_patients_emergency_denial_overrides_break_glass(world: ContractHarness) -> None:
     world.ok(DORA, care.declaring(world))
     world.ok(PETRA, w.granting("c", SOUTH))
     world.ok(PETRA, preferences.Preferences(emergency_deny=True, opt_out=False))
@@ -83,7 +83,7 @@ def test_the_patients_emergency_denial_comes_first(world: ContractHarness) -> No
     assert ask(world).basis == "break-glass"
 
 
-def test_the_licence_is_from_another_than_the_employer(world: ContractHarness) -> None:
+def test_the_licence_must_not_come_from_the_employer(world: ContractHarness) -> None:
     body = care.declaring(
         world,
         "dan",
@@ -99,14 +99,14 @@ def test_the_licence_is_from_another_than_the_employer(world: ContractHarness) -
     assert world.refused(WEST, care.licensing(world, nurse, "n")) == "credential.own_employee"
 
 
-def test_another_persons_or_kind_of_credential_opens_nothing(world: ContractHarness) -> None:
+def test_another_persons_credential_or_the_wrong_kind_is_rejected(world: ContractHarness) -> None:
     world.ok(WEST, care.licensing(world, DAN, "dan's"), care.licensing(world, DORA, "program", "part2"))
     for credential in ("dan's", "program", "none"):
         body = care.declaring(world, credential=credential)
         assert world.refused(DORA, body) == "credential.unknown"
 
 
-def test_a_revoked_licence_stops_what_was_decided(world: ContractHarness) -> None:
+def test_a_revoked_licence_stops_the_release_of_an_earlier_decision(world: ContractHarness) -> None:
     world.ok(DORA, care.declaring(world))
     decision = world.ask(DORA, compartments=[PLACE], purpose="BTG")
     assert access.still_stands(world.state, decision, decision.verdicts[0], world.time_ms) is None
@@ -117,7 +117,7 @@ def test_a_revoked_licence_stops_what_was_decided(world: ContractHarness) -> Non
     assert world.refused(DORA, care.declaring(world, "again")) == "credential.revoked"
 
 
-def test_an_expired_licence_and_a_suspended_issuer(world: ContractHarness) -> None:
+def test_an_expired_licence_or_a_suspended_issuer_prevents_break_glass(world: ContractHarness) -> None:
     short = msgspec.structs.replace(care.licensing(world, DORA, "short"), not_after=world.time_ms + 5_000)
     world.ok(WEST, short)
     world.time_ms += 10_000
@@ -130,7 +130,9 @@ def test_an_expired_licence_and_a_suspended_issuer(world: ContractHarness) -> No
     assert world.refused(DORA, care.declaring(world)) == "credential.issuer_not_accredited"
 
 
-def test_the_second_person_is_another_practitioner_and_signed_this(world: ContractHarness) -> None:
+def test_the_co_signer_must_be_another_practitioner_who_signed_this_declaration(
+    world: ContractHarness,
+) -> None:
     assert world.refused(DORA, care.declaring(world, second=None)) == "attestation.missing"
     for second in (DORA, NORTH, PETRA):
         body = care.declaring(world, second=second)
@@ -142,7 +144,7 @@ def test_the_second_person_is_another_practitioner_and_signed_this(world: Contra
     assert world.refused(DAN, care.declaring(world)) in ("attestation.bad_signature", "credential.unknown")
 
 
-def test_an_employer_with_sessions_for_both_breaks_no_glass(world: ContractHarness) -> None:
+def test_an_employer_cannot_break_glass_with_session_keys_for_both_signers(world: ContractHarness) -> None:
     """Session keys are the employer's word: it opens them for all of its staff, at any time."""
     colleague = w.actor("colleague")
     world.ok(SOUTH, world.enrolment(colleague, SOUTH, "practitioner"))
@@ -172,7 +174,7 @@ def test_an_employer_with_sessions_for_both_breaks_no_glass(world: ContractHarne
     assert codec.decode(leaf.results[0], access.Decision, 1 << 16).verdicts[0].basis == "break-glass"
 
 
-def test_no_session_key_is_bound_to_a_licence(world: ContractHarness) -> None:
+def test_a_session_key_cannot_be_bound_to_a_licence(world: ContractHarness) -> None:
     shift = w.actor("a shift")
     world.ok(SOUTH, care.beginning_session(world, shift))
     assert world.refused(WEST, care.licensing(world, DORA, "s", holder=shift)) == "credential.bad_holder"
@@ -186,7 +188,7 @@ def test_no_session_key_is_bound_to_a_licence(world: ContractHarness) -> None:
     assert world.refused(DORA, care.declaring(world, credential="plain")) == "credential.key_not_bound"
 
 
-def test_the_issuer_employs_neither_of_the_two(world: ContractHarness) -> None:
+def test_the_licence_issuer_must_not_employ_either_signer(world: ContractHarness) -> None:
     """North employs Dan: what it says of Dora is not the word of somebody outside."""
     known = identity.IDENTITIES.get(world.state, NORTH.id)
     assert known is not None
@@ -198,7 +200,7 @@ def test_the_issuer_employs_neither_of_the_two(world: ContractHarness) -> None:
     assert world.refused(DORA, body) == "credential.issuer_not_independent"
 
 
-def test_the_second_has_a_licence_that_stands(world: ContractHarness) -> None:
+def test_the_co_signer_needs_a_valid_licence(world: ContractHarness) -> None:
     assert world.refused(DORA, care.declaring(world, second_credential="licence")) == "credential.unknown"
     missing = msgspec.structs.replace(care.declaring(world, second=None), second_credential=None)
     signed = w.attested(world, DORA, missing, "second", DAN)
@@ -207,7 +209,7 @@ def test_the_second_has_a_licence_that_stands(world: ContractHarness) -> None:
     assert world.refused(DORA, care.declaring(world)) == "credential.revoked"
 
 
-def test_who_owes_reviews_is_found_from_one_entry(world: ContractHarness) -> None:
+def test_one_state_entry_lists_the_institutions_with_outstanding_reviews(world: ContractHarness) -> None:
     assert emergency.institutions_owing(world.state) == []
     for label in ("a", "b"):
         world.ok(DORA, care.declaring(world, label))
@@ -218,7 +220,7 @@ def test_who_owes_reviews_is_found_from_one_entry(world: ContractHarness) -> Non
     assert emergency.institutions_owing(world.state) == []
 
 
-def test_a_network_may_do_without_a_second_person(world: ContractHarness) -> None:
+def test_a_network_can_waive_the_co_signer(world: ContractHarness) -> None:
     lax = msgspec.structs.replace(settings.DEFAULTS, second_person=False)
     world.state.values[settings.SETTINGS.key()] = codec.encode(lax)
     world.ok(DORA, care.declaring(world, second=None))
@@ -226,7 +228,7 @@ def test_a_network_may_do_without_a_second_person(world: ContractHarness) -> Non
     assert world.refused(DORA, care.declaring(world, "b", second=DORA)) == "attestation.not_independent"
 
 
-def test_the_patient_is_told_and_of_what_is_sensitive_no_proxy(world: ContractHarness) -> None:
+def test_the_patient_is_notified_but_proxies_learn_of_no_sensitive_access(world: ContractHarness) -> None:
     care.with_guardians(world, PAUL)
     world.ok(DORA, care.declaring(world))
     (told,) = world.events
@@ -242,7 +244,7 @@ def test_the_patient_is_told_and_of_what_is_sensitive_no_proxy(world: ContractHa
     assert notice.subjects == [PETRA.id]
 
 
-def test_reviews_are_owed_counted_and_done_by_others(world: ContractHarness) -> None:
+def test_reviews_are_queued_counted_and_done_by_another_institution(world: ContractHarness) -> None:
     world.ok(DORA, care.declaring(world))
     due = world.time_ms + settings.DEFAULTS.review_ms
     owed = emergency.REVIEWS.get(world.state, SOUTH.id)
@@ -260,7 +262,7 @@ def test_reviews_are_owed_counted_and_done_by_others(world: ContractHarness) -> 
     assert world.refused(WEST, review) == "emergency.reviewed_already"
 
 
-def test_an_overdue_review_is_visible_and_may_come_late(world: ContractHarness) -> None:
+def test_an_overdue_review_can_be_reported_once_and_completed_late(world: ContractHarness) -> None:
     world.ok(DORA, care.declaring(world))
     report = emergency.ReportOverdue(care.glass())
     assert world.refused(PETRA, report) == "emergency.not_overdue"
@@ -276,7 +278,7 @@ def test_an_overdue_review_is_visible_and_may_come_late(world: ContractHarness) 
     assert world.refused(PETRA, report) == "emergency.not_overdue"
 
 
-def test_too_many_of_one_clinician_raise_an_alarm(world: ContractHarness) -> None:
+def test_too_many_emergencies_by_one_clinician_raise_an_alarm(world: ContractHarness) -> None:
     kinds = []
     for number in range(5):
         world.ok(DORA, care.declaring(world, str(number), patient=(PETRA, PAUL)[number % 2]))
@@ -288,7 +290,7 @@ def test_too_many_of_one_clinician_raise_an_alarm(world: ContractHarness) -> Non
     assert [event.kind for event in world.events] == ["emergency.declared"]
 
 
-def test_a_hospital_that_never_reviews_may_still_save_lives(world: ContractHarness) -> None:
+def test_a_review_backlog_does_not_block_new_emergencies(world: ContractHarness) -> None:
     full = emergency.Reviews([emergency.OpenReview(bytes(16), 1)] * emergency.OPEN_REVIEWS_MAX, 0, 0)
     world.state.values[emergency.REVIEWS.key(SOUTH.id)] = codec.encode(full)
     world.ok(DORA, care.declaring(world))
@@ -298,7 +300,7 @@ def test_a_hospital_that_never_reviews_may_still_save_lives(world: ContractHarne
     assert owed.open[-1].glass == care.glass()
 
 
-def test_few_emergencies_at_a_time(world: ContractHarness) -> None:
+def test_active_emergencies_per_clinician_and_patient_are_limited(world: ContractHarness) -> None:
     for number in range(emergency.GLASSES_PER_PAIR_MAX):
         world.ok(DORA, care.declaring(world, str(number)))
     assert world.refused(DORA, care.declaring(world, "more")) == "emergency.too_many"

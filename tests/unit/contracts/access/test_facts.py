@@ -29,7 +29,7 @@ def facts(world: ContractHarness, who: w.Actor = DORA) -> Facts:
     return gather(world.state, who.id, PETRA.id, world.time_ms)
 
 
-def test_a_reader_is_known_under_several_names(world: ContractHarness) -> None:
+def test_a_readers_parties_include_its_employer_its_teams_and_everybody(world: ContractHarness) -> None:
     world.ok(SOUTH, care.forming(), teams.AdmitMember(care.TEAM, DORA.id))
     assert facts(world).parties == (DORA.id, SOUTH.id, care.TEAM, EVERYBODY)
     assert facts(world, SOUTH).parties == (SOUTH.id, EVERYBODY)
@@ -38,7 +38,7 @@ def test_a_reader_is_known_under_several_names(world: ContractHarness) -> None:
     assert facts(world, PETRA).parties == ()
 
 
-def test_consents_are_gathered_once_each_and_only_while_they_stand(world: ContractHarness) -> None:
+def test_consents_are_gathered_once_each_and_only_while_in_force(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("a", DORA), w.granting("b", SOUTH, transferable=True), w.granting("c", None))
     world.ok(SOUTH, care.passing_on("b", DORA))
     names = [w.some(f"consent/{name}") for name in ("a", "passed", "b", "c")]
@@ -47,7 +47,7 @@ def test_consents_are_gathered_once_each_and_only_while_they_stand(world: Contra
     assert [identifier for identifier, _ in facts(world).consents] == [names[0], names[3]]
 
 
-def test_the_rest_that_may_matter(world: ContractHarness) -> None:
+def test_facts_include_mandates_emergencies_relationships_and_preferences(world: ContractHarness) -> None:
     world.ok(SOUTH, care.attesting(world))
     world.ok(WEST, care.mandating(world))
     world.ok(DORA, care.declaring(world))
@@ -60,15 +60,15 @@ def test_the_rest_that_may_matter(world: ContractHarness) -> None:
     assert facts(world).glasses == ()
 
 
-def test_who_does_not_stand(world: ContractHarness) -> None:
-    assert facts(world).standing
-    assert not gather(world.state, DORA.id, NOBODY.id, 0).standing
+def test_an_unknown_or_suspended_party_is_not_in_good_standing(world: ContractHarness) -> None:
+    assert facts(world).is_in_good_standing
+    assert not gather(world.state, DORA.id, NOBODY.id, 0).is_in_good_standing
     assert gather(world.state, NOBODY.id, PETRA.id, 0) == Facts(PETRA.id, NOBODY.id, False)
     world.ok(SOUTH, identity.Suspend(DORA.id))
-    assert not facts(world).standing
+    assert not facts(world).is_in_good_standing
 
 
-def test_patients_and_guardians(world: ContractHarness) -> None:
+def test_facts_identify_the_patient_and_a_current_guardian(world: ContractHarness) -> None:
     assert facts(world, PETRA).is_patient
     assert facts(world, PAUL).lease_ms is None
     care.with_guardians(world, PAUL)

@@ -29,7 +29,7 @@ def ask(
     return world.ask(who, compartments=[place], purpose=purpose).verdicts[0]
 
 
-def test_a_mandate_opens_to_its_reader_for_its_purpose(world: ContractHarness) -> None:
+def test_a_mandate_allows_only_its_reader_and_its_purpose(world: ContractHarness) -> None:
     world.ok(WEST, care.mandating(world))
     assert world.events[0].subjects == [PETRA.id, WEST.id, SOUTH.id, NORTH.id]
     for who in (SOUTH, DORA):
@@ -47,7 +47,7 @@ def test_a_mandate_may_name_compartments(world: ContractHarness) -> None:
     assert ask(world, place=w.compartment_of(PETRA, 1)).allow
 
 
-def test_it_ends_and_is_withdrawn(world: ContractHarness) -> None:
+def test_a_mandate_expires_and_can_be_withdrawn(world: ContractHarness) -> None:
     world.ok(WEST, care.mandating(world, lasts_ms=60_000))
     assert ask(world).valid_until == world.time_ms + 58_000
     world.time_ms += 60_000
@@ -61,7 +61,7 @@ def test_it_ends_and_is_withdrawn(world: ContractHarness) -> None:
     assert world.refused(WEST, withdrawal) == "mandate.withdrawn_already"
 
 
-def test_it_is_worth_as_much_as_its_issuer(world: ContractHarness) -> None:
+def test_a_mandate_applies_only_while_its_issuer_is_an_active_authority(world: ContractHarness) -> None:
     """A suspended authority could not even withdraw what it ordered, and nobody else may."""
     world.ok(WEST, care.mandating(world))
     asked = world.ask(SOUTH, compartments=[PLACE], purpose="HLEGAL")
@@ -76,7 +76,9 @@ def test_it_is_worth_as_much_as_its_issuer(world: ContractHarness) -> None:
     assert not ask(world).allow
 
 
-def test_who_countersigns_is_neither_issuer_nor_reader_nor_a_person(world: ContractHarness) -> None:
+def test_the_countersigner_must_be_an_institution_other_than_issuer_and_reader(
+    world: ContractHarness,
+) -> None:
     assert world.refused(WEST, care.mandating(world, countersigner=None)) == "attestation.missing"
     for signer in (WEST, SOUTH, DAN, PAUL):
         body = care.mandating(world, countersigner=signer)
@@ -86,12 +88,12 @@ def test_who_countersigns_is_neither_issuer_nor_reader_nor_a_person(world: Contr
     assert world.refused(WEST, body) == "attestation.not_independent"
 
 
-def test_only_an_authority_issues(world: ContractHarness) -> None:
+def test_only_an_authority_can_issue_a_mandate(world: ContractHarness) -> None:
     for who in (NORTH, SOUTH, DORA):
         assert world.refused(who, care.mandating(world)) == "identity.role_missing"
 
 
-def test_what_is_refused(world: ContractHarness) -> None:
+def test_invalid_mandates_are_rejected(world: ContractHarness) -> None:
     assert world.refused(WEST, care.mandating(world, purposes=["X"])) == "consent.unknown_purpose"
     foreign = care.mandating(world, compartments=[w.compartment_of(PAUL)])
     assert world.refused(WEST, foreign) == "consent.foreign_compartment"

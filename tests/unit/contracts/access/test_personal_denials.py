@@ -36,14 +36,14 @@ def test_a_denial_holds_for_the_named_person_until_it_is_revoked(world):
 
 
 @pytest.mark.parametrize("party", [SOUTH, None])
-def test_a_denial_of_an_institution_or_of_everybody_does_not_hold(world, party):
+def test_a_denial_of_an_institution_or_everybody_is_not_a_personal_denial(world, party):
     denial = w.provision(party, purposes=None, effect="deny")
     exception = w.provision(DORA, depth=1, compartments=[GENERAL])
     world.ok(PETRA, consent.GrantConsent(w.some("no"), PETRA.id, [denial, exception]))
     assert not denied(world)
 
 
-def test_a_denial_keeps_its_compartments_purposes_and_period(world):
+def test_a_denial_applies_only_to_its_compartments_purposes_and_period(world):
     start_ms = world.time_ms + care.HOUR_MS
     world.ok(PETRA, w.granting("no", DORA, effect="deny", compartments=[GENERAL], not_before=start_ms))
     assert not denied(world)

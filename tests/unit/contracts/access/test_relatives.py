@@ -61,7 +61,7 @@ def test_a_grantee_cannot_pass_a_consent_on_to_a_relative(world: ContractHarness
     assert world.refused(SOUTH, passing) == "consent.unknown_grantee"
 
 
-def test_a_delegate_cannot_let_itself_read(world: ContractHarness) -> None:
+def test_a_delegate_cannot_grant_a_consent_to_itself(world: ContractHarness) -> None:
     world.ok(PETRA, care.appointing(PAUL, capacity="delegate"))
     own = w.granting("own", PAUL, compartments=[GENERAL], not_after=world.time_ms + w.DAY_MS)
     assert world.refused(PAUL, own) == "consent.relative_not_allowed"
@@ -69,7 +69,7 @@ def test_a_delegate_cannot_let_itself_read(world: ContractHarness) -> None:
 
 @pytest.mark.parametrize("reader", [SISTER, care.GUEST], ids=["relative", "link"])
 @pytest.mark.parametrize("ending", ["dismissed", "blocked"])
-def test_what_a_guardian_shares_ends_with_the_guardianship(
+def test_access_granted_by_a_guardian_ends_with_the_guardianship(
     world: ContractHarness, reader: Actor, ending: str
 ) -> None:
     care.with_guardians(world, PAUL).ok(PAUL, care.inviting(world, patient=PAUL))

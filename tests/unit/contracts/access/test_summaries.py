@@ -30,7 +30,7 @@ def told(world: ContractHarness) -> summaries.SummaryOpened:
     return codec.decode(event.data, summaries.SummaryOpened, 512)
 
 
-def test_an_opening_is_told_and_owed_a_review(world: ContractHarness) -> None:
+def test_a_reported_opening_emits_an_event_and_requires_a_review(world: ContractHarness) -> None:
     body = s.reporting(world)
     world.ok(SOUTH, body)
     opened = told(world)
@@ -47,7 +47,7 @@ def test_an_opening_is_told_and_owed_a_review(world: ContractHarness) -> None:
     assert emergency.institutions_owing(world.state) == []
 
 
-def test_entries_come_in_their_order_and_none_is_left_out(world: ContractHarness) -> None:
+def test_entries_must_be_reported_in_order_and_without_gaps(world: ContractHarness) -> None:
     first = s.opening(world)
     second = s.opening(world, sequence=2, previous=first.hash)
     third = s.opening(world, sequence=3, previous=second.hash)
@@ -64,7 +64,7 @@ def test_entries_come_in_their_order_and_none_is_left_out(world: ContractHarness
     assert kept == summaries.Openings(3, third.hash, 0)
 
 
-def test_what_was_done_wrong_is_reported_all_the_same(world: ContractHarness) -> None:
+def test_an_irregular_opening_is_still_recorded_and_marked_as_unsound(world: ContractHarness) -> None:
     entries = [s.opening(world, second=DORA)]
     entries.append(s.opening(world, sequence=2, previous=entries[-1].hash, second=DAN))
     forged = s.opening(world, sequence=3, previous=entries[-1].hash)
@@ -92,14 +92,14 @@ def test_a_late_report_is_counted(world: ContractHarness) -> None:
     assert not told(world).is_late
 
 
-def test_times_stand_in_order(world: ContractHarness) -> None:
+def test_the_times_of_a_report_must_be_in_order(world: ContractHarness) -> None:
     entry = s.opening(world)
     for returned_ms in (entry.opened_ms - 1, world.time_ms + 60_000):
         body = s.reporting(world, entry=entry, returned_ms=returned_ms)
         assert world.refused(SOUTH, body) == "summary.bad_times"
 
 
-def test_only_the_institution_and_the_two_report(world: ContractHarness) -> None:
+def test_only_the_institution_and_the_two_openers_can_report_an_opening(world: ContractHarness) -> None:
     for who in (PETRA, NORTH, DAN):
         assert world.refused(who, s.reporting(world)) == "summary.not_yours"
     assert world.refused(SOUTH, s.reporting(world, institution=NORTH)) == "summary.bad_entry"
@@ -109,7 +109,7 @@ def test_only_the_institution_and_the_two_report(world: ContractHarness) -> None
     assert world.refused(SOUTH, changed) == "summary.bad_entry"
 
 
-def test_the_patient_may_opt_out(world: ContractHarness) -> None:
+def test_the_patient_can_opt_out_of_emergency_summaries(world: ContractHarness) -> None:
     chosen = preferences.Preferences(emergency_deny=False, opt_out=False, summary_opt_out=True)
     world.ok(PETRA, chosen)
     assert world.refused(NORTH, s.placing(world)) == "summary.opted_out"
@@ -127,7 +127,7 @@ def test_a_summary_is_withdrawn_by_either_side(world: ContractHarness) -> None:
     assert world.refused(PETRA, s.WITHDRAWAL) == "summary.unknown"
 
 
-def test_it_is_sealed_to_the_key_in_use(world: ContractHarness) -> None:
+def test_a_summary_must_be_encrypted_for_the_current_emergency_key(world: ContractHarness) -> None:
     fresh = w.some("fresh key")
     world.ok(SOUTH, s.setting_key(world, key=fresh))
     assert world.refused(PETRA, s.placing(world)) == "summary.unknown_key"
@@ -135,7 +135,7 @@ def test_it_is_sealed_to_the_key_in_use(world: ContractHarness) -> None:
     assert world.refused(SOUTH, s.setting_key(world, key=fresh)) == "summary.id_taken"
 
 
-def test_the_network_decides_whether_there_are_any(world: ContractHarness) -> None:
+def test_a_network_setting_enables_emergency_summaries(world: ContractHarness) -> None:
     off = msgspec.structs.replace(settings.DEFAULTS, emergency_summaries=False)
     world.state.values[settings.SETTINGS.key()] = codec.encode(off)
     assert world.refused(PETRA, s.placing(world)) == "summary.switched_off"

@@ -36,7 +36,7 @@ def settle(world: ContractHarness, **changes: object) -> None:
     world.state.values[settings.SETTINGS.key()] = codec.encode(settled)
 
 
-def test_the_policy_opens_the_general_class_while_the_encounter_lasts(world: ContractHarness) -> None:
+def test_the_policy_allows_the_general_category_while_the_encounter_lasts(world: ContractHarness) -> None:
     assert ask(world).basis == "no-basis"
     world.ok(SOUTH, care.attesting(world))
     for who in (DORA, SOUTH):
@@ -49,7 +49,7 @@ def test_the_policy_opens_the_general_class_while_the_encounter_lasts(world: Con
     assert not ask(world).allow
 
 
-def test_never_for_research_payment_or_what_is_sensitive(world: ContractHarness) -> None:
+def test_a_relationship_never_allows_research_payment_or_sensitive_categories(world: ContractHarness) -> None:
     world.ok(SOUTH, care.attesting(world))
     for purpose in ("HRESCH", "CLINTRCH", "HMARKT", "HPAYMT"):
         assert not ask(world, purpose=purpose).allow
@@ -57,7 +57,7 @@ def test_never_for_research_payment_or_what_is_sensitive(world: ContractHarness)
     assert not ask(world, place=w.compartment_of(PAUL)).allow
 
 
-def test_the_patient_opts_out_or_denies(world: ContractHarness) -> None:
+def test_the_patients_opt_out_or_denial_overrides_the_policy(world: ContractHarness) -> None:
     world.ok(SOUTH, care.attesting(world))
     decision = world.ask(DORA, compartments=[PLACE])
     world.ok(PETRA, preferences.Preferences(emergency_deny=False, opt_out=True))
@@ -70,7 +70,7 @@ def test_the_patient_opts_out_or_denies(world: ContractHarness) -> None:
     assert ask(world).basis == "denied"
 
 
-def test_the_patient_ends_it_and_nobody_else_does(world: ContractHarness) -> None:
+def test_the_patient_can_end_a_relationship_but_a_third_party_cannot(world: ContractHarness) -> None:
     world.ok(SOUTH, care.attesting(world))
     for who in (NORTH, DORA, PAUL):
         assert world.refused(who, care.ending()) == "treatment.not_yours"
@@ -79,14 +79,14 @@ def test_the_patient_ends_it_and_nobody_else_does(world: ContractHarness) -> Non
     assert treatment.relationships_between(world.state, PETRA.id, SOUTH.id) == []
 
 
-def test_it_ends_by_itself(world: ContractHarness) -> None:
+def test_a_relationship_expires_automatically(world: ContractHarness) -> None:
     world.ok(SOUTH, care.attesting(world, lasts_ms=60_000))
     assert ask(world).valid_until == world.time_ms + 58_000
     world.time_ms += 60_000
     assert not ask(world).allow
 
 
-def test_for_those_who_treat_only(world: ContractHarness) -> None:
+def test_a_relationship_that_lists_practitioners_allows_only_them(world: ContractHarness) -> None:
     nurse = w.actor("nurse")
     world.ok(SOUTH, world.enrolment(nurse, SOUTH, "practitioner"))
     world.ok(SOUTH, care.attesting(world, practitioners=[DORA]))
@@ -96,11 +96,11 @@ def test_for_those_who_treat_only(world: ContractHarness) -> None:
 
 
 @pytest.mark.parametrize("witness", [PETRA, NORTH, DAN])
-def test_a_witness_is_anybody_who_does_not_work_there(world: ContractHarness, witness: w.Actor) -> None:
+def test_a_witness_must_not_work_for_the_institution(world: ContractHarness, witness: w.Actor) -> None:
     world.ok(SOUTH, care.attesting(world, witness=witness))
 
 
-def test_no_institution_attests_by_itself(world: ContractHarness) -> None:
+def test_attesting_a_relationship_requires_an_independent_witness(world: ContractHarness) -> None:
     assert world.refused(SOUTH, care.attesting(world, witness=None)) == "attestation.missing"
     # Paul is a patient whom South enrolled: it could have made him up, and signed with his key.
     for witness in (SOUTH, DORA, PAUL):
@@ -112,7 +112,7 @@ def test_no_institution_attests_by_itself(world: ContractHarness) -> None:
     assert world.refused(SOUTH, forged) == "identity.key_not_authorised"
 
 
-def test_a_network_may_do_without_witnesses_or_policy(world: ContractHarness) -> None:
+def test_a_network_can_waive_witnesses_or_disable_the_policy(world: ContractHarness) -> None:
     settle(world, witness_required=False)
     world.ok(SOUTH, care.attesting(world, witness=None))
     assert ask(world).allow
@@ -120,7 +120,7 @@ def test_a_network_may_do_without_witnesses_or_policy(world: ContractHarness) ->
     assert not ask(world).allow
 
 
-def test_what_is_refused(world: ContractHarness) -> None:
+def test_invalid_treatment_attestations_are_rejected(world: ContractHarness) -> None:
     assert world.refused(DORA, care.attesting(world, institution=DORA)) == "identity.not_an_institution"
     assert world.refused(SOUTH, care.attesting(world, patient=DAN)) == "records.not_a_patient"
     assert world.refused(SOUTH, care.attesting(world, practitioners=[SOUTH])) == "treatment.not_employed"

@@ -55,7 +55,7 @@ def placed(threshold: int, *custodians: w.Actor) -> Placement:
     return Placement(tuple(one.id for one in custodians), threshold)
 
 
-def test_an_epoch_keeps_its_custodians_and_reaches_the_factor(world: ContractHarness) -> None:
+def test_an_epoch_keeps_its_custodians_and_grows_to_the_replication_factor(world: ContractHarness) -> None:
     assert target(world, 1, NORTH) == placed(2, NORTH, SECOND, THIRD)
     assert target(world, 2, NORTH, FOURTH) == placed(2, NORTH, FOURTH, SECOND)
     assert target(world, 2, FOURTH, THIRD, NORTH) == placed(2, FOURTH, THIRD, NORTH)
@@ -143,7 +143,7 @@ def test_erasure_lists_former_and_added_custodians_and_ends_repair(world: Contra
     assert world.refused(THIRD, resharing_of(world, GENERAL, [SECOND, THIRD, FOURTH])) == "custody.not_due"
 
 
-def test_an_ended_epoch_is_kept_alive_only_if_it_has_records(world: ContractHarness) -> None:
+def test_an_ended_epoch_is_reshared_only_if_it_has_records(world: ContractHarness) -> None:
     world.ok(NORTH, w.anchoring("a", PETRA))
     for number in (1, 2):
         world.ok(PETRA, records.BeginEpoch(GENERAL, [w.some_point(f"epoch {number}")], [NORTH.id]))

@@ -57,7 +57,7 @@ def basis(world: ContractHarness, record: bytes, who: w.Actor = SOUTH, purpose: 
     return verdict.basis
 
 
-def test_an_erased_record_is_denied_by_name_and_its_commitments_are_blank(world: ContractHarness) -> None:
+def test_an_erased_record_is_denied_as_erased_and_its_commitments_are_blanked(world: ContractHarness) -> None:
     verdict = erase(world, PETRA, erasing(records=[FIRST.record]))
     assert (verdict.outcome, verdict.kept, verdict.holders) == ("carried-out", [], [NORTH.id])
     assert basis(world, FIRST.record) == "erased"
@@ -70,14 +70,14 @@ def test_an_erased_record_is_denied_by_name_and_its_commitments_are_blank(world:
     assert world.refused(NORTH, again) == "records.id_taken"
 
 
-def test_a_decision_of_before_releases_nothing_after(world: ContractHarness) -> None:
+def test_an_erasure_invalidates_earlier_access_decisions(world: ContractHarness) -> None:
     decision = world.ask(SOUTH, compartments=[PLACE])
     (verdict,) = decision.verdicts
     erase(world, PETRA, erasing())
     assert access.still_stands(world.state, decision, verdict, world.time_ms) == "erasure.erased"
 
 
-def test_the_event_tells_nodes_what_to_destroy(world: ContractHarness) -> None:
+def test_the_erasure_event_lists_the_records_and_envelopes_to_destroy(world: ContractHarness) -> None:
     erase(world, PETRA, erasing(records=[FIRST.record, BOTH.record]))
     (told,) = [event for event in world.events if event.kind == "erasure.carried_out"]
     data = codec.decode(told.data, erasure_types.Erased, 1 << 14)
@@ -88,7 +88,7 @@ def test_the_event_tells_nodes_what_to_destroy(world: ContractHarness) -> None:
     assert told.subjects == [PETRA.id, erasure_id()]
 
 
-def test_a_hold_refuses_with_its_basis_and_ends(world: ContractHarness) -> None:
+def test_a_legal_hold_blocks_erasure_with_its_basis_until_it_expires(world: ContractHarness) -> None:
     ends = world.time_ms + w.DAY_MS
     world.ok(NORTH, holding(not_after=ends))
     refused = erase(world, PETRA, erasing(records=[FIRST.record]))
@@ -108,20 +108,20 @@ def test_a_hold_refuses_with_its_basis_and_ends(world: ContractHarness) -> None:
     assert erase(world, PETRA, erasing("late", records=[FIRST.record])).outcome == "carried-out"
 
 
-def test_a_hold_on_one_compartment_keeps_no_other(world: ContractHarness) -> None:
+def test_a_hold_on_one_compartment_does_not_retain_other_compartments(world: ContractHarness) -> None:
     world.ok(SOUTH, holding(compartment=w.compartment_of(PETRA, VIOLENCE)))
     named = erasing(records=[SECOND.record, BOTH.record])
     assert [one.record for one in erase(world, PETRA, named).kept] == [BOTH.record]
 
 
-def test_a_lifted_hold_keeps_nothing(world: ContractHarness) -> None:
+def test_a_lifted_hold_no_longer_blocks_erasure(world: ContractHarness) -> None:
     world.ok(NORTH, holding())
     world.ok(NORTH, retention.LiftHold(some("hold/h")))
     assert erase(world, PETRA, erasing(records=[FIRST.record])).outcome == "carried-out"
     assert world.refused(NORTH, retention.LiftHold(some("hold/h"))) == "retention.lifted_already"
 
 
-def test_a_compartment_is_erased_through_an_epoch_and_a_new_one_goes_on(world: ContractHarness) -> None:
+def test_erasing_a_compartment_up_to_an_epoch_leaves_later_epochs_usable(world: ContractHarness) -> None:
     world.ok(PETRA, beginning(PETRA))
     later = w.anchoring("later", PETRA, bundle="later", epoch=1)
     world.ok(NORTH, later)
@@ -138,7 +138,7 @@ def test_a_compartment_is_erased_through_an_epoch_and_a_new_one_goes_on(world: C
     assert basis(world, w.record_id("x")) == "consent"
 
 
-def test_a_record_of_several_classes_goes_with_any_of_them(world: ContractHarness) -> None:
+def test_a_multi_category_record_is_erased_with_any_of_its_categories(world: ContractHarness) -> None:
     verdict = erase(world, PETRA, erasing(compartment=w.compartment_of(PETRA, VIOLENCE), epoch=0))
     assert verdict.holders == sorted([NORTH.id, SOUTH.id])
     assert records.visible_record(world.state, BOTH.record) is None
@@ -151,7 +151,7 @@ def test_a_record_of_several_classes_goes_with_any_of_them(world: ContractHarnes
     assert records.visible_record(world.state, after.record) is not None
 
 
-def test_an_ended_epoch_of_a_further_class_takes_only_what_was_recorded_in_its_time(
+def test_erasing_an_additional_categorys_old_epoch_spares_later_records(
     world: ContractHarness,
 ) -> None:
     place = w.compartment_of(PETRA, VIOLENCE)
@@ -164,7 +164,7 @@ def test_an_ended_epoch_of_a_further_class_takes_only_what_was_recorded_in_its_t
     assert records.visible_record(world.state, after.record) is not None
 
 
-def test_an_erased_patient_is_opened_to_nobody_and_recorded_no_more(world: ContractHarness) -> None:
+def test_an_erased_patients_chart_cannot_be_read_or_written(world: ContractHarness) -> None:
     verdict = erase(world, PETRA, erasing())
     assert (verdict.outcome, verdict.holders) == ("carried-out", sorted([NORTH.id, SOUTH.id]))
     for who, purpose in ((SOUTH, "TREAT"), (PETRA, "PATRQT"), (NORTH, "TREAT")):
@@ -181,7 +181,7 @@ def test_an_erased_patient_is_opened_to_nobody_and_recorded_no_more(world: Contr
     assert basis(world, w.record_id("unknown")) == "unknown"
 
 
-def test_who_must_keep_is_spared_and_asked_again_when_the_hold_has_ended(world: ContractHarness) -> None:
+def test_records_under_a_hold_are_spared_and_can_be_erased_after_it_ends(world: ContractHarness) -> None:
     world.ok(NORTH, holding())
     verdict = erase(world, PETRA, erasing())
     assert (verdict.outcome, [one.holder for one in verdict.kept]) == ("partly", [NORTH.id])
@@ -199,7 +199,7 @@ def test_who_must_keep_is_spared_and_asked_again_when_the_hold_has_ended(world: 
     assert [stone.erasure for stone in found.stones] == [erasure_id("rest")]
 
 
-def test_a_later_hold_brings_nothing_back(world: ContractHarness) -> None:
+def test_a_later_hold_does_not_restore_erased_records(world: ContractHarness) -> None:
     erase(world, PETRA, erasing(compartment=PLACE, epoch=0))
     world.ok(PETRA, beginning(PETRA))
     world.ok(NORTH, holding())
@@ -210,7 +210,7 @@ def test_a_later_hold_brings_nothing_back(world: ContractHarness) -> None:
     assert len(found.stones) == 2
 
 
-def test_an_authoritys_hold_refuses_everything(world: ContractHarness) -> None:
+def test_an_authoritys_hold_blocks_the_whole_erasure(world: ContractHarness) -> None:
     world.ok(WEST, holding(everything=True, basis="court-order"))
     for label, body in (("a", erasing("a")), ("b", erasing("b", compartment=PLACE, epoch=0))):
         verdict = erase(world, PETRA, body)
@@ -218,7 +218,9 @@ def test_an_authoritys_hold_refuses_everything(world: ContractHarness) -> None:
     assert basis(world, FIRST.record) == "consent"
 
 
-def test_an_author_orders_what_it_authored_and_the_patient_may_contest(world: ContractHarness) -> None:
+def test_an_author_can_request_erasure_of_its_records_and_the_patient_can_contest(
+    world: ContractHarness,
+) -> None:
     verdict = erase(world, NORTH, erasing(records=[FIRST.record], basis="recorded-in-error"))
     assert (verdict.outcome, verdict.due_ms) == ("pending", world.time_ms + CONTEST_MS)
     assert world.events[0].subjects == [PETRA.id, erasure_id(), NORTH.id]
@@ -231,7 +233,7 @@ def test_an_author_orders_what_it_authored_and_the_patient_may_contest(world: Co
     assert world.refused(NORTH, carry) == "erasure.not_pending"
 
 
-def test_what_nobody_contested_is_carried_out_by_who_ordered_it(world: ContractHarness) -> None:
+def test_the_requester_can_execute_an_uncontested_erasure(world: ContractHarness) -> None:
     erase(world, NORTH, erasing(records=[FIRST.record], basis="recorded-in-error"))
     world.time_ms += CONTEST_MS
     carry = erasure_types.CarryOutErasure(erasure_id())
@@ -240,7 +242,7 @@ def test_what_nobody_contested_is_carried_out_by_who_ordered_it(world: ContractH
     assert basis(world, FIRST.record) == "erased"
 
 
-def test_a_hold_placed_while_it_could_be_contested_counts(world: ContractHarness) -> None:
+def test_a_hold_placed_during_the_contest_period_applies(world: ContractHarness) -> None:
     erase(world, NORTH, erasing(records=[FIRST.record]))
     world.ok(WEST, holding(everything=True))
     world.time_ms += CONTEST_MS
@@ -248,7 +250,7 @@ def test_a_hold_placed_while_it_could_be_contested_counts(world: ContractHarness
     assert codec.decode(leaf.results[0], ErasureVerdict, 1 << 14).outcome == "refused"
 
 
-def test_an_order_of_what_went_meanwhile_leaves_nobody_to_attest(world: ContractHarness) -> None:
+def test_erasing_already_erased_records_completes_without_attestations(world: ContractHarness) -> None:
     erase(world, NORTH, erasing(records=[FIRST.record]))
     erase(world, PETRA, erasing("own", records=[FIRST.record]))
     world.time_ms += CONTEST_MS
@@ -270,11 +272,13 @@ def test_an_order_of_what_went_meanwhile_leaves_nobody_to_attest(world: Contract
         (PAUL, erasing()),
     ],
 )
-def test_nobody_else_orders(world: ContractHarness, who: w.Actor, body: erasure_types.RequestErasure) -> None:
+def test_unauthorised_senders_cannot_request_an_erasure(
+    world: ContractHarness, who: w.Actor, body: erasure_types.RequestErasure
+) -> None:
     assert world.refused(who, body) == "erasure.not_yours"
 
 
-def test_a_guardian_orders_what_is_general(world: ContractHarness) -> None:
+def test_a_guardian_can_erase_only_general_category_data(world: ContractHarness) -> None:
     care.with_guardians(world, PAUL)
     assert world.refused(PAUL, erasing()) == "erasure.not_yours"
     assert world.refused(PAUL, erasing(records=[BOTH.record])) == "erasure.not_yours"
@@ -295,13 +299,13 @@ def test_a_guardian_orders_what_is_general(world: ContractHarness) -> None:
         (erasing(records=[some("nothing")]), "erasure.unknown_record"),
     ],
 )
-def test_scopes_that_mean_nothing(
+def test_invalid_erasure_scopes_are_rejected(
     world: ContractHarness, body: erasure_types.RequestErasure, code: str
 ) -> None:
     assert world.refused(PETRA, body) == code
 
 
-def test_every_holder_attests_and_the_missing_are_named(world: ContractHarness) -> None:
+def test_an_erasure_lists_the_holders_that_have_not_attested(world: ContractHarness) -> None:
     erase(world, PETRA, erasing())
     assert world.refused(WEST, erasure_types.AttestErasure(erasure_id())) == "erasure.not_a_holder"
     first = attest(world, SOUTH)
@@ -316,7 +320,7 @@ def test_every_holder_attests_and_the_missing_are_named(world: ContractHarness) 
     assert known.complete
 
 
-def test_anchors_and_requests_of_the_same_block_come_too_late(world: ContractHarness) -> None:
+def test_an_erasure_runs_before_anchors_and_access_requests_in_the_same_block(world: ContractHarness) -> None:
     late = w.anchoring("late", PETRA, bundle="late")
     block = [world.sign(NORTH, late), world.sign(SOUTH, w.asking(records_=[FIRST.record]))]
     outcome = world.block([*block, world.sign(PETRA, erasing())])
@@ -327,7 +331,7 @@ def test_anchors_and_requests_of_the_same_block_come_too_late(world: ContractHar
     assert decision.verdicts[0].basis == "erased"
 
 
-def test_more_epochs_than_the_erasures_of_one_transaction_look_at(
+def test_the_epoch_limit_per_transaction_is_enforced(
     world: ContractHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(erasure, "EPOCHS_PER_TRANSACTION_MAX", 2)
@@ -339,7 +343,7 @@ def test_more_epochs_than_the_erasures_of_one_transaction_look_at(
     world.ok(PETRA, third)
 
 
-def test_more_epochs_than_one_erasure_looks_at(
+def test_the_epoch_limit_per_erasure_is_enforced(
     world: ContractHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(erasure, "EPOCHS_PER_ERASURE_MAX", len(CLASSES) - 1)
@@ -347,12 +351,14 @@ def test_more_epochs_than_one_erasure_looks_at(
     assert erase(world, PETRA, erasing(compartment=PLACE, epoch=0)).outcome == "carried-out"
 
 
-def test_more_holders_than_one_erasure_names(world: ContractHarness, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_erasure_with_too_many_holders_is_rejected(
+    world: ContractHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(erasure, "HOLDERS_MAX", 1)
     assert world.refused(PETRA, erasing()) == "erasure.too_many_holders"
 
 
-def test_an_epoch_with_too_many_keepers_takes_no_more(
+def test_an_epoch_rejects_replica_holders_beyond_the_limit(
     world: ContractHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(keepers, "KEEPERS_MAX", 1)
@@ -360,7 +366,7 @@ def test_an_epoch_with_too_many_keepers_takes_no_more(
     assert world.refused(NORTH, w.anchoring("z", PAUL, bundle="z")) == "records.too_many_keepers"
 
 
-def test_holds_are_bounded(world: ContractHarness) -> None:
+def test_the_number_of_holds_is_limited(world: ContractHarness) -> None:
     for number in range(retention.HOLDS_PER_HOLDER_MAX):
         world.ok(NORTH, holding(str(number)))
     assert world.refused(NORTH, holding("more")) == "retention.too_many_holds"
@@ -371,7 +377,9 @@ def test_holds_are_bounded(world: ContractHarness) -> None:
     assert world.refused(SOUTH, far) == "retention.bad_period"
 
 
-def test_who_keeps_an_emergency_summary_is_a_holder_too(world: ContractHarness) -> None:
+def test_an_institution_that_stores_an_emergency_summary_is_listed_as_a_holder(
+    world: ContractHarness,
+) -> None:
     summarising.switch_on(world)
     world.ok(SOUTH, summarising.setting_key(world))
     world.ok(PETRA, summarising.placing(world))

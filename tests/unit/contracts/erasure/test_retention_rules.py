@@ -32,7 +32,7 @@ def world():
     return world
 
 
-def test_every_whole_erasure_names_the_rule_and_spares_no_record(world):
+def test_a_whole_patient_erasure_lists_the_retention_rule_but_spares_no_record(world):
     for patient, label in ((PETRA, "a"), (PAUL, "b")):
         verdict = erase(world, patient, erasing(label, patient=patient))
         end_ms = verdict.due_ms + 10 * w.DAY_MS
@@ -44,18 +44,18 @@ def test_every_whole_erasure_names_the_rule_and_spares_no_record(world):
     assert records.is_erased(world.state, records.RECORDS.get(world.state, FIRST.record))
 
 
-def test_a_rule_does_not_apply_to_single_records(world):
+def test_a_retention_rule_does_not_apply_to_erasures_of_single_records(world):
     assert erase(world, PETRA, erasing(records=[FIRST.record])).kept == []
 
 
-def test_a_withdrawal_applies_only_to_later_erasures(world):
+def test_withdrawing_a_retention_rule_affects_only_later_erasures(world):
     erase(world, PETRA, erasing("a"))
     world.ok(NORTH, rule(days=0))
     assert erase(world, PAUL, erasing("b", patient=PAUL)).outcome == "carried-out"
     assert retained_by(world.state, NORTH.id, PETRA.id).keys() == {rule_id("claims")}
 
 
-def test_a_rule_starts_no_period_while_its_holder_has_a_hold(world):
+def test_a_retention_period_does_not_start_while_the_institution_has_a_hold(world):
     world.ok(NORTH, holding())
     erase(world, PETRA, erasing())
     assert retained_by(world.state, NORTH.id, PETRA.id) == {}

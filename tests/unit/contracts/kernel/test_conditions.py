@@ -33,12 +33,12 @@ def ask(facts: RecordFacts, **demands: object) -> Truth:
     return meets(Condition(0, **demands), facts)  # type: ignore[arg-type]
 
 
-def test_a_condition_that_demands_nothing_is_met() -> None:
+def test_an_empty_condition_is_always_met() -> None:
     assert ask(record()) == YES
 
 
 @pytest.mark.parametrize("field", ["resource_types", "instances", "institutions"])
-def test_what_is_always_known(field: str) -> None:
+def test_fields_that_are_never_truncated_give_a_definite_result(field: str) -> None:
     same: object = ["Observation"] if field == "resource_types" else [THERE, HERE]
     other: object = ["Patient"] if field == "resource_types" else [THERE]
     for is_cut in (False, True):
@@ -47,18 +47,18 @@ def test_what_is_always_known(field: str) -> None:
 
 
 @pytest.mark.parametrize(("demand", "field"), [("authors", "authors"), ("related", "related")])
-def test_what_may_have_been_cut(demand: str, field: str) -> None:
+def test_a_missing_value_in_a_truncated_header_gives_maybe(demand: str, field: str) -> None:
     assert ask(record(**{field: (THERE,)}), **{demand: [THERE]}) == YES
     assert ask(record(), **{demand: [THERE]}) == NO
     assert ask(record(is_cut=True), **{demand: [THERE]}) == MAYBE
     assert ask(record(is_cut=True, **{field: (THERE,)}), **{demand: [THERE]}) == YES
 
 
-def test_what_is_related_is_the_thing_itself_too() -> None:
+def test_the_related_criterion_also_matches_the_record_itself() -> None:
     assert ask(record(), related=[HERE]) == YES
 
 
-def test_levels_are_a_scale() -> None:
+def test_confidentiality_levels_are_compared_in_order() -> None:
     for stated, low, high in itertools.product(range(6), (None, *range(6)), (None, *range(6))):
         found = ask(record(labels=(CONFIDENTIALITY[stated], "PSY")), level_min=low, level_max=high)
         expected = (low is None or stated >= low) and (high is None or stated <= high)
@@ -84,24 +84,26 @@ def test_levels_are_a_scale() -> None:
         (None, None, MAYBE),
     ],
 )
-def test_periods_are_half_open(first: int | None, last: int | None, truth: Truth) -> None:
+def test_a_condition_period_includes_its_start_and_excludes_its_end(
+    first: int | None, last: int | None, truth: Truth
+) -> None:
     facts = record(period_start_ms=first, period_end_ms=last)
     assert ask(facts, period_start_ms=10, period_end_ms=20) == truth
 
 
-def test_a_period_open_at_one_side() -> None:
+def test_a_condition_period_may_omit_its_start_or_end() -> None:
     assert ask(record(period_start_ms=5, period_end_ms=6), period_end_ms=6) == YES
     assert ask(record(period_start_ms=5, period_end_ms=6), period_start_ms=5) == YES
     assert ask(record(period_start_ms=5, period_end_ms=6), period_start_ms=6) == NO
 
 
-def test_all_that_is_demanded_must_hold() -> None:
+def test_every_criterion_of_a_condition_must_be_met() -> None:
     facts = record(labels=("N",), is_cut=True)
     assert ask(facts, resource_types=["Observation"], authors=[THERE]) == MAYBE
     assert ask(facts, resource_types=["Patient"], authors=[THERE]) == NO
 
 
-def test_the_largest_document_fits() -> None:
+def test_the_largest_conditions_document_fits_the_size_limit() -> None:
     full = [
         Condition(
             place,

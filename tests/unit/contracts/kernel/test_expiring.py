@@ -33,7 +33,7 @@ steps = st.lists(
 
 
 @given(steps)
-def test_it_holds_what_a_dictionary_would(todo: list[tuple[str, bytes, int, int, bytes]]) -> None:
+def test_an_expiring_list_matches_a_dictionary_model(todo: list[tuple[str, bytes, int, int, bytes]]) -> None:
     state = Overlay(MemoryState())
     twin: dict[bytes, dict[bytes, int]] = {owner: {} for owner in IDS[:2]}
     time = 0
@@ -58,7 +58,7 @@ def test_it_holds_what_a_dictionary_would(todo: list[tuple[str, bytes, int, int,
             assert kept is None or len(kept.entries) <= COUNT_MAX
 
 
-def test_a_full_list_has_room_again_when_one_of_it_is_over() -> None:
+def test_a_full_list_accepts_a_new_entry_after_one_expires() -> None:
     context = OperationContext(Overlay(MemoryState()), 1, 0, bytes(32), bytes(16), bytes(32), bytes(32))
     for number, identifier in enumerate(IDS[:COUNT_MAX]):
         PLACES.add(context, identifier, 10 + number, IDS[0])
@@ -71,12 +71,12 @@ def test_a_full_list_has_room_again_when_one_of_it_is_over() -> None:
 
 
 @pytest.mark.parametrize("count", [0, expiring.ENTRIES_MAX + 1])
-def test_a_list_has_a_length(count: int) -> None:
-    with pytest.raises(ValueError, match="a list has 1 to 256 entries"):
+def test_an_invalid_list_capacity_is_rejected(count: int) -> None:
+    with pytest.raises(ValueError, match="a list's capacity must be 1 to 256 entries"):
         ExpiringList("test", "other places", (), count, FULL)
 
 
-def test_the_longest_list_fits() -> None:
+def test_the_longest_list_fits_its_state_slot() -> None:
     longest = ExpiringList("test", "many places", (), expiring.ENTRIES_MAX, FULL)
     context = OperationContext(Overlay(MemoryState()), 1, 0, bytes(32), bytes(16), bytes(32), bytes(32))
     for number in range(expiring.ENTRIES_MAX):
@@ -85,5 +85,5 @@ def test_the_longest_list_fits() -> None:
 
 
 @pytest.mark.parametrize("kind", [expiring.Expiring, expiring.ExpiringIds])
-def test_every_field_says_why_it_is_there(kind: type[codec.Wire]) -> None:
+def test_every_field_has_a_reason_for_being_on_chain(kind: type[codec.Wire]) -> None:
     assert all(fields.reasons_of(kind).values())

@@ -16,13 +16,13 @@ TYPES = wire_types(plugins.registry().contracts)
 
 
 @for_each("name", sorted(TYPES))
-def test_every_field_says_why_it_is_there(name: str) -> None:
+def test_every_field_has_a_reason_for_being_on_chain(name: str) -> None:
     reasons = reasons_of(TYPES[name])
     assert list(reasons) == list(TYPES[name].__struct_fields__)
     assert [field for field, reason in reasons.items() if len(reason) < 12] == []
 
 
-def test_a_field_without_a_reason_is_seen() -> None:
+def test_a_field_without_a_reason_is_detected() -> None:
     class Silent(codec.Wire, frozen=True):
         number: codec.Uint
 
@@ -55,7 +55,7 @@ def _unbounded(kind: msgspec.inspect.Type) -> list[msgspec.inspect.Type]:
     return [kind]
 
 
-def test_the_only_free_strings_are_codes() -> None:
+def test_the_only_free_form_string_fields_are_codes() -> None:
     """A field of text is a closed list, or one of these few: the contract checks them against a table, or institutions
     publish them."""
     free = set()
@@ -87,7 +87,7 @@ def test_the_only_free_strings_are_codes() -> None:
 
 
 @for_each("operation", sorted(plugins.registry().operations))
-def test_the_type_of_a_body_begins_with_its_operation(operation: str) -> None:
+def test_a_body_types_docstring_starts_with_its_operation_name(operation: str) -> None:
     """`scripts/docs` writes the page from these: who may submit it comes first."""
     text = inspect.getdoc(plugins.registry().operations[operation].body) or ""
     assert text.startswith(f"`{operation}`: ")

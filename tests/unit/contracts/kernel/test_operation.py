@@ -29,7 +29,7 @@ SLOT = Slot(b"T", (16, 2), Value, 6)
 KEY = (bytes(16), b"\x00\x01")
 
 
-def test_a_value_comes_back() -> None:
+def test_a_slot_returns_the_value_that_was_stored() -> None:
     state = Overlay(MemoryState())
     assert SLOT.get(state, *KEY) is None
     SLOT.put(state, Value("abcd"), *KEY)
@@ -38,7 +38,7 @@ def test_a_value_comes_back() -> None:
 
 
 @pytest.mark.parametrize("parts", [(), (bytes(16),), (bytes(15), bytes(3)), (bytes(16), b"", b"ab")])
-def test_keys_have_their_widths(parts: tuple[bytes, ...]) -> None:
+def test_key_parts_must_have_the_declared_widths(parts: tuple[bytes, ...]) -> None:
     with pytest.raises(ValueError, match="has parts of"):
         SLOT.key(*parts)
 
@@ -52,7 +52,7 @@ def test_a_value_beyond_its_bounds_is_not_written() -> None:
     assert state.changes() == []
 
 
-def test_state_that_nobody_wrote_halts() -> None:
+def test_an_undecodable_state_value_raises_invariant_broken() -> None:
     state = MemoryState({SLOT.key(*KEY): b"\xc0"})
     with pytest.raises(InvariantBroken):
         SLOT.get(state, *KEY)
@@ -64,7 +64,7 @@ def context() -> OperationContext:
     return OperationContext(Overlay(MemoryState()), 3, 1_000, bytes(32), bytes(16), bytes(32), b"t" * 32, 5)
 
 
-def test_an_event_says_what_caused_it() -> None:
+def test_an_event_records_its_transaction_and_operation() -> None:
     at = context()
     EventKind("test.done", Data).emit(at, [bytes(16)], Data(b"x"))
     (event,) = at.events
@@ -81,7 +81,7 @@ def test_an_event_says_what_caused_it() -> None:
         ([], Data(b""), ValueError),
     ],
 )
-def test_an_event_beyond_its_kind_is_not_told(
+def test_an_event_with_invalid_data_or_subjects_is_not_emitted(
     subjects: list[bytes], data: codec.Wire, error: type[Exception]
 ) -> None:
     at = context()

@@ -53,13 +53,13 @@ def readers(slip: Slip, time_ms: int = 0) -> list[bytes]:
     return [who for who in (CLINIC, PHARMACY, KEY) if LETTER.may_read(state, PLACE, who, time_ms)]
 
 
-def test_whom_the_thing_names_may_read_and_nobody_else() -> None:
+def test_only_the_readers_that_the_state_object_names_may_read() -> None:
     assert readers(ISSUED) == [CLINIC, KEY]
     assert readers(msgspec.structs.replace(ISSUED, pharmacy=PHARMACY)) == [CLINIC, PHARMACY, KEY]
     assert LETTER.named(state_of(ISSUED), PLACE, 0) == DIGEST
 
 
-def test_who_is_named_within_a_field_reads_too() -> None:
+def test_a_reader_in_a_nested_field_may_read() -> None:
     slot = application_slot("paper", "given", (3, 8), Given, 256)
     kind = LetterKind(slot, "sealed", ("clinic", "last.pharmacy"))
     for last, expected in ((None, False), (Last(PHARMACY), True)):
@@ -68,7 +68,7 @@ def test_who_is_named_within_a_field_reads_too() -> None:
         assert kind.may_read(state, PLACE, PHARMACY, 0) == expected
 
 
-def test_what_is_over_gone_or_without_a_letter_has_no_readers() -> None:
+def test_an_expired_or_deleted_object_or_one_without_private_data_has_no_readers() -> None:
     assert readers(ISSUED, 999) == [CLINIC, KEY]
     assert readers(ISSUED, 1_000) == []
     assert readers(msgspec.structs.replace(ISSUED, until_ms=None), 1_000) == [CLINIC, KEY]
@@ -79,7 +79,7 @@ def test_what_is_over_gone_or_without_a_letter_has_no_readers() -> None:
         LETTER.may_read(MemoryState(), PLACE[1:], CLINIC, 0)
 
 
-def test_who_is_guarded_reads_until_the_end_and_others_for_a_while_longer() -> None:
+def test_guarded_readers_lose_access_at_expiry_and_others_after_the_grace_period() -> None:
     kind = LetterKind(SLIPS, "sealed", ("clinic",), "until_ms", guarded=("key",), kept_ms=500)
     state = state_of(ISSUED)
     found = {
@@ -91,7 +91,7 @@ def test_who_is_guarded_reads_until_the_end_and_others_for_a_while_longer() -> N
     assert not kind.may_try(state, PLACE, CLINIC, 0)
 
 
-def test_a_declaration_names_fields_and_slots_that_there_are() -> None:
+def test_a_declaration_must_name_existing_fields_and_slots() -> None:
     with pytest.raises(ValueError, match="has no doctor, text"):
         LetterKind(SLIPS, "text", ("clinic", "doctor"))
     with pytest.raises(ValueError, match="has no doctor"):

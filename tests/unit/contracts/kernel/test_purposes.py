@@ -8,7 +8,7 @@ from consilium.contracts.kernel import purposes
 from consilium.ledger.errors import Refused
 
 
-def test_the_codes_are_those_of_the_value_set() -> None:
+def test_the_purpose_codes_match_the_hl7_value_set() -> None:
     # FHIR R4 publishes 60 concepts; the root itself is no purpose.
     assert len(purposes.PURPOSES) == 59
     assert all(len(code) <= purposes.PURPOSE_CHARS_MAX for code in purposes.PURPOSES)
@@ -37,7 +37,7 @@ def test_no_code_has_two_parents() -> None:
         ("TREAT", "unknown", False),
     ],
 )
-def test_covering(granted: str, asked: str, covered: bool) -> None:
+def test_a_purpose_covers_only_itself_and_its_descendants(granted: str, asked: str, covered: bool) -> None:
     assert purposes.covers(granted, asked) is covered
 
 

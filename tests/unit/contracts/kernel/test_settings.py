@@ -20,16 +20,16 @@ def founded(*bodies: settings.Settings) -> MemoryState:
     return state
 
 
-def test_where_nothing_is_stated_the_defaults_hold() -> None:
+def test_the_defaults_apply_if_genesis_has_no_settings() -> None:
     assert settings.current(founded()) == settings.DEFAULTS
 
 
-def test_what_the_founders_state_holds() -> None:
+def test_the_genesis_settings_take_effect() -> None:
     lax = msgspec.structs.replace(settings.DEFAULTS, sensitive_threshold_min=1, policy_purposes=[])
     assert settings.current(founded(lax)) == lax
 
 
-def test_they_are_stated_once() -> None:
+def test_genesis_can_set_the_settings_only_once() -> None:
     with pytest.raises(Refused, match=r"settings\.already_founded"):
         founded(settings.DEFAULTS, settings.DEFAULTS)
 
@@ -52,6 +52,6 @@ def test_research_and_marketing_always_need_consent(purpose: str) -> None:
         {"policy_purposes": ["TREAT"] * 17},
     ],
 )
-def test_bounds(changes: dict[str, object]) -> None:
+def test_out_of_range_settings_are_rejected(changes: dict[str, object]) -> None:
     with pytest.raises(Refused):
         founded(msgspec.structs.replace(settings.DEFAULTS, **changes))

@@ -64,7 +64,7 @@ def moments(table: list[Move], picture: Picture) -> set[tuple[str, bytes, int]]:
 
 
 @given(st.lists(moves, max_size=6), pictures)
-def test_what_the_table_allows_and_nothing_else(table: list[Move], picture: Picture) -> None:
+def test_only_the_declared_transitions_are_allowed(table: list[Move], picture: Picture) -> None:
     flow = Workflow(Picture, NO, tuple(table))
     allowed = moments(table, picture)
     for after, who, time in itertools.product(STATES, WHO, TIMES):
@@ -96,7 +96,7 @@ FLOW = Workflow(
         ("sold", 1, "it is sold, and can become nothing else now"),
     ],
 )
-def test_a_refusal_says_what_it_is_and_what_is_possible(
+def test_the_error_names_the_current_state_and_the_possible_transitions(
     state: Literal["drawn"], time: int, words: str
 ) -> None:
     picture = Picture(state, WHO[0], WHO[1], 2, 4)
@@ -105,6 +105,6 @@ def test_a_refusal_says_what_it_is_and_what_is_possible(
     assert refused.value.detail == words
 
 
-def test_a_table_that_names_what_a_thing_does_not_have_is_none() -> None:
+def test_a_workflow_that_names_unknown_fields_is_rejected() -> None:
     with pytest.raises(ValueError, match="Picture has no closing, owner"):
         Workflow(Picture, NO, (Move("drawn", "hung", "owner", until="closing"),))

@@ -10,7 +10,7 @@ from tests.unit.contracts.network.governance_fixtures import NEW_NODE, A, B, C, 
 NEWCOMER = w.actor("a newcomer")
 
 
-def test_one_vote_lets_an_institution_and_its_validator_in() -> None:
+def test_one_vote_admits_an_institution_and_its_validator() -> None:
     council = Council()
     council.ok(A, w.admitting(council, NEWCOMER, NEW_NODE))
     council.ok(B, w.voting("admit"))
@@ -21,7 +21,7 @@ def test_one_vote_lets_an_institution_and_its_validator_in() -> None:
     assert (candidate.key, candidate.institution) == (NEW_NODE.key.public, NEWCOMER.id)
 
 
-def test_an_observer_is_a_member_alone() -> None:
+def test_admitting_a_member_without_a_validator_creates_no_candidate() -> None:
     council = Council()
     council.ok(A, w.admitting(council, NEWCOMER, None))
     for voter in (B, C):
@@ -30,7 +30,7 @@ def test_an_observer_is_a_member_alone() -> None:
     assert ballot.candidates(council.state) == []
 
 
-def test_what_cannot_be_enacted_is_not_proposed() -> None:
+def test_an_invalid_admission_is_rejected_when_it_is_proposed() -> None:
     council = Council()
     assert council.refused(A, w.admitting(council, A, NEW_NODE)) != "ok"
     assert (

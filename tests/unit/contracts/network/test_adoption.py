@@ -43,7 +43,7 @@ def in_force(world: ContractHarness) -> dict[str, bytes]:
     return {one.name: one.document for one in adoption.in_force(world.state)}
 
 
-def test_a_quorum_puts_it_in_force_and_less_does_not(world: ContractHarness) -> None:
+def test_adopting_a_document_needs_a_quorum(world: ContractHarness) -> None:
     first = published(world, b"1")
     assert want(world, first, NORTH, SOUTH, SOUTH) == Counted(NAME, first, 2, 3)
     assert in_force(world) == {}
@@ -53,7 +53,7 @@ def test_a_quorum_puts_it_in_force_and_less_does_not(world: ContractHarness) -> 
     assert adopted.since_ms == world.time_ms
 
 
-def test_it_stays_in_force_until_a_quorum_says_something_else(world: ContractHarness) -> None:
+def test_a_document_stays_adopted_until_a_quorum_votes_otherwise(world: ContractHarness) -> None:
     first, second = published(world, b"1"), published(world, b"22")
     want(world, first, NORTH, SOUTH, WEST)
     want(world, second, NORTH)
@@ -67,20 +67,20 @@ def test_it_stays_in_force_until_a_quorum_says_something_else(world: ContractHar
     assert in_force(world) == {}
 
 
-def test_who_wants_none_where_nothing_is_in_force_takes_a_wish_back(world: ContractHarness) -> None:
+def test_voting_for_no_document_withdraws_the_vote_if_none_is_adopted(world: ContractHarness) -> None:
     want(world, published(world, b"1"), NORTH)
     want(world, None, NORTH)
     assert adoption.wanted_by(world.state, NORTH.id) == []
 
 
-def test_names_are_apart_and_in_order(world: ContractHarness) -> None:
+def test_documents_are_adopted_per_name_and_listed_in_name_order(world: ContractHarness) -> None:
     first, second = published(world, b"1"), published(world, b"22")
     want(world, first, NORTH, SOUTH, WEST, name="b")
     want(world, second, NORTH, SOUTH, WEST, name="a")
     assert list(in_force(world).items()) == [("a", second), ("b", first)]
 
 
-def test_only_institutions_with_a_validator_decide_and_only_on_what_is_published(
+def test_only_validator_institutions_can_vote_and_only_for_published_documents(
     world: ContractHarness,
 ) -> None:
     first = published(world, b"1")
@@ -90,7 +90,7 @@ def test_only_institutions_with_a_validator_decide_and_only_on_what_is_published
     assert world.refused(NORTH, Adopt(NAME, first)) == "documents.withdrawn"
 
 
-def test_an_institution_wants_so_many_at_a_time(
+def test_the_number_of_adoption_votes_per_institution_is_limited(
     world: ContractHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(adoption, "WANTED_MAX", 1)
@@ -102,7 +102,9 @@ def test_an_institution_wants_so_many_at_a_time(
     want(world, first, NORTH, name="other")
 
 
-def test_the_network_holds_to_so_many(world: ContractHarness, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_adopted_documents_is_limited(
+    world: ContractHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(adoption, "ADOPTED_MAX", 1)
     first = published(world, b"1")
     want(world, first, NORTH, SOUTH, WEST)
@@ -111,6 +113,6 @@ def test_the_network_holds_to_so_many(world: ContractHarness, monkeypatch: pytes
     assert in_force(world) == {NAME: first}
 
 
-def test_networks_have_it_from_the_fourth_version_of_the_rules() -> None:
+def test_adoption_is_available_from_protocol_version_4() -> None:
     for version, contracts in SHARED.items():
         assert ("documents.adopt" in Registry(contracts).operations) == (version >= 4)

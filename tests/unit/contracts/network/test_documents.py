@@ -94,7 +94,7 @@ steps = st.lists(
 
 @settings(max_examples=100)
 @given(steps)
-def test_it_keeps_what_dictionaries_would(
+def test_the_documents_contract_matches_a_dictionary_model(
     todo: list[tuple[str, Actor, tuple[Actor, str, int, bytes]]],
 ) -> None:
     world, twin = ContractHarness(), Twin()
@@ -127,7 +127,7 @@ def test_it_keeps_what_dictionaries_would(
         assert (0 if shelf is None else shelf.held) == held
 
 
-def test_whoever_supplied_bytes_of_anothers_document_cannot_withdraw_it() -> None:
+def test_supplying_pieces_does_not_allow_withdrawing_another_publishers_document() -> None:
     world = ContractHarness()
     published = w.publishing(NORTH, b"one")
     world.ok(SOUTH, Supply(published.document, 0, b"one"))
@@ -136,7 +136,7 @@ def test_whoever_supplied_bytes_of_anothers_document_cannot_withdraw_it() -> Non
     assert read(world, published.document) == b"one"
 
 
-def test_the_longest_document_comes_in_as_many_pieces_as_a_transaction_takes_at_a_time() -> None:
+def test_the_largest_document_can_be_uploaded_across_several_transactions() -> None:
     world = ContractHarness()
     published = w.publishing(NORTH, LONGEST)
     supplies = pieces_of(published, LONGEST)
@@ -154,7 +154,7 @@ def test_the_longest_document_comes_in_as_many_pieces_as_a_transaction_takes_at_
     assert all(documents.PIECES.prefix != key[:1] for key in world.state.values)
 
 
-def test_a_newer_version_names_the_older() -> None:
+def test_a_new_version_references_the_previous_one() -> None:
     world = ContractHarness()
     assert publish(world, NORTH, b"one") == "ok"
     assert publish(world, NORTH, b"two", version=20_260_101) == "ok"
@@ -164,7 +164,7 @@ def test_a_newer_version_names_the_older() -> None:
     assert documents.publishers(world.state) == [NORTH.id]
 
 
-def test_what_is_published_cannot_be_changed_afterwards() -> None:
+def test_a_published_document_is_immutable() -> None:
     world = ContractHarness()
     assert publish(world, NORTH, b"one") == "ok"
     digest = w.publishing(NORTH, b"one").document
@@ -175,7 +175,7 @@ def test_what_is_published_cannot_be_changed_afterwards() -> None:
     assert all(documents.PIECES.prefix != key[:1] for key in world.state.values)
 
 
-def test_nobody_publishes_in_anothers_place() -> None:
+def test_an_institution_cannot_publish_as_another_institution() -> None:
     world = ContractHarness()
     norths = w.publishing(NORTH, b"one")
     world.ok(SOUTH, Supply(norths.document, 0, b"one"))
@@ -184,7 +184,7 @@ def test_nobody_publishes_in_anothers_place() -> None:
     assert publish(world, SOUTH, b"one") == "ok"
 
 
-def test_what_an_application_relies_on_is_not_withdrawn() -> None:
+def test_a_document_that_an_application_depends_on_cannot_be_withdrawn() -> None:
     """As `documents.keep` leaves it, which applications call."""
     world = ContractHarness()
     assert publish(world, NORTH, b"one") == "ok"
@@ -194,7 +194,7 @@ def test_what_an_application_relies_on_is_not_withdrawn() -> None:
     assert read(world, document) == b"one"
 
 
-def test_institutions_alone_publish() -> None:
+def test_only_institutions_can_publish() -> None:
     world = ContractHarness().populate()
     assert publish(world, DORA, b"one") == "identity.not_an_institution"
 
@@ -210,7 +210,7 @@ def test_institutions_alone_publish() -> None:
         {"media_type": "text/html"},
     ],
 )
-def test_names_and_types_are_few(changes: dict[str, Any]) -> None:
+def test_invalid_names_and_media_types_are_rejected(changes: dict[str, Any]) -> None:
     world = ContractHarness()
     assert (
         world.refused(NORTH, msgspec.structs.replace(w.publishing(NORTH, b"one"), **changes))
@@ -218,7 +218,7 @@ def test_names_and_types_are_few(changes: dict[str, Any]) -> None:
     )
 
 
-def test_an_institution_holds_so_much(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_institutions_document_storage_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(documents, "HELD_BYTES_MAX", PIECE_BYTES + 1)
     monkeypatch.setattr(documents, "NAMES_MAX", 2)
     world = ContractHarness()
@@ -230,7 +230,7 @@ def test_an_institution_holds_so_much(monkeypatch: pytest.MonkeyPatch) -> None:
     assert publish(world, NORTH, b"12", name="second", version=2) == "ok"
 
 
-def test_so_many_institutions_publish(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_publishers_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(documents, "PUBLISHERS_MAX", 1)
     world = ContractHarness()
     assert publish(world, NORTH, b"one") == "ok"
@@ -238,13 +238,13 @@ def test_so_many_institutions_publish(monkeypatch: pytest.MonkeyPatch) -> None:
     assert publish(world, NORTH, b"one", name="second") == "ok"
 
 
-def test_the_digest_is_made_as_the_page_says() -> None:
+def test_the_digest_matches_the_documented_construction() -> None:
     content, head = b"One rule.", msgspec.msgpack.encode([NORTH.id, "rules", 300, "text/plain"])
     by_hand = hashlib.sha256(b"\x14consilium/document/1\x00" + head + content).digest()
     assert documents.document_digest(NORTH.id, "rules", 300, "text/plain", content) == by_hand
 
 
-def test_networks_have_them_from_the_third_version_of_the_rules() -> None:
+def test_documents_are_available_from_protocol_version_3() -> None:
     named = {spec.name for spec in documents.CONTRACT.operations}
     for version, contracts in SHARED.items():
         assert named & {*Registry(contracts).operations} == (named if version >= 3 else set())

@@ -44,7 +44,7 @@ from tests.unit.contracts.network.governance_fixtures import (
 # --- voting ---------------------------------------------------------------------------------------------------------
 
 
-def test_a_quorum_is_needed_and_enough() -> None:
+def test_a_proposal_is_accepted_exactly_when_it_reaches_a_quorum() -> None:
     council = Council()
     change = AddValidator(NEW_NODE.key.public, A.id)
     first = council.counted(council.ok(A, w.proposing("p", change)))
@@ -70,7 +70,7 @@ def test_one_institution_votes_once_and_its_last_vote_counts() -> None:
     assert council.counted(council.ok(B, w.voting("p"))).approving == 2
 
 
-def test_who_cannot_be_outvoted_rejects() -> None:
+def test_a_proposal_is_rejected_once_it_cannot_reach_a_quorum() -> None:
     council = Council()
     council.ok(A, w.proposing("p", SuspendInstitution(D.id)))
     assert council.counted(council.ok(D, w.voting("p", approve=False))).outcome == "open"
@@ -78,14 +78,14 @@ def test_who_cannot_be_outvoted_rejects() -> None:
     assert council.refused(B, w.voting("p")) == "governance.proposal_closed"
 
 
-def test_weight_is_the_number_of_validators() -> None:
+def test_an_institutions_voting_weight_is_its_number_of_validators() -> None:
     council = Council((3, 1, 0, 0))
     assert council.decide("p", SuspendInstitution(D.id), A).outcome == "accepted"
     council = Council((1, 3, 0, 0))
     assert council.decide("p", SuspendInstitution(D.id), A, B).approving == 4
 
 
-def test_only_who_runs_a_validator_has_a_voice() -> None:
+def test_only_institutions_that_run_a_validator_can_vote() -> None:
     council = Council((2, 1, 1, 0))
     assert council.refused(D, w.proposing("p", SuspendInstitution(A.id))) == "governance.no_validator"
     council.ok(A, w.proposing("p", SuspendInstitution(D.id)))
@@ -94,7 +94,7 @@ def test_only_who_runs_a_validator_has_a_voice() -> None:
     assert council.refused(B, w.proposing("p", SuspendInstitution(C.id))) == "governance.proposal_taken"
 
 
-def test_who_left_has_no_weight_in_older_proposals() -> None:
+def test_a_departed_institutions_earlier_votes_no_longer_count() -> None:
     council = Council((2, 2, 1, 2))
     council.ok(C, w.proposing("p", SuspendInstitution(D.id)))
     council.decide("remove", RemoveValidator(council.node(C).key.public), A, B, D)
@@ -105,7 +105,7 @@ def test_who_left_has_no_weight_in_older_proposals() -> None:
     assert kept.approvals == [A.id]
 
 
-def test_open_proposals_are_bounded_and_lapse() -> None:
+def test_open_proposals_are_limited_in_number_and_expire() -> None:
     council = Council()
     for label in ("p", "q"):
         council.ok(A, w.proposing(label, SuspendInstitution(D.id)))
@@ -121,7 +121,7 @@ def test_open_proposals_are_bounded_and_lapse() -> None:
     council.ok(A, w.proposing("t", ReinstateInstitution(C.id)))
 
 
-def test_a_vote_that_the_rules_stop_meanwhile_is_refused_whole() -> None:
+def test_the_deciding_vote_fails_if_the_change_has_become_invalid() -> None:
     council = Council()
     change = AddValidator(NEW_NODE.key.public, A.id)
     council.ok(A, w.proposing("p", change))
@@ -135,7 +135,7 @@ def test_a_vote_that_the_rules_stop_meanwhile_is_refused_whole() -> None:
 # --- validators -----------------------------------------------------------------------------------------------------
 
 
-def test_a_newcomer_joins_only_with_its_ready() -> None:
+def test_a_candidate_becomes_a_validator_only_after_reporting_ready() -> None:
     council = Council()
     before = keys_of(council)
     assert council.refused(D, w.ready(council, NEW_NODE, D, 0)) == "governance.not_candidate"
@@ -157,7 +157,7 @@ def test_a_newcomer_joins_only_with_its_ready() -> None:
     ("age", "code"),
     [(0, "ok"), (ballot.READY_HEIGHTS - 1, "ok"), (ballot.READY_HEIGHTS, "governance.not_recent")],
 )
-def test_a_ready_is_recent(age: int, code: str) -> None:
+def test_a_ready_report_must_sign_a_recent_block(age: int, code: str) -> None:
     council = Council()
     council.decide("p", AddValidator(NEW_NODE.key.public, D.id), A, B, C)
     council.height += 1_000
@@ -165,7 +165,7 @@ def test_a_ready_is_recent(age: int, code: str) -> None:
     assert council.leaf(D, said).code == code
 
 
-def test_a_ready_is_of_this_chain_this_key_and_this_institution() -> None:
+def test_a_ready_report_is_bound_to_its_chain_key_and_institution() -> None:
     council = Council()
     council.decide("p", AddValidator(NEW_NODE.key.public, D.id), A, B, C)
     said = w.ready(council, NEW_NODE, D, council.height)
@@ -178,7 +178,7 @@ def test_a_ready_is_of_this_chain_this_key_and_this_institution() -> None:
     assert council.refused(D, for_c) == "governance.bad_signature"
 
 
-def test_a_candidate_lapses() -> None:
+def test_a_validator_candidate_expires() -> None:
     council = Council()
     council.decide("p", AddValidator(NEW_NODE.key.public, D.id), A, B, C)
     council.time_ms += ballot.CANDIDATE_LIFETIME_MS
@@ -188,11 +188,11 @@ def test_a_candidate_lapses() -> None:
 
 
 @pytest.mark.parametrize("key", SMALL_ORDER_KEYS)
-def test_a_key_of_small_order_is_nobodys(key: bytes) -> None:
+def test_a_small_order_validator_key_is_rejected(key: bytes) -> None:
     assert Council().refused(A, w.proposing("p", AddValidator(key, A.id))) == "governance.bad_key"
 
 
-def test_who_may_be_added() -> None:
+def test_a_new_validator_needs_an_unused_key_and_a_known_institution() -> None:
     council = Council()
     assert council.refused(A, w.proposing("p", AddValidator(NEW_NODE.key.public, bytes(16)))) == (
         "identity.unknown"
@@ -205,7 +205,7 @@ def test_who_may_be_added() -> None:
     )
 
 
-def test_candidates_are_bounded() -> None:
+def test_the_number_of_candidates_is_limited() -> None:
     council = Council((4, 0, 0, 0))
     for number in range(ballot.CANDIDATES_MAX):
         council.ok(A, w.proposing(f"p{number}", AddValidator(w.actor(f"c{number}").key.public, A.id)))
@@ -215,7 +215,7 @@ def test_candidates_are_bounded() -> None:
     assert len(ballot.candidates(council.state)) == ballot.CANDIDATES_MAX
 
 
-def test_a_validator_is_removed_and_may_come_back() -> None:
+def test_a_removed_validator_can_be_added_again() -> None:
     council = Council()
     gone = council.node(D)
     council.decide("p", RemoveValidator(gone.key.public), A, B, C)
@@ -233,7 +233,7 @@ def test_a_validator_is_removed_and_may_come_back() -> None:
     assert ballot.RETIRED.get(council.state, gone.key.public) is None
 
 
-def test_the_last_validator_stays() -> None:
+def test_the_last_validator_cannot_be_removed() -> None:
     council = Council((1, 1, 0, 0))
     council.decide("p", RemoveValidator(council.node(B).key.public), A, B)
     assert council.validators.n == 1
@@ -266,7 +266,7 @@ def test_a_suspended_institution_may_not_act_until_it_is_reinstated() -> None:
     council.ok(D, w.proposing("r", SuspendInstitution(A.id)))
 
 
-def test_nothing_that_would_lock_the_network_is_accepted() -> None:
+def test_a_change_that_leaves_active_institutions_without_a_quorum_is_rejected() -> None:
     council = Council()
     council.decide("p", SuspendInstitution(D.id), A, B, C)
     assert council.refused(A, w.proposing("q", SuspendInstitution(C.id))) == "governance.would_lock"
@@ -298,13 +298,13 @@ def test_an_institution_is_admitted_and_runs_a_validator() -> None:
         ({"roles": ["author", "custodian"]}, "identity.bad_proof"),
     ],
 )
-def test_an_admission_is_the_newcomers_own_word(change: dict[str, Any], code: str) -> None:
+def test_an_admission_with_tampered_fields_is_rejected(change: dict[str, Any], code: str) -> None:
     council = Council()
     forged = msgspec.structs.replace(w.admission(council, w.actor("newcomer")), **change)
     assert council.refused(A, w.proposing("p", forged)) == code
 
 
-def test_nobody_is_admitted_twice() -> None:
+def test_an_institution_cannot_be_admitted_twice() -> None:
     council = Council()
     change: AdmitInstitution = w.admission(council, A)
     assert council.refused(B, w.proposing("p", change)) == "identity.key_taken"
@@ -317,7 +317,7 @@ def evidence(council: Council, of: Actor = D, height: int = 1, view: int = 0) ->
     return w.evidence(council, council.node(of), height, view)
 
 
-def test_evidence_is_included_once() -> None:
+def test_the_same_evidence_is_accepted_only_once() -> None:
     council = Council()
     council.ok(w.NORTH, ReportEvidence(evidence(council)))
     assert council.kinds() == ["governance.evidence"]
@@ -330,14 +330,14 @@ def test_evidence_is_included_once() -> None:
     assert kept == ballot.ProvedFault(evidence(council, height=2), A.id, council.height)
 
 
-def test_two_reports_in_one_block_halt_nobody() -> None:
+def test_two_evidence_reports_in_one_block_do_not_halt_the_chain() -> None:
     council = Council()
     outcome = council.block([council.sign(who, ReportEvidence(evidence(council))) for who in (A, B)])
     codes = [codec.decode(leaf, ReceiptLeaf, 1 << 16).code for leaf in outcome.leaves]
     assert codes == ["ok", "governance.evidence_known"]
 
 
-def test_evidence_is_checked() -> None:
+def test_invalid_evidence_is_rejected() -> None:
     council = Council()
     true = evidence(council)
     for forged in (
@@ -351,7 +351,7 @@ def test_evidence_is_checked() -> None:
     assert council.refused(A, ReportEvidence(other)) == "governance.not_validator"
 
 
-def test_evidence_expires_by_height() -> None:
+def test_evidence_outside_the_accepted_height_range_is_rejected() -> None:
     council = Council()
     council.height = ballot.EVIDENCE_HEIGHTS_MAX + 10
     assert council.refused(A, ReportEvidence(evidence(council, height=5))) == "governance.evidence_expired"
@@ -369,7 +369,7 @@ def test_the_faults_of_one_validator_are_bounded() -> None:
     council.ok(A, ReportEvidence(evidence(council, of=C, height=50)))
 
 
-def test_a_proved_fault_eases_the_removal() -> None:
+def test_a_proved_fault_lowers_the_votes_needed_for_removal() -> None:
     council = Council()
     gone = council.node(D).key.public
     council.ok(A, w.proposing("p", RemoveValidator(gone)))
@@ -381,7 +381,7 @@ def test_a_proved_fault_eases_the_removal() -> None:
     assert council.refused(A, w.proposing("q", AddValidator(gone, D.id))) == "governance.key_at_fault"
 
 
-def test_an_old_fault_eases_nothing() -> None:
+def test_an_expired_fault_does_not_lower_the_votes_needed_for_removal() -> None:
     council = Council()
     gone = council.node(D).key.public
     council.ok(A, ReportEvidence(evidence(council)))
@@ -391,7 +391,7 @@ def test_an_old_fault_eases_nothing() -> None:
     assert council.counted(council.ok(A, w.voting("p"))).needed == 3
 
 
-def test_a_validator_says_that_it_lost_its_memory() -> None:
+def test_an_institution_can_report_its_validators_lost_vote_log() -> None:
     council = Council()
     said = Returned(council.node(D).key.public)
     assert council.refused(C, said) == "governance.not_validator"
@@ -413,7 +413,9 @@ STEPS = st.lists(
 
 @settings(max_examples=40, deadline=None)
 @given(STEPS)
-def test_whatever_is_decided_a_quorum_in_good_standing_is_left(steps: list[tuple[int, str, int]]) -> None:
+def test_active_institutions_keep_a_quorum_after_any_sequence_of_votes(
+    steps: list[tuple[int, str, int]],
+) -> None:
     council = Council()
     nodes = [council.node(one) for one in FOUNDERS] + [w.actor(f"spare {n}") for n in range(4)]
     for number, (who, what, whom) in enumerate(steps):
@@ -436,7 +438,7 @@ def test_whatever_is_decided_a_quorum_in_good_standing_is_left(steps: list[tuple
         assert governance.next_validators(council.state, council.validators) is council.validators
 
 
-def test_a_proposal_in_words() -> None:
+def test_a_proposal_is_described_in_readable_text() -> None:
     council = Council()
     body = w.proposing("p", AddValidator(NEW_NODE.key.public, A.id))
     lines = descriptions.describe_operation(council.operation(body), {A.id: "Alpha"})

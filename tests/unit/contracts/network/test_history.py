@@ -126,14 +126,16 @@ def kv_of(store: ChainStore) -> MemoryKV:
 # --- from genesis ---------------------------------------------------------------------------------------------------
 
 
-def test_the_history_has_the_transactions_that_it_had(history: History, golden: dict[str, Any]) -> None:
+def test_the_generated_history_has_the_same_transactions_as_the_golden_file(
+    history: History, golden: dict[str, Any]
+) -> None:
     """Where this fails, `history.py` or what it builds with has changed, and nothing is said about the rules."""
     assert history.genesis.chain_id.hex() == golden["chain_id"]
     contents = {page.title: page.shown["contents"] for page in history.pages}
     assert contents == {one["title"]: one["contents"] for one in golden["blocks"]}
 
 
-def test_every_block_gives_again_what_it_gave(history: History, golden: dict[str, Any]) -> None:
+def test_replaying_each_block_matches_the_golden_results(history: History, golden: dict[str, Any]) -> None:
     executor = Executor(h.first_store(history.genesis), BOOK)
     for decision, expected in zip(decisions(history), blocks(golden), strict=True):
         done = executor.commit(decision.block, decision.certificate, decision.batches)
@@ -143,7 +145,7 @@ def test_every_block_gives_again_what_it_gave(history: History, golden: dict[str
 
 
 @pytest.mark.integration
-def test_the_first_release_computes_the_same(
+def test_the_first_release_computes_the_same_block_results(
     history: History, golden: dict[str, Any], tmp_path: Path
 ) -> None:
     known = [
@@ -212,13 +214,13 @@ print(json.dumps(told))
 """
 
 
-def test_the_history_has_refusals_of_every_kind(golden: dict[str, Any]) -> None:
+def test_the_golden_history_covers_every_kernel_error_code(golden: dict[str, Any]) -> None:
     codes = {code for one in blocks(golden) for code in one["transactions"].values()}
     codes |= {skipped.rpartition(": ")[2] for one in blocks(golden) for skipped in one["skipped"]}
     assert codes >= KERNEL | {"ok"}
 
 
-def test_what_is_in_force_follows_from_the_parent(history: History) -> None:
+def test_the_active_contract_versions_follow_from_the_parent_state(history: History) -> None:
     said = []
     for height in range(history.store.tip.height):
         parent = history.store.header(height)
@@ -236,7 +238,7 @@ def test_what_is_in_force_follows_from_the_parent(history: History) -> None:
     ]
 
 
-def test_every_copy_serves_what_is_published(history: History) -> None:
+def test_reopened_restored_and_fetched_stores_serve_published_documents(history: History) -> None:
     (newest,) = documents.newest_of(history.store.state, NORTH.id)
     older = documents.about(history.store.state, newest.document).replaces
     assert older is not None
@@ -253,7 +255,7 @@ def test_every_copy_serves_what_is_published(history: History) -> None:
             documents.served(state, newest.document)
 
 
-def test_what_a_batch_does_is_decided_by_the_block_that_takes_it(history: History) -> None:
+def test_a_batch_runs_under_the_versions_of_the_block_that_includes_it(history: History) -> None:
     """It waits in the pool across the switch. Had the block before taken it, nobody would have known its operations."""
     height = history.height("notes are in force")
     before = followed(history, height - 2)
@@ -272,7 +274,7 @@ def test_what_a_batch_does_is_decided_by_the_block_that_takes_it(history: Histor
     }
 
 
-def test_the_state_of_what_was_switched_off_stays(history: History) -> None:
+def test_a_deactivated_applications_state_is_retained(history: History) -> None:
     running = rules.in_force(history.store.state, history.store.tip.time_ms)
     assert "notes" not in [one.name for one in running]
     assert NOTES.get(history.store.state, NORTH.id) == Kept(4 * 2)
@@ -326,7 +328,7 @@ class Serving:
 @pytest.mark.integration
 @pytest.mark.parametrize("copied", [reopened, restored, fetched])
 @pytest.mark.parametrize("title", SWITCHES)
-def test_a_copy_of_either_side_goes_on_alike(
+def test_a_store_copied_before_or_after_an_upgrade_replays_identically(
     history: History, golden: dict[str, Any], title: str, copied: Callable[[History, int], MemoryKV]
 ) -> None:
     first = history.height(title)
@@ -353,7 +355,7 @@ def lacking(missing: str) -> Rulebook:
 
 
 @pytest.mark.parametrize(("title", "missing"), [one for one in SWITCHES.items() if one[1]])
-def test_a_program_without_the_rules_stops_before_the_first_block_that_needs_them(
+def test_a_node_stops_before_the_first_block_that_needs_an_unsupported_version(
     history: History, title: str, missing: str
 ) -> None:
     first, book = history.height(title), lacking(missing)

@@ -62,7 +62,7 @@ def fill(world: ContractHarness, who: w.Actor = SOUTH, at_most: int = 1_000) -> 
     raise AssertionError("nothing stops it")
 
 
-def test_what_is_added_is_counted_to_the_byte(world: ContractHarness) -> None:
+def test_state_growth_is_metered_to_the_byte(world: ContractHarness) -> None:
     before = size(world)
     world.ok(SOUTH, w.anchoring("r", PETRA))
     assert used(world, SOUTH) == size(world) - before > 100
@@ -73,7 +73,7 @@ def test_what_is_added_is_counted_to_the_byte(world: ContractHarness) -> None:
     assert quotas.ADDED.get(world.state, SOUTH.id) == Added(counted, world.time_ms - w.STEP_MS)
 
 
-def test_a_member_that_fills_every_disk_is_stopped_by_name(world: ContractHarness) -> None:
+def test_a_member_that_exceeds_its_quota_is_rejected(world: ContractHarness) -> None:
     assert fill(world) == "quota.member_full"
     assert used(world, SOUTH) <= SMALL.member_bytes
     # Another member is not concerned, and neither is this one tomorrow.
@@ -83,7 +83,7 @@ def test_a_member_that_fills_every_disk_is_stopped_by_name(world: ContractHarnes
     world.ok(SOUTH, w.anchoring("in the evening", PETRA, bundle="evening"))
 
 
-def test_staff_count_with_their_employer(world: ContractHarness) -> None:
+def test_staff_usage_is_charged_to_the_employer(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", SOUTH, not_after=2**50))
     for who in (SOUTH, DORA):
         before = used(world, SOUTH)
@@ -92,7 +92,7 @@ def test_staff_count_with_their_employer(world: ContractHarness) -> None:
     assert quotas.ADDED.get(world.state, DORA.id) is None
 
 
-def test_a_day_of_imports_stops_no_ward_and_no_revocation(world: ContractHarness) -> None:
+def test_an_exhausted_import_quota_does_not_block_care_or_revocations(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", SOUTH, not_after=2**50))
     world.ok(SOUTH, care.attesting(world))
     care.with_licence(world)
@@ -119,7 +119,7 @@ def releasing(world: ContractHarness, who: w.Actor, purpose: str = "TREAT") -> A
     return AttestReleases([AttestedRelease(transaction.id, 0, 0, 0, 1, world.time_ms)])
 
 
-def test_what_a_custodian_must_say_counts_with_who_asked(world: ContractHarness) -> None:
+def test_a_custodians_release_report_is_charged_to_the_requester(world: ContractHarness) -> None:
     """Else a reader who asks again and again uses up the custodian's quota, and its wards ask for nothing any more."""
     world.ok(PETRA, w.granting("c", SOUTH, not_after=2**50))
     owed = releasing(world, SOUTH)
@@ -138,14 +138,16 @@ def test_what_a_custodian_must_say_counts_with_who_asked(world: ContractHarness)
     world.ok(NORTH, owed)
 
 
-def test_what_is_said_to_a_patient_leaves_the_patient_its_quota(world: ContractHarness) -> None:
+def test_a_release_to_a_patient_is_not_charged_to_the_patient_or_the_custodian(
+    world: ContractHarness,
+) -> None:
     owed = releasing(world, PETRA, "PATRQT")
     asked, said = used(world, PETRA), used(world, NORTH)
     world.ok(NORTH, owed)
     assert (used(world, PETRA), used(world, NORTH)) == (asked, said)
 
 
-def test_a_patient_has_a_quota_of_its_own(world: ContractHarness) -> None:
+def test_a_patient_has_a_separate_quota(world: ContractHarness) -> None:
     number, standing, code = 0, list[str](), "ok"
     while code == "ok":
         number += 1
@@ -162,7 +164,7 @@ def test_a_patient_has_a_quota_of_its_own(world: ContractHarness) -> None:
     world.ok(PAUL, w.granting("pauls", SOUTH, patient=PAUL, not_after=2**50))
 
 
-def test_a_patient_who_reads_often_still_decides_who_else_reads(world: ContractHarness) -> None:
+def test_frequent_reading_does_not_block_a_patients_consent_changes(world: ContractHarness) -> None:
     reading = w.asking(compartments=[w.compartment_of(PETRA)], purpose="PATRQT")
     code = "ok"
     while code == "ok":
@@ -174,7 +176,7 @@ def test_a_patient_who_reads_often_still_decides_who_else_reads(world: ContractH
     assert world.refused(PETRA, w.granting("d", NORTH, not_after=2**50), reading) == "quota.patient_full"
 
 
-def test_a_guest_leaves_the_patient_room_to_read(world: ContractHarness) -> None:
+def test_a_guest_cannot_use_up_the_patients_reading_quota(world: ContractHarness) -> None:
     world.ok(PETRA, care.inviting(world, lasts_ms=30 * DAY_MS))
     reading = w.asking(compartments=[w.compartment_of(PETRA)], purpose="PATRQT")
     while (code := world.leaf(care.GUEST, reading).code) == "ok":
@@ -185,7 +187,7 @@ def test_a_guest_leaves_the_patient_room_to_read(world: ContractHarness) -> None
         world.ok(PETRA, reading)
 
 
-def test_nobody_grows_by_making_patients(world: ContractHarness) -> None:
+def test_enrolling_patients_does_not_increase_an_institutions_quota(world: ContractHarness) -> None:
     made = 0
     while (
         leaf := world.leaf(NORTH, world.enrolment(w.actor(f"puppet {made}"), NORTH, "patient"))
@@ -195,7 +197,7 @@ def test_nobody_grows_by_making_patients(world: ContractHarness) -> None:
     assert made == SMALL.member_bytes // (SMALL.patient_bytes + 300)
 
 
-def test_a_mixed_transaction_is_held_to_the_strictest(world: ContractHarness) -> None:
+def test_a_mixed_transaction_gets_the_limit_of_its_most_restricted_operation(world: ContractHarness) -> None:
     world.ok(SOUTH, care.attesting(world))
     assert fill(world) == "quota.member_full"
     asking = w.asking(compartments=[w.compartment_of(PETRA)])
@@ -206,7 +208,7 @@ def test_a_mixed_transaction_is_held_to_the_strictest(world: ContractHarness) ->
     world.ok(SOUTH, care.ending(), asking)
 
 
-def test_the_counts_of_one_block_follow_from_each_other(world: ContractHarness) -> None:
+def test_usage_accumulates_across_the_transactions_of_one_block(world: ContractHarness) -> None:
     transactions = [
         world.sign(SOUTH, w.anchoring(f"b{number}", PETRA, bundle=f"b{number}")) for number in range(100)
     ]
@@ -225,7 +227,7 @@ def test_members_vote_on_quotas(world: ContractHarness) -> None:
     assert world.refused(WEST, w.proposing("no voter", ChangeQuotas(SMALL))) == "governance.no_validator"
 
 
-def test_what_is_named_exists() -> None:
+def test_the_enrolment_constant_names_a_registered_operation() -> None:
     assert quotas.ENROLMENT in plugins.registry().operations
 
 

@@ -26,11 +26,11 @@ def world() -> ContractHarness:
     return ContractHarness().populate()
 
 
-def test_earlier_protocol_versions_have_none_of_the_operations():
+def test_protocol_version_4_has_no_key_renewal_operations():
     assert not [name for name in Registry(SHARED[4]).operations if name.startswith("keys.")]
 
 
-def test_an_institution_replaces_its_keys_and_a_full_history_keeps_the_first(world):
+def test_an_institution_replaces_its_keys_and_a_full_history_keeps_the_first_key(world):
     assert world.refused(DORA, k.replacing()) == "identity.not_an_institution"
     assert world.refused(NORTH, replace(k.replacing(), author_point=bytes(32))) == "identity.bad_point"
     for number in range(key_history.FORMER_KEYS_MAX + 2):
@@ -43,7 +43,7 @@ def test_an_institution_replaces_its_keys_and_a_full_history_keeps_the_first(wor
     assert key_history.replaced_ms(world.state, NORTH.id) == world.time_ms - w.STEP_MS
 
 
-def test_a_vote_covers_each_secret_that_was_held_whole_once(world):
+def test_a_renewal_vote_allows_one_new_epoch_per_exposed_secret(world):
     assert world.refused(NORTH, k.beginning()) == "keys.not_authorised"
     k.authorise(world, NORTH)
     assert world.refused(SOUTH, k.beginning()) == "keys.not_authorised"
@@ -63,7 +63,7 @@ def test_a_vote_covers_each_secret_that_was_held_whole_once(world):
     assert world.refused(NORTH, k.beginning(k.next_epoch(SENSITIVE))) == "keys.not_authorised"
 
 
-def test_one_share_of_a_patients_own_key_is_not_an_exposure(world):
+def test_holding_one_share_of_a_patient_generated_key_does_not_expose_it(world):
     world.ok(PETRA, k.next_epoch(SENSITIVE).epoch)
     k.authorise(world, NORTH)
     assert world.refused(NORTH, k.beginning(k.next_epoch(SENSITIVE, 2))) == "keys.not_exposed"
@@ -104,7 +104,7 @@ def test_the_manager_replaces_a_patients_keys_only_with_the_patients_current_key
     )
 
 
-def test_the_successor_becomes_the_manager_and_the_leaver_is_no_custodian(world):
+def test_the_successor_becomes_the_manager_and_the_leaver_cannot_be_a_custodian(world):
     world.ok(PETRA, representation.Appoint(PETRA.id, NORTH.id, "delegate", world.time_ms + w.DAY_MS, 0, None))
     at_south = k.next_epoch(GENERAL, custodians=[SOUTH], threshold=1)
     assert world.refused(SOUTH, k.replacing_patient(world, SOUTH, at_south)) == "keys.not_authorised"

@@ -25,7 +25,7 @@ def later(council: Council) -> None:
     council.time_ms += replacement.OWN_SPACING_MS
 
 
-def test_the_set_changes_by_one_key(council: Council) -> None:
+def test_a_replacement_changes_only_one_key_in_the_validator_set(council: Council) -> None:
     before, old = keys_of(council), council.node(A).key.public
     council.ok(A, w.replacing(council, A, council.node(A), NEW))
     assert council.kinds() == ["governance.validator"] * 2
@@ -36,7 +36,7 @@ def test_the_set_changes_by_one_key(council: Council) -> None:
     assert ballot.newest_key(council.state, old) == NEW.key.public
 
 
-def test_the_newest_key_is_found_by_each_that_was_there(council: Council) -> None:
+def test_every_former_key_resolves_to_the_newest_key(council: Council) -> None:
     keys = [council.node(A), *(w.actor(f"key {number}") for number in range(4))]
     for old, new in pairwise(keys):
         council.ok(A, w.replacing(council, A, old, new))
@@ -45,7 +45,7 @@ def test_the_newest_key_is_found_by_each_that_was_there(council: Council) -> Non
     assert found == {keys[-1].key.public}
 
 
-def test_both_keys_and_the_institution_sign(council: Council) -> None:
+def test_a_replacement_must_be_signed_by_both_keys_and_the_institution(council: Council) -> None:
     signed = w.replacing(council, A, council.node(A), NEW)
     for name, other in (("old_signature", signed.new_signature), ("new_signature", signed.old_signature)):
         alone = msgspec.structs.replace(signed, **{name: other})
@@ -54,7 +54,7 @@ def test_both_keys_and_the_institution_sign(council: Council) -> None:
     assert council.refused(B, w.replacing(council, B, council.node(A), NEW)) == "governance.not_validator"
 
 
-def test_one_key_at_a_time(council: Council) -> None:
+def test_only_one_key_can_be_replaced_at_a_time(council: Council) -> None:
     outcome = council.block(
         [
             council.sign(who, w.replacing(council, who, council.node(who), new))
@@ -68,7 +68,7 @@ def test_one_key_at_a_time(council: Council) -> None:
     council.ok(C, second)
 
 
-def test_who_replaces_without_end_keeps_nobody_else_from_it(council: Council) -> None:
+def test_repeated_replacements_by_one_institution_do_not_starve_the_others(council: Council) -> None:
     council.ok(A, w.replacing(council, A, council.node(A), NEW))
     council.time_ms += replacement.SPACING_MS
     assert council.refused(A, w.replacing(council, A, NEW, NEWER)) == "governance.changing"
@@ -77,7 +77,7 @@ def test_who_replaces_without_end_keeps_nobody_else_from_it(council: Council) ->
     council.ok(A, w.replacing(council, A, NEW, NEWER))
 
 
-def test_a_key_is_a_validators_once(council: Council) -> None:
+def test_a_replacement_key_must_be_valid_and_never_used_by_a_validator(council: Council) -> None:
     council.ok(A, w.replacing(council, A, council.node(A), NEW))
     later(council)
     for taken in (council.node(A), council.node(C), NEW):
@@ -91,7 +91,7 @@ def test_a_key_is_a_validators_once(council: Council) -> None:
     assert council.refused(B, weak) == "governance.bad_key"
 
 
-def test_a_key_with_a_proved_fault_stays_until_the_others_decide(council: Council) -> None:
+def test_a_key_with_a_proved_fault_cannot_be_replaced(council: Council) -> None:
     council.ok(B, ReportEvidence(w.evidence(council, council.node(A), 1)))
     assert council.refused(A, w.replacing(council, A, council.node(A), NEW)) == "governance.key_at_fault"
 
@@ -112,7 +112,7 @@ def test_a_fault_that_is_proved_later_counts_for_the_new_key(council: Council) -
     assert (counted.needed, counted.outcome) == (2, "accepted")
 
 
-def test_a_key_that_came_back_by_vote_answers_for_itself(council: Council) -> None:
+def test_a_readmitted_keys_faults_do_not_count_against_its_successor(council: Council) -> None:
     old = council.node(A)
     council.ok(A, w.replacing(council, A, old, NEW))
     council.decide("back", AddValidator(old.key.public, A.id), A, B, C)
@@ -124,7 +124,7 @@ def test_a_key_that_came_back_by_vote_answers_for_itself(council: Council) -> No
     assert ballot.FAULTS.get(council.state, NEW.key.public) is None
 
 
-def test_a_key_that_came_back_goes_its_own_way(council: Council) -> None:
+def test_a_readmitted_key_starts_a_separate_replacement_lineage(council: Council) -> None:
     old = council.node(A)
     council.ok(A, w.replacing(council, A, old, NEW))
     council.decide("back", AddValidator(old.key.public, B.id), A, B, C)
@@ -138,7 +138,7 @@ def test_a_key_that_came_back_goes_its_own_way(council: Council) -> None:
     assert newest == [one.key.public for one in others]
 
 
-def test_a_new_key_escapes_no_vote(council: Council) -> None:
+def test_replacing_a_key_does_not_evade_a_removal_vote(council: Council) -> None:
     old = council.node(A).key.public
     council.ok(B, w.proposing("out", RemoveValidator(old)))
     council.ok(C, w.voting("out"))
@@ -147,7 +147,7 @@ def test_a_new_key_escapes_no_vote(council: Council) -> None:
     assert not {old, NEW.key.public} & keys_of(council)
 
 
-def test_a_validator_is_removed_by_any_key_that_it_had(council: Council) -> None:
+def test_a_removal_vote_can_name_any_former_key_of_a_validator(council: Council) -> None:
     old = council.node(A).key.public
     council.ok(A, w.replacing(council, A, council.node(A), NEW))
     assert council.decide("out", RemoveValidator(old), B, C, D).outcome == "accepted"
@@ -155,7 +155,7 @@ def test_a_validator_is_removed_by_any_key_that_it_had(council: Council) -> None
     assert council.refused(B, w.proposing("again", RemoveValidator(old))) == "governance.not_validator"
 
 
-def test_earlier_rules_do_not_know_it() -> None:
+def test_key_replacement_is_unavailable_in_earlier_protocol_versions() -> None:
     having = [
         version
         for version, contracts in SHARED.items()

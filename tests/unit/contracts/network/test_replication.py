@@ -23,7 +23,7 @@ def at_version(world: ContractHarness, version: int) -> Overlay:
     return state
 
 
-def test_the_factor_is_three_from_version_five_until_a_vote_changes_it() -> None:
+def test_the_replication_factor_defaults_to_3_in_version_5_and_changes_by_vote() -> None:
     world = ContractHarness().populate()
     assert replication.factor(at_version(world, 4), world.time_ms) == 1
     assert replication.factor(at_version(world, 5), world.time_ms) == 3
@@ -41,7 +41,7 @@ def test_members_are_the_active_institutions_that_may_be_custodians() -> None:
     assert replication.members(world.state, [NORTH.id, NORTH.id, SOUTH.id, WEST.id, PETRA.id]) == [NORTH.id]
 
 
-def test_the_members_after_the_first_custodian_fill_the_places() -> None:
+def test_the_members_after_the_first_custodian_become_the_other_custodians() -> None:
     def placed(members: list[bytes], first: list[bytes], factor: int = 3, least: int = 0) -> Placement:
         return choose(members, first, general=not least, factor=factor, sensitive_threshold_min=least or 2)
 

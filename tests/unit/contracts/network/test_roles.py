@@ -23,7 +23,7 @@ def world() -> ContractHarness:
     return care.with_licence(ContractHarness().populate())
 
 
-def test_an_issuer_that_is_none_any_more_has_licensed_nobody(world: ContractHarness) -> None:
+def test_losing_the_issuer_role_invalidates_the_issued_licences(world: ContractHarness) -> None:
     world.ok(DORA, care.declaring(world))
     world.ok(NORTH, w.proposing("out", ChangeRoles(WEST.id, ["authority"])))
     assert [event.kind for event in world.events][:1] == ["governance.roles_changed"]
@@ -36,7 +36,7 @@ def test_an_issuer_that_is_none_any_more_has_licensed_nobody(world: ContractHarn
     assert world.ask(DORA, compartments=[w.compartment_of(PETRA)], purpose="BTG").verdicts[0].allow
 
 
-def test_a_new_authority(world: ContractHarness) -> None:
+def test_a_vote_can_grant_the_authority_role(world: ContractHarness) -> None:
     assert world.refused(SOUTH, care.mandating(world)) == "identity.role_missing"
     known = identity.IDENTITIES.get(world.state, SOUTH.id)
     assert known is not None
@@ -44,7 +44,7 @@ def test_a_new_authority(world: ContractHarness) -> None:
     assert world.refused(SOUTH, care.mandating(world)) != "identity.role_missing"
 
 
-def test_only_institutions_have_roles_and_each_once(world: ContractHarness) -> None:
+def test_roles_must_be_unique_and_belong_to_a_known_institution(world: ContractHarness) -> None:
     for who in (PETRA, DORA):
         body = w.proposing("p", ChangeRoles(who.id, ["issuer"]))
         assert world.refused(NORTH, body) == "identity.not_an_institution"
@@ -53,7 +53,7 @@ def test_only_institutions_have_roles_and_each_once(world: ContractHarness) -> N
     assert world.refused(NORTH, w.proposing("p", ChangeRoles(bytes(16), []))) == "identity.unknown"
 
 
-def test_settings_hold_from_then_on(world: ContractHarness) -> None:
+def test_voted_settings_apply_from_the_vote_onwards(world: ContractHarness) -> None:
     shorter = msgspec.structs.replace(settings.DEFAULTS, glass_ms_max=60_000, second_person=False)
     world.ok(NORTH, w.proposing("s", ChangeSettings(shorter)))
     (told,) = [event for event in world.events if event.kind == "settings.changed"]
@@ -63,6 +63,6 @@ def test_settings_hold_from_then_on(world: ContractHarness) -> None:
     assert emergency.GLASSES.get(world.state, care.glass()) is not None
 
 
-def test_no_vote_opens_research_without_consent(world: ContractHarness) -> None:
+def test_a_vote_cannot_allow_research_without_consent(world: ContractHarness) -> None:
     wide = msgspec.structs.replace(settings.DEFAULTS, policy_purposes=["HRESCH"])
     assert world.refused(NORTH, w.proposing("s", ChangeSettings(wide))) == "settings.bad_policy"

@@ -68,7 +68,7 @@ def code(world: ContractHarness, who: Actor, operation: Operation, time_ms: int)
     return codec.decode(outcome.leaves[0], ReceiptLeaf, 1 << 20).code
 
 
-def test_a_network_that_says_nothing_runs_what_the_first_release_ran(world: ContractHarness) -> None:
+def test_a_network_without_an_upgrade_entry_runs_the_first_releases_versions(world: ContractHarness) -> None:
     assert running(world) == {"recovery": 1, SHARED: 1}
     first = BOOK.at(world.state, world.time_ms)
     for name in ("rules.found", "rules.switch", "rules.equipped", "notes.keep"):
@@ -77,14 +77,14 @@ def test_a_network_that_says_nothing_runs_what_the_first_release_ran(world: Cont
         assert first.rank(Operation(name, b"")) == first.rank(Operation("no.such", b""))
 
 
-def test_the_first_vote_is_one_that_the_first_release_can_execute(world: ContractHarness) -> None:
+def test_the_first_release_can_execute_the_first_upgrade_vote(world: ContractHarness) -> None:
     world.ok(NORTH, ballot.Propose(rules.first_vote(0), ballot.ChangeSettings(DEFAULTS)))
     assert running(world) == {"recovery": 1, SHARED: 1}
     world.ok(SOUTH, ballot.Vote(rules.first_vote(0), True))
     assert running(world) == {"recovery": 1, SHARED: 2}
 
 
-def test_a_first_vote_that_failed_is_followed_by_another(world: ContractHarness) -> None:
+def test_a_failed_first_upgrade_vote_can_be_retried(world: ContractHarness) -> None:
     change = ballot.ChangeSettings(DEFAULTS)
     world.ok(NORTH, ballot.Propose(rules.first_vote(0), change))
     for who in (SOUTH, WEST):
@@ -95,7 +95,7 @@ def test_a_first_vote_that_failed_is_followed_by_another(world: ContractHarness)
     assert running(world)[SHARED] == 2
 
 
-def test_an_application_is_switched_on_from_a_time_on(world: ContractHarness) -> None:
+def test_an_application_becomes_active_at_its_activation_time(world: ContractHarness) -> None:
     from_ms = world.time_ms + DAY_MS
     switch(world, "notes", 1, from_ms)
     operation = Operation("notes.keep", codec.encode(Note(7)))
@@ -106,7 +106,7 @@ def test_an_application_is_switched_on_from_a_time_on(world: ContractHarness) ->
 
 
 @pytest.mark.parametrize(("equipped", "approving"), [(1, 3), (3, 1), (0, 3)])
-def test_a_switch_lapses_without_both_majorities(
+def test_an_upgrade_lapses_without_both_an_approval_and_a_readiness_quorum(
     world: ContractHarness, equipped: int, approving: int
 ) -> None:
     from_ms = world.time_ms + DAY_MS
@@ -121,7 +121,7 @@ def test_a_switch_lapses_without_both_majorities(
     assert running(world, from_ms + DAY_MS)["notes"] == 1
 
 
-def test_an_application_gets_another_version_and_goes_and_its_state_stays(world: ContractHarness) -> None:
+def test_an_applications_state_survives_its_upgrade_and_deactivation(world: ContractHarness) -> None:
     start = world.time_ms
     switch(world, "notes", 1, start + DAY_MS)
     world.time_ms = start + DAY_MS
@@ -133,7 +133,7 @@ def test_an_application_gets_another_version_and_goes_and_its_state_stays(world:
     assert NOTES.get(world.state, NORTH.id) == Note(7)
 
 
-def test_who_may_say_what(world: ContractHarness) -> None:
+def test_invalid_upgrade_votes_and_readiness_reports_are_rejected(world: ContractHarness) -> None:
     from_ms = world.time_ms + DAY_MS
     assert world.refused(PETRA, SwitchRules("notes", 1, from_ms)) == "governance.no_validator"
     assert world.refused(NORTH, SwitchRules("notes", 1, world.time_ms)) == "rules.bad_time"
@@ -151,7 +151,7 @@ def test_who_may_say_what(world: ContractHarness) -> None:
     assert world.refused(SOUTH, Equipped("notes", 1, key)) == "rules.equipped_already"
 
 
-def test_a_time_that_nobody_else_approved_can_be_corrected(world: ContractHarness) -> None:
+def test_the_proposer_can_change_the_activation_time_until_another_approves(world: ContractHarness) -> None:
     mistyped_ms, meant_ms = world.time_ms + 300 * DAY_MS, world.time_ms + 3 * DAY_MS
     world.ok(NORTH, SwitchRules("notes", 1, mistyped_ms))
     world.ok(SOUTH, Equipped("notes", 1, KEYS["south"].key.public))
@@ -162,9 +162,9 @@ def test_a_time_that_nobody_else_approved_can_be_corrected(world: ContractHarnes
     assert world.refused(NORTH, SwitchRules("notes", 1, mistyped_ms)) == "rules.other_time"
 
 
-def test_nobody_fills_the_list_alone(world: ContractHarness) -> None:
+def test_one_institution_cannot_fill_the_list_of_pending_upgrades(world: ContractHarness) -> None:
     from_ms = world.time_ms + DAY_MS
-    for number in range(rules.ALONE_MAX):
+    for number in range(rules.SOLO_PROPOSALS_MAX):
         world.ok(NORTH, SwitchRules(f"app{number}", 1, from_ms))
     assert world.refused(NORTH, SwitchRules("more", 1, from_ms)) == "rules.too_many"
     world.ok(NORTH, SwitchRules("app0", 1, from_ms + 1))
@@ -172,7 +172,7 @@ def test_nobody_fills_the_list_alone(world: ContractHarness) -> None:
     world.ok(NORTH, SwitchRules("more", 1, from_ms))
 
 
-def test_an_agreed_end_is_taken_back(world: ContractHarness) -> None:
+def test_an_approved_deactivation_can_be_reverted_by_a_later_activation(world: ContractHarness) -> None:
     off_ms = world.time_ms + DAY_MS
     switch(world, "recovery", 0, off_ms, equipped=0)
     assert world.refused(NORTH, SwitchRules("recovery", 1, off_ms)) == "rules.in_force_already"
@@ -181,7 +181,7 @@ def test_an_agreed_end_is_taken_back(world: ContractHarness) -> None:
     assert running(world, off_ms + 1)["recovery"] == 1
 
 
-def test_the_list_stays_short(world: ContractHarness) -> None:
+def test_the_lists_of_pending_and_past_upgrades_are_bounded(world: ContractHarness) -> None:
     for _ in range(30):
         world.time_ms += 2 * DAY_MS
         from_ms = world.time_ms + DAY_MS
@@ -194,7 +194,7 @@ def test_the_list_stays_short(world: ContractHarness) -> None:
     assert len(known.past) <= rules.WAITING_MAX + len(rules.RELEASED)
 
 
-def test_a_program_that_lacks_what_is_in_force_does_not_run(world: ContractHarness) -> None:
+def test_a_program_that_lacks_an_active_contract_version_does_not_run(world: ContractHarness) -> None:
     from_ms = world.time_ms + DAY_MS
     switch(world, "notes", 1, from_ms)
     lacking = Rulebook(plugins.in_every_version())
@@ -203,13 +203,13 @@ def test_a_program_that_lacks_what_is_in_force_does_not_run(world: ContractHarne
         lacking.at(world.state, from_ms)
 
 
-def test_a_settings_vote_under_the_fixed_id_changes_no_setting(world: ContractHarness) -> None:
+def test_the_first_upgrade_vote_leaves_the_settings_unchanged(world: ContractHarness) -> None:
     world.ok(NORTH, ballot.Propose(rules.first_vote(0), ballot.ChangeSettings(DEFAULTS)))
     world.ok(SOUTH, ballot.Vote(rules.first_vote(0), True))
     assert settings.current(world.state) == DEFAULTS
 
 
-def test_genesis_names_rules_in_order(world: ContractHarness) -> None:
+def test_genesis_must_list_contract_versions_in_sorted_order(world: ContractHarness) -> None:
     body = rules.founded([Rules(SHARED, 2), Rules("notes", 1)])
     context = OperationContext(Overlay(MemoryState()), 0, 1, bytes(32), bytes(16), bytes(32), bytes(32))
     plugins.registry().run(Operation("rules.found", codec.encode(body)), context)

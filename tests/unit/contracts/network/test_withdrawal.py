@@ -18,7 +18,7 @@ def council() -> Council:
     return found
 
 
-def test_what_is_withdrawn_is_voted_on_no_more(council: Council) -> None:
+def test_a_withdrawn_proposal_accepts_no_more_votes(council: Council) -> None:
     council.ok(B, w.voting("p"))
     council.ok(A, w.withdrawing("p"))
     assert council.kinds() == ["governance.withdrawn"]
@@ -29,7 +29,7 @@ def test_what_is_withdrawn_is_voted_on_no_more(council: Council) -> None:
     assert council.refused(A, w.withdrawing("p")) == "governance.proposal_closed"
 
 
-def test_it_leaves_room_for_another_at_once(council: Council) -> None:
+def test_a_withdrawn_proposal_no_longer_counts_against_the_open_limit(council: Council) -> None:
     for number in range(1, PROPOSALS_OPEN_MAX):
         council.ok(A, w.proposing(f"p{number}", SuspendInstitution(D.id)))
     more = w.proposing("more", SuspendInstitution(C.id))
@@ -38,17 +38,17 @@ def test_it_leaves_room_for_another_at_once(council: Council) -> None:
     council.ok(A, more)
 
 
-def test_only_its_proposer_withdraws_it(council: Council) -> None:
+def test_only_the_proposer_can_withdraw_a_proposal(council: Council) -> None:
     council.ok(B, w.voting("p"))
     assert council.refused(B, w.withdrawing("p")) == "governance.not_proposer"
 
 
-def test_what_has_lapsed_stays_so(council: Council) -> None:
+def test_an_expired_proposal_cannot_be_withdrawn(council: Council) -> None:
     council.time_ms += ballot.PROPOSAL_LIFETIME_MS
     assert council.refused(A, w.withdrawing("p")) == "governance.proposal_closed"
 
 
-def test_earlier_rules_do_not_know_it() -> None:
+def test_withdrawal_is_unavailable_in_earlier_protocol_versions() -> None:
     having = [
         version
         for version, contracts in SHARED.items()

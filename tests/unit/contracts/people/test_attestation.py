@@ -20,7 +20,7 @@ def world() -> ContractHarness:
     return ContractHarness().populate()
 
 
-def test_every_part_of_what_is_signed_counts(world: ContractHarness) -> None:
+def test_every_signed_field_affects_the_attestation_digest(world: ContractHarness) -> None:
     body = care.attesting(world, witness=None)
     parts = {"chain_id": world.chain_id, "sender": SOUTH.id, "operation": "treatment.attest", "body": body}
     changed: list[dict[str, object]] = [
@@ -34,13 +34,13 @@ def test_every_part_of_what_is_signed_counts(world: ContractHarness) -> None:
     assert len(digests) == 5
 
 
-def test_a_changed_body_is_not_attested(world: ContractHarness) -> None:
+def test_a_cosignature_is_invalid_for_a_changed_body(world: ContractHarness) -> None:
     body = care.attesting(world)
     for change in ({"patient": PAUL.id}, {"not_after": body.not_after - 1}, {"relationship": bytes(16)}):
         assert world.refused(SOUTH, msgspec.structs.replace(body, **change)) == "attestation.bad_signature"
 
 
-def test_who_attests_must_stand_with_a_key_of_its_own(world: ContractHarness) -> None:
+def test_a_cosigner_must_be_active_and_use_its_own_key(world: ContractHarness) -> None:
     world.ok(SOUTH, identity.Suspend(DORA.id))
     body = care.attesting(world, institution=NORTH, witness=DORA)
     assert world.refused(NORTH, body) == "identity.suspended"
@@ -51,6 +51,6 @@ def test_who_attests_must_stand_with_a_key_of_its_own(world: ContractHarness) ->
     assert world.refused(SOUTH, forged) == "identity.key_not_authorised"
 
 
-def test_whose_people_somebody_is(world: ContractHarness) -> None:
+def test_institution_of_returns_the_employer_or_the_institution_itself(world: ContractHarness) -> None:
     expected = {SOUTH: SOUTH.id, DORA: SOUTH.id, APP: SOUTH.id, PETRA: None, NOBODY: None}
     assert {who: institution_of(world.state, who.id) for who in expected} == expected

@@ -83,7 +83,9 @@ tries = st.tuples(
 
 
 @given(st.lists(tries, max_size=12))
-def test_only_what_was_signed_and_once(todo: list[tuple[Signed, Signed, bytes | None, bytes, bool]]) -> None:
+def test_a_relayed_operation_runs_only_as_signed_and_only_once(
+    todo: list[tuple[Signed, Signed, bytes | None, bytes, bool]],
+) -> None:
     state = Overlay(MemoryState())
     used = set()
     for time, (signed, asked, carrier, sender, once) in enumerate(todo):
@@ -103,7 +105,7 @@ def test_only_what_was_signed_and_once(todo: list[tuple[Signed, Signed, bytes | 
 
 
 @pytest.mark.parametrize("part", Signed.__struct_fields__)
-def test_another_chain_operation_thing_or_key(part: str) -> None:
+def test_the_signature_is_bound_to_the_chain_operation_body_and_key(part: str) -> None:
     changed: Any = {part: 1}
     assert (
         code(act(Signed(), None), Signed(**changed), Overlay(MemoryState()), once=False)
@@ -111,7 +113,7 @@ def test_another_chain_operation_thing_or_key(part: str) -> None:
     )
 
 
-def test_nobody_changes_carrier_or_end_on_the_way() -> None:
+def test_the_relayer_and_expiry_cannot_be_changed_in_transit() -> None:
     state, own = Overlay(MemoryState()), act(Signed(), MEMBERS[0])
     for changes in ({"carrier": None}, {"not_after": END + 1}, {"signature": bytes(64)}):
         changed = msgspec.structs.replace(own, **changes)
@@ -120,26 +122,26 @@ def test_nobody_changes_carrier_or_end_on_the_way() -> None:
     assert code(own, Signed(), state, once=False) == "ok"
 
 
-def test_its_end_is_its_own() -> None:
+def test_a_relayed_operation_is_valid_until_its_own_expiry() -> None:
     state, late = Overlay(MemoryState()), act(Signed(), None)
     assert code(late, Signed(), state, time=END - 1, once=False) == "ok"
     assert code(late, Signed(), state, time=END, once=False) == "carried.over"
 
 
-def test_one_that_serves_once_stays_used_whoever_hands_it_in() -> None:
+def test_a_single_use_operation_cannot_be_replayed_by_another_relayer() -> None:
     state, own = Overlay(MemoryState()), act(Signed(), None)
     assert code(own, Signed(), state, once=True) == "ok"
     assert code(own, Signed(), state, sender=MEMBERS[1], time=1, once=True) == "carried.used_already"
 
 
-def test_the_same_words_of_somebody_else_are_another_act() -> None:
+def test_the_same_body_signed_by_another_key_is_not_a_replay() -> None:
     state = Overlay(MemoryState())
     for key in range(2):
         assert code(act(Signed(key=key), None), Signed(key=key), state, once=True) == "ok"
 
 
 @pytest.mark.parametrize("key", [bytes(32), b"\x01" + bytes(31), b"\xff" * 32, b"", bytes(64)])
-def test_a_key_that_is_none_speaks_for_nobody(key: bytes) -> None:
+def test_an_invalid_public_key_verifies_no_signature(key: bytes) -> None:
     context = OperationContext(Overlay(MemoryState()), 1, 0, CHAINS[0], MEMBERS[0], bytes(32), bytes(32))
     for signature in (bytes(64), b"\x01" + bytes(63), b"\xff" * 64):
         with pytest.raises(Refused, match=r"carried\.bad_signature"):
@@ -149,5 +151,5 @@ def test_a_key_that_is_none_speaks_for_nobody(key: bytes) -> None:
 
 
 @pytest.mark.parametrize("kind", [CarriedAct, carried.UsedAct])
-def test_every_field_says_why_it_is_there(kind: type[codec.Wire]) -> None:
+def test_every_field_has_a_reason_for_being_on_chain(kind: type[codec.Wire]) -> None:
     assert all(fields.reasons_of(kind).values())

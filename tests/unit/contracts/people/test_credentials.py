@@ -21,7 +21,7 @@ def problem(world: ContractHarness, who: w.Actor = DORA, kind: str = "licence") 
     return credentials.problem_of(world.state, LICENCE, who.id, kind, world.time_ms)
 
 
-def test_a_credential_says_one_thing_of_one_subject(world: ContractHarness) -> None:
+def test_a_credential_is_valid_only_for_its_subject_and_kind(world: ContractHarness) -> None:
     assert problem(world) == "credential.unknown"
     world.ok(WEST, care.licensing(world))
     assert problem(world) is None
@@ -34,7 +34,7 @@ def test_an_institution_may_be_a_part_2_program(world: ContractHarness) -> None:
     assert problem(world, SOUTH, "part2") is None
 
 
-def test_only_the_issuer_takes_it_back_and_once(world: ContractHarness) -> None:
+def test_only_the_issuer_can_revoke_a_credential_and_only_once(world: ContractHarness) -> None:
     world.ok(WEST, care.licensing(world))
     revocation = credentials.RevokeCredential(LICENCE)
     for who in (NORTH, SOUTH, DORA):
@@ -46,7 +46,7 @@ def test_only_the_issuer_takes_it_back_and_once(world: ContractHarness) -> None:
     assert world.refused(WEST, unknown) == "credential.unknown"
 
 
-def test_what_is_refused(world: ContractHarness) -> None:
+def test_issuing_needs_the_issuer_role_a_valid_subject_and_an_unused_id(world: ContractHarness) -> None:
     for who in (NORTH, DORA, PETRA):
         assert world.refused(who, care.licensing(world)) == "identity.role_missing"
     for subject in (PETRA, APP):

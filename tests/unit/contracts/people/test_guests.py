@@ -55,7 +55,7 @@ def test_a_guest_reads_what_was_shared_and_nothing_else(shared: ContractHarness)
     assert not shared.ask(GUEST, compartments=PLACE, purpose="TREAT").verdicts[0].allow
 
 
-def test_each_reading_is_in_the_patients_log(shared: ContractHarness) -> None:
+def test_each_guest_read_appears_in_the_patients_access_log(shared: ContractHarness) -> None:
     leaf = shared.ok(GUEST, ASKING)
     assert leaf.code == "ok"
     (told,) = [one for one in shared.events if one.kind == "access.decided"]
@@ -64,7 +64,7 @@ def test_each_reading_is_in_the_patients_log(shared: ContractHarness) -> None:
     assert (found.reader, found.institution) == (GUEST.id, None)
 
 
-def test_a_guest_reads_until_the_end_and_not_a_moment_longer(world: ContractHarness) -> None:
+def test_a_guests_access_ends_exactly_at_expiry(world: ContractHarness) -> None:
     world.ok(PETRA, care.inviting(world, lasts_ms=3 * w.STEP_MS), sharing())
     leaf = world.ok(GUEST, ASKING)
     decision = access.DECISIONS.decode(leaf.results[0])
@@ -81,7 +81,7 @@ def test_a_link_lasts_ninety_days_at_most(world: ContractHarness) -> None:
     world.ok(PETRA, care.inviting(world, lasts_ms=longest))
 
 
-def test_only_a_patient_invites_and_only_for_themselves(world: ContractHarness) -> None:
+def test_an_invitation_needs_the_patient_a_valid_proof_and_unused_keys(world: ContractHarness) -> None:
     for who in (NORTH, DORA, w.APP):
         assert world.refused(who, care.inviting(world, patient=who)) == "consent.not_the_patient"
     assert world.refused(PAUL, care.inviting(world)) == "identity.bad_proof"
@@ -95,19 +95,19 @@ def test_only_a_patient_invites_and_only_for_themselves(world: ContractHarness) 
     assert world.refused(PETRA, care.inviting(world, again)) == "guest.door_taken"
 
 
-def test_nothing_comes_to_a_guest_by_itself(world: ContractHarness) -> None:
+def test_a_consent_to_everybody_does_not_apply_to_guests(world: ContractHarness) -> None:
     world.ok(PETRA, care.inviting(world))
     world.ok(PETRA, w.granting("all", None, purposes=["PATRQT"]))
     assert reads(world).startswith("no")
     assert reads(world, DORA).startswith("yes")
 
 
-def test_whom_the_patient_shuts_out_with_everybody_stays_out(shared: ContractHarness) -> None:
+def test_a_denial_to_everybody_also_applies_to_guests(shared: ContractHarness) -> None:
     shared.ok(PETRA, w.granting("none", None, effect="deny", purposes=None))
     assert reads(shared).startswith("no")
 
 
-def test_a_guest_gets_no_second_key_and_no_shift(shared: ContractHarness) -> None:
+def test_a_guest_cannot_add_a_key_or_get_a_session_key(shared: ContractHarness) -> None:
     second = w.actor("second")
     digest = identity.addition_digest(chain_id=shared.chain_id, identity=GUEST.id, key=second.key.public)
     adding = identity.AddKey(second.key.public, second.key.sign(digest))
@@ -117,14 +117,14 @@ def test_a_guest_gets_no_second_key_and_no_shift(shared: ContractHarness) -> Non
     assert shared.refused(PETRA, shift) == "identity.not_the_sponsor"
 
 
-def test_a_guest_is_in_no_team_and_forms_none(shared: ContractHarness) -> None:
+def test_a_guest_cannot_join_or_form_a_team(shared: ContractHarness) -> None:
     shared.ok(SOUTH, care.forming())
     admitting = teams.AdmitMember(care.TEAM, GUEST.id)
     assert shared.refused(SOUTH, admitting) == "teams.not_a_practitioner"
     assert shared.refused(GUEST, care.forming(team=w.some("team/other"))) == "identity.not_an_institution"
 
 
-def test_a_guest_represents_nobody(shared: ContractHarness) -> None:
+def test_a_guest_cannot_be_a_representative(shared: ContractHarness) -> None:
     for capacity in ("guardian", "delegate"):
         body = care.appointing(GUEST, capacity=capacity)
         assert shared.refused(PETRA, body) == "representation.bad_representative"
@@ -132,18 +132,18 @@ def test_a_guest_represents_nobody(shared: ContractHarness) -> None:
     assert shared.refused(GUEST, DISMISS) == "guest.unknown"
 
 
-def test_a_guest_passes_nothing_on(world: ContractHarness) -> None:
+def test_a_guest_cannot_delegate_a_transferable_consent(world: ContractHarness) -> None:
     world.ok(PETRA, care.inviting(world))
     world.ok(PETRA, w.granting("c", GUEST, transferable=True))
     assert world.refused(GUEST, care.passing_on()) == "identity.session_key"
 
 
-def test_only_who_invited_a_guest_shares_with_them(shared: ContractHarness) -> None:
+def test_only_the_inviting_patient_can_share_with_a_guest(shared: ContractHarness) -> None:
     assert shared.refused(PAUL, sharing("p", patient=PAUL)) == "consent.unknown_grantee"
     shared.ok(PETRA, w.granting("lent", SOUTH, transferable=True))
 
 
-def test_a_guest_writes_nothing(shared: ContractHarness) -> None:
+def test_a_guest_cannot_write_records(shared: ContractHarness) -> None:
     assert shared.refused(GUEST, w.anchoring("r", PETRA)) == "identity.role_missing"
     assert shared.refused(GUEST, writing.Hide(SOUTH.id, w.some("bundle/b"))).split(".")[0] in (
         "consent",
@@ -151,12 +151,12 @@ def test_a_guest_writes_nothing(shared: ContractHarness) -> None:
     )
 
 
-def test_a_guest_does_not_see_who_else_reads(shared: ContractHarness) -> None:
+def test_a_guest_cannot_see_the_patients_access_log(shared: ContractHarness) -> None:
     leaf = shared.ok(GUEST, disclosures.ConsultAccounting(PETRA.id, None))
     assert not codec.decode(leaf.results[0], disclosures.Consultation, 1 << 16).allow
 
 
-def test_a_guest_uses_the_patients_quota_and_no_members(shared: ContractHarness) -> None:
+def test_a_guests_usage_is_charged_to_the_patient_and_not_to_a_member(shared: ContractHarness) -> None:
     before = {one: quotas.ADDED.get(shared.state, one.id) for one in (NORTH, SOUTH, PETRA, GUEST)}
     shared.ok(GUEST, ASKING)
     after = {one: quotas.ADDED.get(shared.state, one.id) for one in (NORTH, SOUTH, PETRA, GUEST)}
@@ -164,7 +164,7 @@ def test_a_guest_uses_the_patients_quota_and_no_members(shared: ContractHarness)
     assert after[PETRA].bytes > before[PETRA].bytes
 
 
-def test_the_patient_ends_it_before_its_time(shared: ContractHarness) -> None:
+def test_the_patient_can_cancel_a_share_link_before_it_expires(shared: ContractHarness) -> None:
     leaf = shared.ok(GUEST, ASKING)
     decision = access.DECISIONS.decode(leaf.results[0])
     assert access.still_stands(shared.state, decision, decision.verdicts[0], shared.time_ms) is None
@@ -174,7 +174,7 @@ def test_the_patient_ends_it_before_its_time(shared: ContractHarness) -> None:
     assert shared.refused(GUEST, ASKING) == "identity.key_not_authorised"
 
 
-def test_dismissing_twice_changes_nothing(shared: ContractHarness) -> None:
+def test_dismissing_a_guest_twice_is_idempotent(shared: ContractHarness) -> None:
     shared.ok(PETRA, DISMISS)
     assert [one.kind for one in shared.events] == ["guest.dismissed"]
     before = dict(shared.state.values)
@@ -185,14 +185,14 @@ def test_dismissing_twice_changes_nothing(shared: ContractHarness) -> None:
     }
 
 
-def test_what_is_over_needs_no_dismissal(world: ContractHarness) -> None:
+def test_dismissing_an_expired_guest_has_no_effect(world: ContractHarness) -> None:
     world.ok(PETRA, care.inviting(world, lasts_ms=2 * w.STEP_MS))
     world.time_ms += w.DAY_MS
     world.ok(PETRA, DISMISS)
     assert world.events == []
 
 
-def test_nobody_dismisses_anothers_guest(shared: ContractHarness) -> None:
+def test_only_the_inviting_patient_can_dismiss_a_guest(shared: ContractHarness) -> None:
     for who in (PAUL, NORTH, DAN):
         assert shared.refused(who, DISMISS) == "guest.unknown"
     for who in (NORTH, PETRA):
@@ -215,12 +215,12 @@ def test_an_erased_patients_guest_reads_nothing(shared: ContractHarness) -> None
     assert reads(shared) == "no: erased"
 
 
-def test_who_takes_the_account_over_ends_what_the_old_key_shared(shared: ContractHarness) -> None:
+def test_an_account_claim_ends_the_share_links_made_with_the_old_key(shared: ContractHarness) -> None:
     shared.ok(PETRA, care.taking_over(shared))
     assert reads(shared).startswith("no")
 
 
-def test_who_has_the_link_or_is_the_patient_reads_the_letter(shared: ContractHarness) -> None:
+def test_the_link_holder_and_the_patient_can_read_the_links_private_data(shared: ContractHarness) -> None:
     door = w.actor("door").key.public
     place = guests.door_id(door)
     known = guests.GUESTS.get(shared.state, place)

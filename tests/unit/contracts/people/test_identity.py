@@ -24,7 +24,7 @@ def adding(world: ContractHarness, who: w.Actor, new: w.Actor) -> identity.AddKe
     return identity.AddKey(new.key.public, new.key.sign(digest))
 
 
-def test_genesis_founds_the_institutions() -> None:
+def test_genesis_registers_the_founding_institutions() -> None:
     world = ContractHarness()
     north = identity.IDENTITIES.get(world.state, NORTH.id)
     assert north is not None
@@ -33,13 +33,13 @@ def test_genesis_founds_the_institutions() -> None:
     assert [event.kind for event in world.events] == ["identity.enrolled"] * 3
 
 
-def test_an_institution_is_founded_by_genesis_only() -> None:
+def test_identity_found_is_accepted_only_in_genesis() -> None:
     world = ContractHarness()
-    body = msgspec.structs.replace(w.found(NORTH), key=NOBODY.key.public)
+    body = msgspec.structs.replace(w.founding_operation(NORTH), key=NOBODY.key.public)
     assert world.refused(NORTH, body) == "contract.founding_only"
 
 
-def test_genesis_enrols_nobody_else() -> None:
+def test_genesis_cannot_enrol_a_patient() -> None:
     world = ContractHarness()
     operation = world.operation(world.enrolment(PETRA, NORTH, "patient"))
     genesis = msgspec.structs.replace(world.genesis, operations=[*world.genesis.operations, operation])
@@ -49,22 +49,24 @@ def test_genesis_enrols_nobody_else() -> None:
 
 
 @pytest.mark.parametrize("roles", [["manager", "author"], ["author", "author"]])
-def test_roles_have_one_writing(roles: list[identity.Role]) -> None:
+def test_roles_must_be_sorted_and_unique(roles: list[identity.Role]) -> None:
     world = ContractHarness()
-    operation = world.operation(msgspec.structs.replace(w.found(NORTH), key=NOBODY.key.public, roles=roles))
+    operation = world.operation(
+        msgspec.structs.replace(w.founding_operation(NORTH), key=NOBODY.key.public, roles=roles)
+    )
     genesis = msgspec.structs.replace(world.genesis, operations=[operation])
     with pytest.raises(Refused, match=r"identity\.bad_roles"):
         execute_genesis(genesis, MemoryState(), world.registry)
 
 
-def test_an_enrolled_identity_has_its_sponsor_and_speaks(world: ContractHarness) -> None:
+def test_an_enrolled_identity_has_a_sponsor_and_can_sign_transactions(world: ContractHarness) -> None:
     dora = identity.IDENTITIES.get(world.state, DORA.id)
     assert dora is not None
     assert (dora.kind, dora.sponsor, dora.keys) == ("practitioner", SOUTH.id, [DORA.key.public])
     assert identity.key_standing(world.state, DORA.id, DORA.key.public, world.time_ms) is None
 
 
-def test_enrolment_tells_identity_and_sponsor() -> None:
+def test_the_enrolment_event_notifies_the_identity_and_its_sponsor() -> None:
     world = ContractHarness()
     leaf = world.ok(NORTH, world.enrolment(PETRA, NORTH, "patient"))
     expected = identity.Enrolled(PETRA.id, "patient", NORTH.id)
@@ -80,14 +82,14 @@ def test_only_a_manager_enrols_patients() -> None:
     world.ok(WEST, world.enrolment(DORA, WEST, "practitioner"))
 
 
-def test_only_institutions_enrol(world: ContractHarness) -> None:
+def test_only_institutions_can_enrol_identities(world: ContractHarness) -> None:
     for who in (DORA, PETRA, APP):
         code = world.refused(who, world.enrolment(NOBODY, who, "practitioner"))
         assert code == "identity.not_an_institution"
         assert world.refused(who, world.enrolment(NOBODY, who, "patient")) == "identity.role_missing"
 
 
-def test_nobody_registers_somebody_elses_key(world: ContractHarness) -> None:
+def test_enrolment_requires_proof_of_possession_of_the_key(world: ContractHarness) -> None:
     body = world.enrolment(NOBODY, SOUTH, "patient")
     # South's proof in North's hands, another kind, another encryption key, another's signature.
     assert world.refused(NORTH, body) == "identity.bad_proof"
@@ -110,7 +112,7 @@ def test_a_key_belongs_to_one_identity_for_ever(world: ContractHarness) -> None:
     assert world.refused(NORTH, world.enrolment(second, NORTH, "practitioner")) == "identity.key_taken"
 
 
-def test_a_rotated_key_speaks_and_the_old_one_no_more(world: ContractHarness) -> None:
+def test_after_a_rotation_the_new_key_is_authorised_and_the_old_key_is_not(world: ContractHarness) -> None:
     second = w.actor("dora's second")
     world.ok(DORA, adding(world, DORA, second), identity.RevokeKey(DORA.key.public))
     world.ok(second, w.asking(records_=[w.record_id("x")]), sender=DORA.id)
@@ -122,11 +124,11 @@ def test_a_rotated_key_speaks_and_the_old_one_no_more(world: ContractHarness) ->
     assert entry.added_ms < entry.revoked_ms
 
 
-def test_the_last_key_stays(world: ContractHarness) -> None:
+def test_the_last_key_cannot_be_revoked(world: ContractHarness) -> None:
     assert world.refused(DORA, identity.RevokeKey(DORA.key.public)) == "identity.last_key"
 
 
-def test_only_own_current_keys_are_revoked(world: ContractHarness) -> None:
+def test_an_identity_can_revoke_only_its_own_current_keys(world: ContractHarness) -> None:
     second = w.actor("dora's second")
     world.ok(DORA, adding(world, DORA, second))
     for key in (DAN.key.public, NOBODY.key.public):
@@ -137,25 +139,25 @@ def test_only_own_current_keys_are_revoked(world: ContractHarness) -> None:
     assert world.refused(DORA, identity.RevokeKey(second.key.public)) == "identity.not_own_key"
 
 
-def test_an_added_key_proves_itself_for_this_identity(world: ContractHarness) -> None:
+def test_an_added_key_needs_a_proof_that_is_bound_to_the_identity(world: ContractHarness) -> None:
     second = w.actor("second")
     assert world.refused(DAN, adding(world, DORA, second)) == "identity.bad_proof"
 
 
-def test_keys_are_bounded(world: ContractHarness) -> None:
+def test_the_number_of_keys_per_identity_is_limited(world: ContractHarness) -> None:
     for number in range(identity.KEYS_PER_IDENTITY_MAX - 1):
         world.ok(DORA, adding(world, DORA, w.actor(f"key {number}")))
     assert world.refused(DORA, adding(world, DORA, w.actor("one more"))) == "identity.too_many_keys"
 
 
-def test_unknown_senders_and_others_keys_are_refused(world: ContractHarness) -> None:
+def test_an_unknown_sender_or_another_identitys_key_is_rejected(world: ContractHarness) -> None:
     request = w.asking(records_=[w.record_id("x")])
     assert world.refused(NOBODY, request) == "identity.unknown"
     assert world.refused(DAN, request, sender=DORA.id) == "identity.key_not_authorised"
     assert world.refused(NOBODY, request, sender=DORA.id) == "identity.key_not_authorised"
 
 
-def test_the_employer_suspends_and_reinstates(world: ContractHarness) -> None:
+def test_an_employer_can_suspend_and_reinstate_its_staff(world: ContractHarness) -> None:
     request = w.asking(records_=[w.record_id("x")])
     world.ok(SOUTH, identity.Suspend(DORA.id))
     (event,) = world.events
@@ -167,7 +169,7 @@ def test_the_employer_suspends_and_reinstates(world: ContractHarness) -> None:
     assert world.refused(SOUTH, identity.Reinstate(DORA.id)) == "identity.status_unchanged"
 
 
-def test_nobody_else_suspends(world: ContractHarness) -> None:
+def test_only_the_employer_can_suspend_an_identity(world: ContractHarness) -> None:
     assert world.refused(NORTH, identity.Suspend(DORA.id)) == "identity.not_the_sponsor"
     assert world.refused(DORA, identity.Suspend(DORA.id)) == "identity.not_the_sponsor"
     assert world.refused(SOUTH, identity.Suspend(NOBODY.id)) == "identity.unknown"
@@ -176,7 +178,7 @@ def test_nobody_else_suspends(world: ContractHarness) -> None:
     assert world.refused(NORTH, identity.Suspend(SOUTH.id)) == "identity.not_the_sponsor"
 
 
-def test_who_is_employed_stands_with_the_employer_and_patients_alone(world: ContractHarness) -> None:
+def test_suspending_an_institution_suspends_its_staff_but_not_its_patients(world: ContractHarness) -> None:
     for who in (SOUTH, NORTH):
         known = identity.IDENTITIES.get(world.state, who.id)
         assert known is not None
@@ -188,7 +190,9 @@ def test_who_is_employed_stands_with_the_employer_and_patients_alone(world: Cont
     assert world.refused(DORA, w.asking(records_=[w.record_id("x")])) == "identity.suspended"
 
 
-def test_a_revocation_runs_before_what_the_key_signed_in_the_same_block(world: ContractHarness) -> None:
+def test_a_key_revocation_runs_before_that_keys_transactions_in_the_same_block(
+    world: ContractHarness,
+) -> None:
     second = w.actor("dora's second")
     world.ok(DORA, adding(world, DORA, second))
     request = world.sign(second, w.asking(records_=[w.record_id("x")]), sender=DORA.id)

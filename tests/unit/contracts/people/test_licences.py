@@ -31,7 +31,7 @@ def expiring(world, lasts_ms, label="licence"):
     return msgspec.structs.replace(care.licensing(world, label=label), not_after=world.time_ms + lasts_ms)
 
 
-def test_a_revocation_ends_only_that_practitioners_access_until_a_new_licence():
+def test_revoking_a_licence_ends_only_that_practitioners_access_until_relicensed():
     world = consented()
     world.ok(WEST, care.licensing(world))
     decision = request(world)
@@ -46,7 +46,7 @@ def test_a_revocation_ends_only_that_practitioners_access_until_a_new_licence():
     assert basis(world) == "consent"
 
 
-def test_an_expiry_ends_access_unless_another_licence_is_valid():
+def test_an_expired_licence_ends_access_unless_another_licence_is_valid():
     world = consented()
     world.ok(WEST, expiring(world, care.HOUR_MS), expiring(world, 3 * care.HOUR_MS, "renewed"))
     world.time_ms += 2 * care.HOUR_MS
@@ -56,7 +56,7 @@ def test_an_expiry_ends_access_unless_another_licence_is_valid():
 
 
 @pytest.mark.parametrize(("subject", "kind"), [(DORA, "auditor"), (DORA, "part2"), (SOUTH, "licence")])
-def test_other_credentials_do_not_count(subject, kind):
+def test_other_credential_kinds_do_not_count_as_licences(subject, kind):
     world = consented()
     world.ok(WEST, care.licensing(world, subject, kind=kind))
     world.ok(WEST, REVOCATION)
@@ -72,7 +72,7 @@ def test_a_full_index_keeps_the_licences_that_expire_last():
     assert basis(world) == "consent"
 
 
-def test_version_4_decides_as_before():
+def test_protocol_version_4_ignores_lapsed_licences():
     world = consented(registry=registry.Registry(registry.SHARED[4]))
     world.ok(WEST, care.licensing(world))
     world.ok(WEST, REVOCATION)

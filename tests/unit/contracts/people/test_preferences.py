@@ -19,11 +19,11 @@ def world() -> ContractHarness:
     return care.with_guardians(ContractHarness().populate(), PAUL)
 
 
-def test_what_was_never_said_is_no(world: ContractHarness) -> None:
+def test_unset_preferences_default_to_false(world: ContractHarness) -> None:
     assert preferences_of(world.state, PETRA.id) == DEFAULTS == Preferences(False, False)
 
 
-def test_only_the_patient_says_so_and_only_of_itself(world: ContractHarness) -> None:
+def test_only_patients_can_set_preferences_and_only_their_own(world: ContractHarness) -> None:
     chosen = Preferences(emergency_deny=True, opt_out=True)
     for who in (NORTH, SOUTH, DAN):
         assert world.refused(who, chosen) == "consent.not_the_patient"
@@ -35,7 +35,7 @@ def test_only_the_patient_says_so_and_only_of_itself(world: ContractHarness) -> 
     assert [(event.kind, event.subjects) for event in world.events] == [("preferences.changed", [PETRA.id])]
 
 
-def test_one_is_changed_and_the_others_stand(world: ContractHarness) -> None:
+def test_changing_one_preference_leaves_the_others_unchanged(world: ContractHarness) -> None:
     world.ok(PETRA, ChangePreferences(emergency_deny=None, opt_out=True, summary_opt_out=None))
     world.ok(PETRA, ChangePreferences(emergency_deny=True, opt_out=None, summary_opt_out=None))
     world.ok(PETRA, ChangePreferences(emergency_deny=False, opt_out=None, summary_opt_out=True))

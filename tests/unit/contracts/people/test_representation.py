@@ -22,7 +22,7 @@ def world() -> ContractHarness:
     return ContractHarness().populate()
 
 
-def test_who_enrolled_a_patient_consents_only_once_the_patient_appointed_it(world: ContractHarness) -> None:
+def test_a_manager_can_consent_only_after_the_patient_has_appointed_it(world: ContractHarness) -> None:
     assert world.refused(NORTH, managed()) == "consent.not_appointed"
     assert world.refused(NORTH, managed(effect="deny")) == "consent.not_appointed"
     signed = w.attested(world, NORTH, managed(purposes=["HPAYMT"]), "countersignature", WEST)
@@ -36,14 +36,14 @@ def test_who_enrolled_a_patient_consents_only_once_the_patient_appointed_it(worl
     assert world.refused(NORTH, again) == "consent.not_appointed"
 
 
-def test_in_shared_version_1_the_manager_consents_as_such() -> None:
+def test_in_protocol_version_1_a_manager_can_consent_without_an_appointment() -> None:
     world = ContractHarness(registry=Registry(SHARED[1])).populate()
     delegated = care.appointing(NORTH, capacity="delegate")
     assert world.refused(PETRA, delegated) == "representation.bad_representative"
     world.ok(NORTH, managed())
 
 
-def test_a_manager_consents_to_care_within_bounds(world: ContractHarness) -> None:
+def test_an_appointed_manager_can_grant_consent_for_care_within_bounds(world: ContractHarness) -> None:
     care.with_delegated_manager(world)
     world.ok(NORTH, managed())
     kept = consent.CONSENTS.get(world.state, w.some("consent/m"))
@@ -67,7 +67,7 @@ BEYOND = [
 
 
 @pytest.mark.parametrize("changes", BEYOND)
-def test_more_needs_another_institutions_countersignature(
+def test_a_consent_beyond_the_bounds_needs_another_institutions_countersignature(
     world: ContractHarness, changes: dict[str, object]
 ) -> None:
     care.with_delegated_manager(world)
@@ -82,7 +82,7 @@ def test_more_needs_another_institutions_countersignature(
     world.ok(NORTH, w.attested(world, NORTH, body, "countersignature", WEST))
 
 
-def test_a_countersignature_is_for_one_body(world: ContractHarness) -> None:
+def test_a_countersignature_is_valid_for_only_one_operation_body(world: ContractHarness) -> None:
     care.with_delegated_manager(world)
     signed = w.attested(world, NORTH, managed(purposes=["HPAYMT"]), "countersignature", WEST)
     wider = msgspec.structs.replace(signed, provisions=managed(purposes=["HRESCH"]).provisions)
@@ -92,7 +92,7 @@ def test_a_countersignature_is_for_one_body(world: ContractHarness) -> None:
     assert world.refused(NORTH, signed) == "consent.id_taken"
 
 
-def test_to_everybody_is_beyond_bounds_and_a_denial_is_free(world: ContractHarness) -> None:
+def test_a_manager_cannot_permit_everybody_but_can_issue_any_denial(world: ContractHarness) -> None:
     care.with_delegated_manager(world)
     assert world.refused(NORTH, w.granting("all", None, compartments=GENERAL)) == "consent.beyond_bounds"
     world.ok(NORTH, w.granting("no", SOUTH, effect="deny", purposes=None))
@@ -103,12 +103,12 @@ def test_a_manager_never_signs_as_the_patient(world: ContractHarness) -> None:
         assert world.refused(who, managed(), sender=PETRA.id) == "identity.key_not_authorised"
 
 
-def test_another_manager_or_institution_speaks_for_nobody(world: ContractHarness) -> None:
+def test_an_unrelated_manager_or_institution_cannot_act_for_the_patient(world: ContractHarness) -> None:
     for who in (SOUTH, WEST, DAN, DORA, PAUL, APP):
         assert world.refused(who, managed()) == "consent.not_the_patient"
 
 
-def test_a_delegate_has_the_managers_bounds_until_its_lease_ends(world: ContractHarness) -> None:
+def test_a_delegate_can_consent_within_a_managers_bounds_until_its_term_ends(world: ContractHarness) -> None:
     end = world.time_ms + 10 * w.STEP_MS
     world.ok(PETRA, care.appointing(DAN, capacity="delegate", not_after=end))
     assert world.refused(DAN, managed(not_after=end + 1)) == "consent.beyond_lease"
@@ -118,7 +118,9 @@ def test_a_delegate_has_the_managers_bounds_until_its_lease_ends(world: Contract
     assert world.refused(DAN, managed(not_after=end + w.DAY_MS)) == "consent.not_the_patient"
 
 
-def test_a_guardian_consents_to_more_and_never_to_what_is_sensitive(world: ContractHarness) -> None:
+def test_a_guardian_has_wider_bounds_but_cannot_consent_to_sensitive_categories(
+    world: ContractHarness,
+) -> None:
     care.with_guardians(world, PAUL)
     world.ok(PAUL, managed(purposes=["HPAYMT", "HRESCH"]))
     sensitive = w.granting(
@@ -148,7 +150,9 @@ def test_guardianship_ends_on_a_quarter_day_and_is_renewed(world: ContractHarnes
     assert world.refused(PAUL, w.granting("late", SOUTH, compartments=GENERAL)) == "consent.not_the_patient"
 
 
-def test_a_guardian_reads_the_general_class_at_the_patients_request(world: ContractHarness) -> None:
+def test_a_guardian_can_read_the_general_category_for_the_patient_request_purpose(
+    world: ContractHarness,
+) -> None:
     care.with_guardians(world, PAUL)
     places = [w.compartment_of(PETRA), w.compartment_of(PETRA, HIV)]
     general, sensitive = world.ask(PAUL, compartments=places, purpose="PWATRNY").verdicts
@@ -160,7 +164,7 @@ def test_a_guardian_reads_the_general_class_at_the_patients_request(world: Contr
     assert not world.ask(DORA, compartments=GENERAL, purpose="PATRQT").verdicts[0].allow
 
 
-def test_a_manager_appoints_guardians_with_another_institution_only(world: ContractHarness) -> None:
+def test_a_manager_needs_a_countersignature_to_appoint_a_guardian(world: ContractHarness) -> None:
     body = care.appointing(PAUL)
     assert world.refused(NORTH, body) == "attestation.missing"
     assert world.refused(SOUTH, body) == "representation.not_the_patient"
@@ -178,14 +182,14 @@ def test_a_manager_appoints_guardians_with_another_institution_only(world: Contr
     ("who", "capacity"),
     [(PETRA, "delegate"), (PETRA, "guardian"), (NORTH, "guardian"), (APP, "delegate")],
 )
-def test_who_represents_nobody(
+def test_ineligible_identities_cannot_be_appointed_as_representatives(
     world: ContractHarness, who: w.Actor, capacity: representation.Capacity
 ) -> None:
     body = care.appointing(who, capacity=capacity)
     assert world.refused(PETRA, body) == "representation.bad_representative"
 
 
-def test_the_patient_dismisses_and_a_representative_gives_up(world: ContractHarness) -> None:
+def test_a_representative_can_be_dismissed_by_the_patient_or_resign(world: ContractHarness) -> None:
     care.with_guardians(world, PAUL, DAN)
     for who in (NORTH, SOUTH, DORA):
         dismissal = representation.Dismiss(PETRA.id, PAUL.id)
@@ -201,7 +205,7 @@ def test_the_patient_dismisses_and_a_representative_gives_up(world: ContractHarn
     assert representation.account_of(world.state, PETRA.id).representatives == []
 
 
-def test_representatives_are_few(world: ContractHarness) -> None:
+def test_the_number_of_representatives_is_limited(world: ContractHarness) -> None:
     for number in range(representation.REPRESENTATIVES_MAX):
         new = w.actor(f"friend {number}")
         world.ok(NORTH, world.enrolment(new, NORTH, "patient"))

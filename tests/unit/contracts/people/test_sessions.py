@@ -27,7 +27,7 @@ def ending(key: w.Actor = KEY) -> sessions.EndSession:
     return sessions.EndSession(DORA.id, key.key.public)
 
 
-def test_a_session_speaks_until_its_end_and_not_a_moment_longer(world: ContractHarness) -> None:
+def test_a_session_key_stops_working_exactly_at_expiry(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", SOUTH))
     world.ok(SOUTH, care.beginning_session(world, KEY, lasts_ms=5 * w.STEP_MS))
     request = w.asking(compartments=PLACE)
@@ -38,7 +38,7 @@ def test_a_session_speaks_until_its_end_and_not_a_moment_longer(world: ContractH
     world.ok(DORA, request)
 
 
-def test_at_most_twelve_hours(world: ContractHarness) -> None:
+def test_a_session_lasts_at_most_twelve_hours(world: ContractHarness) -> None:
     longest = sessions.SESSION_MS_MAX + w.STEP_MS
     too_long = care.beginning_session(world, KEY, lasts_ms=longest + 1)
     assert world.refused(SOUTH, too_long) == "session.bad_period"
@@ -47,7 +47,7 @@ def test_at_most_twelve_hours(world: ContractHarness) -> None:
     world.ok(SOUTH, care.beginning_session(world, KEY, lasts_ms=longest - 1_000))
 
 
-def test_only_the_employer_logs_in(world: ContractHarness) -> None:
+def test_only_the_employer_can_begin_a_session(world: ContractHarness) -> None:
     for who in (NORTH, DORA, PETRA):
         body = care.beginning_session(world, KEY, employer=who)
         assert world.refused(who, body) == "identity.not_the_sponsor"
@@ -56,7 +56,7 @@ def test_only_the_employer_logs_in(world: ContractHarness) -> None:
         assert world.refused(SOUTH, body) == "identity.not_the_sponsor"
 
 
-def test_the_key_wants_this_session(world: ContractHarness) -> None:
+def test_a_session_key_must_be_unused_and_must_sign_the_sessions_terms(world: ContractHarness) -> None:
     body = care.beginning_session(world, KEY)
     longer = msgspec.structs.replace(body, not_after=body.not_after + 1)
     assert world.refused(SOUTH, longer) == "identity.bad_proof"
@@ -66,7 +66,7 @@ def test_the_key_wants_this_session(world: ContractHarness) -> None:
     assert world.refused(SOUTH, body) == "identity.key_taken"
 
 
-def test_a_session_changes_no_keys(world: ContractHarness) -> None:
+def test_a_session_key_cannot_add_or_revoke_keys(world: ContractHarness) -> None:
     world.ok(SOUTH, care.beginning_session(world, KEY))
     second = w.actor("second")
     digest = identity.addition_digest(chain_id=world.chain_id, identity=DORA.id, key=second.key.public)
@@ -79,7 +79,7 @@ def test_a_session_changes_no_keys(world: ContractHarness) -> None:
 
 
 @pytest.mark.parametrize("by", [SOUTH, DORA])
-def test_logout_stops_what_was_decided(world: ContractHarness, by: w.Actor) -> None:
+def test_logging_out_invalidates_the_sessions_access_decisions(world: ContractHarness, by: w.Actor) -> None:
     world.ok(PETRA, w.granting("c", SOUTH))
     world.ok(SOUTH, care.beginning_session(world, KEY))
     leaf = world.ok(KEY, w.asking(compartments=PLACE), sender=DORA.id)
@@ -91,7 +91,7 @@ def test_logout_stops_what_was_decided(world: ContractHarness, by: w.Actor) -> N
     assert world.refused(by, ending()) == "session.unknown"
 
 
-def test_the_end_of_a_session_stops_a_release(world: ContractHarness) -> None:
+def test_session_expiry_blocks_a_pending_release(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", SOUTH))
     world.ok(SOUTH, care.beginning_session(world, KEY, lasts_ms=60_000))
     end = world.time_ms + 59_000
@@ -101,13 +101,13 @@ def test_the_end_of_a_session_stops_a_release(world: ContractHarness) -> None:
     assert access.still_stands(world.state, decision, decision.verdicts[0], end) == "identity.session_over"
 
 
-def test_a_suspended_practitioner_has_no_session(world: ContractHarness) -> None:
+def test_a_suspended_practitioners_session_key_is_rejected(world: ContractHarness) -> None:
     world.ok(SOUTH, care.beginning_session(world, KEY))
     world.ok(SOUTH, identity.Suspend(DORA.id))
     assert world.refused(KEY, w.asking(compartments=PLACE), sender=DORA.id) == "identity.suspended"
 
 
-def test_sessions_are_few_and_old_ones_make_room(world: ContractHarness) -> None:
+def test_sessions_are_limited_in_number_and_expired_ones_do_not_count(world: ContractHarness) -> None:
     for number in range(sessions.SESSIONS_PER_PRACTITIONER_MAX):
         body = care.beginning_session(world, w.actor(f"shift {number}"), lasts_ms=care.HOUR_MS)
         world.ok(SOUTH, body)
@@ -118,7 +118,7 @@ def test_sessions_are_few_and_old_ones_make_room(world: ContractHarness) -> None
     assert kept == sessions.Sessions([KEY.key.public])
 
 
-def test_nobody_ends_anothers_session(world: ContractHarness) -> None:
+def test_a_third_party_cannot_end_a_session(world: ContractHarness) -> None:
     world.ok(SOUTH, care.beginning_session(world, KEY))
     for who in (NORTH, DAN, PETRA):
         assert world.refused(who, ending()) == "identity.not_the_sponsor"

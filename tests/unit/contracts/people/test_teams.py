@@ -28,7 +28,7 @@ def remove(who: w.Actor) -> teams.RemoveMember:
     return teams.RemoveMember(TEAM, who.id)
 
 
-def test_members_read_on_a_consent_to_the_team_while_they_are_members(world: ContractHarness) -> None:
+def test_a_consent_to_a_team_covers_only_its_current_members(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", TEAM))
     assert not world.ask(DORA, compartments=PLACE).verdicts[0].allow
     world.ok(SOUTH, admit(DORA))
@@ -39,14 +39,14 @@ def test_members_read_on_a_consent_to_the_team_while_they_are_members(world: Con
     assert not world.ask(DORA, compartments=PLACE).verdicts[0].allow
 
 
-def test_a_denial_to_a_team_is_one_to_its_members(world: ContractHarness) -> None:
+def test_a_denial_to_a_team_applies_to_its_members(world: ContractHarness) -> None:
     world.ok(SOUTH, admit(DORA))
     world.ok(PETRA, w.granting("yes", SOUTH), w.granting("no", TEAM, effect="deny"))
     assert world.ask(DORA, compartments=PLACE).verdicts[0].basis == "denied"
     assert world.ask(SOUTH, compartments=PLACE).verdicts[0].basis == "consent"
 
 
-def test_guests_join_and_are_not_put_into_teams(world: ContractHarness) -> None:
+def test_another_institutions_employee_must_accept_an_invitation_to_join(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", TEAM))
     world.ok(SOUTH, admit(DAN))
     assert [event.kind for event in world.events] == ["teams.invited"]
@@ -58,12 +58,12 @@ def test_guests_join_and_are_not_put_into_teams(world: ContractHarness) -> None:
     assert world.refused(DAN, teams.JoinTeam(TEAM)) == "teams.not_invited"
 
 
-def test_an_invitation_is_taken_back(world: ContractHarness) -> None:
+def test_an_invitation_can_be_withdrawn(world: ContractHarness) -> None:
     world.ok(SOUTH, admit(DAN), remove(DAN))
     assert world.refused(DAN, teams.JoinTeam(TEAM)) == "teams.not_invited"
 
 
-def test_a_member_leaves_and_nobody_elses_institution_removes(world: ContractHarness) -> None:
+def test_a_member_can_leave_but_an_unrelated_institution_cannot_remove_it(world: ContractHarness) -> None:
     world.ok(SOUTH, admit(DORA))
     for who in (NORTH, DAN):
         assert world.refused(who, remove(DORA)) == "teams.not_yours"
@@ -72,18 +72,18 @@ def test_a_member_leaves_and_nobody_elses_institution_removes(world: ContractHar
     assert world.refused(SOUTH, remove(DORA)) == "teams.no_member"
 
 
-def test_members_are_practitioners(world: ContractHarness) -> None:
+def test_only_practitioners_can_be_team_members(world: ContractHarness) -> None:
     for who in (NORTH, PETRA):
         assert world.refused(SOUTH, admit(who)) == "teams.not_a_practitioner"
 
 
-def test_memberships_are_bounded(world: ContractHarness) -> None:
+def test_the_number_of_teams_per_practitioner_is_limited(world: ContractHarness) -> None:
     for number in range(teams.TEAMS_PER_MEMBER_MAX):
         team = w.some(f"team/{number}")
         world.ok(SOUTH, care.forming("role", team), teams.AdmitMember(team, DORA.id))
     assert world.refused(SOUTH, admit(DORA)) == "teams.too_many"
 
 
-def test_a_teams_id_is_nobodys_and_never_everybodys(world: ContractHarness) -> None:
+def test_a_team_id_cannot_be_an_identitys_id_or_the_everybody_id(world: ContractHarness) -> None:
     for taken in (TEAM, DORA.id, bytes(16)):
         assert world.refused(SOUTH, care.forming("role", taken)) == "teams.id_taken"

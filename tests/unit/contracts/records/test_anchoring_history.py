@@ -24,8 +24,8 @@ RELEASED = {
 class Unmemoised(Overlay):
     """An overlay that computes every answer again."""
 
-    def recall(self, question, *arguments):
-        return question(self, *arguments)
+    def recall(self, query, *arguments):
+        return query(self, *arguments)
 
 
 def outcomes(version):
@@ -38,12 +38,12 @@ def digest(found):
 
 
 @pytest.mark.parametrize("version", RELEASED)
-def test_released_rules_give_the_released_receipts_state_and_events(version):
+def test_released_protocol_versions_reproduce_their_receipts_state_and_events(version):
     assert digest(outcomes(version)) == RELEASED[version]
 
 
 @needs_compiled
-def test_the_outcome_is_the_same_in_python_and_without_memoisation(monkeypatch):
+def test_anchoring_gives_the_same_outcome_in_pure_python_and_without_memoisation(monkeypatch):
     found = outcomes(max(SHARED))
     with in_python():
         assert digest(outcomes(max(SHARED))) == digest(found)

@@ -37,7 +37,7 @@ def fresh() -> ContractHarness:
     return world
 
 
-def test_the_manager_or_the_patient_opens(fresh: ContractHarness) -> None:
+def test_the_manager_or_the_patient_can_create_compartments(fresh: ContractHarness) -> None:
     fresh.ok(PETRA, w.opening(PETRA))
     compartment = records.COMPARTMENTS.get(fresh.state, w.compartment_of(PETRA))
     assert compartment is not None
@@ -52,18 +52,18 @@ def test_the_manager_or_the_patient_opens(fresh: ContractHarness) -> None:
     assert fresh.refused(NORTH, w.opening(PETRA)) == "records.already_open"
 
 
-def test_nobody_else_opens(fresh: ContractHarness) -> None:
+def test_other_senders_cannot_create_a_patients_compartments(fresh: ContractHarness) -> None:
     assert fresh.refused(SOUTH, w.opening(PETRA)) == "records.not_yours"
     fresh.ok(SOUTH, fresh.enrolment(DORA, SOUTH, "practitioner"))
     assert fresh.refused(DORA, w.opening(PETRA)) == "records.not_yours"
 
 
-def test_compartments_are_a_patients(fresh: ContractHarness) -> None:
+def test_only_patients_can_have_compartments(fresh: ContractHarness) -> None:
     assert fresh.refused(NORTH, w.opening(NORTH)) == "records.not_a_patient"
     assert fresh.refused(NORTH, w.opening(NOBODY)) == "identity.unknown"
 
 
-def test_every_class_at_once(fresh: ContractHarness) -> None:
+def test_compartments_for_all_categories_must_be_created_together(fresh: ContractHarness) -> None:
     body = w.opening(PETRA)
     twice = msgspec.structs.replace(body, compartments=body.compartments * 2)
     assert fresh.refused(NORTH, twice) == "records.classes_incomplete"
@@ -93,7 +93,7 @@ def test_exactly_one_compartment_is_general(fresh: ContractHarness, generals: in
     )
 
 
-def test_the_order_of_compartments_says_nothing(fresh: ContractHarness) -> None:
+def test_compartments_must_be_sorted_by_id_so_that_order_reveals_nothing(fresh: ContractHarness) -> None:
     body = w.opening(PETRA)
     turned = msgspec.structs.replace(body, compartments=body.compartments[::-1])
     assert fresh.refused(NORTH, turned) == "records.order_says_something"
@@ -107,7 +107,7 @@ def test_the_order_of_compartments_says_nothing(fresh: ContractHarness) -> None:
     assert fresh.refused(NORTH, twice) == "records.order_says_something"
 
 
-def test_nothing_in_state_tells_one_sensitive_class_from_another(fresh: ContractHarness) -> None:
+def test_state_does_not_distinguish_between_sensitive_categories(fresh: ContractHarness) -> None:
     fresh.ok(PETRA, w.opening(PETRA))
     for code in SENSITIVE:
         known = records.COMPARTMENTS.get(fresh.state, w.compartment_of(PETRA, code))
@@ -115,7 +115,7 @@ def test_nothing_in_state_tells_one_sensitive_class_from_another(fresh: Contract
         assert (known.general, known.epoch, known.patient) == (False, 0, PETRA.id)
 
 
-def test_nobody_opens_a_sensitive_class_alone(fresh: ContractHarness) -> None:
+def test_a_sensitive_compartment_needs_a_threshold_above_one(fresh: ContractHarness) -> None:
     alone = sharing(w.opening(PETRA), general=False, commitments=[w.some_point("C")], custodians=[NORTH.id])
     assert fresh.refused(NORTH, alone) == "records.too_few_custodians"
     one_of_two = sharing(w.opening(PETRA), general=False, commitments=[w.some_point("C")])
@@ -125,7 +125,7 @@ def test_nobody_opens_a_sensitive_class_alone(fresh: ContractHarness) -> None:
     assert fresh.refused(PETRA, ending) == "records.too_few_custodians"
 
 
-def test_a_network_may_let_one_custodian_read_alone(fresh: ContractHarness) -> None:
+def test_a_network_can_lower_the_sensitive_custodian_threshold_to_one(fresh: ContractHarness) -> None:
     lax = msgspec.structs.replace(settings.DEFAULTS, sensitive_threshold_min=1)
     fresh.state.values[settings.SETTINGS.key()] = codec.encode(lax)
     fresh.ok(
@@ -134,7 +134,7 @@ def test_a_network_may_let_one_custodian_read_alone(fresh: ContractHarness) -> N
     )
 
 
-def test_a_record_of_several_classes_names_them_all(world: ContractHarness) -> None:
+def test_a_multi_category_record_lists_all_its_compartments(world: ContractHarness) -> None:
     world.ok(NORTH, w.anchoring("r", PETRA, classes=(PSYCHIATRY, HIV, VIOLENCE)))
     record = records.RECORDS.get(world.state, w.record_id("r"))
     assert record is not None
@@ -153,12 +153,14 @@ def test_a_record_of_several_classes_names_them_all(world: ContractHarness) -> N
     ],
     ids=["itself", "twice", "another's", "unknown", "out of order"],
 )
-def test_further_classes_are_the_patients_others_in_order(world: ContractHarness, also: list[bytes]) -> None:
+def test_additional_compartments_must_be_sorted_and_belong_to_the_patient(
+    world: ContractHarness, also: list[bytes]
+) -> None:
     body = msgspec.structs.replace(w.anchoring("r", PETRA), also=also)
     assert world.refused(NORTH, body) == "records.bad_classes"
 
 
-def test_compartment_ids_are_fresh(world: ContractHarness) -> None:
+def test_compartment_ids_must_be_unused(world: ContractHarness) -> None:
     new = w.actor("new patient")
     world.ok(NORTH, world.enrolment(new, NORTH, "patient"))
     taken = sharing(w.opening(new), compartment=w.compartment_of(PETRA))
@@ -175,7 +177,7 @@ def test_compartment_ids_are_fresh(world: ContractHarness) -> None:
         (1, [NOBODY], "identity.unknown"),
     ],
 )
-def test_custodians_are_different_institutions_with_the_role(
+def test_custodians_must_be_distinct_institutions_with_the_custodian_role(
     fresh: ContractHarness, points: int, custodians: list[w.Actor], code: str
 ) -> None:
     body = sharing(
@@ -186,7 +188,7 @@ def test_custodians_are_different_institutions_with_the_role(
     assert fresh.refused(NORTH, body) == code
 
 
-def test_two_of_two(fresh: ContractHarness) -> None:
+def test_a_two_of_two_sharing_is_stored_with_its_threshold_and_custodians(fresh: ContractHarness) -> None:
     points = [w.some_point("C0"), w.some_point("C1")]
     fresh.ok(NORTH, sharing(w.opening(PETRA), commitments=points, custodians=[SOUTH.id, NORTH.id]))
     epoch = records.EPOCHS.get(fresh.state, w.compartment_of(PETRA), records.epoch_bytes(0))
@@ -194,7 +196,7 @@ def test_two_of_two(fresh: ContractHarness) -> None:
     assert (epoch.threshold, epoch.custodians) == (2, [SOUTH.id, NORTH.id])
 
 
-def test_an_ended_epoch_takes_no_records_and_is_remembered(world: ContractHarness) -> None:
+def test_an_ended_epoch_rejects_new_records_and_stays_in_state(world: ContractHarness) -> None:
     leaf = world.ok(PETRA, beginning(PETRA))
     begun = records.EpochBegun(w.compartment_of(PETRA), 1)
     assert codec.decode(leaf.results[0], records.EpochBegun, 64) == begun
@@ -209,21 +211,21 @@ def test_an_ended_epoch_takes_no_records_and_is_remembered(world: ContractHarnes
     assert (old.custodians, new.custodians) == ([NORTH.id], [SOUTH.id])
 
 
-def test_who_may_not_begin_an_epoch(world: ContractHarness) -> None:
+def test_unauthorised_senders_cannot_begin_an_epoch(world: ContractHarness) -> None:
     assert world.refused(SOUTH, beginning(PETRA)) == "records.not_yours"
     assert world.refused(PAUL, beginning(PETRA)) == "records.not_yours"
     assert world.refused(NORTH, beginning(NOBODY)) == "records.unknown_compartment"
     assert world.refused(NORTH, beginning(PETRA, "C/petra")) == "records.key_unchanged"
 
 
-def test_epochs_can_be_counted(world: ContractHarness) -> None:
+def test_no_epoch_can_begin_after_the_highest_epoch_number(world: ContractHarness) -> None:
     key = records.COMPARTMENTS.key(w.compartment_of(PETRA))
     known = records.COMPARTMENTS.decode(world.state.values[key])
     world.state.values[key] = codec.encode(msgspec.structs.replace(known, epoch=records.EPOCH_MAX))
     assert world.refused(NORTH, beginning(PETRA)) == "records.last_epoch"
 
 
-def test_an_anchored_record_is_a_commitment(world: ContractHarness) -> None:
+def test_anchoring_stores_only_a_commitment_to_the_record(world: ContractHarness) -> None:
     world.ok(SOUTH, w.anchoring("r", PETRA))
     record = records.RECORDS.get(world.state, w.record_id("r"))
     assert record == records.Record(
@@ -244,12 +246,12 @@ def test_an_anchored_record_is_a_commitment(world: ContractHarness) -> None:
     ]
 
 
-def test_only_authors_anchor(world: ContractHarness) -> None:
+def test_only_institutions_with_the_author_role_can_anchor(world: ContractHarness) -> None:
     for who in (WEST, APP, PETRA):
         assert world.refused(who, w.anchoring("r", PETRA)) == "identity.role_missing"
 
 
-def test_a_record_is_visible_with_the_last_of_its_bundle(world: ContractHarness) -> None:
+def test_a_record_becomes_visible_when_its_bundle_is_complete(world: ContractHarness) -> None:
     first = [w.anchoring(f"r{i}", PETRA, position=i, count=3) for i in (2, 0)]
     world.ok(NORTH, *first)
     assert [event.kind for event in world.events] == ["records.anchored"] * 2
@@ -264,7 +266,7 @@ def test_a_record_is_visible_with_the_last_of_its_bundle(world: ContractHarness)
     assert (bundle.complete, bundle.positions) == (True, b"")
 
 
-def test_a_bundle_of_an_atomic_transaction_is_anchored_whole_or_not(world: ContractHarness) -> None:
+def test_a_bundle_in_one_transaction_is_anchored_completely_or_not_at_all(world: ContractHarness) -> None:
     bodies = [w.anchoring(f"r{i}", PETRA, position=i, count=3) for i in range(2)]
     bad = w.anchoring("r2", PETRA, position=1, count=3)
     assert world.refused(NORTH, *bodies, bad) == "records.position_taken"
@@ -282,7 +284,9 @@ def test_a_bundle_of_an_atomic_transaction_is_anchored_whole_or_not(world: Contr
         ({"record": w.record_id("r0")}, "records.id_taken"),
     ],
 )
-def test_what_does_not_fit_the_bundle(world: ContractHarness, changes: dict[str, object], code: str) -> None:
+def test_a_record_that_conflicts_with_its_bundle_is_rejected(
+    world: ContractHarness, changes: dict[str, object], code: str
+) -> None:
     world.ok(NORTH, w.anchoring("r0", PETRA, position=0, count=2))
     second = w.anchoring("r1", PETRA, position=1, count=2)
     assert world.refused(NORTH, msgspec.structs.replace(second, **changes)) == code
@@ -314,7 +318,7 @@ def test_the_largest_bundle_fits_its_slot(world: ContractHarness) -> None:
     attempts=st.lists(st.integers(0, 13), max_size=24),
     seed=st.integers(0, 3),
 )
-def test_positions_against_a_twin_that_keeps_a_list(count: int, attempts: list[int], seed: int) -> None:
+def test_the_position_bitmap_matches_a_list_model(count: int, attempts: list[int], seed: int) -> None:
     world = _SHARED.copy()
     random.Random(seed).shuffle(attempts)
     taken: list[int] = []
@@ -333,7 +337,7 @@ def test_positions_against_a_twin_that_keeps_a_list(count: int, attempts: list[i
             assert visible == (complete and anchored)
 
 
-def test_a_suspended_custodian_takes_no_new_compartment(fresh: ContractHarness) -> None:
+def test_a_suspended_institution_cannot_be_a_new_compartments_custodian(fresh: ContractHarness) -> None:
     known = identity.IDENTITIES.get(fresh.state, SOUTH.id)
     assert known is not None
     fresh.state.values[identity.IDENTITIES.key(SOUTH.id)] = codec.encode(
@@ -352,5 +356,7 @@ def test_a_suspended_custodian_takes_no_new_compartment(fresh: ContractHarness) 
     ],
     ids=["zero", "neutral", "not canonical", "of order eight"],
 )
-def test_a_commitment_is_a_point_of_the_prime_order_group(fresh: ContractHarness, commitment: bytes) -> None:
+def test_a_commitment_outside_the_prime_order_group_is_rejected(
+    fresh: ContractHarness, commitment: bytes
+) -> None:
     assert fresh.refused(NORTH, sharing(w.opening(PETRA), commitments=[commitment])) == "records.bad_sharing"

@@ -39,7 +39,7 @@ def world() -> ContractHarness:
     return world
 
 
-def test_everything_of_before_ends_at_once(world: ContractHarness) -> None:
+def test_an_account_claim_ends_all_earlier_keys_and_permissions_at_once(world: ContractHarness) -> None:
     world.ok(PETRA, care.taking_over(world))
     # The old key, the manager, guardian and delegate.
     assert world.refused(PETRA, w.granting("old", SOUTH)) == "identity.key_not_authorised"
@@ -68,7 +68,7 @@ def test_everything_of_before_ends_at_once(world: ContractHarness) -> None:
     assert (known.keys, known.encryption_key) == ([FRESH.key.public], FRESH.encryption_key)
 
 
-def test_what_was_signed_before_is_void_even_in_the_same_block(world: ContractHarness) -> None:
+def test_transactions_signed_with_the_old_key_fail_even_in_the_same_block(world: ContractHarness) -> None:
     signed = world.sign(PETRA, w.granting("pre-signed", SOUTH))
     by_manager = world.sign(NORTH, msgspec.structs.replace(managed(), consent=w.some("pre")))
     outcome = world.block([signed, by_manager, world.sign(PETRA, care.taking_over(world))])
@@ -81,12 +81,12 @@ def test_what_was_signed_before_is_void_even_in_the_same_block(world: ContractHa
     assert list(codes.values()).count("ok") == 1
 
 
-def test_nobody_else_takes_over(world: ContractHarness) -> None:
+def test_only_the_patient_can_claim_the_account(world: ContractHarness) -> None:
     for who in (NORTH, SOUTH, PAUL, DAN):  # North manages the account, and could have made the new key itself
         assert world.refused(who, care.taking_over(world)) == "records.not_yours"
 
 
-def test_the_new_key_proves_itself_for_this_take_over(world: ContractHarness) -> None:
+def test_the_new_key_needs_a_proof_that_is_bound_to_this_claim(world: ContractHarness) -> None:
     body = care.taking_over(world)
     other = msgspec.structs.replace(body, encryption_key=bytes(32))
     assert world.refused(PETRA, other) == "identity.bad_proof"
@@ -95,7 +95,7 @@ def test_the_new_key_proves_itself_for_this_take_over(world: ContractHarness) ->
     assert world.refused(PETRA, taken) == "identity.key_taken"
 
 
-def test_every_compartment_gets_a_key_that_it_did_not_have(world: ContractHarness) -> None:
+def test_an_account_claim_needs_a_new_key_for_every_compartment(world: ContractHarness) -> None:
     body = care.taking_over(world)
     for epochs in (body.epochs[1:], body.epochs[::-1], [*body.epochs, body.epochs[0]]):
         changed = msgspec.structs.replace(body, epochs=epochs)
@@ -116,7 +116,7 @@ def test_every_compartment_gets_a_key_that_it_did_not_have(world: ContractHarnes
     assert world.refused(PETRA, msgspec.structs.replace(body, epochs=alone)) == "records.too_few_custodians"
 
 
-def test_classes_are_hidden_anew_and_general_stays_general(world: ContractHarness) -> None:
+def test_a_claim_replaces_category_commitments_but_keeps_the_general_flag(world: ContractHarness) -> None:
     before = {one: records.COMPARTMENTS.get(world.state, one) for one in places()}
     world.ok(PETRA, care.taking_over(world))
     after = [records.COMPARTMENTS.get(world.state, one) for one in places()]
@@ -126,14 +126,14 @@ def test_classes_are_hidden_anew_and_general_stays_general(world: ContractHarnes
         assert before[one] != records.COMPARTMENTS.get(world.state, one)
 
 
-def test_who_does_not_know_the_classes_leaves_them_hidden_as_they_were(world: ContractHarness) -> None:
+def test_a_claim_without_category_commitments_keeps_the_old_ones(world: ContractHarness) -> None:
     before = [records.COMPARTMENTS.get(world.state, one) for one in places()]
     world.ok(PETRA, msgspec.structs.replace(care.taking_over(world), class_commitments=[]))
     after = [records.COMPARTMENTS.get(world.state, one) for one in places()]
     assert [one.class_commitment for one in after if one] == [one.class_commitment for one in before if one]
 
 
-def test_every_class_is_hidden_by_a_commitment_of_its_own(world: ContractHarness) -> None:
+def test_each_compartment_needs_a_distinct_category_commitment(world: ContractHarness) -> None:
     body = care.taking_over(world)
     hidden = body.class_commitments
     more = w.some("more", 32)
@@ -147,7 +147,7 @@ def places() -> list[bytes]:
     return sorted(w.compartment_of(PETRA, code) for code in CLASSES)
 
 
-def test_a_second_take_over_begins_where_the_first_ended(world: ContractHarness) -> None:
+def test_a_second_account_claim_continues_from_the_state_of_the_first(world: ContractHarness) -> None:
     world.ok(PETRA, care.taking_over(world))
     third = w.actor("petra's third")
     body = takeover.TakeOver(

@@ -190,14 +190,14 @@ class Play:
 @pytest.mark.integration
 @settings(max_examples=150, deadline=None)
 @given(st.lists(STEPS, max_size=25))
-def test_the_same_records_are_gone_as_a_twin_says(steps: list[tuple[object, ...]]) -> None:
+def test_the_erased_records_match_a_reference_model(steps: list[tuple[object, ...]]) -> None:
     play = Play()
     for step in steps:
         play.step(step)
         play.compare()
 
 
-def test_tombstones_that_differ_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_distinct_tombstones_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(erasure, "TOMBSTONES_MAX", 2)
     play = Play()
     place = PLACES[0]

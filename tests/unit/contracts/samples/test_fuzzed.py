@@ -15,7 +15,7 @@ from tests.unit.contracts.samples.samples_fixtures import REGISTRY
 DRAWN = 600
 
 
-def test_slips_are_claimed_and_filled_by_chance() -> None:
+def test_the_fuzzer_reaches_claimed_and_filled_slips() -> None:
     rng = random.Random(7)
     world = ContractHarness(registry=REGISTRY)
     pool = fuzzing.Pool(REGISTRY)

@@ -31,7 +31,7 @@ async def held(node: WorldNode, who: Actor) -> list[bytes]:
     return [one.id for one in await standing(node.session(who), slips.HELD, slips.SLIPS)]
 
 
-async def test_everybody_sees_what_stands_for_them(node: WorldNode) -> None:
+async def test_each_identity_lists_the_slips_that_it_currently_holds(node: WorldNode) -> None:
     assert await held(node, SOUTH) == [FIRST, SECOND]
     assert await held(node, WEST) == []
     (first, _) = await standing(node.session(WEST), slips.HELD, slips.SLIPS, SOUTH.id)
@@ -39,7 +39,7 @@ async def test_everybody_sees_what_stands_for_them(node: WorldNode) -> None:
     assert first.until_ms == first.thing.held_until_ms
 
 
-async def test_what_is_over_or_gone_is_not_listed(node: WorldNode) -> None:
+async def test_expired_or_deleted_entries_are_not_listed(node: WorldNode) -> None:
     node.world.ok(SOUTH, slips.Fill(FIRST))
     assert await held(node, SOUTH) == [SECOND]
     del node.world.state.values[slips.SLIPS.key(SECOND)]
@@ -66,7 +66,7 @@ def test_the_command_prints_a_table_or_json(node: WorldNode) -> None:
     assert first["until_ms"] == first["held_until_ms"]
 
 
-def test_lists_and_parts_become_json() -> None:
+def test_a_stored_list_converts_to_json() -> None:
     world = ContractHarness(registry=REGISTRY)
     world.ok(NORTH, issuing(FIRST))
     world.ok(SOUTH, claiming(world, SOUTH, FIRST))

@@ -70,7 +70,7 @@ def test_the_patient_signs_for_one_pharmacy_and_one_slip(world: ContractHarness)
     world.ok(SOUTH, claim)
 
 
-def test_a_pharmacy_without_a_network_hands_in_days_later_but_not_too_late(world: ContractHarness) -> None:
+def test_an_offline_pharmacy_can_submit_days_later_but_not_after_expiry(world: ContractHarness) -> None:
     world.ok(NORTH, issuing())
     claim = claiming(world, SOUTH)
     world.time_ms += 6 * DAY_MS
@@ -79,7 +79,7 @@ def test_a_pharmacy_without_a_network_hands_in_days_later_but_not_too_late(world
     world.ok(SOUTH, claim)
 
 
-def test_what_a_pharmacy_gave_back_it_takes_with_another_signature_only(world: ContractHarness) -> None:
+def test_claiming_a_released_slip_again_requires_a_new_signature(world: ContractHarness) -> None:
     world.ok(NORTH, issuing())
     claim = claiming(world, None)
     world.ok(SOUTH, claim)
@@ -89,7 +89,7 @@ def test_what_a_pharmacy_gave_back_it_takes_with_another_signature_only(world: C
     world.ok(WEST, claiming(world, WEST))
 
 
-def test_a_pharmacy_that_does_not_answer_loses_the_slip(world: ContractHarness) -> None:
+def test_another_pharmacy_can_claim_a_slip_after_the_first_hold_expires(world: ContractHarness) -> None:
     world.ok(NORTH, issuing())
     world.ok(SOUTH, claiming(world, SOUTH))
     ends = world.time_ms + slips.HOLD_MS
@@ -100,7 +100,7 @@ def test_a_pharmacy_that_does_not_answer_loses_the_slip(world: ContractHarness) 
     world.ok(WEST, slips.Fill(SLIP))
 
 
-def test_a_pharmacy_holds_a_few_slips_and_those_that_are_over_do_not_count(world: ContractHarness) -> None:
+def test_a_pharmacy_holds_a_limited_number_of_unexpired_slips(world: ContractHarness) -> None:
     named = [some(f"slip {number}") for number in range(slips.HELD_MAX + 1)]
     world.ok(NORTH, *map(issuing, named))
     for slip in named[:-1]:
@@ -134,18 +134,18 @@ def test_a_visit_that_both_signed_is_billed_once(world: ContractHarness) -> None
     assert world.refused(NORTH, billing("visit", VISIT)) == "bills.not_done"
 
 
-def test_a_visit_is_billed_in_time_or_never(world: ContractHarness) -> None:
+def test_a_visit_cannot_be_billed_after_the_deadline(world: ContractHarness) -> None:
     kept(world).time_ms += visits.BILLED_WITHIN_MS
     assert world.refused(NORTH, billing("visit", VISIT)) == "bills.not_done"
 
 
-def test_filled_and_billed_in_one_transaction(world: ContractHarness) -> None:
+def test_a_slip_can_be_filled_and_billed_in_one_transaction(world: ContractHarness) -> None:
     world.ok(NORTH, issuing())
     world.ok(SOUTH, claiming(world, SOUTH), slips.Fill(SLIP), billing("fill", SLIP))
     assert world.refused(SOUTH, billing("fill", SLIP)) == "bills.not_done"
 
 
-def test_what_is_owed_adds_up_unseen(world: ContractHarness) -> None:
+def test_hidden_amounts_add_up_without_being_revealed(world: ContractHarness) -> None:
     filled = [some(f"slip {number}") for number in range(2)]
     for slip, times in zip(filled, (2, 3), strict=True):
         world.ok(NORTH, issuing(slip))
@@ -163,7 +163,9 @@ def test_what_is_owed_adds_up_unseen(world: ContractHarness) -> None:
         bytes.fromhex("26e8958fc2b227b045c3f489f2ef98f0d5dfac05d3c63339b13802886d53fc05"),
     ],
 )
-def test_a_price_that_is_no_point_is_refused_and_stops_nobody(world: ContractHarness, price: bytes) -> None:
+def test_a_price_that_is_not_a_group_element_is_rejected_without_halting(
+    world: ContractHarness, price: bytes
+) -> None:
     assert world.refused(NORTH, billing("visit", VISIT, price)) == "bills.not_done"
     kept(world)
     assert world.refused(NORTH, billing("visit", VISIT, price)) == "bills.bad_price"

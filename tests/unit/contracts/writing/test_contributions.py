@@ -19,7 +19,7 @@ def written(world, body):
 
 
 @pytest.mark.parametrize("sender", [PETRA, PAUL], ids=["patient", "representative"])
-def test_the_author_is_the_patient_whoever_sends_it(sender):
+def test_the_patient_is_the_author_regardless_of_the_sender(sender):
     world, body = _SHARED.copy(), contributing()
     world.ok(PETRA, care.appointing(PAUL))
     world.ok(sender, body)
@@ -31,7 +31,7 @@ def test_the_author_is_the_patient_whoever_sends_it(sender):
 
 
 @pytest.mark.parametrize("sender", [PAUL, NORTH, SOUTH, DORA])
-def test_nobody_else_can_add_one(sender):
+def test_other_senders_cannot_add_a_patient_supplied_record(sender):
     assert _SHARED.copy().refused(sender, contributing()) == "records.cannot_contribute"
 
 

@@ -38,7 +38,9 @@ def read(
     return Reading(signed.id, 0, 0)
 
 
-def test_a_correction_tells_the_patient_and_who_read_what_is_outdated(world: ContractHarness) -> None:
+def test_a_correction_notifies_the_patient_and_readers_of_the_outdated_version(
+    world: ContractHarness,
+) -> None:
     readings = [read(world, DORA, FIRST), read(world, SOUTH, compartments=(w.compartment_of(PETRA),))]
     world.ok(NORTH, Correct(SECOND, FIRST, [*readings, readings[0]]))
     told = [(one.kind, one.subjects) for one in world.events]
@@ -55,7 +57,7 @@ def test_a_correction_tells_the_patient_and_who_read_what_is_outdated(world: Con
     assert corrections.versions_of(world.state, FIRST) == [FIRST, SECOND]
 
 
-def test_versions_are_a_chain_and_both_ends_know_all(world: ContractHarness) -> None:
+def test_all_versions_can_be_listed_from_either_end_of_the_chain(world: ContractHarness) -> None:
     world.ok(NORTH, Correct(SECOND, FIRST, []))
     assert world.refused(NORTH, Correct(THIRD, FIRST, [])) == "corrections.outdated"
     assert world.refused(NORTH, Correct(FIRST, SECOND, [])) == "corrections.has_versions"
@@ -66,7 +68,7 @@ def test_versions_are_a_chain_and_both_ends_know_all(world: ContractHarness) -> 
         assert records.visible_record(world.state, one) is not None
 
 
-def test_a_record_has_no_more_versions_than_an_erasure_reaches(world: ContractHarness) -> None:
+def test_the_version_limit_lets_one_erasure_cover_all_versions(world: ContractHarness) -> None:
     last = FIRST
     for number in range(corrections.VERSIONS_MAX):
         more = w.anchoring(f"v{number}", PETRA, bundle=f"v{number}")
@@ -94,7 +96,7 @@ def test_only_the_author_corrects_and_only_within_one_chart(world: ContractHarne
     assert world.refused(NORTH, Correct(SECOND, FIRST, [])) == "erasure.erased"
 
 
-def test_nobody_is_told_of_what_they_did_not_read(world: ContractHarness) -> None:
+def test_a_reader_is_not_notified_about_a_record_that_it_did_not_read(world: ContractHarness) -> None:
     other, denied = read(world, SOUTH, SECOND), read(world, PAUL, FIRST)
     before = read(world, SOUTH, compartments=(w.compartment_of(PETRA),))
     world.time_ms += access.RELEASE_WINDOW_MS
@@ -116,7 +118,7 @@ def test_an_erasure_of_one_version_erases_all(world: ContractHarness) -> None:
     assert codec.decode(told.data, erasure_types.Erased, 1 << 14).records == [SECOND, FIRST]
 
 
-def test_what_is_corrected_while_an_erasure_is_contested_goes_with_it(world: ContractHarness) -> None:
+def test_a_version_added_during_the_contest_period_is_erased_too(world: ContractHarness) -> None:
     world.ok(NORTH, erasing(records=[FIRST]))
     world.ok(NORTH, Correct(SECOND, FIRST, []))
     world.time_ms += CONTEST_MS
@@ -124,7 +126,9 @@ def test_what_is_corrected_while_an_erasure_is_contested_goes_with_it(world: Con
     assert records.visible_record(world.state, SECOND) is None
 
 
-def test_an_erasure_is_never_longer_than_it_may_be(world: ContractHarness) -> None:
+def test_an_erasure_that_exceeds_the_record_limit_with_its_versions_is_rejected(
+    world: ContractHarness,
+) -> None:
     """Two records of 32 versions each fill it; a third record has no place."""
     many = [w.anchoring(f"m{number}", PETRA, bundle=f"m{number}") for number in range(64)]
     for one in many:

@@ -69,7 +69,7 @@ STEPS = st.lists(
 @pytest.mark.integration
 @settings(max_examples=150)
 @given(STEPS)
-def test_the_first_reason_that_holds_counts(steps: list[tuple[str, int]]) -> None:
+def test_the_first_applicable_basis_for_writing_is_used(steps: list[tuple[str, int]]) -> None:
     world, twin = care.with_licence(_SHARED.copy()), Twin()
     for number, (what, days) in enumerate(steps):
         _step(world, twin, str(number), what, days)
@@ -110,7 +110,7 @@ def _step(world: ContractHarness, twin: Twin, label: str, what: str, days: int) 
                 twin.leases.append(lease.not_after)
 
 
-def test_who_enrolled_a_patient_has_a_reason_for_a_year() -> None:
+def test_enrolling_a_patient_is_a_basis_for_writing_for_one_year() -> None:
     """As a hospital has with a newborn whose parents took the account over."""
     world = _SHARED.copy()
     world.ok(PETRA, care.taking_over(world))
@@ -119,14 +119,14 @@ def test_who_enrolled_a_patient_has_a_reason_for_a_year() -> None:
     assert reasons.reason_of(world.state, NORTH.id, PETRA.id, world.time_ms + YEAR_MS) == reasons.NO_REASON
 
 
-def test_an_emergency_of_long_ago_is_found_by_its_institution() -> None:
+def test_a_past_emergency_remains_a_basis_for_its_institution() -> None:
     world = care.with_licence(_SHARED.copy())
     world.ok(DORA, care.declaring(world), emergency.Close(care.glass()))
     world.time_ms += 300 * DAY_MS
     assert reasons.reason_of(world.state, SOUTH.id, PETRA.id, world.time_ms).kind == "emergency"
 
 
-def test_an_order_is_passed_on_and_ends_with_the_one_it_comes_from() -> None:
+def test_an_order_based_on_another_order_cannot_outlast_it() -> None:
     world = _SHARED.copy()
     world.ok(NORTH, ordering())
     world.ok(DORA, ordering("on", author=NORTH))
@@ -137,12 +137,12 @@ def test_an_order_is_passed_on_and_ends_with_the_one_it_comes_from() -> None:
     assert world.refused(DORA, late) == "writing.no_reason"
 
 
-def test_another_patient_orders_nothing() -> None:
+def test_another_patient_cannot_place_an_order() -> None:
     assert _SHARED.copy().refused(PAUL, ordering()) == "writing.no_reason"
 
 
 @pytest.mark.parametrize("count", [2, 3])
-def test_a_bundle_has_the_reason_of_the_moment_in_which_it_is_whole(count: int) -> None:
+def test_a_bundles_basis_is_determined_when_the_bundle_is_complete(count: int) -> None:
     world = _SHARED.copy()
     world.ok(SOUTH, *(w.anchoring(f"r{n}", PETRA, position=n, count=count) for n in range(count - 1)))
     assert writing.WRITTEN.get(world.state, SOUTH.id, w.some("bundle/b")) is None

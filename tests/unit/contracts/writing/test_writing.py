@@ -16,7 +16,7 @@ def counted(world: ContractHarness) -> tuple[int, int, int]:
     return known.written, known.confirmed, known.hidden
 
 
-def test_what_was_hidden_stays_readable_and_can_be_confirmed() -> None:
+def test_a_hidden_bundle_stays_readable_and_can_be_confirmed() -> None:
     world = _SHARED.copy()
     world.ok(SOUTH, STRANGE)
     known = records.visible_record(world.state, STRANGE.record)
@@ -30,7 +30,7 @@ def test_what_was_hidden_stays_readable_and_can_be_confirmed() -> None:
         assert (written.is_confirmed, written.is_hidden) == (body is CONFIRM, body is HIDE)
 
 
-def test_its_author_is_told() -> None:
+def test_the_author_is_notified_when_its_unconfirmed_bundle_is_hidden() -> None:
     world = _SHARED.copy()
     world.ok(SOUTH, STRANGE)
     (told,) = [one for one in world.events if one.kind == "writing.unfounded"]
@@ -40,7 +40,7 @@ def test_its_author_is_told() -> None:
     assert (told.kind, told.subjects) == ("writing.hidden", [PETRA.id, SOUTH.id, NORTH.id])
 
 
-def test_what_is_over_is_not_counted_any_more() -> None:
+def test_bundles_from_an_earlier_period_do_not_affect_the_current_counts() -> None:
     world = _SHARED.copy()
     world.ok(SOUTH, STRANGE)
     world.time_ms += writing.COUNTED_MS
@@ -50,7 +50,7 @@ def test_what_is_over_is_not_counted_any_more() -> None:
     assert counted(world) == (1, 0, 0)
 
 
-def test_a_quorum_stops_it_for_a_time_and_reasons_count_all_the_same() -> None:
+def test_a_quorum_can_temporarily_ban_only_writes_without_a_basis() -> None:
     world = _SHARED.copy()
     world.validators = ValidatorSet(
         sorted((Validator(one.key.public, one.id) for one in (NORTH, SOUTH, WEST)), key=lambda one: one.key)

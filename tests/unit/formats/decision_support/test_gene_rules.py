@@ -37,7 +37,7 @@ GENOTYPE = observation("loinc|84413-4", id="g", valueCodeableConcept={"text": "*
         [POOR, phenotype("CYP2C19", None), phenotype("CYP2C9", "Normal Metabolizer")],
     ],
 )
-def test_laboratories_forms_give_the_same_row(records):
+def test_different_laboratory_formats_match_the_same_row(records):
     (card,) = check(records, ["Plavix 75 mg"], DRUG_GENES)
     assert (card.kind, card.indicator, card.rule.row) == ("gene", "warning", "3")
     assert card.paragraphs == ("Use prasugrel or ticagrelor.",)
@@ -77,20 +77,20 @@ def test_an_uncertain_card_lists_each_possible_recommendation():
         ("Likely Poor Metabolizer", "warning", "does not list this result"),
     ],
 )
-def test_other_phenotypes(stated, indicator, text):
+def test_other_phenotypes_get_the_expected_indicator_and_text(stated, indicator, text):
     (card,) = check([phenotype("CYP2C19", stated)], ["Clopidogrel"], DRUG_GENES)
     assert card.indicator == indicator
     assert text in card.text()
 
 
-def test_a_missing_result_is_reported_and_an_erroneous_one_is_missing():
+def test_a_missing_result_is_reported_and_an_erroneous_one_counts_as_missing():
     for records in ([], [{**POOR, "status": "entered-in-error"}]):
         cards = check(records, ["Clopidogrel"], DRUG_GENES)
         assert kinds(cards) == ["info no-alerts"]
         assert "Not checked: Clopidogrel against the gene CYP2C19." in cards[0].text()
 
 
-def test_a_row_may_need_two_genes():
+def test_a_drug_gene_rule_can_depend_on_two_genes():
     tpmt, nudt15 = phenotype("TPMT", "Poor Metabolizer"), phenotype("NUDT15", "Normal Metabolizer")
     assert [check(one, ["Azathioprine"], DRUG_GENES)[0].rule.row for one in ([tpmt, nudt15], [tpmt])] == [
         "5",
@@ -98,12 +98,12 @@ def test_a_row_may_need_two_genes():
     ]
 
 
-def test_without_a_table_a_known_pair_still_gets_a_card():
+def test_a_known_drug_gene_pair_gets_a_card_without_a_table():
     (card,) = check([POOR], ["Clopidogrel"])
     assert (card.kind, card.rule.name) == ("gene", "drug-gene pairs")
 
 
-def test_the_shared_genomes_get_their_known_rows(test_data):
+def test_the_sample_genomes_match_their_expected_rows(test_data):
     folder = test_data / "genomics"
     table, answers = (folder / "advice.csv").read_text(), json.loads((folder / "answers.json").read_text())
     compared = 0

@@ -85,7 +85,7 @@ def test_a_penicillin_allergy_applies_to_amoxicillin_in_any_coding(allergen, med
         ("Penicillin", "Tylenol 325 mg", NO_ALERTS),
     ],
 )
-def test_a_comparison_is_yes_no_or_unknown(allergen, medication, expected):
+def test_an_allergy_check_gives_an_alert_no_alert_or_not_checked(allergen, medication, expected):
     assert kinds(check([allergy(allergen)], [medication])) == expected
 
 
@@ -104,7 +104,7 @@ def test_a_comparison_is_yes_no_or_unknown(allergen, medication, expected):
         ("Ciprofloxacin", "atc|S01AE03|Ciloxan"),
     ],
 )
-def test_a_product_that_is_only_partly_recognised_never_looks_checked(substance, product):
+def test_a_partly_recognised_product_is_reported_as_not_checked(substance, product):
     assert kinds(check([allergy(substance)], [product])) == NOT_CHECKED
     assert kinds(check([allergy(product)], [substance])) == NOT_CHECKED
 
@@ -174,7 +174,7 @@ def test_a_drug_allergy_may_be_recorded_as_a_diagnosis(text, expected):
     assert kinds(check([{"resourceType": "Condition", "code": concept(text)}], ["Amoxicillin"])) == expected
 
 
-def test_a_reaction_counts_after_its_episode_has_ended():
+def test_a_resolved_anaphylaxis_diagnosis_still_raises_an_allergy_alert():
     def diagnosed(text, **elements):
         resolved = {"clinicalStatus": concept("resolved"), "abatementDateTime": "2019-03-02"}
         diagnosis = {"resourceType": "Condition", "code": concept(text), **resolved, **elements}
@@ -202,7 +202,7 @@ def test_one_card_names_all_its_records_and_its_rule():
     assert shown["source"]["label"] == f"Consilium: allergy check (version {card.rule.digest[:12]})"
 
 
-def test_a_records_text_stays_text():
+def test_a_records_text_cannot_inject_markup():
     (card,) = check(
         [allergy("Penicillin ![x](https://a.example) <b>\n\n# \x1b[2J" + "x" * 500)], ["Amoxicillin"]
     )[:1]
@@ -224,7 +224,7 @@ def test_a_records_text_stays_text():
         (taken("Zorblax"), NOT_CHECKED),
     ],
 )
-def test_duplicate_therapy(current, expected):
+def test_duplicate_therapy_is_detected(current, expected):
     assert kinds(check([current], ["Ibuprofen 400 mg"])) == expected
 
 
@@ -259,7 +259,7 @@ def test_a_table_may_name_substances_classes_and_value_sets():
     assert "not loaded: table1" in check([taken("rxnorm|723")], ["Metformin"], table)[0].text()
 
 
-def test_only_selected_orders_are_checked_but_the_others_count():
+def test_only_selected_orders_are_checked_but_others_are_compared_with_them():
     orders = [order("Amoxicillin", id="a"), order("Warfarin", id="w"), order("Ibuprofen", id="i")]
     cards = cds.check_orders(chart([allergy()], INTERACTIONS), orders, selected={"MedicationRequest/i"})
     assert kinds(cards) == ["critical interaction"]
@@ -293,7 +293,7 @@ def test_opening_a_chart_shows_allergies_and_conflicts_once():
 @pytest.mark.parametrize(
     "junk", [None, 7, "text", [], [7], {"coding": 7}, {"coding": [{"code": []}]}, [{"coding": [None]}]]
 )
-def test_malformed_elements_never_look_checked(junk):
+def test_malformed_elements_are_reported_as_not_checked(junk):
     names = (
         "medicationCodeableConcept",
         "medicationReference",

@@ -37,7 +37,7 @@ def dose(day, code="cvx|03", **elements):
         ("1960-02-29", True),
     ],
 )
-def test_the_ages_include_both_ends(born, is_due):
+def test_an_age_range_includes_both_ends(born, is_due):
     assert summaries(born) == (["Overdue: Colonoscopy"] if is_due else NOTHING)
 
 
@@ -54,11 +54,11 @@ def test_the_ages_include_both_ends(born, is_due):
         (procedure("2000", "snomed|26390003"), NOTHING),
     ],
 )
-def test_only_a_recent_confirmed_record_or_an_exclusion_counts(record, expected):
+def test_only_a_recent_confirmed_record_or_an_exclusion_prevents_an_overdue_card(record, expected):
     assert summaries("1960", record) == expected
 
 
-def test_a_row_may_depend_on_sex_and_diagnosis():
+def test_a_schedule_rule_can_depend_on_sex_and_diagnosis():
     diabetes = {"resourceType": "Condition", "code": concept("icd|E11.9")}
     assert summaries("1970", procedure("2025"), diabetes, gender="female") == [
         "Overdue: Mammography",
@@ -68,14 +68,14 @@ def test_a_row_may_depend_on_sex_and_diagnosis():
     assert summaries("1970", deceasedBoolean=True) == NOTHING
 
 
-def test_a_series_counts_each_day_once():
+def test_vaccine_doses_on_the_same_day_count_once():
     assert summaries("2020") == ["Overdue: MMR"]
     assert summaries("2020", dose("2021-03-01"), dose("2021-03-01T10:00:00Z")) == ["Overdue: MMR"]
     assert summaries("2020", dose("2021-03-01"), dose("2024-03-01", isSubpotent=True)) == ["Overdue: MMR"]
     assert summaries("2020", dose("2021-03-01"), dose("2024-03-01")) == NOTHING
 
 
-def test_what_cannot_be_evaluated_is_reported():
+def test_items_that_cannot_be_evaluated_are_reported():
     gap = "Not fully checked: an alert may be missing"
     assert summaries(None) == summaries("1960", schedule=()) == [gap]
     assert summaries("2020", dose("2021", "atc|J07BD52")) == [gap, "Overdue: MMR"]

@@ -5,7 +5,7 @@ from consilium.formats.fhir import builders, values
 from consilium.formats.fhir.elements import Member
 
 
-def test_a_concept_is_read_back():
+def test_a_built_concept_round_trips():
     for names in (("http://loinc.org|1", "urn:local|2"), ("|only a text",), ()):
         assert Member(builders.concept(names), "code", BAD_MEMBER).codes() == names
     assert values.codes(builders.coded("s", "c", "Text", display="Display")) == {("s", "c")}

@@ -28,7 +28,7 @@ ICD_10 = [
 
 @pytest.mark.parametrize("system", ICD_10)
 @pytest.mark.parametrize("code", ["F32.1", "f321", " F32.1 ", "F32.1+", "F32.1G"])
-def test_every_icd_10_says_depression(system: str, code: str) -> None:
+def test_depression_is_classified_in_every_icd_10_variant(system: str, code: str) -> None:
     assert network_table().classes_of_code(system, code) == {1}
 
 
@@ -53,7 +53,7 @@ def test_every_icd_10_says_depression(system: str, code: str) -> None:
         ("urn:oid:1.2.3", "1.2.3"),
     ],
 )
-def test_systems_have_one_name(system: str, name: str) -> None:
+def test_system_spellings_normalise_to_one_name(system: str, name: str) -> None:
     assert plain_system(system) == name
 
 
@@ -72,11 +72,11 @@ def test_systems_have_one_name(system: str, name: str) -> None:
         ("hospital.example/codes", " a.1 ", "a.1"),
     ],
 )
-def test_codes_have_one_spelling(system: str, code: str, plain: str) -> None:
+def test_code_spellings_normalise_to_one_form(system: str, code: str, plain: str) -> None:
     assert plain_code(system, code) == plain
 
 
-def test_an_expression_says_all_its_concepts() -> None:
+def test_a_snomed_expression_yields_all_its_concepts() -> None:
     assert plain_codes("snomed", "413350009 |with|: 363589002=62479008") == (
         "413350009",
         "363589002",
@@ -87,7 +87,7 @@ def test_an_expression_says_all_its_concepts() -> None:
 
 @pytest.mark.integration
 @given(st.text(max_size=40), st.text(max_size=20))
-def test_any_text_has_a_name_and_it_is_the_name_of_itself(system: str, code: str) -> None:
+def test_normalisation_accepts_any_text_and_is_idempotent(system: str, code: str) -> None:
     name = plain_system(system)
     assert plain_system(name) == name
     once = plain_code(name, code)
@@ -111,12 +111,12 @@ def test_any_text_has_a_name_and_it_is_the_name_of_itself(system: str, code: str
         ("Y05", {6}),
     ],
 )
-def test_places_in_a_code_count(code: str, classes: set[int]) -> None:
+def test_classification_depends_on_character_positions_in_a_code(code: str, classes: set[int]) -> None:
     assert network_table().classes_of_code(ICD_10[0], code) == classes
 
 
 @pytest.mark.parametrize("entry", ["A08-A11", "A0?", "A0"])
-def test_beginnings_may_be_ranges(entry: str) -> None:
+def test_code_prefixes_may_be_ranges(entry: str) -> None:
     raw = f'{{"version": 1, "code_prefixes": {{"https://hospital.example": {{"hiv": ["{entry}"]}}}}}}'
     table = extended_table(raw.encode())
     assert table.classes_of_code("http://hospital.example/", "A09.7") == {3}

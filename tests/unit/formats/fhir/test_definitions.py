@@ -5,7 +5,7 @@ from __future__ import annotations
 from consilium.formats.fhir.definitions import resource_types, types
 
 
-def test_resources() -> None:
+def test_resource_types_are_the_concrete_r4_types() -> None:
     assert len(resource_types()) == 146
     assert {"Patient", "MedicinalProduct", "SubstanceSpecification"} <= resource_types()
     assert resource_types().isdisjoint(
@@ -13,7 +13,7 @@ def test_resources() -> None:
     )
 
 
-def test_elements() -> None:
+def test_elements_have_their_types_cardinalities_and_choices() -> None:
     observation = types()["Observation"]
     assert observation.members["component"].type == "Observation.component"
     assert observation.members["component"].many
@@ -30,7 +30,7 @@ def test_elements() -> None:
     assert "valueDateTime" in values
 
 
-def test_targets() -> None:
+def test_references_list_their_target_types() -> None:
     members = types()["Observation"].members
     assert members["subject"].targets == {"Patient", "Group", "Device", "Location"}
     assert members["focus"].targets == frozenset()
@@ -42,7 +42,7 @@ def test_targets() -> None:
     }
 
 
-def test_bindings() -> None:
+def test_required_bindings_list_their_codes() -> None:
     def codes(kind: str, member: str) -> set[str]:
         binding = types()[kind].members[member].binding
         assert binding is not None

@@ -35,7 +35,7 @@ def ids(found: list[Found]) -> list[str]:
     return [one.id for one in found]
 
 
-def test_the_reader_says_what_it_wanted() -> None:
+def test_require_reports_the_missing_resource_types() -> None:
     with pytest.raises(Refused, match="contains no Claim or Coverage, only Patient") as caught:
         read(resource("Patient", "p")).require("Claim", "Coverage")
     assert caught.value.code == BAD.code
@@ -45,7 +45,7 @@ def test_the_reader_says_what_it_wanted() -> None:
     assert ids(read(both).require("Claim", "Coverage")) == ["a", "c"], "each once"
 
 
-def test_references_are_followed_by_type_address_version_and_place() -> None:
+def test_references_resolve_by_id_full_url_version_and_containment() -> None:
     patient = resource("Patient", "p")
     inner = [resource("Organization", "o")]
     claim = resource("Claim", "a", contained=inner)
@@ -65,7 +65,7 @@ def test_references_are_followed_by_type_address_version_and_place() -> None:
     assert found.follow({"display": "Pat"}, first) is None
 
 
-def test_an_excerpt_has_what_a_resource_refers_to_and_nothing_that_is_left_out() -> None:
+def test_an_excerpt_includes_referenced_resources_except_excluded_types() -> None:
     claim = resource(
         "Claim", "a", patient={"reference": "Patient/p"}, related=[{"claim": {"reference": "Claim/b"}}]
     )

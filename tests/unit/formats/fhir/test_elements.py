@@ -28,7 +28,7 @@ def refused(member: Member, read: str, **options: Any) -> str:
     return caught.value.detail
 
 
-def test_a_member_knows_where_it_stands_whether_it_is_there_or_not() -> None:
+def test_a_member_has_a_path_even_if_it_is_absent() -> None:
     claim = resource({"item": [{"net": {"value": 1}}, {"net": {"value": 2}}]})
     second = list(claim["item"])[1]
     assert second["net"]["value"].path == "Claim.item[1].net.value"
@@ -40,13 +40,13 @@ def test_a_member_knows_where_it_stands_whether_it_is_there_or_not() -> None:
         resource({"status": "active"})["status"]["value"]
 
 
-def test_one_thing_may_stand_without_its_list() -> None:
+def test_a_single_value_counts_as_a_list_of_one() -> None:
     alone, listed = resource({"item": {"a": 1}}), resource({"item": [{"a": 1}]})
     assert [one["a"].value for one in alone["item"]] == [one["a"].value for one in listed["item"]] == [1]
     assert list(resource({})["item"]) == []
 
 
-def test_numbers_may_be_text_and_a_comma_that_means_two_things_is_refused() -> None:
+def test_numbers_may_be_strings_and_an_ambiguous_comma_is_rejected() -> None:
     assert resource({"a": " 2,5 "})["a"].number() == Decimal("2.5")
     assert resource({"a": "007"})["a"].whole() == 7
     assert "Claim.a: '1,234' may be 1234 or 1.234" in refused(resource({"a": "1,234"})["a"], "number")
@@ -54,7 +54,7 @@ def test_numbers_may_be_text_and_a_comma_that_means_two_things_is_refused() -> N
     assert "not a whole number up to 9" in refused(resource({"a": 10})["a"], "whole", most=9)
 
 
-def test_a_time_is_a_day_where_it_was_written_or_where_the_clocks_are_somebodys() -> None:
+def test_a_time_gives_the_day_in_its_own_zone_or_in_the_requested_one() -> None:
     late = resource({"a": "2026-03-02T23:30:00-05:00"})["a"]
     assert late.day() == date(2026, 3, 2)
     assert late.day(ZoneInfo("Europe/Berlin")) == date(2026, 3, 3)
@@ -64,7 +64,7 @@ def test_a_time_is_a_day_where_it_was_written_or_where_the_clocks_are_somebodys(
     assert resource({"a": "9999-12-31"})["a"].day(years=range(1, 10_000)) == date(9999, 12, 31)
 
 
-def test_names_are_those_of_identifiers_and_codings_and_never_cut() -> None:
+def test_names_come_from_identifiers_and_codings_and_are_never_truncated() -> None:
     coded = {"coding": [{"system": "s", "code": "c"}, {"code": "d"}, {"system": "s", "code": "x" * 200}]}
     assert resource({"a": coded})["a"].names() == ("s|c", "|d")
     assert resource({"a": {"system": "s", "value": "v\x1b[2J"}})["a"].names() == ("s|v[2J",)

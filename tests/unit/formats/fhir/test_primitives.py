@@ -88,7 +88,7 @@ BAD: dict[str, list[Any]] = {
 
 
 @pytest.mark.parametrize("name", sorted(REASON))
-def test_border(name: str) -> None:
+def test_boundary_values_are_accepted_or_rejected_correctly(name: str) -> None:
     for value in GOOD[name]:
         assert REASON[name](value) is None, value
     for value in BAD[name]:

@@ -84,7 +84,7 @@ def spans_by_counting(raw: bytes) -> list[tuple[int, int] | None]:
     ascii_only=st.booleans(),
     entries_last=st.booleans(),
 )
-def test_original_bytes_are_those_of_the_twin(
+def test_original_resource_bytes_match_the_reference_implementation(
     entries: Any, others: Any, indent: Any, separators: Any, ascii_only: bool, entries_last: bool
 ) -> None:
     value = others | {"entry": entries} if entries_last else {"entry": entries} | others
@@ -99,7 +99,7 @@ def test_original_bytes_are_those_of_the_twin(
             assert json.loads(original) == entry["resource"]
 
 
-def test_bytes_of_a_resource_stay_as_they_are() -> None:
+def test_a_resources_bytes_are_preserved() -> None:
     resource = '{ "a" :1.10, "é":"\\u00e9\\/ ü" ,\r\n"n":[1E2, -0.0]}'.encode()
     raw = b'\xef\xbb\xbf {"x":"\xc3\xa9","\\u0065ntry":[{"resource":' + resource + b' },{"a":1}]}\n'
     assert original_resources(raw) == [resource, b""]
@@ -161,22 +161,22 @@ def test_accepts_nothing_that_the_standard_library_refuses(raw: bytes) -> None:
         (b"[" + b"1," * 2_000_001 + b"1]", "bundle.oversized", "values"),
     ],
 )
-def test_refusals(raw: bytes, code: str, words: str) -> None:
+def test_invalid_json_is_rejected_with_a_code_and_reason(raw: bytes, code: str, words: str) -> None:
     with pytest.raises(Refused) as caught:
         read(raw)
     assert caught.value.code == code
     assert words in caught.value.detail
 
 
-def test_surrogate_pairs_are_characters() -> None:
+def test_valid_surrogate_pairs_are_accepted() -> None:
     assert read(b'{"a":"\\ud83d\\ude00"}') == {"a": "\U0001f600"}
 
 
-def test_brackets_in_strings_are_no_depth() -> None:
+def test_brackets_in_strings_do_not_count_towards_depth() -> None:
     assert read(b'{"a":"' + b"[{" * 100 + b'\\"["}')["a"].startswith("[{")
 
 
-def test_hostile_quotes_are_read_once() -> None:
+def test_pathological_quotes_are_parsed_in_linear_time() -> None:
     """Quadratic time would take hours here: the limit on the test's own time is the check."""
     for raw in (b'"' + b'\\"' * 1_000_000, b'"' * 1_000_001, b'"\\' * 500_000):
         started = time.process_time()

@@ -11,7 +11,7 @@ from consilium.formats.fhir.xml import json_of, xml_of
 from consilium.ledger.errors import Refused
 
 
-def test_what_was_written_reads_the_same() -> None:
+def test_a_resource_round_trips_through_xml() -> None:
     task: dict[str, Any] = {
         "resourceType": "Task",
         "id": "t",
@@ -25,14 +25,14 @@ def test_what_was_written_reads_the_same() -> None:
     assert json.loads(json_of(xml_of(task).encode(), 1_000, 100)) == task
 
 
-def test_what_r4_does_not_know_has_no_xml() -> None:
+def test_elements_unknown_to_r4_cannot_be_written_as_xml() -> None:
     with pytest.raises(KeyError, match=r"Task\.colour"):
         xml_of({"resourceType": "Task", "colour": "red"})
     with pytest.raises(KeyError, match="Spaceship"):
         xml_of({"resourceType": "Spaceship"})
 
 
-def test_it_is_read_within_limits() -> None:
+def test_xml_parsing_enforces_its_limits() -> None:
     task = xml_of({"resourceType": "Task", "code": {"text": "a"}}).encode()
     json_of(task, 3, 3)
     with pytest.raises(Refused, match=r"bundle\.oversized"):

@@ -41,11 +41,11 @@ def test_all_spellings_of_a_system_have_one_name(name, spellings):
         ("gtin|09521001123457", "gtin|09521001999991", NO),
     ],
 )
-def test_match(found, wanted, expected):
+def test_match_compares_codes_as_yes_no_or_unknown(found, wanted, expected):
     assert match([Code.parse(found)], [Code.parse(wanted)]) is expected
 
 
-def test_a_concept_without_codes_matches_nothing_for_certain():
+def test_matching_a_concept_without_codes_gives_unknown():
     concept = Concept.of({"text": "Asthma", "coding": [{"display": "asthma"}, 7]}, None)
     assert concept == Concept((), ("Asthma", "asthma"))
     assert match(concept.codes, [Code.parse("icd-10|J45")]) is UNKNOWN

@@ -116,7 +116,7 @@ def condition(**elements):
         (condition(verificationStatus="differential"), UNKNOWN, UNKNOWN),
     ],
 )
-def test_statuses(resource, now, ever):
+def test_a_status_decides_whether_a_fact_applies_now_or_ever_did(resource, now, ever):
     term = "J45" if resource["resourceType"] == "Condition" else "855332"
     assert (has([resource], term), has([resource], term, day=None)) == (now, ever)
 
@@ -173,7 +173,7 @@ def test_statuses(resource, now, ever):
         (condition(code=concept("urn:local", "X17")), "J45", UNKNOWN, UNKNOWN),
     ],
 )
-def test_terms(resource, term, without_tables, with_tables):
+def test_terms_match_with_and_without_tables(resource, term, without_tables, with_tables):
     assert (has([resource], term), has([resource], term, TABLES)) == (without_tables, with_tables)
 
 
@@ -189,7 +189,7 @@ def test_terms(resource, term, without_tables, with_tables):
         ("29046", "855332", NO),
     ],
 )
-def test_a_drug_table_rules_out_only_what_it_describes(taken, term, expected):
+def test_a_drug_table_rules_out_a_match_only_for_drugs_that_it_describes(taken, term, expected):
     drugs = (
         Drug("rxnorm", "855334", "Coumadin 5 mg", ("warfarin",)),
         Drug("rxnorm", "855296", "", ("rxnorm|11289",)),
@@ -209,7 +209,7 @@ def test_a_comparison_without_a_drug_table_is_reported():
     ("text", "term", "expected"),
     [("j45.909", "j45", YES), ("j4510", "j45", UNKNOWN), ("e11", "j45", NO), ("b01aa03", "b01", YES)],
 )
-def test_codes_without_a_system(text, term, expected):
+def test_codes_without_a_system_match_by_their_form(text, term, expected):
     assert Matcher().has([Fact.of_text(text)], [term]) is expected
 
 
@@ -236,7 +236,7 @@ def referring(target, **elements):
         ([PRODUCT], NO),
     ],
 )
-def test_references(chart, expected):
+def test_medication_references_are_resolved_before_matching(chart, expected):
     assert has(chart, "855332") is expected
 
 
@@ -261,7 +261,7 @@ def systolic(value, **elements):
         ({}, [120, 150]),
     ],
 )
-def test_the_latest_measurement(other, expected):
+def test_latest_returns_every_measurement_that_may_be_the_newest(other, expected):
     chart = [systolic(120, effectiveDateTime="2026-02-02T01:00:00Z"), systolic(150, **other)]
     assert [one.quantity.value for one in latest(chart, "8480-6", Matcher())] == list(map(Decimal, expected))
 
@@ -281,5 +281,5 @@ def test_the_latest_measurement(other, expected):
         ("asthma", "gout", False),
     ],
 )
-def test_related_terms(first, second, expected):
+def test_may_be_related_detects_related_terms_in_either_order(first, second, expected):
     assert may_be_related(first, second) is may_be_related(second, first) is expected

@@ -46,7 +46,7 @@ def codes(*texts):
         ("icpc-2|R96", Truth.UNKNOWN),
     ],
 )
-def test_a_composed_value_set(code, expected):
+def test_a_composed_value_set_is_read(code, expected):
     tables = Tables(read(VALUE_SET))
     assert tables.value_set("asthma") is tables.value_set(f"{VALUE_SET['url']}|2026")
     assert tables.value_set("asthma").contains(codes(code)) is expected
@@ -74,7 +74,7 @@ def test_an_expansion_replaces_rules_that_need_a_server():
         ({"modifierExtension": [{"url": "urn:negated"}]}, "modifier extension"),
     ],
 )
-def test_a_value_set_that_cannot_be_read_whole_is_refused(changes, message):
+def test_a_value_set_that_cannot_be_read_completely_is_rejected(changes, message):
     with pytest.raises(Refused, match=f"set.json.*{message}"):
         read({**VALUE_SET, **changes})
 
@@ -83,7 +83,7 @@ def test_every_meaningful_field_of_a_value_set_is_read():
     assert ignored_fields(VALUE_SET, read) == {"publisher", "compose.include.concept.display"}
 
 
-def test_a_drug_table():
+def test_a_drug_table_is_read():
     with strict.collect() as notes:
         tables = Tables(read_tables(DRUGS, "formulary.csv"))
     assert notes.lines == ["Not read: column Shelf"]
@@ -119,7 +119,7 @@ def test_every_column_of_a_drug_table_is_read():
     assert ignored_fields([row], read_rows) == set()
 
 
-def test_a_value_set_as_csv():
+def test_a_value_set_is_read_from_csv():
     (found,) = read_tables(b"code,descendants\nJ45,yes\nJ46,\n", "asthma.csv", system="icd-10")
     assert (found.name, found.codes, found.subtrees) == ("asthma", (("icd-10", "J46"),), (("icd-10", "J45"),))
 

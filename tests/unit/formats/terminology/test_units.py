@@ -30,7 +30,7 @@ YES, NO, UNKNOWN = Truth
         (53, "mmol/mol", "%", "hba1c", 6.9995),
     ],
 )
-def test_conversions(value, unit, to, analyte, expected):
+def test_values_convert_between_compatible_units(value, unit, to, analyte, expected):
     assert float(convert(value, unit, to, analyte)) == pytest.approx(expected, abs=0.0001)
 
 
@@ -58,7 +58,7 @@ def test_conversions(value, unit, to, analyte, expected):
     ],
     ids=lambda text: text[:20],
 )
-def test_units_that_cannot_be_converted(unit, to):
+def test_incompatible_units_are_not_converted(unit, to):
     assert convert(1, unit, to) is None
 
 
@@ -85,14 +85,14 @@ def test_unknown_units_keep_their_text():
         ("", "=", 40, YES),
     ],
 )
-def test_a_comparator_decides_only_what_it_implies(comparator, relation, limit, expected):
+def test_a_quantity_with_a_comparator_compares_as_yes_no_or_unknown(comparator, relation, limit, expected):
     assert Quantity(Decimal(40), "mg/dL", comparator).compare(relation, limit, "mg/dl") is expected
 
 
 @pytest.mark.parametrize(
     "element", [None, {}, {"value": True}, {"value": "NaN"}, {"value": 1, "comparator": "ad"}]
 )
-def test_a_malformed_quantity_is_none(element):
+def test_a_malformed_quantity_is_parsed_as_none(element):
     assert Quantity.of(element) is None
 
 

@@ -48,7 +48,7 @@ def test_only_codes_numbers_years_and_the_region_remain():
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_no_name_id_or_day_of_a_generated_chart_remains(seed):
+def test_deidentification_removes_all_names_ids_and_full_dates_from_a_chart(seed):
     resources = [entry["resource"] for entry in json.loads(generate_bundle(seed, 60))["entry"]]
     copies = [DEIDENTIFIER.resource(one) for one in resources if one["resourceType"] in RESOURCE_TYPES]
     text, patient = json.dumps(copies, ensure_ascii=False), resources[0]
@@ -70,7 +70,7 @@ def test_no_name_id_or_day_of_a_generated_chart_remains(seed):
         ({"resource": "Practitioner"}, "resource: expected one of"),
     ],
 )
-def test_a_view_of_removed_elements_is_rejected(changes, message):
+def test_a_view_that_selects_identifying_elements_is_rejected(changes, message):
     view = {"resource": "Patient", "select": [{"column": [{"name": "sex", "path": "gender"}]}], **changes}
     with pytest.raises(Refused, match=message):
         views.require_deidentified(views.view_of(view))
@@ -87,7 +87,7 @@ def test_a_medication_reference_becomes_the_code_of_the_medication():
     assert ambiguous["medicationReference"] == {"reference": "Medication/k1"}
 
 
-def test_a_great_age_is_capped_in_a_range_and_in_any_unit():
+def test_ages_above_90_are_capped_in_ranges_and_in_any_unit():
     onset = {"low": {"value": 85, "code": "a"}, "high": {"value": 97, "code": "a"}}
     condition = {
         "resourceType": "Condition",

@@ -141,7 +141,7 @@ PIECES = [
 
 
 @given(st.lists(st.sampled_from(PIECES), max_size=7))
-def test_any_text_gives_values_or_a_named_error(pieces):
+def test_any_expression_returns_values_or_an_error_that_names_its_column(pieces):
     try:
         outcome = type(values(" ".join(pieces))).__name__
     except Refused as refused:

@@ -23,7 +23,7 @@ def column(path, name="value"):
     return {"column": [{"name": name, "path": path}]}
 
 
-def test_selections_multiply_and_unions_add():
+def test_selects_give_a_cross_product_and_unions_concatenate_rows():
     given = {"forEach": "name.given", **column("$this")}
     assert rows({"column": [ID]}, given) == [("a", "Ada"), ("a", "Eve")]
     union = {"column": [ID], "unionAll": [given, {"forEachOrNull": "telecom", **column("value")}]}
@@ -35,7 +35,7 @@ def test_an_empty_for_each_or_null_makes_its_nested_columns_null():
     assert rows(nested) == [("constant",), ("constant",), (None,)]
 
 
-def test_where_uses_constants():
+def test_a_where_clause_can_use_constants():
     constant = [{"name": "wanted", "valueString": "b"}]
     assert rows({"column": [ID]}, constant=constant, where=[{"path": "id = %wanted"}]) == [("b",)]
 
@@ -67,7 +67,7 @@ def test_where_uses_constants():
         ({"where": [{"path": "%missing"}]}, "where[0].path: the constant %missing is not defined"),
     ],
 )
-def test_an_invalid_view_is_rejected_with_its_element(view, message):
+def test_the_error_for_an_invalid_view_names_the_faulty_element(view, message):
     with pytest.raises(Refused) as refused:
         views.view_of({"resource": "Patient", "select": [{"column": [ID]}], **view})
     assert refused.value.code == "views.invalid"
@@ -97,7 +97,7 @@ def test_a_view_that_grows_without_bound_is_stopped(select):
         rows(*select)
 
 
-def test_resources_can_share_a_budget():
+def test_one_step_budget_limits_the_evaluation_of_all_resources():
     view = views.view_of({"resource": "Patient", "select": [{"column": [ID]}]})
     assert len(list(views.run(view, PATIENTS, views.Budget(100)))) == 2
     with pytest.raises(Refused, match="more than 100 steps"):

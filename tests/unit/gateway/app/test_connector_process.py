@@ -105,11 +105,11 @@ def accounts_in(folder: Path, care: MemoryNetwork) -> list[bytes]:
     return list(ManagedWallets(database_in(folder, care)).accounts())
 
 
-async def test_a_patient_comes_and_opts_out(tmp_path: Path) -> None:
+async def test_after_an_opt_out_only_deletions_are_imported(tmp_path: Path) -> None:
     async with asyncio.timeout(WITHIN_S), following(tmp_path) as (care, hospital, rounds):
         hospital.put(ADA)
         hospital.put(pulse("one", 61))
-        assert await rounds.once() == 2
+        assert await rounds.run_cycle() == 2
         await rounds.settle()
         (account,) = accounts_in(tmp_path, care)
         ada, _ = ManagedWallets(database_in(tmp_path, care)).of_account(account).open(str)
@@ -119,14 +119,14 @@ async def test_a_patient_comes_and_opts_out(tmp_path: Path) -> None:
         await care.tick()
         hospital.put(pulse("two", 62))
         hospital.delete("Observation/one")
-        assert await rounds.once() == 1  # what is gone goes all the same
+        assert await rounds.run_cycle() == 1  # what is gone goes all the same
         await rounds.settle()
         assert (
             len(await records_of(care.north.rpc, ada.identity)) == 3
         )  # with the last version of what is gone
 
 
-async def test_two_patients_are_merged(tmp_path: Path) -> None:
+async def test_a_server_merge_moves_the_record_and_opens_a_review_item(tmp_path: Path) -> None:
     async with asyncio.timeout(WITHIN_S), following(tmp_path) as (care, hospital, rounds):
         hospital.put(ADA)
         old = {
@@ -136,13 +136,13 @@ async def test_two_patients_are_merged(tmp_path: Path) -> None:
         }
         hospital.put(old)
         hospital.put(pulse("one", 61, "2"))
-        await rounds.once()
+        await rounds.run_cycle()
         await rounds.settle()
         hospital.put(
             old | {"active": False, "link": [{"other": {"reference": "Patient/1"}, "type": "replaced-by"}]}
         )
         hospital.put(pulse("one", 61, "1"))
-        assert await rounds.once() == 2
+        assert await rounds.run_cycle() == 2
         await rounds.settle()
         await care.tick()
         charts = accounts_in(tmp_path, care)
@@ -159,7 +159,7 @@ async def test_a_move_from_a_chart_with_a_damaged_wallet_completes_after_the_rep
         hospital.put(pulse("one", 61))
         await rounds.run_once()
         await care.tick()
-        database, road = database_in(tmp_path, care), rounds._parts.handing._road
+        database, road = database_in(tmp_path, care), rounds._components.submitter._pipeline
         wallets = ManagedWallets(database)
         (intact,) = wallets.all()
         wallets.put(intact._replace(contents=intact.contents[:-5]))
@@ -202,24 +202,24 @@ async def test_an_erasure_destroys_the_stored_ids_and_the_patient_stays_out(tmp_
         hospital.put(pulse("two", 62))
         assert await rounds.run_once() == 0
         hospital.asked.clear()
-        await rounds._parts.comparing.compare("Observation")
+        await rounds._components.reconciler.compare("Observation")
         assert not [one for one in hospital.asked if "Observation/" in one]
         (after,) = statuses(database)
         assert (after["left_out"], after["review"], after["resources"]) == ({}, 0, {"erased": 4})
 
 
-async def test_what_belongs_to_records_comes_with_them(tmp_path: Path) -> None:
+async def test_referenced_resources_are_imported_with_their_records(tmp_path: Path) -> None:
     async with asyncio.timeout(WITHIN_S), following(tmp_path) as (care, hospital, rounds):
         for one in TOLD:
             hospital.put(one)
-        assert await rounds.once() == 4
+        assert await rounds.run_cycle() == 4
         await rounds.settle()
         (account,) = accounts_in(tmp_path, care)
         lines = await records_of(care.north.rpc, account)
         assert len(lines) == len(TOLD)
 
 
-async def test_what_is_put_off_again_and_again_is_named_and_not_lost(
+async def test_repeatedly_postponed_records_are_reported_and_recorded_later(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(pipeline, "TRY_AGAIN_MS", 20)
@@ -231,14 +231,14 @@ async def test_what_is_put_off_again_and_again_is_named_and_not_lost(
             away.setattr(
                 QueueRecorder, "record", AsyncMock(side_effect=Refused("vault.unavailable", "silent"))
             )
-            assert await rounds.once() == 2
+            assert await rounds.run_cycle() == 2
             with pytest.raises(Refused, match=r"following\.undecided") as caught:
                 await asyncio.wait_for(rounds.settle(), 10)
         assert "Observation 1, Patient 1" in caught.value.detail
         assert "vault.unavailable: silent" in caught.value.detail
         assert statuses(database_in(tmp_path, care))[0]["trouble"]["detail"] == caught.value.detail
 
-        assert await rounds.once() == 0
+        assert await rounds.run_cycle() == 0
         await rounds.settle()
         (account,) = accounts_in(tmp_path, care)
         assert len(await records_of(care.north.rpc, account)) == 2
@@ -251,14 +251,14 @@ async def test_a_stall_without_errors_mentions_other_processes(
     monkeypatch.setattr(submission, "UNDECIDED_MAX_S", 0.1)
     async with asyncio.timeout(WITHIN_S), following(tmp_path, records=False) as (_, hospital, rounds):
         hospital.put(ADA)
-        await rounds.once()
+        await rounds.run_cycle()
         with pytest.raises(Refused) as caught:
             await asyncio.wait_for(rounds.settle(), 10)
     assert "another process" in caught.value.detail
 
 
 @pytest.mark.parametrize("sent", [signal.SIGINT, signal.SIGTERM])
-def test_a_signal_ends_following_in_order_and_a_single_round_as_interrupted(
+def test_a_signal_stops_the_connector_cleanly_but_interrupts_a_single_run(
     sent: signal.Signals, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def signalled(*_: object, **__: object) -> None:
@@ -276,6 +276,8 @@ def test_a_signal_ends_following_in_order_and_a_single_round_as_interrupted(
 @pytest.mark.parametrize(
     "said", [{}, {"identifier": "A-1001"}, {"identifier": [None]}, {"identifier": [{"value": 7}]}]
 )
-async def test_what_is_no_patient_did_not_opt_out(tmp_path: Path, said: dict[str, object]) -> None:
+async def test_a_malformed_patient_does_not_count_as_opted_out(
+    tmp_path: Path, said: dict[str, object]
+) -> None:
     async with empty_network() as care:
         assert not await OptOutCheck(care.north, journal_at(tmp_path / "journal"), [])(said)

@@ -21,8 +21,8 @@ from consilium.ledger.errors import Refused
         GatewaySection(origins=["https://app.example", "http://localhost:3000", "*"]),
     ],
 )
-def test_what_is_sound_is_taken(section: GatewaySection) -> None:
-    validate_gateway_settings(section, is_tried=False)
+def test_valid_settings_are_accepted(section: GatewaySection) -> None:
+    validate_gateway_settings(section, has_dev_token=False)
 
 
 @pytest.mark.integration
@@ -42,15 +42,15 @@ def test_what_is_sound_is_taken(section: GatewaySection) -> None:
         (GatewaySection(mllp_port=1, mllp_clients="senders.pem"), "mllp_clients"),
     ],
 )
-def test_a_slip_is_named_before_the_start(section: GatewaySection, key: str) -> None:
+def test_an_invalid_setting_is_reported_with_its_key(section: GatewaySection, key: str) -> None:
     with pytest.raises(Refused, match=rf"\[gateway\] {key}: ") as refused:
-        validate_gateway_settings(section, is_tried=False)
+        validate_gateway_settings(section, has_dev_token=False)
     assert refused.value.code == "config.invalid_value"
 
 
-def test_a_token_to_try_things_out_is_for_this_machine_alone() -> None:
+def test_a_development_token_requires_a_loopback_host() -> None:
     with pytest.raises(Refused, match="--try"):
-        validate_gateway_settings(GatewaySection(host="0.0.0.0"), is_tried=True)
+        validate_gateway_settings(GatewaySection(host="0.0.0.0"), has_dev_token=True)
 
 
 @pytest.mark.parametrize(
@@ -61,13 +61,13 @@ def test_a_token_to_try_things_out_is_for_this_machine_alone() -> None:
         (GatewaySection(host="0.0.0.0", tls_certificate="chain.pem"), False),
     ],
 )
-def test_the_log_says_that_records_cross_the_network_in_the_clear(section, is_told) -> None:
+def test_plain_http_on_a_public_address_logs_a_warning(section, is_told) -> None:
     with capture_logs() as said:
         warn_of_plain_http(section)
     assert [one["event"] for one in said] == ["gateway.plain_http"] * is_told
 
 
-def test_the_log_says_that_messages_do_too() -> None:
+def test_plain_mllp_on_a_public_address_logs_a_warning() -> None:
     with capture_logs() as said:
         warn_of_plain_http(GatewaySection(mllp_port=2575, mllp_host="0.0.0.0", mllp_senders=["10.2.0.7"]))
     assert [one["event"] for one in said] == ["gateway.plain_mllp"]

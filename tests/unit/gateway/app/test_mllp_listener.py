@@ -38,7 +38,7 @@ async def answer(port: int, text: str, tls: ssl.SSLContext | None = None) -> byt
         writer.close()
 
 
-async def test_senders_show_their_certificate(tmp_path, database):
+async def test_mllp_senders_must_present_a_client_certificate(tmp_path, database):
     chain, key = self_signed(tmp_path)
     keys = f'tls_certificate = "{chain}"\ntls_key = "{key}"\nmllp_clients = "{chain}"'
     stranger = ssl.create_default_context(cafile=chain)
@@ -53,7 +53,7 @@ async def test_senders_show_their_certificate(tmp_path, database):
     assert road.one("Observation")
 
 
-async def test_a_merge_is_told_to_the_operator(tmp_path, database):
+async def test_a_merge_assertion_is_logged_for_the_operator(tmp_path, database):
     merge = message("ADT^A40^ADT_A39", "MRG|4712^^^KH&1.2.276.0.99999.1&ISO^MR")
     with capture_logs() as said:
         async with running_mllp_listener(configured(tmp_path), database, INSTITUTION, FakeRoad()) as listener:

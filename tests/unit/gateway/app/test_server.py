@@ -18,7 +18,7 @@ from consilium.ledger.errors import Refused
         (Refused("rpc.unreachable", "no way"), "the node does not answer: rpc.unreachable: no way"),
     ],
 )
-async def test_it_says_why_the_node_is_silent(error: Exception, told: str) -> None:
+async def test_the_health_check_reports_why_the_node_does_not_answer(error: Exception, told: str) -> None:
     async def status() -> None:
         raise error
 

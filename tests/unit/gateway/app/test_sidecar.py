@@ -41,7 +41,7 @@ class Called:
         return opened()
 
 
-async def test_records_are_recorded_in_threads_that_no_request_waits_for(
+async def test_recording_uses_a_thread_pool_separate_from_requests(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "consilium.toml").write_text("")
@@ -65,5 +65,5 @@ async def test_records_are_recorded_in_threads_that_no_request_waits_for(
             assert (await looked.get()).startswith("recording")
             assert len(at_node.custodians) == 2
             assert (own.opened, other.opened) == (1, 1)
-        assert all(task.cancelled() for task in at_node.running)
+        assert all(task.cancelled() for task in at_node.background_tasks)
         assert (own.closed, other.closed) == (1, 1)

@@ -10,7 +10,7 @@ from consilium.client.operations.records import records
 from consilium.contracts.people import identity
 from consilium.database import leases
 from consilium.gateway.applications import idempotency
-from consilium.gateway.applications.idempotency import KEPT_MS, IdempotentRequests, Reply
+from consilium.gateway.applications.idempotency import KEY_RETENTION_MS, IdempotentRequests, Reply
 from consilium.gateway.applications.schema import MENTIONS, REQUESTS, SCHEMA, STEPS
 from consilium.gateway.shared import rows
 from consilium.gateway.shared.schema import LEASE_MS
@@ -142,9 +142,9 @@ async def test_an_erasure_deletes_every_response_that_may_concern_the_patient(da
 async def test_keys_expire(database):
     requests = IdempotentRequests(database)
     await requests.run(b"k", b"", returning(DONE._replace(patients=(ADA,))))
-    with later(KEPT_MS + 1):
+    with later(KEY_RETENTION_MS + 1):
         assert await requests.run(b"k", b"another body", returning()) == (DONE, False)
-    with later(3 * KEPT_MS):
+    with later(3 * KEY_RETENTION_MS):
         requests.sweep()
     with database.read() as transaction:
         assert [rows.count(transaction, table) for table in (REQUESTS, MENTIONS)] == [0, 0]

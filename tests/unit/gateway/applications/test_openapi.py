@@ -7,7 +7,7 @@ from consilium.appkit import plugins
 from consilium.gateway.applications import openapi
 
 
-def test_patterns_use_no_anchor_that_only_python_knows() -> None:
+def test_schema_patterns_contain_no_python_specific_anchors() -> None:
     document = json.dumps(openapi.describe(plugins.routes(), "https://hospital.example"))
     patterns = {json.loads(one) for one in re.findall(r'"pattern": ("[^"]*")', document)}
     assert "^[0-9a-f]{32}$" in patterns

@@ -124,7 +124,7 @@ async def code_of(response):
     return response.status, (await response.json())["issue"][0]["details"]["coding"][0]["code"]
 
 
-async def test_a_service_needs_the_scope_and_a_person_the_role(database, tmp_path):
+async def test_a_service_needs_the_routes_scope_and_a_person_needs_a_staff_role(database, tmp_path):
     async with serving(database, tmp_path) as at:
 
         async def status(headers):
@@ -145,7 +145,7 @@ async def test_a_service_needs_the_scope_and_a_person_the_role(database, tmp_pat
         assert listed == {"roles": ["claims.clerk"], "permissions": ["claims.read", "claims.write"]}
 
 
-async def test_a_key_belongs_to_one_caller_and_one_request(database, tmp_path):
+async def test_an_idempotency_key_is_bound_to_one_caller_and_one_request(database, tmp_path):
     async with serving(database, tmp_path) as at:
         first, second = (at.token("__claims.write", client=one) | {"Idempotency-Key": "k"} for one in "ab")
         responses = [
@@ -197,7 +197,7 @@ async def test_parameters_and_bodies_are_decoded_and_limited(database, tmp_path)
             assert await raw(data, headers) == (status, "application/problem+json", {"title": code})
 
 
-async def test_a_fhir_operation_speaks_json_and_xml(database, tmp_path):
+async def test_a_fhir_operation_supports_json_and_xml(database, tmp_path):
     async with serving(database, tmp_path) as at:
         token = at.token("__claims.write") | {"Content-Type": "application/fhir+xml", "Idempotency-Key": "k"}
         claim = b'<Claim xmlns="http://hl7.org/fhir"><id value="7"/></Claim>'
@@ -213,7 +213,7 @@ async def test_a_fhir_operation_speaks_json_and_xml(database, tmp_path):
         assert (refused.status, (await refused.json())["issue"][0]["expression"]) == (422, ["Claim.id"])
 
 
-async def test_the_gate_applies_to_the_patients_of_a_response(database, tmp_path):
+async def test_a_response_about_an_inaccessible_patient_is_denied(database, tmp_path):
     async with serving(database, tmp_path) as at:
         await at.care.admit_petra()
         petra = at.care.petra.identity
@@ -249,7 +249,7 @@ async def test_a_public_route_reads_the_current_settings(database, tmp_path):
         wiring.ApplicationSettings(tmp_path, {NAME: ROUTES})
 
 
-async def test_only_what_the_network_runs_is_served_and_described(database, tmp_path):
+async def test_only_applications_that_the_network_runs_are_served_and_described(database, tmp_path):
     ran = {NAME: asyncio.Queue(100), "absent": asyncio.Queue(100)}
 
     async def job(context):
@@ -292,14 +292,14 @@ async def test_only_what_the_network_runs_is_served_and_described(database, tmp_
     assert paths[f"{BASE}/greeting.json"]["get"]["security"] == []
 
 
-def test_no_resource_scope_grants_a_permission():
-    registered = scopes.read("system/*.cruds __claims.read").asked_by(is_service=True)
+def test_resource_scopes_do_not_grant_application_permissions():
+    registered = scopes.read("system/*.cruds __claims.read").for_client_type(is_service=True)
     granted = scopes.grant(scopes.read("system/*.rs __claims.read __claims.write"), registered)
     assert scopes.read(str(granted)).permissions == ("__claims.read",)
     assert scopes.beyond(scopes.read("__claims.write"), granted) == ["__claims.write"]
 
 
 @pytest.mark.parametrize("path", ["Claim", "Claim/{id}", "Claim/_search", "metadata"])
-def test_an_operation_cannot_shadow_the_charts(path):
+def test_an_application_operation_cannot_use_a_standard_fhir_path(path):
     with pytest.raises(ValueError, match="is not an operation"):
         FhirOperation(path, submit, "write", "Shadow.")

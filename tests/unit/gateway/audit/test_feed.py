@@ -100,10 +100,10 @@ async def test_a_locked_database_delays_the_event_and_not_the_response(database,
     feed = feed_to(database, tmp_path, audit_address="127.0.0.1:1")  # Nothing is delivered.
     async with endpoint(feed) as client:
         assert (await client.get("/fhir/Group/a", headers=TOKEN)).status == 200
-    (storing,) = feed.trail._storing
+    (storing,) = feed.trail._store_tasks
     unlocked.set()
     await storing
-    assert outbox.AuditOutbox(database).waiting() == 1
+    assert outbox.AuditOutbox(database).count_pending() == 1
 
 
 async def test_each_request_reaches_the_siem_without_names_or_queries(database, tmp_path):
@@ -121,10 +121,12 @@ async def test_each_request_reaches_the_siem_without_names_or_queries(database, 
     assert [one["what"]["identifier"]["value"] for one in allowed["entity"]] == ["00" * 16, "ab" * 16]
     assert (refused["type"]["code"], refused["outcome"]) == ("110114", "4")
     assert [len(one["entity"]) for one in ward] == [1] * 40
-    assert outbox.AuditOutbox(database).waiting() == 0
+    assert outbox.AuditOutbox(database).count_pending() == 0
 
 
-async def test_events_wait_until_both_certificates_are_accepted(database, tmp_path, monkeypatch):
+async def test_events_stay_queued_until_the_client_and_server_certificates_are_accepted(
+    database, tmp_path, monkeypatch
+):
     monkeypatch.setattr(outbox, "MESSAGES_MAX", 1)
     async with siem(tmp_path, requires_certificate=True) as server:
         feed = feed_to(database, tmp_path, **server.settings)
@@ -144,12 +146,12 @@ async def test_events_wait_until_both_certificates_are_accepted(database, tmp_pa
 @pytest.mark.parametrize(
     "settings", [{"audit_address": "siem"}, {"audit_address": "a:1", "audit_ca_file": "no"}]
 )
-def test_wrong_settings_are_refused(tmp_path, settings):
+def test_invalid_audit_settings_are_rejected(tmp_path, settings):
     with pytest.raises(Refused, match="telemetry"):
         SyslogServer(TelemetrySection(**settings), tmp_path)
 
 
-async def test_traces_continue_the_callers_trace_and_contain_no_input():
+async def test_spans_continue_the_callers_trace_and_contain_no_request_data():
     bodies = []
 
     async def collect(request):

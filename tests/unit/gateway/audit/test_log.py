@@ -80,7 +80,7 @@ PATTERNS = [
 
 
 @pytest.mark.parametrize("pattern", PATTERNS, ids=lambda one: one[0])
-def test_each_interaction_follows_its_pattern(pattern):
+def test_each_interaction_follows_its_ihe_audit_pattern(pattern):
     line, transaction, profile, subtype, action, agents, roles = pattern
     (event,) = events_of(line, records=[RECORD], transaction=transaction)
     claimed = [one.rpartition("IHE.BasicAudit.")[2] for one in event.get("meta", {}).get("profile", ())]
@@ -99,7 +99,7 @@ def test_each_interaction_follows_its_pattern(pattern):
     assert [one["role"]["code"] for one in event["entity"]] == roles.split()
 
 
-def test_only_the_log_has_a_query_and_only_an_event_with_it_claims_the_profile():
+def test_only_the_log_stores_the_query_and_only_that_event_claims_the_profile():
     (logged,) = events_of("GET /fhir/Flag")
     assert [
         (base64.b64decode(one["entity"][1]["query"]), "meta" in one)
@@ -110,7 +110,7 @@ def test_only_the_log_has_a_query_and_only_an_event_with_it_claims_the_profile()
     ]
 
 
-def test_a_search_of_several_patients_has_one_event_for_each_and_only_the_route_as_its_query():
+def test_a_multi_patient_search_logs_one_event_per_patient_without_the_query():
     events = events_of("GET /fhir/Observation", patients=[ADA, BEN])
     assert [one["entity"][0]["what"]["reference"] for one in events] == [
         f"Patient/{one.hex()}" for one in (ADA, BEN)
@@ -231,7 +231,7 @@ async def test_a_page_of_the_log_is_valid_fhir(database, monkeypatch, fhir_valid
 
 @pytest.mark.integration
 @pytest.mark.parametrize("scanned_max", [1, 100])
-async def test_pages_lose_and_repeat_nothing(database, monkeypatch, scanned_max):
+async def test_paging_neither_skips_nor_repeats_events(database, monkeypatch, scanned_max):
     monkeypatch.setattr(search, "BATCH_EVENTS", 1)
     monkeypatch.setattr(search, "SCANNED_MAX", scanned_max)
     async with hospital(database, monkeypatch) as north:
@@ -245,7 +245,7 @@ async def test_pages_lose_and_repeat_nothing(database, monkeypatch, scanned_max)
 
 
 @pytest.mark.integration
-async def test_nobody_else_searches_across_patients_and_bad_input_is_named(database, monkeypatch):
+async def test_only_officers_search_across_patients_and_errors_name_the_bad_parameter(database, monkeypatch):
     async with hospital(database, monkeypatch) as north:
         page = await north.get(f"{FIRST_TWO_DAYS}&_count=1")
         for path in (FIRST_TWO_DAYS, page["link"][1]["url"]):

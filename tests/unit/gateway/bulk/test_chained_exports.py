@@ -48,7 +48,7 @@ async def since(made, previous=None):
 
 @pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)
 @pytest.mark.parametrize("seed", range(2))
-async def test_a_chain_reproduces_the_chart_whatever_the_clocks_say(exports_of, seed):  # noqa: F811
+async def test_chained_exports_reproduce_the_chart_despite_clock_skew(exports_of, seed):  # noqa: F811
     rng, charts = random.Random(seed), FakeCharts()
     made = await exports_of(charts)
     current, deletions, copy, manifest = {}, {}, {}, None
@@ -88,7 +88,7 @@ async def test_an_old_record_that_an_export_could_not_read_is_in_the_next_one(ex
     assert await changes(made, await since(made, second)) == ({}, [])
 
 
-async def test_a_change_that_only_an_overtaken_export_finds_is_not_lost(exports_of):  # noqa: F811
+async def test_a_change_found_only_by_an_overtaken_export_is_in_the_next_export(exports_of):  # noqa: F811
     charts = FakeCharts(a_chart(a_result(1)))
     open_many, stalled, resume = charts.open_many, asyncio.Event(), asyncio.Event()
 
@@ -113,7 +113,7 @@ async def test_a_change_that_only_an_overtaken_export_finds_is_not_lost(exports_
     assert await changes(made, following) == ({"o2": 140.5}, ["o1"])
 
 
-async def test_a_returning_member_loses_nothing_that_only_a_lost_export_found(exports_of):  # noqa: F811
+async def test_a_returning_member_gets_the_changes_that_only_a_lost_export_found(exports_of):  # noqa: F811
     def list_only(patient):
         members = [{"entity": {"reference": f"Patient/{patient.hex()}"}}]
         PatientListStore(made.database).write("Group", "ward-3", {"resourceType": "Group", "member": members})
@@ -149,7 +149,7 @@ async def test_a_correction_that_leaves_a_granular_scope_is_listed_as_deleted(ex
         assert await changes(made, await since(made, first)) == ({}, deleted)
 
 
-async def test_any_other_time_selects_what_was_recorded_after_it(exports_of):  # noqa: F811
+async def test_a_since_that_is_not_a_transaction_time_selects_by_recording_time(exports_of):  # noqa: F811
     entries = [replace(an_entry(a_result(one)), recorded_ms=NOW_MS - 1_000 + one) for one in (0, 1)]
     made = await exports_of(FakeCharts(a_chart(*entries)))
     assert list(

@@ -14,7 +14,7 @@ from consilium.gateway.bulk.export import store, writing
 from consilium.gateway.bulk.export.copies import COPY_MS
 from consilium.gateway.bulk.export.jobs import Exports
 from consilium.gateway.bulk.export.schema import CHUNKS, SCHEMA
-from consilium.gateway.bulk.export.store import KEPT_MS
+from consilium.gateway.bulk.export.store import RETENTION_MS
 from consilium.gateway.bulk.export.tables import DELETE_BY
 from consilium.gateway.core import partial_results
 from tests.unit.gateway.bulk.exporting_fixtures import (
@@ -52,7 +52,7 @@ async def notes(made, manifest: dict) -> list[dict]:
         return [json.loads(line) for line in (await answer.text()).splitlines()]
 
 
-async def test_a_deletion_is_listed_whatever_the_filter_and_only_for_the_same_reach(exports_of):
+async def test_deletions_are_listed_regardless_of_filters_but_need_the_same_token_scopes(exports_of):
     deleted, retracted, kept = (an_entry(a_result(number)) for number in (1, 2, 3))
     charts = FakeCharts(a_chart(deleted, retracted, kept))
     made = await exports_of(charts)
@@ -78,7 +78,7 @@ async def test_a_deletion_is_listed_whatever_the_filter_and_only_for_the_same_re
                 assert answer.status == status
 
 
-async def test_charts_go_out_as_files_and_are_deleted(exports_of):
+async def test_an_export_produces_encrypted_files_and_delete_removes_them(exports_of):
     charts = FakeCharts(a_chart(a_result(1), patient=ADA), a_chart(patient=BEN))
     made = await exports_of(charts)
     address, manifest = await exported(made)
@@ -96,7 +96,7 @@ async def test_charts_go_out_as_files_and_are_deleted(exports_of):
     assert count(made.database, CHUNKS) == 0
 
 
-async def test_an_export_says_if_records_are_missing(exports_of):
+async def test_an_export_warns_if_records_are_missing(exports_of):
     chart = a_chart(patient=BEN)
     made = await exports_of(FakeCharts(a_chart(patient=ADA), chart))
     for chart.is_incomplete, expected in ((False, ["silence"]), (True, ["silence", "incomplete"])):
@@ -104,7 +104,7 @@ async def test_an_export_says_if_records_are_missing(exports_of):
         assert [one["id"] for one in await notes(made, manifest)] == expected
 
 
-async def test_a_long_file_comes_whole_and_in_parts(exports_of, caplog):
+async def test_a_large_file_can_be_downloaded_whole_or_by_range(exports_of, caplog):
     many = [a_result(number, note=[{"text": "x" * 10_000}]) for number in range(400)]
     made = await exports_of(FakeCharts(a_chart(*many)))
     address, manifest = await exported(made)
@@ -139,7 +139,9 @@ def remove_at_read(monkeypatch, number: int) -> None:
 
 
 @pytest.mark.parametrize(("read", "status"), [(1, 404), (2, 200)])
-async def test_a_short_file_that_is_removed_is_whole_or_not_found(exports_of, monkeypatch, read, status):
+async def test_a_small_file_deleted_during_download_is_complete_or_not_found(
+    exports_of, monkeypatch, read, status
+):
     made = await exports_of(FakeCharts(a_chart(a_result(1))))
     address, _ = await exported(made)
     remove_at_read(monkeypatch, read)
@@ -148,7 +150,7 @@ async def test_a_short_file_that_is_removed_is_whole_or_not_found(exports_of, mo
         assert (b"Sodium" in await answer.read()) == (status == 200)
 
 
-async def test_a_long_file_that_is_removed_halfway_does_not_look_complete(exports_of, monkeypatch):
+async def test_a_large_file_deleted_during_download_does_not_look_complete(exports_of, monkeypatch):
     many = [a_result(number, note=[{"text": "x" * 10_000}]) for number in range(400)]
     made = await exports_of(FakeCharts(a_chart(*many)))
     address, _ = await exported(made)
@@ -157,7 +159,7 @@ async def test_a_long_file_that_is_removed_halfway_does_not_look_complete(export
         await (await made.client.get(f"{address}/Observation.ndjson")).read()
 
 
-async def test_of_others_goes_what_a_consent_lets_go_with_its_end(exports_of):
+async def test_external_records_are_exported_under_consent_with_a_deletion_deadline(exports_of):
     made = await exports_of(FakeCharts(a_chart(a_result(1), OTHERS)))
     _, manifest = await exported(made)
     assert names(manifest) == {
@@ -177,21 +179,21 @@ async def test_of_others_goes_what_a_consent_lets_go_with_its_end(exports_of):
 @pytest.mark.parametrize(
     "more", [{"basis": "policy"}, {"basis": "break-glass"}, {"purpose": "BTG"}, {"purpose": "HMARKT"}]
 )
-async def test_what_was_opened_to_be_read_is_not_copied(exports_of, more):
+async def test_external_records_with_read_only_access_are_not_exported(exports_of, more):
     made = await exports_of(FakeCharts(a_chart(a_result(1), OTHERS), a_chart(OTHERS, patient=BEN)), **more)
     _, manifest = await exported(made)
     assert "Observation.others.ndjson" not in names(manifest)
     assert await notes(made, manifest) == [partial_results.outcome()]
 
 
-async def test_it_is_the_same_whether_somebody_denies_or_is_nobody(exports_of):
+async def test_a_patient_who_denies_access_looks_like_an_absent_patient(exports_of):
     made = await exports_of(FakeCharts(a_chart(patient=ADA)))
     _, denied = await exported(made)
     _, again = await exported(made, patient=ADA.hex())
     assert names(denied) == names(again) == {"Patient.ndjson": 1, "Provenance.ndjson": 1}
 
 
-async def test_types_times_and_scopes_choose(exports_of):
+async def test_type_since_and_token_scopes_filter_the_export(exports_of):
     charts = FakeCharts(a_chart(a_result(1)))
     made = await exports_of(charts, scopes=Only("Group", "Observation", "Patient"))
     assert names((await exported(made, _type="Observation"))[1]) == {"Observation.ndjson": 1}
@@ -203,7 +205,7 @@ async def test_types_times_and_scopes_choose(exports_of):
     assert RECORDED_MS < NOW_MS
 
 
-async def test_what_a_consent_opens_is_new_since_then(exports_of):
+async def test_records_count_as_new_from_the_time_their_consent_was_granted(exports_of):
     made = await exports_of(FakeCharts(a_chart(a_result(1), OTHERS)))
     assert RECORDED_MS < GRANTED_MS
     _, manifest = await exported(made, _since="2025-06-15T15:00:00Z")
@@ -211,7 +213,7 @@ async def test_what_a_consent_opens_is_new_since_then(exports_of):
     assert names((await exported(made, _since="2025-06-15T15:06:00Z"))[1]) == {}
 
 
-async def test_parquet_is_read_by_others(exports_of, tmp_path):
+async def test_duckdb_can_read_the_parquet_files(exports_of, tmp_path):
     duckdb = pytest.importorskip("duckdb")
     pytest.importorskip("pyarrow")
     bounded = a_result(1, valueQuantity={"comparator": "<", "value": 0.01, "unit": "mmol/L"})
@@ -231,17 +233,17 @@ async def test_parquet_is_read_by_others(exports_of, tmp_path):
     ]
 
 
-async def test_files_go_after_an_hour(exports_of):
+async def test_export_files_expire_after_an_hour(exports_of):
     made = await exports_of(FakeCharts(a_chart()))
     address, _ = await exported(made)
-    made.clock.now_ms += KEPT_MS
+    made.clock.now_ms += RETENTION_MS
     async with made.client.get(address) as answer:
         assert answer.status == 404
     await made.exports.sweep()
     assert count(made.database, CHUNKS) == 0
 
 
-async def test_others_records_go_when_a_decision_may_have_ended(exports_of):
+async def test_external_records_are_removed_when_an_access_decision_may_have_ended(exports_of):
     made = await exports_of(FakeCharts(a_chart(a_result(1), OTHERS)))
     address, manifest = await exported(made)
     gone = f"{address}/Observation.others.ndjson"
@@ -258,7 +260,7 @@ async def test_others_records_go_when_a_decision_may_have_ended(exports_of):
     await made.exports.close()
 
 
-async def test_a_permission_that_ends_meanwhile_counts(exports_of, monkeypatch):
+async def test_a_revocation_during_an_export_removes_the_external_records(exports_of, monkeypatch):
     charts = FakeCharts(a_chart(OTHERS, patient=ADA), a_chart(a_result(1), patient=CAI))
     monkeypatch.setattr("consilium.gateway.bulk.wards.list_charts.OPENED_AT_ONCE", 1)
     made = await exports_of(charts)
@@ -275,7 +277,7 @@ async def test_a_permission_that_ends_meanwhile_counts(exports_of, monkeypatch):
     assert len(await notes(made, manifest)) == 2
 
 
-async def test_no_copy_outlives_an_erasure(exports_of):
+async def test_an_erasure_deletes_every_exported_copy(exports_of):
     made = await exports_of(FakeCharts(a_chart(a_result(1))))
     address, _ = await exported(made)
     made.exports.close_of(ADA, erased=True)
@@ -285,7 +287,7 @@ async def test_no_copy_outlives_an_erasure(exports_of):
     assert count(made.database, CHUNKS) == 0
 
 
-async def test_nobody_reads_anothers_export(exports_of):
+async def test_a_requester_cannot_read_another_requesters_export(exports_of):
     made = await exports_of(FakeCharts(a_chart()))
     address, _ = await exported(made)
     session = Ledger()
@@ -296,7 +298,7 @@ async def test_nobody_reads_anothers_export(exports_of):
             assert answer.status == 404
 
 
-async def test_an_export_that_fails_says_why(exports_of, monkeypatch):
+async def test_a_failed_export_reports_its_error(exports_of, monkeypatch):
     monkeypatch.setattr(writing, "EXPORT_BYTES_MAX", 10)
     made = await exports_of(FakeCharts(a_chart()))
     async with made.client.get(EXPORT, headers=ASYNC) as answer:
@@ -319,13 +321,13 @@ async def test_an_export_that_fails_says_why(exports_of, monkeypatch):
         ({"patient": "me"}, ASYNC, 403),
     ],
 )
-async def test_what_is_not_understood_is_refused(exports_of, asked, headers, status):
+async def test_an_unsupported_kick_off_request_is_rejected(exports_of, asked, headers, status):
     made = await exports_of(FakeCharts())
     async with made.client.get(EXPORT, params=asked, headers=headers) as answer:
         assert answer.status == status
 
 
-async def test_there_is_an_end_of_exports(exports_of, monkeypatch):
+async def test_an_export_beyond_the_job_limit_gets_status_429(exports_of, monkeypatch):
     monkeypatch.setattr(store, "EXPORTS_MAX", 1)
     made = await exports_of(FakeCharts())
     await exported(made)
@@ -333,7 +335,9 @@ async def test_there_is_an_end_of_exports(exports_of, monkeypatch):
         assert answer.status == 429
 
 
-async def test_another_gateway_restarts_an_abandoned_export_for_an_equal_token(exports_of, monkeypatch):
+async def test_another_gateway_restarts_an_abandoned_export_for_a_token_with_equal_access(
+    exports_of, monkeypatch
+):
     monkeypatch.setattr("consilium.gateway.bulk.wards.list_charts.OPENED_AT_ONCE", 1)
     charts = FakeCharts(a_chart(a_result(1), patient=ADA), a_chart(a_result(3), patient=CAI))
     open_many, halfway = charts.open_many, asyncio.Event()
@@ -361,7 +365,7 @@ async def test_another_gateway_restarts_an_abandoned_export_for_an_equal_token(e
     assert count(made.database, CHUNKS) == 6
 
 
-async def test_a_revocation_that_one_gateway_sees_applies_at_all(exports_of):
+async def test_a_revocation_seen_by_one_gateway_applies_to_all_gateways(exports_of):
     charts = FakeCharts(a_chart(a_result(1), OTHERS))
     made = await exports_of(charts)
     address, _ = await exported(made)
@@ -375,7 +379,7 @@ async def test_a_revocation_that_one_gateway_sees_applies_at_all(exports_of):
 
 
 @pytest.mark.parametrize("output", ["ndjson", "parquet"])
-async def test_the_databases_erasure_deletes_the_export_and_the_patients_records(exports_of, output):
+async def test_erasing_a_patient_from_the_database_deletes_the_export_and_its_files(exports_of, output):
     if output == "parquet":
         pytest.importorskip("pyarrow")
     made = await exports_of(FakeCharts(a_chart(a_result(1))))

@@ -13,7 +13,12 @@ from consilium.client.wallet import cards
 from consilium.formats.national_identifiers import official_number
 from consilium.gateway.bulk.match import lookup_limit
 from consilium.gateway.bulk.match.identifier_input import with_systems
-from consilium.gateway.bulk.match.network_match import CARD_SYSTEM, KEY_SYSTEM, ReachableInstitutions, nobody
+from consilium.gateway.bulk.match.network_match import (
+    CARD_SYSTEM,
+    KEY_SYSTEM,
+    ReachableInstitutions,
+    no_institutions,
+)
 from consilium.gateway.bulk.routes import matching
 from consilium.gateway.gate.gate import Gate
 from consilium.ingest.validation.demographics import read_traits
@@ -61,9 +66,9 @@ def found_in(entries: list[dict]) -> list[str]:
 
 @pytest.fixture
 def desk(serve):
-    async def start(known: Known | None = None, members=nobody, **more):
+    async def start(known: Known | None = None, members=no_institutions, **more):
         routes = partial(matching.routes, members=members)
-        return await serve(FakeCharts(), routes, known=known or known_as(), systems=[MRN], **more)
+        return await serve(FakeCharts(), routes, known_patients=known or known_as(), systems=[MRN], **more)
 
     return start
 
@@ -76,7 +81,7 @@ async def test_a_record_number_and_a_name_find_a_patient(desk):
     assert found_in(entries) == [ADA.hex()]
 
 
-async def test_a_patient_may_be_the_whole_body(desk):
+async def test_match_accepts_a_bare_patient_as_the_request_body(desk):
     client = await desk(known_as((ADA, ADA_EK)))
     async with client.post(f"{MATCH}?onlyCertainMatches=true&count=3", json=ADA_EK) as answer:
         assert found_in((await answer.json())["entry"]) == [ADA.hex()]
@@ -95,7 +100,7 @@ async def test_a_patient_may_be_the_whole_body(desk):
         ({}, []),
     ],
 )
-async def test_what_is_not_certain_is_no_match(desk, told, known):
+async def test_an_uncertain_match_is_not_returned(desk, told, known):
     client = await desk(known_as(*known))
     patient = {key: value for key, value in {**ADA_EK, **told}.items() if value}
     entries = await asked(client, patient)
@@ -103,7 +108,7 @@ async def test_what_is_not_certain_is_no_match(desk, told, known):
     assert entries[0]["resource"]["resourceType"] == "OperationOutcome"
 
 
-async def test_nobody_asks_without_end(desk, monkeypatch):
+async def test_lookups_beyond_the_rate_limit_get_status_429(desk, monkeypatch):
     monkeypatch.setattr(lookup_limit, "LOOKUPS_MAX", 2)
     client = await desk()
     for _ in range(2):
@@ -117,14 +122,14 @@ async def test_nobody_asks_without_end(desk, monkeypatch):
 @pytest.mark.parametrize(
     "patient", [None, {"resourceType": "Group"}, {"resourceType": "Patient", "birthDate": "x"}]
 )
-async def test_what_is_no_patient_is_refused(desk, patient):
+async def test_match_rejects_a_missing_or_invalid_patient(desk, patient):
     client = await desk()
     parameters = [] if patient is None else [{"name": "resource", "resource": patient}]
     async with client.post(MATCH, json={"resourceType": "Parameters", "parameter": parameters}) as answer:
         assert answer.status == 400
 
 
-async def test_who_is_new_here_is_found_by_number_card_and_key(desk, tmp_path: Path):
+async def test_another_institutions_patient_is_found_by_national_id_card_or_key(desk, tmp_path: Path):
     async with network() as ward, founders(ward, tmp_path) as three:
         await three.found_key()
         patient = ward.petra.identity
@@ -155,7 +160,7 @@ async def test_who_is_new_here_is_found_by_number_card_and_key(desk, tmp_path: P
             assert found_in(await asked(client, shown)) == [patient.hex()]
 
 
-async def test_a_number_is_typed_as_people_do(desk):
+async def test_a_loosely_typed_record_number_matches_only_with_the_right_birth_date(desk):
     client = await desk(known_as((ADA, ADA_EK)))
     typed = {"resourceType": "Patient", "identifier": [{"value": " a-12 "}]}
     assert found_in(await asked(client, typed)) == []
@@ -172,11 +177,11 @@ async def test_a_number_is_typed_as_people_do(desk):
         ("A-12", MRN),
     ],
 )
-def test_what_is_typed_is_what_it_looks_like(typed, system):
+def test_an_identifier_system_is_inferred_from_the_format_of_its_value(typed, system):
     found = with_systems({"identifier": [{"value": typed}]}, [MRN])["identifier"]
     assert [one["system"] for one in found] == [system]
 
 
-def test_a_one_time_key_is_told_from_a_record_number():
+def test_a_one_time_key_is_tried_as_both_a_record_number_and_a_key():
     found = with_systems({"identifier": [{"value": cards.new_one_time_key()}, {"system": "urn:x"}]}, [MRN])
     assert [one["system"] for one in found["identifier"]] == [MRN, KEY_SYSTEM, "urn:x"]

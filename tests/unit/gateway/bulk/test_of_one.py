@@ -26,7 +26,7 @@ def types_in(bundle: dict) -> list[str]:
     return [one["resource"]["resourceType"] for one in bundle["entry"]]
 
 
-async def test_a_summary_is_a_document(serve):
+async def test_summary_returns_a_fhir_document(serve):
     client = await serve(FakeCharts(a_chart()), patient_documents.routes)
     for asked in (client.get(SUMMARY), client.post(SUMMARY)):
         async with asked as answer:
@@ -36,7 +36,7 @@ async def test_a_summary_is_a_document(serve):
 
 
 @pytest.mark.parametrize("is_incomplete", [False, True])
-async def test_a_summary_and_a_document_list_say_if_records_are_missing(serve, is_incomplete):
+async def test_summary_and_docref_warn_if_records_are_missing(serve, is_incomplete):
     chart = a_chart()
     chart.is_incomplete = is_incomplete
     client = await serve(FakeCharts(chart), patient_documents.routes)
@@ -48,7 +48,7 @@ async def test_a_summary_and_a_document_list_say_if_records_are_missing(serve, i
         assert ("could not be retrieved" in await answer.text()) == is_incomplete
 
 
-async def test_a_denial_says_the_same_of_everybody(serve):
+async def test_the_denial_response_is_identical_for_every_patient_id(serve):
     client = await serve(FakeCharts(a_chart()), patient_documents.routes)
     said = set()
     for patient in (BEN.hex(), "f" * 32, "nobody"):
@@ -97,7 +97,7 @@ async def test_documents_are_found_by_type_and_time(serve, asked, found):
         {"type": [str(one) for one in range(201)]},
     ],
 )
-async def test_what_is_not_understood_is_refused(serve, asked):
+async def test_docref_rejects_missing_or_unsupported_parameters(serve, asked):
     client = await serve(FakeCharts(a_chart()), patient_documents.routes)
     patient = {"patient": ADA.hex()} if asked else {}
     async with client.get(DOCREF, params={**patient, **asked}) as answer:
@@ -105,7 +105,7 @@ async def test_what_is_not_understood_is_refused(serve, asked):
         assert (await answer.json())["resourceType"] == "OperationOutcome"
 
 
-async def test_a_lenient_client_has_it_ignored(serve):
+async def test_lenient_handling_ignores_an_unknown_parameter(serve):
     client = await serve(FakeCharts(a_chart()), patient_documents.routes)
     asked = client.get(
         DOCREF, params={"patient": ADA.hex(), "colour": "red"}, headers={"Prefer": "handling=lenient"}
@@ -114,11 +114,11 @@ async def test_a_lenient_client_has_it_ignored(serve):
         assert answer.status == 200
 
 
-async def test_an_application_reads_what_it_was_let_read(serve):
+async def test_token_scopes_limit_summary_and_docref(serve):
     client = await serve(
         FakeCharts(a_chart(LETTER)),
         patient_documents.routes,
-        askers=FakeAskers(scopes=Only("DocumentReference")),
+        token_resolver=FakeAskers(scopes=Only("DocumentReference")),
     )
     async with client.get(SUMMARY) as answer:
         assert answer.status == 403

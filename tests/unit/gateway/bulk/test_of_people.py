@@ -41,7 +41,7 @@ async def entries(client, path: str) -> list[dict]:
 
 
 @pytest.mark.integration
-async def test_names_are_the_lists_own_and_those_of_open_charts(people):
+async def test_member_names_come_from_the_list_or_from_open_charts(people):
     charts = FakeCharts(a_chart(patient=ADA), a_chart(patient=BEN))
     client = await people(charts)
     (ward,) = await entries(client, "/fhir/$lists")
@@ -56,7 +56,7 @@ async def test_names_are_the_lists_own_and_those_of_open_charts(people):
 
 
 @pytest.mark.integration
-async def test_an_application_for_one_patient_reads_no_list(people):
+async def test_a_single_patient_token_cannot_read_patient_lists(people):
     client = await people(FakeCharts(), askers=FakeAskers(patient=BEN))
     for path in ("/fhir/$lists", "/fhir/Group/ward-3/$members"):
         async with client.get(path) as answer:

@@ -48,7 +48,7 @@ def ward(serve, lists):
     return start
 
 
-async def test_an_application_for_one_patient_does_not_learn_who_else_is_there(ward):
+async def test_a_single_patient_token_does_not_reveal_the_other_list_members(ward):
     client = await ward(FakeCharts(a_chart(patient=BEN)), ADA, BEN, askers=FakeAskers(patient=BEN))
     for path in (WARD, "/fhir/Group/no-such-ward"):
         async with client.get(path) as answer:
@@ -69,7 +69,7 @@ async def test_a_list_is_written_read_and_deleted(ward, lists, database):
         assert answer.status == 404
 
 
-async def test_a_ward_comes_as_one_answer_and_each_is_asked_for(ward):
+async def test_group_everything_opens_each_chart_and_returns_one_bundle(ward):
     charts = FakeCharts(a_chart(patient=ADA), a_chart(patient=BEN))
     client = await ward(charts, ADA, BEN)
     async with client.get(EVERYTHING) as answer:
@@ -79,7 +79,7 @@ async def test_a_ward_comes_as_one_answer_and_each_is_asked_for(ward):
     assert bundle["entry"][-1]["search"] == {"mode": "outcome"}
 
 
-async def test_who_denies_leaves_no_trace(ward, lists):
+async def test_a_patient_who_denies_access_leaves_no_trace_in_the_response(ward, lists):
     client = await ward(FakeCharts(a_chart(patient=ADA)), ADA, BEN, CAI)
     async with client.get(EVERYTHING) as answer:
         denied = await answer.read()
@@ -89,7 +89,7 @@ async def test_who_denies_leaves_no_trace(ward, lists):
         assert await answer.read() == denied
 
 
-async def test_a_token_for_one_patient_opens_that_one(ward):
+async def test_a_single_patient_token_opens_only_that_patients_chart(ward):
     charts = FakeCharts(a_chart(patient=ADA), a_chart(patient=BEN))
     client = await ward(charts, ADA, BEN, askers=FakeAskers(patient=BEN))
     async with client.get(EVERYTHING) as answer:
@@ -97,7 +97,7 @@ async def test_a_token_for_one_patient_opens_that_one(ward):
     assert charts.asked == [BEN]
 
 
-async def test_a_patient_is_named_by_record_number_too(ward):
+async def test_a_list_member_can_be_identified_by_record_number(ward):
     said = says_who({"identifier": [{"system": "urn:mrn", "value": "A-12"}]}, systems=["urn:mrn"])
     by_number = {"entity": {"identifier": {"system": "urn:mrn", "value": "a-12"}}}
     by_identity = {"entity": {"identifier": {"system": IDENTITY_SYSTEM, "value": BEN.hex()}}}
@@ -107,7 +107,7 @@ async def test_a_patient_is_named_by_record_number_too(ward):
     client = await ward(
         charts,
         *(by_number, by_identity, unknown, gone),
-        known=Known({said.keys[0]: [ADA]}),
+        known_patients=Known({said.keys[0]: [ADA]}),
         systems=("urn:mrn",),
     )
     async with client.get(EVERYTHING, params={"_type": "Patient"}) as answer:
@@ -115,7 +115,7 @@ async def test_a_patient_is_named_by_record_number_too(ward):
     assert charts.asked == [ADA, BEN]
 
 
-async def test_an_application_writes_lists_if_it_was_let(serve, lists):
+async def test_writing_a_list_requires_an_explicit_write_scope(serve, lists):
     asked = scopes.read("system/*.cruds user/*.cruds")
     for allowed, status in (
         ("system/*.rs", 403),
@@ -124,7 +124,9 @@ async def test_an_application_writes_lists_if_it_was_let(serve, lists):
     ):
         granted = scopes.grant(asked, scopes.read(allowed))
         client = await serve(
-            FakeCharts(), partial(patient_lists.routes, lists=lists), askers=FakeAskers(scopes=granted)
+            FakeCharts(),
+            partial(patient_lists.routes, lists=lists),
+            token_resolver=FakeAskers(scopes=granted),
         )
         async with client.put(WARD, json=a_ward(ADA)) as answer:
             assert answer.status == status
@@ -145,7 +147,7 @@ async def test_everything_rejects_an_unknown_type(ward):
         assert (response.status, "_type=Allergy" in await response.text()) == (400, True)
 
 
-async def test_a_list_of_fhir_is_a_list(serve, lists):
+async def test_a_fhir_list_works_as_a_patient_list_and_skips_deleted_entries(serve, lists):
     client = await serve(FakeCharts(a_chart()), partial(patient_lists.routes, lists=lists))
     entries = [
         {"item": {"reference": f"Patient/{ADA.hex()}"}},
@@ -170,13 +172,13 @@ async def test_a_list_of_fhir_is_a_list(serve, lists):
         a_ward(*[ADA] * (MEMBERS_MAX + 1)),
     ],
 )
-async def test_what_is_no_list_of_persons_is_refused(serve, lists, told):
+async def test_a_resource_that_is_not_a_list_of_people_is_rejected(serve, lists, told):
     client = await serve(FakeCharts(), partial(patient_lists.routes, lists=lists))
     async with client.put(WARD, json=told) as answer:
         assert answer.status == 400, await answer.text()
 
 
-async def test_more_than_an_answer_holds_is_refused(ward, monkeypatch):
+async def test_a_response_over_the_entry_limit_is_rejected_as_too_costly(ward, monkeypatch):
     monkeypatch.setattr(list_charts, "ENTRIES_MAX", 1)
     client = await ward(FakeCharts(a_chart(patient=ADA), a_chart(patient=BEN)), ADA, BEN)
     async with client.get(EVERYTHING) as answer:

@@ -26,7 +26,7 @@ def an_allergy(text: str = "Penicillin", **more: Any) -> dict[str, Any]:
 
 
 def a_summary(*entries: Any, **options: Any) -> Any:
-    made = summarize(a_chart(*entries), base=BASE, made_ms=1_750_000_000_000, **options)
+    made = summarize(a_chart(*entries), base=BASE, generated_ms=1_750_000_000_000, **options)
     return json.loads(msgspec.json.encode(made))
 
 
@@ -39,7 +39,7 @@ def words(one: dict[str, Any]) -> str:
     return " ".join(ET.fromstring(one["text"]["div"]).itertext())
 
 
-def test_an_empty_list_is_no_information():
+def test_an_empty_section_is_marked_as_no_information():
     summary = a_summary()
     for code in (ALLERGIES, MEDICINES, PROBLEMS):
         found = section(summary, code)
@@ -49,7 +49,7 @@ def test_an_empty_list_is_no_information():
     assert partial_results.TEXT in words(section(summary, "silence"))
 
 
-def test_that_there_is_none_stands_there_with_name_and_date():
+def test_a_no_known_allergy_statement_is_shown_with_its_author_and_date():
     told = an_allergy(
         code={"coding": [NO_KNOWN_ALLERGY]}, recordedDate="2024-03-01", recorder={"display": "Dr. Lind"}
     )
@@ -60,7 +60,7 @@ def test_that_there_is_none_stands_there_with_name_and_date():
         assert said in words(found)
 
 
-def test_what_somebody_knows_counts_more_than_that_there_is_none():
+def test_a_recorded_allergy_overrides_a_no_known_allergy_statement():
     summary = a_summary(an_allergy(code={"coding": [NO_KNOWN_ALLERGY]}), an_allergy("Latex"))
     found = section(summary, ALLERGIES)
     assert "Latex" in words(found)
@@ -68,12 +68,12 @@ def test_what_somebody_knows_counts_more_than_that_there_is_none():
     assert 'says "No known allergy", but the chart lists: Latex.' in words(found)
 
 
-def test_that_an_author_had_no_information_is_none():
+def test_a_no_information_record_leaves_the_section_empty():
     nothing = {"system": "http://snomed.info/sct", "code": "1287211007"}
     assert "emptyReason" in section(a_summary(an_allergy(code={"coding": [nothing]})), ALLERGIES)
 
 
-def test_what_nobody_confirmed_stands_apart():
+def test_unconfirmed_records_have_their_own_section():
     drug = {
         "resourceType": "MedicationRequest",
         "status": "active",
@@ -91,12 +91,12 @@ def test_what_nobody_confirmed_stands_apart():
 
 
 @pytest.mark.parametrize("state", ["entered-in-error", "refuted"])
-def test_what_was_wrong_is_nowhere(state: str):
+def test_refuted_and_erroneous_records_are_omitted(state: str):
     summary = a_summary(an_allergy(verificationStatus={"coding": [{"code": state}]}))
     assert "emptyReason" in section(summary, ALLERGIES)
 
 
-def test_what_must_not_be_given_is_no_medicine():
+def test_a_do_not_give_order_is_an_alert_and_not_a_medication():
     told = {
         "resourceType": "MedicationRequest",
         "status": "active",
@@ -110,12 +110,12 @@ def test_what_must_not_be_given_is_no_medicine():
     assert "Ibuprofen" in words(section(summary, "104605-1"))
 
 
-def test_an_implant_is_a_device():
+def test_an_implant_is_listed_in_the_devices_section():
     told = {"resourceType": "Device", "status": "active", "patient": ABOUT_ADA, "type": {"text": "Pacemaker"}}
     assert "Pacemaker" in words(section(a_summary(told), "46264-8"))
 
 
-def test_of_results_the_newest_of_each_kind_is_there():
+def test_the_results_section_has_the_newest_result_of_each_kind():
     def a_result(name: str, day: int) -> dict[str, Any]:
         return {
             "resourceType": "Observation",
@@ -135,7 +135,7 @@ def test_of_results_the_newest_of_each_kind_is_there():
     assert "6 more" in words(found)
 
 
-def test_all_that_is_named_comes_along_and_is_valid():
+def test_referenced_resources_are_included_and_the_document_is_valid():
     drug = {"resourceType": "Medication", "id": "m1", "code": {"text": "Aspirin"}}
     order = {
         "resourceType": "MedicationStatement",
@@ -153,7 +153,7 @@ def test_all_that_is_named_comes_along_and_is_valid():
     assert check_resource(summary).faults == []
 
 
-def test_text_stays_text():
+def test_narrative_text_is_escaped_and_not_truncated():
     said = "</td><script>alert(1)</script>\x0b" + "x" * 1_000
     found = section(a_summary(an_allergy(said)), ALLERGIES)
     assert "<script" not in found["text"]["div"]
@@ -162,14 +162,14 @@ def test_text_stays_text():
 
 
 @pytest.mark.parametrize("odd", [None, 7, "x", [], [3], {}, {"coding": 5}, [{"coding": ["x"]}]])
-def test_odd_elements_say_nothing(odd: Any):
+def test_malformed_elements_do_not_break_the_summary(odd: Any):
     names = ("code", "status", "clinicalStatus", "recorder", "onsetDateTime", "name", "category", "patient")
     for kind in ("AllergyIntolerance", "Condition", "Observation", "MedicationRequest", "Practitioner"):
         summary = a_summary({"resourceType": kind, "id": "1", **dict.fromkeys(names, odd)}, an_allergy())
         assert "Penicillin" in words(section(summary, ALLERGIES))
 
 
-def test_what_the_token_may_not_read_is_left_out():
+def test_types_outside_the_token_scopes_are_omitted():
     summary = a_summary(an_allergy(), may_read=lambda kind: kind != "AllergyIntolerance")
     assert "emptyReason" in section(summary, ALLERGIES)
     assert "Penicillin" not in json.dumps(summary)

@@ -9,7 +9,7 @@ import pytest
 
 from consilium.formats.fhir.dosage import UNSUPPORTED
 from consilium.gateway.bulk.summary.document import summarize
-from consilium.gateway.bulk.summary.sections import fill
+from consilium.gateway.bulk.summary.sections import populate_sections
 from tests.clinical_vectors import COURSES, DIRECTIVES, DOSAGES, LISTS, NOW_MS, RESULTS
 from tests.fhir_generator import RESOURCES, generate
 from tests.unit.gateway.bulk.some_charts import a_chart, an_entry
@@ -31,7 +31,7 @@ LABORATORY = {
 
 
 def narrative(section, *entries, **options):
-    summary = summarize(a_chart(*entries), base="https://north.example/fhir", made_ms=NOW_MS, **options)
+    summary = summarize(a_chart(*entries), base="https://north.example/fhir", generated_ms=NOW_MS, **options)
     sections = summary["entry"][0]["resource"]["section"]
     return ET.fromstring(
         next(s for s in sections if s["code"]["coding"][0]["code"] == SECTIONS[section])["text"]["div"]
@@ -43,7 +43,7 @@ def first_cells(section, *entries, **options):
 
 
 @pytest.mark.parametrize("row", DOSAGES)
-def test_dosage_vectors(row):
+def test_dosage_text_matches_the_shared_vectors(row):
     order = {
         "resourceType": "MedicationRequest",
         "status": "active",
@@ -58,7 +58,7 @@ def test_dosage_vectors(row):
 
 
 @pytest.mark.parametrize("row", RESULTS)
-def test_result_vectors(row):
+def test_result_text_matches_the_shared_vectors(row):
     [cell] = first_cells("results", LABORATORY | {"code": {"text": "A"}} | row["observation"])
     details = ", ".join(filter(None, [row.get("flag"), "range" in row and f"reference range {row['range']}"]))
     assert cell == f"A: {row['en']}" + (f" ({details})" if details else "")
@@ -66,12 +66,12 @@ def test_result_vectors(row):
 
 @pytest.mark.parametrize("row", LISTS, ids=lambda row: row["name"])
 @pytest.mark.parametrize("step", [1, -1])
-def test_list_vectors(row, step):
+def test_reconciled_lists_match_the_shared_vectors(row, step):
     entries = [
         *row["resources"][::step],
         *(an_entry(item, confirmed=False) for item in row.get("unconfirmed", ())),
     ]
-    sections, unconfirmed = fill(a_chart(*entries), NOW_MS)
+    sections, unconfirmed = populate_sections(a_chart(*entries), NOW_MS)
     section = next(item for item in sections if item.section.code == SECTIONS[row["list"]])
     # The summary also lists resolved allergies, after the current ones and with their status.
     names = [record.title for record in section.entries if not record.has("resolved")]
@@ -84,17 +84,17 @@ def test_list_vectors(row, step):
 
 
 @pytest.mark.parametrize("row", COURSES)
-def test_course_vectors(row):
+def test_course_end_warnings_match_the_shared_vectors(row):
     [cell] = first_cells("medications", row["order"])
     assert ("may have ended" in cell) == row["over"]
 
 
 @pytest.mark.parametrize("row", DIRECTIVES)
-def test_directive_vectors(row):
+def test_directive_text_matches_the_shared_vectors(row):
     if row["summary"]:
         assert first_cells("directives", row["resource"]) == [row["summary"]]
     else:
-        sections, _ = fill(a_chart(row["resource"]), NOW_MS)
+        sections, _ = populate_sections(a_chart(row["resource"]), NOW_MS)
         assert not next(item for item in sections if item.section.code == SECTIONS["directives"]).entries
 
 
@@ -128,7 +128,7 @@ def test_reactions_and_warnings_are_in_the_narrative():
     assert first_cells("alerts", order | {"doNotPerform": True}) == ["Codeine. Do not give or take"]
 
 
-def test_a_panel_shows_its_flags_but_no_value_that_is_wrong_or_may_not_be_read():
+def test_a_panel_shows_flags_but_hides_erroneous_and_unreadable_values():
     def member(name, **elements):
         return {
             "resourceType": "Observation",

@@ -43,7 +43,7 @@ def test_two_hospitals_that_use_the_same_ids_are_not_confused() -> None:
         assert observation["encounter"] == {"reference": f"Encounter/{encounter['id']}"}
 
 
-def test_references_of_every_form_lead_to_the_chart() -> None:
+def test_references_of_every_form_resolve_within_the_chart() -> None:
     forms = {
         "Practitioner/7": "Practitioner/7",
         "https://ehr.example/fhir/Practitioner/7": "https://ehr.example/fhir/Practitioner/7",
@@ -63,7 +63,7 @@ def test_references_of_every_form_lead_to_the_chart() -> None:
         assert note["performer"] == [{"reference": f"Practitioner/{doctor.record.hex()}"}]
 
 
-def test_what_leads_elsewhere_stays_and_who_it_is_about_does_not() -> None:
+def test_unresolved_references_are_unchanged_except_for_the_subject() -> None:
     raw = (
         '{"resourceType":"Observation","contained":[{"resourceType":"Device","id":"d"}],"device":{"reference":"#d"},'
         '"subject":{"reference":"Patient/lab-9"},"performer":[{"reference":"Practitioner/gone"}],'
@@ -78,7 +78,7 @@ def test_what_leads_elsewhere_stays_and_who_it_is_about_does_not() -> None:
     }
 
 
-def test_digits_escapes_and_white_space_stay() -> None:
+def test_decimal_digits_escapes_and_whitespace_are_preserved() -> None:
     members = '"valueQuantity":{ "value" : 1.10,"unit":"\\u006dg" },"note":[{"text":"Å\\/B"}]'
     (_, entry) = assemble_chart(
         CHAIN, PATIENT, CLINIC, [written('{"id":"x","resourceType":"Observation",' + members + "}")]
@@ -87,9 +87,9 @@ def test_digits_escapes_and_white_space_stay() -> None:
     assert entry.resource["valueQuantity"]["value"] == Decimal("1.10")
 
 
-def test_a_correction_keeps_the_id_and_the_version_before() -> None:
-    old = written('{"resourceType":"Condition","id":"c"}', "old", standing=False)
-    new = written('{"resourceType":"Condition","id":"c"}', "new", first=old.record, number=2)
+def test_a_correction_keeps_the_id_and_the_previous_version() -> None:
+    old = written('{"resourceType":"Condition","id":"c"}', "old", is_current=False)
+    new = written('{"resourceType":"Condition","id":"c"}', "new", first_record=old.record, version_number=2)
     note = written('{"resourceType":"Observation","focus":[{"reference":"Condition/c"}]}')
     found = assemble_chart(CHAIN, PATIENT, CLINIC, [old, new, note])
     (_, condition, observation) = found.entries
@@ -98,16 +98,22 @@ def test_a_correction_keeps_the_id_and_the_version_before() -> None:
     assert observation.resource["focus"] == [{"reference": f"Condition/{old.record.hex()}"}]
 
 
-def test_what_is_not_confirmed_stands_beside_what_it_would_correct() -> None:
+def test_an_unconfirmed_correction_coexists_with_the_original() -> None:
     old = written('{"resourceType":"Condition","id":"c"}', "old")
-    new = written('{"resourceType":"Condition","id":"c"}', "new", first=old.record, number=2, confirmed=False)
+    new = written(
+        '{"resourceType":"Condition","id":"c"}',
+        "new",
+        first_record=old.record,
+        version_number=2,
+        confirmed=False,
+    )
     (_, first, second) = assemble_chart(CHAIN, PATIENT, CLINIC, [old, new]).entries
     assert (first.id, second.id) == (old.record.hex(), new.record.hex())
     assert "tag" not in first.resource["meta"]
     assert second.resource["meta"]["tag"][0]["code"] == "unconfirmed"
 
 
-def test_each_resource_says_where_it_is_from() -> None:
+def test_each_resource_has_its_origin_in_meta() -> None:
     profile = '{"resourceType":"Condition","meta":{"versionId":"77","profile":["urn:p"]}}'
     own, foreign = written(profile, author=CLINIC), written(profile, decision=DECISION, notice="42 CFR")
     for one, resource in zip((own, foreign), arranged(own, foreign)[1:], strict=True):
@@ -120,7 +126,7 @@ def test_each_resource_says_where_it_is_from() -> None:
         assert ("decision" in names) == ("notice" in names) == (one is foreign)
 
 
-def test_what_is_no_fhir_is_a_binary() -> None:
+def test_a_record_that_is_not_fhir_becomes_a_binary() -> None:
     (_, found) = arranged(written("%PDF-1.7", media_type="application/pdf"))
     assert (found["resourceType"], found["contentType"], found["data"]) == (
         "Binary",
@@ -129,7 +135,7 @@ def test_what_is_no_fhir_is_a_binary() -> None:
     )
 
 
-def test_every_reference_of_a_whole_chart_leads_somewhere() -> None:
+def test_every_reference_in_a_complete_chart_resolves() -> None:
     chart = chart_of(generate_bundle(11, 120))
     for entry in chart:
         for reference in _references(entry.resource):
@@ -169,8 +175,10 @@ def test_a_deleted_resource_is_only_in_the_history_and_a_moved_one_continues_its
     moved = {**result, "meta": {"extension": [{"url": FIRST_VERSION, "valuePositiveInt": 3}]}}
     chart = chart_of(
         [
-            of_sender(0, b"A", moved, standing=False),
-            of_sender(1, b"A", {**result, "meta": {"tag": [DELETED]}}, first=bytes(16), number=2),
+            of_sender(0, b"A", moved, is_current=False),
+            of_sender(
+                1, b"A", {**result, "meta": {"tag": [DELETED]}}, first_record=bytes(16), version_number=2
+            ),
         ]
     )
     assert chart.of_types(["Observation"]) == []

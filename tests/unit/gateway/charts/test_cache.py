@@ -41,7 +41,7 @@ async def another(care: MemoryNetwork, name: str) -> Wallet:
     )
 
 
-async def test_whoever_asks_at_the_same_time_shares_a_decision(care: MemoryNetwork) -> None:
+async def test_concurrent_requests_share_one_access_decision(care: MemoryNetwork) -> None:
     await record(care, care.petra)
     await permit(care, care.petra)
     charts, asker = charts_of(care), FhirRequester(care.south)
@@ -61,7 +61,7 @@ async def test_whoever_asks_at_the_same_time_shares_a_decision(care: MemoryNetwo
     assert len(charts) == 0
 
 
-async def test_a_denial_does_not_tell_what_is_behind_it(care: MemoryNetwork) -> None:
+async def test_a_denial_does_not_reveal_whether_the_patient_or_records_exist(care: MemoryNetwork) -> None:
     """Nobody permitted anything: whether there are records, or a patient at all, makes no difference."""
     await record(care, care.petra)
     empty, charts, asker = await another(care, "empty"), charts_of(care), FhirRequester(care.south)
@@ -74,7 +74,7 @@ async def test_a_denial_does_not_tell_what_is_behind_it(care: MemoryNetwork) -> 
     assert await charts.open_many(asker, [care.petra.identity, empty.identity]) == []
 
 
-async def test_a_chart_with_hidden_records_alone_is_as_one_without_any(care: MemoryNetwork) -> None:
+async def test_a_chart_with_only_hidden_records_looks_like_an_empty_chart(care: MemoryNetwork) -> None:
     await record(care, care.petra, of_class=SUBSTANCE_USE)
     empty, charts, asker = await another(care, "empty"), charts_of(care), FhirRequester(care.south)
     for patient in (care.petra, empty):
@@ -83,7 +83,7 @@ async def test_a_chart_with_hidden_records_alone_is_as_one_without_any(care: Mem
     assert [one.type for one in hidden] == [one.type for one in none] == ["Patient"]
 
 
-async def test_versions_are_counted_as_far_as_they_may_be_read(care: MemoryNetwork) -> None:
+async def test_version_numbers_count_only_readable_versions(care: MemoryNetwork) -> None:
     """Whether something hidden stood there before, or stands there now, neither ids nor numbers tell."""
     hidden, shown = [await record(care, care.petra, of_class=one) for one in (SUBSTANCE_USE, GENERAL)]
     old, new = await record(care, care.petra, "Observation"), await record(care, care.petra, "Observation")
@@ -101,7 +101,7 @@ async def test_versions_are_counted_as_far_as_they_may_be_read(care: MemoryNetwo
     }
 
 
-async def test_what_ends_a_decision_closes_the_chart(care: MemoryNetwork) -> None:
+async def test_an_event_that_ends_a_decision_evicts_the_chart(care: MemoryNetwork) -> None:
     await record(care, care.petra)
     given = await permit(care, care.petra)
     charts, asker = charts_of(care), FhirRequester(care.south)
@@ -113,7 +113,7 @@ async def test_what_ends_a_decision_closes_the_chart(care: MemoryNetwork) -> Non
     assert await code_of(charts.open(asker, care.petra.identity)) == "gateway.denied"
 
 
-async def test_what_ends_a_decision_while_the_chart_opens_counts(care: MemoryNetwork) -> None:
+async def test_a_revocation_while_the_chart_is_opening_takes_effect(care: MemoryNetwork) -> None:
     await record(care, care.petra)
     given = await permit(care, care.petra)
     charts, asker = charts_of(care), FhirRequester(care.south)
@@ -134,7 +134,7 @@ async def test_what_ends_a_decision_while_the_chart_opens_counts(care: MemoryNet
     assert await code_of(opening) == "gateway.denied"
 
 
-async def test_what_was_not_used_for_longest_goes_first(care: MemoryNetwork) -> None:
+async def test_the_least_recently_used_chart_is_evicted_first(care: MemoryNetwork) -> None:
     patients = [await another(care, f"patient {number}") for number in range(3)]
     for one in patients:
         await permit(care, one)
@@ -146,7 +146,7 @@ async def test_what_was_not_used_for_longest_goes_first(care: MemoryNetwork) -> 
     assert charts.memory_bytes <= 2 * CHART_BYTES_MIN
 
 
-async def test_who_opens_many_closes_nobody_elses(care: MemoryNetwork) -> None:
+async def test_a_requester_who_opens_many_charts_evicts_only_their_own(care: MemoryNetwork) -> None:
     patients = [await another(care, f"patient {number}") for number in range(4)]
     for one in patients:
         await permit(care, one)
@@ -163,17 +163,17 @@ async def test_who_opens_many_closes_nobody_elses(care: MemoryNetwork) -> None:
     assert charts.opened(doctor) != [await charts.open(doctor, first)] == charts.opened(doctor)
 
 
-async def test_nothing_is_kept_of_a_chart_that_did_not_open_or_gave_way(care: MemoryNetwork) -> None:
+async def test_denied_and_evicted_charts_leave_no_state_in_the_cache(care: MemoryNetwork) -> None:
     charts, asker = charts_of(care, memory_bytes_max=CHART_BYTES_MIN), FhirRequester(care.south)
     for number in range(3):
         assert await code_of(charts.open(asker, bytes([number] * 16))) == "gateway.denied"
     for one in (care.petra, await another(care, "another")):
         await permit(care, one)
         await charts.open(asker, one.identity)
-    assert len(charts) == len(charts._polls._open) == 1
+    assert len(charts) == len(charts._polls._counts_by_chart) == 1
 
 
-async def test_news_come_by_a_decision_of_their_own(care: MemoryNetwork) -> None:
+async def test_new_records_get_their_own_decision_and_do_not_extend_the_expiry(care: MemoryNetwork) -> None:
     await record(care, care.petra)
     await permit(care, care.petra)
     charts, asker = charts_of(care), FhirRequester(care.south)
@@ -248,21 +248,21 @@ async def test_a_chart_opens_as_soon_as_a_recovery_is_confirmed(care: MemoryNetw
     assert ([one.type for one in chart], chart.is_incomplete) == (["Patient", "Condition"], False)
 
 
-async def test_a_token_for_one_patient_opens_no_other(care: MemoryNetwork) -> None:
+async def test_a_single_patient_token_cannot_open_another_chart(care: MemoryNetwork) -> None:
     await permit(care, care.petra)
     charts, asker = charts_of(care), FhirRequester(care.south, patient=bytes(16))
     assert await code_of(charts.open(asker, care.petra.identity)) == "gateway.denied"
     assert "submit" not in care.rpc.calls[-1:]
 
 
-async def test_without_anybody_who_tells_nothing_of_others_opens(care: MemoryNetwork) -> None:
+async def test_external_records_do_not_open_without_revocation_events(care: MemoryNetwork) -> None:
     await permit(care, care.petra)
     charts, asker = charts_of(care), FhirRequester(care.south)
-    charts.is_told = False
+    charts.is_receiving_events = False
     assert await code_of(charts.open(asker, care.petra.identity)) == "gateway.unreachable"
 
 
-async def test_a_practitioner_asks_for_the_employer(care: MemoryNetwork) -> None:
+async def test_a_practitioner_can_read_under_a_consent_given_to_the_employer(care: MemoryNetwork) -> None:
     await record(care, care.petra)
     await permit(care, care.petra)
     dora = await staff(care.south, "dora")

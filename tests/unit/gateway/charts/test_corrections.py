@@ -30,7 +30,7 @@ async def test_the_old_version_stays_until_the_new_one_can_be_opened(opened, mon
         found = [one for one in chart if one.type == "Observation"]
         return [(one.id, one.version, json.loads(one.original)["valueQuantity"]["value"]) for one in found]
 
-    monkeypatch.setattr(chart_records, "_own", own)
+    monkeypatch.setattr(chart_records, "_read_own", own)
     async with opened() as hospital:
         sources, care = Sources(hospital), hospital.care
         first = (await sources.connector(NORA, observation("a", 1, 1))).records[1].hex()

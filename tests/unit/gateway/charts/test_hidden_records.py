@@ -11,7 +11,7 @@ from consilium.client.operations.charts.access import Opened
 from consilium.client.operations.network.history import RecordLine
 from consilium.client.operations.records.corrections import newest_lines
 from consilium.gateway.charts.assembly import AssembledChart, assemble_chart
-from consilium.gateway.charts.records import _written
+from consilium.gateway.charts.records import _chart_records
 from tests.unit.gateway.endpoints import CHAIN, CLINIC, DECISION, HOSPITAL, PATIENT, record_id
 
 KINDS = ("Patient", "Condition", "Observation")
@@ -30,7 +30,7 @@ def read(lines: list[RecordLine], payloads: dict[bytes, tuple[str, bytes]]) -> A
             header = SignedHeader(fields, len(raw), bytes(32), bytes(64))
             opened.append((Opened(line.record, raw, header), DECISION))
     standing = {one.record for one in newest_lines(lines, lines)}
-    return assemble_chart(CHAIN, PATIENT, CLINIC, _written(lines, standing, opened))
+    return assemble_chart(CHAIN, PATIENT, CLINIC, _chart_records(lines, standing, opened))
 
 
 @given(st.lists(record, max_size=12))

@@ -60,7 +60,7 @@ class Charts:
     """Notes what it is told."""
 
     def __init__(self) -> None:
-        self.is_told = True
+        self.is_receiving_events = True
         self.has_others = True
         self.told: asyncio.Queue[tuple[str, object]] = asyncio.Queue()
 
@@ -71,7 +71,7 @@ class Charts:
 @pytest.fixture
 async def watched(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tuple[Node, Charts]]:
     monkeypatch.setattr(watcher, "LOST_S", 0.01)
-    monkeypatch.setattr(watcher, "ASKED_EVERY_S", 0.01)
+    monkeypatch.setattr(watcher, "SYNC_CHECK_INTERVAL_S", 0.01)
     monkeypatch.setattr(watcher, "CONFIRMED_S", 0.1)
     node, charts = Node(), Charts()
     watch = RevocationWatcher(node, bytes(32), charts)  # type: ignore[arg-type]
@@ -81,7 +81,7 @@ async def watched(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tuple[Node, 
 
     monkeypatch.setattr(watch, "_has_every_block", has_every_block)
     running = asyncio.create_task(watch.run())
-    await asyncio.wait_for(watch.told.wait(), 10)
+    await asyncio.wait_for(watch.ready.wait(), 10)
     while not charts.told.empty():
         charts.told.get_nowait()
     yield node, charts
@@ -93,7 +93,7 @@ async def heard(charts: Charts) -> tuple[str, object]:
     return await asyncio.wait_for(charts.told.get(), 10)
 
 
-async def test_events_close_what_they_concern(watched: tuple[Node, Charts]) -> None:
+async def test_each_event_evicts_or_outdates_the_affected_charts(watched: tuple[Node, Charts]) -> None:
     node, charts = watched
     assert node.after == [Cursor(8, -1)]
     for kind, told in (
@@ -117,22 +117,22 @@ async def test_new_records_outdate_a_chart_again_once_they_are_certified(
     assert await heard(charts) == ("note_news", PATIENT)
 
 
-async def test_who_hears_no_events_keeps_nothing_of_others(watched: tuple[Node, Charts]) -> None:
+async def test_losing_the_event_stream_evicts_external_records(watched: tuple[Node, Charts]) -> None:
     node, charts = watched
     node.events.put_nowait(None)
     assert await heard(charts) == ("close_others",)
     async with asyncio.timeout(10):
-        while not charts.is_told:  # noqa: ASYNC110 - it connects again by itself
+        while not charts.is_receiving_events:  # noqa: ASYNC110 - it connects again by itself
             await asyncio.sleep(0.01)
     assert len(node.after) == 2
 
 
-async def test_without_a_quorums_word_nothing_of_others_is_kept(watched: tuple[Node, Charts]) -> None:
+async def test_losing_the_quorums_confirmation_evicts_external_records(watched: tuple[Node, Charts]) -> None:
     node, charts = watched
     node.has_quorum = False
     assert await heard(charts) == ("close_others",)
-    assert not charts.is_told
+    assert not charts.is_receiving_events
     node.has_quorum = True
     async with asyncio.timeout(10):
-        while not charts.is_told:  # noqa: ASYNC110 - it asks again by itself
+        while not charts.is_receiving_events:  # noqa: ASYNC110 - it asks again by itself
             await asyncio.sleep(0.01)

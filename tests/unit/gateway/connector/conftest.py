@@ -55,7 +55,7 @@ class KeepingRoad:
                     self.stands[one.reference] = value
         return AcceptedBatch(delivery.key, ())
 
-    async def standing(self, key: bytes) -> AcceptedBatch | None:
+    async def status(self, key: bytes) -> AcceptedBatch | None:
         if key not in self.deliveries:
             return None
         if key in self.undecided:
@@ -66,9 +66,9 @@ class KeepingRoad:
 
     async def settled(self, key: bytes) -> AcceptedBatch | None:
         self.undecided.discard(key)
-        return await self.standing(key)
+        return await self.status(key)
 
-    def hindrance(self, within_s: float) -> str:
+    def describe_delay(self, within_s: float) -> str:
         return "as the test says"
 
     @property

@@ -6,15 +6,15 @@ from consilium.gateway.connector.http_client import FAILS_MAX, InternalServerErr
 from consilium.ledger.errors import Refused
 
 
-async def test_an_outage_does_not_disable_the_limit_on_server_errors(monkeypatch):
+async def test_retries_of_status_500_are_limited_even_after_an_outage(monkeypatch):
     failures = [ServerBusy("503", 0)] * FAILS_MAX + [InternalServerError("500")] * (FAILS_MAX + 1)
 
     async def fail(*_):
         raise failures.pop(0)
 
     client = SourceClient(None, None)
-    monkeypatch.setattr(client, "_once", fail)
+    monkeypatch.setattr(client, "_get_once", fail)
     with pytest.raises(Refused, match=r"following\.bad_answer"):
-        async with client.opened("Patient"):
+        async with client.stream("Patient"):
             pass
     assert len(failures) == 1

@@ -55,25 +55,25 @@ def key(tmp_path: Path) -> keys.PrivateKey:
     return keys.read(tmp_path / "follow.jwk")
 
 
-async def test_a_token_is_had_with_a_key_and_renewed_when_it_ends(
+async def test_a_token_is_obtained_with_a_key_and_renewed_when_it_expires(
     hospital: Hospital, road: KeepingRoad, follow, key: keys.PrivateKey
 ) -> None:
     guard = Guard(hospital, keys.public_set(key))
     hospital.token = guard.token
     hospital.put(patient())
     async with follow(client_id="consilium", key=key) as rounds:
-        assert await rounds.once() == 1
+        assert await rounds.run_cycle() == 1
         assert len(guard.tokens) == 1
         guard.tokens.append("another: the server forgot the old one")
         hospital.put(patient(active=False))
-        assert await rounds.once() == 1
+        assert await rounds.run_cycle() == 1
     assert len(guard.tokens) == 3
     assert guard.claims[0]["iss"] == guard.claims[0]["sub"] == "consilium"
     assert guard.claims[0]["aud"].endswith("/token")
     assert len({one["jti"] for one in guard.claims}) == 2
 
 
-async def test_a_server_whose_clock_is_far_away_takes_us_all_the_same(
+async def test_login_succeeds_despite_a_large_clock_skew(
     hospital: Hospital, road: KeepingRoad, follow, key: keys.PrivateKey
 ) -> None:
     guard = Guard(hospital, keys.public_set(key))
@@ -82,10 +82,12 @@ async def test_a_server_whose_clock_is_far_away_takes_us_all_the_same(
     guard.time = lambda: time.time() + 7_200
     hospital.put(patient())
     async with follow(client_id="consilium", key=key) as rounds:
-        assert await rounds.once() == 1
+        assert await rounds.run_cycle() == 1
 
 
-async def test_who_is_not_known_there_reads_so(hospital: Hospital, follow, key: keys.PrivateKey) -> None:
+async def test_an_unregistered_client_gets_the_servers_invalid_client_error(
+    hospital: Hospital, follow, key: keys.PrivateKey
+) -> None:
     async def token(request: web.Request) -> web.Response:
         return web.json_response({"error": "invalid_client"}, status=401)
 
@@ -93,11 +95,11 @@ async def test_who_is_not_known_there_reads_so(hospital: Hospital, follow, key: 
     hospital.token = token
     async with follow(client_id="consilium", key=key) as rounds:
         with pytest.raises(Refused, match=r"denied.*invalid_client"):
-            await rounds.once()
+            await rounds.run_cycle()
 
 
 @pytest.mark.parametrize("form", ["jwk", "set", "pem"])
-def test_keys_are_read_as_people_have_them(tmp_path: Path, form: str) -> None:
+def test_a_key_can_be_read_as_jwk_jwks_or_pem(tmp_path: Path, form: str) -> None:
     key = RSAKey.generate_key(2048, auto_kid=True)
     one = key.as_dict(private=True)
     text = {
@@ -114,7 +116,7 @@ def test_keys_are_read_as_people_have_them(tmp_path: Path, form: str) -> None:
 
 
 @pytest.mark.parametrize("made", [ECKey.generate_key("P-256"), None])
-def test_a_key_that_no_server_takes_is_refused(tmp_path: Path, made: Any) -> None:
+def test_an_unsupported_key_is_rejected(tmp_path: Path, made: Any) -> None:
     path = tmp_path / "key"
     path.write_text("secret" if made is None else json.dumps(made.as_dict(private=True)))
     path.chmod(0o600)

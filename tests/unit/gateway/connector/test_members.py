@@ -54,10 +54,10 @@ def put_list(hospital, *members, kind="Group", **more) -> str:
 async def test_an_opt_out_holds_until_it_is_withdrawn(hospital, road, follow, member, kind, can_export):
     hospital.can_export = can_export
     async with follow(opted_out=(put_list(hospital, member, kind=kind),)) as rounds:
-        await rounds.once()
+        await rounds.run_cycle()
         assert sorted(road.came) == SECOND
         put_list(hospital, kind=kind)
-        await rounds.once()
+        await rounds.run_cycle()
     assert sorted(road.came) == sorted(FIRST + SECOND)
 
 
@@ -87,7 +87,7 @@ async def test_an_opt_out_holds_until_it_is_withdrawn(hospital, road, follow, me
 async def test_a_member_that_cannot_be_interpreted_stops_the_cycle(hospital, road, follow, member):
     async with follow(opted_out=(put_list(hospital, MEMBERS["relative"], member),)) as rounds:
         with pytest.raises(Refused, match=r"following\.bad_list.*Group/list: member\[1\]") as refused:
-            await rounds.once()
+            await rounds.run_cycle()
     assert "Harlow" not in str(refused.value)
     assert road.came == []
 
@@ -113,7 +113,7 @@ async def test_an_incomplete_list_stops_the_cycle(hospital, road, follow, fields
     hospital.faults.append(lambda request: web.json_response(fields) if "/list" in request.path else None)
     async with follow(opted_out=(f"{fields['resourceType']}/list",)) as rounds:
         with pytest.raises(Refused, match=r"following\.bad_list"):
-            await rounds.once()
+            await rounds.run_cycle()
     assert road.came == []
 
 
@@ -125,21 +125,21 @@ async def test_a_list_with_further_pages_stops_the_cycle(hospital, road, follow,
     )
     async with follow(opted_out=("Group/list",)) as rounds:
         with pytest.raises(Refused, match=r"following\.bad_list"):
-            await rounds.once()
+            await rounds.run_cycle()
     assert road.came == []
 
 
 async def test_the_same_value_in_another_system_is_another_patient(hospital, road, follow):
     member = {"identifier": {"system": "urn:other", "value": "a-1"}}
     async with follow(opted_out=(put_list(hospital, member),)) as rounds:
-        await rounds.once()
+        await rounds.run_cycle()
     assert sorted(road.came) == sorted(FIRST + SECOND)
 
 
 async def test_an_opt_out_survives_a_merge(hospital, road, follow):
     hospital.put(patient("1", link=[{"type": "replaces", "other": {"reference": "Patient/old"}}]))
     async with follow(opted_out=(put_list(hospital, {"reference": "Patient/old"}),)) as rounds:
-        await rounds.once()
+        await rounds.run_cycle()
     assert sorted(road.came) == SECOND
 
 
@@ -148,16 +148,18 @@ async def test_a_record_that_cannot_be_checked_is_not_imported(hospital, road, f
     hospital.put(allergy("of-hidden", "hidden"))
     road.stands["Patient/hidden"] = {}
     async with follow(opted_out=(put_list(hospital, MEMBERS["identifier"]),)) as rounds:
-        await rounds.once()
-        assert list(rounds._parts.handing.told.left_out) == ["Condition/by-number"]
+        await rounds.run_cycle()
+        assert list(rounds._components.submitter.stats.errors_by_name) == ["Condition/by-number"]
     assert sorted(road.came) == SECOND
 
 
 @pytest.mark.parametrize("member", MEMBERS.values(), ids=MEMBERS)
-async def test_a_followed_group_names_its_members_in_the_same_ways(hospital, road, follow, member):
+async def test_a_followed_group_accepts_the_same_member_formats_as_an_opt_out_list(
+    hospital, road, follow, member
+):
     others = ({"reference": "Practitioner/2"}, {"identifier": {"value": "a-2"}})
     async with follow(group=put_list(hospital, member, *others)) as rounds:
-        await rounds.once()
+        await rounds.run_cycle()
     assert sorted(road.came) == FIRST
 
 

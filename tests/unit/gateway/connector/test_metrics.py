@@ -17,7 +17,7 @@ from consilium.runtime.net.ports import Reservation
 
 
 @pytest.mark.integration
-async def test_the_metrics_follow_the_status(database):
+async def test_the_metrics_reflect_the_status_report(database):
     ReviewQueue(database).hold(Finding(b"1", "merge", "lab", "A40", "none", b""))
     stats = SubmissionStats()
     status = StatusWriter(
@@ -39,10 +39,10 @@ async def test_the_metrics_follow_the_status(database):
         port = held.ports[0]
         held.yield_to_nodes()
         async with serving_metrics("127.0.0.1", port, status.report, BacklogMetrics(database)):
-            status.waits(Refused("rpc.timeout"), 1)
+            status.record_retry(Refused("rpc.timeout"), 1)
             failing = await scrape()
-            stats.taken = 3
-            status.whole({"Flag": Refused("rpc.timeout")})
+            stats.imported_count = 3
+            status.record_cycle({"Flag": Refused("rpc.timeout")})
             recovered = await scrape()
     assert (failing["merge"], failing["not-recorded"], failing["consilium_pending_writes_stuck"]) == (1, 0, 0)
     age, skipped = "consilium_connector_sync_age_seconds", "consilium_connector_types_skipped"

@@ -47,32 +47,34 @@ def once(answer: Callable[[web.Request], web.StreamResponse], path: str = "/fhir
     ],
     ids=["429", "503", "500", "cut off", "redirect"],
 )
-async def test_what_passes_is_waited_for(hospital: Hospital, road: KeepingRoad, follow, answer) -> None:
+async def test_a_transient_server_error_is_retried(
+    hospital: Hospital, road: KeepingRoad, follow, answer
+) -> None:
     hospital.put(patient())
     hospital.faults.append(once(answer))
     async with follow() as rounds:
-        assert await rounds.once() == 1
-        assert rounds._parts.known.said("status")["trouble"] is None
+        assert await rounds.run_cycle() == 1
+        assert rounds._components.state_store.get_value("status")["trouble"] is None
 
 
-async def test_a_server_that_is_away_is_named_with_its_address(
+async def test_an_unreachable_server_is_reported_with_its_address(
     follow, hospital: Hospital, reserved_port
 ) -> None:
     port = reserved_port()
     hospital.base = f"http://127.0.0.1:{port}/fhir"
     async with follow() as rounds:
         with pytest.raises(Refused, match=rf"127.0.0.1:{port}: Connection refused"):
-            await rounds.once()
+            await rounds.run_cycle()
 
 
-async def test_a_busy_server_is_named_while_it_is_waited_for(
+async def test_a_busy_server_is_reported_while_the_connector_waits(
     hospital: Hospital, road: KeepingRoad, follow, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     hospital.faults.append(once(lambda request: web.Response(status=429), times=99))
     async with follow() as rounds:
         with pytest.raises(Refused, match="busy"):
-            await rounds.once()
-        assert rounds._parts.known.said("status")["trouble"]["code"] == "following.busy"
+            await rounds.run_cycle()
+        assert rounds._components.state_store.get_value("status")["trouble"]["code"] == "following.busy"
 
 
 def _pages(
@@ -122,38 +124,40 @@ def _pages(
         "to itself",
     ],
 )
-async def test_what_does_not_pass_is_named(hospital: Hospital, follow, answer, code: str) -> None:
+async def test_a_permanent_server_error_is_raised_with_its_code(
+    hospital: Hospital, follow, answer, code: str
+) -> None:
     hospital.faults.append(once(answer, times=10_000))
     async with follow(types=("Patient",)) as rounds:
         with pytest.raises(Refused) as caught:
-            await rounds.once()
+            await rounds.run_cycle()
     assert caught.value.code == code
     assert "elsewhere.example" not in " ".join(hospital.asked)
 
 
-async def test_an_answer_without_end_is_cut(
+async def test_an_oversized_response_is_rejected(
     hospital: Hospital, follow, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(http_client, "ANSWER_BYTES_MAX", 1_000)
+    monkeypatch.setattr(http_client, "RESPONSE_BYTES_MAX", 1_000)
     hospital.faults.append(once(lambda request: web.Response(text=" " * 2_000), times=99))
     async with follow(types=("Patient",)) as rounds:
         with pytest.raises(Refused, match="exceeds 1000 bytes"):
-            await rounds.once()
+            await rounds.run_cycle()
 
 
 @pytest.mark.parametrize("status", [403, 404, 500])
-async def test_a_type_that_is_not_shown_keeps_no_other_out(
+async def test_a_denied_resource_type_does_not_block_the_other_types(
     hospital: Hospital, road: KeepingRoad, follow, status: int
 ) -> None:
     hospital.put(patient())
     hospital.put(allergy("one"))
     hospital.faults.append(once(lambda request: web.Response(status=status), "/fhir/Observation", times=99))
     async with follow() as rounds:
-        assert await rounds.once() == 2
-        assert list(rounds._parts.known.said("status")["types_left_out"]) == ["Observation"]
+        assert await rounds.run_cycle() == 2
+        assert list(rounds._components.state_store.get_value("status")["types_left_out"]) == ["Observation"]
 
 
-async def test_a_server_that_ignores_what_is_asked_is_read_to_the_end(
+async def test_a_server_that_ignores_search_parameters_is_read_completely(
     hospital: Hospital, road: KeepingRoad, follow, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """All of it each time, in its own order, and a few at a time."""
@@ -165,12 +169,12 @@ async def test_a_server_that_ignores_what_is_asked_is_read_to_the_end(
     for number in (9, 0, 5):
         hospital.put(allergy(f"c{number}", note=[{"text": "changed"}]))
     async with follow() as rounds:
-        assert await rounds.once() == 11
+        assert await rounds.run_cycle() == 11
         hospital.put(allergy("c1", note=[{"text": "changed"}]))
-        assert await rounds.once() == 1
+        assert await rounds.run_cycle() == 1
 
 
-async def test_a_server_that_names_no_next_page_is_asked_until_nothing_comes(
+async def test_a_server_without_next_links_is_queried_until_no_new_results_arrive(
     hospital: Hospital, road: KeepingRoad, follow, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(search, "PAGE_ENTRIES", 4)
@@ -179,25 +183,25 @@ async def test_a_server_that_names_no_next_page_is_asked_until_nothing_comes(
     for number in range(20):
         hospital.put(allergy(f"c{number}"))
     async with follow() as rounds:
-        assert await rounds.once() == 21
-        rounds._parts.known.say("compare Condition", 0.0)
-        assert await rounds.once() == 0
+        assert await rounds.run_cycle() == 21
+        rounds._components.state_store.set_value("compare Condition", 0.0)
+        assert await rounds.run_cycle() == 0
     assert len(road.stands) == 21
 
 
 @pytest.mark.parametrize("can_export", [False, True])
-async def test_what_cannot_be_read_keeps_nothing_else_out(
+async def test_an_unreadable_entry_does_not_block_the_other_resources(
     hospital: Hospital, road: KeepingRoad, follow, can_export: bool
 ) -> None:
     hospital.can_export = can_export
     hospital.put(patient())
     hospital.now["Patient/broken"] = {"resourceType": "Patient", "meta": {"lastUpdated": hospital.time()}}
     async with follow() as rounds:
-        assert await rounds.once() == 1
-        assert "cannot be read" in rounds._parts.known.said("status")["left_out"]["Patient"]
+        assert await rounds.run_cycle() == 1
+        assert "cannot be read" in rounds._components.state_store.get_value("status")["left_out"]["Patient"]
 
 
-async def test_a_certificate_that_nobody_trusts_is_named(hospital: Hospital, follow, tmp_path: Path) -> None:
+async def test_an_untrusted_certificate_is_reported(hospital: Hospital, follow, tmp_path: Path) -> None:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(*self_signed(tmp_path))
     runner = web.AppRunner(hospital.app())
@@ -206,33 +210,37 @@ async def test_a_certificate_that_nobody_trusts_is_named(hospital: Hospital, fol
     hospital.base = f"https://127.0.0.1:{runner.addresses[0][1]}/fhir"
     async with follow() as rounds:
         with pytest.raises(Refused, match="untrusted"):
-            await rounds.once()
+            await rounds.run_cycle()
     await runner.cleanup()
 
 
-async def test_half_an_export_is_asked_for_anew(hospital: Hospital, road: KeepingRoad, follow) -> None:
+async def test_an_export_with_a_missing_file_is_requested_again(
+    hospital: Hospital, road: KeepingRoad, follow
+) -> None:
     hospital.can_export = True
     hospital.put(patient())
     hospital.put(allergy("one"))
     hospital.faults.append(once(lambda request: web.Response(status=404), "/file/0/Patient"))
     async with follow() as rounds:
         with pytest.raises(Refused, match="bad_answer"):
-            await rounds.once()
-        await rounds.once()
+            await rounds.run_cycle()
+        await rounds.run_cycle()
     assert sorted(road.came) == ["Condition/one", "Patient/1"]
     assert len(hospital.exports) == 2
 
 
-async def test_an_export_goes_on_in_another_process(hospital: Hospital, road: KeepingRoad, follow) -> None:
+async def test_another_process_resumes_a_running_export(
+    hospital: Hospital, road: KeepingRoad, follow
+) -> None:
     hospital.can_export = True
     hospital.put(patient())
     hospital.faults.append(once(lambda request: web.Response(status=502), "/export/0", times=ONCE_TRIES_MAX))
     async with follow() as rounds:
         with pytest.raises(Refused, match="unreachable"):
-            await rounds.once()
+            await rounds.run_cycle()
     async with follow() as rounds:
-        assert await rounds.once() == 1
-        assert await rounds.once() == 0
+        assert await rounds.run_cycle() == 1
+        assert await rounds.run_cycle() == 0
     assert len(hospital.exports) == 2
     assert ["_since" in one for one in hospital.asked if "$export" in one] == [False, True]
 
@@ -248,16 +256,16 @@ async def test_an_export_goes_on_in_another_process(hospital: Hospital, road: Ke
         {"url": "https://ehr.example/fhir", "opted_out": ("Patient/7",)},
     ],
 )
-def test_a_slip_in_the_options_is_named_before_anything_is_asked(said: dict[str, Any]) -> None:
+def test_invalid_source_options_are_rejected_before_any_request(said: dict[str, Any]) -> None:
     with pytest.raises(Refused, match="bad_source"):
         Source(**said)
 
 
-def test_it_goes_where_the_server_is_and_where_somebody_said() -> None:
+def test_urls_resolve_only_to_the_server_and_to_configured_hosts() -> None:
     source = Source(url="https://ehr.example/fhir/", hosts=("files.example",))
-    assert source.within("Patient/7") == "https://ehr.example/fhir/Patient/7"
-    assert source.within("/export/1") == "https://ehr.example/export/1"
-    assert urlsplit(source.within("https://files.example/1")).netloc == "files.example"
+    assert source.resolve_url("Patient/7") == "https://ehr.example/fhir/Patient/7"
+    assert source.resolve_url("/export/1") == "https://ehr.example/export/1"
+    assert urlsplit(source.resolve_url("https://files.example/1")).netloc == "files.example"
     for address in (
         "http://files.example/1",
         "https://ehr.example:8443/",
@@ -266,4 +274,4 @@ def test_it_goes_where_the_server_is_and_where_somebody_said() -> None:
         "//x.example",
     ):
         with pytest.raises(Refused, match="elsewhere"):
-            source.within(address)
+            source.resolve_url(address)

@@ -34,7 +34,7 @@ async def test_a_rejected_resource_is_held_until_a_version_is_imported(hospital,
     road.refuses = reject_conditions
     async with follow() as rounds:
         await rounds.run_once()
-        await rounds._parts.again.unsettled()
+        await rounds._components.refetcher.retry_unsettled()
         (item,) = queue.page(None)
         assert [one.reference for one in decode_changes(queue.original(item.number))] == [
             "Patient/1",
@@ -45,7 +45,7 @@ async def test_a_rejected_resource_is_held_until_a_version_is_imported(hospital,
         assert [one.state for one in queue.page(None)] == [State.RESOLVED, State.OPEN]
         assert rounds.open_items() == 1
         road.refuses = lambda value: ""
-        await rounds._parts.again.unsettled()
+        await rounds._components.refetcher.retry_unsettled()
         assert rounds.open_items() == 0
     assert "Condition/a" in road.stands
 
@@ -54,24 +54,24 @@ async def test_imported_and_skipped_batches_are_audited(road, follow, queue):
     activities = asyncio.Queue()
     road.refuses = reject_conditions
     async with follow() as rounds:
-        rounds._parts.handing._audit = SimpleNamespace(record=activities.put)
-        await rounds.once()
+        rounds._components.submitter._audit = SimpleNamespace(record=activities.put)
+        await rounds.run_cycle()
     imported, skipped = activities.get_nowait(), activities.get_nowait()
     assert (imported.outcome, imported.address, skipped.outcome) == ("0", "127.0.0.1", "4")
     assert skipped.description == "FHIR connector, 1 changes bundle.invalid_resource"
 
 
 @pytest.mark.parametrize("state", [State.DISCARDED, State.RESOLVED])
-async def test_a_decided_resource_is_not_retried(hospital, road, follow, queue, state):
+async def test_a_resource_that_a_reviewer_has_closed_is_not_retried(hospital, road, follow, queue, state):
     road.refuses = reject_conditions
     async with follow() as rounds:
-        await rounds.once()
+        await rounds.run_cycle()
         queue.decide(1, Decision("decide", "ann", "", 1), state=state)
         road.refuses = lambda value: ""
-        await rounds._parts.again.unsettled()
+        await rounds._components.refetcher.retry_unsettled()
         assert road.came == ["Patient/1"]
         hospital.delete("Condition/a")
-        await rounds.once()
+        await rounds.run_cycle()
     assert bool(road.taken_out) == (state is State.RESOLVED)
 
 
@@ -81,8 +81,8 @@ async def test_a_full_queue_stops_the_cycle_and_loses_nothing(road, follow, queu
         with monkeypatch.context() as patched:
             patched.setattr(store, "OPEN_ITEMS_MAX", 0)
             with pytest.raises(Refused, match=r"review\.full"):
-                await rounds.once()
-        await rounds.once()
+                await rounds.run_cycle()
+        await rounds.run_cycle()
     assert [one.description.label for one in queue.page()] == ["Condition/a"]
 
 
@@ -92,8 +92,8 @@ async def test_an_entry_without_an_id_is_held(hospital, follow, queue):
         lambda request: web.json_response(page) if request.path == "/fhir/Condition" else None
     )
     async with follow() as rounds:
-        await rounds.once()
-        await rounds.once()
+        await rounds.run_cycle()
+        await rounds.run_cycle()
     (item,) = queue.page()
     assert json.loads(decode_changes(queue.original(item.number))[0].resource) == {
         "resourceType": "Condition"
@@ -140,12 +140,14 @@ async def test_a_failed_export_does_not_advance_the_position(
 
 
 @pytest.mark.parametrize("status", [400, 403, 404, 501])
-async def test_searches_replace_an_export_that_is_not_offered(hospital, road, follow, queue, status):
+async def test_the_connector_falls_back_to_search_if_the_server_offers_no_export(
+    hospital, road, follow, queue, status
+):
     hospital.can_export = True
     hospital.faults.append(lambda request: web.Response(status=status) if "$export" in request.path else None)
     async with follow(by="export") as rounds:
         with pytest.raises(Refused, match=f"status {status}"):
-            await rounds.once()
+            await rounds.run_cycle()
     async with follow() as rounds:
         assert await rounds.run_once() == 2
     assert sorted(road.stands) == ["Condition/a", "Patient/1"]

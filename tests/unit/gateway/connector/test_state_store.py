@@ -26,24 +26,30 @@ def paged(page):
 def test_pages_and_counts_cover_one_server_and_nothing_is_in_plaintext(database):
     store, other = SyncStateStore.open(database, BASE), SyncStateStore.open(database, "https://other.example")
     states = [ResourceState(f"Condition/{one.name}", "Patient/mrn-4711", b"v", one, 1) for one in LIVE]
-    store.note(states, b"batch")
-    other.note([ResourceState("Condition/HELD", "Patient/mrn-4711", b"w", SyncStatus.HELD, 0)])
-    store.say("export", f"{BASE}/status/secret")
-    store.meet(["Condition/TAKEN"])
-    other.meet(["Condition/HELD"])
+    store.save_states(states, b"batch")
+    other.save_states([ResourceState("Condition/HELD", "Patient/mrn-4711", b"w", SyncStatus.HELD, 0)])
+    store.set_value("export", f"{BASE}/status/secret")
+    store.mark_present(["Condition/TAKEN"])
+    other.mark_present(["Condition/HELD"])
 
     assert store.find(["Condition/HELD", "Condition/absent"]) == {"Condition/HELD": states[1]}
     unsettled = ["Condition/HELD", "Condition/LEAVING", "Condition/REFUSED"]
-    assert paged(store.unsettled) == paged(lambda *page: store.unmet_names("Condition", *page)) == unsettled
-    assert paged(lambda *page: store.of("Patient/mrn-4711", *page)) == [*unsettled, "Condition/TAKEN"]
-    assert (store.unmet("Condition"), store.counts()) == ((3, 4), dict.fromkeys(LIVE, 1))
-    store.meet_anew()
-    assert store.unmet("Condition") == (4, 4)
-    assert (store.said("export"), other.said("export")) == (f"{BASE}/status/secret", None)
-    assert (store.handed(b"", 5), other.handed(b"", 5)) == ([(b"batch", [one.name for one in states])], [])
+    assert paged(store.unsettled) == paged(lambda *page: store.missing_names("Condition", *page)) == unsettled
+    assert paged(lambda *page: store.states_of_patient("Patient/mrn-4711", *page)) == [
+        *unsettled,
+        "Condition/TAKEN",
+    ]
+    assert (store.count_missing("Condition"), store.counts()) == ((3, 4), dict.fromkeys(LIVE, 1))
+    store.clear_present()
+    assert store.count_missing("Condition") == (4, 4)
+    assert (store.get_value("export"), other.get_value("export")) == (f"{BASE}/status/secret", None)
+    assert (store.pending_batches(b"", 5), other.pending_batches(b"", 5)) == (
+        [(b"batch", [one.name for one in states])],
+        [],
+    )
     assert plaintext_in(database, [b"mrn-4711", b"Condition", b"ehr.example"]) == []
-    store.decided([b"batch"])
-    assert store.handed(b"", 5) == []
+    store.untrack([b"batch"])
+    assert store.pending_batches(b"", 5) == []
 
 
 @pytest.mark.integration
@@ -51,10 +57,10 @@ async def test_only_one_connector_follows_a_server(database, hospital, road, fol
     hospital.put(patient())
     hospital.put(allergy("a"))
     async with follow() as rounds:
-        assert await rounds.once() == 2
+        assert await rounds.run_cycle() == 2
         with pytest.raises(Refused, match=r"store\.locked"):
             async with follow():
                 pass
         assert [(one["runs"], one["resources"]) for one in statuses(database)] == [(True, {"taken": 2})]
     async with follow() as rounds:
-        assert await rounds.once() == 0
+        assert await rounds.run_cycle() == 0

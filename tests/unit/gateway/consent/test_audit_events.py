@@ -25,7 +25,7 @@ from tests.unit.client.operations.charts.disclosures_fixtures import (
 __all__ = ["care"]
 
 
-async def test_a_proof_gives_the_same_events(care: MemoryNetwork) -> None:
+async def test_a_verified_proof_gives_the_same_audit_events_as_the_accounting(care: MemoryNetwork) -> None:
     found, raw = await exported(care)
     proved = disclosures.verify(raw, care.harness.genesis)
     assert accounting_fhir.to_fhir(proved) == accounting_fhir.to_fhir(found)
@@ -63,7 +63,7 @@ WITH_NETWORK = {"110150", "110152", "110153"}
 OBSERVER = {"AuthZconsent": "authserver", "PrivacyDisclosure.Source": "110153", "PatientQuery": "110152"}
 
 
-async def test_every_agent_and_entity_that_a_pattern_demands_is_there(care: MemoryNetwork) -> None:
+async def test_events_have_every_agent_and_entity_that_their_pattern_requires(care: MemoryNetwork) -> None:
     found, _ = await exported(care)
     for entry in json.loads(accounting_fhir.to_fhir(found))["entry"]:
         event = entry["resource"]
@@ -81,7 +81,7 @@ async def test_every_agent_and_entity_that_a_pattern_demands_is_there(care: Memo
             assert [one["type"]["code"] for one in event["entity"]] == ["1", "2"]
 
 
-async def test_a_denied_consultation_claims_no_pattern_of_success(care: MemoryNetwork) -> None:
+async def test_a_denied_consultation_claims_no_profile(care: MemoryNetwork) -> None:
     with pytest.raises(Refused):
         await consult(care, care.south)
     found = await consult(care)
@@ -90,7 +90,7 @@ async def test_a_denied_consultation_claims_no_pattern_of_success(care: MemoryNe
     assert first["outcome"] == "8"
 
 
-def test_a_summary_that_was_opened_without_a_quorum_is_a_disclosure() -> None:
+def test_opening_an_emergency_summary_without_a_quorum_is_logged_as_a_disclosure() -> None:
     found = opened_without_a_quorum()
     (entry,) = json.loads(accounting_fhir.to_fhir(found))["entry"]
     event = entry["resource"]

@@ -44,7 +44,7 @@ def said(
     return sentences(Draft(PATIENT, performer, provisions, conditions), MAP, tags)
 
 
-def test_a_permit_in_a_sentence() -> None:
+def test_a_permit_is_described_in_one_sentence() -> None:
     assert said(rule()) == [
         f"{LEE.hex()} may read your general records, and no sensitive ones, for treatment, from 2026-12-01 until the "
         "end of 2026-12-31."
@@ -56,14 +56,14 @@ def test_a_permit_in_a_sentence() -> None:
     )
 
 
-def test_a_denial_is_never_read_as_half_of_one() -> None:
+def test_a_nested_denial_is_described_as_a_complete_exception() -> None:
     first, second = said(rule(), rule(depth=1, effect="deny", actors=None, purposes=None, compartments=None))
     assert "may read" in first
     assert second.startswith("But, as an exception: nobody may read all your records")
     assert "for any purpose" in second
 
 
-def test_every_condition_is_said() -> None:
+def test_every_condition_appears_in_the_description() -> None:
     condition = Condition(
         0,
         resource_types=["Condition", "Observation"],
@@ -82,7 +82,7 @@ def test_every_condition_is_said() -> None:
 
 
 @for_each("code", PURPOSES)
-def test_every_purpose_has_words(code: str) -> None:
+def test_every_purpose_has_a_plain_description(code: str) -> None:
     assert " " in purpose_words(code) or purpose_words(code).islower()
 
 
@@ -132,7 +132,7 @@ def drafts(draw: st.DrawFn) -> Draft:
 
 @pytest.mark.integration
 @given(drafts())
-def test_whatever_is_written_reads_as_the_same_and_can_be_said(draft: Draft) -> None:
+def test_any_draft_can_be_described_and_round_trips_if_it_can_be_exported(draft: Draft) -> None:
     assert len(sentences(draft, MAP)) == len(draft.provisions)
     try:
         written = write_consent(draft, KNOWN, NOW_MS)
@@ -143,7 +143,7 @@ def test_whatever_is_written_reads_as_the_same_and_can_be_said(draft: Draft) -> 
 
 
 @given(st.integers(0, 4_000_000_000_000), st.integers(1, 4_000_000_000_000) | st.just(UINT_MAX))
-def test_plain_consents_are_always_written(start: int, length: int) -> None:
+def test_simple_consents_always_round_trip_through_fhir(start: int, length: int) -> None:
     end = min(start + length, UINT_MAX)
     for compartments in (None, [MAP.compartment(GENERAL)], [MAP.compartment(PSYCHIATRY)]):
         draft = Draft(

@@ -52,7 +52,7 @@ def as_sets(answers: dict[str, dict[str, list[str]]]) -> dict[str, dict[str, set
 
 
 @pytest.mark.parametrize("name", sorted(TABLE["consents"]))
-def test_the_examples_of_ihe_mean_what_the_table_says(test_data: Path, name: str) -> None:
+def test_the_ihe_examples_permit_what_the_expectation_table_lists(test_data: Path, name: str) -> None:
     folder = test_data / "consent-ihe-pcf"
     resource = json.loads((folder / f"{name}.json").read_text(encoding="utf-8"))
     entry = TABLE["consents"][name]
@@ -68,7 +68,7 @@ def test_the_examples_of_ihe_mean_what_the_table_says(test_data: Path, name: str
     assert as_sets(permitted(draft, ihe_pcf.example_records(folder))) == expected_of(entry)
 
 
-def test_the_table_has_every_example_and_no_other(test_data: Path) -> None:
+def test_the_expectation_table_covers_exactly_the_ihe_examples(test_data: Path) -> None:
     files = {path.stem for path in (test_data / "consent-ihe-pcf").glob("Consent-*.json")}
     assert files == {*TABLE["consents"]}
 
@@ -80,7 +80,7 @@ def read(**provision: Any) -> Draft:
     return read_consent(consent(**provision), KNOWN, NOW_MS)
 
 
-def test_a_plain_permit() -> None:
+def test_a_simple_permit_becomes_one_unconditional_provision() -> None:
     (root,) = read(actor=[recipient("Practitioner/ex-practitioner")]).provisions
     assert (root.effect, root.purposes, root.compartments, root.conditional) == (
         "permit",
@@ -92,7 +92,7 @@ def test_a_plain_permit() -> None:
     assert (root.not_before, root.not_after) == (1_655_078_400_000, UINT_MAX)
 
 
-def test_it_means_the_same_for_invented_records() -> None:
+def test_labels_periods_and_data_rules_select_the_expected_synthetic_records() -> None:
     """The sibling of the examples: alcohol use is withheld from all, the old record by its date."""
     records = ihe_pcf.invented_records()
     labels = [coding(f"{V3}Confidentiality", "N")]
@@ -107,7 +107,7 @@ def test_it_means_the_same_for_invented_records() -> None:
     assert answers["clerk"]["TREAT"] == ["Encounter/ex-encounter", "Observation/ex-alcoholUse"]
 
 
-def test_a_date_that_ends_a_period_means_the_end_of_that_day_in_the_zone() -> None:
+def test_an_end_date_means_the_end_of_that_day_in_the_time_zone() -> None:
     east = timezone(timedelta(hours=2))
     known = Known(**{**{name: getattr(KNOWN, name) for name in KNOWN.__slots__}, "zone": east})
     draft = read_consent(consent(period={"start": "2023-01-01", "end": "2030-12-31"}), known, NOW_MS)
@@ -126,7 +126,7 @@ def test_nested_provisions_inherit_what_they_do_not_state() -> None:
     assert deepest.purposes == ["BTG"]
 
 
-def test_sensitivities_are_compartments() -> None:
+def test_sensitivity_labels_map_to_compartments() -> None:
     (root,) = read(securityLabel=[coding(f"{V3}ActCode", "PSY"), coding(f"{V3}ActCode", "SDV")]).provisions
     assert root.compartments == sorted(MAP.compartment(code) for code in (PSYCHIATRY, VIOLENCE))
     assert not root.conditional
@@ -146,7 +146,7 @@ def test_sensitivities_are_compartments() -> None:
         ("deny", ["U"], None),
     ],
 )
-def test_confidentiality_is_a_mark_on_a_scale(
+def test_a_confidentiality_label_sets_an_upper_or_lower_bound(
     effect: str, codes: list[str], levels: tuple[int | None, int | None] | None
 ) -> None:
     draft = read(type=effect, securityLabel=[coding(f"{V3}Confidentiality", code) for code in codes])
@@ -266,7 +266,7 @@ REFUSED: list[tuple[str, dict[str, Any]]] = [
 @pytest.mark.parametrize(
     ("path", "resource"), REFUSED, ids=[f"{i}-{path}" for i, (path, _) in enumerate(REFUSED)]
 )
-def test_what_cannot_be_represented_is_refused_whole_with_its_place(
+def test_an_unrepresentable_consent_is_rejected_with_the_element_path(
     path: str, resource: dict[str, Any]
 ) -> None:
     with pytest.raises(ConsentRefused) as refused:
@@ -276,12 +276,12 @@ def test_what_cannot_be_represented_is_refused_whole_with_its_place(
 
 
 @pytest.mark.parametrize("resource", [{"resourceType": "Patient"}, {}, {**consent(), "status": "maybe"}])
-def test_what_is_no_valid_consent_is_refused(resource: dict[str, Any]) -> None:
+def test_an_invalid_consent_is_rejected(resource: dict[str, Any]) -> None:
     with pytest.raises(ConsentRefused):
         read_consent(resource, KNOWN, NOW_MS)
 
 
-def test_a_permit_without_a_purpose_has_the_default_of_its_scope_and_says_so() -> None:
+def test_a_permit_without_a_purpose_gets_its_scopes_default_and_a_note() -> None:
     made = consent(provision=[{"type": "deny", "actor": [recipient("Practitioner/ex-practitioner")]}])
     del made["provision"]["purpose"]
     draft = read_consent(made, KNOWN, NOW_MS)
@@ -297,7 +297,7 @@ def test_a_permit_without_a_purpose_has_the_default_of_its_scope_and_says_so() -
         read_consent(made, settled, NOW_MS)
 
 
-def test_a_permit_below_a_denial_of_everything_is_for_the_default_alone() -> None:
+def test_a_permit_nested_in_a_full_denial_gets_only_the_default_purpose() -> None:
     made = {**consent(), "provision": {"type": "deny", "provision": [{"type": "permit"}]}}
     denied, permitted_ = read_consent(made, KNOWN, NOW_MS).provisions
     assert (denied.purposes, permitted_.purposes) == (None, ["TREAT"])
@@ -314,26 +314,26 @@ def test_a_permit_below_a_denial_of_everything_is_for_the_default_alone() -> Non
         "10000-01-01",
     ],
 )
-def test_a_consent_until_the_last_of_all_dates_has_no_end(end: str) -> None:
+def test_a_consent_that_ends_on_the_maximum_date_is_open_ended(end: str) -> None:
     (root,) = read(period={"start": "2023-01-01", "end": end}).provisions
     assert root.not_after == UINT_MAX
 
 
-def test_a_denial_of_a_record_on_a_server_means_it_wherever_it_is() -> None:
+def test_denying_an_absolute_reference_also_denies_its_relative_form() -> None:
     named = "https://ehr.example.org/fhir/Observation/7/_history/2"
     data = [{"meaning": "instance", "reference": {"reference": named}}]
     (condition,) = read(type="deny", data=data).conditions
     assert condition.instances == [reference_tag(named), reference_tag("Observation/7")]
 
 
-def test_more_recipients_than_the_ledger_holds_are_refused_before_anything_is_sealed() -> None:
+def test_too_many_recipients_are_rejected_before_anything_is_encrypted() -> None:
     parties = {f"Practitioner/{place}": bytes([place]) * 16 for place in range(9)}
     known = dataclasses.replace(KNOWN, parties=parties)
     with pytest.raises(ConsentRefused, match="more than 8"):
         read_consent(consent(actor=[recipient(one) for one in parties]), known, NOW_MS)
 
 
-def test_a_base_rule_stands_where_the_root_says_nothing() -> None:
+def test_the_policy_rule_applies_if_the_root_provision_has_no_type() -> None:
     for code, effect in (("OPTIN", "permit"), ("OPTOUT", "deny")):
         made = _with(policyRule={"coding": [coding(f"{V3}ActCode", code)]})
         del made["provision"]["type"]
@@ -367,14 +367,14 @@ def test_a_base_rule_stands_where_the_root_says_nothing() -> None:
         {"period": {"end": "2030-12-31T12:00:00.125Z"}, "dataPeriod": {"end": "1969-12-31T12:00:00.001Z"}},
     ],
 )  # fmt: skip
-def test_what_is_written_reads_as_the_same(provision: dict[str, Any]) -> None:
+def test_an_exported_consent_round_trips(provision: dict[str, Any]) -> None:
     draft = read(**provision)
     written = write_consent(draft, KNOWN, NOW_MS)
     again = read_consent(copy.deepcopy(written), KNOWN, NOW_MS)
     assert (again.provisions, again.conditions) == (draft.provisions, draft.conditions)
 
 
-def test_every_example_that_is_read_is_written_as_the_same(test_data: Path) -> None:
+def test_every_importable_example_round_trips(test_data: Path) -> None:
     written = 0
     for name, entry in TABLE["consents"].items():
         if "refused" in entry:

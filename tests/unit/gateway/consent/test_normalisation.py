@@ -18,7 +18,7 @@ ENCODINGS = ("utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32")
 
 
 @pytest.mark.parametrize("encoding", ENCODINGS)
-def test_a_consent_reads_the_same_in_every_encoding(encoding: str) -> None:
+def test_a_consent_parses_identically_in_every_encoding(encoding: str) -> None:
     made = {
         **consent(),
         "id": "c1",
@@ -33,7 +33,7 @@ def test_a_consent_reads_the_same_in_every_encoding(encoding: str) -> None:
 
 
 @pytest.mark.parametrize("encoding", ENCODINGS)
-def test_the_examples_read_the_same_in_every_encoding(test_data: Path, encoding: str) -> None:
+def test_the_examples_parse_identically_in_every_encoding(test_data: Path, encoding: str) -> None:
     raw = (test_data / "consent-ihe-pcf" / "Consent-ex-consent-basic-treat.json").read_bytes()
     again = raw.decode().replace("\n", "\r\n").encode(encoding)
     assert read_original(again, KNOWN, NOW_MS) == read_original(raw, KNOWN, NOW_MS)
@@ -48,14 +48,14 @@ def test_the_examples_read_the_same_in_every_encoding(test_data: Path, encoding:
         ('"code": "TREAT"', '"code": "HRESCH", "c\\u006fde": "TREAT"', "duplicate key 'code'"),
     ],
 )
-def test_repeated_members_are_refused(before: str, after: str, told: str) -> None:
+def test_duplicate_json_keys_are_rejected(before: str, after: str, told: str) -> None:
     text = json.dumps(consent())
     assert before in text
     with pytest.raises(ConsentRefused, match=told):
         read_original(text.replace(before, after, 1).encode(), KNOWN, NOW_MS)
 
 
-def test_codes_in_other_letters_are_read_and_told() -> None:
+def test_codes_in_the_wrong_case_are_accepted_with_a_note() -> None:
     made = consent(actor=[recipient("Practitioner/ex-practitioner")])
     plain = read_original(json.dumps(made).encode(), KNOWN, NOW_MS)
     text = json.dumps(made)
@@ -71,7 +71,7 @@ def test_codes_in_other_letters_are_read_and_told() -> None:
     assert any("'treat' was read as TREAT" in note for note in draft.notes)
 
 
-def test_what_is_empty_and_limits_nothing_is_left_out_and_told() -> None:
+def test_a_harmless_empty_element_is_dropped_with_a_note() -> None:
     made = {
         **consent(provision=[], extension=None),
         "text": None,
@@ -98,7 +98,9 @@ LIMITS = ("actor", "class", "code", "data", "dataPeriod", "period", "securityLab
     st.sampled_from([None, "", " ", [], {}, [{}], [None], {"x": None}]),
     st.booleans(),
 )
-def test_what_is_empty_and_might_limit_is_refused(name: str, empty: object, is_below: bool) -> None:
+def test_an_empty_element_that_could_restrict_a_rule_is_rejected(
+    name: str, empty: object, is_below: bool
+) -> None:
     made = consent(provision=[{"type": "permit", name: empty}]) if is_below else consent(**{name: empty})
     with pytest.raises(ConsentRefused) as refused:
         read_original(json.dumps(made).encode(), KNOWN, NOW_MS)
@@ -108,19 +110,19 @@ def test_what_is_empty_and_might_limit_is_refused(name: str, empty: object, is_b
 @given(
     st.binary(max_size=200) | st.text(max_size=60).map(lambda text: json.dumps({"provision": text}).encode())
 )
-def test_whatever_comes_is_refused_by_name(raw: bytes) -> None:
+def test_arbitrary_bytes_raise_consent_refused(raw: bytes) -> None:
     with pytest.raises(ConsentRefused):
         read_original(raw, KNOWN, NOW_MS)
 
 
-def test_what_is_no_object_is_refused() -> None:
+def test_json_that_is_not_an_object_is_rejected() -> None:
     for raw in (b"[]", b"1", b"", b"[" * 100_000, json.dumps(coding("a", "b")).encode()):
         with pytest.raises(ConsentRefused):
             read_original(raw, KNOWN, NOW_MS)
     assert consent_from_json(b'{"resourceType": "Consent"}') == {"resourceType": "Consent"}
 
 
-def test_what_the_standard_does_not_know_and_nobody_needs_is_told() -> None:
+def test_an_unknown_meta_element_is_accepted_with_a_note() -> None:
     made = {**consent(), "meta": {"versionId": "1", "source_system": "x"}}
     (note,) = read_original(json.dumps(made).encode(), KNOWN, NOW_MS).notes
     assert "source_system" in note

@@ -63,9 +63,7 @@ def matches(bundle: dict[str, Any]) -> list[dict[str, Any]]:
     return [one["resource"] for one in bundle["entry"] if one["search"]["mode"] == "match"]
 
 
-async def test_a_proposal_waits_for_the_patient_whose_wallet_grants_it(
-    endpoint: Endpoint, tmp_path: Path
-) -> None:
+async def test_a_proposal_is_pending_until_the_patient_grants_it(endpoint: Endpoint, tmp_path: Path) -> None:
     care, patient = endpoint.care, endpoint.care.petra.identity.hex()
     notes = await care.import_notes(1)
     made = await endpoint.ask("POST", "Consent", 201, **posted(proposal(endpoint)))
@@ -88,7 +86,7 @@ async def test_a_proposal_waits_for_the_patient_whose_wallet_grants_it(
     assert await endpoint.ask("GET", f"Consent/{held['id']}") == held
 
 
-async def test_what_the_ledger_cannot_hold_is_refused_before_anybody_signs(endpoint: Endpoint) -> None:
+async def test_an_unrepresentable_proposal_is_rejected_before_signing(endpoint: Endpoint) -> None:
     for change in (
         {"status": "rejected"},
         {"patient": {"reference": "Patient/7"}},
@@ -103,7 +101,7 @@ async def test_what_the_ledger_cannot_hold_is_refused_before_anybody_signs(endpo
     assert told["issue"][0]["details"]["coding"][0]["code"] == "gateway.drafts_full"
 
 
-async def test_only_what_lets_the_asker_read_is_shown(endpoint: Endpoint) -> None:
+async def test_only_consents_that_permit_the_requester_are_shown(endpoint: Endpoint) -> None:
     care, patient = endpoint.care, endpoint.care.petra.identity.hex()
     end_ms = later(care)
     await consent.grant(care.patient, care.west.identity, ["TREAT"], not_after_ms=end_ms)
@@ -126,7 +124,7 @@ async def test_only_what_lets_the_asker_read_is_shown(endpoint: Endpoint) -> Non
     assert len(matches(await endpoint.ask("GET", f"Consent?patient={patient}", token="petra"))) == 4
 
 
-async def test_the_accounting_is_for_the_patient_and_for_auditors(endpoint: Endpoint) -> None:
+async def test_only_the_patient_and_auditors_can_read_the_accounting(endpoint: Endpoint) -> None:
     care, patient = endpoint.care, endpoint.care.petra.identity.hex()
     notes = await care.import_notes(1)
     denied = await endpoint.ask("GET", f"AuditEvent?patient={patient}", 403)
@@ -161,7 +159,7 @@ async def test_the_accounting_is_for_the_patient_and_for_auditors(endpoint: Endp
     await endpoint.ask("GET", f"AuditEvent/{second['id']}", token="petra")
 
 
-async def test_two_persons_break_the_glass_and_a_header_says_so(endpoint: Endpoint) -> None:
+async def test_break_glass_needs_two_signers_and_the_purpose_header(endpoint: Endpoint) -> None:
     care, patient = endpoint.care, endpoint.care.petra.identity
     notes = await care.import_notes(1)
     given = [
@@ -183,7 +181,7 @@ async def test_two_persons_break_the_glass_and_a_header_says_so(endpoint: Endpoi
     await endpoint.ask("GET", f"Consent?patient={patient.hex()}", headers={"Purpose-Of-Use": "BTG"})
 
 
-async def test_a_token_for_one_patient_opens_nothing_of_another(endpoint: Endpoint) -> None:
+async def test_a_single_patient_token_cannot_access_another_patient(endpoint: Endpoint) -> None:
     endpoint.askers["dora"] = replace(endpoint.askers["dora"], patient=bytes(16))
     patient = endpoint.care.petra.identity.hex()
     for method, path, given in (
@@ -195,7 +193,7 @@ async def test_a_token_for_one_patient_opens_nothing_of_another(endpoint: Endpoi
         await endpoint.ask(method, path, 403, **given)
 
 
-async def test_a_parameter_that_is_not_known_is_named(endpoint: Endpoint) -> None:
+async def test_the_error_names_an_unknown_parameter(endpoint: Endpoint) -> None:
     path = f"Consent?patient={endpoint.care.petra.identity.hex()}&colour=blue"
     told = await endpoint.ask("GET", path, 400)
     assert "colour" in told["issue"][0]["details"]["text"]

@@ -47,7 +47,7 @@ class One:
 
 
 @pytest.mark.parametrize("purpose", ["TREAT", "BTG"])
-async def test_hidden_records_change_no_byte(database, purpose: str) -> None:
+async def test_hidden_records_do_not_change_any_byte_of_a_response(database, purpose: str) -> None:
     async with network() as care:
         await care.import_notes(3)
         await consent.grant(

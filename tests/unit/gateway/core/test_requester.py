@@ -27,14 +27,14 @@ from tests.unit.gateway.endpoints import TOKEN, FakeAskers
         "Bearer " + "a" * (TOKEN_CHARS_MAX + 1),
     ],
 )
-async def test_whoever_has_no_token_logs_in_again(header):
+async def test_a_request_without_a_valid_token_is_unauthorised(header):
     askers = DevAuthenticator(FakeAskers().one, TOKEN)
     with pytest.raises(Refused) as refused:
         await authenticate_request(SimpleNamespace(headers={"Authorization": header}), askers)
     assert refused.value.code == "gateway.unauthorised"
 
 
-def test_a_request_states_a_purpose_of_its_application_or_an_emergency():
+def test_a_request_may_state_only_a_registered_or_emergency_purpose():
     asker = replace(FakeAskers().one, purposes=("TREAT", "HPAYMT"))
     for stated, purpose in ((None, "TREAT"), ("HPAYMT", "HPAYMT"), (" BTG ", "BTG")):
         assert for_purpose(asker, stated).purpose == purpose

@@ -34,7 +34,7 @@ async def complete_gateway(database, tmp_path, tokens, applications=None):
     with (
         mock.patch.object(TokenAskers, "asker", resolve),
         mock.patch.object(server, "application", lambda *a, **k: built.append(build(*a, **k)) or built[0]),
-        mock.patch.object(server, "BEGINNING_S", 0),
+        mock.patch.object(server, "SYNC_WAIT_S", 0),
         # The network in memory has no event stream.
         mock.patch.object(server.RevocationWatcher, "run", idle),
         mock.patch.object(server.Subscriptions, "run", idle),
@@ -50,7 +50,14 @@ async def complete_gateway(database, tmp_path, tokens, applications=None):
                 plugins.staff_actions(),
                 applications=applications or plugins.routes(),
             )
-            arguments = (GatewaySection(), context, Hospital(database), smart.askers, smart.standing, smart)
+            arguments = (
+                GatewaySection(),
+                context,
+                Hospital(database),
+                smart.askers,
+                smart.subscriber_access,
+                smart,
+            )
             group.create_task(server.serve(*arguments, lambda _: listener, stop, listening.set))
             await listening.wait()
             async with TestClient(TestServer(built[0])) as http:

@@ -79,7 +79,7 @@ async def test_every_route_passes_the_gate(database, tmp_path):
         assert bypasses == []
 
 
-async def test_a_role_without_a_licence_opens_no_chart_route(database, tmp_path):
+async def test_staff_with_a_role_but_no_licence_cannot_use_any_chart_route(database, tmp_path):
     tokens = {}
     async with complete_gateway(database, tmp_path, tokens) as (app, http, care):
         clerk = wallet_of("lee")

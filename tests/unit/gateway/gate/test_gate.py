@@ -99,7 +99,7 @@ async def deny(care, who, from_ms=0):
     await care.tick()
 
 
-async def test_a_denial_and_an_erasure_withhold_what_a_cache_still_has(care):
+async def test_denials_and_erasures_withhold_records_that_are_still_cached(care):
     patient, evicted = care.petra.identity, []
     record = Disclosure("Observation", patient, (await care.import_notes(1)).records[0])
     queued, log = Disclosure("Observation", patient, b"q" * 16), Disclosure("AuditEvent", patient)
@@ -134,7 +134,7 @@ async def test_concurrent_requests_share_the_lookup_of_their_requester(care):
     assert counts[0] == counts[1] > 0
 
 
-async def test_a_denial_that_begins_later_needs_no_event(care):
+async def test_a_denial_with_a_later_start_takes_effect_without_an_event(care):
     patient, lee = care.petra.identity, FhirRequester(care.session(wallet_of("lee")))
     await deny(care, lee.session.identity, care.node.clock.now_ms() + 30 * FRESH_MS)
     gate = Gate(LedgerLimits(care.north))
@@ -168,7 +168,7 @@ def gate_with_roles(care, database):
     return Gate(limits, has_had_role=partial(database.query_grouped, roles.has_had_role)), roles, limits, lee
 
 
-async def test_a_role_ends_the_access_of_a_person_without_a_licence(care, database):
+async def test_assigning_a_role_ends_chart_access_for_a_person_without_a_licence(care, database):
     gate, roles, _, lee = gate_with_roles(care, database)
     notification = [Disclosure("Observation", care.petra.identity)]
     await care.tick()
@@ -200,7 +200,7 @@ async def test_a_role_needs_a_licence_that_is_still_valid(care, database, ending
     assert await gate.lacks_licence(lee)
 
 
-async def test_a_licence_that_was_never_checked_opens_nothing_without_the_node(care, database, monkeypatch):
+async def test_an_unchecked_licence_grants_no_access_while_the_node_is_down(care, database, monkeypatch):
     gate, roles, _, lee = gate_with_roles(care, database)
     roles.assign(lee.session.identity, ["prescription.prescriber"])
 

@@ -7,7 +7,7 @@ import pytest
 from aiohttp.test_utils import TestServer
 
 from consilium.gateway.app.server import routes_of
-from consilium.gateway.bulk.match.network_match import nobody
+from consilium.gateway.bulk.match.network_match import no_institutions
 from consilium.gateway.bulk.routes import matching
 from consilium.gateway.bulk.routes.dependencies import RouteDependencies
 from consilium.gateway.charts import records
@@ -36,10 +36,10 @@ async def desk(tmp_path):
         )
         writer = ResourceWriter(ids, TargetFinder(ids, journal, ()), is_shared=False)
         exchange = ExchangeProfiles(ids, writer, gate, ())
-        dependencies = RouteDependencies(tokens, writes.charts, writes.clock_ms, known=journal)
+        dependencies = RouteDependencies(tokens, writes.charts, writes.clock_ms, known_patients=journal)
         parts = (
             exchange.routes(tokens),
-            matching.routes(dependencies, nobody, exchange.directory.describe),
+            matching.routes(dependencies, no_institutions, exchange.directory.describe),
             routes.routes(tokens, ids, exchange.writer),
         )
         app = application(routes_of(tokens, writes.charts, mock.AsyncMock(), *parts), gate=gate)
@@ -48,7 +48,7 @@ async def desk(tmp_path):
         async def read_as_institution(requester, patient, wanted):
             return await read_as_author(replace(requester, session=north), patient, wanted)
 
-        with mock.patch.object(records, "_own", read_as_institution):
+        with mock.patch.object(records, "_read_own", read_as_institution):
             async with TestServer(app) as server:
                 desk.log_in("source")
                 yield replace(desk, endpoint=replace(desk.endpoint, url=str(server.make_url("/fhir"))))

@@ -41,7 +41,7 @@ async def test_the_backfill_resumes_after_an_outage_and_makes_patients_findable(
     ):
         await task.run()
     await task.run()
-    with mock.patch.object(chart_records, "_own", wraps=chart_records._own) as reads:
+    with mock.patch.object(chart_records, "_read_own", wraps=chart_records._read_own) as reads:
         found = await desk.search("Patient?given=Nora")
     assert {one["name"][0]["family"] for one in found} == {"Udall", "Voss"}
     assert [len(call.args[2]) for call in reads.call_args_list] == [1, 1]
@@ -54,7 +54,7 @@ async def test_an_unreadable_patient_is_left_for_the_next_start(desk, journal):
     assert len(journal.unindexed(b"", 9)) == 2
 
 
-async def test_an_erasure_removes_a_patient_from_the_index_for_good(desk, journal):
+async def test_an_erasure_permanently_removes_a_patient_from_the_index(desk, journal):
     database, (account, other) = journal.database, journal.unindexed(b"", 9)
     await backfill.IndexBackfill(journal, desk.care.north).run()
     database.erase(account, [SCHEMA])

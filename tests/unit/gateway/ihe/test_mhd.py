@@ -201,7 +201,7 @@ async def test_a_replacement_supersedes_the_earlier_document(desk, has_update):
         await desk.record()
 
 
-async def test_a_submission_can_bring_its_patient_and_a_folder(desk):
+async def test_a_submission_can_include_its_patient_and_a_folder(desk):
     patient = uuid.UUID(int=1, version=4).urn
     entries = submission(subject=patient)
     folder = {**entries[0]["resource"], "code": concept("folder"), "identifier": [{"value": "f1"}]}
@@ -258,7 +258,7 @@ async def test_submissions_from_one_template_keep_their_own_documents(desk, form
     assert retrieved == {"1": b"1", "2": b"2"}
 
 
-async def test_submissions_from_one_template_can_bring_different_patients(desk):
+async def test_submissions_from_one_template_can_include_different_patients(desk):
     patient, accounts = uuid.UUID(int=1, version=4).urn, []
     for given, number in (("Nora", "81221"), ("Nina", "81222"), ("Nina", "81222")):
         twin = {**person("x", number), "name": [{"family": "Udall", "given": [given]}]}

@@ -81,7 +81,7 @@ async def people(desk):
 
 async def test_every_pdqm_and_us_core_parameter_finds_a_patient(desk, people, fhir_validator):
     nora, ben = people
-    with mock.patch.object(chart_records, "_own", wraps=chart_records._own) as reads:
+    with mock.patch.object(chart_records, "_read_own", wraps=chart_records._read_own) as reads:
         for query in (
             *(f"identifier={RED}|R-94", "identifier=r-94", f"identifier={RED}|R-94&identifier={MRN}|81221"),
             *("active=true", "family=garcia udall", "family:exact=García Udall", "given=Jo", "name=nora"),
@@ -157,7 +157,7 @@ async def test_another_institutions_identifier_comes_only_from_an_opened_chart(d
         assert await pix(desk, query) == {"B-7"}
 
 
-async def test_a_feed_adds_revises_and_reports_a_merge(desk):
+async def test_the_identity_feed_adds_and_updates_patients_and_holds_a_merge_for_review(desk):
     alissa = {
         **BEN,
         "identifier": [{"system": RED, "value": "R-1"}],
@@ -191,7 +191,7 @@ async def test_a_shared_identifier_is_not_cross_referenced(desk):
     assert issue(await desk.endpoint.get(f"{PIX}{RED}|R-94", 409))[1] == "multiple-matches"
 
 
-async def test_a_match_returns_the_demographics_of_an_own_patient(desk, people, fhir_validator):
+async def test_match_returns_the_demographics_of_the_institutions_own_patient(desk, people, fhir_validator):
     asked = {name: NORA[name] for name in ("resourceType", "identifier", "birthDate")}
     _, bundle = await desk.send("POST", "Patient/$match?count=5", asked, 200)
     assert (bundle["entry"][0]["resource"]["name"], bundle["entry"][0]["search"]["score"]) == (
@@ -259,7 +259,7 @@ async def test_a_cached_chart_does_not_reveal_a_patient_who_is_now_hidden(desk, 
 
 
 @pytest.mark.parametrize("query", ["Patient?", f"Observation?patient.identifier={MRN}|81221,{MRN}|70115&"])
-async def test_pages_across_patients_repeat_and_skip_nothing(desk, people, query):
+async def test_paging_across_patients_neither_repeats_nor_skips_results(desk, people, query):
     desk.log_in("source")
     await desk.send("POST", "Observation", pulse(f"Patient/{people[1]}"), 201)
     await desk.record()
@@ -270,7 +270,9 @@ async def test_pages_across_patients_repeat_and_skip_nothing(desk, people, query
 
 
 @pytest.mark.parametrize("status", [400, 429])
-async def test_a_limit_does_not_fail_a_search_of_open_charts(desk, people, monkeypatch, status):
+async def test_a_search_that_reaches_a_limit_returns_the_open_charts_with_a_warning(
+    desk, people, monkeypatch, status
+):
     if status == 400:
         monkeypatch.setattr(directory, "CANDIDATES_MAX", 0)
     else:
@@ -316,7 +318,7 @@ async def test_a_person_cannot_enumerate_patients(desk):
 
 
 async def test_a_patient_resource_that_does_not_open_is_not_reported_as_absent(desk, people):
-    with mock.patch.object(chart_records, "_own", mock.AsyncMock(return_value=[])):
+    with mock.patch.object(chart_records, "_read_own", mock.AsyncMock(return_value=[])):
         bundle = await desk.endpoint.get("Patient?given=Nora")
         assert bundle["entry"][0]["resource"]["issue"][0]["code"] == "incomplete"
         await desk.endpoint.get(f"{PIX}{RED}|R-94", 503)

@@ -34,7 +34,7 @@ class FakeRoad:
                 self._change(one)
         return AcceptedBatch(delivery.key, tuple(None for _ in delivery.changes))
 
-    async def standing(self, key: bytes) -> AcceptedBatch | None:
+    async def status(self, key: bytes) -> AcceptedBatch | None:
         return AcceptedBatch(key, ()) if key in self.deliveries else None
 
     async def find(self, record: bytes) -> None:

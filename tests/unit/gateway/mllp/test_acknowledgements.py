@@ -38,7 +38,7 @@ def parts(answer: str) -> hl7.Message:
     return hl7.parse(answer[1:-2])
 
 
-async def test_accepted(desk):
+async def test_an_accepted_message_gets_aa_with_sender_and_receiver_swapped(desk):
     answer = parts(await desk.answer(result()))
     assert str(answer.segment("MSA")) == "MSA|AA|1"
     assert [str(answer.segment("MSH")[number]) for number in (3, 4, 5, 6)] == ["EHR", "KH", "LAB", "KH"]
@@ -58,7 +58,7 @@ async def test_accepted(desk):
         ({18: "8859/77"}, "AE", "MSH^1^18|102^"),
     ],
 )
-async def test_what_the_header_says_wrong(desk, said, code, place):
+async def test_an_invalid_header_is_rejected_with_the_field_location(desk, said, code, place):
     answer = await desk.answer(with_header(said))
     assert f"MSA|{code}|" in answer
     assert f"ERR||{place}" in answer
@@ -77,7 +77,7 @@ async def test_what_the_header_says_wrong(desk, said, code, place):
         (f"PID|1||{SECRET}\r", "MSH^1^"),
     ],
 )
-async def test_what_a_message_lacks(desk, text, place):
+async def test_missing_content_is_rejected_with_its_location(desk, text, place):
     answer = await desk.answer(text)
     assert "MSA|AE|" in answer or "MSA|AR|" in answer
     assert f"ERR||{place}" in answer
@@ -116,7 +116,7 @@ MODES = [
 
 
 @pytest.mark.parametrize("reads_both", [False, True])
-async def test_both_acknowledgement_modes(database, reads_both):
+async def test_original_and_enhanced_modes_get_the_requested_acknowledgements(database, reads_both):
     desk = Desk(database, senders=BOTH) if reads_both else Desk(database)
     for accept, application, *answers in MODES:
         expected = answers if reads_both else [answer.replace("CA AA", "CA") for answer in answers]
@@ -130,7 +130,7 @@ async def test_both_acknowledgement_modes(database, reads_both):
         assert found == expected, mode
 
 
-async def test_the_application_acknowledgement_is_a_message_of_its_own(database):
+async def test_the_application_acknowledgement_is_a_separate_message(database):
     desk = Desk(database, senders=BOTH)
     first, second, _ = (await desk.answer(with_header({15: "AL", 16: "AL"}))).split("\x1c\r")
     accept, application = (one.split("\r")[0].split("|") for one in (first, second))
@@ -145,7 +145,7 @@ async def test_a_profile_can_accept_billing_messages(database):
     assert desk.road.one("Observation")
 
 
-async def test_another_message_type_is_acknowledged_once_it_is_held(database, monkeypatch):
+async def test_an_unsupported_message_type_is_acknowledged_once_it_is_held(database, monkeypatch):
     desk = Desk(database, senders=HOLD)
     text = with_header({9: "QRY^A19"})
     monkeypatch.setattr(store, "OPEN_ITEMS_MAX", 0)
@@ -176,7 +176,7 @@ async def test_every_message_is_audited_without_its_content(database):
     desk = Desk(database, audit=trail, senders=HOLD)
     for text in (result(), with_header({9: "QRY^A19"}), with_header({11: "T"})):
         await desk.taking.answer(Frame(text.encode(), host="192.0.2.7"))
-    await asyncio.gather(*trail._storing)
+    await asyncio.gather(*trail._store_tasks)
     events = [json.loads(one[one.index(b"{") :]) for one in trail.outbox.oldest(9).values()]
     assert sorted((one["outcomeDesc"], one["outcome"]) for one in events) == [
         ("MLLP ORU^R01 accepted", "0"),
@@ -186,19 +186,19 @@ async def test_every_message_is_audited_without_its_content(database):
     assert events[0]["agent"] == [{"requestor": True, "name": "LAB|KH", "network": {"address": "192.0.2.7"}}]
 
 
-async def test_an_older_version_has_the_error_in_one_field(desk):
+async def test_older_hl7_versions_get_the_error_in_a_single_field(desk):
     answer = await desk.answer(with_header({12: "2.3", 18: "EBCDIC"}))
     assert "ERR|MSH^1^18^102&Data type error&HL70357\r" in answer
 
 
-async def test_separators_of_the_senders_own(desk):
+async def test_the_acknowledgement_uses_the_senders_separators(desk):
     text = result().replace("|", "#").replace("^", "!")
     answer = await desk.answer(text)
     assert "\rMSA#AA#1\r" in answer
     assert "ACK!R01!ACK" in answer
 
 
-async def test_the_same_again_is_recorded_once_and_answered_alike(desk):
+async def test_a_resent_message_is_recorded_once_and_gets_the_same_acknowledgement(desk):
     again = result().replace("20240502080000", "20240502081500")
     await desk.send(result(), result(), again)
     assert len(desk.road.deliveries) == 1
@@ -208,7 +208,7 @@ async def test_the_same_again_is_recorded_once_and_answered_alike(desk):
     assert desk.road.one("Observation")["valueQuantity"]["value"] == 7.1
 
 
-async def test_no_room_is_no_fault_of_the_message(desk):
+async def test_a_full_queue_returns_ar_so_that_the_sender_can_retry(desk):
     desk.road.refusal = Refused("receiving.full", "/srv/consilium has 0 bytes")
     answer = await desk.answer(result())
     assert "MSA|AR|1\rERR||MSH^1^|207^" in answer
@@ -218,11 +218,11 @@ async def test_no_room_is_no_fault_of_the_message(desk):
     assert desk.road.one("Observation")
 
 
-async def test_answers_are_not_answered(desk):
+async def test_acknowledgements_are_not_acknowledged(desk):
     assert await desk.answer(with_header({9: "ACK^R01^ACK"})) == ""
 
 
-async def test_a_batch(desk):
+async def test_a_batch_is_acknowledged_per_message_and_a_wrong_count_rejects_it(desk):
     two = result("1.5") + result("2.5", number=2)
     whole = f"FHS|^~\\&\rBHS|^~\\&\r{two}BTS|2\rFTS|1\r"
     answered = hl7.parse_batch((await desk.answer(whole))[1:-2])
@@ -234,7 +234,7 @@ async def test_a_batch(desk):
     assert (await desk.answer(two)).count("\x0bMSH") == 2
 
 
-async def test_a_message_that_breaks_off(desk):
+async def test_a_truncated_message_gets_ae(desk):
     answer = await desk.taking.answer(Frame(result()[:90].encode(), is_cut=True))
     assert b"MSA|AE|1\rERR||MSH^1^|102^" in answer
 
@@ -248,13 +248,13 @@ async def test_a_message_that_breaks_off(desk):
         ("gb18030", "GB 18030-2000"),
     ],
 )
-async def test_character_sets(desk, encoding, named):
+async def test_messages_in_each_supported_character_set_are_decoded(desk, encoding, named):
     text = message("ADT^A31", person={3: PERSON[3], 5: "Müller^J"}, charset=named)
     await desk.send(text.encode(encoding, "replace"))
     assert desk.road.one("Patient")["name"][0]["family"] == "Müller"
 
 
-async def test_an_oversized_message_is_told_its_limit(desk):
+async def test_the_acknowledgement_of_an_oversized_message_states_the_limit(desk):
     answer = await desk.answer(message("ORU^R01", "OBR|1||F1|x", "OBX|1|ST|x||a||" + "|N" + "~N" * 100))
     assert "MSA|AE|" in answer
     assert "exceeds a limit, because the field has more than 100 repetitions." in answer

@@ -14,7 +14,7 @@ def originals(desk) -> list[bytes]:
     return [base64.b64decode(one["content"][0]["attachment"]["data"]) for one in desk.road.all("message")]
 
 
-async def test_a_result_and_its_correction(desk):
+async def test_a_corrected_result_replaces_the_original(desk):
     await desk.send(result("13.20"), result("31.20", number=2).replace("|||F", "|||C"))
     one = desk.road.one("Observation")
     assert one["valueQuantity"]["value"] == 31.2
@@ -26,13 +26,13 @@ async def test_a_result_and_its_correction(desk):
 
 
 @pytest.mark.parametrize("status", ["W", "D"])
-async def test_a_result_that_is_taken_back(desk, status):
+async def test_a_retracted_result_is_withdrawn_with_its_original_message(desk, status):
     await desk.send(result(), result(number=2).replace("|||F", f"|||{status}"))
     assert desk.road.all("Observation") == originals(desk) == []
     assert len(desk.road.errors) == 2  # The pipeline withdraws the report, which has lost its only result.
 
 
-async def test_what_was_taken_back_can_be_said_again(desk):
+async def test_a_retracted_result_can_be_sent_again(desk):
     latex = segment("AL1", {1: "2", 2: "EA", 3: "111088007^Latex^SCT"})
     wrong = result().replace("|||F", "|||W")
     for number in range(1, 13, 4):
@@ -44,7 +44,7 @@ async def test_what_was_taken_back_can_be_said_again(desk):
         assert desk.road.all("Observation") == []
 
 
-async def test_what_was_taken_back_by_who_was_killed_can_be_said_again(desk, monkeypatch):
+async def test_a_result_can_be_sent_again_after_a_crash_during_its_retraction(desk, monkeypatch):
     wrong = result(number=2).replace("|||F", "|||W")
     await desk.send(result())
     with monkeypatch.context() as killed:
@@ -55,7 +55,7 @@ async def test_what_was_taken_back_by_who_was_killed_can_be_said_again(desk, mon
     assert desk.road.one("Observation")
 
 
-async def test_results_that_come_one_by_one(desk):
+async def test_results_sent_separately_accumulate_and_are_retracted_separately(desk):
     more = result("4.5", number=2).replace("718-7^Hemoglobin", "789-8^Erythrocytes")
     await desk.send(result(), more)
     assert len(desk.road.all("Observation")) == 2
@@ -69,12 +69,12 @@ async def test_results_that_come_one_by_one(desk):
     assert not [one for one in originals(desk) if b"789-8" in one]
 
 
-async def test_a_laboratory_that_counts_from_one_each_day(desk):
+async def test_an_order_number_reused_on_another_day_creates_a_new_result(desk):
     await desk.send(result("13.2"), result("12.1", number=2).replace("202405020700", "202405030700"))
     assert sorted(one["valueQuantity"]["value"] for one in desk.road.all("Observation")) == [12.1, 13.2]
 
 
-async def test_a_stay_from_beginning_to_end(desk):
+async def test_the_encounter_status_follows_admission_discharge_and_cancellation(desk):
     await desk.send(admission("A01"))
     assert desk.road.one("Encounter")["status"] == "in-progress"
     await desk.send(admission("A08", number=2), admission("A03", number=3, ended="202405031200"))
@@ -87,7 +87,7 @@ async def test_a_stay_from_beginning_to_end(desk):
     assert len(originals(desk)) == 1
 
 
-async def test_a_wrong_allergy_does_not_live_on(desk):
+async def test_a_retracted_allergy_does_not_remain_in_any_record(desk):
     latex = segment("AL1", {1: "2", 2: "EA", 3: "111088007^Latex^SCT"})
     await desk.send(admission("A01", latex))
     assert len(desk.road.all("AllergyIntolerance")) == 2
@@ -103,7 +103,7 @@ async def test_a_wrong_allergy_does_not_live_on(desk):
     assert not [one for one in originals(desk) if b"Penicillin" in one]
 
 
-async def test_diagnoses_are_those_of_a_visit(desk):
+async def test_diagnoses_belong_to_their_visit_and_are_deleted_with_it(desk):
     await desk.send(
         admission("A01"), admission("A01", number=2).replace("V-1", "V-2").replace("I10^E", "J45^E")
     )
@@ -115,7 +115,7 @@ async def test_diagnoses_are_those_of_a_visit(desk):
 @pytest.mark.parametrize(
     ("event", "txa"), [("T11", {12: "D-1"}), ("T03", {12: "D-1", 19: "CA"}), ("T09", {12: "D-2", 13: "D-1"})]
 )
-async def test_a_letter_that_is_taken_back(desk, event, txa):
+async def test_a_cancelled_document_is_withdrawn_with_its_original_message(desk, event, txa):
     text = segment("OBX", {1: "1", 2: "TX", 3: "18842-5^Letter^LN", 5: "Went home well.", 11: "F"})
     await desk.send(letter(text))
     assert desk.road.one("DocumentReference")["status"] == "current"
@@ -124,7 +124,7 @@ async def test_a_letter_that_is_taken_back(desk, event, txa):
     assert not [one for one in originals(desk) if b"Went home" in one]
 
 
-async def test_who_a_patient_is_an_admission_says_last(desk):
+async def test_adt_messages_are_authoritative_for_demographics(desk):
     short = {3: PERSON[3], 5: "Muller^J"}
     await desk.send(message("ORU^R01", person=short))
     assert desk.road.one("Patient")["name"][0]["given"] == ["J"]
@@ -132,7 +132,7 @@ async def test_who_a_patient_is_an_admission_says_last(desk):
     assert desk.road.one("Patient")["name"][0]["given"] == ["Jürgen"]
 
 
-async def test_a_number_that_is_somebody_elses(desk):
+async def test_another_persons_record_number_is_held_as_an_identity_conflict(desk):
     await desk.send(admission("A01"))
     other = {3: PERSON[3], 5: "Schmidt^Anna", 7: "19900101", 8: "F"}
     answer = await desk.answer(message("ORU^R01", person=other, number=2))
@@ -141,14 +141,14 @@ async def test_a_number_that_is_somebody_elses(desk):
     assert "Schmidt" not in answer
 
 
-async def test_linked_patients_are_told_too(desk):
+async def test_a_patient_link_is_reported_and_changes_no_chart(desk):
     second = segment("PID", {1: "2", 3: "4712^^^KH&1.2.276.0.99999.1&ISO^MR", 5: "Muller^J"})
     await desk.send(message("ADT^A24^ADT_A24", second))
     assert [one.says for one in desk.claims] == ["one"]
     assert not desk.road.deliveries
 
 
-async def test_a_merge_is_told_and_changes_no_chart(desk):
+async def test_a_merge_is_reported_and_changes_no_chart(desk):
     await desk.send(
         admission("A01"), message("ADT^A40^ADT_A39", "MRG|4712^^^KH&1.2.276.0.99999.1&ISO^MR", number=2)
     )
@@ -170,6 +170,6 @@ async def test_a_merge_is_reported_if_the_database_fails_after_accepting_it(desk
     assert len(desk.claims) == 1
 
 
-async def test_a_message_of_others(desk, test_data):
+async def test_a_third_party_sample_message_is_imported(desk, test_data):
     await desk.send((test_data / "fhir-cases/14-hl7v2.hl7").read_bytes())
     assert desk.road.one("Observation")["valueQuantity"]["value"] == 72

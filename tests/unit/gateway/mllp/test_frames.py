@@ -15,7 +15,7 @@ ONE, TWO = b"MSH|^~\\&|A\rPID|1\r", b"MSH|^~\\&|B\nNTE|1||a\x0bb\n"
 
 
 @given(cuts=st.lists(st.integers(0, 80)), between=st.sampled_from([b"\r", b"\n", b"\r\n", b"", b" noise "]))
-def test_any_packets(cuts, between):
+def test_frames_are_parsed_regardless_of_packet_boundaries(cuts, between):
     stream = b"x\x0b" + ONE + b"\x1c" + between + b"\x0b" + TWO + b"\x1c\r"
     places = [0, *sorted(cuts), len(stream)]
     reader = FrameParser()
@@ -24,19 +24,19 @@ def test_any_packets(cuts, between):
     assert not reader.is_waiting
 
 
-def test_a_message_that_begins_before_the_last_one_ended():
+def test_a_frame_is_marked_as_cut_if_the_next_one_starts_before_it_ends():
     assert [*FrameParser().feed(b"\x0bMSH|1\r\x0bMSH|2\r\x1c\r")] == [
         Frame(b"MSH|1\r", is_cut=True),
         Frame(b"MSH|2\r"),
     ]
 
 
-def test_limits(monkeypatch):
+def test_oversized_frames_and_too_many_stray_bytes_are_rejected(monkeypatch):
     monkeypatch.setattr(frames, "MESSAGE_BYTES_MAX", 100)
     reader = FrameParser()
     with pytest.raises(Refused, match=r"mllp\.too_large"):
         [*reader.feed(b"\x0bMSH|" + bytes(100))]
-    assert reader.begun.startswith(b"MSH|")
+    assert reader.partial_frame.startswith(b"MSH|")
     reader = FrameParser()
     assert [*reader.feed(b"\r\n" * 100_000)] == []
     assert not reader.is_waiting

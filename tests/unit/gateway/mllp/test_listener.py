@@ -34,7 +34,7 @@ async def answers(reader: asyncio.StreamReader, count: int) -> list[bytes]:
     return [(await reader.readuntil(b"\x1c\r")).split(b"\r")[1] for _ in range(count)]
 
 
-async def test_a_client_of_others(desk, listener):
+async def test_third_party_mllp_clients_can_send_messages(desk, listener):
     def send() -> list[str]:
         with MLLPClient("127.0.0.1", listener.port) as client:
             return [client.send_message(result(str(one), number=one)).decode() for one in range(1, 4)]
@@ -58,7 +58,7 @@ async def test_many_messages_in_one_packet_keep_their_order(desk, listener):
     writer.close()
 
 
-async def test_a_message_that_never_ends(desk, listener, monkeypatch):
+async def test_an_unfinished_message_times_out_and_closes_the_connection(desk, listener, monkeypatch):
     monkeypatch.setattr(listening, "FRAME_TIMEOUT_S", 0.05)
     monkeypatch.setattr(listening, "LINGER_S", 0.05)
     reader, writer = await connect(listener)
@@ -69,7 +69,7 @@ async def test_a_message_that_never_ends(desk, listener, monkeypatch):
     assert not desk.road.deliveries
 
 
-async def test_a_message_that_is_too_large(listener, monkeypatch):
+async def test_an_oversized_message_gets_ae_and_closes_the_connection(listener, monkeypatch):
     monkeypatch.setattr(frames, "MESSAGE_BYTES_MAX", 100_000)
     monkeypatch.setattr(listening, "LARGE_BYTES", 1_000)
     reader, writer = await connect(listener)
@@ -79,7 +79,7 @@ async def test_a_message_that_is_too_large(listener, monkeypatch):
     writer.close()
 
 
-async def test_another_protocol(listener):
+async def test_a_connection_that_uses_another_protocol_is_closed(listener):
     reader, writer = await connect(listener)
     writer.write(b"GET / HTTP/1.1\r\n" * 10_000)
     with contextlib.suppress(ConnectionError):  # what was left unread is thrown away with the connection
@@ -87,7 +87,7 @@ async def test_another_protocol(listener):
     writer.close()
 
 
-async def test_a_newcomer_takes_the_place_of_the_most_silent(listener, monkeypatch):
+async def test_a_new_connection_replaces_the_longest_idle_one_at_the_limit(listener, monkeypatch):
     monkeypatch.setattr(listening, "CONNECTIONS_MAX", 2)
     first, second = await connect(listener), await connect(listener)
     first[1].write(b"\x0b" + result().encode() + b"\x1c\r")
@@ -101,7 +101,7 @@ async def test_a_newcomer_takes_the_place_of_the_most_silent(listener, monkeypat
         writer.close()
 
 
-async def test_who_may_send(desk):
+async def test_only_senders_in_the_allowed_networks_can_connect(desk):
     strict = Listener("127.0.0.1", 0, networks(["10.2.0.0/16"]), lambda: None, desk.taking.answer)
     reader, writer = await connect(strict)
     assert await reader.read() == b""

@@ -4,7 +4,7 @@ from consilium.ledger.errors import Refused
 from tests.unit.ingest.readers.hl7v2.messages import result
 
 
-async def test_no_message_overtakes_one_that_an_outage_has_rejected(desk, monkeypatch):
+async def test_an_outage_also_rejects_the_later_messages_of_a_frame_to_preserve_order(desk, monkeypatch):
     take, faults = desk.road.take, [None, Refused("database.locked")]
 
     async def fail_the_second(batch):

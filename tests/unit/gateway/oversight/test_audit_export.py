@@ -39,7 +39,7 @@ def export(request, tmp_path, monkeypatch):
     return tmp_path
 
 
-def test_a_summary_matches_its_state_entry(export):
+def test_an_export_of_an_emergency_summary_access_passes_verification(export):
     manifest = audit_export.verify(Folder(export), GENESIS)
     assert (manifest.entries, manifest.institution) == (1, SOUTH.id.hex())
 

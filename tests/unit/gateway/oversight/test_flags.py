@@ -37,7 +37,7 @@ def charts(count: int, days_ago: int = 0) -> list[Access]:
         (13, {31: 50}, [(13, None, 0)]),
     ],
 )
-def test_volume_compares_distinct_charts_with_the_median(today, earlier, expected) -> None:
+def test_the_volume_rule_compares_distinct_charts_with_the_readers_median(today, earlier, expected) -> None:
     history = [one for days_ago, count in earlier.items() for one in charts(count, days_ago)]
     found = flags_of([*history, *charts(today), *charts(today)])
     assert [(one.count, one.usual, one.baseline_days) for one in found] == expected
@@ -57,7 +57,9 @@ def test_volume_compares_distinct_charts_with_the_median(today, earlier, expecte
         ({"ended_ms": TODAY_MS + 100}, True),
     ],
 )
-def test_a_relationship_must_cover_the_reader_at_that_time(changes, is_flagged) -> None:
+def test_an_access_is_flagged_unless_a_relationship_covers_the_reader_at_that_time(
+    changes, is_flagged
+) -> None:
     fields = {"patient": bytes(16), "institution": HOSPITAL, "practitioners": None, "begun_ms": TODAY_MS}
     fields |= {"not_after": TODAY_MS + DAY_MS, "ended_ms": None, "witness": None}
     read = access(bases=["consent"])
@@ -73,7 +75,7 @@ def test_emergencies_guests_and_name_lookups_are_not_flagged() -> None:
     )
 
 
-def test_denials_count_within_one_day() -> None:
+def test_the_denials_rule_counts_each_day_separately() -> None:
     def denials(*days_ago: int) -> list[Access]:
         return [access(0, one, allowed=False, bases=["no-basis"]) for one in days_ago]
 

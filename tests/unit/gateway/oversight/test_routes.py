@@ -141,7 +141,7 @@ async def test_a_proposal_for_settings_shows_what_it_replaces():
         change = ChangeSettings(
             msgspec.structs.replace(settings.current(care.node.executor.store.state), review_ms=5)
         )
-        before = votes._replaced(change, care.node.executor.store.state, 0)
+        before = votes._replaced_fields(change, care.node.executor.store.state, 0)
         assert [one.name for one in before] == ["review_ms"]
         proposal, _ = await governance.propose(care.north, change)
         (found,) = await votes.ballots(care.north, await care.rpc.status(), [proposal])
@@ -186,7 +186,7 @@ async def test_each_kind_of_proposal_reaches_the_ledger(database):
         ("document:formulary:", "accepted"),
     ],
 )
-async def test_a_retried_vote_on_a_vanished_ballot_invents_no_outcome(database, ballot, outcome):
+async def test_a_retried_vote_on_a_removed_ballot_reports_no_outcome(database, ballot, outcome):
     async with network() as care:
         context = context_of(care, database)
         context.once = mock.AsyncMock()
@@ -194,7 +194,7 @@ async def test_a_retried_vote_on_a_vanished_ballot_invents_no_outcome(database, 
         assert await votes.cast_vote(context, request) == {"outcome": outcome}
 
 
-def test_long_content_is_shown_if_it_is_readable_or_voted_on():
+def test_long_bytes_are_shown_only_if_they_are_text_or_the_hex_limit_is_raised():
     class Content(msgspec.Struct):
         text: bytes = "Größe\n".encode() * 20
         ciphertext: bytes = bytes(range(100))

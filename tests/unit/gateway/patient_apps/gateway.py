@@ -187,7 +187,7 @@ class _Listener:
     def open(self):
         """Do nothing, because the socket is already listening."""
 
-    def heard(self, protocol):
+    def record_request(self, protocol):
         """Do nothing, because no test has idle connections."""
 
     async def close(self):
@@ -202,7 +202,7 @@ def _watcher_without_events(rpc, chain_id, charts):
     """Never evict a chart, so that the tests show that a cached chart does not outlive a revocation."""
     told = asyncio.Event()
     told.set()
-    return SimpleNamespace(told=told, run=_idle)
+    return SimpleNamespace(ready=told, run=_idle)
 
 
 async def add_records(care, chart):
@@ -242,7 +242,7 @@ async def running_gateway(database, folder):
             care.north, [care.rpc], f"{url}/fhir", mock.AsyncMock(), folder, {}
         )
         listening, stop = asyncio.Event(), asyncio.Event()
-        arguments = (GatewaySection(), context, hospital, smart.askers, smart.standing, smart)
+        arguments = (GatewaySection(), context, hospital, smart.askers, smart.subscriber_access, smart)
         group = await enter(asyncio.TaskGroup())
         group.create_task(server.serve(*arguments, partial(_Listener, bound), stop, listening.set))
         stack.callback(stop.set)

@@ -22,7 +22,7 @@ def test_a_covered_scope_is_offered_only_as_a_part_of_the_wider_one():
     assert (parts.count(LABORATORY), parts[-1]) == (1, custom)
 
 
-def test_the_granted_scope_has_the_choice_and_the_context():
+def test_the_granted_scope_has_the_chosen_scopes_and_the_context_scopes():
     requested = "launch/patient openid offline_access patient/*.read"
     assert granted_scope(requested, [LABORATORY]) == f"launch/patient openid {LABORATORY}"
     assert granted_scope(requested, ["offline_access"]) == "launch/patient openid offline_access"
@@ -39,7 +39,7 @@ def test_the_granted_scope_has_the_choice_and_the_context():
         ("launch/patient patient/*.rs", ""),
     ],
 )
-def test_a_choice_must_be_a_part_of_the_request(requested, chosen):
+def test_a_patient_cannot_grant_a_scope_that_was_not_requested(requested, chosen):
     with pytest.raises(Refused, match=r"gateway\.bad_request"):
         granted_scope(requested, chosen.split())
 

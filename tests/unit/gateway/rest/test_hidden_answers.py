@@ -18,7 +18,7 @@ from consilium.client.operations.network.history import RecordLine
 from consilium.client.operations.records.corrections import newest_lines
 from consilium.gateway.charts.assembly import assemble_chart
 from consilium.gateway.charts.chart import OpenChart
-from consilium.gateway.charts.records import _written
+from consilium.gateway.charts.records import _chart_records
 from consilium.gateway.search import routes
 from consilium.gateway.search.parameters import parameters
 from consilium.testkit.synthetic.patients import generate_bundle
@@ -59,7 +59,7 @@ def store(resources: list[dict[str, Any]], hidden: set[int], *, with_hidden: boo
             header = SignedHeader(fields, len(raw), bytes(32), bytes(64))
             opened.append((Opened(record_id(number), raw, header), DECISION))
     standing = {one.record for one in newest_lines(lines, lines)}
-    arranged = assemble_chart(CHAIN, PATIENT, CLINIC, _written(lines, standing, opened))
+    arranged = assemble_chart(CHAIN, PATIENT, CLINIC, _chart_records(lines, standing, opened))
     return OpenChart(PATIENT, arranged.entries, UNTIL_MS, arranged.older)
 
 
@@ -90,7 +90,9 @@ def drawn(random: Random, resources: list[dict[str, Any]]) -> str:
     return f"{kind}?" + "&".join([*asked, random.choice(PAGES)])
 
 
-async def test_what_is_hidden_changes_no_byte(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_responses_are_identical_with_and_without_hidden_records(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(routes.secrets, "token_bytes", lambda size: bytes(size))
     random = Random("hidden records")
     resources = [one["resource"] for one in json.loads(generate_bundle(7, 60))["entry"]]

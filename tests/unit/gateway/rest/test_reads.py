@@ -26,7 +26,7 @@ pytestmark = pytest.mark.integration
 WHO = PATIENT.hex()
 
 
-async def test_everything_leads_to_each_resource(fhir_endpoint: FhirEndpoint) -> None:
+async def test_each_resource_returned_by_everything_can_be_read(fhir_endpoint: FhirEndpoint) -> None:
     everything = await fhir_endpoint.get(f"Patient/{WHO}/$everything")
     *found, note = everything["entry"]
     assert everything["total"] == len(found) == len(fhir_endpoint.chart.entries)
@@ -36,7 +36,7 @@ async def test_everything_leads_to_each_resource(fhir_endpoint: FhirEndpoint) ->
         assert await fhir_endpoint.get(place) == entry["resource"]
 
 
-async def test_everything_in_pages_and_by_type(fhir_endpoint: FhirEndpoint) -> None:
+async def test_the_everything_operation_supports_paging_and_type_filters(fhir_endpoint: FhirEndpoint) -> None:
     whole = (await fhir_endpoint.get(f"Patient/{WHO}/$everything"))["entry"][:-1]
     found, path = [], f"Patient/{WHO}/$everything?_count=7"
     while path:
@@ -60,7 +60,7 @@ async def test_everything_in_pages_and_by_type(fhir_endpoint: FhirEndpoint) -> N
         await fhir_endpoint.get(f"Patient/{WHO}/$everything?{wrong}", status=400)
 
 
-async def test_a_denial_is_the_same_for_whoever_is_asked_about(fhir_endpoint: FhirEndpoint) -> None:
+async def test_the_denial_response_is_identical_for_every_patient_id(fhir_endpoint: FhirEndpoint) -> None:
     answers = [
         (await fhir_endpoint.ask("GET", f"Patient/{who}"))[1] for who in ("ab" * 16, "cd" * 16, "nobody")
     ]
@@ -69,7 +69,7 @@ async def test_a_denial_is_the_same_for_whoever_is_asked_about(fhir_endpoint: Fh
     assert outcome["issue"][0]["code"] == "forbidden"
 
 
-async def test_the_original_is_one_request_away(fhir_endpoint: FhirEndpoint) -> None:
+async def test_a_resource_links_to_its_original_bytes(fhir_endpoint: FhirEndpoint) -> None:
     person = await fhir_endpoint.get(f"Patient/{WHO}")
     (origin,) = person["meta"]["extension"]
     (place,) = [one["valueUrl"] for one in origin["extension"] if one["url"] == "original"]
@@ -81,7 +81,7 @@ async def test_the_original_is_one_request_away(fhir_endpoint: FhirEndpoint) -> 
     assert base64.b64decode(binary["data"]) == entry.original
 
 
-async def test_a_file_is_read_as_it_is_and_shown_by_no_browser() -> None:
+async def test_a_file_is_served_unchanged_as_a_download() -> None:
     page = ChartRecord(record_id("page"), HOSPITAL, 1, b"<script>", "Binary", media_type="text/html")
     async with served(FakeCharts([chart_of([page])])) as endpoint:
         await endpoint.get(f"Patient/{WHO}")
@@ -96,7 +96,7 @@ async def test_a_file_is_read_as_it_is_and_shown_by_no_browser() -> None:
             assert base64.b64decode((await endpoint.get(place, Accept=accepted))["data"]) == page.payload
 
 
-async def test_who_wrote_a_record_has_a_name() -> None:
+async def test_an_authoring_institution_is_served_as_a_named_organization() -> None:
     def parts(askers, charts):
         return reads.routes(askers, charts, Institutions({HOSPITAL: "St. Anna"}))
 

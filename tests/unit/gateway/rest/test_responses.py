@@ -35,7 +35,9 @@ WHO = f"Patient/{PATIENT.hex()}"
         ("application/fhir+json;q=0", None),
     ],
 )
-async def test_accept(fhir_endpoint: FhirEndpoint, accepted: str, media_type: str | None) -> None:
+async def test_the_accept_header_selects_the_response_format(
+    fhir_endpoint: FhirEndpoint, accepted: str, media_type: str | None
+) -> None:
     answer, raw = await fhir_endpoint.ask("GET", WHO, headers={"Accept": accepted})
     if media_type is None:
         assert answer.status == 406
@@ -48,12 +50,14 @@ async def test_accept(fhir_endpoint: FhirEndpoint, accepted: str, media_type: st
 @pytest.mark.parametrize(
     ("asked", "status"), [("json", 200), ("xml", 200), ("application/fhir+xml", 200), ("ttl", 406)]
 )
-async def test_format_counts_before_accept(fhir_endpoint: FhirEndpoint, asked: str, status: int) -> None:
+async def test_the_format_parameter_overrides_the_accept_header(
+    fhir_endpoint: FhirEndpoint, asked: str, status: int
+) -> None:
     answer, _ = await fhir_endpoint.ask("GET", f"{WHO}?_format={asked}", headers={"Accept": "text/csv"})
     assert answer.status == status
 
 
-async def test_what_a_client_has_already_is_not_sent_again(fhir_endpoint: FhirEndpoint) -> None:
+async def test_a_matching_etag_returns_not_modified(fhir_endpoint: FhirEndpoint) -> None:
     answer, _ = await fhir_endpoint.ask("GET", WHO)
     known = answer.headers["ETag"]
     assert known == 'W/"1"'
@@ -63,7 +67,7 @@ async def test_what_a_client_has_already_is_not_sent_again(fhir_endpoint: FhirEn
     assert answer.status == 200
 
 
-async def test_long_answers_are_packed(fhir_endpoint: FhirEndpoint) -> None:
+async def test_large_responses_are_compressed(fhir_endpoint: FhirEndpoint) -> None:
     async with aiohttp.ClientSession(auto_decompress=False) as http:
         headers = {**fhir_endpoint.headers, "Accept-Encoding": "gzip"}
         async with http.get(f"{fhir_endpoint.url}/{WHO}/$everything", headers=headers) as answer:
@@ -85,7 +89,7 @@ async def test_long_answers_are_packed(fhir_endpoint: FhirEndpoint) -> None:
         ("PUT", f"Observation/{'ab' * 16}", {}, 405, None),
     ],
 )
-async def test_refusals_are_outcomes(
+async def test_errors_are_returned_as_operation_outcomes(
     fhir_endpoint: FhirEndpoint, method: str, path: str, headers: dict, status: int, code: str | None
 ) -> None:
     answer, raw = await fhir_endpoint.ask(method, path, headers=headers)
@@ -96,19 +100,19 @@ async def test_refusals_are_outcomes(
 
 
 @pytest.mark.parametrize("path", ["metadata", WHO, f"Observation?patient={PATIENT.hex()}"])
-async def test_a_slash_at_the_end_changes_nothing(fhir_endpoint: FhirEndpoint, path: str) -> None:
+async def test_a_trailing_slash_is_ignored(fhir_endpoint: FhirEndpoint, path: str) -> None:
     place, mark, query = path.partition("?")
     assert await fhir_endpoint.get(f"{place}/{mark}{query}") == await fhir_endpoint.get(path)
 
 
-async def test_pretty_is_for_people_and_says_the_same(fhir_endpoint: FhirEndpoint) -> None:
+async def test_pretty_printing_does_not_change_the_content(fhir_endpoint: FhirEndpoint) -> None:
     _, plain = await fhir_endpoint.ask("GET", WHO)
     _, pretty = await fhir_endpoint.ask("GET", f"{WHO}?_pretty=true")
     assert pretty.startswith(b'{\n  "resourceType": "Patient",\n')
     assert json.loads(pretty) == json.loads(plain)
 
 
-async def test_a_mark_before_a_body_is_passed_over() -> None:
+async def test_a_byte_order_mark_in_the_body_is_ignored() -> None:
     headers = {"Content-Type": "application/fhir+json"}
     for raw in (b"{}", codecs.BOM_UTF8 + b"{}"):
         request = make_mocked_request("POST", "/", headers)
@@ -116,12 +120,12 @@ async def test_a_mark_before_a_body_is_passed_over() -> None:
         assert await read_resource(request) == {}
 
 
-def test_a_refusal_repeats_what_is_no_text() -> None:
+def test_an_error_replaces_invalid_utf8_in_a_quoted_header() -> None:
     told = outcome(Refused("gateway.no_format", "Accept: t\udcf6xt"))
     assert "Accept: t?xt" in json.loads(encode(told))["issue"][0]["details"]["text"]
 
 
-async def test_pages_of_the_list_may_call(fhir_endpoint: FhirEndpoint) -> None:
+async def test_cors_allows_only_the_listed_origins(fhir_endpoint: FhirEndpoint) -> None:
     asked = {"Authorization": "", "Access-Control-Request-Method": "GET"}
     for origin, allowed in (("https://app.example", "https://app.example"), ("https://other.example", None)):
         answer, _ = await fhir_endpoint.ask("OPTIONS", WHO, headers={**asked, "Origin": origin})
@@ -130,7 +134,7 @@ async def test_pages_of_the_list_may_call(fhir_endpoint: FhirEndpoint) -> None:
         assert answer.headers.get("Access-Control-Allow-Origin") == allowed
 
 
-async def test_the_statement_names_what_is_served(fhir_endpoint: FhirEndpoint) -> None:
+async def test_the_capability_statement_lists_the_served_interactions(fhir_endpoint: FhirEndpoint) -> None:
     statement = await fhir_endpoint.get("metadata", Authorization="")
     assert (statement["fhirVersion"], statement["implementation"]["url"]) == ("4.0.1", fhir_endpoint.url)
     (rest,) = statement["rest"]

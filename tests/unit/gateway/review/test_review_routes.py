@@ -10,7 +10,7 @@ from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.gate import Gate
 from consilium.gateway.gate.ledger_limits import LedgerLimits
 from consilium.gateway.rest.app import application
-from consilium.gateway.review.routes import WITHHELD, ReviewRoutes
+from consilium.gateway.review.routes import WITHHELD_MESSAGE, ReviewRoutes
 from consilium.ingest.review.items import State
 from consilium.testkit.memory.chain import wallet_of
 from tests.unit.gateway.review.review_service_fixtures import (
@@ -59,7 +59,7 @@ async def test_a_denied_reviewer_neither_reads_nor_decides_the_patients_items(of
         for who, statuses in (("lee", [403, 403, 200]), ("kim", [200, 200, 200])):
             assert [(await ask(who, f"/{number}"))[0] for number in (1, 2, 3)] == statuses
             listed = (await ask(who))[1]["items"]
-            assert [one["message"] == WITHHELD for one in listed] == [one == 403 for one in statuses]
+            assert [one["message"] == WITHHELD_MESSAGE for one in listed] == [one == 403 for one in statuses]
             assert (nora.hex() in str(listed)) is (who == "kim")
         discard = {"action": "discard", "reason": "It is a duplicate."}
         assert (await ask("lee", "/1", discard))[0] == 403

@@ -40,7 +40,7 @@ pytestmark = pytest.mark.integration
 MIXED_UP = INES | {3: NORA[3]}
 
 
-async def test_a_result_under_another_patients_number_goes_where_the_reviewer_says(office):
+async def test_a_result_with_the_wrong_patient_number_goes_to_the_assigned_account(office):
     nora, ines = await office.admit(NORA), await office.admit(INES)
     before = await office.count(nora, ines)
     assert "|W|" in await office.send(result(person=MIXED_UP))
@@ -65,7 +65,7 @@ async def test_a_result_under_another_patients_number_goes_where_the_reviewer_sa
         ("replay", ""),
     ]
     assert history[0]["by"] == f"Ann ({'41' * 16})"
-    await asyncio.gather(*office.trail._storing)
+    await asyncio.gather(*office.trail._store_tasks)
     events = [one.decode() for one in office.trail.outbox.oldest(9).values()]
     assert len(events) == 7  # An action that concerns two patients has an event for each.
     assert any("assign, now open" in one and ines.hex() in one for one in events)

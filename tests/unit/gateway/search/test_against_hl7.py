@@ -23,7 +23,7 @@ VALUES_EACH = 12
 
 def found(chart, kind, name, text):
     page = search([chart], parse(kind, [(name, text), ("_count", str(COUNT_MAX))]))
-    assert page.further is None
+    assert page.next_position is None
     return {one.id for one in page.matches}
 
 
@@ -86,7 +86,7 @@ def test_every_parameter_finds_what_hl7s_expression_finds(seed):
     assert fruitful > 300
 
 
-def test_the_same_in_a_chart_from_elsewhere(synthea_chart):
+def test_search_parameters_match_hl7s_expressions_on_a_synthea_chart(synthea_chart):
     differing, fruitful = differences(synthea_chart)
     assert differing == []
     assert fruitful > 300

@@ -27,7 +27,7 @@ def meets(element, wanted, data_type="dateTime"):
         ("2024-02-29T10:30:00-02:30", "2024-02-29T13:00:00Z"),
     ],
 )
-def test_a_date_means_all_that_it_leaves_open(written, within):
+def test_a_partial_date_covers_its_whole_span(written, within):
     start, end = dates.span(written)
     first, last = dates.span(within)
     assert start <= first < last <= end
@@ -36,31 +36,31 @@ def test_a_date_means_all_that_it_leaves_open(written, within):
 @pytest.mark.parametrize(
     "text", ["", "24", "2024-13", "2023-02-29", "0000", "2024-01-01T25:00:00Z", "ge", "xx2024", "2024-1"]
 )
-def test_what_is_no_date_is_refused(text):
+def test_an_invalid_date_is_refused(text):
     with pytest.raises(Refused) as refused:
         dates.parse_date_predicate(text, NOW)
     assert refused.value.code == "search.bad_value"
 
 
-def test_a_day_is_not_its_month_but_begins_in_it():
+def test_a_day_matches_a_month_search_but_a_month_does_not_match_a_day_search():
     assert meets("2024-03-14", "2024-03")
     assert not meets("2024-03", "2024-03-14")
     assert meets("2024-03", "gt2024-03-14")
     assert not meets("2024-03", "sa2024-03-14")
 
 
-def test_a_period_without_an_end_goes_on():
+def test_a_period_without_an_end_is_open_ended():
     assert meets({"start": "2020-01-01"}, "ge2500", "Period")
     assert not meets({"start": "2020-01-01"}, "eb2500", "Period")
     assert not meets({}, "ge1000", "Period")
 
 
-def test_near_means_a_tenth_of_the_time_since_then():
+def test_the_ap_prefix_allows_a_tenth_of_the_distance_from_now():
     assert meets("2023-06-20", "ap2023-06-01")
     assert not meets("2023-08-20", "ap2023-06-01")
 
 
-def test_a_timing_counts_by_its_outer_limits():
+def test_a_timing_is_compared_by_its_outer_limits():
     events = {"event": ["2024-01-01", "2024-03-01"]}
     assert meets(events, "2024", "Timing")
     assert not meets(events, "2024-01", "Timing")

@@ -65,30 +65,30 @@ DATED = (measured("b", "2021-05"), measured("none"), measured("a", "2021-04-01")
     ("sort", "order"),
     [(None, ["b", "none", "a", "c"]), ("date", ["a", "b", "c", "none"]), ("-date", ["c", "b", "a", "none"])],
 )
-def test_what_has_no_value_comes_last_in_both_directions(sort, order):
+def test_resources_without_a_value_sort_last_in_both_directions(sort, order):
     assert found(chart_with(*DATED), "Observation", *([("_sort", sort)] if sort else [])) == order
 
 
-def test_the_first_of_two_keys_counts_most():
+def test_the_first_sort_key_takes_precedence():
     chart = chart_with(
         measured("1", "2021", status="final"), measured("2", "2022", status="amended"), measured("3", "2020")
     )
     assert found(chart, "Observation", ("_sort", "status,-date")) == ["2", "1", "3"]
 
 
-def test_a_page_goes_on_behind_the_last_match_whatever_was_recorded_since():
+def test_paging_resumes_after_the_last_match_despite_new_records():
     query = parse("Observation", [("_sort", "date"), ("_count", "2")])
     first = search([chart_with(*DATED)], query)
     grown = chart_of([*recorded(PERSON, *DATED), *recorded(measured("new", "2001"), first=50)])
-    assert found(grown, "Observation", *query.given, after=first.further) == ["c", "none"]
+    assert found(grown, "Observation", *query.parameters, after=first.next_position) == ["c", "none"]
 
 
-def test_a_page_goes_on_where_it_was_if_the_last_match_is_gone():
+def test_paging_resumes_at_the_old_offset_if_the_last_match_is_gone():
     query = parse("Observation", [("_sort", "date"), ("_count", "2")])
     first = search([chart_with(*DATED)], query)
     without = [one for one in DATED if one["id"] != "b"]
     shrunk = chart_of(recorded(PERSON, *without, first=100))
-    assert found(shrunk, "Observation", *query.given, after=first.further) == ["c", "none"]
+    assert found(shrunk, "Observation", *query.parameters, after=first.next_position) == ["c", "none"]
 
 
 def test_several_charts_are_searched_as_one():
@@ -105,28 +105,28 @@ def test_several_charts_are_searched_as_one():
 PARTS = [measured(str(number), hasMember=[{"reference": f"Observation/{number + 1}"}]) for number in range(8)]
 
 
-def test_what_is_included_comes_once_and_not_what_it_refers_to():
+def test_includes_are_deduplicated_and_not_followed_recursively():
     chart = chart_with(*PARTS, measured("8"))
     given = [("_sort", "_lastUpdated"), ("_count", "1"), ("_include", "Observation:has-member")]
     page = search([chart], parse("Observation", given))
     assert [json.loads(one.original)["id"] for one in page.included] == ["1"]
 
 
-def test_going_on_with_what_was_included_has_an_end():
+def test_iterated_includes_terminate():
     chart = chart_with(*PARTS, measured("8"))
     given = [("_sort", "_lastUpdated"), ("_count", "1"), ("_include:iterate", "Observation:has-member")]
     page = search([chart], parse("Observation", given))
     assert len(page.included) == includes.ROUNDS_MAX
 
 
-def test_what_refers_to_a_match_is_sent_along_as_far_as_the_asker_may_have_it():
+def test_revinclude_returns_only_the_types_that_the_requester_may_read():
     given = [("_revinclude", "Observation:subject")]
     chart = chart_with(*DATED)
     assert len(search([chart], parse("Patient", given)).included) == len(DATED)
-    assert not search([chart], parse("Patient", given), may=lambda kind: kind == "Patient").included
+    assert not search([chart], parse("Patient", given), may_read=lambda kind: kind == "Patient").included
 
 
-def test_too_much_to_include_is_refused(monkeypatch):
+def test_a_search_with_too_many_includes_is_refused(monkeypatch):
     monkeypatch.setattr(includes, "INCLUDED_MAX", 3)
     with pytest.raises(Refused, match="3"):
         search([chart_with(*DATED)], parse("Patient", [("_revinclude", "Observation:subject")]))
@@ -153,7 +153,7 @@ def shown(*given):
         (("_summary", "false"), {"text", "note", "subject", "valueInteger"}, set()),
     ],
 )
-def test_a_part_of_a_resource_says_that_it_is_one(given, there, missing):
+def test_a_partial_resource_is_tagged_as_subsetted(given, there, missing):
     resource = shown(given)
     assert there | {"resourceType", "id", "meta"} <= set(resource)
     assert not missing & set(resource)
@@ -161,7 +161,7 @@ def test_a_part_of_a_resource_says_that_it_is_one(given, there, missing):
     assert subsetted is bool(missing)
 
 
-def test_a_total_is_left_out_or_stands_alone():
+def test_total_none_omits_the_total_and_summary_count_omits_the_entries():
     chart = chart_with(*DATED)
     assert "total" not in bundle_of(search([chart], parse("Observation", [("_total", "none")])), "", "", None)
     alone = bundle_of(search([chart], parse("Observation", [("_summary", "count")])), "", "", None)
@@ -171,7 +171,7 @@ def test_a_total_is_left_out_or_stands_alone():
 PLACE = Place("Observation", [("code", "diabetes")], "last", 50)
 
 
-def test_a_cursor_tells_nothing_and_belongs_to_its_asker():
+def test_a_cursor_is_opaque_and_bound_to_its_requester():
     cursors = Cursors(b"k" * 32)
     cursor = cursors.write(PLACE, b"ada")
     assert cursors.read(cursor, b"ada") == PLACE
@@ -191,7 +191,7 @@ def test_a_cursor_tells_nothing_and_belongs_to_its_asker():
             keeper.read(text, asker)
 
 
-def test_the_longest_query_fits_into_an_address():
+def test_the_cursor_of_the_longest_query_fits_into_a_url():
     drawn = Random(1)
     each = QUERY_BYTES_MAX // PARAMETERS_MAX - 4
     given = [
@@ -224,7 +224,7 @@ ODD_VALUES = (
 )
 
 
-def test_what_is_no_fhir_keeps_nobody_from_searching_the_rest():
+def test_invalid_resources_do_not_break_a_search_of_the_others():
     names = (
         "code",
         "subject",

@@ -77,7 +77,7 @@ def criteria(draw, kind):
 @pytest.mark.integration
 @settings(max_examples=300, deadline=None)
 @given(st.data())
-def test_a_query_finds_what_meets_all_its_criteria_page_by_page(data):
+def test_paged_results_are_the_resources_that_meet_all_criteria(data):
     kind = data.draw(st.sampled_from(KINDS))
     drawn = data.draw(st.lists(criteria(kind), max_size=3))
     drawn = [one for one in drawn if one[1] is not None]
@@ -91,7 +91,7 @@ def test_a_query_finds_what_meets_all_its_criteria_page_by_page(data):
         page = search([chart()], parse(kind, given_), after=after)
         assert page.total == len(expected)
         found += [one.id for one in page.matches]
-        after = page.further
+        after = page.next_position
         if after is None:
             break
     assert len(found) == len(set(found))
@@ -101,7 +101,7 @@ def test_a_query_finds_what_meets_all_its_criteria_page_by_page(data):
 @pytest.mark.integration
 @settings(max_examples=100, deadline=None)
 @given(st.data())
-def test_a_chain_finds_what_refers_to_a_match(data):
+def test_a_chained_search_finds_the_resources_that_refer_to_a_match(data):
     (name, text), meeting = data.draw(criteria("Encounter"))
     if meeting is None:
         return

@@ -45,13 +45,13 @@ PERSON = "0" * 32
         ("code", "é" * (query.QUERY_BYTES_MAX // 2), "search.over_limit"),
     ],
 )
-def test_what_cannot_be_obeyed_is_refused(name, value, code):
+def test_an_invalid_or_unsupported_query_is_refused(name, value, code):
     with pytest.raises(Refused) as refused:
         parse("Observation", [(name, value)])
     assert refused.value.code == code
 
 
-def test_too_many_parameters_are_refused_by_their_limit():
+def test_a_query_over_the_parameter_limit_is_refused():
     with pytest.raises(Refused, match=str(query.PARAMETERS_MAX)):
         parse("Observation", [("code", "x")] * (query.PARAMETERS_MAX + 1))
 
@@ -60,25 +60,25 @@ def test_too_many_parameters_are_refused_by_their_limit():
 def test_lenient_handling_ignores_an_unsupported_modifier_unless_the_client_is_strict(name):
     given = [(name, "1"), ("status", "final")]
     query = parse("Observation", given, lenient=True)
-    assert (query.ignored, query.given, len(query.criteria)) == ([name], given[1:], 1)
+    assert (query.ignored, query.parameters, len(query.criteria)) == ([name], given[1:], 1)
     with pytest.raises(Refused, match=r"search\.unsupported"):
         parse("Observation", given, lenient=True, strict_modifiers=True)
 
 
-def test_who_is_lenient_has_what_is_unknown_ignored_and_nothing_else():
+def test_lenient_handling_ignores_unknown_parameters_but_not_invalid_values():
     read = parse("Observation", [("colour", "red"), ("code", "y")], lenient=True)
     assert read.ignored == ["colour"]
-    assert read.given == [("code", "y")]
+    assert read.parameters == [("code", "y")]
     with pytest.raises(Refused, match=r"search\.bad_value"):
         parse("Observation", [("date", "yesterday")], lenient=True)
 
 
-def test_a_parameter_without_a_value_asks_for_nothing():
+def test_a_parameter_without_a_value_is_ignored():
     read = parse("Observation", [("code", ""), ("status", "final")])
     assert (len(read.criteria), read.ignored) == (1, ["code"])
 
 
-def test_a_count_has_a_limit_and_none_asks_for_the_total():
+def test_count_is_capped_and_count_zero_requests_only_the_total():
     assert parse("Observation", [("_count", "999999999999")]).count == query.COUNT_MAX
     assert parse("Observation", [("_count", "0")]).summary == "count"
 
@@ -97,11 +97,11 @@ def test_a_count_has_a_limit_and_none_asks_for_the_total():
         ("Organization", "_id", PERSON, 0),
     ],
 )
-def test_a_query_names_its_patients(kind, name, value, named):
+def test_patients_of_returns_the_patient_ids_in_a_query(kind, name, value, named):
     assert len(query.patients_of(parse(kind, [(name, value)]))) == named
 
 
-def test_what_a_chain_looks_at_is_told():
+def test_types_of_includes_the_types_used_in_chains():
     read = parse(
         "Observation", [("subject:Patient.name", "a"), ("_has:Provenance:target:recorded", "ge2020")]
     )

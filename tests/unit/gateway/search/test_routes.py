@@ -26,7 +26,7 @@ def code_of(outcome):
     return outcome["issue"][0]["details"]["coding"][0]["code"]
 
 
-async def test_a_search_answers_with_matches_and_what_may_be_missing(fhir_endpoint):
+async def test_a_search_returns_its_matches_and_a_warning_that_records_may_be_missing(fhir_endpoint):
     bundle = await fhir_endpoint.get(f"{OF_PATIENT}&status=final")
     found = matched(bundle)
     assert bundle["total"] == len(found) > 0
@@ -52,7 +52,7 @@ async def test_an_incomplete_chart_adds_a_warning(fhir_endpoint, monkeypatch, pa
     assert await warnings() == ["incomplete"]
 
 
-async def test_a_form_finds_the_same(fhir_endpoint):
+async def test_a_search_by_post_returns_the_same_results_as_by_get(fhir_endpoint):
     by_address = await fhir_endpoint.get(f"{OF_PATIENT}&status=final")
     answer, raw = await fhir_endpoint.ask(
         "POST", "Observation/_search", data={"patient": PERSON, "status": "final"}
@@ -61,7 +61,7 @@ async def test_a_form_finds_the_same(fhir_endpoint):
     assert matched(by_address) == matched(json.loads(raw))
 
 
-async def test_pages_have_every_match_once(fhir_endpoint):
+async def test_paging_returns_every_match_exactly_once(fhir_endpoint):
     everything = matched(await fhir_endpoint.get(f"{OF_PATIENT}&_count=1000&_sort=-date"))
     address, found = f"{OF_PATIENT}&_count=4&_sort=-date", []
     while address:
@@ -73,7 +73,7 @@ async def test_pages_have_every_match_once(fhir_endpoint):
     assert found == everything
 
 
-async def test_somebody_else_cannot_go_on_with_a_search(fhir_endpoint):
+async def test_another_user_cannot_use_a_search_cursor(fhir_endpoint):
     bundle = await fhir_endpoint.get(f"{OF_PATIENT}&_count=4")
     address = bundle["link"][1]["url"].partition("/fhir/")[2]
 
@@ -84,7 +84,7 @@ async def test_somebody_else_cannot_go_on_with_a_search(fhir_endpoint):
     assert code_of(await fhir_endpoint.get(address, 400)) == "search.bad_cursor"
 
 
-async def test_an_unknown_parameter_is_refused_unless_it_may_be_ignored(fhir_endpoint):
+async def test_an_unknown_parameter_is_refused_unless_handling_is_lenient(fhir_endpoint):
     assert code_of(await fhir_endpoint.get(f"{OF_PATIENT}&colour=red", 400)) == "search.unknown_parameter"
     bundle = await fhir_endpoint.get(f"{OF_PATIENT}&colour=red", Prefer="handling=lenient")
     assert matched(bundle)
@@ -92,13 +92,13 @@ async def test_an_unknown_parameter_is_refused_unless_it_may_be_ignored(fhir_end
     assert "colour" not in bundle["link"][0]["url"]
 
 
-async def test_a_search_without_a_patient_looks_into_open_charts(fhir_endpoint):
+async def test_a_search_without_a_patient_covers_the_open_charts(fhir_endpoint):
     assert code_of(await fhir_endpoint.get("Condition", 400)) == "search.no_patient"
     await fhir_endpoint.get(f"Patient?_id={PERSON}")
     assert matched(await fhir_endpoint.get("Condition"))
 
 
-async def test_the_chart_of_a_launch_is_searched(fhir_endpoint):
+async def test_a_search_covers_the_chart_of_the_launch_patient(fhir_endpoint):
     fhir_endpoint.askers.one = FhirRequester(FakeSession(), patient=PATIENT)
     assert matched(await fhir_endpoint.get("Condition"))
 
@@ -108,19 +108,19 @@ async def test_a_patient_who_may_not_be_read_is_denied_like_one_who_does_not_exi
         assert code_of(await fhir_endpoint.get(f"Observation?patient={other}", 403)) == "gateway.denied"
 
 
-async def test_a_patients_compartment_is_searched_by_its_address(fhir_endpoint):
+async def test_a_patient_compartment_url_searches_that_patients_chart(fhir_endpoint):
     by_name = matched(await fhir_endpoint.get(f"{OF_PATIENT}&_count=1000"))
     assert matched(await fhir_endpoint.get(f"Patient/{PERSON}/Observation?_count=1000")) == by_name
 
 
-async def test_a_chain_needs_the_scope_of_what_it_looks_at(fhir_endpoint):
+async def test_a_chained_search_needs_the_scope_of_the_chained_type(fhir_endpoint):
     fhir_endpoint.askers.one = replace(fhir_endpoint.askers.one, scopes=scopes.read("user/Observation.rs"))
     assert matched(await fhir_endpoint.get(f"{OF_PATIENT}&_include=Observation:subject"))
     chained = f"{OF_PATIENT}&{quote('subject:Patient.gender')}=female"
     assert code_of(await fhir_endpoint.get(chained, 403)) == "gateway.out_of_scope"
 
 
-async def test_a_form_of_another_type_is_not_read(fhir_endpoint):
+async def test_a_search_body_that_is_not_a_form_is_refused(fhir_endpoint):
     answer, _ = await fhir_endpoint.ask(
         "POST", "Observation/_search", headers={"Content-Type": "application/json"}, data=b"{}"
     )
@@ -128,9 +128,7 @@ async def test_a_form_of_another_type_is_not_read(fhir_endpoint):
 
 
 @pytest.mark.parametrize("charset", ["utf-16", "klingon"])
-async def test_a_form_in_another_charset_is_refused_and_never_read_as_another_question(
-    fhir_endpoint, charset
-):
+async def test_a_form_in_an_unsupported_charset_is_refused(fhir_endpoint, charset):
     await fhir_endpoint.get(f"Patient?_id={PERSON}")
     headers = {"Content-Type": f"application/x-www-form-urlencoded; charset={charset}"}
     answer, raw = await fhir_endpoint.ask("POST", "Observation/_search", headers, b"status=final")
@@ -138,7 +136,7 @@ async def test_a_form_in_another_charset_is_refused_and_never_read_as_another_qu
 
 
 @pytest.mark.parametrize("charset", ["UTF-8", "ISO-8859-1"])
-async def test_forms_name_the_charset_of_their_escapes(fhir_endpoint, charset):
+async def test_form_escapes_are_decoded_with_the_declared_charset(fhir_endpoint, charset):
     headers = {"Content-Type": f"application/x-www-form-urlencoded; charset={charset}"}
     body = b"name=" + quote("Zo\xeb", encoding=charset).encode()
     answer, raw = await fhir_endpoint.ask("POST", f"Patient/_search?_id={PERSON}", headers, body)
@@ -146,7 +144,7 @@ async def test_forms_name_the_charset_of_their_escapes(fhir_endpoint, charset):
     assert "name=Zo%C3%AB" in json.loads(raw)["link"][0]["url"]
 
 
-async def test_a_form_with_bytes_that_are_no_text_breaks_nothing(fhir_endpoint):
+async def test_a_form_with_undecodable_bytes_causes_no_server_error(fhir_endpoint):
     headers = {"Content-Type": "application/x-www-form-urlencoded"}
     for body in (b"code=\xff", b"code=%FF", b"\xff\xfe=", b"&&&"):
         answer, raw = await fhir_endpoint.ask(
@@ -162,7 +160,7 @@ async def test_a_form_with_too_many_parameters_names_the_limit(fhir_endpoint):
     assert (answer.status, code_of(json.loads(raw))) == (400, "search.over_limit")
 
 
-async def test_a_search_by_post_may_have_all_in_its_address(fhir_endpoint):
+async def test_a_search_by_post_may_have_all_its_parameters_in_the_url(fhir_endpoint):
     answer, raw = await fhir_endpoint.ask("POST", f"Observation/_search?patient={PERSON}")
     assert answer.status == 200
     assert matched(json.loads(raw))
@@ -172,7 +170,7 @@ async def test_a_type_that_fhir_does_not_know_is_not_found(fhir_endpoint):
     assert code_of(await fhir_endpoint.get("Hat?colour=red", 404)) == "gateway.not_found"
 
 
-async def test_odd_addresses_are_refused_and_nothing_breaks(fhir_endpoint):
+async def test_malformed_search_urls_are_refused_without_a_server_error(fhir_endpoint):
     for query in (
         "%FF=%FF",
         "code=%ED%A0%80",
@@ -187,7 +185,7 @@ async def test_odd_addresses_are_refused_and_nothing_breaks(fhir_endpoint):
         assert answer.status in (200, 400), (query, raw)
 
 
-async def test_what_is_said_to_be_served_is_served(fhir_endpoint):
+async def test_search_parameters_in_the_capability_statement_are_supported(fhir_endpoint):
     statement = await fhir_endpoint.get("metadata")
     by_type = {one["type"]: one for one in statement["rest"][0]["resource"]}
     await fhir_endpoint.get(f"Patient?_id={PERSON}")

@@ -29,12 +29,12 @@ def any_holds(wanted, values):
         ("http://snomed.info/sct|", False),
     ],
 )
-def test_a_token_names_system_and_code_or_one_of_them(text, is_meant):
+def test_a_token_matches_by_system_by_code_or_by_both(text, is_meant):
     assert any_holds(tokens.parse_token_predicate(text), tokens.read(GLUCOSE, "CodeableConcept")) is is_meant
 
 
 @pytest.mark.parametrize("text", ["|", "a|b|c"])
-def test_what_is_no_token_is_refused(text):
+def test_an_invalid_token_is_refused(text):
     with pytest.raises(Refused, match=r"search\.bad_value"):
         tokens.parse_token_predicate(text)
 
@@ -50,18 +50,18 @@ def test_what_is_no_token_is_refused(text):
         ("Patient/10", False),
     ],
 )
-def test_a_reference_is_the_same_however_it_is_written(text, is_meant):
+def test_equivalent_forms_of_a_reference_match(text, is_meant):
     known = references.read({"reference": "Patient/1"}, "Reference")
     assert any_holds(references.parse_reference_predicate(text, BASE), known) is is_meant
 
 
-def test_a_reference_to_elsewhere_keeps_its_address():
+def test_an_external_reference_matches_by_its_url():
     known = list(references.read({"reference": "http://other.example/Patient/1"}, "Reference"))
     assert any_holds(references.parse_reference_predicate("http://other.example/Patient/1", BASE), known)
     assert not any_holds(references.parse_reference_predicate("Patient/1", BASE), known)
 
 
-def test_only_references_to_a_parameters_targets_count():
+def test_only_references_to_a_parameters_target_types_are_indexed():
     assert not list(references.read({"reference": "Group/1"}, "Reference", {"Patient"}))
     assert list(references.read({"reference": "urn:uuid:1", "type": "Patient"}, "Reference", {"Patient"}))
 
@@ -70,7 +70,7 @@ def test_only_references_to_a_parameters_targets_count():
     ("text", "is_meant"),
     [("ord", True), ("ORDÓÑEZ", True), ("ordonez  g", True), ("donez", False), ("sorensen", False)],
 )
-def test_a_text_is_found_by_its_start_without_case_and_accents(text, is_meant):
+def test_strings_match_by_prefix_ignoring_case_and_accents(text, is_meant):
     assert texts.starting(text).holds(texts.folded("Ordóñez  García")) is is_meant
 
 
@@ -79,7 +79,7 @@ def test_letters_with_a_stroke_are_found_without_it():
     assert texts.starting("Łódź").holds(texts.folded("lodz"))
 
 
-def test_a_text_is_found_by_a_part_or_only_as_written():
+def test_contains_matches_substrings_and_exact_matches_the_whole_string():
     assert texts.containing("ñez").holds(texts.folded("Ordóñez"))
     assert texts.exactly("Ordóñez").holds("Ordóñez")
     assert not texts.exactly("ordóñez").holds("Ordóñez")
@@ -108,7 +108,7 @@ def test_a_name_is_found_by_each_of_its_parts():
         ("ap4", False),
     ],
 )
-def test_a_quantity_is_as_exact_as_it_was_written(text, is_meant):
+def test_a_quantity_matches_at_its_written_precision(text, is_meant):
     measured = {"value": 5.42, "unit": "mmol", "system": "http://unitsofmeasure.org", "code": "mmol/L"}
     assert (
         any_holds(quantities.parse_quantity_predicate(text), quantities.read(measured, "Quantity"))
@@ -116,7 +116,7 @@ def test_a_quantity_is_as_exact_as_it_was_written(text, is_meant):
     )
 
 
-def test_below_a_limit_may_be_anything_below():
+def test_a_measurement_with_a_less_than_comparator_covers_all_lower_values():
     measured = {"value": 5, "comparator": "<"}
     assert any_holds(quantities.parse_quantity_predicate("lt1"), quantities.read(measured, "Quantity"))
     assert not any_holds(quantities.parse_quantity_predicate("gt5"), quantities.read(measured, "Quantity"))
@@ -124,12 +124,12 @@ def test_below_a_limit_may_be_anything_below():
 
 
 @pytest.mark.parametrize("text", ["", "ge", "five", "1e9999", "NaN", "Infinity", "5|mg", "1" * 50, "5|a|b|c"])
-def test_what_is_no_quantity_is_refused(text):
+def test_an_invalid_quantity_is_refused(text):
     with pytest.raises(Refused, match=r"search\.bad_value"):
         quantities.parse_quantity_predicate(text)
 
 
-def test_a_backslash_keeps_a_separator_in_its_value():
+def test_a_backslash_escapes_a_separator():
     assert split(r"a\,b,c", ",") == [r"a\,b", "c"]
     assert remove_escapes(r"a\,b\|c\\") == r"a,b|c" + "\\"
     assert split("", ",") == [""]

@@ -8,7 +8,7 @@ from consilium.gateway.shared.expiring_map import ExpiringMap
 from consilium.ledger.errors import Refused
 
 
-def test_a_word_ends_when_it_was_used_or_is_over(database) -> None:
+def test_an_entry_is_gone_after_it_is_taken_or_expires(database) -> None:
     now = [0]
     words = ExpiringMap(database, "codes", str, 2, lambda: now[0])
     words.add("a", "Ada", 10)

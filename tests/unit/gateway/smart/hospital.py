@@ -295,12 +295,12 @@ async def hospital(database: Database, *, serves: bool = True, **changed: Any) -
             open_smart_server(
                 settings(provider, **changed),
                 care.north,
-                wiring.Hospital(database, known=Imported(), systems=[MRN]),
+                wiring.Hospital(database, known_patients=Imported(), systems=[MRN]),
                 fhir=f"{url}/fhir",
                 host="127.0.0.1",
                 pages=(BACK,),
                 patient_apps=partial(PortalApps, care.north, BACK),
-                named=lambda who, name: named.append((who, name)),
+                on_enrolled=lambda who, name: named.append((who, name)),
             )
         )
         if serves:

@@ -32,7 +32,7 @@ async def token_of(north: Hospital, client: str) -> dict[str, str]:
     return {"Authorization": f"Bearer {tokens['access_token']}"}
 
 
-async def test_a_browsers_key_speaks_for_who_logged_in(
+async def test_a_browser_key_signs_for_the_logged_in_user(
     north: Hospital, endpoint: TestClient[Any, Any]
 ) -> None:
     headers = await token_of(north, PORTAL)
@@ -58,7 +58,7 @@ async def test_a_browsers_key_speaks_for_who_logged_in(
     assert known.identity == practitioner
 
 
-async def test_nobody_else_gets_to_speak_on_the_ledger(
+async def test_only_the_portals_tokens_can_register_a_browser_key(
     north: Hospital, endpoint: TestClient[Any, Any]
 ) -> None:
     headers = await token_of(north, "app")
@@ -69,7 +69,7 @@ async def test_nobody_else_gets_to_speak_on_the_ledger(
 
 
 @pytest.mark.parametrize("body", [b"", b"\xff", b"[" * 100_000, b'{"key": 7}'])
-async def test_what_is_no_key_is_a_bad_request(
+async def test_a_malformed_key_is_a_bad_request(
     north: Hospital, endpoint: TestClient[Any, Any], body: bytes
 ) -> None:
     headers = await token_of(north, PORTAL)

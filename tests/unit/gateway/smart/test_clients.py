@@ -22,7 +22,7 @@ def code_of(call, *given) -> str:
     return caught.value.code
 
 
-def test_what_one_registers_another_finds(database) -> None:
+def test_client_changes_are_visible_to_another_registry_instance(database) -> None:
     running, command = Clients(database), Clients(database)
     assert running.all() == {}
     command.add(Client("growth", "Growth chart", BACK))
@@ -61,7 +61,7 @@ async def test_the_origins_of_redirect_uris_are_allowed_while_their_client_exist
         Client("a", "A", BACK, scope="patient/*.reads"),
     ],
 )
-def test_what_cannot_work_is_not_registered(database, client) -> None:
+def test_an_invalid_client_is_not_registered(database, client) -> None:
     assert code_of(Clients(database).add, client) == "smart.bad_client"
     assert Clients(database).all() == {}
 
@@ -80,7 +80,7 @@ def test_what_cannot_work_is_not_registered(database, client) -> None:
         ("", False),
     ],
 )
-def test_addresses_are_safe_by_https_or_here(address: str, safe: bool) -> None:
+def test_a_url_is_safe_only_with_https_or_a_loopback_host(address: str, safe: bool) -> None:
     assert is_safe(address) is safe
 
 
@@ -108,7 +108,7 @@ def test_addresses_are_safe_by_https_or_here(address: str, safe: bool) -> None:
         "a private key",
     ),
 )
-def test_keys_are_public_ones(found) -> None:
+def test_a_key_set_may_contain_only_public_keys(found) -> None:
     assert code_of(key_set, found, "here") == "smart.bad_keys"
 
 

@@ -22,7 +22,7 @@ from tests.unit.gateway.smart.hospital import BACK, RSA, back, hospital, signed
 pytestmark = pytest.mark.integration
 
 
-async def test_a_login_becomes_a_person_whom_the_ledger_names(north) -> None:
+async def test_a_login_maps_to_a_practitioner_on_the_ledger(north) -> None:
     tokens = await north.login()
     asker = await north.smart.askers.asker(tokens["access_token"])
     known = await north.care.north.identity_of(asker.session.identity)
@@ -34,7 +34,7 @@ async def test_a_login_becomes_a_person_whom_the_ledger_names(north) -> None:
     assert asked.decision.reader == asker.session.identity
 
 
-async def test_the_same_person_is_the_same_practitioner_in_the_same_session(north) -> None:
+async def test_repeated_logins_reuse_the_practitioner_and_the_session_key(north) -> None:
     tokens = [await north.login() for _ in range(10)]  # the ledger has room for eight sessions
     askers = [await north.smart.askers.asker(one["access_token"]) for one in tokens]
     assert len({id(one.session) for one in askers}) == 1
@@ -43,7 +43,7 @@ async def test_the_same_person_is_the_same_practitioner_in_the_same_session(nort
     assert other.session.identity != askers[0].session.identity
 
 
-async def test_who_logs_out_of_the_last_application_has_no_key_on_the_ledger(north) -> None:
+async def test_logging_out_of_the_last_application_revokes_the_session_key(north) -> None:
     first, second = await north.login(), await north.login()
     key = (await north.smart.askers.asker(first["access_token"])).session.wallet.signing.public
 
@@ -67,7 +67,7 @@ def left(north, **changed):
     return north.post("logout", logout_token=signed({**claims, **changed}, RSA, "RS256"))
 
 
-async def test_who_leaves_the_hospitals_login_has_left_here(north) -> None:
+async def test_a_back_channel_logout_ends_the_users_access(north) -> None:
     north.provider.claims = {"sid": "ward-3"}
     there = await north.login()
     north.provider.claims = {"sid": "ward-4"}
@@ -95,7 +95,7 @@ async def test_who_leaves_the_hospitals_login_has_left_here(north) -> None:
         {"iss": "https://elsewhere.example"},
     ],
 )
-async def test_nobody_else_says_who_has_left(north, changed) -> None:
+async def test_an_invalid_logout_token_is_rejected_and_revokes_nothing(north, changed) -> None:
     tokens = await north.login()
     status, told = await left(north, **changed)
     assert (status, told["error"]) == (400, "invalid_request")
@@ -112,7 +112,7 @@ async def test_an_application_learns_who_logged_in(north) -> None:
     assert (claims["iss"], claims["aud"], claims["nonce"]) == (f"{north.url}/smart", "app", "n-1")
 
 
-async def test_a_standalone_application_asks_which_patient_is_meant(north) -> None:
+async def test_a_standalone_launch_prompts_for_a_patient(north) -> None:
     petra = wallet_of("petra")
     await records.enrol(north.care.north, "patient", petra)
     await north.care.tick()
@@ -155,7 +155,7 @@ async def test_a_standalone_application_asks_which_patient_is_meant(north) -> No
         ({"launch": "unknown"}, "invalid_request", "launch"),
     ],
 )
-async def test_an_application_is_told_what_is_wrong(north, changed, error, told) -> None:
+async def test_authorisation_errors_are_returned_to_the_application(north, changed, error, told) -> None:
     found = await north.authorize(**changed)
     assert (found.error, found.state) == (error, "s-1")
     assert told in found.error_description
@@ -173,7 +173,7 @@ async def test_an_application_is_told_what_is_wrong(north, changed, error, told)
         {"redirect_uri": "https://elsewhere.example/back", "response_type": "token"},
     ],
 )
-async def test_nobody_is_sent_to_an_address_that_is_not_registered(north, changed) -> None:
+async def test_the_browser_is_never_redirected_to_an_unregistered_uri(north, changed) -> None:
     found = await north.authorize(**changed)
     assert found.status == 400
     assert "You could not be logged in" in found.page
@@ -197,7 +197,7 @@ async def test_the_same_parameter_twice_is_refused(north) -> None:
         {"key": RSAKey.generate_key(2048)},
     ],
 )
-async def test_what_the_login_does_not_prove_lets_nobody_in(north, changed) -> None:
+async def test_an_invalid_id_token_denies_the_login(north, changed) -> None:
     for name, value in changed.items():
         setattr(north.provider, name, value)
     found = await north.authorize()
@@ -218,7 +218,7 @@ async def test_a_login_belongs_to_the_browser_that_began_it(north) -> None:
     assert "This login was started in another browser" in found.page
 
 
-async def test_a_login_takes_minutes_and_not_hours(north) -> None:
+async def test_a_pending_login_expires_after_minutes(north) -> None:
     data = {"client_id": "app", "redirect_uri": BACK, "response_type": "code", "scope": "user/*.rs"}
     data |= {"aud": north.fhir, "code_challenge": "v" * 43, "code_challenge_method": "S256"}
     async with north.http.get(f"{north.url}/smart/authorize", params=data, allow_redirects=False) as answer:
@@ -228,14 +228,14 @@ async def test_a_login_takes_minutes_and_not_hours(north) -> None:
     assert "unknown, or has taken more than 10 minutes" in found.page
 
 
-async def test_somebody_unknown_is_enrolled_only_where_that_is_allowed(database) -> None:
+async def test_an_unknown_user_is_enrolled_only_if_enrolment_is_enabled(database) -> None:
     async with hospital(database, enrols_staff=False) as north:
         found = await north.authorize()
         assert found.error == "access_denied"
         assert "consilium gateway staff add" in found.error_description
 
 
-async def test_who_logs_in_for_the_first_time_twice_is_enrolled_once(north) -> None:
+async def test_two_concurrent_first_logins_enrol_the_user_once(north) -> None:
     found = await asyncio.gather(*(north.smart.staff.find("ada", "Ada") for _ in range(3)))
     assert len({one.practitioner for one in found}) == 1
     assert north.named == [(found[0].practitioner, "Ada")]
@@ -251,7 +251,7 @@ async def test_a_session_ends_after_half_a_day(north) -> None:
     assert (status, told["error"]) == (400, "invalid_grant")
 
 
-async def test_who_was_logged_out_on_the_ledger_logs_in_again(north) -> None:
+async def test_a_login_after_the_session_key_was_revoked_creates_a_new_key(north) -> None:
     before = (await north.smart.askers.asker((await north.login())["access_token"])).session
     await sessions.end(north.care.north, before.identity, before.wallet.signing.public)
     await north.care.tick()
@@ -270,7 +270,7 @@ async def test_a_restart_logs_nobody_out(database) -> None:
             assert after.session.wallet.signing.public == before.session.wallet.signing.public
 
 
-async def test_the_demo_asks_for_no_password_and_is_for_this_computer_alone(database) -> None:
+async def test_the_demo_login_needs_no_password_and_works_only_on_loopback(database) -> None:
     async with hospital(database, demo=True) as north:
         await north.smart.staff.find("grace", "Grace")
         asked = await north.authorize()
@@ -299,7 +299,7 @@ async def test_user_info_must_describe_the_same_user_with_a_verified_claim(datab
             assert reason in found.error_description
         north.provider.user_info = valid
         tokens = await north.login()
-        assert (await north.smart.askers.known(tokens["access_token"])).grant.subject == valid["email"]
+        assert (await north.smart.askers.token_record(tokens["access_token"])).grant.subject == valid["email"]
 
 
 async def test_an_id_token_with_an_unverified_address_is_refused(database) -> None:

@@ -20,7 +20,7 @@ class FakeShifts:
         return SimpleNamespace(identity=practitioner)
 
 
-async def test_no_other_application_does_what_the_portal_does(database) -> None:
+async def test_the_portal_only_resolver_rejects_other_applications_tokens(database) -> None:
     clients, store = Clients(database, ["https://portal.example/"]), Store(database, lambda: 0)
     clients.add(Client("app", "App", redirects=("https://app.example/back",)))
     for client in (PORTAL, "app"):

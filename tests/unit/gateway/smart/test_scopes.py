@@ -53,7 +53,7 @@ def granted(asked: str, allowed: str = STANDARD_SCOPE, purposes=("TREAT",)) -> s
         ("patient/Observation.write", "patient/*.cruds", "patient/Observation.write"),
     ],
 )
-def test_scopes_are_cut(asked: str, allowed: str, given_: str) -> None:
+def test_requested_scopes_are_narrowed_to_the_allowed_ones(asked: str, allowed: str, given_: str) -> None:
     assert granted(asked, allowed) == f"{given_} purpose_of_use=TREAT".strip()
 
 
@@ -95,12 +95,12 @@ def test_an_unsupported_scope_is_dropped_with_its_reason(asked: str, told: str) 
         ("openid " * 257, "The limit is 256"),
     ],
 )
-def test_what_would_mean_something_else_is_refused_by_name(asked: str, told: str) -> None:
+def test_an_invalid_scope_string_is_refused_with_its_reason(asked: str, told: str) -> None:
     with pytest.raises(scopes.BadScope, match=f".*{told.replace('?', '[?]').replace('*', '[*]')}"):
         scopes.read(asked)
 
 
-def test_a_purpose_is_one_of_those_that_are_registered() -> None:
+def test_only_a_registered_purpose_is_granted() -> None:
     assert granted(
         "user/*.rs purpose_of_use=urn:oid:2.16.840.1.113883.5.8|HPAYMT", purposes=("TREAT", "HPAYMT")
     )

@@ -15,12 +15,12 @@ async def test_another_process_signs_with_the_stored_key_until_the_ledger_reject
     tokens = await north.login()
     session = (await north.smart.askers.asker(tokens["access_token"])).session
     recorders = Recorders(partial(stored_session, north.database, north.care.north))
-    await recorders.recall([session.identity, b"", b"unknown"])
+    await recorders.load_missing([session.identity, b"", b"unknown"])
     found = recorders.find(session.identity)
     assert (found.identity, found.wallet.signing.public) == (session.identity, session.wallet.signing.public)
     assert recorders.find(b"unknown") is None
     assert recorders.forget(session.identity)
-    await recorders.recall([session.identity])
+    await recorders.load_missing([session.identity])
     assert recorders.find(session.identity) is None
 
 

@@ -40,7 +40,7 @@ def test_registering_a_removed_client_again_does_not_revive_its_tokens(database)
     assert store.token("token") is None
 
 
-def test_a_grant_ends_with_its_last_token_and_the_oldest_makes_room(database, monkeypatch):
+def test_a_grant_ends_with_its_last_token_and_the_oldest_grant_is_evicted(database, monkeypatch):
     monkeypatch.setattr(logins, "GRANTS_PER_PERSON_MAX", 2)
     now = [0]
     store = Store(database, lambda: now[0])

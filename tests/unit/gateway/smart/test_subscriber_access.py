@@ -28,40 +28,40 @@ class FakeShifts:
         return SimpleNamespace(identity=practitioner)
 
 
-async def test_a_person_stands_while_logged_in(database) -> None:
+async def test_a_user_stays_authorised_while_logged_in(database) -> None:
     clients, store, shifts = Clients(database), Store(database, lambda: 0), FakeShifts()
     clients.add(Client("app", "App", redirects=("https://app.example/back",)))
     standing = SubscriberAccess(clients, store, shifts)  # type: ignore[arg-type]
     grant = Grant(b"grant", "app", LEE, "patient/Observation.rs", ADA, 1_000, subject="lee")
     store.add_tokens(grant, {ACCESS: ("token", grant.scope, 1_000)}, None)
     who = Subscriber(LEE, await standing.client_of("token"), ADA, "TREAT")
-    found = await standing.again(who)
+    found = await standing.reauthorise(who)
     assert found is not None
     assert (found.session.identity, found.patient, found.automated) == (LEE, ADA, True)
     assert found.scopes.may("r", "Observation")
     assert not found.scopes.may("r", "Condition")
-    assert not await standing.stands(Subscriber(LEE, "app", None))
-    assert not await standing.stands(Subscriber(ADA, "app", ADA))
+    assert not await standing.is_authorised(Subscriber(LEE, "app", None))
+    assert not await standing.is_authorised(Subscriber(ADA, "app", ADA))
 
     shifts.refusal = Refused("identity.suspended")
-    assert await standing.again(who) is None
+    assert await standing.reauthorise(who) is None
     shifts.refusal = Refused("rpc.unreachable")
     with pytest.raises(Refused, match="unreachable"):
-        await standing.again(who)
+        await standing.reauthorise(who)
 
     store.end(grant)
-    assert not await standing.stands(who)
+    assert not await standing.is_authorised(who)
 
 
-async def test_a_service_stands_while_it_is_registered(database) -> None:
+async def test_a_service_stays_authorised_while_it_is_registered(database) -> None:
     clients, store = Clients(database), Store(database, lambda: 0)
     clients.add(Client("night", "Night", scope="system/*.rs", jwks=KEYS, answers=LEE.hex()))
     standing = SubscriberAccess(clients, store, FakeShifts())  # type: ignore[arg-type]
     who = Subscriber(LEE, "night")
-    assert await standing.again(who)
-    assert not await standing.stands(Subscriber(ADA, "night"))
+    assert await standing.reauthorise(who)
+    assert not await standing.is_authorised(Subscriber(ADA, "night"))
     clients.remove("night")
-    assert await standing.again(who) is None
+    assert await standing.reauthorise(who) is None
 
 
 async def test_the_granular_scope_of_a_subscription_limits_a_wider_registration(database) -> None:
@@ -69,7 +69,7 @@ async def test_the_granular_scope_of_a_subscription_limits_a_wider_registration(
     clients.add(Client("night", "Night", scope="system/*.rs", jwks=KEYS, answers=LEE.hex()))
     standing = SubscriberAccess(clients, store, FakeShifts())  # type: ignore[arg-type]
     scope = "system/Observation.rs?category=laboratory"
-    found = await standing.again(Subscriber(LEE, "night", scope=scope))
+    found = await standing.reauthorise(Subscriber(LEE, "night", scope=scope))
     assert str(found.scopes) == scope
 
 
@@ -82,6 +82,6 @@ async def test_another_login_neither_widens_nor_narrows_a_subscription(database)
         grant = Grant(scope.encode(), "app", LEE, scope, None, 1_000, subject="lee")
         store.add_tokens(grant, {ACCESS: (scope, scope, 1_000)}, None)
     for scope in (*logins, "user/Observation.rs"):
-        assert str((await standing.again(Subscriber(LEE, "app", scope=scope))).scopes) == scope
+        assert str((await standing.reauthorise(Subscriber(LEE, "app", scope=scope))).scopes) == scope
     store.end(store.token("user/*.rs").grant)
-    assert not await standing.stands(Subscriber(LEE, "app", scope="user/Observation.rs"))
+    assert not await standing.is_authorised(Subscriber(LEE, "app", scope="user/Observation.rs"))

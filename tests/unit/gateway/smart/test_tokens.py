@@ -59,20 +59,20 @@ def ask(north, **proved):
         ({"grant_type": "password"}, "unsupported_grant_type"),
     ],
 )
-async def test_a_code_is_good_for_whom_it_was_made(north, changed, error) -> None:
+async def test_a_code_is_valid_only_for_the_request_that_it_was_issued_to(north, changed, error) -> None:
     north.clients.add(Client("other", "Another", (BACK,)))
     status, told = await north.exchange(await north.authorize(), **changed)
     assert (status, told["error"]) == (400, error)
     assert told["error_description"]
 
 
-async def test_a_code_is_tried_once(north) -> None:
+async def test_a_failed_exchange_invalidates_the_code(north) -> None:
     found = await north.authorize()
     assert (await north.exchange(found, code_verifier="w" * 43))[1]["error"] == "invalid_grant"
     assert (await north.exchange(found))[1]["error"] == "invalid_grant"
 
 
-async def test_a_code_that_comes_twice_ends_what_came_of_it(north) -> None:
+async def test_reusing_a_code_revokes_the_tokens_issued_for_it(north) -> None:
     found = await north.authorize()
     _, tokens = await north.exchange(found)
     assert await north.code_of(tokens["access_token"]) == "ok"
@@ -80,7 +80,7 @@ async def test_a_code_that_comes_twice_ends_what_came_of_it(north) -> None:
     assert await north.code_of(tokens["access_token"]) == "gateway.unauthorised"
 
 
-async def test_of_two_who_bring_a_code_at_once_one_gets_tokens_and_they_end(north) -> None:
+async def test_concurrent_exchanges_of_a_code_issue_tokens_once_and_revoke_them(north) -> None:
     found = await north.authorize()
     answers = await asyncio.gather(*(north.exchange(found) for _ in range(4)))
     given = [told for status, told in answers if status == 200]
@@ -88,20 +88,20 @@ async def test_of_two_who_bring_a_code_at_once_one_gets_tokens_and_they_end(nort
     assert await north.code_of(given[0]["access_token"]) == "gateway.unauthorised"
 
 
-async def test_a_code_ends_after_a_minute(north) -> None:
+async def test_a_code_expires_after_a_minute(north) -> None:
     found = await north.authorize()
     north.care.node.clock.wall_ms += CODE_S * 1_000
     assert (await north.exchange(found))[1]["error"] == "invalid_grant"
 
 
-async def test_a_token_ends(north) -> None:
+async def test_an_access_token_expires(north) -> None:
     tokens = await north.login()
     assert "refresh_token" not in tokens
     north.care.node.clock.wall_ms += ACCESS_S * 1_000
     assert await north.code_of(tokens["access_token"]) == "gateway.unauthorised"
 
 
-async def test_a_token_of_an_application_that_was_removed_is_worth_nothing(north) -> None:
+async def test_the_tokens_of_a_removed_application_are_rejected(north) -> None:
     tokens = await north.login()
     north.clients.remove("app")
     assert await north.code_of(tokens["access_token"]) == "gateway.unauthorised"
@@ -116,7 +116,7 @@ def refresh(north, tokens, **more):
     )
 
 
-async def test_a_refresh_token_is_good_once(north) -> None:
+async def test_a_refresh_token_can_be_used_only_once(north) -> None:
     first = await north.login(scope="offline_access user/*.rs")
     assert "online_access" in first["scope"].split()
     status, second = await refresh(north, first)
@@ -143,7 +143,7 @@ async def test_a_refreshed_token_may_be_narrower_and_never_wider(north) -> None:
 
 
 @pytest.mark.parametrize(("key", "alg"), [(EC, "ES384"), (RSA, "RS384")])
-async def test_a_service_reads_in_the_name_of_who_answers_for_it(north, service, key, alg) -> None:
+async def test_a_backend_service_reads_as_its_responsible_practitioner(north, service, key, alg) -> None:
     status, tokens = await ask(north, **north.assertion("nightly", key, alg))
     assert (status, tokens["expires_in"]) == (200, SERVICE_ACCESS_S)
     assert "refresh_token" not in tokens
@@ -152,7 +152,7 @@ async def test_a_service_reads_in_the_name_of_who_answers_for_it(north, service,
     assert asker.scopes.may("s", "Observation")
 
 
-async def test_an_assertion_is_good_once(north, service) -> None:
+async def test_a_client_assertion_can_be_used_only_once(north, service) -> None:
     proved = north.assertion("nightly")
     assert (await ask(north, **proved))[0] == 200
     status, told = await ask(north, **proved)
@@ -181,7 +181,7 @@ async def test_an_assertion_is_good_once(north, service) -> None:
         {"alg": "none", "key": OctKey.import_key("unused but long enough for a key")},
     ],
 )
-async def test_an_assertion_holds_or_is_refused(north, service, changed) -> None:
+async def test_a_client_assertion_with_invalid_claims_is_refused(north, service, changed) -> None:
     status, told = await ask(north, **north.assertion("nightly", **changed))
     assert (status, told["error"]) == (400, "invalid_client")
     assert told["error_description"]
@@ -190,13 +190,13 @@ async def test_an_assertion_holds_or_is_refused(north, service, changed) -> None
 @pytest.mark.parametrize(
     "assertion", ["", "a", "a.b.c", "é", "e30.e30.", "eyJhbGciOiJub25lIn0.W10.", "." * 9_000]
 )
-async def test_what_is_no_assertion_is_refused(north, service, assertion) -> None:
+async def test_a_malformed_client_assertion_is_refused(north, service, assertion) -> None:
     status, told = await ask(north, **proof(assertion))
     assert status == 400
     assert told["error"] in ("invalid_client", "invalid_request")
 
 
-async def test_keys_at_an_address_are_fetched_and_may_change(north) -> None:
+async def test_keys_are_fetched_from_the_jwks_url_and_can_be_rotated(north) -> None:
     kept, fetched = [EC], []
 
     async def keys(request):
@@ -224,7 +224,7 @@ async def test_keys_at_an_address_are_fetched_and_may_change(north) -> None:
     assert "/gone" in told["error_description"]
 
 
-async def test_a_person_is_no_service_and_a_service_no_person(north, service) -> None:
+async def test_user_clients_and_backend_services_cannot_use_each_others_grants(north, service) -> None:
     status, told = await north.token(grant_type="client_credentials", client_id="app")
     assert (status, told["error"]) == (400, "invalid_client")
     found = await north.authorize(client_id="nightly")
@@ -234,7 +234,7 @@ async def test_a_person_is_no_service_and_a_service_no_person(north, service) ->
 # --- who may ask about tokens ---
 
 
-async def test_a_token_is_told_about_to_whom_it_belongs(north, service) -> None:
+async def test_only_the_owner_or_a_permitted_client_can_introspect_a_token(north, service) -> None:
     tokens = await north.login(scope="openid fhirUser user/*.rs")
     _, told = await north.post("introspect", token=tokens["access_token"], client_id="app")
     assert (told["active"], told["client_id"], told["scope"]) == (True, "app", tokens["scope"])
@@ -247,7 +247,7 @@ async def test_a_token_is_told_about_to_whom_it_belongs(north, service) -> None:
     assert told["active"]
 
 
-async def test_nobody_ends_the_tokens_of_others(north, service) -> None:
+async def test_a_client_cannot_revoke_another_clients_tokens(north, service) -> None:
     tokens = await north.login()
     status, told = await north.post("revoke", token=tokens["access_token"], **north.assertion("nightly"))
     assert (status, told["error"]) == (400, "invalid_grant")
@@ -255,7 +255,7 @@ async def test_nobody_ends_the_tokens_of_others(north, service) -> None:
 
 
 @pytest.mark.parametrize("name", ["12", f"{MRN}|12", wallet_of("petra").identity.hex()])
-async def test_an_ehr_opens_an_application_for_a_patient(north, name) -> None:
+async def test_an_ehr_launches_an_application_for_a_patient(north, name) -> None:
     petra = wallet_of("petra")
     await records.enrol(north.care.north, "patient", petra)
     north.clients.add(Client("ehr", "EHR", (BACK,), jwks=jwks(EC), starts=True))
@@ -270,7 +270,7 @@ async def test_an_ehr_opens_an_application_for_a_patient(north, name) -> None:
         ] == "invalid_request"
 
 
-async def test_who_asks_too_often_waits(north) -> None:
+async def test_token_requests_are_rate_limited(north) -> None:
     answers = [await north.token(grant_type="refresh_token", client_id="app") for _ in range(301)]
     assert answers[0][0] == 400
     assert (answers[-1][0], answers[-1][1]["error"]) == (429, "temporarily_unavailable")

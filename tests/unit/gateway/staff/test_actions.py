@@ -39,7 +39,9 @@ async def add(desk: Desk, asked: Asked) -> dict[str, Any]:
         pytest.param("dora", {"count": "1"}, 400, id="something else"),
     ],
 )
-async def test_who_acts(token: str, body: Any, status: int, tmp_path: Path) -> None:
+async def test_only_authenticated_staff_can_run_an_action_with_a_valid_body(
+    token: str, body: Any, status: int, tmp_path: Path
+) -> None:
     async with network() as care:
         dora = await staff(care.south, "dora")
 

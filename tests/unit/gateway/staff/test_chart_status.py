@@ -33,7 +33,7 @@ async def care() -> AsyncIterator[MemoryNetwork]:
         yield made
 
 
-async def test_the_mark_changes_with_what_may_be_read(care: MemoryNetwork) -> None:
+async def test_the_chart_fingerprint_changes_with_the_readable_records(care: MemoryNetwork) -> None:
     await record(care, care.petra)
     given = await permit(care, care.petra)
     charts, asker = charts_of(care), FhirRequester(care.south)

@@ -22,7 +22,7 @@ from consilium.gateway.gate.gate import Gate
 from consilium.gateway.rest.app import application
 from consilium.gateway.staff import draft_store
 from consilium.gateway.staff.patients import Patients
-from consilium.gateway.staff.routes import WITHHELD, StaffWorkspace
+from consilium.gateway.staff.routes import WITHHELD_MESSAGE, StaffWorkspace
 from consilium.gateway.staff.schema import SCHEMA
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -77,7 +77,7 @@ def code_of(refusal: Any) -> str:
     return str(refusal["issue"][0]["details"]["coding"][0]["code"])
 
 
-async def test_the_second_person_signs_what_waits_under_a_code(room: Room) -> None:
+async def test_a_co_signer_signs_a_pending_declaration_by_its_code(room: Room) -> None:
     west = room.care.west
     licences = []
     for one in (room.dora, room.sam):
@@ -107,11 +107,11 @@ async def test_the_second_person_signs_what_waits_under_a_code(room: Room) -> No
     assert (await room.ask("GET", f"declarations/{made['code']}"))["second"] == second
 
 
-async def test_a_code_that_nobody_gave_out_says_so(room: Room) -> None:
+async def test_an_unknown_declaration_code_is_reported(room: Room) -> None:
     assert code_of(await room.ask("GET", "declarations/BBBBBBBB", status=404)) == "staffroom.unknown_code"
 
 
-async def test_what_was_written_is_there_again_for_its_writer_alone(room: Room) -> None:
+async def test_a_saved_draft_is_visible_only_to_its_author(room: Room) -> None:
     assert await room.ask("GET", f"unfinished/{PATIENT}") is None
     first = await room.ask("POST", f"unfinished/{PATIENT}", {"text": "Slept well.", "after": 0})
     assert await room.ask("GET", "unfinished") == [PATIENT]
@@ -122,7 +122,7 @@ async def test_what_was_written_is_there_again_for_its_writer_alone(room: Room) 
     assert await room.ask("GET", f"unfinished/{PATIENT}") is None
 
 
-async def test_a_second_window_does_not_undo_the_first(room: Room) -> None:
+async def test_a_second_window_cannot_overwrite_a_newer_draft(room: Room) -> None:
     one = await room.ask("POST", f"unfinished/{PATIENT}", {"text": "one", "after": 0})
     refused = await room.ask("POST", f"unfinished/{PATIENT}", {"text": "two", "after": 0}, 409)
     assert code_of(refused) == "staffroom.changed_elsewhere"
@@ -136,7 +136,7 @@ async def test_a_second_window_does_not_undo_the_first(room: Room) -> None:
         await room.ask("DELETE", f"unfinished/{PATIENT}?after=2")
 
 
-async def test_the_next_one_finds_what_was_handed_over_and_confirms(room: Room) -> None:
+async def test_the_recipient_sees_and_confirms_a_handover(room: Room) -> None:
     (sam,) = await room.ask("GET", "people")
     assert sam == {"id": room.sam.identity.hex(), "name": "Sam"}
     lines = [{"patient": PATIENT, "name": "Ada", "text": "Blood count at six."}]
@@ -151,7 +151,9 @@ async def test_the_next_one_finds_what_was_handed_over_and_confirms(room: Room) 
     assert await room.ask("GET", "patients", token="sam") == [{"id": PATIENT, "name": "Ada", "purpose": ""}]
 
 
-async def test_a_full_list_keeps_nobody_from_taking_over(room: Room, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_full_patient_list_does_not_block_confirming_a_handover(
+    room: Room, monkeypatch: pytest.MonkeyPatch
+) -> None:
     lines = [{"patient": PATIENT, "name": "Ada", "text": "Blood count at six."}]
     given = await room.ask("POST", "handovers", {"to": room.sam.identity.hex(), "lines": lines}, 201)
     monkeypatch.setattr(Patients, "attend", full)
@@ -163,20 +165,20 @@ def full(*_: object) -> None:
     raise Refused("staffroom.full")
 
 
-async def test_whom_one_had_to_do_with_is_listed_once(room: Room) -> None:
+async def test_an_attended_patient_is_listed_once(room: Room) -> None:
     for name in ("", "Ada"):
         await room.ask("POST", "patients", {"id": PATIENT, "name": name}, 201)
     assert await room.ask("GET", "patients") == [{"id": PATIENT, "name": "Ada", "purpose": ""}]
     assert await room.ask("GET", "patients", token="sam") == []
 
 
-async def test_nobody_hands_over_to_a_stranger(room: Room) -> None:
+async def test_a_handover_to_an_unknown_colleague_is_refused(room: Room) -> None:
     lines = [{"patient": PATIENT, "name": "", "text": "x"}]
     await room.ask("POST", "handovers", {"to": "cd" * 16, "lines": lines}, 400)
     await room.ask("POST", "handovers", {"to": room.dora.identity.hex(), "lines": lines}, 400)
 
 
-async def test_what_is_about_an_erased_patient_is_gone(room: Room) -> None:
+async def test_an_erasure_deletes_the_patients_workspace_items(room: Room) -> None:
     other, sam = "cd" * 16, room.sam.identity.hex()
     lines = [{"patient": one, "name": "", "text": "x"} for one in (PATIENT, other)]
     for patient in (PATIENT, other):
@@ -192,7 +194,7 @@ async def test_what_is_about_an_erased_patient_is_gone(room: Room) -> None:
     assert [one["patient"] for one in handover["lines"]] == [other]
 
 
-async def test_what_is_kept_ends_and_is_bounded(room: Room) -> None:
+async def test_stored_items_expire_and_are_limited(room: Room) -> None:
     now_s = [0.0]
     kept = draft_store.DraftStore(
         room.database,
@@ -223,6 +225,6 @@ async def test_a_handover_note_is_withheld_from_a_colleague_whom_the_patient_has
     assert (
         listed["lines"]
         == confirmed["lines"]
-        == [{"patient": PATIENT, "name": "", "text": WITHHELD}, lines[1]]
+        == [{"patient": PATIENT, "name": "", "text": WITHHELD_MESSAGE}, lines[1]]
     )
     assert (await room.ask("GET", "handovers"))[0]["lines"] == lines

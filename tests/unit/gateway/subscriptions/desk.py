@@ -129,10 +129,10 @@ class Subscribers:
     async def client_of(self, token: str) -> str:
         return "app"
 
-    async def stands(self, who: Subscriber) -> bool:
+    async def is_authorised(self, who: Subscriber) -> bool:
         return not self.gone
 
-    async def again(self, who: Subscriber) -> FhirRequester | None:
+    async def reauthorise(self, who: Subscriber) -> FhirRequester | None:
         return None if self.gone else self.askers.one
 
 
@@ -209,7 +209,7 @@ class Desk:
     async def subscribe(
         self, topic: topics.Topic = topics.RECORD, content: str = "id-only", status: int = 201, **others: Any
     ) -> dict[str, Any]:
-        resource = requests.written(
+        resource = requests.to_resource(
             requests.Asked(topic.url, self.address, content, **others), "x", "requested", ""
         )
         resource["channel"]["header"] = list(others.get("headers", ()))

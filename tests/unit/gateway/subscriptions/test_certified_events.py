@@ -9,9 +9,7 @@ from tests.unit.gateway.subscriptions.desk import FakeRpc, desk, hook
 pytestmark = pytest.mark.integration
 
 
-async def test_an_event_from_before_a_subscription_is_not_news_when_it_is_certified_later(
-    database, monkeypatch
-):
+async def test_an_event_older_than_the_subscription_is_not_sent_if_certified_later(database, monkeypatch):
     async with desk(database, monkeypatch) as one:
         waiting, certified_height = asyncio.Event(), one.rpc.certified_height
 
@@ -20,7 +18,7 @@ async def test_an_event_from_before_a_subscription_is_not_news_when_it_is_certif
             return await certified_height(at_least)
 
         monkeypatch.setattr(one.rpc, "certified_height", observed)
-        await one.parts._hearing.position()  # The gateway now follows the events.
+        await one.parts._collector.position()  # The gateway now follows the events.
         one.rpc.certifying.clear()
         await one.happens(one.record(1))
         await asyncio.wait_for(waiting.wait(), 30)
@@ -51,5 +49,5 @@ async def test_a_subscriber_gets_the_events_that_replace_discarded_blocks(databa
             while (2, f"{new.type}/{new.id}") not in (await one.hook.next())["events"]:
                 pass
         async with desk(database, monkeypatch, recovered, at=at) as one:
-            await one.parts._hearing.position()
-            assert one.parts._hearing._store.heard() == recovered.events[0].cursor
+            await one.parts._collector.position()
+            assert one.parts._collector._store.saved_cursor() == recovered.events[0].cursor

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.mark.parametrize("fate", ["retracted", "deleted", "restricted", "erased"])
-async def test_a_change_passes_the_filter(database, monkeypatch, fate):
+async def test_a_change_to_a_notified_resource_is_sent_regardless_of_the_filter(database, monkeypatch, fate):
     async with desk(database, monkeypatch) as one:
         made = await one.subscribe(topics.RECORD, "full-resource", filters=("Observation?code=2823-3",))
         await one.until(made, "active")
@@ -31,13 +31,17 @@ async def test_a_change_passes_the_filter(database, monkeypatch, fate):
 
         tag = {"meta": {"tag": [DELETED]}} if fate == "deleted" else {}
         final = [
-            replace(result(new, "none", status="entered-in-error", **tag), first=old.record, number=2)
+            replace(
+                result(new, "none", status="entered-in-error", **tag),
+                first_record=old.record,
+                version_number=2,
+            )
             for new, old in ((b"k", potassium), (b"n", sodium))
         ]
         is_readable = fate in ("retracted", "deleted")
-        older = [replace(each, standing=False) for each in (potassium, sodium)]
+        older = [replace(each, is_current=False) for each in (potassium, sodium)]
         charts[PATIENT] = chart_of([*older, *final, marker] if is_readable else [marker])
-        one.ledger.current = {each.first: None if fate == "erased" else each.record for each in final}
+        one.ledger.current = {each.first_record: None if fate == "erased" else each.record for each in final}
         one.ledger.closed = set() if is_readable else {each.record for each in final}
         for _ in range(2):
             await one.rpc.say(Event(corrections.CORRECTED.name, [PATIENT], bytes(32), 0, RECORDED_MS, b""))

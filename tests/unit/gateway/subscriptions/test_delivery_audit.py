@@ -17,7 +17,7 @@ from tests.unit.gateway.subscriptions.desk import desk
 async def test_failed_and_successful_deliveries_are_audited(database, monkeypatch) -> None:
     activities = asyncio.Queue()
     async with desk(database, monkeypatch) as one, asyncio.timeout(60):
-        one.parts._sending._audit = SimpleNamespace(record=activities.put)
+        one.parts._sender._audit = SimpleNamespace(record=activities.put)
         await one.until(await one.subscribe(), "active")
         one.hook.answers = [500]
         await one.happens(one.record(1))

@@ -23,7 +23,7 @@ OTHER = b"O" * 16
 UUID = "0b0e5c1e-3f0a-4c57-9a5e-0d5c3a1f7c01"
 
 
-async def test_a_new_record_is_told(database, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_new_record_triggers_a_notification(database, monkeypatch: pytest.MonkeyPatch) -> None:
     async with desk(database, monkeypatch) as one:
         made = await one.subscribe(headers=("Authorization: Bearer secret",))
         assert made["status"] == "requested"
@@ -40,7 +40,9 @@ async def test_a_new_record_is_told(database, monkeypatch: pytest.MonkeyPatch) -
         assert told["events-since-subscription-start"] == "2"
 
 
-async def test_what_may_not_be_read_leaves_no_gap(database, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_unreadable_record_leaves_no_gap_in_the_event_numbers(
+    database, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with desk(database, monkeypatch) as one:
         made = await one.subscribe()
         await one.until(made, "active")
@@ -54,7 +56,7 @@ async def test_what_may_not_be_read_leaves_no_gap(database, monkeypatch: pytest.
         assert told["events-since-subscription-start"] == "1"
 
 
-async def test_a_hook_that_fails_gets_the_same_numbers_again(
+async def test_a_failed_webhook_call_is_retried_with_the_same_event_numbers(
     database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with desk(database, monkeypatch) as one:
@@ -69,7 +71,7 @@ async def test_a_hook_that_fails_gets_the_same_numbers_again(
         assert [number for number, _ in (await one.hook.next())["events"]] == [2]
 
 
-async def test_what_is_killed_goes_on_where_it_was(database, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_delivery_resumes_after_a_restart(database, monkeypatch: pytest.MonkeyPatch) -> None:
     async with desk(database, monkeypatch) as one:
         made = await one.subscribe()
         await one.until(made, "active")
@@ -93,7 +95,7 @@ async def test_what_is_killed_goes_on_where_it_was(database, monkeypatch: pytest
         assert rpc.asked[-1] > begun
 
 
-async def test_a_hook_that_fails_for_long_is_in_error_and_misses_nothing(
+async def test_a_webhook_that_keeps_failing_gets_error_status_and_loses_no_event(
     database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sender, "TRIES_MAX", 2)
@@ -120,7 +122,9 @@ def _numbers(bundle: dict) -> list[str]:
     return [one["part"][0]["valueString"] for one in given if one["name"] == "notification-event"]
 
 
-async def test_who_has_left_hears_nothing_more(database, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_subscriber_whose_access_ended_gets_no_more_notifications(
+    database, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with desk(database, monkeypatch) as one:
         made = await one.subscribe()
         await one.until(made, "active")
@@ -131,7 +135,7 @@ async def test_who_has_left_hears_nothing_more(database, monkeypatch: pytest.Mon
         assert one.hook.got.qsize() == 1  # the handshake
 
 
-async def test_a_consent_that_ended_ends_what_would_be_sent_again(
+async def test_an_event_is_not_resent_after_its_consent_has_ended(
     database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with desk(database, monkeypatch) as one:
@@ -144,8 +148,10 @@ async def test_a_consent_that_ended_ends_what_would_be_sent_again(
         assert [number for number, _ in (await one.hook.next())["events"]] == [2]
 
 
-async def test_what_the_network_does_not_decide_waits(database, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sender, "AWAY_S", 0.01)
+async def test_an_event_stays_queued_while_the_ledger_is_unavailable(
+    database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sender, "OUTAGE_RETRY_S", 0.01)
     async with desk(database, monkeypatch) as one:
         await one.until(await one.subscribe(), "active")
         one.ledger.is_away = True
@@ -156,7 +162,7 @@ async def test_what_the_network_does_not_decide_waits(database, monkeypatch: pyt
         assert len((await one.hook.next())["events"]) == 1
 
 
-async def test_a_filter_is_a_search(database, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_filter_selects_events_like_a_search(database, monkeypatch: pytest.MonkeyPatch) -> None:
     async with desk(database, monkeypatch) as one:
         wanted = next(entry for entry in one.chart if entry.type == "Observation")
         code = wanted.resource["code"]["coding"][0]["code"]
@@ -167,7 +173,9 @@ async def test_a_filter_is_a_search(database, monkeypatch: pytest.MonkeyPatch) -
         assert (await one.hook.next())["events"] == [(1, f"Observation/{wanted.id}")]
 
 
-async def test_the_resource_goes_along_where_it_opens(database, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_full_resource_notification_includes_the_resource(
+    database, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with desk(database, monkeypatch) as one:
         await one.until(await one.subscribe(content="full-resource"), "active")
         await one.happens(one.record(1))
@@ -175,7 +183,9 @@ async def test_the_resource_goes_along_where_it_opens(database, monkeypatch: pyt
         assert entries[1]["resource"]["id"] == one.record(1).id
 
 
-async def test_an_empty_notification_names_nothing(database, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_empty_notification_references_no_resource(
+    database, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with desk(database, monkeypatch) as one:
         await one.until(await one.subscribe(content="empty"), "active")
         await one.happens(one.record(1))
@@ -184,7 +194,7 @@ async def test_an_empty_notification_names_nothing(database, monkeypatch: pytest
         assert one.record(1).id not in json.dumps(told)
 
 
-async def test_subscriptions_are_their_owners_alone(database, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_only_the_owner_can_access_a_subscription(database, monkeypatch: pytest.MonkeyPatch) -> None:
     async with desk(database, monkeypatch) as one:
         made = await one.subscribe()
         assert (await one.endpoint.get("Subscription"))["total"] == 1
@@ -199,7 +209,7 @@ async def test_subscriptions_are_their_owners_alone(database, monkeypatch: pytes
         await one.endpoint.get(f"Subscription/{made['id']}", status=404)
 
 
-async def test_a_person_has_so_many(database, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_subscriptions_per_person_are_limited(database, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("consilium.gateway.subscriptions.store.SUBSCRIPTIONS_PER_PERSON_MAX", 1)
     async with desk(database, monkeypatch) as one:
         await one.subscribe()
@@ -218,7 +228,9 @@ async def test_a_queue_that_is_full_ends_the_subscription(database, monkeypatch:
         assert "More than 2" in (await one.until(made, "off"))["error"]
 
 
-async def test_what_waits_is_on_the_disk(database, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_queued_events_and_the_cursor_are_stored_in_the_database(
+    database, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with desk(database, monkeypatch) as one:
         made = await one.subscribe()
         await one.until(made, "active")
@@ -226,12 +238,14 @@ async def test_what_waits_is_on_the_disk(database, monkeypatch: pytest.MonkeyPat
         await one.happens(one.record(1))
         async with asyncio.timeout(END_S):
             store = Store(database)
-            while store.waiting(made["id"]) is None:  # noqa: ASYNC110
+            while store.next_queued(made["id"]) is None:  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
-            assert store.heard() == one.rpc.events[0].cursor
+            assert store.saved_cursor() == one.rpc.events[0].cursor
 
 
-async def test_a_result_for_an_own_order(database, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_result_for_the_institutions_own_order_triggers_a_notification(
+    database, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def bundle(*resources: dict) -> bytes:
         entries = [
             {"fullUrl": f"urn:uuid:{UUID[:-1]}{number}", "resource": one}
@@ -266,10 +280,10 @@ async def test_a_result_for_an_own_order(database, monkeypatch: pytest.MonkeyPat
         assert (await one.hook.next())["events"] == wanted
 
 
-async def test_a_consent_that_is_proposed(database, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_proposed_consent_triggers_a_notification(database, monkeypatch: pytest.MonkeyPatch) -> None:
     """The one that waited before anybody subscribed is no news."""
     drafts = Drafts(database)
-    drafts._keep(PATIENT, bytes([1]) * 16, b"{}")
+    drafts._store(PATIENT, bytes([1]) * 16, b"{}")
     whose = {"patient": {"reference": f"Patient/{PATIENT.hex()}"}}
     found = [
         Entry("Consent", f"{PREFIX}{bytes([n]).hex() * 16}", "1", whose, b"", b"", b"", 0) for n in (1, 2)
@@ -282,11 +296,11 @@ async def test_a_consent_that_is_proposed(database, monkeypatch: pytest.MonkeyPa
     async with desk(database, monkeypatch) as one:
         filters = (f"Consent?patient={PATIENT.hex()}",)
         await one.until(await one.subscribe(topics.CONSENT, filters=filters), "active")
-        drafts._keep(PATIENT, bytes([2]) * 16, b"{}")
+        drafts._store(PATIENT, bytes([2]) * 16, b"{}")
         assert (await one.hook.next())["events"] == [(1, f"Consent/{found[1].id}")]
 
 
-async def test_what_is_off_can_be_switched_on_and_makes_room(
+async def test_a_switched_off_subscription_can_be_restarted_or_evicted(
     database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("consilium.gateway.subscriptions.store.SUBSCRIPTIONS_PER_PERSON_MAX", 1)
@@ -305,18 +319,16 @@ async def test_what_is_off_can_be_switched_on_and_makes_room(
         await one.endpoint.get(path, status=404)
 
 
-async def test_a_heartbeat_says_that_all_is_well(database, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sender, "CHECKED_S", 0.01)
-    monkeypatch.setattr(sender._DeliveryState, "quiet_s", lambda *_: 0.0)
+async def test_an_idle_subscription_receives_heartbeats(database, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sender, "ACCESS_CHECK_INTERVAL_S", 0.01)
+    monkeypatch.setattr(sender._DeliveryState, "until_heartbeat_s", lambda *_: 0.0)
     async with desk(database, monkeypatch) as one:
         await one.subscribe(heartbeat_s=10)
         told = await one.hook.next("heartbeat")
         assert (told["events"], told["events-since-subscription-start"]) == ([], "0")
 
 
-async def test_whenever_it_is_killed_each_event_has_one_number(
-    database, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_each_event_keeps_one_number_across_crashes(database, monkeypatch: pytest.MonkeyPatch) -> None:
     chance, told = random.Random(7), dict[int, str]()
     rpc, ledger = FakeRpc(), FakeLedger()
     async with hook() as at:
@@ -337,7 +349,9 @@ async def test_whenever_it_is_killed_each_event_has_one_number(
         assert [told[event] for event in range(1, 21)] == wanted
 
 
-async def test_what_is_no_news_fills_no_queue(database, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_irrelevant_events_do_not_fill_the_queue_of_a_failed_webhook(
+    database, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("consilium.gateway.subscriptions.store.QUEUE_MAX", 4)
     monkeypatch.setattr(sender, "TRIES_MAX", 1)
     async with desk(database, monkeypatch) as one:
@@ -350,7 +364,9 @@ async def test_what_is_no_news_fills_no_queue(database, monkeypatch: pytest.Monk
         async with asyncio.timeout(END_S):
             for number in range(12):
                 await one.happens(one.record(2))
-                while store.heard() != one.rpc.events[number + 1].cursor or store.waiting(made["id"]):  # noqa: ASYNC110
+                while store.saved_cursor() != one.rpc.events[number + 1].cursor or store.next_queued(
+                    made["id"]
+                ):  # noqa: ASYNC110
                     await asyncio.sleep(0.001)
         await one.happens(one.record(3))
         headers = {"Content-Type": "application/fhir+json"}

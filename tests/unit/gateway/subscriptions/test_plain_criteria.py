@@ -150,7 +150,7 @@ async def test_a_chain_matches_only_while_the_subscriber_has_its_scope(database,
             askers.one = replace(askers.one, scopes=scopes.read("user/Observation.r"))
 
 
-async def test_what_is_unsupported_is_named_and_creates_nothing(database, monkeypatch):
+async def test_unsupported_criteria_are_reported_and_create_no_subscription(database, monkeypatch):
     id_only = {
         "payload": JSON,
         "_payload": {"extension": [{"url": requests.CONTENT, "valueCode": "id-only"}]},

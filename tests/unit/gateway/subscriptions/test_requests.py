@@ -14,12 +14,14 @@ OTHER = b"O" * 16
 
 
 def subscription(**channel: Any) -> dict[str, Any]:
-    found = requests.written(requests.Asked(topics.RECORD.url, "https://hook.example"), "x", "requested", "")
+    found = requests.to_resource(
+        requests.Asked(topics.RECORD.url, "https://hook.example"), "x", "requested", ""
+    )
     found["channel"] |= channel
     return found
 
 
-def test_what_is_written_reads_back() -> None:
+def test_a_serialised_subscription_parses_back_to_the_same_settings() -> None:
     one = requests.Asked(
         topic=topics.RECORD.url,
         endpoint="https://hook.example/a",
@@ -31,7 +33,7 @@ def test_what_is_written_reads_back() -> None:
         end_ms=1_800_000_000_000,
         reason="why",
     )
-    assert requests.read(requests.written(one, "x", "active", "")) == one
+    assert requests.read(requests.to_resource(one, "x", "active", "")) == one
 
 
 @pytest.mark.parametrize(
@@ -62,7 +64,7 @@ def test_what_is_written_reads_back() -> None:
         (subscription(_payload={"extension": [{"url": requests.CONTENT, "valueCode": [1]}]}), "payload"),
     ],
 )
-def test_a_fault_is_refused_with_its_place(resource: Any, place: str) -> None:
+def test_an_invalid_subscription_is_refused_with_the_element_path(resource: Any, place: str) -> None:
     with pytest.raises(Refused, match=rf"gateway.bad_request.*{place}"):
         requests.read(resource)
 
@@ -75,7 +77,7 @@ def test_an_unknown_search_is_refused() -> None:
         requests.read(found)
 
 
-def test_an_application_for_one_patient_hears_of_nobody_else() -> None:
+def test_a_single_patient_application_cannot_subscribe_to_other_patients() -> None:
     of = "Observation?patient="
     everybody = requests.Asked(topics.RECORD.url, "")
     assert requests.patients(everybody, None) is None
@@ -87,7 +89,7 @@ def test_an_application_for_one_patient_hears_of_nobody_else() -> None:
         requests.patients(requests.Asked(topics.RECORD.url, "", filters=(f"{of}{OTHER.hex()}",)), PATIENT)
 
 
-def test_who_asked_and_what_is_proposed_are_of_one_patient() -> None:
+def test_the_access_and_consent_topics_require_a_patient() -> None:
     for topic in (topics.ACCESS, topics.CONSENT):
         with pytest.raises(Refused, match="name the patient"):
             requests.patients(requests.Asked(topic.url, ""), None)

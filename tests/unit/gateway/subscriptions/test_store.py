@@ -22,19 +22,19 @@ def subscribe(store, identifier, *filters, patient=None):
 
 
 def notify(store, identifier, height, patient=ADA):
-    store.hear(Cursor(height, 0), [identifier], patient, b"bundle", 0)
-    store.tell(identifier, store.waiting(identifier), [(f"Observation/{height}", b"record")])
+    store.queue_event(Cursor(height, 0), [identifier], patient, b"bundle", 0)
+    store.number_event(identifier, store.next_queued(identifier), [(f"Observation/{height}", b"record")])
 
 
 def test_two_gateways_queue_and_number_an_event_once(database):
     gateways = Store(database), Store(database)
     subscribe(gateways[0], "s")
     for store in gateways:
-        store.hear(Cursor(2, 0), ["s"], ADA, b"bundle", 0)
-    event = gateways[0].waiting("s")
-    assert gateways[1].waiting("s", event.place) is None
+        store.queue_event(Cursor(2, 0), ["s"], ADA, b"bundle", 0)
+    event = gateways[0].next_queued("s")
+    assert gateways[1].next_queued("s", event.position) is None
     for store in gateways:
-        store.tell("s", event, [("Observation/1", b"record")])
+        store.number_event("s", event, [("Observation/1", b"record")])
     assert [one.number for one in gateways[1].unsent("s", 10)] == [1]
     assert gateways[1].start(Cursor(9, -1)) == Cursor(2, 0)
 
@@ -67,7 +67,7 @@ def test_a_restore_skips_event_numbers_and_renumbers_undelivered_events(database
     subscribe(store, "s")
     for height in (2, 3):
         notify(store, "s", height)
-    store.sent("s", [1])
+    store.mark_sent("s", [1])
     with database.write() as transaction:
         assert [hook(transaction, has_journal) for hook in SCHEMA.restore_hooks] != [[]]
     notify(store, "s", 4)

@@ -50,11 +50,11 @@ class Names(AbstractResolver):
         "2002:a00:1::",
     ],
 )
-def test_what_is_inside_is_not_called(address: str) -> None:
+def test_private_addresses_are_not_called(address: str) -> None:
     assert not WebhookClient([], is_tried=False).may_call(address)
 
 
-def test_what_is_listed_or_outside_is_called() -> None:
+def test_allowed_networks_and_public_addresses_are_called() -> None:
     hooks = WebhookClient(["10.20.0.0/16"], is_tried=False)
     assert hooks.may_call("10.20.3.4")
     assert hooks.may_call("::ffff:10.20.3.4")
@@ -75,13 +75,13 @@ def test_what_is_listed_or_outside_is_called() -> None:
         "https://10.1.1.1",
     ],
 )
-def test_an_address_that_is_no_hook_is_refused_at_once(endpoint: str) -> None:
+def test_an_invalid_webhook_url_is_refused_immediately(endpoint: str) -> None:
     with pytest.raises(Refused, match=r"gateway\.hook_refused"):
         WebhookClient([], is_tried=False).require(endpoint)
 
 
 @pytest.mark.integration
-async def test_the_connection_goes_to_what_was_checked() -> None:
+async def test_the_connection_goes_only_to_the_checked_address() -> None:
     async with hook() as (taker, address):
         port = address.partition("127.0.0.1:")[2]
         named = Asked("", f"https://hook.example:{port}")
@@ -103,7 +103,7 @@ async def test_a_redirection_is_not_followed() -> None:
 
 
 @pytest.mark.integration
-async def test_it_says_why_a_hook_failed() -> None:
+async def test_the_reason_for_a_webhook_failure_is_reported() -> None:
     hooks = WebhookClient([], is_tried=True)
     async with hook() as (taker, address):
         taker.answers = [418]

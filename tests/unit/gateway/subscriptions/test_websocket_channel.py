@@ -27,7 +27,9 @@ async def bound(one: Desk, made: dict) -> aiohttp.ClientWebSocketResponse:
     return line
 
 
-async def test_news_waits_for_a_line(database, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_notifications_stay_queued_until_a_websocket_connects(
+    database, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with desk(database, monkeypatch) as one:
         made = await one.subscribe(channel=requests.WEBSOCKET)
         assert made["status"] == "active"
@@ -38,11 +40,13 @@ async def test_news_waits_for_a_line(database, monkeypatch: pytest.MonkeyPatch) 
         await one.happens(one.record(2))
         line = await bound(one, made)
         assert [number for number, _ in said(await line.receive_json())["events"]] == [2]
-        await one.parts._lines.close()
+        await one.parts._websockets.close()
         assert (await line.receive()).data == aiohttp.WSCloseCode.GOING_AWAY
 
 
-async def test_a_line_is_for_ones_own(database, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_binding_token_is_issued_only_for_the_requesters_subscriptions(
+    database, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with desk(database, monkeypatch) as one:
         await one.subscribe(channel=requests.WEBSOCKET)
         await one.endpoint.get(f"Subscription/{'0' * 32}/$get-ws-binding-token", status=404)

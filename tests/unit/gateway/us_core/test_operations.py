@@ -50,7 +50,7 @@ async def test_the_generated_reference_has_the_required_elements_and_resolves(cl
     assert (await client.endpoint.get(f"{url}?profile={IPS}|2.0.0"))["type"] == "document"
 
 
-async def test_docref_and_summary_name_an_unsupported_profile(client):
+async def test_docref_and_summary_report_an_unsupported_profile(client):
     for path in (f"{DOCREF}?patient={PERSON}&", f"Patient/{PERSON}/$summary?"):
         (issue,) = (await client.endpoint.get(f"{path}profile=urn:example:ccd", 400))["issue"]
         assert (issue["code"], "urn:example:ccd" in issue["details"]["text"]) == ("not-supported", True)
@@ -89,7 +89,7 @@ async def test_validate_reports_each_problem_with_its_element(client):
         assert problems(outcome) == expected, outcome
 
 
-async def test_validate_names_what_it_cannot_do(client):
+async def test_validate_reports_unsupported_requests(client):
     profile = f"{US_CORE}/StructureDefinition/us-core-observation-lab"
     for query, body, named in (
         (f"profile={profile}", RESULT, profile),

@@ -81,7 +81,7 @@ async def test_each_search_finds_exactly_its_matches_by_get_and_post(client, kin
             )
 
 
-async def test_patient_searches(client):
+async def test_patient_searches_return_the_matching_patients(client):
     client.log_in("patient/Patient.rs")
     assert addresses(await client.search("Patient", {"_id": PERSON})) == [f"Patient/{PERSON}"]
     for combination, method in product(PATIENT_SEARCHES.split(), ("GET", "POST")):
@@ -130,7 +130,7 @@ async def test_the_format_applies_in_a_form_and_on_later_pages(client):
     assert (response.status, b"_format=ttl" in raw) == (406, True)
 
 
-async def test_includes_and_chains(client):
+async def test_searches_support_includes_and_chained_parameters(client):
     client.log_in("patient/*.rs")
     for kind, requirement in REQUIREMENTS.items():
         for include in requirement.includes:
@@ -160,7 +160,7 @@ async def test_each_resource_is_read_whole_and_its_references_resolve(client):
 
 
 @pytest.mark.parametrize("prefer", ["handling=strict", "handling=lenient"])
-async def test_a_strict_search_names_an_unsupported_modifier_or_prefix(client, prefer, monkeypatch):
+async def test_a_strict_search_reports_an_unsupported_modifier_or_prefix(client, prefer, monkeypatch):
     askers = client.endpoint.askers
     monkeypatch.setattr(askers, "one", replace(askers.one, strict_search=prefer == "handling=lenient"))
     for query, named in (
@@ -178,7 +178,7 @@ async def test_a_strict_search_names_an_unsupported_modifier_or_prefix(client, p
         assert named in outcome["issue"][0]["details"]["text"], query
 
 
-async def test_an_unknown_parameter_is_named(client):
+async def test_an_unknown_search_parameter_is_reported(client):
     for query, named in (
         ("colour=red", "colour"),
         ("_filter=code eq 1", "_filter"),

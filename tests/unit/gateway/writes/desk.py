@@ -156,7 +156,7 @@ async def desk_at(
     )
     ids = SenderIds(writes)
     writer = ResourceWriter(ids, TargetFinder(ids, IntakeJournal(database), ()), is_shared=True)
-    with mock.patch.object(records, "_own", read_as_author):
+    with mock.patch.object(records, "_read_own", read_as_author):
         async with served(charts, lambda askers, _: routes.routes(askers, ids, writer), ids) as endpoint:
             endpoint.askers.one = replace(endpoint.askers.one, session=care.north)
             yield Desk(endpoint, road, patient.hex(), care, writes)

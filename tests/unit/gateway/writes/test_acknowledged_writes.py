@@ -40,7 +40,7 @@ async def test_any_number_of_updates_keeps_one_resource(desk):
         assert await desk.search(f"Observation?patient={desk.who}") == []
 
 
-async def test_a_patient_and_a_deletion_pass_the_version_limit(desk):
+async def test_patient_updates_and_deletions_still_work_at_the_version_limit(desk):
     for number in range(1, VERSIONS_MAX):
         status = 201 if number == 1 else 200
         await desk.put(

@@ -7,7 +7,7 @@ from consilium.gateway.writes.patch import patched
 from consilium.ledger.errors import Refused
 
 
-def test_a_patch_of_either_kind_makes_no_resource_that_is_too_long():
+def test_json_and_merge_patches_cannot_produce_an_oversized_resource():
     half = "x" * (BODY_BYTES_MAX // 2)
     kept = {"resourceType": "Observation", "first": half}
     for steps in ({"second": half}, [{"op": "add", "path": "/second", "value": half}]):
@@ -15,6 +15,6 @@ def test_a_patch_of_either_kind_makes_no_resource_that_is_too_long():
             patched(kept, steps, merges=True)
 
 
-def test_a_merge_patch_changes_what_it_names():
+def test_a_merge_patch_changes_only_the_given_elements():
     made = patched({"resourceType": "Observation", "a": 1, "b": 2}, {"a": None, "b": 3}, merges=True)
     assert made == b'{"resourceType":"Observation","b":3}'

@@ -26,7 +26,7 @@ async def desk(tmp_path):
         yield one
 
 
-async def test_what_was_created_is_read_at_once(desk: Desk) -> None:
+async def test_a_created_resource_is_readable_immediately(desk: Desk) -> None:
     headers, made = await desk.send("POST", "Observation", desk.pulse(), 201)
     place = headers["Location"].removesuffix("/_history/1")
     assert headers["ETag"] == 'W/"1"'
@@ -39,7 +39,7 @@ async def test_what_was_created_is_read_at_once(desk: Desk) -> None:
 
 async def test_the_audit_feed_learns_the_patient_of_each_write_and_read(desk, monkeypatch):
     facts = request_facts.RequestFacts()
-    monkeypatch.setattr(request_facts, "_current", ContextVar("facts", default=facts))
+    monkeypatch.setattr(request_facts, "_current_facts", ContextVar("facts", default=facts))
     _, made = await desk.send("POST", "Observation", desk.pulse(), 201)
     assert facts.patients == {desk.patient}
     record = ChartRecord(b"R" * 16, b"H" * 16, 1, json.dumps(desk.pulse(70)).encode(), "Observation")
@@ -56,7 +56,7 @@ async def test_the_audit_feed_learns_the_patient_of_each_write_and_read(desk, mo
         assert facts.patients == {desk.patient}
 
 
-async def test_the_same_request_again_makes_nothing_new(desk: Desk) -> None:
+async def test_repeating_a_create_request_creates_no_duplicate(desk: Desk) -> None:
     first, _ = await desk.send("POST", "Observation", desk.pulse(), 201)
     again, _ = await desk.send("POST", "Observation", desk.pulse(), 201)
     assert again["Location"] == first["Location"]
@@ -75,7 +75,7 @@ async def test_an_update_needs_the_newest_version(desk: Desk) -> None:
     await desk.send("PUT", place, desk.pulse(id="another"), 400)
 
 
-async def test_what_is_read_and_written_back_has_one_origin(desk: Desk) -> None:
+async def test_writing_a_resource_back_does_not_duplicate_its_origin_extension(desk: Desk) -> None:
     _, made = await desk.send("POST", "Observation", desk.pulse(), 201)
     for value in (62, 63):
         _, made = await desk.send("PUT", f"Observation/{made['id']}", made | {"valueInteger": value}, 200)
@@ -127,12 +127,12 @@ async def test_a_label_on_an_imported_resource_is_a_new_version(desk: Desk) -> N
     ("wish", "kind"),
     [("minimal", None), ("representation", "Observation"), ("OperationOutcome", "OperationOutcome")],
 )
-async def test_the_answer_has_what_the_client_prefers(desk: Desk, wish: str, kind: str | None) -> None:
+async def test_the_response_follows_the_prefer_header(desk: Desk, wish: str, kind: str | None) -> None:
     _, told = await desk.send("POST", "Observation", desk.pulse(), 201, {"Prefer": f"return={wish}"})
     assert (told and told["resourceType"]) == kind
 
 
-async def test_a_transaction_is_taken_whole(desk: Desk) -> None:
+async def test_a_transaction_bundle_is_atomic(desk: Desk) -> None:
     report = {
         "resourceType": "DiagnosticReport",
         "status": "final",
@@ -156,7 +156,7 @@ async def test_a_transaction_is_taken_whole(desk: Desk) -> None:
     assert told["issue"][0]["expression"] == ["Bundle.entry[0].resource.status"]
 
 
-async def test_each_entry_of_a_batch_has_an_answer_of_its_own(desk: Desk) -> None:
+async def test_each_entry_of_a_batch_gets_its_own_response(desk: Desk) -> None:
     request = {"method": "POST", "url": "Observation"}
     good, bad = ({"resource": desk.pulse(status=one), "request": request} for one in ("final", "odd"))
     read = {"request": {"method": "GET", "url": "Observation"}}
@@ -166,7 +166,7 @@ async def test_each_entry_of_a_batch_has_an_answer_of_its_own(desk: Desk) -> Non
 
 
 @pytest.mark.parametrize("kind", ["batch", "transaction"])
-async def test_an_odd_entry_is_refused(desk: Desk, kind: str) -> None:
+async def test_a_malformed_bundle_entry_is_refused(desk: Desk, kind: str) -> None:
     asked = {"method": "POST", "url": "Observation"}
     odd: list[Any] = [
         None,
@@ -186,7 +186,7 @@ async def test_an_odd_entry_is_refused(desk: Desk, kind: str) -> None:
         assert 400 <= status < 500, (one, raw)
 
 
-async def test_an_entry_names_the_version_that_it_replaces_as_a_request_does(desk: Desk) -> None:
+async def test_if_match_in_a_bundle_entry_is_checked_like_the_header(desk: Desk) -> None:
     _, made = await desk.send("POST", "Observation", desk.pulse(), 201)
     place, changed = f"Observation/{made['id']}", desk.pulse(62, id=made["id"])
     entries = [
@@ -216,12 +216,14 @@ async def test_an_entry_names_the_version_that_it_replaces_as_a_request_does(des
         ),
     ],
 )
-async def test_bad_input_is_named(desk: Desk, body: bytes, status: int, told: str) -> None:
+async def test_invalid_input_is_refused_with_its_error_code(
+    desk: Desk, body: bytes, status: int, told: str
+) -> None:
     _, outcome = await desk.send("POST", "Observation", body, status)
     assert outcome["issue"][0]["details"]["coding"][0]["code"] == told
 
 
-async def test_an_invalid_resource_gets_its_path_and_no_value(desk: Desk) -> None:
+async def test_a_validation_error_gives_the_element_path_but_not_the_value(desk: Desk) -> None:
     secret = "Mrs Smith"
     for wrong in ({"status": secret}, {"effectiveDateTime": secret}, {secret: 1}, {"valueInteger": secret}):
         _, told = await desk.send("POST", "Observation", desk.pulse(**{"valueInteger": 1} | wrong), 422)
@@ -229,14 +231,14 @@ async def test_an_invalid_resource_gets_its_path_and_no_value(desk: Desk) -> Non
         assert secret not in told["issue"][0]["details"]["text"]
 
 
-async def test_what_is_too_large_is_not_read(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_oversized_body_is_refused(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(incoming, "BODY_BYTES_MAX", 1_000)
     note = desk.pulse(note=[{"text": "x" * 2_000}])
     _, told = await desk.send("POST", "Observation", note, 413)
     assert told["issue"][0]["code"] == "too-long"
 
 
-async def test_a_full_disk_is_507(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_full_disk_returns_status_507(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     async def take(_: Any) -> None:
         raise Refused("receiving.full", "no room")
 
@@ -245,7 +247,7 @@ async def test_a_full_disk_is_507(desk: Desk, monkeypatch: pytest.MonkeyPatch) -
     assert told["issue"][0]["details"]["coding"][0]["code"] == "receiving.full"
 
 
-async def test_an_application_writes_what_it_may_and_about_whom(desk: Desk) -> None:
+async def test_writes_are_limited_to_the_tokens_scopes_and_patient(desk: Desk) -> None:
     asker = desk.endpoint.askers.one
     desk.endpoint.askers.one = replace(asker, scopes=scopes.read("user/Observation.rs"))
     await desk.send("POST", "Observation", desk.pulse(), 403)
@@ -255,7 +257,7 @@ async def test_an_application_writes_what_it_may_and_about_whom(desk: Desk) -> N
     await desk.send("POST", "Observation", desk.pulse(), 201)
 
 
-async def test_what_another_institution_wrote_only_that_one_corrects(desk: Desk) -> None:
+async def test_only_the_authoring_institution_can_correct_a_resource(desk: Desk) -> None:
     theirs = desk.pulse(identifier=[{"system": "urn:lab", "value": "7"}])
     chart = chart_of(
         [ChartRecord(b"R" * 16, b"H" * 16, 1, json.dumps(theirs).encode(), "Observation")],

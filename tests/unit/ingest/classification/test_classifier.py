@@ -48,19 +48,19 @@ def labelled(*labels: tuple[str, str]) -> dict:
 
 @pytest.mark.parametrize("minor", [False, True])
 @pytest.mark.parametrize("seed", range(8))
-def test_invented_patients_are_classified_as_they_were_written(seed: int, minor: bool) -> None:
+def test_generated_patients_get_their_expected_categories(seed: int, minor: bool) -> None:
     made = generate_labelled(seed, minor=minor)
     prepared = prepare(parse_bundle(made.raw))
     assert [frozenset(found.names) for found in prepared.classified] == list(made.expected)
     assert [payload.classes for payload in prepared.payloads] == [c.classes for c in prepared.classified]
 
 
-def test_labelled_patients_are_the_same_bytes_for_ever_and_different_for_each_seed() -> None:
+def test_labelled_patients_are_deterministic_and_differ_by_seed() -> None:
     assert generate_labelled(3) == generate_labelled(3)
     assert len({generate_labelled(seed).raw for seed in range(8)}) == 8
 
 
-def test_every_rule_speaks_and_is_counted() -> None:
+def test_every_rule_matches_and_is_counted() -> None:
     counted: Counter[str] = Counter()
     for seed in range(2):
         counted.update(count_rules(prepare(parse_bundle(generate_labelled(seed, minor=True).raw)).classified))
@@ -68,7 +68,7 @@ def test_every_rule_speaks_and_is_counted() -> None:
     assert all(counted[rule] > 0 for rule in RULES if rule not in ("author", "word"))
 
 
-def test_generated_patients_without_labels() -> None:
+def test_only_documents_are_restricted_in_unlabelled_generated_patients() -> None:
     """No label, yet documents: these are restricted, and all the rest of it is general."""
     for raw in generate_population(1, 4):
         bundle = parse_bundle(raw)
@@ -76,7 +76,7 @@ def test_generated_patients_without_labels() -> None:
             assert (RESTRICTED in found.classes) == (entry.resource_type == "DocumentReference")
 
 
-def test_real_patients(test_data: Path) -> None:
+def test_synthea_patients_are_classified_without_labels(test_data: Path) -> None:
     """None of them carries a label: what is found is found by codes, links and text."""
     counted: Counter[str] = Counter()
     total = 0
@@ -108,7 +108,7 @@ def test_real_patients(test_data: Path) -> None:
         ([("Confidentiality", "X")], {"restricted"}, "R"),
     ],
 )
-def test_labels_and_the_second_axis(
+def test_labels_determine_categories_and_confidentiality(
     labels: list[tuple[str, str]], classes: set[str], confidentiality: str
 ) -> None:
     found = one(labelled(*labels))
@@ -125,7 +125,7 @@ def test_every_label_of_the_hierarchy_has_a_class() -> None:
     assert table.classes_of_label("nothing") == frozenset()
 
 
-def test_a_label_inside_counts() -> None:
+def test_a_nested_security_label_applies() -> None:
     contained = {"resourceType": "MedicationRequest", "contained": [labelled(("ActCode", "HIV"))]}
     assert one(contained).names == ("hiv",)
     inline = {
@@ -137,13 +137,13 @@ def test_a_label_inside_counts() -> None:
     assert one(inline).names == ("psychiatry",)
 
 
-def test_a_code_of_an_encounters_class_is_no_label() -> None:
+def test_an_encounters_class_code_is_not_a_security_label() -> None:
     assert one({"resourceType": "Encounter", "class": {"system": f"{V3}ActCode", "code": "PHY"}}).classes == (
         GENERAL,
     )
 
 
-def test_the_authors_part_2_credential() -> None:
+def test_a_part_2_author_makes_records_substance_use() -> None:
     note = {"resourceType": "Observation", "performer": [{"reference": "Practitioner/7"}]}
     assert one(note).classes == (GENERAL,)
     assert one(note, author=Author(is_part2=True)).classes == (SUBSTANCE_USE,)
@@ -155,7 +155,7 @@ def test_the_authors_part_2_credential() -> None:
     assert one(place, author=Author(is_part2=True)).classes == (GENERAL,)
 
 
-def test_links_reach_over_several_steps_and_to_earlier_records() -> None:
+def test_categories_are_inherited_transitively_and_from_earlier_records() -> None:
     resources = [
         SourcedResource(
             "urn:uuid:3", {"resourceType": "DiagnosticReport", "result": [{"reference": "urn:uuid:2"}]}
@@ -168,11 +168,11 @@ def test_links_reach_over_several_steps_and_to_earlier_records() -> None:
         ),
     ]
     assert [found.names for found in classify(resources)] == [("psychiatry",)] * 3
-    again = classify(resources[:2], known={"Procedure/1": (GENERAL, SUBSTANCE_USE)})
+    again = classify(resources[:2], classes_by_reference={"Procedure/1": (GENERAL, SUBSTANCE_USE)})
     assert [found.names for found in again] == [("substance-use",)] * 2
 
 
-def test_who_is_named_makes_nothing_sensitive() -> None:
+def test_a_reference_to_a_labelled_patient_passes_on_no_category() -> None:
     patient = {"resourceType": "Patient", "id": "p", "meta": labelled(("ActCode", "HIV"))["meta"]}
     pulse = {"resourceType": "Observation", "subject": {"reference": "Patient/p"}}
     focus = {"resourceType": "Observation", "focus": [{"reference": "Patient/p"}]}
@@ -182,7 +182,7 @@ def test_who_is_named_makes_nothing_sensitive() -> None:
     assert [f.names for f in found] == [("hiv",), ("general",), ("general",)]
 
 
-def test_a_cycle_of_links_ends() -> None:
+def test_classification_terminates_on_a_cycle_of_links() -> None:
     one_, two = (
         {"resourceType": "Observation", "id": i, "hasMember": [{"reference": f"Observation/{o}"}]}
         for i, o in (("1", "2"), ("2", "1"))
@@ -192,7 +192,7 @@ def test_a_cycle_of_links_ends() -> None:
     ] * 2
 
 
-def test_an_institution_extends_the_table_and_takes_nothing_away() -> None:
+def test_an_extension_adds_to_the_table_and_removes_nothing() -> None:
     codes = {"https://hospital.example": {"genetics": ["X1"]}, "http://loinc.org": {"hiv": ["44249-1"]}}
     extension = {"version": 1, "codes": codes, "sensitivities": {"LOCAL": ["violence"], "PSY": []}}
     table = extended_table(json.dumps(extension).encode())
@@ -226,7 +226,7 @@ def test_a_bad_extension_is_refused(raw: bytes) -> None:
         extended_table(raw)
 
 
-def test_every_class_of_the_table_is_one_of_the_network() -> None:
+def test_every_category_in_the_table_is_a_network_category() -> None:
     folder = Path(prepare.__code__.co_filename).parent / "classification"
     raw = json.loads((folder / "classification_table.json").read_text())
     codes = json.loads((folder / "classification_codes.json").read_text())
@@ -300,13 +300,13 @@ def test_a_condition_that_is_an_allergy_is_general_too(text: str) -> None:
         ("Procedure", "https://hospital.example/procedures", "F10.2", ("general",)),
     ],
 )
-def test_a_diagnosis_of_a_system_that_nobody_lists_is_read_as_icd_10(
+def test_a_diagnosis_in_an_unknown_system_is_read_as_icd_10(
     kind: str, system: str, code: str, names: tuple[str, ...]
 ) -> None:
     assert one({"resourceType": kind, "code": {"coding": [{"system": system, "code": code}]}}).names == names
 
 
-def test_what_tells_of_a_result_or_plans_for_it_has_its_class() -> None:
+def test_a_communication_or_care_plan_inherits_the_category_of_its_result() -> None:
     result = named("Observation", "HIV antibody") | {"id": "1"}
     there = {"reference": "Observation/1"}
     telling = [
@@ -317,7 +317,7 @@ def test_what_tells_of_a_result_or_plans_for_it_has_its_class() -> None:
     assert all("hiv" in each.names for each in found)
 
 
-def test_what_was_recorded_at_a_visit_tells_nothing_of_it_but_notes_reports_and_bills_do() -> None:
+def test_only_notes_reports_and_bills_inherit_a_visits_category() -> None:
     visit = {"resourceType": "Encounter", "id": "1", "reasonCode": [DEPRESSION]}
     there = {"reference": "Encounter/1"}
     ordinary = [
@@ -340,7 +340,7 @@ def test_what_was_recorded_at_a_visit_tells_nothing_of_it_but_notes_reports_and_
     assert [each.names for each in found[len(ordinary) + 1 :]] == [("psychiatry",)] * len(telling)
 
 
-def test_words_close_a_document_and_never_open_one() -> None:
+def test_keywords_can_restrict_a_document_but_never_clear_it() -> None:
     def letter(text: str, code: str = "34108-1") -> dict:
         data = base64.b64encode(text.encode()).decode()
         return {
@@ -382,20 +382,20 @@ def test_words_close_a_document_and_never_open_one() -> None:
         ("Schizophrenie", ("psychiatry",)),
     ],
 )
-def test_a_text_in_the_place_of_a_code(text: str, names: tuple[str, ...]) -> None:
+def test_uncoded_text_is_classified_in_place_of_a_code(text: str, names: tuple[str, ...]) -> None:
     assert (
         one({"resourceType": "MedicationStatement", "medicationCodeableConcept": {"text": text}}).names
         == names
     )
 
 
-def test_people_and_places_tell_nothing_of_a_result() -> None:
+def test_a_clinics_name_classifies_an_encounter_but_not_a_result() -> None:
     clinic = {"display": "Klinik für Psychiatrie"}
     assert one(named("Observation", "Heart rate", performer=[clinic])).names == ("general",)
     assert one({"resourceType": "Encounter", "serviceProvider": clinic}).names == ("psychiatry",)
 
 
-def test_a_narrative_that_a_program_wrote_is_said_elsewhere() -> None:
+def test_a_generated_narrative_is_not_searched_for_keywords() -> None:
     def told(status: str) -> dict:
         narrative = {"status": status, "div": "<div>Dr. <b>HIV</b></div>"}
         return {**named("Observation", "Heart rate"), "text": narrative}
@@ -403,7 +403,7 @@ def test_a_narrative_that_a_program_wrote_is_said_elsewhere() -> None:
     assert (one(told("generated")).names, one(told("additional")).names) == (("general",), ("hiv",))
 
 
-def test_the_four_dangerous_records_and_the_allergy(test_data: Path) -> None:
+def test_sensitive_fixture_records_are_classified_and_the_allergy_stays_general(test_data: Path) -> None:
     raw = json.loads((test_data / "fhir-cases" / "sensitive-as-general.json").read_bytes())
     found = classify([SourcedResource(entry["fullUrl"], entry["resource"]) for entry in raw["entry"]])
     assert [each.names for each in found] == [
@@ -419,7 +419,7 @@ def test_the_four_dangerous_records_and_the_allergy(test_data: Path) -> None:
     ]
 
 
-def test_a_visit_for_depression_hides_no_ordinary_record(test_data: Path) -> None:
+def test_an_encounter_for_depression_does_not_make_ordinary_records_sensitive(test_data: Path) -> None:
     """Each of these patients' busiest visit is made one for depression."""
     kinds: Counter[str] = Counter()
     for path in sorted((test_data / "synthea").glob("*.json")):
@@ -450,12 +450,12 @@ def test_a_visit_for_depression_hides_no_ordinary_record(test_data: Path) -> Non
         ({"resourceType": "Observation", "focus": [{"reference": "Condition/mothers"}]}, "violence"),
     ],
 )
-def test_what_a_newborns_record_says_of_its_mother_has_her_class(record: dict, class_: str) -> None:
-    assert class_ in one(record, known={"Condition/mothers": (6,)}).names
+def test_a_newborns_record_inherits_the_category_of_the_mothers_condition(record: dict, class_: str) -> None:
+    assert class_ in one(record, classes_by_reference={"Condition/mothers": (6,)}).names
     assert one(named("Observation", "Apgar score")).names == ("general",)
 
 
-def test_references_lead_to_the_same_record_however_they_are_written() -> None:
+def test_different_forms_of_a_reference_resolve_to_the_same_record() -> None:
     order = {
         "resourceType": "ServiceRequest",
         "id": "7",
@@ -483,7 +483,7 @@ def test_references_lead_to_the_same_record_however_they_are_written() -> None:
         max_size=8,
     )
 )
-def test_classes_reach_whoever_refers_to_them_over_any_number_of_steps(
+def test_categories_propagate_along_references_over_any_number_of_steps(
     graph: list[tuple[str, list[int]]],
 ) -> None:
     """The simple twin walks from each resource to all that it reaches."""

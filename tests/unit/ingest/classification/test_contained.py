@@ -51,7 +51,7 @@ def prepared(given: dict[str, Any], bundle_of: Build, dumped: Callable[[Any], by
     return prepare(parse_bundle(dumped(bundle_of(given))))
 
 
-def test_a_withheld_letter_leaves_its_allergies_drugs_and_diagnoses(
+def test_allergies_drugs_and_diagnoses_are_extracted_from_a_sensitive_letter(
     bundle_of: Build, dumped: Callable[[Any], bytes]
 ) -> None:
     found = prepared(letter(), bundle_of, dumped)
@@ -68,7 +68,7 @@ def test_a_withheld_letter_leaves_its_allergies_drugs_and_diagnoses(
     assert freed[0].header.full_url.endswith("#a")
 
 
-def test_nothing_is_sealed_twice_that_can_be_read_or_that_somebody_withheld(
+def test_nothing_is_extracted_from_a_general_or_label_restricted_document(
     bundle_of: Build, dumped: Callable[[Any], bytes]
 ) -> None:
     confidentiality = "http://terminology.hl7.org/CodeSystem/v3-Confidentiality"

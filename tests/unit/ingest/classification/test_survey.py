@@ -33,7 +33,7 @@ RESOURCES = [
 ]
 
 
-def test_classes_rules_and_what_nobody_knows_are_counted() -> None:
+def test_categories_rules_and_unknown_codes_are_counted() -> None:
     survey = Survey()
     survey.add(RESOURCES, classify([SourcedResource(None, one) for one in RESOURCES]), network_table())
     assert survey.records == len(RESOURCES)
@@ -43,7 +43,7 @@ def test_classes_rules_and_what_nobody_knows_are_counted() -> None:
     assert survey.codes == {Coded(SNOMED, "2", False): 2, Coded(LOCAL, "X1", True): 1}
 
 
-def test_what_the_institution_lists_is_known() -> None:
+def test_codes_in_the_institutions_table_are_not_counted_as_unknown() -> None:
     own = extended_table(f'{{"version": 1, "codes": {{"{LOCAL}": {{"genetics": ["X1"]}}}}}}'.encode())
     survey = Survey()
     survey.add(RESOURCES, classify([SourcedResource(None, one) for one in RESOURCES], own), own)

@@ -63,7 +63,7 @@ def test_finds_every_phrase_of_the_list(name):
         ("Syndroom van Down", GENETICS),
     ],
 )
-def test_reads_a_word_however_it_is_written(text, class_code):
+def test_matches_a_keyword_in_any_spelling(text, class_code):
     assert list(sensitive_words(text)) == [class_code]
 
 
@@ -84,11 +84,11 @@ def test_finds_nothing_in_ordinary_text(text):
     assert sensitive_words(text) == {}
 
 
-def test_says_which_phrase_it_found():
+def test_returns_the_phrase_that_matched():
     assert sensitive_words("Chronic alcohol abuse and HIV")[HIV] == "hiv"
 
 
-def test_hides_only_what_an_ordinary_phrase_covers():
+def test_ignores_only_the_keywords_inside_an_ordinary_phrase():
     assert list(sensitive_words("ST depression, known depression")) == [PSYCHIATRY]
     assert list(sensitive_words("Depression, cardiac failure")) == [PSYCHIATRY]
     assert sensitive_words("Cardiac depression, failure") == {}
@@ -96,7 +96,7 @@ def test_hides_only_what_an_ordinary_phrase_covers():
     assert list(sensitive_words("Denies drugs. Alcohol abuse")) == [SUBSTANCE_USE]
 
 
-def test_puts_no_words_of_two_sentences_together():
+def test_does_not_match_a_phrase_across_two_sentences():
     assert list(sensitive_words("Alcohol, dependence")) == [SUBSTANCE_USE]
     assert sensitive_words("Skin cleaned with alcohol. Dependence on dialysis") == {}
 
@@ -105,7 +105,7 @@ def test_reads_a_long_text_to_its_end():
     assert list(sensitive_words("The patient sleeps well. " * 10 * REPEATS_MAX + "HIV")) == [HIV]
 
 
-def test_looks_at_one_word_so_often_and_no_more():
+def test_examines_a_limited_number_of_occurrences_of_a_word():
     covered = "ST depression. "
     assert list(sensitive_words(covered * (REPEATS_MAX - 1) + "Depression")) == [PSYCHIATRY]
     assert sensitive_words(covered * REPEATS_MAX + "depression") == {}
@@ -129,7 +129,7 @@ def test_looks_at_one_word_so_often_and_no_more():
         "Depression ausgeschlossen",
     ],
 )
-def test_takes_a_plain_denial_at_its_word(text):
+def test_ignores_a_clearly_negated_keyword(text):
     assert not sensitive_words(text)
 
 
@@ -154,5 +154,5 @@ def test_takes_a_plain_denial_at_its_word(text):
         ("No BRCA1 mutation", GENETICS),
     ],
 )
-def test_hears_what_a_denial_does_not_reach(text, class_code):
+def test_finds_a_keyword_outside_the_scope_of_a_negation(text, class_code):
     assert class_code in sensitive_words(text)

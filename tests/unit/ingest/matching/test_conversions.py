@@ -77,7 +77,7 @@ async def test_a_version_that_an_earlier_release_kept_beside_its_correction_is_w
 
 
 @pytest.mark.parametrize("route", ["file", "mllp"])
-async def test_an_authority_outside_ascii_keeps_its_earlier_accounts(sources, route):
+async def test_a_non_ascii_assigning_authority_keeps_its_earlier_accounts(sources, route):
     async def send(authority, value, name="Gale^Nora||19810412|F"):
         text = report(8, "F", {POTASSIUM: value}, order=f"F{value}").replace("&1.2.3.4&ISO", authority)
         await getattr(sources, route)(text.replace("Gale^Nora||19810412|F", name))
@@ -93,7 +93,7 @@ async def test_an_authority_outside_ascii_keeps_its_earlier_accounts(sources, ro
     assert await sources.values(known_as("urn:hl7v2:%E5%A4%A7%E9%98%AA")) == [3]
 
 
-async def test_a_message_continues_the_record_that_an_earlier_release_named(sources):
+async def test_a_message_updates_a_record_with_an_earlier_releases_id(sources):
     names = RecordIds(sources.session.wallet.root)
     patient = names.name("Patient", AUTHORITY, NUMBER)
     topic = ("order 3", "F1", "", "51990-0", "", "20260310")

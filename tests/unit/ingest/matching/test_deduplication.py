@@ -86,7 +86,7 @@ def desk(care: MemoryNetwork, tmp_path: Path) -> Desk:
     return Desk(care, tmp_path)
 
 
-async def test_an_export_that_came_before_adds_only_what_is_new(desk: Desk) -> None:
+async def test_a_repeated_export_adds_only_new_records(desk: Desk) -> None:
     first = await desk.take(potassium(4.0), potassium(5, "n" * 20))
     assert (len(first.imported.records), first.known, first.corrected) == (3, 0, 0)
     again = await desk.take(potassium(5, "n" * 20), potassium(4.0, lastUpdated="2026-01-01T00:00:00Z"))
@@ -97,7 +97,7 @@ async def test_an_export_that_came_before_adds_only_what_is_new(desk: Desk) -> N
     assert len((await desk.take(potassium(4.0), again=True)).imported.records) == 2
 
 
-async def test_a_corrected_result_takes_the_place_of_the_old_one(desk: Desk) -> None:
+async def test_a_corrected_result_replaces_the_old_one(desk: Desk) -> None:
     await desk.take(potassium(7.4, lastUpdated="2026-01-01T00:00:00Z"))
     taken = await desk.take(potassium(4.7, lastUpdated="2026-01-02T00:00:00Z"))
     assert (len(taken.imported.records), taken.known, taken.corrected) == (1, 1, 1)
@@ -111,20 +111,20 @@ async def test_a_corrected_result_takes_the_place_of_the_old_one(desk: Desk) -> 
     assert await desk.standing() == 2
 
 
-async def test_a_search_and_a_bulk_export_of_one_chart_are_the_same(desk: Desk) -> None:
+async def test_a_search_export_and_a_bulk_export_of_one_chart_are_duplicates(desk: Desk) -> None:
     assert len((await desk.take(potassium(4, "1"))).imported.records) == 2
     desk.base = "https://ehr.example/r4"
     twice = await desk.take(potassium(4, "1"))
     assert (len(twice.imported.records), twice.known) == (0, 2)
 
 
-def test_how_exact_a_number_is_counts() -> None:
+def test_the_precision_of_a_decimal_is_part_of_the_content() -> None:
     raw = json.dumps(potassium(4.5))
     exact, other = (canonical_content(parse(one.encode())) for one in (raw, raw.replace("4.5", "4.50")))
     assert exact != other
 
 
-async def test_short_ids_may_be_of_two_systems(desk: Desk) -> None:
+async def test_records_with_the_same_short_id_are_both_kept_with_a_warning(desk: Desk) -> None:
     await desk.take(potassium(4, "7"))
     taken = await desk.take(potassium(5, "7"))
     assert (len(taken.imported.records), taken.corrected) == (1, 0)
@@ -132,7 +132,7 @@ async def test_short_ids_may_be_of_two_systems(desk: Desk) -> None:
     assert (await desk.take(potassium(4, "7"))).known == 2
 
 
-async def test_what_was_erased_does_not_come_back(desk: Desk) -> None:
+async def test_an_erased_record_is_not_imported_again(desk: Desk) -> None:
     first = await desk.take(potassium(4))
     session = desk.care.session(desk.ada)
     await erasure.request(
@@ -144,7 +144,7 @@ async def test_what_was_erased_does_not_come_back(desk: Desk) -> None:
     assert "erased after an earlier import" in taken.notes[0]
 
 
-async def test_a_correction_that_was_cut_off_is_made_by_the_next_import(
+async def test_the_next_import_completes_an_interrupted_correction(
     desk: Desk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await desk.take(potassium(7))
@@ -186,12 +186,12 @@ async def test_conditions_of_a_transaction_are_obeyed(desk: Desk) -> None:
         {"ifNoneMatch": "*"},
     ],
 )
-async def test_another_condition_is_refused(desk: Desk, asked: dict[str, str]) -> None:
+async def test_an_unsupported_transaction_condition_is_refused(desk: Desk, asked: dict[str, str]) -> None:
     with pytest.raises(Refused, match=r"bundle\.malformed|request|search"):
         await desk.take(potassium(4), **asked)
 
 
-async def test_a_repeated_conditional_update_is_a_duplicate_if_it_lacks_its_identifier(desk: Desk) -> None:
+async def test_a_repeated_conditional_update_without_an_identifier_is_a_duplicate(desk: Desk) -> None:
     unnamed = {name: part for name, part in potassium(4).items() if name not in ("id", "identifier")}
     request = {"method": "PUT", "url": "Observation?identifier=urn:lab|1"}
     await desk.take(unnamed, **request)

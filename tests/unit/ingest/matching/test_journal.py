@@ -31,7 +31,7 @@ NORTHFIELD = read_traits(
 FILE, BUNDLE = b"f" * 32, b"u" * 16
 
 
-def test_an_account_is_one_persons_for_ever(database) -> None:
+def test_an_account_cannot_be_reassigned_to_another_person(database) -> None:
     IntakeJournal(database).require_same_person(ACCOUNT, ADA)
     IntakeJournal(database).require_same_person(ACCOUNT, BOB)
     IntakeJournal(database).note_known(KnownPerson(ACCOUNT, ADA))
@@ -45,19 +45,19 @@ def test_an_account_is_one_persons_for_ever(database) -> None:
     journal.require_same_person(ACCOUNT, ADA)
 
 
-def test_a_file_is_known_again_and_whether_its_import_was_done(database) -> None:
+def test_the_journal_remembers_a_file_and_whether_its_import_finished(database) -> None:
     assert IntakeJournal(database).imports(FILE) == []
     IntakeJournal(database).begin(FILE, ACCOUNT, BUNDLE)
-    assert IntakeJournal(database).imports(FILE) == [StartedImport(BUNDLE, ACCOUNT, done=False)]
+    assert IntakeJournal(database).imports(FILE) == [StartedImport(BUNDLE, ACCOUNT, is_done=False)]
     IntakeJournal(database).finish(BUNDLE)
     IntakeJournal(database).begin(FILE, ACCOUNT, OTHER)
     assert sorted(IntakeJournal(database).imports(FILE)) == sorted(
-        [StartedImport(OTHER, ACCOUNT, done=False), StartedImport(BUNDLE, ACCOUNT, done=True)]
+        [StartedImport(OTHER, ACCOUNT, is_done=False), StartedImport(BUNDLE, ACCOUNT, is_done=True)]
     )
     assert IntakeJournal(database).imports(b"g" * 32) == []
 
 
-def test_what_closes_a_bundle_is_kept_until_the_import_is_done(database) -> None:
+def test_a_bundles_closing_transaction_is_stored_until_the_import_finishes(database) -> None:
     IntakeJournal(database).begin(FILE, ACCOUNT, BUNDLE)
     IntakeJournal(database).close(BUNDLE, b"signed")
     IntakeJournal(database).begin(FILE, ACCOUNT, OTHER)
@@ -73,7 +73,7 @@ def fingerprint(record: bytes) -> RecordFingerprint:
     return RecordFingerprint(record, b"mark of its name", b"mark of the text", b"", 0, b"")
 
 
-def test_fingerprints_and_corrections_count_in_order_once_their_import_has_finished(database) -> None:
+def test_fingerprints_and_corrections_are_returned_in_order_after_their_import(database) -> None:
     journal, records = IntakeJournal(database), [bytes([one]) * 16 for one in (9, 3, 7)]
     for bundle, some in ((BUNDLE, records[:2]), (OTHER, records[2:])):
         journal.begin(FILE, ACCOUNT, bundle)
@@ -105,8 +105,8 @@ def test_nothing_is_in_plaintext_and_an_erasure_removes_only_its_patient(databas
     journal.note_recorded(ACCOUNT, BUNDLE, [recorded], {recorded.record: b"what was before it"})
     journal.place(ACCOUNT, {"https://ehr.example/Observation/7": 1})
     add_recorded(database, ACCOUNT, recorded.record, b'{"name": [{"family": "Northfield"}]}')
-    assert journal.known(ACCOUNT) == KnownPerson(ACCOUNT, ADA, (number,), NORTHFIELD)
-    assert journal.known_by(BOB) == journal.known_by(ADA) == [journal.known(ACCOUNT)]
+    assert journal.duplicates(ACCOUNT) == KnownPerson(ACCOUNT, ADA, (number,), NORTHFIELD)
+    assert journal.known_by(BOB) == journal.known_by(ADA) == [journal.duplicates(ACCOUNT)]
     assert (journal.confirmations(ACCOUNT), journal.marks(ACCOUNT)) == ([confirmed], {b"m" * 16})
 
     personal = [ADA.encode(), BOB.encode(), ACCOUNT, FILE, BUNDLE, b"what Ada signed", *recorded[:3]]
@@ -124,7 +124,7 @@ def test_nothing_is_in_plaintext_and_an_erasure_removes_only_its_patient(databas
 
     database.erase(ACCOUNT, plugins.schemas())
     assert rows_about(database, ACCOUNT) == set()
-    assert (journal.known(ACCOUNT), journal.known_by(BOB), journal.imports(FILE)) == (None, [], [])
+    assert (journal.duplicates(ACCOUNT), journal.known_by(BOB), journal.imports(FILE)) == (None, [], [])
     assert (journal.person(OTHER), journal.count_imports(OTHER)) == ("ef" * 32, 1)
     with pytest.raises(Refused, match=r"database\.erased"):
         journal.close(BUNDLE, b"signed during the erasure")
@@ -153,7 +153,7 @@ def test_the_journal_of_the_first_release_is_imported(database) -> None:
         old.execute("INSERT INTO import VALUES (?, ?, ?, 0)", (BUNDLE, FILE, ACCOUNT))
         old.execute("INSERT INTO closing VALUES (?, ?)", (BUNDLE, b"signed"))
     journal = IntakeJournal(database)
-    assert journal.known_by(ADA) == [journal.known(ACCOUNT)] == [KnownPerson(ACCOUNT, ADA)]
-    assert journal.imports(FILE) == [StartedImport(BUNDLE, ACCOUNT, done=False, closing=b"signed")]
+    assert journal.known_by(ADA) == [journal.duplicates(ACCOUNT)] == [KnownPerson(ACCOUNT, ADA)]
+    assert journal.imports(FILE) == [StartedImport(BUNDLE, ACCOUNT, is_done=False, closing=b"signed")]
     assert not path.exists()
     assert plaintext_in(database, [ADA.encode(), ACCOUNT, FILE]) == []

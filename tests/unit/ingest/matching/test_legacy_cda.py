@@ -176,13 +176,13 @@ def assert_corrected(chart):
 
 
 @pytest.mark.parametrize("route", ["file", "sdk"])
-async def test_a_later_export_replaces_the_records_of_the_release(hospital, route):
+async def test_a_later_export_replaces_records_from_the_legacy_converter(hospital, route):
     await hospital.import_as_released(export())
     await getattr(hospital, route)(export(2023))
     assert_corrected(await hospital.chart())
 
 
-async def test_the_same_file_corrects_the_records_once(hospital):
+async def test_reimporting_the_same_file_corrects_legacy_records_only_once(hospital):
     await hospital.import_as_released(export())
     assert await hospital.file(export())
     chart = await hospital.chart()
@@ -193,7 +193,7 @@ async def test_the_same_file_corrects_the_records_once(hospital):
     assert await hospital.chart() == chart
 
 
-async def test_a_later_export_merges_the_duplicates_that_the_release_made(hospital):
+async def test_a_later_export_merges_duplicates_from_the_legacy_converter(hospital):
     for year in (2022, 2023):
         await hospital.import_as_released(export(year))
     await hospital.file(export(2024))
@@ -230,7 +230,7 @@ async def test_an_entry_without_an_id_changes_its_status_in_place(hospital):
         ('root="CLINIC" extension="K-4711"', "urn:oid:CLINIC", "K-4711"),
     ],
 )
-def test_a_patient_keeps_the_key_that_the_release_gave_them(element, system, value):
+def test_a_patient_keeps_their_patient_key_from_the_legacy_converter(element, system, value):
     raw = document().replace(f'root="{HOSPITAL}" extension="K-4711"', element).encode()
     released = says_who({"identifier": [{"type": RECORD_NUMBER, "system": system, "value": value}]})
     assert released.keys[0] in says_who(json.loads(read_chart(raw).patient.raw)).keys

@@ -14,7 +14,7 @@ from consilium.ingest.validation.patient_identifiers import PatientKey
 GARCIA, FEMALE, MALE = Term("family", "garcia"), Term("gender", "female"), Term("gender", "male")
 
 
-def test_an_account_needs_a_term_of_each_group(database):
+def test_a_search_matches_accounts_with_a_term_from_each_group(database):
     journal, accounts = IntakeJournal(database), [bytes([one]) * 16 for one in range(3)]
     people = (("García Lorca", "female"), ("Garcia", "male"), ("Voss", "female"))
     for account, (family, gender) in zip(accounts, people, strict=True):
@@ -27,7 +27,7 @@ def test_an_account_needs_a_term_of_each_group(database):
     assert len(journal.search([], 2)) == len(journal.search([[FEMALE, MALE]], 2)) == 2
 
 
-def test_the_query_only_follows_keys(database):
+def test_the_search_query_uses_only_indexes(database):
     query = accounts_query(database, [[GARCIA, Term("given", "garcia")], [FEMALE]], 9)
     compiled = query.compile(dialect=sqlite.dialect(), compile_kwargs={"render_postcompile": True})
     engine = sa.create_engine("sqlite://")

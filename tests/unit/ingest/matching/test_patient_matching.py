@@ -82,9 +82,9 @@ class Hospital:
         taken = []
         for file in files:
             owner = whose.owner(file)
-            new = hashlib.sha256(owner.known.person.encode()).digest()[:16]
-            identity = self.wallets.setdefault(owner.known.person, new)
-            whose.opened(file, identity)
+            new = hashlib.sha256(owner.duplicates.person.encode()).digest()[:16]
+            identity = self.wallets.setdefault(owner.duplicates.person, new)
+            whose.record_account(file, identity)
             bundle = hashlib.sha256(file.sha256).digest()[:16]
             if not self.journal.imports(file.sha256):
                 self.journal.begin(file.sha256, identity, bundle)
@@ -135,7 +135,7 @@ def hospital(tmp_path: Path) -> Hospital:
 )
 @pytest.mark.parametrize("numbered", [True, False])
 @pytest.mark.parametrize("together", [True, False])
-def test_what_two_people_share_never_merges_them(
+def test_a_shared_identifier_never_merges_two_people(
     hospital: Hospital, shared: dict[str, Any] | None, numbered: bool, together: bool
 ) -> None:
     files = [
@@ -153,7 +153,7 @@ def test_what_two_people_share_never_merges_them(
         ] == [one for one, _ in taken]
 
 
-def test_one_difference_is_told_and_two_are_refused(hospital: Hospital) -> None:
+def test_one_demographic_difference_warns_and_two_are_refused(hospital: Hospital) -> None:
     ada = hospital.account(chart(ADA, number("A-1001")))
     married = ({"family": "Jones", "given": ["Ada"]}, *ADA[1:])
     for _ in range(2):  # nobody has looked at it yet
@@ -170,7 +170,7 @@ def test_one_difference_is_told_and_two_are_refused(hospital: Hospital) -> None:
     assert "Patient.gender and Patient.name differ" in sex
 
 
-def test_who_knows_the_person_confirms_them_and_why_is_kept(hospital: Hospital) -> None:
+def test_an_operator_can_confirm_a_patient_and_the_reason_is_stored(hospital: Hospital) -> None:
     ada = hospital.account(chart(ADA, number("A-1001")))
     other = ({"family": "Jones", "given": ["Ada"]}, "1952-02-03", "female")
     file = chart(other, number("A-1001"))
@@ -187,7 +187,7 @@ def test_who_knows_the_person_confirms_them_and_why_is_kept(hospital: Hospital) 
         OperatorChoice(reason="x" * (REASON_CHARS_MAX + 1))
 
 
-def test_a_number_that_was_given_to_another_person_finds_each(hospital: Hospital) -> None:
+def test_a_reassigned_record_number_finds_each_of_its_patients(hospital: Hospital) -> None:
     ada = hospital.account(chart(ADA, number("A-1001")))
     hospital.refused("bundle.person_differs", chart(BOB, number("A-1001")))
     bob = hospital.account(chart(BOB, number("A-1001")), OperatorChoice(new=True))
@@ -209,7 +209,7 @@ def test_files_of_one_run_are_compared_before_the_first_is_imported(hospital: Ho
     assert len({identity for identity, _ in taken}) == 1
 
 
-def test_a_small_difference_does_not_grow(hospital: Hospital) -> None:
+def test_demographic_differences_are_compared_with_the_original_values(hospital: Hospital) -> None:
     hospital.account(chart(ADA, number("A-1001")))
     name, born, sex = {**ADA[0], "family": "Married"}, ADA[1], ADA[2]
     assert hospital.notes(chart((name, born, sex), number("A-1001")))
@@ -221,7 +221,7 @@ def test_an_entirely_different_name_is_a_conflict(hospital: Hospital) -> None:
     hospital.refused("bundle.person_differs", chart((BOB[0], *ADA[1:]), number("A-1001")))
 
 
-def test_a_newborn_gets_a_name(hospital: Hospital) -> None:
+def test_a_newborns_new_name_matches_with_a_warning(hospital: Hospital) -> None:
     first = chart(({"family": "Smith", "given": ["Baby Girl"]}, "2026-12-01", "female"), number("N-1"))
     later = chart(({"family": "Smith", "given": ["Emma"]}, "2026-12-01", "female"), number("N-1"))
     baby = hospital.account(first)
@@ -229,7 +229,7 @@ def test_a_newborn_gets_a_name(hospital: Hospital) -> None:
     assert hospital.account(later) == baby
 
 
-def test_without_a_number_a_file_is_a_new_patients_once(hospital: Hospital) -> None:
+def test_a_file_without_a_record_number_creates_one_new_patient(hospital: Hospital) -> None:
     file = chart(ADA)
     ((ada, owner),) = hospital.take(file)
     assert "no unique medical record number" in owner.notes[0]
@@ -240,7 +240,7 @@ def test_without_a_number_a_file_is_a_new_patients_once(hospital: Hospital) -> N
     assert hospital.account(chart(ADA, number("A-1001"), note=1)) == ada
 
 
-def test_an_account_that_somebody_names_must_be_the_persons(hospital: Hospital) -> None:
+def test_an_account_that_the_operator_names_must_match_the_patient(hospital: Hospital) -> None:
     ada, bob = (
         hospital.account(chart(who, number(value))) for who, value in ((ADA, "A-1001"), (BOB, "A-2002"))
     )
@@ -255,7 +255,7 @@ def test_an_account_that_somebody_names_must_be_the_persons(hospital: Hospital) 
     assert bob in hospital.wallets.values()
 
 
-def test_the_wrong_wallet_is_noticed_where_little_is_known(hospital: Hospital) -> None:
+def test_the_wrong_account_is_detected_with_few_demographics(hospital: Hospital) -> None:
     def named(family: str, born: str | None = None) -> BundleFile:
         return chart(({"family": family}, born, None))
 
@@ -265,7 +265,7 @@ def test_the_wrong_wallet_is_noticed_where_little_is_known(hospital: Hospital) -
     assert len(hospital.notes(named("Jones", "1951-02-03"), OperatorChoice(patient=ada))) == 1
 
 
-def test_a_wallet_that_is_elsewhere_opens_no_second_account(hospital: Hospital) -> None:
+def test_a_missing_wallet_does_not_create_a_second_account(hospital: Hospital) -> None:
     ada = hospital.account(chart(ADA, number("A-1001")))
     hospital.wallets.clear()
     for file in (chart(ADA, number("A-1001")), chart(ADA, number("A-1001"), note=1)):
@@ -307,7 +307,7 @@ def test_an_account_under_a_record_number_is_found(hospital: Hospital) -> None:
     assert hospital.account(chart(ADA, typed, note=3)) == ada
 
 
-def test_an_account_under_something_else_is_found_when_somebody_says_so(hospital: Hospital) -> None:
+def test_a_legacy_account_under_another_identifier_needs_confirmation(hospital: Hospital) -> None:
     card = {"system": CARD, "value": "W7-4711"}
     ada = _released(hospital, chart(ADA, card))
     detail = hospital.refused("bundle.person_unclear", chart(ADA, card, number("A-1001"), note=1))
@@ -319,7 +319,7 @@ def test_an_account_under_something_else_is_found_when_somebody_says_so(hospital
     assert hospital.account(chart(BOB, card)) != ada  # his daughter's card
 
 
-def test_the_same_bytes_teach_who_an_old_accounts_person_is(hospital: Hospital) -> None:
+def test_reimporting_the_same_file_identifies_a_legacy_accounts_patient(hospital: Hospital) -> None:
     card = {"system": CARD, "value": "W7-4711"}
     file = chart(ADA, card)
     ada = _released(hospital, file)
@@ -327,7 +327,7 @@ def test_the_same_bytes_teach_who_an_old_accounts_person_is(hospital: Hospital) 
     assert hospital.account(chart(ADA, card, note=1)) == ada
 
 
-def test_an_account_under_a_placeholder_stops_nobody_and_is_told(hospital: Hospital) -> None:
+def test_a_legacy_account_under_a_placeholder_number_only_causes_a_warning(hospital: Hospital) -> None:
     nobody = {"system": SSN, "value": "999-99-9999"}
     ada = _released(hospital, chart(ADA, nobody))
     ((bob, owner),) = hospital.take(chart(BOB, nobody, number("A-2002")))
@@ -337,14 +337,14 @@ def test_an_account_under_a_placeholder_stops_nobody_and_is_told(hospital: Hospi
     assert hospital.account(chart(ADA, nobody, note=1)) == ada
 
 
-def test_a_system_that_the_institution_names_finds_its_old_accounts(hospital: Hospital) -> None:
+def test_a_configured_identifier_system_finds_legacy_accounts(hospital: Hospital) -> None:
     internal = {"system": "urn:oid:1.2.840.114350.1.1", "value": "108784", "type": {"text": "EPI"}}
     ada = _released(hospital, chart(ADA, internal))
     hospital.systems = ("1.2.840.114350.1.1",)
     assert hospital.account(chart(ADA, internal, note=1)) == ada
 
 
-def test_an_old_account_under_a_resources_address_needs_its_wallet_and_a_word(hospital: Hospital) -> None:
+def test_a_legacy_account_without_identifiers_is_found_if_the_operator_names_it(hospital: Hospital) -> None:
     ada = _released(hospital, chart(ADA))
     assert hospital.account(chart(ADA, note=1), OperatorChoice(patient=ada)) == ada
     other = chart(ADA, number("A-1001"))
@@ -354,7 +354,7 @@ def test_an_old_account_under_a_resources_address_needs_its_wallet_and_a_word(ho
 # --- real charts ------------------------------------------------------------------------------------------------------
 
 
-def test_real_patients_are_found_again_and_nobody_elses(hospital: Hospital, test_data: Path) -> None:
+def test_sample_patients_are_matched_only_to_their_own_accounts(hospital: Hospital, test_data: Path) -> None:
     """Epic's two exports of one patient have another first name, and the former one among the names."""
     hospital.systems = (
         *("http://hospital.smarthealthit.org", "1.2.840.114350.1.13.1.1.7.2.698084"),
@@ -405,7 +405,9 @@ VISITS = st.lists(
 @pytest.mark.integration
 @settings(max_examples=40)
 @given(VISITS)
-def test_whoever_comes_in_any_order_with_any_card(visits: list[tuple[int, bool, set[int], bool]]) -> None:
+def test_each_person_keeps_their_own_account_for_any_order_and_identifiers(
+    visits: list[tuple[int, bool, set[int], bool]],
+) -> None:
     """A twin that knows who came: each person with a number has one account, and nobody ever gets another's."""
     with tempfile.TemporaryDirectory() as folder:
         hospital = Hospital(Path(folder))

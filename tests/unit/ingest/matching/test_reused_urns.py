@@ -31,7 +31,7 @@ def recorded(index, drug, day):
     return [payload.header.full_url for payload in result.payloads]
 
 
-def test_an_order_with_the_same_bytes_and_another_drug_is_no_duplicate():
+def test_an_identical_order_for_another_drug_is_not_a_duplicate():
     index = RecordIndex()
     assert recorded(index, "Warfarin", "2026-05-11") == [DRUG, ORDER]
     assert recorded(index, "Amoxicillin", "2026-05-11") == [DRUG, ORDER]
@@ -39,7 +39,7 @@ def test_an_order_with_the_same_bytes_and_another_drug_is_no_duplicate():
     assert recorded(index, "Warfarin", "2026-05-11") == []
 
 
-def test_a_known_drug_is_recorded_again_only_if_its_urn_has_named_another():
+def test_a_known_drug_is_recorded_again_only_if_its_urn_was_reused():
     index = RecordIndex()
     assert recorded(index, "Warfarin", "2026-05-11") == [DRUG, ORDER]
     assert recorded(index, "Warfarin", "2026-05-12") == [ORDER]

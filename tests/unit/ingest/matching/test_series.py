@@ -64,12 +64,12 @@ def chart_after(*files: str) -> list[float]:
         ),
     ],
 )
-def test_the_chart_is_the_same_in_any_order(events, expected):
+def test_the_chart_does_not_depend_on_the_order_of_messages(events, expected):
     for order in itertools.permutations([glucose(*one) for one in events]):
         assert chart_after(*order) == chart_after("".join(order)) == expected
 
 
-def test_each_correction_may_have_the_time_at_which_it_was_reported():
+def test_corrections_with_their_own_timestamps_replace_the_earlier_result():
     events = [("2.1", "F", "0600", "0605"), ("3.1", "C", "0700", "0705"), ("4.1", "C", "0800", "0805")]
     files = [glucose(*one) for one in events]
     assert chart_after(*files) == chart_after("".join(files)) == [4.1]

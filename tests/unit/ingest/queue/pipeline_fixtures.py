@@ -71,7 +71,7 @@ class Hospital:
 
     async def bring(self, *changes: Change, source: str = SOURCE) -> AcceptedBatch:
         found = await self.settled(await self.road.take(delivery(*changes, source=source)))
-        assert found.standing is QueuedBatchStatus.ANCHORED, found
+        assert found.status is QueuedBatchStatus.ANCHORED, found
         await self.care.tick()
         return found
 

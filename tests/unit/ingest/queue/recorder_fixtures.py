@@ -20,7 +20,7 @@ async def cut_off(opened, monkeypatch, where=None):
     with monkeypatch.context() as patch:
         async with opened(records=False) as hospital:
             if where == "arrived":
-                patch.setattr(Inbox, "arrived", end)
+                patch.setattr(Inbox, "finish_parts", end)
             elif where:
                 hospital.care.rpc.fail[where] = [Ended()]
             async with background_recording(hospital.road) as recording, asyncio.timeout(60):

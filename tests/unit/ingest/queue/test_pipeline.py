@@ -42,7 +42,7 @@ from tests.unit.ingest.queue.pipeline_fixtures import (
 )
 
 
-async def test_a_new_patient_and_a_result_come_to_the_ledger(opened: Opened) -> None:
+async def test_a_new_patient_and_a_result_are_recorded_on_the_ledger(opened: Opened) -> None:
     async with opened() as hospital:
         taken = await hospital.bring(ADA, Change("Observation/7", pulse(61)))
         assert None not in taken.records
@@ -56,7 +56,7 @@ async def test_a_write_is_traced_until_its_block(opened: Opened, monkeypatch) ->
     async with opened() as hospital:
         with tracing.span("request"):
             taken = await hospital.bring(ADA, Change("Observation/7", pulse(61)))
-        await asyncio.gather(*tracing._following)
+        await asyncio.gather(*tracing._follow_tasks)
     spans = exporter.get_finished_spans()
     assert {one.name: dict(one.attributes) for one in spans} == {
         "request": {},
@@ -66,7 +66,7 @@ async def test_a_write_is_traced_until_its_block(opened: Opened, monkeypatch) ->
     assert len({one.context.trace_id for one in spans}) == 1
 
 
-async def test_what_comes_again_is_taken_once(opened: Opened) -> None:
+async def test_a_resent_batch_is_recorded_once(opened: Opened) -> None:
     async with opened() as hospital:
         first = await hospital.bring(ADA)
         again = await hospital.bring(ADA)
@@ -75,7 +75,7 @@ async def test_what_comes_again_is_taken_once(opened: Opened) -> None:
         assert len(await hospital.lines(later.records[1])) == 2
 
 
-async def test_a_new_version_takes_the_place_of_the_old_one(opened: Opened) -> None:
+async def test_a_new_version_replaces_the_old_one(opened: Opened) -> None:
     async with opened() as hospital:
         first = await hospital.bring(ADA, Change("Observation/7", pulse(61)))
         second = await hospital.bring(Change("Observation/7", pulse(62)))
@@ -83,7 +83,7 @@ async def test_a_new_version_takes_the_place_of_the_old_one(opened: Opened) -> N
         assert by_id[first.records[1]].later == second.records[0]
 
 
-async def test_what_is_gone_gets_a_last_version(opened: Opened) -> None:
+async def test_a_deleted_resource_gets_a_final_version(opened: Opened) -> None:
     async with opened() as hospital:
         first = await hospital.bring(ADA, Change("Observation/7", pulse(61)))
         await hospital.bring(Change("Observation/7", None))
@@ -93,7 +93,7 @@ async def test_what_is_gone_gets_a_last_version(opened: Opened) -> None:
         assert nothing.records == (None,)
 
 
-async def test_what_must_not_be_there_yet_comes_once_though_two_ask_at_once(opened: Opened) -> None:
+async def test_two_conditional_creates_in_one_batch_record_one_resource(opened: Opened) -> None:
     async with opened() as hospital:
         asked = Condition(unless="urn:lab|7")
         same = b'{"identifier": [{"system": "urn:lab", "value": "7"}], '
@@ -104,7 +104,7 @@ async def test_what_must_not_be_there_yet_comes_once_though_two_ask_at_once(open
         assert len(await hospital.lines(taken.records[0])) == 2
 
 
-async def test_what_is_gone_comes_back_and_goes_again(opened: Opened) -> None:
+async def test_a_deleted_resource_can_be_restored_and_deleted_again(opened: Opened) -> None:
     async with opened() as hospital:
         first = await hospital.bring(ADA, Change("Observation/7", pulse(61)))
         later = pulse(61, meta={"lastUpdated": "2026-01-02T00:00:00Z"})
@@ -115,7 +115,7 @@ async def test_what_is_gone_comes_back_and_goes_again(opened: Opened) -> None:
         assert sum(one.later is not None for one in await hospital.lines(first.records[1])) == 3
 
 
-async def test_an_update_may_say_again_what_an_earlier_one_said(opened: Opened) -> None:
+async def test_an_update_may_repeat_the_content_of_an_earlier_version(opened: Opened) -> None:
     async with opened() as hospital:
         first = await hospital.bring(ADA, Change("Observation/7", pulse(61)))
         record = first.records[1]
@@ -127,7 +127,7 @@ async def test_an_update_may_say_again_what_an_earlier_one_said(opened: Opened) 
         assert (len(by_id), by_id[record].later) == (5, None)
 
 
-async def test_a_patient_of_whom_nothing_came_is_named(opened: Opened) -> None:
+async def test_a_record_for_an_unknown_patient_is_rejected(opened: Opened) -> None:
     async with opened() as hospital:
         with pytest.raises(Refused, match=r"receiving\.unknown_patient"):
             await hospital.road.take(delivery(Change("Observation/7", pulse(61))))
@@ -137,25 +137,25 @@ async def test_a_patient_of_whom_nothing_came_is_named(opened: Opened) -> None:
         assert not rows_of(hospital.database)["wallets_wallets"]
 
 
-async def test_what_was_accepted_is_recorded_after_a_restart(opened: Opened) -> None:
+async def test_an_accepted_batch_is_recorded_after_a_restart(opened: Opened) -> None:
     async with opened(records=False) as hospital:
         taken = await hospital.road.take(delivery(ADA, Change("Observation/7", pulse(61))))
-        assert taken.standing is QueuedBatchStatus.PENDING
+        assert taken.status is QueuedBatchStatus.PENDING
         kept = await hospital.road.find(taken.records[1])
         assert kept is not None
         assert kept.resource == pulse(61)
     async with opened() as hospital:
-        assert (await hospital.settled(taken)).standing is QueuedBatchStatus.ANCHORED
+        assert (await hospital.settled(taken)).status is QueuedBatchStatus.ANCHORED
 
 
-async def test_many_small_deliveries_become_few_transactions(opened: Opened) -> None:
+async def test_many_small_batches_need_few_transactions(opened: Opened) -> None:
     async with opened() as hospital:
         await hospital.bring(ADA)
         before = hospital.care.rpc.calls.count("submit")
         brought = [delivery(Change(f"Observation/{one}", pulse(one, str(one)))) for one in range(60)]
         taken = await asyncio.gather(*map(hospital.road.take, brought))
         for one in taken:
-            assert (await hospital.settled(one)).standing is QueuedBatchStatus.ANCHORED
+            assert (await hospital.settled(one)).status is QueuedBatchStatus.ANCHORED
         assert hospital.care.rpc.calls.count("submit") - before <= 6
         await hospital.care.tick()
         lines = await hospital.lines(taken[0].records[0])
@@ -172,13 +172,13 @@ async def test_a_full_group_is_followed_by_the_next_without_a_pause(opened: Open
             last = await hospital.road.take(delivery(Change(f"Observation/{one}", pulse(one, str(one)))))
         recording = asyncio.create_task(hospital.road.run(interval_s=3_600))
         try:
-            assert (await hospital.settled(last)).standing is QueuedBatchStatus.ANCHORED
+            assert (await hospital.settled(last)).status is QueuedBatchStatus.ANCHORED
         finally:
             recording.cancel()
             await asyncio.gather(recording, return_exceptions=True)
 
 
-async def test_records_of_two_patients_go_to_each(opened: Opened) -> None:
+async def test_a_batch_about_two_patients_is_split_between_their_charts(opened: Opened) -> None:
     async with opened() as hospital:
         results = [Change(f"Observation/{one}", pulse(60, one, f"Patient/{one}")) for one in "12"]
         taken = await hospital.bring(ADA, BOB, *results)
@@ -189,7 +189,7 @@ async def test_records_of_two_patients_go_to_each(opened: Opened) -> None:
 
 @pytest.mark.integration
 @pytest.mark.parametrize("cut", ["put_envelopes", "submit", "wait"])
-async def test_what_was_cut_off_is_there_once(
+async def test_records_that_a_crash_interrupted_are_recorded_once(
     opened: Opened, cut: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The process ends while the records are on their way, before the ledger has them or after."""
@@ -214,7 +214,7 @@ async def test_what_was_cut_off_is_there_once(
         assert kept.record in {one.record for one in lines}
 
 
-async def test_what_never_was_true_is_erased_too(opened: Opened) -> None:
+async def test_a_record_entered_in_error_is_also_erased(opened: Opened) -> None:
     async with opened() as hospital:
         first = await hospital.bring(ADA, Change("Observation/7", pulse(61)))
         await hospital.bring(Change("Observation/7", None, is_error=True))
@@ -224,7 +224,7 @@ async def test_what_never_was_true_is_erased_too(opened: Opened) -> None:
         assert erasure[1].basis == "recorded-in-error"
 
 
-async def test_of_an_erased_patient_nothing_waits_and_nothing_comes(opened: Opened) -> None:
+async def test_an_erasure_drops_the_patients_pending_records_and_rejects_new_ones(opened: Opened) -> None:
     async with opened() as hospital:
         kept = await hospital.road.find((await hospital.bring(ADA, BOB)).records[0] or b"")
     assert kept is not None
@@ -245,13 +245,13 @@ async def test_of_an_erased_patient_nothing_waits_and_nothing_comes(opened: Open
         assert (await hospital.road.take(delivery(Change("Patient/1", None)))).records == (None,)
         async with background_recording(hospital.road):
             settled = await hospital.settled(waits)
-            assert (settled.standing, settled.code) == (QueuedBatchStatus.REFUSED, "erasure.erased")
+            assert (settled.status, settled.code) == (QueuedBatchStatus.REFUSED, "erasure.erased")
             await hospital.bring(Change("Observation/10", pulse(64, "10", "Patient/2")))
         assert len(await hospital.lines(waits.records[1])) == 3
         assert [one.pending_bytes for one in rows_of(hospital.database)["queue_totals"]] == [0]
 
 
-async def test_who_is_unlinked_leaves_no_trace_and_does_not_come_back_alone(opened: Opened) -> None:
+async def test_an_unlinked_patient_leaves_no_rows_and_is_not_imported_again(opened: Opened) -> None:
     async with opened() as hospital:
         first = await hospital.bring(ADA, BOB, Change("Observation/7", pulse(61)))
         kept = await hospital.road.find(first.records[0] or b"")
@@ -259,12 +259,12 @@ async def test_who_is_unlinked_leaves_no_trace_and_does_not_come_back_alone(open
         await hospital.bring(Change("Patient/1", patient(active=True)), source=messages.SOURCE)
         standing = messages.ActiveRecordStore(hospital.database)
         for who in ("Patient/1", "Patient/2"):
-            standing.describe(who, read_traits({}, bytes(SALT_BYTES)))
+            standing.save_traits(who, read_traits({}, bytes(SALT_BYTES)))
         done = destroy_mapping(hospital.database, plugins.schemas(), kept.patient)
-        assert [standing.person(who) is None for who in ("Patient/1", "Patient/2")] == [True, False]
+        assert [standing.traits_of(who) is None for who in ("Patient/1", "Patient/2")] == [True, False]
         assert done.person
         assert done.wallet is not None
-        assert await hospital.road.standing(first.key) is None  # it was about her too
+        assert await hospital.road.status(first.key) is None  # it was about her too
         assert await hospital.road.find(first.records[1] or b"") is not None
         assert rows_about(hospital.database, kept.patient) == set()
         assert (await hospital.bring(Change("Observation/7", None))).records == (None,)
@@ -280,7 +280,7 @@ async def test_who_is_unlinked_leaves_no_trace_and_does_not_come_back_alone(open
         assert kept.patient == hospital.care.petra.identity
 
 
-async def test_a_patient_may_be_named_by_the_account(opened: Opened) -> None:
+async def test_a_patient_may_be_referenced_by_account_id(opened: Opened) -> None:
     async with opened() as hospital:
         await hospital.care.admit_petra()
         who = hospital.care.petra.identity
@@ -288,7 +288,7 @@ async def test_a_patient_may_be_named_by_the_account(opened: Opened) -> None:
         assert [one.record for one in await hospital.lines(taken.records[0])] == list(taken.records)
 
 
-async def test_two_patients_with_one_record_number_are_told_apart_though_they_come_together(
+async def test_concurrent_different_patients_with_one_record_number_cause_a_conflict(
     opened: Opened,
 ) -> None:
     async with opened(records=False) as hospital:
@@ -299,7 +299,7 @@ async def test_two_patients_with_one_record_number_are_told_apart_though_they_co
         assert [each.code for each in ended if isinstance(each, Refused)] == ["bundle.person_differs"]
 
 
-async def test_a_patient_is_known_by_the_account_at_once(opened: Opened) -> None:
+async def test_a_new_account_can_be_referenced_before_it_is_enrolled(opened: Opened) -> None:
     async with opened(records=False) as hospital:
         kept = await hospital.road.find((await hospital.road.take(delivery(ADA))).records[0] or b"")
         assert kept is not None
@@ -310,14 +310,14 @@ async def test_a_patient_is_known_by_the_account_at_once(opened: Opened) -> None
         assert len(await hospital.lines(kept.record)) == 2
 
 
-async def test_a_fault_is_named_with_its_place(opened: Opened) -> None:
+async def test_a_validation_error_names_the_entry_and_element(opened: Opened) -> None:
     async with opened(records=False) as hospital:
         with pytest.raises(Refused, match=r"entry\[1\] .*Observation\.status"):
             await hospital.road.take(delivery(ADA, Change("Observation/7", pulse(61, status="odd"))))
-        assert await hospital.road.standing(delivery(ADA).key) is None
+        assert await hospital.road.status(delivery(ADA).key) is None
 
 
-async def test_a_full_inbox_refuses_and_keeps_nothing(opened: Opened) -> None:
+async def test_a_full_queue_rejects_the_batch_and_stores_nothing(opened: Opened) -> None:
     async with opened(records=False, waiting_bytes=1024 * 1024) as hospital:
         note = pulse(61, note=[{"text": "x" * 1024 * 1024}])
         with pytest.raises(Refused, match=r"receiving\.full"):
@@ -325,7 +325,7 @@ async def test_a_full_inbox_refuses_and_keeps_nothing(opened: Opened) -> None:
         await hospital.road.take(delivery(ADA))
 
 
-async def test_a_disk_that_is_full_for_a_while_ends_nothing(
+async def test_recording_continues_after_a_temporarily_full_disk(
     opened: Opened, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     left = [Refused("database.full", "no room"), Refused("database.unreachable", "no answer")]
@@ -342,16 +342,18 @@ async def test_a_disk_that_is_full_for_a_while_ends_nothing(
     assert not left
 
 
-def test_what_was_refused_leaves_its_name_to_what_stands(database: Database) -> None:
+def test_after_a_rejection_the_reference_points_to_the_last_recorded_version(database: Database) -> None:
     who, mark, ids = b"W" * 16, b"M" * 16, [bytes([number]) * 16 for number in (1, 2, 3)]
     inbox = Inbox(database, 1024)
     for record in ids:
         share, named = (who, b"a part"), ReferenceMapping(mark, who, record)
-        inbox.keep([Row(record * 2, [record], [share], [QueuedPatient(who, b"a resource")], [named])])
+        inbox.store_batches(
+            [Row(record * 2, [record], [share], [QueuedPatient(who, b"a resource")], [named])]
+        )
     first, *others = inbox.next_group(database.patient_ref(who)).numbers
     again = b"S" * 16
-    inbox.arrived(who, [first], height=1, code="", same={ids[0]: again})
+    inbox.finish_parts(who, [first], height=1, code="", ledger_ids={ids[0]: again})
     for number in others:
         inbox.leases.claim(database.patient_ref(who))
-        inbox.arrived(who, [number], height=0, code="records.not_yours", same={})
-    assert inbox.called([mark])[mark][1] == again
+        inbox.finish_parts(who, [number], height=0, code="records.not_yours", ledger_ids={})
+    assert inbox.resolve_references([mark])[mark][1] == again

@@ -50,7 +50,7 @@ async def take(hospital, *changes):
 
 async def chart(hospital, last, first):
     """How many records there are once `last` is recorded, and how many of them nothing has replaced."""
-    assert (await hospital.settled(last)).standing is QueuedBatchStatus.ANCHORED
+    assert (await hospital.settled(last)).status is QueuedBatchStatus.ANCHORED
     await hospital.care.tick()
     lines = await hospital.lines(first.records[0])
     return len(lines), sum(one.later is None for one in lines)
@@ -68,7 +68,7 @@ CUTS = [
 
 @pytest.mark.parametrize("cuts", CUTS, ids="+".join)
 @pytest.mark.parametrize("is_at_once", [True, False], ids=["deleted at once", "deleted later"])
-async def test_what_is_deleted_goes(opened, monkeypatch, cuts, is_at_once):
+async def test_deletions_are_applied_despite_interruptions(opened, monkeypatch, cuts, is_at_once):
     async with opened() as hospital:
         first = await hospital.bring(ADA, result("known", 61))
     async with opened(records=False) as hospital:
@@ -88,7 +88,7 @@ async def test_what_is_deleted_goes(opened, monkeypatch, cuts, is_at_once):
 
 
 @pytest.mark.parametrize("is_lost", [False, True], ids=["envelope kept", "envelope lost"])
-async def test_a_restored_queue_records_again_only_what_was_lost(opened, monkeypatch, tmp_path, is_lost):
+async def test_a_restored_queue_records_only_the_lost_records_again(opened, monkeypatch, tmp_path, is_lost):
     async with opened() as hospital:
         first = await hospital.bring(ADA)
     async with opened(records=False) as hospital:
@@ -114,9 +114,7 @@ async def test_a_restored_queue_records_again_only_what_was_lost(opened, monkeyp
 
 
 @pytest.mark.parametrize("change", [result("7", 62, day=2), gone("7")], ids=["corrected", "deleted"])
-async def test_a_version_that_was_recorded_takes_the_old_ones_place_though_nothing_follows(
-    opened, monkeypatch, change
-):
+async def test_an_interrupted_update_replaces_the_old_version_after_a_restart(opened, monkeypatch, change):
     async with opened() as hospital:
         first = await hospital.bring(ADA, result("7", 61))
     async with opened(records=False) as hospital:
@@ -126,7 +124,7 @@ async def test_a_version_that_was_recorded_takes_the_old_ones_place_though_nothi
         assert await chart(hospital, last, first) == (3, 2)
 
 
-async def test_what_is_deleted_goes_though_an_older_version_came_last(opened):
+async def test_a_deletion_applies_even_if_an_older_version_arrived_last(opened):
     async with opened() as hospital:
         first = await hospital.bring(ADA, result("7", 62, day=2))
         await hospital.bring(result("7", 61, day=1))
@@ -141,7 +139,7 @@ async def test_what_is_deleted_goes_though_an_older_version_came_last(opened):
     ],
     ids=["known, then deleted", "deleted twice, then made anew"],
 )
-async def test_what_was_known_does_not_undo_what_followed_it(
+async def test_a_replayed_duplicate_does_not_undo_later_changes(
     opened, monkeypatch, before, known, then, expected
 ):
     async with opened() as hospital:
@@ -157,7 +155,7 @@ async def test_what_was_known_does_not_undo_what_followed_it(
 
 
 @pytest.mark.parametrize("leaves", [None, 1, 2, 3])
-async def test_a_refused_share_neither_doubles_nor_loses_the_others(opened, monkeypatch, leaves):
+async def test_a_rejected_part_neither_duplicates_nor_loses_the_other_parts(opened, monkeypatch, leaves):
     """The process ends after so many shares were told with whom they leave."""
     async with opened() as hospital:
         first = await hospital.bring(ADA)
@@ -169,7 +167,7 @@ async def test_a_refused_share_neither_doubles_nor_loses_the_others(opened, monk
         await take(hospital, result("9", 63))
         last = await take(hospital, result("10", 64))
     if leaves:
-        leave, calls = Inbox.leave, itertools.count()
+        leave, calls = Inbox.assign_group, itertools.count()
 
         def ending(*arguments):
             if next(calls) == leaves:
@@ -177,14 +175,14 @@ async def test_a_refused_share_neither_doubles_nor_loses_the_others(opened, monk
             leave(*arguments)
 
         with monkeypatch.context() as patch:
-            patch.setattr(Inbox, "leave", ending)
+            patch.setattr(Inbox, "assign_group", ending)
             await cut_off(opened, monkeypatch)
     async with opened() as hospital:
         assert await chart(hospital, last, first) == (5, 4)
-        assert (await hospital.settled(refused)).standing is QueuedBatchStatus.REFUSED
+        assert (await hospital.settled(refused)).status is QueuedBatchStatus.REFUSED
 
 
-async def test_nothing_is_recorded_before_what_another_process_recorded_is_certified(opened, monkeypatch):
+async def test_recording_waits_until_the_records_of_another_process_are_certified(opened, monkeypatch):
     async with opened() as hospital:
         first = await hospital.bring(ADA, result("7", 61))
         rpc = hospital.care.rpc
@@ -205,12 +203,12 @@ async def test_nothing_is_recorded_before_what_another_process_recorded_is_certi
     async with opened() as hospital, asyncio.timeout(60):
         last = await take(hospital, gone("7"))
         await asked.wait()
-        assert (await hospital.road.standing(last.key)).standing is QueuedBatchStatus.PENDING
+        assert (await hospital.road.status(last.key)).status is QueuedBatchStatus.PENDING
         certified.set()
         assert await chart(hospital, last, first) == (3, 2)
 
 
-async def test_the_classes_of_a_run_that_was_cut_off_are_known_to_later_ones(opened, monkeypatch):
+async def test_the_categories_from_an_interrupted_run_are_available_to_later_runs(opened, monkeypatch):
     label = {"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}
     async with opened() as hospital:
         first = await hospital.bring(ADA)
@@ -221,19 +219,19 @@ async def test_the_classes_of_a_run_that_was_cut_off_are_known_to_later_ones(ope
         assert await chart(hospital, last, first) == (2, 2)
         patient = (await hospital.road.find(first.records[0])).patient
         earlier = EarlierClasses(IntakeJournal(hospital.database), hospital.care.north.wallet)
-        assert earlier.known(patient, ["Observation/7"]) == {"Observation/7": (HIV,)}
+        assert earlier.duplicates(patient, ["Observation/7"]) == {"Observation/7": (HIV,)}
 
 
-def test_no_run_is_noted_for_somebody_of_whom_nothing_waits(database):
+def test_progress_cannot_be_saved_for_a_patient_without_pending_parts(database):
     """They were erased while it was prepared."""
     inbox = Inbox(database, 1_000)
     with pytest.raises(Refused, match=r"receiving\.taken_over"):
-        inbox.note_run(bytes(16), bytes(32), Run({bytes(16): bytes([1]) * 16}, is_done=True))
-    assert inbox.noted_run(bytes(32)) == Run({}, is_done=False)
+        inbox.save_run(bytes(16), bytes(32), Run({bytes(16): bytes([1]) * 16}, is_done=True))
+    assert inbox.load_run(bytes(32)) == Run({}, is_done=False)
 
 
-@pytest.mark.parametrize("step", ["note_run", "arrived"])
-async def test_a_disk_that_is_full_for_a_moment_refuses_nothing_that_was_accepted(opened, monkeypatch, step):
+@pytest.mark.parametrize("step", ["save_run", "finish_parts"])
+async def test_a_briefly_full_disk_does_not_reject_accepted_batches(opened, monkeypatch, step):
     faults, real = [Refused("database.full", "no room")], getattr(Inbox, step)
 
     def full(*arguments, **options):
@@ -266,7 +264,7 @@ async def test_concurrent_patients_are_recorded_once_despite_a_crash_and_a_rejec
             take(hospital, Change("Observation/9", pulse(1, "9"), condition=outdated)),
             take(hospital, Change("Observation/10", pulse(63, "10", "Patient/2"))),
         )
-        assert (await hospital.settled(rejected)).standing is QueuedBatchStatus.REFUSED
+        assert (await hospital.settled(rejected)).status is QueuedBatchStatus.REFUSED
         assert await chart(hospital, adas, ada) == (2, 2)
-        assert (await hospital.settled(bobs)).standing is QueuedBatchStatus.ANCHORED
+        assert (await hospital.settled(bobs)).status is QueuedBatchStatus.ANCHORED
         assert await chart(hospital, later, bob) == (3, 3)

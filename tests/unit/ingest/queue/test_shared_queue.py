@@ -75,7 +75,7 @@ async def test_two_gateways_give_a_patient_one_account_and_record_each_result_on
         # Each batch reaches both gateways, as if its sender had retried.
         taken = await asyncio.gather(*(each.road.take(batch) for batch in batches for each in both))
         for accepted in (*first, *taken):
-            assert (await two.settled(accepted)).standing is QueuedBatchStatus.ANCHORED
+            assert (await two.settled(accepted)).status is QueuedBatchStatus.ANCHORED
         await one.care.tick()
         assert len(list(ManagedWallets(two.database).accounts())) == 1
         observations = {accepted.records[0] for accepted in taken}
@@ -96,7 +96,7 @@ async def test_another_gateway_takes_over_from_a_frozen_one_and_nothing_is_recor
     async with asyncio.timeout(WITHIN_S), opened() as one:
         await one.bring(ADA)
         owner = Intake if step == "take" else one.care.rpc
-        real, record_patient = getattr(owner, step), IngestionPipeline._of
+        real, record_patient = getattr(owner, step), IngestionPipeline._record_patient
 
         async def freeze(*arguments, **options):
             if not frozen.is_set():
@@ -110,12 +110,12 @@ async def test_another_gateway_takes_over_from_a_frozen_one_and_nothing_is_recor
                 ended.set()
 
         monkeypatch.setattr(owner, step, freeze)
-        monkeypatch.setattr(IngestionPipeline, "_of", notice_end)
+        monkeypatch.setattr(IngestionPipeline, "_record_patient", notice_end)
         taken = await one.road.take(delivery(observation(1), observation(2)))
         await frozen.wait()
         async with opened() as two:
             let_leases_expire(monkeypatch)
-            assert (await two.settled(taken)).standing is QueuedBatchStatus.ANCHORED
+            assert (await two.settled(taken)).status is QueuedBatchStatus.ANCHORED
             # This batch gives the first gateway a new lease, under which its old work must not continue.
             later = await one.road.take(delivery(observation(3)))
             thawed.set()
@@ -137,18 +137,18 @@ def test_a_new_lease_does_not_revive_work_that_another_gateway_has_finished(
         Row(key, [], [(who, key)], [QueuedPatient(who, b"{}")], [], has_session=key == b"second")
         for key in (b"first", b"second")
     )
-    one.keep([first])
+    one.store_batches([first])
     stale = one.next_group(ref)
     let_leases_expire(monkeypatch)
     if is_passed_on:
-        one.keep([second])
+        one.store_batches([second])
     two.next_group(ref)
-    two.arrived(who, stale.numbers, height=1, code="", same={})
-    one.keep([second])
+    two.finish_parts(who, stale.numbers, height=1, code="", ledger_ids={})
+    one.store_batches([second])
     assert one.leases.available((), 1) == [ref]
     with pytest.raises(Refused, match=r"receiving\.taken_over"):
         IntakeJournal(database, one.leases.require).begin(bytes(32), who, bytes(16))
-    one.arrived(who, one.next_group(ref).numbers, height=2, code="", same={})
+    one.finish_parts(who, one.next_group(ref).numbers, height=2, code="", ledger_ids={})
     assert [one.state(row.key).height for row in (first, second)] == [1, 2]
 
 
@@ -157,7 +157,7 @@ def test_a_lease_excludes_others_until_it_expires_and_follows_a_practitioners_se
     ref, one, two = database.patient_ref(who), Inbox(database, 1_024), Inbox(database, 1_024)
     one.leases.is_recording = two.leases.is_recording = True
     for number, inbox in enumerate((one, two)):
-        inbox.keep(
+        inbox.store_batches(
             [Row(bytes([number]), [], [(who, b"part")], [QueuedPatient(who, b"{}")], [], has_session=True)]
         )
     assert (one.leases.available((), 1), two.leases.available((), 1), two.next_group(ref)) == (
@@ -165,7 +165,7 @@ def test_a_lease_excludes_others_until_it_expires_and_follows_a_practitioners_se
         [],
         None,
     )
-    one.arrived(who, one.next_group(ref).numbers, height=1, code="", same={})
+    one.finish_parts(who, one.next_group(ref).numbers, height=1, code="", ledger_ids={})
     assert (one.leases.available((), 1), two.next_group(ref).follows_another) == ([], True)
 
     let_leases_expire(monkeypatch)
@@ -174,12 +174,12 @@ def test_a_lease_excludes_others_until_it_expires_and_follows_a_practitioners_se
     let_leases_expire(monkeypatch)
     numbers = one.next_group(ref).numbers
     with pytest.raises(Refused, match=r"receiving\.taken_over"):
-        two.arrived(who, numbers, height=2, code="", same={})
+        two.finish_parts(who, numbers, height=2, code="", ledger_ids={})
     one.leases.release_all()
     assert two.next_group(ref).numbers == numbers
 
 
-async def test_nothing_is_in_plaintext_and_an_erasure_leaves_the_others_consistent(opened):
+async def test_the_queue_stores_no_plaintext_and_an_erasure_spares_other_patients(opened):
     async with opened() as hospital:
         assert b"MSA|AA|" in await handler_of(hospital).answer(Frame(result().encode()))
         first = await hospital.bring(ADA, BOB)
@@ -199,14 +199,14 @@ async def test_nothing_is_in_plaintext_and_an_erasure_leaves_the_others_consiste
             database.erase(account, plugins.schemas())
             assert rows_about(database, account) == set()
         assert not rows_of(database)["messages_active"]
-        assert [await hospital.road.standing(one.key) for one in (first, own)] == [None, None]
-        assert (await hospital.road.standing(shared.key)).records == (None, shared.records[1])
+        assert [await hospital.road.status(one.key) for one in (first, own)] == [None, None]
+        assert (await hospital.road.status(shared.key)).records == (None, shared.records[1])
         # The source's reference blocks the patient even without her record number.
         for again in (ADA, Change("Patient/1", patient(identifier=[{"value": "another"}]))):
             with pytest.raises(Refused, match=r"erasure\.erased"):
                 await hospital.road.take(delivery(again))
         late = Row(b"late", [], [(ada, b"part")], [QueuedPatient(ada, b"{}")], [])
-        assert Inbox(database, 10**6).keep([late]) == [None]
+        assert Inbox(database, 10**6).store_batches([late]) == [None]
         async with background_recording(hospital.road):
             await hospital.bring(observation(4, "Patient/2"))
         assert len(await hospital.lines(shared.records[1])) == 3
@@ -218,12 +218,14 @@ def test_demographics_that_arrived_before_their_account_are_erased_with_it(datab
     references = ("Patient/assigned-later", "Patient/never-assigned")
     for reference in references:
         store.finish(b"early", reference, traits)
-    names = [ReferenceMapping(store.mark(one), who, one.encode()) for one in references]
-    Inbox(database, 1_024).keep([Row(b"late", [], [(who, b"part")], [QueuedPatient(who, b"{}")], names)])
+    names = [ReferenceMapping(store.hash_reference(one), who, one.encode()) for one in references]
+    Inbox(database, 1_024).store_batches(
+        [Row(b"late", [], [(who, b"part")], [QueuedPatient(who, b"{}")], names)]
+    )
     store.finish(b"late", references[0])
     assert "messages_demographics" in rows_about(database, who)
     database.erase(who, plugins.schemas())
-    assert [store.person(one) for one in references] == [None, None]
+    assert [store.traits_of(one) for one in references] == [None, None]
 
 
 async def test_a_restore_without_the_journal_suspends_enrolment_until_it_is_confirmed(opened):
@@ -277,7 +279,7 @@ async def test_an_outage_of_the_server_loses_nothing_that_was_acknowledged(tmp_p
         assert b"database.unreachable" in answer
 
         await asyncio.to_thread(server.start)
-        assert (await hospital.settled(taken)).standing is QueuedBatchStatus.ANCHORED
+        assert (await hospital.settled(taken)).status is QueuedBatchStatus.ANCHORED
         assert b"MSA|AA|" in await handler.answer(Frame(result().encode()))
         await hospital.bring(observation(2))
         assert len(await hospital.lines(taken.records[0])) == 3

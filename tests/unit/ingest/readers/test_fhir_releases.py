@@ -29,7 +29,7 @@ OTHERS: list[tuple[str, dict[str, Any]]] = [
 
 
 @pytest.mark.parametrize(("release", "resource"), OTHERS)
-def test_other_releases(release: str, resource: dict[str, Any]) -> None:
+def test_a_resource_from_another_fhir_release_is_detected(release: str, resource: dict[str, Any]) -> None:
     faults = check_resource(resource).faults
     assert faults
     assert other_release(resource, faults) == release
@@ -39,14 +39,14 @@ def test_other_releases(release: str, resource: dict[str, Any]) -> None:
     "fault",
     [{"status": "done"}, {"issued": "yesterday"}, {"wieght": 3}, {"valueQuantity": {"value": "1"}}],
 )
-def test_r4_with_faults(fault: dict[str, Any]) -> None:
+def test_invalid_r4_is_not_mistaken_for_another_release(fault: dict[str, Any]) -> None:
     resource = {"resourceType": "Observation", "status": "final", "code": CODE, **fault}
     faults = check_resource(resource).faults
     assert faults
     assert other_release(resource, faults) is None
 
 
-def test_what_r4_has_too_tells_nothing() -> None:
+def test_an_element_that_r4_also_has_does_not_indicate_another_release() -> None:
     allergy = {
         "resourceType": "AllergyIntolerance",
         "patient": HER,

@@ -29,7 +29,7 @@ def value_of(resource: Resource) -> Any:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_a_chart_says_the_same(seed: int) -> None:
+def test_an_xml_bundle_gives_the_same_resources_as_its_json_form(seed: int) -> None:
     bundle = json.loads(generate_bundle(seed, 40), parse_float=Decimal)
     raw = xml_of(bundle).encode()
     *made, original = read(raw)
@@ -40,7 +40,7 @@ def test_a_chart_says_the_same(seed: int) -> None:
     assert kept["subject"]["reference"] == bundle["entry"][0]["fullUrl"]
 
 
-def test_numbers_narrative_and_what_stands_beside_a_value() -> None:
+def test_decimals_narrative_and_primitive_extensions_are_preserved() -> None:
     raw = f"""<?xml version="1.0" encoding="ISO-8859-1"?>
     <Observation xmlns="{NAMESPACE}"><!-- by hand -->
       <text><status value="generated"/><div xmlns="http://www.w3.org/1999/xhtml">caf\u00e9 <b>x &lt; 1</b></div></text>
@@ -78,7 +78,7 @@ REACHING = '<!DOCTYPE x [<!ENTITY a SYSTEM "file:///etc/hostname">]>'
         (f'<Patient xmlns="{NAMESPACE}">' + "<contact>" * 200, "bundle.too_deep", "levels"),
     ],
 )
-def test_what_is_no_safe_xml_of_fhir(text: str, code: str, words: str) -> None:
+def test_unsafe_or_non_fhir_xml_is_rejected(text: str, code: str, words: str) -> None:
     with pytest.raises(Refused) as refused:
         read(text.encode())
     assert refused.value.code == code

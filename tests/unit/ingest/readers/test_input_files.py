@@ -112,7 +112,7 @@ def answer(path: Path) -> Answer:
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_what_hospitals_and_people_produce(name: str, test_data: Path) -> None:
+def test_each_sample_file_gives_its_expected_outcome(name: str, test_data: Path) -> None:
     path = test_data / "fhir-cases" / name
     expected = CASES[name]
     assert answer(path) == expected._replace(words="")
@@ -121,7 +121,7 @@ def test_what_hospitals_and_people_produce(name: str, test_data: Path) -> None:
     assert expected.words in said
 
 
-def test_real_exports_go_in_byte_for_byte(test_data: Path) -> None:
+def test_real_exports_are_read_byte_for_byte(test_data: Path) -> None:
     """But for six records that are wrong in themselves: they name nobody's chart, or lack what R4 demands."""
     folder = test_data / "fhir-exports"
     delivery = read(folder)
@@ -151,7 +151,7 @@ def _saved(folder: Path, name: str, value: Any) -> Path:
 @pytest.mark.parametrize(
     "kind", ["batch", "collection", "document", "message", "searchset", "transaction", "transaction-response"]
 )
-def test_bundles_of_every_type_that_holds_records(
+def test_every_bundle_type_that_holds_records_is_read(
     kind: str, tmp_path: Path, bundle_of: Build, observation: dict[str, Any]
 ) -> None:
     bundle = bundle_of(observation) | {"type": kind}
@@ -162,7 +162,7 @@ def test_bundles_of_every_type_that_holds_records(
 
 
 @pytest.mark.parametrize("kind", ["batch-response", "collection"])
-def test_answers_within_an_answer(
+def test_nested_searchsets_are_unpacked(
     kind: str, tmp_path: Path, bundle_of: Build, observation: dict[str, Any]
 ) -> None:
     chart = bundle_of(observation)
@@ -179,21 +179,21 @@ def test_answers_within_an_answer(
     assert fault.place == "entry[1] entry[0]"
 
 
-def test_a_list_of_resources_is_no_form_of_fhir(tmp_path: Path, observation: dict[str, Any]) -> None:
+def test_a_json_list_of_resources_is_rejected(tmp_path: Path, observation: dict[str, Any]) -> None:
     refusal = outcome(_saved(tmp_path, "a.json", [observation])).refusal
     assert refusal is not None
     assert (refusal.code, ".ndjson" in refusal.words) == ("bundle.other_format", True)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
-def test_every_unicode_encoding(encoding: str, tmp_path: Path) -> None:
+def test_every_unicode_encoding_is_read(encoding: str, tmp_path: Path) -> None:
     text = generate_bundle(3, 12).decode()
     plain = read(_saved(tmp_path, "a.json", text.encode())).parts[0].bundle
     coded = read(_saved(tmp_path, "b.json", text.encode(encoding))).parts[0].bundle
     assert [one.raw for one in coded.entries] == [one.raw for one in plain.entries]
 
 
-def test_packed_files_and_folders(tmp_path: Path) -> None:
+def test_compressed_files_and_folders_are_read(tmp_path: Path) -> None:
     raw = generate_bundle(3, 12)
     packed = _saved(tmp_path, "in/a.json.gz", gzip.compress(raw))
     with zipfile.ZipFile(tmp_path / "in" / "b.zip", "w", zipfile.ZIP_DEFLATED) as archive:
@@ -215,7 +215,9 @@ def test_packed_files_and_folders(tmp_path: Path) -> None:
         assert answer(_saved(tmp_path, "c", damaged)).code == "bundle.unreadable"
 
 
-def test_what_unpacks_to_more_than_the_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_archive_that_unpacks_beyond_the_limit_is_rejected(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(content, "FILE_BYTES_MAX", 1_000_000)
     bomb = gzip.compress(bytes(2_000_000))
     assert answer(_saved(tmp_path, "a.gz", bomb)).code == "bundle.oversized"
@@ -225,7 +227,9 @@ def test_what_unpacks_to_more_than_the_limit(tmp_path: Path, monkeypatch: pytest
     assert answer(_saved(tmp_path, "c.json", b"{" + b" " * 2_000_000)).code == "bundle.oversized"
 
 
-def test_a_mother_and_her_newborn(tmp_path: Path, bundle_of: Build, observation: dict[str, Any]) -> None:
+def test_a_mother_and_her_newborn_get_separate_charts_with_shared_resources(
+    tmp_path: Path, bundle_of: Build, observation: dict[str, Any]
+) -> None:
     """Each has their own chart, and both have the midwife; who is nobody's midwife is left out by name."""
     baby = {"resourceType": "Patient", "id": "baby", "birthDate": "2024-05-01"}
     weight = observation | {"id": "o2", "subject": {"reference": "Patient/baby"}}
@@ -258,7 +262,9 @@ def test_a_mother_and_her_newborn(tmp_path: Path, bundle_of: Build, observation:
         ("7c1f6a0e-4b5d-4f0e-9a53-2f1d3c9b8e77", "", True),
     ],
 )
-def test_answers_to_several_searches(number: str, base: str, is_found: bool, tmp_path: Path) -> None:
+def test_a_patient_in_another_file_matches_only_by_a_globally_unique_id(
+    number: str, base: str, is_found: bool, tmp_path: Path
+) -> None:
     """Their patient is in another file of the folder; a number that two systems may both have is not enough."""
     patient = {"resourceType": "Patient", "id": number}
     result = {
@@ -277,7 +283,7 @@ def test_answers_to_several_searches(number: str, base: str, is_found: bool, tmp
     assert parts[0].bundle.patient.resource_id == (number if is_found else None)
 
 
-def test_what_names_several_patients_is_in_nobodys_chart(
+def test_a_resource_about_several_patients_goes_into_no_chart(
     tmp_path: Path, bundle_of: Build, observation: dict[str, Any]
 ) -> None:
     other = {"resourceType": "Patient", "id": "p2"}
@@ -300,7 +306,7 @@ def test_what_names_several_patients_is_in_nobodys_chart(
     assert not part.chart.says_who
 
 
-def test_an_export_of_many_files_is_one(tmp_path: Path) -> None:
+def test_the_files_of_a_bulk_export_are_grouped_together(tmp_path: Path) -> None:
     """A bulk export has a file for each type: the patients are in one, their results in another."""
     lines: dict[str, list[bytes]] = {}
     for number, raw in enumerate(generate_population(5, 3, 20)):
@@ -324,7 +330,7 @@ def test_an_export_of_many_files_is_one(tmp_path: Path) -> None:
     assert taken == given
 
 
-def test_an_older_id_is_said_by_the_file_or_by_a_person(
+def test_an_old_patient_id_is_resolved_by_a_link_or_the_operators_mapping(
     tmp_path: Path, bundle_of: Build, patient: dict[str, Any], observation: dict[str, Any]
 ) -> None:
     older = observation | {"subject": {"reference": "Patient/2"}}
@@ -338,7 +344,7 @@ def test_an_older_id_is_said_by_the_file_or_by_a_person(
     assert answer(_saved(tmp_path, "b.json", bundle)) == Answer(records=2)
 
 
-def test_a_patient_with_a_fault_still_says_who_it_is(
+def test_an_invalid_patient_with_valid_identifiers_still_identifies_the_chart(
     tmp_path: Path, bundle_of: Build, patient: dict[str, Any], observation: dict[str, Any]
 ) -> None:
     bundle = bundle_of(observation)
@@ -352,7 +358,7 @@ def test_a_patient_with_a_fault_still_says_who_it_is(
     assert not part.chart.says_who
 
 
-def test_lines_are_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ndjson_lines_are_limited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     line = b'{"resourceType":"Patient","id":"p"}\n'
     monkeypatch.setattr("consilium.ingest.readers.ndjson.RESOURCES_MAX", 10)
     assert answer(_saved(tmp_path, "a.ndjson", line * 11)).code == "bundle.oversized"
@@ -363,20 +369,20 @@ def test_lines_are_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
     assert (found.refusal.code, "line 3" in found.refusal.detail) == ("bundle.oversized", True)
 
 
-def test_a_bad_line_is_that_lines_matter(tmp_path: Path) -> None:
+def test_an_invalid_ndjson_line_affects_only_that_line(tmp_path: Path) -> None:
     lines = [b'{"resourceType":"Patient","id":"p"}', b'{"resourceType":"Observation",', b"", b"[]", b"{}"]
     found = outcome(_saved(tmp_path, "a.ndjson", b"\r\n".join(lines[:1] * 2 + lines)))
     assert found.records == 3
     assert [one.place for one in found.left_out.listed] == ["line 4", "line 6", "line 7"]
 
 
-def test_a_file_that_begins_with_a_bad_line_is_read_by_its_name(tmp_path: Path) -> None:
+def test_ndjson_with_an_invalid_first_line_is_recognised_by_its_file_name(tmp_path: Path) -> None:
     lines = b'{"resourceType":\n{"resourceType":"Patient","id":"p"}\n'
     assert answer(_saved(tmp_path, "a.ndjson", lines)) == Answer(records=1, left_out=1)
     assert answer(_saved(tmp_path, "a.json", lines)).code == "bundle.not_json"
 
 
-def test_a_patient_who_is_sent_again_is_one_person(tmp_path: Path) -> None:
+def test_a_repeated_patient_is_one_person(tmp_path: Path) -> None:
     numbers = [{"system": "urn:mrn", "value": value} for value in ("1", "2", "3")]
     first = {"resourceType": "Patient", "id": "p", "identifier": numbers[:1]}
     result = {
@@ -394,7 +400,7 @@ def test_a_patient_who_is_sent_again_is_one_person(tmp_path: Path) -> None:
     assert of(first, first | {"identifier": numbers[2:]}) == Answer(2, records=2, left_out=1)
 
 
-def test_bundles_on_lines_stand_for_themselves(tmp_path: Path) -> None:
+def test_each_bundle_in_an_ndjson_file_is_a_separate_document(tmp_path: Path) -> None:
     """The same ids in two bundles are two persons'."""
     bundles = [json.dumps(json.loads(raw)).encode() for raw in generate_population(2, 4, 6)]
     found = outcome(_saved(tmp_path, "a.ndjson", b"\n".join(bundles)))
@@ -402,7 +408,7 @@ def test_bundles_on_lines_stand_for_themselves(tmp_path: Path) -> None:
     assert (found.charts, found.records, found.left_out.count) == (4, entries, 0)
 
 
-def test_patients_are_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_patients_is_limited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(charts, "PATIENTS_MAX", 2)
     lines = [json.dumps({"resourceType": "Patient", "id": f"p{number}"}).encode() for number in range(3)]
     assert answer(_saved(tmp_path, "a.ndjson", b"\n".join(lines))).code == "bundle.oversized"
@@ -412,7 +418,7 @@ def test_patients_are_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
     st.binary(max_size=60),
     st.sampled_from([b"", b"{", b"<Patient xmlns='http://hl7.org/fhir'>", b"\x1f\x8b", b"PK"]),
 )
-def test_any_bytes_have_an_outcome(
+def test_arbitrary_bytes_never_crash_the_reader(
     tmp_path_factory: pytest.TempPathFactory, raw: bytes, begins: bytes
 ) -> None:
     path = tmp_path_factory.getbasetemp() / "any"
@@ -422,7 +428,7 @@ def test_any_bytes_have_an_outcome(
     assert found.refusal is not None or found.left_out or found.records or found.nobodys
 
 
-def test_one_chart_from_memory(bundle_of: Build, observation: dict[str, Any]) -> None:
+def test_read_chart_reads_one_chart_from_bytes(bundle_of: Build, observation: dict[str, Any]) -> None:
     bundle = bundle_of(observation) | {"type": "searchset"}
     assert len(read_chart(json.dumps(bundle).encode()).entries) == 2
     for spoilt, code in (

@@ -28,7 +28,7 @@ class Pickling(Executor):
         return future
 
 
-def test_workers_change_no_result(tmp_path, monkeypatch):
+def test_parallel_reading_gives_the_same_results_as_serial_reading(tmp_path, monkeypatch):
     monkeypatch.setattr(input_files, "PARALLEL_BYTES_MIN", 0)
     monkeypatch.setattr(parallel, "BATCH_BYTES", 500)
     lines = [person("300"), *(observation(f"o{one}", one, subject="p300") for one in range(6))]

@@ -19,7 +19,7 @@ from tests.unit.ingest.review.review_store_fixtures import (
 )
 
 
-def test_an_item_is_held_once_and_encrypted(database):
+def test_an_item_is_stored_once_and_encrypted(database):
     queue = ReviewQueue(database)
     first = queue.hold(finding())
     assert queue.hold(finding()) == first
@@ -41,7 +41,7 @@ def test_decisions_and_edits_are_kept_and_a_resend_does_not_reopen(database):
     assert (queue.original(held), queue.original(held, 1)) == (b"canary-original", b"edited")
 
 
-def test_a_full_queue_refuses_only_what_the_sender_can_resend(database):
+def test_a_full_queue_rejects_only_unacknowledged_content(database):
     queue = ReviewQueue(database)
     queue.bytes_max = 20
     first = queue.hold(finding())

@@ -23,7 +23,7 @@ SET = ValueSet("colours", {"s:1": frozenset({"red"}), "s:2": frozenset({"blue"})
         ({"value": 1}, "Quantity"),
     ],
 )
-def test_kept(value: Any, kind: str) -> None:
+def test_a_value_from_the_value_set_satisfies_the_binding(value: Any, kind: str) -> None:
     assert binding_violation(value, kind, SET) is None
 
 
@@ -41,7 +41,7 @@ def test_kept(value: Any, kind: str) -> None:
         ({"system": ["s:1"], "code": "red"}, "Coding"),
     ],
 )
-def test_broken(value: Any, kind: str) -> None:
+def test_a_value_outside_the_value_set_violates_the_binding(value: Any, kind: str) -> None:
     reason = binding_violation(value, kind, SET)
     assert reason is not None
     assert "colours (blue, red)" in reason

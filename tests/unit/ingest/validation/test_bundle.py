@@ -45,7 +45,7 @@ def test_generated_bundles_keep_their_bytes(seed: int) -> None:
     check_against_the_standard_library(raw, bundle)
 
 
-def test_equal_resources_have_their_own_places(
+def test_identical_resources_get_their_own_byte_spans(
     bundle_of: Build, observation: dict[str, Any], dumped: Dump
 ) -> None:
     """What quotes a resource, or only begins as it does, is not taken for it."""
@@ -102,7 +102,7 @@ def test_real_consents_are_valid(test_data: Path, bundle_of: Build, dumped: Dump
     assert files
 
 
-def test_results_travel_between_processes(bundle_of: Build, dumped: Dump) -> None:
+def test_results_can_be_pickled(bundle_of: Build, dumped: Dump) -> None:
     bundle = parse_bundle(dumped(bundle_of()))
     assert pickle.loads(pickle.dumps(bundle)) == bundle
 
@@ -124,7 +124,7 @@ def test_any_bytes_are_refused_with_a_code(raw: bytes) -> None:
 
 
 @given(st.data())
-def test_damaged_bundles_never_raise_anything_else(data: st.DataObject) -> None:
+def test_a_damaged_bundle_is_parsed_or_rejected_with_a_bundle_error(data: st.DataObject) -> None:
     raw = bytearray(generate_bundle(1, 6))
     for _ in range(data.draw(st.integers(1, 4))):
         position = data.draw(st.integers(0, len(raw) - 1))
@@ -224,7 +224,7 @@ REFUSALS: list[tuple[Spoil, str, str]] = [
 
 
 @pytest.mark.parametrize(("spoil", "code", "words"), REFUSALS)
-def test_refusals(
+def test_invalid_bundles_are_rejected_with_the_expected_error(
     spoil: Spoil, code: str, words: str, bundle_of: Build, observation: dict[str, Any], dumped: Dump
 ) -> None:
     bundle = bundle_of(observation)
@@ -249,7 +249,7 @@ def test_refusals(
         _set(id="b", timestamp="2024-01-01T00:00:00Z", identifier={"value": "1"}),
     ],
 )
-def test_what_transactions_may_have(
+def test_permitted_variations_of_a_transaction_are_accepted(
     spoil: Spoil, bundle_of: Build, observation: dict[str, Any], dumped: Dump
 ) -> None:
     bundle = bundle_of(observation)
@@ -257,7 +257,7 @@ def test_what_transactions_may_have(
     assert len(parse_bundle(dumped(bundle)).entries) == 2
 
 
-def test_no_patient_and_two(
+def test_a_bundle_needs_exactly_one_patient(
     bundle_of: Build, patient: dict[str, Any], observation: dict[str, Any], dumped: Dump
 ) -> None:
     bundle = bundle_of(observation | {"subject": {"display": "x"}})
@@ -271,7 +271,9 @@ def test_no_patient_and_two(
     assert several.value.problems[0].entry_index == 2
 
 
-def test_all_faults_are_named(bundle_of: Build, observation: dict[str, Any], dumped: Dump) -> None:
+def test_all_validation_errors_are_reported(
+    bundle_of: Build, observation: dict[str, Any], dumped: Dump
+) -> None:
     spoiled = [observation | {"id": f"o{number}", "status": "x"} for number in range(30)]
     with pytest.raises(BundleRefused) as caught:
         parse_bundle(dumped(bundle_of(*spoiled)))
@@ -280,7 +282,7 @@ def test_all_faults_are_named(bundle_of: Build, observation: dict[str, Any], dum
     assert "more" in caught.value.detail
 
 
-def test_limits(bundle_of: Build, observation: dict[str, Any], dumped: Dump) -> None:
+def test_bundle_limits_are_enforced(bundle_of: Build, observation: dict[str, Any], dumped: Dump) -> None:
     raw = dumped(bundle_of(observation))
     size = len(raw)
     parse_bundle(raw, replace(LIMITS, bytes_max=size, entries_max=2, depth_max=8))
@@ -297,7 +299,7 @@ def test_limits(bundle_of: Build, observation: dict[str, Any], dumped: Dump) -> 
         assert caught.value.code == code
 
 
-def test_deepest_resources_pass(bundle_of: Build, dumped: Dump) -> None:
+def test_a_resource_at_the_depth_limit_is_accepted(bundle_of: Build, dumped: Dump) -> None:
     """The models recurse too: at the limit of depth nothing may overflow."""
     item: dict[str, Any] = {"linkId": "1"}
     for _ in range((LIMITS.depth_max - 6) // 2):
@@ -306,7 +308,7 @@ def test_deepest_resources_pass(bundle_of: Build, dumped: Dump) -> None:
     assert len(parse_bundle(dumped(bundle_of(response))).entries) == 2
 
 
-def test_reading_files(tmp_path: Path, bundle_of: Build, dumped: Dump) -> None:
+def test_read_bundle_file_rejects_unusable_files(tmp_path: Path, bundle_of: Build, dumped: Dump) -> None:
     raw = dumped(bundle_of())
     file = tmp_path / "bundle.json"
     file.write_bytes(raw)
@@ -331,7 +333,7 @@ def test_reading_files(tmp_path: Path, bundle_of: Build, dumped: Dump) -> None:
         assert "\n" not in str(caught.value)
 
 
-def test_patient_keys() -> None:
+def test_the_patient_key_derives_from_the_record_number_or_else_the_document() -> None:
     number = {"system": "urn:mrn", "value": "12", "type": {"coding": [{"code": "MR"}]}}
     passport = {"system": "urn:a", "value": "7"}
     old = {"system": "urn:0", "value": "1", "use": "old", "type": {"coding": [{"code": "MR"}]}}

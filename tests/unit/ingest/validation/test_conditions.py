@@ -34,17 +34,19 @@ NAMES = ("method", "url", "ifNoneExist", "ifMatch", "ifNoneMatch", "ifModifiedSi
         ),
     ],
 )
-def test_what_is_understood(request_: Any, expected: Condition | None) -> None:
+def test_supported_conditions_are_parsed(request_: Any, expected: Condition | None) -> None:
     assert condition_of(request_) == expected
 
 
 @given(st.dictionaries(st.sampled_from(NAMES), st.text(max_size=40) | st.none() | st.integers()))
-def test_anything_else_is_refused_with_a_reason(request_: dict[str, Any]) -> None:
+def test_an_arbitrary_request_is_parsed_or_raises_value_error(request_: dict[str, Any]) -> None:
     with contextlib.suppress(ValueError):
         condition_of(request_)
 
 
-def test_nobody_ignores_a_condition(dumped: Any, bundle_of: Any, observation: dict[str, Any]) -> None:
+def test_prepare_rejects_a_condition_unless_the_caller_checks_it(
+    dumped: Any, bundle_of: Any, observation: dict[str, Any]
+) -> None:
     bundle = bundle_of(observation)
     prepare(parse_bundle(dumped(bundle)))
     bundle["entry"][1]["request"] = {"method": "POST", "url": "Observation", "ifNoneExist": "identifier=1"}

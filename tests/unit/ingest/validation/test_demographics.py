@@ -66,7 +66,7 @@ def text(whole: str) -> Traits:
         (person(sex="unknown"), person(sex="female")),
     ],
 )
-def test_no_difference(one: Traits, other: Traits) -> None:
+def test_equivalent_demographics_have_no_differences(one: Traits, other: Traits) -> None:
     assert differences(one, other) == differences(other, one) == ()
 
 
@@ -83,11 +83,11 @@ def test_no_difference(one: Traits, other: Traits) -> None:
         (person(sex="male"), person(sex="female"), SEX),
     ],
 )
-def test_one_difference(one: Traits, other: Traits, differing: str) -> None:
+def test_a_single_differing_field_is_reported(one: Traits, other: Traits, differing: str) -> None:
     assert differences(one, other) == differences(other, one) == (differing,)
 
 
-def test_a_maiden_name_that_both_know_is_no_difference() -> None:
+def test_a_shared_maiden_name_is_not_a_difference() -> None:
     before = person("Deckow", "Alfreda")
     told = {
         "name": [
@@ -100,7 +100,7 @@ def test_a_maiden_name_that_both_know_is_no_difference() -> None:
     assert differences(joined(before, after), person("Wyman", "Alfreda")) == ()
 
 
-def test_what_is_joined_knows_more_and_forgets_nothing() -> None:
+def test_merged_demographics_keep_the_most_precise_values() -> None:
     known = joined(person("Smith", born="1970"), person("Smith", "John", born="1970-05-04", sex="male"))
     assert agree(known, person("Smith", "John", born="1970-05-04"))
     assert differences(known, person("Smith", "Mary", born="1971", sex="female")) == (BIRTH_DATE, SEX, NAME)
@@ -109,7 +109,7 @@ def test_what_is_joined_knows_more_and_forgets_nothing() -> None:
     assert not agree(person(), person())
 
 
-def test_no_value_can_be_read_in_what_is_kept() -> None:
+def test_stored_demographics_contain_no_plaintext() -> None:
     raw = encode(person("Northfield", "Ada", born="1951-02-03", sex="female"))
     assert decode(raw) == person("Northfield", "Ada", born="1951-02-03", sex="female")
     assert not [word for word in (b"north", b"ada", b"1951", b"female") if word in raw.lower()]
@@ -143,7 +143,7 @@ def _within(part: list[str], whole: list[str]) -> bool:
 
 
 @given(PEOPLE, PEOPLE)
-def test_marks_differ_where_the_texts_do(
+def test_hashed_demographics_differ_exactly_where_the_plaintexts_do(
     one: tuple[list[str], str, str], other: tuple[list[str], str, str]
 ) -> None:
     (names, born, sex), (names_2, born_2, sex_2) = one, other

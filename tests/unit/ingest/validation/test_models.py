@@ -124,7 +124,7 @@ class Inventor:
 
 @pytest.mark.integration
 @for_each("name", sorted(resource_types()))
-def test_valid_r4_passes_both(name: str) -> None:
+def test_valid_r4_passes_both_the_validator_and_the_reference_models(name: str) -> None:
     for number in range(PER_TYPE):
         resource = Inventor(f"{name}/{number}").resource(name)
         findings = check_resource(resource)
@@ -133,7 +133,7 @@ def test_valid_r4_passes_both(name: str) -> None:
 
 
 @pytest.mark.integration
-def test_resources_without_model_are_those_that_r4b_lacks_or_rebuilt() -> None:
+def test_only_types_that_r4b_removed_or_changed_lack_a_reference_model() -> None:
     differing = set()
     for name in resource_types():
         try:
@@ -147,7 +147,7 @@ def test_resources_without_model_are_those_that_r4b_lacks_or_rebuilt() -> None:
     assert differing == WITHOUT_MODEL
 
 
-def test_the_models_are_asked() -> None:
+def test_the_reference_models_detect_an_invalid_resource() -> None:
     broken = {"resourceType": "Observation", "code": {"text": "x"}, "valueQuantity": {"value": "many"}}
     faults = model_faults(broken, {"Observation"})
     assert any(path == "Observation.valueQuantity.value" for path, _ in faults)

@@ -65,7 +65,7 @@ def same(one: PatientIdentifiers, other: PatientIdentifiers) -> bool:
         *("TBD", "test", "null", "no MRN", "not available", "sin número", "078-05-1120", "９９９９９９"),
     ],
 )
-def test_a_placeholder_names_nobody(value: str) -> None:
+def test_a_placeholder_number_identifies_no_patient(value: str) -> None:
     assert is_placeholder_number(value)
     assert said(typed(value)).keys == ()
     assert said({"system": MRN, "value": value}, systems=(MRN,)).keys == ()
@@ -99,7 +99,7 @@ def test_a_placeholder_names_nobody(value: str) -> None:
         ),
     ],
 )
-def test_a_real_number_is_one(value: str) -> None:
+def test_a_real_number_is_not_a_placeholder(value: str) -> None:
     assert value == "98765432" or not is_placeholder_number(value)
     if value != "98765432":  # it falls from nine, as what people type without looking does
         assert said(typed(value)).keys
@@ -132,10 +132,10 @@ def test_a_real_number_is_one(value: str) -> None:
         {"system": MRN, "type": {"text": "MRN"}},
     ],
 )
-def test_what_does_not_name_one_person(identifier: dict[str, Any]) -> None:
+def test_a_non_unique_identifier_gives_only_a_legacy_key(identifier: dict[str, Any]) -> None:
     found = said(identifier)
     assert found.keys == ()
-    assert found.released[0].key == released_key(
+    assert found.legacy_keys[0].key == released_key(
         {"identifier": [identifier], "id": "12"}, "https://ehr.example/Patient/12"
     )
 
@@ -186,11 +186,11 @@ def test_what_does_not_name_one_person(identifier: dict[str, Any]) -> None:
         },
     ],
 )
-def test_how_a_number_says_that_it_is_a_record_number(kind: dict[str, Any]) -> None:
+def test_record_numbers_are_recognised_by_their_type(kind: dict[str, Any]) -> None:
     assert same(said({"type": kind, "system": MRN, "value": "A-1001"}), said(typed("A-1001")))
 
 
-def test_a_number_is_the_same_however_it_is_written() -> None:
+def test_different_spellings_of_a_number_give_the_same_key() -> None:
     plain = said(typed("A-1001", "urn:oid:1.2.3.4"))
     for value, system in (
         *(("a-1001", "1.2.3.4"), (" A-1001 ", "URN:OID:1.2.3.4"), ("A- 1001", "urn:oid:1.2.3.4 ")),
@@ -207,27 +207,27 @@ def test_a_number_is_the_same_however_it_is_written() -> None:
     assert same(said(typed("7", "http://h.example/MRN/")), said(typed("7", "https://h.example/mrn")))
 
 
-def test_an_institution_names_its_systems_and_no_others_count() -> None:
+def test_only_configured_identifier_systems_count() -> None:
     card, number = {"system": "urn:oid:1.2.3", "value": "0042"}, typed("A-1001")
     assert said(card).keys == ()
     named = said(card, number, systems=("1.2.3", ""))
     assert len({one.system for one in named.numbers}) == 1
-    assert named.released[0] == LegacyKey(released_key({"identifier": [number]}), trusted=True)
+    assert named.legacy_keys[0] == LegacyKey(released_key({"identifier": [number]}), is_trusted=True)
     assert not same(named, said(number))
     assert released_key({"identifier": [card]}) in said(card, systems=("1.2.3",)).keys
 
 
-def test_the_released_key_is_kept_where_it_is_as_good_as_any() -> None:
+def test_a_legacy_key_from_a_record_number_is_a_regular_key() -> None:
     number, passport = typed("A-1001"), {"system": "urn:a", "value": "7"}
     key = released_key({"identifier": [number]})
     assert key in said(passport, number).keys
-    assert key not in [one.key for one in said(passport, number).released]
-    assert said(passport).released[0] == LegacyKey(released_key({"identifier": [passport]}))
+    assert key not in [one.key for one in said(passport, number).legacy_keys]
+    assert said(passport).legacy_keys[0] == LegacyKey(released_key({"identifier": [passport]}))
     shared = said(
         {"system": "http://hl7.org/fhir/sid/us-ssn", "value": "999-99-9999"},
         {"type": {"text": "MRN"}, "system": MRN, "value": "A-1"},
     )
-    assert shared.released[0].nobody
+    assert shared.legacy_keys[0].is_placeholder
     old = said(typed("A-1", use="old"), typed("A-2"))
     assert same(old, said(typed("A-1")))
     assert old.former
@@ -261,7 +261,7 @@ def plainly(identifiers: list[dict[str, Any]]) -> set[tuple[int, int]]:
 
 
 @given(PATIENTS, PATIENTS)
-def test_two_patients_share_a_key_where_they_share_a_number(
+def test_two_patients_share_a_key_exactly_if_they_share_a_number(
     one: list[dict[str, Any]], other: list[dict[str, Any]]
 ) -> None:
     assert same(said(*one), said(*other)) == bool(plainly(one) & plainly(other))

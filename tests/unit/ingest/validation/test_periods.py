@@ -33,11 +33,11 @@ def ms(year: int, month: int, day: int, *clock: int, zone=UTC) -> int:
         ("1066-10-14", ms(1066, 10, 14), ms(1066, 10, 15)),
     ],
 )
-def test_a_date_stands_for_all_of_its_time(text: str, start: int, end: int) -> None:
+def test_a_partial_date_covers_its_whole_span(text: str, start: int, end: int) -> None:
     assert moment(text) == Interval(start, end)
 
 
-def test_a_date_that_ends_a_period_means_the_end_of_that_day_in_the_zone() -> None:
+def test_an_end_date_includes_that_whole_day_in_the_time_zone() -> None:
     assert interval({"end": "2022-12-31"}, EAST) == Interval(None, ms(2023, 1, 1, zone=EAST))
     assert interval({"start": "2022-01-01"}, EAST) == Interval(ms(2022, 1, 1, zone=EAST), None)
     one_day = interval({"start": "2022-01-01", "end": "2022-01-01"})
@@ -47,18 +47,18 @@ def test_a_date_that_ends_a_period_means_the_end_of_that_day_in_the_zone() -> No
 @pytest.mark.parametrize(
     "text", ["", "22", "2022-13", "2022-02-30", "2022-1-1", "2022-01-01T10:00", "next year"]
 )
-def test_what_is_no_date(text: str) -> None:
+def test_invalid_dates_are_rejected(text: str) -> None:
     with pytest.raises(ValueError, match=r"."):
         moment(text)
     assert data_period({"date": text}) is None
 
 
-def test_a_period_that_ends_before_it_starts_is_none() -> None:
+def test_a_period_that_ends_before_it_starts_is_rejected() -> None:
     with pytest.raises(ValueError, match="before"):
         interval({"start": "2022-02-01", "end": "2022-01-31"})
 
 
-def test_the_last_year_ends() -> None:
+def test_a_date_in_the_year_9999_has_a_finite_interval() -> None:
     for text in ("9999", "9999-12"):
         found = moment(text)
         assert found.start_ms is not None
@@ -80,7 +80,7 @@ def test_the_last_year_ends() -> None:
     ],
 )
 @pytest.mark.parametrize("zone", [UTC, EAST, timezone(timedelta(hours=-11))])
-def test_a_period_until_the_end_of_all_dates_has_no_end(end: str, zone: timezone) -> None:
+def test_a_period_that_ends_in_the_year_9999_has_no_end(end: str, zone: timezone) -> None:
     assert interval({"start": "2022-01-01", "end": end}, zone) == Interval(ms(2022, 1, 1, zone=zone), None)
     assert data_period({"effectivePeriod": {"start": "2022-01-01T00:00:00Z", "end": end}}, zone) == Interval(
         ms(2022, 1, 1), None
@@ -88,11 +88,11 @@ def test_a_period_until_the_end_of_all_dates_has_no_end(end: str, zone: timezone
 
 
 @pytest.mark.parametrize("start", ["0001", "0001-01", "0001-01-01", "0001-01-01T00:00:00Z"])
-def test_a_period_since_the_first_of_all_dates_has_no_start(start: str) -> None:
+def test_a_period_that_starts_in_the_year_1_has_no_start(start: str) -> None:
     assert interval({"start": start, "end": "2022"}, EAST) == Interval(None, ms(2023, 1, 1, zone=EAST))
 
 
-def test_a_leap_second_is_a_time() -> None:
+def test_a_leap_second_is_accepted() -> None:
     assert interval({"end": "2016-12-31T23:59:60Z"}) == Interval(None, ms(2017, 1, 1))
     assert interval({"end": "2017-01-01T00:59:60+01:00"}) == Interval(None, ms(2017, 1, 1))
 
@@ -102,7 +102,7 @@ def test_a_leap_second_is_a_time() -> None:
     st.sampled_from(["", "T00:00:00Z", "T23:59:59.999Z", "T23:59:60+14:00", "T00:00:00-12:00"]),
     st.integers(-14, 14),
 )
-def test_every_date_can_be_held(day, clock: str, hours: int) -> None:
+def test_every_date_fits_the_storable_range(day, clock: str, hours: int) -> None:
     found = moment(day.isoformat() + clock, timezone(timedelta(hours=hours)))
     assert TIME_MS_MIN <= found.start_ms < found.end_ms <= TIME_MS_MAX
 
@@ -114,7 +114,7 @@ def test_a_day_has_24_hours_in_utc(day) -> None:
     assert found.end_ms == found.start_ms + 86_400_000
 
 
-def test_the_most_telling_date_of_a_resource_counts() -> None:
+def test_a_resources_clinical_time_comes_from_the_preferred_element() -> None:
     resource = {"issued": "2022-01-05", "effectiveDateTime": "2022-01-03"}
     assert data_period(resource) == moment("2022-01-03")
     assert data_period({"period": {"start": "2022-01-01"}, "status": "planned"}) == Interval(

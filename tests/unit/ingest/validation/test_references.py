@@ -50,7 +50,7 @@ def observed(**members: Any) -> dict[str, Any]:
         {"reference": "https://ehr.example/something"},
     ],
 )
-def test_subjects_that_are_fine(subject: dict[str, Any]) -> None:
+def test_valid_subject_references_are_accepted(subject: dict[str, Any]) -> None:
     assert problems(observed(subject=subject)) == []
 
 
@@ -76,12 +76,12 @@ def test_subjects_that_are_fine(subject: dict[str, Any]) -> None:
         ({"reference": "#"}, "bundle.invalid_resource"),
     ],
 )
-def test_subjects_that_are_not(subject: dict[str, Any], code: str) -> None:
+def test_invalid_subject_references_are_rejected(subject: dict[str, Any], code: str) -> None:
     found = problems(observed(subject=subject))
     assert [(kind, path) for kind, path, _ in found] == [(code, "Observation.subject")]
 
 
-def test_contained_resources() -> None:
+def test_references_to_and_from_contained_resources_are_checked() -> None:
     device = {"resourceType": "Device", "id": "d"}
     assert problems(observed(contained=[device], device={"reference": "#d"})) == []
     wrong = problems(observed(contained=[device], specimen={"reference": "#d"}))
@@ -97,7 +97,7 @@ def test_contained_resources() -> None:
     assert found[0][:2] == ("bundle.another_patient", "Observation.contained[0].subject")
 
 
-def test_others_may_be_named_where_the_record_is_not_about_them() -> None:
+def test_another_patient_may_be_referenced_outside_the_subject() -> None:
     assert problems(observed(subject={"reference": URL}, focus=[{"reference": "Patient/donor"}])) == []
     assert problems(observed(performer=[{"reference": "Practitioner?identifier=urn:npi|1"}])) == []
     assert problems(observed(performer=[{"reference": "Patient/p2"}])) == []

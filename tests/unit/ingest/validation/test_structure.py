@@ -60,7 +60,7 @@ VALID: list[dict[str, Any]] = [
 
 
 @pytest.mark.parametrize("resource", VALID)
-def test_valid(resource: dict[str, Any]) -> None:
+def test_valid_resources_have_no_errors(resource: dict[str, Any]) -> None:
     assert check_resource(resource).faults == []
 
 
@@ -159,7 +159,9 @@ FAULTS: list[tuple[Any, str, str]] = [
 
 
 @pytest.mark.parametrize(("resource", "path", "words"), FAULTS)
-def test_fault(resource: Any, path: str, words: str) -> None:
+def test_an_invalid_resource_is_reported_with_its_path_and_reason(
+    resource: Any, path: str, words: str
+) -> None:
     faults = check_resource(resource).faults
     assert any(path == where and words in reason for where, reason in faults), faults
 
@@ -186,18 +188,18 @@ REMARKS: list[tuple[Any, str, str]] = [
 
 
 @pytest.mark.parametrize(("resource", "path", "words"), REMARKS)
-def test_what_is_odd_and_changes_nothing(resource: Any, path: str, words: str) -> None:
+def test_harmless_deviations_are_only_warnings(resource: Any, path: str, words: str) -> None:
     found = check_resource(resource)
     assert found.faults == []
     assert any(path == where and words in reason for where, reason in found.remarks), found.remarks
 
 
-def test_an_empty_list_is_not_what_is_required() -> None:
+def test_an_empty_list_does_not_satisfy_a_required_element() -> None:
     found = check_resource({"resourceType": "AuditEvent", "agent": []})
     assert ("AuditEvent.agent", "is required, and missing") in found.faults
 
 
-def test_faults_are_bounded() -> None:
+def test_the_number_of_reported_errors_is_limited() -> None:
     assert len(check_resource(observed(category=[{}] * 1_000)).faults) == PROBLEMS_MAX
 
 
@@ -217,7 +219,7 @@ def test_references_are_collected() -> None:
     assert found.resource_types == {"Observation", "PractitionerRole"}
 
 
-def test_elements_that_are_no_resources() -> None:
+def test_data_types_can_be_validated_outside_a_resource() -> None:
     assert check_element({"value": 1}, "Quantity").faults == []
     assert check_element({"value": True}, "Quantity").faults[0][0] == "Quantity.value"
 

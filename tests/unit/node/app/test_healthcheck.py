@@ -16,7 +16,7 @@ pytestmark = pytest.mark.integration
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "::1"])
 @pytest.mark.parametrize("with_tls", [False, True])
-async def test_a_node_that_answers_is_alive_though_it_is_not_healthy(
+async def test_a_responding_node_is_alive_even_if_it_is_unhealthy(
     tmp_path: Path, host: str, with_tls: bool
 ) -> None:
     section: dict[str, Any] = {"host": host}

@@ -66,13 +66,13 @@ def node_that(monkeypatch: pytest.MonkeyPatch, begun: Any = lambda: None) -> lis
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_signal_ends_it(number: signal.Signals, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_signal_stops_the_node(number: signal.Signals, monkeypatch: pytest.MonkeyPatch) -> None:
     given = node_that(monkeypatch, lambda: os.kill(os.getpid(), number))
     process.run_in_foreground(CONFIG)
     assert given == [Mesh]
 
 
-def test_the_end_of_standard_input_ends_it_on_demand(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_end_of_standard_input_stops_the_node_if_requested(monkeypatch: pytest.MonkeyPatch) -> None:
     reading, writing = os.pipe()
 
     def begun() -> None:
@@ -86,7 +86,7 @@ def test_the_end_of_standard_input_ends_it_on_demand(monkeypatch: pytest.MonkeyP
     assert given == [Lying]
 
 
-def test_what_ends_a_node_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_error_that_halts_the_node_reaches_the_caller(monkeypatch: pytest.MonkeyPatch) -> None:
     async def run_node(
         config: Config, stop: asyncio.Event, *, mesh: type[Mesh], reloads: ConfigReloader
     ) -> None:

@@ -15,7 +15,7 @@ from tests.unit.contracts.golden_erasure_cases import erasing
 from tests.unit.ingest.journals import rows_about
 
 
-def test_only_the_retained_rows_and_their_key_remain_until_the_period_ends(database):
+def test_an_erasure_keeps_only_retained_rows_and_deletes_them_when_retention_ends(database):
     world = ContractHarness().populate()
     world.ok(NORTH, DeclareRetention("accounts", "legal-obligation", DAY_MS))
     database.prepare(SCHEMA)

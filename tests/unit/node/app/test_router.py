@@ -27,7 +27,7 @@ from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX, Operation
 from consilium.ledger.weight import BATCH_WEIGHT_MAX
 from consilium.node.app import router as routers
 from consilium.node.app.router import Router
-from consilium.node.consensus.censorship import TAKEN_EVERY_HEIGHTS
+from consilium.node.consensus.censorship import ACCEPT_EVERY_HEIGHTS
 from consilium.node.mempool.pool import DECIDED_MAX, MempoolLimits
 from consilium.node.mempool.signatures import Checker
 from consilium.node.peers.messages import BatchRequest, Blocks, BlocksRequest, Kind, Tip
@@ -95,7 +95,7 @@ def forged_batch(
 # --- votes ----------------------------------------------------------------------------------------------------------
 
 
-async def test_a_vote_of_this_height_or_the_next_reaches_the_machine(routed: Routed) -> None:
+async def test_a_vote_for_the_current_or_next_height_reaches_the_replica(routed: Routed) -> None:
     four = routed.harness
     for height in (1, 2):
         vote = sign_prepare(four.keys[2], four.chain_id, height, 0, bytes(32))
@@ -106,7 +106,7 @@ async def test_a_vote_of_this_height_or_the_next_reaches_the_machine(routed: Rou
     assert routed.heard() == {}
 
 
-async def test_what_takes_one_signature_is_checked_without_a_thread(
+async def test_a_message_with_one_signature_is_verified_without_a_thread(
     routed: Routed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     four, trips = routed.harness, []
@@ -128,7 +128,9 @@ async def test_what_takes_one_signature_is_checked_without_a_thread(
 
 
 @pytest.mark.parametrize("height", [0, 3, 2**63 - 1])
-async def test_a_vote_of_another_height_says_where_its_bringer_works(routed: Routed, height: int) -> None:
+async def test_a_vote_for_another_height_only_updates_the_senders_known_height(
+    routed: Routed, height: int
+) -> None:
     four = routed.harness
     vote = sign_prepare(four.keys[1], four.chain_id, height, 0, bytes(32))
     await routed.handle(Kind.CONSENSUS, encode_message(vote))
@@ -136,7 +138,7 @@ async def test_a_vote_of_another_height_says_where_its_bringer_works(routed: Rou
     assert routed.heard() == {routed.peer(1): height}
 
 
-async def test_what_is_no_message_is_refused(routed: Routed) -> None:
+async def test_a_malformed_message_is_rejected(routed: Routed) -> None:
     for body in (
         b"",
         b"\x91",
@@ -153,7 +155,7 @@ def encode_message_of(routed: Routed) -> bytes:
     return encode_message(sign_prepare(four.keys[1], four.chain_id, 1, 0, bytes(32)))
 
 
-async def test_forged_votes_are_the_bringers_fault(routed: Routed) -> None:
+async def test_a_forged_vote_is_blamed_on_the_sending_peer(routed: Routed) -> None:
     four = routed.harness
     context = routed.node.executor.context
     block = four.decide(context).block
@@ -178,14 +180,14 @@ async def test_forged_votes_are_the_bringers_fault(routed: Routed) -> None:
     assert routed.received() == []
 
 
-async def test_a_decided_block_reaches_the_machine_for_its_certificate(routed: Routed) -> None:
+async def test_a_decided_message_reaches_the_replica(routed: Routed) -> None:
     decided = routed.harness.decide(routed.node.executor.context)
     await routed.handle(Kind.CONSENSUS, encode_message(Decided(decided.block, decided.certificate)))
     (received,) = routed.received()
     assert isinstance(received.message.message, Decided)
 
 
-async def test_a_full_inbox_holds_back_the_peer_that_fills_it(
+async def test_a_full_inbox_applies_backpressure_to_the_sending_peer(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("consilium.node.consensus.inbox.MESSAGES_QUEUED_MAX", 1)
@@ -203,17 +205,17 @@ async def test_a_full_inbox_holds_back_the_peer_that_fills_it(
 # --- tips and blocks ------------------------------------------------------------------------------------------------
 
 
-async def test_a_tip_is_a_hint_for_both_who_need_it(routed: Routed) -> None:
+async def test_a_tip_message_informs_both_the_replica_and_the_synchroniser(routed: Routed) -> None:
     await routed.handle(Kind.TIP, codec.encode(Tip(41, bytes(32))))
     assert routed.heard() == {routed.peer(1): 42}
     assert routed.sync._peer_tips.peers[routed.peer(1)].tip == 41
 
 
-async def test_blocks_go_to_the_synchroniser_and_others_are_served(routed: Routed) -> None:
+async def test_blocks_reach_the_synchroniser_and_block_requests_are_served(routed: Routed) -> None:
     four = routed.harness
-    routed.sync._owed[routed.peer(1)] = 1
+    routed.sync._late_counts[routed.peer(1)] = 1
     await routed.handle(Kind.BLOCKS, b"anything")
-    assert routed.sync._late == (routed.peer(1), b"anything")
+    assert routed.sync._late_response == (routed.peer(1), b"anything")
     with pytest.raises(PeerFault):
         await routed.handle(Kind.BLOCKS, b"anything")
     for _ in range(3):
@@ -225,7 +227,7 @@ async def test_blocks_go_to_the_synchroniser_and_others_are_served(routed: Route
     assert len(routed.node.outlet.sent(Kind.BLOCKS, routed.peer(2))) == 1
 
 
-async def test_an_unknown_kind_is_a_fault(routed: Routed) -> None:
+async def test_an_unknown_message_kind_is_a_peer_fault(routed: Routed) -> None:
     for kind in (0, 9, 255):
         with pytest.raises(PeerFault):
             await routed.handle(kind, b"")
@@ -239,7 +241,7 @@ def one_batch(routed: Routed, author: int = 1, **given: Any) -> VerifiedBatch:
     return four.batch([four.transaction(four.wallets[0], **given)], author=author)
 
 
-async def test_an_authors_own_batch_is_kept_once(routed: Routed) -> None:
+async def test_a_batch_from_its_author_is_stored_once(routed: Routed) -> None:
     batch = one_batch(routed)
     for _ in range(2):
         await routed.handle(Kind.BATCH, batch.raw)
@@ -247,9 +249,7 @@ async def test_an_authors_own_batch_is_kept_once(routed: Routed) -> None:
     assert ("work",) in routed.node.inbox._signals
 
 
-async def test_a_batch_that_is_offered_again_is_not_opened_again(
-    routed: Routed, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_repeated_batch_is_not_decoded_again(routed: Routed, monkeypatch: pytest.MonkeyPatch) -> None:
     batch, other = one_batch(routed), one_batch(routed)
     await routed.handle(Kind.BATCH, batch.raw)
     opened: list[bytes] = []
@@ -264,7 +264,7 @@ async def test_a_batch_that_is_offered_again_is_not_opened_again(
     assert opened == [other.raw]
 
 
-async def test_a_copy_that_comes_while_a_batch_is_checked_is_not_checked_again(
+async def test_a_duplicate_that_arrives_during_verification_is_not_verified(
     routed: Routed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     batch, begun, through = one_batch(routed), asyncio.Event(), asyncio.Event()
@@ -283,10 +283,10 @@ async def test_a_copy_that_comes_while_a_batch_is_checked_is_not_checked_again(
     through.set()
     await first
     assert routed.node.mempool.batch(batch.digest) is batch
-    assert not routed.router._checking
+    assert not routed.router._verifying_digests
 
 
-async def test_a_batch_that_comes_after_its_block_is_checked_only_for_a_proposal(
+async def test_an_already_decided_batch_is_verified_only_if_a_proposal_needs_it(
     routed: Routed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     batch, pool = one_batch(routed), routed.node.mempool
@@ -302,7 +302,7 @@ async def test_a_batch_that_comes_after_its_block_is_checked_only_for_a_proposal
     assert not pool.was_decided(batch.digest)
 
 
-async def test_anothers_batch_is_welcome_only_where_it_is_wanted(
+async def test_a_batch_from_a_non_author_is_accepted_only_if_it_was_requested(
     routed: Routed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Who is no validator may have been one until now, and lag: it is not at fault, and not heard for a while."""
@@ -318,14 +318,14 @@ async def test_anothers_batch_is_welcome_only_where_it_is_wanted(
     assert routed.node.mempool.batch(batch.digest) is not None
 
 
-async def test_a_validator_may_pass_on_what_waits_now_and_then(routed: Routed) -> None:
+async def test_a_validator_may_forward_overdue_batches_at_a_limited_rate(routed: Routed) -> None:
     """Before it complains that nobody proposes it: its author may not have shown it to all."""
     shown = [one_batch(routed, author=2) for _ in range(3)]
     pool = routed.node.mempool
     for batch in shown[:2]:
         await routed.handle(Kind.BATCH, batch.raw, sender=1)
     assert [pool.batch(batch.digest) is not None for batch in shown] == [True, False, False]
-    for _ in range(TAKEN_EVERY_HEIGHTS):
+    for _ in range(ACCEPT_EVERY_HEIGHTS):
         routed.harness.commit(routed.node.executor)
     await routed.handle(Kind.BATCH, shown[2].raw, sender=1)
     assert pool.batch(shown[2].digest) is not None
@@ -333,7 +333,7 @@ async def test_a_validator_may_pass_on_what_waits_now_and_then(routed: Routed) -
     assert pool.batch(shown[1].digest) is not None
 
 
-async def test_what_is_passed_on_finds_room_and_comes_first_however_much_its_author_sends(
+async def test_a_forwarded_batch_gets_space_and_priority_despite_a_full_author_quota(
     four: ChainHarness,
 ) -> None:
     """Else the author shows a batch to all others, and keeps its share here full: this node would be complained of for
@@ -351,7 +351,7 @@ async def test_what_is_passed_on_finds_room_and_comes_first_however_much_its_aut
     assert pool.batch_count == 3, "and is no larger for it"
 
 
-async def test_what_a_proposal_waits_for_makes_no_room(four: ChainHarness) -> None:
+async def test_a_forwarded_batch_does_not_evict_one_that_a_proposal_needs(four: ChainHarness) -> None:
     routed = Routed(four, MempoolLimits(batches_per_author_max=1))
     pool = routed.node.mempool
     batch, other = one_batch(routed, author=2), one_batch(routed, author=2)
@@ -361,7 +361,7 @@ async def test_what_a_proposal_waits_for_makes_no_room(four: ChainHarness) -> No
     assert pool.choose() == [batch.digest]
 
 
-async def test_an_answer_that_comes_too_late_is_nobodys_fault(routed: Routed) -> None:
+async def test_a_late_batch_response_is_not_a_peer_fault(routed: Routed) -> None:
     """Two peers were asked, the first answered, the height is decided: the second must not be scored."""
     batch = one_batch(routed, author=2)
     mempool = routed.node.mempool
@@ -374,12 +374,12 @@ async def test_an_answer_that_comes_too_late_is_nobodys_fault(routed: Routed) ->
     assert mempool.batch(batch.digest) is not None
 
 
-async def test_an_observer_has_a_small_share_of_the_pool(
+async def test_an_observer_has_a_smaller_mempool_quota(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What connects is a member, and may have something to submit; it cannot fill the pool."""
     monkeypatch.setattr(routers, "SPENT_REST_S_MAX", 0.0)
-    routed = Routed(four, MempoolLimits(batches_per_author_max=2 * routers.ATTACHED_PARTS))
+    routed = Routed(four, MempoolLimits(batches_per_author_max=2 * routers.NON_VALIDATOR_DIVISOR))
     observer = SigningKey(some("observer", 32))
     for sequence in range(1, 5):
         transaction = four.transaction(four.wallets[0])
@@ -389,7 +389,7 @@ async def test_an_observer_has_a_small_share_of_the_pool(
     assert routed.node.mempool.batch_count == 2
 
 
-async def test_a_batch_that_weighs_too_much_is_a_fault_even_of_who_was_asked(routed: Routed) -> None:
+async def test_an_overweight_batch_is_a_peer_fault_even_if_it_was_requested(routed: Routed) -> None:
     # No body of this kind is so long; only its length counts.
     heavy = Operation("disclosure.attest", bytes(OPERATION_BODY_BYTES_MAX))
     signed = routed.harness.transaction(routed.harness.wallets[0], heavy)
@@ -404,7 +404,9 @@ async def test_a_batch_that_weighs_too_much_is_a_fault_even_of_who_was_asked(rou
     assert routed.node.mempool.batch(light.digest) is not None
 
 
-async def test_an_author_beyond_its_share_is_not_verified_and_not_at_fault(four: ChainHarness) -> None:
+async def test_a_batch_over_its_authors_quota_is_dropped_unverified_without_a_fault(
+    four: ChainHarness,
+) -> None:
     routed = Routed(four, MempoolLimits(batches_per_author_max=1))
     await routed.handle(Kind.BATCH, one_batch(routed).raw)
     await routed.handle(Kind.BATCH, one_batch(routed).raw)
@@ -415,7 +417,7 @@ async def test_an_author_beyond_its_share_is_not_verified_and_not_at_fault(four:
     assert routed.node.mempool.batch(wanted.digest) is not None
 
 
-async def test_a_spent_batch_is_not_kept_unless_a_proposal_needs_it(routed: Routed) -> None:
+async def test_a_batch_of_expired_transactions_is_stored_only_if_a_proposal_needs_it(routed: Routed) -> None:
     spent = one_batch(routed, valid_until=START_MS)
     await routed.handle(Kind.BATCH, spent.raw)
     assert routed.node.mempool.batch_count == 0
@@ -424,7 +426,7 @@ async def test_a_spent_batch_is_not_kept_unless_a_proposal_needs_it(routed: Rout
     assert routed.node.mempool.batch(spent.digest) is not None
 
 
-async def test_who_brings_what_is_spent_is_held_back_for_longer_than_it_took(
+async def test_a_peer_that_sends_an_unusable_batch_is_paused_longer_than_verification_took(
     routed: Routed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Good batches of decided transactions cost their check each time, use up no share and are no fault."""
@@ -444,7 +446,7 @@ async def test_who_brings_what_is_spent_is_held_back_for_longer_than_it_took(
     assert routed.node.mempool.batch(spent.digest) is None
 
 
-async def test_one_bad_transaction_condemns_the_batch(routed: Routed) -> None:
+async def test_one_invalid_transaction_rejects_the_whole_batch(routed: Routed) -> None:
     four = routed.harness
     good = four.transaction(four.wallets[0]).raw
     foreign = ChainHarness(4, network="another")
@@ -472,7 +474,7 @@ async def test_one_bad_transaction_condemns_the_batch(routed: Routed) -> None:
     assert not routed.node.mempool.knows(four.transaction(four.wallets[0]).id)
 
 
-async def test_batches_are_served_once_a_request(routed: Routed) -> None:
+async def test_each_batch_is_served_once_per_request(routed: Routed) -> None:
     held, unknown = one_batch(routed), one_batch(routed)
     routed.node.mempool.add_batch(held, 1)
     request = BatchRequest([held.digest, unknown.digest, held.digest])
@@ -527,7 +529,9 @@ DEPENDS_ON_TIME = {"transaction.expired", "transaction.too_far_ahead"}
 
 @settings(max_examples=60)
 @given(RAWS)
-def test_what_admission_accepts_an_honest_replica_accepts(given_raw: tuple[str, int]) -> None:
+def test_an_honest_replica_accepts_every_transaction_that_admission_accepts(
+    given_raw: tuple[str, int],
+) -> None:
     async def scenario() -> None:
         four = ChainHarness(4)
         author = HostedNode(four, index=1)
@@ -587,7 +591,9 @@ SEEDS = seeds()
     noise=st.binary(max_size=40),
     raw=st.booleans(),
 )
-def test_no_bytes_crash_a_node(kind: Kind, seed: int, cut: int, at: int, noise: bytes, raw: bool) -> None:
+def test_arbitrary_message_bytes_do_not_crash_a_node(
+    kind: Kind, seed: int, cut: int, at: int, noise: bytes, raw: bool
+) -> None:
     """Random bytes, and good messages with a piece replaced: an inbox, an answer, or a fault; never anything else."""
     good = SEEDS[kind][seed % len(SEEDS[kind])]
     at %= len(good) + 1
@@ -595,12 +601,12 @@ def test_no_bytes_crash_a_node(kind: Kind, seed: int, cut: int, at: int, noise: 
 
     async def scenario() -> None:
         routed = Routed(ChainHarness(4))
-        routed.sync._owed[routed.peer(1)] = 1
+        routed.sync._late_counts[routed.peer(1)] = 1
         try:
             await routed.handle(kind, body)
         except (PeerFault, Refused):
             return
-        if routed.sync._late is not None:
+        if routed.sync._late_response is not None:
             following = asyncio.create_task(routed.sync.run())
             await asyncio.wait({following}, timeout=0.05)
             if following.done():

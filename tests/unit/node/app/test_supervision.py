@@ -32,43 +32,43 @@ def soon(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(supervision, "RESTART", supervision.RESTART._replace(first_s=0.001))
 
 
-async def test_a_part_that_fails_starts_again_and_is_said() -> None:
+async def test_a_failed_task_is_restarted_and_reported() -> None:
     supervisor = Supervisor()
     part = Part(OSError(24, "Too many open files"), InvariantBroken("a share is gone"))
-    task = asyncio.create_task(supervisor.keep("eraser", part.run))
+    task = asyncio.create_task(supervisor.supervise("eraser", part.run))
     await asyncio.wait_for(part.works.wait(), TIMEOUT_S)
     (said,) = supervisor.status()
     assert (said["part"], said["reason"], said["times"]) == ("eraser", "a share is gone", 2)
-    supervisor.works("eraser")
+    supervisor.mark_healthy("eraser")
     assert supervisor.status() == []
     task.cancel()
 
 
-async def test_what_finds_a_contradiction_in_the_chain_may_end_the_node() -> None:
-    keeping = Supervisor().keep("housekeeper", Part(OSError(), InvariantBroken("rot")).run, halts=True)
+async def test_a_task_that_finds_an_inconsistent_chain_can_halt_the_node() -> None:
+    keeping = Supervisor().supervise("housekeeper", Part(OSError(), InvariantBroken("rot")).run, halts=True)
     with pytest.raises(InvariantBroken, match="rot"):
         await asyncio.wait_for(keeping, TIMEOUT_S)
 
 
-async def test_a_disk_that_cannot_be_read_now_is_no_contradiction() -> None:
+async def test_a_temporary_disk_read_error_is_not_an_inconsistency() -> None:
     full = InvariantBroken("no more files")
     full.code = "store.too_many_files"
     part = Part(full)
-    task = asyncio.create_task(Supervisor().keep("housekeeper", part.run, halts=True))
+    task = asyncio.create_task(Supervisor().supervise("housekeeper", part.run, halts=True))
     await asyncio.wait_for(part.works.wait(), TIMEOUT_S)
     task.cancel()
 
 
-async def test_one_that_may_be_through_is_not_begun_again() -> None:
+async def test_a_task_that_may_finish_is_not_restarted() -> None:
     async def run() -> None: ...
 
-    await asyncio.wait_for(Supervisor().keep("snapshots", run, ends=True), TIMEOUT_S)
+    await asyncio.wait_for(Supervisor().supervise("snapshots", run, ends=True), TIMEOUT_S)
 
 
-async def test_a_call_that_fails_apart_fails_nobody_else() -> None:
+async def test_an_error_in_an_isolated_call_does_not_propagate() -> None:
     supervisor = Supervisor()
-    with supervisor.apart("metrics"):
+    with supervisor.isolate("metrics"):
         raise ZeroDivisionError
     assert [one["part"] for one in supervisor.status()] == ["metrics"]
-    with pytest.raises(Refused), supervisor.apart("metrics", (Refused,)):
+    with pytest.raises(Refused), supervisor.isolate("metrics", (Refused,)):
         raise Refused("rpc.busy")

@@ -56,7 +56,7 @@ def tip_of(config: Config) -> tuple[int, bytes]:
         return tip.height, tip.block_hash
 
 
-async def test_a_node_starts_commits_stops_and_goes_on(folder: NodeFolder) -> None:
+async def test_a_node_starts_commits_stops_and_resumes(folder: NodeFolder) -> None:
     async with started(folder) as (node, rpc):
         doctor = Wallet.create("doctor")
         await records.enrol(node.session(rpc), "practitioner", doctor)
@@ -106,7 +106,7 @@ class FailingKV(MemoryKV):
 
 
 @pytest.mark.parametrize("broken", ["chain", "vault"])
-async def test_a_disk_that_fails_ends_the_node(folder: NodeFolder, broken: str) -> None:
+async def test_a_disk_failure_halts_the_node(folder: NodeFolder, broken: str) -> None:
     config = folder.config()
     made: list[FailingKV] = []
 
@@ -137,7 +137,7 @@ async def test_a_disk_that_fails_ends_the_node(folder: NodeFolder, broken: str) 
     tip_of(config)  # its locks are free
 
 
-async def test_a_chain_that_the_network_contradicts_may_be_begun_anew(
+async def test_the_stores_can_be_reset_after_the_network_contradicts_the_chain(
     folder: NodeFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def contradicted(*given: object) -> None:
@@ -152,7 +152,7 @@ async def test_a_chain_that_the_network_contradicts_may_be_begun_anew(
     assert [path.name for path in renew_stores(config)] == ["chain.damaged-1"]
 
 
-async def test_a_full_disk_below_the_vault_does_not(folder: NodeFolder) -> None:
+async def test_a_full_vault_disk_does_not_halt_the_node(folder: NodeFolder) -> None:
     config, stop = folder.config(), asyncio.Event()
     made: list[FailingKV] = []
 
@@ -175,7 +175,7 @@ async def test_a_full_disk_below_the_vault_does_not(folder: NodeFolder) -> None:
 
 
 @pytest.mark.parametrize("code", ["store.full", "store.corrupt"])
-async def test_nor_does_whatever_befalls_the_shares(folder: NodeFolder, code: str) -> None:
+async def test_a_share_store_failure_does_not_halt_the_node(folder: NodeFolder, code: str) -> None:
     config, stop = folder.config(), asyncio.Event()
     made: list[FailingKV] = []
 
@@ -200,7 +200,7 @@ def unable(*given: object) -> None:
     raise OSError(errno.EMFILE, "Too many open files")
 
 
-async def test_what_fails_beside_agreement_is_said_and_tried_again(
+async def test_a_failure_outside_consensus_is_reported_and_retried(
     folder: NodeFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(supervision, "RESTART", supervision.RESTART._replace(first_s=0.01))
@@ -214,7 +214,7 @@ async def test_what_fails_beside_agreement_is_said_and_tried_again(
     assert "Too many open files" in failing["housekeeper"]["reason"]
 
 
-async def test_a_statistic_that_cannot_be_had_is_said_in_its_place(
+async def test_a_failing_status_section_shows_its_error_instead(
     folder: NodeFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(RuleWatch, "status", unable)
@@ -226,7 +226,7 @@ async def test_a_statistic_that_cannot_be_had_is_said_in_its_place(
 
 
 @pytest.mark.parametrize("part", ["driver", "_synchroniser", "_mesh", "_tick"])
-async def test_when_a_part_dies_the_node_dies_of_it(
+async def test_a_failed_consensus_task_halts_the_node_with_its_error(
     folder: NodeFolder, monkeypatch: pytest.MonkeyPatch, part: str
 ) -> None:
     async def die(*given: object) -> None:
@@ -244,7 +244,7 @@ async def test_when_a_part_dies_the_node_dies_of_it(
     tip_of(folder.config())
 
 
-async def test_a_part_that_just_ends_is_a_fault_too(
+async def test_a_consensus_task_that_returns_also_halts_the_node(
     folder: NodeFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def end(*given: object) -> None:
@@ -255,7 +255,7 @@ async def test_a_part_that_just_ends_is_a_fault_too(
         await asyncio.wait_for(run_node(folder.config(), asyncio.Event()), 20)
 
 
-async def test_a_fault_that_a_request_met_ends_the_node(
+async def test_an_inconsistency_found_by_a_request_halts_the_node(
     folder: NodeFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def broken(*given: object) -> None:
@@ -277,7 +277,7 @@ async def refusal(config: Config) -> str:
     return refused.value.code
 
 
-async def test_a_node_that_lacks_a_part_does_not_start(folder: NodeFolder) -> None:
+async def test_a_node_with_a_missing_file_or_store_does_not_start(folder: NodeFolder) -> None:
     config = folder.config()
     for path, code in (
         (config.genesis_path, "config.missing"),
@@ -296,7 +296,9 @@ async def test_a_node_that_lacks_a_part_does_not_start(folder: NodeFolder) -> No
         pass
 
 
-async def test_a_wallet_needs_its_passphrase(folder: NodeFolder, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_node_does_not_start_with_a_wrong_or_missing_wallet_passphrase(
+    folder: NodeFolder, monkeypatch: pytest.MonkeyPatch
+) -> None:
     secret = folder.path / cluster.PASSPHRASE_FILE
     right = read_secret(secret)
     secret.write_text("not the passphrase of this wallet")
@@ -319,7 +321,7 @@ async def answer_to(folder: NodeFolder, token: str) -> str:
         return refused.value.code
 
 
-async def test_another_token_file_counts_from_the_next_start(folder: NodeFolder) -> None:
+async def test_a_changed_token_file_takes_effect_at_the_next_start(folder: NodeFolder) -> None:
     stolen, path = folder.token(), folder.config().token_path
     aside = path.with_name("rpc.token.new")
     async with started(folder):
@@ -332,7 +334,7 @@ async def test_another_token_file_counts_from_the_next_start(folder: NodeFolder)
         assert await answer_to(folder, stolen) == "rpc.unauthorised"
 
 
-async def test_erasures_that_wait_to_be_attested_show(
+async def test_the_status_shows_erasures_that_await_attestation(
     folder: NodeFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     owner = promise_owner(
@@ -349,12 +351,12 @@ async def test_erasures_that_wait_to_be_attested_show(
             assert "consilium_erasures_unattested 3.0" in await response.text()
 
 
-async def test_two_nodes_do_not_share_a_folder(folder: NodeFolder) -> None:
+async def test_a_second_node_cannot_start_in_a_folder_that_is_in_use(folder: NodeFolder) -> None:
     async with started(folder):
         assert await refusal(folder.config()) == "store.locked"
 
 
-async def test_being_cancelled_frees_everything(folder: NodeFolder) -> None:
+async def test_cancelling_a_node_releases_all_its_resources(folder: NodeFolder) -> None:
     task = asyncio.create_task(run_node(folder.config(), asyncio.Event()))
     await until(lambda: folder.config().ports_path.exists())
     task.cancel()

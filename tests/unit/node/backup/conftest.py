@@ -136,7 +136,7 @@ class Institution:
         return self.restore(backup, **options)
 
     def restore(self, backup=None, **options):
-        report = self.restorer(backup, **options).everything(self.folder, {"database.url": self.new_url()})
+        report = self.restorer(backup, **options).restore_all(self.folder, {"database.url": self.new_url()})
         self.open()
         return report
 

@@ -31,7 +31,7 @@ def fill(database):
         database.prepare(schema, import_module(schema.legacy).paths(database.config))
     with database.write() as transaction:
         EntryRow(transaction, REWARDS, "key").put(Kept(b"transaction", ()), 1_800_000_000.25)
-        AnswerTables(transaction).keep_values(b"table", {questions.PATIENTS[0]: {"weight": 70}})
+        AnswerTables(transaction).save_used_values(b"table", {questions.PATIENTS[0]: {"weight": 70}})
         aggregations = AggregationTables(transaction)
         aggregations.put_rows(b"table", {questions.PATIENTS[0]: UsedRow({"weight": 70})})
         aggregations.add_participation(b"aggregation", b"secret")

@@ -258,7 +258,7 @@ def test_the_journal_restores_later_changes(institution, monkeypatch):
 
 
 @pytest.mark.parametrize("fault", ["first", "last", "head", "keys", "damaged", "unrecorded", "operator"])
-def test_an_incomplete_journal_suspends_clients(institution, fault):
+def test_a_restore_with_an_incomplete_journal_suspends_clients(institution, fault):
     institution.back_up()
     institution.admit(ADA, "Ada")
     institution.ship()
@@ -285,7 +285,7 @@ def test_an_incomplete_journal_suspends_clients(institution, fault):
     assert suspended(institution) == ["clients"]
 
 
-def test_a_restore_without_the_journal_has_the_rows_that_it_deletes(institution):
+def test_a_restore_that_skips_the_journal_keeps_the_rows_that_it_would_delete(institution):
     institution.insert("clients", name="ehr", edition=1)
     institution.back_up()
     institution.execute(institution.table("clients").delete())
@@ -294,7 +294,7 @@ def test_a_restore_without_the_journal_has_the_rows_that_it_deletes(institution)
     assert (report["journal"]["complete"], len(institution.rows("clients"))) == (False, 1)
 
 
-async def test_a_change_can_wait_until_it_is_shipped(institution):
+async def test_wait_until_shipped_reports_whether_changes_reached_the_backup_target(institution):
     wait = journal.journal.wait_until_shipped
     institution.insert("clients", name="before backups", edition=1)
     assert await wait(institution.database, 0)
@@ -308,7 +308,7 @@ async def test_a_change_can_wait_until_it_is_shipped(institution):
     assert await wait(institution.database, 0)
 
 
-def test_a_change_during_shipping_is_shipped_next(institution, monkeypatch):
+def test_a_change_made_during_a_journal_upload_is_included_in_the_next_upload(institution, monkeypatch):
     institution.back_up()
     institution.insert("clients", name="ehr", edition=1)
     write = journal.Shipper._write_segment
@@ -345,7 +345,7 @@ def test_verify_notices_every_damaged_or_missing_object(institution):
 
 
 @pytest.mark.parametrize("content", [b"damaged", None])
-def test_a_damaged_identity_does_not_make_the_backups_unusable(institution, content):
+def test_a_damaged_target_identity_does_not_make_the_backups_unusable(institution, content):
     institution.admit(ADA, "Ada")
     institution.back_up()
     identity = institution.target / "repository"
@@ -386,10 +386,10 @@ def test_a_failed_restore_leaves_nothing_and_can_skip_the_damage(institution):
     institution.destroy()
     settings = {"database.url": institution.new_url()}
     assert (
-        code_of(lambda: institution.restorer().everything(institution.folder, settings)) == "backup.damaged"
+        code_of(lambda: institution.restorer().restore_all(institution.folder, settings)) == "backup.damaged"
     )
     assert not institution.folder.exists()
-    report = institution.restorer(skips_damaged=True).everything(institution.folder, settings)
+    report = institution.restorer(skips_damaged=True).restore_all(institution.folder, settings)
     assert [one.split(":")[0] for one in report["skipped"]] == ["chain"]
     institution.open()
     assert institution.texts("notes") == ["Ada"]
@@ -402,11 +402,14 @@ def test_a_restore_overwrites_nothing_and_needs_the_recovery_key(institution, tm
     institution.section = config.backup
     with open_repository(config) as repository:
         assert code_of(lambda: repository.keys.decrypt(repository.manifest(1).sealed)) == "backup.wrong_key"
-    assert code_of(lambda: institution.restorer().everything(institution.folder, {})) == "store.exists"
-    assert code_of(lambda: institution.restorer().only(config, Section.SHARES)) == "store.locked"
+    assert code_of(lambda: institution.restorer().restore_all(institution.folder, {})) == "store.exists"
+    assert code_of(lambda: institution.restorer().restore_section(config, Section.SHARES)) == "store.locked"
     institution.stack.close()
-    assert code_of(lambda: institution.restorer().only(config, Section.SHARES)) == "store.exists"
-    assert code_of(lambda: institution.restorer().only(config, Section.DATABASE)) == "backup.not_empty"
+    assert code_of(lambda: institution.restorer().restore_section(config, Section.SHARES)) == "store.exists"
+    assert (
+        code_of(lambda: institution.restorer().restore_section(config, Section.DATABASE))
+        == "backup.not_empty"
+    )
     assert code_of(lambda: institution.restorer(9)) == "backup.missing"
     institution.recovery_key = tmp_path / "other.key"
     keys.create_recovery_key(institution.recovery_key)
@@ -426,14 +429,14 @@ def test_one_store_is_restored_and_the_others_are_kept(institution):
     shutil.rmtree(institution.config.data_dir / "shares")
     change_config(institution.folder / CONFIG_FILE, {"database.url": institution.new_url()})
     for section in (Section.DATABASE, Section.SHARES):
-        institution.restorer().only(institution.config, section)
+        institution.restorer().restore_section(institution.config, section)
     institution.open()
     assert institution.texts("notes") == ["Ada"]
     assert ShareVault(institution.stores.shares).share(b"k" * 16, 0) == b"share"
     assert vault_of(institution).has(envelope_digest(b"newer than the backup"))
 
 
-def test_a_database_that_has_survived_is_kept(institution):
+def test_a_restore_can_keep_a_surviving_database(institution):
     institution.back_up()
     institution.admit(ADA, "newer than the backup")
     config = institution.config
@@ -441,10 +444,10 @@ def test_a_database_that_has_survived_is_kept(institution):
     institution.stack.close()
     if config.database.url:
         shutil.rmtree(institution.folder)
-        institution.restorer().everything(institution.folder, {}, keeps_database=True)
+        institution.restorer().restore_all(institution.folder, {}, keeps_database=True)
     else:
         shutil.rmtree(config.data_dir)
-        institution.restorer().only(config, Section.DATA)
+        institution.restorer().restore_section(config, Section.DATA)
     institution.open()
     assert institution.texts("notes") == ["newer than the backup"]
 
@@ -527,7 +530,7 @@ def test_the_journal_is_not_shipped_into_an_empty_mount_point(institution):
     assert backup_state(institution.config, institution.database)["changes_waiting"] == 1
 
 
-def test_a_second_restore_does_not_hide_a_removal_before_the_node_started(institution):
+def test_a_second_restore_suspends_clients_if_one_was_removed_after_the_first(institution):
     institution.insert("clients", name="stolen", edition=1)
     institution.back_up()
     institution.lose_and_restore()
@@ -549,7 +552,7 @@ def test_a_patients_wallet_file_is_erased_from_older_backups(institution, monkey
     assert not wallet.exists()
 
 
-def test_a_removal_is_not_acknowledged_until_the_target_has_it(institution, monkeypatch):
+def test_a_deletion_is_not_acknowledged_until_the_backup_target_has_it(institution, monkeypatch):
     monkeypatch.setattr(
         journal.journal, "wait_until_shipped", partial(journal.journal.wait_until_shipped, timeout_s=0)
     )

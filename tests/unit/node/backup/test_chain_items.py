@@ -40,7 +40,7 @@ def append_block(chain, height):
 
 
 @pytest.mark.parametrize("base", [0, 2, 5])
-def test_the_items_follow_a_growing_and_pruned_chain(base):
+def test_backup_items_track_a_chain_as_it_grows_and_is_pruned(base):
     chain, writer = MemoryKV(), Writer()
     chain.write([(schema.BASE, base.to_bytes(8, "big"))], sync=False)
     for height in range(12):

@@ -52,7 +52,7 @@ def test_the_backup_and_the_journal_restore_review_items_and_decisions(hospital)
     assert ReviewQueue(hospital.database).hold(finding(b"next")) == last + 1
 
 
-def test_an_erasure_after_the_backup_reaches_what_only_a_record_number_links(hospital):
+def test_an_erasure_after_the_backup_removes_rows_linked_only_by_record_number(hospital):
     database = hospital.database
     ReviewQueue(database).hold(finding(identifiers=[number("5120")]))
     lists_of(database).write(

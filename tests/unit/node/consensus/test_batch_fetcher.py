@@ -23,7 +23,7 @@ def requests(node: HostedNode) -> list[tuple[bytes, list[bytes]]]:
     ]
 
 
-async def test_missing_batches_are_asked_of_one_peer_after_the_other(
+async def test_missing_batches_are_requested_from_each_peer_in_turn(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(batch_fetcher, "BATCH_RETRY_S", 0.01)
@@ -48,7 +48,7 @@ async def test_missing_batches_are_asked_of_one_peer_after_the_other(
     assert machine.of(BatchesHeld) == [BatchesHeld(block.hash)]
 
 
-async def test_an_arriving_batch_asks_nobody_again(
+async def test_an_arriving_batch_does_not_trigger_another_request(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Sixty-four batches must not cost sixty-four requests for what is still on its way."""
@@ -65,7 +65,7 @@ async def test_an_arriving_batch_asks_nobody_again(
     assert len(requests(node)) == 1
 
 
-async def test_a_proposal_beyond_the_limits_of_a_block_is_given_up_at_once(
+async def test_a_proposal_over_the_block_limits_is_abandoned_immediately(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("consilium.node.consensus.decided_blocks.BLOCK_TRANSACTIONS_MAX", 2)
@@ -86,7 +86,7 @@ async def test_a_proposal_beyond_the_limits_of_a_block_is_given_up_at_once(
     assert machine.of(BatchesHeld) == []
 
 
-async def test_a_proposal_that_weighs_too_much_is_given_up_at_once(
+async def test_an_overweight_proposal_is_abandoned_immediately(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     batches = [four.batch([four.transaction(four.wallets[0])], author=1) for _ in range(3)]
@@ -105,7 +105,7 @@ async def test_a_proposal_that_weighs_too_much_is_given_up_at_once(
     assert machine.of(BatchesHeld) == []
 
 
-async def test_a_later_proposal_takes_the_place_of_an_earlier_one(
+async def test_a_later_proposal_replaces_an_earlier_one(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(batch_fetcher, "BATCH_RETRY_S", 0.01)

@@ -43,7 +43,7 @@ def made(four: ChainHarness) -> tuple[Any, RememberingMesh, Broadcasts]:
     return executor, mesh, Broadcasts(cast(Mesh, mesh), executor)
 
 
-async def test_votes_and_batches_go_to_validators_alone(four: ChainHarness) -> None:
+async def test_votes_and_batches_are_sent_only_to_validators(four: ChainHarness) -> None:
     _, mesh, speaking = made(four)
     assert speaking.broadcast(Kind.CONSENSUS, b"vote", Lane.VOTES) == 3
     assert speaking.broadcast(Kind.BATCH, b"batch", Lane.BULK) == 3
@@ -53,7 +53,7 @@ async def test_votes_and_batches_go_to_validators_alone(four: ChainHarness) -> N
     assert mesh.sent[-1] == (OBSERVER, Kind.BLOCKS, b"blocks", Lane.BULK)
 
 
-async def test_others_hear_of_new_heights_and_of_many_at_once(
+async def test_observers_get_one_announcement_for_several_new_heights(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(broadcasts, "ANNOUNCE_S", 0.01)
@@ -70,13 +70,13 @@ async def test_others_hear_of_new_heights_and_of_many_at_once(
     await until(lambda: len(mesh.sent) == 2)
 
 
-async def test_everybody_hears_now_and_then(four: ChainHarness) -> None:
+async def test_the_periodic_tip_announcement_reaches_every_peer(four: ChainHarness) -> None:
     _, mesh, speaking = made(four)
-    speaking.say_tip()
+    speaking.announce_tip()
     assert {peer for peer, *_ in mesh.sent} == mesh.peers
 
 
-async def test_who_hears_of_new_heights_hears_in_the_order_of_keys(
+async def test_new_heights_are_announced_to_peers_in_key_order(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The order of a set differs from process to process, and a schedule that is replayed would differ with it."""

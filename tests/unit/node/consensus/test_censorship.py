@@ -6,7 +6,7 @@ import pytest
 
 from consilium.consensus.context import HeightContext
 from consilium.ledger.batch import VerifiedBatch
-from consilium.node.consensus.censorship import PASS_ON_EVERY_HEIGHTS, PASS_ON_HEIGHTS, CensorshipWatch
+from consilium.node.consensus.censorship import FORWARD_EVERY_HEIGHTS, FORWARD_HEIGHTS, CensorshipWatch
 from consilium.testkit.memory.chain import ChainHarness, HostedNode
 
 
@@ -51,7 +51,7 @@ class Waiting:
             self.harness.commit(self.node.executor, time_ms=time_ms)
 
     def look(self) -> bytes | None:
-        return self.watch.look(self.context)
+        return self.watch.check(self.context)
 
 
 @pytest.fixture
@@ -62,25 +62,25 @@ def waiting(four: ChainHarness) -> Waiting:
     return found
 
 
-def test_a_primary_is_shown_what_waits_before_it_is_complained_of(waiting: Waiting) -> None:
+def test_an_overdue_batch_is_forwarded_before_the_primary_is_accused(waiting: Waiting) -> None:
     """The author gave it to some, and not to the primary: an honest primary proposes it now."""
     batch = waiting.hold()
-    waiting.decide(PASS_ON_HEIGHTS - 1)
+    waiting.decide(FORWARD_HEIGHTS - 1)
     assert waiting.look() is None
     assert waiting.sent == []
     waiting.decide(1)
     assert waiting.look() is None
     assert waiting.sent == [(waiting.primary, batch.raw)]
-    waiting.decide(PASS_ON_HEIGHTS - 1)
+    waiting.decide(FORWARD_HEIGHTS - 1)
     assert waiting.look() is None
 
 
-def test_a_primary_that_had_it_for_long_is_complained_of(
+def test_a_primary_that_ignores_a_forwarded_batch_is_accused(
     waiting: Waiting,
 ) -> None:
     batch = waiting.hold()
     for _ in range(2):
-        waiting.decide(PASS_ON_HEIGHTS)
+        waiting.decide(FORWARD_HEIGHTS)
         complaint = waiting.look()
     assert complaint == batch.digest
     assert waiting.sent == [(waiting.primary, batch.raw)]  # the next one is this node itself
@@ -89,42 +89,42 @@ def test_a_primary_that_had_it_for_long_is_complained_of(
     assert waiting.look() is None
 
 
-def test_with_a_complaint_the_successor_is_shown_what_waits(four: ChainHarness) -> None:
+def test_an_accusation_forwards_the_overdue_batch_to_the_next_primary(four: ChainHarness) -> None:
     waiting = Waiting(four, 2)
     batch = waiting.hold(author=four.keys[3].public)
     for _ in range(2):
-        waiting.decide(PASS_ON_HEIGHTS)
+        waiting.decide(FORWARD_HEIGHTS)
         waiting.look()
     successor = waiting.context.primary(1)
     assert successor not in (waiting.node.key.public, batch.author)
     assert waiting.sent == [(waiting.primary, batch.raw), (successor, batch.raw)]
 
 
-def test_a_primary_that_could_not_be_shown_it_is_not_complained_of(waiting: Waiting) -> None:
+def test_a_primary_is_not_accused_if_forwarding_the_batch_failed(waiting: Waiting) -> None:
     waiting.hold()
     waiting.deaf = frozenset({waiting.primary})
     for _ in range(3):
-        waiting.decide(PASS_ON_HEIGHTS)
+        waiting.decide(FORWARD_HEIGHTS)
         assert waiting.look() is None
 
 
-def test_the_primarys_own_batch_need_not_be_shown_to_it(waiting: Waiting) -> None:
+def test_the_primarys_own_batch_is_not_forwarded_to_it(waiting: Waiting) -> None:
     batch = waiting.hold(author=waiting.primary)
-    waiting.decide(PASS_ON_HEIGHTS)
+    waiting.decide(FORWARD_HEIGHTS)
     assert waiting.look() is None
-    waiting.decide(PASS_ON_HEIGHTS)
+    waiting.decide(FORWARD_HEIGHTS)
     assert waiting.look() == batch.digest
     assert waiting.primary not in [peer for peer, _ in waiting.sent]
 
 
-def test_a_primary_is_shown_one_batch_at_a_time(waiting: Waiting) -> None:
+def test_only_one_batch_at_a_time_is_forwarded_to_a_primary(waiting: Waiting) -> None:
     first = waiting.hold()
     second = waiting.hold()
-    waiting.decide(PASS_ON_HEIGHTS)
+    waiting.decide(FORWARD_HEIGHTS)
     waiting.look()
     waiting.node.mempool.committed([first.digest], [], 0, 0, frozenset())
     waiting.look()
     assert [raw for _, raw in waiting.sent] == [first.raw]
-    waiting.decide(max(PASS_ON_EVERY_HEIGHTS, PASS_ON_HEIGHTS))
+    waiting.decide(max(FORWARD_EVERY_HEIGHTS, FORWARD_HEIGHTS))
     waiting.look()
     assert [raw for _, raw in waiting.sent] == [first.raw, second.raw]

@@ -51,7 +51,7 @@ from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.state import StateReader
 from consilium.node.consensus import driver as drivers, inbox as inboxes, lagging_peers
-from consilium.node.consensus.censorship import PASS_ON_HEIGHTS, UNDECIDED_HEIGHTS_MAX
+from consilium.node.consensus.censorship import FORWARD_HEIGHTS, UNDECIDED_HEIGHTS_MAX
 from consilium.node.consensus.decided_blocks import VerifiedDecision, verify_decided
 from consilium.node.consensus.executor import Commit, Executor
 from consilium.node.mempool.pool import OVERDUE_TICKS
@@ -84,7 +84,7 @@ def admit(node: HostedNode, count: int = 1) -> list[bytes]:
 # --- a chain of one validator ---------------------------------------------------------------------------------------
 
 
-async def test_one_validator_decides_alone(solo: ChainHarness) -> None:
+async def test_a_single_validator_commits_blocks_on_its_own(solo: ChainHarness) -> None:
     node = HostedNode(solo)
     async with running(node):
         await until(lambda: len(node.commits) == 1)  # certifies genesis
@@ -96,7 +96,7 @@ async def test_one_validator_decides_alone(solo: ChainHarness) -> None:
     assert node.commits[1].outcome.transactions[0].id == one
 
 
-async def test_an_idle_chain_stands_still_until_the_heartbeat_is_due(solo: ChainHarness) -> None:
+async def test_an_idle_chain_makes_no_block_until_the_heartbeat_is_due(solo: ChainHarness) -> None:
     node = HostedNode(solo, config=ReplicaConfig(resend_first_ms=1, resend_ms=2))
 
     def committed(commit: Commit) -> None:
@@ -113,7 +113,7 @@ async def test_an_idle_chain_stands_still_until_the_heartbeat_is_due(solo: Chain
     assert node.commits[1].block.batches == []
 
 
-async def test_many_transactions_are_sealed_a_few_batches_at_a_time(
+async def test_many_transactions_are_batched_a_few_batches_per_turn(
     solo: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(drivers, "SEALS_AT_ONCE_MAX", 1)
@@ -129,16 +129,16 @@ async def test_many_transactions_are_sealed_a_few_batches_at_a_time(
     ("took_s", "waits_s"),
     [(0, drivers.SEAL_DELAY_S), (0.1, 0.1 * drivers.SEAL_SHARE), (60, drivers.SEAL_DELAY_S_MAX)],
 )
-async def test_a_batch_fills_for_longer_where_commits_take_long(solo: ChainHarness, took_s, waits_s) -> None:
+async def test_the_batching_delay_grows_if_commits_are_slow(solo: ChainHarness, took_s, waits_s) -> None:
     driver = HostedNode(solo).driver
     driver._seal_delay_s = drivers.SEAL_DELAY_S
     driver._commit_took_s, driver._sealed_s = took_s, asyncio.get_running_loop().time() + 3_600
     driver.work_arrived()
-    assert driver._sealing.when() - driver._sealed_s == pytest.approx(waits_s)
-    driver._sealing.cancel()
+    assert driver._seal_timer.when() - driver._sealed_s == pytest.approx(waits_s)
+    driver._seal_timer.cancel()
 
 
-async def test_behind_a_backlog_even_the_first_batch_waits_for_company(
+async def test_with_a_backlog_even_the_first_batch_waits_for_more_transactions(
     solo: ChainHarness, monkeypatch
 ) -> None:
     monkeypatch.setattr(drivers, "BACKLOG_TRANSACTIONS", 2)
@@ -149,11 +149,11 @@ async def test_behind_a_backlog_even_the_first_batch_waits_for_company(
     driver._seal_delay_s, driver._sealed_s = 7_200, loop.time() - 7_200
     before_s = loop.time()
     driver.work_arrived()
-    assert before_s + 3_600 <= driver._sealing.when() <= loop.time() + 3_600
-    driver._sealing.cancel()
+    assert before_s + 3_600 <= driver._seal_timer.when() <= loop.time() + 3_600
+    driver._seal_timer.cancel()
 
 
-async def test_what_a_block_has_no_weight_for_goes_into_later_ones(
+async def test_transactions_over_the_block_weight_limit_go_into_later_blocks(
     solo: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As if state made each dearer than its body tells: the proposal fits, the execution does not."""
@@ -168,7 +168,7 @@ async def test_what_a_block_has_no_weight_for_goes_into_later_ones(
     assert [len(one.outcome.postponed) for one in node.commits[:3]] == [4, 1, 0]
 
 
-async def test_what_another_sealed_and_a_block_postponed_stays_pending_here(
+async def test_a_postponed_transaction_from_another_nodes_batch_stays_pending(
     solo: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whoever sealed it may let it rest: a client that gave it to two nodes is not let down by the honest one."""
@@ -244,7 +244,7 @@ async def test_effects_are_performed_in_their_order(four: ChainHarness) -> None:
     assert node.log[0][3] == encode_message(message)
 
 
-async def test_a_promise_that_cannot_be_kept_ends_the_node_and_nothing_is_sent(four: ChainHarness) -> None:
+async def test_a_failed_vote_log_write_halts_the_node_before_anything_is_sent(four: ChainHarness) -> None:
     message = sign_prepare(four.keys[0], four.chain_id, 1, 0, bytes(32))
     node, _ = scripted(four, Started=[Persist(no_promise(1)), Broadcast(message)])
 
@@ -252,13 +252,13 @@ async def test_a_promise_that_cannot_be_kept_ends_the_node_and_nothing_is_sent(f
         def keep(self, promise: object, batches: object) -> None:
             raise InvariantBroken("the disk is gone")
 
-    node.driver._keeper = Broken()
+    node.driver._vote_log = Broken()
     with pytest.raises(InvariantBroken, match="the disk is gone"):
         await node.driver.run()
     assert node.log == []
 
 
-async def test_timers_fire_replace_and_are_cancelled(solo: ChainHarness) -> None:
+async def test_timers_fire_and_can_be_replaced_and_cancelled(solo: ChainHarness) -> None:
     node, machine = scripted(
         solo,
         Started=[
@@ -277,9 +277,9 @@ async def test_timers_fire_replace_and_are_cancelled(solo: ChainHarness) -> None
     assert pending.cancelled()  # nothing fires after the end
 
 
-async def test_a_cancelled_timer_that_fired_already_does_not_reach_the_machine(solo: ChainHarness) -> None:
+async def test_a_timer_cancelled_after_firing_does_not_reach_the_replica(solo: ChainHarness) -> None:
     node, machine = scripted(solo, PeerHeight=[CancelTimer(TimerKind.VIEW)])
-    node.inbox.peer_at(b"p" * 32, 3)
+    node.inbox.report_peer_height(b"p" * 32, 3)
     node.inbox.signal(("timer", TimerKind.VIEW), TimerFired(TimerKind.VIEW))
     async with running(node):
         await until(lambda: machine.of(PeerHeight))
@@ -287,7 +287,7 @@ async def test_a_cancelled_timer_that_fired_already_does_not_reach_the_machine(s
     assert machine.of(TimerFired) == []
 
 
-async def test_a_proposal_is_built_of_what_waits(four: ChainHarness) -> None:
+async def test_a_proposal_is_built_from_the_pending_batches(four: ChainHarness) -> None:
     node, machine = scripted(four, Started=[BuildProposal(1, 0)])
     batch = four.batch([four.transaction(four.wallets[0])], author=1)
     node.mempool.add_batch(batch, 1)
@@ -300,19 +300,19 @@ async def test_a_proposal_is_built_of_what_waits(four: ChainHarness) -> None:
     assert built == ProposalBuilt(1, 0, (batch.digest, own.digest()))
 
 
-async def test_catching_up_is_a_hint_for_the_synchroniser(four: ChainHarness) -> None:
+async def test_a_catch_up_effect_is_passed_to_the_synchroniser(four: ChainHarness) -> None:
     node, _ = scripted(four, Started=[CatchUp(5, b"h" * 32)])
     async with running(node):
         await until(lambda: node.synchroniser.hints)
     assert node.synchroniser.hints == [(b"h" * 32, 5)]
 
 
-async def test_a_peer_that_lags_is_sent_the_certificate_and_then_told_the_tip(four: ChainHarness) -> None:
+async def test_a_lagging_peer_is_sent_the_certificate_and_then_the_tip(four: ChainHarness) -> None:
     peer = four.keys[1].public
     node, _ = scripted(four, PeerHeight=[SendDecided(peer, 1), SendDecided(peer, 1), SendDecided(peer, 9)])
     four.commit(node.executor, [four.batch([four.transaction(four.wallets[0])])])
     async with running(node):
-        node.inbox.peer_at(peer, 1)
+        node.inbox.report_peer_height(peer, 1)
         await until(lambda: len(node.outlet.sent(Kind.TIP, peer)) == 2)
         await until(lambda: not node.driver._lagging_peers.tasks)
     (raw,) = node.outlet.sent(Kind.CONSENSUS, peer)
@@ -324,7 +324,7 @@ async def test_a_peer_that_lags_is_sent_the_certificate_and_then_told_the_tip(fo
     assert node.outlet.sent(Kind.BLOCKS, peer) == []
 
 
-async def test_a_store_that_cannot_serve_ends_the_node(
+async def test_a_store_read_failure_while_serving_a_peer_halts_the_node(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node, _ = scripted(four, Started=[SendDecided(four.keys[1].public, 1)])
@@ -340,10 +340,10 @@ async def test_a_store_that_cannot_serve_ends_the_node(
 
 
 @pytest.mark.integration
-async def test_only_so_many_peers_are_served_at_a_time(
+async def test_the_number_of_lagging_peers_served_at_once_is_limited(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(lagging_peers, "SERVES_AT_ONCE_MAX", 2)
+    monkeypatch.setattr(lagging_peers, "CONCURRENT_REPLIES_MAX", 2)
     node, _ = scripted(four, Started=[SendDecided(bytes([number]) * 32, 1) for number in range(5)])
     four.commit(node.executor)
     go = threading.Event()
@@ -362,14 +362,14 @@ async def test_only_so_many_peers_are_served_at_a_time(
     assert len(asked) == 2
 
 
-async def test_evidence_is_handed_on_and_counted(four: ChainHarness) -> None:
+async def test_evidence_is_queued_and_counted(four: ChainHarness) -> None:
     evidence = contradiction(four, 3, 5)
     fault = Report(Equivocation(evidence))
     node, machine = scripted(
         four, Started=[fault, Report(Misbehaviour(b"v" * 32, "late")), fault, fault], PeerHeight=[]
     )
     async with running(node):
-        node.inbox.peer_at(b"p" * 32, 1)
+        node.inbox.report_peer_height(b"p" * 32, 1)
         await until(lambda: machine.of(PeerHeight))
     assert node.evidence.seen == 3
     assert await node.evidence.next() == evidence
@@ -378,12 +378,12 @@ async def test_evidence_is_handed_on_and_counted(four: ChainHarness) -> None:
 # --- inputs: none is lost, none is doubled --------------------------------------------------------------------------
 
 
-async def test_signals_coalesce_to_the_newest_and_lose_no_kind(four: ChainHarness) -> None:
+async def test_signals_coalesce_to_the_newest_of_each_kind(four: ChainHarness) -> None:
     node, machine = scripted(four)
     driver, inbox = node.driver, node.inbox
-    inbox.peer_at(b"a" * 32, 5)
-    inbox.peer_at(b"b" * 32, 6)
-    inbox.peer_at(b"a" * 32, 9)
+    inbox.report_peer_height(b"a" * 32, 5)
+    inbox.report_peer_height(b"b" * 32, 6)
+    inbox.report_peer_height(b"a" * 32, 9)
     driver._batches_held(b"x" * 32)
     driver._batches_held(b"y" * 32)
     driver._build(1, 0)
@@ -400,7 +400,7 @@ async def test_signals_coalesce_to_the_newest_and_lose_no_kind(four: ChainHarnes
 
 
 @pytest.mark.integration
-async def test_a_signal_that_comes_while_its_like_is_handled_is_not_lost(four: ChainHarness) -> None:
+async def test_a_signal_that_arrives_while_the_same_kind_is_handled_is_not_lost(four: ChainHarness) -> None:
     node, machine = scripted(four, PeerHeight=[Persist(no_promise(1))])
     inside, go = threading.Event(), threading.Event()
 
@@ -409,28 +409,28 @@ async def test_a_signal_that_comes_while_its_like_is_handled_is_not_lost(four: C
             inside.set()
             go.wait(10)
 
-    node.driver._keeper = Slow()
+    node.driver._vote_log = Slow()
     async with running(node):
-        node.inbox.peer_at(b"a" * 32, 5)
+        node.inbox.report_peer_height(b"a" * 32, 5)
         await until(inside.is_set)
-        node.inbox.peer_at(b"a" * 32, 6)
+        node.inbox.report_peer_height(b"a" * 32, 6)
         go.set()
         await until(lambda: len(machine.of(PeerHeight)) == 2)
     assert machine.of(PeerHeight) == [PeerHeight(b"a" * 32, 5), PeerHeight(b"a" * 32, 6)]
 
 
-async def test_messages_keep_their_order_behind_signals(four: ChainHarness) -> None:
+async def test_messages_are_handled_in_order_after_signals(four: ChainHarness) -> None:
     node, machine = scripted(four)
     votes = [vote(four, sender=sender) for sender in (1, 2, 3)]
     for one in votes:
         await node.inbox.receive(one)
-    node.inbox.peer_at(b"a" * 32, 5)
+    node.inbox.report_peer_height(b"a" * 32, 5)
     async with running(node):
         await until(lambda: len(machine.inputs) == 5)
     assert machine.inputs[1:] == [PeerHeight(b"a" * 32, 5), *votes]
 
 
-async def test_a_full_inbox_holds_its_sender_back(
+async def test_a_full_inbox_applies_backpressure_to_the_sender(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(inboxes, "MESSAGES_QUEUED_MAX", 2)
@@ -445,7 +445,7 @@ async def test_a_full_inbox_holds_its_sender_back(
         await until(lambda: len(machine.of(MessageReceived)) == 3)
 
 
-async def test_a_flood_of_messages_leaves_turns_to_others(four: ChainHarness) -> None:
+async def test_a_flood_of_messages_does_not_starve_other_tasks(four: ChainHarness) -> None:
     node, machine = scripted(four)
     one = vote(four)
     for _ in range(inboxes.MESSAGES_QUEUED_MAX):
@@ -489,7 +489,7 @@ async def test_delivered_blocks_are_committed_in_order(four: ChainHarness) -> No
     assert node.replica.height == 4
 
 
-async def test_the_same_block_twice_ends_both_waits(four: ChainHarness) -> None:
+async def test_delivering_a_block_twice_commits_it_once_and_completes_both_calls(four: ChainHarness) -> None:
     node = HostedNode(four, index=None)
     first, _ = decisions(four, 2)
     async with running(node):
@@ -499,7 +499,7 @@ async def test_the_same_block_twice_ends_both_waits(four: ChainHarness) -> None:
     assert [commit.block.height for commit in node.commits] == [1]
 
 
-async def test_a_wait_that_was_given_up_harms_nobody(four: ChainHarness) -> None:
+async def test_a_cancelled_delivery_does_not_block_later_ones(four: ChainHarness) -> None:
     node = HostedNode(four, index=None)
     first, second = decisions(four, 2)
     abandoned = asyncio.create_task(node.inbox.deliver([first]))
@@ -510,12 +510,12 @@ async def test_a_wait_that_was_given_up_harms_nobody(four: ChainHarness) -> None
     assert node.height == 2
 
 
-async def test_a_contradiction_ends_the_driver_and_all_waits(four: ChainHarness) -> None:
+async def test_an_inconsistency_stops_the_driver_and_fails_all_waiting_callers(four: ChainHarness) -> None:
     node = HostedNode(four, index=None)
     first, second = decisions(four, 2)
     kv_of(node.executor).fail_next_write = True
     waits = [asyncio.create_task(node.inbox.deliver([one])) for one in (first, second)]
-    with pytest.raises(InvariantBroken, match="told to fail"):
+    with pytest.raises(InvariantBroken, match="simulated a write failure"):
         await asyncio.wait_for(node.driver.run(), 10)
     for wait in waits:
         with pytest.raises(InvariantBroken, match="has ended"):
@@ -525,7 +525,7 @@ async def test_a_contradiction_ends_the_driver_and_all_waits(four: ChainHarness)
     assert node.commits == []
 
 
-async def test_being_stopped_ends_all_waits(four: ChainHarness) -> None:
+async def test_stopping_the_driver_releases_all_waiting_callers(four: ChainHarness) -> None:
     node = HostedNode(four, index=None)
     first, second = decisions(four, 2)
     async with running(node):
@@ -535,7 +535,7 @@ async def test_being_stopped_ends_all_waits(four: ChainHarness) -> None:
 
 
 @pytest.mark.integration
-async def test_being_stopped_waits_for_a_write_that_runs(
+async def test_stopping_the_driver_waits_for_a_running_write(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What stops the driver closes the store next: nothing may still be writing to it."""
@@ -564,7 +564,7 @@ async def test_being_stopped_waits_for_a_write_that_runs(
         await delivering
 
 
-async def test_a_decision_without_its_batches_ends_the_node(four: ChainHarness) -> None:
+async def test_a_decision_without_its_batches_halts_the_node(four: ChainHarness) -> None:
     batch = four.batch([four.transaction(four.wallets[0])], author=1)
     decided = four.decide(four.executor().context, [batch])
     node, _ = scripted(four, Started=[Decide(decided.block, decided.certificate)])
@@ -575,7 +575,9 @@ async def test_a_decision_without_its_batches_ends_the_node(four: ChainHarness) 
 # --- the tick -------------------------------------------------------------------------------------------------------
 
 
-async def test_the_tick_forgets_offers_again_and_notices_censorship(four: ChainHarness) -> None:
+async def test_the_tick_drops_expired_transactions_resends_batches_and_detects_censorship(
+    four: ChainHarness,
+) -> None:
     node, machine = scripted(four, index=1)
     node.mempool.admit(four.transaction(four.wallets[0], valid_until=START_MS + 5), START_MS)
     lost = four.batch([four.transaction(four.wallets[0])], author=2)
@@ -583,7 +585,7 @@ async def test_the_tick_forgets_offers_again_and_notices_censorship(four: ChainH
     async with running(node):
         for _ in range(2):
             node.driver.tick()
-            for _ in range(PASS_ON_HEIGHTS + 1):
+            for _ in range(FORWARD_HEIGHTS + 1):
                 four.commit(node.executor, time_ms=node.executor.store.tip.time_ms + 1)
         node.mempool.admit(four.transaction(four.wallets[0]), node.executor.store.tip.time_ms)
         node.driver.tick()
@@ -598,23 +600,23 @@ async def test_the_tick_forgets_offers_again_and_notices_censorship(four: ChainH
     assert machine.of(Censored)[0] == Censored(lost.digest)
 
 
-async def test_censorship_is_noticed_by_heights_however_fast_they_pass(four: ChainHarness) -> None:
+async def test_censorship_is_detected_by_height_however_fast_blocks_are_committed(four: ChainHarness) -> None:
     """Nobody's clock strikes here: demands of those who looked once a second would not meet within a few heights."""
     node, machine = scripted(four, index=1)
     lost = four.batch([four.transaction(four.wallets[0])], author=2)
     node.mempool.add_batch(lost, 1)
     passing = decisions(four, UNDECIDED_HEIGHTS_MAX)
     async with running(node):
-        for decision in passing[: 2 * PASS_ON_HEIGHTS - 1]:
+        for decision in passing[: 2 * FORWARD_HEIGHTS - 1]:
             await asyncio.wait_for(node.inbox.deliver([decision]), 10)
         assert machine.of(Censored) == []
-        for decision in passing[2 * PASS_ON_HEIGHTS - 1 : -CENSORED_HEIGHTS]:
+        for decision in passing[2 * FORWARD_HEIGHTS - 1 : -CENSORED_HEIGHTS]:
             await asyncio.wait_for(node.inbox.deliver([decision]), 10)
         await until(lambda: machine.of(Censored))
     assert set(machine.of(Censored)) == {Censored(lost.digest)}
 
 
-async def test_a_demand_for_a_view_counts_once_however_often_it_is_said(four: ChainHarness) -> None:
+async def test_a_repeated_view_change_request_is_counted_once(four: ChainHarness) -> None:
     def demand(view: int) -> Broadcast:
         return Broadcast(sign_view_change(four.keys[0], four.chain_id, 1, view, None))
 
@@ -636,7 +638,7 @@ class Book:
         return self._book.at(state, time_ms)
 
 
-async def test_a_node_that_lacks_the_next_rules_stands_still_and_goes_on_answering(
+async def test_a_node_that_lacks_the_next_version_stops_consensus_but_keeps_serving(
     solo: ChainHarness,
 ) -> None:
     node = HostedNode(solo)

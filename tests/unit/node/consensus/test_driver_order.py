@@ -55,7 +55,7 @@ class IdleMempool:
         return lambda *arguments: None
 
 
-async def test_a_timer_of_the_next_height_outlives_the_decision_that_led_there() -> None:
+async def test_committing_a_decision_does_not_cancel_the_next_heights_timer() -> None:
     replica = ScriptedReplica()
     loop = asyncio.get_running_loop()
     inbox = Inbox()
@@ -69,7 +69,7 @@ async def test_a_timer_of_the_next_height_outlives_the_decision_that_led_there()
             missing=None,
         ),  # type: ignore[arg-type]
         mempool=IdleMempool(),  # type: ignore[arg-type]
-        keeper=SimpleNamespace(),
+        vote_log=SimpleNamespace(),
         outlet=SimpleNamespace(),
         clock=lambda: Now(int(loop.time() * 1000), 0),
         inbox=inbox,
@@ -78,7 +78,7 @@ async def test_a_timer_of_the_next_height_outlives_the_decision_that_led_there()
         on_commit=lambda done: None,
     )
     running = asyncio.create_task(driver.run())
-    inbox.peer_at(bytes(32), 1)
+    inbox.report_peer_height(bytes(32), 1)
     try:
         async with asyncio.timeout(5):
             await replica.fired.wait()

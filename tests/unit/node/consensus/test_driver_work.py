@@ -26,7 +26,7 @@ from consilium.testkit.memory.service import running
 from tests.unit.node.hosting import scripted
 
 
-async def test_what_comes_after_a_proposal_was_built_is_sealed_too(four: ChainHarness) -> None:
+async def test_a_transaction_that_arrives_after_a_proposal_is_batched_too(four: ChainHarness) -> None:
     """Building seals ahead of the delay; the delay must begin anew for whatever comes next."""
     node, _ = scripted(four)
     node.mempool.admit(four.transaction(four.wallets[0]), START_MS)
@@ -40,7 +40,7 @@ async def test_what_comes_after_a_proposal_was_built_is_sealed_too(four: ChainHa
         await until(lambda: len(node.outlet.sent(Kind.BATCH)) == 2)
 
 
-async def test_a_first_transaction_is_sealed_at_once_and_the_next_waits_for_company(
+async def test_the_first_transaction_is_batched_immediately_and_the_next_one_waits(
     four: ChainHarness,
 ) -> None:
     node, _ = scripted(four)
@@ -52,16 +52,16 @@ async def test_a_first_transaction_is_sealed_at_once_and_the_next_waits_for_comp
         node.mempool.admit(four.transaction(four.wallets[0]), START_MS)
         began_s = asyncio.get_running_loop().time()
         node.driver.work_arrived()
-        assert node.driver._sealing is not None
-        assert node.driver._sealing.when() > began_s + 1
+        assert node.driver._seal_timer is not None
+        assert node.driver._seal_timer.when() > began_s + 1
 
 
-async def test_a_small_block_after_another_waits_for_who_was_answered_by_that(four: ChainHarness) -> None:
+async def test_a_proposal_is_delayed_after_a_commit_but_not_after_a_view_change(four: ChainHarness) -> None:
     node, machine = scripted(four)
     async with running(node):
-        node.driver._proposal_delay.committed(asyncio.get_running_loop().time() + 1_000)
+        node.driver._proposal_delay.record_commit(asyncio.get_running_loop().time() + 1_000)
         node.driver._build(1, 0)
-        waiting = node.driver._building
+        waiting = node.driver._build_timer
         assert waiting is not None
         node.driver._build(1, 1)  # a view that was demanded waits for nobody
         await until(lambda: machine.of(ProposalBuilt))
@@ -69,7 +69,7 @@ async def test_a_small_block_after_another_waits_for_who_was_answered_by_that(fo
     assert machine.of(ProposalBuilt) == [ProposalBuilt(1, 1, ())]
 
 
-async def test_a_batch_may_arrive_before_the_loop_runs(four: ChainHarness) -> None:
+async def test_a_batch_that_arrives_before_the_driver_starts_is_not_lost(four: ChainHarness) -> None:
     node, machine = scripted(four)
     node.mempool.add_batch(four.batch([four.transaction(four.wallets[0])], author=1), 1)
     node.driver.batch_arrived()
@@ -78,7 +78,7 @@ async def test_a_batch_may_arrive_before_the_loop_runs(four: ChainHarness) -> No
     assert machine.of(WorkPending)[0] == WorkPending(True)
 
 
-async def test_the_machine_hears_at_once_of_a_batch_that_arrives(four: ChainHarness) -> None:
+async def test_the_replica_is_notified_immediately_when_a_batch_arrives(four: ChainHarness) -> None:
     """Not with the next tick: a primary would propose it a second late."""
     node, machine = scripted(four)
     async with running(node):
@@ -90,7 +90,7 @@ async def test_the_machine_hears_at_once_of_a_batch_that_arrives(four: ChainHarn
     assert machine.of(WorkPending) == [WorkPending(True)]
 
 
-async def test_a_timer_is_set_for_its_time_and_a_late_one_for_now(
+async def test_a_timer_fires_at_its_time_or_immediately_if_it_is_overdue(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node, _ = scripted(four)
@@ -111,7 +111,7 @@ async def test_a_timer_is_set_for_its_time_and_a_late_one_for_now(
 
 
 @pytest.mark.integration
-async def test_the_end_stops_all_that_was_under_way(
+async def test_stopping_the_driver_cancels_all_pending_work(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Nothing of a driver that has ended may run later: what it works on is closed next."""
@@ -133,7 +133,7 @@ async def test_the_end_stops_all_that_was_under_way(
     async with running(node):
         node.driver.work_arrived()
         await until(lambda: node.driver._lagging_peers.tasks and node.driver._timers)
-        serving, sealing = list(node.driver._lagging_peers.tasks), node.driver._sealing
+        serving, sealing = list(node.driver._lagging_peers.tasks), node.driver._seal_timer
     assert sealing is not None
     assert sealing.cancelled()
     assert node.driver._timers == {}
@@ -143,7 +143,7 @@ async def test_the_end_stops_all_that_was_under_way(
     assert all(task.cancelled() for task in serving)
 
 
-async def test_a_vote_is_no_demand_for_a_view(four: ChainHarness) -> None:
+async def test_a_vote_is_not_counted_as_a_view_change(four: ChainHarness) -> None:
     vote = Broadcast(sign_prepare(four.keys[0], four.chain_id, 1, 0, bytes(32)))
     node, _ = scripted(four, Started=[vote])
     async with running(node):
@@ -151,7 +151,7 @@ async def test_a_vote_is_no_demand_for_a_view(four: ChainHarness) -> None:
         assert node.driver.view_changes == 0
 
 
-async def test_after_a_commit_the_machine_hears_of_the_work_that_is_left(four: ChainHarness) -> None:
+async def test_the_replica_is_notified_of_remaining_work_after_a_commit(four: ChainHarness) -> None:
     """Were it still told of what has just been committed, every backup's view timer would run on an idle chain."""
     node, machine = scripted(four)
     other = four.executor()

@@ -64,7 +64,7 @@ async def reported(
         await task
 
 
-async def test_it_is_told_once() -> None:
+async def test_duplicate_evidence_is_submitted_once() -> None:
     harness = ChainHarness(4)
     submitter = ScriptedSubmitter()
     reporter, _ = reporter_of(harness, submitter)
@@ -76,7 +76,7 @@ async def test_it_is_told_once() -> None:
 
 
 @pytest.mark.parametrize("final", ["ok", "governance.evidence_known", "governance.not_validator"])
-async def test_it_is_tried_again_until_the_answer_is_final(final: str) -> None:
+async def test_submission_is_retried_until_the_result_is_final(final: str) -> None:
     harness = ChainHarness(4)
     submitter = ScriptedSubmitter("mempool.full", "rpc.timeout", "governance.evidence_expired", final)
     reporter, _ = reporter_of(harness, submitter)
@@ -84,7 +84,7 @@ async def test_it_is_tried_again_until_the_answer_is_final(final: str) -> None:
     assert len(submitter.submitted) == 4
 
 
-async def test_it_gives_up_in_the_end() -> None:
+async def test_submission_stops_after_the_maximum_number_of_attempts() -> None:
     harness = ChainHarness(4)
     submitter = ScriptedSubmitter(*["mempool.full"] * 50)
     reporter, _ = reporter_of(harness, submitter)
@@ -92,7 +92,7 @@ async def test_it_gives_up_in_the_end() -> None:
     assert len(submitter.submitted) == TRIES_MAX
 
 
-async def test_what_the_ledger_has_is_not_told() -> None:
+async def test_evidence_that_the_ledger_has_is_not_submitted() -> None:
     harness = ChainHarness(4)
     submitter = ScriptedSubmitter()
     reporter, node = reporter_of(harness, submitter)
@@ -106,7 +106,7 @@ async def test_what_the_ledger_has_is_not_told() -> None:
     ]
 
 
-async def test_beyond_what_the_ledger_keeps_of_a_validator_nothing_is_told() -> None:
+async def test_no_evidence_is_submitted_beyond_a_validators_fault_limit() -> None:
     """Each report would be refused, and be in a block all the same: from every node, for every height of a liar."""
     harness = ChainHarness(4)
     submitter = ScriptedSubmitter()
@@ -123,7 +123,7 @@ async def test_beyond_what_the_ledger_keeps_of_a_validator_nothing_is_told() -> 
     ]
 
 
-async def test_nobody_reports_himself() -> None:
+async def test_a_node_does_not_report_itself() -> None:
     """Others quote a node's own words to it: a validator that came back from an old copy may meet what it forgot."""
     harness = ChainHarness(4)
     submitter = ScriptedSubmitter()
@@ -134,7 +134,7 @@ async def test_nobody_reports_himself() -> None:
     assert codec.decode(submitter.submitted[0].body, ballot.ReportEvidence, 1024).evidence == other
 
 
-async def test_what_waits_is_bounded() -> None:
+async def test_the_evidence_queue_is_bounded() -> None:
     harness = ChainHarness(4)
     queue = EvidenceQueue(bytes(32))
     taken = [queue.add(contradiction(harness, 3, height)) for height in range(QUEUED_MAX + 5)]
@@ -144,17 +144,20 @@ async def test_what_waits_is_bounded() -> None:
         while not queue._waiting.empty():
             queue._waiting.get_nowait()
         queue.add(contradiction(harness, 2, height))
-    assert len(queue._known) == KNOWN_MAX
+    assert len(queue._queued_ids) == KNOWN_MAX
 
 
-def test_everybody_has_a_turn_of_his_own() -> None:
+def test_each_validator_has_a_distinct_position_in_the_reporting_order() -> None:
     harness = ChainHarness(4)
     accused = harness.keys[1].public
-    turns = [reporter_of(harness, ScriptedSubmitter(), index)[0]._turn(accused) for index in (0, 2, 3)]
+    turns = [
+        reporter_of(harness, ScriptedSubmitter(), index)[0]._reporting_position(accused)
+        for index in (0, 2, 3)
+    ]
     assert turns == [2, 0, 1]
 
 
-async def test_a_node_reports_what_its_replica_saw() -> None:
+async def test_an_equivocation_that_the_replica_detects_reaches_the_ledger() -> None:
     """From the driver's report to the state, by way of the submitter and the pool."""
     harness = ChainHarness(1)
     node = HostedNode(harness)

@@ -76,7 +76,7 @@ def test_a_height_cannot_be_committed_twice(solo: ChainHarness) -> None:
         executor.commit(decided.block, decided.certificate, [])
 
 
-def test_a_disk_that_fails_halts(solo: ChainHarness) -> None:
+def test_a_disk_failure_halts_the_executor(solo: ChainHarness) -> None:
     executor = solo.executor()
     kv_of(executor).fail_next_write = True
     with pytest.raises(InvariantBroken):
@@ -87,7 +87,7 @@ def test_a_disk_that_fails_halts(solo: ChainHarness) -> None:
 # --- heights --------------------------------------------------------------------------------------------------------
 
 
-def test_who_votes_is_known_for_this_height_and_the_next(four: ChainHarness) -> None:
+def test_validators_are_known_for_the_current_and_next_height(four: ChainHarness) -> None:
     executor = four.executor()
     four.commit(executor)
     assert executor.validators_at(1) is None
@@ -105,7 +105,7 @@ def test_who_votes_is_known_for_this_height_and_the_next(four: ChainHarness) -> 
         max_size=7,
     )
 )
-def test_a_restart_at_any_height_goes_on_as_if_nothing_had_been(plan: list[tuple[int, int]]) -> None:
+def test_a_restart_at_any_height_does_not_change_the_results(plan: list[tuple[int, int]]) -> None:
     solo = ChainHarness(1)
     executor = solo.executor()
     kv = kv_of(executor)
@@ -125,7 +125,7 @@ def test_a_restart_at_any_height_goes_on_as_if_nothing_had_been(plan: list[tuple
 # --- the window of ids ----------------------------------------------------------------------------------------------
 
 
-def test_the_window_forgets_at_the_exact_edge() -> None:
+def test_the_seen_window_drops_ids_exactly_at_its_boundary() -> None:
     window = SeenWindow()
     window.add(START_MS, [b"a"])
     window.add(START_MS + VALIDITY_MAX_MS - 1, [b"b"])
@@ -136,7 +136,7 @@ def test_the_window_forgets_at_the_exact_edge() -> None:
     assert len(window) == 2
 
 
-def test_an_id_counts_once_as_long_as_it_could_be_included(solo: ChainHarness) -> None:
+def test_a_transaction_is_never_executed_twice_within_its_validity_window(solo: ChainHarness) -> None:
     """Included as early as possible, repeated as late as possible: never executed twice."""
     executor = solo.executor()
     first_ms = START_MS + BLOCK_MS
@@ -150,7 +150,7 @@ def test_an_id_counts_once_as_long_as_it_could_be_included(solo: ChainHarness) -
     assert after.outcome.transactions == ()
 
 
-def test_the_window_survives_a_restart_at_its_edge(solo: ChainHarness) -> None:
+def test_the_seen_window_survives_a_restart_at_its_boundary(solo: ChainHarness) -> None:
     executor = solo.executor()
     kv = kv_of(executor)
     first_ms = START_MS + BLOCK_MS
@@ -171,7 +171,7 @@ def blocks_in(raw: bytes | None) -> list[int]:
     return [one.block.height for one in codec.decode(raw, Blocks, BLOCKS_BYTES_MAX).blocks]
 
 
-def test_blocks_are_served_from_the_first_on(solo: ChainHarness) -> None:
+def test_blocks_are_served_from_the_requested_height(solo: ChainHarness) -> None:
     executor = solo.executor()
     for _ in range(3):
         solo.commit(executor, [solo.batch([solo.transaction(solo.wallets[0])])])
@@ -182,14 +182,16 @@ def test_blocks_are_served_from_the_first_on(solo: ChainHarness) -> None:
     assert executor.encoded_blocks(2**63 - 1, 64) is None
 
 
-def test_a_response_holds_so_many_blocks_at_most(solo: ChainHarness) -> None:
+def test_the_number_of_blocks_per_response_is_limited(solo: ChainHarness) -> None:
     executor = solo.executor()
     for _ in range(BLOCKS_PER_RESPONSE_MAX + 3):
         solo.commit(executor)
     assert blocks_in(executor.encoded_blocks(2, 10_000)) == list(range(2, BLOCKS_PER_RESPONSE_MAX + 2))
 
 
-def test_every_response_fits_its_message(solo: ChainHarness, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_response_fits_the_message_size_limit(
+    solo: ChainHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """However large blocks follow small ones: several stay below the limit of several, one goes alone."""
     executor = solo.executor()
     sizes = []
@@ -213,7 +215,9 @@ def test_every_response_fits_its_message(solo: ChainHarness, monkeypatch: pytest
     assert BLOCKS_BYTES_MAX > BLOCKS_RESPONSE_BYTES + BLOCK_PAYLOAD_BYTES_MAX
 
 
-def test_blocks_together_are_durable_by_one_sync(solo: ChainHarness, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_consecutive_blocks_are_committed_with_one_sync(
+    solo: ChainHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     source, executor = solo.executor(), solo.executor()
     decisions = []
     for _ in range(5):

@@ -44,12 +44,12 @@ class Table:
         self.asking = [
             Freshness(
                 key=node.key,
-                validates=index < n,
+                is_validator=index < n,
                 executor=node.executor,
                 replica=node.replica,
                 outlet=Seat(self, index),
-                about=lambda peer: "" if self.at(peer) in self.old else f"shared=2 {ASKABLE}",
-                remembers=lambda: True,
+                peer_capabilities=lambda peer: "" if self.at(peer) in self.old else f"shared=2 {ASKABLE}",
+                has_vote_log=lambda: True,
                 clock_ms=lambda index=index: self.clocks_ms[index],  # type: ignore[misc]
             )
             for index, node in enumerate(self.nodes)
@@ -138,7 +138,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(freshnesses, "TIMEOUT_S", 0.15)
     monkeypatch.setattr(freshnesses, "ASK_AGAIN_S", 0.02)
     monkeypatch.setattr(freshnesses, "LATE_S", 0.02)
-    monkeypatch.setattr(freshnesses, "LOOK_S", 0.02)
+    monkeypatch.setattr(freshnesses, "CLOCK_CHECK_S", 0.02)
 
 
 async def refusal(asked: Freshness) -> str:
@@ -148,25 +148,25 @@ async def refusal(asked: Freshness) -> str:
     return refused.value.detail
 
 
-async def test_who_has_all_blocks_is_told_so_with_one_validator_away() -> None:
+async def test_a_current_node_is_confirmed_with_one_validator_down() -> None:
     table = Table()
     table.dead = {3}
     await table.asking[0].confirm()
     table.asking[0].require(3)
 
 
-async def test_who_lacks_a_block_is_stale_until_it_has_it() -> None:
+async def test_a_node_that_lacks_a_block_is_stale_until_it_gets_it() -> None:
     table = Table()
     table.grow(1, (1, 2, 3))
     assert "up to 3, but a quorum of validators has reached 4" in await refusal(table.asking[0])
     asked = asyncio.create_task(table.asking[0].confirm())
-    await until(lambda: table.asking[0]._open)
+    await until(lambda: table.asking[0]._pending_by_nonce)
     table.grow(1, (0,))
     table.asking[0].committed()
     await asked
 
 
-async def test_a_block_that_a_quorum_sealed_counts_before_most_have_committed_it(
+async def test_a_block_signed_by_a_quorum_counts_before_most_have_committed_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The patient may have been told by the one node that has it."""
@@ -181,7 +181,7 @@ async def test_a_block_that_a_quorum_sealed_counts_before_most_have_committed_it
     assert "a quorum of validators has reached 4" in await refusal(table.asking[0])
 
 
-async def test_who_is_cut_off_is_stale_at_once_and_old_blocks_do_not_help() -> None:
+async def test_a_partitioned_node_is_stale_at_once_despite_old_blocks() -> None:
     table = Table()
     await table.asking[0].confirm()
     table.dead = {2, 3}
@@ -190,7 +190,7 @@ async def test_who_is_cut_off_is_stale_at_once_and_old_blocks_do_not_help() -> N
     assert "2 of 4 validators answered" in await refusal(table.asking[0])
 
 
-async def test_one_liar_neither_opens_nor_closes() -> None:
+async def test_one_lying_validator_cannot_make_a_node_fresh_or_stale() -> None:
     table = Table()
     table.grow(5, (3,))  # nobody else has heard of these
     await table.asking[0].confirm()
@@ -199,27 +199,27 @@ async def test_one_liar_neither_opens_nor_closes() -> None:
     await refusal(table.asking[0])
 
 
-async def test_a_thousand_releases_share_a_question() -> None:
+async def test_concurrent_freshness_checks_share_one_request() -> None:
     table = Table()
     await asyncio.gather(*(table.asking[0].confirm() for _ in range(1_000)))
     assert table.questions == 3
 
 
-async def test_a_confirmation_of_an_earlier_question_is_not_enough() -> None:
+async def test_a_reply_to_an_earlier_request_does_not_confirm_freshness() -> None:
     """What was decided between the question and the call would be missing."""
     table = Table()
     first = asyncio.create_task(table.asking[0].confirm())
-    await until(lambda: table.asking[0]._open)
+    await until(lambda: table.asking[0]._pending_by_nonce)
     table.grow(1, (1, 2, 3))
     second = asyncio.create_task(table.asking[0].confirm())
-    await until(lambda: len(table.asking[0]._open) == 2 or second.done())
+    await until(lambda: len(table.asking[0]._pending_by_nonce) == 2 or second.done())
     with suppress(Refused):
         await first
     with pytest.raises(Refused):
         await second
 
 
-async def test_validators_of_the_first_release_are_asked_what_they_know() -> None:
+async def test_freshness_works_with_validators_of_the_first_release() -> None:
     for old in ({1}, {1, 2}, {1, 2, 3}):
         table = Table()
         table.old = old
@@ -228,7 +228,7 @@ async def test_validators_of_the_first_release_are_asked_what_they_know() -> Non
         assert "a quorum of validators has reached 4" in await refusal(table.asking[0])
 
 
-async def test_an_observer_that_reaches_one_node_hears_a_quorum_through_it() -> None:
+async def test_an_observer_reaches_a_quorum_through_a_single_node() -> None:
     table = Table(observers=1)
     table.links = {frozenset((one, other)) for one in range(4) for other in range(4) if one != other}
     table.links.add(frozenset((0, 4)))
@@ -237,7 +237,7 @@ async def test_an_observer_that_reaches_one_node_hears_a_quorum_through_it() -> 
     assert "a quorum of validators has reached 4" in await refusal(table.asking[4])
 
 
-async def test_a_clock_that_jumps_is_corrected_and_forgotten() -> None:
+async def test_a_clock_jump_is_compensated_and_reported_until_it_is_undone() -> None:
     table = Table()
     asked = table.asking[0]
     async with running(table, 0):
@@ -245,16 +245,16 @@ async def test_a_clock_that_jumps_is_corrected_and_forgotten() -> None:
         assert asked.status()["note"] == ""
         table.clocks_ms[0] += 8 * HOUR_MS
         assert abs(asked.time.now_ms() - START_MS) < 5_000
-        await until(lambda: asked.time.apart is not None)
-        assert str(asked.time.apart) == "this clock is 28800 s ahead of 3 of 4 validators"
+        await until(lambda: asked.time.skew is not None)
+        assert str(asked.time.skew) == "this clock is 28800 s ahead of 3 of 4 validators"
         assert asked.status()["ahead_ms"] == pytest.approx(8 * HOUR_MS, abs=5_000)
         await asked.confirm()
         table.clocks_ms[0] -= 8 * HOUR_MS
-        await until(lambda: asked.time.apart is None)
+        await until(lambda: asked.time.skew is None)
         assert abs(asked.time.now_ms() - START_MS) < 5_000
 
 
-async def test_all_clocks_of_a_machine_may_jump_ahead_and_back() -> None:
+async def test_all_clocks_may_jump_forward_and_back_together() -> None:
     table = Table()
     async with running(table, 0, 1, 2, 3):
         await until(lambda: all(one.status()["quorum"] for one in table.asking))
@@ -264,43 +264,43 @@ async def test_all_clocks_of_a_machine_may_jump_ahead_and_back() -> None:
                 lambda: all(abs(table.clocks_ms[0] - one.time.now_ms()) < 5_000 for one in table.asking)
             )
             await asyncio.gather(*(one.confirm() for one in table.asking))
-    assert all(one.time.apart is None for one in table.asking)
+    assert all(one.time.skew is None for one in table.asking)
 
 
-async def test_a_refusal_names_the_clock_where_it_is_wrong() -> None:
+async def test_a_freshness_error_mentions_a_wrong_local_clock() -> None:
     table = Table()
     table.clocks_ms[0] -= 600_000
     async with running(table, 0):
-        await until(lambda: table.asking[0].time.apart is not None)
+        await until(lambda: table.asking[0].time.skew is not None)
     table.dead = {1, 2}
     assert "this clock is 600 s behind 3 of 4 validators" in await refusal(table.asking[0])
 
 
-async def test_an_answer_that_nobody_signed_is_the_fault_of_who_sends_it() -> None:
+async def test_an_unsigned_answer_is_a_fault_of_the_sending_peer() -> None:
     table = Table()
     table.dead = {1, 2, 3}
     asked = table.asking[0]
     waiting = asyncio.create_task(asked.confirm())
-    await until(lambda: asked._open)
-    (nonce,) = asked._open
+    await until(lambda: asked._pending_by_nonce)
+    (nonce,) = asked._pending_by_nonce
     forged = sign_newest(table.nodes[1].key, bytes(32), nonce, 3, START_MS)
     assert len(codec.encode(forged)) <= NEWEST_BYTES_MAX
     with pytest.raises(PeerFault):
         await asked.handle(table.nodes[1].key.public, Kind.NEWEST, codec.encode(forged))
     await asked.handle(table.nodes[2].key.public, Kind.NEWEST, codec.encode(forged))  # it only passed it on
-    assert not asked._open[nonce].heights
+    assert not asked._pending_by_nonce[nonce].heights
     with pytest.raises(Refused):
         await waiting
 
 
-async def test_a_question_is_bounded() -> None:
+async def test_freshness_messages_fit_their_size_limits() -> None:
     request = codec.encode(NewestRequest(bytes(16), 3))
     assert len(request) <= LIMITS[Kind.NEWEST_REQUEST]
     biggest = sign_newest(Table(1).nodes[0].key, bytes(32), bytes(16), codec.UINT_MAX, codec.UINT_MAX)
     assert len(codec.encode(biggest)) <= LIMITS[Kind.NEWEST]
 
 
-async def test_a_custodian_without_a_node_hears_validators_by_way_of_any() -> None:
+async def test_a_custodian_without_a_node_reaches_validators_through_any_node() -> None:
     table = Table()
     table.dead = {3}
     answers = await table.asking[0].witnesses(bytes(16))

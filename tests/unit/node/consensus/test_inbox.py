@@ -20,18 +20,18 @@ async def taken(inbox: Inbox) -> object:
     return await asyncio.wait_for(inbox.next(), WAIT_S)
 
 
-async def test_signals_go_first_and_the_newest_of_each_name_alone(four: ChainHarness) -> None:
+async def test_signals_precede_messages_and_only_the_newest_of_each_kind_is_kept(four: ChainHarness) -> None:
     inbox, message = Inbox(), vote(four)
     await inbox.receive(message)
-    inbox.peer_at(b"a", 1)
+    inbox.report_peer_height(b"a", 1)
     inbox.vote_from(3)
-    inbox.peer_at(b"a", 2)
+    inbox.report_peer_height(b"a", 2)
     inbox.signal(("timer", TimerKind.VIEW), TimerFired(TimerKind.VIEW))
     inbox.withdraw(("timer", TimerKind.VIEW))
     assert [await taken(inbox) for _ in range(3)] == [PeerHeight(b"a", 2), VoteFloor(3), message]
 
 
-async def test_it_is_waited_for() -> None:
+async def test_a_waiting_reader_wakes_on_a_signal() -> None:
     inbox = Inbox()
     waiting = asyncio.create_task(taken(inbox))
     await asyncio.sleep(0)
@@ -39,7 +39,7 @@ async def test_it_is_waited_for() -> None:
     assert await waiting == VoteFloor(3)
 
 
-async def test_who_fills_it_is_held_back(four: ChainHarness, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_full_inbox_blocks_the_sender(four: ChainHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(inboxes, "MESSAGES_QUEUED_MAX", 1)
     inbox = Inbox()
     await inbox.receive(vote(four))
@@ -50,10 +50,10 @@ async def test_who_fills_it_is_held_back(four: ChainHarness, monkeypatch: pytest
     await asyncio.wait_for(late, WAIT_S)
 
 
-async def test_who_delivers_blocks_is_told_what_became_of_them() -> None:
+async def test_a_caller_that_delivers_blocks_receives_their_outcome() -> None:
     inbox = Inbox()
     committed, refused = (asyncio.create_task(inbox.deliver([])) for _ in range(2))
-    for end in (Delivery.committed, Delivery.refuse):
+    for end in (Delivery.mark_committed, Delivery.reject):
         delivery = await taken(inbox)
         assert isinstance(delivery, Delivery)
         end(delivery)
@@ -63,7 +63,7 @@ async def test_who_delivers_blocks_is_told_what_became_of_them() -> None:
         await asyncio.wait_for(refused, WAIT_S)
 
 
-async def test_once_it_is_closed_nobody_waits(four: ChainHarness) -> None:
+async def test_closing_the_inbox_releases_all_waiters(four: ChainHarness) -> None:
     inbox = Inbox()
     await inbox.receive(vote(four))
     early = asyncio.create_task(inbox.deliver([]))
@@ -75,7 +75,7 @@ async def test_once_it_is_closed_nobody_waits(four: ChainHarness) -> None:
             await asyncio.wait_for(waiting, WAIT_S)
 
 
-async def test_what_a_task_died_of_comes_before_all_else(four: ChainHarness) -> None:
+async def test_a_task_failure_is_raised_before_any_queued_event(four: ChainHarness) -> None:
     inbox = Inbox()
     waiting = asyncio.create_task(taken(inbox))
     await asyncio.sleep(0)

@@ -43,7 +43,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(joinings, "PAUSE_S", 0.001)
 
 
-async def test_it_joins_once_it_follows() -> None:
+async def test_a_candidate_joins_once_it_has_caught_up() -> None:
     harness = ChainHarness(1)
     executor = harness.executor()
     submitter = ActingSubmitter(harness, executor)
@@ -70,8 +70,8 @@ async def test_it_joins_once_it_follows() -> None:
         await task
 
 
-async def test_another_institutions_candidate_is_not_its_affair() -> None:
-    harness = ChainHarness(1, more=1)
+async def test_a_node_ignores_a_candidacy_under_another_institution() -> None:
+    harness = ChainHarness(1, non_validators=1)
     executor = harness.executor()
     submitter = ActingSubmitter(harness, executor)
     decide(harness, executor, "p", AddValidator(CANDIDATE.public, harness.wallets[1].identity))

@@ -22,63 +22,65 @@ async def _settled(shower: LaggingPeers) -> None:
     await asyncio.gather(*shower.tasks)
 
 
-async def test_the_certificate_comes_first_and_then_how_far_the_chain_is(four: ChainHarness) -> None:
+async def test_a_lagging_peer_first_gets_the_certificate_and_then_the_chain_tip(four: ChainHarness) -> None:
     node, peer = HostedNode(four), four.keys[1].public
     four.commit(node.executor, [four.batch([four.transaction(four.wallets[0])])])
     shower = LaggingPeers(node.executor, node.outlet, _failed)
-    shower.show(peer, 1)
+    shower.reply(peer, 1)
     await _settled(shower)
     assert len(node.outlet.sent(Kind.CONSENSUS, peer)) == 1
     assert node.outlet.sent(Kind.TIP, peer) == []
-    shower.show(peer, 1)
+    shower.reply(peer, 1)
     await _settled(shower)
     assert len(node.outlet.sent(Kind.CONSENSUS, peer)) == 1
     assert len(node.outlet.sent(Kind.TIP, peer)) == 1
 
 
-async def test_a_certificate_of_long_ago_is_not_sent_alone(four: ChainHarness) -> None:
+async def test_a_peer_two_blocks_behind_gets_the_tip_instead_of_a_certificate(four: ChainHarness) -> None:
     """Whoever is two heights behind could do nothing with it."""
     node, peer = HostedNode(four), four.keys[1].public
     four.commit(node.executor)
     four.commit(node.executor)
     shower = LaggingPeers(node.executor, node.outlet, _failed)
-    shower.show(peer, 1)
+    shower.reply(peer, 1)
     await _settled(shower)
     assert node.outlet.sent(Kind.CONSENSUS, peer) == []
     assert len(node.outlet.sent(Kind.TIP, peer)) == 1
-    assert shower.shown == {}
+    assert shower.sent_heights == {}
 
 
-async def test_only_so_many_peers_are_remembered(four: ChainHarness, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(lagging_peers, "PEERS_SHOWN_MAX", 2)
+async def test_the_number_of_remembered_peers_is_limited(
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(lagging_peers, "TRACKED_PEERS_MAX", 2)
     node = HostedNode(four)
     four.commit(node.executor)
     shower = LaggingPeers(node.executor, node.outlet, _failed)
     for number in range(5):
-        shower.show(bytes([number]) * 32, 1)
+        shower.reply(bytes([number]) * 32, 1)
         await _settled(shower)
-        assert len(shower.shown) == 1 + number % 2
+        assert len(shower.sent_heights) == 1 + number % 2
 
 
-async def test_only_so_many_are_sent_to_at_a_time(
+async def test_the_number_of_concurrent_sends_is_limited(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(lagging_peers, "SERVES_AT_ONCE_MAX", 2)
+    monkeypatch.setattr(lagging_peers, "CONCURRENT_REPLIES_MAX", 2)
     node = HostedNode(four)
     four.commit(node.executor)
     shower = LaggingPeers(node.executor, node.outlet, _failed)
     for number in range(3):
-        shower.show(four.keys[number + 1].public, 1)
+        shower.reply(four.keys[number + 1].public, 1)
     assert len(shower.tasks) == 2
     await _settled(shower)
     assert not shower.tasks
     # who found no place is not taken for somebody who was shown the certificate
-    shower.show(four.keys[3].public, 1)
+    shower.reply(four.keys[3].public, 1)
     await _settled(shower)
     assert len(node.outlet.sent(Kind.CONSENSUS, four.keys[3].public)) == 1
 
 
-async def test_what_a_task_died_of_is_told(four: ChainHarness, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_failed_send_task_is_reported(four: ChainHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     node = HostedNode(four)
     four.commit(node.executor)
     told: list[BaseException] = []
@@ -89,13 +91,13 @@ async def test_what_a_task_died_of_is_told(four: ChainHarness, monkeypatch: pyte
         raise broken
 
     monkeypatch.setattr(node.executor, "decided", decided)
-    shower.show(four.keys[1].public, 1)
+    shower.reply(four.keys[1].public, 1)
     await asyncio.gather(*shower.tasks, return_exceptions=True)
     assert told == [broken]
     assert not shower.tasks
 
 
-async def test_a_task_that_was_cancelled_is_not_asked_what_it_died_of(four: ChainHarness) -> None:
+async def test_a_cancelled_send_task_is_not_reported_as_a_failure(four: ChainHarness) -> None:
     """Asking raises, and the loop would log an error for each peer whenever a node ends."""
     errors: list[dict[str, Any]] = []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: errors.append(context))
@@ -103,7 +105,7 @@ async def test_a_task_that_was_cancelled_is_not_asked_what_it_died_of(four: Chai
     four.commit(node.executor)
     told: list[BaseException] = []
     shower = LaggingPeers(node.executor, node.outlet, told.append)
-    shower.show(four.keys[1].public, 1)
+    shower.reply(four.keys[1].public, 1)
     (task,) = shower.tasks
     shower.cancel()
     await asyncio.wait({task})

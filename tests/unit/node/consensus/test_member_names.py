@@ -6,13 +6,13 @@ from pathlib import Path
 
 from consilium.config.loader import Config
 from consilium.contracts.network import ballot
-from consilium.node.consensus.member_names import voted_ever, voted_now
+from consilium.node.consensus.member_names import names_from_events, names_from_state
 from tests.unit.contracts.network.governance_fixtures import B, C
 from tests.unit.node.membership.invitations.conftest import host as host, invited
 from tests.unit.node.membership.invitations.handler_fixtures import Table, said
 
 
-async def test_a_member_is_called_as_the_others_read_before_they_voted(tmp_path: Path, host: Config) -> None:
+async def test_a_new_member_gets_the_name_from_its_accepted_proposal(tmp_path: Path, host: Config) -> None:
     table = Table(host)
     arrival, key = table.arrival(tmp_path), invited(host).key.public
     told = (await said(table.start(), key, arrival)).progress
@@ -21,6 +21,6 @@ async def test_a_member_is_called_as_the_others_read_before_they_voted(tmp_path:
     names = {bytes(arrival.card.node_key): "St. Anna"}
     for who, expected in ((B, {}), (C, names)):
         table.council.ok(who, ballot.Vote(proposal, True))
-        assert voted_now(table.council.events, state) == expected
+        assert names_from_events(table.council.events, state) == expected
         at = ballot.PROPOSALS.key(proposal)
-        assert voted_ever(iter([(b"", b"z", b""), (b"", at, state.get(at) or b"")])) == expected
+        assert names_from_state(iter([(b"", b"z", b""), (b"", at, state.get(at) or b"")])) == expected

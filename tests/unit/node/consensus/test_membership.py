@@ -23,7 +23,7 @@ def peer(key: bytes, port: int = 7) -> Peer:
     return Peer(key=Hex32(key), address=f"127.0.0.1:{port}", name="peer")
 
 
-def test_validators_and_configured_peers() -> None:
+def test_the_members_are_the_validators_and_the_configured_peers() -> None:
     harness = ChainHarness(4)
     executor = harness.executor()
     configured = [peer(harness.keys[1].public, 11), peer(SEED.public, 12)]
@@ -33,7 +33,7 @@ def test_validators_and_configured_peers() -> None:
     assert found[harness.keys[2].public] is None
 
 
-def test_a_candidate_may_connect_until_it_lapses() -> None:
+def test_a_candidate_may_connect_until_its_candidacy_expires() -> None:
     harness = ChainHarness(1)
     executor = harness.executor()
     change = AddValidator(CANDIDATE.public, harness.wallets[0].identity)
@@ -44,7 +44,7 @@ def test_a_candidate_may_connect_until_it_lapses() -> None:
     assert CANDIDATE.public not in members(executor, [])
 
 
-def test_who_is_removed_stays_until_the_set_takes_effect() -> None:
+def test_a_removed_validator_stays_a_member_until_the_new_set_takes_effect() -> None:
     harness = ChainHarness(4)
     executor = harness.executor()
     gone = harness.keys[2].public
@@ -62,7 +62,7 @@ def test_who_is_removed_stays_until_the_set_takes_effect() -> None:
     assert set(members(executor, configured)) == {*harness.validators.keys} - {gone}
 
 
-def test_ordinary_blocks_change_nobody() -> None:
+def test_ordinary_blocks_do_not_change_the_membership() -> None:
     harness = ChainHarness(1)
     executor = harness.executor()
     assert not may_change_members(harness.commit(executor))

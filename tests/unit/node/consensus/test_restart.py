@@ -18,7 +18,7 @@ from consilium.consensus.messages import (
     verify_message,
 )
 from consilium.consensus.promise import Promise, no_promise, promise_commit, promise_prepare
-from consilium.consensus.restart import Memory, Said, Status, StatusRequest, Verdict, said_in
+from consilium.consensus.restart import Said, Status, StatusRequest, Verdict, VoteLogState, compact_vote
 from consilium.contracts.network import ballot
 from consilium.ledger import codec
 from consilium.ledger.block import Seal
@@ -79,13 +79,13 @@ class Network:
         return Restart(
             key=node.key.public,
             validates=True,
-            promise=self.promises[index],
+            vote_log=self.promises[index],
             executor=node.executor,
             replica=node.replica,
-            outlet=Place(self, index),
+            sender=Place(self, index),
             inbox=Place(self, index),  # type: ignore[arg-type]
             synchroniser=node.synchroniser,
-            keeper=Place(self, index),
+            persister=Place(self, index),
             submitter=self.submitter,  # type: ignore[arg-type]
         )
 
@@ -161,7 +161,7 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(restarts, "GRACE_S", 0.2)
 
 
-async def test_a_whole_network_answers_itself() -> None:
+async def test_all_validators_resume_voting_after_restarting_together() -> None:
     network = Network()
     async with asking(network, 0, 1, 2, 3):
         await until(lambda: all(floor is not None for floor in network.released))
@@ -170,7 +170,7 @@ async def test_a_whole_network_answers_itself() -> None:
 
 
 @pytest.mark.usefixtures("impatient")
-async def test_a_quorum_is_waited_for() -> None:
+async def test_a_restarted_validator_waits_for_a_quorum_of_answers() -> None:
     network = Network()
     network.dead = {2, 3}
     async with asking(network, 0):
@@ -181,7 +181,7 @@ async def test_a_quorum_is_waited_for() -> None:
         await until(lambda: network.released[0] == 6)
 
 
-async def test_two_that_forgot_do_not_believe_each_other() -> None:
+async def test_two_validators_that_lost_their_vote_logs_do_not_vouch_for_each_other() -> None:
     """2 lags, 3 is away and knows better: of what 0 and 1 said above the tip of 2, 3 alone can tell."""
     network = Network(height=2)
     network.grow(5, 3)
@@ -198,7 +198,7 @@ async def test_two_that_forgot_do_not_believe_each_other() -> None:
 
 
 @pytest.mark.usefixtures("impatient")
-async def test_whose_chain_is_behind_its_own_word_counts_once_it_has_caught_up() -> None:
+async def test_a_peer_behind_its_own_vote_log_counts_only_after_catching_up() -> None:
     network = Network(height=2)
     network.grow(4, 0, 2)
     network.promises = [no_promise(7), no_promise(7), no_promise(7), None]
@@ -211,20 +211,22 @@ async def test_whose_chain_is_behind_its_own_word_counts_once_it_has_caught_up()
         await until(lambda: network.released[3] == 9)
 
 
-@pytest.mark.parametrize("memory", [Memory.LOST, Memory.STALE, Memory.FOUNDING])
-async def test_who_may_not_speak_yet_is_not_of_the_quorum(memory: Memory) -> None:
+@pytest.mark.parametrize("memory", [VoteLogState.LOST, VoteLogState.STALE, VoteLogState.FOUNDING])
+async def test_a_validator_that_may_not_vote_yet_does_not_count_towards_the_quorum(
+    memory: VoteLogState,
+) -> None:
     network = Network()
     network.build()
     restart = network.restarts[1]
-    assert restart._remembers(5)
+    assert restart._has_reliable_log(5)
     restart.verdict = Verdict(memory, 9, 6)
-    assert [restart._remembers(tip) for tip in (5, 7, 8)] == [False, False, True]
-    restart.verdict = Verdict(Memory.INTACT, 9, 6)
-    assert [restart._remembers(tip) for tip in (4, 5)] == [False, True]
+    assert [restart._has_reliable_log(tip) for tip in (5, 7, 8)] == [False, False, True]
+    restart.verdict = Verdict(VoteLogState.INTACT, 9, 6)
+    assert [restart._has_reliable_log(tip) for tip in (4, 5)] == [False, True]
 
 
 @pytest.mark.usefixtures("impatient")
-async def test_who_is_connected_and_mute_delays_nobody_for_long() -> None:
+async def test_a_connected_but_unresponsive_peer_delays_a_restart_only_briefly() -> None:
     network = Network()
     network.dead = {2}
     async with asking(network, 0):
@@ -234,7 +236,7 @@ async def test_who_is_connected_and_mute_delays_nobody_for_long() -> None:
     assert network.nodes[3].key.public in network.restarts[0]._answers
 
 
-async def test_tips_are_believed_that_were_sealed_before_the_set_changed(
+async def test_tips_signed_before_a_validator_set_change_are_accepted(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The next height belongs to another set, and without those who start there may be no block of it."""
@@ -244,16 +246,16 @@ async def test_tips_are_believed_that_were_sealed_before_the_set_changed(
     monkeypatch.setattr(Executor, "coming_validators", lambda _: (smaller, smaller))
     async with asking(network, 0, 1, 2, 3):
         await until(lambda: None not in network.released[:4])
-    assert [one.verdict.memory for one in network.restarts[:4] if one.verdict] == [Memory.INTACT] * 4
+    assert [one.verdict.memory for one in network.restarts[:4] if one.verdict] == [VoteLogState.INTACT] * 4
 
 
-async def test_a_single_validator_needs_nobody() -> None:
+async def test_a_single_validator_restarts_without_peers() -> None:
     network = Network(1)
     async with asking(network, 0):
         await until(lambda: network.released[0] == 6)
 
 
-async def test_an_empty_disk_is_silent_and_says_so() -> None:
+async def test_a_validator_with_an_empty_disk_abstains_and_reports_it() -> None:
     network = Network()
     network.promises[3] = None
     network.submitter = submitter = FakeSubmitter(network)
@@ -263,7 +265,7 @@ async def test_an_empty_disk_is_silent_and_says_so() -> None:
         await until(lambda: network.nodes[3].height >= 7)
     verdict = network.restarts[3].verdict
     assert verdict is not None
-    assert verdict.memory is Memory.LOST
+    assert verdict.memory is VoteLogState.LOST
     assert network.restarts[3].silent == ""
     (submitted,) = submitter.submitted
     assert submitted.name == "governance.returned"
@@ -271,7 +273,7 @@ async def test_an_empty_disk_is_silent_and_says_so() -> None:
 
 
 @pytest.mark.usefixtures("impatient")
-async def test_who_was_always_outrun_is_not_taken_for_one_that_lost_its_disk() -> None:
+async def test_a_validator_that_never_voted_is_not_treated_as_having_lost_its_disk() -> None:
     """It ran from the beginning and never voted: the others were faster. One of them is dead when it starts again."""
     network = Network(height=0)
     network.promises[3] = None
@@ -279,7 +281,7 @@ async def test_who_was_always_outrun_is_not_taken_for_one_that_lost_its_disk() -
         await until(lambda: network.released[3] is not None)
     verdict = network.restarts[3].verdict
     assert verdict is not None
-    assert verdict.memory is Memory.FOUNDING
+    assert verdict.memory is VoteLogState.FOUNDING
     again = Network(height=2)
     again.promises[3] = network.remembered[3]
     again.dead.add(0)
@@ -287,41 +289,41 @@ async def test_who_was_always_outrun_is_not_taken_for_one_that_lost_its_disk() -
         await until(lambda: again.released[3] is not None)
     verdict = again.restarts[3].verdict
     assert verdict is not None
-    assert (verdict.memory, verdict.floor) == (Memory.INTACT, 3)
+    assert (verdict.memory, verdict.floor) == (VoteLogState.INTACT, 3)
     assert again.remembered == {}
 
 
-async def test_blocks_that_are_decided_while_a_founder_asks_do_not_make_it_one_that_lost_its_disk() -> None:
+async def test_blocks_decided_during_a_founders_start_do_not_imply_a_lost_disk() -> None:
     network = Network(height=0)
     network.promises = [None] * 4
     network.dead = {0}  # the others seal
     async with asking(network, 3):
         restart = network.restarts[3]
-        await until(lambda: restart._patient_until_s is not None)
+        await until(lambda: restart._grace_deadline_s is not None)
         await network.settle()
         network.grow(1, 1, 2, 3)
         network.dead = set()
         await until(lambda: network.released[3] is not None)
         assert restart.verdict is not None
-        assert (restart.verdict.memory, network.released[3]) == (Memory.FOUNDING, 1)
+        assert (restart.verdict.memory, network.released[3]) == (VoteLogState.FOUNDING, 1)
 
 
-async def test_a_vote_that_is_shown_while_a_founder_asks_counts_all_the_same() -> None:
+async def test_a_founder_detects_a_lost_vote_log_if_a_peer_reports_its_earlier_vote() -> None:
     network = Network(height=0)
     network.promises = [None, no_promise(1), no_promise(1), no_promise(1)]
     network.dead = {3}
     key, chain_id = network.nodes[0].key, network.harness.chain_id
     async with asking(network, 0):
         restart = network.restarts[0]
-        await until(lambda: restart._patient_until_s is not None)
+        await until(lambda: restart._grace_deadline_s is not None)
         network.dead = set()
         network.hear(3, sign_prepare(key, chain_id, 1, 0, bytes(32)))
         await until(lambda: network.released[0] is not None)
         assert restart.verdict is not None
-        assert restart.verdict.memory is Memory.LOST
+        assert restart.verdict.memory is VoteLogState.LOST
 
 
-async def test_an_intact_memory_says_nothing_on_the_ledger() -> None:
+async def test_a_validator_with_an_intact_vote_log_submits_no_transaction() -> None:
     network = Network()
     network.submitter = submitter = FakeSubmitter(network)
     async with asking(network, 3):
@@ -329,7 +331,7 @@ async def test_an_intact_memory_says_nothing_on_the_ledger() -> None:
     assert submitter.submitted == []
 
 
-async def test_who_lags_goes_by_the_highest_tip_and_catches_up() -> None:
+async def test_a_lagging_validator_uses_the_highest_tip_and_catches_up() -> None:
     network = Network(height=2)
     network.grow(4, 0, 1, 2)
     network.promises[3] = no_promise(3)
@@ -338,7 +340,7 @@ async def test_who_lags_goes_by_the_highest_tip_and_catches_up() -> None:
     assert 6 in [height for _, height in network.nodes[3].synchroniser.hints]
 
 
-async def test_a_vote_that_others_heard_proves_a_copy_stale() -> None:
+async def test_a_vote_that_peers_received_proves_a_restored_vote_log_stale() -> None:
     network = Network()
     decided = network.harness.decide(network.nodes[0].executor.context)
     vote = sign_prepare(network.nodes[3].key, network.harness.chain_id, 6, 0, decided.block.hash)
@@ -348,33 +350,33 @@ async def test_a_vote_that_others_heard_proves_a_copy_stale() -> None:
         await until(lambda: network.released[3] is not None)
     verdict = network.restarts[3].verdict
     assert verdict is not None
-    assert (verdict.memory, verdict.floor) == (Memory.STALE, 8)
+    assert (verdict.memory, verdict.floor) == (VoteLogState.STALE, 8)
 
 
-async def test_a_vote_for_the_next_height_is_shown_too() -> None:
+async def test_peers_also_report_a_vote_for_the_next_height() -> None:
     network = Network()
     vote = sign_commit(network.nodes[3].key, network.harness.chain_id, 7, 0, bytes(32))
     network.hear(1, vote)
-    assert network.nodes[1].replica.heard_from(vote.sender) == [vote]
+    assert network.nodes[1].replica.votes_from(vote.sender) == [vote]
     network.promises[3] = no_promise(6)
     network.build()
     async with asking(network, 3):
         await until(lambda: network.released[3] is not None)
     assert network.restarts[3].verdict is not None
-    assert network.restarts[3].verdict.memory is Memory.STALE
+    assert network.restarts[3].verdict.memory is VoteLogState.STALE
 
 
-async def test_a_seal_in_a_certificate_proves_an_older_copy_stale() -> None:
+async def test_a_signature_in_a_certificate_proves_an_older_vote_log_stale() -> None:
     network = Network()
     # The harness' certificates are of the first quorum: validator 0 sealed height 5.
     network.promises[0] = no_promise(3)
     async with asking(network, 0):
         await until(lambda: network.released[0] is not None)
     assert network.restarts[0].verdict is not None
-    assert network.restarts[0].verdict.memory is Memory.STALE
+    assert network.restarts[0].verdict.memory is VoteLogState.STALE
 
 
-async def test_what_a_promise_of_another_keeps_is_shown_after_its_restart() -> None:
+async def test_a_restarted_peer_reports_the_votes_stored_in_its_vote_log() -> None:
     """Node 1 restarted: it heard nothing, but its promise holds a certificate with the asker's prepare."""
     network = Network()
     block = network.harness.decide(network.nodes[0].executor.context).block
@@ -385,20 +387,20 @@ async def test_what_a_promise_of_another_keeps_is_shown_after_its_restart() -> N
     certificate = PreparedCertificate(0, block.hash, seals)
     network.promises[1] = promise_commit(promise_prepare(no_promise(6), 0, block), certificate)
     network.build()
-    status = network.restarts[1]._status(bytes(16), network.nodes[3].key.public, [])
+    status = network.restarts[1]._build_status(bytes(16), network.nodes[3].key.public, [])
     assert Said(0, 6, 0, block.hash, certificate.signatures[2].signature) in status.said
     async with asking(network, 3):
         await until(lambda: network.released[3] is not None)
     assert network.restarts[3].verdict is not None
-    assert network.restarts[3].verdict.memory is Memory.STALE
+    assert network.restarts[3].verdict.memory is VoteLogState.STALE
 
 
-async def test_a_lying_answer_is_a_fault() -> None:
+async def test_a_false_answer_is_a_peer_fault() -> None:
     network = Network()
     network.build()
     asker = network.restarts[0]
-    true = network.restarts[1]._status(asker._nonce, network.nodes[0].key.public, [])
-    forged = said_in(sign_prepare(network.nodes[1].key, network.harness.chain_id, 9, 0, bytes(32)))
+    true = network.restarts[1]._build_status(asker._nonce, network.nodes[0].key.public, [])
+    forged = compact_vote(sign_prepare(network.nodes[1].key, network.harness.chain_id, 9, 0, bytes(32)))
     lie = Status(true.nonce, true.header, true.certificate, True, [forged])
     with pytest.raises(PeerFault):
         await asker.handle(network.nodes[1].key.public, Kind.STATUS, codec.encode(lie))
@@ -408,13 +410,13 @@ async def test_a_lying_answer_is_a_fault() -> None:
 async def test_answers_to_an_earlier_start_are_ignored() -> None:
     network = Network()
     network.build()
-    old = network.restarts[1]._status(b"o" * 16, network.nodes[0].key.public, [])
+    old = network.restarts[1]._build_status(b"o" * 16, network.nodes[0].key.public, [])
     await network.restarts[0].handle(network.nodes[1].key.public, Kind.STATUS, codec.encode(old))
     assert network.restarts[0]._answers == {}
 
 
-async def test_a_peer_is_not_answered_all_the_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(restarts, "ANSWER_EVERY_S", 60.0)
+async def test_answers_to_a_peer_are_rate_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(restarts, "RESPONSE_INTERVAL_S", 60.0)
     network = Network()
     network.build()
     request = codec.encode(StatusRequest(bytes(16)))
@@ -427,7 +429,7 @@ async def test_a_peer_is_not_answered_all_the_time(monkeypatch: pytest.MonkeyPat
 @pytest.mark.integration
 @settings(max_examples=60, deadline=None)
 @given(st.binary(max_size=60), st.integers(0, 2_000), st.booleans())
-def test_no_bytes_crash_it(noise: bytes, at: int, request: bool) -> None:
+def test_arbitrary_bytes_never_crash_the_restart_protocol(noise: bytes, at: int, request: bool) -> None:
     async def scenario() -> None:
         network = Network(height=1)
         network.build()
@@ -436,7 +438,7 @@ def test_no_bytes_crash_it(noise: bytes, at: int, request: bool) -> None:
         good = codec.encode(
             StatusRequest(asker._nonce)
             if request
-            else network.restarts[1]._status(asker._nonce, network.nodes[0].key.public, [])
+            else network.restarts[1]._build_status(asker._nonce, network.nodes[0].key.public, [])
         )
         place = at % (len(good) + 1)
         body = good[:place] + noise + good[place + len(noise) :]
@@ -447,7 +449,7 @@ def test_no_bytes_crash_it(noise: bytes, at: int, request: bool) -> None:
     asyncio.run(scenario())
 
 
-def test_who_does_not_validate_has_no_silence_to_explain() -> None:
+def test_a_non_validator_reports_no_reason_for_abstaining() -> None:
     """A node that runs as an observer on a validator's key asks nobody, and owes nobody a vote."""
     network = Network()
     network.build()

@@ -16,37 +16,37 @@ def of(council: Council, key: bytes, *, validates: bool = True) -> ValidatorStat
     context = SimpleNamespace(validators=council.validators)
     executor: Any = SimpleNamespace(store=SimpleNamespace(state=council.state, tip=tip), context=context)
     found = ValidatorStatusTracker(key, executor, validates=validates)
-    found.look()
+    found.refresh()
     return found
 
 
-def test_a_removed_node_says_so() -> None:
+def test_a_removed_node_reports_its_removal() -> None:
     council = Council()
     key = council.node(D).key.public
-    assert of(council, key).told == ""
+    assert of(council, key).reason == ""
     assert council.decide("out", RemoveValidator(key), A, B, C).outcome == "accepted"
     found = of(council, key)
     assert found.is_removed
-    assert f"removed this node from the validators at height {council.height + 2}" in found.told
+    assert f"removed this node from the validators at height {council.height + 2}" in found.reason
 
 
-def test_one_that_nobody_accepted_says_so() -> None:
+def test_a_node_that_was_never_accepted_reports_it() -> None:
     council = Council()
     found = of(council, NEW_NODE.key.public)
-    assert "not a validator yet" in found.told
+    assert "not a validator yet" in found.reason
     assert not found.is_removed
-    assert of(council, NEW_NODE.key.public, validates=False).told == ""
+    assert of(council, NEW_NODE.key.public, validates=False).reason == ""
 
 
-def test_a_key_that_was_replaced_and_let_in_again_stands() -> None:
+def test_a_replaced_key_that_is_added_again_is_an_active_validator() -> None:
     """As after a restore from an old backup, where the newer key is lost."""
     council = Council()
     old = council.node(D)
     council.ok(D, w.replacing(council, D, old, NEW_NODE))
-    assert of(council, old.key.public).told == ""
+    assert of(council, old.key.public).reason == ""
     council.decide("out", RemoveValidator(NEW_NODE.key.public), A, B, C)
     assert of(council, old.key.public).is_removed
     council.decide("in", AddValidator(old.key.public, D.id), A, B)
     council.ok(D, w.ready(council, old, D, council.height - 1))
     assert old.key.public in council.validators
-    assert of(council, old.key.public).told == ""
+    assert of(council, old.key.public).reason == ""

@@ -213,10 +213,10 @@ class Node:
             vault=self.vault,
             shares=self.shares,
             index=self.index,
-            owed=self.owed,
+            pending_erasures=self.owed,
             submitter=self.submitter,
             forget_share=lambda compartment, epoch: self.forgotten.append((compartment, epoch)),
-            clear_beside=self._clear,
+            clear_other_stores=self._clear,
         )
         self.replicator = Replicator(
             institution=INSTITUTIONS[place],
@@ -229,8 +229,8 @@ class Node:
             grace_ms=GRACE_MS,
             eraser=self.eraser,
             key=self.key,
-            is_letter=self.letters.has_envelope,
-            about=lambda peer: self.about,
+            is_private_data=self.letters.has_envelope,
+            capabilities_of=lambda peer: self.about,
             holds_share=lambda compartment, epoch: self.shares.share(compartment, epoch) is not None,
         )
         for key in KEYS:

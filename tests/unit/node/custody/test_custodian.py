@@ -99,7 +99,9 @@ def named(released: Released, asked: Asked) -> list[bytes]:
 # --- obeying --------------------------------------------------------------------------------------------------------
 
 
-async def test_it_releases_exactly_what_the_decision_names(care: MemoryNetwork) -> None:
+async def test_the_custodian_releases_exactly_the_records_that_the_decision_names(
+    care: MemoryNetwork,
+) -> None:
     imported, asked, _ = await allowed(care, 5)
     some_of_them = await reading.request(care.south, "TREAT", record_ids=imported.records[1:3])
     released = obey(care, some_of_them)
@@ -108,7 +110,7 @@ async def test_it_releases_exactly_what_the_decision_names(care: MemoryNetwork) 
     assert named(obey(care, asked), asked) == list(imported.records)
 
 
-async def test_a_compartment_opens_all_that_is_visible_in_it_and_nothing_beside(care: MemoryNetwork) -> None:
+async def test_a_compartment_decision_releases_its_visible_records_and_no_others(care: MemoryNetwork) -> None:
     imported = await care.import_notes(3)
     compartment, _, _ = await general_compartment(care.north, care.petra.identity)
     await permit(care, care.south)
@@ -117,7 +119,7 @@ async def test_a_compartment_opens_all_that_is_visible_in_it_and_nothing_beside(
     assert named(obey(care, asked), asked) == [*imported.records, *later.records]
 
 
-async def test_one_verdict_opens_its_own_records_only(care: MemoryNetwork) -> None:
+async def test_a_verdict_releases_only_its_own_records(care: MemoryNetwork) -> None:
     """Two patients asked for at once; one of them denies: only the other's records come out."""
     imported = await care.import_notes(2)
     paul = wallet_of("paul")
@@ -133,7 +135,7 @@ async def test_one_verdict_opens_its_own_records_only(care: MemoryNetwork) -> No
     assert named(obey(care, asked), asked) == list(imported.records)
 
 
-async def test_records_that_others_keep_are_passed_over_and_the_own_released(
+async def test_records_of_other_custodians_are_skipped_and_the_rest_are_released(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     imported = await care.import_notes(2)
@@ -149,19 +151,21 @@ async def test_records_that_others_keep_are_passed_over_and_the_own_released(
     await consenting.grant(care.session(paul), care.south.identity, ["TREAT"], not_after_ms=until_ms)
     asked = await reading.request(care.south, "TREAT", record_ids=[*others.records, *imported.records])
     assert asked.allowed
-    monkeypatch.setattr(custodians, "Page", partial(release_page.Page, kept={(others.compartment, 0): False}))
+    monkeypatch.setattr(
+        custodians, "Page", partial(release_page.Page, custody_by_epoch={(others.compartment, 0): False})
+    )
     released = obey(care, asked)
     assert (named(released, asked), released.withheld) == (list(imported.records), ())
 
 
-async def test_a_release_may_be_asked_for_again(care: MemoryNetwork) -> None:
+async def test_a_release_can_be_requested_again(care: MemoryNetwork) -> None:
     _, asked, _ = await allowed(care, 1)
     first, second = obey(care, asked), obey(care, asked)
     assert first.envelopes == second.envelopes
     assert named(first, asked) == named(second, asked)
 
 
-async def test_only_the_key_in_the_request_opens_a_release(care: MemoryNetwork) -> None:
+async def test_only_the_key_in_the_request_can_decrypt_a_release(care: MemoryNetwork) -> None:
     _, asked, _ = await allowed(care, 1)
     released = obey(care, asked)
     with pytest.raises(Refused) as refused:
@@ -199,7 +203,7 @@ async def test_a_decision_counts_only_when_the_next_header_certified_it(
     obey(care, asked)
 
 
-async def test_a_custodian_on_a_fork_of_its_own_obeys_nothing(care: MemoryNetwork) -> None:
+async def test_a_custodian_whose_state_has_diverged_releases_nothing(care: MemoryNetwork) -> None:
     """Its own state says allow, and the header that a quorum certified does not: it stops."""
     imported = await care.import_notes(1)
     denied = await reading.request(care.south, "TREAT", record_ids=imported.records)
@@ -237,7 +241,7 @@ async def test_a_denial_releases_nothing(care: MemoryNetwork) -> None:
     assert refusal(care, asked) == "custodian.nothing_allowed"
 
 
-async def test_only_the_key_that_asked_may_fetch(care: MemoryNetwork) -> None:
+async def test_only_the_key_that_requested_access_may_fetch_the_release(care: MemoryNetwork) -> None:
     _, asked, _ = await allowed(care, 1)
     assert refusal(care, asked, care.west) == "custodian.bad_signature"
     assert refusal(care, asked, care.north) == "custodian.bad_signature"
@@ -253,7 +257,7 @@ async def test_only_the_key_that_asked_may_fetch(care: MemoryNetwork) -> None:
         assert code_of(refused) == "custodian.bad_signature"
 
 
-async def test_a_release_request_that_is_replayed_gives_nothing_to_who_replays_it(
+async def test_replaying_a_release_request_gives_the_attacker_nothing(
     care: MemoryNetwork,
 ) -> None:
     """Whoever saw it pass may send it again, here or to another custodian: the answer is sealed to the reader's key."""
@@ -264,10 +268,10 @@ async def test_a_release_request_that_is_replayed_gives_nothing_to_who_replays_i
         open_release(replayed.sealed_partials, boxes.new_box_key(), asked.transaction)
     assert code_of(refused) == "sealing.wrong_key"
     # and it is the same disclosure, not another line of the accounting
-    assert [one.records for one in care.journal.untold(9)] == [1]
+    assert [one.records for one in care.journal.unattested(9)] == [1]
 
 
-async def test_anothers_decision_is_of_no_use(care: MemoryNetwork) -> None:
+async def test_another_readers_decision_releases_nothing(care: MemoryNetwork) -> None:
     """West has a decision of its own, about something else, and tries South's."""
     imported, souths, _ = await allowed(care, 2)
     await permit(care, care.west)
@@ -281,7 +285,7 @@ async def test_anothers_decision_is_of_no_use(care: MemoryNetwork) -> None:
 # --- while it stands ------------------------------------------------------------------------------------------------
 
 
-async def test_a_revocation_in_a_later_block_ends_it_at_once(
+async def test_a_revocation_in_a_later_block_stops_releases_immediately(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _, asked, consent = await allowed(care, 1)
@@ -295,7 +299,7 @@ async def test_a_revocation_in_a_later_block_ends_it_at_once(
     assert refusal(care, asked) == "access.consent_ended"
 
 
-async def test_a_denial_granted_since_ends_it(care: MemoryNetwork) -> None:
+async def test_a_denial_after_the_decision_stops_releases(care: MemoryNetwork) -> None:
     _, asked, _ = await allowed(care, 1)
     now_ms = care.node.clock.wall_ms
     await consenting.grant(
@@ -309,7 +313,7 @@ async def test_a_denial_granted_since_ends_it(care: MemoryNetwork) -> None:
     assert refusal(care, asked) == "access.not_allowed"
 
 
-async def test_the_window_closes_at_its_exact_end(care: MemoryNetwork) -> None:
+async def test_the_access_window_closes_exactly_at_its_end_time(care: MemoryNetwork) -> None:
     _, asked, _ = await allowed(care, 1)
     end_ms = asked.decision.verdicts[0].valid_until
     assert end_ms == asked.decision.time_ms + WINDOW_MS
@@ -327,7 +331,7 @@ async def test_a_clock_that_runs_behind_the_chain_does_not_stretch_the_window(ca
     assert refusal(care, asked) == "access.window_closed"
 
 
-async def test_a_clock_that_cannot_tell_old_from_fresh_releases_nothing(care: MemoryNetwork) -> None:
+async def test_a_custodian_whose_clock_is_far_behind_the_chain_releases_nothing(care: MemoryNetwork) -> None:
     """By a clock that lags by an hour, a tip that is an hour old looks fresh."""
     _, asked, _ = await allowed(care, 1)
     tip_ms = care.node.executor.store.tip.time_ms
@@ -337,7 +341,7 @@ async def test_a_clock_that_cannot_tell_old_from_fresh_releases_nothing(care: Me
     assert refusal(care, asked) == "custodian.stale"
 
 
-async def test_a_consent_that_ended_meanwhile_ends_it(care: MemoryNetwork) -> None:
+async def test_a_consent_that_expires_after_the_decision_stops_releases(care: MemoryNetwork) -> None:
     imported = await care.import_notes(1)
     now_ms = care.node.clock.wall_ms
     await consenting.grant(
@@ -407,10 +411,10 @@ async def test_a_custodian_that_is_suspended_releases_nothing(
 
     monkeypatch.setattr(identity, "standing", suspended)
     assert refusal(care, asked) == "identity.suspended"
-    assert care.journal.untold(1) == []
+    assert care.journal.unattested(1) == []
 
 
-async def test_an_epoch_that_ended_ends_it(care: MemoryNetwork) -> None:
+async def test_the_end_of_an_epoch_stops_releases(care: MemoryNetwork) -> None:
     imported, asked, _ = await allowed(care, 1)
     fresh = make_compartment(1, 1)
     begin = records.BeginEpoch(
@@ -426,7 +430,7 @@ async def test_an_epoch_that_ended_ends_it(care: MemoryNetwork) -> None:
 # --- records, envelopes, shares -------------------------------------------------------------------------------------
 
 
-async def test_a_record_of_an_incomplete_bundle_is_no_record(care: MemoryNetwork) -> None:
+async def test_a_record_of_an_incomplete_bundle_is_not_released(care: MemoryNetwork) -> None:
     imported = await care.import_notes(2)
     stored = await care.north.state(records.RECORDS, imported.records[0])
     assert stored is not None
@@ -450,7 +454,7 @@ async def test_a_record_of_an_incomplete_bundle_is_no_record(care: MemoryNetwork
     assert named(obey(care, whole), whole) == list(imported.records)
 
 
-async def test_a_missing_or_damaged_envelope_is_named(care: MemoryNetwork) -> None:
+async def test_a_missing_or_damaged_envelope_is_reported(care: MemoryNetwork) -> None:
     imported, asked, _ = await allowed(care, 2)
     vault: Any = care.service._custody.vault
     stored = await care.north.state(records.RECORDS, imported.records[1])
@@ -493,7 +497,7 @@ async def anchor(
     return body.record
 
 
-async def test_a_strangers_envelope_under_an_own_record_opens_nothing(care: MemoryNetwork) -> None:
+async def test_an_envelope_copied_into_an_attackers_record_is_not_released(care: MemoryNetwork) -> None:
     """West copies North's envelope into a record of its own, which it lets itself read."""
     imported = await care.import_notes(1)
     stored = await care.north.state(records.RECORDS, imported.records[0])
@@ -506,7 +510,7 @@ async def test_a_strangers_envelope_under_an_own_record_opens_nothing(care: Memo
     assert refusal(care, asked) == "sealing.wrong_anchor"
 
 
-async def test_a_strangers_wrap_in_an_own_envelope_opens_nothing(care: MemoryNetwork) -> None:
+async def test_a_wrapped_key_copied_into_an_attackers_envelope_decrypts_nothing(care: MemoryNetwork) -> None:
     """West seals an envelope of its own and puts North's wrap in, with an anchor that fits."""
     imported = await care.import_notes(1)
     stored = await care.north.state(records.RECORDS, imported.records[0])
@@ -561,7 +565,7 @@ async def test_a_release_comes_in_pages_of_bounded_size(
     assert [one.record for one in opened] == list(imported.records)
 
 
-async def test_a_large_compartment_is_looked_at_page_by_page(
+async def test_a_large_compartment_is_examined_page_by_page(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     imported = await care.import_notes(5)
@@ -581,7 +585,7 @@ async def test_a_large_compartment_is_looked_at_page_by_page(
     assert len(looked) == 3
     assert first.next == 2
     assert [len(page.envelopes) for page in await pages(care, asked)] == [2, 2, 1]
-    monkeypatch.setattr(release_page, "PAGE_PLACES_MAX", 1)
+    monkeypatch.setattr(release_page, "PAGE_POSITIONS_MAX", 1)
     assert [len(page.envelopes) for page in await pages(care, asked)] == [1] * 5
     opened = await reading.fetch(care.south, asked, care.rpc)  # type: ignore[arg-type]
     assert [one.record for one in opened] == list(imported.records)
@@ -610,7 +614,7 @@ async def ward_round(care: MemoryNetwork) -> tuple[Imported, Imported, Asked, by
     return petras, pauls, asked, consent
 
 
-async def test_one_verdict_that_has_ended_does_not_keep_the_others_back(care: MemoryNetwork) -> None:
+async def test_an_expired_verdict_does_not_block_the_other_verdicts(care: MemoryNetwork) -> None:
     petras, pauls, asked, consent = await ward_round(care)
     assert named(obey(care, asked), asked) == [*petras.records, *pauls.records]
     await consenting.revoke(care.patient, consent)
@@ -626,7 +630,7 @@ async def test_one_verdict_that_has_ended_does_not_keep_the_others_back(care: Me
     ]
 
 
-async def test_one_record_that_cannot_be_released_does_not_keep_the_others_back(
+async def test_an_unreleasable_record_does_not_block_the_other_records(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("consilium.client.operations.charts.access.COPIED_S", 0.0)
@@ -644,7 +648,7 @@ async def test_one_record_that_cannot_be_released_does_not_keep_the_others_back(
     assert [one.refusal.code for one in found.withheld] == ["vault.unknown"]
 
 
-async def test_a_record_that_was_erased_since_is_refused_by_its_name(care: MemoryNetwork) -> None:
+async def test_a_record_erased_after_the_decision_is_refused_by_id(care: MemoryNetwork) -> None:
     petras, pauls, asked, _ = await ward_round(care)
     whole = await reading.request(care.south, "TREAT", compartments=[petras.compartment])
     erased = petras.records[0]
@@ -662,10 +666,10 @@ async def test_a_record_that_was_erased_since_is_refused_by_its_name(care: Memor
 
 
 def untold(care: MemoryNetwork) -> list[tuple[int, int]]:
-    return [(one.key.verdict, one.records) for one in care.journal.untold(100)]
+    return [(one.key.verdict, one.records) for one in care.journal.unattested(100)]
 
 
-async def test_what_is_released_is_in_the_journal_before_it_leaves(
+async def test_a_release_is_journalled_before_it_is_returned(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _, _, asked, _ = await ward_round(care)
@@ -687,12 +691,12 @@ async def test_what_is_released_is_in_the_journal_before_it_leaves(
     assert untold(care) == [(0, 2), (1, 1)]
     store: Any = care.journal._store
     again = ReleaseJournal(store.crash())  # all that is not synced is gone
-    assert [(one.key.transaction, one.key.operation) for one in again.untold(9)] == [
+    assert [(one.key.transaction, one.key.operation) for one in again.unattested(9)] == [
         (asked.transaction, 0)
     ] * 2
 
 
-async def test_what_is_fetched_again_counts_once_and_what_is_withheld_not_at_all(
+async def test_the_journal_counts_a_refetched_record_once_and_omits_withheld_records(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     petras, _, asked, _ = await ward_round(care)
@@ -720,26 +724,26 @@ async def test_a_journal_that_is_full_stops_the_releases(
     assert refusal(care, asked) == "custodian.untold"
 
 
-async def test_without_its_share_it_cannot_help(care: MemoryNetwork) -> None:
+async def test_a_custodian_without_its_key_share_refuses_the_release(care: MemoryNetwork) -> None:
     imported, asked, _ = await allowed(care, 1)
     shares: Any = care.custodian._shares
     shares._store.write([(schema.share_key(imported.compartment, 0), None)], sync=True)
     obey(care, asked)  # it is still in memory
-    care.custodian._opened._opened.clear()
+    care.custodian._share_cache._shares.clear()
     assert refusal(care, asked) == "custodian.no_share"
 
 
 async def test_shares_in_memory_are_bounded(care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(custodians, "SHARES_CACHED_MAX", 2)
     _, asked, _ = await allowed(care, 1)
-    kept = dict(care.custodian._opened._opened)
+    kept = dict(care.custodian._share_cache._shares)
     assert len(kept) > 2
-    care.custodian._opened._opened.clear()
+    care.custodian._share_cache._shares.clear()
     for (compartment, epoch), parcel in kept.items():
-        care.custodian._opened.remember(compartment, epoch, parcel)
-    assert list(care.custodian._opened._opened) == list(kept)[-2:]
+        care.custodian._share_cache.remember(compartment, epoch, parcel)
+    assert list(care.custodian._share_cache._shares) == list(kept)[-2:]
     obey(care, asked)
-    assert len(care.custodian._opened._opened) == 2
+    assert len(care.custodian._share_cache._shares) == 2
 
 
 # --- deposits -------------------------------------------------------------------------------------------------------
@@ -756,7 +760,7 @@ def parcel_of(
     return boxes.seal_to(recipient or care.harness.wallets[0].encryption_public, codec.encode(value))
 
 
-async def test_the_committed_share_is_taken_again_without_harm(care: MemoryNetwork) -> None:
+async def test_depositing_the_committed_share_again_is_idempotent(care: MemoryNetwork) -> None:
     imported = await care.import_notes(1)
     before = care.custodian.compartments
     care.custodian.deposit(parcel_of(care, imported))
@@ -772,7 +776,7 @@ async def test_a_deposit_replaces_a_damaged_share_that_is_still_cached(care: Mem
     assert shares.share(compartment, number) == stored
 
 
-async def test_a_share_that_is_kept_costs_no_second_write(
+async def test_depositing_an_already_stored_share_causes_no_write(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     imported = await care.import_notes(1)
@@ -788,12 +792,14 @@ async def test_a_share_that_is_kept_costs_no_second_write(
     monkeypatch.setattr(shares, "put_shares", counted)
     care.custodian.deposit(parcel_of(care, imported))
     assert writes == []
-    care.custodian._opened._opened.clear()
+    care.custodian._share_cache._shares.clear()
     care.custodian.deposit(parcel_of(care, imported))
     assert writes == [imported.compartment]
 
 
-async def test_what_is_not_the_committed_share_is_refused_and_not_kept(care: MemoryNetwork) -> None:
+async def test_a_share_that_does_not_match_the_commitments_is_refused_and_not_stored(
+    care: MemoryNetwork,
+) -> None:
     imported = await care.import_notes(1)
     secret = care.petra.compartment_secret(imported.compartment, 0)
     assert secret is not None
@@ -828,7 +834,7 @@ async def test_what_is_not_the_committed_share_is_refused_and_not_kept(care: Mem
     assert list(shares._store.iterate(schema.SHARE)) == before
 
 
-async def test_a_custodian_that_the_chain_does_not_name_takes_nothing(care: MemoryNetwork) -> None:
+async def test_a_custodian_that_the_chain_does_not_name_refuses_deposits(care: MemoryNetwork) -> None:
     imported = await care.import_notes(1)
     stranger = Custodian(
         wallet=care.harness.wallets[1],

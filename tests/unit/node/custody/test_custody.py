@@ -10,19 +10,19 @@ from consilium.testkit import contracts as w
 from consilium.testkit.contracts import PETRA, ContractHarness
 
 
-def test_what_one_custodian_opens_alone_is_counted() -> None:
+def test_compartments_that_one_custodian_can_decrypt_alone_are_counted() -> None:
     world = ContractHarness().populate()
     shares = ShareVault(MemoryKV(), create=True)
     alone = SingleShareCounter(shares, lambda: world.state)
-    alone.look()
+    alone.recount()
     assert alone.count == 0
     general, sensitive = w.compartment_of(PETRA), w.compartment_of(PETRA, PSYCHIATRY)
     for compartment in (general, sensitive):  # the general one is kept by one of one, the other by two of two
         shares.put_share(compartment, 0, b"parcel")
-    alone.look()
+    alone.recount()
     assert alone.count == 1
     # As many shares as before, and none that opens anything alone.
     shares.erase(general, 0)
     shares.put_share(sensitive, 1, b"parcel")
-    alone.look()
+    alone.recount()
     assert alone.count == 0

@@ -66,20 +66,22 @@ async def test_small_envelopes_come_in_batches_and_large_ones_in_chunks(
     assert stranger.vault.totals().envelopes == stranger.asked == 0
 
 
-async def test_a_batch_gives_a_stranger_nothing(chain: Chain, nodes: list[Node]) -> None:
+async def test_a_batch_request_from_an_unentitled_peer_returns_no_envelopes(
+    chain: Chain, nodes: list[Node]
+) -> None:
     custodian, author, _, stranger = nodes
     write(chain, author, [envelope(0)])
     await rounds(author)
     wanted = [one for one in [verification.HolderLookup(chain.state).of(record(0))] if one]
     for asker, expected in ((stranger, b""), (custodian, envelope(0))):
-        found = await asker.replicator.transfer.ask(author.key, wanted, envelopes=True)
+        found = await asker.replicator.transfer.ask(author.key, wanted, with_envelopes=True)
         assert [one.envelope for one in found or ()] == [expected]
 
 
-async def test_a_pass_finds_what_the_queue_could_not_hold(
+async def test_a_verification_pass_finds_envelopes_that_the_queue_dropped(
     chain: Chain, nodes: list[Node], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(envelope_repair, "WANTED_MAX", 10)
+    monkeypatch.setattr(envelope_repair, "QUEUED_MAX", 10)
     monkeypatch.setattr(verification, "STEP_DIGESTS", 8)
     custodian, author = nodes[:2]
     write(chain, author, list(map(envelope, range(50))))
@@ -95,7 +97,7 @@ async def test_a_pass_finds_what_the_queue_could_not_hold(
 async def test_a_burst_waits_for_room_in_the_queue(
     chain: Chain, nodes: list[Node], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(envelope_repair, "WANTED_MAX", 10)
+    monkeypatch.setattr(envelope_repair, "QUEUED_MAX", 10)
     monkeypatch.setattr(replication, "EVENTS_PAGE", 8)
     custodian, author = nodes[:2]
     write(chain, author, list(map(envelope, range(50))))
@@ -125,7 +127,7 @@ async def test_a_bulk_load_does_not_postpone_the_search_for_dropped_envelopes(
     chain: Chain, nodes: list[Node], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(verification, "BULK_RECORDS_PER_S", 0.5)
-    monkeypatch.setattr(envelope_repair, "WANTED_MAX", 10)
+    monkeypatch.setattr(envelope_repair, "QUEUED_MAX", 10)
     replicator = nodes[0].replicator
     resting = asyncio.create_task(replicator.verification._rest(0.0))
     await asyncio.sleep(0)
@@ -170,7 +172,7 @@ async def test_an_erased_record_is_not_repaired(chain: Chain, nodes: list[Node])
         assert (node.vault.has(erased), node.vault.has(kept), node.replicator.missing) == (False, True, 0)
 
 
-async def test_a_peer_that_sends_other_bytes_is_at_fault_and_the_next_is_asked(
+async def test_a_peer_that_sends_wrong_bytes_is_penalised_and_the_next_peer_is_tried(
     chain: Chain, nodes: list[Node], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     custodian, author, other, _ = nodes
@@ -182,7 +184,7 @@ async def test_a_peer_that_sends_other_bytes_is_at_fault_and_the_next_is_asked(
     assert [peer for peer, _ in custodian.faults] == [author.key]
 
 
-async def test_an_envelope_that_is_lost_everywhere_is_missing_until_a_client_brings_it(
+async def test_an_envelope_lost_on_all_nodes_stays_missing_until_a_client_uploads_it(
     chain: Chain, nodes: list[Node]
 ) -> None:
     custodian, author = nodes[:2]
@@ -225,7 +227,9 @@ async def test_an_envelope_is_lost_only_while_every_validator_denies_having_it(c
     assert custodian.replicator.missing == 0
 
 
-async def test_a_failed_read_starts_the_repair_without_a_pass(chain: Chain, nodes: list[Node]) -> None:
+async def test_a_failed_read_starts_the_repair_without_a_verification_pass(
+    chain: Chain, nodes: list[Node]
+) -> None:
     custodian, author = nodes[:2]
     (digest,) = write(chain, author, [envelope(0)])
     await rounds(custodian)

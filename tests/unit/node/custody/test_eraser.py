@@ -68,7 +68,7 @@ def code_of(vault: GuardedVault, digest: bytes) -> str:
     return refused.value.code
 
 
-async def test_an_erased_record_goes_and_no_other(chain: Chain, nodes: list[Node]) -> None:
+async def test_erasing_a_record_deletes_only_that_record(chain: Chain, nodes: list[Node]) -> None:
     custodian, author = nodes[:2]
     for number in (1, 2):
         author.put(sealed(number))
@@ -84,7 +84,7 @@ async def test_an_erased_record_goes_and_no_other(chain: Chain, nodes: list[Node
 
 
 @pytest.mark.parametrize("told", [of_compartment(), of_patient()])
-async def test_a_compartment_or_patient_goes_with_the_shares(
+async def test_erasing_a_compartment_or_patient_also_deletes_the_key_shares(
     chain: Chain, nodes: list[Node], told: erasure_types.Erased
 ) -> None:
     custodian, author = nodes[:2]
@@ -102,7 +102,7 @@ async def test_a_compartment_or_patient_goes_with_the_shares(
     assert custodian.forgotten == [(COMPARTMENT, 0)]
 
 
-async def test_a_store_of_shares_from_before_is_swept(chain: Chain, nodes: list[Node]) -> None:
+async def test_erased_shares_are_swept_from_a_restored_share_store(chain: Chain, nodes: list[Node]) -> None:
     custodian = nodes[0]
     chain.anchor(1, sealed(1))
     chain.erase(of_compartment())
@@ -110,10 +110,10 @@ async def test_a_store_of_shares_from_before_is_swept(chain: Chain, nodes: list[
     custodian.shares.put_share(COMPARTMENT, 0, b"parcel")  # as an operator put the old folder back
     custodian.shares.put_share(b"unknown" + bytes(9), 0, b"parcel")
     custodian.eraser.settle()
-    assert list(custodian.shares.kept()) == [(b"unknown" + bytes(9), 0)]
+    assert list(custodian.shares.stored_epochs()) == [(b"unknown" + bytes(9), 0)]
 
 
-async def test_nobody_brings_it_back(chain: Chain, nodes: list[Node]) -> None:
+async def test_erased_data_cannot_return_by_upload_peer_or_restore(chain: Chain, nodes: list[Node]) -> None:
     """Not an upload, a share delivered again, a peer that still has it, or a vault from before."""
     custodian, author = nodes[:2]
     digest = author.put(sealed(1))
@@ -147,7 +147,7 @@ async def test_nobody_brings_it_back(chain: Chain, nodes: list[Node]) -> None:
     assert not author.vault.has(digest)
 
 
-async def test_a_vault_from_before_gives_nothing_until_its_node_is_current(
+async def test_a_restored_vault_serves_nothing_until_its_node_has_caught_up(
     chain: Chain, nodes: list[Node]
 ) -> None:
     net: dict[bytes, Node] = {}
@@ -180,7 +180,9 @@ async def test_a_vault_from_before_gives_nothing_until_its_node_is_current(
     assert vault.get(digest) == sealed(1)
 
 
-async def test_what_a_quorum_says_counts_and_a_liar_alone_does_not(chain: Chain, nodes: list[Node]) -> None:
+async def test_catching_up_follows_the_quorums_height_and_ignores_one_false_height(
+    chain: Chain, nodes: list[Node]
+) -> None:
     author = nodes[1]
     author.put(sealed(1))
     chain.anchor(1, sealed(1))
@@ -195,7 +197,7 @@ async def test_what_a_quorum_says_counts_and_a_liar_alone_does_not(chain: Chain,
     assert not lonely.replicator.current
 
 
-async def test_a_chain_that_grows_all_the_time_keeps_nobody_from_being_current(chain: Chain) -> None:
+async def test_a_node_catches_up_although_the_chain_keeps_growing(chain: Chain) -> None:
     """The others are a block ahead whenever they are asked; what they had when this node began is enough."""
     busy = Node({}, 1, chain)
     chain.anchor(1, sealed(1))
@@ -210,7 +212,7 @@ async def test_a_chain_that_grows_all_the_time_keeps_nobody_from_being_current(c
     assert busy.replicator.current
 
 
-async def test_a_node_that_starts_is_current_as_soon_as_it_hears_how_far_the_others_are(
+async def test_a_starting_node_is_current_as_soon_as_peers_announce_their_heights(
     chain: Chain, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(replication, "PAUSE_S", 3_600.0)
@@ -231,7 +233,7 @@ async def test_a_node_that_starts_is_current_as_soon_as_it_hears_how_far_the_oth
         await asyncio.gather(running, return_exceptions=True)
 
 
-async def test_an_observer_among_observers_is_current_with_a_block_made_since(
+async def test_an_observer_with_only_observer_peers_is_current_after_a_new_block(
     chain: Chain, nodes: list[Node]
 ) -> None:
     alone = Node({}, 1, chain)
@@ -244,7 +246,7 @@ async def test_an_observer_among_observers_is_current_with_a_block_made_since(
     assert alone.replicator.current
 
 
-async def test_it_is_attested_once_the_bytes_have_left_the_disk(
+async def test_an_erasure_is_attested_once_the_bytes_have_left_the_disk(
     chain: Chain, nodes: list[Node], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     author, stranger = nodes[1], nodes[2]
@@ -252,7 +254,7 @@ async def test_it_is_attested_once_the_bytes_have_left_the_disk(
     chain.anchor(1, sealed(1))
     chain.erase(of_record(1, sealed(1)))
     await rounds(author, stranger)
-    assert (author.owed.some(), stranger.owed.some()) == ([ERASURE], [])
+    assert (author.owed.pending_ids(), stranger.owed.pending_ids()) == ([ERASURE], [])
     assert (author.eraser.unattested, stranger.eraser.unattested) == (1, 0)
     submitter = author.submitter
     with monkeypatch.context() as patched:
@@ -263,7 +265,7 @@ async def test_it_is_attested_once_the_bytes_have_left_the_disk(
     await author.eraser.round()
     assert [one.name for one in submitter.submitted] == ["erasure.attest"]
     assert author.cleared == 1
-    assert author.owed.some() == []
+    assert author.owed.pending_ids() == []
     assert author.eraser.unattested == 0
     await author.eraser.round()
     assert len(submitter.submitted) == 1
@@ -315,7 +317,9 @@ def test_a_migration_erases_the_patients_that_an_earlier_release_kept(chain, dat
     assert journal.person(PATIENT) is None
 
 
-async def test_a_refusal_is_tried_again_and_what_stands_is_struck(chain: Chain, nodes: list[Node]) -> None:
+async def test_a_failed_attestation_stays_pending_until_the_ledger_has_it(
+    chain: Chain, nodes: list[Node]
+) -> None:
     author = nodes[1]
     author.put(sealed(1))
     chain.anchor(1, sealed(1))
@@ -324,10 +328,10 @@ async def test_a_refusal_is_tried_again_and_what_stands_is_struck(chain: Chain, 
     submitter = author.submitter
     submitter.code = "rpc.timeout"
     await author.eraser.round()
-    assert author.owed.some() == [ERASURE]
+    assert author.owed.pending_ids() == [ERASURE]
     chain.attest(ERASURE, submitter.institution)  # it was decided after all
     await author.eraser.round()
-    assert (len(submitter.submitted), author.owed.some()) == (1, [])
+    assert (len(submitter.submitted), author.owed.pending_ids()) == (1, [])
 
 
 async def test_without_an_institutions_wallet_nothing_is_attested(chain: Chain, nodes: list[Node]) -> None:
@@ -338,10 +342,10 @@ async def test_without_an_institutions_wallet_nothing_is_attested(chain: Chain, 
     await rounds(author)
     author.eraser._submitter = None
     await author.eraser.round()
-    assert (author.submitter.submitted, author.owed.some()) == ([], [ERASURE])
+    assert (author.submitter.submitted, author.owed.pending_ids()) == ([], [ERASURE])
 
 
-async def test_applying_twice_is_harmless_and_a_crash_forgets_nothing(
+async def test_applying_an_erasure_is_idempotent_and_its_pending_attestation_survives_a_crash(
     chain: Chain, nodes: list[Node]
 ) -> None:
     author = nodes[1]
@@ -351,12 +355,12 @@ async def test_applying_twice_is_harmless_and_a_crash_forgets_nothing(
     await rounds(author)
     author.eraser.apply(of_record(1, sealed(1)))
     assert author.vault.totals().envelopes == 0
-    assert author.owed.some() == [ERASURE]
+    assert author.owed.pending_ids() == [ERASURE]
     again = type(author.owed)(author.store.crash())
-    assert again.some() == [ERASURE]
+    assert again.pending_ids() == [ERASURE]
 
 
-async def test_a_chain_that_began_with_a_snapshot_recalls_from_its_state(
+async def test_a_chain_that_began_with_a_snapshot_applies_the_erasures_in_its_state(
     chain: Chain, nodes: list[Node]
 ) -> None:
     author = nodes[1]
@@ -369,7 +373,7 @@ async def test_a_chain_that_began_with_a_snapshot_recalls_from_its_state(
     chain.base = len(events)
     recall_erasures(chain, author.eraser)  # type: ignore[arg-type]
     assert [author.vault.has(digest) for digest in digests] == [False, True, True]
-    assert author.owed.some() == [ERASURE]
+    assert author.owed.pending_ids() == [ERASURE]
     # What is erased later covers what was anchored before the snapshot.
     for number in (2, 3):
         record = records.RECORDS.get(chain.state, number.to_bytes(16, "big"))
@@ -382,7 +386,9 @@ async def test_a_chain_that_began_with_a_snapshot_recalls_from_its_state(
     assert author.vault.totals().envelopes == 0
 
 
-async def test_the_sweep_finds_what_no_event_told(chain: Chain, nodes: list[Node]) -> None:
+async def test_the_sweep_deletes_an_erased_envelope_whose_event_was_missed(
+    chain: Chain, nodes: list[Node]
+) -> None:
     author = nodes[1]
     digest = author.put(sealed(1))
     chain.anchor(1, sealed(1))
@@ -394,7 +400,7 @@ async def test_the_sweep_finds_what_no_event_told(chain: Chain, nodes: list[Node
     assert author.vault.erased(digest)
 
 
-async def test_only_what_was_erased_is_scrubbed_at_once(chain: Chain, nodes: list[Node]) -> None:
+async def test_only_erased_data_is_scrubbed_immediately(chain: Chain, nodes: list[Node]) -> None:
     """What was collected or replaced leaves the disk by and by: a busy vault is not written anew all the time."""
     author = nodes[1]
     author.put(sealed(1))
@@ -417,7 +423,7 @@ async def test_only_what_was_erased_is_scrubbed_at_once(chain: Chain, nodes: lis
     assert not unscrubbed(author.store)
 
 
-async def test_a_store_that_is_away_is_asked_again(
+async def test_an_unavailable_store_is_retried(
     chain: Chain, nodes: list[Node], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     author = nodes[1]
@@ -439,7 +445,9 @@ async def test_a_store_that_is_away_is_asked_again(
     assert not unscrubbed(author.store)
 
 
-async def test_what_nobody_had_leaves_nothing_to_scrub(chain: Chain, nodes: list[Node]) -> None:
+async def test_an_envelope_that_was_never_stored_leaves_nothing_to_scrub(
+    chain: Chain, nodes: list[Node]
+) -> None:
     custodian, author = nodes[:2]
     chain.anchor(1, sealed(1))
     await rounds(author, custodian, custodian)

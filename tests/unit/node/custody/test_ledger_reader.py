@@ -70,7 +70,7 @@ class Chain:
         return [(Place(BASE + 1, 0), event)]
 
 
-def test_records_of_the_state_come_before_those_of_events() -> None:
+def test_records_from_the_snapshot_are_listed_before_those_from_events() -> None:
     chain: Any = Chain()
     index = AnchorIndex(MemoryKV())
     reader = LedgerReader(chain, index)
@@ -85,7 +85,7 @@ def test_records_of_the_state_come_before_those_of_events() -> None:
     assert index.record_of(some("envelope of late", 32)) == some("late")
 
 
-def test_without_an_index_it_says_so() -> None:
+def test_listing_records_after_a_snapshot_is_refused_without_an_index() -> None:
     chain: Any = SimpleNamespace(base=BASE)
     with pytest.raises(Refused):
         list(LedgerReader(chain).records_in(PATIENT, COMPARTMENT))

@@ -52,7 +52,7 @@ def author(store: Store, chain: Chain) -> Iterator[Node]:
 @pytest.mark.parametrize(
     ("fault", "back"), [("silent", False), ("fails_all", ""), ("keeps", set()), ("locked", set())]
 )
-async def test_nothing_is_attested_before_the_store_has_deleted_it(
+async def test_an_erasure_is_not_attested_before_the_object_store_has_deleted_it(
     store: Store,
     chain: Chain,
     author: Node,
@@ -96,7 +96,7 @@ async def test_a_locked_object_delays_only_its_own_erasure(
     chain.erase(of_patient() if whole else of_record(1, sealed(1)))
     await rounds(author)
     await author.eraser.round()
-    assert author.owed.some() == [ERASURE]
+    assert author.owed.pending_ids() == [ERASURE]
     assert (len(author.submitter.submitted), len(store.names())) == (1, 1)
     assert "not deleted" in author.eraser.problem
 

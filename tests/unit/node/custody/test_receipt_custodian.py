@@ -180,7 +180,7 @@ async def test_a_large_read_can_name_a_custodian_without_a_node(care, remote, mo
     assert await routing.identified([remote.custodian, care.rpc]) == {care.north.identity: 0}
 
 
-async def test_what_was_revoked_in_an_earlier_block_is_not_released(
+async def test_a_revocation_in_an_earlier_block_stops_the_release(
     care: MemoryNetwork, remote: Remote
 ) -> None:
     asked, found = await permitted(care)
@@ -190,7 +190,7 @@ async def test_what_was_revoked_in_an_earlier_block_is_not_released(
     assert await code_of(remote, asked) == "access.consent_ended"
 
 
-async def test_a_node_that_withholds_the_revocation_is_outdone_by_another(
+async def test_a_revocation_that_one_node_withholds_is_learned_from_another(
     care: MemoryNetwork, nodes: list[Node], remote: Remote
 ) -> None:
     asked, found = await permitted(care)
@@ -205,7 +205,7 @@ async def test_a_node_that_withholds_the_revocation_is_outdone_by_another(
     assert await code_of(remote, asked) != "ok"
 
 
-async def test_both_together_can_withhold_it_for_as_long_as_a_tip_is_fresh(
+async def test_all_nodes_together_can_withhold_a_revocation_only_while_the_tip_is_fresh(
     care: MemoryNetwork, nodes: list[Node], remote: Remote
 ) -> None:
     """The bound, which is that of a node that is cut off from all honest peers."""
@@ -219,7 +219,9 @@ async def test_both_together_can_withhold_it_for_as_long_as_a_tip_is_fresh(
     assert await code_of(remote, asked) == "custodian.stale"
 
 
-async def test_one_node_alone_is_not_enough(care: MemoryNetwork, nodes: list[Node], remote: Remote) -> None:
+async def test_a_release_needs_responses_from_more_than_one_node(
+    care: MemoryNetwork, nodes: list[Node], remote: Remote
+) -> None:
     asked, _ = await permitted(care)
     nodes[1].silent = True
     assert await code_of(remote, asked) == "custodian.too_few_nodes"
@@ -228,7 +230,7 @@ async def test_one_node_alone_is_not_enough(care: MemoryNetwork, nodes: list[Nod
 
 
 @pytest.mark.integration
-async def test_a_node_that_hangs_is_passed_over_once(
+async def test_a_node_that_hangs_is_skipped_after_one_timeout(
     care: MemoryNetwork, nodes: list[Node], remote: Remote, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked, _ = await permitted(care)
@@ -238,7 +240,7 @@ async def test_a_node_that_hangs_is_passed_over_once(
     assert len(nodes[0].asked) == 2, "its tip, and one value: the others are asked of who answers"
 
 
-async def test_a_release_ends_however_slow_the_nodes_are(
+async def test_a_release_times_out_if_the_nodes_are_slow(
     care: MemoryNetwork, nodes: list[Node], remote: Remote, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked, _ = await permitted(care)
@@ -252,7 +254,7 @@ async def test_a_release_ends_however_slow_the_nodes_are(
     assert await code_of(remote, asked) == "ok"
 
 
-async def test_what_is_not_sealed_or_of_another_key_proves_nothing(
+async def test_an_uncertified_receipt_or_one_for_another_key_is_rejected(
     care: MemoryNetwork, nodes: list[Node], remote: Remote
 ) -> None:
     asked, _ = await permitted(care)
@@ -263,9 +265,7 @@ async def test_what_is_not_sealed_or_of_another_key_proves_nothing(
     assert await code_of(remote, asked) == "custodian.too_few_nodes"
 
 
-async def test_a_header_that_it_trusts_is_what_all_must_rest_on(
-    care: MemoryNetwork, nodes: list[Node]
-) -> None:
+async def test_receipts_must_build_on_the_trusted_header(care: MemoryNetwork, nodes: list[Node]) -> None:
     asked, _ = await permitted(care)
     header = care.node.executor.store.header(care.node.executor.store.tip.height - 2)
     assert await code_of(Remote(care, nodes, TrustedHeader(header.height, header.hash)), asked) == "ok"
@@ -273,15 +273,17 @@ async def test_a_header_that_it_trusts_is_what_all_must_rest_on(
     assert await code_of(Remote(care, nodes, other), asked) == "custodian.too_few_nodes"
 
 
-async def test_what_was_released_is_attested_by_way_of_somebodys_node(
+async def test_releases_are_attested_through_another_institutions_node(
     care: MemoryNetwork, remote: Remote
 ) -> None:
     asked, _ = await permitted(care)
     assert await code_of(remote, asked) == "ok"
     assert care.journal.waiting == 1
-    assert await ReleaseReporter(care.journal, SessionSubmitter(care.north), care.node.clock.now_ms).tell()
+    assert await ReleaseReporter(
+        care.journal, SessionSubmitter(care.north), care.node.clock.now_ms
+    ).attest_batch()
     assert care.journal.waiting == 0
-    place = disclosures.release_place(asked.transaction, 0, 0, care.north.identity)
+    place = disclosures.release_key_parts(asked.transaction, 0, 0, care.north.identity)
     entry = disclosures.RELEASES.get(care.node.executor.store.state, *place)
     assert entry is not None
     assert (
@@ -305,7 +307,7 @@ async def test_on_a_fork_nothing_is_released(care: MemoryNetwork, nodes: list[No
         assert await code_of(Remote(care, [nodes[0], elsewhere]), asked) == "custodian.fork"
 
 
-async def test_anothers_decision_a_denial_and_none_at_all_release_nothing(
+async def test_a_foreign_denied_or_missing_decision_releases_nothing(
     care: MemoryNetwork, remote: Remote
 ) -> None:
     asked, _ = await permitted(care)
@@ -320,7 +322,9 @@ async def test_anothers_decision_a_denial_and_none_at_all_release_nothing(
     assert await code_of(remote, denied, care.west) == "custodian.nothing_allowed"
 
 
-async def test_an_erasure_and_the_end_of_the_window_end_it(care: MemoryNetwork, remote: Remote) -> None:
+async def test_an_erasure_or_the_end_of_the_window_stops_releases(
+    care: MemoryNetwork, remote: Remote
+) -> None:
     asked, _ = await permitted(care, 1)
     later, _ = await permitted(care, 1)
     (verdict,) = asked.decision.verdicts
@@ -332,7 +336,7 @@ async def test_an_erasure_and_the_end_of_the_window_end_it(care: MemoryNetwork, 
     assert await code_of(remote, later) == "access.window_closed"
 
 
-async def test_whole_compartments_take_a_list_that_nothing_proves(
+async def test_a_decision_on_a_whole_compartment_is_refused_as_unlisted(
     care: MemoryNetwork, remote: Remote
 ) -> None:
     asked, _ = await permitted(care)
@@ -344,11 +348,11 @@ async def test_whole_compartments_take_a_list_that_nothing_proves(
     assert await code_of(remote, whole) == "custodian.unlisted"
 
 
-async def test_where_validators_are_asked_no_nodes_withhold_a_revocation_and_no_clock_matters(
+async def test_freshness_checks_prevent_withheld_revocations_whatever_the_clock_says(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(receipt_custodian, "NODE_TIMEOUT_S", 0.5)
-    monkeypatch.setattr(receipt_custodian, "LOOK_S", 0.01)
+    monkeypatch.setattr(receipt_custodian, "POLL_INTERVAL_S", 0.01)
     nodes = [Witness(care), Witness(care)]
     remote = Remote(care, nodes)
     asked, found = await permitted(care)

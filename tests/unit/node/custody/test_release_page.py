@@ -14,19 +14,21 @@ from consilium.contracts.access.accounting import (
 )
 from consilium.ledger.errors import Refused
 from consilium.node.custody import release_page
-from consilium.node.custody.release_page import Page, from_place, place_of
+from consilium.node.custody.release_page import Page, decode_position, encode_position
 from consilium.storage.releases import ReleaseKey, ReleaseNote
 
 PARTIAL: Any = None
 
 
 @given(st.integers(0, VERDICTS_MAX - 1), st.integers(0, RELEASED_RECORDS_MAX - 1))
-def test_a_place_leads_back_to_its_verdict_and_record(verdict: int, offset: int) -> None:
-    assert from_place(place_of(verdict, offset)) == (verdict, offset)
+def test_a_position_decodes_to_its_verdict_and_record(verdict: int, offset: int) -> None:
+    assert decode_position(encode_position(verdict, offset)) == (verdict, offset)
 
 
-def test_places_are_in_the_order_of_the_decision() -> None:
-    places = [place_of(*one) for one in ((0, 0), (0, 9), (0, RELEASED_RECORDS_MAX - 1), (1, 0), (119, 5))]
+def test_positions_follow_the_order_of_the_decision() -> None:
+    places = [
+        encode_position(*one) for one in ((0, 0), (0, 9), (0, RELEASED_RECORDS_MAX - 1), (1, 0), (119, 5))
+    ]
     assert places == sorted(places)
 
 
@@ -43,19 +45,19 @@ def test_a_page_has_room_for_one_envelope_of_any_length(monkeypatch: pytest.Monk
 
 
 @pytest.mark.parametrize("limit", ["PAGE_PARTIALS_MAX", "PAGE_PLACES_MAX"])
-def test_a_page_is_bounded_in_records_and_in_what_it_looks_at(
+def test_a_page_limits_both_released_and_examined_records(
     monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
     monkeypatch.setattr(release_page, limit, 2)
     page = Page()
     for place in range(2):
         assert not page.is_full()
-        page.looked += 1
+        page.examined_count += 1
         page.add(0, place, 0, PARTIAL, b"")
     assert page.is_full()
 
 
-def test_the_journal_is_told_of_each_verdict_once() -> None:
+def test_a_page_yields_one_journal_entry_per_verdict() -> None:
     page = Page()
     for verdict, place, epoch in ((0, 4, 2), (3, 0, 0), (0, 7, 2)):
         page.add(verdict, place, epoch, PARTIAL, b"")
@@ -73,15 +75,15 @@ def withheld(*codes: str) -> Page:
     return page
 
 
-def test_where_nothing_comes_out_for_one_reason_that_is_the_answer() -> None:
+def test_an_empty_page_with_a_single_reason_raises_that_error() -> None:
     with pytest.raises(Refused, match=r"access\.epoch_ended: why"):
         withheld("access.epoch_ended", "access.epoch_ended").refuse_empty(0)
-    foreign = Page(kept={(b"", 0): False, (b"", 1): False})
+    foreign = Page(custody_by_epoch={(b"", 0): False, (b"", 1): False})
     with pytest.raises(Refused, match=r"custodian\.not_ours"):
         foreign.refuse_empty(0)
 
 
-def test_everything_else_is_an_answer() -> None:
+def test_a_page_raises_no_error_unless_one_reason_blocks_the_whole_release() -> None:
     withheld("access.epoch_ended", "vault.unknown").refuse_empty(0)
     withheld("vault.unknown").refuse_empty(7)  # a later page: something may have come before
     more = withheld("vault.unknown")
@@ -91,4 +93,4 @@ def test_everything_else_is_an_answer() -> None:
     partly.add(1, 0, 0, PARTIAL, b"")
     partly.refuse_empty(0)
     Page().refuse_empty(0)  # all of it is withheld by the patient's conditions, which nobody says
-    Page(kept={(b"", 0): False, (b"", 1): True}).refuse_empty(0)
+    Page(custody_by_epoch={(b"", 0): False, (b"", 1): True}).refuse_empty(0)

@@ -61,45 +61,45 @@ def reporter_of(journal: ReleaseJournal, ear: Ear) -> ReleaseReporter:
     return ReleaseReporter(journal, ear, lambda: 0)
 
 
-async def test_what_waits_is_told_in_one_transaction() -> None:
+async def test_pending_releases_are_attested_in_one_transaction() -> None:
     journal, ear = journal_of(1, 2, 3), Ear()
-    assert await reporter_of(journal, ear).tell()
+    assert await reporter_of(journal, ear).attest_batch()
     assert ear.heard == [[(0, 1), (1, 2), (2, 3)]]
     assert journal.waiting == 0
-    assert await reporter_of(journal, ear).tell()
+    assert await reporter_of(journal, ear).attest_batch()
     assert len(ear.heard) == 1
 
 
-async def test_more_than_fits_into_one_takes_several() -> None:
+async def test_too_many_releases_for_one_transaction_are_split() -> None:
     journal, ear = ReleaseJournal(MemoryKV()), Ear()
     for number in range(ATTESTATIONS_MAX + 1):
         key = ReleaseKey(number.to_bytes(32, "big"), 0, 0)
         journal.note([ReleaseNote(key, 0, (0,), 5, 100)])
     told = reporter_of(journal, ear)
-    await told.tell()
-    await told.tell()
+    await told.attest_batch()
+    await told.attest_batch()
     assert list(map(len, ear.heard)) == [ATTESTATIONS_MAX, 1]
 
 
 @pytest.mark.parametrize("code", ["rpc.timeout", "mempool.full", "identity.suspended"])
-async def test_what_may_pass_is_said_again(code: str) -> None:
+async def test_an_attestation_is_retried_after_a_temporary_error(code: str) -> None:
     journal, ear = journal_of(1), Ear(code)
     told = reporter_of(journal, ear)
-    assert not await told.tell()
+    assert not await told.attest_batch()
     assert journal.waiting == 1
-    assert await told.tell()
+    assert await told.attest_batch()
     assert journal.waiting == 0
 
 
-async def test_one_bad_item_holds_up_no_other() -> None:
+async def test_one_rejected_release_does_not_block_the_others() -> None:
     journal, ear = journal_of(1, 2, 3), Ear()
     ear.refuses = {1: "disclosure.outside_window"}
-    assert await reporter_of(journal, ear).tell()
+    assert await reporter_of(journal, ear).attest_batch()
     assert ear.heard == [[(0, 1), (1, 2), (2, 3)], [(0, 1)], [(1, 2)], [(2, 3)]]
     assert journal.waiting == 0
 
 
-async def test_it_runs_by_itself_waits_for_more_and_backs_off() -> None:
+async def test_the_background_task_batches_releases_and_backs_off() -> None:
     journal, ear = journal_of(), Ear("mempool.full", "mempool.full")
     naps: list[float] = []
     heard = asyncio.Event()
@@ -113,10 +113,10 @@ async def test_it_runs_by_itself_waits_for_more_and_backs_off() -> None:
         if code == "ok":
             heard.set()
 
-    told = ReleaseReporter(journal, ear, lambda: 0, told=outcome, sleep=sleep)
+    told = ReleaseReporter(journal, ear, lambda: 0, on_attested=outcome, sleep=sleep)
     task = asyncio.create_task(told.run())
     journal.note([ReleaseNote(ReleaseKey(bytes(32), 0, 0), 0, (0,), 5, 100)])
-    told.look()
+    told.wake()
     async with asyncio.timeout(60):
         await heard.wait()
     task.cancel()
@@ -127,13 +127,13 @@ async def test_it_runs_by_itself_waits_for_more_and_backs_off() -> None:
     assert len(ear.heard) == 3
 
 
-async def test_what_waited_before_a_start_is_told_without_being_asked() -> None:
+async def test_releases_pending_at_startup_are_attested_automatically() -> None:
     journal, ear, heard = journal_of(4), Ear(), asyncio.Event()
 
     async def sleep(seconds: float) -> None:
         await asyncio.sleep(0)
 
-    told = ReleaseReporter(journal, ear, lambda: 0, told=lambda code, count: heard.set(), sleep=sleep)
+    told = ReleaseReporter(journal, ear, lambda: 0, on_attested=lambda code, count: heard.set(), sleep=sleep)
     task = asyncio.create_task(told.run())
     async with asyncio.timeout(60):
         await heard.wait()
@@ -168,7 +168,7 @@ async def read(care: MemoryNetwork) -> access.Asked:
     return asked
 
 
-async def test_a_release_reaches_the_ledger_and_says_it_twice_without_harm(care: MemoryNetwork) -> None:
+async def test_a_release_reaches_the_ledger_and_attesting_it_twice_is_harmless(care: MemoryNetwork) -> None:
     asked = await read(care)
     lost = ReleaseJournal(care.journal._store.crash())  # type: ignore[attr-defined]
     owed = care.service.status()["custodian"]
@@ -179,10 +179,10 @@ async def test_a_release_reaches_the_ledger_and_says_it_twice_without_harm(care:
     owed = care.service.status()["custodian"]
     assert (owed["untold_age_ms"], owed["note"]) == (UNTOLD_LONG_MS, "releases wait to be attested")
     care.node.clock.wall_ms = now_ms
-    assert await ReleaseReporter(care.journal, submitter_of(care), lambda: 0).tell()
+    assert await ReleaseReporter(care.journal, submitter_of(care), lambda: 0).attest_batch()
     owed = care.service.status()["custodian"]
     assert (owed["untold"], owed["untold_age_ms"], owed["note"]) == (0, None, "")
-    place = disclosures.release_place(asked.transaction, 0, 0, care.harness.wallets[0].identity)
+    place = disclosures.release_key_parts(asked.transaction, 0, 0, care.harness.wallets[0].identity)
     entry = disclosures.RELEASES.get(care.node.executor.store.state, *place)
     assert entry is not None
     assert entry.records == 2
@@ -190,6 +190,6 @@ async def test_a_release_reaches_the_ledger_and_says_it_twice_without_harm(care:
     assert head.lines == 2
     # The node died before it knew that the ledger had heard.
     assert lost.waiting == 1
-    assert await ReleaseReporter(lost, submitter_of(care), lambda: 0).tell()
+    assert await ReleaseReporter(lost, submitter_of(care), lambda: 0).attest_batch()
     assert lost.waiting == 0
     assert accounting.head_of(care.node.executor.store.state, care.petra.identity) == head

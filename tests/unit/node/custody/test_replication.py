@@ -56,7 +56,7 @@ async def test_the_custodian_fetches_what_the_author_anchored(chain: Chain, node
     assert custodian.asked == 4
 
 
-async def test_a_node_that_has_not_followed_the_chain_gives_nothing(chain: Chain, nodes: list[Node]) -> None:
+async def test_a_node_that_has_not_caught_up_serves_no_envelopes(chain: Chain, nodes: list[Node]) -> None:
     custodian, author = nodes[:2]
     digest = author.put(sealed(1))
     chain.anchor(1, sealed(1))
@@ -94,7 +94,7 @@ async def test_damage_is_found_by_the_sweep_and_repaired(chain: Chain, nodes: li
         lambda piece: EnvelopePiece(piece.digest, piece.piece, 0, b""),
     ],
 )
-async def test_a_lying_holder_is_at_fault_and_leaves_nothing(
+async def test_a_holder_that_sends_wrong_bytes_is_penalised_and_nothing_is_stored(
     chain: Chain, nodes: list[Node], lie: Callable[[EnvelopePiece], EnvelopePiece]
 ) -> None:
     custodian, author = nodes[:2]
@@ -110,7 +110,7 @@ async def test_a_lying_holder_is_at_fault_and_leaves_nothing(
     assert custodian.vault.has(digest)
 
 
-async def test_a_silent_holder_is_passed_over(
+async def test_an_unresponsive_holder_is_skipped(
     chain: Chain, nodes: list[Node], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(envelope_transfer, "PIECE_TIMEOUT_S", 0.01)
@@ -123,7 +123,7 @@ async def test_a_silent_holder_is_passed_over(
     assert custodian.faults == []
 
 
-async def test_only_those_whose_it_is_may_ask(chain: Chain, nodes: list[Node]) -> None:
+async def test_only_an_envelopes_holders_may_request_it(chain: Chain, nodes: list[Node]) -> None:
     author, stranger = nodes[1], nodes[2]
     digest = author.put(sealed(1))
     other = author.put(sealed(2))
@@ -145,7 +145,7 @@ async def test_only_those_whose_it_is_may_ask(chain: Chain, nodes: list[Node]) -
     await asks(nodes[0].key, digest, 1)
 
 
-async def test_what_was_erased_is_neither_given_nor_taken(chain: Chain, nodes: list[Node]) -> None:
+async def test_an_erased_envelope_is_neither_served_nor_accepted(chain: Chain, nodes: list[Node]) -> None:
     custodian, author = nodes[:2]
     first, second = author.put(sealed(1)), author.put(sealed(2))
     chain.anchor(1, sealed(1))
@@ -160,7 +160,9 @@ async def test_what_was_erased_is_neither_given_nor_taken(chain: Chain, nodes: l
         custodian.put(sealed(2))
 
 
-async def test_what_nothing_anchors_goes_after_the_grace(chain: Chain, nodes: list[Node]) -> None:
+async def test_an_unanchored_envelope_is_deleted_after_the_grace_period(
+    chain: Chain, nodes: list[Node]
+) -> None:
     author = nodes[1]
     anchored, loose = author.put(sealed(1)), author.put(sealed(2))
     conditions = author.put(b"\x00\x00\x00\x05other sealed things have another form")
@@ -181,7 +183,9 @@ async def test_what_nothing_anchors_goes_after_the_grace(chain: Chain, nodes: li
     assert author.vault.has(loose)
 
 
-async def test_following_goes_on_after_a_crash(chain: Chain, nodes: list[Node]) -> None:
+async def test_the_replicator_resumes_following_the_chain_after_a_crash(
+    chain: Chain, nodes: list[Node]
+) -> None:
     author = nodes[1]
     for number in range(1, 6):
         author.put(sealed(number))
@@ -197,7 +201,7 @@ async def test_following_goes_on_after_a_crash(chain: Chain, nodes: list[Node]) 
     assert author.index.anchored(digests[-1], 10) == author.index.anchored(b"", 10)[3:]
 
 
-async def test_no_bytes_crash_it(chain: Chain, nodes: list[Node]) -> None:
+async def test_malformed_peer_messages_are_refused_without_a_crash(chain: Chain, nodes: list[Node]) -> None:
     await rounds(nodes[1])
     for kind in replication.KINDS:
         for noise in (b"", b"\x00", b"\xff" * 90, codec.encode([1, 2, 3])):
@@ -208,7 +212,7 @@ async def test_no_bytes_crash_it(chain: Chain, nodes: list[Node]) -> None:
     await nodes[1].replicator.handle(KEYS[0], Kind.ENVELOPE_PIECE, codec.encode(unasked))
 
 
-def test_where_a_quorum_can_be_asked_no_clock_says_that_a_node_is_current() -> None:
+def test_block_time_does_not_make_a_node_current_if_a_freshness_check_is_possible() -> None:
     node = Node({}, 0, Chain())
     node.replicator._tips.clear()
     much_later_ms = NOW_MS + 28_800_000

@@ -42,7 +42,7 @@ from consilium.node.custody.resharing.report import report
 from consilium.runtime.clock import monotonic_s
 from consilium.storage.kv import MemoryKV
 from consilium.storage.leveldb import LevelKV
-from consilium.storage.shares import ShareVault, Staged
+from consilium.storage.shares import ShareVault, StagedShare
 from consilium.storage.vault.disk import Vault
 from consilium.testkit import contracts as w
 from tests.unit.contracts.golden_erasure_cases import erasing
@@ -166,7 +166,7 @@ class Network:
                 chain_id=self.world.chain_id,
                 ledger=self.ledger,
                 shares=self.vaults[member],
-                received=self.vaults[member],
+                received_store=self.vaults[member],
                 envelopes=None,
                 journal=None,
                 staleness_max_ms=0,
@@ -187,7 +187,7 @@ class Network:
         return all(self.opens(*some) for some in itertools.combinations(shares, self.epoch.threshold))
 
 
-async def test_a_single_custodians_key_becomes_two_of_three() -> None:
+async def test_a_single_custodians_key_is_reshared_as_two_of_three() -> None:
     net = Network(1, 1)
     assert await net.reshare() is None
     net.finish()
@@ -244,7 +244,7 @@ async def test_two_custodians_that_restore_an_older_sharing_recover_the_key() ->
     assert net.all_subsets_open()
 
 
-async def test_an_offline_custodian_changes_nothing_unless_enough_others_hold_the_new_sharing() -> None:
+async def test_resharing_with_an_offline_custodian_succeeds_only_if_enough_others_confirm() -> None:
     net = Network(2, 3)
     net.down = {2}
     assert (await net.reshare()).blockers == (net.ids[2],)
@@ -270,7 +270,7 @@ async def test_a_member_that_refuses_is_passed_over_only_after_the_custodians_ha
     assert net.epoch.custodians == [net.ids[0], net.ids[2], net.ids[3]]
 
 
-async def test_a_disconnected_custodian_does_not_block_a_move_for_good() -> None:
+async def test_a_disconnected_custodian_does_not_block_a_move_permanently() -> None:
     net = Network(2, 3)
     net.is_patient, net.down = True, {2}
     await net.reshare(1, passed_over=2)
@@ -357,7 +357,7 @@ async def test_one_custodian_cannot_fill_the_others_disks_or_displace_their_atte
     assert await net.reshare(1) is None
 
 
-async def test_a_confirmation_under_a_foreign_key_does_not_spoil_the_others() -> None:
+async def test_a_confirmation_signed_with_the_wrong_key_does_not_fail_the_resharing() -> None:
     net = Network(2, 4)
     net.wallets[3] = SimpleNamespace(
         identity=net.ids[3], encryption=net.wallets[3].encryption, signing=w.NOBODY.key
@@ -421,7 +421,7 @@ async def test_header_keys_and_conditions_go_only_to_custodians_who_verify_them(
     assert lacks(new) == lacks(third) == (False, False)
 
 
-def test_the_report_warns_about_overdue_repairs_and_stuck_ones_make_room() -> None:
+def test_the_report_warns_about_overdue_repairs_and_stuck_ones_are_set_aside() -> None:
     now_s, survey = monotonic_s(), SimpleNamespace(is_scanning=False, height=7, is_in_force=True)
     blocked = Failure("too few custodians are connected", (bytes(16),))
     backlog = Backlog(
@@ -480,7 +480,7 @@ async def test_an_erased_epoch_is_not_repaired_and_its_staged_shares_are_erased(
     net.commits = False
     await net.reshare()
     net.world.ok(w.PETRA, erasing(compartment=PLACE[0], epoch=0))
-    assert net.vaults[1].places(PLACE[0]) == [0]
+    assert net.vaults[1].epochs_of(PLACE[0]) == [0]
     net.vaults[1].erase(*PLACE)
     assert ShareVault(net.disks[1]).candidates(*PLACE) == []
     net.commits = True
@@ -496,7 +496,7 @@ def test_a_scrub_removes_replaced_shares_from_the_disk_and_keeps_the_new_ones(tm
     vault.put_share(*other, retired)
     vault.put_handed_keys({bytes(32): handed}, sync=True)
     staged = [
-        Staged(*place, bytes(16), 1, parcel)
+        StagedShare(*place, bytes(16), 1, parcel)
         for place, parcel in [(PLACE, new), (other, new), (PLACE, abandoned)]
     ]
     vault.stage(staged)

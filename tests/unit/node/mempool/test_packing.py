@@ -7,7 +7,7 @@ import pytest
 from consilium.node.mempool.packing import Budget
 
 
-def test_each_of_three_is_bounded_to_the_last() -> None:
+def test_a_budget_can_be_used_up_exactly_in_bytes_transactions_and_weight() -> None:
     room = Budget(10, 3, 100)
     assert room.take(4, 1, 40)
     assert room.take(6, 2, 60)
@@ -15,7 +15,7 @@ def test_each_of_three_is_bounded_to_the_last() -> None:
 
 
 @pytest.mark.parametrize("asked", [(11, 1, 1), (1, 4, 1), (1, 1, 101)])
-def test_what_does_not_fit_takes_nothing(asked: tuple[int, int, int]) -> None:
+def test_an_amount_that_does_not_fit_deducts_nothing(asked: tuple[int, int, int]) -> None:
     room = Budget(10, 3, 100)
     assert not room.take(*asked)
     assert room.take(10, 3, 100)

@@ -74,7 +74,9 @@ def test_a_transaction_is_admitted_once(solo: ChainHarness) -> None:
         (START_MS + VALIDITY_MAX_MS + 1, "transaction.too_far_ahead"),
     ],
 )
-def test_validity_is_half_open_and_bounded(solo: ChainHarness, valid_until: int, code: str | None) -> None:
+def test_a_transaction_is_admitted_only_if_unexpired_and_not_valid_too_far_ahead(
+    solo: ChainHarness, valid_until: int, code: str | None
+) -> None:
     pool = pool_of(solo)
     one = solo.transaction(solo.wallets[0], valid_until=valid_until)
     if code is None:
@@ -86,7 +88,7 @@ def test_validity_is_half_open_and_bounded(solo: ChainHarness, valid_until: int,
     assert pool.transaction_count == 0
 
 
-def test_what_waits_is_bounded_in_number(solo: ChainHarness) -> None:
+def test_pending_transactions_are_limited_in_number(solo: ChainHarness) -> None:
     pool = pool_of(solo, MempoolLimits(pending_transactions_max=2))
     for _ in range(2):
         pool.admit(solo.transaction(solo.wallets[0]), START_MS)
@@ -95,7 +97,7 @@ def test_what_waits_is_bounded_in_number(solo: ChainHarness) -> None:
     assert code_of(refused) == "mempool.full"
 
 
-def test_what_waits_is_bounded_in_bytes(solo: ChainHarness) -> None:
+def test_pending_transactions_are_limited_in_bytes(solo: ChainHarness) -> None:
     one, two = of_size(solo, 3_000), of_size(solo, 3_000)
     pool = pool_of(solo, MempoolLimits(pending_bytes_max=len(one.raw) + len(two.raw) - 1))
     pool.admit(one, START_MS)
@@ -105,7 +107,7 @@ def test_what_waits_is_bounded_in_bytes(solo: ChainHarness) -> None:
     assert pool.bytes_held == len(one.raw)
 
 
-def test_what_expired_makes_room(solo: ChainHarness) -> None:
+def test_expired_transactions_free_space_in_the_pool(solo: ChainHarness) -> None:
     pool = pool_of(solo, MempoolLimits(pending_transactions_max=1))
     old = solo.transaction(solo.wallets[0], valid_until=START_MS + 10)
     pool.admit(old, START_MS)
@@ -118,11 +120,11 @@ def test_what_expired_makes_room(solo: ChainHarness) -> None:
 # --- sealing --------------------------------------------------------------------------------------------------------
 
 
-def test_nothing_pending_seals_nothing(solo: ChainHarness) -> None:
+def test_no_batch_is_created_without_pending_transactions(solo: ChainHarness) -> None:
     assert pool_of(solo).seal(1) is None
 
 
-def test_batches_are_sealed_in_order_of_admission_and_differ(solo: ChainHarness) -> None:
+def test_batches_follow_the_order_of_admission_and_are_distinct(solo: ChainHarness) -> None:
     pool = pool_of(solo)
     given = [solo.transaction(solo.wallets[0]) for _ in range(3)]
     for one in given:
@@ -139,7 +141,7 @@ def test_batches_are_sealed_in_order_of_admission_and_differ(solo: ChainHarness)
     assert other.digest != batch.digest
 
 
-def test_a_full_batch_keeps_the_limits_of_a_batch(solo: ChainHarness) -> None:
+def test_a_full_batch_stays_within_the_batch_limits(solo: ChainHarness) -> None:
     pool = pool_of(solo)
     sizes = [125_000] * 8 + [15_000, 40_000, 1_000]
     for size in sizes:
@@ -151,7 +153,7 @@ def test_a_full_batch_keeps_the_limits_of_a_batch(solo: ChainHarness) -> None:
     assert 0 < pool.pending_count < len(sizes)
 
 
-def test_a_batch_has_only_so_many_transactions(solo: ChainHarness) -> None:
+def test_a_batch_has_a_limited_number_of_transactions(solo: ChainHarness) -> None:
     pool = pool_of(solo)
     for _ in range(BATCH_TRANSACTIONS_MAX + 1):
         pool.admit(solo.transaction(solo.wallets[0]), START_MS)
@@ -161,7 +163,7 @@ def test_a_batch_has_only_so_many_transactions(solo: ChainHarness) -> None:
     assert pool.pending_count == 1
 
 
-def test_own_batches_have_a_share_too(solo: ChainHarness) -> None:
+def test_local_batches_also_have_a_quota(solo: ChainHarness) -> None:
     pool = pool_of(solo, MempoolLimits(batches_per_author_max=1))
     pool.admit(solo.transaction(solo.wallets[0]), START_MS)
     assert pool.seal(1) is not None
@@ -173,7 +175,7 @@ def test_own_batches_have_a_share_too(solo: ChainHarness) -> None:
 # --- peers' batches -------------------------------------------------------------------------------------------------
 
 
-def test_one_author_cannot_take_anothers_share(four: ChainHarness) -> None:
+def test_one_author_cannot_use_another_authors_quota(four: ChainHarness) -> None:
     pool = pool_of(four, MempoolLimits(batches_per_author_max=2))
     for _ in range(2):
         assert pool.add_batch(four.batch([four.transaction(four.wallets[0])], author=1), 1)
@@ -188,14 +190,14 @@ def test_one_author_cannot_take_anothers_share(four: ChainHarness) -> None:
     assert not pool.add_batch(other, 1)
 
 
-def test_a_first_batch_beyond_the_bytes_of_a_share_is_refused(four: ChainHarness) -> None:
+def test_a_first_batch_larger_than_the_byte_quota_is_refused(four: ChainHarness) -> None:
     pool = pool_of(four, MempoolLimits(batch_bytes_per_author_max=10))
     with pytest.raises(Refused) as refused:
         pool.add_batch(four.batch([four.transaction(four.wallets[0])], author=1), 1)
     assert code_of(refused) == "mempool.author_full"
 
 
-def test_what_a_proposal_names_is_kept_beyond_the_share_until_the_height_is_decided(
+def test_a_proposed_batch_is_kept_beyond_the_quota_until_the_height_is_decided(
     four: ChainHarness,
 ) -> None:
     pool = pool_of(four, MempoolLimits(batches_per_author_max=1))
@@ -211,7 +213,7 @@ def test_what_a_proposal_names_is_kept_beyond_the_share_until_the_height_is_deci
     assert not pool.knows(guest.transactions[0].id)
 
 
-def test_the_memory_of_guests_goes_with_each_height(four: ChainHarness) -> None:
+def test_over_quota_batches_are_dropped_at_each_commit(four: ChainHarness) -> None:
     """A primary that proposes what it never lets be decided must not fill the pool, height after height."""
     pool = pool_of(four, MempoolLimits(batches_per_author_max=1))
     pool.add_batch(four.batch([four.transaction(four.wallets[0])], author=1), 1)
@@ -224,17 +226,21 @@ def test_the_memory_of_guests_goes_with_each_height(four: ChainHarness) -> None:
     assert pool.bytes_held == held
 
 
-def test_wishes_end_with_the_height_and_are_remembered(four: ChainHarness) -> None:
+def test_batch_requests_end_with_the_height_and_are_remembered(four: ChainHarness) -> None:
     pool = pool_of(four)
     pool.want([b"a" * 32])
-    assert (pool.is_wanted(b"a" * 32), pool.was_wanted(b"a" * 32), pool.asked(b"a" * 32)) == (True, False, 0)
+    assert (pool.is_wanted(b"a" * 32), pool.was_wanted(b"a" * 32), pool.request_count(b"a" * 32)) == (
+        True,
+        False,
+        0,
+    )
     pool.want([b"a" * 32])
-    assert pool.asked(b"a" * 32) == 1
+    assert pool.request_count(b"a" * 32) == 1
     pool.committed([], [], 1, START_MS, NOBODY)
     assert (pool.is_wanted(b"a" * 32), pool.was_wanted(b"a" * 32)) == (False, True)
 
 
-def test_wishes_are_bounded_and_the_newest_counts(
+def test_batch_requests_are_limited_and_the_newest_are_kept(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(pools, "WANTED_MAX", 3)
@@ -246,7 +252,7 @@ def test_wishes_are_bounded_and_the_newest_counts(
     assert [name for name in names if pool.was_wanted(name)] == names[3:5]
 
 
-def test_pinned_batches_stay_at_hand_whatever_becomes_of_the_pool(four: ChainHarness) -> None:
+def test_pinned_batches_stay_available_after_they_leave_the_pool(four: ChainHarness) -> None:
     pool = pool_of(four)
     spent = four.batch([four.transaction(four.wallets[0], valid_until=START_MS + 1)], author=1)
     pool.pin([spent], height=3)
@@ -263,7 +269,7 @@ def test_pinned_batches_stay_at_hand_whatever_becomes_of_the_pool(four: ChainHar
 # --- after a block --------------------------------------------------------------------------------------------------
 
 
-def test_a_block_takes_its_batches_and_what_it_included(four: ChainHarness) -> None:
+def test_a_commit_removes_the_blocks_batches_and_transactions(four: ChainHarness) -> None:
     pool = pool_of(four)
     pool.admit(twice := four.transaction(four.wallets[0]), START_MS)
     pool.admit(alone := four.transaction(four.wallets[0]), START_MS)
@@ -275,7 +281,7 @@ def test_a_block_takes_its_batches_and_what_it_included(four: ChainHarness) -> N
     assert not pool.knows(twice.id)
 
 
-def test_spent_batches_go_and_unspent_ones_stay(four: ChainHarness) -> None:
+def test_spent_batches_are_dropped_and_unspent_ones_stay(four: ChainHarness) -> None:
     pool = pool_of(four)
     included, expiring, fresh = (
         four.transaction(four.wallets[0], valid_until=START_MS + at) for at in (50, 5, 50)
@@ -294,7 +300,7 @@ def test_spent_batches_go_and_unspent_ones_stay(four: ChainHarness) -> None:
     assert pool.knows(included.id)  # the half-spent batch still holds it
 
 
-def test_a_transaction_held_twice_is_known_until_the_last_goes(four: ChainHarness) -> None:
+def test_a_transaction_held_twice_is_known_until_its_last_copy_is_dropped(four: ChainHarness) -> None:
     pool = pool_of(four)
     one = four.transaction(four.wallets[0])
     batches = [four.batch([one], author=author) for author in (1, 2, 3)]
@@ -322,7 +328,7 @@ def test_a_transaction_that_is_too_heavy_is_not_admitted(solo: ChainHarness) -> 
     assert pool.pending_count == 1
 
 
-def test_no_more_is_sealed_than_a_batch_may_weigh(solo: ChainHarness) -> None:
+def test_a_new_batch_stays_within_the_batch_weight_limit(solo: ChainHarness) -> None:
     pool = pool_of(solo)
     most = BATCH_WEIGHT_MAX // 3  # in three transactions, with one light one
     for weight in (most, most, BATCH_WEIGHT_MAX - 2 * most, 1):
@@ -344,7 +350,7 @@ def test_a_batch_that_is_too_heavy_is_not_kept(four: ChainHarness) -> None:
     assert pool.batch(over.digest) is None
 
 
-def test_a_chosen_block_keeps_the_weight_of_a_block(four: ChainHarness) -> None:
+def test_a_chosen_block_stays_within_the_block_weight_limit(four: ChainHarness) -> None:
     pool = pool_of(four)
     part = 50_000
     heavy_ones = [four.batch([heavy(four, part)] * 4, author=author) for author in (1, 2, 3, 1, 2, 3)]
@@ -359,11 +365,11 @@ def test_a_chosen_block_keeps_the_weight_of_a_block(four: ChainHarness) -> None:
     assert pool.choose() == [batch.digest for batch in heavy_ones if batch not in chosen][: len(chosen) - 1]
 
 
-def test_any_batch_alone_can_be_proposed_and_what_is_proposed_is_no_more_than_a_block_may_weigh() -> None:
+def test_the_proposal_weight_limit_is_between_the_batch_and_block_limits() -> None:
     assert BATCH_WEIGHT_MAX <= PROPOSED_WEIGHT_MAX <= BLOCK_WEIGHT_MAX
 
 
-def test_what_was_postponed_is_sealed_again_by_who_sealed_it(four: ChainHarness) -> None:
+def test_postponed_transactions_are_batched_again_by_their_author(four: ChainHarness) -> None:
     pool = pool_of(four)
     done, postponed, of_another = (four.transaction(four.wallets[0]) for _ in range(3))
     late = four.transaction(four.wallets[0], valid_until=START_MS)
@@ -371,13 +377,13 @@ def test_what_was_postponed_is_sealed_again_by_who_sealed_it(four: ChainHarness)
     for batch in (own, others):
         pool.add_batch(batch, 1)
     pool.committed([own.digest, others.digest], [done.id], 1, START_MS, NOBODY)
-    pool.take_back([own, others], frozenset([postponed.id, late.id, of_another.id]), START_MS)
+    pool.readmit_postponed([own, others], frozenset([postponed.id, late.id, of_another.id]), START_MS)
     again = pool.seal(2)
     assert again is not None
     assert again.transactions == (postponed,)
 
 
-def test_what_was_postponed_loses_no_place(four: ChainHarness) -> None:
+def test_postponed_transactions_go_ahead_of_newer_ones(four: ChainHarness) -> None:
     """Behind what came since it would be postponed again, as long as others send faster than blocks execute."""
     pool = pool_of(four)
     postponed = [four.transaction(four.wallets[0]) for _ in range(4)]
@@ -387,13 +393,13 @@ def test_what_was_postponed_loses_no_place(four: ChainHarness) -> None:
         pool.add_batch(batch, 1)
     pool.admit(since, START_MS)
     pool.committed([batch.digest for batch in batches], [], 1, START_MS, NOBODY)
-    pool.take_back(batches, frozenset([one.id for one in postponed]), START_MS)
+    pool.readmit_postponed(batches, frozenset([one.id for one in postponed]), START_MS)
     again = pool.seal(2)
     assert again is not None
     assert again.transactions == (*postponed, since)
 
 
-def test_what_was_postponed_is_sealed_again_even_where_another_has_it_in_a_batch(four: ChainHarness) -> None:
+def test_a_postponed_transaction_is_rebatched_even_if_a_peers_batch_has_it(four: ChainHarness) -> None:
     """Who copies what others sealed, and never seals it again, keeps nobody's transaction out of the chain."""
     pool = pool_of(four)
     postponed = four.transaction(four.wallets[0])
@@ -401,8 +407,8 @@ def test_what_was_postponed_is_sealed_again_even_where_another_has_it_in_a_batch
     for batch in (own, copied):
         pool.add_batch(batch, 1)
     pool.committed([own.digest], [], 1, START_MS, NOBODY)
-    pool.take_back([own], frozenset([postponed.id]), START_MS)
-    pool.take_back([own], frozenset([postponed.id]), START_MS)  # once is enough
+    pool.readmit_postponed([own], frozenset([postponed.id]), START_MS)
+    pool.readmit_postponed([own], frozenset([postponed.id]), START_MS)  # once is enough
     pool.committed([copied.digest], [], 2, START_MS, NOBODY)
     assert pool.pending_count == pool.transaction_count == 1
     again = pool.seal(2)
@@ -413,7 +419,7 @@ def test_what_was_postponed_is_sealed_again_even_where_another_has_it_in_a_batch
 # --- choosing -------------------------------------------------------------------------------------------------------
 
 
-def test_authors_take_turns(four: ChainHarness) -> None:
+def test_authors_take_turns_in_a_block(four: ChainHarness) -> None:
     pool = pool_of(four)
     greedy = [four.batch([four.transaction(four.wallets[0])], author=1) for _ in range(70)]
     modest = [four.batch([four.transaction(four.wallets[0])], author=2) for _ in range(2)]
@@ -439,7 +445,7 @@ def test_each_author_leads_in_its_turn_while_blocks_postpone(four: ChainHarness)
         first = pool.batch(chosen[0])
         assert first is not None
         pool.committed(chosen[:1], [], height + 2, START_MS + height, NOBODY)
-        pool.take_back([first], frozenset([bytes(32)] if height else []), START_MS + height)
+        pool.readmit_postponed([first], frozenset([bytes(32)] if height else []), START_MS + height)
     # The first block had room for everything, so it cost nobody a turn.
     assert led == [one.digest for one in (greedy[0], greedy[1], *modest)]
     late = four.batch([four.transaction(four.wallets[0])], author=2)
@@ -447,7 +453,7 @@ def test_each_author_leads_in_its_turn_while_blocks_postpone(four: ChainHarness)
     assert pool.choose() == [greedy[2].digest, late.digest, greedy[3].digest]  # it led longer ago
 
 
-def test_a_chosen_block_keeps_the_limits_of_a_block(four: ChainHarness) -> None:
+def test_a_chosen_block_stays_within_the_block_limits(four: ChainHarness) -> None:
     pool = pool_of(four)
     big = [
         four.batch([of_size(four, 120_000) for _ in range(8)], author=author) for author in (1, 2, 3, 1, 2)
@@ -462,7 +468,7 @@ def test_a_chosen_block_keeps_the_limits_of_a_block(four: ChainHarness) -> None:
 
 @settings(max_examples=30)
 @given(st.lists(st.tuples(st.integers(0, 3), st.integers(1, 5)), max_size=24))
-def test_a_choice_is_in_each_authors_order_and_without_repetition(plan: list[tuple[int, int]]) -> None:
+def test_chosen_batches_keep_each_authors_order_and_have_no_duplicates(plan: list[tuple[int, int]]) -> None:
     four = ChainHarness(4)
     pool = pool_of(four)
     of_author: dict[bytes, list[bytes]] = {}
@@ -488,7 +494,7 @@ def test_a_choice_is_in_each_authors_order_and_without_repetition(plan: list[tup
 # --- what is passed over --------------------------------------------------------------------------------------------
 
 
-def test_our_own_batches_are_offered_again_ever_more_seldom(four: ChainHarness) -> None:
+def test_local_batches_are_resent_with_exponential_backoff(four: ChainHarness) -> None:
     pool = pool_of(four)
     pool.admit(four.transaction(four.wallets[0]), START_MS)
     own = pool.seal(1)
@@ -497,7 +503,7 @@ def test_our_own_batches_are_offered_again_ever_more_seldom(four: ChainHarness) 
     assert offered == [4, 8, 16]
 
 
-def test_a_batch_that_nobody_decides_is_censored(four: ChainHarness) -> None:
+def test_a_batch_that_is_never_decided_counts_as_censored(four: ChainHarness) -> None:
     pool = pool_of(four)
     batch = four.batch([four.transaction(four.wallets[0])], author=1)
     pool.add_batch(batch, 5)
@@ -505,7 +511,7 @@ def test_a_batch_that_nobody_decides_is_censored(four: ChainHarness) -> None:
     assert pool.waiting_since(37, 32) == batch.digest
 
 
-def test_a_long_queue_that_moves_is_not_censored(four: ChainHarness) -> None:
+def test_a_long_queue_that_advances_does_not_count_as_censored(four: ChainHarness) -> None:
     pool = pool_of(four)
     queue = [four.batch([four.transaction(four.wallets[0])], author=1) for _ in range(50)]
     for batch in queue:
@@ -516,7 +522,7 @@ def test_a_long_queue_that_moves_is_not_censored(four: ChainHarness) -> None:
     assert pool.waiting_since(49 + 32, 32) == queue[49].digest
 
 
-def test_passing_over_one_batch_of_an_author_is_noticed(four: ChainHarness) -> None:
+def test_skipping_one_batch_of_an_author_is_detected(four: ChainHarness) -> None:
     pool = pool_of(four)
     unwelcome = four.batch([four.transaction(four.wallets[0])], author=1)
     pool.add_batch(unwelcome, 1)
@@ -527,7 +533,7 @@ def test_passing_over_one_batch_of_an_author_is_noticed(four: ChainHarness) -> N
     assert pool.waiting_since(33, 32) == unwelcome.digest
 
 
-def test_what_went_spent_does_not_count_as_passed_over(four: ChainHarness) -> None:
+def test_a_spent_batch_does_not_count_as_skipped(four: ChainHarness) -> None:
     pool = pool_of(four)
     shared = four.transaction(four.wallets[0])
     pool.add_batch(four.batch([shared], author=1), 1)
@@ -547,7 +553,7 @@ def test_what_went_spent_does_not_count_as_passed_over(four: ChainHarness) -> No
         max_size=40,
     )
 )
-def test_the_books_always_balance(steps: list[tuple[str, int]]) -> None:
+def test_the_pools_counters_always_match_a_reference_model(steps: list[tuple[str, int]]) -> None:
     """Against a dumb twin: what is known and held is the union of what pending and batches hold."""
     four = ChainHarness(4)
     pool = pool_of(four)
@@ -592,7 +598,7 @@ def test_the_books_always_balance(steps: list[tuple[str, int]]) -> None:
         assert pool.bytes_held == sum(sizes[i] for i in pending) + sum(raws[d] for d in batches)
 
 
-def test_only_so_many_of_our_own_are_sealed_ahead_of_the_blocks(
+def test_the_number_of_batched_but_undecided_local_transactions_is_limited(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("consilium.node.mempool.pool.SEALED_AHEAD_MAX", 2)
@@ -609,7 +615,7 @@ def test_only_so_many_of_our_own_are_sealed_ahead_of_the_blocks(
     assert pool.seal(2) is not None
 
 
-def test_what_waits_is_weighed_anew_where_other_rules_come_into_force(solo: ChainHarness) -> None:
+def test_weights_are_recomputed_after_a_protocol_upgrade(solo: ChainHarness) -> None:
     """As at a switch: an operation that weighed next to nothing is known from now on."""
     factor = [1]
     pool = Mempool(

@@ -32,19 +32,19 @@ def answers(question: bytes) -> bytes:
     return found.getvalue()
 
 
-def test_every_claim_has_its_byte_in_order() -> None:
+def test_the_response_has_one_byte_per_claim_in_order() -> None:
     assert answers(b"") == b""
     assert answers(asked(GOOD)) == b"\x01"
     assert answers(asked(GOOD, BAD, GOOD) + asked(BAD)) == b"\x01\x00\x01\x00"
 
 
-def test_a_question_that_is_cut_off_ends_it() -> None:
+def test_a_truncated_request_ends_the_process() -> None:
     assert answers(asked(GOOD) + asked(GOOD, GOOD)[:-1]) == b"\x01"
     assert answers(asked(GOOD) + b"\xff") == b"\x01"
 
 
 @pytest.mark.integration
-def test_it_ends_without_a_word_where_nobody_hears_the_answer() -> None:
+def test_the_process_exits_quietly_if_the_node_has_disconnected() -> None:
     """The node is gone, and its log is no place to say so."""
     own, other = socket.socketpair()
     with own, other:
@@ -55,6 +55,6 @@ def test_it_ends_without_a_word_where_nobody_hears_the_answer() -> None:
 
 
 @pytest.mark.parametrize("count", [0, CLAIMS_MAX + 1])
-def test_what_is_no_question_is_refused(count: int) -> None:
+def test_a_malformed_request_is_refused(count: int) -> None:
     with pytest.raises(ValueError, match="a request must have 1 to"):
         answers(count.to_bytes(COUNT_BYTES, "big") + GOOD * count)

@@ -102,7 +102,7 @@ def _none_is_left() -> Iterator[None]:
     assert children() == []
 
 
-async def test_a_process_says_what_a_thread_says() -> None:
+async def test_a_process_and_a_thread_give_the_same_results() -> None:
     assert said(await Checker().transactions(MIXED, CHAIN)) == EXPECTED
     async with running(1) as checker:
         assert said(await checker.transactions(MIXED, CHAIN)) == EXPECTED
@@ -112,7 +112,7 @@ async def test_a_process_says_what_a_thread_says() -> None:
         assert said(await checker.transactions([], CHAIN)) == []
 
 
-async def test_a_batch_is_opened_whole_or_refused() -> None:
+async def test_a_batch_is_accepted_or_refused_as_a_whole() -> None:
     verified = [one for one in await Checker().transactions(GOOD, CHAIN) if not isinstance(one, Refused)]
     sealed = seal_batch(KEY, CHAIN, 1, verified)
     batch, digest = open_batch(sealed.raw, CHAIN)
@@ -125,7 +125,7 @@ async def test_a_batch_is_opened_whole_or_refused() -> None:
             await checker.batch(batch, digest, sealed.raw)
 
 
-async def test_what_a_lost_process_was_asked_is_checked_all_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_requests_of_a_lost_process_are_still_verified(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(signatures, "RESTART", signatures.RESTART._replace(first_s=0.0))
     async with running(1) as checker:
         (first,) = children()
@@ -153,7 +153,9 @@ async def test_a_silent_process_is_replaced(monkeypatch: pytest.MonkeyPatch) -> 
             await ended(first)  # whoever asked need not wait for that
 
 
-async def test_whoever_answers_unasked_is_heard_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_process_that_sends_unrequested_results_is_disconnected(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """Else every later answer would be taken for another's."""
     noise = "import os, sys; os.write(0, bytes(1)); sys.stdin.read()"
     monkeypatch.setattr(signatures, "PROGRAM", (sys.executable, "-c", noise))
@@ -168,7 +170,9 @@ async def test_whoever_answers_unasked_is_heard_no_more(monkeypatch: pytest.Monk
         await asyncio.gather(task, return_exceptions=True)
 
 
-async def test_what_a_process_prints_is_no_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_standard_output_of_a_process_is_not_read_as_results(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """A library that says something where it is imported must not have said that signatures are good."""
     chatty = "print('1' * 1_000, flush=True); from consilium.node import checking_process as p; p.main()"
     monkeypatch.setattr(signatures, "PROGRAM", (sys.executable, "-P", "-c", chatty))
@@ -183,7 +187,7 @@ async def test_what_a_process_prints_is_no_answer(monkeypatch: pytest.MonkeyPatc
         await asyncio.gather(task, return_exceptions=True)
 
 
-async def test_an_answer_is_one_or_nought(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_result_byte_must_be_zero_or_one(monkeypatch: pytest.MonkeyPatch) -> None:
     wrong = "import os, sys; sys.stdin.buffer.read(2); os.write(0, b'1' * 64); sys.stdin.buffer.read()"
     monkeypatch.setattr(signatures, "PROGRAM", (sys.executable, "-c", wrong))
     checker = Checker(1)
@@ -196,7 +200,7 @@ async def test_an_answer_is_one_or_nought(monkeypatch: pytest.MonkeyPatch) -> No
         await asyncio.gather(task, return_exceptions=True)
 
 
-async def test_a_process_gets_nothing_of_the_node_but_its_requests(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_process_receives_only_its_requests_from_the_node(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in SECRETS:
         monkeypatch.setenv(name, "secret")
     own, other = socket.socketpair()
@@ -210,7 +214,7 @@ async def test_a_process_gets_nothing_of_the_node_but_its_requests(monkeypatch: 
             assert os.getpgid(process.pid) == process.pid
 
 
-async def test_a_process_ends_with_the_node_though_it_was_stopped() -> None:
+async def test_a_stopped_process_still_ends_with_the_node() -> None:
     """A node that is killed can tell nobody."""
     node = """
 import asyncio, os, psutil, signal
@@ -241,7 +245,7 @@ asyncio.run(run())
     "error",
     [RuntimeError("can't start new thread"), subprocess.SubprocessError("of a child before it began")],
 )
-async def test_nothing_that_keeps_a_process_from_starting_ends_the_node(
+async def test_a_failure_to_start_a_process_does_not_stop_the_node(
     monkeypatch: pytest.MonkeyPatch, error: Exception
 ) -> None:
     tried = asyncio.Event()
@@ -267,7 +271,9 @@ async def test_nothing_that_keeps_a_process_from_starting_ends_the_node(
         await asyncio.gather(task, return_exceptions=True)
 
 
-async def test_what_ends_at_once_is_started_less_and_less_often(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_process_that_exits_immediately_is_restarted_with_backoff(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     lifetimes_s, delays_s, now_s = [0.2] * 7 + [signatures.STABLE_S], [], [0.0]
 
     async def attend() -> None:
@@ -281,11 +287,11 @@ async def test_what_ends_at_once_is_started_less_and_less_often(monkeypatch: pyt
     monkeypatch.setattr(signatures, "monotonic_s", lambda: now_s[0])
     with monkeypatch.context() as patched, pytest.raises(EOFError):  # noqa: PT012
         patched.setattr(asyncio, "sleep", sleep)
-        await signatures.Checker._keep_one(SimpleNamespace(_attend=attend))
+        await signatures.Checker._supervise_process(SimpleNamespace(_attend=attend))
     assert delays_s == [2, 4, 8, 16, 32, 60, 60, 1]
 
 
-async def test_a_process_that_does_not_start_leaves_the_threads(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_threads_verify_signatures_if_no_process_starts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(signatures, "PROGRAM", (os.devnull,))
     checker = Checker(1)
     task = asyncio.create_task(checker.run())
@@ -299,7 +305,7 @@ async def test_a_process_that_does_not_start_leaves_the_threads(monkeypatch: pyt
         await asyncio.gather(task, return_exceptions=True)
 
 
-async def test_batches_come_before_what_clients_hand_in() -> None:
+async def test_batches_are_verified_before_client_submissions() -> None:
     """A proposal waits for the batches that it names; clients wait for blocks anyway."""
     many = [*GOOD] * 4
     verified = [one for one in await Checker().transactions(GOOD[:3], CHAIN) if not isinstance(one, Refused)]
@@ -309,7 +315,7 @@ async def test_batches_come_before_what_clients_hand_in() -> None:
         (process,) = children()
         await stop(process)
         clients = asyncio.create_task(checker.transactions(many, CHAIN))
-        while not checker._others:  # noqa: ASYNC110
+        while not checker._client_requests:  # noqa: ASYNC110
             await asyncio.sleep(0)
         urgent = asyncio.create_task(checker.batch(batch, digest, sealed.raw))
         while not checker._batches:  # noqa: ASYNC110
@@ -321,7 +327,7 @@ async def test_batches_come_before_what_clients_hand_in() -> None:
             assert len(await clients) == len(many)
 
 
-async def test_whoever_sends_batches_without_end_starves_nobody() -> None:
+async def test_a_flood_of_batches_does_not_starve_clients() -> None:
     """Their signatures are good, and anybody may have made them: a client's turn comes all the same."""
     verified = [one for one in await Checker().transactions(GOOD[:64], CHAIN) if not isinstance(one, Refused)]
     sealed = seal_batch(KEY, CHAIN, 1, verified)
@@ -333,7 +339,7 @@ async def test_whoever_sends_batches_without_end_starves_nobody() -> None:
         while len(checker._batches) < 18:  # noqa: ASYNC110 - it is asked two
             await asyncio.sleep(0)
         client = asyncio.create_task(checker.transactions(GOOD[:3], CHAIN))
-        while not checker._others:  # noqa: ASYNC110
+        while not checker._client_requests:  # noqa: ASYNC110
             await asyncio.sleep(0)
         process.send_signal(signal.SIGCONT)
         async with asyncio.timeout(TIMEOUT_S):
@@ -342,15 +348,15 @@ async def test_whoever_sends_batches_without_end_starves_nobody() -> None:
             assert {one.digest for one in await asyncio.gather(*peers)} == {sealed.digest}
 
 
-async def test_a_process_is_asked_much_at_once_though_each_wants_little() -> None:
+async def test_many_small_requests_fill_the_in_flight_limit_of_a_process() -> None:
     """Else it would do as little in each turn of the event loop as two clients want."""
     async with running(1) as checker:
         (process,) = children()
         await stop(process)
         asked = [asyncio.create_task(checker.transactions(GOOD[:4], CHAIN)) for _ in range(CLAIMS_MAX)]
-        while len(checker._others) < CLAIMS_MAX // 2:  # noqa: ASYNC110
+        while len(checker._client_requests) < CLAIMS_MAX // 2:  # noqa: ASYNC110
             await asyncio.sleep(0)
-        assert len(checker._others) == CLAIMS_MAX // 2  # a half is asked: 2 × CLAIMS_MAX claims
+        assert len(checker._client_requests) == CLAIMS_MAX // 2  # a half is asked: 2 × CLAIMS_MAX claims
         process.send_signal(signal.SIGCONT)
         async with asyncio.timeout(TIMEOUT_S):
             assert [said(one) for one in await asyncio.gather(*asked)] == [
@@ -358,10 +364,12 @@ async def test_a_process_is_asked_much_at_once_though_each_wants_little() -> Non
             ] * CLAIMS_MAX
 
 
-async def test_many_at_a_time_are_decoded_as_slowly_as_one(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_concurrent_callers_share_one_decoding_budget_per_loop_iteration(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """However many ask, and however short what they hand in, everybody else on the event loop has a turn soon."""
     opened: list[bytes] = []
-    monkeypatch.setattr(signatures, "OPENED_PER_TURN_BYTES", 10 * signatures.OPENED_EACH_BYTES)
+    monkeypatch.setattr(signatures, "DECODED_PER_TURN_BYTES", 10 * signatures.DECODE_OVERHEAD_BYTES)
     real = signatures.open_transaction
 
     def counted(raw: bytes, chain_id: bytes) -> Opened:
@@ -386,33 +394,33 @@ async def test_many_at_a_time_are_decoded_as_slowly_as_one(monkeypatch: pytest.M
         assert (await peer).digest == sealed.digest
 
 
-async def test_whoever_does_not_wait_any_more_is_not_checked_for() -> None:
+async def test_a_cancelled_request_is_not_verified() -> None:
     async with running(1) as checker:
         (process,) = children()
         await stop(process)
         gone = asyncio.create_task(checker.transactions([*GOOD] * 4, CHAIN))
-        while not checker._others:  # noqa: ASYNC110
+        while not checker._client_requests:  # noqa: ASYNC110
             await asyncio.sleep(0)
         gone.cancel()
         await asyncio.gather(gone, return_exceptions=True)
-        assert not checker._others  # whoever comes and goes again leaves nothing here
+        assert not checker._client_requests  # whoever comes and goes again leaves nothing here
         process.send_signal(signal.SIGCONT)
         async with asyncio.timeout(TIMEOUT_S):
             assert said(await checker.transactions(MIXED, CHAIN)) == EXPECTED
-        assert not checker._others
+        assert not checker._client_requests
 
 
-async def test_what_waits_when_the_last_process_is_lost_is_checked_by_threads() -> None:
+async def test_queued_requests_are_verified_by_threads_after_the_last_process_is_lost() -> None:
     async with running(1) as checker:
         (process,) = children()
         await stop(process)
         asked = asyncio.create_task(checker.transactions([*MIXED] * 4, CHAIN))
-        while not checker._others:  # noqa: ASYNC110
+        while not checker._client_requests:  # noqa: ASYNC110
             await asyncio.sleep(0)
         process.kill()
         async with asyncio.timeout(TIMEOUT_S):
             assert said(await asked) == EXPECTED * 4
-        assert not checker._others
+        assert not checker._client_requests
 
 
 async def test_several_processes_share_a_batch() -> None:
@@ -421,9 +429,9 @@ async def test_several_processes_share_a_batch() -> None:
         for process in children():
             process.send_signal(signal.SIGSTOP)
         asked = asyncio.create_task(checker.transactions(both, CHAIN))
-        while not all(process.claims for process in checker._alive):  # noqa: ASYNC110
+        while not all(process.claims for process in checker._running_processes):  # noqa: ASYNC110
             await asyncio.sleep(0)
-        assert [process.claims for process in checker._alive] == [CLAIMS_MAX, CLAIMS_MAX]
+        assert [process.claims for process in checker._running_processes] == [CLAIMS_MAX, CLAIMS_MAX]
         for process in children():
             process.send_signal(signal.SIGCONT)
         async with asyncio.timeout(TIMEOUT_S):

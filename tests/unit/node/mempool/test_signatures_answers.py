@@ -10,7 +10,7 @@ from hypothesis import given, strategies as st
 from consilium.ledger.crypto import CLAIM_BYTES
 from consilium.node.mempool.signature_process import CLAIMS_MAX
 from consilium.node.mempool.signatures import (
-    ASKED_AHEAD,
+    IN_FLIGHT_CLAIMS_MAX,
     _Process,
     _VerifyRequest,
 )
@@ -49,7 +49,9 @@ def asked(sizes: list[int]) -> tuple[_Process, Any, list[_VerifyRequest]]:
     st.lists(st.integers(1, 7), max_size=30),
     st.integers(0, 4),
 )
-def test_answers_come_cut_anyhow(answers: list[bytes], cuts: list[int], gone: int) -> None:
+def test_responses_are_reassembled_however_the_stream_is_split(
+    answers: list[bytes], cuts: list[int], gone: int
+) -> None:
     async def run() -> None:
         process, wire, pieces = asked([len(answer) for answer in answers])
         if gone < len(pieces):
@@ -69,7 +71,7 @@ def test_answers_come_cut_anyhow(answers: list[bytes], cuts: list[int], gone: in
     asyncio.run(run())
 
 
-async def test_an_answer_too_long_is_heard_no_more() -> None:
+async def test_a_response_that_is_too_long_closes_the_connection() -> None:
     process, wire, (piece,) = asked([2])
     process.data_received(b"\x01")
     assert (piece.answer.done(), wire.aborted) == (False, False)
@@ -77,8 +79,8 @@ async def test_an_answer_too_long_is_heard_no_more() -> None:
     assert (piece.answer.result(), wire.aborted) == (b"\x01\x00", True)
 
 
-async def test_what_was_answered_makes_room() -> None:
-    process, _, pieces = asked([CLAIMS_MAX, ASKED_AHEAD - CLAIMS_MAX])
+async def test_an_answered_request_frees_capacity() -> None:
+    process, _, pieces = asked([CLAIMS_MAX, IN_FLIGHT_CLAIMS_MAX - CLAIMS_MAX])
     assert not process.has_room
     process.data_received(b"\x01" * (CLAIMS_MAX - 1))
     assert not process.has_room

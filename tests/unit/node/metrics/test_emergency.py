@@ -6,7 +6,7 @@ from prometheus_client import CollectorRegistry
 
 from consilium.contracts.access.emergency import OpenReview
 from consilium.node.custody.emergency.api import Alarms, ReviewBacklog
-from consilium.node.metrics.emergency import COUNTED, EmergencyMetrics
+from consilium.node.metrics.emergency import LABELS_BY_EVENT, EmergencyMetrics
 from consilium.testkit.contracts import DORA, ContractHarness
 from tests.unit.contracts import care
 
@@ -28,11 +28,11 @@ def test_alarms_and_events_are_counted() -> None:
         (Alarms(9, (), 0, False, True), (0, 0, 0, 1)),
         (Alarms(9, (), 0, False, False), (0, 0, 0, 0)),
     ):
-        metrics.looked(alarms)
+        metrics.record_alarms(alarms)
         names = ("emergency_reviews_open", "emergency_reviews_overdue", "summary_openings_unreported")
         found = [registry.get_sample_value(f"consilium_{name}") for name in (*names, "summary_log_alarm")]
         assert tuple(found) == expected
 
 
 def test_every_kind_that_is_counted_is_an_event_of_the_contracts() -> None:
-    assert set(COUNTED) <= set(ContractHarness().registry.events)
+    assert set(LABELS_BY_EVENT) <= set(ContractHarness().registry.events)

@@ -28,7 +28,7 @@ def everything() -> Metrics:
     metrics.rules(SimpleNamespace(missing=[]))
     metrics.ending(lambda: 1, lambda: {"certificate": 86_400.0})
     metrics.disks(lambda: {"free": 0, "warning": ""})
-    metrics.owing(SimpleNamespace(untold=0, untold_since_ms=None), lambda: 0, lambda: 0)
+    metrics.register_unattested(SimpleNamespace(untold=0, untold_since_ms=None), lambda: 0, lambda: 0)
     metrics.sections(
         defaultdict(lambda: lambda: {"ahead_ms": 0, "lapsed": (), "halted": False, "warning": ""})
     )
@@ -36,12 +36,12 @@ def everything() -> Metrics:
     metrics.backups(lambda: (3_600.0, 0.25), lambda: False)
     metrics.letters(lambda: PrivateDataTotals(0, 0))
     metrics.replication(lambda: {"replicated": True, "under_replicated": 0, "missing": 0, "fetched": 0})
-    metrics.beside(lambda: 0, lambda: 0)
+    metrics.register_failures(lambda: 0, lambda: 0)
     metrics.clock(lambda: {"ahead_ms": 0, "confirmed_age_ms": 0})
     return metrics
 
 
-def test_what_is_counted_shows_under_its_documented_name() -> None:
+def test_each_metric_appears_under_its_documented_name() -> None:
     metrics = Metrics()
     metrics.committed(7, {"ok": 3, "consent.unknown": 1})
     metrics.committed(8, {})
@@ -61,7 +61,7 @@ def test_what_is_counted_shows_under_its_documented_name() -> None:
     metrics.watch(mesh, lambda: 9)
     fetching = {"keys": 70, "blocks": 12, "refused": 1}
     metrics.syncing(lambda: {"base_height": 40, "snapshots": [41, 51], "fetching": fetching})
-    metrics.owing(SimpleNamespace(untold=3, untold_since_ms=1_000), lambda: 2, lambda: 4_500)
+    metrics.register_unattested(SimpleNamespace(untold=3, untold_since_ms=1_000), lambda: 2, lambda: 4_500)
     checker = SimpleNamespace(process_count=1)
     metrics.checking(checker)
     checker.process_count = 2
@@ -126,9 +126,9 @@ def test_what_is_counted_shows_under_its_documented_name() -> None:
         assert name in text
 
 
-def test_two_nodes_in_one_process_count_apart() -> None:
+def test_two_nodes_in_one_process_have_separate_metrics() -> None:
     first, second = Metrics(), Metrics()
-    first.at(5)
+    first.set_height(5)
     assert (first.value("consilium_height"), second.value("consilium_height")) == (5, 0)
     assert first.value("consilium_refused_total", code="never.seen") == 0
 
@@ -136,7 +136,7 @@ def test_two_nodes_in_one_process_count_apart() -> None:
 @pytest.mark.parametrize(
     "method", [name for name, _ in inspect.getmembers(Metrics, inspect.isfunction) if name[0] != "_"]
 )
-def test_what_is_offered_is_recorded(method: str) -> None:
+def test_every_metrics_method_is_called_by_the_node(method: str) -> None:
     """A series that nothing feeds says that all is well."""
     if method in ANSWERING:
         return
@@ -145,7 +145,7 @@ def test_what_is_offered_is_recorded(method: str) -> None:
     assert any(called.search(path.read_text(encoding="utf-8")) for path in sources)
 
 
-def test_every_series_says_what_it_is() -> None:
+def test_every_series_has_a_help_text() -> None:
     families = {family.name: family.documentation for family in everything().registry.collect()}
     assert {name: text for name, text in families.items() if not name.startswith("process_")} == SERIES
     assert "process_resident_memory_bytes" in families or sys.platform != "linux"

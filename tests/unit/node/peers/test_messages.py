@@ -119,7 +119,7 @@ EXAMPLES: dict[str, tuple[Kind, codec.Wire]] = {
 }
 
 
-def test_the_bytes_of_every_message_are_what_they_were() -> None:
+def test_the_encoding_of_every_message_is_unchanged() -> None:
     made = {name: [int(kind), codec.encode(value).hex()] for name, (kind, value) in EXAMPLES.items()}
     if os.environ.get("CONSILIUM_REWRITE_GOLDEN"):
         GOLDEN.parent.mkdir(parents=True, exist_ok=True)
@@ -128,7 +128,7 @@ def test_the_bytes_of_every_message_are_what_they_were() -> None:
 
 
 @pytest.mark.parametrize("name", EXAMPLES)
-def test_every_message_comes_back_and_no_other_bytes_do(name: str) -> None:
+def test_every_message_round_trips_and_has_only_one_encoding(name: str) -> None:
     kind, value = EXAMPLES[name]
     raw = codec.encode(value)
     limit = LIMITS[kind]
@@ -145,7 +145,9 @@ def test_every_kind_has_a_limit_and_a_number_of_its_own() -> None:
 
 
 @given(UINT, DIGEST, st.integers(1, BLOCKS_PER_RESPONSE_MAX), st.integers(1, BLOCK_BATCHES_MAX))
-def test_everything_honest_keeps_its_limit(number: int, digest: bytes, count: int, batches: int) -> None:
+def test_every_honest_message_fits_its_size_limit(
+    number: int, digest: bytes, count: int, batches: int
+) -> None:
     for kind, value in (
         (Kind.TIP, Tip(number, digest)),
         (Kind.BLOCKS_REQUEST, BlocksRequest(number, count)),
@@ -169,7 +171,7 @@ def test_the_largest_block_fits_its_message() -> None:
 
 
 @given(st.integers(0, BLOCK_BATCHES_MAX), st.integers(1, VALIDATORS_MAX), st.integers(0, 3_000))
-def test_the_room_that_a_block_takes_is_never_estimated_too_low(batches: int, seals: int, size: int) -> None:
+def test_a_blocks_encoded_size_is_never_underestimated(batches: int, seals: int, size: int) -> None:
     one = DecidedBlock(block(9, batches), certificate(9, seals), [bytes(size)] * batches)
     assert len(codec.encode(one)) <= decided_bytes(one)
 
@@ -190,7 +192,7 @@ def test_the_room_that_a_block_takes_is_never_estimated_too_low(batches: int, se
         Blocks([DecidedBlock(block(1, 0), certificate(1, 1), [bytes(BATCH_BYTES_MAX + 1)])]),
     ],
 )
-def test_what_passes_its_bounds_is_refused(value: Any) -> None:
+def test_a_message_beyond_its_bounds_is_refused(value: Any) -> None:
     raw = msgspec.msgpack.encode(value)
     with pytest.raises(Refused):
         codec.decode(raw, type(value), 10 * BLOCKS_BYTES_MAX)

@@ -51,7 +51,7 @@ def test_a_practitioner_whose_licence_has_ended_is_not_staff(world):
     assert not access.may_read_events(credentials(world, DORA), None, None, world.state)
 
 
-def test_a_representative_and_a_guest_see_it_until_their_time_ends(world):
+def test_a_representative_and_a_guest_see_activity_until_their_access_expires(world):
     world.ok(PETRA, care.appointing(PAUL), care.inviting(world))
     assert sees_petra(world, PAUL)
     assert sees_petra(world, care.GUEST)

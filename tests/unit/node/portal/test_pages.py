@@ -64,7 +64,9 @@ async def address(tmp_path: Path) -> AsyncIterator[str]:
         ("/parts/AB12.js", "text/javascript", "public, max-age=31536000, immutable"),
     ],
 )
-async def test_a_page_may_load_from_its_own_node_alone(address: str, path: str, kind: str, kept: str) -> None:
+async def test_a_page_may_load_resources_only_from_its_own_node(
+    address: str, path: str, kind: str, kept: str
+) -> None:
     async with aiohttp.ClientSession() as http, http.get(address + path) as answer:
         assert (answer.status, answer.content_type) == (200, kind)
         assert await answer.text() == FILES[path[1:] or "index.html"]
@@ -76,12 +78,14 @@ async def test_a_page_may_load_from_its_own_node_alone(address: str, path: str, 
 
 
 @pytest.mark.parametrize("path", ["/secret", "/../secret", "/parts/..%2Fsecret", "/parts/CD34.js", "/.js"])
-async def test_what_is_no_page_is_not_served(address: str, path: str) -> None:
+async def test_a_path_that_is_not_a_portal_file_is_not_served(address: str, path: str) -> None:
     async with aiohttp.ClientSession() as http, http.get(address + path) as answer:
         assert answer.status == 404
 
 
-async def test_files_come_over_one_connection(address: str, caplog: pytest.LogCaptureFixture) -> None:
+async def test_several_files_are_served_over_one_connection(
+    address: str, caplog: pytest.LogCaptureFixture
+) -> None:
     begun = 0
 
     async def count(*_: object) -> None:
@@ -98,12 +102,12 @@ async def test_files_come_over_one_connection(address: str, caplog: pytest.LogCa
     assert not caplog.records
 
 
-async def test_the_single_file_is_saved_and_never_shown(address: str) -> None:
+async def test_the_single_file_build_is_served_as_a_download(address: str) -> None:
     async with aiohttp.ClientSession() as http, http.get(f"{address}/portal.html") as answer:
         assert answer.headers["Content-Disposition"] == 'attachment; filename="portal.html"'
 
 
-def test_a_saved_page_is_held_against_this_version(tmp_path: Path) -> None:
+def test_a_saved_page_is_compared_with_this_version(tmp_path: Path) -> None:
     for name in ("index.html", "portal.html"):
         (tmp_path / name).write_text(FILES[name])
     saved = tmp_path / "saved.html"
@@ -117,12 +121,12 @@ def test_a_saved_page_is_held_against_this_version(tmp_path: Path) -> None:
         require_same(tmp_path, tmp_path)
 
 
-async def test_the_genesis_comes_with_the_pages(address: str) -> None:
+async def test_the_portal_serves_the_genesis_file(address: str) -> None:
     async with aiohttp.ClientSession() as http, http.get(f"{address}/genesis.json") as answer:
         assert genesis_from_json(await answer.read()) == GENESIS
 
 
-async def test_a_node_without_the_portal_says_so(tmp_path: Path) -> None:
+async def test_a_node_without_a_portal_build_explains_that_it_is_missing(tmp_path: Path) -> None:
     assert not is_built(tmp_path)
     with pytest.raises(Refused, match=r"portal\.missing"):
         single_file(tmp_path)

@@ -50,7 +50,7 @@ def lines(page: AccountingPage) -> list[Line]:
     return [codec.decode(row.line, Line, accounting.LINE_BYTES_MAX) for row in page.rows if row.line]
 
 
-async def test_lines_come_after_a_cursor_and_are_this_patients(care: MemoryNetwork) -> None:
+async def test_a_page_has_only_this_patients_entries_after_the_cursor(care: MemoryNetwork) -> None:
     imported = await care.import_notes(1)
     for _ in range(2):
         await access.request(care.south, "TREAT", record_ids=imported.records)
@@ -75,7 +75,7 @@ async def test_lines_come_after_a_cursor_and_are_this_patients(care: MemoryNetwo
     assert steps > 3  # events of other kinds are looked at as well
 
 
-async def test_what_it_refuses(care: MemoryNetwork) -> None:
+async def test_unknown_badly_signed_denied_and_expired_consultations_are_refused(care: MemoryNetwork) -> None:
     transaction, signature = await consulted(care, care.patient)
     souths, denied = await consulted(care, care.south)
     book = accountant(care)

@@ -49,7 +49,7 @@ async def erase(care, guardian):
 
 
 @pytest.mark.parametrize("only_general", [False, True])
-async def test_a_block_stops_erasures_until_it_is_lifted(care, only_general):
+async def test_blocking_a_guardian_stops_their_erasures_until_it_is_lifted(care, only_general):
     guardian = await guardian_of(care)
     general, _, _ = await records.general_compartment(care.patient, care.petra.identity)
     identifier = await block(care, care.patient, guardian, compartments=[general] if only_general else None)
@@ -59,7 +59,7 @@ async def test_a_block_stops_erasures_until_it_is_lifted(care, only_general):
     assert await erase(care, guardian) == "carried-out"
 
 
-async def test_a_denial_of_one_purpose_is_no_block(care):
+async def test_a_denial_of_one_purpose_does_not_block_a_guardian(care):
     guardian = await guardian_of(care)
     await block(care, care.patient, guardian, purposes=["HRESCH"])
     assert await erase(care, guardian) == "carried-out"

@@ -3,7 +3,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from consilium.node.rpc.clients import CALLS_KEPT, OWN_KEPT, Client, Clients
+from consilium.node.rpc.clients import HTTP_RESERVED_SLOTS, OWN_RESERVED_SLOTS, Client, Clients
 
 
 @dataclass(eq=False)
@@ -27,7 +27,7 @@ def busy(clients: Clients, line: Line, **kind: bool) -> bool:
     return client is not None
 
 
-def test_the_longest_idle_goes_first_and_the_institutions_own_last() -> None:
+def test_the_longest_idle_client_is_evicted_first_and_the_institutions_own_last() -> None:
     clients = Clients(3)
     own, first, second = Line(), Line(), Line()
     assert enter(clients, own, is_own=True)
@@ -46,19 +46,19 @@ def clients_full() -> Client:
     raise AssertionError("no place")
 
 
-def test_nobody_who_is_served_goes_and_places_are_kept_by_kind() -> None:
+def test_busy_clients_are_never_evicted_and_slots_are_reserved_by_kind() -> None:
     clients = Clients(2)
     lines = [Line(), Line()]
     assert all(busy(clients, line, is_socket=True) for line in lines)
     assert not busy(clients, Line(), is_socket=True)
-    assert all(busy(clients, Line()) for _ in range(CALLS_KEPT))
+    assert all(busy(clients, Line()) for _ in range(HTTP_RESERVED_SLOTS))
     assert not busy(clients, Line())
-    assert all(busy(clients, Line(), is_own=True) for _ in range(OWN_KEPT))
+    assert all(busy(clients, Line(), is_own=True) for _ in range(OWN_RESERVED_SLOTS))
     assert not busy(clients, Line(), is_own=True)
     assert all(line.transport is not None for line in lines)
 
 
-def test_who_is_gone_leaves_a_place() -> None:
+def test_a_disconnected_client_frees_its_slot() -> None:
     clients = Clients(1)
     line = Line()
     assert busy(clients, line, is_socket=True)
@@ -66,7 +66,7 @@ def test_who_is_gone_leaves_a_place() -> None:
     assert busy(clients, Line(), is_socket=True)
 
 
-def test_a_socket_says_itself_when_it_is_idle() -> None:
+def test_a_websocket_reports_its_own_idle_time() -> None:
     clients = Clients(1)
     line = Line()
     quiet: list[float | None] = [None]

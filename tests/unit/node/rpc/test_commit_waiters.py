@@ -43,7 +43,7 @@ class Told:
         self.calls.append((transaction, became))
 
 
-def test_a_taker_is_told_once_where_its_transaction_is() -> None:
+def test_a_waiter_is_notified_once_with_its_transactions_position() -> None:
     held, told = CommitWaiters(), Told()
     held.add(TWO, None, told)
     held.committed(commit(ONE, TWO))
@@ -55,7 +55,7 @@ def test_a_taker_is_told_once_where_its_transaction_is() -> None:
     assert len(held) == 0
 
 
-def test_a_taker_hears_why_its_transaction_was_skipped_but_a_duplicate_is_still_awaited() -> None:
+def test_a_waiter_learns_why_its_transaction_was_skipped_unless_it_is_a_duplicate() -> None:
     held, told = CommitWaiters(), Told()
     held.add(ONE, None, told)
     held.add(TWO, None, told)
@@ -66,20 +66,20 @@ def test_a_taker_hears_why_its_transaction_was_skipped_but_a_duplicate_is_still_
     assert len(held) == 2
 
 
-def test_what_a_contract_said_is_told_and_known_for_a_while(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(commit_waiters, "SAID_MAX", 1)
+def test_a_contracts_error_message_is_reported_and_kept_for_a_while(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(commit_waiters, "REJECTION_MESSAGES_MAX", 1)
     held, told = CommitWaiters(), Told()
     held.add(ONE, None, told)
     held.committed(commit(ONE, said=((ONE, "at most 2"),)))
     ((_, became),) = told.calls
     assert isinstance(became, Committed)
     assert became.detail == "at most 2"
-    assert (held.said(ONE), held.said(TWO)) == ("at most 2", "")
+    assert (held.rejection_message(ONE), held.rejection_message(TWO)) == ("at most 2", "")
     held.committed(commit(TWO, said=((TWO, "at most 3"),)))
-    assert (held.said(ONE), held.said(TWO)) == ("", "at most 3")
+    assert (held.rejection_message(ONE), held.rejection_message(TWO)) == ("", "at most 3")
 
 
-def test_what_expired_is_told_by_the_time_of_a_block() -> None:
+def test_an_expiry_is_reported_based_on_block_time() -> None:
     held, told = CommitWaiters(), Told()
     held.add(ONE, 10_000, told)
     held.committed(commit(time_ms=9_999))
@@ -88,7 +88,7 @@ def test_what_expired_is_told_by_the_time_of_a_block() -> None:
     assert told.calls == [(ONE, "transaction.expired")]
 
 
-def test_each_that_expires_is_told_by_the_first_block_of_its_time() -> None:
+def test_each_expiry_is_reported_by_the_first_block_that_reaches_it() -> None:
     held, told = CommitWaiters(), Told()
     for transaction, until in ((ONE, 10_000), (TWO, 10_001), (THREE, None)):
         held.add(transaction, until, told)
@@ -98,7 +98,7 @@ def test_each_that_expires_is_told_by_the_first_block_of_its_time() -> None:
     assert len(held) == 1
 
 
-def test_who_gave_up_is_told_nothing_and_the_others_are() -> None:
+def test_an_unregistered_waiter_is_not_notified_but_the_others_are() -> None:
     held, gone, stays = CommitWaiters(), Told(), Told()
     held.add(ONE, None, gone)
     held.add(ONE, None, stays)
@@ -111,7 +111,7 @@ def test_who_gave_up_is_told_nothing_and_the_others_are() -> None:
     assert len(held) == 0
 
 
-def test_more_than_may_wait_are_refused_with_a_hint(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_waiters_beyond_the_limit_are_refused_with_a_retry_hint(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(commit_waiters, "WAITING_MAX", 1)
     held, told = CommitWaiters(), Told()
     held.add(ONE, None, told)
@@ -121,7 +121,7 @@ def test_more_than_may_wait_are_refused_with_a_hint(monkeypatch: pytest.MonkeyPa
     assert refused.value.code == "rpc.busy"
 
 
-async def test_a_gathering_is_done_with_the_last_of_its_transactions() -> None:
+async def test_a_collector_is_done_after_its_last_transaction() -> None:
     held, gathering = CommitWaiters(), OutcomeCollector()
     for transaction in (ONE, TWO):
         gathering.missing[transaction] = None
@@ -130,4 +130,4 @@ async def test_a_gathering_is_done_with_the_last_of_its_transactions() -> None:
     assert not gathering.done.is_set()
     held.committed(commit(time_ms=2_000))
     assert gathering.done.is_set()
-    assert list(gathering.found) == [ONE]
+    assert list(gathering.included_by_id) == [ONE]

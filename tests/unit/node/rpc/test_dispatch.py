@@ -198,7 +198,9 @@ EXAMPLES = [
 
 
 @pytest.mark.parametrize(("sent", "answered"), EXAMPLES)
-async def test_the_examples_of_the_specification(sent: str, answered: Any) -> None:
+async def test_the_examples_of_the_json_rpc_specification_get_the_expected_responses(
+    sent: str, answered: Any
+) -> None:
     assert as_shown(await Harness().raw(sent)) == answered
 
 
@@ -213,7 +215,7 @@ async def test_the_examples_of_the_specification(sent: str, answered: Any) -> No
         ([1, True], "`bool`"),
     ],
 )
-async def test_wrong_parameters_are_named_with_what_the_method_takes(params: Any, reason: str) -> None:
+async def test_an_invalid_params_error_lists_the_methods_parameters(params: Any, reason: str) -> None:
     failed = (await Harness().call("subtract", params))["error"]
     assert failed["code"] == -32602
     assert reason in failed["message"]
@@ -239,18 +241,18 @@ async def test_a_bug_is_an_internal_error_that_tells_the_client_nothing_else() -
     assert harness.metrics.value("consilium_rpc_seconds_count", method="fails", outcome="rpc.internal") == 1
 
 
-async def test_a_broken_invariant_is_given_to_who_halts_the_node() -> None:
+async def test_a_broken_invariant_is_passed_to_the_halt_callback() -> None:
     harness = Harness()
     assert (await harness.call("breaks"))["error"]["code"] == -32603
     assert [str(one) for one in harness.broken] == ["two roots"]
 
 
-async def test_a_method_has_its_time() -> None:
+async def test_a_method_that_exceeds_its_timeout_fails() -> None:
     failed = (await Harness().call("never"))["error"]
     assert failed["data"]["code"] == "rpc.timeout"
 
 
-async def test_a_privileged_method_needs_its_caller() -> None:
+async def test_a_privileged_method_needs_a_privileged_caller() -> None:
     harness = Harness()
     assert (await harness.call("secret"))["error"]["data"]["code"] == "rpc.unauthorised"
     assert (await harness.call("secret", caller=Caller(privileged=True)))["result"] == ["hello", 5]
@@ -260,7 +262,7 @@ async def test_a_method_that_streams_needs_a_socket() -> None:
     assert (await Harness().call("stream"))["error"]["data"]["code"] == "rpc.websocket_needed"
 
 
-async def test_calls_beyond_the_limit_are_refused_with_a_hint_and_the_place_is_given_back() -> None:
+async def test_calls_beyond_the_limit_get_a_retry_hint_and_slots_are_freed() -> None:
     harness = Harness(in_flight_max=1)
     waiting = asyncio.create_task(harness.call("waits"))
     await asyncio.sleep(0)
@@ -281,7 +283,9 @@ async def test_a_refused_message_runs_nothing() -> None:
     assert harness.broken == []
 
 
-async def test_a_batch_stops_running_where_its_answers_are_too_large(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_batch_stops_running_once_its_responses_are_too_large(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(dispatch, "ANSWER_BYTES_MAX", 2_500)
     monkeypatch.setattr(dispatch, "BATCH_PARALLEL", 1)
     batch = json.dumps([{"jsonrpc": "2.0", "method": "large", "id": number} for number in range(5)])
@@ -291,12 +295,12 @@ async def test_a_batch_stops_running_where_its_answers_are_too_large(monkeypatch
     assert answers[-1]["error"]["data"]["code"] == "rpc.answer_too_large"
 
 
-async def test_a_long_message_is_read_as_a_short_one() -> None:
+async def test_a_long_message_is_parsed_like_a_short_one() -> None:
     body = {"jsonrpc": "2.0", "method": "update", "params": {"a": "x" * 200_000}, "id": 1}
     assert await Harness().raw(json.dumps(body)) == result(None, 1)
 
 
-def test_usage_names_what_is_optional_and_each_kind() -> None:
+def test_usage_marks_optional_parameters_and_lists_each_variant() -> None:
     assert usage(Empty) == "no parameters"
     assert usage(Anything).startswith("(`a` (optional), ")
 

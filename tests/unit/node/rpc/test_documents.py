@@ -51,7 +51,7 @@ async def published(
     return digest.hex()
 
 
-async def test_a_document_is_for_saving_and_runs_nothing() -> None:
+async def test_a_document_is_served_as_a_sandboxed_attachment() -> None:
     async with network() as care, serving(care) as url, aiohttp.ClientSession() as session:
         digest = await published(care)
         async with session.get(f"{url}/documents/{digest}") as answer:
@@ -63,7 +63,7 @@ async def test_a_document_is_for_saving_and_runs_nothing() -> None:
             assert "sandbox" in answer.headers["Content-Security-Policy"]
 
 
-async def test_what_is_unknown_withdrawn_or_no_digest() -> None:
+async def test_unknown_withdrawn_and_malformed_digests_get_http_errors() -> None:
     async with network() as care, serving(care) as url, aiohttp.ClientSession() as session:
         digest = await published(care)
         await documents.withdraw(care.north, bytes.fromhex(digest))
@@ -79,7 +79,7 @@ async def test_what_is_unknown_withdrawn_or_no_digest() -> None:
                 assert answer.status == 404
 
 
-async def test_a_cache_asks_again_and_gets_no_bytes() -> None:
+async def test_a_conditional_request_for_a_cached_document_gets_no_body() -> None:
     async with network() as care, serving(care) as url, aiohttp.ClientSession() as session:
         address = f"{url}/documents/{await published(care)}"
         async with session.head(address) as answer:
@@ -96,7 +96,7 @@ async def test_a_cache_asks_again_and_gets_no_bytes() -> None:
             assert (answer.status, answer.headers["Cache-Control"]) == (410, "no-store")
 
 
-async def test_a_long_document_comes_in_pieces() -> None:
+async def test_a_long_document_is_streamed_in_chunks() -> None:
     content = bytes(range(256)) * 1_000
     async with network() as care, serving(care) as url, aiohttp.ClientSession() as session:
         digest = await published(care, content=content)
@@ -126,14 +126,14 @@ async def test_a_download_that_takes_too_long_is_cut_off(monkeypatch: pytest.Mon
 
 
 @pytest.mark.parametrize("media_type", ["application/fhir+json", "application/pdf"])
-async def test_it_keeps_its_type(media_type: MediaType) -> None:
+async def test_a_document_is_served_with_its_published_media_type(media_type: MediaType) -> None:
     async with network() as care, serving(care) as url, aiohttp.ClientSession() as session:
         digest = await published(care, media_type)
         async with session.get(f"{url}/documents/{digest}") as answer:
             assert answer.headers["Content-Type"] == media_type
 
 
-async def test_the_list_of_an_institution() -> None:
+async def test_an_institutions_documents_are_listed() -> None:
     async with network() as care, serving(care) as url, aiohttp.ClientSession() as session:
         digest = await published(care)
         params = {"publisher": care.north.identity.hex()}

@@ -60,13 +60,13 @@ async def test_alarms_are_public(desk: tuple[Desk, str]) -> None:
     assert (bytes(owed.institution), owed.open, owed.uncounted, owed.told, owed.late) == (ID, 3, 1, 1, 2)
 
 
-async def test_a_summary_is_handed_over_without_a_token(desk: tuple[Desk, str]) -> None:
+async def test_a_summary_can_be_deposited_without_a_token(desk: tuple[Desk, str]) -> None:
     async with RpcClient(desk[1]) as rpc:
         await emergency.deposit_summary(rpc, ID, b"sealed")
     assert desk[0].asked == [(ID, b"sealed")]
 
 
-async def test_opening_takes_the_token_and_two(desk: tuple[Desk, str]) -> None:
+async def test_opening_a_summary_needs_the_token_and_two_signers(desk: tuple[Desk, str]) -> None:
     async with RpcClient(desk[1]) as stranger:
         with pytest.raises(Refused, match=r"rpc\.unauthorised"):
             await emergency.open_summary(stranger, ID, "danger-to-life", 5, [SIGNED, SIGNED])

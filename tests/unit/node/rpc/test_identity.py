@@ -71,11 +71,11 @@ async def test_an_identity_is_resolved_by_its_did_and_by_its_key(node: Node) -> 
         ("did:example:123", "did.malformed"),
     ],
 )
-async def test_what_is_not_here_is_refused(node: Node, did: str, code: str) -> None:
+async def test_an_unknown_identity_is_refused(node: Node, did: str, code: str) -> None:
     assert (await resolve(node, did))["error"]["data"]["code"] == code
 
 
-async def test_a_document_is_of_one_height(node: Node) -> None:
+async def test_a_did_document_is_read_at_a_single_height(node: Node) -> None:
     node.moving = 2
     found = (await resolve(node, did_of_identity(GENESIS.chain_id, WHO)))["result"]
     assert found["didDocumentMetadata"]["versionId"] == "22"

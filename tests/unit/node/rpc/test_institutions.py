@@ -12,7 +12,7 @@ from consilium.client.crypto.boxes import new_box_key
 from consilium.client.rpc.encrypted_calls import ANSWER_BYTES_MAX, open_answer, seal_call
 from consilium.ledger.errors import Refused
 from consilium.node.metrics.registry import Metrics
-from consilium.node.rpc.institutions import ANSWERED, EncryptedCallHandler
+from consilium.node.rpc.institutions import ALLOWED_METHODS, EncryptedCallHandler
 from consilium.node.rpc.methods import METHODS
 
 NORTH = new_box_key()
@@ -43,23 +43,23 @@ async def said(api: Any, method: str, params: dict[str, Any]) -> Any:
     return json.loads(open_answer(call.reply, NORTH.public, sealed))
 
 
-async def test_a_sealed_call_is_answered_as_another() -> None:
+async def test_an_encrypted_call_can_use_only_the_allowed_methods() -> None:
     api = Api()
     assert (await said(api, "custodian.deposit", {"parcel": "AAAA"}))["result"] == {}
     assert api.parcels == [bytes(3)]
-    assert not any(METHODS[name].privileged or METHODS[name].websocket for name in ANSWERED)
+    assert not any(METHODS[name].privileged or METHODS[name].websocket for name in ALLOWED_METHODS)
     for method in ("vault.get", "institutions.ask", "transaction.submit", "nothing"):
         assert (await said(api, method, {}))["error"]["data"]["code"] == "rpc.unknown_method"
 
 
-async def test_an_answer_that_is_too_long_is_refused_in_the_same_way() -> None:
+async def test_an_oversized_response_becomes_an_encrypted_error() -> None:
     asked = {"transaction": "00" * 32, "operation": 0, "signature": "00" * 64, "record": "00" * 16}
     answer = await said(Api(), "custodian.piece", asked)
     assert answer["error"]["data"]["code"] == "rpc.answer_too_large"
     assert (await said(Api(), "custodian.piece", {**asked, "bytes_max": 9}))["result"]["size"] == 9
 
 
-async def test_what_is_sealed_to_others_is_refused() -> None:
+async def test_a_call_encrypted_to_another_key_is_refused() -> None:
     answers = EncryptedCallHandler(
         lambda: NORTH, Api(), METHODS, metrics=Metrics(), on_broken=lambda broken: None
     )  # type: ignore[arg-type]

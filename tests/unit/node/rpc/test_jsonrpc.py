@@ -32,7 +32,7 @@ def code(raw: bytes) -> int:
     return item.error.code
 
 
-def test_a_call_is_read() -> None:
+def test_a_valid_call_is_parsed() -> None:
     assert only(b'{"jsonrpc":"2.0","method":"m","params":{"a":[1]},"id":"x"}') == Call(
         "m", {"a": [1]}, "x", False
     )
@@ -61,7 +61,7 @@ def test_a_call_is_read() -> None:
         b'"\\',
     ],
 )
-def test_what_is_no_json_is_a_parse_error(raw: bytes) -> None:
+def test_invalid_json_is_a_parse_error(raw: bytes) -> None:
     assert code(raw) == PARSE_ERROR
 
 
@@ -91,18 +91,18 @@ def test_what_is_no_json_is_a_parse_error(raw: bytes) -> None:
         b"[" + b",".join([b"1"] * 51) + b"]",
     ],
 )
-def test_what_is_json_but_no_request_is_invalid(raw: bytes) -> None:
+def test_valid_json_that_is_not_a_request_is_an_invalid_request(raw: bytes) -> None:
     assert code(raw) == INVALID_REQUEST
 
 
-def test_the_id_of_an_invalid_request_comes_back_where_it_can_be_read() -> None:
+def test_the_id_of_an_invalid_request_is_echoed_if_it_is_readable() -> None:
     item = only(b'{"jsonrpc":"2.0","method":1,"id":"x"}')
     assert isinstance(item, ErrorResponse)
     assert item.id == "x"
     assert "`method`" in item.error.message
 
 
-def test_messages_say_what_to_change() -> None:
+def test_error_messages_say_what_to_change() -> None:
     def message(raw: bytes) -> str:
         item = only(raw)
         assert isinstance(item, ErrorResponse)
@@ -120,7 +120,7 @@ def test_a_pair_of_surrogates_is_a_character_and_half_of_one_is_not() -> None:
     assert code(b'{"jsonrpc":"2.0","method":"m","params":["\\ud83d"]}') == PARSE_ERROR
 
 
-def test_hostile_strings_cost_one_pass() -> None:
+def test_hostile_strings_are_parsed_in_linear_time() -> None:
     # Each of these made a naive scanner quadratic; the test's own timeout is the judge.
     for raw in (b'"' + b'\\"' * 4_000_000, b'"' + b'\\"' * 4_000_000 + b"\\", b'"' * 30_001):
         assert code(raw) in (PARSE_ERROR, INVALID_REQUEST)
@@ -152,7 +152,7 @@ nearly_requests = st.fixed_dictionaries(
 
 
 @given(nearly_requests)
-def test_exactly_what_the_specification_allows_is_a_call(value: dict[str, Any]) -> None:
+def test_a_request_is_accepted_exactly_if_the_specification_allows_it(value: dict[str, Any]) -> None:
     """A dumb twin, written from the specification."""
     identifier = value.get("id")
     id_fits = type(identifier) in (str, int, type(None))
@@ -171,7 +171,7 @@ def test_exactly_what_the_specification_allows_is_a_call(value: dict[str, Any]) 
         assert item.id == (identifier if id_fits else None)
 
 
-def test_depth_and_structure_at_their_limits_are_read() -> None:
+def test_a_message_exactly_at_the_depth_and_token_limits_is_parsed() -> None:
     deep = b"[" * (jsonrpc.DEPTH_MAX - 1) + b"]" * (jsonrpc.DEPTH_MAX - 1)
     assert isinstance(only(b'{"jsonrpc":"2.0","method":"m","params":' + deep + b"}"), Call)
     brackets = b'"' + b"[" * 1_000 + b'"'

@@ -10,7 +10,7 @@ from consilium.node.rpc import latency
 from consilium.node.rpc.latency import Latency
 
 
-def test_what_was_admitted_here_is_observed_once() -> None:
+def test_the_latency_of_a_locally_admitted_transaction_is_observed_once() -> None:
     seen: list[float] = []
     clock = itertools.count(10.0, 1.5)
     measured = Latency(seen.append, lambda: next(clock))
@@ -22,7 +22,7 @@ def test_what_was_admitted_here_is_observed_once() -> None:
     assert len(measured) == 0
 
 
-def test_of_a_large_block_only_so_many(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_a_sample_of_a_large_block_is_observed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(latency, "OBSERVED_PER_BLOCK_MAX", 3)
     seen: list[float] = []
     measured = Latency(seen.append)
@@ -33,7 +33,7 @@ def test_of_a_large_block_only_so_many(monkeypatch: pytest.MonkeyPatch) -> None:
     assert len(measured) == 0
 
 
-def test_the_oldest_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_oldest_admission_times_are_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(latency, "REMEMBERED_MAX", 2)
     seen: list[float] = []
     measured = Latency(seen.append, lambda: 0.0)

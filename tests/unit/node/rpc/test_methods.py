@@ -61,7 +61,7 @@ def rpc() -> Rpc:
     return Rpc()
 
 
-async def test_status_and_genesis(rpc: Rpc) -> None:
+async def test_the_status_and_the_genesis_are_returned(rpc: Rpc) -> None:
     assert (await rpc.result("node.status"))["height"] == 0
     found = await rpc.result("node.genesis")
     assert found["chain_id"] == GENESIS.chain_id.hex()
@@ -82,7 +82,7 @@ async def test_one_refused_transaction_does_not_affect_the_others(rpc: Rpc) -> N
     assert rpc.node.admitted == {ID: b"one"}
 
 
-async def test_what_is_waited_for_in_bulk_comes_back_decided_or_refused(rpc: Rpc) -> None:
+async def test_a_bulk_commit_returns_each_transaction_as_decided_or_refused(rpc: Rpc) -> None:
     found = await rpc.result("transaction.commit", transactions=[b64(b"one"), b64(b"bad"), b64(b"full")])
     good, bad, full = found["results"]
     assert (good["id"], good["accepted"]) == (ID.hex(), True)
@@ -94,7 +94,7 @@ async def test_what_is_waited_for_in_bulk_comes_back_decided_or_refused(rpc: Rpc
     assert "committed" not in full
 
 
-async def test_a_committed_transaction(rpc: Rpc) -> None:
+async def test_a_committed_transaction_is_returned(rpc: Rpc) -> None:
     await rpc.result("transaction.submit", transactions=[b64(b"one")])
     expected = {
         "id": ID.hex(),
@@ -111,7 +111,7 @@ async def test_a_committed_transaction(rpc: Rpc) -> None:
     assert waited == {**expected, "certified": True}
 
 
-async def test_a_block(rpc: Rpc) -> None:
+async def test_a_stored_block_is_returned(rpc: Rpc) -> None:
     found = await rpc.result("block.get", height=1)
     block = codec.decode(base64.b64decode(found["block"]), Block, BLOCK_BYTES_MAX)
     assert found["hash"] == block.hash.hex()
@@ -123,7 +123,7 @@ async def test_a_block(rpc: Rpc) -> None:
     assert (await rpc.error("block.get", height=2))["data"]["code"] == "chain.unknown_height"
 
 
-async def test_state_and_receipts(rpc: Rpc) -> None:
+async def test_state_values_and_receipts_are_returned(rpc: Rpc) -> None:
     key = b"known".hex()
     assert await rpc.result("state.get", key=key) == {"key": key, "value": b64(b"value"), "height": 9}
     assert (await rpc.result("state.get", key="00"))["value"] is None
@@ -171,7 +171,7 @@ async def test_events_are_listed_from_a_cursor_on(rpc: Rpc) -> None:
     assert [one["cursor"] for one in subject["events"]] == ["2.0"]
 
 
-async def test_vault_and_custodian(rpc: Rpc) -> None:
+async def test_the_vault_and_custodian_methods_reach_the_node(rpc: Rpc) -> None:
     digests = (await rpc.result("vault.put", envelopes=[b64(b"e1"), b64(b"e2")]))["digests"]
     assert digests == [transaction_id(b"e1").hex(), transaction_id(b"e2").hex()]
     assert (await rpc.result("vault.get", digest=digests[1]))["envelope"] == b64(b"e2")
@@ -246,7 +246,7 @@ async def test_an_accounting_comes_in_pages(rpc: Rpc) -> None:
         ("node.status", {"verbose": True}, "`verbose`"),
     ],
 )
-async def test_every_parameter_is_held_to_its_type_and_bounds(
+async def test_every_parameter_is_checked_for_type_and_bounds(
     rpc: Rpc, method: str, params: dict[str, Any], reason: str
 ) -> None:
     failed = await rpc.error(method, **params)
@@ -254,7 +254,7 @@ async def test_every_parameter_is_held_to_its_type_and_bounds(
     assert reason in failed["message"]
 
 
-async def test_parameters_of_several_kinds_go_by_name_only(rpc: Rpc) -> None:
+async def test_a_method_with_parameter_variants_accepts_only_named_parameters(rpc: Rpc) -> None:
     body = {"jsonrpc": "2.0", "method": "receipt.get", "params": ["verdict", ID.hex()], "id": 1}
     answer = await rpc.dispatcher.answer(json.dumps(body).encode(), Caller(privileged=False))
     assert answer is not None
@@ -302,5 +302,5 @@ def test_each_method_is_documented(name: str) -> None:
     from_json_value(shown.get("params", {}), METHODS[name].params)
 
 
-def test_no_section_documents_what_is_not_there() -> None:
+def test_the_documentation_has_no_section_for_a_nonexistent_method() -> None:
     assert set(re.findall(r"^### ([a-z]+\.[a-z]+)$", PAGE, re.MULTILINE)) == set(METHODS)

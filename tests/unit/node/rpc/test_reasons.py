@@ -15,7 +15,7 @@ def record(bundle: bytes) -> Record:
     return Record(bytes(16), [], 0, AUTHOR, bundle, 0, bytes(32), bytes(32), 1)
 
 
-async def test_each_record_has_its_reason_in_words() -> None:
+async def test_the_write_basis_of_each_record_is_explained_in_text() -> None:
     node = Node()
     ids = [bytes([number]) * 16 for number in range(5)]
     for number, written in enumerate(

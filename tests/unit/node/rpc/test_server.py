@@ -50,7 +50,9 @@ async def post(http: aiohttp.ClientSession, running: Running, body: Any, **heade
         return response.status, json.loads(raw) if raw else None
 
 
-async def test_a_request_a_batch_and_notifications(http: aiohttp.ClientSession, running: Running) -> None:
+async def test_the_server_handles_a_request_a_batch_and_notifications(
+    http: aiohttp.ClientSession, running: Running
+) -> None:
     status, answer = await post(http, running, STATUS)
     assert (status, answer["id"], answer["result"]["height"]) == (200, 1, 0)
     status, answers = await post(http, running, [STATUS, {**STATUS, "id": 2}])
@@ -60,7 +62,9 @@ async def test_a_request_a_batch_and_notifications(http: aiohttp.ClientSession, 
     assert (status, answer["error"]["code"]) == (200, -32700)
 
 
-async def test_health_and_metrics(http: aiohttp.ClientSession, running: Running) -> None:
+async def test_the_health_and_metrics_endpoints_respond(
+    http: aiohttp.ClientSession, running: Running
+) -> None:
     base = running.url.removesuffix("/rpc")
     async with http.get(f"{base}/healthz") as response:
         assert (response.status, await response.json()) == (200, {"healthy": True, "reason": ""})
@@ -139,7 +143,7 @@ async def test_what_a_foreign_web_page_could_send_is_refused(
                 assert refused.value.status == 403
 
 
-async def test_the_nodes_own_pages_may_call_it(http: aiohttp.ClientSession) -> None:
+async def test_the_nodes_own_pages_may_call_the_rpc(http: aiohttp.ClientSession) -> None:
     async with served(hosts=["node.clinic.example"]) as running:
         for host, origin, status in (
             ("localhost:7200", "http://localhost:7200", 200),
@@ -150,7 +154,7 @@ async def test_the_nodes_own_pages_may_call_it(http: aiohttp.ClientSession) -> N
             assert (await post(http, running, STATUS, Host=host, Origin=origin))[0] == status
 
 
-async def test_a_page_on_the_list_passes_its_preflight(http: aiohttp.ClientSession) -> None:
+async def test_an_allowlisted_origin_passes_its_preflight(http: aiohttp.ClientSession) -> None:
     origin = {"Origin": "https://portal.example"}
     async with served(cors_origins=["https://portal.example"]) as running:
         async with http.options(running.url, headers=origin) as response:
@@ -165,7 +169,9 @@ async def test_a_page_on_the_list_passes_its_preflight(http: aiohttp.ClientSessi
             assert "Access-Control-Allow-Origin" not in response.headers
 
 
-async def test_get_without_an_upgrade_says_what_to_do(http: aiohttp.ClientSession, running: Running) -> None:
+async def test_a_get_request_without_a_websocket_upgrade_gets_status_426(
+    http: aiohttp.ClientSession, running: Running
+) -> None:
     async with http.get(running.url) as response:
         assert response.status == 426
         assert (await response.json())["error"]["data"]["code"] == "rpc.websocket_needed"
@@ -183,7 +189,9 @@ async def test_a_body_beyond_the_limit_is_refused(http: aiohttp.ClientSession) -
             assert socket.close_code == aiohttp.WSCloseCode.MESSAGE_TOO_BIG
 
 
-async def test_a_late_body_is_refused(running: Running, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_body_that_arrives_too_slowly_is_refused(
+    running: Running, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(rpc, "BODY_TIMEOUT_S", 0.05)
     reader, writer = await asyncio.open_connection("127.0.0.1", running.server.port)
     head = (
@@ -210,7 +218,7 @@ async def test_hanging_up_within_a_body_leaves_no_stack_trace(
     await writer.drain()
     async with asyncio.timeout(10):
         # Once the headers are read, the handler waits for the rest of the body.
-        while not server.connections or running.server._entrance.silent:  # noqa: ASYNC110
+        while not server.connections or running.server._listener.silent:  # noqa: ASYNC110
             await asyncio.sleep(0.005)
         writer.transport.abort()
         while server.connections:  # noqa: ASYNC110
@@ -218,7 +226,7 @@ async def test_hanging_up_within_a_body_leaves_no_stack_trace(
     assert caplog.records == []
 
 
-async def test_a_connection_that_says_nothing_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_connection_that_sends_nothing_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_listener, "OPENING_TIMEOUT_S", 0.05)
     async with served() as running:
         reader, writer = await asyncio.open_connection("127.0.0.1", running.server.port)
@@ -228,11 +236,11 @@ async def test_a_connection_that_says_nothing_is_closed(monkeypatch: pytest.Monk
         writer.close()
 
 
-async def test_one_client_too_many_is_told_so_and_probes_are_answered(
+async def test_a_client_beyond_the_limit_is_rejected_but_probes_are_answered(
     http: aiohttp.ClientSession, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(clients, "CALLS_KEPT", 0)
-    monkeypatch.setattr(clients, "OWN_KEPT", 0)
+    monkeypatch.setattr(clients, "HTTP_RESERVED_SLOTS", 0)
+    monkeypatch.setattr(clients, "OWN_RESERVED_SLOTS", 0)
     node = FakeNode()
     subscribe = {"jsonrpc": "2.0", "method": "events.subscribe", "params": {"after": "now"}, "id": 1}
     async with served(node, connections_max=1) as running:
@@ -264,7 +272,7 @@ async def test_clients_that_follow_events_leave_room_for_calls(http: aiohttp.Cli
             pass
 
 
-async def test_an_idle_socket_gives_way(http: aiohttp.ClientSession) -> None:
+async def test_an_idle_websocket_is_evicted_for_a_new_client(http: aiohttp.ClientSession) -> None:
     async with served(connections_max=2) as running:
         sockets = [await http.ws_connect(running.url) for _ in range(3)]
         assert (await sockets[0].receive()).type is aiohttp.WSMsgType.CLOSE
@@ -276,7 +284,7 @@ async def test_an_idle_socket_gives_way(http: aiohttp.ClientSession) -> None:
 
 
 @pytest.mark.parametrize("with_tls", [False, True])
-async def test_who_connects_and_never_speaks_keeps_nobody_out(with_tls: bool, tmp_path: Path) -> None:
+async def test_silent_connections_do_not_lock_out_other_clients(with_tls: bool, tmp_path: Path) -> None:
     section: dict[str, Any] = {"connections_max": 4}
     context = None
     if with_tls:
@@ -294,7 +302,9 @@ async def test_who_connects_and_never_speaks_keeps_nobody_out(with_tls: bool, tm
             writer.close()
 
 
-async def test_a_node_that_is_behind_is_alive(http: aiohttp.ClientSession, running: Running) -> None:
+async def test_a_node_that_is_behind_passes_the_liveness_probe(
+    http: aiohttp.ClientSession, running: Running
+) -> None:
     running.node.is_healthy = False
     base = running.url.removesuffix("/rpc")
     async with http.get(f"{base}/livez", headers={"Host": "any.name"}) as response:
@@ -316,14 +326,16 @@ async def test_waiting_calls_leave_room_for_others(http: aiohttp.ClientSession) 
 
 
 @pytest.mark.parametrize("host", ["::", "localhost"])
-async def test_both_families_are_served_at_one_port(http: aiohttp.ClientSession, host: str) -> None:
+async def test_ipv4_and_ipv6_are_served_on_one_port(http: aiohttp.ClientSession, host: str) -> None:
     async with served(host=host) as running:
         for address in ("127.0.0.1", "[::1]", "localhost"):
             async with http.post(f"http://{address}:{running.server.port}/rpc", json=STATUS) as response:
                 assert response.status == 200
 
 
-async def test_a_socket_answers_out_of_order_and_up_to_its_limit(http: aiohttp.ClientSession) -> None:
+async def test_a_websocket_responds_out_of_order_and_limits_its_calls_in_flight(
+    http: aiohttp.ClientSession,
+) -> None:
     node = FakeNode(hold=True)
     wait = {"jsonrpc": "2.0", "method": "transaction.wait", "params": {"id": ID}}
     async with served(node, connection_in_flight_max=2) as running, http.ws_connect(running.url) as socket:
@@ -343,7 +355,7 @@ async def test_a_socket_answers_out_of_order_and_up_to_its_limit(http: aiohttp.C
         assert "result" in await socket.receive_json()
 
 
-async def test_calls_in_all_are_bounded_too(http: aiohttp.ClientSession) -> None:
+async def test_the_total_number_of_running_calls_is_limited(http: aiohttp.ClientSession) -> None:
     node = FakeNode(hold=True)
     wait = {"jsonrpc": "2.0", "method": "transaction.wait", "params": {"id": ID}, "id": 1}
     async with served(node, in_flight_max=1) as running, http.ws_connect(running.url) as socket:
@@ -357,7 +369,7 @@ async def test_calls_in_all_are_bounded_too(http: aiohttp.ClientSession) -> None
         assert "result" in answer
 
 
-async def test_binary_frames_are_not_spoken_here(http: aiohttp.ClientSession, running: Running) -> None:
+async def test_binary_websocket_frames_are_refused(http: aiohttp.ClientSession, running: Running) -> None:
     async with http.ws_connect(running.url) as socket:
         await socket.send_bytes(b"{}")
         assert (await socket.receive()).type is aiohttp.WSMsgType.CLOSE
@@ -379,12 +391,12 @@ async def test_a_call_that_runs_when_the_node_stops_is_answered(http: aiohttp.Cl
             await post(http, running, STATUS)
 
 
-async def test_stop_twice_and_before_start_does_nothing(running: Running) -> None:
+async def test_stopping_the_server_is_idempotent(running: Running) -> None:
     await running.server.stop()
     await running.server.stop()
 
 
-async def test_a_broken_invariant_reaches_who_halts_the_node(
+async def test_a_broken_invariant_reaches_the_halt_callback(
     http: aiohttp.ClientSession, running: Running
 ) -> None:
     running.node.raises = InvariantBroken("two roots")
@@ -393,7 +405,7 @@ async def test_a_broken_invariant_reaches_who_halts_the_node(
     assert len(running.broken) == 1
 
 
-async def test_https_where_a_certificate_is_configured(tmp_path: Path) -> None:
+async def test_the_server_uses_https_if_a_certificate_is_configured(tmp_path: Path) -> None:
     certificate, key = self_signed(tmp_path)
     node = FakeNode(events_log=[event_at(1, 0)])
     async with served(node, tls_certificate=certificate, tls_key=key) as running:
@@ -410,7 +422,7 @@ async def test_https_where_a_certificate_is_configured(tmp_path: Path) -> None:
             pass
 
 
-async def test_a_running_server_takes_another_certificate_and_other_limits(tmp_path: Path) -> None:
+async def test_a_running_server_reloads_its_certificate_and_limits(tmp_path: Path) -> None:
     pairs = []
     for name in ("first", "second"):
         (tmp_path / name).mkdir()
@@ -447,7 +459,7 @@ async def test_a_running_server_takes_another_certificate_and_other_limits(tmp_p
                 assert response.status == 200
 
 
-async def test_a_server_without_a_certificate_takes_one_that_fits_and_no_other(tmp_path: Path) -> None:
+async def test_a_plain_http_server_switches_only_to_a_valid_certificate(tmp_path: Path) -> None:
     certificate, key = self_signed(tmp_path)
     async with served() as running:
         await running.server.take(RpcSection(tls_certificate=certificate, tls_key=certificate))
@@ -461,7 +473,9 @@ async def test_a_server_without_a_certificate_takes_one_that_fits_and_no_other(t
 
 @settings(max_examples=60)
 @given(bodies=st.lists(st.binary(max_size=120), min_size=1, max_size=4))
-def test_garbage_over_http_and_sockets_gets_errors_and_the_server_lives(bodies: list[bytes]) -> None:
+def test_garbage_over_http_and_websockets_gets_errors_and_the_server_keeps_running(
+    bodies: list[bytes],
+) -> None:
     async def run() -> None:
         async with served() as running, aiohttp.ClientSession() as http:
             async with http.ws_connect(running.url) as socket:

@@ -31,7 +31,7 @@ BEFORE_ALL = Cursor(-1, -1)
 # --- the chain ------------------------------------------------------------------------------------------------------
 
 
-async def test_what_is_unknown_is_said_to_be(four: ChainHarness) -> None:
+async def test_looking_up_unknown_data_is_refused_with_the_matching_error_code(four: ChainHarness) -> None:
     service = service_of(HostedNode(four))
     for question, code in (
         (service.transaction(bytes(32)), "transaction.unknown"),
@@ -49,7 +49,7 @@ async def test_what_is_unknown_is_said_to_be(four: ChainHarness) -> None:
         assert code_of(refused) == code
 
 
-async def test_what_may_have_been_before_the_snapshot_is_not_said_to_be_unknown(four: ChainHarness) -> None:
+async def test_an_item_that_may_precede_the_snapshot_is_not_reported_as_unknown(four: ChainHarness) -> None:
     node = HostedNode(four)
     service = service_of(node)
     node.executor.store._base = 1
@@ -67,7 +67,7 @@ async def test_what_may_have_been_before_the_snapshot_is_not_said_to_be_unknown(
         assert code_of(refused) == "chain.before_snapshot"
 
 
-async def test_state_is_answered_as_certified(four: ChainHarness) -> None:
+async def test_state_reads_return_the_certified_state(four: ChainHarness) -> None:
     node = HostedNode(four)
     service = service_of(node)
     doctor = wallet_of("doctor")
@@ -84,7 +84,7 @@ async def test_state_is_answered_as_certified(four: ChainHarness) -> None:
     assert (genesis.certificate, genesis.transactions) == (None, ())
 
 
-async def test_whoever_waits_when_the_node_ends_is_sent_elsewhere(four: ChainHarness) -> None:
+async def test_waiting_callers_get_a_shutdown_error_when_the_node_stops(four: ChainHarness) -> None:
     node = HostedNode(four)
     service = service_of(node)
     one, two = (four.transaction(four.wallets[0]) for _ in range(2))
@@ -208,7 +208,7 @@ async def test_an_interrupted_search_continues_and_misses_nothing(
         (Cursor(10**18 - 1, 10**10 - 1), None),
     ],
 )
-async def test_a_cursor_is_exclusive_and_any_cursor_may_be_asked(
+async def test_a_cursor_is_exclusive_and_any_cursor_is_accepted(
     four: ChainHarness, after: Cursor, first: tuple[int, int] | None
 ) -> None:
     node = HostedNode(four)
@@ -224,7 +224,7 @@ async def test_a_cursor_is_exclusive_and_any_cursor_may_be_asked(
 
 
 @pytest.mark.parametrize("page", [1, 2, 128])
-async def test_a_subscription_misses_nothing_and_doubles_nothing(
+async def test_a_subscription_delivers_every_event_exactly_once(
     solo: ChainHarness, monkeypatch: pytest.MonkeyPatch, page: int
 ) -> None:
     """Blocks are committed while subscribers of every speed read."""
@@ -259,7 +259,7 @@ async def test_a_subscription_misses_nothing_and_doubles_nothing(
         assert await read(False, everything[10], total - 11) == everything[11:]
 
 
-async def test_a_subscription_filters_and_goes_on_over_what_it_does_not_want(four: ChainHarness) -> None:
+async def test_a_subscription_skips_events_that_do_not_match_its_filter(four: ChainHarness) -> None:
     node = HostedNode(four)
     service = service_of(node)
     stream = service.subscribe(Cursor(0, 100), frozenset(["identity.enrolled"]), wallet_of("2/1").identity)
@@ -311,7 +311,7 @@ async def test_the_status_is_json_and_reads_no_disk(
     assert status["custodian"] == {"enabled": False}
 
 
-async def test_an_observer_needs_one_way_in(four: ChainHarness) -> None:
+async def test_an_observer_is_healthy_with_one_connected_validator(four: ChainHarness) -> None:
     """Most validators do not know its key, and hang up."""
     node = HostedNode(four)
     service = service_of(node)
@@ -326,7 +326,7 @@ async def test_an_observer_needs_one_way_in(four: ChainHarness) -> None:
     assert reason.endswith(": 0 of 4 validators reachable, 1 are needed")
 
 
-async def test_health_says_why_not(four: ChainHarness) -> None:
+async def test_an_unhealthy_node_reports_the_reason(four: ChainHarness) -> None:
     node = HostedNode(four)
     service = service_of(node)
     assert service.healthy() == (True, "")
@@ -357,7 +357,7 @@ async def test_health_says_why_not(four: ChainHarness) -> None:
         ("shared=2:cc notes=1:bb", "shared=2"),
     ):
         mesh.about, mesh.others = said, others
-        assert service.healthy()[1].partition("another ")[2].partition(":")[0] == differ
+        assert service.healthy()[1].partition("code for ")[2].partition(":")[0] == differ
 
 
 # --- envelopes ------------------------------------------------------------------------------------------------------

@@ -27,7 +27,7 @@ class Store:
         return [key.upper() for key in keys]
 
 
-async def test_one_turn_is_one_look_up_to_a_limit() -> None:
+async def test_reads_in_one_loop_iteration_share_one_lookup_up_to_a_limit() -> None:
     store, keys = Store(), [b"key %d" % number for number in range(KEYS_TOGETHER_MAX + 1)]
     reads = StateReads(store)
     found = await asyncio.gather(*map(reads.get, keys))
@@ -36,7 +36,7 @@ async def test_one_turn_is_one_look_up_to_a_limit() -> None:
     assert await reads.get(b"later") == (b"LATER", 3)
 
 
-async def test_who_gives_up_takes_nobody_along_and_a_refusal_passes() -> None:
+async def test_a_cancelled_read_does_not_affect_others_and_errors_propagate() -> None:
     reads = StateReads(Store())
     gone, staying = (asyncio.create_task(reads.get(key)) for key in (b"a", b"b"))
     await asyncio.sleep(0)

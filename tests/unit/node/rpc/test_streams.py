@@ -87,7 +87,7 @@ async def code_of(url: str, digest: bytes, pieces: AsyncIterator[bytes], token: 
     return refused.value.code
 
 
-async def test_an_envelope_goes_in_and_comes_out_and_opens(tmp_path: Path) -> None:
+async def test_an_uploaded_envelope_can_be_downloaded_and_decrypted(tmp_path: Path) -> None:
     pieces, seals = study(5)
     async with serving(LevelKV(tmp_path / "vault", create=True)) as (url, vault, broken):
         await put_envelope(url, seals.digest, TOKEN, aiter_of(pieces))
@@ -104,7 +104,7 @@ async def test_an_envelope_goes_in_and_comes_out_and_opens(tmp_path: Path) -> No
         assert broken == []
 
 
-async def test_what_does_not_check_is_refused_and_leaves_nothing() -> None:
+async def test_an_invalid_upload_is_refused_and_nothing_is_stored() -> None:
     pieces, seals = study(2)
     whole = b"".join(pieces)
     store = MemoryKV()
@@ -123,7 +123,7 @@ async def test_what_does_not_check_is_refused_and_leaves_nothing() -> None:
             assert list(store.iterate(kind)) == []
 
 
-async def test_a_sender_that_breaks_off_leaves_nothing(caplog: pytest.LogCaptureFixture) -> None:
+async def test_an_interrupted_upload_stores_nothing(caplog: pytest.LogCaptureFixture) -> None:
     store = MemoryKV()
     started = asyncio.Event()
 
@@ -148,7 +148,7 @@ async def test_a_sender_that_breaks_off_leaves_nothing(caplog: pytest.LogCapture
     assert caplog.records == [], "the log is for what the node did wrong"
 
 
-async def test_a_damaged_envelope_breaks_off_and_is_never_presented_as_whole() -> None:
+async def test_the_download_of_a_damaged_envelope_is_aborted() -> None:
     pieces, seals = study(3)
     store = MemoryKV()
     async with serving(store) as (url, _, _):
@@ -160,7 +160,7 @@ async def test_a_damaged_envelope_breaks_off_and_is_never_presented_as_whole() -
         assert refused.value.code == "rpc.unreachable"
 
 
-async def test_unknown_envelopes_and_odd_paths() -> None:
+async def test_unknown_envelopes_and_malformed_paths_are_not_found() -> None:
     async with serving(MemoryKV()) as (url, _, _), aiohttp.ClientSession() as http:
         with pytest.raises(Refused) as refused:
             [_ async for _ in get_envelope(url, bytes(32), TOKEN)]
@@ -180,7 +180,7 @@ async def test_a_disk_that_fails_halts_the_node() -> None:
         assert len(broken) == 1
 
 
-async def test_a_study_of_64_mb_does_not_sit_in_memory(tmp_path: Path) -> None:
+async def test_a_64_mb_study_is_streamed_without_being_held_in_memory(tmp_path: Path) -> None:
     """Sealed, sent, stored, fetched and opened in this one process: at no time much more than a few pieces."""
     size = 64
     found: list[Seals] = []

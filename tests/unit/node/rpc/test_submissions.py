@@ -19,7 +19,7 @@ from tests.unit.node.hosting import code_of, commit, enrol
 # --- submitting -----------------------------------------------------------------------------------------------------
 
 
-async def test_a_request_is_replayed_to_another_node(four: ChainHarness) -> None:
+async def test_a_transaction_replayed_to_another_node_is_a_duplicate(four: ChainHarness) -> None:
     """A node knows what the chain has seen, whoever it was handed in to: another node's transaction is no news."""
     first, second = HostedNode(four), HostedNode(four, 1)
     request = four.transaction(four.wallets[0])
@@ -32,7 +32,7 @@ async def test_a_request_is_replayed_to_another_node(four: ChainHarness) -> None
         assert node.mempool.transaction_count == 0
 
 
-async def test_each_transaction_is_answered_for_itself(four: ChainHarness) -> None:
+async def test_each_transaction_gets_its_own_result(four: ChainHarness) -> None:
     node = HostedNode(four)
     submissions = node.submissions
     who = four.wallets[0]
@@ -54,11 +54,11 @@ async def test_each_transaction_is_answered_for_itself(four: ChainHarness) -> No
     ]
     assert all(answer.detail for answer in answers if answer.code is not None)
     assert node.mempool.pending_count == 2
-    assert node.driver._sealing is not None
-    node.driver._sealing.cancel()
+    assert node.driver._seal_timer is not None
+    node.driver._seal_timer.cancel()
 
 
-async def test_strangers_are_turned_away_at_the_door(four: ChainHarness) -> None:
+async def test_unknown_senders_are_rejected_at_admission(four: ChainHarness) -> None:
     """Otherwise anybody could fill blocks with transactions that execution then refuses."""
     node = HostedNode(four)
     submissions = node.submissions
@@ -72,30 +72,30 @@ async def test_strangers_are_turned_away_at_the_door(four: ChainHarness) -> None
     assert node.mempool.pending_count == 0
 
 
-async def test_a_key_that_was_let_in_speaks_for_nobody_else_and_not_after_its_end(
+async def test_an_accepted_key_cannot_sign_for_others_or_after_it_expires(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node, who = HostedNode(four), four.wallets[0]
     forged = four.transaction(who, sender=four.wallets[1].identity)
     answers = await node.submissions.submit([four.transaction(who).raw, forged.raw])
     assert [answer.code for answer in answers] == [None, "identity.key_not_authorised"]
-    node.driver._sealing.cancel()
+    node.driver._seal_timer.cancel()
     commit(node, four.transaction(who))
     monkeypatch.setattr(identity, "key_standing", lambda *_: "identity.session_over")
     (later,) = await node.submissions.submit([four.transaction(who).raw])
     assert later.code == "identity.session_over"
 
 
-async def test_each_of_a_flood_is_answered_and_counted(four: ChainHarness) -> None:
+async def test_every_transaction_of_a_flood_is_answered_and_counted(four: ChainHarness) -> None:
     node, counted = HostedNode(four, limits=MempoolLimits(pending_transactions_max=1)), []
-    node.submissions._refused = lambda code, count: counted.append((code, count))
+    node.submissions._count_refused = lambda code, count: counted.append((code, count))
     answers = await node.submissions.submit([four.transaction(four.wallets[0]).raw, *[b"unread"] * 9])
     assert [answer.code for answer in answers] == [None, *["mempool.full"] * 9]
     assert counted == [("mempool.full", 9)]
-    node.driver._sealing.cancel()
+    node.driver._seal_timer.cancel()
 
 
-async def test_a_full_pool_says_when_to_come_back(four: ChainHarness) -> None:
+async def test_a_full_pool_returns_a_retry_delay(four: ChainHarness) -> None:
     node = HostedNode(four, limits=MempoolLimits(pending_transactions_max=1, retry_after_ms=123))
     submissions = node.submissions
     one, two = (four.transaction(four.wallets[0]).raw for _ in range(2))
@@ -104,16 +104,16 @@ async def test_a_full_pool_says_when_to_come_back(four: ChainHarness) -> None:
     assert (second.code, second.retry_after_ms) == ("mempool.full", 123)
 
 
-async def test_what_is_refused_seals_nothing(four: ChainHarness) -> None:
+async def test_a_rejected_transaction_does_not_trigger_a_batch(four: ChainHarness) -> None:
     node = HostedNode(four)
     await node.submissions.submit([b"no transaction"])
-    assert node.driver._sealing is None
+    assert node.driver._seal_timer is None
 
 
 # --- waiting --------------------------------------------------------------------------------------------------------
 
 
-async def test_waiting_ends_with_the_block(solo: ChainHarness) -> None:
+async def test_a_wait_ends_when_the_block_is_committed(solo: ChainHarness) -> None:
     node = HostedNode(solo)
     submissions = node.submissions
     async with running(node):
@@ -130,7 +130,7 @@ async def test_waiting_ends_with_the_block(solo: ChainHarness) -> None:
     assert len(node.waiters) == 0
 
 
-async def test_a_refusal_comes_with_what_was_said(four: ChainHarness) -> None:
+async def test_a_rejection_includes_the_contracts_message(four: ChainHarness) -> None:
     node = HostedNode(four)
     submissions = node.submissions
     one = four.transaction(four.wallets[0], operation("consent.revoke", RevokeConsent(bytes(16))))
@@ -142,7 +142,7 @@ async def test_a_refusal_comes_with_what_was_said(four: ChainHarness) -> None:
     assert (await submissions.transaction(one.id)).detail == found.detail
 
 
-async def test_many_wait_for_one_and_one_gives_up(four: ChainHarness) -> None:
+async def test_one_cancelled_wait_does_not_affect_other_waits_for_the_transaction(four: ChainHarness) -> None:
     node = HostedNode(four)
     submissions = node.submissions
     one = four.transaction(four.wallets[0])
@@ -172,7 +172,7 @@ async def test_waits_that_time_out_leave_nothing_behind(four: ChainHarness, time
     assert len(node.waiters) == 0
 
 
-async def test_certified_waits_for_the_next_block(four: ChainHarness) -> None:
+async def test_a_wait_for_certification_ends_with_the_next_block(four: ChainHarness) -> None:
     node = HostedNode(four)
     submissions = node.submissions
     one = four.transaction(four.wallets[0])
@@ -187,7 +187,7 @@ async def test_certified_waits_for_the_next_block(four: ChainHarness) -> None:
     assert (await waiting).certified
 
 
-async def test_what_expires_unincluded_is_told(four: ChainHarness) -> None:
+async def test_a_transaction_that_expires_before_inclusion_is_reported(four: ChainHarness) -> None:
     node = HostedNode(four)
     submissions = node.submissions
     one = four.transaction(four.wallets[0], valid_until=START_MS + 5_000)
@@ -204,7 +204,9 @@ async def test_what_expires_unincluded_is_told(four: ChainHarness) -> None:
 
 
 @pytest.mark.parametrize("is_sealed", [False, True])
-async def test_who_asks_only_when_it_has_expired_is_told_at_once(four: ChainHarness, is_sealed: bool) -> None:
+async def test_a_wait_for_an_already_expired_transaction_fails_immediately(
+    four: ChainHarness, is_sealed: bool
+) -> None:
     """Between handing in and asking the time may have passed, and the pool has forgotten the transaction."""
     node = HostedNode(four)
     submissions = node.submissions
@@ -220,7 +222,7 @@ async def test_who_asks_only_when_it_has_expired_is_told_at_once(four: ChainHarn
     assert code_of(refused) == "transaction.expired"
 
 
-async def test_what_was_included_is_found_after_its_time(four: ChainHarness) -> None:
+async def test_an_included_transaction_is_found_after_its_expiry(four: ChainHarness) -> None:
     node = HostedNode(four)
     submissions = node.submissions
     one = four.transaction(four.wallets[0], valid_until=START_MS + 5_000)
@@ -230,7 +232,7 @@ async def test_what_was_included_is_found_after_its_time(four: ChainHarness) -> 
     assert (await submissions.wait(one.id, 20, certified=False)).height == 1
 
 
-async def test_what_a_block_skips_is_told_unless_it_is_a_repetition(four: ChainHarness) -> None:
+async def test_a_skipped_transaction_is_reported_unless_it_is_a_duplicate(four: ChainHarness) -> None:
     node = HostedNode(four)
     submissions = node.submissions
     early = four.transaction(four.wallets[0], valid_until=START_MS + 10 * VALIDITY_MAX_MS)
@@ -242,7 +244,9 @@ async def test_what_a_block_skips_is_told_unless_it_is_a_repetition(four: ChainH
     assert code_of(refused) == "transaction.too_far_ahead"
 
 
-async def test_what_was_included_is_found_though_a_later_batch_still_holds_it(four: ChainHarness) -> None:
+async def test_an_included_transaction_is_found_although_a_later_batch_still_holds_it(
+    four: ChainHarness,
+) -> None:
     """A client that handed it to two nodes: one's batch was decided, the other's is still here."""
     node = HostedNode(four)
     submissions = node.submissions
@@ -254,7 +258,7 @@ async def test_what_was_included_is_found_though_a_later_batch_still_holds_it(fo
     assert found.height == 1
 
 
-async def test_a_transaction_committed_between_question_and_look_is_not_missed(
+async def test_a_transaction_committed_during_the_lookup_is_not_missed(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = HostedNode(four)
@@ -280,7 +284,7 @@ async def test_a_transaction_committed_between_question_and_look_is_not_missed(
     assert found.height == 1
 
 
-async def test_settling_waits_for_all_that_can_be_decided(solo: ChainHarness) -> None:
+async def test_settle_waits_for_every_transaction_that_can_be_decided(solo: ChainHarness) -> None:
     node = HostedNode(solo)
     submissions = node.submissions
     async with running(node):
@@ -300,7 +304,7 @@ async def test_settling_waits_for_all_that_can_be_decided(solo: ChainHarness) ->
     assert len(node.waiters) == 0
 
 
-async def test_settling_ends_with_its_time(four: ChainHarness) -> None:
+async def test_settle_returns_at_its_timeout(four: ChainHarness) -> None:
     node = HostedNode(four)
     submissions = node.submissions
     one = four.transaction(four.wallets[0])

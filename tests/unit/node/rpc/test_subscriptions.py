@@ -48,7 +48,7 @@ async def cursors(socket: aiohttp.ClientWebSocketResponse, count: int) -> list[s
     return found
 
 
-async def test_the_past_first_then_what_comes() -> None:
+async def test_a_subscription_sends_past_events_and_then_new_ones() -> None:
     node = FakeNode(events_log=[event_at(1, 0), event_at(1, 1), event_at(2, 0)])
     async with opened(node) as (running, socket):
         answer = await call(socket, "events.subscribe")
@@ -59,7 +59,7 @@ async def test_the_past_first_then_what_comes() -> None:
         assert running.metrics.value("consilium_rpc_subscriptions") == 1
 
 
-async def test_the_answer_leaves_before_the_first_event_even_in_a_batch() -> None:
+async def test_the_response_is_sent_before_the_first_event_even_in_a_batch() -> None:
     node = FakeNode(events_log=[event_at(1, 0)])
     async with opened(node) as (_, socket):
         one = {"jsonrpc": "2.0", "method": "events.subscribe", "id": 1}
@@ -70,7 +70,7 @@ async def test_the_answer_leaves_before_the_first_event_even_in_a_batch() -> Non
         assert await cursors(socket, 2) == ["1.0", "1.0"]
 
 
-async def test_after_kinds_and_subject_select() -> None:
+async def test_the_cursor_kinds_and_subject_filter_the_events() -> None:
     node = FakeNode(
         events_log=[event_at(1, 0, "a"), event_at(1, 1, "b"), event_at(2, 0, "a"), event_at(2, 1, "b")]
     )
@@ -80,7 +80,7 @@ async def test_after_kinds_and_subject_select() -> None:
         assert node.subscribed[0][1:] == (frozenset({"b"}), bytes([2]) * 16)
 
 
-async def test_now_means_after_the_newest_block() -> None:
+async def test_the_cursor_now_starts_after_the_newest_block() -> None:
     node = FakeNode(events_log=[event_at(1, 0), event_at(4, 3)])
     async with opened(node) as (_, socket):
         after = (await call(socket, "events.subscribe", after="now"))["result"]["after"]
@@ -89,7 +89,7 @@ async def test_now_means_after_the_newest_block() -> None:
         assert await cursors(socket, 1) == ["5.0"]
 
 
-async def test_after_unsubscribe_nothing_comes() -> None:
+async def test_no_event_is_sent_after_unsubscribing() -> None:
     node = FakeNode()
     async with opened(node) as (running, socket):
         name = (await call(socket, "events.subscribe"))["result"]["subscription"]
@@ -124,7 +124,7 @@ async def test_a_node_that_cannot_serve_the_cursor_says_so_and_keeps_the_connect
         assert "error" in await call(socket, "nothing.there")
 
 
-async def test_a_bug_in_the_stream_ends_it_aloud() -> None:
+async def test_a_bug_in_the_stream_ends_the_subscription_with_an_error() -> None:
     node = FakeNode(raises=ZeroDivisionError("secret"))
     async with opened(node) as (_, socket):
         await call(socket, "events.subscribe")
@@ -133,7 +133,7 @@ async def test_a_bug_in_the_stream_ends_it_aloud() -> None:
         assert "secret" not in json.dumps(notice)
 
 
-async def test_a_stopping_node_tells_its_subscribers_where_they_stood() -> None:
+async def test_a_stopping_node_sends_its_subscribers_their_last_cursor() -> None:
     node = FakeNode(events_log=[event_at(1, 0)])
     async with opened(node) as (running, socket):
         await call(socket, "events.subscribe")
@@ -148,7 +148,7 @@ async def test_a_stopping_node_tells_its_subscribers_where_they_stood() -> None:
         assert node.open_subscriptions == 0
 
 
-async def test_a_subscriber_that_leaves_holds_nothing() -> None:
+async def test_a_subscriber_that_disconnects_leaves_no_resources_behind() -> None:
     node = FakeNode()
     async with served(node) as running, aiohttp.ClientSession() as http:
         async with http.ws_connect(running.url) as socket:
@@ -207,7 +207,7 @@ async def _dropped(running: Running) -> None:
     await until(lambda: running.metrics.value("consilium_rpc_slow_subscribers_total"))
 
 
-async def test_a_slow_subscriber_is_told_and_dropped_and_pulls_nothing_meanwhile() -> None:
+async def test_a_slow_subscriber_is_notified_and_dropped_without_more_store_reads() -> None:
     node = FakeNode(endless=True)
     async with served(node, slow_subscriber_timeout_ms=200) as running:
         raw = await RawSocket.open(running.server.port)

@@ -94,7 +94,7 @@ def lose(config: Config) -> None:
     shutil.rmtree(config.data_dir)
 
 
-def test_everything_comes_back_but_the_promise(config: Config) -> None:
+def test_a_restore_recovers_everything_except_the_vote_log(config: Config) -> None:
     raw = archive_of(config)
     before = check_stores(config)
     assert before["height"] == 0
@@ -117,7 +117,9 @@ def test_everything_comes_back_but_the_promise(config: Config) -> None:
 
 
 @pytest.mark.parametrize("place", ["a disk", "a link"])
-def test_the_data_folder_may_be_a_disk_of_its_own(config: Config, tmp_path: Path, place: str) -> None:
+def test_a_restore_works_if_the_data_folder_is_a_mount_point(
+    config: Config, tmp_path: Path, place: str
+) -> None:
     """What is mounted can be neither renamed nor removed, and has a folder of its own at its root."""
     raw, before = archive_of(config), check_stores(config)
     lose(config)
@@ -134,7 +136,7 @@ def test_the_data_folder_may_be_a_disk_of_its_own(config: Config, tmp_path: Path
 
 
 @pytest.mark.parametrize("moved", range(5))
-def test_what_was_restored_gets_its_place_after_a_crash_too(config: Config, moved: int) -> None:
+def test_restored_stores_are_moved_into_place_after_a_crash(config: Config, moved: int) -> None:
     before = check_stores(config)
     restored = config.data_dir / disk.RESTORED_FOLDER
     restored.mkdir()
@@ -144,13 +146,13 @@ def test_what_was_restored_gets_its_place_after_a_crash_too(config: Config, move
     assert not restored.exists()
 
 
-def test_what_was_restored_never_takes_the_place_of_another_store(config: Config) -> None:
+def test_a_restored_store_never_replaces_an_existing_one(config: Config) -> None:
     restored = config.data_dir / disk.RESTORED_FOLDER
     shutil.copytree(config.data_dir / disk.CHAIN_FOLDER, restored / disk.CHAIN_FOLDER)
     assert refusal(lambda: check_stores(config)) == "store.exists"
 
 
-def test_a_backup_of_a_store_that_is_written_to_is_of_one_moment(config: Config) -> None:
+def test_a_backup_is_a_consistent_snapshot_despite_concurrent_writes(config: Config) -> None:
     with ExitStack() as stack:
         opened = open_stores(config, owner_of(config), stack)
         key = load_node_key(config.key_path)
@@ -166,13 +168,13 @@ def test_a_backup_of_a_store_that_is_written_to_is_of_one_moment(config: Config)
         assert vault.totals().envelopes == len(ENVELOPES) - 1
 
 
-def test_a_running_node_cannot_be_opened_beside_itself(config: Config) -> None:
+def test_an_offline_backup_of_a_running_node_is_refused(config: Config) -> None:
     with ExitStack() as stack:
         open_stores(config, owner_of(config), stack)
         assert refusal(lambda: archive_of(config)) == "store.locked"
 
 
-def test_what_is_there_is_never_overwritten(config: Config) -> None:
+def test_a_restore_never_overwrites_existing_stores(config: Config) -> None:
     raw = archive_of(config)
     assert refusal(lambda: restore(config, io.BytesIO(raw))) == "store.exists"
     shutil.rmtree(config.data_dir / disk.CHAIN_FOLDER)
@@ -180,7 +182,7 @@ def test_what_is_there_is_never_overwritten(config: Config) -> None:
     assert PromiseStore(config.data_dir / disk.PROMISE_FOLDER, owner_of(config)).load().votes is not None
 
 
-def test_every_cut_and_every_flip_is_refused_and_leaves_nothing(config: Config) -> None:
+def test_a_truncated_or_corrupted_backup_is_rejected_and_leaves_no_files(config: Config) -> None:
     raw = archive_of(config)
     lose(config)
     siblings = sorted(config.data_dir.parent.iterdir())
@@ -196,7 +198,9 @@ def test_every_cut_and_every_flip_is_refused_and_leaves_nothing(config: Config) 
     assert restore(config, io.BytesIO(raw)).head.height == 0
 
 
-def test_another_node_another_chain_another_program(config: Config, made: Path, tmp_path: Path) -> None:
+def test_a_backup_of_another_node_chain_or_newer_version_is_rejected(
+    config: Config, made: Path, tmp_path: Path
+) -> None:
     raw = archive_of(config)
     lose(config)
     other = cluster.open_cluster(config.folder.parent)[1].config()
@@ -210,7 +214,7 @@ def test_another_node_another_chain_another_program(config: Config, made: Path, 
     assert not config.data_dir.exists()
 
 
-def test_a_signed_backup_with_altered_contents_is_found_by_recomputing(config: Config) -> None:
+def test_a_signed_backup_with_altered_contents_fails_verification(config: Config) -> None:
     """Not even the node's own key makes a state good that does not give the root."""
     genesis, key = read_genesis(config), load_node_key(config.key_path)
     with ExitStack() as stack:
@@ -237,7 +241,7 @@ def test_a_signed_backup_with_altered_contents_is_found_by_recomputing(config: C
     assert altered(0, schema.FORMAT, lambda value: b"\x00\x00\x00\x09") == "store.newer_format"
 
 
-def test_a_hole_in_the_chain_is_a_refusal_and_no_crash(config: Config) -> None:
+def test_a_backup_with_missing_chain_rows_is_rejected_without_a_crash(config: Config) -> None:
     genesis, key = read_genesis(config), load_node_key(config.key_path)
     with ExitStack() as stack:
         opened = open_stores(config, owner_of(config), stack)
@@ -257,7 +261,7 @@ rows_of_store = st.dictionaries(st.binary(min_size=1, max_size=8), st.binary(max
 
 
 @given(st.tuples(rows_of_store, rows_of_store, rows_of_store))
-def test_the_format_gives_back_what_went_in(contents: tuple[dict[bytes, bytes], ...]) -> None:
+def test_the_backup_format_round_trips(contents: tuple[dict[bytes, bytes], ...]) -> None:
     rows = [sorted(part.items()) for part in contents]
     raw = b"".join(write_backup(HEAD, enumerate(rows), KEY))
     reader = BackupReader(io.BytesIO(raw))
@@ -269,7 +273,7 @@ def test_the_format_gives_back_what_went_in(contents: tuple[dict[bytes, bytes], 
     assert reader.summary.rows == dict(zip(STORES, map(len, rows), strict=True))
 
 
-def test_the_bytes_of_a_backup_are_what_they_were() -> None:
+def test_the_backup_format_matches_the_golden_file() -> None:
     """`CONSILIUM_REWRITE_GOLDEN=1` writes the golden file anew; whoever does that owes a version."""
     rows: list[list[tuple[bytes, bytes]]] = [[(b"a", b"1"), (b"b", b"")], [], [(b"k", b"parcel")]]
     raw = b"".join(write_backup(HEAD, enumerate(rows), KEY))
@@ -280,7 +284,7 @@ def test_the_bytes_of_a_backup_are_what_they_were() -> None:
 
 @settings(suppress_health_check=[HealthCheck.too_slow])
 @given(st.binary(max_size=200), st.booleans())
-def test_no_bytes_crash_the_reader(noise: bytes, begun: bool) -> None:
+def test_arbitrary_bytes_do_not_crash_the_reader(noise: bytes, begun: bool) -> None:
     raw = MAGIC + bytes((BACKUP_VERSION,)) + noise if begun else noise
 
     def read() -> None:
@@ -290,7 +294,7 @@ def test_no_bytes_crash_the_reader(noise: bytes, begun: bool) -> None:
     assert refusal(read).startswith("backup.")
 
 
-def test_frames_are_bounded_and_rows_in_order() -> None:
+def test_oversized_frames_unordered_rows_and_forged_signatures_are_rejected() -> None:
     def read(raw: bytes) -> str:
         return refusal(lambda: list(BackupReader(io.BytesIO(raw)).rows()))
 

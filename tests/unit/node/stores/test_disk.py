@@ -70,7 +70,7 @@ def word_of(config: Config) -> bytes | None:
         return opened.promises.load().votes
 
 
-def test_a_damaged_chain_is_set_aside_and_the_word_stays(config: Config) -> None:
+def test_a_damaged_chain_is_set_aside_and_the_vote_log_is_kept(config: Config) -> None:
     chain = config.data_dir / CHAIN_FOLDER
     (chain / "CURRENT").write_bytes(b"nonsense\n")
     with ExitStack() as stack:
@@ -80,7 +80,7 @@ def test_a_damaged_chain_is_set_aside_and_the_word_stays(config: Config) -> None
     assert word_of(config) == b"a word that was given"
 
 
-def test_a_sound_chain_is_never_set_aside_but_where_somebody_insists(config: Config) -> None:
+def test_an_intact_chain_is_set_aside_only_if_forced(config: Config) -> None:
     before = sorted(path.name for path in config.data_dir.iterdir())
     assert refusal(lambda: renew_stores(config)) == "store.sound"
     assert sorted(path.name for path in config.data_dir.iterdir()) == before
@@ -88,14 +88,14 @@ def test_a_sound_chain_is_never_set_aside_but_where_somebody_insists(config: Con
     assert word_of(config) == b"a word that was given"
 
 
-def test_a_chain_that_the_network_contradicts_is_begun_anew(config: Config) -> None:
+def test_a_chain_that_diverged_from_the_network_is_reset(config: Config) -> None:
     disk.note_contradiction(config, "the certified header has another state root")
     assert word_of(config) == b"a word that was given"  # the note is no part of the store
     assert [path.name for path in renew_stores(config)] == ["chain.damaged-1"]
     assert refusal(lambda: renew_stores(config)) == "store.sound"  # and is gone with the store
 
 
-def test_a_disk_that_is_not_mounted_is_no_lost_chain(config: Config) -> None:
+def test_an_unmounted_disk_is_not_treated_as_a_lost_chain(config: Config) -> None:
     for folder in (config.data_dir / CHAIN_FOLDER, config.data_dir):
         shutil.rmtree(folder)
         folder.mkdir()
@@ -107,7 +107,9 @@ def test_a_disk_that_is_not_mounted_is_no_lost_chain(config: Config) -> None:
 
 
 @pytest.mark.parametrize("harm", ["edited", "another network's", "damaged"])
-def test_a_wrong_genesis_file_is_told_as_one(config: Config, tmp_path: Path, harm: str) -> None:
+def test_a_wrong_genesis_file_is_not_mistaken_for_corruption(
+    config: Config, tmp_path: Path, harm: str
+) -> None:
     path, good = config.genesis_path, config.genesis_path.read_bytes()
     if harm == "edited":
         path.write_bytes(good.replace(b'"local"', b'"locale"'))
@@ -128,7 +130,7 @@ def test_a_wrong_genesis_file_is_told_as_one(config: Config, tmp_path: Path, har
     assert word_of(config) == b"a word that was given"
 
 
-def test_what_cannot_be_made_leaves_nothing(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_initialisation_can_be_retried(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
     """`consilium node join` on a full disk can be called again when there is room."""
     shutil.rmtree(config.data_dir)
 
@@ -142,20 +144,20 @@ def test_what_cannot_be_made_leaves_nothing(config: Config, monkeypatch: pytest.
     assert word_of(config) is None
 
 
-def test_a_missing_chain_is_made(config: Config) -> None:
+def test_a_missing_chain_is_recreated(config: Config) -> None:
     shutil.rmtree(config.data_dir / CHAIN_FOLDER)
     assert renew_stores(config) == []
     assert word_of(config) == b"a word that was given"
 
 
-def test_a_damaged_word_is_set_aside_too_and_none_is_known(config: Config) -> None:
+def test_a_damaged_vote_log_is_set_aside_and_replaced_by_an_empty_one(config: Config) -> None:
     votes = config.data_dir / PROMISE_FOLDER / "votes"
     votes.write_bytes(votes.read_bytes()[:-1])
     assert [path.name for path in renew_stores(config)] == ["promise.damaged-1"]  # the chain is sound
     assert word_of(config) is None
 
 
-def test_nodes_have_write_buffers_of_their_own_size_within_the_setting(
+def test_write_buffer_sizes_differ_between_nodes_within_the_setting(
     config: Config, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     setting = config.storage.write_buffer_bytes
@@ -181,7 +183,7 @@ def test_a_running_nodes_stores_are_left_alone(config: Config) -> None:
     assert word_of(config) == b"a word that was given"
 
 
-def test_the_copies_are_bounded(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_stores_set_aside_is_limited(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(disk, "ASIDE_MAX", 2)
     for _ in range(2):
         renew_stores(config, even_if_sound=True)
@@ -189,7 +191,9 @@ def test_the_copies_are_bounded(config: Config, monkeypatch: pytest.MonkeyPatch)
     assert word_of(config) == b"a word that was given"
 
 
-def test_envelopes_are_where_the_configuration_says(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_configuration_selects_the_local_vault_or_a_bucket(
+    config: Config, monkeypatch: pytest.MonkeyPatch
+) -> None:
     asked: list[BucketAddress] = []
 
     class NoBucket:
@@ -244,7 +248,7 @@ def folders(config: Config) -> set[str]:
     return {path.name for path in config.data_dir.iterdir() if path.name.startswith("chain")}
 
 
-def test_a_complete_one_takes_the_place_of_a_short_chain(config: Config) -> None:
+def test_a_complete_snapshot_replaces_a_short_chain(config: Config) -> None:
     staged(config)
     assert disk.is_staging(config)
     disk.complete_staging(config)
@@ -256,11 +260,11 @@ def test_a_complete_one_takes_the_place_of_a_short_chain(config: Config) -> None
 
 
 @pytest.mark.parametrize("old", ["long", "damaged", "gone"])
-def test_a_chain_that_somebody_may_miss_is_set_aside(config: Config, old: str) -> None:
+def test_a_snapshot_sets_aside_a_long_or_damaged_chain(config: Config, old: str) -> None:
     chain = config.data_dir / CHAIN_FOLDER
     staged(config)
     if old == "long":
-        write_row(chain, schema.at_height(schema.BLOCK, disk.LITTLE_HEIGHTS), b"a block")
+        write_row(chain, schema.at_height(schema.BLOCK, disk.SHORT_CHAIN_HEIGHTS), b"a block")
     elif old == "damaged":
         (chain / "CURRENT").write_bytes(b"nonsense\n")
     else:  # the crash came between the two renamings
@@ -272,7 +276,7 @@ def test_a_chain_that_somebody_may_miss_is_set_aside(config: Config, old: str) -
     assert folders(config) == {CHAIN_FOLDER} | ({"chain.before-snapshot-1"} if old != "gone" else set())
 
 
-def test_what_is_half_fetched_never_takes_its_place(config: Config) -> None:
+def test_a_partly_fetched_snapshot_never_replaces_the_chain(config: Config) -> None:
     staged(config)
     disk.install_synced(config)
     assert mark_of(config) is None
@@ -288,7 +292,7 @@ def test_a_running_nodes_chain_is_not_replaced(config: Config) -> None:
     assert folders(config) == {CHAIN_FOLDER, SYNCED_FOLDER}
 
 
-def test_a_request_is_kept_until_it_is_fulfilled(config: Config) -> None:
+def test_a_snapshot_request_and_its_staged_data_persist(config: Config) -> None:
     disk.request_staging(config)
     disk.request_staging(config)
     assert disk.is_staging(config)
@@ -303,7 +307,7 @@ def test_a_request_is_kept_until_it_is_fulfilled(config: Config) -> None:
 
 
 @pytest.mark.parametrize("harm", ["another format", "damage", "damage that was read"])
-def test_what_cannot_be_gone_on_with_is_begun_anew(config: Config, harm: str) -> None:
+def test_a_damaged_or_incompatible_staging_store_is_reset(config: Config, harm: str) -> None:
     folder = config.data_dir / SYNCING_FOLDER
     disk.request_staging(config)
     if harm == "damage":
@@ -331,7 +335,7 @@ class LockedChain:
         self._store.close()
 
 
-def test_a_chain_of_an_older_format_is_brought_up(config: Config) -> None:
+def test_a_chain_of_an_older_format_is_migrated(config: Config) -> None:
     chain_id = read_genesis(config).chain_id
     store = LevelKV(config.data_dir / CHAIN_FOLDER)
     good = dict(store.iterate(b""))

@@ -50,7 +50,7 @@ def heights_in(raw: bytes | None) -> list[int]:
     return [decided.block.height for decided in codec.decode(raw, Blocks, BLOCKS_BYTES_MAX).blocks]
 
 
-async def test_it_prunes_and_measures_until_it_is_cancelled(run: Run, tmp_path: Path) -> None:
+async def test_the_housekeeper_prunes_and_measures_until_cancelled(run: Run, tmp_path: Path) -> None:
     keeper = Housekeeper(run.chain, run.store, tmp_path, 10)
     task = asyncio.create_task(keeper.run())
     async with asyncio.timeout(10):
@@ -62,7 +62,7 @@ async def test_it_prunes_and_measures_until_it_is_cancelled(run: Run, tmp_path: 
         await task
 
 
-async def test_a_figure_that_cannot_be_had_is_said_and_the_rest_goes_on(
+async def test_a_failed_measurement_is_reported_and_the_scrub_continues(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def unable(*_: object) -> int:
@@ -79,7 +79,9 @@ async def test_a_figure_that_cannot_be_had_is_said_and_the_rest_goes_on(
     task.cancel()
 
 
-async def test_a_disk_that_fails_ends_it(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_disk_failure_stops_the_housekeeper(
+    run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def broken(*_: object) -> int:
         raise InvariantBroken("the disk failed")
 
@@ -88,7 +90,7 @@ async def test_a_disk_that_fails_ends_it(run: Run, tmp_path: Path, monkeypatch: 
         await asyncio.wait_for(Housekeeper(run.chain, run.store, tmp_path, 10).run(), 10)
 
 
-def test_what_is_pruned_is_not_served_and_said_to_be_so(run: Run) -> None:
+def test_a_request_for_pruned_blocks_gets_an_empty_response(run: Run) -> None:
     executor = Executor(run.chain, plugins.rulebook())
     assert heights_in(executor.encoded_blocks(1, 3)) == [1, 2, 3]
     run.chain.prune(10)
@@ -98,7 +100,7 @@ def test_what_is_pruned_is_not_served_and_said_to_be_so(run: Run) -> None:
     assert executor.encoded_blocks(31, 1) is None
 
 
-def test_the_disk_is_told_by_kind(run: Run, tmp_path: Path) -> None:
+def test_disk_usage_is_reported_by_folder_and_kind(run: Run, tmp_path: Path) -> None:
     (tmp_path / VAULT_FOLDER / "some").write_bytes(bytes(1_000))
     assert isinstance(run.store, LevelKV)
     run.store.compact(b"")  # out of the log, into tables
@@ -113,7 +115,7 @@ def test_the_disk_is_told_by_kind(run: Run, tmp_path: Path) -> None:
     assert usage["free"] > 0
 
 
-def test_the_warning_follows_the_write_buffer(
+def test_the_disk_space_warning_depends_on_the_write_buffer_size(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     three_gib = SimpleNamespace(f_bavail=3 * 1024, f_frsize=1024**2, f_flag=0, f_files=0)
@@ -122,7 +124,7 @@ def test_the_warning_follows_the_write_buffer(
     assert "nearly full" in measure(run.chain, run.store, tmp_path, 0, 256 * 1024**2)["warning"]
 
 
-async def test_rows_that_nobody_reads_are_read(
+async def test_the_scrub_reads_every_row_and_then_starts_again(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(housekeeping, "SCRUB_ROWS", 7)
@@ -144,7 +146,7 @@ async def test_rows_that_nobody_reads_are_read(
     assert seen[len(rows) :] == rows[:7]  # over and over
 
 
-async def test_damage_that_nobody_read_is_found_and_ends_the_node(tmp_path: Path) -> None:
+async def test_the_scrub_detects_corruption_and_halts_the_node(tmp_path: Path) -> None:
     made = Run(LevelKV(tmp_path / CHAIN_FOLDER, create=True))
     made.add_many(30)
     assert isinstance(made.store, LevelKV)
@@ -161,7 +163,7 @@ async def test_damage_that_nobody_read_is_found_and_ends_the_node(tmp_path: Path
     store.close()
 
 
-async def test_after_a_start_the_state_is_read_though_no_block_comes(run: Run, tmp_path: Path) -> None:
+async def test_the_state_cache_is_warmed_after_a_start_without_new_blocks(run: Run, tmp_path: Path) -> None:
     chain = ChainStore(run.store, run.chain.chain_id)
     assert not measure(chain, run.store, tmp_path, 0)["warm"]
     task = asyncio.create_task(Housekeeper(chain, run.store, tmp_path, 0).run())

@@ -26,7 +26,7 @@ from consilium.runtime.files import load_node_key
 from consilium.storage import migration, schema
 from consilium.storage.kv import KeyValueReader, MemoryKV
 from consilium.storage.leveldb import LevelKV
-from consilium.storage.migration import Batch, Kind, migrate
+from consilium.storage.migration import Batch, StoreKind, migrate
 from consilium.storage.shares import ShareVault
 from consilium.testkit.cluster import folder
 from tests.unit.storage.migration_fixtures import as_format_2
@@ -55,7 +55,7 @@ def next_format(monkeypatch: pytest.MonkeyPatch) -> Raise:
 
     def raised(kind: str) -> int:
         before = migration.KINDS[kind]
-        after = Kind(before.format + 1, {**before.steps, before.format: step})
+        after = StoreKind(before.format + 1, {**before.steps, before.format: step})
         monkeypatch.setitem(migration.KINDS, kind, after)
         monkeypatch.setattr(schema, CONSTANTS[kind], after.format)
         return before.format
@@ -78,7 +78,7 @@ def refusal(act: Callable[[], object]) -> Refused:
 
 
 @pytest.mark.parametrize("kind", CONSTANTS)
-def test_a_backup_from_before_is_restored_in_the_next_format(
+def test_an_older_backup_is_migrated_when_it_is_restored(
     kind: str, config: Config, next_format: Raise
 ) -> None:
     before, raw = check_stores(config), b"".join(backup_stopped(config, 5))
@@ -90,7 +90,7 @@ def test_a_backup_from_before_is_restored_in_the_next_format(
 
 
 @pytest.mark.parametrize("kind", CONSTANTS)
-def test_the_command_brings_each_store_to_the_next_format(
+def test_the_migrate_command_upgrades_each_store_to_the_next_format(
     kind: str, config: Config, next_format: Raise
 ) -> None:
     found = next_format(kind)
@@ -103,9 +103,7 @@ def test_the_command_brings_each_store_to_the_next_format(
     assert not any(json.loads(CliRunner().invoke(app, command).stdout)["stores"].values())
 
 
-def test_a_backup_says_which_formats_the_stores_have_and_not_the_program(
-    config: Config, next_format: Raise
-) -> None:
+def test_a_backup_records_the_stores_formats_and_not_the_programs(config: Config, next_format: Raise) -> None:
     """Whoever installed the new program first can still make the backup that leads back."""
     before = [migration.KINDS[kind].format for kind in CONSTANTS]
     next_format("vault")
@@ -128,11 +126,13 @@ def test_a_chain_of_format_2_is_backed_up_and_restored_too(config: Config) -> No
     assert check_stores(config)["tip_hash"] == before["tip_hash"]
 
 
-def test_what_is_newer_is_called_newer(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_backup_with_a_newer_store_format_is_rejected(
+    config: Config, monkeypatch: pytest.MonkeyPatch
+) -> None:
     raw = b"".join(backup_stopped(config, 5))
     for kind, constant in CONSTANTS.items():
         with monkeypatch.context() as older:
-            older.setitem(migration.KINDS, kind, Kind(0, {}))
+            older.setitem(migration.KINDS, kind, StoreKind(0, {}))
             older.setattr(schema, constant, 0)
             shutil.rmtree(config.data_dir, ignore_errors=True)
             told = refusal(lambda: restore(config, io.BytesIO(raw)))
@@ -140,7 +140,7 @@ def test_what_is_newer_is_called_newer(config: Config, monkeypatch: pytest.Monke
     restore(config, io.BytesIO(raw))
 
 
-def test_an_interrupted_migration_goes_on_and_a_newer_one_is_left_alone(
+def test_an_interrupted_migration_resumes_and_a_newer_one_is_refused(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     begun: list[int] = []
@@ -155,14 +155,14 @@ def test_an_interrupted_migration_goes_on_and_a_newer_one_is_left_alone(
             yield Batch([(NEW_ROW + bytes((number,)), b"")], number)
 
     with monkeypatch.context() as newer:
-        newer.setitem(migration.KINDS, "shares", Kind(2, {1: step}))
+        newer.setitem(migration.KINDS, "shares", StoreKind(2, {1: step}))
         newer.setattr(schema, "SHARES_FORMAT", 2)
         with pytest.raises(InterruptedError):
             migrate(store, kind="shares")
         assert refusal(lambda: ShareVault(store)).code == "store.older_format"
     for act in (lambda: migrate(store, kind="shares"), lambda: ShareVault(store)):
         assert refusal(act).code == "store.newer_format"
-    monkeypatch.setitem(migration.KINDS, "shares", Kind(2, {1: step}))
+    monkeypatch.setitem(migration.KINDS, "shares", StoreKind(2, {1: step}))
     monkeypatch.setattr(schema, "SHARES_FORMAT", 2)
     assert migrate(store, kind="shares") == [1]
     assert begun == [0, 2]

@@ -49,11 +49,11 @@ def kept_and_recalled(four: ChainHarness, promise: Promise, held: dict[bytes, Ve
     assert all(batch.raw == held[batch.digest].raw for batch in batches)
 
 
-def test_nothing_promised_is_nothing_recalled(four: ChainHarness) -> None:
+def test_an_empty_vote_log_loads_no_entry(four: ChainHarness) -> None:
     assert recall(MemoryVoteLog(), four.chain_id) == (None, [])
 
 
-def test_what_is_kept_comes_back(four: ChainHarness) -> None:
+def test_a_stored_vote_log_entry_is_loaded_unchanged(four: ChainHarness) -> None:
     block, held = proposal(four, 2, 1)
     promise = promise_prepare(no_promise(1), 0, block)
     kept_and_recalled(four, promise, held)
@@ -74,7 +74,7 @@ def test_two_proposals_may_share_a_batch(four: ChainHarness) -> None:
     kept_and_recalled(four, promise_prepare(promise, 2, other), held)
 
 
-def test_a_proposal_is_written_once_and_goes_with_its_height(four: ChainHarness) -> None:
+def test_a_proposal_is_written_once_and_deleted_at_the_next_height(four: ChainHarness) -> None:
     block, held = proposal(four, 1)
     store = MemoryVoteLog()
     keeper = VoteLogWriter(store)
@@ -82,12 +82,12 @@ def test_a_proposal_is_written_once_and_goes_with_its_height(four: ChainHarness)
     keeper.keep(promise, held.get)
     # Its batches are not asked for again.
     keeper.keep(promise_commit(promise, prepared(four, block, 0)), lambda _: None)
-    assert list(store.kept) == [block.hash]
+    assert list(store.proposals) == [block.hash]
     keeper.keep(no_promise(2), lambda _: None)
-    assert store.kept == {}
+    assert store.proposals == {}
 
 
-def test_a_proposal_without_its_batches_is_never_promised(four: ChainHarness) -> None:
+def test_a_vote_is_not_logged_without_its_proposals_batches(four: ChainHarness) -> None:
     block, held = proposal(four, 1, 1)
     store = MemoryVoteLog()
     held.pop(block.batches[1])
@@ -97,33 +97,33 @@ def test_a_proposal_without_its_batches_is_never_promised(four: ChainHarness) ->
 
 
 @pytest.mark.parametrize("harm", ["votes", "proposal", "fewer", "others", "forged", "name"])
-def test_what_is_not_what_was_kept_refuses_the_start(four: ChainHarness, harm: str) -> None:
+def test_a_corrupt_vote_log_is_rejected_when_loaded(four: ChainHarness, harm: str) -> None:
     block, held = proposal(four, 1, 1)
     store = MemoryVoteLog()
     VoteLogWriter(store).keep(promise_prepare(no_promise(1), 0, block), held.get)
-    name, raw = next(iter(store.kept.items()))
+    name, raw = next(iter(store.proposals.items()))
     kept = codec.decode(raw, promises._KeptProposal, 1 << 20)
     forged = bytes([kept.batches[0][-1] ^ 1])
     match harm:
         case "votes":
             store.votes = b"\x90"
         case "proposal":
-            store.kept[name] = raw[:-1]
+            store.proposals[name] = raw[:-1]
         case "fewer":
-            store.kept[name] = codec.encode(msgspec.structs.replace(kept, batches=kept.batches[:1]))
+            store.proposals[name] = codec.encode(msgspec.structs.replace(kept, batches=kept.batches[:1]))
         case "others":
-            store.kept[name] = codec.encode(msgspec.structs.replace(kept, batches=kept.batches[::-1]))
+            store.proposals[name] = codec.encode(msgspec.structs.replace(kept, batches=kept.batches[::-1]))
         case "forged":
             broken = [kept.batches[0][:-1] + forged, kept.batches[1]]
-            store.kept[name] = codec.encode(msgspec.structs.replace(kept, batches=broken))
+            store.proposals[name] = codec.encode(msgspec.structs.replace(kept, batches=broken))
         case "name":
-            store.kept = {b"\x01" * 32: raw}
+            store.proposals = {b"\x01" * 32: raw}
     with pytest.raises(Refused) as refused:
         recall(store, four.chain_id)
     assert refused.value.code == "promise.corrupt"
 
 
-def test_an_owner_is_one_validator_on_one_network(four: ChainHarness) -> None:
+def test_the_vote_log_owner_depends_on_the_validator_and_the_network(four: ChainHarness) -> None:
     owners = {
         promise_owner(chain, key.public) for chain in (four.chain_id, b"\x00" * 32) for key in four.keys[:2]
     }

@@ -17,14 +17,14 @@ def code_of(raised: pytest.ExceptionInfo[Refused]) -> str:
     return raised.value.code
 
 
-def test_an_unknown_transaction() -> None:
+def test_an_unknown_transaction_has_no_receipt() -> None:
     for ask in (builder(quiet()).transaction, builder(quiet()).verdict):
         with pytest.raises(Refused) as raised:
             ask(bytes(32))
         assert code_of(raised) == "transaction.unknown"
 
 
-def test_what_the_next_header_has_not_certified() -> None:
+def test_verdict_and_state_receipts_need_the_next_header() -> None:
     world = found(council(1))
     world.block([world.sign("only", put((KEY, b"v")))])
     only = world.store.transactions(1).ids[0]
@@ -39,20 +39,20 @@ def test_what_the_next_header_has_not_certified() -> None:
 
 
 @pytest.mark.parametrize("height", [-1, 7, 8, 10**9])
-def test_heights_that_cannot_be_proved(height: int) -> None:
+def test_a_state_receipt_for_an_uncertified_height_is_refused(height: int) -> None:
     with pytest.raises(Refused) as raised:
         builder(quiet()).state(KEY, height)
     assert code_of(raised) == "receipt.not_certified"
 
 
-def test_state_after_genesis() -> None:
+def test_a_receipt_proves_the_state_after_genesis() -> None:
     world = found(council(4), operations=[put((KEY, b"founded"))])
     world.idle()
     proved = verify_receipt(builder(world).state(KEY, 0), world.genesis)
     assert (proved.value, proved.height, proved.certified_height) == (b"founded", 0, 1)
 
 
-def test_extended_to_every_later_height() -> None:
+def test_a_receipt_can_be_extended_to_every_later_height() -> None:
     world = restless()
     build = builder(world)
     raw = build.state(KEY, 1)
@@ -61,7 +61,7 @@ def test_extended_to_every_later_height() -> None:
         assert (proved.value, proved.height, proved.top_height) == (b"granted", 1, height)
 
 
-def test_extending_is_the_same_from_whatever_form() -> None:
+def test_every_form_of_a_receipt_extends_to_the_same_bytes() -> None:
     """A receipt from a trusted start, one under a trusted top and a plain one extend to the same bytes."""
     world = restless()
     build = builder(world)
@@ -73,7 +73,7 @@ def test_extending_is_the_same_from_whatever_form() -> None:
     assert build.extend(build.extend(plain), 6) == plain
 
 
-def test_extended_to_the_header_that_the_verifier_trusts() -> None:
+def test_a_receipt_can_be_extended_to_a_trusted_header() -> None:
     world = restless()
     build = builder(world)
     raw = build.state(ABSENT, 3)
@@ -99,14 +99,16 @@ def test_extended_to_the_header_that_the_verifier_trusts() -> None:
         (None, -1, "chain.unknown_height"),
     ],
 )
-def test_heights_that_it_cannot_be_extended_to(to_height: int | None, since: int | None, code: str) -> None:
+def test_extending_a_receipt_to_an_invalid_height_is_refused(
+    to_height: int | None, since: int | None, code: str
+) -> None:
     build = builder(quiet())
     with pytest.raises(Refused) as raised:
         build.extend(build.state(KEY, 3), to_height, since)
     assert code_of(raised) == code
 
 
-def test_what_comes_from_elsewhere_is_checked() -> None:
+def test_a_foreign_or_forged_receipt_is_not_extended() -> None:
     world = quiet()
     build = builder(world)
     raw = build.state(KEY, 3)
@@ -130,7 +132,7 @@ def test_what_comes_from_elsewhere_is_checked() -> None:
         assert code_of(raised) == code
 
 
-def test_more_changes_than_a_receipt_may_carry(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_receipt_with_too_many_validator_set_changes_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(receipts, "SET_CHANGES_MAX", 3)
     world = restless()
     build = builder(world)
@@ -146,7 +148,7 @@ def test_more_changes_than_a_receipt_may_carry(monkeypatch: pytest.MonkeyPatch) 
     )
 
 
-def test_the_founders_set_that_came_back_is_no_excuse() -> None:
+def test_set_changes_are_included_even_if_the_genesis_set_has_returned() -> None:
     """While another set sealed, its change must be in the receipt, though the founders seal again today."""
     world = restless()
     assert world.sets[-1] == world.genesis.validator_set
@@ -156,7 +158,7 @@ def test_the_founders_set_that_came_back_is_no_excuse() -> None:
     assert verify_receipt(encode_receipt(receipt), world.genesis).set_changes == 3
 
 
-def test_a_batch_that_holds_a_transaction_twice() -> None:
+def test_a_transaction_that_appears_twice_in_a_batch_has_valid_receipts() -> None:
     world = found(council(1))
     twice = world.sign("twice", put((KEY, b"v")))
     other = world.sign("other", put((KEY, b"w")))

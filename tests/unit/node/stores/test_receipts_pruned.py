@@ -20,7 +20,7 @@ def refusal(act: Callable[[], object]) -> str:
     return refused.value.code
 
 
-def test_receipts_outlive_the_blocks_they_are_of(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_receipts_stay_valid_after_their_blocks_are_pruned(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(chains, "VALIDITY_MAX_MS", 0)
     world = restless.__wrapped__()
     build, store = builder(world), world.store

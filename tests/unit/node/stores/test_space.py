@@ -29,7 +29,7 @@ def disk(monkeypatch: pytest.MonkeyPatch, **changes: Any) -> None:
         ({"f_flag": os.ST_RDONLY}, "can only be read"),
     ],
 )
-def test_what_is_said(
+def test_each_disk_problem_gives_one_warning(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, changes: dict[str, Any], said: str
 ) -> None:
     disk(monkeypatch, **changes)
@@ -38,12 +38,12 @@ def test_what_is_said(
     assert found.warning.count(str(tmp_path)) <= 1  # one disk is told of once
 
 
-def test_a_folder_that_cannot_be_looked_at_is_one_to_warn_of(tmp_path: Path) -> None:
+def test_an_inaccessible_folder_causes_a_warning(tmp_path: Path) -> None:
     assert str(tmp_path / "gone") in space.check_disk_space([tmp_path, tmp_path / "gone"]).warning
 
 
 @pytest.mark.parametrize(("buffer_mib", "low_gib"), [(0, 2), (256, 5), (1024, 14)])
-def test_the_warning_leaves_room_for_a_merge(
+def test_the_warning_threshold_includes_space_for_a_compaction(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, buffer_mib: int, low_gib: int
 ) -> None:
     (tmp_path / "chain").mkdir()
@@ -53,7 +53,7 @@ def test_the_warning_leaves_room_for_a_merge(
         assert bool(space.check_disk_space([tmp_path], chain).warning) == is_warned
 
 
-def test_a_disk_without_the_chain_needs_no_room_for_it(
+def test_a_disk_without_the_chain_needs_no_space_for_a_compaction(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     disk(monkeypatch, f_bavail=3 * GIB, f_frsize=1)

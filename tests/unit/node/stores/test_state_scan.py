@@ -11,7 +11,9 @@ from consilium.node.stores import state_scan
 
 
 @pytest.mark.parametrize(("count", "rests"), [(0, 0), (8, 0), (11, 0), (12, 1), (21, 3)])
-async def test_every_row_is_met_once(monkeypatch: pytest.MonkeyPatch, count: int, rests: int) -> None:
+async def test_the_scan_visits_every_row_once(
+    monkeypatch: pytest.MonkeyPatch, count: int, rests: int
+) -> None:
     rows = [(bytes([number]), b"key", b"value") for number in range(count)]
     chain = SimpleNamespace(state_rows=lambda after, limit: [one for one in rows if one[0] > after][:limit])
     rested = []

@@ -43,7 +43,7 @@ class World:
     def __init__(self, monkeypatch: pytest.MonkeyPatch, peers: int = 3) -> None:
         # Small parts: a branch at the root, as a large state has.
         monkeypatch.setattr("consilium.storage.snapshot.PART_ROWS_MAX", 25)
-        self.harness = ChainHarness(4, more=20)
+        self.harness = ChainHarness(4, non_validators=20)
         self.enrolled = 0
         self.source = self.harness.executor()
         self.faults: list[tuple[bytes, PeerFault]] = []
@@ -100,10 +100,10 @@ class World:
             staging=self.staging(),
             requests=self.requests,
             peers=FakePeers(self._send, lambda: frozenset(self.treatments), self.faults),
-            needed=needed,
-            chosen=chosen,
-            lost=lost,
-            trusted=trusted,
+            is_needed=needed,
+            on_chosen=chosen,
+            on_lost=lost,
+            trusted_hash=trusted,
         )
 
     def _send(self, peer: bytes, kind: int, body: bytes) -> bool:

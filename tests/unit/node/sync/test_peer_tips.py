@@ -15,7 +15,7 @@ def of(harness: ChainHarness, *tips: int, observer: bytes | None = None) -> Peer
     executor = harness.executor()
     made = PeerTips(lambda: frozenset(made.peers), lambda: executor.context, observer)
     for key, tip in zip(harness.keys, tips, strict=False):
-        made.hear(key.public, tip)
+        made.record_claim(key.public, tip)
     return made
 
 
@@ -25,16 +25,16 @@ async def test_peers_are_asked_in_turn(four: ChainHarness) -> None:
     assert [made.next_peer(5) for _ in range(6)] == keys[:3] * 2
 
 
-async def test_nobody_is_asked_for_what_he_does_not_claim_or_is_asked_for_already(four: ChainHarness) -> None:
+async def test_a_peer_is_not_chosen_if_it_is_excluded_or_lacks_the_height(four: ChainHarness) -> None:
     made = of(four, 5, 7, 7)
     keys = [key.public for key in four.keys]
     assert made.next_peer(6) == keys[1]
-    assert made.next_peer(6, but={keys[1]: None}) == keys[2]
-    assert made.next_peer(6, but=keys) is None
+    assert made.next_peer(6, excluded_peers={keys[1]: None}) == keys[2]
+    assert made.next_peer(6, excluded_peers=keys) is None
     assert made.next_peer(8) is None
 
 
-async def test_who_fails_is_left_alone_and_loses_its_claim(
+async def test_a_failed_peer_is_backed_off_and_loses_its_claimed_height(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(peer_tips, "BACKOFF", Retry(first_s=600.0, max_s=600.0))
@@ -42,15 +42,15 @@ async def test_who_fails_is_left_alone_and_loses_its_claim(
     liar = four.keys[0].public
     made.failed(liar, 3)
     assert made.best == 2
-    made.hear(liar, 2**60)
+    made.record_claim(liar, 2**60)
     assert made.next_peer(3) is None
     monkeypatch.setattr(peer_tips, "BACKOFF", peer_tips.BACKOFF._replace(max_s=0.0))
     made.failed(liar, 3)
-    made.hear(liar, 2**60)
+    made.record_claim(liar, 2**60)
     assert made.next_peer(3) == liar
 
 
-async def test_pauses_grow_and_end_with_success(four: ChainHarness) -> None:
+async def test_the_failure_count_is_capped_and_reset_by_a_success(four: ChainHarness) -> None:
     made = of(four, 5)
     peer = four.keys[0].public
     for _ in range(2 * peer_tips.FAILURES_MAX):
@@ -66,9 +66,9 @@ async def test_pauses_grow_and_end_with_success(four: ChainHarness) -> None:
     ("tips", "corroborated"),
     [((), 0), ((9,), 0), ((2**60, 0, 0, 0), 0), ((2**60, 4), 4), ((2**60, 4, 5, 3), 5), ((7, 7, 7, 7), 7)],
 )
-def test_a_height_is_corroborated_that_one_more_validator_claims_than_may_lie(
+def test_a_height_is_corroborated_if_f_plus_one_validators_claim_it(
     four: ChainHarness, tips: tuple[int, ...], corroborated: int
 ) -> None:
     made = of(four, *tips)
-    made.hear(b"no validator" + bytes(20), 2**60)
+    made.record_claim(b"no validator" + bytes(20), 2**60)
     assert made.corroborated == corroborated

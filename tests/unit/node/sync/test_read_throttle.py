@@ -13,7 +13,7 @@ from consilium.node.sync.read_throttle import (
 )
 
 
-async def test_others_are_read_for_one_after_the_other() -> None:
+async def test_reads_for_non_validators_run_one_at_a_time() -> None:
     serving = ReadThrottle(rest_share=0.0)
     at_once, most = 0, 0
     lock = threading.Lock()
@@ -35,7 +35,7 @@ async def test_others_are_read_for_one_after_the_other() -> None:
 
 
 @pytest.mark.integration
-async def test_a_validator_is_read_for_while_others_rest() -> None:
+async def test_reads_for_validators_are_not_delayed_by_other_peers() -> None:
     """A flood from those who do not vote holds back nobody else."""
     serving = ReadThrottle(rest_share=10_000.0)
     answered = asyncio.Event()

@@ -61,7 +61,7 @@ async def running(
         executor=executor,
         synchroniser=blocks,  # type: ignore[arg-type]
         peers=FakePeers(world._send, lambda: frozenset(world.treatments), world.faults),  # type: ignore[arg-type]
-        broken=world._broken,
+        on_broken=world._broken,
     )
     world.requests = SimpleNamespace(take=snapshots.handle)  # type: ignore[assignment]
     task = asyncio.create_task(snapshots.run())
@@ -78,7 +78,7 @@ def chains(config: Config) -> set[str]:
     return {path.name for path in config.data_dir.iterdir() if path.name.startswith(CHAIN_FOLDER)}
 
 
-async def test_a_program_without_the_rules_keeps_its_chain_and_what_it_fetched_for_one_that_has_them(
+async def test_missing_rules_keep_the_chain_and_the_fetched_snapshot_for_an_upgrade(
     config: Config, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world, blocks = World(monkeypatch), Blocks()
@@ -113,7 +113,7 @@ async def test_an_institution_replays_a_long_chain_unless_its_peers_have_pruned(
         wallet_path(config).unlink()
     world, blocks = World(monkeypatch), Blocks(best_known=config.sync.snapshot_gap + 1_000)
     async with running(world, config, world.harness.executor(), blocks) as (snapshots, task):
-        assert snapshots._needed() is not has_wallet
+        assert snapshots._is_snapshot_needed() is not has_wallet
         blocks.starved = True
         await asyncio.wait_for(task, 20)
     assert SYNCED_FOLDER in chains(config)

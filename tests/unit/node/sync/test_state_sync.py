@@ -72,7 +72,7 @@ def same(world: World, executor: Executor) -> None:
 # --- honest peers ---------------------------------------------------------------------------------------------------
 
 
-async def test_a_newcomer_becomes_what_its_peers_are(world: World) -> None:
+async def test_a_joining_node_reaches_the_same_state_as_its_peers(world: World) -> None:
     executor = await fetched(world)
     assert executor.store.base >= BLOCKS - 6
     assert {peer for peer, kind in world.asked if kind == Kind.PART_REQUEST} == set(world.peers)
@@ -85,7 +85,7 @@ async def test_a_newcomer_becomes_what_its_peers_are(world: World) -> None:
     same(world, executor)
 
 
-async def test_a_repeated_transaction_is_still_a_repetition(world: World) -> None:
+async def test_replay_protection_covers_transactions_from_before_the_snapshot(world: World) -> None:
     """Its id is known from the receipts of the window alone."""
     old = world.source.store.transactions(2).ids[0]
     executor = await fetched(world)
@@ -95,7 +95,9 @@ async def test_a_repeated_transaction_is_still_a_repetition(world: World) -> Non
     assert executor.store.leaves(place.height) == world.source.store.leaves(place.height)
 
 
-async def test_heights_without_transactions_are_not_asked_for(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_receipts_are_not_requested_for_heights_without_transactions(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     world = World(monkeypatch)
     for _ in range(6):
         time_ms = world.source.context.parent.time_ms + 60_000
@@ -110,7 +112,7 @@ async def test_heights_without_transactions_are_not_asked_for(monkeypatch: pytes
     same(world, executor)
 
 
-async def test_what_was_fetched_before_a_crash_is_not_asked_for_again(
+async def test_parts_fetched_before_a_crash_are_not_requested_again(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     stop = world.peers[0]
@@ -151,7 +153,7 @@ async def test_what_was_fetched_before_a_crash_is_not_asked_for_again(
     same(world, executor)
 
 
-async def test_a_snapshot_that_is_gone_gives_way_to_the_next(world: World) -> None:
+async def test_a_newer_snapshot_is_fetched_if_the_chosen_one_disappears(world: World) -> None:
     """Every peer takes newer snapshots while the newcomer fetches."""
     height = world.servers[world.peers[0]].heights[-1]
     seen = 0
@@ -270,7 +272,7 @@ LIES: dict[str, Treatment] = {
 
 @pytest.mark.integration
 @pytest.mark.parametrize("lie", list(LIES))
-async def test_a_liar_is_at_fault_and_others_are_asked(world: World, lie: str) -> None:
+async def test_a_lying_peer_is_penalised_and_others_are_asked(world: World, lie: str) -> None:
     liar = world.peers[1]
     world.treatments[liar] = LIES[lie]
     for peer in world.peers:
@@ -297,7 +299,7 @@ def of_part(change: Callable[[PartAnswer], list[PartAnswer]]) -> Treatment:
     return treat
 
 
-async def test_answers_that_nobody_asked_for_are_dropped(world: World) -> None:
+async def test_unsolicited_responses_are_dropped(world: World) -> None:
     first, second, _ = world.peers
     world.treatments[first] = of_part(lambda answer: [answer, answer])
     world.treatments[second] = of_part(
@@ -308,27 +310,27 @@ async def test_answers_that_nobody_asked_for_are_dropped(world: World) -> None:
     assert {peer for peer, _ in world.faults} == {first, second}
 
 
-async def test_an_answer_of_another_prefix_is_none(world: World) -> None:
+async def test_a_response_for_another_prefix_is_a_peer_fault(world: World) -> None:
     liar = world.peers[0]
     world.treatments[liar] = of_part(lambda answer: [msgspec.structs.replace(answer, prefix=b"\x01\x02\x03")])
     same(world, await fetched(world))
     assert {peer for peer, _ in world.faults} == {liar}
 
 
-async def test_a_bomb_is_cut_off_by_its_length(world: World) -> None:
+async def test_an_oversized_response_does_not_prevent_the_sync(world: World) -> None:
     """Nothing is compressed: what is longer than its kind's limit never arrives whole."""
     world.treatments[world.peers[0]] = lambda kind, body: [body + bytes(LIMITS[kind])]
     same(world, await fetched(world))
 
 
-async def test_a_peer_of_a_later_version_is_not_at_fault(world: World) -> None:
+async def test_a_peer_with_a_later_snapshot_version_is_not_penalised(world: World) -> None:
     world.treatments[world.peers[0]] = with_manifest(version=2)
     same(world, await fetched(world))
     assert world.faults == []
     assert all(kind != Kind.PART_REQUEST for peer, kind in world.asked if peer == world.peers[0])
 
 
-async def test_a_snapshot_that_is_offered_and_not_there(
+async def test_a_peer_that_offers_a_snapshot_without_serving_it_is_dropped(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Requests are counted, as above.
@@ -340,7 +342,7 @@ async def test_a_snapshot_that_is_offered_and_not_there(
     assert asked <= state_sync.FAILURES_MAX * state_sync.REQUESTS_PER_PEER
 
 
-async def test_who_offers_and_never_gives_does_not_hold_a_node_for_ever(world: World) -> None:
+async def test_the_sync_gives_up_if_no_offered_snapshot_is_served(world: World) -> None:
     """Blocks wait while a snapshot is fetched, so what is not to be had is given up."""
     for peer in world.peers[1:]:
         del world.treatments[peer]
@@ -357,7 +359,7 @@ async def test_who_offers_and_never_gives_does_not_hold_a_node_for_ever(world: W
     assert paused == [True, False] * state_sync.FRUITLESS_MAX
 
 
-async def test_a_snapshot_of_which_something_came_is_gone_on_with_though_nothing_is_needed(
+async def test_a_sync_that_makes_progress_continues_even_if_it_is_no_longer_needed(
     world: World,
 ) -> None:
     for peer in world.peers[1:]:
@@ -375,9 +377,7 @@ async def test_a_snapshot_of_which_something_came_is_gone_on_with_though_nothing
     same(world, await fetched(world, sync))
 
 
-async def test_those_asked_first_cannot_keep_the_others_from_being_asked(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_offer_requests_rotate_through_all_peers(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """More peers than are asked at a time: others come next."""
     monkeypatch.setattr(state_sync, "PEERS_ASKED_MAX", 1)
     for peer in sorted(world.peers)[:2]:
@@ -385,13 +385,13 @@ async def test_those_asked_first_cannot_keep_the_others_from_being_asked(
     same(world, await fetched(world))
 
 
-async def test_a_peer_that_says_nothing(world: World) -> None:
+async def test_a_silent_peer_is_skipped_without_a_penalty(world: World) -> None:
     world.treatments[world.peers[0]] = lambda kind, body: []
     same(world, await fetched(world))
     assert world.faults == []
 
 
-async def test_a_slow_peer_delays_by_its_time_once_and_is_not_at_fault(world: World) -> None:
+async def test_a_slow_peers_late_responses_are_dropped_without_a_penalty(world: World) -> None:
     """What comes too late is dropped: somebody else gave it meanwhile."""
     slow = world.peers[0]
     late: list[tuple[int, bytes]] = []
@@ -411,7 +411,7 @@ async def test_a_slow_peer_delays_by_its_time_once_and_is_not_at_fault(world: Wo
     same(world, executor)
 
 
-async def test_a_peer_that_vanishes(world: World) -> None:
+async def test_the_sync_finishes_if_a_peer_disconnects(world: World) -> None:
     gone = world.peers[0]
 
     def treat(kind: int, body: bytes) -> list[bytes]:
@@ -425,7 +425,7 @@ async def test_a_peer_that_vanishes(world: World) -> None:
     assert world.faults == []
 
 
-async def test_nobody_has_a_snapshot_for_a_while(world: World) -> None:
+async def test_the_sync_waits_until_a_peer_offers_a_snapshot(world: World) -> None:
     for peer in world.peers:
         world.treatments[peer] = lambda kind, body: []
     task = asyncio.create_task(world.sync.run())
@@ -438,7 +438,7 @@ async def test_nobody_has_a_snapshot_for_a_while(world: World) -> None:
     same(world, world.made())
 
 
-async def test_a_failed_disk_ends_it(world: World) -> None:
+async def test_a_disk_failure_stops_the_sync(world: World) -> None:
     world.kv.fail_next_write = True
     with pytest.raises(InvariantBroken):
         await fetched(world)
@@ -455,7 +455,7 @@ def remember(sent: list[tuple[int, bytes]]) -> Send:
 # --- the snapshot server --------------------------------------------------------------------------------------------
 
 
-async def test_snapshots_are_of_the_first_block_of_a_period(world: World) -> None:
+async def test_a_snapshot_is_taken_at_the_first_block_of_each_period(world: World) -> None:
     store = world.source.store
     for one in world.servers.values():
         assert one.heights == world.servers[world.peers[0]].heights
@@ -482,7 +482,7 @@ async def test_a_snapshot_is_offered_once_the_next_header_certifies_it(world: Wo
     fresh.close()
 
 
-async def test_requests_without_an_answer_are_answered_so(world: World) -> None:
+async def test_a_request_for_unavailable_data_gets_an_empty_response(world: World) -> None:
     sent: list[tuple[int, bytes]] = []
     store = world.source.store
     none = SnapshotServer(store, remember(sent), 0, world._broken)
@@ -504,7 +504,7 @@ async def test_requests_without_an_answer_are_answered_so(world: World) -> None:
     ]
 
 
-async def test_a_manifest_that_nobody_could_read_is_not_offered(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_manifest_with_too_many_set_changes_is_not_offered(monkeypatch: pytest.MonkeyPatch) -> None:
     """With more changes of the validator set than a manifest may carry: else whoever offers it honestly would be at
     fault, with every newcomer."""
     world = World(monkeypatch)

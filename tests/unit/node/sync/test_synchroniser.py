@@ -19,7 +19,7 @@ from consilium.node.consensus.decided_blocks import (
     VerifiedDecision,
     check_run,
     open_decided,
-    open_some,
+    open_until_fault,
     payload_within_limits,
     sealed_by,
     verify_decided,
@@ -194,13 +194,13 @@ LIES = list(lies(ChainHarness(4), ChainHarness(4).executor()))
 
 
 @pytest.mark.parametrize("lie", LIES)
-def test_a_block_that_is_not_what_was_decided_is_its_senders_fault(four: ChainHarness, lie: str) -> None:
+def test_a_forged_decided_block_is_a_peer_fault(four: ChainHarness, lie: str) -> None:
     executor = four.executor()
     with pytest.raises(PeerFault):
         verify_decided(lies(four, executor)[lie], executor.context)
 
 
-def test_what_was_decided_checks(four: ChainHarness) -> None:
+def test_a_valid_decided_block_passes_verification(four: ChainHarness) -> None:
     executor = four.executor()
     batch = four.batch([four.transaction(four.wallets[0])])
     decided = four.decide(executor.context, [batch])
@@ -209,7 +209,7 @@ def test_what_was_decided_checks(four: ChainHarness) -> None:
     assert [one.raw for one in verified.batches] == [batch.raw]
 
 
-def test_a_run_is_checked_against_the_set_that_its_headers_hand_on(four: ChainHarness) -> None:
+def test_each_block_is_verified_against_the_set_in_the_previous_header(four: ChainHarness) -> None:
     """Whoever seals a later block of the run must be the set that the header before it names: else it waits."""
     network = Network(four, blocks=6)
     opened = [open_decided(one, four.chain_id) for one in blocks_of(network, range(1, 7))]
@@ -231,7 +231,7 @@ def test_a_run_is_checked_against_the_set_that_its_headers_hand_on(four: ChainHa
     assert check_run(handing_over, context) == handing_over[:3]
 
 
-async def test_what_is_committed_together_is_bounded(
+async def test_the_number_of_transactions_committed_together_is_limited(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(synchroniser, "TOGETHER_TRANSACTIONS_MAX", 4)
@@ -250,7 +250,7 @@ async def test_what_is_committed_together_is_bounded(
     assert runs == [4, 4, 3]
 
 
-async def test_the_next_blocks_travel_while_these_are_committed(four: ChainHarness) -> None:
+async def test_the_next_blocks_are_fetched_while_earlier_ones_are_committed(four: ChainHarness) -> None:
     network = Network(four, blocks=140)
     deliver = network.sync._deliver
 
@@ -268,7 +268,7 @@ async def test_the_next_blocks_travel_while_these_are_committed(four: ChainHarne
     assert [first for _, first in network.asked] == [1, 65, 129]
 
 
-async def test_it_can_be_closed_where_it_stands(four: ChainHarness) -> None:
+async def test_closing_the_synchroniser_cancels_its_fetch_without_awaiting(four: ChainHarness) -> None:
     """As a simulated process is that is killed: whoever is closed may await nothing any more."""
     network = Network(four, blocks=2)
     network.peer(1, tip=5)
@@ -280,16 +280,16 @@ async def test_it_can_be_closed_where_it_stands(four: ChainHarness) -> None:
     network.sync._deliver = deliver
     chasing = network.sync.run()
     async with asyncio.timeout(30):
-        while (waited_for := chasing.send(None)) is not None and network.sync._fetching is None:
+        while (waited_for := chasing.send(None)) is not None and network.sync._fetch_task is None:
             await asyncio.wait({waited_for})
-    question = network.sync._fetching
+    question = network.sync._fetch_task
     assert question is not None
     chasing.close()
     await asyncio.wait({question})
     assert question.cancelled()
 
 
-def test_the_limits_of_a_block_hold_for_its_batches_together(
+def test_block_limits_apply_to_the_sum_of_its_batches(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     batches: tuple[VerifiedBatch, ...] = tuple(
@@ -321,7 +321,7 @@ async def test_a_node_that_lags_catches_up(four: ChainHarness) -> None:
     assert network.faults == []
 
 
-async def test_a_node_that_is_not_behind_asks_nobody(four: ChainHarness) -> None:
+async def test_a_node_that_is_up_to_date_requests_no_blocks(four: ChainHarness) -> None:
     network = Network(four, blocks=0)
     network.peer(1, tip=0)
     async with network.running():
@@ -329,7 +329,7 @@ async def test_a_node_that_is_not_behind_asks_nobody(four: ChainHarness) -> None
     assert network.asked == []
 
 
-async def test_votes_that_arrive_meanwhile_spare_the_question(
+async def test_no_block_is_requested_if_votes_decide_it_during_the_grace_period(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(synchroniser, "GRACE_S", 0.5)
@@ -344,7 +344,7 @@ async def test_votes_that_arrive_meanwhile_spare_the_question(
     assert network.asked == []
 
 
-async def test_old_and_repeated_blocks_are_passed_over(four: ChainHarness) -> None:
+async def test_old_and_repeated_blocks_are_skipped(four: ChainHarness) -> None:
     network = Network(four, blocks=3)
     one, two, three = blocks_of(network, range(1, 4))
     network.peer(1, lambda request: [encoded(one, one, two, one, three)])
@@ -354,7 +354,7 @@ async def test_old_and_repeated_blocks_are_passed_over(four: ChainHarness) -> No
     assert network.faults == []
 
 
-async def test_a_gap_ends_a_response_without_fault(four: ChainHarness) -> None:
+async def test_a_gap_in_a_response_is_not_a_peer_fault(four: ChainHarness) -> None:
     network = Network(four, blocks=3)
     one, _, three = blocks_of(network, range(1, 4))
     network.peer(1, lambda request: [encoded(one, three)] if request.first == 1 else network.honest(request))
@@ -363,7 +363,7 @@ async def test_a_gap_ends_a_response_without_fault(four: ChainHarness) -> None:
     assert network.faults == []
 
 
-async def test_checking_may_take_longer_than_answering(
+async def test_slow_local_processing_does_not_count_against_the_response_timeout(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The time that a peer has is for its answer: what this node does with it is not the peer's to hurry."""
@@ -381,7 +381,7 @@ async def test_checking_may_take_longer_than_answering(
     assert network.asked == [(peer, 1)]
 
 
-async def test_a_late_answer_counts(four: ChainHarness) -> None:
+async def test_a_late_response_is_still_used(four: ChainHarness) -> None:
     network = Network(four, blocks=2)
     late: list[asyncio.TimerHandle] = []
 
@@ -416,7 +416,7 @@ async def test_an_observer_asks_other_observers_first(four: ChainHarness) -> Non
     assert {peer for peer, _ in network.asked} == {other}
 
 
-async def test_an_observer_asks_validators_where_the_others_have_nothing(four: ChainHarness) -> None:
+async def test_an_observer_asks_validators_if_other_observers_do_not_respond(four: ChainHarness) -> None:
     network = Network(four, blocks=70, observer=b"m" * 32)
     validator = network.peer(1)
     liar = bystander(network, b"a", silent)
@@ -455,7 +455,7 @@ async def test_one_honest_peer_is_enough_whatever_the_others_send(four: ChainHar
 @pytest.mark.parametrize(
     "garbage", [b"", b"\xc1", b"\x91\x90" * 50, b"\x00" * 1_000, codec.encode(Blocks([]))]
 )
-async def test_garbage_and_empty_answers_delay_nobody_for_long(four: ChainHarness, garbage: bytes) -> None:
+async def test_garbage_and_empty_responses_do_not_stall_the_sync(four: ChainHarness, garbage: bytes) -> None:
     network = Network(four, blocks=5)
     liar = network.peer(1, lambda request: [garbage], tip=2**63 - 1)
     network.peer(2)
@@ -464,7 +464,7 @@ async def test_garbage_and_empty_answers_delay_nobody_for_long(four: ChainHarnes
     assert all(peer == liar for peer, _ in network.faults)
 
 
-async def test_a_liar_is_at_fault_once_for_each_lie(four: ChainHarness) -> None:
+async def test_a_lying_peer_is_penalised_once_for_each_invalid_response(four: ChainHarness) -> None:
     network = Network(four, blocks=5)
     raw = encoded(lies(four, network.executor)["forged seal"])
     liar = network.peer(1, lambda request: [raw])
@@ -474,7 +474,7 @@ async def test_a_liar_is_at_fault_once_for_each_lie(four: ChainHarness) -> None:
     assert [(peer, fault.weight) for peer, fault in network.faults] == [(liar, decided_blocks.FAULT_WEIGHT)]
 
 
-async def test_who_claims_most_and_shows_nothing_is_asked_less_and_less(
+async def test_a_peer_that_repeats_a_false_height_claim_stays_backed_off(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A liar that repeats its claim every moment must not cost a timeout each time."""
@@ -492,7 +492,7 @@ async def test_who_claims_most_and_shows_nothing_is_asked_less_and_less(
     assert [peer for peer, _ in network.asked].count(liar) == 1
 
 
-async def test_a_stingy_peer_does_not_set_the_pace(four: ChainHarness) -> None:
+async def test_a_peer_that_sends_one_block_at_a_time_does_not_slow_the_sync(four: ChainHarness) -> None:
     network = Network(four, blocks=150)
 
     def one_at_a_time(request: BlocksRequest) -> list[bytes]:
@@ -506,7 +506,7 @@ async def test_a_stingy_peer_does_not_set_the_pace(four: ChainHarness) -> None:
     assert [peer for peer, _ in network.asked].count(stingy) <= 5
 
 
-async def test_a_peer_that_goes_is_passed_over(four: ChainHarness) -> None:
+async def test_a_disconnected_peer_is_skipped(four: ChainHarness) -> None:
     network = Network(four, blocks=5)
     gone = network.peer(1, tip=100)
     network.absent.add(gone)
@@ -516,7 +516,7 @@ async def test_a_peer_that_goes_is_passed_over(four: ChainHarness) -> None:
     assert {peer for peer, _ in network.asked} == {honest}
 
 
-async def test_with_nobody_to_ask_it_waits_without_spinning(four: ChainHarness) -> None:
+async def test_the_synchroniser_does_not_busy_wait_without_peers(four: ChainHarness) -> None:
     network = Network(four, blocks=5)
     network.sync.hint(four.keys[1].public, 5)
     looks = 0
@@ -535,7 +535,7 @@ async def test_with_nobody_to_ask_it_waits_without_spinning(four: ChainHarness) 
         await until(lambda: network.height == 5)
 
 
-async def test_an_outbox_that_is_full_is_tried_again_later(four: ChainHarness) -> None:
+async def test_a_request_is_retried_if_the_outbox_is_full(four: ChainHarness) -> None:
     network = Network(four, blocks=2)
     peer = network.peer(1)
     send = network.peers.sends
@@ -552,7 +552,7 @@ async def test_an_outbox_that_is_full_is_tried_again_later(four: ChainHarness) -
     assert network.faults == []
 
 
-async def test_a_contradiction_ends_the_task(four: ChainHarness) -> None:
+async def test_a_state_divergence_stops_the_synchroniser(four: ChainHarness) -> None:
     network = Network(four, blocks=2)
 
     async def halt(decisions: Sequence[VerifiedDecision]) -> None:
@@ -565,17 +565,17 @@ async def test_a_contradiction_ends_the_task(four: ChainHarness) -> None:
     assert network.faults == []
 
 
-async def test_being_cancelled_leaves_nothing_asked(four: ChainHarness) -> None:
+async def test_cancellation_leaves_no_pending_requests(four: ChainHarness) -> None:
     network = Network(four, blocks=2)
     network.peer(1, silent)
     async with network.running():
         await until(lambda: network.asked)
-        assert network.sync._asked
-    assert not network.sync._asked
+        assert network.sync._pending_by_peer
+    assert not network.sync._pending_by_peer
     assert not network.sync.catching_up
 
 
-async def test_ghsa_22qq_3xwm_r5x4_a_peer_that_claims_a_great_height_and_then_a_lower_one(
+async def test_ghsa_22qq_3xwm_r5x4_a_huge_then_lower_height_claim_does_not_stall_the_sync(
     four: ChainHarness,
 ) -> None:
     """The node waited for the great height for ever, and never left its catching up."""
@@ -588,7 +588,7 @@ async def test_ghsa_22qq_3xwm_r5x4_a_peer_that_claims_a_great_height_and_then_a_
         await until(lambda: network.height == 5)
         network.sync.hint(liar, 2**60)
         network.sync.hint(liar, 1)
-        await until(lambda: not network.sync._chasing)
+        await until(lambda: not network.sync._is_fetching)
         assert not network.sync.catching_up
         four.commit(network.source)
         for index in (2, 3):
@@ -596,7 +596,7 @@ async def test_ghsa_22qq_3xwm_r5x4_a_peer_that_claims_a_great_height_and_then_a_
         await until(lambda: network.height == 6)
 
 
-async def test_ghsa_hg58_rf2h_6rr7_invalid_blocks_neither_end_nor_hold_a_node_that_catches_up(
+async def test_ghsa_hg58_rf2h_6rr7_invalid_blocks_neither_crash_nor_stall_the_sync(
     four: ChainHarness,
 ) -> None:
     """The node panicked, went on in an invalid state, or never left its catching up."""
@@ -610,7 +610,7 @@ async def test_ghsa_hg58_rf2h_6rr7_invalid_blocks_neither_end_nor_hold_a_node_th
     network.peer(3)
     async with network.running() as following:
         await until(lambda: network.height == 5)
-        await until(lambda: not network.sync._chasing)
+        await until(lambda: not network.sync._is_fetching)
         assert not following.done()
         assert not network.sync.catching_up
     assert network.executor.context == network.source.context
@@ -620,7 +620,7 @@ async def test_ghsa_hg58_rf2h_6rr7_invalid_blocks_neither_end_nor_hold_a_node_th
 # --- memory, and what others are told -------------------------------------------------------------------------------
 
 
-def test_claims_are_remembered_of_so_many_peers_only(
+def test_the_number_of_tracked_peer_claims_is_limited(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(peer_tips, "PEERS_MAX", 3)
@@ -643,7 +643,7 @@ def no_decoding(*_: object) -> None:
 
 
 @pytest.mark.parametrize("size", [0, 1 << 20])
-async def test_blocks_that_nobody_asked_for_are_refused_before_they_are_decoded(
+async def test_unsolicited_blocks_are_rejected_before_they_are_decoded(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch, size: int
 ) -> None:
     """Good ones too: a peer that sends what it was not asked for would have a core of this node's for nothing."""
@@ -657,10 +657,10 @@ async def test_blocks_that_nobody_asked_for_are_refused_before_they_are_decoded(
                     network.sync.offer(key, raw)
                 assert caught.value.weight == synchroniser.UNASKED_WEIGHT
     assert network.height == 0
-    assert network.sync._late is None
+    assert network.sync._late_response is None
 
 
-async def test_a_question_has_one_answer_and_a_few_echoes_which_nobody_reads(four: ChainHarness) -> None:
+async def test_a_few_duplicate_responses_are_ignored_and_more_are_penalised(four: ChainHarness) -> None:
     network = Network(four, blocks=2)
 
     def again_and_again(request: BlocksRequest) -> list[bytes]:
@@ -672,11 +672,11 @@ async def test_a_question_has_one_answer_and_a_few_echoes_which_nobody_reads(fou
     assert [(who, fault.weight) for who, fault in network.faults] == [(peer, synchroniser.UNASKED_WEIGHT)] * 2
 
 
-async def test_what_comes_late_is_one_answer_and_no_fault(four: ChainHarness) -> None:
+async def test_one_late_response_is_accepted_without_a_penalty(four: ChainHarness) -> None:
     network = Network(four, blocks=2)
     peer = network.peer(1, silent)
     async with network.running():
-        await until(lambda: network.asked and not network.sync._asked)
+        await until(lambda: network.asked and not network.sync._pending_by_peer)
         (raw,) = network.honest(BlocksRequest(1, 64))
         network.sync.offer(peer, raw)
         for _ in range(synchroniser.ECHOES_MAX):
@@ -687,48 +687,50 @@ async def test_what_comes_late_is_one_answer_and_no_fault(four: ChainHarness) ->
     assert network.faults == []
 
 
-async def test_as_many_answers_may_come_late_as_there_were_requests(four: ChainHarness) -> None:
+async def test_each_abandoned_request_allows_one_late_response(four: ChainHarness) -> None:
     network = Network(four, blocks=2)
     peer = network.peer(1, silent)
     async with network.running():
         while len(network.asked) < 3:
             network.sync.hint(peer, 2)
             await asyncio.sleep(0.01)
-        await until(lambda: not network.sync._asked)
+        await until(lambda: not network.sync._pending_by_peer)
         for _ in range(3 + synchroniser.ECHOES_MAX):
             network.sync.offer(peer, encoded())
         with pytest.raises(PeerFault, match="unsolicited blocks"):
             network.sync.offer(peer, encoded())
 
 
-async def test_what_comes_late_is_not_decoded_while_others_are_asked(four: ChainHarness) -> None:
+async def test_a_late_response_is_not_decoded_while_other_requests_are_pending(four: ChainHarness) -> None:
     network = Network(four, blocks=2)
     slow = network.peer(1, silent)
     async with network.running():
-        await until(lambda: slow in network.sync._owed)
+        await until(lambda: slow in network.sync._late_counts)
         other = network.peer(2, silent)
-        await until(lambda: other in network.sync._asked)
+        await until(lambda: other in network.sync._pending_by_peer)
         network.sync.offer(slow, b"anything")
-        assert network.sync._late is None
+        assert network.sync._late_response is None
     assert network.faults == []
 
 
-async def test_answers_that_are_owed_are_remembered_of_so_many_only(
+async def test_late_responses_are_tracked_for_a_limited_number_of_peers(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(synchroniser, "OWED_MAX", 2)
     follower = Network(four).sync
     loop = asyncio.get_running_loop()
     for name in (b"a", b"b", b"c"):
-        follower._asked[name] = loop.create_future()
+        follower._pending_by_peer[name] = loop.create_future()
         follower._give_up(name)
-    assert list(follower._owed) == [b"b", b"c"]
+    assert list(follower._late_counts) == [b"b", b"c"]
 
 
 # --- heights that nobody has ----------------------------------------------------------------------------------------
 
 
-async def test_a_nonsense_height_holds_nobody_up(four: ChainHarness, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_absurd_height_claim_does_not_stall_the_sync(
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """One that boasts of 2^60 and says nothing is asked, and not waited for: the next block comes from whoever has it
     in the meantime, long before the time that an answer may take."""
     monkeypatch.setattr(synchroniser, "RESPONSE_TIMEOUT_S", 600.0)
@@ -736,7 +738,7 @@ async def test_a_nonsense_height_holds_nobody_up(four: ChainHarness, monkeypatch
     network = Network(four, blocks=0)
     boaster = network.peer(1, silent, tip=2**60)
     async with network.running():
-        await until(lambda: boaster in network.sync._asked)
+        await until(lambda: boaster in network.sync._pending_by_peer)
         assert not network.sync.catching_up
         four.commit(network.source)
         honest = network.peer(2)
@@ -747,7 +749,7 @@ async def test_a_nonsense_height_holds_nobody_up(four: ChainHarness, monkeypatch
     assert network.faults == []
 
 
-async def test_who_is_silent_is_not_waited_for_alone(
+async def test_a_request_to_a_silent_peer_is_hedged_with_another_peer(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(synchroniser, "RESPONSE_TIMEOUT_S", 600.0)
@@ -762,7 +764,9 @@ async def test_who_is_silent_is_not_waited_for_alone(
     assert network.faults == []
 
 
-async def test_so_many_are_asked_at_a_time(four: ChainHarness, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_number_of_concurrent_block_requests_is_limited(
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(synchroniser, "RESPONSE_TIMEOUT_S", 0.1)
     monkeypatch.setattr(synchroniser, "HEDGE_S", 0.001)
     monkeypatch.setattr(synchroniser, "REQUESTS_MAX", 2)
@@ -771,14 +775,14 @@ async def test_so_many_are_asked_at_a_time(four: ChainHarness, monkeypatch: pyte
     at_once: list[int] = []
 
     def counting(request: BlocksRequest) -> list[bytes]:
-        at_once.append(len(network.sync._asked))
+        at_once.append(len(network.sync._pending_by_peer))
         return []
 
     for index in (0, 1, 2):
         network.peer(index, counting)
     async with network.running():
         await until(lambda: len(at_once) == 3)
-        await until(lambda: not network.sync._asked)
+        await until(lambda: not network.sync._pending_by_peer)
     assert max(at_once) == 2
 
 
@@ -786,7 +790,7 @@ def pruned(request: BlocksRequest) -> list[bytes]:
     return [encoded()]
 
 
-async def test_one_liar_does_not_make_the_node_believe_that_all_have_pruned(
+async def test_one_lying_peer_cannot_make_the_node_believe_that_all_have_pruned(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A node that thinks so gives up its blocks for a snapshot: one answer without blocks must not be enough."""
@@ -808,7 +812,7 @@ async def test_one_liar_does_not_make_the_node_believe_that_all_have_pruned(
         assert not network.sync.starved
 
 
-async def test_what_an_honest_one_has_and_nobody_shows_is_to_be_had_from_nobody(
+async def test_a_node_is_starved_if_all_peers_have_pruned_a_corroborated_block(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     network = Network(four, blocks=2)
@@ -829,9 +833,9 @@ async def test_what_an_honest_one_has_and_nobody_shows_is_to_be_had_from_nobody(
         await until(lambda: not starved_when_told_again() and network.height == 2)
 
 
-def test_one_liar_does_not_make_the_node_say_that_it_lags(four: ChainHarness) -> None:
+def test_one_lying_peer_cannot_make_the_node_report_that_it_is_catching_up(four: ChainHarness) -> None:
     network = Network(four)
-    network.sync._chasing = True
+    network.sync._is_fetching = True
     network.sync.hint(four.keys[1].public, 2**63 - 1)
     network.sync.hint(b"no validator" + bytes(20), 2**63 - 1)
     assert network.sync.best_known == 0
@@ -841,7 +845,7 @@ def test_one_liar_does_not_make_the_node_say_that_it_lags(four: ChainHarness) ->
     assert network.sync.catching_up
 
 
-def test_a_node_that_waits_for_a_snapshot_says_that_it_lags(four: ChainHarness) -> None:
+def test_a_node_that_waits_for_a_snapshot_reports_that_it_is_catching_up(four: ChainHarness) -> None:
     network = Network(four)
     network.sync.pause(True)
     assert not network.sync.catching_up
@@ -850,7 +854,7 @@ def test_a_node_that_waits_for_a_snapshot_says_that_it_lags(four: ChainHarness) 
     assert network.sync.catching_up
 
 
-def test_a_claim_never_falls_by_a_later_smaller_one(four: ChainHarness) -> None:
+def test_a_lower_height_claim_does_not_replace_a_higher_one(four: ChainHarness) -> None:
     network = Network(four)
     for tip in (7, 3):
         for index in (1, 2):
@@ -858,7 +862,7 @@ def test_a_claim_never_falls_by_a_later_smaller_one(four: ChainHarness) -> None:
     assert network.sync.best_known == 7
 
 
-def test_certificates_differ_and_blocks_do_not(four: ChainHarness) -> None:
+def test_a_block_verifies_with_a_certificate_from_another_view(four: ChainHarness) -> None:
     """Another quorum, another view: the same block."""
     executor = four.executor()
     decided = four.decide(executor.context, time_ms=executor.context.parent.time_ms + BLOCK_MS)
@@ -867,21 +871,21 @@ def test_certificates_differ_and_blocks_do_not(four: ChainHarness) -> None:
     assert verify_decided(DecidedBlock(block, again, []), executor.context).block == block
 
 
-def test_seals_are_checked_ahead_by_the_set_that_the_header_names(four: ChainHarness) -> None:
+def test_commit_signatures_are_verified_early_if_the_validator_set_is_known(four: ChainHarness) -> None:
     """Nobody waits for them later; where another set is named, it is left to the moment at which that set is known."""
     network = Network(four, blocks=3)
     validators = network.executor.context.validators
     blocks = blocks_of(network, range(1, 4))
-    opened, fault = open_some(blocks, four.chain_id, decided_blocks.nothing_held, validators)
+    opened, fault = open_until_fault(blocks, four.chain_id, decided_blocks.no_known_batch, validators)
     assert fault is None
     assert all(sealed_by(one, validators) for one in opened)
     forged = msgspec.structs.replace(blocks[1].certificate, view=1)
     wrong = [blocks[0], DecidedBlock(blocks[1].block, forged, blocks[1].batches), blocks[2]]
-    opened, fault = open_some(wrong, four.chain_id, decided_blocks.nothing_held, validators)
+    opened, fault = open_until_fault(wrong, four.chain_id, decided_blocks.no_known_batch, validators)
     assert fault is not None
     assert [one.block.height for one in opened] == [1]
     other = ChainHarness(5).genesis.validator_set
-    opened, fault = open_some(wrong, four.chain_id, decided_blocks.nothing_held, other)
+    opened, fault = open_until_fault(wrong, four.chain_id, decided_blocks.no_known_batch, other)
     assert fault is None
     assert not any(sealed_by(one, validators) for one in opened)
     with pytest.raises(PeerFault):
@@ -889,14 +893,14 @@ def test_seals_are_checked_ahead_by_the_set_that_the_header_names(four: ChainHar
     assert check_run(opened, network.executor.context) == opened[:1]
 
 
-def test_blocks_are_checked_in_pieces_that_are_worth_a_thread(
+def test_blocks_are_split_into_groups_by_size_for_verification(
     four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     network = Network(four, blocks=6)
     blocks = blocks_of(network, range(1, 7))
     size = sum(map(len, blocks[0].batches))
     monkeypatch.setattr(synchroniser, "CHECK_BYTES", 2 * size - 8)
-    assert [len(share) for share in synchroniser._shares(blocks)] == [2, 2, 2]
-    assert synchroniser._shares([]) == []
+    assert [len(share) for share in synchroniser._split_blocks(blocks)] == [2, 2, 2]
+    assert synchroniser._split_blocks([]) == []
     monkeypatch.setattr(synchroniser, "CHECK_BYTES", 1)
-    assert synchroniser._shares(blocks) == [[one] for one in blocks]
+    assert synchroniser._split_blocks(blocks) == [[one] for one in blocks]

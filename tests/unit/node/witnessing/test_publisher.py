@@ -85,7 +85,7 @@ def answering(**response):
     return handler
 
 
-async def test_a_restarted_node_continues_its_log_and_a_restored_one_waits(node):
+async def test_a_restarted_node_resumes_publishing_once_it_reaches_the_witnesses_log_size(node):
     assert await node.publish(3) + await node.publish(3) + await node.publish(6) == []
     await node.start()
     assert await node.publish(4) == ["witness.ahead"]
@@ -94,7 +94,7 @@ async def test_a_restarted_node_continues_its_log_and_a_restored_one_waits(node)
     assert (node.sizes, node.warning) == ([3, 6, 9], "")
 
 
-async def test_each_faulty_response_is_refused_by_name(node):
+async def test_each_faulty_witness_response_is_refused_with_its_error_code(node):
     store, witness = node.world.store, node.witness
     checkpoint, now_s = Checkpoint(witness.logs[0].name, 5, store.history_root(5)), wall_ms() // 1000
 

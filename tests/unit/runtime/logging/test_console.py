@@ -15,7 +15,7 @@ def line(colours: bool = False, **event: object) -> str:
     return console_renderer(colours=colours)(None, "", dict(event)).partition("  ")[2]
 
 
-def test_a_founder_reads_for_whom_the_node_waits() -> None:
+def test_the_waiting_message_names_the_unreachable_validators() -> None:
     said = line(event="node.waiting", level="warning", whom="b, c and d", reachable=1, validators=4, needed=3)
     assert said == "waiting for b, c and d: 1 of 4 validators reachable, 3 are needed"
 
@@ -26,19 +26,19 @@ def test_peers_have_their_names_where_they_are_known() -> None:
     assert line(**away) == "node abababababab… is unreachable: timeout (a:1)"
 
 
-def test_what_has_no_sentence_shows_its_fields() -> None:
+def test_an_event_without_a_usable_message_template_shows_its_fields() -> None:
     assert line(event="chain.pruned", level="info", heights=7, peer=KEY) == (
         "chain.pruned  heights=7  peer=abababababab…"
     )
     assert line(event="node.waiting", reachable=1) == "node.waiting  reachable=1"
 
 
-def test_nobody_else_steers_the_terminal() -> None:
+def test_escape_sequences_in_logged_values_are_removed() -> None:
     assert "\x1b" not in line(event="p2p.dial_failed", peer=KEY, address="a:1", error="\x1b[2J\x07")
     assert line(colours=True, event="x", level="error") == "\x1b[31merror: x\x1b[0m"
 
 
-def test_what_was_raised_stands_beneath() -> None:
+def test_a_traceback_is_printed_below_the_log_line() -> None:
     assert line(event="x", exception="Traceback\n  ZeroDivisionError").splitlines()[1:] == [
         "Traceback",
         "  ZeroDivisionError",
@@ -46,6 +46,6 @@ def test_what_was_raised_stands_beneath() -> None:
 
 
 @pytest.mark.parametrize("event", SENTENCES)
-def test_every_sentence_is_of_an_event_that_is_logged(event: str) -> None:
+def test_every_message_template_belongs_to_a_logged_event(event: str) -> None:
     found = [path for path in product_files("config", "node", "p2p", "runtime") if path.name != "console.py"]
     assert any(re.search(rf'"{re.escape(event)}"', path.read_text("utf-8")) for path in found)

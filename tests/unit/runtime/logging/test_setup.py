@@ -48,7 +48,7 @@ def test_a_line_is_one_json_object(stream: io.StringIO) -> None:
     )
 
 
-def test_secrets_are_taken_out_wherever_they_stand(stream: io.StringIO) -> None:
+def test_secrets_are_redacted_at_any_nesting_depth(stream: io.StringIO) -> None:
     configure_logging("info", "json", stream)
     canary = "canary-5f2a"
     structlog.get_logger("x").info(
@@ -86,7 +86,7 @@ def test_an_exception_shows_its_trace_but_no_local_variables(stream: io.StringIO
     assert "in fails" in str(found["exception"])
 
 
-def test_what_is_long_or_deep_or_odd_is_cut(stream: io.StringIO) -> None:
+def test_long_and_deeply_nested_values_are_truncated(stream: io.StringIO) -> None:
     configure_logging("info", "json", stream)
     deep: list[object] = []
     for _ in range(50):
@@ -98,7 +98,7 @@ def test_what_is_long_or_deep_or_odd_is_cut(stream: io.StringIO) -> None:
     assert "<list>" in json.dumps(found["deep"])
 
 
-def test_columns_for_people(stream: io.StringIO) -> None:
+def test_the_console_format_prints_fields_as_plain_text(stream: io.StringIO) -> None:
     configure_logging("debug", "console", stream)
     structlog.get_logger("x").debug("committed", height=7)
     assert "committed" in stream.getvalue()
@@ -109,17 +109,19 @@ def test_columns_for_people(stream: io.StringIO) -> None:
 @pytest.mark.parametrize(
     "name", ["token", "api_token", "apiToken", "TOKEN", "Authorization", "wallet-seed", "x_secret_y"]
 )
-def test_names_that_say_secret(name: str) -> None:
+def test_secret_field_names_are_recognised(name: str) -> None:
     assert is_secret(name)
 
 
 @pytest.mark.parametrize("name", ["tokens", "tokenizer", "seeded", "height", "shared", "key", "event", ""])
-def test_names_that_do_not(name: str) -> None:
+def test_ordinary_field_names_are_not_treated_as_secret(name: str) -> None:
     assert not is_secret(name)
 
 
-def test_nodes_are_named_beside_their_keys(stream: io.StringIO, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(setup, "_called", {})
+def test_node_names_are_logged_next_to_their_keys(
+    stream: io.StringIO, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(setup, "_names_by_id", {})
     configure_logging("info", "json", stream)
     setup.register_log_names({b"\xab" * 32: "St.\u202e Anna\n", b"\xcd" * 32: "\u200b"})
     structlog.get_logger("x").info("met", peer="ab" * 32, validator=b"\xab" * 32, other="cd" * 32)
@@ -128,7 +130,7 @@ def test_nodes_are_named_beside_their_keys(stream: io.StringIO, monkeypatch: pyt
     assert "other_name" not in line
 
 
-def test_the_very_same_line_is_written_a_few_times_and_then_seldom(stream: io.StringIO) -> None:
+def test_repeated_identical_log_lines_are_throttled(stream: io.StringIO) -> None:
     configure_logging("info", "json", stream)
     for _ in range(100):
         structlog.get_logger("x").warning("vault.unavailable", reason="refused")
@@ -137,7 +139,7 @@ def test_the_very_same_line_is_written_a_few_times_and_then_seldom(stream: io.St
     assert len(lines(stream)) == 2 * setup.IDENTICAL_LINES_MAX + 1
 
 
-def test_lines_are_for_people_on_a_terminal_and_for_programs_elsewhere(
+def test_the_auto_format_is_text_on_a_terminal_and_json_elsewhere(
     stream: io.StringIO, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     configure_logging("info", "auto", stream)

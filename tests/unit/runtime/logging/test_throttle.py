@@ -6,7 +6,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from consilium.p2p.outage_log import DIAL_FAILED, OutageLog
-from consilium.runtime.logging.throttle import AGAIN_FIRST_S, THROTTLED_KEYS_MAX, LogThrottle
+from consilium.runtime.logging.throttle import FIRST_INTERVAL_S, THROTTLED_KEYS_MAX, LogThrottle
 
 DAY_S = 86_400
 DIAL_EVERY_S = 2
@@ -21,7 +21,7 @@ class Clock:
         return self.now_s
 
 
-def test_it_is_said_ever_less_often_with_how_often_it_was_not() -> None:
+def test_the_throttle_backs_off_and_reports_the_suppressed_count() -> None:
     clock = Clock()
     throttle = LogThrottle(2, clock)
     said = []
@@ -29,19 +29,19 @@ def test_it_is_said_ever_less_often_with_how_often_it_was_not() -> None:
         if (unsaid := throttle.due("it")) is not None:
             said.append((clock.now_s, unsaid))
     assert said == [(0, 0), (1, 0), (600, 598), (1_800, 1_199)]
-    clock.now_s += 10 * AGAIN_FIRST_S
+    clock.now_s += 10 * FIRST_INTERVAL_S
     assert throttle.due("it") == 0
     assert throttle.due("another") == 0
 
 
-def test_it_remembers_so_many_and_no_more() -> None:
+def test_the_throttle_tracks_a_bounded_number_of_keys() -> None:
     throttle = LogThrottle()
     for number in range(2 * THROTTLED_KEYS_MAX):
         throttle.due(number)
-    assert len(throttle._said) == THROTTLED_KEYS_MAX
+    assert len(throttle._states_by_key) == THROTTLED_KEYS_MAX
 
 
-def test_a_peer_that_is_away_for_a_day_is_said_seldom_and_once_when_it_is_back() -> None:
+def test_a_day_long_peer_outage_logs_few_lines_and_one_recovery() -> None:
     clock = Clock()
     with capture_logs() as lines:
         absences = OutageLog(clock)
@@ -58,7 +58,7 @@ def test_a_peer_that_is_away_for_a_day_is_said_seldom_and_once_when_it_is_back()
     assert 5 <= len(events) <= 15
 
 
-def test_one_that_comes_and_goes_all_day_fills_no_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_flapping_peer_logs_a_bounded_number_of_lines(monkeypatch: pytest.MonkeyPatch) -> None:
     clock = Clock()
     with capture_logs() as lines:
         absences = OutageLog(clock)

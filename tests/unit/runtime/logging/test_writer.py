@@ -32,7 +32,7 @@ def until(condition: Callable[[], object]) -> None:
         time.sleep(0.001)
 
 
-def test_lines_leave_in_their_order(pipe: tuple[int, int]) -> None:
+def test_lines_are_written_in_order(pipe: tuple[int, int]) -> None:
     reader, writer = pipe
     log = LogWriter(writer)
     for number in range(3):
@@ -43,7 +43,7 @@ def test_lines_leave_in_their_order(pipe: tuple[int, int]) -> None:
 
 
 @pytest.mark.integration
-def test_a_reader_that_stands_still_holds_up_nobody(
+def test_a_stalled_reader_causes_dropped_lines_instead_of_blocking(
     pipe: tuple[int, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(log_writer, "STUCK_S", 0.0)
@@ -70,7 +70,7 @@ def test_a_reader_that_stands_still_holds_up_nobody(
 
 
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="Linux has a disk that is always full")
-def test_a_full_disk_is_said() -> None:
+def test_a_full_disk_is_reported_in_the_log_state() -> None:
     full = os.open("/dev/full", os.O_WRONLY)
     try:
         log = LogWriter(full)
@@ -81,14 +81,14 @@ def test_a_full_disk_is_said() -> None:
         os.close(full)
 
 
-def test_a_closed_standard_error_is_said() -> None:
+def test_a_closed_standard_error_is_reported_in_the_log_state() -> None:
     log = LogWriter(None)
     log.put("a line")
     assert log.flush(TIMEOUT_S)
     assert log.state() == log_writer.LogState(1, "standard error is closed")
 
 
-def test_a_log_that_was_moved_away_begins_anew(tmp_path: Path) -> None:
+def test_reopening_after_log_rotation_creates_a_new_file(tmp_path: Path) -> None:
     path, moved = tmp_path / "node.log", tmp_path / "node.log.1"
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND)
     try:
@@ -108,6 +108,6 @@ def test_a_log_that_was_moved_away_begins_anew(tmp_path: Path) -> None:
         assert path.stat().st_mode & 0o777 == log_writer.LOG_MODE
 
 
-def test_a_pipe_has_no_name(pipe: tuple[int, int]) -> None:
+def test_a_pipe_has_no_file_path(pipe: tuple[int, int]) -> None:
     _, writer = pipe
     assert log_writer.path_of(writer) is None

@@ -19,7 +19,7 @@ class Closed(asyncio.Transport):
         raise AttributeError("'NoneType' object has no attribute '_abort'")
 
 
-def test_a_connection_that_is_closed_already_is_cut_without_harm() -> None:
+def test_aborting_an_already_closed_connection_does_not_raise() -> None:
     transport = Closed()
     abort_transport(transport)
     assert transport.aborted == 1

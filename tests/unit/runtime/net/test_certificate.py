@@ -19,7 +19,9 @@ def renewed(tmp_path: Path) -> tuple[Path, Path]:
     return Path(chain), Path(key)
 
 
-def test_a_renewed_pair_is_taken_once_it_stands_still(tmp_path: Path, renewed: tuple[Path, Path]) -> None:
+def test_a_renewed_certificate_is_loaded_once_its_files_stop_changing(
+    tmp_path: Path, renewed: tuple[Path, Path]
+) -> None:
     chain, key = self_signed(tmp_path)
     certificate = Certificate(chain, key)
     first = certificate.context
@@ -34,7 +36,7 @@ def test_a_renewed_pair_is_taken_once_it_stands_still(tmp_path: Path, renewed: t
     assert certificate.problem == ""
 
 
-def test_a_pair_that_does_not_fit_is_left_alone_and_said_once(
+def test_a_mismatched_certificate_and_key_are_ignored_and_logged_once(
     tmp_path: Path, renewed: tuple[Path, Path]
 ) -> None:
     chain, key = self_signed(tmp_path)
@@ -61,7 +63,7 @@ def test_a_pair_that_does_not_fit_is_left_alone_and_said_once(
     ]
 
 
-def test_who_says_that_the_files_are_whole_waits_for_no_second_look(
+def test_an_explicit_reload_loads_the_certificate_immediately(
     tmp_path: Path, renewed: tuple[Path, Path]
 ) -> None:
     chain, key = self_signed(tmp_path)

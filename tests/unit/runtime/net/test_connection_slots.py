@@ -21,13 +21,13 @@ def places(places_max: int = 128, per_host_max: int = 48, fair: int = 4) -> Conn
     return ConnectionSlots(places_max, per_host_max, fair, first)
 
 
-def test_while_there_is_room_nobody_gives_way() -> None:
+def test_no_connection_is_evicted_while_slots_are_free() -> None:
     doorway = places(places_max=3)
     assert [doorway.enter(HERE, name) for name in "abc"] == [None, None, None]
     assert len(doorway) == 3
 
 
-def test_who_left_has_given_its_place_back_and_leaves_once() -> None:
+def test_leaving_frees_the_slot_and_is_idempotent() -> None:
     doorway = places(places_max=1)
     doorway.enter(HERE, "a")
     doorway.leave("a")
@@ -36,14 +36,14 @@ def test_who_left_has_given_its_place_back_and_leaves_once() -> None:
     assert doorway.enter(THERE, "b") is None
 
 
-def test_one_address_takes_places_from_itself() -> None:
+def test_an_address_over_its_limit_evicts_its_own_connections() -> None:
     doorway = places(per_host_max=2)
     doorway.enter(THERE, "member")
     assert [doorway.enter(HERE, name) for name in "abcd"] == [None, None, "a", "b"]
     assert len(doorway) == 3
 
 
-def test_who_came_from_where_most_are_gives_way_to_a_caller_from_elsewhere() -> None:
+def test_a_new_address_evicts_a_connection_from_the_busiest_address() -> None:
     doorway = places(places_max=10)
     for name in "abcdefgh":
         doorway.enter(HERE, name)
@@ -52,7 +52,7 @@ def test_who_came_from_where_most_are_gives_way_to_a_caller_from_elsewhere() -> 
     assert doorway.enter(THERE, "member") == "a"
 
 
-def test_a_caller_from_where_most_are_takes_no_place_from_elsewhere() -> None:
+def test_the_busiest_address_cannot_evict_connections_from_other_addresses() -> None:
     doorway = places(places_max=10)
     doorway.enter(THERE, "member")
     doorway.enter(THERE, "member again")
@@ -61,7 +61,7 @@ def test_a_caller_from_where_most_are_takes_no_place_from_elsewhere() -> None:
     assert [doorway.enter(HERE, name) for name in "ijk"] == ["a", "b", "c"]
 
 
-def test_two_lanes_of_a_member_are_not_many_beside_single_callers() -> None:
+def test_a_members_two_channels_are_not_evicted_before_single_connections() -> None:
     """Strangers come from many addresses, one from each: who dials two lanes at once must not go first for it."""
     doorway = places(places_max=10)
     for number in range(8):
@@ -71,7 +71,7 @@ def test_two_lanes_of_a_member_are_not_many_beside_single_callers() -> None:
     assert doorway.enter("203.0.113.1", "one more") == "a stranger 0"
 
 
-def test_a_network_of_ipv6_is_one_address() -> None:
+def test_addresses_in_one_ipv6_network_count_as_one_host() -> None:
     doorway = places(per_host_max=2)
     assert [doorway.enter(f"2001:db8:0:1::{n}", f"{n}") for n in range(3)] == [None, None, "0"]
     assert doorway.enter("2001:db8:0:2::1", "elsewhere") is None
@@ -86,7 +86,7 @@ def test_a_network_of_ipv6_is_one_address() -> None:
         ("fe80::1%eth0", "fe80::/64"),
     ],
 )
-def test_neighbourhoods(host: str, expected: str) -> None:
+def test_hosts_are_mapped_to_their_address_groups(host: str, expected: str) -> None:
     assert address_group(host) == expected
 
 
@@ -96,7 +96,7 @@ def test_neighbourhoods(host: str, expected: str) -> None:
     st.integers(1, 8),
     st.integers(1, 4),
 )
-def test_as_its_dumb_twin(
+def test_eviction_matches_a_simple_reference_model(
     steps: list[tuple[int, bool]], places_max: int, per_host_max: int, fair: int
 ) -> None:
     """The twin keeps a list of all, and counts anew each time. Whom both would choose from is compared."""

@@ -25,7 +25,7 @@ TRIES = 5
         ("::1", ["::1"]),
     ],
 )
-async def test_callers_of_every_family_that_the_host_means_are_let_in(
+async def test_the_listener_accepts_connections_on_every_address_family_of_its_host(
     host: str, addresses: list[str]
 ) -> None:
     opened = PortListener("test", host, 0)
@@ -50,7 +50,9 @@ async def test_callers_of_every_family_that_the_host_means_are_let_in(
         ("::1", "127.0.0.1", socket.AF_INET),
     ],
 )
-def test_the_other_family_stays_free(host: str, other: str, family: socket.AddressFamily) -> None:
+def test_listening_on_one_address_family_leaves_the_other_free(
+    host: str, other: str, family: socket.AddressFamily
+) -> None:
     def stays_free() -> bool:
         opened = PortListener("test", host, 0)
         try:
@@ -66,7 +68,7 @@ def test_the_other_family_stays_free(host: str, other: str, family: socket.Addre
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "::1", "localhost", "::"])
-def test_an_address_asks_no_name_server(host: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_ip_address_is_resolved_without_dns(host: str, monkeypatch: pytest.MonkeyPatch) -> None:
     def silent(*given: object, **options: object) -> None:
         raise AssertionError("it would wait for ever")
 
@@ -74,14 +76,14 @@ def test_an_address_asks_no_name_server(host: str, monkeypatch: pytest.MonkeyPat
     assert listener.addresses_of(host)
 
 
-def test_a_port_that_is_taken_in_one_family_is_taken() -> None:
+def test_listening_fails_if_the_port_is_in_use_in_one_address_family() -> None:
     with socket.create_server(("::1", 0), family=socket.AF_INET6) as other:
         with pytest.raises(OSError, match="in use") as refused:
             PortListener("test", "localhost", other.getsockname()[1])
         assert refused.value.errno == errno.EADDRINUSE
 
 
-def test_a_machine_without_ipv6_listens_with_what_it_has(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_wildcard_listener_falls_back_to_ipv4_without_ipv6(monkeypatch: pytest.MonkeyPatch) -> None:
     create = socket.create_server
 
     def without(address: tuple[str, int], *, family: int, backlog: int) -> socket.socket:
@@ -97,7 +99,7 @@ def test_a_machine_without_ipv6_listens_with_what_it_has(monkeypatch: pytest.Mon
         PortListener("test", "::1", 0)
 
 
-async def test_a_machine_without_descriptors_says_so_once(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_running_out_of_file_descriptors_is_logged_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Two lines a second would fill the disk next."""
     monkeypatch.setattr(listener, "ACCEPT_PAUSE_S", 0)
     failed, came = 0, asyncio.Event()

@@ -41,14 +41,14 @@ def test_a_port_that_is_listened_on_is_not_free() -> None:
     assert is_free(LOOPBACK, port)
 
 
-def test_releasing_twice_is_no_error() -> None:
+def test_releasing_a_reservation_twice_succeeds() -> None:
     reserved = Reservation(1)
     reserved.release()
     reserved.release()
 
 
 @pytest.mark.skipif(not SHARES_RESERVED, reason="a node cannot listen where a port is held")
-def test_ports_of_the_founding_are_held_again_while_nodes_start() -> None:
+def test_node_ports_are_reserved_again_while_the_nodes_start() -> None:
     with Reservation(1) as reserved:
         place = LOOPBACK, reserved.ports[0]
     with socket.create_server((LOOPBACK, 0)) as other, reserve_node_ports([other.getsockname(), place]):

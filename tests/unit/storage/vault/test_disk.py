@@ -13,7 +13,7 @@ from consilium.storage.kv import MemoryKV
 from consilium.storage.leveldb import LevelKV
 from consilium.storage.vault import disk, port, streams
 from consilium.storage.vault.disk import EnvelopeStore, Totals, Vault
-from consilium.storage.vault.port import PIECE_BYTES, check_all, is_whole
+from consilium.storage.vault.port import PIECE_BYTES, check_all, is_intact
 from consilium.storage.vault.salvage import make_consistent
 from tests.folders import contents_of
 from tests.unit.storage.vault.disk_fixtures import digest_of, entry
@@ -35,7 +35,7 @@ def code_of(error: pytest.ExceptionInfo[Refused]) -> str:
     return error.value.code
 
 
-def test_what_is_put_is_there_after_a_crash(store: MemoryKV, opened: Vault) -> None:
+def test_stored_envelopes_survive_a_crash(store: MemoryKV, opened: Vault) -> None:
     as_port: EnvelopeStore = opened
     as_port.put_many([FIRST, SECOND, THIRD])
     again = Vault(store.crash(), digest_of)
@@ -47,7 +47,7 @@ def test_what_is_put_is_there_after_a_crash(store: MemoryKV, opened: Vault) -> N
     assert not again.has(bytes(32))
 
 
-def test_putting_twice_counts_once_and_repairs(store: MemoryKV, opened: Vault) -> None:
+def test_storing_an_envelope_twice_counts_once_and_repairs_damage(store: MemoryKV, opened: Vault) -> None:
     opened.put_many([FIRST, FIRST])
     store.write([(schema.ENVELOPE + FIRST[0], b"damaged")], sync=True)
     with pytest.raises(Refused) as refused:
@@ -58,7 +58,7 @@ def test_putting_twice_counts_once_and_repairs(store: MemoryKV, opened: Vault) -
     assert opened.totals() == Totals(1, 5)
 
 
-def test_a_wrong_digest_keeps_nothing(opened: Vault) -> None:
+def test_a_put_with_a_wrong_digest_stores_nothing(opened: Vault) -> None:
     with pytest.raises(Refused) as refused:
         opened.put_many([FIRST, (SECOND[0], b"something else")])
     assert code_of(refused) == "vault.damaged"
@@ -66,7 +66,7 @@ def test_a_wrong_digest_keeps_nothing(opened: Vault) -> None:
     assert opened.totals() == Totals(0, 0)
 
 
-def test_what_is_erased_does_not_come_back(store: MemoryKV, opened: Vault) -> None:
+def test_an_erased_envelope_cannot_be_stored_again(store: MemoryKV, opened: Vault) -> None:
     opened.put_many([FIRST, SECOND])
     assert opened.erase([FIRST[0], THIRD[0]]) == 1
     opened.scrub()
@@ -84,7 +84,7 @@ def test_what_is_erased_does_not_come_back(store: MemoryKV, opened: Vault) -> No
     assert again.totals() == Totals(1, 10)
 
 
-def test_limits(opened: Vault, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oversized_envelopes_and_batches_are_rejected(opened: Vault, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(port, "ENVELOPE_BYTES_MAX", 10)
     monkeypatch.setattr(port, "PUT_BYTES_MAX", 14)
     opened.put_many([SECOND])
@@ -94,7 +94,7 @@ def test_limits(opened: Vault, monkeypatch: pytest.MonkeyPatch) -> None:
         assert code_of(refused) == "vault.oversized"
 
 
-def test_listing_goes_on_where_it_stopped(opened: Vault) -> None:
+def test_listing_resumes_where_it_stopped(opened: Vault) -> None:
     entries = dict(entry(b"x" * number) for number in range(1, 30))
     opened.put_many(list(entries.items()))
     listed: list[tuple[bytes, int]] = []
@@ -104,7 +104,9 @@ def test_listing_goes_on_where_it_stopped(opened: Vault) -> None:
 
 
 @pytest.mark.parametrize(("number", "code"), [(2, "store.newer_format"), (0, "store.older_format")])
-def test_another_format_is_refused(store: MemoryKV, opened: Vault, number: int, code: str) -> None:
+def test_a_vault_of_another_format_is_rejected(
+    store: MemoryKV, opened: Vault, number: int, code: str
+) -> None:
     store.write([(schema.FORMAT, schema.format_bytes(number))], sync=True)
     with pytest.raises(Refused) as refused:
         Vault(store, digest_of)
@@ -114,13 +116,13 @@ def test_another_format_is_refused(store: MemoryKV, opened: Vault, number: int, 
     assert code_of(refused) == "store.corrupt"
 
 
-def test_a_failing_disk_halts(store: MemoryKV, opened: Vault) -> None:
+def test_a_disk_failure_halts_the_node(store: MemoryKV, opened: Vault) -> None:
     store.fail_next_write = True
     with pytest.raises(InvariantBroken):
         opened.put_many([FIRST])
 
 
-def test_erased_bytes_leave_the_disk(tmp_path: Path) -> None:
+def test_erased_bytes_are_removed_from_disk(tmp_path: Path) -> None:
     marker = b"a sealed record that must go" * 20
     opened = Vault(LevelKV(tmp_path / "vault", create=True), digest_of, create=True)
     opened.put_many([entry(marker), SECOND])
@@ -172,7 +174,7 @@ def pieces_kept(opened: Vault) -> int:
 @pytest.mark.parametrize(
     "size", [0, 1, PIECE_BYTES - 1, PIECE_BYTES, PIECE_BYTES + 1, 2 * PIECE_BYTES, len(LARGE)]
 )
-def test_a_stream_comes_back_as_it_came(streaming: Vault, size: int) -> None:
+def test_a_streamed_envelope_is_read_back_unchanged(streaming: Vault, size: int) -> None:
     envelope = LARGE[:size]
     digest = digest_of(envelope)
     assert pour(streaming, envelope) == size
@@ -191,7 +193,7 @@ def test_a_stream_comes_back_as_it_came(streaming: Vault, size: int) -> None:
     assert streaming.size(bytes(32)) is None
 
 
-def test_a_stream_that_is_not_what_it_says_leaves_nothing(streaming: Vault) -> None:
+def test_a_stream_that_does_not_match_its_digest_stores_nothing(streaming: Vault) -> None:
     with pytest.raises(Refused) as refused:
         pour(streaming, LARGE, FIRST[0])
     assert code_of(refused) == "vault.damaged"
@@ -217,14 +219,14 @@ def test_a_bad_copy_does_not_damage_a_good_one_and_a_good_one_repairs(streaming:
         list(read)
     assert code_of(refused) == "vault.damaged"
     assert check_all(streaming) == [digest]
-    assert not is_whole(streaming, digest)
+    assert not is_intact(streaming, digest)
     pour(streaming, LARGE)
     assert streaming.get(digest) == LARGE
     assert pieces_kept(streaming) == 3
     assert streaming.totals() == Totals(1, len(LARGE))
 
 
-def test_the_last_piece_of_a_damaged_stream_never_comes(streaming: Vault) -> None:
+def test_the_last_piece_of_a_damaged_stream_is_never_served(streaming: Vault) -> None:
     digest = digest_of(LARGE)
     pour(streaming, LARGE)
     key, piece = next(iter(streaming._store.iterate(schema.PIECE)))
@@ -237,7 +239,7 @@ def test_the_last_piece_of_a_damaged_stream_never_comes(streaming: Vault) -> Non
     assert len(b"".join(got)) < len(LARGE)
 
 
-def test_what_a_crash_interrupted_is_swept_at_the_start() -> None:
+def test_a_stream_interrupted_by_a_crash_is_swept_at_startup() -> None:
     store = MemoryKV()
     opened = Vault(store, digest_of, create=True, hasher=Hasher)
     pour(opened, LARGE)
@@ -251,7 +253,7 @@ def test_what_a_crash_interrupted_is_swept_at_the_start() -> None:
         assert list(again._store.iterate(schema.RECEIVING)) == []
 
 
-def test_streams_are_erased_and_forgotten_with_their_pieces(streaming: Vault) -> None:
+def test_erasing_or_forgetting_a_stream_deletes_its_pieces(streaming: Vault) -> None:
     digest = digest_of(LARGE)
     pour(streaming, LARGE)
     assert streaming.forget([digest, FIRST[0]]) == 1
@@ -269,7 +271,7 @@ def test_streams_are_erased_and_forgotten_with_their_pieces(streaming: Vault) ->
     assert code_of(refused) == "vault.deleted"
 
 
-def test_one_row_and_pieces_replace_each_other(streaming: Vault) -> None:
+def test_single_row_and_streamed_copies_of_an_envelope_replace_each_other(streaming: Vault) -> None:
     digest = digest_of(LARGE)
     streaming.put_many([(digest, LARGE)])
     assert pieces_kept(streaming) == 0
@@ -281,7 +283,9 @@ def test_one_row_and_pieces_replace_each_other(streaming: Vault) -> None:
     assert streaming.totals() == Totals(1, len(LARGE))
 
 
-def test_streams_have_limits(streaming: Vault, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oversized_streams_and_whole_reads_are_rejected(
+    streaming: Vault, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(disk, "ENVELOPE_BYTES_MAX", 10)
     pour(streaming, b"longer than ten")
     with pytest.raises(Refused) as refused:
@@ -309,7 +313,7 @@ def go_on(into: Vault, envelope: bytes) -> int:
 
 
 @pytest.mark.parametrize("sent", [0, 1, PIECE_BYTES, PIECE_BYTES + 1, 2 * PIECE_BYTES, len(LARGE)])
-def test_what_was_cut_off_goes_on_where_it_stopped(streaming: Vault, sent: int) -> None:
+def test_an_interrupted_upload_resumes_where_it_stopped(streaming: Vault, sent: int) -> None:
     whole_pieces = sent // PIECE_BYTES * PIECE_BYTES
     left(streaming, LARGE, sent)
     assert not streaming.has(digest_of(LARGE))
@@ -321,7 +325,7 @@ def test_what_was_cut_off_goes_on_where_it_stopped(streaming: Vault, sent: int) 
     assert list(again._store.iterate(schema.RECEIVING)) == []
 
 
-def test_two_senders_do_not_write_into_each_other(streaming: Vault) -> None:
+def test_two_concurrent_uploads_do_not_corrupt_each_other(streaming: Vault) -> None:
     with streaming.resume(digest_of(LARGE)) as incoming:
         incoming.write(LARGE[: 2 * PIECE_BYTES])
         assert streaming.received(digest_of(LARGE)) == 0
@@ -329,7 +333,7 @@ def test_two_senders_do_not_write_into_each_other(streaming: Vault) -> None:
     assert streaming.get(digest_of(LARGE)) == LARGE
 
 
-def test_a_wrong_beginning_is_forgotten(streaming: Vault) -> None:
+def test_a_resumed_upload_with_a_wrong_prefix_is_discarded(streaming: Vault) -> None:
     with streaming.resume(digest_of(LARGE)) as incoming:
         incoming.write(bytes(2 * PIECE_BYTES))
     with pytest.raises(Refused) as refused:
@@ -339,7 +343,7 @@ def test_a_wrong_beginning_is_forgotten(streaming: Vault) -> None:
     assert go_on(streaming, LARGE) == 0
 
 
-def test_nothing_is_left_of_what_is_erased_or_old(streaming: Vault) -> None:
+def test_partial_uploads_are_deleted_on_erasure_or_expiry(streaming: Vault) -> None:
     left(streaming, LARGE, 2 * PIECE_BYTES)
     streaming.erase([digest_of(LARGE)])
     assert pieces_kept(streaming) == 0
@@ -381,13 +385,13 @@ def test_a_damaged_bulk_envelope_is_repaired_in_place(store: MemoryKV, opened: V
     with pytest.raises(Refused) as refused:
         opened.get(BULK[0][0])
     assert code_of(refused) == "vault.damaged"
-    assert not is_whole(opened, BULK[0][0])
+    assert not is_intact(opened, BULK[0][0])
     opened.put_many(BULK[:1])
     assert list(store.iterate(b"")) == rows
 
 
 @pytest.mark.parametrize("is_salvaged", [False, True])
-def test_an_erased_bulk_envelope_leaves_the_disk(tmp_path: Path, is_salvaged: bool) -> None:
+def test_an_erased_bulk_envelope_is_removed_from_disk(tmp_path: Path, is_salvaged: bool) -> None:
     level = LevelKV(tmp_path / "vault", create=True)
     vault = Vault(level, digest_of, create=True)
     vault.put_many(BULK)

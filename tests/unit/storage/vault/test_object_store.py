@@ -109,7 +109,7 @@ DIALECTS = {
 
 @pytest.mark.parametrize("dialect", DIALECTS.values(), ids=DIALECTS)
 @pytest.mark.usefixtures("small_parts")
-def test_every_store_keeps_gives_and_erases(dialect: dict[str, object]) -> None:
+def test_every_store_variant_supports_put_get_and_erase(dialect: dict[str, object]) -> None:
     with world(**dialect) as at:
         envelopes = [b"%d" % number * 9 for number in range(7)]
         at.vault.put_many([(digest_of(one), one) for one in envelopes[:5]])
@@ -129,7 +129,7 @@ def test_every_store_keeps_gives_and_erases(dialect: dict[str, object]) -> None:
 
 @pytest.mark.parametrize("fault", ["locked", "keeps"])
 @pytest.mark.parametrize("versions", ["", "Enabled"])
-def test_nothing_is_erased_before_the_store_has_done_it(fault: str, versions: str) -> None:
+def test_an_erasure_is_incomplete_until_the_store_has_deleted_the_object(fault: str, versions: str) -> None:
     """An object lock; and a success that is none, as in an answer to a request for many."""
     with world(versions=versions, **{fault: {key_of(SMALL)}}) as at:
         at.vault.put_many([(digest_of(SMALL), SMALL), (digest_of(OTHER), OTHER)])
@@ -143,14 +143,14 @@ def test_nothing_is_erased_before_the_store_has_done_it(fault: str, versions: st
         assert at.store.objects == {}
 
 
-def test_versions_that_cannot_be_listed_are_not_erased() -> None:
+def test_scrubbing_fails_if_the_store_cannot_list_versions() -> None:
     with world(versions="Enabled", lists_versions=False) as at:
         at.vault.put_many([(digest_of(SMALL), SMALL)])
         at.vault.erase([digest_of(SMALL)])
-        assert "the store does not list them" in refusal(at.vault.scrub)
+        assert "the store does not list versions" in refusal(at.vault.scrub)
 
 
-def test_an_erasure_waits_for_what_is_being_put() -> None:
+def test_an_erasure_waits_for_an_upload_in_progress() -> None:
     """It could arrive behind the deletion."""
     with world() as at:
         with at.vault._in_use.putting([digest_of(SMALL)]):
@@ -161,7 +161,7 @@ def test_an_erasure_waits_for_what_is_being_put() -> None:
         assert at.store.objects == {}
 
 
-def test_a_deletion_does_not_cross_a_new_upload(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_deletion_does_not_race_with_a_new_upload(monkeypatch: pytest.MonkeyPatch) -> None:
     with world() as at:
         at.vault.put_many([(digest_of(SMALL), SMALL)])
         at.vault.forget([digest_of(SMALL)])
@@ -182,7 +182,7 @@ def test_a_deletion_does_not_cross_a_new_upload(monkeypatch: pytest.MonkeyPatch)
 
 
 @pytest.mark.parametrize("size", [100, 2 * PIECE_BYTES + 5])
-def test_what_was_on_the_disk_before_is_read_and_erased_there(size: int) -> None:
+def test_envelopes_stored_on_disk_before_the_bucket_are_readable_and_erasable(size: int) -> None:
     old, again = b"a" * size, b"b" * size
     with world() as at:
         disk = Vault(at.index, digest_of, hasher=hashlib.sha256)
@@ -213,7 +213,7 @@ def test_an_empty_page_is_not_the_end_of_a_list() -> None:
         assert list(at.bucket.names()) == ["0", "1", "2", "3"]
 
 
-def test_a_list_that_goes_nowhere_ends() -> None:
+def test_a_truncated_listing_without_a_continuation_marker_fails() -> None:
     with world(ends_lists=False) as at:
         at.bucket.put({"0": b""})
         assert "no continuation marker" in refusal(lambda: list(at.bucket.names()))
@@ -223,14 +223,14 @@ def test_a_list_that_goes_nowhere_ends() -> None:
 
 
 @pytest.mark.usefixtures("small_parts")
-def test_a_repeated_completion_succeeds() -> None:
+def test_an_upload_succeeds_if_its_completion_must_be_repeated() -> None:
     with world(loses_completions=1) as at:
         assert pour(at.vault, b"a" * 35) == 35
         assert at.vault.get(digest_of(b"a" * 35)) == b"a" * 35
 
 
 @pytest.mark.usefixtures("small_parts")
-def test_an_upload_that_the_store_lost_is_not_taken_for_complete() -> None:
+def test_an_upload_that_the_store_lost_is_not_treated_as_complete() -> None:
     with world() as at, at.vault.receive(digest_of(b"a" * 35)) as incoming:
         incoming.write(b"a" * 35)
         at.store.uploads.clear()
@@ -240,7 +240,7 @@ def test_an_upload_that_the_store_lost_is_not_taken_for_complete() -> None:
 
 
 @pytest.mark.usefixtures("small_parts")
-def test_an_error_within_a_success_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_error_body_with_a_success_status_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     with world(fails_completions=1) as at:
         assert pour(at.vault, b"a" * 35) == 35, "it is tried again"
         at.store.dialect.fails_completions = 100
@@ -250,7 +250,7 @@ def test_an_error_within_a_success_is_an_error(monkeypatch: pytest.MonkeyPatch) 
 
 @pytest.mark.usefixtures("small_parts")
 @pytest.mark.parametrize("method", ["PUT", "POST"])
-def test_a_proxys_page_is_not_taken_for_the_store(method: str) -> None:
+def test_a_proxy_page_is_not_mistaken_for_a_store_response(method: str) -> None:
     with world(maintained=frozenset({method})) as at:
         assert "a proxy" in refusal(lambda: pour(at.vault, b"a" * 35))
         if method == "PUT":
@@ -259,7 +259,7 @@ def test_a_proxys_page_is_not_taken_for_the_store(method: str) -> None:
         assert at.vault.totals().envelopes == 0
 
 
-def test_a_proxys_page_is_no_empty_list() -> None:
+def test_a_proxy_page_is_not_mistaken_for_an_empty_listing() -> None:
     with world(versions="Enabled") as at:
         at.vault.put_many([(digest_of(SMALL), SMALL)])
         at.vault.erase([digest_of(SMALL)])
@@ -271,7 +271,7 @@ def test_a_proxys_page_is_no_empty_list() -> None:
 
 
 @pytest.mark.usefixtures("small_parts")
-def test_a_proxys_page_completes_no_upload() -> None:
+def test_a_proxy_page_is_not_mistaken_for_a_completed_upload() -> None:
     with world() as at, at.vault.receive(digest_of(b"a" * 35)) as incoming:
         incoming.write(b"a" * 35)
         at.store.dialect.maintained = frozenset({"POST"})
@@ -280,7 +280,7 @@ def test_a_proxys_page_completes_no_upload() -> None:
 
 
 @pytest.mark.usefixtures("small_parts")
-def test_nobody_elses_uploads_are_aborted() -> None:
+def test_other_clients_uploads_are_not_aborted() -> None:
     with world() as at:
         foreign = {"theirs": ("elsewhere/x", {1: b"x"}), "beside": (key_of(OTHER), {1: b"x"})}
         at.store.uploads.update(foreign)
@@ -293,7 +293,7 @@ def test_nobody_elses_uploads_are_aborted() -> None:
 # ---- away
 
 
-def test_a_vault_opens_while_its_store_is_away() -> None:
+def test_a_vault_opens_while_its_store_is_unreachable() -> None:
     nowhere = BucketAddress("http://127.0.0.1:9", "garage", "b", "", "key", "secret")
     bucket = Bucket(nowhere)
     try:
@@ -308,7 +308,7 @@ def test_a_vault_opens_while_its_store_is_away() -> None:
 
 
 @pytest.mark.parametrize("fault", ["silent", "dribbles"])
-def test_a_silent_store_costs_its_callers_a_bounded_time(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_calls_to_an_unresponsive_store_time_out(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(object_client, "WATCH_AWAY_S", 0.05)
     with world() as at:
         at.vault.put_many([(digest_of(SMALL), SMALL)])
@@ -326,7 +326,7 @@ def test_a_silent_store_costs_its_callers_a_bounded_time(fault: str, monkeypatch
         assert at.vault.get(digest_of(SMALL)) == SMALL
 
 
-def test_who_waits_for_a_silent_store_ends_with_it() -> None:
+def test_interrupting_the_vault_ends_a_call_to_an_unresponsive_store() -> None:
     with world(silent=True) as at:
         said: list[str] = []
         at.index.write([(schema.ENVELOPE_SIZE + digest_of(SMALL), bytes(16))], sync=True)
@@ -341,7 +341,7 @@ def test_who_waits_for_a_silent_store_ends_with_it() -> None:
 
 
 @pytest.mark.parametrize("code", sorted(object_client.HINTS.keys() - {"SSLError"}))
-def test_a_refusal_says_what_to_look_at(code: str) -> None:
+def test_a_store_error_includes_a_troubleshooting_hint(code: str) -> None:
     with world(fails_all=code) as at:
         assert object_client.HINTS[code] in refusal(lambda: at.bucket.put({"x": b""}))
 
@@ -349,7 +349,7 @@ def test_a_refusal_says_what_to_look_at(code: str) -> None:
 # ---- the way there
 
 
-def test_a_store_behind_the_hospitals_own_authority(tmp_path) -> None:
+def test_a_store_with_a_private_certificate_authority_needs_ca_file(tmp_path) -> None:
     certificate, key = self_signed(tmp_path)
     with s3_mock(certificate=(certificate, key)) as store:
         known, unknown = Bucket(address_of(store, ca_file=certificate)), Bucket(address_of(store))
@@ -362,7 +362,7 @@ def test_a_store_behind_the_hospitals_own_authority(tmp_path) -> None:
             unknown.close()
 
 
-def test_the_bucket_is_in_the_path_or_in_the_host(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_path_style_and_virtual_host_addressing_are_supported(monkeypatch: pytest.MonkeyPatch) -> None:
     async def nobody_asks(client: object) -> None:
         pass
 
@@ -377,7 +377,7 @@ def test_the_bucket_is_in_the_path_or_in_the_host(monkeypatch: pytest.MonkeyPatc
             bucket.close()
 
 
-def test_a_range_that_is_answered_with_everything_is_no_damage() -> None:
+def test_a_store_that_ignores_ranges_is_not_reported_as_damaged_data() -> None:
     with world(ignores_ranges=True) as at:
         at.bucket.put({"x": b"0123456789"})
         assert at.bucket.get("x", 0, 4) == b"0123"

@@ -16,7 +16,7 @@ def digest(number: int) -> bytes:
     return bytes([number]) * 32
 
 
-def test_letters_are_counted_and_found_after_a_start() -> None:
+def test_private_data_is_counted_and_found_after_a_restart() -> None:
     store = MemoryKV()
     index = PrivateDataIndex(store)
     for number, who in ((1, NORTH), (2, NORTH), (3, SOUTH), (3, NORTH)):
@@ -33,7 +33,7 @@ def test_letters_are_counted_and_found_after_a_start() -> None:
     assert not list(store.iterate(b""))
 
 
-def test_each_wrong_answer_counts_once_and_after_a_start_too() -> None:
+def test_each_wrong_answer_counts_once_even_after_a_restart() -> None:
     store = MemoryKV()
     index = PrivateDataIndex(store)
     index.add(digest(1), PrivateDataEntry(digest(101), NORTH, 10))
@@ -45,7 +45,7 @@ def test_each_wrong_answer_counts_once_and_after_a_start_too() -> None:
     assert not list(store.iterate(b""))
 
 
-def test_an_institution_leaves_only_so_much(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_institution_has_a_count_and_size_quota(monkeypatch: pytest.MonkeyPatch) -> None:
     index = PrivateDataIndex(MemoryKV())
     monkeypatch.setattr(private_data, "LETTERS_MAX", 2)
     monkeypatch.setattr(private_data, "LETTERS_BYTES_MAX", 50)

@@ -15,7 +15,7 @@ from consilium.storage.vault import object_store
 from consilium.storage.vault.disk import Totals
 from consilium.storage.vault.object_store import Bucket, BucketAddress
 from consilium.storage.vault.port import PIECE_BYTES, EnvelopeStore
-from consilium.storage.vault.s3 import RETURNED_EVERY_MS, S3Vault, name_of
+from consilium.storage.vault.s3 import RESTORED_SCAN_MS, S3Vault, name_of
 from tests.object_server import make_bucket, object_server
 
 pytestmark = pytest.mark.integration
@@ -104,7 +104,7 @@ def pour(into: EnvelopeStore, envelope: bytes, digest: bytes | None = None) -> i
         return incoming.finish()
 
 
-def test_what_is_put_comes_back_and_is_counted(vault: S3Vault, index: MemoryKV, bucket: Bucket) -> None:
+def test_stored_envelopes_are_read_back_and_counted(vault: S3Vault, index: MemoryKV, bucket: Bucket) -> None:
     entries = [(digest_of(one), one) for one in (SMALL, OTHER, EMPTY)]
     vault.put_many(entries)
     vault.put_many(entries[:1])
@@ -118,7 +118,7 @@ def test_what_is_put_comes_back_and_is_counted(vault: S3Vault, index: MemoryKV, 
     assert list(index.iterate(schema.RECEIVING)) == []
 
 
-def test_a_stream_goes_in_parts_and_comes_in_pieces(vault: S3Vault) -> None:
+def test_a_stream_is_uploaded_in_parts_and_read_in_pieces(vault: S3Vault) -> None:
     digest = digest_of(LARGE)
     assert pour(vault, LARGE) == len(LARGE)
     pieces = vault.read(digest)
@@ -134,7 +134,7 @@ def test_a_stream_goes_in_parts_and_comes_in_pieces(vault: S3Vault) -> None:
 
 
 @pytest.mark.parametrize("envelope", [SMALL, LARGE])
-def test_a_stream_that_is_not_what_it_says_leaves_nothing(
+def test_a_stream_that_does_not_match_its_digest_stores_nothing(
     vault: S3Vault, bucket: Bucket, envelope: bytes
 ) -> None:
     with pytest.raises(Refused) as refused:
@@ -151,7 +151,7 @@ def test_a_stream_that_is_not_what_it_says_leaves_nothing(
     assert vault.get(digest_of(envelope)) == envelope
 
 
-def test_what_somebody_else_changed_in_the_bucket_is_found_out(vault: S3Vault, bucket: Bucket) -> None:
+def test_an_object_modified_in_the_bucket_is_detected(vault: S3Vault, bucket: Bucket) -> None:
     for envelope in (SMALL, LARGE):
         digest = digest_of(envelope)
         pour(vault, envelope)
@@ -176,7 +176,7 @@ def test_what_somebody_else_changed_in_the_bucket_is_found_out(vault: S3Vault, b
     assert not vault.has(digest_of(OTHER))  # it never came through here
 
 
-def test_what_is_erased_leaves_the_bucket_and_does_not_come_back(
+def test_an_erased_envelope_is_deleted_from_the_bucket_and_cannot_be_stored_again(
     vault: S3Vault, index: MemoryKV, bucket: Bucket
 ) -> None:
     digest = digest_of(SMALL)
@@ -197,7 +197,7 @@ def test_what_is_erased_leaves_the_bucket_and_does_not_come_back(
     assert again.totals() == Totals(1, len(OTHER))
 
 
-def test_erased_while_it_came(vault: S3Vault, bucket: Bucket) -> None:
+def test_an_envelope_erased_during_its_upload_is_not_stored(vault: S3Vault, bucket: Bucket) -> None:
     with vault.receive(digest_of(SMALL)) as incoming:
         incoming.write(SMALL)
         vault.erase([digest_of(SMALL)])
@@ -208,7 +208,9 @@ def test_erased_while_it_came(vault: S3Vault, bucket: Bucket) -> None:
     assert list(bucket.names()) == []
 
 
-def test_what_a_crash_leaves_in_the_bucket_is_swept(vault: S3Vault, index: MemoryKV, bucket: Bucket) -> None:
+def test_objects_left_in_the_bucket_by_a_crash_are_swept(
+    vault: S3Vault, index: MemoryKV, bucket: Bucket
+) -> None:
     vault.put_many([(digest_of(SMALL), SMALL)])
     vault.announce([digest_of(OTHER), digest_of(SMALL)])
     bucket.put({name_of(digest_of(OTHER)): OTHER})
@@ -221,7 +223,7 @@ def test_what_a_crash_leaves_in_the_bucket_is_swept(vault: S3Vault, index: Memor
     assert uploads(bucket) == []
 
 
-def test_what_is_erased_leaves_no_version_behind(
+def test_an_erasure_deletes_all_object_versions(
     address: BucketAddress, vault: S3Vault, bucket: Bucket
 ) -> None:
     """Though the bucket should keep none."""
@@ -239,7 +241,7 @@ def test_what_is_erased_leaves_no_version_behind(
     assert vault.erased(digest_of(SMALL))
 
 
-def test_what_was_there_before_the_bucket_kept_versions_goes_too(
+def test_an_erasure_deletes_objects_stored_before_versioning_was_enabled(
     address: BucketAddress, vault: S3Vault, bucket: Bucket
 ) -> None:
     """Its version is called "null", and a plain deletion only hides it."""
@@ -250,7 +252,7 @@ def test_what_was_there_before_the_bucket_kept_versions_goes_too(
     assert versions(bucket, address) == []
 
 
-def test_a_crash_before_the_versions_went_forgets_none(
+def test_object_versions_are_still_deleted_after_a_crash_during_erasure(
     address: BucketAddress, vault: S3Vault, index: MemoryKV, bucket: Bucket
 ) -> None:
     keep_versions(bucket, address)
@@ -261,7 +263,7 @@ def test_a_crash_before_the_versions_went_forgets_none(
     assert versions(bucket, address) == []
 
 
-def test_what_is_erased_leaves_no_unfinished_upload_behind(vault: S3Vault, bucket: Bucket) -> None:
+def test_an_erasure_aborts_unfinished_uploads(vault: S3Vault, bucket: Bucket) -> None:
     """One that broke while the store did not answer cannot be given up at once."""
     for digest in (digest_of(LARGE), digest_of(OTHER)):
         upload = bucket.begin(name_of(digest))
@@ -271,7 +273,9 @@ def test_what_is_erased_leaves_no_unfinished_upload_behind(vault: S3Vault, bucke
     assert uploads(bucket) == [name_of(digest_of(OTHER))]
 
 
-def test_what_returns_to_the_bucket_is_not_served_and_goes_again(index: MemoryKV, bucket: Bucket) -> None:
+def test_an_erased_object_restored_to_the_bucket_is_not_served_and_is_deleted(
+    index: MemoryKV, bucket: Bucket
+) -> None:
     """Somebody restored the bucket from a backup of before."""
     now = [0]
     vault = S3Vault(index, bucket, Hasher, clock_ms=lambda: now[0])
@@ -285,7 +289,7 @@ def test_what_returns_to_the_bucket_is_not_served_and_goes_again(index: MemoryKV
     assert not vault.has(digest_of(SMALL))
     assert vault.scrub()
     assert name_of(digest_of(SMALL)) in bucket.names(), "not looked for each time: listing costs"
-    now[0] += RETURNED_EVERY_MS
+    now[0] += RESTORED_SCAN_MS
     assert vault.scrub()
     assert sorted(bucket.names()) == sorted([name_of(digest_of(OTHER)), *foreign])
     bucket.put({name_of(digest_of(SMALL)): SMALL})
@@ -294,14 +298,14 @@ def test_what_returns_to_the_bucket_is_not_served_and_goes_again(index: MemoryKV
     assert sorted(bucket.names()) == sorted([name_of(digest_of(OTHER)), *foreign])
 
 
-def test_prefixes_keep_nodes_of_one_bucket_apart(address: BucketAddress, vault: S3Vault) -> None:
+def test_prefixes_separate_nodes_that_share_a_bucket(address: BucketAddress, vault: S3Vault) -> None:
     vault.put_many([(digest_of(SMALL), SMALL)])
     other = Bucket(BucketAddress(address.endpoint, address.region, address.bucket, "other/", "key", "secret"))
     assert list(other.names()) == []
     other.close()
 
 
-def test_a_store_that_is_not_there_is_unavailable_and_not_a_crash(address: BucketAddress) -> None:
+def test_an_unreachable_store_is_reported_as_unavailable(address: BucketAddress) -> None:
     for broken in (
         BucketAddress("http://127.0.0.1:9", "us-east-1", address.bucket, "", "key", "secret"),
         BucketAddress(address.endpoint, "us-east-1", "no-such-bucket", "", "key", "secret"),
@@ -315,7 +319,7 @@ def test_a_store_that_is_not_there_is_unavailable_and_not_a_crash(address: Bucke
         assert "secret" not in repr(broken).replace("secret_access_key", "")
 
 
-def test_a_closed_bucket_says_so(address: BucketAddress) -> None:
+def test_a_closed_bucket_is_reported_as_unavailable(address: BucketAddress) -> None:
     closed = Bucket(address)
     closed.close()
     closed.close()

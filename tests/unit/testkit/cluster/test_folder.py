@@ -18,7 +18,7 @@ pytestmark = pytest.mark.integration
 COMPOSE = Path(__file__).resolve().parents[4] / "compose.yaml"
 
 
-def test_ids_ascend_in_node_order_and_nodes_repair_as_in_production(tmp_path: Path) -> None:
+def test_a_new_cluster_has_ascending_institution_ids_and_default_repair_settings(tmp_path: Path) -> None:
     nodes = folder.create_cluster(tmp_path / "demo", 5)
     ids = [node.card().institution for node in nodes]
     assert ids == sorted({*ids})
@@ -42,7 +42,7 @@ def test_every_node_knows_the_others(tmp_path: Path) -> None:
     assert folder.open_cluster(tmp_path / "demo") == nodes
 
 
-def test_a_cluster_is_whole_or_not_there(tmp_path: Path) -> None:
+def test_creating_a_cluster_is_atomic(tmp_path: Path) -> None:
     def fail(step: str) -> None:
         if step == "node-1: stores":
             raise KeyboardInterrupt
@@ -54,7 +54,7 @@ def test_a_cluster_is_whole_or_not_there(tmp_path: Path) -> None:
     folder.create_cluster(tmp_path / "demo", 1)
 
 
-def test_nothing_is_overwritten(tmp_path: Path) -> None:
+def test_creating_a_cluster_refuses_a_folder_that_is_not_empty(tmp_path: Path) -> None:
     (tmp_path / "demo").mkdir()
     (tmp_path / "demo" / "file").write_text("mine")
     with pytest.raises(Refused) as refused:
@@ -70,7 +70,7 @@ def test_the_number_of_nodes_is_bounded(tmp_path: Path, nodes: int) -> None:
     assert refused.value.code == "founding.bad_cards"
 
 
-def test_for_containers_each_node_is_a_host(tmp_path: Path) -> None:
+def test_each_node_of_a_container_cluster_has_its_own_host_name(tmp_path: Path) -> None:
     command = re.search(r"consilium cluster create \S+ --nodes (\d+) --hosts '([^']+)'", COMPOSE.read_text())
     assert command is not None
     count, hosts = int(command[1]), command[2]
@@ -87,16 +87,16 @@ def test_for_containers_each_node_is_a_host(tmp_path: Path) -> None:
     assert refused.value.code == "founding.bad_address"
 
 
-def test_taken_ports_are_left_and_everybody_is_told(tmp_path: Path) -> None:
+def test_taken_ports_are_reassigned_and_all_peers_files_are_updated(tmp_path: Path) -> None:
     nodes = folder.create_cluster(tmp_path / "demo", 2)
     before = [node.config() for node in nodes]
     path = nodes[0].path / CONFIG_FILE
     path.write_text(path.read_text() + "\n# a line of mine\n")
     with socket.create_server((LOOPBACK, before[0].p2p.port)):
         with pytest.raises(Refused) as refused:
-            folder._settle_ports(nodes, [nodes[0]])
+            folder._reassign_taken_ports(nodes, [nodes[0]])
         assert refused.value.code == "cluster.port_taken"
-        folder._settle_ports(nodes, nodes)
+        folder._reassign_taken_ports(nodes, nodes)
     after = [node.config() for node in nodes]
     assert after[0].p2p.port != before[0].p2p.port
     assert (after[1].p2p.port, after[1].rpc.port) == (before[1].p2p.port, before[1].rpc.port)
@@ -108,12 +108,12 @@ def test_taken_ports_are_left_and_everybody_is_told(tmp_path: Path) -> None:
 def test_free_ports_are_kept(tmp_path: Path) -> None:
     nodes = folder.create_cluster(tmp_path / "demo", 2)
     before = [(node.path / CONFIG_FILE).read_bytes() for node in nodes]
-    folder._settle_ports(nodes, nodes)
+    folder._reassign_taken_ports(nodes, nodes)
     assert [(node.path / CONFIG_FILE).read_bytes() for node in nodes] == before
 
 
 @pytest.mark.parametrize("missing", ["genesis.json", "node-0/consilium.toml"])
-def test_half_a_cluster_is_none(tmp_path: Path, missing: str) -> None:
+def test_an_incomplete_cluster_is_reported_as_missing(tmp_path: Path, missing: str) -> None:
     folder.create_cluster(tmp_path / "demo", 2)
     (tmp_path / "demo" / missing).unlink()
     with pytest.raises(Refused) as refused:

@@ -52,7 +52,7 @@ async def echo() -> AsyncIterator[tuple[Echo, int]]:
         yield made, server.sockets[0].getsockname()[1]
 
 
-async def test_bytes_go_both_ways_and_a_cut_ends_them(echo: tuple[Echo, int]) -> None:
+async def test_a_link_forwards_both_ways_until_it_is_cut(echo: tuple[Echo, int]) -> None:
     link = Link(echo[1])
     port = await link.start()
     async with asyncio.timeout(TIMEOUT_S):
@@ -76,7 +76,7 @@ async def test_bytes_go_both_ways_and_a_cut_ends_them(echo: tuple[Echo, int]) ->
     link.stop()
 
 
-async def test_a_target_that_does_not_listen_is_a_closed_connection() -> None:
+async def test_the_connection_closes_if_the_target_does_not_listen() -> None:
     with Reservation(1) as reserved:
         link = Link(reserved.ports[0])
         port = await link.start()
@@ -87,7 +87,7 @@ async def test_a_target_that_does_not_listen_is_a_closed_connection() -> None:
         link.stop()
 
 
-async def test_who_does_not_read_holds_back_who_writes(echo: tuple[Echo, int]) -> None:
+async def test_a_slow_reader_applies_backpressure_to_the_writer(echo: tuple[Echo, int]) -> None:
     echo[0].reading.clear()
     link = Link(echo[1])
     port = await link.start()
@@ -131,7 +131,9 @@ async def test_a_delayed_link_carries_everything_later_and_in_order(echo: tuple[
     link.stop()
 
 
-async def test_what_is_under_way_is_bounded(echo: tuple[Echo, int], monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_bytes_in_flight_on_a_delayed_link_are_limited(
+    echo: tuple[Echo, int], monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(links, "LATE_BYTES_MAX", 100_000)
     link = Link(echo[1])
     link.delay_s = 0.02
@@ -143,13 +145,13 @@ async def test_what_is_under_way_is_bounded(echo: tuple[Echo, int], monkeypatch:
         received = 0
         while received < total:
             received += len(await reader.read(65_536))
-            most = max(most, *(end._late_bytes for end in link._ends))
+            most = max(most, *(end._delayed_bytes for end in link._ends))
         assert 100_000 < most < 100_000 + 2 * 262_144  # what one read of a socket brings comes on top
         writer.close()
     link.stop()
 
 
-async def test_a_partition_parts_the_groups() -> None:
+async def test_a_partition_cuts_the_links_between_groups() -> None:
     network = Network([1, 2, 3, 4])
     await network.start()
     assert len(network.ports) == 12

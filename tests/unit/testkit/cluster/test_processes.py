@@ -40,7 +40,9 @@ def _running(command: list[str]) -> Iterator[subprocess.Popen[bytes]]:
 
 
 @pytest.mark.integration
-def test_a_process_is_known_again_from_its_file(tmp_path: Path, sleeper: subprocess.Popen[bytes]) -> None:
+def test_a_running_process_is_found_from_its_pid_file(
+    tmp_path: Path, sleeper: subprocess.Popen[bytes]
+) -> None:
     mark = processes.mark_of(sleeper.pid)
     (tmp_path / processes.PID_FILE).write_bytes(msgspec.json.encode(mark))
     assert processes.running(tmp_path) == mark
@@ -49,7 +51,7 @@ def test_a_process_is_known_again_from_its_file(tmp_path: Path, sleeper: subproc
 
 
 @pytest.mark.integration
-def test_a_number_that_was_given_to_another_process_is_never_sent_a_signal(
+def test_a_reused_pid_is_never_signalled(
     sleeper: subprocess.Popen[bytes],
 ) -> None:
     recycled = ProcessMark(sleeper.pid, "another boot, another time")
@@ -60,7 +62,7 @@ def test_a_number_that_was_given_to_another_process_is_never_sent_a_signal(
 
 
 @pytest.mark.integration
-def test_a_process_that_ended_is_not_alive_even_before_it_is_waited_for(
+def test_an_exited_process_is_not_alive_even_before_it_is_reaped(
     sleeper: subprocess.Popen[bytes],
 ) -> None:
     mark = processes.mark_of(sleeper.pid)
@@ -72,7 +74,7 @@ def test_a_process_that_ended_is_not_alive_even_before_it_is_waited_for(
 
 
 @pytest.mark.integration
-def test_who_does_not_go_is_made_to(stubborn: subprocess.Popen[bytes]) -> None:
+def test_a_process_that_ignores_sigterm_is_killed(stubborn: subprocess.Popen[bytes]) -> None:
     mark = processes.mark_of(stubborn.pid)
     assert not mark.wait(0.0)
     assert not mark.end(0.2)
@@ -80,12 +82,12 @@ def test_who_does_not_go_is_made_to(stubborn: subprocess.Popen[bytes]) -> None:
 
 
 @pytest.mark.parametrize("content", [b"", b"{}", b"[]", b"123", b'{"pid":"x"}', b"\xff", bytes(5_000)])
-def test_a_file_that_is_no_mark_is_no_process(tmp_path: Path, content: bytes) -> None:
+def test_a_malformed_pid_file_means_that_no_process_is_running(tmp_path: Path, content: bytes) -> None:
     (tmp_path / processes.PID_FILE).write_bytes(content)
     assert processes.running(tmp_path) is None
 
 
-def test_nodes_do_not_inherit_what_is_meant_for_one_of_them_or_is_secret() -> None:
+def test_nodes_do_not_inherit_secrets_or_single_node_settings() -> None:
     given = {
         "PATH": "/bin",
         "CONSILIUM_LOG_LEVEL": "debug",
@@ -99,13 +101,13 @@ def test_nodes_do_not_inherit_what_is_meant_for_one_of_them_or_is_secret() -> No
     assert processes.node_environment(given) == {"PATH": "/bin", "CONSILIUM_LOG_LEVEL": "debug"}
 
 
-def test_the_end_of_a_log(tmp_path: Path) -> None:
+def test_log_tail_returns_the_last_lines(tmp_path: Path) -> None:
     assert processes.log_tail(tmp_path) == ""
     (tmp_path / processes.LOG_FILE).write_text("".join(f"line {n}\n" for n in range(10_000)))
     assert processes.log_tail(tmp_path, 2) == "line 9998\nline 9999"
 
 
-def test_why_a_node_ended(tmp_path: Path) -> None:
+def test_exit_reason_returns_the_last_error_or_the_end_of_the_log(tmp_path: Path) -> None:
     log = tmp_path / processes.LOG_FILE
     long = "{" + "x" * 500 + "}\n"
     log.write_text(f"error: of the last run\n{long * 3}error: rules.missing: referral\nwhat to do: install\n")

@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from consilium.testkit.synthetic.layout import LAYOUTS, Layout, written
+from consilium.testkit.synthetic.layout import LAYOUTS, Layout, serialise_json
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)
-def test_same_value(layout: Layout) -> None:
+def test_every_layout_encodes_the_same_json_value(layout: Layout) -> None:
     value: dict[str, Any] = {
         "a": [1, Decimal("1.10"), {"é/": 'ü\n"/'}],
         "b": {},
@@ -20,12 +20,12 @@ def test_same_value(layout: Layout) -> None:
         "d": None,
         "e": True,
     }
-    text = written(value, layout)
+    text = serialise_json(value, layout)
     assert json.loads(text, parse_float=Decimal) == value
     assert "1.10" in text
     assert text.isascii() == layout.ascii_only
 
 
-def test_layouts_differ() -> None:
+def test_each_layout_produces_different_text() -> None:
     value = {"a": ["é/"]}
-    assert len({written(value, layout) for layout in LAYOUTS}) == len(LAYOUTS)
+    assert len({serialise_json(value, layout) for layout in LAYOUTS}) == len(LAYOUTS)

@@ -16,21 +16,21 @@ from consilium.testkit.synthetic.patients import RESOURCES_MIN, generate_bundle,
 GOLDEN = Path(__file__).resolve().parents[3] / "golden" / "gateway" / "synthetic.json"
 
 
-def test_golden_digests() -> None:
+def test_generated_bundles_match_the_golden_digests() -> None:
     """A change here changes every figure that was measured on generated patients: say so in the change log."""
     for case in json.loads(GOLDEN.read_text()):
         raw = generate_bundle(case["seed"], case["resources"])
         assert hashlib.sha256(raw).hexdigest() == case["sha256"], case
 
 
-def test_any_size_is_valid() -> None:
+def test_a_bundle_has_the_requested_number_of_resources() -> None:
     for size in range(RESOURCES_MIN, 45):
         assert len(parse_bundle(generate_bundle(size, size)).entries) == size
     with pytest.raises(ValueError, match="at least"):
         generate_bundle(0, RESOURCES_MIN - 1)
 
 
-def test_large_bundles() -> None:
+def test_a_large_bundle_has_one_patient_and_every_resource_type() -> None:
     kinds = [entry.resource_type for entry in parse_bundle(generate_bundle(5, 1_200)).entries]
     assert len(kinds) == 1_200
     assert kinds.count("Patient") == 1
@@ -50,7 +50,7 @@ def test_large_bundles() -> None:
     }
 
 
-def test_bytes_are_varied_so_that_they_must_be_kept() -> None:
+def test_generated_bundles_vary_their_json_formatting() -> None:
     texts = [generate_bundle(seed, 80).decode() for seed in range(len(LAYOUTS))]
     assert any("\r\n" in text for text in texts)
     assert any("\\/" in text for text in texts)
@@ -61,7 +61,7 @@ def test_bytes_are_varied_so_that_they_must_be_kept() -> None:
         assert json.dumps(json.loads(text), ensure_ascii=False) != text.strip()
 
 
-def test_populations() -> None:
+def test_a_population_is_deterministic_and_has_distinct_patients() -> None:
     patients = generate_population(11, 9, 30)
     assert patients == generate_population(11, 9, 30)
     bundles = [parse_bundle(raw) for raw in patients]

@@ -92,16 +92,16 @@ async def open_(
     and payments to you take it out.
     """
     digits = money.digits_of(code)
-    asked = TypedAmount(*money.with_currency(limit))
-    if asked.code not in (None, code):
-        raise Refused("cli.bad_value", f"the limit for {code} must not be given in {asked.code}")
-    units = money.minor_units(asked.text, digits)
+    typed_limit = TypedAmount(*money.with_currency(limit))
+    if typed_limit.code not in (None, code):
+        raise Refused("cli.bad_value", f"the limit for {code} must not be given in {typed_limit.code}")
+    units = money.minor_units(typed_limit.text, digits)
     if units < 0:
         raise Refused("money.not_positive", limit)
-    done = await client.open(session, code, units)
-    value = {"currency": code, "id": contract.currency_of(session.identity, code).hex()}
-    told = f"{code} is open: {session.identity.hex()} backs up to {money.written(units, digits)}"
-    return Answer({**value, "limit": money.written(units, digits), **committed(done)}, told)
+    commit_result = await client.open(session, code, units)
+    json_output = {"currency": code, "id": contract.currency_of(session.identity, code).hex()}
+    message = f"{code} is open: {session.identity.hex()} backs up to {money.written(units, digits)}"
+    return Answer({**json_output, "limit": money.written(units, digits), **committed(commit_result)}, message)
 
 
 @app.command(
@@ -118,11 +118,15 @@ async def start(
     After the end date, the programme cannot receive money, and its balance can only be returned to your
     institution.
     """
-    called = parsers.programme_name(name)
-    done = await client.start(session, called, until)
-    value = {"programme": contract.programme_of(session.identity, called).hex(), "name": called}
+    programme_name = parsers.programme_name(name)
+    commit_result = await client.start(session, programme_name, until)
+    json_output = {
+        "programme": contract.programme_of(session.identity, programme_name).hex(),
+        "name": programme_name,
+    }
     return Answer(
-        {**value, "until_ms": until, **committed(done)}, f"{called} has accounts until {when(until)}"
+        {**json_output, "until_ms": until, **committed(commit_result)},
+        f"{programme_name} has accounts until {when(until)}",
     )
 
 
@@ -154,15 +158,15 @@ async def transfer(
     holder, currency, units = await parsers.payer(session, source, asked, issuer, receiver)
     part = contract.Part(receiver, units, None)
     with formatted_amounts(currency):
-        done = await PaymentService(session, chosen, report).once(
+        submission = await PaymentService(session, chosen, report).once(
             ("transfer", holder, receiver, currency.id, units, note.text),
             lambda keep: client.transfer(session, currency.id, [part], source=holder, keep=keep),
             note=note,
         )
     await parsers.name_programmes(session, (holder, receiver))
-    value = {"from": holder.hex(), "to": receiver.hex(), **output.in_currency(units, currency)}
+    json_output = {"from": holder.hex(), "to": receiver.hex(), **output.in_currency(units, currency)}
     return Answer(
-        {**value, "is_again": done.is_again, **committed(done.committed)},
+        {**json_output, "is_again": submission.is_again, **committed(submission.committed)},
         f"{currency.written(units)} paid to {receiver.hex()}",
     )
 
@@ -233,42 +237,42 @@ async def hold(
     """
     receiver = to if programme is None else await parsers.programme(session, to, programme)
     holder, currency, units = await parsers.payer(session, source, asked, issuer, receiver)
-    awaited = None if fact is None else Awaited(fact[0], fact[2] or to, fact[1])
-    rule: contract.Rule = decides if awaited is None else "fact"
-    made = new_id()
+    awaited_fact = None if fact is None else Awaited(fact[0], fact[2] or to, fact[1])
+    rule: contract.Rule = decides if awaited_fact is None else "fact"
+    hold_id = new_id()
 
     async def perform(keep: Keep) -> Committed:
-        _, done = await client.hold(
+        _, commit_result = await client.hold(
             session,
             currency.id,
             units,
             receiver,
             until,
             rule=rule,
-            fact=awaited,
+            fact=awaited_fact,
             source=holder,
-            identifier=made,
+            identifier=hold_id,
             keep=keep,
         )
-        return done
+        return commit_result
 
-    said = ("hold", holder, receiver, currency.id, units, rule, *(fact or ()), note.text)
+    command_key = ("hold", holder, receiver, currency.id, units, rule, *(fact or ()), note.text)
     with formatted_amounts(currency):
-        done = await PaymentService(session, chosen, report).once(
-            said, perform, beside=(made.hex(),), note=note
+        submission = await PaymentService(session, chosen, report).once(
+            command_key, perform, saved_values=(hold_id.hex(),), note=note
         )
-    (identifier,) = done.beside
+    (hold_hex,) = submission.beside
     await parsers.name_programmes(session, (holder, receiver))
-    value = {
-        "hold": identifier,
+    json_output = {
+        "hold": hold_hex,
         "to": receiver.hex(),
         "until_ms": until,
         **output.in_currency(units, currency),
     }
     return Answer(
-        {**value, "is_again": done.is_again, **committed(done.committed)},
+        {**json_output, "is_again": submission.is_again, **committed(submission.committed)},
         f"{currency.written(units)} held for {receiver.hex()} until {when(until)}. {output.next_step(rule)}: "
-        f"`consilium accounts take {identifier}`.",
+        f"`consilium accounts take {hold_hex}`.",
     )
 
 
@@ -311,28 +315,35 @@ async def give(
     """
     holder, currency, units = await parsers.payer(session, source, asked, issuer)
     amounts = parsers.split_amount(units, each, currency) * count
-    last_ms = until + -until % DAY_MS  # an exact expiry time would link vouchers that were issued together
-    fresh = [voucher.new() for _ in amounts]
+    expiry_ms = until + -until % DAY_MS  # an exact expiry time would link vouchers that were issued together
+    new_vouchers = [voucher.new() for _ in amounts]
 
     async def perform(keep: Keep) -> Committed:
-        _, done = await client.give(
-            session, currency.id, amounts, last_ms, source=holder, vouchers=fresh, keep=keep
+        _, commit_result = await client.give(
+            session, currency.id, amounts, expiry_ms, source=holder, vouchers=new_vouchers, keep=keep
         )
-        return done
+        return commit_result
 
-    said, codes = ("give", holder, currency.id, amounts, note.text), [one.code for one in fresh]
+    command_key, codes = (
+        ("give", holder, currency.id, amounts, note.text),
+        [new_voucher.code for new_voucher in new_vouchers],
+    )
     with formatted_amounts(currency):
-        here = PaymentService(session, chosen, report)
-        done = await here.once(said, perform, beside=codes, note=note, however_late=True)
-    a_person = len(amounts) // count
-    made = [
-        output.IssuedVoucher(voucher.read(code), units, place // a_person + 1)
-        for place, (code, units) in enumerate(zip(done.beside, amounts, strict=True))
+        payment_service = PaymentService(session, chosen, report)
+        submission = await payment_service.once(
+            command_key, perform, saved_values=codes, note=note, however_late=True
+        )
+    vouchers_per_person = len(amounts) // count
+    issued_vouchers = [
+        output.IssuedVoucher(voucher.read(code), units, index // vouchers_per_person + 1)
+        for index, (code, units) in enumerate(zip(submission.beside, amounts, strict=True))
     ]
     if print_to is not None:
-        output.print_vouchers(print_to, made, currency, last_ms, session.genesis.network)
-    answer = output.vouchers(made, currency, last_ms)
-    return Answer({**answer.value, "is_again": done.is_again, **committed(done.committed)}, answer.shown)
+        output.print_vouchers(print_to, issued_vouchers, currency, expiry_ms, session.genesis.network)
+    answer = output.vouchers(issued_vouchers, currency, expiry_ms)
+    return Answer(
+        {**answer.value, "is_again": submission.is_again, **committed(submission.committed)}, answer.shown
+    )
 
 
 @app.command(
@@ -352,7 +363,7 @@ async def take(
         argument(
             "VOUCHER|HOLD",
             "A voucher code or link, a file that contains one, or the id of a hold.",
-            parser=parsers.held,
+            parser=parsers.hold_or_voucher,
         ),
     ],
     amount: Annotated[
@@ -365,28 +376,30 @@ async def take(
     The remainder of a voucher can be spent later, but the ledger then shows that both payments used the same
     voucher.
     """
-    identifier = held.hold if isinstance(held, Voucher) else held
+    hold_id = held.hold if isinstance(held, Voucher) else held
 
     async def perform(keep: Keep) -> Committed:
-        found = await parsers.active_hold(session, identifier)
-        units = None if amount is None else parsers.sum_([amount]).of(found.currency)
-        with formatted_amounts(found.currency):
+        open_hold = await parsers.active_hold(session, hold_id)
+        units = None if amount is None else parsers.parse_amount([amount]).of(open_hold.currency)
+        with formatted_amounts(open_hold.currency):
             return await client.take(session, held, units, keep=keep)
 
-    done = await PaymentService(session, chosen, report).once(
-        ("take", identifier, amount, note.text), perform, note=note
+    submission = await PaymentService(session, chosen, report).once(
+        ("take", hold_id, amount, note.text), perform, note=note
     )
-    (moved,) = [
-        one async for one in queries.moves(session, identifier) if one.transaction == done.committed.id
+    (movement,) = [
+        candidate_move
+        async for candidate_move in queries.payouts(session, hold_id)
+        if candidate_move.transaction == submission.committed.id
     ]
-    value = {
-        "hold": identifier.hex(),
-        "to": moved.to.hex(),
-        **output.in_currency(moved.units, moved.currency),
+    json_output = {
+        "hold": hold_id.hex(),
+        "to": movement.to.hex(),
+        **output.in_currency(movement.units, movement.currency),
     }
     return Answer(
-        {**value, "is_again": done.is_again, **committed(done.committed)},
-        f"{moved.currency.written(moved.units)} went to {moved.to.hex()}",
+        {**json_output, "is_again": submission.is_again, **committed(submission.committed)},
+        f"{movement.currency.written(movement.units)} went to {movement.to.hex()}",
     )
 
 
@@ -412,22 +425,33 @@ async def release(
         raise Refused("cli.bad_value", "give either the ids of the holds or --over")
     if over:
         time_ms = await session.tip_ms()
-        found = [one for one in await _holds(session, session.identity) if time_ms >= one.held.until_ms]
+        open_holds = [
+            open_hold
+            for open_hold in await _holds(session, session.identity)
+            if time_ms >= open_hold.held.until_ms
+        ]
     else:
-        named = dict.fromkeys(hexadecimal(one, ID_BYTES, parsers.HELD) for one in held or ())
-        found = [await parsers.active_hold(session, one) for one in named]
-    for start in range(0, len(found), client.RELEASED_MAX):
-        await client.release(session, *(one.id for one in found[start : start + client.RELEASED_MAX]))
-    value = [
+        hold_ids = dict.fromkeys(
+            hexadecimal(id_text, ID_BYTES, parsers.HOLD_ID_LABEL) for id_text in held or ()
+        )
+        open_holds = [await parsers.active_hold(session, hold_id) for hold_id in hold_ids]
+    for start in range(0, len(open_holds), client.RELEASED_MAX):
+        await client.release(
+            session, *(open_hold.id for open_hold in open_holds[start : start + client.RELEASED_MAX])
+        )
+    json_output = [
         {
-            "hold": one.id.hex(),
-            "to": one.held.source.hex(),
-            **output.in_currency(one.held.amount, one.currency),
+            "hold": open_hold.id.hex(),
+            "to": open_hold.held.source.hex(),
+            **output.in_currency(open_hold.held.amount, open_hold.currency),
         }
-        for one in found
+        for open_hold in open_holds
     ]
     return Answer(
-        value, f"{output.total(found)} went back" if found else "No hold has expired, so nothing was refunded"
+        json_output,
+        f"{output.total(open_holds)} went back"
+        if open_holds
+        else "No hold has expired, so nothing was refunded",
     )
 
 
@@ -452,12 +476,16 @@ async def currencies(session: Session) -> Answer:
 async def balance(session: Session, chosen: Node, who: Who = None) -> Answer:
     """Show the balances of an institution and its programmes. An issuer's own currency is shown as a debt."""
     owner = await _account_owner(session, chosen, who)
-    own = await client.programmes(session, owner)
-    found = [
-        one for holder in (owner, *(one.id for one in own)) for one in await client.balance(session, holder)
+    programmes = await client.programmes(session, owner)
+    balances = [
+        programme
+        for holder in (owner, *(account_balance.id for account_balance in programmes))
+        for programme in await client.balance(session, holder)
     ]
-    await parsers.name_programmes(session, (one.holder for one in found))
-    return output.balances(found, {one.id: one.thing.until_ms for one in own}, await session.tip_ms())
+    await parsers.name_programmes(session, (account_balance.holder for account_balance in balances))
+    return output.balances(
+        balances, {programme.id: programme.thing.until_ms for programme in programmes}, await session.tip_ms()
+    )
 
 
 @app.command("holds", epilog=example("consilium accounts holds --node demo/node-0"))
@@ -465,11 +493,12 @@ async def balance(session: Session, chosen: Node, who: Who = None) -> Answer:
 async def holds(session: Session, chosen: Node, who: Who = None) -> Answer:
     """List the holds from or for an institution and its programmes, with their conditions and expiry times."""
     owner = await _account_owner(session, chosen, who)
-    found = await _holds(session, owner)
+    open_holds = await _holds(session, owner)
     await parsers.name_programmes(
-        session, (who for one in found for who in (one.held.source, one.held.to) if who)
+        session,
+        (party for open_hold in open_holds for party in (open_hold.held.source, open_hold.held.to) if party),
     )
-    return output.holds(found, await session.tip_ms())
+    return output.holds(open_holds, await session.tip_ms())
 
 
 @app.command(
@@ -524,38 +553,48 @@ async def statement(
     """
     owner = await _account_owner(session, chosen, who)
     holder = owner if programme is None else await parsers.programme(session, owner, programme)
-    found_in = await client.currency(session, currency, issuer=issuer, holder=holder)
-    found = await client.statement(session, found_in, holder, since_ms=since, until_ms=until)
-    notes = await PaymentService(session, chosen, report).notes([one.transaction for one in found.entries])
-    await parsers.name_programmes(session, (holder, *(one.other for one in found.entries if one.other)))
+    account_currency = await client.currency(session, currency, issuer=issuer, holder=holder)
+    account_statement = await client.statement(
+        session, account_currency, holder, since_ms=since, until_ms=until
+    )
+    notes = await PaymentService(session, chosen, report).notes(
+        [entry.transaction for entry in account_statement.entries]
+    )
+    await parsers.name_programmes(
+        session, (holder, *(entry.other for entry in account_statement.entries if entry.other))
+    )
     if out is not None:
-        called = naming.current().called
-        write_new(out, to_csv(found, called, lambda one: notes.get(one, "")), SECRET_MODE)
-    answer = output.statement(found, notes)
-    if found.faults:
+        name_of = naming.current().called
+        write_new(
+            out,
+            to_csv(account_statement, name_of, lambda transaction_id: notes.get(transaction_id, "")),
+            SECRET_MODE,
+        )
+    answer = output.statement(account_statement, notes)
+    if account_statement.faults:
         report.stands(answer.value, lambda console: console.print(answer.shown))
-        raise INCOMPLETE("; ".join(found.faults))
+        raise INCOMPLETE("; ".join(account_statement.faults))
     if out is not None:
-        return Answer({"file": str(out), **answer.value}, f"{out}: {len(found.entries)} entries")
+        return Answer({"file": str(out), **answer.value}, f"{out}: {len(account_statement.entries)} entries")
     return answer
 
 
-async def _account_owner(session: Session, chosen: Node, who: bytes | None) -> bytes:
+async def _account_owner(session: Session, node: Node, institution_id: bytes | None) -> bytes:
     """Return the given institution, or else the one that runs the node.
 
     Raises Refused `cli.bad_value` if there is no default, and `identity.unknown`.
     """
-    owner = who or chosen.institution().identity
+    owner = institution_id or node.institution().identity
     await require_known(session.rpc, owner)
     return owner
 
 
 async def _holds(session: Session, owner: bytes) -> list[OpenHold]:
     """Return the holds of an institution and all its programmes, without duplicates."""
-    own = await client.programmes(session, owner)
-    found = {
-        one.id: one
-        for holder in (owner, *(one.id for one in own))
-        for one in await client.holds(session, holder)
+    programmes = await client.programmes(session, owner)
+    holds_by_id = {
+        open_hold.id: open_hold
+        for holder in (owner, *(programme.id for programme in programmes))
+        for open_hold in await client.holds(session, holder)
     }
-    return list(found.values())
+    return list(holds_by_id.values())

@@ -76,10 +76,10 @@ class PaymentService:
     It uses the institution's database. A user without a node's folder gets files in `accounts` in the current folder.
     """
 
-    def __init__(self, session: Session, chosen: Node, report: Report) -> None:
+    def __init__(self, session: Session, node: Node, report: Report) -> None:
         self._session = session
         self._report = report
-        location = StoreLocation.of(session, chosen, FOLDER)
+        location = StoreLocation.of(session, node, FOLDER)
         self._folder: Final = location.path
         self._store = (
             LazyStore(location, SCHEMA_MODULE, location.path) if location.is_in_node_folder else None
@@ -87,22 +87,29 @@ class PaymentService:
 
     async def once(
         self,
-        typed: Sequence[object],
+        command_key: Sequence[object],
         perform: Callable[[Keep], Awaitable[Committed]],
         *,
-        beside: Sequence[str] = (),
+        saved_values: Sequence[str] = (),
         note: Note = NO_NOTE,
         however_late: bool = False,
     ) -> Once:
-        """Run `perform`, unless an identical earlier command committed without its result being reported."""
+        """Submit a payment with `perform`, at most once for each `command_key`.
+
+        If an identical earlier command committed but never reported its result, that result is returned instead.
+        """
         if note.patient is not None:
             if self._store is None:
                 raise Refused("cli.bad_value", "--patient needs --node to be your institution's node folder")
             await require_linkable(self._session, note.patient)
-        words = json.dumps([one.hex() if isinstance(one, bytes) else one for one in typed])
+        key_json = json.dumps(
+            [key_part.hex() if isinstance(key_part, bytes) else key_part for key_part in command_key]
+        )
         try:
             retyped = Retyped(self._folder, self._report.when_told, self._store)
-            done = await retyped.once(self._session, words, perform, beside, however_late=however_late)
+            submission = await retyped.once(
+                self._session, key_json, perform, saved_values, however_late=however_late
+            )
         except Refused as refusal:
             if refusal.code.startswith("rpc."):
                 self._report.note(
@@ -110,14 +117,16 @@ class PaymentService:
                     "takes effect only once."
                 )
             raise
-        if done.is_again:
+        if submission.is_again:
             self._report.note(
                 "An identical earlier command was unconfirmed but did take effect. Nothing new was submitted."
             )
         if note.text:
-            text = "".join(one if one.isprintable() else " " for one in note.text[:NOTE_CHARS_MAX])
-            await self._write(done.committed.id, text, note.patient)
-        return done
+            text = "".join(
+                character if character.isprintable() else " " for character in note.text[:NOTE_CHARS_MAX]
+            )
+            await self._save_note(submission.committed.id, text, note.patient)
+        return submission
 
     async def notes(self, payments: Sequence[bytes]) -> Mapping[bytes, str]:
         """Return the stored notes of these payments by transaction id."""
@@ -127,7 +136,7 @@ class PaymentService:
 
         return await self._store.run(lambda transaction: notes_of(transaction, payments))
 
-    async def _write(self, payment: bytes, note: str, patient: bytes | None) -> None:
+    async def _save_note(self, payment: bytes, note: str, patient: bytes | None) -> None:
         if self._store is not None:
             from consilium.applications.accounts.database.tables import put_notes
 
@@ -138,5 +147,5 @@ class PaymentService:
         private_folder(self._folder)
         with exclusive_lock(self._folder):
             path = self._folder / NOTES_FILE
-            before = read_bounded(path, NOTES_BYTES_MAX) if path.exists() else b""
-            write_over(path, before + f"{payment.hex()} {json.dumps(note)}\n".encode(), SECRET_MODE)
+            existing_notes = read_bounded(path, NOTES_BYTES_MAX) if path.exists() else b""
+            write_over(path, existing_notes + f"{payment.hex()} {json.dumps(note)}\n".encode(), SECRET_MODE)

@@ -1,4 +1,4 @@
-"""The `consilium accounts` commands that exchange a voucher for ones that do not reveal what earned it."""
+"""The `consilium accounts` commands that exchange a voucher for new ones, which hide how it was earned."""
 
 from __future__ import annotations
 
@@ -58,18 +58,18 @@ async def stock(
 
     store = _store(session, chosen)
     _, currency, units = await parsers.payer(session, None, asked, issuer)
-    last_ms = until + -until % DAY_MS
+    expiry_ms = until + -until % DAY_MS
 
     async def perform(keep: Keep) -> Committed:
-        return await add_stock(session, store, currency.id, [units] * count, last_ms, keep=keep)
+        return await add_stock(session, store, currency.id, [units] * count, expiry_ms, keep=keep)
 
     with formatted_amounts(currency):
-        done = await PaymentService(session, chosen, report).once(
+        submission = await PaymentService(session, chosen, report).once(
             ("stock", currency.id, units, count), perform
         )
-    value = {"count": count, **output.in_currency(units, currency), "is_again": done.is_again}
+    json_output = {"count": count, **output.in_currency(units, currency), "is_again": submission.is_again}
     return Answer(
-        {**value, **committed(done.committed)},
+        {**json_output, **committed(submission.committed)},
         f"Added {count} vouchers of {currency.written(units)} to the stock.",
     )
 
@@ -94,24 +94,31 @@ async def exchange(
     """
     from consilium.applications.accounts.workflows import exchange as exchanging
 
-    items = await exchanging.exchange(session, _store(session, chosen), held)
-    (currency,) = [one for one in await queries.currencies(session) if one.id == items[0].currency]
-    given = [output.IssuedVoucher(Voucher(one.secret), one.amount, 1) for one in items]
-    until_ms = min(one.until_ms for one in items)
+    stock_vouchers = await exchanging.exchange(session, _store(session, chosen), held)
+    (currency,) = [
+        known_currency
+        for known_currency in await queries.currencies(session)
+        if known_currency.id == stock_vouchers[0].currency
+    ]
+    issued_vouchers = [
+        output.IssuedVoucher(Voucher(stock_voucher.secret), stock_voucher.amount, 1)
+        for stock_voucher in stock_vouchers
+    ]
+    until_ms = min(stock_voucher.until_ms for stock_voucher in stock_vouchers)
     if print_to is not None:
-        output.print_vouchers(print_to, given, currency, until_ms, session.genesis.network)
-    rest = await queries.hold(session, held.hold)
-    if rest is not None:
+        output.print_vouchers(print_to, issued_vouchers, currency, until_ms, session.genesis.network)
+    remaining_hold = await queries.hold(session, held.hold)
+    if remaining_hold is not None:
         report.note(
-            f"{currency.written(rest.held.amount)} remain on the old voucher, which still reveals its origin."
+            f"{currency.written(remaining_hold.held.amount)} remain on the old voucher, which still reveals its origin."
         )
-    answer = output.vouchers(given, currency, until_ms)
-    remainder = output.in_currency(0 if rest is None else rest.held.amount, currency)
+    answer = output.vouchers(issued_vouchers, currency, until_ms)
+    remainder = output.in_currency(0 if remaining_hold is None else remaining_hold.held.amount, currency)
     return Answer({**answer.value, "remainder": remainder}, answer.shown)
 
 
-def _store(session: Session, chosen: Node) -> LazyStore:
-    location = StoreLocation.of(session, chosen, FOLDER)
+def _store(session: Session, node: Node) -> LazyStore:
+    location = StoreLocation.of(session, node, FOLDER)
     if not location.is_in_node_folder:
         raise Refused(
             "cli.bad_value", "the stock is in the institution's database: give a node's folder as --node"

@@ -40,7 +40,7 @@ app = group()
 VoucherArgument = Annotated[
     Voucher,
     argument(
-        "VOUCHER", "The voucher's code or link, or a file that contains it.", parser=parsers.shown_voucher
+        "VOUCHER", "The voucher's code or link, or a file that contains it.", parser=parsers.parse_voucher
     ),
 ]
 SubjectArgument = Annotated[
@@ -57,10 +57,12 @@ SubjectArgument = Annotated[
 @unsigned
 async def show(session: Session, held: VoucherArgument) -> Answer:
     """Show a voucher's value, its expiry date, where it is accepted, and its pledges."""
-    found = await parsers.active_hold(session, held.hold)
-    bound = await session.state(contract.BOUND, found.held.source)
-    await parsers.name_programmes(session, (found.held.source,))
-    return output.voucher(found, [] if bound is None else bound.places, await session.tip_ms())
+    open_hold = await parsers.active_hold(session, held.hold)
+    restrictions = await session.state(contract.BOUND, open_hold.held.source)
+    await parsers.name_programmes(session, (open_hold.held.source,))
+    return output.voucher(
+        open_hold, [] if restrictions is None else restrictions.places, await session.tip_ms()
+    )
 
 
 @app.command(
@@ -95,22 +97,22 @@ async def pledge(
     The pledged amount cannot be spent elsewhere. When the pledge expires, the amount returns to the voucher
     automatically.
     """
-    found = await parsers.active_hold(session, held.hold)
-    units, awaited = asked.of(found.currency), Awaited(fact, to, about)
-    with formatted_amounts(found.currency):
-        done = await PaymentService(session, chosen, report).once(
+    open_hold = await parsers.active_hold(session, held.hold)
+    units, awaited_fact = asked.of(open_hold.currency), Awaited(fact, to, about)
+    with formatted_amounts(open_hold.currency):
+        submission = await PaymentService(session, chosen, report).once(
             ("pledge", held.hold, to, units, fact, about),
-            lambda keep: client.pledge(session, held, to, units, awaited, until, keep=keep),
+            lambda keep: client.pledge(session, held, to, units, awaited_fact, until, keep=keep),
         )
-    value = {"hold": held.hold.hex(), "to": to.hex(), "about": about.hex(), "until_ms": int(until)}
+    json_output = {"hold": held.hold.hex(), "to": to.hex(), "about": about.hex(), "until_ms": int(until)}
     return Answer(
         {
-            **value,
-            **output.in_currency(units, found.currency),
-            "is_again": done.is_again,
-            **committed(done.committed),
+            **json_output,
+            **output.in_currency(units, open_hold.currency),
+            "is_again": submission.is_again,
+            **committed(submission.committed),
         },
-        f"{found.currency.written(units)} pledged to {to.hex()} until {when(until)}",
+        f"{open_hold.currency.written(units)} pledged to {to.hex()} until {when(until)}",
     )
 
 
@@ -120,22 +122,22 @@ async def collect(session: Session, chosen: Node, report: Report, thing: Subject
     """Collect money that is pledged to you from a voucher or a hold, after the awaited event has happened."""
 
     async def perform(keep: Keep) -> Committed:
-        one = await _own_pledge(session, thing)
-        if one.is_part:
-            return await client.collect(session, one.id, thing, keep=keep)
-        return await client.take(session, one.id, keep=keep)
+        open_pledge = await _own_pledge(session, thing)
+        if open_pledge.is_part:
+            return await client.collect(session, open_pledge.id, thing, keep=keep)
+        return await client.take(session, open_pledge.id, keep=keep)
 
-    done = await PaymentService(session, chosen, report).once(("collect", thing), perform)
-    (moved,) = [
-        one
-        for hold in await queries.left(session, thing)
-        async for one in queries.moves(session, hold)
-        if one.transaction == done.committed.id
+    submission = await PaymentService(session, chosen, report).once(("collect", thing), perform)
+    (payout,) = [
+        hold_payout
+        for hold in await queries.remaining_by_hold(session, thing)
+        async for hold_payout in queries.payouts(session, hold)
+        if hold_payout.transaction == submission.committed.id
     ]
-    value = {"to": moved.to.hex(), **output.in_currency(moved.units, moved.currency)}
+    json_output = {"to": payout.to.hex(), **output.in_currency(payout.units, payout.currency)}
     return Answer(
-        {**value, "is_again": done.is_again, **committed(done.committed)},
-        f"{moved.currency.written(moved.units)} went to {moved.to.hex()}",
+        {**json_output, "is_again": submission.is_again, **committed(submission.committed)},
+        f"{payout.currency.written(payout.units)} went to {payout.to.hex()}",
     )
 
 
@@ -147,39 +149,54 @@ async def draw(
     left: Annotated[str, argument("LEFT", "The attested remainder, which stays in the hold.")],
 ) -> Answer:
     """Take an instalment from a hold, after another application has attested that it is due."""
-    found = await parsers.active_hold(session, held)
-    remainder = money.minor_units(left, found.currency.digits)
+    open_hold = await parsers.active_hold(session, held)
+    remainder = money.minor_units(left, open_hold.currency.digits)
     if remainder < 0:
         raise Refused("cli.bad_value", "the remainder cannot be negative")
-    with formatted_amounts(found.currency):
-        done = await client.draw(session, held, remainder)
-    units = found.held.amount - remainder
-    value = {"hold": held.hex(), **output.in_currency(units, found.currency), **committed(done)}
-    return Answer(value, f"You took {found.currency.written(units)}")
+    with formatted_amounts(open_hold.currency):
+        commit_result = await client.draw(session, held, remainder)
+    units = open_hold.held.amount - remainder
+    json_output = {
+        "hold": held.hex(),
+        **output.in_currency(units, open_hold.currency),
+        **committed(commit_result),
+    }
+    return Answer(json_output, f"You took {open_hold.currency.written(units)}")
 
 
 @app.command("waive", epilog=example("consilium accounts waive 9f3e… --node demo/node-0"))
 @signed(by=anybody)
 async def waive(session: Session, thing: SubjectArgument) -> Answer:
     """Waive money that is pledged to you. It returns to its owner immediately."""
-    one = await _own_pledge(session, thing)
-    done = await (client.waive(session, one.id, thing) if one.is_part else client.release(session, one.id))
-    value = {"hold": one.id.hex(), **output.in_currency(one.units, one.currency), **committed(done)}
-    return Answer(value, f"You waived {one.currency.written(one.units)}")
+    open_pledge = await _own_pledge(session, thing)
+    commit_result = await (
+        client.waive(session, open_pledge.id, thing)
+        if open_pledge.is_part
+        else client.release(session, open_pledge.id)
+    )
+    json_output = {
+        "hold": open_pledge.id.hex(),
+        **output.in_currency(open_pledge.units, open_pledge.currency),
+        **committed(commit_result),
+    }
+    return Answer(json_output, f"You waived {open_pledge.currency.written(open_pledge.units)}")
 
 
-async def _own_pledge(session: Session, thing: bytes) -> OpenPledge:
+async def _own_pledge(session: Session, subject: bytes) -> OpenPledge:
     """Return the pledge for this subject that is addressed to the caller or one of its programmes.
 
     Raises Refused `accounts.not_pledged`, naming any other receivers.
     """
-    own = {session.identity, *(one.id for one in await queries.programmes(session))}
-    found = await client.pledged(session, thing)
-    for one in found:
-        if one.to in own:
-            return one
-    told = ", ".join(f"{one.currency.written(one.units)} for {one.to.hex()}" for one in found[:3])
-    raise contract.NOT_PLEDGED(told or thing.hex())
+    own_holders = {session.identity, *(programme.id for programme in await queries.programmes(session))}
+    open_pledges = await client.pledged(session, subject)
+    for open_pledge in open_pledges:
+        if open_pledge.to in own_holders:
+            return open_pledge
+    other_receivers = ", ".join(
+        f"{open_pledge.currency.written(open_pledge.units)} for {open_pledge.to.hex()}"
+        for open_pledge in open_pledges[:3]
+    )
+    raise contract.NOT_PLEDGED(other_receivers or subject.hex())
 
 
 # --- reward programmes ------------------------------------------------------------------------------------------------
@@ -217,15 +234,20 @@ async def bind(
     Run it again to add accepting institutions or to extend the end date. Existing commitments cannot be withdrawn.
     `consilium rewards start` also does this.
     """
-    called = parsers.programme_name(name)
-    done = await client.bind(session, called, until, fact=fact, places=at, lifetime_ms=lifetime)
-    value = {
-        "programme": contract.programme_of(session.identity, called).hex(),
-        "name": called,
-        "places": [one.hex() for one in at],
+    programme_name = parsers.programme_name(name)
+    commit_result = await client.bind(
+        session, programme_name, until, fact=fact, places=at, lifetime_ms=lifetime
+    )
+    json_output = {
+        "programme": contract.programme_of(session.identity, programme_name).hex(),
+        "name": programme_name,
+        "places": [institution.hex() for institution in at],
         "until_ms": int(until),
     }
-    return Answer({**value, **committed(done)}, f"Vouchers from {called} can be earned until {when(until)}")
+    return Answer(
+        {**json_output, **committed(commit_result)},
+        f"Vouchers from {programme_name} can be earned until {when(until)}",
+    )
 
 
 @app.command(
@@ -252,6 +274,10 @@ async def grant(
     currency = await queries.currency(session, asked.code, issuer=issuer, holder=source)
     units = asked.of(currency)
     with formatted_amounts(currency):
-        done = await client.grant(session, earned, source, currency.id, units)
-    value = {"hold": earned.hold.hex(), **output.in_currency(units, currency), **committed(done)}
-    return Answer(value, f"The voucher is worth {currency.written(units)}")
+        commit_result = await client.grant(session, earned, source, currency.id, units)
+    json_output = {
+        "hold": earned.hold.hex(),
+        **output.in_currency(units, currency),
+        **committed(commit_result),
+    }
+    return Answer(json_output, f"The voucher is worth {currency.written(units)}")

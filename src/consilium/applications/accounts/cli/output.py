@@ -13,7 +13,7 @@ from rich.console import Group, RenderableType
 from consilium.appkit import Answer, naming, qr, table, when
 from consilium.applications.accounts.client.queries import Balance, Currency, OpenHold
 from consilium.applications.accounts.client.statements import VOUCHERS, Statement
-from consilium.applications.accounts.contract import Held, Rule, free, waiting
+from consilium.applications.accounts.contract import Held, Rule, active_pledges, unpledged_amount
 from consilium.applications.accounts.model.voucher import Voucher
 from consilium.client import SECRET_MODE, write_new
 from consilium.formats import money
@@ -49,203 +49,225 @@ def in_currency(units: int, currency: Currency) -> dict[str, Any]:
     }
 
 
-def currencies(found: Sequence[Currency]) -> Answer:
+def currencies(all_currencies: Sequence[Currency]) -> Answer:
     """Format currencies with their amounts in circulation and their limits."""
-    value = [
+    json_output = [
         {
-            "id": one.id.hex(),
-            "currency": one.code,
-            "issuer": one.issuer.hex(),
-            "digits": one.digits,
-            "out": money.written(one.out, one.digits),
-            "limit": money.written(one.limit, one.digits),
+            "id": currency.id.hex(),
+            "currency": currency.code,
+            "issuer": currency.issuer.hex(),
+            "digits": currency.digits,
+            "out": money.written(currency.out, currency.digits),
+            "limit": money.written(currency.limit, currency.digits),
         }
-        for one in found
+        for currency in all_currencies
     ]
     rows = [
-        (one.code, one.issuer.hex(), one.written(one.out), one.written(one.limit), one.id.hex())
-        for one in found
+        (
+            currency.code,
+            currency.issuer.hex(),
+            currency.written(currency.out),
+            currency.written(currency.limit),
+            currency.id.hex(),
+        )
+        for currency in all_currencies
     ]
-    return Answer(value, table("Currencies", ("code", "issuer", "out", "limit", "id"), rows))
+    return Answer(json_output, table("Currencies", ("code", "issuer", "out", "limit", "id"), rows))
 
 
-def balances(found: Sequence[Balance], ends: Mapping[bytes, int], time_ms: int) -> Answer:
-    """Format the balances of an institution and its programmes. `ends` maps each programme to its end time."""
-    value = [
+def balances(
+    account_balances: Sequence[Balance], ends_by_programme: Mapping[bytes, int], time_ms: int
+) -> Answer:
+    """Format the balances of an institution and its programmes. `ends_by_programme` maps each programme to its end time."""
+    json_output = [
         {
-            "holder": one.holder.hex(),
-            **in_currency(one.units, one.currency),
-            "entries": one.entries,
-            "until_ms": ends.get(one.holder),
+            "holder": balance.holder.hex(),
+            **in_currency(balance.units, balance.currency),
+            "entries": balance.entries,
+            "until_ms": ends_by_programme.get(balance.holder),
         }
-        for one in found
+        for balance in account_balances
     ]
     rows = [
-        (one.holder.hex(), one.currency.written(one.units), _end(ends.get(one.holder), time_ms))
-        for one in found
+        (
+            balance.holder.hex(),
+            balance.currency.written(balance.units),
+            _end_text(ends_by_programme.get(balance.holder), time_ms),
+        )
+        for balance in account_balances
     ]
-    if not found:
-        return Answer(value, "There are no accounts yet. The first payment opens one.")
-    return Answer(value, table("Balances", ("account", "balance", "until"), rows))
+    if not account_balances:
+        return Answer(json_output, "There are no accounts yet. The first payment opens one.")
+    return Answer(json_output, table("Balances", ("account", "balance", "until"), rows))
 
 
-def holds(found: Sequence[OpenHold], time_ms: int) -> Answer:
+def holds(open_holds: Sequence[OpenHold], time_ms: int) -> Answer:
     """Format holds with their receivers, payout conditions and expiry times."""
-    value = [
+    json_output = [
         {
-            "hold": one.id.hex(),
-            **in_currency(one.held.amount, one.currency),
-            "from": one.held.source.hex(),
-            "to": None if one.held.to is None else one.held.to.hex(),
-            "rule": one.held.rule,
-            "fact": None if one.held.fact is None else one.held.fact.name,
-            "until_ms": one.held.until_ms,
-            "is_over": time_ms >= one.held.until_ms,
-            "waits": _waits(one, time_ms),
+            "hold": open_hold.id.hex(),
+            **in_currency(open_hold.held.amount, open_hold.currency),
+            "from": open_hold.held.source.hex(),
+            "to": None if open_hold.held.to is None else open_hold.held.to.hex(),
+            "rule": open_hold.held.rule,
+            "fact": None if open_hold.held.fact is None else open_hold.held.fact.name,
+            "until_ms": open_hold.held.until_ms,
+            "is_over": time_ms >= open_hold.held.until_ms,
+            "waits": _pledges_json(open_hold, time_ms),
         }
-        for one in found
+        for open_hold in open_holds
     ]
-    if not found:
-        return Answer(value, "Nothing is held.")
-    alike: dict[object, list[OpenHold]] = {}
-    for one in found:
-        held = one.held
-        is_voucher = held.rule == "key"
-        is_free = is_voucher and not waiting(held, time_ms)
-        key = (held.currency, held.source, held.amount, held.until_ms) if is_free else one.id
-        alike.setdefault(key, []).append(one)
+    if not open_holds:
+        return Answer(json_output, "Nothing is held.")
+    hold_groups: dict[object, list[OpenHold]] = {}
+    for open_hold in open_holds:
+        hold_state = open_hold.held
+        is_voucher = hold_state.rule == "key"
+        is_unpledged = is_voucher and not active_pledges(hold_state, time_ms)
+        group_key = (
+            (hold_state.currency, hold_state.source, hold_state.amount, hold_state.until_ms)
+            if is_unpledged
+            else open_hold.id
+        )
+        hold_groups.setdefault(group_key, []).append(open_hold)
     rows = [
         row
-        for one, *others in alike.values()
-        for row in (_row(one, len(others), time_ms), *_pledged(one, time_ms))
+        for open_hold, *similar_holds in hold_groups.values()
+        for row in (_row(open_hold, len(similar_holds), time_ms), *_pledge_rows(open_hold, time_ms))
     ]
     columns = ("hold", "amount", "from", "for", "paid out", "until")
-    return Answer(value, table(f"Held: {total(found)}", columns, rows))
+    return Answer(json_output, table(f"Held: {total(open_holds)}", columns, rows))
 
 
-def _row(one: OpenHold, others: int, time_ms: int) -> tuple[str, ...]:
+def _row(open_hold: OpenHold, similar_count: int, time_ms: int) -> tuple[str, ...]:
     """Return the table row for a hold, or for a group of vouchers that differ only in their codes."""
-    held, amount = one.held, one.currency.written(one.held.amount)
+    hold_state, amount = open_hold.held, open_hold.currency.written(open_hold.held.amount)
     return (
-        f"{others + 1} vouchers" if others else one.id.hex(),
-        f"{others + 1} × {amount}" if others else amount,
-        held.source.hex(),
-        held.to.hex() if held.to else "the voucher's bearer",
-        "expired: release it" if time_ms >= held.until_ms else _payout_condition(held),
-        when(held.until_ms),
+        f"{similar_count + 1} vouchers" if similar_count else open_hold.id.hex(),
+        f"{similar_count + 1} × {amount}" if similar_count else amount,
+        hold_state.source.hex(),
+        hold_state.to.hex() if hold_state.to else "the voucher's bearer",
+        "expired: release it" if time_ms >= hold_state.until_ms else _payout_condition(hold_state),
+        when(hold_state.until_ms),
     )
 
 
-def _pledged(one: OpenHold, time_ms: int) -> list[tuple[str, ...]]:
+def _pledge_rows(open_hold: OpenHold, time_ms: int) -> list[tuple[str, ...]]:
     """Return a table row for each active pledge on a voucher."""
     return [
         (
             "  pledged",
-            one.currency.written(part.amount),
+            open_hold.currency.written(pledge.amount),
             "",
-            part.to.hex(),
-            f"on the event {part.fact.name}",
-            when(part.until_ms),
+            pledge.to.hex(),
+            f"on the event {pledge.fact.name}",
+            when(pledge.until_ms),
         )
-        for part in waiting(one.held, time_ms)
+        for pledge in active_pledges(open_hold.held, time_ms)
     ]
 
 
-def _waits(one: OpenHold, time_ms: int) -> list[dict[str, Any]]:
+def _pledges_json(open_hold: OpenHold, time_ms: int) -> list[dict[str, Any]]:
     return [
         {
-            **in_currency(part.amount, one.currency),
-            "to": part.to.hex(),
-            "fact": part.fact.name,
-            "about": part.fact.subject.hex(),
-            "until_ms": part.until_ms,
+            **in_currency(pledge.amount, open_hold.currency),
+            "to": pledge.to.hex(),
+            "fact": pledge.fact.name,
+            "about": pledge.fact.subject.hex(),
+            "until_ms": pledge.until_ms,
         }
-        for part in waiting(one.held, time_ms)
+        for pledge in active_pledges(open_hold.held, time_ms)
     ]
 
 
-def voucher(one: OpenHold, places: Sequence[bytes], time_ms: int) -> Answer:
+def voucher(open_hold: OpenHold, accepting_institutions: Sequence[bytes], time_ms: int) -> Answer:
     """Format a voucher's available value, its pledges and where it is accepted."""
-    held, written = one.held, one.currency.written
-    units = free(held, time_ms)
-    value = {
-        **in_currency(units, one.currency),
-        "left": money.written(held.amount, one.currency.digits),
-        "from": held.source.hex(),
-        "until_ms": held.until_ms,
-        "is_over": time_ms >= held.until_ms,
-        "places": [place.hex() for place in places],
-        "waits": _waits(one, time_ms),
+    hold_state, format_amount = open_hold.held, open_hold.currency.written
+    units = unpledged_amount(hold_state, time_ms)
+    json_output = {
+        **in_currency(units, open_hold.currency),
+        "left": money.written(hold_state.amount, open_hold.currency.digits),
+        "from": hold_state.source.hex(),
+        "until_ms": hold_state.until_ms,
+        "is_over": time_ms >= hold_state.until_ms,
+        "places": [institution.hex() for institution in accepting_institutions],
+        "waits": _pledges_json(open_hold, time_ms),
     }
-    if time_ms >= held.until_ms:
-        return Answer(value, f"The voucher expired at {when(held.until_ms)} and can no longer be redeemed.")
-    lines = [f"{written(units)}, until the end of {last_day(held.until_ms)}."]
+    if time_ms >= hold_state.until_ms:
+        return Answer(
+            json_output, f"The voucher expired at {when(hold_state.until_ms)} and can no longer be redeemed."
+        )
+    lines = [f"{format_amount(units)}, until the end of {last_day(hold_state.until_ms)}."]
     lines += [
-        f"A further {written(part.amount)} is pledged to {part.to.hex()} until {when(part.until_ms)} "
-        f"({part.fact.name})."
-        for part in waiting(held, time_ms)
+        f"A further {format_amount(pledge.amount)} is pledged to {pledge.to.hex()} until {when(pledge.until_ms)} "
+        f"({pledge.fact.name})."
+        for pledge in active_pledges(hold_state, time_ms)
     ]
-    if places:
-        lines.append(f"It is accepted at {', '.join(place.hex() for place in places)}.")
+    if accepting_institutions:
+        lines.append(
+            f"It is accepted at {', '.join(institution.hex() for institution in accepting_institutions)}."
+        )
     else:
         lines.append("Every institution in the network accepts it.")
-    return Answer(value, "\n".join(lines))
+    return Answer(json_output, "\n".join(lines))
 
 
-def total(found: Sequence[OpenHold]) -> str:
+def total(open_holds: Sequence[OpenHold]) -> str:
     """Return the total of the holds in each currency, such as `120.50 USD, 30.00 EUR`."""
-    sums: dict[Currency, int] = {}
-    for one in found:
-        sums[one.currency] = sums.get(one.currency, 0) + one.held.amount
-    return ", ".join(currency.written(units) for currency, units in sums.items())
+    totals_by_currency: dict[Currency, int] = {}
+    for open_hold in open_holds:
+        totals_by_currency[open_hold.currency] = (
+            totals_by_currency.get(open_hold.currency, 0) + open_hold.held.amount
+        )
+    return ", ".join(currency.written(units) for currency, units in totals_by_currency.items())
 
 
-def statement(found: Statement, notes: Mapping[bytes, str]) -> Answer:
+def statement(account_statement: Statement, notes: Mapping[bytes, str]) -> Answer:
     """Format a statement: opening balance, entries and closing balance."""
-    currency = found.currency
-    value = {
-        "holder": found.holder.hex(),
+    currency = account_statement.currency
+    json_output = {
+        "holder": account_statement.holder.hex(),
         "currency": currency.code,
         "issuer": currency.issuer.hex(),
-        "opening": money.written(found.opening, currency.digits),
-        "closing": money.written(found.closing, currency.digits),
-        "faults": list(found.faults),
+        "opening": money.written(account_statement.opening, currency.digits),
+        "closing": money.written(account_statement.closing, currency.digits),
+        "faults": list(account_statement.faults),
         "entries": [
             {
-                "entry": one.number,
-                "time_ms": one.time_ms,
-                "what": one.what,
-                "change": money.written(one.change, currency.digits),
-                "balance": money.written(one.balance, currency.digits),
-                "with": None if one.other is None else one.other.hex(),
-                "hold": None if one.hold is None else one.hold.hex(),
-                "payment": None if one.payment is None else one.payment.hex(),
-                "note": notes.get(one.transaction, ""),
-                "transaction": one.transaction.hex(),
+                "entry": entry.number,
+                "time_ms": entry.time_ms,
+                "what": entry.what,
+                "change": money.written(entry.change, currency.digits),
+                "balance": money.written(entry.balance, currency.digits),
+                "with": None if entry.other is None else entry.other.hex(),
+                "hold": None if entry.hold is None else entry.hold.hex(),
+                "payment": None if entry.payment is None else entry.payment.hex(),
+                "note": notes.get(entry.transaction, ""),
+                "transaction": entry.transaction.hex(),
             }
-            for one in found.entries
+            for entry in account_statement.entries
         ],
     }
     rows = [
         (
-            one.number,
-            when(one.time_ms),
-            one.what,
-            money.written(one.change, currency.digits),
-            money.written(one.balance, currency.digits),
-            one.other.hex() if one.other else VOUCHERS,
-            notes.get(one.transaction, ""),
+            entry.number,
+            when(entry.time_ms),
+            entry.what,
+            money.written(entry.change, currency.digits),
+            money.written(entry.balance, currency.digits),
+            entry.other.hex() if entry.other else VOUCHERS,
+            notes.get(entry.transaction, ""),
         )
-        for one in found.entries
+        for entry in account_statement.entries
     ]
-    title = naming.current().readable(f"{found.holder.hex()}, in {currency.code}")
+    title = naming.current().readable(f"{account_statement.holder.hex()}, in {currency.code}")
     columns = ("entry", "time", "what", "change", "balance", "with", "note")
     parts: list[RenderableType] = [
-        f"Opening balance: {currency.written(found.opening)}",
+        f"Opening balance: {currency.written(account_statement.opening)}",
         table(title, columns, rows),
-        f"Closing balance: {currency.written(found.closing)}",
+        f"Closing balance: {currency.written(account_statement.closing)}",
     ]
-    return Answer(value, Group(*parts))
+    return Answer(json_output, Group(*parts))
 
 
 class IssuedVoucher(NamedTuple):
@@ -256,44 +278,50 @@ class IssuedVoucher(NamedTuple):
     person: int
 
 
-def vouchers(given: Sequence[IssuedVoucher], currency: Currency, until_ms: int) -> Answer:
+def vouchers(issued_vouchers: Sequence[IssuedVoucher], currency: Currency, until_ms: int) -> Answer:
     """Format newly issued vouchers for the terminal, as QR codes or as a table."""
-    value = [
+    json_output = [
         {
-            "code": one.voucher.code,
-            "link": one.voucher.link,
-            "hold": one.voucher.hold.hex(),
-            "person": one.person,
-            **in_currency(one.units, currency),
+            "code": issued_voucher.voucher.code,
+            "link": issued_voucher.voucher.link,
+            "hold": issued_voucher.voucher.hold.hex(),
+            "person": issued_voucher.person,
+            **in_currency(issued_voucher.units, currency),
         }
-        for one in given
+        for issued_voucher in issued_vouchers
     ]
     parts: list[RenderableType] = []
-    if len(given) <= PICTURES_MAX:
-        for one in given:
-            parts += [qr.shown(one.voucher.link), f"{currency.written(one.units)}: {one.voucher.code}"]
+    if len(issued_vouchers) <= PICTURES_MAX:
+        for issued_voucher in issued_vouchers:
+            parts += [
+                qr.shown(issued_voucher.voucher.link),
+                f"{currency.written(issued_voucher.units)}: {issued_voucher.voucher.code}",
+            ]
     else:
-        rows = [(one.person, currency.written(one.units), one.voucher.code) for one in given]
-        parts.append(table(f"{len(given)} vouchers", ("person", "amount", "code"), rows))
+        rows = [
+            (issued_voucher.person, currency.written(issued_voucher.units), issued_voucher.voucher.code)
+            for issued_voucher in issued_vouchers
+        ]
+        parts.append(table(f"{len(issued_vouchers)} vouchers", ("person", "amount", "code"), rows))
     parts.append(
         f"Valid until the end of {last_day(until_ms)}. Treat the codes like cash. They cannot be shown again."
     )
-    return Answer({"vouchers": value, "until_ms": until_ms}, Group(*parts))
+    return Answer({"vouchers": json_output, "until_ms": until_ms}, Group(*parts))
 
 
 def print_vouchers(
-    path: Path, given: Sequence[IssuedVoucher], currency: Currency, until_ms: int, network: str
+    path: Path, issued_vouchers: Sequence[IssuedVoucher], currency: Currency, until_ms: int, network: str
 ) -> None:
     """Write the vouchers to a printable HTML page. Raises Refused `cli.unwritable`."""
     sections = "\n".join(
         _VOUCHER.format(
-            picture=qr.inline(one.voucher.link),
-            amount=escape(currency.written(one.units)),
+            picture=qr.inline(issued_voucher.voucher.link),
+            amount=escape(currency.written(issued_voucher.units)),
             last_day=last_day(until_ms),
             network=escape(network),
-            code=one.voucher.code,
+            code=issued_voucher.voucher.code,
         )
-        for one in given
+        for issued_voucher in issued_vouchers
     )
     write_new(path, _PAGE.format(vouchers=sections).encode(), SECRET_MODE)
 
@@ -308,18 +336,18 @@ def next_step(rule: Rule) -> str:
     return "To pay it out, run" if rule == "payer" else "To take it, the receiver runs"
 
 
-def _payout_condition(held: Held) -> str:
-    match held.rule:
+def _payout_condition(hold_state: Held) -> str:
+    match hold_state.rule:
         case "payer":
             return "when the payer approves"
         case "fact":
-            return f"on the event {held.fact.name if held.fact else ''}"
+            return f"on the event {hold_state.fact.name if hold_state.fact else ''}"
         case "key":
             return "when it is presented"
     return "when the receiver asks"
 
 
-def _end(until_ms: int | None, time_ms: int) -> str:
+def _end_text(until_ms: int | None, time_ms: int) -> str:
     if until_ms is None:
         return ""
     return f"ended {when(until_ms)}" if time_ms >= until_ms else when(until_ms)

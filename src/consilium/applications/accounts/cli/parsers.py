@@ -39,7 +39,7 @@ from consilium.formats import (
 )
 from consilium.ledger.api import Refused
 
-HELD: Final = "a hold's id"
+HOLD_ID_LABEL: Final = "a hold's id"
 UNKNOWN_OPTIONS: Final = {"ignore_unknown_options": True}
 """Click settings for commands that take an amount, so that `-5` is parsed as an amount and not as an option."""
 
@@ -79,21 +79,21 @@ class TypedAmount(NamedTuple):
         """
         if self.code not in (None, currency.code):
             raise Refused("money.bad_currency", f"the currency is {currency.code}, not {self.code}")
-        found = money.minor_units(self.text, currency.digits)
-        if found <= 0:
+        units = money.minor_units(self.text, currency.digits)
+        if units <= 0:
             raise Refused("money.not_positive", self.text)
-        return found
+        return units
 
 
-def sum_(amount: Amount) -> TypedAmount:
+def parse_amount(amount: Amount) -> TypedAmount:
     """Parse an amount that is given as one argument or two. Raises Refused `money.*`, `cli.bad_value`."""
-    option = next((one for one in amount if re.match(r"-[^0-9.,]", one)), None)
+    option = next((argument for argument in amount if re.match(r"-[^0-9.,]", argument)), None)
     if option is not None:
         raise Refused("cli.bad_value", f"there is no option {option}")
     return TypedAmount(*money.with_currency(" ".join(amount)))
 
 
-AmountArgument = Annotated[TypedAmount, Made(sum_)]
+AmountArgument = Annotated[TypedAmount, Made(parse_amount)]
 To = Annotated[bytes, option("--to WHO", "The receiving institution.", parser=identity_id)]
 TheirProgramme = Annotated[
     str | None, option("--programme NAME", "Pay this programme of the receiving institution.")
@@ -103,28 +103,28 @@ TheirProgramme = Annotated[
 async def payer(
     session: Session,
     source: str | None,
-    asked: TypedAmount,
+    typed_amount: TypedAmount,
     issuer: bytes | None,
     partner: bytes | None = None,
 ) -> tuple[bytes, Currency, int]:
     """Resolve the paying account, the currency and the amount in minor units."""
     holder = session.identity if source is None else await programme(session, session.identity, source)
-    found = await queries.currency(session, asked.code, partner, issuer=issuer, holder=holder)
-    return holder, found, asked.of(found)
+    currency = await queries.currency(session, typed_amount.code, partner, issuer=issuer, holder=holder)
+    return holder, currency, typed_amount.of(currency)
 
 
-def split_amount(units: int, each: str | None, currency: Currency) -> list[int]:
-    """Split an amount into vouchers of `each` and a remainder. Raises Refused `money.*`, `cli.bad_value`."""
-    if each is None:
+def split_amount(units: int, voucher_amount: str | None, currency: Currency) -> list[int]:
+    """Split an amount into vouchers of `voucher_amount` and a remainder. Raises Refused `money.*`, `cli.bad_value`."""
+    if voucher_amount is None:
         return [units]
-    small = sum_([each]).of(currency)
-    count, rest = divmod(units, small)
+    voucher_units = parse_amount([voucher_amount]).of(currency)
+    count, remainder = divmod(units, voucher_units)
     if count > VOUCHERS_MAX:
         raise Refused(
             "cli.bad_value",
             f"that would be {count} vouchers; at most {VOUCHERS_MAX} can be issued in one batch",
         )
-    return [small] * count + ([rest] if rest else [])
+    return [voucher_units] * count + ([remainder] if remainder else [])
 
 
 def programme_name(text: str) -> str:
@@ -163,63 +163,70 @@ async def programme(session: Session, owner: bytes, name: str) -> bytes:
 
     Raises Refused `accounts.no_programme`.
     """
-    exact = contract.programme_of(owner, name)
-    if await session.state(contract.PROGRAMMES, exact) is not None:
-        return exact
-    known = await queries.programmes(session, owner)
-    alike = [one.id for one in known if likeness(one.thing.name) == likeness(name)]
-    if len(alike) == 1:
-        return alike[0]
-    told = ", ".join(cleaned(one.thing.name) for one in known[:5])
-    raise NO_PROGRAMME(f"{name[:64]!r}; known programmes: {told or 'none'}")
+    exact_id = contract.programme_of(owner, name)
+    if await session.state(contract.PROGRAMMES, exact_id) is not None:
+        return exact_id
+    programmes = await queries.programmes(session, owner)
+    similar_ids = [
+        known_programme.id
+        for known_programme in programmes
+        if likeness(known_programme.thing.name) == likeness(name)
+    ]
+    if len(similar_ids) == 1:
+        return similar_ids[0]
+    known_names = ", ".join(cleaned(known_programme.thing.name) for known_programme in programmes[:5])
+    raise NO_PROGRAMME(f"{name[:64]!r}; known programmes: {known_names or 'none'}")
 
 
 async def name_programmes(session: Session, holders: Iterable[bytes]) -> None:
     """Register the names of any programmes among `holders`, so that the output shows names in place of ids."""
-    ids, called = list(dict.fromkeys(holders)), naming.current()
-    found = zip(ids, await session.states(contract.PROGRAMMES, ids) if ids else (), strict=True)
-    for id_, one in found:
-        if one is not None:
-            owner = called.called(one.owner)
-            called.know([Known(id_, one.name, voucher=owner, at=owner)])
+    ids, name_resolver = list(dict.fromkeys(holders)), naming.current()
+    states_by_id = zip(ids, await session.states(contract.PROGRAMMES, ids) if ids else (), strict=True)
+    for id_, programme_state in states_by_id:
+        if programme_state is not None:
+            owner = name_resolver.called(programme_state.owner)
+            name_resolver.know([Known(id_, programme_state.name, voucher=owner, at=owner)])
 
 
 async def active_hold(session: Session, identifier: bytes) -> OpenHold:
-    """Return a hold that still has money. Raises Refused `accounts.unknown_hold`, describing the last payout."""
-    found = await queries.hold(session, identifier)
-    if found is None:
-        gone = [one async for one in queries.moves(session, identifier)]
+    """Return a hold that still has money.
+
+    Raises Refused `accounts.unknown_hold` otherwise. The error describes the hold's last payout, if there was one.
+    """
+    open_hold = await queries.hold(session, identifier)
+    if open_hold is None:
+        payouts = [payout async for payout in queries.payouts(session, identifier)]
         raise contract.UNKNOWN_HOLD(
-            f"{gone[-1].currency.written(gone[-1].units)} went to {gone[-1].to.hex()}, {when(gone[-1].time_ms)}"
-            if gone
+            f"{payouts[-1].currency.written(payouts[-1].units)} went to {payouts[-1].to.hex()}, {when(payouts[-1].time_ms)}"
+            if payouts
             else identifier.hex()
         )
-    return found
+    return open_hold
 
 
-def held(text: str) -> bytes | Voucher:
+def hold_or_voucher(text: str) -> bytes | Voucher:
     """Parse a hold's id (or the prefix of one that was displayed), a voucher code or link, or a file with a voucher.
 
     Raises Refused `accounts.bad_code`, `cli.bad_value`, `cli.ambiguous`, `cli.unreadable`.
     """
     if _HOLD.fullmatch(text.strip().lower()):
-        return hexadecimal(text, ID_BYTES, HELD)
-    return shown_voucher(text)
+        return hexadecimal(text, ID_BYTES, HOLD_ID_LABEL)
+    return parse_voucher(text)
 
 
-def shown_voucher(text: str) -> Voucher:
+def parse_voucher(text: str) -> Voucher:
     """Parse a voucher code or link, or read one from the named file. Raises Refused `accounts.bad_code`."""
     path = named_file(text)
-    return voucher.read(text) if path is None else _in_file(path)
+    return voucher.read(text) if path is None else _read_voucher_file(path)
 
 
-def _in_file(path: Path) -> Voucher:
+def _read_voucher_file(path: Path) -> Voucher:
     """Return the only voucher in a text file, such as a printed page."""
-    found = set(codes_in(path, voucher.read))
-    if len(found) != 1:
-        there = f"it contains {len(found)} vouchers; type the code of one"
-        raise BAD_CODE(f"{path}: {there if found else 'it contains no voucher'}")
-    return next(iter(found))
+    vouchers = set(codes_in(path, voucher.read))
+    if len(vouchers) != 1:
+        too_many_text = f"it contains {len(vouchers)} vouchers; type the code of one"
+        raise BAD_CODE(f"{path}: {too_many_text if vouchers else 'it contains no voucher'}")
+    return next(iter(vouchers))
 
 
 @contextmanager
@@ -229,9 +236,11 @@ def formatted_amounts(currency: Currency) -> Iterator[None]:
         yield
     except Refused as refusal:
 
-        def written(found: re.Match[str]) -> str:
-            of = found[2].removeprefix(" of ") if found[2] else ""
-            return currency.written(int(found[1])) + (f" of {currency.written(int(of))}" if of else "")
+        def format_match(match: re.Match[str]) -> str:
+            total_units = match[2].removeprefix(" of ") if match[2] else ""
+            return currency.written(int(match[1])) + (
+                f" of {currency.written(int(total_units))}" if total_units else ""
+            )
 
-        refusal.detail = _UNITS.sub(written, refusal.detail)
+        refusal.detail = _UNITS.sub(format_match, refusal.detail)
         raise

@@ -66,8 +66,8 @@ async def open(session: Session, code: str, limit: int, *, digits: int | None = 
     Raises:
         Refused: `accounts.limit_reached` if more than `limit` is already in circulation.
     """
-    found = money.digits_of(code) if digits is None else digits
-    return await _submit(session, [("accounts.open", contract.Open(found, code, limit))])
+    decimal_places = money.digits_of(code) if digits is None else digits
+    return await _submit(session, [("accounts.open", contract.Open(decimal_places, code, limit))])
 
 
 async def start(session: Session, name: str, until_ms: int) -> Committed:
@@ -145,9 +145,11 @@ async def hold(
     Raises:
         Refused: `accounts.*`, and as `Session.submit`.
     """
-    made = identifier or new_id()
-    body = contract.Hold(made, currency, source or session.identity, amount, rule, to, None, fact, until_ms)
-    return made, await _submit(session, [("accounts.hold", body)], keep)
+    hold_id = identifier or new_id()
+    body = contract.Hold(
+        hold_id, currency, source or session.identity, amount, rule, to, None, fact, until_ms
+    )
+    return hold_id, await _submit(session, [("accounts.hold", body)], keep)
 
 
 async def give(
@@ -181,23 +183,25 @@ async def give(
         Refused: `accounts.*`, and as `Session.submit`.
     """
     require_at_most(amounts, VOUCHERS_MAX, "vouchers", "issue the rest in a second batch")
-    made = list(vouchers) or [voucher.new() for _ in amounts]
+    issued_vouchers = list(vouchers) or [voucher.new() for _ in amounts]
     holds = [
         contract.Hold(
-            one.hold,
+            new_voucher.hold,
             currency,
             source or session.identity,
             amount,
             "key",
             None,
-            one.signing.public,
+            new_voucher.signing.public,
             None,
             until_ms,
         )
-        for one, amount in zip(made, amounts, strict=True)
+        for new_voucher, amount in zip(issued_vouchers, amounts, strict=True)
     ]
-    holds.sort(key=lambda one: one.hold)
-    return made, await _submit(session, [("accounts.hold", one) for one in holds], keep, is_tried=is_there)
+    holds.sort(key=lambda hold_body: hold_body.hold)
+    return issued_vouchers, await _submit(
+        session, [("accounts.hold", hold_body) for hold_body in holds], keep, dry_run=is_there
+    )
 
 
 async def take(
@@ -226,10 +230,10 @@ async def take(
     """
     identifier = held.hold if isinstance(held, Voucher) else held
     if amount is None:
-        found = await session.state(contract.HOLDS, identifier)
-        if found is None:
+        hold_state = await session.state(contract.HOLDS, identifier)
+        if hold_state is None:
             raise contract.UNKNOWN_HOLD(identifier.hex())
-        amount = contract.free(found, await session.tip_ms()) or found.amount
+        amount = contract.unpledged_amount(hold_state, await session.tip_ms()) or hold_state.amount
     body = contract.Take(identifier, amount, proof, None)
     if isinstance(held, Voucher):
         body = carried.sign(
@@ -240,7 +244,7 @@ async def take(
             not_after_ms=await session.tip_ms() + VALIDITY_MAX_MS,
             carrier=session.identity,
         ).body
-    return await _submit(session, [("accounts.take", body)], keep, is_tried=is_seen)
+    return await _submit(session, [("accounts.take", body)], keep, dry_run=is_seen)
 
 
 async def draw(session: Session, held: bytes, left: int, *, keep: Keep | None = None) -> Committed:
@@ -275,7 +279,7 @@ async def release(session: Session, *held: bytes, keep: Keep | None = None) -> C
             `accounts.not_enough`, `accounts.hold_stands`, and as `Session.submit`.
     """
     require_at_most(held, RELEASED_MAX, "holds", "release the rest in a second call")
-    return await _submit(session, [("accounts.release", contract.Release(one)) for one in held], keep)
+    return await _submit(session, [("accounts.release", contract.Release(hold_id)) for hold_id in held], keep)
 
 
 async def pledge(
@@ -307,9 +311,9 @@ async def pledge(
     Raises:
         Refused: `accounts.*`, `carried.*`, and as `Session.submit`.
     """
-    soon = await session.tip_ms() + VALIDITY_MAX_MS
-    signed = voucher_holder.pledge(held, session.chain_id, to, amount, fact, until_ms, soon)
-    return await _submit(session, [("accounts.pledge", signed.body)], keep)
+    not_after_ms = await session.tip_ms() + VALIDITY_MAX_MS
+    signed_pledge = voucher_holder.pledge(held, session.chain_id, to, amount, fact, until_ms, not_after_ms)
+    return await _submit(session, [("accounts.pledge", signed_pledge.body)], keep)
 
 
 async def collect(
@@ -331,7 +335,7 @@ async def collect(
         Refused: `accounts.not_pledged`, `accounts.unseen`.
     """
     body = contract.Collect(held, subject)
-    return await _submit(session, [("accounts.collect", body)], keep, is_tried=is_seen)
+    return await _submit(session, [("accounts.collect", body)], keep, dry_run=is_seen)
 
 
 async def waive(session: Session, held: bytes, subject: bytes, *, keep: Keep | None = None) -> Committed:
@@ -402,9 +406,9 @@ async def grant(
     Raises:
         Refused: `carried.*`, `accounts.*`, and as `Session.submit`.
     """
-    soon = await session.tip_ms() + VALIDITY_MAX_MS
-    signed = voucher_holder.grant(earned, session.chain_id, programme, currency, amount, soon)
-    return await _submit(session, [("accounts.grant", signed.body)], keep)
+    not_after_ms = await session.tip_ms() + VALIDITY_MAX_MS
+    signed_grant = voucher_holder.grant(earned, session.chain_id, programme, currency, amount, not_after_ms)
+    return await _submit(session, [("accounts.grant", signed_grant.body)], keep)
 
 
 async def _submit(
@@ -412,9 +416,9 @@ async def _submit(
     bodies: Sequence[tuple[str, codec.Wire]],
     keep: Keep | None = None,
     *,
-    is_tried: bool = True,
+    dry_run: bool = True,
 ) -> Committed:
     operations = [registry.operation(name, body) for name, body in bodies]
-    if is_tried:
+    if dry_run:
         await rehearse(session, _RULES, operations, CertifiedState(session.rpc), await session.tip_ms())
     return await session.submit(operations, certified=True, keep=keep)

@@ -56,7 +56,7 @@ class OpenHold:
 
 @dataclass(frozen=True, slots=True)
 class OpenPledge:
-    """An amount that is reserved for a receiver until an attestation is made.
+    """An amount that is reserved for a receiver until a specified event is attested on the ledger.
 
     `is_part` is True for a pledge on a voucher and False for an institution's own hold.
     """
@@ -83,28 +83,39 @@ class HoldPayout:
 
 async def currencies(session: Session) -> list[Currency]:
     """Return all currencies in the network, oldest first."""
-    listed = await session.state(contract.LISTED)
-    ids = [contract.currency_of(one.issuer, one.code) for one in (listed.listed if listed else ())]
-    found = zip(ids, await session.states(contract.CURRENCIES, ids) if ids else (), strict=True)
+    listing = await session.state(contract.LISTED)
+    ids = [
+        contract.currency_of(listed_currency.issuer, listed_currency.code)
+        for listed_currency in (listing.listed if listing else ())
+    ]
+    states_by_id = zip(ids, await session.states(contract.CURRENCIES, ids) if ids else (), strict=True)
     return [
-        Currency(id_, one.code, one.digits, one.issuer, one.limit, one.out, one.entries)
-        for id_, one in found
-        if one is not None
+        Currency(
+            id_,
+            currency_state.code,
+            currency_state.digits,
+            currency_state.issuer,
+            currency_state.limit,
+            currency_state.out,
+            currency_state.entries,
+        )
+        for id_, currency_state in states_by_id
+        if currency_state is not None
     ]
 
 
 async def balance(session: Session, holder: bytes | None = None) -> list[Balance]:
     """Return the balances of an institution or programme, including empty accounts. The default is the caller."""
-    who = holder or session.identity
-    known = await currencies(session)
-    accounts = await _accounts(session, known, who)
-    found = []
-    for currency, account in zip(known, accounts, strict=True):
-        if currency.issuer == who:
-            found.append(Balance(currency, who, -currency.out, currency.entries))
+    holder_id = holder or session.identity
+    all_currencies = await currencies(session)
+    accounts = await _accounts(session, all_currencies, holder_id)
+    balances = []
+    for currency, account in zip(all_currencies, accounts, strict=True):
+        if currency.issuer == holder_id:
+            balances.append(Balance(currency, holder_id, -currency.out, currency.entries))
         elif account is not None:
-            found.append(Balance(currency, who, account.balance, account.entries))
-    return found
+            balances.append(Balance(currency, holder_id, account.balance, account.entries))
+    return balances
 
 
 async def currency(
@@ -125,26 +136,38 @@ async def currency(
     Raises:
         Refused: `accounts.no_money` if none matches, `accounts.several_currencies` if several do.
     """
-    named = [
-        one.currency
-        for one in await balance(session, holder)
-        if code in (None, one.currency.code) and issuer in (None, one.currency.issuer)
+    matching_currencies = [
+        account_balance.currency
+        for account_balance in await balance(session, holder)
+        if code in (None, account_balance.currency.code) and issuer in (None, account_balance.currency.issuer)
     ]
-    if len(named) > 1 and partner is not None:
-        theirs = await _accounts(session, named, partner)
-        common = [
-            one
-            for one, account in zip(named, theirs, strict=True)
-            if account is not None or one.issuer == partner
+    if len(matching_currencies) > 1 and partner is not None:
+        partner_accounts = await _accounts(session, matching_currencies, partner)
+        shared_currencies = [
+            candidate_currency
+            for candidate_currency, account in zip(matching_currencies, partner_accounts, strict=True)
+            if account is not None or candidate_currency.issuer == partner
         ]
-        named = common or named
-    if len(named) > 1:
-        raise SEVERAL_CURRENCIES(", ".join(f"{one.code} of {one.issuer.hex()}" for one in named))
-    if not named:
-        others = [one for one in await currencies(session) if code in (None, one.code)]
-        told = ", ".join(f"{one.code} of {one.issuer.hex()}" for one in others[:3])
-        raise NO_MONEY(f"{code or 'any currency'}; available: {told or 'none with that code'}")
-    return named[0]
+        matching_currencies = shared_currencies or matching_currencies
+    if len(matching_currencies) > 1:
+        raise SEVERAL_CURRENCIES(
+            ", ".join(
+                f"{candidate_currency.code} of {candidate_currency.issuer.hex()}"
+                for candidate_currency in matching_currencies
+            )
+        )
+    if not matching_currencies:
+        available_currencies = [
+            candidate_currency
+            for candidate_currency in await currencies(session)
+            if code in (None, candidate_currency.code)
+        ]
+        available_text = ", ".join(
+            f"{candidate_currency.code} of {candidate_currency.issuer.hex()}"
+            for candidate_currency in available_currencies[:3]
+        )
+        raise NO_MONEY(f"{code or 'any currency'}; available: {available_text or 'none with that code'}")
+    return matching_currencies[0]
 
 
 async def programmes(session: Session, owner: bytes | None = None) -> list[Standing[contract.Programme]]:
@@ -157,55 +180,81 @@ async def holds(session: Session, holder: bytes | None = None) -> list[OpenHold]
 
     `holder` can also be the subject of an awaited attestation.
     """
-    ids = [one for one, units in (await left(session, holder or session.identity)).items() if units]
-    known = {one.id: one for one in await currencies(session)}
-    found = zip(ids, await session.states(contract.HOLDS, ids) if ids else (), strict=True)
-    return [OpenHold(id_, known[held.currency], held) for id_, held in found if held is not None]
+    ids = [
+        hold_id
+        for hold_id, units in (await remaining_by_hold(session, holder or session.identity)).items()
+        if units
+    ]
+    currencies_by_id = {known_currency.id: known_currency for known_currency in await currencies(session)}
+    states_by_id = zip(ids, await session.states(contract.HOLDS, ids) if ids else (), strict=True)
+    return [
+        OpenHold(id_, currencies_by_id[hold_state.currency], hold_state)
+        for id_, hold_state in states_by_id
+        if hold_state is not None
+    ]
 
 
-async def left(session: Session, subject: bytes) -> dict[bytes, int]:
+async def remaining_by_hold(session: Session, subject: bytes) -> dict[bytes, int]:
     """Return the remaining minor units of every hold that has ever involved `subject`, by hold id."""
-    found: dict[bytes, int] = {}
-    async for item in events_of(
+    units_by_hold: dict[bytes, int] = {}
+    async for event_at in events_of(
         session.rpc, (contract.HELD.name,), subject, await first_position(session.rpc)
     ):
-        told = codec.decode(item.event.data, contract.HoldChanged, EVENT_BYTES_MAX)
-        found[told.hold] = told.left
-    return found
+        hold_change = codec.decode(event_at.event.data, contract.HoldChanged, EVENT_BYTES_MAX)
+        units_by_hold[hold_change.hold] = hold_change.left
+    return units_by_hold
 
 
 async def hold(session: Session, identifier: bytes) -> OpenHold | None:
     """Return a hold, or None if it does not exist or is empty."""
-    held = await session.state(contract.HOLDS, identifier)
-    known = {one.id: one for one in await currencies(session)}
-    return None if held is None else OpenHold(identifier, known[held.currency], held)
+    hold_state = await session.state(contract.HOLDS, identifier)
+    currencies_by_id = {known_currency.id: known_currency for known_currency in await currencies(session)}
+    return (
+        None
+        if hold_state is None
+        else OpenHold(identifier, currencies_by_id[hold_state.currency], hold_state)
+    )
 
 
 async def pledged(session: Session, subject: bytes) -> list[OpenPledge]:
     """Return the active pledges and holds that await an attestation about `subject`."""
-    time_ms, found = await session.tip_ms(), []
-    for one in await holds(session, subject):
-        fact, to = one.held.fact, one.held.to
-        if fact is not None and to is not None and time_ms < one.held.until_ms:
-            found.append(
-                OpenPledge(one.id, one.currency, to, one.held.amount, fact, one.held.until_ms, False)
+    time_ms, pledges = await session.tip_ms(), []
+    for open_hold in await holds(session, subject):
+        fact, to = open_hold.held.fact, open_hold.held.to
+        if fact is not None and to is not None and time_ms < open_hold.held.until_ms:
+            pledges.append(
+                OpenPledge(
+                    open_hold.id,
+                    open_hold.currency,
+                    to,
+                    open_hold.held.amount,
+                    fact,
+                    open_hold.held.until_ms,
+                    False,
+                )
             )
-        found += [
-            OpenPledge(one.id, one.currency, part.to, part.amount, part.fact, part.until_ms, True)
-            for part in contract.waiting(one.held, time_ms)
-            if part.fact.subject == subject
+        pledges += [
+            OpenPledge(
+                open_hold.id, open_hold.currency, pledge.to, pledge.amount, pledge.fact, pledge.until_ms, True
+            )
+            for pledge in contract.active_pledges(open_hold.held, time_ms)
+            if pledge.fact.subject == subject
         ]
-    return found
+    return pledges
 
 
-async def moves(session: Session, identifier: bytes) -> AsyncIterator[HoldPayout]:
+async def payouts(session: Session, identifier: bytes) -> AsyncIterator[HoldPayout]:
     """Yield the payouts and refunds of a hold in order."""
-    known = {one.id: one for one in await currencies(session)}
-    async for item, told in entries(session, identifier):
-        units = change(told, known[told.currency])
+    currencies_by_id = {known_currency.id: known_currency for known_currency in await currencies(session)}
+    async for event_at, booking in entries(session, identifier):
+        units = change(booking, currencies_by_id[booking.currency])
         if units > 0:
             yield HoldPayout(
-                known[told.currency], units, told.holder, item.event.time_ms, item.event.transaction
+                currencies_by_id[booking.currency],
+                units,
+                booking.holder,
+                event_at.event.time_ms,
+                event_at.event.transaction,
             )
 
 
@@ -217,35 +266,44 @@ async def entries(
 ) -> AsyncIterator[tuple[EventAt, Booked]]:
     """Yield the entries that involve a holder or a hold, from `after` or else from the node's first event."""
     after = after or await first_position(session.rpc)
-    async for item in events_of(session.rpc, (contract.BOOKED.name,), subject, after):
-        yield item, codec.decode(item.event.data, Booked, EVENT_BYTES_MAX)
+    async for event_at in events_of(session.rpc, (contract.BOOKED.name,), subject, after):
+        yield event_at, codec.decode(event_at.event.data, Booked, EVENT_BYTES_MAX)
 
 
-async def at(session: Session, subject: bytes, time_ms: int) -> Cursor:
-    """Return a cursor before all of the subject's events from `time_ms` on, and after nearly all earlier ones.
+async def cursor_at(session: Session, subject: bytes, time_ms: int) -> Cursor:
+    """Return a cursor from which reading finds every event of `subject` at or after `time_ms`.
 
-    This is a binary search over block heights that fetches one event for each step.
+    A few earlier events may also follow the cursor. This is a binary search over block heights that fetches one event
+    for each step.
     """
-    low = await first_position(session.rpc)
+    first_cursor = await first_position(session.rpc)
     if not time_ms:
-        return low
-    lowest, highest = max(low.height, 0), int((await session.rpc.status())["height"]) + 1
+        return first_cursor
+    lowest, highest = max(first_cursor.height, 0), int((await session.rpc.status())["height"]) + 1
     while lowest < highest:
         middle = (lowest + highest) // 2
-        found = await session.rpc.events(Cursor(middle, -1), 1, None, subject)
-        if found and found[0].event.time_ms < time_ms:
-            lowest = found[0].cursor.height + 1
+        events = await session.rpc.events(Cursor(middle, -1), 1, None, subject)
+        if events and events[0].event.time_ms < time_ms:
+            lowest = events[0].cursor.height + 1
         else:
             highest = middle
-    return max(low, Cursor(lowest, -1), key=lambda one: (one.height, one.index))
+    return max(first_cursor, Cursor(lowest, -1), key=lambda cursor: (cursor.height, cursor.index))
 
 
-def change(told: Booked, currency: Currency) -> int:
+def change(booking: Booked, currency: Currency) -> int:
     """Return the signed change that an entry makes to its holder's balance."""
-    more = told.after - told.before
-    return -more if told.holder == currency.issuer else more
+    difference = booking.after - booking.before
+    return -difference if booking.holder == currency.issuer else difference
 
 
-async def _accounts(session: Session, of: Sequence[Currency], holder: bytes) -> list[contract.Account | None]:
-    found = await session.rpc.states([contract.ACCOUNTS.key(one.id, holder) for one in of]) if of else []
-    return [None if raw is None else contract.ACCOUNTS.decode(raw) for raw in found]
+async def _accounts(
+    session: Session, in_currencies: Sequence[Currency], holder: bytes
+) -> list[contract.Account | None]:
+    raw_accounts = (
+        await session.rpc.states(
+            [contract.ACCOUNTS.key(account_currency.id, holder) for account_currency in in_currencies]
+        )
+        if in_currencies
+        else []
+    )
+    return [None if raw is None else contract.ACCOUNTS.decode(raw) for raw in raw_accounts]

@@ -37,7 +37,7 @@ COLUMNS: Final = (
 )
 VOUCHERS: Final = "vouchers"
 """The label that replaces the counterparty's name in voucher entries."""
-LOOKED_BACK_MS: Final = (DAY_MS // 24, 7 * DAY_MS, 90 * DAY_MS, UINT_MAX)
+LOOKBACK_MS: Final = (DAY_MS // 24, 7 * DAY_MS, 90 * DAY_MS, UINT_MAX)
 """The successively longer intervals that are searched for the last entry before a period."""
 FAULTS_MAX: Final = 5
 """The maximum number of faults that a statement reports."""
@@ -92,44 +92,46 @@ async def statement(
 
     The default holder is the caller.
     """
-    who = holder or session.identity
-    account, height = await _account(session, currency, who)
-    known = await _entries(session, currency, who, since_ms, until_ms, height)
-    faults = _faults(known, None if known and known[-1].time_ms >= until_ms else account)
-    is_cut = known[0].number > 0 and known[0].time_ms >= since_ms if known else account.entries > 0
-    if is_cut and not await _is_known_since(session, since_ms):
+    holder_id = holder or session.identity
+    account, height = await _account(session, currency, holder_id)
+    entries = await _entries(session, currency, holder_id, since_ms, until_ms, height)
+    faults = _faults(entries, None if entries and entries[-1].time_ms >= until_ms else account)
+    lacks_first_entries = (
+        entries[0].number > 0 and entries[0].time_ms >= since_ms if entries else account.entries > 0
+    )
+    if lacks_first_entries and not await _has_events_since(session, since_ms):
         faults.insert(0, "this node does not have the account's first entries")
-    before = [one for one in known if one.time_ms < since_ms]
-    within = [one for one in known if since_ms <= one.time_ms < until_ms]
-    opening = known[0].balance - known[0].change if known else account.balance
-    if before:
-        opening = before[-1].balance
-    closing = within[-1].balance if within else opening
-    return Statement(currency, who, opening, closing, tuple(within), tuple(faults[:FAULTS_MAX]))
+    earlier_entries = [entry for entry in entries if entry.time_ms < since_ms]
+    period_entries = [entry for entry in entries if since_ms <= entry.time_ms < until_ms]
+    opening = entries[0].balance - entries[0].change if entries else account.balance
+    if earlier_entries:
+        opening = earlier_entries[-1].balance
+    closing = period_entries[-1].balance if period_entries else opening
+    return Statement(currency, holder_id, opening, closing, tuple(period_entries), tuple(faults[:FAULTS_MAX]))
 
 
-def to_csv(found: Statement, name: Callable[[bytes], str], note: Callable[[bytes], str]) -> bytes:
+def to_csv(account_statement: Statement, name: Callable[[bytes], str], note: Callable[[bytes], str]) -> bytes:
     """Return the statement as CSV (RFC 4180, UTF-8), oldest entry first.
 
     `name` maps an id to a display name and `note` maps a transaction to its note. Both return "" if there is none.
     """
-    digits = found.currency.digits
+    digits = account_statement.currency.digits
     rows = (
         (
-            one.number,
-            datetime.fromtimestamp(one.time_ms / 1000, UTC).isoformat(timespec="seconds"),
-            one.what,
-            money.written(one.change, digits),
-            money.written(one.balance, digits),
-            found.currency.code,
-            name(one.other) if one.other else VOUCHERS,
-            one.other.hex() if one.other else "",
-            one.hold.hex() if one.hold else "",
-            one.payment.hex() if one.payment else "",
-            note(one.transaction),
-            one.transaction.hex(),
+            entry.number,
+            datetime.fromtimestamp(entry.time_ms / 1000, UTC).isoformat(timespec="seconds"),
+            entry.what,
+            money.written(entry.change, digits),
+            money.written(entry.balance, digits),
+            account_statement.currency.code,
+            name(entry.other) if entry.other else VOUCHERS,
+            entry.other.hex() if entry.other else "",
+            entry.hold.hex() if entry.hold else "",
+            entry.payment.hex() if entry.payment else "",
+            note(entry.transaction),
+            entry.transaction.hex(),
         )
-        for one in found.entries
+        for entry in account_statement.entries
     )
     return csv_writer.write([COLUMNS, *rows])
 
@@ -137,85 +139,98 @@ def to_csv(found: Statement, name: Callable[[bytes], str], note: Callable[[bytes
 # --- completeness checks ----------------------------------------------------------------------------------------------
 
 
-async def _account(session: Session, currency: Currency, who: bytes) -> tuple[contract.Account, int]:
+async def _account(session: Session, currency: Currency, holder_id: bytes) -> tuple[contract.Account, int]:
     """Return the account from certified state, with the height of that state. An issuer's balance is negative."""
-    if who == currency.issuer:
+    if holder_id == currency.issuer:
         raw, height = await session.rpc.state(contract.CURRENCIES.key(currency.id))
-        issued = None if raw is None else contract.CURRENCIES.decode(raw)
-        return contract.Account(-issued.out, issued.entries) if issued else contract.Account(0, 0), height
-    raw, height = await session.rpc.state(contract.ACCOUNTS.key(currency.id, who))
+        currency_state = None if raw is None else contract.CURRENCIES.decode(raw)
+        return contract.Account(
+            -currency_state.out, currency_state.entries
+        ) if currency_state else contract.Account(0, 0), height
+    raw, height = await session.rpc.state(contract.ACCOUNTS.key(currency.id, holder_id))
     return contract.Account(0, 0) if raw is None else contract.ACCOUNTS.decode(raw), height
 
 
 async def _entries(
-    session: Session, currency: Currency, who: bytes, since_ms: int, until_ms: int, height: int
+    session: Session, currency: Currency, holder_id: bytes, since_ms: int, until_ms: int, height: int
 ) -> list[Entry]:
     """Return the entries of the period, plus the entry before it and the entry after it if they exist."""
-    known: list[Entry] = []
+    entries: list[Entry] = []
     end_ms = since_ms
-    for back_ms in LOOKED_BACK_MS:
-        if known or not end_ms:
+    for lookback_ms in LOOKBACK_MS:
+        if entries or not end_ms:
             break
-        begin_ms = max(0, since_ms - back_ms)
-        async for one in _own(session, currency, who, begin_ms):
-            if one.time_ms >= end_ms:
+        begin_ms = max(0, since_ms - lookback_ms)
+        async for entry in _account_entries(session, currency, holder_id, begin_ms):
+            if entry.time_ms >= end_ms:
                 break
-            known = [one]
+            entries = [entry]
         end_ms = begin_ms
-    async for one in _own(session, currency, who, since_ms, height):
-        if one.time_ms >= since_ms:
-            known.append(one)
-        if one.time_ms >= until_ms:
+    async for entry in _account_entries(session, currency, holder_id, since_ms, height):
+        if entry.time_ms >= since_ms:
+            entries.append(entry)
+        if entry.time_ms >= until_ms:
             break
-    return known
+    return entries
 
 
-async def _own(
-    session: Session, currency: Currency, who: bytes, since_ms: int, height: int = UINT_MAX
+async def _account_entries(
+    session: Session, currency: Currency, holder_id: bytes, since_ms: int, height: int = UINT_MAX
 ) -> AsyncIterator[Entry]:
     """Yield the account's entries from about `since_ms` up to `height`."""
-    async for item, told in queries.entries(session, who, await queries.at(session, who, since_ms)):
-        if (told.currency, told.holder) == (currency.id, who) and item.cursor.height <= height:
-            yield _entry(item, told, currency)
+    async for event_at, booking in queries.entries(
+        session, holder_id, await queries.cursor_at(session, holder_id, since_ms)
+    ):
+        if (booking.currency, booking.holder) == (
+            currency.id,
+            holder_id,
+        ) and event_at.cursor.height <= height:
+            yield _entry(event_at, booking, currency)
 
 
-def _faults(known: Sequence[Entry], account: contract.Account | None) -> list[str]:
+def _faults(entries: Sequence[Entry], account: contract.Account | None) -> list[str]:
     """Describe gaps and wrong sums in the entries. `account` is the state that the last entry should produce."""
-    found = []
-    for one, following in pairwise(known):
-        if following.number != one.number + 1:
-            found.append(f"entries are missing between {one.number} and {following.number}")
-        elif following.balance - following.change != one.balance:
-            found.append(f"entry {following.number} does not start from the balance after entry {one.number}")
-    last = known[-1] if known else None
-    if account and last and (last.number + 1, last.balance) != (account.entries, account.balance):
-        found.append(f"the balance after entry {last.number} differs from the ledger")
-    return found
+    faults = []
+    for entry, next_entry in pairwise(entries):
+        if next_entry.number != entry.number + 1:
+            faults.append(f"entries are missing between {entry.number} and {next_entry.number}")
+        elif next_entry.balance - next_entry.change != entry.balance:
+            faults.append(
+                f"entry {next_entry.number} does not start from the balance after entry {entry.number}"
+            )
+    last_entry = entries[-1] if entries else None
+    if (
+        account
+        and last_entry
+        and (last_entry.number + 1, last_entry.balance) != (account.entries, account.balance)
+    ):
+        faults.append(f"the balance after entry {last_entry.number} differs from the ledger")
+    return faults
 
 
-async def _is_known_since(session: Session, since_ms: int) -> bool:
+async def _has_events_since(session: Session, since_ms: int) -> bool:
     """Return whether the node started from a snapshot but has all events from `since_ms` on."""
-    beginning = await first_position(session.rpc)
-    if beginning == BEFORE_ALL:
+    first_cursor = await first_position(session.rpc)
+    if first_cursor == BEFORE_ALL:
         return False
-    events = await session.rpc.events(beginning, 1)
+    events = await session.rpc.events(first_cursor, 1)
     return bool(events) and events[0].event.time_ms <= since_ms
 
 
-def _entry(item: EventAt, told: Booked, currency: Currency) -> Entry:
-    sign = -1 if told.holder == currency.issuer else 1
-    change = queries.change(told, currency)
-    what: EntryKind = "received" if change > 0 else "paid"
-    if told.hold is not None:
-        what = "came back" if told.back else "taken" if change > 0 else "held"
+def _entry(event_at: EventAt, booking: Booked, currency: Currency) -> Entry:
+    sign = -1 if booking.holder == currency.issuer else 1
+    change = queries.change(booking, currency)
+    kind: EntryKind = "received" if change > 0 else "paid"
+    if booking.hold is not None:
+        kind = "came back" if booking.back else "taken" if change > 0 else "held"
     return Entry(
-        told.entry,
-        item.event.time_ms,
-        what,
+        booking.entry,
+        event_at.event.time_ms,
+        kind,
         change,
-        sign * told.after,
-        told.other,
-        told.hold,
-        told.proof,
-        item.event.transaction,
+        sign * booking.after,
+        booking.other,
+        booking.hold,
+        booking.proof,
+        event_at.event.transaction,
     )

@@ -2,7 +2,7 @@
 
 Money originates with the issuer. Payments from the issuer put it into circulation (`out`), and payments to the
 issuer take it out. The sum of all balances and holds always equals the amount in circulation. Every movement goes
-through `_book`, which accepts only changes that add up to zero.
+through `_apply_changes`, which accepts only changes that add up to zero.
 
 A *hold* is money in escrow. Its rule says what authorises the payout: the payer, the receiver, an attestation
 (*fact*) from another application, or a key. The remainder is refunded after expiry. A hold controlled by a key is a
@@ -67,7 +67,7 @@ PLEDGES_MAX: Final = 8
 """The maximum number of active pledges on one voucher."""
 PLACES_MAX: Final = 128
 """The maximum number of institutions that accept one programme's vouchers."""
-PLACES_TOLD: Final = 4
+PLACES_IN_ERROR_MAX: Final = 4
 """How many accepting institutions the error names if a voucher is presented elsewhere."""
 PART_WEIGHT: Final = 60
 """The execution cost of one part of a transfer: a receiver look-up and two entries."""
@@ -140,9 +140,9 @@ class Transfer(codec.Wire, frozen=True):
 
 
 class Awaited(codec.Wire, frozen=True):
-    """The attestation that unlocks a hold: its kind, its maker and its subject.
+    """The attestation that unlocks a hold, identified by its kind (`name`), its author (`maker`) and its subject.
 
-    If the maker is not the receiver, the attestation must be addressed to the receiver (`facts.meant_for`).
+    If the maker is not the hold's receiver, the attestation must be addressed to the receiver (`facts.meant_for`).
     """
 
     name: FactName
@@ -151,9 +151,11 @@ class Awaited(codec.Wire, frozen=True):
 
 
 class Hold(codec.Wire, frozen=True):
-    """`accounts.hold`: the institution that owns `source` reserves money for `to`, or for the receiver that `key`
-    later names. Before `until_ms`, only the receiver can refund it. If the receiver makes the awaited attestation,
-    other applications can rely on the hold (`PLEDGED` in `kernel.payments`).
+    """`accounts.hold`: the institution that owns `source` puts money in escrow.
+
+    The receiver is `to`, or is named later by a signature of `key`. Before `until_ms`, only the receiver can refund the
+    hold. If the receiver is the maker of the awaited attestation, other applications can rely on the hold (`PLEDGED` in
+    `kernel.payments`).
     """
 
     hold: fields.Id
@@ -168,10 +170,10 @@ class Hold(codec.Wire, frozen=True):
 
 
 class Take(codec.Wire, frozen=True):
-    """`accounts.take`: the party that the hold's rule authorises pays `amount` to the receiver before expiry.
+    """`accounts.take`: pay `amount` from an unexpired hold to its receiver. The hold's rule says who may do this.
 
-    The rest stays held. A hold that awaits an attestation is paid in full. A voucher pays the institution that
-    submits its signature.
+    The remainder stays in the hold. A hold that awaits an attestation must be paid in full. A voucher pays the
+    institution that submits its signature.
     """
 
     hold: fields.Id
@@ -232,9 +234,10 @@ class Bind(codec.Wire, frozen=True):
 
 
 class Grant(codec.Wire, frozen=True):
-    """`accounts.grant`: fund a voucher from a programme before it ends, consuming the attestation, made in the
-    programme's name, that the voucher was earned. `key` controls the voucher and signs this operation. Any member can
-    submit it.
+    """`accounts.grant`: fund a voucher from a programme that has not ended. Any member can submit the operation.
+
+    It consumes the programme's attestation that the voucher was earned. `key` controls the voucher and signs this
+    operation.
     """
 
     programme: Holder
@@ -347,7 +350,7 @@ class HoldChanged(codec.Wire, frozen=True):
 
 BAD_HOLD: Final = Refusal(
     "accounts.bad_hold",
-    "The hold's rule does not match its receiver, key or event, or its expiry is in the past or too far "
+    "The hold lacks a field that its payout rule needs, has an extra one, or expires in the past or too far "
     "ahead.",
     "Give the receiver, key or event that the rule requires. A hold can last at most ten years.",
 )
@@ -474,14 +477,16 @@ def currency_of(issuer: bytes, code: str) -> bytes:
     return bytes(_CURRENCY.digest(issuer, code.encode())[:ID_BYTES])
 
 
-def waiting(held: Held, time_ms: int) -> list[Pledged]:
+def active_pledges(voucher: Held, time_ms: int) -> list[Pledged]:
     """Return the voucher's pledges that are active at the given block time."""
-    return [one for one in held.pledges if time_ms < one.until_ms]
+    return [voucher_pledge for voucher_pledge in voucher.pledges if time_ms < voucher_pledge.until_ms]
 
 
-def free(held: Held, time_ms: int) -> int:
+def unpledged_amount(hold_state: Held, time_ms: int) -> int:
     """Return the amount of a hold that is not pledged at the given block time, in minor units."""
-    return held.amount - sum(one.amount for one in waiting(held, time_ms))
+    return hold_state.amount - sum(
+        active_pledge.amount for active_pledge in active_pledges(hold_state, time_ms)
+    )
 
 
 # --- handlers -------------------------------------------------------------------------------------------------------
@@ -490,15 +495,15 @@ def free(held: Held, time_ms: int) -> int:
 def _open(body: Open, context: OperationContext) -> None:
     identity.require_role(context.state, context.sender, identity.ISSUER)
     currency = currency_of(context.sender, body.code)
-    known = CURRENCIES.get(context.state, currency)
-    if known is None:
-        _list(Listed(context.sender, body.code), context)
-        known = Issued(context.sender, body.code, body.digits, 0, 0, 0)
-    if known.digits != body.digits:
-        raise UNKNOWN_CURRENCY(f"{body.code} has {known.digits} decimal places, which cannot change")
-    if known.out > body.limit:
-        raise LIMIT_REACHED(f"{known.out} in circulation")
-    CURRENCIES.put(context.state, msgspec.structs.replace(known, limit=body.limit), currency)
+    currency_state = CURRENCIES.get(context.state, currency)
+    if currency_state is None:
+        _add_to_index(Listed(context.sender, body.code), context)
+        currency_state = Issued(context.sender, body.code, body.digits, 0, 0, 0)
+    if currency_state.digits != body.digits:
+        raise UNKNOWN_CURRENCY(f"{body.code} has {currency_state.digits} decimal places, which cannot change")
+    if currency_state.out > body.limit:
+        raise LIMIT_REACHED(f"{currency_state.out} in circulation")
+    CURRENCIES.put(context.state, msgspec.structs.replace(currency_state, limit=body.limit), currency)
 
 
 def _start(body: Start, context: OperationContext) -> None:
@@ -506,20 +511,20 @@ def _start(body: Start, context: OperationContext) -> None:
     programme = programme_of(context.sender, body.name)
     if BOUND.get(context.state, programme) is not None:
         raise PROMISED("the programme is restricted to earned vouchers")
-    _begin(context, programme, body.name, body.until_ms)
+    _store_programme(context, programme, body.name, body.until_ms)
 
 
 def _transfer(body: Transfer, context: OperationContext) -> None:
-    back_to = _require_holder(body.source, context)
+    only_receiver = _require_holder(body.source, context)
     for part in body.parts:
         context.charge(PART_WEIGHT)
-        if back_to is not None and part.to != back_to:
+        if only_receiver is not None and part.to != only_receiver:
             raise PROGRAMME_OVER("its balance can only be returned to its institution")
         _require_receiver(part.to, context)
-        gone = Change(body.source, -part.amount, part.to, part.proof)
-        come = Change(part.to, part.amount, body.source, part.proof)
-        _book(context, body.currency, (gone, come))
-        _prove(context, body.currency, part.to, part.amount, part.proof)
+        debit = Change(body.source, -part.amount, part.to, part.proof)
+        credit = Change(part.to, part.amount, body.source, part.proof)
+        _apply_changes(context, body.currency, (debit, credit))
+        _attest_payment(context, body.currency, part.to, part.amount, part.proof)
 
 
 def _hold(body: Hold, context: OperationContext) -> None:
@@ -527,133 +532,161 @@ def _hold(body: Hold, context: OperationContext) -> None:
         raise PROGRAMME_OVER("its balance can only be returned to its institution")
     if HOLDS.get(context.state, body.hold) is not None:
         raise HOLD_TAKEN(body.hold.hex())
-    fits = (body.to is None, body.key is None, body.fact is None) == _LEFT_OUT[body.rule]
-    if not fits or not context.time_ms < body.until_ms <= context.time_ms + LIFETIME_MS_MAX:
+    matches_rule = (body.to is None, body.key is None, body.fact is None) == _OMITTED_FIELDS[body.rule]
+    if not matches_rule or not context.time_ms < body.until_ms <= context.time_ms + LIFETIME_MS_MAX:
         raise BAD_HOLD(f"{body.rule}, until {body.until_ms} ms")
     if body.to is not None:
         _require_receiver(body.to, context)
         if body.fact is not None:
-            waits = Pledged(body.to, body.amount, body.fact, body.until_ms)
-            _attest_pledge(context, body.currency, waits, context.sender)
-    held = Held(
+            reservation = Pledged(body.to, body.amount, body.fact, body.until_ms)
+            _attest_pledge(context, body.currency, reservation, context.sender)
+    hold_state = Held(
         body.currency, body.source, body.amount, body.rule, body.to, body.key, body.fact, body.until_ms, []
     )
-    _book(context, body.currency, (Change(body.source, -body.amount, body.to),), body.hold, body.amount)
-    _store_hold(context, body.hold, held)
+    _apply_changes(
+        context, body.currency, (Change(body.source, -body.amount, body.to),), body.hold, body.amount
+    )
+    _store_hold(context, body.hold, hold_state)
 
 
 def _take(body: Take, context: OperationContext) -> None:
-    held = _held(body.hold, context)
-    if context.time_ms >= held.until_ms:
-        raise HOLD_OVER(f"it ended at {held.until_ms} ms")
-    there = free(held, context.time_ms)
-    if body.amount > there:
-        more = f", and {held.amount - there} minor units are pledged to others" if there < held.amount else ""
-        raise MORE_THAN_HELD(f"{there} minor units are left{more}")
-    to = _receiver(body, held, context)
-    _require_receiver(to, context)
-    _pay_from_hold(context, body.hold, held, Change(to, body.amount, held.source, body.proof))
-    _prove(context, held.currency, to, body.amount, body.proof)
+    hold_state = _load_hold(body.hold, context)
+    if context.time_ms >= hold_state.until_ms:
+        raise HOLD_OVER(f"it ended at {hold_state.until_ms} ms")
+    available_amount = unpledged_amount(hold_state, context.time_ms)
+    if body.amount > available_amount:
+        pledged_note = (
+            f", and {hold_state.amount - available_amount} minor units are pledged to others"
+            if available_amount < hold_state.amount
+            else ""
+        )
+        raise MORE_THAN_HELD(f"{available_amount} minor units are left{pledged_note}")
+    receiver = _authorise_payout(body, hold_state, context)
+    _require_receiver(receiver, context)
+    _pay_from_hold(
+        context, body.hold, hold_state, Change(receiver, body.amount, hold_state.source, body.proof)
+    )
+    _attest_payment(context, hold_state.currency, receiver, body.amount, body.proof)
 
 
 def _release(body: Release, context: OperationContext) -> None:
-    held = _held(body.hold, context)
-    is_receiver = held.to is not None and _is_owner(held.to, context)
-    if not is_receiver and context.time_ms < held.until_ms:
-        raise HOLD_STANDS(f"until {held.until_ms} ms")
-    if held.to is not None and held.fact is not None:
-        waited = Pledged(held.to, held.amount, held.fact, held.until_ms)
-        _withdraw_attestation(context, held.currency, waited, _owner(held.source, context))
-    _pay_from_hold(context, body.hold, held, Change(held.source, held.amount, held.to, back=True))
+    hold_state = _load_hold(body.hold, context)
+    is_receiver = hold_state.to is not None and _is_owner(hold_state.to, context)
+    if not is_receiver and context.time_ms < hold_state.until_ms:
+        raise HOLD_STANDS(f"until {hold_state.until_ms} ms")
+    if hold_state.to is not None and hold_state.fact is not None:
+        reservation = Pledged(hold_state.to, hold_state.amount, hold_state.fact, hold_state.until_ms)
+        _withdraw_attestation(context, hold_state.currency, reservation, _owner(hold_state.source, context))
+    _pay_from_hold(
+        context, body.hold, hold_state, Change(hold_state.source, hold_state.amount, hold_state.to, back=True)
+    )
 
 
 def _pledge(body: Pledge, context: OperationContext) -> None:
-    held = _held(body.hold, context)
-    if held.key is None:
+    voucher = _load_hold(body.hold, context)
+    if voucher.key is None:
         raise NOT_YOURS_TO_TAKE("the hold is not a voucher")
-    pledged = Pledged(body.to, body.amount, body.fact, body.until_ms)
-    if pledged in waiting(held, context.time_ms):
+    new_pledge = Pledged(body.to, body.amount, body.fact, body.until_ms)
+    if new_pledge in active_pledges(voucher, context.time_ms):
         return  # the pledge was already relayed separately from the operation that relies on it
-    bare = msgspec.structs.replace(body, act=None)
-    carried.require(body.act, "accounts.pledge", bare, held.key, context, once=True)
-    if not context.time_ms < body.until_ms <= held.until_ms:
+    unsigned_body = msgspec.structs.replace(body, act=None)
+    carried.require(body.act, "accounts.pledge", unsigned_body, voucher.key, context, once=True)
+    if not context.time_ms < body.until_ms <= voucher.until_ms:
         raise HOLD_OVER(
-            f"the voucher is valid until {held.until_ms} ms, but the pledge would last until {body.until_ms} "
+            f"the voucher is valid until {voucher.until_ms} ms, but the pledge would last until {body.until_ms} "
             "ms"
         )
     _require_receiver(body.to, context)
-    _require_place(held, body.to, context)
-    others, there = waiting(held, context.time_ms), free(held, context.time_ms)
-    if len(others) >= PLEDGES_MAX or any(one.fact.subject == body.fact.subject for one in others):
-        raise PLEDGED_ALREADY(f"{len(others)} of {PLEDGES_MAX} pledges are active")
-    if body.amount > there:
-        raise MORE_THAN_HELD(f"{there} minor units are free")
+    _require_acceptor(voucher, body.to, context)
+    other_pledges, available_amount = (
+        active_pledges(voucher, context.time_ms),
+        unpledged_amount(voucher, context.time_ms),
+    )
+    if len(other_pledges) >= PLEDGES_MAX or any(
+        other_pledge.fact.subject == body.fact.subject for other_pledge in other_pledges
+    ):
+        raise PLEDGED_ALREADY(f"{len(other_pledges)} of {PLEDGES_MAX} pledges are active")
+    if body.amount > available_amount:
+        raise MORE_THAN_HELD(f"{available_amount} minor units are free")
     receiver = _owner(body.to, context)
-    if not PLEDGED.stands(context.state, context.time_ms, receiver, _pledge_subject(held.currency, pledged)):
+    if not PLEDGED.stands(
+        context.state, context.time_ms, receiver, _pledge_subject(voucher.currency, new_pledge)
+    ):
         # otherwise another pledge has already made this attestation
-        _attest_pledge(context, held.currency, pledged, receiver)
-    _store_hold(context, body.hold, msgspec.structs.replace(held, pledges=[*others, pledged]), pledged)
+        _attest_pledge(context, voucher.currency, new_pledge, receiver)
+    _store_hold(
+        context, body.hold, msgspec.structs.replace(voucher, pledges=[*other_pledges, new_pledge]), new_pledge
+    )
 
 
 def _collect(body: Collect, context: OperationContext) -> None:
-    pledged, held = _pledged(body.hold, body.subject, context)
-    _require_receiver(pledged.to, context)
-    _use_up(pledged.fact, context)
-    _pay_from_hold(context, body.hold, held, Change(pledged.to, pledged.amount, held.source), pledged)
+    active_pledge, voucher = _remove_pledge(body.hold, body.subject, context)
+    _require_receiver(active_pledge.to, context)
+    _consume_attestation(active_pledge.fact, context)
+    _pay_from_hold(
+        context,
+        body.hold,
+        voucher,
+        Change(active_pledge.to, active_pledge.amount, voucher.source),
+        active_pledge,
+    )
 
 
 def _waive(body: Waive, context: OperationContext) -> None:
-    pledged, held = _pledged(body.hold, body.subject, context)
-    _withdraw_attestation(context, held.currency, pledged, context.sender)
-    _store_hold(context, body.hold, held, pledged)
+    active_pledge, voucher = _remove_pledge(body.hold, body.subject, context)
+    _withdraw_attestation(context, voucher.currency, active_pledge, context.sender)
+    _store_hold(context, body.hold, voucher, active_pledge)
 
 
 def _bind(body: Bind, context: OperationContext) -> None:
     _require_institution(context.sender, context)
     programme = programme_of(context.sender, body.name)
-    known, bound = PROGRAMMES.get(context.state, programme), BOUND.get(context.state, programme)
-    places: list[bytes] = [] if bound is None else bound.places
-    if known is not None:
-        if bound is None:
+    existing_programme, restriction = (
+        PROGRAMMES.get(context.state, programme),
+        BOUND.get(context.state, programme),
+    )
+    old_acceptors: list[bytes] = [] if restriction is None else restriction.places
+    if existing_programme is not None:
+        if restriction is None:
             raise PROMISED("the programme started without a restriction")
-        if bound.fact != body.fact or body.until_ms < known.until_ms:
-            raise PROMISED(f"with {bound.fact}, until {known.until_ms} ms")
-        if any(place not in body.places for place in places):
-            raise PROMISED(f"at {len(places)} places")
-        if context.sender in body.places and context.sender not in places:
+        if restriction.fact != body.fact or body.until_ms < existing_programme.until_ms:
+            raise PROMISED(f"with {restriction.fact}, until {existing_programme.until_ms} ms")
+        if any(institution not in body.places for institution in old_acceptors):
+            raise PROMISED(f"it is already accepted at {len(old_acceptors)} places")
+        if context.sender in body.places and context.sender not in old_acceptors:
             raise PROMISED("the owner cannot be added as an accepting institution later")
-    for place in body.places:
+    for institution in body.places:
         context.charge(PLACE_WEIGHT)
-        if place not in places:
-            _require_institution(place, context)
-    _begin(context, programme, body.name, body.until_ms)
+        if institution not in old_acceptors:
+            _require_institution(institution, context)
+    _store_programme(context, programme, body.name, body.until_ms)
     BOUND.put(context.state, Bound(body.fact, body.places, body.lifetime_ms), programme)
 
 
 def _grant(body: Grant, context: OperationContext) -> None:
     programme = PROGRAMMES.get(context.state, body.programme)
-    bound = BOUND.get(context.state, body.programme)
-    if programme is None or bound is None:
+    restriction = BOUND.get(context.state, body.programme)
+    if programme is None or restriction is None:
         raise NOT_THE_HOLDER("the programme does not issue earned vouchers")
     if context.time_ms >= programme.until_ms:
         raise PROGRAMME_OVER(f"it ended at {programme.until_ms} ms")
-    bare = msgspec.structs.replace(body, act=None)
-    carried.require(body.act, "accounts.grant", bare, body.key, context, once=False)
-    earned = grant(body.programme, body.currency, body.voucher, body.key, body.amount)
-    FactKind(bound.fact).use_up(context, body.programme, earned, UNSEEN)
+    unsigned_body = msgspec.structs.replace(body, act=None)
+    carried.require(body.act, "accounts.grant", unsigned_body, body.key, context, once=False)
+    reward_subject = grant(body.programme, body.currency, body.voucher, body.key, body.amount)
+    FactKind(restriction.fact).use_up(context, body.programme, reward_subject, UNSEEN)
     if HOLDS.get(context.state, body.voucher) is not None:
         raise HOLD_TAKEN(body.voucher.hex())
-    end = context.time_ms + bound.lifetime_ms
-    last_ms = end + -end % DAY_MS
-    held = Held(body.currency, body.programme, body.amount, "key", None, body.key, None, last_ms, [])
-    gone = Change(body.programme, -body.amount, None)
-    _book(context, body.currency, (gone,), body.voucher, body.amount)
-    _store_hold(context, body.voucher, held)
+    end_ms = context.time_ms + restriction.lifetime_ms
+    expiry_ms = end_ms + -end_ms % DAY_MS
+    voucher = Held(body.currency, body.programme, body.amount, "key", None, body.key, None, expiry_ms, [])
+    debit = Change(body.programme, -body.amount, None)
+    _apply_changes(context, body.currency, (debit,), body.voucher, body.amount)
+    _store_hold(context, body.voucher, voucher)
 
 
 # --- internals --------------------------------------------------------------------------------------------------------
 
-_LEFT_OUT: Final[dict[str, tuple[bool, bool, bool]]] = {
+_OMITTED_FIELDS: Final[dict[str, tuple[bool, bool, bool]]] = {
     "fact": (False, True, False),
     "key": (True, False, True),
     "payer": (False, True, True),
@@ -672,15 +705,18 @@ class Change(NamedTuple):
     back: bool = False
 
 
-def _list(one: Listed, context: OperationContext) -> None:
-    known = LISTED.get(context.state)
-    listed = [] if known is None else known.listed
-    if len(listed) >= CURRENCIES_MAX or sum(other.issuer == one.issuer for other in listed) >= CODES_MAX:
-        raise TOO_MANY(one.code)
-    LISTED.put(context.state, Currencies([*listed, one]))
+def _add_to_index(new_currency: Listed, context: OperationContext) -> None:
+    currency_index = LISTED.get(context.state)
+    currencies = [] if currency_index is None else currency_index.listed
+    if (
+        len(currencies) >= CURRENCIES_MAX
+        or sum(currency.issuer == new_currency.issuer for currency in currencies) >= CODES_MAX
+    ):
+        raise TOO_MANY(new_currency.code)
+    LISTED.put(context.state, Currencies([*currencies, new_currency]))
 
 
-def _begin(context: OperationContext, programme: bytes, name: str, until_ms: int) -> None:
+def _store_programme(context: OperationContext, programme: bytes, name: str, until_ms: int) -> None:
     """Create a programme that the sender owns, or change its end time."""
     if not context.time_ms < until_ms <= context.time_ms + LIFETIME_MS_MAX:
         raise PROGRAMME_OVER(f"at {until_ms} ms")
@@ -688,142 +724,203 @@ def _begin(context: OperationContext, programme: bytes, name: str, until_ms: int
     PROGRAMMES.put(context.state, Programme(context.sender, name, until_ms), programme)
 
 
-def _attest_pledge(context: OperationContext, currency: bytes, one: Pledged, maker: bytes) -> None:
-    """Attest for other applications that the money is reserved, if the receiver is the maker of the awaited
-    attestation.
+def _attest_pledge(context: OperationContext, currency: bytes, reservation: Pledged, maker: bytes) -> None:
+    """Record an attestation that the money is reserved, so that other applications can rely on it.
+
+    Does nothing unless the receiver is also the maker of the attestation that unlocks the money.
     """
-    if one.fact.maker == _owner(one.to, context):
-        PLEDGED.make(context, _pledge_subject(currency, one), one.until_ms, PLEDGED_ALREADY, maker=maker)
+    if reservation.fact.maker == _owner(reservation.to, context):
+        PLEDGED.make(
+            context,
+            _pledge_subject(currency, reservation),
+            reservation.until_ms,
+            PLEDGED_ALREADY,
+            maker=maker,
+        )
 
 
-def _withdraw_attestation(context: OperationContext, currency: bytes, one: Pledged, maker: bytes) -> None:
+def _withdraw_attestation(
+    context: OperationContext, currency: bytes, reservation: Pledged, maker: bytes
+) -> None:
     """Withdraw the unused attestation that the money is reserved, because the receiver has given the money back."""
-    subject = _pledge_subject(currency, one)
+    subject = _pledge_subject(currency, reservation)
     if PLEDGED.stands(context.state, context.time_ms, maker, subject):
         PLEDGED.use_up(context, maker, subject, NOT_PLEDGED)
 
 
-def _pledge_subject(currency: bytes, one: Pledged) -> bytes:
-    return pledge(currency, one.to, one.amount, one.fact.name, one.fact.subject, one.until_ms)
+def _pledge_subject(currency: bytes, reservation: Pledged) -> bytes:
+    return pledge(
+        currency,
+        reservation.to,
+        reservation.amount,
+        reservation.fact.name,
+        reservation.fact.subject,
+        reservation.until_ms,
+    )
 
 
-def _pledged(hold: bytes, subject: bytes, context: OperationContext) -> tuple[Pledged, Held]:
+def _remove_pledge(hold: bytes, subject: bytes, context: OperationContext) -> tuple[Pledged, Held]:
     """Return the sender's active pledge for `subject`, and the voucher without that pledge."""
-    held = _held(hold, context)
-    pledges = waiting(held, context.time_ms)
-    found = next((one for one in pledges if one.fact.subject == subject), None)
-    if found is None or not _is_owner(found.to, context):
+    voucher = _load_hold(hold, context)
+    pledges = active_pledges(voucher, context.time_ms)
+    matching_pledge = next(
+        (active_pledge for active_pledge in pledges if active_pledge.fact.subject == subject), None
+    )
+    if matching_pledge is None or not _is_owner(matching_pledge.to, context):
         raise NOT_PLEDGED(subject.hex())
-    others = [one for one in pledges if one != found]
-    return found, msgspec.structs.replace(held, pledges=others)
+    other_pledges = [active_pledge for active_pledge in pledges if active_pledge != matching_pledge]
+    return matching_pledge, msgspec.structs.replace(voucher, pledges=other_pledges)
 
 
-def _receiver(body: Take, held: Held, context: OperationContext) -> bytes:
+def _authorise_payout(body: Take, hold_state: Held, context: OperationContext) -> bytes:
     """Check that the hold's rule authorises the sender to pay it out, and return the receiver."""
-    if held.rule == "key":
-        if held.key is None or body.act is None or body.act.carrier is None:
+    if hold_state.rule == "key":
+        if hold_state.key is None or body.act is None or body.act.carrier is None:
             raise NOT_YOURS_TO_TAKE(
                 "the voucher's signature is missing or does not name the submitting institution"
             )
-        bare = msgspec.structs.replace(body, act=None)
-        is_part = body.amount < held.amount  # a full redemption leaves nothing that a replay could take
-        carried.require(body.act, "accounts.take", bare, held.key, context, once=is_part)
-        _require_place(held, context.sender, context)
+        unsigned_body = msgspec.structs.replace(body, act=None)
+        is_partial = (
+            body.amount < hold_state.amount
+        )  # a full redemption leaves nothing that a replay could take
+        carried.require(body.act, "accounts.take", unsigned_body, hold_state.key, context, once=is_partial)
+        _require_acceptor(hold_state, context.sender, context)
         return context.sender
-    decides = held.source if held.rule == "payer" else held.to
-    if held.to is None or decides is None or not _is_owner(decides, context):
-        raise NOT_YOURS_TO_TAKE(f"only the {'payer' if held.rule == 'payer' else 'receiver'} is")
-    if held.fact is not None:
-        if body.amount != held.amount:
+    authoriser = hold_state.source if hold_state.rule == "payer" else hold_state.to
+    if hold_state.to is None or authoriser is None or not _is_owner(authoriser, context):
+        raise NOT_YOURS_TO_TAKE(
+            f"only the {'payer' if hold_state.rule == 'payer' else 'receiver'} can authorise the payout"
+        )
+    if hold_state.fact is not None:
+        if body.amount != hold_state.amount:
             raise MORE_THAN_HELD(
-                f"a hold that awaits an event must be taken in full: {held.amount} minor units"
+                f"a hold that awaits an event must be taken in full: {hold_state.amount} minor units"
             )
-        _use_up(held.fact, context)
-    return held.to
+        _consume_attestation(hold_state.fact, context)
+    return hold_state.to
 
 
-def _use_up(fact: Awaited, context: OperationContext) -> None:
-    is_own = fact.maker == context.sender
-    subject = fact.subject if is_own else meant_for(context.sender, fact.subject)
+def _consume_attestation(fact: Awaited, context: OperationContext) -> None:
+    is_sender_maker = fact.maker == context.sender
+    subject = fact.subject if is_sender_maker else meant_for(context.sender, fact.subject)
     FactKind(fact.name).use_up(context, fact.maker, subject, UNSEEN)
 
 
 def _pay_from_hold(
-    context: OperationContext, hold: bytes, held: Held, change: Change, pledged: Pledged | None = None
+    context: OperationContext,
+    hold: bytes,
+    hold_state: Held,
+    change: Change,
+    ended_pledge: Pledged | None = None,
 ) -> None:
     """Move money from a hold to an account, and delete the hold if it is then empty."""
-    _book(context, held.currency, (change,), hold, -change.amount)
-    _store_hold(context, hold, msgspec.structs.replace(held, amount=held.amount - change.amount), pledged)
+    _apply_changes(context, hold_state.currency, (change,), hold, -change.amount)
+    _store_hold(
+        context,
+        hold,
+        msgspec.structs.replace(hold_state, amount=hold_state.amount - change.amount),
+        ended_pledge,
+    )
 
 
-def _store_hold(context: OperationContext, hold: bytes, held: Held, pledged: Pledged | None = None) -> None:
+def _store_hold(
+    context: OperationContext, hold: bytes, hold_state: Held, changed_pledge: Pledged | None = None
+) -> None:
     """Store or delete a hold, and emit an event that is indexed by its parties and the awaited subject.
 
-    `pledged` is the pledge that has just started or ended, if any.
+    `changed_pledge` is the pledge that has just started or ended, if any.
     """
-    if held.amount:
-        HOLDS.put(context.state, held, hold)
+    if hold_state.amount:
+        HOLDS.put(context.state, hold_state, hold)
     else:
         context.state.delete(HOLDS.key(hold))
-    to, fact = (held.to, held.fact) if pledged is None else (pledged.to, pledged.fact)
-    about = None if fact is None else fact.subject
-    told = dict.fromkeys(who for who in (held.source, to, about, hold) if who is not None)
-    HELD.emit(context, list(told), HoldChanged(hold, held.amount))
+    receiver, fact = (
+        (hold_state.to, hold_state.fact)
+        if changed_pledge is None
+        else (changed_pledge.to, changed_pledge.fact)
+    )
+    subject = None if fact is None else fact.subject
+    topics = dict.fromkeys(
+        topic for topic in (hold_state.source, receiver, subject, hold) if topic is not None
+    )
+    HELD.emit(context, list(topics), HoldChanged(hold, hold_state.amount))
 
 
-def _book(
+def _apply_changes(
     context: OperationContext,
     currency: bytes,
     changes: tuple[Change, ...],
     hold: bytes | None = None,
-    held: int = 0,
+    hold_delta: int = 0,
 ) -> None:
     """Apply changes to accounts. Together with the change in held money, they must add up to zero."""
-    if sum(one.amount for one in changes) + held:
+    if sum(change.amount for change in changes) + hold_delta:
         raise ValueError("the changes do not add up to zero")
-    for one in changes:
-        issued = CURRENCIES.get(context.state, currency)
-        if issued is None:
+    for change in changes:
+        currency_state = CURRENCIES.get(context.state, currency)
+        if currency_state is None:
             raise UNKNOWN_CURRENCY(currency.hex())
-        if one.holder == issued.issuer:
-            entry, before = issued.entries, issued.out
-            after = _change_circulation(context, currency, issued, -one.amount)
+        if change.holder == currency_state.issuer:
+            entry_number, old_balance = currency_state.entries, currency_state.out
+            new_balance = _change_circulation(context, currency, currency_state, -change.amount)
         else:
-            account = ACCOUNTS.get(context.state, currency, one.holder) or Account(0, 0)
-            entry, before, after = account.entries, account.balance, account.balance + one.amount
-            if after < 0:
-                raise NOT_ENOUGH(f"the balance is {before} minor units")
-            ACCOUNTS.put(context.state, Account(after, entry + 1), currency, one.holder)
-        booked = Booked(currency, one.holder, entry, before, after, one.other, hold, one.back, one.proof)
-        told = dict.fromkeys(who for who in (one.holder, one.other, hold) if who is not None)
-        BOOKED.emit(context, list(told), booked)
+            account = ACCOUNTS.get(context.state, currency, change.holder) or Account(0, 0)
+            entry_number, old_balance, new_balance = (
+                account.entries,
+                account.balance,
+                account.balance + change.amount,
+            )
+            if new_balance < 0:
+                raise NOT_ENOUGH(f"the balance is {old_balance} minor units")
+            ACCOUNTS.put(context.state, Account(new_balance, entry_number + 1), currency, change.holder)
+        event = Booked(
+            currency,
+            change.holder,
+            entry_number,
+            old_balance,
+            new_balance,
+            change.other,
+            hold,
+            change.back,
+            change.proof,
+        )
+        topics = dict.fromkeys(topic for topic in (change.holder, change.other, hold) if topic is not None)
+        BOOKED.emit(context, list(topics), event)
 
 
-def _change_circulation(context: OperationContext, currency: bytes, issued: Issued, amount: int) -> int:
+def _change_circulation(
+    context: OperationContext, currency: bytes, currency_state: Issued, amount: int
+) -> int:
     """Change the amount in circulation by `amount`, and return the new total."""
-    out = issued.out + amount
+    in_circulation = currency_state.out + amount
     if amount > 0:
-        identity.require_role(context.state, issued.issuer, identity.ISSUER)
-        if out > issued.limit:
-            raise LIMIT_REACHED(f"{issued.out} of {issued.limit} minor units are in circulation")
+        identity.require_role(context.state, currency_state.issuer, identity.ISSUER)
+        if in_circulation > currency_state.limit:
+            raise LIMIT_REACHED(
+                f"{currency_state.out} of {currency_state.limit} minor units are in circulation"
+            )
     CURRENCIES.put(
-        context.state, msgspec.structs.replace(issued, out=out, entries=issued.entries + 1), currency
+        context.state,
+        msgspec.structs.replace(currency_state, out=in_circulation, entries=currency_state.entries + 1),
+        currency,
     )
-    return out
+    return in_circulation
 
 
-def _prove(context: OperationContext, currency: bytes, to: bytes, amount: int, name: bytes | None) -> None:
+def _attest_payment(
+    context: OperationContext, currency: bytes, receiver: bytes, amount: int, reference: bytes | None
+) -> None:
     """Make a single-use attestation of the payment for other applications, if the payment has a reference."""
-    if name is not None:
-        subject = payment(currency, to, amount, name)
+    if reference is not None:
+        subject = payment(currency, receiver, amount, reference)
         PAID.make(context, subject, context.time_ms + PAID_MS, PROVED_ALREADY)
 
 
-def _held(hold: bytes, context: OperationContext) -> Held:
-    known = HOLDS.get(context.state, hold)
-    if known is None:
+def _load_hold(hold: bytes, context: OperationContext) -> Held:
+    hold_state = HOLDS.get(context.state, hold)
+    if hold_state is None:
         raise UNKNOWN_HOLD(hold.hex())
-    return known
+    return hold_state
 
 
 def _owner(holder: bytes, context: OperationContext) -> bytes:
@@ -837,9 +934,10 @@ def _is_owner(holder: bytes, context: OperationContext) -> bool:
 
 
 def _require_holder(holder: bytes, context: OperationContext) -> bytes | None:
-    """Check that the sender may pay from the account.
+    """Check that the sender may pay from the account of `holder`.
 
-    For an ended programme, return its institution, which is the only permitted receiver. Otherwise return None.
+    If the holder is an ended programme, return its institution, which is the only permitted receiver. Otherwise return
+    None.
     """
     if not _is_owner(holder, context):
         raise NOT_THE_HOLDER(holder.hex())
@@ -852,27 +950,31 @@ def _require_holder(holder: bytes, context: OperationContext) -> bytes | None:
     return None
 
 
-def _require_place(held: Held, to: bytes, context: OperationContext) -> None:
-    """Check that `to` may accept the voucher. An earned voucher is accepted only where its programme allows."""
-    bound = BOUND.get(context.state, held.source)
-    if bound is not None and to not in bound.places:
-        more = len(bound.places) - PLACES_TOLD
-        told = ", ".join(one.hex() for one in bound.places[:PLACES_TOLD])
-        raise NOT_A_PLACE(f"present it at {told}{f', or {more} others' if more > 0 else ''}")
+def _require_acceptor(voucher: Held, receiver: bytes, context: OperationContext) -> None:
+    """Check that `receiver` may accept the voucher. An earned voucher is accepted only where its programme allows."""
+    restriction = BOUND.get(context.state, voucher.source)
+    if restriction is not None and receiver not in restriction.places:
+        omitted_count = len(restriction.places) - PLACES_IN_ERROR_MAX
+        acceptor_list = ", ".join(
+            institution.hex() for institution in restriction.places[:PLACES_IN_ERROR_MAX]
+        )
+        raise NOT_A_PLACE(
+            f"present it at {acceptor_list}{f', or {omitted_count} others' if omitted_count > 0 else ''}"
+        )
 
 
-def _require_receiver(to: bytes, context: OperationContext) -> None:
-    programme = PROGRAMMES.get(context.state, to)
+def _require_receiver(receiver: bytes, context: OperationContext) -> None:
+    programme = PROGRAMMES.get(context.state, receiver)
     if programme is not None and context.time_ms >= programme.until_ms:
         raise NO_ACCOUNT(f"the programme ended at {programme.until_ms} ms")
-    _require_institution(to if programme is None else programme.owner, context)
+    _require_institution(receiver if programme is None else programme.owner, context)
 
 
-def _require_institution(who: bytes, context: OperationContext) -> None:
-    known = identity.IDENTITIES.get(context.state, who)
-    is_institution = known is not None and known.kind == identity.INSTITUTION
-    if not is_institution or identity.standing(context.state, who) is not None:
-        raise NO_ACCOUNT(who.hex())
+def _require_institution(identity_id: bytes, context: OperationContext) -> None:
+    identity_record = identity.IDENTITIES.get(context.state, identity_id)
+    is_institution = identity_record is not None and identity_record.kind == identity.INSTITUTION
+    if not is_institution or identity.standing(context.state, identity_id) is not None:
+        raise NO_ACCOUNT(identity_id.hex())
 
 
 CONTRACT: Final = Contract(

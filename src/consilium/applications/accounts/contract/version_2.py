@@ -17,8 +17,9 @@ from consilium.ledger.api import OperationContext, codec
 
 
 class DrawHold(codec.Wire, frozen=True):
-    """`accounts.draw`: the receiver of a hold that pays out in instalments takes all but `left` before expiry,
-    consuming the attestation that allows this remainder.
+    """`accounts.draw`: the receiver takes an instalment from a hold before it expires.
+
+    `left` is the amount that stays in the hold. The operation consumes the attestation that allows this remainder.
     """
 
     hold: fields.Id
@@ -26,20 +27,30 @@ class DrawHold(codec.Wire, frozen=True):
 
 
 def _draw(body: DrawHold, context: OperationContext) -> None:
-    held = contract._held(body.hold, context)
-    if held.to is None or held.fact is None or not held.fact.name.endswith(INSTALMENT_SUFFIX):
+    hold_state = contract._load_hold(body.hold, context)
+    if (
+        hold_state.to is None
+        or hold_state.fact is None
+        or not hold_state.fact.name.endswith(INSTALMENT_SUFFIX)
+    ):
         raise contract.NOT_YOURS_TO_TAKE("the hold does not pay out in instalments")
-    if not contract._is_owner(held.to, context):
+    if not contract._is_owner(hold_state.to, context):
         raise contract.NOT_YOURS_TO_TAKE("only the receiver can draw on it")
-    if context.time_ms >= held.until_ms:
-        raise contract.HOLD_OVER(f"it ended at {held.until_ms} ms")
-    if body.left >= held.amount:
-        raise contract.MORE_THAN_HELD(f"{held.amount} minor units are left")
-    contract._require_receiver(held.to, context)
-    contract._use_up(
-        msgspec.structs.replace(held.fact, subject=drawdown(held.fact.subject, body.left)), context
+    if context.time_ms >= hold_state.until_ms:
+        raise contract.HOLD_OVER(f"it ended at {hold_state.until_ms} ms")
+    if body.left >= hold_state.amount:
+        raise contract.MORE_THAN_HELD(f"{hold_state.amount} minor units are left")
+    contract._require_receiver(hold_state.to, context)
+    contract._consume_attestation(
+        msgspec.structs.replace(hold_state.fact, subject=drawdown(hold_state.fact.subject, body.left)),
+        context,
     )
-    contract._pay_from_hold(context, body.hold, held, Change(held.to, held.amount - body.left, held.source))
+    contract._pay_from_hold(
+        context,
+        body.hold,
+        hold_state,
+        Change(hold_state.to, hold_state.amount - body.left, hold_state.source),
+    )
 
 
 CONTRACT: Final = replace(

@@ -23,7 +23,7 @@ def files_in(folder: Path) -> Iterable[Path]:
 
 
 def load(transaction: DatabaseTransaction, path: Path) -> None:
-    """Import the notes, or one pending payment."""
+    """Import one file of an earlier release: either the payment notes or a single pending payment."""
     if path.name == NOTES_FILE:
         put_notes(transaction, read_notes(path))
     else:

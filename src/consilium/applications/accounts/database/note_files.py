@@ -1,4 +1,4 @@
-"""The file of payment notes that earlier releases and users without a database have."""
+"""Read payment notes from a file. Earlier releases stored notes this way, and users without a database still do."""
 
 from __future__ import annotations
 

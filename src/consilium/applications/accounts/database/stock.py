@@ -1,4 +1,4 @@
-"""The queries of the vouchers that an institution has issued in advance, to give in exchange for others."""
+"""Database queries for the voucher stock: vouchers that an institution issues in advance to exchange for others."""
 
 from __future__ import annotations
 
@@ -12,7 +12,9 @@ from consilium.database import DatabaseTransaction
 
 
 class Stocked(NamedTuple):
-    """A voucher in stock. `reference` is None until it is reserved, and then marks the payment for it on the ledger."""
+    """A voucher in stock. `reference` is None until the voucher is reserved, and then identifies the ledger payment for
+    it.
+    """
 
     secret: bytes
     currency: bytes
@@ -22,40 +24,40 @@ class Stocked(NamedTuple):
 
 
 def put(
-    transaction: DatabaseTransaction, items: Iterable[Stocked], reserved_for: bytes | None = None
+    transaction: DatabaseTransaction, vouchers: Iterable[Stocked], reserved_for: bytes | None = None
 ) -> None:
-    """Store vouchers, either as available or as reserved for the hold that they replace."""
+    """Store vouchers. If `reserved_for` is the id of a hold, they are reserved as its replacements."""
     lookup = transaction.database.lookup
     rows = [
         {
-            "key": lookup("accounts.stock", one.secret),
+            "key": lookup("accounts.stock", voucher.secret),
             "exchange": _exchange_key(transaction, reserved_for),
-            "until_ms": one.until_ms,
-            "item": transaction.pack(None, one),
+            "until_ms": voucher.until_ms,
+            "item": transaction.pack(None, voucher),
         }
-        for one in items
+        for voucher in vouchers
     ]
     transaction.upsert(STOCK, rows)
 
 
 def reserved(transaction: DatabaseTransaction, hold: bytes) -> list[Stocked]:
     """Return the vouchers that are reserved for a hold."""
-    return _where(transaction, STOCK.c.exchange == _exchange_key(transaction, hold))
+    return _select_vouchers(transaction, STOCK.c.exchange == _exchange_key(transaction, hold))
 
 
 def available(transaction: DatabaseTransaction) -> list[Stocked]:
     """Return the vouchers that are not reserved."""
-    return _where(transaction, STOCK.c.exchange.is_(None))
+    return _select_vouchers(transaction, STOCK.c.exchange.is_(None))
 
 
 def delete_expired(transaction: DatabaseTransaction, time_ms: int) -> None:
-    """Delete expired vouchers, and with them the record of what they replaced."""
+    """Delete expired vouchers from the stock, including the record of which hold each one replaced."""
     transaction.execute(STOCK.delete().where(STOCK.c.until_ms <= time_ms))
 
 
-def _where(transaction: DatabaseTransaction, wanted: sa.ColumnElement[bool]) -> list[Stocked]:
+def _select_vouchers(transaction: DatabaseTransaction, condition: sa.ColumnElement[bool]) -> list[Stocked]:
     return [
-        transaction.unpack(row.item, Stocked) for page in transaction.pages(STOCK, wanted) for row in page
+        transaction.unpack(row.item, Stocked) for page in transaction.pages(STOCK, condition) for row in page
     ]
 
 

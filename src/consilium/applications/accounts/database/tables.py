@@ -1,4 +1,4 @@
-"""The queries of an institution's payment notes."""
+"""Database queries for an institution's payment notes."""
 
 from __future__ import annotations
 
@@ -14,23 +14,31 @@ NOTES_PER_QUERY: Final = 500
 def put_notes(
     transaction: DatabaseTransaction, notes: Mapping[bytes, str], patient: bytes | None = None
 ) -> None:
-    """Store notes by their payments' transaction ids, under the key of the patient whom they are about."""
-    ref = None if patient is None else transaction.database.patient_ref(patient)
+    """Store notes by the transaction ids of their payments. If `patient` is given, encrypt them under that patient's
+    key.
+    """
+    patient_ref = None if patient is None else transaction.database.patient_ref(patient)
     rows = [
-        {"key": _key(transaction, one), "patient": ref, "note": transaction.pack(ref, note)}
-        for one, note in notes.items()
+        {
+            "key": _key(transaction, transaction_id),
+            "patient": patient_ref,
+            "note": transaction.pack(patient_ref, note),
+        }
+        for transaction_id, note in notes.items()
     ]
     transaction.upsert(NOTES, rows)
 
 
 def notes_of(transaction: DatabaseTransaction, payments: Sequence[bytes]) -> dict[bytes, str]:
-    """Return the notes of those of the payments that have one, by transaction id."""
-    found = {}
+    """Return the notes for the given payments, by transaction id. Payments without a note are omitted."""
+    notes_by_payment = {}
     for start in range(0, len(payments), NOTES_PER_QUERY):
-        ids = {_key(transaction, one): one for one in payments[start : start + NOTES_PER_QUERY]}
-        for row in transaction.execute(NOTES.select().where(NOTES.c.key.in_(list(ids)))):
-            found[ids[row.key]] = transaction.unpack(row.note, str)
-    return found
+        payments_by_key = {
+            _key(transaction, payment): payment for payment in payments[start : start + NOTES_PER_QUERY]
+        }
+        for row in transaction.execute(NOTES.select().where(NOTES.c.key.in_(list(payments_by_key)))):
+            notes_by_payment[payments_by_key[row.key]] = transaction.unpack(row.note, str)
+    return notes_by_payment
 
 
 def _key(transaction: DatabaseTransaction, payment: bytes) -> bytes:

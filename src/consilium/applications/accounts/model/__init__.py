@@ -1,1 +1,1 @@
-"""The application's off-chain values and rules."""
+"""Data types and rules of the accounts application that do not run on the ledger."""

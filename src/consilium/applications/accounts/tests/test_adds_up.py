@@ -347,7 +347,7 @@ def lived(seed: int, operations: int) -> Run:
 
 @pytest.mark.timeout(120 + OPERATIONS // 100)
 @pytest.mark.parametrize("seed", SEEDS)
-def test_after_every_operation_what_there_is_is_what_is_out(seed: int) -> None:
+def test_balances_add_up_to_the_amount_in_circulation_after_every_operation(seed: int) -> None:
     done = lived(seed, OPERATIONS // len(SEEDS)).done
     print(dict(done.most_common()))  # with `-s`: what was tried
     for act in (

@@ -39,7 +39,7 @@ from consilium.testkit.memory.commands import MemoryNode
 from consilium.testkit.memory.network import code_of, later
 
 
-async def test_what_is_paid_is_in_both_statements() -> None:
+async def test_a_payment_appears_in_the_statements_of_both_parties() -> None:
     async with bank() as here:
         await here.pay(here.north, here.south, 120_50)
         assert [await here.has(one) for one in (here.north, here.south, here.west)] == [
@@ -58,11 +58,11 @@ async def test_what_is_paid_is_in_both_statements() -> None:
         assert (owed.closing, len(owed.entries), owed.faults) == (-1_050_00, 2, ())
 
 
-@pytest.mark.parametrize("looked_back_ms", [statements.LOOKED_BACK_MS, (1, A_WHILE_MS // 2, UINT_MAX)])
-async def test_a_period_begins_with_what_was_there(
+@pytest.mark.parametrize("looked_back_ms", [statements.LOOKBACK_MS, (1, A_WHILE_MS // 2, UINT_MAX)])
+async def test_a_statement_period_opens_with_the_previous_balance(
     looked_back_ms: tuple[int, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(statements, "LOOKED_BACK_MS", looked_back_ms)
+    monkeypatch.setattr(statements, "LOOKBACK_MS", looked_back_ms)
     async with bank() as here:
         await here.pay(here.north, here.south, 10_00)
         await here.care.pass_time(A_WHILE_MS)
@@ -90,7 +90,7 @@ async def test_a_period_begins_with_what_was_there(
         ),
     ],
 )
-async def test_a_node_that_does_not_tell_all_is_found_out(tamper: Any, says: str) -> None:
+async def test_a_statement_detects_entries_that_the_node_omits_or_alters(tamper: Any, says: str) -> None:
     async with bank() as here:
         for units in (1_00, 2_00, 3_00):
             await here.pay(here.north, here.south, units)
@@ -111,7 +111,7 @@ def inflated(item: EventAt) -> EventAt:
     return EventAt(item.cursor, msgspec.structs.replace(item.event, data=data))
 
 
-async def test_a_node_that_began_with_a_snapshot_says_from_when_on_it_knows() -> None:
+async def test_a_snapshot_node_gives_complete_statements_only_after_its_snapshot() -> None:
     async with bank() as here:
         await here.pay(here.north, here.south, 1_00)
         base = (await here.care.rpc.status())["height"]
@@ -132,7 +132,7 @@ async def test_a_node_that_began_with_a_snapshot_says_from_when_on_it_knows() ->
         assert [one.id for one in await client.holds(here.north)] == [made]
 
 
-async def test_vouchers_are_money_for_whoever_has_the_code() -> None:
+async def test_anyone_with_the_code_can_redeem_a_voucher_once_before_it_expires() -> None:
     async with bank() as here:
         made, _ = await client.give(here.north, here.usd.id, [40_00] * 3, later(here.care, A_WHILE_MS))
         assert await here.has(here.north) == 880_00
@@ -147,7 +147,7 @@ async def test_vouchers_are_money_for_whoever_has_the_code() -> None:
         assert (await here.has(here.north), await client.holds(here.north)) == (960_00, [])
 
 
-async def test_nothing_on_the_chain_says_who_got_which_voucher() -> None:
+async def test_the_chain_does_not_reveal_who_received_which_voucher() -> None:
     """They stand in the order of their ids. A voucher's secret, and whatever opens another one, is not there."""
     async with bank() as here:
         sent: list[bytes] = []
@@ -169,7 +169,7 @@ def _values(body: codec.Wire) -> list[Any]:
     return [getattr(body, name) for name in body.__struct_fields__]
 
 
-async def test_money_waits_for_a_fact() -> None:
+async def test_a_hold_cannot_be_taken_before_its_event_is_attested() -> None:
     async with bank() as here:
         fact = Awaited(KEPT.name, here.south.identity, some("filling"))
         made, _ = await client.hold(
@@ -201,7 +201,7 @@ async def test_a_programme_has_its_own_accounts() -> None:
 
 
 @pytest.mark.parametrize("to", ["petra", "nobody"])
-async def test_who_has_no_account_gets_nothing_and_nothing_is_sent(to: str) -> None:
+async def test_a_payment_to_a_party_without_an_account_is_rejected_before_submission(to: str) -> None:
     async with bank() as here:
         receiver = here.care.petra.identity if to == "petra" else bytes(16)
         here.care.rpc.calls.clear()
@@ -209,7 +209,7 @@ async def test_who_has_no_account_gets_nothing_and_nothing_is_sent(to: str) -> N
         assert "submit" not in here.care.rpc.calls
 
 
-async def test_the_currency_is_the_one_that_both_have() -> None:
+async def test_currency_lookup_prefers_the_currency_that_both_parties_hold() -> None:
     async with bank() as here:
         assert (await hooks.currency(here.north, "USD", here.south.identity)).digits == 2
         assert await code_of(hooks.currency(here.north, "EUR", here.south.identity)) == "accounts.no_money"
@@ -223,7 +223,7 @@ async def test_the_currency_is_the_one_that_both_have() -> None:
         assert (await client.currency(here.north, "USD", issuer=here.south.identity)).id == other
 
 
-async def test_another_application_pays_in_one_transaction_with_its_own_act() -> None:
+async def test_another_application_can_pay_atomically_with_its_own_operation() -> None:
     payments, currency = plugins.offered("payments"), plugins.offered("currency")
     async with bank() as here:
         found = await currency(here.north, "USD", here.south.identity)
@@ -241,7 +241,7 @@ async def test_another_application_pays_in_one_transaction_with_its_own_act() ->
             assert await state.judge(lambda reader, about=about: PAID.stands(reader, time_ms, payer, about))
 
 
-async def test_what_a_payment_was_for_stands_in_ones_own_statement(
+async def test_a_payment_note_appears_in_the_payers_statement(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -268,7 +268,7 @@ async def test_what_a_payment_was_for_stands_in_ones_own_statement(
         ]
 
 
-async def test_a_fee_waits_for_the_clinic_alone_until_that_gives_it_up() -> None:
+async def test_a_pledged_fee_is_reserved_for_the_clinic_until_the_clinic_waives_it() -> None:
     async with bank() as here:
         now_ms, clinic, visit = here.care.node.clock.wall_ms, here.south, some("visit")
         (paper,), _ = await client.give(here.north, here.usd.id, [40_00], now_ms + DAY_MS)
@@ -299,7 +299,7 @@ async def test_a_fee_waits_for_the_clinic_alone_until_that_gives_it_up() -> None
         assert await there() == 25_00
 
 
-async def test_what_waited_in_vain_is_the_vouchers_again() -> None:
+async def test_an_expired_pledge_returns_to_the_voucher() -> None:
     async with bank() as here:
         now_ms = here.care.node.clock.wall_ms
         (paper,), _ = await client.give(here.north, here.usd.id, [40_00], now_ms + DAY_MS)

@@ -29,7 +29,9 @@ def commands(heading: str) -> list[str]:
     return [line for line in typed if line and not line.startswith("consilium cluster ")]
 
 
-async def test_the_walk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_documented_walkthrough_runs_on_a_real_cluster(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     said = []
     async with LocalCluster(4, tmp_path / "town") as cluster:

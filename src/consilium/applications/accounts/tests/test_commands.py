@@ -87,7 +87,7 @@ def test_an_issuer_opens_a_currency() -> None:
 
 
 @pytest.mark.parametrize("typed", [("1,234.50", "USD"), ("1.234,50 USD",), ("USD 1234.5",), ("1234.50",)])
-def test_a_sum_is_typed_as_people_do(typed: tuple[str, ...]) -> None:
+def test_transfer_accepts_common_ways_to_write_an_amount(typed: tuple[str, ...]) -> None:
     async def more(care: MemoryNetwork) -> None:
         await client.transfer(care.west, usd(care), [Part(care.north.identity, 1_000_00, None)])
 
@@ -116,7 +116,7 @@ def test_a_sum_is_typed_as_people_do(typed: tuple[str, ...]) -> None:
         ("5000", "accounts.not_enough"),
     ],
 )
-def test_a_wrong_sum_is_refused_by_name_and_nothing_is_booked(typed: str, code: str) -> None:
+def test_an_invalid_amount_is_rejected_before_submission(typed: str, code: str) -> None:
     calls: list[str] = []
 
     async def watch(care: MemoryNetwork) -> None:
@@ -129,7 +129,7 @@ def test_a_wrong_sum_is_refused_by_name_and_nothing_is_booked(typed: str, code: 
     assert "submit" not in calls
 
 
-def test_what_there_is_stands_in_the_refusal_as_a_sum() -> None:
+def test_the_insufficient_funds_error_shows_the_formatted_balance() -> None:
     refused = node().run(app, "transfer", "5000", "--to", SOUTH, status=1)
     assert "1000.00 USD" in refused["error"]["detail"]
 
@@ -144,12 +144,14 @@ def test_what_there_is_stands_in_the_refusal_as_a_sum() -> None:
         (("--to", SOUTH, "--too", SOUTH), "cli.bad_value"),
     ],
 )
-def test_a_wrong_receiver_or_payer_is_refused_by_name(options: tuple[str, ...], code: str) -> None:
+def test_an_invalid_receiver_or_payer_is_rejected_with_its_error_code(
+    options: tuple[str, ...], code: str
+) -> None:
     refused = node(researching).run(app, "transfer", "5", *options, status=2 if code[0] == "c" else 1)
     assert refused["error"]["code"] == code
 
 
-def test_a_programme_that_has_ended_gets_nothing_and_gives_what_it_has_back() -> None:
+def test_an_ended_programme_can_only_return_its_balance_to_its_institution() -> None:
     async def over(care: MemoryNetwork) -> None:
         await researching(care)
         programme = contract.programme_of(care.north.identity, "Heart research")
@@ -165,7 +167,7 @@ def test_a_programme_that_has_ended_gets_nothing_and_gives_what_it_has_back() ->
     assert here.run(app, "transfer", "70", "--to", NORTH, *from_it)["amount"] == "70.00"
 
 
-def test_after_a_lost_answer_it_is_paid_once() -> None:
+def test_repeating_a_transfer_after_a_lost_response_pays_only_once() -> None:
     paying = ("transfer", "5", "--to", SOUTH, "--note", "=Invoice")
     assert node(silent).run(app, *paying, status=3)["error"]["code"] == "rpc.timeout"
     assert node().run(app, *paying)["is_again"]
@@ -177,11 +179,11 @@ def test_after_a_lost_answer_it_is_paid_once() -> None:
     [
         (("transfer", "5", "--to", SOUTH), typed, "name_programmes"),
         (("hold", "5", "--to", SOUTH, "--until", "2030-01-01"), typed, "name_programmes"),
-        (("take", PAPER.code, "--amount", "8"), queries, "moves"),
-        (("transfer", "5", "--to", SOUTH, "--note", "Rent"), PaymentService, "_write"),
+        (("take", PAPER.code, "--amount", "8"), queries, "payouts"),
+        (("transfer", "5", "--to", SOUTH, "--note", "Rent"), PaymentService, "_save_note"),
     ],
 )
-def test_what_breaks_off_behind_the_payment_does_not_let_it_be_paid_again(
+def test_repeating_a_command_that_failed_after_paying_does_not_pay_again(
     monkeypatch: pytest.MonkeyPatch, typed_: tuple[str, ...], module: Any, name: str
 ) -> None:
     def broken(*_: Any) -> Any:
@@ -194,7 +196,9 @@ def test_what_breaks_off_behind_the_payment_does_not_let_it_be_paid_again(
     assert not node(given).run(app, *typed_)["is_again"]
 
 
-def test_after_a_lost_answer_the_first_vouchers_are_shown(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_repeating_give_after_a_lost_response_shows_the_original_vouchers(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(voucher, "new", lambda: PAPER)
     giving = ("give", "40", "--until", "2030-01-01")
     assert node(silent).run(app, *giving, status=3)["error"]["code"] == "rpc.timeout"
@@ -203,7 +207,7 @@ def test_after_a_lost_answer_the_first_vouchers_are_shown(monkeypatch: pytest.Mo
     assert ([one["code"] for one in again["vouchers"]], again["is_again"]) == ([PAPER.code], True)
 
 
-def test_vouchers_are_made_for_many_people_in_small_ones_and_printed() -> None:
+def test_give_splits_amounts_into_vouchers_for_each_person_and_prints_them() -> None:
     done = node().run(
         app, "give", "25 USD", "--each", "10", "--count", "2", "--until", "2030-01-01", "--print", "v.html"
     )
@@ -225,12 +229,12 @@ def test_vouchers_are_made_for_many_people_in_small_ones_and_printed() -> None:
 
 
 @pytest.mark.parametrize("shown", [PAPER.code, PAPER.code.lower().replace("-", " "), PAPER.link])
-def test_a_counter_takes_a_voucher(shown: str) -> None:
+def test_an_institution_redeems_a_voucher(shown: str) -> None:
     done = node(given).run(app, "take", shown, *BY_SOUTH)
     assert (done["amount"], done["to"], done["hold"]) == ("40.00", SOUTH, PAPER.hold.hex())
 
 
-def test_a_printed_page_is_taken_where_it_has_one_voucher() -> None:
+def test_take_accepts_a_printed_page_only_if_it_has_one_voucher() -> None:
     giving = ("give", "40", "--until", "2030-01-01", "--print")
     (made,) = node().run(app, *giving, "one.html")["vouchers"]
 
@@ -245,7 +249,7 @@ def test_a_printed_page_is_taken_where_it_has_one_voucher() -> None:
     assert "it contains 2 vouchers" in refused["error"]["detail"]
 
 
-def test_a_voucher_that_was_taken_says_where_it_went() -> None:
+def test_redeeming_a_spent_voucher_reports_who_received_the_money() -> None:
     async def taken(care: MemoryNetwork) -> None:
         await given(care)
         await client.take(care.south, PAPER)
@@ -258,7 +262,7 @@ def test_a_voucher_that_was_taken_says_where_it_went() -> None:
     assert refused["error"]["code"] == "accounts.bad_code"
 
 
-def test_held_money_is_listed_and_goes_on_or_back() -> None:
+def test_a_hold_is_listed_and_can_be_paid_out_or_refunded() -> None:
     held = node().run(app, "hold", "100", "--to", SOUTH, "--until", "2030-01-01")
 
     async def holding(care: MemoryNetwork) -> None:
@@ -294,7 +298,7 @@ def test_held_money_is_listed_and_goes_on_or_back() -> None:
     assert here.run(app, "release", "--over") == []
 
 
-def test_what_is_over_goes_back_at_once() -> None:
+def test_release_over_refunds_expired_holds() -> None:
     async def over(care: MemoryNetwork) -> None:
         await given(care)
         await care.pass_time(A_WHILE_MS + 60_000)
@@ -303,14 +307,14 @@ def test_what_is_over_goes_back_at_once() -> None:
     assert (back["hold"], back["amount"]) == (PAPER.hold.hex(), "40.00")
 
 
-def test_money_can_wait_for_a_fact() -> None:
+def test_a_hold_for_an_event_needs_both_fact_and_about() -> None:
     about = ("--fact", "prescription.filled", "--about", "11" * 16)
     held = ("hold", "80", "--to", SOUTH, "--until", "2030-01-01")
     assert node().run(app, *held, *about)["amount"] == "80.00"
     assert node().run(app, *held, *about[:2], status=2)["error"]["code"] == "cli.bad_value"
 
 
-def test_a_statement_is_safe_in_a_spreadsheet() -> None:
+def test_the_statement_csv_escapes_spreadsheet_formulas() -> None:
     """What others chose, and what somebody noted, is text there."""
     evil = '=HYPERLINK("http://x")'
 
@@ -330,7 +334,7 @@ def test_a_statement_is_safe_in_a_spreadsheet() -> None:
     assert here.run(app, "statement", "--out", "s.csv", status=2)["error"]["code"] == "cli.unwritable"
 
 
-def test_balances_are_anybodys_to_see() -> None:
+def test_any_member_can_see_any_institutions_balance() -> None:
     async def more(care: MemoryNetwork) -> None:
         await researching(care)
         programme = contract.programme_of(care.north.identity, "Heart research")
@@ -353,7 +357,7 @@ async def pledged(care: MemoryNetwork) -> None:
     await client.pledge(care.north, PAPER, care.south.identity, 25_00, fact, later(care, A_WHILE_MS // 2))
 
 
-def test_a_voucher_says_what_of_it_waits_for_whom_and_until_when() -> None:
+def test_show_lists_a_vouchers_pledges_with_receiver_and_expiry() -> None:
     setting_aside = (
         "pledge",
         PAPER.code,
@@ -385,7 +389,7 @@ def test_a_voucher_says_what_of_it_waits_for_whom_and_until_when() -> None:
     assert "15.00 USD are left, and 25.00 USD are pledged to others" in refused["error"]["detail"]
 
 
-def test_who_is_waited_for_collects_or_waives() -> None:
+def test_only_the_receiver_of_a_pledge_can_collect_or_waive_it() -> None:
     here = node(pledged)
     assert here.run(waiting, "collect", VISIT, *BY_SOUTH, status=1)["error"]["code"] == "accounts.unseen"
     refused = here.run(waiting, "collect", VISIT, status=1)
@@ -394,7 +398,7 @@ def test_who_is_waited_for_collects_or_waives() -> None:
     assert here.run(waiting, "waive", VISIT, *BY_SOUTH)["amount"] == "25.00"
 
 
-def test_a_programme_is_bound_and_its_money_stays_for_people() -> None:
+def test_a_restricted_programme_pays_out_only_earned_vouchers() -> None:
     binding = ("bind", "Kept appointments", "--until", "90d", "--fact", "rewards.earned", "--at", SOUTH)
     done = node().run(waiting, *binding)
     assert (done["name"], done["places"]) == ("Kept appointments", [SOUTH])

@@ -35,7 +35,7 @@ def booked(world: ContractHarness) -> list[contract.Booked]:
     return [codec.decode(one, contract.Booked, 1_024) for one in told]
 
 
-def test_what_the_issuer_pays_out_is_out_until_it_comes_back(world: ContractHarness) -> None:
+def test_money_is_in_circulation_until_it_is_paid_back_to_the_issuer(world: ContractHarness) -> None:
     issued = contract.CURRENCIES.get(world.state, USD)
     assert issued.out == 1_050_00 == balance(world, NORTH.id) + balance(world, SOUTH.id)
     world.ok(SOUTH, paying(SOUTH, part(WEST, 50_00)))
@@ -44,21 +44,21 @@ def test_what_the_issuer_pays_out_is_out_until_it_comes_back(world: ContractHarn
     assert (back.holder, back.entry, back.before, back.after) == (WEST.id, 2, 1_050_00, 1_000_00)
 
 
-def test_who_is_no_issuer_any_more_puts_out_nothing_and_takes_back_everything(world: ContractHarness) -> None:
+def test_a_former_issuer_cannot_issue_money_but_can_take_it_back(world: ContractHarness) -> None:
     settle(world, WEST)  # an author, and nothing else
     assert world.refused(WEST, paying(WEST, part(NORTH, 1))) == "identity.role_missing"
     world.ok(NORTH, paying(NORTH, part(WEST, 1_000_00)))
     assert contract.CURRENCIES.get(world.state, USD).out == 50_00
 
 
-def test_all_parts_go_or_none(world: ContractHarness) -> None:
+def test_a_transfer_to_several_receivers_is_atomic(world: ContractHarness) -> None:
     parts = [part(SOUTH, 400_00), part(STUDY, 400_00), part(WEST, 400_00)]
     assert world.refused(NORTH, paying(NORTH, *parts)) == "accounts.not_enough"
     world.ok(NORTH, paying(NORTH, *parts[:2]))
     assert [balance(world, one) for one in (NORTH.id, SOUTH.id, STUDY)] == [200_00, 450_00, 400_00]
 
 
-def test_an_application_relies_on_a_payment_once(world: ContractHarness) -> None:
+def test_a_payment_reference_is_attested_and_cannot_be_paid_twice(world: ContractHarness) -> None:
     world.ok(NORTH, paying(NORTH, part(SOUTH, 5_00, "bill")))
     about = payment(USD, SOUTH.id, 5_00, some("bill"))
     assert PAID.stands(world.state, world.time_ms, NORTH.id, about)
@@ -68,7 +68,7 @@ def test_an_application_relies_on_a_payment_once(world: ContractHarness) -> None
     del world.state.values[FACTS.key(PAID.code, NORTH.id, about)]  # the application used it up
 
 
-def test_nobody_takes_the_account_of_who_is_about_to_join(world: ContractHarness) -> None:
+def test_a_programme_cannot_claim_the_account_of_a_future_member(world: ContractHarness) -> None:
     """A programme's id follows from its institution and name: nobody chooses it."""
     newcomer = w.actor("newcomer")
     world.ok(SOUTH, contract.Start(newcomer.id.hex(), world.time_ms + DAY_MS))
@@ -78,13 +78,13 @@ def test_nobody_takes_the_account_of_who_is_about_to_join(world: ContractHarness
     world.ok(newcomer, paying(newcomer, part(SOUTH, 5_00)))
 
 
-def test_a_suspended_institution_gets_nothing_nor_do_its_programmes(world: ContractHarness) -> None:
+def test_a_suspended_institution_and_its_programmes_cannot_receive_money(world: ContractHarness) -> None:
     settle(world, NORTH, "suspended")
     for to in (NORTH, STUDY):
         assert world.refused(WEST, paying(WEST, part(to, 1))) == "accounts.no_account"
 
 
-def test_what_comes_back_to_a_programme_that_ended_goes_to_its_institution(world: ContractHarness) -> None:
+def test_refunds_to_an_ended_programme_can_only_go_to_its_institution(world: ContractHarness) -> None:
     world.ok(NORTH, paying(NORTH, part(STUDY, 100_00)))
     world.ok(NORTH, cases.holding(source=STUDY, until_ms=world.time_ms + 100 * DAY_MS))
     world.time_ms += 91 * DAY_MS
@@ -95,7 +95,7 @@ def test_what_comes_back_to_a_programme_that_ended_goes_to_its_institution(world
     assert balance(world, NORTH.id) == 1_000_00
 
 
-def test_a_voucher_goes_to_one_counter_whole_and_leaves_nothing(world: ContractHarness) -> None:
+def test_only_the_named_relayer_redeems_a_whole_voucher_and_no_state_remains(world: ContractHarness) -> None:
     world.ok(NORTH, cases.giving())
     taking = cases.handing_in(world)
     assert world.refused(NORTH, taking) == "carried.other_carrier"
@@ -105,7 +105,7 @@ def test_a_voucher_goes_to_one_counter_whole_and_leaves_nothing(world: ContractH
     assert not [key for key in world.state.values if key.startswith(carried.USED.prefix)]
 
 
-def test_a_part_of_a_voucher_is_taken_once(world: ContractHarness) -> None:
+def test_a_partial_redemption_cannot_be_replayed(world: ContractHarness) -> None:
     world.ok(NORTH, cases.giving())
     taking = cases.handing_in(world, 15_00)
     world.ok(SOUTH, taking)
@@ -113,7 +113,7 @@ def test_a_part_of_a_voucher_is_taken_once(world: ContractHarness) -> None:
     assert contract.HOLDS.get(world.state, some("voucher")).amount == 25_00
 
 
-def test_a_part_is_taken_once_though_as_much_is_left(world: ContractHarness) -> None:
+def test_a_partial_redemption_cannot_be_replayed_even_if_enough_remains(world: ContractHarness) -> None:
     world.ok(NORTH, cases.giving(amount=80_00))
     taking = cases.handing_in(world, 40_00)
     world.ok(SOUTH, taking)
@@ -121,7 +121,7 @@ def test_a_part_is_taken_once_though_as_much_is_left(world: ContractHarness) -> 
     assert contract.HOLDS.get(world.state, some("voucher")).amount == 40_00
 
 
-def test_who_waits_for_a_hold_is_told_of_each_step(world: ContractHarness) -> None:
+def test_every_hold_event_names_the_payer_the_receiver_and_the_hold(world: ContractHarness) -> None:
     for who, body in ((NORTH, cases.holding()), (NORTH, cases.taking(60_00)), (SOUTH, cases.releasing())):
         world.ok(who, body)
         assert {frozenset(one.subjects) for one in world.events} == {
@@ -129,7 +129,7 @@ def test_who_waits_for_a_hold_is_told_of_each_step(world: ContractHarness) -> No
         }
 
 
-def test_an_issuer_has_room_for_some_currencies_and_the_others_for_theirs(world: ContractHarness) -> None:
+def test_the_number_of_currencies_per_issuer_is_limited(world: ContractHarness) -> None:
     codes = [f"X{one}{other}" for one in "ABCD" for other in "EFGH"]
     for code in codes[: contract.CODES_MAX - 1]:
         world.ok(WEST, cases.opening(code))
@@ -143,7 +143,7 @@ def test_an_issuer_has_room_for_some_currencies_and_the_others_for_theirs(world:
 @pytest.mark.parametrize(
     ("early_ms", "taken", "back"), [(1, "ok", "accounts.hold_stands"), (0, "accounts.hold_over", "ok")]
 )
-def test_money_comes_back_at_the_end_to_the_millisecond(
+def test_a_hold_becomes_refundable_exactly_at_its_expiry(
     world: ContractHarness, early_ms: int, taken: str, back: str
 ) -> None:
     end = world.time_ms + 14 * DAY_MS
@@ -153,7 +153,7 @@ def test_money_comes_back_at_the_end_to_the_millisecond(
         assert world.leaf(NORTH, body).code == code
 
 
-def test_an_institution_does_not_let_itself_take_what_it_promised_to_people(world: ContractHarness) -> None:
+def test_an_institution_cannot_later_add_itself_as_an_acceptor_of_its_rewards(world: ContractHarness) -> None:
     """Else it earned all of a fund by people whom it made up, and spent it at its own desk."""
     world.ok(NORTH, cases.binding())
     assert world.refused(NORTH, cases.binding(places=[SOUTH.id, NORTH.id])) == "accounts.promised"
@@ -163,7 +163,7 @@ def test_an_institution_does_not_let_itself_take_what_it_promised_to_people(worl
     world.ok(NORTH, open_about_it)
 
 
-def test_nobody_relies_on_money_that_its_receiver_gave_back(world: ContractHarness) -> None:
+def test_releasing_or_waiving_money_removes_its_pledge_attestation(world: ContractHarness) -> None:
     """And it can be set aside for the same thing again."""
     held = cases.holding(rule="fact", fact=cases.awaiting())
     about = pledge(USD, SOUTH.id, held.amount, cases.KEPT.name, some("filling"), held.until_ms)

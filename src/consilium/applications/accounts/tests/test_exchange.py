@@ -56,14 +56,14 @@ async def test_an_exchange_pays_once_and_leaves_the_remainder(here, store, datab
 @pytest.mark.parametrize(
     ("units", "days"), [(50, 1), (30_00, 1), (5_00, 10)], ids=["small", "large", "lasting"]
 )
-async def test_a_voucher_that_the_stock_cannot_replace_stays_whole(here, store, units, days):
+async def test_a_voucher_keeps_its_value_if_the_stock_cannot_replace_it(here, store, units, days):
     old = await earned(here, units, days)
     assert await code_of(exchange(here.north, store, old)) == "accounts.no_stock"
     assert (await here.north.state(contract.HOLDS, old.hold)).amount == units
     assert len(await store.run(stock.available)) == 4
 
 
-async def test_a_voucher_that_is_spent_after_its_reservation_buys_nothing(here, store):
+async def test_a_voucher_spent_during_an_interrupted_exchange_gets_no_replacement(here, store):
     old = await earned(here, 5_00)
     here.care.rpc.fail["submit"] = [Refused("rpc.timeout")]
     assert await code_of(exchange(here.north, store, old)) == "rpc.timeout"
@@ -74,7 +74,7 @@ async def test_a_voucher_that_is_spent_after_its_reservation_buys_nothing(here, 
     assert len(await store.run(stock.available)) == 4
 
 
-async def test_a_batch_that_the_ledger_refused_is_never_handed_out(here, store):
+async def test_vouchers_from_a_batch_that_the_ledger_refused_are_never_exchanged(here, store):
     too_much = add_stock(here.north, store, here.usd.id, [40_00] * 30, later(here.care, 9 * DAY_MS))
     assert await code_of(too_much) == "accounts.not_enough"
     assert await code_of(exchange(here.north, store, await earned(here, 40_00))) == "accounts.no_stock"

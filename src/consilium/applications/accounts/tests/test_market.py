@@ -191,7 +191,7 @@ def test_a_sale_pays_the_hospital_and_each_person() -> None:
     assert market.after() == {**NOTHING, "hospital": 800, "patients": 80, "held": 120}
 
 
-def test_who_withdrew_before_the_delivery_leaves_more_for_the_others() -> None:
+def test_a_patient_who_withdraws_before_delivery_increases_the_other_shares() -> None:
     market = Market()
     delivered = step("10T09:00:00", "hospital", "deliver", persons=EVERYBODY[1:])
     bob = step("12T09:05:00", "patient Bob", "collect_share")
@@ -199,7 +199,7 @@ def test_who_withdrew_before_the_delivery_leaves_more_for_the_others() -> None:
     assert market.after() == {**NOTHING, "hospital": 800, "patients": 50, "held": 150}
 
 
-def test_if_nothing_comes_in_time_the_buyer_has_it_back() -> None:
+def test_the_buyer_is_refunded_if_the_data_is_not_delivered_in_time() -> None:
     market = Market()
     early, late = (step(day, "researcher", "take_back") for day in ("20T08:59:59", "20T09:00:00"))
     market.play([*ORDERED, early, late], {early["n"]: "the 14 days are not over"})
@@ -207,7 +207,7 @@ def test_if_nothing_comes_in_time_the_buyer_has_it_back() -> None:
     market.play([COLLECTED], {COLLECTED["n"]: "there is nothing"})
 
 
-def test_the_sales_of_others(test_data: Path) -> None:
+def test_external_sale_scenarios_give_the_expected_balances(test_data: Path) -> None:
     """Each case of `research/sequences`, as far as it speaks of money."""
     folder = test_data / "research"
     if not folder.is_dir():

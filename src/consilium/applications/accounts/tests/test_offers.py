@@ -16,7 +16,7 @@ from consilium.testkit.contracts import some
 from consilium.testkit.memory.network import later
 
 
-async def test_what_a_patient_set_aside_at_home_goes_with_the_filling() -> None:
+async def test_the_pharmacy_collects_a_patients_pledge_when_it_fills_the_prescription() -> None:
     pledge, collect = plugins.offered("pledge"), plugins.offered("collect")
     async with town() as here:
         await fund(here.care)

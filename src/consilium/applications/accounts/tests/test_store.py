@@ -29,12 +29,12 @@ async def test_a_pending_payment_and_a_note_are_encrypted(database, tmp_path, mo
         before = PaymentService(here.north, MemoryNode() if is_imported else node, Report(as_json=True))
         rent = await before.once(["rent"], pay, note=Note("Lovelace's dialysis"))
         here.care.rpc.fail["wait"] = [Refused("rpc.timeout")]
-        assert await code_of(before.once(["gift"], pay, beside=["VOUCHER-CODE"])) == "rpc.timeout"
+        assert await code_of(before.once(["gift"], pay, saved_values=["VOUCHER-CODE"])) == "rpc.timeout"
         if is_imported:
             (tmp_path / "accounts").rename(database.folder / "accounts")
             database.prepare(SCHEMA)
         after = PaymentService(here.north, node, Report(as_json=True))
-        gift = await after.once(["gift"], pay, beside=["ANOTHER-CODE"])
+        gift = await after.once(["gift"], pay, saved_values=["ANOTHER-CODE"])
         assert (gift.is_again, gift.beside) == (True, ("VOUCHER-CODE",))
         notes = await after.notes([rent.committed.id, gift.committed.id])
         assert notes == {rent.committed.id: "Lovelace's dialysis"}

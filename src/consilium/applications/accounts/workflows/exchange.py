@@ -1,4 +1,4 @@
-"""Exchange a voucher that reveals its origin for vouchers that an institution issued in advance (docs/adr/0126).
+"""Exchange a traceable voucher for untraceable ones that an institution issued in advance (docs/adr/0126).
 
 The ledger shows only that the institution redeemed the old voucher. The new ones are handed over off the chain, so no
 transaction connects them to it.
@@ -38,16 +38,17 @@ async def add_stock(
 
     The codes are stored first. If the transaction fails, `exchange` skips them, because the ledger does not have them.
     """
-    fresh = [voucher.new() for _ in amounts]
-    items = [
-        Stocked(one.secret, currency, units, until_ms) for one, units in zip(fresh, amounts, strict=True)
+    new_vouchers = [voucher.new() for _ in amounts]
+    stock_vouchers = [
+        Stocked(new_voucher.secret, currency, units, until_ms)
+        for new_voucher, units in zip(new_vouchers, amounts, strict=True)
     ]
-    await store.run(lambda transaction: stock.put(transaction, items), write=True)
-    return (await client.give(session, currency, amounts, until_ms, vouchers=fresh, keep=keep))[1]
+    await store.run(lambda transaction: stock.put(transaction, stock_vouchers), write=True)
+    return (await client.give(session, currency, amounts, until_ms, vouchers=new_vouchers, keep=keep))[1]
 
 
 async def exchange(session: Session, store: LazyStore, old: Voucher) -> list[Stocked]:
-    """Redeem a voucher for the institution, and return random vouchers from its stock that last at least as long.
+    """Redeem a voucher for the institution, and return random replacement vouchers that expire no earlier.
 
     A remainder below the smallest value in stock stays on the old voucher. This is idempotent: another call with the
     same voucher returns the same ones.
@@ -55,69 +56,100 @@ async def exchange(session: Session, store: LazyStore, old: Voucher) -> list[Sto
     Raises:
         Refused: `accounts.no_stock`, `database.*`, and as `client.take`.
     """
-    items = await store.run(lambda transaction: stock.reserved(transaction, old.hold))
-    items = items or await _reserve(session, store, old)
-    reference = items[0].reference
+    replacements = await store.run(lambda transaction: stock.reserved(transaction, old.hold))
+    replacements = replacements or await _reserve(session, store, old)
+    reference = replacements[0].reference
     if await _is_paid(session, old, reference):
-        return items
+        return replacements
     try:
-        await client.take(session, old, sum(one.amount for one in items), proof=reference)
+        await client.take(
+            session, old, sum(replacement.amount for replacement in replacements), proof=reference
+        )
     except Refused as refusal:
         if not refusal.code.startswith("accounts."):
             raise  # The payment may still commit, so the reservation stays for a retry.
         if not await _is_paid(session, old, reference):
-            freed = [one._replace(reference=None) for one in items]
-            await store.run(lambda transaction: _release(transaction, old, reference, freed), write=True)
+            released_vouchers = [replacement._replace(reference=None) for replacement in replacements]
+            await store.run(
+                lambda transaction: _release(transaction, old, reference, released_vouchers), write=True
+            )
             raise
-    return items
+    return replacements
 
 
-async def _reserve(session: Session, store: LazyStore, old: Voucher) -> list[Stocked]:
-    held, time_ms = await session.state(contract.HOLDS, old.hold), await session.tip_ms()
-    if held is None:
-        raise contract.UNKNOWN_HOLD(old.hold.hex())
-    fitting = [
-        one
-        for one in await store.run(stock.available)
-        if one.currency == held.currency and one.until_ms >= held.until_ms
+async def _reserve(session: Session, store: LazyStore, old_voucher: Voucher) -> list[Stocked]:
+    old_hold, time_ms = await session.state(contract.HOLDS, old_voucher.hold), await session.tip_ms()
+    if old_hold is None:
+        raise contract.UNKNOWN_HOLD(old_voucher.hold.hex())
+    eligible_vouchers = [
+        stock_voucher
+        for stock_voucher in await store.run(stock.available)
+        if stock_voucher.currency == old_hold.currency and stock_voucher.until_ms >= old_hold.until_ms
     ]
-    holds = await session.states(contract.HOLDS, [Voucher(one.secret).hold for one in fitting])
-    funded = {one for one, known in zip(fitting, holds, strict=True) if known and known.amount == one.amount}
+    holds = await session.states(
+        contract.HOLDS, [Voucher(stock_voucher.secret).hold for stock_voucher in eligible_vouchers]
+    )
+    funded_vouchers = {
+        stock_voucher
+        for stock_voucher, hold_state in zip(eligible_vouchers, holds, strict=True)
+        if hold_state and hold_state.amount == stock_voucher.amount
+    }
 
     def reserve(transaction: DatabaseTransaction) -> list[Stocked]:
-        if concurrent := stock.reserved(transaction, old.hold):
-            return concurrent
+        if already_reserved := stock.reserved(transaction, old_voucher.hold):
+            return already_reserved
         stock.delete_expired(transaction, time_ms)
-        free = [one for one in stock.available(transaction) if one in funded]
+        available_vouchers = [
+            stock_voucher
+            for stock_voucher in stock.available(transaction)
+            if stock_voucher in funded_vouchers
+        ]
         reference = new_id()
-        chosen = [one._replace(reference=reference) for one in _choose(free, contract.free(held, time_ms))]
-        stock.put(transaction, chosen, old.hold)
-        return chosen
+        replacements = [
+            stock_voucher._replace(reference=reference)
+            for stock_voucher in _choose_vouchers(
+                available_vouchers, contract.unpledged_amount(old_hold, time_ms)
+            )
+        ]
+        stock.put(transaction, replacements, old_voucher.hold)
+        return replacements
 
     return await store.run(reserve, write=True)
 
 
-def _choose(free: Sequence[Stocked], units: int) -> list[Stocked]:
-    """Pick vouchers for an amount, the largest first and at random among equal ones."""
-    chosen, rest = [], units
-    for one in sorted(SystemRandom().sample(free, len(free)), key=lambda one: -one.amount):
-        if one.amount <= rest:
-            chosen.append(one)
-            rest -= one.amount
+def _choose_vouchers(available_vouchers: Sequence[Stocked], units: int) -> list[Stocked]:
+    """Select vouchers that add up to at most `units`. Larger ones come first, and ties are broken at random."""
+    selected_vouchers, remaining_units = [], units
+    for stock_voucher in sorted(
+        SystemRandom().sample(available_vouchers, len(available_vouchers)),
+        key=lambda stock_voucher: -stock_voucher.amount,
+    ):
+        if stock_voucher.amount <= remaining_units:
+            selected_vouchers.append(stock_voucher)
+            remaining_units -= stock_voucher.amount
     # The remainder is too small for a second payment, so concurrent calls cannot both pay.
-    if not chosen or rest >= chosen[-1].amount:
+    if not selected_vouchers or remaining_units >= selected_vouchers[-1].amount:
         raise NO_STOCK(f"the stock cannot make up {units} minor units that last as long as the voucher")
-    return chosen
+    return selected_vouchers
 
 
 def _release(
-    transaction: DatabaseTransaction, old: Voucher, reference: bytes | None, freed: Sequence[Stocked]
+    transaction: DatabaseTransaction,
+    old_voucher: Voucher,
+    reference: bytes | None,
+    released_vouchers: Sequence[Stocked],
 ) -> None:
     """Return reserved vouchers to the stock, unless a concurrent call has already done so."""
-    if any(one.reference == reference for one in stock.reserved(transaction, old.hold)):
-        stock.put(transaction, freed)
+    if any(
+        stock_voucher.reference == reference
+        for stock_voucher in stock.reserved(transaction, old_voucher.hold)
+    ):
+        stock.put(transaction, released_vouchers)
 
 
-async def _is_paid(session: Session, old: Voucher, reference: bytes | None) -> bool:
-    entries = [entry async for _, entry in queries.entries(session, old.hold)]
-    return any((one.holder, one.proof) == (session.identity, reference) for one in entries)
+async def _is_paid(session: Session, old_voucher: Voucher, reference: bytes | None) -> bool:
+    entries = [entry async for _, entry in queries.entries(session, old_voucher.hold)]
+    return any(
+        (account_entry.holder, account_entry.proof) == (session.identity, reference)
+        for account_entry in entries
+    )

@@ -20,8 +20,8 @@ from consilium.applications.agreements.client import inputs
 from consilium.applications.agreements.client.queries import (
     agreement as agreement,
     agreements as agreements,
+    escrow_terms,
     payments as payments,
-    waits_of,
 )
 from consilium.applications.agreements.contract import model
 from consilium.applications.agreements.contract.template import Template
@@ -102,14 +102,16 @@ async def propose(
     """
     if sorted(parties) != sorted(template.roles):
         raise model.BAD_PROPOSAL(f"name one institution for each role: {', '.join(template.roles)}")
-    digest, bodies = await _publication(session, msgspec.json.encode(template))
+    digest, bodies = await _publication_operations(session, msgspec.json.encode(template))
     version = None
     if replaces is not None:
         version = model.AgreementVersion(replaces, (await agreement(session, replaces)).current.moves)
-    made, values = identifier or new_id(), inputs.initial_values(template, terms or {})
-    ordered = [parties[role] for role in template.roles]
-    body = model.ProposeAgreement(made, digest, ordered, values, currency, end_ms, version)
-    return made, await _submit(session, [*bodies, ("agreements.propose", body)], keep)
+    agreement_id, initial_values = identifier or new_id(), inputs.initial_values(template, terms or {})
+    ordered_parties = [parties[role] for role in template.roles]
+    body = model.ProposeAgreement(
+        agreement_id, digest, ordered_parties, initial_values, currency, end_ms, version
+    )
+    return agreement_id, await _submit(session, [*bodies, ("agreements.propose", body)], keep)
 
 
 async def sign(session: Session, identifier: bytes, *, keep: Keep | None = None) -> Committed:
@@ -125,20 +127,24 @@ async def sign(session: Session, identifier: bytes, *, keep: Keep | None = None)
     Raises:
         Refused: `agreements.not_a_party`, `agreements.wrong_state`, `agreements.too_late`, `accounts.not_enough`.
     """
-    holds, funded = [], {}
+    holds, state_overrides = [], {}
     for escrow in (await agreement(session, identifier)).escrows:
         key = (PLEDGED.code, escrow.payer, escrow.funding)
         if escrow.payer == session.identity and await session.state(FACTS, *key) is None:
             set_aside = hooks.SET_ASIDE.provider()
             holds.append(
-                partial(set_aside, currency=escrow.currency, waits=waits_of(escrow), maker=escrow.payee)
+                partial(set_aside, currency=escrow.currency, waits=escrow_terms(escrow), maker=escrow.payee)
             )
-            funded[FACTS.key(*key)] = codec.encode(Fact(escrow.until_ms))
+            state_overrides[FACTS.key(*key)] = codec.encode(Fact(escrow.until_ms))
     operations = [registry.operation("agreements.sign", model.SignAgreement(identifier))]
-    await rehearse(session, _RULES, operations, CertifiedState(session.rpc, funded), await session.tip_ms())
-    results = await as_one(session, *holds, lambda part: part.submit(operations, certified=True, keep=keep))
-    done: Committed = results[-1]
-    return done
+    await rehearse(
+        session, _RULES, operations, CertifiedState(session.rpc, state_overrides), await session.tip_ms()
+    )
+    results = await as_one(
+        session, *holds, lambda batch_session: batch_session.submit(operations, certified=True, keep=keep)
+    )
+    commit_result: Committed = results[-1]
+    return commit_result
 
 
 async def decline(session: Session, identifier: bytes, *, keep: Keep | None = None) -> Committed:
@@ -167,7 +173,7 @@ async def move(
     moves: int | None = None,
     keep: Keep | None = None,
 ) -> Committed:
-    """Make a transition.
+    """Move an agreement to its next state through a named transition.
 
     Args:
         identifier: The agreement's id.
@@ -186,10 +192,12 @@ async def move(
     """
     require_at_most(attestations, model.ATTESTATIONS_MAX, "attestations", "submit the rest in another move")
     view = await agreement(session, identifier)
-    index = inputs.transition_index(view.template, transition)
-    values = inputs.argument_values(view.template.transitions[index], arguments or {})
-    seen = view.current.moves if moves is None else moves
-    body = model.MoveAgreement(identifier, seen, index, values, sorted(attestations))
+    transition_index = inputs.transition_index(view.template, transition)
+    argument_values = inputs.argument_values(view.template.transitions[transition_index], arguments or {})
+    expected_moves = view.current.moves if moves is None else moves
+    body = model.MoveAgreement(
+        identifier, expected_moves, transition_index, argument_values, sorted(attestations)
+    )
     return await _submit(session, [("agreements.move", body)], keep)
 
 
@@ -230,28 +238,35 @@ async def settle(session: Session, identifier: bytes) -> Settlement:
         await expire(session, identifier)
         view = await agreement(session, identifier)
     collected = returned = 0
-    for one in await payments(session, view):
-        escrow, left = one.escrow, one.held.amount if one.held else 0
-        if escrow.payee == session.identity and one.status == "due":
-            if one.held is None:
-                raise NO_ESCROW(one.name)
+    for payment in await payments(session, view):
+        escrow, escrow_balance = payment.escrow, payment.held_escrow.amount if payment.held_escrow else 0
+        if escrow.payee == session.identity and payment.status == "due":
+            if payment.held_escrow is None:
+                raise NO_ESCROW(payment.name)
             remainder = escrow.amount - escrow.earned
-            await one.held.pay_out(session, remainder)
-            collected, left = collected + left - remainder, remainder
-        if one.held and left and one.is_refundable(view, session.identity):
-            await one.held.refund(session)
-            returned += left
+            await payment.held_escrow.pay_out(session, remainder)
+            collected, escrow_balance = collected + escrow_balance - remainder, remainder
+        if payment.held_escrow and escrow_balance and payment.is_refundable(view, session.identity):
+            await payment.held_escrow.refund(session)
+            returned += escrow_balance
     return Settlement(collected, returned)
 
 
-async def _publication(session: Session, content: bytes) -> tuple[bytes, list[tuple[str, codec.Wire]]]:
-    """Return a template's digest and the operations that publish it, unless it is the caller's newest template."""
+async def _publication_operations(
+    session: Session, content: bytes
+) -> tuple[bytes, list[tuple[str, codec.Wire]]]:
+    """Return a template's digest and the operations that publish it.
+
+    The list of operations is empty if the caller's most recently published template has the same content.
+    """
     version = 1
-    for newest in await published_documents.find(session.rpc, session.identity, DOCUMENT_NAME):
-        digest = document_digest(session.identity, DOCUMENT_NAME, newest.about.version, MEDIA_TYPE, content)
-        if digest == newest.digest and newest.about.withdrawn_ms is None:
+    for latest_document in await published_documents.find(session.rpc, session.identity, DOCUMENT_NAME):
+        digest = document_digest(
+            session.identity, DOCUMENT_NAME, latest_document.about.version, MEDIA_TYPE, content
+        )
+        if digest == latest_document.digest and latest_document.about.withdrawn_ms is None:
             return digest, []
-        version = newest.about.version + 1
+        version = latest_document.about.version + 1
     digest = document_digest(session.identity, DOCUMENT_NAME, version, MEDIA_TYPE, content)
     publish = Publish(digest, DOCUMENT_NAME, version, MEDIA_TYPE, len(content))
     return digest, [("documents.supply", Supply(digest, 0, content)), ("documents.publish", publish)]

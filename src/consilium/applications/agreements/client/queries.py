@@ -24,12 +24,15 @@ from consilium.ledger.api import EVENT_BYTES_MAX, codec
 
 PaymentStatus = Literal["due", "held", "lapsed", "paid", "returned", "unfunded"]
 RECENT_MAX: Final = 500
-"""The number of recently changed agreements that a list has in addition to the signed ones."""
+"""The maximum number of recently changed agreements to list in addition to those that the institution signed."""
 
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """An agreement at block time `now_ms`. Unlike `stored`, `current` includes unrecorded timeouts."""
+    """An agreement as of block time `now_ms`.
+
+    `stored` is the ledger's copy. `current` also applies the timeouts that have passed but are not recorded yet.
+    """
 
     id: bytes
     template: Template
@@ -54,17 +57,19 @@ class View:
 
 @dataclass(frozen=True, slots=True)
 class PaymentView:
-    """A payment's terms, the escrow that still holds money for it, and its status."""
+    """One payment of an agreement: its escrow terms, the hold that still has its money (if any), and its status."""
 
     name: str
     escrow: Escrow
-    held: HeldEscrow | None
+    held_escrow: HeldEscrow | None
     status: PaymentStatus
 
     def is_refundable(self, view: View, caller: bytes) -> bool:
-        """Return whether the escrow has expired, or the caller is its payee and the agreement is over."""
+        """Return whether `caller` may refund the escrow: it has expired, or the caller is the payee and the agreement
+        is over.
+        """
         is_released = caller == self.escrow.payee and view.is_over
-        return self.held is not None and (is_released or view.now_ms >= self.escrow.until_ms)
+        return self.held_escrow is not None and (is_released or view.now_ms >= self.escrow.until_ms)
 
 
 async def agreement(session: Session, identifier: bytes) -> View:
@@ -97,20 +102,28 @@ async def agreements(session: Session, party: bytes | None = None) -> list[View]
     Returns:
         The agreements, most recently changed first.
     """
-    who, now_ms = party or session.identity, await session.tip_ms()
-    recent: dict[bytes, None] = {}
-    async for item in events_of(session.rpc, [CHANGED.name], who, await first_position(session.rpc)):
-        changed = codec.decode(item.event.data, AgreementChanged, EVENT_BYTES_MAX).agreement
-        recent.pop(changed, None)
-        recent[changed] = None
-        if len(recent) > RECENT_MAX:
-            del recent[next(iter(recent))]
-    signed = await CertifiedState(session.rpc).judge(lambda state: SIGNED.current(state, now_ms, who))
-    ids = list(dict.fromkeys([*reversed(recent), *signed]))
+    institution, now_ms = party or session.identity, await session.tip_ms()
+    recent_ids: dict[bytes, None] = {}
+    async for located_event in events_of(
+        session.rpc, [CHANGED.name], institution, await first_position(session.rpc)
+    ):
+        changed_id = codec.decode(located_event.event.data, AgreementChanged, EVENT_BYTES_MAX).agreement
+        recent_ids.pop(changed_id, None)
+        recent_ids[changed_id] = None
+        if len(recent_ids) > RECENT_MAX:
+            del recent_ids[next(iter(recent_ids))]
+    signed_ids = await CertifiedState(session.rpc).judge(
+        lambda state: SIGNED.current(state, now_ms, institution)
+    )
+    ids = list(dict.fromkeys([*reversed(recent_ids), *signed_ids]))
     # An event appears one block before its state is certified.
-    stored = await session.states(AGREEMENTS, ids) if ids else []
-    certified = [one for one, found in zip(ids, stored, strict=True) if found is not None]
-    return list(await in_parts(certified, partial(agreement, session)))
+    stored_agreements = await session.states(AGREEMENTS, ids) if ids else []
+    certified_ids = [
+        agreement_id
+        for agreement_id, stored_agreement in zip(ids, stored_agreements, strict=True)
+        if stored_agreement is not None
+    ]
+    return list(await in_parts(certified_ids, partial(agreement, session)))
 
 
 async def payments(session: Session, view: View) -> list[PaymentView]:
@@ -122,23 +135,23 @@ async def payments(session: Session, view: View) -> list[PaymentView]:
     Returns:
         The payments, in the template's order.
     """
-    found = []
-    for payment, escrow, recorded in zip(
+    payment_views = []
+    for payment, escrow, recorded_earnings in zip(
         view.template.payments, view.escrows, view.stored.earned, strict=True
     ):
-        find = hooks.FIND_ESCROW.provider()
-        held = await find(session, escrow.payer, escrow.currency, waits_of(escrow))
+        find_escrow = hooks.FIND_ESCROW.provider()
+        held_escrow = await find_escrow(session, escrow.payer, escrow.currency, escrow_terms(escrow))
         status: PaymentStatus = "returned" if escrow.payer in view.current.signed else "unfunded"
-        if escrow.earned > recorded or await session.state(
+        if escrow.earned > recorded_earnings or await session.state(
             FACTS, escrow.fact.code, escrow.payee, escrow.release
         ):
             status = "due" if view.now_ms < escrow.until_ms else "lapsed"
-        elif held or escrow.earned:
-            status = "held" if held else "paid"
-        found.append(PaymentView(payment.name, escrow, held, status))
-    return found
+        elif held_escrow or escrow.earned:
+            status = "held" if held_escrow else "paid"
+        payment_views.append(PaymentView(payment.name, escrow, held_escrow, status))
+    return payment_views
 
 
-def waits_of(escrow: Escrow) -> Waits:
-    """Return an escrow's terms for the hooks of the accounts application."""
+def escrow_terms(escrow: Escrow) -> Waits:
+    """Convert an escrow to the `Waits` terms that the hooks of the accounts application expect."""
     return Waits(escrow.payee, escrow.amount, escrow.fact.name, escrow.subject, escrow.until_ms)

@@ -39,9 +39,9 @@ ATTESTATION_WEIGHT: Final = 40
 LIST_WEIGHT: Final = 300
 
 REACHED: Final = FactKind("agreements.reached")
-"""The fact that an agreement has reached a state that earns a fixed payment."""
+"""The attestation that an agreement has reached a state that earns a fixed payment."""
 INSTALMENT: Final = FactKind("agreements.instalment")
-"""The fact that the payee may draw the escrow of a payment per unit down to a given remainder."""
+"""The attestation that lets the payee of a per-unit payment draw its escrow down to a given remainder."""
 
 _PAYMENT: Final = Tag("consilium/agreement-payment/1")
 
@@ -60,12 +60,12 @@ class Escrow(NamedTuple):
 
     @property
     def funding(self) -> bytes:
-        """The subject of the fact that the payer has created this escrow."""
+        """The subject of the attestation that the payer has funded this escrow."""
         return pledge(self.currency, self.payee, self.amount, self.fact.name, self.subject, self.until_ms)
 
     @property
     def release(self) -> bytes:
-        """The subject of the fact that releases what the payee has earned."""
+        """The subject of the attestation that lets the payee collect its earnings from this escrow."""
         return self.subject if self.fact == REACHED else drawdown(self.subject, self.amount - self.earned)
 
 
@@ -107,14 +107,14 @@ def _propose(body: model.ProposeAgreement, context: OperationContext) -> None:
         if identity.require(context.state, party).kind != identity.INSTITUTION:
             raise model.BAD_PROPOSAL(f"{party.hex()} is not an institution")
     if body.replaces is not None:
-        earlier = _replaced(body.replaces, context)[2]
-        if any(party not in body.parties for party in earlier.parties):
+        amended_agreement = _load_amended(body.replaces, context)[2]
+        if any(party not in body.parties for party in amended_agreement.parties):
             raise model.BAD_PROPOSAL("an amendment must include every party of the agreement")
     size = documents.served(context.state, body.template).size
     if size > TEMPLATE_BYTES_MAX:
         raise model.BAD_TEMPLATE(f"the template has {size} bytes; the limit is {TEMPLATE_BYTES_MAX}")
     documents.keep(context, body.template)
-    template = _template(body.template, context)
+    template = _load_template(body.template, context)
     context.charge(GUARD_WEIGHT * len(template.transitions))
     for problem in problems(template):
         raise model.BAD_TEMPLATE(f"{problem.path}: {problem.reason}")
@@ -123,128 +123,143 @@ def _propose(body: model.ProposeAgreement, context: OperationContext) -> None:
 
 
 def _sign(body: model.SignAgreement, context: OperationContext) -> None:
-    template, before = _proposal(body.agreement, context)
-    if context.time_ms >= before.end_ms:
+    template, proposal = _load_proposal(body.agreement, context)
+    if context.time_ms >= proposal.end_ms:
         raise model.TOO_LATE("the end date has passed")
-    if context.sender in before.signed:
+    if context.sender in proposal.signed:
         raise model.WRONG_STATE("your institution has already signed")
-    replaced = None if before.replaces is None else _replaced(before.replaces, context)
-    for escrow in escrows(body.agreement, template, before):
+    amended = None if proposal.replaces is None else _load_amended(proposal.replaces, context)
+    for escrow in escrows(body.agreement, template, proposal):
         if escrow.payer == context.sender:
             PLEDGED.use_up(context, escrow.payer, escrow.funding, model.NOT_FUNDED)
     context.charge(LIST_WEIGHT)
-    SIGNED.add(context, body.agreement, before.end_ms + COLLECTION_MS + LISTED_MS, context.sender)
-    after = replace(before, signed=[*before.signed, context.sender])
-    if len(after.signed) == len(after.parties):
-        after = machine.start(template, after, context.time_ms)
-        if replaced and before.replaces:
-            old_template, stored, current = replaced
-            ended = replace(current, status="replaced")
-            _store(context, before.replaces.agreement, old_template, stored, ended, "replace")
-    _store(context, body.agreement, template, before, after, "sign")
+    SIGNED.add(context, body.agreement, proposal.end_ms + COLLECTION_MS + LISTED_MS, context.sender)
+    signed_agreement = replace(proposal, signed=[*proposal.signed, context.sender])
+    if len(signed_agreement.signed) == len(signed_agreement.parties):
+        signed_agreement = machine.start(template, signed_agreement, context.time_ms)
+        if amended and proposal.replaces:
+            old_template, old_stored, old_current = amended
+            old_ended = replace(old_current, status="replaced")
+            _store(context, proposal.replaces.agreement, old_template, old_stored, old_ended, "replace")
+    _store(context, body.agreement, template, proposal, signed_agreement, "sign")
 
 
 def _decline(body: model.DeclineAgreement, context: OperationContext) -> None:
-    template, before = _proposal(body.agreement, context)
-    _store(context, body.agreement, template, before, replace(before, status="declined"), "decline")
+    template, proposal = _load_proposal(body.agreement, context)
+    _store(context, body.agreement, template, proposal, replace(proposal, status="declined"), "decline")
 
 
 def _move(body: model.MoveAgreement, context: OperationContext) -> None:
-    template, before = _own(body.agreement, context)
+    template, old_agreement = _load_as_party(body.agreement, context)
     if body.transition >= len(template.transitions):
         raise model.BAD_MOVE(f"the template has {len(template.transitions)} transitions")
-    if body.moves != before.moves:
-        raise model.WRONG_STATE(f"the agreement has had {before.moves} moves, not {body.moves}")
-    transition, count = template.transitions[body.transition], len(body.attestations)
-    context.charge(GUARD_WEIGHT + ATTESTATION_WEIGHT * count)
-    after = machine.move(template, before, transition, context.sender, body.arguments, count, context.time_ms)
+    if body.moves != old_agreement.moves:
+        raise model.WRONG_STATE(f"the agreement has had {old_agreement.moves} moves, not {body.moves}")
+    transition, attestation_count = template.transitions[body.transition], len(body.attestations)
+    context.charge(GUARD_WEIGHT + ATTESTATION_WEIGHT * attestation_count)
+    new_agreement = machine.move(
+        template,
+        old_agreement,
+        transition,
+        context.sender,
+        body.arguments,
+        attestation_count,
+        context.time_ms,
+    )
     if transition.attestations is not None:
-        kind = FactKind(transition.attestations.kind)
+        fact_kind = FactKind(transition.attestations.kind)
         for subject in body.attestations:
-            kind.use_up(context, context.sender, subject, model.NOT_ATTESTED)
-    _store(context, body.agreement, template, before, after, "move", body.transition)
+            fact_kind.use_up(context, context.sender, subject, model.NOT_ATTESTED)
+    _store(context, body.agreement, template, old_agreement, new_agreement, "move", body.transition)
 
 
 def _expire(body: model.ExpireAgreement, context: OperationContext) -> None:
-    template, before = _own(body.agreement, context)
-    after = machine.advance(template, before, context.time_ms)
-    if after == before:
+    template, old_agreement = _load_as_party(body.agreement, context)
+    new_agreement = machine.advance(template, old_agreement, context.time_ms)
+    if new_agreement == old_agreement:
         raise model.WRONG_STATE("no timeout has passed")
-    _store(context, body.agreement, template, before, after, "expire")
+    _store(context, body.agreement, template, old_agreement, new_agreement, "expire")
 
 
 def stored_agreement(state: StateReader, identifier: bytes) -> Agreement:
-    """Return an agreement without its unrecorded timeouts. Raises Refused `agreements.unknown`."""
+    """Return an agreement as it is stored, without applying pending timeouts. Raises Refused `agreements.unknown`."""
     agreement = AGREEMENTS.get(state, identifier)
     if agreement is None:
         raise model.UNKNOWN(identifier.hex())
     return agreement
 
 
-def _template(digest: bytes, context: OperationContext) -> Template:
+def _load_template(digest: bytes, context: OperationContext) -> Template:
     context.charge(TEMPLATE_WEIGHT)
     return decode(documents.content_of(context, digest))
 
 
 def _load(identifier: bytes, context: OperationContext) -> tuple[Template, Agreement]:
-    """Return an agreement with its template, after checking that their lists correspond."""
+    """Load an agreement and its template, and check that the numbers of parties, values and payments match."""
     agreement = stored_agreement(context.state, identifier)
-    template = _template(agreement.template, context)
+    template = _load_template(agreement.template, context)
     lengths = (len(agreement.parties), len(agreement.values), len(agreement.earned))
     if lengths != (len(template.roles), len(template.variables), len(template.payments)):
         raise model.BAD_TEMPLATE("the stored agreement does not match its template")
     return template, agreement
 
 
-def _own(identifier: bytes, context: OperationContext) -> tuple[Template, Agreement]:
+def _load_as_party(identifier: bytes, context: OperationContext) -> tuple[Template, Agreement]:
     template, agreement = _load(identifier, context)
     if context.sender not in agreement.parties:
         raise model.NOT_A_PARTY(context.sender.hex())
     return template, agreement
 
 
-def _proposal(identifier: bytes, context: OperationContext) -> tuple[Template, Agreement]:
-    template, agreement = _own(identifier, context)
+def _load_proposal(identifier: bytes, context: OperationContext) -> tuple[Template, Agreement]:
+    template, agreement = _load_as_party(identifier, context)
     if agreement.status != "proposed":
         raise model.WRONG_STATE(f"the agreement is {agreement.status}")
     return template, agreement
 
 
-def _replaced(
+def _load_amended(
     version: model.AgreementVersion, context: OperationContext
 ) -> tuple[Template, Agreement, Agreement]:
-    """Return the template and the stored and current forms of an agreement that an amendment can still replace."""
-    template, stored = _load(version.agreement, context)
-    current = machine.advance(template, stored, context.time_ms)
-    if current.status != "active" or current.moves != version.moves:
+    """Load the agreement that an amendment replaces, and check that it is still active and unchanged.
+
+    Returns its template, the stored agreement, and the agreement with pending timeouts applied.
+    """
+    template, stored_version = _load(version.agreement, context)
+    current_agreement = machine.advance(template, stored_version, context.time_ms)
+    if current_agreement.status != "active" or current_agreement.moves != version.moves:
         raise model.WRONG_STATE("the amended agreement is not active, or it has moved since the proposal")
-    return template, stored, current
+    return template, stored_version, current_agreement
 
 
 def _store(
     context: OperationContext,
     identifier: bytes,
     template: Template,
-    before: Agreement,
-    after: Agreement,
+    old_agreement: Agreement,
+    new_agreement: Agreement,
     action: model.Action,
     transition: int | None = None,
 ) -> None:
-    """Store an agreement, release what it has newly earned, and emit its event."""
-    for old, new in zip(
-        escrows(identifier, template, before), escrows(identifier, template, after), strict=True
+    """Store an agreement, attest any new earnings so that the payees can collect them, and emit the change event."""
+    for old_escrow, new_escrow in zip(
+        escrows(identifier, template, old_agreement),
+        escrows(identifier, template, new_agreement),
+        strict=True,
     ):
-        if new.earned > old.earned:
-            if old.fact.stands(context.state, context.time_ms, old.payee, old.release):
-                old.fact.use_up(
-                    context, old.payee, old.release, model.WRONG_STATE
+        if new_escrow.earned > old_escrow.earned:
+            if old_escrow.fact.stands(context.state, context.time_ms, old_escrow.payee, old_escrow.release):
+                old_escrow.fact.use_up(
+                    context, old_escrow.payee, old_escrow.release, model.WRONG_STATE
                 )  # The new total includes it.
-            new.fact.make(context, new.release, new.until_ms, model.WRONG_STATE, maker=new.payee)
-    AGREEMENTS.put(context.state, after, identifier)
-    changed = model.AgreementChanged(
-        identifier, context.sender, action, transition, after.status, after.state
+            new_escrow.fact.make(
+                context, new_escrow.release, new_escrow.until_ms, model.WRONG_STATE, maker=new_escrow.payee
+            )
+    AGREEMENTS.put(context.state, new_agreement, identifier)
+    event = model.AgreementChanged(
+        identifier, context.sender, action, transition, new_agreement.status, new_agreement.state
     )
-    CHANGED.emit(context, [identifier, *after.parties], changed)
+    CHANGED.emit(context, [identifier, *new_agreement.parties], event)
 
 
 CONTRACT: Final = Contract(

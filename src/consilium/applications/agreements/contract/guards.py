@@ -21,9 +21,9 @@ NESTING_MAX: Final = 16
 NUMBERS: Final = ("now", "start", "end", "entered", "attestations")
 """The numbers in every guard's context, in addition to the variables and arguments."""
 
-_WORDS: Final = "permit|forbid|principal|action|resource|context|when|unless|if|then|else|true|false"
+_KEYWORDS: Final = "permit|forbid|principal|action|resource|context|when|unless|if|then|else|true|false"
 _TOKEN: Final = re.compile(
-    rf"(?P<space>[ \t\r\n]+|//[^\r\n]*)|(?:{_WORDS})\b|\.[a-z][a-z0-9_]*\b|[0-9]+\b"
+    rf"(?P<space>[ \t\r\n]+|//[^\r\n]*)|(?:{_KEYWORDS})\b|\.[a-z][a-z0-9_]*\b|[0-9]+\b"
     r'|"[a-z0-9_]*"|&&|\|\||[<>=!]=|[-+*<>!(){},;]',
     re.ASCII,
 )
@@ -55,11 +55,11 @@ def subset_problem(guard: str) -> str | None:
     position, nesting = 0, 0
     tokens: list[str] = []
     while position < len(guard):
-        found = _TOKEN.match(guard, position)
-        if found is None:
+        token_match = _TOKEN.match(guard, position)
+        if token_match is None:
             return f"a guard supports only numbers, roles and logic, not {guard[position : position + 16]!a}"
-        position, token = found.end(), found[0]
-        if found["space"]:
+        position, token = token_match.end(), token_match[0]
+        if token_match["space"]:
             continue
         if token == "(" and tokens and tokens[-1].startswith("."):
             return f"a guard cannot call the method {tokens[-1]}"
@@ -73,18 +73,28 @@ def subset_problem(guard: str) -> str | None:
 
 
 def validation_errors(guard: str, guard_schema: str) -> list[str]:
-    """Return Cedar's messages about a guard in the subset. Only their presence may affect a transaction."""
+    """Return Cedar's validation errors for a guard that is within the supported subset.
+
+    A transaction's outcome may depend on whether there are errors, but never on their text.
+    """
     import cedarpy
 
-    result = cedarpy.validate_policies(guard, guard_schema)
-    return [] if result.validation_passed else sorted(one.error for one in result.errors) or ["invalid"]
+    validation = cedarpy.validate_policies(guard, guard_schema)
+    return (
+        []
+        if validation.validation_passed
+        else sorted(error.error for error in validation.errors) or ["invalid"]
+    )
 
 
 def decide(guard: str, guard_schema: str, context: Mapping[str, object]) -> Decision:
-    """Evaluate a validated guard. Any error decides the result, because Cedar would skip a `forbid` that fails."""
+    """Evaluate a validated guard, and return "allow", "deny" or "error".
+
+    Any evaluation error gives "error", because Cedar would otherwise skip a failing `forbid` policy and allow the move.
+    """
     import cedarpy
 
-    result = cedarpy.is_authorized({**_REQUEST, "context": dict(context)}, guard, [], guard_schema)
-    if result.diagnostics.errors or result.decision is cedarpy.Decision.NoDecision:
+    authorisation = cedarpy.is_authorized({**_REQUEST, "context": dict(context)}, guard, [], guard_schema)
+    if authorisation.diagnostics.errors or authorisation.decision is cedarpy.Decision.NoDecision:
         return "error"
-    return "allow" if result.allowed else "deny"
+    return "allow" if authorisation.allowed else "deny"

@@ -37,26 +37,30 @@ def proposed(template: Template, body: ProposeAgreement, now_ms: int) -> Agreeme
 
 
 def escrow_amount(template: Template, payment: Payment, values: Sequence[int]) -> int:
-    """Return the most that a payment can earn, in minor units."""
-    named = dict(zip(template.names, values, strict=True))
-    return named[payment.amount] * (1 if payment.limit is None else named[payment.limit])
+    """Return the amount to put in escrow for a payment, which is the most that it can earn, in minor units."""
+    values_by_name = dict(zip(template.names, values, strict=True))
+    return values_by_name[payment.amount] * (1 if payment.limit is None else values_by_name[payment.limit])
 
 
 def payable(template: Template, payment: Payment, values: Sequence[int]) -> int:
     """Return the total that a payment earns if the agreement enters one of its states with these values."""
-    named = dict(zip(template.names, values, strict=True))
-    units = min(named[payment.per], named[payment.limit]) if payment.per and payment.limit else 1
-    return named[payment.amount] * units
+    values_by_name = dict(zip(template.names, values, strict=True))
+    units = (
+        min(values_by_name[payment.per], values_by_name[payment.limit])
+        if payment.per and payment.limit
+        else 1
+    )
+    return values_by_name[payment.amount] * units
 
 
 def start(template: Template, agreement: Agreement, now_ms: int) -> Agreement:
-    """Return the agreement in its first state."""
-    active = replace(agreement, status="active", start_ms=now_ms)
-    return advance(template, _enter(template, active, template.states[0].name, now_ms), now_ms)
+    """Activate a fully signed agreement, and return it in the template's first state."""
+    active_agreement = replace(agreement, status="active", start_ms=now_ms)
+    return advance(template, _enter(template, active_agreement, template.states[0].name, now_ms), now_ms)
 
 
 def deadline_ms(template: Template, agreement: Agreement) -> int:
-    """Return the first moment at which the current state has timed out."""
+    """Return the time at which the current state times out, which is the agreement's end date at the latest."""
     timeout = template.states[agreement.state].timeout
     if timeout is None or timeout.days is None or agreement.status != "active":
         return agreement.end_ms
@@ -75,24 +79,31 @@ def advance(template: Template, agreement: Agreement, now_ms: int) -> Agreement:
 
 def move(
     template: Template,
-    stored: Agreement,
+    stored_agreement: Agreement,
     transition: Transition,
     sender: bytes,
     arguments: Sequence[int],
-    attestations: int,
+    attestation_count: int,
     now_ms: int,
 ) -> Agreement:
-    """Return the agreement after a party's transition. The caller consumes the attestations."""
-    role = template.roles[stored.parties.index(sender)] if sender in stored.parties else ""
+    """Apply a party's transition and return the updated agreement. The caller must consume the attestations."""
+    role = (
+        template.roles[stored_agreement.parties.index(sender)] if sender in stored_agreement.parties else ""
+    )
     if role not in transition.by:
         raise model.NOT_A_PARTY(f"{transition.name} is reserved for: {', '.join(transition.by)}")
-    agreement, source = advance(template, stored, now_ms), template.state_index(transition.source)
-    if agreement.status != "active" or agreement.state != source:
-        if now_ms >= stored.end_ms or (stored.status == "active" and stored.state == source):
+    agreement, source_index = (
+        advance(template, stored_agreement, now_ms),
+        template.state_index(transition.source),
+    )
+    if agreement.status != "active" or agreement.state != source_index:
+        if now_ms >= stored_agreement.end_ms or (
+            stored_agreement.status == "active" and stored_agreement.state == source_index
+        ):
             raise model.TOO_LATE(f"the state {transition.source} has timed out")
-        state = template.states[agreement.state].name
-        raise model.WRONG_STATE(f"the agreement is {agreement.status}, in the state {state}")
-    values = _new_values(template, agreement, transition, arguments, attestations)
+        state_name = template.states[agreement.state].name
+        raise model.WRONG_STATE(f"the agreement is {agreement.status}, in the state {state_name}")
+    values = _new_values(template, agreement, transition, arguments, attestation_count)
     if transition.guard is not None:
         context = {
             "role": role,
@@ -100,7 +111,7 @@ def move(
             "start": agreement.start_ms,
             "end": agreement.end_ms,
             "entered": agreement.entered_ms,
-            "attestations": attestations,
+            "attestations": attestation_count,
             "variables": dict(zip(template.names, agreement.values, strict=True)),
             "arguments": dict(zip(transition.arguments, arguments, strict=True)),
         }
@@ -113,8 +124,8 @@ def move(
             raise model.GUARD_DENIED(f"the guard of {transition.name} does not allow this move")
     # A transition within one state does not restart its timeout.
     entered_ms = agreement.entered_ms if transition.to == transition.source else now_ms
-    moved = replace(agreement, values=values, moves=agreement.moves + 1)
-    return advance(template, _enter(template, moved, transition.to, entered_ms), now_ms)
+    updated_agreement = replace(agreement, values=values, moves=agreement.moves + 1)
+    return advance(template, _enter(template, updated_agreement, transition.to, entered_ms), now_ms)
 
 
 def _new_values(
@@ -122,32 +133,32 @@ def _new_values(
     agreement: Agreement,
     transition: Transition,
     arguments: Sequence[int],
-    attestations: int,
+    attestation_count: int,
 ) -> list[int]:
     if len(arguments) != len(transition.arguments):
         raise model.BAD_MOVE(f"{transition.name} takes {len(transition.arguments)} arguments")
-    values = dict(zip(template.names, agreement.values, strict=True))
-    values.update(zip(transition.arguments, arguments, strict=True))
+    values_by_name = dict(zip(template.names, agreement.values, strict=True))
+    values_by_name.update(zip(transition.arguments, arguments, strict=True))
     if transition.attestations is None:
-        if attestations:
+        if attestation_count:
             raise model.BAD_MOVE(f"{transition.name} takes no attestations")
-    elif not SMALLEST <= attestations <= model.ATTESTATIONS_MAX:
+    elif not SMALLEST <= attestation_count <= model.ATTESTATIONS_MAX:
         # A smaller batch would tie a transition, and perhaps a payment, to a few patients.
         raise model.BAD_MOVE(f"{transition.name} takes {SMALLEST} to {model.ATTESTATIONS_MAX} attestations")
     else:
-        values[transition.attestations.count] += attestations
+        values_by_name[transition.attestations.count] += attestation_count
     for variable in template.variables:
-        if not variable.min <= values[variable.name] <= variable.max:
+        if not variable.min <= values_by_name[variable.name] <= variable.max:
             raise model.BAD_MOVE(f"{variable.name} must be between {variable.min} and {variable.max}")
-    return list(values.values())
+    return list(values_by_name.values())
 
 
 def _enter(template: Template, agreement: Agreement, state: str, time_ms: int) -> Agreement:
     """Enter a state. The earned totals never decrease, and entering a state again does not repeat a payment."""
     earned = list(agreement.earned)
-    for number, payment in enumerate(template.payments):
+    for payment_index, payment in enumerate(template.payments):
         if state in payment.states:
-            earned[number] = max(earned[number], payable(template, payment, agreement.values))
-    index = template.state_index(state)
-    status: model.Status = "ended" if template.states[index].final else "active"
-    return replace(agreement, status=status, state=index, entered_ms=time_ms, earned=earned)
+            earned[payment_index] = max(earned[payment_index], payable(template, payment, agreement.values))
+    state_index = template.state_index(state)
+    status: model.Status = "ended" if template.states[state_index].final else "active"
+    return replace(agreement, status=status, state=state_index, entered_ms=time_ms, earned=earned)

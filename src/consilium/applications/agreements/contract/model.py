@@ -31,7 +31,7 @@ TransitionIndex = Annotated[int, Meta(ge=0, lt=TRANSITIONS_MAX), POSITION]
 
 
 class AgreementVersion(codec.Wire, frozen=True):
-    """An agreement after a given number of moves."""
+    """A reference to one version of an agreement: its id and the number of transitions made so far."""
 
     agreement: fields.Id
     moves: fields.Count
@@ -66,8 +66,10 @@ class DeclineAgreement(codec.Wire, frozen=True):
 
 
 class MoveAgreement(codec.Wire, frozen=True):
-    """`agreements.move`: a party makes a transition that its role and the guard allow, and consumes its own
-    attestations. `moves` is the number of earlier moves, so that a repeated request has no second effect.
+    """`agreements.move`: a party makes a transition that its role and the guard allow.
+
+    The operation consumes the party's own attestations. `moves` is the number of earlier transitions, so that a
+    repeated request has no second effect.
     """
 
     agreement: fields.Id
@@ -114,7 +116,7 @@ class AgreementChanged(codec.Wire, frozen=True):
 
 BAD_TEMPLATE: Final = Refusal(
     "agreements.bad_template",
-    "The template is too large, does not validate, or could hold money for ever.",
+    "The template is too large, does not validate, or could leave money in escrow for ever.",
     "Correct the line that the message names. `consilium agreements explain` lists every problem.",
 )
 BAD_PROPOSAL: Final = Refusal(
@@ -126,7 +128,7 @@ BAD_PROPOSAL: Final = Refusal(
 BAD_MOVE: Final = Refusal(
     "agreements.bad_move",
     "The transition, its arguments or its attestations do not fit the template.",
-    "Read in the agreement's wording what the transition takes.",
+    "Run `consilium agreements show` to see the arguments and attestations that the transition requires.",
 )
 EXISTS: Final = Refusal(
     "agreements.exists",

@@ -33,7 +33,9 @@ class _Part(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
 
 
 class Variable(_Part, frozen=True):
-    """A bounded integer. It starts at `value`, or else at `min`."""
+    """An integer variable of an agreement, bounded by `min` and `max`. It starts at `value`, or at `min` if that is
+    None.
+    """
 
     name: Name
     max: Number
@@ -53,7 +55,7 @@ class Timeout(_Part, frozen=True):
 
 
 class State(_Part, frozen=True):
-    """A state, which is final or has a timeout."""
+    """A state of the agreement's state machine. A valid state is either final or has a timeout."""
 
     name: Name
     final: bool = False
@@ -61,7 +63,7 @@ class State(_Part, frozen=True):
 
 
 class Attestations(_Part, frozen=True):
-    """The kind of attestation that a transition consumes, and the variable to which it adds their number."""
+    """The attestations that a transition consumes: their kind, and the variable (`count`) that counts them."""
 
     kind: Annotated[str, Meta(max_length=64, pattern=r"^[a-z][a-z0-9_]*\.[a-z][a-z0-9_]*\Z")]
     count: Name
@@ -96,7 +98,7 @@ class Payment(_Part, frozen=True):
 
 
 class Template(_Part, frozen=True):
-    """A state machine that starts in its first state."""
+    """The definition of an agreement: a state machine with roles, variables and payments. The first state is initial."""
 
     title: Annotated[str, Meta(min_length=1, max_length=80)]
     roles: Annotated[tuple[Name, ...], Meta(min_length=2, max_length=ROLES_MAX)]
@@ -108,21 +110,26 @@ class Template(_Part, frozen=True):
     @property
     def names(self) -> list[str]:
         """The names of the variables."""
-        return [one.name for one in self.variables]
+        return [variable.name for variable in self.variables]
 
     @property
     def terms(self) -> list[str]:
         """The names of the variables that no transition changes. A proposal sets them."""
-        changed = [name for one in self.transitions for name in one.arguments]
-        changed += [one.attestations.count for one in self.transitions if one.attestations]
-        return [name for name in self.names if name not in changed]
+        mutable_names = [name for transition in self.transitions for name in transition.arguments]
+        mutable_names += [
+            transition.attestations.count for transition in self.transitions if transition.attestations
+        ]
+        return [name for name in self.names if name not in mutable_names]
 
     def state_index(self, name: str) -> int:
-        return [one.name for one in self.states].index(name)
+        return [state.name for state in self.states].index(name)
 
 
 class Problem(NamedTuple):
-    """A fault at a path such as `transitions[2].guard`. Cedar's message (`advice`) must stay out of transactions."""
+    """A validation error in a template, at a path such as `transitions[2].guard`.
+
+    `advice` holds Cedar's own message, which must never become part of a transaction's result.
+    """
 
     path: str
     reason: str
@@ -135,12 +142,17 @@ def problems(template: Template) -> list[Problem]:
 
 
 def reference_problems(template: Template) -> Iterator[Problem]:
-    """Yield the repeated names, unknown names and contradictory bounds. The other checks assume that there are none."""
-    roles, names, terms = template.roles, template.names, template.terms
-    states = [one.name for one in template.states]
-    yield from _repeated("roles", roles)
-    for part in ("states", "transitions", "variables", "payments"):
-        yield from _repeated(part, [one.name for one in getattr(template, part)])
+    """Yield a problem for each duplicate name, unknown name and contradictory bound.
+
+    The other checks assume that this one finds nothing.
+    """
+    roles, variable_names, terms = template.roles, template.names, template.terms
+    state_names = [state.name for state in template.states]
+    yield from _duplicate_name_problems("roles", roles)
+    for section in ("states", "transitions", "variables", "payments"):
+        yield from _duplicate_name_problems(
+            section, [definition.name for definition in getattr(template, section)]
+        )
     for index, variable in enumerate(template.variables):
         if not variable.min <= variable.initial <= variable.max:
             yield Problem(f"variables[{index}]", f"{variable.name} must satisfy min <= value <= max")
@@ -150,66 +162,81 @@ def reference_problems(template: Template) -> Iterator[Problem]:
         if state.timeout and state.final:
             yield Problem(f"states[{index}].timeout", "a final state cannot have a timeout")
         if state.timeout:
-            yield from _unknown(f"states[{index}].timeout", [state.timeout.to], states, "a state")
-    open_states = [one.name for one in template.states if not one.final]
-    for index, move in enumerate(template.transitions):
+            yield from _unknown_name_problems(
+                f"states[{index}].timeout", [state.timeout.to], state_names, "a state"
+            )
+    open_states = [state.name for state in template.states if not state.final]
+    for index, transition in enumerate(template.transitions):
         path = f"transitions[{index}]"
-        yield from _unknown(f"{path}.from", [move.source], open_states, "a state that can be left")
-        yield from _unknown(f"{path}.to", [move.to], states, "a state")
-        yield from _unknown(f"{path}.by", move.by, roles, "a role")
-        yield from _unknown(f"{path}.arguments", move.arguments, names, "a variable")
-        yield from _repeated(f"{path}.arguments", move.arguments)
-        if move.attestations:
-            arguments = [name for one in template.transitions for name in one.arguments]
-            counters = [name for name in names if name not in arguments]
-            what = "a variable that only attestations change"
-            yield from _unknown(f"{path}.attestations", [move.attestations.count], counters, what)
-            if move.attestations.kind.startswith(RESERVED_KINDS):
-                yield Problem(f"{path}.attestations", "an agreement cannot consume attestations about money")
-    for index, pay in enumerate(template.payments):
-        path = f"payments[{index}]"
-        yield from _unknown(f"{path}.payer", [pay.payer], roles, "a role")
-        yield from _unknown(
-            f"{path}.payee", [pay.payee], [one for one in roles if one != pay.payer], "another role"
+        yield from _unknown_name_problems(
+            f"{path}.from", [transition.source], open_states, "a state that can be left"
         )
-        yield from _unknown(f"{path}.states", pay.states, states, "a state")
-        yield from _unknown(f"{path}.amount", [pay.amount], terms, "a term")
-        if pay.per is not None and pay.limit is not None:
-            yield from _unknown(f"{path}.per", [pay.per], names, "a variable")
-            yield from _unknown(f"{path}.limit", [pay.limit], terms, "a term")
-        elif pay.per or pay.limit:
+        yield from _unknown_name_problems(f"{path}.to", [transition.to], state_names, "a state")
+        yield from _unknown_name_problems(f"{path}.by", transition.by, roles, "a role")
+        yield from _unknown_name_problems(
+            f"{path}.arguments", transition.arguments, variable_names, "a variable"
+        )
+        yield from _duplicate_name_problems(f"{path}.arguments", transition.arguments)
+        if transition.attestations:
+            arguments = [name for transition in template.transitions for name in transition.arguments]
+            counters = [name for name in variable_names if name not in arguments]
+            expected_kind = "a variable that only attestations change"
+            yield from _unknown_name_problems(
+                f"{path}.attestations", [transition.attestations.count], counters, expected_kind
+            )
+            if transition.attestations.kind.startswith(RESERVED_KINDS):
+                yield Problem(f"{path}.attestations", "an agreement cannot consume attestations about money")
+    for index, payment in enumerate(template.payments):
+        path = f"payments[{index}]"
+        yield from _unknown_name_problems(f"{path}.payer", [payment.payer], roles, "a role")
+        yield from _unknown_name_problems(
+            f"{path}.payee",
+            [payment.payee],
+            [role for role in roles if role != payment.payer],
+            "another role",
+        )
+        yield from _unknown_name_problems(f"{path}.states", payment.states, state_names, "a state")
+        yield from _unknown_name_problems(f"{path}.amount", [payment.amount], terms, "a term")
+        if payment.per is not None and payment.limit is not None:
+            yield from _unknown_name_problems(f"{path}.per", [payment.per], variable_names, "a variable")
+            yield from _unknown_name_problems(f"{path}.limit", [payment.limit], terms, "a term")
+        elif payment.per or payment.limit:
             yield Problem(path, "a payment needs both `per` and `limit`, or neither")
 
 
 def guard_problems(template: Template) -> Iterator[Problem]:
     """Yield the guards that are outside the supported subset of Cedar or do not match their schema."""
-    for index, move in enumerate(template.transitions):
-        if move.guard is None:
+    for index, transition in enumerate(template.transitions):
+        if transition.guard is None:
             continue
         path = f"transitions[{index}].guard"
-        if reason := guards.subset_problem(move.guard):
+        if reason := guards.subset_problem(transition.guard):
             yield Problem(path, reason)
-        elif errors := guards.validation_errors(move.guard, guards.schema(template.names, move.arguments)):
-            yield Problem(path, f"the guard of {move.name} does not validate", errors[0])
+        elif errors := guards.validation_errors(
+            transition.guard, guards.schema(template.names, transition.arguments)
+        ):
+            yield Problem(path, f"the guard of {transition.name} does not validate", errors[0])
 
 
 def timeout_problems(template: Template) -> Iterator[Problem]:
-    """Yield the states in which money could stay in escrow for ever if no party acts."""
-    for index, first in enumerate(template.states):
-        state, seen = first, []
-        while state.timeout and state.name not in seen:
-            seen.append(state.name)
+    """Yield a problem for each state in which money could stay in escrow for ever if no party acts."""
+    for index, start_state in enumerate(template.states):
+        state, visited_names = start_state, []
+        while state.timeout and state.name not in visited_names:
+            visited_names.append(state.name)
             state = template.states[template.state_index(state.timeout.to)]
-        if state is first and not state.final:
+        if state is start_state and not state.final:
             cause = "its timeouts form a cycle" if state.timeout else "it has no timeout"
             yield Problem(f"states[{index}]", f"the state {state.name} could hold money for ever: {cause}")
 
 
-def _repeated(path: str, names: Sequence[str]) -> Iterator[Problem]:
+def _duplicate_name_problems(path: str, names: Sequence[str]) -> Iterator[Problem]:
     for index, name in enumerate(names):
         if name in names[:index]:
             yield Problem(f"{path}[{index}]", f"the name {name} is used twice")
 
 
-def _unknown(path: str, names: Sequence[str], known: Sequence[str], what: str) -> Iterator[Problem]:
-    return (Problem(path, f"{name} is not {what}") for name in names if name not in known)
+def _unknown_name_problems(
+    path: str, names: Sequence[str], valid_names: Sequence[str], expected_kind: str
+) -> Iterator[Problem]:
+    return (Problem(path, f"{name} is not {expected_kind}") for name in names if name not in valid_names)

@@ -38,7 +38,7 @@ ROLES: Final = (
 
 
 async def seed(demo: DemoNetwork) -> None:
-    """Let the insurer issue the money, agree on a bonus, and offer the hospital a payment for visits."""
+    """Seed the demo: the insurer opens a currency, the parties sign a bonus, and the insurer proposes per-visit pay."""
     insurer, hospital = demo.session(DemoSite.INSURER), demo.session(DemoSite.HOSPITAL)
     currency = (await hooks.ISSUE.provider()(insurer, CODE, 100 * BONUS)).id
     await signed_bonus(
@@ -46,7 +46,7 @@ async def seed(demo: DemoNetwork) -> None:
     )
     template, end_ms = client.read_template("monthly-visits"), insurer.clock_ms + 365 * DAY_MS
     parties = {"insurer": insurer.identity, "clinic": hospital.identity}
-    offer, _ = await client.propose(
+    proposal_id, _ = await client.propose(
         insurer, template, parties, end_ms, terms={"price": 40_00}, currency=currency
     )
-    await client.sign(insurer, offer)
+    await client.sign(insurer, proposal_id)

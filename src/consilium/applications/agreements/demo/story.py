@@ -26,32 +26,39 @@ async def tell(stage: Stage) -> None:
     parties = {"hospital": hospital, "auditor": auditor, "insurer": insurer}
 
     teller.heading("Three institutions sign an agreement")
-    first = await signed_bonus(parties, currency)
+    first_agreement = await signed_bonus(parties, currency)
     teller.tell("The agreement is a document with guards in Cedar, so no node needs new software. It says:")
-    for sentence in (await details.details(insurer, await client.agreement(insurer, first), b"")).sentences:
+    for sentence in (
+        await details.details(insurer, await client.agreement(insurer, first_agreement), b"")
+    ).sentences:
         teller.tell(f"- {sentence}")
 
     teller.heading("Only the auditor's numbers release the bonus")
-    good = {"patients": 200, "readmissions": 14}
+    passing_report = {"patients": 200, "readmissions": 14}
     teller.tell(f"{INSTITUTIONS[3]}, which is not a party, reports that the target was met:")
-    await stage.refused(client.move(bank, first, "report_target_met", good), "agreements")
+    await stage.refused(client.move(bank, first_agreement, "report_target_met", passing_report), "agreements")
     teller.tell("The auditor claims the same for 17 readmissions among 200 patients:")
     await stage.refused(
-        client.move(auditor, first, "report_target_met", {**good, "readmissions": 17}), "agreements"
+        client.move(auditor, first_agreement, "report_target_met", {**passing_report, "readmissions": 17}),
+        "agreements",
     )
-    await client.move(auditor, first, "report_target_met", good)
+    await client.move(auditor, first_agreement, "report_target_met", passing_report)
     teller.tell("The auditor reports 14 readmissions among 200 patients, and the hospital collects:")
-    paid = await client.settle(hospital, first)
-    teller.answer(f"{money.written(paid.collected, 2)} {CODE} went to {INSTITUTIONS[0]}.", True)
+    settlement = await client.settle(hospital, first_agreement)
+    teller.answer(f"{money.written(settlement.collected, 2)} {CODE} went to {INSTITUTIONS[0]}.", True)
     teller.tell("The auditor repeats the report, which would be a second payment:")
-    await stage.refused(client.move(auditor, first, "report_target_met", good), "agreements")
+    await stage.refused(
+        client.move(auditor, first_agreement, "report_target_met", passing_report), "agreements"
+    )
 
     teller.heading("If the target is missed, the money goes back")
-    second = await signed_bonus(parties, currency)
-    await client.move(auditor, second, "report_target_missed", {**good, "readmissions": 31})
+    second_agreement = await signed_bonus(parties, currency)
+    await client.move(
+        auditor, second_agreement, "report_target_missed", {**passing_report, "readmissions": 31}
+    )
     teller.tell("Under a second agreement, the auditor reports 31 readmissions among 200 patients:")
-    returned = (await client.settle(hospital, second)).returned
-    teller.answer(f"{money.written(returned, 2)} {CODE} went back to {INSTITUTIONS[2]}.", True)
+    returned_amount = (await client.settle(hospital, second_agreement)).returned
+    teller.answer(f"{money.written(returned_amount, 2)} {CODE} went back to {INSTITUTIONS[2]}.", True)
     teller.tell(
         "`consilium agreements templates` lists the other templates, and `agreements try` tests your own."
     )
@@ -60,10 +67,13 @@ async def tell(stage: Stage) -> None:
 async def signed_bonus(parties: Mapping[str, Session], currency: bytes) -> bytes:
     """Propose the readmission bonus for a year, have the parties sign it in order, and return its id."""
     insurer, template = parties["insurer"], client.read_template("readmission-bonus")
-    roles, end_ms = {role: one.identity for role, one in parties.items()}, insurer.clock_ms + 365 * DAY_MS
-    made, _ = await client.propose(
+    roles, end_ms = (
+        {role: party_session.identity for role, party_session in parties.items()},
+        insurer.clock_ms + 365 * DAY_MS,
+    )
+    agreement_id, _ = await client.propose(
         insurer, template, roles, end_ms, terms={"bonus": BONUS}, currency=currency
     )
     for session in parties.values():
-        await client.sign(session, made)
-    return made
+        await client.sign(session, agreement_id)
+    return agreement_id

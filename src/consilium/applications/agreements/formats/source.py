@@ -32,7 +32,7 @@ _T = TypeVar("_T")
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """A template that has the right shape, with the file from which it was read."""
+    """A parsed template whose rules have not been checked yet, with the file from which it was read."""
 
     file: TomlFile
     template: Template
@@ -44,19 +44,19 @@ class Source:
 
     def checked(self) -> Template:
         """Return the template if the ledger would accept it. Raises Refused `agreements.bad_template`."""
-        if found := problems(self.template):
-            raise BAD_TEMPLATE("; ".join(map(self.describe, found)))
+        if template_problems := problems(self.template):
+            raise BAD_TEMPLATE("; ".join(map(self.describe, template_problems)))
         return self.template
 
 
 def require_evaluator() -> None:
     """Raise Refused `agreements.no_evaluator` unless the pinned evaluator is installed."""
-    if missing := plugins.missing_libraries(CONTRACT):
-        raise NO_EVALUATOR(", ".join(missing))
+    if missing_libraries := plugins.missing_libraries(CONTRACT):
+        raise NO_EVALUATOR(", ".join(missing_libraries))
 
 
 def path_of(template: str) -> Path:
-    """Return the file of a bundled template's name, or else the argument as a path."""
+    """Return the path of a template. The argument is either the name of a bundled template or a file path."""
     return FOLDER / f"{template}.toml" if template in BUNDLED else Path(template)
 
 

@@ -29,17 +29,17 @@ def policies(guard: str) -> list[tuple[str, Expression]]:
     """Return each policy's effect and condition in Cedar's JSON form, in the order of the text."""
     import cedarpy
 
-    found, by_id = [], json.loads(cedarpy.policies_to_json_str(guard))["staticPolicies"]
-    for policy in (by_id[f"policy{number}"] for number in range(len(by_id))):
-        parts = [
-            one["body"] if one["kind"] == "when" else {"!": {"arg": one["body"]}}
-            for one in policy["conditions"]
+    parsed_policies, policies_by_id = [], json.loads(cedarpy.policies_to_json_str(guard))["staticPolicies"]
+    for policy in (policies_by_id[f"policy{number}"] for number in range(len(policies_by_id))):
+        clauses = [
+            clause["body"] if clause["kind"] == "when" else {"!": {"arg": clause["body"]}}
+            for clause in policy["conditions"]
         ]
-        condition = parts[0] if parts else {"Value": True}
-        for part in parts[1:]:
-            condition = {"&&": {"left": condition, "right": part}}
-        found.append((policy["effect"], condition))
-    return found
+        condition = clauses[0] if clauses else {"Value": True}
+        for clause in clauses[1:]:
+            condition = {"&&": {"left": condition, "right": clause}}
+        parsed_policies.append((policy["effect"], condition))
+    return parsed_policies
 
 
 def path_of(expression: Expression) -> str:
@@ -50,80 +50,97 @@ def path_of(expression: Expression) -> str:
 
 
 def findings(template: Template, terms: Mapping[str, int] | None = None) -> list[Problem]:
-    """Return the warnings about a template with valid names and guards. A term that is not given can have any value."""
-    possible = [one for one in template.transitions if _is_possible(template, one, terms or {})]
-    edges = [(one.source, one.to) for one in possible]
-    edges += [(one.name, one.timeout.to) for one in template.states if one.timeout]
-    reached = [template.states[0].name]
-    for name in reached:
-        reached += {to for source, to in edges if source == name and to not in reached}
-    found = [
-        Problem(f"transitions[{index}].guard", f"the guard of {move.name} can never be true")
-        for index, move in enumerate(template.transitions)
-        if move not in possible
+    """Return warnings about guards that can never be true, and about unreachable or dead-end states.
+
+    The template's names and guards must be valid. A term that is missing from `terms` can have any value.
+    """
+    possible_transitions = [
+        transition for transition in template.transitions if _is_possible(template, transition, terms or {})
+    ]
+    edges = [(transition.source, transition.to) for transition in possible_transitions]
+    edges += [(state.name, state.timeout.to) for state in template.states if state.timeout]
+    reachable_states = [template.states[0].name]
+    for name in reachable_states:
+        reachable_states += {
+            target for source, target in edges if source == name and target not in reachable_states
+        }
+    warnings = [
+        Problem(f"transitions[{index}].guard", f"the guard of {transition.name} can never be true")
+        for index, transition in enumerate(template.transitions)
+        if transition not in possible_transitions
     ]
     for index, state in enumerate(template.states):
-        if state.name not in reached:
-            found.append(Problem(f"states[{index}]", f"the state {state.name} cannot be reached"))
-        if not state.final and all(source != state.name or to == state.name for source, to in edges):
-            found.append(Problem(f"states[{index}]", f"the state {state.name} cannot be left"))
-    return found
+        if state.name not in reachable_states:
+            warnings.append(Problem(f"states[{index}]", f"the state {state.name} cannot be reached"))
+        if not state.final and all(source != state.name or target == state.name for source, target in edges):
+            warnings.append(Problem(f"states[{index}]", f"the state {state.name} cannot be left"))
+    return warnings
 
 
-def _is_possible(template: Template, move: Transition, terms: Mapping[str, int]) -> bool:
-    if move.guard is None:
+def _is_possible(template: Template, transition: Transition, terms: Mapping[str, int]) -> bool:
+    if transition.guard is None:
         return True
     bounds = {f"context.{name}": (0, UINT_MAX) for name in guards.NUMBERS}
-    bounds["context.attestations"] = (SMALLEST, ATTESTATIONS_MAX) if move.attestations else (0, 0)
-    for one in template.variables:
-        fixed = terms.get(one.name)
-        bounds[f"context.variables.{one.name}"] = (one.min, one.max) if fixed is None else (fixed, fixed)
-        bounds[f"context.arguments.{one.name}"] = (one.min, one.max)
-    rules = policies(move.guard)
-    used = [name for name in dict.fromkeys(_paths([one for _, one in rules])) if name in bounds]
-    pending = [(role, {name: bounds[name] for name in used}) for role in move.by]
+    bounds["context.attestations"] = (SMALLEST, ATTESTATIONS_MAX) if transition.attestations else (0, 0)
+    for variable in template.variables:
+        term_value = terms.get(variable.name)
+        bounds[f"context.variables.{variable.name}"] = (
+            (variable.min, variable.max) if term_value is None else (term_value, term_value)
+        )
+        bounds[f"context.arguments.{variable.name}"] = (variable.min, variable.max)
+    guard_policies = policies(transition.guard)
+    used_paths = [
+        name
+        for name in dict.fromkeys(_attribute_paths([condition for _, condition in guard_policies]))
+        if name in bounds
+    ]
+    pending_cases = [(role, {name: bounds[name] for name in used_paths}) for role in transition.by]
     for _ in range(SPLITS_MAX):
-        if not pending:
+        if not pending_cases:
             return False
-        role, ranges = pending.pop()
-        results = [(effect, _evaluate(condition, ranges, role)) for effect, condition in rules]
-        if ("forbid", (1, 1)) in results or all(
-            one == (0, 0) for effect, one in results if effect == "permit"
+        role, ranges = pending_cases.pop()
+        policy_outcomes = [
+            (effect, _evaluate(condition, ranges, role)) for effect, condition in guard_policies
+        ]
+        if ("forbid", (1, 1)) in policy_outcomes or all(
+            truth_range == (0, 0) for effect, truth_range in policy_outcomes if effect == "permit"
         ):
             continue
-        widest = max(ranges, key=lambda name: ranges[name][1] - ranges[name][0], default="")
-        low, high = ranges.get(widest, (0, 0))
+        widest_path = max(ranges, key=lambda name: ranges[name][1] - ranges[name][0], default="")
+        low, high = ranges.get(widest_path, (0, 0))
         if low == high:
             return True
         middle = (low + high) // 2
-        pending += [(role, {**ranges, widest: half}) for half in ((low, middle), (middle + 1, high))]
+        pending_cases += [
+            (role, {**ranges, widest_path: half}) for half in ((low, middle), (middle + 1, high))
+        ]
     return True
 
 
-def _paths(value: Any) -> Iterator[str]:
-    if isinstance(value, dict) and "." in value:
-        yield path_of(value)
-    elif isinstance(value, dict | list):
-        for part in value.values() if isinstance(value, dict) else value:
-            yield from _paths(part)
+def _attribute_paths(node: Any) -> Iterator[str]:
+    if isinstance(node, dict) and "." in node:
+        yield path_of(node)
+    elif isinstance(node, dict | list):
+        for child in node.values() if isinstance(node, dict) else node:
+            yield from _attribute_paths(child)
 
 
 def _evaluate(expression: Expression, ranges: Mapping[str, Range], role: str) -> Any:
-    """Return an expression's range, its text if it is a string, or None if it is something else."""
+    """Evaluate a Cedar expression over ranges. Return a range, the text of a string, or None for any other type."""
     ((operator, body),) = expression.items()
     if operator == "Value":
         return body if isinstance(body, str) else (int(body), int(body))
     if operator in (".", "Var", "Record"):
         return role if path_of(expression) == "context.role" else ranges.get(path_of(expression))
-    parts = {name: _evaluate(part, ranges, role) for name, part in body.items()}
+    operands = {name: _evaluate(operand, ranges, role) for name, operand in body.items()}
     left, right = (
-        parts.get("left", parts.get("then", parts.get("arg"))),
-        parts.get("right", parts.get("else")),
+        operands.get("left", operands.get("then", operands.get("arg"))),
+        operands.get("right", operands.get("else")),
     )
     if operator in ("==", "!=") and isinstance(left, str) and isinstance(right, str):
         return (1, 1) if (left == right) == (operator == "==") else (0, 0)
-    if operator == "if-then-else" and parts["if"] in ((0, 0), (1, 1)):
-        return left if parts["if"][0] else right
+    if operator == "if-then-else" and operands["if"] in ((0, 0), (1, 1)):
+        return left if operands["if"][0] else right
     if operator in ("!", "neg") and isinstance(left, tuple):
         return (-left[1], -left[0]) if operator == "neg" else (1 - left[1], 1 - left[0])
     if isinstance(left, tuple) and isinstance(right, tuple):
@@ -132,7 +149,7 @@ def _evaluate(expression: Expression, ranges: Mapping[str, Range], role: str) ->
 
 
 def _combine(operator: str, low: int, high: int, other_low: int, other_high: int) -> Range:
-    products = [one * other for one in (low, high) for other in (other_low, other_high)]
+    products = [bound * other_bound for bound in (low, high) for other_bound in (other_low, other_high)]
     is_equal, may_equal = low == high == other_low == other_high, low <= other_high and other_low <= high
     return {
         "+": (low + other_low, high + other_high),

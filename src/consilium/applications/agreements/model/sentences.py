@@ -35,70 +35,78 @@ CONTEXT: Final = {
 }
 
 
-def words(name: str) -> str:
-    """Return a name of a template with spaces instead of underscores."""
+def display_name(name: str) -> str:
+    """Return a template identifier, such as a role or state name, with spaces instead of underscores."""
     return name.replace("_", " ")
 
 
 def explain(template: Template, terms: Mapping[str, str] | None = None) -> list[str]:
-    """Describe a template with valid names and guards. `terms` has the agreed values as text."""
-    found = [
-        f"The parties are the {', the '.join(map(words, template.roles[:-1]))} and the {words(template.roles[-1])}."
+    """Describe a template in English sentences. Its names and guards must be valid. `terms` has the agreed values as
+    text.
+    """
+    sentences = [
+        f"The parties are the {', the '.join(map(display_name, template.roles[:-1]))} and the {display_name(template.roles[-1])}."
     ]
-    amounts = [one.amount for one in template.payments]
-    for one in template.variables:
-        name, bounds = words(one.name), f"between {one.min} and {one.max}"
-        if terms and one.name in terms:
-            found.append(f"The agreed {name} is {terms[one.name]}.")
-        elif one.name in amounts:
-            found.append(f"The proposal sets the {name}, an amount of money {bounds} minor units.")
-        elif one.name in template.terms:
-            found.append(f"The proposal sets the {name} {bounds}. The default is {one.initial}.")
+    amount_names = [payment.amount for payment in template.payments]
+    for variable in template.variables:
+        name, bounds = display_name(variable.name), f"between {variable.min} and {variable.max}"
+        if terms and variable.name in terms:
+            sentences.append(f"The agreed {name} is {terms[variable.name]}.")
+        elif variable.name in amount_names:
+            sentences.append(f"The proposal sets the {name}, an amount of money {bounds} minor units.")
+        elif variable.name in template.terms:
+            sentences.append(f"The proposal sets the {name} {bounds}. The default is {variable.initial}.")
         else:
-            found.append(f'The number "{name}" starts at {one.initial} and stays {bounds}.')
-    found.append(
-        f'When all parties have signed, the agreement starts in the state "{words(template.states[0].name)}".'
+            sentences.append(f'The number "{name}" starts at {variable.initial} and stays {bounds}.')
+    sentences.append(
+        f'When all parties have signed, the agreement starts in the state "{display_name(template.states[0].name)}".'
     )
     for state in template.states:
-        found += [
-            describe_transition(template, one) for one in template.transitions if one.source == state.name
+        sentences += [
+            describe_transition(template, transition)
+            for transition in template.transitions
+            if transition.source == state.name
         ]
-        found.append(_state(state))
-    found += [_payment(one) for one in template.payments]
+        sentences.append(_describe_state(state))
+    sentences += [_describe_payment(payment) for payment in template.payments]
     if template.payments:
-        found.append(
+        sentences.append(
             "A payer puts the most that it can owe in escrow when it signs. It gets back whatever the payee has not "
             f"collected {COLLECTION_MS // DAY_MS} days after the end date, or earlier if the payee returns it."
         )
-    return found
+    return sentences
 
 
-def describe_transition(template: Template, move: Transition) -> str:
-    """Say who can make a transition, on which condition, and with what result."""
-    roles = " or the ".join(map(words, move.by))
-    text = f'In the state "{words(move.source)}", the {roles} can choose "{words(move.name)}"'
-    if move.arguments:
-        text += f", stating {' and '.join(map(words, move.arguments))}"
-    if move.attestations:
-        kind, count = move.attestations.kind, words(move.attestations.count)
+def describe_transition(template: Template, transition: Transition) -> str:
+    """Return sentences that say which roles can make a transition, on what condition, and to which state it leads."""
+    roles = " or the ".join(map(display_name, transition.by))
+    text = f'In the state "{display_name(transition.source)}", the {roles} can choose "{display_name(transition.name)}"'
+    if transition.arguments:
+        text += f", stating {' and '.join(map(display_name, transition.arguments))}"
+    if transition.attestations:
+        kind, count = transition.attestations.kind, display_name(transition.attestations.count)
         text += (
             f", with at least {SMALLEST} of its own unused {kind} attestations, which are added to {count}"
         )
-    rules = policies(move.guard) if move.guard else []
-    for effect, opening in (("permit", "This is allowed only if"), ("forbid", "It is forbidden if")):
-        conditions = [_expression(one, template) for kind, one in rules if kind == effect]
+    guard_policies = policies(transition.guard) if transition.guard else []
+    for effect, lead_in in (("permit", "This is allowed only if"), ("forbid", "It is forbidden if")):
+        conditions = [
+            _describe_expression(condition, template)
+            for policy_effect, condition in guard_policies
+            if policy_effect == effect
+        ]
         if conditions and (effect == "forbid" or "true" not in conditions):
-            text += f". {opening} {', or if '.join(conditions)}"
-    if move.to == move.source:
+            text += f". {lead_in} {', or if '.join(conditions)}"
+    if transition.to == transition.source:
         return f"{text}. The state does not change."
-    return f'{text}. The state becomes "{words(move.to)}".'
+    return f'{text}. The state becomes "{display_name(transition.to)}".'
 
 
-def _state(state: State) -> str:
-    name = words(state.name)
+def _describe_state(state: State) -> str:
+    name = display_name(state.name)
     if state.timeout is None:
         return f'The state "{name}" {"ends the agreement" if state.final else "has no timeout"}.'
-    days, change = state.timeout.days, f'the state "{name}" becomes "{words(state.timeout.to)}"'
+    days, change = state.timeout.days, f'the state "{name}" becomes "{display_name(state.timeout.to)}"'
     if days is None:
         return f"At the end date, {change}."
     return (
@@ -108,46 +116,48 @@ def _state(state: State) -> str:
     )
 
 
-def _payment(payment: Payment) -> str:
-    states = " or ".join(f'"{words(one)}"' for one in payment.states)
-    payer, payee, amount = map(words, (payment.payer, payment.payee, payment.amount))
+def _describe_payment(payment: Payment) -> str:
+    states = " or ".join(f'"{display_name(state_name)}"' for state_name in payment.states)
+    payer, payee, amount = map(display_name, (payment.payer, payment.payee, payment.amount))
     text = f"In the state {states}, the {payer} pays the {payee} the agreed {amount}"
     if payment.per and payment.limit:
-        return f"{text} for each of the {words(payment.per)} not yet paid for, up to the agreed {words(payment.limit)}."
+        return f"{text} for each of the {display_name(payment.per)} not yet paid for, up to the agreed {display_name(payment.limit)}."
     return f"{text}, at most once."
 
 
-def _expression(expression: Expression, template: Template, outer: int = 0) -> str:
+def _describe_expression(expression: Expression, template: Template, outer_precedence: int = 0) -> str:
     """Write an expression in words, with brackets wherever the order of evaluation could be unclear."""
     ((operator, body),) = expression.items()
     if operator == "Value":
         if isinstance(body, str):
-            return f'"{words(body)}"'
+            return f'"{display_name(body)}"'
         is_days = body >= DAY_MS and not body % DAY_MS
         return f"{body} ({plural(body // DAY_MS, 'day')} in milliseconds)" if is_days else str(body).lower()
     if operator in OPERATORS:
-        level, wording = OPERATORS[operator]
+        precedence, wording = OPERATORS[operator]
         left, right = body["left"], body["right"]
         # A lawyer cannot be expected to know that "and" binds more tightly than "or".
-        inner = 3 if level < 3 else level + (level == 3)
-        first = _expression(left, template, level if level < 3 and operator in left else inner)
-        text = f"{first} {wording} {_expression(right, template, inner if level < 3 else level + 1)}"
-        return f"({text})" if level < outer else text
+        operand_precedence = 3 if precedence < 3 else precedence + (precedence == 3)
+        left_text = _describe_expression(
+            left, template, precedence if precedence < 3 and operator in left else operand_precedence
+        )
+        text = f"{left_text} {wording} {_describe_expression(right, template, operand_precedence if precedence < 3 else precedence + 1)}"
+        return f"({text})" if precedence < outer_precedence else text
     if operator in ("!", "neg"):
-        return f"{'not' if operator == '!' else 'minus'} ({_expression(body['arg'], template)})"
+        return f"{'not' if operator == '!' else 'minus'} ({_describe_expression(body['arg'], template)})"
     if operator == "if-then-else":
-        parts = [_expression(body[name], template) for name in ("if", "then", "else")]
-        return "(if {}, then {}, otherwise {})".format(*parts)
+        branch_texts = [_describe_expression(body[name], template) for name in ("if", "then", "else")]
+        return "(if {}, then {}, otherwise {})".format(*branch_texts)
     if operator == "." and path_of(body["left"]) in ("context.arguments", "context.variables"):
         name = body["attr"]
-        kind = (
+        qualifier = (
             "stated value of"
             if path_of(body["left"]) == "context.arguments"
             else "agreed"
             if name in template.terms
             else "recorded value of"
         )
-        return f"the {kind} {words(name)}"
+        return f"the {qualifier} {display_name(name)}"
     if operator == "." and path_of(expression) not in CONTEXT:
-        return f"the {body['attr']} of {_expression(body['left'], template, 6)}"
+        return f"the {body['attr']} of {_describe_expression(body['left'], template, 6)}"
     return CONTEXT.get(path_of(expression), path_of(expression) or "an empty record")

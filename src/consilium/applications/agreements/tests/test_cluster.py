@@ -49,10 +49,10 @@ async def walk(desk):
 
 async def dispense(sessions, count):
     """Prescribe and dispense at the second institution, and return the subjects of its attestations."""
-    doctor = await pharmacy_demo._accredited(sessions)
+    doctor = await pharmacy_demo._accredit_parties(sessions)
 
     async def one():
-        issued, fact = await pharmacy_demo._issued(sessions[0], doctor), new_id()
+        issued, fact = await pharmacy_demo._issue(sessions[0], doctor), new_id()
         now = datetime.fromtimestamp(await sessions[1].tip_ms() / 1000, UTC)
         await prescription.fill(
             sessions[1],
@@ -75,7 +75,7 @@ async def agree(template, parties, currency, days, **terms):
     return made
 
 
-async def test_three_agreements_and_a_node_that_joins_later(tmp_path, monkeypatch):
+async def test_three_agreements_settle_on_a_cluster_with_a_late_joining_node(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     program = lambda node: PROGRAM if node.index < 4 else (JOINING_PYTHON, *PROGRAM[1:])  # noqa: E731
     async with LocalCluster(4, tmp_path / "demo", observers=1, program=program) as cluster:

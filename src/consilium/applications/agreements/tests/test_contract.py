@@ -140,7 +140,7 @@ def test_cedars_message_stays_out_of_the_ledgers_result():
     assert refusal.detail == "transitions[0].guard: the guard of report does not validate"
 
 
-def test_the_dependency_is_the_contracts_evaluator():
+def test_the_package_depends_on_the_evaluator_version_that_the_contract_pins():
     assert guards.EVALUATOR in metadata.requires("consilium")
 
 
@@ -156,14 +156,14 @@ async def test_only_a_node_with_the_pinned_evaluator_reports_that_it_is_ready(ev
     speaker = Speaker(world)
     watch = RuleWatch(
         key=NORTH.key.public,
-        book=plugins.rulebook.__wrapped__(),
+        rulebook=plugins.rulebook.__wrapped__(),
         state=lambda: world.state,
         tip_ms=lambda: world.time_ms,
         validators=lambda: world.validators,
         submitter=speaker,
         stop_voting=lambda: None,
     )
-    await watch.look()
+    await watch.check()
     is_ready = evaluator == "pinned"
     assert ("agreements" in watch.status()["ready"], len(speaker.said)) == (is_ready, is_ready)
     assert [one.name for one in watch.missing] == ([] if is_ready else ["agreements"])

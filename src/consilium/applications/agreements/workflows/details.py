@@ -1,4 +1,4 @@
-"""What the commands and the portal show about an agreement, as JSON values."""
+"""Build the JSON descriptions of an agreement that the commands and the portal display."""
 
 from __future__ import annotations
 
@@ -77,61 +77,85 @@ class Details(Struct):
 
 
 def summary(view: View, reader: bytes) -> Summary:
-    """Return an agreement's entry in a list."""
-    template, current = view.template, view.current
-    roles = dict(zip(current.parties, template.roles, strict=True))
+    """Return the summary of an agreement that a list shows, from the point of view of the institution `reader`."""
+    template, agreement = view.template, view.current
+    roles = dict(zip(agreement.parties, template.roles, strict=True))
     return Summary(
         id=view.id.hex(),
         title=template.title,
         status=view.status,
-        state=template.states[current.state].name if current.start_ms else None,
+        state=template.states[agreement.state].name if agreement.start_ms else None,
         role=roles.get(reader),
-        parties=[Party(role, party.hex(), party in current.signed) for party, role in roles.items()],
-        end_ms=current.end_ms,
-        deadline_ms=None if view.is_over else machine.deadline_ms(template, current),
-        moves=current.moves,
-        replaces=current.replaces.agreement.hex() if current.replaces else None,
+        parties=[Party(role, party.hex(), party in agreement.signed) for party, role in roles.items()],
+        end_ms=agreement.end_ms,
+        deadline_ms=None if view.is_over else machine.deadline_ms(template, agreement),
+        moves=agreement.moves,
+        replaces=agreement.replaces.agreement.hex() if agreement.replaces else None,
     )
 
 
 async def details(session: Session, view: View, reader: bytes) -> Details:
     """Return everything that a party needs to decide whether to sign, move or settle."""
-    template, head = view.template, summary(view, reader)
+    template, agreement_summary = view.template, summary(view, reader)
     prices = await hooks.PRICES.provider()(session) if template.payments else {}
     currency = prices.get(view.current.currency or b"", Priced("XXX", 0))  # ISO 4217's unknown currency
-    values = dict(zip(template.names, view.current.values, strict=True))
-    terms = {name: values.pop(name) for name in template.terms}
-    written = {name: str(value) for name, value in terms.items()}
-    lines, can_settle = [], False
-    for payment, one in zip(template.payments, await queries.payments(session, view), strict=True):
-        escrow, is_payee = one.escrow, one.escrow.payee == reader
-        written[payment.amount] = f"{money.written(terms[payment.amount], currency.digits)} {currency.code}"
-        units = (escrow.amount, escrow.earned, one.held.amount if one.held else 0)
-        limit, earned, held = (money.written(amount, currency.digits) for amount in units)
-        parties = (escrow.payer.hex(), escrow.payee.hex())
-        lines.append(
-            PaymentLine(one.name, *parties, currency.code, limit, earned, held, one.status, escrow.until_ms)
+    values_by_name = dict(zip(template.names, view.current.values, strict=True))
+    terms = {name: values_by_name.pop(name) for name in template.terms}
+    term_texts = {name: str(value) for name, value in terms.items()}
+    payment_lines, can_settle = [], False
+    for payment, payment_view in zip(template.payments, await queries.payments(session, view), strict=True):
+        escrow, is_payee = payment_view.escrow, payment_view.escrow.payee == reader
+        term_texts[payment.amount] = (
+            f"{money.written(terms[payment.amount], currency.digits)} {currency.code}"
         )
-        can_settle |= (is_payee and one.status == "due") or one.is_refundable(view, reader)
-    variables = {one.name: one for one in template.variables}
+        amounts = (
+            escrow.amount,
+            escrow.earned,
+            payment_view.held_escrow.amount if payment_view.held_escrow else 0,
+        )
+        limit, earned, in_escrow = (money.written(amount, currency.digits) for amount in amounts)
+        parties = (escrow.payer.hex(), escrow.payee.hex())
+        payment_lines.append(
+            PaymentLine(
+                payment_view.name,
+                *parties,
+                currency.code,
+                limit,
+                earned,
+                in_escrow,
+                payment_view.status,
+                escrow.until_ms,
+            )
+        )
+        can_settle |= (is_payee and payment_view.status == "due") or payment_view.is_refundable(view, reader)
+    variables_by_name = {variable.name: variable for variable in template.variables}
     choices = [
         Choice(
-            move.name,
-            sentences.describe_transition(template, move),
-            [variables[name] for name in move.arguments],
-            move.attestations.kind if move.attestations else None,
+            transition.name,
+            sentences.describe_transition(template, transition),
+            [variables_by_name[name] for name in transition.arguments],
+            transition.attestations.kind if transition.attestations else None,
         )
-        for move in template.transitions
-        if view.status == "active" and move.source == head.state and head.role in move.by
+        for transition in template.transitions
+        if view.status == "active"
+        and transition.source == agreement_summary.state
+        and agreement_summary.role in transition.by
     ]
-    warnings = [one.reason for one in await asyncio.to_thread(analysis.findings, template, terms)]
+    warnings = [finding.reason for finding in await asyncio.to_thread(analysis.findings, template, terms)]
     warnings += await _amendment_warnings(session, view)
-    wording = sentences.explain(template, written)
+    explanation = sentences.explain(template, term_texts)
     currency_id = view.current.currency if template.payments else None
     issuer = await hooks.ISSUER_OF.provider()(session, currency_id) if currency_id else None
-    can_settle &= head.role is not None
+    can_settle &= agreement_summary.role is not None
     return Details(
-        head, values, lines, choices, can_settle, issuer.hex() if issuer else None, wording, warnings
+        agreement_summary,
+        values_by_name,
+        payment_lines,
+        choices,
+        can_settle,
+        issuer.hex() if issuer else None,
+        explanation,
+        warnings,
     )
 
 
@@ -140,17 +164,18 @@ async def _amendment_warnings(session: Session, view: View) -> list[str]:
     replaces = view.current.replaces
     if view.status != "proposed" or replaces is None:
         return []
-    earlier = await queries.agreement(session, replaces.agreement)
-    template, current = earlier.template, earlier.current
-    if earlier.status != "active" or current.moves != replaces.moves:
+    amended_view = await queries.agreement(session, replaces.agreement)
+    template, amended_agreement = amended_view.template, amended_view.current
+    if amended_view.status != "active" or amended_agreement.moves != replaces.moves:
         return [
             "this amendment cannot be signed, because the earlier agreement has changed since the proposal"
         ]
-    values = dict(zip(template.names, current.values, strict=True))
+    values_by_name = dict(zip(template.names, amended_agreement.values, strict=True))
     return [
-        f"the {sentences.words(one.payee)} has not yet earned its payment for "
-        f"{unearned // values[one.amount]} {sentences.words(one.per)} under the earlier agreement, "
+        f"the {sentences.display_name(payment.payee)} has not yet earned its payment for "
+        f"{unearned // values_by_name[payment.amount]} {sentences.display_name(payment.per)} under the earlier agreement, "
         "and loses it if this amendment takes effect"
-        for one, earned in zip(template.payments, current.earned, strict=True)
-        if one.per and (unearned := machine.payable(template, one, current.values) - earned) > 0
+        for payment, earned in zip(template.payments, amended_agreement.earned, strict=True)
+        if payment.per
+        and (unearned := machine.payable(template, payment, amended_agreement.values) - earned) > 0
     ]

@@ -26,7 +26,10 @@ Day = Annotated[int, msgspec.Meta(ge=0, le=2 * DAYS_MAX)]
 
 
 class Step(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A move on a day after the start. Without `move`, only time passes. `refused` names the expected error."""
+    """One step of a test case: the role `by` makes the transition `move`, `day` days after the start.
+
+    Without `move`, only time passes. `refused` names the error that the step expects.
+    """
 
     day: Day = 0
     by: Name = "stranger"
@@ -37,7 +40,10 @@ class Step(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Case(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """An agreement that lasts `days`, its steps, and the expected result. A payment that is not listed must be 0."""
+    """A test case: an agreement that lasts `days`, its steps, and the expected final state, earnings and variables.
+
+    A payment that is not listed in `earned` must have earned 0.
+    """
 
     name: str
     state: Name
@@ -55,12 +61,12 @@ class _Cases(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 def read_cases(path: Path) -> tuple[Case, ...]:
     """Read a file of test cases. Raises Refused `agreements.bad_cases` or `cli.*`."""
     raw = as_utf8(read_given(path, source.FILE_BYTES_MAX))
-    file, found = source.decode_toml(path, raw, _Cases, BAD_CASES)
-    for index, case in enumerate(found.cases):
+    file, case_file = source.decode_toml(path, raw, _Cases, BAD_CASES)
+    for index, case in enumerate(case_file.cases):
         days = [step.day for step in case.steps]
         if days != sorted(days):
             raise BAD_CASES(f"{file.place(f'cases[{index}].steps')}: the days must not decrease")
-    return found.cases
+    return case_file.cases
 
 
 def failures(template: Template, case: Case) -> Iterator[str]:
@@ -75,23 +81,23 @@ def failures(template: Template, case: Case) -> Iterator[str]:
         yield f"the proposal was refused: {refusal.detail}"
         return
     now_ms = START_MS
-    for number, step in enumerate(case.steps, 1):
+    for step_number, step in enumerate(case.steps, 1):
         now_ms, code, detail = START_MS + step.day * DAY_MS, None, ""
         try:
             if step.move is not None:
-                move = template.transitions[transition_index(template, step.move)]
-                arguments = argument_values(move, step.arguments)
+                transition = template.transitions[transition_index(template, step.move)]
+                arguments = argument_values(transition, step.arguments)
                 agreement = machine.move(
-                    template, agreement, move, step.by.encode(), arguments, step.attestations, now_ms
+                    template, agreement, transition, step.by.encode(), arguments, step.attestations, now_ms
                 )
         except Refused as refusal:
             code, detail = refusal.code.removeprefix("agreements."), f" ({refusal.detail})"
         if code != step.refused:
-            yield f"step {number}: expected {step.refused or 'success'}, but got {code or 'success'}{detail}"
+            yield f"step {step_number}: expected {step.refused or 'success'}, but got {code or 'success'}{detail}"
     agreement = machine.advance(template, agreement, now_ms)
     if (state := template.states[agreement.state].name) != case.state:
         yield f"expected the state {case.state}, but got {state}"
-    earned = dict(zip((one.name for one in template.payments), agreement.earned, strict=True))
+    earned = dict(zip((payment.name for payment in template.payments), agreement.earned, strict=True))
     yield from _differences({**dict.fromkeys(earned, 0), **case.earned}, earned)
     yield from _differences(case.variables, dict(zip(template.names, agreement.values, strict=True)))
 

@@ -12,7 +12,7 @@ from consilium.applications.claims.cli.tables import Json, table
 from consilium.applications.claims.formats.input_items import InputItems, Part
 from consilium.ledger.api import Refused
 
-AT_ONCE: Final = 64
+CONCURRENT_ITEMS_MAX: Final = 64
 """The maximum number of concurrent items. Operations that are close in time share one transaction."""
 
 _T = TypeVar("_T")
@@ -29,97 +29,101 @@ class ItemOutcome(NamedTuple):
     file: str = ""
 
 
-async def each(
-    things: Sequence[_T],
-    act: Callable[[_T], Awaitable[ItemOutcome]],
-    called: Callable[[_T], str],
-    about: Callable[[_T], Hashable],
+async def run_each(
+    items: Sequence[_T],
+    process: Callable[[_T], Awaitable[ItemOutcome]],
+    label_of: Callable[[_T], str],
+    group_key: Callable[[_T], Hashable],
 ) -> list[ItemOutcome]:
-    """Run `act` on each item concurrently, and return the outcomes in input order.
+    """Run `process` on each item concurrently, and return the outcomes in input order.
 
-    Items with the same `about` key run in sequence. After an RPC failure, the remaining items are not attempted.
+    Items with the same `group_key` run in sequence. After an RPC failure, the remaining items are not attempted.
     Resubmitting the whole batch is safe because it is idempotent.
     """
-    room = asyncio.Semaphore(AT_ONCE)
-    groups: defaultdict[Hashable, list[int]] = defaultdict(list)
-    for place, one in enumerate(things):
-        groups[about(one)].append(place)
-    found: dict[int, ItemOutcome] = {}
-    silence: list[Refused] = []
+    semaphore = asyncio.Semaphore(CONCURRENT_ITEMS_MAX)
+    indexes_by_key: defaultdict[Hashable, list[int]] = defaultdict(list)
+    for index, item in enumerate(items):
+        indexes_by_key[group_key(item)].append(index)
+    outcomes_by_index: dict[int, ItemOutcome] = {}
+    rpc_errors: list[Refused] = []
 
-    async def one_after_the_other(places: Sequence[int]) -> None:
-        for place in places:
-            async with room:
+    async def run_in_sequence(indexes: Sequence[int]) -> None:
+        for index in indexes:
+            async with semaphore:
                 try:
-                    if silence:
-                        raise silence[0]
-                    found[place] = await act(things[place])
+                    if rpc_errors:
+                        raise rpc_errors[0]
+                    outcomes_by_index[index] = await process(items[index])
                 except Refused as refusal:
                     if refusal.code.startswith("rpc."):
-                        silence.append(refusal)
-                    found[place] = ItemOutcome(called(things[place]), "", {}, refusal=refusal)
+                        rpc_errors.append(refusal)
+                    outcomes_by_index[index] = ItemOutcome(label_of(items[index]), "", {}, refusal=refusal)
 
-    await asyncio.gather(*map(one_after_the_other, groups.values()))
-    return [found[place] for place in range(len(things))]
+    await asyncio.gather(*map(run_in_sequence, indexes_by_key.values()))
+    return [outcomes_by_index[index] for index in range(len(items))]
 
 
-async def each_part(
-    parts: InputItems[_T], act: Callable[[_T], Awaitable[ItemOutcome]], about: Callable[[_T], Hashable]
+async def run_each_resource(
+    parts: InputItems[_T],
+    process: Callable[[_T], Awaitable[ItemOutcome]],
+    group_key: Callable[[_T], Hashable],
 ) -> list[ItemOutcome]:
-    """Run `act` on each resource in a file, as `each` does, and add the line number to each error."""
+    """Run `process` on each resource in a file, as `run_each` does, and add the line number to each error."""
 
-    async def one(part: Part[_T]) -> ItemOutcome:
-        if isinstance(part.said, Refused):
-            raise part.said
-        return await act(part.said)
+    async def process_part(part: Part[_T]) -> ItemOutcome:
+        if isinstance(part.parsed, Refused):
+            raise part.parsed
+        return await process(part.parsed)
 
-    def subject(part: Part[_T]) -> Hashable:
-        return part.place if isinstance(part.said, Refused) else about(part.said)
+    def part_key(part: Part[_T]) -> Hashable:
+        return part.json_path if isinstance(part.parsed, Refused) else group_key(part.parsed)
 
-    done = await each(parts.all, one, lambda part: part.called, subject)
+    outcomes = await run_each(parts.all, process_part, lambda part: part.label, part_key)
     return [
         outcome._replace(
-            called=outcome.called or part.called,
+            called=outcome.called or part.label,
             file=parts.name,
             line=None if outcome.refusal is None else parts.line(part),
         )
-        for part, outcome in zip(parts.all, done, strict=True)
+        for part, outcome in zip(parts.all, outcomes, strict=True)
     ]
 
 
-def answer(done: Sequence[ItemOutcome], what: str) -> Answer:
+def answer(outcomes: Sequence[ItemOutcome], plural_noun: str) -> Answer:
     """Format the outcomes as a table, with exit status 1 if any item failed.
 
     A single outcome is shown as one sentence, or raised as Refused if it failed.
     """
-    if len(done) == 1 and done[0].refusal is None:
-        return Answer([done[0].value], done[0].said)
-    if len(done) == 1 and done[0].refusal is not None:
-        refusal = done[0].refusal
-        raise Refused(refusal.code, _why(refusal, done[0]), refusal.entry)
-    refused = sum(one.refusal is not None for one in done)
-    rows = [(one.called, _said(one)) for one in done]
-    title = f"{len(done)} {what}" + (f", {refused} refused" if refused else "")
-    status = ExitStatus.REFUSED if refused else ExitStatus.OK
-    return Answer([_value(one) for one in done], table(title, ("which", "result"), rows), status)
+    if len(outcomes) == 1 and outcomes[0].refusal is None:
+        return Answer([outcomes[0].value], outcomes[0].said)
+    if len(outcomes) == 1 and outcomes[0].refusal is not None:
+        refusal = outcomes[0].refusal
+        raise Refused(refusal.code, _error_text(refusal, outcomes[0]), refusal.entry)
+    refused_count = sum(outcome.refusal is not None for outcome in outcomes)
+    rows = [(outcome.called, _outcome_text(outcome)) for outcome in outcomes]
+    title = f"{len(outcomes)} {plural_noun}" + (f", {refused_count} refused" if refused_count else "")
+    status = ExitStatus.REFUSED if refused_count else ExitStatus.OK
+    return Answer(
+        [_outcome_json(outcome) for outcome in outcomes], table(title, ("which", "result"), rows), status
+    )
 
 
-def _value(outcome: ItemOutcome) -> Json:
+def _outcome_json(outcome: ItemOutcome) -> Json:
     refusal = outcome.refusal
     if refusal is None:
         return outcome.value
-    told = {"code": refusal.code, "detail": refusal.detail, "remedy": refusal.entry.remedy}
-    return {"called": outcome.called, "file": outcome.file, "line": outcome.line, "error": told}
+    error_json = {"code": refusal.code, "detail": refusal.detail, "remedy": refusal.entry.remedy}
+    return {"called": outcome.called, "file": outcome.file, "line": outcome.line, "error": error_json}
 
 
-def _said(outcome: ItemOutcome) -> str:
+def _outcome_text(outcome: ItemOutcome) -> str:
     refusal = outcome.refusal
     if refusal is not None:
-        return f"{refusal.code}: {_why(refusal, outcome)}"
+        return f"{refusal.code}: {_error_text(refusal, outcome)}"
     return outcome.said.removeprefix(f"{outcome.called}: ")  # the first column already shows it
 
 
-def _why(refusal: Refused, outcome: ItemOutcome) -> str:
+def _error_text(refusal: Refused, outcome: ItemOutcome) -> str:
     """Return the error's text, prefixed with the file and the line number if they are known."""
-    place = ", ".join(filter(None, (outcome.file, "" if outcome.line is None else f"line {outcome.line}")))
-    return f"{place}: {refusal.words}" if place else refusal.words
+    location = ", ".join(filter(None, (outcome.file, "" if outcome.line is None else f"line {outcome.line}")))
+    return f"{location}: {refusal.words}" if location else refusal.words

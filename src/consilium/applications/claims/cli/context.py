@@ -68,71 +68,73 @@ class ClaimsContext:
         """Today's date in the local time zone."""
         return today(self.session)
 
-    async def seen(self, ids: Sequence[bytes]) -> list[ClaimStatus]:
+    async def load_statuses(self, ids: Sequence[bytes]) -> list[ClaimStatus]:
         """Return the claims with these ids from the local database, each with its ledger state."""
-        claims = [one for identifier in ids if (one := await self.book.claim(identifier)) is not None]
-        states = await client.look(self.session, [one.id for one in claims])
+        claims = [claim for identifier in ids if (claim := await self.book.claim(identifier)) is not None]
+        states = await client.look(self.session, [claim.id for claim in claims])
         return [ClaimStatus(*pair) for pair in zip(claims, states, strict=True)]
 
     async def claims(self, *, everything: bool = False) -> list[ClaimStatus]:
         """Return the institution's open claims as payer and provider, oldest first, or all of them if `everything`."""
-        ask = self.book.ids if everything else self.book.open_ids
-        ids = [one for side in SIDES for one in await ask(side, self.session.identity)]
-        found = await self.seen(list(dict.fromkeys(ids)))
-        return [one for one in found if everything or not one.is_used_up]
+        list_ids = self.book.ids if everything else self.book.open_ids
+        ids = [claim_id for side in SIDES for claim_id in await list_ids(side, self.session.identity)]
+        statuses = await self.load_statuses(list(dict.fromkeys(ids)))
+        return [status for status in statuses if everything or not status.is_used_up]
 
-    async def appeal(self, seen: ClaimStatus) -> str | None:
+    async def appeal(self, status: ClaimStatus) -> str | None:
         """Return the provider's reason for the open appeal, or None if there is none."""
-        if seen.state is None or seen.state.appealed is None:
+        if status.state is None or status.state.appealed is None:
             return None
-        view = await self.billing.view(seen.claim)
-        return (await client.appeal_of(self.session, view, seen.claim.id)).reason
+        view = await self.billing.view(status.claim)
+        return (await client.appeal_of(self.session, view, status.claim.id)).reason
 
-    async def by_plan(self, seen: ClaimStatus) -> Reply | None:
+    async def plan_decision(self, status: ClaimStatus) -> Reply | None:
         """Return the plan's adjudication of a claim that awaits this payer, or None if there is none."""
-        if not seen.waits or seen.claim.payer != self.session.identity:
+        if not status.waits or status.claim.payer != self.session.identity:
             return None
         with suppress(Refused):
-            return await self.paying.decide(seen.claim, reviewed=True)
+            return await self.paying.decide(status.claim, reviewed=True)
         return None
 
-    async def needs_review(self, seen: ClaimStatus) -> bool:
+    async def needs_review(self, status: ClaimStatus) -> bool:
         """Return whether this payer has pended a claim, or must not approve it without a review."""
-        if not seen.waits or seen.state is None or seen.claim.payer != self.session.identity:
+        if not status.waits or status.state is None or status.claim.payer != self.session.identity:
             return False
-        is_pended = seen.state.state == "pended"
+        is_pended = status.state.state == "pended"
         return (
             is_pended
-            or await duplicates.suspicion(self.session, self.book, seen.claim, seen.state) is not None
+            or await duplicates.suspicion(self.session, self.book, status.claim, status.state) is not None
         )
 
-    async def similar(self, seen: ClaimStatus) -> list[KnownClaim]:
-        """Return the earlier claims that an undecided claim may duplicate."""
-        if not seen.waits or seen.state is None:
+    async def similar(self, status: ClaimStatus) -> list[KnownClaim]:
+        """Return the earlier claims of which this undecided claim may be a duplicate."""
+        if not status.waits or status.state is None:
             return []
-        return await duplicates.similar_claims(self.session, self.book, seen.claim, seen.state)
+        return await duplicates.similar_claims(self.session, self.book, status.claim, status.state)
 
-    async def over(self, time_ms: int) -> list[bytes]:
+    async def expired_ids(self, time_ms: int) -> list[bytes]:
         """Return the ids of local claims and payments whose retention period on the ledger has ended."""
-        found = [
-            one.claim.id
-            for one in await self.claims(everything=True)
-            if one.state is not None and time_ms >= one.state.until_ms and is_over(one.state)
+        claim_ids = [
+            status.claim.id
+            for status in await self.claims(everything=True)
+            if status.state is not None and time_ms >= status.state.until_ms and is_over(status.state)
         ]
-        payments = [one.id for one in await self.book.payments()]
-        states = await self.session.states(PAYMENTS, payments)
-        return found + [
-            one for one, state in zip(payments, states, strict=True) if state and time_ms >= state.until_ms
+        payment_ids = [payment.id for payment in await self.book.payments()]
+        states = await self.session.states(PAYMENTS, payment_ids)
+        return claim_ids + [
+            payment_id
+            for payment_id, state in zip(payment_ids, states, strict=True)
+            if state and time_ms >= state.until_ms
         ]
 
-    async def to_answer(self) -> list[KnownClaim]:
+    async def undecided_claims(self) -> list[KnownClaim]:
         """Return the claims and appeals that await this payer's decision."""
-        found = await self.seen(await self.book.open_ids("payer", self.session.identity))
-        return [one.claim for one in found if one.waits]
+        statuses = await self.load_statuses(await self.book.open_ids("payer", self.session.identity))
+        return [status.claim for status in statuses if status.waits]
 
-    async def claim(self, typed: str) -> KnownClaim:
+    async def claim(self, reference: str) -> KnownClaim:
         """Look up a claim by number, identifier or id prefix. Raises Refused `claims.unknown_claim`."""
-        return await billing.named(self.book, typed, self.session.identity)
+        return await billing.find_claim(self.book, reference, self.session.identity)
 
 
 def today(session: Session) -> date:
@@ -141,22 +143,22 @@ def today(session: Session) -> date:
 
 
 @asynccontextmanager
-async def opened(session: Session, chosen: Node, path: Path | None) -> AsyncIterator[ClaimsContext]:
+async def open_claims(session: Session, node: Node, path: Path | None) -> AsyncIterator[ClaimsContext]:
     """Open the institution's claims database and synchronise it with the ledger."""
-    async with ClaimsDatabase(StoreLocation.of(session, chosen, BOOK_FILE, path)) as book:
-        yield await opened_with(session, book)
+    async with ClaimsDatabase(StoreLocation.of(session, node, BOOK_FILE, path)) as database:
+        yield await synchronise(session, database)
 
 
-async def opened_with(session: Session, book: ClaimsDatabase) -> ClaimsContext:
+async def synchronise(session: Session, database: ClaimsDatabase) -> ClaimsContext:
     """Resume interrupted submissions and synchronise an already open claims database with the ledger."""
-    busy = batching(session)
-    await book.require_owner(session.identity)
-    await billing.finish(busy, book)
-    return ClaimsContext(busy, book, await catch_up(busy, book))
+    batch_session = batching(session)
+    await database.require_owner(session.identity)
+    await billing.finish(batch_session, database)
+    return ClaimsContext(batch_session, database, await catch_up(batch_session, database))
 
 
 def batching(session: Session) -> Together:
-    """Return a session of the same sender in which concurrent operations share a transaction."""
+    """Return a session for the same sender that combines concurrent operations into one transaction."""
     return Together(
         session.rpc,
         session.genesis,
@@ -168,7 +170,9 @@ def batching(session: Session) -> Together:
 
 
 def file_or_name(text: str) -> Path | str:
-    """Parse an argument as a file path or else as a claim's name. Raises Refused `cli.unreadable`."""
+    """Return an argument as a path if it names a file, and otherwise as a claim's name. Raises Refused
+    `cli.unreadable`.
+    """
     path = named_file(text)
     if path is not None:
         return path
@@ -180,37 +184,41 @@ def file_or_name(text: str) -> Path | str:
 # --- cards ----------------------------------------------------------------------------------------------------------
 
 
-def shown_card(text: str) -> bytes:
+def provider_card_code(text: str) -> bytes:
     """Return the 16-byte provider-facing part of a member card, from a code, a link or a file.
 
     Given the patient's private code, it returns only that part. Raises Refused `claims.bad_code`.
     """
-    return _only({Card(b"", one).look if cards.is_whole(one) else one for one in _codes(text)}, text)
+    return _single_code(
+        {Card(b"", code).look if cards.is_private_code(code) else code for code in _read_codes(text)}, text
+    )
 
 
-def whole_card(text: str) -> bytes:
+def card_secret(text: str) -> bytes:
     """Return a member card's 16-byte secret from the patient's private code, link or file.
 
     Raises Refused `claims.bad_code`.
     """
-    found = _codes(text)
-    whole = {one for one in found if cards.is_whole(one)}
-    if found and not whole:
+    codes = _read_codes(text)
+    secrets = {code for code in codes if cards.is_private_code(code)}
+    if codes and not secrets:
         raise BAD_CODE("this is the code for providers: use the patient's private code")
-    return _only(whole, text)
+    return _single_code(secrets, text)
 
 
-def asked_card(card: str | None) -> str:
+def prompt_for_card(card: str | None) -> str:
     """Return the card code, prompting for it if it is missing. Other local users can see command-line arguments."""
     return card if card is not None else str(typer.prompt("Member card code", err=True))
 
 
-def _codes(text: str) -> list[bytes]:
+def _read_codes(text: str) -> list[bytes]:
     path = named_file(text)
     return [cards.read(text)] if path is None else codes_in(path, cards.read)
 
 
-def _only(found: set[bytes], text: str) -> bytes:
-    if len(found) != 1:
-        raise BAD_CODE(f"{text}: it contains {len(found) or 'no'} cards; type the code of one")
-    return next(iter(found))
+def _single_code(codes: set[bytes], text: str) -> bytes:
+    if len(codes) != 1:
+        raise BAD_CODE(
+            f"{text}: expected one member card but found {len(codes) or 'none'}; type the code of the card to use"
+        )
+    return next(iter(codes))

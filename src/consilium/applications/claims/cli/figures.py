@@ -60,12 +60,14 @@ async def figures(
     CMS-0057-F requires payers in the United States to publish these metrics. They are computed from the ledger, so
     every node gets the same result.
     """
-    found = await yearly.figures(session, payer or chosen.institution().identity, year)
-    value = {**yearly.provenance_fields(found), "figures": [_plain(row) for row in found.rows]}
+    metrics = await yearly.figures(session, payer or chosen.institution().identity, year)
+    json_output = {**yearly.provenance_fields(metrics), "figures": [_row_json(row) for row in metrics.rows]}
     if out is None:
-        return Answer(value, _table(found))
-    write_new(out, yearly.to_json(found) if out.suffix.casefold() == ".json" else yearly.to_csv(found))
-    return Answer({"file": str(out), **value}, f"{out}: {len(found.rows)} figures, up to block {found.last}")
+        return Answer(json_output, _table(metrics))
+    write_new(out, yearly.to_json(metrics) if out.suffix.casefold() == ".json" else yearly.to_csv(metrics))
+    return Answer(
+        {"file": str(out), **json_output}, f"{out}: {len(metrics.rows)} figures, up to block {metrics.last}"
+    )
 
 
 @app.command(
@@ -77,32 +79,34 @@ async def check_figures(
     file: Annotated[Path, argument("FILE", "The metrics file that the payer published.")],
 ) -> Answer:
     """Verify a payer's published metrics against the ledger. Exits with status 1 if they differ."""
-    told = await yearly.differing(session, read_given(file, FILE_BYTES_MAX))
-    value = {"right": not told, "differing": told}
-    if not told:
-        return Answer(value, "These figures match the ledger.")
-    return Answer(value, "\n".join(("These figures differ from the ledger:", *told)), ExitStatus.REFUSED)
+    differences = await yearly.differing(session, read_given(file, FILE_BYTES_MAX))
+    json_output = {"right": not differences, "differing": differences}
+    if not differences:
+        return Answer(json_output, "These figures match the ledger.")
+    return Answer(
+        json_output, "\n".join(("These figures differ from the ledger:", *differences)), ExitStatus.REFUSED
+    )
 
 
-def _plain(row: Row) -> dict[str, Any]:
+def _row_json(row: Row) -> dict[str, Any]:
     """Return a row as JSON fields. Decimals become strings so that they keep their precision."""
     return {
-        name: one if isinstance(one, int) else str(one)
-        for name, one in asdict(row).items()
-        if one not in (None, "")
+        name: field_value if isinstance(field_value, int) else str(field_value)
+        for name, field_value in asdict(row).items()
+        if field_value not in (None, "")
     }
 
 
-def _table(found: Figures) -> Any:
+def _table(metrics: Figures) -> Any:
     """Format the metrics as a table, omitting rows with a count of zero."""
     rows = [
-        (row.requests, row.figure, f"{row.count} of {row.of}", _share(row), row.rule)
-        for row in found.rows
+        (row.requests, row.figure, f"{row.count} of {row.of}", _percent_or_hours(row), row.rule)
+        for row in metrics.rows
         if row.count
     ]
-    title = f"Prior authorisation requests in {found.year}, up to block {found.last}"
+    title = f"Prior authorisation requests in {metrics.year}, up to block {metrics.last}"
     return table(title, ("requests", "figure", "count", "share or time", "42 CFR 422.122"), rows)
 
 
-def _share(row: Row) -> str:
+def _percent_or_hours(row: Row) -> str:
     return f"{row.hours} hours" if row.hours is not None else f"{row.percent} %"

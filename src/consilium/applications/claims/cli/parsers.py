@@ -39,7 +39,7 @@ COVERAGE: Final = "urn:consilium:coverage"
 CLAIM: Final = "urn:consilium:claim"
 NUMBER_CHARS: Final = 10
 
-_OF_ONE_PAYER: Final = frozenset(
+_PAYER_SPECIFIC_ELEMENTS: Final = frozenset(
     {"id", "identifier", "insurer", "insurance", "meta", "patient", "related", "text"}
 )
 """The elements of a Claim that are specific to one payer and are not copied to the next payer's claim."""
@@ -49,12 +49,12 @@ _UNITS: Final = re.compile(r"[0-9]{1,6}(?:\.[0-9]{1,3})?")
 
 
 class TypedService(NamedTuple):
-    """A service entered on the command line. `asked` is the charge, or None to use the plan's price."""
+    """A service entered on the command line. If `charge` is None, the plan's price applies."""
 
     code: str
     units: Decimal
     first_day: date
-    asked: str | None
+    charge: str | None
 
 
 def units(text: str) -> Decimal:
@@ -79,21 +79,23 @@ def document_name(title: str) -> str:
 
 def person_in(cover: Cover) -> bytes | None:
     """Return the patient's network id from a coverage, or None if the coverage has none."""
-    found = [one.rpartition("|")[2] for one in cover.patient if one.startswith(f"{PERSON}|")]
-    return bytes.fromhex(found[0]) if found and _ID.fullmatch(found[0]) else None
+    person_ids = [
+        identifier.rpartition("|")[2] for identifier in cover.patient if identifier.startswith(f"{PERSON}|")
+    ]
+    return bytes.fromhex(person_ids[0]) if person_ids and _ID.fullmatch(person_ids[0]) else None
 
 
 def coverage(payer: bytes, person: bytes, name: str, first_day: date | None, last_day: date | None) -> Cover:
     """Build the Coverage for a patient. Its identifier is derived from the payer and the patient."""
-    said = {
+    resource = {
         "resourceType": "Coverage",
-        "identifier": [{"system": COVERAGE, "value": _number((payer, person))}],
+        "identifier": [{"system": COVERAGE, "value": _derive_number((payer, person))}],
         "status": "active",
         "beneficiary": {"identifier": {"system": PERSON, "value": person.hex()}, "display": name},
         "payor": [institution_reference(payer)],
         "period": write.period(first_day, last_day),
     }
-    (cover,) = read_covers(encoded(lean(said)))
+    (cover,) = read_covers(encoded(lean(resource)))
     return cover
 
 
@@ -112,38 +114,38 @@ def claim(
 
     Raises Refused `cli.bad_value`, `money.*`, `claims.nothing_asked`.
     """
-    name, called = _service(service.code, plan)
-    currency, net = _sum(service, name, plan)
-    about = (cover.view.look, name, service.first_day, service.units, net, use)
+    service_code, service_title = _resolve_service(service.code, plan)
+    currency, net = _resolve_charge(service, service_code, plan)
+    number_inputs = (cover.view.look, service_code, service.first_day, service.units, net, use)
     insurance = {
         "sequence": 1,
         "focal": True,
         "coverage": write.reference(cover.text.cover.names),
         "preAuthRef": [authorisation or ""],
     }
-    item = {
+    line_item = {
         "sequence": 1,
-        "productOrService": write.service((name,), called),
+        "productOrService": write.service((service_code,), service_title),
         "servicedDate": service.first_day.isoformat(),
         "quantity": {"value": service.units},
         "net": write.amount(net, currency),
     }
-    asked = {
+    claim_fields = {
         "use": "claim" if use == "claim" else "preauthorization",
         "priority": {"coding": [{"code": "stat" if use == "urgent" else "normal"}]},
         "created": today.isoformat(),
         "provider": institution_reference(provider),
-        "item": [item],
+        "item": [line_item],
     }
-    return _bill(asked, cover, [insurance], number or _number(about))
+    return _build_bill(claim_fields, cover, [insurance], number or _derive_number(number_inputs))
 
 
 def question(
     cover: KnownCover, plan: Plan | None, services: Sequence[str], first_day: date | None, today: date
 ) -> Question:
     """Build an eligibility request for a patient and some services. Raises Refused `cli.bad_value`."""
-    named = [_service(one, plan) for one in services]
-    said = {
+    resolved_services = [_resolve_service(typed_code, plan) for typed_code in services]
+    resource = {
         "resourceType": "CoverageEligibilityRequest",
         "status": "active",
         "purpose": ["benefits"],
@@ -151,35 +153,57 @@ def question(
         "servicedDate": None if first_day is None else first_day.isoformat(),
         "created": today.isoformat(),
         "insurance": [{"focal": True, "coverage": write.reference(cover.text.cover.names)}],
-        "item": [{"productOrService": write.service((name,), called)} for name, called in named],
+        "item": [
+            {"productOrService": write.service((service_code,), service_title)}
+            for service_code, service_title in resolved_services
+        ],
     }
-    (found,) = read_questions(encoded(lean(said)))
-    return found
+    (eligibility_request,) = read_questions(encoded(lean(resource)))
+    return eligibility_request
 
 
-def next_payer_claim(before: KnownClaim, cover: KnownCover, today: date, number: str | None = None) -> Bill:
-    """Build the claim to the next payer for the same services, referring to the earlier payers' responses.
+def next_payer_claim(
+    previous_claim: KnownClaim, cover: KnownCover, today: date, number: str | None = None
+) -> Bill:
+    """Build the claim to the patient's next payer for the same services. It refers to the earlier payers' responses.
 
     Raises Refused `claims.nothing_asked`.
     """
-    said = original(before.text.bill)
-    if not said or before.reply is None:
+    original_resource = original(previous_claim.text.bill)
+    if not original_resource or previous_claim.reply is None:
         raise NOTHING_ASKED("the previous payer has not responded")
-    earlier = [{**one, "focal": False} for one in parts(said.get("insurance"))]
-    for one in earlier:
-        one.setdefault("claimResponse", write.reference(before.reply.reply.names))
-    last = {"sequence": len(earlier) + 1, "focal": True, "coverage": write.reference(cover.text.cover.names)}
-    kept = {name: one for name, one in said.items() if name not in _OF_ONE_PAYER}
-    about = (before.id, cover.view.look)
-    return _bill({**kept, "created": today.isoformat()}, cover, [*earlier, last], number or _number(about))
+    earlier_insurances = [
+        {**insurance, "focal": False} for insurance in parts(original_resource.get("insurance"))
+    ]
+    for insurance in earlier_insurances:
+        insurance.setdefault("claimResponse", write.reference(previous_claim.reply.reply.names))
+    next_insurance = {
+        "sequence": len(earlier_insurances) + 1,
+        "focal": True,
+        "coverage": write.reference(cover.text.cover.names),
+    }
+    shared_elements = {
+        name: element for name, element in original_resource.items() if name not in _PAYER_SPECIFIC_ELEMENTS
+    }
+    number_inputs = (previous_claim.id, cover.view.look)
+    return _build_bill(
+        {**shared_elements, "created": today.isoformat()},
+        cover,
+        [*earlier_insurances, next_insurance],
+        number or _derive_number(number_inputs),
+    )
 
 
-def reply(claim: KnownClaim, denied: str | None, today: date) -> Reply:
-    """Build a response that approves the claim in full, or that denies it for the reason `denied`."""
+def reply(claim: KnownClaim, denial_reason: str | None, today: date) -> Reply:
+    """Build a response that approves the claim in full, or that denies it for the reason `denial_reason`."""
     bill = claim.text.bill
-    before = {one.number: one for answer in claim.text.earlier for one in answer.reply.lines}
-    lines = tuple(_decided(line, before.get(line.number), denied) for line in bill.lines)
-    paid = sum(one.paid or 0 for one in lines)
+    earlier_lines = {
+        decided_line.number: decided_line
+        for earlier_answer in claim.text.earlier
+        for decided_line in earlier_answer.reply.lines
+    }
+    lines = tuple(_decide_line(line, earlier_lines.get(line.number), denial_reason) for line in bill.lines)
+    total_paid = sum(decided_line.paid or 0 for decided_line in lines)
     return Reply(
         document=b"",
         names=(),
@@ -187,79 +211,95 @@ def reply(claim: KnownClaim, denied: str | None, today: date) -> Reply:
         patient=bill.patient,
         payer=bill.payer,
         written=today,
-        outcome="granted" if denied is None else "denied",
+        outcome="granted" if denial_reason is None else "denied",
         use=bill.use,
         currency=bill.currency,
         lines=lines,
         submitted=bill.total,
-        allowed=sum(one.allowed or 0 for one in lines),
-        paid=paid,
-        payment=paid if bill.use == "claim" else None,
-        number="" if bill.use == "claim" or denied is not None else claim.id.hex()[:NUMBER_CHARS].upper(),
+        allowed=sum(decided_line.allowed or 0 for decided_line in lines),
+        paid=total_paid,
+        payment=total_paid if bill.use == "claim" else None,
+        number=""
+        if bill.use == "claim" or denial_reason is not None
+        else claim.id.hex()[:NUMBER_CHARS].upper(),
     )
 
 
 # --- internals --------------------------------------------------------------------------------------------------------
 
 
-def _decided(line: Line, before: Decided | None, denied: str | None) -> Decided:
-    if denied is not None:
-        reasons = (f"|{denied}"[:WORD_CHARS_MAX],)
+def _decide_line(line: Line, earlier_decision: Decided | None, denial_reason: str | None) -> Decided:
+    if denial_reason is not None:
+        reasons = (f"|{denial_reason}"[:WORD_CHARS_MAX],)
         return Decided(
             number=line.number, submitted=line.net, allowed=0, paid=0, denied=True, reasons=reasons
         )
-    price = line.net if before is None or before.denied or before.allowed is None else before.allowed
-    left = price if before is None else max(price - (before.paid or 0), 0)
-    return Decided(number=line.number, submitted=line.net, allowed=price, paid=left, patient_pays=0)
+    price = (
+        line.net
+        if earlier_decision is None or earlier_decision.denied or earlier_decision.allowed is None
+        else earlier_decision.allowed
+    )
+    unpaid_amount = price if earlier_decision is None else max(price - (earlier_decision.paid or 0), 0)
+    return Decided(number=line.number, submitted=line.net, allowed=price, paid=unpaid_amount, patient_pays=0)
 
 
-def _bill(said: Json, cover: KnownCover, insurance: Sequence[Json], number: str) -> Bill:
-    known = cover.text.cover
-    whole = {
-        **said,
+def _build_bill(claim_fields: Json, cover: KnownCover, insurance: Sequence[Json], number: str) -> Bill:
+    coverage_document = cover.text.cover
+    resource = {
+        **claim_fields,
         "resourceType": "Claim",
         "identifier": [{"system": CLAIM, "value": number}],
         "status": "active",
-        "patient": {**write.reference(known.patient), "display": patient_of(known)},
-        "insurer": write.reference(known.payer) if known.payer else None,
+        "patient": {**write.reference(coverage_document.patient), "display": patient_of(coverage_document)},
+        "insurer": write.reference(coverage_document.payer) if coverage_document.payer else None,
         "insurance": list(insurance),
     }
-    (bill,) = read_bills(encoded(lean(whole)))
+    (bill,) = read_bills(encoded(lean(resource)))
     return bill
 
 
-def _number(about: Sequence[Any]) -> str:
+def _derive_number(inputs: Sequence[Any]) -> str:
     """Derive a deterministic document number from the given values."""
-    return _NUMBER.digest(repr(about).encode()).hex()[:NUMBER_CHARS].upper()
+    return _NUMBER.digest(repr(inputs).encode()).hex()[:NUMBER_CHARS].upper()
 
 
-def _service(code: str, plan: Plan | None) -> tuple[str, str]:
+def _resolve_service(code: str, plan: Plan | None) -> tuple[str, str]:
     """Resolve a typed service code to `system|code` and the plan's title for the service."""
-    known: Names = () if plan is None else tuple(one for entry in plan.services for one in entry.codes)
-    found = [one for one in known if one.rpartition("|")[2].casefold() == code.casefold()]
-    if "|" not in code and len(found) != 1:
-        listed = ", ".join(one.rpartition("|")[2] for one in known)
+    plan_codes: Names = (
+        ()
+        if plan is None
+        else tuple(plan_code for plan_service in plan.services for plan_code in plan_service.codes)
+    )
+    matching_codes = [
+        plan_code for plan_code in plan_codes if plan_code.rpartition("|")[2].casefold() == code.casefold()
+    ]
+    if "|" not in code and len(matching_codes) != 1:
+        code_list = ", ".join(plan_code.rpartition("|")[2] for plan_code in plan_codes)
         raise Refused(
-            "cli.bad_value", f"{code[:80]!r}: give SYSTEM|CODE, or one of the plan's codes: {listed[:200]}"
+            "cli.bad_value", f"{code[:80]!r}: give SYSTEM|CODE, or one of the plan's codes: {code_list[:200]}"
         )
-    name = code if "|" in code else found[0]
-    place = None if plan is None else plan.entry_for((name,))
-    return name, "" if plan is None or place is None else plan.services[place].title
+    full_code = code if "|" in code else matching_codes[0]
+    service_index = None if plan is None else plan.entry_for((full_code,))
+    return full_code, "" if plan is None or service_index is None else plan.services[service_index].title
 
 
-def _sum(service: TypedService, name: str, plan: Plan | None) -> tuple[str, int]:
+def _resolve_charge(service: TypedService, service_code: str, plan: Plan | None) -> tuple[str, int]:
     """Return the currency and the charge in minor units, using the plan's price if no charge was given."""
-    if service.asked is None:
-        place = None if plan is None else plan.entry_for((name,))
-        listed = None if plan is None or place is None else listed_price(plan.services[place], service.units)
-        if plan is None or listed is None:
+    if service.charge is None:
+        service_index = None if plan is None else plan.entry_for((service_code,))
+        plan_price = (
+            None
+            if plan is None or service_index is None
+            else listed_price(plan.services[service_index], service.units)
+        )
+        if plan is None or plan_price is None:
             raise NOTHING_ASKED("the plan has no price for this service: give one with `--sum`")
-        return plan.currency, listed
-    text, code = money.with_currency(service.asked)
+        return plan.currency, plan_price
+    amount_text, code = money.with_currency(service.charge)
     currency = code or ("" if plan is None else plan.currency)
     if not currency:
-        raise Refused("money.bad_currency", f"{service.asked}: add a currency code")
-    units = money.minor_units(text, money.digits_of(currency))
-    if units <= 0:
-        raise Refused("money.not_positive", service.asked)
-    return currency, units
+        raise Refused("money.bad_currency", f"{service.charge}: add a currency code")
+    charge = money.minor_units(amount_text, money.digits_of(currency))
+    if charge <= 0:
+        raise Refused("money.not_positive", service.charge)
+    return currency, charge

@@ -47,11 +47,11 @@ OwnCard = Annotated[
 ]
 
 
-async def _card(session: Session, typed_card: str | None) -> Card:
+async def _load_card(session: Session, typed_card: str | None) -> Card:
     """Return the patient's member card with its payer. Raises Refused `claims.bad_code`, `claims.unknown_card`."""
-    secret = context.whole_card(context.asked_card(typed_card))
-    shown = await client.payer_of(session, Card(b"", secret).look)
-    return Card(shown.payer, secret)
+    secret = context.card_secret(context.prompt_for_card(typed_card))
+    public_card = await client.payer_of(session, Card(b"", secret).look)
+    return Card(public_card.payer, secret)
 
 
 @app.command(
@@ -78,56 +78,56 @@ async def mine(
 
     You do not need an account. You can use any node, and it does not learn who you are.
     """
-    own = await _card(session, card)
-    found = await patient_claims.mine(session, own)
+    member_card = await _load_card(session, card)
+    claims = await patient_claims.mine(session, member_card)
     if fhir is not None:
-        write_new(fhir, _statements(found), SECRET_MODE)
+        write_new(fhir, _statement_bundle(claims), SECRET_MODE)
     time_ms = await session.tip_ms()
-    told = [(one, _explanation(one, own.payer, time_ms)) for one in found]
-    values = [
+    explained_claims = [(claim, _explanation(claim, member_card.payer, time_ms)) for claim in claims]
+    json_output = [
         {
-            "claim": one.id.hex(),
-            "provider": one.state.provider.hex(),
-            "payer": one.state.payer.hex(),
-            "state": one.state.state,
-            "says": says,
+            "claim": claim.id.hex(),
+            "provider": claim.state.provider.hex(),
+            "payer": claim.state.payer.hex(),
+            "state": claim.state.state,
+            "says": paragraphs,
         }
-        for one, says in told
+        for claim, paragraphs in explained_claims
     ]
-    if not found:
-        return Answer(values, "There are no claims for your care.")
-    return Answer(values, "\n\n".join("\n".join(says) for _, says in told))
+    if not claims:
+        return Answer(json_output, "There are no claims for your care.")
+    return Answer(json_output, "\n\n".join("\n".join(paragraphs) for _, paragraphs in explained_claims))
 
 
-def _explanation(one: PatientClaim, payer: bytes, time_ms: int) -> list[str]:
+def _explanation(claim: PatientClaim, payer: bytes, time_ms: int) -> list[str]:
     """Explain a claim to the patient in plain language, as a list of paragraphs."""
-    provider, insurer = (_called(who) for who in (one.state.provider, payer))
-    if one.bill is None:
+    provider, insurer = (_display_name(institution) for institution in (claim.state.provider, payer))
+    if claim.bill is None:
         return [f"{provider} sent a claim, but its details are no longer available. Ask {provider} for them."]
-    reply = None if one.reply is None else one.reply.reply
-    said = explanations.explain_claim(
-        one.bill.bill, one.state, reply, time_ms, provider=provider, payer=insurer
+    reply = None if claim.reply is None else claim.reply.reply
+    paragraphs = explanations.explain_claim(
+        claim.bill.bill, claim.state, reply, time_ms, provider=provider, payer=insurer
     )
-    return [one_line(paragraph) for paragraph in said]
+    return [one_line(paragraph) for paragraph in paragraphs]
 
 
-def _called(who: bytes) -> str:
+def _display_name(institution: bytes) -> str:
     """Return an institution's display name, or its id if the name is unknown."""
-    return naming.current().called(who) or who.hex()
+    return naming.current().called(institution) or institution.hex()
 
 
-def _statements(found: Sequence[PatientClaim]) -> bytes:
+def _statement_bundle(claims: Sequence[PatientClaim]) -> bytes:
     """Return a FHIR Bundle with an ExplanationOfBenefit for each adjudicated claim."""
     statements = [
         write_explanation(
-            one.bill.bill,
-            one.reply.reply,
-            institution_reference(one.state.payer, naming.current().called(one.state.payer)),
+            claim.bill.bill,
+            claim.reply.reply,
+            institution_reference(claim.state.payer, naming.current().called(claim.state.payer)),
         )
-        for one in found
-        if one.bill is not None and one.reply is not None
+        for claim in claims
+        if claim.bill is not None and claim.reply is not None
     ]
-    entries = [{"resource": msgspec.Raw(one)} for one in statements]
+    entries = [{"resource": msgspec.Raw(statement)} for statement in statements]
     return encoded({"resourceType": "Bundle", "type": "collection", "entry": entries})
 
 
@@ -160,14 +160,16 @@ async def slip(
 
     The file does not say what the treatment was. Some insurers require this confirmation for some treatments.
     """
-    own = await _card(session, card)
-    known = await client.identity_of(session, provider)
-    if known.author_point is None:
+    member_card = await _load_card(session, card)
+    provider_identity = await client.identity_of(session, provider)
+    if provider_identity.author_point is None:
         raise Refused("cli.bad_value", f"{provider.hex()} is not an institution")
-    when = day or context.today(session)
-    if when > context.today(session):
-        raise Refused("cli.bad_value", f"{when} is in the future: confirm only treatment that you have had")
-    signed = client.slip(session, own, provider, when, session.clock_ms, again - 1)
-    write_new(out, confirmations.write(own, signed), SECRET_MODE)
-    value = {"file": str(out), "provider": provider.hex(), "day": when.isoformat()}
-    return Answer(value, f"{out}: give it to {provider.hex()}, for {day_in_words(when)}")
+    treatment_day = day or context.today(session)
+    if treatment_day > context.today(session):
+        raise Refused(
+            "cli.bad_value", f"{treatment_day} is in the future: confirm only treatment that you have had"
+        )
+    confirmation = client.slip(session, member_card, provider, treatment_day, session.clock_ms, again - 1)
+    write_new(out, confirmations.write(member_card, confirmation), SECRET_MODE)
+    json_output = {"file": str(out), "provider": provider.hex(), "day": treatment_day.isoformat()}
+    return Answer(json_output, f"{out}: give it to {provider.hex()}, for {day_in_words(treatment_day)}")

@@ -27,7 +27,7 @@ from consilium.appkit import (
 )
 from consilium.applications.claims.cli import batches, parsers, printout, tables
 from consilium.applications.claims.cli.batches import ItemOutcome
-from consilium.applications.claims.cli.context import BookOption, ClaimsContext, opened
+from consilium.applications.claims.cli.context import BookOption, ClaimsContext, open_claims
 from consilium.applications.claims.cli.printout import IssuedCard
 from consilium.applications.claims.contract import CLAIMS
 from consilium.applications.claims.database.store import KnownClaim, KnownPayment
@@ -91,56 +91,63 @@ async def plan(
 
     A later version replaces it from that version's start date.
     """
-    raw = _plan_file(what)
-    found = read_plan(raw)
+    raw = _read_plan_file(what)
+    benefit_plan = read_plan(raw)
     if copy is not None:
         write_new(copy, raw)
         return Answer(
             {"file": str(copy)}, f"{copy}: edit it, then publish it with `consilium claims plan {copy}`"
         )
-    called = name or parsers.document_name(found.name)
-    digest = await publish_plan(session, raw, called, found.version)
-    value = {
+    plan_name = name or parsers.document_name(benefit_plan.name)
+    digest = await publish_plan(session, raw, plan_name, benefit_plan.version)
+    json_output = {
         "digest": digest.hex(),
-        "name": called,
-        "version": found.version,
-        "from": found.from_day.isoformat(),
+        "name": plan_name,
+        "version": benefit_plan.version,
+        "from": benefit_plan.from_day.isoformat(),
     }
     return Answer(
-        value, f"{found.name}, version {found.version}: use `--plan {called}` to cover a patient under it"
+        json_output,
+        f"{benefit_plan.name}, version {benefit_plan.version}: use `--plan {plan_name}` to cover a patient under it",
     )
 
 
 async def publish_plan(session: Session, raw: bytes, name: str, version: int) -> bytes:
     """Publish a plan unless it is already published, and return its digest."""
     digest = document_digest(session.identity, name, version, JSON, raw)
-    known = await documents.find(session.rpc, session.identity, name)
-    if digest not in [one.digest for one in known]:
+    published_versions = await documents.find(session.rpc, session.identity, name)
+    if digest not in [document.digest for document in published_versions]:
         await documents.publish(session, raw, name, version, JSON)
     return digest
 
 
-def _plan_file(what: str) -> bytes:
+def _read_plan_file(path_or_example: str) -> bytes:
     """Read a plan from a file, or from the built-in example with this name."""
-    if what in examples() and not Path(what).exists():
-        return files("consilium.applications.claims.model.plans").joinpath(f"{what}.json").read_bytes()
-    return read_given(Path(what), DOCUMENT_BYTES_MAX)
+    if path_or_example in examples() and not Path(path_or_example).exists():
+        return (
+            files("consilium.applications.claims.model.plans")
+            .joinpath(f"{path_or_example}.json")
+            .read_bytes()
+        )
+    return read_given(Path(path_or_example), DOCUMENT_BYTES_MAX)
 
 
-async def plan_named(session: Session, text: str) -> bytes:
+async def resolve_plan(session: Session, text: str) -> bytes:
     """Resolve a plan's name or digest to its digest. Raises Refused `claims.no_plan`."""
     if len(text) == 2 * DIGEST_BYTES:
         return hexadecimal(text, DIGEST_BYTES, "a document's digest")
-    own = await documents.find(session.rpc, session.identity)
-    found = [
-        one for one in own if text in (one.about.name, one.digest.hex()) and one.about.withdrawn_ms is None
+    own_documents = await documents.find(session.rpc, session.identity)
+    matching_documents = [
+        document
+        for document in own_documents
+        if text in (document.about.name, document.digest.hex()) and document.about.withdrawn_ms is None
     ]
-    if not found:
-        known = ", ".join(one.about.name for one in own)
+    if not matching_documents:
+        plan_names = ", ".join(document.about.name for document in own_documents)
         raise NO_PLAN(
-            f"you have not published a plan called {text[:80]!r}; your plans are: {known or 'none'}"
+            f"you have not published a plan called {text[:80]!r}; your plans are: {plan_names or 'none'}"
         )
-    return found[0].digest
+    return matching_documents[0].digest
 
 
 # --- coverages ------------------------------------------------------------------------------------------------------
@@ -217,20 +224,22 @@ async def cover(
 
     Repeating the command changes nothing.
     """
-    digest = None if plan is None else await plan_named(session, plan)
-    async with opened(session, chosen, book) as office:
-        covered: list[IssuedCard] = []
+    digest = None if plan is None else await resolve_plan(session, plan)
+    async with open_claims(session, chosen, book) as claims_context:
+        issued_cards: list[IssuedCard] = []
 
-        async def act(said: Cover) -> ItemOutcome:
-            require_own_coverage(said, session.identity, payor)
-            done = await issue_card(office, said, patient, digest)
-            covered.append(done)
-            return ItemOutcome("", f"code for providers: {done.card.shown.code}", printout.value(done))
+        async def cover_patient(coverage: Cover) -> ItemOutcome:
+            require_own_coverage(coverage, session.identity, payor)
+            issued_card = await issue_card(claims_context, coverage, patient, digest)
+            issued_cards.append(issued_card)
+            return ItemOutcome(
+                "", f"code for providers: {issued_card.card.shown.code}", printout.value(issued_card)
+            )
 
         if file is None:
-            said = await _typed_cover(office, patient, name, first_day, last_day)
-            await act(said)
-            answer = printout.answer(covered[0])
+            coverage = await _cover_from_options(claims_context, patient, name, first_day, last_day)
+            await cover_patient(coverage)
+            answer = printout.answer(issued_cards[0])
         else:
             if name or first_day or last_day:
                 raise Refused(
@@ -238,37 +247,46 @@ async def cover(
                     f"{file} already gives the names and dates: omit --name, --from and --until",
                 )
             parts = InputItems.of_file(file, cover_of, "Coverage")
-            done = await batches.each_part(parts, act, lambda one: one.names)
-            answer = batches.answer(done, "coverages")
-            answer = answer if len(done) > 1 else printout.answer(covered[0])
+            outcomes = await batches.run_each_resource(parts, cover_patient, lambda coverage: coverage.names)
+            answer = batches.answer(outcomes, "coverages")
+            answer = answer if len(outcomes) > 1 else printout.answer(issued_cards[0])
     if print_to is not None:
-        printout.write(print_to, covered)
+        printout.write(print_to, issued_cards)
     return answer
 
 
 async def issue_card(
-    office: ClaimsContext, said: Cover, patient: bytes | None, plan: bytes | None
+    claims_context: ClaimsContext, coverage: Cover, patient: bytes | None, plan: bytes | None
 ) -> IssuedCard:
     """Create or update one coverage, keeping values that are not given.
 
     Raises Refused `cli.bad_value`, `identity.unknown`.
     """
-    known = next((one for one in await office.book.covers(said.names) if one.card is not None), None)
-    before = None if known is None else known.text.person
-    person = patient or parsers.person_in(said) or before
+    stored_cover = next(
+        (
+            known_cover
+            for known_cover in await claims_context.book.covers(coverage.names)
+            if known_cover.card is not None
+        ),
+        None,
+    )
+    stored_person = None if stored_cover is None else stored_cover.text.person
+    person = patient or parsers.person_in(coverage) or stored_person
     if person is None:
         raise Refused("cli.bad_value", "the coverage does not identify its patient: give --patient")
     if patient not in (
         None,
-        before,
+        stored_person,
     ):  # a mistyped id would cover a person whom no other payer knows
-        await office.session.identity_of(person)
-    card = await office.paying.cover(said, person, plan or (None if known is None else known.text.plan))
-    return IssuedCard(card, said, person, naming.current().called(office.session.identity))
+        await claims_context.session.identity_of(person)
+    card = await claims_context.paying.cover(
+        coverage, person, plan or (None if stored_cover is None else stored_cover.text.plan)
+    )
+    return IssuedCard(card, coverage, person, naming.current().called(claims_context.session.identity))
 
 
-async def _typed_cover(
-    office: ClaimsContext,
+async def _cover_from_options(
+    claims_context: ClaimsContext,
     patient: bytes | None,
     name: str | None,
     first_day: date | None,
@@ -277,16 +295,16 @@ async def _typed_cover(
     """Build a coverage from command-line options, using the stored values as defaults."""
     if patient is None:
         raise Refused("cli.bad_value", "give a file, or at least --patient")
-    payer = office.session.identity
+    payer = claims_context.session.identity
     names = parsers.coverage(payer, patient, "", None, None).names
-    known = next(iter(await office.book.covers(names)), None)
-    before = None if known is None else known.text.cover
+    stored_cover = next(iter(await claims_context.book.covers(names)), None)
+    old_coverage = None if stored_cover is None else stored_cover.text.cover
     return parsers.coverage(
         payer,
         patient,
-        name or (naming.current().called(patient) if before is None else patient_of(before)),
-        first_day or (office.today if before is None else before.first_day),
-        last_day or (None if before is None else before.last_day),
+        name or (naming.current().called(patient) if old_coverage is None else patient_of(old_coverage)),
+        first_day or (claims_context.today if old_coverage is None else old_coverage.first_day),
+        last_day or (None if old_coverage is None else old_coverage.last_day),
     )
 
 
@@ -336,41 +354,49 @@ async def answer(
 
     Each claim is processed independently, so an error in one does not affect the others.
     """
-    ways = [by_plan, grant, deny is not None]
-    if sum(ways) > 1 or (reviewed and not by_plan) or bool(what) == everything:
+    decision_flags = [by_plan, grant, deny is not None]
+    if sum(decision_flags) > 1 or (reviewed and not by_plan) or bool(what) == everything:
         raise Refused(
             "cli.bad_value",
             "give either response files, or claims (or --all) with one of --by-plan, --grant, --deny",
         )
-    reason = _reason(reason, is_allowed=not everything and deny is None)
-    async with opened(session, chosen, book) as office:
-        if not any(ways):
-            files = [InputItems.of_file(Path(one), parse_response, *RESPONSES) for one in what or ()]
-            if reason and sum(len(one.all) for one in files) > 1:
-                raise Refused("cli.bad_value", "--reason applies to a file with only one response")
-            submit = partial(_answer_document, office, reason)
-            done = [
-                one
-                for file in files
-                for one in await batches.each_part(file, submit, lambda one: one[0].claim)
+    reason = _check_reason(reason, is_allowed=not everything and deny is None)
+    async with open_claims(session, chosen, book) as claims_context:
+        if not any(decision_flags):
+            files = [
+                InputItems.of_file(Path(file_name), parse_response, *RESPONSES) for file_name in what or ()
             ]
-            return batches.answer(done, "answers")
-        claims = await office.to_answer() if everything else [await office.claim(one) for one in what or ()]
+            if reason and sum(len(input_file.all) for input_file in files) > 1:
+                raise Refused("cli.bad_value", "--reason applies to a file with only one response")
+            submit = partial(_answer_document, claims_context, reason)
+            outcomes = [
+                outcome
+                for file in files
+                for outcome in await batches.run_each_resource(
+                    file, submit, lambda response: response[0].claim
+                )
+            ]
+            return batches.answer(outcomes, "answers")
+        claims = (
+            await claims_context.undecided_claims()
+            if everything
+            else [await claims_context.claim(reference) for reference in what or ()]
+        )
         if not claims:
             return Answer([], "No claims await a decision.")
 
-        async def act(claim: KnownClaim) -> ItemOutcome:
+        async def decide_claim(claim: KnownClaim) -> ItemOutcome:
             if by_plan:
-                reply = await office.paying.decide(claim, reviewed=reviewed, is_distinct=bool(reason))
+                reply = await claims_context.paying.decide(claim, reviewed=reviewed, is_distinct=bool(reason))
             else:
-                reply = parsers.reply(claim, deny, office.today)
-            return await _answer(office, reply, claim, reason)
+                reply = parsers.reply(claim, deny, claims_context.today)
+            return await _submit_reply(claims_context, reply, claim, reason)
 
-        done = await batches.each(claims, act, tables.called, lambda one: one.look)
-        return batches.answer(done, "claims")
+        outcomes = await batches.run_each(claims, decide_claim, tables.called, lambda claim: claim.look)
+        return batches.answer(outcomes, "claims")
 
 
-def _reason(text: str | None, *, is_allowed: bool) -> str:
+def _check_reason(text: str | None, *, is_allowed: bool) -> str:
     """Check a reviewer's reason. Raises Refused `cli.bad_value`."""
     if text is not None and not is_allowed:
         raise Refused("cli.bad_value", "--reason approves the claims that you name: omit --all and --deny")
@@ -383,10 +409,12 @@ def parse_response(resource: Resource) -> tuple[Reply, Resource]:
     return reply_of(resource), resource
 
 
-async def with_claim(office: ClaimsContext, response: tuple[Reply, Resource]) -> tuple[Reply, KnownClaim]:
+async def match_claim(
+    claims_context: ClaimsContext, response: tuple[Reply, Resource]
+) -> tuple[Reply, KnownClaim]:
     """Find the claim of a parsed response. If the response states no currency, read it in that of the claim."""
     reply, resource = response
-    claim = await office.paying.named(reply.claim, reply.patient)
+    claim = await claims_context.paying.find_claim(reply.claim, reply.patient)
     if resource.has_omitted_currency and claim.text.bill.currency:
         resource.currency = claim.text.bill.currency
         reply = reply_of(resource)
@@ -395,18 +423,20 @@ async def with_claim(office: ClaimsContext, response: tuple[Reply, Resource]) ->
 
 
 async def _answer_document(
-    office: ClaimsContext, reason: str, response: tuple[Reply, Resource]
+    claims_context: ClaimsContext, reason: str, response: tuple[Reply, Resource]
 ) -> ItemOutcome:
-    return await _answer(office, *await with_claim(office, response), reason)
+    return await _submit_reply(claims_context, *await match_claim(claims_context, response), reason)
 
 
-async def _answer(office: ClaimsContext, reply: Reply, claim: KnownClaim, reason: str) -> ItemOutcome:
-    known = await office.paying.answer(reply, claim, reason=reason)
-    (state,) = await office.session.states(CLAIMS, [known.id])
-    seen = tables.ClaimStatus(known, state)
-    time_ms = await office.session.tip_ms()
-    said = f"{tables.called(known)}: {tables.summary(seen, time_ms)}"
-    return ItemOutcome(tables.called(known), said, tables.value(seen, time_ms))
+async def _submit_reply(
+    claims_context: ClaimsContext, reply: Reply, claim: KnownClaim, reason: str
+) -> ItemOutcome:
+    answered_claim = await claims_context.paying.answer(reply, claim, reason=reason)
+    (state,) = await claims_context.session.states(CLAIMS, [answered_claim.id])
+    status = tables.ClaimStatus(answered_claim, state)
+    time_ms = await claims_context.session.tip_ms()
+    summary = f"{tables.called(answered_claim)}: {tables.summary(status, time_ms)}"
+    return ItemOutcome(tables.called(answered_claim), summary, tables.claim_json(status, time_ms))
 
 
 # --- payments -------------------------------------------------------------------------------------------------------
@@ -445,64 +475,81 @@ async def pay(
     """Pay providers, or record payments made elsewhere. Each payment settles all of its claims or none."""
     if (file is None) != everything:
         raise Refused("cli.bad_value", "give a file, or --all")
-    async with opened(session, chosen, book) as office:
+    async with open_claims(session, chosen, book) as claims_context:
         if file is not None:
             parts = InputItems.of_file(file, remittance_of, "PaymentReconciliation")
-            done = await batches.each_part(
-                parts, partial(_pay_document, office, source), lambda one: one.payer
+            outcomes = await batches.run_each_resource(
+                parts, partial(_pay_document, claims_context, source), lambda remittance: remittance.payer
             )
-            return batches.answer(done, "payments")
-        due = await office.paying.due()
-        groups: defaultdict[tuple[bytes, str], list[AmountDue]] = defaultdict(list)
-        for one in due:
-            groups[one.claim.provider, one.claim.text.bill.currency].append(one)
-        chosen_ones = [
-            some[start : start + TOGETHER_MAX]
-            for (_, code), some in groups.items()
+            return batches.answer(outcomes, "payments")
+        amounts_due = await claims_context.paying.due()
+        amounts_by_payee: defaultdict[tuple[bytes, str], list[AmountDue]] = defaultdict(list)
+        for amount_due in amounts_due:
+            amounts_by_payee[amount_due.claim.provider, amount_due.claim.text.bill.currency].append(
+                amount_due
+            )
+        payment_batches = [
+            provider_amounts[start : start + TOGETHER_MAX]
+            for (_, code), provider_amounts in amounts_by_payee.items()
             if source in (None, code)
-            for start in range(0, len(some), TOGETHER_MAX)
+            for start in range(0, len(provider_amounts), TOGETHER_MAX)
         ]
-        if not chosen_ones:
-            left = f" in {source}" if source and due else ""
-            return Answer([], f"No payments are due{left}.")
-        done = await batches.each(
-            chosen_ones, partial(_pay_due, office, source), lambda one: one[0].claim.provider.hex(), id
+        if not payment_batches:
+            currency_note = f" in {source}" if source and amounts_due else ""
+            return Answer([], f"No payments are due{currency_note}.")
+        outcomes = await batches.run_each(
+            payment_batches,
+            partial(_pay_due, claims_context, source),
+            lambda batch: batch[0].claim.provider.hex(),
+            id,
         )
-        return batches.answer(done, "payments")
+        return batches.answer(outcomes, "payments")
 
 
-async def _pay_document(office: ClaimsContext, source: str | None, remittance: Remittance) -> ItemOutcome:
-    claims = [await office.paying.paid_for(part) for part in remittance.parts]
-    account = None if source is None else await ledger_account(office.session, source, claims[0].provider)
+async def _pay_document(
+    claims_context: ClaimsContext, source_currency: str | None, remittance: Remittance
+) -> ItemOutcome:
+    claims = [await claims_context.paying.claim_for_line(part) for part in remittance.parts]
+    account = (
+        None
+        if source_currency is None
+        else await ledger_account(claims_context.session, source_currency, claims[0].provider)
+    )
     with formatted_amounts(remittance.currency):
-        paid = await office.paying.pay(remittance, account)
-    return _paid((remittance.names or ("",))[0].rpartition("|")[2], paid, is_outside=False)
+        payments = await claims_context.paying.pay(remittance, account)
+    return _payment_outcome((remittance.names or ("",))[0].rpartition("|")[2], payments, is_off_ledger=False)
 
 
-def _paid(called: str, payments: list[KnownPayment], *, is_outside: bool) -> ItemOutcome:
-    value = {"payments": [tables.payment_value(one, {}) for one in payments]}
-    said = "; ".join(map(tables.paid, payments))
-    if is_outside and any(one.text.remittance.total > 0 for one in payments):
-        said += ". No money moved on the ledger: make the transfer and quote the payment id."
-    return ItemOutcome(called, said, value)
+def _payment_outcome(label: str, payments: list[KnownPayment], *, is_off_ledger: bool) -> ItemOutcome:
+    json_output = {"payments": [tables.payment_value(payment, {}) for payment in payments]}
+    summary = "; ".join(map(tables.payment_summary, payments))
+    if is_off_ledger and any(payment.text.remittance.total > 0 for payment in payments):
+        summary += ". No money moved on the ledger: make the transfer and quote the payment id."
+    return ItemOutcome(label, summary, json_output)
 
 
-async def _pay_due(office: ClaimsContext, source: str | None, due: list[AmountDue]) -> ItemOutcome:
-    provider = due[0].claim.provider
-    account = None if source is None else await ledger_account(office.session, source, provider)
-    with formatted_amounts(due[0].claim.text.bill.currency):
-        paid = await office.paying.pay_due(due, account)
-    return _paid(provider.hex(), paid, is_outside=account is None)
+async def _pay_due(
+    claims_context: ClaimsContext, source_currency: str | None, amounts_due: list[AmountDue]
+) -> ItemOutcome:
+    provider = amounts_due[0].claim.provider
+    account = (
+        None
+        if source_currency is None
+        else await ledger_account(claims_context.session, source_currency, provider)
+    )
+    with formatted_amounts(amounts_due[0].claim.text.bill.currency):
+        payments = await claims_context.paying.pay_due(amounts_due, account)
+    return _payment_outcome(provider.hex(), payments, is_off_ledger=account is None)
 
 
 async def ledger_account(session: Session, code: str, provider: bytes) -> Account:
     """Return the caller's ledger account through the `currency` and `payments` hooks, whose errors propagate."""
-    found = await hooks.CURRENCY.provider()(session, code, provider)
-    if found.digits != money.digits_of(code):
-        raise Refused("money.bad_currency", f"{code} has {found.digits} decimal places on the ledger")
+    currency = await hooks.CURRENCY.provider()(session, code, provider)
+    if currency.digits != money.digits_of(code):
+        raise Refused("money.bad_currency", f"{code} has {currency.digits} decimal places on the ledger")
     transfer = hooks.PAYMENTS.provider()
 
-    async def move(part: Session, moved: Sequence[tuple[bytes, int, bytes]]) -> None:
-        await transfer(part, found.id, moved)
+    async def move(batch_session: Session, transfers: Sequence[tuple[bytes, int, bytes]]) -> None:
+        await transfer(batch_session, currency.id, transfers)
 
-    return Account(found.id, move)
+    return Account(currency.id, move)

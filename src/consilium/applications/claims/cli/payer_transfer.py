@@ -26,7 +26,7 @@ from consilium.appkit import (
     variant,
 )
 from consilium.applications.claims import client
-from consilium.applications.claims.cli.context import BookOption, ClaimArgument, opened, whole_card
+from consilium.applications.claims.cli.context import BookOption, ClaimArgument, card_secret, open_claims
 from consilium.applications.claims.database.store import ClaimsDatabase, KnownCover
 from consilium.applications.claims.errors import UNKNOWN_CARD
 from consilium.applications.claims.formats.fhir_payer_transfer import read_bundle
@@ -61,7 +61,7 @@ async def ask_move(
     card: Annotated[
         bytes,
         argument(
-            "CARD", "The private code from your member card, or a file that contains it.", parser=whole_card
+            "CARD", "The private code from your member card, or a file that contains it.", parser=card_secret
         ),
     ],
     to: Annotated[bytes, option("--to PAYER", "The new payer.", parser=identity_id)],
@@ -72,11 +72,11 @@ async def ask_move(
 
     Only your old insurer can read who you are and what cover you have.
     """
-    shown = await client.payer_of(session, Card(b"", card).look)
-    asked = await payer_transfer.ask(session, Card(shown.payer, card), to, until)
-    write_new(out, asked, SECRET_MODE)
-    value = {"file": str(out), "payer": shown.payer.hex(), "to": to.hex(), "until_ms": until}
-    return Answer(value, f"{out}: give it to {shown.payer.hex()}, or to {to.hex()}")
+    public_card = await client.payer_of(session, Card(b"", card).look)
+    transfer_request = await payer_transfer.ask(session, Card(public_card.payer, card), to, until)
+    write_new(out, transfer_request, SECRET_MODE)
+    json_output = {"file": str(out), "payer": public_card.payer.hex(), "to": to.hex(), "until_ms": until}
+    return Answer(json_output, f"{out}: give it to {public_card.payer.hex()}, or to {to.hex()}")
 
 
 @app.command(
@@ -89,9 +89,9 @@ async def hand_over(session: Session, chosen: Node, file: File, out: Out, book: 
 
     The history covers five years. It omits payments, the patient's cost sharing and denied authorisations.
     """
-    async with opened(session, chosen, book) as office:
+    async with open_claims(session, chosen, book) as claims_context:
         history = await payer_transfer.hand_over(
-            session, office.book, read_given(file, payer_transfer.ASKED_BYTES_MAX)
+            session, claims_context.book, read_given(file, payer_transfer.REQUEST_BYTES_MAX)
         )
     write_new(out, history, SECRET_MODE)
     return Answer({"file": str(out), "bytes": len(history)}, f"{out}: send it to the patient's new payer")
@@ -103,14 +103,14 @@ async def take_over(
     session: Session, chosen: Node, file: File, coverage: Coverage, book: BookOption = None
 ) -> Answer:
     """Import a member's claims history from their previous payer. Repeating the import changes nothing."""
-    async with opened(session, chosen, book) as office:
-        cover = await _cover(office.book, coverage)
-        moved = await payer_transfer.take(
-            session, office.book, read_given(file, payer_transfer.HISTORY_BYTES_MAX), cover
+    async with open_claims(session, chosen, book) as claims_context:
+        cover = await _find_cover(claims_context.book, coverage)
+        history = await payer_transfer.take(
+            session, claims_context.book, read_given(file, payer_transfer.HISTORY_BYTES_MAX), cover
         )
-    count = len(read_bundle(moved.bundle))
-    value = {"from": moved.payer.hex(), "claims": count}
-    return Answer(value, f"Imported {count} claims and authorisations from {moved.payer.hex()}")
+    count = len(read_bundle(history.bundle))
+    json_output = {"from": history.payer.hex(), "claims": count}
+    return Answer(json_output, f"Imported {count} claims and authorisations from {history.payer.hex()}")
 
 
 @app.command(
@@ -131,23 +131,30 @@ async def authorised(
     book: BookOption = None,
 ) -> Answer:
     """Show the prior authorisations from a patient's previous payers that still have units left today."""
-    async with opened(session, chosen, book) as office:
-        histories = await office.book.moved((await _cover(office.book, coverage)).view.look)
+    async with open_claims(session, chosen, book) as claims_context:
+        histories = await claims_context.book.imported_histories(
+            (await _find_cover(claims_context.book, coverage)).view.look
+        )
     if out is not None and histories:
-        write_new(out, max(histories, key=lambda one: one.made_ms).bundle, SECRET_MODE)
+        write_new(out, max(histories, key=lambda history: history.made_ms).bundle, SECRET_MODE)
     today = datetime.fromtimestamp(await session.tip_ms() / 1000, UTC).date()
-    found = [
+    authorisations = [
         {
-            "number": one.number,
-            "service": list(one.service.names),
-            "units": one.service.units,
-            "until": None if one.service.last_day is None else one.service.last_day.isoformat(),
-            "provider": list(one.provider),
-            "payer": one.payer.hex(),
+            "number": authorisation.number,
+            "service": list(authorisation.service.names),
+            "units": authorisation.service.units,
+            "until": None
+            if authorisation.service.last_day is None
+            else authorisation.service.last_day.isoformat(),
+            "provider": list(authorisation.provider),
+            "payer": authorisation.payer.hex(),
         }
-        for one in payer_transfer.running(histories, today)
+        for authorisation in payer_transfer.running(histories, today)
     ]
-    return Answer(found, _table(found) if found else "No authorisations from previous payers remain.")
+    return Answer(
+        authorisations,
+        _table(authorisations) if authorisations else "No authorisations from previous payers remain.",
+    )
 
 
 # --- archiving --------------------------------------------------------------------------------------------------------
@@ -166,61 +173,76 @@ async def keep(
 
     Nodes delete a claim 400 days after its last change. The proof is written to FILE.receipt.
     """
-    receipt = free_path(f"{out}.receipt")
-    async with opened(session, chosen, book) as office:
-        found = await office.claim(claim)
-        cover = await office.book.cover(found.look)
+    receipt_path = free_path(f"{out}.receipt")
+    async with open_claims(session, chosen, book) as claims_context:
+        known_claim = await claims_context.claim(claim)
+        cover = await claims_context.book.cover(known_claim.look)
     if cover is None:
-        raise UNKNOWN_CARD(f"the card for claim {found.id.hex()}")
+        raise UNKNOWN_CARD(f"the card for claim {known_claim.id.hex()}")
     if cover.card is None:
-        view = own_view(session.wallet, cover, found)
+        view = own_view(session.wallet, cover, known_claim)
     else:
-        view = await client.view_of(session, cover.card, found.provider, found.id)
-    copy, proof = await archive.keep(session, view, found.id), await archive.proof(session, found.id)
-    known_now = archive.checked(copy, proof, session.genesis)
-    write_new(out, copy, SECRET_MODE)
-    write_new(receipt, proof)
-    value = {
-        "claim": found.id.hex(),
-        "state": known_now.state.state,
+        view = await client.view_of(session, cover.card, known_claim.provider, known_claim.id)
+    archive_copy, proof = (
+        await archive.keep(session, view, known_claim.id),
+        await archive.proof(session, known_claim.id),
+    )
+    verified_copy = archive.checked(archive_copy, proof, session.genesis)
+    write_new(out, archive_copy, SECRET_MODE)
+    write_new(receipt_path, proof)
+    json_output = {
+        "claim": known_claim.id.hex(),
+        "state": verified_copy.state.state,
         "file": str(out),
-        "receipt": str(receipt),
+        "receipt": str(receipt_path),
     }
-    return Answer(value, f"{out}: {known_now.state.state}; {receipt} proves it")
+    return Answer(json_output, f"{out}: {verified_copy.state.state}; {receipt_path} proves it")
 
 
 @app.command("check-copy", epilog=example("consilium claims check-copy 0815.claim --node demo/node-1"))
 @unsigned
 async def check_copy(session: Session, file: File) -> Answer:
     """Verify an archived claim against its FILE.receipt, and show the parties, services and decision."""
-    copy = read_given(file, archive.COPY_BYTES_MAX)
-    known = archive.checked(copy, read_given(Path(f"{file}.receipt"), RECEIPT_BYTES_MAX), session.genesis)
-    bill = known.bill.bill
-    value = {
-        "state": known.state.state,
-        "provider": known.state.provider.hex(),
-        "payer": known.state.payer.hex(),
+    archive_copy = read_given(file, archive.COPY_BYTES_MAX)
+    verified_copy = archive.checked(
+        archive_copy, read_given(Path(f"{file}.receipt"), RECEIPT_BYTES_MAX), session.genesis
+    )
+    bill = verified_copy.bill.bill
+    json_output = {
+        "state": verified_copy.state.state,
+        "provider": verified_copy.state.provider.hex(),
+        "payer": verified_copy.state.payer.hex(),
         "numbers": list(bill.numbers),
         "services": [list(line.service) for line in bill.lines],
-        "answer": None if known.reply is None else known.reply.reply.outcome,
+        "answer": None if verified_copy.reply is None else verified_copy.reply.reply.outcome,
     }
-    return Answer(value, f"The copy matches the ledger: {', '.join(bill.numbers)}, {known.state.state}.")
+    return Answer(
+        json_output, f"The copy matches the ledger: {', '.join(bill.numbers)}, {verified_copy.state.state}."
+    )
 
 
 # --- internals --------------------------------------------------------------------------------------------------------
 
 
-async def _cover(book: ClaimsDatabase, text: str) -> KnownCover:
+async def _find_cover(database: ClaimsDatabase, identifier: str) -> KnownCover:
     """Look up a coverage by its identifier. Raises Refused `claims.unknown_card`."""
-    found = await book.covers((text, text.replace("/", "|"), f"Coverage|{text}"))
-    if len(found) != 1:
-        raise UNKNOWN_CARD(f"{text!r}: {len(found) or 'none'}")
-    return found[0]
+    covers = await database.covers((identifier, identifier.replace("/", "|"), f"Coverage|{identifier}"))
+    if len(covers) != 1:
+        raise UNKNOWN_CARD(
+            f"{identifier!r}: expected one coverage with this identifier but found {len(covers) or 'none'}"
+        )
+    return covers[0]
 
 
-def _table(found: list[dict[str, Any]]) -> Any:
+def _table(authorisations: list[dict[str, Any]]) -> Any:
     rows = [
-        (one["number"], ", ".join(one["service"]), one["units"], one["until"] or "", one["payer"])
-        for one in found
+        (
+            authorisation["number"],
+            ", ".join(authorisation["service"]),
+            authorisation["units"],
+            authorisation["until"] or "",
+            authorisation["payer"],
+        )
+        for authorisation in authorisations
     ]
     return table("Authorised by earlier payers", ("number", "service", "units left", "until", "payer"), rows)

@@ -68,49 +68,49 @@ class IssuedCard(NamedTuple):
         cover = self.cover
         if cover.cancelled:
             return "It has ended."
-        begins = "" if cover.first_day is None else f" from {day_in_words(cover.first_day)}"
-        ends = "" if cover.last_day is None else f" until the end of {day_in_words(cover.last_day)}"
-        return f"It is valid{begins}{ends}."
+        start_text = "" if cover.first_day is None else f" from {day_in_words(cover.first_day)}"
+        end_text = "" if cover.last_day is None else f" until the end of {day_in_words(cover.last_day)}"
+        return f"It is valid{start_text}{end_text}."
 
 
-def value(covered: IssuedCard) -> Json:
+def value(issued_card: IssuedCard) -> Json:
     """Return the card as JSON fields."""
-    card, cover = covered.card, covered.cover
+    card, cover = issued_card.card, issued_card.cover
     return {
         "shown": card.shown.code,
         "own": card.code,
-        "link": covered.link,
-        "name": covered.name,
-        "person": covered.person.hex(),
+        "link": issued_card.link,
+        "name": issued_card.name,
+        "person": issued_card.person.hex(),
         "first_day": None if cover.first_day is None else cover.first_day.isoformat(),
         "last_day": None if cover.last_day is None else cover.last_day.isoformat(),
         "cancelled": cover.cancelled,
     }
 
 
-def answer(covered: IssuedCard) -> Answer:
+def answer(issued_card: IssuedCard) -> Answer:
     """Format the card as text with a QR code, and as JSON."""
-    shown = Group(
-        WrappedSentence(f"Member card for {covered.name}. {covered.period}"),
-        qr.shown(covered.link),
-        WrappedSentence(f"Code to show to providers: {covered.card.shown.code}"),
-        WrappedSentence(f"Private code for the patient only: {covered.card.code}"),
+    display = Group(
+        WrappedSentence(f"Member card for {issued_card.name}. {issued_card.period}"),
+        qr.shown(issued_card.link),
+        WrappedSentence(f"Code to show to providers: {issued_card.card.shown.code}"),
+        WrappedSentence(f"Private code for the patient only: {issued_card.card.code}"),
     )
-    return Answer(value(covered), shown)
+    return Answer(value(issued_card), display)
 
 
-def write(path: Path, covered: Sequence[IssuedCard]) -> None:
+def write(path: Path, issued_cards: Sequence[IssuedCard]) -> None:
     """Write the cards to a printable HTML page. Raises Refused `cli.unwritable`."""
-    cards = "\n".join(
+    cards_html = "\n".join(
         _CARD.format(
-            picture=qr.inline(one.link),
-            payer=escape(one.payer),
-            name=escape(one.name),
-            period=escape(one.period),
-            shown=one.card.shown.code,
-            own=one.card.code,
-            person=one.person.hex(),
+            picture=qr.inline(issued_card.link),
+            payer=escape(issued_card.payer),
+            name=escape(issued_card.name),
+            period=escape(issued_card.period),
+            shown=issued_card.card.shown.code,
+            own=issued_card.card.code,
+            person=issued_card.person.hex(),
         )
-        for one in covered
+        for issued_card in issued_cards
     )
-    write_new(path, _PAGE.format(cards=cards).encode(), SECRET_MODE)
+    write_new(path, _PAGE.format(cards=cards_html).encode(), SECRET_MODE)

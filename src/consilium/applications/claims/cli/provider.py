@@ -27,7 +27,7 @@ from consilium.appkit import (
 from consilium.applications.claims import client
 from consilium.applications.claims.cli import batches, context, parsers, tables
 from consilium.applications.claims.cli.batches import ItemOutcome
-from consilium.applications.claims.cli.context import BookOption, ClaimArgument, ClaimsContext, opened
+from consilium.applications.claims.cli.context import BookOption, ClaimArgument, ClaimsContext, open_claims
 from consilium.applications.claims.contract import CLAIMS, Use
 from consilium.applications.claims.database.store import KnownCover
 from consilium.applications.claims.errors import UNKNOWN_CARD
@@ -42,7 +42,7 @@ from consilium.applications.claims.workflows.billing import used_on
 from consilium.applications.claims.workflows.confirmations import SLIP_BYTES_MAX, ConfirmationFile
 from consilium.applications.claims.workflows.coverage_match import (
     as_payer_names,
-    called as called_in,
+    focal_coverage_names as called_in,
     match_coverage,
 )
 from consilium.client import Session, read_given, write_new
@@ -100,40 +100,48 @@ async def card(
     book: BookOption = None,
 ) -> Answer:
     """Register a patient's member card, and show their payer and coverage period. Do this once before billing."""
-    look = context.shown_card(context.asked_card(code))
-    async with opened(session, chosen, book) as office:
-        known = await _take(office, look, _names(called or ()))
-    cover, today = known.text.cover, office.today
-    in_force = covers(cover, today)
-    value = {
-        "payer": known.view.payer.hex(),
-        "in_force": in_force,
+    card_code = context.provider_card_code(context.prompt_for_card(code))
+    async with open_claims(session, chosen, book) as claims_context:
+        known_cover = await _register_card(claims_context, card_code, _coverage_names(called or ()))
+    cover, today = known_cover.text.cover, claims_context.today
+    is_in_force = covers(cover, today)
+    json_output = {
+        "payer": known_cover.view.payer.hex(),
+        "in_force": is_in_force,
         "first_day": None if cover.first_day is None else cover.first_day.isoformat(),
         "last_day": None if cover.last_day is None else cover.last_day.isoformat(),
         "coverage": list(cover.names),
         "patient": list(cover.patient),
     }
-    until = "" if cover.last_day is None else f", until the end of {day_in_words(cover.last_day)}"
+    end_text = "" if cover.last_day is None else f", until the end of {day_in_words(cover.last_day)}"
     name = patient_of(cover)
-    said = (
-        f"{name} is covered by {known.view.payer.hex()}{until}."
-        if in_force
+    summary = (
+        f"{name} is covered by {known_cover.view.payer.hex()}{end_text}."
+        if is_in_force
         else f"{name} is not covered today."
     )
     return Answer(
-        {"name": name, **value}, f"{said} The coverage's number is {cover.names[-1].rpartition('|')[2]}."
+        {"name": name, **json_output},
+        f"{summary} The coverage's number is {cover.names[-1].rpartition('|')[2]}.",
     )
 
 
-async def _take(office: ClaimsContext, look: bytes, called: Names = ()) -> KnownCover:
-    known = await office.book.cover(look)
-    shown = await client.payer_of(office.session, look) if known is None else known.view
-    return await office.billing.take(shown, called)
+async def _register_card(
+    claims_context: ClaimsContext, card_code: bytes, coverage_names: Names = ()
+) -> KnownCover:
+    known_cover = await claims_context.book.cover(card_code)
+    public_card = (
+        await client.payer_of(claims_context.session, card_code) if known_cover is None else known_cover.view
+    )
+    return await claims_context.billing.register_card(public_card, coverage_names)
 
 
-def _names(called: Sequence[str]) -> Names:
+def _coverage_names(identifiers: Sequence[str]) -> Names:
     """Normalise coverage identifiers that are given as `Coverage/4711`, `system|number` or a bare id."""
-    return tuple(one if "|" in one else f"Coverage|{one.removeprefix('Coverage/')}" for one in called)
+    return tuple(
+        identifier if "|" in identifier else f"Coverage|{identifier.removeprefix('Coverage/')}"
+        for identifier in identifiers
+    )
 
 
 # --- eligibility ------------------------------------------------------------------------------------------------------
@@ -176,7 +184,7 @@ async def eligible(
 
     The estimate cannot include what the patient has paid to other providers this year.
     """
-    async with opened(session, chosen, book) as office:
+    async with open_claims(session, chosen, book) as claims_context:
         if file is not None:
             questions = eligibility.read_questions(read_given(file, TRANSFER_BYTES_MAX))
             if len(questions) != 1:
@@ -185,36 +193,42 @@ async def eligible(
                     f"{file}: expected one eligibility request but found {len(questions) or 'none'}",
                 )
             question = questions[0]
-            known = await _named(office, question.asked)
+            known_cover = await _find_cover(claims_context, question.asked)
         else:
-            known = await _shown(office, card)
-            plan = await office.billing.plans.on(known.text.plan, day or office.today)
-            question = parsers.question(known, plan, service or (), day, office.today)
-        if known is not None:
-            question = replace(question, asked=as_payer_names(question.asked, known))
-        cover = None if known is None else known.text.cover
-        about = None if known is None else known.text.plan
-        plan = await office.billing.plans.on(about, question.first_day or office.today)
-        before = () if known is None else await used_on(session, office.book, known.view.look)
-        here = datetime.fromtimestamp(session.clock_ms / 1000, UTC).astimezone().tzinfo
-        if here is None:
+            known_cover = await _register_typed_card(claims_context, card)
+            plan = await claims_context.billing.plans.on(known_cover.text.plan, day or claims_context.today)
+            question = parsers.question(known_cover, plan, service or (), day, claims_context.today)
+        if known_cover is not None:
+            question = replace(question, asked=as_payer_names(question.asked, known_cover))
+        cover = None if known_cover is None else known_cover.text.cover
+        plan_digest = None if known_cover is None else known_cover.text.plan
+        plan = await claims_context.billing.plans.on(plan_digest, question.first_day or claims_context.today)
+        earlier_usage = (
+            () if known_cover is None else await used_on(session, claims_context.book, known_cover.view.look)
+        )
+        local_zone = datetime.fromtimestamp(session.clock_ms / 1000, UTC).astimezone().tzinfo
+        if local_zone is None:
             raise Refused("cli.bad_value", "cannot determine this computer's time zone")
-        found = eligibility.judge(question, cover, plan, before, time_ms=session.clock_ms, zone=here)
+        estimate = eligibility.judge(
+            question, cover, plan, earlier_usage, time_ms=session.clock_ms, zone=local_zone
+        )
     if out is not None:
-        write_new(out, eligibility.write_answer(question, found))
-    return tables.eligible(found)
+        write_new(out, eligibility.write_answer(question, estimate))
+    return tables.eligible(estimate)
 
 
-async def _named(office: ClaimsContext, bill: Bill) -> KnownCover | None:
+async def _find_cover(claims_context: ClaimsContext, bill: Bill) -> KnownCover | None:
     """Return the latest version of the coverage that a document refers to, or None if it is unknown."""
-    about = await office.book.about(bill, office.session.identity)
-    if not about.covers:
+    related = await claims_context.book.related_records(bill, claims_context.session.identity)
+    if not related.covers:
         return None
-    return await office.billing.take(match_coverage(about.covers, about.linked, bill).view)
+    return await claims_context.billing.register_card(
+        match_coverage(related.covers, related.linked, bill).view
+    )
 
 
-async def _shown(office: ClaimsContext, card: str | None) -> KnownCover:
-    return await _take(office, context.shown_card(context.asked_card(card)))
+async def _register_typed_card(claims_context: ClaimsContext, card: str | None) -> KnownCover:
+    return await _register_card(claims_context, context.provider_card_code(context.prompt_for_card(card)))
 
 
 # --- claims ---------------------------------------------------------------------------------------------------------
@@ -226,13 +240,13 @@ class ClaimOptions(NamedTuple):
     service: str | None
     units: Decimal
     day: date | None
-    asked: str | None
+    charge: str | None
     use: Use
     number: str | None
     authorisation: str | None
 
 
-def _asked(
+def _claim_options(
     service: Annotated[
         str | None, option("--service CODE", "The service: SYSTEM|CODE, or a code from the plan.")
     ] = None,
@@ -242,7 +256,7 @@ def _asked(
     day: Annotated[
         date | None, option("--day DAY", "The date of service.", parser=parsers.day, show_default="today")
     ] = None,
-    asked: Annotated[
+    charge: Annotated[
         str | None,
         option("--sum AMOUNT", "The total charge, such as '120 USD'.", show_default="the plan's price"),
     ] = None,
@@ -265,7 +279,7 @@ def _asked(
     ] = None,
 ) -> ClaimOptions:
     use: Use = "urgent" if urgent else "standard" if ask_first else "claim"
-    return ClaimOptions(service, units, day, asked, use, number, authorisation)
+    return ClaimOptions(service, units, day, charge, use, number, authorisation)
 
 
 @app.command(
@@ -280,7 +294,7 @@ def _asked(
 async def submit(
     session: Session,
     chosen: Node,
-    options: Annotated[ClaimOptions, Made(_asked)],
+    options: Annotated[ClaimOptions, Made(_claim_options)],
     what: Annotated[
         Path | str | None,
         argument(
@@ -296,67 +310,84 @@ async def submit(
     book: BookOption = None,
 ) -> Answer:
     """Submit claims or prior authorisation requests. Each is processed independently, and resubmitting is safe."""
-    handed = None if slip is None else confirmations.read(read_given(slip, SLIP_BYTES_MAX))
-    look = context.shown_card(card) if card is not None else None if handed is None else handed.look
-    async with opened(session, chosen, book) as office:
+    confirmation = None if slip is None else confirmations.read(read_given(slip, SLIP_BYTES_MAX))
+    card_code = (
+        context.provider_card_code(card)
+        if card is not None
+        else None
+        if confirmation is None
+        else confirmation.card_code
+    )
+    async with open_claims(session, chosen, book) as claims_context:
         if isinstance(what, Path):
             parts = InputItems.of_file(what, bill_of, "Claim")
-            if (look is not None or handed is not None) and len(parts.all) > 1:
+            if (card_code is not None or confirmation is not None) and len(parts.all) > 1:
                 raise Refused(
                     "cli.bad_value",
                     f"{what} has {len(parts.all)} claims, but --card and --slip apply to only one",
                 )
 
-            async def act(bill: Bill) -> ItemOutcome:
-                if look is not None:
-                    await _take(office, look, called_in(bill))
-                return await _send(office, bill, handed)
+            async def submit_bill(bill: Bill) -> ItemOutcome:
+                if card_code is not None:
+                    await _register_card(claims_context, card_code, called_in(bill))
+                return await _submit_claim(claims_context, bill, confirmation)
 
-            return batches.answer(await batches.each_part(parts, act, lambda one: one.patient), "claims")
-        if look is None:
-            look = context.shown_card(context.asked_card(None))
-        known = await _take(office, look)
+            return batches.answer(
+                await batches.run_each_resource(parts, submit_bill, lambda claim_bill: claim_bill.patient),
+                "claims",
+            )
+        if card_code is None:
+            card_code = context.provider_card_code(context.prompt_for_card(None))
+        known_cover = await _register_card(claims_context, card_code)
         if what is not None:
-            bill = parsers.next_payer_claim(await office.claim(what), known, office.today, options.number)
+            bill = parsers.next_payer_claim(
+                await claims_context.claim(what), known_cover, claims_context.today, options.number
+            )
         else:
-            bill = await _typed(office, known, options)
-        return batches.answer([await _send(office, bill, handed)], "claims")
+            bill = await _claim_from_options(claims_context, known_cover, options)
+        return batches.answer([await _submit_claim(claims_context, bill, confirmation)], "claims")
 
 
-async def _typed(office: ClaimsContext, known: KnownCover, options: ClaimOptions) -> Bill:
+async def _claim_from_options(
+    claims_context: ClaimsContext, known_cover: KnownCover, options: ClaimOptions
+) -> Bill:
     """Build a claim for one service from the options.
 
     Raises Refused `cli.bad_value`, `money.*`, `claims.nothing_asked`.
     """
     if options.service is None:
         raise Refused("cli.bad_value", "give a file, or at least --service")
-    day = options.day or office.today
+    day = options.day or claims_context.today
     return parsers.claim(
-        office.session.identity,
-        known,
-        await office.billing.plans.on(known.text.plan, day),
-        parsers.TypedService(options.service, options.units, day, options.asked),
-        today=office.today,
+        claims_context.session.identity,
+        known_cover,
+        await claims_context.billing.plans.on(known_cover.text.plan, day),
+        parsers.TypedService(options.service, options.units, day, options.charge),
+        today=claims_context.today,
         use=options.use,
         number=options.number,
         authorisation=options.authorisation,
     )
 
 
-async def _send(office: ClaimsContext, bill: Bill, handed: ConfirmationFile | None) -> ItemOutcome:
+async def _submit_claim(
+    claims_context: ClaimsContext, bill: Bill, confirmation: ConfirmationFile | None
+) -> ItemOutcome:
     """Submit one claim. A claim that is marked as cancelled voids the claim that was submitted earlier."""
     if bill.cancelled:
-        about = await office.book.about(bill, office.session.identity)
-        if not about.before:
+        related = await claims_context.book.related_records(bill, claims_context.session.identity)
+        if not related.before:
             raise UNKNOWN_CARD("the claim is marked as cancelled but was never submitted")
-        known = about.before[0]
-        await office.billing.void_once(known)
+        known_claim = related.before[0]
+        await claims_context.billing.void_once(known_claim)
     else:
-        known = await office.billing.submit(bill, handed=None if handed is None else handed.act)
-    (state,) = await office.session.states(CLAIMS, [known.id])
-    seen, time_ms = tables.ClaimStatus(known, state), await office.session.tip_ms()
-    said = f"{tables.called(known)}: {tables.summary(seen, time_ms)}"
-    return ItemOutcome(tables.called(known), said, tables.value(seen, time_ms))
+        known_claim = await claims_context.billing.submit(
+            bill, handed=None if confirmation is None else confirmation.confirmation
+        )
+    (state,) = await claims_context.session.states(CLAIMS, [known_claim.id])
+    status, time_ms = tables.ClaimStatus(known_claim, state), await claims_context.session.tip_ms()
+    summary = f"{tables.called(known_claim)}: {tables.summary(status, time_ms)}"
+    return ItemOutcome(tables.called(known_claim), summary, tables.claim_json(status, time_ms))
 
 
 @app.command("confirm", epilog=example("consilium claims confirm visit.slip --node demo/node-0"))
@@ -366,16 +397,16 @@ async def confirm(
     slip: Annotated[Path, argument("SLIP", "The patient's signed confirmation file.")],
 ) -> Answer:
     """Record a patient's service confirmation before it expires after 30 days. Bill later with `submit --slip`."""
-    handed = confirmations.read(read_given(slip, SLIP_BYTES_MAX))
-    evidence = client.evidence_of(handed.act, session.identity)
+    confirmation = confirmations.read(read_given(slip, SLIP_BYTES_MAX))
+    evidence = client.evidence_of(confirmation.confirmation, session.identity)
     if await client.is_confirmed(session, evidence):
         return Answer(
             {"evidence": evidence.subject.hex()},
             "The confirmation is already recorded and can support a claim.",
         )
-    done = await client.confirm(session, handed.act)
+    commit_result = await client.confirm(session, confirmation.confirmation)
     return Answer(
-        {"evidence": evidence.subject.hex(), **committed(done)},
+        {"evidence": evidence.subject.hex(), **committed(commit_result)},
         "The confirmation is recorded and can support one claim.",
     )
 
@@ -384,10 +415,10 @@ async def confirm(
 @signed(by=anybody)
 async def void(session: Session, chosen: Node, claim: ClaimArgument, *, book: BookOption = None) -> Answer:
     """Void a claim that was submitted in error. Any payment for it is owed back to the payer."""
-    async with opened(session, chosen, book) as office:
-        known = await office.claim(claim)
-        await office.billing.void_once(known)
-    return Answer({"claim": known.id.hex()}, f"{tables.called(known)} is voided")
+    async with open_claims(session, chosen, book) as claims_context:
+        known_claim = await claims_context.claim(claim)
+        await claims_context.billing.void_once(known_claim)
+    return Answer({"claim": known_claim.id.hex()}, f"{tables.called(known_claim)} is voided")
 
 
 @app.command(
@@ -404,7 +435,10 @@ async def appeal(
     book: BookOption = None,
 ) -> Answer:
     """Appeal against a payer's decision. The payer has the same deadline as for a new claim."""
-    async with opened(session, chosen, book) as office:
-        known = await office.claim(claim)
-        await office.billing.appeal(known, reason)
-    return Answer({"claim": known.id.hex()}, f"{tables.called(known)}: the appeal is with the payer !|")
+    async with open_claims(session, chosen, book) as claims_context:
+        known_claim = await claims_context.claim(claim)
+        await claims_context.billing.appeal(known_claim, reason)
+    return Answer(
+        {"claim": known_claim.id.hex()},
+        f"{tables.called(known_claim)}: the appeal has been sent to the payer",
+    )

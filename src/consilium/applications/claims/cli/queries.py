@@ -11,7 +11,7 @@ import typer
 from consilium.appkit import Answer, Node, anybody, argument, example, group, naming, option, signed
 from consilium.applications.claims import client
 from consilium.applications.claims.cli import tables
-from consilium.applications.claims.cli.context import BookOption, ClaimArgument, ClaimsContext, opened
+from consilium.applications.claims.cli.context import BookOption, ClaimArgument, ClaimsContext, open_claims
 from consilium.applications.claims.cli.tables import ClaimStatus
 from consilium.applications.claims.contract import CLEARED_MAX
 from consilium.applications.claims.database.store import KnownClaim, KnownPayment
@@ -58,26 +58,36 @@ async def list_(
     book: BookOption = None,
 ) -> Answer:
     """List claims that are new, await a decision or payment, or were denied."""
-    async with opened(session, chosen, book) as office:
-        found = await office.claims(everything=everything)
+    async with open_claims(session, chosen, book) as claims_context:
+        statuses = await claims_context.claims(everything=everything)
         if folder is not None:
-            payments = [one for one in await office.book.payments() if one.provider == session.identity]
-            _write(folder, await office.claims(everything=True), payments, session.identity)
+            payments = [
+                payment
+                for payment in await claims_context.book.payments()
+                if payment.provider == session.identity
+            ]
+            _export_documents(
+                folder, await claims_context.claims(everything=True), payments, session.identity
+            )
         time_ms = await session.tip_ms()
         if overdue:
-            found = [one for one in found if one.is_overdue(time_ms)]
+            statuses = [status for status in statuses if status.is_overdue(time_ms)]
         if review:
-            found = [one for one in found if await office.needs_review(one)]
-        return tables.listed(found, session.identity, time_ms, await office.book.unread())
+            statuses = [status for status in statuses if await claims_context.needs_review(status)]
+        return tables.list_answer(statuses, session.identity, time_ms, await claims_context.book.unread())
 
 
-def _write(folder: Path, found: Sequence[ClaimStatus], payments: Sequence[KnownPayment], who: bytes) -> None:
+def _export_documents(
+    folder: Path, statuses: Sequence[ClaimStatus], payments: Sequence[KnownPayment], institution: bytes
+) -> None:
     """Write each document from the other party to its own file. A revised response gets a new file."""
     private_folder(folder)
-    documents = {f"payment-{one.id.hex()}": write_remittance(one.text.remittance) for one in payments}
-    for claim, state in found:
-        document = _theirs(claim, who)
-        if claim.provider != who:
+    documents = {
+        f"payment-{payment.id.hex()}": write_remittance(payment.text.remittance) for payment in payments
+    }
+    for claim, state in statuses:
+        document = _counterparty_document(claim, institution)
+        if claim.provider != institution:
             documents[f"claim-{claim.id.hex()}"] = document
         elif document and state is not None and state.reply is not None:
             documents[f"answer-{claim.id.hex()}-{state.reply.hex()[:8]}"] = document
@@ -87,9 +97,9 @@ def _write(folder: Path, found: Sequence[ClaimStatus], payments: Sequence[KnownP
             write_new(path, document, SECRET_MODE)
 
 
-def _theirs(claim: KnownClaim, who: bytes) -> bytes:
+def _counterparty_document(claim: KnownClaim, institution: bytes) -> bytes:
     """Return the other party's document: the claim for a payer, or the response (empty if pending) for a provider."""
-    if claim.provider != who:
+    if claim.provider != institution:
         return claim.text.bill.document
     insurer = institution_reference(claim.payer, naming.current().called(claim.payer))
     return b"" if claim.reply is None else write_reply(claim.text.bill, claim.reply.reply, insurer)
@@ -107,15 +117,19 @@ async def show(
     session: Session, chosen: Node, claim: ClaimArgument, fhir: FhirOption = None, *, book: BookOption = None
 ) -> Answer:
     """Show each line of a claim: the charge, the payer's decision and reasons, and the patient's share."""
-    async with opened(session, chosen, book) as office:
-        known = await office.claim(claim)
-        (seen,) = await office.seen([known.id])
-        appeal = await office.appeal(seen)
-        by_plan = await office.by_plan(seen)
-        similar = await office.similar(seen)
+    async with open_claims(session, chosen, book) as claims_context:
+        known_claim = await claims_context.claim(claim)
+        (status,) = await claims_context.load_statuses([known_claim.id])
+        appeal_reason = await claims_context.appeal(status)
+        plan_reply = await claims_context.plan_decision(status)
+        similar_claims = await claims_context.similar(status)
     if fhir is not None:
-        write_new(fhir, _theirs(known, session.identity) or known.text.bill.document, SECRET_MODE)
-    return tables.shown(seen, await session.tip_ms(), appeal, by_plan, similar)
+        write_new(
+            fhir,
+            _counterparty_document(known_claim, session.identity) or known_claim.text.bill.document,
+            SECRET_MODE,
+        )
+    return tables.claim_answer(status, await session.tip_ms(), appeal_reason, plan_reply, similar_claims)
 
 
 @app.command(
@@ -140,26 +154,33 @@ async def remittance(
     """Show the remittance advice for a payment: which claims it settles, and for how much."""
     if payment is None and fhir is not None:
         raise typer.BadParameter("--fhir exports one payment: give its number or id")
-    async with opened(session, chosen, book) as office:
+    async with open_claims(session, chosen, book) as claims_context:
         if payment is None:
-            return tables.payments(await office.book.payments())
-        known = await payment_named(office, payment)
-        claims = {one.claim.id: one.claim for one in await office.seen(known.claims)}
+            return tables.payments(await claims_context.book.payments())
+        known_payment = await find_payment(claims_context, payment)
+        claims_by_id = {
+            status.claim.id: status.claim
+            for status in await claims_context.load_statuses(known_payment.claims)
+        }
     if fhir is not None:
-        write_new(fhir, write_remittance(known.text.remittance), SECRET_MODE)
-    return tables.payment(known, claims)
+        write_new(fhir, write_remittance(known_payment.text.remittance), SECRET_MODE)
+    return tables.payment(known_payment, claims_by_id)
 
 
-async def payment_named(office: ClaimsContext, typed: str) -> KnownPayment:
+async def find_payment(claims_context: ClaimsContext, reference: str) -> KnownPayment:
     """Look up a payment by number, or else by id prefix. Raises Refused `claims.unknown_payment`."""
-    digits = typed.strip().rstrip("\N{HORIZONTAL ELLIPSIS}").lower()
-    candidates = await office.book.payments_like(typed, digits)
-    found = [
-        one for one in candidates if typed in [name.rpartition("|")[2] for name in one.text.remittance.names]
-    ] or [one for one in candidates if one.id.hex().startswith(digits)]
-    if len(found) != 1:
-        raise UNKNOWN_PAYMENT(f"{typed!r}: {len(found) or 'none'}")
-    return found[0]
+    id_prefix = reference.strip().rstrip("\N{HORIZONTAL ELLIPSIS}").lower()
+    candidates = await claims_context.book.payments_like(reference, id_prefix)
+    matches = [
+        payment
+        for payment in candidates
+        if reference in [name.rpartition("|")[2] for name in payment.text.remittance.names]
+    ] or [payment for payment in candidates if payment.id.hex().startswith(id_prefix)]
+    if len(matches) != 1:
+        raise UNKNOWN_PAYMENT(
+            f"{reference!r}: expected one payment with this number or id but found {len(matches) or 'none'}"
+        )
+    return matches[0]
 
 
 @app.command("clear", epilog=example("consilium claims clear --node demo/node-0"))
@@ -169,11 +190,12 @@ async def clear(session: Session, chosen: Node, *, book: BookOption = None) -> A
 
     They stay in the local database. If you need a proof of a claim, archive it first with `keep`.
     """
-    async with opened(session, chosen, book) as office:
+    async with open_claims(session, chosen, book) as claims_context:
         time_ms = await session.tip_ms()
-        ids = await office.over(time_ms)
-        for start in range(0, len(ids), CLEARED_MAX):
-            await client.clear(office.session, ids[start : start + CLEARED_MAX])
+        expired_ids = await claims_context.expired_ids(time_ms)
+        for start in range(0, len(expired_ids), CLEARED_MAX):
+            await client.clear(claims_context.session, expired_ids[start : start + CLEARED_MAX])
     return Answer(
-        {"cleared": [one.hex() for one in ids]}, f"Removed from the ledger: {len(ids)} claims and payments"
+        {"cleared": [cleared_id.hex() for cleared_id in expired_ids]},
+        f"Removed from the ledger: {len(expired_ids)} claims and payments",
     )

@@ -58,11 +58,11 @@ class ClaimStatus(NamedTuple):
         )
 
 
-def value(seen: ClaimStatus, time_ms: int) -> Json:
+def claim_json(status: ClaimStatus, time_ms: int) -> Json:
     """Return a claim as JSON fields. Amounts have all of their currency's decimal places."""
-    claim, state = seen
+    claim, state = status
     bill, reply = claim.text.bill, None if claim.reply is None else claim.reply.reply
-    sums = {
+    amounts = {
         "billed": bill.total,
         "accepted": None if reply is None else reply.allowed,
         "granted": None if reply is None else reply.paid,
@@ -78,86 +78,94 @@ def value(seen: ClaimStatus, time_ms: int) -> Json:
         "state": "over" if state is None else state.state,
         "appealed": state is not None and state.appealed is not None,
         "owed": state is not None and state.owed,
-        "is_overdue": seen.is_overdue(time_ms),
+        "is_overdue": status.is_overdue(time_ms),
         "answer_by_ms": None if state is None else state.appealed or state.answer_by,
         "currency": bill.currency,
-        **{name: _written(units, bill.currency) for name, units in sums.items()},
+        **{name: _format_amount(units, bill.currency) for name, units in amounts.items()},
         "authorisation": "" if reply is None else reply.number,
         "units_left": [] if state is None else units_left(state),
     }
 
 
-def listed(found: Sequence[ClaimStatus], who: bytes, time_ms: int, unread: Mapping[bytes, Refused]) -> Answer:
+def list_answer(
+    statuses: Sequence[ClaimStatus], institution: bytes, time_ms: int, unread: Mapping[bytes, Refused]
+) -> Answer:
     """Format an institution's claims, overdue ones first, followed by any that could not be read."""
-    ordered = sorted(found, key=lambda one: not one.is_overdue(time_ms))
+    sorted_statuses = sorted(statuses, key=lambda status: not status.is_overdue(time_ms))
     rows = [
         (
-            called(one.claim),
-            patient_of(one.claim.text.bill),
-            (one.claim.payer if one.claim.provider == who else one.claim.provider).hex(),
-            summary(one, time_ms),
-            one.claim.id.hex(),
+            called(status.claim),
+            patient_of(status.claim.text.bill),
+            (status.claim.payer if status.claim.provider == institution else status.claim.provider).hex(),
+            summary(status, time_ms),
+            status.claim.id.hex(),
         )
-        for one in ordered
+        for status in sorted_statuses
     ]
-    late = sum(one.is_overdue(time_ms) for one in found)
-    title = plural(len(rows), "claim") + (f", {late} overdue" if late else "")
-    shown: list[RenderableType] = [_table(title, rows) if rows else WrappedSentence("No claims.")]
+    overdue_count = sum(status.is_overdue(time_ms) for status in statuses)
+    title = plural(len(rows), "claim") + (f", {overdue_count} overdue" if overdue_count else "")
+    renderables: list[RenderableType] = [_table(title, rows) if rows else WrappedSentence("No claims.")]
     if unread:
-        why = [(one.hex(), f"{refusal.code}: {refusal.words}") for one, refusal in unread.items()]
-        shown.append(table("Could not be read (retried on each run)", ("what", "why"), why))
-    others = [
-        {"id": one.hex(), "code": refusal.code, "detail": refusal.detail} for one, refusal in unread.items()
+        unread_rows = [
+            (object_id.hex(), f"{refusal.code}: {refusal.words}") for object_id, refusal in unread.items()
+        ]
+        renderables.append(table("Could not be read (retried on each run)", ("what", "why"), unread_rows))
+    unread_json = [
+        {"id": object_id.hex(), "code": refusal.code, "detail": refusal.detail}
+        for object_id, refusal in unread.items()
     ]
-    return Answer({"claims": [value(one, time_ms) for one in ordered], "unread": others}, Group(*shown))
+    return Answer(
+        {"claims": [claim_json(status, time_ms) for status in sorted_statuses], "unread": unread_json},
+        Group(*renderables),
+    )
 
 
 def _table(title: str, rows: Sequence[tuple[str, ...]]) -> RenderableType:
     return table(title, ("claim", "patient", "with", "status", "id"), rows)
 
 
-def summary(seen: ClaimStatus, time_ms: int) -> str:
+def summary(status: ClaimStatus, time_ms: int) -> str:
     """Summarise a claim's services and status in one line."""
-    claim, state = seen
+    claim, state = status
     if state is None:
         return "over"
-    said = explanations.summary(
+    summary_text = explanations.summary(
         claim.text.bill, state, None if claim.reply is None else claim.reply.reply, time_ms
     )
     if state.state == "pended" and claim.reply and SUSPECTED_DUPLICATE.name in claim.reply.reply.reasons:
-        return f"{said}; held for review as a suspected duplicate"
+        return f"{summary_text}; held for review as a suspected duplicate"
     if state.state == "pended" and claim.reply and UNCHECKED.name in claim.reply.reply.reasons:
-        return f"{said}; held for review because it could not be checked for duplicates"
+        return f"{summary_text}; held for review because it could not be checked for duplicates"
     if state.use != "claim" and state.state == "granted":
-        return f"{said}, {' and '.join(map(str, units_left(state))) or 'nothing'} left"
-    return f"{said}; its payment is owed back to the payer" if state.owed else said
+        return f"{summary_text}, {' and '.join(map(str, units_left(state))) or 'nothing'} left"
+    return f"{summary_text}; its payment is owed back to the payer" if state.owed else summary_text
 
 
 # --- one claim ------------------------------------------------------------------------------------------------------
 
 
-def shown(
-    seen: ClaimStatus,
+def claim_answer(
+    status: ClaimStatus,
     time_ms: int,
     appeal: str | None,
-    by_plan: Reply | None,
-    similar: Sequence[KnownClaim] = (),
+    plan_reply: Reply | None,
+    similar_claims: Sequence[KnownClaim] = (),
 ) -> Answer:
     """Format a claim in full. A payer also sees the plan's adjudication of an undecided claim."""
-    claim = seen.claim
+    claim = status.claim
     bill, reply = claim.text.bill, None if claim.reply is None else claim.reply.reply
-    answers = {one.number: one for one in reply.lines} if reply else {}
+    decisions_by_number = {decision.number: decision for decision in reply.lines} if reply else {}
     lines = [
-        _line(bill, line, answers.get(line.number)) | _detail(detail)
+        _line_json(bill, line, decisions_by_number.get(line.number)) | _detail_json(detail)
         for line, detail in zip(bill.lines, details_of(bill), strict=True)
     ]
-    found = value(seen, time_ms) | {
+    claim_fields = claim_json(status, time_ms) | {
         "lines": lines,
-        "reasons": [explanations.explained(one) for one in (reply.reasons if reply else ())],
+        "reasons": [explanations.explained(reason) for reason in (reply.reasons if reply else ())],
         "appeal": appeal,
-        "by_plan": None if by_plan is None else _by_plan(by_plan),
-        "fault": _fault(claim),
-        "similar": [called(one) for one in similar],
+        "by_plan": None if plan_reply is None else _plan_summary(plan_reply),
+        "fault": _inconsistency(claim),
+        "similar": [called(similar_claim) for similar_claim in similar_claims],
     }
     provider, payer = claim.provider.hex(), claim.payer.hex()
     title = (
@@ -169,89 +177,93 @@ def shown(
         (
             ", ".join(
                 (
-                    one["service"],
-                    *(f"site {site}" for site in one["sites"]),
-                    *(f"by {who}" for who in one["performers"]),
+                    line_fields["service"],
+                    *(f"site {site}" for site in line_fields["sites"]),
+                    *(f"by {performer}" for performer in line_fields["performers"]),
                 )
             ),
-            one["day"] or "",
-            one["billed"],
-            one["accepted"] or "",
-            one["granted"] or "",
-            one["patient_pays"] or "",
-            " ".join(one["reasons"]),
+            line_fields["day"] or "",
+            line_fields["billed"],
+            line_fields["accepted"] or "",
+            line_fields["granted"] or "",
+            line_fields["patient_pays"] or "",
+            " ".join(line_fields["reasons"]),
         )
-        for one in lines
+        for line_fields in lines
     ]
     columns = ("service", "day", "billed", "accepted", "payer pays", "patient pays", "why")
-    said = [f"Claim {called(claim)}: {summary(seen, time_ms)}.", *_notes(found, seen)]
-    return Answer(found, Group(table(title, columns, rows), *map(WrappedSentence, said)))
+    sentences = [f"Claim {called(claim)}: {summary(status, time_ms)}.", *_notes(claim_fields, status)]
+    return Answer(claim_fields, Group(table(title, columns, rows), *map(WrappedSentence, sentences)))
 
 
-def _notes(found: Json, seen: ClaimStatus) -> Iterator[str]:
-    yield from found["reasons"]
-    if found["authorisation"]:
-        yield f"The authorisation number is {found['authorisation']}."
-    if found["appeal"]:
-        yield f"The provider appeals: {one_line(found['appeal'])}"
-    if found["by_plan"]:
+def _notes(claim_fields: Json, status: ClaimStatus) -> Iterator[str]:
+    yield from claim_fields["reasons"]
+    if claim_fields["authorisation"]:
+        yield f"The authorisation number is {claim_fields['authorisation']}."
+    if claim_fields["appeal"]:
+        yield f"The provider appeals: {one_line(claim_fields['appeal'])}"
+    if claim_fields["by_plan"]:
         yield (
-            f"Under the plan it is {found['by_plan']}: `consilium claims answer {called(seen.claim)} "
+            f"Under the plan it is {claim_fields['by_plan']}: `consilium claims answer {called(status.claim)} "
             "--by-plan`."
         )
-    if found["similar"]:
-        yield f"It may duplicate claim {', '.join(found['similar'])}."
-    if found["fault"]:
-        yield f"The response is inconsistent with itself or with the claim. {found['fault']}"
-    if found["owed"]:
+    if claim_fields["similar"]:
+        yield f"It may duplicate claim {', '.join(claim_fields['similar'])}."
+    if claim_fields["fault"]:
+        yield f"The response is inconsistent with itself or with the claim. {claim_fields['fault']}"
+    if claim_fields["owed"]:
         yield "The payment for this claim is owed back to the payer."
-    yield f"Its id on the ledger is {found['claim']}."
+    yield f"Its id on the ledger is {claim_fields['claim']}."
 
 
-def _by_plan(reply: Reply) -> str:
+def _plan_summary(reply: Reply) -> str:
     """Summarise the plan's adjudication: outcome, amount and reasons."""
-    codes = (*reply.reasons, *(one for line in reply.lines for one in line.reasons))
-    why = " ".join(dict.fromkeys(map(explanations.explained, codes)))
-    pays = (
+    codes = (*reply.reasons, *(reason for line in reply.lines for reason in line.reasons))
+    explanation = " ".join(dict.fromkeys(map(explanations.explained, codes)))
+    amount_text = (
         ""
         if reply.paid is None or reply.outcome != "granted"
         else f", {in_words(reply.paid, reply.currency)}"
     )
-    return f"{reply.outcome}{pays}{f' ({why})' if why else ''}"
+    return f"{reply.outcome}{amount_text}{f' ({explanation})' if explanation else ''}"
 
 
-def _line(bill: Bill, line: Line, answer: Decided | None) -> Json:
+def _line_json(bill: Bill, line: Line, decision: Decided | None) -> Json:
     day = day_of(bill, line)
-    sums = {
+    amounts = {
         "billed": line.net,
-        "accepted": None if answer is None else answer.allowed,
-        "granted": None if answer is None else answer.paid,
-        "patient_pays": None if answer is None else patient_pays(bill, answer),
+        "accepted": None if decision is None else decision.allowed,
+        "granted": None if decision is None else decision.paid,
+        "patient_pays": None if decision is None else patient_pays(bill, decision),
     }
     return {
         "service": explanations.called(line),
         "codes": list(line.service),
         "day": None if day is None else day.isoformat(),
         "units": f"{line.units.normalize():f}",
-        **{name: _written(units, bill.currency) for name, units in sums.items()},
-        "denied": answer is not None and answer.denied,
-        "reasons": [] if answer is None else [explanations.explained(one) for one in answer.reasons],
+        **{name: _format_amount(units, bill.currency) for name, units in amounts.items()},
+        "denied": decision is not None and decision.denied,
+        "reasons": []
+        if decision is None
+        else [explanations.explained(reason) for reason in decision.reasons],
     }
 
 
-def _detail(detail: LineDetail) -> Json:
+def _detail_json(detail: LineDetail) -> Json:
     return {
-        "sites": [one.rpartition("|")[2] for one in detail.sites],
-        "performers": [one.rpartition("|")[2] for one in detail.performers],
+        "sites": [site.rpartition("|")[2] for site in detail.sites],
+        "performers": [performer.rpartition("|")[2] for performer in detail.performers],
     }
 
 
-def _fault(claim: KnownClaim) -> str:
+def _inconsistency(claim: KnownClaim) -> str:
     """Describe any inconsistency in the payer's response, or return an empty string."""
     if claim.reply is None or claim.reply.reply.outcome in ("failed", "pended"):
         return ""
     try:
-        require_reply(claim.text.bill, claim.reply.reply, [one.reply for one in claim.text.earlier])
+        require_reply(
+            claim.text.bill, claim.reply.reply, [earlier_reply.reply for earlier_reply in claim.text.earlier]
+        )
     except Refused as refusal:
         return refusal.words
     return ""
@@ -260,119 +272,138 @@ def _fault(claim: KnownClaim) -> str:
 # --- eligibility ------------------------------------------------------------------------------------------------------
 
 
-def eligible(found: Eligibility) -> Answer:
+def eligible(eligibility: Eligibility) -> Answer:
     """Format an eligibility result with the estimated benefit for each service."""
-    values = {
-        "in_force": found.in_force,
-        "day": None if found.day is None else found.day.isoformat(),
-        "currency": found.currency,
-        "services": [_offer(one, found.currency) for one in found.services],
-        "errors": [one.rpartition("|")[2] for one in found.errors],
+    json_output = {
+        "in_force": eligibility.in_force,
+        "day": None if eligibility.day is None else eligibility.day.isoformat(),
+        "currency": eligibility.currency,
+        "services": [_offer_json(offer, eligibility.currency) for offer in eligibility.services],
+        "errors": [error_code.rpartition("|")[2] for error_code in eligibility.errors],
     }
-    if not found.services:
-        return Answer(values, sentence(found))
-    columns = ("service", f"payer pays, {found.currency}", "patient pays", "note")
-    return Answer(values, table(sentence(found), columns, [_offered(one, found) for one in found.services]))
+    if not eligibility.services:
+        return Answer(json_output, sentence(eligibility))
+    columns = ("service", f"payer pays, {eligibility.currency}", "patient pays", "note")
+    return Answer(
+        json_output,
+        table(
+            sentence(eligibility), columns, [_offer_row(offer, eligibility) for offer in eligibility.services]
+        ),
+    )
 
 
-def _offer(one: Offer, currency: str) -> Json:
+def _offer_json(offer: Offer, currency: str) -> Json:
     return {
-        "service": one.called or (one.service or ("",))[0].rpartition("|")[2],
-        "covered": one.covered,
-        "authorisation": one.authorisation,
-        "pays": _written(one.paid, currency),
-        "patient_pays": _written(one.patient_pays, currency),
-        "reasons": [explanations.explained(reason) for reason in one.reasons],
+        "service": offer.called or (offer.service or ("",))[0].rpartition("|")[2],
+        "covered": offer.covered,
+        "authorisation": offer.authorisation,
+        "pays": _format_amount(offer.paid, currency),
+        "patient_pays": _format_amount(offer.patient_pays, currency),
+        "reasons": [explanations.explained(reason) for reason in offer.reasons],
     }
 
 
-def _offered(one: Offer, found: Eligibility) -> tuple[str, ...]:
-    said = _offer(one, found.currency)
-    note = ["Prior authorisation is required."] if one.authorisation else []
-    pays = said["pays"] or "depends on the price"
-    return said["service"], pays, said["patient_pays"] or "", " ".join([*note, *said["reasons"]])
+def _offer_row(offer: Offer, eligibility: Eligibility) -> tuple[str, ...]:
+    offer_fields = _offer_json(offer, eligibility.currency)
+    note = ["Prior authorisation is required."] if offer.authorisation else []
+    payer_amount = offer_fields["pays"] or "depends on the price"
+    return (
+        offer_fields["service"],
+        payer_amount,
+        offer_fields["patient_pays"] or "",
+        " ".join([*note, *offer_fields["reasons"]]),
+    )
 
 
 # --- payments -------------------------------------------------------------------------------------------------------
 
 
-def payment_value(paid: KnownPayment, claims: Mapping[bytes, KnownClaim]) -> Json:
+def payment_value(known_payment: KnownPayment, claims_by_id: Mapping[bytes, KnownClaim]) -> Json:
     """Return a payment as JSON fields."""
-    remittance = paid.text.remittance
+    remittance = known_payment.text.remittance
     parts = [
         {
-            "claim": None if one is None else one.hex(),
-            "number": called(claims[one]) if one is not None and one in claims else "",
-            "amount": _written(part.amount, remittance.currency),
+            "claim": None if claim_id is None else claim_id.hex(),
+            "number": called(claims_by_id[claim_id])
+            if claim_id is not None and claim_id in claims_by_id
+            else "",
+            "amount": _format_amount(part.amount, remittance.currency),
         }
-        for part, one in zip(remittance.parts, _padded(paid), strict=True)
+        for part, claim_id in zip(remittance.parts, _claim_ids_by_line(known_payment), strict=True)
     ]
     return {
-        "payment": paid.id.hex(),
-        "payer": paid.payer.hex(),
-        "provider": paid.provider.hex(),
+        "payment": known_payment.id.hex(),
+        "payer": known_payment.payer.hex(),
+        "provider": known_payment.provider.hex(),
         "day": None if remittance.day is None else remittance.day.isoformat(),
         "currency": remittance.currency,
-        "total": _written(remittance.total, remittance.currency),
+        "total": _format_amount(remittance.total, remittance.currency),
         "parts": parts,
     }
 
 
-def payment(paid: KnownPayment, claims: Mapping[bytes, KnownClaim]) -> Answer:
+def payment(known_payment: KnownPayment, claims_by_id: Mapping[bytes, KnownClaim]) -> Answer:
     """Format a payment with the claims that it settles."""
-    found = payment_value(paid, claims)
-    rows = [(one["number"] or one["claim"] or "", one["amount"]) for one in found["parts"]]
-    title = f"{found['payer']} paid {found['provider']} {_sum(paid)} for"
+    payment_fields = payment_value(known_payment, claims_by_id)
+    rows = [(part["number"] or part["claim"] or "", part["amount"]) for part in payment_fields["parts"]]
+    title = f"{payment_fields['payer']} paid {payment_fields['provider']} {_total_text(known_payment)} for"
     return Answer(
-        found,
-        Group(table(title, ("claim", "amount"), rows), WrappedSentence(f"Its id is {found['payment']}.")),
+        payment_fields,
+        Group(
+            table(title, ("claim", "amount"), rows),
+            WrappedSentence(f"Its id is {payment_fields['payment']}."),
+        ),
     )
 
 
-def paid(payment: KnownPayment) -> str:
+def payment_summary(payment: KnownPayment) -> str:
     """Summarise a payment in one line."""
     remittance, provider = payment.text.remittance, payment.provider.hex()
-    what = f"for {plural(len(remittance.parts), 'claim')}: payment {payment.id.hex()}"
+    description = f"for {plural(len(remittance.parts), 'claim')}: payment {payment.id.hex()}"
     if remittance.total < 0:
         return (
-            f"{provider} owes you {in_words(-remittance.total, remittance.currency)} {what}. Request the "
+            f"{provider} owes you {in_words(-remittance.total, remittance.currency)} {description}. Request the "
             "refund"
         )
-    return f"{_sum(payment)} to {provider} {what}"
+    return f"{_total_text(payment)} to {provider} {description}"
 
 
-def payments(found: Sequence[KnownPayment]) -> Answer:
+def payments(known_payments: Sequence[KnownPayment]) -> Answer:
     """Format a list of payments, oldest first."""
     rows = [
         (
-            str(one.text.remittance.day or ""),
-            one.payer.hex(),
-            one.provider.hex(),
-            _sum(one),
-            len(one.text.remittance.parts),
-            one.id.hex(),
+            str(known_payment.text.remittance.day or ""),
+            known_payment.payer.hex(),
+            known_payment.provider.hex(),
+            _total_text(known_payment),
+            len(known_payment.text.remittance.parts),
+            known_payment.id.hex(),
         )
-        for one in found
+        for known_payment in known_payments
     ]
     columns = ("day", "from", "to", "amount", "claims", "payment")
-    values = [payment_value(one, {}) for one in found]
-    return Answer(values, table(plural(len(rows), "payment"), columns, rows) if rows else "No payments.")
+    json_output = [payment_value(known_payment, {}) for known_payment in known_payments]
+    return Answer(json_output, table(plural(len(rows), "payment"), columns, rows) if rows else "No payments.")
 
 
-def _sum(paid: KnownPayment) -> str:
-    return in_words(paid.text.remittance.total, paid.text.remittance.currency)
+def _total_text(known_payment: KnownPayment) -> str:
+    return in_words(known_payment.text.remittance.total, known_payment.text.remittance.currency)
 
 
-def _padded(paid: KnownPayment) -> list[bytes | None]:
-    """Return the claim id for each line of a remittance, with None for unknown claims."""
-    missing = len(paid.text.remittance.parts) - len(paid.claims)
-    return [*paid.claims, *[None] * missing] if missing >= 0 else [*paid.claims[:missing]]
+def _claim_ids_by_line(known_payment: KnownPayment) -> list[bytes | None]:
+    """Return one claim id for each line of a remittance. A line whose claim is unknown gets None."""
+    missing_count = len(known_payment.text.remittance.parts) - len(known_payment.claims)
+    return (
+        [*known_payment.claims, *[None] * missing_count]
+        if missing_count >= 0
+        else [*known_payment.claims[:missing_count]]
+    )
 
 
 def table(title: str, columns: Sequence[str], rows: Sequence[Sequence[object]]) -> RenderableType:
     """Build a table, sanitising the title and cells because other institutions wrote much of their text."""
-    called = naming.current().readable(one_line(title))
-    return output.table(called, columns, [[one_line(str(cell)) for cell in row] for row in rows])
+    readable_title = naming.current().readable(one_line(title))
+    return output.table(readable_title, columns, [[one_line(str(cell)) for cell in row] for row in rows])
 
 
 class WrappedSentence:
@@ -397,10 +428,10 @@ def day_of_ms(time_ms: int) -> str:
 def _patient_pays(claim: KnownClaim) -> int | None:
     if claim.reply is None or claim.reply.reply.outcome not in ("denied", "granted"):
         return None
-    parts = [patient_pays(claim.text.bill, one) for one in claim.reply.reply.lines]
-    known = [one for one in parts if one is not None]
-    return sum(known) if len(known) == len(parts) else None
+    line_shares = [patient_pays(claim.text.bill, decision) for decision in claim.reply.reply.lines]
+    stated_shares = [share for share in line_shares if share is not None]
+    return sum(stated_shares) if len(stated_shares) == len(line_shares) else None
 
 
-def _written(units: int | None, currency: str) -> str | None:
+def _format_amount(units: int | None, currency: str) -> str | None:
     return None if units is None else money.written(units, money.digits_of(currency))

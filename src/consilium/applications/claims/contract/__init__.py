@@ -92,7 +92,8 @@ How = Literal["replaces", "resends"]
 class Cover(codec.Wire, frozen=True):
     """`claims.cover`: a payer publishes the first or a later version of a coverage.
 
-    A holder of the member card can derive `place` and fetch `text` with `key`.
+    `place` is the version's opaque name, and `text` is the digest of the encrypted coverage. A holder of the member
+    card can derive `place` and `key`, which authorises fetching the coverage.
     """
 
     place: Annotated[codec.Bytes16, VERSION]
@@ -129,9 +130,10 @@ class Used(codec.Wire, frozen=True):
 
 
 class Evidence(codec.Wire, frozen=True):
-    """An attestation that supports a claim and that the provider could not make alone: its kind, maker and subject.
+    """A reference to an attestation that supports a claim, by its kind, maker and subject.
 
-    If another institution makes it, it must be addressed to the provider (`facts.meant_for`).
+    The provider cannot make such an attestation alone. If another institution makes it, it must be addressed to the
+    provider (`facts.meant_for`).
     """
 
     name: Annotated[str, msgspec.Meta(min_length=1, max_length=64), FACT]
@@ -267,7 +269,7 @@ class Claim(codec.Wire, frozen=True):
 
 
 class Billed(codec.Wire, frozen=True):
-    """The claims for one service, one for each payer in order.
+    """The ids of the claims that bill one service, one claim for each payer, in payer order.
 
     The key includes the provider as well as the nullifier, so another provider cannot block a nullifier that it has
     seen.
@@ -434,7 +436,7 @@ REPLY_LETTER: Final = LetterKind(CLAIMS, digest="reply", readers=_READERS, until
 APPEAL_LETTER: Final = LetterKind(CLAIMS, digest="appeal", readers=_READERS, until="until_ms")
 PAYMENT_LETTER: Final = LetterKind(PAYMENTS, digest="text", readers=("provider", "payer"), until="until_ms")
 
-_STANDS: Final = ("granted", "open", "paid", "pended")
+_ACTIVE_STATES: Final = ("granted", "open", "paid", "pended")
 _ENDED: Final = ("replaced", "resent", "voided")
 
 
@@ -442,7 +444,7 @@ _ENDED: Final = ("replaced", "resent", "voided")
 
 
 def confirmed_by(key: bytes) -> bytes:
-    """Return the 16-byte subject of the attestation that a service confirmation with this key makes."""
+    """Return the 16-byte subject of the attestation that a service confirmation creates, derived from its signing key."""
     return bytes(_CONFIRMED.digest(key)[:ID_BYTES])
 
 
@@ -463,16 +465,21 @@ def claim_of(point: bytes | None, name: bytes) -> bytes:
 
 def units_left(claim: Claim) -> list[int]:
     """Return the remaining units of each service in an authorisation."""
-    return [max(granted - used, 0) for granted, used in zip(claim.granted, claim.used, strict=True)]
+    return [
+        max(granted_units - used_units, 0)
+        for granted_units, used_units in zip(claim.granted, claim.used, strict=True)
+    ]
 
 
 def is_active(claim: Claim) -> bool:
     """Return whether a claim is active, so that it still reserves its lines and authorised units."""
-    return claim.state in _STANDS or claim.appealed is not None
+    return claim.state in _ACTIVE_STATES or claim.appealed is not None
 
 
 def is_over(claim: Claim) -> bool:
-    """Return whether no decision, payment or refund is outstanding. A missed deadline does not close a claim."""
+    """Return whether a claim is closed: no decision, payment or refund is outstanding. A missed deadline does not close
+    it.
+    """
     is_due = claim.use == "claim" and claim.state in ("granted", "open", "pended")
     return not (is_due or claim.owed or claim.appealed is not None)
 
@@ -498,19 +505,19 @@ def _confirm(body: Confirm, context: OperationContext) -> None:
 
 
 def _submit(body: Submit, context: OperationContext) -> None:
-    for one in (context.sender, body.payer):
-        _require_institution(one, context)
-    known = identity.IDENTITIES.get(context.state, context.sender)
-    if body.claim != claim_of(known.author_point if known else None, body.name):
+    for party in (context.sender, body.payer):
+        _require_institution(party, context)
+    provider_identity = identity.IDENTITIES.get(context.state, context.sender)
+    if body.claim != claim_of(provider_identity.author_point if provider_identity else None, body.name):
         raise NOT_THE_PROVIDER("the claim's id is not derived from this provider's key and the claim's name")
     if CLAIMS.get(context.state, body.claim) or SETTLED.get(context.state, body.claim):
         raise CLAIM_TAKEN(body.claim.hex())
     if body.after is not None:
         _require_answered(body.after, context)
-    earlier = None if body.corrects is None else _correct(body.corrects, context)
-    for line in dict.fromkeys(body.lines):
-        _bill(line, body, context)
-    evidence = None if earlier is None else earlier.evidence
+    corrected_claim = None if body.corrects is None else _correct(body.corrects, context)
+    for nullifier in dict.fromkeys(body.lines):
+        _record_nullifier(nullifier, body, context)
+    evidence = None if corrected_claim is None else corrected_claim.evidence
     if body.evidence is not None:
         evidence = _use_evidence(body.evidence, context)
     claim = Claim(
@@ -534,11 +541,11 @@ def _submit(body: Submit, context: OperationContext) -> None:
         until_ms=0,
     )
     _take_units(claim, context)
-    _put(body.claim, claim, context)
+    _store_claim(body.claim, claim, context)
 
 
 def _answer(body: Answer, context: OperationContext) -> None:
-    claim = _claim(body.claim, context)
+    claim = _load_claim(body.claim, context)
     if claim.payer != context.sender:
         raise NOT_THE_PAYER(claim.payer.hex())
     if claim.appealed is None and claim.state not in ("open", "pended"):
@@ -548,44 +555,53 @@ def _answer(body: Answer, context: OperationContext) -> None:
         raise ANSWERED("only an appeal can be upheld, and an appeal cannot be denied or failed")
     if body.units and (claim.use == "claim" or body.outcome != "granted"):
         raise NOT_GRANTED("units can be given only when an authorisation is approved")
-    after = msgspec.structs.replace(claim, reply=body.text)
+    updated_claim = msgspec.structs.replace(claim, reply=body.text)
     match body.outcome:
         case "upheld":
-            after = msgspec.structs.replace(after, appealed=None)
+            updated_claim = msgspec.structs.replace(updated_claim, appealed=None)
         case "pended":
-            after = after if claim.appealed else msgspec.structs.replace(after, state="pended")
-        case outcome:
-            owed = claim.owed or claim.state == "paid"
-            used = [*claim.used, *(0 for _ in body.units)][: max(len(claim.used), len(body.units))]
-            granted = [*body.units, *(0 for _ in used)][: len(used)]
-            after = msgspec.structs.replace(
-                after, state=outcome, owed=owed, granted=granted, used=used, appealed=None
+            updated_claim = (
+                updated_claim if claim.appealed else msgspec.structs.replace(updated_claim, state="pended")
             )
-    if not is_active(after):
+        case outcome:
+            is_owed = claim.owed or claim.state == "paid"
+            used_units = [*claim.used, *(0 for _ in body.units)][: max(len(claim.used), len(body.units))]
+            granted_units = [*body.units, *(0 for _ in used_units)][: len(used_units)]
+            updated_claim = msgspec.structs.replace(
+                updated_claim,
+                state=outcome,
+                owed=is_owed,
+                granted=granted_units,
+                used=used_units,
+                appealed=None,
+            )
+    if not is_active(updated_claim):
         _give_units_back(claim, context)
-    _put(body.claim, after, context)
+    _store_claim(body.claim, updated_claim, context)
 
 
 def _appeal(body: Appeal, context: OperationContext) -> None:
-    claim = _own(body.claim, context)
+    claim = _load_own_claim(body.claim, context)
     if claim.appealed is not None or claim.state not in ("denied", "granted", "paid"):
         raise NOT_DENIED("only a decided claim can be appealed, and only one appeal can be open")
-    for line in dict.fromkeys(claim.lines):
+    for nullifier in dict.fromkeys(claim.lines):
         context.charge(LINE_WEIGHT)
-        billed = LINES.get(context.state, context.sender, line)
+        billed = LINES.get(context.state, context.sender, nullifier)
         if billed is None or body.claim not in billed.claims:
             raise BILLED("another claim for one of its services was submitted after this claim was denied")
-        later = billed.claims[billed.claims.index(body.claim) + 1 :]
-        if any(_is_still_active(one, context) for one in later):
+        later_claims = billed.claims[billed.claims.index(body.claim) + 1 :]
+        if any(_is_still_active(later_claim, context) for later_claim in later_claims):
             raise LATER_STANDS()
     if not is_active(claim):
         _take_units(claim, context)
-    appealed = context.time_ms + ANSWER_MS[claim.use]
-    _put(body.claim, msgspec.structs.replace(claim, appeal=body.text, appealed=appealed), context)
+    appeal_deadline_ms = context.time_ms + ANSWER_MS[claim.use]
+    _store_claim(
+        body.claim, msgspec.structs.replace(claim, appeal=body.text, appealed=appeal_deadline_ms), context
+    )
 
 
 def _void(body: Void, context: OperationContext) -> None:
-    _end(body.claim, _own(body.claim, context), "voided", context)
+    _close_claim(body.claim, _load_own_claim(body.claim, context), "voided", context)
 
 
 def _pay(body: Pay, context: OperationContext) -> None:
@@ -593,34 +609,34 @@ def _pay(body: Pay, context: OperationContext) -> None:
         raise PAID_BEFORE(f"payment {body.payment.hex()}")
     for entry in body.entries:
         context.charge(LINE_WEIGHT)
-        claim = _claim(entry.claim, context)
+        claim = _load_claim(entry.claim, context)
         if claim.payer != context.sender:
             raise NOT_THE_PAYER(claim.payer.hex())
         if claim.provider != body.provider:
             raise NOT_THE_PROVIDER(claim.provider.hex())
-        after = _paid_back(claim) if entry.back else _paid(claim)
-        _put(entry.claim, after, context, by=body.payment)
+        updated_claim = _mark_recouped(claim) if entry.back else _mark_paid(claim)
+        _store_claim(entry.claim, updated_claim, context, payment_id=body.payment)
     if body.money is not None:
-        named = payment(body.money.currency, body.provider, body.money.amount, body.payment)
-        PAID.use_up(context, context.sender, named, UNPAID)
+        payment_subject = payment(body.money.currency, body.provider, body.money.amount, body.payment)
+        PAID.use_up(context, context.sender, payment_subject, UNPAID)
     until_ms = context.time_ms + KEPT_MS
     PAYMENTS.put(context.state, Payment(context.sender, body.provider, body.text, until_ms), body.payment)
 
 
 def _clear(body: Clear, context: OperationContext) -> None:
-    done = False
+    has_cleared = False
     for identifier in body.claims:
         context.charge(LINE_WEIGHT)
         claim = CLAIMS.get(context.state, identifier)
-        paid = PAYMENTS.get(context.state, identifier)
+        payment_record = PAYMENTS.get(context.state, identifier)
         if claim is not None and context.time_ms >= claim.until_ms and is_over(claim):
             SETTLED.put(context.state, Settled(claim.payer, claim.state, settled_digest(claim)), identifier)
             context.state.delete(CLAIMS.key(identifier))
-            done = True
-        elif paid is not None and context.time_ms >= paid.until_ms:
+            has_cleared = True
+        elif payment_record is not None and context.time_ms >= payment_record.until_ms:
             context.state.delete(PAYMENTS.key(identifier))
-            done = True
-    if not done:
+            has_cleared = True
+    if not has_cleared:
         raise NOTHING_TO_CLEAR()
 
 
@@ -629,16 +645,18 @@ def _clear(body: Clear, context: OperationContext) -> None:
 
 def _correct(corrects: Corrects, context: OperationContext) -> Claim:
     """Close the claim that a correction supersedes, and return its previous state."""
-    earlier = _own(corrects.claim, context)
+    corrected_claim = _load_own_claim(corrects.claim, context)
     if corrects.how == "resends" and (
-        earlier.state not in ("denied", "failed") or earlier.appealed is not None
+        corrected_claim.state not in ("denied", "failed") or corrected_claim.appealed is not None
     ):
-        raise NOT_DENIED(earlier.state)
-    _end(corrects.claim, earlier, "resent" if corrects.how == "resends" else "replaced", context)
-    return earlier
+        raise NOT_DENIED(corrected_claim.state)
+    _close_claim(
+        corrects.claim, corrected_claim, "resent" if corrects.how == "resends" else "replaced", context
+    )
+    return corrected_claim
 
 
-def _end(
+def _close_claim(
     identifier: bytes, claim: Claim, state: Literal["replaced", "resent", "voided"], context: OperationContext
 ) -> None:
     if claim.state in _ENDED:
@@ -647,28 +665,36 @@ def _end(
         _give_units_back(claim, context)
     if state == "voided" and claim.evidence is not None:
         FREED.make(context, claim.evidence, context.time_ms + CONFIRMED_MS, UNCONFIRMED)
-    owed = claim.owed or claim.state == "paid"
-    _put(identifier, msgspec.structs.replace(claim, state=state, owed=owed, appealed=None), context)
+    is_owed = claim.owed or claim.state == "paid"
+    _store_claim(
+        identifier, msgspec.structs.replace(claim, state=state, owed=is_owed, appealed=None), context
+    )
 
 
-def _bill(line: bytes, body: Submit, context: OperationContext) -> None:
+def _record_nullifier(nullifier: bytes, body: Submit, context: OperationContext) -> None:
     """Add the claim to the list for one nullifier, rejecting duplicate billing and a wrong order of payers."""
     context.charge(LINE_WEIGHT)
-    billed = LINES.get(context.state, context.sender, line)
-    known = [] if billed is None else billed.claims
-    replaced = None if body.corrects is None else body.corrects.claim
-    standing = [one for one in known if one == replaced or _is_still_active(one, context)]
-    place = standing.index(replaced) if replaced in standing else len(standing)
-    if any(_payer_of(one, context) == body.payer for one in standing if one != replaced):
+    billed = LINES.get(context.state, context.sender, nullifier)
+    billed_claims = [] if billed is None else billed.claims
+    corrected_id = None if body.corrects is None else body.corrects.claim
+    active_claims = [
+        claim_id
+        for claim_id in billed_claims
+        if claim_id == corrected_id or _is_still_active(claim_id, context)
+    ]
+    position = active_claims.index(corrected_id) if corrected_id in active_claims else len(active_claims)
+    if any(
+        _payer_of(claim_id, context) == body.payer for claim_id in active_claims if claim_id != corrected_id
+    ):
         raise BILLED()
-    if place and standing[place - 1] != body.after:
+    if position and active_claims[position - 1] != body.after:
         raise BILLED_TO_ANOTHER()
-    if standing[place + 1 :]:
+    if active_claims[position + 1 :]:
         raise LATER_STANDS()
-    now = [*standing[:place], body.claim]
-    if len(now) > PAYERS_MAX:
+    updated_claims = [*active_claims[:position], body.claim]
+    if len(updated_claims) > PAYERS_MAX:
         raise TOO_MANY_PAYERS()
-    LINES.put(context.state, Billed(now), context.sender, line)
+    LINES.put(context.state, Billed(updated_claims), context.sender, nullifier)
 
 
 def _is_still_active(identifier: bytes, context: OperationContext) -> bool:
@@ -677,38 +703,38 @@ def _is_still_active(identifier: bytes, context: OperationContext) -> bool:
     if claim is not None:
         return is_active(claim)
     settled = SETTLED.get(context.state, identifier)
-    return settled is not None and settled.state in _STANDS
+    return settled is not None and settled.state in _ACTIVE_STATES
 
 
 def _payer_of(identifier: bytes, context: OperationContext) -> bytes | None:
-    known = CLAIMS.get(context.state, identifier) or SETTLED.get(context.state, identifier)
-    return None if known is None else known.payer
+    claim_record = CLAIMS.get(context.state, identifier) or SETTLED.get(context.state, identifier)
+    return None if claim_record is None else claim_record.payer
 
 
 def _use_evidence(evidence: Evidence, context: OperationContext) -> bytes:
     """Consume an attestation, or reuse evidence that a voided claim released. Return the evidence's hash."""
-    named = evidence_of(evidence)
-    if FREED.stands(context.state, context.time_ms, context.sender, named):
-        FREED.use_up(context, context.sender, named, UNCONFIRMED)
-        return named
-    is_own = evidence.maker == context.sender
-    subject = evidence.subject if is_own else meant_for(context.sender, evidence.subject)
+    evidence_hash = evidence_of(evidence)
+    if FREED.stands(context.state, context.time_ms, context.sender, evidence_hash):
+        FREED.use_up(context, context.sender, evidence_hash, UNCONFIRMED)
+        return evidence_hash
+    is_sender_maker = evidence.maker == context.sender
+    subject = evidence.subject if is_sender_maker else meant_for(context.sender, evidence.subject)
     FactKind(evidence.name).use_up(context, evidence.maker, subject, UNCONFIRMED)
-    return named
+    return evidence_hash
 
 
 def _require_answered(identifier: bytes, context: OperationContext) -> None:
     """Check that the previous payer has adjudicated this claim. A cleared claim counts as adjudicated."""
     if SETTLED.get(context.state, identifier) is not None:
         return
-    earlier = _own(identifier, context)
-    if earlier.state in _ENDED:
-        raise REPLACED(earlier.state)
-    if earlier.reply is None or earlier.state == "pended" or earlier.appealed is not None:
+    earlier_claim = _load_own_claim(identifier, context)
+    if earlier_claim.state in _ENDED:
+        raise REPLACED(earlier_claim.state)
+    if earlier_claim.reply is None or earlier_claim.state == "pended" or earlier_claim.appealed is not None:
         raise EARLIER_SILENT()
 
 
-def _paid(claim: Claim) -> Claim:
+def _mark_paid(claim: Claim) -> Claim:
     if claim.state == "paid":
         raise PAID_BEFORE()
     if claim.use != "claim" or claim.state != "granted":
@@ -718,69 +744,77 @@ def _paid(claim: Claim) -> Claim:
     return msgspec.structs.replace(claim, state="paid")
 
 
-def _paid_back(claim: Claim) -> Claim:
+def _mark_recouped(claim: Claim) -> Claim:
     if not claim.owed:
         raise NOTHING_OWED(claim.state)
     return msgspec.structs.replace(claim, owed=False)
 
 
 def _take_units(claim: Claim, context: OperationContext) -> None:
-    for used in claim.uses:
-        known = CLAIMS.get(context.state, used.authorisation)
-        if known is None or (known.provider, known.payer, known.state) != (
+    for usage in claim.uses:
+        authorisation = CLAIMS.get(context.state, usage.authorisation)
+        if authorisation is None or (authorisation.provider, authorisation.payer, authorisation.state) != (
             claim.provider,
             claim.payer,
             "granted",
         ):
-            raise WITHOUT_AUTHORISATION(used.authorisation.hex())
-        free = units_left(known)[used.service] if used.service < len(known.used) else 0
-        if used.units > free:
-            raise UNITS_USED(f"units left: {free}")
-        _use(used, used.units, known, context)
+            raise WITHOUT_AUTHORISATION(usage.authorisation.hex())
+        available_units = (
+            units_left(authorisation)[usage.service] if usage.service < len(authorisation.used) else 0
+        )
+        if usage.units > available_units:
+            raise UNITS_USED(f"units left: {available_units}")
+        _adjust_units(usage, usage.units, authorisation, context)
 
 
 def _give_units_back(claim: Claim, context: OperationContext) -> None:
-    for used in claim.uses:
-        known = CLAIMS.get(context.state, used.authorisation)
-        if known is not None and used.service < len(known.used):
-            _use(used, -used.units, known, context)
+    for usage in claim.uses:
+        authorisation = CLAIMS.get(context.state, usage.authorisation)
+        if authorisation is not None and usage.service < len(authorisation.used):
+            _adjust_units(usage, -usage.units, authorisation, context)
 
 
-def _use(used: Used, units: int, known: Claim, context: OperationContext) -> None:
+def _adjust_units(usage: Used, units: int, authorisation: Claim, context: OperationContext) -> None:
     """Adjust an authorisation's used units, and extend its retention period."""
     context.charge(LINE_WEIGHT)
-    counted = [one + (units if place == used.service else 0) for place, one in enumerate(known.used)]
-    kept = msgspec.structs.replace(known, used=counted, until_ms=context.time_ms + KEPT_MS)
-    CLAIMS.put(context.state, kept, used.authorisation)
+    used_units = [
+        count + (units if index == usage.service else 0) for index, count in enumerate(authorisation.used)
+    ]
+    updated_authorisation = msgspec.structs.replace(
+        authorisation, used=used_units, until_ms=context.time_ms + KEPT_MS
+    )
+    CLAIMS.put(context.state, updated_authorisation, usage.authorisation)
 
 
-def _put(identifier: bytes, claim: Claim, context: OperationContext, *, by: bytes | None = None) -> None:
+def _store_claim(
+    identifier: bytes, claim: Claim, context: OperationContext, *, payment_id: bytes | None = None
+) -> None:
     """Store a changed claim, extend its retention period and emit `claims.changed`."""
-    kept = msgspec.structs.replace(claim, until_ms=context.time_ms + KEPT_MS)
-    CLAIMS.put(context.state, kept, identifier)
-    changed = Changed(identifier, claim.use, claim.state, claim.appealed is not None, by)
-    CHANGED.emit(context, list(dict.fromkeys((claim.provider, claim.payer))), changed)
+    stored_claim = msgspec.structs.replace(claim, until_ms=context.time_ms + KEPT_MS)
+    CLAIMS.put(context.state, stored_claim, identifier)
+    event = Changed(identifier, claim.use, claim.state, claim.appealed is not None, payment_id)
+    CHANGED.emit(context, list(dict.fromkeys((claim.provider, claim.payer))), event)
 
 
-def _claim(identifier: bytes, context: OperationContext) -> Claim:
-    known = CLAIMS.get(context.state, identifier)
-    if known is None:
+def _load_claim(identifier: bytes, context: OperationContext) -> Claim:
+    claim = CLAIMS.get(context.state, identifier)
+    if claim is None:
         raise UNKNOWN(identifier.hex())
-    return known
+    return claim
 
 
-def _own(identifier: bytes, context: OperationContext) -> Claim:
-    claim = _claim(identifier, context)
+def _load_own_claim(identifier: bytes, context: OperationContext) -> Claim:
+    claim = _load_claim(identifier, context)
     if claim.provider != context.sender:
         raise NOT_THE_PROVIDER(claim.provider.hex())
     return claim
 
 
-def _require_institution(who: bytes, context: OperationContext) -> None:
-    known = identity.IDENTITIES.get(context.state, who)
-    is_institution = known is not None and known.kind == identity.INSTITUTION
-    if not is_institution or identity.standing(context.state, who) is not None:
-        raise NOT_AN_INSTITUTION(who.hex())
+def _require_institution(identity_id: bytes, context: OperationContext) -> None:
+    identity_record = identity.IDENTITIES.get(context.state, identity_id)
+    is_institution = identity_record is not None and identity_record.kind == identity.INSTITUTION
+    if not is_institution or identity.standing(context.state, identity_id) is not None:
+        raise NOT_AN_INSTITUTION(identity_id.hex())
 
 
 CONTRACT: Final = Contract(

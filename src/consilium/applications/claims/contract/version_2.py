@@ -1,7 +1,7 @@
 """Version 2 of the claims contract, which adopts the nullifiers of `model.service_marks`.
 
-The operations and the state are those of version 1, because the ledger cannot see what a nullifier stands for. The
-vote fixes the block time from which providers use the new nullifiers and payers require them.
+The operations and the state are the same as in version 1, because nullifiers are opaque to the ledger. The vote that
+activates this version sets the block time from which providers use the new nullifiers and payers require them.
 """
 
 from __future__ import annotations

@@ -37,30 +37,30 @@ def load(transaction: DatabaseTransaction, path: Path) -> None:
 def _load_documents(tables: ClaimsTables, file: sqlite3.Connection) -> None:
     for row in file.execute("SELECT * FROM covers"):
         tables.keep_cover(cover_of(*row))
-    for *fields, reply, taken in file.execute("SELECT * FROM claims ORDER BY rowid"):
-        tables.keep_claim(claim_of(fields, reply), is_committed=bool(taken))
-    for payment, payer, provider, text, taken in file.execute("SELECT * FROM payments ORDER BY rowid"):
+    for *fields, reply, is_committed in file.execute("SELECT * FROM claims ORDER BY rowid"):
+        tables.keep_claim(claim_of(fields, reply), is_committed=bool(is_committed))
+    for payment, payer, provider, text, is_committed in file.execute("SELECT * FROM payments ORDER BY rowid"):
         parts = file.execute("SELECT claim FROM parts WHERE payment = ? ORDER BY place", (payment,))
-        known = KnownPayment(
+        known_payment = KnownPayment(
             payment, payer, provider, decoded(text, PaymentText), tuple(row[0] for row in parts)
         )
-        tables.keep_payment(known, is_committed=bool(taken))
-    for claim, payment, place, amount in file.execute("SELECT * FROM parts"):
-        tables.keep_part(payment, place, claim, amount)
+        tables.keep_payment(known_payment, is_committed=bool(is_committed))
+    for claim, payment, line_index, amount in file.execute("SELECT * FROM parts"):
+        tables.keep_part(payment, line_index, claim, amount)
     for row in file.execute("SELECT * FROM moved"):
-        tables.keep_moved(ImportedHistory._make(row))
+        tables.save_history(ImportedHistory._make(row))
     # These include local identifiers and the names of replaced versions, which no stored document has.
-    for kind, name, thing in file.execute("SELECT * FROM names"):
-        tables.add_name(kind, name, thing)
+    for kind, name, object_id in file.execute("SELECT * FROM names"):
+        tables.add_name(kind, name, object_id)
 
 
 def _load_progress(tables: ClaimsTables, file: sqlite3.Connection) -> None:
     for claim, state, appealed, owed, reply in file.execute("SELECT * FROM stages"):
         tables.keep_stage(claim, state, is_pending=bool(appealed or owed), reply=reply)
-    for thing, code, detail in file.execute("SELECT * FROM unread ORDER BY rowid"):
-        tables.keep_unread(thing, code, detail)
-    for thing, act in file.execute("SELECT * FROM waiting ORDER BY rowid"):
-        tables.keep_waiting(thing, decoded(act, Unfinished))
+    for object_id, code, detail in file.execute("SELECT * FROM unread ORDER BY rowid"):
+        tables.save_read_error(object_id, code, detail)
+    for object_id, outbox_entry in file.execute("SELECT * FROM waiting ORDER BY rowid"):
+        tables.save_outbox_entry(object_id, decoded(outbox_entry, Unfinished))
     row = file.execute("SELECT cursor FROM seen").fetchone()
     # If the store is already in use, neither cursor is right for all claims, so all events are read again.
     is_first = tables.setting("cursor") is None

@@ -1,4 +1,4 @@
-"""The queries of the queue of accepted claims, and of the control numbers of X12 interchanges."""
+"""Database queries for the queue of accepted claims and for the control numbers of X12 interchanges."""
 
 from __future__ import annotations
 
@@ -23,42 +23,50 @@ _REJECTED_ON_COVER: Final = _ON_COVER.where(QUEUE.c.is_rejected)
 
 
 class QueueTables:
-    """The queue within one transaction. `patient_of` returns the patient of a coverage."""
+    """Queries on the claim queue within one database transaction. `patient_of` returns the patient of a coverage."""
 
     def __init__(self, transaction: DatabaseTransaction, patient_of: Callable[[bytes], PatientRef]) -> None:
         self._transaction = transaction
         self._patient_of = patient_of
 
     def add(self, claims: Sequence[QueuedClaim]) -> None:
-        """Append claims in order. A waiting claim keeps its place, and a rejected one is queued again."""
-        new = [one for one in claims if (known := self.get(one.control)) is None or known.error is not None]
-        if not new:
+        """Append claims in order. A claim that is already waiting keeps its position, and a rejected one is queued
+        again.
+        """
+        new_claims = [
+            claim
+            for claim in claims
+            if (queued_claim := self.get(claim.control)) is None or queued_claim.error is not None
+        ]
+        if not new_claims:
             return
-        first = self._transaction.next_number("claims.queue", len(new))
-        patients = {look: self._patient_of(look) for look in {one.look for one in new}}
+        first_sequence = self._transaction.next_number("claims.queue", len(new_claims))
+        patients_by_card = {
+            card_code: self._patient_of(card_code) for card_code in {claim.look for claim in new_claims}
+        }
         rows = [
             {
-                "key": self._key(one.control.encode()),
-                "patient": patients[one.look],
+                "key": self._key(claim.control.encode()),
+                "patient": patients_by_card[claim.look],
                 "sequence": sequence,
-                "coverage": self._key(one.look),
+                "coverage": self._key(claim.look),
                 "is_rejected": False,
-                "entry": self._transaction.pack(patients[one.look], one),
+                "entry": self._transaction.pack(patients_by_card[claim.look], claim),
             }
-            for sequence, one in enumerate(new, first)
+            for sequence, claim in enumerate(new_claims, first_sequence)
         ]
         self._transaction.upsert(QUEUE, rows)
 
     def get(self, control: str) -> QueuedClaim | None:
         """Return the queued claim with this control number, or None."""
-        return next(iter(self._claims(_BY_KEY, control.encode())), None)
+        return next(iter(self._select_claims(_BY_KEY, control.encode())), None)
 
-    def on_cover(self, look: bytes) -> list[QueuedClaim]:
+    def on_cover(self, card_code: bytes) -> list[QueuedClaim]:
         """Return the queued claims on a coverage, oldest first."""
-        return self._claims(_ON_COVER, look)
+        return self._select_claims(_ON_COVER, card_code)
 
     def oldest(self, *, rejected: bool, limit: int) -> list[QueuedClaim]:
-        """Return the oldest claims that are waiting, or else those that were rejected."""
+        """Return the oldest rejected claims if `rejected` is true, and otherwise the oldest waiting claims."""
         query = sa.select(QUEUE.c.entry).where(QUEUE.c.is_rejected == rejected)
         rows = self._transaction.execute(query.order_by(QUEUE.c.sequence).limit(limit)).all()
         return [self._transaction.unpack(row.entry, QueuedClaim) for row in rows]
@@ -66,29 +74,35 @@ class QueueTables:
     def counts(self) -> QueueCounts:
         """Count the waiting and the rejected claims."""
         query = sa.select(QUEUE.c.is_rejected, sa.func.count().label("claims")).group_by(QUEUE.c.is_rejected)
-        found = {bool(row.is_rejected): row.claims for row in self._transaction.execute(query).all()}
-        return QueueCounts(found.get(False, 0), found.get(True, 0))
+        counts_by_rejected = {
+            bool(row.is_rejected): row.claims for row in self._transaction.execute(query).all()
+        }
+        return QueueCounts(counts_by_rejected.get(False, 0), counts_by_rejected.get(True, 0))
 
     def reject(self, claim: QueuedClaim, code: str, detail: str) -> None:
         """Record why a claim cannot be submitted. If an erasure has deleted the claim, nothing is stored."""
         if self.get(claim.control) is not None:
-            entry = self._transaction.pack(self._patient_of(claim.look), claim._replace(error=(code, detail)))
-            named = QUEUE.update().where(QUEUE.c.key == self._key(claim.control.encode()))
-            self._transaction.execute(named.values(is_rejected=True, entry=entry))
+            encrypted_claim = self._transaction.pack(
+                self._patient_of(claim.look), claim._replace(error=(code, detail))
+            )
+            update_claim = QUEUE.update().where(QUEUE.c.key == self._key(claim.control.encode()))
+            self._transaction.execute(update_claim.values(is_rejected=True, entry=encrypted_claim))
 
     def complete(self, claim: QueuedClaim) -> None:
-        """Delete a submitted claim, and the rejected attempts with the same card and number."""
+        """Remove a submitted claim from the queue, together with earlier rejected attempts for the same card and
+        number.
+        """
         self.remove(claim.control)
-        for one in self._claims(_REJECTED_ON_COVER, claim.look):
-            if one.number == claim.number:
-                self.remove(one.control)
+        for rejected_claim in self._select_claims(_REJECTED_ON_COVER, claim.look):
+            if rejected_claim.number == claim.number:
+                self.remove(rejected_claim.control)
 
     def remove(self, control: str) -> None:
         """Delete a claim from the queue."""
         self._transaction.execute(_DELETE, {"wanted": self._key(control.encode())})
 
     def stamp(self, subject: bytes, time_ms: int, count: int = 1) -> tuple[int, int]:
-        """Return the first of `count` control numbers and the time for the interchanges about a subject.
+        """Reserve `count` X12 control numbers for a subject, and return the first number and the interchange time.
 
         The same subject gets the same values for as long as the ledger retains a claim.
         """
@@ -100,9 +114,9 @@ class QueueTables:
         self._transaction.insert(INTERCHANGES, {"key": key, "control_number": number, "time_ms": time_ms})
         return number, time_ms
 
-    def _claims(self, query: sa.Executable, wanted: bytes) -> list[QueuedClaim]:
-        rows = self._transaction.execute(query, {"wanted": self._key(wanted)}).all()
+    def _select_claims(self, query: sa.Executable, identifier: bytes) -> list[QueuedClaim]:
+        rows = self._transaction.execute(query, {"wanted": self._key(identifier)}).all()
         return [self._transaction.unpack(row.entry, QueuedClaim) for row in rows]
 
-    def _key(self, thing: bytes) -> bytes:
-        return self._transaction.database.lookup("claims.id", thing)
+    def _key(self, identifier: bytes) -> bytes:
+        return self._transaction.database.lookup("claims.id", identifier)

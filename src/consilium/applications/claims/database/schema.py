@@ -2,8 +2,8 @@
 
 Each `key` is a keyed hash of a ledger id, because the ids would show which claims on the chain belong to one patient.
 Coverages, claims and imported histories are encrypted under the key of the patient whom the coverage names. A payment
-settles several patients' claims, so the institution's key encrypts its amounts, and each patient's key what it calls
-their claim.
+settles several patients' claims, so its amounts are encrypted under the institution's key, and its references to each
+claim under the key of that claim's patient.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ NAMES: Final = SCHEMA.table(
 STAGES: Final = SCHEMA.table(
     "stages", _key(), patient_column(nullable=True), _flag("is_open"), sa.Column("reply", sa.LargeBinary)
 )
-"""What the last synchronisation saw of each claim, including those that could not be read."""
+"""The ledger status of each claim at the last synchronisation, including claims that could not be read."""
 UNREAD: Final = SCHEMA.table(
     "unread", _key(), patient_column(nullable=True), _number("sequence"), _bytes("error")
 )

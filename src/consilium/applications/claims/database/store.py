@@ -86,8 +86,8 @@ class ClaimsDatabase:
         self._database: Database
         self._tables: type[ClaimsTables]
         self._writes: list[Write] = []
-        self._later: list[Write] = []
-        self._written: asyncio.Future[None] | None = None
+        self._deferred_writes: list[Write] = []
+        self._pending_batch: asyncio.Future[None] | None = None
 
     async def __aenter__(self) -> ClaimsDatabase:
         """Open the store, and import an earlier release's file.
@@ -100,8 +100,8 @@ class ClaimsDatabase:
 
     async def __aexit__(self, *_: object) -> None:
         try:
-            if self._written is not None:
-                await asyncio.shield(self._written)
+            if self._pending_batch is not None:
+                await asyncio.shield(self._pending_batch)
             await self._read(lambda tables: None)  # This stores the deferred writes.
         finally:
             if isinstance(self._location, StoreLocation):
@@ -131,42 +131,42 @@ class ClaimsDatabase:
 
     # --- coverages ----------------------------------------------------------------------------------------------------
 
-    async def keep_cover(self, known: KnownCover, called: Names = ()) -> None:
-        """Store or update a coverage, and link it to the local identifiers in `called`."""
-        await self._write(lambda tables: tables.keep_cover(known, called))
+    async def keep_cover(self, known_cover: KnownCover, local_names: Names = ()) -> None:
+        """Store or update a coverage, and link it to the local identifiers in `local_names`."""
+        await self._write(lambda tables: tables.keep_cover(known_cover, local_names))
 
-    async def cover(self, look: bytes) -> KnownCover | None:
-        """Return the coverage with this provider-facing card value, or None."""
-        return await self._read(lambda tables: tables.cover(look))
+    async def cover(self, card_code: bytes) -> KnownCover | None:
+        """Return the coverage with this provider-facing card code, or None."""
+        return await self._read(lambda tables: tables.cover(card_code))
 
     async def hinted_cover(self, hint: bytes) -> KnownCover | None:
-        """Return the coverage that a claim's decrypted hint names, or None."""
+        """Return the coverage that a claim's decrypted prefix (its hint) identifies, or None."""
         return await self._read(lambda tables: tables.hinted_cover(hint))
 
     async def covers(self, names: Names) -> list[KnownCover]:
-        """Return the coverages that have one of these names, without those whose card was replaced."""
-        found = await self._read(lambda tables: tables.covers(names, "coverage"))
-        return [one for one in found if not is_replaced(one.text.cover)]
+        """Return the coverages that have one of these identifiers, except those whose member card was replaced."""
+        matching_covers = await self._read(lambda tables: tables.covers(names, "coverage"))
+        return [known_cover for known_cover in matching_covers if not is_replaced(known_cover.text.cover)]
 
     async def all_covers(self, limit: int) -> list[KnownCover]:
         """Return up to `limit` coverages, including those whose card was replaced."""
         return await self._read(lambda tables: tables.all_covers(limit))
 
-    async def cards_of(self, look: bytes) -> list[KnownCover]:
-        """Return a coverage under each of its cards: this one, those that it replaces and those that replace it."""
-        return await self._read(lambda tables: tables.cards_of(look))
+    async def cards_of(self, card_code: bytes) -> list[KnownCover]:
+        """Return the stored coverage for this card, and for each card that it replaces or that replaces it."""
+        return await self._read(lambda tables: tables.cards_of(card_code))
 
     # --- claims -------------------------------------------------------------------------------------------------------
 
-    async def keep_claim(self, known: KnownClaim, act: Unfinished | None = None) -> None:
+    async def keep_claim(self, known_claim: KnownClaim, outbox_entry: Unfinished | None = None) -> None:
         """Store a claim and index all of its names.
 
-        With an outbox entry `act`, it stays hidden until `taken` is called.
+        If `outbox_entry` is given, the claim stays hidden from queries until `mark_committed` is called.
         """
 
         def write(tables: ClaimsTables) -> None:
-            tables.keep_claim(known, is_committed=act is None)
-            tables.keep_waiting(known.id, act)
+            tables.keep_claim(known_claim, is_committed=outbox_entry is None)
+            tables.save_outbox_entry(known_claim.id, outbox_entry)
 
         await self._write(write)
 
@@ -178,41 +178,41 @@ class ClaimsDatabase:
         """Return the claims that are indexed under one of these names of the given kind."""
         return await self._read(lambda tables: tables.claims(names, kind))
 
-    async def on_cover(self, look: bytes) -> list[KnownClaim]:
+    async def on_cover(self, card_code: bytes) -> list[KnownClaim]:
         """Return all claims on a coverage under any of its cards, oldest first."""
-        return await self._read(lambda tables: tables.on_cover(*tables.looks_of(look)))
+        return await self._read(lambda tables: tables.on_cover(*tables.card_codes_of(card_code)))
 
-    async def of_same_patient(self, look: bytes) -> list[KnownClaim]:
+    async def of_same_patient(self, card_code: bytes) -> list[KnownClaim]:
         """Return the claims on all coverages of the patient whom a coverage names, oldest first."""
-        return await self._read(lambda tables: tables.of_same_patient(look))
+        return await self._read(lambda tables: tables.of_same_patient(card_code))
 
-    async def about(self, bill: Bill, provider: bytes) -> RelatedRecords:
+    async def related_records(self, bill: Bill, provider: bytes) -> RelatedRecords:
         """Return the stored claims and coverages that relate to a claim that the provider is about to submit."""
-        coverage = next((one.coverage for one in bill.insurance if one.is_this), ())
+        coverage = next((insurance.coverage for insurance in bill.insurance if insurance.is_this), ())
         return await self._read(
             lambda tables: RelatedRecords(
                 tables.claims(bill.names, "claim", provider)
                 + tables.claims(bill.numbers, "number", provider),
                 tables.covers(coverage, "coverage", "own"),
-                frozenset(one.view.look for one in tables.covers(coverage, "own")),
+                frozenset(known_cover.view.look for known_cover in tables.covers(coverage, "own")),
             )
         )
 
-    async def next_number(self, look: bytes, provider: bytes) -> int:
+    async def next_number(self, card_code: bytes, provider: bytes) -> int:
         """Return the next unused index for a provider's claims on a coverage, according to this store."""
-        return await self._read(lambda tables: tables.next_number(look, provider))
+        return await self._read(lambda tables: tables.next_number(card_code, provider))
 
     async def ids(self, side: Side, institution: bytes) -> list[bytes]:
-        """Return the ids of all of an institution's claims in one role, oldest first."""
+        """Return the ids of all claims in which the institution is the payer or the provider (`side`), oldest first."""
         return await self._read(lambda tables: tables.ids(side, institution, only_open=False))
 
     async def open_ids(self, side: Side, institution: bytes) -> list[bytes]:
-        """Return the ids of an institution's claims in one role that may still need action."""
+        """Return the ids of the institution's claims as payer or provider (`side`) that may still need action."""
         return await self._read(lambda tables: tables.ids(side, institution, only_open=True))
 
-    async def beginning(self, digits: str) -> list[KnownClaim]:
+    async def claims_by_prefix(self, id_prefix: str) -> list[KnownClaim]:
         """Return the claims whose ids start with these four or more hexadecimal digits."""
-        return await self._read(lambda tables: tables.beginning(digits))
+        return await self._read(lambda tables: tables.claims_by_prefix(id_prefix))
 
     async def numbered(self, number: str) -> list[KnownClaim]:
         """Return the claims that have this identifier value in any system, or whose responses have it."""
@@ -220,17 +220,17 @@ class ClaimsDatabase:
 
     # --- ledger synchronisation ---------------------------------------------------------------------------------------
 
-    async def keep_seen(
+    async def save_sync_result(
         self,
         states: Mapping[bytes, Claim | None],
         payments: Mapping[bytes, Sequence[bytes]],
         cursor: str,
-        unread: Mapping[bytes, Refused],
-        read: Iterable[bytes],
+        read_errors: Mapping[bytes, Refused],
+        recovered_ids: Iterable[bytes],
     ) -> None:
         """Store the result of a synchronisation: claim states, payments' claims, the cursor, and read failures.
 
-        `read` lists earlier failures that have now succeeded. The write is atomic, because the events before
+        `recovered_ids` lists earlier failures that have now succeeded. The write is atomic, because the events before
         `cursor` are never read again.
         """
 
@@ -242,12 +242,12 @@ class ClaimsDatabase:
                     is_pending = state.appealed is not None or bool(state.owed)
                     tables.keep_stage(claim, state.state, is_pending=is_pending, reply=state.reply)
             for payment, claims in payments.items():
-                for place, claim in enumerate(claims):
-                    tables.keep_part(payment, place, claim, 0)
-            for thing in read:
-                tables.mark_read(thing)
-            for thing, error in unread.items():
-                tables.keep_unread(thing, error.code, error.detail)
+                for line_index, claim in enumerate(claims):
+                    tables.keep_part(payment, line_index, claim, 0)
+            for object_id in recovered_ids:
+                tables.mark_read(object_id)
+            for object_id, error in read_errors.items():
+                tables.save_read_error(object_id, error.code, error.detail)
             tables.set("cursor", cursor.encode())
 
         await self._write(write)
@@ -258,22 +258,22 @@ class ClaimsDatabase:
 
     async def cursor(self) -> str | None:
         """Return the position up to which ledger events have been processed."""
-        found = await self._read(lambda tables: tables.setting("cursor"))
-        return None if found is None else found.decode()
+        raw_cursor = await self._read(lambda tables: tables.setting("cursor"))
+        return None if raw_cursor is None else raw_cursor.decode()
 
     async def unread(self) -> dict[bytes, Refused]:
         """Return the errors of the claims and payments that could not be read yet, by id."""
-        found = await self._read(lambda tables: tables.unread())
-        return {thing: refused_by_others(code, detail) for thing, code, detail in found}
+        error_rows = await self._read(lambda tables: tables.unread())
+        return {object_id: refused_by_others(code, detail) for object_id, code, detail in error_rows}
 
     # --- payments -----------------------------------------------------------------------------------------------------
 
-    async def keep_payment(self, known: KnownPayment, act: Unfinished | None = None) -> None:
-        """Store a payment. With an outbox entry `act`, it stays hidden until `taken` is called."""
+    async def keep_payment(self, known_payment: KnownPayment, outbox_entry: Unfinished | None = None) -> None:
+        """Store a payment. If `outbox_entry` is given, the payment stays hidden until `mark_committed` is called."""
 
         def write(tables: ClaimsTables) -> None:
-            tables.keep_payment(known, is_committed=act is None)
-            tables.keep_waiting(known.id, act)
+            tables.keep_payment(known_payment, is_committed=outbox_entry is None)
+            tables.save_outbox_entry(known_payment.id, outbox_entry)
 
         await self._write(write)
 
@@ -289,9 +289,9 @@ class ClaimsDatabase:
         """Return the payments that belong to a remittance with one of these names."""
         return await self._read(lambda tables: tables.payments(names))
 
-    async def payments_like(self, number: str, digits: str) -> list[KnownPayment]:
+    async def payments_like(self, number: str, id_prefix: str) -> list[KnownPayment]:
         """Return the payments that may have this number, or an id that starts with these digits."""
-        return await self._read(lambda tables: tables.payments_like(number, digits))
+        return await self._read(lambda tables: tables.payments_like(number, id_prefix))
 
     async def paid(self, claim: bytes) -> int | None:
         """Return the minor units paid for a claim, net of recoupments, or None if no payment is known."""
@@ -303,20 +303,26 @@ class ClaimsDatabase:
 
     # --- histories from previous payers -------------------------------------------------------------------------------
 
-    async def keep_moved(self, moved: ImportedHistory) -> None:
+    async def save_history(self, history: ImportedHistory) -> None:
         """Store a previous payer's history of a patient, unless a newer one from that payer is stored."""
-        await self._write(lambda tables: tables.keep_moved(moved))
+        await self._write(lambda tables: tables.save_history(history))
 
-    async def moved(self, look: bytes) -> list[ImportedHistory]:
+    async def imported_histories(self, card_code: bytes) -> list[ImportedHistory]:
         """Return the imported histories for a coverage under any of its cards."""
         return await self._read(
-            lambda tables: [one for card in tables.looks_of(look) for one in tables.moved(card)]
+            lambda tables: [
+                history
+                for card in tables.card_codes_of(card_code)
+                for history in tables.imported_histories(card)
+            ]
         )
 
     # --- the queue of accepted claims ---------------------------------------------------------------------------------
 
     async def queued(self, *, rejected: bool, limit: int = QUEUED_MAX) -> list[QueuedClaim]:
-        """Return the oldest queued claims that are waiting, or else those that were rejected."""
+        """Return the oldest rejected claims in the queue if `rejected` is true, and otherwise the oldest waiting
+        claims.
+        """
         return await self._read(lambda tables: tables.queue.oldest(rejected=rejected, limit=limit))
 
     async def queue_counts(self) -> QueueCounts:
@@ -325,30 +331,32 @@ class ClaimsDatabase:
 
     # --- outbox -------------------------------------------------------------------------------------------------------
 
-    async def waiting(self, thing: bytes | None = None) -> list[PendingEntry]:
-        """Return the pending outbox entries, oldest first: all of them, or that of one coverage, claim or payment."""
-        return await self._read(lambda tables: tables.waiting(thing))
+    async def waiting(self, object_id: bytes | None = None) -> list[PendingEntry]:
+        """Return the pending outbox entries, oldest first. `object_id` selects one coverage, claim or payment."""
+        return await self._read(lambda tables: tables.waiting(object_id))
 
-    async def keep_waiting(self, thing: bytes, act: Unfinished) -> None:
-        """Store an outbox entry for an object that already exists."""
-        await self._write(lambda tables: tables.keep_waiting(thing, act))
+    async def save_outbox_entry(self, object_id: bytes, outbox_entry: Unfinished) -> None:
+        """Store an outbox entry for a coverage, claim or payment that is already in the database."""
+        await self._write(lambda tables: tables.save_outbox_entry(object_id, outbox_entry))
 
-    def taken(self, thing: bytes) -> None:
+    def mark_committed(self, object_id: bytes) -> None:
         """Mark an object's outbox entry as committed.
 
         The write is deferred until the next access. If a crash loses it, the entry is resumed again.
         """
-        self._later.append(lambda tables: tables.commit(thing))
+        self._deferred_writes.append(lambda tables: tables.commit(object_id))
 
-    async def refused(self, thing: bytes, entry: Unfinished | None = None) -> None:
-        """Remove an object's rejected or expired outbox entry, and the object if that entry would have created it.
+    async def refused(self, object_id: bytes, entry: Unfinished | None = None) -> None:
+        """Remove the outbox entry of a rejected or expired transaction, and any object that it would have created.
 
         If `entry` is given and another task has replaced it with a new attempt, nothing is removed.
         """
 
         def write(tables: ClaimsTables) -> None:
-            if entry is None or all(one.act == entry for one in tables.waiting(thing)):
-                tables.reject(thing)
+            if entry is None or all(
+                pending_entry.entry == entry for pending_entry in tables.waiting(object_id)
+            ):
+                tables.reject(object_id)
 
         await self._write(write)
 
@@ -364,34 +372,34 @@ class ClaimsDatabase:
     # --- internals ----------------------------------------------------------------------------------------------------
 
     async def _read(self, query: Callable[[ClaimsTables], _T]) -> _T:
-        later, self._later = self._later, []
+        deferred_writes, self._deferred_writes = self._deferred_writes, []
 
-        def answer() -> _T:
-            self._execute(later)
-            later.clear()
+        def run_query() -> _T:
+            self._execute(deferred_writes)
+            deferred_writes.clear()
             with self._database.read() as transaction:
                 return query(self._tables(transaction))
 
         try:
-            return await self._run(answer)
+            return await self._run(run_query)
         finally:
-            self._later[:0] = later  # Keep the deferred writes that failed.
+            self._deferred_writes[:0] = deferred_writes  # Keep the deferred writes that failed.
 
     async def _write(self, write: Write) -> None:
         """Execute a write, and return once it is durable."""
         self._writes.append(write)
-        if self._written is None:
-            self._written = asyncio.ensure_future(self._write_all())
-        await asyncio.shield(self._written)
+        if self._pending_batch is None:
+            self._pending_batch = asyncio.ensure_future(self._write_all())
+        await asyncio.shield(self._pending_batch)
 
     async def _write_all(self) -> None:
         await asyncio.sleep(0)  # Let other ready writers join this batch.
-        later, writes = self._later, self._writes
-        self._later, self._writes, self._written = [], [], None
+        deferred_writes, writes = self._deferred_writes, self._writes
+        self._deferred_writes, self._writes, self._pending_batch = [], [], None
         try:
-            await self._run(lambda: self._execute(later + writes))
+            await self._run(lambda: self._execute(deferred_writes + writes))
         except Refused:
-            self._later[:0] = later
+            self._deferred_writes[:0] = deferred_writes
             raise
 
     def _execute(self, writes: Sequence[Write]) -> None:
@@ -420,7 +428,10 @@ class ClaimsDatabase:
 
 
 class DatabaseOutbox(NamedTuple):
-    """The outbox store of one object: a new claim or payment to save with the entry, or the id of a known object."""
+    """The outbox store for one coverage, claim or payment.
+
+    `subject` is either a new claim or payment, which is saved together with the entry, or the id of a stored object.
+    """
 
     book: ClaimsDatabase
     subject: KnownClaim | KnownPayment | bytes
@@ -432,12 +443,12 @@ class DatabaseOutbox(NamedTuple):
         elif isinstance(self.subject, KnownPayment):
             await self.book.keep_payment(self.subject, entry)
         else:
-            await self.book.keep_waiting(self.subject, entry)
+            await self.book.save_outbox_entry(self.subject, entry)
 
     async def settle(self, entry: Unfinished, outcome: Outcome) -> None:
-        """Remove the entry, and confirm or delete its new object."""
-        thing = self.subject if isinstance(self.subject, bytes) else self.subject.id
+        """Remove the outbox entry. Its new claim or payment becomes visible if it committed, and is deleted otherwise."""
+        object_id = self.subject if isinstance(self.subject, bytes) else self.subject.id
         if outcome == "committed":
-            self.book.taken(thing)
+            self.book.mark_committed(object_id)
         else:
-            await self.book.refused(thing, entry)
+            await self.book.refused(object_id, entry)

@@ -92,175 +92,217 @@ class ClaimsTables:
 
     # --- coverages ----------------------------------------------------------------------------------------------------
 
-    def keep_cover(self, known: KnownCover, called: Sequence[str] = ()) -> None:
-        """Store a coverage. A stored card is never lost, and each name in `called` leaves any other coverage."""
-        look, patient = known.view.look, self._database.patient_ref(known.text.person)
-        before, former_patient = self.cover(look), self._patient_of_cover(look)
-        view = known.view if before is None else before.view
-        card = known.card or (None if before is None else before.card)
-        secret = None if card is None else card.secret
-        value = (look, view.payer, secret, view.own, view.point, known.version, codec.encode(known.text))
-        row = {"key": self._key(look), "patient": patient, "coverage": self._transaction.pack(patient, value)}
-        self._transaction.upsert(COVERAGES, row)
-        if called:
-            taken = COVERAGE_NAMES.c.name.in_(self._hashes("own", called))
-            self._transaction.execute(COVERAGE_NAMES.delete().where(taken))
-        names = {"own": called, "coverage": known.text.cover.names, "reference": [view.reference.hex()]}
-        self._index(COVERAGE_NAMES, look, patient, {**names, "member": member_ids(known.text.cover)})
-        if former_patient != patient:
-            self._reassign(look, patient)
+    def keep_cover(self, known_cover: KnownCover, local_names: Sequence[str] = ()) -> None:
+        """Store a coverage, and keep its stored member card if the new version has none.
 
-    def cover(self, look: bytes) -> KnownCover | None:
+        Each name in `local_names` is linked to this coverage and unlinked from any other.
+        """
+        card_code, patient = known_cover.view.look, self._database.patient_ref(known_cover.text.person)
+        stored_cover, former_patient = self.cover(card_code), self._patient_of_cover(card_code)
+        view = known_cover.view if stored_cover is None else stored_cover.view
+        card = known_cover.card or (None if stored_cover is None else stored_cover.card)
+        secret = None if card is None else card.secret
+        cover_fields = (
+            card_code,
+            view.payer,
+            secret,
+            view.own,
+            view.point,
+            known_cover.version,
+            codec.encode(known_cover.text),
+        )
+        row = {
+            "key": self._key(card_code),
+            "patient": patient,
+            "coverage": self._transaction.pack(patient, cover_fields),
+        }
+        self._transaction.upsert(COVERAGES, row)
+        if local_names:
+            has_local_name = COVERAGE_NAMES.c.name.in_(self._hashes("own", local_names))
+            self._transaction.execute(COVERAGE_NAMES.delete().where(has_local_name))
+        names = {
+            "own": local_names,
+            "coverage": known_cover.text.cover.names,
+            "reference": [view.reference.hex()],
+        }
+        self._index(
+            COVERAGE_NAMES, card_code, patient, {**names, "member": member_ids(known_cover.text.cover)}
+        )
+        if former_patient != patient:
+            self._reassign(card_code, patient)
+
+    def cover(self, card_code: bytes) -> KnownCover | None:
         """Return a coverage, or None."""
-        row = self._first(COVERAGES.select().where(COVERAGES.c.key == self._key(look)))
-        return None if row is None else self._cover(row)
+        row = self._first(COVERAGES.select().where(COVERAGES.c.key == self._key(card_code)))
+        return None if row is None else self._decode_cover(row)
 
     def hinted_cover(self, hint: bytes) -> KnownCover | None:
-        """Return the coverage with this `reference` or `look`, or None."""
+        """Return the coverage whose reference or provider-facing card code equals `hint`, or None."""
         return next(iter(self.covers([hint.hex()], "reference")), None) or self.cover(hint)
 
     def covers(self, names: Sequence[str], *kinds: str) -> list[KnownCover]:
-        """Return the coverages that have one of these names, of any of the kinds."""
-        hashes = [one for kind in kinds for one in self._hashes(kind, names)]
-        named = sa.select(COVERAGE_NAMES.c.key).where(COVERAGE_NAMES.c.name.in_(hashes))
-        rows = self._all(COVERAGES.select().where(COVERAGES.c.key.in_(named)).limit(NAMED_MAX))
-        return sorted(map(self._cover, rows), key=lambda one: one.view.look)
+        """Return the coverages that are indexed under one of these names, for any of the given kinds of name."""
+        hashes = [name_hash for kind in kinds for name_hash in self._hashes(kind, names)]
+        matching_keys = sa.select(COVERAGE_NAMES.c.key).where(COVERAGE_NAMES.c.name.in_(hashes))
+        rows = self._all(COVERAGES.select().where(COVERAGES.c.key.in_(matching_keys)).limit(NAMED_MAX))
+        return sorted(map(self._decode_cover, rows), key=lambda known_cover: known_cover.view.look)
 
     def covers_of_member(self, member: str) -> list[KnownCover]:
-        """Return the registered cards that have this member id, and any that a user linked to it.
+        """Return the registered coverages that have this member id, and any that a user has linked to it.
 
         A card that this institution issued as the payer counts only if it is linked.
         """
-        plain = plain_member_id(member)
-        found = [
-            one
-            for one in self.covers([plain], "member")
-            if one.card is None and plain in member_ids(one.text.cover)
+        member_id = plain_member_id(member)
+        matching_covers = [
+            known_cover
+            for known_cover in self.covers([member_id], "member")
+            if known_cover.card is None and member_id in member_ids(known_cover.text.cover)
         ]
-        found += self.covers([f"Coverage|{member}"], "own")
-        return list({one.view.look: one for one in found}.values())
+        matching_covers += self.covers([f"Coverage|{member}"], "own")
+        return list({known_cover.view.look: known_cover for known_cover in matching_covers}.values())
 
     def index_members(self) -> None:
         """Index every stored coverage under its member ids."""
         for page in self._transaction.pages(COVERAGES):
             for row in page:
-                known = self._cover(row)
-                names = {"member": member_ids(known.text.cover)}
-                self._index(COVERAGE_NAMES, known.view.look, PatientRef(row.patient), names)
+                known_cover = self._decode_cover(row)
+                names = {"member": member_ids(known_cover.text.cover)}
+                self._index(COVERAGE_NAMES, known_cover.view.look, PatientRef(row.patient), names)
 
     def covers_of(self, patient: bytes) -> list[KnownCover]:
         """Return the coverages that name a patient."""
-        return [self._cover(row) for row in self._transaction.rows_of(COVERAGES, patient)]
+        return [self._decode_cover(row) for row in self._transaction.rows_of(COVERAGES, patient)]
 
     def all_covers(self, limit: int) -> list[KnownCover]:
         """Return up to `limit` coverages."""
-        return [self._cover(row) for row in self._all(COVERAGES.select().limit(limit))]
+        return [self._decode_cover(row) for row in self._all(COVERAGES.select().limit(limit))]
 
-    def cards_of(self, look: bytes) -> list[KnownCover]:
-        """Return a coverage under each of its cards: this one, those that it replaces and those that replace it."""
-        rows = self._all(COVERAGES.select().where(COVERAGES.c.patient == self._patient_of_cover(look)))
-        found = [self._cover(row) for row in rows]
-        own = next((one for one in found if one.view.look == look), None)
+    def cards_of(self, card_code: bytes) -> list[KnownCover]:
+        """Return the stored coverage for this card, and for each card that it replaces or that replaces it."""
+        rows = self._all(COVERAGES.select().where(COVERAGES.c.patient == self._patient_of_cover(card_code)))
+        patient_covers = [self._decode_cover(row) for row in rows]
+        card_cover = next(
+            (known_cover for known_cover in patient_covers if known_cover.view.look == card_code), None
+        )
         return [
-            one
-            for one in found
-            if own is not None
-            and one.view.payer == own.view.payer
-            and (one is own or same(one.text.cover.names, own.text.cover.names))
+            known_cover
+            for known_cover in patient_covers
+            if card_cover is not None
+            and known_cover.view.payer == card_cover.view.payer
+            and (known_cover is card_cover or same(known_cover.text.cover.names, card_cover.text.cover.names))
         ]
 
-    def looks_of(self, look: bytes) -> list[bytes]:
-        """Return the provider-facing value of each card of a coverage, starting with `look`."""
-        return [look, *(one.view.look for one in self.cards_of(look) if one.view.look != look)]
+    def card_codes_of(self, card_code: bytes) -> list[bytes]:
+        """Return the provider-facing code of each card of a coverage, starting with `card_code`."""
+        return [
+            card_code,
+            *(
+                known_cover.view.look
+                for known_cover in self.cards_of(card_code)
+                if known_cover.view.look != card_code
+            ),
+        ]
 
-    def _reassign(self, look: bytes, patient: PatientRef) -> None:
-        """Move everything on a coverage to the patient whom it now names, so that the right erasure reaches it."""
-        claims = sa.select(CLAIMS.c.key).where(CLAIMS.c.coverage == self._key(look))
-        for table, condition, encrypted in (
-            (COVERAGE_NAMES, COVERAGE_NAMES.c.key == self._key(look), ()),
-            (OUTBOX, OUTBOX.c.key == self._key(look), ("entry",)),
-            (OUTBOX, OUTBOX.c.key.in_(claims), ("entry",)),
-            (NAMES, NAMES.c.key.in_(claims), ()),
-            (PART_NAMES, PART_NAMES.c.claim.in_(claims), ("names",)),
-            (STAGES, STAGES.c.key.in_(claims), ("reply",)),
-            (UNREAD, UNREAD.c.key.in_(claims), ("error",)),
-            (HISTORIES, HISTORIES.c.coverage == self._key(look), ("history",)),
-            (QUEUE, QUEUE.c.coverage == self._key(look), ("entry",)),
-            (CLAIMS, CLAIMS.c.coverage == self._key(look), ("id", "claim", "reply")),
+    def _reassign(self, card_code: bytes, patient: PatientRef) -> None:
+        """Re-encrypt all of a coverage's rows for the patient whom it now names, so that erasing that patient covers
+        them.
+        """
+        claim_keys = sa.select(CLAIMS.c.key).where(CLAIMS.c.coverage == self._key(card_code))
+        for table, condition, encrypted_columns in (
+            (COVERAGE_NAMES, COVERAGE_NAMES.c.key == self._key(card_code), ()),
+            (OUTBOX, OUTBOX.c.key == self._key(card_code), ("entry",)),
+            (OUTBOX, OUTBOX.c.key.in_(claim_keys), ("entry",)),
+            (NAMES, NAMES.c.key.in_(claim_keys), ()),
+            (PART_NAMES, PART_NAMES.c.claim.in_(claim_keys), ("names",)),
+            (STAGES, STAGES.c.key.in_(claim_keys), ("reply",)),
+            (UNREAD, UNREAD.c.key.in_(claim_keys), ("error",)),
+            (HISTORIES, HISTORIES.c.coverage == self._key(card_code), ("history",)),
+            (QUEUE, QUEUE.c.coverage == self._key(card_code), ("entry",)),
+            (CLAIMS, CLAIMS.c.coverage == self._key(card_code), ("id", "claim", "reply")),
         ):
-            for found in self._all(table.select().where(condition, table.c.patient != patient)):
-                row = {**found._asdict(), "patient": patient}
-                for name in filter(row.get, encrypted):
-                    row[name] = self._transaction.encrypt(patient, self._transaction.decrypt(row[name]))
+            for old_row in self._all(table.select().where(condition, table.c.patient != patient)):
+                row = {**old_row._asdict(), "patient": patient}
+                for column in filter(row.get, encrypted_columns):
+                    row[column] = self._transaction.encrypt(patient, self._transaction.decrypt(row[column]))
                 self._transaction.upsert(table, row)
 
     # --- claims -------------------------------------------------------------------------------------------------------
 
-    def keep_claim(self, known: KnownClaim, *, is_committed: bool) -> None:
-        """Store a new claim, or else only the response to a stored one."""
-        key, patient = self._key(known.id), self._patient_of_cover(known.look)
-        reply = None if known.reply is None else self._transaction.encrypt(patient, codec.encode(known.reply))
+    def keep_claim(self, known_claim: KnownClaim, *, is_committed: bool) -> None:
+        """Store a new claim. If the claim is already stored, update only its response."""
+        key, patient = self._key(known_claim.id), self._patient_of_cover(known_claim.look)
+        reply = (
+            None
+            if known_claim.reply is None
+            else self._transaction.encrypt(patient, codec.encode(known_claim.reply))
+        )
         if self._first(sa.select(CLAIMS.c.key).where(CLAIMS.c.key == key)) is None:
             stage = self._first(sa.select(STAGES.c.is_open).where(STAGES.c.key == key))
             row = {
                 "key": key,
                 "patient": patient,
                 "sequence": self._next_in_sequence(),
-                "coverage": self._key(known.look),
-                "provider": self._key(known.provider),
-                "payer": self._key(known.payer),
-                "number": known.number,
+                "coverage": self._key(known_claim.look),
+                "provider": self._key(known_claim.provider),
+                "payer": self._key(known_claim.payer),
+                "number": known_claim.number,
                 "is_committed": is_committed,
                 "is_open": stage is None or stage.is_open,
-                "id": self._transaction.encrypt(patient, known.id),
-                "claim": self._transaction.pack(patient, (*known[:5], codec.encode(known.text))),
+                "id": self._transaction.encrypt(patient, known_claim.id),
+                "claim": self._transaction.pack(patient, (*known_claim[:5], codec.encode(known_claim.text))),
                 "reply": reply,
             }
             self._transaction.insert(CLAIMS, row)
         elif reply is not None:
             self._transaction.execute(CLAIMS.update().where(CLAIMS.c.key == key).values(reply=reply))
-        bill, answer = known.text.bill, None if known.reply is None else known.reply.reply
+        bill, answer = known_claim.text.bill, None if known_claim.reply is None else known_claim.reply.reply
         names: dict[str, Sequence[str]] = {
-            "id": (known.id.hex()[:ID_PREFIX_DIGITS],),
-            "line": [mark_of(one).hex() for one in known.text.proofs],
+            "id": (known_claim.id.hex()[:ID_PREFIX_DIGITS],),
+            "line": [mark_of(proof).hex() for proof in known_claim.text.proofs],
             "claim": bill.names,
             "number": bill.numbers,
             "reply": () if answer is None else (*answer.names, *filter(None, [answer.number])),
         }
-        self._index(NAMES, known.id, patient, names)
+        self._index(NAMES, known_claim.id, patient, names)
 
     def claim(self, claim: bytes) -> KnownClaim | None:
         """Return a committed claim, or None."""
-        return next(iter(self._claims(CLAIMS.c.key == self._key(claim))), None)
+        return next(iter(self._select_claims(CLAIMS.c.key == self._key(claim))), None)
 
     def claims(self, names: Sequence[str], kind: str, provider: bytes | None = None) -> list[KnownClaim]:
         """Return the committed claims that have one of these names, of any provider or of the given one."""
         conditions = [] if provider is None else [CLAIMS.c.provider == self._key(provider)]
-        return self._claims(CLAIMS.c.key.in_(self._named(kind, names)), *conditions, limit=NAMED_MAX)
-
-    def on_cover(self, *looks: bytes) -> list[KnownClaim]:
-        """Return the committed claims on these cards."""
-        return self._claims(CLAIMS.c.coverage.in_([self._key(one) for one in looks]))
-
-    def of_same_patient(self, look: bytes) -> list[KnownClaim]:
-        """Return the committed claims on all coverages of the patient whom a coverage names."""
-        return self._claims(CLAIMS.c.patient == self._patient_of_cover(look))
-
-    def beginning(self, digits: str) -> list[KnownClaim]:
-        """Return the committed claims whose ids start with these digits."""
-        found = self._claims(CLAIMS.c.key.in_(self._named("id", [digits[:ID_PREFIX_DIGITS]])))
-        return [one for one in found if one.id.hex().startswith(digits)][:NAMED_MAX]
-
-    def next_number(self, look: bytes, provider: bytes) -> int:
-        """Return the index after that of a provider's last claim on a coverage."""
-        last = sa.select(sa.func.max(CLAIMS.c.number)).where(
-            CLAIMS.c.coverage == self._key(look), CLAIMS.c.provider == self._key(provider)
+        return self._select_claims(
+            CLAIMS.c.key.in_(self._keys_by_name(kind, names)), *conditions, limit=NAMED_MAX
         )
-        number: int | None = self._transaction.execute(last).scalar()
-        return 0 if number is None else number + 1
+
+    def on_cover(self, *card_codes: bytes) -> list[KnownClaim]:
+        """Return the committed claims on the coverages with these provider card codes."""
+        return self._select_claims(CLAIMS.c.coverage.in_([self._key(card_code) for card_code in card_codes]))
+
+    def of_same_patient(self, card_code: bytes) -> list[KnownClaim]:
+        """Return the committed claims on all coverages of the patient whom a coverage names."""
+        return self._select_claims(CLAIMS.c.patient == self._patient_of_cover(card_code))
+
+    def claims_by_prefix(self, id_prefix: str) -> list[KnownClaim]:
+        """Return the committed claims whose ids start with these digits."""
+        candidate_claims = self._select_claims(
+            CLAIMS.c.key.in_(self._keys_by_name("id", [id_prefix[:ID_PREFIX_DIGITS]]))
+        )
+        return [
+            known_claim for known_claim in candidate_claims if known_claim.id.hex().startswith(id_prefix)
+        ][:NAMED_MAX]
+
+    def next_number(self, card_code: bytes, provider: bytes) -> int:
+        """Return the next unused claim number for a provider on a coverage, starting at 0."""
+        last_number_query = sa.select(sa.func.max(CLAIMS.c.number)).where(
+            CLAIMS.c.coverage == self._key(card_code), CLAIMS.c.provider == self._key(provider)
+        )
+        last_number: int | None = self._transaction.execute(last_number_query).scalar()
+        return 0 if last_number is None else last_number + 1
 
     def ids(self, side: Side, institution: bytes, *, only_open: bool) -> list[bytes]:
-        """Return the ids of an institution's committed claims in one role."""
+        """Return the ids of the committed claims in which the institution is the payer or the provider (`side`)."""
         query = sa.select(CLAIMS.c.id).where(CLAIMS.c[side] == self._key(institution), CLAIMS.c.is_committed)
         rows = self._all((query.where(CLAIMS.c.is_open) if only_open else query).order_by(CLAIMS.c.sequence))
         return [self._transaction.decrypt(row.id) for row in rows]
@@ -281,13 +323,13 @@ class ClaimsTables:
         row = self._first(sa.select(STAGES.c.reply).where(STAGES.c.key == self._key(claim)))
         return None if row is None or row.reply is None else self._transaction.decrypt(row.reply)
 
-    def keep_unread(self, thing: bytes, code: str, detail: str) -> None:
+    def save_read_error(self, object_id: bytes, code: str, detail: str) -> None:
         """Store why a claim or payment could not be read."""
-        self._keep_in_sequence(UNREAD, "error", thing, (thing, code, detail))
+        self._save_in_sequence(UNREAD, "error", object_id, (object_id, code, detail))
 
-    def mark_read(self, thing: bytes) -> None:
+    def mark_read(self, object_id: bytes) -> None:
         """Delete the error of a claim or payment that has now been read."""
-        self._transaction.execute(UNREAD.delete().where(UNREAD.c.key == self._key(thing)))
+        self._transaction.execute(UNREAD.delete().where(UNREAD.c.key == self._key(object_id)))
 
     def unread(self) -> list[tuple[bytes, str, str]]:
         """Return the id, the error code and the detail of everything that could not be read."""
@@ -296,41 +338,46 @@ class ClaimsTables:
 
     # --- payments -----------------------------------------------------------------------------------------------------
 
-    def keep_payment(self, known: KnownPayment, *, is_committed: bool) -> None:
+    def keep_payment(self, known_payment: KnownPayment, *, is_committed: bool) -> None:
         """Store a payment with its parts and names."""
-        remittance = known.text.remittance
+        remittance = known_payment.text.remittance
         parts = list(remittance.parts)
-        for place, (claim, part) in enumerate(zip(known.claims, remittance.parts, strict=False)):
-            self.keep_part(known.id, place, claim, part.amount)
+        for line_index, (claim, part) in enumerate(zip(known_payment.claims, remittance.parts, strict=False)):
+            self.keep_part(known_payment.id, line_index, claim, part.amount)
             patient = self._patient_of(claim)
-            names = self._transaction.pack(patient, (part.claim, part.answer))
+            encrypted_names = self._transaction.pack(patient, (part.claim, part.answer))
             self._transaction.insert_new(
                 PART_NAMES,
                 {
-                    "payment": self._key(known.id),
-                    "place": place,
+                    "payment": self._key(known_payment.id),
+                    "place": line_index,
                     "patient": patient,
                     "claim": self._key(claim),
-                    "names": names,
+                    "names": encrypted_names,
                 },
             )
-            parts[place] = replace(part, claim=(), answer=())
+            parts[line_index] = replace(part, claim=(), answer=())
         text = PaymentText(replace(remittance, parts=tuple(parts)))
         row = {
-            "key": self._key(known.id),
+            "key": self._key(known_payment.id),
             "sequence": self._next_in_sequence(),
             "is_committed": is_committed,
-            "payment": self._transaction.pack(None, (*known[:3], codec.encode(text))),
+            "payment": self._transaction.pack(None, (*known_payment[:3], codec.encode(text))),
         }
         self._transaction.insert_new(PAYMENTS, row)
-        typed = [known.id.hex()[:ID_PREFIX_DIGITS], *(name.rpartition("|")[2] for name in remittance.names)]
-        self._index(NAMES, known.id, None, {"payment": remittance.names, "typed payment": typed})
+        search_terms = [
+            known_payment.id.hex()[:ID_PREFIX_DIGITS],
+            *(name.rpartition("|")[2] for name in remittance.names),
+        ]
+        self._index(
+            NAMES, known_payment.id, None, {"payment": remittance.names, "typed payment": search_terms}
+        )
 
-    def keep_part(self, payment: bytes, place: int, claim: bytes, amount: int) -> None:
+    def keep_part(self, payment: bytes, line_index: int, claim: bytes, amount: int) -> None:
         """Store one line of a payment. An amount of 0 may be unknown, so it never replaces a stored amount."""
         row = {
             "payment": self._key(payment),
-            "place": place,
+            "place": line_index,
             "claim": self._key(claim),
             "part": self._transaction.pack(None, (claim, amount)),
         }
@@ -338,124 +385,143 @@ class ClaimsTables:
 
     def payment(self, payment: bytes) -> KnownPayment | None:
         """Return a committed payment, or None."""
-        return next(iter(self._payments(PAYMENTS.c.key == self._key(payment))), None)
+        return next(iter(self._select_payments(PAYMENTS.c.key == self._key(payment))), None)
 
     def payments(self, names: Sequence[str] | None = None) -> list[KnownPayment]:
         """Return all committed payments, or those that have one of these names."""
-        return self._payments(
-            sa.true() if names is None else PAYMENTS.c.key.in_(self._named("payment", names))
+        return self._select_payments(
+            sa.true() if names is None else PAYMENTS.c.key.in_(self._keys_by_name("payment", names))
         )
 
-    def payments_like(self, number: str, digits: str) -> list[KnownPayment]:
+    def payments_like(self, number: str, id_prefix: str) -> list[KnownPayment]:
         """Return the committed payments that may have this number, or an id that starts with these digits."""
-        if len(digits) < ID_PREFIX_DIGITS:
+        if len(id_prefix) < ID_PREFIX_DIGITS:
             return self.payments()
-        return self._payments(
-            PAYMENTS.c.key.in_(self._named("typed payment", [number, digits[:ID_PREFIX_DIGITS]]))
+        return self._select_payments(
+            PAYMENTS.c.key.in_(self._keys_by_name("typed payment", [number, id_prefix[:ID_PREFIX_DIGITS]]))
         )
 
     def paid(self, claim: bytes) -> int | None:
-        """Return the sum of a claim's parts in committed payments, or None if there are none."""
+        """Return the total that committed payments have paid for a claim, in minor units, or None if there are none."""
         query = sa.select(PARTS.c.part).join(PAYMENTS, PAYMENTS.c.key == PARTS.c.payment)
-        parts = self._parts(query.where(PARTS.c.claim == self._key(claim), PAYMENTS.c.is_committed))
+        parts = self._select_parts(query.where(PARTS.c.claim == self._key(claim), PAYMENTS.c.is_committed))
         return sum(amount for _, amount in parts) if parts else None
 
     def claims_of(self, payment: bytes) -> tuple[bytes, ...]:
         """Return the ids of a payment's claims in order."""
         query = sa.select(PARTS.c.part).where(PARTS.c.payment == self._key(payment)).order_by(PARTS.c.place)
-        return tuple(claim for claim, _ in self._parts(query))
+        return tuple(claim for claim, _ in self._select_parts(query))
 
     # --- histories from previous payers -------------------------------------------------------------------------------
 
-    def keep_moved(self, moved: ImportedHistory) -> None:
-        """Store a history, unless one from the same payer is at least as new."""
-        if any(one.payer == moved.payer and one.made_ms >= moved.made_ms for one in self.moved(moved.look)):
+    def save_history(self, history: ImportedHistory) -> None:
+        """Store an imported claims history, unless a history from the same payer is stored that is at least as new."""
+        if any(
+            stored_history.payer == history.payer and stored_history.made_ms >= history.made_ms
+            for stored_history in self.imported_histories(history.look)
+        ):
             return
-        patient = self._patient_of_cover(moved.look)
-        row = {"coverage": self._key(moved.look), "payer": self._key(moved.payer), "patient": patient}
-        self._transaction.upsert(HISTORIES, {**row, "history": self._transaction.pack(patient, moved)})
+        patient = self._patient_of_cover(history.look)
+        row = {"coverage": self._key(history.look), "payer": self._key(history.payer), "patient": patient}
+        self._transaction.upsert(HISTORIES, {**row, "history": self._transaction.pack(patient, history)})
 
-    def moved(self, look: bytes) -> list[ImportedHistory]:
+    def imported_histories(self, card_code: bytes) -> list[ImportedHistory]:
         """Return the imported histories for a coverage."""
-        rows = self._all(HISTORIES.select().where(HISTORIES.c.coverage == self._key(look)))
+        rows = self._all(HISTORIES.select().where(HISTORIES.c.coverage == self._key(card_code)))
         return sorted(self._transaction.unpack(row.history, ImportedHistory) for row in rows)
 
     # --- outbox -------------------------------------------------------------------------------------------------------
 
-    def keep_waiting(self, thing: bytes, act: Unfinished | None) -> None:
+    def save_outbox_entry(self, object_id: bytes, outbox_entry: Unfinished | None) -> None:
         """Store the outbox entry of a coverage, claim or payment, if there is one."""
-        if act is not None:
-            self._keep_in_sequence(OUTBOX, "entry", thing, (thing, codec.encode(act)))
+        if outbox_entry is not None:
+            self._save_in_sequence(OUTBOX, "entry", object_id, (object_id, codec.encode(outbox_entry)))
 
-    def waiting(self, thing: bytes | None) -> list[PendingEntry]:
-        """Return all outbox entries, or that of one object."""
-        query = OUTBOX.select() if thing is None else OUTBOX.select().where(OUTBOX.c.key == self._key(thing))
+    def waiting(self, object_id: bytes | None) -> list[PendingEntry]:
+        """Return the outbox entry of one object, or all entries if `object_id` is None."""
+        query = (
+            OUTBOX.select()
+            if object_id is None
+            else OUTBOX.select().where(OUTBOX.c.key == self._key(object_id))
+        )
         rows = self._all(query.order_by(OUTBOX.c.sequence))
         entries = (self._transaction.unpack(row.entry, tuple[bytes, bytes]) for row in rows)
-        return [PendingEntry(one, decoded(act, Unfinished)) for one, act in entries]
+        return [PendingEntry(entry_id, decoded(raw_entry, Unfinished)) for entry_id, raw_entry in entries]
 
-    def commit(self, thing: bytes) -> None:
+    def commit(self, object_id: bytes) -> None:
         """Delete an object's outbox entry, and make the object visible."""
-        key = self._key(thing)
+        key = self._key(object_id)
         for table in (CLAIMS, PAYMENTS):
             self._transaction.execute(table.update().where(table.c.key == key).values(is_committed=True))
         self._transaction.execute(OUTBOX.delete().where(OUTBOX.c.key == key))
 
-    def reject(self, thing: bytes) -> None:
+    def reject(self, object_id: bytes) -> None:
         """Delete an object's outbox entry, and the object if it has never been committed."""
-        key = self._key(thing)
+        key = self._key(object_id)
         for table in (CLAIMS, PAYMENTS):
             if self._transaction.execute(
                 table.delete().where(table.c.key == key, ~table.c.is_committed)
             ).rowcount:
                 self._transaction.execute(NAMES.delete().where(NAMES.c.key == key))
-                for parts in (PARTS, PART_NAMES):
-                    self._transaction.execute(parts.delete().where(parts.c.payment == key))
+                for parts_table in (PARTS, PART_NAMES):
+                    self._transaction.execute(parts_table.delete().where(parts_table.c.payment == key))
         self._transaction.execute(OUTBOX.delete().where(OUTBOX.c.key == key))
 
     # --- names and keys -----------------------------------------------------------------------------------------------
 
-    def add_name(self, kind: str, name: str, thing: bytes) -> None:
+    def add_name(self, kind: str, name: str, object_id: bytes) -> None:
         """Index a stored object under another name."""
         if kind in ("coverage", "own"):
-            self._index(COVERAGE_NAMES, thing, self._patient_of_cover(thing), {kind: [name]})
+            self._index(COVERAGE_NAMES, object_id, self._patient_of_cover(object_id), {kind: [name]})
         else:
-            self._index(NAMES, thing, self._patient_of(thing), {kind: [name]})
+            self._index(NAMES, object_id, self._patient_of(object_id), {kind: [name]})
 
     def _index(
-        self, table: sa.Table, thing: bytes, patient: PatientRef | None, names: Mapping[str, Sequence[str]]
+        self,
+        table: sa.Table,
+        object_id: bytes,
+        patient: PatientRef | None,
+        names: Mapping[str, Sequence[str]],
     ) -> None:
-        """Index an object under names of several kinds, and under the bare values of its claim and response numbers."""
-        numbers = [one.split("|") for kind in ("number", "reply") for one in names.get(kind, ())]
+        """Add an object to a name index. `names` maps each kind of name to the object's names of that kind.
+
+        Claim and response numbers are also indexed without their identifier system.
+        """
+        numbers = [number.split("|") for kind in ("number", "reply") for number in names.get(kind, ())]
         values = ["|".join(parts[start:]) for parts in numbers for start in range(1, len(parts))]
         hashes = {
-            one for kind, some in {**names, "value": values}.items() for one in self._hashes(kind, some)
+            name_hash
+            for kind, kind_names in {**names, "value": values}.items()
+            for name_hash in self._hashes(kind, kind_names)
         }
-        key = self._key(thing)
-        self._transaction.insert_new(table, [{"name": one, "key": key, "patient": patient} for one in hashes])
+        key = self._key(object_id)
+        self._transaction.insert_new(
+            table, [{"name": name_hash, "key": key, "patient": patient} for name_hash in hashes]
+        )
 
-    def _patient_of(self, thing: bytes) -> PatientRef | None:
+    def _patient_of(self, object_id: bytes) -> PatientRef | None:
         """Return the patient of a stored claim or coverage, or None for any other id."""
-        key = self._key(thing)
+        key = self._key(object_id)
         for table in (CLAIMS, COVERAGES):
             if row := self._first(sa.select(table.c.patient).where(table.c.key == key)):
                 return PatientRef(row.patient)
         return None
 
-    def _patient_of_cover(self, look: bytes) -> PatientRef:
-        """Return a coverage's patient. Until the coverage is stored, its card stands for the patient."""
-        row = self._first(sa.select(COVERAGES.c.patient).where(COVERAGES.c.key == self._key(look)))
-        return self._database.patient_ref(look) if row is None else PatientRef(row.patient)
+    def _patient_of_cover(self, card_code: bytes) -> PatientRef:
+        """Return the reference of a coverage's patient. Until the coverage is stored, it is derived from the card code."""
+        row = self._first(sa.select(COVERAGES.c.patient).where(COVERAGES.c.key == self._key(card_code)))
+        return self._database.patient_ref(card_code) if row is None else PatientRef(row.patient)
 
-    def _key(self, thing: bytes) -> bytes:
-        return self._database.lookup("claims.id", thing)
+    def _key(self, object_id: bytes) -> bytes:
+        return self._database.lookup("claims.id", object_id)
 
     def _hashes(self, kind: str, names: Iterable[str]) -> list[bytes]:
         return [
-            self._database.lookup("claims.name", kind, one.encode("utf-8", "surrogatepass")) for one in names
+            self._database.lookup("claims.name", kind, name.encode("utf-8", "surrogatepass"))
+            for name in names
         ]
 
-    def _named(self, kind: str, names: Iterable[str]) -> sa.Select[tuple[bytes]]:
+    def _keys_by_name(self, kind: str, names: Iterable[str]) -> sa.Select[tuple[bytes]]:
         return sa.select(NAMES.c.key).where(NAMES.c.name.in_(self._hashes(kind, names)))
 
     # --- rows ---------------------------------------------------------------------------------------------------------
@@ -463,9 +529,9 @@ class ClaimsTables:
     def _next_in_sequence(self) -> int:
         return self._transaction.next_number("claims")
 
-    def _keep_in_sequence(self, table: sa.Table, column: str, thing: bytes, value: object) -> None:
-        patient = self._patient_of(thing)
-        row = {"key": self._key(thing), "patient": patient, "sequence": self._next_in_sequence()}
+    def _save_in_sequence(self, table: sa.Table, column: str, object_id: bytes, value: object) -> None:
+        patient = self._patient_of(object_id)
+        row = {"key": self._key(object_id), "patient": patient, "sequence": self._next_in_sequence()}
         self._transaction.upsert(table, {**row, column: self._transaction.pack(patient, value)})
 
     def _first(self, query: sa.Executable) -> sa.Row[Any] | None:
@@ -474,10 +540,12 @@ class ClaimsTables:
     def _all(self, query: sa.Executable) -> Sequence[sa.Row[Any]]:
         return self._transaction.execute(query).all()
 
-    def _cover(self, row: sa.Row[Any]) -> KnownCover:
+    def _decode_cover(self, row: sa.Row[Any]) -> KnownCover:
         return cover_of(*self._transaction.unpack(row.coverage, tuple[Any, ...]))
 
-    def _claims(self, *conditions: sa.ColumnElement[bool], limit: int | None = None) -> list[KnownClaim]:
+    def _select_claims(
+        self, *conditions: sa.ColumnElement[bool], limit: int | None = None
+    ) -> list[KnownClaim]:
         query = sa.select(CLAIMS.c.claim, CLAIMS.c.reply).where(CLAIMS.c.is_committed, *conditions)
         return [
             claim_of(
@@ -487,46 +555,60 @@ class ClaimsTables:
             for row in self._all(query.order_by(CLAIMS.c.sequence).limit(limit))
         ]
 
-    def _payments(self, condition: sa.ColumnElement[bool]) -> list[KnownPayment]:
+    def _select_payments(self, condition: sa.ColumnElement[bool]) -> list[KnownPayment]:
         query = sa.select(PAYMENTS.c.payment).where(PAYMENTS.c.is_committed, condition)
         rows = self._all(query.order_by(PAYMENTS.c.sequence))
-        found = [self._transaction.unpack(row.payment, tuple[bytes, bytes, bytes, bytes]) for row in rows]
+        payment_fields = [
+            self._transaction.unpack(row.payment, tuple[bytes, bytes, bytes, bytes]) for row in rows
+        ]
         return [
             KnownPayment(
-                one, payer, provider, self._with_names(one, decoded(text, PaymentText)), self.claims_of(one)
+                payment_id,
+                payer,
+                provider,
+                self._with_names(payment_id, decoded(text, PaymentText)),
+                self.claims_of(payment_id),
             )
-            for one, payer, provider, text in found
+            for payment_id, payer, provider, text in payment_fields
         ]
 
     def _with_names(self, payment: bytes, text: PaymentText) -> PaymentText:
-        """Put the names of claims back into a payment's lines. An erased patient's line has only its amount."""
+        """Restore the claim references in a payment's lines. The line of an erased patient keeps only its amount."""
         parts = list(text.remittance.parts)
         for row in self._all(PART_NAMES.select().where(PART_NAMES.c.payment == self._key(payment))):
             claim, answer = self._transaction.unpack(row.names, tuple[tuple[str, ...], tuple[str, ...]])
             parts[row.place] = replace(parts[row.place], claim=claim, answer=answer)
         return PaymentText(replace(text.remittance, parts=tuple(parts)))
 
-    def _parts(self, query: sa.Executable) -> list[tuple[bytes, int]]:
+    def _select_parts(self, query: sa.Executable) -> list[tuple[bytes, int]]:
         return [self._transaction.unpack(row.part, tuple[bytes, int]) for row in self._all(query)]
 
 
 def cover_of(
-    look: bytes, payer: bytes, secret: bytes | None, own: bytes, point: bytes, version: int, text: bytes
+    card_code: bytes,
+    payer: bytes,
+    secret: bytes | None,
+    provider_secret: bytes,
+    point: bytes,
+    version: int,
+    text: bytes,
 ) -> KnownCover:
     """Build a coverage from its stored fields."""
     card = None if secret is None else Card(payer, secret)
-    return KnownCover(card, ProviderView(payer, look, own, point), version, decoded(text, CoverText))
+    return KnownCover(
+        card, ProviderView(payer, card_code, provider_secret, point), version, decoded(text, CoverText)
+    )
 
 
 def claim_of(fields: Sequence[Any], reply: bytes | None) -> KnownClaim:
-    """Build a claim from its stored fields, of which the last is its text, and from its response."""
-    answered = None if reply is None else decoded(reply, SignedReply)
+    """Build a claim from its stored fields and its encoded response. The last field is the encoded claim document."""
+    signed_reply = None if reply is None else decoded(reply, SignedReply)
     text: BillText
     try:
         text = decoded(fields[-1], DetailedBillText)
     except Refused:
         text = decoded(fields[-1], BillText)
-    return KnownClaim._make((*fields[:-1], text, answered))
+    return KnownClaim._make((*fields[:-1], text, signed_reply))
 
 
 def decoded(raw: bytes, kind: type[_W]) -> _W:

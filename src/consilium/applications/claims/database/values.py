@@ -25,9 +25,9 @@ class KnownCover(NamedTuple):
 
 
 class KnownClaim(NamedTuple):
-    """A stored claim, for payer or provider. `number` is its index among the provider's claims on the coverage.
+    """A claim as a payer or provider stores it. `number` is its index among the provider's claims on the coverage.
 
-    `look` gives access to the coverage, so `repr` omits it.
+    `look` is the member card's provider code. It gives access to the coverage, so `repr` omits it.
     """
 
     id: bytes
@@ -45,8 +45,8 @@ class KnownClaim(NamedTuple):
 class PendingEntry(NamedTuple):
     """An outbox entry whose outcome is unknown, with the id of its coverage, claim or payment."""
 
-    thing: bytes
-    act: Unfinished
+    object_id: bytes
+    entry: Unfinished
 
 
 class KnownPayment(NamedTuple):

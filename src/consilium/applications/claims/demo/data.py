@@ -9,7 +9,7 @@ from typing import Final, Literal, NamedTuple
 
 from consilium.appkit import DemoNetwork, DemoPatient, DemoRole, DemoSite
 from consilium.applications.claims.cli import parsers
-from consilium.applications.claims.cli.context import ClaimsContext, opened_with
+from consilium.applications.claims.cli.context import ClaimsContext, synchronise
 from consilium.applications.claims.contract import Use
 from consilium.applications.claims.database.store import ClaimsDatabase, KnownCover
 from consilium.applications.claims.formats.fhir import read_covers
@@ -93,30 +93,34 @@ _CASES: Final = (
 
 
 async def seed(demo: DemoNetwork) -> None:
-    """Cover the patients, and bring their claims to their stages through the ordinary workflows."""
+    """Create the demo patients' coverages, and take each sample claim to its stage through the ordinary workflows."""
     hospital, insurer = DemoSite.HOSPITAL, DemoSite.INSURER
     async with (
-        ClaimsDatabase(demo.database(hospital)) as own,
-        ClaimsDatabase(demo.database(insurer)) as theirs,
+        ClaimsDatabase(demo.database(hospital)) as hospital_database,
+        ClaimsDatabase(demo.database(insurer)) as insurer_database,
     ):
-        provider = await opened_with(demo.session(hospital), own)
-        payer = await opened_with(demo.session(insurer), theirs)
+        provider = await synchronise(demo.session(hospital), hospital_database)
+        payer = await synchronise(demo.session(insurer), insurer_database)
         raw = files(__package__).joinpath("plan.json").read_bytes()
-        plan, _ = await documents.publish(payer.session, raw, "oak-hill-silver", 1, "application/json")
-        paid: set[bytes] = set()
+        plan_digest, _ = await documents.publish(payer.session, raw, "oak-hill-silver", 1, "application/json")
+        ids_to_pay: set[bytes] = set()
 
         async def bill_patient(index: int, patient: DemoPatient) -> Card:
             terms = _coverage(payer.session.identity, patient, index, payer.today)
-            card = await payer.paying.cover(terms, patient.account, plan)
-            known = await provider.billing.take(card.shown)
-            for number, case in enumerate(_CASES):
+            card = await payer.paying.cover(terms, patient.account, plan_digest)
+            known_cover = await provider.billing.register_card(card.shown)
+            for case_index, case in enumerate(_CASES):
                 if case.patient == index:
-                    claim = await _advance(provider, payer, known, case, f"RH-{20481 + 7 * number}")
-                    paid.update([claim] if case.stage == "paid" else [])
+                    claim_id = await _advance(
+                        provider, payer, known_cover, case, f"RH-{20481 + 7 * case_index}"
+                    )
+                    ids_to_pay.update([claim_id] if case.stage == "paid" else [])
             return card
 
-        first, *_ = await asyncio.gather(*(bill_patient(*pair) for pair in enumerate(demo.patients)))
-        await payer.paying.pay_due([one for one in await payer.paying.due() if one.claim.id in paid])
+        first_card, *_ = await asyncio.gather(*(bill_patient(*pair) for pair in enumerate(demo.patients)))
+        await payer.paying.pay_due(
+            [amount_due for amount_due in await payer.paying.due() if amount_due.claim.id in ids_to_pay]
+        )
     parties = {
         provider.session.identity.hex(): {
             "npi": "1234567893",
@@ -131,10 +135,10 @@ async def seed(demo: DemoNetwork) -> None:
     }
     for site in (hospital, insurer):
         await demo.configure(site, {"parties": parties})
-    demo.keep([{"code": first.code, "payer": first.payer.hex()}])
+    demo.keep([{"code": first_card.code, "payer": first_card.payer.hex()}])
     name = demo.patients[0].name
     label = {"en": f"Insurance card of {name}", "de": f"Versichertenkarte von {name}"}
-    demo.show_code("billing-clerk", label, first.shown.code)
+    demo.show_code("billing-clerk", label, first_card.shown.code)
 
 
 def _address(street: str) -> dict[str, str]:
@@ -168,18 +172,18 @@ def _coverage(payer: bytes, patient: DemoPatient, index: int, today: date) -> Co
 
 
 async def _advance(
-    provider: ClaimsContext, payer: ClaimsContext, known: KnownCover, case: _Case, number: str
+    provider: ClaimsContext, payer: ClaimsContext, known_cover: KnownCover, case: _Case, number: str
 ) -> bytes:
     """Submit a case's claim, decide and appeal it as far as its stage says, and return its id."""
     day = provider.today - timedelta(days=case.days_ago)
-    lines = tuple(FormLine(day=day, **one._asdict()) for one in case.services)
+    lines = tuple(FormLine(day=day, **service._asdict()) for service in case.services)
     form = ClaimForm(lines=lines, use=case.use, diagnoses=(case.diagnosis,))
-    plan = await provider.billing.plans.on(known.text.plan, day)
+    plan = await provider.billing.plans.on(known_cover.text.plan, day)
     header = Header(provider.session.identity, number, provider.today)
-    sent = await provider.billing.submit(bill_of(form, header, known, plan))
+    submitted_claim = await provider.billing.submit(bill_of(form, header, known_cover, plan))
     if case.stage != "submitted":
-        received = await payer.paying.read(sent.id)
-        await payer.paying.answer(await payer.paying.decide(received), received)
+        received_claim = await payer.paying.read(submitted_claim.id)
+        await payer.paying.answer(await payer.paying.decide(received_claim), received_claim)
     if case.stage == "appealed":
-        await provider.billing.appeal(sent, _APPEAL)
-    return sent.id
+        await provider.billing.appeal(submitted_claim, _APPEAL)
+    return submitted_claim.id

@@ -12,7 +12,7 @@ from nacl.utils import random
 
 from consilium.appkit import PATIENT, Stage, Teller, demo_actors
 from consilium.applications.claims.cli import parsers
-from consilium.applications.claims.cli.context import ClaimsContext, opened_with
+from consilium.applications.claims.cli.context import ClaimsContext, synchronise
 from consilium.applications.claims.database.store import ClaimsDatabase, KnownClaim
 from consilium.applications.claims.model import explanations, plans
 from consilium.applications.claims.model.cards import Card
@@ -32,8 +32,8 @@ BILLED: Final = "150 USD"
 async def tell(stage: Stage) -> None:
     """Run the demo. Each step is printed after it has happened."""
     teller = stage.teller
-    async with demo_actors.temporary_stores(ClaimsDatabase, WEST) as books:
-        clinic, north, south = (Party(*pair) for pair in zip(stage.sessions[:WEST], books, strict=True))
+    async with demo_actors.temporary_stores(ClaimsDatabase, WEST) as databases:
+        clinic, north, south = (Party(*pair) for pair in zip(stage.sessions[:WEST], databases, strict=True))
         person, today = random(16), datetime.fromtimestamp(stage.sessions[0].clock_ms / 1000, UTC).date()
 
         teller.heading("Two insurers cover a patient")
@@ -46,12 +46,12 @@ async def tell(stage: Stage) -> None:
         teller.row(cards[0].shown.code)
 
         teller.heading("A visit is billed and adjudicated under the published plan")
-        first = await _send(clinic, await _bill(clinic, cards[0], today))
+        primary_claim = await _send(clinic, await _bill(clinic, cards[0], today))
         teller.tell(
             f"{INSTITUTIONS[CLINIC]} bills {INSTITUTIONS[NORTH]} for {BILLED}. Every node sees that there is "
             "a claim, but none sees the service, the patient or the amount."
         )
-        first = await _settle(teller, clinic, north, first)
+        primary_claim = await _settle(teller, clinic, north, primary_claim)
 
         teller.heading("A service cannot be paid twice")
         teller.tell(
@@ -59,9 +59,12 @@ async def tell(stage: Stage) -> None:
         )
         await stage.refused(_send(clinic, await _bill(clinic, cards[1], today)), "claims")
         teller.tell("It attaches the first insurer's response and bills the remainder:")
-        known = await (await clinic.office()).billing.take(cards[1].shown)
+        secondary_cover = await (await clinic.sync_context()).billing.register_card(cards[1].shown)
         await _settle(
-            teller, clinic, south, await _send(clinic, parsers.next_payer_claim(first, known, today))
+            teller,
+            clinic,
+            south,
+            await _send(clinic, parsers.next_payer_claim(primary_claim, secondary_cover, today)),
         )
 
         teller.heading("The patient reads her claims")
@@ -70,74 +73,74 @@ async def tell(stage: Stage) -> None:
             "account there."
         )
         for card, payer in zip(cards, INSTITUTIONS[NORTH:WEST], strict=True):
-            await _read(stage, card, payer)
+            await _explain_claims(stage, card, payer)
 
 
 class Party(NamedTuple):
     """An institution's session and its local claims database."""
 
     session: Session
-    book: ClaimsDatabase
+    database: ClaimsDatabase
 
-    async def office(self) -> ClaimsContext:
+    async def sync_context(self) -> ClaimsContext:
         """Synchronise the database with the ledger and return the institution's context."""
-        return await opened_with(self.session, self.book)
+        return await synchronise(self.session, self.database)
 
 
 async def _cover(payer: Party, person: bytes, today: date) -> Card:
     """Publish a plan that applies from the start of the year, and cover the patient under it."""
     example = json.loads(files(plans).joinpath(f"{PLAN}.json").read_bytes())
     raw = json.dumps({**example, "from": f"{today.year}-01-01"}).encode()
-    plan, _ = await documents.publish(payer.session, raw, "plan.silver", 1, "application/json")
-    said = parsers.coverage(payer.session.identity, person, PATIENT, today, None)
-    return await (await payer.office()).paying.cover(said, person, plan)
+    plan_digest, _ = await documents.publish(payer.session, raw, "plan.silver", 1, "application/json")
+    coverage = parsers.coverage(payer.session.identity, person, PATIENT, today, None)
+    return await (await payer.sync_context()).paying.cover(coverage, person, plan_digest)
 
 
 async def _bill(clinic: Party, card: Card, today: date) -> Bill:
     """Build a claim for a visit today by the card's holder."""
-    desk = (await clinic.office()).billing
-    known = await desk.take(card.shown)
-    plan = await desk.plans.on(known.text.plan, today)
+    billing = (await clinic.sync_context()).billing
+    known_cover = await billing.register_card(card.shown)
+    plan = await billing.plans.on(known_cover.text.plan, today)
     service = parsers.TypedService(SERVICE, Decimal(1), today, BILLED)
-    return parsers.claim(clinic.session.identity, known, plan, service, today=today)
+    return parsers.claim(clinic.session.identity, known_cover, plan, service, today=today)
 
 
 async def _send(clinic: Party, bill: Bill) -> KnownClaim:
-    return await (await clinic.office()).billing.submit(bill)
+    return await (await clinic.sync_context()).billing.submit(bill)
 
 
-async def _settle(teller: Teller, clinic: Party, payer: Party, sent: KnownClaim) -> KnownClaim:
+async def _settle(teller: Teller, clinic: Party, payer: Party, submitted_claim: KnownClaim) -> KnownClaim:
     """Have the payer adjudicate the claim under its plan and pay it. Return the clinic's updated copy."""
-    office = await payer.office()
-    claim, desk = await office.book.claim(sent.id), office.paying
+    claims_context = await payer.sync_context()
+    claim, payer_service = await claims_context.book.claim(submitted_claim.id), claims_context.paying
     if claim is None:
         raise Refused("demo.failed", "the payer did not receive the claim")
-    await desk.answer(await desk.decide(claim), claim)
-    (payment,) = await desk.pay_due(await desk.due())
+    await payer_service.answer(await payer_service.decide(claim), claim)
+    (payment,) = await payer_service.pay_due(await payer_service.due())
     remittance = payment.text.remittance
     teller.answer(f"It pays {in_words(remittance.total, remittance.currency)}.", True)
-    book = (await clinic.office()).book
-    settled = await book.claim(sent.id)
-    if settled is None or await book.paid(sent.id) != remittance.total:
+    clinic_database = (await clinic.sync_context()).book
+    settled_claim = await clinic_database.claim(submitted_claim.id)
+    if settled_claim is None or await clinic_database.paid(submitted_claim.id) != remittance.total:
         raise Refused("demo.failed", "the clinic did not receive the payment")
-    return settled
+    return settled_claim
 
 
-async def _read(stage: Stage, card: Card, payer: str) -> None:
+async def _explain_claims(stage: Stage, card: Card, payer: str) -> None:
     session = stage.sessions[WEST]
-    found = await patient_claims.mine(session, card)
-    if not found or found[0].state.state != "paid":
+    claims = await patient_claims.mine(session, card)
+    if not claims or claims[0].state.state != "paid":
         raise Refused("demo.failed", "the patient does not see the paid claim")
-    for one in found:
-        if one.bill is None or one.reply is None:
+    for claim in claims:
+        if claim.bill is None or claim.reply is None:
             raise Refused("demo.failed", "the claim's private data is not available")
-        said = explanations.explain_claim(
-            one.bill.bill,
-            one.state,
-            one.reply.reply,
+        paragraphs = explanations.explain_claim(
+            claim.bill.bill,
+            claim.state,
+            claim.reply.reply,
             await session.tip_ms(),
             provider=INSTITUTIONS[CLINIC],
             payer=payer,
         )
-        for paragraph in said[1:]:
+        for paragraph in paragraphs[1:]:
             stage.teller.tell(paragraph)

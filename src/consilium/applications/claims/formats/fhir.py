@@ -16,7 +16,7 @@ from functools import partial
 
 from consilium.applications.claims.formats.fhir_claims import bill_of
 from consilium.applications.claims.formats.fhir_coverages import cover_of
-from consilium.applications.claims.formats.fhir_payments import noticed, remittance_of
+from consilium.applications.claims.formats.fhir_payments import remittance_of, remittance_of_notice
 from consilium.applications.claims.formats.fhir_resource import Resource, Source
 from consilium.applications.claims.formats.fhir_responses import reply_of
 from consilium.applications.claims.model.documents import Bill, Cover, Remittance, Reply
@@ -24,28 +24,31 @@ from consilium.applications.claims.model.documents import Bill, Cover, Remittanc
 
 def read_covers(raw: bytes) -> list[Cover]:
     """Parse every Coverage in a file."""
-    return [one.read(cover_of) for one in Source(raw).resources("Coverage")]
+    return [resource.read(cover_of) for resource in Source(raw).resources("Coverage")]
 
 
 def read_bills(raw: bytes) -> list[Bill]:
     """Parse every Claim in a file. A predetermination is treated as a prior authorisation request."""
-    return [one.read(bill_of) for one in Source(raw).resources("Claim")]
+    return [resource.read(bill_of) for resource in Source(raw).resources("Claim")]
 
 
 def read_replies(raw: bytes) -> list[Reply]:
     """Parse every ClaimResponse and ExplanationOfBenefit in a file."""
-    return [one.read(reply_of) for one in Source(raw).resources("ClaimResponse", "ExplanationOfBenefit")]
+    return [
+        resource.read(reply_of) for resource in Source(raw).resources("ClaimResponse", "ExplanationOfBenefit")
+    ]
 
 
 def read_remittances(raw: bytes) -> list[Remittance]:
     """Parse every PaymentReconciliation, merged with its PaymentNotices, and every standalone notice."""
     source = Source(raw)
     payments = source.resources("PaymentReconciliation")
-    notices: dict[int, list[Resource]] = {id(one.found): [] for one in payments}
-    alone: list[Resource] = []
+    notices_by_payment: dict[int, list[Resource]] = {id(resource.entry): [] for resource in payments}
+    standalone_notices: list[Resource] = []
     for notice in source.resources("PaymentNotice"):
-        payment = source.document.follow(notice.said["payment"].value, notice.found)
-        notices.get(id(payment), alone).append(notice)
-    return [one.read(partial(remittance_of, notices=notices[id(one.found)])) for one in payments] + [
-        one.read(noticed) for one in alone
-    ]
+        payment = source.document.follow(notice.elements["payment"].value, notice.entry)
+        notices_by_payment.get(id(payment), standalone_notices).append(notice)
+    return [
+        resource.read(partial(remittance_of, notices=notices_by_payment[id(resource.entry)]))
+        for resource in payments
+    ] + [resource.read(remittance_of_notice) for resource in standalone_notices]

@@ -28,15 +28,15 @@ OUTCOMES: Final = {"failed": "error", "pended": "queued"}
 """The FHIR `outcome` codes for failed and pended claims. Every other outcome is `complete`."""
 
 
-def service(names: Names, called: str) -> Json:
+def service(names: Names, display_name: str) -> Json:
     """Build a CodeableConcept for a service from its codes and display name."""
-    return concept(names, called) or {"text": "not stated"}
+    return concept(names, display_name) or {"text": "not stated"}
 
 
 def reason(name: str) -> Json:
     """Build a CodeableConcept for a reason, with explanatory text if it is one of this application's codes."""
-    known = REASONS.get(name)
-    return concept([name], "" if known is None else known.says)
+    known_reason = REASONS.get(name)
+    return concept([name], "" if known_reason is None else known_reason.says)
 
 
 def amount(units: int | None, currency: str) -> Json | None:
@@ -58,57 +58,63 @@ def moment(member: str, day: date | None) -> Json:
     return {f"_{member}": {"extension": [{"url": ABSENT, "valueCode": "unknown"}]}}
 
 
-def period(first: date | None, last: date | None) -> Json:
+def period(first_day: date | None, last_day: date | None) -> Json:
     """Build a Period. Unknown dates are None."""
-    return {"start": first and first.isoformat(), "end": last and last.isoformat()}
+    return {"start": first_day and first_day.isoformat(), "end": last_day and last_day.isoformat()}
 
 
-def adjudications(answer: Decided, currency: str) -> list[Json]:
+def adjudications(decision: Decided, currency: str) -> list[Json]:
     """Build the adjudications of one line. FHIR requires at least one."""
-    found = _sums({name: getattr(answer, name) for name in SUMS}, currency)
-    if answer.units is not None:
-        found.append({"category": coded(*UNITS), "value": answer.units})
-    found += verdict(answer.reasons, denied=answer.denied)
-    return found or [{"category": coded(*SUMS["submitted"])}]
+    entries = _amount_entries({name: getattr(decision, name) for name in SUMS}, currency)
+    if decision.units is not None:
+        entries.append({"category": coded(*UNITS), "value": decision.units})
+    entries += verdict(decision.reasons, denied=decision.denied)
+    return entries or [{"category": coded(*SUMS["submitted"])}]
 
 
 def verdict(reasons: Names, *, denied: bool) -> Iterator[Json]:
-    """Yield the adjudications that state a denial, and the reasons for a denial or a reduction."""
+    """Yield FHIR adjudication entries for a denial or a reduction, one for each reason code."""
     category = coded(SYSTEM, "denied" if denied else "reason")
-    for one in reasons:
-        yield {"category": category, "reason": reason(one)}
+    for reason_code in reasons:
+        yield {"category": category, "reason": reason(reason_code)}
     if denied and not reasons:
         yield {"category": category}
 
 
 def totals(reply: Reply) -> list[Json]:
     """Build a response's totals. The patient's share is included only if every line states it."""
-    known = [one.patient_pays for one in reply.lines]
-    sums: dict[str, int | None] = {name: getattr(reply, name) for name in ("submitted", "allowed", "paid")}
-    sums["patient_pays"] = sum(one or 0 for one in known) if known and None not in known else None
-    return _sums(sums, reply.currency)
+    patient_shares = [line.patient_pays for line in reply.lines]
+    amounts: dict[str, int | None] = {name: getattr(reply, name) for name in ("submitted", "allowed", "paid")}
+    amounts["patient_pays"] = (
+        sum(share or 0 for share in patient_shares) if patient_shares and None not in patient_shares else None
+    )
+    return _amount_entries(amounts, reply.currency)
 
 
-def _sums(units: Mapping[str, int | None], currency: str) -> list[Json]:
+def _amount_entries(units_by_name: Mapping[str, int | None], currency: str) -> list[Json]:
     """Build category and amount pairs, omitting missing amounts."""
-    said = [(name, amount(one, currency)) for name, one in units.items()]
-    return [{"category": coded(*SUMS[name]), "amount": one} for name, one in said if one is not None]
+    amounts = [(name, amount(minor_units, currency)) for name, minor_units in units_by_name.items()]
+    return [
+        {"category": coded(*SUMS[name]), "amount": money_value}
+        for name, money_value in amounts
+        if money_value is not None
+    ]
 
 
 def overall(reply: Reply) -> Iterator[Json]:
-    """Yield the adjudications for reasons that apply to the whole claim."""
+    """Yield the FHIR adjudication entries for the reasons that apply to the whole claim instead of one line."""
     yield from verdict(reply.reasons, denied=reply.outcome == "denied" and not reply.lines)
 
 
-def added(reply: Reply) -> list[Json]:
+def added_items(reply: Reply) -> list[Json]:
     """Build the `addItem` entries for lines that the payer added."""
     return [
         {
             "productOrService": {"text": "added by the payer"},
-            "adjudication": adjudications(one, reply.currency),
+            "adjudication": adjudications(line, reply.currency),
         }
-        for one in reply.lines
-        if not one.number
+        for line in reply.lines
+        if not line.number
     ]
 
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from consilium.applications.claims.contract import How, Use
 from consilium.applications.claims.formats.fhir_details import line_details
-from consilium.applications.claims.formats.fhir_lines import SEQUENCE_MAX, lines_of, require_few
+from consilium.applications.claims.formats.fhir_lines import SEQUENCE_MAX, lines_of, require_item_limit
 from consilium.applications.claims.formats.fhir_resource import Resource, day_in, words
 from consilium.applications.claims.model.documents import NAMES_MAX, Bill, Insurance, Names, Related
 from consilium.formats import Member, bounded
@@ -24,20 +24,20 @@ CORRECTS: Final[dict[str, How | None]] = {
 
 def bill_of(resource: Resource) -> Bill:
     """Parse a Claim, or an eligibility request, for which amounts are optional."""
-    said = resource.said
-    use = use_of(said)
-    lines, total = lines_of(resource, is_for_money=use == "claim" and resource.found.kind == "Claim")
-    if resource.found.kind == "Claim":
-        line_details(resource)  # The marks need them later, so a malformed one must be refused now.
+    elements = resource.elements
+    use = use_of(elements)
+    lines, total = lines_of(resource, is_for_payment=use == "claim" and resource.entry.kind == "Claim")
+    if resource.entry.kind == "Claim":
+        line_details(resource)  # Nullifiers use these details later, so reject malformed ones now.
     return Bill(
-        document=resource.taken(("Claim", "PaymentReconciliation")),
+        document=resource.excerpt(("Claim", "PaymentReconciliation")),
         names=resource.names(),
-        numbers=said["identifier"].names(),
+        numbers=elements["identifier"].names(),
         use=use,
-        patient=resource.referred(said["patient"]),
-        provider=resource.referred(said["provider"]),
-        payer=resource.referred(said["insurer"]) or _payer(resource),
-        written=day_in(said["created"]),
+        patient=resource.referred(elements["patient"]),
+        provider=resource.referred(elements["provider"]),
+        payer=resource.referred(elements["insurer"]) or _payer(resource),
+        written=day_in(elements["created"]),
         currency=resource.currency,
         lines=lines,
         total=total,
@@ -47,11 +47,11 @@ def bill_of(resource: Resource) -> Bill:
     )
 
 
-def use_of(said: Member) -> Use:
+def use_of(elements: Member) -> Use:
     """Return whether a claim or response concerns payment, or a standard or urgent authorisation."""
-    if said["use"].word(USES) in ("", "claim"):
+    if elements["use"].word(USES) in ("", "claim"):
         return "claim"
-    return "urgent" if URGENT & words(said["priority"]) else "standard"
+    return "urgent" if URGENT & words(elements["priority"]) else "standard"
 
 
 # --- payers -----------------------------------------------------------------------------------------------------------
@@ -59,49 +59,54 @@ def use_of(said: Member) -> Use:
 
 def _insurance(resource: Resource) -> tuple[Insurance, ...]:
     """Parse the claim's coverages in the order in which their payers pay."""
-    said = list(resource.said["insurance"])
-    require_few(resource.said["insurance"], said, NAMES_MAX)
-    said.sort(key=lambda one: one["sequence"].whole(SEQUENCE_MAX))
-    items = [
-        one.text()
-        for item in resource.said["item"]
-        for number in item.extensions("extension-authorizationNumber")
-        for one in [number["valueString"]]
-        if one
+    insurances = list(resource.elements["insurance"])
+    require_item_limit(resource.elements["insurance"], insurances, NAMES_MAX)
+    insurances.sort(key=lambda insurance: insurance["sequence"].whole(SEQUENCE_MAX))
+    item_authorisations = [
+        authorisation_number.text()
+        for item in resource.elements["item"]
+        for extension in item.extensions("extension-authorizationNumber")
+        for authorisation_number in [extension["valueString"]]
+        if authorisation_number
     ]
-    return tuple(_insured(resource, one, items, is_alone=len(said) == 1) for one in said)
+    return tuple(
+        _parse_insurance(resource, insurance, item_authorisations, is_only_insurance=len(insurances) == 1)
+        for insurance in insurances
+    )
 
 
-def _insured(resource: Resource, one: Member, items: Sequence[str], *, is_alone: bool) -> Insurance:
-    focal = one["focal"].truth()
-    is_this = is_alone if focal is None else focal
-    numbers = [number.text() for number in one["preAuthRef"]] + [*items] * is_this
+def _parse_insurance(
+    resource: Resource, insurance: Member, item_authorisations: Sequence[str], *, is_only_insurance: bool
+) -> Insurance:
+    focal = insurance["focal"].truth()
+    is_focal = is_only_insurance if focal is None else focal
+    numbers = [number.text() for number in insurance["preAuthRef"]] + [*item_authorisations] * is_focal
     return Insurance(
-        coverage=resource.referred(one["coverage"]) or one["identifier"].names(),
-        is_this=is_this,
+        coverage=resource.referred(insurance["coverage"]) or insurance["identifier"].names(),
+        is_this=is_focal,
         authorisations=bounded(filter(None, numbers)),
-        answer=resource.referred(one["claimResponse"]),
+        answer=resource.referred(insurance["claimResponse"]),
     )
 
 
 def _payer(resource: Resource) -> Names:
     """Return the payer of the focal coverage, for a claim that has no `insurer`."""
-    for one in resource.said["insurance"]:
-        if one["focal"].truth() is not False:
-            cover = resource.followed(one["coverage"])
-            return () if cover is None else cover.referred(*cover.said["payor"])
+    for insurance in resource.elements["insurance"]:
+        if insurance["focal"].truth() is not False:
+            cover = resource.followed(insurance["coverage"])
+            return () if cover is None else cover.referred(*cover.elements["payor"])
     return ()
 
 
 def _related(resource: Resource) -> Related | None:
-    found: dict[Names, Related] = {}
-    for one in resource.said["related"]:
-        said = [word for word in words(one["relationship"]) if word in CORRECTS]
-        if said:
-            claim = resource.referred(one["claim"]) or one["reference"].names()
-            found[claim] = Related(claim=claim, how=CORRECTS[said[0]])
-    if len(found) > 1:
-        raise resource.said["related"].refuse(
-            f"the claim corrects {len(found)} claims, but only one is allowed"
+    related_by_claim: dict[Names, Related] = {}
+    for related_element in resource.elements["related"]:
+        relationships = [word for word in words(related_element["relationship"]) if word in CORRECTS]
+        if relationships:
+            claim = resource.referred(related_element["claim"]) or related_element["reference"].names()
+            related_by_claim[claim] = Related(claim=claim, how=CORRECTS[relationships[0]])
+    if len(related_by_claim) > 1:
+        raise resource.elements["related"].refuse(
+            f"the claim corrects {len(related_by_claim)} claims, but only one is allowed"
         )
-    return next(iter(found.values()), None)
+    return next(iter(related_by_claim.values()), None)

@@ -18,53 +18,78 @@ _ANY_YEAR: Final = range(1, 10_000)
 
 def cover_of(resource: Resource) -> Cover:
     """Parse a Coverage resource."""
-    said = resource.said
-    last = day_in(said["period"]["end"], last=True, years=_ANY_YEAR)
-    plans = [one for one in said["class"] if "plan" in words(one["type"])]
-    called = [text for one in plans for text in (one["value"].text(), one["name"].text()) if text]
+    elements = resource.elements
+    last_day = day_in(elements["period"]["end"], last=True, years=_ANY_YEAR)
+    plans = [
+        coverage_class for coverage_class in elements["class"] if "plan" in words(coverage_class["type"])
+    ]
+    plan_names = [
+        text
+        for coverage_class in plans
+        for text in (coverage_class["value"].text(), coverage_class["name"].text())
+        if text
+    ]
     return Cover(
-        document=resource.taken(("Claim", "ClaimResponse", "ExplanationOfBenefit")),
+        document=resource.excerpt(("Claim", "ClaimResponse", "ExplanationOfBenefit")),
         names=resource.names(),
-        patient=resource.referred(said["beneficiary"]),
-        payer=resource.referred(*said["payor"]),
-        first_day=day_in(said["period"]["start"], years=_ANY_YEAR),
-        last_day=None if last is None or last.year >= FOR_EVER else last,
-        order=said["order"].whole(ORDER_MAX),
+        patient=resource.referred(elements["beneficiary"]),
+        payer=resource.referred(*elements["payor"]),
+        first_day=day_in(elements["period"]["start"], years=_ANY_YEAR),
+        last_day=None if last_day is None or last_day.year >= FOR_EVER else last_day,
+        order=elements["order"].whole(ORDER_MAX),
         cancelled=resource.is_cancelled(),
-        plan=bounded(called) or resource.referred(*said["contract"]),
+        plan=bounded(plan_names) or resource.referred(*elements["contract"]),
     )
 
 
 def written_member_ids(cover: Cover) -> list[str]:
-    """Return the ids by which X12 may name the member: `subscriberId`, and then the coverage's identifiers."""
+    """Return the member ids that an X12 file may use for this coverage: its `subscriberId`, then its identifiers."""
     resource = resource_in(cover.document, "Coverage", cover.names)
     if resource is None:
         return []
     try:
-        found = [resource.said["subscriberId"].text()]
-        found += [one["value"].text() for one in resource.said["identifier"]]
+        ids = [resource.elements["subscriberId"].text()]
+        ids += [identifier["value"].text() for identifier in resource.elements["identifier"]]
     except Refused:
         return []
-    return [one for one in found if one]
+    return [member_id for member_id in ids if member_id]
 
 
 def claimed_member_ids(bill: Bill) -> list[str]:
     """Return the member ids of the focal Coverage that came with a claim or an eligibility request."""
     kinds = ("Claim", "CoverageEligibilityRequest")
-    resource = next(filter(None, (resource_in(bill.document, one, bill.names) for one in kinds)), None)
+    resource = next(filter(None, (resource_in(bill.document, kind, bill.names) for kind in kinds)), None)
     if resource is None:
         return []
-    focal = [one["coverage"] for one in resource.said["insurance"] if one["focal"].truth() is not False]
-    covers = filter(None, map(resource.followed, focal))
-    found = [one.said["subscriberId"].text() for one in covers]
-    return [one for one in (*found, *(one["identifier"]["value"].text() for one in focal)) if one]
+    focal_references = [
+        insurance["coverage"]
+        for insurance in resource.elements["insurance"]
+        if insurance["focal"].truth() is not False
+    ]
+    covers = filter(None, map(resource.followed, focal_references))
+    subscriber_ids = [coverage.elements["subscriberId"].text() for coverage in covers]
+    return [
+        member_id
+        for member_id in (
+            *subscriber_ids,
+            *(reference["identifier"]["value"].text() for reference in focal_references),
+        )
+        if member_id
+    ]
 
 
 def member_ids(cover: Cover) -> list[str]:
-    """Return a coverage's member ids in the form in which they are compared."""
-    return [plain for one in written_member_ids(cover) if (plain := plain_member_id(one))]
+    """Return a coverage's member ids, normalised for comparison."""
+    return [
+        normalised_id
+        for member_id in written_member_ids(cover)
+        if (normalised_id := plain_member_id(member_id))
+    ]
 
 
-def plain_member_id(written: str) -> str:
-    """Remove the case, spaces and hyphens of a member id, which differ between a card and a billing system."""
-    return "".join(written.replace("-", "").upper().split())
+def plain_member_id(member_id: str) -> str:
+    """Normalise a member id by removing spaces and hyphens and converting it to upper case.
+
+    Cards and billing systems often write the same id differently in these respects.
+    """
+    return "".join(member_id.replace("-", "").upper().split())

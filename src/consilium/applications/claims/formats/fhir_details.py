@@ -22,17 +22,17 @@ def details_of(bill: Bill) -> tuple[LineDetail, ...]:
     """Return one detail for each line of a claim, from its original document."""
     resource = resource_in(bill.document, "Claim", bill.names)
     try:
-        found = () if resource is None else line_details(resource)
+        details = () if resource is None else line_details(resource)
     except Refused:  # An earlier release stored the claim without reading these elements.
-        found = ()
-    return found if len(found) == len(bill.lines) else (LineDetail(),) * len(bill.lines)
+        details = ()
+    return details if len(details) == len(bill.lines) else (LineDetail(),) * len(bill.lines)
 
 
 def line_details(resource: Resource) -> tuple[LineDetail, ...]:
     """Return one detail for each billed line of a Claim or an ExplanationOfBenefit."""
     return tuple(
         LineDetail(
-            sites=bounded(name for one in (*item["bodySite"], *item["subSite"]) for name in one.codes()),
+            sites=bounded(name for site in (*item["bodySite"], *item["subSite"]) for name in site.codes()),
             performers=bounded(_performers(resource, item)),
             start=_start(item["servicedPeriod"]["start"] or item["servicedDate"], resource),
         )
@@ -41,35 +41,40 @@ def line_details(resource: Resource) -> tuple[LineDetail, ...]:
 
 
 def _start(start: Member, resource: Resource) -> str:
-    text = (start or resource.said["billablePeriod"]["start"]).text()
+    text = (start or resource.elements["billablePeriod"]["start"]).text()
     return "" if instant(text) is None else text
 
 
 def _performers(resource: Resource, item: Member) -> Iterator[str]:
-    """Yield the line's performers: its own care team, or else the claim's, or else a practitioner who bills."""
-    linked = {one.whole() for one in item["careTeamSequence"]}
+    """Yield the names of a line's performers.
+
+    They are the care team members that the line links to, or the claim's whole care team if it links to none. If that
+    gives no performer, the billing provider counts, provided that it is a practitioner.
+    """
+    team_sequences = {sequence.whole() for sequence in item["careTeamSequence"]}
     team = [
-        one["provider"]
-        for one in resource.said["careTeam"]
-        if NOT_PERFORMING.isdisjoint(words(one["role"])) and (one["sequence"].whole() in linked or not linked)
+        team_member["provider"]
+        for team_member in resource.elements["careTeam"]
+        if NOT_PERFORMING.isdisjoint(words(team_member["role"]))
+        and (team_member["sequence"].whole() in team_sequences or not team_sequences)
     ]
-    provider = resource.said["provider"]
+    provider = resource.elements["provider"]
     if not team and _may_be_practitioner(resource, provider):
         team = [provider]
-    for one in team:
-        yield from _preferred(resource.referred(one)) or names_of(resource, one)[:1]
+    for performer in team:
+        yield from _preferred_name(resource.referred(performer)) or names_of(resource, performer)[:1]
 
 
 def _may_be_practitioner(resource: Resource, reference: Member) -> bool:
     """Return whether a Reference names a practitioner, or has a national provider number and no type."""
     names, target = resource.referred(reference), resource.followed(reference)
-    kinds = [*names, reference["type"].text(), "" if target is None else target.found.kind]
+    kinds = [*names, reference["type"].text(), "" if target is None else target.entry.kind]
     if any(kind.startswith("Organization") for kind in kinds):
         return False
     return any(kind.startswith("Practitioner") or any(system in kind for system in NPI) for kind in kinds)
 
 
-def _preferred(names: Names) -> list[str]:
-    """Choose one name for a person: the national provider number, or else the last name that holds beyond the file."""
-    national = [name for name in names if any(system in name for system in NPI)]
-    return (national or [name for name in names if "|#" not in name])[-1:]
+def _preferred_name(names: Names) -> list[str]:
+    """Choose one identifier for a person: the national provider number, or else the last one that is not file-local."""
+    npi_names = [name for name in names if any(system in name for system in NPI)]
+    return (npi_names or [name for name in names if "|#" not in name])[-1:]

@@ -40,7 +40,7 @@ PROFILES: Final = {
 }
 """The CARIN profile for each claim type."""
 VERSION: Final = "2.2.0"
-OF_THE_CLAIM: Final = frozenset({"extension", "implicitRules", "modifierExtension", "text"})
+CLAIM_ONLY_ELEMENTS: Final = frozenset({"extension", "implicitRules", "modifierExtension", "text"})
 """Elements that describe the Claim resource itself and are therefore not copied."""
 STATUS: Final = f"{CARIN}CodeSystem/C4BBPayerAdjudicationStatus"
 NETWORK: Final = {
@@ -58,39 +58,52 @@ def write_explanation(bill: Bill, reply: Reply, insurer: Json | None = None) -> 
     if contains_resource("ExplanationOfBenefit", reply.document):
         return reply.document
     claim = original(bill)
-    known = _taken_over(claim, "Claim", "ExplanationOfBenefit")
-    said = {_number(one, place): one for place, one in enumerate(parts(known.get("item")), 1)}
-    answers, payer = {one.number: one for one in reply.lines}, reply.payer or bill.payer
-    named = identity("ExplanationOfBenefit", reply.names)
-    numbers = named["identifier"] or identity("Claim", bill.numbers)["identifier"]
-    unique = coded(f"{CARIN}CodeSystem/C4BBIdentifierType", "uc")
+    copied_elements = _copy_shared_elements(claim, "Claim", "ExplanationOfBenefit")
+    items_by_number = {
+        _sequence_number(item, position): item
+        for position, item in enumerate(parts(copied_elements.get("item")), 1)
+    }
+    decisions_by_number, payer = (
+        {decision.number: decision for decision in reply.lines},
+        reply.payer or bill.payer,
+    )
+    identity_fields = identity("ExplanationOfBenefit", reply.names)
+    numbers = identity_fields["identifier"] or identity("Claim", bill.numbers)["identifier"]
+    unique_id_type = coded(f"{CARIN}CodeSystem/C4BBIdentifierType", "uc")
     statement = {
-        **known,
+        **copied_elements,
         "resourceType": "ExplanationOfBenefit",
-        "id": named["id"],
+        "id": identity_fields["id"],
         "meta": _meta(claim, reply),
-        "identifier": [{"type": unique, **one} if at == 0 else one for at, one in enumerate(numbers)],
+        "identifier": [
+            {"type": unique_id_type, **identifier} if index == 0 else identifier
+            for index, identifier in enumerate(numbers)
+        ],
         "status": "cancelled" if reply.cancelled else "active",
-        "type": known.get("type") or {"text": "not stated"},
+        "type": copied_elements.get("type") or {"text": "not stated"},
         "use": "claim" if reply.use == "claim" else "preauthorization",
-        "patient": known.get("patient") or write.reference(bill.patient),
-        "billablePeriod": known.get("billablePeriod") or _period(bill),
+        "patient": copied_elements.get("patient") or write.reference(bill.patient),
+        "billablePeriod": copied_elements.get("billablePeriod") or _period(bill),
         **write.moment("created", reply.written),
         "insurer": insurer
-        or (known.get("insurer") if same(payer, bill.payer) else None)
+        or (copied_elements.get("insurer") if same(payer, bill.payer) else None)
         or write.reference(payer),
-        "provider": known.get("provider") or write.reference(bill.provider),
+        "provider": copied_elements.get("provider") or write.reference(bill.provider),
         "claim": write.reference(reply.claim or bill.names),
         "claimResponse": write.reference(reply.names) if reply.names else None,
         "outcome": write.OUTCOMES.get(reply.outcome, "complete"),
         "preAuthRef": [reply.number],
         "preAuthRefPeriod": [write.period(reply.first_day, reply.last_day)],
-        "insurance": known.get("insurance") or _insurance(bill),
+        "insurance": copied_elements.get("insurance") or _insurance(bill),
         "item": [
-            _answered(said.get(line.number) or _line(line), answers.get(line.number), reply.currency)
+            _with_adjudications(
+                items_by_number.get(line.number) or _line(line),
+                decisions_by_number.get(line.number),
+                reply.currency,
+            )
             for line in bill.lines
         ],
-        "addItem": write.added(reply),
+        "addItem": write.added_items(reply),
         "adjudication": list(write.overall(reply)),
         "total": write.totals(reply),
         "payment": _payment(reply),
@@ -101,10 +114,10 @@ def write_explanation(bill: Bill, reply: Reply, insurer: Json | None = None) -> 
 def original(bill: Bill) -> Json:
     """Return the provider's original Claim resource, or an empty dict if there is none."""
     try:
-        found = Source(bill.document).resources("Claim")
+        claims = Source(bill.document).resources("Claim")
     except Refused:
         return {}
-    return next((one.found.value for one in found if same(one.names(), bill.names)), {})
+    return next((resource.entry.value for resource in claims if same(resource.names(), bill.names)), {})
 
 
 def contains_resource(kind: str, document: bytes) -> bool:
@@ -118,56 +131,56 @@ def contains_resource(kind: str, document: bytes) -> bool:
 # --- internals --------------------------------------------------------------------------------------------------------
 
 
-def _taken_over(value: Mapping[str, Any], theirs: str, ours: str) -> Json:
+def _copy_shared_elements(source_element: Mapping[str, Any], source_type: str, target_type: str) -> Json:
     """Copy the elements that two FHIR types share with the same name, type and cardinality."""
-    known, wanted = types()[theirs].members, types()[ours].members
-    taken: Json = {}
-    for name, one in value.items():
-        if name in OF_THE_CLAIM or name not in known or name not in wanted:
+    source_members, target_members = types()[source_type].members, types()[target_type].members
+    copied_elements: Json = {}
+    for name, element in source_element.items():
+        if name in CLAIM_ONLY_ELEMENTS or name not in source_members or name not in target_members:
             continue
-        if known[name].many != wanted[name].many:
+        if source_members[name].many != target_members[name].many:
             continue
-        kind, other = known[name].type, wanted[name].type
-        if kind == other:
-            taken[name] = one
-        elif "." in kind and "." in other:
-            inner = [_taken_over(item, kind, other) for item in parts(one)]
-            taken[name] = inner if known[name].many else inner[0]
-    return taken
+        source_kind, target_kind = source_members[name].type, target_members[name].type
+        if source_kind == target_kind:
+            copied_elements[name] = element
+        elif "." in source_kind and "." in target_kind:
+            children = [_copy_shared_elements(item, source_kind, target_kind) for item in parts(element)]
+            copied_elements[name] = children if source_members[name].many else children[0]
+    return copied_elements
 
 
-def _number(item: Json, place: int) -> int:
-    return item["sequence"] if isinstance(item.get("sequence"), int) else place
+def _sequence_number(item: Json, position: int) -> int:
+    return item["sequence"] if isinstance(item.get("sequence"), int) else position
 
 
 def _meta(claim: Json, reply: Reply) -> Json:
     """Build `meta` with the CARIN profile for the claim's type."""
-    said = Member(claim, "Claim", BAD_MEMBER)
-    kind = next((PROFILES[word] for word in words(said["type"]) if word in PROFILES), None)
-    if kind == PROFILES["institutional"] and "inpatient" in words(said["subType"]):
-        kind = "Inpatient-Institutional"
-    profile = f"{CARIN}StructureDefinition/C4BB-ExplanationOfBenefit-{kind}|{VERSION}"
+    elements = Member(claim, "Claim", BAD_MEMBER)
+    profile_name = next((PROFILES[word] for word in words(elements["type"]) if word in PROFILES), None)
+    if profile_name == PROFILES["institutional"] and "inpatient" in words(elements["subType"]):
+        profile_name = "Inpatient-Institutional"
+    profile = f"{CARIN}StructureDefinition/C4BB-ExplanationOfBenefit-{profile_name}|{VERSION}"
     return {
         "lastUpdated": None if reply.written is None else f"{reply.written}T00:00:00Z",
-        "profile": [profile] if kind else [],
+        "profile": [profile] if profile_name else [],
     }
 
 
 def _period(bill: Bill) -> Json:
     """Return the period from the first to the last date of service."""
-    first = [day for line in bill.lines if (day := day_of(bill, line))]
-    last = [day for line in bill.lines if (day := line.last_day or day_of(bill, line))]
-    return write.period(min(first, default=None), max(last, default=None))
+    first_days = [day for line in bill.lines if (day := day_of(bill, line))]
+    last_days = [day for line in bill.lines if (day := line.last_day or day_of(bill, line))]
+    return write.period(min(first_days, default=None), max(last_days, default=None))
 
 
 def _insurance(bill: Bill) -> list[Json]:
     return [
         {
-            "focal": one.is_this,
-            "coverage": write.reference(one.coverage),
-            "preAuthRef": list(one.authorisations),
+            "focal": insurance.is_this,
+            "coverage": write.reference(insurance.coverage),
+            "preAuthRef": list(insurance.authorisations),
         }
-        for one in bill.insurance
+        for insurance in bill.insurance
     ] or [{"focal": True, "coverage": write.reference(())}]
 
 
@@ -176,23 +189,31 @@ def _line(line: Line) -> Json:
     return {
         "sequence": line.number,
         "productOrService": write.service(line.service, line.called),
-        "modifier": [concept([one]) for one in line.modifiers],
+        "modifier": [concept([modifier]) for modifier in line.modifiers],
         "servicedPeriod": write.period(line.first_day, line.last_day),
         "quantity": {"value": line.units},
     }
 
 
-def _answered(item: Json, answer: Decided | None, currency: str, inner: str = "detail") -> Json:
+def _with_adjudications(
+    item: Json, decision: Decided | None, currency: str, detail_key: str = "detail"
+) -> Json:
     """Add the payer's adjudications to an item and, recursively, to its details."""
-    answers = {} if answer is None else {one.number: one for one in answer.details}
+    decisions_by_number = (
+        {}
+        if decision is None
+        else {detail_decision.number: detail_decision for detail_decision in decision.details}
+    )
     details = [
-        _answered(one, answers.get(_number(one, place)), currency, "subDetail")
-        for place, one in enumerate(parts(item.get(inner)), 1)
+        _with_adjudications(
+            detail, decisions_by_number.get(_sequence_number(detail, position)), currency, "subDetail"
+        )
+        for position, detail in enumerate(parts(item.get(detail_key)), 1)
     ]
     return {
         **item,
-        inner: details,
-        "adjudication": [] if answer is None else [*write.adjudications(answer, currency), NETWORK],
+        detail_key: details,
+        "adjudication": [] if decision is None else [*write.adjudications(decision, currency), NETWORK],
     }
 
 
@@ -200,6 +221,6 @@ def _payment(reply: Reply) -> Json:
     """Build the `payment` element with its CARIN status and amount."""
     if reply.outcome not in ("denied", "granted") or reply.use != "claim":
         return {}
-    denied = any(one.denied for one in reply.lines)
-    code = "denied" if reply.outcome == "denied" else "partiallypaid" if denied else "paid"
+    has_denied_line = any(line.denied for line in reply.lines)
+    code = "denied" if reply.outcome == "denied" else "partiallypaid" if has_denied_line else "paid"
     return {**write.payment(reply), "type": coded(STATUS, code)}

@@ -38,7 +38,7 @@ def write_reply(bill: Bill, reply: Reply, insurer: Json | None = None) -> bytes:
     if contains_resource("ClaimResponse", reply.document):
         return reply.document
     is_request = reply.use != "claim"
-    billed = [one for one in reply.lines if one.number]
+    billed_lines = [decision for decision in reply.lines if decision.number]
     has_failed = reply.outcome == "failed"
     response = {
         "resourceType": "ClaimResponse",
@@ -54,12 +54,15 @@ def write_reply(bill: Bill, reply: Reply, insurer: Json | None = None) -> bytes:
         "outcome": write.OUTCOMES.get(reply.outcome, "complete"),
         "preAuthRef": reply.number,
         "preAuthPeriod": write.period(reply.first_day, reply.last_day),
-        "item": [_reviewed(reply, one) if is_request else _item(reply, one) for one in billed],
-        "addItem": write.added(reply),
+        "item": [
+            _authorisation_item(reply, decision) if is_request else _item(reply, decision)
+            for decision in billed_lines
+        ],
+        "addItem": write.added_items(reply),
         "adjudication": [] if has_failed else list(write.overall(reply)),
         "total": write.totals(reply),
         "payment": write.payment(reply),
-        "error": [{"code": write.reason(one)} for one in reply.reasons] if has_failed else [],
+        "error": [{"code": write.reason(reason_code)} for reason_code in reply.reasons] if has_failed else [],
     }
     return encoded(lean(response))
 
@@ -76,7 +79,7 @@ def write_remittance(remittance: Remittance) -> bytes:
         "paymentIssuer": write.reference(remittance.payer),
         **write.moment("paymentDate", remittance.day),
         "paymentAmount": write.amount(remittance.total, remittance.currency),
-        "detail": [_part(one, remittance.currency) for one in remittance.parts],
+        "detail": [_part(part, remittance.currency) for part in remittance.parts],
     }
     return encoded(lean(payment))
 
@@ -94,7 +97,7 @@ def write_cover(cover: Cover) -> bytes:
         "payor": [write.reference(cover.payer)],
         "period": write.period(cover.first_day, cover.last_day),
         "order": cover.order or None,
-        "class": [{"type": plan, "value": one} for one in cover.plan],
+        "class": [{"type": plan, "value": plan_name} for plan_name in cover.plan],
     }
     return encoded(lean(coverage))
 
@@ -114,60 +117,60 @@ def _part(part: Paid, currency: str) -> Json:
     }
 
 
-def _item(reply: Reply, answer: Decided) -> Json:
+def _item(reply: Reply, decision: Decided) -> Json:
     return {
-        "itemSequence": answer.number,
-        "adjudication": write.adjudications(answer, reply.currency),
+        "itemSequence": decision.number,
+        "adjudication": write.adjudications(decision, reply.currency),
         "detail": [
             {
-                "detailSequence": one.number,
-                "adjudication": write.adjudications(one, reply.currency),
+                "detailSequence": detail.number,
+                "adjudication": write.adjudications(detail, reply.currency),
                 "subDetail": [
                     {
-                        "subDetailSequence": inner.number,
-                        "adjudication": write.adjudications(inner, reply.currency),
+                        "subDetailSequence": sub_detail.number,
+                        "adjudication": write.adjudications(sub_detail, reply.currency),
                     }
-                    for inner in one.details
+                    for sub_detail in detail.details
                 ],
             }
-            for one in answer.details
+            for detail in decision.details
         ],
     }
 
 
-def _reviewed(reply: Reply, answer: Decided) -> Json:
+def _authorisation_item(reply: Reply, decision: Decided) -> Json:
     """Build the Da Vinci PAS response item for a requested service."""
-    adjudications = write.adjudications(answer, reply.currency)
-    adjudications[0] = {"extension": [_action(reply, answer)], **adjudications[0]}
-    first, last = answer.first_day or reply.first_day, answer.last_day or reply.last_day
-    days = {} if answer.denied else write.period(first, last)
-    quantity = [_extension("quantity", "valueQuantity", {"value": answer.units})]
+    adjudications = write.adjudications(decision, reply.currency)
+    adjudications[0] = {"extension": [_review_action(reply, decision)], **adjudications[0]}
+    first_day, last_day = decision.first_day or reply.first_day, decision.last_day or reply.last_day
+    period = {} if decision.denied else write.period(first_day, last_day)
+    quantity = [_extension("quantity", "valueQuantity", {"value": decision.units})]
     extensions = [
-        _extension(f"{PAS}itemPreAuthPeriod", "valuePeriod", days),
+        _extension(f"{PAS}itemPreAuthPeriod", "valuePeriod", period),
         _extension(f"{PAS}itemAuthorizedDetail", "extension", quantity),
     ]
-    return {**_item(reply, answer), "extension": extensions, "adjudication": adjudications}
+    return {**_item(reply, decision), "extension": extensions, "adjudication": adjudications}
 
 
-def _action(reply: Reply, answer: Decided) -> Json:
+def _review_action(reply: Reply, decision: Decided) -> Json:
     """Build the PAS reviewAction extension with the decision and the authorisation number."""
-    if answer.denied:
+    if decision.denied:
         code = "A3"
-    elif reply.outcome == "pended" and answer.paid is None:
+    elif reply.outcome == "pended" and decision.paid is None:
         code = "A4"
-    elif reasons.NOT_NEEDED.name in answer.reasons:
+    elif reasons.NOT_NEEDED.name in decision.reasons:
         code = "NA"
     else:
-        code = "A1" if answer.units is None else "A6"
-    number = "" if answer.denied else answer.authorisation or reply.number
-    said = [
+        code = "A1" if decision.units is None else "A6"
+    number = "" if decision.denied else decision.authorisation or reply.number
+    sub_extensions = [
         _extension("number", "valueString", number),
         _extension("code", "valueCodeableConcept", coded(ACTIONS, code)),
     ]
-    return _extension(f"{PAS}reviewAction", "extension", said)
+    return _extension(f"{PAS}reviewAction", "extension", sub_extensions)
 
 
 def _extension(url: str, member: str, value: Any) -> Json:
     """Build an extension, or an empty dict if it has no value."""
-    said = lean({member: value})
-    return {"url": url, **said} if said else {}
+    value_fields = lean({member: value})
+    return {"url": url, **value_fields} if value_fields else {}

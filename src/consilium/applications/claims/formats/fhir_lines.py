@@ -30,59 +30,61 @@ NO_DAYS: Final[Days] = (None, None)
 _ONE: Final = Decimal(1)
 
 
-def lines_of(resource: Resource, *, is_for_money: bool) -> tuple[tuple[Line, ...], int]:
+def lines_of(resource: Resource, *, is_for_payment: bool) -> tuple[tuple[Line, ...], int]:
     """Return a claim's lines and its total.
 
     Raises Refused `claims.bad_member` if a required charge cannot be derived.
     """
-    said = resource.said
+    elements = resource.elements
     items = billed_items(resource)
-    period = service_days(said, "billable")
-    lines = [_line(resource, one, place, period) for place, one in enumerate(items, 1)]
-    known, total = sum(line.net for line in lines), resource.sum(said["total"])
-    silent = [
-        place for place, one in enumerate(items) if not (one["net"] or one["unitPrice"] or one["detail"])
+    period = service_days(elements, "billable")
+    lines = [_line(resource, item, position, period) for position, item in enumerate(items, 1)]
+    line_sum, total = sum(line.net for line in lines), resource.sum(elements["total"])
+    unpriced_indexes = [
+        index for index, item in enumerate(items) if not (item["net"] or item["unitPrice"] or item["detail"])
     ]
-    if silent and is_for_money and (total is None or total > known):
-        if total is None or len(silent) > 1:
-            raise items[silent[0]]["net"].refuse("missing: the line's charge cannot be derived")
-        lines[silent[0]] = replace(lines[silent[0]], net=total - known)
-    return tuple(lines), _require_bounded(said["item"], known if total is None else total)
+    if unpriced_indexes and is_for_payment and (total is None or total > line_sum):
+        if total is None or len(unpriced_indexes) > 1:
+            raise items[unpriced_indexes[0]]["net"].refuse("missing: the line's charge cannot be derived")
+        lines[unpriced_indexes[0]] = replace(lines[unpriced_indexes[0]], net=total - line_sum)
+    return tuple(lines), _require_bounded(elements["item"], line_sum if total is None else total)
 
 
 def billed_items(resource: Resource) -> list[Member]:
     """Return a claim's items, without those that an update cancels."""
-    items = [one for one in resource.said["item"] if not _is_taken_out(one)]
-    require_few(resource.said["item"], items)
+    items = [item for item in resource.elements["item"] if not _is_cancelled_line(item)]
+    require_item_limit(resource.elements["item"], items)
     return items
 
 
-def require_few(member: Member, items: Sequence[Member], most: int = LINES_MAX) -> None:
-    """Raise Refused `claims.too_many_lines` if there are more than `most` items."""
-    if len(items) > most:
-        raise TOO_MANY_LINES(f"{member.path} has {len(items)}; the limit is {most}")
+def require_item_limit(member: Member, items: Sequence[Member], limit: int = LINES_MAX) -> None:
+    """Raise Refused `claims.too_many_lines` if there are more than `limit` items."""
+    if len(items) > limit:
+        raise TOO_MANY_LINES(f"{member.path} has {len(items)}; the limit is {limit}")
 
 
-def _is_taken_out(item: Member) -> bool:
+def _is_cancelled_line(item: Member) -> bool:
     """Return whether an updated request cancels this line."""
-    changes = list(item["modifierExtension"])
-    for one in changes:
-        if not one["url"].text().endswith(("infoCancelled", "infoCancelledFlag")):
-            raise one.refuse("this modifier extension changes the line's meaning and is not supported")
-    is_cancelled = any(one["valueBoolean"].truth() for one in changes)
+    extensions = list(item["modifierExtension"])
+    for extension in extensions:
+        if not extension["url"].text().endswith(("infoCancelled", "infoCancelledFlag")):
+            raise extension.refuse("this modifier extension changes the line's meaning and is not supported")
+    is_cancelled = any(extension["valueBoolean"].truth() for extension in extensions)
     if is_cancelled:
         strict.use(item.value)
     return is_cancelled
 
 
-def _line(resource: Resource, item: Member, place: int, period: Days | None) -> Line:
-    """Parse a line, or a detail if `period` is None. `place` is the default sequence number."""
-    parts = [*item["detail"], *item["subDetail"]]
-    require_few(item, parts)
-    details = tuple(_line(resource, one, number, None) for number, one in enumerate(parts, 1))
-    said, factor = item["quantity"]["value"].number(), item["factor"].number()
-    units = _ONE if said is None else said
-    if said is None and period is not None and resource.found.kind == "Claim":
+def _line(resource: Resource, item: Member, position: int, period: Days | None) -> Line:
+    """Parse a line, or a detail if `period` is None. `position` is the default sequence number."""
+    detail_items = [*item["detail"], *item["subDetail"]]
+    require_item_limit(item, detail_items)
+    details = tuple(
+        _line(resource, detail_item, number, None) for number, detail_item in enumerate(detail_items, 1)
+    )
+    quantity, factor = item["quantity"]["value"].number(), item["factor"].number()
+    units = _ONE if quantity is None else quantity
+    if quantity is None and period is not None and resource.entry.kind == "Claim":
         strict.note("A line without a quantity counts as one unit, as FHIR defines it.")
     price = resource.price(item["unitPrice"])
     price = price if price is None or factor is None else price * factor
@@ -94,10 +96,10 @@ def _line(resource: Resource, item: Member, place: int, period: Days | None) -> 
     if not service or all(name.startswith(ABSENT) for name in service):
         service = item["revenue"].codes() or service
     return Line(
-        number=item["sequence"].whole(SEQUENCE_MAX) or place,
+        number=item["sequence"].whole(SEQUENCE_MAX) or position,
         service=service,
-        called=_called(item["productOrService"]),
-        modifiers=_all(item["modifier"]),
+        called=_display_text(item["productOrService"]),
+        modifiers=_all_codes(item["modifier"]),
         first_day=days[0],
         last_day=days[1],
         units=units,
@@ -115,8 +117,8 @@ def _net(
         return _require_bounded(item, sum(line.net for line in details))
     product = price * units
     if product != product.to_integral_value():
-        written = product.scaleb(-digits_of(resource.currency)).normalize()
-        raise Refused("money.too_precise", f"{item.path}: {units:f} times its price is {written:f}")
+        amount = product.scaleb(-digits_of(resource.currency)).normalize()
+        raise Refused("money.too_precise", f"{item.path}: {units:f} times its price is {amount:f}")
     return _require_bounded(item, int(product))
 
 
@@ -126,22 +128,24 @@ def _require_bounded(member: Member, units: int) -> int:
     return units
 
 
-def service_days(said: Member, name: str) -> Days:
+def service_days(element: Member, prefix: str) -> Days:
     """Return the first and last day of `servicedDate`, `servicedPeriod` or `billablePeriod`."""
-    day, period = said[f"{name}Date"], said[f"{name}Period"]
+    day, period = element[f"{prefix}Date"], element[f"{prefix}Period"]
     if day:
         return day_in(day), day_in(day, last=True)
-    first, last = day_in(period["start"]), day_in(period["end"], last=True)
-    if first and last and (first - last).days > 1:  # The two ends may be in different time zones.
-        raise period.refuse(f"it ends on {last}, before its start on {first}")
-    return first, last
+    first_day, last_day = day_in(period["start"]), day_in(period["end"], last=True)
+    if (
+        first_day and last_day and (first_day - last_day).days > 1
+    ):  # The two ends may be in different time zones.
+        raise period.refuse(f"it ends on {last_day}, before its start on {first_day}")
+    return first_day, last_day
 
 
-def _called(concept: Member) -> str:
+def _display_text(concept: Member) -> str:
     return concept["text"].text() or next(
-        (text for one in concept["coding"] if (text := one["display"].text())), ""
+        (text for coding in concept["coding"] if (text := coding["display"].text())), ""
     )
 
 
-def _all(concepts: Member) -> Names:
-    return bounded(name for one in concepts for name in one.codes())
+def _all_codes(concepts: Member) -> Names:
+    return bounded(name for concept in concepts for name in concept.codes())

@@ -1,4 +1,4 @@
-"""Read which payer a Coverage, Claim or response names, and refer to an institution of the network."""
+"""Read the payer from a Coverage, Claim or response, and build FHIR References to the network's institutions."""
 
 from __future__ import annotations
 
@@ -26,16 +26,21 @@ def institution_reference(institution: bytes, name: str = "") -> Json:
 
 
 def payer_in(document: Bill | Cover | Reply) -> NamedPayer:
-    """Return what a document says about its payer."""
+    """Return the identifiers and display names of the payer that a FHIR document refers to."""
     kinds = {Bill: ("Claim",), Cover: ("Coverage",), Reply: ("ClaimResponse", "ExplanationOfBenefit")}
     names = []
     for kind in kinds[type(document)]:
         resource = resource_in(document.document, kind, document.names)
         if resource is None:
             continue
-        for reference in resource.said["payor" if kind == "Coverage" else "insurer"]:
+        for reference in resource.elements["payor" if kind == "Coverage" else "insurer"]:
             names.append(reference["display"].text())
             target = resource.followed(reference)
-            if target is not None and target.found.kind == "Organization":
-                names += [one.text() for one in (target.said["name"], *target.said["alias"])]
-    return NamedPayer(tuple(one.rpartition("|")[2] for one in document.payer), tuple(filter(None, names)))
+            if target is not None and target.entry.kind == "Organization":
+                names += [
+                    name_element.text()
+                    for name_element in (target.elements["name"], *target.elements["alias"])
+                ]
+    return NamedPayer(
+        tuple(payer_name.rpartition("|")[2] for payer_name in document.payer), tuple(filter(None, names))
+    )

@@ -22,12 +22,12 @@ from msgspec.structs import replace
 from consilium.applications.claims.formats import fhir, fhir_builders as write
 from consilium.applications.claims.formats.fhir_builders import HL7
 from consilium.applications.claims.formats.fhir_export import write_cover, write_reply
-from consilium.applications.claims.formats.fhir_resource import ABOUT_CLAIMS, Source
+from consilium.applications.claims.formats.fhir_resource import CLAIMS_RESOURCE_TYPES, Source
 from consilium.applications.claims.model.documents import Bill, Cover, Decided, Line, Reply, same
 from consilium.formats import Found, Json, coded, concept, encode_document as encoded, identity, lean
 from consilium.ledger.api import Refused
 
-OF_OTHERS: Final = frozenset({"implicitRules", "insurance", "related"})
+DROPPED_ELEMENTS: Final = frozenset({"implicitRules", "insurance", "related"})
 """The elements of a Claim that are dropped because they lead to other coverages and claims."""
 
 
@@ -38,26 +38,28 @@ class AdjudicatedClaim(NamedTuple):
     reply: Reply
 
 
-def write_bundle(cover: Cover, answered: Iterable[AdjudicatedClaim]) -> bytes:
+def write_bundle(cover: Cover, adjudicated_claims: Iterable[AdjudicatedClaim]) -> bytes:
     """Build the transfer Bundle, without the amounts that the payer or the patient paid."""
-    about = _address()
-    entries = [(about, write_cover(replace(cover, document=b"")))]
-    for bill, reply in answered:
-        claim = _address()
-        entries.append((claim, encoded(_claim(bill, about))))
-        told = _without_sums(bill, reply)
-        told = replace(told, claim=(claim,), patient=cover.patient, payer=reply.payer or cover.payer)
-        entries.append((_address(), write_reply(bill, told)))
-    listed = [{"fullUrl": address, "resource": msgspec.Raw(raw)} for address, raw in entries]
-    return encoded({"resourceType": "Bundle", "type": "collection", "entry": listed})
+    coverage_url = _random_url()
+    entries = [(coverage_url, write_cover(replace(cover, document=b"")))]
+    for bill, reply in adjudicated_claims:
+        claim_url = _random_url()
+        entries.append((claim_url, encoded(_claim(bill, coverage_url))))
+        redacted_reply = _without_amounts(bill, reply)
+        redacted_reply = replace(
+            redacted_reply, claim=(claim_url,), patient=cover.patient, payer=reply.payer or cover.payer
+        )
+        entries.append((_random_url(), write_reply(bill, redacted_reply)))
+    bundle_entries = [{"fullUrl": address, "resource": msgspec.Raw(raw)} for address, raw in entries]
+    return encoded({"resourceType": "Bundle", "type": "collection", "entry": bundle_entries})
 
 
 def read_bundle(raw: bytes) -> list[AdjudicatedClaim]:
     """Return the claims in a transfer Bundle with their responses. Raises Refused as `fhir.read_bills` does."""
-    bills = {name: one for one in fhir.read_bills(raw) for name in one.names}
+    bills_by_name = {name: bill for bill in fhir.read_bills(raw) for name in bill.names}
     pairs = [
-        (next((bills[name] for name in one.claim if name in bills), None), one)
-        for one in fhir.read_replies(raw)
+        (next((bills_by_name[name] for name in reply.claim if name in bills_by_name), None), reply)
+        for reply in fhir.read_replies(raw)
     ]
     return [AdjudicatedClaim(bill, reply) for bill, reply in pairs if bill is not None]
 
@@ -65,14 +67,14 @@ def read_bundle(raw: bytes) -> list[AdjudicatedClaim]:
 # --- internals --------------------------------------------------------------------------------------------------------
 
 
-def _address() -> str:
+def _random_url() -> str:
     """Return a random `fullUrl` for an entry. Ledger ids are not used because they would link one person's claims."""
     return uuid4().urn
 
 
-def _claim(bill: Bill, cover: str) -> Json:
+def _claim(bill: Bill, coverage_url: str) -> Json:
     """Return the provider's Claim, rewritten to refer only to this coverage."""
-    plain = {
+    default_fields = {
         "resourceType": "Claim",
         **identity("Claim", (*bill.names, *bill.numbers)),
         "status": "active",
@@ -83,66 +85,86 @@ def _claim(bill: Bill, cover: str) -> Json:
         "insurer": write.reference(bill.payer),
         "provider": write.reference(bill.provider),
         "priority": coded(f"{HL7}processpriority", "stat" if bill.use == "urgent" else "normal"),
-        "item": [_item(one, bill.currency) for one in bill.lines],
+        "item": [_item(line, bill.currency) for line in bill.lines],
         "total": write.amount(bill.total, bill.currency),
     }
-    numbers = [number for one in bill.insurance if one.is_this for number in one.authorisations]
-    insurance = {"sequence": 1, "focal": True, "coverage": {"reference": cover}, "preAuthRef": numbers}
-    found: Json = lean({**plain, **_as_written(bill), "insurance": [insurance]})
-    return found
+    numbers = [
+        number
+        for claim_insurance in bill.insurance
+        if claim_insurance.is_this
+        for number in claim_insurance.authorisations
+    ]
+    insurance = {"sequence": 1, "focal": True, "coverage": {"reference": coverage_url}, "preAuthRef": numbers}
+    claim: Json = lean({**default_fields, **_original_claim(bill), "insurance": [insurance]})
+    return claim
 
 
 def _item(line: Line, currency: str) -> Json:
     return {
         "sequence": line.number,
         "productOrService": write.service(line.service, line.called),
-        "modifier": [concept([one]) for one in line.modifiers],
+        "modifier": [concept([modifier]) for modifier in line.modifiers],
         "servicedPeriod": write.period(line.first_day, line.last_day),
         "quantity": {"value": line.units},
         "net": write.amount(line.net, currency),
     }
 
 
-def _as_written(bill: Bill) -> Json:
+def _original_claim(bill: Bill) -> Json:
     """Return the original Claim with its referenced resources contained, or an empty dict if there is no original."""
     try:
         source = Source(bill.document)
     except Refused:
         return {}
-    claims = [one.found for one in source.resources("Claim") if same(one.names(), bill.names)]
+    claims = [resource.entry for resource in source.resources("Claim") if same(resource.names(), bill.names)]
     if not claims:
         return {}
-    inside: dict[int, tuple[str, Found]] = {}
+    referenced_resources: dict[int, tuple[str, Found]] = {}
 
-    def taken(value: Any, at: Found, without: Collection[str] = ("contained",)) -> Any:
+    def copy_element(value: Any, parent_entry: Found, omitted_names: Collection[str] = ("contained",)) -> Any:
         if isinstance(value, list):
-            return [taken(one, at) for one in value]
+            return [copy_element(child, parent_entry) for child in value]
         if not isinstance(value, dict):
             return value
         if "valueMoney" in value:
             return {}  # a Money extension could reveal what the patient paid
-        target = source.document.follow(value, at)
-        if target is not None and target.kind not in ABOUT_CLAIMS:
-            name, _ = inside.setdefault(id(target), (f"{len(inside) + 1}", target))
+        target = source.document.follow(value, parent_entry)
+        if target is not None and target.kind not in CLAIMS_RESOURCE_TYPES:
+            name, _ = referenced_resources.setdefault(
+                id(target), (f"{len(referenced_resources) + 1}", target)
+            )
             value = {**value, "reference": f"#{name}"}
-        return {name: taken(one, at) for name, one in value.items() if name not in without}
+        return {
+            name: copy_element(child, parent_entry)
+            for name, child in value.items()
+            if name not in omitted_names
+        }
 
-    claim: Json = taken(claims[0].value, claims[0], {"contained", *OF_OTHERS})
+    claim: Json = copy_element(claims[0].value, claims[0], {"contained", *DROPPED_ELEMENTS})
     contained: list[Json] = []
-    while len(contained) < len(inside):
-        name, one = list(inside.values())[len(contained)]
-        contained.append({**taken(one.value, one, ("contained", "meta", "text")), "id": name})
+    while len(contained) < len(referenced_resources):
+        name, referenced_entry = list(referenced_resources.values())[len(contained)]
+        contained.append(
+            {
+                **copy_element(referenced_entry.value, referenced_entry, ("contained", "meta", "text")),
+                "id": name,
+            }
+        )
     return {**claim, "contained": contained}
 
 
-def _without_sums(bill: Bill, reply: Reply) -> Reply:
+def _without_amounts(bill: Bill, reply: Reply) -> Reply:
     """Strip a response down to what another payer may see: the approvals, and the reasons for denials."""
-    units = {one.number: one.units for one in bill.lines}
+    units_by_number = {line.number: line.units for line in bill.lines}
     return replace(
         reply,
         document=b"",
         names=(),
-        lines=tuple(_line(one, units[one.number]) for one in reply.lines if one.number in units),
+        lines=tuple(
+            _redact_decision(decision, units_by_number[decision.number])
+            for decision in reply.lines
+            if decision.number in units_by_number
+        ),
         submitted=None,
         allowed=None,
         paid=None,
@@ -152,14 +174,14 @@ def _without_sums(bill: Bill, reply: Reply) -> Reply:
     )
 
 
-def _line(answer: Decided, asked: Decimal) -> Decided:
-    units = None if answer.denied else asked if answer.units is None else answer.units
+def _redact_decision(decision: Decided, requested_units: Decimal) -> Decided:
+    units = None if decision.denied else requested_units if decision.units is None else decision.units
     return Decided(
-        number=answer.number,
-        denied=answer.denied,
-        reasons=answer.reasons if answer.denied else (),
+        number=decision.number,
+        denied=decision.denied,
+        reasons=decision.reasons if decision.denied else (),
         units=units,
-        first_day=answer.first_day,
-        last_day=answer.last_day,
-        authorisation=answer.authorisation,
+        first_day=decision.first_day,
+        last_day=decision.last_day,
+        authorisation=decision.authorisation,
     )

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from consilium.applications.claims.errors import TOO_MANY_LINES
-from consilium.applications.claims.formats.fhir_resource import ABOUT_CLAIMS, Resource, day_in
+from consilium.applications.claims.formats.fhir_resource import CLAIMS_RESOURCE_TYPES, Resource, day_in
 from consilium.applications.claims.model.documents import (
     PARTS_MAX,
     TRANSFER_BYTES_MAX,
@@ -21,46 +21,48 @@ from consilium.formats import Member, bounded
 
 def remittance_of(resource: Resource, notices: Sequence[Resource] = ()) -> Remittance:
     """Parse a PaymentReconciliation, merging in the payee, amount and identifiers of its notices."""
-    said = resource.said
-    details = list(said["detail"])
+    elements = resource.elements
+    details = list(elements["detail"])
     if len(details) > PARTS_MAX:
-        raise TOO_MANY_LINES(f"{said.path} has {len(details)} details; the limit is {PARTS_MAX}")
-    said["outcome"].word(("complete",))  # A payment that is queued, partial or failed has settled nothing.
+        raise TOO_MANY_LINES(f"{elements.path} has {len(details)} details; the limit is {PARTS_MAX}")
+    elements["outcome"].word(
+        ("complete",)
+    )  # A payment that is queued, partial or failed has settled nothing.
     payee: Names = ()
-    noticed: int | None = None
-    names = [*resource.names(), *said["paymentIdentifier"].names()]
-    for notice in (one for one in notices if not one.is_cancelled()):
-        payee = payee or notice.referred(notice.said["payee"])
-        noticed = resource.sum(notice.said["amount"], may_be_negative=True)
+    notice_amount: int | None = None
+    names = [*resource.names(), *elements["paymentIdentifier"].names()]
+    for notice in (payment_notice for payment_notice in notices if not payment_notice.is_cancelled()):
+        payee = payee or notice.referred(notice.elements["payee"])
+        notice_amount = resource.sum(notice.elements["amount"], may_be_negative=True)
         names += notice.names()
     return Remittance(
-        document=resource.taken(ABOUT_CLAIMS, TRANSFER_BYTES_MAX),
+        document=resource.excerpt(CLAIMS_RESOURCE_TYPES, TRANSFER_BYTES_MAX),
         names=bounded(names),
-        payer=resource.referred(said["paymentIssuer"]),
-        day=day_in(said["paymentDate"]) or day_in(said["created"]),
-        total=_sum(resource, said["paymentAmount"]),
-        parts=tuple(_part(resource, one, payee) for one in details),
+        payer=resource.referred(elements["paymentIssuer"]),
+        day=day_in(elements["paymentDate"]) or day_in(elements["created"]),
+        total=_required_amount(resource, elements["paymentAmount"]),
+        parts=tuple(_part(resource, detail, payee) for detail in details),
         currency=resource.currency,
-        noticed=noticed,
+        noticed=notice_amount,
         cancelled=resource.is_cancelled(),
     )
 
 
-def noticed(notice: Resource) -> Remittance:
+def remittance_of_notice(notice: Resource) -> Remittance:
     """Parse a standalone PaymentNotice as a payment for one claim."""
-    said = notice.said
-    amount = _sum(notice, said["amount"])
+    elements = notice.elements
+    amount = _required_amount(notice, elements["amount"])
     part = Paid(
-        claim=notice.referred(said["request"]),
-        payee=notice.referred(said["payee"] or said["provider"]),
+        claim=notice.referred(elements["request"]),
+        payee=notice.referred(elements["payee"] or elements["provider"]),
         amount=amount,
-        answer=notice.referred(said["response"]),
+        answer=notice.referred(elements["response"]),
     )
     return Remittance(
-        document=notice.taken(ABOUT_CLAIMS, TRANSFER_BYTES_MAX),
-        names=bounded([*notice.referred(said["payment"]), *notice.names()]),
+        document=notice.excerpt(CLAIMS_RESOURCE_TYPES, TRANSFER_BYTES_MAX),
+        names=bounded([*notice.referred(elements["payment"]), *notice.names()]),
         payer=(),
-        day=day_in(said["paymentDate"]) or day_in(said["created"]),
+        day=day_in(elements["paymentDate"]) or day_in(elements["created"]),
         currency=notice.currency,
         total=amount,
         parts=(part,),
@@ -72,12 +74,12 @@ def _part(resource: Resource, detail: Member, payee: Names) -> Paid:
     return Paid(
         claim=resource.referred(detail["request"]),
         payee=resource.referred(detail["payee"]) or payee,
-        amount=_sum(resource, detail["amount"]),
+        amount=_required_amount(resource, detail["amount"]),
         answer=resource.referred(detail["response"]),
     )
 
 
-def _sum(resource: Resource, money: Member) -> int:
+def _required_amount(resource: Resource, money: Member) -> int:
     """Parse a required amount. A negative amount is a recoupment."""
     units = resource.sum(money, may_be_negative=True)
     if units is None:

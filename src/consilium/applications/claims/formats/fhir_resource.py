@@ -31,7 +31,7 @@ from consilium.formats import (
 )
 from consilium.ledger.api import Refused
 
-ABOUT_CLAIMS: Final = frozenset(
+CLAIMS_RESOURCE_TYPES: Final = frozenset(
     {
         "Claim",
         "ClaimResponse",
@@ -41,12 +41,12 @@ ABOUT_CLAIMS: Final = frozenset(
         "PaymentReconciliation",
     }
 )
-TAKEN_BYTES_MAX: Final = 64 * 1024 * 1024
+EXCERPT_BYTES_MAX: Final = 64 * 1024 * 1024
 PRICE_PLACES_MAX: Final = 6
 """The number of decimal places that a unit price may have beyond the currency's minor unit."""
-OVER: Final = frozenset({"cancelled", "entered-in-error"})
+CANCELLED_STATUSES: Final = frozenset({"cancelled", "entered-in-error"})
 """The statuses of a resource that is no longer valid."""
-STATES: Final = OVER | {"", "active"}
+STATES: Final = CANCELLED_STATUSES | {"", "active"}
 
 _T = TypeVar("_T")
 _AS_FHIR: Final = re.compile(r"[0-9]{4}(?:-[0-9]{2}){0,2}(?:[T ].*)?")
@@ -60,25 +60,25 @@ class Source:
     def __init__(self, raw: bytes) -> None:
         recognition.refuse_other_formats(raw, expected="FHIR R4 in JSON or XML")
         self.document = Document(raw, BAD_DOCUMENT)
-        self.about_claims = len(self.among(self.document.found))
+        self.claims_resource_count = len(self.claims_entries(self.document.found))
         """The number of claims resources in the file."""
-        self.taken_bytes = 0
+        self.excerpt_bytes = 0
         """The total size of all excerpts. A shared resource is copied into each excerpt that refers to it."""
 
-    def among(self, found: Collection[Found]) -> list[Found]:
-        """Return the claims resources among `found` that are not contained in another resource."""
-        return [one for one in found if one.container is None and one.kind in ABOUT_CLAIMS]
+    def claims_entries(self, entries: Collection[Found]) -> list[Found]:
+        """Return the claims resources among `entries` that are not contained in another resource."""
+        return [entry for entry in entries if entry.container is None and entry.kind in CLAIMS_RESOURCE_TYPES]
 
     def resources(self, *kinds: str) -> list[Resource]:
         """Return all resources of the given types."""
-        return [Resource(self, one) for kind in kinds for one in self.document.of(kind)]
+        return [Resource(self, entry) for kind in kinds for entry in self.document.of(kind)]
 
     def note_omissions(self, kinds: Collection[str]) -> None:
         """Report the claims resources that are not of the given types, and a search result's further pages."""
-        for one in self.among(self.document.found):
-            if one.kind not in kinds:
-                strict.note(f"This command does not import the file's {one.kind} resources.")
-        for bundle in (one for one in self.document.found if one.kind == "Bundle"):
+        for entry in self.claims_entries(self.document.found):
+            if entry.kind not in kinds:
+                strict.note(f"This command does not import the file's {entry.kind} resources.")
+        for bundle in (entry for entry in self.document.found if entry.kind == "Bundle"):
             if any(link.get("relation") == "next" for link in parts(bundle.value.get("link"))):
                 strict.note("The file is one page of a search result. Download the other pages too.")
 
@@ -94,11 +94,11 @@ class Resource:
     Invalid elements raise Refused `claims.bad_member`, and invalid amounts `money.*`.
     """
 
-    def __init__(self, source: Source, found: Found) -> None:
+    def __init__(self, source: Source, entry: Found) -> None:
         self.source = source
         self.document = source.document
-        self.found = found
-        self.said = Member(found.value, found.kind, BAD_MEMBER)
+        self.entry = entry
+        self.elements = Member(entry.value, entry.kind, BAD_MEMBER)
         self.currency = ""
         """The resource's currency, which is empty until an amount has been read."""
         self.may_omit_currency = False
@@ -106,73 +106,73 @@ class Resource:
         self.has_omitted_currency = False
 
     def read(self, reader: Callable[[Resource], _T]) -> _T:
-        """Apply a reader under the strict reading rule, which reports or refuses the elements that it skips."""
-        plain, kind = self.said, self.found.kind
-        understood = CANCELLATIONS if kind == "Claim" else ()
+        """Run `reader` on this resource in strict mode, which reports or rejects any element that the reader skips."""
+        untracked_elements, kind = self.elements, self.entry.kind
+        supported_extensions = CANCELLATIONS if kind == "Claim" else ()
         try:
             with read_resource(
-                self.found.value, BAD_MEMBER, HARMLESS[kind], understood=understood
-            ) as self.said:
-                self.said["identifier"].names()
+                self.entry.value, BAD_MEMBER, HARMLESS[kind], understood=supported_extensions
+            ) as self.elements:
+                self.elements["identifier"].names()
                 return reader(self)
         finally:
-            self.said = plain
+            self.elements = untracked_elements
 
     def is_cancelled(self) -> bool:
         """Return whether the resource is cancelled or entered in error.
 
         Raises Refused `claims.bad_member` for a draft.
         """
-        if self.said["modifierExtension"]:
-            raise self.said["modifierExtension"].refuse(
+        if self.elements["modifierExtension"]:
+            raise self.elements["modifierExtension"].refuse(
                 "this modifier extension changes the resource's meaning and is not supported"
             )
-        if self.said["status"].text() == "draft":
-            raise self.said["status"].refuse("the resource is a draft: finalise it first")
-        return self.said["status"].word(STATES) in OVER
+        if self.elements["status"].text() == "draft":
+            raise self.elements["status"].refuse("the resource is a draft: finalise it first")
+        return self.elements["status"].word(STATES) in CANCELLED_STATUSES
 
     # --- names --------------------------------------------------------------------------------------------------------
 
     def names(self) -> Names:
         """Return the names that can refer to this resource: its type and id, its URL and its identifiers."""
-        return bounded(self._names(self.found))
+        return bounded(self._names(self.entry))
 
     def referred(self, *references: Member) -> Names:
         """Return all names of the resources that these References point to."""
-        return bounded([name for one in references for name in self._referred(one)])
+        return bounded([name for reference in references for name in self._referred(reference)])
 
     def followed(self, reference: Member) -> Resource | None:
         """Resolve a Reference within the document, or return None."""
-        target = self.document.follow(reference.value, self.found)
+        target = self.document.follow(reference.value, self.entry)
         return None if target is None else Resource(self.source, target)
 
     def _referred(self, reference: Member) -> Iterator[str]:
         if not reference:
             return
-        written = reference["reference"].text()
-        if written and not written.startswith("#"):
-            written = _VERSION.sub("", written)
-            typed = _TYPED.fullmatch(written)
-            if typed is not None:
-                yield f"{typed[1]}|{typed[2]}"
-            if typed is None or ":" in written:
-                yield written
+        url = reference["reference"].text()
+        if url and not url.startswith("#"):
+            url = _VERSION.sub("", url)
+            type_match = _TYPED.fullmatch(url)
+            if type_match is not None:
+                yield f"{type_match[1]}|{type_match[2]}"
+            if type_match is None or ":" in url:
+                yield url
         yield from reference["identifier"].names()
-        target = self.document.follow(reference.value, self.found)
+        target = self.document.follow(reference.value, self.entry)
         if target is not None:
             yield from self._names(target)
 
-    def _names(self, found: Found) -> Iterator[str]:
-        if found.container is None:
-            if found.id:
-                yield f"{found.kind}|{found.id}"
-            if found.full_url:
-                yield found.full_url
-        identified = Member(found.value, found.kind, BAD_MEMBER)["identifier"].names()
-        yield from identified
-        if found.container is not None and not identified:
+    def _names(self, entry: Found) -> Iterator[str]:
+        if entry.container is None:
+            if entry.id:
+                yield f"{entry.kind}|{entry.id}"
+            if entry.full_url:
+                yield entry.full_url
+        identifiers = Member(entry.value, entry.kind, BAD_MEMBER)["identifier"].names()
+        yield from identifiers
+        if entry.container is not None and not identifiers:
             # The id of a contained resource is meaningful only within this file.
-            yield f"{found.kind}|#{found.id}@{self.source.mark}"
+            yield f"{entry.kind}|#{entry.id}@{self.source.mark}"
 
     # --- amounts ------------------------------------------------------------------------------------------------------
 
@@ -185,7 +185,7 @@ class Resource:
         units = self._units(money, PRICE_PLACES_MAX, may_be_negative=True)
         return None if units is None else Decimal(units) / 10**PRICE_PLACES_MAX
 
-    def _units(self, money: Member, places: int, *, may_be_negative: bool) -> int | None:
+    def _units(self, money: Member, extra_places: int, *, may_be_negative: bool) -> int | None:
         if not money:
             return None
         value = money["value"]
@@ -193,7 +193,7 @@ class Resource:
             raise value.refuse("missing")
         currency = self._currency_of(money)
         try:
-            units = minor_units(value.value, digits_of(currency) + places, by_program=True)
+            units = minor_units(value.value, digits_of(currency) + extra_places, by_program=True)
         except Refused as refusal:
             raise Refused(refusal.code, f"{money.path}: {refusal.words}") from None
         if units < 0 and not may_be_negative:
@@ -201,19 +201,19 @@ class Resource:
         return units
 
     def _currency_of(self, money: Member) -> str:
-        said = money["currency"].text()
-        if said and not (len(said) == 3 and said.isascii()):
-            said = unicodedata.normalize("NFKC", said).strip(" .")
-        if not said:
-            said = self.currency or next(_currencies(self.found.value), "")
-            if not said and not self.may_omit_currency:
+        currency_text = money["currency"].text()
+        if currency_text and not (len(currency_text) == 3 and currency_text.isascii()):
+            currency_text = unicodedata.normalize("NFKC", currency_text).strip(" .")
+        if not currency_text:
+            currency_text = self.currency or next(_currencies(self.entry.value), "")
+            if not currency_text and not self.may_omit_currency:
                 raise Refused(
                     "money.bad_currency", f"{money.path}: no amount in the document states a currency"
                 )
-        self.has_omitted_currency |= not said
-        if said != self.currency:
+        self.has_omitted_currency |= not currency_text
+        if currency_text != self.currency:
             try:
-                code = currency_code(said)
+                code = currency_code(currency_text)
             except Refused as refusal:
                 raise Refused(refusal.code, f"{money.path}: {refusal.words}") from None
             if self.currency and code != self.currency:
@@ -223,33 +223,40 @@ class Resource:
 
     # --- the document -------------------------------------------------------------------------------------------------
 
-    def taken(self, without: Collection[str] = (), bytes_max: int = DOCUMENT_BYTES_MAX) -> bytes:
-        """Return the resource and everything that it refers to, except resources of the types in `without`.
+    def excerpt(self, omitted_types: Collection[str] = (), bytes_max: int = DOCUMENT_BYTES_MAX) -> bytes:
+        """Return the resource and everything that it refers to, except resources of the types in `omitted_types`.
 
         If the file has no other claims resources, return it byte for byte so that signatures over it stay valid.
         Raises Refused `claims.too_long`.
         """
-        taken = self.document.raw
-        if self.source.about_claims > 1 or self.found.container is not None:
-            around = self.document.reached(self.found, {"Bundle", "Parameters", *without})
-            if len(self.source.among((self.found, *around))) != self.source.about_claims:
-                taken = self.document.excerpt(self.found, around)
-                self.source.taken_bytes += len(taken)
-        if len(taken) > bytes_max:
-            raise TOO_LONG(f"{len(taken)} bytes; the limit is {bytes_max}")
-        if self.source.taken_bytes > TAKEN_BYTES_MAX:
+        excerpt_data = self.document.raw
+        if self.source.claims_resource_count > 1 or self.entry.container is not None:
+            referenced_entries = self.document.reached(self.entry, {"Bundle", "Parameters", *omitted_types})
+            if (
+                len(self.source.claims_entries((self.entry, *referenced_entries)))
+                != self.source.claims_resource_count
+            ):
+                excerpt_data = self.document.excerpt(self.entry, referenced_entries)
+                self.source.excerpt_bytes += len(excerpt_data)
+        if len(excerpt_data) > bytes_max:
+            raise TOO_LONG(f"{len(excerpt_data)} bytes; the limit is {bytes_max}")
+        if self.source.excerpt_bytes > EXCERPT_BYTES_MAX:
             raise TOO_LONG(
                 "the claims in one file, each with its referenced resources, may total at most "
-                f"{TAKEN_BYTES_MAX} bytes"
+                f"{EXCERPT_BYTES_MAX} bytes"
             )
-        return taken
+        return excerpt_data
 
 
 def resource_in(document: bytes, kind: str, names: Names) -> Resource | None:
-    """Return the resource of a stored document that has one of the names, or else its first one of this type."""
+    """Find a resource of this type in a stored document, preferring one that has one of `names`. Return None if there
+    is none.
+    """
     try:
-        found = Source(document).resources(kind) if document else []
-        return next((one for one in found if same(one.names(), names)), next(iter(found), None))
+        resources = Source(document).resources(kind) if document else []
+        return next(
+            (resource for resource in resources if same(resource.names(), names)), next(iter(resources), None)
+        )
     except Refused:
         return None
 
@@ -260,11 +267,13 @@ def day_in(member: Member, *, last: bool = False, years: range = YEARS) -> date 
     Raises Refused `claims.bad_member` if the date is invalid or ambiguous.
     """
     if member and not _AS_FHIR.fullmatch(str(member.value)):
-        meant = [str(day) for day in typed_dates.possible_days(member.text())]
-        if len(meant) > 1:
-            raise member.refuse(f"{member.text()[:40]!r} may be {' or '.join(meant)}: write it as YYYY-MM-DD")
-        if meant:
-            member = Member(meant[0], member.path, member.refusal)
+        possible_dates = [str(day) for day in typed_dates.possible_days(member.text())]
+        if len(possible_dates) > 1:
+            raise member.refuse(
+                f"{member.text()[:40]!r} may be {' or '.join(possible_dates)}: write it as YYYY-MM-DD"
+            )
+        if possible_dates:
+            member = Member(possible_dates[0], member.path, member.refusal)
     return member.day(last=last, years=years)
 
 
@@ -276,11 +285,11 @@ def words(concept: Member) -> frozenset[str]:
 def _currencies(value: Any) -> Iterator[str]:
     """Yield the currency of each amount in a resource, ignoring contained resources."""
     if isinstance(value, list):
-        for one in value:
-            yield from _currencies(one)
+        for child in value:
+            yield from _currencies(child)
     elif isinstance(value, dict):
         if isinstance(value.get("currency"), str) and value["currency"].strip():
             yield value["currency"].strip()
-        for name, one in value.items():
+        for name, child in value.items():
             if name != "contained":
-                yield from _currencies(one)
+                yield from _currencies(child)

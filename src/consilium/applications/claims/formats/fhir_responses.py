@@ -69,201 +69,233 @@ class _Adjudications:
     is_moved: bool = False
     """Whether a line that the payer added replaces this one."""
 
-    def is_telling(self) -> bool:
+    def has_decision(self) -> bool:
         """Return whether the adjudications indicate an approval or a denial."""
         return not self.is_moved and bool(self.sums or self.decision or self.units is not None)
 
     def is_denied(self) -> bool:
-        """Return whether it is denied, either explicitly or because neither payer nor patient pays anything."""
+        """Return whether the claim or line is denied, either explicitly or because neither payer nor patient pays
+        anything.
+        """
         if self.decision:
             return self.decision == "denied"
-        allowed, patient = self.sums.get("allowed"), self.sums.get("patient_pays")
-        is_left = bool(allowed) or (allowed is None and bool(patient)) or self.sums.get("submitted") == 0
-        return self.units == 0 or (self.sums.get("paid") == 0 and not is_left)
+        allowed, patient_share = self.sums.get("allowed"), self.sums.get("patient_pays")
+        is_amount_left = (
+            bool(allowed) or (allowed is None and bool(patient_share)) or self.sums.get("submitted") == 0
+        )
+        return self.units == 0 or (self.sums.get("paid") == 0 and not is_amount_left)
 
 
 def reply_of(resource: Resource) -> Reply:
     """Parse a ClaimResponse or an ExplanationOfBenefit."""
-    said = resource.said
-    whole = _read_adjudications(resource, said["adjudication"])
-    whole.sums |= _read_adjudications(resource, said["total"]).sums
-    answers = _answers(resource)
+    elements = resource.elements
+    claim_level = _read_adjudications(resource, elements["adjudication"])
+    claim_level.sums |= _read_adjudications(resource, elements["total"]).sums
+    answers = _parse_lines(resource)
     lines = tuple(line for _, line in answers)
-    paid, payment = _in_all(whole, lines, "paid"), resource.sum(said["payment"]["amount"])
-    period = said["preAuthPeriod"] or said["preAuthRefPeriod"]
-    numbers = [one.text() for one in said["preAuthRef"]] + [line.authorisation for line in lines]
+    paid, payment = _total_amount(claim_level, lines, "paid"), resource.sum(elements["payment"]["amount"])
+    period = elements["preAuthPeriod"] or elements["preAuthRefPeriod"]
+    numbers = [reference.text() for reference in elements["preAuthRef"]] + [
+        line.authorisation for line in lines
+    ]
     return Reply(
-        document=resource.taken(("PaymentReconciliation",)),
+        document=resource.excerpt(("PaymentReconciliation",)),
         names=resource.names(),
-        claim=_claim(resource),
-        patient=resource.referred(said["patient"]),
-        payer=resource.referred(said["insurer"]),
-        written=day_in(said["created"]),
-        outcome=_outcome(said, whole, answers),
-        use=use_of(said),
+        claim=_claim_names(resource),
+        patient=resource.referred(elements["patient"]),
+        payer=resource.referred(elements["insurer"]),
+        written=day_in(elements["created"]),
+        outcome=_outcome(elements, claim_level, answers),
+        use=use_of(elements),
         currency=resource.currency,
         lines=lines,
-        submitted=_in_all(whole, lines, "submitted"),
-        allowed=_in_all(whole, lines, "allowed"),
+        submitted=_total_amount(claim_level, lines, "submitted"),
+        allowed=_total_amount(claim_level, lines, "allowed"),
         paid=paid,
         payment=payment,
         adjustment=_adjustment(resource, paid, payment),
-        reasons=bounded([*whole.reasons, *_errors(said)]),
+        reasons=bounded([*claim_level.reasons, *_errors(elements)]),
         number=next(filter(None, numbers), ""),
         first_day=day_in(period["start"])
-        or min((one.first_day for one in lines if one.first_day), default=None),
+        or min((line.first_day for line in lines if line.first_day), default=None),
         last_day=day_in(period["end"], last=True)
-        or max((one.last_day for one in lines if one.last_day), default=None),
+        or max((line.last_day for line in lines if line.last_day), default=None),
         cancelled=resource.is_cancelled(),
     )
 
 
-def _claim(resource: Resource) -> Names:
+def _claim_names(resource: Resource) -> Names:
     """Return the names of the adjudicated claim.
 
     An ExplanationOfBenefit may identify it only by its own identifier.
     """
-    said = resource.said
-    found = resource.referred(said["request"], said["claim"])
-    return found or (said["identifier"].names() if resource.found.kind == "ExplanationOfBenefit" else ())
+    elements = resource.elements
+    names = resource.referred(elements["request"], elements["claim"])
+    return names or (elements["identifier"].names() if resource.entry.kind == "ExplanationOfBenefit" else ())
 
 
 def _outcome(
-    said: Member, whole: _Adjudications, answers: Sequence[tuple[_Adjudications, Decided]]
+    elements: Member, claim_level: _Adjudications, answers: Sequence[tuple[_Adjudications, Decided]]
 ) -> Literal["denied", "failed", "granted", "pended"]:
-    match said["outcome"].word(OUTCOMES):
+    match elements["outcome"].word(OUTCOMES):
         case "error":
             return "failed"
         case "queued":
             return "pended"
-    decisions = [whole.decision, *(one.decision for one, _ in answers)]
+    decisions = [claim_level.decision, *(line_level.decision for line_level, _ in answers)]
     if "pended" in decisions:
         return "pended"
-    if "denied" in words(said["payment"]["type"]):
+    if "denied" in words(elements["payment"]["type"]):
         return "denied"
-    decided = [line.denied for one, line in answers if one.is_telling()]
-    return "denied" if (all(decided) if decided else whole.is_denied()) else "granted"
+    denial_flags = [line.denied for line_level, line in answers if line_level.has_decision()]
+    return "denied" if (all(denial_flags) if denial_flags else claim_level.is_denied()) else "granted"
 
 
-def _in_all(whole: _Adjudications, lines: Iterable[Decided], name: str) -> int | None:
+def _total_amount(adjudications: _Adjudications, lines: Iterable[Decided], name: str) -> int | None:
     """Return the stated total, or else the sum of the lines, or None if neither is known."""
-    total = _sum(whole, name)
+    total = _stated_amount(adjudications, name)
     if total is not None:
         return total
-    known = [0 if one.denied and name != "submitted" else getattr(one, name) for one in lines]
-    if not known or None in known:
+    line_amounts = [0 if line.denied and name != "submitted" else getattr(line, name) for line in lines]
+    if not line_amounts or None in line_amounts:
         return None
-    if sum(known) > UINT_MAX:
-        raise Refused("money.too_large", f"{name}: {sum(known)} in all")
-    return sum(known)
+    if sum(line_amounts) > UINT_MAX:
+        raise Refused("money.too_large", f"{name}: {sum(line_amounts)} in all")
+    return sum(line_amounts)
 
 
-def _sum(said: _Adjudications, name: str) -> int | None:
-    """Return one amount. If no benefit is stated, use what was paid to the provider and the patient."""
-    return said.sums.get(name, said.sums.get("handed") if name == "paid" else None)
+def _stated_amount(adjudications: _Adjudications, name: str) -> int | None:
+    """Return the amount in the category `name`. If no benefit is stated, use the payments to the provider and the
+    patient.
+    """
+    return adjudications.sums.get(name, adjudications.sums.get("handed") if name == "paid" else None)
 
 
 def _adjustment(resource: Resource, paid: int | None, payment: int | None) -> int:
     """Return how much less the payment is than the benefit. Some systems write this as a negative number."""
-    adjustment = resource.sum(resource.said["payment"]["adjustment"], may_be_negative=True) or 0
+    adjustment = resource.sum(resource.elements["payment"]["adjustment"], may_be_negative=True) or 0
     is_taken_off = adjustment < 0 and paid is not None and payment == paid + adjustment
     return -adjustment if is_taken_off else adjustment
 
 
-def _errors(said: Member) -> list[str]:
+def _errors(elements: Member) -> list[str]:
     """Return the reasons why the claim could not be processed."""
-    found = [name for one in said["error"] for name in one["code"].codes()]
-    is_unsaid = not found and said["outcome"].text() == "error" and said["disposition"]
-    return [said["disposition"].text()] if is_unsaid else found
+    error_codes = [name for error in elements["error"] for name in error["code"].codes()]
+    has_only_disposition = (
+        not error_codes and elements["outcome"].text() == "error" and elements["disposition"]
+    )
+    return [elements["disposition"].text()] if has_only_disposition else error_codes
 
 
 # --- lines ----------------------------------------------------------------------------------------------------------
 
 
-def _answers(resource: Resource) -> list[tuple[_Adjudications, Decided]]:
+def _parse_lines(resource: Resource) -> list[tuple[_Adjudications, Decided]]:
     """Parse the adjudication of each billed line and of each line that the payer added."""
-    items, added = list(resource.said["item"]), list(resource.said["addItem"])
-    if len(items) + len(added) > ANSWERED_MAX:
+    items, added_items = list(resource.elements["item"]), list(resource.elements["addItem"])
+    if len(items) + len(added_items) > ANSWERED_MAX:
         raise TOO_MANY_LINES(
-            f"{resource.said.path} has {len(items) + len(added)} items; the limit is {ANSWERED_MAX}"
+            f"{resource.elements.path} has {len(items) + len(added_items)} items; the limit is {ANSWERED_MAX}"
         )
-    notes = {one["number"].text(): one["text"].text() for one in resource.said["processNote"]}
+    notes_by_number = {
+        note["number"].text(): note["text"].text() for note in resource.elements["processNote"]
+    }
     # A line that the payer replaced with added lines carries no decision of its own.
-    moved = {number.text() for one in added for number in one["itemSequence"]}
-    answers = [_answer(resource, one, place, notes, moved) for place, one in enumerate(items, 1)]
-    return answers + [_answer(resource, one, 0, notes, ()) for one in added]
+    replaced_numbers = {number.text() for item in added_items for number in item["itemSequence"]}
+    answers = [
+        _parse_line(resource, item, position, notes_by_number, replaced_numbers)
+        for position, item in enumerate(items, 1)
+    ]
+    return answers + [_parse_line(resource, item, 0, notes_by_number, ()) for item in added_items]
 
 
-def _answer(
-    resource: Resource, item: Member, place: int, notes: Mapping[str, str], moved: Collection[str] | None
+def _parse_line(
+    resource: Resource,
+    item: Member,
+    position: int,
+    notes: Mapping[str, str],
+    replaced_numbers: Collection[str] | None,
 ) -> tuple[_Adjudications, Decided]:
     """Parse the adjudication of one line.
 
-    `place` is the default sequence number, or 0 for an added line. `moved` holds the numbers of replaced lines, and
+    `position` is the default sequence number, or 0 for an added line. `replaced_numbers` holds the numbers of replaced lines, and
     is None for a detail.
     """
-    said = _read_adjudications(resource, item["adjudication"])
-    _review(said, item)
-    parts = [*item["detail"], *item["subDetail"]]
-    if len(parts) > LINES_MAX:
-        raise TOO_MANY_LINES(f"{item.path} has {len(parts)} details; the limit is {LINES_MAX}")
+    adjudications = _read_adjudications(resource, item["adjudication"])
+    _merge_review_action(adjudications, item)
+    detail_items = [*item["detail"], *item["subDetail"]]
+    if len(detail_items) > LINES_MAX:
+        raise TOO_MANY_LINES(f"{item.path} has {len(detail_items)} details; the limit is {LINES_MAX}")
     details = tuple(
-        _answer(resource, one, number if place else 0, notes, None)[1] for number, one in enumerate(parts, 1)
+        _parse_line(resource, detail_item, number if position else 0, notes, None)[1]
+        for number, detail_item in enumerate(detail_items, 1)
     )
-    if place and resource.found.kind == "ExplanationOfBenefit" and item["net"]:
-        said.sums.setdefault("submitted", resource.sum(item["net"]) or 0)
-    number = _number(item, place)
-    said.is_moved = moved is not None and str(number) in moved
-    denied = said.decision == "denied" if moved is None else said.is_denied() and not said.is_moved
-    noted = [notes.get(one.text(), "") for one in item["noteNumber"]] if denied and not said.reasons else []
-    period = next((one for name in PERIODS for one in item.extensions(name)), item)["valuePeriod"]
-    return said, Decided(
+    if position and resource.entry.kind == "ExplanationOfBenefit" and item["net"]:
+        adjudications.sums.setdefault("submitted", resource.sum(item["net"]) or 0)
+    number = _sequence_number(item, position)
+    adjudications.is_moved = replaced_numbers is not None and str(number) in replaced_numbers
+    is_denied = (
+        adjudications.decision == "denied"
+        if replaced_numbers is None
+        else adjudications.is_denied() and not adjudications.is_moved
+    )
+    note_texts = (
+        [notes.get(note_number.text(), "") for note_number in item["noteNumber"]]
+        if is_denied and not adjudications.reasons
+        else []
+    )
+    period = next((extension for name in PERIODS for extension in item.extensions(name)), item)["valuePeriod"]
+    return adjudications, Decided(
         number=number,
-        submitted=_in_all(said, details, "submitted"),
-        allowed=_in_all(said, details, "allowed"),
-        paid=_in_all(said, details, "paid"),
-        patient_pays=said.sums.get("patient_pays"),
-        denied=denied,
-        reasons=bounded(said.reasons or filter(None, noted)),
-        units=next((one for one in (said.units, _units(item)) if one is not None), None),
+        submitted=_total_amount(adjudications, details, "submitted"),
+        allowed=_total_amount(adjudications, details, "allowed"),
+        paid=_total_amount(adjudications, details, "paid"),
+        patient_pays=adjudications.sums.get("patient_pays"),
+        denied=is_denied,
+        reasons=bounded(adjudications.reasons or filter(None, note_texts)),
+        units=next(
+            (quantity for quantity in (adjudications.units, _units(item)) if quantity is not None), None
+        ),
         first_day=day_in(period["start"]),
         last_day=day_in(period["end"], last=True),
-        authorisation=said.number or next(_numbers(item), ""),
+        authorisation=adjudications.number or next(_numbers(item), ""),
         details=details,
     )
 
 
-def _number(item: Member, place: int) -> int:
+def _sequence_number(item: Member, position: int) -> int:
     """Return the line's sequence number in the claim, or 0 for an added line."""
-    if not place:
+    if not position:
         return 0
-    return next((one.whole(SEQUENCE_MAX) for name in SEQUENCES if (one := item[name])), 0) or place
+    return (
+        next((sequence.whole(SEQUENCE_MAX) for name in SEQUENCES if (sequence := item[name])), 0) or position
+    )
 
 
 def _read_adjudications(resource: Resource, adjudications: Member) -> _Adjudications:
     """Combine a list of adjudications or totals."""
-    found = _Adjudications()
+    combined = _Adjudications()
     shares: dict[str, int] = {}
-    for one in adjudications:
-        category, amount = words(one["category"]), resource.sum(one["amount"])
+    for adjudication in adjudications:
+        category, amount = words(adjudication["category"]), resource.sum(adjudication["amount"])
         for name in {_SUMS[word] for word in category if word in _SUMS} if amount is not None else ():
-            found.sums[name] = (amount or 0) + (found.sums.get(name, 0) if name == "handed" else 0)
+            combined.sums[name] = (amount or 0) + (combined.sums.get(name, 0) if name == "handed" else 0)
         for name in _SHARES & category:
             shares[name] = shares.get(name, 0) + (amount or 0)
         if "denied" in category:
-            found.decision = "denied"
+            combined.decision = "denied"
         if _UNITS & category:
-            found.units = one["value"].number()
-        for reason in one["reason"].codes():
+            combined.units = adjudication["value"].number()
+        for reason in adjudication["reason"].codes():
             if reason.endswith(_NOT_REASONS):
                 continue
             if STATUS not in reason:
-                found.reasons.append(reason)
+                combined.reasons.append(reason)
             elif reason.endswith("|denied"):
-                found.decision = "denied"
-        _review(found, one)
-    _derive_patient_share(found.sums, shares)
-    return found
+                combined.decision = "denied"
+        _merge_review_action(combined, adjudication)
+    _derive_patient_share(combined.sums, shares)
+    return combined
 
 
 def _derive_patient_share(sums: dict[str, int], shares: Mapping[str, int]) -> None:
@@ -271,43 +303,43 @@ def _derive_patient_share(sums: dict[str, int], shares: Mapping[str, int]) -> No
 
     For a medication, it is what the patient paid: Blue Button labels other Part D amounts as coinsurance.
     """
-    cost, paid = sums.pop("drug_cost", None), sums.pop("patient_paid", None)
-    if cost is not None:
-        sums.setdefault("allowed", cost)
-        if paid is not None:
-            sums.setdefault("patient_pays", paid)
+    drug_cost, patient_paid = sums.pop("drug_cost", None), sums.pop("patient_paid", None)
+    if drug_cost is not None:
+        sums.setdefault("allowed", drug_cost)
+        if patient_paid is not None:
+            sums.setdefault("patient_pays", patient_paid)
     elif "coinsurance" in shares:
         sums.setdefault("patient_pays", sum(shares.values()))
 
 
-def _review(found: _Adjudications, member: Member) -> None:
-    """Merge the decision from the Da Vinci PAS reviewAction extension into `found`."""
+def _merge_review_action(adjudications: _Adjudications, member: Member) -> None:
+    """Merge the decision from the Da Vinci PAS reviewAction extension into `adjudications`."""
     for review in member.extensions("extension-reviewAction"):
-        for one in review["extension"]:
-            match one["url"].text().rpartition("/")[2]:
+        for extension in review["extension"]:
+            match extension["url"].text().rpartition("/")[2]:
                 case "code" | "extension-reviewActionCode":
-                    action = next(iter(words(one["valueCodeableConcept"])), "")
+                    action = next(iter(words(extension["valueCodeableConcept"])), "")
                     if action not in ACTIONS:
-                        raise one.refuse(
+                        raise extension.refuse(
                             f"{action[:40]!r} is not one of {', '.join(sorted(ACTIONS)).upper()}"
                         )
-                    found.decision = ACTIONS[action]
+                    adjudications.decision = ACTIONS[action]
                 case "number":
-                    found.number = one["valueString"].text()
+                    adjudications.number = extension["valueString"].text()
                 case "reasonCode":
-                    found.reasons += one["valueCodeableConcept"].codes()
+                    adjudications.reasons += extension["valueCodeableConcept"].codes()
 
 
 def _units(item: Member) -> Decimal | None:
     """Return the authorised quantity if the response modifies the requested one."""
     for detail in item.extensions("extension-itemAuthorizedDetail"):
-        for one in detail.extensions("quantity"):
-            return one["valueQuantity"]["value"].number()
+        for quantity in detail.extensions("quantity"):
+            return quantity["valueQuantity"]["value"].number()
     return None
 
 
 def _numbers(item: Member) -> Iterator[str]:
     """Yield the authorisation numbers and the reference numbers of pended requests."""
     for name in ("extension-authorizationNumber", "extension-administrationReferenceNumber"):
-        for one in item.extensions(name):
-            yield one["valueString"].text()
+        for extension in item.extensions(name):
+            yield extension["valueString"].text()

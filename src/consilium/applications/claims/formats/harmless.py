@@ -1,4 +1,7 @@
-"""The FHIR elements that cannot change a decision or a payment. The other party receives them with the document."""
+"""The FHIR elements that strict reading may skip, because they cannot change a decision or a payment.
+
+The other party still receives them with the document.
+"""
 
 from __future__ import annotations
 

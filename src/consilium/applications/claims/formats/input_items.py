@@ -20,9 +20,9 @@ _T = TypeVar("_T")
 class Part(NamedTuple, Generic[_T]):
     """One resource in a file: its display name, its JSON path, and its parsed value or error."""
 
-    called: str
-    place: str
-    said: _T | Refused
+    label: str
+    json_path: str
+    parsed: _T | Refused
 
 
 class InputItems(Generic[_T]):
@@ -35,7 +35,7 @@ class InputItems(Generic[_T]):
         source = Source(raw)
         source.document.require(*kinds)
         source.note_omissions(kinds)
-        self.all = [_part(one, read) for one in source.resources(*kinds)]
+        self.all = [_parse_part(resource, read) for resource in source.resources(*kinds)]
         self.name = name
         self._raw = raw
 
@@ -51,26 +51,26 @@ class InputItems(Generic[_T]):
 
     def line(self, part: Part[_T]) -> int | None:
         """Return a resource's one-based line number, or None if it is unavailable, as in XML."""
-        return self._lines.get(part.place)
+        return self._lines.get(part.json_path)
 
     @cached_property
     def _lines(self) -> dict[str, int]:
         return lines_of(as_utf8(self._raw).decode("utf-8-sig", "replace"))
 
 
-def _part(resource: Resource, read: Callable[[Resource], _T]) -> Part[_T]:
-    said: _T | Refused
+def _parse_part(resource: Resource, read: Callable[[Resource], _T]) -> Part[_T]:
+    parsed: _T | Refused
     try:
-        said = resource.read(read)
+        parsed = resource.read(read)
     except Refused as refusal:
-        said = refusal
-    numbers = [one.rpartition("|")[2] for one in _numbers(resource)]
-    found = resource.found
-    return Part((numbers or [found.id or found.kind])[0], found.place, said)
+        parsed = refusal
+    numbers = [identifier.rpartition("|")[2] for identifier in _numbers(resource)]
+    entry = resource.entry
+    return Part((numbers or [entry.id or entry.kind])[0], entry.place, parsed)
 
 
 def _numbers(resource: Resource) -> Sequence[str]:
     try:
-        return resource.said["identifier"].names()
+        return resource.elements["identifier"].names()
     except Refused:
         return ()

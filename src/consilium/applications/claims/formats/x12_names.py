@@ -17,13 +17,15 @@ PAYMENT: Final = "urn:consilium:x12:payment"
 PRIOR_PAYMENT: Final = "urn:consilium:x12:prior-payment"
 """The category system of the `supportingInfo` which says that another insurer pays first."""
 SOURCE: Final = "urn:consilium:x12:source"
-"""The category system of the `supportingInfo` that holds everything that the X12 said."""
+"""The category system of the `supportingInfo` that holds the full content of the original X12 claim."""
 
 
 def control_number(bill: Bill, claim: bytes) -> str:
     """Return the number by which X12 refers to a claim: that of its 277CA, or else its ledger id."""
-    given = (name.removeprefix(f"{CONTROL}|") for name in bill.numbers if name.startswith(f"{CONTROL}|"))
-    return next(given, claim.hex())
+    control_numbers = (
+        name.removeprefix(f"{CONTROL}|") for name in bill.numbers if name.startswith(f"{CONTROL}|")
+    )
+    return next(control_numbers, claim.hex())
 
 
 def reports_prior_payment(bill: Bill) -> bool:

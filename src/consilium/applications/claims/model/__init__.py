@@ -1,1 +1,1 @@
-"""The application's off-chain values and rules."""
+"""Data types and rules of the claims application that do not run on the ledger."""

@@ -63,7 +63,7 @@ class Used(codec.Wire, frozen=True):
 class PlanAccumulators:
     """The accumulators for a plan's limits: out-of-pocket spending, deductible, units and dates of service."""
 
-    def __init__(self, plan: Plan, before: Iterable[Used] = ()) -> None:
+    def __init__(self, plan: Plan, earlier_usage: Iterable[Used] = ()) -> None:
         self.paid: Counter[int] = Counter()
         """The patient's out-of-pocket spending, by plan year."""
         self.deductible: Counter[int] = Counter()
@@ -73,23 +73,23 @@ class PlanAccumulators:
         self.days: defaultdict[int | None, list[date]] = defaultdict(list)
         """The dates of service, by plan entry."""
         self._plan = plan
-        for one in before:
-            self.add(one)
+        for usage in earlier_usage:
+            self.add(usage)
 
-    def add(self, one: Used) -> None:
+    def add(self, usage: Used) -> None:
         """Add one service to the accumulators."""
-        entry, year = self._plan.entry_for(one.service), self._plan.year_of(one.day)
-        self.paid[year] += one.patient_pays
-        if entry is None or not self._plan.services[entry].before_deductible:
-            self.deductible[year] += one.patient_pays
-        self.units[entry, year] += one.units
-        self.days[entry].append(one.day)
+        service_index, year = self._plan.entry_for(usage.service), self._plan.year_of(usage.day)
+        self.paid[year] += usage.patient_pays
+        if service_index is None or not self._plan.services[service_index].before_deductible:
+            self.deductible[year] += usage.patient_pays
+        self.units[service_index, year] += usage.units
+        self.days[service_index].append(usage.day)
 
 
 def covers(cover: Cover, day: date) -> bool:
     """Return whether the coverage is in force on a date, in the local calendar of the place of service."""
-    begun = cover.first_day is None or cover.first_day <= day
-    return not cover.cancelled and begun and (cover.last_day is None or day <= cover.last_day)
+    has_begun = cover.first_day is None or cover.first_day <= day
+    return not cover.cancelled and has_begun and (cover.last_day is None or day <= cover.last_day)
 
 
 def last_day_to_bill(plan: Plan, day: date) -> date:
@@ -104,32 +104,36 @@ def last_day_to_bill(plan: Plan, day: date) -> date:
 
 
 def used(bill: Bill, reply: Reply) -> tuple[Used, ...]:
-    """Return what an adjudicated claim adds to the accumulators. Callers must omit voided and replaced claims."""
+    """Return the services of an approved claim that count towards plan limits. Callers must omit voided and replaced
+    claims.
+    """
     if bill.use != "claim" or reply.outcome != "granted":
         return ()
-    answers = {one.number: one for one in reply.lines if not one.denied}
-    found = [(day_of(bill, line), line, answers.get(line.number)) for line in bill.lines]
-    return tuple(_used(bill, line, day, answer) for day, line, answer in found if day and answer)
+    decisions_by_number = {decision.number: decision for decision in reply.lines if not decision.denied}
+    decided_lines = [(day_of(bill, line), line, decisions_by_number.get(line.number)) for line in bill.lines]
+    return tuple(
+        _used(bill, line, day, decision) for day, line, decision in decided_lines if day and decision
+    )
 
 
-def patient_pays(bill: Bill, answer: Decided) -> int | None:
+def patient_pays(bill: Bill, decision: Decided) -> int | None:
     """Return the patient's share of a line: as stated, or else allowed minus paid. Return None if it is unknown."""
-    if answer.patient_pays is not None:
-        return answer.patient_pays
+    if decision.patient_pays is not None:
+        return decision.patient_pays
     # With several payers, each response covers only that payer's share.
-    if answer.denied or answer.allowed is None or answer.paid is None or len(bill.insurance) > 1:
+    if decision.denied or decision.allowed is None or decision.paid is None or len(bill.insurance) > 1:
         return None
-    return max(answer.allowed - answer.paid, 0)
+    return max(decision.allowed - decision.paid, 0)
 
 
-def listed_price(entry: Service | None, units: Decimal) -> int | None:
+def listed_price(plan_service: Service | None, units: Decimal) -> int | None:
     """Return the plan's price for a quantity, or None.
 
     It is at least 1, because an allowed amount of 0 is a denial.
     """
-    if entry is None or entry.price_per_unit is None:
+    if plan_service is None or plan_service.price_per_unit is None:
         return None
-    return max(_times(entry.price_per_unit, units), 1)
+    return max(_times(plan_service.price_per_unit, units), 1)
 
 
 def day_of(bill: Bill, line: Line) -> date | None:
@@ -141,50 +145,50 @@ def decide(
     plan: Plan,
     cover: Cover,
     bill: Bill,
-    before: Iterable[Used] = (),
+    earlier_usage: Iterable[Used] = (),
     *,
     earlier: Sequence[Reply] = (),
     evidence: str = "",
-    handed_in: date | None = None,
+    received_day: date | None = None,
     reviewed: bool = False,
-    held: Reason | None = None,
+    review_reason: Reason | None = None,
     is_other_patient: bool = False,
 ) -> Reply:
     """Adjudicate a claim under the plan version that applied on its dates of service.
 
     Args:
-        before: The services on the patient's earlier claims.
+        earlier_usage: The services on the patient's earlier claims.
         earlier: The previous payers' responses.
         evidence: The kind of attestation that supports the claim, such as `claims.confirmed`.
-        handed_in: The day on which the ledger received the claim. Defaults to the claim's own date.
+        received_day: The day on which the ledger received the claim. Defaults to the claim's own date.
         reviewed: Whether the payer has reviewed the request and approves services that need authorisation.
-        held: Why the claim needs manual review. It is then pended, unless the plan denies it anyway.
+        review_reason: Why the claim needs manual review. It is then pended, unless the plan denies it anyway.
         is_other_patient: Whether the claim's document describes someone other than the covered person.
     """
     fault = _fault(plan, bill)
     if fault is not None:
         return _reply(plan, bill, cover, "failed", (), (fault.name,))
     if is_other_patient or is_replaced(cover):
-        why = reasons.ANOTHER_PERSON if is_other_patient else reasons.CARD_REPLACED
-        denied = tuple(_denied(line, why, 0) for line in bill.lines)
-        return _reply(plan, bill, cover, "denied", denied)
+        denial_reason = reasons.ANOTHER_PERSON if is_other_patient else reasons.CARD_REPLACED
+        denied_lines = tuple(_denied(line, denial_reason, 0) for line in bill.lines)
+        return _reply(plan, bill, cover, "denied", denied_lines)
     case = _Case(
         plan,
         cover,
         bill,
-        PlanAccumulators(plan, before),
+        PlanAccumulators(plan, earlier_usage),
         earlier,
         evidence,
-        handed_in or bill.written,
+        received_day or bill.written,
         reviewed,
     )
     lines = tuple(case.answer(line) for line in bill.lines)
-    if all(one.denied for one in lines):
+    if all(decision.denied for decision in lines):
         return _reply(plan, bill, cover, "denied", lines)
-    if held is not None:
-        return _reply(plan, bill, cover, "pended", (), (held.name,))
-    waits = any(reasons.REVIEW.name in one.reasons for one in lines)
-    return _reply(plan, bill, cover, "pended" if waits else "granted", lines)
+    if review_reason is not None:
+        return _reply(plan, bill, cover, "pended", (), (review_reason.name,))
+    needs_review = any(reasons.REVIEW.name in decision.reasons for decision in lines)
+    return _reply(plan, bill, cover, "pended" if needs_review else "granted", lines)
 
 
 # --- the whole claim --------------------------------------------------------------------------------------------------
@@ -193,17 +197,17 @@ def decide(
 def _fault(plan: Plan, bill: Bill) -> Reason | None:
     """Return the reason why the claim cannot be adjudicated under this plan, or None."""
     days = [day_of(bill, line) for line in bill.lines]
-    known = [day for day in days if day is not None]
+    known_days = [day for day in days if day is not None]
     faults = {
         reasons.CANCELLED: bill.cancelled,
         reasons.NO_LINES: not bill.lines,
         reasons.OTHER_CURRENCY: bill.currency != plan.currency and (bill.currency or bill.use == "claim"),
         reasons.NO_AMOUNT: not all(line.net >= 0 and _is_amount(line.units) for line in bill.lines),
         reasons.SUMS_DIFFER: sum(line.net for line in bill.lines) != bill.total,
-        reasons.NO_DAY: len(known) < len(days),
-        reasons.OTHER_VERSION: any(day < plan.from_day for day in known),
+        reasons.NO_DAY: len(known_days) < len(days),
+        reasons.OTHER_VERSION: any(day < plan.from_day for day in known_days),
     }
-    return next((reason for reason, is_so in faults.items() if is_so), None)
+    return next((reason for reason, applies in faults.items() if applies), None)
 
 
 def _reply(
@@ -212,10 +216,10 @@ def _reply(
     cover: Cover,
     outcome: Literal["denied", "failed", "granted", "pended"],
     lines: tuple[Decided, ...],
-    why: Names = (),
+    reason_codes: Names = (),
 ) -> Reply:
-    is_judged = outcome in ("denied", "granted")
-    paid = sum(one.paid or 0 for one in lines)
+    is_decided = outcome in ("denied", "granted")
+    paid = sum(decision.paid or 0 for decision in lines)
     return Reply(
         document=b"",
         names=(),
@@ -227,10 +231,10 @@ def _reply(
         currency=bill.currency or plan.currency,
         lines=lines,
         submitted=bill.total,
-        allowed=sum(one.allowed or 0 for one in lines) if is_judged else None,
-        paid=paid if is_judged else None,
-        payment=paid if is_judged and bill.use == "claim" else None,
-        reasons=why,
+        allowed=sum(decision.allowed or 0 for decision in lines) if is_decided else None,
+        paid=paid if is_decided else None,
+        payment=paid if is_decided and bill.use == "claim" else None,
+        reasons=reason_codes,
     )
 
 
@@ -247,59 +251,70 @@ class _Case:
     spent: PlanAccumulators
     earlier: Sequence[Reply]
     evidence: str
-    handed_in: date | None
+    received_day: date | None
     reviewed: bool
 
     def answer(self, line: Line) -> Decided:
         """Adjudicate one line."""
-        place = self.plan.entry_for(line.service)
-        entry = None if place is None else self.plan.services[place]
-        before = [one for reply in self.earlier for one in reply.lines if one.number == line.number]
-        price = self._price(line, entry, before)
-        room = max(price - sum(max(one.paid or 0, 0) for one in before), 0)
-        if entry is None or not entry.pays_percent:
-            return _denied(line, reasons.NOT_COVERED, room)
-        denial = self._denial(line, entry) or self._limit(line, entry, place)
+        service_index = self.plan.entry_for(line.service)
+        plan_service = None if service_index is None else self.plan.services[service_index]
+        earlier_decisions = [
+            earlier_decision
+            for reply in self.earlier
+            for earlier_decision in reply.lines
+            if earlier_decision.number == line.number
+        ]
+        price = self._price(line, plan_service, earlier_decisions)
+        unpaid_amount = max(
+            price - sum(max(earlier_decision.paid or 0, 0) for earlier_decision in earlier_decisions), 0
+        )
+        if plan_service is None or not plan_service.pays_percent:
+            return _denied(line, reasons.NOT_COVERED, unpaid_amount)
+        denial = self._denial(line, plan_service) or self._limit(line, plan_service, service_index)
         if denial is not None:
-            return _denied(line, denial, room)
-        if self._is_request and entry.authorisation and not self.reviewed:
+            return _denied(line, denial, unpaid_amount)
+        if self._is_request and plan_service.authorisation and not self.reviewed:
             return Decided(number=line.number, submitted=line.net, reasons=(reasons.REVIEW.name,))
-        answer = self._shared(line, entry, place, price, room)
-        self.spent.add(_used(self.bill, line, self._day(line), answer))
-        return answer
+        decision = self._split_cost(line, plan_service, service_index, price, unpaid_amount)
+        self.spent.add(_used(self.bill, line, self._day(line), decision))
+        return decision
 
-    def _shared(self, line: Line, entry: Service, place: int | None, price: int, room: int) -> Decided:
-        """Split a line's price between payer and patient. `room` is the part that previous payers left unpaid."""
-        units = min(line.units, self._units_left(line, entry, place))
-        covered = _part(price, units, line.units)
-        patient, parts = self._patient_pays(line, entry, covered, units)
-        paid = min(covered - patient, room)
-        why = {
-            reasons.PRICE: listed_price(entry, line.units) == price < line.net,
+    def _split_cost(
+        self, line: Line, plan_service: Service, service_index: int | None, price: int, unpaid_amount: int
+    ) -> Decided:
+        """Split a line's price between payer and patient. `unpaid_amount` is the part that previous payers left unpaid."""
+        units = min(line.units, self._units_left(line, plan_service, service_index))
+        covered_amount = _prorate(price, units, line.units)
+        patient_share, sharing_reasons = self._patient_pays(line, plan_service, covered_amount, units)
+        paid = min(covered_amount - patient_share, unpaid_amount)
+        reason_flags = {
+            reasons.PRICE: listed_price(plan_service, line.units) == price < line.net,
             reasons.PARTLY_USED_UP: units < line.units,
-            **parts,
-            reasons.EARLIER_PAYER: room < price,
-            reasons.NOT_NEEDED: self._is_request and not entry.authorisation,
+            **sharing_reasons,
+            reasons.EARLIER_PAYER: unpaid_amount < price,
+            reasons.NOT_NEEDED: self._is_request and not plan_service.authorisation,
         }
         return Decided(
             number=line.number,
             submitted=line.net,
             allowed=price,
             paid=paid,
-            patient_pays=room - paid,
-            reasons=tuple(reason.name for reason, is_so in why.items() if is_so),
+            patient_pays=unpaid_amount - paid,
+            reasons=tuple(reason.name for reason, applies in reason_flags.items() if applies),
             units=units if units < line.units else None,
         )
 
-    def _price(self, line: Line, entry: Service | None, before: Sequence[Decided]) -> int:
+    def _price(self, line: Line, plan_service: Service | None, earlier_decisions: Sequence[Decided]) -> int:
         """Return the allowed amount: the lowest of the charge, the plan's price and previous payers' allowed amounts.
 
         A request without amounts gets the plan's price.
         """
-        listed = listed_price(entry, line.units)
-        billed = None if listed is not None and not self.bill.currency else line.net
-        accepted = [one.allowed for one in before if one.allowed and not one.denied]
-        return min(one for one in (listed, billed, *accepted) if one is not None)
+        plan_price = listed_price(plan_service, line.units)
+        billed_amount = None if plan_price is not None and not self.bill.currency else line.net
+        earlier_allowed = [
+            decision.allowed for decision in earlier_decisions if decision.allowed and not decision.denied
+        ]
+        return min(amount for amount in (plan_price, billed_amount, *earlier_allowed) if amount is not None)
 
     @property
     def _is_request(self) -> bool:
@@ -309,60 +324,69 @@ class _Case:
     def _day(self, line: Line) -> date:
         return day_of(self.bill, line) or self.plan.from_day
 
-    def _denial(self, line: Line, entry: Service) -> Reason | None:
+    def _denial(self, line: Line, plan_service: Service) -> Reason | None:
         """Return the reason to deny a service that the plan covers, or None."""
         bill, cover = self.bill, self.cover
         day = self._day(line)
-        last = line.last_day or day
+        last_day = line.last_day or day
         if bill.patient and cover.patient and not same(bill.patient, cover.patient):
             return reasons.ANOTHER_PERSON
         if bill.payer and cover.payer and not same(bill.payer, cover.payer):
             return reasons.ANOTHER_PAYER
-        if not (covers(cover, day) and covers(cover, last)):
+        if not (covers(cover, day) and covers(cover, last_day)):
             return reasons.NOT_IN_FORCE
         if self._is_request:
             return None
-        if self.handed_in is not None and self.handed_in > last_day_to_bill(self.plan, last):
+        if self.received_day is not None and self.received_day > last_day_to_bill(self.plan, last_day):
             return reasons.TOO_LATE
-        if entry.authorisation and not any(one.authorisations for one in bill.insurance if one.is_this):
+        if plan_service.authorisation and not any(
+            insurance.authorisations for insurance in bill.insurance if insurance.is_this
+        ):
             return reasons.NO_AUTHORISATION
-        if entry.evidence and self.evidence not in entry.evidence:
+        if plan_service.evidence and self.evidence not in plan_service.evidence:
             return reasons.NO_EVIDENCE
         return None
 
-    def _limit(self, line: Line, entry: Service, place: int | None) -> Reason | None:
+    def _limit(self, line: Line, plan_service: Service, service_index: int | None) -> Reason | None:
         """Return the frequency or yearly limit that the line exceeds, or None."""
-        day, days = self._day(line), self.spent.days[place]
-        if entry.once_in_days and any(abs((one - day).days) < entry.once_in_days for one in days):
+        day, earlier_days = self._day(line), self.spent.days[service_index]
+        if plan_service.once_in_days and any(
+            abs((earlier_day - day).days) < plan_service.once_in_days for earlier_day in earlier_days
+        ):
             return reasons.TOO_SOON
-        return reasons.USED_UP if self._units_left(line, entry, place) <= 0 else None
+        return reasons.USED_UP if self._units_left(line, plan_service, service_index) <= 0 else None
 
-    def _units_left(self, line: Line, entry: Service, place: int | None) -> Decimal:
+    def _units_left(self, line: Line, plan_service: Service, service_index: int | None) -> Decimal:
         """Return the units that remain this year, or the line's own units if the plan has no limit."""
-        if entry.units_a_year is None:
+        if plan_service.units_a_year is None:
             return line.units
-        return entry.units_a_year - self.spent.units[place, self.plan.year_of(self._day(line))]
+        return plan_service.units_a_year - self.spent.units[service_index, self.plan.year_of(self._day(line))]
 
     def _patient_pays(
-        self, line: Line, entry: Service, covered: int, units: Decimal
+        self, line: Line, plan_service: Service, covered_amount: int, units: Decimal
     ) -> tuple[int, dict[Reason, bool]]:
         """Return the patient's share of the covered amount, and which cost-sharing reasons apply."""
         plan, year = self.plan, self.plan.year_of(self._day(line))
-        left = 0 if entry.before_deductible else max(plan.deductible - self.spent.deductible[year], 0)
-        deductible = min(covered, left)
-        copay = min(covered - deductible, entry.copay_per_line + _times(entry.copay_per_unit, units))
-        share = (covered - deductible - copay) * (100 - entry.pays_percent) // 100
-        patient = deductible + copay + share
-        most = (
-            patient
+        deductible_left = (
+            0 if plan_service.before_deductible else max(plan.deductible - self.spent.deductible[year], 0)
+        )
+        deductible = min(covered_amount, deductible_left)
+        copay = min(
+            covered_amount - deductible,
+            plan_service.copay_per_line + _times(plan_service.copay_per_unit, units),
+        )
+        coinsurance = (covered_amount - deductible - copay) * (100 - plan_service.pays_percent) // 100
+        patient_share = deductible + copay + coinsurance
+        out_of_pocket_left = (
+            patient_share
             if plan.patient_pays_at_most is None
             else plan.patient_pays_at_most - self.spent.paid[year]
         )
-        return min(patient, max(most, 0)), {
-            reasons.DEDUCTIBLE: min(deductible, most) > 0,
-            reasons.COPAY: min(copay, most) > 0,
-            reasons.SHARE: min(share, most) > 0,
-            reasons.MOST_PAID: most < patient,
+        return min(patient_share, max(out_of_pocket_left, 0)), {
+            reasons.DEDUCTIBLE: min(deductible, out_of_pocket_left) > 0,
+            reasons.COPAY: min(copay, out_of_pocket_left) > 0,
+            reasons.SHARE: min(coinsurance, out_of_pocket_left) > 0,
+            reasons.MOST_PAID: out_of_pocket_left < patient_share,
         }
 
 
@@ -378,12 +402,12 @@ def _denied(line: Line, reason: Reason, price: int) -> Decided:
     )
 
 
-def _used(bill: Bill, line: Line, day: date, answer: Decided) -> Used:
-    """Return what a line adds to the accumulators, excluding the cost of units that were not covered."""
-    price = answer.allowed or 0
-    units = line.units if answer.units is None else min(answer.units, line.units)
-    beyond = price - _part(price, units, line.units)
-    return Used(day, line.service, units, max((patient_pays(bill, answer) or 0) - beyond, 0))
+def _used(bill: Bill, line: Line, day: date, decision: Decided) -> Used:
+    """Return a line's contribution to the plan's accumulators, excluding the cost of units that were not covered."""
+    price = decision.allowed or 0
+    units = line.units if decision.units is None else min(decision.units, line.units)
+    uncovered_cost = price - _prorate(price, units, line.units)
+    return Used(day, line.service, units, max((patient_pays(bill, decision) or 0) - uncovered_cost, 0))
 
 
 def _is_amount(units: Decimal) -> bool:
@@ -395,6 +419,6 @@ def _times(price: int, units: Decimal) -> int:
     return int(price * Fraction(units))
 
 
-def _part(price: int, units: Decimal, of: Decimal) -> int:
+def _prorate(price: int, units: Decimal, total_units: Decimal) -> int:
     """Prorate a line's price for some of its units."""
-    return int(price * Fraction(units) / Fraction(of)) if _is_amount(of) else price
+    return int(price * Fraction(units) / Fraction(total_units)) if _is_amount(total_units) else price

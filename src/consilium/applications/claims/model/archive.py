@@ -55,22 +55,22 @@ async def keep(session: Session, view: ProviderView, claim: bytes) -> bytes:
     if state is None:
         raise UNKNOWN(claim.hex())
 
-    async def text(kind: LetterKind, digest: bytes | None) -> bytes | None:
+    async def fetch_document(kind: LetterKind, digest: bytes | None) -> bytes | None:
         key = view.claim_reading_key(claim)
         return None if digest is None else await letters.fetch(session, (), kind, claim, key, digest=digest)
 
-    said = await text(contract.CLAIM_LETTER, state.text)
+    claim_text = await fetch_document(contract.CLAIM_LETTER, state.text)
     reply, appeal = (
-        await text(contract.REPLY_LETTER, state.reply),
-        await text(contract.APPEAL_LETTER, state.appeal),
+        await fetch_document(contract.REPLY_LETTER, state.reply),
+        await fetch_document(contract.APPEAL_LETTER, state.appeal),
     )
-    return codec.encode(Copy(claim, state, view.claim_text_key(claim), said or b"", reply, appeal))
+    return codec.encode(Copy(claim, state, view.claim_text_key(claim), claim_text or b"", reply, appeal))
 
 
 async def proof(session: Session, claim: bytes) -> bytes:
     """Return a state receipt for the claim, or for its settlement record if it has been cleared."""
-    stands = await session.state(CLAIMS, claim) is not None
-    return await session.rpc.state_receipt((CLAIMS if stands else SETTLED).key(claim))
+    is_on_ledger = await session.state(CLAIMS, claim) is not None
+    return await session.rpc.state_receipt((CLAIMS if is_on_ledger else SETTLED).key(claim))
 
 
 def checked(copy: bytes, receipt: bytes, genesis: Genesis) -> VerifiedArchive:
@@ -78,29 +78,33 @@ def checked(copy: bytes, receipt: bytes, genesis: Genesis) -> VerifiedArchive:
 
     Raises Refused `claims.other_copy`, `codec.*`, `receipt.*`.
     """
-    kept, proved = codec.decode(copy, Copy, COPY_BYTES_MAX), verify_receipt(receipt, genesis)
-    wanted = {
-        CLAIMS.key(kept.claim): codec.encode(kept.state),
-        SETTLED.key(kept.claim): codec.encode(
-            contract.Settled(kept.state.payer, kept.state.state, contract.settled_digest(kept.state))
+    archive, proven_entry = codec.decode(copy, Copy, COPY_BYTES_MAX), verify_receipt(receipt, genesis)
+    expected_values = {
+        CLAIMS.key(archive.claim): codec.encode(archive.state),
+        SETTLED.key(archive.claim): codec.encode(
+            contract.Settled(archive.state.payer, archive.state.state, contract.settled_digest(archive.state))
         ),
     }
-    if proved.key not in wanted:
+    if proven_entry.key not in expected_values:
         raise OTHER_COPY("the receipt is not for this claim")
-    if proved.value != wanted[proved.key]:
+    if proven_entry.value != expected_values[proven_entry.key]:
         raise OTHER_COPY("the claim changed after the copy was made, or the copy was changed")
-    texts = ((kept.text, kept.state.text), (kept.reply, kept.state.reply), (kept.appeal, kept.state.appeal))
+    texts = (
+        (archive.text, archive.state.text),
+        (archive.reply, archive.state.reply),
+        (archive.appeal, archive.state.appeal),
+    )
     if any((None if text is None else letter_digest(text)) != digest for text, digest in texts):
         raise OTHER_COPY("a document does not match its digest in the claim")
     return VerifiedArchive(
-        kept.state,
-        _opened(kept.key, kept.text[private_data.HINT_BYTES :], BillText),
-        None if kept.reply is None else _opened(kept.key, kept.reply, SignedReply),
-        None if kept.appeal is None else _opened(kept.key, kept.appeal, AppealText),
+        archive.state,
+        _decrypt(archive.key, archive.text[private_data.HINT_BYTES :], BillText),
+        None if archive.reply is None else _decrypt(archive.key, archive.reply, SignedReply),
+        None if archive.appeal is None else _decrypt(archive.key, archive.appeal, AppealText),
     )
 
 
-def _opened(key: bytes, text: bytes, kind: type[_W]) -> _W:
+def _decrypt(key: bytes, text: bytes, kind: type[_W]) -> _W:
     try:
         return private_data.unseal(key, text, kind)
     except Refused as refusal:

@@ -26,18 +26,18 @@ def services(bill: Bill, reply: Reply) -> list[AuthorisedService]:
     """Return the authorised services in the order of the payer's response."""
     if reply.outcome != "granted":
         return []
-    asked = {line.number: line for line in bill.lines}
-    found = []
-    for one in granted(bill, reply):
-        line = asked[one.number]
-        units = math.ceil(line.units if one.units is None else one.units)
-        first, last = one.first_day or reply.first_day, one.last_day or reply.last_day
-        found.append(AuthorisedService(line.service, units, first, last))
-    return found
+    lines_by_number = {line.number: line for line in bill.lines}
+    authorised_services = []
+    for decision in granted(bill, reply):
+        line = lines_by_number[decision.number]
+        units = math.ceil(line.units if decision.units is None else decision.units)
+        first_day, last_day = decision.first_day or reply.first_day, decision.last_day or reply.last_day
+        authorised_services.append(AuthorisedService(line.service, units, first_day, last_day))
+    return authorised_services
 
 
 def granted(bill: Bill, reply: Reply) -> list[Decided]:
     """Return the payer's decision for each authorised service, in the same order as `services`."""
-    asked = {line.number for line in bill.lines}
+    requested_numbers = {line.number for line in bill.lines}
     lines = reply.lines or [Decided(number=line.number) for line in bill.lines]
-    return [one for one in lines if one.number in asked and not one.denied]
+    return [decision for decision in lines if decision.number in requested_numbers and not decision.denied]

@@ -48,8 +48,9 @@ _CLAIM_TEXT: Final = Tag("consilium/claims/claim-text/1")
 
 @dataclass(frozen=True, slots=True, repr=False)
 class PresentedCard:
-    """The part of a member card that a patient shows to providers: the payer, and `look`, which identifies the
-    coverage.
+    """The part of a member card that a patient shows to providers: the payer's id and the provider code (`look`).
+
+    The provider code locates and decrypts the coverage.
     """
 
     payer: bytes
@@ -69,8 +70,8 @@ class PresentedCard:
 
         Its first bit is set, which distinguishes it from `look`.
         """
-        first, *others = _REFERENCE.digest(self.look)[:SECRET_BYTES]
-        return bytes([first | _WHOLE, *others])
+        first_byte, *other_bytes = _REFERENCE.digest(self.look)[:SECRET_BYTES]
+        return bytes([first_byte | _WHOLE, *other_bytes])
 
     @property
     def text_key(self) -> bytes:
@@ -95,7 +96,10 @@ class PresentedCard:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class ProviderView(PresentedCard):
-    """One provider's view of a card. Its claims' ids and keys derive from the shared secret `own` and its `point`."""
+    """The secrets that one provider derives from a member card.
+
+    The ids and keys of that provider's claims derive from the shared secret `own` and the provider's public `point`.
+    """
 
     own: bytes
     point: bytes
@@ -134,14 +138,16 @@ class Card:
 
     @property
     def history(self) -> PresentedCard:
-        """The keys of the list of cards that this card replaces. Providers cannot derive them."""
+        """The keys that locate and decrypt the list of lost cards that this card replaces. Providers cannot derive
+        them.
+        """
         return PresentedCard(self.payer, _HISTORY.digest(self.secret)[:SECRET_BYTES])
 
     @property
     def look(self) -> bytes:
         """The 16-byte value by which payers and providers identify the coverage."""
-        first, *others = _LOOK.digest(self.secret)[:SECRET_BYTES]
-        return bytes([first & ~_WHOLE, *others])
+        first_byte, *other_bytes = _LOOK.digest(self.secret)[:SECRET_BYTES]
+        return bytes([first_byte & ~_WHOLE, *other_bytes])
 
     @property
     def point(self) -> bytes:
@@ -158,12 +164,12 @@ class Card:
         return _view(self.shown, group.multiply(self._scalar, provider_point), provider_point)
 
     def slip_key(self, provider: bytes, day: date, number: int) -> SigningKey:
-        """Return the key with which the patient confirms a provider's service on a day.
+        """Return the signing key with which the patient confirms a provider's service on a given day.
 
-        Only the payer can link it to them.
+        Only the payer can link this key to the patient.
         """
-        said = provider + day.toordinal().to_bytes(4, "big") + number.to_bytes(4, "big")
-        return SigningKey(_SLIP.digest(self.secret, said))
+        derivation_input = provider + day.toordinal().to_bytes(4, "big") + number.to_bytes(4, "big")
+        return SigningKey(_SLIP.digest(self.secret, derivation_input))
 
     def moving_key(self, to: bytes) -> SigningKey:
         """Return the key with which the patient requests a transfer of their history to the payer `to`."""
@@ -179,14 +185,14 @@ class Card:
 
 def new(payer: bytes) -> Card:
     """Generate a random member card for the payer with this 16-byte id."""
-    first, *others = random(SECRET_BYTES)
-    return Card(payer, bytes([first | _WHOLE, *others]))
+    first_byte, *other_bytes = random(SECRET_BYTES)
+    return Card(payer, bytes([first_byte | _WHOLE, *other_bytes]))
 
 
-def successor(lost: Card, payer: Wallet) -> Card:
+def successor(lost_card: Card, payer: Wallet) -> Card:
     """Derive the card that replaces a lost one. Only the payer can compute it."""
-    first, *others = _SUCCESSOR.digest(payer.point_secret, lost.secret)[:SECRET_BYTES]
-    return Card(lost.payer, bytes([first | _WHOLE, *others]))
+    first_byte, *other_bytes = _SUCCESSOR.digest(payer.point_secret, lost_card.secret)[:SECRET_BYTES]
+    return Card(lost_card.payer, bytes([first_byte | _WHOLE, *other_bytes]))
 
 
 def read(text: str) -> bytes:
@@ -200,11 +206,11 @@ def read(text: str) -> bytes:
     return secret
 
 
-def is_whole(secret: bytes) -> bool:
+def is_private_code(secret: bytes) -> bool:
     """Return whether a code is the patient's private code and not the provider-facing one."""
     return bool(secret[0] & _WHOLE)
 
 
-def _view(shown: PresentedCard, power: bytes, provider_point: bytes) -> ProviderView:
-    own = _PROVIDER.digest(shown.look, power)[:SECRET_BYTES]
-    return ProviderView(shown.payer, shown.look, own, provider_point)
+def _view(presented_card: PresentedCard, shared_point: bytes, provider_point: bytes) -> ProviderView:
+    shared_secret = _PROVIDER.digest(presented_card.look, shared_point)[:SECRET_BYTES]
+    return ProviderView(presented_card.payer, presented_card.look, shared_secret, provider_point)

@@ -79,9 +79,9 @@ class Line(codec.Wire, frozen=True, kw_only=True):
 
 
 class Insurance(codec.Wire, frozen=True, kw_only=True):
-    """One of a claim's coverages, in payer order.
+    """One of the coverages that a claim lists, in the order in which the payers pay.
 
-    `is_this` marks the focal one, and `answer` names its payer's response.
+    `is_this` marks the coverage that this claim bills (FHIR's `focal`), and `answer` identifies its payer's response.
     """
 
     coverage: Names
@@ -210,7 +210,9 @@ def is_replaced(cover: Cover) -> bool:
 
 
 def marked_replaced(cover: Cover) -> Cover:
-    """Return the version that blocks a lost card. It is cancelled, so earlier releases refuse the card too."""
+    """Return a copy of a coverage that marks its card as replaced. It is also cancelled, so that earlier releases
+    reject it.
+    """
     return msgspec.structs.replace(cover, cancelled=True, plan=(CARD_REPLACED, *cover.plan)[:NAMES_MAX])
 
 
@@ -221,22 +223,31 @@ def unmarked(cover: Cover) -> Cover:
     return msgspec.structs.replace(cover, cancelled=False, plan=cover.plan[1:])
 
 
-def same(some: Names, others: Names) -> bool:
+def same(names: Names, other_names: Names) -> bool:
     """Return whether two sets of names share a name and so denote the same resource."""
-    return not frozenset(some).isdisjoint(others)
+    return not frozenset(names).isdisjoint(other_names)
 
 
 def spellings(service: Names) -> Names:
-    """Return a service's codes with normalised systems, both as written and normalised, for comparison."""
+    """Return a service's codes in the forms used for comparison: the normalised system with the original and normalised
+    code.
+    """
     parts = [name.rpartition("|") for name in service]
     codes = [(terminology.Code.of(system, code), code) for system, _, code in parts]
-    return tuple(f"{normal.system}|{one}" for normal, written in codes for one in (written, normal.code))
+    return tuple(
+        f"{normalised_code.system}|{spelling}"
+        for normalised_code, written_code in codes
+        for spelling in (written_code, normalised_code.code)
+    )
 
 
-def differ(some: Names, others: Names) -> bool:
+def differ(left_names: Names, right_names: Names) -> bool:
     """Return whether two sets of names certainly denote different resources, by identifiers in the same system.
 
     Resource ids are ignored because each server assigns its own.
     """
-    systems = [{name.rpartition("|")[0] for name in names if ":" in name} - {""} for names in (some, others)]
-    return bool(systems[0] & systems[1]) and not same(some, others)
+    systems = [
+        {name.rpartition("|")[0] for name in names if ":" in name} - {""}
+        for names in (left_names, right_names)
+    ]
+    return bool(systems[0] & systems[1]) and not same(left_names, right_names)

@@ -1,6 +1,6 @@
 """Explain a claim in plain language to a patient who may never have seen one.
 
-    for paragraph in told(bill, state, reply, time_ms, provider="Hill Clinic", payer="North Health Plan"):
+    for paragraph in explain_claim(bill, state, reply, time_ms, provider="Hill Clinic", payer="North Health Plan"):
         print(paragraph)
 
 `state` is the claim's ledger state and `reply` is the latest response. Missing amounts are never guessed: a
@@ -61,9 +61,9 @@ def explain_claim(
 def summary(bill: Bill, state: Claim, reply: Reply | None, time_ms: int, *, zone: tzinfo = UTC) -> str:
     """Summarise a claim's services, total and status in one line."""
     services = list(dict.fromkeys(called(line) for line in bill.lines))
-    more = f" and {len(services) - SERVICES_MAX} more" if len(services) > SERVICES_MAX else ""
-    story = _Explanation(bill, state, reply, time_ms, "", "", zone)
-    return f"{', '.join(services[:SERVICES_MAX]) or 'no service'}{more}, {story.sum(bill.total)}: {story.became()}"
+    more_text = f" and {len(services) - SERVICES_MAX} more" if len(services) > SERVICES_MAX else ""
+    explanation = _Explanation(bill, state, reply, time_ms, "", "", zone)
+    return f"{', '.join(services[:SERVICES_MAX]) or 'no service'}{more_text}, {explanation.sum(bill.total)}: {explanation.status_text()}"
 
 
 def called(line: Line) -> str:
@@ -73,8 +73,12 @@ def called(line: Line) -> str:
 
 def explained(reason: str) -> str:
     """Explain a reason code in a sentence. A reason from another system is quoted unchanged."""
-    known = REASONS.get(reason)
-    return f"The reason given is: {reason.rpartition('|')[2].rstrip('.')}." if known is None else known.says
+    known_reason = REASONS.get(reason)
+    return (
+        f"The reason given is: {reason.rpartition('|')[2].rstrip('.')}."
+        if known_reason is None
+        else known_reason.says
+    )
 
 
 def day_in_words(day: date) -> str:
@@ -105,13 +109,15 @@ class _Explanation:
 
     def patient_pays(self) -> int | None:
         """Return the patient's total share, or None if the response does not determine it."""
-        parts = [patient_pays(self.bill, one) for one in self.reply.lines] if self.reply else []
-        known = [one for one in parts if one is not None]
-        return sum(known) if parts and len(known) == len(parts) else None
+        line_shares = (
+            [patient_pays(self.bill, decision) for decision in self.reply.lines] if self.reply else []
+        )
+        stated_shares = [share for share in line_shares if share is not None]
+        return sum(stated_shares) if line_shares and len(stated_shares) == len(line_shares) else None
 
     # --- in one line --------------------------------------------------------------------------------------------------
 
-    def became(self) -> str:
+    def status_text(self) -> str:
         """Describe the claim's status in a few words."""
         match self.state.state:
             case "replaced" | "resent":
@@ -128,11 +134,13 @@ class _Explanation:
                 return "could not be processed"
             case "granted" if self.is_request:
                 return "authorised"
-            case reached:
+            case claim_status:
                 paid = None if self.reply is None else self.reply.paid
-                patient = self.patient_pays()
-                rest = "" if patient is None else f", {self.sum(patient)} for the patient to pay"
-                return f"{reached}{'' if paid is None else f' {self.sum(paid)}'}{rest}"
+                patient_share = self.patient_pays()
+                patient_text = (
+                    "" if patient_share is None else f", {self.sum(patient_share)} for the patient to pay"
+                )
+                return f"{claim_status}{'' if paid is None else f' {self.sum(paid)}'}{patient_text}"
 
     def _due(self, by_ms: int) -> str:
         return f"answer {'overdue since' if self.time_ms >= by_ms else 'due by'} {self._moment(by_ms)}"
@@ -145,19 +153,23 @@ class _Explanation:
     # --- in full ------------------------------------------------------------------------------------------------------
 
     def paragraphs(self) -> Iterator[str]:
-        """Yield the paragraphs that `told` returns."""
-        yield self._asked()
-        is_over = self.state.state in ("replaced", "resent", "voided")
-        answers = {one.number: one for one in self.reply.lines} if self.reply and not is_over else {}
+        """Yield the paragraphs that `explain_claim` returns."""
+        yield self._introduction()
+        is_closed = self.state.state in ("replaced", "resent", "voided")
+        decisions_by_number = (
+            {decision.number: decision for decision in self.reply.lines}
+            if self.reply and not is_closed
+            else {}
+        )
         for line in self.bill.lines:
-            yield self._line(line, answers.get(line.number))
+            yield self._line(line, decisions_by_number.get(line.number))
         yield from self._outcome()
         if self.state.appealed is not None:
             yield f"{self.provider} disagrees with this answer, and has appealed. {self._deadline(self.state.appealed)}"
         if self.state.owed:
             yield f"{self.payer} gets back what it paid for this claim."
 
-    def _asked(self) -> str:
+    def _introduction(self) -> str:
         total = self.sum(self.bill.total)
         if self.is_request:
             return (
@@ -168,39 +180,43 @@ class _Explanation:
             f"{self.provider} asked {self.payer} to pay {total} for your treatment. That is called a claim."
         )
 
-    def _line(self, line: Line, answer: Decided | None) -> str:
+    def _line(self, line: Line, decision: Decided | None) -> str:
         """Describe a service and the payer's decision on it."""
         day = day_of(self.bill, line)
-        on = "" if day is None else f" on {day_in_words(day)}"
-        said = [f"{called(line)}{on}: {self.sum(line.net)}."]
-        if answer is not None:
-            patient = patient_pays(self.bill, answer)
-            said += [*self._payer_part(line, answer), *self._why(answer.reasons)]
-            if patient is not None and not (answer.denied and self.is_request):
-                said.append(f"You pay {self.sum(patient) if patient else 'nothing'}.")
-            said += self._remedies(answer.reasons)
-        return " ".join(said)
+        date_text = "" if day is None else f" on {day_in_words(day)}"
+        sentences = [f"{called(line)}{date_text}: {self.sum(line.net)}."]
+        if decision is not None:
+            patient_share = patient_pays(self.bill, decision)
+            sentences += [*self._payer_part(line, decision), *self._reason_texts(decision.reasons)]
+            if patient_share is not None and not (decision.denied and self.is_request):
+                sentences.append(f"You pay {self.sum(patient_share) if patient_share else 'nothing'}.")
+            sentences += self._remedies(decision.reasons)
+        return " ".join(sentences)
 
-    def _payer_part(self, line: Line, answer: Decided) -> Iterator[str]:
-        if answer.denied:
+    def _payer_part(self, line: Line, decision: Decided) -> Iterator[str]:
+        if decision.denied:
             yield f"{self.payer} does not {'agree to' if self.is_request else 'pay for'} this."
             return
-        if self.is_request and answer.units is not None and answer.units < line.units:
-            yield f"{self.payer} agrees to {answer.units.normalize():f} of {line.units.normalize():f}."
-        if answer.paid is not None:
-            yield f"{self.payer} pays {self.sum(answer.paid) if answer.paid else 'nothing'}."
+        if self.is_request and decision.units is not None and decision.units < line.units:
+            yield f"{self.payer} agrees to {decision.units.normalize():f} of {line.units.normalize():f}."
+        if decision.paid is not None:
+            yield f"{self.payer} pays {self.sum(decision.paid) if decision.paid else 'nothing'}."
 
-    def _why(self, names: Names) -> list[str]:
-        return [self._named(explained(one)) for one in names]
+    def _reason_texts(self, reason_codes: Names) -> list[str]:
+        return [self._with_party_names(explained(reason_code)) for reason_code in reason_codes]
 
-    def _remedies(self, names: Names) -> list[str]:
+    def _remedies(self, reason_codes: Names) -> list[str]:
         """Return the advice for each reason that has any."""
-        return [self._named(REASONS[one].remedy) for one in names if one in REASONS and REASONS[one].remedy]
+        return [
+            self._with_party_names(REASONS[reason_code].remedy)
+            for reason_code in reason_codes
+            if reason_code in REASONS and REASONS[reason_code].remedy
+        ]
 
-    def _named(self, text: str) -> str:
+    def _with_party_names(self, text: str) -> str:
         """Replace "the payer" and "the provider" in a sentence with their names."""
         names = {"payer": self.payer, "provider": self.provider}
-        return _PARTY.sub(lambda found: names[found[1]], text)
+        return _PARTY.sub(lambda party_match: names[party_match[1]], text)
 
     def _outcome(self) -> Iterator[str]:
         payer, provider = self.payer, self.provider
@@ -215,21 +231,21 @@ class _Explanation:
                 yield " ".join(
                     [
                         f"{payer} has not decided yet.",
-                        *self._in_general(),
+                        *self._claim_level_reasons(),
                         self._deadline(self.state.answer_by),
                     ]
                 )
             case "failed":
-                yield " ".join([f"{payer} could not process this.", *self._in_general()])
+                yield " ".join([f"{payer} could not process this.", *self._claim_level_reasons()])
                 yield f"{provider} can correct it and send it again."
             case _ if self.reply is not None:
-                yield self._decided(self.reply)
+                yield self._decision_text(self.reply)
                 if self.state.appealed is None and (
-                    self.state.state == "denied" or any(one.denied for one in self.reply.lines)
+                    self.state.state == "denied" or any(decision.denied for decision in self.reply.lines)
                 ):
-                    until = self._moment(self.state.until_ms)
+                    appeal_deadline = self._moment(self.state.until_ms)
                     yield (
-                        f"If you think that {payer} is wrong, ask {provider} to appeal. It can do so until {until}."
+                        f"If you think that {payer} is wrong, ask {provider} to appeal. It can do so until {appeal_deadline}."
                     )
 
     def _deadline(self, by_ms: int) -> str:
@@ -237,29 +253,29 @@ class _Explanation:
             return f"{self.payer} has to answer by {self._moment(by_ms)}."
         return f"{self.payer} had to answer by {self._moment(by_ms)}, and has not. You can ask it why."
 
-    def _in_general(self) -> list[str]:
+    def _claim_level_reasons(self) -> list[str]:
         """Return the explanations of the reasons that apply to the whole claim."""
-        names = () if self.reply is None else self.reply.reasons
-        return [*self._why(names), *self._remedies(names)]
+        reason_codes = () if self.reply is None else self.reply.reasons
+        return [*self._reason_texts(reason_codes), *self._remedies(reason_codes)]
 
-    def _decided(self, reply: Reply) -> str:
+    def _decision_text(self, reply: Reply) -> str:
         """Describe the overall decision."""
         if not self.is_request:
-            return " ".join([*self._in_general(), *self._totals(reply)])
+            return " ".join([*self._claim_level_reasons(), *self._totals(reply)])
         if self.state.state == "denied":
-            return " ".join([f"{self.payer} does not agree.", *self._in_general()])
-        return " ".join([f"{self.payer} agrees.", *self._in_general(), *self._validity(reply)])
+            return " ".join([f"{self.payer} does not agree.", *self._claim_level_reasons()])
+        return " ".join([f"{self.payer} agrees.", *self._claim_level_reasons(), *self._validity(reply)])
 
     def _totals(self, reply: Reply) -> Iterator[str]:
         if reply.paid:
-            pays = "has paid" if self.state.state == "paid" else "will pay"
-            yield f"{self.payer} {pays} {self.provider} {self.sum(reply.paid)}."
-        patient = self.patient_pays()
-        if patient is None:
+            verb = "has paid" if self.state.state == "paid" else "will pay"
+            yield f"{self.payer} {verb} {self.provider} {self.sum(reply.paid)}."
+        patient_share = self.patient_pays()
+        if patient_share is None:
             yield f"The answer does not say what is left for you to pay: ask {self.provider}."
-        elif patient:
+        elif patient_share:
             yield (
-                f"You pay {self.provider} {self.sum(patient)} in total, less anything that you or another "
+                f"You pay {self.provider} {self.sum(patient_share)} in total, less anything that you or another "
                 "insurer have already paid."
             )
         else:

@@ -1,7 +1,7 @@
 """A payer's yearly prior authorisation metrics: approval rates, turnaround times and missed deadlines.
 
-    found = await figures(session, payer, 2026)         # any member can compute them
-    raw = to_csv(found)                                 # or `to_json`
+    report = await figures(session, payer, 2026)         # any member can compute them
+    raw = to_csv(report)                                 # or `to_json`
     await differing(session, raw)                       # how a published file differs from the ledger
 
 Payers in the United States publish these by the end of March. They are computed only from ledger events, which
@@ -43,13 +43,13 @@ Kind = Literal["standard", "urgent"]
 class Request:
     """The history of one prior authorisation request.
 
-    `ended` is the first status that closed it, or None if it is still open. `won` means that an appeal overturned a
-    denial.
+    `final_status` is the first status that closed it, or None if it is still open. `won` means that an appeal
+    overturned a denial.
     """
 
     kind: Kind
     sent_ms: int
-    ended: str | None = None
+    final_status: str | None = None
     ended_ms: int = 0
     extended: bool = False
     won: bool = False
@@ -57,7 +57,7 @@ class Request:
     @property
     def is_decided(self) -> bool:
         """Whether the payer approved or denied the request."""
-        return self.ended in ("denied", "granted")
+        return self.final_status in ("denied", "granted")
 
     def is_over(self, time_ms: int) -> bool:
         """Return whether the payer's deadline had passed at `time_ms`."""
@@ -73,20 +73,40 @@ class Figure(NamedTuple):
 
 
 FIGURES: Final = (
-    Figure("approved", lambda one, _: one.ended == "granted", {"standard": "(c)(2)", "urgent": "(c)(6)"}),
-    Figure("denied", lambda one, _: one.ended == "denied", {"standard": "(c)(3)", "urgent": "(c)(7)"}),
-    Figure("denied, and approved after an appeal", lambda one, _: one.won, {"standard": "(c)(4)"}),
+    Figure(
+        "approved",
+        lambda request, _: request.final_status == "granted",
+        {"standard": "(c)(2)", "urgent": "(c)(6)"},
+    ),
+    Figure(
+        "denied",
+        lambda request, _: request.final_status == "denied",
+        {"standard": "(c)(3)", "urgent": "(c)(7)"},
+    ),
+    Figure("denied, and approved after an appeal", lambda request, _: request.won, {"standard": "(c)(4)"}),
     Figure(
         "approved after the payer took more time",
-        lambda one, _: one.extended and one.ended == "granted",
+        lambda request, _: request.extended and request.final_status == "granted",
         {"all": "(c)(5)"},
     ),
-    Figure("denied after the payer took more time", lambda one, _: one.extended and one.ended == "denied"),
-    Figure("answered when the time was over", lambda one, _: one.is_decided and one.is_over(one.ended_ms)),
-    Figure("not answered, and the time is over", lambda one, now: one.ended is None and one.is_over(now)),
-    Figure("not answered yet", lambda one, now: one.ended is None and not one.is_over(now)),
-    Figure("could not be processed", lambda one, _: one.ended == "failed"),
-    Figure("taken back before an answer", lambda one, _: one.ended in ("replaced", "voided")),
+    Figure(
+        "denied after the payer took more time",
+        lambda request, _: request.extended and request.final_status == "denied",
+    ),
+    Figure(
+        "answered when the time was over",
+        lambda request, _: request.is_decided and request.is_over(request.ended_ms),
+    ),
+    Figure(
+        "not answered, and the time is over",
+        lambda request, now_ms: request.final_status is None and request.is_over(now_ms),
+    ),
+    Figure(
+        "not answered yet",
+        lambda request, now_ms: request.final_status is None and not request.is_over(now_ms),
+    ),
+    Figure("could not be processed", lambda request, _: request.final_status == "failed"),
+    Figure("taken back before an answer", lambda request, _: request.final_status in ("replaced", "voided")),
 )
 """All metrics. The first two and the last four partition the requests. Published files contain these names."""
 TIMES: Final = {"standard": "(c)(8)", "urgent": "(c)(9)"}
@@ -127,101 +147,130 @@ async def figures(session: Session, payer: bytes, year: int, last: int | None = 
     """
     await session.identity_of(payer)
     begins_ms, ends_ms = (
-        round(datetime(one, 1, 1, tzinfo=UTC).timestamp() * 1000) for one in (year, year + 1)
+        round(datetime(boundary_year, 1, 1, tzinfo=UTC).timestamp() * 1000)
+        for boundary_year in (year, year + 1)
     )
     status = await session.rpc.status()
-    newest = int(status["height"])
-    last = newest if last is None else last
-    if last > newest:
-        raise YEAR_UNKNOWN(f"the figures go up to block {last}, and this node has {newest}")
+    newest_height = int(status["height"])
+    last = newest_height if last is None else last
+    if last > newest_height:
+        raise YEAR_UNKNOWN(f"the figures go up to block {last}, and this node has {newest_height}")
     until_ms = await _time_ms(session, last)
     if until_ms < begins_ms:
         raise YEAR_UNKNOWN(f"{year} has not begun on this network")
-    base = int((status.get("sync") or {}).get("base_height", 0))
-    if base and await _time_ms(session, base + 1) >= begins_ms:
+    base_height = int((status.get("sync") or {}).get("base_height", 0))
+    if base_height and await _time_ms(session, base_height + 1) >= begins_ms:
         raise YEAR_UNKNOWN(
-            f"this node's chain begins with block {base + 1}: use a node that has all of {year}"
+            f"this node's chain begins with block {base_height + 1}: use a node that has all of {year}"
         )
-    first = await _first_from(session, begins_ms, base + 1 if base else 0, last)
+    first_height = await _first_block_at(session, begins_ms, base_height + 1 if base_height else 0, last)
     requests: dict[bytes, Request] = {}
-    async for item in events_of(session.rpc, (CHANGED.name,), payer, Cursor(first, -1)):
-        if item.cursor.height > last:
+    async for located_event in events_of(session.rpc, (CHANGED.name,), payer, Cursor(first_height, -1)):
+        if located_event.cursor.height > last:
             break
-        if item.event.subjects[-1] == payer:  # the payer may also be a provider
-            note(requests, item.event, ends_ms)
+        if located_event.event.subjects[-1] == payer:  # the payer may also be a provider
+            note(requests, located_event.event, ends_ms)
     rows = tuple(rows_of(requests.values(), until_ms))
-    return Figures(session.genesis.network, session.chain_id, payer, year, first, last, until_ms, rows)
+    return Figures(session.genesis.network, session.chain_id, payer, year, first_height, last, until_ms, rows)
 
 
 def note(requests: dict[bytes, Request], event: Event, ends_ms: int) -> None:
     """Apply a `claims.changed` event to the requests that were submitted before the end of the year."""
-    told = codec.decode(event.data, Changed, EVENT_BYTES_MAX)
-    if told.use == "claim":
+    change = codec.decode(event.data, Changed, EVENT_BYTES_MAX)
+    if change.use == "claim":
         return
-    if told.state == "open":
+    if change.state == "open":
         if event.time_ms < ends_ms:
-            requests[told.claim] = Request(told.use, event.time_ms)
+            requests[change.claim] = Request(change.use, event.time_ms)
         return
-    known = requests.get(told.claim)
-    if known is None:
+    request = requests.get(change.claim)
+    if request is None:
         return
-    if known.ended is None and told.state == "pended":
-        known.extended = True
-    elif known.ended is None:
-        known.ended, known.ended_ms = told.state, event.time_ms
-    elif known.ended == "denied" and told.state == "granted":
-        known.won = True
+    if request.final_status is None and change.state == "pended":
+        request.extended = True
+    elif request.final_status is None:
+        request.final_status, request.ended_ms = change.state, event.time_ms
+    elif request.final_status == "denied" and change.state == "granted":
+        request.won = True
 
 
 def rows_of(requests: Iterable[Request], until_ms: int) -> Iterable[Row]:
     """Yield every metric for standard requests, urgent requests and both together."""
-    every = list(requests)
-    for name in ("standard", "urgent", "all"):
-        some = [one for one in every if name in (one.kind, "all")]
+    all_requests = list(requests)
+    for request_kind in ("standard", "urgent", "all"):
+        selected_requests = [request for request in all_requests if request_kind in (request.kind, "all")]
         for figure in FIGURES:
-            count = sum(figure.holds(one, until_ms) for one in some)
-            percent = round(Decimal(100 * count) / len(some), 1) if some else None
-            yield Row(name, figure.name, count, len(some), percent, None, figure.rules.get(name, ""))
-        if name == "all":
+            count = sum(figure.holds(request, until_ms) for request in selected_requests)
+            percent = round(Decimal(100 * count) / len(selected_requests), 1) if selected_requests else None
+            yield Row(
+                request_kind,
+                figure.name,
+                count,
+                len(selected_requests),
+                percent,
+                None,
+                figure.rules.get(request_kind, ""),
+            )
+        if request_kind == "all":
             return
-        times = [one.ended_ms - one.sent_ms for one in some if one.is_decided]
-        for called, time_ms in (
-            ("average time to an answer", Decimal(sum(times)) / len(times) if times else None),
-            ("median time to an answer", median(map(Decimal, times)) if times else None),
+        turnarounds_ms = [
+            request.ended_ms - request.sent_ms for request in selected_requests if request.is_decided
+        ]
+        for figure_name, time_ms in (
+            (
+                "average time to an answer",
+                Decimal(sum(turnarounds_ms)) / len(turnarounds_ms) if turnarounds_ms else None,
+            ),
+            ("median time to an answer", median(map(Decimal, turnarounds_ms)) if turnarounds_ms else None),
         ):
             hours = None if time_ms is None else round(time_ms / HOUR_MS, 2)
-            yield Row(name, called, len(times), len(some), None, hours, TIMES[name])
+            yield Row(
+                request_kind,
+                figure_name,
+                len(turnarounds_ms),
+                len(selected_requests),
+                None,
+                hours,
+                TIMES[request_kind],
+            )
 
 
 # --- files ------------------------------------------------------------------------------------------------------------
 
 
-def provenance_fields(found: Figures) -> dict[str, Any]:
+def provenance_fields(metrics: Figures) -> dict[str, Any]:
     """Return the provenance fields of a metrics file.
 
     Ids have a prefix so that spreadsheets do not read them as numbers.
     """
     return {
-        "payer": did_of_identity(found.chain_id, found.payer),
-        "year": found.year,
-        "network": f"network {found.network}",
-        "first_block": found.first,
-        "last_block": found.last,
-        "until": datetime.fromtimestamp(found.until_ms / 1000, UTC).isoformat(timespec="seconds"),
+        "payer": did_of_identity(metrics.chain_id, metrics.payer),
+        "year": metrics.year,
+        "network": f"network {metrics.network}",
+        "first_block": metrics.first,
+        "last_block": metrics.last,
+        "until": datetime.fromtimestamp(metrics.until_ms / 1000, UTC).isoformat(timespec="seconds"),
     }
 
 
-def to_csv(found: Figures) -> bytes:
+def to_csv(metrics: Figures) -> bytes:
     """Return the metrics as CSV (RFC 4180, UTF-8), with the provenance on each row. No cell is a formula."""
-    about = provenance_fields(found)
-    rows = ((*astuple(row), *about.values()) for row in found.rows)
-    return csv_writer.write([(*Row.__struct_fields__, *about), *rows])
+    provenance = provenance_fields(metrics)
+    rows = ((*astuple(row), *provenance.values()) for row in metrics.rows)
+    return csv_writer.write([(*Row.__struct_fields__, *provenance), *rows])
 
 
-def to_json(found: Figures) -> bytes:
+def to_json(metrics: Figures) -> bytes:
     """Return the metrics as a JSON object with the provenance fields and a `figures` list."""
-    rows = [{name: _plain(one) for name, one in asdict(row).items() if one is not None} for row in found.rows]
-    return json.dumps({**provenance_fields(found), "figures": rows}, indent=1).encode() + b"\n"
+    rows = [
+        {
+            name: _json_value(field_value)
+            for name, field_value in asdict(row).items()
+            if field_value is not None
+        }
+        for row in metrics.rows
+    ]
+    return json.dumps({**provenance_fields(metrics), "figures": rows}, indent=1).encode() + b"\n"
 
 
 async def differing(session: Session, raw: bytes) -> list[str]:
@@ -229,32 +278,34 @@ async def differing(session: Session, raw: bytes) -> list[str]:
 
     Raises Refused `claims.bad_figures`, `did.*`, and the errors of `figures`.
     """
-    about, published = _read(raw)
+    provenance, published_rows = _read(raw)
     try:
-        payer, year, last = about["payer"], int(about["year"]), int(about["last_block"])
+        payer, year, last_height = provenance["payer"], int(provenance["year"]), int(provenance["last_block"])
     except (KeyError, ValueError) as error:
         raise BAD_FIGURES(f"its payer, year or last block is missing or invalid: {error}") from None
-    who = parse_subject(payer, session.chain_id)
-    if not isinstance(who, bytes) or year not in YEARS or last < 0:
-        raise BAD_FIGURES(f"{payer}, {year}, block {last}")
-    found = await figures(session, who, year, last)
-    right = {(row.requests, row.figure): _texts(asdict(row)) for row in found.rows}
-    told = [
-        f"{name} is {about.get(name, 'missing')}, and should be {value}"
-        for name, value in _texts(provenance_fields(found)).items()
-        if about.get(name) != value
+    payer_id = parse_subject(payer, session.chain_id)
+    if not isinstance(payer_id, bytes) or year not in YEARS or last_height < 0:
+        raise BAD_FIGURES(f"{payer}, {year}, block {last_height}")
+    metrics = await figures(session, payer_id, year, last_height)
+    expected_rows = {(row.requests, row.figure): _texts(asdict(row)) for row in metrics.rows}
+    differences = [
+        f"{name} is {provenance.get(name, 'missing')}, and should be {value}"
+        for name, value in _texts(provenance_fields(metrics)).items()
+        if provenance.get(name) != value
     ]
-    for place in dict.fromkeys((*right, *published)):
-        wanted, given = right.get(place), published.get(place)
-        if wanted is None or given is None:
-            told.append(f"{', '.join(place)}: {'unknown figure' if wanted is None else 'missing'}")
+    for row_key in dict.fromkeys((*expected_rows, *published_rows)):
+        expected_row, published_row = expected_rows.get(row_key), published_rows.get(row_key)
+        if expected_row is None or published_row is None:
+            differences.append(
+                f"{', '.join(row_key)}: {'unknown figure' if expected_row is None else 'missing'}"
+            )
             continue
-        told += [
-            f"{', '.join(place)}: {name} is {given.get(name) or 'missing'}, and should be {value or 'empty'}"
-            for name, value in wanted.items()
-            if not _same(given.get(name, ""), value)
+        differences += [
+            f"{', '.join(row_key)}: {name} is {published_row.get(name) or 'missing'}, and should be {value or 'empty'}"
+            for name, value in expected_row.items()
+            if not _cells_equal(published_row.get(name, ""), value)
         ]
-    return told
+    return differences
 
 
 # --- internals --------------------------------------------------------------------------------------------------------
@@ -264,7 +315,7 @@ async def _time_ms(session: Session, height: int) -> int:
     return (await session.rpc.block(height)).block.header.time_ms
 
 
-async def _first_from(session: Session, time_ms: int, low: int, high: int) -> int:
+async def _first_block_at(session: Session, time_ms: int, low: int, high: int) -> int:
     """Return the first block at or after `time_ms`, which must lie between the two heights."""
     while low < high:
         middle = (low + high) // 2
@@ -275,7 +326,7 @@ async def _first_from(session: Session, time_ms: int, low: int, high: int) -> in
     return low
 
 
-def _plain(value: object) -> object:
+def _json_value(value: object) -> object:
     return float(value) if isinstance(value, Decimal) else value
 
 
@@ -283,10 +334,10 @@ def _texts(values: Mapping[str, object]) -> dict[str, str]:
     return {name: "" if value is None else str(value) for name, value in values.items()}
 
 
-def _same(one: str, other: str) -> bool:
+def _cells_equal(published_cell: str, expected_cell: str) -> bool:
     """Compare two cells as text or as numbers, because spreadsheets write 50 for 50.0."""
     try:
-        return one == other or Decimal(one) == Decimal(other)
+        return published_cell == expected_cell or Decimal(published_cell) == Decimal(expected_cell)
     except ArithmeticError:
         return False
 
@@ -297,12 +348,12 @@ def _read(raw: bytes) -> tuple[dict[str, str], dict[tuple[str, str], dict[str, s
         text = text_files.decode(raw)
         if text.lstrip().startswith("{"):
             refuse_repeated(text.encode(), "the file")
-            said = json.loads(text)
-            rows: Sequence[Mapping[str, object]] = said.pop("figures")
-            about = _texts(said)
+            document = json.loads(text)
+            rows: Sequence[Mapping[str, object]] = document.pop("figures")
+            provenance = _texts(document)
         else:
             rows = [record for _, record in csv_reader.read_table(raw, ["figure"]).records()]
-            about = _texts(rows[0])
-        return about, {(str(one["requests"]), str(one["figure"])): _texts(one) for one in rows}
+            provenance = _texts(rows[0])
+        return provenance, {(str(row["requests"]), str(row["figure"])): _texts(row) for row in rows}
     except (AttributeError, LookupError, RecursionError, Refused, TypeError, ValueError) as error:
         raise BAD_FIGURES(str(error)) from None

@@ -16,38 +16,38 @@ def lines_of(text: str) -> dict[str, int]:
     """
     if text.lstrip()[:1] not in ("{", "["):
         return {}
-    found: dict[str, int] = {}
-    around: list[str] = []
+    lines_by_path: dict[str, int] = {}
+    container_paths: list[str] = []
     """The paths of the enclosing objects and arrays."""
-    inner: list[str | int] = []
-    """For each of them, the current key or index."""
-    line, values = 1, 0
+    current_keys: list[str | int] = []
+    """For each enclosing object or array, the current key or index."""
+    line, top_level_count = 1, 0
     for token in _TOKEN.finditer(text):
-        begin = token[0][0]
-        if begin in "}]":
-            if around:
-                around.pop()
-                inner.pop()
-        elif begin == ",":
-            if inner and isinstance(inner[-1], int):
-                inner[-1] += 1
-        elif token["colon"] and inner:
-            inner[-1] = str(json.loads(token["text"]))
-            found.setdefault(_place(around[-1], inner[-1]), line)
-        elif begin != "\n":
-            place = _place(around[-1], inner[-1]) if around else ""
-            found.setdefault(place, line)
-            if not around:
-                found.setdefault(f"[{values}]", line)
-                values += 1
-            if begin in "{[":
-                around.append(place)
-                inner.append(0 if begin == "[" else "")
+        first_character = token[0][0]
+        if first_character in "}]":
+            if container_paths:
+                container_paths.pop()
+                current_keys.pop()
+        elif first_character == ",":
+            if current_keys and isinstance(current_keys[-1], int):
+                current_keys[-1] += 1
+        elif token["colon"] and current_keys:
+            current_keys[-1] = str(json.loads(token["text"]))
+            lines_by_path.setdefault(_child_path(container_paths[-1], current_keys[-1]), line)
+        elif first_character != "\n":
+            path = _child_path(container_paths[-1], current_keys[-1]) if container_paths else ""
+            lines_by_path.setdefault(path, line)
+            if not container_paths:
+                lines_by_path.setdefault(f"[{top_level_count}]", line)
+                top_level_count += 1
+            if first_character in "{[":
+                container_paths.append(path)
+                current_keys.append(0 if first_character == "[" else "")
         line += token[0].count("\n")
-    return found
+    return lines_by_path
 
 
-def _place(around: str, inner: str | int) -> str:
-    if isinstance(inner, int):
-        return f"{around}[{inner}]"
-    return f"{around}.{inner}" if around else inner
+def _child_path(parent_path: str, key: str | int) -> str:
+    if isinstance(key, int):
+        return f"{parent_path}[{key}]"
+    return f"{parent_path}.{key}" if parent_path else key

@@ -47,23 +47,23 @@ def marked(wallet: Wallet, chain_id: bytes, person: bytes, bill: Bill) -> tuple[
 
     `person` is the patient's 16-byte id. Raises Refused `claims.too_many_lines`.
     """
-    every = _nullifier_inputs(chain_id, person, bill)
-    if len(every) > MARKS_MAX:
-        raise TOO_MANY_LINES(f"its services have {len(every)} codes; the limit is {MARKS_MAX}")
-    return prove(wallet, every)
+    inputs = _nullifier_inputs(chain_id, person, bill)
+    if len(inputs) > MARKS_MAX:
+        raise TOO_MANY_LINES(f"its services have {len(inputs)} codes; the limit is {MARKS_MAX}")
+    return prove(wallet, inputs)
 
 
 def prove(wallet: Wallet, inputs: Sequence[bytes]) -> tuple[Proof, ...]:
     """Compute the nullifier proof for each input, as the provider."""
-    found = []
-    for said in inputs:
-        point = group.hash_to_point(_LINE, said)
+    proofs = []
+    for line_input in inputs:
+        point = group.hash_to_point(_LINE, line_input)
         power = group.multiply(wallet.point_secret, point)
-        binding = _PROOF.digest(said)
-        found.append(
+        binding = _PROOF.digest(line_input)
+        proofs.append(
             Proof(power, group.prove_equality(wallet.point_secret, wallet.point, point, power, binding))
         )
-    return tuple(found)
+    return tuple(proofs)
 
 
 def mark_of(proof: Proof) -> bytes:
@@ -78,16 +78,20 @@ def verify_proofs(
     return verify_inputs(proofs, provider_point, _nullifier_inputs(chain_id, person, bill))
 
 
-def verify_inputs(proofs: Sequence[Proof], provider_point: bytes, said: Sequence[bytes]) -> bool:
+def verify_inputs(proofs: Sequence[Proof], provider_point: bytes, inputs: Sequence[bytes]) -> bool:
     """Verify that the provider with this public point made these proofs for these inputs."""
-    if len(said) != len(proofs):
+    if len(inputs) != len(proofs):
         return False
     try:
         return all(
             group.verify_equality(
-                provider_point, group.hash_to_point(_LINE, one), proof.power, _PROOF.digest(one), proof.proof
+                provider_point,
+                group.hash_to_point(_LINE, line_input),
+                proof.power,
+                _PROOF.digest(line_input),
+                proof.proof,
             )
-            for one, proof in zip(said, proofs, strict=True)
+            for line_input, proof in zip(inputs, proofs, strict=True)
         )
     except Refused:
         return False
@@ -95,16 +99,16 @@ def verify_inputs(proofs: Sequence[Proof], provider_point: bytes, said: Sequence
 
 def _nullifier_inputs(chain_id: bytes, person: bytes, bill: Bill) -> list[bytes]:
     """Encode the nullifier input for each service code of each line."""
-    before: Counter[tuple[object, ...]] = Counter()
-    found = []
+    earlier_counts: Counter[tuple[object, ...]] = Counter()
+    inputs = []
     for line in bill.lines:
         for code in sorted({*line.service}) or [""]:
-            about = (code, tuple(sorted({*line.modifiers})), _day(line, bill.written))
-            found.append(codec.encode((chain_id, person, *about, before[about])))
-            before[about] += 1
-    return found
+            service_key = (code, tuple(sorted({*line.modifiers})), _day(line, bill.written))
+            inputs.append(codec.encode((chain_id, person, *service_key, earlier_counts[service_key])))
+            earlier_counts[service_key] += 1
+    return inputs
 
 
-def _day(line: Line, written: date | None) -> str:
-    day = line.first_day or written
+def _day(line: Line, claim_date: date | None) -> str:
+    day = line.first_day or claim_date
     return "" if day is None else day.isoformat()

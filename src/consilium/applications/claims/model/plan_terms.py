@@ -107,47 +107,51 @@ class Plan(
         The first wins a tie.
         """
         service = spellings(service)
-        exact = [self._codes[name] for name in service if name in self._codes]
-        if exact:
-            return min(exact)
-        begun = [
-            self._beginnings[name[:end]]
+        exact_matches = [self._index_by_code[name] for name in service if name in self._index_by_code]
+        if exact_matches:
+            return min(exact_matches)
+        prefix_matches = [
+            self._index_by_prefix[name[:end]]
             for name in service
             for end in range(len(name) + 1)
-            if name[:end] in self._beginnings
+            if name[:end] in self._index_by_prefix
         ]
-        return min(begun)[1] if begun else self._others
+        return min(prefix_matches)[1] if prefix_matches else self._default_index
 
     def year_of(self, day: date) -> int:
         """Return the plan year that contains a date."""
         return day.year if f"{day:%m-%d}" >= self.year_begins else day.year - 1
 
     @cached_property
-    def _codes(self) -> dict[str, int]:
+    def _index_by_code(self) -> dict[str, int]:
         entries = reversed(list(enumerate(self.services)))
         return {
-            code: place
-            for place, one in entries
-            for name in one.codes
+            code: index
+            for index, service in entries
+            for name in service.codes
             for code in spellings((name,))
             if code.endswith("*") == name.endswith("*")
         }
 
     @cached_property
-    def _beginnings(self) -> dict[str, tuple[int, int]]:
+    def _index_by_prefix(self) -> dict[str, tuple[int, int]]:
         """Map each code prefix to its negated length and its entry, so that `min` picks the longest prefix."""
-        begun = {code[:-1]: place for code, place in self._codes.items() if code.endswith("*")}
-        return {name: (-len(name.rpartition("|")[2]), place) for name, place in begun.items()}
+        indexes_by_prefix = {
+            code[:-1]: index for code, index in self._index_by_code.items() if code.endswith("*")
+        }
+        return {
+            prefix: (-len(prefix.rpartition("|")[2]), index) for prefix, index in indexes_by_prefix.items()
+        }
 
     @cached_property
-    def _others(self) -> int | None:
-        return next((place for place, one in enumerate(self.services) if not one.codes), None)
+    def _default_index(self) -> int | None:
+        return next((index for index, service in enumerate(self.services) if not service.codes), None)
 
 
 def version_for(plans: Sequence[Plan], day: date) -> Plan | None:
     """Return the plan version that applies to a service on this date, or None."""
-    begun = [one for one in plans if one.from_day <= day]
-    return max(begun, key=lambda one: (one.from_day, one.version), default=None)
+    started_plans = [plan for plan in plans if plan.from_day <= day]
+    return max(started_plans, key=lambda plan: (plan.from_day, plan.version), default=None)
 
 
 # --- reading --------------------------------------------------------------------------------------------------------
@@ -155,7 +159,7 @@ def version_for(plans: Sequence[Plan], day: date) -> Plan | None:
 _SUM: Final = "an amount such as 120.50"
 _COUNT: Final = "a whole number of at least 1"
 _TRUTH: Final = "true or false"
-_WRITE: Final = {
+_EXPECTED_VALUES: Final = {
     "": 'a plan: {"form": 1, "name": …}',
     "authorisation": _TRUTH,
     "before_deductible": _TRUTH,
@@ -182,8 +186,8 @@ _WRITE: Final = {
     "year_begins": "a month and a day such as 07-01, up to 28",
 }
 """The expected value for each key of a plan, for error messages."""
-_SUMS: Final = frozenset(word for word, write in _WRITE.items() if write is _SUM)
-_COVERS: Final = (
+_SUMS: Final = frozenset(key for key, expected_value in _EXPECTED_VALUES.items() if expected_value is _SUM)
+_COVERED_ONLY_KEYS: Final = (
     "price_per_unit",
     "copay_per_line",
     "copay_per_unit",
@@ -223,99 +227,110 @@ class _File:
             raise self.refuse(".form", f"this release reads only form {FORM}: upgrade it")
         digits = money.digits_of(str(value.get("currency"))) if isinstance(value, dict) else 0
         try:
-            plan = msgspec.convert(self._known(value, Plan, "", digits), Plan)
+            plan = msgspec.convert(self._check_keys(value, Plan, "", digits), Plan)
         except msgspec.ValidationError as error:
-            raise self._explained(str(error)) from None
-        self._require_sense(plan)
+            raise self._explain_error(str(error)) from None
+        self._require_consistent(plan)
         return plan
 
-    def refuse(self, place: str, reason: str) -> Exception:
+    def refuse(self, path: str, reason: str) -> Exception:
         """Return the error for an invalid value at a path, for the caller to raise."""
-        return BAD_PLAN(f"line {self._line(place)}{place and ', '}{place.removeprefix('.')}: {reason}")
+        return BAD_PLAN(f"line {self._line(path)}{path and ', '}{path.removeprefix('.')}: {reason}")
 
-    def _known(self, value: Any, kind: type[msgspec.Struct], place: str, digits: int) -> Any:
+    def _check_keys(self, value: Any, kind: type[msgspec.Struct], path: str, digits: int) -> Any:
         """Check that an object has only known keys, and convert its amounts to minor units."""
         if not isinstance(value, dict):
             return value
-        words = [one.encode_name for one in msgspec.structs.fields(kind)]
-        read: dict[str, Any] = {}
-        for word, one in value.items():
-            here = f"{place}.{word}"
-            if word not in words:
-                near = get_close_matches(word, words, 1)
-                instead = (
-                    f"did you mean {near[0]}?" if near else f"the known keys are {', '.join(sorted(words))}"
+        known_keys = [struct_field.encode_name for struct_field in msgspec.structs.fields(kind)]
+        converted: dict[str, Any] = {}
+        for key, member in value.items():
+            key_path = f"{path}.{key}"
+            if key not in known_keys:
+                close_matches = get_close_matches(key, known_keys, 1)
+                suggestion = (
+                    f"did you mean {close_matches[0]}?"
+                    if close_matches
+                    else f"the known keys are {', '.join(sorted(known_keys))}"
                 )
-                raise self.refuse(here, f"unknown key; {instead}")
-            if word in _SUMS:
-                read[word] = self._sum(one, here, digits)
-            elif word == "services" and isinstance(one, list):
-                inner = enumerate(one)
-                read[word] = [self._known(item, Service, f"{here}[{at}]", digits) for at, item in inner]
+                raise self.refuse(key_path, f"unknown key; {suggestion}")
+            if key in _SUMS:
+                converted[key] = self._parse_amount(member, key_path, digits)
+            elif key == "services" and isinstance(member, list):
+                indexed_services = enumerate(member)
+                converted[key] = [
+                    self._check_keys(service, Service, f"{key_path}[{index}]", digits)
+                    for index, service in indexed_services
+                ]
             else:
-                read[word] = self._known(one, Period, here, digits) if word == "bill_within" else one
-        return read
+                converted[key] = (
+                    self._check_keys(member, Period, key_path, digits) if key == "bill_within" else member
+                )
+        return converted
 
-    def _sum(self, value: Any, place: str, digits: int) -> int:
+    def _parse_amount(self, value: Any, path: str, digits: int) -> int:
         try:
             units = money.minor_units(value if isinstance(value, Decimal) else str(value), digits)
         except Refused as refusal:
-            such = money.written(12_050, digits)
-            raise self.refuse(place, f"{refusal.words}; write an amount such as {such}") from None
+            example = money.written(12_050, digits)
+            raise self.refuse(path, f"{refusal.words}; write an amount such as {example}") from None
         if units < 0:
-            raise self.refuse(place, "the amount is negative; write zero or more")
+            raise self.refuse(path, "the amount is negative; write zero or more")
         return units
 
-    def _explained(self, fault: str) -> Exception:
+    def _explain_error(self, error_text: str) -> Exception:
         """Translate a msgspec validation error into a message for the plan's author."""
-        found = _FAULT.fullmatch(fault)
-        place, missing = (found["place"] or "", found["missing"]) if found else ("", None)
-        if missing:
-            return self.refuse(place, f"{missing} is missing; write {_WRITE[missing]}")
-        word = re.sub(r"\[\d+\]\Z", "", place).rpartition(".")[2]
-        return self.refuse(place, f"write {_WRITE[word]}")
+        error_match = _FAULT.fullmatch(error_text)
+        path, missing_key = (
+            (error_match["place"] or "", error_match["missing"]) if error_match else ("", None)
+        )
+        if missing_key:
+            return self.refuse(path, f"{missing_key} is missing; write {_EXPECTED_VALUES[missing_key]}")
+        key = re.sub(r"\[\d+\]\Z", "", path).rpartition(".")[2]
+        return self.refuse(path, f"write {_EXPECTED_VALUES[key]}")
 
-    def _require_sense(self, plan: Plan) -> None:
+    def _require_consistent(self, plan: Plan) -> None:
         """Raise Refused `claims.bad_plan` if the plan contradicts itself."""
         if plan.patient_pays_at_most is not None and plan.patient_pays_at_most < plan.deductible:
-            raise self.refuse(".patient_pays_at_most", "less than the deductible; lower that, or raise this")
+            raise self.refuse(
+                ".patient_pays_at_most", "less than the deductible; raise it, or lower the deductible"
+            )
         if plan.bill_within == Period():
-            raise self.refuse(".bill_within", f"the period is zero; write {_WRITE['bill_within']}")
-        seen: dict[str, str] = {}
-        for number, one in enumerate(plan.services):
-            place = f".services[{number}]"
-            self._require_entry(one, place)
-            for at, code in enumerate(one.codes):
-                here = f"{place}.codes[{at}]"
+            raise self.refuse(".bill_within", f"the period is zero; write {_EXPECTED_VALUES['bill_within']}")
+        paths_by_code: dict[str, str] = {}
+        for service_index, service in enumerate(plan.services):
+            service_path = f".services[{service_index}]"
+            self._require_entry(service, service_path)
+            for code_index, code in enumerate(service.codes):
+                code_path = f"{service_path}.codes[{code_index}]"
                 if "|" not in code[:-1] or "*" in code[:-1]:
-                    raise self.refuse(here, "write system|code, system|beginning* or system|*")
-                self._require_new(code, here, seen)
-            if not one.codes:
-                self._require_new("", place, seen)
+                    raise self.refuse(code_path, "write system|code, system|beginning* or system|*")
+                self._require_new(code, code_path, paths_by_code)
+            if not service.codes:
+                self._require_new("", service_path, paths_by_code)
 
-    def _require_new(self, code: str, place: str, seen: dict[str, str]) -> None:
-        if code in seen:
-            about = "this code" if code else "all services that no other entry names"
+    def _require_new(self, code: str, path: str, paths_by_code: dict[str, str]) -> None:
+        if code in paths_by_code:
+            subject = "this code" if code else "all services that no other entry names"
             raise self.refuse(
-                place, f"line {self._line(seen[code])} already covers {about}; keep one of the two"
+                path, f"line {self._line(paths_by_code[code])} already covers {subject}; keep one of the two"
             )
-        seen[code] = place
+        paths_by_code[code] = path
 
-    def _require_entry(self, one: Service, place: str) -> None:
-        more = [word for word in _COVERS if getattr(one, word) not in (None, 0, ())]
-        if not one.pays_percent and more:
-            raise self.refuse(f"{place}.{more[0]}", "pays_percent is 0: raise that, or leave this out")
-        if one.copay_per_line and one.copay_per_unit:
-            raise self.refuse(f"{place}.copay_per_line", "there is copay_per_unit too; keep one of the two")
-        if one.price_per_unit is not None and one.price_per_unit <= one.copay_per_unit:
+    def _require_entry(self, service: Service, path: str) -> None:
+        extra_keys = [word for word in _COVERED_ONLY_KEYS if getattr(service, word) not in (None, 0, ())]
+        if not service.pays_percent and extra_keys:
+            raise self.refuse(f"{path}.{extra_keys[0]}", "pays_percent is 0: raise it, or remove this key")
+        if service.copay_per_line and service.copay_per_unit:
+            raise self.refuse(f"{path}.copay_per_line", "copay_per_unit is also set; keep only one copay")
+        if service.price_per_unit is not None and service.price_per_unit <= service.copay_per_unit:
             raise self.refuse(
-                f"{place}.price_per_unit",
-                "nothing is left for the payer; raise it, or write pays_percent 0 alone",
+                f"{path}.price_per_unit",
+                "the copay leaves nothing for the payer; raise the price, or set only pays_percent to 0",
             )
 
-    def _line(self, place: str) -> int:
+    def _line(self, path: str) -> int:
         """Return the one-based line number of a path."""
-        return self._lines.get(place.removeprefix("."), 1)
+        return self._lines.get(path.removeprefix("."), 1)
 
     @cached_property
     def _lines(self) -> dict[str, int]:

@@ -93,7 +93,10 @@ class BillText(codec.Wire, frozen=True):
 
 
 class DetailedBillText(BillText, frozen=True):
-    """A claim under contract version 2, with a detail for each line and an offset for each shared mark."""
+    """A claim document under contract version 2.
+
+    It adds a detail for each line, and an ordinal offset for each shared nullifier (see `service_marks`).
+    """
 
     details: Annotated[tuple[LineDetail, ...], msgspec.Meta(max_length=LINES_MAX)] = ()
     offsets: Annotated[
@@ -101,11 +104,13 @@ class DetailedBillText(BillText, frozen=True):
     ] = ()
 
     def marks(self) -> list[bytes]:
-        """Return the nullifiers, padded to a power of two so that their number does not give the length of a stay."""
+        """Return the nullifiers, padded to a power of two so that their count does not reveal the length of a hospital
+        stay.
+        """
         marks = super().marks()
         secret = codec.encode(self.proofs)
         padding = range(len(marks), 1 << (len(marks) - 1).bit_length())
-        return marks + [_PADDING.digest(secret, codec.encode(one))[:ID_BYTES] for one in padding]
+        return marks + [_PADDING.digest(secret, codec.encode(index))[:ID_BYTES] for index in padding]
 
     def is_proven(self, provider_point: bytes, chain_id: bytes, person: bytes) -> bool:
         """Return whether the provider with this public point made the proofs for the claim's services."""
@@ -132,7 +137,7 @@ class PaymentText(codec.Wire, frozen=True):
 
 
 class LockedPaymentText(codec.Wire, frozen=True):
-    """A remittance whose lines name no claim. `names` has each line's names, encrypted under its coverage's key.
+    """A remittance whose claim references are encrypted. `names` has each line's references, under its coverage's key.
 
     The nodes keep a remittance after a patient's erasure, which deletes that key from every database.
     """
@@ -167,32 +172,32 @@ def seal(key: bytes, text: codec.Wire, hint: bytes = b"") -> bytes:
         raise TOO_LONG(str(error)) from None
 
 
-def unseal(key: bytes, sealed: bytes, kind: type[_W]) -> _W:
+def unseal(key: bytes, ciphertext: bytes, kind: type[_W]) -> _W:
     """Decrypt the output of `seal` after its hint is removed.
 
     Raises Refused `claims.unreadable`, `codec.newer_version`.
     """
     if kind is BillText:
         with suppress(ValueError):
-            return cast(_W, texts.unseal(key, sealed, DetailedBillText, _BILL))
+            return cast(_W, texts.unseal(key, ciphertext, DetailedBillText, _BILL))
     try:
-        return texts.unseal(key, sealed, kind, KINDS[kind])
+        return texts.unseal(key, ciphertext, kind, KINDS[kind])
     except ValueError as error:
         raise UNREADABLE(str(error)) from None
 
 
 def hint(payer_key: bytes, coverage: bytes) -> bytes:
-    """Encrypt a coverage's `reference` or `look` for the payer with this X25519 key."""
+    """Encrypt a coverage's reference or provider code for the payer with this X25519 key, to prefix a claim with it."""
     return boxes.seal_to(payer_key, coverage)
 
 
-def hinted(wallet: Wallet, sealed: bytes) -> tuple[bytes, bytes]:
+def hinted(wallet: Wallet, ciphertext: bytes) -> tuple[bytes, bytes]:
     """Decrypt a claim's hint as its payer, and return it with the remaining ciphertext.
 
     Raises Refused `claims.unreadable`.
     """
     try:
-        return boxes.open_sealed(wallet.encryption, sealed[:HINT_BYTES]), sealed[HINT_BYTES:]
+        return boxes.open_sealed(wallet.encryption, ciphertext[:HINT_BYTES]), ciphertext[HINT_BYTES:]
     except Refused as refusal:
         raise UNREADABLE(refusal.words) from None
 
@@ -203,39 +208,45 @@ def seal_for(readers: Sequence[bytes], text: codec.Wire) -> bytes:
     return seal(key, text, b"".join(boxes.seal_to(reader, key) for reader in readers))
 
 
-def unseal_for(wallet: Wallet, sealed: bytes, kind: type[_W]) -> _W:
+def unseal_for(wallet: Wallet, ciphertext: bytes, kind: type[_W]) -> _W:
     """Decrypt the output of `seal_for` as one of its readers.
 
     Raises Refused `claims.unreadable`, `codec.newer_version`.
     """
     for start in (0, KEY_BOX_BYTES):
         with suppress(Refused):
-            key = boxes.open_sealed(wallet.encryption, sealed[start : start + KEY_BOX_BYTES])
-            return unseal(key, sealed[2 * KEY_BOX_BYTES :], kind)
+            key = boxes.open_sealed(wallet.encryption, ciphertext[start : start + KEY_BOX_BYTES])
+            return unseal(key, ciphertext[2 * KEY_BOX_BYTES :], kind)
     raise UNREADABLE("it is encrypted for other recipients")
 
 
-def lock_names(text: PaymentText, looks: Sequence[bytes]) -> LockedPaymentText:
-    """Encrypt the names in a remittance's lines. `looks` has the provider code of each line's coverage."""
+def lock_names(text: PaymentText, card_codes: Sequence[bytes]) -> LockedPaymentText:
+    """Encrypt the claim references in a remittance's lines. `card_codes` has the provider code of each line's coverage."""
     parts = text.remittance.parts
-    names = tuple(
-        boxes.lock(_LINE_KEY.digest(look), codec.encode(_LineNames(part.claim, part.answer)))
-        for part, look in zip(parts, looks, strict=True)
+    encrypted_names = tuple(
+        boxes.lock(_LINE_KEY.digest(card_code), codec.encode(_LineNames(part.claim, part.answer)))
+        for part, card_code in zip(parts, card_codes, strict=True)
     )
-    bare = tuple(replace(part, claim=(), answer=()) for part in parts)
-    return LockedPaymentText(replace(text.remittance, parts=bare), names)
+    anonymous_parts = tuple(replace(part, claim=(), answer=()) for part in parts)
+    return LockedPaymentText(replace(text.remittance, parts=anonymous_parts), encrypted_names)
 
 
-def unlock_names(text: LockedPaymentText, looks: Sequence[bytes | None]) -> PaymentText:
+def unlock_names(text: LockedPaymentText, card_codes: Sequence[bytes | None]) -> PaymentText:
     """Reverse `lock_names`. A line without a provider code keeps only its amount. Raises `claims.unreadable`."""
     parts = list(text.remittance.parts)
-    for place, (part, locked, look) in enumerate(zip(parts, text.names, looks, strict=False)):
-        if look is not None:
+    for index, (part, encrypted_names, card_code) in enumerate(
+        zip(parts, text.names, card_codes, strict=False)
+    ):
+        if card_code is not None:
             try:
-                names = codec.decode(boxes.unlock(_LINE_KEY.digest(look), locked), _LineNames, len(locked))
+                names = codec.decode(
+                    boxes.unlock(_LINE_KEY.digest(card_code), encrypted_names),
+                    _LineNames,
+                    len(encrypted_names),
+                )
             except Refused as refusal:
                 raise UNREADABLE(refusal.words) from None
-            parts[place] = replace(part, claim=names.claim, answer=names.answer)
+            parts[index] = replace(part, claim=names.claim, answer=names.answer)
     return PaymentText(replace(text.remittance, parts=tuple(parts)))
 
 
@@ -245,9 +256,11 @@ def signed(wallet: Wallet, chain_id: bytes, claim: bytes, reply: Reply) -> Signe
     return SignedReply(claim, reply, wallet.signing.public, wallet.signing.sign(digest))
 
 
-def is_signed(answer: SignedReply, chain_id: bytes) -> bool:
+def is_signed(signed_reply: SignedReply, chain_id: bytes) -> bool:
     """Return whether the signature is valid. The caller must check on the ledger who owns the key."""
-    return verify(answer.key, _digest(chain_id, answer.claim, answer.reply), answer.signature)
+    return verify(
+        signed_reply.key, _digest(chain_id, signed_reply.claim, signed_reply.reply), signed_reply.signature
+    )
 
 
 def _digest(chain_id: bytes, claim: bytes, reply: Reply) -> Digest:

@@ -129,8 +129,8 @@ OTHER_VERSION: Final = Reason(
 SUMS_DIFFER: Final = Reason("sums-differ", "The lines of the claim do not add up to its total.")
 
 REASONS: Final = {
-    one.name: one
-    for one in (
+    reason.name: reason
+    for reason in (
         ANOTHER_PAYER,
         ANOTHER_PERSON,
         CANCELLED,

@@ -1,4 +1,4 @@
-"""The inputs of a claim's nullifiers under version 2 of the contract (docs/adr/0120). They are frozen.
+"""The inputs of a claim's nullifiers (marks) under version 2 of the contract (docs/adr/0120). They must never change.
 
 An *exact* mark covers the whole identity of a service, so the ledger refuses an exact duplicate. A *shared* mark
 covers only the patient, the code and the day, and has an ordinal. If another claim holds a shared mark, the provider
@@ -27,7 +27,7 @@ _Key = tuple[object, ...]
 
 
 class ServiceMarks:
-    """The marks of one claim. `details` has one entry for each line.
+    """The nullifier inputs (marks) of one claim. `details` has one entry for each line.
 
     Raises Refused `claims.no_service_date`, `claims.too_many_lines`.
     """
@@ -38,26 +38,32 @@ class ServiceMarks:
             if (service := service_of(line, detail)) is None:
                 raise NO_SERVICE_DATE(f"item {line.number} has no date of service")
             services.append(service)
-        self.exact = _numbered(("exact", *key) for one in services for key in one.exact_keys())
-        room = MARKS_MAX - len(self.exact)
-        if room < 0:
+        self.exact = _numbered(
+            ("exact", *key) for billed_service in services for key in billed_service.exact_keys()
+        )
+        shared_limit = MARKS_MAX - len(self.exact)
+        if shared_limit < 0:
             raise TOO_MANY_LINES(f"its services need {len(self.exact)} nullifiers; the limit is {MARKS_MAX}")
-        first_version = (
+        version_1_keys = (
             (code, tuple(sorted({*line.modifiers})), service.first_day.isoformat())
             for line, service in zip(bill.lines, services, strict=True)
             for code in specific_codes(line)
         )
-        shared = _numbered(islice(chain(first_version, _daily_keys(services)), room + 1))
-        self.shared = shared[:room]
-        self.is_complete = len(shared) <= room
-        """Whether every day of every service has its marks within the limit of a claim."""
+        shared_marks = _numbered(islice(chain(version_1_keys, _daily_keys(services)), shared_limit + 1))
+        self.shared = shared_marks[:shared_limit]
+        self.is_complete = len(shared_marks) <= shared_limit
+        """Whether the marks for all days of all services fit within a claim's limit."""
 
     def inputs(self, chain_id: bytes, person: bytes, offsets: Sequence[int]) -> list[bytes]:
-        """Encode the exact marks, and then the shared marks, each with its offset added to its ordinal."""
-        shifted = [
+        """Return the encoded nullifier inputs: first the exact marks, then the shared marks with `offsets` added to
+        their ordinals.
+        """
+        shifted_marks = [
             (key, ordinal + offset) for (key, ordinal), offset in zip(self.shared, offsets, strict=True)
         ]
-        return [codec.encode((chain_id, person, *key, ordinal)) for key, ordinal in (*self.exact, *shifted)]
+        return [
+            codec.encode((chain_id, person, *key, ordinal)) for key, ordinal in (*self.exact, *shifted_marks)
+        ]
 
     @property
     def has_repeats(self) -> bool:
@@ -76,9 +82,9 @@ def _daily_keys(services: Sequence[BilledService]) -> Iterator[_Key]:
 
 def _numbered(keys: Iterable[_Key]) -> list[tuple[_Key, int]]:
     """Pair each key with the number of equal keys before it."""
-    before: Counter[_Key] = Counter()
-    found = []
+    earlier_counts: Counter[_Key] = Counter()
+    numbered_keys = []
     for key in keys:
-        found.append((key, before[key]))
-        before[key] += 1
-    return found
+        numbered_keys.append((key, earlier_counts[key]))
+        earlier_counts[key] += 1
+    return numbered_keys

@@ -42,7 +42,7 @@ _PUNCTUATION: Final = re.compile(r"[\W_]+")
 
 
 class LineDetail(codec.Wire, frozen=True):
-    """Where on the body, by whom and when a line's service was given. `start` is empty unless it has an offset."""
+    """The body sites, performers and start time of a claim line. `start` is empty unless it includes a UTC offset."""
 
     sites: Names = ()
     performers: Names = ()
@@ -65,9 +65,11 @@ class BilledService(NamedTuple):
     contents: tuple[str, ...] = ()
 
     def exact_keys(self) -> list[tuple[object, ...]]:
-        """Return the keys that an exact duplicate shares with this service: by first day, and by instant.
+        """Return the keys that an exact duplicate of this service would also have, based on its first day and start
+        time.
 
-        A declared repeat can occur several times a day, so only its instant counts if it has one.
+        A service that is declared as a repeat can occur several times a day, so only its start time is used if it has
+        one.
         """
         is_timed_repeat = self.start is not None and not REPEATS.isdisjoint(self.modifiers)
         times = [] if is_timed_repeat else [self.first_day.isoformat()]
@@ -80,14 +82,16 @@ class BilledService(NamedTuple):
         ]
 
     def similar_keys(self) -> list[tuple[object, ...]]:
-        """Return the keys that a suspected duplicate on the same day shares with this service.
+        """Return the keys that a suspected duplicate of this service on the same day would also have.
 
-        They omit the code system, so an unknown spelling cannot hide a duplicate. A service that names no side
-        counts for both, so adding a side cannot hide one either. The codes of a line's details count too.
+        The keys omit the code system, so an unknown spelling of it cannot hide a duplicate. A service without a body
+        side gets keys for both sides, so adding a side cannot hide one either. The codes of a line's details count too.
         """
-        sides = [one for one in SIDES if one in self.modifiers] or SIDES
+        sides = [body_side for body_side in SIDES if body_side in self.modifiers] or SIDES
         is_repeat = not REPEATS.isdisjoint(self.modifiers)
-        codes = sorted({form for code in self.codes for form in _forms(*code)} | ({*self.contents} - {""}))
+        codes = sorted(
+            {form for code in self.codes for form in _code_variants(*code)} | ({*self.contents} - {""})
+        )
         return [(code, side, is_repeat) for code in codes for side in sides]
 
     def resembles(self, other: BilledService) -> bool:
@@ -110,10 +114,13 @@ def service_of(line: Line, detail: LineDetail) -> BilledService | None:
     days = [day for day in (line.first_day, line.last_day) if day is not None]
     if not days:
         return None
-    codes = [_code(name) for name in specific_codes(line)]
-    modifiers = {*_values(line.modifiers), *(one for _, _, appended in codes for one in appended)}
+    codes = [_normalise_code(name) for name in specific_codes(line)]
+    modifiers = {
+        *_values(line.modifiers),
+        *(modifier for _, _, appended_modifiers in codes for modifier in appended_modifiers),
+    }
     contents = {code for system, code, _ in codes if system == "ndc" and len(codes) > 1}
-    contents |= {_code(name)[1] for part in line.details for name in specific_codes(part)}
+    contents |= {_normalise_code(name)[1] for part in line.details for name in specific_codes(part)}
     return BilledService(
         codes=tuple(sorted({(system, code) for system, code, _ in codes})),
         modifiers=tuple(sorted(modifiers)),
@@ -127,9 +134,11 @@ def service_of(line: Line, detail: LineDetail) -> BilledService | None:
 
 
 def specific_codes(line: Line) -> list[str]:
-    """Return a line's codes as written. A revenue code names a department, so it counts only if it stands alone."""
-    specific = {name for name in line.service if _code(name)[0] != "revenue"}
-    return sorted(specific or {*line.service}) or [""]
+    """Return a line's codes as written. A revenue code identifies a department, so it is used only if there is no
+    other.
+    """
+    specific_names = {name for name in line.service if _normalise_code(name)[0] != "revenue"}
+    return sorted(specific_names or {*line.service}) or [""]
 
 
 def instant(text: str) -> datetime | None:
@@ -137,38 +146,40 @@ def instant(text: str) -> datetime | None:
     if not _OFFSET.search(text):
         return None
     try:
-        found = dates.parse_datetime(text)
+        moment = dates.parse_datetime(text)
     except ValueError:
         return None
-    return found if date.min.year < found.year < date.max.year else None
+    return moment if date.min.year < moment.year < date.max.year else None
 
 
-def _code(name: str) -> tuple[str, str, list[str]]:
+def _normalise_code(name: str) -> tuple[str, str, list[str]]:
     """Split `system|code` into the normalised system, the normalised code and any modifiers appended to the code."""
-    written, _, code = unicodedata.normalize("NFKC", name).rpartition("|")
-    written, code = (
-        _SCHEME.sub("", written.partition("|")[0].strip().lower()).rstrip("/"),
+    system_text, _, code = unicodedata.normalize("NFKC", name).rpartition("|")
+    system_text, code = (
+        _SCHEME.sub("", system_text.partition("|")[0].strip().lower()).rstrip("/"),
         code.strip().upper(),
     )
-    system = next((known for known, pattern in _SYSTEMS.items() if pattern.search(written)), written)
-    found = _HCPCS.fullmatch(code)
+    system = next(
+        (system_name for system_name, pattern in _SYSTEMS.items() if pattern.search(system_text)), system_text
+    )
+    code_match = _HCPCS.fullmatch(code)
     # Without a known system, a longer code has no modifiers unless a separator precedes them.
-    if found and (system == "hcpcs" or (system not in _SYSTEMS and not found[2][:1].isalnum())):
-        return system or "hcpcs", found[1], re.findall("[A-Z0-9]{2}", found[2])
-    if system == "ndc" and (found := _NDC.fullmatch(code)):
-        return system, f"{found[1]:0>5}{found[2]:0>4}{found[3]:0>2}", []
-    plain = _PUNCTUATION.sub("", code)
-    return system, plain.zfill(4) if system == "revenue" else plain, []
+    if code_match and (system == "hcpcs" or (system not in _SYSTEMS and not code_match[2][:1].isalnum())):
+        return system or "hcpcs", code_match[1], re.findall("[A-Z0-9]{2}", code_match[2])
+    if system == "ndc" and (code_match := _NDC.fullmatch(code)):
+        return system, f"{code_match[1]:0>5}{code_match[2]:0>4}{code_match[3]:0>2}", []
+    bare_code = _PUNCTUATION.sub("", code)
+    return system, bare_code.zfill(4) if system == "revenue" else bare_code, []
 
 
-def _forms(system: str, code: str) -> list[str]:
-    """Return the codes that a code may stand for. An NDC of ten digits omits a zero in one of its three segments."""
+def _code_variants(system: str, code: str) -> list[str]:
+    """Return the possible full forms of a code. A ten-digit NDC omits a zero in one of its three segments."""
     if system == "ndc" and len(code) == _NDC_PRINTED_DIGITS:
-        return [f"{code[:at]}0{code[at:]}" for at in (0, 5, 9)]
+        return [f"{code[:position]}0{code[position:]}" for position in (0, 5, 9)]
     return [code]
 
 
 def _values(names: Names) -> tuple[str, ...]:
     """Return the sorted codes or identifiers without their systems, case and punctuation."""
     values = (unicodedata.normalize("NFKC", name).rpartition("|")[2].upper() for name in names)
-    return tuple(sorted({_PUNCTUATION.sub("", one) for one in values}))
+    return tuple(sorted({_PUNCTUATION.sub("", value_text) for value_text in values}))

@@ -58,7 +58,7 @@ def require_bill(bill: Bill) -> None:
 def require_reply(
     bill: Bill | None,
     reply: Reply,
-    earlier: Sequence[Reply] = (),
+    earlier_replies: Sequence[Reply] = (),
     *,
     reasons_since: date | None = REASONS_SINCE,
 ) -> None:
@@ -66,25 +66,25 @@ def require_reply(
 
     Args:
         bill: The claim, or None to check the response alone.
-        earlier: The previous payers' responses, in order.
+        earlier_replies: The previous payers' responses, in order.
         reasons_since: An authorisation denied before this date needs no reason. With None, it never needs one.
 
     Raises:
         Refused: `claims.sums_differ`, `claims.other_currency`, `claims.more_than_billed`,
             `claims.more_than_allowed`, `claims.no_reason`.
     """
-    _require_agreeing(reply)
+    _require_consistent(reply)
     if bill is not None:
-        _require_fitting(bill, reply)
+        _require_matches_claim(bill, reply)
     for line in reply.lines:
         _require_allowed(f"line {line.number}", line.paid, line.allowed, reply.currency)
     _require_allowed("in all", reply.paid, reply.allowed, reply.currency)
-    if bill is not None and earlier:
-        _require_together(bill, reply, earlier)
-    is_free = reply.use != "claim" and (
+    if bill is not None and earlier_replies:
+        _require_combined_limit(bill, reply, earlier_replies)
+    is_exempt = reply.use != "claim" and (
         reasons_since is None or (reply.written is not None and reply.written < reasons_since)
     )
-    if not is_free:
+    if not is_exempt:
         _require_reasons(reply)
 
 
@@ -96,16 +96,18 @@ def require_remittance(remittance: Remittance, owed: Owed | None = None) -> None
     currency = remittance.currency
     _require_equal("the payment", remittance.total, sum(part.amount for part in remittance.parts), currency)
     if remittance.noticed is not None and remittance.noticed != remittance.total:
-        said = (
+        mismatch_text = (
             f"{in_words(remittance.noticed, currency)}, but the payment is "
             f"{in_words(remittance.total, currency)}"
         )
-        raise SUMS_DIFFER(f"a notice of the payment says {said}")
+        raise SUMS_DIFFER(f"a notice of the payment says {mismatch_text}")
     for part in remittance.parts:
-        known = owed(part.claim) if owed is not None and part.claim else None
-        if known is not None and known != part.amount:
-            said = f"{in_words(part.amount, currency)}, but {in_words(known, currency)} is owed"
-            raise SUMS_DIFFER(f"{part.claim[0]}: {said}")
+        amount_owed = owed(part.claim) if owed is not None and part.claim else None
+        if amount_owed is not None and amount_owed != part.amount:
+            mismatch_text = (
+                f"{in_words(part.amount, currency)}, but {in_words(amount_owed, currency)} is owed"
+            )
+            raise SUMS_DIFFER(f"{part.claim[0]}: {mismatch_text}")
 
 
 def payable(reply: Reply) -> int:
@@ -116,24 +118,24 @@ def payable(reply: Reply) -> int:
 # --- claims -----------------------------------------------------------------------------------------------------------
 
 
-def _require_line(line: Line, place: str, currency: str) -> None:
+def _require_line(line: Line, location: str, currency: str) -> None:
     """Check recursively that a line equals its price times its units and the sum of its details."""
     if line.price is not None:
         product = line.price * line.units
         # A rounded price can be off by half a minor unit for each unit of the service.
         if abs(product - line.net) > max(line.units, Decimal(1)) / 2:
-            said = f"{line.units:f} times {in_words(line.price, currency)}"
-            raise SUMS_DIFFER(f"{place} is {in_words(line.net, currency)}, and not {said}")
+            product_text = f"{line.units:f} times {in_words(line.price, currency)}"
+            raise SUMS_DIFFER(f"{location} is {in_words(line.net, currency)}, and not {product_text}")
     if line.details:
-        _require_equal(place, line.net, sum(one.net for one in line.details), currency)
-    for one in line.details:
-        _require_line(one, f"{place}, detail {one.number}", currency)
+        _require_equal(location, line.net, sum(detail.net for detail in line.details), currency)
+    for detail in line.details:
+        _require_line(detail, f"{location}, detail {detail.number}", currency)
 
 
 # --- responses --------------------------------------------------------------------------------------------------------
 
 
-def _require_agreeing(reply: Reply) -> None:
+def _require_consistent(reply: Reply) -> None:
     """Check that a response's totals, lines, details and payment agree."""
     _require_parts("in all", reply, reply.lines, reply.currency)
     for line in reply.lines:
@@ -143,55 +145,59 @@ def _require_agreeing(reply: Reply) -> None:
         and reply.paid is not None
         and reply.payment != reply.paid - reply.adjustment
     ):
-        less = f" less {in_words(reply.adjustment, reply.currency)}" if reply.adjustment else ""
-        granted = f"{in_words(reply.paid, reply.currency)}{less}"
-        raise SUMS_DIFFER(f"{granted} is approved, but {in_words(reply.payment, reply.currency)} is paid")
+        adjustment_text = f" less {in_words(reply.adjustment, reply.currency)}" if reply.adjustment else ""
+        approved_text = f"{in_words(reply.paid, reply.currency)}{adjustment_text}"
+        raise SUMS_DIFFER(
+            f"{approved_text} is approved, but {in_words(reply.payment, reply.currency)} is paid"
+        )
 
 
-def _require_details(place: str, line: Decided, currency: str) -> None:
+def _require_details(location: str, line: Decided, currency: str) -> None:
     if line.details:
-        _require_parts(place, line, line.details, currency)
-    for one in line.details:
-        _require_details(f"{place}, detail {one.number}", one, currency)
+        _require_parts(location, line, line.details, currency)
+    for detail in line.details:
+        _require_details(f"{location}, detail {detail.number}", detail, currency)
 
 
-def _require_parts(place: str, whole: Decided | Reply, parts: Sequence[Decided], currency: str) -> None:
+def _require_parts(location: str, parent: Decided | Reply, parts: Sequence[Decided], currency: str) -> None:
     """Check the billed, allowed and paid amounts against the sums of the parts."""
     # Added lines were not billed. A denied line without amounts counts as zero allowed and zero paid.
     sums = (
-        ("billed", whole.submitted, [one.submitted for one in parts if one.number]),
+        ("billed", parent.submitted, [part.submitted for part in parts if part.number]),
         (
             "accepted",
-            whole.allowed,
-            [0 if one.denied and one.allowed is None else one.allowed for one in parts],
+            parent.allowed,
+            [0 if part.denied and part.allowed is None else part.allowed for part in parts],
         ),
-        ("paid", whole.paid, [0 if one.denied and one.paid is None else one.paid for one in parts]),
+        ("paid", parent.paid, [0 if part.denied and part.paid is None else part.paid for part in parts]),
     )
-    for called, total, said in sums:
-        known = [one for one in said if one is not None]
-        is_over = total is not None and sum(known) > total
-        if total is not None and (is_over or (known and len(known) == len(said))):
-            _require_equal(f"{place}, {called}", total, sum(known), currency)
+    for amount_name, total, part_amounts in sums:
+        stated_amounts = [amount for amount in part_amounts if amount is not None]
+        exceeds_total = total is not None and sum(stated_amounts) > total
+        if total is not None and (
+            exceeds_total or (stated_amounts and len(stated_amounts) == len(part_amounts))
+        ):
+            _require_equal(f"{location}, {amount_name}", total, sum(stated_amounts), currency)
 
 
-def _require_fitting(bill: Bill, reply: Reply) -> None:
+def _require_matches_claim(bill: Bill, reply: Reply) -> None:
     """Check that a response matches its claim and approves no more than was billed."""
     if reply.currency and bill.currency and reply.currency != bill.currency:
         raise OTHER_CURRENCY(f"the claim is in {bill.currency}, but the response is in {reply.currency}")
     if reply.submitted is not None and reply.submitted != bill.total:
-        said = f"{in_words(reply.submitted, reply.currency)} was billed"
+        billed_text = f"{in_words(reply.submitted, reply.currency)} was billed"
         raise SUMS_DIFFER(
-            f"the response says that {said}, but the claim says {in_words(bill.total, bill.currency)}"
+            f"the response says that {billed_text}, but the claim says {in_words(bill.total, bill.currency)}"
         )
     if bill.use != "claim":
         _require_units(bill, reply)
     if bill.use != "claim" and not bill.currency:
         return  # the authorisation request had no amounts
-    asked = _by_number((line.number, line.net) for line in bill.lines)
-    granted = _by_number((line.number, line.paid or 0) for line in reply.lines if line.number)
-    for number, paid in granted.items():
-        if paid > asked.get(number, 0):
-            _refuse_more(f"line {number}", paid, asked.get(number, 0), reply.currency)
+    billed_by_line = _sum_by_line((line.number, line.net) for line in bill.lines)
+    paid_by_line = _sum_by_line((line.number, line.paid or 0) for line in reply.lines if line.number)
+    for number, paid in paid_by_line.items():
+        if paid > billed_by_line.get(number, 0):
+            _refuse_more(f"line {number}", paid, billed_by_line.get(number, 0), reply.currency)
     if reply.paid is not None and reply.paid > bill.total:
         _refuse_more("in all", reply.paid, bill.total, reply.currency)
 
@@ -199,51 +205,59 @@ def _require_fitting(bill: Bill, reply: Reply) -> None:
 def _require_units(bill: Bill, reply: Reply) -> None:
     """Check that a response authorises no more units of a service than were requested."""
     for line in bill.lines:
-        answers = [one for one in reply.lines if one.number == line.number and not one.denied]
-        units = sum(line.units if one.units is None else one.units for one in answers)
+        decisions = [
+            decision for decision in reply.lines if decision.number == line.number and not decision.denied
+        ]
+        units = sum(line.units if decision.units is None else decision.units for decision in decisions)
         if units > line.units:
             raise MORE_THAN_BILLED(
                 f"line {line.number}: {units:f} units are authorised, but {line.units:f} were requested"
             )
 
 
-def _by_number(sums: Iterable[tuple[int, int]]) -> dict[int, int]:
-    found: dict[int, int] = {}
-    for number, one in sums:
-        found[number] = found.get(number, 0) + one
-    return found
+def _sum_by_line(line_amounts: Iterable[tuple[int, int]]) -> dict[int, int]:
+    totals_by_line: dict[int, int] = {}
+    for number, amount in line_amounts:
+        totals_by_line[number] = totals_by_line.get(number, 0) + amount
+    return totals_by_line
 
 
-def _refuse_more(place: str, paid: int, billed: int, currency: str) -> None:
+def _refuse_more(location: str, paid: int, billed: int, currency: str) -> None:
     raise MORE_THAN_BILLED(
-        f"{place}: {in_words(paid, currency)} is approved, but {in_words(billed, currency)} was billed"
+        f"{location}: {in_words(paid, currency)} is approved, but {in_words(billed, currency)} was billed"
     )
 
 
-def _require_allowed(place: str, paid: int | None, allowed: int | None, currency: str) -> None:
+def _require_allowed(location: str, paid: int | None, allowed: int | None, currency: str) -> None:
     if paid is not None and allowed is not None and paid > allowed:
-        said = (
+        mismatch_text = (
             f"{in_words(paid, currency)} is approved, but the allowed amount is {in_words(allowed, currency)}"
         )
-        raise MORE_THAN_ALLOWED(f"{place}: {said}")
+        raise MORE_THAN_ALLOWED(f"{location}: {mismatch_text}")
 
 
-def _require_together(bill: Bill, reply: Reply, earlier: Sequence[Reply]) -> None:
+def _require_combined_limit(bill: Bill, reply: Reply, earlier_replies: Sequence[Reply]) -> None:
     """Check that all payers together pay at most the first payer's allowed amount.
 
     Lines that the first payer denied count at their full charge, because the next payer decides them afresh.
     """
-    granted = [one for one in earlier if one.outcome == "granted"]
-    if not granted or granted[0].allowed is None:
+    granted_replies = [payer_reply for payer_reply in earlier_replies if payer_reply.outcome == "granted"]
+    if not granted_replies or granted_replies[0].allowed is None:
         return
-    denied = {line.number: line.allowed or 0 for line in granted[0].lines if line.denied}
-    price = granted[0].allowed + sum(
-        line.net - denied[line.number] for line in bill.lines if line.number in denied
+    allowed_by_denied_line = {
+        line.number: line.allowed or 0 for line in granted_replies[0].lines if line.denied
+    }
+    allowed_total = granted_replies[0].allowed + sum(
+        line.net - allowed_by_denied_line[line.number]
+        for line in bill.lines
+        if line.number in allowed_by_denied_line
     )
-    together = sum(one.paid or 0 for one in (*granted, reply))
-    if together > price:
-        said = f"all payers together pay {in_words(together, reply.currency)}"
-        raise MORE_THAN_ALLOWED(f"{said}, but the first payer allowed {in_words(price, reply.currency)}")
+    total_paid = sum(payer_reply.paid or 0 for payer_reply in (*granted_replies, reply))
+    if total_paid > allowed_total:
+        paid_text = f"all payers together pay {in_words(total_paid, reply.currency)}"
+        raise MORE_THAN_ALLOWED(
+            f"{paid_text}, but the first payer allowed {in_words(allowed_total, reply.currency)}"
+        )
 
 
 def _require_reasons(reply: Reply) -> None:
@@ -259,10 +273,10 @@ def _require_reasons(reply: Reply) -> None:
 # --- messages ---------------------------------------------------------------------------------------------------------
 
 
-def _require_equal(place: str, total: int, parts: int, currency: str) -> None:
-    if total != parts:
+def _require_equal(location: str, total: int, parts_total: int, currency: str) -> None:
+    if total != parts_total:
         raise SUMS_DIFFER(
-            f"{place}: {in_words(total, currency)}, but the parts add up to {in_words(parts, currency)}"
+            f"{location}: {in_words(total, currency)}, but the parts add up to {in_words(parts_total, currency)}"
         )
 
 
@@ -272,13 +286,19 @@ def formatted_amounts(currency: str) -> Iterator[None]:
     try:
         yield
     except Refused as refusal:
-        refusal.detail = _UNITS.sub(lambda found: in_words(int(found[1]), currency), refusal.detail)
+        refusal.detail = _UNITS.sub(
+            lambda units_match: in_words(int(units_match[1]), currency), refusal.detail
+        )
         raise
 
 
 def in_words(units: int | Decimal, currency: str) -> str:
     """Format minor units as `120.00 USD`. A unit price can have more decimal places than its currency."""
     digits = digits_of(currency)
-    whole = int(units)
-    text = written(whole, digits) if whole == units else f"{Decimal(units).scaleb(-digits).normalize():f}"
+    whole_units = int(units)
+    text = (
+        written(whole_units, digits)
+        if whole_units == units
+        else f"{Decimal(units).scaleb(-digits).normalize():f}"
+    )
     return f"{text} {currency}".strip()

@@ -41,23 +41,23 @@ class ClaimSummary(msgspec.Struct, frozen=True):
     units_left: list[int]
 
 
-async def summaries(office: ClaimsContext, found: Sequence[ClaimStatus]) -> list[ClaimSummary]:
-    """Describe claims."""
-    time_ms, names = await office.session.tip_ms(), await institution_names(office.session)
+async def summaries(claims_context: ClaimsContext, statuses: Sequence[ClaimStatus]) -> list[ClaimSummary]:
+    """Return a summary of each claim, including the names of its provider and payer."""
+    time_ms, names = await claims_context.session.tip_ms(), await institution_names(claims_context.session)
     return [
         ClaimSummary(
-            **tables.value(one, time_ms),
-            provider_name=names.get(one.claim.provider, ""),
-            payer_name=names.get(one.claim.payer, ""),
+            **tables.claim_json(status, time_ms),
+            provider_name=names.get(status.claim.provider, ""),
+            payer_name=names.get(status.claim.payer, ""),
         )
-        for one in found
+        for status in statuses
     ]
 
 
-async def summary_response(office: ClaimsContext, claim: KnownClaim) -> Response:
+async def summary_response(claims_context: ClaimsContext, claim: KnownClaim) -> Response:
     """Respond with a claim's current status."""
-    (summary,) = await summaries(office, await office.seen([claim.id]))
-    return Response(summary, patients=list((await patients_of(office, [claim])).values()))
+    (summary,) = await summaries(claims_context, await claims_context.load_statuses([claim.id]))
+    return Response(summary, patients=list((await patients_of(claims_context, [claim])).values()))
 
 
 async def require_visible(context: Context, patient: bytes) -> None:
@@ -66,18 +66,20 @@ async def require_visible(context: Context, patient: bytes) -> None:
         raise RouteError(NOT_PERMITTED("the patient is erased, or has denied you access"), 403)
 
 
-async def claim_for(context: Context, office: ClaimsContext, name: str) -> KnownClaim:
+async def claim_for(context: Context, claims_context: ClaimsContext, name: str) -> KnownClaim:
     """Look up a claim that the caller may see. Raises Refused `claims.unknown_claim`, `claims.not_permitted`."""
-    claim = await office.claim(name)
-    for patient in (await patients_of(office, [claim])).values():
+    claim = await claims_context.claim(name)
+    for patient in (await patients_of(claims_context, [claim])).values():
         await require_visible(context, patient)
     return claim
 
 
 async def only_visible(
-    context: Context, office: ClaimsContext, found: Sequence[ClaimStatus]
+    context: Context, claims_context: ClaimsContext, statuses: Sequence[ClaimStatus]
 ) -> tuple[list[ClaimStatus], list[bytes]]:
     """Return the claims whose patients the caller may see, and those patients."""
-    patients = await patients_of(office, (one.claim for one in found))
-    shown = await context.visible(set(patients.values()))
-    return [one for one in found if patients.get(one.claim.id) in shown], sorted(shown)
+    patients_by_claim = await patients_of(claims_context, (status.claim for status in statuses))
+    visible_patients = await context.visible(set(patients_by_claim.values()))
+    return [
+        status for status in statuses if patients_by_claim.get(status.claim.id) in visible_patients
+    ], sorted(visible_patients)

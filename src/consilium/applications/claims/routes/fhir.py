@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from consilium.appkit import Context, FhirOperation, Request, Response
 from consilium.applications.claims.cli import parsers
 from consilium.applications.claims.cli.context import ClaimsContext
-from consilium.applications.claims.cli.payer import RESPONSES, parse_response, with_claim
+from consilium.applications.claims.cli.payer import RESPONSES, match_claim, parse_response
 from consilium.applications.claims.database.store import KnownClaim, KnownCover
 from consilium.applications.claims.errors import BAD_DOCUMENT, NO_ANSWER, UNKNOWN_CLAIM
 from consilium.applications.claims.formats.fhir_claims import bill_of
@@ -46,9 +46,11 @@ _T = TypeVar("_T")
 
 @reporting_notes
 async def submit_claims(context: Context, request: Request) -> Response:
-    """Submit one Claim, or a Bundle in which each succeeds or fails alone."""
+    """Submit one Claim, or a Bundle of Claims that succeed or fail independently."""
     service = await service_of(context)
-    return await _each(service.office, request, bill_of, ("Claim",), partial(_submit, context, service))
+    return await _process_each(
+        service.office, request, bill_of, ("Claim",), partial(_submit, context, service)
+    )
 
 
 @reporting_notes
@@ -57,11 +59,11 @@ async def submit_responses(context: Context, request: Request) -> Response:
     office = await office_of(context)
 
     async def answer(parsed: tuple[Reply, Resource]) -> KnownClaim:
-        reply, claim = await with_claim(office, parsed)
+        reply, claim = await match_claim(office, parsed)
         await claim_for(context, office, claim.id.hex())
         return await office.paying.answer(reply, claim)
 
-    return await _each(office, request, parse_response, RESPONSES, answer)
+    return await _process_each(office, request, parse_response, RESPONSES, answer)
 
 
 @reporting_notes
@@ -69,10 +71,12 @@ async def submit_payment(context: Context, request: Request) -> Response:
     """Record a payment that the payer's own system has made."""
     service = await service_of(context)
     with naming_fields("PaymentReconciliation"):
-        remittance = await _only(request, remittance_of, "PaymentReconciliation")
+        remittance = await _parse_single(request, remittance_of, "PaymentReconciliation")
         async with service.lock("payments"):
-            paid = await service.office.paying.pay(remittance)
-    return Response(answers.bundle([answers.decoded(write_remittance(one.text.remittance)) for one in paid]))
+            payments = await service.office.paying.pay(remittance)
+    return Response(
+        answers.bundle([answers.decoded(write_remittance(payment.text.remittance)) for payment in payments])
+    )
 
 
 @reporting_notes
@@ -80,18 +84,18 @@ async def check_eligibility(context: Context, request: Request) -> Response:
     """Answer an eligibility request from the registered card and the published plan."""
     office = await office_of(context)
     with naming_fields("CoverageEligibilityRequest"):
-        question = await _only(request, eligibility.question_of, "CoverageEligibilityRequest")
-        bill, known = await _with_card(office, question.asked)
-        known = await office.billing.current(known)
-        await require_visible(context, known.text.person)
-        await office.billing.require_patient(known, bill)
-    question = replace(question, asked=as_payer_names(bill, known))
-    plan = await office.billing.plans.on(known.text.plan, question.first_day or office.today)
-    before = await used_on(office.session, office.book, known.view.look)
+        question = await _parse_single(request, eligibility.question_of, "CoverageEligibilityRequest")
+        bill, card = await _with_card(office, question.asked)
+        card = await office.billing.latest_cover(card)
+        await require_visible(context, card.text.person)
+        await office.billing.require_patient(card, bill)
+    question = replace(question, asked=as_payer_names(bill, card))
+    plan = await office.billing.plans.on(card.text.plan, question.first_day or office.today)
+    usage = await used_on(office.session, office.book, card.view.look)
     now_ms = office.session.clock_ms
     zone = datetime.fromtimestamp(now_ms / 1000, UTC).astimezone().tzinfo or UTC
-    found = eligibility.judge(question, known.text.cover, plan, before, time_ms=now_ms, zone=zone)
-    return Response(answers.decoded(eligibility.write_answer(question, found)), patients=[known.text.person])
+    verdict = eligibility.judge(question, card.text.cover, plan, usage, time_ms=now_ms, zone=zone)
+    return Response(answers.decoded(eligibility.write_answer(question, verdict)), patients=[card.text.person])
 
 
 async def claim_status(context: Context, request: Request) -> Response:
@@ -106,10 +110,10 @@ async def explain_claim(context: Context, request: Request) -> Response:
     """Return the ExplanationOfBenefit of a claim that its payer has answered."""
     office = await office_of(context)
     claim = await claim_for(context, office, request.path["id"])
-    found = await answers.explanations(office, [claim])
-    if not found:
+    explanations = await answers.explanations(office, [claim])
+    if not explanations:
         raise NO_ANSWER(request.path["id"])
-    return Response(found[0], patients=list((await patients_of(office, [claim])).values()))
+    return Response(explanations[0], patients=list((await patients_of(office, [claim])).values()))
 
 
 async def explain_patient(context: Context, request: Request) -> Response:
@@ -117,7 +121,7 @@ async def explain_patient(context: Context, request: Request) -> Response:
     office, patient = await office_of(context), bytes.fromhex(request.path["id"])
     claims = await office.book.query(
         lambda tables: [
-            one for cover in tables.covers_of(patient) for one in tables.on_cover(cover.view.look)
+            claim for cover in tables.covers_of(patient) for claim in tables.on_cover(cover.view.look)
         ]
     )
     return Response(answers.bundle(await answers.explanations(office, claims)), patients=[patient])
@@ -129,15 +133,15 @@ async def _submit(context: Context, service: ClaimsService, bill: Bill) -> Known
         name = f"{parsers.CLAIM}|{hashlib.sha256(bill.document).hexdigest()[:20].upper()}"
         bill = replace(bill, names=(name,), numbers=(name,))
     async with service.lock(bill.names):
-        before = (await office.book.about(bill, office.session.identity)).before
-        if before:
-            await claim_for(context, office, before[0].id.hex())
+        earlier_versions = (await office.book.related_records(bill, office.session.identity)).before
+        if earlier_versions:
+            await claim_for(context, office, earlier_versions[0].id.hex())
         if bill.cancelled:
-            if not before:
+            if not earlier_versions:
                 raise UNKNOWN_CLAIM("the claim is marked as cancelled, but it was never submitted")
-            await office.billing.void_once(before[0])
-            return before[0]
-        if before:
+            await office.billing.void_once(earlier_versions[0])
+            return earlier_versions[0]
+        if earlier_versions:
             return await office.billing.submit(bill)
         bill, card = await _with_card(office, bill)
         await require_visible(context, card.text.person)
@@ -146,35 +150,38 @@ async def _submit(context: Context, service: ClaimsService, bill: Bill) -> Known
 
 async def _with_card(office: ClaimsContext, bill: Bill) -> tuple[Bill, KnownCover]:
     """Find a document's registered card by its coverage's identifier, or else by the member id."""
-    about = await office.book.about(bill, office.session.identity)
-    ids = [] if about.covers else claimed_member_ids(bill)
+    related_records = await office.book.related_records(bill, office.session.identity)
+    member_ids = [] if related_records.covers else claimed_member_ids(bill)
     person = named_patient(bill)
-    if not ids or not person.names:
-        return bill, match_coverage(about.covers, about.linked, bill)
-    member = members.Member(ids[0], person.names[-1], person.birth_date)
-    found = await office.book.query(lambda tables: members.registered_cards(tables, member))
-    card = members.card_on(found, bill.lines[0].first_day if bill.lines else None)
+    if not member_ids or not person.names:
+        return bill, match_coverage(related_records.covers, related_records.linked, bill)
+    member = members.Member(member_ids[0], person.names[-1], person.birth_date)
+    cards = await office.book.query(lambda tables: members.registered_cards(tables, member))
+    card = members.card_on(cards, bill.lines[0].first_day if bill.lines else None)
     return replace(bill, patient=bounded((*bill.patient, *card.text.cover.patient))), card
 
 
-async def _only(request: Request, read: Callable[[Resource], _T], kind: str) -> _T:
-    """Parse the request's only resource of a type."""
+async def _parse_single(request: Request, read: Callable[[Resource], _T], kind: str) -> _T:
+    """Parse the one resource of type `kind` in the request. Raises `claims.bad_document` unless there is exactly one."""
     parts = (await asyncio.to_thread(InputItems, _document(request, kind), read, kind)).all
     if len(parts) != 1:
         raise BAD_DOCUMENT(f"the request has {len(parts)} {kind} resources, but only one is allowed")
-    if isinstance(parts[0].said, Refused):
-        raise parts[0].said
-    return parts[0].said
+    if isinstance(parts[0].parsed, Refused):
+        raise parts[0].parsed
+    return parts[0].parsed
 
 
-async def _each(
+async def _process_each(
     office: ClaimsContext,
     request: Request,
     read: Callable[[Resource], _T],
     kinds: tuple[str, ...],
-    act: Callable[[_T], Awaitable[KnownClaim]],
+    process: Callable[[_T], Awaitable[KnownClaim]],
 ) -> Response:
-    """Act on each resource in order. Answer a Bundle with a Bundle, in which an error is an OperationOutcome."""
+    """Process each resource of the request in order.
+
+    If the request is a Bundle, the response is a Bundle with an OperationOutcome for each resource that failed.
+    """
     with naming_fields(kinds[0]):
         document = _document(request, kinds[0])
         parts = (await asyncio.to_thread(InputItems, document, read, *kinds)).all
@@ -185,13 +192,13 @@ async def _each(
     for part in parts:
         try:
             with naming_fields(kinds[0]):
-                if isinstance(part.said, Refused):
-                    raise part.said
-                claims.append(await act(part.said))
+                if isinstance(part.parsed, Refused):
+                    raise part.parsed
+                claims.append(await process(part.parsed))
         except Refused as refusal:
             if len(parts) == 1 or not members.is_final(refusal):
                 raise
-            results.append(answers.outcome(refusal, part.called))
+            results.append(answers.outcome(refusal, part.label))
         else:
             results += await answers.claim_responses(office, claims[-1:])
     is_bundle = len(parts) > 1 or _resource(request).get("resourceType") == "Bundle"
@@ -201,12 +208,12 @@ async def _each(
 
 def _resource(request: Request) -> Json:
     """Return the request's resource, without the Parameters that may wrap it."""
-    value = request.value if isinstance(request.value, dict) else {}
-    listed = value.get("parameter") if value.get("resourceType") == "Parameters" else None
-    if isinstance(listed, list) and len(listed) == 1 and isinstance(listed[0], dict):
-        inner = listed[0].get("resource")
-        return inner if isinstance(inner, dict) else value
-    return value
+    body = request.value if isinstance(request.value, dict) else {}
+    parameters = body.get("parameter") if body.get("resourceType") == "Parameters" else None
+    if isinstance(parameters, list) and len(parameters) == 1 and isinstance(parameters[0], dict):
+        inner_resource = parameters[0].get("resource")
+        return inner_resource if isinstance(inner_resource, dict) else body
+    return body
 
 
 def _document(request: Request, kind: str) -> bytes:

@@ -79,7 +79,10 @@ Handler = Callable[[Context, Request], Awaitable[Response]]
 
 @contextmanager
 def naming_fields(kind: str) -> Iterator[None]:
-    """Give an error in the input its HTTP status, and the element of a resource of this type that caused it."""
+    """Add an HTTP status and the offending FHIR element to any input error raised in the block.
+
+    `kind` is the type of the resource that is being processed.
+    """
     try:
         yield
     except Refused as refusal:
@@ -98,7 +101,7 @@ def naming_fields(kind: str) -> Iterator[None]:
 
 
 def reporting_notes(handler: Handler) -> Handler:
-    """Wrap a handler, so that its response has the readers' notes in a header."""
+    """Wrap a handler so that the parsers' notes about the input are returned in a response header."""
 
     @wraps(handler)
     async def handle(context: Context, request: Request) -> Response:
@@ -122,57 +125,63 @@ def outcome(refusal: Refused, subject: str) -> Json:
         "diagnostics": refusal.entry.remedy,
         "expression": [refusal.field if isinstance(refusal, RouteError) else ""],
     }
-    built: Json = lean({"resourceType": "OperationOutcome", "issue": [issue]})
-    return built
+    operation_outcome: Json = lean({"resourceType": "OperationOutcome", "issue": [issue]})
+    return operation_outcome
 
 
 def bundle(resources: Sequence[Json]) -> Json:
     """Build a collection Bundle."""
-    entries = {"entry": [{"resource": one} for one in resources]} if resources else {}
+    entries = {"entry": [{"resource": resource} for resource in resources]} if resources else {}
     return {"resourceType": "Bundle", "type": "collection", **entries}
 
 
 def decoded(document: bytes, kind: str = "", names: tuple[str, ...] = ()) -> Json:
-    """Return a resource of a JSON or XML document: the one with this type and one of these names, or the first."""
+    """Extract a resource from a stored JSON or XML document.
+
+    Returns the resource that has type `kind` and one of `names`. By default, it returns the first eligibility response
+    or payment.
+    """
     kinds = (kind,) if kind else ("CoverageEligibilityResponse", "PaymentReconciliation")
-    found = next(filter(None, (resource_in(document, one, names) for one in kinds)), None)
-    if found is None:
+    resource = next(
+        filter(None, (resource_in(document, resource_type, names) for resource_type in kinds)), None
+    )
+    if resource is None:
         raise BAD_DOCUMENT(f"the stored document has no {' or '.join(kinds)}")
-    return dict(found.found.value)
+    return dict(resource.entry.value)
 
 
 async def claim_responses(office: ClaimsContext, claims: Sequence[KnownClaim]) -> list[Json]:
     """Return each claim's ClaimResponse. Its outcome is `queued` until the payer answers."""
-    names, time_ms = await institution_names(office.session), await office.session.tip_ms()
-    found = []
-    for seen in await office.seen([one.id for one in claims]):
-        claim, reply = seen.claim, _current_reply(seen)
-        insurer = institution_reference(claim.payer, names.get(claim.payer, ""))
+    names_by_id, time_ms = await institution_names(office.session), await office.session.tip_ms()
+    responses = []
+    for status in await office.load_statuses([claim.id for claim in claims]):
+        claim, reply = status.claim, _current_reply(status)
+        insurer = institution_reference(claim.payer, names_by_id.get(claim.payer, ""))
         response = decoded(write_reply(claim.text.bill, reply, insurer), "ClaimResponse", reply.names)
-        response.setdefault("disposition", tables.summary(seen, time_ms))
-        found.append(_with_status(response, seen))
-    return found
+        response.setdefault("disposition", tables.summary(status, time_ms))
+        responses.append(_with_status(response, status))
+    return responses
 
 
 async def explanations(office: ClaimsContext, claims: Sequence[KnownClaim]) -> list[Json]:
     """Return the ExplanationOfBenefit of each claim that its payer has answered."""
-    names, found = await institution_names(office.session), []
-    for seen in await office.seen([one.id for one in claims]):
-        claim = seen.claim
+    names_by_id, resources = await institution_names(office.session), []
+    for status in await office.load_statuses([claim.id for claim in claims]):
+        claim = status.claim
         if claim.reply is not None:
-            insurer = institution_reference(claim.payer, names.get(claim.payer, ""))
+            insurer = institution_reference(claim.payer, names_by_id.get(claim.payer, ""))
             document = write_explanation(claim.text.bill, claim.reply.reply, insurer)
             explanation = decoded(document, "ExplanationOfBenefit", claim.reply.reply.names)
-            found.append(_with_status(explanation, seen))
-    return found
+            resources.append(_with_status(explanation, status))
+    return resources
 
 
-def _current_reply(seen: ClaimStatus) -> Reply:
-    claim, state = seen
+def _current_reply(status: ClaimStatus) -> Reply:
+    claim, state = status
     if claim.reply is not None:
         return claim.reply.reply
     bill = claim.text.bill
-    waiting = Reply(
+    pending_reply = Reply(
         document=b"",
         names=(f"ClaimResponse|{claim.id.hex()}",),
         claim=bill.names,
@@ -182,11 +191,11 @@ def _current_reply(seen: ClaimStatus) -> Reply:
         lines=(),
     )
     if state is None:
-        return waiting
-    return replace(waiting, written=datetime.fromtimestamp(state.submitted_ms / 1000, UTC).date())
+        return pending_reply
+    return replace(pending_reply, written=datetime.fromtimestamp(state.submitted_ms / 1000, UTC).date())
 
 
-def _with_status(resource: Json, seen: ClaimStatus) -> Json:
-    """Give a response its claim's ledger id, and cancel it if the claim was voided or replaced."""
-    is_ended = seen.state is not None and seen.state.state in _ENDED
-    return {**resource, "id": seen.claim.id.hex(), **({"status": "cancelled"} if is_ended else {})}
+def _with_status(resource: Json, status: ClaimStatus) -> Json:
+    """Set a resource's id to its claim's ledger id, and mark it as cancelled if the claim was voided or replaced."""
+    is_ended = status.state is not None and status.state.state in _ENDED
+    return {**resource, "id": status.claim.id.hex(), **({"status": "cancelled"} if is_ended else {})}

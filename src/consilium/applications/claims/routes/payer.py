@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from consilium.appkit import Context, Request, Response, Route, RouteError
 from consilium.applications.claims.cli import parsers, tables
 from consilium.applications.claims.cli.context import ClaimsContext
-from consilium.applications.claims.cli.payer import issue_card, ledger_account, plan_named, publish_plan
+from consilium.applications.claims.cli.payer import issue_card, ledger_account, publish_plan, resolve_plan
 from consilium.applications.claims.database.store import KnownPayment
 from consilium.applications.claims.formats.fhir import read_covers
 from consilium.applications.claims.formats.fhir_builders import reference
@@ -80,7 +80,7 @@ class DecisionRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class PaymentRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The claims to settle, or none for all that are due.
+    """The claims to pay. An empty list selects all claims that are due.
 
     With `from_account`, the money moves from your ledger account in that currency.
     """
@@ -126,43 +126,47 @@ async def publish(context: Context, request: Request) -> PublishedPlan:
 
 async def cover(context: Context, request: Request) -> Response:
     """Create or change a coverage, and return its member card."""
-    service, asked = await service_of(context), request.value
-    office, own, patient = service.office, context.session.identity, bytes.fromhex(asked.patient)
-    if asked.resource is None:
-        if not asked.name:
+    service, body = await service_of(context), request.value
+    office, payer_id, patient = service.office, context.session.identity, bytes.fromhex(body.patient)
+    if body.resource is None:
+        if not body.name:
             raise _bad_field("name", "give the patient's name, or a Coverage as `resource`")
-        terms = parsers.coverage(own, patient, asked.name, asked.first_day, asked.last_day)
-        if asked.first_day is None:
-            before = await office.book.covers(terms.names)
-            first_day = before[0].text.cover.first_day if before else office.today
-            terms = parsers.coverage(own, patient, asked.name, first_day, asked.last_day)
+        terms = parsers.coverage(payer_id, patient, body.name, body.first_day, body.last_day)
+        if body.first_day is None:
+            existing_covers = await office.book.covers(terms.names)
+            first_day = existing_covers[0].text.cover.first_day if existing_covers else office.today
+            terms = parsers.coverage(payer_id, patient, body.name, first_day, body.last_day)
     else:
-        found = read_covers(encoded(asked.resource))
-        if len(found) != 1 or not found[0].names or asked.name or asked.first_day or asked.last_day:
+        coverages = read_covers(encoded(body.resource))
+        if len(coverages) != 1 or not coverages[0].names or body.name or body.first_day or body.last_day:
             raise _bad_field("resource", "give one Coverage with an identifier, and omit the name and dates")
-        terms = found[0]
-        require_own_coverage(terms, own, asked.payor or (await institution_names(office.session)).get(own))
-    plan = await plan_named(office.session, asked.plan) if asked.plan else None
+        terms = coverages[0]
+        require_own_coverage(
+            terms, payer_id, body.payor or (await institution_names(office.session)).get(payer_id)
+        )
+    plan = await resolve_plan(office.session, body.plan) if body.plan else None
     async with service.lock(terms.names):
         card = (await issue_card(office, terms, patient, plan)).card
-    issued = IssuedCoverage(card.shown.code, card.code, written_member_ids(terms), reference(terms.names))
-    return Response(issued, patients=[patient])
+    issued_coverage = IssuedCoverage(
+        card.shown.code, card.code, written_member_ids(terms), reference(terms.names)
+    )
+    return Response(issued_coverage, patients=[patient])
 
 
 async def decide(context: Context, request: Request) -> Response:
     """Decide a claim, a prior authorisation or an appeal."""
-    service, asked = await service_of(context), request.value
-    office, reason = service.office, review_reason(asked.reason) if asked.reason else ""
+    service, body = await service_of(context), request.value
+    office, reason = service.office, review_reason(body.reason) if body.reason else ""
     claim = await claim_for(context, office, request.path["id"])
-    if asked.amount and (asked.decision != "grant" or claim.text.bill.use != "claim"):
+    if body.amount and (body.decision != "grant" or claim.text.bill.use != "claim"):
         raise _bad_field("amount", "only the decision `grant` on a claim for payment takes an amount")
     async with service.lock(claim.look):  # Each decision changes the deductible of the next.
         claim = await office.book.claim(claim.id) or claim
-        if asked.decision == "by-plan":
-            reply = await office.paying.decide(claim, reviewed=asked.reviewed, is_distinct=bool(reason))
-        elif asked.decision == "grant":
+        if body.decision == "by-plan":
+            reply = await office.paying.decide(claim, reviewed=body.reviewed, is_distinct=bool(reason))
+        elif body.decision == "grant":
             reply = parsers.reply(claim, None, office.today)
-            reply = _limited(reply, asked.amount) if asked.amount else reply
+            reply = _limit_approval(reply, body.amount) if body.amount else reply
         elif reason:
             reply, reason = parsers.reply(claim, reason, office.today), ""
         else:
@@ -173,52 +177,75 @@ async def decide(context: Context, request: Request) -> Response:
 
 async def pay(context: Context, request: Request) -> Response:
     """Pay what is due, in one payment for each provider and currency."""
-    service, asked = await service_of(context), request.value
-    office, source = service.office, money.currency_code(asked.from_account) if asked.from_account else None
-    chosen = {(await office.claim(one)).id for one in asked.claims}
-    paid: list[KnownPayment] = []
+    service, body = await service_of(context), request.value
+    office, source_currency = (
+        service.office,
+        money.currency_code(body.from_account) if body.from_account else None,
+    )
+    selected_ids = {(await office.claim(claim_reference)).id for claim_reference in body.claims}
+    payments: list[KnownPayment] = []
     async with service.lock("payments"):
         groups: defaultdict[tuple[bytes, str], list[AmountDue]] = defaultdict(list)
-        for one in await office.paying.due():
-            currency = one.claim.text.bill.currency
-            if (not chosen or one.claim.id in chosen) and source in (None, currency):
-                groups[one.claim.provider, currency].append(one)
-        for (provider, _), due in groups.items():
-            account = None if source is None else await ledger_account(office.session, source, provider)
-            paid += await office.paying.pay_due(due, account)
-    return await payments_response(context, office, paid)
+        for amount_due in await office.paying.due():
+            currency = amount_due.claim.text.bill.currency
+            if (not selected_ids or amount_due.claim.id in selected_ids) and source_currency in (
+                None,
+                currency,
+            ):
+                groups[amount_due.claim.provider, currency].append(amount_due)
+        for (provider, _), amounts_due in groups.items():
+            account = (
+                None
+                if source_currency is None
+                else await ledger_account(office.session, source_currency, provider)
+            )
+            payments += await office.paying.pay_due(amounts_due, account)
+    return await payments_response(context, office, payments)
 
 
 async def list_payments(context: Context, request: Request) -> Response:
     """List the payments that the institution has made or received."""
     office, page = await office_of(context), request.parameters
-    found = (await office.book.payments())[page.offset : page.offset + page.limit]
-    return await payments_response(context, office, found)
+    payments = (await office.book.payments())[page.offset : page.offset + page.limit]
+    return await payments_response(context, office, payments)
 
 
-async def payments_response(context: Context, office: ClaimsContext, found: list[KnownPayment]) -> Response:
-    """Describe payments. A line has no claim number if the caller may not see its patient."""
-    ids = {claim for one in found for claim in one.claims}
-    claims = await office.book.query(lambda stored: [claim for one in ids if (claim := stored.claim(one))])
+async def payments_response(
+    context: Context, office: ClaimsContext, known_payments: list[KnownPayment]
+) -> Response:
+    """Build the JSON response for a list of payments.
+
+    A payment line omits its claim number if the caller may not see that claim's patient.
+    """
+    ids = {claim_id for payment in known_payments for claim_id in payment.claims}
+    claims = await office.book.query(
+        lambda claim_tables: [claim for claim_id in ids if (claim := claim_tables.claim(claim_id))]
+    )
     patients = await patients_of(office, claims)
-    shown = await context.visible(set(patients.values()))
-    named = {one.id: one for one in claims if patients.get(one.id) in shown}
-    payments = [msgspec.convert(tables.payment_value(one, named), Payment) for one in found]
-    return Response(payments, patients=sorted(shown))
+    visible_patients = await context.visible(set(patients.values()))
+    claims_by_id = {
+        known_claim.id: known_claim
+        for known_claim in claims
+        if patients.get(known_claim.id) in visible_patients
+    }
+    payments = [
+        msgspec.convert(tables.payment_value(payment, claims_by_id), Payment) for payment in known_payments
+    ]
+    return Response(payments, patients=sorted(visible_patients))
 
 
-def _limited(reply: Reply, amount: str) -> Reply:
-    """Reduce a full approval to an amount, which pays the lines in order. The patient owes nothing."""
+def _limit_approval(reply: Reply, amount: str) -> Reply:
+    """Reduce a full approval to `amount`, which is allocated to the lines in order. The patient owes nothing."""
     try:
         total = money.minor_units(amount, money.digits_of(reply.currency), by_program=True)
     except Refused as refusal:
         raise RouteError(refusal, 422, field="amount") from None
     if not 0 <= total <= (reply.paid or 0):
         raise _bad_field("amount", f"give 0 to {in_words(reply.paid or 0, reply.currency)}")
-    lines, left = [], total
+    lines, remaining_amount = [], total
     for line in reply.lines:
-        lines.append(replace(line, paid=min(left, line.paid or 0)))
-        left -= lines[-1].paid or 0
+        lines.append(replace(line, paid=min(remaining_amount, line.paid or 0)))
+        remaining_amount -= lines[-1].paid or 0
     return replace(reply, lines=tuple(lines), paid=total, payment=total)
 
 

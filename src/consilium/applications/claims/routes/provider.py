@@ -32,7 +32,10 @@ LISTED_MAX: Final = 500
 
 
 class CardRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A member card's code or link. `called` has your own references to the coverage, such as `Coverage/9`."""
+    """A request to register a member card by its code or link.
+
+    `called` lists your own system's references to the coverage, such as `Coverage/9`.
+    """
 
     code: Word
     called: Annotated[tuple[Word, ...], msgspec.Meta(max_length=NAMES_MAX)] = ()
@@ -54,7 +57,10 @@ class RegisteredCard(msgspec.Struct, frozen=True):
 
 
 class ClaimFilter(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A page of the open claims, or of all claims, oldest first. A page may be short if the caller is denied some."""
+    """Selects a page of open claims, or of all claims, oldest first.
+
+    A page omits the claims that the caller may not see, so it may be shorter than `limit`.
+    """
 
     all: bool = False
     offset: Annotated[int, msgspec.Meta(ge=0)] = 0
@@ -77,19 +83,21 @@ class AppealRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 async def register_card(context: Context, request: Request) -> Response:
     """Register a card. If the patient presents their private code, only the provider's part is stored."""
     office, secret = await office_of(context), cards.read(request.value.code)
-    look = cards.Card(b"", secret).look if cards.is_whole(secret) else secret
-    before = await office.book.cover(look)
-    shown = await client.payer_of(office.session, look) if before is None else before.view
-    called = tuple(
-        one if "|" in one else f"Coverage|{one.removeprefix('Coverage/')}" for one in request.value.called
+    card_code = cards.Card(b"", secret).look if cards.is_private_code(secret) else secret
+    stored_cover = await office.book.cover(card_code)
+    presented_card = (
+        await client.payer_of(office.session, card_code) if stored_cover is None else stored_cover.view
     )
-    known = await office.billing.take(shown, called)
-    cover = known.text.cover
+    coverage_names = tuple(
+        name if "|" in name else f"Coverage|{name.removeprefix('Coverage/')}" for name in request.value.called
+    )
+    known_cover = await office.billing.register_card(presented_card, coverage_names)
+    cover = known_cover.text.cover
     card = RegisteredCard(
-        id=known.view.reference.hex(),
+        id=known_cover.view.reference.hex(),
         name=patient_of(cover),
-        payer=known.view.payer.hex(),
-        payer_name=(await institution_names(office.session)).get(known.view.payer, ""),
+        payer=known_cover.view.payer.hex(),
+        payer_name=(await institution_names(office.session)).get(known_cover.view.payer, ""),
         in_force=covers(cover, office.today),
         first_day=cover.first_day,
         last_day=cover.last_day,
@@ -97,18 +105,24 @@ async def register_card(context: Context, request: Request) -> Response:
         patient={**reference(cover.patient), "display": patient_of(cover)},
         coverage=reference(cover.names),
     )
-    return Response(card, patients=[known.text.person])
+    return Response(card, patients=[known_cover.text.person])
 
 
 async def list_claims(context: Context, request: Request) -> Response:
     """List the institution's claims, as payer and as provider."""
     office, page = await office_of(context), request.parameters
-    ask, own = office.book.ids if page.all else office.book.open_ids, office.session.identity
-    ids = list(dict.fromkeys([*await ask("payer", own), *await ask("provider", own)]))
+    query_ids, institution_id = office.book.ids if page.all else office.book.open_ids, office.session.identity
+    ids = list(
+        dict.fromkeys(
+            [*await query_ids("payer", institution_id), *await query_ids("provider", institution_id)]
+        )
+    )
     end = page.offset + page.limit
-    found, patients = await only_visible(context, office, await office.seen(ids[page.offset : end]))
-    listed = ClaimPage(await summaries(office, found), end if end < len(ids) else None)
-    return Response(listed, patients=patients)
+    statuses, patients = await only_visible(
+        context, office, await office.load_statuses(ids[page.offset : end])
+    )
+    claim_page = ClaimPage(await summaries(office, statuses), end if end < len(ids) else None)
+    return Response(claim_page, patients=patients)
 
 
 async def read_claim(context: Context, request: Request) -> Response:

@@ -1,4 +1,4 @@
-"""The claims workflows as a gateway runs them: one open store and one batching session for all requests."""
+"""The claims service of a gateway, which shares one open database and one batching session among all requests."""
 
 from __future__ import annotations
 
@@ -32,13 +32,15 @@ class Institution(Protocol):
 
 
 class ClaimsService:
-    """The claims workflows of one institution. It caches nothing that another gateway must see."""
+    """The claims workflows of one institution. State that other gateways need is never cached in this object."""
 
     def __init__(self, session: Session, database: Database) -> None:
         self.session = session
         self.office = ClaimsContext(batching(session), ClaimsDatabase(database), SyncResult())
         self.large_file = asyncio.Lock()
-        """Held while a large file is checked. The queue's job pauses meanwhile, so that the answer comes first."""
+        """The lock that is held while a large file is checked. The job that submits queued claims pauses meanwhile, so
+        that the response is not delayed.
+        """
         self._is_open = False
         self._submissions: set[asyncio.Task[None]] = set()
         self._sync_lock = asyncio.Lock()
@@ -47,32 +49,32 @@ class ClaimsService:
         self._locks: WeakValueDictionary[object, asyncio.Lock] = WeakValueDictionary()
 
     async def synchronise(self) -> None:
-        """Resume interrupted operations, and read the ledger's news. Concurrent callers share one run."""
-        wanted = self._syncs_started + 1
+        """Resume interrupted operations, and fetch new events from the ledger. Concurrent callers share one run."""
+        required_sync = self._syncs_started + 1
         async with self._sync_lock:
-            if self._last_sync >= wanted:
+            if self._last_sync >= required_sync:
                 return
             self._syncs_started += 1
-            session, book = self.office.session, self.office.book
+            session, database = self.office.session, self.office.book
             if not self._is_open:
-                await book.__aenter__()  # The gateway owns the database, so there is nothing to close.
-                await book.require_owner(session.identity)
+                await database.__aenter__()  # The gateway owns the database, so there is nothing to close.
+                await database.require_owner(session.identity)
                 self._is_open = True
-            await billing.finish(session, book)
-            await catch_up(session, book)
+            await billing.finish(session, database)
+            await catch_up(session, database)
             self._last_sync = self._syncs_started
 
-    async def submit_queued(self, looks: Sequence[bytes] | None = None) -> int:
-        """Submit one batch of queued claims, as `intake.submit_batch` does. Batches take turns in order."""
+    async def submit_queued(self, card_codes: Sequence[bytes] | None = None) -> int:
+        """Submit one batch of queued claims with `intake.submit_batch`. Concurrent calls run one at a time, in order."""
         async with self.lock("queue"):
-            return await intake.submit_batch(self.office.billing, looks)
+            return await intake.submit_batch(self.office.billing, card_codes)
 
-    async def submit_queued_within(self, looks: Sequence[bytes], timeout_s: float) -> None:
-        """Submit the queued claims on some cards, and return after `timeout_s` even if that has not finished."""
+    async def submit_queued_within(self, card_codes: Sequence[bytes], timeout_s: float) -> None:
+        """Start submitting the queued claims of these member cards, and wait at most `timeout_s` for that to finish."""
 
         async def submit() -> None:
             with suppress(Refused):  # The claims stay in the queue, and the background job reports the error.
-                await self.submit_queued(looks)
+                await self.submit_queued(card_codes)
 
         task = asyncio.create_task(submit())
         self._submissions.add(task)
@@ -81,7 +83,7 @@ class ClaimsService:
             task.result()
 
     def lock(self, subject: object) -> asyncio.Lock:
-        """Return the lock with which this process's requests about one subject take turns."""
+        """Return the lock that serialises this process's requests about one subject."""
         return self._locks.setdefault(subject, asyncio.Lock())
 
 
@@ -104,8 +106,14 @@ async def office_of(context: Institution) -> ClaimsContext:
 
 async def patients_of(office: ClaimsContext, claims: Iterable[KnownClaim]) -> dict[bytes, bytes]:
     """Return the account of each claim's patient, by the claim's id. A claim without a coverage is left out."""
-    wanted = list(claims)
-    covers = await office.book.query(
-        lambda tables: {look: tables.cover(look) for look in {one.look for one in wanted}}
+    claim_list = list(claims)
+    covers_by_code = await office.book.query(
+        lambda tables: {
+            card_code: tables.cover(card_code) for card_code in {claim.look for claim in claim_list}
+        }
     )
-    return {one.id: cover.text.person for one in wanted if (cover := covers[one.look]) is not None}
+    return {
+        claim.id: cover.text.person
+        for claim in claim_list
+        if (cover := covers_by_code[claim.look]) is not None
+    }

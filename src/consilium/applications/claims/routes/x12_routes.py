@@ -13,7 +13,7 @@ import msgspec
 
 from consilium.appkit import Context, Job, JobContext, Request, Response, Route, RouteError
 from consilium.applications.claims.cli.context import ClaimsContext
-from consilium.applications.claims.cli.queries import payment_named
+from consilium.applications.claims.cli.queries import find_payment
 from consilium.applications.claims.cli.tables import ClaimStatus
 from consilium.applications.claims.database.store import KnownClaim
 from consilium.applications.claims.errors import (
@@ -57,7 +57,7 @@ _NEEDS: Final = {
 
 
 class ClaimSelection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A page of the claims that await this payer's decision, or with `voided` of those that were voided."""
+    """Selects a page of the claims that await this payer's decision or, if `voided` is set, of the voided claims."""
 
     voided: bool = False
     offset: Annotated[int, msgspec.Meta(ge=0)] = 0
@@ -75,7 +75,7 @@ class RejectedClaim(msgspec.Struct, frozen=True):
 
 
 class QueueStatus(msgspec.Struct, frozen=True):
-    """The numbers of claims that await the ledger and that it rejected, with the oldest of the latter."""
+    """The number of queued claims, the number that the ledger rejected, and the oldest rejections."""
 
     waiting: int
     rejected: int
@@ -84,34 +84,41 @@ class QueueStatus(msgspec.Struct, frozen=True):
 
 @reporting_notes
 async def receive(context: Context, request: Request) -> Response:
-    """Answer the interchanges in the body."""
-    found = await asyncio.to_thread(x12.read, request.body)
-    for transaction in (one for interchange in found for one in interchange.accepted()):
+    """Process the X12 interchanges in the request body, and return their acknowledgments and responses."""
+    parsed_interchanges = await asyncio.to_thread(x12.read, request.body)
+    for transaction in (
+        transaction for interchange in parsed_interchanges for transaction in interchange.accepted()
+    ):
         _require_allowed(context, transaction)
     directory = Directory(context.settings, await institution_names(context.session))
     exchange = Exchange(await service_of(context), context.visible, set(), directory)
     try:
-        answer = await interchanges.answer_file(exchange, found)
+        response_body = await interchanges.answer_file(exchange, parsed_interchanges)
     except Refused as refusal:
         if not is_final(refusal):
             raise
         raise RouteError(refusal, 422) from None
-    return Response(answer, patients=sorted(exchange.disclosed))
+    return Response(response_body, patients=sorted(exchange.disclosed))
 
 
 @reporting_notes
 async def waiting_claims(context: Context, request: Request) -> Response:
-    """Write the undecided or the voided claims as 837s. The notes name each claim that X12 cannot express."""
+    """Return the undecided or the voided claims as 837 files.
+
+    A claim that X12 cannot express is omitted and named in the response's notes header.
+    """
     office, page = await office_of(context), request.parameters
-    ids = office.book.ids if page.voided else office.book.open_ids
-    found = await office.seen(await ids("payer", office.session.identity))
-    chosen = [one for one in found if (_is_voided(one) if page.voided else one.waits)]
-    waiting = [one for one in chosen if one.claim.text.bill.use == "claim"]
-    shown, patients = await only_visible(context, office, waiting[page.offset : page.offset + page.limit])
-    body, omitted = await _write_claims(context, office, shown)
-    for claim, refusal in omitted:
+    query_ids = office.book.ids if page.voided else office.book.open_ids
+    statuses = await office.load_statuses(await query_ids("payer", office.session.identity))
+    selected_claims = [status for status in statuses if (_is_voided(status) if page.voided else status.waits)]
+    payment_claims = [status for status in selected_claims if status.claim.text.bill.use == "claim"]
+    visible_claims, patients = await only_visible(
+        context, office, payment_claims[page.offset : page.offset + page.limit]
+    )
+    body, omitted_claims = await _write_claims(context, office, visible_claims)
+    for claim, refusal in omitted_claims:
         strict.note(f"Omitted the claim {claim.id.hex()}: {refusal.words}")
-    headers = {"Consilium-Waiting": str(len(waiting)), "Consilium-Omitted": str(len(omitted))}
+    headers = {"Consilium-Waiting": str(len(payment_claims)), "Consilium-Omitted": str(len(omitted_claims))}
     return Response(body or None, 200 if body else 204, headers=headers, patients=patients)
 
 
@@ -121,7 +128,7 @@ async def one_claim(context: Context, request: Request) -> Response:
     claim = await claim_for(context, office, request.path["id"])
     if claim.text.bill.use != "claim":
         raise NOT_BILLABLE(f"{called(claim)} is a prior authorisation, and not a claim for payment")
-    body, omitted = await _write_claims(context, office, await office.seen([claim.id]))
+    body, omitted = await _write_claims(context, office, await office.load_statuses([claim.id]))
     if omitted:
         raise omitted[0][1]
     return Response(body, patients=list((await patients_of(office, [claim])).values()))
@@ -130,21 +137,23 @@ async def one_claim(context: Context, request: Request) -> Response:
 async def payment_advice(context: Context, request: Request) -> Response:
     """Write a payment as an 835. A claim whose patient the caller may not see counts only in the total."""
     office = await office_of(context)
-    paid = await payment_named(office, request.path["id"])
-    remittance = paid.text.remittance
-    seen = {one.claim.id: one for one in await office.seen(paid.claims)}
-    shown, patients = await only_visible(context, office, list(seen.values()))
-    ids, settled = {one.claim.id for one in shown}, []
-    for claim, part in zip(paid.claims, remittance.parts, strict=False):
-        if claim in ids:
-            cover = await office.book.cover(seen[claim].claim.look)
-            settled.append(
-                SettledClaim(seen[claim].claim, cover and cover.text.cover, part.amount, part.amount < 0)
+    payment = await find_payment(office, request.path["id"])
+    remittance = payment.text.remittance
+    statuses_by_id = {status.claim.id: status for status in await office.load_statuses(payment.claims)}
+    visible_claims, patients = await only_visible(context, office, list(statuses_by_id.values()))
+    visible_ids, settled_claims = {status.claim.id for status in visible_claims}, []
+    for claim_id, part in zip(payment.claims, remittance.parts, strict=False):
+        if claim_id in visible_ids:
+            cover = await office.book.cover(statuses_by_id[claim_id].claim.look)
+            settled_claims.append(
+                SettledClaim(
+                    statuses_by_id[claim_id].claim, cover and cover.text.cover, part.amount, part.amount < 0
+                )
             )
-    number = next(iter(values.bare(remittance.names)), paid.id.hex())
+    number = next(iter(values.bare(remittance.names)), payment.id.hex())
     day = remittance.day or office.today
-    transfer = Transfer(number, paid.payer, paid.provider, day, remittance.currency, remittance.total)
-    return Response(await _write_advice(context, office, transfer, settled), patients=patients)
+    transfer = Transfer(number, payment.payer, payment.provider, day, remittance.currency, remittance.total)
+    return Response(await _write_advice(context, office, transfer, settled_claims), patients=patients)
 
 
 async def denial_advice(context: Context, request: Request) -> Response:
@@ -167,33 +176,35 @@ async def denial_advice(context: Context, request: Request) -> Response:
 async def queue_status(context: Context, request: Request) -> Response:
     """Report the progress of the queue, and its rejected claims."""
     office = await office_of(context)
-    counts, rejected = await office.book.queue_counts(), await office.book.queued(rejected=True)
-    covers = await office.book.query(lambda tables: {one.look: tables.cover(one.look) for one in rejected})
-    patients = {look: cover.text.person for look, cover in covers.items() if cover is not None}
-    shown = await context.visible(set(patients.values()))
-    listed = [
-        RejectedClaim(one.control, one.number, one.patient, *one.error)
-        for one in rejected
-        if one.error is not None and patients.get(one.look) in shown
+    counts, rejected_claims = await office.book.queue_counts(), await office.book.queued(rejected=True)
+    covers = await office.book.query(
+        lambda tables: {claim.look: tables.cover(claim.look) for claim in rejected_claims}
+    )
+    patients = {card_code: cover.text.person for card_code, cover in covers.items() if cover is not None}
+    visible_patients = await context.visible(set(patients.values()))
+    rejections = [
+        RejectedClaim(claim.control, claim.number, claim.patient, *claim.error)
+        for claim in rejected_claims
+        if claim.error is not None and patients.get(claim.look) in visible_patients
     ]
-    return Response(QueueStatus(*counts, listed), patients=sorted(shown))
+    return Response(QueueStatus(*counts, rejections), patients=sorted(visible_patients))
 
 
 async def dismiss(context: Context, request: Request) -> None:
     """Delete a rejected claim from the queue."""
 
     def remove(tables: ClaimsTables) -> bool:
-        found = tables.queue.get(request.path["control"])
-        if found is not None and found.error is not None:
-            tables.queue.remove(found.control)
-        return found is None or found.error is not None
+        queued_claim = tables.queue.get(request.path["control"])
+        if queued_claim is not None and queued_claim.error is not None:
+            tables.queue.remove(queued_claim.control)
+        return queued_claim is None or queued_claim.error is not None
 
     if not await (await office_of(context)).book.change(remove):
         raise UNKNOWN_CLAIM("the claim is waiting for the ledger, and has not been rejected")
 
 
 async def submit_queue(context: JobContext) -> None:
-    """Read the ledger's news, and submit the queued claims."""
+    """Fetch new events from the ledger, and submit the queued claims."""
     service = await service_of(context)
     while not service.large_file.locked() and await service.submit_queued():
         await service.synchronise()
@@ -207,56 +218,64 @@ def _require_allowed(context: Context, transaction: x12.Transaction) -> None:
             f"ST01: a {transaction.kind} response is not accepted; send an 837, 835, 270, 276 or 278 request"
         )
         raise RouteError(NOT_BILLABLE(detail), 422, field="ST01")
-    if missing := [one for one in _NEEDS[transaction.kind] if one not in context.caller.permissions]:
-        detail = f"a {transaction.kind} needs the permission claims.{missing[0]}"
+    if missing_permissions := [
+        permission for permission in _NEEDS[transaction.kind] if permission not in context.caller.permissions
+    ]:
+        detail = f"a {transaction.kind} needs the permission claims.{missing_permissions[0]}"
         raise NOT_PERMITTED(detail)
 
 
-def _is_voided(seen: ClaimStatus) -> bool:
-    return seen.state is not None and seen.state.state == "voided"
+def _is_voided(status: ClaimStatus) -> bool:
+    return status.state is not None and status.state.state == "voided"
 
 
 async def _write_claims(
-    context: Context, office: ClaimsContext, found: Sequence[ClaimStatus]
+    context: Context, office: ClaimsContext, statuses: Sequence[ClaimStatus]
 ) -> tuple[bytes, list[tuple[KnownClaim, Refused]]]:
     """Return one interchange for each kind of claim, and the claims that cannot be written."""
     directory = Directory(context.settings, await institution_names(office.session))
-    claims = [one.claim for one in found]
-    received = await office.book.query(lambda tables: [_received(tables, one) for one in found])
-    kinds: defaultdict[x12.Kind, list[tuple[KnownClaim, KeptClaim]]] = defaultdict(list)
-    omitted: list[tuple[KnownClaim, Refused]] = []
-    subjects = [one.claim.id + (b"void" if _is_voided(one) else b"") for one in found]
+    claims = [status.claim for status in statuses]
+    received_claims = await office.book.query(
+        lambda tables: [_received(tables, status) for status in statuses]
+    )
+    claims_by_kind: defaultdict[x12.Kind, list[tuple[KnownClaim, KeptClaim]]] = defaultdict(list)
+    omitted_claims: list[tuple[KnownClaim, Refused]] = []
+    subjects = [status.claim.id + (b"void" if _is_voided(status) else b"") for status in statuses]
     control, now = await _stamp(context, b"837", subjects, len(TYPES))
 
-    def write(kind: x12.Kind, some: Sequence[KeptClaim], number: int) -> bytes:
-        batch = claims_out.claim_batch(some, claims[0].payer, directory, str(number), now)
-        own = batch.receiver.id[:ID_CHARS_MAX]
-        return x12.write(kind, [batch], x12.Envelope(sender=own, receiver=own, control=number), now)
-
-    def write_all() -> bytes:
-        for one in received:
-            try:
-                kept = claims_out.as_x12(one, directory)
-                write(kept.kind, [kept], control)
-                kinds[kept.kind].append((one.claim, kept))
-            except Refused as refusal:
-                omitted.append((one.claim, refusal))
-        return b"".join(
-            write(kind, [kept for _, kept in some], number)
-            for number, (kind, some) in enumerate(kinds.items(), control)
+    def write(kind: x12.Kind, x12_claims: Sequence[KeptClaim], number: int) -> bytes:
+        batch = claims_out.claim_batch(x12_claims, claims[0].payer, directory, str(number), now)
+        receiver_id = batch.receiver.id[:ID_CHARS_MAX]
+        return x12.write(
+            kind, [batch], x12.Envelope(sender=receiver_id, receiver=receiver_id, control=number), now
         )
 
-    return await asyncio.to_thread(write_all), omitted
+    def write_all() -> bytes:
+        for received_claim in received_claims:
+            try:
+                x12_claim = claims_out.as_x12(received_claim, directory)
+                write(x12_claim.kind, [x12_claim], control)
+                claims_by_kind[x12_claim.kind].append((received_claim.claim, x12_claim))
+            except Refused as refusal:
+                omitted_claims.append((received_claim.claim, refusal))
+        return b"".join(
+            write(kind, [x12_claim for _, x12_claim in claim_pairs], number)
+            for number, (kind, claim_pairs) in enumerate(claims_by_kind.items(), control)
+        )
+
+    return await asyncio.to_thread(write_all), omitted_claims
 
 
-def _received(tables: ClaimsTables, seen: ClaimStatus) -> ReceivedClaim:
-    claim = seen.claim
+def _received(tables: ClaimsTables, status: ClaimStatus) -> ReceivedClaim:
+    claim = status.claim
     cover, related = tables.cover(claim.look), claim.text.bill.related
     if cover is None:
         raise UNKNOWN_CARD(f"the card for claim {claim.id.hex()}")
-    earlier = [] if related is None else tables.claims(related.claim, "claim", claim.provider)
-    replaces = control_number(earlier[-1].text.bill, earlier[-1].id) if earlier else ""
-    return ReceivedClaim(claim, cover.text.cover, replaces, _is_voided(seen))
+    earlier_claims = [] if related is None else tables.claims(related.claim, "claim", claim.provider)
+    replaced_number = (
+        control_number(earlier_claims[-1].text.bill, earlier_claims[-1].id) if earlier_claims else ""
+    )
+    return ReceivedClaim(claim, cover.text.cover, replaced_number, _is_voided(status))
 
 
 async def _write_advice(
@@ -264,7 +283,7 @@ async def _write_advice(
 ) -> bytes:
     directory = Directory(context.settings, await institution_names(office.session))
     control, now = await _stamp(
-        context, b"835", [transfer.number.encode(), *(one.claim.id for one in claims)], 1
+        context, b"835", [transfer.number.encode(), *(settled_claim.claim.id for settled_claim in claims)], 1
     )
 
     def write() -> bytes:

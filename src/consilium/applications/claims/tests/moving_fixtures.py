@@ -55,7 +55,7 @@ class Move:
     async def begin(self) -> None:
         (cover,) = fhir.read_covers(json.dumps(coverage()).encode())
         self.card = await self.old.cover(cover, PERSON)
-        await self.clinic.take(self.card.shown)
+        await self.clinic.register_card(self.card.shown)
 
     async def covered(self, desk: PayerService, person: bytes = PERSON, name: str = "new") -> KnownCover:
         said = coverage(id=name, period={"start": "2026-04-01"}, beneficiary=party(name))

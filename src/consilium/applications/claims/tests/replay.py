@@ -79,7 +79,7 @@ YEAR_MS: Final = 300 * 86_400_000
 class Replay(Adapter):
     """See the module."""
 
-    called = frozenset({"claim", "claims"})
+    application_names = frozenset({"claim", "claims"})
     whys: ClassVar = {code: WHYS.get(code, ()) for code in CATALOGUE if code.startswith(VERDICTS)}
     at_once: ClassVar = 2_048
 
@@ -144,7 +144,7 @@ class Replay(Adapter):
         payer = self._parties.payer(by or self._parties.meant(cover.payer, PAYER))
         card = await payer.cover(cover, person_of(story.name, cover.patient[0]))
         for one in self._parties.providers.values():
-            await one.take(card.shown)
+            await one.register_card(card.shown)
 
     async def _submit(self, story: Story, bill: Bill, by: str | None, *, is_alone: bool) -> None:
         desk = self._parties.provider(by or self._parties.meant(bill.provider, PROVIDER))
@@ -197,7 +197,7 @@ class Replay(Adapter):
 
     # --- what is known afterwards -----------------------------------------------------------------------------------
 
-    async def known(self, case: Case) -> Mapping[str, Any]:
+    async def final_state(self, case: Case) -> Mapping[str, Any]:
         """Each claim by what its document calls it; of many, how many are in each state."""
         story = _story(case)
         every = list(story.claims.values())

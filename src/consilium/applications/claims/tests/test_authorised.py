@@ -50,7 +50,7 @@ async def test_many_lines_use_one_authorisation(there: Town) -> None:
     assert await left(there, authorised.id) == [3]
 
 
-async def test_more_services_than_can_be_granted_are_not_asked_for(there: Town) -> None:
+async def test_an_authorisation_request_with_too_many_services_is_rejected(there: Town) -> None:
     await insured(there)
     scans = [scan(number, servicedDate=None) for number in range(1, SERVICES_MAX + 2)]
     with pytest.raises(Refused, match="17; an authorisation covers at most 16"):
@@ -58,7 +58,7 @@ async def test_more_services_than_can_be_granted_are_not_asked_for(there: Town) 
     await there.send(billed("asked", *scans[1:], use="preauthorization"))
 
 
-async def test_a_payer_that_names_no_line_authorises_all_that_was_asked_for(there: Town) -> None:
+async def test_an_approval_without_lines_authorises_all_requested_services(there: Town) -> None:
     await asked(there)
     (came,) = (await there.news(PLAN)).came
     said = answer(

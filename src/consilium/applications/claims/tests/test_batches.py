@@ -12,7 +12,7 @@ from consilium.applications.claims.cli.batches import ItemOutcome
 from consilium.ledger.errors import Refused
 
 
-async def test_what_is_about_one_thing_goes_one_after_the_other() -> None:
+async def test_items_with_the_same_key_run_in_sequence() -> None:
     begun: list[str] = []
 
     async def act(name: str) -> ItemOutcome:
@@ -21,12 +21,12 @@ async def test_what_is_about_one_thing_goes_one_after_the_other() -> None:
         assert begun[-1][0] != name[0] or begun[-1] == name
         return ItemOutcome(name, f"{name}: done", {"name": name})
 
-    done = await batches.each(["a1", "b1", "a2", "b2"], act, str, lambda name: name[0])
+    done = await batches.run_each(["a1", "b1", "a2", "b2"], act, str, lambda name: name[0])
     assert [one.called for one in done] == ["a1", "b1", "a2", "b2"]
     assert begun == ["a1", "b1", "a2", "b2"]
 
 
-async def test_once_no_node_answers_the_rest_is_not_tried() -> None:
+async def test_remaining_items_are_skipped_after_an_rpc_failure() -> None:
     tried = []
 
     async def act(name: str) -> ItemOutcome:
@@ -35,14 +35,14 @@ async def test_once_no_node_answers_the_rest_is_not_tried() -> None:
             raise Refused("rpc.unreachable", "nobody there")
         return ItemOutcome(name, "done", {"name": name})
 
-    done = await batches.each(["first", "second", "third"], act, str, lambda _: None)
+    done = await batches.run_each(["first", "second", "third"], act, str, lambda _: None)
     assert tried == ["first", "second"]
     answer = batches.answer(done, "claims")
     assert answer.status is ExitStatus.REFUSED
     assert [one.get("error", {}).get("code") for one in answer.value] == [None, *["rpc.unreachable"] * 2]
 
 
-def test_one_alone_is_refused_as_it_is() -> None:
+def test_a_single_failed_item_raises_its_error_with_the_line_number() -> None:
     refusal = Refused("claims.not_covered", "it covers another person")
     with pytest.raises(Refused, match="line 7: it covers another person"):
         batches.answer([ItemOutcome("1", "", {}, 7, refusal)], "claims")

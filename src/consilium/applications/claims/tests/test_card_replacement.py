@@ -57,7 +57,7 @@ async def test_the_lost_card_is_refused(there: Town) -> None:
     with pytest.raises(Refused, match=r"claims\.card_replaced"):
         await there.send(billed())
     with pytest.raises(Refused, match=r"claims\.card_replaced"):
-        await there.clinic.take(lost.shown)
+        await there.clinic.register_card(lost.shown)
     with pytest.raises(Refused, match=r"claims\.move_not_asked"):
         await payer_transfer.hand_over(there.sessions[PLAN], there.books[PLAN], request)
 
@@ -92,7 +92,7 @@ async def test_the_deductible_and_the_bills_carry_over_two_replacements(there: T
     first = await there.send(surgery("1", 2))
     await there.decide()
     card = await replaced(there, await replaced(there, lost))
-    await there.clinic.take(card.shown)
+    await there.clinic.register_card(card.shown)
     second = await there.send(surgery("2", 1))
     (decided,) = await there.decide()
     assert decided.reply is not None
@@ -107,7 +107,7 @@ async def test_an_authorisation_carries_over(there: Town) -> None:
     (came,) = (await there.news(PLAN)).came
     granted = await there.payer().answer(await there.payer().decide(came, reviewed=True), came)
     await there.news(CLINIC)
-    await there.clinic.take((await replaced(there, there.cards[PLAN])).shown)
+    await there.clinic.register_card((await replaced(there, there.cards[PLAN])).shown)
     assert granted.reply is not None
     insurance = {"coverage": {"reference": "Coverage/cov"}, "preAuthRef": [granted.reply.reply.number]}
     scan = item(1, 900, productOrService=coded("MRI"), servicedDate=day())
@@ -136,7 +136,7 @@ async def test_a_retry_completes_an_interrupted_replacement(
     card = await replaced(there, lost)
     assert await replaced(there, lost) == card
     assert len(await there.books[PLAN].cards_of(lost.look)) == 2
-    assert not (await there.clinic.take(card.shown)).text.cover.cancelled
+    assert not (await there.clinic.register_card(card.shown)).text.cover.cancelled
     assert len(await patient_claims.mine(there.sessions[OTHER], card)) == 1
 
 

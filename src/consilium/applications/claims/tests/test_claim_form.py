@@ -48,7 +48,7 @@ async def there(tmp_path: Path) -> AsyncIterator[Town]:
 
 
 async def built(there: Town, *lines: FormLine, corrected: KnownClaim | None = None, **form: Any) -> Bill:
-    known = await there.clinic.take(there.cards[PLAN].shown)
+    known = await there.clinic.register_card(there.cards[PLAN].shown)
     plan = await there.clinic.plans.on(known.text.plan, TODAY)
     header = Header(there.sessions[CLINIC].identity, "F-1", TODAY)
     return bill_of(ClaimForm(lines=lines, **form), header, known, plan, corrected)

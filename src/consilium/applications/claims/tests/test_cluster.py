@@ -32,7 +32,7 @@ def commands(heading: str) -> list[str]:
     return [line for line in "".join(blocks).splitlines() if not line.startswith("consilium cluster ")]
 
 
-def test_the_claim_of_the_page_is_one() -> None:
+def test_the_example_claim_in_the_readme_is_valid() -> None:
     (block,) = re.findall(r"^```json\n(.*?)^```$", README, flags=re.DOTALL | re.MULTILINE)
     (bill,) = read_bills(json.dumps(json.loads(block)).encode())
     require_bill(bill)
@@ -41,7 +41,9 @@ def test_the_claim_of_the_page_is_one() -> None:
 
 @pytest.mark.cluster
 @pytest.mark.timeout(300)
-async def test_the_walk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_readme_walkthrough_runs_on_a_local_cluster(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     said: list[tuple[str, Any]] = []
     ada = ""

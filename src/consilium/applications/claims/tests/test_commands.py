@@ -86,7 +86,7 @@ def test_a_plan_is_checked_and_published_once() -> None:
     assert (refused["code"], "line" in refused["detail"]) == ("claims.bad_plan", True)
 
 
-def test_a_patient_gets_a_card_and_the_same_again_changes_nothing() -> None:
+def test_cover_returns_the_existing_card_and_rejects_bad_options() -> None:
     file = write("cover.json", covered())
     payer = Institution(PLAN, insured)
     typed = ("--patient", PAT.hex())
@@ -103,7 +103,7 @@ def test_a_patient_gets_a_card_and_the_same_again_changes_nothing() -> None:
     Institution(PLAN).refuses("claims.no_plan", PAYER, "cover", file, "--patient", PETRA, "--plan", "gold")
 
 
-def test_who_has_no_system_covers_in_a_few_words() -> None:
+def test_cover_builds_a_coverage_from_options_without_a_file() -> None:
     done = Institution(PLAN).type(
         PAYER, "cover", "--patient", PETRA, "--name", "Petra", "--until", f"{TODAY.year + 1}-06-30"
     )
@@ -125,14 +125,14 @@ def test_claims_that_came_are_listed_shown_and_answered_by_the_plan() -> None:
     payer.refuses("claims.unknown_claim", PAYER, "answer", "2", "--grant")
 
 
-def test_an_authorisation_waits_until_somebody_looked_at_it() -> None:
+def test_an_authorisation_stays_pended_until_it_is_reviewed() -> None:
     payer = Institution(PLAN, asked)
     assert payer.type(PAYER, "answer", "--all", "--by-plan")[0]["state"] == "pended"
     (done,) = payer.type(PAYER, "answer", "scan", "--by-plan", "--reviewed")
     assert (done["state"], done["units_left"], bool(done["authorisation"])) == ("granted", [1], True)
 
 
-def test_documents_are_answered_one_by_one_with_their_lines() -> None:
+def test_each_response_in_a_file_is_processed_alone_and_errors_give_the_line() -> None:
     good = answer(answered(eligible=120, benefit=96), request={"reference": "Claim/claim-1"})
     other = answer(id="other", request={"reference": "Claim/nobody"})
     silent = answer(answered(denied="", benefit=0), id="silent", request={"reference": "Claim/claim-1"})
@@ -152,7 +152,7 @@ async def paid_out(there: Town) -> None:
     await accounts.transfer(issuer, usd, [Part(there.sessions[PLAN].identity, 100_00, None)])
 
 
-def test_what_was_granted_is_paid_outside_or_on_the_ledger() -> None:
+def test_approved_claims_can_be_paid_on_or_off_the_ledger() -> None:
     payer = Institution(PLAN, granted, paid_out)
     for more in ((), ("--from", "usd")):
         (done,) = payer.type(PAYER, "pay", "--all", *more)
@@ -165,7 +165,7 @@ def test_what_was_granted_is_paid_outside_or_on_the_ledger() -> None:
     payer.refuses("cli.bad_value", PAYER, "pay", status=2)
 
 
-def test_a_payment_s_document_is_paid_once() -> None:
+def test_paying_from_a_remittance_file_is_idempotent() -> None:
     said = transfer(
         100, total=100, detail=[{"request": {"reference": "Claim/claim-1"}, "amount": money(100)}]
     )
@@ -203,7 +203,7 @@ async def covered_alone(there: Town) -> None:
 
 
 @pytest.mark.parametrize("code", [CARDS[PLAN].shown.code, CARDS[PLAN].code])
-def test_a_clinic_takes_the_card_that_it_is_shown(code: str) -> None:
+def test_a_clinic_registers_a_card_without_storing_its_secret(code: str) -> None:
     """And no more of it, where that was the wrong code."""
     clinic = Institution(CLINIC, covered_alone)
     done = clinic.type(PROVIDER, "card", code, "--called", "Coverage/9")
@@ -214,7 +214,7 @@ def test_a_clinic_takes_the_card_that_it_is_shown(code: str) -> None:
     clinic.refuses("claims.unknown_card", PROVIDER, "card", CARDS[OTHER].shown.code)
 
 
-def test_before_a_treatment_it_is_known_what_it_costs() -> None:
+def test_eligible_estimates_the_cost_before_a_treatment() -> None:
     clinic = Institution(CLINIC, insured)
     shown = ("--card", CARDS[PLAN].shown.code)
     done = clinic.type(PROVIDER, "eligible", *shown, "--service", "VISIT", "--service", "MRI")
@@ -237,7 +237,7 @@ def test_before_a_treatment_it_is_known_what_it_costs() -> None:
     assert json.loads(Path("answer.json").read_bytes())["insurance"][0]["inforce"]
 
 
-def test_claims_of_a_file_count_or_are_refused_by_themselves() -> None:
+def test_each_claim_in_a_file_is_accepted_or_rejected_independently() -> None:
     documents = {
         "": billed("1"),
         "claims.for_the_future": billed("2", visit(servicedDate=day(-3))),
@@ -257,7 +257,7 @@ def test_claims_of_a_file_count_or_are_refused_by_themselves() -> None:
     assert all('"resource"' in text.splitlines()[one["line"] - 1] for one in done[1:])
 
 
-def test_a_file_again_counts_once_and_a_changed_one_is_refused() -> None:
+def test_resubmitting_a_claim_is_idempotent_and_a_changed_claim_is_rejected() -> None:
     clinic = Institution(CLINIC, sent)
     (again,) = clinic.type(PROVIDER, "submit", write("claim.json", billed()))
     (beside,) = clinic.type(PROVIDER, "submit", write("bundle.json", bundle(billed(), covered())))
@@ -302,7 +302,7 @@ def test_a_coverage_that_ended_yesterday_ends_on_the_clinic_s_calendar() -> None
     assert day(0) in refused
 
 
-def test_who_has_no_system_bills_in_a_few_words() -> None:
+def test_submit_builds_a_claim_from_options_without_a_file() -> None:
     clinic, shown = Institution(CLINIC, insured), ("--card", CARDS[PLAN].shown.code)
     (done,) = clinic.type(PROVIDER, "submit", *shown, "--service", "VISIT", "--sum", "150 USD")
     assert (done["state"], done["billed"]) == ("open", "150.00")
@@ -331,7 +331,7 @@ async def with_two(there: Town) -> None:
     await there.news(CLINIC)
 
 
-def test_the_rest_goes_to_the_next_payer_and_the_whole_does_not() -> None:
+def test_a_second_payer_can_be_billed_only_with_a_reference_to_the_first_claim() -> None:
     clinic, second = Institution(CLINIC, with_two), ("--card", CARDS[OTHER].shown.code)
     refused = clinic.refuses(
         "claims.billed_to_another_payer",
@@ -344,7 +344,7 @@ def test_the_rest_goes_to_the_next_payer_and_the_whole_does_not() -> None:
     assert (done["payer"], done["billed"]) == (IDS[OTHER].hex(), "120.00")
 
 
-def test_a_claim_is_taken_back_or_defended() -> None:
+def test_a_claim_can_be_voided_or_appealed() -> None:
     clinic = Institution(CLINIC, granted)
     assert clinic.type(PROVIDER, "void", "1") == clinic.type(PROVIDER, "void", "Claim/claim-1")
     assert clinic.type(PROVIDER, "appeal", "1", "--reason", "It took \x1b[31mtwo hours")["claim"]
@@ -363,7 +363,7 @@ def test_a_claim_is_taken_back_or_defended() -> None:
 # --- patients -------------------------------------------------------------------------------------------------------
 
 
-def test_a_patient_reads_all_of_it_without_an_account() -> None:
+def test_a_patient_can_read_their_claims_without_an_account() -> None:
     own = CARDS[PLAN].code
     (claim,) = Institution(OTHER, granted).run(PATIENT, "mine", own, "--fhir", "statements.json")
     text = " ".join(claim["says"])
@@ -376,7 +376,7 @@ def test_a_patient_reads_all_of_it_without_an_account() -> None:
     assert refused["code"] == "claims.bad_code"
 
 
-def test_a_patient_s_slip_is_the_word_that_a_claim_rests_on() -> None:
+def test_a_patients_confirmation_file_serves_as_evidence_for_a_claim() -> None:
     slip = ("slip", CARDS[PLAN].code, "--for", IDS[CLINIC].hex())
     Institution(OTHER, covered_alone).run(PATIENT, *slip, "--out", "visit.slip")
     clinic = Institution(CLINIC, covered_alone)
@@ -394,7 +394,7 @@ def test_a_patient_s_slip_is_the_word_that_a_claim_rests_on() -> None:
 # --- both sides -----------------------------------------------------------------------------------------------------
 
 
-def test_who_is_late_is_listed() -> None:
+def test_list_overdue_shows_claims_past_the_payers_deadline() -> None:
     async def silent(there: Town) -> None:
         await sent(there)
         await there.pass_days(31)
@@ -405,7 +405,7 @@ def test_who_is_late_is_listed() -> None:
         assert late["is_overdue"]
 
 
-def test_what_the_other_side_sent_is_written_for_one_s_own_system() -> None:
+def test_the_other_partys_documents_are_exported_as_fhir() -> None:
     Institution(PLAN, granted).type(LOOKING, "list", "--fhir", "inbox")
     (claim,) = Path("inbox").iterdir()
     assert claim.read_bytes() == raw(billed())
@@ -425,7 +425,7 @@ def test_what_the_other_side_sent_is_written_for_one_s_own_system() -> None:
     clinic.refuses("claims.unknown_payment", LOOKING, "remittance", "00")
 
 
-def test_what_is_over_leaves_the_ledger_and_not_the_book() -> None:
+def test_clear_removes_only_expired_claims_and_payments_from_the_ledger() -> None:
     async def over(there: Town) -> None:
         await granted(there)
         await there.payer().pay_due(await there.payer().due())
@@ -437,13 +437,13 @@ def test_what_is_over_leaves_the_ledger_and_not_the_book() -> None:
     assert Institution(CLINIC, sent).type(LOOKING, "clear")["cleared"] == []
 
 
-def test_another_s_book_is_left_alone() -> None:
+def test_another_institutions_database_is_rejected() -> None:
     for app, *words in ((LOOKING, "list"), (PAYER, "pay", "--all"), (PROVIDER, "void", "1")):
         refused = Institution(CLINIC, sent).run(app, *words, "--book", BOOKS[PLAN], status=1)["error"]
         assert refused["code"] == "claims.anothers_book", words
 
 
-def test_what_broke_off_is_brought_to_its_end_first() -> None:
+def test_an_interrupted_submission_is_resumed_by_the_next_command() -> None:
     async def broken(there: Town) -> None:
         await insured(there)
         there.care.rpc.fail["wait"] = [Refused("rpc.timeout", "nobody answered")]

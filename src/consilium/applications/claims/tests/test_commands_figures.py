@@ -46,7 +46,7 @@ def test_a_payer_publishes_its_figures(tmp_path: Path, name: str) -> None:
     assert (b'"approved"' in file.read_bytes()) is (name == "figures.json")
 
 
-def test_anybody_checks_what_a_payer_published(tmp_path: Path) -> None:
+def test_check_figures_detects_an_altered_metric(tmp_path: Path) -> None:
     file = tmp_path / "figures.csv"
 
     def published(wrongly: bytes) -> MemoryNode:
@@ -64,7 +64,7 @@ def test_anybody_checks_what_a_payer_published(tmp_path: Path) -> None:
     assert "standard, approved: percent is 99.9, and should be 50.0" in found["differing"]
 
 
-def test_what_is_no_file_of_figures_is_refused(tmp_path: Path) -> None:
+def test_check_figures_rejects_an_invalid_file(tmp_path: Path) -> None:
     (tmp_path / "none").write_text("payer,year\r\n")
     found = MemoryNode().run(app, "check-figures", str(tmp_path / "none"), status=1)
     assert found["error"]["code"] == "claims.bad_figures"

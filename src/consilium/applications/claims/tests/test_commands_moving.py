@@ -98,12 +98,12 @@ def test_a_patient_changes_payers() -> None:
     assert b"AUTH-7" in Path("history.json").read_bytes()
 
 
-def test_what_clinics_are_shown_asks_for_nothing() -> None:
+def test_the_provider_code_cannot_request_a_history_transfer() -> None:
     asked = ("ask-move", CARD.shown.code, "--to", NEW.identity.hex(), "--until", "30d", "--out", "move.json")
     assert NODE.run(app, *asked, status=1)["error"]["code"] == "claims.bad_code"
 
 
-def test_a_claim_is_kept_with_what_proves_it() -> None:
+def test_an_archived_claim_verifies_and_a_modified_copy_does_not() -> None:
     kept = NODE.run(app, "keep", ASKED.id.hex(), "--out", "one.claim")
     assert kept["state"] == "granted"
     known = NODE.run(app, "check-copy", "one.claim")

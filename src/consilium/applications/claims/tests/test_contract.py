@@ -52,7 +52,7 @@ def test_a_denied_claim_gives_its_line_and_units_back() -> None:
     assert units_left(claim(world, "authorisation")) == [6]
 
 
-def test_an_appeal_takes_them_again_or_is_refused() -> None:
+def test_an_appeal_reserves_lines_and_units_again_or_is_rejected() -> None:
     world = ContractHarness()
     for who, body in (ASKED, AUTHORISED):
         world.ok(who, body)
@@ -68,7 +68,7 @@ def test_an_appeal_takes_them_again_or_is_refused() -> None:
     assert world.refused(NORTH, appealing()) == "claims.billed_before"
 
 
-def test_what_was_paid_for_a_replaced_claim_is_taken_back_once_in_the_same_payment() -> None:
+def test_the_payment_for_a_replaced_claim_is_recouped_only_once() -> None:
     world = ContractHarness()
     world.ok(NORTH, submitting())
     world.ok(SOUTH, answering())
@@ -102,7 +102,7 @@ def test_a_payment_is_refused_as_a_whole() -> None:
     assert claim(world).state == "granted"
 
 
-def test_money_moves_for_one_payment_alone() -> None:
+def test_a_ledger_transfer_can_back_only_one_payment() -> None:
     world = ContractHarness()
     for name in ("claim", "second"):
         world.ok(NORTH, submitting(name, lines=[some(name)]))
@@ -115,7 +115,7 @@ def test_money_moves_for_one_payment_alone() -> None:
     assert world.refused(SOUTH, paying("second", payment="second", money=money)) == "claims.unpaid"
 
 
-def test_silence_shows() -> None:
+def test_each_kind_of_request_gets_its_own_answer_deadline() -> None:
     world = ContractHarness()
     world.ok(NORTH, submitting())
     world.ok(NORTH, submitting("urgent", use="urgent", lines=[]))
@@ -127,7 +127,7 @@ def test_silence_shows() -> None:
     assert days == {"claim": 30, "urgent": 3, "standard": 7}
 
 
-def test_nobody_uses_up_evidence_of_others() -> None:
+def test_a_provider_cannot_use_evidence_that_is_not_addressed_to_it() -> None:
     world = ContractHarness()
     kind = facts.FactKind("prescription.filled")
     for maker, subject in (
@@ -140,7 +140,7 @@ def test_nobody_uses_up_evidence_of_others() -> None:
     world.ok(NORTH, submitting(evidence=contract.Evidence(kind.name, WEST.id, some("referral"))))
 
 
-def test_nobody_takes_another_providers_claim_or_line() -> None:
+def test_a_provider_cannot_block_another_providers_claim_id_or_nullifier() -> None:
     world = ContractHarness()
     stolen = submitting()
     assert world.refused(WEST, stolen) == "claims.not_the_provider"
@@ -161,7 +161,7 @@ def test_units_that_were_used_do_not_come_back_by_an_appeal() -> None:
 
 
 @pytest.mark.parametrize("state", ["open", "granted"])
-def test_a_payer_that_waits_is_still_asked(state: str) -> None:
+def test_an_undecided_or_unpaid_claim_is_never_cleared(state: str) -> None:
     world = ContractHarness()
     world.ok(NORTH, submitting())
     if state == "granted":
@@ -180,7 +180,7 @@ def test_an_authorisation_lasts_while_it_is_used() -> None:
     assert world.refused(SOUTH, contract.Clear([claim_id("authorisation")])) == "claims.nothing_to_clear"
 
 
-def test_evidence_of_a_voided_claim_serves_the_next_one_alone() -> None:
+def test_evidence_from_a_voided_claim_can_be_reused_once() -> None:
     world = ContractHarness()
     kind, evidence = facts.FactKind("visit.kept"), contract.Evidence("visit.kept", NORTH.id, some("visit"))
     stands(world, kind, NORTH.id, some("visit"))
@@ -192,7 +192,7 @@ def test_evidence_of_a_voided_claim_serves_the_next_one_alone() -> None:
     assert world.refused(NORTH, submitting("third", lines=[], evidence=evidence)) == "claims.unconfirmed"
 
 
-def test_a_later_payer_is_never_billed_as_if_it_were_alone() -> None:
+def test_a_correction_cannot_break_the_order_of_payers() -> None:
     world = ContractHarness()
     world.ok(NORTH, submitting())
     world.ok(SOUTH, answering())
@@ -204,7 +204,7 @@ def test_a_later_payer_is_never_billed_as_if_it_were_alone() -> None:
     world.ok(NORTH, replace(corrected, after=claim_id("claim")))
 
 
-def test_who_appeals_to_the_first_payer_waits_with_the_second() -> None:
+def test_a_second_payer_cannot_be_billed_while_an_appeal_is_open() -> None:
     world = ContractHarness()
     world.ok(NORTH, submitting())
     world.ok(SOUTH, answering())
@@ -283,14 +283,14 @@ def _is_taken(world: ContractHarness, who: object, body: object) -> bool:
     return world.leaf(who, body).code == "ok"  # type: ignore[arg-type]
 
 
-def test_a_claim_of_the_most_marks_is_sent_and_appealed_against() -> None:
+def test_a_claim_with_the_maximum_number_of_nullifiers_can_be_appealed() -> None:
     world = ContractHarness()
     world.ok(NORTH, submitting(lines=[some(f"mark {number}") for number in range(contract.MARKS_MAX)]))
     world.ok(SOUTH, answering("denied"))
     world.ok(NORTH, appealing())
 
 
-def test_a_payer_pays_as_many_claims_together_as_its_client_does() -> None:
+def test_the_clients_largest_payment_fits_in_one_transaction() -> None:
     world, names = ContractHarness(), [f"claim {number}" for number in range(TOGETHER_MAX)]
     for start in range(0, len(names), 32):
         some_names = names[start : start + 32]

@@ -42,12 +42,12 @@ def why(*arguments: Any) -> str:
     return str(caught.value)
 
 
-def test_a_number_that_holds_everywhere_is_enough() -> None:
+def test_a_globally_unique_identifier_is_enough_to_match_a_coverage() -> None:
     found = known("Coverage|1", NUMBER)
     assert coverage_match.match_coverage([found], (), asked("Coverage|9", NUMBER)) is found
 
 
-def test_an_id_is_enough_where_somebody_said_what_it_means() -> None:
+def test_a_local_id_matches_only_with_the_same_patient_or_an_explicit_link() -> None:
     """Two servers have a Coverage/1 each. The patient's own name tells them apart, if the clinic has it."""
     pat, kim = known("Coverage|1"), known("Coverage|1", patient=KIM)
     assert "another person" in why([pat, kim], (), asked("Coverage|1"))
@@ -56,7 +56,7 @@ def test_an_id_is_enough_where_somebody_said_what_it_means() -> None:
     assert "another person" in why([pat], {pat.view.look}, asked("Coverage|1", patient=KIM))
 
 
-def test_of_several_the_one_counts_that_covers_the_day() -> None:
+def test_the_coverage_in_force_on_the_service_date_is_chosen() -> None:
     old = known(NUMBER, first_day=date(2025, 1, 1), last_day=date(2026, 3, 31))
     new = known(NUMBER, first_day=date(2026, 4, 1), last_day=None)
     for day, expected in ((date(2026, 3, 31), old), (date(2026, 4, 1), new)):
@@ -64,5 +64,5 @@ def test_of_several_the_one_counts_that_covers_the_day() -> None:
             assert coverage_match.match_coverage(order, (), asked(NUMBER, day=day)) is expected
 
 
-def test_a_card_that_nobody_took_is_called_as_the_claim_calls_it() -> None:
+def test_the_error_for_an_unregistered_card_quotes_the_claims_identifier() -> None:
     assert OTHER_NUMBER in why([], (), asked(OTHER_NUMBER))

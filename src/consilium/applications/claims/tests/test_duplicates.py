@@ -332,7 +332,7 @@ async def test_a_claim_without_a_date_or_for_another_patient_is_refused(there: T
     with pytest.raises(Refused, match="no_service_date"):
         await there.send(billed("1", line(servicedDate=None)))
     (cover,) = fhir.read_covers(raw(covered()))
-    await there.clinic.take(there.cards[PLAN].shown, cover.names)
+    await there.clinic.register_card(there.cards[PLAN].shown, cover.names)
     with pytest.raises(Refused, match="Kim Example, is not the covered person"):
         await there.send(billed("2", patient={"reference": "Patient/8", "display": "Kim Example"}))
     await there.send(billed("3", patient={"reference": "Patient/7", "display": "EXAMPLE, Pat"}))

@@ -87,7 +87,7 @@ def test_a_coverage_ends_at_midnight_where_the_service_is_given(zone: str, now: 
     assert eligibility.short_status(answer) == said
 
 
-def test_the_days_that_are_asked_about_count_and_not_today() -> None:
+def test_eligibility_is_checked_for_the_requested_dates_instead_of_today() -> None:
     until_may = cover(last_day=date(2026, 5, 31))
     assert asked(request(servicedDate="2026-05-31"), until_may).in_force
     assert not asked(request(servicedDate="2026-06-01"), until_may).in_force
@@ -109,12 +109,12 @@ def test_services_cost_what_the_payer_would_answer() -> None:
     assert (answer.deductible, answer.most) == (Limit(50_000, 0), Limit(300_000, 0))
 
 
-def test_a_price_that_is_said_and_what_was_used_before_count() -> None:
+def test_the_estimate_uses_the_stated_price_and_earlier_spending() -> None:
     before = bill(line("LAB", 40_000))
     spent = used(before, decide(PLAN, cover(), before))
     price = {"value": 300, "currency": "USD"}
     item = {"productOrService": {"coding": [{"system": SERVICE[:-1], "code": "LAB"}]}, "unitPrice": price}
-    answer = asked(request(item=[item]), cover(), before=spent)
+    answer = asked(request(item=[item]), cover(), earlier_usage=spent)
     assert answer.deductible == Limit(50_000, 40_000)
     (found,) = answer.services
     assert (found.paid, found.patient_pays) == (16_000, 14_000)
@@ -122,18 +122,18 @@ def test_a_price_that_is_said_and_what_was_used_before_count() -> None:
     assert decide(PLAN, cover(), later, spent).lines[0].patient_pays == 14_000
 
 
-def test_kinds_of_services_can_be_asked_for() -> None:
+def test_a_service_can_be_requested_by_category() -> None:
     item = {"category": {"coding": [{"system": SERVICE[:-1], "code": "PHYSIO"}]}}
     assert asked(request(item=[item]), cover()).services[0].called == "Physiotherapy"
 
 
-def test_what_a_question_lacks_is_an_error_of_fhir() -> None:
+def test_an_incomplete_request_gets_a_fhir_error_code() -> None:
     assert eligibility.short_status(asked(request(), None)) == "error a001"
     assert eligibility.short_status(asked(request(created=None), cover())) == "error a002"
     assert asked(request("VISIT"), cover(), None).services == ()
 
 
-def test_another_currency_is_no_denial_in_silence() -> None:
+def test_a_price_in_another_currency_is_not_covered_and_gives_the_reason() -> None:
     item = {"productOrService": {"text": "a visit"}, "unitPrice": {"value": 10, "currency": "EUR"}}
     (found,) = asked(request(item=[item]), cover()).services
     assert found == Offer(
@@ -144,7 +144,7 @@ def test_another_currency_is_no_denial_in_silence() -> None:
     )
 
 
-def test_answers_of_others(test_data: Path) -> None:
+def test_the_published_fhir_eligibility_responses_are_parsed(test_data: Path) -> None:
     folder = test_data / "claims/fhir-r4"
     said = [
         eligibility.read_answer((folder / f"CoverageEligibilityResponse-{name}.json").read_bytes())

@@ -83,7 +83,7 @@ def refused(value: Any, read: Callable[[bytes], Sequence[object]] = fhir.read_bi
 # --- whatever holds it ----------------------------------------------------------------------------------------------
 
 
-def test_a_claim_is_the_same_whatever_holds_it() -> None:
+def test_a_claim_parses_the_same_from_every_container_and_encoding() -> None:
     one = claim(item(value=120.5))
     expected = bill(one)
     assert (expected.names, expected.numbers) == (("Claim|claim", f"{HERE}/claim|1"), (f"{HERE}/claim|1",))
@@ -100,7 +100,7 @@ def test_a_claim_is_the_same_whatever_holds_it() -> None:
         assert same(found.names, expected.names)
 
 
-def test_what_is_not_there_is_none_and_what_is_no_fhir_is_refused() -> None:
+def test_absent_resources_give_an_empty_list_and_non_fhir_input_is_rejected() -> None:
     whole = raw(bundle(coverage(), claim(), answer(), transfer(96, total=96)))
     for read in (fhir.read_covers, fhir.read_bills, fhir.read_replies, fhir.read_remittances):
         assert len(read(whole)) == 1
@@ -111,7 +111,7 @@ def test_what_is_not_there_is_none_and_what_is_no_fhir_is_refused() -> None:
         assert refused(b"1 visit, 120 dollars", read).startswith("bundle.not_json")
 
 
-def test_a_document_about_nothing_else_stays_as_it_came_and_others_are_left_out() -> None:
+def test_a_single_claim_keeps_its_bytes_and_an_excerpt_omits_other_claims() -> None:
     alone = raw(bundle(claim(), coverage(), {"resourceType": "Patient", "id": "p"}))
     assert fhir.read_bills(alone)[0].document == alone
     other = claim(id="other", patient=party("somebody else"))
@@ -123,7 +123,7 @@ def test_a_document_about_nothing_else_stays_as_it_came_and_others_are_left_out(
     assert b'"Claim"' not in paid.document
 
 
-def test_a_reference_has_the_names_of_what_it_means() -> None:
+def test_a_reference_yields_all_names_of_its_target() -> None:
     clinic = {"resourceType": "Organization", "id": "o", "identifier": [{"system": "npi", "value": "7"}]}
     found = bill(bundle(claim(provider={"reference": "Organization/o/_history/2"}), clinic))
     assert found.provider == ("Organization|o", f"{HERE}/Organization/o", "npi|7")
@@ -137,7 +137,7 @@ def test_a_reference_has_the_names_of_what_it_means() -> None:
     assert bill(claim(provider={"display": "Hill Clinic"})).provider == ()
 
 
-def test_a_patient_inside_a_claim_is_the_same_within_its_file_alone() -> None:
+def test_a_contained_patient_without_identifier_matches_only_within_its_file() -> None:
     inside = {"contained": [{"resourceType": "Patient", "id": "p"}], "patient": {"reference": "#p"}}
     covered = {
         "resourceType": "Coverage",
@@ -156,7 +156,7 @@ def test_a_patient_inside_a_claim_is_the_same_within_its_file_alone() -> None:
 # --- coverages ------------------------------------------------------------------------------------------------------
 
 
-def test_a_coverage() -> None:
+def test_a_coverage_is_parsed_with_its_period_order_and_plan() -> None:
     found = cover(
         coverage(
             period={"start": "1965", "end": "9999-12-31"},
@@ -182,7 +182,7 @@ def test_a_coverage() -> None:
 # --- claims ---------------------------------------------------------------------------------------------------------
 
 
-def test_the_lines_of_a_claim_with_what_they_consist_of() -> None:
+def test_claim_lines_are_parsed_with_their_details() -> None:
     lens = {
         "sequence": 2,
         "productOrService": coded("lens"),
@@ -207,7 +207,7 @@ def test_the_lines_of_a_claim_with_what_they_consist_of() -> None:
     assert [(one.number, one.net) for one in lenses.details] == [(1, 6_600), (2, 4_900), (3, -500)]
 
 
-def test_a_sum_that_is_not_said_follows_from_what_is() -> None:
+def test_a_missing_charge_is_derived_from_the_unit_price_or_details() -> None:
     assert bill(claim(item(net=None, quantity={"value": 3}, unitPrice=money("0.33")))).total == 99
     assert (
         bill(claim(item(net=None, unitPrice=None, detail=[{"net": money(5)}, {"net": money(7)}]))).total
@@ -221,7 +221,7 @@ def test_a_sum_that_is_not_said_follows_from_what_is() -> None:
     assert (bill(asked).currency, bill(asked).total) == ("", 0)
 
 
-def test_what_no_line_says_is_the_rest_of_the_total_where_that_leaves_no_choice() -> None:
+def test_a_missing_charge_is_derived_from_the_total_only_if_unambiguous() -> None:
     silent = {"net": None, "unitPrice": None}
     found = bill(claim(item(1, **silent), item(2, 50), total=money(170)))
     assert [one.net for one in found.lines] == [12_000, 5_000]
@@ -235,7 +235,7 @@ def test_what_no_line_says_is_the_rest_of_the_total_where_that_leaves_no_choice(
     assert "Claim.item[0].net.value: missing" in refused(claim(item(net={"currency": "USD"})))
 
 
-def test_a_line_without_days_or_code_takes_those_of_the_claim_and_of_its_kind_of_place() -> None:
+def test_a_line_falls_back_to_the_billable_period_and_revenue_code() -> None:
     absent = {"coding": [{"system": f"{HL7}/data-absent-reason", "code": "na"}]}
     bed = item(productOrService=absent, revenue=coded("0120", "nubc"), servicedDate=None)
     (line,) = bill(claim(bed, billablePeriod={"start": "2026-03-01", "end": "2026-03-04"})).lines
@@ -258,11 +258,11 @@ def test_a_line_without_days_or_code_takes_those_of_the_claim_and_of_its_kind_of
         ("preauthorization", "STAT", "urgent"),
     ],
 )
-def test_what_a_claim_asks_for(use: str, priority: str, expected: str) -> None:
+def test_use_and_priority_determine_the_kind_of_request(use: str, priority: str, expected: str) -> None:
     assert bill(claim(use=use, priority={"coding": [{"code": priority}]})).use == expected
 
 
-def test_payers_come_in_their_order_and_with_their_answers() -> None:
+def test_insurances_are_parsed_in_sequence_with_their_responses() -> None:
     second = {
         "sequence": 2,
         "focal": True,
@@ -289,7 +289,7 @@ def test_payers_come_in_their_order_and_with_their_answers() -> None:
     ("relation", "how"),
     [("replaces", "replaces"), ("resubmits", "resends"), ("7", "replaces"), ("prior", None)],
 )
-def test_a_claim_takes_the_place_of_another(relation: str, how: str | None) -> None:
+def test_a_related_claim_is_parsed_as_a_correction(relation: str, how: str | None) -> None:
     found = bill(
         claim(related=[{"claim": {"reference": "Claim/old"}, "relationship": coded(relation)}])
     ).related
@@ -305,7 +305,7 @@ def test_a_claim_that_is_only_related_to_another_leaves_it_alone() -> None:
     assert "Claim.related: the claim corrects 2 claims" in refused(claim(related=both))
 
 
-def test_a_line_that_an_update_takes_out_is_not_asked_for() -> None:
+def test_a_line_that_an_update_cancels_is_omitted() -> None:
     out = [{"url": f"{PAS}/modifierextension-infoCancelled", "valueBoolean": True}]
     assert [one.number for one in bill(claim(item(1, modifierExtension=out), item(2))).lines] == [2]
     told = refused(claim(item(modifierExtension=[{"url": "https://b.example/not"}])))
@@ -359,8 +359,8 @@ def test_a_refusal_names_the_member_and_the_reason(value: Json, told: str) -> No
     assert told in refused(value)
 
 
-def test_what_many_claims_refer_to_does_not_fill_the_memory(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(fhir_resource, "TAKEN_BYTES_MAX", 100_000)
+def test_the_total_size_of_excerpts_from_one_file_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fhir_resource, "EXCERPT_BYTES_MAX", 100_000)
     clinic = {"resourceType": "Organization", "id": "o", "name": "x" * 10_000}
     claims = [claim(id=str(number), provider={"reference": "Organization/o"}) for number in range(20)]
     assert len(fhir.read_bills(raw(bundle(*claims[:5], clinic)))) == 5
@@ -482,7 +482,7 @@ def as_claim(one: Bill) -> Json:
     day=DAYS,
     total=SUMS,
 )
-def test_what_a_system_writes_of_a_claim_reads_back_the_same(
+def test_a_claim_round_trips_through_fhir(
     billed: tuple[Line, ...], currency: str, numbers: tuple[str, ...], parties: Any, day: date, total: int
 ) -> None:
     expected = Bill(
@@ -508,7 +508,7 @@ def test_what_a_system_writes_of_a_claim_reads_back_the_same(
 # --- answers --------------------------------------------------------------------------------------------------------
 
 
-def test_an_answer_says_of_each_line_what_is_paid_and_why_not() -> None:
+def test_a_response_gives_each_lines_amounts_and_denial_reasons() -> None:
     found = reply(answer(answered(), answered(2, denied="not-covered")))
     assert (found.claim, found.outcome, found.use) == (("Claim|claim",), "granted", "claim")
     first, second = found.lines
@@ -517,7 +517,7 @@ def test_an_answer_says_of_each_line_what_is_paid_and_why_not() -> None:
     assert (found.allowed, found.paid, found.submitted) == (12_000, 9_600, None), "what the lines add up to"
 
 
-def test_a_total_stands_before_what_lines_add_up_to() -> None:
+def test_a_stated_total_takes_precedence_over_the_sum_of_the_lines() -> None:
     found = reply(answer(total=adjudication(submitted=120, benefit=90)))
     assert (found.submitted, found.allowed, found.paid) == (12_000, 12_000, 9_000)
 
@@ -544,11 +544,11 @@ def test_a_total_stands_before_what_lines_add_up_to() -> None:
         ([reviewed(1, "A6")], {}, "granted"),
     ],
 )
-def test_what_became_of_a_claim(items: list[Json], other: Json, outcome: str) -> None:
+def test_the_outcome_is_derived_from_the_response(items: list[Json], other: Json, outcome: str) -> None:
     assert reply(answer(*items, **other)).outcome == outcome
 
 
-def test_lines_that_the_payer_puts_in_the_place_of_others_are_added() -> None:
+def test_lines_that_the_payer_substitutes_are_parsed_as_added_lines() -> None:
     added = {"itemSequence": [1], "productOrService": coded("2141"), "net": money(120)}
     moved = answered(eligible=0, benefit=0)
     found = reply(answer(moved, addItem=[added | {"adjudication": adjudication(eligible=120, benefit=96)}]))
@@ -558,7 +558,7 @@ def test_lines_that_the_payer_puts_in_the_place_of_others_are_added() -> None:
     assert refusing.outcome == "denied"
 
 
-def test_why_something_is_denied_may_stand_in_a_note() -> None:
+def test_a_reason_can_come_from_a_note_an_error_or_the_disposition() -> None:
     noted = answered(denied="") | {"noteNumber": [3]}
     found = reply(answer(noted, processNote=[{"number": 3, "text": "Once a year only"}]))
     assert found.lines[0].reasons == ("Once a year only",)
@@ -576,7 +576,7 @@ def test_a_payment_is_the_benefit_less_an_adjustment_with_either_sign() -> None:
     assert (more.payment, more.adjustment) == (11_200, -1_600)
 
 
-def test_an_authorisation_in_the_form_of_da_vinci() -> None:
+def test_a_da_vinci_pas_authorisation_is_parsed() -> None:
     days = {"valuePeriod": {"start": "2026-05-02", "end": "2026-06-02"}}
     quantity = {"extension": [{"url": "quantity", "valueQuantity": {"value": 10}}]}
     granted = reviewed(1, "A6", name="AUTH1", itemPreAuthPeriod=days, itemAuthorizedDetail=quantity)
@@ -596,7 +596,7 @@ def test_an_authorisation_in_the_form_of_da_vinci() -> None:
     assert "is not one of A1, A2, A3" in refused(answer(reviewed(1, "Z9")), fhir.read_replies)
 
 
-def test_an_authorisation_in_plain_fhir() -> None:
+def test_a_plain_fhir_authorisation_is_parsed() -> None:
     units = [{"category": coded("authorised"), "value": 10}]
     found = reply(
         answer(
@@ -610,7 +610,7 @@ def test_an_authorisation_in_plain_fhir() -> None:
     assert (found.lines[0].units, found.paid) == (10, None)
 
 
-def test_a_statement_for_a_patient() -> None:
+def test_an_explanation_of_benefit_is_parsed_as_a_response() -> None:
     carin = "http://hl7.org/fhir/us/carin-bb/CodeSystem"
     status = {
         "category": coded("benefitpaymentstatus"),
@@ -636,7 +636,7 @@ def test_a_statement_for_a_patient() -> None:
 # --- payments -------------------------------------------------------------------------------------------------------
 
 
-def test_a_payment_and_what_is_taken_back() -> None:
+def test_a_remittance_with_a_recoupment_is_parsed() -> None:
     found = remittance(transfer(120, -160, total=-40, paymentIdentifier={"system": "bank", "value": "7"}))
     assert (found.total, [one.amount for one in found.parts]) == (-4_000, [12_000, -16_000])
     assert (found.payer, found.day) == ((f"{HERE}/party|plan",), date(2026, 3, 7))
@@ -647,7 +647,7 @@ def test_a_payment_and_what_is_taken_back() -> None:
     assert "PaymentReconciliation.detail[0].amount: missing" in told
 
 
-def test_a_notice_adds_to_its_payment_and_stands_for_one_that_is_not_there() -> None:
+def test_a_payment_notice_is_merged_with_its_payment_or_parsed_alone() -> None:
     notice = {
         "resourceType": "PaymentNotice",
         "id": "notice",
@@ -674,7 +674,7 @@ def test_a_payment_for_many_claims_has_a_limit() -> None:
 # --- files of others ------------------------------------------------------------------------------------------------
 
 
-def test_published_examples(test_data: Path) -> None:
+def test_the_published_fhir_and_da_vinci_examples_are_parsed_correctly(test_data: Path) -> None:
     """A dental claim, three answers to a referral, a coverage: by hand, against what their pages say."""
     folder = test_data / "claims"
     if not folder.is_dir():

@@ -103,7 +103,7 @@ def test_an_answer_is_the_same_in_both_forms() -> None:
 
 @pytest.mark.integration
 @given(any_plan(), bills)
-def test_sums_survive(terms: Plan, asked: Bill) -> None:
+def test_amounts_round_trip_through_both_response_formats(terms: Plan, asked: Bill) -> None:
     reply = decide(terms, cover(last_day=None), asked)
     for written in (write_reply(asked, reply), write_explanation(asked, reply)):
         back = read_again(written)
@@ -148,7 +148,7 @@ def test_an_answer_without_lines_says_why() -> None:
         assert (back.outcome, back.reasons, back.written) == (outcome, reply.reasons, None)
 
 
-def test_what_a_payer_adds_and_what_lines_consist_of_is_written_too() -> None:
+def test_added_lines_and_line_details_round_trip() -> None:
     inner = Decided(number=1, submitted=5_000, allowed=5_000, paid=4_000)
     whole = Decided(number=1, submitted=5_000, allowed=5_000, paid=4_000, details=(inner,))
     added = Decided(number=0, allowed=1_000, paid=1_000)
@@ -165,7 +165,7 @@ def test_what_a_payer_adds_and_what_lines_consist_of_is_written_too() -> None:
     sums.require_reply(None, back)
 
 
-def test_a_statement_has_what_the_claim_says_of_the_treatment() -> None:
+def test_an_explanation_of_benefit_copies_the_claims_clinical_elements() -> None:
     (asked,) = fhir.read_bills(json.dumps(CLAIM).encode())
     reply = answer(asked)
     raw = write_explanation(asked, reply)
@@ -179,7 +179,7 @@ def test_a_statement_has_what_the_claim_says_of_the_treatment() -> None:
     assert "text" not in statement
 
 
-def test_a_statement_has_what_carin_asks_of_every_payer() -> None:
+def test_an_explanation_of_benefit_has_the_elements_that_carin_requires() -> None:
     """CARIN Blue Button 2.2.0, C4BB-ExplanationOfBenefit and its professional profile."""
     (asked,) = fhir.read_bills(json.dumps(CLAIM).encode())
     statement = json.loads(write_explanation(asked, answer(asked)))
@@ -198,7 +198,7 @@ def test_a_statement_has_what_carin_asks_of_every_payer() -> None:
     assert totals == {"submitted": 150, "eligible": 120, "benefit": 100, "memberliability": 20}
 
 
-def test_what_came_as_such_a_document_is_handed_on_as_it_came() -> None:
+def test_a_received_claim_response_is_exported_byte_for_byte() -> None:
     reply = answer(bill())
     raw = write_reply(bill(), reply) + b"\n"
     (back,) = fhir.read_replies(raw)
@@ -206,7 +206,7 @@ def test_what_came_as_such_a_document_is_handed_on_as_it_came() -> None:
     assert json.loads(write_explanation(bill(), back))["resourceType"] == "ExplanationOfBenefit"
 
 
-def test_payments_and_coverages() -> None:
+def test_payments_and_coverages_round_trip_as_valid_fhir() -> None:
     payment = Remittance(
         document=b"",
         names=("PaymentReconciliation|p1", "https://payer.example|9"),
@@ -236,7 +236,7 @@ def test_payments_and_coverages() -> None:
         assert replace(again, document=b"") == one
 
 
-def test_answers_of_others_are_written_anew_without_loss(test_data: Path) -> None:
+def test_sample_responses_are_rewritten_without_loss(test_data: Path) -> None:
     count = 0
     for path in sorted((test_data / "claims/own").glob("*.json")):
         asked = fhir.read_bills(path.read_bytes())

@@ -88,7 +88,7 @@ def counts(found: Figures, kind: str) -> dict[str, int]:
     return {row.figure: row.count for row in found.rows if row.requests == kind and row.count}
 
 
-async def test_every_request_of_the_year_is_told_and_silence_as_silence(year: Year) -> None:
+async def test_the_metrics_count_every_request_including_unanswered_ones(year: Year) -> None:
     found = await figures(year.other, year.payer.identity, 2023)
     assert counts(found, "standard") == {
         "approved": 3,
@@ -118,7 +118,7 @@ async def test_every_request_of_the_year_is_told_and_silence_as_silence(year: Ye
     assert {row.rule for row in found.rows} == {"", *(f"(c)({number})" for number in range(2, 10))}
 
 
-async def test_whoever_has_the_blocks_makes_the_same_file_and_finds_what_is_wrong(year: Year) -> None:
+async def test_any_member_can_reproduce_the_metrics_and_detect_changes(year: Year) -> None:
     found = await figures(year.payer, year.payer.identity, 2023)
     await year.wait(30 * DAY_S)  # and the clinic hears no more
     assert await figures(year.clinic, year.payer.identity, 2023) != found
@@ -135,7 +135,7 @@ async def test_whoever_has_the_blocks_makes_the_same_file_and_finds_what_is_wron
     assert len(await differing(year.clinic, kept_back)) == 3
 
 
-async def test_a_spreadsheet_takes_nothing_for_a_formula_or_a_number_that_is_none(year: Year) -> None:
+async def test_csv_cells_cannot_be_misread_as_formulas_or_numbers(year: Year) -> None:
     found = await figures(year.payer, year.payer.identity, 2023)
     rows = list(csv.DictReader(io.StringIO(to_csv(found).decode())))
     assert len(rows) == len(found.rows) == len(json.loads(to_json(found))["figures"])
@@ -146,7 +146,7 @@ async def test_a_spreadsheet_takes_nothing_for_a_formula_or_a_number_that_is_non
     assert not rows[0]["payer"][0].isdigit()
 
 
-async def test_years_that_nobody_has_and_files_that_are_none_are_refused(year: Year) -> None:
+async def test_unavailable_years_and_invalid_files_are_rejected(year: Year) -> None:
     payer = year.payer.identity
     assert await code_of(figures(year.payer, payer, 2031)) == "claims.year_unknown"
     assert await code_of(figures(year.payer, payer, 2023, 10**6)) == "claims.year_unknown"
@@ -165,6 +165,6 @@ async def test_years_that_nobody_has_and_files_that_are_none_are_refused(year: Y
         assert refused.value.code == "claims.bad_figures", raw
 
 
-async def test_a_payer_whom_nobody_asked_has_no_shares(year: Year) -> None:
+async def test_a_payer_without_requests_has_zero_counts_and_no_percentages(year: Year) -> None:
     found = await figures(year.other, year.clinic.identity, 2024)
     assert {(row.count, row.of, row.percent, row.hours) for row in found.rows} == {(0, 0, None, None)}

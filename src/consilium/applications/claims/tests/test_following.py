@@ -41,7 +41,7 @@ async def there(tmp_path: Path) -> AsyncIterator[Town]:
         yield found
 
 
-async def test_what_came_was_answered_and_paid_is_told_once(there: Town) -> None:
+async def test_synchronisation_reports_each_claim_response_and_payment_once(there: Town) -> None:
     await sent(there)
     (came,) = (await there.news(PLAN)).came
     assert (await there.news(PLAN)).came == []
@@ -82,7 +82,7 @@ async def test_a_text_that_no_node_has_yet_is_read_the_next_time(
         raise Refused("rpc.timeout", "the line broke off")
 
     with monkeypatch.context() as patch:
-        patch.setattr(client, "_leave", broken)
+        patch.setattr(client, "_deliver_private_data", broken)
         with pytest.raises(Refused):
             await there.send(billed())
     assert [one.code for one in (await there.news(PLAN)).unread.values()] == ["letters.not_here"]
@@ -109,7 +109,7 @@ async def test_a_claim_on_a_card_that_nobody_knows_is_named_with_its_reason(
             assert repr(there.cards[PLAN].look) not in said
 
 
-async def test_a_coverage_whose_answer_was_lost_is_no_second_one(
+async def test_retrying_a_coverage_after_a_timeout_does_not_issue_a_second_card(
     there: Town, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Wherever it breaks off, the patient has one card, and the book the newest version."""
@@ -125,7 +125,7 @@ async def test_a_coverage_whose_answer_was_lost_is_no_second_one(
     assert (known.version, known.text.cover.cancelled) == (2, False)
 
 
-async def test_a_voided_claim_is_taken_back_with_what_was_paid(there: Town) -> None:
+async def test_the_payment_for_a_voided_claim_is_recouped(there: Town) -> None:
     await answered(there)
     desk = there.payer()
     await desk.pay_due(await desk.due())
@@ -139,7 +139,7 @@ async def test_a_voided_claim_is_taken_back_with_what_was_paid(there: Town) -> N
     assert (await there.news(OTHER)).came == []
 
 
-async def test_a_claim_that_was_granted_with_nothing_is_taken_back_too(there: Town) -> None:
+async def test_a_voided_claim_that_paid_nothing_is_also_recouped(there: Town) -> None:
     """All of it was the patient's; then the clinic voids it, and is paid for another."""
     await sent(there)
     desk = there.payer()
@@ -153,12 +153,12 @@ async def test_a_claim_that_was_granted_with_nothing_is_taken_back_too(there: To
     await there.send(billed("2", visit(servicedDate=day(2))))
     await there.decide()
     due = await desk.due()
-    assert [(one.amount, one.back) for one in due] == [(0, True), (100_00, False)]
+    assert [(one.amount, one.is_recoupment) for one in due] == [(0, True), (100_00, False)]
     await desk.pay_due(due)
     assert await desk.due() == []
 
 
-async def test_more_than_a_transaction_holds_is_paid_by_several(
+async def test_a_payment_too_large_for_one_transaction_is_split(
     there: Town, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await insured(there)

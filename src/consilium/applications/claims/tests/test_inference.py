@@ -161,7 +161,7 @@ def recognised(who: Who, acts: Iterable[Act]) -> set[bytes]:
 
 
 @pytest.mark.parametrize("who", EVERYBODY)
-def test_nothing_that_is_known_leads_to_claims_or_coverages_of_others(who: Who) -> None:
+def test_known_secrets_do_not_identify_other_claims_or_coverages(who: Who) -> None:
     known = [act for act in lived().acts if is_known(who, act)]
     assert len(recognised(who, known)) > 200  # it does lead to one's own
     assert len(others(who)) > 500
@@ -186,7 +186,7 @@ def by_person(act: Act) -> Any:
 
 
 @pytest.mark.parametrize("leaking", [without_a_secret, by_person])
-def test_who_tries_so_would_find_what_needs_no_secret(leaking: Callable[[Act], Any]) -> None:
+def test_the_linking_check_detects_a_deliberate_leak(leaking: Callable[[Act], Any]) -> None:
     found = recognised(BOTH, [act._replace(body=leaking(act)) for act in others(BOTH)])
     assert len(found) > 5
 
@@ -216,11 +216,11 @@ def tied(acts: list[Act]) -> set[bytes]:
     return {value for value, where in places.items() if len(where) > 1}
 
 
-def test_nothing_but_institutions_stands_in_claims_that_do_not_name_each_other() -> None:
+def test_unrelated_claims_share_no_values_except_institution_ids() -> None:
     assert tied(lived().acts) <= {one.identity for one in (*CLINICS, *PAYERS)}
 
 
-def test_a_key_for_all_claims_of_a_patient_would_be_found() -> None:
+def test_the_shared_value_check_detects_a_per_patient_key() -> None:
     def leaking(act: Act) -> Any:
         is_claim = isinstance(act.body, contract.Submit)
         return replace(act.body, key=lived().patients[act.truth.patient].person * 2) if is_claim else act.body
@@ -296,7 +296,7 @@ def nothing(_: Any) -> Hashable:
 
 
 @pytest.mark.parametrize("who", EVERYBODY)
-def test_services_are_guessed_by_the_shape_of_claims_alone(who: Who) -> None:
+def test_ledger_data_reveals_no_more_about_a_service_than_the_claims_shape(who: Who) -> None:
     own, of_others = split(who)
     plain = guesses(own, of_others, lambda one: one.shape, service)
     assert advantage(guesses(own, of_others, lambda one: one.everything, service), plain) < DEVIATIONS
@@ -348,13 +348,13 @@ def partners(own: list[Pair], of_others: list[Pair], view: Callable[[Pair], Hash
 
 
 @pytest.mark.parametrize("who", EVERYBODY)
-def test_claims_are_tied_to_a_person_by_habits_alone(who: Who) -> None:
+def test_ledger_data_links_claims_to_a_patient_no_better_than_habits_do(who: Who) -> None:
     own, of_others = (pairs_of(threads) for threads in split(who))
     habits, everything = (partners(own, of_others, view) for view in (as_habits_say, as_all_says))
     assert advantage(everything, habits) < DEVIATIONS
 
 
-def test_who_guesses_so_would_find_what_names_a_person() -> None:
+def test_the_guessing_check_detects_a_deliberate_patient_marker() -> None:
     """The same if each claim had a mark of whom it is about, which many share."""
     own, of_others = (pairs_of(threads) for threads in split(BOTH))
 
@@ -381,7 +381,7 @@ def season(act: Act) -> Hashable:
 
 
 @pytest.mark.parametrize("who", EVERYBODY)
-def test_nobody_sees_which_version_of_a_coverage_ends_it(who: Who) -> None:
+def test_the_ledger_does_not_reveal_which_version_ends_a_coverage(who: Who) -> None:
     own, of_others = covers(who)
 
     def everything(act: Act) -> Hashable:

@@ -17,7 +17,9 @@ from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import code_of
 
 
-async def test_a_copy_is_what_the_ledger_had(move: Move, tmp_path: Path) -> None:
+async def test_an_archive_verifies_only_if_it_matches_the_final_ledger_state(
+    move: Move, tmp_path: Path
+) -> None:
     paid = {"itemSequence": 1, "adjudication": adjudication(submitted=120, eligible=100, benefit=80)}
     sent = await move.answered(bill("visit", item()), response("visit", paid))
     cover = await move.clinic.book.cover(sent.look)

@@ -67,7 +67,7 @@ async def test_the_new_payer_knows_what_the_old_one_answered_and_what_is_still_a
     assert list(known) == ["visit", "physio", "four"]
     assert [one.denied for one in known["visit"].reply.lines] == [False, True]
     assert known["visit"].reply.lines[1].reasons == (f"{HERE}/reason|why",)
-    histories = await move.new.book.moved(cover.view.look)
+    histories = await move.new.book.imported_histories(cover.view.look)
     (left,) = payer_transfer.running(histories, TODAY)
     assert (left.payer, left.number, left.service.names) == (
         move.old.session.identity,
@@ -79,7 +79,7 @@ async def test_the_new_payer_knows_what_the_old_one_answered_and_what_is_still_a
     assert payer_transfer.running(histories, date(2026, 7, 1)) == []
 
 
-async def test_it_is_one_valid_bundle_without_what_payer_and_patient_paid(move: Move) -> None:
+async def test_the_history_is_a_valid_bundle_without_paid_amounts(move: Move) -> None:
     await treated(move)
     moved = await move.take(await move.hand_over(await move.ask()), await move.covered(move.new))
     said = read_json(moved.bundle, 64, 100_000)
@@ -102,18 +102,18 @@ async def test_it_is_one_valid_bundle_without_what_payer_and_patient_paid(move: 
     assert all(one.id.hex().encode() not in moved.bundle for one in on_ledger)
 
 
-async def test_said_twice_it_is_kept_once_and_the_newest_counts(move: Move) -> None:
+async def test_repeated_imports_keep_only_the_newest_history(move: Move) -> None:
     asked, cover = await move.ask(), await move.covered(move.new)
     first = await move.hand_over(asked)
     await treated(move)
     second = await move.hand_over(asked)
     for history in (first, second, second, first):
         await move.take(history, cover)
-    (kept,) = await move.new.book.moved(cover.view.look)
+    (kept,) = await move.new.book.imported_histories(cover.view.look)
     assert len(read_bundle(kept.bundle)) == 3
 
 
-async def test_five_years_later_it_is_history(move: Move) -> None:
+async def test_claims_older_than_five_years_are_not_transferred(move: Move) -> None:
     await treated(move)
     await move.network.pass_time(seconds=5 * 366 * 86_400)
     move.until_ms = move.clinic.session.clock_ms + DAY_MS
@@ -129,10 +129,10 @@ async def test_the_history_of_an_erased_member_is_refused(move: Move) -> None:
     await sdk.erasure.request(move.patient, "consent-withdrawn")
     await wait_until_visible(move.patient.rpc, move.new.session.rpc)
     assert await code_of(move.take(history, cover)) == "erasure.erased"
-    assert await move.new.book.moved(cover.view.look) == []
+    assert await move.new.book.imported_histories(cover.view.look) == []
 
 
-async def test_what_another_patient_or_payer_has_is_refused_by_name(move: Move) -> None:
+async def test_a_history_for_another_patient_or_payer_is_rejected(move: Move) -> None:
     asked, cover = await move.ask(), await move.covered(move.new)
     history = await move.hand_over(asked)
     stranger = await move.covered(move.new, OTHER, "stranger")
@@ -144,10 +144,10 @@ async def test_what_another_patient_or_payer_has_is_refused_by_name(move: Move) 
     assert await code_of(move.take(history[:-1], cover)) == "claims.bad_move"
     assert await code_of(move.take(asked, cover)) == "claims.bad_move"
     assert await code_of(move.hand_over(history)) == "claims.bad_move"
-    assert await move.new.book.moved(cover.view.look) == []
+    assert await move.new.book.imported_histories(cover.view.look) == []
 
 
-async def test_nobody_asks_in_the_patient_s_place(move: Move) -> None:
+async def test_an_altered_forged_or_expired_transfer_request_is_rejected(move: Move) -> None:
     asked = await move.ask()
     said = json.loads(asked)
     clinic = move.clinic.session.identity.hex()

@@ -20,27 +20,27 @@ VALUES = st.recursive(
 )
 
 
-def test_one_that_cannot_be_used_holds_up_no_other() -> None:
+def test_an_invalid_resource_does_not_block_the_others() -> None:
     bad = claim(item(net=money("12,345")), id="bad", identifier=[{"system": "s", "value": "2"}])
     text = json.dumps(bundle(coverage(), claim(), bad), indent=1)
     found = InputItems(text.encode(), bill_of, "Claim")
     first, second = found.all
-    assert (first.called, isinstance(first.said, Refused)) == ("1", False)
-    assert isinstance(second.said, Refused)
-    assert (second.called, second.said.code) == ("2", "money.bad_sum")
+    assert (first.label, isinstance(first.parsed, Refused)) == ("1", False)
+    assert isinstance(second.parsed, Refused)
+    assert (second.label, second.parsed.code) == ("2", "money.bad_sum")
     line = found.line(second)
     assert line is not None
     assert '"resource": {' in text.splitlines()[line - 1]
     assert '"id": "bad"' in "".join(text.splitlines()[line - 1 : line + 3])
 
 
-def test_of_a_file_of_lines_each_is_a_line() -> None:
+def test_each_ndjson_resource_has_its_line_number() -> None:
     text = b"\n".join((raw(claim()), b"", raw(claim(id="second"))))
     found = InputItems(text, bill_of, "Claim")
     assert [found.line(one) for one in found.all] == [1, 3]
 
 
-def test_a_file_without_claims_says_what_it_has() -> None:
+def test_the_error_for_a_file_without_claims_names_the_resources_found() -> None:
     with pytest.raises(Refused, match="Coverage"):
         InputItems(raw(coverage()), bill_of, "Claim")
 

@@ -58,7 +58,7 @@ async def onwards(there: Town, first: KnownClaim) -> KnownClaim:
     return await there.clinic.submit(parsers.next_payer_claim(first, cover, TODAY, "second"))
 
 
-async def test_a_claim_that_hides_what_the_first_payer_said_is_not_believed(there: Town) -> None:
+async def test_a_secondary_claim_without_the_first_payers_response_is_rejected(there: Town) -> None:
     first = await answered(there)
     session = there.sessions[CLINIC]
     cover = await there.books[CLINIC].cover(there.cards[OTHER].look)
@@ -70,7 +70,7 @@ async def test_a_claim_that_hides_what_the_first_payer_said_is_not_believed(ther
     assert ([one.code for one in news.unread.values()], news.came) == (["claims.not_signed"], [])
 
 
-async def test_an_answer_about_another_visit_is_none_about_this_one(there: Town) -> None:
+async def test_a_secondary_claim_with_a_response_to_another_claim_is_rejected(there: Town) -> None:
     first = await answered(there)
     await there.send(billed("other", visit(servicedDate=day(3))))
     await there.decide()
@@ -90,7 +90,7 @@ async def test_an_answer_about_another_visit_is_none_about_this_one(there: Town)
 @pytest.mark.parametrize(
     ("before", "after"), [(coded("VISIT"), TWO_CODES), (TWO_CODES, coded("v1", "urn:clinic"))]
 )
-async def test_a_service_with_a_code_more_or_less_is_the_same_line(
+async def test_adding_or_removing_a_code_does_not_hide_a_duplicate(
     there: Town, before: Json, after: Json
 ) -> None:
     await there.send(billed("1", visit(productOrService=before)))
@@ -99,7 +99,7 @@ async def test_a_service_with_a_code_more_or_less_is_the_same_line(
         await there.send(alone)
 
 
-async def test_each_code_has_a_mark_and_their_order_is_nothing(there: Town) -> None:
+async def test_each_code_has_its_own_nullifier_regardless_of_order(there: Town) -> None:
     wallet, chain = there.sessions[CLINIC].wallet, bytes(32)
     bills = [
         fhir.read_bills(raw(billed("1", item(productOrService={"coding": some}))))[0]
@@ -112,7 +112,7 @@ async def test_each_code_has_a_mark_and_their_order_is_nothing(there: Town) -> N
     assert not verify_proofs(marked(wallet, chain, PAT, bills[2]), wallet.point, chain, PAT, bills[0])
 
 
-async def test_the_second_payer_sees_on_what_the_first_ones_claim_rests(there: Town) -> None:
+async def test_the_second_payer_receives_the_first_claims_evidence(there: Town) -> None:
     session = there.sessions[CLINIC]
     yesterday = parsers.date.fromisoformat(day())
     handed = client.slip(session, there.cards[PLAN], session.identity, yesterday, session.clock_ms)

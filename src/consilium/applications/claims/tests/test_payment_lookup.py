@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from consilium.applications.claims.cli.queries import payment_named
+from consilium.applications.claims.cli.queries import find_payment
 
 
 def payment(identifier, number):
@@ -17,5 +17,5 @@ async def test_a_number_takes_precedence_over_an_id_prefix():
         return [other, numbered]
 
     office = SimpleNamespace(book=SimpleNamespace(payments_like=payments_like))
-    assert await payment_named(office, "12") is numbered
-    assert await payment_named(office, "1212") is other
+    assert await find_payment(office, "12") is numbered
+    assert await find_payment(office, "1212") is other

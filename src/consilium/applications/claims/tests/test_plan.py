@@ -67,13 +67,13 @@ def said(reply: Reply, at: int = 0) -> tuple[int | None, int | None, list[str]]:
         ({"price_per_unit": "0.03"}, line(units=Decimal("0.5")), 1, 0, ["price"]),
     ],
 )
-def test_a_line_is_shared(
+def test_a_lines_cost_is_split_between_payer_and_patient(
     entry: dict[str, Any], asked: Line, paid: int, patient: int, why: list[str]
 ) -> None:
     assert said(decide(plan(entry), cover(), bill(asked))) == (paid, patient, why)
 
 
-def test_the_deductible_is_paid_once_a_year_and_the_most_ends_it() -> None:
+def test_the_deductible_and_out_of_pocket_maximum_apply_per_year() -> None:
     terms = plan(deductible=150, patient_pays_at_most=180)
     first = bill(line(), line(), line())
     reply = decide(terms, cover(), first)
@@ -95,7 +95,7 @@ def test_the_deductible_is_paid_once_a_year_and_the_most_ends_it() -> None:
     assert said(again) == (0, 12_000, ["deductible"])
 
 
-def test_what_needs_no_deductible_counts_for_none() -> None:
+def test_a_service_exempt_from_the_deductible_does_not_count_towards_it() -> None:
     terms = plan(
         {"codes": [SERVICE + "VISIT"], "copay_per_line": 20, "before_deductible": True}, {}, deductible=100
     )
@@ -116,7 +116,7 @@ def test_the_plan_covers_only_so_many_in_a_year() -> None:
     assert used(second, reply) == (Used(DAY, second.lines[0].service, Decimal(2), 4_800),)
 
 
-def test_some_services_are_covered_again_after_a_time_only() -> None:
+def test_a_service_repeated_too_soon_is_denied() -> None:
     terms = plan({"once_in_days": 180})
     before = used(bill(), decide(terms, cover(), bill()))
     days = [DAY + timedelta(days=days) for days in (179, 180, -179)]
@@ -159,7 +159,7 @@ def test_a_service_of_several_days_is_covered_on_all_of_them() -> None:
     assert whys(decide(plan(), cover(last_day=DAY + timedelta(days=2)), stay).lines[0]) == ["not-in-force"]
 
 
-def test_the_ledger_s_day_counts_and_not_what_the_provider_wrote() -> None:
+def test_the_filing_deadline_uses_the_day_on_which_the_ledger_got_the_claim() -> None:
     last = last_day_to_bill(plan(), DAY)
     assert last == date(2027, 3, 2)
     assert last_day_to_bill(plan(bill_within={"months": 1, "days": 1}), date(2026, 1, 31)) == date(2026, 3, 1)
@@ -168,11 +168,11 @@ def test_the_ledger_s_day_counts_and_not_what_the_provider_wrote() -> None:
         == last_day_to_bill(plan(bill_within={"days": 9}), date.max)
         == date.max
     )
-    assert decide(plan(), cover(), bill(), handed_in=last).outcome == "granted"
-    assert decide(plan(), cover(), bill(), handed_in=last + timedelta(days=1)).outcome == "denied"
+    assert decide(plan(), cover(), bill(), received_day=last).outcome == "granted"
+    assert decide(plan(), cover(), bill(), received_day=last + timedelta(days=1)).outcome == "denied"
 
 
-def test_evidence_and_authorisation_open_what_needs_them() -> None:
+def test_a_service_is_approved_only_with_an_accepted_kind_of_evidence() -> None:
     terms = plan({"authorisation": True, "evidence": ["claims.confirmed", "prescription.filled"]})
     asked = bill(authorisations=("AUTH1",))
     assert decide(terms, cover(), asked, evidence="prescription.filled").outcome == "granted"
@@ -194,7 +194,9 @@ def test_evidence_and_authorisation_open_what_needs_them() -> None:
         ({"lines": (line(first_day=date(2025, 12, 31)),)}, "other-version"),
     ],
 )
-def test_a_claim_that_cannot_be_judged_is_not_denied(asked: dict[str, Any], why: str) -> None:
+def test_a_claim_that_cannot_be_adjudicated_fails_instead_of_being_denied(
+    asked: dict[str, Any], why: str
+) -> None:
     reply = decide(plan(), cover(), bill(**asked))
     assert (reply.outcome, reply.paid, reply.reasons) == ("failed", None, (f"{reasons.SYSTEM}|{why}",))
 
@@ -212,7 +214,7 @@ def test_a_second_payer_pays_what_the_first_one_left() -> None:
     assert said(decide(plan(), cover(), bill(), earlier=[denied])) == (9_600, 2_400, ["share"])
 
 
-def test_an_authorisation_is_granted_where_none_is_needed_and_else_once_it_was_reviewed() -> None:
+def test_a_service_that_needs_authorisation_is_pended_until_reviewed() -> None:
     scan, visit = line("MRI", net=80_000), line()
     asked = bill(scan, visit, use="standard")
     terms = examples()["employer"]
@@ -230,7 +232,9 @@ def test_an_authorisation_is_granted_where_none_is_needed_and_else_once_it_was_r
 
 @pytest.mark.integration
 @given(any_plan(), st.lists(bills, min_size=1, max_size=4), st.randoms())
-def test_sums_agree_and_everybody_finds_the_same(terms: Plan, claims: list[Bill], chance: Any) -> None:
+def test_adjudication_is_deterministic_and_its_amounts_add_up(
+    terms: Plan, claims: list[Bill], chance: Any
+) -> None:
     before: list[Used] = []
     for one in claims:
         reply = decide(terms, cover(last_day=None), one, before)
@@ -272,7 +276,7 @@ def test_rounding_favours_the_patient(percent: int, net: int) -> None:
     assert exact - 1 < answer.patient_pays <= exact
 
 
-def test_who_asks_without_sums_is_told_the_plan_s_price() -> None:
+def test_a_request_without_amounts_gets_the_plans_price() -> None:
     asked = bill(line("PHYSIO", net=0, units=Decimal(10)), use="standard", currency="")
     reply = decide(examples()["employer"], cover(), asked)
     assert (reply.currency, reply.allowed) == ("USD", 60_000)
@@ -282,7 +286,7 @@ def test_who_asks_without_sums_is_told_the_plan_s_price() -> None:
     ("name", "at"),
     [("c01-paid", 0), ("c06-second-payer-pays-the-rest", 0), ("c15-paid-twice", 0), ("c17-partly-denied", 0)],
 )
-def test_known_answers_follow_from_a_plan(name: str, at: int, test_data: Path) -> None:
+def test_adjudication_reproduces_the_sample_responses(name: str, at: int, test_data: Path) -> None:
     """Of claims that were written for this project: visits at 80 percent, two tests at 40.00, and no braces."""
     terms = plan(
         {"codes": [f"{SERVICE}LAB"], "price_per_unit": 40},
@@ -300,7 +304,7 @@ def test_known_answers_follow_from_a_plan(name: str, at: int, test_data: Path) -
     ]
 
 
-def test_days_are_those_of_the_calendar() -> None:
+def test_a_coverage_is_in_force_only_between_its_first_and_last_day() -> None:
     assert [covers(cover(last_day=DAY), DAY + timedelta(days=days)) for days in (-90, 0, 1)] == [
         False,
         True,

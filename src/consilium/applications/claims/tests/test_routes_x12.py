@@ -284,7 +284,7 @@ async def test_a_patient_who_denies_the_caller_is_hidden_from_them(partners):
     assert (await partners.decide("H-1"))["state"] == "granted"
 
 
-async def test_eligibility(partners):
+async def test_a_270_gets_a_271_with_benefits_or_a_rejection(partners):
     ada = await partners.member()
     member = lowest(bodies(await partners.send(messages.eligibility(ada)))["271"])[-1]
     assert [(one.code, one.amount) for one in member.benefits] == [

@@ -59,10 +59,12 @@ async def fill(book):
     await book.keep_cover(COVER, ("Coverage|local-9",))
     await book.keep_claim(ANSWERED)
     await book.keep_payment(PAYMENT)
-    await book.keep_moved(HISTORY)
-    await book.keep_waiting(CLAIM.id, ENTRY)
+    await book.save_history(HISTORY)
+    await book.save_outbox_entry(CLAIM.id, ENTRY)
     await book._write(lambda tables: tables.keep_stage(CLAIM.id, "paid", is_pending=False, reply=DIGEST))
-    await book.keep_seen({}, {PAYMENT.id: [CLAIM.id]}, "7.0", {UNREAD: Refused("rpc.timeout", "late")}, ())
+    await book.save_sync_result(
+        {}, {PAYMENT.id: [CLAIM.id]}, "7.0", {UNREAD: Refused("rpc.timeout", "late")}, ()
+    )
 
 
 @pytest.mark.parametrize("is_imported", [False, True])
@@ -76,17 +78,20 @@ async def test_everything_is_found_again_and_nothing_is_in_plaintext(database, i
         assert await code_of(book.require_owner(CLINIC)) == "claims.anothers_book"
         assert await book.covers(("Coverage|policy-77",)) == [COVER]
         local = replace(BILL, insurance=(replace(BILL.insurance[0], coverage=("Coverage|local-9",)),))
-        assert await book.about(local, CLINIC) == ([ANSWERED] * 2, [COVER], {CARD.look})
-        assert (await book.about(local, PAYER)).before == []
+        assert await book.related_records(local, CLINIC) == ([ANSWERED] * 2, [COVER], {CARD.look})
+        assert (await book.related_records(local, PAYER)).before == []
         assert await book.on_cover(CARD.look) == await book.claims(("Reply|r-1",), "reply") == [ANSWERED]
         for number in ("number-4711", "b|number-4711", "r-1"):
             assert await book.numbered(number) == [ANSWERED]
-        assert await book.beginning(CLAIM.id.hex()[:5]) == [ANSWERED]
-        assert await book.numbered("4711") == await book.beginning(f"{CLAIM.id.hex()[:4]}f") == []
+        assert await book.claims_by_prefix(CLAIM.id.hex()[:5]) == [ANSWERED]
+        assert await book.numbered("4711") == await book.claims_by_prefix(f"{CLAIM.id.hex()[:4]}f") == []
         assert (await book.ids("payer", PAYER), await book.open_ids("payer", PAYER)) == ([CLAIM.id], [])
         assert (await book.next_number(CARD.look, CLINIC), await book.reply_seen(CLAIM.id)) == (1, DIGEST)
         assert (await book.payments_called(("Payment|p-1",)), await book.paid(CLAIM.id)) == ([PAYMENT], 120)
-        assert (await book.moved(CARD.look), await book.waiting()) == ([HISTORY], [(CLAIM.id, ENTRY)])
+        assert (await book.imported_histories(CARD.look), await book.waiting()) == (
+            [HISTORY],
+            [(CLAIM.id, ENTRY)],
+        )
         assert (await book.cursor(), list(await book.unread())) == ("7.0", [UNREAD])
     assert leaked(database, SCHEMA, *CANARIES) == []
 
@@ -96,12 +101,20 @@ async def test_an_erasure_removes_the_claims_of_the_patient_whom_the_coverage_na
     await book.keep_cover(COVER._replace(text=replace(COVER.text, person=BEA)))
     assert database.erase(ADA, [SCHEMA]) == 0
     assert (await book.claim(CLAIM.id), await book.reply_seen(CLAIM.id)) == (ANSWERED, DIGEST)
-    assert (await book.moved(CARD.look), await book.waiting()) == ([HISTORY], [(CLAIM.id, ENTRY)])
+    assert (await book.imported_histories(CARD.look), await book.waiting()) == (
+        [HISTORY],
+        [(CLAIM.id, ENTRY)],
+    )
     database.erase(BEA, [SCHEMA])
     assert (
         await book.cover(CARD.look) is await book.claim(CLAIM.id) is await book.reply_seen(CLAIM.id) is None
     )
-    assert await book.ids("payer", PAYER) == await book.moved(CARD.look) == await book.waiting() == []
+    assert (
+        await book.ids("payer", PAYER)
+        == await book.imported_histories(CARD.look)
+        == await book.waiting()
+        == []
+    )
     (payment,) = await book.payments_like("p-1", "not an id")
     assert [(one.claim, one.answer, one.amount) for one in payment.text.remittance.parts] == [((), (), 120)]
 
@@ -112,7 +125,7 @@ async def test_a_claim_is_hidden_until_it_commits_and_is_deleted_if_it_is_reject
     await book.refused(CLAIM.id)
     assert (await book.waiting(), await book.next_number(CARD.look, CLINIC)) == ([], 0)
     await book.keep_claim(CLAIM, ENTRY)
-    book.taken(CLAIM.id)
+    book.mark_committed(CLAIM.id)
     await book.refused(CLAIM.id)
     assert (await book.open_ids("provider", CLINIC), await book.waiting()) == ([CLAIM.id], [])
 
@@ -122,7 +135,7 @@ async def test_a_deferred_write_survives_a_locked_database(database, monkeypatch
     async with ClaimsDatabase(store_location(database, BOOK_FILE)) as book:
         await book.keep_claim(CLAIM, ENTRY)
         with database.write():
-            book.taken(CLAIM.id)
+            book.mark_committed(CLAIM.id)
             assert await code_of(book.claim(CLAIM.id)) == "database.locked"
         assert await book.claim(CLAIM.id) == CLAIM
 
@@ -150,8 +163,8 @@ async def test_routine_queries_use_selective_indexes(tmp_path):
                 plans.extend(row[-1] for row in cursor.execute(f"EXPLAIN QUERY PLAN {statement}", values))
 
         await fill(book)
-        await book.about(BILL, CLINIC)
-        await book.beginning("abcd")
+        await book.related_records(BILL, CLINIC)
+        await book.claims_by_prefix("abcd")
         await book.paid(CLAIM.id)
         await book.payments_called(("Payment|p-1",))
         await book.open_ids("provider", CLINIC)

@@ -89,7 +89,7 @@ def test_a_line_is_its_price_times_its_units_as_far_as_rounding_goes() -> None:
     )
 
 
-def test_a_claim_asks_for_something() -> None:
+def test_a_claim_without_lines_or_amounts_is_rejected() -> None:
     assert "claims.nothing_asked: it has no line" in refused(require_bill, bill(item=None, total=money(5)))
     silent = bill(item(net=None, unitPrice=None), use="preauthorization")
     require_bill(silent)
@@ -115,7 +115,7 @@ def test_an_answer_adds_up_at_every_level() -> None:
     )
 
 
-def test_what_an_answer_leaves_out_contradicts_nothing_unless_the_rest_is_more() -> None:
+def test_omitted_amounts_are_accepted_unless_the_rest_exceeds_the_total() -> None:
     silent = {"itemSequence": 2, "adjudication": [{"category": coded("eligpercent"), "value": 80}]}
     require_reply(None, reply(answered(benefit=96), silent, total=adjudication(benefit=140)))
     assert "claims.sums_differ" in refused(
@@ -133,7 +133,7 @@ def test_lines_that_the_payer_adds_count() -> None:
     )
 
 
-def test_what_is_transferred_is_what_is_granted_less_what_is_taken_off() -> None:
+def test_the_payment_must_equal_the_benefit_minus_the_adjustment() -> None:
     require_reply(bill(), reply(payment={"amount": money(96)}))
     require_reply(bill(), reply(payment={"amount": money(80), "adjustment": money(16)}))
     told = refused(require_reply, bill(), reply(payment={"amount": money(80), "adjustment": money(6)}))
@@ -142,7 +142,7 @@ def test_what_is_transferred_is_what_is_granted_less_what_is_taken_off() -> None
     assert payable(reply()) == 9_600
 
 
-def test_nobody_grants_more_than_was_billed_or_than_its_own_price() -> None:
+def test_a_response_cannot_approve_more_than_the_billed_or_allowed_amount() -> None:
     billed = bill(item(), item(2, 50))
     more = (answered(eligible=130, benefit=130), answered(2, eligible=40, benefit=40))
     assert refused(require_reply, billed, reply(*more)) == (
@@ -156,7 +156,7 @@ def test_nobody_grants_more_than_was_billed_or_than_its_own_price() -> None:
     )
 
 
-def test_an_answer_is_about_its_claim() -> None:
+def test_a_response_must_match_its_claims_total_and_currency() -> None:
     assert "the response says that 100.00 USD was billed, but the claim says 120.00" in refused(
         require_reply, bill(), reply(total=adjudication(submitted=100))
     )
@@ -173,7 +173,7 @@ def test_a_denial_has_a_reason() -> None:
     assert "claims.no_reason: for the whole claim" in refused(require_reply, None, nothing)
 
 
-def test_an_authorisation_is_denied_with_a_reason_since_that_is_law() -> None:
+def test_a_denied_authorisation_needs_a_reason_from_2026() -> None:
     def denied(year: int) -> Reply:
         return reply(reviewed(1, "A3"), use="preauthorization", created=f"{year}-05-02")
 
@@ -225,7 +225,7 @@ def test_a_payment_is_the_sum_of_its_parts() -> None:
     )
 
 
-def test_each_part_is_what_is_owed_where_somebody_knows_that() -> None:
+def test_each_remittance_line_must_match_the_amount_owed_if_known() -> None:
     def owed(claim: Names) -> int | None:
         return {"Claim|claim": 9_600}.get(claim[0])
 
@@ -286,7 +286,7 @@ class Reader:
         return known
 
 
-def test_cases_with_known_answers_come_out_as_far_as_documents_decide(test_data: Path) -> None:
+def test_the_sample_cases_give_their_expected_validation_errors(test_data: Path) -> None:
     folder = test_data / "claims"
     if not folder.is_dir():
         pytest.skip(f"no {folder}")

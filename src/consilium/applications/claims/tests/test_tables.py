@@ -39,18 +39,18 @@ def shown(answer: Answer) -> str:
 @pytest.mark.parametrize(
     "answer",
     [
-        tables.listed([seen()], PAYER, SENT_MS, {b"u" * 16: Refused("claims.unreadable", EVIL)}),
-        tables.shown(seen(), SENT_MS, EVIL, None),
+        tables.list_answer([seen()], PAYER, SENT_MS, {b"u" * 16: Refused("claims.unreadable", EVIL)}),
+        tables.claim_answer(seen(), SENT_MS, EVIL, None),
     ],
 )
-def test_text_of_others_changes_nothing_around_it(answer: Answer) -> None:
+def test_markup_and_control_characters_from_other_parties_have_no_effect(answer: Answer) -> None:
     text = shown(answer)
     assert "[red]Visit[/]" in text
     assert not {"\x1b", "\x07", "\u202e"} & {*text}
 
 
-def test_an_answer_that_contradicts_itself_is_shown_as_that() -> None:
+def test_an_inconsistent_response_is_flagged() -> None:
     said = Reply(document=b"", names=(), claim=(), outcome="granted", currency="USD", lines=(), paid=900_00)
-    answer = tables.shown(seen("granted", said), SENT_MS, None, None)
+    answer = tables.claim_answer(seen("granted", said), SENT_MS, None, None)
     assert "900.00 USD is approved" in answer.value["fault"]
     assert "is inconsistent" in shown(answer)

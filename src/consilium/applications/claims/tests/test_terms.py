@@ -53,12 +53,12 @@ def test_sums_are_minor_units_of_the_currency() -> None:
         ((), 2),
     ],
 )
-def test_the_most_exact_entry_counts(service: tuple[str, ...], entry: int) -> None:
+def test_the_most_specific_plan_entry_wins(service: tuple[str, ...], entry: int) -> None:
     found = read(GOOD.encode())
     assert found.entry_for(service) == found.entry_for(service[::-1]) == entry
 
 
-def test_a_plan_may_be_silent_on_a_service() -> None:
+def test_a_service_that_the_plan_does_not_list_has_no_entry() -> None:
     assert plan({"codes": ["s|1"]}).entry_for(("s|2",)) is None
 
 
@@ -101,8 +101,8 @@ def test_a_plan_may_be_silent_on_a_service() -> None:
             '"pays_percent": 0, "authorisation": true',
             "services[2].authorisation: pays_percent is 0",
         ),
-        ('"20.00"', '20, "copay_per_unit": 5', "there is copay_per_unit too"),
-        ("12.5", '12.5, "copay_per_unit": 12.5', "nothing is left for the payer"),
+        ('"20.00"', '20, "copay_per_unit": 5', "copay_per_unit is also set"),
+        ("12.5", '12.5, "copay_per_unit": 12.5', "leaves nothing for the payer"),
         ('"title": "Rest"', '"title": "Rest", "title": "x"', "services[1]: duplicate key 'title'"),
         ('"title": "Rest",', "", "line 10, services[1]: title is missing; write the name that patients see"),
         ('"2026-01-01"', '"2026-02-30"', "line 5, from: write a day such as"),
@@ -113,7 +113,7 @@ def test_a_plan_may_be_silent_on_a_service() -> None:
         (GOOD, " ", "contains only whitespace"),
     ],
 )
-def test_what_cannot_be_meant_is_refused_with_its_line(written: str, instead: str, said: str) -> None:
+def test_an_invalid_plan_is_rejected_with_its_line_number(written: str, instead: str, said: str) -> None:
     text = (
         GOOD.replace('"form": 1,', '"form": 1, "bill_within": {"months": 3},') if "month" in written else GOOD
     )
@@ -136,9 +136,11 @@ def test_years_begin_when_the_plan_says() -> None:
     assert [found.year_of(day) for day in (date(2026, 3, 31), date(2026, 4, 1))] == [2025, 2026]
 
 
-def test_the_examples_are_read_and_their_page_explains_every_word() -> None:
+def test_the_example_plans_parse_and_the_readme_documents_every_key() -> None:
     assert {one.currency for one in plans.examples().values()} == {"CAD", "EUR", "USD"}
     page = (Path(plans.__file__).parent / "README.md").read_text(encoding="utf-8")
     assert [
-        word for word in plan_terms._WRITE if f"`{word}`" not in page and word not in ("", "days", "months")
+        word
+        for word in plan_terms._EXPECTED_VALUES
+        if f"`{word}`" not in page and word not in ("", "days", "months")
     ] == []

@@ -29,7 +29,7 @@ def told(asked: Bill, at: Claim, reply: Reply | None = None, days: int = 0, **ot
     )[1:]
 
 
-def test_a_claim_that_waits_says_until_when_and_then_that_it_is_late() -> None:
+def test_an_open_claim_shows_its_deadline_and_later_that_it_is_overdue() -> None:
     asked = bill(line(called="Visit to a doctor"))
     first, *_ = explanations.explain_claim(
         asked, state(), None, SENT_MS, provider="Hill Clinic", payer="North"
@@ -122,14 +122,14 @@ def test_an_urgent_request_names_the_hour_where_the_patient_is() -> None:
         ("failed", "Hill Clinic can correct it and send it again.", "could not be processed"),
     ],
 )
-def test_what_ended_says_how(now: str, said: str, short: str) -> None:
+def test_a_closed_claim_explains_how_it_ended(now: str, said: str, short: str) -> None:
     reply = decide(PLAN, cover(), bill(total=1))
     assert told(bill(), state(now), reply)[-1] == said
     assert explanations.summary(bill(), state(now), reply, SENT_MS) == f"VISIT, 120.00 USD: {short}"
     assert told(bill(), state(now, owed=True), reply)[-1] == "North gets back what it paid for this claim."
 
 
-def test_what_another_system_left_open_is_not_guessed() -> None:
+def test_amounts_that_a_response_omits_are_not_guessed() -> None:
     asked = bill()
     denied = Decided(number=1, denied=True, reasons=("https://claims.example.org/reason|not-necessary",))
     reply = replace(decide(PLAN, cover(), asked), lines=(denied,), paid=0)

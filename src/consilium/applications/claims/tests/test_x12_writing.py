@@ -64,7 +64,7 @@ def test_every_kind_reads_back_and_pyx12_accepts_those_it_has_maps_for(kind, bod
         assert is_valid_for_pyx12(text)
 
 
-def test_pyx12_can_fail():
+def test_the_pyx12_validator_rejects_an_invalid_date():
     assert not is_valid_for_pyx12(written("837P", samples.batch()).replace("*19800229*", "*19810229*"))
 
 

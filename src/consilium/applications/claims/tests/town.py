@@ -108,7 +108,7 @@ class Town:
         """A payer covers Pat, and the clinic is shown the card."""
         (cover,) = fhir.read_covers(raw(said))
         self.cards[place] = await self.payer(place).cover(cover, PAT, plan)
-        await self.clinic.take(self.cards[place].shown)
+        await self.clinic.register_card(self.cards[place].shown)
         return self.cards[place]
 
     async def publish(self, place: int = PLAN) -> bytes:

@@ -1,8 +1,8 @@
 """The provider's workflows: submit FHIR documents as claims, and read the payers' responses.
 
     billing = Billing(session, book)
-    await billing.take(await client.payer_of(session, look))  # register the member card once
-    known = await billing.submit(bill)                        # a FHIR Claim, for payment or authorisation
+    await billing.register_card(await client.payer_of(session, look))  # register the member card once
+    claim = await billing.submit(bill)                        # a FHIR Claim, for payment or authorisation
 
 Most errors that the ledger or the payer would report are detected before anything is sent. Submission is
 idempotent: the same document does not create a second claim, and a different document needs a new number. `finish`
@@ -90,48 +90,49 @@ _ID: Final = re.compile(r"[0-9a-f]{4,32}")
 class Billing:
     """A provider's claims service, backed by its local database."""
 
-    def __init__(self, session: Session, book: ClaimsDatabase) -> None:
+    def __init__(self, session: Session, database: ClaimsDatabase) -> None:
         self.session = session
-        self.book = book
+        self.book = database
         self.plans = Plans(session)
         self._payers = PayerCheck(session)
-        self._turns: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
+        self._card_locks: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
 
-    async def take(self, shown: PresentedCard, called: Names = ()) -> KnownCover:
-        """Fetch and store the coverage of a presented card. `called` gives its identifiers in the provider's system.
+    async def register_card(self, presented_card: PresentedCard, provider_names: Names = ()) -> KnownCover:
+        """Fetch and store the coverage of a member card that a patient has presented.
 
-        Raises Refused `claims.unknown_card`, `claims.card_replaced`, `letters.*`.
+        `provider_names` are the identifiers of the coverage in the provider's own system. Raises Refused
+        `claims.unknown_card`, `claims.card_replaced`, `letters.*`.
         """
-        found = await client.coverage(self.session, shown)
-        if found is None:
+        coverage = await client.coverage(self.session, presented_card)
+        if coverage is None:
             raise UNKNOWN_CARD("the payer has not issued it, or it belongs to another network")
-        known = KnownCover(None, shown.to(self.session.wallet, found[1].point), *found)
-        if is_replaced(known.text.cover):
-            if await self.book.cover(shown.look) is not None:
-                await self.book.keep_cover(known)
+        known_cover = KnownCover(None, presented_card.to(self.session.wallet, coverage[1].point), *coverage)
+        if is_replaced(known_cover.text.cover):
+            if await self.book.cover(presented_card.look) is not None:
+                await self.book.keep_cover(known_cover)
             raise CARD_REPLACED()
-        await self.book.keep_cover(known, called)
-        return known
+        await self.book.keep_cover(known_cover, provider_names)
+        return known_cover
 
-    async def current(self, known: KnownCover) -> KnownCover:
+    async def latest_cover(self, known_cover: KnownCover) -> KnownCover:
         """Return the latest version of a registered coverage, under the new card if its card was replaced.
 
         Raises Refused `claims.card_replaced` if the new card is not registered.
         """
-        known = await self._refreshed(known)
-        if not is_replaced(known.text.cover):
-            return known
-        for other in await self.book.cards_of(known.view.look):
-            if not is_replaced((latest := await self._refreshed(other)).text.cover):
-                return latest
+        known_cover = await self._refresh_cover(known_cover)
+        if not is_replaced(known_cover.text.cover):
+            return known_cover
+        for other_card in await self.book.cards_of(known_cover.view.look):
+            if not is_replaced((latest_cover := await self._refresh_cover(other_card)).text.cover):
+                return latest_cover
         raise CARD_REPLACED()
 
-    async def _refreshed(self, known: KnownCover) -> KnownCover:
-        newer = await client.coverage(self.session, known.view, known.version + 1)
-        if newer is not None:
-            known = known._replace(version=newer[0], text=newer[1])
-            await self.book.keep_cover(known)
-        return known
+    async def _refresh_cover(self, known_cover: KnownCover) -> KnownCover:
+        newer_version = await client.coverage(self.session, known_cover.view, known_cover.version + 1)
+        if newer_version is not None:
+            known_cover = known_cover._replace(version=newer_version[0], text=newer_version[1])
+            await self.book.keep_cover(known_cover)
+        return known_cover
 
     async def submit(
         self,
@@ -148,40 +149,48 @@ class Billing:
         (`client.transactions.atomic`). Pass `card` if the caller has already matched the coverage, such as by its
         member id. Raises Refused `claims.*`.
         """
-        about = await self.book.about(bill, self.session.identity)
-        if about.before:
-            return _sent_before(about.before[0], bill)
+        related_records = await self.book.related_records(bill, self.session.identity)
+        if related_records.before:
+            return _sent_before(related_records.before[0], bill)
         if card is not None:
-            about = about._replace(covers=[card], linked=frozenset({card.view.look}))
+            related_records = related_records._replace(covers=[card], linked=frozenset({card.view.look}))
         totals.require_bill(bill)
         if bill.use != "claim" and len(bill.lines) > SERVICES_MAX:
             raise TOO_MANY_LINES(f"it has {len(bill.lines)}; an authorisation covers at most {SERVICES_MAX}")
-        insurance = next((one for one in bill.insurance if one.is_this), None)
+        insurance = next((policy for policy in bill.insurance if policy.is_this), None)
         if insurance is None:
             raise NOT_COVERED("the claim has no focal coverage")
-        cover = await self._cover(about, bill)
+        cover = await self._checked_cover(related_records, bill)
         bill = coverage_match.as_payer_names(bill, cover)
         await self.require_time(bill, cover)
-        after, earlier, shown = await self._earlier(bill)
-        corrects, inherited = await self._corrects(bill)
-        uses = await self._uses(bill, insurance, cover)
+        previous_claim_id, earlier_replies, earlier_evidence = await self._previous_payers(bill)
+        corrects, inherited_evidence = await self._corrected_claim(bill)
+        uses = await self._authorised_units(bill, insurance, cover)
         if handed is not None:
             evidence = client.evidence_of(handed, self.session.identity)
             handed = None if await client.is_confirmed(self.session, evidence) else handed
         person = cover.text.person
-        text = BillText(bill, (), earlier, evidence or inherited or shown)
+        text = BillText(bill, (), earlier_replies, evidence or inherited_evidence or earlier_evidence)
         text = await duplicates.with_marks(self.session, person, text)
-        async with self._turns.setdefault(cover.view.look, asyncio.Lock()):
+        async with self._card_locks.setdefault(cover.view.look, asyncio.Lock()):
             try:
-                return await self._send(cover, text, after, corrects, uses, evidence, handed, is_seen)
+                return await self._send(
+                    cover, text, previous_claim_id, corrects, uses, evidence, handed, is_seen
+                )
             except Refused as refusal:
                 if refusal.code not in (BILLED.code, BILLED_TO_ANOTHER.code):
                     raise
-                related = {one for one in (after, corrects and corrects.claim) if one}
-                moved = await duplicates.past_similar_claims(self.session, self.book, person, text, related)
-                if moved is None:
+                related_ids = {
+                    claim_id for claim_id in (previous_claim_id, corrects and corrects.claim) if claim_id
+                }
+                adjusted_text = await duplicates.past_similar_claims(
+                    self.session, self.book, person, text, related_ids
+                )
+                if adjusted_text is None:
                     raise
-            return await self._send(cover, moved, after, corrects, uses, evidence, handed, is_seen)
+            return await self._send(
+                cover, adjusted_text, previous_claim_id, corrects, uses, evidence, handed, is_seen
+            )
 
     async def void(self, claim: KnownClaim) -> None:
         """Void a claim that was submitted in error."""
@@ -199,8 +208,8 @@ class Billing:
         view = await self.view(claim)
         (state,) = await client.look(self.session, [claim.id])
         if state is not None and state.appealed is not None:
-            said = await client.appeal_of(self.session, view, claim.id)
-            if said.reason == reason:
+            previous_appeal = await client.appeal_of(self.session, view, claim.id)
+            if previous_appeal.reason == reason:
                 return
         await client.appeal(self.session, view, claim.id, reason, DatabaseOutbox(self.book, claim.id))
 
@@ -211,32 +220,36 @@ class Billing:
             return claim
         reply = await client.reply_of(self.session, await self.view(claim), claim.id)
         await client.require_signed(self.session, reply, claim.payer)
-        answered = claim._replace(reply=reply)
-        if answered != claim:
-            await self.book.keep_claim(answered)
-        return answered
+        answered_claim = claim._replace(reply=reply)
+        if answered_claim != claim:
+            await self.book.keep_claim(answered_claim)
+        return answered_claim
 
     # --- a claim's prerequisites --------------------------------------------------------------------------------------
 
-    async def _cover(self, about: RelatedRecords, bill: Bill) -> KnownCover:
+    async def _checked_cover(self, related_records: RelatedRecords, bill: Bill) -> KnownCover:
         """Return the latest version of the claim's coverage, after checking that it covers the patient and dates."""
-        known = await self.current(coverage_match.match_coverage(about.covers, about.linked, bill))
-        await require_not_erased(self.session, known.text.person)
-        await self.require_patient(known, bill)
-        await self._payers.require(bill, known.view.payer)
-        coverage_match.require_covered(known, bill)
-        return known
+        known_cover = await self.latest_cover(
+            coverage_match.match_coverage(related_records.covers, related_records.linked, bill)
+        )
+        await require_not_erased(self.session, known_cover.text.person)
+        await self.require_patient(known_cover, bill)
+        await self._payers.require(bill, known_cover.view.payer)
+        coverage_match.require_covered(known_cover, bill)
+        return known_cover
 
-    async def require_patient(self, known: KnownCover, bill: Bill) -> None:
+    async def require_patient(self, known_cover: KnownCover, bill: Bill) -> None:
         """Check that the claim is about the covered person. Raises Refused `claims.not_covered`.
 
         If the documents have nothing to compare, the claim must refer to the same patient as the earlier claims.
         """
-        cover = known.text.cover
+        cover = known_cover.text.cover
         is_same = is_same_patient(bill, cover)
         if is_same is None and bill.patient and not same(bill.patient, cover.patient):
-            earlier = await self.book.on_cover(known.view.look)
-            references = {name for one in earlier for name in one.text.bill.patient} - {*cover.patient}
+            earlier_claims = await self.book.on_cover(known_cover.view.look)
+            references = {name for claim in earlier_claims for name in claim.text.bill.patient} - {
+                *cover.patient
+            }
             is_same = not references or not references.isdisjoint(bill.patient)
         if is_same is False:
             raise NOT_COVERED(
@@ -249,71 +262,92 @@ class Billing:
             return
         now = datetime.fromtimestamp(self.session.clock_ms / 1000, UTC)
         for line in bill.lines:
-            last = line.last_day or line.first_day
-            if last is None:
+            service_date = line.last_day or line.first_day
+            if service_date is None:
                 raise NO_SERVICE_DATE(f"item {line.number} has no date of service")
-            if last > (now + EARLIEST_ZONE_LEAD).date():
-                raise FOR_THE_FUTURE(str(last))
-            plan = await self.plans.on(cover.text.plan, last)
-            end = year_after(last) if plan is None else last_day_to_bill(plan, last)
-            if end < (now - LATEST_ZONE_LAG).date():
-                raise TOO_LATE(f"the deadline for {last} was {end}")
+            if service_date > (now + EARLIEST_ZONE_LEAD).date():
+                raise FOR_THE_FUTURE(str(service_date))
+            plan = await self.plans.on(cover.text.plan, service_date)
+            deadline = year_after(service_date) if plan is None else last_day_to_bill(plan, service_date)
+            if deadline < (now - LATEST_ZONE_LAG).date():
+                raise TOO_LATE(f"the deadline for {service_date} was {deadline}")
 
-    async def _earlier(self, bill: Bill) -> tuple[bytes | None, tuple[SignedReply, ...], Evidence | None]:
+    async def _previous_payers(
+        self, bill: Bill
+    ) -> tuple[bytes | None, tuple[SignedReply, ...], Evidence | None]:
         """Return the claim to the previous payer, all previous payers' responses, and the first claim's evidence."""
-        claim, answers, evidence = None, list[SignedReply](), None
+        claim_id, replies, evidence = None, list[SignedReply](), None
         for insurance in bill.insurance:
             if insurance.is_this:
                 break
-            found = [
-                one for one in await self.book.claims(insurance.answer, "reply") if one.reply is not None
+            answered_claims = [
+                known_claim
+                for known_claim in await self.book.claims(insurance.answer, "reply")
+                if known_claim.reply is not None
             ]
-            mine = [one for one in found if one.provider == self.session.identity]
-            if not mine or mine[-1].reply is None:
+            own_claims = [
+                known_claim
+                for known_claim in answered_claims
+                if known_claim.provider == self.session.identity
+            ]
+            if not own_claims or own_claims[-1].reply is None:
                 raise EARLIER_SILENT(", ".join(insurance.coverage))
-            claim = mine[-1].id
-            answers.append(mine[-1].reply)
-            evidence = evidence or mine[-1].text.evidence
-        return claim, tuple(answers), evidence
+            claim_id = own_claims[-1].id
+            replies.append(own_claims[-1].reply)
+            evidence = evidence or own_claims[-1].text.evidence
+        return claim_id, tuple(replies), evidence
 
-    async def _corrects(self, bill: Bill) -> tuple[Corrects | None, Evidence | None]:
+    async def _corrected_claim(self, bill: Bill) -> tuple[Corrects | None, Evidence | None]:
         """Return the claim that this one corrects, and the evidence that it inherits."""
         if bill.related is None:
             return None, None
-        found = await self.book.claims(bill.related.claim)
-        mine = [one for one in found if one.provider == self.session.identity]
-        if not mine:
+        related_claims = await self.book.claims(bill.related.claim)
+        own_claims = [claim for claim in related_claims if claim.provider == self.session.identity]
+        if not own_claims:
             raise UNKNOWN(", ".join(bill.related.claim))
-        (state,) = await client.look(self.session, [mine[-1].id])
+        (state,) = await client.look(self.session, [own_claims[-1].id])
         is_refused = state is not None and state.state in ("denied", "failed")
-        how = bill.related.how or ("resends" if is_refused else "replaces")
+        relation = bill.related.how or ("resends" if is_refused else "replaces")
         # Evidence that a claim to a previous payer consumed is not inherited.
-        is_own = state is not None and state.evidence is not None
-        return Corrects(mine[-1].id, how), mine[-1].text.evidence if is_own else None
+        has_own_evidence = state is not None and state.evidence is not None
+        return Corrects(own_claims[-1].id, relation), own_claims[
+            -1
+        ].text.evidence if has_own_evidence else None
 
-    async def _uses(self, bill: Bill, insurance: Insurance, cover: KnownCover) -> list[Used]:
+    async def _authorised_units(self, bill: Bill, insurance: Insurance, cover: KnownCover) -> list[Used]:
         """Return the units that the claim takes from the authorisations that it cites."""
         if bill.use != "claim" or not insurance.authorisations:
             return []
-        found = [
-            one
-            for one in await self.book.claims(insurance.authorisations, "reply")
-            if one.provider == self.session.identity
-            and one.reply is not None
-            and one.text.bill.use != "claim"
+        authorisations = [
+            claim
+            for claim in await self.book.claims(insurance.authorisations, "reply")
+            if claim.provider == self.session.identity
+            and claim.reply is not None
+            and claim.text.bill.use != "claim"
         ]
-        uses = [used for line in bill.lines for one in found if (used := _used(one, line, bill))]
+        uses = [
+            use
+            for line in bill.lines
+            for authorisation in authorisations
+            if (use := _units_used(authorisation, line, bill))
+        ]
         if not uses:
             raise WITHOUT_AUTHORISATION(", ".join(insurance.authorisations))
-        looks = {one.view.look for one in await self.book.cards_of(cover.view.look)}
-        if any(one.look not in looks for one in found if one.id in {used.authorisation for used in uses}):
+        card_codes = {card.view.look for card in await self.book.cards_of(cover.view.look)}
+        if any(
+            authorisation.look not in card_codes
+            for authorisation in authorisations
+            if authorisation.id in {use.authorisation for use in uses}
+        ):
             raise WITHOUT_AUTHORISATION("it is for another coverage")
-        units = Counter[tuple[bytes, int]]()
-        for used in uses:
-            units[used.authorisation, used.service] += used.units
-        if len(units) > USES_MAX:
-            raise TOO_MANY_LINES(f"it uses {len(units)} authorised services; the limit is {USES_MAX}")
-        return [Used(*service, some) for service, some in units.items()]
+        units_by_service = Counter[tuple[bytes, int]]()
+        for use in uses:
+            units_by_service[use.authorisation, use.service] += use.units
+        if len(units_by_service) > USES_MAX:
+            raise TOO_MANY_LINES(
+                f"it uses {len(units_by_service)} authorised services; the limit is {USES_MAX}"
+            )
+        return [Used(*service, unit_count) for service, unit_count in units_by_service.items()]
 
     # --- sending ------------------------------------------------------------------------------------------------------
 
@@ -321,18 +355,18 @@ class Billing:
         self,
         cover: KnownCover,
         text: BillText,
-        after: bytes | None,
+        previous_claim_id: bytes | None,
         corrects: Corrects | None,
         uses: Sequence[Used],
         evidence: Evidence | None,
-        handed: Slip | None,
+        confirmation: Slip | None,
         is_seen: bool,
     ) -> KnownClaim:
-        who, view = self.session.identity, cover.view.to(self.session.wallet, cover.text.point)
-        number = await self.book.next_number(view.look, who)
+        provider_id, view = self.session.identity, cover.view.to(self.session.wallet, cover.text.point)
+        number = await self.book.next_number(view.look, provider_id)
         # Another process at this institution may submit claims on the same card.
         async for _ in CONFLICT.schedule():
-            claim = KnownClaim(view.claim(number), view.look, who, view.payer, number, text, None)
+            claim = KnownClaim(view.claim(number), view.look, provider_id, view.payer, number, text, None)
             try:
                 with self.book.submitting(claim.id):
                     await client.submit(
@@ -340,18 +374,18 @@ class Billing:
                         view,
                         text,
                         number=number,
-                        after=after,
+                        after=previous_claim_id,
                         corrects=corrects,
                         uses=uses,
                         evidence=evidence,
-                        handed=handed,
+                        handed=confirmation,
                         is_seen=is_seen,
                         patient=cover.text.person,
                         keep=DatabaseOutbox(self.book, claim),
                     )
             except Refused as refusal:
                 if refusal.code in (BILLED.code, BILLED_TO_ANOTHER.code):
-                    refusal.detail = await self._billed_in(text) or refusal.detail
+                    refusal.detail = await self._describe_duplicates(text) or refusal.detail
                 if refusal.code != CLAIM_TAKEN.code:
                     raise
                 number += 1
@@ -359,19 +393,19 @@ class Billing:
             return claim
         raise CLAIM_TAKEN("another process is submitting claims on this card: use only one")
 
-    async def _billed_in(self, text: BillText) -> str:
-        """Describe the active local claims that already bill a service of this claim."""
-        found = await self.book.claims(tuple(mark_of(one).hex() for one in text.proofs), "line")
-        states = await client.look(self.session, [one.id for one in found])
-        told = [
-            f"{called(one)}, sent to {one.payer.hex()}"
-            for one, state in zip(found, states, strict=True)
+    async def _describe_duplicates(self, text: BillText) -> str:
+        """Return an error detail that names the active claims in this database that already bill one of these services."""
+        claims = await self.book.claims(tuple(mark_of(proof).hex() for proof in text.proofs), "line")
+        states = await client.look(self.session, [claim.id for claim in claims])
+        descriptions = [
+            f"{called(claim)}, sent to {claim.payer.hex()}"
+            for claim, state in zip(claims, states, strict=True)
             if state is not None and is_active(state)
         ]
-        return f"it is billed in {'; '.join(told)}" if told else ""
+        return f"it is billed in {'; '.join(descriptions)}" if descriptions else ""
 
     async def view(self, claim: KnownClaim) -> ProviderView:
-        """Return the provider's view that unlocks a claim. A payer uses it to recover its own lost responses."""
+        """Return the provider view whose key decrypts a claim. A payer uses it to recover responses that it has lost."""
         cover = await self.book.cover(claim.look)
         if cover is None:
             raise UNKNOWN_CARD(f"the card for claim {claim.id.hex()}")
@@ -381,20 +415,22 @@ class Billing:
 
 
 def own_view(wallet: Wallet, cover: KnownCover, claim: KnownClaim) -> ProviderView:
-    """Return a provider's view for one of its own claims, from the generation of its keys that made the claim."""
-    views = (cover.view.to(one, cover.text.point) for one in wallet.each_generation)
+    """Return the provider's view of one of its own claims, using the key generation that submitted the claim."""
+    views = (cover.view.to(generation, cover.text.point) for generation in wallet.each_generation)
     return next((view for view in views if view.claim(claim.number) == claim.id), cover.view)
 
 
-def _sent_before(known: KnownClaim, bill: Bill) -> KnownClaim:
+def _sent_before(stored_claim: KnownClaim, bill: Bill) -> KnownClaim:
     """Return the stored claim with the same name or number if its Claim resource is identical to this one.
 
     Other resources in the file may differ. Raises Refused `claims.sent_before`.
     """
-    said = original(bill)
-    if known.text.bill.document != bill.document and (not said or said != original(known.text.bill)):
+    claim_resource = original(bill)
+    if stored_claim.text.bill.document != bill.document and (
+        not claim_resource or claim_resource != original(stored_claim.text.bill)
+    ):
         raise NUMBER_TAKEN((bill.numbers or bill.names)[0])
-    return known
+    return stored_claim
 
 
 def called(claim: KnownClaim) -> str:
@@ -404,79 +440,87 @@ def called(claim: KnownClaim) -> str:
 
 
 async def used_on(
-    session: Session, book: ClaimsDatabase, look: bytes, *, but: bytes | None = None
+    session: Session, database: ClaimsDatabase, card_code: bytes, *, excluded_id: bytes | None = None
 ) -> list[Spent]:
     """Return the services that adjudicated claims have used on a coverage. A provider knows only its own claims."""
-    found = [one for one in await book.on_cover(look) if one.id != but and one.reply is not None]
-    states = await client.look(session, [one.id for one in found])
+    answered_claims = [
+        claim
+        for claim in await database.on_cover(card_code)
+        if claim.id != excluded_id and claim.reply is not None
+    ]
+    states = await client.look(session, [claim.id for claim in answered_claims])
     return [
         use
-        for one, state in zip(found, states, strict=True)
-        if one.reply is not None and state is not None and is_active(state)
-        for use in used(one.text.bill, one.reply.reply)
+        for claim, state in zip(answered_claims, states, strict=True)
+        if claim.reply is not None and state is not None and is_active(state)
+        for use in used(claim.text.bill, claim.reply.reply)
     ]
 
 
-async def resume(session: Session, book: ClaimsDatabase, thing: bytes) -> None:
-    """Resume an object's pending outbox entry, which the next operation on that object would otherwise overwrite.
+async def resume(session: Session, database: ClaimsDatabase, object_id: bytes) -> None:
+    """Finish the pending outbox entry of a claim, coverage or payment, so that a new operation cannot overwrite it.
 
     Raises Refused if the entry is still pending.
     """
-    for waiting in await book.waiting(thing):
+    for outbox_entry in await database.waiting(object_id):
         try:
-            await client.finish(session, waiting.act, DatabaseOutbox(book, thing))
+            await client.finish(session, outbox_entry.entry, DatabaseOutbox(database, object_id))
         except Refused:
-            if await book.waiting(thing):
+            if await database.waiting(object_id):
                 raise
 
 
-async def finish(session: Session, book: ClaimsDatabase) -> list[bytes]:
+async def finish(session: Session, database: ClaimsDatabase) -> list[bytes]:
     """Resume all pending outbox entries, and return the ids of those objects whose transactions have committed."""
-    taken = []
-    for waiting in await book.waiting():
-        if waiting.thing in book.in_flight:
+    committed_ids = []
+    for outbox_entry in await database.waiting():
+        if outbox_entry.object_id in database.in_flight:
             continue
         with suppress(Refused):  # An entry whose outcome is still unknown stays in the database.
-            await client.finish(session, waiting.act, DatabaseOutbox(book, waiting.thing))
-            taken.append(waiting.thing)
-    return taken
+            await client.finish(session, outbox_entry.entry, DatabaseOutbox(database, outbox_entry.object_id))
+            committed_ids.append(outbox_entry.object_id)
+    return committed_ids
 
 
-async def named(book: ClaimsDatabase, text: str, institution: bytes) -> KnownClaim:
+async def find_claim(database: ClaimsDatabase, text: str, institution: bytes) -> KnownClaim:
     """Look up a claim by its name, its number, or its id or a prefix of it. Raises Refused `claims.unknown_claim`."""
-    typed = text.strip().rstrip("\N{HORIZONTAL ELLIPSIS}")
-    names = (typed, typed.replace("/", "|"), f"Claim|{typed}")
-    is_id = _ID.fullmatch(typed.lower()) is not None
-    for found in (
-        [*await book.claims(names), *await book.claims(names, "number"), *await book.claims(names, "reply")],
-        await book.numbered(typed),
-        await book.beginning(typed.lower()) if is_id else [],
+    query = text.strip().rstrip("\N{HORIZONTAL ELLIPSIS}")
+    names = (query, query.replace("/", "|"), f"Claim|{query}")
+    is_id = _ID.fullmatch(query.lower()) is not None
+    for matches in (
+        [
+            *await database.claims(names),
+            *await database.claims(names, "number"),
+            *await database.claims(names, "reply"),
+        ],
+        await database.numbered(query),
+        await database.claims_by_prefix(query.lower()) if is_id else [],
     ):
-        mine = {one.id: one for one in found if institution in (one.provider, one.payer)}
-        if len(mine) == 1:
-            return next(iter(mine.values()))
-        if mine:
+        own_claims = {claim.id: claim for claim in matches if institution in (claim.provider, claim.payer)}
+        if len(own_claims) == 1:
+            return next(iter(own_claims.values()))
+        if own_claims:
             raise UNKNOWN_CLAIM(
-                f"{text!r} matches {len(mine)} claims: {', '.join(one.hex()[:DIGITS] for one in mine)}"
+                f"{text!r} matches {len(own_claims)} claims: {', '.join(claim_id.hex()[:DIGITS] for claim_id in own_claims)}"
             )
     raise UNKNOWN_CLAIM(repr(text))
 
 
-def _used(authorisation: KnownClaim, line: Line, bill: Bill) -> Used | None:
+def _units_used(authorisation: KnownClaim, line: Line, bill: Bill) -> Used | None:
     """Return the units that a line takes from an authorisation, or None if that is for another service or patient."""
-    asked, reply = authorisation.text.bill, authorisation.reply
-    if reply is None or not same(asked.patient, bill.patient):
+    request, reply = authorisation.text.bill, authorisation.reply
+    if reply is None or not same(request.patient, bill.patient):
         return None
-    for place, one in enumerate(services(asked, reply.reply)):
-        if not same(spellings(one.names), spellings(line.service)):
+    for service_index, service in enumerate(services(request, reply.reply)):
+        if not same(spellings(service.names), spellings(line.service)):
             continue
         for day in (line.first_day, line.last_day):
-            is_early = day is not None and one.first_day is not None and day < one.first_day
-            if is_early or (day is not None and one.last_day is not None and day > one.last_day):
+            is_early = day is not None and service.first_day is not None and day < service.first_day
+            if is_early or (day is not None and service.last_day is not None and day > service.last_day):
                 raise AUTHORISATION_OVER(
-                    f"the service was on {day}, but it is authorised from {one.first_day} to {one.last_day}"
+                    f"the service was on {day}, but it is authorised from {service.first_day} to {service.last_day}"
                 )
-        return Used(authorisation.id, place, math.ceil(line.units))
+        return Used(authorisation.id, service_index, math.ceil(line.units))
     return None
 
 

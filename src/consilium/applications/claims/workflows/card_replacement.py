@@ -1,4 +1,4 @@
-"""Replace a lost member card, as its payer.
+"""Let a payer replace a patient's lost member card.
 
     card = await replace_card(session, book, lost)
 
@@ -30,75 +30,92 @@ from consilium.client import Session, require_not_erased
 from consilium.ledger.api import Refused
 
 
-async def replace_card(session: Session, book: ClaimsDatabase, lost: KnownCover) -> Card:
+async def replace_card(session: Session, database: ClaimsDatabase, lost_cover: KnownCover) -> Card:
     """Block a member card and return its replacement. If it was already replaced, return the current card.
 
     Raises Refused `claims.unknown_card`, `claims.not_covered`, `erasure.erased`.
     """
-    old = lost.card
-    if old is None:
+    old_card = lost_cover.card
+    if old_card is None:
         raise UNKNOWN_CARD("only the payer that issued a card can replace it")
-    await require_not_erased(session, lost.text.person)
-    await resume(session, book, lost.view.look)
-    lost = await _refreshed(session, book, lost)
-    others = [one for one in await book.cards_of(old.look) if one.view.look != old.look]
-    successor = next((one for one in others if not is_replaced(one.text.cover)), None)
-    terms = unmarked(lost.text.cover)
+    await require_not_erased(session, lost_cover.text.person)
+    await resume(session, database, lost_cover.view.look)
+    lost_cover = await _refresh_cover(session, database, lost_cover)
+    other_covers = [
+        cover for cover in await database.cards_of(old_card.look) if cover.view.look != old_card.look
+    ]
+    successor = next((cover for cover in other_covers if not is_replaced(cover.text.cover)), None)
+    terms = unmarked(lost_cover.text.cover)
     if terms.cancelled:
         raise NOT_COVERED("the coverage is cancelled, so it has no card to replace")
     if successor is not None and successor.card is not None:
         card = successor.card
     else:
-        card = cards.successor(old, session.wallet)
-        text = replace(lost.text, cover=terms, point=card.point)
+        card = cards.successor(old_card, session.wallet)
+        text = replace(lost_cover.text, cover=terms, point=card.point)
         successor = KnownCover(card, card.at(session.wallet.point), -1, text)
-        await book.keep_cover(successor)  # A published card must never be missing from the database.
+        await database.keep_cover(successor)  # A published card must never be missing from the database.
     if successor.version < 0:
-        earlier = [old, *await client.earlier_cards(session, old)][:EARLIER_CARDS_MAX]
-        await _publish_history(session, book, card, EarlierCards(tuple(one.secret for one in earlier)))
-    if not is_replaced(lost.text.cover):
+        earlier_cards = [old_card, *await client.earlier_cards(session, old_card)][:EARLIER_CARDS_MAX]
+        await _publish_history(
+            session,
+            database,
+            card,
+            EarlierCards(tuple(earlier_card.secret for earlier_card in earlier_cards)),
+        )
+    if not is_replaced(lost_cover.text.cover):
         await _publish(
-            session, book, old, lost._replace(text=replace(lost.text, cover=marked_replaced(terms)))
+            session,
+            database,
+            old_card,
+            lost_cover._replace(text=replace(lost_cover.text, cover=marked_replaced(terms))),
         )
     if successor.version < 0:
-        await _publish(session, book, card, successor)
+        await _publish(session, database, card, successor)
     return card
 
 
-async def cards_numbered(book: ClaimsDatabase, number: str) -> list[KnownCover]:
+async def cards_numbered(database: ClaimsDatabase, number: str) -> list[KnownCover]:
     """Return the coverages with this member number or identifier, including those whose card was replaced."""
-    return await book.query(
+    return await database.query(
         lambda tables: (
             tables.covers([plain_member_id(number)], "member") or tables.covers([number], "coverage")
         )
     )
 
 
-async def _refreshed(session: Session, book: ClaimsDatabase, known: KnownCover) -> KnownCover:
+async def _refresh_cover(session: Session, database: ClaimsDatabase, known_cover: KnownCover) -> KnownCover:
     """Return the latest published version of a coverage, and store it."""
-    newer = await client.coverage(session, known.view, known.version + 1)
-    if newer is not None:
-        known = known._replace(version=newer[0], text=newer[1])
-        await book.keep_cover(known)
-    return known
+    newer_version = await client.coverage(session, known_cover.view, known_cover.version + 1)
+    if newer_version is not None:
+        known_cover = known_cover._replace(version=newer_version[0], text=newer_version[1])
+        await database.keep_cover(known_cover)
+    return known_cover
 
 
-async def _publish(session: Session, book: ClaimsDatabase, card: Card, known: KnownCover) -> None:
-    """Publish `known.text` as the version after `known.version`, unless an earlier attempt has."""
-    await resume(session, book, card.look)
+async def _publish(session: Session, database: ClaimsDatabase, card: Card, known_cover: KnownCover) -> None:
+    """Publish the coverage as its next version, unless an earlier attempt has already published it."""
+    await resume(session, database, card.look)
     try:
-        await client.cover(session, card, known.text, known.version + 1, DatabaseOutbox(book, card.look))
+        await client.cover(
+            session, card, known_cover.text, known_cover.version + 1, DatabaseOutbox(database, card.look)
+        )
     except Refused as refusal:
-        if refusal.code != PLACE_TAKEN.code or (await _refreshed(session, book, known)).text != known.text:
+        if (
+            refusal.code != PLACE_TAKEN.code
+            or (await _refresh_cover(session, database, known_cover)).text != known_cover.text
+        ):
             raise
     else:
-        await book.keep_cover(known._replace(version=known.version + 1))
+        await database.keep_cover(known_cover._replace(version=known_cover.version + 1))
 
 
-async def _publish_history(session: Session, book: ClaimsDatabase, card: Card, text: EarlierCards) -> None:
-    await resume(session, book, card.look)
+async def _publish_history(
+    session: Session, database: ClaimsDatabase, card: Card, text: EarlierCards
+) -> None:
+    await resume(session, database, card.look)
     try:
-        await client.cover(session, card, text, keep=DatabaseOutbox(book, card.look))
+        await client.cover(session, card, text, keep=DatabaseOutbox(database, card.look))
     except Refused as refusal:
         if refusal.code != PLACE_TAKEN.code:
             raise

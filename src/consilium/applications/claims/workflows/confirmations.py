@@ -23,8 +23,8 @@ SLIP_BYTES_MAX: Final = 2 * carried.FILE_BYTES_MAX
 class ConfirmationFile(NamedTuple):
     """A parsed confirmation file: the card's 16-byte provider-facing value and the signed confirmation."""
 
-    look: bytes
-    act: Slip
+    card_code: bytes
+    confirmation: Slip
 
 
 class _File(msgspec.Struct, frozen=True):
@@ -33,9 +33,9 @@ class _File(msgspec.Struct, frozen=True):
     act: Annotated[bytes, msgspec.Meta(max_length=carried.FILE_BYTES_MAX)]
 
 
-def write(card: cards.Card, act: Slip) -> bytes:
+def write(card: cards.Card, confirmation: Slip) -> bytes:
     """Encode a service confirmation file as one line of JSON."""
-    return encode_json(_File(FORMAT, card.shown.code, carried.write(act)))
+    return encode_json(_File(FORMAT, card.shown.code, carried.write(confirmation)))
 
 
 def read(raw: bytes) -> ConfirmationFile:

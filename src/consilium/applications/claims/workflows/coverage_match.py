@@ -18,52 +18,62 @@ from consilium.applications.claims.model.documents import Bill, Names, differ, s
 from consilium.formats import bounded
 
 
-def match_coverage(found: Sequence[KnownCover], linked: Collection[bytes], bill: Bill) -> KnownCover:
-    """Choose the claim's coverage among the candidates. `linked` has the cards that the provider explicitly linked.
+def match_coverage(
+    candidate_covers: Sequence[KnownCover], linked_codes: Collection[bytes], bill: Bill
+) -> KnownCover:
+    """Choose the claim's coverage among the candidates.
 
-    Raises Refused `claims.unknown_card`, `claims.not_covered`.
+    `linked_codes` identifies the cards that the provider explicitly linked. Raises Refused `claims.unknown_card`,
+    `claims.not_covered`.
     """
-    named = called(bill)
-    if not found:
+    coverage_names = focal_coverage_names(bill)
+    if not candidate_covers:
         # Show the references in the form that `--called` accepts.
-        typed = [one if ":" in one else one.replace("|", "/") for one in named]
-        raise UNKNOWN_CARD(f"the claim refers to {', '.join(typed) or 'nothing'}")
-    theirs = [one for one in found if not differ(bill.patient, one.text.cover.patient)]
-    certain = [
-        one
-        for one in theirs
-        if one.view.look in linked
-        or any(":" in name for name in {*named} & {*one.text.cover.names})
-        or same(bill.patient, one.text.cover.patient)
+        references = [name if ":" in name else name.replace("|", "/") for name in coverage_names]
+        raise UNKNOWN_CARD(f"the claim refers to {', '.join(references) or 'nothing'}")
+    patient_covers = [
+        cover for cover in candidate_covers if not differ(bill.patient, cover.text.cover.patient)
     ]
-    if not certain:
+    confirmed_covers = [
+        cover
+        for cover in patient_covers
+        if cover.view.look in linked_codes
+        or any(":" in name for name in {*coverage_names} & {*cover.text.cover.names})
+        or same(bill.patient, cover.text.cover.patient)
+    ]
+    if not confirmed_covers:
         raise NOT_COVERED("it covers another person")
-    fitting = [one for one in certain if not differ(bill.payer, one.text.cover.payer)]
-    if not fitting:
+    payer_covers = [cover for cover in confirmed_covers if not differ(bill.payer, cover.text.cover.payer)]
+    if not payer_covers:
         raise NOT_COVERED("it is with another payer")
-    covering = [one for one in fitting if all(covers(one.text.cover, day) for day in _days(bill))]
-    return (covering or fitting)[-1]
+    covers_in_force = [
+        cover for cover in payer_covers if all(covers(cover.text.cover, day) for day in _days(bill))
+    ]
+    return (covers_in_force or payer_covers)[-1]
 
 
-def require_covered(known: KnownCover, bill: Bill) -> None:
+def require_covered(known_cover: KnownCover, bill: Bill) -> None:
     """Check that the coverage is in force on all of the claim's dates. Raises Refused `claims.not_covered`."""
-    cover = known.text.cover
+    cover = known_cover.text.cover
     for day in _days(bill):
         if not covers(cover, day):
-            until = f"covers {cover.first_day or 'all'} to {cover.last_day or 'now'}"
+            period_text = f"covers {cover.first_day or 'all'} to {cover.last_day or 'now'}"
             raise NOT_COVERED(
-                f"the service was on {day}, but the coverage {'was ended' if cover.cancelled else until}"
+                f"the service was on {day}, but the coverage {'was ended' if cover.cancelled else period_text}"
             )
 
 
-def called(bill: Bill) -> Names:
+def focal_coverage_names(bill: Bill) -> Names:
     """Return the names of the claim's focal coverage."""
-    return next((one.coverage for one in bill.insurance if one.is_this), ())
+    return next((insurance.coverage for insurance in bill.insurance if insurance.is_this), ())
 
 
-def as_payer_names(bill: Bill, known: KnownCover) -> Bill:
-    """Add the coverage's names for the patient and payer to a claim, because the payer does not know the provider's."""
-    cover = known.text.cover
+def as_payer_names(bill: Bill, known_cover: KnownCover) -> Bill:
+    """Add the payer's identifiers for the patient and the payer to a claim.
+
+    The payer does not know the identifiers that the provider uses.
+    """
+    cover = known_cover.text.cover
     return replace(
         bill,
         patient=bounded((*bill.patient, *cover.patient)),

@@ -1,4 +1,4 @@
-"""Detect duplicate services: the provider chooses a claim's marks, and the payer interprets them."""
+"""Detect services that are billed twice. The provider adds nullifiers (marks) to a claim, and the payer checks them."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ _CONTRACT: Final = version_2.CONTRACT
 
 
 async def with_marks(session: Session, person: bytes, text: BillText) -> BillText:
-    """Add the nullifier proofs that the contract version in force requires, assuming that no other claim is similar.
+    """Add to a claim the nullifier proofs that the active contract version requires.
 
-    Raises Refused `claims.too_many_lines`.
+    This assumes that no similar claim exists. Raises Refused `claims.too_many_lines`.
     """
     bill = text.bill
     if bill.use != "claim":
@@ -35,44 +35,51 @@ async def with_marks(session: Session, person: bytes, text: BillText) -> BillTex
         return replace(text, proofs=proofs)
     details = details_of(bill)
     offsets = (0,) * len(ServiceMarks(bill, details).shared)
-    return await _proved(
+    return await _with_proofs(
         session, person, DetailedBillText(bill, (), text.earlier, text.evidence, details, offsets)
     )
 
 
 async def past_similar_claims(
-    session: Session, book: ClaimsDatabase, person: bytes, text: BillText, related: set[bytes]
+    session: Session, database: ClaimsDatabase, person: bytes, text: BillText, related_ids: set[bytes]
 ) -> BillText | None:
-    """Move each shared mark that a similar claim holds to the next free ordinal.
+    """Avoid collisions with similar claims by moving each shared nullifier (mark) to the next free offset.
 
     Args:
-        related: The claims that this one corrects or follows, whose marks it may share.
+        related_ids: The claims that this one corrects or follows. It may share their marks.
 
     Returns:
         The claim with its new proofs, or None if no mark can move or the claim is an exact duplicate.
     """
     if not isinstance(text, DetailedBillText):
         return None
-    moved = text
+    adjusted_text = text
     for _ in range(OFFSET_MAX):
-        shared = moved.proofs[len(moved.proofs) - len(moved.offsets) :]
-        entries = await session.rpc.states([LINES.key(session.identity, mark_of(one)) for one in shared])
-        claims = [set() if raw is None else set(LINES.decode(raw).claims) for raw in entries]
-        claims = [some if related.isdisjoint(some) else set() for some in claims]
-        active = await client.still_active(session, sorted(set().union(*claims)))
-        if not active:
-            return None if moved is text else moved
-        if any([_is_duplicate(text, await book.claim(one)) for one in active]):
+        shared_proofs = adjusted_text.proofs[len(adjusted_text.proofs) - len(adjusted_text.offsets) :]
+        raw_entries = await session.rpc.states(
+            [LINES.key(session.identity, mark_of(proof)) for proof in shared_proofs]
+        )
+        holders_per_mark = [set() if raw is None else set(LINES.decode(raw).claims) for raw in raw_entries]
+        holders_per_mark = [
+            holder_ids if related_ids.isdisjoint(holder_ids) else set() for holder_ids in holders_per_mark
+        ]
+        active_ids = await client.still_active(session, sorted(set().union(*holders_per_mark)))
+        if not active_ids:
+            return None if adjusted_text is text else adjusted_text
+        if any([_is_duplicate(text, await database.claim(claim_id)) for claim_id in active_ids]):
             return None
         offsets = (
-            one + (not some.isdisjoint(active)) for one, some in zip(moved.offsets, claims, strict=True)
+            offset + (not holder_ids.isdisjoint(active_ids))
+            for offset, holder_ids in zip(adjusted_text.offsets, holders_per_mark, strict=True)
         )
-        moved = await _proved(session, person, replace(moved, offsets=tuple(offsets)))
+        adjusted_text = await _with_proofs(session, person, replace(adjusted_text, offsets=tuple(offsets)))
     return None
 
 
-async def suspicion(session: Session, book: ClaimsDatabase, claim: KnownClaim, state: Claim) -> Reason | None:
-    """Return why a person must review a claim before its payer approves it, or None."""
+async def suspicion(
+    session: Session, database: ClaimsDatabase, claim: KnownClaim, state: Claim
+) -> Reason | None:
+    """Return the reason why a claim needs manual review for duplicate billing, or None if it does not."""
     text = claim.text
     if text.bill.use != "claim":
         return None
@@ -86,61 +93,66 @@ async def suspicion(session: Session, book: ClaimsDatabase, claim: KnownClaim, s
         return reasons.UNCHECKED
     if any(line.first_day is None and line.last_day is None for line in text.bill.lines):
         return reasons.UNCHECKED
-    return reasons.SUSPECTED_DUPLICATE if await similar_claims(session, book, claim, state) else None
+    return reasons.SUSPECTED_DUPLICATE if await similar_claims(session, database, claim, state) else None
 
 
 async def similar_claims(
-    session: Session, book: ClaimsDatabase, claim: KnownClaim, state: Claim
+    session: Session, database: ClaimsDatabase, claim: KnownClaim, state: Claim
 ) -> list[KnownClaim]:
     """Return the patient's earlier active claims to the same payer that may bill one of this claim's services.
 
-    This finds what marks cannot: claims from before the vote, times in another zone, and another provider's claim
-    for the same performer. For a denied claim on appeal, later claims count too.
+    This finds duplicates that nullifiers miss: claims from before the contract upgrade, times in another zone, and
+    another provider's claim for the same performer. For a denied claim on appeal, later claims count too.
     """
     services = _services(claim.text)
 
-    def is_similar(other: KnownClaim) -> bool:
+    def is_similar(other_claim: KnownClaim) -> bool:
         return any(
-            one.resembles(each)
-            and (other.provider == claim.provider or not set(one.performers).isdisjoint(each.performers))
-            for each in _services(other.text)
-            for one in services
+            service.resembles(other_service)
+            and (
+                other_claim.provider == claim.provider
+                or not set(service.performers).isdisjoint(other_service.performers)
+            )
+            for other_service in _services(other_claim.text)
+            for service in services
         )
 
-    found = [
-        one
-        for one in await book.of_same_patient(claim.look)
-        if one.id != claim.id and one.payer == claim.payer and is_similar(one)
+    matching_claims = [
+        match
+        for match in await database.of_same_patient(claim.look)
+        if match.id != claim.id and match.payer == claim.payer and is_similar(match)
     ]
-    if not found:
+    if not matching_claims:
         return []
-    ids, order = [one.id for one in found], (state.submitted_ms, claim.id)
-    active, is_revived = await client.still_active(session, ids), state.state == "denied"
+    ids, submission_order = [match.id for match in matching_claims], (state.submitted_ms, claim.id)
+    active_ids, is_revived = await client.still_active(session, ids), state.state == "denied"
     return [
-        one
-        for one, other in zip(found, await client.look(session, ids), strict=True)
-        if one.id in active and (is_revived or other is None or (other.submitted_ms, one.id) < order)
+        match
+        for match, match_state in zip(matching_claims, await client.look(session, ids), strict=True)
+        if match.id in active_ids
+        and (is_revived or match_state is None or (match_state.submitted_ms, match.id) < submission_order)
     ]
 
 
-async def _proved(session: Session, person: bytes, text: DetailedBillText) -> DetailedBillText:
+async def _with_proofs(session: Session, person: bytes, text: DetailedBillText) -> DetailedBillText:
     inputs = ServiceMarks(text.bill, text.details).inputs(session.chain_id, person, text.offsets)
     return replace(text, proofs=await asyncio.to_thread(prove, session.wallet, inputs))
 
 
-def _is_duplicate(text: DetailedBillText, holder: KnownClaim | None) -> bool:
-    """Return whether a claim exactly duplicates the holder of a shared mark, which may predate exact marks.
+def _is_duplicate(text: DetailedBillText, holding_claim: KnownClaim | None) -> bool:
+    """Return whether a claim is an exact duplicate of the claim that holds one of its nullifiers (marks).
 
-    If the holder is not in the database, only a body site or a performer can set the new claim apart.
+    The other claim may have been submitted before exact marks were introduced. If it is not in the database, the new
+    claim counts as different only if it names a body site or a performer.
     """
-    if holder is None:
-        return not any(one.sites or one.performers for one in text.details)
-    keys = {key for one in _services(text) for key in one.exact_keys()}
-    return any(key in keys for one in _services(holder.text) for key in one.exact_keys())
+    if holding_claim is None:
+        return not any(detail.sites or detail.performers for detail in text.details)
+    keys = {key for service in _services(text) for key in service.exact_keys()}
+    return any(key in keys for service in _services(holding_claim.text) for key in service.exact_keys())
 
 
 def _services(text: BillText) -> list[BilledService]:
     if text.bill.use != "claim":
         return []
     details = text.details if isinstance(text, DetailedBillText) else details_of(text.bill)
-    return [one for pair in zip(text.bill.lines, details, strict=True) if (one := service_of(*pair))]
+    return [service for pair in zip(text.bill.lines, details, strict=True) if (service := service_of(*pair))]

@@ -98,21 +98,21 @@ class Eligibility(codec.Wire, frozen=True, kw_only=True):
 
 def read_questions(raw: bytes) -> list[Question]:
     """Parse every CoverageEligibilityRequest in a file. Raises Refused as `fhir.read_bills` does."""
-    return [one.read(question_of) for one in Source(raw).resources("CoverageEligibilityRequest")]
+    return [resource.read(question_of) for resource in Source(raw).resources("CoverageEligibilityRequest")]
 
 
 def judge(
     question: Question,
     cover: Cover | None,
     plan: Plan | None = None,
-    before: Iterable[Used] = (),
+    earlier_usage: Iterable[Used] = (),
     *,
     time_ms: int,
     zone: tzinfo,
 ) -> Eligibility:
     """Evaluate an eligibility request against a coverage and the plan version that applies on its date.
 
-    `before` holds the services on the year's earlier claims, and `zone` is the time zone of the place of service.
+    `earlier_usage` holds the services on the year's earlier claims, and `zone` is the time zone of the place of service.
     """
     bill = question.asked
     today = datetime.fromtimestamp(time_ms / 1000, zone).date()
@@ -120,31 +120,31 @@ def judge(
     if cover is None or errors:
         return Eligibility(written=today, day=question.first_day, in_force=None, errors=tuple(errors))
     day = question.first_day or today
-    is_theirs = not bill.patient or not cover.patient or same(bill.patient, cover.patient)
-    found = Eligibility(
+    is_same_patient = not bill.patient or not cover.patient or same(bill.patient, cover.patient)
+    verdict = Eligibility(
         written=today,
         day=day,
-        in_force=is_theirs and covers(cover, day) and covers(cover, question.last_day or day),
+        in_force=is_same_patient and covers(cover, day) and covers(cover, question.last_day or day),
     )
     if plan is None:
-        return found
-    used = tuple(before)
-    spent, year = PlanAccumulators(plan, used), plan.year_of(day)
-    most = plan.patient_pays_at_most
+        return verdict
+    usage = tuple(earlier_usage)
+    accumulators, year = PlanAccumulators(plan, usage), plan.year_of(day)
+    out_of_pocket_max = plan.patient_pays_at_most
     return replace(
-        found,
+        verdict,
         currency=plan.currency,
-        services=tuple(_offer(question, line, day, cover, plan, used) for line in bill.lines),
-        deductible=_limit(plan.deductible, spent.deductible[year]) if plan.deductible else None,
-        most=None if most is None else _limit(most, spent.paid[year]),
+        services=tuple(_offer(question, line, day, cover, plan, usage) for line in bill.lines),
+        deductible=_limit(plan.deductible, accumulators.deductible[year]) if plan.deductible else None,
+        most=None if out_of_pocket_max is None else _limit(out_of_pocket_max, accumulators.paid[year]),
     )
 
 
 def write_answer(question: Question, answer: Eligibility) -> bytes:
     """Encode the result as a CoverageEligibilityResponse."""
     bill = question.asked
-    named = next((one.coverage for one in bill.insurance if one.is_this), ())
-    items = [_item(one, answer.currency) for one in answer.services]
+    coverage_names = next((insurance.coverage for insurance in bill.insurance if insurance.is_this), ())
+    items = [_item(offer, answer.currency) for offer in answer.services]
     response = {
         "resourceType": "CoverageEligibilityResponse",
         "status": "active",
@@ -161,19 +161,19 @@ def write_answer(question: Question, answer: Eligibility) -> bytes:
         if answer.in_force is None
         else [
             {
-                "coverage": write.reference(named),
+                "coverage": write.reference(coverage_names),
                 "inforce": answer.in_force,
-                "item": [*items, *_in_a_year(answer)],
+                "item": [*items, *_yearly_limits_item(answer)],
             }
         ],
-        "error": [{"code": concept([one])} for one in answer.errors],
+        "error": [{"code": concept([error])} for error in answer.errors],
     }
     return encoded(lean(response))
 
 
 def read_answers(raw: bytes) -> list[Eligibility]:
     """Parse every CoverageEligibilityResponse in a file from any system. Raises Refused as `fhir.read_bills` does."""
-    return [_answer(one) for one in Source(raw).resources("CoverageEligibilityResponse")]
+    return [_parse_answer(resource) for resource in Source(raw).resources("CoverageEligibilityResponse")]
 
 
 def read_answer(raw: bytes) -> str:
@@ -184,7 +184,7 @@ def read_answer(raw: bytes) -> str:
 def short_status(answer: Eligibility) -> str:
     """Summarise an eligibility result in a few words."""
     if answer.errors:
-        return f"error {' '.join(one.rpartition('|')[2] for one in answer.errors)}"
+        return f"error {' '.join(error.rpartition('|')[2] for error in answer.errors)}"
     return "no answer" if answer.in_force is None else "in force" if answer.in_force else "not in force"
 
 
@@ -195,18 +195,18 @@ def sentence(answer: Eligibility) -> str:
     """Return a sentence that says whether the coverage is in force, and on which date."""
     if answer.in_force is None:
         return "The request does not identify its coverage or has no creation date."
-    on = "" if answer.day is None else f" on {day_in_words(answer.day)}"
-    return f"The coverage is {short_status(answer)}{on}."
+    date_phrase = "" if answer.day is None else f" on {day_in_words(answer.day)}"
+    return f"The coverage is {short_status(answer)}{date_phrase}."
 
 
 def question_of(resource: Resource) -> Question:
     """Parse a CoverageEligibilityRequest."""
-    said, bill = resource.said, bill_of(resource)
-    day, period = said["servicedDate"], said["servicedPeriod"]
+    fields, bill = resource.elements, bill_of(resource)
+    day, period = fields["servicedDate"], fields["servicedPeriod"]
     # A request may name a category of services, such as dental care.
     lines = [
         replace(line, service=line.service or item["category"].codes())
-        for line, item in zip(bill.lines, said["item"], strict=True)
+        for line, item in zip(bill.lines, fields["item"], strict=True)
     ]
     return Question(
         asked=replace(bill, lines=tuple(lines)),
@@ -216,13 +216,13 @@ def question_of(resource: Resource) -> Question:
 
 
 def _offer(
-    question: Question, line: Line, day: date, cover: Cover, plan: Plan, before: Sequence[Used]
+    question: Question, line: Line, day: date, cover: Cover, plan: Plan, earlier_usage: Sequence[Used]
 ) -> Offer:
     """Estimate the benefit for one service alone, assuming that the payer authorises it."""
-    place = plan.entry_for(line.service)
-    entry = None if place is None else plan.services[place]
-    price = line.net or listed_price(entry, line.units)
-    asked = replace(
+    service_index = plan.entry_for(line.service)
+    plan_service = None if service_index is None else plan.services[service_index]
+    price = line.net or listed_price(plan_service, line.units)
+    trial_bill = replace(
         question.asked,
         use="standard",
         cancelled=False,
@@ -230,48 +230,50 @@ def _offer(
         lines=(replace(line, first_day=day, last_day=question.last_day, net=price or 0),),
         total=price or 0,
     )
-    reply = decide(plan, cover, asked, before, reviewed=True)
-    called = line.called or ("" if entry is None else entry.title)
+    reply = decide(plan, cover, trial_bill, earlier_usage, reviewed=True)
+    title = line.called or ("" if plan_service is None else plan_service.title)
     if not reply.lines:
-        return Offer(service=line.service, called=called, covered=False, reasons=reply.reasons)
-    (answer,) = reply.lines
+        return Offer(service=line.service, called=title, covered=False, reasons=reply.reasons)
+    (decision,) = reply.lines
     return Offer(
         service=line.service,
-        called=called,
-        covered=not answer.denied,
-        authorisation=entry is not None and entry.authorisation,
-        paid=None if price is None else answer.paid,
-        patient_pays=None if price is None else answer.patient_pays,
-        reasons=tuple(one for one in answer.reasons if one != NOT_NEEDED.name),
+        called=title,
+        covered=not decision.denied,
+        authorisation=plan_service is not None and plan_service.authorisation,
+        paid=None if price is None else decision.paid,
+        patient_pays=None if price is None else decision.patient_pays,
+        reasons=tuple(reason for reason in decision.reasons if reason != NOT_NEEDED.name),
     )
 
 
 def _item(offer: Offer, currency: str) -> Json:
     """Build the FHIR item for a service's benefit."""
-    sums = ((_BENEFIT, offer.paid), (_PATIENT_PAYS, offer.patient_pays))
+    amounts = ((_BENEFIT, offer.paid), (_PATIENT_PAYS, offer.patient_pays))
     return {
         "productOrService": write.service(offer.service, offer.called),
         "excluded": not offer.covered,
-        "description": " ".join(explained(one) for one in offer.reasons),
+        "description": " ".join(explained(reason) for reason in offer.reasons),
         "benefit": [
             {"type": coded(*kind), "allowedMoney": write.amount(units, currency)}
-            for kind, units in sums
+            for kind, units in amounts
             if units is not None
         ],
         "authorizationRequired": offer.authorisation,
     }
 
 
-def _in_a_year(answer: Eligibility) -> list[Json]:
+def _yearly_limits_item(answer: Eligibility) -> list[Json]:
     """Build the FHIR item for the yearly deductible and out-of-pocket maximum."""
-    limits = [(kind, one) for kind, one in ((_DEDUCTIBLE, answer.deductible), (_MOST, answer.most)) if one]
+    limits = [
+        (kind, limit) for kind, limit in ((_DEDUCTIBLE, answer.deductible), (_MOST, answer.most)) if limit
+    ]
     benefits = [
         {
             "type": coded(*kind),
-            "allowedMoney": write.amount(one.whole, answer.currency),
-            "usedMoney": write.amount(one.used, answer.currency),
+            "allowedMoney": write.amount(limit.whole, answer.currency),
+            "usedMoney": write.amount(limit.used, answer.currency),
         }
-        for kind, one in limits
+        for kind, limit in limits
     ]
     annual = coded(f"{HL7}benefit-term", "annual")
     return (
@@ -279,33 +281,38 @@ def _in_a_year(answer: Eligibility) -> list[Json]:
     )
 
 
-def _answer(resource: Resource) -> Eligibility:
-    said = resource.said
-    insurance = said["insurance"]
-    items = [(one, _benefits(resource, one)) for one in insurance["item"]]
-    limits = {name: both for one, found in items if not _service(one) for name, both in found.items()}
+def _parse_answer(resource: Resource) -> Eligibility:
+    fields = resource.elements
+    insurance = fields["insurance"]
+    items = [(item, _benefits(resource, item)) for item in insurance["item"]]
+    limits = {
+        benefit_type: amounts
+        for item, benefits in items
+        if not _service(item)
+        for benefit_type, amounts in benefits.items()
+    }
     return Eligibility(
-        written=day_in(said["created"]),
-        day=day_in(said["servicedDate"] or said["servicedPeriod"]["start"]),
+        written=day_in(fields["created"]),
+        day=day_in(fields["servicedDate"] or fields["servicedPeriod"]["start"]),
         in_force=insurance["inforce"].truth(),
-        services=tuple(_offered(one, found) for one, found in items if _service(one)),
-        deductible=_both(limits.get(_DEDUCTIBLE[1])),
-        most=_both(limits.get(_MOST[1])),
-        errors=tuple(name for one in said["error"] for name in one["code"].codes()),
+        services=tuple(_parse_offer(item, benefits) for item, benefits in items if _service(item)),
+        deductible=_limit_from_amounts(limits.get(_DEDUCTIBLE[1])),
+        most=_limit_from_amounts(limits.get(_MOST[1])),
+        errors=tuple(code for error in fields["error"] for code in error["code"].codes()),
         currency=resource.currency,
     )
 
 
-def _offered(item: Member, benefits: Mapping[str, tuple[int | None, int | None]]) -> Offer:
-    nothing = (None, None)
+def _parse_offer(item: Member, benefits: Mapping[str, tuple[int | None, int | None]]) -> Offer:
+    no_amounts = (None, None)
     return Offer(
         service=_service(item),
         called=item["productOrService"]["text"].text() or item["name"].text(),
         covered=not item["excluded"].truth(),
         authorisation=bool(item["authorizationRequired"].truth()),
-        paid=benefits.get(_BENEFIT[1], nothing)[0],
-        patient_pays=benefits.get(_PATIENT_PAYS[1], nothing)[0],
-        reasons=tuple(f"|{one}" for one in [item["description"].text()] if one),
+        paid=benefits.get(_BENEFIT[1], no_amounts)[0],
+        patient_pays=benefits.get(_PATIENT_PAYS[1], no_amounts)[0],
+        reasons=tuple(f"|{description}" for description in [item["description"].text()] if description),
     )
 
 
@@ -316,15 +323,15 @@ def _service(item: Member) -> Names:
 def _benefits(resource: Resource, item: Member) -> dict[str, tuple[int | None, int | None]]:
     """Return an item's allowed and used amounts by benefit type."""
     return {
-        word: (resource.sum(one["allowedMoney"]), resource.sum(one["usedMoney"]))
-        for one in item["benefit"]
-        for word in words(one["type"])
+        benefit_type: (resource.sum(benefit["allowedMoney"]), resource.sum(benefit["usedMoney"]))
+        for benefit in item["benefit"]
+        for benefit_type in words(benefit["type"])
     }
 
 
-def _both(sums: tuple[int | None, int | None] | None) -> Limit | None:
-    return None if sums is None or sums[0] is None else Limit(sums[0], sums[1] or 0)
+def _limit_from_amounts(amounts: tuple[int | None, int | None] | None) -> Limit | None:
+    return None if amounts is None or amounts[0] is None else Limit(amounts[0], amounts[1] or 0)
 
 
-def _limit(whole: int, used: int) -> Limit:
-    return Limit(whole, min(used, whole))
+def _limit(maximum: int, used_amount: int) -> Limit:
+    return Limit(maximum, min(used_amount, maximum))

@@ -1,7 +1,7 @@
 """Submit the queue of accepted X12 claims to the ledger.
 
-A claim leaves the queue only after the ledger has it, and its control number makes a second attempt harmless. If
-the network is unavailable, it keeps waiting. If it is invalid, it stays in the queue with its error.
+A claim leaves the queue only after the ledger has recorded it, and its control number makes resubmission idempotent. If
+the network is unavailable, the claim keeps waiting. An invalid claim stays in the queue with its error.
 """
 
 from __future__ import annotations
@@ -50,33 +50,40 @@ def claims_numbered(tables: ClaimsTables, number: str) -> list[KnownClaim]:
     return tables.claims((number,), "value") or tables.claims((number,), "reply")
 
 
-async def submit_batch(billing: Billing, looks: Sequence[bytes] | None = None) -> int:
-    """Submit the oldest waiting claims, or those on the given cards, and return how many there were.
+async def submit_batch(billing: Billing, card_codes: Sequence[bytes] | None = None) -> int:
+    """Submit one batch of queued claims and return its size.
 
-    Raises Refused if the network is unavailable, after storing the outcomes that are certain.
+    The batch has the oldest queued claims, or those of the given member cards. Raises Refused if the network is
+    unavailable, after storing the outcomes that are already certain.
     """
-    book = billing.book
+    database = billing.book
 
-    def waiting(tables: ClaimsTables) -> list[QueuedClaim]:
-        if looks is None:
+    def next_batch(tables: ClaimsTables) -> list[QueuedClaim]:
+        if card_codes is None:
             return tables.queue.oldest(rejected=False, limit=BATCH_MAX)
-        found = [one for look in dict.fromkeys(looks) for one in tables.queue.on_cover(look)]
-        return [one for one in found if one.error is None][:BATCH_MAX]
+        queued_claims = [
+            claim for card_code in dict.fromkeys(card_codes) for claim in tables.queue.on_cover(card_code)
+        ]
+        return [claim for claim in queued_claims if claim.error is None][:BATCH_MAX]
 
-    if not await book.query(waiting):
+    if not await database.query(next_batch):
         return 0
-    async with book.exclusive("queue", LOCK_TIMEOUT_S):
-        await finish(billing.session, book)  # An interrupted attempt may have committed.
-        batch = await book.query(waiting)
-        by_card: defaultdict[bytes, list[QueuedClaim]] = defaultdict(list)
-        for one in batch:
-            by_card[one.look].append(one)
+    async with database.exclusive("queue", LOCK_TIMEOUT_S):
+        await finish(billing.session, database)  # An interrupted attempt may have committed.
+        batch = await database.query(next_batch)
+        claims_by_card: defaultdict[bytes, list[QueuedClaim]] = defaultdict(list)
+        for claim in batch:
+            claims_by_card[claim.look].append(claim)
         outcomes: list[tuple[QueuedClaim, Refused | None]] = []
-        with strict.collect():  # The documents are ours, and their unread parts travel with them.
-            runs = [_submit_in_order(billing, some, outcomes) for some in by_card.values()]
+        with strict.collect():  # Ignore the notes: we wrote these documents, and unparsed parts are kept.
+            runs = [
+                _submit_in_order(billing, card_claims, outcomes) for card_claims in claims_by_card.values()
+            ]
             failures = await asyncio.gather(*runs, return_exceptions=True)
-        outcomes.sort(key=lambda one: one[1] is not None)  # A success must not delete a new rejection.
-        await book.change(lambda tables: _store(tables, outcomes))
+        outcomes.sort(
+            key=lambda outcome: outcome[1] is not None
+        )  # A success must not delete a new rejection.
+        await database.change(lambda tables: _store(tables, outcomes))
     if failure := next(filter(None, failures), None):
         raise failure
     return len(batch)
@@ -106,71 +113,81 @@ async def _submit_in_order(
 
 
 async def _submit(billing: Billing, queued: QueuedClaim) -> None:
-    own = billing.session.identity
+    provider_id = billing.session.identity
 
-    def related(tables: ClaimsTables) -> tuple[bool, KnownCover | None, list[KnownClaim]]:
+    def load_related(tables: ClaimsTables) -> tuple[bool, KnownCover | None, list[KnownClaim]]:
         number = queued.earlier if queued.action in ("replace", "void") and queued.earlier else queued.number
-        found = [one for one in claims_numbered(tables, number) if one.provider == own]
-        looks = tables.looks_of(queued.look) if found else []
-        is_done = submitted(tables, queued.control, own) is not None
-        return is_done, tables.cover(queued.look), [one for one in found if one.look in looks]
+        own_claims = [claim for claim in claims_numbered(tables, number) if claim.provider == provider_id]
+        card_codes = tables.card_codes_of(queued.look) if own_claims else []
+        is_submitted = submitted(tables, queued.control, provider_id) is not None
+        return (
+            is_submitted,
+            tables.cover(queued.look),
+            [claim for claim in own_claims if claim.look in card_codes],
+        )
 
-    is_done, card, namesakes = await billing.book.query(related)
+    is_done, card, same_number_claims = await billing.book.query(load_related)
     if is_done:
         return
     if card is None:
         raise UNKNOWN_CARD("the card was deleted while the claim was waiting")
     (bill,) = read_bills(queued.document)
-    namesakes = [one for one in namesakes if (one.text.bill.use == "claim") == (bill.use == "claim")]
+    same_number_claims = [
+        claim for claim in same_number_claims if (claim.text.bill.use == "claim") == (bill.use == "claim")
+    ]
     if queued.action == "void":
-        await billing.void_once(await _to_void(billing, queued, namesakes))
+        await billing.void_once(await _claim_to_void(billing, queued, same_number_claims))
         return
     bill = replace(
         bill,
         patient=bounded((*card.text.cover.patient, *bill.patient)),
-        related=await _corrected(billing, queued, bill, namesakes),
+        related=await _corrected_claim(billing, queued, bill, same_number_claims),
         insurance=(*await _earlier_payers(billing, card, bill), *bill.insurance),
     )
     await billing.submit(bill, card=card)
 
 
-async def _to_void(billing: Billing, queued: QueuedClaim, namesakes: Sequence[KnownClaim]) -> KnownClaim:
-    """Return the latest version of the claim that a void names.
+async def _claim_to_void(
+    billing: Billing, queued: QueuedClaim, same_number_claims: Sequence[KnownClaim]
+) -> KnownClaim:
+    """Return the latest version of the claim that a void request refers to.
 
     A voided claim still counts, so that a repeated void cannot cancel a later claim with the same number.
     """
-    if len(namesakes) > 1:
-        states = await client.look(billing.session, [one.id for one in namesakes])
-        namesakes = [
-            one
-            for one, state in zip(namesakes, states, strict=True)
+    if len(same_number_claims) > 1:
+        states = await client.look(billing.session, [claim.id for claim in same_number_claims])
+        same_number_claims = [
+            claim
+            for claim, state in zip(same_number_claims, states, strict=True)
             if state is None or state.state not in ("replaced", "resent")
         ]
-    if len(namesakes) != 1:
-        raise _unknown_original(queued, len(namesakes))
-    return namesakes[0]
+    if len(same_number_claims) != 1:
+        raise _unknown_original(queued, len(same_number_claims))
+    return same_number_claims[0]
 
 
-async def _corrected(
-    billing: Billing, queued: QueuedClaim, bill: Bill, namesakes: Sequence[KnownClaim]
+async def _corrected_claim(
+    billing: Billing, queued: QueuedClaim, bill: Bill, same_number_claims: Sequence[KnownClaim]
 ) -> Related | None:
     """Return the claim that this one replaces, or the denied claim with the same number that it resubmits."""
-    if queued.action == "interim" or (queued.action == "new" and (bill.use != "claim" or not namesakes)):
+    if queued.action == "interim" or (
+        queued.action == "new" and (bill.use != "claim" or not same_number_claims)
+    ):
         return None
-    states = await client.look(billing.session, [one.id for one in namesakes])
-    live = [
-        (one, state)
-        for one, state in zip(namesakes, states, strict=True)
+    states = await client.look(billing.session, [claim.id for claim in same_number_claims])
+    live_claims = [
+        (claim, state)
+        for claim, state in zip(same_number_claims, states, strict=True)
         if state is not None and state.state not in ("replaced", "resent", "voided")
     ]
-    if queued.action == "replace" and len(live) != 1:
-        raise _unknown_original(queued, len(live))
-    if queued.action == "new" and any(is_active(state) for _, state in live):
+    if queued.action == "replace" and len(live_claims) != 1:
+        raise _unknown_original(queued, len(live_claims))
+    if queued.action == "new" and any(is_active(state) for _, state in live_claims):
         raise NUMBER_TAKEN(f"another claim has the number {queued.number}; use frequency 7 to replace it")
-    if not live:
+    if not live_claims:
         return None
-    names = live[-1][0].text.bill.names
-    return Related(claim=tuple(one for one in names if ":" in one) or names, how=None)
+    names = live_claims[-1][0].text.bill.names
+    return Related(claim=tuple(name for name in names if ":" in name) or names, how=None)
 
 
 def _unknown_original(queued: QueuedClaim, count: int) -> Refused:
@@ -183,19 +200,21 @@ async def _earlier_payers(billing: Billing, card: KnownCover, bill: Bill) -> lis
     if not x12_names.reports_prior_payment(bill):
         return []
     services = _services(bill)
-    found = [
-        one
-        for one in await billing.book.of_same_patient(card.view.look)
-        if one.provider == billing.session.identity
-        and one.payer != card.view.payer
-        and one.text.bill.use == "claim"
-        and not services.isdisjoint(_services(one.text.bill))
+    related_claims = [
+        claim
+        for claim in await billing.book.of_same_patient(card.view.look)
+        if claim.provider == billing.session.identity
+        and claim.payer != card.view.payer
+        and claim.text.bill.use == "claim"
+        and not services.isdisjoint(_services(claim.text.bill))
     ]
-    states = await client.look(billing.session, [one.id for one in found]) if found else []
+    states = (
+        await client.look(billing.session, [claim.id for claim in related_claims]) if related_claims else []
+    )
     return [
-        Insurance(coverage=(called(one),), is_this=False, answer=one.reply.reply.names)
-        for one, state in zip(found, states, strict=True)
-        if one.reply is not None and state is not None and state.state in ("denied", "granted", "paid")
+        Insurance(coverage=(called(claim),), is_this=False, answer=claim.reply.reply.names)
+        for claim, state in zip(related_claims, states, strict=True)
+        if claim.reply is not None and state is not None and state.state in ("denied", "granted", "paid")
     ]
 
 

@@ -1,4 +1,4 @@
-"""Find a registered card by the member id and the person that a billing system names."""
+"""Find a registered member card from the member id, name and date of birth that a billing system sends."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ if TYPE_CHECKING:
 
 
 class Member(NamedTuple):
-    """A patient as a message names them. A dependent has the subscriber's `id`. `payer` has its name and id."""
+    """A patient as identified in a message.
+
+    A dependent has the subscriber's `id`. `payer` holds the payer's name and id.
+    """
 
     id: str
     name: str = ""
@@ -36,31 +39,31 @@ class OtherPerson(Refused):
 
 def registered_cards(tables: ClaimsTables, member: Member) -> list[KnownCover]:
     """Return the cards of one payer that cover this person. Raises Refused `claims.unknown_card`, `OtherPerson`."""
-    found = tables.covers_of_member(member.id) if member.id else []
-    if not found:
+    cards = tables.covers_of_member(member.id) if member.id else []
+    if not cards:
         raise UNKNOWN_CARD(f"no card with the member id {member.id[:80]!r} has been registered here")
     person = NamedPatient((), (member.name,) if member.name else (), member.birth_date)
-    verdicts = [(one, is_covered_person(person, one.text.cover)) for one in found]
-    theirs = [one for one, is_same in verdicts if is_same]
-    if not theirs and not member.is_dependent:
-        theirs = [one for one, is_same in verdicts if is_same is None]
-    if not theirs:
+    verdicts = [(card, is_covered_person(person, card.text.cover)) for card in cards]
+    matching_cards = [card for card, is_same in verdicts if is_same]
+    if not matching_cards and not member.is_dependent:
+        matching_cards = [card for card, is_same in verdicts if is_same is None]
+    if not matching_cards:
         raise OtherPerson(
             NOT_COVERED.code, "the name or date of birth differs from that on the member's card"
         )
-    if len({(one.view.payer, one.text.person) for one in theirs}) > 1:
-        theirs = [one for one in theirs if _is_payer(one, member.payer)]
-    if len({(one.view.payer, one.text.person) for one in theirs}) != 1:
+    if len({(card.view.payer, card.text.person) for card in matching_cards}) > 1:
+        matching_cards = [card for card in matching_cards if _is_payer(card, member.payer)]
+    if len({(card.view.payer, card.text.person) for card in matching_cards}) != 1:
         raise UNKNOWN_CARD(
             "several cards have this member id: name the patient and the payer as the card does"
         )
-    return theirs
+    return matching_cards
 
 
 async def current_cards(
     billing: Billing, members: Sequence[Member]
 ) -> dict[Member, list[KnownCover] | Refused]:
-    """Return each member's cards in their latest versions, or why there is none. Raises Refused `rpc.*`."""
+    """Return the latest version of each member's cards, or the error if a member has none. Raises Refused `rpc.*`."""
 
     def look_up(tables: ClaimsTables, member: Member) -> list[KnownCover] | Refused:
         try:
@@ -70,25 +73,27 @@ async def current_cards(
                 raise
             return refusal
 
-    async def refresh(found: list[KnownCover] | Refused) -> list[KnownCover] | Refused:
-        if isinstance(found, Refused):
-            return found
+    async def refresh(cards: list[KnownCover] | Refused) -> list[KnownCover] | Refused:
+        if isinstance(cards, Refused):
+            return cards
         try:
-            usable = [one for one in found if not is_replaced(one.text.cover)] or found
-            return [await billing.current(one) for one in usable]
+            usable_cards = [card for card in cards if not is_replaced(card.text.cover)] or cards
+            return [await billing.latest_cover(card) for card in usable_cards]
         except Refused as refusal:
             if not is_final(refusal):
                 raise
             return refusal
 
-    distinct = list(dict.fromkeys(members))
-    stored = await billing.book.query(lambda tables: [look_up(tables, one) for one in distinct])
-    return dict(zip(distinct, await in_parts(stored, refresh), strict=True))
+    distinct_members = list(dict.fromkeys(members))
+    stored_cards = await billing.book.query(
+        lambda tables: [look_up(tables, member) for member in distinct_members]
+    )
+    return dict(zip(distinct_members, await in_parts(stored_cards, refresh), strict=True))
 
 
 def card_on(cards: Sequence[KnownCover], day: date | None) -> KnownCover:
     """Choose the card that is in force on a day, or else any of them."""
-    return next((one for one in cards if day is not None and covers(one.text.cover, day)), cards[0])
+    return next((card for card in cards if day is not None and covers(card.text.cover, day)), cards[0])
 
 
 def is_final(refusal: Refused) -> bool:
@@ -99,5 +104,5 @@ def is_final(refusal: Refused) -> bool:
 
 def _is_payer(card: KnownCover, names: Sequence[str]) -> bool:
     payer = payer_in(card.text.cover)
-    known = {one.casefold() for one in (*payer.identifiers, *payer.names)}
-    return any(one.casefold() in known for one in names)
+    payer_names = {name.casefold() for name in (*payer.identifiers, *payer.names)}
+    return any(name.casefold() in payer_names for name in names)

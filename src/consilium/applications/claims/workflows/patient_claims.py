@@ -19,7 +19,7 @@ from consilium.client import Session, former_keys, in_parts, institutions_of
 from consilium.contracts.api import IDENTITIES
 from consilium.ledger.api import Refused
 
-AHEAD: Final = 4
+PROBE_COUNT: Final = 4
 """How many claim ids are probed for each provider in one request."""
 
 _T = TypeVar("_T")
@@ -40,35 +40,39 @@ async def mine(session: Session, card: Card, providers: Sequence[bytes] | None =
 
     The claims on the lost cards that it replaces are included. The session's wallet does not need to be enrolled.
     """
-    asked = await institutions_of(session.rpc) if providers is None else providers
+    provider_ids = await institutions_of(session.rpc) if providers is None else providers
     cards = [card, *await client.earlier_cards(session, card)]
-    found = [claim for one in cards for claim in await _find(session, one, asked)]
-    found.sort(key=lambda one: one[2].submitted_ms)
-    return await in_parts(found, lambda one: _read(session, *one))
+    matches = [claim for patient_card in cards for claim in await _find(session, patient_card, provider_ids)]
+    matches.sort(key=lambda match: match[2].submitted_ms)
+    return await in_parts(matches, lambda match: _read(session, *match))
 
 
 async def _find(
-    session: Session, card: Card, asked: Sequence[bytes]
+    session: Session, card: Card, provider_ids: Sequence[bytes]
 ) -> list[tuple[ProviderView, bytes, Claim]]:
     """Return the view, id and state of each claim that these providers submitted on one card."""
-    known = await session.states(IDENTITIES, asked)
-    waiting: list[tuple[bytes, ProviderView, int]] = []
-    for provider, one in zip(asked, known, strict=True):
-        if one is not None:
-            points = [keys.author_point for keys in await former_keys(session, provider, one)]
-            waiting += [(provider, card.at(point), 0) for point in (*points, one.author_point) if point]
-    found: list[tuple[ProviderView, bytes, Claim]] = []
-    while waiting:
-        places = [(view, view.claim(start + ahead)) for _, view, start in waiting for ahead in range(AHEAD)]
-        states = await client.look(session, [claim for _, claim in places])
-        standing = [(*place, state) for place, state in zip(places, states, strict=True) if state is not None]
-        found += standing
-        # A provider's claim numbers continue across a replacement of its keys, so all its views go on together.
-        going_on = {state.provider for _, _, state in standing}
-        waiting = [
-            (provider, view, start + AHEAD) for provider, view, start in waiting if provider in going_on
+    identities = await session.states(IDENTITIES, provider_ids)
+    cursors: list[tuple[bytes, ProviderView, int]] = []
+    for provider, identity in zip(provider_ids, identities, strict=True):
+        if identity is not None:
+            points = [keys.author_point for keys in await former_keys(session, provider, identity)]
+            cursors += [(provider, card.at(point), 0) for point in (*points, identity.author_point) if point]
+    matches: list[tuple[ProviderView, bytes, Claim]] = []
+    while cursors:
+        probes = [
+            (view, view.claim(start + offset)) for _, view, start in cursors for offset in range(PROBE_COUNT)
         ]
-    return found
+        states = await client.look(session, [claim_id for _, claim_id in probes])
+        hits = [(*probe, state) for probe, state in zip(probes, states, strict=True) if state is not None]
+        matches += hits
+        # A provider's claim numbers continue across a replacement of its keys, so all its views advance together.
+        active_providers = {state.provider for _, _, state in hits}
+        cursors = [
+            (provider, view, start + PROBE_COUNT)
+            for provider, view, start in cursors
+            if provider in active_providers
+        ]
+    return matches
 
 
 async def _read(session: Session, view: ProviderView, claim: bytes, state: Claim) -> PatientClaim:
@@ -77,9 +81,9 @@ async def _read(session: Session, view: ProviderView, claim: bytes, state: Claim
     return PatientClaim(claim, state, bill, reply)
 
 
-async def _or_none(reading: Awaitable[_T]) -> _T | None:
+async def _or_none(pending_read: Awaitable[_T]) -> _T | None:
     try:
-        return await reading
+        return await pending_read
     except Refused as refusal:
         if refusal.code not in ("letters.not_here", "letters.not_named"):
             raise

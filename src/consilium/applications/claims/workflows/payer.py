@@ -116,19 +116,19 @@ class Account(NamedTuple):
 
 
 class AmountDue(NamedTuple):
-    """The minor units that are due for a claim. For a recoupment (`back`), the amount is negative or zero."""
+    """The amount that is due for a claim, in minor units. For a recoupment, the amount is negative or zero."""
 
     claim: KnownClaim
     amount: int
-    back: bool
+    is_recoupment: bool
 
 
 class PayerService:
     """A payer's claims service, backed by its local database."""
 
-    def __init__(self, session: Session, book: ClaimsDatabase) -> None:
+    def __init__(self, session: Session, database: ClaimsDatabase) -> None:
         self.session = session
-        self.book = book
+        self.book = database
         self.plans = Plans(session)
         self._payers = PayerCheck(session)
 
@@ -143,57 +143,74 @@ class PayerService:
         """
         await require_not_erased(self.session, person)
         await self._payers.require(cover, self.session.identity)
-        known = next((one for one in await self.book.covers(cover.names) if one.card is not None), None)
-        card = cards.new(self.session.identity) if known is None or known.card is None else known.card
+        known_cover = next(
+            (
+                stored_cover
+                for stored_cover in await self.book.covers(cover.names)
+                if stored_cover.card is not None
+            ),
+            None,
+        )
+        card = (
+            cards.new(self.session.identity)
+            if known_cover is None or known_cover.card is None
+            else known_cover.card
+        )
         text = _text(card, cover, person, plan)
-        if known is None:
-            known = KnownCover(card, card.at(self.session.wallet.point), -1, text)
+        if known_cover is None:
+            known_cover = KnownCover(card, card.at(self.session.wallet.point), -1, text)
             # Save the card first: an unpublished card is harmless, but a published card must not be lost.
-            await self.book.keep_cover(known)
+            await self.book.keep_cover(known_cover)
         await resume(self.session, self.book, card.look)
         async for _ in COVERAGE_CONFLICT.schedule():
             # An earlier submission with a lost response may have committed by now.
-            newer = await client.coverage(self.session, card.shown, known.version + 1)
-            if newer is not None:
-                known = known._replace(version=newer[0], text=newer[1])
-            if known.version < 0 or known.text != text:
+            newer_version = await client.coverage(self.session, card.shown, known_cover.version + 1)
+            if newer_version is not None:
+                known_cover = known_cover._replace(version=newer_version[0], text=newer_version[1])
+            if known_cover.version < 0 or known_cover.text != text:
                 try:
                     await client.cover(
-                        self.session, card, text, known.version + 1, DatabaseOutbox(self.book, card.look)
+                        self.session,
+                        card,
+                        text,
+                        known_cover.version + 1,
+                        DatabaseOutbox(self.book, card.look),
                     )
                 except Refused as refusal:
                     if refusal.code != PLACE_TAKEN.code:
                         raise
                     continue
-                known = known._replace(version=known.version + 1, text=text)
-            await self.book.keep_cover(known)
+                known_cover = known_cover._replace(version=known_cover.version + 1, text=text)
+            await self.book.keep_cover(known_cover)
             return card
         raise PLACE_TAKEN("another process is changing this coverage: use only one")
 
     # --- incoming claims ----------------------------------------------------------------------------------------------
 
-    async def read(self, claim: bytes) -> KnownClaim:
+    async def read(self, claim_id: bytes) -> KnownClaim:
         """Fetch, verify and store a claim to this payer. Raises RefusedByReader `claims.*` if verification fails."""
-        known = await self.book.claim(claim)
-        if known is not None:
-            return known
-        (state,) = await client.look(self.session, [claim])
+        known_claim = await self.book.claim(claim_id)
+        if known_claim is not None:
+            return known_claim
+        (state,) = await client.look(self.session, [claim_id])
         if state is None:
-            raise UNKNOWN(claim.hex())
+            raise UNKNOWN(claim_id.hex())
         if state.payer != self.session.identity:
             raise NOT_THE_PAYER(state.payer.hex())
-        letter = await private_data.fetch(self.session, (), contract.CLAIM_LETTER, claim, digest=state.text)
+        private_document = await private_data.fetch(
+            self.session, (), contract.CLAIM_LETTER, claim_id, digest=state.text
+        )
         with reading():
-            hint, sealed = hinted(self.session.wallet, letter)
+            hint, ciphertext = hinted(self.session.wallet, private_document)
             cover = await self.book.hinted_cover(hint)
             if cover is None or cover.card is None:
-                raise UNKNOWN_CARD(f"the card for claim {claim.hex()}")
-            view = await client.view_of(self.session, cover.card, state.provider, claim)
-            text = unseal(view.claim_text_key(claim), sealed, BillText)
-            await self._require_sound(claim, cover, state, text)
-        known = KnownClaim(claim, cover.view.look, state.provider, state.payer, 0, text, None)
-        await self.book.keep_claim(known)
-        return known
+                raise UNKNOWN_CARD(f"the card for claim {claim_id.hex()}")
+            view = await client.view_of(self.session, cover.card, state.provider, claim_id)
+            text = unseal(view.claim_text_key(claim_id), ciphertext, BillText)
+            await self._verify_claim(claim_id, cover, state, text)
+        known_claim = KnownClaim(claim_id, cover.view.look, state.provider, state.payer, 0, text, None)
+        await self.book.keep_claim(known_claim)
+        return known_claim
 
     # --- adjudication -------------------------------------------------------------------------------------------------
 
@@ -202,53 +219,61 @@ class PayerService:
 
         Approving a suspected duplicate needs the reviewer's `reason`, which becomes part of the signed response.
         """
-        known = claim or await self.named(reply.claim, reply.patient)
+        known_claim = claim or await self.find_claim(reply.claim, reply.patient)
         if reason:
             reply = replace(reply, reasons=bounded((f"|{review_reason(reason)}", *reply.reasons)))
         if reply.document:
             await self._payers.require(reply, self.session.identity)
-        if differ(reply.patient, known.text.bill.patient):
-            raise NOT_COVERED("the response is about another patient than its claim")
-        await resume(self.session, self.book, known.id)
-        (state,) = await client.look(self.session, [known.id])
+        if differ(reply.patient, known_claim.text.bill.patient):
+            raise NOT_COVERED("the response and its claim are about different patients")
+        await resume(self.session, self.book, known_claim.id)
+        (state,) = await client.look(self.session, [known_claim.id])
         if state is None:
-            raise UNKNOWN(known.id.hex())
+            raise UNKNOWN(known_claim.id.hex())
         if state.payer != self.session.identity:
             raise NOT_THE_PAYER(state.payer.hex())
         is_waiting = state.appealed is not None or state.state in ("open", "pended")
-        if not is_waiting and known.reply is not None and known.reply.reply == reply:
-            return known  # the same response was already submitted
-        reply = reply if reply.names else replace(reply, names=_name_of(known))
-        bill = known.text.bill
+        if not is_waiting and known_claim.reply is not None and known_claim.reply.reply == reply:
+            return known_claim  # the same response was already submitted
+        reply = reply if reply.names else replace(reply, names=_name_of(known_claim))
+        bill = known_claim.text.bill
         if reply.outcome not in ("failed", "pended"):
-            totals.require_reply(bill, reply, [one.reply for one in known.text.earlier])
+            totals.require_reply(
+                bill, reply, [earlier_reply.reply for earlier_reply in known_claim.text.earlier]
+            )
         if is_waiting and reply.outcome == "granted" and not reason:
-            held = await duplicates.suspicion(self.session, self.book, known, state)
-            if held is not None:
-                raise SUSPECTED_DUPLICATE(held.says)
+            suspicion = await duplicates.suspicion(self.session, self.book, known_claim, state)
+            if suspicion is not None:
+                raise SUSPECTED_DUPLICATE(suspicion.says)
         is_upheld = state.appealed is not None and reply.outcome in ("denied", "failed")
-        if is_upheld and state.state in ("granted", "paid") and known.reply is not None:
-            reply = _approval_upheld(known.reply.reply, reply)
-        units = [one.units for one in services(bill, reply)] if bill.use != "claim" and not is_upheld else []
-        said = signed(self.session.wallet, self.session.chain_id, known.id, reply)
+        if is_upheld and state.state in ("granted", "paid") and known_claim.reply is not None:
+            reply = _approval_upheld(known_claim.reply.reply, reply)
+        units = (
+            [service.units for service in services(bill, reply)]
+            if bill.use != "claim" and not is_upheld
+            else []
+        )
+        signed_reply = signed(self.session.wallet, self.session.chain_id, known_claim.id, reply)
         await client.answer(
             self.session,
-            await client.view_of(self.session, await self._card(known), known.provider, known.id),
-            known.id,
-            said,
+            await client.view_of(
+                self.session, await self._card(known_claim), known_claim.provider, known_claim.id
+            ),
+            known_claim.id,
+            signed_reply,
             "upheld" if is_upheld else None,
             units,
-            DatabaseOutbox(self.book, known.id),
+            DatabaseOutbox(self.book, known_claim.id),
         )
-        answered = known._replace(reply=said)
-        await self.book.keep_claim(answered)
-        return answered
+        answered_claim = known_claim._replace(reply=signed_reply)
+        await self.book.keep_claim(answered_claim)
+        return answered_claim
 
     async def decide(self, claim: KnownClaim, *, reviewed: bool = False, is_distinct: bool = False) -> Reply:
         """Adjudicate a claim under its plan without submitting the result. Raises Refused `claims.no_plan`.
 
         A service that needs authorisation is pended unless `reviewed` is set. A suspected duplicate is pended unless
-        a person has found that it `is_distinct`.
+        `is_distinct` is set, which means that a reviewer has confirmed that it is not a duplicate.
         """
         bill, cover = claim.text.bill, await self.book.cover(claim.look)
         days = [day for line in bill.lines if (day := day_of(bill, line)) is not None]
@@ -256,29 +281,29 @@ class PayerService:
         if cover is None or plan is None:
             raise NO_PLAN(claim.id.hex())
         (state,) = await client.look(self.session, [claim.id])
-        sent = (
+        submitted_at = (
             None
             if state is None
             else datetime.fromtimestamp(state.submitted_ms / 1000, UTC) - LATEST_ZONE_LAG
         )
-        held = (
+        hold_reason = (
             await duplicates.suspicion(self.session, self.book, claim, state)
             if state and not is_distinct
             else None
         )
-        if held is None and not claim.text.earlier and reports_prior_payment(bill):
-            held = reasons.OUTSIDE_PAYER
+        if hold_reason is None and not claim.text.earlier and reports_prior_payment(bill):
+            hold_reason = reasons.OUTSIDE_PAYER
         return replace(
             decide(
                 plan,
                 await self._terms(cover, state),
                 bill,
-                await used_on(self.session, self.book, claim.look, but=claim.id),
-                earlier=[one.reply for one in claim.text.earlier],
+                await used_on(self.session, self.book, claim.look, excluded_id=claim.id),
+                earlier=[earlier_reply.reply for earlier_reply in claim.text.earlier],
                 evidence="" if claim.text.evidence is None else claim.text.evidence.name,
-                handed_in=None if sent is None else sent.date(),
+                received_day=None if submitted_at is None else submitted_at.date(),
                 reviewed=reviewed,
-                held=held,
+                review_reason=hold_reason,
                 is_other_patient=is_same_patient(bill, cover.text.cover) is False,
             ),
             number="" if bill.use == "claim" else claim.id.hex()[:NUMBER_CHARS].upper(),
@@ -300,158 +325,191 @@ class PayerService:
         ledger. A remittance of more than `TOGETHER_MAX` claims is settled in batches, and repeating it after an
         interruption pays the rest. `claims` has the claim of each line, if the caller has already found them.
         """
-        before = [
-            one
-            for one in await self.book.payments_called(remittance.names)
-            if one.payer == self.session.identity
+        payments = [
+            payment
+            for payment in await self.book.payments_called(remittance.names)
+            if payment.payer == self.session.identity
         ]
-        known = [one.text.remittance for one in before]
-        is_whole = sum(len(one.parts) for one in known) == len(remittance.parts)
-        if before and is_whole and sum(one.total for one in known) == remittance.total:
-            return before
-        claims = claims or [await self.paid_for(part) for part in remittance.parts]
-        places = _left(remittance, claims, before)
-        if len(places) == len(claims) <= TOGETHER_MAX:
+        paid_remittances = [payment.text.remittance for payment in payments]
+        has_all_lines = sum(len(paid_remittance.parts) for paid_remittance in paid_remittances) == len(
+            remittance.parts
+        )
+        if (
+            payments
+            and has_all_lines
+            and sum(paid_remittance.total for paid_remittance in paid_remittances) == remittance.total
+        ):
+            return payments
+        claims = claims or [await self.claim_for_line(part) for part in remittance.parts]
+        unpaid_indices = _unpaid_indices(remittance, claims, payments)
+        if len(unpaid_indices) == len(claims) <= TOGETHER_MAX:
             return await self._settle(remittance, claims, account)
         totals.require_remittance(remittance)
-        for start in range(0, len(places), TOGETHER_MAX):
-            some = places[start : start + TOGETHER_MAX]
-            part = _part_of(remittance, some)
-            before += await self._settle(part, [claims[place] for place in some], account)
-        return before
+        for start in range(0, len(unpaid_indices), TOGETHER_MAX):
+            batch_indices = unpaid_indices[start : start + TOGETHER_MAX]
+            batch = _part_of(remittance, batch_indices)
+            payments += await self._settle(batch, [claims[index] for index in batch_indices], account)
+        return payments
 
-    async def paid_for(self, part: Paid) -> KnownClaim:
+    async def claim_for_line(self, part: Paid) -> KnownClaim:
         """Return the claim that a remittance line refers to. Raises Refused `claims.unknown_claim`."""
         if not part.claim and not part.answer:
             raise UNKNOWN_CLAIM("a line of the payment does not refer to a claim: pay it separately")
-        answered = [] if part.claim else await self.book.claims(part.answer, "reply")
-        return answered[0] if len(answered) == 1 else await self.named(part.claim, ())
+        answered_claims = [] if part.claim else await self.book.claims(part.answer, "reply")
+        return answered_claims[0] if len(answered_claims) == 1 else await self.find_claim(part.claim, ())
 
     async def due(self) -> list[AmountDue]:
         """Return the outstanding payments for approved claims, and the recoupments that are owed."""
         ids = await self.book.open_ids("payer", self.session.identity)
         states = await client.look(self.session, ids)
-        found = []
-        for one, state in zip(ids, states, strict=True):
-            claim = await self.book.claim(one) if state else None
+        amounts_due = []
+        for claim_id, state in zip(ids, states, strict=True):
+            claim = await self.book.claim(claim_id) if state else None
             if state is None or claim is None or claim.reply is None:
                 continue
             if state.owed:
-                paid = await self.book.paid(one)
-                found.append(
-                    AmountDue(claim, -(totals.payable(claim.reply.reply) if paid is None else paid), True)
+                paid_amount = await self.book.paid(claim_id)
+                amounts_due.append(
+                    AmountDue(
+                        claim,
+                        -(totals.payable(claim.reply.reply) if paid_amount is None else paid_amount),
+                        True,
+                    )
                 )
             if state.state == "granted" and state.use == "claim" and state.appealed is None:
-                found.append(AmountDue(claim, totals.payable(claim.reply.reply), False))
-        return found
+                amounts_due.append(AmountDue(claim, totals.payable(claim.reply.reply), False))
+        return amounts_due
 
-    async def pay_due(self, due: Sequence[AmountDue], account: Account | None = None) -> list[KnownPayment]:
+    async def pay_due(
+        self, amounts_due: Sequence[AmountDue], account: Account | None = None
+    ) -> list[KnownPayment]:
         """Settle amounts due to one provider in one currency, in as few payments as possible.
 
         Each batch of `TOGETHER_MAX` claims is a separate transaction.
         """
-        starts = range(0, len(due), TOGETHER_MAX)
-        paid = [await self._pay_together(due[start : start + TOGETHER_MAX], account) for start in starts]
-        return [one for some in paid for one in some]
+        starts = range(0, len(amounts_due), TOGETHER_MAX)
+        payment_batches = [
+            await self._pay_together(amounts_due[start : start + TOGETHER_MAX], account) for start in starts
+        ]
+        return [payment for batch in payment_batches for payment in batch]
 
-    async def _pay_together(self, due: Sequence[AmountDue], account: Account | None) -> list[KnownPayment]:
-        payment = random(ID_BYTES)
+    async def _pay_together(
+        self, amounts_due: Sequence[AmountDue], account: Account | None
+    ) -> list[KnownPayment]:
+        payment_id = random(ID_BYTES)
         parts = tuple(
             Paid(
-                claim=one.claim.text.bill.names,
-                amount=one.amount,
-                answer=() if one.claim.reply is None else one.claim.reply.reply.names,
+                claim=amount_due.claim.text.bill.names,
+                amount=amount_due.amount,
+                answer=() if amount_due.claim.reply is None else amount_due.claim.reply.reply.names,
             )
-            for one in due
+            for amount_due in amounts_due
         )
         remittance = Remittance(
             document=b"",
-            names=(f"PaymentReconciliation|{payment.hex()}",),
-            payer=due[0].claim.text.bill.payer,
+            names=(f"PaymentReconciliation|{payment_id.hex()}",),
+            payer=amounts_due[0].claim.text.bill.payer,
             day=datetime.fromtimestamp(self.session.clock_ms / 1000, UTC).date(),
-            currency=due[0].claim.text.bill.currency,
-            total=sum(one.amount for one in parts),
+            currency=amounts_due[0].claim.text.bill.currency,
+            total=sum(part.amount for part in parts),
             parts=parts,
         )
-        backs = [one.back for one in due]
-        return await self._settle(remittance, [one.claim for one in due], account, payment, backs)
+        recoupment_flags = [amount_due.is_recoupment for amount_due in amounts_due]
+        return await self._settle(
+            remittance,
+            [amount_due.claim for amount_due in amounts_due],
+            account,
+            payment_id,
+            recoupment_flags,
+        )
 
     async def _settle(
         self,
         remittance: Remittance,
         claims: Sequence[KnownClaim],
         account: Account | None,
-        first: bytes | None = None,
-        backs: Sequence[bool] | None = None,
+        first_id: bytes | None = None,
+        recoupment_flags: Sequence[bool] | None = None,
     ) -> list[KnownPayment]:
         """Settle a remittance in one transaction, with one payment for each provider.
 
-        `first` is the id of the first payment. `backs` marks the recoupments, or is None to derive them from the
+        `first_id` is the id of the first payment. `recoupment_flags` marks the recoupments, or is None to derive them from the
         document.
         """
-        states = await client.look(self.session, [one.id for one in claims])
-        backs = _backs(remittance, claims, states) if backs is None else backs
-        for part, claim, state, back in zip(remittance.parts, claims, states, backs, strict=True):
-            _require_due(part, claim, state, await self.book.paid(claim.id), back=back)
+        states = await client.look(self.session, [claim.id for claim in claims])
+        recoupment_flags = (
+            _recoupment_flags(remittance, claims, states) if recoupment_flags is None else recoupment_flags
+        )
+        for part, claim, state, is_recoupment in zip(
+            remittance.parts, claims, states, recoupment_flags, strict=True
+        ):
+            _require_due(part, claim, state, await self.book.paid(claim.id), is_recoupment=is_recoupment)
         totals.require_remittance(remittance)
-        acts: list[Callable[[Session], Awaitable[Any]]] = []
+        operations: list[Callable[[Session], Awaitable[Any]]] = []
         payments = []
-        for provider, places in _by_provider(claims):
-            text = PaymentText(_part_of(remittance, places))
-            paid = tuple(claims[place].id for place in places)
-            identifier, first = first or random(ID_BYTES), None
-            payment = KnownPayment(identifier, self.session.identity, provider, text, paid)
+        for provider, indices in _by_provider(claims):
+            text = PaymentText(_part_of(remittance, indices))
+            claim_ids = tuple(claims[index].id for index in indices)
+            identifier, first_id = first_id or random(ID_BYTES), None
+            payment = KnownPayment(identifier, self.session.identity, provider, text, claim_ids)
             payments.append(payment)
-            entries = [Entry(claims[place].id, backs[place]) for place in places]
-            acts.append(
-                partial(self._pay, payment, entries, [claims[place].look for place in places], account)
+            entries = [Entry(claims[index].id, recoupment_flags[index]) for index in indices]
+            operations.append(
+                partial(self._pay, payment, entries, [claims[index].look for index in indices], account)
             )
-        moved = [
-            (one.provider, total, one.id) for one in payments if (total := one.text.remittance.total) > 0
+        transfers = [
+            (payment.provider, total, payment.id)
+            for payment in payments
+            if (total := payment.text.remittance.total) > 0
         ]
-        if account is not None and moved:
+        if account is not None and transfers:
             # Transfer the money first, because each payment consumes its attestation.
-            acts.insert(0, lambda session: account.transfer(session, moved))
-        await as_one(self.session, *acts)
+            operations.insert(0, lambda session: account.transfer(session, transfers))
+        await as_one(self.session, *operations)
         return payments
 
     async def _pay(
         self,
         payment: KnownPayment,
         entries: Sequence[Entry],
-        looks: Sequence[bytes],
+        card_codes: Sequence[bytes],
         account: Account | None,
         session: Session,
     ) -> None:
         total = payment.text.remittance.total
         money = Money(account.currency, total) if account is not None and total > 0 else None
-        keep = DatabaseOutbox(self.book, payment)
+        outbox = DatabaseOutbox(self.book, payment)
         await client.pay(
-            session, payment.id, payment.provider, entries, payment.text, money, keep, looks=looks
+            session, payment.id, payment.provider, entries, payment.text, money, outbox, looks=card_codes
         )
 
-    async def named(self, names: Names, patient: Names) -> KnownClaim:
+    async def find_claim(self, names: Names, patient: Names) -> KnownClaim:
         """Look up the claim to this payer that a document refers to. Raises Refused `claims.unknown_claim`."""
-        found = [one for one in await self.book.claims(names) if one.payer == self.session.identity]
-        if len(found) > 1:
-            found = [one for one in found if same(one.text.bill.patient, patient)]
-        if len(found) != 1:
-            raise UNKNOWN_CLAIM(f"{', '.join(names) or 'no name'}: {len(found) or 'none'}")
-        return found[0]
+        claims = [claim for claim in await self.book.claims(names) if claim.payer == self.session.identity]
+        if len(claims) > 1:
+            claims = [claim for claim in claims if same(claim.text.bill.patient, patient)]
+        if len(claims) != 1:
+            raise UNKNOWN_CLAIM(f"{', '.join(names) or 'no name'}: {len(claims) or 'none'}")
+        return claims[0]
 
     # --- internals ----------------------------------------------------------------------------------------------------
 
     async def _terms(self, cover: KnownCover, state: contract.Claim | None) -> Cover:
-        """Return the terms for a claim. If it preceded the replacement of its card, the new card's terms apply."""
+        """Return the coverage terms that apply to a claim.
+
+        If the claim was submitted before its card was replaced, the terms of the new card apply.
+        """
         terms = cover.text.cover
         if not is_replaced(terms) or state is None:
             return terms
-        place = contract.COVERAGES.key(cover.view.payer, cover.view.place(cover.version))
-        (blocked,) = await self.session.rpc.states([place])
-        if blocked is None or state.submitted_ms > contract.COVERAGES.decode(blocked).since_ms:
+        state_key = contract.COVERAGES.key(cover.view.payer, cover.view.place(cover.version))
+        (raw_coverage,) = await self.session.rpc.states([state_key])
+        if raw_coverage is None or state.submitted_ms > contract.COVERAGES.decode(raw_coverage).since_ms:
             return terms
-        others = [one.text.cover for one in await self.book.cards_of(cover.view.look)]
-        return next((one for one in others if not is_replaced(one)), unmarked(terms))
+        other_terms = [other_cover.text.cover for other_cover in await self.book.cards_of(cover.view.look)]
+        return next(
+            (cover_terms for cover_terms in other_terms if not is_replaced(cover_terms)), unmarked(terms)
+        )
 
     async def _card(self, claim: KnownClaim) -> Card:
         cover = await self.book.cover(claim.look)
@@ -459,8 +517,8 @@ class PayerService:
             raise UNKNOWN_CARD(f"the card for claim {claim.id.hex()}")
         return cover.card
 
-    async def _require_sound(
-        self, claim: bytes, cover: KnownCover, state: contract.Claim, text: BillText
+    async def _verify_claim(
+        self, claim_id: bytes, cover: KnownCover, state: contract.Claim, text: BillText
     ) -> None:
         """Verify a claim's nullifiers against the ledger, its previous payers' responses and its evidence.
 
@@ -469,42 +527,49 @@ class PayerService:
         if state.use != text.bill.use or state.lines != text.marks():
             raise FORGED_MARK("the ledger has different values")
         if text.bill.use == "claim":
-            chain, person = self.session.chain_id, cover.text.person
-            point = await client.point_of(self.session, state.provider, claim)
-            if not await asyncio.to_thread(text.is_proven, point, chain, person):
+            chain_id, person = self.session.chain_id, cover.text.person
+            point = await client.point_of(self.session, state.provider, claim_id)
+            if not await asyncio.to_thread(text.is_proven, point, chain_id, person):
                 raise FORGED_MARK("the proofs were not made by this provider")
-        earlier = await self._require_earlier(claim, state, text)
+        earlier_claims = await self._require_earlier(claim_id, state, text)
         if text.evidence is not None or state.evidence is not None:
-            _require_evidence(cover.card, state, text, earlier)
+            _require_evidence(cover.card, state, text, earlier_claims)
 
     async def _require_earlier(
-        self, claim: bytes, state: contract.Claim, text: BillText
+        self, claim_id: bytes, state: contract.Claim, text: BillText
     ) -> list[contract.Claim]:
-        """Check that a claim attaches the signed responses of the previous payers that the ledger lists for its lines.
+        """Check that a claim includes the signed response of each payer that was billed earlier for the same lines.
 
-        An attached approval must concern these lines. Returns the earlier claims that are still on the ledger.
-        Raises Refused `claims.not_signed`.
+        An attached approval must concern these lines. Returns the earlier claims that are still on the ledger. Raises
+        Refused `claims.not_signed`.
         """
-        before = await client.billed_before(self.session, claim, state)
-        said = {one.claim: one for one in text.earlier}
-        ids = list(dict.fromkeys([*before, *said]))
-        found = []
-        for one, known in zip(ids, await client.look(self.session, ids) if ids else [], strict=True):
-            answer, entry = said.get(one), known or await client.settled(self.session, one)
-            if entry is None:
-                raise NOT_SIGNED(one.hex())
-            if answer is not None:
-                await client.require_signed(self.session, answer, entry.payer)
-            is_granted = answer is not None and answer.reply.outcome == "granted"
-            if one in before and entry.state in ("granted", "paid") and not is_granted:
-                raise NOT_SIGNED(f"{one.hex()} was approved, but the claim omits that approval")
-            if known is None:
+        earlier_ids = await client.billed_before(self.session, claim_id, state)
+        replies_by_claim = {earlier_reply.claim: earlier_reply for earlier_reply in text.earlier}
+        ids = list(dict.fromkeys([*earlier_ids, *replies_by_claim]))
+        earlier_claims = []
+        for earlier_id, earlier_state in zip(
+            ids, await client.look(self.session, ids) if ids else [], strict=True
+        ):
+            signed_reply, ledger_entry = (
+                replies_by_claim.get(earlier_id),
+                earlier_state or await client.settled(self.session, earlier_id),
+            )
+            if ledger_entry is None:
+                raise NOT_SIGNED(earlier_id.hex())
+            if signed_reply is not None:
+                await client.require_signed(self.session, signed_reply, ledger_entry.payer)
+            is_granted = signed_reply is not None and signed_reply.reply.outcome == "granted"
+            if earlier_id in earlier_ids and ledger_entry.state in ("granted", "paid") and not is_granted:
+                raise NOT_SIGNED(f"{earlier_id.hex()} was approved, but the claim omits that approval")
+            if earlier_state is None:
                 continue
-            is_about = known.provider == state.provider and not {*known.lines}.isdisjoint(state.lines)
-            if is_granted and state.lines and not is_about:
-                raise NOT_SIGNED(f"{one.hex()} is about other services")
-            found += [known] if is_about else []
-        return found
+            shares_lines = earlier_state.provider == state.provider and not {*earlier_state.lines}.isdisjoint(
+                state.lines
+            )
+            if is_granted and state.lines and not shares_lines:
+                raise NOT_SIGNED(f"{earlier_id.hex()} is about other services")
+            earlier_claims += [earlier_state] if shares_lines else []
+        return earlier_claims
 
 
 def review_reason(text: str) -> str:
@@ -517,8 +582,8 @@ def review_reason(text: str) -> str:
 
 def _approval_upheld(approval: Reply, denial: Reply) -> Reply:
     """Return the response to a failed appeal against an approval: the same amounts, with the denial's reasons."""
-    why = (*denial.reasons, *(reason for line in denial.lines for reason in line.reasons))
-    return replace(approval, reasons=bounded((*why, *approval.reasons)))
+    denial_reasons = (*denial.reasons, *(reason for line in denial.lines for reason in line.reasons))
+    return replace(approval, reasons=bounded((*denial_reasons, *approval.reasons)))
 
 
 def _name_of(claim: KnownClaim) -> Names:
@@ -531,17 +596,17 @@ def _text(card: Card, cover: Cover, person: bytes, plan: bytes | None) -> CoverT
 
 
 def _require_evidence(
-    card: Card | None, state: contract.Claim, text: BillText, earlier: Sequence[contract.Claim]
+    card: Card | None, state: contract.Claim, text: BillText, earlier_claims: Sequence[contract.Claim]
 ) -> None:
     """Check that the ledger records the evidence that the claim cites, and that a confirmation is from this patient.
 
     Evidence is single-use, so a claim to a subsequent payer cites the first claim's evidence.
     """
     evidence = text.evidence
-    named = None if evidence is None else contract.evidence_of(evidence)
-    if state.evidence is None and named in [one.evidence for one in earlier]:
+    evidence_id = None if evidence is None else contract.evidence_of(evidence)
+    if state.evidence is None and evidence_id in [earlier_claim.evidence for earlier_claim in earlier_claims]:
         return
-    if evidence is None or named != state.evidence:
+    if evidence is None or evidence_id != state.evidence:
         raise FORGED_MARK("the claim cites different evidence from that on the ledger")
     if evidence.name != contract.CONFIRMED.name or card is None:
         return
@@ -553,75 +618,91 @@ def _require_evidence(
 
 def _by_provider(claims: Sequence[KnownClaim]) -> list[tuple[bytes, list[int]]]:
     """Group the claims' indices by provider, in batches that fit in one payment."""
-    found: defaultdict[bytes, list[int]] = defaultdict(list)
-    for place, claim in enumerate(claims):
-        found[claim.provider].append(place)
+    indices_by_provider: defaultdict[bytes, list[int]] = defaultdict(list)
+    for index, claim in enumerate(claims):
+        indices_by_provider[claim.provider].append(index)
     return [
-        (provider, places[start : start + ENTRIES_MAX])
-        for provider, places in found.items()
-        for start in range(0, len(places), ENTRIES_MAX)
+        (provider, indices[start : start + ENTRIES_MAX])
+        for provider, indices in indices_by_provider.items()
+        for start in range(0, len(indices), ENTRIES_MAX)
     ]
 
 
-def _part_of(remittance: Remittance, places: Sequence[int]) -> Remittance:
+def _part_of(remittance: Remittance, indices: Sequence[int]) -> Remittance:
     """Return one provider's part of a remittance, without the original document, which may concern others."""
-    parts = tuple(remittance.parts[place] for place in places)
+    parts = tuple(remittance.parts[index] for index in indices)
     return replace(
-        remittance, document=b"", parts=parts, total=sum(one.amount for one in parts), noticed=None
+        remittance, document=b"", parts=parts, total=sum(part.amount for part in parts), noticed=None
     )
 
 
-def _left(remittance: Remittance, claims: Sequence[KnownClaim], before: Sequence[KnownPayment]) -> list[int]:
-    """Return the indices of the remittance lines that the payments in `before` have not settled.
+def _unpaid_indices(
+    remittance: Remittance, claims: Sequence[KnownClaim], earlier_payments: Sequence[KnownPayment]
+) -> list[int]:
+    """Return the indices of the remittance lines that `earlier_payments` have not settled.
 
     If those payments do not match this remittance, it is a different document: return all indices, and the ledger
     rejects it.
     """
-    done = Counter(
+    settled_parts = Counter(
         (claim, part.amount)
-        for one in before
-        for claim, part in zip(one.claims, one.text.remittance.parts, strict=True)
+        for payment in earlier_payments
+        for claim, part in zip(payment.claims, payment.text.remittance.parts, strict=True)
     )
-    left = []
-    for place, (claim, part) in enumerate(zip(claims, remittance.parts, strict=True)):
-        if done[claim.id, part.amount]:
-            done[claim.id, part.amount] -= 1
+    unpaid_indices = []
+    for index, (claim, part) in enumerate(zip(claims, remittance.parts, strict=True)):
+        if settled_parts[claim.id, part.amount]:
+            settled_parts[claim.id, part.amount] -= 1
         else:
-            left.append(place)
-    return [*range(len(claims))] if done.total() else left
+            unpaid_indices.append(index)
+    return [*range(len(claims))] if settled_parts.total() else unpaid_indices
 
 
-def _backs(
+def _recoupment_flags(
     remittance: Remittance, claims: Sequence[KnownClaim], states: Sequence[contract.Claim | None]
 ) -> list[bool]:
-    """Mark the recoupments in a remittance: negative lines, and one zero line for each claim that is owed back."""
-    found, zeros = [], set[bytes]()
+    """Return a flag for each remittance line that says whether it is a recoupment.
+
+    Every negative line is one. So is the first zero line of a claim whose payment must be returned.
+    """
+    flags, zero_claim_ids = [], set[bytes]()
     for part, claim, state in zip(remittance.parts, claims, states, strict=True):
-        is_zero = part.amount == 0 and state is not None and state.owed and claim.id not in zeros
-        zeros |= {claim.id} if is_zero else set()
-        found.append(part.amount < 0 or is_zero)
-    return found
+        is_zero = part.amount == 0 and state is not None and state.owed and claim.id not in zero_claim_ids
+        zero_claim_ids |= {claim.id} if is_zero else set()
+        flags.append(part.amount < 0 or is_zero)
+    return flags
 
 
 def _require_due(
-    part: Paid, claim: KnownClaim, state: contract.Claim | None, paid: int | None, *, back: bool
+    part: Paid,
+    claim: KnownClaim,
+    state: contract.Claim | None,
+    paid_amount: int | None,
+    *,
+    is_recoupment: bool,
 ) -> None:
-    """Check that a remittance line pays the approved amount, or recoups the amount `paid` if that is known.
+    """Check that a remittance line pays the approved amount, or recoups the amount `paid_amount` if that is known.
 
     Raises Refused `claims.*`.
     """
     if state is None:
         raise UNKNOWN(claim.id.hex())
-    if back:
+    if is_recoupment:
         if not state.owed:
             raise NOTHING_OWED(state.state)
     elif state.state == "paid":
         raise PAID_BEFORE(", ".join(part.claim))
     elif state.state != "granted":
         raise NOT_GRANTED(state.state)
-    granted = None if claim.reply is None else totals.payable(claim.reply.reply)
-    wanted, what = (granted if paid is None else paid, "paid") if back else (granted, "granted")
-    if wanted is not None and abs(part.amount) != wanted:
+    granted_amount = None if claim.reply is None else totals.payable(claim.reply.reply)
+    expected_amount, verb = (
+        (granted_amount if paid_amount is None else paid_amount, "paid")
+        if is_recoupment
+        else (granted_amount, "granted")
+    )
+    if expected_amount is not None and abs(part.amount) != expected_amount:
         currency = claim.text.bill.currency
-        said, known = (totals.in_words(one, currency) for one in (abs(part.amount), wanted))
-        raise totals.SUMS_DIFFER(f"{', '.join(part.claim)}: {said}, but {known} was {what}")
+        stated_text, expected_text = (
+            totals.in_words(amount, currency) for amount in (abs(part.amount), expected_amount)
+        )
+        raise totals.SUMS_DIFFER(f"{', '.join(part.claim)}: {stated_text}, but {expected_text} was {verb}")

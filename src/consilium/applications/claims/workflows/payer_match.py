@@ -1,4 +1,4 @@
-"""Check that the payer whom a document names is the institution that signs or receives it."""
+"""Check that the payer named in a document is the institution that signs or receives the document."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from consilium.formats import strict
 
 
 class PayerCheck:
-    """Compares documents with the network's institutions, by id and by the names that the command or the node knows."""
+    """Checks the payer in a document against the ids and known names of the network's institutions."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
@@ -19,47 +19,64 @@ class PayerCheck:
 
     async def require(self, document: Bill | Cover | Reply, payer: bytes) -> None:
         """Raise Refused `claims.not_the_payer` if the document names another institution instead of `payer`."""
-        named = payer_in(document)
-        if not (named.identifiers or named.names) or _names(named, payer):
+        named_payer = payer_in(document)
+        if not (named_payer.identifiers or named_payer.names) or _is_institution(named_payer, payer):
             return
         if self._institutions is None:
             rpc, names = self._session.rpc, await institution_names(self._session)
-            self._institutions = {one: names.get(one, "") for one in await institutions_of(rpc)}
-        if _names(named, payer, self._institutions.get(payer, "")):
+            self._institutions = {
+                institution: names.get(institution, "") for institution in await institutions_of(rpc)
+            }
+        if _is_institution(named_payer, payer, self._institutions.get(payer, "")):
             return
-        others = [one.hex() for one, name in self._institutions.items() if _names(named, one, name)]
-        others += [one.rpartition("|")[2] for one in document.payer if one.startswith(f"{INSTITUTION}|")]
-        if others:
-            raise NOT_THE_PAYER(f"the document names {others[0]} as the payer, not {payer.hex()}")
+        other_payers = [
+            institution.hex()
+            for institution, name in self._institutions.items()
+            if _is_institution(named_payer, institution, name)
+        ]
+        other_payers += [
+            reference.rpartition("|")[2]
+            for reference in document.payer
+            if reference.startswith(f"{INSTITUTION}|")
+        ]
+        if other_payers:
+            raise NOT_THE_PAYER(f"the document names {other_payers[0]} as the payer, not {payer.hex()}")
 
 
 async def institution_names(session: Session) -> dict[bytes, str]:
     """Return the names that the session's node has for the institutions that run validators."""
     validators = (await session.rpc.status()).get("validators", [])
-    return {bytes.fromhex(one["institution"]): str(one.get("name") or "") for one in validators}
+    return {
+        bytes.fromhex(validator["institution"]): str(validator.get("name") or "") for validator in validators
+    }
 
 
 def require_own_coverage(cover: Cover, institution: bytes, alias: str | None) -> None:
-    """Raise Refused `claims.not_the_payer` if a coverage's payor has a name that is neither the institution's nor
-    `alias`. If the payor has only an unknown identifier, note that it was not checked."""
-    named = payer_in(cover)
-    if _names(named, institution, alias or ""):
+    """Check that a coverage names this institution as its payor.
+
+    Raises Refused `claims.not_the_payer` if the payor's name is neither the institution's name nor `alias`. If the
+    payor has only an unknown identifier, this adds a note that it was not checked.
+    """
+    named_payer = payer_in(cover)
+    if _is_institution(named_payer, institution, alias or ""):
         return
-    if named.names:
+    if named_payer.names:
         raise NOT_THE_PAYER(
-            f"Coverage.payor is {named.names[0]!r}, but {institution.hex()} would become the payer. "
+            f"Coverage.payor is {named_payer.names[0]!r}, but {institution.hex()} would become the payer. "
             "If that is your own name, give it with --payor"
         )
-    if named.identifiers:
+    if named_payer.identifiers:
         strict.note(
             "Coverage.payor names no institution of this network, so your institution becomes the payer."
         )
 
 
-def _names(named: NamedPayer, institution: bytes, alias: str = "") -> bool:
-    known = {_plain(one) for one in (institution.hex(), naming.current().called(institution), alias) if one}
-    return any(_plain(one) in known for one in (*named.identifiers, *named.names))
+def _is_institution(named_payer: NamedPayer, institution: bytes, alias: str = "") -> bool:
+    known_names = {
+        _normalise(name) for name in (institution.hex(), naming.current().called(institution), alias) if name
+    }
+    return any(_normalise(name) in known_names for name in (*named_payer.identifiers, *named_payer.names))
 
 
-def _plain(name: str) -> str:
+def _normalise(name: str) -> str:
     return "".join(filter(str.isalnum, name.casefold())) or name

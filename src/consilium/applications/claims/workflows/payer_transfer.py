@@ -69,14 +69,14 @@ from consilium.contracts.api import identity
 from consilium.ledger.api import Digest, Refused, Tag, codec, verify
 
 FORMAT: Final = "consilium-claims-move/1"
-ASKED_BYTES_MAX: Final = 2_048
+REQUEST_BYTES_MAX: Final = 2_048
 YEARS: Final = 5
 """How many years the history covers."""
 BUNDLE_BYTES_MAX: Final = 16 * 1024 * 1024
 """The size limit for the FHIR Bundle, which equals that of the FHIR reader."""
 HISTORY_BYTES_MAX: Final = BUNDLE_BYTES_MAX + 64 * 1024
 
-_ASKED: Final = Tag("consilium/claims/move-asked/1")
+_REQUEST_TAG: Final = Tag("consilium/claims/move-asked/1")
 _HISTORY: Final = Tag("consilium/claims/move-history/1")
 _SEALED: Final = Tag("consilium/claims/move-sealed/1")
 _MAGIC: Final = b"consilium-claims-history/1\n"
@@ -131,98 +131,107 @@ async def ask(session: Session, card: Card, to: bytes, until_ms: int) -> bytes:
     payer = await client.identity_of(session, card.payer)
     await _require_payer(session, to)
     coverage = hint(payer.encryption_key, card.look)
-    asked = _Asked(
+    request = _Asked(
         FORMAT, Hex32(session.chain_id), Hex16(card.payer), Hex16(to), until_ms, coverage, Hex64(bytes(64))
     )
-    return encode_json(replace(asked, signature=Hex64(card.moving_key(to).sign(_asked_digest(asked)))))
+    return encode_json(replace(request, signature=Hex64(card.moving_key(to).sign(_request_digest(request)))))
 
 
 # --- the old payer ----------------------------------------------------------------------------------------------------
 
 
-async def hand_over(session: Session, book: ClaimsDatabase, raw: bytes) -> bytes:
+async def hand_over(session: Session, database: ClaimsDatabase, raw: bytes) -> bytes:
     """Verify a patient's request and return their history, encrypted for the payer that the request names.
 
     Raises Refused `claims.bad_move`, `claims.move_elsewhere`, `claims.move_not_asked`, `claims.unknown_card`,
     `claims.too_long`, and as `log_disclosure`.
     """
-    asked = _read_asked(raw)
-    if asked.chain_id != session.chain_id or asked.payer != session.identity:
-        raise MOVE_ELSEWHERE(f"the request is addressed to {asked.payer.hex()}")
-    look, _ = hinted(session.wallet, asked.coverage)
-    cover = await book.cover(look)
+    request = _read_request(raw)
+    if request.chain_id != session.chain_id or request.payer != session.identity:
+        raise MOVE_ELSEWHERE(f"the request is addressed to {request.payer.hex()}")
+    card_code, _ = hinted(session.wallet, request.coverage)
+    cover = await database.cover(card_code)
     if cover is None or cover.card is None:
         raise UNKNOWN_CARD("the card in the patient's request")
     if is_replaced(cover.text.cover):
         raise MOVE_NOT_ASKED("it is signed with a card that has been replaced")
-    if not verify(cover.card.moving_key(asked.to).public, _asked_digest(asked), asked.signature):
+    if not verify(cover.card.moving_key(request.to).public, _request_digest(request), request.signature):
         raise MOVE_NOT_ASKED("it is not signed with the card of this coverage")
     now_ms = await session.tip_ms()
-    if now_ms >= asked.until_ms:
+    if now_ms >= request.until_ms:
         raise MOVE_NOT_ASKED("it has expired")
-    reader = await _require_payer(session, asked.to)
-    known = await _answered(session, book, look, datetime.fromtimestamp(now_ms / 1000, UTC).date())
-    bundle = write_bundle(cover.text.cover, known)
+    new_payer = await _require_payer(session, request.to)
+    adjudicated_claims = await _adjudicated_claims(
+        session, database, card_code, datetime.fromtimestamp(now_ms / 1000, UTC).date()
+    )
+    bundle = write_bundle(cover.text.cover, adjudicated_claims)
     if len(bundle) > BUNDLE_BYTES_MAX:
         raise TOO_LONG(f"{len(bundle)} bytes; the limit is {BUNDLE_BYTES_MAX}")
     history = History(
         session.chain_id,
         session.identity,
-        bytes(asked.to),
+        bytes(request.to),
         cover.text.person,
         now_ms,
         bundle,
         session.wallet.signing.public,
         bytes(64),
     )
-    signed = replace(history, signature=session.wallet.signing.sign(_history_digest(history)))
-    disclosure = Disclosure("claims", _asked_digest(asked), bytes(asked.to), "PATRQT")
+    signed_history = replace(history, signature=session.wallet.signing.sign(_history_digest(history)))
+    disclosure = Disclosure("claims", _request_digest(request), bytes(request.to), "PATRQT")
     await log_disclosure(session, disclosure, [cover.text.person])
-    return _seal(reader.encryption_key, signed)
+    return _seal(new_payer.encryption_key, signed_history)
 
 
-async def _answered(
-    session: Session, book: ClaimsDatabase, look: bytes, today: date
+async def _adjudicated_claims(
+    session: Session, database: ClaimsDatabase, card_code: bytes, today: date
 ) -> list[AdjudicatedClaim]:
     """Return the recent adjudicated claims that were not voided or replaced, and authorisations with units left."""
-    found = [one for one in await book.on_cover(look) if one.reply is not None]
-    states = await client.look(session, [one.id for one in found])
-    settled = await session.states(SETTLED, [one.id for one in found]) if found else []
-    answered = []
-    for claim, state, receipt in zip(found, states, settled, strict=True):
-        ended = state or receipt
-        if claim.reply is None or ended is None or ended.state in _TAKEN_BACK or not _is_recent(claim, today):
+    claims = [claim for claim in await database.on_cover(card_code) if claim.reply is not None]
+    states = await client.look(session, [claim.id for claim in claims])
+    receipts = await session.states(SETTLED, [claim.id for claim in claims]) if claims else []
+    adjudicated_claims = []
+    for claim, state, receipt in zip(claims, states, receipts, strict=True):
+        latest_state = state or receipt
+        if (
+            claim.reply is None
+            or latest_state is None
+            or latest_state.state in _TAKEN_BACK
+            or not _is_recent(claim, today)
+        ):
             continue
         bill, reply = claim.text.bill, claim.reply.reply
         if bill.use == "claim":
-            answered.append(AdjudicatedClaim(bill, reply))
+            adjudicated_claims.append(AdjudicatedClaim(bill, reply))
         elif state is not None and state.state == "granted" and any(units_left(state)):
-            answered.append(AdjudicatedClaim(bill, _left(bill, reply, units_left(state))))
-    return answered
+            adjudicated_claims.append(
+                AdjudicatedClaim(bill, _with_remaining_units(bill, reply, units_left(state)))
+            )
+    return adjudicated_claims
 
 
 def _is_recent(claim: KnownClaim, today: date) -> bool:
     """Return whether any of the claim's services is within the last `YEARS` years or in the future."""
     bill = claim.text.bill
     days = [line.last_day or day_of(bill, line) for line in bill.lines]
-    first = date(today.year - YEARS, today.month, min(today.day, 28))
-    return any(day is None or day >= first for day in days)
+    cutoff_day = date(today.year - YEARS, today.month, min(today.day, 28))
+    return any(day is None or day >= cutoff_day for day in days)
 
 
-def _left(bill: Bill, reply: Reply, units: Sequence[int]) -> Reply:
+def _with_remaining_units(bill: Bill, reply: Reply, units: Sequence[int]) -> Reply:
     """Return an authorisation response whose lines state the remaining units."""
-    left = [
-        replace(one, units=Decimal(some))
-        for one, some in zip(granted(bill, reply), units, strict=False)
-        if some
+    remaining_lines = [
+        replace(line, units=Decimal(unit_count))
+        for line, unit_count in zip(granted(bill, reply), units, strict=False)
+        if unit_count
     ]
-    return replace(reply, lines=(*(one for one in reply.lines if one.denied), *left))
+    return replace(reply, lines=(*(line for line in reply.lines if line.denied), *remaining_lines))
 
 
 # --- the new payer ----------------------------------------------------------------------------------------------------
 
 
-async def take(session: Session, book: ClaimsDatabase, raw: bytes, cover: KnownCover) -> ImportedHistory:
+async def take(session: Session, database: ClaimsDatabase, raw: bytes, cover: KnownCover) -> ImportedHistory:
     """Verify and store a member's history from a previous payer. This is idempotent, and never replaces a newer
     history.
 
@@ -232,25 +241,27 @@ async def take(session: Session, book: ClaimsDatabase, raw: bytes, cover: KnownC
     history = _unseal(session, raw)
     if history.chain_id != session.chain_id or history.to != session.identity:
         raise MOVE_ELSEWHERE(f"it is for {history.to.hex()}")
-    by = await CertifiedState(session.rpc).judge(lambda state: identity.KEYS.get(state, history.key))
-    is_theirs = by is not None and by.identity == history.payer and by.revoked_ms is None
-    if not is_theirs or not verify(history.key, _history_digest(history), history.signature):
+    key_record = await CertifiedState(session.rpc).judge(lambda state: identity.KEYS.get(state, history.key))
+    is_payer_key = (
+        key_record is not None and key_record.identity == history.payer and key_record.revoked_ms is None
+    )
+    if not is_payer_key or not verify(history.key, _history_digest(history), history.signature):
         raise MOVE_NOT_SIGNED(history.payer.hex())
     if history.person != cover.text.person:
         raise MOVE_OF_ANOTHER(", ".join(cover.text.cover.names))
     await require_not_erased(session, history.person)
     read_bundle(history.bundle)  # reject an unreadable Bundle now and not when it is first used
-    moved = ImportedHistory(cover.view.look, history.payer, history.made_ms, history.bundle)
-    await book.keep_moved(moved)
-    return moved
+    imported_history = ImportedHistory(cover.view.look, history.payer, history.made_ms, history.bundle)
+    await database.save_history(imported_history)
+    return imported_history
 
 
 def running(histories: Iterable[ImportedHistory], day: date) -> list[OpenAuthorisation]:
     """Return the services that previous payers authorised and that can still be given on `day`."""
     return [
-        OpenAuthorisation(one.payer, bill.provider, reply.number, service)
-        for one in histories
-        for bill, reply in read_bundle(one.bundle)
+        OpenAuthorisation(history.payer, bill.provider, reply.number, service)
+        for history in histories
+        for bill, reply in read_bundle(history.bundle)
         if bill.use != "claim"
         for service in services(bill, reply)
         if service.units and (service.last_day is None or day <= service.last_day)
@@ -260,23 +271,27 @@ def running(histories: Iterable[ImportedHistory], day: date) -> list[OpenAuthori
 # --- files ------------------------------------------------------------------------------------------------------------
 
 
-def _read_asked(raw: bytes) -> _Asked:
-    if len(raw) > ASKED_BYTES_MAX:
-        raise BAD_MOVE(f"{len(raw)} bytes; a request has {ASKED_BYTES_MAX} at most")
+def _read_request(raw: bytes) -> _Asked:
+    if len(raw) > REQUEST_BYTES_MAX:
+        raise BAD_MOVE(f"{len(raw)} bytes; a request has {REQUEST_BYTES_MAX} at most")
     refuse_newer(raw, "the request", FORMAT)
     try:
-        asked = decode_json(raw, _Asked)
+        request = decode_json(raw, _Asked)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise BAD_MOVE(str(error)) from None
-    if asked.format != FORMAT:
-        raise BAD_MOVE(f"its format is {asked.format[:80]!r}")
-    return asked
+    if request.format != FORMAT:
+        raise BAD_MOVE(f"its format is {request.format[:80]!r}")
+    return request
 
 
-def _seal(reader: bytes, history: History) -> bytes:
+def _seal(recipient_key: bytes, history: History) -> bytes:
     key = random(boxes.CIPHER_KEY_BYTES)
-    packed = zlib.compress(codec.encode(history))
-    return _MAGIC + boxes.seal_to(reader, key) + boxes.encrypt(key, boxes.SINGLE_USE, packed, _SEALED.prefix)
+    compressed = zlib.compress(codec.encode(history))
+    return (
+        _MAGIC
+        + boxes.seal_to(recipient_key, key)
+        + boxes.encrypt(key, boxes.SINGLE_USE, compressed, _SEALED.prefix)
+    )
 
 
 def _unseal(session: Session, raw: bytes) -> History:
@@ -288,25 +303,31 @@ def _unseal(session: Session, raw: bytes) -> History:
     except Refused:
         raise MOVE_ELSEWHERE("it is encrypted for another payer") from None
     try:
-        packed = boxes.decrypt(key, boxes.SINGLE_USE, raw[start:], _SEALED.prefix)
-        opened = zlib.decompressobj().decompress(packed, HISTORY_BYTES_MAX)
-        return codec.decode(opened, History, HISTORY_BYTES_MAX)
+        compressed = boxes.decrypt(key, boxes.SINGLE_USE, raw[start:], _SEALED.prefix)
+        encoded_history = zlib.decompressobj().decompress(compressed, HISTORY_BYTES_MAX)
+        return codec.decode(encoded_history, History, HISTORY_BYTES_MAX)
     except (Refused, zlib.error) as error:
         raise BAD_MOVE(str(error)) from None
 
 
-def _asked_digest(asked: _Asked) -> Digest:
-    said = (bytes(asked.chain_id), bytes(asked.payer), bytes(asked.to), asked.until_ms, asked.coverage)
-    return _ASKED.digest(codec.encode(said))
+def _request_digest(request: _Asked) -> Digest:
+    signed_fields = (
+        bytes(request.chain_id),
+        bytes(request.payer),
+        bytes(request.to),
+        request.until_ms,
+        request.coverage,
+    )
+    return _REQUEST_TAG.digest(codec.encode(signed_fields))
 
 
 def _history_digest(history: History) -> Digest:
     return _HISTORY.digest(codec.encode(replace(history, signature=bytes(64))))
 
 
-async def _require_payer(session: Session, who: bytes) -> identity.Identity:
+async def _require_payer(session: Session, payer_id: bytes) -> identity.Identity:
     """Check that the new payer is an active member institution, and return its identity."""
-    known = await client.identity_of(session, who)
-    if known.kind != identity.INSTITUTION or known.status != "active":
-        raise NOT_AN_INSTITUTION(who.hex())
-    return known
+    payer = await client.identity_of(session, payer_id)
+    if payer.kind != identity.INSTITUTION or payer.status != "active":
+        raise NOT_AN_INSTITUTION(payer_id.hex())
+    return payer

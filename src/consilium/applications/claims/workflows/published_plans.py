@@ -24,8 +24,8 @@ class Plans:
 
     def __init__(self, session: Session) -> None:
         self._session = session
-        self._known: dict[bytes, tuple[Document, Plan]] = {}
-        self._fetching = asyncio.Lock()
+        self._plans_by_digest: dict[bytes, tuple[Document, Plan]] = {}
+        self._fetch_lock = asyncio.Lock()
 
     async def on(self, digest: bytes | None, day: date) -> Plan | None:
         """Return the plan version that applies on a date of service, or None if there is none.
@@ -37,23 +37,23 @@ class Plans:
         return adjudication.version_for(await self._versions(digest), day)
 
     async def _versions(self, digest: bytes) -> list[Plan]:
-        about, first = await self._read(digest)
-        newest = await documents.find(self._session.rpc, about.publisher, about.name)
-        found = [first]
-        waiting = newest[0].digest if newest else None
-        while waiting not in (None, digest) and len(found) < VERSIONS_MAX:
-            about, version = await self._read(waiting)
-            found.append(version)
-            waiting = about.replaces
-        return found
+        document, first_version = await self._read(digest)
+        latest_documents = await documents.find(self._session.rpc, document.publisher, document.name)
+        versions = [first_version]
+        next_digest = latest_documents[0].digest if latest_documents else None
+        while next_digest not in (None, digest) and len(versions) < VERSIONS_MAX:
+            document, version = await self._read(next_digest)
+            versions.append(version)
+            next_digest = document.replaces
+        return versions
 
     async def _read(self, digest: bytes) -> tuple[Document, Plan]:
-        if digest not in self._known:
-            async with self._fetching:
-                if digest not in self._known:
-                    about, raw = await documents.fetch(self._session.rpc, digest)
-                    self._known[digest] = about, adjudication.read(raw)
-        return self._known[digest]
+        if digest not in self._plans_by_digest:
+            async with self._fetch_lock:
+                if digest not in self._plans_by_digest:
+                    document, raw = await documents.fetch(self._session.rpc, digest)
+                    self._plans_by_digest[digest] = document, adjudication.read(raw)
+        return self._plans_by_digest[digest]
 
 
 class PlanSnapshot(Plans):
@@ -61,9 +61,9 @@ class PlanSnapshot(Plans):
 
     def __init__(self, session: Session) -> None:
         super().__init__(session)
-        self._lists: dict[bytes, list[Plan]] = {}
+        self._versions_by_digest: dict[bytes, list[Plan]] = {}
 
     async def _versions(self, digest: bytes) -> list[Plan]:
-        if digest not in self._lists:
-            self._lists[digest] = await super()._versions(digest)
-        return self._lists[digest]
+        if digest not in self._versions_by_digest:
+            self._versions_by_digest[digest] = await super()._versions(digest)
+        return self._versions_by_digest[digest]

@@ -34,76 +34,92 @@ class SyncResult:
     unread: dict[bytes, Refused] = field(default_factory=dict)
 
 
-async def catch_up(session: Session, book: ClaimsDatabase) -> SyncResult:
+async def catch_up(session: Session, database: ClaimsDatabase) -> SyncResult:
     """Bring an institution's claims database up to date. Raises Refused `rpc.*`."""
-    bookmark = await Bookmark.resume(session.rpc, await book.cursor())
+    bookmark = await Bookmark.resume(session.rpc, await database.cursor())
     cursor = EventCursor(session.rpc, (CHANGED.name,), session.identity, after=bookmark.position)
-    claims: dict[bytes, None] = {}
-    payments: defaultdict[bytes, list[bytes]] = defaultdict(list)
-    async for item in cursor.read():
-        told = codec.decode(item.event.data, Changed, EVENT_BYTES_MAX)
-        claims[told.claim] = None
-        if told.payment is not None:
-            payments[told.payment].append(told.claim)
-    news, before = SyncResult(), await book.unread()
-    for one in before:
-        of_payment = await book.claims_of(one)
-        if of_payment:
-            payments[one] = list(of_payment)
+    changed_claims: dict[bytes, None] = {}
+    claims_by_payment: defaultdict[bytes, list[bytes]] = defaultdict(list)
+    async for event_entry in cursor.read():
+        change = codec.decode(event_entry.event.data, Changed, EVENT_BYTES_MAX)
+        changed_claims[change.claim] = None
+        if change.payment is not None:
+            claims_by_payment[change.payment].append(change.claim)
+    sync_result, unread_before = SyncResult(), await database.unread()
+    for object_id in unread_before:
+        claim_ids = await database.claims_of(object_id)
+        if claim_ids:
+            claims_by_payment[object_id] = list(claim_ids)
         else:
-            claims[one] = None
-    if not claims and not payments:
-        return news
-    states = dict(zip(claims, await client.look(session, list(claims)), strict=True))
-    desks = PayerService(session, book), Billing(session, book)
+            changed_claims[object_id] = None
+    if not changed_claims and not claims_by_payment:
+        return sync_result
+    states = dict(zip(changed_claims, await client.look(session, list(changed_claims)), strict=True))
+    services = PayerService(session, database), Billing(session, database)
 
-    async def read(thing: bytes) -> None:
+    async def read(object_id: bytes) -> None:
         try:
-            if thing in payments:
-                await _read_payment(session, book, thing, payments[thing], news)
+            if object_id in claims_by_payment:
+                await _read_payment(session, database, object_id, claims_by_payment[object_id], sync_result)
             else:
-                await _read(*desks, thing, states[thing], news)
+                await _read(*services, object_id, states[object_id], sync_result)
         except Refused as refusal:
             if refusal.code.startswith("rpc."):
                 raise
-            news.unread[thing] = refusal
+            sync_result.unread[object_id] = refusal
 
     await in_parts(list(states), read)
-    await in_parts(list(payments), read)  # A remittance's lines open only with their claims.
-    await book.keep_seen(
-        states, payments, str(bookmark.at(cursor.position)), news.unread, before.keys() - news.unread.keys()
+    await in_parts(list(claims_by_payment), read)  # Payment lines are decrypted with their claims' keys.
+    await database.save_sync_result(
+        states,
+        claims_by_payment,
+        str(bookmark.at(cursor.position)),
+        sync_result.unread,
+        unread_before.keys() - sync_result.unread.keys(),
     )
-    return news
+    return sync_result
 
 
 async def _read(
-    paying: PayerService, billing: Billing, claim: bytes, state: Claim | None, news: SyncResult
+    payer_service: PayerService,
+    billing: Billing,
+    claim_id: bytes,
+    state: Claim | None,
+    sync_result: SyncResult,
 ) -> None:
-    """Read a changed claim: the claim itself for its payer, and any new response."""
+    """Fetch a changed claim if this institution is its payer, and fetch any new response to it."""
     if state is None:
         return
-    book = paying.book
-    known = await book.claim(claim)
-    if known is None and state.payer == paying.session.identity:
-        known = await paying.read(claim)
-        news.came.append(known)
-    if known is None and state.reply is not None and await book.waiting(claim):
-        raise UNKNOWN_CLAIM(f"the submission of {claim.hex()} has not finished")  # The next run reads it.
-    if known is None or state.reply is None or await book.reply_seen(claim) == state.reply:
+    database = payer_service.book
+    known_claim = await database.claim(claim_id)
+    if known_claim is None and state.payer == payer_service.session.identity:
+        known_claim = await payer_service.read(claim_id)
+        sync_result.came.append(known_claim)
+    if known_claim is None and state.reply is not None and await database.waiting(claim_id):
+        raise UNKNOWN_CLAIM(f"the submission of {claim_id.hex()} has not finished")  # The next run reads it.
+    if known_claim is None or state.reply is None or await database.reply_seen(claim_id) == state.reply:
         return
-    answered = await billing.read_reply(known)
-    if answered.provider == billing.session.identity:
-        news.answered.append(answered)
+    answered_claim = await billing.read_reply(known_claim)
+    if answered_claim.provider == billing.session.identity:
+        sync_result.answered.append(answered_claim)
 
 
 async def _read_payment(
-    session: Session, book: ClaimsDatabase, payment: bytes, claims: Sequence[bytes], news: SyncResult
+    session: Session,
+    database: ClaimsDatabase,
+    payment_id: bytes,
+    claim_ids: Sequence[bytes],
+    sync_result: SyncResult,
 ) -> None:
-    known = await session.state(PAYMENTS, payment)
-    if known is None or await book.payment(payment) is not None:
+    payment_state = await session.state(PAYMENTS, payment_id)
+    if payment_state is None or await database.payment(payment_id) is not None:
         return
-    settled = [await book.claim(one) for one in claims]
-    text = await client.payment_of(session, payment, [None if one is None else one.look for one in settled])
-    paid = KnownPayment(payment, known.payer, known.provider, text, tuple(claims))
-    await book.keep_payment(paid)
-    news.paid.append(paid)
+    settled_claims = [await database.claim(claim_id) for claim_id in claim_ids]
+    text = await client.payment_of(
+        session, payment_id, [None if claim is None else claim.look for claim in settled_claims]
+    )
+    known_payment = KnownPayment(
+        payment_id, payment_state.payer, payment_state.provider, text, tuple(claim_ids)
+    )
+    await database.keep_payment(known_payment)
+    sync_result.paid.append(known_payment)

@@ -38,20 +38,22 @@ app = group()
 async def offers(
     session: Session,
     owner: Annotated[
-        bytes | None, argument("WHO", "Whose.", parser=identity_id, show_default="all institutions")
+        bytes | None, argument("WHO", "The provider.", parser=identity_id, show_default="all institutions")
     ] = None,
 ) -> Answer:
     """List the data that institutions offer, with their terms."""
-    found = await client.offers(session, owner)
-    return output.offers(found, [await _price(session, one) for one in found])
+    listed_offers = await client.offers(session, owner)
+    return output.offers(
+        listed_offers, [await _format_price(session, listed_offer) for listed_offer in listed_offers]
+    )
 
 
 @app.command("show", epilog=example("consilium datasets show 5b0c… --node demo/node-1"))
 @unsigned
 async def show(session: Session, offer: OfferArgument) -> Answer:
     """Show an offer: its data, its terms of use and the institutions that verify researchers' visas."""
-    known = await queries.offer(session, offer)
-    return output.offer(known, await _price(session, known))
+    listed_offer = await queries.offer(session, offer)
+    return output.offer(listed_offer, await _format_price(session, listed_offer))
 
 
 @app.command("ask", epilog=example("consilium datasets ask 5b0c… request.json --node demo/node-1"))
@@ -64,11 +66,16 @@ async def ask(
     The result is allowed, denied (with the Data Use Ontology code) or manual review. This check trusts the
     request's claims about approved users, institutions, projects and ethics approval.
     """
-    wanted = documents.read_request(read_given(request, documents.FILE_BYTES_MAX), diseases)
-    known = await queries.offer(session, offer)
-    answer = await client.judge(session, known, wanted.asked, wanted.claimed)
-    value = {"verdict": answer.verdict, "code": answer.code, "why": answer.why, "duties": list(answer.duties)}
-    return Answer(value, output.verdict(answer, known.offered.offer.terms))
+    data_request = documents.read_request(read_given(request, documents.FILE_BYTES_MAX), diseases)
+    listed_offer = await queries.offer(session, offer)
+    decision = await client.judge(session, listed_offer, data_request.asked, data_request.claimed)
+    json_output = {
+        "verdict": decision.verdict,
+        "code": decision.code,
+        "why": decision.why,
+        "duties": list(decision.duties),
+    }
+    return Answer(json_output, output.verdict(decision, listed_offer.offered.offer.terms))
 
 
 @app.command(
@@ -92,10 +99,13 @@ async def place(
     For example, terms for cancer allow melanoma research once this institution has loaded melanoma. A request about
     a disease that is not loaded needs manual review.
     """
-    known = ontology.read(read_given(file, ontology.FILE_BYTES_MAX))
-    lines = known.lines([known.code(one) for one in below or ()])
-    done = await client.place(session, lines)
-    return Answer({"diseases": len(lines), **committed(done[-1])}, f"Loaded {len(lines)} diseases")
+    disease_ontology = ontology.read(read_given(file, ontology.FILE_BYTES_MAX))
+    hierarchy_entries = disease_ontology.lines([disease_ontology.code(disease) for disease in below or ()])
+    transactions = await client.place(session, hierarchy_entries)
+    return Answer(
+        {"diseases": len(hierarchy_entries), **committed(transactions[-1])},
+        f"Loaded {len(hierarchy_entries)} diseases",
+    )
 
 
 @app.command(
@@ -135,19 +145,22 @@ async def offer(
     diseases: Diseases = None,
 ) -> Answer:
     """Offer a dataset under terms of use that every node enforces."""
-    described = documents.read_offer(read_given(file, documents.FILE_BYTES_MAX), diseases)
-    known = await client.offer(
+    description = documents.read_offer(read_given(file, documents.FILE_BYTES_MAX), diseases)
+    listed_offer = await client.offer(
         session,
-        described,
+        description,
         until,
         identifier=again,
-        checkers=[identity_id(one) for one in checker or ()],
+        checkers=[identity_id(checker_name) for checker_name in checker or ()],
         content=None if data is None else read_given(data, delivery.DATA_BYTES_MAX),
     )
     return Answer(
-        {"offer": known.id.hex(), "until_ms": until}, f"offer {known.id.hex()} is valid until {when(until)}"
+        {"offer": listed_offer.id.hex(), "until_ms": until},
+        f"offer {listed_offer.id.hex()} is valid until {when(until)}",
     )
 
 
-async def _price(session: Session, one: ListedOffer) -> str:
-    return await queries.written(session, one.offered.offer.currency, one.offered.offer.price)
+async def _format_price(session: Session, listed_offer: ListedOffer) -> str:
+    return await queries.format_amount(
+        session, listed_offer.offered.offer.currency, listed_offer.offered.offer.price
+    )

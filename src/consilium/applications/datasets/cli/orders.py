@@ -64,23 +64,38 @@ async def order(
 
     If the connection fails, run the command again: one visa attestation creates at most one order.
     """
-    said = read_json(word, researcher_checks.Written)
-    wanted = documents.read_request(read_given(request, documents.FILE_BYTES_MAX), diseases)
-    placed = await client.order(session, bytes(said.offer), wanted.asked, said.word, deliveries=deliveries)
-    value = {"order": placed.id.hex(), "state": placed.order.state, "until_ms": placed.order.until_ms}
-    told = f"order {placed.id.hex()}: {output.NEXT[placed.order.state]}, until {when(placed.order.until_ms)}"
-    return Answer(value, told)
+    attestation_file = read_json(word, researcher_checks.Written)
+    data_request = documents.read_request(read_given(request, documents.FILE_BYTES_MAX), diseases)
+    placed_order = await client.order(
+        session,
+        bytes(attestation_file.offer),
+        data_request.asked,
+        attestation_file.word,
+        deliveries=deliveries,
+    )
+    json_output = {
+        "order": placed_order.id.hex(),
+        "state": placed_order.order.state,
+        "until_ms": placed_order.order.until_ms,
+    }
+    message = f"order {placed_order.id.hex()}: {output.NEXT[placed_order.order.state]}, until {when(placed_order.order.until_ms)}"
+    return Answer(json_output, message)
 
 
 @app.command("renew", epilog=example("consilium datasets renew word.json --node demo/node-1"))
 @signed(by=institution)
 async def renew(session: Session, word: WordArgument) -> Answer:
     """Submit a new visa attestation for an order, before or after the previous one expires."""
-    said = read_json(word, researcher_checks.Written)
-    done = await client.renew(session, said.word)
-    value = {"order": said.order.hex(), "until_ms": said.until_ms, **committed(done)}
+    attestation_file = read_json(word, researcher_checks.Written)
+    transaction = await client.renew(session, attestation_file.word)
+    json_output = {
+        "order": attestation_file.order.hex(),
+        "until_ms": attestation_file.until_ms,
+        **committed(transaction),
+    }
     return Answer(
-        value, f"order {said.order.hex()}: the researcher is authorised until {when(said.until_ms)}"
+        json_output,
+        f"order {attestation_file.order.hex()}: the researcher is authorised until {when(attestation_file.until_ms)}",
     )
 
 
@@ -92,9 +107,12 @@ async def decide(
     allow: Annotated[bool, option("--yes/--no", "Approve or reject the order.")],
 ) -> Answer:
     """Approve or reject an order that needs manual review. A rejection refunds the buyer."""
-    done = await client.decide(session, order, allow)
-    told = "approved and awaiting delivery" if allow else "rejected and refunded"
-    return Answer({"order": order.hex(), "allow": allow, **committed(done)}, f"order {order.hex()}: {told}")
+    transaction = await client.decide(session, order, allow)
+    outcome_text = "approved and awaiting delivery" if allow else "rejected and refunded"
+    return Answer(
+        {"order": order.hex(), "allow": allow, **committed(transaction)},
+        f"order {order.hex()}: {outcome_text}",
+    )
 
 
 @app.command(
@@ -135,7 +153,7 @@ async def deliver(
         rows = await client.view_rows(session, order)
     else:
         rows = delivery.read_table(read_given(data, delivery.DATA_BYTES_MAX), identity_id)
-    parcel = await client.deliver(
+    encrypted_delivery = await client.deliver(
         session,
         order,
         rows,
@@ -144,10 +162,18 @@ async def deliver(
         keep=partial(write_new, out),
         store=store_at(session, chosen),
     )
-    left_out = {one.hex(): basis for one, basis in parcel.left_out.items()}
-    value = {"order": order.hex(), "people": parcel.people, "left_out": left_out, "file": str(out)}
-    told = f", {len(left_out)} excluded" if left_out else ""
-    return Answer(value, f"{out}: {parcel.people} patients{told}. Send this file to the buyer")
+    excluded_patients = {patient.hex(): basis for patient, basis in encrypted_delivery.left_out.items()}
+    json_output = {
+        "order": order.hex(),
+        "people": encrypted_delivery.people,
+        "left_out": excluded_patients,
+        "file": str(out),
+    }
+    exclusion_note = f", {len(excluded_patients)} excluded" if excluded_patients else ""
+    return Answer(
+        json_output,
+        f"{out}: {encrypted_delivery.people} patients{exclusion_note}. Send this file to the buyer",
+    )
 
 
 @app.command(
@@ -162,8 +188,8 @@ async def accept(
     out: options.OutFile,
 ) -> Answer:
     """Decrypt a delivery, and accept it if it matches the recorded digest and the offered fields."""
-    sealed = read_given(file, delivery.SEALED_BYTES_MAX)
-    await client.accept(session, order, sealed, keep=partial(write_new, out, mode=SECRET_MODE))
+    ciphertext = read_given(file, delivery.SEALED_BYTES_MAX)
+    await client.accept(session, order, ciphertext, keep=partial(write_new, out, mode=SECRET_MODE))
     return Answer({"order": order.hex(), "file": str(out)}, f"{out}: accepted")
 
 
@@ -171,9 +197,10 @@ async def accept(
 @signed(by=institution)
 async def dispute(session: Session, order: OrderArgument) -> Answer:
     """Dispute a delivery within three days. Payment is withheld until the correct data is delivered."""
-    done = await client.dispute(session, order)
+    transaction = await client.dispute(session, order)
     return Answer(
-        {"order": order.hex(), **committed(done)}, f"order {order.hex()}: disputed and awaiting redelivery"
+        {"order": order.hex(), **committed(transaction)},
+        f"order {order.hex()}: disputed and awaiting redelivery",
     )
 
 
@@ -202,37 +229,41 @@ async def earn(
 ) -> Answer:
     """Collect payment for an order once the buyer has accepted it or has not responded for three days.
 
-    The patients' share stays in a programme until `pay` pays them in the portal. With --vouchers, you hand out codes
-    yourself, in random order. The ledger shows which orders funded those, so use --with to collect orders about
-    different diseases together.
+    The patients' share is held in a payment programme until `pay` credits it to them in the portal. With --vouchers,
+    you distribute the voucher codes yourself, in random order. The ledger shows which orders funded the vouchers, so
+    use --with to collect orders about different diseases together.
     """
     offer = (await queries.order(session, order)).offer
-    currency, kept = offer.currency, list[str]()
+    currency, voucher_codes = offer.currency, list[str]()
     store, orders = store_at(session, chosen), list(dict.fromkeys((order, *(pooled_with or ()))))
     if offer.share and vouchers is None and store is not None:
         if len(orders) > 1:
             raise Refused(
                 "cli.bad_value", "--with needs --vouchers, because `pay` pools all collected orders"
             )
-        own = await queries.written(session, currency, await client.collect(session, store, order))
-        value = {"order": order.hex(), "own": own, "vouchers": 0}
-        return Answer(value, f"{own} for this institution. `consilium datasets pay` pays the patients")
+        provider_amount = await queries.format_amount(
+            session, currency, await client.collect(session, store, order)
+        )
+        json_output = {"order": order.hex(), "own": provider_amount, "vouchers": 0}
+        return Answer(
+            json_output, f"{provider_amount} for this institution. `consilium datasets pay` pays the patients"
+        )
     if offer.share and vouchers is None:
         raise Refused(
             "cli.bad_value",
             "the patients receive a share of the price: use --vouchers to name a file for their codes",
         )
 
-    def keep(codes: Sequence[str]) -> None:
-        kept.extend(codes)
+    def save_codes(codes: Sequence[str]) -> None:
+        voucher_codes.extend(codes)
         if vouchers is not None:
-            write_over(vouchers, "".join(f"{code}\n" for code in kept).encode(), SECRET_MODE)
+            write_over(vouchers, "".join(f"{code}\n" for code in voucher_codes).encode(), SECRET_MODE)
 
     from consilium.applications.datasets.database.store import forget, require_unreserved
 
     if offer.share and store is not None:
         await store.run(partial(require_unreserved, orders=orders))
-    done = await client.earn(session, order, pooled_with=pooled_with or (), keep=keep)
+    proceeds = await client.earn(session, order, pooled_with=pooled_with or (), keep=save_codes)
     if offer.share and store is not None:
         await store.run(partial(forget, orders=orders), write=True)
     if currency is None:
@@ -240,14 +271,25 @@ async def earn(
             {"order": order.hex(), "own": None, "vouchers": 0},
             f"order {order.hex()} is complete: it was free of charge",
         )
-    own, each = [await queries.written(session, currency, units) for units in (done.own, done.each)]
-    value = {"order": order.hex(), "own": own, "each": each, "vouchers": len(done.vouchers)}
-    told = f"; {len(done.vouchers)} vouchers of {each} are in {vouchers}" if done.vouchers else ""
-    if done.vouchers:
+    provider_amount, voucher_amount = [
+        await queries.format_amount(session, currency, units) for units in (proceeds.own, proceeds.each)
+    ]
+    json_output = {
+        "order": order.hex(),
+        "own": provider_amount,
+        "each": voucher_amount,
+        "vouchers": len(proceeds.vouchers),
+    }
+    voucher_note = (
+        f"; {len(proceeds.vouchers)} vouchers of {voucher_amount} are in {vouchers}"
+        if proceeds.vouchers
+        else ""
+    )
+    if proceeds.vouchers:
         is_pooled = bool(set(pooled_with or ()) - {order})
         origin = "that its holder was in one of these orders" if is_pooled else "this order and its disease"
-        told += f". Each reveals {origin}. Replace them with `consilium accounts exchange` before you hand them out"
-    return Answer(value, f"{own} for this institution{told}")
+        voucher_note += f". Each reveals {origin}. Replace them with `consilium accounts exchange` before you hand them out"
+    return Answer(json_output, f"{provider_amount} for this institution{voucher_note}")
 
 
 @app.command("take-back", epilog=example("consilium datasets take-back 9f3e… --node demo/node-1"))
@@ -255,8 +297,8 @@ async def earn(
 async def take_back(session: Session, order: OrderArgument) -> Answer:
     """Claim a refund for an order that was not delivered in time."""
     currency = (await queries.order(session, order)).offer.currency
-    back = await queries.written(session, currency, await client.take_back(session, order))
-    return Answer({"order": order.hex(), "returned": back}, f"Refunded {back}")
+    refund = await queries.format_amount(session, currency, await client.take_back(session, order))
+    return Answer({"order": order.hex(), "returned": refund}, f"Refunded {refund}")
 
 
 @app.command("rate", epilog=example("consilium datasets rate 5b0c… 4 --node demo/node-1"))
@@ -269,7 +311,8 @@ async def rate(
     ],
 ) -> Answer:
     """Publicly rate a dataset that this institution received. Each buyer can rate an offer once."""
-    done = await client.rate(session, offer, stars)
+    transaction = await client.rate(session, offer, stars)
     return Answer(
-        {"offer": offer.hex(), "stars": stars, **committed(done)}, f"{stars} stars for offer {offer.hex()}"
+        {"offer": offer.hex(), "stars": stars, **committed(transaction)},
+        f"{stars} stars for offer {offer.hex()}",
     )

@@ -27,140 +27,153 @@ NEXT: Final[Mapping[str, str]] = {
 """The next step for each order state."""
 
 
-def terms(said: Terms) -> list[str]:
+def terms(offer_terms: Terms) -> list[str]:
     """Return one line of explanation for each Data Use Ontology code in the terms."""
-    beside = {
-        "DS": ", ".join(said.diseases),
-        "GS": ", ".join(said.regions),
-        "RS": said.type or "",
-        "TS": f"{said.months} months",
+    details_by_code = {
+        "DS": ", ".join(offer_terms.diseases),
+        "GS": ", ".join(offer_terms.regions),
+        "RS": offer_terms.type or "",
+        "TS": f"{offer_terms.months} months",
     }
     return [
-        f"{code}: {duo_codes.PUBLISHED[code][1]}" + (f": {beside[code]}" if code in beside else "")
-        for code in said.codes
+        f"{code}: {duo_codes.PUBLISHED[code][1]}"
+        + (f": {details_by_code[code]}" if code in details_by_code else "")
+        for code in offer_terms.codes
     ]
 
 
-def offers(found: Sequence[ListedOffer], prices: Sequence[str]) -> Answer:
+def offers(listed_offers: Sequence[ListedOffer], prices: Sequence[str]) -> Answer:
     """Format a table with one row per offer."""
-    value = [_value(one, price) for one, price in zip(found, prices, strict=True)]
+    json_output = [
+        _offer_json(listed_offer, price) for listed_offer, price in zip(listed_offers, prices, strict=True)
+    ]
     rows = [
         (
-            one.id.hex(),
-            one.leaflet.title,
-            " ".join(one.offered.offer.terms.codes),
+            listed_offer.id.hex(),
+            listed_offer.leaflet.title,
+            " ".join(listed_offer.offered.offer.terms.codes),
             price,
-            one.offered.owner.hex(),
+            listed_offer.offered.owner.hex(),
         )
-        for one, price in zip(found, prices, strict=True)
+        for listed_offer, price in zip(listed_offers, prices, strict=True)
     ]
-    if not found:
-        return Answer(value, "No datasets are on offer.")
-    return Answer(value, table("Offers", ("offer", "data", "terms", "price", "by"), rows))
+    if not listed_offers:
+        return Answer(json_output, "No datasets are on offer.")
+    return Answer(json_output, table("Offers", ("offer", "data", "terms", "price", "by"), rows))
 
 
-def offer(one: ListedOffer, price: str) -> Answer:
+def offer(listed_offer: ListedOffer, price: str) -> Answer:
     """Format the full details of an offer."""
-    said = one.offered.offer
+    ledger_offer = listed_offer.offered.offer
     rating = (
-        f"{one.offered.stars / one.offered.ratings:.1f} of 5 from {one.offered.ratings} rating(s)"
-        if one.offered.ratings
+        f"{listed_offer.offered.stars / listed_offer.offered.ratings:.1f} of 5 from {listed_offer.offered.ratings} rating(s)"
+        if listed_offer.offered.ratings
         else ""
     )
     rows = [
-        ("offer", one.id.hex()),
-        ("data", one.leaflet.title),
-        ("", one.leaflet.about),
-        ("fields", ", ".join(one.leaflet.fields)),
-        ("view", one.leaflet.view),
-        *(("terms" if not place else "", text) for place, text in enumerate(terms(said.terms))),
-        ("visas", ", ".join(one.leaflet.visas)),
+        ("offer", listed_offer.id.hex()),
+        ("data", listed_offer.leaflet.title),
+        ("", listed_offer.leaflet.about),
+        ("fields", ", ".join(listed_offer.leaflet.fields)),
+        ("view", listed_offer.leaflet.view),
+        *(("terms" if not index else "", text) for index, text in enumerate(terms(ledger_offer.terms))),
+        ("visas", ", ".join(listed_offer.leaflet.visas)),
         ("price", price),
         (
             "persons",
-            f"{said.people_min} at least, {'who did not object' if said.by_objection else 'who consented'}",
+            f"{ledger_offer.people_min} at least, {'who did not object' if ledger_offer.by_objection else 'who consented'}",
         ),
-        ("delivered", f"within {said.deliver_ms // DAY_MS} days"),
-        ("offered by", one.offered.owner.hex()),
-        ("until", when(said.until_ms)),
-        ("visas verified by", ", ".join(who.hex() for who in said.checkers)),
+        ("delivered", f"within {ledger_offer.deliver_ms // DAY_MS} days"),
+        ("offered by", listed_offer.offered.owner.hex()),
+        ("until", when(ledger_offer.until_ms)),
+        ("visas verified by", ", ".join(checker.hex() for checker in ledger_offer.checkers)),
         ("rated", rating),
     ]
-    return Answer(_value(one, price), table("", ("", ""), [row for row in rows if row[1]]))
+    return Answer(_offer_json(listed_offer, price), table("", ("", ""), [row for row in rows if row[1]]))
 
 
-def orders(found: Sequence[Standing[Ordered]]) -> Answer:
+def orders(current_orders: Sequence[Standing[Ordered]]) -> Answer:
     """Format a table of orders with the next step for each."""
-    value = [{"order": one.id.hex(), **plain(one.thing)} for one in found]
+    json_output = [{"order": order.id.hex(), **plain(order.thing)} for order in current_orders]
     rows = [
         (
-            one.id.hex(),
-            one.thing.offer.offer.hex(),
-            one.thing.buyer.hex(),
-            _purpose(one.thing.asked),
-            f"{one.thing.state}: {NEXT[one.thing.state]}",
-            when(one.until_ms),
+            order.id.hex(),
+            order.thing.offer.offer.hex(),
+            order.thing.buyer.hex(),
+            _purpose(order.thing.asked),
+            f"{order.thing.state}: {NEXT[order.thing.state]}",
+            when(order.until_ms),
         )
-        for one in found
+        for order in current_orders
     ]
-    if not found:
-        return Answer(value, "There are no current orders.")
-    return Answer(value, table("Orders", ("order", "offer", "by", "for", "state", "ends"), rows))
+    if not current_orders:
+        return Answer(json_output, "There are no current orders.")
+    return Answer(json_output, table("Orders", ("order", "offer", "by", "for", "state", "ends"), rows))
 
 
-def visas(read: Sequence[CheckedVisa], now_s: float, views: Sequence[str] | None) -> Answer:
+def visas(checked_visas: Sequence[CheckedVisa], now_s: float, views: Sequence[str] | None) -> Answer:
     """Format a table of visas with their validity and, if given, the data views that they unlock."""
-    judged = list(zip(read, visa_requirements.verdicts(read, now_s), strict=True))
-    value: dict[str, Any] = {
+    visa_verdicts = list(zip(checked_visas, visa_requirements.verdicts(checked_visas, now_s), strict=True))
+    json_output: dict[str, Any] = {
         "visas": [
             {
-                "type": one.visa.type,
-                "value": one.visa.value,
-                "source": one.visa.source,
+                "type": checked_visa.visa.type,
+                "value": checked_visa.visa.value,
+                "source": checked_visa.visa.source,
                 "verdict": verdict,
             }
-            for one, verdict in judged
+            for checked_visa, verdict in visa_verdicts
         ]
     }
-    rows = [(one.visa.type, one.visa.value, one.visa.source, verdict) for one, verdict in judged]
-    shown = table("Visas", ("visa", "says", "source", "verdict"), rows)
+    rows = [
+        (checked_visa.visa.type, checked_visa.visa.value, checked_visa.visa.source, verdict)
+        for checked_visa, verdict in visa_verdicts
+    ]
+    visa_table = table("Visas", ("visa", "says", "source", "verdict"), rows)
     if views is None:
-        return Answer(value, shown)
+        return Answer(json_output, visa_table)
     return Answer(
-        {**value, "views": list(views)}, Group(shown, f"These visas unlock {', '.join(views) or 'nothing'}.")
+        {**json_output, "views": list(views)},
+        Group(visa_table, f"These visas unlock {', '.join(views) or 'nothing'}."),
     )
 
 
-def verdict(answer: duo.RequestDecision, said: Terms) -> str:
+def verdict(decision: duo.RequestDecision, offer_terms: Terms) -> str:
     """Describe the decision on a request. A denial also lists the purposes that the terms allow."""
-    if answer.verdict == "no":
-        why = answer.why or duo_codes.PUBLISHED[answer.code][1]
+    if decision.verdict == "no":
+        reason = decision.why or duo_codes.PUBLISHED[decision.code][1]
         return (
-            f"No: {answer.code} ({why}). The terms are for research on {', '.join(duo.accepted(said))}:\n"
-            + "\n".join(terms(said))
+            f"No: {decision.code} ({reason}). The terms are for research on {', '.join(duo.accepted(offer_terms))}:\n"
+            + "\n".join(terms(offer_terms))
         )
-    if answer.verdict == "person":
-        return f"Needs manual review: {answer.why}"
-    duties = "; ".join(f"{one} ({duo_codes.PUBLISHED[one][1]})" for one in answer.duties)
+    if decision.verdict == "person":
+        return f"Needs manual review: {decision.why}"
+    duties = "; ".join(f"{duty} ({duo_codes.PUBLISHED[duty][1]})" for duty in decision.duties)
     return "Yes" + (f", and the researcher must comply with {duties}" if duties else "")
 
 
-def _purpose(asked: duo.Asked) -> str:
+def _purpose(request: duo.Asked) -> str:
     """Summarise the intended use for the person who reviews the order."""
-    use = ["commercial"] if asked.commercial else []
-    return ", ".join((*asked.aims, *asked.diseases, *asked.topics, *use, *filter(None, [asked.region])))
+    use = ["commercial"] if request.commercial else []
+    return ", ".join(
+        (*request.aims, *request.diseases, *request.topics, *use, *filter(None, [request.region]))
+    )
 
 
-def _value(one: ListedOffer, price: str) -> dict[str, Any]:
+def _offer_json(listed_offer: ListedOffer, price: str) -> dict[str, Any]:
     return {
-        "offer": one.id.hex(),
-        "title": one.leaflet.title,
-        "about": one.leaflet.about,
-        "fields": list(one.leaflet.fields),
-        "visas": list(one.leaflet.visas),
+        "offer": listed_offer.id.hex(),
+        "title": listed_offer.leaflet.title,
+        "about": listed_offer.leaflet.about,
+        "fields": list(listed_offer.leaflet.fields),
+        "visas": list(listed_offer.leaflet.visas),
         "price_written": price,
-        "owner": one.offered.owner.hex(),
-        "ratings": one.offered.ratings,
-        "stars": one.offered.stars,
-        **{name: found for name, found in plain(one.offered.offer).items() if name != "offer"},
+        "owner": listed_offer.offered.owner.hex(),
+        "ratings": listed_offer.offered.ratings,
+        "stars": listed_offer.offered.stars,
+        **{
+            name: field_value
+            for name, field_value in plain(listed_offer.offered.offer).items()
+            if name != "offer"
+        },
     }

@@ -34,7 +34,10 @@ app = group()
 
 
 def store_at(session: Session, node: Node) -> LazyStore | None:
-    """Return the institution's store, or None if `--node` is an address, because patients could not reach it then."""
+    """Return the institution's store, or None if `--node` is a network address and not the node's folder.
+
+    Patients could not reach a store that is outside the node's folder.
+    """
     location = StoreLocation.of(session, node, STORE_NAME)
     return LazyStore(location, SCHEMA_MODULE) if location.is_in_node_folder else None
 
@@ -46,20 +49,24 @@ async def pay(
     chosen: Node,
     now: Annotated[bool, option("--now", "Do not wait for orders about other subjects.")] = False,
 ) -> Answer:
-    """Pay the collected shares to patients as equal vouchers, which they find in the portal.
+    """Pay patients their share of collected orders, as vouchers of equal value that appear in the portal.
 
     A running gateway does this every hour. If one offer or disease accounts for more than half of the patients, the
     payout waits up to 30 days for other orders. It then adds other patients who consent to research.
     """
     if (store := store_at(session, chosen)) is None:
         raise Refused("cli.bad_value", "--node must be your node's folder, whose database has the patients")
-    counts = Counter((one.currency, one.units) for one in await client.pay(session, store, now=now))
-    paid = [
-        {"vouchers": count, "each": await queries.written(session, bytes.fromhex(currency), units)}
+    counts = Counter(
+        (payment.currency, payment.units) for payment in await client.pay(session, store, now=now)
+    )
+    payouts = [
+        {"vouchers": count, "each": await queries.format_amount(session, bytes.fromhex(currency), units)}
         for (currency, units), count in counts.items()
     ]
-    lines = [f"Paid {count} x {one['each']}" for count, one in zip(counts.values(), paid, strict=True)]
-    return Answer(paid, "\n".join(lines) or "No payout is due")
+    lines = [
+        f"Paid {count} x {payout['each']}" for count, payout in zip(counts.values(), payouts, strict=True)
+    ]
+    return Answer(payouts, "\n".join(lines) or "No payout is due")
 
 
 @app.command(
@@ -72,12 +79,16 @@ async def earnings(
     patient: Annotated[bytes | None, variant(options.Patient, "The patient whose guardian you are.")] = None,
 ) -> Answer:
     """List the vouchers that an institution has paid you for your data. Anyone who has a code can spend it."""
-    found = await client.earnings(session, provider, patient)
+    patient_earnings = await client.earnings(session, provider, patient)
     rows = [
-        (await queries.written(session, bytes.fromhex(one.currency), one.units), one.code, one.until_ms)
-        for one in found.payments
+        (
+            await queries.format_amount(session, bytes.fromhex(payment.currency), payment.units),
+            payment.code,
+            payment.until_ms,
+        )
+        for payment in patient_earnings.payments
     ]
     vouchers = [dict(zip(("amount", "code", "until_ms"), row, strict=True)) for row in rows]
-    title = f"Vouchers ({plural(found.pending, 'sale')} not paid yet)"
-    shown = table(title, ("amount", "code", "expires"), [(*row[:2], when(row[2])) for row in rows])
-    return Answer({"pending": found.pending, "vouchers": vouchers}, shown)
+    title = f"Vouchers ({plural(patient_earnings.pending, 'sale')} not paid yet)"
+    voucher_table = table(title, ("amount", "code", "expires"), [(*row[:2], when(row[2])) for row in rows])
+    return Answer({"pending": patient_earnings.pending, "vouchers": vouchers}, voucher_table)

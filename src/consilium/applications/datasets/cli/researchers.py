@@ -51,16 +51,16 @@ async def visas_(
     ] = None,
 ) -> Answer:
     """Show which of a researcher's visas are currently valid, and why the others are not."""
-    trusted = visas.read_issuers(read_given(issuers, documents.FILE_BYTES_MAX))
-    read = visas.read_passport(read_given(passport, documents.FILE_BYTES_MAX), trusted)
+    trusted_issuers = visas.read_issuers(read_given(issuers, documents.FILE_BYTES_MAX))
+    checked_visas = visas.read_passport(read_given(passport, documents.FILE_BYTES_MAX), trusted_issuers)
     now_s = session.clock_ms / 1000
-    opened = None
+    unlocked_views = None
     if policies is not None:
-        sound = [one.visa for one in read if not one.fault]
-        opened = visa_requirements.read_policies(read_given(policies, documents.FILE_BYTES_MAX)).views(
-            sound, now_s
-        )
-    return output.visas(read, now_s, opened)
+        valid_visas = [checked_visa.visa for checked_visa in checked_visas if not checked_visa.fault]
+        unlocked_views = visa_requirements.read_policies(
+            read_given(policies, documents.FILE_BYTES_MAX)
+        ).views(valid_visas, now_s)
+    return output.visas(checked_visas, now_s, unlocked_views)
 
 
 @app.command(
@@ -103,40 +103,65 @@ async def check(
     Compare the names in the request with the visas first: this institution vouches for the user, institution,
     project and ethics approval that the request states.
     """
-    trusted = visas.read_issuers(read_given(issuers, documents.FILE_BYTES_MAX))
-    read = visas.read_passport(read_given(passport, documents.FILE_BYTES_MAX), trusted)
-    wanted = documents.read_request(read_given(request, documents.FILE_BYTES_MAX), diseases)
-    own = (
+    trusted_issuers = visas.read_issuers(read_given(issuers, documents.FILE_BYTES_MAX))
+    checked_visas = visas.read_passport(read_given(passport, documents.FILE_BYTES_MAX), trusted_issuers)
+    data_request = documents.read_request(read_given(request, documents.FILE_BYTES_MAX), diseases)
+    offer_description = (
         None if terms is None else documents.read_offer(read_given(terms, documents.FILE_BYTES_MAX), diseases)
     )
     if order is None:
-        offered = (await queries.offer(session, offer)).offered.offer
+        ledger_offer = (await queries.offer(session, offer)).offered.offer
     else:
-        offered = (await queries.order(session, order)).offer
-    researcher_checks.require_own_file(own, offered.terms, await queries.fetch_description(session, offered))
-    named, asked = (own.named, own.demands) if own else ({}, ())
-    found = researcher_checks.check_visas(read, wanted, named, asked, trusted, session.clock_ms / 1000)
+        ledger_offer = (await queries.order(session, order)).offer
+    researcher_checks.require_own_file(
+        offer_description, ledger_offer.terms, await queries.fetch_description(session, ledger_offer)
+    )
+    approved_parties, required_visas = (
+        (offer_description.named, offer_description.demands) if offer_description else ({}, ())
+    )
+    visa_result = researcher_checks.check_visas(
+        checked_visas,
+        data_request,
+        approved_parties,
+        required_visas,
+        trusted_issuers,
+        session.clock_ms / 1000,
+    )
     if order is None:
-        await _require_use(session, offer, wanted, found.met, is_named=own is not None)
-    word = await client.vouch(session, offer, buyer, found.met, int(found.until_s * 1000), order)
-    write_new(out, encode_json(researcher_checks.written(offer, word)) + b"\n")
-    value = {"word": str(out), "met": found.met, "until_ms": word.until_ms}
-    told = f"met: {', '.join(found.met)}; " if found.met else ""
-    return Answer(value, f"{out}: {told}until {when(word.until_ms)}. Send this file to the buyer")
+        await _require_use(
+            session, offer, data_request, visa_result.met, has_offer_file=offer_description is not None
+        )
+    attestation = await client.vouch(
+        session, offer, buyer, visa_result.met, int(visa_result.until_s * 1000), order
+    )
+    write_new(out, encode_json(researcher_checks.to_file_format(offer, attestation)) + b"\n")
+    json_output = {"word": str(out), "met": visa_result.met, "until_ms": attestation.until_ms}
+    conditions_note = f"met: {', '.join(visa_result.met)}; " if visa_result.met else ""
+    return Answer(
+        json_output,
+        f"{out}: {conditions_note}until {when(attestation.until_ms)}. Send this file to the buyer",
+    )
 
 
 async def _require_use(
-    session: Session, offer: bytes, wanted: documents.DataRequest, met: list[duo.Condition], *, is_named: bool
+    session: Session,
+    offer: bytes,
+    data_request: documents.DataRequest,
+    met_conditions: list[duo.Condition],
+    *,
+    has_offer_file: bool,
 ) -> None:
     """Raise `datasets.forbidden` if the terms deny the request, so that no unusable attestation is written."""
-    answer = await client.judge(session, await queries.offer(session, offer), wanted.asked, met)
-    if answer.verdict == "no":
-        missing = answer.code in documents.NAMED and not is_named
+    decision = await client.judge(
+        session, await queries.offer(session, offer), data_request.asked, met_conditions
+    )
+    if decision.verdict == "no":
+        needs_offer_file = decision.code in documents.NAMED and not has_offer_file
         raise FORBIDDEN(
-            str(answer).removeprefix("no: ")
+            str(decision).removeprefix("no: ")
             + (
                 ". The approved parties are listed in the original offer file: pass it with --terms"
-                if missing
+                if needs_offer_file
                 else ""
             )
         )

@@ -113,7 +113,7 @@ class Earned:
 
 
 async def place(session: Session, lines: Sequence[contract.Placed]) -> list[Committed]:
-    """Load into the ledger the part of a disease hierarchy that the institution's terms need.
+    """Store on the ledger the part of a disease hierarchy that the institution's terms of use refer to.
 
     Args:
         lines: The entries of the hierarchy.
@@ -124,11 +124,11 @@ async def place(session: Session, lines: Sequence[contract.Placed]) -> list[Comm
     Raises:
         Refused: `identity.not_an_institution`, and as `Session.submit`.
     """
-    done = []
+    transactions = []
     for start in range(0, len(lines), contract.PLACED_MAX):
-        part = list(lines[start : start + contract.PLACED_MAX])
-        done.append(await _submit(session, "datasets.place", contract.Place(part)))
-    return done
+        batch = list(lines[start : start + contract.PLACED_MAX])
+        transactions.append(await _submit(session, "datasets.place", contract.Place(batch)))
+    return transactions
 
 
 async def offer(
@@ -158,18 +158,18 @@ async def offer(
         Refused: `datasets.bad_offer`, `identity.not_an_institution`, `datasets.not_yours`, `datasets.bad_terms`,
             `documents.withdrawn`, `datasets.bought`, and as `Session.submit`.
     """
-    made, currency, price = identifier or new_id(), None, 0
-    units, code = money.with_currency(described.price)
-    if units.startswith("-"):
+    offer_id, currency, price = identifier or new_id(), None, 0
+    amount_text, currency_code = money.with_currency(described.price)
+    if amount_text.startswith("-"):
         raise BAD_OFFER(f"the price is {described.price}")
-    if units.strip("0.,"):
-        found = await hooks.CURRENCY_OF_PRICE.provider()(session, code)
-        currency, price = found.id, money.minor_units(units, found.digits)
+    if amount_text.strip("0.,"):
+        currency_info = await hooks.CURRENCY_OF_PRICE.provider()(session, currency_code)
+        currency, price = currency_info.id, money.minor_units(amount_text, currency_info.digits)
     share = price * described.share // 100
     if share:
         await hooks.START_PROGRAMME.provider()(session, PROGRAMME, until_ms + 2 * contract.DELIVER_MS_MAX)
     body = contract.Offer(
-        offer=made,
+        offer=offer_id,
         terms=described.terms,
         document=document or await publish(session, described),
         currency=currency,
@@ -185,7 +185,7 @@ async def offer(
     )
     await _submit(session, "datasets.offer", body)
     return ListedOffer(
-        made, contract.Offered(session.identity, body, 0, 0), parse_description(described.document)
+        offer_id, contract.Offered(session.identity, body, 0, 0), parse_description(described.document)
     )
 
 
@@ -201,14 +201,17 @@ async def publish(session: Session, described: OfferDescription) -> bytes:
     Raises:
         Refused: as `documents.publish`.
     """
-    content, found = described.document, await documents.find(session.rpc, session.identity, DOCUMENT)
-    version = found[0].about.version if found else 0
-    if found and found[0].digest == published.document_digest(
+    content, latest_documents = (
+        described.document,
+        await documents.find(session.rpc, session.identity, DOCUMENT),
+    )
+    version = latest_documents[0].about.version if latest_documents else 0
+    if latest_documents and latest_documents[0].digest == published.document_digest(
         session.identity, DOCUMENT, version, JSON, content
     ):
-        return found[0].digest
-    digest, done = await documents.publish(session, content, DOCUMENT, version + 1, JSON)
-    await session.rpc.wait(done.id, certified=True)  # the offer refers to this document
+        return latest_documents[0].digest
+    digest, transaction = await documents.publish(session, content, DOCUMENT, version + 1, JSON)
+    await session.rpc.wait(transaction.id, certified=True)  # the offer refers to this document
     return digest
 
 
@@ -234,10 +237,12 @@ async def vouch(
     Returns:
         The signed attestation, for `order` or `renew`.
     """
-    key = session.wallet.signing
-    said = Word(order or new_id(), session.identity, key.public, sorted(met), until_ms, bytes(64))
-    signature = key.sign(contract.attestation_digest(session.chain_id, offered, buyer, said))
-    return msgspec.structs.replace(said, signature=signature)
+    signing_key = session.wallet.signing
+    attestation = Word(
+        order or new_id(), session.identity, signing_key.public, sorted(met), until_ms, bytes(64)
+    )
+    signature = signing_key.sign(contract.attestation_digest(session.chain_id, offered, buyer, attestation))
+    return msgspec.structs.replace(attestation, signature=signature)
 
 
 # --- orders -----------------------------------------------------------------------------------------------------------
@@ -263,7 +268,7 @@ async def judge(
         The contract's decision.
     """
     return await (state or CertifiedState(session.rpc)).judge(
-        lambda now: contract.evaluate_request(now, known.offered, asked, list(met))
+        lambda state_reader: contract.evaluate_request(state_reader, known.offered, asked, list(met))
     )
 
 
@@ -293,21 +298,24 @@ async def order(
     Raises:
         Refused: `datasets.forbidden` with the code that forbids the use, other `datasets.*` codes, or `accounts.*`.
     """
-    there = await session.state(contract.ORDERS, word.order)
-    if there is not None and there.buyer == session.identity:
-        return Placed(word.order, there)
-    known = (await look(session, offered)).offered
-    offer, currency = known.offer, known.offer.currency or b""
+    existing_order = await session.state(contract.ORDERS, word.order)
+    if existing_order is not None and existing_order.buyer == session.identity:
+        return Placed(word.order, existing_order)
+    offer_state = (await look(session, offered)).offered
+    offer, currency = offer_state.offer, offer_state.offer.currency or b""
     until_ms = await session.tip_ms() + offer.deliver_ms
     body = contract.Order(offered, asked, word, offer.price if price is None else price, deliveries, until_ms)
-    waits = [
+    escrow_parts = [
         Waits(part.to, part.amount, part.fact.name, part.subject, until_ms)
-        for part in contract.parts_of(word.order, known.owner, offer)
+        for part in contract.parts_of(word.order, offer_state.owner, offer)
     ]
-    await _dry_run(session, "datasets.order", body, _state_with_escrow(session, currency, waits))
+    await _dry_run(session, "datasets.order", body, _state_with_escrow(session, currency, escrow_parts))
     set_aside = hooks.SET_ASIDE.provider()
-    holds = [partial(set_aside, currency=currency, waits=one, maker=known.owner) for one in waits]
-    await as_one(session, *holds, partial(_send_operation, name="datasets.order", body=body))
+    escrow_calls = [
+        partial(set_aside, currency=currency, waits=escrow_part, maker=offer_state.owner)
+        for escrow_part in escrow_parts
+    ]
+    await as_one(session, *escrow_calls, partial(_send_operation, name="datasets.order", body=body))
     return Placed(word.order, await look_order(session, word.order))
 
 
@@ -326,11 +334,11 @@ async def decide(session: Session, identifier: bytes, allow: bool) -> Committed:
     """
     body = contract.Decide(identifier, allow)
     await _dry_run(session, "datasets.decide", body)
-    acts: list[Act] = [partial(_send_operation, name="datasets.decide", body=body)]
+    operations: list[Act] = [partial(_send_operation, name="datasets.decide", body=body)]
     if not allow:
-        acts.append(partial(_give_back, identifier=identifier))
-    done: Committed = (await as_one(session, *acts))[0]
-    return done
+        operations.append(partial(_refund, identifier=identifier))
+    transaction: Committed = (await as_one(session, *operations))[0]
+    return transaction
 
 
 async def renew(session: Session, word: Word) -> Committed:
@@ -362,10 +370,10 @@ async def take_back(session: Session, identifier: bytes) -> int:
         Refused: `accounts.hold_stands` if the order has not expired, or `datasets.not_paid` if nothing is left in
             escrow.
     """
-    back = await _give_back(session, identifier)
-    if not back:
+    refund = await _refund(session, identifier)
+    if not refund:
         raise contract.NOT_PAID("no money is left in escrow for this order")
-    return back
+    return refund
 
 
 # --- deliveries -------------------------------------------------------------------------------------------------------
@@ -384,13 +392,15 @@ async def view_rows(session: Session, identifier: bytes) -> list[Row]:
         Refused: `datasets.bad_data` if the offer has no view, `datasets.too_few` if the view selects no row,
             `views.*` if it fails on a chart, and as `deliver` if the order cannot be delivered now.
     """
-    known = await look_order(session, identifier)
-    definition = (await fetch_description(session, known.offer)).view
-    if not definition:
+    order_state = await look_order(session, identifier)
+    view_definition = (await fetch_description(session, order_state.offer)).view
+    if not view_definition:
         raise BAD_DATA("the offer has no view, so its data must come from a CSV file")
-    trial = contract.Deliver(identifier, known.offer.people_min, delivery.content_of(new_id()))
-    await _dry_run(session, "datasets.deliver", trial)  # Read no chart for an order that cannot be delivered.
-    rows = await charts.read(session, views.read(definition.encode()))
+    trial_delivery = contract.Deliver(identifier, order_state.offer.people_min, delivery.content_of(new_id()))
+    await _dry_run(
+        session, "datasets.deliver", trial_delivery
+    )  # Read no chart for an order that cannot be delivered.
+    rows = await charts.read(session, views.read(view_definition.encode()))
     if not rows:
         raise contract.TOO_FEW("the view selects no rows from the charts of consenting patients")
     return rows
@@ -403,7 +413,7 @@ async def deliver(
     *,
     leave_out: bool = False,
     whole: bool = False,
-    keep: Callable[[bytes], None] = lambda sealed: None,
+    keep: Callable[[bytes], None] = lambda ciphertext: None,
     store: LazyStore | None = None,
 ) -> Parcel:
     """Deliver these patients' data after checking each patient's current consent on the ledger.
@@ -423,33 +433,37 @@ async def deliver(
         Refused: `datasets.withdrawn` if a patient does not permit the use, `datasets.bad_data` if a field is missing
             or was not offered, or `datasets.too_few`.
     """
-    known = await look_order(session, identifier)
-    fields = (await fetch_description(session, known.offer)).fields
+    order_state = await look_order(session, identifier)
+    fields = (await fetch_description(session, order_state.offer)).fields
     rows = delivery.match_offered_columns(rows, fields)
     delivery.require_fields(rows, fields)
     patients = list(dict.fromkeys(row.patient for row in rows))
-    everybody = contract.Deliver(identifier, len(patients), delivery.content_of(new_id()))
-    await _dry_run(session, "datasets.deliver", everybody)  # fail before the slower consent check
-    out = await research.exclusions(session, patients, by_objection=known.offer.by_objection, whole=whole)
-    if out and not leave_out:
-        raise WITHDRAWN(", ".join(f"{one.hex()} ({basis})" for one, basis in out.items()))
-    if len(out) == len(patients):
+    full_delivery = contract.Deliver(identifier, len(patients), delivery.content_of(new_id()))
+    await _dry_run(session, "datasets.deliver", full_delivery)  # fail before the slower consent check
+    excluded_patients = await research.exclusions(
+        session, patients, by_objection=order_state.offer.by_objection, whole=whole
+    )
+    if excluded_patients and not leave_out:
+        raise WITHDRAWN(
+            ", ".join(f"{patient.hex()} ({basis})" for patient, basis in excluded_patients.items())
+        )
+    if len(excluded_patients) == len(patients):
         raise contract.TOO_FEW("every patient was excluded")
-    included = [row for row in rows if row.patient not in out]
-    table = await asyncio.to_thread(delivery.build_table, included, fields)
-    sealed = delivery.encrypt_table(table, (await session.identity_of(known.buyer)).encryption_key)
-    body = contract.Deliver(identifier, len(patients) - len(out), delivery.content_of(table))
+    included_rows = [row for row in rows if row.patient not in excluded_patients]
+    table = await asyncio.to_thread(delivery.build_table, included_rows, fields)
+    ciphertext = delivery.encrypt_table(table, (await session.identity_of(order_state.buyer)).encryption_key)
+    body = contract.Deliver(identifier, len(patients) - len(excluded_patients), delivery.content_of(table))
     await _dry_run(session, "datasets.deliver", body)  # do not save a file that cannot be delivered
-    disclosure = Disclosure("datasets", identifier, known.buyer, research.RESEARCH)
-    delivered = [one for one in patients if one not in out]
-    await research.record_use(session, disclosure, delivered)
-    if store is not None and known.offer.share:
+    disclosure = Disclosure("datasets", identifier, order_state.buyer, research.RESEARCH)
+    delivered_patients = [patient for patient in patients if patient not in excluded_patients]
+    await research.record_use(session, disclosure, delivered_patients)
+    if store is not None and order_state.offer.share:
         from consilium.applications.datasets.database.store import add_members
 
-        await store.run(partial(add_members, order=identifier, patients=delivered), write=True)
-    keep(sealed)
+        await store.run(partial(add_members, order=identifier, patients=delivered_patients), write=True)
+    keep(ciphertext)
     await _send_operation(session, "datasets.deliver", body)
-    return Parcel(sealed, body.content, body.people, out)
+    return Parcel(ciphertext, body.content, body.people, excluded_patients)
 
 
 async def accept(
@@ -470,10 +484,12 @@ async def accept(
             the offer.
     """
     table = delivery.decrypt_table(sealed, session.wallet.encryption)
-    known = await look_order(session, identifier)
+    order_state = await look_order(session, identifier)
     body = contract.Accept(identifier, delivery.content_of(table))
     await _dry_run(session, "datasets.accept", body)
-    delivery.require_delivered(table, (await fetch_description(session, known.offer)).fields, known.people)
+    delivery.require_delivered(
+        table, (await fetch_description(session, order_state.offer)).fields, order_state.people
+    )
     keep(table)
     await _submit(session, "datasets.accept", body)
     return table
@@ -495,7 +511,7 @@ async def dispute(session: Session, identifier: bytes) -> Committed:
 
 
 async def collect(session: Session, store: LazyStore, identifier: bytes) -> int:
-    """Collect an order's price, and leave the patients' share in the programme until `pay`.
+    """Collect an order's price. The patients' share stays in the payment programme until `pay` distributes it.
 
     Args:
         store: The store that `deliver` received.
@@ -509,14 +525,14 @@ async def collect(session: Session, store: LazyStore, identifier: bytes) -> int:
     """
     from consilium.applications.datasets.database.store import mark_collected
 
-    known = await look_order(session, identifier)
-    acts = await _collecting(session, identifier, known)
-    # The mark comes first, so that the patients are paid even if the transaction's response is lost.
-    mark = partial(mark_collected, order=identifier, time_ms=await session.tip_ms())
-    if known.offer.share and not await store.run(mark, write=True):
+    order_state = await look_order(session, identifier)
+    operations = await _collection_steps(session, identifier, order_state)
+    # Record the collection first, so that the patients are paid even if the transaction's response is lost.
+    record_collection = partial(mark_collected, order=identifier, time_ms=await session.tip_ms())
+    if order_state.offer.share and not await store.run(record_collection, write=True):
         raise NOT_RECORDED(identifier.hex())
-    await as_one(session, *acts)
-    return known.offer.price - known.offer.share
+    await as_one(session, *operations)
+    return order_state.offer.price - order_state.offer.share
 
 
 async def pay(session: Session, store: LazyStore, *, now: bool = False) -> list[Payment]:
@@ -585,30 +601,43 @@ async def earn(
         Refused: `datasets.not_paid`, `datasets.unknown`, `datasets.not_possible`, `datasets.bad_pool`, and as
             `Session.submit`.
     """
-    ids = sorted({identifier, *pooled_with})
-    if len(ids) > POOLED_MAX:
-        raise BAD_POOL(f"there are {len(ids)} orders; the limit is {POOLED_MAX}")
-    known = {one: await look_order(session, one) for one in ids}
-    offers = [one.offer for one in known.values()]
-    if len(ids) > 1 and (
-        len({(one.currency, one.fund) for one in offers}) > 1 or not all(one.share for one in offers)
+    order_ids = sorted({identifier, *pooled_with})
+    if len(order_ids) > POOLED_MAX:
+        raise BAD_POOL(f"there are {len(order_ids)} orders; the limit is {POOLED_MAX}")
+    orders_by_id = {order_id: await look_order(session, order_id) for order_id in order_ids}
+    offers = [order_state.offer for order_state in orders_by_id.values()]
+    if len(order_ids) > 1 and (
+        len({(ledger_offer.currency, ledger_offer.fund) for ledger_offer in offers}) > 1
+        or not all(ledger_offer.share for ledger_offer in offers)
     ):
         raise BAD_POOL("the orders differ in currency, or one has no patients' share")
-    acts = [act for one, ordered in known.items() for act in await _collecting(session, one, ordered)]
-    share, people = sum(one.share for one in offers), sum(one.people for one in known.values())
-    own, each = sum(one.price for one in offers) - share, share // people
+    operations = [
+        operation
+        for order_id, order_state in orders_by_id.items()
+        for operation in await _collection_steps(session, order_id, order_state)
+    ]
+    share, patient_count = (
+        sum(ledger_offer.share for ledger_offer in offers),
+        sum(order_state.people for order_state in orders_by_id.values()),
+    )
+    provider_amount, voucher_amount = (
+        sum(ledger_offer.price for ledger_offer in offers) - share,
+        share // patient_count,
+    )
     currency, fund = offers[0].currency, offers[0].fund
-    if not each or fund is None or currency is None:
-        await as_one(session, *acts)
-        return Earned(own, 0, ())
+    if not voucher_amount or fund is None or currency is None:
+        await as_one(session, *operations)
+        return Earned(provider_amount, 0, ())
     until_ms = await session.tip_ms() + VOUCHER_MS
     until_ms -= until_ms % DAY_MS  # an exact expiry time would link vouchers of the same batch
-    give = partial(hooks.VOUCHERS.provider(), currency=currency, until_ms=until_ms, programme=fund, keep=keep)
-    amounts = [each] * people
-    *_, codes = await as_one(session, *acts, partial(give, amounts=amounts[:VOUCHERS_MAX]))
+    issue_vouchers = partial(
+        hooks.VOUCHERS.provider(), currency=currency, until_ms=until_ms, programme=fund, keep=keep
+    )
+    amounts = [voucher_amount] * patient_count
+    *_, codes = await as_one(session, *operations, partial(issue_vouchers, amounts=amounts[:VOUCHERS_MAX]))
     for start in range(VOUCHERS_MAX, len(amounts), VOUCHERS_MAX):
-        codes = [*codes, *await give(session, amounts=amounts[start : start + VOUCHERS_MAX])]
-    return Earned(own, each, codes)
+        codes = [*codes, *await issue_vouchers(session, amounts=amounts[start : start + VOUCHERS_MAX])]
+    return Earned(provider_amount, voucher_amount, codes)
 
 
 async def rate(session: Session, offered: bytes, stars: int) -> Committed:
@@ -640,43 +669,52 @@ async def _submit(session: Session, name: str, body: codec.Wire) -> Committed:
 
 
 async def _dry_run(
-    session: Session, name: str, body: codec.Wire, known: Mapping[bytes, bytes | None] | None = None
+    session: Session, name: str, body: codec.Wire, pending_writes: Mapping[bytes, bytes | None] | None = None
 ) -> None:
     """Dry-run an operation against the current state.
 
-    `known` holds the changes that preceding operations will make.
+    `pending_writes` holds the changes that preceding operations will make.
     """
-    state = CertifiedState(session.rpc, known)
+    state = CertifiedState(session.rpc, pending_writes)
     await rehearse(session, _RULES, [registry.operation(name, body)], state, await session.tip_ms())
 
 
 def _state_with_escrow(
-    session: Session, currency: bytes, waits: Sequence[Waits]
+    session: Session, currency: bytes, escrow_parts: Sequence[Waits]
 ) -> dict[bytes, bytes | None]:
     """Return the state entries that will exist once the same transaction has placed the money in escrow."""
-    known: dict[bytes, bytes | None] = {}
-    for one in waits:
-        about = pledge(currency, one.to, one.amount, one.fact, one.subject, one.until_ms)
-        known[facts.FACTS.key(PLEDGED.code, session.identity, about)] = codec.encode(facts.Fact(one.until_ms))
-    return known
+    pending_writes: dict[bytes, bytes | None] = {}
+    for escrow_part in escrow_parts:
+        pledge_subject = pledge(
+            currency,
+            escrow_part.to,
+            escrow_part.amount,
+            escrow_part.fact,
+            escrow_part.subject,
+            escrow_part.until_ms,
+        )
+        pending_writes[facts.FACTS.key(PLEDGED.code, session.identity, pledge_subject)] = codec.encode(
+            facts.Fact(escrow_part.until_ms)
+        )
+    return pending_writes
 
 
-async def _collecting(session: Session, identifier: bytes, known: Ordered) -> list[Act]:
-    """Dry-run the end of an order, and return the steps that end it and collect its escrow."""
+async def _collection_steps(session: Session, identifier: bytes, order_state: Ordered) -> list[Act]:
+    """Dry-run `datasets.earn` for an order, and return the operations that complete it and collect its escrow."""
     body = contract.Earn(identifier)
     await _dry_run(session, "datasets.earn", body)
-    acts: list[Act] = [partial(_send_operation, name="datasets.earn", body=body)]
-    for part in contract.parts_of(identifier, known.owner, known.offer):
+    operations: list[Act] = [partial(_send_operation, name="datasets.earn", body=body)]
+    for part in contract.parts_of(identifier, order_state.owner, order_state.offer):
         programme = None if part.to == session.identity else part.to
-        acts.append(partial(_collect, subject=part.subject, programme=programme))
-    return acts
+        operations.append(partial(_collect, subject=part.subject, programme=programme))
+    return operations
 
 
 async def _collect(session: Session, subject: bytes, programme: bytes | None) -> None:
-    """Collect escrowed money. The preceding operation creates the fact that releases it."""
+    """Collect escrowed money. The preceding operation in the transaction creates the attestation that releases it."""
     if not await hooks.COLLECT.provider()(session, subject, is_seen=False, programme=programme):
         raise contract.NOT_PAID("the order has expired and its money is no longer in escrow")
 
 
-async def _give_back(session: Session, identifier: bytes) -> int:
+async def _refund(session: Session, identifier: bytes) -> int:
     return await hooks.GIVE_BACK.provider()(session, identifier, contract.people_of(identifier))

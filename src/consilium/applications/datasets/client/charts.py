@@ -31,19 +31,19 @@ async def read(session: Session, view: views.View) -> list[Row]:
     """
     views.require_deidentified(view)
     year = datetime.fromtimestamp(await session.tip_ms() / 1000, UTC).year
-    key, size = secrets.token_bytes(KEY_BYTES), 0
+    pseudonym_key, total_bytes = secrets.token_bytes(KEY_BYTES), 0
 
     async def rows_of(patient: bytes) -> list[Row]:
-        nonlocal size
+        nonlocal total_bytes
         chart = await chart_for(session, RESEARCH, patient) or []
-        rows = await asyncio.to_thread(rows_in, view, patient, chart, year, key)
-        size += sum(len(cell) + 1 for row in rows for cell in row.values.values())
-        if size > DATA_BYTES_MAX:
+        rows = await asyncio.to_thread(rows_in, view, patient, chart, year, pseudonym_key)
+        total_bytes += sum(len(cell) + 1 for row in rows for cell in row.values.values())
+        if total_bytes > DATA_BYTES_MAX:
             raise BAD_DATA(f"the view selects more than {DATA_BYTES_MAX} bytes")
         return rows
 
-    found = await in_parts(await research.consenting_patients(session), rows_of)
-    return [row for rows in found for row in rows]
+    rows_per_patient = await in_parts(await research.consenting_patients(session), rows_of)
+    return [row for rows in rows_per_patient for row in rows]
 
 
 def rows_in(view: views.View, patient: bytes, chart: Sequence[Resource], year: int, key: bytes) -> list[Row]:
@@ -53,9 +53,11 @@ def rows_in(view: views.View, patient: bytes, chart: Sequence[Resource], year: i
         return hmac.digest(key, patient + identifier.encode(), "sha256")[:NAME_BYTES].hex()
 
     deidentifier = views.Deidentifier(year, pseudonym)
-    medications = [one for one in chart if one.get("resourceType") == "Medication"]
+    medications = [resource for resource in chart if resource.get("resourceType") == "Medication"]
     resources = (
-        deidentifier.resource(one, medications) for one in chart if one.get("resourceType") == view.resource
+        deidentifier.resource(resource, medications)
+        for resource in chart
+        if resource.get("resourceType") == view.resource
     )
     return [
         Row(patient, dict(zip(view.names, map(views.cell_text, row), strict=True)))

@@ -1,4 +1,6 @@
-"""Turn the collected shares of many orders into equal vouchers, one for each patient (docs/adr/0167)."""
+"""Pool the patients' revenue shares from many orders and pay them as equal vouchers, one for each patient
+(docs/adr/0167).
+"""
 
 from __future__ import annotations
 
@@ -18,11 +20,13 @@ from consilium.contracts.api import DAY_MS
 from consilium.formats import secret_codes
 
 WAIT_MS: Final = 30 * DAY_MS
-"""How long a collected share waits for orders about other subjects."""
+"""How long a payout of the patients' revenue share waits for orders about other offers or diseases, so that a voucher
+does not identify a study.
+"""
 
 
 class Terms(NamedTuple):
-    """The programme that funds the vouchers, how long they last, and how many fit in one transaction."""
+    """The settings of a payout: the funding programme, the vouchers' lifetime and the batch size of a transaction."""
 
     programme: bytes
     lifetime_ms: int
@@ -30,48 +34,61 @@ class Terms(NamedTuple):
 
 
 async def pay(session: Session, store: LazyStore, terms: Terms, is_urgent: bool) -> list[Payment]:
-    """Plan the payouts that are due, and fund them and any that an interrupted run left. Return the funded payments."""
-    time_ms, pools, void = await session.tip_ms(), defaultdict[bytes, dict[bytes, Ordered]](dict), []
-    overdue = set()
+    """Plan the payouts that are due and fund them, including any that an interrupted run left unfunded.
+
+    Returns the payments that were funded.
+    """
+    time_ms, orders_by_currency, closed_order_ids = (
+        await session.tip_ms(),
+        defaultdict[bytes, dict[bytes, Ordered]](dict),
+        [],
+    )
+    overdue_currencies = set()
     for sale in await store.run(tables.sales):
         order = await queries.order(session, sale.order)
         if order.state == "earned" and sale.collected_ms is not None and order.offer.currency:
-            pools[order.offer.currency][sale.order] = order
+            orders_by_currency[order.offer.currency][sale.order] = order
             if is_urgent or time_ms >= sale.collected_ms + WAIT_MS:
-                overdue.add(order.offer.currency)
+                overdue_currencies.add(order.offer.currency)
         elif time_ms >= order.until_ms + DAY_MS:  # It was refunded, or paid out as printed codes.
-            void.append(sale.order)
-    if void:
-        await store.run(partial(tables.forget, orders=void), write=True)
-    for currency, orders in pools.items():
-        payees = await _payees(session, store, orders, may_add_cover=currency in overdue)
-        if payees and (units := sum(one.offer.share for one in orders.values()) // len(payees)):
+            closed_order_ids.append(sale.order)
+    if closed_order_ids:
+        await store.run(partial(tables.forget, orders=closed_order_ids), write=True)
+    for currency, orders in orders_by_currency.items():
+        payees = await _payees(session, store, orders, may_add_cover=currency in overdue_currencies)
+        if payees and (
+            units := sum(pooled_order.offer.share for pooled_order in orders.values()) // len(payees)
+        ):
             until_ms = (time_ms + terms.lifetime_ms) // DAY_MS * DAY_MS
             codes = (secret_codes.write(secret_codes.VOUCHER, new_id()) for _ in payees)
             payments = [Payment(code, currency.hex(), units, time_ms, until_ms) for code in codes]
-            by_patient = dict(zip(payees, payments, strict=True))
-            await store.run(partial(tables.settle, orders=[*orders], payments=by_patient), write=True)
+            payments_by_patient = dict(zip(payees, payments, strict=True))
+            await store.run(
+                partial(tables.settle, orders=[*orders], payments=payments_by_patient), write=True
+            )
     return await _fund(session, store, terms)
 
 
 async def _payees(
     session: Session, store: LazyStore, orders: Mapping[bytes, Ordered], *, may_add_cover: bool
 ) -> set[bytes]:
-    """Return the patients to pay for a pool of orders, or none if the pool must wait."""
-    members = await store.run(partial(tables.members_of, orders=orders))
-    payees = set[bytes]().union(*members.values())
+    """Return the patients to pay for a pool of orders, or an empty set if the payout must wait for more orders."""
+    patients_by_order = await store.run(partial(tables.members_of, orders=orders))
+    payees = set[bytes]().union(*patients_by_order.values())
     payees -= set(await erased_patients(session, sorted(payees)))
-    groups = defaultdict[bytes | str, set[bytes]](set)
+    patients_by_subject = defaultdict[bytes | str, set[bytes]](set)
     for identifier, order in orders.items():
         subjects: list[bytes | str] = [order.offer.offer, *order.offer.terms.diseases, *order.asked.diseases]
         for subject in subjects:
-            groups[subject] |= members[identifier] & payees
-    if not (needed := cover_needed(groups.values())):
+            patients_by_subject[subject] |= patients_by_order[identifier] & payees
+    if not (decoy_count := cover_needed(patients_by_subject.values())):
         return payees
     if not may_add_cover:
         return set()
-    others = [one for one in await research.consenting_patients(session) if one not in payees]
-    return payees.union(SystemRandom().sample(others, min(needed, len(others))))
+    other_patients = [
+        patient for patient in await research.consenting_patients(session) if patient not in payees
+    ]
+    return payees.union(SystemRandom().sample(other_patients, min(decoy_count, len(other_patients))))
 
 
 async def _fund(session: Session, store: LazyStore, terms: Terms) -> list[Payment]:
@@ -80,18 +97,20 @@ async def _fund(session: Session, store: LazyStore, terms: Terms) -> list[Paymen
     A patient sees a code only after it is marked as funded. An unmarked voucher therefore cannot have been spent, so
     if the ledger lacks it, it was never created.
     """
-    funded: list[Payment] = []
+    funded_payments: list[Payment] = []
     while batch := await store.run(partial(tables.unfunded, limit=terms.batch_max)):
-        found = await in_parts([one.code for one in batch], partial(hooks.FUNDS.provider(), session))
-        missing = defaultdict[tuple[str, int], list[Payment]](list)
-        for payment, funds in zip(batch, found, strict=True):
+        balances = await in_parts(
+            [payment.code for payment in batch], partial(hooks.FUNDS.provider(), session)
+        )
+        missing_vouchers = defaultdict[tuple[str, int], list[Payment]](list)
+        for payment, funds in zip(batch, balances, strict=True):
             if funds is None:
-                missing[payment.currency, payment.until_ms].append(payment)
-        for (currency, until_ms), some in missing.items():
-            amounts, codes = [one.units for one in some], [one.code for one in some]
+                missing_vouchers[payment.currency, payment.until_ms].append(payment)
+        for (currency, until_ms), payments in missing_vouchers.items():
+            amounts, codes = [payment.units for payment in payments], [payment.code for payment in payments]
             await hooks.VOUCHERS.provider()(
                 session, bytes.fromhex(currency), amounts, until_ms, terms.programme, lambda _: None, codes
             )
         await store.run(partial(tables.mark_funded, payments=batch), write=True)
-        funded += batch
-    return funded
+        funded_payments += batch
+    return funded_payments

@@ -40,42 +40,52 @@ async def offers(session: Session, owner: bytes | None = None) -> list[ListedOff
     """Return the current offers of one institution, or of all institutions."""
     state = CertifiedState(session.rpc)
     owners = [owner] if owner else await state.judge(published.publishers)
-    listed = await in_parts(owners, partial(standing, session, contract.OWN, contract.OFFERS))
-    return await in_parts([one for some in listed for one in some], partial(_known, session))
+    offers_per_owner = await in_parts(owners, partial(standing, session, contract.OWN, contract.OFFERS))
+    return await in_parts(
+        [offer_entry for owner_offers in offers_per_owner for offer_entry in owner_offers],
+        partial(_with_description, session),
+    )
 
 
 async def offer(session: Session, identifier: bytes) -> ListedOffer:
     """Return a current offer. Raises `datasets.unknown` if it is missing or has expired."""
-    found = await session.state(contract.OFFERS, identifier)
-    if found is None or await session.tip_ms() >= found.offer.until_ms:
+    offer_state = await session.state(contract.OFFERS, identifier)
+    if offer_state is None or await session.tip_ms() >= offer_state.offer.until_ms:
         raise contract.UNKNOWN(identifier.hex())
-    return await _known(session, Standing(identifier, found.offer.until_ms, found))
+    return await _with_description(session, Standing(identifier, offer_state.offer.until_ms, offer_state))
 
 
 async def orders(session: Session) -> list[Standing[Ordered]]:
     """Return the unexpired orders that the session's institution placed or received."""
-    own = await standing(session, contract.OWN, contract.OFFERS)
-    placed = await standing(session, contract.PLACED, contract.ORDERS)
-    found = await in_parts(
-        [one.id for one in own], partial(standing, session, contract.STANDING, contract.ORDERS)
+    own_offers = await standing(session, contract.OWN, contract.OFFERS)
+    placed_orders = await standing(session, contract.PLACED, contract.ORDERS)
+    received_orders = await in_parts(
+        [offer_entry.id for offer_entry in own_offers],
+        partial(standing, session, contract.STANDING, contract.ORDERS),
     )
-    return list({one.id: one for some in (placed, *found) for one in some}.values())
+    return list(
+        {
+            order_entry.id: order_entry
+            for order_list in (placed_orders, *received_orders)
+            for order_entry in order_list
+        }.values()
+    )
 
 
 async def order(session: Session, identifier: bytes) -> Ordered:
     """Return an order, even if it has expired. Raises `datasets.unknown` if it does not exist."""
-    found = await session.state(contract.ORDERS, identifier)
-    if found is None:
+    order_state = await session.state(contract.ORDERS, identifier)
+    if order_state is None:
         raise contract.UNKNOWN(identifier.hex())
-    return found
+    return order_state
 
 
-async def written(session: Session, currency: bytes | None, units: int) -> str:
+async def format_amount(session: Session, currency: bytes | None, units: int) -> str:
     """Format an amount, such as `120.50 USD`, or return `free` if there is no currency."""
     if currency is None:
         return "free"
-    found = (await hooks.PRICES.provider()(session))[currency]
-    return f"{money.written(units, found.digits)} {found.code}"
+    currency_info = (await hooks.PRICES.provider()(session))[currency]
+    return f"{money.written(units, currency_info.digits)} {currency_info.code}"
 
 
 async def fetch_description(session: Session, offer: Offer) -> PublicDescription:
@@ -84,23 +94,29 @@ async def fetch_description(session: Session, offer: Offer) -> PublicDescription
     return parse_description(content)
 
 
-async def _known(session: Session, one: Standing[Offered]) -> ListedOffer:
-    return ListedOffer(one.id, one.thing, await fetch_description(session, one.thing.offer))
+async def _with_description(session: Session, offer_entry: Standing[Offered]) -> ListedOffer:
+    return ListedOffer(
+        offer_entry.id, offer_entry.thing, await fetch_description(session, offer_entry.thing.offer)
+    )
 
 
 def parse_description(content: bytes) -> PublicDescription:
     """Parse a published description leniently, because the publisher's content is untrusted."""
     try:
-        found = json.loads(content)
+        parsed_json = json.loads(content)
     except (ValueError, RecursionError):
-        found = None
-    said = found if isinstance(found, dict) else {}
-    fields, visas = (said.get(name) for name in ("fields", "visas"))
-    view = json.dumps(said["view"]) if isinstance(said.get("view"), dict) else ""
+        parsed_json = None
+    description = parsed_json if isinstance(parsed_json, dict) else {}
+    fields, visas = (description.get(name) for name in ("fields", "visas"))
+    view = json.dumps(description["view"]) if isinstance(description.get("view"), dict) else ""
     return PublicDescription(
-        str(said.get("title", "")), str(said.get("about", "")), _texts(fields), _texts(visas), view
+        str(description.get("title", "")),
+        str(description.get("about", "")),
+        _texts(fields),
+        _texts(visas),
+        view,
     )
 
 
-def _texts(said: object) -> tuple[str, ...]:
-    return tuple(map(str, said)) if isinstance(said, list) else ()
+def _texts(json_value: object) -> tuple[str, ...]:
+    return tuple(map(str, json_value)) if isinstance(json_value, list) else ()

@@ -20,7 +20,7 @@ from consilium.applications.datasets.model.visas import CheckedVisa
 from consilium.client import Hex16, Hex32, Hex64
 
 FORMAT: Final = "consilium-datasets-word/1"
-ISSUERS_TOLD_MAX: Final = 8
+ISSUERS_LISTED_MAX: Final = 8
 
 
 class VisaCheckResult(NamedTuple):
@@ -31,10 +31,10 @@ class VisaCheckResult(NamedTuple):
 
 
 def check_visas(
-    read: Sequence[CheckedVisa],
+    checked_visas: Sequence[CheckedVisa],
     request: DataRequest,
-    named: Mapping[str, frozenset[str]],
-    wanted: Sequence[VisaRequirement],
+    approved_parties: Mapping[str, frozenset[str]],
+    requirements: Sequence[VisaRequirement],
     issuers: Collection[str],
     now_s: float,
 ) -> VisaCheckResult:
@@ -46,38 +46,55 @@ def check_visas(
     Raises:
         Refused: `datasets.not_met`, with the reason why each visa is invalid.
     """
-    sound = [one.visa for one in read if not one.fault]
-    counting = [one for one in sound if visa_requirements.counts(one, sound, now_s)]
-    if not counting:
-        judged = zip(read, visa_requirements.verdicts(read, now_s), strict=True)
-        why = "; ".join(f"{one.visa.type}: {verdict.removeprefix('no: ')}" for one, verdict in judged)
-        raise NOT_MET(f"{why}. The trusted issuers are {', '.join(sorted(issuers)[:ISSUERS_TOLD_MAX])}")
-    if len({(one.issuer, one.subject) for one in counting if one.subject}) > len(
-        {one.issuer for one in counting}
+    verified_visas = [checked_visa.visa for checked_visa in checked_visas if not checked_visa.fault]
+    valid_visas = [visa for visa in verified_visas if visa_requirements.is_valid(visa, verified_visas, now_s)]
+    if not valid_visas:
+        visa_verdicts = zip(checked_visas, visa_requirements.verdicts(checked_visas, now_s), strict=True)
+        reasons = "; ".join(
+            f"{checked_visa.visa.type}: {verdict.removeprefix('no: ')}"
+            for checked_visa, verdict in visa_verdicts
+        )
+        raise NOT_MET(f"{reasons}. The trusted issuers are {', '.join(sorted(issuers)[:ISSUERS_LISTED_MAX])}")
+    if len({(visa.issuer, visa.subject) for visa in valid_visas if visa.subject}) > len(
+        {visa.issuer for visa in valid_visas}
     ):
         raise NOT_MET("the visas belong to several people: give only the researcher's own")
-    missing = next((one for one in wanted if not one.is_met(sound, now_s)), None)
-    if missing is not None:
+    unmet_requirement = next(
+        (requirement for requirement in requirements if not requirement.is_met(verified_visas, now_s)), None
+    )
+    if unmet_requirement is not None:
         raise NOT_MET(
-            f"the offer requires {missing.type}" + (f" {', '.join(missing.value)}" if missing.value else "")
+            f"the offer requires {unmet_requirement.type}"
+            + (f" {', '.join(unmet_requirement.value)}" if unmet_requirement.value else "")
         )
-    lasting = [(visa, visa_requirements.ends_s(visa, sound, now_s)) for visa in counting]
-    ends = [max(end for visa, end in lasting if one.fits(visa)) for one in wanted]
-    met = request.met(named)
-    if "US" in met and request.user not in {one.subject for one in counting}:
-        met.remove("US")
-    return VisaCheckResult(met, min(ends) if ends else max(end for _, end in lasting))
+    visa_expiries = [(visa, visa_requirements.ends_s(visa, verified_visas, now_s)) for visa in valid_visas]
+    expiries_s = [
+        max(expiry_s for visa, expiry_s in visa_expiries if requirement.fits(visa))
+        for requirement in requirements
+    ]
+    met_conditions = request.met(approved_parties)
+    if "US" in met_conditions and request.user not in {visa.subject for visa in valid_visas}:
+        met_conditions.remove("US")
+    return VisaCheckResult(
+        met_conditions, min(expiries_s) if expiries_s else max(expiry_s for _, expiry_s in visa_expiries)
+    )
 
 
-def require_own_file(own: OfferDescription | None, terms: duo.Terms, leaflet: PublicDescription) -> None:
-    """Raise `datasets.bad_offer` unless the original offer file is given when needed.
+def require_own_file(
+    offer_file: OfferDescription | None, terms: duo.Terms, public_description: PublicDescription
+) -> None:
+    """Raise `datasets.bad_offer` if the original offer file is needed but missing, or is for another offer.
 
     Without that file, the offer's visa requirements would go unchecked.
     """
-    if own is not None and own.terms != terms:
+    if offer_file is not None and offer_file.terms != terms:
         raise BAD_OFFER(f"--terms is the file of another offer: this one has {' '.join(terms.codes)}")
-    if missing := set(leaflet.visas).difference(one.type for one in (own.demands if own else ())):
-        raise BAD_OFFER(f"the offer asks for the visa {min(missing)}: give its own file with --terms")
+    if missing_visas := set(public_description.visas).difference(
+        requirement.type for requirement in (offer_file.demands if offer_file else ())
+    ):
+        raise BAD_OFFER(
+            f"the offer asks for the visa {min(missing_visas)}: pass the original offer file with --terms"
+        )
 
 
 class Written(msgspec.Struct, frozen=True):
@@ -105,15 +122,15 @@ class Written(msgspec.Struct, frozen=True):
         )
 
 
-def written(offer: bytes, word: Word) -> Written:
+def to_file_format(offer: bytes, attestation: Word) -> Written:
     """Convert an attestation to the file format that is sent to the buyer."""
     return Written(
         FORMAT,
         Hex16(offer),
-        Hex16(word.order),
-        Hex16(word.checker),
-        Hex32(word.key),
-        word.met,
-        word.until_ms,
-        Hex64(word.signature),
+        Hex16(attestation.order),
+        Hex16(attestation.checker),
+        Hex32(attestation.key),
+        attestation.met,
+        attestation.until_ms,
+        Hex64(attestation.signature),
     )

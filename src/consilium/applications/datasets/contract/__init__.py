@@ -68,7 +68,8 @@ DELIVERIES_MAX: Final = 60
 DELIVER_MS_MAX: Final = 366 * DAY_MS
 OFFER_MS_MAX: Final = 10 * 366 * DAY_MS
 LATE_MS: Final = 10 * 60 * 1000
-"""How much earlier than offered an order may expire, because the buyer reads the time before the order is committed.
+"""The tolerance by which an order may expire earlier than the offer specifies. It is needed because the buyer reads the
+time before the order is committed.
 """
 QUIET_MS: Final = 3 * DAY_MS
 """A delivery counts as accepted if the buyer does not respond for this long."""
@@ -80,9 +81,11 @@ _PEOPLE: Final = Tag("consilium/datasets/people/1")
 _DISEASE: Final = Tag("consilium/datasets/disease/1")
 
 EARNED: Final = FactKind("datasets.earned")
-"""The fact that releases the provider's part of the escrow. The provider creates it once payment is due."""
+"""The single-use attestation that releases the provider's part of the escrow. The provider creates it once payment is
+due.
+"""
 SHARED: Final = FactKind("datasets.shared")
-"""The fact that releases the patients' part of the escrow.
+"""The single-use attestation that releases the patients' part of the escrow.
 
 It is a separate kind because the visa checker chooses the order id. With one kind, that id could equal `people_of`
 of an order between colluding parties, whose facts would then release this order's money.
@@ -422,40 +425,50 @@ def disease_key(disease: str) -> bytes:
 
 
 def people_of(order: bytes) -> bytes:
-    """Return the subject of the fact that releases the patients' share of an order.
+    """Derive the id under which the patients' share of an order is held in escrow.
 
-    The provider's part uses the order id as its subject, so a search by subject keeps the two escrows apart.
+    The provider's part is held under the order id itself, so a search by id keeps the two escrows apart.
     """
     return bytes(_PEOPLE.digest(order)[:ID_BYTES])
 
 
-def attestation_digest(chain_id: bytes, offer: bytes, buyer: bytes, word: Word) -> Digest:
+def attestation_digest(chain_id: bytes, offer: bytes, buyer: bytes, attestation: Word) -> Digest:
     """Return the 32-byte digest that a checker signs in a visa attestation."""
-    said = (chain_id, offer, buyer, word.order, word.checker, list(word.met), word.until_ms)
-    return _ORDER.digest(codec.encode(said))
+    signed_fields = (
+        chain_id,
+        offer,
+        buyer,
+        attestation.order,
+        attestation.checker,
+        list(attestation.met),
+        attestation.until_ms,
+    )
+    return _ORDER.digest(codec.encode(signed_fields))
 
 
 def offer_of(state: StateReader, offer: bytes, time_ms: int) -> Offered:
     """Return a current offer, or raise `datasets.unknown` if it is missing or has expired."""
-    known = OFFERS.get(state, offer)
-    if known is None or time_ms >= known.offer.until_ms:
-        raise UNKNOWN(f"{offer.hex()}" + ("" if known is None else f" ended at {known.offer.until_ms} ms"))
-    return known
+    offer_state = OFFERS.get(state, offer)
+    if offer_state is None or time_ms >= offer_state.offer.until_ms:
+        raise UNKNOWN(
+            f"{offer.hex()}" + ("" if offer_state is None else f" ended at {offer_state.offer.until_ms} ms")
+        )
+    return offer_state
 
 
 def evaluate_request(
     state: StateReader,
     offered: Offered,
-    asked: Asked,
-    met: list[duo.Condition],
+    request: Asked,
+    met_conditions: list[duo.Condition],
     charge: Callable[[int], object] = bool,
 ) -> RequestDecision:
     """Evaluate a request against an offer's terms, using the provider's disease hierarchy.
 
     `charge` is called with the cost of each disease lookup.
     """
-    within = partial(_is_within, state, charge, offered.owner)
-    return duo.decide(offered.offer.terms, asked, met, within)
+    is_within = partial(_is_within, state, charge, offered.owner)
+    return duo.decide(offered.offer.terms, request, met_conditions, is_within)
 
 
 class EscrowPart(NamedTuple):
@@ -487,9 +500,9 @@ def _place(body: Place, context: OperationContext) -> None:
 
 def _offer(body: Offer, context: OperationContext) -> None:
     _require_institution(context)
-    known = OFFERS.get(context.state, body.offer)
-    if known is not None and known.owner != context.sender:
-        raise NOT_YOURS(known.owner.hex())
+    offer_state = OFFERS.get(context.state, body.offer)
+    if offer_state is not None and offer_state.owner != context.sender:
+        raise NOT_YOURS(offer_state.owner.hex())
     if (fault := _fault_of(body)) is not None:
         raise BAD_TERMS(fault)
     if not context.time_ms < body.until_ms <= context.time_ms + OFFER_MS_MAX:
@@ -500,7 +513,7 @@ def _offer(body: Offer, context: OperationContext) -> None:
     documents.keep(context, body.document)
     if body.content is not None:
         _require_own(body.content, context)
-    ratings, stars = (0, 0) if known is None else (known.ratings, known.stars)
+    ratings, stars = (0, 0) if offer_state is None else (offer_state.ratings, offer_state.stars)
     OWN.add(context, body.offer, body.until_ms, context.sender)
     OFFERS.put(context.state, Offered(context.sender, body, ratings, stars), body.offer)
     OFFERED.emit(context, [body.offer, context.sender], OfferChanged(body.offer))
@@ -508,30 +521,32 @@ def _offer(body: Offer, context: OperationContext) -> None:
 
 def _order(body: Order, context: OperationContext) -> None:
     _require_institution(context)
-    order, offered = body.word.order, offer_of(context.state, body.offer, context.time_ms)
-    offer = offered.offer
+    order, offer_state = body.word.order, offer_of(context.state, body.offer, context.time_ms)
+    offer = offer_state.offer
     if ORDERS.get(context.state, order) is not None:
         raise TAKEN(order.hex())
     if "disease" in body.asked.aims and not body.asked.diseases:
         raise BAD_ORDER("the request does not name a disease")
-    last_ms = context.time_ms + offer.deliver_ms
-    if not last_ms - LATE_MS <= body.until_ms <= last_ms or body.until_ms <= context.time_ms:
+    deadline_ms = context.time_ms + offer.deliver_ms
+    if not deadline_ms - LATE_MS <= body.until_ms <= deadline_ms or body.until_ms <= context.time_ms:
         raise BAD_ORDER(f"the order would expire at {body.until_ms} ms")
-    _require_word(body.word, body.offer, offer.checkers, context)
+    _require_attestation(body.word, body.offer, offer.checkers, context)
     if body.price != offer.price:
         raise NOT_PAID(f"the price is {offer.price} minor units")
-    answer = evaluate_request(context.state, offered, body.asked, body.word.met, context.charge)
-    if answer.verdict == "no":
-        told = str(answer).removeprefix("no: ")
-        raise FORBIDDEN(f"{told}. The terms are for research on {', '.join(duo.accepted(offer.terms))}")
-    for to, amount, fact, subject in parts_of(order, offered.owner, offer):
-        about = pledge(offer.currency or b"", to, amount, fact.name, subject, body.until_ms)
-        PLEDGED.use_up(context, context.sender, about, NOT_PAID)
+    decision = evaluate_request(context.state, offer_state, body.asked, body.word.met, context.charge)
+    if decision.verdict == "no":
+        denial_reason = str(decision).removeprefix("no: ")
+        raise FORBIDDEN(
+            f"{denial_reason}. The terms are for research on {', '.join(duo.accepted(offer.terms))}"
+        )
+    for to, amount, fact, subject in parts_of(order, offer_state.owner, offer):
+        pledge_subject = pledge(offer.currency or b"", to, amount, fact.name, subject, body.until_ms)
+        PLEDGED.use_up(context, context.sender, pledge_subject, NOT_PAID)
     STANDING.add(context, order, body.until_ms, body.offer)
     PLACED.add(context, order, body.until_ms, context.sender)
-    made = Ordered(
-        state="open" if answer.verdict == "yes" else "asked",
-        owner=offered.owner,
+    order_state = Ordered(
+        state="open" if decision.verdict == "yes" else "asked",
+        owner=offer_state.owner,
         buyer=context.sender,
         offer=offer,
         asked=body.asked,
@@ -542,81 +557,86 @@ def _order(body: Order, context: OperationContext) -> None:
         content=None,
         quiet_ms=body.until_ms,
     )
-    _keep(context, order, made)
+    _store_order(context, order, order_state)
 
 
 def _decide(body: Decide, context: OperationContext) -> None:
-    known = _known(body.order, context)
-    _keep(context, body.order, FLOW.move(known, "open" if body.allow else "denied", context))
+    order_state = _load_order(body.order, context)
+    _store_order(context, body.order, FLOW.move(order_state, "open" if body.allow else "denied", context))
 
 
 def _renew(body: Renew, context: OperationContext) -> None:
-    known = _known(body.word.order, context)
-    if context.sender != known.buyer or context.time_ms >= known.until_ms:
+    order_state = _load_order(body.word.order, context)
+    if context.sender != order_state.buyer or context.time_ms >= order_state.until_ms:
         raise NOT_POSSIBLE("only the buyer can renew an order, and only before it expires")
-    _require_word(body.word, known.offer.offer, known.offer.checkers, context)
-    if any(one not in body.word.met for one in known.word.met):
+    _require_attestation(body.word, order_state.offer.offer, order_state.offer.checkers, context)
+    if any(condition not in body.word.met for condition in order_state.word.met):
         raise BAD_WORD("the new attestation covers fewer conditions than the previous one")
-    _keep(context, body.word.order, msgspec.structs.replace(known, word=body.word))
+    _store_order(context, body.word.order, msgspec.structs.replace(order_state, word=body.word))
 
 
 def _deliver(body: Deliver, context: OperationContext) -> None:
-    known = _known(body.order, context)
-    moved = FLOW.move(known, "delivered", context)
-    if known.state in ("accepted", "delivered") and not known.left:
+    order_state = _load_order(body.order, context)
+    next_state = FLOW.move(order_state, "delivered", context)
+    if order_state.state in ("accepted", "delivered") and not order_state.left:
         raise NOT_POSSIBLE("all deliveries have been made")
-    if context.time_ms >= known.word.until_ms:
-        raise WORD_OVER(f"at {known.word.until_ms} ms")
-    if body.people < known.offer.people_min:
-        raise TOO_FEW(f"{body.people} persons, at least {known.offer.people_min} are promised")
+    if context.time_ms >= order_state.word.until_ms:
+        raise WORD_OVER(f"at {order_state.word.until_ms} ms")
+    if body.people < order_state.offer.people_min:
+        raise TOO_FEW(f"{body.people} persons, at least {order_state.offer.people_min} are promised")
     _require_own(body.content, context)
     CONTENTS.put(context.state, Made(context.sender), body.content)
-    if known.buyer != known.owner and HAD.get(context.state, known.offer.offer, known.buyer) is None:
-        HAD.put(context.state, Had(0), known.offer.offer, known.buyer)
-    delivered = msgspec.structs.replace(
-        moved,
-        left=known.left - (known.state != "disputed"),
+    if (
+        order_state.buyer != order_state.owner
+        and HAD.get(context.state, order_state.offer.offer, order_state.buyer) is None
+    ):
+        HAD.put(context.state, Had(0), order_state.offer.offer, order_state.buyer)
+    delivered_order = msgspec.structs.replace(
+        next_state,
+        left=order_state.left - (order_state.state != "disputed"),
         people=body.people,
         content=body.content,
-        quiet_ms=min(context.time_ms + QUIET_MS, known.until_ms),
+        quiet_ms=min(context.time_ms + QUIET_MS, order_state.until_ms),
     )
-    _keep(context, body.order, delivered)
+    _store_order(context, body.order, delivered_order)
 
 
 def _accept(body: Accept, context: OperationContext) -> None:
-    known = _known(body.order, context)
-    moved = FLOW.move(known, "accepted", context)
-    if body.content != known.content:
+    order_state = _load_order(body.order, context)
+    next_state = FLOW.move(order_state, "accepted", context)
+    if body.content != order_state.content:
         raise OTHER_CONTENT(
-            f"the file's digest is {body.content.hex()}, but the ledger has {(known.content or b'').hex()}"
+            f"the file's digest is {body.content.hex()}, but the ledger has {(order_state.content or b'').hex()}"
         )
-    _keep(context, body.order, moved)
+    _store_order(context, body.order, next_state)
 
 
 def _dispute(body: Dispute, context: OperationContext) -> None:
-    _keep(context, body.order, FLOW.move(_known(body.order, context), "disputed", context))
+    _store_order(context, body.order, FLOW.move(_load_order(body.order, context), "disputed", context))
 
 
 def _earn(body: Earn, context: OperationContext) -> None:
-    known = _known(body.order, context)
-    moved = FLOW.move(known, "earned", context)
-    if known.left:
-        raise NOT_POSSIBLE(f"{known.left} deliveries are outstanding")
-    for part in parts_of(body.order, known.owner, known.offer):
-        part.fact.make(context, part.subject, known.until_ms, NOT_POSSIBLE)
-    _keep(context, body.order, moved)
+    order_state = _load_order(body.order, context)
+    next_state = FLOW.move(order_state, "earned", context)
+    if order_state.left:
+        raise NOT_POSSIBLE(f"{order_state.left} deliveries are outstanding")
+    for part in parts_of(body.order, order_state.owner, order_state.offer):
+        part.fact.make(context, part.subject, order_state.until_ms, NOT_POSSIBLE)
+    _store_order(context, body.order, next_state)
 
 
 def _rate(body: Rate, context: OperationContext) -> None:
-    had = HAD.get(context.state, body.offer, context.sender)
-    offered = OFFERS.get(context.state, body.offer)
-    if had is None or offered is None:
+    purchase = HAD.get(context.state, body.offer, context.sender)
+    offer_state = OFFERS.get(context.state, body.offer)
+    if purchase is None or offer_state is None:
         raise NOT_HAD(body.offer.hex())
-    if had.stars:
-        raise RATED(f"{had.stars} stars")
+    if purchase.stars:
+        raise RATED(f"{purchase.stars} stars")
     HAD.put(context.state, Had(body.stars), body.offer, context.sender)
-    rated = msgspec.structs.replace(offered, ratings=offered.ratings + 1, stars=offered.stars + body.stars)
-    OFFERS.put(context.state, rated, body.offer)
+    rated_offer = msgspec.structs.replace(
+        offer_state, ratings=offer_state.ratings + 1, stars=offer_state.stars + body.stars
+    )
+    OFFERS.put(context.state, rated_offer, body.offer)
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
@@ -631,59 +651,67 @@ def _fault_of(body: Offer) -> str | None:
 
 
 def _is_within(
-    state: StateReader, charge: Callable[[int], object], owner: bytes, disease: str, wanted: list[str]
+    state: StateReader,
+    charge: Callable[[int], object],
+    owner: bytes,
+    disease: str,
+    allowed_diseases: list[str],
 ) -> bool | None:
-    """Return whether the disease is one of `wanted` or a subtype, or None if the provider has not loaded it."""
-    if not wanted:
+    """Return whether the disease is one of `allowed_diseases` or a subtype, or None if the provider has not loaded it."""
+    if not allowed_diseases:
         return False
-    found, waiting = {disease}, deque([disease])
-    while waiting:
-        one = waiting.popleft()
-        if one in wanted:
+    visited, queue = {disease}, deque([disease])
+    while queue:
+        current_disease = queue.popleft()
+        if current_disease in allowed_diseases:
             return True
         charge(DISEASE_WEIGHT)
-        known = DISEASES.get(state, owner, disease_key(one))
-        if known is None and one == disease:
+        hierarchy_entry = DISEASES.get(state, owner, disease_key(current_disease))
+        if hierarchy_entry is None and current_disease == disease:
             return None
-        for each in [] if known is None else known.wider:
-            if each not in found and len(found) < ANCESTORS_MAX:
-                found.add(each)
-                waiting.append(each)
+        for parent in [] if hierarchy_entry is None else hierarchy_entry.wider:
+            if parent not in visited and len(visited) < ANCESTORS_MAX:
+                visited.add(parent)
+                queue.append(parent)
     return False
 
 
-def _require_word(word: Word, offer: bytes, checkers: list[bytes], context: OperationContext) -> None:
+def _require_attestation(
+    attestation: Word, offer: bytes, checkers: list[bytes], context: OperationContext
+) -> None:
     """Check that an approved checker signed the attestation for this buyer and that it has not expired."""
-    if word.checker not in checkers:
-        raise BAD_WORD(f"it was issued by {word.checker.hex()}")
-    problem = identity.key_standing(context.state, word.checker, word.key, context.time_ms)
+    if attestation.checker not in checkers:
+        raise BAD_WORD(f"it was issued by {attestation.checker.hex()}")
+    problem = identity.key_standing(context.state, attestation.checker, attestation.key, context.time_ms)
     if problem is not None:
-        raise Refused(problem, word.checker.hex())
+        raise Refused(problem, attestation.checker.hex())
     if not verify(
-        word.key, attestation_digest(context.chain_id, offer, context.sender, word), word.signature
+        attestation.key,
+        attestation_digest(context.chain_id, offer, context.sender, attestation),
+        attestation.signature,
     ):
         raise BAD_WORD("the signature does not match the attestation")
-    if context.time_ms >= word.until_ms:
-        raise WORD_OVER(f"at {word.until_ms} ms")
+    if context.time_ms >= attestation.until_ms:
+        raise WORD_OVER(f"at {attestation.until_ms} ms")
 
 
 def _require_own(content: bytes, context: OperationContext) -> None:
-    made = CONTENTS.get(context.state, content)
-    if made is not None and made.owner != context.sender:
-        raise BOUGHT(f"{made.owner.hex()} produced this file")
+    content_record = CONTENTS.get(context.state, content)
+    if content_record is not None and content_record.owner != context.sender:
+        raise BOUGHT(f"{content_record.owner.hex()} produced this file")
 
 
-def _known(order: bytes, context: OperationContext) -> Ordered:
-    known = ORDERS.get(context.state, order)
-    if known is None:
+def _load_order(order: bytes, context: OperationContext) -> Ordered:
+    order_state = ORDERS.get(context.state, order)
+    if order_state is None:
         raise UNKNOWN(order.hex())
-    return known
+    return order_state
 
 
-def _keep(context: OperationContext, order: bytes, known: Ordered) -> None:
-    ORDERS.put(context.state, known, order)
-    told = [order, known.offer.offer, known.owner, known.buyer]
-    ORDERED.emit(context, list(dict.fromkeys(told)), OrderChanged(order, known.state))
+def _store_order(context: OperationContext, order: bytes, order_state: Ordered) -> None:
+    ORDERS.put(context.state, order_state, order)
+    topics = [order, order_state.offer.offer, order_state.owner, order_state.buyer]
+    ORDERED.emit(context, list(dict.fromkeys(topics)), OrderChanged(order, order_state.state))
 
 
 def _require_institution(context: OperationContext) -> None:

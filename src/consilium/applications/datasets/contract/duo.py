@@ -70,8 +70,9 @@ Months = Annotated[int, msgspec.Meta(ge=1, le=MONTHS_MAX)]
 
 
 class Terms(codec.Wire, frozen=True):
-    """A permission and its modifiers, with their parameters: `diseases` for DS, `regions` for GS, the research `type`
-    for RS and `months` for TS.
+    """The terms of use of a dataset: one permission code, its modifier codes and their parameters.
+
+    The parameters are `diseases` for DS, `regions` for GS, the research `type` for RS and `months` for TS.
     """
 
     codes: Annotated[list[Code], msgspec.Meta(min_length=1, max_length=len(CODES)), TERMS]
@@ -125,84 +126,91 @@ Within = Callable[[str, Collection[str]], bool | None]
 
 
 class RuleInput(NamedTuple):
-    """The input to the rules: the terms, the intended use and the attested requester conditions (`met`).
+    """The input to the rules: the terms, the intended use and the requester conditions that are attested as met.
 
     `is_within` is whether the terms cover every requested disease, or None if that is unknown.
     """
 
     terms: Terms
-    asked: Asked
-    met: Collection[str]
+    request: Asked
+    met_conditions: Collection[str]
     is_within: bool | None
 
 
 # --- the table --------------------------------------------------------------------------------------------------------
 
 PERMITS: Final[dict[str, Callable[[RuleInput, str], bool]]] = {
-    "NRES": lambda one, aim: True,
-    "GRU": lambda one, aim: True,
-    "HMB": lambda one, aim: aim in ("disease", "health", "methods"),
-    "DS": lambda one, aim: aim == "methods" or (aim == "disease" and one.is_within is True),
-    "POA": lambda one, aim: aim in ("ancestry", "methods"),
+    "NRES": lambda case, aim: True,
+    "GRU": lambda case, aim: True,
+    "HMB": lambda case, aim: aim in ("disease", "health", "methods"),
+    "DS": lambda case, aim: aim == "methods" or (aim == "disease" and case.is_within is True),
+    "POA": lambda case, aim: aim in ("ancestry", "methods"),
 }
 """For each permission, whether it allows a purpose. Methods development is allowed unless a modifier forbids it."""
 
 HOLDS: Final[dict[str, Callable[[RuleInput], bool]]] = {
-    "CC": lambda one: True,
-    "COL": lambda one: "COL" in one.asked.agrees,
-    "GS": lambda one: _is_in(one.asked.region, one.terms.regions),
-    "GSO": lambda one: one.asked.genetic,
-    "IRB": lambda one: "IRB" in one.met,
-    "IS": lambda one: "IS" in one.met,
-    "MOR": lambda one: "MOR" in one.asked.agrees,
-    "NCU": lambda one: not one.asked.commercial,
-    "NMDS": lambda one: "methods" not in one.asked.aims or one.is_within is True,
-    "NPOA": lambda one: "ancestry" not in one.asked.aims,
-    "NPU": lambda one: not one.asked.for_profit,
-    "NPUNCU": lambda one: not one.asked.for_profit and not one.asked.commercial,
-    "PS": lambda one: "PS" in one.met,
-    "PUB": lambda one: "PUB" in one.asked.agrees,
-    "RS": lambda one: one.asked.type == one.terms.type,
-    "RTN": lambda one: "RTN" in one.asked.agrees,
-    "TS": lambda one: one.asked.months is not None and one.asked.months <= (one.terms.months or 0),
-    "US": lambda one: "US" in one.met,
+    "CC": lambda case: True,
+    "COL": lambda case: "COL" in case.request.agrees,
+    "GS": lambda case: _is_in(case.request.region, case.terms.regions),
+    "GSO": lambda case: case.request.genetic,
+    "IRB": lambda case: "IRB" in case.met_conditions,
+    "IS": lambda case: "IS" in case.met_conditions,
+    "MOR": lambda case: "MOR" in case.request.agrees,
+    "NCU": lambda case: not case.request.commercial,
+    "NMDS": lambda case: "methods" not in case.request.aims or case.is_within is True,
+    "NPOA": lambda case: "ancestry" not in case.request.aims,
+    "NPU": lambda case: not case.request.for_profit,
+    "NPUNCU": lambda case: not case.request.for_profit and not case.request.commercial,
+    "PS": lambda case: "PS" in case.met_conditions,
+    "PUB": lambda case: "PUB" in case.request.agrees,
+    "RS": lambda case: case.request.type == case.terms.type,
+    "RTN": lambda case: "RTN" in case.request.agrees,
+    "TS": lambda case: case.request.months is not None and case.request.months <= (case.terms.months or 0),
+    "US": lambda case: "US" in case.met_conditions,
 }
 """For each modifier, whether a request satisfies it."""
 
 
-def decide(terms: Terms, asked: Asked, met: Collection[str], within: Within) -> RequestDecision:
+def decide(terms: Terms, request: Asked, met_conditions: Collection[str], within: Within) -> RequestDecision:
     """Evaluate a request against terms of use."""
-    by_codes = _by_codes(terms, asked, met, within)
-    if not asked.topics:
-        return by_codes
+    code_decision = _decide_by_codes(terms, request, met_conditions, within)
+    if not request.topics:
+        return code_decision
     # Tell the reviewer which denial an approval would overrule.
-    overruled = f"; by the codes alone, {by_codes}" if by_codes.verdict == "no" else ""
-    return RequestDecision("person", why=f"the request concerns {', '.join(asked.topics)}{overruled}")
+    overruled_note = f"; by the codes alone, {code_decision}" if code_decision.verdict == "no" else ""
+    return RequestDecision("person", why=f"the request concerns {', '.join(request.topics)}{overruled_note}")
 
 
-def _by_codes(terms: Terms, asked: Asked, met: Collection[str], within: Within) -> RequestDecision:
-    one = RuleInput(terms, asked, met, _together([within(each, terms.diseases) for each in asked.diseases]))
+def _decide_by_codes(
+    terms: Terms, request: Asked, met_conditions: Collection[str], within: Within
+) -> RequestDecision:
+    case = RuleInput(
+        terms,
+        request,
+        met_conditions,
+        _combine_matches([within(disease, terms.diseases) for disease in request.diseases]),
+    )
     permission, *modifiers = terms.codes
-    if "care" in asked.aims and permission != "NRES" and "CC" not in modifiers:
+    if "care" in request.aims and permission != "NRES" and "CC" not in modifiers:
         return RequestDecision("no", permission, "research only")
-    is_unplaced = permission == "DS" and "disease" in asked.aims and one.is_within is None
-    if is_unplaced:  # a request that is denied for any disease does not need manual review
-        one = one._replace(is_within=True)
-    if not all(PERMITS[permission](one, aim) for aim in asked.aims if aim != "care"):
+    is_unknown_disease = permission == "DS" and "disease" in request.aims and case.is_within is None
+    if is_unknown_disease:  # a request that is denied for any disease does not need manual review
+        case = case._replace(is_within=True)
+    if not all(PERMITS[permission](case, aim) for aim in request.aims if aim != "care"):
         return RequestDecision("no", permission)
-    forbids = next((code for code in modifiers if not HOLDS[code](one)), None)
-    if forbids is not None:
-        return RequestDecision("no", forbids)
-    if is_unplaced:
+    violated_code = next((code for code in modifiers if not HOLDS[code](case)), None)
+    if violated_code is not None:
+        return RequestDecision("no", violated_code)
+    if is_unknown_disease:
         return RequestDecision("person", why="the disease is not in the provider's disease hierarchy")
     return RequestDecision("yes", duties=tuple(code for code in modifiers if code in DUTIES))
 
 
 def accepted(terms: Terms) -> tuple[str, ...]:
     """Return the purposes that the permission allows, ignoring the modifiers."""
-    nothing = Asked(["other"], [], [], None, None, None, False, False, False, [])
-    one = RuleInput(terms, nothing, (), True)
-    return tuple(aim for aim in get_args(Aim) if aim != "care" and PERMITS[terms.codes[0]](one, aim))
+    empty_request = Asked(["other"], [], [], None, None, None, False, False, False, [])
+    case = RuleInput(terms, empty_request, (), True)
+    return tuple(aim for aim in get_args(Aim) if aim != "care" and PERMITS[terms.codes[0]](case, aim))
 
 
 # --- validation -------------------------------------------------------------------------------------------------------
@@ -218,9 +226,12 @@ def validate_terms(terms: Terms) -> str | None:
         return f"the terms must have exactly one permission, listed first: {', '.join(PERMISSIONS)}"
     if len(set(modifiers)) < len(modifiers):
         return "a code is listed twice"
-    given = {"DS": terms.diseases, "GS": terms.regions, "RS": terms.type, "TS": terms.months}
-    wrong = next((code for code, value in given.items() if bool(value) != (code in terms.codes)), None)
-    return None if wrong is None else f"{wrong} {NEEDS[wrong]}"
+    parameters_by_code = {"DS": terms.diseases, "GS": terms.regions, "RS": terms.type, "TS": terms.months}
+    invalid_code = next(
+        (code for code, parameter in parameters_by_code.items() if bool(parameter) != (code in terms.codes)),
+        None,
+    )
+    return None if invalid_code is None else f"{invalid_code} {NEEDS[invalid_code]}"
 
 
 NEEDS: Final = {
@@ -231,13 +242,14 @@ NEEDS: Final = {
 }
 
 
-def _together(placed: list[bool | None]) -> bool | None:
-    """Combine the results for several diseases: False if any is False, otherwise None if any is unknown or there are
-    none.
+def _combine_matches(matches: list[bool | None]) -> bool | None:
+    """Combine the results for several diseases.
+
+    Returns False if any result is False, None if any is unknown or the list is empty, and True otherwise.
     """
-    if False in placed:
+    if False in matches:
         return False
-    return None if None in placed or not placed else True
+    return None if None in matches or not matches else True
 
 
 def _is_in(region: str | None, regions: Collection[str]) -> bool:

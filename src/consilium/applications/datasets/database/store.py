@@ -1,4 +1,4 @@
-"""The tables of unpaid sales and of vouchers. A payout deletes the record of who was in which order."""
+"""The tables of unpaid sales and of vouchers. A payout deletes the record of which patients were in which order."""
 
 from __future__ import annotations
 
@@ -69,7 +69,9 @@ def orders_of(transaction: DatabaseTransaction, patient: bytes) -> list[bytes]:
 
 
 def mark_collected(transaction: DatabaseTransaction, order: bytes, time_ms: int) -> bool:
-    """Reserve an order's share for a payout. Return False if no delivery of the order was recorded."""
+    """Reserve the patients' revenue share of an order for a payout. Return False if no delivery of the order was
+    recorded.
+    """
     update = SALES.update().where(SALES.c.key == _sale_key(transaction, order))
     return bool(
         transaction.execute(update.values(sale=transaction.pack(None, Sale(order, time_ms)))).rowcount
@@ -77,7 +79,10 @@ def mark_collected(transaction: DatabaseTransaction, order: bytes, time_ms: int)
 
 
 def require_unreserved(transaction: DatabaseTransaction, orders: Sequence[bytes]) -> None:
-    """Raise Refused `cli.bad_value` if an order's share is reserved for a payout, because codes would pay it twice."""
+    """Raise Refused `cli.bad_value` if an order's share is already reserved for a payout in the portal.
+
+    Issuing voucher codes for that order would pay the share twice.
+    """
     for sale in sales(transaction):
         if sale.order in orders and sale.collected_ms is not None:
             raise Refused(
@@ -97,8 +102,11 @@ def forget(transaction: DatabaseTransaction, orders: Iterable[bytes]) -> None:
 def settle(
     transaction: DatabaseTransaction, orders: Sequence[bytes], payments: Mapping[bytes, Payment]
 ) -> None:
-    """Replace sales with unfunded payments by patient, unless a concurrent payout has already taken one of them."""
-    if not {one.order for one in sales(transaction)}.issuperset(orders):
+    """Replace the sales with one unfunded payment per patient.
+
+    Nothing changes if a concurrent payout has already settled one of the sales.
+    """
+    if not {sale.order for sale in sales(transaction)}.issuperset(orders):
         return
     forget(transaction, orders)
     rows = []
@@ -117,16 +125,16 @@ def unfunded(transaction: DatabaseTransaction, limit: int) -> list[Payment]:
 
 
 def mark_funded(transaction: DatabaseTransaction, payments: Iterable[Payment]) -> None:
-    """Let the patients see these vouchers."""
-    keys = [_payment_key(transaction, one) for one in payments]
+    """Mark these payments as funded, which makes their vouchers visible to the patients."""
+    keys = [_payment_key(transaction, payment) for payment in payments]
     transaction.execute(PAYMENTS.update().where(PAYMENTS.c.key.in_(keys)).values(is_funded=True))
 
 
 def payments_of(transaction: DatabaseTransaction, patient: bytes) -> list[tuple[Payment, bool]]:
     """Return a patient's payments, newest first, and whether each is funded."""
     rows = transaction.rows_of(PAYMENTS, patient)
-    found = [(transaction.unpack(row.payment, Payment), bool(row.is_funded)) for row in rows]
-    return sorted(found, key=lambda one: -one[0].paid_ms)
+    payments = [(transaction.unpack(row.payment, Payment), bool(row.is_funded)) for row in rows]
+    return sorted(payments, key=lambda pair: -pair[0].paid_ms)
 
 
 def _sale_key(transaction: DatabaseTransaction, order: bytes) -> bytes:

@@ -61,7 +61,8 @@ REQUESTS: Final[tuple[dict[str, Any], ...]] = (
     {**_ACADEMIC, "purpose": "health"},
     {**_ACADEMIC, "purpose": "health", "topics": ["vulnerable people"], "agrees_to": ["PUB"]},
 )
-"""The terms allow the first request, and the second needs the data steward's review."""
+"""The demo's two licence requests. The offer's terms allow the first, and the second needs the data steward's review.
+"""
 
 
 async def seed(demo: DemoNetwork) -> None:
@@ -74,14 +75,14 @@ async def seed(demo: DemoNetwork) -> None:
         patients = [*demo.patients[1:], *await demo.add_patients(DemoSite.HOSPITAL, MORE_PATIENTS)]
         await asyncio.gather(
             *(
-                consent.grant(one.session, hospital.identity, [RESEARCH], not_after_ms=consent.FOREVER)
-                for one in patients
+                consent.grant(patient.session, hospital.identity, [RESEARCH], not_after_ms=consent.FOREVER)
+                for patient in patients
             )
         )
 
     async def trade() -> None:
-        for described, request in zip(OFFERS, REQUESTS, strict=True):
-            offer = await client.offer(hospital, documents.offer_of(described), until_ms, checkers=checkers)
+        for offer_json, request in zip(OFFERS, REQUESTS, strict=True):
+            offer = await client.offer(hospital, documents.offer_of(offer_json), until_ms, checkers=checkers)
             attestation = await client.vouch(university, offer.id, university.identity, [], until_ms)
             await client.order(university, offer.id, documents.request_of(request).asked, attestation)
 

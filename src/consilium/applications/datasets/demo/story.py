@@ -32,7 +32,7 @@ PATIENTS: Final = (PATIENT, SECOND_PATIENT, "Eve Example", "Joy Example")
 CODE: Final = "EUR"
 PAID_IN: Final = 5_000_00
 MONTH_MS: Final = 30 * DAY_MS
-OFFERED: Final = {
+OFFER_JSON: Final = {
     "title": "Melanoma, with age",
     "codes": ["HMB", "NCU"],
     "price": f"1000 {CODE}",
@@ -40,7 +40,7 @@ OFFERED: Final = {
     "smallest": 3,
     "fields": ["diagnosis", "age"],
 }
-WANTED: Final = {
+REQUEST_JSON: Final = {
     "purpose": "disease",
     "disease": "MONDO:0005105",
     "organisation": "not for profit",
@@ -60,40 +60,42 @@ async def full_sale(stage: Stage, store: LazyStore) -> None:
     hospital, university, _, bank = stage.sessions
     await _fund(bank, university)
     patients = {name: await demo_actors.patient(hospital, name) for name in PATIENTS}
-    permitted = {name: await _permit(one, hospital) for name, one in patients.items()}
+    consent_ids = {name: await _permit(patient, hospital) for name, patient in patients.items()}
 
     teller.heading("Every node enforces a dataset's terms of use")
-    known = await client.offer(hospital, documents.offer_of(OFFERED), await hospital.tip_ms() + MONTH_MS)
+    listed_offer = await client.offer(
+        hospital, documents.offer_of(OFFER_JSON), await hospital.tip_ms() + MONTH_MS
+    )
     teller.tell(
         f"{INSTITUTIONS[HOSPITAL]} offers the data of four fictional patients who consented to research. The "
         "terms allow non-commercial health research, and the price is 1,000 euros. "
         f"{INSTITUTIONS[UNIVERSITY]} checks three requests:"
     )
-    for told, change in (
+    for question, request_changes in (
         ("Where did these families come from?", {"purpose": "ancestry"}),
         ("Is melanoma associated with crime?", {"topics": ["crime"]}),
         ("Which treatments work for melanoma?", {}),
     ):
-        answer = await client.judge(university, known, _asked(change))
-        teller.row(told)
-        teller.answer(str(answer), answer.verdict == "yes")
+        decision = await client.judge(university, listed_offer, _request(request_changes))
+        teller.row(question)
+        teller.answer(str(decision), decision.verdict == "yes")
 
     teller.heading("The price is held in escrow, and a patient withdraws consent")
-    order = await _order(hospital, university, known)
-    await consent.revoke(patients[SECOND_PATIENT], permitted[SECOND_PATIENT])
+    order = await _order(hospital, university, listed_offer)
+    await consent.revoke(patients[SECOND_PATIENT], consent_ids[SECOND_PATIENT])
     teller.tell(
         f"{INSTITUTIONS[UNIVERSITY]} orders, and its payment is held in escrow. Before delivery, "
         f"{SECOND_PATIENT} withdraws his consent without telling the hospital. The hospital tries to deliver "
         "a file that includes his data:"
     )
     rows = [
-        Row(one.identity, {"diagnosis": "melanoma", "age": str(40 + place)})
-        for place, one in enumerate(patients.values())
+        Row(patient.identity, {"diagnosis": "melanoma", "age": str(40 + index)})
+        for index, patient in enumerate(patients.values())
     ]
     await stage.refused(client.deliver(hospital, order, rows), "datasets")
-    parcel = await client.deliver(hospital, order, rows, leave_out=True, store=store)
-    table = await client.accept(university, order, parcel.sealed)
-    teller.answer(f"The data of {parcel.people} patients is delivered under pseudonyms", True)
+    delivery = await client.deliver(hospital, order, rows, leave_out=True, store=store)
+    table = await client.accept(university, order, delivery.sealed)
+    teller.answer(f"The data of {delivery.people} patients is delivered under pseudonyms", True)
     for line in table.decode().splitlines()[:2]:
         teller.row(line)
 
@@ -106,17 +108,17 @@ async def short_sale(stage: Stage) -> str:
     hospital, university, _, bank = stage.sessions
     await _fund(bank, university)
     patients = [await demo_actors.patient(hospital, name) for name in PATIENTS[:2]]
-    for one in patients:
-        await _permit(one, hospital)
+    for patient in patients:
+        await _permit(patient, hospital)
     stage.teller.heading("Patients get their share when their data is licensed")
     stage.teller.tell(
         f"{PATIENT} and {SECOND_PATIENT} consent to research, and a university licenses their data."
     )
-    terms = documents.offer_of(OFFERED | {"smallest": len(patients)})
+    terms = documents.offer_of(OFFER_JSON | {"smallest": len(patients)})
     order = await _order(
         hospital, university, await client.offer(hospital, terms, await hospital.tip_ms() + MONTH_MS)
     )
-    rows = [Row(one.identity, {"diagnosis": "melanoma", "age": "52"}) for one in patients]
+    rows = [Row(patient.identity, {"diagnosis": "melanoma", "age": "52"}) for patient in patients]
     with TemporaryDirectory() as folder:
         store = _store_in(folder)
         await client.accept(
@@ -132,13 +134,18 @@ def _store_in(folder: str) -> LazyStore:
 async def _pay(stage: Stage, store: LazyStore, order: bytes, patient: Session) -> str:
     """Collect an order, pay its patients, and return one patient's voucher code."""
     hospital = stage.sessions[HOSPITAL]
-    units, paid = await client.collect(hospital, store, order), await client.pay(hospital, store, now=True)
+    units, payments = (
+        await client.collect(hospital, store, order),
+        await client.pay(hospital, store, now=True),
+    )
     (voucher, _), *_ = await store.run(lambda transaction: tables.payments_of(transaction, patient.identity))
     currency = bytes.fromhex(voucher.currency)
-    own, each = [await queries.written(hospital, currency, one) for one in (units, voucher.units)]
+    hospital_amount, voucher_amount = [
+        await queries.format_amount(hospital, currency, amount) for amount in (units, voucher.units)
+    ]
     stage.teller.tell(
-        f"The university has accepted the data, so the hospital receives {own}. A separate payout creates "
-        f"{len(paid)} equal vouchers of {each}, which name no order and no patient. {PATIENT} gets this one:"
+        f"The university has accepted the data, so the hospital receives {hospital_amount}. A separate payout creates "
+        f"{len(payments)} equal vouchers of {voucher_amount}, which name no order and no patient. {PATIENT} gets this one:"
     )
     stage.teller.row(voucher.code)
     return voucher.code
@@ -150,18 +157,18 @@ async def _fund(bank: Session, university: Session) -> None:
 
 
 async def _permit(patient: Session, hospital: Session) -> bytes:
-    made, _ = await consent.grant(
+    consent_id, _ = await consent.grant(
         patient, hospital.identity, [research.RESEARCH], not_after_ms=consent.FOREVER
     )
-    return made
+    return consent_id
 
 
-def _asked(change: dict[str, Any]) -> Asked:
-    return documents.request_of({**WANTED, **change}).asked
+def _request(request_changes: dict[str, Any]) -> Asked:
+    return documents.request_of({**REQUEST_JSON, **request_changes}).asked
 
 
-async def _order(hospital: Session, university: Session, known: ListedOffer) -> bytes:
+async def _order(hospital: Session, university: Session, listed_offer: ListedOffer) -> bytes:
     """Attest to the researcher's visas as the hospital, place the order as the university, and return its id."""
     until_ms = await hospital.tip_ms() + MONTH_MS
-    word = await client.vouch(hospital, known.id, university.identity, [], until_ms)
-    return (await client.order(university, known.id, _asked({}), word)).id
+    attestation = await client.vouch(hospital, listed_offer.id, university.identity, [], until_ms)
+    return (await client.order(university, listed_offer.id, _request({}), attestation)).id

@@ -18,10 +18,10 @@ def convert(path: Path) -> dict[str, Any] | None:
         return None
     if "codes" in keys:
         offer = documents.read_offer(path.read_bytes())
-        return {"offer": _plain(offer) | {"terms": _plain(msgspec.structs.asdict(offer.terms))}}
+        return {"offer": _to_builtins(offer) | {"terms": _to_builtins(msgspec.structs.asdict(offer.terms))}}
     request = documents.read_request(path.read_bytes())
-    return {"request": _plain(request) | {"asked": _plain(msgspec.structs.asdict(request.asked))}}
+    return {"request": _to_builtins(request) | {"asked": _to_builtins(msgspec.structs.asdict(request.asked))}}
 
 
-def _plain(value: object) -> dict[str, Any]:
+def _to_builtins(value: object) -> dict[str, Any]:
     return dict(msgspec.to_builtins(value, order="deterministic"))

@@ -26,17 +26,17 @@ from consilium.applications.datasets.errors import BAD_OFFER, BAD_REQUEST
 from consilium.applications.datasets.model import duo_codes
 from consilium.applications.datasets.model.delivery import PATIENT, PERSON
 from consilium.applications.datasets.model.ontology import Ontology
-from consilium.applications.datasets.model.visa_requirements import VisaRequirement, demand
+from consilium.applications.datasets.model.visa_requirements import VisaRequirement, parse_requirement
 from consilium.contracts.api import Refusal
 from consilium.formats import recognition, strict, text_files, views
 from consilium.ledger.api import Refused, codec
 
 FILE_BYTES_MAX: Final = 1024 * 1024
 FIELDS_MAX: Final = 1_000
-DAYS_USUAL: Final = 30
-PEOPLE_MIN_USUAL: Final = 10
+DAYS_DEFAULT: Final = 30
+PEOPLE_MIN_DEFAULT: Final = 10
 AIMS: Final[Mapping[str, str]] = {
-    **{one: one for one in get_args(duo.Aim)},
+    **{aim: aim for aim in get_args(duo.Aim)},
     "ds": "disease",
     "hmb": "health",
     "poa": "ancestry",
@@ -73,7 +73,7 @@ EXPECTED: Final = {
     "agrees": f"agrees_to: expected some of {', '.join(duo.DUTIES)}",
     "diseases": f"expected {duo.DISEASES_MAX} diseases at most",
     "type": f"a research type can have at most {duo.TYPE_CHARS_MAX} characters",
-    "codes": "codes: expected each once",
+    "codes": "codes: list each code only once",
 }
 """The error message for each field whose value does not fit the ledger's type."""
 
@@ -96,19 +96,19 @@ class OfferDescription:
     named: Mapping[str, frozenset[str]] = field(default_factory=dict)
     price: str = "0"
     share: int = 0
-    people_min: int = PEOPLE_MIN_USUAL
+    people_min: int = PEOPLE_MIN_DEFAULT
     by_objection: bool = False
-    days: int = DAYS_USUAL
+    days: int = DAYS_DEFAULT
     demands: tuple[VisaRequirement, ...] = ()
     view: str = ""
 
     @property
     def document(self) -> bytes:
         """The public description of the offer, which omits the names of approved parties."""
-        said = {"title": self.title, "about": self.about, "fields": self.fields}
-        visas = {"visas": sorted({one.type for one in self.demands})} if self.demands else {}
+        description = {"title": self.title, "about": self.about, "fields": self.fields}
+        visas = {"visas": sorted({requirement.type for requirement in self.demands})} if self.demands else {}
         view = {"view": json.loads(self.view)} if self.view else {}
-        return json.dumps({**said, **visas, **view}, ensure_ascii=False).encode()
+        return json.dumps({**description, **visas, **view}, ensure_ascii=False).encode()
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,19 +124,28 @@ class DataRequest:
     @property
     def claimed(self) -> list[duo.Condition]:
         """The requester conditions that would be met if every party named in the request were approved."""
-        who: dict[duo.Condition, object] = {
+        parties_by_code: dict[duo.Condition, object] = {
             "IRB": self.has_approval,
             "IS": self.institution,
             "PS": self.project,
             "US": self.user,
         }
-        return [code for code, name in who.items() if name]
+        return [code for code, name in parties_by_code.items() if name]
 
-    def met(self, named: Mapping[str, frozenset[str]]) -> list[duo.Condition]:
-        """Return the requester conditions that are met if the request is truthful, as the visa checker verifies."""
-        who: dict[duo.Condition, str] = {"IS": self.institution, "PS": self.project, "US": self.user}
-        found = [code for code, name in who.items() if _folded(name) in named.get(code, ())]
-        return ["IRB", *found] if self.has_approval else found
+    def met(self, approved_parties: Mapping[str, frozenset[str]]) -> list[duo.Condition]:
+        """Return the requester conditions that the request meets, assuming that it is truthful.
+
+        The institution that checks the visas is responsible for verifying that assumption.
+        """
+        parties_by_code: dict[duo.Condition, str] = {
+            "IS": self.institution,
+            "PS": self.project,
+            "US": self.user,
+        }
+        met_codes = [
+            code for code, name in parties_by_code.items() if _folded(name) in approved_parties.get(code, ())
+        ]
+        return ["IRB", *met_codes] if self.has_approval else met_codes
 
 
 # --- reading ----------------------------------------------------------------------------------------------------------
@@ -144,105 +153,109 @@ class DataRequest:
 
 def read_offer(raw: bytes, ontology: Ontology | None = None) -> OfferDescription:
     """Parse an offer file. Raises `datasets.bad_offer` if it is invalid."""
-    with strict.reading(_object(raw, "the offer", OFFER_MEMBERS, BAD_OFFER), "offer", NOTES) as said:
-        return offer_of(said, ontology)
+    with strict.reading(_object(raw, "the offer", OFFER_MEMBERS, BAD_OFFER), "offer", NOTES) as offer_json:
+        return offer_of(offer_json, ontology)
 
 
-def offer_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> OfferDescription:
+def offer_of(offer_json: Mapping[str, Any], ontology: Ontology | None = None) -> OfferDescription:
     """Build an offer from parsed JSON, with the same checks on its values as `read_offer`."""
-    part = _JsonFields(said, BAD_OFFER)
-    known = ontology or Ontology()
-    listed = [duo_codes.code(one) for one in part.texts("codes")]
+    reader = _JsonFields(offer_json, BAD_OFFER)
+    disease_ontology = ontology or Ontology()
+    codes = [duo_codes.code(code_text) for code_text in reader.texts("codes")]
     # put the permission first and keep the order of the rest
-    listed.sort(key=lambda one: one not in duo.PERMISSIONS)
-    if part.texts("GS") and part.texts("countries"):
+    codes.sort(key=lambda code: code not in duo.PERMISSIONS)
+    if reader.texts("GS") and reader.texts("countries"):
         raise BAD_OFFER("GS and countries are two names for one list: use one of them")
-    for key in (key for visa in part.objects("visas") for key in visa if key not in VISA_MEMBERS):
+    for key in (key for visa in reader.objects("visas") for key in visa if key not in VISA_MEMBERS):
         raise BAD_OFFER(f"visas: {key[:64]!r} is not one of {', '.join(VISA_MEMBERS)}")
-    fits: dict[str, Any] = {
-        "codes": listed,
-        "diseases": part.checked("DS", known.code),
-        "regions": [region(one) for one in part.texts("GS") or part.texts("countries")],
-        "type": _folded(part.text("RS")) or None,
-        "months": part.number("TS", 0, duo.MONTHS_MAX) or None,
+    field_values: dict[str, Any] = {
+        "codes": codes,
+        "diseases": reader.checked("DS", disease_ontology.code),
+        "regions": [region(region_text) for region_text in reader.texts("GS") or reader.texts("countries")],
+        "type": _folded(reader.text("RS")) or None,
+        "months": reader.number("TS", 0, duo.MONTHS_MAX) or None,
     }
-    if not listed:
+    if not codes:
         raise BAD_OFFER(f"it has no codes. A permission is one of {', '.join(duo.PERMISSIONS)}")
-    terms = _wire(Terms, fits, BAD_OFFER)
+    terms = _wire(Terms, field_values, BAD_OFFER)
     if (fault := duo.validate_terms(terms)) is not None:
         raise BAD_OFFER(fault)
-    named = {code: frozenset(_folded(one) for one in part.texts(code)) for code in NAMED if code in listed}
-    if empty := [code for code, who in named.items() if not who]:
-        raise BAD_OFFER(f"{empty[0]} needs a list of approved names")
-    if idle := [code for code in NAMED if part.texts(code) and code not in listed]:
+    approved_parties = {
+        code: frozenset(_folded(party) for party in reader.texts(code)) for code in NAMED if code in codes
+    }
+    if codes_without_names := [code for code, parties in approved_parties.items() if not parties]:
+        raise BAD_OFFER(f"{codes_without_names[0]} needs a list of approved names")
+    if unenforced_codes := [code for code in NAMED if reader.texts(code) and code not in codes]:
         raise BAD_OFFER(
-            f"the offer lists approved names but does not enforce them: add {idle[0]} to its codes"
+            f"the offer lists approved names but does not enforce them: add {unenforced_codes[0]} to its codes"
         )
-    if not (days := part.number("deliver_within_days", DAYS_USUAL, 366)):
+    if not (days := reader.number("deliver_within_days", DAYS_DEFAULT, 366)):
         strict.note("deliver_within_days is 0, and was read as 1.")
-    view, fields = _table(said.get("view"), part.texts("fields"))
+    view, fields = _table(offer_json.get("view"), reader.texts("fields"))
     return OfferDescription(
         terms=terms,
-        title=part.text("title"),
-        about=part.text("about"),
+        title=reader.text("title"),
+        about=reader.text("about"),
         fields=fields,
-        named=named,
-        price=" ".join(filter(None, (str(said.get("price", "0")), part.text("currency")))),
-        share=part.number("patients_share_percent", 0, 100),
-        people_min=part.number("smallest", PEOPLE_MIN_USUAL, codec.UINT_MAX) or 1,
-        by_objection=part.choice("patients", {"consent": False, "objection": True}, default=False),
+        named=approved_parties,
+        price=" ".join(filter(None, (str(offer_json.get("price", "0")), reader.text("currency")))),
+        share=reader.number("patients_share_percent", 0, 100),
+        people_min=reader.number("smallest", PEOPLE_MIN_DEFAULT, codec.UINT_MAX) or 1,
+        by_objection=reader.choice("patients", {"consent": False, "objection": True}, default=False),
         days=days or 1,
-        demands=tuple(demand(one) for one in part.objects("visas")),
+        demands=tuple(parse_requirement(requirement_json) for requirement_json in reader.objects("visas")),
         view=view,
     )
 
 
 def read_request(raw: bytes, ontology: Ontology | None = None) -> DataRequest:
     """Parse a request file. Raises `datasets.bad_request` if it is invalid."""
-    with strict.reading(_object(raw, "the request", REQUEST_MEMBERS, BAD_REQUEST), "request", LABELS) as said:
-        return request_of(said, ontology)
+    with strict.reading(
+        _object(raw, "the request", REQUEST_MEMBERS, BAD_REQUEST), "request", LABELS
+    ) as request_json:
+        return request_of(request_json, ontology)
 
 
-def request_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> DataRequest:
+def request_of(request_json: Mapping[str, Any], ontology: Ontology | None = None) -> DataRequest:
     """Build a request from parsed JSON, with the same checks on its values as `read_request`."""
-    part = _JsonFields(said, BAD_REQUEST)
-    known = ontology or Ontology()
-    purposes = [AIMS.get(_folded(one)) for one in part.texts("purpose")]
+    reader = _JsonFields(request_json, BAD_REQUEST)
+    disease_ontology = ontology or Ontology()
+    purposes = [AIMS.get(_folded(purpose)) for purpose in reader.texts("purpose")]
     if not purposes or None in purposes:
-        raise BAD_REQUEST(f"the purpose {str(said.get('purpose'))[:64]!r} has no code: {ACCEPTED}")
-    diseases = part.checked("disease", known.code)
+        raise BAD_REQUEST(f"the purpose {str(request_json.get('purpose'))[:64]!r} has no code: {ACCEPTED}")
+    diseases = reader.checked("disease", disease_ontology.code)
     if "disease" in purposes and not diseases:
         raise BAD_REQUEST(
             "the purpose is disease research, but no disease is named: give its code, such as MONDO:0005105"
         )
-    country = part.text("country")
-    fits: dict[str, Any] = {
+    country = reader.text("country")
+    field_values: dict[str, Any] = {
         "aims": sorted(set(filter(None, purposes))),
         "diseases": diseases,
-        "topics": [_folded(one) for one in part.texts("topics")],
-        "type": _folded(part.text("population")) or None,
+        "topics": [_folded(topic) for topic in reader.texts("topics")],
+        "type": _folded(reader.text("population")) or None,
         "region": region(country) if country else None,
-        "months": part.number("months", 0, duo.MONTHS_MAX) or None,
-        "genetic": part.flag("genetic"),
-        "commercial": part.choice("use", {"commercial": True, "not commercial": False}, default=True),
-        "for_profit": part.choice(
+        "months": reader.number("months", 0, duo.MONTHS_MAX) or None,
+        "genetic": reader.flag("genetic"),
+        "commercial": reader.choice("use", {"commercial": True, "not commercial": False}, default=True),
+        "for_profit": reader.choice(
             "organisation", {"for profit": True, "not for profit": False}, default=True
         ),
-        "agrees": sorted({one.strip().upper() for one in part.texts("agrees_to")}),
+        "agrees": sorted({duty.strip().upper() for duty in reader.texts("agrees_to")}),
     }
     return DataRequest(
-        _wire(Asked, fits, BAD_REQUEST),
-        user=part.text("user"),
-        institution=part.text("institution"),
-        project=part.text("project"),
-        has_approval=part.flag("ethics_approval"),
+        _wire(Asked, field_values, BAD_REQUEST),
+        user=reader.text("user"),
+        institution=reader.text("institution"),
+        project=reader.text("project"),
+        has_approval=reader.flag("ethics_approval"),
     )
 
 
 def region(text: str) -> str:
     """Normalise an ISO 3166 code such as `de` or `DE-BY`. The ledger's types validate it later."""
-    plain = text.strip().upper()
-    return COUNTRIES.get(plain, plain)
+    code = text.strip().upper()
+    return COUNTRIES.get(code, code)
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
@@ -252,11 +265,11 @@ def region(text: str) -> str:
 class _JsonFields:
     """Type-checked access to the members of a JSON object."""
 
-    said: Mapping[str, Any]
+    members: Mapping[str, Any]
     refusal: Refusal
 
     def text(self, name: str) -> str:
-        value = self.said.get(name)
+        value = self.members.get(name)
         if value is None:
             return ""
         if not isinstance(value, str):
@@ -264,37 +277,37 @@ class _JsonFields:
         return value.strip()
 
     def texts(self, name: str) -> list[str]:
-        value = self.said.get(name)
-        found = [value] if isinstance(value, str) else [] if value is None else value
-        if not isinstance(found, list) or not all(isinstance(one, str) for one in found):
+        value = self.members.get(name)
+        strings = [value] if isinstance(value, str) else [] if value is None else value
+        if not isinstance(strings, list) or not all(isinstance(string, str) for string in strings):
             raise self.refusal(f"{name}: expected a string or a list of strings")
-        return [one.strip() for one in found if one.strip()]
+        return [string.strip() for string in strings if string.strip()]
 
     def checked(self, name: str, check: Callable[[str], _T]) -> list[_T]:
         """Convert each string of a member with `check` and remove duplicates."""
         try:
-            return list(dict.fromkeys(check(one) for one in self.texts(name)))
+            return list(dict.fromkeys(check(text) for text in self.texts(name)))
         except Refused as refusal:
             raise self.refusal(f"{name}: {refusal.detail}") from None
 
     def objects(self, name: str) -> Sequence[Mapping[str, Any]]:
-        value = self.said.get(name) or []
-        if not isinstance(value, list) or not all(isinstance(one, dict) for one in value):
+        value = self.members.get(name) or []
+        if not isinstance(value, list) or not all(isinstance(element, dict) for element in value):
             raise self.refusal(f"{name}: expected a list of objects")
         return value
 
-    def number(self, name: str, usual: int, most: int) -> int:
-        value = self.said.get(name)
+    def number(self, name: str, default: int, maximum: int) -> int:
+        value = self.members.get(name)
         if isinstance(value, str) and re.fullmatch(r"\s*[0-9]{1,9}\s*", value):
             value = int(value)
         if value is None:
-            return usual
-        if type(value) is not int or not 0 <= value <= most:
-            raise self.refusal(f"{name}: expected a whole number up to {most}")
+            return default
+        if type(value) is not int or not 0 <= value <= maximum:
+            raise self.refusal(f"{name}: expected a whole number up to {maximum}")
         return value
 
     def flag(self, name: str) -> bool:
-        value = self.said.get(name)
+        value = self.members.get(name)
         if isinstance(value, bool):
             return value
         return self.choice(name, {"true": True, "false": False, "yes": True, "no": False}, default=False)
@@ -308,40 +321,44 @@ class _JsonFields:
         return choices[text]
 
 
-def _object(raw: bytes, what: str, members: Sequence[str], refusal: Refusal) -> dict[str, Any]:
-    recognition.refuse_other_formats(raw, expected=f"{what} as JSON")
+def _object(raw: bytes, description: str, members: Sequence[str], refusal: Refusal) -> dict[str, Any]:
+    recognition.refuse_other_formats(raw, expected=f"{description} as JSON")
     try:
-        found = text_files.read_json(raw, what)
+        parsed_json = text_files.read_json(raw, description)
     except ValueError as error:
         raise refusal(str(error)) from None
-    if not isinstance(found, dict):
+    if not isinstance(parsed_json, dict):
         raise refusal("expected one object")
-    spelled = {one.casefold(): one for one in members} | {"organization": "organisation"}
-    said: dict[str, Any] = {}
-    for name, value in found.items():
-        member = spelled.get(_folded(name))
+    members_by_spelling = {allowed_name.casefold(): allowed_name for allowed_name in members} | {
+        "organization": "organisation"
+    }
+    values_by_member: dict[str, Any] = {}
+    for name, value in parsed_json.items():
+        member = members_by_spelling.get(_folded(name))
         if member is None:
             raise refusal(f"{name[:64]!r} is not one of {', '.join(members)}")
-        if member in said:
+        if member in values_by_member:
             raise refusal(f"the key {member} appears twice")
-        said[member] = value
-    return said
+        values_by_member[member] = value
+    return values_by_member
 
 
-def _wire(kind: type[_W], fits: Mapping[str, Any], refusal: Refusal) -> _W:
+def _wire(kind: type[_W], field_values: Mapping[str, Any], refusal: Refusal) -> _W:
     """Build a ledger value, validating each field against the bounds of its type."""
-    for one in msgspec.structs.fields(kind):
+    for struct_field in msgspec.structs.fields(kind):
         try:
-            msgspec.convert(fits[one.name], one.type)
+            msgspec.convert(field_values[struct_field.name], struct_field.type)
         except msgspec.ValidationError as error:
-            raise refusal(f"{EXPECTED.get(one.name, error)}, not {str(fits[one.name])[:100]}") from None
-    return kind(**fits)
+            raise refusal(
+                f"{EXPECTED.get(struct_field.name, error)}, not {str(field_values[struct_field.name])[:100]}"
+            ) from None
+    return kind(**field_values)
 
 
-def _table(definition: Any, listed: Sequence[str]) -> tuple[str, tuple[str, ...]]:
+def _table(definition: Any, listed_fields: Sequence[str]) -> tuple[str, tuple[str, ...]]:
     """Return the JSON of an offer's view, which is empty if it has none, and the offer's fields."""
     if definition is None:
-        return "", _fields(listed)
+        return "", _fields(listed_fields)
     text = json.dumps(strict.use(definition), default=float)
     try:
         view = views.read(text.encode())
@@ -351,19 +368,19 @@ def _table(definition: Any, listed: Sequence[str]) -> tuple[str, tuple[str, ...]
     fields = _fields(view.names)
     if len(fields) < len(view.names):
         raise BAD_OFFER("view: two columns differ only in the case of their names")
-    if listed and tuple(listed) != fields:
+    if listed_fields and tuple(listed_fields) != fields:
         raise BAD_OFFER("fields: omit them, because the view's columns are the fields")
     return text, fields
 
 
-def _fields(listed: Sequence[str]) -> tuple[str, ...]:
-    names = {one.casefold(): one for one in reversed(listed)}
-    if len(names) > FIELDS_MAX or not names.keys().isdisjoint((PATIENT, PERSON)):
+def _fields(listed_fields: Sequence[str]) -> tuple[str, ...]:
+    names_by_folded = {name.casefold(): name for name in reversed(listed_fields)}
+    if len(names_by_folded) > FIELDS_MAX or not names_by_folded.keys().isdisjoint((PATIENT, PERSON)):
         raise BAD_OFFER(
             f"fields: at most {FIELDS_MAX} are allowed, and not {PATIENT} or {PERSON}, because ids are never "
             "delivered"
         )
-    return tuple(one for one in dict.fromkeys(listed) if names[one.casefold()] == one)
+    return tuple(name for name in dict.fromkeys(listed_fields) if names_by_folded[name.casefold()] == name)
 
 
 def _folded(text: str) -> str:

@@ -42,40 +42,40 @@ TOPICS: Final[Mapping[str, Topic]] = {
 }
 
 
-def terms(said: Mapping[str, Any]) -> Terms:
+def terms(data_use: Mapping[str, Any]) -> Terms:
     """Convert a DUOS dataset description into terms of use."""
-    permission = next((code for name, code in PERMISSIONS.items() if said.get(name)), "NRES")
-    diseases = _diseases(said) if permission == "DS" else []
-    return Terms([permission, *(["NPU"] if said.get("nonProfitUse") else [])], diseases, [], None, None)  # type: ignore[list-item]
+    permission = next((code for name, code in PERMISSIONS.items() if data_use.get(name)), "NRES")
+    diseases = _diseases(data_use) if permission == "DS" else []
+    return Terms([permission, *(["NPU"] if data_use.get("nonProfitUse") else [])], diseases, [], None, None)  # type: ignore[list-item]
 
 
-def asked(said: Mapping[str, Any]) -> Asked:
+def request(data_use: Mapping[str, Any]) -> Asked:
     """Convert a DUOS research purpose. If it states nothing that DUOS evaluates, it needs manual review."""
-    aims = [aim for name, aim in AIMS.items() if said.get(name)]
-    topics = [topic for name, topic in TOPICS.items() if said.get(name)]
-    if not aims and not topics and said.get("nonProfitUse") is None:
+    aims = [aim for name, aim in AIMS.items() if data_use.get(name)]
+    topics = [topic for name, topic in TOPICS.items() if data_use.get(name)]
+    if not aims and not topics and data_use.get("nonProfitUse") is None:
         topics = ["other"]
     return Asked(
         aims=aims or ["other"],
-        diseases=_diseases(said),
+        diseases=_diseases(data_use),
         topics=topics,
         type=None,
         region=None,
         months=None,
         genetic=False,
         commercial=False,
-        for_profit=said.get("nonProfitUse") is not True,
+        for_profit=data_use.get("nonProfitUse") is not True,
         agrees=[],
     )
 
 
-def _diseases(said: Mapping[str, Any]) -> list[str]:
-    listed = said.get("diseaseRestrictions") or []
-    found = (
-        [code_of(one) if isinstance(one, str) else None for one in listed]
-        if isinstance(listed, list)
+def _diseases(data_use: Mapping[str, Any]) -> list[str]:
+    restrictions = data_use.get("diseaseRestrictions") or []
+    codes = (
+        [code_of(restriction) if isinstance(restriction, str) else None for restriction in restrictions]
+        if isinstance(restrictions, list)
         else [None]
     )
-    if None in found:
-        raise BAD_REQUEST(f"diseaseRestrictions: {str(listed)[:100]} is not a list of disease codes")
-    return [one for one in found if one]
+    if None in codes:
+        raise BAD_REQUEST(f"diseaseRestrictions: {str(restrictions)[:100]} is not a list of disease codes")
+    return [code for code in codes if code]

@@ -34,74 +34,81 @@ class Row:
     values: Mapping[str, str]
 
 
-def read_table(raw: bytes, patient: Callable[[str], bytes]) -> list[Row]:
-    """Parse a CSV file whose `patient` column identifies each row's patient.
+def read_table(raw: bytes, parse_patient: Callable[[str], bytes]) -> list[Row]:
+    """Parse a CSV file whose `parse_patient` column identifies each row's patient.
 
     Raises:
-        Refused: `datasets.bad_data`, or any error from `patient`, which parses that column.
+        Refused: `datasets.bad_data`, or any error from `parse_patient`, which parses that column.
     """
     try:
-        names, found = table = csv_reader.read_table(raw, [PATIENT])
+        column_names, numbered_rows = table = csv_reader.read_table(raw, [PATIENT])
     except ValueError as error:
         raise BAD_DATA(str(error)) from None
-    if not found:
+    if not numbered_rows:
         raise BAD_DATA("it has no rows")
     column = table.column(PATIENT)
     if column is None:
-        raise BAD_DATA(f"the column {PATIENT} is missing; it has {', '.join(names)[:200]}")
-    if nobody := next((number for number, row in found if not row[column]), None):
-        raise BAD_DATA(f"line {nobody} names no patient")
+        raise BAD_DATA(f"the column {PATIENT} is missing; it has {', '.join(column_names)[:200]}")
+    if line_without_patient := next((number for number, row in numbered_rows if not row[column]), None):
+        raise BAD_DATA(f"line {line_without_patient} names no patient")
     return [
         Row(
-            patient(row[column]),
-            {name: cell for name, cell in zip(names, row, strict=True) if name != names[column]},
+            parse_patient(row[column]),
+            {
+                name: cell
+                for name, cell in zip(column_names, row, strict=True)
+                if name != column_names[column]
+            },
         )
-        for _, row in found
+        for _, row in numbered_rows
     ]
 
 
 def match_offered_columns(rows: Sequence[Row], fields: Sequence[str]) -> list[Row]:
     """Rename the columns to match the offer, ignoring case."""
-    called = {one.casefold(): one for one in fields}
+    fields_by_folded = {field_name.casefold(): field_name for field_name in fields}
     return [
-        Row(row.patient, {called.get(name.casefold(), name): cell for name, cell in row.values.items()})
+        Row(
+            row.patient,
+            {fields_by_folded.get(name.casefold(), name): cell for name, cell in row.values.items()},
+        )
         for row in rows
     ]
 
 
-def require_fields(rows: Sequence[Row], offered: Sequence[str]) -> None:
+def require_fields(rows: Sequence[Row], offered_fields: Sequence[str]) -> None:
     """Raise `datasets.bad_data` unless there is at least one row and every row has exactly the offered fields."""
     if not rows:
         raise BAD_DATA("it has no rows")
     for row in rows:
-        more = next((name for name in row.values if name not in offered), None)
-        if more is not None:
-            raise BAD_DATA(f"{more} was not offered")
-        less = next((name for name in offered if name not in row.values), None)
-        if less is not None:
-            raise BAD_DATA(f"{less} is missing")
+        extra_field = next((name for name in row.values if name not in offered_fields), None)
+        if extra_field is not None:
+            raise BAD_DATA(f"{extra_field} was not offered")
+        missing_field = next((name for name in offered_fields if name not in row.values), None)
+        if missing_field is not None:
+            raise BAD_DATA(f"{missing_field} is missing")
 
 
 def build_table(rows: Sequence[Row], fields: Sequence[str]) -> bytes:
     """Build the pseudonymised, shuffled CSV file. Formulas are escaped because the buyer may use a spreadsheet."""
-    names = {row.patient: secrets.token_hex(NAME_BYTES) for row in rows}
-    lines = [[names[row.patient], *(row.values[one] for one in fields)] for row in rows]
+    pseudonyms = {row.patient: secrets.token_hex(NAME_BYTES) for row in rows}
+    lines = [[pseudonyms[row.patient], *(row.values[field_name] for field_name in fields)] for row in rows]
     SystemRandom().shuffle(lines)
     return csv_writer.write([[PERSON, *fields], *lines], newline="\n")
 
 
-def require_delivered(table: bytes, fields: Sequence[str], people: int) -> None:
+def require_delivered(table: bytes, fields: Sequence[str], expected_patients: int) -> None:
     """Raise `datasets.bad_data` unless a received table has the offered fields and the recorded number of patients."""
     try:
-        head, *rows = csv_reader.read_exact(table) or [[]]
+        header, *rows = csv_reader.read_exact(table) or [[]]
     except ValueError as error:
         raise BAD_DATA(str(error)) from None
-    if head != [PERSON, *map(csv_writer.escape_formula, fields)]:
+    if header != [PERSON, *map(csv_writer.escape_formula, fields)]:
         raise BAD_DATA(
-            f"the file has the columns {', '.join(head)[:200]}, but the offer lists {', '.join(fields)}"
+            f"the file has the columns {', '.join(header)[:200]}, but the offer lists {', '.join(fields)}"
         )
-    if (found := len({row[0] for row in rows if row})) != people:
-        raise BAD_DATA(f"the file has {found} patients, but the ledger records {people}")
+    if (patient_count := len({row[0] for row in rows if row})) != expected_patients:
+        raise BAD_DATA(f"the file has {patient_count} patients, but the ledger records {expected_patients}")
 
 
 def content_of(table: bytes) -> Digest:
@@ -116,9 +123,9 @@ def encrypt_table(table: bytes, recipient: bytes) -> bytes:
     return boxes.seal_to(recipient, table)
 
 
-def decrypt_table(sealed: bytes, key: boxes.BoxKey) -> bytes:
+def decrypt_table(ciphertext: bytes, key: boxes.BoxKey) -> bytes:
     """Decrypt a delivered table. Raises `datasets.not_seen` if decryption fails."""
     try:
-        return boxes.open_sealed(key, sealed)
+        return boxes.open_sealed(key, ciphertext)
     except Refused:
         raise NOT_SEEN() from None

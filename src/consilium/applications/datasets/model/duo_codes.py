@@ -49,14 +49,14 @@ _ID: Final = re.compile(r"(?:.*[/#])?DUO[_:](\d{7})", re.IGNORECASE)
 
 def code(text: str) -> str:
     """Return the code for a shorthand, id, URL or label. Raises `datasets.bad_offer` if it is unknown."""
-    plain = " ".join(text.split())
-    number = _ID.fullmatch(plain)
-    found = _BY_NAME.get(f"duo:{number[1]}" if number else plain.casefold())
-    if found is None:
+    normalised_text = " ".join(text.split())
+    id_match = _ID.fullmatch(normalised_text)
+    duo_code = _BY_NAME.get(f"duo:{id_match[1]}" if id_match else normalised_text.casefold())
+    if duo_code is None:
         raise BAD_OFFER(
-            f"{plain[:64]!r} is not a Data Use Ontology code: use one of {', '.join(sorted(CODES))}"
+            f"{normalised_text[:64]!r} is not a Data Use Ontology code: use one of {', '.join(sorted(CODES))}"
         )
-    return found
+    return duo_code
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +76,11 @@ def read_release(raw: bytes) -> Release:
         raise BAD_ONTOLOGY(str(error)) from None
     if not rows or not {"id", "shorthand"} <= set(rows[0]):
         raise BAD_ONTOLOGY("a release of the Data Use Ontology is a table with the columns id and shorthand")
-    found = {row["shorthand"]: row["id"] for row in rows}
-    codes = tuple(one for one in found if one)
-    unknown = tuple(one for one in codes if PUBLISHED.get(one, ("", ""))[0] != found[one])
-    return Release(len(rows), codes, unknown)
+    ids_by_shorthand = {row["shorthand"]: row["id"] for row in rows}
+    codes = tuple(shorthand for shorthand in ids_by_shorthand if shorthand)
+    unknown_codes = tuple(
+        shorthand
+        for shorthand in codes
+        if PUBLISHED.get(shorthand, ("", ""))[0] != ids_by_shorthand[shorthand]
+    )
+    return Release(len(rows), codes, unknown_codes)

@@ -28,7 +28,7 @@ _TAG: Final = re.compile(r"^(id|name|is_a|is_obsolete): *(.*?)(?: *[!{].*)?$", r
 class Ontology:
     """A disease hierarchy: the direct parents of each code, and the code for each label and equivalent code."""
 
-    wider: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    parents: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     labels: Mapping[str, str] = field(default_factory=dict)
     equivalents: Mapping[terminology.Code, str] = field(default_factory=dict)
 
@@ -37,38 +37,44 @@ class Ontology:
 
         Raises `datasets.bad_request` if unknown.
         """
-        plain = None if "|" in text else code_of(text)
-        found = self.equivalents.get(_clinical_code(text)) or plain or self.labels.get(_folded(text))
-        if found is None:
+        normalised_code = None if "|" in text else code_of(text)
+        disease_code = (
+            self.equivalents.get(_clinical_code(text)) or normalised_code or self.labels.get(_folded(text))
+        )
+        if disease_code is None:
             raise BAD_REQUEST(f"the disease {text[:64]!r}: give its code, such as MONDO:0005105 for melanoma")
-        return found
+        return disease_code
 
-    def lines(self, below: Iterable[str] = ()) -> list[Placed]:
+    def lines(self, root_codes: Iterable[str] = ()) -> list[Placed]:
         """Return the entries to load into the ledger: all of them, or only the given diseases and their subtypes.
 
         Raises:
             Refused: `datasets.bad_ontology` if a given disease is not in the hierarchy.
         """
-        wanted = set(below)
-        unknown = sorted(wanted.difference(self.wider))
-        if unknown:
-            raise BAD_ONTOLOGY(f"the file does not contain {unknown[0]}")
-        narrower: dict[str, list[str]] = {}
-        for one, wider in self.wider.items():
-            for each in wider:
-                narrower.setdefault(each, []).append(one)
-        waiting = list(wanted)
-        while waiting:
-            found = [one for one in narrower.get(waiting.pop(), ()) if one not in wanted]
-            wanted.update(found)
-            waiting += found
-        return [Placed(one, list(wider)) for one, wider in self.wider.items() if not below or one in wanted]
+        selected_codes = set(root_codes)
+        unknown_codes = sorted(selected_codes.difference(self.parents))
+        if unknown_codes:
+            raise BAD_ONTOLOGY(f"the file does not contain {unknown_codes[0]}")
+        children_by_code: dict[str, list[str]] = {}
+        for code, parent_codes in self.parents.items():
+            for parent in parent_codes:
+                children_by_code.setdefault(parent, []).append(code)
+        stack = list(selected_codes)
+        while stack:
+            new_codes = [code for code in children_by_code.get(stack.pop(), ()) if code not in selected_codes]
+            selected_codes.update(new_codes)
+            stack += new_codes
+        return [
+            Placed(code, list(parent_codes))
+            for code, parent_codes in self.parents.items()
+            if not root_codes or code in selected_codes
+        ]
 
 
 def code_of(text: str) -> str | None:
     """Normalise `mondo_0005105` or an ontology URL to `MONDO:0005105`. Return None if the text is not a code."""
-    found = _CODE.fullmatch(text.strip())
-    return f"{found[1].upper()}:{found[2]}" if found else None
+    match = _CODE.fullmatch(text.strip())
+    return f"{match[1].upper()}:{match[2]}" if match else None
 
 
 def read(raw: bytes) -> Ontology:
@@ -83,31 +89,39 @@ def read(raw: bytes) -> Ontology:
         text = text_files.decode_lines(raw)
     except ValueError as error:
         raise BAD_ONTOLOGY(str(error)) from None
-    wider: dict[str, dict[str, None]] = {}
+    parents_by_code: dict[str, dict[str, None]] = {}
     labels: dict[str, str] = {}
-    for one, parents, label in _obo(text) if _TERM.search(text) else _table(text):
-        code = code_of(one)
+    for code_text, parents, label in _obo(text) if _TERM.search(text) else _table(text):
+        code = code_of(code_text)
         if code is None:
-            raise BAD_ONTOLOGY(f"{one[:64]!r} is not a disease code")
-        known = wider.setdefault(code, {})
-        known.update(dict.fromkeys(filter(None, map(code_of, parents))))
-        if len(known) > WIDER_MAX:
+            raise BAD_ONTOLOGY(f"{code_text[:64]!r} is not a disease code")
+        known_parents = parents_by_code.setdefault(code, {})
+        known_parents.update(dict.fromkeys(filter(None, map(code_of, parents))))
+        if len(known_parents) > WIDER_MAX:
             raise BAD_ONTOLOGY(f"{code} has more than {WIDER_MAX} parents")
         if label:
             labels.setdefault(_folded(label), code)
-    if not wider:
+    if not parents_by_code:
         raise BAD_ONTOLOGY("it is empty")
-    return Ontology({one: tuple(known) for one, known in wider.items()}, labels, _equivalents(text, wider))
+    return Ontology(
+        {disease: tuple(known_parents) for disease, known_parents in parents_by_code.items()},
+        labels,
+        _equivalents(text, parents_by_code),
+    )
 
 
-def _equivalents(text: str, known: Container[str]) -> dict[terminology.Code, str]:
+def _equivalents(text: str, known_codes: Container[str]) -> dict[terminology.Code, str]:
     """Map each ICD or SNOMED CT code to the only term that an OBO file declares equivalent to it."""
-    terms: dict[terminology.Code, set[str]] = {}
+    diseases_by_code: dict[terminology.Code, set[str]] = {}
     for body in _TERM.split(text)[2::2]:
         code = code_of(next((value for name, value in _TAG.findall(body) if name == "id"), ""))
-        for reference in _EQUIVALENT.findall(body) if code is not None and code in known else ():
-            terms.setdefault(_clinical_code(reference), set()).add(str(code))
-    return {clinical: found.pop() for clinical, found in terms.items() if len(found) == 1}
+        for reference in _EQUIVALENT.findall(body) if code is not None and code in known_codes else ():
+            diseases_by_code.setdefault(_clinical_code(reference), set()).add(str(code))
+    return {
+        clinical_code: diseases.pop()
+        for clinical_code, diseases in diseases_by_code.items()
+        if len(diseases) == 1
+    }
 
 
 def _clinical_code(text: str) -> terminology.Code:
@@ -131,13 +145,13 @@ def _table(text: str) -> Iterable[tuple[str, list[str], str]]:
         table = csv_reader.read_table(text.encode(), COLUMNS["parent"])
     except ValueError as error:
         raise BAD_ONTOLOGY(str(error)) from None
-    found = {wanted: table.column(*spellings) for wanted, spellings in COLUMNS.items()}
-    if found["id"] is None or found["parent"] is None:
+    column_indices = {column_name: table.column(*spellings) for column_name, spellings in COLUMNS.items()}
+    if column_indices["id"] is None or column_indices["parent"] is None:
         raise BAD_ONTOLOGY("it is neither an OBO file nor a table with the columns id and parent")
     for _, cells in table.rows:
-        one, parents, label = ("" if index is None else cells[index] for index in found.values())
-        if one:
-            yield one, re.split(r"[|;,\s]+", parents), label
+        code, parents, label = ("" if index is None else cells[index] for index in column_indices.values())
+        if code:
+            yield code, re.split(r"[|;,\s]+", parents), label
 
 
 def _folded(text: str) -> str:

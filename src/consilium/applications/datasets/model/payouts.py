@@ -1,4 +1,4 @@
-"""The stored values of payouts, and the rule that decides who is paid."""
+"""The records that payouts store, and the rule for how many decoy patients a payout needs."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class Payment(msgspec.Struct, frozen=True):
 
 
 class Earnings(msgspec.Struct, frozen=True):
-    """What one institution has paid a patient, and the number of their unpaid sales."""
+    """The payments that one institution has made to a patient, and the number of sales that it has not paid yet."""
 
     is_registered: bool
     pending: int
@@ -37,9 +37,13 @@ class Earnings(msgspec.Struct, frozen=True):
 
 
 def cover_needed(groups: Iterable[Collection[bytes]]) -> int:
-    """Return how many other patients must be paid too, so that no group makes up more than half of the payees.
+    """Return how many decoy patients must also be paid, so that no group makes up more than half of the payees.
 
     A group holds the patients of one offer, or of all orders about one disease.
     """
-    listed = list(groups)
-    return max(0, 2 * max(map(len, listed), default=0) - len({one for group in listed for one in group}))
+    group_list = list(groups)
+    return max(
+        0,
+        2 * max(map(len, group_list), default=0)
+        - len({patient for group in group_list for patient in group}),
+    )

@@ -39,7 +39,7 @@ class VisaRequirement:
 
     def is_met(self, visas: Sequence[Visa], now_s: float) -> bool:
         """Return whether one of the visas matches and stays valid for the required time."""
-        return any(self.fits(one) and counts(one, visas, now_s, self.seconds) for one in visas)
+        return any(self.fits(visa) and is_valid(visa, visas, now_s, self.seconds) for visa in visas)
 
     def fits(self, visa: Visa) -> bool:
         """Return whether the visa has the required type, value, source and asserting role."""
@@ -51,50 +51,68 @@ class VisaRequirement:
         )
 
 
-def counts(visa: Visa, visas: Sequence[Visa], now_s: float, seconds: float = 0) -> bool:
+def is_valid(visa: Visa, visas: Sequence[Visa], now_s: float, seconds: float = 0) -> bool:
     """Return whether a visa stays valid for `seconds` and the other visas satisfy one group of its conditions."""
     if visa.trouble(now_s, seconds):
         return False
-    others = [replace(one, only_with=()) for one in visas if one is not visa]
-    groups = [[demand(one, seconds) for one in group] for group in visa.only_with]
-    return not groups or any(all(one.is_met(others, now_s) for one in group) for group in groups)
+    other_visas = [replace(other_visa, only_with=()) for other_visa in visas if other_visa is not visa]
+    groups = [[parse_requirement(condition, seconds) for condition in group] for group in visa.only_with]
+    return not groups or any(
+        all(requirement.is_met(other_visas, now_s) for requirement in group) for group in groups
+    )
 
 
 def ends_s(visa: Visa, visas: Sequence[Visa], now_s: float) -> float:
     """Return when a valid visa expires, which is no later than the visas that satisfy its conditions."""
-    others = [one for one in visas if one is not visa and not one.trouble(now_s)]
-    groups = [
+    other_visas = [
+        other_visa for other_visa in visas if other_visa is not visa and not other_visa.trouble(now_s)
+    ]
+    group_expiries_s = [
         min(
-            (max((one.ends_s for one in others if demand(said).fits(one)), default=now_s) for said in group),
+            (
+                max(
+                    (
+                        other_visa.ends_s
+                        for other_visa in other_visas
+                        if parse_requirement(condition).fits(other_visa)
+                    ),
+                    default=now_s,
+                )
+                for condition in group
+            ),
             default=visa.ends_s,
         )
         for group in visa.only_with
     ]
-    return min(visa.ends_s, max(groups, default=visa.ends_s))
+    return min(visa.ends_s, max(group_expiries_s, default=visa.ends_s))
 
 
-def verdicts(read: Sequence[CheckedVisa], now_s: float) -> list[str]:
-    """Return `counts` for each valid visa of a passport, and the reason for each invalid one."""
-    sound = [one.visa for one in read if not one.fault]
+def verdicts(checked_visas: Sequence[CheckedVisa], now_s: float) -> list[str]:
+    """Return a verdict for each visa of a passport: the word "counts" if it is valid, or else the reason why not."""
+    verified_visas = [checked_visa.visa for checked_visa in checked_visas if not checked_visa.fault]
     return [
-        one.verdict(now_s)
-        if one.fault or one.visa.trouble(now_s) or counts(one.visa, sound, now_s)
+        checked_visa.verdict(now_s)
+        if checked_visa.fault
+        or checked_visa.visa.trouble(now_s)
+        or is_valid(checked_visa.visa, verified_visas, now_s)
         else "no: no other visa meets its conditions"
-        for one in read
+        for checked_visa in checked_visas
     ]
 
 
-def demand(said: Mapping[str, Any], seconds: float | None = None) -> VisaRequirement:
+def parse_requirement(requirement_json: Mapping[str, Any], seconds: float | None = None) -> VisaRequirement:
     """Parse a visa requirement from JSON. Raises `datasets.bad_request` if it is invalid."""
-    if not isinstance(said.get("type"), str):
+    if not isinstance(requirement_json.get("type"), str):
         raise BAD_REQUEST("a visa requirement must name a visa type")
-    wanted = {
-        name: _texts(said[name], name) for name in ("value", "source", "by") if said.get(name) is not None
+    accepted_values = {
+        name: _texts(requirement_json[name], name)
+        for name in ("value", "source", "by")
+        if requirement_json.get(name) is not None
     }
-    lasting = said.get("seconds", 0) if seconds is None else seconds
-    if type(lasting) not in (int, float) or lasting < 0:
+    duration_s = requirement_json.get("seconds", 0) if seconds is None else seconds
+    if type(duration_s) not in (int, float) or duration_s < 0:
         raise BAD_REQUEST("a visa requirement's duration must be a non-negative number of seconds")
-    return VisaRequirement(said["type"], seconds=float(lasting), **wanted)
+    return VisaRequirement(requirement_json["type"], seconds=float(duration_s), **accepted_values)
 
 
 # --- policies ---------------------------------------------------------------------------------------------------------
@@ -120,47 +138,56 @@ class Policies:
             raise BAD_REQUEST(f"a policy, or a role that refers to one, is malformed: {error}") from None
 
     def _views(self, visas: Sequence[Visa], now_s: float) -> list[str]:
-        found = []
-        for resource, one in self.resources.items():
-            for view, seen in _members(one, "views"):
-                for role, said in _members(seen, "roles"):
-                    asked = said.get("policies")
-                    if asked and all(self._is_met(each, visas, now_s) for each in asked):
-                        found.append(f"{resource}/{view}/{role}")
-        return sorted(found)
+        paths = []
+        for resource, resource_json in self.resources.items():
+            for view, view_json in _members(resource_json, "views"):
+                for role, role_json in _members(view_json, "roles"):
+                    policy_references = role_json.get("policies")
+                    if policy_references and all(
+                        self._is_met(reference, visas, now_s) for reference in policy_references
+                    ):
+                        paths.append(f"{resource}/{view}/{role}")
+        return sorted(paths)
 
-    def _is_met(self, asked: Mapping[str, Any], visas: Sequence[Visa], now_s: float) -> bool:
+    def _is_met(self, policy_reference: Mapping[str, Any], visas: Sequence[Visa], now_s: float) -> bool:
         """Return whether the visas satisfy the named policy. An undefined policy denies access."""
-        policy = self.policies.get(str(asked.get("name")))
+        policy = self.policies.get(str(policy_reference.get("name")))
         if not isinstance(policy, dict):
             return False
-        given = {str(name): str(value) for name, value in (asked.get("args") or {}).items()}
+        arguments = {str(name): str(value) for name, value in (policy_reference.get("args") or {}).items()}
         for name, variable in (policy.get("variableDefinitions") or {}).items():
             if (
-                re.fullmatch(str(variable.get("regexp", ".*"))[:PATTERN_CHARS_MAX], given.get(name, ""))
+                re.fullmatch(str(variable.get("regexp", ".*"))[:PATTERN_CHARS_MAX], arguments.get(name, ""))
                 is None
             ):
                 return False
         groups = [group.get("allOf") for group in policy.get("anyOf") or ()]
         return any(
-            group and all(self._demand(one, given).is_met(visas, now_s) for one in group) for group in groups
+            group
+            and all(
+                self._parse_requirement(requirement_json, arguments).is_met(visas, now_s)
+                for requirement_json in group
+            )
+            for group in groups
         )
 
-    def _demand(self, said: Mapping[str, Any], given: Mapping[str, str]) -> VisaRequirement:
+    def _parse_requirement(
+        self, requirement_json: Mapping[str, Any], arguments: Mapping[str, str]
+    ) -> VisaRequirement:
         """Parse a requirement, substituting the policy's variables and expanding groups of trusted sources."""
-        filled = {
-            name: _VARIABLE.sub(lambda found: given.get(found[1], ""), text)
+        substituted_json = {
+            name: _VARIABLE.sub(lambda match: arguments.get(match[1], ""), text)
             if isinstance(text, str)
             else text
-            for name, text in said.items()
+            for name, text in requirement_json.items()
         }
-        found = demand(filled)
-        if found.source is None:
-            return found
-        return replace(found, source=list(self._sources(found.source, found.type)))
+        requirement = parse_requirement(substituted_json)
+        if requirement.source is None:
+            return requirement
+        return replace(requirement, source=list(self._sources(requirement.source, requirement.type)))
 
-    def _sources(self, named: Iterable[str], kind: str) -> Iterable[str]:
-        for text in named:
+    def _sources(self, source_patterns: Iterable[str], kind: str) -> Iterable[str]:
+        for text in source_patterns:
             for name in _choices(text):
                 group = self.trusted.get(name)
                 if group is None:
@@ -172,27 +199,30 @@ class Policies:
 def read_policies(raw: bytes) -> Policies:
     """Parse a policy file. Raises `datasets.bad_request` if it is invalid."""
     try:
-        found = json.loads(as_utf8(raw))
+        parsed_json = json.loads(as_utf8(raw))
     except (ValueError, RecursionError):
-        found = None
-    known = found if isinstance(found, dict) else {}
-    parts = ("trustedSources", "policies", "resources")
-    if not all(isinstance(known.get(one), dict) for one in parts):
-        raise BAD_REQUEST(f"a policy file must have {', '.join(parts)}")
-    return Policies(known["trustedSources"], known["policies"], known["resources"])
+        parsed_json = None
+    document = parsed_json if isinstance(parsed_json, dict) else {}
+    sections = ("trustedSources", "policies", "resources")
+    if not all(isinstance(document.get(section), dict) for section in sections):
+        raise BAD_REQUEST(f"a policy file must have {', '.join(sections)}")
+    return Policies(document["trustedSources"], document["policies"], document["resources"])
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-def _is_one_of(text: str, wanted: Collection[str] | None) -> bool:
-    return wanted is None or any(_is_like(text, one) for one in wanted)
+def _is_one_of(text: str, patterns: Collection[str] | None) -> bool:
+    return patterns is None or any(_is_like(text, pattern) for pattern in patterns)
 
 
-def _is_like(text: str, wanted: str) -> bool:
-    if wanted.startswith((PATTERN, SPLIT)):
-        return any(re.fullmatch(translate(_plain(one)), text) is not None for one in _choices(wanted))
-    return text == wanted.removeprefix(CONST)
+def _is_like(text: str, pattern: str) -> bool:
+    if pattern.startswith((PATTERN, SPLIT)):
+        return any(
+            re.fullmatch(translate(_escape_brackets(choice)), text) is not None
+            for choice in _choices(pattern)
+        )
+    return text == pattern.removeprefix(CONST)
 
 
 def _choices(text: str) -> list[str]:
@@ -201,24 +231,24 @@ def _choices(text: str) -> list[str]:
     return [text.removeprefix(PATTERN).removeprefix(CONST)]
 
 
-def _plain(pattern: str) -> str:
+def _escape_brackets(pattern: str) -> str:
     """Escape brackets, because GA4GH patterns support only `*` and `?`."""
     return pattern.replace("[", "[[]")
 
 
 def _texts(value: Any, name: str) -> list[str]:
-    found = [value] if isinstance(value, str) else value
-    if not isinstance(found, list) or not all(
-        isinstance(one, str) and len(one) <= PATTERN_CHARS_MAX for one in found
+    strings = [value] if isinstance(value, str) else value
+    if not isinstance(strings, list) or not all(
+        isinstance(string, str) and len(string) <= PATTERN_CHARS_MAX for string in strings
     ):
         raise BAD_REQUEST(f"{name}: expected a string or a list of strings")
-    return found
+    return strings
 
 
-def _members(one: Any, name: str) -> list[tuple[str, Mapping[str, Any]]]:
-    inner = one.get(name) if isinstance(one, dict) else None
+def _members(parent: Any, name: str) -> list[tuple[str, Mapping[str, Any]]]:
+    children = parent.get(name) if isinstance(parent, dict) else None
     return (
-        [(key, value) for key, value in inner.items() if isinstance(value, dict)]
-        if isinstance(inner, dict)
+        [(key, value) for key, value in children.items() if isinstance(value, dict)]
+        if isinstance(children, dict)
         else []
     )

@@ -32,7 +32,7 @@ KEYS_MAX: Final = 64
 VISAS_MAX: Final = 256
 TOKEN_CHARS_MAX: Final = 64 * 1024
 TIME_S_MAX: Final = 253_402_300_799
-"""The end of the year 9999."""
+"""The latest accepted timestamp, in Unix seconds: the end of the year 9999."""
 UNRENEWED_S: Final = 3_600
 """How long a Visa Access Token is valid after it is issued."""
 PASSPORT: Final = "ga4gh_passport_v1"
@@ -93,7 +93,7 @@ class CheckedVisa:
     fault: str = ""
 
     def verdict(self, now_s: float) -> str:
-        """Return `counts` if the visa is valid now, otherwise the reason why it is not."""
+        """Return the word "counts" if the visa is valid now, or else "no: " followed by the reason."""
         trouble = self.fault or self.visa.trouble(now_s)
         return f"no: {trouble}" if trouble else "counts"
 
@@ -103,42 +103,44 @@ class CheckedVisa:
 
 def read_issuers(raw: bytes) -> dict[str, Issuer]:
     """Parse a file of trusted issuers, keyed by URL. Raises `datasets.bad_keys` if it is invalid."""
-    listed = _object(raw).get("issuers")
-    if not isinstance(listed, list) or not 0 < len(listed) <= ISSUERS_MAX:
+    issuers_json = _object(raw).get("issuers")
+    if not isinstance(issuers_json, list) or not 0 < len(issuers_json) <= ISSUERS_MAX:
         raise BAD_KEYS(f"expected 1 to {ISSUERS_MAX} issuers")
-    found = [_issuer(one, place) for place, one in enumerate(listed, 1)]
-    return {one.address: one for one in found}
+    issuers = [_issuer(issuer_json, number) for number, issuer_json in enumerate(issuers_json, 1)]
+    return {trusted_issuer.address: trusted_issuer for trusted_issuer in issuers}
 
 
 def issuer(address: str, keys: Sequence[Any], *, short_keys: bool = False) -> Issuer:
     """Build an issuer from its public JWKs. Raises `datasets.bad_keys` if a key is invalid, private or too short."""
-    if not 0 < len(keys) <= KEYS_MAX or not all(isinstance(one, dict) for one in keys):
+    if not 0 < len(keys) <= KEYS_MAX or not all(isinstance(key, dict) for key in keys):
         raise BAD_KEYS(f"{address}: expected 1 to {KEYS_MAX} keys")
-    if any("d" in one or one.get("kty") == "oct" for one in keys):
+    if any("d" in key or key.get("kty") == "oct" for key in keys):
         raise BAD_KEYS(f"{address}: the key set contains a private or secret key. Give only the public keys")
     try:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", SecurityWarning)  # short keys are reported below, with a remedy
-            found = KeySet.import_key_set({"keys": list(keys)})
+            key_set = KeySet.import_key_set({"keys": list(keys)})
     except (JoseError, ValueError, TypeError, KeyError) as error:
         raise BAD_KEYS(f"{address}: {error}") from None
-    for one in found.keys:
-        if isinstance(one, RSAKey) and one.raw_value.key_size < RSA_BITS_MIN and not short_keys:
-            raise BAD_KEYS(f"{address}: an RSA key of {one.raw_value.key_size} bits")
-    return Issuer(address, found)
+    for key in key_set.keys:
+        if isinstance(key, RSAKey) and key.raw_value.key_size < RSA_BITS_MIN and not short_keys:
+            raise BAD_KEYS(f"{address}: an RSA key of {key.raw_value.key_size} bits")
+    return Issuer(address, key_set)
 
 
-def _issuer(one: Any, place: int) -> Issuer:
-    address = one.get("issuer") if isinstance(one, dict) else None
+def _issuer(issuer_json: Any, number: int) -> Issuer:
+    address = issuer_json.get("issuer") if isinstance(issuer_json, dict) else None
     if not isinstance(address, str) or not address:
-        raise BAD_KEYS(f"issuer {place} has no address")
-    keys = one.get("keys")
+        raise BAD_KEYS(f"issuer {number} has no address")
+    keys = issuer_json.get("keys")
     keys = keys.get("keys") if isinstance(keys, dict) else keys
-    found = issuer(address, keys if isinstance(keys, list) else (), short_keys=one.get("short_keys") is True)
-    sources = one.get("sources", [])
+    parsed_issuer = issuer(
+        address, keys if isinstance(keys, list) else (), short_keys=issuer_json.get("short_keys") is True
+    )
+    sources = issuer_json.get("sources", [])
     if not isinstance(sources, list) or not all(isinstance(source, str) for source in sources):
         raise BAD_KEYS(f"{address}: sources must be a list of URLs")
-    return Issuer(address, found.keys, frozenset(sources))
+    return Issuer(address, parsed_issuer.keys, frozenset(sources))
 
 
 # --- passports --------------------------------------------------------------------------------------------------------
@@ -146,104 +148,111 @@ def _issuer(one: Any, place: int) -> Issuer:
 
 def read_passport(raw: bytes, issuers: Mapping[str, Issuer]) -> list[CheckedVisa]:
     """Verify each visa of a passport, in order. Raises `datasets.bad_passport` if the passport is malformed."""
-    return [_read(one, issuers) for one in tokens_of(raw)]
+    return [_read(token, issuers) for token in tokens_of(raw)]
 
 
 def tokens_of(raw: bytes) -> list[str]:
     """Extract the signed visas from a broker's response, a passport JWT, or a file with one visa per line."""
     text = as_utf8(raw).decode("utf-8", "replace").strip()
     if text.startswith("{"):
-        listed = _object(raw).get(PASSPORT)
+        tokens = _object(raw).get(PASSPORT)
     else:
-        listed = text.split()
-        if len(listed) == 1 and isinstance(inner := _unproved(text).get(PASSPORT), list):
-            listed = inner
-    if not isinstance(listed, list) or not all(isinstance(one, str) for one in listed):
+        tokens = text.split()
+        if len(tokens) == 1 and isinstance(embedded_tokens := _unverified_claims(text).get(PASSPORT), list):
+            tokens = embedded_tokens
+    if not isinstance(tokens, list) or not all(isinstance(token, str) for token in tokens):
         raise BAD_PASSPORT(f"expected {PASSPORT}, a list of visas")
-    if not 0 < len(listed) <= VISAS_MAX or any(len(one) > TOKEN_CHARS_MAX for one in listed):
-        raise BAD_PASSPORT(f"the passport has {len(listed)} visas; expected 1 to {VISAS_MAX}")
-    return listed
+    if not 0 < len(tokens) <= VISAS_MAX or any(len(token) > TOKEN_CHARS_MAX for token in tokens):
+        raise BAD_PASSPORT(f"the passport has {len(tokens)} visas; expected 1 to {VISAS_MAX}")
+    return tokens
 
 
 def _read(token: str, issuers: Mapping[str, Issuer]) -> CheckedVisa:
-    said = _unproved(token)
-    known = issuers.get(str(said.get("iss", "")))
-    visa = _visa(said, renewed="jku" in _part(token, 0))
-    if known is None:
+    claims = _unverified_claims(token)
+    trusted_issuer = issuers.get(str(claims.get("iss", "")))
+    visa = _visa(claims, is_renewable="jku" in _part(token, 0))
+    if trusted_issuer is None:
         return CheckedVisa(visa, ISSUER)
     try:
-        jwt.decode(token, known.keys, algorithms=list(ALGORITHMS))
+        jwt.decode(token, trusted_issuer.keys, algorithms=list(ALGORITHMS))
     except (JoseError, ValueError, TypeError):
         return CheckedVisa(visa, SIGNATURE)
-    if known.sources and visa.source not in known.sources:
+    if trusted_issuer.sources and visa.source not in trusted_issuer.sources:
         return CheckedVisa(visa, "its issuer is not trusted for this source")
     return CheckedVisa(visa)
 
 
-def _visa(said: Mapping[str, Any], *, renewed: bool) -> Visa:
+def _visa(claims: Mapping[str, Any], *, is_renewable: bool) -> Visa:
     """Build a visa from unverified JWT claims. Raises `datasets.bad_passport` if they are malformed."""
-    inner = said.get(VISA)
-    if not isinstance(inner, dict) or not all(
-        isinstance(inner.get(one), str) for one in ("type", "value", "source")
+    visa_claim = claims.get(VISA)
+    if not isinstance(visa_claim, dict) or not all(
+        isinstance(visa_claim.get(key), str) for key in ("type", "value", "source")
     ):
         raise BAD_PASSPORT(f"a visa must have type, value and source in {VISA}")
-    times = {"exp": said.get("exp"), "asserted": inner.get("asserted")}
-    wrong = next((name for name, time in times.items() if not _is_time(time)), None)
-    if wrong is not None:
-        raise BAD_PASSPORT(f"the visa {inner['type'][:64]} has no valid {wrong} time, in seconds since 1970")
-    issued = said.get("iat")
+    times = {"exp": claims.get("exp"), "asserted": visa_claim.get("asserted")}
+    invalid_claim = next((name for name, time in times.items() if not _is_time(time)), None)
+    if invalid_claim is not None:
+        raise BAD_PASSPORT(
+            f"the visa {visa_claim['type'][:64]} has no valid {invalid_claim} time, in seconds since 1970"
+        )
+    issued_s = claims.get("iat")
     return Visa(
-        type=inner["type"],
-        value=inner["value"],
-        source=inner["source"],
-        by=str(inner.get("by", "")),
+        type=visa_claim["type"],
+        value=visa_claim["value"],
+        source=visa_claim["source"],
+        by=str(visa_claim.get("by", "")),
         asserted_s=float(times["asserted"]),  # type: ignore[arg-type]
         expires_s=float(times["exp"]),  # type: ignore[arg-type]
-        issuer=str(said.get("iss", "")),
-        subject=str(said.get("sub", "")),
-        issued_s=None if renewed or not _is_time(issued) else float(issued),  # type: ignore[arg-type]
-        only_with=conditions_of(inner.get("conditions")),
+        issuer=str(claims.get("iss", "")),
+        subject=str(claims.get("sub", "")),
+        issued_s=None if is_renewable or not _is_time(issued_s) else float(issued_s),  # type: ignore[arg-type]
+        only_with=conditions_of(visa_claim.get("conditions")),
     )
 
 
-def _is_time(said: Any) -> bool:
-    return type(said) in (int, float) and 0 <= said <= TIME_S_MAX
+def _is_time(claim_value: Any) -> bool:
+    return type(claim_value) in (int, float) and 0 <= claim_value <= TIME_S_MAX
 
 
-def conditions_of(said: Any) -> tuple[tuple[Mapping[str, Any], ...], ...]:
+def conditions_of(conditions_json: Any) -> tuple[tuple[Mapping[str, Any], ...], ...]:
     """Parse a visa's alternative groups of conditions. Raises `datasets.bad_passport` if they are malformed."""
-    if said is None:
+    if conditions_json is None:
         return ()
-    groups = [[one] if isinstance(one, dict) else one for one in said] if isinstance(said, list) else None
+    groups = (
+        [[group] if isinstance(group, dict) else group for group in conditions_json]
+        if isinstance(conditions_json, list)
+        else None
+    )
     if groups is None or not all(
-        isinstance(one, list) and all(isinstance(c, dict) for c in one) for one in groups
+        isinstance(group, list) and all(isinstance(condition, dict) for condition in group)
+        for group in groups
     ):
         raise BAD_PASSPORT("a visa's conditions must be lists of objects")
-    return tuple(tuple(one) for one in groups)
+    return tuple(tuple(group) for group in groups)
 
 
-def _unproved(token: str) -> dict[str, Any]:
+def _unverified_claims(token: str) -> dict[str, Any]:
     """Return a JWT's claims without verifying its signature."""
     return _part(token, 1)
 
 
-def _part(token: str, place: int) -> dict[str, Any]:
+def _part(token: str, index: int) -> dict[str, Any]:
     parts = token.split(".")
     try:
-        found = json.loads(urlsafe_b64decode(parts[place] + "=" * (-len(parts[place]) % 4)))
+        decoded_part = json.loads(urlsafe_b64decode(parts[index] + "=" * (-len(parts[index]) % 4)))
     except (IndexError, ValueError, RecursionError):
-        found = None
-    if not isinstance(found, dict) or len(parts) != 3:
+        decoded_part = None
+    if not isinstance(decoded_part, dict) or len(parts) != 3:
         raise BAD_PASSPORT(f"{token[:24]!r}… is not a JWT")
-    return found
+    return decoded_part
 
 
 def _object(raw: bytes) -> dict[str, Any]:
     try:
-        found = json.loads(as_utf8(raw))
+        parsed_json = json.loads(as_utf8(raw))
     except (ValueError, RecursionError):
-        found = None
-    return found if isinstance(found, dict) else {}
+        parsed_json = None
+    return parsed_json if isinstance(parsed_json, dict) else {}
 
 
 def seconds(text: str) -> float:

@@ -115,7 +115,7 @@ class Offer(msgspec.Struct, frozen=True):
 
 
 class Order(msgspec.Struct, frozen=True):
-    """An order, with the offer as it was at that time. `patients` counts those in the latest delivery."""
+    """An order, with the offer's terms when it was placed. `patients` is the patient count of the latest delivery."""
 
     id: str
     offer: Offer
@@ -137,19 +137,21 @@ class Dataset(msgspec.Struct, frozen=True):
 
 async def offer_of(session: Session, settings: Settings, owner: bytes, offer: contract.Offer) -> Offer:
     """Describe an offer as the session's institution sees it."""
-    described = await queries.fetch_description(session, offer)
-    may_vouch = settings.vouch_for_researchers and session.identity in offer.checkers and not described.visas
+    description = await queries.fetch_description(session, offer)
+    may_vouch = (
+        settings.vouch_for_researchers and session.identity in offer.checkers and not description.visas
+    )
     return Offer(
         id=offer.offer.hex(),
         owner=owner.hex(),
         is_own=owner == session.identity,
-        title=described.title,
-        about=described.about,
-        fields=list(described.fields),
-        view=described.view,
+        title=description.title,
+        about=description.about,
+        fields=list(description.fields),
+        view=description.view,
         terms=Terms(**msgspec.structs.asdict(offer.terms)),
-        visas=list(described.visas),
-        price=await queries.written(session, offer.currency, offer.price),
+        visas=list(description.visas),
+        price=await queries.format_amount(session, offer.currency, offer.price),
         price_units=offer.price,
         patients_min=offer.people_min,
         delivery_days=offer.deliver_ms // DAY_MS,

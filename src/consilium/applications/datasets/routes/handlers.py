@@ -22,51 +22,56 @@ from consilium.formats import csv_reader, csv_writer
 
 async def list_offers(context: Context, _request: Request) -> list[bodies.Offer]:
     """List the current offers of all institutions."""
-    return await in_parts(await client.offers(context.session), lambda one: _offer(context, one.offered))
+    return await in_parts(
+        await client.offers(context.session), lambda listed_offer: _offer(context, listed_offer.offered)
+    )
 
 
 async def publish_offer(context: Context, request: Request) -> bodies.Offer:
     """Publish an offer."""
     session, identifier = context.session, context.stable_secret("offer")[:ID_BYTES]
-    wanted: bodies.NewOffer = request.value
-    offered = await session.state(contract.OFFERS, identifier)
-    if offered is None:
-        described = await asyncio.to_thread(documents.read_offer, msgspec.json.encode(wanted.offer))
-        until_ms = await session.tip_ms() + wanted.days * DAY_MS
-        checkers = [bytes.fromhex(one) for one in wanted.checkers]
-        offered = (
-            await client.offer(session, described, until_ms, identifier=identifier, checkers=checkers)
+    body: bodies.NewOffer = request.value
+    offer_state = await session.state(contract.OFFERS, identifier)
+    if offer_state is None:
+        description = await asyncio.to_thread(documents.read_offer, msgspec.json.encode(body.offer))
+        until_ms = await session.tip_ms() + body.days * DAY_MS
+        checkers = [bytes.fromhex(checker) for checker in body.checkers]
+        offer_state = (
+            await client.offer(session, description, until_ms, identifier=identifier, checkers=checkers)
         ).offered
-    return await _offer(context, offered)
+    return await _offer(context, offer_state)
 
 
 async def list_orders(context: Context, _request: Request) -> list[bodies.Order]:
     """List the current orders that the institution placed or received."""
     session, settings = context.session, context.settings
     return await in_parts(
-        await client.orders(session), lambda one: bodies.order_of(session, settings, one.id, one.thing)
+        await client.orders(session),
+        lambda order_entry: bodies.order_of(session, settings, order_entry.id, order_entry.thing),
     )
 
 
 async def place_order(context: Context, request: Request) -> bodies.Order:
     """Request a licence, and hold its price in escrow."""
-    wanted: bodies.NewOrder = request.value
-    offer = bytes.fromhex(wanted.offer)
-    asked = documents.read_request(msgspec.json.encode(wanted.request)).asked
-    attestation = wanted.attestation.ledger_form() if wanted.attestation else await _vouch(context, offer)
-    placed = await client.order(context.session, offer, asked, attestation, price=wanted.price_units)
-    return await _order(context, placed.id)
+    body: bodies.NewOrder = request.value
+    offer = bytes.fromhex(body.offer)
+    intended_use = documents.read_request(msgspec.json.encode(body.request)).asked
+    attestation = body.attestation.ledger_form() if body.attestation else await _vouch(context, offer)
+    placed_order = await client.order(
+        context.session, offer, intended_use, attestation, price=body.price_units
+    )
+    return await _order(context, placed_order.id)
 
 
 async def _vouch(context: Context, offer: bytes) -> contract.Word:
-    """Attest the institution's own researcher, if the offer and the operator allow it."""
+    """Sign an attestation for this institution's own researcher without a visa, if the offer and settings allow it."""
     session = context.session
-    offered = (await queries.offer(session, offer)).offered
-    if (await _offer(context, offered)).needs_attestation:
+    offer_state = (await queries.offer(session, offer)).offered
+    if (await _offer(context, offer_state)).needs_attestation:
         raise RouteError(
             NOT_MET("this offer needs an attestation from one of its checkers"), 422, field="attestation"
         )
-    until_ms = await session.tip_ms() + offered.offer.deliver_ms
+    until_ms = await session.tip_ms() + offer_state.offer.deliver_ms
     return await client.vouch(
         session, offer, session.identity, [], until_ms, context.stable_secret("order")[:ID_BYTES]
     )
@@ -139,13 +144,13 @@ def _dataset(table: bytes) -> bodies.Dataset:
 
 def _path_id(request: Request) -> bytes:
     with suppress(ValueError):
-        if len(found := bytes.fromhex(request.path["id"])) == ID_BYTES:
-            return found
+        if len(identifier := bytes.fromhex(request.path["id"])) == ID_BYTES:
+            return identifier
     raise contract.UNKNOWN("an id has 32 hexadecimal digits")
 
 
-async def _offer(context: Context, offered: contract.Offered) -> bodies.Offer:
-    return await bodies.offer_of(context.session, context.settings, offered.owner, offered.offer)
+async def _offer(context: Context, offer_state: contract.Offered) -> bodies.Offer:
+    return await bodies.offer_of(context.session, context.settings, offer_state.owner, offer_state.offer)
 
 
 async def _order(context: Context, identifier: bytes) -> bodies.Order:

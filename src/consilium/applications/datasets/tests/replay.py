@@ -46,7 +46,7 @@ _IS_A: Final = re.compile(r"([A-Za-z]+_[0-9]+)\b[^.;]*?\bis an? [^.;]*?([A-Za-z]
 class Replay(Adapter):
     """See the module."""
 
-    called = frozenset({"data", "dataset", "datasets", "research"})
+    application_names = frozenset({"data", "dataset", "datasets", "research"})
     whys: ClassVar = {one.code: () for name in VERDICTS for one in plugins.refusals(name)}
 
     def __init__(self, network: Network) -> None:
@@ -98,7 +98,7 @@ class Replay(Adapter):
         except KeyError as missing:
             raise NotReplayable(f"there is no {missing}") from None
 
-    async def known(self, case: Case) -> Mapping[str, Any]:
+    async def final_state(self, case: Case) -> Mapping[str, Any]:
         """What was answered; of a sale, where the money and the data are."""
         if "sale" in case.notes:
             after: Mapping[str, Any] = await case.notes["sale"].known()
@@ -144,7 +144,7 @@ class Replay(Adapter):
 
         async def answer(one: Mapping[str, Any]) -> frozenset[str]:
             judge = await self._judge(OfferDescription(duos.terms(one["dataset"])))
-            return _words(await judge(duos.asked(one["purpose"]), []))
+            return _words(await judge(duos.request(one["purpose"]), []))
 
         return dict(zip((one["id"] for one in pairs), await in_parts(pairs, answer), strict=True))
 
@@ -184,7 +184,7 @@ class Replay(Adapter):
         now_s = visas.seconds(document["now"])
         return {
             one["id"]: "yes"
-            if visa_requirements.demand(one["wanted"]).is_met(
+            if visa_requirements.parse_requirement(one["wanted"]).is_met(
                 [_asserted(visa) for visa in one["visas"]], now_s
             )
             else "no"
@@ -291,7 +291,7 @@ def _ontology(case: Case) -> Ontology:
                 _ONTOLOGIES[path] = ontology.read(path.read_bytes())
             except Refused:
                 _ONTOLOGIES[path] = Ontology()
-        if _ONTOLOGIES[path].wider:
+        if _ONTOLOGIES[path].parents:
             known = _ONTOLOGIES[path]
             break
     document = _json(case, case.files[0]) if len(case.files) == 1 else None

@@ -29,7 +29,7 @@ PRICE, SHARE = 1_000_00, 200_00
 MINE = documents.offer_of({"title": "Mine", "codes": ["NRES"]})
 
 
-async def test_a_sale_pays_the_hospital_and_each_person() -> None:
+async def test_a_sale_pays_the_hospital_and_each_patient() -> None:
     async with market(people=4) as there:
         hospital, university = there.hospital, there.university
         offered = await there.offer()
@@ -62,7 +62,7 @@ async def test_a_sale_pays_the_hospital_and_each_person() -> None:
             await client.offer(university, MINE, await there.in_days(9), content=table)
 
 
-async def test_who_withdraws_is_missing_from_the_next_delivery() -> None:
+async def test_a_patient_who_withdraws_consent_is_excluded_from_the_next_delivery() -> None:
     async with market(people=4) as there:
         placed = await there.order(await there.offer())
         await there.withdraw(there.people[2])
@@ -72,7 +72,7 @@ async def test_who_withdraws_is_missing_from_the_next_delivery() -> None:
         assert (parcel.people, dict(parcel.left_out)) == (3, {there.people[2].identity: "no-basis"})
 
 
-async def test_who_permits_some_records_alone_is_in_no_table_and_too_few_leave_no_file() -> None:
+async def test_a_delivery_rejects_conditional_consent_and_too_few_patients() -> None:
     async with market(people=2) as there:
         choosy = await there.person(consents=False)
         some = Provision(0, "permit", [there.hospital.identity], ["HRESCH"], None, 0, consent.FOREVER, True)
@@ -88,7 +88,7 @@ async def test_who_permits_some_records_alone_is_in_no_table_and_too_few_leave_n
         assert (await code_of(delivering), kept) == ("datasets.too_few", [])
 
 
-async def test_a_patients_group_without_any_role_sells_what_its_members_permit_it() -> None:
+async def test_a_patient_group_without_roles_can_sell_its_consenting_members_data() -> None:
     async with market(people=4) as there:
         care, university = there.care, there.university
         founders = (care.north, care.south, care.west)
@@ -132,7 +132,7 @@ async def test_opt_out_needs_the_networks_vote_and_a_revoked_consent_is_an_opt_o
         assert dict(parcel.left_out) == {objecting.identity: "denied", revoking.identity: "revoked"}
 
 
-async def test_what_a_person_decides_waits_and_a_no_gives_the_money_back() -> None:
+async def test_an_order_in_manual_review_blocks_delivery_and_a_rejection_refunds_it() -> None:
     async with market(people=1) as there:
         offered = await there.offer()
         placed = await there.order(offered, topics=["children"])
@@ -147,7 +147,7 @@ async def test_what_a_person_decides_waits_and_a_no_gives_the_money_back() -> No
         assert (await queries.order(there.university, second.id)).state == "open"
 
 
-async def test_a_refused_order_costs_nothing_and_names_the_code() -> None:
+async def test_a_denied_order_costs_nothing_and_reports_the_duo_code() -> None:
     async with market() as there:
         offered = await there.offer()
         with pytest.raises(Refused, match="HMB") as refused:
@@ -158,7 +158,7 @@ async def test_a_refused_order_costs_nothing_and_names_the_code() -> None:
 
 
 @pytest.mark.integration
-async def test_if_nothing_comes_the_buyer_has_the_money_back() -> None:
+async def test_the_buyer_can_claim_a_refund_after_the_delivery_deadline() -> None:
     async with market() as there:
         placed = await there.order(await there.offer(deliver_within_days=1))
         assert await code_of(client.take_back(there.university, placed.id)) == "accounts.hold_stands"
@@ -167,7 +167,7 @@ async def test_if_nothing_comes_the_buyer_has_the_money_back() -> None:
         assert await there.has(there.university) == PURSE
 
 
-async def test_only_the_very_file_is_accepted() -> None:
+async def test_only_the_file_with_the_recorded_digest_is_accepted() -> None:
     async with market(people=3) as there:
         placed = await there.order(await there.offer())
         await client.deliver(there.hospital, placed.id, there.rows())
@@ -183,7 +183,7 @@ async def test_only_the_very_file_is_accepted() -> None:
 @pytest.mark.parametrize(
     ("change", "told"), [({"genome": "ACGT"}, "genome was not offered"), ({}, "age is missing")]
 )
-async def test_a_delivery_has_what_was_offered(change: dict[str, str], told: str) -> None:
+async def test_a_delivery_must_have_exactly_the_offered_fields(change: dict[str, str], told: str) -> None:
     async with market(people=3) as there:
         placed = await there.order(await there.offer())
         rows = [delivery.Row(one.patient, {"diagnosis": "C43", **change}) for one in there.rows()]

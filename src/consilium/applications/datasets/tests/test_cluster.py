@@ -46,7 +46,9 @@ def lines_of(file: str) -> int:
     return len(Path(file).read_text().splitlines())
 
 
-async def test_the_walk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_readme_tutorial_runs_on_a_local_cluster(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     known: dict[str, str] = {}
     told: dict[str, Any] = {}

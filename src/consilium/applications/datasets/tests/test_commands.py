@@ -87,7 +87,7 @@ async def delivered(there: Market) -> None:
     await client.deliver(there.hospital, ORDER, there.rows())
 
 
-def test_offers_are_made_and_read() -> None:
+def test_an_offer_can_be_created_listed_and_shown() -> None:
     made = after().typed("offer", "offer.json", "--until", "90d")
     assert made["until_ms"] >= START_MS + 90 * DAY_MS
     (listed,) = after(offered).typed("offers")
@@ -100,7 +100,7 @@ def test_offers_are_made_and_read() -> None:
     )
 
 
-def test_whoever_asks_is_told_why_not() -> None:
+def test_ask_reports_the_code_that_denies_a_request() -> None:
     node = after(offered)
     assert node.typed("ask", OFFER.hex(), "request.json")["verdict"] == "yes"
     Path("other.json").write_text(json.dumps({**ASKED, "purpose": "ancestry"}))
@@ -115,7 +115,7 @@ def test_whoever_asks_is_told_why_not() -> None:
     assert told["error"]["code"] == "datasets.bad_request"
 
 
-def test_visas_are_looked_at_and_become_a_word() -> None:
+def test_check_verifies_visas_and_writes_an_attestation() -> None:
     (visa,) = after().typed("visas", "passport.txt", "--issuers", "issuers.json")["visas"]
     assert visa["verdict"] == "counts"
     given = (
@@ -139,7 +139,7 @@ def test_visas_are_looked_at_and_become_a_word() -> None:
     assert (told["error"]["code"], "expired" in told["error"]["detail"]) == ("datasets.not_met", True)
 
 
-def test_a_word_orders_once_and_renews() -> None:
+def test_an_attestation_places_an_order_and_can_be_renewed() -> None:
     there = (
         *("passport.txt", "request.json", "--for", SOUTH, "--issuers", "issuers.json"),
         "--out",
@@ -155,14 +155,14 @@ def test_a_word_orders_once_and_renews() -> None:
     assert after(ordered, kind=Buyer).typed("renew", "word.json")["order"] == ORDER.hex()
 
 
-def test_what_stands_is_listed_with_what_comes_next() -> None:
+def test_orders_lists_an_order_for_both_provider_and_buyer() -> None:
     (own,) = after(delivered).typed("orders")
     (theirs,) = after(delivered, kind=Buyer).typed("orders")
     assert (own["order"], own["state"], own["people"]) == (ORDER.hex(), "delivered", 3)
     assert theirs["order"] == own["order"]
 
 
-def test_a_person_decides() -> None:
+def test_decide_applies_only_to_orders_that_need_manual_review() -> None:
     assert after(unsure).typed("decide", ORDER.hex(), "--no")["allow"] is False
     assert after(unsure).typed("decide", ORDER.hex(), "--yes")["allow"] is True
     refused = after(ordered).typed("decide", ORDER.hex(), "--yes", status=1)
@@ -170,7 +170,7 @@ def test_a_person_decides() -> None:
 
 
 @pytest.mark.integration
-def test_the_buyer_disputes_rates_and_has_money_back() -> None:
+def test_the_buyer_can_dispute_rate_and_claim_a_refund() -> None:
     assert after(delivered, kind=Buyer).typed("dispute", ORDER.hex())["order"] == ORDER.hex()
     assert after(delivered, kind=Buyer).typed("rate", OFFER.hex(), "4")["stars"] == 4
 
@@ -184,7 +184,7 @@ def test_the_buyer_disputes_rates_and_has_money_back() -> None:
     assert early["error"]["code"] == "accounts.hold_stands"
 
 
-def test_diseases_are_placed() -> None:
+def test_place_loads_only_the_selected_diseases() -> None:
     Path("diseases.csv").write_text("id,parent\nMONDO:0005105,MONDO:0004992\nMONDO:0004992,\n")
     assert after().typed("place", "diseases.csv", "--below", "MONDO:0005105")["diseases"] == 1
 

@@ -19,7 +19,7 @@ def go(world: ContractHarness, *steps) -> ContractHarness:
     return world
 
 
-def test_no_fact_of_one_order_pays_another() -> None:
+def test_a_chosen_order_id_cannot_release_the_escrow_of_another_order() -> None:
     """An institution that looks at the visas chooses the order's id. It must not be able to choose one for which it has
     the fact of an order of its own."""
 
@@ -29,7 +29,7 @@ def test_no_fact_of_one_order_pays_another() -> None:
     assert facts_of(ORDER).isdisjoint(facts_of(contract.people_of(ORDER)))
 
 
-def test_a_buyer_who_says_nothing_keeps_no_further_delivery_from_coming() -> None:
+def test_a_silent_buyer_does_not_block_the_next_delivery() -> None:
     world = lived(*cases.READY, (SOUTH, cases.ordering(deliveries=2)), (NORTH, cases.delivering()))
     second = cases.delivering(content=OTHER_FILE)
     assert world.refused(NORTH, second) == "datasets.not_possible"  # the buyer can still dispute the first
@@ -41,7 +41,7 @@ def test_a_buyer_who_says_nothing_keeps_no_further_delivery_from_coming() -> Non
     go(world, (NORTH, contract.Earn(ORDER)))
 
 
-def test_nobody_fills_the_list_of_another_buyer() -> None:
+def test_an_offer_with_a_buyers_id_does_not_fill_that_buyers_order_list() -> None:
     """An offer's id is its maker's to choose, and so could be an institution's."""
     world = lived(*cases.published(WEST), *cases.READY)
     trap = cases.offering(who=WEST, offer=SOUTH.id, checkers=[WEST.id], **FREE)
@@ -53,7 +53,7 @@ def test_nobody_fills_the_list_of_another_buyer() -> None:
     assert not contract.PLACED.current(world.state, world.time_ms, SOUTH.id)
 
 
-def test_looking_for_wider_diseases_is_paid_for() -> None:
+def test_each_disease_hierarchy_lookup_is_charged() -> None:
     """Whose ontology it is decides how many there are."""
 
     world = lived(*cases.published(), (NORTH, cases.offering(cases.ABOUT_CANCER)))
@@ -64,7 +64,7 @@ def test_looking_for_wider_diseases_is_paid_for() -> None:
     assert sum(paid) >= 40 * contract.DISEASE_WEIGHT
 
 
-def test_nobody_praises_their_own_data() -> None:
+def test_a_provider_cannot_rate_its_own_dataset() -> None:
     world = lived(*cases.published(), (NORTH, cases.offering(**FREE)))
     go(
         world,

@@ -62,7 +62,7 @@ def converted(tmp_path):
     return read
 
 
-def test_every_meaningful_field_is_used(converted):
+def test_the_converter_ignores_only_an_offers_note_and_a_requests_title(converted):
     assert ignored_fields(OFFER, converted) == {"note"}
     assert ignored_fields(REQUEST, converted) == {"title"}
     assert converted({"resourceType": "Contract", "purpose": "x"}) is None
@@ -84,11 +84,11 @@ def test_an_offer_that_would_lose_a_restriction_is_refused(converted, changes, m
 @pytest.mark.parametrize(
     "code", ["ICD10CM:C43", "http://hl7.org/fhir/sid/icd-10|c43", "urn:oid:2.16.840.1.113883.6.96|93655004"]
 )
-def test_a_clinical_code_stands_for_its_equivalent_disease(code):
+def test_a_clinical_code_maps_to_its_equivalent_disease(code):
     request = documents.request_of(REQUEST | {"disease": code}, ontology.read(OBO))
     assert request.asked.diseases == ["MONDO:0005012"]
 
 
-def test_a_related_code_is_not_equivalent():
+def test_a_related_clinical_code_does_not_map_to_a_disease():
     with pytest.raises(Refused, match="give its code"):
         ontology.read(OBO).code("icd-10|C44")

@@ -20,22 +20,22 @@ def read(raw: bytes) -> list[Row]:
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
 @pytest.mark.parametrize("separator", [",", ";", "\t"])
-def test_a_table_is_the_same_however_it_was_saved(encoding: str, separator: str) -> None:
+def test_a_table_parses_the_same_in_every_encoding_and_separator(encoding: str, separator: str) -> None:
     rows = read(TABLE.replace(";", separator).encode(encoding))
     assert rows == ROWS
     delivery.require_fields(rows, FIELDS)
 
 
-def test_an_empty_column_behind_the_last_is_none() -> None:
+def test_trailing_empty_columns_are_ignored() -> None:
     assert read(TABLE.replace("\r\n", ";;\r\n").encode()) == ROWS
 
 
-def test_a_workbook_is_no_table() -> None:
+def test_a_workbook_is_rejected_with_advice_to_save_it_as_csv() -> None:
     with pytest.raises(Refused, match="save it as CSV"):
         read(b"PK\x03\x04\x14\0\x06\0")
 
 
-def test_a_buyers_spreadsheet_runs_nothing_that_was_delivered() -> None:
+def test_formulas_in_a_delivery_are_escaped() -> None:
     fields = ("note", "=change")
     table = delivery.build_table([Row(ANN, {"note": "=1+1", "=change": "-2.5"})], fields)
     assert table.startswith(b"person,note,'=change\n")

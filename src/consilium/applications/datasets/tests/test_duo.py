@@ -75,7 +75,9 @@ def answer(said: str, asked: Asked, *met: str) -> str:
         ("GRU US IRB PUB COL", {"agrees": ["COL", "PUB"]}, "US IRB", "yes: duties: PUB, COL"),
     ],
 )
-def test_each_code(said: str, change: dict[str, Any], met: str, told: str) -> None:
+def test_each_duo_code_gives_the_expected_decision(
+    said: str, change: dict[str, Any], met: str, told: str
+) -> None:
     assert answer(said, asking(**change), *met.split()) == told
 
 
@@ -100,7 +102,7 @@ REQUESTS = st.builds(
     REQUESTS,
     st.lists(st.sampled_from(duo.CONDITIONS), unique=True),
 )
-def test_a_modifier_more_never_opens_what_was_closed(
+def test_adding_a_modifier_never_allows_a_denied_request(
     permission: str, modifiers: list[str], asked: Asked, met: list[str]
 ) -> None:
     """But for the care of patients, which CC is there to allow."""
@@ -118,14 +120,14 @@ def test_terms_have_one_permission_and_no_code_twice(said: str) -> None:
     assert duo.validate_terms(terms(*said.split())) is not None
 
 
-def test_terms_have_what_their_codes_need_and_no_more() -> None:
+def test_terms_must_have_exactly_the_parameters_that_their_codes_need() -> None:
     assert duo.validate_terms(Terms(["DS"], [], [], None, None)) == "DS and diseases must be given together"
     assert (
         duo.validate_terms(Terms(["GRU"], [], ["DE"], None, None)) == "GS and regions must be given together"
     )
 
 
-def test_a_code_is_known_however_it_is_written() -> None:
+def test_a_duo_code_is_recognised_in_every_notation() -> None:
     written = (
         "hmb",
         "DUO:0000006",

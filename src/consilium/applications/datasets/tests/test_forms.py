@@ -37,7 +37,7 @@ TABLE = "id\tparent\tlabel\r\nMONDO_0005105\tMONDO:0004992\tMelanoma\r\nmondo:00
 def test_diseases_are_read_as_a_table_and_as_obo() -> None:
     read = [ontology.read(one) for one in (OBO.encode(), TABLE.encode("utf-8-sig"), TABLE.encode("utf-16"))]
     assert ontology.read(OBO.replace("\n", "\r\n").encode()) == read[0]
-    assert read[0].wider == read[1].wider == read[2].wider
+    assert read[0].parents == read[1].parents == read[2].parents
     assert (
         read[0].code(" Melanoma ")
         == read[1].code("http://purl.obolibrary.org/obo/MONDO_0005105")
@@ -99,13 +99,13 @@ def test_a_bad_offer_says_what_is_wrong(change: dict[str, Any], told: str) -> No
         ({"ethics_approval": "pending"}, "expected true or false"),
     ],
 )
-def test_a_request_without_a_code_is_told_what_would_be_accepted(change: dict[str, Any], told: str) -> None:
+def test_an_invalid_request_is_rejected_with_the_accepted_values(change: dict[str, Any], told: str) -> None:
     with pytest.raises(Refused, match=told) as refused:
         documents.request_of({**ASKED, **change})
     assert refused.value.code == "datasets.bad_request"
 
 
-def test_what_a_request_does_not_say_is_not_promised() -> None:
+def test_a_request_counts_as_commercial_unless_it_says_otherwise() -> None:
     asked = documents.request_of(ASKED).asked
     assert (asked.commercial, asked.for_profit, asked.genetic, asked.agrees) == (True, True, False, [])
     said = {
@@ -124,7 +124,7 @@ def test_what_a_request_does_not_say_is_not_promised() -> None:
     )
 
 
-def test_a_misspelt_member_is_refused_and_letter_case_is_no_misspelling() -> None:
+def test_misspelt_keys_are_rejected_and_letter_case_is_ignored() -> None:
     with pytest.raises(Refused, match="'prize' is not one of"):
         documents.read_offer(b'{"codes": "GRU", "prize": "1000 USD"}')
     with pytest.raises(Refused, match="'topic' is not one of"):
@@ -137,12 +137,12 @@ def test_a_misspelt_member_is_refused_and_letter_case_is_no_misspelling() -> Non
     assert (read.asked.for_profit, read.has_approval, read.user) == (False, True, "Jürgen")
 
 
-def test_a_member_that_comes_twice_is_refused() -> None:
+def test_a_duplicate_json_key_is_rejected() -> None:
     with pytest.raises(Refused, match="duplicate key"):
         documents.read_request(b'{"purpose": "health", "purpose": "care"}')
 
 
-def test_data_are_a_table_with_a_patient_in_each_row() -> None:
+def test_a_data_file_must_be_a_table_with_a_patient_in_each_row() -> None:
     for text in ("Patient,age\nab,40\n\n", "patient;age\r\nab;40\r\n", "age\tpatient\n40\tab\n"):
         (row,) = delivery.read_table(text.encode("utf-8-sig"), str.encode)
         assert (row.patient, dict(row.values)) == (b"ab", {"age": "40"})
@@ -151,7 +151,7 @@ def test_data_are_a_table_with_a_patient_in_each_row() -> None:
             delivery.read_table(wrong.encode(), str.encode)
 
 
-def test_two_deliveries_cannot_be_put_together() -> None:
+def test_two_deliveries_cannot_be_joined_by_pseudonym_or_row_order() -> None:
     rows = [delivery.Row(bytes([place]) * 16, {"age": str(place)}) for place in range(40)]
     tables = [delivery.build_table(rows, ["age"]).decode().splitlines()[1:] for _ in range(2)]
     names = [{line.partition(",")[0] for line in table} for table in tables]

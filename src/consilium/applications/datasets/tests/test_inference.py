@@ -20,7 +20,9 @@ from consilium.testkit.memory.network import code_of
 from tests.chain_observer import mentioning
 
 
-async def test_no_act_of_a_sale_names_a_person(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_no_transaction_of_a_sale_contains_a_patient_id_or_pseudonym(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async with market(people=4) as there:
         said: list[bytes] = []
         submit = there.care.rpc.submit

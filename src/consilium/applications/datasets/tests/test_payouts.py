@@ -50,7 +50,7 @@ def amounts(town: Market, store: LazyStore) -> list[list[int]]:
     return [[one.units for one in earnings(store, patient).payments] for patient in town.people]
 
 
-def test_no_group_may_exceed_half_of_the_payees() -> None:
+def test_decoys_are_needed_if_one_group_exceeds_half_of_the_payees() -> None:
     cases: list[tuple[list[str], int]] = [([], 0), (["abc"], 3), (["ab", "cd"], 0), (["abc", "cd"], 2)]
     for groups, needed in cases:
         assert cover_needed([{one.encode() for one in group} for group in groups]) == needed
@@ -93,7 +93,7 @@ async def test_orders_about_different_diseases_are_paid_together(
         assert voucher.code not in repr(exported)
 
 
-async def test_orders_about_one_disease_wait_and_then_get_cover(
+async def test_a_payout_for_one_disease_waits_and_then_adds_decoy_patients(
     store: LazyStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with market(5) as town:
@@ -128,7 +128,7 @@ async def test_the_steward_collects_once_and_the_hourly_job_pays(store: LazyStor
         assert await town.has(programme_of(town.hospital.identity, client.PROGRAMME)) == 0
 
 
-async def test_a_short_offer_does_not_end_the_programme_of_a_long_one() -> None:
+async def test_a_short_lived_offer_does_not_shorten_the_payout_programme() -> None:
     async with market() as town:
         until_ms = await town.in_days(5 * 365)
         await client.offer(town.hospital, offer_of(OFFERED), until_ms)

@@ -51,7 +51,7 @@ def sale() -> dict[str, Any]:
     return {"title": "sold in silence", "steps": steps}
 
 
-async def test_cases_of_our_own(tmp_path: Path) -> None:
+async def test_replay_reports_differing_and_unreplayable_cases(tmp_path: Path) -> None:
     after = {"hospital": 800, "patients": 66, "held": 132, "returned": 0, "delivered": 3}
     study = {
         "purpose": "disease",
@@ -78,7 +78,7 @@ async def test_cases_of_our_own(tmp_path: Path) -> None:
     assert [one["case"] for one in found["not_replayable"]] == ["other"]
 
 
-async def test_each_step_is_taken_by_whom_the_file_names(tmp_path: Path) -> None:
+async def test_replay_runs_each_step_as_the_actor_named_in_the_file(tmp_path: Path) -> None:
     people = {"persons": ["Ada", "Bob"], "fields": ["age"]}
     wanted = {"purpose": "health", "pays": 90, "visa_until": "2026-12-31"}
     steps = [
@@ -108,7 +108,9 @@ async def test_each_step_is_taken_by_whom_the_file_names(tmp_path: Path) -> None
 
 
 @pytest.mark.timeout(300)
-async def test_recorded_answers_agree(test_data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_replay_agrees_with_the_recorded_answers(
+    test_data: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Word for word: `no: GRU: research only` would pass for a sentence, which is not compared. The other cases of the
     folder are those of `questions`."""
     monkeypatch.setattr(comparing, "CODE_WORDS_MAX", 100)

@@ -23,7 +23,7 @@ from consilium.testkit.memory.network import code_of
         ({"view": "Observation"}, "view, ViewDefinition: expected an object"),
     ],
 )
-def test_an_unsuitable_view_is_rejected_with_its_element(changes, message):
+def test_the_error_for_an_unsuitable_view_names_the_faulty_element(changes, message):
     with pytest.raises(Refused, match=message):
         documents.read_offer(json.dumps({"codes": ["HMB"], **changes}).encode())
 

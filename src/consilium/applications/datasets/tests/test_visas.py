@@ -36,7 +36,7 @@ def by_password(signed: bytes) -> bytes:
     return hmac.digest(RSA.as_pem(private=False), signed, "sha256")
 
 
-def test_both_algorithms_count() -> None:
+def test_rs256_and_es256_visas_are_valid() -> None:
     assert (verdict(token()), verdict(token(EC, "ES256"))) == ("counts", "counts")
 
 
@@ -48,11 +48,11 @@ def test_both_algorithms_count() -> None:
         ({"iss": "https://other.example"}, "no: its issuer is not trusted"),
     ],
 )
-def test_a_visa_that_does_not_count_says_why(claims: dict[str, Any], told: str) -> None:
+def test_an_invalid_visa_reports_the_reason(claims: dict[str, Any], told: str) -> None:
     assert verdict(token(**claims)) == told
 
 
-def test_somebody_elses_signature_is_none() -> None:
+def test_a_forged_or_missing_signature_is_rejected() -> None:
     """Neither with another key of the same name, nor with the public key as a password."""
     other = RSAKey.generate_key(2048, {"kid": "r"})
     assert verdict(token(other)) == "no: signature"
@@ -64,7 +64,7 @@ def test_somebody_elses_signature_is_none() -> None:
     assert verdict(f"{head}.{body}.{signature[::-1]}") == "no: signature"
 
 
-def test_a_passport_is_read_in_every_form() -> None:
+def test_a_passport_parses_the_same_in_every_supported_format() -> None:
     one, other = token(), token(EC, "ES256")
     whole = jwt.encode({"alg": "RS256"}, {visas.PASSPORT: [one, other]}, RSA)
     forms_ = (json.dumps({visas.PASSPORT: [one, other]}), f"{one}\n{other}\n", whole)
@@ -75,7 +75,7 @@ def test_a_passport_is_read_in_every_form() -> None:
             visas.read_passport(wrong, TRUSTED)
 
 
-def test_an_issuer_has_keys_that_are_public_and_long_enough() -> None:
+def test_an_issuers_keys_must_be_public_and_long_enough() -> None:
     with pytest.raises(Refused, match="secret"):
         visas.issuer(ISSUER, [RSA.as_dict(private=True)])
     with warnings.catch_warnings():
@@ -93,14 +93,14 @@ def test_an_issuer_has_keys_that_are_public_and_long_enough() -> None:
     assert read.verdict(NOW_S) == "no: its issuer is not trusted for this source"
 
 
-def test_a_condition_is_met_by_another_visa_for_as_long_as_it_counts() -> None:
+def test_a_conditional_visa_is_valid_only_while_its_supporting_visa_is() -> None:
     asked = {"type": "AffiliationAndRole", "value": "pattern:faculty@*"}
     grant = visas.Visa("Grant", "g", "s", "dac", 0, NOW_S + 9 * DAY_S, only_with=((asked,),))
     role = visas.Visa("AffiliationAndRole", "faculty@uni.example", "s", "so", 0, NOW_S + DAY_S)
     wanted = VisaRequirement("Grant")
     assert not wanted.is_met([grant], NOW_S)
     assert wanted.is_met([grant, role], NOW_S)
-    assert not visa_requirements.counts(grant, [grant, role], NOW_S, 2 * DAY_S)
+    assert not visa_requirements.is_valid(grant, [grant, role], NOW_S, 2 * DAY_S)
     read, request = (
         [visas.CheckedVisa(grant), visas.CheckedVisa(role)],
         documents.request_of({"purpose": "health"}),
@@ -112,12 +112,12 @@ def test_a_condition_is_met_by_another_visa_for_as_long_as_it_counts() -> None:
 @pytest.mark.parametrize(
     "end", [float("inf"), float("nan"), 10**400, NOW_S * 1000, "2030-01-01"], ids=lambda one: str(one)[:12]
 )
-def test_a_visa_ends_at_a_time(end: object) -> None:
+def test_a_visa_without_a_valid_expiry_time_is_rejected(end: object) -> None:
     with pytest.raises(Refused, match="no valid exp time"):
         verdict(token(exp=end))
 
 
-def test_no_word_is_given_without_the_file_that_asks_for_visas() -> None:
+def test_an_offer_that_requires_visas_needs_its_original_file() -> None:
     own = documents.offer_of({"codes": ["GRU"], "visas": [{"type": "ControlledAccessGrants"}]})
     leaflet = queries.parse_description(own.document)
     researcher_checks.require_own_file(own, own.terms, leaflet)
@@ -126,13 +126,13 @@ def test_no_word_is_given_without_the_file_that_asks_for_visas() -> None:
             researcher_checks.require_own_file(other, own.terms, leaflet)
 
 
-def test_policies_of_another_form_are_refused() -> None:
+def test_a_malformed_policy_is_rejected() -> None:
     resources = {"data": {"views": {"all": {"roles": {"viewer": {"policies": ["bona fide"]}}}}}}
     with pytest.raises(Refused, match="is malformed"):
         visa_requirements.Policies(resources=resources).views([], NOW_S)
 
 
-def test_an_approved_user_is_one_whose_visa_says_so() -> None:
+def test_an_approved_user_must_be_the_subject_of_a_valid_visa() -> None:
     read = visas.read_passport(token().encode(), TRUSTED)
     named = {"US": frozenset({"r-101", "r-202"})}
     own, others = [
@@ -150,7 +150,7 @@ def test_an_approved_user_is_one_whose_visa_says_so() -> None:
         researcher_checks.check_visas(read, own, named, [VisaRequirement("Grant")], TRUSTED, NOW_S)
 
 
-def test_two_peoples_visas_make_no_researcher() -> None:
+def test_visas_of_two_different_people_are_rejected() -> None:
     read = visas.read_passport(f"{token()} {token(sub='r-202')}".encode(), TRUSTED)
     request = documents.request_of({"purpose": "health"})
     with pytest.raises(Refused, match="several people"):

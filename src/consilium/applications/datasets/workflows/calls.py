@@ -1,4 +1,4 @@
-"""The call with which a patient fetches their vouchers from an institution, and the store's privacy hooks."""
+"""Serve a patient's request for their vouchers, and export their payout data for privacy requests."""
 
 from __future__ import annotations
 
@@ -16,17 +16,20 @@ def earnings(transaction: DatabaseTransaction, request: PatientRequest) -> Earni
     if request.capacity == "delegate":
         return Earnings(request.is_registered, 0, [])
     payments = store.payments_of(transaction, request.patient)
-    funded = [one for one, is_funded in payments if is_funded]
-    pending = len(store.orders_of(transaction, request.patient)) + len(payments) - len(funded)
-    return Earnings(request.is_registered, pending, funded)
+    funded_payments = [payment for payment, is_funded in payments if is_funded]
+    pending_count = len(store.orders_of(transaction, request.patient)) + len(payments) - len(funded_payments)
+    return Earnings(request.is_registered, pending_count, funded_payments)
 
 
 def export(transaction: DatabaseTransaction, patient: bytes) -> Iterator[tuple[str, object]]:
     """Yield the patient's unpaid sales and payments, without the vouchers' codes."""
     for order in sorted(store.orders_of(transaction, patient)):
         yield "unpaid sales", {"order": order}
-    for one, _ in store.payments_of(transaction, patient):
-        yield "payments", {"currency": one.currency, "minor_units": one.units, "paid_ms": one.paid_ms}
+    for payment, _ in store.payments_of(transaction, patient):
+        yield (
+            "payments",
+            {"currency": payment.currency, "minor_units": payment.units, "paid_ms": payment.paid_ms},
+        )
 
 
 CALLS: Final = {"earnings": PatientCall(earnings)}

@@ -21,7 +21,13 @@ from consilium.appkit import (
 )
 from consilium.applications.devices import client, contract
 from consilium.applications.devices.cli import context, output
-from consilium.applications.devices.cli.context import AllOption, BookOption, LooksArgument, WhoOption, opened
+from consilium.applications.devices.cli.context import (
+    AllOption,
+    BookOption,
+    LooksArgument,
+    WhoOption,
+    open_database,
+)
 from consilium.applications.devices.database import alerts, assignments
 from consilium.applications.devices.database.alerts import Plan
 from consilium.applications.devices.model.alert_rules import read_rules
@@ -58,43 +64,57 @@ async def plan(
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Define a monitoring plan: its alert rules and the order in which responders are asked.
+    """Define a monitoring plan: its alert rules and the order in which responders are alerted.
 
     A rule is a sentence, such as *systolic blood pressure above 180 mmHg* or *no reading for 24 hours*. Use `watch`
     to assign patients. The plan is recorded on the ledger before it raises any alert, but its rules are not
     readable there.
     """
-    async with opened(session, chosen, book) as known:
-        before = next((one for one in await known.book.ask(alerts.plans) if one.name == name), None)
+    async with open_database(session, chosen, book) as opened_db:
+        existing_plan = next(
+            (
+                stored_plan
+                for stored_plan in await opened_db.store.ask(alerts.plans)
+                if stored_plan.name == name
+            ),
+            None,
+        )
         if end:
-            ended = await known.book.ask(partial(alerts.plan_of, name=name))
+            ended_plan = await opened_db.store.ask(partial(alerts.plan_of, name=name))
             try:
-                await client.plan(session, ended.id, bytes(32), (), 1)
+                await client.plan(session, ended_plan.id, bytes(32), (), 1)
             except Refused as refusal:
                 # an earlier run ended the plan and was then killed
                 if refusal.code != contract.UNKNOWN_PLAN.code:
                     raise
-            await known.book.change(partial(alerts.drop_plan, name=name))
+            await opened_db.store.change(partial(alerts.drop_plan, name=name))
             return Answer({"name": name}, f"plan {name} has ended and no longer monitors any patient")
         if not rules or not ask:
             raise Refused("cli.bad_value", "give at least one rule, and a responder with --ask")
-        read = read_rules(rules)
-        text = "\n".join(one.text for one in read)
+        parsed_rules = read_rules(rules)
+        text = "\n".join(rule.text for rule in parsed_rules)
         salt = token_bytes(SALT_BYTES)
-        made = Plan(
-            name, new_id() if before is None else before.id, salt, text, ask, within // contract.MINUTE_MS
+        new_plan = Plan(
+            name,
+            new_id() if existing_plan is None else existing_plan.id,
+            salt,
+            text,
+            ask,
+            within // contract.MINUTE_MS,
         )
-        await client.plan(session, made.id, contract.rules_digest(salt, text), ask, made.minutes)
-        await known.book.change(partial(alerts.keep_plan, plan=made))
-        return output.plans([made], await known.book.ask(alerts.watched))
+        await client.plan(session, new_plan.id, contract.rules_digest(salt, text), ask, new_plan.minutes)
+        await opened_db.store.change(partial(alerts.keep_plan, plan=new_plan))
+        return output.plans([new_plan], await opened_db.store.ask(alerts.watched))
 
 
 @app.command("plans", epilog=example("consilium devices plans --node demo/node-0"))
 @signed(by=anybody)
 async def plans(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
     """List the monitoring plans with their rules, responders and number of patients."""
-    async with opened(session, chosen, book) as known:
-        return output.plans(await known.book.ask(alerts.plans), await known.book.ask(alerts.watched))
+    async with open_database(session, chosen, book) as opened_db:
+        return output.plans(
+            await opened_db.store.ask(alerts.plans), await opened_db.store.ask(alerts.watched)
+        )
 
 
 @app.command(
@@ -118,31 +138,40 @@ async def watch(
     book: BookOption = None,
 ) -> Answer:
     """Start checking patients' readings against a monitoring plan."""
-    async with opened(session, chosen, book) as known:
+    async with open_database(session, chosen, book) as opened_db:
         now_ms = session.clock_ms
         if everybody:
-            held = await known.book.ask(partial(assignments.held, time_ms=now_ms))
-            patient = list(dict.fromkeys(one.person for one in held if one.person is not None))
+            assigned_devices = await opened_db.store.ask(partial(assignments.device_statuses, time_ms=now_ms))
+            patient = list(
+                dict.fromkeys(device.person for device in assigned_devices if device.person is not None)
+            )
         if not patient:
             raise Refused("cli.bad_value", "name patients with --patient, or give --all")
-        for who in () if ends else patient:
-            await require_not_erased(session, who)
-        for who in patient:
-            await known.book.change(partial(alerts.watch, who=who, plan=name, now_ms=now_ms, is_on=not ends))
-    who_ = patient[0].hex() if len(patient) == 1 else f"{len(patient)} patients"
-    told = f"Plan {name} {'ends' if ends else 'is followed from now on'} for {who_}. {output.NOT_WOKEN}"
-    return Answer({"patients": [who.hex() for who in patient], "plan": name, "is_watched": not ends}, told)
+        for patient_id in () if ends else patient:
+            await require_not_erased(session, patient_id)
+        for patient_id in patient:
+            await opened_db.store.change(
+                partial(alerts.watch, who=patient_id, plan=name, now_ms=now_ms, is_on=not ends)
+            )
+    patient_label = patient[0].hex() if len(patient) == 1 else f"{len(patient)} patients"
+    message = f"Plan {name} {'ends' if ends else 'is followed from now on'} for {patient_label}. {output.NO_PAGING_NOTICE}"
+    return Answer(
+        {"patients": [patient_id.hex() for patient_id in patient], "plan": name, "is_watched": not ends},
+        message,
+    )
 
 
 @app.command("looks", epilog=example("consilium devices looks --node demo/node-0"))
 @signed(by=anybody)
 async def looks_(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
     """List open alerts with the patient, the rule, the time raised and the current responder."""
-    async with opened(session, chosen, book) as known:
-        waiting = await sync_alerts(session, known.book)
-        found = await client.looks(session, [one.id for one in waiting])
-        others = await external_alerts(session, known.book, known.owner)
-        return output.looks(waiting, found, others, await session.tip_ms(), known.zone)
+    async with open_database(session, chosen, book) as opened_db:
+        open_alerts = await sync_alerts(session, opened_db.store)
+        ledger_alerts = await client.looks(session, [alert.id for alert in open_alerts])
+        outside_alerts = await external_alerts(session, opened_db.store, opened_db.owner)
+        return output.looks(
+            open_alerts, ledger_alerts, outside_alerts, await session.tip_ms(), opened_db.zone
+        )
 
 
 @app.command("flag", epilog=example("consilium devices flag lungs --patient ada --node demo/node-0"))
@@ -152,18 +181,19 @@ async def flag(
 ) -> Answer:
     """Raise an alert for a patient manually, using a plan's responders."""
     await require_not_erased(session, patient)
-    async with opened(session, chosen, book) as known:
-        meant = await known.book.ask(partial(alerts.plan_of, name=name))
+    async with open_database(session, chosen, book) as opened_db:
+        monitoring_plan = await opened_db.store.ask(partial(alerts.plan_of, name=name))
         now_ms = session.clock_ms
-        async with known.book.alone():  # the gateway also raises alerts
-            look = await known.book.change(
-                partial(alerts.create_manual_alert, who=patient, plan=name, now_ms=now_ms)
+        async with opened_db.store.exclusive():  # the gateway also raises alerts
+            alert_id = await opened_db.store.change(
+                partial(alerts.create_manual_alert, patient_id=patient, plan=name, now_ms=now_ms)
             )
-            await client.flag(session, look, meant.id)
-            await known.book.change(partial(alerts.flagged, look=look, flagged_ms=now_ms))
-        await log_alert(session, look, patient, meant.responders)
+            await client.flag(session, alert_id, monitoring_plan.id)
+            await opened_db.store.change(partial(alerts.mark_raised, alert_id=alert_id, flagged_ms=now_ms))
+        await log_alert(session, alert_id, patient, monitoring_plan.responders)
     return Answer(
-        {"look": look.hex(), "patient": patient.hex()}, f"{look.hex()}: alert raised. {output.NOT_WOKEN}"
+        {"look": alert_id.hex(), "patient": patient.hex()},
+        f"{alert_id.hex()}: alert raised. {output.NO_PAGING_NOTICE}",
     )
 
 
@@ -178,17 +208,24 @@ async def answer(
     book: BookOption = None,
 ) -> Answer:
     """Acknowledge an alert as its current responder. The ledger records the acknowledgement."""
-    async with opened(session, chosen, book) as known:
-        await sync_alerts(session, known.book)
-        others = await external_alerts(session, known.book, known.owner)
-        meant = await context.select_alerts(known.book, others, look, "flagged" if everything else None)
-        for one, of in meant.items():
-            await client.answer(session, one)
-            if of is not None:
-                await known.book.change(
-                    partial(alerts.answered, look=one, who=session.identity, time_ms=session.clock_ms)
+    async with open_database(session, chosen, book) as opened_db:
+        await sync_alerts(session, opened_db.store)
+        outside_alerts = await external_alerts(session, opened_db.store, opened_db.owner)
+        selected_alerts = await context.select_alerts(
+            opened_db.store, outside_alerts, look, "flagged" if everything else None
+        )
+        for alert_id, stored_alert in selected_alerts.items():
+            await client.answer(session, alert_id)
+            if stored_alert is not None:
+                await opened_db.store.change(
+                    partial(
+                        alerts.mark_acknowledged,
+                        alert_id=alert_id,
+                        responder=session.identity,
+                        time_ms=session.clock_ms,
+                    )
                 )
-    return output.answered(meant, others)
+    return output.answered(selected_alerts, outside_alerts)
 
 
 @app.command(
@@ -208,19 +245,23 @@ async def close(
     book: BookOption = None,
 ) -> Answer:
     """Close an alert that needs no further attention."""
-    async with opened(session, chosen, book) as known:
-        await sync_alerts(session, known.book)
-        others = await external_alerts(session, known.book, known.owner)
-        meant = await context.select_alerts(known.book, others, look, "answered" if everything else None)
-        for one, of in meant.items():
-            await client.close(session, one)
-            if of is not None:
-                await known.book.change(partial(alerts.closed, look=one, time_ms=session.clock_ms, note=note))
-    value = {"closed": [one.hex() for one in meant], "note": note}
-    told = f"closed: {', '.join(one.hex() for one in meant) or 'nothing'}"
-    if note and None in meant.values():
-        told += (
+    async with open_database(session, chosen, book) as opened_db:
+        await sync_alerts(session, opened_db.store)
+        outside_alerts = await external_alerts(session, opened_db.store, opened_db.owner)
+        selected_alerts = await context.select_alerts(
+            opened_db.store, outside_alerts, look, "answered" if everything else None
+        )
+        for alert_id, stored_alert in selected_alerts.items():
+            await client.close(session, alert_id)
+            if stored_alert is not None:
+                await opened_db.store.change(
+                    partial(alerts.mark_closed, alert_id=alert_id, time_ms=session.clock_ms, note=note)
+                )
+    json_output = {"closed": [alert_id.hex() for alert_id in selected_alerts], "note": note}
+    message = f"closed: {', '.join(alert_id.hex() for alert_id in selected_alerts) or 'nothing'}"
+    if note and None in selected_alerts.values():
+        message += (
             ". Your note was not added to a chart: send it to the institution that raised the alert, "
             "because only it knows the patient"
         )
-    return Answer(value, told)
+    return Answer(json_output, message)

@@ -32,11 +32,11 @@ BookOption = Annotated[
 
 
 def device_name(text: str) -> str:
-    """Normalise a typed serial number. Raises `cli.bad_value` if it is empty or too long."""
-    found = " ".join(text.split())
-    if not 0 < len(found) <= WORD_CHARS_MAX:
-        raise Refused("cli.bad_value", f"{found[:40]!r}: give the device's serial number")
-    return found
+    """Normalise a serial number that the user entered. Raises `cli.bad_value` if it is empty or too long."""
+    name = " ".join(text.split())
+    if not 0 < len(name) <= WORD_CHARS_MAX:
+        raise Refused("cli.bad_value", f"{name[:40]!r}: give the device's serial number")
+    return name
 
 
 DeviceArgument = Annotated[
@@ -71,7 +71,7 @@ WhoOption = Annotated[
 class OpenedDatabase(NamedTuple):
     """An institution's open database and its owner."""
 
-    book: DeviceDatabase
+    store: DeviceDatabase
     owner: Owner
 
     @property
@@ -81,26 +81,30 @@ class OpenedDatabase(NamedTuple):
 
 
 @asynccontextmanager
-async def opened(session: Session, chosen: Node, path: Path | None) -> AsyncIterator[OpenedDatabase]:
+async def open_database(session: Session, node: Node, path: Path | None) -> AsyncIterator[OpenedDatabase]:
     """Open the database of the institution that the session represents or works for.
 
     Raises:
         Refused: `devices.anothers_book` if the database or node belongs to another institution.
     """
-    known = await session.identity_of(session.identity)
-    who = known.sponsor if known.kind in EMPLOYED and known.sponsor else session.identity
-    async with DeviceDatabase(StoreLocation.of(session, chosen, DATABASE_FILE, path)) as book:
-        database = book.database
-        if database.config is not None and database.wallet is not None and database.wallet.identity != who:
-            owner = database.wallet.identity.hex()
+    signer = await session.identity_of(session.identity)
+    institution_id = signer.sponsor if signer.kind in EMPLOYED and signer.sponsor else session.identity
+    async with DeviceDatabase(StoreLocation.of(session, node, DATABASE_FILE, path)) as store:
+        database = store.database
+        if (
+            database.config is not None
+            and database.wallet is not None
+            and database.wallet.identity != institution_id
+        ):
+            node_owner = database.wallet.identity.hex()
             raise ANOTHERS_BOOK(
-                f"{database.folder} is a node of {owner}, but the signer belongs to {who.hex()}"
+                f"{database.folder} is a node of {node_owner}, but the signer belongs to {institution_id.hex()}"
             )
-        yield OpenedDatabase(book, await book.owner(who, local_time_zone()))
+        yield OpenedDatabase(store, await store.owner(institution_id, local_time_zone()))
 
 
 def zone_named(name: str) -> ZoneInfo:
-    """Parse a typed time zone. Raises `cli.bad_value`."""
+    """Return the time zone with this name, such as Europe/Berlin. Raises `cli.bad_value` if it is unknown."""
     try:
         return ZoneInfo(name)
     except (ZoneInfoNotFoundError, ValueError, OSError):
@@ -110,29 +114,34 @@ def zone_named(name: str) -> ZoneInfo:
 
 
 async def select_alerts(
-    book: DeviceDatabase, others: Iterable[bytes], typed: Sequence[str] | None, state: State | None
+    store: DeviceDatabase, external_ids: Iterable[bytes], prefixes: Sequence[str] | None, state: State | None
 ) -> dict[bytes, StoredAlert | None]:
     """Select alerts by id prefix, or all alerts in `state`, or else the only open alert.
 
-    `others` are alerts raised by other institutions. They map to None because their details are not stored locally.
+    `external_ids` are alerts raised by other institutions. They map to None because their details are not stored locally.
 
     Raises:
         Refused: `cli.bad_value` if no alert matches, or `cli.ambiguous` if several do.
     """
-    own = await book.ask(alerts.waiting)
+    own_alerts = await store.ask(alerts.open_alerts)
     if state is not None:
-        return {one.id: one for one in own if one.state == state}
-    known: dict[bytes, StoredAlert | None] = {**dict.fromkeys(others), **{one.id: one for one in own}}
-    meant = {}
-    for text in typed or ("",):
-        found = [one for one in known if one.hex().startswith(text.lower())]
-        if not found:
+        return {alert.id: alert for alert in own_alerts if alert.state == state}
+    alerts_by_id: dict[bytes, StoredAlert | None] = {
+        **dict.fromkeys(external_ids),
+        **{alert.id: alert for alert in own_alerts},
+    }
+    selected_alerts = {}
+    for prefix in prefixes or ("",):
+        matching_ids = [alert_id for alert_id in alerts_by_id if alert_id.hex().startswith(prefix.lower())]
+        if not matching_ids:
             raise Refused(
                 "cli.bad_value",
-                f"{text[:100]!r}: no open alert has this id" if text else "there are no open alerts",
+                f"{prefix[:100]!r}: no open alert has this id" if prefix else "there are no open alerts",
             )
-        if len(found) > 1:
-            named = ", ".join(one.hex()[:12] for one in found[:5])
-            raise Refused("cli.ambiguous", f"{text or 'several wait, and --all means all of them'}: {named}")
-        meant[found[0]] = known[found[0]]
-    return meant
+        if len(matching_ids) > 1:
+            id_list = ", ".join(alert_id.hex()[:12] for alert_id in matching_ids[:5])
+            raise Refused(
+                "cli.ambiguous", f"{prefix or 'several alerts are open; give an id or --all'}: {id_list}"
+            )
+        selected_alerts[matching_ids[0]] = alerts_by_id[matching_ids[0]]
+    return selected_alerts

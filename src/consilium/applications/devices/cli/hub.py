@@ -34,7 +34,7 @@ from consilium.appkit import (
 )
 from consilium.applications.devices import client
 from consilium.applications.devices.cli import output
-from consilium.applications.devices.cli.context import BookOption, DeviceArgument, opened
+from consilium.applications.devices.cli.context import BookOption, DeviceArgument, open_database
 from consilium.applications.devices.database import assignments
 from consilium.applications.devices.database.pruning import KEPT_MS, KEPT_MS_MIN
 from consilium.applications.devices.workflows import file_import, listener, proofs
@@ -43,7 +43,7 @@ from consilium.client import Session, Wallet, free_path, read_given, save, write
 from consilium.formats import strict
 from consilium.ledger.api import Refused
 
-LOOK_EVERY_S: Final = 1.0
+POLL_INTERVAL_S: Final = 1.0
 
 app = group()
 
@@ -96,7 +96,7 @@ async def gateway(
         option(
             "--dates ORDER",
             "How a table writes a date such as 2/3/2026: day-first or month-first.",
-            show_default="as its other dates show",
+            show_default="inferred from the table's other dates",
         ),
     ] = None,
     book: BookOption = None,
@@ -109,51 +109,58 @@ async def gateway(
     day_first = None if dates is None else dates is DateOrder.DAY_FIRST
     if keep < KEPT_MS_MIN:
         raise Refused("cli.bad_value", "--keep must be at least 35d")
-    async with opened(session, chosen, book) as known, AsyncExitStack() as stack:
-        at = Gateway(session, known.book, known.owner, _recorder(session, chosen), kept_ms=keep)
-        await at.begin()
-        tally, wrong = listener.Tally(), []
-        zone = strict.institution_zone() or known.zone
+    async with open_database(session, chosen, book) as opened_db, AsyncExitStack() as stack:
+        device_gateway = Gateway(
+            session, opened_db.store, opened_db.owner, _recorder(session, chosen), retention_ms=keep
+        )
+        await device_gateway.begin()
+        tally, line_errors = listener.Tally(), []
+        zone = strict.institution_zone() or opened_db.zone
         for path in files or ():
             names = (device,) if device else ()
-            found = await file_import.take_path(at, path, zone, names, tally, day_first)
-            wrong += [{"file": str(path), **one} for one in found]
-            so_far = output.taken(tally, wrong, TickResult(0, 0, ()))
-            report.stands(so_far.value, partial(say, text=str(so_far.shown)))
+            file_errors = await file_import.import_file(device_gateway, path, zone, names, tally, day_first)
+            line_errors += [{"file": str(path), **line_error} for line_error in file_errors]
+            progress = output.gateway_summary(tally, line_errors, TickResult(0, 0, ()))
+            report.stands(progress.value, partial(say, text=str(progress.shown)))
         if listen is not None:
-            port = await stack.enter_async_context(listener.serving(at, listen, zone, tally))
-            report.note(f"listening on {listener.HOST}:{port}; press Ctrl-C to stop. {output.NOT_WOKEN}")
-            await _run_every_minute(at, report, tally)
+            port = await stack.enter_async_context(listener.serving(device_gateway, listen, zone, tally))
+            report.note(
+                f"listening on {listener.HOST}:{port}; press Ctrl-C to stop. {output.NO_PAGING_NOTICE}"
+            )
+            await _run_every_minute(device_gateway, report, tally)
         if not files:
             async with asyncio.TaskGroup() as tasks:
-                ticking = tasks.create_task(_run_every_minute(at, report, tally))
-                await listener.take_input(at, sys.stdin.buffer, zone, tally)
-                ticking.cancel()
-        done = await at.tick(is_last=True)
-    return output.taken(tally, wrong, done)
+                tick_task = tasks.create_task(_run_every_minute(device_gateway, report, tally))
+                await listener.ingest_stream(device_gateway, sys.stdin.buffer, zone, tally)
+                tick_task.cancel()
+        tick_result = await device_gateway.tick(is_last=True)
+    return output.gateway_summary(tally, line_errors, tick_result)
 
 
-async def _has_news(at: Gateway) -> bool:
-    """Return whether an alert is waiting. If the database is unavailable, the next minute's work reports that."""
+async def _has_pending_alert(device_gateway: Gateway) -> bool:
+    """Return whether an alert is waiting to be raised.
+
+    Returns False if the database is unavailable, because the next periodic run reports that error.
+    """
     try:
-        return await at.has_news()
+        return await device_gateway.has_pending_alerts()
     except Refused as refusal:
         if not is_network_outage(refusal):
             raise
         return False
 
 
-async def _run_every_minute(at: Gateway, report: Report, tally: listener.Tally) -> None:
+async def _run_every_minute(device_gateway: Gateway, report: Report, tally: listener.Tally) -> None:
     """Run the gateway's periodic work every minute, retrying while the network is unreachable."""
     minute, is_reported = 0, False
 
     async def tick_if_due() -> None:
         nonlocal minute, is_reported
-        if at.minute == minute and not await _has_news(at):
+        if device_gateway.minute == minute and not await _has_pending_alert(device_gateway):
             return
-        minute = at.minute
+        minute = device_gateway.minute
         try:
-            done = await at.tick()
+            tick_result = await device_gateway.tick()
         except Refused as refusal:
             if not is_network_outage(refusal):
                 raise
@@ -162,27 +169,27 @@ async def _run_every_minute(at: Gateway, report: Report, tally: listener.Tally) 
             is_reported = True
         else:
             is_reported = False
-            _report_minute(report, done, tally)
+            _report_minute(report, tick_result, tally)
 
-    await periodically(LOOK_EVERY_S, tick_if_due)
-
-
-def _report_minute(report: Report, done: TickResult, tally: listener.Tally) -> None:
-    told = output.minute(done, tally)
-    if told:
-        report.note(told)
+    await periodically(POLL_INTERVAL_S, tick_if_due)
 
 
-def _recorder(session: Session, chosen: Node) -> Session | None:
-    """Return the session that writes daily records.
+def _report_minute(report: Report, tick_result: TickResult, tally: listener.Tally) -> None:
+    summary = output.minute(tick_result, tally)
+    if summary:
+        report.note(summary)
 
-    This is the signer, unless the signer is a gateway. In that case it is the institution, or None without its
-    wallet.
+
+def _recorder(session: Session, node: Node) -> Session | None:
+    """Return the session that writes the daily records to the charts.
+
+    This is normally the signer's session. A gateway's key cannot write records, so a gateway uses the institution's
+    wallet, or gets None if that wallet is unavailable.
     """
     if session.wallet.role != "application":
         return session
     try:
-        wallet = chosen.institution()
+        wallet = node.institution()
     except Refused:
         return None
     return Session(session.rpc, session.genesis, wallet, clock_ms=lambda: session.clock_ms)
@@ -192,10 +199,10 @@ def _recorder(session: Session, chosen: Node) -> Session | None:
 @signed(by=anybody)
 async def anchor(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
     """Run the gateway's periodic work once: anchor readings, raise alerts and record completed days."""
-    async with opened(session, chosen, book) as known:
-        at = Gateway(session, known.book, known.owner, _recorder(session, chosen))
-        await at.begin()
-        return output.taken(listener.Tally(), [], await at.tick(is_last=True))
+    async with open_database(session, chosen, book) as opened_db:
+        device_gateway = Gateway(session, opened_db.store, opened_db.owner, _recorder(session, chosen))
+        await device_gateway.begin()
+        return output.gateway_summary(listener.Tally(), [], await device_gateway.tick(is_last=True))
 
 
 @app.command("enrol", epilog=example("consilium devices enrol ward-3.wallet --node demo/node-0"))
@@ -211,8 +218,10 @@ async def enrol(
     """
     wallet = Wallet.create(out.stem, "application")
     await asyncio.to_thread(save, wallet, out, passphrase(passphrase_file, str(out), confirm=True))
-    made = await client.enrol(session, wallet)
-    return Answer({"gateway": made.hex(), "file": str(out)}, f"gateway {made.hex()}: its wallet is {out}")
+    gateway_id = await client.enrol(session, wallet)
+    return Answer(
+        {"gateway": gateway_id.hex(), "file": str(out)}, f"gateway {gateway_id.hex()}: its wallet is {out}"
+    )
 
 
 @app.command("revoke", epilog=example("consilium devices revoke 3a41… --node demo/node-0"))
@@ -224,17 +233,17 @@ async def revoke(
     ],
 ) -> Answer:
     """Revoke a stolen or retired gateway. The readings that it already anchored remain valid."""
-    done = await client.revoke(session, gateway)
-    return Answer({"gateway": gateway.hex(), **committed(done)}, f"gateway {gateway.hex()} is revoked")
+    transaction = await client.revoke(session, gateway)
+    return Answer({"gateway": gateway.hex(), **committed(transaction)}, f"gateway {gateway.hex()} is revoked")
 
 
 @app.command("gateways", epilog=example("consilium devices gateways --node demo/node-0"))
 @signed(by=anybody)
 async def gateways(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
     """List this institution's gateways with their status, last anchor and number of missing minutes."""
-    async with opened(session, chosen, book) as known:
-        found = await client.gateways(session, known.owner.who)
-        return output.gateways(found, session.clock_ms, known.zone)
+    async with open_database(session, chosen, book) as opened_db:
+        known_gateways = await client.gateways(session, opened_db.owner.who)
+        return output.gateways(known_gateways, session.clock_ms, opened_db.zone)
 
 
 # --- proofs ---------------------------------------------------------------------------------------------------------
@@ -263,9 +272,11 @@ async def prove(
     book: BookOption = None,
 ) -> Answer:
     """Write a proof of when a reading arrived and that it is unchanged. It reveals no other reading."""
-    async with opened(session, chosen, book) as known:
-        entry = await known.book.ask(partial(assignments.entry_of, device=device, run=run, number=number))
-        raw = await proofs.prove(session, known.book, known.owner, entry)
+    async with open_database(session, chosen, book) as opened_db:
+        entry = await opened_db.store.ask(
+            partial(assignments.entry_of, device=device, run=run, number=number)
+        )
+        raw = await proofs.prove(session, opened_db.store, opened_db.owner, entry)
     write_new(out, raw)
     return Answer(
         {"file": str(out), "bytes": len(raw)}, f"{out}: check it at any node with `consilium devices verify`"

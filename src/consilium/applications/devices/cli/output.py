@@ -23,9 +23,9 @@ from consilium.applications.devices.workflows.hub import TickResult
 from consilium.applications.devices.workflows.listener import Tally
 from consilium.applications.devices.workflows.proofs import VerifiedEntry
 
-NOT_WOKEN: Final = "This program does not page staff: check for alerts as often as your patients need."
-WRONG_SHOWN_MAX: Final = 20
-_SAID: Final = {
+NO_PAGING_NOTICE: Final = "This program does not page staff: check for alerts as often as your patients need."
+ERRORS_SHOWN_MAX: Final = 20
+_FLAG_LABELS: Final = {
     ReadingFlag.LATE: "late",
     ReadingFlag.OUT_OF_ORDER: "out of order",
     ReadingFlag.UNTIMED: "time of arrival",
@@ -43,101 +43,105 @@ def span(ms: int) -> str:
     minutes = max(0, ms) // 60_000
     days, hours, minutes = minutes // 1440, minutes // 60 % 24, minutes % 60
     parts = [(days, "d"), (hours, "h"), (minutes, "min")]
-    told = [f"{count} {unit}" for count, unit in parts if count][:2]
-    return " ".join(told) or "0 min"
+    unit_texts = [f"{count} {unit}" for count, unit in parts if count][:2]
+    return " ".join(unit_texts) or "0 min"
 
 
-def why(code: str) -> str:
+def explain_rejection(code: str) -> str:
     """Return the cause and remedy for a rejected reading's error code."""
-    said = error_value(code, "")
-    return f"{said['cause']} {said['remedy']}"
+    error = error_value(code, "")
+    return f"{error['cause']} {error['remedy']}"
 
 
 # --- command results --------------------------------------------------------------------------------------------------
 
 
-def listed(rows: Sequence[Row], count: int, now_ms: int, zone: ZoneInfo) -> Answer:
+def device_list(rows: Sequence[Row], count: int, now_ms: int, zone: ZoneInfo) -> Answer:
     """Format an overview with one row per device and its patient."""
-    value = [
+    json_output = [
         {
-            "patient": None if one.held.person is None else one.held.person.hex(),
-            "device": one.held.name,
-            "heard_ms": one.held.heard_ms,
-            "last": None if one.last is None else measured(one.last.reading),
-            "today": one.today,
-            "missing_today": one.missing,
-            "to_look_at": one.waiting,
-            "refused_today": one.refused,
-            "is_stopped": one.held.revoked_ms is not None,
+            "patient": None if row.status.person is None else row.status.person.hex(),
+            "device": row.status.name,
+            "heard_ms": row.status.heard_ms,
+            "last": None if row.last is None else measured(row.last.reading),
+            "today": row.today,
+            "missing_today": row.missing,
+            "to_look_at": row.open_alerts,
+            "refused_today": row.refused,
+            "is_stopped": row.status.revoked_ms is not None,
         }
-        for one in rows
+        for row in rows
     ]
-    shown_ = [
+    table_rows = [
         (
-            "nobody" if one.held.person is None else one.held.person.hex(),
-            printed(one.held.name),
-            span(now_ms - one.held.quiet_ms),
-            measured(one.last.reading) if one.last else "" if one.held.person is None else "nothing yet",
-            one.today,
-            _remark(one),
+            "nobody" if row.status.person is None else row.status.person.hex(),
+            printed(row.status.name),
+            span(now_ms - row.status.quiet_ms),
+            measured(row.last.reading) if row.last else "" if row.status.person is None else "nothing yet",
+            row.today,
+            _remark(row),
         )
-        for one in rows
+        for row in rows
     ]
-    more = f", the first {len(rows)}" if count > len(rows) else ""
+    truncation_note = f", the first {len(rows)}" if count > len(rows) else ""
     columns = ("patient", "device", "silent for", "last reading", "today", "")
-    return Answer(value, table(f"{count} devices{more}, {clock(now_ms, zone)}", columns, shown_))
+    return Answer(
+        json_output, table(f"{count} devices{truncation_note}, {clock(now_ms, zone)}", columns, table_rows)
+    )
 
 
 def _remark(row: Row) -> str:
-    told = [f"open alerts: {row.waiting}"] if row.waiting else []
-    told += ["revoked: issue a replacement"] if row.held.revoked_ms is not None else []
-    told += [f"missing today: {row.missing}"] if row.missing else []
-    told += [f"rejected today: {row.refused}"] if row.refused else []
-    return "; ".join(told)
+    remarks = [f"open alerts: {row.open_alerts}"] if row.open_alerts else []
+    remarks += ["revoked: issue a replacement"] if row.status.revoked_ms is not None else []
+    remarks += [f"missing today: {row.missing}"] if row.missing else []
+    remarks += [f"rejected today: {row.refused}"] if row.refused else []
+    return "; ".join(remarks)
 
 
 def readings(
     title: str,
-    kept: Sequence[StoredReading],
+    stored_readings: Sequence[StoredReading],
     gaps: Sequence[Gap],
-    refused: Sequence[tuple[str, str, int]],
+    rejections: Sequence[tuple[str, str, int]],
     zone: ZoneInfo,
 ) -> Answer:
     """Format readings in chronological order, with gaps and rejected readings."""
     lines: list[tuple[tuple[int, int, int, int], tuple[str, str, str]]] = []
-    for one in kept:
-        told = [word for mark, word in _SAID.items() if mark in one.marks]
-        told += [f"received {one.times} times"] if one.times > 1 else []
-        told += [f"clock corrected by {one.moved_ms // 1000:+d} s"] if one.moved_ms else []
-        told += [] if one.reading.status in ("final", "unknown") else [one.reading.status]
-        row = clock(one.moment_ms, zone), measured(one.reading), "; ".join(told)
-        lines.append(((one.moment_ms, one.device, one.run, one.number), row))
+    for stored in stored_readings:
+        remarks = [label for flag, label in _FLAG_LABELS.items() if flag in stored.marks]
+        remarks += [f"received {stored.times} times"] if stored.times > 1 else []
+        remarks += [f"clock corrected by {stored.moved_ms // 1000:+d} s"] if stored.moved_ms else []
+        remarks += [] if stored.reading.status in ("final", "unknown") else [stored.reading.status]
+        row = clock(stored.moment_ms, zone), measured(stored.reading), "; ".join(remarks)
+        lines.append(((stored.moment_ms, stored.device, stored.run, stored.number), row))
     for gap in gaps:
-        which = f"number {gap.first}" if gap.missing == 1 else f"numbers {gap.first} to {gap.last}"
-        lines.append(((gap.until_ms, gap.device, gap.run, gap.last), ("", f"{gap.missing} missing", which)))
-    value = {
+        number_range = f"number {gap.first}" if gap.missing == 1 else f"numbers {gap.first} to {gap.last}"
+        lines.append(
+            ((gap.until_ms, gap.device, gap.run, gap.last), ("", f"{gap.missing} missing", number_range))
+        )
+    json_output = {
         "readings": [
             {
-                "taken_ms": None if ReadingFlag.UNTIMED in one.marks else one.moment_ms,
-                "arrived_ms": one.reading.arrived_ms,
-                "device": one.reading.device[0],
-                "run": device_run_number(one.run),
-                "number": one.number if one.reading.number is not None else None,
+                "taken_ms": None if ReadingFlag.UNTIMED in stored.marks else stored.moment_ms,
+                "arrived_ms": stored.reading.arrived_ms,
+                "device": stored.reading.device[0],
+                "run": device_run_number(stored.run),
+                "number": stored.number if stored.reading.number is not None else None,
                 "values": [
                     {
-                        "kind": list(each.kind),
-                        "number": None if each.number is None else str(each.number),
-                        "unit": each.unit,
-                        "bound": each.bound,
+                        "kind": list(measurement.kind),
+                        "number": None if measurement.number is None else str(measurement.number),
+                        "unit": measurement.unit,
+                        "bound": measurement.bound,
                     }
-                    for each in one.reading.values
+                    for measurement in stored.reading.values
                 ],
-                "marks": [mark.name.lower().replace("_", "-") for mark in one.marks if mark.name],
-                "times": one.times,
-                "corrected_by_ms": one.moved_ms,
-                "counts": one.counts,
+                "marks": [flag.name.lower().replace("_", "-") for flag in stored.marks if flag.name],
+                "times": stored.times,
+                "corrected_by_ms": stored.moved_ms,
+                "counts": stored.counts,
             }
-            for one in kept
+            for stored in stored_readings
         ],
         "missing": [
             {
@@ -149,19 +153,24 @@ def readings(
             }
             for gap in gaps
         ],
-        "refused": [{"device": device, "why": code, "count": count} for device, code, count in refused],
+        "refused": [{"device": device, "why": code, "count": count} for device, code, count in rejections],
     }
-    rows = [line for _, line in sorted(lines, key=lambda one: one[0])]
-    rows += [("", f"{count} rejected", f"{device}: {why(code)}") for device, code, count in refused]
-    missing = sum(gap.missing for gap in gaps)
-    head = f"{title}: {len(kept)} readings" + (f", {missing} missing" if missing else "")
-    return Answer(value, table(naming.current().readable(head), ("taken", "reading", ""), rows))
+    rows = [line for _, line in sorted(lines, key=lambda sortable_line: sortable_line[0])]
+    rows += [
+        ("", f"{count} rejected", f"{device}: {explain_rejection(code)}")
+        for device, code, count in rejections
+    ]
+    missing_count = sum(gap.missing for gap in gaps)
+    heading = f"{title}: {len(stored_readings)} readings" + (
+        f", {missing_count} missing" if missing_count else ""
+    )
+    return Answer(json_output, table(naming.current().readable(heading), ("taken", "reading", ""), rows))
 
 
 def looks(
-    waiting: Sequence[StoredAlert],
-    known: Sequence[contract.Look | None],
-    others: Mapping[bytes, contract.Look],
+    open_alerts: Sequence[StoredAlert],
+    ledger_alerts: Sequence[contract.Look | None],
+    external_alerts: Mapping[bytes, contract.Look],
     now_ms: int,
     zone: ZoneInfo,
 ) -> Answer:
@@ -169,176 +178,217 @@ def looks(
 
     Alerts from other institutions do not identify the patient.
     """
-    value, rows = [], []
-    asked: list[tuple[bytes, bytes | None, str, int, contract.Look | None]] = [
-        (one.id, one.person, one.rule, one.last_ms, look) for one, look in zip(waiting, known, strict=True)
+    json_output, rows = [], []
+    alert_rows: list[tuple[bytes, bytes | None, str, int, contract.Look | None]] = [
+        (alert.id, alert.person, alert.rule, alert.last_ms, ledger_alert)
+        for alert, ledger_alert in zip(open_alerts, ledger_alerts, strict=True)
     ]
-    asked += [(look, None, "", one.flagged_ms, one) for look, one in others.items()]
-    for look, person, rule, last_ms, found in asked:
-        by = None if found is None else found.answered_by
-        turn = None if found is None or by else found.responders[contract.turn_of(found, now_ms)]
-        since_ms = last_ms if found is None else found.flagged_ms
-        value.append(
+    alert_rows += [
+        (alert_id, None, "", ledger_alert.flagged_ms, ledger_alert)
+        for alert_id, ledger_alert in external_alerts.items()
+    ]
+    for alert_id, person, rule, last_ms, ledger_alert in alert_rows:
+        acknowledged_by = None if ledger_alert is None else ledger_alert.answered_by
+        current_responder = (
+            None
+            if ledger_alert is None or acknowledged_by
+            else ledger_alert.responders[contract.turn_of(ledger_alert, now_ms)]
+        )
+        since_ms = last_ms if ledger_alert is None else ledger_alert.flagged_ms
+        json_output.append(
             {
-                "look": look.hex(),
+                "look": alert_id.hex(),
                 "patient": None if person is None else person.hex(),
-                "institution": None if found is None else found.institution.hex(),
+                "institution": None if ledger_alert is None else ledger_alert.institution.hex(),
                 "rule": rule,
                 "flagged_ms": since_ms,
-                "turn": None if turn is None else turn.hex(),
-                "answered_by": None if by is None else by.hex(),
+                "turn": None if current_responder is None else current_responder.hex(),
+                "answered_by": None if acknowledged_by is None else acknowledged_by.hex(),
             }
         )
         state = (
-            f"acknowledged by {by.hex()}" if by else f"waiting for {turn.hex()}" if turn else "being raised"
+            f"acknowledged by {acknowledged_by.hex()}"
+            if acknowledged_by
+            else f"waiting for {current_responder.hex()}"
+            if current_responder
+            else "being raised"
         )
-        whom = (
-            f"ask {found.institution.hex()}" if person is None and found else person.hex() if person else ""
+        patient_label = (
+            f"ask {ledger_alert.institution.hex()}"
+            if person is None and ledger_alert
+            else person.hex()
+            if person
+            else ""
         )
-        rows.append((look.hex(), whom, rule, clock(since_ms, zone), span(now_ms - since_ms), state))
-    title = f"{len(rows)} open alerts. {NOT_WOKEN}"
-    return Answer(value, table(title, ("look", "patient", "why", "since", "open for", ""), rows))
+        rows.append(
+            (alert_id.hex(), patient_label, rule, clock(since_ms, zone), span(now_ms - since_ms), state)
+        )
+    title = f"{len(rows)} open alerts. {NO_PAGING_NOTICE}"
+    return Answer(json_output, table(title, ("look", "patient", "why", "since", "open for", ""), rows))
 
 
-def answered(meant: Mapping[bytes, StoredAlert | None], others: Mapping[bytes, contract.Look]) -> Answer:
+def answered(
+    selected_alerts: Mapping[bytes, StoredAlert | None], external_alerts: Mapping[bytes, contract.Look]
+) -> Answer:
     """Format the alerts that the user has just acknowledged."""
-    value = [
+    json_output = [
         {
-            "look": look.hex(),
-            "patient": None if of is None else of.person.hex(),
-            "rule": "" if of is None else of.rule,
+            "look": alert_id.hex(),
+            "patient": None if stored_alert is None else stored_alert.person.hex(),
+            "rule": "" if stored_alert is None else stored_alert.rule,
         }
-        for look, of in meant.items()
+        for alert_id, stored_alert in selected_alerts.items()
     ]
-    told = [
-        f"acknowledged for {of.person.hex()}: {of.rule}"
-        if of is not None
-        else f"acknowledged {look.hex()}: ask {others[look].institution.hex()} which patient it concerns"
-        for look, of in meant.items()
-    ]
-    return Answer(value, "\n".join([*told, "`close` it afterwards"]) if told else "there are no open alerts")
-
-
-def plans(found: Sequence[Plan], watched: Sequence[tuple[bytes, str]]) -> Answer:
-    """Format the monitoring plans with their rules and escalation order."""
-    value = [
-        {
-            "name": one.name,
-            "plan": one.id.hex(),
-            "rules": one.rules.splitlines(),
-            "salt": one.salt.hex(),
-            "responders": [who.hex() for who in one.responders],
-            "minutes": one.minutes,
-            "patients": [who.hex() for who, plan in watched if plan == one.name],
-        }
-        for one in found
-    ]
-    rows = [
-        (
-            one.name,
-            "; ".join(one.rules.splitlines()),
-            f", {one.minutes} min each, then ".join(who.hex() for who in one.responders),
-            sum(plan == one.name for _, plan in watched),
-        )
-        for one in found
+    lines = [
+        f"acknowledged for {stored_alert.person.hex()}: {stored_alert.rule}"
+        if stored_alert is not None
+        else f"acknowledged {alert_id.hex()}: ask {external_alerts[alert_id].institution.hex()} which patient it concerns"
+        for alert_id, stored_alert in selected_alerts.items()
     ]
     return Answer(
-        value,
-        table(f"{len(rows)} plans. {NOT_WOKEN}", ("plan", "when", "escalation order", "patients"), rows),
+        json_output, "\n".join([*lines, "`close` it afterwards"]) if lines else "there are no open alerts"
     )
 
 
-def gateways(found: Sequence[KnownGateway], now_ms: int, zone: ZoneInfo) -> Answer:
+def plans(monitoring_plans: Sequence[Plan], patient_plans: Sequence[tuple[bytes, str]]) -> Answer:
+    """Format the monitoring plans with their rules and escalation order."""
+    json_output = [
+        {
+            "name": monitoring_plan.name,
+            "plan": monitoring_plan.id.hex(),
+            "rules": monitoring_plan.rules.splitlines(),
+            "salt": monitoring_plan.salt.hex(),
+            "responders": [responder.hex() for responder in monitoring_plan.responders],
+            "minutes": monitoring_plan.minutes,
+            "patients": [
+                patient.hex() for patient, plan_name in patient_plans if plan_name == monitoring_plan.name
+            ],
+        }
+        for monitoring_plan in monitoring_plans
+    ]
+    rows = [
+        (
+            monitoring_plan.name,
+            "; ".join(monitoring_plan.rules.splitlines()),
+            f", {monitoring_plan.minutes} min each, then ".join(
+                responder.hex() for responder in monitoring_plan.responders
+            ),
+            sum(plan_name == monitoring_plan.name for _, plan_name in patient_plans),
+        )
+        for monitoring_plan in monitoring_plans
+    ]
+    return Answer(
+        json_output,
+        table(
+            f"{len(rows)} plans. {NO_PAGING_NOTICE}", ("plan", "when", "escalation order", "patients"), rows
+        ),
+    )
+
+
+def gateways(known_gateways: Sequence[KnownGateway], now_ms: int, zone: ZoneInfo) -> Answer:
     """Format each gateway's status, last anchored minute and missing minutes."""
-    value: list[dict[str, Any]] = []
+    json_output: list[dict[str, Any]] = []
     rows = []
-    for one in found:
-        silent_ms = now_ms - (one.anchored.last + 1) * contract.MINUTE_MS
-        value.append(
+    for gateway in known_gateways:
+        silent_ms = now_ms - (gateway.anchored.last + 1) * contract.MINUTE_MS
+        json_output.append(
             {
-                "gateway": one.id.hex(),
-                "last_ms": one.anchored.last * contract.MINUTE_MS,
-                "missing_minutes": one.anchored.missing,
-                "is_revoked": one.is_revoked,
+                "gateway": gateway.id.hex(),
+                "last_ms": gateway.anchored.last * contract.MINUTE_MS,
+                "missing_minutes": gateway.anchored.missing,
+                "is_revoked": gateway.is_revoked,
             }
         )
-        state = "revoked" if one.is_revoked else "active" if silent_ms < 3 * contract.MINUTE_MS else "silent"
-        last = clock(one.anchored.last * contract.MINUTE_MS, zone)
-        rows.append((one.id.hex(), state, last, one.anchored.missing))
+        state = (
+            "revoked" if gateway.is_revoked else "active" if silent_ms < 3 * contract.MINUTE_MS else "silent"
+        )
+        last_anchored = clock(gateway.anchored.last * contract.MINUTE_MS, zone)
+        rows.append((gateway.id.hex(), state, last_anchored, gateway.anchored.missing))
     columns = ("gateway", "", "last minute", "minutes missing")
-    return Answer(value, table(f"{len(rows)} gateways", columns, rows))
+    return Answer(json_output, table(f"{len(rows)} gateways", columns, rows))
 
 
-def taken(tally: Tally, wrong: Sequence[dict[str, Any]], done: TickResult) -> Answer:
+def gateway_summary(tally: Tally, line_errors: Sequence[dict[str, Any]], tick_result: TickResult) -> Answer:
     """Summarise what a gateway received, anchored and recorded before it stopped."""
-    counted = tally.value
-    told = [f"{count} {word}" for word, count in tally.verdicts.items() if word != Verdict.REFUSED]
-    told += [f"{count} rejected: {why(code)}" for code, count in tally.refused.items()]
-    told += [
-        f"{one.get('file', '')} line {one['line']}: {one['error']['detail']}"
-        for one in wrong[:WRONG_SHOWN_MAX]
+    counts = tally.value
+    lines = [f"{count} {verdict}" for verdict, count in tally.verdicts.items() if verdict != Verdict.REFUSED]
+    lines += [
+        f"{count} rejected: {explain_rejection(code)}" for code, count in tally.rejections_by_code.items()
     ]
-    told += [f"and {len(wrong) - WRONG_SHOWN_MAX} more lines"] if len(wrong) > WRONG_SHOWN_MAX else []
-    told += [f"anchored in {done.anchored} roots"] if done.anchored else []
-    told += [_done(done)] if _done(done) else []
+    lines += [
+        f"{line_error.get('file', '')} line {line_error['line']}: {line_error['error']['detail']}"
+        for line_error in line_errors[:ERRORS_SHOWN_MAX]
+    ]
+    lines += (
+        [f"and {len(line_errors) - ERRORS_SHOWN_MAX} more lines"]
+        if len(line_errors) > ERRORS_SHOWN_MAX
+        else []
+    )
+    lines += [f"anchored in {tick_result.anchored} roots"] if tick_result.anchored else []
+    lines += [_describe_tick(tick_result)] if _describe_tick(tick_result) else []
     days = [
         {
-            "patient": one.patient.hex(),
-            "day": str(one.day),
-            "record": None if one.record is None else one.record.hex(),
-            "version": one.version,
-            "refused": None if one.refusal is None else one.refusal.code,
+            "patient": recorded_day.patient.hex(),
+            "day": str(recorded_day.day),
+            "record": None if recorded_day.record is None else recorded_day.record.hex(),
+            "version": recorded_day.version,
+            "refused": None if recorded_day.refusal is None else recorded_day.refusal.code,
         }
-        for one in done.recorded
+        for recorded_day in tick_result.recorded
     ]
-    value = {
-        **counted,
-        "wrong": list(wrong),
-        "anchored": done.anchored,
-        "flagged": done.flagged,
+    json_output = {
+        **counts,
+        "wrong": list(line_errors),
+        "anchored": tick_result.anchored,
+        "flagged": tick_result.flagged,
         "days": days,
     }
-    return Answer(value, "\n".join(told) or "nothing to do")
+    return Answer(json_output, "\n".join(lines) or "nothing to do")
 
 
-def minute(done: TickResult, tally: Tally) -> str:
+def minute(tick_result: TickResult, tally: Tally) -> str:
     """Summarise one minute of gateway activity and reset the tally. Return an empty string if nothing happened."""
-    came = ", ".join(f"{count} {word}" for word, count in tally.verdicts.items() if count)
+    received_text = ", ".join(f"{count} {verdict}" for verdict, count in tally.verdicts.items() if count)
     tally.verdicts.clear()
-    return "; ".join(filter(None, (came, _done(done))))
+    return "; ".join(filter(None, (received_text, _describe_tick(tick_result))))
 
 
-def _done(done: TickResult) -> str:
-    kept = [one for one in done.recorded if one.refusal is None]
-    parts = [f"{done.flagged} alerts raised"] if done.flagged else []
-    parts += [f"{len(kept)} days in the charts"] if kept else []
+def _describe_tick(tick_result: TickResult) -> str:
+    recorded_days = [recorded_day for recorded_day in tick_result.recorded if recorded_day.refusal is None]
+    parts = [f"{tick_result.flagged} alerts raised"] if tick_result.flagged else []
+    parts += [f"{len(recorded_days)} days in the charts"] if recorded_days else []
     parts += [
-        f"{one.patient.hex()}, {one.day}: {one.refusal}" for one in done.recorded if one.refusal is not None
+        f"{recorded_day.patient.hex()}, {recorded_day.day}: {recorded_day.refusal}"
+        for recorded_day in tick_result.recorded
+        if recorded_day.refusal is not None
     ]
     return "; ".join(parts)
 
 
-def proved(found: VerifiedEntry) -> Answer:
+def proved(verified_entry: VerifiedEntry) -> Answer:
     """Format the result of verifying a proof."""
-    first_ms, after_ms = found.first * contract.MINUTE_MS, (found.last + 1) * contract.MINUTE_MS
-    value = {
-        "entry": to_builtins(found.entry),
-        "gateway": found.gateway.hex(),
+    first_ms, after_ms = (
+        verified_entry.first_minute * contract.MINUTE_MS,
+        (verified_entry.last_minute + 1) * contract.MINUTE_MS,
+    )
+    json_output = {
+        "entry": to_builtins(verified_entry.entry),
+        "gateway": verified_entry.gateway.hex(),
         "came_after_ms": first_ms,
         "came_before_ms": after_ms,
-        "fixed_ms": found.fixed_ms,
+        "fixed_ms": verified_entry.anchored_ms,
     }
-    entry = found.entry
-    told = type(entry).__name__.lower()
+    entry = verified_entry.entry
+    description = type(entry).__name__.lower()
     if isinstance(entry, Came):
         reading = entry.reading
         taken_at = (
             "at an unknown time" if reading.taken_ms is None else f"at {when(reading.taken_ms)} by its clock"
         )
-        told = f"{printed(reading.device[0])} measured {taken_at}: {measured(reading)}"
+        description = f"{printed(reading.device[0])} measured {taken_at}: {measured(reading)}"
     lines = [
-        f"Proved: {told}.",
-        f"Gateway {found.gateway.hex()} received it between {when(first_ms)} and {when(after_ms)}.",
-        f"It has not been changed since {when(found.fixed_ms)} at the latest.",
+        f"Proved: {description}.",
+        f"Gateway {verified_entry.gateway.hex()} received it between {when(first_ms)} and {when(after_ms)}.",
+        f"It has not been changed since {when(verified_entry.anchored_ms)} at the latest.",
     ]
-    return Answer(value, Whole("\n".join(lines)))
+    return Answer(json_output, Whole("\n".join(lines)))

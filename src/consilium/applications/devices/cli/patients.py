@@ -19,7 +19,7 @@ from consilium.appkit import (
     variant,
 )
 from consilium.applications.devices.cli import output, plot_commands
-from consilium.applications.devices.cli.context import BookOption, DeviceArgument, opened, zone_named
+from consilium.applications.devices.cli.context import BookOption, DeviceArgument, open_database, zone_named
 from consilium.applications.devices.cli.past_times import HELP as past_times, PastTime, past
 from consilium.applications.devices.database import assignments, device_names, device_zones, patients
 from consilium.applications.devices.database.days import StoredReading, gaps, readings
@@ -65,12 +65,12 @@ async def list_(
 
     Patients with open alerts come first, followed by those whose device has been silent longest.
     """
-    async with opened(session, chosen, book) as known:
+    async with open_database(session, chosen, book) as opened_db:
         now_ms = session.clock_ms
-        rows, count = await known.book.ask(
-            partial(patients.rows, now_ms=now_ms, silent_ms=silent, most=ROWS_MAX)
+        rows, count = await opened_db.store.ask(
+            partial(patients.rows, now_ms=now_ms, silent_ms=silent, limit=ROWS_MAX)
         )
-        return output.listed(rows, count, now_ms, known.zone)
+        return output.device_list(rows, count, now_ms, opened_db.zone)
 
 
 @app.command(
@@ -97,31 +97,42 @@ async def readings_(
     Without `--since`, it lists the last two days.
     """
 
-    def look(
-        file: Any, since_ms: int
+    def load_readings(
+        transaction: Any, since_ms: int
     ) -> tuple[str, list[StoredReading], list[Any], list[tuple[str, str, int]]]:
-        number = None if device is None else device_names.require_device(file, device)
-        people = [patient] if patient is not None else []
-        if number is not None and patient is None:
-            people = list({one.person for one in assignments.bindings_of(file, number)})
-        if not people and number is None:
+        device_id = None if device is None else device_names.require_device(transaction, device)
+        patient_ids = [patient] if patient is not None else []
+        if device_id is not None and patient is None:
+            patient_ids = list(
+                {binding.person for binding in assignments.bindings_of(transaction, device_id)}
+            )
+        if not patient_ids and device_id is None:
             raise Refused("cli.bad_value", "name a patient with --patient, or a device")
-        found = [
-            one
-            for who in people
-            for one in readings(file, assignments.person_of(file, who), since_ms, codec.UINT_MAX)
-            if number in (None, one.device)
+        patient_readings = [
+            reading
+            for patient_id in patient_ids
+            for reading in readings(
+                transaction, assignments.person_of(transaction, patient_id), since_ms, codec.UINT_MAX
+            )
+            if device_id in (None, reading.device)
         ]
-        found.sort(key=lambda one: one.moment_ms)
-        title = people[0].hex() if number is None else device_names.label_of(file, number)
-        own = assignments.devices_of(file, people[0]) if number is None else [number]
-        return title, found, gaps(file, found), assignments.refused(file, own, since_ms)
+        patient_readings.sort(key=lambda reading: reading.moment_ms)
+        title = patient_ids[0].hex() if device_id is None else device_names.label_of(transaction, device_id)
+        device_ids = assignments.devices_of(transaction, patient_ids[0]) if device_id is None else [device_id]
+        return (
+            title,
+            patient_readings,
+            gaps(transaction, patient_readings),
+            assignments.rejection_counts(transaction, device_ids, since_ms),
+        )
 
-    async with opened(session, chosen, book) as known:
+    async with open_database(session, chosen, book) as opened_db:
         now_ms = session.clock_ms
-        since_ms = now_ms - 2 * DAY_MS if since is None else since.ms(now_ms, known.zone)
-        title, kept, missing, refused = await known.book.ask(partial(look, since_ms=since_ms))
-        return output.readings(title, kept, missing, refused, known.zone)
+        since_ms = now_ms - 2 * DAY_MS if since is None else since.ms(now_ms, opened_db.zone)
+        title, stored_readings, reading_gaps, rejections = await opened_db.store.ask(
+            partial(load_readings, since_ms=since_ms)
+        )
+        return output.readings(title, stored_readings, reading_gaps, rejections, opened_db.zone)
 
 
 app.command(
@@ -179,32 +190,32 @@ async def bind(
     code = assignment.category_code(sensitivity)
     await assignment.require_patient(session, patient)
     now_ms = session.clock_ms
-    async with opened(session, chosen, book) as known:
-        since_ms = now_ms if since is None else since.ms(now_ms, known.zone)
+    async with open_database(session, chosen, book) as opened_db:
+        since_ms = now_ms if since is None else since.ms(now_ms, opened_db.zone)
         binding = Binding(patient, since_ms, is_cleared=cleared, sensitivity=code)
-        device, near, was_others, taken, own_zone = await assignment.assign(
-            known.book, device, binding, now_ms, new_zone
+        device, similar_names, had_other_patient, included_count, device_zone = await assignment.assign(
+            opened_db.store, device, binding, now_ms, new_zone
         )
-        unfounded = await lacks_reason(session, known.owner.who, patient)
-        since_ = output.clock(binding.since_ms, known.zone)
-    said = f"{device} is assigned to {patient.hex()} since {since_}."
-    said += f" Its times without a zone are read in {own_zone}." if own_zone else ""
-    said += f" {taken} readings that had already arrived are included." if taken else ""
-    said += f" It is a new device, distinct from {', '.join(near)}." if near else ""
-    if was_others and not cleared:
-        said += (
+        lacks_basis = await lacks_reason(session, opened_db.owner.who, patient)
+        since_text = output.clock(binding.since_ms, opened_db.zone)
+    message = f"{device} is assigned to {patient.hex()} since {since_text}."
+    message += f" Its times without a zone are read in {device_zone}." if device_zone else ""
+    message += f" {included_count} readings that had already arrived are included." if included_count else ""
+    message += f" It is a new device, distinct from {', '.join(similar_names)}." if similar_names else ""
+    if had_other_patient and not cleared:
+        message += (
             " Another patient had this device before. Readings without a time are rejected until you clear "
             "its memory and bind it again with --cleared."
         )
-    if unfounded:
-        said += (
+    if lacks_basis:
+        message += (
             " The ledger shows no basis for this institution to write records for this patient, so the "
             "daily records appear as unconfirmed until the patient confirms them. To provide one, the "
             f"patient can sign `consilium records order --patient {patient.hex()} --author "
-            f"{known.owner.who.hex()}`."
+            f"{opened_db.owner.who.hex()}`."
         )
-    value = {"device": device, "patient": patient.hex(), "since_ms": binding.since_ms}
-    return Answer({**value, "taken_up": taken, "has_reason": not unfounded}, said)
+    json_output = {"device": device, "patient": patient.hex(), "since_ms": binding.since_ms}
+    return Answer({**json_output, "taken_up": included_count, "has_reason": not lacks_basis}, message)
 
 
 @app.command("zone", epilog=example("consilium devices zone 4711 Asia/Tokyo --node demo/node-0"))
@@ -217,20 +228,20 @@ async def zone_(
     *,
     book: BookOption = None,
 ) -> Answer:
-    """Set the time zone in which a device writes times that have none. Stored readings do not change."""
+    """Set the time zone to assume for a device's timestamps that have no zone. Stored readings do not change."""
     new_zone = None if zone == "institution" else zone_named(zone)
 
-    def write(file: Any) -> str:
-        number = device_names.require_device(file, device)
-        device_zones.set_zone(file, number, new_zone)
-        return device_names.label_of(file, number)
+    def write(transaction: Any) -> str:
+        device_id = device_names.require_device(transaction, device)
+        device_zones.set_zone(transaction, device_id, new_zone)
+        return device_names.label_of(transaction, device_id)
 
-    async with opened(session, chosen, book) as known:
-        device = await known.book.change(write)
-    shown = "the institution's zone" if new_zone is None else new_zone.key
+    async with open_database(session, chosen, book) as opened_db:
+        device = await opened_db.store.change(write)
+    zone_label = "the institution's zone" if new_zone is None else new_zone.key
     return Answer(
         {"device": device, "zone": None if new_zone is None else new_zone.key},
-        f"{device}: times without a zone will be read in {shown}",
+        f"{device}: times without a zone will be read in {zone_label}",
     )
 
 
@@ -249,19 +260,21 @@ async def release(
 ) -> Answer:
     """End a device's assignment. Earlier readings still belong to the patient, even if they arrive later."""
     now_ms = session.clock_ms
-    async with opened(session, chosen, book) as known:
-        until_ms = now_ms if at is None else at.ms(now_ms, known.zone)
+    async with open_database(session, chosen, book) as opened_db:
+        until_ms = now_ms if at is None else at.ms(now_ms, opened_db.zone)
 
-        def write(file: Any) -> tuple[str, Binding]:
-            number = device_names.require_device(file, device)
-            return device_names.label_of(file, number), assignments.release(file, number, until_ms, now_ms)
+        def write(transaction: Any) -> tuple[str, Binding]:
+            device_id = device_names.require_device(transaction, device)
+            return device_names.label_of(transaction, device_id), assignments.release(
+                transaction, device_id, until_ms, now_ms
+            )
 
-        device, was = await known.book.change(write)
-        until = output.clock(until_ms, known.zone)
-    value = {"device": device, "patient": was.person.hex(), "until_ms": until_ms}
+        device, binding = await opened_db.store.change(write)
+        until_text = output.clock(until_ms, opened_db.zone)
+    json_output = {"device": device, "patient": binding.person.hex(), "until_ms": until_ms}
     return Answer(
-        value,
-        f"{device} was assigned to {was.person.hex()} until {until}. Clear its memory before you reassign it.",
+        json_output,
+        f"{device} was assigned to {binding.person.hex()} until {until_text}. Clear its memory before you reassign it.",
     )
 
 
@@ -271,13 +284,13 @@ async def stop(session: Session, chosen: Node, device: DeviceArgument, *, book: 
     """Report a device as stolen, lost or broken. Its readings are rejected until it is assigned again."""
     now_ms = session.clock_ms
 
-    def write(file: Any) -> str:
-        number = device_names.require_device(file, device)
-        assignments.revoke(file, number, now_ms, now_ms)
-        return device_names.label_of(file, number)
+    def write(transaction: Any) -> str:
+        device_id = device_names.require_device(transaction, device)
+        assignments.revoke(transaction, device_id, now_ms, now_ms)
+        return device_names.label_of(transaction, device_id)
 
-    async with opened(session, chosen, book) as known:
-        device = await known.book.change(write)
+    async with open_database(session, chosen, book) as opened_db:
+        device = await opened_db.store.change(write)
     return Answer(
         {"device": device, "stopped_ms": now_ms}, f"{device} is stopped: its readings will be rejected"
     )

@@ -18,14 +18,14 @@ from consilium.applications.devices.model.series import (
     overview,
 )
 from consilium.applications.devices.model.timestamps import DAY_MS, HOUR_MS
-from consilium.applications.devices.model.units import shown
+from consilium.applications.devices.model.units import display_unit
 from consilium.formats import day_of
 
 DETAILED_MS: Final = 3 * DAY_MS
 """Periods up to this length show individual readings. Longer periods show daily summaries."""
 PART_OF_DAY_MS: Final = 20 * HOUR_MS
 """Periods shorter than this are described with clock times as well as dates."""
-GAPS_TOLD_MAX: Final = 5
+GAPS_LISTED_MAX: Final = 5
 
 
 Target = tuple[Decimal, Decimal]
@@ -57,40 +57,46 @@ class Plot:
     @property
     def unit(self) -> str:
         """The unit in its display form."""
-        return shown(self.series[0].unit) if self.series else ""
+        return display_unit(self.series[0].unit) if self.series else ""
 
     @property
     def title(self) -> str:
         """The name of the measurement and its unit."""
-        titles = [one.kind.title for one in self.series if one.kind]
-        together = "Blood pressure" if len(titles) > 1 and all("pressure" in one for one in titles) else ""
-        said = together or " and ".join(titles) or "Readings"
-        return f"{said}, {self.unit}" if self.unit else said
+        titles = [series.kind.title for series in self.series if series.kind]
+        combined_title = (
+            "Blood pressure" if len(titles) > 1 and all("pressure" in title for title in titles) else ""
+        )
+        name = combined_title or " and ".join(titles) or "Readings"
+        return f"{name}, {self.unit}" if self.unit else name
 
     @property
     def when(self) -> str:
         """The plotted dates and their time zone, as text."""
-        first, last = day_of(self.since_ms, self.zone), day_of(self.until_ms - 1, self.zone)
-        days = _day(first) if first == last else f"{_day(first)} to {_day(last)}"
+        first_day, last_day = day_of(self.since_ms, self.zone), day_of(self.until_ms - 1, self.zone)
+        period_text = _day(first_day) if first_day == last_day else f"{_day(first_day)} to {_day(last_day)}"
         if self.until_ms - self.since_ms < PART_OF_DAY_MS:
-            days += f", {clock(self.since_ms, self.zone)} to {clock(self.until_ms, self.zone)}"
-        return f"{days} ({self.zone})"
+            period_text += f", {clock(self.since_ms, self.zone)} to {clock(self.until_ms, self.zone)}"
+        return f"{period_text} ({self.zone})"
 
     def gaps(self) -> list[tuple[int, int]]:
         """Return the known gaps and the periods in which no series has readings. Daily plots omit gaps under a day."""
-        found = [set(self.gaps_of(one)) for one in self.series if one.readings]
-        shared = set.intersection(*found) if found else {(self.since_ms, self.until_ms)}
-        least = DAY_MS if self.by_day else 0
+        gaps_per_series = [set(self.gaps_of(series)) for series in self.series if series.readings]
+        shared_gaps = (
+            set.intersection(*gaps_per_series) if gaps_per_series else {(self.since_ms, self.until_ms)}
+        )
+        min_gap_ms = DAY_MS if self.by_day else 0
         return [
-            (since, until) for since, until in _merged([*shared, *self.missing]) if until - since >= least
+            (since, until)
+            for since, until in _merged([*shared_gaps, *self.missing])
+            if until - since >= min_gap_ms
         ]
 
-    def gaps_of(self, one: Series) -> list[tuple[int, int]]:
+    def gaps_of(self, series: Series) -> list[tuple[int, int]]:
         """Return the gaps of one series, including those at the start and end of the period."""
-        times = sorted((*one.times_ms, *one.off_low, *one.off_high))
-        limit = GAP_INTERVALS * interval_ms(one)
-        edges = [(self.since_ms, times[0]), (times[-1], self.until_ms)] if times and limit else []
-        return [*gaps(one), *((since, until) for since, until in edges if until - since > limit)]
+        times = sorted((*series.times_ms, *series.off_low, *series.off_high))
+        max_interval_ms = GAP_INTERVALS * interval_ms(series)
+        edges = [(self.since_ms, times[0]), (times[-1], self.until_ms)] if times and max_interval_ms else []
+        return [*gaps(series), *((since, until) for since, until in edges if until - since > max_interval_ms)]
 
 
 def describe_plot(plot: Plot) -> str:
@@ -116,51 +122,51 @@ def length(span_ms: int) -> str:
 
 def _sentences(plot: Plot) -> Iterator[str]:
     yield f"{plot.title}: {plot.when}."
-    for one in plot.series:
-        if not one.readings:
-            yield f"No readings of {one.kind.title.lower() if one.kind else 'this kind'}."
+    for series in plot.series:
+        if not series.readings:
+            yield f"No readings of {series.kind.title.lower() if series.kind else 'this kind'}."
             continue
-        said = overview(one, plot.zone, plot.target if one is plot.series[0] else None)
-        yield from _of_series(one, said, plot, is_alone=len(plot.series) == 1)
-    found = plot.gaps()
-    for since, until in found[:GAPS_TOLD_MAX]:
+        summary = overview(series, plot.zone, plot.target if series is plot.series[0] else None)
+        yield from _describe_series(series, summary, plot, is_alone=len(plot.series) == 1)
+    plot_gaps = plot.gaps()
+    for since, until in plot_gaps[:GAPS_LISTED_MAX]:
         yield f"No readings from {_moment(since, plot)} to {_moment(until, plot)} ({length(until - since)})."
-    if len(found) > GAPS_TOLD_MAX:
-        yield f"{len(found) - GAPS_TOLD_MAX} more gaps."
+    if len(plot_gaps) > GAPS_LISTED_MAX:
+        yield f"{len(plot_gaps) - GAPS_LISTED_MAX} more gaps."
     if plot.late:
-        yield f"{_many(len(plot.late))} arrived late."
+        yield f"{_count_phrase(len(plot.late))} arrived late."
     if plot.corrected:
-        yield f"The time of {_many(len(plot.corrected))} was corrected."
+        yield f"The time of {_count_phrase(len(plot.corrected))} was corrected."
 
 
-def _of_series(one: Series, said: Overview, plot: Plot, *, is_alone: bool) -> Iterator[str]:
+def _describe_series(series: Series, summary: Overview, plot: Plot, *, is_alone: bool) -> Iterator[str]:
     unit = f" {plot.unit}" if plot.unit not in ("", "%") else plot.unit
-    name = "" if is_alone or one.kind is None else f"{one.kind.title}: "
-    text = f"{name}{_many(said.readings)} on {plural(said.days, 'day')}"
-    if said.mean is not None and said.lowest is not None and said.highest is not None:
-        low = f"{_plain(said.lowest)}{' or less' * said.or_less}"
-        high = f"{_plain(said.highest)}{' or more' * said.or_more}"
-        text += f", lowest {low}, highest {high}, mean {_plain(said.mean)}{unit}"
+    name = "" if is_alone or series.kind is None else f"{series.kind.title}: "
+    text = f"{name}{_count_phrase(summary.readings)} on {plural(summary.days, 'day')}"
+    if summary.mean is not None and summary.lowest is not None and summary.highest is not None:
+        low = f"{_format_number(summary.lowest)}{' or less' * summary.or_less}"
+        high = f"{_format_number(summary.highest)}{' or more' * summary.or_more}"
+        text += f", lowest {low}, highest {high}, mean {_format_number(summary.mean)}{unit}"
     yield f"{text}."
-    if said.shares is not None and plot.target is not None:
+    if summary.shares is not None and plot.target is not None:
         low_end, high_end = plot.target
-        parts = said.shares
+        shares = summary.shares
         yield (
-            f"{_plain(parts.percent(parts.within))} % lie within {low_end} to {high_end}, "
-            f"{_plain(parts.percent(parts.below))} % below, {_plain(parts.percent(parts.above))} % above."
+            f"{_format_number(shares.percent(shares.within))} % lie within {low_end} to {high_end}, "
+            f"{_format_number(shares.percent(shares.below))} % below, {_format_number(shares.percent(shares.above))} % above."
         )
-    if said.missing:
-        yield f"{_many(said.missing, 'try')} had no value."
-    if plot.by_day and said.trend in ("falls", "rises"):
-        yield f"Over this time it {said.trend}."
+    if summary.missing:
+        yield f"{_count_phrase(summary.missing, 'try')} had no value."
+    if plot.by_day and summary.trend in ("falls", "rises"):
+        yield f"Over this time it {summary.trend}."
 
 
-def _many(count: int, what: str = "reading") -> str:
-    plural = "tries" if what == "try" else f"{what}s"
-    return f"{count} {what if count == 1 else plural}"
+def _count_phrase(count: int, noun: str = "reading") -> str:
+    plural = "tries" if noun == "try" else f"{noun}s"
+    return f"{count} {noun if count == 1 else plural}"
 
 
-def _plain(number: Decimal) -> str:
+def _format_number(number: Decimal) -> str:
     """Format a number without trailing zeros."""
     return f"{number.normalize():f}" if number else "0"
 
@@ -175,19 +181,19 @@ def _day(day: date) -> str:
 
 def _moment(time_ms: int, plot: Plot) -> str:
     """Format a time, omitting the parts that the plot's period makes obvious."""
-    said = clock(time_ms, plot.zone)
+    time_text = clock(time_ms, plot.zone)
     if plot.until_ms - plot.since_ms <= 26 * HOUR_MS:  # a day has 25 hours when daylight saving time ends
-        return said
+        return time_text
     day = day_of(time_ms, plot.zone)
-    return f"{day.day} {day:%B}" if plot.by_day else f"{day.day} {day:%B}, {said}"
+    return f"{day.day} {day:%B}" if plot.by_day else f"{day.day} {day:%B}, {time_text}"
 
 
 def _merged(spans: Sequence[tuple[int, int]]) -> list[tuple[int, int]]:
     """Merge overlapping time spans."""
-    found: list[tuple[int, int]] = []
+    merged_spans: list[tuple[int, int]] = []
     for since, until in sorted(spans):
-        if found and since <= found[-1][1]:
-            found[-1] = (found[-1][0], max(found[-1][1], until))
+        if merged_spans and since <= merged_spans[-1][1]:
+            merged_spans[-1] = (merged_spans[-1][0], max(merged_spans[-1][1], until))
         else:
-            found.append((since, until))
-    return found
+            merged_spans.append((since, until))
+    return merged_spans

@@ -21,33 +21,42 @@ TARGETS: Final[dict[MeasurementType, Target]] = {measurements.GLUCOSE: (Decimal(
 
 
 def plots(
-    kept: Sequence[StoredReading],
-    missing: Sequence[Gap],
+    stored_readings: Sequence[StoredReading],
+    gaps: Sequence[Gap],
     since_ms: int,
     until_ms: int,
     zone: tzinfo,
     target: Target | None = None,
 ) -> Iterator[tuple[str, Plot]]:
     """Yield a name and a plot for each measurement, using corrected times. `target` overrides the default range."""
-    counted = [one for one in kept if one.counts]
-    for group in (TOGETHER, *((one,) for one in measurements.KINDS if one not in TOGETHER)):
-        own = [one for one in counted if any(kind_of(value.kind) in group for value in one.reading.values)]
-        if not own:
+    valid_readings = [stored for stored in stored_readings if stored.counts]
+    for group in (
+        TOGETHER,
+        *((measurement_type,) for measurement_type in measurements.KINDS if measurement_type not in TOGETHER),
+    ):
+        group_readings = [
+            stored
+            for stored in valid_readings
+            if any(kind_of(value.kind) in group for value in stored.reading.values)
+        ]
+        if not group_readings:
             continue
-        readings = [replace(one.reading, taken_ms=one.moment_ms, clock_known=True) for one in own]
+        readings = [
+            replace(stored.reading, taken_ms=stored.moment_ms, clock_known=True) for stored in group_readings
+        ]
         series = [series_of(readings, kind) for kind in group]
-        devices = {one.device for one in own}
+        devices = {stored.device for stored in group_readings}
         yield (
             group[0].name if len(group) == 1 else "pressure",
             Plot(
-                series=[one for one in series if one.readings],
+                series=[kind_series for kind_series in series if kind_series.readings],
                 since_ms=since_ms,
                 until_ms=until_ms,
                 zone=zone,
                 target=target or _in_unit(group[0], series[0].unit),
-                missing=[(one.since_ms, one.until_ms) for one in missing if one.device in devices],
-                late=[one.moment_ms for one in own if ReadingFlag.LATE in one.marks],
-                corrected=[one.moment_ms for one in own if one.moved_ms],
+                missing=[(gap.since_ms, gap.until_ms) for gap in gaps if gap.device in devices],
+                late=[stored.moment_ms for stored in group_readings if ReadingFlag.LATE in stored.marks],
+                corrected=[stored.moment_ms for stored in group_readings if stored.moved_ms],
             ),
         )
 
@@ -56,5 +65,5 @@ def _in_unit(kind: MeasurementType, unit: str) -> Target | None:
     """Return a measurement's default target range in the given unit."""
     if kind not in TARGETS:
         return None
-    low, high = (kind.scale.told(one, kind.scale.usual, unit) for one in TARGETS[kind])
+    low, high = (kind.scale.convert(bound, kind.scale.default_unit, unit) for bound in TARGETS[kind])
     return low, high

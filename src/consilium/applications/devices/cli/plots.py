@@ -86,26 +86,26 @@ def draw(plot: Plot, form: Literal["png", "svg"] = "png", *, dark: bool = False)
         from matplotlib.figure import Figure
     except ImportError:
         raise NO_PLOTS("pip install 'consilium[plots]'") from None
-    look, words = DARK if dark else LIGHT, describe_plot(plot)
+    theme, description = DARK if dark else LIGHT, describe_plot(plot)
     lanes = [(name, times) for name, times in (("late", plot.late), ("corrected", plot.corrected)) if times]
     settings = {"font.size": 9.5, "hatch.linewidth": 0.6, "svg.fonttype": "none", "svg.hashsalt": "consilium"}
     with matplotlib.rc_context(settings), io.BytesIO() as file:
-        figure = Figure(INCHES, dpi=DOTS_PER_INCH, facecolor=look.page)
-        floor = BOTTOM + LANE * len(lanes)
-        axes = figure.add_axes((LEFT, floor, RIGHT - LEFT, TOP - floor), facecolor=look.page)
-        _Drawing(plot, look, axes).draw()
-        for place, (name, times) in enumerate(lanes):
-            lane = figure.add_axes((LEFT, floor - LANE * (place + 1), RIGHT - LEFT, LANE), sharex=axes)
-            _lane(lane, name, times, plot, look)
-        _time_axis(figure.axes, plot, look)
-        figure.text(0.02, 0.945, plot.title, size=13.5, weight="bold", color=look.ink, va="center")
-        bars = "; each day from lowest to highest, a line through the means" * plot.by_day
-        figure.text(0.02, 0.885, plot.when + bars, size=9.5, color=look.soft, va="center")
+        figure = Figure(INCHES, dpi=DOTS_PER_INCH, facecolor=theme.page)
+        axes_bottom = BOTTOM + LANE * len(lanes)
+        axes = figure.add_axes((LEFT, axes_bottom, RIGHT - LEFT, TOP - axes_bottom), facecolor=theme.page)
+        _Drawing(plot, theme, axes).draw()
+        for index, (name, times) in enumerate(lanes):
+            lane = figure.add_axes((LEFT, axes_bottom - LANE * (index + 1), RIGHT - LEFT, LANE), sharex=axes)
+            _lane(lane, name, times, plot, theme)
+        _time_axis(figure.axes, plot, theme)
+        figure.text(0.02, 0.945, plot.title, size=13.5, weight="bold", color=theme.ink, va="center")
+        bar_note = "; each day from lowest to highest, a line through the means" * plot.by_day
+        figure.text(0.02, 0.885, plot.when + bar_note, size=9.5, color=theme.soft, va="center")
         if form == "svg":
             figure.savefig(file, format="svg", metadata={"Date": None, "Creator": None})
-            return _accessible(file.getvalue(), plot.title, words)
+            return _accessible(file.getvalue(), plot.title, description)
         figure.savefig(
-            file, format="png", metadata={"Software": None, "Title": plot.title, "Description": words}
+            file, format="png", metadata={"Software": None, "Title": plot.title, "Description": description}
         )
         return file.getvalue()
 
@@ -113,9 +113,9 @@ def draw(plot: Plot, form: Literal["png", "svg"] = "png", *, dark: bool = False)
 class _Drawing:
     """Draws the series, target range and gaps on the main axes."""
 
-    def __init__(self, plot: Plot, look: ColourTheme, axes: Any) -> None:
+    def __init__(self, plot: Plot, theme: ColourTheme, axes: Any) -> None:
         self.plot = plot
-        self.look = look
+        self.theme = theme
         self.axes = axes
         self.labels: list[tuple[float, str, str]] = []
         """The labels to the right of the axes: y value, text and colour."""
@@ -124,8 +124,8 @@ class _Drawing:
         """Draw every element of the main axes."""
         self.axes.set_xlim(_time(self.plot.since_ms), _time(self.plot.until_ms))
         self._target()
-        for place, one in enumerate(self.plot.series):
-            self._series(one, place)
+        for index, series in enumerate(self.plot.series):
+            self._series(series, index)
         self._scale()
         self._gaps()
         self._write_labels()
@@ -134,29 +134,31 @@ class _Drawing:
         if self.plot.target is None:
             return
         low, high = map(float, self.plot.target)
-        self.axes.axhspan(low, high, color=self.look.target, lw=0, zorder=0)
-        for end in (low, high):
-            self.axes.axhline(end, color=self.look.soft, lw=0.7, ls=(0, (2, 3)), zorder=1)
-        first = self.plot.series[0].kind if len(self.plot.series) > 1 else None
-        whose = f"\n{_short(first)}" if first else ""
-        self.labels.append((fmean((low, high)), f"target{whose}\n{low:g} to {high:g}", self.look.soft))
+        self.axes.axhspan(low, high, color=self.theme.target, lw=0, zorder=0)
+        for bound in (low, high):
+            self.axes.axhline(bound, color=self.theme.soft, lw=0.7, ls=(0, (2, 3)), zorder=1)
+        first_kind = self.plot.series[0].kind if len(self.plot.series) > 1 else None
+        series_label = f"\n{_short(first_kind)}" if first_kind else ""
+        self.labels.append(
+            (fmean((low, high)), f"target{series_label}\n{low:g} to {high:g}", self.theme.soft)
+        )
 
-    def _series(self, one: Series, place: int) -> None:
-        colour, marker, dash = self.look.lines[place % 3], MARKERS[place % 3], DASHES[place % 3]
-        drawn = one
+    def _series(self, series: Series, index: int) -> None:
+        colour, marker, dash = self.theme.lines[index % 3], MARKERS[index % 3], DASHES[index % 3]
+        drawn_series = series
         if self.plot.by_day:
-            drawn, spans = _days(one, self.plot.zone)
-            moments = [_time(time_ms) for time_ms in drawn.times_ms]
+            drawn_series, spans = _days(series, self.plot.zone)
+            moments = [_time(time_ms) for time_ms in drawn_series.times_ms]
             self.axes.vlines(
                 moments, *zip(*spans, strict=True) if spans else ((), ()), color=colour, lw=2.2, alpha=0.4
             )
-        has_dots = len(drawn.numbers) <= DOTS_MAX
-        for part in _unbroken(drawn, [*self.plot.gaps_of(one), *self.plot.missing]):
-            moments = [_time(time_ms) for time_ms, _ in part]
-            dot = marker if has_dots or len(part) == 1 else ""
+        has_dots = len(drawn_series.numbers) <= DOTS_MAX
+        for segment in _segments(drawn_series, [*self.plot.gaps_of(series), *self.plot.missing]):
+            moments = [_time(time_ms) for time_ms, _ in segment]
+            dot = marker if has_dots or len(segment) == 1 else ""
             self.axes.plot(
                 moments,
-                [number for _, number in part],
+                [number for _, number in segment],
                 color=colour,
                 ls=dash,
                 lw=1.6,
@@ -164,8 +166,8 @@ class _Drawing:
                 ms=4,
                 zorder=3,
             )
-        if len(self.plot.series) > 1 and one.kind and drawn.numbers:
-            self.labels.append((float(drawn.numbers[-1]), _short(one.kind), colour))
+        if len(self.plot.series) > 1 and series.kind and drawn_series.numbers:
+            self.labels.append((float(drawn_series.numbers[-1]), _short(series.kind), colour))
 
     def _scale(self) -> None:
         """Set the y axis, and draw readings outside the device's range as arrows at the edge."""
@@ -173,26 +175,26 @@ class _Drawing:
         self.axes.autoscale_view(scalex=False)
         low, high = self.axes.get_ylim()
         self.axes.set_ylim(low, high)
-        for one in self.plot.series:
-            for times, edge, arrow in ((one.off_low, low, 7), (one.off_high, high, 6)):
-                inside = edge + (high - low) * (0.03 if edge == low else -0.03)
+        for series in self.plot.series:
+            for times, edge, arrow in ((series.off_low, low, 7), (series.off_high, high, 6)):
+                arrow_y = edge + (high - low) * (0.03 if edge == low else -0.03)
                 moments = [_time(time_ms) for time_ms in times]
                 self.axes.plot(
-                    moments, [inside] * len(moments), ls="", marker=arrow, color=self.look.ink, ms=6
+                    moments, [arrow_y] * len(moments), ls="", marker=arrow, color=self.theme.ink, ms=6
                 )
-        self.axes.grid(axis="y", color=self.look.grid, lw=0.8, zorder=0)
+        self.axes.grid(axis="y", color=self.theme.grid, lw=0.8, zorder=0)
         self.axes.set_axisbelow(True)
-        self.axes.tick_params(axis="y", length=0, labelcolor=self.look.soft, pad=6)
+        self.axes.tick_params(axis="y", length=0, labelcolor=self.theme.soft, pad=6)
         self.axes.spines[:].set_visible(False)
 
     def _gaps(self) -> None:
-        whole = self.plot.until_ms - self.plot.since_ms
+        period_ms = self.plot.until_ms - self.plot.since_ms
         for since, until in self.plot.gaps():
             edges = _time(since), _time(until)
             self.axes.axvspan(
-                *edges, facecolor="none", edgecolor=self.look.hatch, hatch="////", lw=0, zorder=1
+                *edges, facecolor="none", edgecolor=self.theme.hatch, hatch="////", lw=0, zorder=1
             )
-            if until - since > NAMED_GAP_SHARE * whole:
+            if until - since > NAMED_GAP_SHARE * period_ms:
                 self.axes.text(
                     _time((since + until) // 2),
                     0.5,
@@ -200,20 +202,20 @@ class _Drawing:
                     transform=self.axes.get_xaxis_transform(),
                     ha="center",
                     va="center",
-                    color=self.look.soft,
-                    bbox={"facecolor": self.look.page, "edgecolor": "none", "pad": 3},
+                    color=self.theme.soft,
+                    bbox={"facecolor": self.theme.page, "edgecolor": "none", "pad": 3},
                 )
 
     def _write_labels(self) -> None:
         """Place each label to the right of the axes, as close to its y value as possible without overlap."""
         low, high = self.axes.get_ylim()
-        floor = 0.0
-        for level, text, colour in sorted(self.labels):
+        min_position = 0.0
+        for y_value, text, colour in sorted(self.labels):
             height = LINE * (text.count("\n") + 1)
-            place = max((level - low) / (high - low), floor + height / 2)
+            position = max((y_value - low) / (high - low), min_position + height / 2)
             self.axes.text(
                 1.012,
-                place,
+                position,
                 text,
                 transform=self.axes.transAxes,
                 color=colour,
@@ -221,49 +223,59 @@ class _Drawing:
                 va="center",
                 linespacing=1.25,
             )
-            floor = place + height / 2
+            min_position = position + height / 2
 
 
 def _short(kind: MeasurementType) -> str:
     return kind.title.split()[0].lower()
 
 
-def _lane(axes: Any, name: str, times_ms: Sequence[int], plot: Plot, look: ColourTheme) -> None:
+def _lane(axes: Any, name: str, times_ms: Sequence[int], plot: Plot, theme: ColourTheme) -> None:
     """Draw a row of markers below the main axes."""
-    axes.set_facecolor(look.page)
-    axes.vlines([_time(time_ms) for time_ms in times_ms], 0.25, 0.75, color=look.ink, lw=1.2)
+    axes.set_facecolor(theme.page)
+    axes.vlines([_time(time_ms) for time_ms in times_ms], 0.25, 0.75, color=theme.ink, lw=1.2)
     axes.set_ylim(0, 1)
     axes.set_yticks([])
     axes.spines[:].set_visible(False)
-    axes.spines["top"].set(visible=True, color=look.grid)
-    axes.text(1.012, 0.5, name, transform=axes.transAxes, color=look.ink, size=9, va="center")
+    axes.spines["top"].set(visible=True, color=theme.grid)
+    axes.text(1.012, 0.5, name, transform=axes.transAxes, color=theme.ink, size=9, va="center")
 
 
-def _time_axis(every: Sequence[Any], plot: Plot, look: ColourTheme) -> None:
+def _time_axis(all_axes: Sequence[Any], plot: Plot, theme: ColourTheme) -> None:
     """Label the lowest axis with the patient's local times."""
     ticks = _ticks(plot)
-    for axes in every:
-        axes.tick_params(axis="x", length=0, labelbottom=axes is every[-1], labelcolor=look.soft, pad=9)
-    every[-1].set_xticks([moment for moment, _ in ticks], [said for _, said in ticks])
+    for axes in all_axes:
+        axes.tick_params(axis="x", length=0, labelbottom=axes is all_axes[-1], labelcolor=theme.soft, pad=9)
+    all_axes[-1].set_xticks([moment for moment, _ in ticks], [label for _, label in ticks])
 
 
 def _ticks(plot: Plot) -> list[tuple[datetime, str]]:
     """Return labelled ticks at round times or dates, as many as fit."""
-    first, last = (_time(one).astimezone(plot.zone) for one in (plot.since_ms, plot.until_ms))
-    midnight = datetime(first.year, first.month, first.day)
+    start, end = (_time(time_ms).astimezone(plot.zone) for time_ms in (plot.since_ms, plot.until_ms))
+    midnight = datetime(start.year, start.month, start.day)
     length_ms = plot.until_ms - plot.since_ms
     if length_ms > MONTHLY_MS:
-        months = (last.year - first.year) * 12 + last.month - first.month
-        step = next(one for one in (1, 2, 3, 6, 12, 60) if months <= TICKS_MAX * one or one == 60)
-        numbers = range(first.year * 12 + first.month - 1, last.year * 12 + last.month, step)
-        found = [datetime(one // 12, one % 12 + 1, 1) for one in numbers]
+        months = (end.year - start.year) * 12 + end.month - start.month
+        step = next(
+            month_step
+            for month_step in (1, 2, 3, 6, 12, 60)
+            if months <= TICKS_MAX * month_step or month_step == 60
+        )
+        month_indices = range(start.year * 12 + start.month - 1, end.year * 12 + end.month, step)
+        local_times = [datetime(month_index // 12, month_index % 12 + 1, 1) for month_index in month_indices]
     else:
-        steps = (unit * many for unit, some in STEPS.items() for many in some)
-        step = next(one for one in steps if length_ms <= TICKS_MAX * one * 1000)
-        begun = (first.replace(tzinfo=None) - midnight) // timedelta(seconds=step)
-        found = [midnight + timedelta(seconds=step * (begun + one)) for one in range(TICKS_MAX + 2)]
-    moments = [(one.replace(tzinfo=plot.zone), one) for one in found]
-    return [(moment, _tick_label(one, length_ms)) for moment, one in moments if first <= moment <= last]
+        steps = (unit * multiple for unit, multiples in STEPS.items() for multiple in multiples)
+        step = next(step_s for step_s in steps if length_ms <= TICKS_MAX * step_s * 1000)
+        first_step = (start.replace(tzinfo=None) - midnight) // timedelta(seconds=step)
+        local_times = [
+            midnight + timedelta(seconds=step * (first_step + index)) for index in range(TICKS_MAX + 2)
+        ]
+    moments = [(local_time.replace(tzinfo=plot.zone), local_time) for local_time in local_times]
+    return [
+        (moment, _tick_label(local_time, length_ms))
+        for moment, local_time in moments
+        if start <= moment <= end
+    ]
 
 
 def _tick_label(moment: datetime, length_ms: int) -> str:
@@ -279,53 +291,57 @@ def _time(time_ms: float) -> datetime:
     return datetime(1970, 1, 1, tzinfo=UTC) + timedelta(milliseconds=time_ms)
 
 
-def _days(one: Series, zone: tzinfo) -> tuple[Series, list[tuple[float, float]]]:
+def _days(series: Series, zone: tzinfo) -> tuple[Series, list[tuple[float, float]]]:
     """Return the daily means, placed at noon, and each day's minimum and maximum."""
-    found = []
-    pairs = zip(one.times_ms, one.numbers, strict=True)
+    daily_stats = []
+    pairs = zip(series.times_ms, series.numbers, strict=True)
     for day, readings in groupby(pairs, key=lambda pair: day_of(pair[0], zone)):
         numbers = [number for _, number in readings]
         noon = datetime(day.year, day.month, day.day, 12, tzinfo=zone)
-        found.append(
+        daily_stats.append(
             (int(noon.timestamp() * 1000), sum(numbers) / len(numbers), (min(numbers), max(numbers)))
         )
     means = replace(
-        one, times_ms=[day for day, _, _ in found], numbers=[Decimal(mean) for _, mean, _ in found]
+        series,
+        times_ms=[day for day, _, _ in daily_stats],
+        numbers=[Decimal(mean) for _, mean, _ in daily_stats],
     )
-    return means, [(float(low), float(high)) for _, _, (low, high) in found]
+    return means, [(float(low), float(high)) for _, _, (low, high) in daily_stats]
 
 
-def _unbroken(one: Series, missing: Sequence[tuple[int, int]]) -> Iterator[list[tuple[int, float]]]:
+def _segments(series: Series, gaps: Sequence[tuple[int, int]]) -> Iterator[list[tuple[int, float]]]:
     """Split a series at its gaps and downsample each segment."""
-    part: list[tuple[int, float]] = []
-    waiting = deque(sorted(missing))
-    for time_ms, number in zip(one.times_ms, one.numbers, strict=True):
-        middle = (part[-1][0] + time_ms) / 2 if part else 0
-        while waiting and waiting[0][1] < middle:
-            waiting.popleft()
-        if part and waiting and waiting[0][0] < middle:
-            yield _downsample(part)
-            part = []
-        part.append((time_ms, float(number)))
-    if part:
-        yield _downsample(part)
+    segment: list[tuple[int, float]] = []
+    remaining_gaps = deque(sorted(gaps))
+    for time_ms, number in zip(series.times_ms, series.numbers, strict=True):
+        middle = (segment[-1][0] + time_ms) / 2 if segment else 0
+        while remaining_gaps and remaining_gaps[0][1] < middle:
+            remaining_gaps.popleft()
+        if segment and remaining_gaps and remaining_gaps[0][0] < middle:
+            yield _downsample(segment)
+            segment = []
+        segment.append((time_ms, float(number)))
+    if segment:
+        yield _downsample(segment)
 
 
-def _downsample(part: list[tuple[int, float]]) -> list[tuple[int, float]]:
+def _downsample(points: list[tuple[int, float]]) -> list[tuple[int, float]]:
     """Downsample by keeping the minimum and maximum of each group of points, in time order."""
-    width = 2 * -(-len(part) // POINTS_DRAWN_MAX)
+    width = 2 * -(-len(points) // POINTS_DRAWN_MAX)
     if width <= 2:
-        return part
-    found = []
-    for start in range(0, len(part), width):
-        some = part[start : start + width]
-        found += sorted({min(some, key=lambda one: one[1]), max(some, key=lambda one: one[1])})
-    return found
+        return points
+    sampled_points = []
+    for start in range(0, len(points), width):
+        bucket = points[start : start + width]
+        sampled_points += sorted(
+            {min(bucket, key=lambda point: point[1]), max(bucket, key=lambda point: point[1])}
+        )
+    return sampled_points
 
 
-def _accessible(raw: bytes, title: str, words: str) -> bytes:
+def _accessible(raw: bytes, title: str, description: str) -> bytes:
     """Add a title and description to an SVG for screen readers."""
     head, opening, rest = raw.partition(b"<svg ")
     attributes, _, content = rest.partition(b">")
-    said = f"<title>{escape(title)}</title><desc>{escape(words)}</desc>".encode()
-    return head + opening + b'role="img" ' + attributes + b">" + said + content
+    labels = f"<title>{escape(title)}</title><desc>{escape(description)}</desc>".encode()
+    return head + opening + b'role="img" ' + attributes + b">" + labels + content

@@ -34,11 +34,14 @@ if TYPE_CHECKING:
 
 BY_HAND: Final = "somebody asked for it"
 FIRST_NUMBER: Final = 2**32
-"""Alerts are numbered by a counter, so that an erasure frees no number. Older databases have smaller numbers."""
+"""The first alert number. Numbers come from a counter, so none is reused after an erasure.
+
+Older databases also contain smaller numbers.
+"""
 ALERTS_PER_PAGE: Final = 200
 PATIENTS_PER_PAGE: Final = 200
 NEIGHBOURS_PER_QUERY: Final = 20
-LOOKED_BACK: Final = 400
+NEIGHBOURS_MAX: Final = 400
 """The maximum number of neighbouring readings searched when evaluating a rule."""
 
 State = Literal["answered", "closed", "due", "flagged"]
@@ -112,7 +115,7 @@ def drop_plan(transaction: DatabaseTransaction, name: str) -> None:
 
 def plans(transaction: DatabaseTransaction) -> list[Plan]:
     """Return the active plans, sorted by name."""
-    return sorted(_plans_by_hash(transaction).values(), key=lambda one: one.name)
+    return sorted(_plans_by_hash(transaction).values(), key=lambda plan: plan.name)
 
 
 def plan_of(transaction: DatabaseTransaction, name: str) -> Plan:
@@ -129,20 +132,22 @@ def watch(
     transaction: DatabaseTransaction, who: bytes, plan: str, now_ms: int, *, is_on: bool = True
 ) -> None:
     """Start or stop monitoring a patient under a plan."""
-    known, person, c = plan_of(transaction, plan), person_of(transaction, who), tables.WATCHES.c
+    stored_plan, person, columns = plan_of(transaction, plan), person_of(transaction, who), tables.WATCHES.c
     if is_on:
         store_watch(transaction, who, plan, now_ms)
     else:
         transaction.execute(
-            tables.WATCHES.delete().where(c.patient == person, c.plan == _plan_hash(transaction, plan))
+            tables.WATCHES.delete().where(
+                columns.patient == person, columns.plan == _plan_hash(transaction, plan)
+            )
         )
-    append(transaction, Watched(who, known.id, is_on), person, now_ms)
+    append(transaction, Watched(who, stored_plan.id, is_on), person, now_ms)
 
 
-def store_watch(transaction: DatabaseTransaction, who: bytes, plan: str, since_ms: int) -> None:
-    """Record that a patient is monitored, without a log entry. An earlier start remains."""
+def store_watch(transaction: DatabaseTransaction, patient_id: bytes, plan: str, since_ms: int) -> None:
+    """Record that a patient is monitored, without a log entry. If they already are, the earlier start time is kept."""
     row = {
-        "patient": register_patient(transaction, who),
+        "patient": register_patient(transaction, patient_id),
         "plan": _plan_hash(transaction, plan),
         "since_ms": since_ms,
     }
@@ -151,14 +156,14 @@ def store_watch(transaction: DatabaseTransaction, who: bytes, plan: str, since_m
 
 def watched(transaction: DatabaseTransaction) -> list[tuple[bytes, str]]:
     """Return every pair of monitored patient and plan name."""
-    known, c, found = _plans_by_hash(transaction), tables.PATIENTS.c, []
+    plans_by_hash, columns, pairs = _plans_by_hash(transaction), tables.PATIENTS.c, []
     for rows in transaction.pages(tables.WATCHES):
         people = list({row.patient for row in rows})
         transaction.load_keys(people)
-        query = tables.PATIENTS.select().where(c.patient.in_(people))
+        query = tables.PATIENTS.select().where(columns.patient.in_(people))
         identities = {row.patient: transaction.decrypt(row.identity) for row in transaction.execute(query)}
-        found += [(identities[row.patient], known[row.plan].name) for row in rows]
-    return sorted(found, key=lambda pair: pair[::-1])
+        pairs += [(identities[row.patient], plans_by_hash[row.plan].name) for row in rows]
+    return sorted(pairs, key=lambda pair: pair[::-1])
 
 
 def rules_by_person(
@@ -169,10 +174,13 @@ def rules_by_person(
         tables.WATCHES.select().where(tables.WATCHES.c.patient.in_(list(people)))
     ).all()
     rules = _rules_by_hash(transaction) if rows else {}
-    found: dict[PatientRef, list[tuple[str, Rule]]] = {}
+    rules_by_patient: dict[PatientRef, list[tuple[str, Rule]]] = {}
     for row in rows:
-        found.setdefault(row.patient, []).extend(rules.get(row.plan, ()))
-    return {person: sorted(own, key=lambda pair: pair[0]) for person, own in found.items()}
+        rules_by_patient.setdefault(row.patient, []).extend(rules.get(row.plan, ()))
+    return {
+        person: sorted(patient_rules, key=lambda pair: pair[0])
+        for person, patient_rules in rules_by_patient.items()
+    }
 
 
 def _plan_hash(transaction: DatabaseTransaction, name: str) -> bytes:
@@ -196,81 +204,111 @@ def _rules_by_hash(transaction: DatabaseTransaction) -> dict[bytes, list[tuple[s
 
 
 def check_threshold(
-    transaction: DatabaseTransaction, person: PatientRef, plan: str, limit: ThresholdRule, at: ReadingPosition
+    transaction: DatabaseTransaction,
+    person: PatientRef,
+    plan: str,
+    rule: ThresholdRule,
+    position: ReadingPosition,
 ) -> None:
-    """Create an alert if the reading at `at`, which crosses the threshold, completes enough consecutive readings."""
-    after_ms = _looked_until(transaction, person, plan, limit.text)
+    """Create an alert if the reading at `position` completes enough consecutive readings beyond the threshold."""
+    after_ms = _alerted_until(transaction, person, plan, rule.text)
     if after_ms is None:
         return
     before_ms = END.moment_ms
-    if at.moment_ms <= after_ms:  # A late reading can belong to an episode before the last alert.
-        c = tables.ALERTS.c
-        is_same_rule = c.rule == _rule_hash(transaction, person, plan, limit.text)
-        earlier = [one.alert for one in _select(transaction, c.patient == person, is_same_rule)]
-        after_ms = max((one.last_ms for one in earlier if one.first_ms <= at.moment_ms), default=0)
-        before_ms = min((one.first_ms for one in earlier if one.first_ms > at.moment_ms), default=before_ms)
-        if at.moment_ms <= after_ms:
+    if position.moment_ms <= after_ms:  # A late reading can belong to an episode before the last alert.
+        columns = tables.ALERTS.c
+        is_same_rule = columns.rule == _rule_hash(transaction, person, plan, rule.text)
+        earlier_alerts = [
+            details.alert for details in _select(transaction, columns.patient == person, is_same_rule)
+        ]
+        after_ms = max(
+            (alert.last_ms for alert in earlier_alerts if alert.first_ms <= position.moment_ms), default=0
+        )
+        before_ms = min(
+            (alert.first_ms for alert in earlier_alerts if alert.first_ms > position.moment_ms),
+            default=before_ms,
+        )
+        if position.moment_ms <= after_ms:
             return
-    met = [at.moment_ms]
-    for later in (False, True):
-        for one_ms in _in_a_row(transaction, person, limit, at, after_ms, later=later):
-            if len(met) >= limit.row or one_ms >= before_ms:
+    crossing_times_ms = [position.moment_ms]
+    for is_later in (False, True):
+        for reading_ms in _consecutive_crossings(
+            transaction, person, rule, position, after_ms, later=is_later
+        ):
+            if len(crossing_times_ms) >= rule.row or reading_ms >= before_ms:
                 break
-            met.append(one_ms)
-    if len(met) >= limit.row:
-        _note(transaction, person, plan, limit.text, min(met), max(met), at.sensitivity)
+            crossing_times_ms.append(reading_ms)
+    if len(crossing_times_ms) >= rule.row:
+        _create_alert(
+            transaction,
+            person,
+            plan,
+            rule.text,
+            min(crossing_times_ms),
+            max(crossing_times_ms),
+            position.sensitivity,
+        )
 
 
 def find_silent(
     transaction: DatabaseTransaction, now_ms: int, after: bytes
 ) -> tuple[list[PatientRef], bytes | None]:
-    """Search one page of monitored patients for those who need a missing-data alert. It only reads.
+    """Search one page of monitored patients for those who need a missing-data alert, without changing anything.
 
-    Return those patients and the value of `after` for the next page, or None at the end. The first page is after `b""`.
+    Returns those patients and the value of `after` for the next page, or None after the last page. Pass `b""` for the
+    first page.
     """
-    rules, c = _rules_by_hash(transaction), tables.WATCHES.c
-    relevant = [
-        key for key, own in rules.items() if any(isinstance(rule, MissingDataRule) for _, rule in own)
+    rules, columns = _rules_by_hash(transaction), tables.WATCHES.c
+    relevant_plans = [
+        key
+        for key, plan_rules in rules.items()
+        if any(isinstance(rule, MissingDataRule) for _, rule in plan_rules)
     ]
-    if not relevant:
+    if not relevant_plans:
         return [], None
-    query = sa.select(c.patient).distinct().where(c.patient > after, c.plan.in_(relevant)).order_by(c.patient)
+    query = (
+        sa.select(columns.patient)
+        .distinct()
+        .where(columns.patient > after, columns.plan.in_(relevant_plans))
+        .order_by(columns.patient)
+    )
     people = transaction.execute(query.limit(PATIENTS_PER_PAGE)).scalars().all()
     transaction.load_keys(people)
-    silent = [person for person, *_ in _silences(transaction, people, now_ms)]
-    return list(dict.fromkeys(silent)), people[-1] if len(people) == PATIENTS_PER_PAGE else None
+    silent_patients = [person for person, *_ in _silences(transaction, people, now_ms)]
+    return list(dict.fromkeys(silent_patients)), people[-1] if len(people) == PATIENTS_PER_PAGE else None
 
 
 def check_missing_data(transaction: DatabaseTransaction, people: Collection[PatientRef], now_ms: int) -> None:
     """Create alerts for those of the patients whose devices have been silent for longer than a rule allows."""
     for person, plan, rule, last_ms in _silences(transaction, people, now_ms):
-        c = tables.HOLDERS.c
-        current = sa.select(c.details).where(
-            c.patient == person, is_holder(), tables.ASSIGNMENTS.c.until_ms.is_(None)
+        columns = tables.HOLDERS.c
+        query = sa.select(columns.details).where(
+            columns.patient == person, is_holder(), tables.ASSIGNMENTS.c.until_ms.is_(None)
         )
         categories = [
-            transaction.unpack(one, Holder).sensitivity for one in transaction.execute(current).scalars()
+            transaction.unpack(packed_holder, Holder).sensitivity
+            for packed_holder in transaction.execute(query).scalars()
         ]
-        _note(transaction, person, plan, rule.text, last_ms, now_ms, max(categories, default=GENERAL))
+        _create_alert(transaction, person, plan, rule.text, last_ms, now_ms, max(categories, default=GENERAL))
 
 
 def _silences(
     transaction: DatabaseTransaction, people: Collection[PatientRef], now_ms: int
 ) -> Iterator[tuple[PatientRef, str, MissingDataRule, int]]:
-    """Yield the patient, plan, rule and start of each silence that has lasted too long.
+    """Yield the patient, plan, rule and start time of each period without readings that a rule considers too long.
 
     Silence is measured from the latest of the last reading, the previous alert, the start of monitoring and the
     device assignment.
     """
-    periods, c, rules = tables.ASSIGNMENTS.c, tables.HOLDERS.c, _rules_by_hash(transaction)
+    periods, columns, rules = tables.ASSIGNMENTS.c, tables.HOLDERS.c, _rules_by_hash(transaction)
     is_current = sa.and_(
         periods.since_ms <= now_ms, sa.or_(periods.until_ms.is_(None), periods.until_ms > now_ms)
     )
-    erased = sa.select(tables.PATIENTS.c.patient).where(tables.PATIENTS.c.is_erased)
-    query = sa.select(c.patient, sa.func.min(c.since_ms).label("since_ms")).where(
-        c.patient.in_(people), c.patient.not_in(erased), is_holder(), is_current
+    erased_query = sa.select(tables.PATIENTS.c.patient).where(tables.PATIENTS.c.is_erased)
+    query = sa.select(columns.patient, sa.func.min(columns.since_ms).label("since_ms")).where(
+        columns.patient.in_(people), columns.patient.not_in(erased_query), is_holder(), is_current
     )
-    assigned_ms = {row.patient: row.since_ms for row in transaction.execute(query.group_by(c.patient))}
+    assigned_ms = {row.patient: row.since_ms for row in transaction.execute(query.group_by(columns.patient))}
     watches = tables.WATCHES.select().where(tables.WATCHES.c.patient.in_(list(assigned_ms)))
     for row in transaction.execute(watches).all():
         person = row.patient
@@ -278,53 +316,58 @@ def _silences(
             last_ms = max(row.since_ms, assigned_ms[person])
             if not isinstance(rule, MissingDataRule) or now_ms - last_ms < rule.after_ms:
                 continue
-            last_ms = max(last_ms, next(_times(transaction, person, rule), 0))
+            last_ms = max(last_ms, next(_reading_times(transaction, person, rule), 0))
             if now_ms - last_ms < rule.after_ms:
                 continue
-            alerted_ms = _looked_until(transaction, person, plan, rule.text)
+            alerted_ms = _alerted_until(transaction, person, plan, rule.text)
             if alerted_ms is not None and now_ms - alerted_ms >= rule.after_ms:
                 yield person, plan, rule, max(last_ms, alerted_ms)
 
 
-def _times(transaction: DatabaseTransaction, person: PatientRef, rule: MissingDataRule) -> Iterator[int]:
+def _reading_times(
+    transaction: DatabaseTransaction, person: PatientRef, rule: MissingDataRule
+) -> Iterator[int]:
     """Yield the times of the patient's readings that match a missing-data rule, newest first."""
-    for moment_ms, reading in _near(transaction, person, END, later=False):
-        if rule.kind is None or any(kind_of(one.kind) is rule.kind for one in reading.values):
+    for moment_ms, reading in _neighbouring_readings(transaction, person, END, later=False):
+        if rule.kind is None or any(kind_of(measurement.kind) is rule.kind for measurement in reading.values):
             yield moment_ms
 
 
-def _in_a_row(
+def _consecutive_crossings(
     transaction: DatabaseTransaction,
     person: PatientRef,
-    limit: ThresholdRule,
-    at: ReadingPosition,
+    rule: ThresholdRule,
+    position: ReadingPosition,
     after_ms: int,
     *,
     later: bool,
 ) -> Iterator[int]:
     """Yield the times of adjacent readings that also cross the threshold, stopping at the first that does not."""
-    for one_ms, reading in _near(transaction, person, at, later=later):
-        met = limit.is_met(reading)
-        if met is False or one_ms <= after_ms:
+    for reading_ms, reading in _neighbouring_readings(transaction, person, position, later=later):
+        is_met = rule.is_met(reading)
+        if is_met is False or reading_ms <= after_ms:
             return
-        if met:
-            yield one_ms
+        if is_met:
+            yield reading_ms
 
 
-def _near(
-    transaction: DatabaseTransaction, person: PatientRef, at: ReadingPosition, *, later: bool
+def _neighbouring_readings(
+    transaction: DatabaseTransaction, person: PatientRef, origin: ReadingPosition, *, later: bool
 ) -> Iterator[tuple[int, Reading]]:
     """Yield a patient's readings after or before a position, nearest first."""
-    c = tables.READINGS.c
-    order = (c.moment_ms, c.run, c.number)
-    position, start = sa.tuple_(*order), sa.tuple_(*(sa.literal(one, sa.BigInteger) for one in at[:3]))
-    query = sa.select(c.moment_ms, c.details).where(
-        c.patient == person, c.nth == 0, position > start if later else position < start
+    columns = tables.READINGS.c
+    order = (columns.moment_ms, columns.run, columns.number)
+    position, start = (
+        sa.tuple_(*order),
+        sa.tuple_(*(sa.literal(coordinate, sa.BigInteger) for coordinate in origin[:3])),
     )
-    query = query.order_by(*(one if later else one.desc() for one in order))
+    query = sa.select(columns.moment_ms, columns.details).where(
+        columns.patient == person, columns.nth == 0, position > start if later else position < start
+    )
+    query = query.order_by(*(column if later else column.desc() for column in order))
     for skipped, count in (
         (0, NEIGHBOURS_PER_QUERY),
-        (NEIGHBOURS_PER_QUERY, LOOKED_BACK - NEIGHBOURS_PER_QUERY),
+        (NEIGHBOURS_PER_QUERY, NEIGHBOURS_MAX - NEIGHBOURS_PER_QUERY),
     ):
         rows = transaction.execute(query.offset(skipped).limit(count)).all()
         yield from ((row.moment_ms, details_of(transaction, row).reading) for row in rows)
@@ -332,11 +375,11 @@ def _near(
             return
 
 
-def _looked_until(transaction: DatabaseTransaction, person: PatientRef, plan: str, rule: str) -> int | None:
-    """Return the end of the last period alerted for this patient and rule, or None while an alert is open."""
-    c = tables.ALERTS.c
-    query = sa.select(c.last_ms, c.state).where(
-        c.patient == person, c.rule == _rule_hash(transaction, person, plan, rule)
+def _alerted_until(transaction: DatabaseTransaction, person: PatientRef, plan: str, rule: str) -> int | None:
+    """Return when the period covered by this patient's last alert for a rule ended, or None if an alert is open."""
+    columns = tables.ALERTS.c
+    query = sa.select(columns.last_ms, columns.state).where(
+        columns.patient == person, columns.rule == _rule_hash(transaction, person, plan, rule)
     )
     rows = transaction.execute(query).all()
     return None if any(row.state in OPEN for row in rows) else max((row.last_ms for row in rows), default=0)
@@ -346,12 +389,14 @@ def _rule_hash(transaction: DatabaseTransaction, person: PatientRef, plan: str, 
     return transaction.database.lookup("devices.rule", person, plan, rule)
 
 
-def create_manual_alert(transaction: DatabaseTransaction, who: bytes, plan: str, now_ms: int) -> bytes:
+def create_manual_alert(transaction: DatabaseTransaction, patient_id: bytes, plan: str, now_ms: int) -> bytes:
     """Create a manual alert for a patient and return its id."""
-    return _note(transaction, register_patient(transaction, who), plan, BY_HAND, now_ms, now_ms, GENERAL)
+    return _create_alert(
+        transaction, register_patient(transaction, patient_id), plan, BY_HAND, now_ms, now_ms, GENERAL
+    )
 
 
-def _note(
+def _create_alert(
     transaction: DatabaseTransaction,
     person: PatientRef,
     plan: str,
@@ -360,10 +405,12 @@ def _note(
     last_ms: int,
     sensitivity: int,
 ) -> bytes:
-    look, who = token_bytes(ID_BYTES), identity_of(transaction, person)
-    alert = StoredAlert(look, who, plan, rule, first_ms, last_ms, "due", None, None, None, None, "")
+    alert_id, patient_id = token_bytes(ID_BYTES), identity_of(transaction, person)
+    alert = StoredAlert(
+        alert_id, patient_id, plan, rule, first_ms, last_ms, "due", None, None, None, None, ""
+    )
     store_alert(transaction, alert, sensitivity)
-    return look
+    return alert_id
 
 
 # --- alert state ------------------------------------------------------------------------------------------------------
@@ -377,20 +424,23 @@ def store_alert(transaction: DatabaseTransaction, alert: StoredAlert, sensitivit
     )
 
 
-def waiting(transaction: DatabaseTransaction) -> list[StoredAlert]:
+def open_alerts(transaction: DatabaseTransaction) -> list[StoredAlert]:
     """Return the alerts that are not closed, oldest first."""
-    return [one.alert for one in _select(transaction, tables.ALERTS.c.state.in_(OPEN))]
+    return [details.alert for details in _select(transaction, tables.ALERTS.c.state.in_(OPEN))]
 
 
 def due(transaction: DatabaseTransaction) -> list[StoredAlert]:
     """Return the alerts that still have to be submitted to the ledger, oldest first."""
-    return [one.alert for one in _select(transaction, tables.ALERTS.c.state == "due")]
+    return [details.alert for details in _select(transaction, tables.ALERTS.c.state == "due")]
 
 
 def has_due(transaction: DatabaseTransaction) -> bool:
     """Return whether any alert still has to be submitted to the ledger."""
-    c = tables.ALERTS.c
-    return transaction.execute(sa.select(c.number).where(c.state == "due").limit(1)).first() is not None
+    columns = tables.ALERTS.c
+    return (
+        transaction.execute(sa.select(columns.number).where(columns.state == "due").limit(1)).first()
+        is not None
+    )
 
 
 def alerts_of(
@@ -401,35 +451,44 @@ def alerts_of(
     sensitivity: int | None = None,
 ) -> list[StoredAlert]:
     """Return a patient's alerts whose last reading falls in a period, oldest first."""
-    c = tables.ALERTS.c
-    found = _select(transaction, c.patient == person, c.last_ms >= since_ms, c.last_ms < until_ms)
-    return [one.alert for one in found if sensitivity in (None, one.sensitivity)]
+    columns = tables.ALERTS.c
+    matches = _select(
+        transaction, columns.patient == person, columns.last_ms >= since_ms, columns.last_ms < until_ms
+    )
+    return [details.alert for details in matches if sensitivity in (None, details.sensitivity)]
 
 
-def regenerate_id(transaction: DatabaseTransaction, look: bytes) -> None:
+def regenerate_id(transaction: DatabaseTransaction, alert_id: bytes) -> None:
     """Give an unsubmitted alert a new random id, because its id is already used on the ledger."""
-    _update(transaction, look, ("due",), id=token_bytes(ID_BYTES))
+    _update(transaction, alert_id, ("due",), id=token_bytes(ID_BYTES))
 
 
-def flagged(transaction: DatabaseTransaction, look: bytes, flagged_ms: int) -> None:
+def mark_raised(transaction: DatabaseTransaction, alert_id: bytes, flagged_ms: int) -> None:
     """Record that an alert is now on the ledger."""
-    _update(transaction, look, ("due",), state="flagged", flagged_ms=flagged_ms)
+    _update(transaction, alert_id, ("due",), state="flagged", flagged_ms=flagged_ms)
 
 
-def answered(transaction: DatabaseTransaction, look: bytes, who: bytes, time_ms: int) -> None:
+def mark_acknowledged(
+    transaction: DatabaseTransaction, alert_id: bytes, responder: bytes, time_ms: int
+) -> None:
     """Record that a responder has acknowledged an alert."""
-    _update(transaction, look, OPEN, state="answered", answered_by=who, answered_ms=time_ms)
+    _update(transaction, alert_id, OPEN, state="answered", answered_by=responder, answered_ms=time_ms)
 
 
-def closed(transaction: DatabaseTransaction, look: bytes, time_ms: int, note: str = "") -> None:
+def mark_closed(transaction: DatabaseTransaction, alert_id: bytes, time_ms: int, note: str = "") -> None:
     """Close an alert and schedule the affected daily record for the next nightly batch.
 
     An immediate correction of the record would let observers of the chain link the alert to the patient.
     """
-    for alert, sensitivity in _select(transaction, tables.ALERTS.c.id == _id_hash(transaction, look)):
+    for alert, sensitivity in _select(transaction, tables.ALERTS.c.id == _id_hash(transaction, alert_id)):
         closed_ms = time_ms if alert.closed_ms is None else alert.closed_ms
         _update(
-            transaction, look, (alert.state,), state="closed", closed_ms=closed_ms, note=note or alert.note
+            transaction,
+            alert_id,
+            (alert.state,),
+            state="closed",
+            closed_ms=closed_ms,
+            note=note or alert.note,
         )
         days = Days.of(transaction)
         day = Day(person_of(transaction, alert.person), days.number(alert.last_ms), sensitivity)
@@ -438,8 +497,8 @@ def closed(transaction: DatabaseTransaction, look: bytes, time_ms: int, note: st
 
 def of_patient(transaction: DatabaseTransaction, patient: bytes) -> list[StoredAlert]:
     """Return all of a patient's alerts, oldest first."""
-    is_theirs = tables.ALERTS.c.patient == transaction.database.patient_ref(patient)
-    return [one.alert for one in _select(transaction, is_theirs)]
+    is_patient = tables.ALERTS.c.patient == transaction.database.patient_ref(patient)
+    return [details.alert for details in _select(transaction, is_patient)]
 
 
 def numbered(
@@ -449,22 +508,22 @@ def numbered(
     patient: bytes | None = None,
     alert: bytes | None = None,
 ) -> list[tuple[int, StoredAlert]]:
-    """Return alerts with their numbers: a patient's, the one with an id, or else a page of those after a number."""
-    c = tables.ALERTS.c
-    query = sa.select(c.number, c.details).order_by(c.number)
+    """Return pairs of number and alert, selected by patient, by alert id, or as the page after the number `after`."""
+    columns = tables.ALERTS.c
+    query = sa.select(columns.number, columns.details).order_by(columns.number)
     if patient is not None:
-        query = query.where(c.patient == person_of(transaction, patient))
+        query = query.where(columns.patient == person_of(transaction, patient))
     elif alert is not None:
-        query = query.where(c.id == _id_hash(transaction, alert))
+        query = query.where(columns.id == _id_hash(transaction, alert))
     else:
-        query = query.where(c.number > after).limit(ALERTS_PER_PAGE)
+        query = query.where(columns.number > after).limit(ALERTS_PER_PAGE)
     rows = transaction.execute(query).all()
     return [(row.number, transaction.unpack(row.details, _AlertDetails).alert) for row in rows]
 
 
-def _id_hash(transaction: DatabaseTransaction, look: bytes) -> bytes:
+def _id_hash(transaction: DatabaseTransaction, alert_id: bytes) -> bytes:
     """Return the keyed hash of an alert's id. The id itself is public, and would link the patient to the ledger."""
-    return transaction.database.lookup("devices.alert", look)
+    return transaction.database.lookup("devices.alert", alert_id)
 
 
 def _columns(transaction: DatabaseTransaction, details: _AlertDetails) -> dict[str, Any]:
@@ -481,18 +540,22 @@ def _columns(transaction: DatabaseTransaction, details: _AlertDetails) -> dict[s
 
 
 def _select(transaction: DatabaseTransaction, *conditions: sa.ColumnElement[bool]) -> list[_AlertDetails]:
-    c = tables.ALERTS.c
-    rows = sorted(transaction.execute(sa.select(c.number, c.details).where(*conditions)))
+    columns = tables.ALERTS.c
+    rows = sorted(transaction.execute(sa.select(columns.number, columns.details).where(*conditions)))
     return [transaction.unpack(row.details, _AlertDetails) for row in rows]
 
 
-def _update(transaction: DatabaseTransaction, look: bytes, states: Sequence[State], **changes: Any) -> None:
+def _update(
+    transaction: DatabaseTransaction, alert_id: bytes, states: Sequence[State], **changes: Any
+) -> None:
     """Change an alert's fields if it exists and is in one of the states."""
-    is_alert = tables.ALERTS.c.id == _id_hash(transaction, look)
+    is_alert = tables.ALERTS.c.id == _id_hash(transaction, alert_id)
     for alert, sensitivity in _select(transaction, is_alert):
         if alert.state in states:
-            changed = _AlertDetails(alert._replace(**changes), sensitivity)
-            transaction.execute(tables.ALERTS.update().where(is_alert), _columns(transaction, changed))
+            updated_details = _AlertDetails(alert._replace(**changes), sensitivity)
+            transaction.execute(
+                tables.ALERTS.update().where(is_alert), _columns(transaction, updated_details)
+            )
 
 
 # --- alerts from other institutions -----------------------------------------------------------------------------------
@@ -500,47 +563,47 @@ def _update(transaction: DatabaseTransaction, look: bytes, states: Sequence[Stat
 
 def cursor_of(transaction: DatabaseTransaction, subject: bytes) -> str | None:
     """Return the stored event position up to which a responder's alerts have been read from the ledger."""
-    c = tables.CURSORS.c
-    query = sa.select(c.position).where(
-        c.responder == transaction.database.lookup("devices.responder", subject)
+    columns = tables.CURSORS.c
+    query = sa.select(columns.position).where(
+        columns.responder == transaction.database.lookup("devices.responder", subject)
     )
     return transaction.execute(query).scalar()
 
 
 def store_external_alerts(
-    transaction: DatabaseTransaction, subject: bytes, named: Sequence[bytes], cursor: str
+    transaction: DatabaseTransaction, subject: bytes, alert_ids: Sequence[bytes], cursor: str
 ) -> None:
     """Store the ids of other institutions' alerts for a responder, and the new event position."""
     transaction.upsert(
         tables.CURSORS,
         {"responder": transaction.database.lookup("devices.responder", subject), "position": cursor},
     )
-    add_external_alerts(transaction, named)
+    add_external_alerts(transaction, alert_ids)
 
 
-def add_external_alerts(transaction: DatabaseTransaction, named: Sequence[bytes]) -> None:
-    """Store those of the alert ids that are not this institution's own."""
-    last = transaction.execute(sa.select(sa.func.max(tables.EXTERNAL_ALERTS.c.number))).scalar() or 0
-    for number, look in enumerate(named, last + 1):
-        key, c = _id_hash(transaction, look), tables.ALERTS.c
-        if transaction.execute(sa.select(c.number).where(c.id == key)).first() is None:
+def add_external_alerts(transaction: DatabaseTransaction, alert_ids: Sequence[bytes]) -> None:
+    """Store the ids of alerts that other institutions raised. This institution's own alerts are skipped."""
+    last_number = transaction.execute(sa.select(sa.func.max(tables.EXTERNAL_ALERTS.c.number))).scalar() or 0
+    for number, alert_id in enumerate(alert_ids, last_number + 1):
+        key, columns = _id_hash(transaction, alert_id), tables.ALERTS.c
+        if transaction.execute(sa.select(columns.number).where(columns.id == key)).first() is None:
             transaction.insert_new(
                 tables.EXTERNAL_ALERTS,
-                {"id": key, "number": number, "details": transaction.encrypt(None, look)},
+                {"id": key, "number": number, "details": transaction.encrypt(None, alert_id)},
             )
 
 
-def asked(transaction: DatabaseTransaction) -> list[bytes]:
+def external_alert_ids(transaction: DatabaseTransaction) -> list[bytes]:
     """Return the ids of other institutions' alerts that were open when last checked."""
-    c = tables.EXTERNAL_ALERTS.c
+    columns = tables.EXTERNAL_ALERTS.c
     return [
-        transaction.decrypt(one)
-        for one in transaction.execute(sa.select(c.details).order_by(c.number)).scalars()
+        transaction.decrypt(encrypted_id)
+        for encrypted_id in transaction.execute(sa.select(columns.details).order_by(columns.number)).scalars()
     ]
 
 
-def drop_external_alerts(transaction: DatabaseTransaction, named: Sequence[bytes]) -> None:
+def drop_external_alerts(transaction: DatabaseTransaction, alert_ids: Sequence[bytes]) -> None:
     """Remove other institutions' alerts that have been closed."""
     table = tables.EXTERNAL_ALERTS
-    for look in named:
-        transaction.execute(table.delete().where(table.c.id == _id_hash(transaction, look)))
+    for alert_id in alert_ids:
+        transaction.execute(table.delete().where(table.c.id == _id_hash(transaction, alert_id)))

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from consilium.database import DatabaseTransaction, PatientRef
 
 ERASED: Final = b""
-"""The patient of an assignment after their erasure."""
+"""The placeholder that replaces the patient's id in an assignment after the patient is erased."""
 
 
 class DeviceStatus(NamedTuple):
@@ -63,23 +63,25 @@ class Holder(NamedTuple):
 # --- patients ---------------------------------------------------------------------------------------------------------
 
 
-def person_of(transaction: DatabaseTransaction, who: bytes) -> PatientRef:
+def person_of(transaction: DatabaseTransaction, patient_id: bytes) -> PatientRef:
     """Return the reference under which a patient's rows are stored."""
-    return transaction.database.patient_ref(who)
+    return transaction.database.patient_ref(patient_id)
 
 
-def register_patient(transaction: DatabaseTransaction, who: bytes) -> PatientRef:
+def register_patient(transaction: DatabaseTransaction, patient_id: bytes) -> PatientRef:
     """Store a patient's id, so that `identity_of` finds it, and return their reference."""
-    person = person_of(transaction, who)
-    transaction.insert_new(tables.PATIENTS, {"patient": person, "identity": transaction.encrypt(person, who)})
+    person = person_of(transaction, patient_id)
+    transaction.insert_new(
+        tables.PATIENTS, {"patient": person, "identity": transaction.encrypt(person, patient_id)}
+    )
     return person
 
 
 def identity_of(transaction: DatabaseTransaction, person: PatientRef) -> bytes:
     """Return a registered patient's id on the ledger."""
-    c = tables.PATIENTS.c
+    columns = tables.PATIENTS.c
     return transaction.decrypt(
-        transaction.execute(sa.select(c.identity).where(c.patient == person)).scalar_one()
+        transaction.execute(sa.select(columns.identity).where(columns.patient == person)).scalar_one()
     )
 
 
@@ -97,11 +99,15 @@ def bindings_by_device(
     rows = transaction.execute(query.where(periods.c.device.in_(devices)).order_by(periods.c.since_ms)).all()
     if len(rows) > 1:
         transaction.load_keys(list({row.patient for row in rows if row.patient}))
-    found: dict[int, list[Binding]] = {device: [] for device in devices}
+    bindings: dict[int, list[Binding]] = {device: [] for device in devices}
     for row in rows:
-        who, sensitivity = transaction.unpack(row.details, Holder) if row.details else (ERASED, GENERAL)
-        found[row.device].append(Binding(who, row.since_ms, row.until_ms, row.is_cleared, sensitivity))
-    return found
+        patient_id, sensitivity = (
+            transaction.unpack(row.details, Holder) if row.details else (ERASED, GENERAL)
+        )
+        bindings[row.device].append(
+            Binding(patient_id, row.since_ms, row.until_ms, row.is_cleared, sensitivity)
+        )
+    return bindings
 
 
 def is_holder() -> sa.ColumnElement[bool]:
@@ -122,45 +128,68 @@ def bind(transaction: DatabaseTransaction, device: int, binding: Binding, now_ms
     """
     devices = tables.DEVICES
     stopped_ms = transaction.execute(sa.select(devices.c.revoked_ms).where(devices.c.id == device)).scalar()
-    for one in bindings_of(transaction, device):
-        if one.until_ms is None and (stopped_ms is not None or one.person == ERASED):
+    for existing_binding in bindings_of(transaction, device):
+        if existing_binding.until_ms is None and (
+            stopped_ms is not None or existing_binding.person == ERASED
+        ):
             until_ms = binding.since_ms if stopped_ms is None else stopped_ms
-            _write(transaction, device, one._replace(until_ms=max(one.since_ms, until_ms)), now_ms)
+            _write(
+                transaction,
+                device,
+                existing_binding._replace(until_ms=max(existing_binding.since_ms, until_ms)),
+                now_ms,
+            )
     binding = _merge_repeated(transaction, device, binding, now_ms)
-    earlier = bindings_of(transaction, device)
-    for one in earlier:
-        ends_before = one.until_ms is not None and one.until_ms <= binding.since_ms
-        begins_after = binding.until_ms is not None and binding.until_ms <= one.since_ms
+    existing_bindings = bindings_of(transaction, device)
+    for existing_binding in existing_bindings:
+        ends_before = existing_binding.until_ms is not None and existing_binding.until_ms <= binding.since_ms
+        begins_after = binding.until_ms is not None and binding.until_ms <= existing_binding.since_ms
         if not (ends_before or begins_after):
-            had = "has it" if one.until_ms is None else "had it at that time"
+            verb_phrase = "has it" if existing_binding.until_ms is None else "had it at that time"
             raise BOUND_ALREADY(
-                f"{label_of(transaction, device)}: {one.person.hex() or 'an erased patient'} {had}"
+                f"{label_of(transaction, device)}: {existing_binding.person.hex() or 'an erased patient'} {verb_phrase}"
             )
     if stopped_ms is not None:
         transaction.execute(devices.update().where(devices.c.id == device).values(revoked_ms=None))
     _write(transaction, device, binding, now_ms)
-    if earlier and binding.since_ms < now_ms:
-        c, entries = tables.READINGS.c, tables.ENTRIES.c
-        _take_out(
+    if existing_bindings and binding.since_ms < now_ms:
+        columns, entries = tables.READINGS.c, tables.ENTRIES.c
+        _unassign_readings(
             transaction,
             device,
             now_ms,
-            c.patient != person_of(transaction, binding.person),
-            c.moment_ms < binding.since_ms,
-            entries.number == c.entry,
+            columns.patient != person_of(transaction, binding.person),
+            columns.moment_ms < binding.since_ms,
+            entries.number == columns.entry,
             entries.minute >= binding.since_ms // MINUTE_MS,
         )
 
 
 def _merge_repeated(transaction: DatabaseTransaction, device: int, binding: Binding, now_ms: int) -> Binding:
-    """Reduce a repeated assignment to the same patient to the period that is new."""
-    own = [one for one in bindings_of(transaction, device) if one.person == binding.person]
-    after = next((one for one in own if one.since_ms > binding.since_ms), None)
-    if after is not None and binding.until_ms is None:
-        sensitivity = after.sensitivity if binding.sensitivity == GENERAL else binding.sensitivity
-        return binding._replace(until_ms=after.since_ms, sensitivity=sensitivity)
-    if own and own[-1].until_ms is None and own[-1].since_ms < binding.since_ms and binding.is_cleared:
-        _write(transaction, device, own[-1]._replace(until_ms=binding.since_ms), now_ms)
+    """Trim a new assignment so that it does not overlap the same patient's existing assignments of this device."""
+    patient_bindings = [
+        existing_binding
+        for existing_binding in bindings_of(transaction, device)
+        if existing_binding.person == binding.person
+    ]
+    next_binding = next(
+        (
+            existing_binding
+            for existing_binding in patient_bindings
+            if existing_binding.since_ms > binding.since_ms
+        ),
+        None,
+    )
+    if next_binding is not None and binding.until_ms is None:
+        sensitivity = next_binding.sensitivity if binding.sensitivity == GENERAL else binding.sensitivity
+        return binding._replace(until_ms=next_binding.since_ms, sensitivity=sensitivity)
+    if (
+        patient_bindings
+        and patient_bindings[-1].until_ms is None
+        and patient_bindings[-1].since_ms < binding.since_ms
+        and binding.is_cleared
+    ):
+        _write(transaction, device, patient_bindings[-1]._replace(until_ms=binding.since_ms), now_ms)
     return binding
 
 
@@ -170,17 +199,19 @@ def release(transaction: DatabaseTransaction, device: int, until_ms: int, now_ms
     Readings taken after a backdated end are removed from the patient's chart. If the end is in the minute in which
     the assignment began, all its readings are removed.
     """
-    for one in bindings_of(transaction, device):
+    for binding in bindings_of(transaction, device):
         if (
-            one.since_ms // MINUTE_MS <= until_ms // MINUTE_MS
-            and one.until_ms is None
-            and one.person != ERASED
+            binding.since_ms // MINUTE_MS <= until_ms // MINUTE_MS
+            and binding.until_ms is None
+            and binding.person != ERASED
         ):
-            until_ms, c = max(until_ms, one.since_ms), tables.READINGS.c
-            _write(transaction, device, one._replace(until_ms=until_ms), now_ms)
-            person = person_of(transaction, one.person)
-            _take_out(transaction, device, now_ms, c.patient == person, c.moment_ms >= until_ms)
-            return one
+            until_ms, columns = max(until_ms, binding.since_ms), tables.READINGS.c
+            _write(transaction, device, binding._replace(until_ms=until_ms), now_ms)
+            person = person_of(transaction, binding.person)
+            _unassign_readings(
+                transaction, device, now_ms, columns.patient == person, columns.moment_ms >= until_ms
+            )
+            return binding
     raise NOT_BOUND()
 
 
@@ -210,15 +241,15 @@ def _write(transaction: DatabaseTransaction, device: int, binding: Binding, now_
         append(transaction, Bound(names_of(transaction, device), *binding), person, now_ms)
 
 
-def _take_out(
+def _unassign_readings(
     transaction: DatabaseTransaction, device: int, now_ms: int, *conditions: sa.ColumnElement[bool]
 ) -> None:
     """Remove the matching readings from their patients' charts, and mark them as taken by an unassigned device."""
-    readings, runs, c = tables.READINGS, tables.RUNS, tables.READINGS.c
+    readings, runs, columns = tables.READINGS, tables.RUNS, tables.READINGS.c
     rows = transaction.execute(
-        readings.select().where(c.device == device, c.code.is_(None), *conditions)
+        readings.select().where(columns.device == device, columns.code.is_(None), *conditions)
     ).all()
-    days, changed = Days.of(transaction), {}
+    days, changed_days = Days.of(transaction), {}
     for row in rows:
         details = details_of(transaction, row)
         values: dict[str, Any] = {
@@ -228,62 +259,72 @@ def _take_out(
             "details": transaction.pack(None, details._replace(sensitivity=None)),
         }
         transaction.execute(readings.update().where(is_row(row)), values)
-        changed[Day(row.patient, days.number(row.moment_ms), details.sensitivity or GENERAL)] = now_ms
+        changed_days[Day(row.patient, days.number(row.moment_ms), details.sensitivity or GENERAL)] = now_ms
     for run in {row.run for row in rows}:
-        accepted = sa.select(c.number, c.moment_ms).where(c.device == device, c.run == run, c.nth == 0)
-        newest = transaction.execute(accepted.order_by(c.number.desc()).limit(1)).first()
+        accepted_query = sa.select(columns.number, columns.moment_ms).where(
+            columns.device == device, columns.run == run, columns.nth == 0
+        )
+        newest_row = transaction.execute(accepted_query.order_by(columns.number.desc()).limit(1)).first()
         is_run = sa.and_(runs.c.device == device, runs.c.run == run)
-        if newest is None:
+        if newest_row is None:
             transaction.execute(runs.delete().where(is_run))
         elif run != UNCOUNTED:
             transaction.execute(
-                runs.update().where(is_run), {"newest": newest.number, "newest_ms": newest.moment_ms}
+                runs.update().where(is_run), {"newest": newest_row.number, "newest_ms": newest_row.moment_ms}
             )
-    mark_days(transaction, changed, days)
+    mark_days(transaction, changed_days, days)
 
 
 # --- queries ----------------------------------------------------------------------------------------------------------
 
 
-def held(transaction: DatabaseTransaction, time_ms: int) -> Sequence[DeviceStatus]:
+def device_statuses(transaction: DatabaseTransaction, time_ms: int) -> Sequence[DeviceStatus]:
     """Return all devices with their patients at `time_ms`, longest silent first."""
-    found = []
+    statuses = []
     for rows in transaction.pages(tables.DEVICES):
         bindings = bindings_by_device(transaction, [row.id for row in rows])
         for row in rows:
-            current = (one for one in bindings[row.id] if one.holds(time_ms) and one.person != ERASED)
-            who, since_ms = next(((one.person, one.since_ms) for one in current), (None, None))
+            current_bindings = (
+                binding for binding in bindings[row.id] if binding.holds(time_ms) and binding.person != ERASED
+            )
+            patient_id, since_ms = next(
+                ((binding.person, binding.since_ms) for binding in current_bindings), (None, None)
+            )
             name = transaction.unpack(row.name, str)
-            found.append(DeviceStatus(row.id, name, row.heard_ms, row.revoked_ms, who, since_ms))
-    return sorted(found, key=lambda one: (one.quiet_ms, one.name))
+            statuses.append(DeviceStatus(row.id, name, row.heard_ms, row.revoked_ms, patient_id, since_ms))
+    return sorted(statuses, key=lambda status: (status.quiet_ms, status.name))
 
 
 def is_stopped(transaction: DatabaseTransaction, device: int) -> bool:
     """Return whether a device has been reported as stolen, lost or broken."""
-    c = tables.DEVICES.c
-    return transaction.execute(sa.select(c.revoked_ms).where(c.id == device)).scalar() is not None
+    columns = tables.DEVICES.c
+    return transaction.execute(sa.select(columns.revoked_ms).where(columns.id == device)).scalar() is not None
 
 
-def refused(
+def rejection_counts(
     transaction: DatabaseTransaction, devices: Sequence[int], since_ms: int
 ) -> list[tuple[str, str, int]]:
     """Count these devices' rejected readings, as tuples of serial number, error code and count."""
-    c = tables.READINGS.c
-    counts = sa.select(c.code, sa.func.count().label("total")).where(
-        c.code.is_not(None), c.moment_ms >= since_ms
+    columns = tables.READINGS.c
+    count_query = sa.select(columns.code, sa.func.count().label("total")).where(
+        columns.code.is_not(None), columns.moment_ms >= since_ms
     )
     return [
         (label_of(transaction, device), row.code, row.total)
         for device in devices
-        for row in sorted(transaction.execute(counts.where(c.device == device).group_by(c.code)))
+        for row in sorted(
+            transaction.execute(count_query.where(columns.device == device).group_by(columns.code))
+        )
     ]
 
 
-def devices_of(transaction: DatabaseTransaction, who: bytes) -> list[int]:
+def devices_of(transaction: DatabaseTransaction, patient_id: bytes) -> list[int]:
     """Return the devices that are currently assigned to a patient."""
-    c = tables.HOLDERS.c
-    query = sa.select(c.device).where(
-        c.patient == person_of(transaction, who), is_holder(), tables.ASSIGNMENTS.c.until_ms.is_(None)
+    columns = tables.HOLDERS.c
+    query = sa.select(columns.device).where(
+        columns.patient == person_of(transaction, patient_id),
+        is_holder(),
+        tables.ASSIGNMENTS.c.until_ms.is_(None),
     )
     return sorted(transaction.execute(query).scalars())
 
@@ -294,12 +335,20 @@ def entry_of(transaction: DatabaseTransaction, device: str, run: int | None, num
     Raises:
         Refused: `devices.unknown_device` or `devices.not_kept`.
     """
-    known, c, runs = require_device(transaction, device), tables.READINGS.c, tables.RUNS.c
-    newest_first = sa.select(runs.run).where(runs.device == known).order_by(runs.run.desc())
-    for one in transaction.execute(newest_first).scalars().all():
-        if number <= codec.UINT_MAX and run in (None, one if one == UNCOUNTED else one % RUNS_OF_A_MEMORY):
-            stored = stored_number(transaction, SequencePosition(one, number))
-            query = sa.select(c.entry).where(c.device == known, c.run == one, c.number == stored, c.nth == 0)
+    device_id, columns, runs = require_device(transaction, device), tables.READINGS.c, tables.RUNS.c
+    newest_first = sa.select(runs.run).where(runs.device == device_id).order_by(runs.run.desc())
+    for run_id in transaction.execute(newest_first).scalars().all():
+        if number <= codec.UINT_MAX and run in (
+            None,
+            run_id if run_id == UNCOUNTED else run_id % RUNS_OF_A_MEMORY,
+        ):
+            stored_sequence_number = stored_number(transaction, SequencePosition(run_id, number))
+            query = sa.select(columns.entry).where(
+                columns.device == device_id,
+                columns.run == run_id,
+                columns.number == stored_sequence_number,
+                columns.nth == 0,
+            )
             if (entry := transaction.execute(query).scalar()) is not None:
                 return int(entry)
     raise NOT_KEPT(f"{device} has sent no reading {number}")

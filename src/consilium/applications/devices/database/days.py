@@ -19,7 +19,7 @@ from consilium.applications.devices.database.reading_rows import details_of
 from consilium.applications.devices.database.sql import sa, tables
 from consilium.applications.devices.model.acceptance import UNCOUNTED
 from consilium.applications.devices.model.readings import Reading
-from consilium.applications.devices.model.timestamps import HOUR_MS, at
+from consilium.applications.devices.model.timestamps import HOUR_MS, to_checked_ms
 from consilium.formats import day_of
 
 if TYPE_CHECKING:
@@ -115,8 +115,8 @@ class Days:
 
     def bounds(self, number: int) -> tuple[int, int]:
         """Return the start and end of a day in Unix milliseconds."""
-        first = datetime.combine(date.fromordinal(number), time())
-        return at(first, self.zone), at(first + timedelta(days=1), self.zone)
+        midnight = datetime.combine(date.fromordinal(number), time())
+        return to_checked_ms(midnight, self.zone), to_checked_ms(midnight + timedelta(days=1), self.zone)
 
 
 def day_row(
@@ -130,45 +130,52 @@ def day_row(
 
 def is_day(transaction: DatabaseTransaction, day: Day) -> sa.ColumnElement[bool]:
     """Return the condition that selects a day's row."""
-    c = tables.DAYS.c
-    return sa.and_(c.patient == day.person, c.day == day.number, c.category == _category(transaction, day))
+    columns = tables.DAYS.c
+    return sa.and_(
+        columns.patient == day.person,
+        columns.day == day.number,
+        columns.category == _category(transaction, day),
+    )
 
 
 def _category(transaction: DatabaseTransaction, day: Day) -> bytes:
     return transaction.database.lookup("devices.category", day.person, day.sensitivity)
 
 
-def mark_days(transaction: DatabaseTransaction, days: Mapping[Day, int], zone: Days) -> None:
-    """Schedule these days to be recorded once they are over. `days` maps each to the arrival time of its new data."""
-    c, by_number = tables.DAYS.c, defaultdict(list)
+def mark_days(transaction: DatabaseTransaction, days: Mapping[Day, int], calendar: Days) -> None:
+    """Schedule the daily records of these days to be written after each day ends.
+
+    `days` maps each day to the time at which its new data arrived.
+    """
+    columns, days_by_number = tables.DAYS.c, defaultdict(list)
     for day in days:
-        by_number[day.number].append(day)
-    for number, listed in by_number.items():
-        over_ms = zone.bounds(number)[1] + OVER_AFTER_MS
-        for start in range(0, len(listed), DAYS_PER_QUERY):
-            part = listed[start : start + DAYS_PER_QUERY]
-            query = sa.select(c.category, c.due_ms, c.version).where(
-                c.patient.in_([day.person for day in part]), c.day == number
+        days_by_number[day.number].append(day)
+    for number, same_date_days in days_by_number.items():
+        over_ms = calendar.bounds(number)[1] + OVER_AFTER_MS
+        for start in range(0, len(same_date_days), DAYS_PER_QUERY):
+            batch = same_date_days[start : start + DAYS_PER_QUERY]
+            query = sa.select(columns.category, columns.due_ms, columns.version).where(
+                columns.patient.in_([day.person for day in batch]), columns.day == number
             )
-            known, new = {row.category: row for row in transaction.execute(query)}, []
-            for day in part:
-                if (row := known.get(_category(transaction, day))) is None:
-                    new.append(day_row(transaction, day, over_ms))
+            rows_by_category, new_rows = {row.category: row for row in transaction.execute(query)}, []
+            for day in batch:
+                if (row := rows_by_category.get(_category(transaction, day))) is None:
+                    new_rows.append(day_row(transaction, day, over_ms))
                 elif row.due_ms is None:
                     delay_ms = CORRECTED_AFTER_MS << min(max(row.version, 1) - 1, DOUBLED_MAX)
                     schedule(transaction, day, max(over_ms, days[day] + delay_ms))
-            transaction.insert(tables.DAYS, new)
+            transaction.insert(tables.DAYS, new_rows)
 
 
-def mark_for_the_night(transaction: DatabaseTransaction, day: Day, time_ms: int, zone: Days) -> None:
+def mark_for_the_night(transaction: DatabaseTransaction, day: Day, time_ms: int, calendar: Days) -> None:
     """Schedule a day to be recorded again in the same nightly batch as the day that contains `time_ms`."""
-    due_ms = zone.bounds(zone.number(time_ms))[1] + OVER_AFTER_MS
+    due_ms = calendar.bounds(calendar.number(time_ms))[1] + OVER_AFTER_MS
     if not transaction.insert_new(tables.DAYS, day_row(transaction, day, due_ms)):
         schedule(transaction, day, due_ms)
 
 
 def schedule(transaction: DatabaseTransaction, day: Day, due_ms: int) -> None:
-    """Make an existing day due at a time, unless it is already scheduled."""
+    """Set the time at which an existing day's record is written, unless one is already set."""
     unscheduled = tables.DAYS.update().where(is_day(transaction, day), tables.DAYS.c.due_ms.is_(None))
     transaction.execute(unscheduled, {"due_ms": due_ms})
 
@@ -181,50 +188,55 @@ def readings(
     sensitivity: int | None = None,
 ) -> list[StoredReading]:
     """Return a patient's readings from `since_ms` to before `until_ms`, in time order."""
-    c, found = tables.READINGS.c, []
+    columns, stored_readings = tables.READINGS.c, []
     query = tables.READINGS.select().where(
-        c.patient == person,
-        c.code.is_(None),
-        c.moment_ms >= since_ms,
-        c.moment_ms < until_ms,
+        columns.patient == person,
+        columns.code.is_(None),
+        columns.moment_ms >= since_ms,
+        columns.moment_ms < until_ms,
     )
-    for row in transaction.execute(query.order_by(c.moment_ms, c.nth)):
+    for row in transaction.execute(query.order_by(columns.moment_ms, columns.nth)):
         details = details_of(transaction, row)
         if sensitivity in (None, details.sensitivity):
             position = (row.device, row.run, details.number, row.moment_ms)
             marks, moved_ms = ReadingFlag(row.marks), details.moved_ms or 0
-            found.append(StoredReading(*position, marks, moved_ms, row.times, details.reading))
-    return sorted(found, key=lambda one: (one.moment_ms, one.run, one.number))
+            stored_readings.append(StoredReading(*position, marks, moved_ms, row.times, details.reading))
+    return sorted(stored_readings, key=lambda reading: (reading.moment_ms, reading.run, reading.number))
 
 
-def gaps(transaction: DatabaseTransaction, kept: Sequence[StoredReading]) -> list[Gap]:
+def gaps(transaction: DatabaseTransaction, stored_readings: Sequence[StoredReading]) -> list[Gap]:
     """Return the missing sequence numbers between, and immediately before, these readings of one patient."""
-    runs: dict[tuple[int, int], list[int]] = defaultdict(list)
-    for one in kept:
-        if one.run != UNCOUNTED:
-            runs[one.device, one.run].append(one.number)
-    c, found = tables.READINGS.c, []
-    for (device, run), numbers in runs.items():
-        first, last = _before(transaction, device, run, min(numbers)), max(numbers)
-        query = sa.select(c.number, c.moment_ms).where(
-            c.device == device, c.run == run, c.number.between(first, last)
+    numbers_by_run: dict[tuple[int, int], list[int]] = defaultdict(list)
+    for reading in stored_readings:
+        if reading.run != UNCOUNTED:
+            numbers_by_run[reading.device, reading.run].append(reading.number)
+    columns, sequence_gaps = tables.READINGS.c, []
+    for (device, run), numbers in numbers_by_run.items():
+        first, last = _previous_number(transaction, device, run, min(numbers)), max(numbers)
+        query = sa.select(columns.number, columns.moment_ms).where(
+            columns.device == device, columns.run == run, columns.number.between(first, last)
         )
-        times = {row.number: row.moment_ms for row in transaction.execute(query.order_by(c.number, c.nth))}
-        for (number, since_ms), (following, until_ms) in pairwise(times.items()):
-            if following > number + 1:
-                found.append(Gap(device, run, number + 1, following - 1, since_ms, until_ms))
-    return found
+        times_by_number = {
+            row.number: row.moment_ms
+            for row in transaction.execute(query.order_by(columns.number, columns.nth))
+        }
+        for (number, since_ms), (next_number, until_ms) in pairwise(times_by_number.items()):
+            if next_number > number + 1:
+                sequence_gaps.append(Gap(device, run, number + 1, next_number - 1, since_ms, until_ms))
+    return sequence_gaps
 
 
-def _before(transaction: DatabaseTransaction, device: int, run: int, number: int) -> int:
-    """Return the previous stored number if it belongs to the same patient, otherwise `number`."""
-    c = tables.READINGS.c
-    in_run = (c.device == device, c.run == run)
+def _previous_number(transaction: DatabaseTransaction, device: int, run: int, number: int) -> int:
+    """Return the stored sequence number that precedes `number` if it has the same patient, or else `number` itself."""
+    columns = tables.READINGS.c
+    in_run = (columns.device == device, columns.run == run)
     previous = transaction.execute(
-        sa.select(sa.func.max(c.number)).where(*in_run, c.number < number)
+        sa.select(sa.func.max(columns.number)).where(*in_run, columns.number < number)
     ).scalar()
     if previous is None:
         return number
-    query = sa.select(c.patient).where(*in_run, c.number.in_((previous, number)), c.nth == 0)
+    query = sa.select(columns.patient).where(
+        *in_run, columns.number.in_((previous, number)), columns.nth == 0
+    )
     patients = transaction.execute(query).scalars().all()
     return previous if patients[1:] and patients[0] == patients[1] else number

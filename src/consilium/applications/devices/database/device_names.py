@@ -1,4 +1,4 @@
-"""Register devices, and find them by identifier or by a typed serial number.
+"""Register devices, and find them by identifier or by a serial number that a user entered.
 
 Names are encrypted, so each is indexed under the keyed hashes of the texts that may match it.
 """
@@ -31,19 +31,21 @@ NAMES_PER_QUERY: Final = 1_000
 
 def devices_named(transaction: DatabaseTransaction, names: Iterable[str]) -> dict[str, int]:
     """Return the device of each name that is registered."""
-    by_hash = {_hash(transaction, name): name for name in names}
-    hashes, c = list(by_hash), tables.NAMES.c
-    found: dict[str, int] = {}
+    names_by_hash = {_hash(transaction, name): name for name in names}
+    hashes, columns = list(names_by_hash), tables.NAMES.c
+    devices_by_name: dict[str, int] = {}
     for start in range(0, len(hashes), NAMES_PER_QUERY):
-        query = sa.select(c.hash, c.device).where(c.hash.in_(hashes[start : start + NAMES_PER_QUERY]))
-        found |= {by_hash[row.hash]: row.device for row in transaction.execute(query)}
-    return found
+        query = sa.select(columns.hash, columns.device).where(
+            columns.hash.in_(hashes[start : start + NAMES_PER_QUERY])
+        )
+        devices_by_name |= {names_by_hash[row.hash]: row.device for row in transaction.execute(query)}
+    return devices_by_name
 
 
 def device_of(transaction: DatabaseTransaction, names: Names) -> int | None:
     """Return the id of the device with any of these names, or None."""
-    found = devices_named(transaction, names)
-    return found[min(found)] if found else None
+    devices_by_name = devices_named(transaction, names)
+    return devices_by_name[min(devices_by_name)] if devices_by_name else None
 
 
 def new_device(transaction: DatabaseTransaction, names: Names) -> int:
@@ -68,44 +70,50 @@ def add_names(transaction: DatabaseTransaction, device: int, names: Iterable[str
     transaction.insert(tables.SEARCH_TERMS, terms)
 
 
-def recognise(transaction: DatabaseTransaction, names: Names, sending: Container[int]) -> int:
+def recognise(transaction: DatabaseTransaction, names: Names, pending_devices: Container[int]) -> int:
     """Return the device that sends under these names, registering it if it is new.
 
-    A device that was assigned by typed serial number is matched on its first transmission. The devices in `sending`
+    A device that was assigned by typed serial number is matched on its first transmission. The devices in `pending_devices`
     have sent data that is not stored yet.
     """
-    known = device_of(transaction, names)
-    if known is not None:
-        return known
-    found = _assigned_by_serial(transaction, names, sending)
-    if found is None:
+    known_device = device_of(transaction, names)
+    if known_device is not None:
+        return known_device
+    assigned_device = _assigned_by_serial(transaction, names, pending_devices)
+    if assigned_device is None:
         return new_device(transaction, names)
-    add_names(transaction, found, names)
-    return found
+    add_names(transaction, assigned_device, names)
+    return assigned_device
 
 
 def senders_of(transaction: DatabaseTransaction, senders: Collection[Names]) -> dict[Names, int]:
     """Return the registered device of each sender that has one, as `recognise` would, but change nothing."""
-    named = devices_named(transaction, {name for names in senders for name in names})
-    found = {}
+    devices_by_name = devices_named(transaction, {name for names in senders for name in names})
+    devices_by_sender = {}
     for names in senders:
-        known = min(named.keys() & names, default=None)
-        device = _assigned_by_serial(transaction, names, ()) if known is None else named[known]
+        registered_name = min(devices_by_name.keys() & names, default=None)
+        device = (
+            _assigned_by_serial(transaction, names, ())
+            if registered_name is None
+            else devices_by_name[registered_name]
+        )
         if device is not None:
-            found[names] = device
-    return found
+            devices_by_sender[names] = device
+    return devices_by_sender
 
 
 def _assigned_by_serial(
-    transaction: DatabaseTransaction, names: Names, sending: Container[int]
+    transaction: DatabaseTransaction, names: Names, pending_devices: Container[int]
 ) -> int | None:
     """Return the device that a user registered by typing the serial number in one of these names."""
     for system, _, value in (name.rpartition("|") for name in names):
-        typed = device_of(transaction, (value,)) if system else None
-        if typed is not None and _is_typed(transaction, typed):
-            return typed
-    silent = (_without_data(transaction, printed(name)) for name in names)
-    return next((one for one in silent if one is not None and one not in sending), None)
+        manual_device = device_of(transaction, (value,)) if system else None
+        if manual_device is not None and _is_typed(transaction, manual_device):
+            return manual_device
+    silent_devices = (_without_data(transaction, printed(name)) for name in names)
+    return next(
+        (device for device in silent_devices if device is not None and device not in pending_devices), None
+    )
 
 
 def find_device(transaction: DatabaseTransaction, text: str) -> int | None:
@@ -113,53 +121,53 @@ def find_device(transaction: DatabaseTransaction, text: str) -> int | None:
 
     Return None if there is no match. Raises `devices.unknown_device` if there are several.
     """
-    exact = device_of(transaction, (text,))
-    if exact is not None or not folded(text):
-        return exact
+    exact_match = device_of(transaction, (text,))
+    if exact_match is not None or not folded(text):
+        return exact_match
     candidates = _search(transaction, "devices.suffix", folded(text))
-    for fits in (is_same, matches_suffix):
-        found = {device: name for name, device in candidates if fits(name, text)}
-        if len(found) > 1:
-            listed = ", ".join(sorted(found.values())[:NEAR_MAX])
-            raise UNKNOWN_DEVICE(f"{text[:100]}: several devices match: {listed}")
-        if found:
-            return next(iter(found))
+    for is_match in (is_same, matches_suffix):
+        names_by_device = {device: name for name, device in candidates if is_match(name, text)}
+        if len(names_by_device) > 1:
+            name_list = ", ".join(sorted(names_by_device.values())[:NEAR_MAX])
+            raise UNKNOWN_DEVICE(f"{text[:100]}: several devices match: {name_list}")
+        if names_by_device:
+            return next(iter(names_by_device))
     return None
 
 
 def require_device(transaction: DatabaseTransaction, text: str) -> int:
     """Find a device like `find_device`, but also raise `devices.unknown_device` if there is no match."""
-    found = find_device(transaction, text)
-    if found is None:
-        near = similar_serials(transaction, text)
-        known = f"; similar devices: {', '.join(near)}" if near else ""
-        raise UNKNOWN_DEVICE(f"{text[:100]}: it has sent nothing and is not assigned{known}")
-    return found
+    device = find_device(transaction, text)
+    if device is None:
+        similar_names = similar_serials(transaction, text)
+        hint = f"; similar devices: {', '.join(similar_names)}" if similar_names else ""
+        raise UNKNOWN_DEVICE(f"{text[:100]}: it has sent nothing and is not assigned{hint}")
+    return device
 
 
 def similar_serials(transaction: DatabaseTransaction, text: str) -> list[str]:
     """Return other devices' serial numbers that end with the typed text, or that the typed text ends with."""
-    typed, found = folded(text), set()
-    for name, _ in _search(transaction, "devices.ending", typed[-NEAR_CHARS:]):
+    query, matches = folded(text), set()
+    for name, _ in _search(transaction, "devices.ending", query[-NEAR_CHARS:]):
         serial = folded(printed(name))
-        is_part = serial.endswith(typed) or typed.endswith(serial)
-        if is_part and serial != typed and min(len(serial), len(typed)) >= NEAR_CHARS:
-            found.add(printed(name))
-    return sorted(found)[:NEAR_MAX]
+        is_part = serial.endswith(query) or query.endswith(serial)
+        if is_part and serial != query and min(len(serial), len(query)) >= NEAR_CHARS:
+            matches.add(printed(name))
+    return sorted(matches)[:NEAR_MAX]
 
 
 def label_of(transaction: DatabaseTransaction, device: int) -> str:
     """Return a device's printed serial number."""
-    c = tables.DEVICES.c
-    name = transaction.execute(sa.select(c.name).where(c.id == device)).scalar_one()
+    columns = tables.DEVICES.c
+    name = transaction.execute(sa.select(columns.name).where(columns.id == device)).scalar_one()
     return printed(transaction.unpack(name, str))
 
 
 def names_of(transaction: DatabaseTransaction, device: int) -> Names:
     """Return all identifiers of a device."""
-    c = tables.NAMES.c
-    found = transaction.execute(sa.select(c.name).where(c.device == device)).scalars()
-    return tuple(sorted(transaction.unpack(name, str) for name in found))
+    columns = tables.NAMES.c
+    packed_names = transaction.execute(sa.select(columns.name).where(columns.device == device)).scalars()
+    return tuple(sorted(transaction.unpack(name, str) for name in packed_names))
 
 
 def _hash(transaction: DatabaseTransaction, name: str) -> bytes:
@@ -182,10 +190,16 @@ def _is_typed(transaction: DatabaseTransaction, device: int) -> bool:
 def _without_data(transaction: DatabaseTransaction, serial: str) -> int | None:
     """Return the only device that was registered by this typed serial number and has never sent data."""
     candidates = _search(transaction, "devices.suffix", folded(serial)) if folded(serial) else []
-    same = {device for name, device in candidates if "|" not in name and is_same(name, serial)}
-    if not same:
+    matching_devices = {device for name, device in candidates if "|" not in name and is_same(name, serial)}
+    if not matching_devices:
         return None
-    c = tables.DEVICES.c
-    silent = transaction.execute(sa.select(c.id).where(c.id.in_(same), c.heard_ms.is_(None))).scalars().all()
-    found = [device for device in silent if _is_typed(transaction, device)]
-    return found[0] if len(found) == 1 else None
+    columns = tables.DEVICES.c
+    silent_devices = (
+        transaction.execute(
+            sa.select(columns.id).where(columns.id.in_(matching_devices), columns.heard_ms.is_(None))
+        )
+        .scalars()
+        .all()
+    )
+    manual_devices = [device for device in silent_devices if _is_typed(transaction, device)]
+    return manual_devices[0] if len(manual_devices) == 1 else None

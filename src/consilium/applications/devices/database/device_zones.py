@@ -1,4 +1,4 @@
-"""The time zones in which devices write times that have no offset."""
+"""Store the time zone to assume for each device's timestamps that have no UTC offset."""
 
 from __future__ import annotations
 
@@ -33,6 +33,8 @@ def zones_of(transaction: DatabaseTransaction, senders: Collection[Names]) -> di
 
 
 def _zones(transaction: DatabaseTransaction, devices: Collection[int]) -> dict[int, ZoneInfo]:
-    c = tables.DEVICES.c
-    rows = transaction.execute(sa.select(c.id, c.zone).where(c.id.in_(devices), c.zone.is_not(None)))
+    columns = tables.DEVICES.c
+    rows = transaction.execute(
+        sa.select(columns.id, columns.zone).where(columns.id.in_(devices), columns.zone.is_not(None))
+    )
     return {row.id: ZoneInfo(transaction.unpack(row.zone, str)) for row in rows}

@@ -1,4 +1,4 @@
-"""Remember the accounts that the ledger has erased although this database still has their rows.
+"""Track patients who are erased on the ledger but whose rows are still in this database.
 
 A legal hold keeps a patient's old readings, and an erasure does not reach a separate database. The gateway must not
 store new readings in either case, even if it later loses its connection to the network.
@@ -21,26 +21,31 @@ if TYPE_CHECKING:
 def unmarked_patients(transaction: DatabaseTransaction, senders: Collection[Names]) -> list[bytes]:
     """Return the present and former patients of these devices who are not known to be erased."""
     bindings = bindings_by_device(transaction, set(senders_of(transaction, senders).values()))
-    patients = {one.person for own in bindings.values() for one in own} - {ERASED}
+    patients = {binding.person for device_bindings in bindings.values() for binding in device_bindings} - {
+        ERASED
+    }
     return sorted(patients - erased_among(transaction, patients))
 
 
 def erased_among(transaction: DatabaseTransaction, patients: Collection[bytes]) -> set[bytes]:
     """Return those of the patients who are marked as erased."""
-    c, by_reference = tables.PATIENTS.c, {person_of(transaction, who): who for who in patients}
-    marked = sa.select(c.patient).where(c.patient.in_(list(by_reference)), c.is_erased)
-    return {by_reference[one] for one in transaction.execute(marked).scalars()}
+    columns, ids_by_reference = (
+        tables.PATIENTS.c,
+        {person_of(transaction, patient_id): patient_id for patient_id in patients},
+    )
+    query = sa.select(columns.patient).where(columns.patient.in_(list(ids_by_reference)), columns.is_erased)
+    return {ids_by_reference[reference] for reference in transaction.execute(query).scalars()}
 
 
 def identities_of(transaction: DatabaseTransaction, people: Collection[PatientRef]) -> list[bytes]:
     """Return the ledger ids of registered patients."""
-    c = tables.PATIENTS.c
-    found = transaction.execute(sa.select(c.identity).where(c.patient.in_(people)))
-    return [transaction.decrypt(one) for one in found.scalars()]
+    columns = tables.PATIENTS.c
+    rows = transaction.execute(sa.select(columns.identity).where(columns.patient.in_(people)))
+    return [transaction.decrypt(encrypted_id) for encrypted_id in rows.scalars()]
 
 
 def mark_erased(transaction: DatabaseTransaction, patients: Collection[bytes]) -> None:
     """Mark patients as erased."""
-    references = [person_of(transaction, who) for who in patients]
-    marked = tables.PATIENTS.update().where(tables.PATIENTS.c.patient.in_(references))
-    transaction.execute(marked.values(is_erased=True))
+    references = [person_of(transaction, patient_id) for patient_id in patients]
+    update = tables.PATIENTS.update().where(tables.PATIENTS.c.patient.in_(references))
+    transaction.execute(update.values(is_erased=True))

@@ -1,4 +1,4 @@
-"""Remember that an institution uses its devices over HTTP, in which case the FHIR gateway does the periodic work.
+"""Record whether an institution sends device data over HTTP. If it does, the FHIR gateway runs the periodic work.
 
 An institution that only runs `consilium devices gateway` keeps control of when that work happens.
 """
@@ -14,7 +14,10 @@ if TYPE_CHECKING:
 
 
 def mark_used(transaction: DatabaseTransaction) -> None:
-    """Record the use. The mark is a row among the cursors, under a key that no responder has."""
+    """Record that the HTTP routes have been used.
+
+    The flag is stored as a row in the cursors table, under a key that cannot belong to a responder.
+    """
     transaction.insert_new(tables.CURSORS, {"responder": _key(transaction), "position": ""})
 
 

@@ -62,53 +62,64 @@ _UNASSIGNED: Final = (BOUND_TO_NOBODY.code, WHOSE_IS_UNKNOWN.code)
 
 
 def take(
-    transaction: DatabaseTransaction, came: Sequence[Reading | ClockNote], now_ms: int
+    transaction: DatabaseTransaction, messages: Sequence[Reading | ClockNote], now_ms: int
 ) -> list[Outcome | None]:
     """Store readings and clock comparisons, and return their outcomes. See `DeviceDatabase.take`."""
-    senders = list(dict.fromkeys(one.device for one in came))
-    named = devices_named(transaction, {name for names in senders for name in names})
-    numbers: dict[Names, int] = {}
-    sending: set[int] = set()
+    senders = list(dict.fromkeys(message.device for message in messages))
+    devices_by_name = devices_named(transaction, {name for names in senders for name in names})
+    devices_by_sender: dict[Names, int] = {}
+    pending_devices: set[int] = set()
     for names in senders:
-        known = min(named.keys() & names, default=None)
-        numbers[names] = recognise(transaction, names, sending) if known is None else named[known]
-        sending.add(numbers[names])
-    batch = _Batch(transaction, sending, now_ms)
-    outcomes = [batch.receive(batch.devices[numbers[one.device]], one, now_ms) for one in came]
+        registered_name = min(devices_by_name.keys() & names, default=None)
+        devices_by_sender[names] = (
+            recognise(transaction, names, pending_devices)
+            if registered_name is None
+            else devices_by_name[registered_name]
+        )
+        pending_devices.add(devices_by_sender[names])
+    batch = _Batch(transaction, pending_devices, now_ms)
+    outcomes = [
+        batch.receive(batch.devices[devices_by_sender[message.device]], message, now_ms)
+        for message in messages
+    ]
     batch.finish()
     return outcomes
 
 
 def unassigned_entries(transaction: DatabaseTransaction, device: int) -> list[int]:
     """Return the log entries of a device's readings that were rejected for lack of a known patient, oldest first."""
-    c = tables.READINGS.c
-    query = sa.select(c.entry).where(c.device == device, c.code.is_not(None), c.code.in_(_UNASSIGNED))
+    columns = tables.READINGS.c
+    query = sa.select(columns.entry).where(
+        columns.device == device, columns.code.is_not(None), columns.code.in_(_UNASSIGNED)
+    )
     return sorted(transaction.execute(query).scalars())
 
 
 def take_up(transaction: DatabaseTransaction, device: int, entries: Sequence[int]) -> int:
     """Re-evaluate readings from `unassigned_entries`, and return how many are accepted."""
-    batch, c, log = _Batch(transaction, [device], 0), tables.READINGS.c, tables.ENTRIES.c
-    query = sa.select(tables.READINGS, log.minute).where(log.number == c.entry, c.code.in_(_UNASSIGNED))
-    accepted = 0
+    batch, columns, log = _Batch(transaction, [device], 0), tables.READINGS.c, tables.ENTRIES.c
+    query = sa.select(tables.READINGS, log.minute).where(
+        log.number == columns.entry, columns.code.in_(_UNASSIGNED)
+    )
+    accepted_count = 0
     for (
         entry
     ) in entries:  # Accepting one reading may delete a later one, so each is read when its turn comes.
-        if (row := transaction.execute(query.where(c.entry == entry)).first()) is not None:
-            accepted += batch.reconsider(batch.devices[device], row)
+        if (row := transaction.execute(query.where(columns.entry == entry)).first()) is not None:
+            accepted_count += batch.reconsider(batch.devices[device], row)
     batch.finish()
-    return accepted
+    return accepted_count
 
 
 class _Device:
     """The state of one device during a batch. Implements `acceptance.DeviceHistory`."""
 
-    __slots__ = ("_batch", "changed_runs", "heard_ms", "id", "known", "rejected", "runs")
+    __slots__ = ("_batch", "changed_runs", "heard_ms", "id", "rejected", "runs", "state")
 
     def __init__(self, batch: _Batch, row: sa.Row[Any], bindings: Sequence[Binding]) -> None:
         self._batch = batch
         self.id: int = row.id
-        self.known = DeviceState(bindings, row.revoked_ms, Clock(row.moved_ms, row.is_noted), row.run)
+        self.state = DeviceState(bindings, row.revoked_ms, Clock(row.moved_ms, row.is_noted), row.run)
         self.heard_ms: int = row.heard_ms or 0
         self.rejected = 0
         self.runs: dict[int, Run | None] = {}
@@ -117,45 +128,53 @@ class _Device:
     def run(self, run: int) -> Run | None:
         """Implement `DeviceHistory.run`."""
         if run not in self.runs:
-            c = tables.RUNS.c
-            query = tables.RUNS.select().where(c.device == self.id, c.run == run)
+            columns = tables.RUNS.c
+            query = tables.RUNS.select().where(columns.device == self.id, columns.run == run)
             row = self._batch.transaction.execute(query).first()
             self.runs[run] = None if row is None else _run_of(row)
         return self.runs[run]
 
-    def before(self, place: SequencePosition) -> Sequence[Reading]:
-        """Implement `DeviceHistory.before`."""
-        run = self.run(place.run)
-        if run is None or (place.run != UNCOUNTED and place.number > run.newest):
+    def readings_at(self, position: SequencePosition) -> Sequence[Reading]:
+        """Implement `DeviceHistory.readings_at`."""
+        run = self.run(position.run)
+        if run is None or (position.run != UNCOUNTED and position.number > run.newest):
             return ()
-        rows = self._batch.rows_at(self, place)
+        rows = self._batch.rows_at(self, position)
         return [details_of(self._batch.transaction, row).reading for row in rows]
 
-    def whose(self, place: SequencePosition) -> bytes | None:
-        """Implement `DeviceHistory.whose`."""
-        rows = self._batch.rows_at(self, place)
+    def patient_at(self, position: SequencePosition) -> bytes | None:
+        """Implement `DeviceHistory.patient_at`."""
+        rows = self._batch.rows_at(self, position)
         return identity_of(self._batch.transaction, rows[0].patient) if rows and rows[0].nth == 0 else None
 
-    def beside(self, place: SequencePosition, minute: int) -> tuple[int, int] | None:
-        """Implement `DeviceHistory.beside`."""
+    def neighbour_times(self, position: SequencePosition, minute: int) -> tuple[int, int] | None:
+        """Implement `DeviceHistory.neighbour_times`."""
         self._batch.flush()
-        c, log, execute = tables.READINGS.c, tables.ENTRIES.c, self._batch.transaction.execute
-        times = sa.select(c.moment_ms).where(c.device == self.id, c.run == place.run, c.nth == 0).limit(1)
-        later = times.where(c.number > place.number, log.number == c.entry, log.minute <= minute)
-        if (after_ms := execute(later.order_by(c.number)).scalar()) is None:
+        columns, log, execute = tables.READINGS.c, tables.ENTRIES.c, self._batch.transaction.execute
+        time_query = (
+            sa.select(columns.moment_ms)
+            .where(columns.device == self.id, columns.run == position.run, columns.nth == 0)
+            .limit(1)
+        )
+        later_query = time_query.where(
+            columns.number > position.number, log.number == columns.entry, log.minute <= minute
+        )
+        if (after_ms := execute(later_query.order_by(columns.number)).scalar()) is None:
             return None
-        return execute(times.where(c.number < place.number).order_by(c.number.desc())).scalar() or 0, after_ms
+        return execute(
+            time_query.where(columns.number < position.number).order_by(columns.number.desc())
+        ).scalar() or 0, after_ms
 
     def holder(self, time_ms: int) -> bytes | None:
         """Return the patient who had the device at a time, or ERASED, or None."""
-        return next((one.person for one in self.known.bindings if one.holds(time_ms)), None)
+        return next((binding.person for binding in self.state.bindings if binding.holds(time_ms)), None)
 
     def advance(self, outcome: Outcome, run: Run | None) -> None:
         """Record the state of the device and its run after a reading."""
-        number = outcome.place.run
+        number = outcome.position.run
         if run is not None and run is not self.runs.get(number):
             self.runs[number] = self.changed_runs[number] = run
-        self.known = acceptance.state_after(self.known, outcome)
+        self.state = acceptance.state_after(self.state, outcome)
 
 
 class _Batch:
@@ -166,57 +185,62 @@ class _Batch:
         self._log = LogWriter(transaction, now_ms)
         self._days = Days.of(transaction)
         self._new_rows: list[dict[str, Any]] = []
-        self._new_places: set[tuple[int, SequencePosition]] = set()
+        self._new_positions: set[tuple[int, SequencePosition]] = set()
         self._repeats: list[dict[str, int]] = []
         self._changed_days: dict[Day, int] = {}
         bindings = bindings_by_device(transaction, devices)
-        people = {one.person for own in bindings.values() for one in own} - {ERASED}
-        self._people = {who: transaction.database.patient_ref(who) for who in people}
-        erased = erased_among(transaction, people)
+        people = {binding.person for device_bindings in bindings.values() for binding in device_bindings} - {
+            ERASED
+        }
+        self._people = {patient_id: transaction.database.patient_ref(patient_id) for patient_id in people}
+        erased_patients = erased_among(transaction, people)
         self.devices = {
             row.id: _Device(
                 self,
                 row,
-                [one._replace(person=ERASED) if one.person in erased else one for one in bindings[row.id]],
+                [
+                    binding._replace(person=ERASED) if binding.person in erased_patients else binding
+                    for binding in bindings[row.id]
+                ],
             )
             for row in transaction.execute(tables.DEVICES.select().where(tables.DEVICES.c.id.in_(devices)))
         }
         self._rules: dict[PatientRef, list[tuple[str, Rule]]] = rules_by_person(
             transaction, self._people.values()
         )
-        runs, known, c = tables.RUNS.c, tables.DEVICES.c, tables.READINGS.c
-        latest = tables.RUNS.select().where(
-            known.id.in_(devices), runs.device == known.id, runs.run == known.run
+        runs, device_columns, columns = tables.RUNS.c, tables.DEVICES.c, tables.READINGS.c
+        latest_runs = tables.RUNS.select().where(
+            device_columns.id.in_(devices), runs.device == device_columns.id, runs.run == device_columns.run
         )
-        for row in transaction.execute(latest):
+        for row in transaction.execute(latest_runs):
             self.devices[row.device].runs[row.run] = _run_of(row)
-        rejected = sa.select(c.device, sa.func.count().label("total")).where(
-            c.device.in_(devices), c.code.is_not(None)
+        rejected_query = sa.select(columns.device, sa.func.count().label("total")).where(
+            columns.device.in_(devices), columns.code.is_not(None)
         )
-        for row in transaction.execute(rejected.group_by(c.device)):
+        for row in transaction.execute(rejected_query.group_by(columns.device)):
             self.devices[row.device].rejected = row.total
 
-    def receive(self, device: _Device, came: Reading | ClockNote, now_ms: int) -> Outcome | None:
+    def receive(self, device: _Device, message: Reading | ClockNote, now_ms: int) -> Outcome | None:
         """Process a reading or clock comparison that has just arrived."""
-        if isinstance(came, ClockNote):
-            device.known = device.known._replace(clock=acceptance.clock_of(came))
-            self._log.add(Compared(came), None)
+        if isinstance(message, ClockNote):
+            device.state = device.state._replace(clock=acceptance.clock_of(message))
+            self._log.add(Compared(message), None)
             return None
-        arrived_ms = min(came.arrived_ms or now_ms, now_ms)
+        arrived_ms = min(message.arrived_ms or now_ms, now_ms)
         device.heard_ms = max(device.heard_ms, arrived_ms)
-        outcome, run = acceptance.take(came, arrived_ms, device, now_ms)
+        outcome, run = acceptance.take(message, arrived_ms, device, now_ms)
         if _is_erased(device, outcome, arrived_ms):
             return outcome._replace(verdict=Verdict.REFUSED, holder=None, refusal=BOUND_TO_NOBODY)
         device.advance(outcome, run)
         if outcome.verdict is Verdict.REFUSED and (
-            self._was_rejected(device, came, outcome) or device.rejected >= REFUSED_KEPT_MAX
+            self._was_rejected(device, message, outcome) or device.rejected >= REFUSED_KEPT_MAX
         ):
             return outcome
         if outcome.verdict is Verdict.REPEATED:
-            self._repeats.append(self._key(device, outcome.place))
+            self._repeats.append(self._key(device, outcome.position))
         else:
-            came = msgspec.structs.replace(came, arrived_ms=arrived_ms)
-            self._add(device, came, outcome, *self._log.add_hash(Came(came)))
+            message = msgspec.structs.replace(message, arrived_ms=arrived_ms)
+            self._add(device, message, outcome, *self._log.add_hash(Came(message)))
         return outcome
 
     def reconsider(self, device: _Device, row: sa.Row[Any]) -> bool:
@@ -245,63 +269,76 @@ class _Batch:
         return not is_erased
 
     def rows_at(
-        self, device: _Device, place: SequencePosition, *, rejected: bool = False
+        self, device: _Device, position: SequencePosition, *, rejected: bool = False
     ) -> Sequence[sa.Row[Any]]:
-        """Return the accepted or the rejected readings under a number."""
+        """Return the rows stored at a sequence position: the accepted readings, or the rejected ones if `rejected`."""
         if rejected and not device.rejected:
             return ()
-        if (device.id, place) in self._new_places:
+        if (device.id, position) in self._new_positions:
             self.flush()
-        return self.transaction.execute(_select_at(rejected=rejected), self._key(device, place)).all()
+        return self.transaction.execute(_select_at(rejected=rejected), self._key(device, position)).all()
 
     def flush(self) -> None:
         """Write the new log entries and readings, so that queries see them."""
         self._log.flush()
         self.transaction.insert(tables.READINGS, self._new_rows)
         self._new_rows = []
-        self._new_places.clear()
+        self._new_positions.clear()
 
     def finish(self) -> None:
         """Write all changes."""
         self.flush()
-        transaction, c = self.transaction, tables.READINGS.c
+        transaction, columns = self.transaction, tables.READINGS.c
         if self._repeats:
-            repeated = tables.READINGS.update().where(_is_at(), c.nth == 0).values(times=c.times + 1)
-            transaction.execute(repeated, self._repeats)
+            repeat_update = (
+                tables.READINGS.update().where(_is_at(), columns.nth == 0).values(times=columns.times + 1)
+            )
+            transaction.execute(repeat_update, self._repeats)
         states = [
             {
-                "at_device": one.id,
-                "heard_ms": one.heard_ms or None,
-                "moved_ms": one.known.clock.moved_ms,
-                "is_noted": one.known.clock.is_noted,
-                "run": one.known.run,
+                "at_device": device.id,
+                "heard_ms": device.heard_ms or None,
+                "moved_ms": device.state.clock.moved_ms,
+                "is_noted": device.state.clock.is_noted,
+                "run": device.state.run,
             }
-            for one in self.devices.values()
+            for device in self.devices.values()
         ]
         transaction.execute(
             tables.DEVICES.update().where(tables.DEVICES.c.id == sa.bindparam("at_device")), states
         )
-        runs = [run_row(one.id, *run) for one in self.devices.values() for run in one.changed_runs.items()]
+        runs = [
+            run_row(device.id, *run)
+            for device in self.devices.values()
+            for run in device.changed_runs.items()
+        ]
         transaction.upsert(tables.RUNS, runs)
         mark_days(transaction, self._changed_days, self._days)
 
-    def _key(self, device: _Device, place: SequencePosition) -> dict[str, int]:
+    def _key(self, device: _Device, position: SequencePosition) -> dict[str, int]:
         return {
             "at_device": device.id,
-            "at_run": place.run,
-            "at_number": stored_number(self.transaction, place),
+            "at_run": position.run,
+            "at_number": stored_number(self.transaction, position),
         }
 
     def _likely_patient(self, device: _Device, moment_ms: int, arrived_ms: int) -> PatientRef | None:
-        """Return the patient whose key encrypts a rejected reading, so that their erasure includes it."""
+        """Return the patient who probably took a rejected reading.
+
+        The reading is encrypted with that patient's key, so that erasing the patient also erases it.
+        """
         return self._people.get(device.holder(moment_ms) or device.holder(arrived_ms) or ERASED)
 
     def _was_rejected(self, device: _Device, reading: Reading, outcome: Outcome) -> bool:
         """Return whether an identical reading was already rejected, and if so increment its count."""
         code = None if outcome.refusal is None else outcome.refusal.code
-        for row in self.rows_at(device, outcome.place, rejected=True):
-            before = details_of(self.transaction, row).reading
-            if (row.code, before.taken_ms, before.values) == (code, reading.taken_ms, reading.values):
+        for row in self.rows_at(device, outcome.position, rejected=True):
+            earlier_reading = details_of(self.transaction, row).reading
+            if (row.code, earlier_reading.taken_ms, earlier_reading.values) == (
+                code,
+                reading.taken_ms,
+                reading.values,
+            ):
                 self.transaction.execute(
                     tables.READINGS.update().where(is_row(row)), {"times": row.times + 1}
                 )
@@ -309,17 +346,17 @@ class _Batch:
         return False
 
     def _retire_rejections(
-        self, device: _Device, reading: Reading, place: SequencePosition, person: PatientRef
+        self, device: _Device, reading: Reading, position: SequencePosition, person: PatientRef
     ) -> None:
-        """Retire earlier rejections of a reading that is now accepted.
+        """Delete the earlier rejected copies of a reading that is now accepted.
 
         A rejection must have the same values and time, or a future time, since the sender may have corrected its
         clock. One with any other time may be a different reading.
         """
-        for row in self.rows_at(device, place, rejected=True):
-            before = details_of(self.transaction, row).reading
-            is_its_time = before.taken_ms == reading.taken_ms or row.code == IN_THE_FUTURE.code
-            if is_its_time and acceptance.same_values(before.values, reading.values):
+        for row in self.rows_at(device, position, rejected=True):
+            earlier_reading = details_of(self.transaction, row).reading
+            is_same_time = earlier_reading.taken_ms == reading.taken_ms or row.code == IN_THE_FUTURE.code
+            if is_same_time and acceptance.same_values(earlier_reading.values, reading.values):
                 self._retire(device, row, person)
 
     def _retire(self, device: _Device, row: sa.Row[Any], person: PatientRef | None) -> None:
@@ -330,8 +367,8 @@ class _Batch:
         device.rejected -= 1
 
     def _add(self, device: _Device, reading: Reading, outcome: Outcome, entry: int, content: Content) -> None:
-        transaction, place, moment_ms = self.transaction, outcome.place, outcome.moment_ms
-        arrived_ms, number = reading.arrived_ms or moment_ms, stored_number(transaction, place)
+        transaction, position, moment_ms = self.transaction, outcome.position, outcome.moment_ms
+        arrived_ms, number = reading.arrived_ms or moment_ms, stored_number(transaction, position)
         marks = ReadingFlag.LATE * outcome.is_late | ReadingFlag.OUT_OF_ORDER * outcome.is_out_of_order
         marks |= ReadingFlag.UNTIMED * (not outcome.is_timed)
         person: PatientRef | None
@@ -340,24 +377,28 @@ class _Batch:
             nth, person, sensitivity = 0, self._people[outcome.holder.person], outcome.holder.sensitivity
         elif outcome.verdict is Verdict.CONTRADICTING:  # It belongs to the same patient as the first reading.
             marks |= ReadingFlag.CONTRADICTS
-            last = self.rows_at(device, place)[-1]
-            nth, person, sensitivity = last.nth + 1, last.patient, details_of(transaction, last).sensitivity
+            last_row = self.rows_at(device, position)[-1]
+            nth, person, sensitivity = (
+                last_row.nth + 1,
+                last_row.patient,
+                details_of(transaction, last_row).sensitivity,
+            )
         else:
-            is_first = not self.rows_at(device, place, rejected=True)
-            nth = -1 if is_first else next_rejected_index(transaction, device.id, place.run, number)
+            is_first = not self.rows_at(device, position, rejected=True)
+            nth = -1 if is_first else next_rejected_index(transaction, device.id, position.run, number)
             person, sensitivity = self._likely_patient(device, moment_ms, arrived_ms), None
             # A future time would otherwise count as rejected today on every day until then.
             moment_ms = min(moment_ms, arrived_ms)
             device.rejected += 1
         if person is not None and outcome.refusal is None:
-            self._retire_rejections(device, reading, place, person)
+            self._retire_rejections(device, reading, position, person)
             self._changed_days[Day(person, self._days.number(moment_ms), sensitivity or GENERAL)] = arrived_ms
-        details = ReadingDetails(content, place.number, sensitivity, outcome.clock.moved_ms)
-        self._new_places.add((device.id, place))
+        details = ReadingDetails(content, position.number, sensitivity, outcome.clock.moved_ms)
+        self._new_positions.add((device.id, position))
         self._new_rows.append(
             {
                 "device": device.id,
-                "run": place.run,
+                "run": position.run,
                 "number": number,
                 "nth": nth,
                 "entry": entry,
@@ -371,15 +412,15 @@ class _Batch:
         )
         if person is not None and outcome.verdict is Verdict.KEPT:
             self._check_rules(
-                person, reading, ReadingPosition(moment_ms, place.run, number, sensitivity or GENERAL)
+                person, reading, ReadingPosition(moment_ms, position.run, number, sensitivity or GENERAL)
             )
 
-    def _check_rules(self, person: PatientRef, reading: Reading, at: ReadingPosition) -> None:
+    def _check_rules(self, person: PatientRef, reading: Reading, position: ReadingPosition) -> None:
         """Check a reading against the patient's threshold rules and create any alerts."""
         for plan, rule in self._rules.get(person, ()):
             if isinstance(rule, ThresholdRule) and rule.is_met(reading):
                 self.flush()
-                check_threshold(self.transaction, person, plan, rule, at)
+                check_threshold(self.transaction, person, plan, rule, position)
 
 
 def _is_erased(device: _Device, outcome: Outcome, arrived_ms: int) -> bool:
@@ -395,12 +436,14 @@ def _run_of(row: sa.Row[Any]) -> Run:
 
 
 def _is_at() -> sa.ColumnElement[bool]:
-    c = tables.READINGS.c
-    return sa.and_(*(c[name] == sa.bindparam(f"at_{name}") for name in ("device", "run", "number")))
+    columns = tables.READINGS.c
+    return sa.and_(*(columns[name] == sa.bindparam(f"at_{name}") for name in ("device", "run", "number")))
 
 
 @cache
 def _select_at(*, rejected: bool) -> sa.Executable:
-    c = tables.READINGS.c
-    rows = tables.READINGS.select().where(_is_at()).order_by(c.nth)
-    return rows.where(c.nth < 0).limit(REFUSED_ALIKE_MAX) if rejected else rows.where(c.nth >= 0)
+    columns = tables.READINGS.c
+    query = tables.READINGS.select().where(_is_at()).order_by(columns.nth)
+    return (
+        query.where(columns.nth < 0).limit(REFUSED_ALIKE_MAX) if rejected else query.where(columns.nth >= 0)
+    )

@@ -32,156 +32,163 @@ def paths(config: Config) -> list[Path]:
 
 def load(transaction: DatabaseTransaction, path: Path) -> None:
     """Import the file. Raises Refused `devices.book_unusable` if the store is already in use."""
-    with read_sqlite(path, VERSION_MAX) as file:
-        if file.execute("PRAGMA user_version").fetchone()[0]:  # Otherwise the file has no tables.
-            _load(transaction, file)
+    with read_sqlite(path, VERSION_MAX) as connection:
+        if connection.execute("PRAGMA user_version").fetchone()[0]:  # Otherwise the file has no tables.
+            _load(transaction, connection)
     path.with_name(f"{path.name}.lock").unlink(missing_ok=True)
 
 
-def _load(transaction: DatabaseTransaction, file: sqlite3.Connection) -> None:
-    used = (schema.DEVICES, schema.ENTRIES, schema.GATEWAYS, schema.PLANS, schema.ALERTS)
-    if any(transaction.execute(table.select().limit(1)).first() for table in used):
+def _load(transaction: DatabaseTransaction, connection: sqlite3.Connection) -> None:
+    data_tables = (schema.DEVICES, schema.ENTRIES, schema.GATEWAYS, schema.PLANS, schema.ALERTS)
+    if any(transaction.execute(table.select().limit(1)).first() for table in data_tables):
         raise BOOK_UNUSABLE(
             "the database already has device data, and two gateway logs cannot be merged; "
             "move the file out of the node's folder, and select it with --book"
         )
     secret = b""
-    for row in file.execute("SELECT who, secret, zone FROM owner"):
+    for row in connection.execute("SELECT who, secret, zone FROM owner"):
         owner = Owner(*row)
         transaction.execute(schema.OWNER.delete())
         secret = claim(transaction, owner).secret
-    identities = dict(file.execute("SELECT id, who FROM people").fetchall())
-    transaction.database.keys.create(assignments.person_of(transaction, who) for who in identities.values())
-    people = {number: assignments.register_patient(transaction, who) for number, who in identities.items()}
-    _load_devices(transaction, file, identities)
-    _load_readings(transaction, file, people, secret)
-    _load_log(transaction, file, secret)
-    _load_days(transaction, file, people)
-    _load_alerts(transaction, file, identities)
+    identities = dict(connection.execute("SELECT id, who FROM people").fetchall())
+    transaction.database.keys.create(
+        assignments.person_of(transaction, patient_id) for patient_id in identities.values()
+    )
+    references_by_number = {
+        number: assignments.register_patient(transaction, patient_id)
+        for number, patient_id in identities.items()
+    }
+    _load_devices(transaction, connection, identities)
+    _load_readings(transaction, connection, references_by_number, secret)
+    _load_log(transaction, connection, secret)
+    _load_days(transaction, connection, references_by_number)
+    _load_alerts(transaction, connection, identities)
 
 
-def _pages(file: sqlite3.Connection, query: str) -> Iterator[list[sqlite3.Row]]:
-    cursor = file.execute(query)
+def _pages(connection: sqlite3.Connection, query: str) -> Iterator[list[sqlite3.Row]]:
+    cursor = connection.execute(query)
     while rows := cursor.fetchmany(ROWS_PER_STATEMENT):
         yield rows
 
 
 def _load_devices(
-    transaction: DatabaseTransaction, file: sqlite3.Connection, identities: Mapping[int, bytes]
+    transaction: DatabaseTransaction, connection: sqlite3.Connection, identities: Mapping[int, bytes]
 ) -> None:
-    for rows in _pages(file, "SELECT * FROM devices"):
-        values = [
+    for rows in _pages(connection, "SELECT * FROM devices"):
+        new_rows = [
             {**row, "name": transaction.pack(None, row["name"]), "is_noted": bool(row["is_noted"])}
             for row in map(dict, rows)
         ]
-        transaction.insert(schema.DEVICES, values)
-    for name, device in file.execute("SELECT name, device FROM called"):
+        transaction.insert(schema.DEVICES, new_rows)
+    for name, device in connection.execute("SELECT name, device FROM called"):
         add_names(transaction, device, (name,))
-    for device, since_ms, person, until_ms, is_cleared, sensitivity in file.execute("SELECT * FROM bindings"):
+    for device, since_ms, person, until_ms, is_cleared, sensitivity in connection.execute(
+        "SELECT * FROM bindings"
+    ):
         binding = Binding(identities[person], since_ms, until_ms, bool(is_cleared), sensitivity)
         assignments.store_binding(transaction, device, binding)
-    for rows in _pages(file, "SELECT * FROM runs"):
-        values = [
+    for rows in _pages(connection, "SELECT * FROM runs"):
+        new_rows = [
             run_row(device, run, Run(newest, newest_ms, Clock(moved_ms, bool(is_noted)), bool(is_proven)))
             for device, run, newest, newest_ms, moved_ms, is_noted, is_proven in rows
         ]
-        transaction.insert(schema.RUNS, values)
+        transaction.insert(schema.RUNS, new_rows)
 
 
 def _load_readings(
     transaction: DatabaseTransaction,
-    file: sqlite3.Connection,
+    connection: sqlite3.Connection,
     people: Mapping[int, PatientRef],
     secret: bytes,
 ) -> None:
     # A rejected reading is stored under the key of the patient who had the device, as `ingestion` stores it.
-    holder = """(SELECT person FROM bindings WHERE bindings.device = readings.device AND since_ms <= {0}
+    holder_sql = """(SELECT person FROM bindings WHERE bindings.device = readings.device AND since_ms <= {0}
         AND (until_ms IS NULL OR until_ms > {0}))"""
     query = f"""SELECT readings.*, raw,
-        COALESCE(person, {holder.format("moment_ms")}, {holder.format("minute * 60000")}) AS holder
+        COALESCE(person, {holder_sql.format("moment_ms")}, {holder_sql.format("minute * 60000")}) AS holder
         FROM readings JOIN entries ON entries.number = entry"""
-    for rows in _pages(file, query):
-        values = []
+    for rows in _pages(connection, query):
+        new_rows = []
         for row in rows:
             person = None if row["holder"] is None else people[row["holder"]]
             content = Content(row["raw"], entries.derived_salt(secret, row["entry"]))
             details = ReadingDetails(content, row["number"], row["sensitivity"], row["moved_ms"])
-            unchanged = ("device", "run", "nth", "entry", "moment_ms", "marks", "code", "times")
-            values.append(
+            copied_columns = ("device", "run", "nth", "entry", "moment_ms", "marks", "code", "times")
+            new_rows.append(
                 {
-                    **{name: row[name] for name in unchanged},
+                    **{name: row[name] for name in copied_columns},
                     "number": stored_number(transaction, SequencePosition(row["run"], row["number"])),
                     "patient": person,
                     "details": transaction.pack(person, details),
                 }
             )
-        transaction.insert(schema.READINGS, values)
+        transaction.insert(schema.READINGS, new_rows)
 
 
-def _load_log(transaction: DatabaseTransaction, file: sqlite3.Connection, secret: bytes) -> None:
-    for rows in _pages(file, "SELECT *, number IN (SELECT entry FROM readings) FROM entries"):
+def _load_log(transaction: DatabaseTransaction, connection: sqlite3.Connection, secret: bytes) -> None:
+    for rows in _pages(connection, "SELECT *, number IN (SELECT entry FROM readings) FROM entries"):
         hashes, contents = [], []
         for number, minute, raw, is_in_readings in rows:
             content = Content(raw, entries.derived_salt(secret, number))
             hashes.append({"number": number, "minute": minute, "leaf": entries.leaf_of(*content)})
             if not is_in_readings:
-                who = _patient_of(file, entries.read_entry(raw))
-                person = None if who is None else assignments.person_of(transaction, who)
+                patient_id = _patient_of(connection, entries.read_entry(raw))
+                person = None if patient_id is None else assignments.person_of(transaction, patient_id)
                 contents.append(content_row(transaction, number, content, person))
         transaction.insert(schema.ENTRIES, hashes)
         transaction.insert(schema.CONTENTS, contents)
     query = "SELECT id, since, last, count AS batches, peaks FROM gateways"
-    transaction.insert(schema.GATEWAYS, [dict(row) for row in file.execute(query)])
+    transaction.insert(schema.GATEWAYS, [dict(row) for row in connection.execute(query)])
     query = """SELECT gateway, place, first, last, root, begin AS after_entry, end AS last_entry, history, is_anchored
         FROM minutes"""
-    for rows in _pages(file, query):
+    for rows in _pages(connection, query):
         transaction.insert(
             schema.BATCHES, [{**row, "is_anchored": bool(row["is_anchored"])} for row in map(dict, rows)]
         )
 
 
-def _patient_of(file: sqlite3.Connection, entry: entries.Entry) -> bytes | None:
-    """Return the patient of an entry. For a reading, that is who had the device when the reading arrived."""
+def _patient_of(connection: sqlite3.Connection, entry: entries.Entry) -> bytes | None:
+    """Return the patient of a log entry. For a reading, this is the patient who had the device when it arrived."""
     if isinstance(entry, entries.Bound | entries.Watched):
         return entry.person
     if isinstance(entry, entries.Came):
         query = """SELECT who FROM called JOIN bindings USING (device) JOIN people ON people.id = person
             WHERE name = ?1 AND since_ms <= ?2 AND (until_ms IS NULL OR until_ms > ?2)"""
         for name in entry.reading.device:
-            for (who,) in file.execute(query, (name, entry.reading.arrived_ms)):
-                return bytes(who)
+            for (patient_id,) in connection.execute(query, (name, entry.reading.arrived_ms)):
+                return bytes(patient_id)
     return None
 
 
 def _load_days(
-    transaction: DatabaseTransaction, file: sqlite3.Connection, people: Mapping[int, PatientRef]
+    transaction: DatabaseTransaction, connection: sqlite3.Connection, people: Mapping[int, PatientRef]
 ) -> None:
-    for rows in _pages(file, "SELECT * FROM days"):
-        values = []
+    for rows in _pages(connection, "SELECT * FROM days"):
+        new_rows = []
         for row in rows:
             day = days.Day(people[row["person"]], row["day"], row["sensitivity"])
-            going = row["going"] and transaction.encrypt(day.person, row["going"])
-            new = days.day_row(transaction, day, row["due_ms"], row["record"])
-            values.append({**new, "version": row["version"], "going": going})
-        transaction.insert(schema.DAYS, values)
+            pending_record = row["going"] and transaction.encrypt(day.person, row["going"])
+            new_row = days.day_row(transaction, day, row["due_ms"], row["record"])
+            new_rows.append({**new_row, "version": row["version"], "going": pending_record})
+        transaction.insert(schema.DAYS, new_rows)
 
 
 def _load_alerts(
-    transaction: DatabaseTransaction, file: sqlite3.Connection, identities: Mapping[int, bytes]
+    transaction: DatabaseTransaction, connection: sqlite3.Connection, identities: Mapping[int, bytes]
 ) -> None:
-    for name, plan, salt, rules, encoded, minutes in file.execute("SELECT * FROM plans"):
-        responders = codec.decode(encoded, list[codec.Bytes16], RESPONDERS_BYTES_MAX)
+    for name, plan, salt, rules, encoded_responders, minutes in connection.execute("SELECT * FROM plans"):
+        responders = codec.decode(encoded_responders, list[codec.Bytes16], RESPONDERS_BYTES_MAX)
         alerts.keep_plan(transaction, alerts.Plan(name, plan, salt, rules, responders, minutes))
-    for person, plan, since_ms in file.execute("SELECT * FROM watches"):
+    for person, plan, since_ms in connection.execute("SELECT * FROM watches"):
         alerts.store_watch(transaction, identities[person], plan, since_ms)
-    for row in file.execute("SELECT * FROM looks ORDER BY rowid"):
+    for row in connection.execute("SELECT * FROM looks ORDER BY rowid"):
         fields = {name: row[name] for name in alerts.StoredAlert._fields}
         alert = alerts.StoredAlert(
             **{**fields, "person": identities[row["person"]], "note": row["note"] or ""}
         )
         alerts.store_alert(transaction, alert, row["sensitivity"])
     alerts.add_external_alerts(
-        transaction, [look for (look,) in file.execute("SELECT look FROM asked ORDER BY rowid")]
+        transaction, [alert_id for (alert_id,) in connection.execute("SELECT look FROM asked ORDER BY rowid")]
     )
-    for subject, cursor in file.execute("SELECT subject, cursor FROM seen"):
+    for subject, cursor in connection.execute("SELECT subject, cursor FROM seen"):
         alerts.store_external_alerts(transaction, subject, (), cursor)

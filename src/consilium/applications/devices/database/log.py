@@ -31,10 +31,10 @@ class LogWriter:
     def __init__(self, transaction: DatabaseTransaction, now_ms: int) -> None:
         self._transaction = transaction
         entries = tables.ENTRIES
-        last = transaction.execute(entries.select().order_by(entries.c.number.desc()).limit(1)).first()
+        last_entry = transaction.execute(entries.select().order_by(entries.c.number.desc()).limit(1)).first()
         # Pruning and a restore remove entries, but a batch's numbers must never be used again.
-        self._number: int = max(last.number if last else 0, last_batched(transaction))
-        self._minute: int = max(now_ms // MINUTE_MS, last.minute if last else 0)
+        self._number: int = max(last_entry.number if last_entry else 0, last_batched(transaction))
+        self._minute: int = max(now_ms // MINUTE_MS, last_entry.minute if last_entry else 0)
         self._entries: list[dict[str, Any]] = []
         self._contents: list[dict[str, Any]] = []
 
@@ -66,7 +66,7 @@ def append(transaction: DatabaseTransaction, entry: Entry, patient: PatientRef |
 def content_row(
     transaction: DatabaseTransaction, entry: int, content: Content, patient: PatientRef | None
 ) -> dict[str, Any]:
-    """Return an entry's row for the table of contents."""
+    """Return the row that stores a log entry's encrypted content in the `contents` table."""
     return {"entry": entry, "patient": patient, "content": transaction.pack(patient, content)}
 
 

@@ -26,9 +26,12 @@ PEAKS_BYTES_MAX: Final = merkle.MOUNTAIN_RANGE_BYTES_MAX
 
 
 class MinuteBatch(NamedTuple):
-    """A closed batch of minutes. `place` is its index from 0, and it covers the entries after `begin` up to `end`."""
+    """A closed batch of minutes.
 
-    place: int
+    `position` is its index, starting at 0. It covers the log entries after `begin`, up to and including `end`.
+    """
+
+    position: int
     first: int
     last: int
     root: bytes
@@ -43,22 +46,26 @@ class MinuteBatch(NamedTuple):
 
 
 def begin(transaction: DatabaseTransaction, gateway: bytes, secret: bytes, minute: int) -> None:
-    """Record that a gateway starts in this minute, first closing a batch for entries left from its previous run."""
-    known = _gateway(transaction, gateway)
-    if known is None:
+    """Record that a gateway starts in this minute. Entries left from its previous run are first closed as a batch."""
+    gateway_row = _gateway(transaction, gateway)
+    if gateway_row is None:
         peaks = codec.encode(merkle.MountainRange())
         transaction.insert(
             tables.GATEWAYS,
             {"id": gateway, "since": minute, "last": minute - 1, "batches": 0, "peaks": peaks},
         )
         return
-    c, last = tables.ENTRIES.c, known.last
-    newest = transaction.execute(
-        sa.select(sa.func.max(c.minute)).where(c.number > last_batched(transaction))
+    columns, last_minute = tables.ENTRIES.c, gateway_row.last
+    newest_minute = transaction.execute(
+        sa.select(sa.func.max(columns.minute)).where(columns.number > last_batched(transaction))
     ).scalar()
-    if newest is not None and last < newest < minute and _close_batch(transaction, gateway, secret, newest):
-        last = newest
-    _update_gateway(transaction, gateway, since=max(minute, last + 1))
+    if (
+        newest_minute is not None
+        and last_minute < newest_minute < minute
+        and _close_batch(transaction, gateway, secret, newest_minute)
+    ):
+        last_minute = newest_minute
+    _update_gateway(transaction, gateway, since=max(minute, last_minute + 1))
 
 
 def has_begun(transaction: DatabaseTransaction, gateway: bytes) -> bool:
@@ -71,9 +78,9 @@ def reset_future_minutes(transaction: DatabaseTransaction, minute: int) -> None:
 
     They were written while this computer's clock was ahead, and would otherwise delay all later entries.
     """
-    c = tables.ENTRIES.c
+    columns = tables.ENTRIES.c
     transaction.execute(
-        tables.ENTRIES.update().where(c.number > last_batched(transaction), c.minute > minute),
+        tables.ENTRIES.update().where(columns.number > last_batched(transaction), columns.minute > minute),
         {"minute": minute},
     )
 
@@ -82,30 +89,35 @@ def pending_batches(
     transaction: DatabaseTransaction, gateway: bytes, secret: bytes, minute: int
 ) -> Sequence[MinuteBatch]:
     """Return the batches to anchor now: those still pending, or else a new one for all completed minutes."""
-    waiting = _waiting(transaction, gateway)
-    if not waiting:
+    batches = _unanchored_batches(transaction, gateway)
+    if not batches:
         _close_batch(transaction, gateway, secret, minute - 1)
-        waiting = _waiting(transaction, gateway)
-    return waiting
+        batches = _unanchored_batches(transaction, gateway)
+    return batches
 
 
-def anchored(transaction: DatabaseTransaction, gateway: bytes, place: int) -> None:
+def mark_anchored(transaction: DatabaseTransaction, gateway: bytes, place: int) -> None:
     """Record that a batch is anchored on the ledger."""
-    c = tables.BATCHES.c
+    columns = tables.BATCHES.c
     transaction.execute(
-        tables.BATCHES.update().where(c.gateway == gateway, c.place == place), {"is_anchored": True}
+        tables.BATCHES.update().where(columns.gateway == gateway, columns.place == place),
+        {"is_anchored": True},
     )
 
 
-def show(transaction: DatabaseTransaction, secret: bytes, entry: int) -> tuple[bytes, MinuteBatch, Shown]:
+def prove_entry(
+    transaction: DatabaseTransaction, secret: bytes, entry: int
+) -> tuple[bytes, MinuteBatch, Shown]:
     """Return the gateway, batch and inclusion proof for a log entry.
 
     Raises:
         Refused: `devices.not_kept` if the entry is not yet anchored or its batch has been pruned.
     """
-    c = tables.BATCHES.c
-    covering = tables.BATCHES.select().where(c.last_entry >= entry, c.after_entry < entry, c.is_anchored)
-    row = transaction.execute(covering.order_by(c.last_entry).limit(1)).first()
+    columns = tables.BATCHES.c
+    query = tables.BATCHES.select().where(
+        columns.last_entry >= entry, columns.after_entry < entry, columns.is_anchored
+    )
+    row = transaction.execute(query.order_by(columns.last_entry).limit(1)).first()
     if row is None:
         raise NOT_KEPT("a reading is anchored one minute after it arrives")
     batch = _batch_of(row)
@@ -120,8 +132,12 @@ def show(transaction: DatabaseTransaction, secret: bytes, entry: int) -> tuple[b
 
 def history(transaction: DatabaseTransaction, gateway: bytes, count: int) -> list[bytes]:
     """Return the leaf hashes of a gateway's first `count` batches."""
-    c = tables.BATCHES.c
-    query = sa.select(c.first, c.last, c.root).where(c.gateway == gateway, c.place < count).order_by(c.place)
+    columns = tables.BATCHES.c
+    query = (
+        sa.select(columns.first, columns.last, columns.root)
+        .where(columns.gateway == gateway, columns.place < count)
+        .order_by(columns.place)
+    )
     return [minute_leaf(row.first, row.last, row.root) for row in transaction.execute(query)]
 
 
@@ -129,11 +145,15 @@ def history(transaction: DatabaseTransaction, gateway: bytes, count: int) -> lis
 
 
 def _content(transaction: DatabaseTransaction, entry: int) -> Content | None:
-    reading = transaction.execute(tables.READINGS.select().where(tables.READINGS.c.entry == entry)).first()
-    if reading is not None:
-        return details_of(transaction, reading).content
-    other = transaction.execute(tables.CONTENTS.select().where(tables.CONTENTS.c.entry == entry)).first()
-    return None if other is None else transaction.unpack(other.content, Content)
+    reading_row = transaction.execute(
+        tables.READINGS.select().where(tables.READINGS.c.entry == entry)
+    ).first()
+    if reading_row is not None:
+        return details_of(transaction, reading_row).content
+    content_row = transaction.execute(
+        tables.CONTENTS.select().where(tables.CONTENTS.c.entry == entry)
+    ).first()
+    return None if content_row is None else transaction.unpack(content_row.content, Content)
 
 
 def _gateway(transaction: DatabaseTransaction, gateway: bytes) -> sa.Row[Any] | None:
@@ -148,39 +168,64 @@ def _batch_of(row: sa.Row[Any]) -> MinuteBatch:
     return MinuteBatch(row.place, row.first, row.last, row.root, row.after_entry, row.last_entry, row.history)
 
 
-def _waiting(transaction: DatabaseTransaction, gateway: bytes) -> list[MinuteBatch]:
-    c = tables.BATCHES.c
-    query = tables.BATCHES.select().where(c.gateway == gateway, c.is_anchored == sa.false()).order_by(c.place)
+def _unanchored_batches(transaction: DatabaseTransaction, gateway: bytes) -> list[MinuteBatch]:
+    columns = tables.BATCHES.c
+    query = (
+        tables.BATCHES.select()
+        .where(columns.gateway == gateway, columns.is_anchored == sa.false())
+        .order_by(columns.place)
+    )
     return [_batch_of(row) for row in transaction.execute(query)]
 
 
-def _close_batch(transaction: DatabaseTransaction, gateway: bytes, secret: bytes, last: int) -> bool:
-    """Close one batch for all remaining minutes up to and including `last`. Return False if none remains."""
-    known = transaction.execute(tables.GATEWAYS.select().where(tables.GATEWAYS.c.id == gateway)).one()
-    first = max(known.since, known.last + 1)
-    if last < first:
+def _close_batch(transaction: DatabaseTransaction, gateway: bytes, secret: bytes, last_minute: int) -> bool:
+    """Close one batch for all remaining minutes up to and including `last_minute`. Return False if none remains."""
+    gateway_row = transaction.execute(tables.GATEWAYS.select().where(tables.GATEWAYS.c.id == gateway)).one()
+    first_minute = max(gateway_row.since, gateway_row.last + 1)
+    if last_minute < first_minute:
         return False
-    after, c = last_batched(transaction), tables.ENTRIES.c
-    end = (
+    after_entry, columns = last_batched(transaction), tables.ENTRIES.c
+    last_entry = (
         transaction.execute(
-            sa.select(sa.func.max(c.number)).where(c.number > after, c.minute <= last)
+            sa.select(sa.func.max(columns.number)).where(
+                columns.number > after_entry, columns.minute <= last_minute
+            )
         ).scalar()
-        or after
+        or after_entry
     )
     root = entries.root_of(
-        entries.leaves(secret, first, last, list(_hashes(transaction, after, end).values()))
+        entries.leaves(
+            secret, first_minute, last_minute, list(_hashes(transaction, after_entry, last_entry).values())
+        )
     )
-    peaks = codec.decode(known.peaks, merkle.MountainRange, PEAKS_BYTES_MAX)
-    grown = peaks.append(minute_leaf(first, last, root))
-    row = {"gateway": gateway, "place": known.batches, "first": first, "last": last, "root": root}
-    row |= {"after_entry": after, "last_entry": end, "history": grown.root(), "is_anchored": False}
+    peaks = codec.decode(gateway_row.peaks, merkle.MountainRange, PEAKS_BYTES_MAX)
+    new_tree = peaks.append(minute_leaf(first_minute, last_minute, root))
+    row = {
+        "gateway": gateway,
+        "place": gateway_row.batches,
+        "first": first_minute,
+        "last": last_minute,
+        "root": root,
+    }
+    row |= {
+        "after_entry": after_entry,
+        "last_entry": last_entry,
+        "history": new_tree.root(),
+        "is_anchored": False,
+    }
     transaction.insert(tables.BATCHES, row)
-    _update_gateway(transaction, gateway, last=last, batches=grown.count, peaks=codec.encode(grown))
+    _update_gateway(
+        transaction, gateway, last=last_minute, batches=new_tree.count, peaks=codec.encode(new_tree)
+    )
     return True
 
 
-def _hashes(transaction: DatabaseTransaction, after: int, end: int) -> dict[int, bytes]:
-    """Return the leaf hashes of the entries after `after` up to `end`, by number."""
-    c = tables.ENTRIES.c
-    query = sa.select(c.number, c.leaf).where(c.number > after, c.number <= end).order_by(c.number)
+def _hashes(transaction: DatabaseTransaction, after_entry: int, last_entry: int) -> dict[int, bytes]:
+    """Return the leaf hashes of the entries after `after_entry` up to `last_entry`, by number."""
+    columns = tables.ENTRIES.c
+    query = (
+        sa.select(columns.number, columns.leaf)
+        .where(columns.number > after_entry, columns.number <= last_entry)
+        .order_by(columns.number)
+    )
     return {row.number: row.leaf for row in transaction.execute(query)}

@@ -12,7 +12,10 @@ if TYPE_CHECKING:
 
 
 class Owner(NamedTuple):
-    """The institution that owns the store, the secret that hides empty batches, and the time zone for days."""
+    """The institution that owns the store, with its settings.
+
+    `secret` makes empty batches indistinguishable from others, and `zone` determines where each day begins.
+    """
 
     who: bytes
     secret: bytes

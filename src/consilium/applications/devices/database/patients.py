@@ -21,48 +21,61 @@ if TYPE_CHECKING:
 class Row(NamedTuple):
     """One row of the overview: a device, its patient and its last reading.
 
-    `today`, `missing` and `refused` count the accepted, missing and rejected readings since midnight. `waiting`
-    counts the patient's open alerts.
+    `today`, `missing` and `refused` count the accepted, missing and rejected readings since midnight.
     """
 
-    held: DeviceStatus
+    status: DeviceStatus
     last: StoredReading | None
     today: int
     missing: int
-    waiting: int
+    open_alerts: int
     refused: int
 
 
-def rows(transaction: DatabaseTransaction, now_ms: int, silent_ms: int, most: int) -> tuple[list[Row], int]:
-    """Return the first `most` rows and the total count, for devices that have been silent for at least `silent_ms`."""
-    found = [
-        one
-        for one in assignments.held(transaction, now_ms)
-        if one.person is not None or (one.heard_ms is not None and one.revoked_ms is None)
+def rows(transaction: DatabaseTransaction, now_ms: int, silent_ms: int, limit: int) -> tuple[list[Row], int]:
+    """Return the first `limit` rows and the total count, for devices that have been silent for at least `silent_ms`."""
+    devices = [
+        device
+        for device in assignments.device_statuses(transaction, now_ms)
+        if device.person is not None or (device.heard_ms is not None and device.revoked_ms is None)
     ]
-    found = [one for one in found if now_ms - one.quiet_ms >= silent_ms]
-    waiting = Counter(one.person for one in alerts.waiting(transaction))
-    found.sort(key=lambda one: -waiting[one.person or b""])
+    devices = [device for device in devices if now_ms - device.quiet_ms >= silent_ms]
+    alert_counts = Counter(alert.person for alert in alerts.open_alerts(transaction))
+    devices.sort(key=lambda device: -alert_counts[device.person or b""])
     days = Days.of(transaction)
     midnight_ms, _ = days.bounds(days.number(now_ms))
-    return [_row(transaction, one, midnight_ms, waiting[one.person or b""]) for one in found[:most]], len(
-        found
+    return [
+        _row(transaction, device, midnight_ms, alert_counts[device.person or b""])
+        for device in devices[:limit]
+    ], len(devices)
+
+
+def _row(transaction: DatabaseTransaction, status: DeviceStatus, midnight_ms: int, open_alerts: int) -> Row:
+    rejected_count = sum(
+        count for *_, count in assignments.rejection_counts(transaction, [status.device], midnight_ms)
     )
-
-
-def _row(transaction: DatabaseTransaction, held: DeviceStatus, midnight_ms: int, waiting: int) -> Row:
-    refused = sum(count for *_, count in assignments.refused(transaction, [held.device], midnight_ms))
-    if held.person is None:
-        return Row(held, None, 0, 0, 0, refused)
-    person = assignments.person_of(transaction, held.person)
-    c = tables.READINGS.c
-    times = sa.select(c.moment_ms).where(c.patient == person, c.device == held.device, c.code.is_(None))
-    last_ms = transaction.execute(times.order_by(c.moment_ms.desc()).limit(1)).scalar()
+    if status.person is None:
+        return Row(status, None, 0, 0, 0, rejected_count)
+    person = assignments.person_of(transaction, status.person)
+    columns = tables.READINGS.c
+    time_query = sa.select(columns.moment_ms).where(
+        columns.patient == person, columns.device == status.device, columns.code.is_(None)
+    )
+    last_ms = transaction.execute(time_query.order_by(columns.moment_ms.desc()).limit(1)).scalar()
     since_ms = min(midnight_ms, midnight_ms if last_ms is None else last_ms)
-    own = [
-        one for one in readings(transaction, person, since_ms, codec.UINT_MAX) if one.device == held.device
+    device_readings = [
+        reading
+        for reading in readings(transaction, person, since_ms, codec.UINT_MAX)
+        if reading.device == status.device
     ]
-    counted = [one for one in own if ReadingFlag.CONTRADICTS not in one.marks]
-    today = [one for one in counted if one.moment_ms >= midnight_ms]
-    missing = sum(gap.missing for gap in gaps(transaction, today))
-    return Row(held, counted[-1] if counted else None, len(today), missing, waiting, refused)
+    valid_readings = [reading for reading in device_readings if ReadingFlag.CONTRADICTS not in reading.marks]
+    readings_today = [reading for reading in valid_readings if reading.moment_ms >= midnight_ms]
+    missing_count = sum(gap.missing for gap in gaps(transaction, readings_today))
+    return Row(
+        status,
+        valid_readings[-1] if valid_readings else None,
+        len(readings_today),
+        missing_count,
+        open_alerts,
+        rejected_count,
+    )

@@ -26,22 +26,24 @@ def prune(transaction: DatabaseTransaction, now_ms: int, kept_ms: int) -> None:
     """Delete the next part of the data that is older than `kept_ms`."""
     before_ms = now_ms - kept_ms
     readings, entries, batches, days = tables.READINGS, tables.ENTRIES, tables.BATCHES.c, tables.DAYS
-    expired = sa.select(readings.c.entry).where(readings.c.moment_ms < before_ms).limit(ROWS_AT_ONCE)
-    transaction.execute(readings.delete().where(readings.c.entry.in_(expired)))
+    expired_query = sa.select(readings.c.entry).where(readings.c.moment_ms < before_ms).limit(ROWS_AT_ONCE)
+    transaction.execute(readings.delete().where(readings.c.entry.in_(expired_query)))
 
-    anchored = sa.select(batches.last_entry).where(batches.is_anchored).order_by(batches.last_entry.desc())
-    last = transaction.execute(anchored.limit(1)).scalar() or 0
-    oldest = transaction.execute(entries.select().order_by(entries.c.number).limit(1)).first()
-    if oldest is not None and oldest.minute < before_ms // MINUTE_MS:
+    anchored_query = (
+        sa.select(batches.last_entry).where(batches.is_anchored).order_by(batches.last_entry.desc())
+    )
+    last_anchored = transaction.execute(anchored_query.limit(1)).scalar() or 0
+    oldest_entry = transaction.execute(entries.select().order_by(entries.c.number).limit(1)).first()
+    if oldest_entry is not None and oldest_entry.minute < before_ms // MINUTE_MS:
         is_expired = sa.and_(
-            entries.c.number <= min(last, oldest.number + ROWS_AT_ONCE),
+            entries.c.number <= min(last_anchored, oldest_entry.number + ROWS_AT_ONCE),
             entries.c.minute < before_ms // MINUTE_MS,
         )
-        numbers = sa.select(entries.c.number).where(is_expired)
-        transaction.execute(tables.CONTENTS.delete().where(tables.CONTENTS.c.entry.in_(numbers)))
+        number_query = sa.select(entries.c.number).where(is_expired)
+        transaction.execute(tables.CONTENTS.delete().where(tables.CONTENTS.c.entry.in_(number_query)))
         transaction.execute(entries.delete().where(is_expired))
 
-    day = day_of(before_ms, Days.of(transaction).zone).toordinal()
+    cutoff_day = day_of(before_ms, Days.of(transaction).zone).toordinal()
     transaction.execute(
-        days.delete().where(days.c.day < day, days.c.due_ms.is_(None), days.c.going.is_(None))
+        days.delete().where(days.c.day < cutoff_day, days.c.due_ms.is_(None), days.c.going.is_(None))
     )

@@ -34,22 +34,23 @@ def details_of(transaction: DatabaseTransaction, row: sa.Row[Any]) -> ReadingDet
     return transaction.unpack(row.details, ReadingDetails)
 
 
-def stored_number(transaction: DatabaseTransaction, place: SequencePosition) -> int:
-    """Return the value of the `number` column.
+def stored_number(transaction: DatabaseTransaction, position: SequencePosition) -> int:
+    """Return the value that the `number` column stores for a reading.
 
-    The number of a reading without a counter is a hash of its values, which could be guessed. It is hashed with a key.
+    A reading without a sequence counter is numbered by a hash of its values. That hash could be guessed, so it is
+    hashed again with a secret key.
     """
-    if place.run != UNCOUNTED:
-        return place.number
-    return int.from_bytes(transaction.database.lookup("devices.number", place.number)[:8], "big") >> 1
+    if position.run != UNCOUNTED:
+        return position.number
+    return int.from_bytes(transaction.database.lookup("devices.number", position.number)[:8], "big") >> 1
 
 
-def run_row(device: int, number: int, run: Run) -> dict[str, Any]:
-    """Return a run's row. Readings without a counter have no order, so their hashes are left out."""
+def run_row(device: int, run_id: int, run: Run) -> dict[str, Any]:
+    """Return the database row for a run. For readings without a counter, the row omits the newest reading's hash."""
     return {
         "device": device,
-        "run": number,
-        "newest": codec.UINT_MAX if number == UNCOUNTED else run.newest,
+        "run": run_id,
+        "newest": codec.UINT_MAX if run_id == UNCOUNTED else run.newest,
         "newest_ms": run.newest_ms,
         "moved_ms": run.clock.moved_ms,
         "is_noted": run.clock.is_noted,
@@ -64,6 +65,8 @@ def is_row(row: sa.Row[Any]) -> sa.ColumnElement[bool]:
 
 def next_rejected_index(transaction: DatabaseTransaction, device: int, run: int, number: int) -> int:
     """Return the next negative index for a rejected reading under a stored number. Accepted readings start at 0."""
-    c = tables.READINGS.c
-    lowest = sa.select(sa.func.min(c.nth)).where(c.device == device, c.run == run, c.number == number)
-    return min(0, transaction.execute(lowest).scalar() or 0) - 1
+    columns = tables.READINGS.c
+    query = sa.select(sa.func.min(columns.nth)).where(
+        columns.device == device, columns.run == run, columns.number == number
+    )
+    return min(0, transaction.execute(query).scalar() or 0) - 1

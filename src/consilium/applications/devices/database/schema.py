@@ -65,7 +65,9 @@ ASSIGNMENTS: Final = SCHEMA.table(
     _number("until_ms", nullable=True),
     _flag("is_cleared"),
 )
-"""These periods outlive an erasure, so that the erased patient's readings never reach the next patient's chart."""
+"""The periods in which each device was assigned. They are kept after an erasure, so that the erased patient's readings
+never reach the next patient's chart.
+"""
 HOLDERS: Final = SCHEMA.table(
     "holders",
     _number("device", primary_key=True),
@@ -173,7 +175,7 @@ EXTERNAL_ALERTS: Final = SCHEMA.table(
 CURSORS: Final = SCHEMA.table(
     "cursors", _bytes("responder", primary_key=True), sa.Column("position", sa.Text, nullable=False)
 )
-"""Each responder's position in the ledger's events, and the mark of `http_use`."""
+"""Each responder's position in the ledger's events, and the flag that `http_use` stores."""
 
 
 @SCHEMA.after_restore

@@ -36,7 +36,8 @@ DATABASE_FILE: Final = "devices.sqlite"
 """The store's name in a node's folder, where earlier releases had a file."""
 SECRET_BYTES: Final = 32
 READINGS_PER_TRANSACTION: Final = 500
-"""This limit keeps the institution's other writers from waiting long."""
+"""The maximum number of readings that one transaction stores, so that the institution's other writers do not wait long.
+"""
 LOCK_TIMEOUT_S: Final = 3_600.0
 """How long a process waits while another one anchors readings or writes daily records."""
 
@@ -66,43 +67,43 @@ class DeviceDatabase:
 
     async def owner(self, institution: bytes, zone: str = "UTC") -> Owner:
         """Return the store's owner, claiming a new store for `institution`. Raises `devices.anothers_book`."""
-        new = Owner(institution, secrets.token_bytes(SECRET_BYTES), zone)
-        known = await self.ask(owner_of)
-        if known is None:
-            known = await self.change(partial(claim, owner=new))
-        if known.who != institution:
-            raise ANOTHERS_BOOK(f"{self.database.folder} belongs to {known.who.hex()}")
-        return known
+        new_owner = Owner(institution, secrets.token_bytes(SECRET_BYTES), zone)
+        stored_owner = await self.ask(owner_of)
+        if stored_owner is None:
+            stored_owner = await self.change(partial(claim, owner=new_owner))
+        if stored_owner.who != institution:
+            raise ANOTHERS_BOOK(f"{self.database.folder} belongs to {stored_owner.who.hex()}")
+        return stored_owner
 
-    async def take(self, came: Sequence[Reading | ClockNote], now_ms: int) -> list[Outcome | None]:
+    async def take(self, messages: Sequence[Reading | ClockNote], now_ms: int) -> list[Outcome | None]:
         """Durably store received readings and clock comparisons in order.
 
         The outcome of a clock comparison is None. After an error, some of them may be stored, and a retry is safe.
         """
         outcomes: list[Outcome | None] = []
-        for start in range(0, len(came), READINGS_PER_TRANSACTION):
-            part = came[start : start + READINGS_PER_TRANSACTION]
-            outcomes += await self.change(partial(ingestion.take, came=part, now_ms=now_ms))
+        for start in range(0, len(messages), READINGS_PER_TRANSACTION):
+            batch = messages[start : start + READINGS_PER_TRANSACTION]
+            outcomes += await self.change(partial(ingestion.take, messages=batch, now_ms=now_ms))
         return outcomes
 
     async def take_up(self, device: int) -> int:
         """Re-evaluate a device's unassigned readings against its assignments. Return how many were accepted."""
         entries = await self.ask(partial(ingestion.unassigned_entries, device=device))
-        accepted = 0
+        accepted_count = 0
         for start in range(0, len(entries), READINGS_PER_TRANSACTION):
-            part = entries[start : start + READINGS_PER_TRANSACTION]
-            accepted += await self.change(partial(ingestion.take_up, device=device, entries=part))
-        return accepted
+            batch = entries[start : start + READINGS_PER_TRANSACTION]
+            accepted_count += await self.change(partial(ingestion.take_up, device=device, entries=batch))
+        return accepted_count
 
-    async def ask(self, question: Callable[[DatabaseTransaction], _T]) -> _T:
+    async def ask(self, work: Callable[[DatabaseTransaction], _T]) -> _T:
         """Run a function on a read-only snapshot and return its result."""
-        return await self._run(self.database.read, question)
+        return await self._run(self.database.read, work)
 
     async def change(self, change: Callable[[DatabaseTransaction], _T]) -> _T:
         """Run a function in one durable transaction, which is rolled back if the function raises an exception."""
         return await self._run(self.database.write, change)
 
-    def alone(self) -> AbstractAsyncContextManager[None]:
+    def exclusive(self) -> AbstractAsyncContextManager[None]:
         """Hold the cross-process lock for submitting to the ledger and recording the result."""
         return self.database.exclusive("devices", LOCK_TIMEOUT_S)
 

@@ -58,12 +58,12 @@ class Case(NamedTuple):
 
 
 def _pressure(systolic: float, rise: float, days_ago: int) -> dict[MeasurementType, float]:
-    high = systolic - rise * days_ago + 3 * math.sin(2 * days_ago)
-    return {measurements.SYSTOLIC: high, measurements.DIASTOLIC: 0.45 * high + 22}
+    current_systolic = systolic - rise * days_ago + 3 * math.sin(2 * days_ago)
+    return {measurements.SYSTOLIC: current_systolic, measurements.DIASTOLIC: 0.45 * current_systolic + 22}
 
 
-def _oxygen(last: float, days_ago: int) -> dict[MeasurementType, float]:
-    return {measurements.OXYGEN: min(94 + math.sin(days_ago), last + 3 * days_ago)}
+def _oxygen(last_value: float, days_ago: int) -> dict[MeasurementType, float]:
+    return {measurements.OXYGEN: min(94 + math.sin(days_ago), last_value + 3 * days_ago)}
 
 
 CASES: Final = (
@@ -79,30 +79,34 @@ async def seed(demo: DemoNetwork) -> None:
     session = demo.session(DemoSite.HOSPITAL)
     now_ms, responders = session.clock_ms, [session.identity, demo.session(DemoSite.UNIVERSITY).identity]
     since_ms = now_ms - (DAYS + 4) * DAY_MS
-    async with DeviceDatabase(demo.database(DemoSite.HOSPITAL)) as book:
-        gateway = Gateway(session, book, await book.owner(session.identity, local_time_zone()))
+    async with DeviceDatabase(demo.database(DemoSite.HOSPITAL)) as store:
+        gateway = Gateway(session, store, await store.owner(session.identity, local_time_zone()))
         for name, rules in PLANS.items():
             plan = alerts.Plan(name, new_id(), token_bytes(SALT_BYTES), rules, responders, ESCALATION_MINUTES)
             await client.plan(
                 session, plan.id, contract.rules_digest(plan.salt, rules), responders, plan.minutes
             )
-            await book.change(partial(alerts.keep_plan, plan=plan))
+            await store.change(partial(alerts.keep_plan, plan=plan))
         for case, patient in zip(CASES, demo.patients, strict=False):
-            await assignment.assign(book, case.serial, Binding(patient.account, since_ms), now_ms)
-            await book.change(partial(alerts.watch, who=patient.account, plan=case.plan, now_ms=since_ms))
-            await book.take([_reading(case, days_ago, now_ms) for days_ago in reversed(range(DAYS))], now_ms)
-        await gateway.flag()
+            await assignment.assign(store, case.serial, Binding(patient.account, since_ms), now_ms)
+            await store.change(partial(alerts.watch, who=patient.account, plan=case.plan, now_ms=since_ms))
+            await store.take([_reading(case, days_ago, now_ms) for days_ago in reversed(range(DAYS))], now_ms)
+        await gateway.submit_alerts()
         await gateway.begin()
-        await book.change(http_use.mark_used)
+        await store.change(http_use.mark_used)
     demo.show_code(NURSE, {"en": "A serial number", "de": "Eine Seriennummer"}, CASES[1].serial)
-    number = "{system}|{value}".format(**demo.patients[len(CASES)].identifier)
-    demo.show_code(NURSE, {"en": "A record number", "de": "Eine Patientennummer"}, number)
+    record_number = "{system}|{value}".format(**demo.patients[len(CASES)].identifier)
+    demo.show_code(NURSE, {"en": "A record number", "de": "Eine Patientennummer"}, record_number)
 
 
 def _reading(case: Case, days_ago: int, now_ms: int) -> Reading:
     taken_ms = now_ms - case.silent_hours * HOUR_MS - days_ago * DAY_MS
     values = tuple(
-        Value(kind=kind.names(kind.scale.usual), number=Decimal(round(number)), unit=kind.scale.usual)
+        Value(
+            kind=kind.names(kind.scale.default_unit),
+            number=Decimal(round(number)),
+            unit=kind.scale.default_unit,
+        )
         for kind, number in case.values(days_ago).items()
     )
     number = DAYS - days_ago

@@ -43,34 +43,40 @@ class Ward:
     """The clinic with its local database and gateway. The demo's timeline starts at `began_ms`, an hour ago."""
 
     session: Session
-    book: DeviceDatabase
+    store: DeviceDatabase
     owner: Owner
     gateway: Gateway
     began_ms: int
 
-    async def send(self, number: int, value: int, after_minutes: int | None, ahead_ms: int = 0) -> Outcome:
+    async def send(
+        self, number: int, saturation: int, after_minutes: int | None, ahead_ms: int = 0
+    ) -> Outcome:
         """Send a reading from a sensor whose clock is `ahead_ms` fast. If `after_minutes` is None, it is taken now."""
         taken_ms = self.gateway.now_ms
         if after_minutes is not None:
             taken_ms = self.began_ms + after_minutes * MINUTE_MS + ahead_ms
-        values = (Value(kind=OXYGEN.names("%"), number=Decimal(value), unit="%"),)
-        came = Reading(device=(SENSOR,), run=1, number=number, taken_ms=taken_ms, values=values)
-        (outcome,) = await self.gateway.take([came])
+        values = (Value(kind=OXYGEN.names("%"), number=Decimal(saturation), unit="%"),)
+        reading = Reading(device=(SENSOR,), run=1, number=number, taken_ms=taken_ms, values=values)
+        (outcome,) = await self.gateway.ingest([reading])
         if outcome is None:
             raise Refused("demo.failed", "the gateway returned no outcome for a reading")
         return outcome
 
-    async def give(self, who: bytes, since_ms: int) -> None:
+    async def assign_sensor(self, patient_id: bytes, since_ms: int) -> None:
         """Assign the sensor to a patient from `since_ms`."""
 
-        def write(file: Any) -> None:
-            known = device_names.device_of(file, (SENSOR,))
-            number = device_names.new_device(file, (SENSOR,)) if known is None else known
-            if known is not None:
-                assignments.release(file, number, since_ms, since_ms)
-            assignments.bind(file, number, Binding(who, since_ms), since_ms)
+        def write(transaction: Any) -> None:
+            existing_device = device_names.device_of(transaction, (SENSOR,))
+            device_id = (
+                device_names.new_device(transaction, (SENSOR,))
+                if existing_device is None
+                else existing_device
+            )
+            if existing_device is not None:
+                assignments.release(transaction, device_id, since_ms, since_ms)
+            assignments.bind(transaction, device_id, Binding(patient_id, since_ms), since_ms)
 
-        await self.book.change(write)
+        await self.store.change(write)
 
 
 async def tell(stage: Stage) -> None:
@@ -79,7 +85,7 @@ async def tell(stage: Stage) -> None:
     async with _ward(clinic) as ward:
         ada, ben = [await demo_actors.patient(clinic, name) for name in (PATIENT, SECOND_PATIENT)]
         nurse = await demo_actors.practitioner(clinic, NURSE)
-        await ward.give(ada.identity, ward.began_ms)
+        await ward.assign_sensor(ada.identity, ward.began_ms)
 
         teller.heading(f"{PATIENT} measures at home")
         await _measure(ward)
@@ -91,25 +97,29 @@ async def tell(stage: Stage) -> None:
 
         teller.heading("An alert is raised")
         await _plan(ward, ada.identity, [nurse.identity, stage.sessions[NIGHT].identity])
-        for number, value in enumerate((89, 88, 87), 9):
-            await ward.send(number, value, 5 * number)
-        await ward.gateway.flag()
-        (look,) = await sync_alerts(clinic, ward.book)
+        for number, saturation in enumerate((89, 88, 87), 9):
+            await ward.send(number, saturation, 5 * number)
+        await ward.gateway.submit_alerts()
+        (alert,) = await sync_alerts(clinic, ward.store)
         teller.tell(
             f"{RULE[0].upper()}{RULE[1:]}: this matches the clinic's alert rule. {NURSE} is asked first, and "
             f"after 15 minutes the alert escalates to {INSTITUTIONS[NIGHT]}. The ledger records who responds "
-            f"and when, but not the patient. {output.NOT_WOKEN}"
+            f"and when, but not the patient. {output.NO_PAGING_NOTICE}"
         )
-        at_work = demo_actors.acting_as(clinic, nurse)
-        await client.answer(at_work, look.id)
-        await client.close(at_work, look.id)
-        await sync_alerts(clinic, ward.book)
+        nurse_session = demo_actors.acting_as(clinic, nurse)
+        await client.answer(nurse_session, alert.id)
+        await client.close(nurse_session, alert.id)
+        await sync_alerts(clinic, ward.store)
         teller.answer(f"{NURSE} has acknowledged and closed the alert", allowed=True)
 
         teller.heading(f"The sensor goes to {SECOND_PATIENT}")
-        await ward.give(ben.identity, ward.gateway.now_ms)
-        own, late = await ward.send(12, 97, None), await ward.send(8, 92, 40)
-        if late.holder is None or own.holder is None or late.holder.person == own.holder.person:
+        await ward.assign_sensor(ben.identity, ward.gateway.now_ms)
+        new_outcome, late_outcome = await ward.send(12, 97, None), await ward.send(8, 92, 40)
+        if (
+            late_outcome.holder is None
+            or new_outcome.holder is None
+            or late_outcome.holder.person == new_outcome.holder.person
+        ):
             raise Refused("demo.failed", "a reading went into the wrong chart")
         teller.tell(
             f"Two readings arrive: a new one from {SECOND_PATIENT}, and a delayed one that {PATIENT} took "
@@ -123,58 +133,60 @@ async def tell(stage: Stage) -> None:
 async def _measure(ward: Ward) -> None:
     ahead_ms = 120 * MINUTE_MS
     note = ClockNote(device=(SENSOR,), device_ms=ward.began_ms + ahead_ms, gateway_ms=ward.began_ms)
-    await ward.gateway.take([note])
+    await ward.gateway.ingest([note])
     for number in (1, 2, 2, 3, 5, 6, 7):
         await ward.send(number, 95 - number % 3, 5 * number, ahead_ms)
-    right = ClockNote(device=(SENSOR,), device_ms=ward.began_ms, gateway_ms=ward.began_ms)
-    await ward.gateway.take([right])  # she corrects the clock
+    corrected_note = ClockNote(device=(SENSOR,), device_ms=ward.began_ms, gateway_ms=ward.began_ms)
+    await ward.gateway.ingest([corrected_note])  # she corrects the clock
 
 
-async def _show(teller: Teller, ward: Ward, who: bytes) -> None:
-    def look(file: Any) -> tuple[list[StoredReading], list[Any]]:
-        own = readings(file, assignments.person_of(file, who), 0, codec.UINT_MAX)
-        return own, gaps(file, own)
+async def _show(teller: Teller, ward: Ward, patient_id: bytes) -> None:
+    def load_readings(transaction: Any) -> tuple[list[StoredReading], list[Any]]:
+        patient_readings = readings(
+            transaction, assignments.person_of(transaction, patient_id), 0, codec.UINT_MAX
+        )
+        return patient_readings, gaps(transaction, patient_readings)
 
-    kept, missing = await ward.book.ask(look)
-    if [gap.first for gap in missing] != [4]:
+    stored_readings, reading_gaps = await ward.store.ask(load_readings)
+    if [gap.first for gap in reading_gaps] != [4]:
         raise Refused("demo.failed", "the missing reading does not show")
-    for one in kept:
-        after = next((gap for gap in missing if gap.last + 1 == one.number), None)
-        if after is not None:
-            teller.row(f"             reading {after.first} is missing")
-        told = f", received {one.times} times" if one.times > 1 else ""
-        teller.row(f"{output.clock(one.moment_ms, ZONE)[11:]}  {measured(one.reading)}{told}")
+    for stored in stored_readings:
+        preceding_gap = next((gap for gap in reading_gaps if gap.last + 1 == stored.number), None)
+        if preceding_gap is not None:
+            teller.row(f"             reading {preceding_gap.first} is missing")
+        repeat_note = f", received {stored.times} times" if stored.times > 1 else ""
+        teller.row(f"{output.clock(stored.moment_ms, ZONE)[11:]}  {measured(stored.reading)}{repeat_note}")
 
 
-async def _plan(ward: Ward, who: bytes, responders: list[bytes]) -> None:
+async def _plan(ward: Ward, patient_id: bytes, responders: list[bytes]) -> None:
     plan = Plan("oxygen", new_id(), bytes(ID_BYTES), RULE, responders, 15)
     await client.plan(ward.session, plan.id, contract.rules_digest(plan.salt, RULE), responders, plan.minutes)
-    await ward.book.change(partial(alerts.keep_plan, plan=plan))
-    await ward.book.change(partial(alerts.watch, who=who, plan=plan.name, now_ms=ward.began_ms))
+    await ward.store.change(partial(alerts.keep_plan, plan=plan))
+    await ward.store.change(partial(alerts.watch, who=patient_id, plan=plan.name, now_ms=ward.began_ms))
 
 
 async def _record(teller: Teller, ward: Ward, ada: Session) -> None:
     """Write the daily records now, as the gateway would after midnight."""
-    done = await record_due(ward.session, ward.book, ward.owner, ward.gateway.now_ms + 2 * DAY_MS)
-    if any(one.refusal is not None for one in done):
+    recorded_days = await record_due(ward.session, ward.store, ward.owner, ward.gateway.now_ms + 2 * DAY_MS)
+    if any(recorded_day.refusal is not None for recorded_day in recorded_days):
         raise Refused("demo.failed", "a daily record was rejected")
     await ward.gateway.tick(is_last=True)
-    read = await charts.read_chart(ada, [ward.session.rpc], "PATRQT", ada.identity)
+    chart_records = await charts.read_chart(ada, [ward.session.rpc], "PATRQT", ada.identity)
     teller.tell(
         f"After midnight the day's readings become one encrypted record, which {PATIENT} can read like any "
         "other. The network received one hash per minute for all patients together. That is enough to prove "
         "any reading later and to detect a missing minute."
     )
-    if not any(one.header.fields.media_type == daily_record.MEDIA_TYPE for one in read):
+    if not any(record.header.fields.media_type == daily_record.MEDIA_TYPE for record in chart_records):
         raise Refused("demo.failed", "the day is not in the chart")
 
 
 @asynccontextmanager
 async def _ward(clinic: Session) -> AsyncIterator[Ward]:
-    async with demo_actors.temporary_stores(DeviceDatabase, 1) as (book,):
-        owner = await book.owner(clinic.identity)
-        own = Wallet.create("gateway", "application")
-        await client.enrol(clinic, own)
-        gateway = Gateway(demo_actors.acting_as(clinic, own), book, owner)
+    async with demo_actors.temporary_stores(DeviceDatabase, 1) as (store,):
+        owner = await store.owner(clinic.identity)
+        gateway_wallet = Wallet.create("gateway", "application")
+        await client.enrol(clinic, gateway_wallet)
+        gateway = Gateway(demo_actors.acting_as(clinic, gateway_wallet), store, owner)
         await gateway.begin()
-        yield Ward(clinic, book, owner, gateway, gateway.now_ms - 60 * MINUTE_MS)
+        yield Ward(clinic, store, owner, gateway, gateway.now_ms - 60 * MINUTE_MS)

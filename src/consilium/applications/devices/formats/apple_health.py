@@ -18,7 +18,7 @@ from consilium.applications.devices.errors import BAD_DOCUMENT, BAD_MEMBER, TOO_
 from consilium.applications.devices.model import measurements
 from consilium.applications.devices.model.measurements import measured
 from consilium.applications.devices.model.readings import VALUES_MAX, Names, Reading, Value
-from consilium.applications.devices.model.timestamps import at
+from consilium.applications.devices.model.timestamps import to_checked_ms
 from consilium.applications.devices.model.units import percent, ucum
 from consilium.formats import dates, strict, xml_parser_for
 
@@ -75,17 +75,17 @@ class AppleHealthExport:
 
     def check(self) -> None:
         """Check the whole file, and report what will not be read."""
-        one_pass = _Pass(self._zone, self._device, self._correlated)
-        for _ in one_pass.batches(self._file):
+        check_pass = _Pass(self._zone, self._device, self._correlated)
+        for _ in check_pass.batches(self._file):
             pass
-        self.skipped = one_pass.skipped
-        if len(one_pass.step_sources) > 1:
+        self.skipped = check_pass.skipped
+        if len(check_pass.step_sources) > 1:
             strict.note(
                 "Several sources counted steps. If their periods overlap, a sum counts those steps twice."
             )
         for name, count in self.skipped.most_common():
             strict.skipped(f"{count} of {name}")
-        for name in sorted(one_pass.unread):
+        for name in sorted(check_pass.unread):
             strict.skipped(name)
 
     def readings(self) -> Iterator[list[Reading]]:
@@ -101,9 +101,9 @@ class _Pass:
         self._device = device
         self._correlated = correlated
         self._parser = xml_parser_for(self._begin, self._end)
-        self._open: list[str] = []
-        self._found: list[Reading] = []
-        self._parts: list[Reading] = []
+        self._open_elements: list[str] = []
+        self._readings: list[Reading] = []
+        self._correlation_parts: list[Reading] = []
         self._is_in_reading = False
         self.skipped: Counter[str] = Counter()
         self.unread: set[str] = set()
@@ -113,10 +113,10 @@ class _Pass:
         """Parse the file from its start."""
         file.seek(0)
         # Some versions of iOS write an invalid DTD. Removing it also removes any entity that it declares.
-        chunk = _DOCTYPE.sub(lambda found: b"\n" * found[0].count(b"\n"), file.read(CHUNK_BYTES), count=1)
-        size = 0
+        chunk = _DOCTYPE.sub(lambda match: b"\n" * match[0].count(b"\n"), file.read(CHUNK_BYTES), count=1)
+        bytes_read = 0
         while True:
-            size += len(chunk)
+            bytes_read += len(chunk)
             try:
                 # Some apps put vertical tabs into their names, and iOS exports them although XML forbids it.
                 self._parser.Parse(chunk.replace(b"\x0b", b" "), not chunk)
@@ -124,31 +124,31 @@ class _Pass:
                 raise BAD_DOCUMENT(
                     f"line {error.lineno}: {expat.ErrorString(error.code)}: export the data from the phone again"
                 ) from None
-            self._require_bounded(size)
-            if self._found:
-                yield self._found
-                self._found = []
+            self._require_bounded(bytes_read)
+            if self._readings:
+                yield self._readings
+                self._readings = []
             if not chunk:
                 return
             chunk = file.read(CHUNK_BYTES)
 
-    def _require_bounded(self, size: int) -> None:
-        where, names = f"line {self._parser.CurrentLineNumber}", self._parser.intern
-        if size > FILE_BYTES_MAX:
+    def _require_bounded(self, bytes_read: int) -> None:
+        location, names = f"line {self._parser.CurrentLineNumber}", self._parser.intern
+        if bytes_read > FILE_BYTES_MAX:
             raise BAD_DOCUMENT(f"the export has more than {FILE_BYTES_MAX} bytes")
-        if size - self._parser.CurrentByteIndex > TAG_BYTES_MAX:
-            raise BAD_DOCUMENT(f"{where}: an element has more than {TAG_BYTES_MAX} bytes")
+        if bytes_read - self._parser.CurrentByteIndex > TAG_BYTES_MAX:
+            raise BAD_DOCUMENT(f"{location}: an element has more than {TAG_BYTES_MAX} bytes")
         if max(len(names), len(self.skipped), len(self.unread)) > NAMES_MAX:
-            raise BAD_DOCUMENT(f"{where}: the export has more than {NAMES_MAX} different names")
+            raise BAD_DOCUMENT(f"{location}: the export has more than {NAMES_MAX} different names")
         if any(len(name or "") > NAME_CHARS_MAX for name in names):
-            raise BAD_DOCUMENT(f"{where}: a name has more than {NAME_CHARS_MAX} characters")
+            raise BAD_DOCUMENT(f"{location}: a name has more than {NAME_CHARS_MAX} characters")
         if len(self._correlated) > CORRELATED_MAX:
-            raise TOO_MANY(f"{where}: more than {CORRELATED_MAX} blood pressure values")
+            raise TOO_MANY(f"{location}: more than {CORRELATED_MAX} blood pressure values")
 
     def _begin(self, name: str, attributes: dict[str, str]) -> None:
-        self._open.append(name)
-        depth = len(self._open)
-        if name == "Record" and (depth == 2 or (depth == 3 and self._open[1] == "Correlation")):
+        self._open_elements.append(name)
+        depth = len(self._open_elements)
+        if name == "Record" and (depth == 2 or (depth == 3 and self._open_elements[1] == "Correlation")):
             self._record(attributes, is_correlated=depth == 3)
         elif depth > DEPTH_MAX:
             raise BAD_DOCUMENT(f"line {self._parser.CurrentLineNumber}: elements nest too deeply")
@@ -160,17 +160,21 @@ class _Pass:
             self.unread.add(f"Record/{name} {attributes.get('key', '')[:NAME_CHARS_MAX]}".strip())
 
     def _end(self, name: str) -> None:
-        self._open.pop()
-        if self._parts and len(self._open) == 1:
+        self._open_elements.pop()
+        if self._correlation_parts and len(self._open_elements) == 1:
             self._finish_correlation()
 
     def _finish_correlation(self) -> None:
         """Combine the values that were measured at the same time into one reading, with the systolic one first."""
-        parts, self._parts = self._parts, []
-        for taken_ms, until_ms in dict.fromkeys((one.taken_ms, one.until_ms) for one in parts):
-            values = [one.values[0] for one in parts if (one.taken_ms, one.until_ms) == (taken_ms, until_ms)]
-            values.sort(key=lambda one: measurements.kind_of(one.kind) is not measurements.SYSTOLIC)
-            self._found.append(
+        parts, self._correlation_parts = self._correlation_parts, []
+        for taken_ms, until_ms in dict.fromkeys((part.taken_ms, part.until_ms) for part in parts):
+            values = [
+                part.values[0] for part in parts if (part.taken_ms, part.until_ms) == (taken_ms, until_ms)
+            ]
+            values.sort(
+                key=lambda measurement: measurements.kind_of(measurement.kind) is not measurements.SYSTOLIC
+            )
+            self._readings.append(
                 Reading(device=self._device, taken_ms=taken_ms, until_ms=until_ms, values=tuple(values))
             )
 
@@ -180,44 +184,44 @@ class _Pass:
         if kind is None:
             self.skipped[attributes.get("type", "Record")[:NAME_CHARS_MAX]] += not is_correlated
             return
-        where = f"line {self._parser.CurrentLineNumber}"
+        location = f"line {self._parser.CurrentLineNumber}"
         if not KNOWN_ATTRIBUTES.issuperset(attributes):
             self.unread.update(f"Record/{name}" for name in attributes.keys() - KNOWN_ATTRIBUTES)
         if kind is measurements.STEPS and len(self.step_sources) < 2:
             self.step_sources.add(attributes.get("sourceName", ""))
-        value, start_ms = _value(kind, attributes, where), self._time(attributes, "startDate", where)
+        value, start_ms = _value(kind, attributes, location), self._time(attributes, "startDate", location)
         is_period = attributes.get("endDate") not in (None, attributes["startDate"])
-        end_ms = self._time(attributes, "endDate", where) if is_period else None
+        end_ms = self._time(attributes, "endDate", location) if is_period else None
         if end_ms is not None and end_ms < start_ms:
-            raise BAD_MEMBER(f"{where}: endDate is before startDate")
+            raise BAD_MEMBER(f"{location}: endDate is before startDate")
         reading = Reading(device=self._device, taken_ms=start_ms, until_ms=end_ms, values=(value,))
         key = hash((kind.name, start_ms, str(value.number), value.unit))
         if is_correlated:
-            if len(self._parts) == VALUES_MAX:
-                raise BAD_MEMBER(f"{where}: a correlation has more than {VALUES_MAX} values")
+            if len(self._correlation_parts) == VALUES_MAX:
+                raise BAD_MEMBER(f"{location}: a correlation has more than {VALUES_MAX} values")
             self._correlated.add(key)
-            self._parts.append(reading)
+            self._correlation_parts.append(reading)
         elif key not in self._correlated:
-            self._found.append(reading)
+            self._readings.append(reading)
 
-    def _time(self, attributes: dict[str, str], name: str, where: str) -> int:
+    def _time(self, attributes: dict[str, str], name: str, location: str) -> int:
         text = attributes.get(name, "")
         try:
-            return at(dates.parse_datetime(text.replace(" +", "+").replace(" -", "-")), self._zone)
+            return to_checked_ms(dates.parse_datetime(text.replace(" +", "+").replace(" -", "-")), self._zone)
         except ValueError:
             raise BAD_MEMBER(
-                f"{where}: {name} {text[:40]!r} is not a time such as 2026-03-02 08:00:00 +0100"
+                f"{location}: {name} {text[:40]!r} is not a time such as 2026-03-02 08:00:00 +0100"
             ) from None
 
 
-def _value(kind: measurements.MeasurementType, attributes: dict[str, str], where: str) -> Value:
+def _value(kind: measurements.MeasurementType, attributes: dict[str, str], location: str) -> Value:
     text, unit = attributes.get("value", ""), attributes.get("unit", "")
     if not _NUMBER.fullmatch(text):
-        raise BAD_MEMBER(f"{where}: value {text[:40]!r} is not a number")
+        raise BAD_MEMBER(f"{location}: value {text[:40]!r} is not a number")
     number = Decimal(text)
     if kind is measurements.OXYGEN and unit == "%" and number <= 1:
         number = percent(number)  # HealthKit's percentages run from 0 to 1.
     if unit == "count" and kind in (measurements.STEPS, measurements.MASS_INDEX):
-        unit = kind.scale.usual
+        unit = kind.scale.default_unit
     unit = ucum(_MOLAR_MASS.sub("", unit).replace("count/", "/"))
-    return measured(kind.names(unit), number, unit, where=where)
+    return measured(kind.names(unit), number, unit, where=location)

@@ -21,19 +21,21 @@ from consilium.applications.devices.formats.table_cells import parts_of_time
 from consilium.applications.devices.formats.table_columns import column_of, glucose_columns
 from consilium.applications.devices.model.measurements import kind_of
 from consilium.applications.devices.model.readings import VOID, Reading, Value
-from consilium.applications.devices.model.timestamps import AssumedZone, written
+from consilium.applications.devices.model.timestamps import AssumedZone, format_instant
 from consilium.formats import TITLE_ROWS_MAX, as_utf8, csv_reader, local_zone, strict
 from consilium.ledger.api import Refused
 
 HEAD_BYTES: Final = 16 * 1024
 SHOWN_MAX: Final = 1_000
-"""The summary covers all readings, but only this many are listed."""
+"""The maximum number of readings that are listed. The summary still covers all readings."""
 
 _DOCUMENT: Final = re.compile(
     rb'"schema_id"|"effective_time_frame"|(?:"resourceType"\s*:\s*"|<)(?:Observation|DeviceMetric|DeviceUseStatement)\b'
 )
 _OTHER_TABLES: Final = frozenset(("record_id", "redcap_event_name", "subject", "subject_id", "participant"))
-"""The columns of a trial's export, which may have vital signs too."""
+"""The column names that identify a clinical trial's export. Such a table may have vital signs too, but it is not a
+device export.
+"""
 
 
 @dataclass(slots=True)
@@ -72,21 +74,21 @@ def convert(path: Path) -> dict[str, Any] | None:
         if not _is_device_file(path):
             return None
         zone, skipped = AssumedZone(strict.institution_zone() or local_zone()), Counter[str]()
-        found = _describe(_readings(path, zone, skipped))
+        description = _describe(_readings(path, zone, skipped))
     except Refused as refusal:
         raise Refused(refusal.code, f"{path}: {refusal.detail.removeprefix(f'{path}: ')}") from None
     if zone.was_used:
         strict.zone()
-    return {**found, "not_read": dict(skipped)} if skipped else found
+    return {**description, "not_read": dict(skipped)} if skipped else description
 
 
 def _readings(path: Path, zone: tzinfo, skipped: Counter[str]) -> Iterator[Reading]:
-    with open_readings(path) as found:
-        if isinstance(found, list):
-            for part in found:
+    with open_readings(path) as source:
+        if isinstance(source, list):
+            for part in source:
                 yield from _read_part(part, zone)
             return
-        export = AppleHealthExport(found, zone, ())
+        export = AppleHealthExport(source, zone, ())
         export.check()
         skipped.update(export.skipped)
         for batch in export.readings():
@@ -95,47 +97,54 @@ def _readings(path: Path, zone: tzinfo, skipped: Counter[str]) -> Iterator[Readi
 
 def _read_part(part: Part, zone: tzinfo) -> Iterator[Reading]:
     if not is_device_line(part.raw.strip().partition(b"\n")[0]):
-        found = readers.read(part.raw, zone, file_name=part.name)
-        readers.report_unstored(found)
-        yield from found.readings
+        contents = readers.read(part.raw, zone, file_name=part.name)
+        readers.report_unstored(contents)
+        yield from contents.readings
         return
     for number, line in enumerate(part.raw.splitlines(), 1):
         try:
-            received = read_line(line, zone, 0) if line.strip() else []
+            messages = read_line(line, zone, 0) if line.strip() else []
         except Refused as refusal:
             raise Refused(refusal.code, f"line {number}: {refusal.detail}") from None
-        yield from (one for one in received if isinstance(one, Reading))
+        yield from (message for message in messages if isinstance(message, Reading))
 
 
 def _describe(readings: Iterable[Reading]) -> dict[str, Any]:
     series: dict[tuple[str, str], _Series] = {}
-    shown: list[dict[str, Any]] = []
+    listed_readings: list[dict[str, Any]] = []
     count = 0
     for count, reading in enumerate(readings, 1):
         for value in () if reading.status in VOID else reading.values:
             series.setdefault((_name(value), value.unit), _Series()).add(value, reading.taken_ms)
         if count <= SHOWN_MAX:
             values = [
-                {"kind": _name(one), "number": _text(one.number), "unit": one.unit, "bound": one.bound}
-                for one in reading.values
+                {
+                    "kind": _name(measurement),
+                    "number": _text(measurement.number),
+                    "unit": measurement.unit,
+                    "bound": measurement.bound,
+                }
+                for measurement in reading.values
             ]
-            shown.append({"taken": _time(reading.taken_ms), "status": reading.status, "values": values})
+            listed_readings.append(
+                {"taken": _time(reading.taken_ms), "status": reading.status, "values": values}
+            )
     summaries = [
         {
             "kind": kind,
             "unit": unit,
-            "count": one.count,
-            "first": _time(one.first_ms),
-            "last": _time(one.last_ms),
-            "min": _text(one.lowest),
-            "max": _text(one.highest),
-            "sum": _text(one.total),
-            "below_range": one.below_range,
-            "above_range": one.above_range,
+            "count": summary.count,
+            "first": _time(summary.first_ms),
+            "last": _time(summary.last_ms),
+            "min": _text(summary.lowest),
+            "max": _text(summary.highest),
+            "sum": _text(summary.total),
+            "below_range": summary.below_range,
+            "above_range": summary.above_range,
         }
-        for (kind, unit), one in series.items()
+        for (kind, unit), summary in series.items()
     ]
-    return {"count": count, "series": summaries, "readings": shown}
+    return {"count": count, "series": summaries, "readings": listed_readings}
 
 
 def _name(value: Value) -> str:
@@ -148,18 +157,18 @@ def _text(number: Decimal | None) -> str | None:
 
 
 def _time(time_ms: int | None) -> str | None:
-    return None if time_ms is None else written(time_ms)
+    return None if time_ms is None else format_instant(time_ms)
 
 
 def _is_device_file(path: Path) -> bool:
-    """Decide from the start of a file, or from an archive's list of files."""
-    key = format_of(path)
-    if key == "zip":
+    """Return whether a file contains device readings, judging by its first bytes or an archive's list of files."""
+    file_format = format_of(path)
+    if file_format == "zip":
         with suppress(zipfile.BadZipFile, Refused), zipfile.ZipFile(path) as archive:
             names = {PurePosixPath(name).name.casefold() for name in archive.namelist()}
             return not names.isdisjoint(withings.FILES) or apple_export_in(archive) is not None
-    if key or not path.is_file():
-        return key == "apple-health"
+    if file_format or not path.is_file():
+        return file_format == "apple-health"
     with path.open("rb") as file:
         head = as_utf8(file.read(HEAD_BYTES)).lstrip()
     if head[:1] in b"<{[":
@@ -169,19 +178,19 @@ def _is_device_file(path: Path) -> bool:
 
 def _is_device_table(head: bytes) -> bool:
     """Return whether a heading names a measurement, and a row below it has a time."""
-    whole = (
+    complete_rows = (
         head if len(head) < HEAD_BYTES // 2 else head.rpartition(b"\n")[0]
     )  # The head may end inside a row.
     try:
-        rows = [cells for _, cells in csv_reader.read_sheet(whole).rows]
+        rows = [cells for _, cells in csv_reader.read_sheet(complete_rows).rows]
     except ValueError:
         return False
-    for place, names in enumerate(rows[:TITLE_ROWS_MAX]):
+    for index, names in enumerate(rows[:TITLE_ROWS_MAX]):
         if not _OTHER_TABLES.isdisjoint(map(csv_reader.column_key, names)) or any(
             map(parts_of_time, names[:1])
         ):
             return False
         columns = [column_of(0, name, "") for name in names]
-        if glucose_columns(names) or any(one.kind or one.is_both for one in columns):
-            return any(parts_of_time(cell) for row in rows[place + 1 :] for cell in row)
+        if glucose_columns(names) or any(column.kind or column.is_both for column in columns):
+            return any(parts_of_time(cell) for row in rows[index + 1 :] for cell in row)
     return False

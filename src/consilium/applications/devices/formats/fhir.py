@@ -29,11 +29,11 @@ from consilium.applications.devices.model.readings import (
     Reading,
     Remark,
 )
-from consilium.applications.devices.model.timestamps import span
+from consilium.applications.devices.model.timestamps import parse_span
 from consilium.applications.devices.model.units import ucum
 from consilium.formats import Document, Found, Member, read_resource, strict
 
-KNOWN: Final = ("Observation", "Device", "DeviceMetric", "DeviceUseStatement")
+SUPPORTED_TYPES: Final = ("Observation", "Device", "DeviceMetric", "DeviceUseStatement")
 HARMLESS: Final = {
     "Observation": (
         "identifier",
@@ -63,22 +63,24 @@ def read_fhir(raw: bytes, zone: tzinfo) -> DeviceFileContents:
             `bundle.*`.
     """
     document = Document(raw, BAD_DOCUMENT)
-    document.require(*KNOWN)
+    document.require(*SUPPORTED_TYPES)
     readings: list[Reading] = []
     clocks: list[ClockNote] = []
     remarks: list[Remark] = []
-    for found in document.of("Observation"):
-        with read_resource(found.value, BAD_MEMBER, HARMLESS["Observation"]) as said:
-            one = Observation(document, found, said, zone)
-            if one.is_clock:
-                clocks += filter(None, [one.clock()])
+    for resource in document.of("Observation"):
+        with read_resource(resource.value, BAD_MEMBER, HARMLESS["Observation"]) as fields:
+            observation = Observation(document, resource, fields, zone)
+            if observation.is_clock:
+                clocks += filter(None, [observation.clock()])
                 continue
-            for reading in one.readings():
+            for reading in observation.readings():
                 if len(readings) == READINGS_MAX:
                     raise TOO_MANY(f"more than {READINGS_MAX} readings")
                 readings.append(reading)
-            remarks += one.remarks()
-    for kind in sorted({one.kind for one in document.found} - {*KNOWN, "Bundle", "Patient"}):
+            remarks += observation.remarks()
+    for kind in sorted(
+        {resource.kind for resource in document.found} - {*SUPPORTED_TYPES, "Bundle", "Patient"}
+    ):
         strict.skipped(kind)
     return DeviceFileContents(
         readings=tuple(readings),
@@ -92,58 +94,64 @@ def read_fhir(raw: bytes, zone: tzinfo) -> DeviceFileContents:
 
 def _read_each(document: Document, kind: str, read: Callable[[Found, Member], _T]) -> tuple[_T, ...]:
     results = []
-    for found in document.of(kind):
-        with read_resource(found.value, BAD_MEMBER, HARMLESS[kind]) as said:
-            results.append(read(found, said))
+    for resource in document.of(kind):
+        with read_resource(resource.value, BAD_MEMBER, HARMLESS[kind]) as fields:
+            results.append(read(resource, fields))
     return tuple(results)
 
 
-def _device(found: Found, said: Member) -> Device:
-    if said["status"].text() not in ("", "active", "unknown"):
+def _device(resource: Found, fields: Member) -> Device:
+    if fields["status"].text() not in ("", "active", "unknown"):
         strict.note("A Device is not active. Its readings count unless you run `consilium devices stop`.")
     types = (
-        *said["type"].names(),
-        *(name for one in said["specialization"] for name in one["systemType"].names()),
+        *fields["type"].names(),
+        *(
+            name
+            for specialization in fields["specialization"]
+            for name in specialization["systemType"].names()
+        ),
     )
     return Device(
-        names=fhir_references.names(found),
+        names=fhir_references.names(resource),
         types=fhir_references.bounded(types),
         is_gateway=GATEWAY in types,
-        maker=said["manufacturer"].text(),
-        model=said["modelNumber"].text() or said["deviceName"]["name"].text(),
-        serial=said["serialNumber"].text(),
+        maker=fields["manufacturer"].text(),
+        model=fields["modelNumber"].text() or fields["deviceName"]["name"].text(),
+        serial=fields["serialNumber"].text(),
     )
 
 
-def _use(document: Document, zone: tzinfo, found: Found, said: Member) -> DeviceUse:
-    period, moment = said["timingPeriod"], said["timingDateTime"]
-    until = _time(period["end"], zone)
+def _use(document: Document, zone: tzinfo, resource: Found, fields: Member) -> DeviceUse:
+    period, moment = fields["timingPeriod"], fields["timingDateTime"]
+    end_span = _time(period["end"], zone)
     return DeviceUse(
-        device=fhir_references.target_names(document, found, said["device"]),
-        person=fhir_references.target_names(document, found, said["subject"]),
+        device=fhir_references.target_names(document, resource, fields["device"]),
+        person=fhir_references.target_names(document, resource, fields["subject"]),
         since_ms=_time(period["start"] or moment, zone)[0],
-        until_ms=until[1] or until[0],
-        status=said["status"].text(),
+        until_ms=end_span[1] or end_span[0],
+        status=fields["status"].text(),
     )
 
 
-def _metric(document: Document, zone: tzinfo, found: Found, said: Member) -> Metric:
-    units = [ucum(one.rpartition("|")[2]) for one in said["unit"].names()]
-    calibrated = [_time(one["time"], zone)[0] for one in said["calibration"]]
+def _metric(document: Document, zone: tzinfo, resource: Found, fields: Member) -> Metric:
+    units = [ucum(unit_name.rpartition("|")[2]) for unit_name in fields["unit"].names()]
+    calibration_times = [_time(calibration["time"], zone)[0] for calibration in fields["calibration"]]
     return Metric(
-        names=fhir_references.names(found),
-        device=fhir_references.target_names(document, found, said["source"] or said["device"]),  # since R5
-        kind=fhir_references.codes(said["type"]),
+        names=fhir_references.names(resource),
+        device=fhir_references.target_names(
+            document, resource, fields["source"] or fields["device"]
+        ),  # since R5
+        kind=fhir_references.codes(fields["type"]),
         unit=next(iter(units), ""),
-        calibrated_ms=max(filter(None, calibrated), default=None),
+        calibrated_ms=max(filter(None, calibration_times), default=None),
     )
 
 
-def _time(said: Member, zone: tzinfo) -> tuple[int | None, int | None]:
+def _time(element: Member, zone: tzinfo) -> tuple[int | None, int | None]:
     """Return the start and end of a FHIR time, or two Nones if it is absent."""
-    if not said:
+    if not element:
         return None, None
     try:
-        return span(said.text(), zone)
+        return parse_span(element.text(), zone)
     except ValueError as error:
-        raise said.refuse(f"{said.text()[:40]!r}: {error}") from None
+        raise element.refuse(f"{element.text()[:40]!r}: {error}") from None

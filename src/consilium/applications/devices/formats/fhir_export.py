@@ -14,8 +14,8 @@ from consilium.applications.devices.formats.fhir_observation import NUMBER_SYSTE
 from consilium.applications.devices.model import measurements
 from consilium.applications.devices.model.measurements import IEEE, LOINC, kind_of
 from consilium.applications.devices.model.readings import Device, Reading, Value
-from consilium.applications.devices.model.timestamps import written
-from consilium.applications.devices.model.units import UNITS, shown
+from consilium.applications.devices.model.timestamps import format_instant
+from consilium.applications.devices.model.units import UNITS, display_unit
 from consilium.formats import (
     REASON,
     Json,
@@ -46,31 +46,31 @@ BLOOD_PRESSURE: Final = (f"{LOINC}|85354-9", f"{IEEE}|150020")
 def write_observation(reading: Reading, zone: tzinfo = UTC) -> bytes:
     """Serialise a reading as a FHIR Observation, with times in `zone`."""
     values = reading.values
-    found = [kind_of(one.kind) for one in values]
-    parts = [_component(one) for one in values]
-    if len(parts) == 1:
-        what = parts[0]
+    kinds = [kind_of(value.kind) for value in values]
+    components = [_component(value) for value in values]
+    if len(components) == 1:
+        value_elements = components[0]
     else:
-        is_pressure = measurements.SYSTOLIC in found and measurements.DIASTOLIC in found
+        is_pressure = measurements.SYSTOLIC in kinds and measurements.DIASTOLIC in kinds
         names = BLOOD_PRESSURE if is_pressure else ("|several values",)
-        what = {"code": concept(names), "component": parts}
-    numbered = [f"{NUMBER_SYSTEM}|{reading.run}/{reading.number}"] * (reading.number is not None)
+        value_elements = {"code": concept(names), "component": components}
+    sequence_names = [f"{NUMBER_SYSTEM}|{reading.run}/{reading.number}"] * (reading.number is not None)
     is_trial = reading.status == "trial"
-    vital = coded(f"{HL7}observation-category", "vital-signs")
-    return _written(
+    vital_signs = coded(f"{HL7}observation-category", "vital-signs")
+    return _serialise(
         {
             "resourceType": "Observation",
-            **_identity("Observation", (*reading.names, *numbered)),
+            **_identity("Observation", (*reading.names, *sequence_names)),
             "meta": {"security": [{"system": f"{HL7}v3-ActReason", "code": TRIAL}] * is_trial},
             "extension": [{"url": GATEWAY, "valueReference": reference(reading.gateway)}]
             * bool(reading.gateway),
             "status": "final" if is_trial else reading.status,
-            "category": [vital] * any(one in VITAL_SIGNS for one in found),
+            "category": [vital_signs] * any(kind in VITAL_SIGNS for kind in kinds),
             "subject": reference(reading.person),
             **_time(reading, zone),
-            "issued": None if reading.arrived_ms is None else written(reading.arrived_ms, zone),
+            "issued": None if reading.arrived_ms is None else format_instant(reading.arrived_ms, zone),
             "device": reference(reading.device),
-            **what,
+            **value_elements,
         }
     )
 
@@ -80,7 +80,7 @@ def write_device(device: Device) -> bytes:
 
     For a reading's device, only the names are known: pass `Device(names=reading.device)`.
     """
-    return _written(
+    return _serialise(
         {
             "resourceType": "Device",
             **_identity("Device", device.names),
@@ -95,7 +95,7 @@ def write_device(device: Device) -> bytes:
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-def _written(resource: Json) -> bytes:
+def _serialise(resource: Json) -> bytes:
     return encoded(lean(resource))
 
 
@@ -103,37 +103,37 @@ def _time(reading: Reading, zone: tzinfo) -> Json:
     """Build the `effective[x]` element, or nothing if the device's clock was unknown."""
     if reading.taken_ms is None or not reading.clock_known:
         return {}
-    start = written(reading.taken_ms, zone)
+    start = format_instant(reading.taken_ms, zone)
     if reading.until_ms is None:
         return {"effectiveDateTime": start}
-    return {"effectivePeriod": {"start": start, "end": written(reading.until_ms, zone)}}
+    return {"effectivePeriod": {"start": start, "end": format_instant(reading.until_ms, zone)}}
 
 
 def _component(value: Value) -> Json:
     """Build the code and the value of a measurement, or the reason why the value is absent."""
     kind = kind_of(value.kind)
     names = value.kind
-    if kind is not None and not any(one.startswith(LOINC) for one in names):
+    if kind is not None and not any(name.startswith(LOINC) for name in names):
         names = (*kind.names(value.unit), *names)  # other systems search by LOINC code
-    found: Json = {"code": concept(names)}
+    component: Json = {"code": concept(names)}
     if value.number is None:
-        found["dataAbsentReason"] = coded(f"{HL7}data-absent-reason", "unknown")
-        found["interpretation"] = [coded(f"{HL7}v3-ObservationInterpretation", value.bound)] * bool(
+        component["dataAbsentReason"] = coded(f"{HL7}data-absent-reason", "unknown")
+        component["interpretation"] = [coded(f"{HL7}v3-ObservationInterpretation", value.bound)] * bool(
             value.bound
         )
-        return found
-    is_known = value.unit in UNITS
-    found["valueQuantity"] = {
+        return component
+    is_known_unit = value.unit in UNITS
+    component["valueQuantity"] = {
         "value": value.number,
         "comparator": value.bound,
-        "unit": shown(value.unit) or value.unit,
-        "system": UCUM if is_known else None,
-        "code": value.unit if is_known else None,
+        "unit": display_unit(value.unit) or value.unit,
+        "system": UCUM if is_known_unit else None,
+        "code": value.unit if is_known_unit else None,
     }
-    return found
+    return component
 
 
 def _identity(kind: str, names: Sequence[str]) -> Json:
     """Build `id` and `identifier`, but omit an id that FHIR does not allow."""
-    found = identity(kind, names)
-    return found if REASON["id"](found["id"]) is None else {**found, "id": None}
+    elements = identity(kind, names)
+    return elements if REASON["id"](elements["id"]) is None else {**elements, "id": None}

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from consilium.applications.devices.formats import fhir_references, fhir_values
 from consilium.applications.devices.model.measurements import IEEE
 from consilium.applications.devices.model.readings import VOID, ClockNote, Names, Reading, Remark
-from consilium.applications.devices.model.timestamps import span
+from consilium.applications.devices.model.timestamps import parse_span
 from consilium.formats import Document, Found, Member, strict
 
 NUMBER_SYSTEM: Final = "urn:consilium:reading"
@@ -43,14 +43,14 @@ _NUMBERED: Final = re.compile(rf"{NUMBER_SYSTEM}\|([0-9]{{1,18}})/([0-9]{{1,18}}
 class Observation:
     """A parser for one FHIR Observation. It raises `devices.bad_member` or `devices.wrong_unit` on invalid content."""
 
-    def __init__(self, document: Document, found: Found, said: Member, zone: tzinfo) -> None:
-        """`said` is the resource from `read_resource`. `zone` applies to dates and times without one."""
+    def __init__(self, document: Document, resource: Found, fields: Member, zone: tzinfo) -> None:
+        """Wrap a resource. `fields` comes from `read_resource`, and `zone` applies to dates and times without a zone."""
         self.document = document
-        self.found = found
+        self.resource = resource
         self.zone = zone
-        self.said = said
-        self.status = said["status"].word(STATES) or "unknown"
-        self.code = fhir_references.codes(self.said["code"])
+        self.fields = fields
+        self.status = fields["status"].word(STATES) or "unknown"
+        self.code = fhir_references.codes(self.fields["code"])
 
     @property
     def is_clock(self) -> bool:
@@ -59,84 +59,93 @@ class Observation:
 
     # --- device and gateway -------------------------------------------------------------------------------------------
 
-    def _referred(self, reference: Member) -> Names:
-        return fhir_references.target_names(self.document, self.found, reference)
+    def _target_names(self, reference: Member) -> Names:
+        return fhir_references.target_names(self.document, self.resource, reference)
 
     @cached_property
     def device(self) -> Names:
         """The names of the measuring device. For a DeviceMetric, the parent device's names come first."""
-        part = self.document.follow(self.said["device"].value, self.found)
-        whole: Names = ()
-        if part is not None and part.kind == "DeviceMetric":
-            whole = fhir_references.target_names(self.document, part, fhir_references.member(part)["source"])
-        return fhir_references.bounded((*whole, *self._referred(self.said["device"])))
+        target = self.document.follow(self.fields["device"].value, self.resource)
+        parent_names: Names = ()
+        if target is not None and target.kind == "DeviceMetric":
+            parent_names = fhir_references.target_names(
+                self.document, target, fhir_references.member(target)["source"]
+            )
+        return fhir_references.bounded((*parent_names, *self._target_names(self.fields["device"])))
 
     @cached_property
     def gateway(self) -> Names:
         """The names of the gateway that forwarded the Observation."""
-        for one in self.said.extensions("observation-gatewayDevice", "device-gateway"):
-            return self._referred(one["valueReference"] or one["valueCodeableReference"]["reference"])
+        for extension in self.fields.extensions("observation-gatewayDevice", "device-gateway"):
+            return self._target_names(
+                extension["valueReference"] or extension["valueCodeableReference"]["reference"]
+            )
         return ()
 
     # --- time ---------------------------------------------------------------------------------------------------------
 
-    def _time(self, said: Member) -> tuple[int, int | None]:
+    def _time(self, element: Member) -> tuple[int, int | None]:
         try:
-            return span(said.text(), self.zone)
+            return parse_span(element.text(), self.zone)
         except ValueError as error:
-            raise said.refuse(f"{said.text()[:40]!r}: {error}") from None
+            raise element.refuse(f"{element.text()[:40]!r}: {error}") from None
 
     @cached_property
-    def taken(self) -> tuple[int | None, int | None]:
+    def time_span(self) -> tuple[int | None, int | None]:
         """The start and end of the measurement, or two Nones if the Observation has no time."""
-        period = self.said["effectivePeriod"]
+        period = self.fields["effectivePeriod"]
         if period["start"] and period["end"]:
             end = self._time(period["end"])
             return self._time(period["start"])[0], end[1] or end[0]
         moments = (
-            self.said["effectiveDateTime"],
-            self.said["effectiveInstant"],
-            *self.said["effectiveTiming"]["event"],
+            self.fields["effectiveDateTime"],
+            self.fields["effectiveInstant"],
+            *self.fields["effectiveTiming"]["event"],
         )
-        said = next((one for one in (*moments, period["start"], period["end"]) if one), None)
-        return (None, None) if said is None else self._time(said)
+        time_element = next(
+            (element for element in (*moments, period["start"], period["end"]) if element), None
+        )
+        return (None, None) if time_element is None else self._time(time_element)
 
     @cached_property
     def _clock_notes(self) -> list[Member]:
         """References to the gateway's clock comparisons for this Observation."""
-        wanted = self.said.extensions("CoincidentTimeStampReference")
-        return [one["valueReference"] for one in wanted]
+        extensions = self.fields.extensions("CoincidentTimeStampReference")
+        return [extension["valueReference"] for extension in extensions]
 
     def _clock_known(self) -> bool:
         """Return False if a referenced clock comparison says that the device lost its time."""
         for reference in self._clock_notes:
-            note = self.document.follow(reference.value, self.found)
+            note = self.document.follow(reference.value, self.resource)
             if note is not None and "dataAbsentReason" in note.value:
                 return False
         return True
 
     def clock(self) -> ClockNote | None:
-        """Return the clock comparison, or None if the device's clock is the more accurate and needs no correction."""
+        """Return this Observation as a clock comparison, or None if it is void or has no gateway time.
+
+        A gateway omits its time if the device's clock is more accurate and needs no correction.
+        """
         device, gateway = self.device, self.gateway
-        if fhir_references.refers_to_type(self.document, self.found, self.said["subject"], "Device"):
+        if fhir_references.refers_to_type(self.document, self.resource, self.fields["subject"], "Device"):
             device, gateway = (
-                self._referred(self.said["subject"]),
+                self._target_names(self.fields["subject"]),
                 self.device,
             )  # since edition 2 of the guide
-        gateway_ms = self.taken[0]
+        gateway_ms = self.time_span[0]
         if self.status in VOID:
             strict.note("A clock comparison is void, so it corrects no time.")
         if gateway_ms is None or self.status in VOID:
             return None
         device_ms = None
-        if self.said["valueDateTime"]:
-            device_ms = self._time(self.said["valueDateTime"])[0]
-        elif self.said["valueQuantity"]:
-            ticks = self.said["valueQuantity"]
-            counted, size = fhir_values.decimal(ticks["value"]), TICKS.get(ticks["code"].text())
-            if size is None or counted is None or counted < 0:
+        if self.fields["valueDateTime"]:
+            device_ms = self._time(self.fields["valueDateTime"])[0]
+        elif self.fields["valueQuantity"]:
+            ticks = self.fields["valueQuantity"]
+            tick_count, ticks_per_ms = fhir_values.decimal(ticks["value"]), TICKS.get(ticks["code"].text())
+            if ticks_per_ms is None or tick_count is None or tick_count < 0:
                 raise ticks.refuse("not a valid tick count: give microseconds with the code `us`")
-            device_ms = int(counted / size)
+            device_ms = int(tick_count / ticks_per_ms)
         return ClockNote(device=device, gateway=gateway, device_ms=device_ms, gateway_ms=gateway_ms)
 
     # --- values -------------------------------------------------------------------------------------------------------
@@ -144,48 +153,55 @@ class Observation:
     def readings(self) -> Iterator[Reading]:
         """Yield one reading for numeric values, one per sample for sampled data, or none if there are no numbers."""
         parts = [
-            (self.said, self.code),
-            *((one, fhir_references.codes(one["code"])) for one in self.said["component"]),
+            (self.fields, self.code),
+            *(
+                (component, fhir_references.codes(component["code"]))
+                for component in self.fields["component"]
+            ),
         ]
-        sampled = [(one["valueSampledData"], code) for one, code in parts if one["valueSampledData"]]
-        start, whole = self.taken[0], self._reading()
-        if sampled and start is None:
-            raise self.said["effectiveDateTime"].refuse("missing: without it samples have no times")
-        rows = (sample for one, code in sampled for sample in fhir_values.samples(one, code))
-        for place, (after_ms, values) in enumerate(rows):
-            number = None if whole.number is None else whole.number + place
+        sampled_parts = [(part["valueSampledData"], code) for part, code in parts if part["valueSampledData"]]
+        start, template = self.time_span[0], self._reading()
+        if sampled_parts and start is None:
+            raise self.fields["effectiveDateTime"].refuse("missing: without it samples have no times")
+        rows = (
+            sample
+            for sampled_data, code in sampled_parts
+            for sample in fhir_values.samples(sampled_data, code)
+        )
+        for index, (after_ms, values) in enumerate(rows):
+            number = None if template.number is None else template.number + index
             yield replace(
-                whole, number=number, taken_ms=(start or 0) + after_ms, until_ms=None, values=values
+                template, number=number, taken_ms=(start or 0) + after_ms, until_ms=None, values=values
             )
-        values = fhir_values.numbers(self.said, self.code)
+        values = fhir_values.numbers(self.fields, self.code)
         if values:
-            yield replace(whole, values=values)
+            yield replace(template, values=values)
 
     def remarks(self) -> Iterator[Remark]:
         """Yield the non-numeric content as remarks."""
-        for about, says in fhir_values.non_numeric_values(self.said, self.code):
-            yield Remark(device=self.device, taken_ms=self.taken[0], about=about, says=says)
+        for code, value_names in fhir_values.non_numeric_values(self.fields, self.code):
+            yield Remark(device=self.device, taken_ms=self.time_span[0], about=code, says=value_names)
 
     def _reading(self) -> Reading:
         """Build a reading with every field except its values."""
-        names = fhir_references.names(self.found)
-        numbered = next(filter(None, map(_NUMBERED.fullmatch, names)), None)
-        is_trial = any(one["code"].text() == TRIAL for one in self.said["meta"]["security"])
+        names = fhir_references.names(self.resource)
+        number_match = next(filter(None, map(_NUMBERED.fullmatch, names)), None)
+        is_trial = any(label["code"].text() == TRIAL for label in self.fields["meta"]["security"])
         is_person = not fhir_references.refers_to_type(
-            self.document, self.found, self.said["subject"], "Device"
+            self.document, self.resource, self.fields["subject"], "Device"
         )
         return Reading(
             device=self.device,
-            run=int(numbered[1]) if numbered else 0,
-            number=int(numbered[2]) if numbered else None,
+            run=int(number_match[1]) if number_match else 0,
+            number=int(number_match[2]) if number_match else None,
             gateway=self.gateway,
-            person=self._referred(self.said["subject"]) if is_person else (),
-            taken_ms=self.taken[0],
-            until_ms=self.taken[1],
-            arrived_ms=self._time(self.said["issued"])[0] if self.said["issued"] else None,
+            person=self._target_names(self.fields["subject"]) if is_person else (),
+            taken_ms=self.time_span[0],
+            until_ms=self.time_span[1],
+            arrived_ms=self._time(self.fields["issued"])[0] if self.fields["issued"] else None,
             clock_known=self._clock_known(),
             values=(),
             status="trial" if is_trial else self.status,
-            names=tuple(one for one in names if not one.startswith(NUMBER_SYSTEM)),
+            names=tuple(name for name in names if not name.startswith(NUMBER_SYSTEM)),
             corrected=bool(self._clock_notes),
         )

@@ -17,17 +17,17 @@ from consilium.formats import Document, Found, Member, elements
 _TYPED: Final = re.compile(r"(?:.*/)?([A-Z][A-Za-z]+)/([^/]+)(?:/_history/.*)?")
 
 
-def member(found: Found) -> Member:
+def member(resource: Found) -> Member:
     """Wrap a resource for checked access to its elements."""
-    return Member(found.value, found.kind, BAD_MEMBER)
+    return Member(resource.value, resource.kind, BAD_MEMBER)
 
 
-def names(found: Found) -> Names:
+def names(resource: Found) -> Names:
     """Return a resource's identifiers, followed by its type and id."""
-    known = list(member(found)["identifier"].names())
-    if found.container is None and found.id:
-        known.append(f"{found.kind}|{found.id}")
-    return bounded(known)
+    resource_names = list(member(resource)["identifier"].names())
+    if resource.container is None and resource.id:
+        resource_names.append(f"{resource.kind}|{resource.id}")
+    return bounded(resource_names)
 
 
 def codes(concept: Member) -> Names:
@@ -38,15 +38,15 @@ def codes(concept: Member) -> Names:
 def target_names(document: Document, source: Found, reference: Member) -> Names:
     """Return the names of a Reference's target, whether or not the document contains it."""
     target = document.follow(reference.value, source)
-    known = [] if target is None else list(names(target) or filter(None, [target.full_url]))
-    known += reference["identifier"].names() if reference else ()
-    written = reference["reference"].text() if reference else ""
-    typed = _TYPED.fullmatch(written)
-    if typed is not None:
-        known.append(f"{typed[1]}|{typed[2]}")
-    elif written and not written.startswith("#") and not known:
-        known.append(written)
-    return bounded(known)
+    collected_names = [] if target is None else list(names(target) or filter(None, [target.full_url]))
+    collected_names += reference["identifier"].names() if reference else ()
+    reference_text = reference["reference"].text() if reference else ""
+    match = _TYPED.fullmatch(reference_text)
+    if match is not None:
+        collected_names.append(f"{match[1]}|{match[2]}")
+    elif reference_text and not reference_text.startswith("#") and not collected_names:
+        collected_names.append(reference_text)
+    return bounded(collected_names)
 
 
 def refers_to_type(document: Document, source: Found, reference: Member, kind: str) -> bool:
@@ -54,10 +54,10 @@ def refers_to_type(document: Document, source: Found, reference: Member, kind: s
     target = document.follow(reference.value, source)
     if target is not None:
         return target.kind == kind
-    typed = _TYPED.fullmatch(reference["reference"].text())
-    return kind in (reference["type"].text(), typed and typed[1])
+    match = _TYPED.fullmatch(reference["reference"].text())
+    return kind in (reference["type"].text(), match and match[1])
 
 
-def bounded(found: Iterable[str]) -> Names:
+def bounded(all_names: Iterable[str]) -> Names:
     """Remove duplicate names and limit them to NAMES_MAX."""
-    return elements.bounded(found, NAMES_MAX)
+    return elements.bounded(all_names, NAMES_MAX)

@@ -26,29 +26,35 @@ INTERVAL_MS: Final = {"h": 3_600_000, "min": 60_000, "ms": 1, "s": 1_000}
 WORDS: Final = ("valueCodeableConcept", "valueString", "valueBoolean")
 
 
-def numbers(said: Member, code: Names) -> tuple[Value, ...]:
+def numbers(observation: Member, code: Names) -> tuple[Value, ...]:
     """Return the numeric values of an Observation and its components. A value that the sensor missed has no number.
 
     Raises:
         Refused: `devices.bad_member` or `devices.wrong_unit`.
     """
-    found = [_number(said, code), *(_number(one, codes(one["code"])) for one in said["component"])]
-    values = tuple(one for one in found if one is not None)
+    parsed_values = [
+        _number(observation, code),
+        *(_number(component, codes(component["code"])) for component in observation["component"]),
+    ]
+    values = tuple(value for value in parsed_values if value is not None)
     if len(values) > VALUES_MAX:
-        raise said["component"].refuse(f"{len(values)} numbers; a reading has at most {VALUES_MAX}")
+        raise observation["component"].refuse(f"{len(values)} numbers; a reading has at most {VALUES_MAX}")
     return values
 
 
-def non_numeric_values(said: Member, code: Names) -> Iterator[tuple[Names, Names]]:
+def non_numeric_values(observation: Member, code: Names) -> Iterator[tuple[Names, Names]]:
     """Yield the code and the coded or text value of each non-numeric part of an Observation."""
-    for one, about in ((said, code), *((one, codes(one["code"])) for one in said["component"])):
-        value = next((one[name] for name in WORDS if one[name]), None)
+    for part, part_code in (
+        (observation, code),
+        *((component, codes(component["code"])) for component in observation["component"]),
+    ):
+        value = next((part[name] for name in WORDS if part[name]), None)
         if value is None or value.value is False:
             continue  # report only the events that occurred
         if isinstance(value.value, dict):
-            yield about, codes(value)
+            yield part_code, codes(value)
         else:
-            yield about, bounded([f"|{'true' if value.value is True else value.text()}"])
+            yield part_code, bounded([f"|{'true' if value.value is True else value.text()}"])
 
 
 def samples(sampled: Member, code: Names) -> Iterator[tuple[int, tuple[Value, ...]]]:
@@ -60,61 +66,72 @@ def samples(sampled: Member, code: Names) -> Iterator[tuple[int, tuple[Value, ..
     interval = _interval(sampled)
     origin, factor = decimal(sampled["origin"]["value"]), decimal(sampled["factor"])
     factor = Decimal(1) if factor is None else factor
-    first = measured(code, origin or Decimal(0), _unit(sampled["origin"]), where=sampled["origin"].path)
-    ends = {"L": ("<", decimal(sampled["lowerLimit"])), "U": (">", decimal(sampled["upperLimit"]))}
-    many = sampled["dimensions"].whole(VALUES_MAX) or 1
-    data = str(sampled["data"].value or "")
-    if data.count(" ") >= READINGS_MAX * many:
+    origin_value = measured(
+        code, origin or Decimal(0), _unit(sampled["origin"]), where=sampled["origin"].path
+    )
+    limits_by_token = {"L": ("<", decimal(sampled["lowerLimit"])), "U": (">", decimal(sampled["upperLimit"]))}
+    dimensions = sampled["dimensions"].whole(VALUES_MAX) or 1
+    sample_text = str(sampled["data"].value or "")
+    if sample_text.count(" ") >= READINGS_MAX * dimensions:
         raise TOO_MANY(f"{sampled.path}: more than {READINGS_MAX} samples")
     values: list[Value] = []
-    for place, found in enumerate(re.finditer(r"\S+", data)):
-        bound, number = ends.get(found[0], ("", None))
-        if not bound and found[0] != "E":
-            number = _decimal(found[0])
+    for index, token in enumerate(re.finditer(r"\S+", sample_text)):
+        bound, number = limits_by_token.get(token[0], ("", None))
+        if not bound and token[0] != "E":
+            number = _decimal(token[0])
             if number is None:
-                raise sampled["data"].refuse(f"{found[0][:40]!r} is not a number")
+                raise sampled["data"].refuse(f"{token[0][:40]!r} is not a number")
         if number is not None:
-            number = number * factor + (first.number or 0)
+            number = number * factor + (origin_value.number or 0)
             if not is_measurable(number):
                 raise sampled["factor"].refuse(f"the sample value {number} is out of range")
-        values.append(Value(kind=code, number=number, unit=first.unit, bound=bound))
-        if len(values) == many:
-            yield int(place // many * interval), tuple(values)
+        values.append(Value(kind=code, number=number, unit=origin_value.unit, bound=bound))
+        if len(values) == dimensions:
+            yield int(index // dimensions * interval), tuple(values)
             values = []
 
 
-def decimal(said: Member) -> Decimal | None:
+def decimal(element: Member) -> Decimal | None:
     """Parse a number or numeric string, or return None if it is absent. Raises the element's error if invalid."""
-    if not said:
+    if not element:
         return None
-    found = None if isinstance(said.value, bool) else _decimal(str(said.value).strip())
-    if found is None:
-        raise said.refuse(f"{said.text()[:40]!r} is not a number of at most {DIGITS_MAX} digits")
-    return found
+    number = None if isinstance(element.value, bool) else _decimal(str(element.value).strip())
+    if number is None:
+        raise element.refuse(f"{element.text()[:40]!r} is not a number of at most {DIGITS_MAX} digits")
+    return number
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-def _number(said: Member, code: Names) -> Value | None:
+def _number(element: Member, code: Names) -> Value | None:
     """Return the value of an Observation or component, or None if it has neither a number nor an absence reason."""
-    bound = next((one for one in _words(said["interpretation"]) if one in OFF_SCALE), "")
-    quantity = said["valueQuantity"]
-    if any(one not in OFF_SCALE for one in _words(said["interpretation"])):
-        strict.skipped(said["interpretation"].path)
+    bound = next(
+        (answer_code for answer_code in _bare_codes(element["interpretation"]) if answer_code in OFF_SCALE),
+        "",
+    )
+    quantity = element["valueQuantity"]
+    if any(answer_code not in OFF_SCALE for answer_code in _bare_codes(element["interpretation"])):
+        strict.skipped(element["interpretation"].path)
     if quantity and quantity["value"]:
         bound = BOUNDS[quantity["comparator"].word(BOUNDS)] or bound
         number = decimal(quantity["value"])
         return measured(code, number, _unit(quantity), where=quantity.path, bound=bound)
-    if said["valueInteger"]:
-        return measured(code, decimal(said["valueInteger"]), "", where=said["valueInteger"].path)
-    if quantity or said["dataAbsentReason"]:
+    if element["valueInteger"]:
+        return measured(code, decimal(element["valueInteger"]), "", where=element["valueInteger"].path)
+    if quantity or element["dataAbsentReason"]:
         kind = kind_of(code)
         unit = units.ucum(_unit(quantity)) if quantity else ""
         bound = bound or BOUNDS[quantity["comparator"].word(BOUNDS)]
-        reasons = [ABSENT_BOUNDS[one] for one in _words(said["dataAbsentReason"]) if one in ABSENT_BOUNDS]
-        bound = bound or next(iter(reasons), "")
-        return Value(kind=code, number=None, unit=unit or (kind.scale.usual if kind else ""), bound=bound)
+        absent_bounds = [
+            ABSENT_BOUNDS[answer_code]
+            for answer_code in _bare_codes(element["dataAbsentReason"])
+            if answer_code in ABSENT_BOUNDS
+        ]
+        bound = bound or next(iter(absent_bounds), "")
+        return Value(
+            kind=code, number=None, unit=unit or (kind.scale.default_unit if kind else ""), bound=bound
+        )
     return None
 
 
@@ -124,28 +141,28 @@ def _unit(quantity: Member) -> str:
     return text if not code or (code == "1" and units.ucum(text) != text) else code
 
 
-def _words(concept: Member) -> list[str]:
-    return [one.rpartition("|")[2] for one in concept.names()]
+def _bare_codes(concept: Member) -> list[str]:
+    return [name.rpartition("|")[2] for name in concept.names()]
 
 
 def _interval(sampled: Member) -> Decimal:
     """Return the milliseconds between samples, from `period` in R4 or `interval` in later versions."""
-    said = sampled["period"] or sampled["interval"]
+    element = sampled["period"] or sampled["interval"]
     unit = sampled["intervalUnit"].text() if not sampled["period"] else "ms"
-    length = decimal(said)
+    length = decimal(element)
     if length is None or length <= 0 or unit not in INTERVAL_MS:
-        raise said.refuse("the sampling interval must be a positive number of milliseconds")
+        raise element.refuse("the sampling interval must be a positive number of milliseconds")
     return length * INTERVAL_MS[unit]
 
 
 def _decimal(text: str) -> Decimal | None:
     try:
-        found = Decimal(text)
+        number = Decimal(text)
     except InvalidOperation:
         return None
-    is_sound = (
-        found.is_finite()
-        and len(found.as_tuple().digits) <= DIGITS_MAX
-        and abs(found.adjusted()) <= EXPONENT_MAX
+    is_valid = (
+        number.is_finite()
+        and len(number.as_tuple().digits) <= DIGITS_MAX
+        and abs(number.adjusted()) <= EXPONENT_MAX
     )
-    return found if is_sound else None
+    return number if is_valid else None

@@ -31,18 +31,18 @@ class Part(NamedTuple):
 
 @contextmanager
 def open_readings(path: Path) -> Iterator[IO[bytes] | list[Part]]:
-    """Yield an open Apple Health export, or else the documents in the file. It blocks.
+    """Yield an open Apple Health export, or else the documents in the file. This function does blocking I/O.
 
     Raises:
-        Refused: `cli.unreadable`, `cli.bad_value` or `devices.bad_document`, also if an archive proves to be damaged
-            while the block reads it.
+        Refused: `cli.unreadable`, `cli.bad_value` or `devices.bad_document`. The last is also raised if an
+            archive turns out to be damaged while the caller reads it.
     """
-    key = format_of(path)
+    file_format = format_of(path)
     with ExitStack() as stack:
         try:
-            if key == "apple-health":
+            if file_format == "apple-health":
                 yield stack.enter_context(path.open("rb"))
-            elif key == "zip":
+            elif file_format == "zip":
                 archive = stack.enter_context(zipfile.ZipFile(path))
                 export = apple_export_in(archive)
                 yield _withings_parts(archive) if export is None else _open_export(archive, export, stack)
@@ -58,10 +58,10 @@ def format_of(path: Path) -> str:
         if not path.is_file():
             return ""
         with path.open("rb") as file:
-            found = recognition.recognise(file.read(HEAD_BYTES))
+            file_format = recognition.recognise(file.read(HEAD_BYTES))
     except OSError as error:
         raise Refused("cli.unreadable", f"{path}: {error.strerror}") from None
-    return "" if found is None else found.key
+    return "" if file_format is None else file_format.key
 
 
 def apple_export_in(archive: zipfile.ZipFile) -> zipfile.ZipInfo | None:
@@ -70,8 +70,8 @@ def apple_export_in(archive: zipfile.ZipFile) -> zipfile.ZipInfo | None:
         name = PurePosixPath(member.filename)
         if name.suffix.lower() == ".xml" and len(name.parts) <= ARCHIVE_DEPTH_MAX:
             with _open_member(archive, member) as file:
-                found = recognition.recognise(file.read(HEAD_BYTES))
-            if found is not None and found.key == "apple-health":
+                file_format = recognition.recognise(file.read(HEAD_BYTES))
+            if file_format is not None and file_format.key == "apple-health":
                 return member
     return None
 
@@ -84,21 +84,27 @@ def _open_export(archive: zipfile.ZipFile, export: zipfile.ZipInfo, stack: ExitS
 
 
 def _withings_parts(archive: zipfile.ZipFile) -> list[Part]:
-    named = [(PurePosixPath(one.filename).name, one) for one in archive.infolist() if not one.is_dir()]
-    wanted = [(name, one) for name, one in named if name.casefold() in withings.FILES]
-    if not wanted:
+    members = [
+        (PurePosixPath(zip_entry.filename).name, zip_entry)
+        for zip_entry in archive.infolist()
+        if not zip_entry.is_dir()
+    ]
+    supported_members = [
+        (name, zip_entry) for name, zip_entry in members if name.casefold() in withings.FILES
+    ]
+    if not supported_members:
         raise BAD_DOCUMENT("the archive is not an export from Apple Health or Withings: unpack it first")
-    if len({name for name, _ in wanted}) < len(wanted):
+    if len({name for name, _ in supported_members}) < len(supported_members):
         raise BAD_DOCUMENT("the archive has the exports of several people: unpack it first")
     parts = []
-    for name, member in wanted:
+    for name, member in supported_members:
         if member.file_size > TABLE_BYTES_MAX:
             raise BAD_DOCUMENT(f"{name} has {member.file_size} bytes; the limit is {TABLE_BYTES_MAX}")
         with _open_member(archive, member) as file:
             raw = file.read(TABLE_BYTES_MAX)
         if b"\n" in raw.strip():  # Withings exports a header even if there is no data.
             parts.append(Part(name, raw))
-    for name, _ in named:
+    for name, _ in members:
         if name.casefold() not in withings.FILES:
             strict.skipped(name)
     return parts

@@ -36,7 +36,7 @@ from consilium.applications.devices.model.measurements import (
     measured,
 )
 from consilium.applications.devices.model.readings import ClockNote, Names, Reading, Value, Word
-from consilium.applications.devices.model.timestamps import at, device_clock_ms
+from consilium.applications.devices.model.timestamps import device_clock_ms, to_checked_ms
 from consilium.applications.devices.model.units import UNITS, ucum
 from consilium.formats import dates, strict
 from consilium.ledger.api import codec
@@ -46,9 +46,11 @@ LINE_BYTES_MAX: Final = 1024 * 1024
 
 SECONDS_MIN: Final = 10**9
 MILLISECONDS_MIN: Final = 10**11
-"""Smaller Unix times are read as seconds, because as milliseconds they would be in 1973 or earlier."""
+"""The smallest Unix time that is read as milliseconds. Smaller values are read as seconds, because as milliseconds they
+would be in 1973 or earlier.
+"""
 SECONDS_MAX: Final = 250_000_000_000
-"""The year 9892. Later times are clamped to this."""
+"""The latest supported Unix time in seconds, which is in the year 9892. Later times are clamped to it."""
 
 Count = Annotated[int, msgspec.Meta(ge=0, le=codec.UINT_MAX)]
 RawValue = Any
@@ -77,7 +79,7 @@ class Line(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 _decoder: Final = msgspec.json.Decoder(Line, float_hook=Decimal, strict=False)
 _MEMBER: Final = re.compile(r"(.*) - at `\$\.(\w+)")
 _COUNT: Final = re.compile(r"[0-9]{1,20}(?:\.[0-9]{1,20})?")
-_SAYS: Final = {
+_EXPECTED_CONTENT: Final = {
     "run": "a whole number from 0",
     "number": "a whole number from 0",
     "values": 'numbers by their kind, such as {"systolic": 141}',
@@ -92,18 +94,19 @@ def read_line(raw: bytes, zone: tzinfo, now_ms: int, device: Names = ()) -> list
     Raises:
         Refused: `devices.bad_line`, `devices.bad_member`, `devices.wrong_unit`, or any error of `readers.read`.
     """
-    found = [
-        one if one.device else msgspec.structs.replace(one, device=device) for one in _read(raw, zone, now_ms)
+    messages = [
+        message if message.device else msgspec.structs.replace(message, device=device)
+        for message in _read(raw, zone, now_ms)
     ]
-    for one in found:
-        require_readable(one)
-    return found
+    for message in messages:
+        require_readable(message)
+    return messages
 
 
 def is_device_line(raw: bytes) -> bool:
     """Return whether the input looks like a compact line: it names a device and is not a document."""
-    found = _members(raw)
-    return "device" in found and not _is_document(found)
+    members = _members(raw)
+    return "device" in members and not _is_document(members)
 
 
 def _read(raw: bytes, zone: tzinfo, now_ms: int) -> list[Reading | ClockNote]:
@@ -111,19 +114,19 @@ def _read(raw: bytes, zone: tzinfo, now_ms: int) -> list[Reading | ClockNote]:
         line = _decoder.decode(raw)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         if _is_document(_members(raw)):
-            found = readers.read(raw, zone)
-            readers.report_unstored(found)
-            return [*found.clocks, *found.readings]
+            contents = readers.read(raw, zone)
+            readers.report_unstored(contents)
+            return [*contents.clocks, *contents.readings]
         raise BAD_LINE(_explain_error(str(error))) from None
-    arrived_ms = _arrived(line.arrived, zone) or now_ms
+    arrived_ms = _arrival_ms(line.arrived, zone) or now_ms
     device, gateway = (str(line.device),), (line.gateway,) if line.gateway else ()
     if line.clock is not msgspec.UNSET:
         _report_unused(
             line, ("run", "number", "taken", "value", "values", "unit", "kind"), "a clock comparison"
         )
-        shown_ms, _ = _shown("clock", line.clock, zone)
-        return [ClockNote(device=device, gateway=gateway, device_ms=shown_ms, gateway_ms=arrived_ms)]
-    taken_ms, until_ms = _shown("taken", line.taken, zone)
+        device_ms, _ = _device_time("clock", line.clock, zone)
+        return [ClockNote(device=device, gateway=gateway, device_ms=device_ms, gateway_ms=arrived_ms)]
+    taken_ms, until_ms = _device_time("taken", line.taken, zone)
     return [
         Reading(
             device=device,
@@ -138,21 +141,23 @@ def _read(raw: bytes, zone: tzinfo, now_ms: int) -> list[Reading | ClockNote]:
     ]
 
 
-def _report_unused(line: Line, fields: Sequence[str], beside: str) -> None:
+def _report_unused(line: Line, fields: Sequence[str], line_kind: str) -> None:
     for name in fields:
         if getattr(line, name) not in (None, msgspec.UNSET):
-            strict.skipped(f"in {beside}, the field {name}")
+            strict.skipped(f"in {line_kind}, the field {name}")
 
 
 def _explain_error(error: str) -> str:
     """Rephrase a JSON decoder error for the author of the line."""
-    if found := _MEMBER.match(error):
-        return f"`{found[2]}` must be {_SAYS.get(found[2], 'a short text')}"
+    if match := _MEMBER.match(error):
+        return f"`{match[2]}` must be {_EXPECTED_CONTENT.get(match[2], 'a short text')}"
     if "missing required field" in error:
         return "it does not name its `device`"
     if "unknown field" in error:
-        known = ", ".join(one for one in Line.__struct_fields__ if one != "use_clock")
-        return f"{error.partition('field ')[2]} is not a known field; the fields are {known}"
+        field_list = ", ".join(
+            field_name for field_name in Line.__struct_fields__ if field_name != "use_clock"
+        )
+        return f"{error.partition('field ')[2]} is not a known field; the fields are {field_list}"
     return f"it is not a JSON object on one line: {error}"
 
 
@@ -160,13 +165,13 @@ def _explain_error(error: str) -> str:
 
 
 def _values(line: Line) -> tuple[Value, ...]:
-    many = line.value if isinstance(line.value, dict) else line.values
+    values_by_kind = line.value if isinstance(line.value, dict) else line.values
     kind, unit = line.kind or "", line.unit or ""
-    if many and line.values and line.value not in (None, msgspec.UNSET):
+    if values_by_kind and line.values and line.value not in (None, msgspec.UNSET):
         raise BAD_LINE("it has both `value` and `values`: give one of them")
-    if many:
+    if values_by_kind:
         _report_unused(line, ("kind",), "a reading with several values")
-        return tuple(_value(name, number, unit) for name, number in many.items())
+        return tuple(_value(name, number, unit) for name, number in values_by_kind.items())
     if line.value is msgspec.UNSET or isinstance(line.value, dict):
         raise BAD_LINE("it has neither a value nor a clock")
     if isinstance(line.value, str) and (
@@ -179,25 +184,27 @@ def _values(line: Line) -> tuple[Value, ...]:
 def _pressures(text: str, unit: str) -> tuple[Value, ...]:
     """Split a blood pressure such as `120/80` into its values."""
     try:
-        found = pressures_in(text)
+        numbers = pressures_in(text)
     except ValueError as error:
         raise BAD_LINE(f"`value`: {error}") from None
     if not unit and "hg" not in text.casefold():
-        if found and unit_by_numbers(SYSTOLIC, found[:1]) != SYSTOLIC.scale.usual:
+        if numbers and unit_by_numbers(SYSTOLIC, numbers[:1]) != SYSTOLIC.scale.default_unit:
             raise WRONG_UNIT(f"`value`: {text[:40]!r} is not plausible in mmHg: give the `unit`")
         strict.note("A blood pressure has no unit. It was read in mmHg, the only plausible one.")
-    parts = zip((SYSTOLIC, DIASTOLIC, PULSE), found, strict=False)
+    parts = zip((SYSTOLIC, DIASTOLIC, PULSE), numbers, strict=False)
     return tuple(
-        measured(kind.names(""), number, "" if kind is PULSE else unit or kind.scale.usual, where="value")
+        measured(
+            kind.names(""), number, "" if kind is PULSE else unit or kind.scale.default_unit, where="value"
+        )
         for kind, number in parts
     )
 
 
-def _value(name: str, written: RawValue, unit: str) -> Value:
-    number, bound, own = _number(name or "value", written)
-    unit = own or unit
+def _value(name: str, raw_value: RawValue, unit: str) -> Value:
+    number, bound, inline_unit = _number(name or "value", raw_value)
+    unit = inline_unit or unit
     code = ucum(unit)
-    kind = kind_called(name) if name else _kind_by(code)
+    kind = kind_called(name) if name else _kind_for_unit(code)
     if kind is not None:
         return measured(kind.names(code), number, unit, where=name or "value", bound=bound)
     if code and not name and code not in UNITS:
@@ -206,72 +213,76 @@ def _value(name: str, written: RawValue, unit: str) -> Value:
     return Value(kind=(f"|{name or 'unknown'}",), number=number, unit=code, bound=bound)
 
 
-def _number(member: str, written: RawValue) -> tuple[Decimal | None, str, str]:
+def _number(member: str, raw_value: RawValue) -> tuple[Decimal | None, str, str]:
     """Parse a value like `number_in`. A string may have a decimal comma or an out-of-range word such as HI."""
-    if written is None:
+    if raw_value is None:
         return None, "", ""
-    if isinstance(written, int | Decimal) and not isinstance(written, bool):
-        return Decimal(written), "", ""
-    if not isinstance(written, str):
+    if isinstance(raw_value, int | Decimal) and not isinstance(raw_value, bool):
+        return Decimal(raw_value), "", ""
+    if not isinstance(raw_value, str):
         raise BAD_LINE(f"`{member[:40]}` must be a number")
     try:
-        return number_in(written, decimal_sign((written,), ","))
+        return number_in(raw_value, decimal_sign((raw_value,), ","))
     except ValueError as error:
         raise BAD_LINE(f"`{member[:40]}`: {error}") from None
 
 
-def _kind_by(code: str) -> MeasurementType | None:
+def _kind_for_unit(code: str) -> MeasurementType | None:
     """Return the measurement type that uses this unit, or None unless exactly one does."""
-    found = [one for one in KINDS if code and code in one.scale.units]
-    return found[0] if len(found) == 1 else None
+    kinds = [kind for kind in KINDS if code and code in kind.scale.units]
+    return kinds[0] if len(kinds) == 1 else None
 
 
 # --- times ------------------------------------------------------------------------------------------------------------
 
 
-def _shown(member: str, written: RawValue, zone: tzinfo) -> tuple[int | None, int | None]:
+def _device_time(member: str, raw_value: RawValue, zone: tzinfo) -> tuple[int | None, int | None]:
     """Return the time shown by the device's clock and, for a date without a time, the end of that day."""
-    found = _moment(member, written)
-    start_ms = None if found is None else device_clock_ms(found[0], zone)
-    if found is None or start_ms is None:
+    parsed_time = _moment(member, raw_value)
+    start_ms = None if parsed_time is None else device_clock_ms(parsed_time[0], zone)
+    if parsed_time is None or start_ms is None:
         return None, None
-    moment, is_day = found
+    moment, is_day = parsed_time
     if is_day and member == "clock":
         raise BAD_LINE("`clock` must include the time of day, because it is used to correct readings")
     has_next = is_day and moment.year < MAXYEAR
     return start_ms, device_clock_ms(moment + timedelta(days=1), zone) if has_next else None
 
 
-def _arrived(written: RawValue, zone: tzinfo) -> int | None:
-    found = _moment("arrived", written)
+def _arrival_ms(raw_value: RawValue, zone: tzinfo) -> int | None:
+    parsed_time = _moment("arrived", raw_value)
     try:
-        return None if found is None else at(found[0], zone)
+        return None if parsed_time is None else to_checked_ms(parsed_time[0], zone)
     except ValueError as error:
         raise BAD_LINE(f"`arrived`: {error}") from None
 
 
-def _moment(member: str, written: RawValue) -> tuple[datetime, bool] | None:
+def _moment(member: str, raw_value: RawValue) -> tuple[datetime, bool] | None:
     """Return a time and whether it is only a date, or None if there is no time."""
-    if written is None or written == "":
+    if raw_value is None or raw_value == "":
         return None
-    if isinstance(written, bool) or not isinstance(written, str | int | Decimal):
+    if isinstance(raw_value, bool) or not isinstance(raw_value, str | int | Decimal):
         raise BAD_LINE(f"`{member}` must be a time such as 2026-03-02T08:00:00Z")
-    text = str(written)
+    text = str(raw_value)
     if text.startswith("0000"):  # many devices write year 0000 when they have no time
         return None
     with suppress(ValueError):  # Most devices use ISO 8601.
         return dates.parse_datetime(text), False
     try:
-        found = time_in(text)
+        parsed_time = time_in(text)
     except ValueError as error:
         if not _COUNT.fullmatch(text):
             raise BAD_LINE(f"`{member}`: {error}") from None
-        return _counted(Decimal(text))
-    return (found, False) if isinstance(found, datetime) else (datetime.combine(found, time()), True)
+        return _from_unix_time(Decimal(text))
+    return (
+        (parsed_time, False)
+        if isinstance(parsed_time, datetime)
+        else (datetime.combine(parsed_time, time()), True)
+    )
 
 
-def _counted(since_1970: Decimal) -> tuple[datetime, bool] | None:
-    """Interpret an implausible Unix time, or return None if it is so small that its unit is ambiguous.
+def _from_unix_time(since_1970: Decimal) -> tuple[datetime, bool] | None:
+    """Convert a Unix time outside the usual range, or return None if it is too small to tell its unit.
 
     Shortly after a clock resets, seconds cannot be distinguished from milliseconds.
     """

@@ -15,7 +15,7 @@ from itertools import pairwise
 from typing import Final
 
 from consilium.applications.devices.errors import BAD_TABLE
-from consilium.applications.devices.formats.table_columns import glucose_columns, place_of
+from consilium.applications.devices.formats.table_columns import glucose_columns, index_of
 from consilium.applications.devices.formats.table_rows import Table, cell_at, require_named
 from consilium.applications.devices.formats.tables import (
     glucose_table,
@@ -33,77 +33,88 @@ RECORD_TYPE: Final = frozenset(
     )
 )
 TYPE_AT: Final = 3
-"""The record type's column, after the device, its serial number and the time. It serves for other languages."""
+"""The index of the record type column, for languages whose heading is not known. It follows the time column."""
 GLUCOSE_TYPES: Final = ("0", "1", "2")
 OTHER_TYPES: Final = {"3": "ketones", "4": "insulin", "5": "food", "6": "notes"}
 
 
 def read_libreview(sheet: Table, zone: tzinfo, device: Names) -> tuple[Reading, ...] | None:
     """Read the glucose values, or return None if the sheet is not a LibreView export. Raises `devices.bad_table`."""
-    if (found := _header(sheet.rows)) is None:
+    if (header_position := _header(sheet.rows)) is None:
         return None
-    header, type_at = found
-    names, rows = sheet.rows[header][1], sheet.rows[header + 1 :]
-    require_named(names, rows)
-    columns = dict(zip(GLUCOSE_TYPES, glucose_columns(names), strict=False))
-    series = _series(rows, type_at, columns)
+    header_index, type_index = header_position
+    headings, rows = sheet.rows[header_index][1], sheet.rows[header_index + 1 :]
+    require_named(headings, rows)
+    columns = dict(zip(GLUCOSE_TYPES, glucose_columns(headings), strict=False))
+    series = _series(rows, type_index, columns)
     if not series:
         raise BAD_TABLE("this LibreView export has no glucose readings")
-    report_columns(names, rows, {*range(type_at + 1), *columns.values()})
+    report_columns(headings, rows, {*range(type_index + 1), *columns.values()})
     if len({serial for serial, _ in series}) > 1:
         strict.note("The export has several serial numbers. All their readings count as those of one device.")
     if sheet.day_first is None:
-        titles = [cell for _, row in sheet.rows[:header] for cell in row]
+        titles = [cell for _, row in sheet.rows[:header_index] for cell in row]
         sheet = replace(
-            sheet, day_first=_is_day_first(titles, [cell_at(row, type_at - 1) for _, row in rows])
+            sheet, day_first=_is_day_first(titles, [cell_at(row, type_index - 1) for _, row in rows])
         )
     readings: list[Reading] = []
-    for (serial, kind), own in series.items():
-        table = glucose_table(sheet, names[columns[kind]], own)
+    for (serial, kind), series_rows in series.items():
+        table = glucose_table(sheet, headings[columns[kind]], series_rows)
         readings += identified_by_time(readings_of(table, zone, device), f"libreview/{serial[:60]}/{kind}")
-    return tuple(sorted(readings, key=lambda one: one.taken_ms or 0))
+    return tuple(sorted(readings, key=lambda reading: reading.taken_ms or 0))
 
 
 def _header(rows: Sequence[Row]) -> tuple[int, int] | None:
     """Return the index of the header and of its record type column."""
-    for header, ((_, names), (_, below)) in enumerate(pairwise(rows[: TITLE_ROWS_MAX + 1])):
-        type_at = place_of(names, RECORD_TYPE)
-        if type_at is None and cell_at(below, 0).casefold().startswith("freestyle"):
-            type_at = TYPE_AT
-        if type_at and cell_at(below, type_at).isdecimal() and glucose_columns(names)[:1] == [type_at + 1]:
-            return header, type_at
+    for row_index, ((_, headings), (_, next_row)) in enumerate(pairwise(rows[: TITLE_ROWS_MAX + 1])):
+        type_index = index_of(headings, RECORD_TYPE)
+        if type_index is None and cell_at(next_row, 0).casefold().startswith("freestyle"):
+            type_index = TYPE_AT
+        if (
+            type_index
+            and cell_at(next_row, type_index).isdecimal()
+            and glucose_columns(headings)[:1] == [type_index + 1]
+        ):
+            return row_index, type_index
     return None
 
 
-def _series(rows: Sequence[Row], type_at: int, columns: dict[str, int]) -> dict[tuple[str, str], list[Row]]:
+def _series(
+    rows: Sequence[Row], type_index: int, columns: dict[str, int]
+) -> dict[tuple[str, str], list[Row]]:
     """Group the times and values by serial number and record type, because only such a group is in order of time."""
     series: dict[tuple[str, str], list[Row]] = defaultdict(list)
     for line, row in rows:
-        kind = cell_at(row, type_at)
-        if any(cell_at(row, place) for other, place in columns.items() if other != kind):
+        kind = cell_at(row, type_index)
+        if any(cell_at(row, index) for other_kind, index in columns.items() if other_kind != kind):
             raise BAD_TABLE(f"line {line}: a glucose value is not in the column of record type {kind[:40]!r}")
         if kind in columns:
-            serial = row[1] if type_at == TYPE_AT else ""
-            series[serial, kind].append((line, [row[type_at - 1], cell_at(row, columns[kind])]))
+            serial = row[1] if type_index == TYPE_AT else ""
+            series[serial, kind].append((line, [row[type_index - 1], cell_at(row, columns[kind])]))
         else:
             strict.skipped(f"rows of record type {kind[:40]} ({OTHER_TYPES.get(kind, 'unknown')})")
     return series
 
 
 def _is_day_first(titles: Sequence[str], times: Sequence[str]) -> bool | None:
-    """Decide the order of day and month from all dates in the file, including that of the export, or return None.
+    """Return whether the file's dates put the day first, or None if that cannot be determined.
 
-    If no number exceeds 12, the order is the one in which a date is followed by the next day, as a sensor's are.
+    All dates are considered, including the export date. If no number exceeds 12, this chooses the order in which some
+    dates are consecutive days, as they are for a sensor.
     """
-    if (known := typed_dates.is_day_first([*titles, *times])) is not None:
-        return known
-    written = list(dict.fromkeys(parts[0] for one in times if (parts := typed_dates.split(one))))
-    orders = [order for order in (True, False) if _has_consecutive_days(written, order)]
+    if (certain_order := typed_dates.is_day_first([*titles, *times])) is not None:
+        return certain_order
+    date_texts = list(
+        dict.fromkeys(parts[0] for time_text in times if (parts := typed_dates.split(time_text)))
+    )
+    orders = [order for order in (True, False) if _has_consecutive_days(date_texts, order)]
     return orders[0] if len(orders) == 1 else None
 
 
-def _has_consecutive_days(written: Sequence[str], day_first: bool) -> bool:
+def _has_consecutive_days(date_texts: Sequence[str], day_first: bool) -> bool:
     days: set[date] = set()
-    for one in written:
-        days.update(typed_dates.possible_days(one, day_first=day_first, window=typed_dates.THIS_CENTURY))
+    for date_text in date_texts:
+        days.update(
+            typed_dates.possible_days(date_text, day_first=day_first, window=typed_dates.THIS_CENTURY)
+        )
     return any((later - earlier).days == 1 for earlier, later in pairwise(sorted(days)))

@@ -34,7 +34,7 @@ from consilium.applications.devices.model.readings import (
     Remark,
     Value,
 )
-from consilium.applications.devices.model.timestamps import span
+from consilium.applications.devices.model.timestamps import parse_span
 from consilium.formats import as_utf8, dates, in_a_line, read_json, strict
 from consilium.ledger.api import Refused
 
@@ -45,7 +45,9 @@ HEADER: Final = ("id", "creation_date_time", "schema_id")
 SCHEMA_ID: Final = ("namespace", "name", "version")
 PROVENANCE: Final = "acquisition_provenance"
 HARMLESS: Final = ("header.schema_id", f"header.{PROVENANCE}.source_*")
-"""The schema's name, which selects the schema, and the name of the app that made the data point."""
+"""The header fields that are not reported as unread: the schema's name, which only selects the schema, and the name of
+the app that made the data point.
+"""
 NOT_BLOOD: Final = ("breath", "lacrimal fluid", "saliva", "sweat", "tears", "urine")
 MODALITY: Final = "modality"
 """The field that says whether a value was sensed or self-reported."""
@@ -65,35 +67,37 @@ def read_open_mhealth(raw: bytes, zone: tzinfo, schema: str = "") -> DeviceFileC
         raise BAD_DOCUMENT(f"{len(raw)} bytes; the limit is {DOCUMENT_BYTES_MAX}")
     readings: list[Reading] = []
     remarks: list[Remark] = []
-    for place, point in _points(as_utf8(raw)):
+    for location, point in _points(as_utf8(raw)):
         if len(readings) == READINGS_MAX:
             raise TOO_MANY(f"more than {READINGS_MAX} readings")
-        found = _Point(point, place, zone, schema)
-        readings += found.readings()
-        remarks += found.remarks()
-        found.report_unread()
+        data_point = _Point(point, location, zone, schema)
+        readings += data_point.readings()
+        remarks += data_point.remarks()
+        data_point.report_unread()
     return DeviceFileContents(readings=tuple(readings), remarks=tuple(remarks))
 
 
 class _Point:
     """A validated data point. The constructor raises `devices.bad_document` or `devices.bad_member`."""
 
-    def __init__(self, point: Any, place: str, zone: tzinfo, called: str) -> None:
+    def __init__(self, point: Any, location: str, zone: tzinfo, schema_name: str) -> None:
         if not isinstance(point, dict):
-            raise BAD_DOCUMENT(f"{place}not a JSON object")
+            raise BAD_DOCUMENT(f"{location}not a JSON object")
         self.zone = zone
-        self.place = place
+        self.location = location
         self.header: Mapping[str, Any] = {}
         self.body: Mapping[str, Any] = point
         if "header" in point or "body" in point:
             self._refuse(_header_faults(point))
             self.header, self.body = point["header"], point["body"]
-            called = "{name}-{version}".format(**self.header["schema_id"])
+            schema_name = "{name}-{version}".format(**self.header["schema_id"])
         is_empty = bool(self.header) and not self.body  # the data point schema allows an empty body
-        self.schema = None if is_empty else schema_of(self.body, called)
+        self.schema = None if is_empty else schema_of(self.body, schema_name)
         if self.schema is None and not self.header:
-            known = ", ".join(sorted(str(one)[:40] for one in self.body)[:8])
-            raise BAD_DOCUMENT(f"{place}not a supported Open mHealth reading; found {known or 'nothing'}")
+            field_list = ", ".join(sorted(str(field_name)[:40] for field_name in self.body)[:8])
+            raise BAD_DOCUMENT(
+                f"{location}not a supported Open mHealth reading; found {field_list or 'nothing'}"
+            )
         if self.schema is not None:
             self._refuse(schema_violations(self.body, self.schema))
         self._tracked = strict.track(point)  # Validation looks at every field, so tracking starts after it.
@@ -106,9 +110,9 @@ class _Point:
         """Report the fields that neither `readings` nor `remarks` used."""
         strict.report_unread(self._tracked, "", HARMLESS)
 
-    def _refuse(self, found: list[str]) -> None:
-        if found:
-            raise BAD_MEMBER(self.place + "; ".join(found))
+    def _refuse(self, violations: list[str]) -> None:
+        if violations:
+            raise BAD_MEMBER(self.location + "; ".join(violations))
 
     def readings(self) -> Iterator[Reading]:
         """Yield the reading, or nothing if the schema is unsupported or there is no numeric value."""
@@ -117,14 +121,14 @@ class _Point:
         values = tuple(self._values(self.schema))
         if not values:
             return  # for example, a sleep or activity episode without measurements
-        taken, until = self._time()
-        created, user = self.header.get("creation_date_time"), self.header.get("user_id")
+        taken_ms, until_ms = self._time()
+        creation_time, user = self.header.get("creation_date_time"), self.header.get("user_id")
         yield Reading(
             device=(),
             person=(f"{OPEN_MHEALTH}|{in_a_line(user)}",) if user else (),
-            taken_ms=taken,
-            until_ms=until,
-            arrived_ms=moment_in_utc(created) if created else None,
+            taken_ms=taken_ms,
+            until_ms=until_ms,
+            arrived_ms=moment_in_utc(creation_time) if creation_time else None,
             values=values,
             status="entered-in-error" if self.body.get("measurement_quality") == "rejected" else "final",
             names=(f"{OPEN_MHEALTH}|{in_a_line(self.header['id'])}",) if self.header else (),
@@ -134,37 +138,44 @@ class _Point:
         """Yield the non-numeric context of the measurement as remarks."""
         if self.schema is None:
             return
-        said = {name: self.body[name] for name in self.schema.words if name in self.body}
+        context_fields = {name: self.body[name] for name in self.schema.words if name in self.body}
         modality = self.header.get(PROVENANCE, {}).get(MODALITY)
-        for name, value in {**said, **({MODALITY: modality} if modality else {})}.items():
-            about = (f"{OPEN_MHEALTH}|{name}",)
-            yield Remark(device=(), taken_ms=self._time()[0], about=about, says=(f"|{in_a_line(value)}",))
+        for name, value in {**context_fields, **({MODALITY: modality} if modality else {})}.items():
+            code = (f"{OPEN_MHEALTH}|{name}",)
+            yield Remark(device=(), taken_ms=self._time()[0], about=code, says=(f"|{in_a_line(value)}",))
 
     def _values(self, schema: Schema) -> Iterator[Value]:
         statistic, specimen = self.body.get(STATISTIC), self.body.get("specimen_source")
         if statistic is None and specimen in NOT_BLOOD:
-            statistic = specimen  # Glucose in urine is no more a blood glucose reading than a statistic is.
-        for name in (*schema.numbers, *(one for one in schema.beside if one in self.body)):
-            said = self.body[name]
-            number, unit = (said["value"], said["unit"]) if isinstance(said, dict) else (said, "")
-            word = f"{OPEN_MHEALTH}|{name.replace('_', '-')}"
-            names: Names = (f"{word} {statistic}",) if statistic else (word,)
-            yield measured(names, Decimal(number), unit, where=f"{self.place}{name}")
+            statistic = specimen  # Like a statistic, glucose in urine must not count as blood glucose.
+        for name in (
+            *schema.numbers,
+            *(optional_name for optional_name in schema.beside if optional_name in self.body),
+        ):
+            field_value = self.body[name]
+            number, unit = (
+                (field_value["value"], field_value["unit"])
+                if isinstance(field_value, dict)
+                else (field_value, "")
+            )
+            code = f"{OPEN_MHEALTH}|{name.replace('_', '-')}"
+            names: Names = (f"{code} {statistic}",) if statistic else (code,)
+            yield measured(names, Decimal(number), unit, where=f"{self.location}{name}")
 
     def _time(self) -> tuple[int | None, int | None]:
         """Return the start and end of the measurement."""
         frame = self.body.get(TIME, {})
         if "date_time" in frame:
             return _moment(frame["date_time"]), None
-        said = frame.get("time_interval")
-        if not said:
+        interval = frame.get("time_interval")
+        if not interval:
             return None, None
-        if "part_of_day" in said:
-            return span(said["date"], self.zone)
-        start, end = (_moment(said.get(name, "")) for name in ("start_date_time", "end_date_time"))
-        length = said.get("duration")
-        if length:
-            length_ms = int(Decimal(length["value"]) * DURATION_MS[length["unit"]])
+        if "part_of_day" in interval:
+            return parse_span(interval["date"], self.zone)
+        start, end = (_moment(interval.get(name, "")) for name in ("start_date_time", "end_date_time"))
+        duration = interval.get("duration")
+        if duration:
+            length_ms = int(Decimal(duration["value"]) * DURATION_MS[duration["unit"]])
             start = end - length_ms if start is None and end is not None else start
             end = start + length_ms if end is None and start is not None else end
         return start, end
@@ -174,59 +185,59 @@ class _Point:
 
 
 def _moment(text: str) -> int | None:
-    found = moment_in_utc(text)
-    if found is not None and dates.parse(text).start.tzinfo is None:
+    time_ms = moment_in_utc(text)
+    if time_ms is not None and dates.parse(text).start.tzinfo is None:
         strict.note("Times without a zone were read in UTC, as Open mHealth defines.")
-    return found
+    return time_ms
 
 
 def _points(text: bytes) -> Iterator[tuple[str, Any]]:
     """Yield each data point or body with its position, for error messages."""
     try:
-        value = read_json(text, DEPTH_MAX, VALUES_MAX)
-    except Refused as refused:
+        parsed_json = read_json(text, DEPTH_MAX, VALUES_MAX)
+    except Refused as refusal:
         lines = [(number, line) for number, line in enumerate(text.splitlines(), 1) if line.strip()]
-        if refused.code != "bundle.not_json" or len(lines) < 2 or not lines[0][1].rstrip().endswith(b"}"):
+        if refusal.code != "bundle.not_json" or len(lines) < 2 or not lines[0][1].rstrip().endswith(b"}"):
             raise
         yield from _lines(lines)
         return
-    if isinstance(value, list):
-        yield from ((f"[{place}] ", one) for place, one in enumerate(value))
+    if isinstance(parsed_json, list):
+        yield from ((f"[{index}] ", point) for index, point in enumerate(parsed_json))
     else:
-        yield "", value
+        yield "", parsed_json
 
 
 def _lines(lines: Sequence[tuple[int, bytes]]) -> Iterator[tuple[str, Any]]:
     """Parse JSON lines as one list for speed, and fall back to line-by-line parsing to locate an error."""
     try:
-        together = read_json(b"[" + b",".join(line for _, line in lines) + b"]", DEPTH_MAX + 1, VALUES_MAX)
+        points = read_json(b"[" + b",".join(line for _, line in lines) + b"]", DEPTH_MAX + 1, VALUES_MAX)
     except Refused:
-        together = ()
-    if len(together) == len(lines):
-        yield from ((f"line {number}: ", one) for (number, _), one in zip(lines, together, strict=True))
+        points = ()
+    if len(points) == len(lines):
+        yield from ((f"line {number}: ", point) for (number, _), point in zip(lines, points, strict=True))
         return
     for number, line in lines:
         try:
             yield f"line {number}: ", read_json(line, DEPTH_MAX, VALUES_MAX)
-        except Refused as refused:
-            raise Refused(refused.code, f"line {number}: {refused.words}") from None
+        except Refused as refusal:
+            raise Refused(refusal.code, f"line {number}: {refusal.words}") from None
 
 
 def _header_faults(point: Mapping[str, Any]) -> list[str]:
     """List the violations of the data point and header schemas."""
-    found = missing(point, ("header", "body"))
+    violations = missing(point, ("header", "body"))
     for name in ("header", "body"):
         if name in point and not isinstance(point[name], dict):
             return [f"{name}: not of type 'object'"]
     if "header" not in point:
-        return found
+        return violations
     header = point["header"]
     if "creation_date_time" in header and not is_moment(header["creation_date_time"]):
-        found.append("header.creation_date_time: the time is not a time")
-    found += missing(header, HEADER, "header: ")
-    for name, needed in (("schema_id", SCHEMA_ID), (PROVENANCE, ("source_name",))):
+        violations.append("header.creation_date_time: the time is not a time")
+    violations += missing(header, HEADER, "header: ")
+    for name, required_names in (("schema_id", SCHEMA_ID), (PROVENANCE, ("source_name",))):
         if name in header and not isinstance(header[name], dict):
-            found.append(f"header.{name}: not of type 'object'")
+            violations.append(f"header.{name}: not of type 'object'")
         elif name in header:
-            found += missing(header[name], needed, f"header.{name}: ")
-    return found
+            violations += missing(header[name], required_names, f"header.{name}: ")
+    return violations

@@ -16,7 +16,7 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from consilium.applications.devices.model.timestamps import moment
+from consilium.applications.devices.model.timestamps import parse_time_ms
 
 SHOWN_CHARS_MAX: Final = 60
 DAY_CHARS: Final = 10
@@ -69,48 +69,50 @@ def load_schemas() -> _Facts:
     return msgspec.json.decode((files(__package__) / "open_mhealth.json").read_bytes(), type=_Facts)
 
 
-def schema_of(body: Mapping[str, Any], called: str) -> Schema | None:
+def schema_of(body: Mapping[str, Any], schema_name: str) -> Schema | None:
     """Return the schema for a body, or None if it is unsupported.
 
-    `called` is a name and version such as `blood-glucose-4.0`, or a name alone for the newest version. If it is
+    `schema_name` is a name and version such as `blood-glucose-4.0`, or a name alone for the newest version. If it is
     empty, the schema is inferred from the body's fields.
     """
-    newest = _newest()
-    if not called:
-        return next((newest[member] for member in body if member in newest), None)
-    parts = _VERSION.fullmatch(called)
-    return load_schemas().schemas.get(called) or newest.get(parts[1] if parts else called)
+    newest_schemas = _newest()
+    if not schema_name:
+        return next((newest_schemas[member] for member in body if member in newest_schemas), None)
+    version_match = _VERSION.fullmatch(schema_name)
+    return load_schemas().schemas.get(schema_name) or newest_schemas.get(
+        version_match[1] if version_match else schema_name
+    )
 
 
 @cache
 def _newest() -> Mapping[str, Schema]:
     """Return the newest version of each schema, keyed by its name and by its measurement fields."""
-    found: dict[str, Schema] = {}
+    schemas: dict[str, Schema] = {}
     for name, schema in sorted(load_schemas().schemas.items()):
-        found |= dict.fromkeys((name.rpartition("-")[0], *schema.numbers), schema)
-    return found
+        schemas |= dict.fromkeys((name.rpartition("-")[0], *schema.numbers), schema)
+    return schemas
 
 
 def schema_violations(body: Mapping[str, Any], schema: Schema) -> list[str]:
     """List a body's schema violations: first the invalid fields, then the missing ones."""
-    found: list[str] = []
+    violations: list[str] = []
     units = {**schema.numbers, **schema.beside}
     words = {**schema.words, STATISTIC: "statistic"}
     for name in sorted(body):
         if name in units:
-            found += _number(body[name], name, load_schemas().units[units[name]])
+            violations += _number(body[name], name, load_schemas().units[units[name]])
         elif name in words:
-            found += _word(body[name], name, load_schemas().words[words[name]])
+            violations += _word(body[name], name, load_schemas().words[words[name]])
         elif name == TIME:
-            found += _frame(body[name], schema)
+            violations += _frame(body[name], schema)
         elif schema.closed:
-            found.append(f"{_shown(name)} is not a property of this schema")
-    return found + missing(body, (*schema.numbers, *schema.needed, *[TIME] * (schema.time != "any")))
+            violations.append(f"{_shown(name)} is not a property of this schema")
+    return violations + missing(body, (*schema.numbers, *schema.needed, *[TIME] * (schema.time != "any")))
 
 
-def missing(value: Mapping[str, Any], needed: Sequence[str], path: str = "") -> list[str]:
+def missing(value: Mapping[str, Any], required_names: Sequence[str], path: str = "") -> list[str]:
     """Return a message for each required property that is absent."""
-    return [f"{path}{name!r} is a required property" for name in needed if name not in value]
+    return [f"{path}{name!r} is a required property" for name in required_names if name not in value]
 
 
 def is_moment(value: Any) -> bool:
@@ -121,7 +123,7 @@ def is_moment(value: Any) -> bool:
 def moment_in_utc(text: str) -> int | None:
     """Convert a date-time to Unix milliseconds, or return None if it is invalid."""
     try:
-        return moment(text)
+        return parse_time_ms(text)
     except ValueError:
         return None
 
@@ -133,27 +135,27 @@ def _shown(value: Any) -> str:
     return repr(str(value) if isinstance(value, Decimal) else value)[:SHOWN_CHARS_MAX]
 
 
-def _word(value: Any, path: str, known: Sequence[str]) -> Iterator[str]:
+def _word(value: Any, path: str, allowed_values: Sequence[str]) -> Iterator[str]:
     if not isinstance(value, str):
         yield f"{path}: {_shown(value)} is not of type 'string'"
-    elif known and value not in known:
-        yield f"{path}: {_shown(value)} is not one of {list(known)}"
+    elif allowed_values and value not in allowed_values:
+        yield f"{path}: {_shown(value)} is not one of {list(allowed_values)}"
 
 
 def _number(value: Any, path: str, units: Sequence[str]) -> Iterator[str]:
     if not units:
-        yield from _plain(value, path)
+        yield from _plain_number(value, path)
     elif not isinstance(value, dict):
         yield f"{path}: {_shown(value)} is not of type 'object'"
     else:
         if "unit" in value:
             yield from _word(value["unit"], f"{path}.unit", units)
         if "value" in value:
-            yield from _plain(value["value"], f"{path}.value")
+            yield from _plain_number(value["value"], f"{path}.value")
         yield from missing(value, ("value", "unit"), f"{path}: ")
 
 
-def _plain(value: Any, path: str) -> Iterator[str]:
+def _plain_number(value: Any, path: str) -> Iterator[str]:
     if isinstance(value, bool) or not isinstance(value, int | Decimal):
         yield f"{path}: {_shown(value)} is not of type 'number'"
 
@@ -182,14 +184,14 @@ def _interval(value: Any, path: str, schema: Schema) -> Iterator[str]:
             yield f"{path}.{name}: the time is not a time: {_shown(value[name])}"
     if "duration" in value:
         yield from _number(value["duration"], f"{path}.duration", tuple(DURATION_MS))
-    known = [name for name in ("start_date_time", "end_date_time", "duration") if name in value]
-    if len(known) == 3:
+    present_fields = [name for name in ("start_date_time", "end_date_time", "duration") if name in value]
+    if len(present_fields) == 3:
         yield f"{path}: give only two of start, end and duration"
-    elif known == ["start_date_time"]:
+    elif present_fields == ["start_date_time"]:
         yield f"{path}: time interval without its end: 'end_date_time' or 'duration' is a required property"
-    elif len(known) == 1:
+    elif len(present_fields) == 1:
         yield f"{path}: time interval without its start: 'start_date_time' is a required property"
-    elif not known and (schema.time.startswith("exact") or not _is_part_of_day(value)):
+    elif not present_fields and (schema.time.startswith("exact") or not _is_part_of_day(value)):
         yield f"{path}: the time is not a time: 'start_date_time' and 'end_date_time' are required properties"
 
 

@@ -67,7 +67,7 @@ def read(
     if recognition.recognise(raw) is not None:
         export = AppleHealthExport(io.BytesIO(as_utf8(raw)), zone, device)
         export.check()
-        return DeviceFileContents(readings=tuple(one for batch in export.readings() for one in batch))
+        return DeviceFileContents(readings=tuple(reading for batch in export.readings() for reading in batch))
     if _ASSOCIATION.match(raw) and int.from_bytes(raw[2:4], "big") <= len(raw) - 4:
         raise BAD_DOCUMENT(
             "binary IEEE 11073-20601 messages are not supported: configure the gateway to write FHIR"
@@ -76,8 +76,8 @@ def read(
         raw = raw.strip().removesuffix(FENCE).partition(b"\n")[2]
     head = as_utf8(raw[:HEAD_BYTES]).lstrip()
     if head[:1] not in b"<{[" and _BRACED.search(head):
-        first = in_a_line(head.partition(b"\n")[0].decode(errors="replace"))
-        raise BAD_DOCUMENT(f"{first[:40]!r} precedes the JSON: remove it")
+        first_line = in_a_line(head.partition(b"\n")[0].decode(errors="replace"))
+        raise BAD_DOCUMENT(f"{first_line[:40]!r} precedes the JSON: remove it")
     if head[:1] == b"<" or (head[:1] in (b"{", b"[") and _RESOURCE.search(as_utf8(raw))):
         return read_fhir(raw, zone)
     if head[:1] in (b"{", b"["):
@@ -90,9 +90,9 @@ def read(
     return DeviceFileContents(readings=readings_of(table_of(separator, rows, day_first), zone, device))
 
 
-def report_unstored(found: DeviceFileContents) -> None:
-    """Report what a file states but the gateway does not store."""
-    for about in dict.fromkeys(one.about for one in found.remarks):
-        strict.skipped(f"the non-numeric value {next(iter(about), '').rpartition('|')[2]}")
-    if found.uses:
+def report_unstored(contents: DeviceFileContents) -> None:
+    """Add a note for each part of the file that the gateway does not store, such as non-numeric values."""
+    for code in dict.fromkeys(remark.about for remark in contents.remarks):
+        strict.skipped(f"the non-numeric value {next(iter(code), '').rpartition('|')[2]}")
+    if contents.uses:
         strict.note("A DeviceUseStatement assigns no device: use `consilium devices bind`.")

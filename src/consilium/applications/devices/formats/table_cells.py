@@ -58,36 +58,38 @@ def is_pair(cell: str) -> bool:
 
 
 def _number(cell: str) -> re.Match[str] | None:
-    """Match a number, skipping long cells: they are notes, and matching them takes quadratic time."""
+    """Match a cell against the number pattern. Long cells are skipped, because matching takes quadratic time."""
     return _NUMBER.fullmatch(cell.strip()) if len(cell) <= NUMBER_CHARS_MAX else None
 
 
 def decimal_sign(cells: Sequence[str], separator: str) -> str:
     """Determine whether a column uses a decimal point or a decimal comma."""
-    together = "\n".join(cells)
-    if "," not in together and (separator == "," or "." not in together):
+    column_text = "\n".join(cells)
+    if "," not in column_text and (separator == "," or "." not in column_text):
         return "."  # a comma-separated file cannot use decimal commas
-    told: dict[str, str] = {}
-    unclear = ""
+    examples_by_sign: dict[str, str] = {}
+    ambiguous_cell = ""
     for cell in cells:
-        found = _number(cell)
-        signs = _NOT_SIGNS.sub("", found[2]) if found else ""
+        match = _number(cell)
+        signs = _NOT_SIGNS.sub("", match[2]) if match else ""
         if len(set(signs)) == 2:
-            told.setdefault(signs[-1], cell)
+            examples_by_sign.setdefault(signs[-1], cell)
         elif len(signs) > 1:
-            told.setdefault("." if signs[0] == "," else ",", cell)
-        elif signs and found and not _GROUPED.fullmatch(found[2]):
-            told.setdefault(signs, cell)
+            examples_by_sign.setdefault("." if signs[0] == "," else ",", cell)
+        elif signs and match and not _GROUPED.fullmatch(match[2]):
+            examples_by_sign.setdefault(signs, cell)
         elif signs:
-            unclear = unclear or cell.strip()
-    if len(told) > 1:
-        raise ValueError(f"{' and '.join(map(repr, told.values()))} use different decimal separators")
-    if unclear and not told:
-        whole, _, rest = unclear.replace(",", ".").rpartition(".")
+            ambiguous_cell = ambiguous_cell or cell.strip()
+    if len(examples_by_sign) > 1:
         raise ValueError(
-            f"{unclear!r} may be {whole}{rest} or {whole}.{rest}: write {whole}{rest} or {whole}.{rest}0"
+            f"{' and '.join(map(repr, examples_by_sign.values()))} use different decimal separators"
         )
-    return next(iter(told), ".")
+    if ambiguous_cell and not examples_by_sign:
+        integer_part, _, fraction_part = ambiguous_cell.replace(",", ".").rpartition(".")
+        raise ValueError(
+            f"{ambiguous_cell!r} may be {integer_part}{fraction_part} or {integer_part}.{fraction_part}: write {integer_part}{fraction_part} or {integer_part}.{fraction_part}0"
+        )
+    return next(iter(examples_by_sign), ".")
 
 
 def number_in(cell: str, sign: str) -> tuple[Decimal | None, str, str]:
@@ -100,13 +102,13 @@ def number_in(cell: str, sign: str) -> tuple[Decimal | None, str, str]:
         return None, "", ""
     if word in OFF_SCALE:
         return None, OFF_SCALE[word], ""
-    found = _number(text)
-    if found is None:
+    match = _number(text)
+    if match is None:
         raise ValueError(f"{text[:40]!r} is not a number")
-    digits = re.sub(r"[' ]|" + re.escape("," if sign == "." else "."), "", found[2]).replace(sign, ".")
+    digits = re.sub(r"[' ]|" + re.escape("," if sign == "." else "."), "", match[2]).replace(sign, ".")
     if digits.count(".") > 1 or len(digits) > DIGITS_MAX:
         raise ValueError(f"{text[:40]!r} is not a number of at most {DIGITS_MAX} digits")
-    return Decimal(digits), found[1], found[3].strip()
+    return Decimal(digits), match[1], match[3].strip()
 
 
 def pressures_in(cell: str) -> tuple[Decimal, ...]:
@@ -114,10 +116,10 @@ def pressures_in(cell: str) -> tuple[Decimal, ...]:
     text = unicodedata.normalize("NFKC", cell).strip()
     if text.casefold() in MISSING or text.startswith("#"):
         return ()
-    found = _PAIR.fullmatch(text)
-    if found is None:
+    match = _PAIR.fullmatch(text)
+    if match is None:
         raise ValueError(f"{text[:40]!r} is not a blood pressure such as 120/80")
-    return tuple(Decimal(one) for one in found.groups() if one)
+    return tuple(Decimal(group) for group in match.groups() if group)
 
 
 # --- dates ------------------------------------------------------------------------------------------------------------
@@ -132,7 +134,7 @@ def parts_of_time(cell: str) -> tuple[str, str] | None:
     """Split a cell into its date text and its optional time text, or return None if it has no date."""
     text = cell.strip()
     if is_unix_time(text):
-        counted = Decimal(text) / (1 if text[10:11] in ("", ".") else 1_000)
-        moment = dates.EPOCH + timedelta(microseconds=int(counted * 1_000_000))
+        unix_seconds = Decimal(text) / (1 if text[10:11] in ("", ".") else 1_000)
+        moment = dates.EPOCH + timedelta(microseconds=int(unix_seconds * 1_000_000))
         return f"{moment:%Y-%m-%d}", f"{moment:%H:%M:%S.%fZ}"
     return typed_dates.split(text)

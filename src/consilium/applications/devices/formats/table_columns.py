@@ -60,7 +60,9 @@ OTHER_MEANINGS: Final = (
     "fat muscle bone lean change delta trend gain loss variability velocity zone irregular pulse+pressure",
     "average avg minimum maximum max deviation",
 )
-"""Words that make a heading name something other than a reading of the patient. `+` joins words that do so together."""
+"""Words which show that a column is not a reading of the patient, such as `room` or `target`. Words that are joined by
+`+` must occur together.
+"""
 ZONES: Final = frozenset(
     (
         "timezone",
@@ -115,16 +117,18 @@ _WORD: Final = re.compile(r"[^\W_]+|%|°[cf]", re.IGNORECASE)
 _IN_BRACKETS: Final = re.compile(r"[(\[]([^()\[\]]+)[)\]]")
 _GLUCOSE_UNIT: Final = re.compile(r"(?:mg/dl|mmol/l)\)?$", re.IGNORECASE)
 _KETONE: Final = re.compile(r"(?:k|c|ch)[eé]to|кетон|ケトン", re.IGNORECASE)
-_KNOWN: Final = {word: kind for kind, words in HEADING_WORDS.items() for word in words.split()}
-_OTHER: Final = tuple(frozenset(one.split("+")) for line in OTHER_MEANINGS for one in line.split())
-_ORDER: Final = {word: place for place, word in enumerate(_KNOWN)}
+_KINDS_BY_WORD: Final = {word: kind for kind, words in HEADING_WORDS.items() for word in words.split()}
+_OTHER_WORD_SETS: Final = tuple(
+    frozenset(phrase.split("+")) for line in OTHER_MEANINGS for phrase in line.split()
+)
+_ORDER: Final = {word: index for index, word in enumerate(_KINDS_BY_WORD)}
 
 
 @dataclass(frozen=True, slots=True)
 class Column:
     """A value column. `kind` is None if the measurement is unknown, or if `is_both` marks pressures such as 120/80."""
 
-    place: int
+    index: int
     name: str
     kind: MeasurementType | None
     unit: str
@@ -140,7 +144,7 @@ def _words(name: str) -> list[str]:
     return _WORD.findall(unicodedata.normalize("NFKC", name).casefold())
 
 
-def column_of(place: int, name: str, unit: str) -> Column:
+def column_of(index: int, name: str, unit: str) -> Column:
     """Infer a column's measurement and unit from its heading. `unit` comes from a units row and may be empty."""
     words, bracketed = _words(name), _IN_BRACKETS.search(name)
     units = [
@@ -148,32 +152,32 @@ def column_of(place: int, name: str, unit: str) -> Column:
         bracketed[1] if bracketed else "",
         *("".join(words[start:]) for start in range(1, len(words))),
     ]
-    found = next((code for code in map(ucum, units) if code in UNITS), "")
-    if words[:1] == ["min"] or any(one.issubset(words) for one in _OTHER):
-        return Column(place, name, None, found)
-    both = BOTH_PRESSURES.intersection(words)
-    kind = next((_KNOWN[word] for word in words if word in _KNOWN), None)
+    unit_code = next((code for code in map(ucum, units) if code in UNITS), "")
+    if words[:1] == ["min"] or any(word_set.issubset(words) for word_set in _OTHER_WORD_SETS):
+        return Column(index, name, None, unit_code)
+    pressure_words = BOTH_PRESSURES.intersection(words)
+    kind = next((_KINDS_BY_WORD[word] for word in words if word in _KINDS_BY_WORD), None)
     if kind is None:
-        kind = next((one for pair, one in PAIRS.items() if pair <= set(words)), None)
-    return Column(place, name, kind, found, is_both=kind is None and bool(both))
+        kind = next((pair_kind for pair, pair_kind in PAIRS.items() if pair <= set(words)), None)
+    return Column(index, name, kind, unit_code, is_both=kind is None and bool(pressure_words))
 
 
-def place_of(names: Sequence[str], headings: frozenset[str]) -> int | None:
+def index_of(names: Sequence[str], headings: frozenset[str]) -> int | None:
     """Return the index of the first column whose whole heading is one of these, or None."""
-    return next((place for place, name in enumerate(names) if " ".join(_words(name)) in headings), None)
+    return next((index for index, name in enumerate(names) if " ".join(_words(name)) in headings), None)
 
 
 def glucose_columns(names: Sequence[str]) -> list[int]:
     """Return the columns of a glucose sensor's export that have a unit of glucose, whatever their language."""
     return [
-        place for place, name in enumerate(names) if _GLUCOSE_UNIT.search(name) and not _KETONE.search(name)
+        index for index, name in enumerate(names) if _GLUCOSE_UNIT.search(name) and not _KETONE.search(name)
     ]
 
 
 def names_no_measurement(name: str) -> bool:
     """Return whether a heading is only a unit or a word such as `value`."""
-    bare = " ".join(_words(_IN_BRACKETS.sub("", name)))
-    return bare in VALUE_HEADINGS or ("/" in name and ucum(name) in UNITS)
+    heading_text = " ".join(_words(_IN_BRACKETS.sub("", name)))
+    return heading_text in VALUE_HEADINGS or ("/" in name and ucum(name) in UNITS)
 
 
 def is_called(name: str, words: frozenset[str]) -> bool:
@@ -184,11 +188,11 @@ def is_called(name: str, words: frozenset[str]) -> bool:
 def unit_by_numbers(kind: MeasurementType, numbers: Sequence[Decimal]) -> str:
     """Return the only unit in which these readings are physiologically plausible, or an empty string if unclear."""
     if len(kind.scale.units.keys() - {"1"}) < 2 or not numbers:
-        return kind.scale.usual
-    middle = median(numbers)
-    fitting = [
+        return kind.scale.default_unit
+    median_value = median(numbers)
+    plausible_units = [
         unit
         for unit in kind.scale.units
-        if unit in PLAUSIBLE_RANGES and PLAUSIBLE_RANGES[unit][0] <= middle <= PLAUSIBLE_RANGES[unit][1]
+        if unit in PLAUSIBLE_RANGES and PLAUSIBLE_RANGES[unit][0] <= median_value <= PLAUSIBLE_RANGES[unit][1]
     ]
-    return fitting[0] if len(fitting) == 1 else ""
+    return plausible_units[0] if len(plausible_units) == 1 else ""

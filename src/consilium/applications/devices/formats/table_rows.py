@@ -1,6 +1,7 @@
 """Find the header and the first data row in a table of readings.
 
-Titles, export details and a row of units may stand above the data, empty rows anywhere, and totals below it.
+A table may have titles, export details and a row of units above the data, and totals below it. Empty rows may occur
+anywhere.
 """
 
 from __future__ import annotations
@@ -51,9 +52,9 @@ class Table:
     day_first: bool | None = None
 
 
-def cell_at(row: Sequence[str], place: int | None) -> str:
+def cell_at(row: Sequence[str], index: int | None) -> str:
     """Return a cell, or an empty string if there is no such column or the row ends before it."""
-    return row[place] if place is not None and place < len(row) else ""
+    return row[index] if index is not None and index < len(row) else ""
 
 
 def sheet_of(raw: bytes) -> tuple[str, list[Row]]:
@@ -79,38 +80,42 @@ def require_named(names: Sequence[str], rows: Sequence[Row]) -> None:
 
 def table_of(separator: str, rows: Sequence[Row], day_first: bool | None = None) -> Table:
     """Find the table among a file's rows, and report the other rows. Raises `devices.bad_table`."""
-    header = _header(rows)
+    header_index = _header(rows)
     units: Sequence[str] = ()
-    data = rows[header + 1 :]
-    if not any(map(parts_of_time, data[0][1])):
-        units, data = data[0][1], data[1:]
-    (line, names), kept = rows[header], _without_totals(data)
+    data_rows = rows[header_index + 1 :]
+    if not any(map(parts_of_time, data_rows[0][1])):
+        units, data_rows = data_rows[0][1], data_rows[1:]
+    (line, names), reading_rows = rows[header_index], _without_totals(data_rows)
     if any(is_number(name) and not any(map(str.isalpha, name)) for name in names):
         raise BAD_TABLE(f"line {line} has a number but no time, so it is neither the header nor a reading")
-    require_named(names, kept)
-    if header:
+    require_named(names, reading_rows)
+    if header_index:
         strict.skipped(f"the lines above the header on line {line}")
-    if len(kept) < len(data):
-        strict.skipped(f"the totals from line {data[len(kept)][0]}")
-    return Table(names, units, kept, separator, day_first)
+    if len(reading_rows) < len(data_rows):
+        strict.skipped(f"the totals from line {data_rows[len(reading_rows)][0]}")
+    return Table(names, units, reading_rows, separator, day_first)
 
 
 def _header(rows: Sequence[Row]) -> int:
     """Return the index of the header: the last row above the first data row, skipping a row of units."""
-    for place, (_, row) in enumerate(rows[: TITLE_ROWS_MAX + SAMPLE_ROWS]):
+    for index, (_, row) in enumerate(rows[: TITLE_ROWS_MAX + SAMPLE_ROWS]):
         if not (any(map(parts_of_time, row)) and any(map(is_number, row))):
             continue
-        above = place - 1
-        while above >= 0 and len(rows[above][1]) == len(row) and any(map(parts_of_time, rows[above][1])):
-            above -= 1  # a data row may have no number
-        if above > 0 and _are_units(rows[above][1]):
-            above -= 1
-        if above < 0 or sum(bool(cell) for cell in rows[above][1]) < 2:
+        header_index = index - 1
+        while (
+            header_index >= 0
+            and len(rows[header_index][1]) == len(row)
+            and any(map(parts_of_time, rows[header_index][1]))
+        ):
+            header_index -= 1  # a data row may have no number
+        if header_index > 0 and _are_units(rows[header_index][1]):
+            header_index -= 1
+        if header_index < 0 or sum(bool(cell) for cell in rows[header_index][1]) < 2:
             raise BAD_TABLE("the table has no header row: add one, such as time,glucose_mg_dl")
-        return above
+        return header_index
     serial = next((cell for _, row in rows[:SAMPLE_ROWS] for cell in row if typed_dates.is_serial(cell)), "")
-    said = f"; {serial!r} may be a spreadsheet date serial: format its column as a date" if serial else ""
-    raise BAD_TABLE(f"no row has a time and a number, such as 2026-03-02 08:00,95{said}")
+    hint = f"; {serial!r} may be a spreadsheet date serial: format its column as a date" if serial else ""
+    raise BAD_TABLE(f"no row has a time and a number, such as 2026-03-02 08:00,95{hint}")
 
 
 def _are_units(row: Sequence[str]) -> bool:

@@ -16,7 +16,7 @@ from typing import Final
 from consilium.applications.devices.errors import BAD_TABLE
 from consilium.applications.devices.formats.table_cells import parts_of_time
 from consilium.applications.devices.formats.table_rows import Table, cell_at
-from consilium.applications.devices.model.timestamps import at
+from consilium.applications.devices.model.timestamps import to_checked_ms
 from consilium.formats import dates, typed_dates
 
 SPAN: Final = timedelta(days=1)
@@ -35,32 +35,32 @@ def is_clock(cell: str) -> bool:
 def time_in(text: str) -> date | datetime:
     """Parse a single date or date-time in a table notation. Raises ValueError with the reason."""
     day, clock = _parts(text)
-    return _together(typed_dates.parse_day(day, window=typed_dates.THIS_CENTURY), clock)
+    return _combine(typed_dates.parse_day(day, window=typed_dates.THIS_CENTURY), clock)
 
 
 def times_in(
-    table: Table, day_at: int, clock_at: int | None, zone_at: int | None, zone: tzinfo
+    table: Table, date_index: int, time_index: int | None, zone_index: int | None, zone: tzinfo
 ) -> list[tuple[int, int | None]]:
     """Return each row's time and, for a date without a time, the end of that day. Raises `devices.bad_table`."""
-    found = list(_read(table, day_at, clock_at))
+    parsed_times = list(_read(table, date_index, time_index))
     times: list[tuple[int, int | None]] = []
-    is_newest_first = len(found) > 1 and _naive(found[0]) > _naive(found[-1])
-    before_ms, zone_named = 0, cache(_zone)
-    rows = list(zip(table.rows, found, strict=True))
-    for (line, row), one in reversed(rows) if is_newest_first else rows:
+    is_newest_first = len(parsed_times) > 1 and _naive(parsed_times[0]) > _naive(parsed_times[-1])
+    previous_ms, parse_zone = 0, cache(_zone)
+    rows = list(zip(table.rows, parsed_times, strict=True))
+    for (line, row), moment in reversed(rows) if is_newest_first else rows:
         try:
-            named = "" if getattr(one, "tzinfo", None) else cell_at(row, zone_at)
-            own = zone_named(named) if named else zone
-            if isinstance(one, datetime):
-                taken_ms = at(one, own)
-                if taken_ms < before_ms:
-                    again_ms = at(one.replace(fold=1), own)
-                    taken_ms = again_ms if again_ms >= before_ms else taken_ms
+            zone_name = "" if getattr(moment, "tzinfo", None) else cell_at(row, zone_index)
+            row_zone = parse_zone(zone_name) if zone_name else zone
+            if isinstance(moment, datetime):
+                taken_ms = to_checked_ms(moment, row_zone)
+                if taken_ms < previous_ms:
+                    repeated_hour_ms = to_checked_ms(moment.replace(fold=1), row_zone)
+                    taken_ms = repeated_hour_ms if repeated_hour_ms >= previous_ms else taken_ms
                 times.append((taken_ms, None))
-                before_ms = taken_ms
+                previous_ms = taken_ms
             else:
-                start = datetime.combine(one, time())
-                times.append((at(start, own), at(start + SPAN, own)))
+                start = datetime.combine(moment, time())
+                times.append((to_checked_ms(start, row_zone), to_checked_ms(start + SPAN, row_zone)))
         except ValueError as error:
             raise BAD_TABLE(f"line {line}: {error}") from None
     return times[::-1] if is_newest_first else times
@@ -71,18 +71,18 @@ def _zone(cell: str) -> tzinfo:
     if _HOURS.fullmatch(cell):
         return timezone(timedelta(hours=float(cell)))
     with suppress(ValueError):
-        if (found := typed_dates.parse_clock(f"00:00:00 {cell}").tzinfo) is not None:
-            return found
+        if (zone := typed_dates.parse_clock(f"00:00:00 {cell}").tzinfo) is not None:
+            return zone
     raise ValueError(f"{cell[:40]!r} is not a time zone: write one such as Europe/Berlin or +01:00")
 
 
-def _naive(one: date | datetime) -> datetime:
-    return one.replace(tzinfo=None) if isinstance(one, datetime) else datetime.combine(one, time())
+def _naive(moment: date | datetime) -> datetime:
+    return moment.replace(tzinfo=None) if isinstance(moment, datetime) else datetime.combine(moment, time())
 
 
-def _read(table: Table, day_at: int, clock_at: int | None) -> Iterator[date | datetime]:
-    cells = [cell_at(row, day_at) for _, row in table.rows]
-    if clock_at is None:
+def _read(table: Table, date_index: int, time_index: int | None) -> Iterator[date | datetime]:
+    cells = [cell_at(row, date_index) for _, row in table.rows]
+    if time_index is None:
         with suppress(ValueError):  # Most tables use ISO 8601, which is much faster to parse.
             yield from [dates.parse_datetime(cell) for cell in cells]
             return
@@ -91,21 +91,21 @@ def _read(table: Table, day_at: int, clock_at: int | None) -> Iterator[date | da
     for (line, row), cell in zip(table.rows, cells, strict=True):
         try:
             day, clock = _parts(cell)
-            if clock_at is not None and clock_at < len(row):
-                clock = row[clock_at]
-            yield _together(parse_day(day), clock)
+            if time_index is not None and time_index < len(row):
+                clock = row[time_index]
+            yield _combine(parse_day(day), clock)
         except ValueError as error:
             raise BAD_TABLE(f"line {line}: {error}") from None
 
 
 def _parts(cell: str) -> tuple[str, str]:
-    found = parts_of_time(cell)
-    if found is None:
+    parts = parts_of_time(cell)
+    if parts is None:
         raise ValueError(f"{cell[:40]!r} is not a time: write 2026-03-02 08:00")
-    return found
+    return parts
 
 
-def _together(day: date, clock: str) -> date | datetime:
+def _combine(day: date, clock: str) -> date | datetime:
     return datetime.combine(day, _clock(clock)) if clock else day
 
 

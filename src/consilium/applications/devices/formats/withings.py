@@ -52,22 +52,25 @@ def read_withings(sheet: Table, zone: tzinfo, device: Names, file_name: str) -> 
             raise TOO_MANY(f"more than {READINGS_MAX} readings")
     if not samples:
         return ()
-    found = readings_of(replace(sheet, names=("Time", heading), rows=samples), zone, device)
-    return tuple(identified_by_time(found, f"withings/{heading}"))
+    readings = readings_of(replace(sheet, names=("Time", heading), rows=samples), zone, device)
+    return tuple(identified_by_time(readings, f"withings/{heading}"))
 
 
 def _pressures(table: Table, zone: tzinfo, device: Names) -> tuple[Reading, ...]:
-    """Read `bp.csv`. It also has the pulse that a scale takes, whose time is that of a row in `weight.csv`."""
-    cuff: list[Reading] = []
-    scale: list[Reading] = []
-    for one in readings_of(replace(table, units=("", "bpm", "mmHg", "mmHg")), zone, device):
-        is_pulse = all(kind_of(value.kind) is measurements.PULSE for value in one.values)
-        (scale if is_pulse else cuff).append(one)
-    return (*identified_by_time(cuff), *identified_by_time(scale, "withings/pulse"))
+    """Read `bp.csv`, which has blood pressures from a cuff and pulse readings from a scale.
+
+    A scale's pulse has the same time as a row in `weight.csv`, so it is identified as a separate series.
+    """
+    cuff_readings: list[Reading] = []
+    scale_readings: list[Reading] = []
+    for reading in readings_of(replace(table, units=("", "bpm", "mmHg", "mmHg")), zone, device):
+        is_pulse = all(kind_of(value.kind) is measurements.PULSE for value in reading.values)
+        (scale_readings if is_pulse else cuff_readings).append(reading)
+    return (*identified_by_time(cuff_readings), *identified_by_time(scale_readings, "withings/pulse"))
 
 
 def _samples(line: int, row: Sequence[str]) -> Iterator[Row]:
-    durations, values = (cell_at(row, place).strip("[]").split(",") for place in (1, 2))
+    durations, values = (cell_at(row, index).strip("[]").split(",") for index in (1, 2))
     if len(durations) != len(values):
         raise BAD_TABLE(f"line {line} has {len(durations)} durations for {len(values)} values")
     try:

@@ -32,7 +32,7 @@ AHEAD_MS: Final = MINUTE_MS
 """The tolerated clock skew. A reading further in the future has a wrong time."""
 PROMPT_MS: Final = 10 * MINUTE_MS
 """A reading that arrives within this time of its own timestamp shows that the device's clock is right."""
-BEGAN_ANEW_MS: Final = 365 * 24 * 60 * MINUTE_MS
+RESET_CLOCK_MS: Final = 365 * 24 * 60 * MINUTE_MS
 """A reset clock restarts in 1970, so a reading dated in that year is treated as having no time."""
 RUNS_OF_A_MEMORY: Final = 1 << 32
 """The spacing between run numbers before and after a memory is cleared. It exceeds any real number of resets."""
@@ -103,21 +103,21 @@ class DeviceState(NamedTuple):
 class DeviceHistory(Protocol):
     """The queries about one device that `take` needs."""
 
-    known: DeviceState
+    state: DeviceState
 
     def run(self, run: int) -> Run | None:
         """Return the state of a run, or None before its first reading."""
         ...
 
-    def before(self, place: SequencePosition) -> Sequence[Reading]:
-        """Return the readings stored under a number: the accepted one and any that conflict with it."""
+    def readings_at(self, position: SequencePosition) -> Sequence[Reading]:
+        """Return the readings stored at a sequence position: the accepted one and any that conflict with it."""
         ...
 
-    def whose(self, place: SequencePosition) -> bytes | None:
-        """Return the patient of the accepted reading under a number."""
+    def patient_at(self, position: SequencePosition) -> bytes | None:
+        """Return the patient of the accepted reading at a sequence position."""
         ...
 
-    def beside(self, place: SequencePosition, minute: int) -> tuple[int, int] | None:
+    def neighbour_times(self, position: SequencePosition, minute: int) -> tuple[int, int] | None:
         """Return the times of the stored readings before and after a number, using 0 if there is none before.
 
         Return None if no later number had arrived by the end of `minute`.
@@ -140,7 +140,7 @@ class Outcome(NamedTuple):
     """
 
     verdict: Verdict
-    place: SequencePosition
+    position: SequencePosition
     moment_ms: int
     clock: Clock = Clock()
     is_timed: bool = True
@@ -163,7 +163,7 @@ def device_run_number(run: int) -> int:
 
 
 def take(
-    reading: Reading, arrived_ms: int, shelf: DeviceHistory, heard_ms: int | None = None
+    reading: Reading, arrived_ms: int, history: DeviceHistory, heard_ms: int | None = None
 ) -> tuple[Outcome, Run | None]:
     """Process a reading, and return its outcome and the new state of its run.
 
@@ -171,87 +171,104 @@ def take(
     device's clock, so it is not trusted to establish the patient or the clock's accuracy.
     """
     heard_ms = arrived_ms if heard_ms is None else heard_ms
-    known = shelf.known
-    place = _place_of(reading, heard_ms, known)
-    run, before = shelf.run(place.run), shelf.before(place)
-    if _counter_restarted(reading, arrived_ms, known, run, before):
-        place, run, before = SequencePosition(place.run + 1, place.number), None, ()
-    clock, is_reset = known.clock, False
+    state = history.state
+    position = _position_of(reading, heard_ms, state)
+    run, stored_readings = history.run(position.run), history.readings_at(position)
+    if _counter_restarted(reading, arrived_ms, state, run, stored_readings):
+        position, run, stored_readings = SequencePosition(position.run + 1, position.number), None, ()
+    clock, is_reset = state.clock, False
     if reading.corrected:
         clock = Clock(is_noted=True)
-    elif run is not None and known.run is not None and place.run < known.run:
+    elif run is not None and state.run is not None and position.run < state.run:
         clock = run.clock  # Later clock comparisons apply to a later run.
-    elif _is_clock_reset(reading, place, shelf):
+    elif _is_clock_reset(reading, position, history):
         clock, is_reset = Clock(), True
     moment_ms, is_timed = _moment(reading, arrived_ms, clock)
-    timed = Outcome(Verdict.REFUSED, place, moment_ms, clock, is_timed, is_clock_reset=is_reset)
-    outcome = _decide(reading, arrived_ms, heard_ms, timed, shelf, run, before)
+    timed_outcome = Outcome(Verdict.REFUSED, position, moment_ms, clock, is_timed, is_clock_reset=is_reset)
+    outcome = _decide(reading, arrived_ms, heard_ms, timed_outcome, history, run, stored_readings)
     return outcome, _run_after(outcome, heard_ms, run)
 
 
-def state_after(known: DeviceState, outcome: Outcome) -> DeviceState:
+def state_after(state: DeviceState, outcome: Outcome) -> DeviceState:
     """Return a device's state after a reading.
 
     A clock reset counts even if the reading is rejected. Otherwise the old correction would apply again as soon as
     the reset clock passes the last time that the device reported.
     """
     if outcome.is_clock_reset:
-        return known._replace(clock=Clock(), run=outcome.place.run)
+        return state._replace(clock=Clock(), run=outcome.position.run)
     is_stored = outcome.verdict in (Verdict.KEPT, Verdict.CONTRADICTING)
-    if is_stored and outcome.place.run > (UNCOUNTED if known.run is None else known.run):
-        return known._replace(run=outcome.place.run)
-    return known
+    if is_stored and outcome.position.run > (UNCOUNTED if state.run is None else state.run):
+        return state._replace(run=outcome.position.run)
+    return state
 
 
-def _is_clock_reset(reading: Reading, place: SequencePosition, shelf: DeviceHistory) -> bool:
+def _is_clock_reset(reading: Reading, position: SequencePosition, history: DeviceHistory) -> bool:
     """Return whether the counter advanced while the clock went back, and no comparison has measured that jump."""
-    known = shelf.known
-    if not known.clock.is_noted or known.run is None or place.run < known.run:
+    state = history.state
+    if not state.clock.is_noted or state.run is None or position.run < state.run:
         return False
-    latest = shelf.run(known.run)
-    if latest is None or latest.clock.moved_ms is None or known.clock.moved_ms is None:
+    latest_run = history.run(state.run)
+    if latest_run is None or latest_run.clock.moved_ms is None or state.clock.moved_ms is None:
         return False
-    moment_ms, is_timed = _moment(reading, 0, known.clock)
-    if not is_timed or abs(known.clock.moved_ms - latest.clock.moved_ms) > AHEAD_MS:
+    moment_ms, is_timed = _moment(reading, 0, state.clock)
+    if not is_timed or abs(state.clock.moved_ms - latest_run.clock.moved_ms) > AHEAD_MS:
         return False
-    if place.run > known.run:
-        return moment_ms <= latest.newest_ms
-    return place.number > latest.newest and moment_ms < latest.newest_ms - AHEAD_MS
+    if position.run > state.run:
+        return moment_ms <= latest_run.newest_ms
+    return position.number > latest_run.newest and moment_ms < latest_run.newest_ms - AHEAD_MS
 
 
 def _decide(
     reading: Reading,
     arrived_ms: int,
     heard_ms: int,
-    found: Outcome,
-    shelf: DeviceHistory,
+    outcome: Outcome,
+    history: DeviceHistory,
     run: Run | None,
-    before: Sequence[Reading],
+    stored_readings: Sequence[Reading],
 ) -> Outcome:
-    """Add the verdict to a reading's position and time. `before` holds the readings already stored there."""
-    known, place, moment_ms, is_timed = shelf.known, found.place, found.moment_ms, found.is_timed
-    holder = next((one for one in known.bindings if one.holds(moment_ms)), None)
-    same = [one for one in before if same_values(one.values, reading.values)]
-    if same and (not is_timed or any(one.taken_ms == reading.taken_ms for one in same)):
-        return found._replace(verdict=Verdict.REPEATED)
-    is_theirs = not before or (holder is not None and holder.person == shelf.whose(place))
-    if same and is_theirs:
-        return found._replace(verdict=Verdict.REPEATED)
-    if known.revoked_ms is not None and heard_ms >= known.revoked_ms:
-        return _refused(found, REVOKED_DEVICE)
+    """Decide the verdict for a reading whose position and time are known.
+
+    `stored_readings` are the readings already stored at that position.
+    """
+    state, position, moment_ms, is_timed = (
+        history.state,
+        outcome.position,
+        outcome.moment_ms,
+        outcome.is_timed,
+    )
+    holder = next((binding for binding in state.bindings if binding.holds(moment_ms)), None)
+    same_value_readings = [
+        stored_reading
+        for stored_reading in stored_readings
+        if same_values(stored_reading.values, reading.values)
+    ]
+    if same_value_readings and (
+        not is_timed
+        or any(stored_reading.taken_ms == reading.taken_ms for stored_reading in same_value_readings)
+    ):
+        return outcome._replace(verdict=Verdict.REPEATED)
+    is_same_patient = not stored_readings or (
+        holder is not None and holder.person == history.patient_at(position)
+    )
+    if same_value_readings and is_same_patient:
+        return outcome._replace(verdict=Verdict.REPEATED)
+    if state.revoked_ms is not None and heard_ms >= state.revoked_ms:
+        return _refused(outcome, REVOKED_DEVICE)
     if moment_ms > arrived_ms + AHEAD_MS:
-        return _refused(found, IN_THE_FUTURE)
+        return _refused(outcome, IN_THE_FUTURE)
     if holder is None:
-        return _refused(found, BOUND_TO_NOBODY)
-    if not is_theirs or not _is_certain(found, heard_ms, holder, shelf, run):
-        return _refused(found, WHOSE_IS_UNKNOWN)
-    if before:
-        return found._replace(verdict=Verdict.CONTRADICTING)
-    return found._replace(
+        return _refused(outcome, BOUND_TO_NOBODY)
+    if not is_same_patient or not _is_certain(outcome, heard_ms, holder, history, run):
+        return _refused(outcome, WHOSE_IS_UNKNOWN)
+    if stored_readings:
+        return outcome._replace(verdict=Verdict.CONTRADICTING)
+    return outcome._replace(
         verdict=Verdict.KEPT,
         holder=holder,
         is_late=arrived_ms - moment_ms > LATE_MS,
-        is_out_of_order=place.run != UNCOUNTED and run is not None and place.number < run.newest,
+        is_out_of_order=position.run != UNCOUNTED and run is not None and position.number < run.newest,
     )
 
 
@@ -260,43 +277,47 @@ def _run_after(outcome: Outcome, heard_ms: int, run: Run | None) -> Run | None:
     if outcome.verdict is Verdict.REFUSED:
         return run
     is_prompt = _is_prompt(outcome, heard_ms)
-    if run is None or outcome.place.number > run.newest:
+    if run is None or outcome.position.number > run.newest:
         went_back = run is not None and _went_back(outcome, run)
         is_proven = is_prompt or (run is not None and run.is_proven and not went_back)
-        return Run(outcome.place.number, outcome.moment_ms, outcome.clock, is_proven)
+        return Run(outcome.position.number, outcome.moment_ms, outcome.clock, is_proven)
     return run._replace(is_proven=True) if is_prompt else run
 
 
-def _place_of(reading: Reading, heard_ms: int, known: DeviceState) -> SequencePosition:
+def _position_of(reading: Reading, heard_ms: int, state: DeviceState) -> SequencePosition:
     """Return a reading's position, assuming that its counter has not restarted.
 
     A reading without a number gets a position from its hash. Clearing the memory starts a new range of runs,
     because the device may then reuse its numbers.
     """
     if reading.number is None:
-        told = reading.names or (reading.taken_ms, reading.values)
-        digest = _NAMED.digest(codec.encode(told))
+        identifying_fields = reading.names or (reading.taken_ms, reading.values)
+        digest = _NAMED.digest(codec.encode(identifying_fields))
         return SequencePosition(UNCOUNTED, int.from_bytes(digest[:8], "big") >> 1)
-    emptied = [one.since_ms for one in known.bindings if one.is_cleared and one.since_ms <= heard_ms]
-    first = max(emptied, default=0) // MINUTE_MS * RUNS_OF_A_MEMORY
-    run = first + reading.run % RUNS_OF_A_MEMORY if reading.run else max(first, known.run or 0)
+    cleared_times_ms = [
+        binding.since_ms for binding in state.bindings if binding.is_cleared and binding.since_ms <= heard_ms
+    ]
+    first_run = max(cleared_times_ms, default=0) // MINUTE_MS * RUNS_OF_A_MEMORY
+    run = first_run + reading.run % RUNS_OF_A_MEMORY if reading.run else max(first_run, state.run or 0)
     return SequencePosition(run, reading.number)
 
 
 def _counter_restarted(
-    reading: Reading, arrived_ms: int, known: DeviceState, run: Run | None, before: Sequence[Reading]
+    reading: Reading, arrived_ms: int, state: DeviceState, run: Run | None, stored_readings: Sequence[Reading]
 ) -> bool:
     """Detect a counter restart in a format without runs: the number goes back while the time advances.
 
-    `run` is the latest run, and `before` holds its readings under this number.
+    `run` is the latest run, and `stored_readings` holds its readings under this number.
     """
     if run is None or reading.run or reading.number is None or reading.number > run.newest:
         return False
-    moment_ms, is_timed = _moment(reading, arrived_ms, known.clock)
+    moment_ms, is_timed = _moment(reading, arrived_ms, state.clock)
     if moment_ms <= run.newest_ms + AHEAD_MS:
         return False
-    is_same = any(same_values(one.values, reading.values) for one in before)
-    return not is_same or (is_timed and all(one.taken_ms != reading.taken_ms for one in before))
+    is_same = any(same_values(stored_reading.values, reading.values) for stored_reading in stored_readings)
+    return not is_same or (
+        is_timed and all(stored_reading.taken_ms != reading.taken_ms for stored_reading in stored_readings)
+    )
 
 
 def same_values(first: Sequence[Value], second: Sequence[Value]) -> bool:
@@ -307,60 +328,73 @@ def same_values(first: Sequence[Value], second: Sequence[Value]) -> bool:
     )
 
 
-def _refused(found: Outcome, why: Refusal) -> Outcome:
+def _refused(outcome: Outcome, refusal: Refusal) -> Outcome:
     """Record a rejection in the outcome. It is not raised, so the rest of the batch is still processed."""
-    return found._replace(refusal=why)
+    return outcome._replace(refusal=refusal)
 
 
 def _is_certain(
-    found: Outcome, heard_ms: int, holder: Binding, shelf: DeviceHistory, run: Run | None
+    outcome: Outcome, heard_ms: int, holder: Binding, history: DeviceHistory, run: Run | None
 ) -> bool:
     """Return whether the reading can only belong to `holder`.
 
     Without this check, a reassigned device could write the new patient's readings into the previous patient's
     chart, or the reverse.
     """
-    others = [one for one in shelf.known.bindings if one.person != holder.person and one.since_ms <= heard_ms]
-    if not others:
+    other_bindings = [
+        binding
+        for binding in history.state.bindings
+        if binding.person != holder.person and binding.since_ms <= heard_ms
+    ]
+    if not other_bindings:
         return True
-    later = [one for one in others if one.since_ms > found.moment_ms]
-    if later:
-        handed_ms = min(one.since_ms for one in later)
-        is_contradicting = bool(shelf.before(found.place))
-        is_emptied = any(one.is_cleared for one in later)
-        return not is_contradicting and not is_emptied and _was_followed(found, handed_ms, shelf, run)
+    later_bindings = [binding for binding in other_bindings if binding.since_ms > outcome.moment_ms]
+    if later_bindings:
+        reassigned_ms = min(binding.since_ms for binding in later_bindings)
+        is_contradicting = bool(history.readings_at(outcome.position))
+        was_cleared = any(binding.is_cleared for binding in later_bindings)
+        return (
+            not is_contradicting
+            and not was_cleared
+            and _precedes_reassignment(outcome, reassigned_ms, history, run)
+        )
     if holder.is_cleared:
         return True
-    if not found.is_timed:
+    if not outcome.is_timed:
         return False
-    is_older = run is not None and found.place.run != UNCOUNTED and found.place.number < run.newest
-    if is_older and shelf.beside(found.place, holder.since_ms // MINUTE_MS - 1) is not None:
+    is_older = run is not None and outcome.position.run != UNCOUNTED and outcome.position.number < run.newest
+    if is_older and history.neighbour_times(outcome.position, holder.since_ms // MINUTE_MS - 1) is not None:
         return False  # a later number had already arrived before this assignment began
-    is_proven = run is not None and run.is_proven and not _went_back(found, run)
-    return found.clock.is_noted or is_proven or _is_prompt(found, heard_ms)
+    is_proven = run is not None and run.is_proven and not _went_back(outcome, run)
+    return outcome.clock.is_noted or is_proven or _is_prompt(outcome, heard_ms)
 
 
-def _was_followed(found: Outcome, handed_ms: int, shelf: DeviceHistory, run: Run | None) -> bool:
+def _precedes_reassignment(
+    outcome: Outcome, reassigned_ms: int, history: DeviceHistory, run: Run | None
+) -> bool:
     """Return whether the counter proves that a reading was taken before the device was reassigned.
 
     That requires a later number to have arrived by then, and the counter to have advanced since. Timestamps cannot
     prove it: if a stopped clock is corrected before the device sends, its readings carry a time in the previous
     assignment.
     """
-    if run is None or found.place.run == UNCOUNTED or run.newest_ms < handed_ms:
+    if run is None or outcome.position.run == UNCOUNTED or run.newest_ms < reassigned_ms:
         return False
-    beside = shelf.beside(found.place, handed_ms // MINUTE_MS)
-    return beside is not None and 0 < beside[0] <= found.moment_ms <= beside[1]
+    neighbour_times_ms = history.neighbour_times(outcome.position, reassigned_ms // MINUTE_MS)
+    return (
+        neighbour_times_ms is not None
+        and 0 < neighbour_times_ms[0] <= outcome.moment_ms <= neighbour_times_ms[1]
+    )
 
 
-def _is_prompt(found: Outcome, heard_ms: int) -> bool:
+def _is_prompt(outcome: Outcome, heard_ms: int) -> bool:
     """Return whether the reading arrived within PROMPT_MS of its timestamp."""
-    return found.is_timed and abs(heard_ms - found.moment_ms) <= PROMPT_MS
+    return outcome.is_timed and abs(heard_ms - outcome.moment_ms) <= PROMPT_MS
 
 
-def _went_back(found: Outcome, run: Run) -> bool:
+def _went_back(outcome: Outcome, run: Run) -> bool:
     """Return whether the number advanced while the time went back, which means that the clock was changed."""
-    return found.place.number > run.newest and found.moment_ms < run.newest_ms - AHEAD_MS
+    return outcome.position.number > run.newest and outcome.moment_ms < run.newest_ms - AHEAD_MS
 
 
 def _same(first: Value, second: Value) -> bool:
@@ -371,8 +405,11 @@ def _same(first: Value, second: Value) -> bool:
         return first == second
     if not {first.unit, second.unit} <= kind.scale.units.keys():
         return first == second
-    told = kind.scale.told(first.number, first.unit, second.unit)
-    return told == second.number or kind.scale.told(second.number, second.unit, first.unit) == first.number
+    converted_number = kind.scale.convert(first.number, first.unit, second.unit)
+    return (
+        converted_number == second.number
+        or kind.scale.convert(second.number, second.unit, first.unit) == first.number
+    )
 
 
 def _moment(reading: Reading, arrived_ms: int, clock: Clock) -> tuple[int, bool]:
@@ -380,4 +417,4 @@ def _moment(reading: Reading, arrived_ms: int, clock: Clock) -> tuple[int, bool]
     if reading.taken_ms is None or not reading.clock_known or clock.moved_ms is None:
         return arrived_ms, False
     moment_ms = reading.taken_ms + clock.moved_ms
-    return (moment_ms, True) if moment_ms >= BEGAN_ANEW_MS else (arrived_ms, False)
+    return (moment_ms, True) if moment_ms >= RESET_CLOCK_MS else (arrived_ms, False)

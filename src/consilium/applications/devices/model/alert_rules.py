@@ -44,7 +44,7 @@ _COUNTS: Final = [
 _BELOW: Final = ("below", "under", "less than", "lower than", "at most")
 _ABOVE: Final = ("above", "over", "more than", "higher than", "at least")
 _SPANS: Final = {"minute": 60_000, "hour": 3_600_000, "day": 86_400_000, "week": 604_800_000}
-_ALSO: Final = {
+_SYNONYMS: Final = {
     "blood sugar": measurements.GLUCOSE,
     "sugar": measurements.GLUCOSE,
     "systolic": measurements.SYSTOLIC,
@@ -58,14 +58,14 @@ _ALSO: Final = {
     "respiratory rate": measurements.BREATHING,
     "breathing rate": measurements.BREATHING,
 }
-_WORDS: Final = {
+_KINDS_BY_NAME: Final = {
     **{
-        name.lower(): one
-        for one in KINDS
-        for name in (one.name, one.title, one.word.replace("-", " "))
+        name.lower(): kind
+        for kind in KINDS
+        for name in (kind.name, kind.title, kind.word.replace("-", " "))
         if name
     },
-    **_ALSO,
+    **_SYNONYMS,
 }
 _LIMIT: Final = re.compile(
     rf"(?P<what>.+?) (?:is )?(?P<than>{'|'.join((*_BELOW, *_ABOVE))}) (?P<number>\d+(?:[.,]\d+)?)(?P<unit>.*?)"
@@ -91,7 +91,7 @@ class ThresholdRule:
     def is_met(self, reading: Reading) -> bool | None:
         """Return whether any value of a reading crosses the threshold, or None if none is comparable."""
         values = () if reading.status in VOID else reading.values
-        verdicts = {self._is_beyond(one) for one in values if kind_of(one.kind) is self.kind} - {None}
+        verdicts = {self._is_beyond(value) for value in values if kind_of(value.kind) is self.kind} - {None}
         return any(verdicts) if verdicts else None
 
     def _is_beyond(self, value: Value) -> bool | None:
@@ -101,12 +101,12 @@ class ThresholdRule:
             return False if value.bound else None
         if value.unit not in self.kind.scale.units:
             return None
-        told = self.kind.scale.told(value.number, value.unit, self.unit)
-        if told == self.number:
+        converted_number = self.kind.scale.convert(value.number, value.unit, self.unit)
+        if converted_number == self.number:
             return self.is_included and not value.bound
-        if value.bound and (told < self.number) is self.is_below:
+        if value.bound and (converted_number < self.number) is self.is_below:
             return None  # "Below 40" does not say whether the value is above 30.
-        return (told < self.number) is self.is_below
+        return (converted_number < self.number) is self.is_below
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,29 +130,41 @@ def read_rules(texts: Sequence[str]) -> list[Rule]:
 def _read(text: str) -> tuple[Rule, ...]:
     if len(text) > RULE_CHARS_MAX:
         raise BAD_RULE(f"it has {len(text)} characters; at most {RULE_CHARS_MAX}")
-    return tuple(_one(part.strip(" .,;")) for part in re.split(r" or (?!more|less|higher|lower)", text))
+    return tuple(
+        _parse_rule(part.strip(" .,;")) for part in re.split(r" or (?!more|less|higher|lower)", text)
+    )
 
 
-def _one(text: str) -> Rule:
-    said = text.lower()
-    if silence := _SILENCE.fullmatch(said):
-        what = re.sub(r"(^| )(readings?|measurements?|values?)$", "", silence["what"]).strip()
-        kind = measurements.SYSTOLIC if what == "blood pressure" else _kind(what, text) if what else None
-        return MissingDataRule(text, kind, _count(silence["count"], text) * _SPANS[silence["span"]])
-    limit = _LIMIT.fullmatch(said)
-    if limit is None:
+def _parse_rule(text: str) -> Rule:
+    lowered_text = text.lower()
+    if silence_match := _SILENCE.fullmatch(lowered_text):
+        measurement_name = re.sub(
+            r"(^| )(readings?|measurements?|values?)$", "", silence_match["what"]
+        ).strip()
+        kind = (
+            measurements.SYSTOLIC
+            if measurement_name == "blood pressure"
+            else _kind(measurement_name, text)
+            if measurement_name
+            else None
+        )
+        return MissingDataRule(
+            text, kind, _count(silence_match["count"], text) * _SPANS[silence_match["span"]]
+        )
+    limit_match = _LIMIT.fullmatch(lowered_text)
+    if limit_match is None:
         raise BAD_RULE(f"{text[:100]!r}")
-    kind, than = _kind(limit["what"], text), limit["than"]
-    unit = units.ucum(limit["unit"].strip()) or kind.scale.usual
+    kind, comparison = _kind(limit_match["what"], text), limit_match["than"]
+    unit = units.ucum(limit_match["unit"].strip()) or kind.scale.default_unit
     if unit not in kind.scale.units:
-        raise BAD_RULE(f"{text[:100]!r}: {kind.title.lower()} is measured in {kind.scale.spoken()}")
-    count = limit["count"] or limit["row"]
+        raise BAD_RULE(f"{text[:100]!r}: {kind.title.lower()} is measured in {kind.scale.format_units()}")
+    count = limit_match["count"] or limit_match["row"]
     return ThresholdRule(
         text=text,
         kind=kind,
-        is_below=than in _BELOW,
-        is_included=than.startswith("at "),
-        number=Decimal(limit["number"].replace(",", ".")),
+        is_below=comparison in _BELOW,
+        is_included=comparison.startswith("at "),
+        number=Decimal(limit_match["number"].replace(",", ".")),
         unit=unit,
         row=_count(count, text, ROW_MAX) if count else 1,
     )
@@ -160,21 +172,23 @@ def _one(text: str) -> Rule:
 
 def kind_called(words: str) -> MeasurementType | None:
     """Return the measurement type for a common name such as `blood sugar` or `SpO2`, or None."""
-    return _WORDS.get(" ".join(words.lower().split()).removeprefix("the ").removeprefix("a "))
+    return _KINDS_BY_NAME.get(" ".join(words.lower().split()).removeprefix("the ").removeprefix("a "))
 
 
-def _kind(what: str, text: str) -> MeasurementType:
-    found = kind_called(what)
-    if found is None:
-        known = ", ".join(one.title.lower() for one in KINDS)
-        raise BAD_RULE(f"{text[:100]!r}: {what[:40]!r} is not known; the measurements are {known}")
-    return found
+def _kind(measurement_name: str, text: str) -> MeasurementType:
+    kind = kind_called(measurement_name)
+    if kind is None:
+        known_names = ", ".join(measurement_type.title.lower() for measurement_type in KINDS)
+        raise BAD_RULE(
+            f"{text[:100]!r}: {measurement_name[:40]!r} is not known; the measurements are {known_names}"
+        )
+    return kind
 
 
-def _count(word: str, text: str, most: int = 9_999) -> int:
+def _count(word: str, text: str, maximum: int = 9_999) -> int:
     if word in _COUNTS:
         return _COUNTS.index(word) + 1
     count = int(word) if re.fullmatch("[0-9]{1,4}", word) else 0
-    if not 0 < count <= most:
-        raise BAD_RULE(f"{text[:100]!r}: {word[:40]!r} is not a count from 1 to {most}")
+    if not 0 < count <= maximum:
+        raise BAD_RULE(f"{text[:100]!r}: {word[:40]!r} is not a count from 1 to {maximum}")
     return count

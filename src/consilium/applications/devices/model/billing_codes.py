@@ -32,16 +32,18 @@ class BillablePeriod:
     code: Code
 
 
-def payable(readings: Iterable[Reading], first: date, zone: tzinfo) -> BillablePeriod:
-    """Return the billable days and CPT code for the 30 days from `first`, in the patient's time zone."""
-    moments = (one.moment_ms for one in readings if one.counts)
-    return payable_days((day_of(one, zone) for one in moments if one is not None), first)
+def payable(readings: Iterable[Reading], first_day: date, zone: tzinfo) -> BillablePeriod:
+    """Return the billable days and CPT code for the 30 days from `first_day`, in the patient's time zone."""
+    moments = (reading.moment_ms for reading in readings if reading.counts)
+    return payable_days(
+        (day_of(moment_ms, zone) for moment_ms in moments if moment_ms is not None), first_day
+    )
 
 
-def payable_days(days: Iterable[date], first: date) -> BillablePeriod:
-    """Return the billable days and CPT code for the 30 days from `first`, given the days with readings."""
-    found = tuple(sorted({day for day in days if first <= day < first + PERIOD}))
-    if len(found) >= LONG_DAYS_MIN:
-        return BillablePeriod(found, "99454")
-    is_short = len(found) >= SHORT_DAYS_MIN and first >= SHORT_SINCE
-    return BillablePeriod(found, "99445" if is_short else "none")
+def payable_days(days: Iterable[date], first_day: date) -> BillablePeriod:
+    """Return the billable days and CPT code for the 30 days from `first_day`, given the days with readings."""
+    period_days = tuple(sorted({day for day in days if first_day <= day < first_day + PERIOD}))
+    if len(period_days) >= LONG_DAYS_MIN:
+        return BillablePeriod(period_days, "99454")
+    is_short = len(period_days) >= SHORT_DAYS_MIN and first_day >= SHORT_SINCE
+    return BillablePeriod(period_days, "99445" if is_short else "none")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from consilium.applications.devices.model.measurements import DIASTOLIC, SYSTOLIC, kind_of
 from consilium.applications.devices.model.readings import Reading, Value
-from consilium.applications.devices.model.units import shown
+from consilium.applications.devices.model.units import display_unit
 
 
 def number(value: Value) -> str:
@@ -19,16 +19,16 @@ def number(value: Value) -> str:
 def measured(reading: Reading) -> str:
     """Format a reading's values, combining systolic and diastolic pressure."""
     values = reading.values
-    found = {kind_of(one.kind): one for one in values}
-    if SYSTOLIC in found and DIASTOLIC in found:
-        rest = [one for one in values if kind_of(one.kind) not in (SYSTOLIC, DIASTOLIC)]
-        pressure = f"{number(found[SYSTOLIC])}/{number(found[DIASTOLIC])} {shown(found[SYSTOLIC].unit)}"
-        return ", ".join([pressure, *map(_one, rest)])
-    return ", ".join(map(_one, values))
+    values_by_kind = {kind_of(value.kind): value for value in values}
+    if SYSTOLIC in values_by_kind and DIASTOLIC in values_by_kind:
+        other_values = [value for value in values if kind_of(value.kind) not in (SYSTOLIC, DIASTOLIC)]
+        pressure = f"{number(values_by_kind[SYSTOLIC])}/{number(values_by_kind[DIASTOLIC])} {display_unit(values_by_kind[SYSTOLIC].unit)}"
+        return ", ".join([pressure, *map(_format_value, other_values)])
+    return ", ".join(map(_format_value, values))
 
 
-def _one(value: Value) -> str:
+def _format_value(value: Value) -> str:
     kind = kind_of(value.kind)
     name = kind.title.lower() if kind else next(iter(value.kind), "").rpartition("|")[2] or "unknown"
-    unit = "" if value.number is None else shown(value.unit)
+    unit = "" if value.number is None else display_unit(value.unit)
     return " ".join(f"{name} {number(value)} {unit}".split())

@@ -92,15 +92,15 @@ def read_entry(raw: bytes) -> Entry:
     return entry
 
 
-def require_readable(came: Reading | ClockNote) -> None:
+def require_readable(message: Reading | ClockNote) -> None:
     """Raise `devices.bad_member` if the input names no device, or exceeds the limits for decoding it after storage."""
-    if not any(name.strip() for name in came.device):
+    if not any(name.strip() for name in message.device):
         raise BAD_MEMBER("it does not name its device")
     try:
-        read_entry(codec.encode(Came(came) if isinstance(came, Reading) else Compared(came)))
+        read_entry(codec.encode(Came(message) if isinstance(message, Reading) else Compared(message)))
     except Refused as refusal:
-        why = refusal.detail.rpartition(": ")[2].partition(" - at ")[0]
-        raise BAD_MEMBER(f"a name is too long, or there are too many: {why}") from None
+        reason = refusal.detail.rpartition(": ")[2].partition(" - at ")[0]
+        raise BAD_MEMBER(f"a name is too long, or there are too many: {reason}") from None
 
 
 def reading_of(raw: bytes) -> Reading:
@@ -111,9 +111,9 @@ def reading_of(raw: bytes) -> Reading:
     return entry.reading
 
 
-def leaves(secret: bytes, first: int, last: int, hashes: Sequence[bytes]) -> list[bytes]:
+def leaves(secret: bytes, first_minute: int, last_minute: int, hashes: Sequence[bytes]) -> list[bytes]:
     """Return a batch's leaves from its entries' hashes. An extra first leaf hides whether there are any entries."""
-    opening = _OPENING.digest(secret, first.to_bytes(8, "big"), last.to_bytes(8, "big"))
+    opening = _OPENING.digest(secret, first_minute.to_bytes(8, "big"), last_minute.to_bytes(8, "big"))
     return [merkle.leaf_hash(opening), *hashes]
 
 
@@ -122,9 +122,9 @@ def root_of(hashes: Sequence[bytes]) -> Digest:
     return merkle.merkle_root_of_hashes(hashes)
 
 
-def is_included_in(shown: Shown, root: bytes) -> bool:
+def is_included_in(disclosed_entry: Shown, root: bytes) -> bool:
     """Verify that a disclosed entry is included under a root."""
-    leaf, path = leaf_of(shown.entry, shown.salt), shown.path
+    leaf, path = leaf_of(disclosed_entry.entry, disclosed_entry.salt), disclosed_entry.path
     return merkle.verify_inclusion(leaf, path.index, path.size, path.path, root)
 
 

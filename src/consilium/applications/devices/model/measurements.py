@@ -79,7 +79,7 @@ PULSE: Final = MeasurementType(
 OXYGEN: Final = MeasurementType(
     "oxygen",
     "Oxygen saturation",
-    units.SHARE,
+    units.PROPORTION,
     ("59408-5", "2708-6", "20564-1", "2710-2"),
     ("150456",),
     "oxygen-saturation",
@@ -145,20 +145,20 @@ KINDS: Final = (
     CLOTTING,
     SIGNAL,
 )
-BY_NAME: Final = {one.name: one for one in KINDS}
+BY_NAME: Final = {kind.name: kind for kind in KINDS}
 """The measurement types by the names that commands accept."""
 
 
 @cache
 def _by_code() -> dict[terminology.Code, MeasurementType]:
     return {
-        terminology.Code.of(system, code): one
-        for one in KINDS
+        terminology.Code.of(system, code): kind
+        for kind in KINDS
         for system, codes in (
-            (LOINC, one.loinc),
-            (IEEE, one.ieee),
-            (IEEE_OID, one.ieee),
-            (OPEN_MHEALTH, (one.word,)),
+            (LOINC, kind.loinc),
+            (IEEE, kind.ieee),
+            (IEEE_OID, kind.ieee),
+            (OPEN_MHEALTH, (kind.word,)),
         )
         for code in codes
         if code
@@ -171,7 +171,7 @@ def kind_of(names: Names) -> MeasurementType | None:
 
     A glucose control solution, for example, has no type.
     """
-    return next(filter(None, (_by_code().get(terminology.Code.parse(one)) for one in names)), None)
+    return next(filter(None, (_by_code().get(terminology.Code.parse(name)) for name in names)), None)
 
 
 def is_measurable(number: Decimal) -> bool:
@@ -196,11 +196,11 @@ def measured(names: Names, number: Decimal | None, unit: str, *, where: str, bou
         raise BAD_MEMBER(f"{where}: {str(number)[:40]} is not a number of at most {DIGITS_MAX} digits")
     if kind is not None and code not in kind.scale.units:
         if code or len(kind.scale.units.keys() - {"1"}) > 1:
-            said = f"{code[:40]!r} is not a unit" if code else "it has no unit"
+            problem = f"{code[:40]!r} is not a unit" if code else "it has no unit"
             raise WRONG_UNIT(
-                f"{where}: {said} for {kind.title.lower()}, which is measured in {kind.scale.spoken()}"
+                f"{where}: {problem} for {kind.title.lower()}, which is measured in {kind.scale.format_units()}"
             )
-        code = kind.scale.usual
+        code = kind.scale.default_unit
     if kind is OXYGEN and code == "%" and number is not None and 0 < number <= 1:
         raise WRONG_UNIT(
             f"{where}: an oxygen saturation of {number} % seems to be a fraction: multiply it by 100"

@@ -26,7 +26,7 @@ WINDOW_S: Final = 0.75
 HEIGHTS: Final = (0.05, 0.1, 0.15, 0.2, 0.25, 0.3, 0.4, 0.5, 0.6, 0.8, 1.0)
 """The candidate thresholds above the moving mean, as fractions of the overall mean."""
 PER_MINUTE: Final = (40, 180)
-DIFFERS: Final = 0.3
+DEVIATION_MAX: Final = 0.3
 """The allowed deviation of an interval, as a fraction of the mean interval or of one second, whichever is longer."""
 SAMPLES_A_SECOND_MIN: Final = 10
 SECONDS_MIN: Final = 5
@@ -49,43 +49,55 @@ def pulse_of(series: Series) -> Pulse | None:
     seconds = (series.times_ms[-1] - series.times_ms[0]) / 1000 if count else 0
     if seconds < SECONDS_MIN or count < SAMPLES_A_SECOND_MIN * seconds:
         return None
-    wave, rate = [float(one) for one in series.numbers], (count - 1) / seconds
-    above, whole = _above_mean(wave, round(WINDOW_S * rate / 2)), abs(fmean(wave))
-    found = []
+    wave, rate = [float(sample) for sample in series.numbers], (count - 1) / seconds
+    heights_above_mean, overall_mean = _above_mean(wave, round(WINDOW_S * rate / 2)), abs(fmean(wave))
+    candidates = []
     for height in HEIGHTS:
-        apart = [(after - before) / rate for before, after in pairwise(_beats(wave, above, height * whole))]
-        if len(apart) > 2 and PER_MINUTE[0] <= 60 * len(apart) / seconds <= PER_MINUTE[1]:
-            found.append((pstdev(apart), apart))
-    if not found:
+        intervals_s = [
+            (next_beat - previous_beat) / rate
+            for previous_beat, next_beat in pairwise(_beats(wave, heights_above_mean, height * overall_mean))
+        ]
+        if len(intervals_s) > 2 and PER_MINUTE[0] <= 60 * len(intervals_s) / seconds <= PER_MINUTE[1]:
+            candidates.append((pstdev(intervals_s), intervals_s))
+    if not candidates:
         return None
-    _, apart = min(found)
-    mean = fmean(apart)
-    sound = [abs(one - mean) < max(DIFFERS * mean, DIFFERS) for one in apart]
+    _, intervals_s = min(candidates)
+    mean = fmean(intervals_s)
+    plausible_flags = [
+        abs(interval_s - mean) < max(DEVIATION_MAX * mean, DEVIATION_MAX) for interval_s in intervals_s
+    ]
     # The interval after a wrong beat is wrong too.
-    kept = [one for one, *fits in zip(apart, sound, [True, *sound], strict=False) if all(fits)]
-    if not kept:
+    kept_intervals_s = [
+        interval_s
+        for interval_s, *flags in zip(intervals_s, plausible_flags, [True, *plausible_flags], strict=False)
+        if all(flags)
+    ]
+    if not kept_intervals_s:
         return None
-    return Pulse(rounded(Decimal(60 / fmean(kept))), rounded(Decimal(100 * len(kept) / len(apart))))
+    return Pulse(
+        rounded(Decimal(60 / fmean(kept_intervals_s))),
+        rounded(Decimal(100 * len(kept_intervals_s) / len(intervals_s))),
+    )
 
 
-def _above_mean(wave: Sequence[float], half: int) -> list[float]:
+def _above_mean(wave: Sequence[float], half_window: int) -> list[float]:
     """Return each sample's height above the moving mean."""
     sums, count = [0.0, *accumulate(wave)], len(wave)
-    found = []
-    for place, sample in enumerate(wave):
-        first, last = max(0, place - half), min(count, place + half + 1)
-        found.append(sample - (sums[last] - sums[first]) / (last - first))
-    return found
+    heights = []
+    for index, sample in enumerate(wave):
+        first, last = max(0, index - half_window), min(count, index + half_window + 1)
+        heights.append(sample - (sums[last] - sums[first]) / (last - first))
+    return heights
 
 
-def _beats(wave: Sequence[float], above: Sequence[float], height: float) -> list[int]:
+def _beats(wave: Sequence[float], heights_above_mean: Sequence[float], threshold: float) -> list[int]:
     """Return the index of each beat's peak."""
     beats = []
     start: int | None = None
-    for place, one in enumerate(above):
-        if one > height:
-            start = place if start is None else start
+    for index, sample_height in enumerate(heights_above_mean):
+        if sample_height > threshold:
+            start = index if start is None else start
         elif start is not None:
-            beats.append(max(range(start, place), key=wave.__getitem__))
+            beats.append(max(range(start, index), key=wave.__getitem__))
             start = None
     return beats

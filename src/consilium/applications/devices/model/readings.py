@@ -75,7 +75,7 @@ class Reading(codec.Wire, frozen=True, kw_only=True):
     @property
     def counts(self) -> bool:
         """Whether the reading is included in counts, means and trends: it is not void and has a number."""
-        return self.status not in VOID and any(one.number is not None for one in self.values)
+        return self.status not in VOID and any(value.number is not None for value in self.values)
 
     @property
     def moment_ms(self) -> int | None:

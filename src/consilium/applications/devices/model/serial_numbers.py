@@ -1,4 +1,4 @@
-"""Match typed serial numbers against device identifiers.
+"""Match serial numbers that users enter against device identifiers.
 
 A device sends `urn:oid:1.2.840|SN-0812`, its label shows the last part, and a user may type `sn 0812`. Only case,
 spaces and dashes are ignored: `12` does not match `112`.
@@ -23,21 +23,21 @@ def folded(text: str) -> str:
     """Normalise a serial number for comparison. A dash between digits is kept, because `1-12` is not `11-2`."""
     text = "".join(unicodedata.normalize("NFKC", text).casefold().split())
 
-    def kept(found: re.Match[str]) -> str:
-        around = text[found.start() - 1 : found.start()], text[found.end() : found.end() + 1]
-        return "-" if all(one.isdigit() for one in around) else ""
+    def replacement(match: re.Match[str]) -> str:
+        neighbours = text[match.start() - 1 : match.start()], text[match.end() : match.end() + 1]
+        return "-" if all(char.isdigit() for char in neighbours) else ""
 
-    return _BETWEEN.sub(kept, text)
-
-
-def is_same(name: str, typed: str) -> bool:
-    """Return whether the typed text is the serial number of this identifier."""
-    return folded(printed(name)) == folded(typed)
+    return _BETWEEN.sub(replacement, text)
 
 
-def matches_suffix(name: str, typed: str) -> bool:
-    """Return whether the typed text matches whole words at the end of an identifier."""
-    return folded(typed) in suffixes(name)
+def is_same(name: str, query: str) -> bool:
+    """Return whether the text that a user entered is the serial number in this device identifier."""
+    return folded(printed(name)) == folded(query)
+
+
+def matches_suffix(name: str, query: str) -> bool:
+    """Return whether the text that a user entered matches whole words at the end of a device identifier."""
+    return folded(query) in suffixes(name)
 
 
 def suffixes(name: str) -> set[str]:

@@ -32,7 +32,7 @@ GAP_MS_MIN: Final = 1_000
 TREND_DAYS_MIN: Final = 14
 TREND_SPANS_MAX: Final = 200
 """A series with more days than this is grouped into longer spans for the trend test."""
-CERTAIN: Final = 2.58
+Z_CRITICAL: Final = 2.58
 """The significance threshold in standard deviations, which gives a 1% false-positive rate."""
 SENSOR_ENDS: Final = {
     "mg/dL": ((Decimal(35), Decimal(40)), (Decimal(400), Decimal(600))),
@@ -102,33 +102,35 @@ def series_of(readings: Iterable[Reading], kind: MeasurementType, unit: str = ""
 
     If a reading has several such values, use the one from the table `column`, or else the first.
     """
-    found: list[tuple[int, Value]] = []
+    timed_values: list[tuple[int, Value]] = []
     for reading in readings:
         moment_ms = reading.moment_ms
         if reading.status in VOID or moment_ms is None:
             continue
         for value in reading.values:
             if kind_of(value.kind) is kind and (not column or f"|{column}" in value.kind):
-                found.append((moment_ms, value))
+                timed_values.append((moment_ms, value))
                 if value.number is not None:
                     break
-    found.sort(key=lambda one: one[0])
-    units = [value.unit for _, value in found if value.number is not None]
-    unit = unit or (max(set(units), key=units.count) if units else kind.scale.usual)
-    told = {one: kind.scale.told for one in set(units) if one != unit}
-    known = [(time_ms, value) for time_ms, value in found if value.number is not None]
+    timed_values.sort(key=lambda pair: pair[0])
+    units = [value.unit for _, value in timed_values if value.number is not None]
+    unit = unit or (max(set(units), key=units.count) if units else kind.scale.default_unit)
+    converters = {other_unit: kind.scale.convert for other_unit in set(units) if other_unit != unit}
+    numeric_values = [(time_ms, value) for time_ms, value in timed_values if value.number is not None]
     return Series(
         kind=kind,
         unit=unit,
-        times_ms=[time_ms for time_ms, _ in known],
+        times_ms=[time_ms for time_ms, _ in numeric_values],
         numbers=[
-            told[one.unit](one.number, one.unit, unit) if one.unit in told else one.number
-            for _, one in known
-            if one.number is not None
+            converters[value.unit](value.number, value.unit, unit)
+            if value.unit in converters
+            else value.number
+            for _, value in numeric_values
+            if value.number is not None
         ],
-        off_low=[time_ms for time_ms, one in found if one.number is None and one.bound == "<"],
-        off_high=[time_ms for time_ms, one in found if one.number is None and one.bound == ">"],
-        missing=sum(one.number is None and not one.bound for _, one in found),
+        off_low=[time_ms for time_ms, value in timed_values if value.number is None and value.bound == "<"],
+        off_high=[time_ms for time_ms, value in timed_values if value.number is None and value.bound == ">"],
+        missing=sum(value.number is None and not value.bound for _, value in timed_values),
     )
 
 
@@ -159,8 +161,8 @@ def between(series: Series, since_ms: int, until_ms: int) -> Series:
         series,
         times_ms=series.times_ms[first:last],
         numbers=series.numbers[first:last],
-        off_low=[one for one in series.off_low if since_ms <= one < until_ms],
-        off_high=[one for one in series.off_high if since_ms <= one < until_ms],
+        off_low=[time_ms for time_ms in series.off_low if since_ms <= time_ms < until_ms],
+        off_high=[time_ms for time_ms in series.off_high if since_ms <= time_ms < until_ms],
     )
 
 
@@ -171,16 +173,20 @@ def rounded(number: Decimal) -> Decimal:
 
 def shares(series: Series, low: Decimal | int, high: Decimal | int) -> RangeCounts:
     """Count the readings below, within and above an inclusive range."""
-    below = sum(one < low for one in series.numbers)
-    above = sum(one > high for one in series.numbers)
+    below = sum(number < low for number in series.numbers)
+    above = sum(number > high for number in series.numbers)
     within = len(series.numbers) - below - above
     return RangeCounts(below + len(series.off_low), within, above + len(series.off_high))
 
 
 def interval_ms(series: Series) -> float:
     """Return the median interval between readings, or 0 if there are fewer than two distinct times."""
-    apart = [after - before for before, after in pairwise(_all_times(series)) if after != before]
-    return median(apart) if apart else 0
+    intervals_ms = [
+        next_ms - previous_ms
+        for previous_ms, next_ms in pairwise(_all_times(series))
+        if next_ms != previous_ms
+    ]
+    return median(intervals_ms) if intervals_ms else 0
 
 
 def gaps(series: Series, longer_than_ms: float | None = None) -> list[tuple[int, int]]:
@@ -189,7 +195,11 @@ def gaps(series: Series, longer_than_ms: float | None = None) -> list[tuple[int,
     A gap is a pause longer than `longer_than_ms`, which defaults to GAP_INTERVALS typical intervals.
     """
     limit = max(GAP_INTERVALS * interval_ms(series), GAP_MS_MIN) if longer_than_ms is None else longer_than_ms
-    return [(before, after) for before, after in pairwise(_all_times(series)) if after - before > limit]
+    return [
+        (previous_ms, next_ms)
+        for previous_ms, next_ms in pairwise(_all_times(series))
+        if next_ms - previous_ms > limit
+    ]
 
 
 def repeated_times(series: Series) -> int:
@@ -207,24 +217,24 @@ def trend(series: Series, zone: tzinfo) -> Trend:
 
     The total change must also exceed the normal day-to-day scatter.
     """
-    by_day: dict[date, list[float]] = defaultdict(list)
+    numbers_by_day: dict[date, list[float]] = defaultdict(list)
     for day, number in zip(_days_of(series.times_ms, zone), series.numbers, strict=True):
-        by_day[day].append(float(number))
-    if len(by_day) < TREND_DAYS_MIN:
+        numbers_by_day[day].append(float(number))
+    if len(numbers_by_day) < TREND_DAYS_MIN:
         return "too short"
-    means = [(day.toordinal(), fmean(found)) for day, found in sorted(by_day.items())]
+    means = [(day.toordinal(), fmean(day_numbers)) for day, day_numbers in sorted(numbers_by_day.items())]
     width = -(-len(means) // TREND_SPANS_MAX)
     spans = [means[start : start + width] for start in range(0, len(means), width)]
     points = [(fmean(day for day, _ in span), fmean(mean for _, mean in span)) for span in spans]
-    pairs = [(one, other) for place, one in enumerate(points) for other in points[place + 1 :]]
-    rises = sum((other[1] > one[1]) - (other[1] < one[1]) for one, other in pairs)
+    pairs = [(earlier, later) for index, earlier in enumerate(points) for later in points[index + 1 :]]
+    net_rises = sum((later[1] > earlier[1]) - (later[1] < earlier[1]) for earlier, later in pairs)
     count = len(points)
     deviation = sqrt(count * (count - 1) * (2 * count + 5) / 18)
-    slope = median((other[1] - one[1]) / (other[0] - one[0]) for one, other in pairs)
-    level = median(mean - slope * day for day, mean in points)
-    scatter = median(abs(mean - slope * day - level) for day, mean in points)
+    slope = median((later[1] - earlier[1]) / (later[0] - earlier[0]) for earlier, later in pairs)
+    intercept = median(mean - slope * day for day, mean in points)
+    scatter = median(abs(mean - slope * day - intercept) for day, mean in points)
     change = slope * (points[-1][0] - points[0][0])
-    if abs(rises) < CERTAIN * deviation or abs(change) <= 2 * scatter:
+    if abs(net_rises) < Z_CRITICAL * deviation or abs(change) <= 2 * scatter:
         return "none"
     return "rises" if change > 0 else "falls"
 
@@ -242,16 +252,18 @@ def _repeats_end(series: Series, side: int) -> bool:
     """Return whether a glucose sensor repeats its lower (`side` 0) or upper (1) limit value."""
     if series.kind is not GLUCOSE or not series.numbers:
         return False
-    last = (min, max)[side](series.numbers)
-    first, end = SENSOR_ENDS[series.unit][side]
-    return first <= last <= end and any(one == other == last for one, other in pairwise(series.numbers))
+    extreme = (min, max)[side](series.numbers)
+    limit_low, limit_high = SENSOR_ENDS[series.unit][side]
+    return limit_low <= extreme <= limit_high and any(
+        number == next_number == extreme for number, next_number in pairwise(series.numbers)
+    )
 
 
 def _days_of(times_ms: Iterable[int], zone: tzinfo) -> Iterator[date]:
     """Yield the date of each time. Dates are cached per quarter hour, which never spans midnight in any zone."""
-    known: dict[int, date] = {}
+    days_by_quarter: dict[int, date] = {}
     for time_ms in times_ms:
         quarter = time_ms // QUARTER_MS
-        if quarter not in known:
-            known[quarter] = day_of(time_ms, zone)
-        yield known[quarter]
+        if quarter not in days_by_quarter:
+            days_by_quarter[quarter] = day_of(time_ms, zone)
+        yield days_by_quarter[quarter]

@@ -19,7 +19,9 @@ day_of: Final = dates.day_of
 
 
 class AssumedZone(tzinfo):
-    """A zone for times without one that records whether a reader needed it, so that the output can say so."""
+    """The time zone to assume for times that have none. It records whether it was used, so that the output can report
+    the assumption.
+    """
 
     def __init__(self, zone: tzinfo) -> None:
         self.zone = zone
@@ -39,7 +41,7 @@ class AssumedZone(tzinfo):
         return self.zone.tzname(moment)
 
 
-def at(moment: datetime, zone: tzinfo) -> int:
+def to_checked_ms(moment: datetime, zone: tzinfo) -> int:
     """Convert a datetime to Unix milliseconds, using `zone` if it is naive.
 
     Raises ValueError for an implausible year.
@@ -49,29 +51,36 @@ def at(moment: datetime, zone: tzinfo) -> int:
     return dates.to_ms(moment, zone)
 
 
-def moment(text: str, zone: tzinfo = UTC) -> int:
-    """Parse an ISO 8601 date or time. `zone` applies if it has none. Raises ValueError."""
-    return at(dates.parse(text).start, zone)
+def parse_time_ms(text: str, zone: tzinfo = UTC) -> int:
+    """Parse an ISO 8601 date or time into Unix milliseconds.
+
+    `zone` applies if the text has no time zone. Raises ValueError if the text is invalid.
+    """
+    return to_checked_ms(dates.parse(text).start, zone)
 
 
 def device_clock_ms(moment: datetime, zone: tzinfo) -> int | None:
-    """Convert a device's clock time without checking plausibility, because a clock comparison may correct it.
+    """Convert a device's clock time to Unix milliseconds. An implausible year is accepted, because a later comparison
+    with the gateway's clock may correct it.
 
     Return None for a time before 1970. A time in 1970 comes from a reset clock and is read as UTC.
     """
-    found = dates.to_ms(moment.replace(tzinfo=UTC) if moment.year <= dates.EPOCH.year else moment, zone)
-    return found if found >= 0 else None
+    time_ms = dates.to_ms(moment.replace(tzinfo=UTC) if moment.year <= dates.EPOCH.year else moment, zone)
+    return time_ms if time_ms >= 0 else None
 
 
-def span(text: str, zone: tzinfo) -> tuple[int, int | None]:
-    """Parse a FHIR time into an instant and None, or into the start and end of a day, month or year.
+def parse_span(text: str, zone: tzinfo) -> tuple[int, int | None]:
+    """Parse a FHIR time into its start and end in Unix milliseconds. The end is None unless the text is a whole day,
+    month or year.
 
     `zone` applies if the text has none. Raises ValueError if the text is invalid.
     """
-    found = dates.parse(text)
-    return at(found.start, zone), None if found.has_time else found.span_ms(zone)[1]
+    parsed_date = dates.parse(text)
+    return to_checked_ms(parsed_date.start, zone), None if parsed_date.has_time else parsed_date.span_ms(
+        zone
+    )[1]
 
 
-def written(time_ms: int, zone: tzinfo = UTC) -> str:
+def format_instant(time_ms: int, zone: tzinfo = UTC) -> str:
     """Format Unix milliseconds as a FHIR instant."""
     return dates.format_instant(time_ms, zone, "milliseconds" if time_ms % SECOND_MS else "seconds")

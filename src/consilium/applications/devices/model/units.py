@@ -17,7 +17,7 @@ from typing import Final
 
 from consilium.formats import terminology
 
-WRITTEN_KEPT_MAX: Final = 1_024
+SPELLING_CACHE_SIZE: Final = 1_024
 """The size of the cache of unit spellings."""
 
 
@@ -29,27 +29,29 @@ class Scale:
     analyte: str | None = None
 
     @property
-    def usual(self) -> str:
+    def default_unit(self) -> str:
         """The default unit."""
         return next(iter(self.units))
 
-    def told(self, number: Decimal, unit: str, wanted: str) -> Decimal:
+    def convert(self, number: Decimal, unit: str, target_unit: str) -> Decimal:
         """Convert a number and round it to the target unit's usual precision.
 
         A number in that unit is returned as is. Raises KeyError if a unit is not on this scale.
         """
-        if unit == wanted:
+        if unit == target_unit:
             return number
-        places = Decimal(1).scaleb(-self.units[wanted])
-        source, target = (_ANNOTATION.sub("1", one) for one in (unit, wanted))  # `{steps}` is the number 1.
+        precision = Decimal(1).scaleb(-self.units[target_unit])
+        source, target = (
+            _ANNOTATION.sub("1", unit_code) for unit_code in (unit, target_unit)
+        )  # `{steps}` is the number 1.
         converted = terminology.convert(number, source, target, self.analyte)
         if converted is None or unit not in self.units:
             raise KeyError(unit)
-        return converted.quantize(places, ROUND_HALF_EVEN)
+        return converted.quantize(precision, ROUND_HALF_EVEN)
 
-    def spoken(self) -> str:
+    def format_units(self) -> str:
         """List the scale's units for use in a message."""
-        return " or ".join(shown(one) for one in self.units)
+        return " or ".join(display_unit(unit) for unit in self.units)
 
 
 GLUCOSE: Final = Scale({"mg/dL": 0, "mmol/L": 1, "g/L": 2}, "glucose")
@@ -58,7 +60,7 @@ WEIGHT: Final = Scale({"kg": 1, "g": 0, "[lb_av]": 1, "[oz_av]": 0, "[stone_av]"
 LENGTH: Final = Scale({"cm": 0, "m": 2, "mm": 0, "[in_i]": 1, "[ft_i]": 2})
 TEMPERATURE: Final = Scale({"Cel": 1, "[degF]": 1, "K": 1})
 RATE: Final = Scale({"/min": 0})
-SHARE: Final = Scale({"%": 0, "1": 2})
+PROPORTION: Final = Scale({"%": 0, "1": 2})
 STEPS: Final = Scale({"{steps}": 0, "1": 0})
 NUMBER: Final = Scale({"1": 0})
 MASS_INDEX: Final = Scale({"kg/m2": 1})
@@ -72,7 +74,7 @@ _SCALES: Final = (
     LENGTH,
     TEMPERATURE,
     RATE,
-    SHARE,
+    PROPORTION,
     STEPS,
     MASS_INDEX,
     FLOW,
@@ -80,7 +82,7 @@ _SCALES: Final = (
     CLOTTING,
 )
 
-_SHOWN: Final = {
+_DISPLAY_FORMS: Final = {
     "/min": "per minute",
     "1": "",
     "Cel": "°C",
@@ -96,7 +98,7 @@ _SHOWN: Final = {
     "{steps}": "steps",
 }
 
-_WRITTEN: Final[Mapping[str, str]] = {
+_SPELLINGS: Final[Mapping[str, str]] = {
     "%": "pct prozent",
     "/min": "min-1 beat/min beatsperminute perminute schläge/min",
     "1": "{#} {count} {ratio}",
@@ -144,7 +146,9 @@ _IEEE: Final = {
     "268192": "Cel",
 }
 """Units by their IEEE 11073 code, which is 4 * 65536 plus the term code."""
-_UCUM: Final = _IEEE | {written: code for code, known in _WRITTEN.items() for written in known.split()}
+_UCUM: Final = _IEEE | {
+    spelling: code for code, spellings in _SPELLINGS.items() for spelling in spellings.split()
+}
 UNITS: Final = frozenset(unit for scale in _SCALES for unit in scale.units)
 """The UCUM codes of all supported units."""
 _ANNOTATION: Final = re.compile(r"\{[^{}]*\}|[{}]")
@@ -155,17 +159,17 @@ def percent(fraction: Decimal) -> Decimal:
     return Decimal(f"{fraction.scaleb(2):f}")
 
 
-def shown(unit: str) -> str:
+def display_unit(unit: str) -> str:
     """Return a unit's display form."""
-    return _SHOWN.get(unit, unit)
+    return _DISPLAY_FORMS.get(unit, unit)
 
 
-@lru_cache(maxsize=WRITTEN_KEPT_MAX)
-def ucum(written: str) -> str:
+@lru_cache(maxsize=SPELLING_CACHE_SIZE)
+def ucum(unit_text: str) -> str:
     """Return the UCUM code for any known spelling of a unit, or the text itself if it is unknown."""
-    text = "".join(unicodedata.normalize("NFKC", written).casefold().split())
+    text = "".join(unicodedata.normalize("NFKC", unit_text).casefold().split())
     # UCUM annotations are ignored: `{beat}/min` is `/min`.
     for spelling in (text.strip("."), _ANNOTATION.sub("", text)):
-        if (known := _UCUM.get(spelling) or terminology.ucum(spelling)) in UNITS:
-            return known
-    return written.strip()
+        if (code := _UCUM.get(spelling) or terminology.ucum(spelling)) in UNITS:
+            return code
+    return unit_text.strip()

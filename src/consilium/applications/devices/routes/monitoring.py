@@ -32,52 +32,60 @@ class Settings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class Monitoring(NamedTuple):
     """The institution's devices store, its owner, and the device gateway that signs as the institution."""
 
-    book: DeviceDatabase
+    database: DeviceDatabase
     owner: Owner
     gateway: Gateway
 
 
-async def _book(context: JobContext) -> DeviceDatabase:
+async def _open_database(context: JobContext) -> DeviceDatabase:
     if "book" not in context.state:
         async with DeviceDatabase(
             context.database
-        ) as book:  # Leaving the block keeps a shared database open.
-            context.state["book"] = book
-    found: DeviceDatabase = context.state["book"]
-    return found
+        ) as database:  # Leaving the block keeps a shared database open.
+            context.state["book"] = database
+    shared_database: DeviceDatabase = context.state["book"]
+    return shared_database
 
 
-async def opened(context: JobContext) -> tuple[DeviceDatabase, Owner]:
-    """Return the store and its owner."""
-    book = await _book(context)
-    return book, await book.owner(context.session.identity, local_time_zone())
+async def open_store(context: JobContext) -> tuple[DeviceDatabase, Owner]:
+    """Return the devices database and the institution that owns it."""
+    database = await _open_database(context)
+    return database, await database.owner(context.session.identity, local_time_zone())
 
 
-async def started(context: JobContext) -> Monitoring:
-    """Return the device gateway. It needs the network only for the very first start, so readings survive an outage."""
+async def start_monitoring(context: JobContext) -> Monitoring:
+    """Return the device gateway, starting it on first use.
+
+    Only the very first start needs the network, so readings can be stored during an outage.
+    """
     if "monitoring" not in context.state:
-        session, (book, owner) = context.session, await opened(context)
-        days = context.settings.readings_days
-        gateway = Gateway(session, book, owner, session, kept_ms=days and days * DAY_MS)
-        if not await book.ask(partial(minutes.has_begun, gateway=session.identity)):
+        session, (database, owner) = context.session, await open_store(context)
+        retention_days = context.settings.readings_days
+        gateway = Gateway(
+            session, database, owner, session, retention_ms=retention_days and retention_days * DAY_MS
+        )
+        if not await database.ask(partial(minutes.has_begun, gateway=session.identity)):
             await gateway.begin()
-        await book.change(http_use.mark_used)
-        context.state.setdefault("monitoring", Monitoring(book, owner, gateway))
-    found: Monitoring = context.state["monitoring"]
-    return found
+        await database.change(http_use.mark_used)
+        context.state.setdefault("monitoring", Monitoring(database, owner, gateway))
+    monitoring: Monitoring = context.state["monitoring"]
+    return monitoring
 
 
 async def work(context: JobContext) -> None:
-    """Raise new alerts immediately, and anchor and record once a minute, if devices are used over HTTP."""
-    state, book = context.state, await _book(context)
+    """Submit new alerts immediately, and once a minute anchor the readings and write the due daily records.
+
+    The job does nothing until the devices application has been used over HTTP.
+    """
+    state, database = context.state, await _open_database(context)
     if "minute" not in state:
-        if not await book.ask(http_use.is_used):
+        if not await database.ask(http_use.is_used):
             return
         await (
-            await started(context)
+            await start_monitoring(context)
         ).gateway.begin()  # The ledger shows the minutes since the last run as missing.
         state["minute"] = 0
-    gateway = (await started(context)).gateway
-    if (minute := gateway.minute) != state["minute"] or await gateway.has_news():
+    gateway = (await start_monitoring(context)).gateway
+    if (minute := gateway.minute) != state["minute"] or await gateway.has_pending_alerts():
         await gateway.tick()
         state["minute"] = minute

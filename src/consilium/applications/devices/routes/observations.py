@@ -17,7 +17,7 @@ from consilium.applications.devices.model.acceptance import Outcome, Verdict
 from consilium.applications.devices.model.entries import require_readable
 from consilium.applications.devices.model.readings import ClockNote, Names, Reading
 from consilium.applications.devices.model.serial_numbers import printed
-from consilium.applications.devices.routes.monitoring import started
+from consilium.applications.devices.routes.monitoring import start_monitoring
 from consilium.applications.devices.workflows.zones import Received, read_in_device_zones
 from consilium.formats import strict
 from consilium.ledger.api import Refused
@@ -29,24 +29,35 @@ BODY_BYTES_MAX: Final = 4 * 1024 * 1024
 READINGS_MAX: Final = 20_000
 SUBJECTS_MAX: Final = 1_000
 PROBLEMS_MAX: Final = 100
-"""The maximum number of rejected readings that a response names."""
+"""The maximum number of rejected readings that a response lists individually."""
 
 
 async def submit(context: Context, request: Request) -> Response:
-    """Store the readings of an Observation or a Bundle. The status is 422 if any of them does not count."""
-    book, owner, gateway = await started(context)
+    """Store the readings of an Observation or a Bundle.
+
+    The status is 422 if a reading is rejected or conflicts with a stored one.
+    """
+    database, owner, gateway = await start_monitoring(context)
     zone = strict.institution_zone() or owner.time_zone
     with strict.collect(institution_zone=zone) as notes:
-        (found,) = await read_in_device_zones(gateway, [partial(_read, request.body)], zone)
-    if isinstance(found, Refused):
-        raise RouteError(found, 422, issue="invalid")
-    readings = [one for one in found if isinstance(one, Reading)]
-    holders = await book.ask(partial(_holders, readings=readings, now_ms=gateway.now_ms))
-    await _require_subjects(context, readings, holders)
-    outcomes = await gateway.take(found)
-    results = [(one, outcome) for one, outcome in zip(found, outcomes, strict=True) if outcome is not None]
-    problems = [issue for one, outcome in results if (issue := _problem(one, outcome)) is not None]
-    counts = Counter(outcome.verdict for _, outcome in results)
+        (received,) = await read_in_device_zones(gateway, [partial(_parse_body, request.body)], zone)
+    if isinstance(received, Refused):
+        raise RouteError(received, 422, issue="invalid")
+    readings = [message for message in received if isinstance(message, Reading)]
+    assigned_patients = await database.ask(
+        partial(_assigned_patients, readings=readings, now_ms=gateway.now_ms)
+    )
+    await _require_subjects(context, readings, assigned_patients)
+    outcomes = await gateway.ingest(received)
+    message_outcomes = [
+        (message, outcome) for message, outcome in zip(received, outcomes, strict=True) if outcome is not None
+    ]
+    problems = [
+        issue
+        for message, outcome in message_outcomes
+        if (issue := _issue_for_outcome(message, outcome)) is not None
+    ]
+    counts = Counter(outcome.verdict for _, outcome in message_outcomes)
     summary = (
         f"Readings: {counts[Verdict.KEPT]} new, {counts[Verdict.REPEATED]} already stored, "
         f"{counts[Verdict.CONTRADICTING]} conflicting, {counts[Verdict.REFUSED]} rejected."
@@ -59,51 +70,60 @@ async def submit(context: Context, request: Request) -> Response:
     return Response({"resourceType": "OperationOutcome", "issue": issues}, 422 if problems else 200)
 
 
-def _read(raw: bytes, zone: tzinfo) -> Received:
+def _parse_body(raw: bytes, zone: tzinfo) -> Received:
     contents = read_fhir(raw, zone)
     report_unstored(contents)
-    found: Received = [*contents.clocks, *contents.readings]
-    if not found:
+    received: Received = [*contents.clocks, *contents.readings]
+    if not received:
         raise BAD_MEMBER("Observation.value: no Observation has a numeric value")
-    if len(found) > READINGS_MAX:
+    if len(received) > READINGS_MAX:
         raise BAD_MEMBER(f"Bundle.entry: send at most {READINGS_MAX} readings in one request")
-    for one in found:
-        if not one.device:
+    for message in received:
+        if not message.device:
             raise BAD_MEMBER("Observation.device: missing; the device's assignment determines the patient")
-        require_readable(one)
-    return found
+        require_readable(message)
+    return received
 
 
-def _holders(transaction: DatabaseTransaction, readings: Sequence[Reading], now_ms: int) -> list[set[bytes]]:
-    """Return for each reading the patients who had its device when it was taken, or have it now."""
-    devices = device_names.senders_of(transaction, {one.device for one in readings})
-    bindings = assignments.bindings_by_device(transaction, set(devices.values()))
+def _assigned_patients(
+    transaction: DatabaseTransaction, readings: Sequence[Reading], now_ms: int
+) -> list[set[bytes]]:
+    """Return, for each reading, the patients to whom its device was assigned when it was taken.
+
+    The current time is used for a reading that has no time or lies in the future.
+    """
+    devices_by_names = device_names.senders_of(transaction, {reading.device for reading in readings})
+    bindings_by_device = assignments.bindings_by_device(transaction, set(devices_by_names.values()))
     return [
         {
             binding.person
-            for binding in bindings.get(devices.get(one.device, 0), ())
-            if binding.holds(now_ms if one.taken_ms is None else min(one.taken_ms, now_ms))
+            for binding in bindings_by_device.get(devices_by_names.get(reading.device, 0), ())
+            if binding.holds(now_ms if reading.taken_ms is None else min(reading.taken_ms, now_ms))
         }
-        for one in readings
+        for reading in readings
     ]
 
 
 async def _require_subjects(
-    context: Context, readings: Sequence[Reading], holders: Sequence[set[bytes]]
+    context: Context, readings: Sequence[Reading], assigned_patients: Sequence[set[bytes]]
 ) -> None:
-    """Refuse the request if a reading names one of the institution's patients, but another has its device."""
-    subjects = {one.person for one in readings if one.person}
+    """Reject the request if a reading's subject is a known patient but its device is assigned to another patient."""
+    subjects = {reading.person for reading in readings if reading.person}
     if len(subjects) > SUBJECTS_MAX:
         raise RouteError(
             BAD_MEMBER(f"Bundle.entry: send at most {SUBJECTS_MAX} patients in one request"), 422
         )
-    accounts = {names: await _account(context, names) for names in subjects}
-    for one, holder in zip(readings, holders, strict=True):
-        if holder and (account := accounts.get(one.person)) is not None and account not in holder:
-            raise RouteError(OTHER_PATIENT(printed(one.device[0])), 422, field="Observation.subject")
+    accounts_by_subject = {names: await _find_account(context, names) for names in subjects}
+    for reading, device_patients in zip(readings, assigned_patients, strict=True):
+        if (
+            device_patients
+            and (account := accounts_by_subject.get(reading.person)) is not None
+            and account not in device_patients
+        ):
+            raise RouteError(OTHER_PATIENT(printed(reading.device[0])), 422, field="Observation.subject")
 
 
-async def _account(context: Context, names: Names) -> bytes | None:
+async def _find_account(context: Context, names: Names) -> bytes | None:
     for name in names:
         reference = f"Patient/{name.removeprefix('Patient|')}" if name.startswith("Patient|") else name
         if (account := await context.account(reference)) is not None:
@@ -111,17 +131,17 @@ async def _account(context: Context, names: Names) -> bytes | None:
     return None
 
 
-def _problem(reading: Reading | ClockNote, outcome: Outcome) -> dict[str, Any] | None:
+def _issue_for_outcome(reading: Reading | ClockNote, outcome: Outcome) -> dict[str, Any] | None:
     names = reading.names if isinstance(reading, Reading) else ()
-    which = f"{names[0]} from" if names else "A reading from"
-    where = f"{which} the device {printed(reading.device[0])}"
+    prefix = f"{names[0]} from" if names else "A reading from"
+    reading_label = f"{prefix} the device {printed(reading.device[0])}"
     if outcome.refusal is not None:
-        text = (
-            f"{where} was rejected ({outcome.refusal.code}). {outcome.refusal.cause} {outcome.refusal.remedy}"
-        )
+        text = f"{reading_label} was rejected ({outcome.refusal.code}). {outcome.refusal.cause} {outcome.refusal.remedy}"
         return _issue("error", "business-rule", text)
     if outcome.verdict is Verdict.CONTRADICTING:
-        text = f"{where} was received before with another value. Both are stored, and the first counts."
+        text = (
+            f"{reading_label} was received before with another value. Both are stored, and the first counts."
+        )
         return _issue("error", "conflict", text)
     return None
 

@@ -21,8 +21,8 @@ from consilium.applications.devices.model.descriptions import measured
 from consilium.applications.devices.model.measurements import KINDS
 from consilium.applications.devices.model.readings import WORD_CHARS_MAX
 from consilium.applications.devices.model.serial_numbers import printed
-from consilium.applications.devices.model.units import shown
-from consilium.applications.devices.routes.monitoring import opened, started
+from consilium.applications.devices.model.units import display_unit
+from consilium.applications.devices.routes.monitoring import open_store, start_monitoring
 from consilium.applications.devices.workflows import assignment
 from consilium.client import lacks_reason
 from consilium.contracts.api import DAY_MS, GENERAL
@@ -53,7 +53,10 @@ class Device(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Devices(msgspec.Struct, frozen=True):
-    """The first devices of `total`, those with open alerts or the longest silence first, and the plans' names."""
+    """The device list and the names of the monitoring plans.
+
+    Devices with open alerts or the longest silence come first. `total` also counts those that did not fit in the list.
+    """
 
     devices: list[Device]
     total: int
@@ -62,7 +65,7 @@ class Devices(msgspec.Struct, frozen=True):
 
 
 class Period(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The number of days up to now."""
+    """The query parameters that select the last `days` days."""
 
     days: Annotated[int, msgspec.Meta(ge=1, le=TREND_DAYS_MAX)] = 30
 
@@ -87,7 +90,10 @@ class Trends(msgspec.Struct, frozen=True):
 
 
 class Assignment(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A device for a patient, from now on. `patient` is a record number, `system|value` or `Patient/id`."""
+    """A request to assign a device to a patient from now on.
+
+    `patient` is a record number, `system|value` or `Patient/id`.
+    """
 
     serial: Serial
     patient: Annotated[str, msgspec.Meta(max_length=WORD_CHARS_MAX)]
@@ -118,10 +124,10 @@ class Scan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def serial_number(context: Context, request: Request) -> SerialNumber:
-    """Return the serial number of the known device that a code names."""
-    (book, _), serial = await opened(context), serial_in(request.parameters.code)
+    """Return the serial number of the known device that a typed or scanned code identifies."""
+    (database, _), serial = await open_store(context), serial_in(request.parameters.code)
     return SerialNumber(
-        await book.ask(
+        await database.ask(
             lambda transaction: device_names.label_of(
                 transaction, device_names.require_device(transaction, serial)
             )
@@ -131,114 +137,130 @@ async def serial_number(context: Context, request: Request) -> SerialNumber:
 
 async def list_devices(context: Context, request: Request) -> Response:
     """List the devices that are assigned or have sent data."""
-    (book, _), now_ms = await opened(context), context.session.clock_ms
-    rows, total = await book.ask(partial(patients.rows, now_ms=now_ms, silent_ms=0, most=ROWS_MAX))
-    visible = await context.visible({one.held.person for one in rows if one.held.person}, completely=True)
-    names = await context.names(visible)
-    found = [
+    (database, _), now_ms = await open_store(context), context.session.clock_ms
+    rows, total = await database.ask(partial(patients.rows, now_ms=now_ms, silent_ms=0, limit=ROWS_MAX))
+    visible_patients = await context.visible(
+        {row.status.person for row in rows if row.status.person}, completely=True
+    )
+    names_by_patient = await context.names(visible_patients)
+    devices = [
         Device(
-            serial=printed(one.held.name),
-            patient=one.held.person.hex() if one.held.person else None,
-            patient_name=names.get(one.held.person or b"", ""),
-            silent_since_ms=one.held.quiet_ms,
-            last_reading=measured(one.last.reading) if one.last else "",
-            readings_today=one.today,
-            missing_today=one.missing,
-            rejected_today=one.refused,
-            open_alerts=one.waiting,
-            is_stopped=one.held.revoked_ms is not None,
+            serial=printed(row.status.name),
+            patient=row.status.person.hex() if row.status.person else None,
+            patient_name=names_by_patient.get(row.status.person or b"", ""),
+            silent_since_ms=row.status.quiet_ms,
+            last_reading=measured(row.last.reading) if row.last else "",
+            readings_today=row.today,
+            missing_today=row.missing,
+            rejected_today=row.refused,
+            open_alerts=row.open_alerts,
+            is_stopped=row.status.revoked_ms is not None,
         )
-        for one in rows
-        if one.held.person is None or one.held.person in visible
+        for row in rows
+        if row.status.person is None or row.status.person in visible_patients
     ]
-    plans = [one.name for one in await book.ask(alerts.plans)]
-    return Response(Devices(found, total - len(rows) + len(found), plans, now_ms), patients=list(visible))
+    plan_names = [plan.name for plan in await database.ask(alerts.plans)]
+    return Response(
+        Devices(devices, total - len(rows) + len(devices), plan_names, now_ms),
+        patients=list(visible_patients),
+    )
 
 
 async def trends(context: Context, request: Request) -> Response:
     """Return a patient's measurements in a period."""
-    book, owner = await opened(context)
+    database, owner = await open_store(context)
     patient = await context.account(request.path["id"])
     if patient is None or not await context.visible([patient], completely=True):
         raise RouteError(NOT_A_PATIENT("no such patient is visible to you"), 404)
     since_ms = context.session.clock_ms - request.parameters.days * DAY_MS
-    stored = await book.ask(
+    stored_readings = await database.ask(
         lambda transaction: readings(
             transaction, assignments.person_of(transaction, patient), since_ms, codec.UINT_MAX
         )
     )
-    found = await asyncio.to_thread(_trends, stored, owner.time_zone)
-    return Response(Trends((await context.names([patient])).get(patient, ""), found), patients=[patient])
+    patient_trends = await asyncio.to_thread(_compute_trends, stored_readings, owner.time_zone)
+    return Response(
+        Trends((await context.names([patient])).get(patient, ""), patient_trends), patients=[patient]
+    )
 
 
-def _trends(stored: Sequence[StoredReading], zone: tzinfo) -> list[Trend]:
-    counted = [
-        msgspec.structs.replace(one.reading, taken_ms=one.moment_ms, clock_known=True)
-        for one in stored
-        if ReadingFlag.CONTRADICTS not in one.marks
+def _compute_trends(stored_readings: Sequence[StoredReading], zone: tzinfo) -> list[Trend]:
+    valid_readings = [
+        msgspec.structs.replace(stored_reading.reading, taken_ms=stored_reading.moment_ms, clock_known=True)
+        for stored_reading in stored_readings
+        if ReadingFlag.CONTRADICTS not in stored_reading.marks
     ]
-    found = []
+    patient_trends = []
     for kind in KINDS:
-        if (one := series.series_of(counted, kind)).readings:
-            overview = series.overview(one, zone)
-            found.append(
+        if (kind_series := series.series_of(valid_readings, kind)).readings:
+            overview = series.overview(kind_series, zone)
+            patient_trends.append(
                 Trend(
                     kind=kind.name,
-                    unit=shown(one.unit),
-                    times_ms=one.times_ms,
-                    values=[float(number) for number in one.numbers],
-                    out_of_range=len(one.off_low) + len(one.off_high),
+                    unit=display_unit(kind_series.unit),
+                    times_ms=kind_series.times_ms,
+                    values=[float(number) for number in kind_series.numbers],
+                    out_of_range=len(kind_series.off_low) + len(kind_series.off_high),
                     mean=None if overview.mean is None else float(overview.mean),
                     direction=overview.trend,
                 )
             )
-    return found
+    return patient_trends
 
 
 async def assign(context: Context, request: Request) -> Response:
     """Assign a device, and start monitoring its patient under a plan. Repeating it changes nothing."""
-    wanted: Assignment = request.value
-    session, (book, owner, _) = context.session, await started(context)
-    patient, category = await context.account(wanted.patient), assignment.category_code(wanted.category)
+    body: Assignment = request.value
+    session, (database, owner, _) = context.session, await start_monitoring(context)
+    patient, category = await context.account(body.patient), assignment.category_code(body.category)
     if patient is None or not await context.visible([patient]):
         raise RouteError(NOT_A_PATIENT("no patient has this record number"), 422, field="patient")
     await assignment.require_patient(session, patient)
-    if wanted.plan:
-        await book.ask(partial(alerts.plan_of, name=wanted.plan))
-    serial, now_ms = serial_in(wanted.serial), session.clock_ms
-    current = await book.ask(partial(_current, serial=serial, now_ms=now_ms))
-    binding = Binding(patient, now_ms, is_cleared=wanted.is_cleared, sensitivity=category)
-    if current is not None and current.person == patient:
+    if body.plan:
+        await database.ask(partial(alerts.plan_of, name=body.plan))
+    serial, now_ms = serial_in(body.serial), session.clock_ms
+    current_binding = await database.ask(partial(_current_binding, serial=serial, now_ms=now_ms))
+    binding = Binding(patient, now_ms, is_cleared=body.is_cleared, sensitivity=category)
+    if current_binding is not None and current_binding.person == patient:
         # A request that only adds a plan or confirms the clearing must not reset the rest of the assignment.
         binding = binding._replace(
-            is_cleared=wanted.is_cleared or current.is_cleared,
-            sensitivity=current.sensitivity if category == GENERAL else category,
+            is_cleared=body.is_cleared or current_binding.is_cleared,
+            sensitivity=current_binding.sensitivity if category == GENERAL else category,
         )
     needs_clearing = False
-    if current is None or binding != current._replace(since_ms=now_ms):
-        assigned = await assignment.assign(book, serial, binding, now_ms)
-        serial, needs_clearing = assigned.serial, assigned.was_others and not wanted.is_cleared
-    if wanted.plan:
-        await book.change(partial(alerts.watch, who=patient, plan=wanted.plan, now_ms=now_ms))
-    name, is_unconfirmed = await context.names([patient]), await lacks_reason(session, owner.who, patient)
+    if current_binding is None or binding != current_binding._replace(since_ms=now_ms):
+        new_assignment = await assignment.assign(database, serial, binding, now_ms)
+        serial, needs_clearing = (
+            new_assignment.serial,
+            new_assignment.had_other_patient and not body.is_cleared,
+        )
+    if body.plan:
+        await database.change(partial(alerts.watch, who=patient, plan=body.plan, now_ms=now_ms))
+    names_by_patient, is_unconfirmed = (
+        await context.names([patient]),
+        await lacks_reason(session, owner.who, patient),
+    )
     return Response(
-        Assigned(serial, name.get(patient, ""), needs_clearing, is_unconfirmed), patients=[patient]
+        Assigned(serial, names_by_patient.get(patient, ""), needs_clearing, is_unconfirmed),
+        patients=[patient],
     )
 
 
-def _current(transaction: DatabaseTransaction, serial: str, now_ms: int) -> Binding | None:
-    """Return a device's assignment, unless it has none or is stopped."""
+def _current_binding(transaction: DatabaseTransaction, serial: str, now_ms: int) -> Binding | None:
+    """Return a device's current assignment, or None if the device is unassigned or stopped."""
     device = device_names.find_device(transaction, serial)
     if device is None or assignments.is_stopped(transaction, device):
         return None
-    return next((one for one in assignments.bindings_of(transaction, device) if one.holds(now_ms)), None)
+    return next(
+        (binding for binding in assignments.bindings_of(transaction, device) if binding.holds(now_ms)), None
+    )
 
 
 async def release(context: Context, request: Request) -> None:
     """End a device's assignment now."""
-    (book, _), now_ms = await opened(context), context.session.clock_ms
+    (database, _), now_ms = await open_store(context), context.session.clock_ms
     serial = serial_in(request.value.serial)
-    await book.change(
+    await database.change(
         lambda transaction: assignments.release(
             transaction, device_names.require_device(transaction, serial), now_ms, now_ms
         )

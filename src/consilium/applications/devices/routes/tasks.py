@@ -40,22 +40,22 @@ def _instant(time_ms: int) -> str:
     return datetime.fromtimestamp(time_ms // 1000, UTC).isoformat()
 
 
-async def _tasks(database: Database, **selection: Any) -> list[StaffTask]:
-    async with DeviceDatabase(database) as book:
-        found = await book.ask(partial(alerts.numbered, **selection))
-    return [StaffTask(number, one.id, one.person, task_of(one)) for number, one in found]
+async def _load_tasks(database: Database, **selection: Any) -> list[StaffTask]:
+    async with DeviceDatabase(database) as device_database:
+        numbered_alerts = await device_database.ask(partial(alerts.numbered, **selection))
+    return [StaffTask(number, alert.id, alert.person, task_of(alert)) for number, alert in numbered_alerts]
 
 
-async def _after(database: Database, position: int) -> list[StaffTask]:
-    return await _tasks(database, after=position)
+async def _tasks_after(database: Database, position: int) -> list[StaffTask]:
+    return await _load_tasks(database, after=position)
 
 
-async def _of_patient(database: Database, patient: bytes) -> list[StaffTask]:
-    return await _tasks(database, patient=patient)
+async def _tasks_of_patient(database: Database, patient: bytes) -> list[StaffTask]:
+    return await _load_tasks(database, patient=patient)
 
 
-async def _find(database: Database, alert: bytes) -> StaffTask | None:
-    return next(iter(await _tasks(database, alert=alert)), None)
+async def _find_task(database: Database, alert: bytes) -> StaffTask | None:
+    return next(iter(await _load_tasks(database, alert=alert)), None)
 
 
-FEED: Final = TaskFeed("monitor", _after, _of_patient, _find)
+FEED: Final = TaskFeed("monitor", _tasks_after, _tasks_of_patient, _find_task)

@@ -3,7 +3,7 @@
 from zoneinfo import ZoneInfo
 
 from consilium.applications.devices.database import alerts
-from consilium.applications.devices.workflows.file_import import take_path
+from consilium.applications.devices.workflows.file_import import import_file
 from consilium.applications.devices.workflows.listener import Tally
 
 DEVICE = ("serial|D1",)
@@ -13,7 +13,7 @@ BERLIN = ZoneInfo("Europe/Berlin")
 async def imported(at, content):
     path, tally = at.book.database.folder.parent / "export", Tally()
     path.write_bytes(content if isinstance(content, bytes) else content.encode())
-    await take_path(at.gateway, path, BERLIN, DEVICE, tally)
+    await import_file(at.gateway, path, BERLIN, DEVICE, tally)
     return dict(tally.verdicts)
 
 

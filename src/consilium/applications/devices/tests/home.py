@@ -34,7 +34,7 @@ def reading(
     **more: Any,
 ) -> Reading:
     """One of a device, which has sent it at once unless `arrived_ms` says otherwise."""
-    unit = unit or kind.scale.usual
+    unit = unit or kind.scale.default_unit
     values = (Value(kind=kind.names(unit), number=Decimal(str(value)), unit=unit),)
     said = {"run": 1, "arrived_ms": taken_ms, **more}
     return Reading(device=(device,), number=number, taken_ms=taken_ms, values=values, **said)
@@ -86,7 +86,7 @@ class Home:
 
     async def measure(self, number: int, value: object = 100, **more: Any) -> Outcome | None:
         """A reading of this moment."""
-        (outcome,) = await self.gateway.take([reading(number, self.now_ms, value, **more)])
+        (outcome,) = await self.gateway.ingest([reading(number, self.now_ms, value, **more)])
         return outcome
 
 

@@ -27,7 +27,7 @@ from consilium.applications.devices.errors import UNKNOWN_DEVICE
 from consilium.applications.devices.formats.hub_messages import read_line
 from consilium.applications.devices.model.acceptance import Binding, Verdict
 from consilium.applications.devices.model.alert_rules import Rule, ThresholdRule, read_rules
-from consilium.applications.devices.model.timestamps import moment, written
+from consilium.applications.devices.model.timestamps import format_instant, parse_time_ms
 from consilium.applications.devices.tests import replay_files
 from consilium.applications.devices.workflows.hub import Gateway, sync_alerts
 from consilium.client.operations.records import records
@@ -68,7 +68,7 @@ class Story:
 class Replay(Adapter):
     """See the module."""
 
-    called = frozenset({"device", "devices"})
+    application_names = frozenset({"device", "devices"})
     whole_ms = contract.MINUTE_MS
     whys: ClassVar = {code: () for code in CATALOGUE if code.startswith(VERDICTS)}
 
@@ -116,7 +116,7 @@ class Replay(Adapter):
     async def do_send(self, step: Step) -> None:
         story = await self._story(step.case)
         line = step.said["line"]
-        arrived_ms = moment(line["arrived"])
+        arrived_ms = parse_time_ms(line["arrived"])
         story.messages += 1
         outcomes = await story.book.take(read_line(json.dumps(line).encode(), UTC, arrived_ms), arrived_ms)
         for outcome in filter(None, outcomes):
@@ -144,14 +144,14 @@ class Replay(Adapter):
                 "since": SINCE,
             }
             await self._bind(story, {"bindings": [bound]})
-        line = {"device": device, "number": story.number, "taken": written(step.at_ms or 0)}
+        line = {"device": device, "number": story.number, "taken": format_instant(step.at_ms or 0)}
         line |= {name: step.said[name] for name in ("kind", "unit", "value", "values") if name in step.said}
         if isinstance(story.rule, ThresholdRule):  # a step that says no more means what the rule is about
             line = {"kind": story.rule.kind.title, "unit": story.rule.unit, **line}
         came = read_line(json.dumps(line).encode(), UTC, step.at_ms or 0)
         await self._follow(story)
         await story.book.take(came, step.at_ms or 0)
-        await story.gateway.flag()
+        await story.gateway.submit_alerts()
 
     async def do_answer(self, step: Step) -> None:
         await client.answer(await self._person(str(step.said["who"])), await self._look(step.case))
@@ -165,7 +165,7 @@ class Replay(Adapter):
 
     # --- what is known afterwards -------------------------------------------------------------------------------------
 
-    async def known(self, case: Case) -> Mapping[str, Any]:
+    async def final_state(self, case: Case) -> Mapping[str, Any]:
         if "known" in case.notes:
             known: Mapping[str, Any] = case.notes["known"]
             return known
@@ -180,7 +180,9 @@ class Replay(Adapter):
             own = await story.book.ask(partial(_readings_of, who=who))
             kept[name] = sum(one.counts for one in own)
             everybody += own
-        for gap in await story.book.ask(partial(gaps, kept=everybody)):  # also where a device was handed on
+        for gap in await story.book.ask(
+            partial(gaps, stored_readings=everybody)
+        ):  # also where a device was handed on
             device = (await story.book.ask(partial(device_names.names_of, device=gap.device)))[0]
             first, _, count = missing.get(f"{device}, run {gap.run}", [gap.first, 0, 0])
             missing[f"{device}, run {gap.run}"] = [first, gap.last, count + gap.missing]
@@ -208,7 +210,7 @@ class Replay(Adapter):
         names = {one.identity: name for name, one in self._staff.items()}
         known |= {
             "state": {"flagged": "open", "due": "open"}.get(look.state, look.state),
-            "raised_at": written(began_ms),
+            "raised_at": format_instant(began_ms),
             "passed_on": min((until_ms - began_ms) // turn_ms, len(rule["responders"]) - 1),
         }
         if look.answered_by is not None and look.answered_ms is not None:
@@ -235,12 +237,12 @@ class Replay(Adapter):
     async def _bind(self, story: Story, said: Mapping[str, Any]) -> None:
         def write(file: Any) -> None:
             for one in said.get("bindings", ()):
-                since_ms = moment(one["since"])
-                until_ms = moment(one["until"]) if "until" in one else None
+                since_ms = parse_time_ms(one["since"])
+                until_ms = parse_time_ms(one["until"]) if "until" in one else None
                 binding = Binding(story.person(one["person"]), since_ms, until_ms)
                 assignments.bind(file, _device(file, one["device"]), binding, since_ms)
             for name, since in said.get("revoked", {}).items():
-                assignments.revoke(file, _device(file, name), moment(since), moment(since))
+                assignments.revoke(file, _device(file, name), parse_time_ms(since), parse_time_ms(since))
 
         await story.book.change(write)
 
@@ -271,7 +273,7 @@ class Replay(Adapter):
 
     async def _look(self, case: Case) -> bytes:
         story = await self._story(case)
-        await story.gateway.flag()  # as each minute, for nothing may have come for too long
+        await story.gateway.submit_alerts()  # as each minute, for nothing may have come for too long
         who = story.person(str(case.setting["rule"].get("person", PATIENT)))
         found = await story.book.ask(partial(_looks_of, who=who))
         if not found:

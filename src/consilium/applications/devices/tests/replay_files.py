@@ -17,7 +17,7 @@ from consilium.applications.devices.model.billing_codes import payable_days
 from consilium.applications.devices.model.measurements import MeasurementType
 from consilium.applications.devices.model.pulse import pulse_of
 from consilium.applications.devices.model.readings import DeviceFileContents, Reading
-from consilium.applications.devices.model.timestamps import QUARTER_MS, written
+from consilium.applications.devices.model.timestamps import QUARTER_MS, format_instant
 from consilium.formats.dates import day_of
 
 MONTH: Final = timedelta(days=30)
@@ -59,8 +59,8 @@ def read(name: str, raw: bytes) -> Mapping[str, Any]:
 
 def spelled(time_ms: int) -> frozenset[str]:
     """A time in every zone, as a file may write it."""
-    plain = written(time_ms)[:19]
-    zones = (written(time_ms, zone) for zone in ZONES)
+    plain = format_instant(time_ms)[:19]
+    zones = (format_instant(time_ms, zone) for zone in ZONES)
     return frozenset({*zones, plain, plain.replace("T", " "), f"{plain}+00:00"})
 
 

@@ -16,4 +16,4 @@ DAY_MS = 86_400_000
 def series(
     times_ms: Iterable[int], numbers: Iterable[float], kind: MeasurementType = measurements.SYSTOLIC
 ) -> Series:
-    return Series(kind, kind.scale.usual, list(times_ms), [Decimal(f"{one:.3f}") for one in numbers])
+    return Series(kind, kind.scale.default_unit, list(times_ms), [Decimal(f"{one:.3f}") for one in numbers])

@@ -230,7 +230,7 @@ async def simulate(
             begun_s = time.perf_counter()
             for start in range(0, len(sent), BATCH):
                 part = sent[start : start + BATCH]
-                outcomes = await gateway.take([each.message for _, each in part])
+                outcomes = await gateway.ingest([each.message for _, each in part])
                 wrong += filter(
                     None, (_differs(*one, outcome) for one, outcome in zip(part, outcomes, strict=True))
                 )

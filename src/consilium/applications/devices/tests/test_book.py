@@ -32,7 +32,7 @@ async def kept_of(book: DeviceDatabase, who: bytes = PETRA) -> list[StoredReadin
     return await book.ask(lambda file: readings(file, assignments.person_of(file, who), 0, 2**62))
 
 
-async def test_missing_numbers_show_until_they_come(book: DeviceDatabase) -> None:
+async def test_missing_sequence_numbers_are_gaps_until_they_arrive(book: DeviceDatabase) -> None:
     await bind(book, PETRA)
     await book.take([reading(one, NOON_MS + one * MINUTE_MS) for one in (1, 2, 6, 7, 9)], NOON_MS + HOUR_MS)
     own = await kept_of(book)
@@ -44,7 +44,7 @@ async def test_missing_numbers_show_until_they_come(book: DeviceDatabase) -> Non
     assert [one.number for one in own if ReadingFlag.OUT_OF_ORDER in one.marks] == [3, 4, 5, 8]
 
 
-async def test_both_values_stay_and_the_first_counts(book: DeviceDatabase) -> None:
+async def test_conflicting_values_are_both_stored_and_only_the_first_counts(book: DeviceDatabase) -> None:
     await bind(book, PETRA)
     first, second = reading(1, NOON_MS, 97), reading(1, NOON_MS, 152)
     await book.take([first, second, second, first], NOON_MS)
@@ -55,7 +55,7 @@ async def test_both_values_stay_and_the_first_counts(book: DeviceDatabase) -> No
     ]
 
 
-async def test_who_is_told_late_gets_what_had_come(book: DeviceDatabase) -> None:
+async def test_a_backdated_assignment_includes_readings_that_already_arrived(book: DeviceDatabase) -> None:
     """The nurse writes down at noon who got the device in the morning."""
     await book.take([reading(one, NOON_MS + one * HOUR_MS) for one in range(4)], NOON_MS + 4 * HOUR_MS)
     assert await kept_of(book) == []
@@ -68,7 +68,7 @@ async def test_who_is_told_late_gets_what_had_come(book: DeviceDatabase) -> None
     assert [one.times for one in await kept_of(book)] == [1, 1, 2]
 
 
-async def test_each_that_was_refused_is_taken_up(book: DeviceDatabase) -> None:
+async def test_an_assignment_accepts_each_distinct_rejected_reading_once(book: DeviceDatabase) -> None:
     """A device without runs begins to count anew each day."""
     for day in range(3):
         for _ in range(2):  # it sends again what was refused
@@ -79,7 +79,7 @@ async def test_each_that_was_refused_is_taken_up(book: DeviceDatabase) -> None:
     assert [str(one.reading.values[0].number) for one in await kept_of(book)] == ["100", "101", "102"]
 
 
-async def test_what_is_refused_takes_no_kept_reading_s_place(book: DeviceDatabase) -> None:
+async def test_a_rejected_reading_does_not_replace_an_accepted_one(book: DeviceDatabase) -> None:
     await bind(book, PETRA)
     await book.take([reading(1, NOON_MS)], NOON_MS)
     await book.change(lambda file: assignments.revoke(file, 1, NOON_MS + 1, NOON_MS + 1))
@@ -89,7 +89,7 @@ async def test_what_is_refused_takes_no_kept_reading_s_place(book: DeviceDatabas
     assert [(one.number, one.times) for one in await kept_of(book)] == [(1, 2)]
 
 
-async def test_a_device_is_one_whatever_it_calls_itself(book: DeviceDatabase) -> None:
+async def test_a_device_is_recognised_under_each_of_its_identifiers(book: DeviceDatabase) -> None:
     await bind(book, PETRA, device="4711")
     names = ["4711", "urn:acme|4711"]
     for name in names:
@@ -103,7 +103,7 @@ async def test_a_device_is_one_whatever_it_calls_itself(book: DeviceDatabase) ->
     assert outcome.moment_ms == NOON_MS + HOUR_MS
 
 
-async def test_who_hands_a_device_on_and_says_so_late_gives_each_their_own(book: DeviceDatabase) -> None:
+async def test_a_backdated_reassignment_gives_each_patient_their_own_readings(book: DeviceDatabase) -> None:
     """The device was Paul's from noon on, and the nurse writes it down in the evening. One reading of his has a time of
     the morning: the clock stood still."""
     await bind(book, PETRA)
@@ -120,7 +120,7 @@ async def test_who_hands_a_device_on_and_says_so_late_gives_each_their_own(book:
     assert [(one.number, one.marks) for one in await kept_of(book, PAUL)] == [(4, 0), (5, 0)]
 
 
-async def test_an_emptied_memory_counts_as_it_did_before(book: DeviceDatabase) -> None:
+async def test_a_cleared_device_can_reuse_its_run_and_sequence_numbers(book: DeviceDatabase) -> None:
     await bind(book, PETRA, until_ms=NOON_MS)
     await book.take([reading(1, NOON_MS - HOUR_MS)], NOON_MS - HOUR_MS)
     await bind(book, PAUL, NOON_MS, is_cleared=True)
@@ -136,7 +136,7 @@ async def test_an_emptied_memory_counts_as_it_did_before(book: DeviceDatabase) -
     assert [one.number for one in await kept_of(book)] == [1]
 
 
-async def test_another_program_binds_while_readings_come(book: DeviceDatabase) -> None:
+async def test_an_assignment_by_another_process_applies_to_the_next_reading(book: DeviceDatabase) -> None:
     await book.take([reading(1, NOON_MS)], NOON_MS)
     async with DeviceDatabase(book.source) as other:
         await bind(other, PETRA)
@@ -145,7 +145,7 @@ async def test_another_program_binds_while_readings_come(book: DeviceDatabase) -
     assert outcome.verdict == "kept"
 
 
-async def test_nobody_has_a_device_that_somebody_has(book: DeviceDatabase) -> None:
+async def test_overlapping_assignments_of_a_device_are_rejected(book: DeviceDatabase) -> None:
     await bind(book, PETRA, NOON_MS)
     with pytest.raises(Refused, match="bound_already"):
         await bind(book, PAUL, NOON_MS + HOUR_MS)
@@ -156,17 +156,17 @@ async def test_nobody_has_a_device_that_somebody_has(book: DeviceDatabase) -> No
         await book.change(lambda file: assignments.release(file, 1, NOON_MS, NOON_MS))
 
 
-async def test_what_was_refused_is_told_by_device(book: DeviceDatabase) -> None:
+async def test_rejected_readings_are_counted_by_device(book: DeviceDatabase) -> None:
     await bind(book, PETRA, NOON_MS)
     await book.take([reading(one, NOON_MS - HOUR_MS) for one in (1, 2)], NOON_MS)
     assert await book.ask(lambda file: assignments.devices_of(file, PETRA)) == [1]
     refused = [("D1", "devices.bound_to_nobody", 2)]
-    assert await book.ask(lambda file: assignments.refused(file, [1], 0)) == refused
-    assert await book.ask(lambda file: assignments.refused(file, [1], NOON_MS)) == []
+    assert await book.ask(lambda file: assignments.rejection_counts(file, [1], 0)) == refused
+    assert await book.ask(lambda file: assignments.rejection_counts(file, [1], NOON_MS)) == []
 
 
 @pytest.mark.parametrize("set_by", ["the gateway", "hand"])
-async def test_what_was_refused_for_a_wrong_clock_and_counts_later_is_refused_no_more(
+async def test_a_reading_accepted_after_a_clock_fix_no_longer_counts_as_rejected(
     book: DeviceDatabase, set_by: str
 ) -> None:
     await bind(book, PETRA)
@@ -174,7 +174,7 @@ async def test_what_was_refused_for_a_wrong_clock_and_counts_later_is_refused_no
     await book.take(ahead, NOON_MS)
 
     async def refused(since_ms: int) -> int:
-        found = await book.ask(lambda file: assignments.refused(file, [1], since_ms))
+        found = await book.ask(lambda file: assignments.rejection_counts(file, [1], since_ms))
         return sum(count for _, _, count in found)
 
     assert await refused(0) == 2
@@ -188,17 +188,17 @@ async def test_what_was_refused_for_a_wrong_clock_and_counts_later_is_refused_no
     assert await refused(0) == 1
 
 
-async def test_another_day_s_reading_of_the_same_number_stays_refused(book: DeviceDatabase) -> None:
+async def test_a_rejected_reading_stays_rejected_when_its_number_is_reused(book: DeviceDatabase) -> None:
     """A device without runs begins to count anew each day, and says the same on both."""
     await book.take([reading(1, NOON_MS, run=0)], NOON_MS)
     await bind(book, PETRA, NOON_MS + DAY_MS)
     await book.take([reading(1, NOON_MS + DAY_MS, run=0)], NOON_MS + DAY_MS)
     assert len(await kept_of(book)) == 1
     refused = [("D1", "devices.bound_to_nobody", 1)]
-    assert await book.ask(lambda file: assignments.refused(file, [1], 0)) == refused
+    assert await book.ask(lambda file: assignments.rejection_counts(file, [1], 0)) == refused
 
 
-async def test_who_was_named_by_mistake_never_had_it(book: DeviceDatabase) -> None:
+async def test_releasing_a_mistaken_assignment_removes_all_its_readings(book: DeviceDatabase) -> None:
     """`release --at` with the minute that `bind` printed takes all of it back."""
     bound_ms = NOON_MS + 25_000
     await bind(book, PAUL, bound_ms)
@@ -210,7 +210,7 @@ async def test_who_was_named_by_mistake_never_had_it(book: DeviceDatabase) -> No
     assert (len(await kept_of(book, PAUL)), len(await kept_of(book))) == (0, 3)
 
 
-async def test_a_stolen_device_that_was_found_is_bound_anew(book: DeviceDatabase) -> None:
+async def test_a_revoked_device_can_be_assigned_again(book: DeviceDatabase) -> None:
     await bind(book, PETRA)
     await book.change(lambda file: assignments.revoke(file, 1, NOON_MS, NOON_MS))
     (refused,) = await book.take([reading(1, NOON_MS)], NOON_MS)
@@ -220,7 +220,7 @@ async def test_a_stolen_device_that_was_found_is_bound_anew(book: DeviceDatabase
     assert (len(await kept_of(book, PAUL)), len(await kept_of(book))) == (1, 0)
 
 
-async def test_a_device_is_meant_by_what_is_printed_on_it(book: DeviceDatabase) -> None:
+async def test_a_device_is_found_by_its_printed_serial_number(book: DeviceDatabase) -> None:
     await bind(book, PETRA, device="urn:serial|SN-4711")
     await bind(book, PAUL, device="urn:serial|84711")
     for text in ("4711", "sn 4711", "SN4711", "urn:serial|SN-4711"):
@@ -245,7 +245,7 @@ async def test_a_device_is_recognised_however_its_serial_number_was_typed(book: 
     assert outcome.verdict == "kept"
 
 
-async def test_who_has_a_device_had_it_before_too(book: DeviceDatabase) -> None:
+async def test_moving_an_assignment_earlier_includes_the_earlier_readings(book: DeviceDatabase) -> None:
     """The nurse wrote it down at noon, and says in the evening that it was handed over in the morning."""
     await book.take([reading(one, NOON_MS + (one - 3) * HOUR_MS) for one in range(6)], NOON_MS + 2 * HOUR_MS)
     await bind(book, PETRA, NOON_MS, now_ms=NOON_MS + 2 * HOUR_MS)
@@ -259,7 +259,9 @@ async def test_who_has_a_device_had_it_before_too(book: DeviceDatabase) -> None:
     assert [one.times for one in await kept_of(book)] == [1, 1, 1, 1, 2]
 
 
-async def test_a_memory_is_emptied_after_somebody_got_the_device(book: DeviceDatabase) -> None:
+async def test_untimed_readings_are_accepted_once_a_reassigned_device_is_cleared(
+    book: DeviceDatabase,
+) -> None:
     await bind(book, PETRA, until_ms=NOON_MS)
     await bind(book, PAUL, NOON_MS)
     hour = NOON_MS + HOUR_MS
@@ -284,12 +286,12 @@ async def test_a_device_is_recognised_by_the_serial_number_that_was_typed(book: 
     assert [one.verdict for one in outcomes if one] == ["kept", "refused", "kept"]
 
 
-async def test_a_book_is_one_institution_s(book: DeviceDatabase) -> None:
+async def test_the_store_rejects_a_second_owner(book: DeviceDatabase) -> None:
     with pytest.raises(Refused, match="anothers_book"):
         await book.owner(some("south"))
 
 
-async def test_what_is_old_is_dropped_and_the_rest_stays(book: DeviceDatabase) -> None:
+async def test_pruning_deletes_old_readings_and_keeps_unanchored_entries(book: DeviceDatabase) -> None:
     await bind(book, PETRA, NOON_MS)
     for day in (0, 50):
         at_ms = NOON_MS + day * DAY_MS
@@ -301,7 +303,7 @@ async def test_what_is_old_is_dropped_and_the_rest_stays(book: DeviceDatabase) -
     now_ms = NOON_MS + 60 * DAY_MS
     for is_anchored, left in ((False, 3), (True, 1)):
         if is_anchored:
-            await book.change(lambda file: minutes.anchored(file, NORTH, sealed.place))
+            await book.change(lambda file: minutes.mark_anchored(file, NORTH, sealed.position))
         await book.change(lambda file: prune(file, now_ms, 35 * DAY_MS))
         assert len(await book.ask(lambda file: file.execute(schema.ENTRIES.select()).all())) == left
         assert [one.number for one in await kept_of(book)] == [50]
@@ -321,7 +323,7 @@ async def test_a_failed_batch_stores_nothing_and_can_be_retried(book: DeviceData
     assert outcome.verdict == "kept"
 
 
-async def test_what_refuses_leaves_nothing_behind(book: DeviceDatabase) -> None:
+async def test_a_failed_transaction_is_rolled_back(book: DeviceDatabase) -> None:
     def half(file: Any) -> None:
         assignments.bind(file, device_names.new_device(file, ("D2",)), Binding(PETRA, 0), 0)
         raise Refused("devices.bad_line")
@@ -332,7 +334,7 @@ async def test_what_refuses_leaves_nothing_behind(book: DeviceDatabase) -> None:
 
 
 @pytest.mark.parametrize(("zone", "hours"), [("Europe/Berlin", 23), ("Europe/Berlin", 25), ("UTC", 24)])
-def test_a_day_is_as_long_as_the_calendar_says(zone: str, hours: int) -> None:
+def test_day_bounds_follow_daylight_saving_time(zone: str, hours: int) -> None:
     days = Days(zone)
     lengths = {(end - begin) // HOUR_MS for begin, end in map(days.bounds, range(739_000, 739_365))}
     assert hours in lengths

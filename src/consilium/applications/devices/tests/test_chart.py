@@ -38,11 +38,11 @@ def content(*day: StoredReading, gaps: tuple[Gap, ...] = (), looks: tuple[Stored
 
 
 def record(found: Content) -> bytes:
-    return daily_record.record(found, some("petra"), some("north"), UTC, MIDNIGHT_MS + DAY_MS)
+    return daily_record.build_record(found, some("petra"), some("north"), UTC, MIDNIGHT_MS + DAY_MS)
 
 
 @given(st.lists(st.tuples(st.integers(1, 3), st.integers(40, 400)), max_size=60))
-def test_what_was_written_is_read_again(steps: list[tuple[int, int]]) -> None:
+def test_a_daily_record_round_trips_its_readings(steps: list[tuple[int, int]]) -> None:
     after, day = 0, []
     for number, (step, value) in enumerate(steps, 1):
         after += step
@@ -53,12 +53,12 @@ def test_what_was_written_is_read_again(steps: list[tuple[int, int]]) -> None:
     ]
 
 
-def test_a_sensor_s_day_is_short() -> None:
+def test_a_daily_record_of_288_readings_is_under_4_kb() -> None:
     day = [kept(number, 5 * number, 100 + number % 7) for number in range(288)]
     assert len(record(content(*day))) < 4_000
 
 
-def test_a_reading_of_several_numbers_stays_one() -> None:
+def test_a_blood_pressure_stays_one_reading_in_the_daily_record() -> None:
     one = kept(1, 480, 141, kind=SYSTOLIC)
     values = (*one.reading.values, Value(kind=DIASTOLIC.names(""), number=Decimal(87), unit="mm[Hg]"))
     pressure = one._replace(reading=replace(one.reading, values=values))
@@ -66,13 +66,13 @@ def test_a_reading_of_several_numbers_stays_one() -> None:
     assert [str(value.number) for value in read.values] == ["141", "87"]
 
 
-def test_the_second_value_of_a_reading_counts_nowhere() -> None:
+def test_a_conflicting_value_is_recorded_but_not_counted() -> None:
     found = readers.read(record(content(kept(1, 5), kept(1, 6, 300, ReadingFlag.CONTRADICTS))), UTC)
     assert [str(one.values[0].number) for one in found.readings if one.counts] == ["100"]
     assert len(found.readings) == 2
 
 
-def test_the_page_says_what_is_wrong_and_who_looked() -> None:
+def test_the_daily_summary_describes_gaps_flags_and_alerts() -> None:
     gap = Gap(1, 1, 3, 5, MIDNIGHT_MS + 10 * MINUTE_MS, MIDNIGHT_MS + 30 * MINUTE_MS)
     day = [
         kept(1, 5),
@@ -98,7 +98,7 @@ def test_the_page_says_what_is_wrong_and_who_looked() -> None:
         *times,
         "had not eaten",
     )
-    assert list(daily_record.told(content(*day, gaps=(gap,), looks=(look,)), UTC)) == [
+    assert list(daily_record.summary_sentences(content(*day, gaps=(gap,), looks=(look,)), UTC)) == [
         "Blood glucose: 3 readings, 96 to 100 mg/dL",
         "Missing: 3 readings of D1 between 00:10 and 00:30 (numbers 3 to 5)",
         "Late by more than an hour: 1 reading",

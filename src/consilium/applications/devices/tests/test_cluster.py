@@ -32,7 +32,9 @@ def echo(text: str, sign: str, name: str) -> None:
         file.write(f"{text}\n")
 
 
-async def test_the_walk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_readme_tutorial_runs_on_a_local_cluster(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("CONSILIUM_NAMES", str(tmp_path / "names"))
     monkeypatch.setenv("CONSILIUM_NODE", "home/node-0")

@@ -45,14 +45,14 @@ async def sent(care: MemoryNetwork) -> None:
             reading(number, START_MS + number, value, device="urn:serial|4711", kind=OXYGEN)
             for number, value in ((1, 95), (2, 89), (4, 88), (4, 87))
         ]
-        await gateway.take(came)
+        await gateway.ingest(came)
 
 
 def run(*typed: str, status: int = 0) -> Any:
     return MemoryNode(sent).run(import_module(app.lazy_modules[typed[0]]).app, *typed, status=status)
 
 
-def test_one_list_has_all_patients() -> None:
+def test_list_shows_each_patient_with_device_and_last_reading() -> None:
     (row,) = run("list")
     assert row["patient"] == PETRA
     assert (row["device"], row["last"], row["today"]) == ("urn:serial|4711", "oxygen saturation 88 %", 3)
@@ -60,7 +60,7 @@ def test_one_list_has_all_patients() -> None:
     assert run("list", "--silent", "24h") == []
 
 
-def test_readings_are_told_with_what_is_wrong() -> None:
+def test_readings_shows_gaps_and_conflicting_values() -> None:
     for whose in (("4711",), ("--patient", PETRA)):
         found = run("readings", *whose, "--since", "2023-11-01")
         assert [one["number"] for one in found["readings"]] == [1, 2, 4, 4]
@@ -70,7 +70,7 @@ def test_readings_are_told_with_what_is_wrong() -> None:
     assert run("readings", "0815", status=1)["error"]["code"] == "devices.unknown_device"
 
 
-def test_who_only_asks_writes_nothing() -> None:
+def test_querying_readings_writes_nothing_to_the_database() -> None:
     """Else a look at readings would wait for the gateway, and the gateway for it."""
     assert run("readings", "--patient", NORTH)["readings"] == []
     with open_at(Path(DATABASE_FILE), schema.SCHEMA) as database, database.read() as transaction:
@@ -78,7 +78,7 @@ def test_who_only_asks_writes_nothing() -> None:
         assert [transaction.decrypt(row.identity) for row in rows] == [bytes.fromhex(PETRA)]
 
 
-def test_a_device_is_given_and_taken_back() -> None:
+def test_bind_release_and_stop_manage_a_device_assignment() -> None:
     bound = run("bind", "0815", "--patient", PETRA)
     assert (bound["patient"], bound["taken_up"]) == (PETRA, 0)
     assert run("bind", "4711", "--patient", PETRA, status=1)["error"]["code"] == "devices.bound_already"
@@ -92,7 +92,7 @@ def test_a_device_is_given_and_taken_back() -> None:
     assert run("stop", "4711")["device"] == "4711"
 
 
-def test_a_serial_number_is_typed_in_many_ways() -> None:
+def test_a_serial_number_is_accepted_in_several_spellings() -> None:
     assert run("release", " 4711 ")["device"] == "4711"
     assert run("bind", "SN-0812", "--patient", PETRA, "--since", "1h")["device"] == "SN-0812"
     assert run("bind", "711", "--patient", PETRA)["device"] == "711"  # it is not the end of 4711
@@ -101,12 +101,12 @@ def test_a_serial_number_is_typed_in_many_ways() -> None:
     assert "4711" in run("stop", "711", status=1)["error"]["detail"]
 
 
-def test_nobody_gets_a_device_in_the_future() -> None:
+def test_bind_rejects_a_start_time_in_the_future() -> None:
     refused = run("bind", "0815", "--patient", PETRA, "--since", "2100-01-01", status=2)["error"]
     assert "is in the future" in refused["detail"]
 
 
-def test_a_plan_is_written_down_and_ended() -> None:
+def test_plan_commands_validate_their_rules_and_plan_names() -> None:
     (made,) = run("plan", "lungs", RULE, "--ask", NORTH, "--within", "20m")
     assert (made["rules"], made["responders"], made["minutes"]) == ([RULE], [NORTH], 20)
     assert run("plan", "lungs", "call me", "--ask", NORTH, status=1)["error"]["code"] == "devices.bad_rule"
@@ -117,13 +117,13 @@ def test_a_plan_is_written_down_and_ended() -> None:
     assert run("flag", "lungs", "--patient", PETRA, status=1)["error"]["code"] == "devices.unknown_name"
 
 
-def test_nothing_waits() -> None:
+def test_answer_and_close_fail_if_no_alert_is_open() -> None:
     assert run("looks") == []
     for act in ("answer", "close"):
         assert run(act, status=2)["error"]["code"] == "cli.bad_value"
 
 
-def test_a_file_is_taken_in() -> None:
+def test_gateway_imports_a_file_and_reports_invalid_lines() -> None:
     lines = ['{"device": "4711", "run": 1, "number": 3, "value": 90, "unit": "%"}', "x"]
     Path("sent.jsonl").write_text("\n".join(lines))
     done = run("gateway", "sent.jsonl")
@@ -132,7 +132,7 @@ def test_a_file_is_taken_in() -> None:
     assert [one["line"] for one in done["wrong"]] == [2]
 
 
-def test_a_table_needs_the_name_of_its_device() -> None:
+def test_importing_a_table_requires_the_device_option() -> None:
     Path("one.jsonl").write_text(
         '{"device": "urn:serial|4711", "run": 1, "number": 5, "value": 90, "unit": "%"}'
     )
@@ -144,21 +144,21 @@ def test_a_table_needs_the_name_of_its_device() -> None:
 
 
 @pytest.mark.integration
-def test_a_port_that_is_taken_is_named() -> None:
+def test_gateway_reports_a_port_that_is_already_in_use() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = str(taken.getsockname()[1])
         refused = run("gateway", "--listen", port, status=2)["error"]
         assert port in refused["detail"]
 
 
-def test_a_gateway_gets_a_key_of_its_own() -> None:
+def test_enrol_creates_a_wallet_for_the_gateway() -> None:
     made = run("enrol", "ward-3.wallet")
     assert Path(made["file"]).is_file()
     assert run("gateways") == []
     assert run("revoke", made["gateway"], status=1)["error"]["code"] != ""
 
 
-def test_what_was_not_anchored_is_not_proved() -> None:
+def test_prove_rejects_an_unanchored_reading_and_verify_rejects_a_bad_file() -> None:
     refused = run("prove", "4711", "1", "--out", "one.proof", status=1)
     assert refused["error"]["code"] == "devices.not_kept"
     Path("no.proof").write_bytes(b"x")

@@ -33,7 +33,7 @@ def flagged(world: ContractHarness, *responders) -> None:
     world.ok(APP, flagging())
 
 
-def test_minutes_that_are_missing_are_counted(world: ContractHarness) -> None:
+def test_minutes_without_an_anchor_are_counted_as_missing(world: ContractHarness) -> None:
     world.time_ms += 60 * contract.MINUTE_MS
     spans = [(0, 0), (1, 1), (5, 9), (12, 12)]
     for count in range(1, len(spans) + 1):
@@ -43,7 +43,7 @@ def test_minutes_that_are_missing_are_counted(world: ContractHarness) -> None:
     assert (known.since, known.last, known.missing, known.count) == (NOW, NOW + 12, 5, 4)
 
 
-def test_what_was_said_again_changes_nothing(world: ContractHarness) -> None:
+def test_resubmitting_an_anchor_changes_nothing(world: ContractHarness) -> None:
     world.ok(APP, anchoring((0, 0)))
     before = dict(world.state.values)
     world.ok(APP, anchoring((0, 0)))
@@ -72,13 +72,13 @@ def test_a_gateway_that_was_revoked_anchors_nothing_more(world: ContractHarness)
     assert world.refused(APP, anchoring((0, 0), (1, 1))) == "identity.suspended"
 
 
-def test_whoever_was_asked_before_may_still_answer(world: ContractHarness) -> None:
+def test_an_earlier_responder_can_still_acknowledge_after_escalation(world: ContractHarness) -> None:
     flagged(world, DORA, SOUTH)
     world.time_ms += 10 * TURN_MS
     world.ok(DORA, ANSWERING)
 
 
-def test_the_turn_changes_with_the_minute(world: ContractHarness) -> None:
+def test_an_alert_escalates_exactly_when_the_turn_ends(world: ContractHarness) -> None:
     flagged(world, DORA, DAN)
     look = contract.LOOKS.get(world.state, some("look"))
     assert look is not None
@@ -89,7 +89,7 @@ def test_the_turn_changes_with_the_minute(world: ContractHarness) -> None:
     world.ok(DAN, ANSWERING)
 
 
-def test_a_team_is_asked_as_it_is_now(world: ContractHarness) -> None:
+def test_a_team_responder_uses_the_current_team_membership(world: ContractHarness) -> None:
     night = some("night")
     world.ok(SOUTH, teams.FormTeam(night, "role"))
     plan = contract.Plan(some("plan"), some("rules", 32), [night], 15)
@@ -100,7 +100,7 @@ def test_a_team_is_asked_as_it_is_now(world: ContractHarness) -> None:
     world.ok(DORA, ANSWERING)
 
 
-def test_a_plan_that_changes_leaves_what_was_flagged(world: ContractHarness) -> None:
+def test_changing_a_plan_does_not_affect_open_alerts(world: ContractHarness) -> None:
     flagged(world, DORA)
     world.ok(SOUTH, planning([DAN]))
     assert world.refused(DAN, ANSWERING) == "devices.not_a_responder"
@@ -109,7 +109,7 @@ def test_a_plan_that_changes_leaves_what_was_flagged(world: ContractHarness) -> 
     world.ok(DORA, CLOSING)
 
 
-def test_what_nobody_is_left_to_answer_the_institution_closes(world: ContractHarness) -> None:
+def test_the_institution_can_close_an_alert_whose_responders_have_left(world: ContractHarness) -> None:
     flagged(world, DORA)
     world.ok(SOUTH, identity.Suspend(DORA.id))
     assert world.refused(NORTH, CLOSING) == "devices.not_a_responder"
@@ -117,7 +117,7 @@ def test_what_nobody_is_left_to_answer_the_institution_closes(world: ContractHar
     world.ok(SOUTH, CLOSING)
 
 
-def test_everybody_who_is_asked_is_told_and_closing_says_who_looked(world: ContractHarness) -> None:
+def test_alert_events_name_the_responders_and_who_acknowledged(world: ContractHarness) -> None:
     for who, body in (PLANNED, FLAGGED):
         world.ok(who, body)
     (told,) = world.events
@@ -133,6 +133,6 @@ def test_everybody_who_is_asked_is_told_and_closing_says_who_looked(world: Contr
     assert codec.decode(told.data, data, 256) == expected
 
 
-def test_another_institution_flags_nothing(world: ContractHarness) -> None:
+def test_another_institution_cannot_raise_an_alert_under_a_plan(world: ContractHarness) -> None:
     world.ok(SOUTH, planning())
     assert world.refused(NORTH, flagging()) == "devices.not_yours"

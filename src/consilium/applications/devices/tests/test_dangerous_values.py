@@ -36,7 +36,7 @@ def test_a_dangerous_value_matches_its_rule(text, name, rule):
     assert parsed.is_met(found)
 
 
-def test_the_second_value_of_one_measurement_is_evaluated_too():
+def test_a_rule_checks_every_value_of_a_reading():
     (left,), (right,) = (
         read(CUFF.replace("195", one).format("SYS", "DIA", "08:10")) for one in ("130", "195")
     )
@@ -50,7 +50,7 @@ def test_pressures_with_unknown_headings_are_not_dropped():
         read(CUFF.format("Büyük", "Küçük", "08:10"))
 
 
-def test_a_reading_never_moves_to_midnight():
+def test_a_time_of_day_is_parsed_or_rejected_but_never_defaults_to_midnight():
     for clock in ("6:10\u202fPM", "6:10 p. m."):
         (found,) = read(CUFF.format("SYS", "DIA", clock))
         assert found.taken_ms == datetime(2026, 3, 14, 18, 10, tzinfo=UTC).timestamp() * 1000
@@ -62,10 +62,10 @@ async def test_a_late_reading_raises_an_alert_after_a_newer_one_was_closed(tmp_p
     async with home(tmp_path) as at:
         await watch(at, "blood glucose below 54 mg/dL")
         await imported(at, dexcom(90, 90, 50))
-        (newer,) = await at.book.ask(alerts.waiting)
-        await at.book.change(lambda one: alerts.flagged(one, newer.id, newer.last_ms))
-        await at.book.change(lambda one: alerts.closed(one, newer.id, newer.last_ms))
+        (newer,) = await at.book.ask(alerts.open_alerts)
+        await at.book.change(lambda one: alerts.mark_raised(one, newer.id, newer.last_ms))
+        await at.book.change(lambda one: alerts.mark_closed(one, newer.id, newer.last_ms))
         time = datetime.fromtimestamp(newer.first_ms // 1000 - 60, UTC).isoformat()
         assert await imported(at, f"time,glucose_mg_dl\n{time},41\n") == {"kept": 1}
-        (late,) = await at.book.ask(alerts.waiting)
+        (late,) = await at.book.ask(alerts.open_alerts)
         assert late.last_ms == newer.first_ms - 60_000

@@ -31,7 +31,7 @@ class Shelf:
     """A device by itself, in dictionaries."""
 
     def __init__(self, *bindings: Binding, revoked_ms: int | None = None) -> None:
-        self.known = DeviceState(bindings or ALWAYS, revoked_ms)
+        self.state = DeviceState(bindings or ALWAYS, revoked_ms)
         self.runs: dict[int, Run] = {}
         self.kept: dict[SequencePosition, list[Reading]] = {}
         self.first: dict[SequencePosition, Outcome] = {}
@@ -39,14 +39,14 @@ class Shelf:
     def run(self, run: int) -> Run | None:
         return self.runs.get(run)
 
-    def before(self, place: SequencePosition) -> Sequence[Reading]:
+    def readings_at(self, place: SequencePosition) -> Sequence[Reading]:
         return self.kept.get(place, ())
 
-    def whose(self, place: SequencePosition) -> bytes | None:
+    def patient_at(self, place: SequencePosition) -> bytes | None:
         holder = self.first[place].holder
         return holder.person if holder else None
 
-    def beside(self, place: SequencePosition, minute: int) -> tuple[int, int] | None:
+    def neighbour_times(self, place: SequencePosition, minute: int) -> tuple[int, int] | None:
         own = {one.number: outcome.moment_ms for one, outcome in self.first.items() if one.run == place.run}
         came = [
             one.number
@@ -59,15 +59,15 @@ class Shelf:
 
     def send(self, came: Reading | ClockNote, heard_ms: int | None = None) -> Outcome | None:
         if isinstance(came, ClockNote):
-            self.known = self.known._replace(clock=clock_of(came))
+            self.state = self.state._replace(clock=clock_of(came))
             return None
         outcome, run = acceptance.take(came, came.arrived_ms or 0, self, heard_ms)
         if outcome.verdict in ("kept", "contradicting"):
-            self.kept.setdefault(outcome.place, []).append(came)
-            self.first.setdefault(outcome.place, outcome)
+            self.kept.setdefault(outcome.position, []).append(came)
+            self.first.setdefault(outcome.position, outcome)
         if run is not None:
-            self.runs[outcome.place.run] = run
-        self.known = acceptance.state_after(self.known, outcome)
+            self.runs[outcome.position.run] = run
+        self.state = acceptance.state_after(self.state, outcome)
         return outcome
 
     def all(self, *came: Reading | ClockNote) -> list[str]:
@@ -87,7 +87,7 @@ class Message(NamedTuple):
         st.builds(Message, st.integers(0, 6), st.integers(1, 2), st.sampled_from([0, 5, 90])), max_size=25
     )
 )
-def test_a_simple_twin_finds_the_same(messages: list[Message]) -> None:
+def test_verdicts_match_a_simple_reference_implementation(messages: list[Message]) -> None:
     """The twin goes through all that came before, each time."""
     shelf, before = Shelf(), list[Message]()
     for place, one in enumerate(messages):
@@ -108,7 +108,7 @@ def test_a_simple_twin_finds_the_same(messages: list[Message]) -> None:
 
 
 @given(st.integers(0, 10**9), st.booleans())
-def test_a_noted_clock_gives_the_gateway_s_time(wrong_ms: int, is_ahead: bool) -> None:
+def test_a_clock_comparison_corrects_readings_to_the_gateway_time(wrong_ms: int, is_ahead: bool) -> None:
     device_ms = NOON_MS + (wrong_ms if is_ahead else -wrong_ms)
     shelf = Shelf()
     shelf.send(clock(device_ms, NOON_MS))
@@ -117,7 +117,7 @@ def test_a_noted_clock_gives_the_gateway_s_time(wrong_ms: int, is_ahead: bool) -
     assert (outcome.verdict, outcome.moment_ms) == ("kept", NOON_MS + MINUTE_MS)
 
 
-def test_a_time_is_never_guessed() -> None:
+def test_a_reading_from_the_future_is_rejected_beyond_the_tolerated_skew() -> None:
     ahead = reading(1, NOON_MS + 2 * HOUR_MS, arrived_ms=NOON_MS)
     assert Shelf().all(ahead) == ["devices.in_the_future"]
     assert Shelf().all(reading(1, NOON_MS + MINUTE_MS, arrived_ms=NOON_MS)) == [
@@ -125,13 +125,13 @@ def test_a_time_is_never_guessed() -> None:
     ]  # clocks differ a little
 
 
-def test_the_same_in_units_of_another_country_is_the_same() -> None:
+def test_the_same_value_in_another_unit_is_a_duplicate() -> None:
     first = reading(1, NOON_MS, 97)
     assert Shelf().all(first, reading(1, NOON_MS, Decimal("5.4"), unit="mmol/L")) == ["kept", "repeated"]
     assert Shelf().all(first, reading(1, NOON_MS, Decimal("5.9"), unit="mmol/L")) == ["kept", "contradicting"]
 
 
-def test_a_counter_that_begins_anew_is_another_run() -> None:
+def test_a_restarted_counter_starts_a_new_run() -> None:
     """The format has no runs: the number goes back, and the time goes on."""
     times = [NOON_MS + place * HOUR_MS for place in range(4)]
     shelf = Shelf()
@@ -140,7 +140,7 @@ def test_a_counter_that_begins_anew_is_another_run() -> None:
     assert set(shelf.runs) == {0, 1}
 
 
-def test_a_reading_without_a_number_is_known_by_what_it_says() -> None:
+def test_an_unnumbered_reading_is_identified_by_its_name_or_content() -> None:
     first = reading(None, NOON_MS, 97)
     assert Shelf().all(first, first, reading(None, NOON_MS, 98)) == ["kept", "repeated", "kept"]
     named = reading(None, NOON_MS, 97, names=("urn:x|7",))
@@ -159,7 +159,7 @@ def whose(shelf: Shelf, came: Reading) -> bytes | str:
     return outcome.holder.person if outcome.holder else outcome.refusal.code if outcome.refusal else ""
 
 
-def test_a_reading_is_whose_the_device_was_when_it_was_taken() -> None:
+def test_a_reading_belongs_to_the_patient_who_had_the_device_when_it_was_taken() -> None:
     shelf = Shelf(*HANDED_ON)
     assert whose(shelf, reading(1, NOON_MS - HOUR_MS)) == PETRA
     assert whose(shelf, reading(3, NOON_MS - 1)) == PETRA
@@ -168,7 +168,7 @@ def test_a_reading_is_whose_the_device_was_when_it_was_taken() -> None:
     assert whose(shelf, reading(2, NOON_MS - MINUTE_MS, arrived_ms=NOON_MS + 5 * HOUR_MS)) == PETRA
 
 
-def test_a_clock_that_nobody_compared_writes_into_no_old_chart() -> None:
+def test_a_slow_unchecked_clock_adds_nothing_to_the_previous_patients_chart() -> None:
     """It is two hours behind, and always was: what Paul measures now says that Petra had it."""
     behind = 2 * HOUR_MS
     shelf = Shelf(*HANDED_ON)
@@ -180,7 +180,7 @@ def test_a_clock_that_nobody_compared_writes_into_no_old_chart() -> None:
     assert whose(shelf, reading(3, now - behind + MINUTE_MS, arrived_ms=now + MINUTE_MS)) == PAUL
 
 
-def test_a_clock_that_was_set_back_writes_into_no_old_chart() -> None:
+def test_a_clock_that_was_set_back_adds_nothing_to_the_previous_patients_chart() -> None:
     shelf = Shelf(*HANDED_ON)
     assert whose(shelf, reading(1, NOON_MS - MINUTE_MS)) == PETRA
     now = NOON_MS + HOUR_MS + MINUTE_MS
@@ -189,7 +189,9 @@ def test_a_clock_that_was_set_back_writes_into_no_old_chart() -> None:
 
 @pytest.mark.parametrize("cleared", [False, True])
 @pytest.mark.parametrize("is_set_right", [False, True])
-def test_a_clock_that_stood_still_writes_into_no_old_chart(cleared: bool, is_set_right: bool) -> None:
+def test_a_stopped_clock_adds_nothing_to_the_previous_patients_chart(
+    cleared: bool, is_set_right: bool
+) -> None:
     """It was right as long as Petra had it. What Paul measures then is stamped minutes after her last reading; and the
     clock may be right again by the time at which that arrives."""
     before, after = HANDED_ON
@@ -205,7 +207,9 @@ def test_a_clock_that_stood_still_writes_into_no_old_chart(cleared: bool, is_set
 
 
 @pytest.mark.parametrize(("cleared", "expected"), [(False, PETRA), (True, "devices.whose_is_unknown")])
-def test_what_a_later_number_shows_to_be_older_is_the_old_patient_s(cleared: bool, expected: object) -> None:
+def test_sequence_numbers_can_attribute_a_late_reading_to_the_previous_patient(
+    cleared: bool, expected: object
+) -> None:
     """Unless the memory was emptied: then nothing of hers can come any more."""
     before, after = HANDED_ON
     shelf = Shelf(before, after._replace(is_cleared=cleared))
@@ -227,7 +231,7 @@ def test_what_a_later_number_shows_to_be_older_is_the_old_patient_s(cleared: boo
 @pytest.mark.parametrize(("cleared", "expected"), [(False, "devices.whose_is_unknown"), (True, PAUL)])
 @pytest.mark.parametrize("value", [97, 152])
 @pytest.mark.parametrize("run", [0, 1])
-def test_a_counter_that_begins_anew_contradicts_nothing_of_the_old_patient(
+def test_a_restarted_counter_does_not_conflict_with_the_previous_patients_readings(
     cleared: bool, expected: object, value: int, run: int
 ) -> None:
     before, after = HANDED_ON
@@ -238,7 +242,7 @@ def test_a_counter_that_begins_anew_contradicts_nothing_of_the_old_patient(
     assert shelf.all(reading(1, now, value, run=run))[0] in ("repeated", "devices.whose_is_unknown")
 
 
-def test_what_a_sender_says_of_the_arrival_tells_nobody_s_chart() -> None:
+def test_the_senders_arrival_time_does_not_determine_the_patient() -> None:
     """An app says that a reading arrived when the device's clock says that it was taken."""
     shelf = Shelf(*HANDED_ON)
     assert whose(shelf, reading(1, NOON_MS - HOUR_MS)) == PETRA
@@ -248,7 +252,7 @@ def test_what_a_sender_says_of_the_arrival_tells_nobody_s_chart() -> None:
     assert outcome.refusal.code == "devices.whose_is_unknown"
 
 
-def test_a_number_that_came_before_the_handover_shows_what_is_older() -> None:
+def test_a_reading_numbered_before_the_reassignment_is_not_the_new_patients() -> None:
     """The clock was hours ahead until it was set right, and then Petra measured once more."""
     shelf = Shelf(*HANDED_ON)
     assert whose(shelf, reading(4, NOON_MS - MINUTE_MS)) == PETRA
@@ -256,7 +260,7 @@ def test_a_number_that_came_before_the_handover_shows_what_is_older() -> None:
     assert whose(shelf, late) == "devices.whose_is_unknown"
 
 
-def test_what_the_memory_has_of_the_old_patient_is_not_the_new_one_s() -> None:
+def test_a_stored_reading_with_an_unverified_time_is_not_given_to_the_new_patient() -> None:
     """The clock was hours ahead, and nobody knew."""
     shelf = Shelf(*HANDED_ON)
     late = reading(1, NOON_MS + 2 * HOUR_MS, arrived_ms=NOON_MS + 4 * HOUR_MS)
@@ -265,14 +269,16 @@ def test_what_the_memory_has_of_the_old_patient_is_not_the_new_one_s() -> None:
 
 
 @pytest.mark.parametrize(("cleared", "expected"), [(False, "devices.whose_is_unknown"), (True, PAUL)])
-def test_a_device_without_a_clock_is_emptied_before_it_is_handed_on(cleared: bool, expected: object) -> None:
+def test_a_device_without_a_clock_must_be_cleared_before_reassignment(
+    cleared: bool, expected: object
+) -> None:
     before, after = HANDED_ON
     shelf = Shelf(before, after._replace(is_cleared=cleared))
     assert whose(shelf, reading(1, None, arrived_ms=NOON_MS - 1)) == PETRA
     assert whose(shelf, reading(2, None, arrived_ms=NOON_MS + 2 * HOUR_MS)) == expected
 
 
-def test_a_lost_clock_is_told_as_such() -> None:
+def test_a_reading_from_a_lost_clock_is_untimed_and_uses_the_arrival_time() -> None:
     shelf = Shelf()
     shelf.send(clock(None, NOON_MS))
     outcome = shelf.send(reading(1, 5, arrived_ms=NOON_MS + 1))
@@ -284,7 +290,7 @@ def test_a_lost_clock_is_told_as_such() -> None:
     )
 
 
-def test_what_was_stored_before_a_new_battery_keeps_its_clock() -> None:
+def test_a_late_reading_uses_the_clock_correction_of_its_own_run() -> None:
     shelf = Shelf()
     assert shelf.all(reading(1, NOON_MS), reading(3, NOON_MS + 2 * MINUTE_MS)) == ["kept", "kept"]
     shelf.send(clock(0, NOON_MS + HOUR_MS))
@@ -294,7 +300,7 @@ def test_what_was_stored_before_a_new_battery_keeps_its_clock() -> None:
     assert (late.verdict, late.moment_ms) == ("kept", NOON_MS + MINUTE_MS)
 
 
-def test_a_revoked_device_sends_in_vain_even_what_it_took_before() -> None:
+def test_a_revoked_device_cannot_send_new_readings_taken_before_the_revocation() -> None:
     shelf = Shelf(revoked_ms=NOON_MS)
     first = reading(1, NOON_MS - 1)
     again, other = [reading(1, NOON_MS - 1, value, arrived_ms=NOON_MS) for value in (100, 101)]

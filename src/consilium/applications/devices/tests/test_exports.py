@@ -168,14 +168,14 @@ def test_the_user_decides_an_ambiguous_date_order():
         ),
     ],
 )
-def test_a_table_s_zone_unit_and_other_columns_keep_their_meaning(shown, text, expected, noted):
+def test_a_tables_time_zone_unit_and_extra_columns_are_interpreted_correctly(shown, text, expected, noted):
     lines, notes = shown(text)
     assert lines == [expected]
     assert noted in notes
     assert ("Times without a zone" in notes) == ("Mar 2" in text or "Fat mass" in text)
 
 
-def test_a_withings_archive_is_read_by_its_file_names(shown):
+def test_withings_measurements_are_identified_by_their_file_names(shown):
     files = {
         "weight.csv": 'Date,"Weight (kg)","Fat mass (kg)"\n"2026-03-02 07:00:00",71.4,15.0',
         "bp.csv": 'Date,"Heart rate",Systolic,Diastolic,Comments\n"2026-03-02 08:00:00",61,121,79,',
@@ -275,12 +275,12 @@ def test_the_memory_for_an_apple_export_does_not_grow_with_its_size(tmp_path, mo
     ],
     ids=lambda value: str(value)[:30],
 )
-def test_a_refusal_names_the_file_the_place_and_the_cause(shown, content, reason):
+def test_an_import_error_names_the_file_the_location_and_the_cause(shown, content, reason):
     with pytest.raises(Refused, match=f"given.dat: .*{reason}"):
         shown(content, "given.dat")
 
 
-def test_other_formats_are_named_and_left_to_other_converters(tmp_path):
+def test_non_device_formats_are_rejected_and_left_to_other_converters(tmp_path):
     with pytest.raises(Refused, match="HL7 v2 message"):
         read(b"MSH|^~\\&|METER|HOME", UTC)
     for text in ("MSH|^~\\&|", '{"resourceType": "Claim"}', "record_id,date,weight_kg\n1,2026-03-02,70", ""):

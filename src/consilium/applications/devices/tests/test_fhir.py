@@ -58,21 +58,21 @@ def test_a_blood_pressure_is_one_reading_with_its_numbers() -> None:
 
 
 @pytest.mark.parametrize("status", ["cancelled", "entered-in-error", "registered"])
-def test_what_does_not_hold_stays_and_does_not_count(status: str) -> None:
+def test_an_observation_with_a_void_status_is_read_but_not_counted(status: str) -> None:
     assert not one(observation(status=status)).counts
 
 
-def test_a_device_that_was_tried_has_measured_nobody() -> None:
+def test_a_test_measurement_is_not_counted() -> None:
     assert not one(observation(meta={"security": [{"code": "HTEST"}]})).counts
 
 
-def test_a_sensor_without_a_value_is_a_try() -> None:
+def test_an_absent_value_is_a_reading_without_a_number() -> None:
     found = one(observation(valueQuantity=None, dataAbsentReason=coded("not-a-number", "urn:x")))
     assert (found.values[0].number, found.values[0].unit, found.counts) == (None, "%", False)
 
 
 @pytest.mark.parametrize(("comparator", "bound"), [("<", "<"), ("<=", "<"), (">", ">")])
-def test_less_than_a_number_is_no_number(comparator: str, bound: str) -> None:
+def test_a_comparator_becomes_the_bound_of_the_value(comparator: str, bound: str) -> None:
     quantity = {"value": 40, "comparator": comparator, "code": "mg/dL"}
     assert one(observation("160184", valueQuantity=quantity)).values[0].bound == bound
 
@@ -90,7 +90,7 @@ def test_less_than_a_number_is_no_number(comparator: str, bound: str) -> None:
         ("131329", IEEE, 0.4, "mV", None),
     ],
 )
-def test_what_is_measured_at_home_is_known_by_its_code(
+def test_home_measurements_are_recognised_by_their_codes(
     code: str, system: str, number: float, unit: str, kind: Any
 ) -> None:
     quantity = {"value": number, "code": unit}
@@ -98,14 +98,14 @@ def test_what_is_measured_at_home_is_known_by_its_code(
     assert (measurements.kind_of(value.kind), float(value.number or 0)) == (kind, number)
 
 
-def test_of_a_day_alone_the_reading_is_some_time_within_it_where_the_patient_is() -> None:
+def test_a_date_without_a_time_spans_that_day_in_the_patients_zone() -> None:
     found = one(observation(effectiveDateTime="2026-03-29"), zone="Europe/Berlin")  # clocks go forward
     assert found.until_ms is not None
     assert found.taken_ms is not None
     assert (found.until_ms - found.taken_ms) / 3_600_000 == 23
 
 
-def test_a_gateway_notes_the_device_s_clock_beside_its_own() -> None:
+def test_a_coincident_time_stamp_becomes_a_clock_comparison() -> None:
     found = read(clock(valueDateTime="2026-03-02T11:59:55Z"))
     (note,) = found.clocks
     assert (note.device, note.gateway) == (("Device|oximeter",), ("Device|hub",))
@@ -114,30 +114,30 @@ def test_a_gateway_notes_the_device_s_clock_beside_its_own() -> None:
     assert found.readings == ()
 
 
-def test_earlier_editions_of_the_guide_have_the_patient_as_the_subject_of_a_clock() -> None:
+def test_a_clock_comparison_from_an_earlier_phd_guide_edition_is_parsed() -> None:
     patient = {"subject": {"reference": "Patient/ada"}, "device": {"reference": "Device/oximeter"}}
     (note,) = read(clock(**patient, extension=[GATEWAY], valueDateTime="2026-03-02T12:00:00Z")).clocks
     assert (note.device, note.gateway) == (("Device|oximeter",), ("Device|hub",))
 
 
-def test_a_clock_may_only_count() -> None:
+def test_a_relative_clock_is_converted_from_microseconds() -> None:
     (note,) = read(clock(valueQuantity={"value": 5_000_000, "code": "us"})).clocks
     assert note.device_ms == 5_000
 
 
-def test_a_gateway_has_corrected_the_times_before_it_sends_them() -> None:
+def test_a_reading_from_a_phd_gateway_is_marked_as_already_corrected() -> None:
     found = one(clock(valueDateTime="2026-03-02T14:00:00Z"), observation(extension=[GATEWAY, BESIDE_CLOCK]))
     assert (found.gateway, found.corrected, found.clock_known) == (("Device|hub",), True, True)
 
 
-def test_where_the_device_lost_its_clock_the_arrival_counts() -> None:
+def test_the_arrival_time_is_used_if_the_device_lost_its_clock() -> None:
     lost = clock(dataAbsentReason=coded("unknown", "urn:x"))
     found = one(lost, observation(extension=[BESIDE_CLOCK], issued="2026-03-02T13:00:00Z"))
     assert not found.clock_known
     assert found.moment_ms == NOON_MS + 3_600_000
 
 
-def test_samples_that_came_together_are_readings_of_their_own() -> None:
+def test_each_sample_of_sampled_data_is_a_separate_reading() -> None:
     sampled = {
         "origin": {"value": -3.5, "code": "1"},
         "period": 20,
@@ -152,7 +152,7 @@ def test_samples_that_came_together_are_readings_of_their_own() -> None:
     assert found[2].values[0].bound == ">"
 
 
-def test_each_lead_of_a_heart_trace_has_samples_of_its_own() -> None:
+def test_each_ecg_lead_has_its_own_samples() -> None:
     def lead(code: str, data: str) -> dict[str, Any]:
         sampled = {"origin": {"value": 0}, "period": 10, "dimensions": 1, "data": data}
         return {"code": coded(code), "valueSampledData": sampled}
@@ -166,14 +166,14 @@ def test_each_lead_of_a_heart_trace_has_samples_of_its_own() -> None:
     ]
 
 
-def test_what_says_no_number_is_a_remark() -> None:
+def test_a_non_numeric_value_becomes_a_remark() -> None:
     poor = {"code": coded("150604.11", "urn:x"), "valueBoolean": True}
     found = read(observation("150604", valueQuantity=None, component=[poor]))
     assert found.readings == ()
     assert [(one.about, one.says) for one in found.remarks] == [(("urn:x|150604.11",), ("|true",))]
 
 
-def test_who_uses_a_device_and_when_it_was_calibrated() -> None:
+def test_device_use_periods_and_calibration_times_are_read() -> None:
     use = {
         "resourceType": "DeviceUseStatement",
         "status": "completed",
@@ -230,13 +230,15 @@ def test_who_uses_a_device_and_when_it_was_calibrated() -> None:
         ),
     ],
 )
-def test_what_cannot_be_used_is_refused_by_name(said: dict[str, Any], code: str, reason: str) -> None:
+def test_an_invalid_observation_is_rejected_with_its_code_and_reason(
+    said: dict[str, Any], code: str, reason: str
+) -> None:
     with pytest.raises(Refused, match=reason) as refused:
         read(observation(**said))
     assert refused.value.code == code
 
 
-def test_a_file_about_something_else_says_what_it_has() -> None:
+def test_a_file_without_observations_is_rejected_with_its_resource_types() -> None:
     with pytest.raises(Refused, match=r"contains no Observation .*, only Patient"):
         read_fhir(b'{"resourceType": "Patient"}', UTC)
 

@@ -42,7 +42,10 @@ def values(draw: st.DrawFn) -> Value:
     number = draw(st.none() | st.decimals(0, 1000, places=2))
     bound = draw(st.sampled_from(["", "<", ">"]))
     return Value(
-        kind=kind.names(unit), number=number, unit=kind.scale.usual if number is None else unit, bound=bound
+        kind=kind.names(unit),
+        number=number,
+        unit=kind.scale.default_unit if number is None else unit,
+        bound=bound,
     )
 
 
@@ -53,7 +56,7 @@ def values(draw: st.DrawFn) -> Value:
     st.none() | st.integers(1_772_452_800_001, 1_782_452_800_000),
     st.sampled_from(["UTC", "America/New_York"]),
 )
-def test_a_reading_is_read_again_as_it_was(
+def test_a_reading_round_trips_through_fhir(
     found: list[Value], status: str, number: int | None, until_ms: int | None, zone: str
 ) -> None:
     reading = replace(READING, values=tuple(found), status=status, number=number, run=2, until_ms=until_ms)
@@ -61,14 +64,14 @@ def test_a_reading_is_read_again_as_it_was(
     assert again == replace(reading, run=0 if number is None else 2)
 
 
-def test_without_its_clock_a_reading_has_no_time_but_that_of_its_arrival() -> None:
+def test_a_reading_from_a_lost_clock_is_exported_with_only_its_arrival_time() -> None:
     value = Value(kind=("|mood",), number=Decimal(3), unit="stars")
     lost = replace(READING, clock_known=False, arrived_ms=1_772_452_900_000, values=(value,))
     (again,) = read_again(write_observation(lost)).readings
     assert (again.taken_ms, again.moment_ms, again.values) == (None, lost.moment_ms, lost.values)
 
 
-def test_a_device_is_read_again_as_it_was() -> None:
+def test_a_device_round_trips_through_fhir() -> None:
     device = Device(
         names=("urn:serial|77", "Device|meter"),
         types=(f"{IEEE}|528391",),
@@ -81,7 +84,7 @@ def test_a_device_is_read_again_as_it_was() -> None:
 
 
 @pytest.mark.parametrize("folder", ["fhir-phd", "fhir-r4"])
-def test_published_examples_are_read_again_as_they_were(test_data: Path, folder: str) -> None:
+def test_published_examples_round_trip_through_fhir(test_data: Path, folder: str) -> None:
     for path in sorted((test_data / "devices" / folder).iterdir()):
         found = read_fhir(path.read_bytes(), UTC)
         for reading in found.readings:

@@ -20,7 +20,7 @@ from consilium.applications.devices.tests.exports import apple, archive, dexcom,
 from consilium.applications.devices.tests.file_import_fixtures import BERLIN, DEVICE, imported, watch
 from consilium.applications.devices.tests.home import DAY_MS, HOUR_MS, MINUTE_MS, bind, clock, home, reading
 from consilium.applications.devices.workflows import hub
-from consilium.applications.devices.workflows.listener import Tally, take_lines
+from consilium.applications.devices.workflows.listener import Tally, ingest_lines
 from consilium.client.operations.records import erasure
 from consilium.formats import strict
 from consilium.ledger.errors import Refused
@@ -31,7 +31,7 @@ def stored(book, who):
     return book.ask(lambda one: readings(one, assignments.person_of(one, who), 0, 2**62))
 
 
-def test_the_commands_read_an_export_in_the_device_s_zone(tmp_path):
+def test_an_export_is_imported_in_the_time_zone_of_its_device(tmp_path):
     def run(*typed, status=0):
         return MemoryNode().run(import_module(app.lazy_modules[typed[0]]).app, *typed, status=status)
 
@@ -54,7 +54,7 @@ async def test_each_line_uses_the_zone_of_its_own_device(tmp_path):
         line = {"number": 1, "taken": "2023-11-13 09:00", "value": 97, "unit": "mg/dL"}
         lines = [json.dumps({"device": name, **line}).encode() for name in ("serial|D1", "D2")]
         with strict.collect() as notes:
-            await take_lines(at.gateway, lines, BERLIN, Tally())
+            await ingest_lines(at.gateway, lines, BERLIN, Tally())
         found = await stored(at.book, at.care.petra.identity)
     assert [one.moment_ms % DAY_MS // HOUR_MS for one in found] == [0, 8]
     assert notes.lines == [
@@ -67,9 +67,9 @@ async def test_a_reading_below_the_measuring_range_raises_an_alert(tmp_path):
     async with home(tmp_path) as at:
         await watch(at, "blood glucose below 54 mg/dL")
         await imported(at, dexcom(90, "High", 60))
-        assert await at.book.ask(alerts.waiting) == []
+        assert await at.book.ask(alerts.open_alerts) == []
         assert await imported(at, dexcom(90, "High", 60, "Low")) == {"repeated": 3, "kept": 1}
-        assert len(await at.book.ask(alerts.waiting)) == 1
+        assert len(await at.book.ask(alerts.open_alerts)) == 1
         last = (await stored(at.book, at.care.petra.identity))[-1]
     assert measured(last.reading) == "blood glucose below the measuring range"
 
@@ -85,13 +85,15 @@ async def test_a_reading_below_the_measuring_range_raises_an_alert(tmp_path):
         ("below 54", None, "<", "entered-in-error", None),
     ],
 )
-def test_a_rule_respects_the_side_of_the_measuring_range(rule, number, bound, status, expected):
+def test_a_rule_distinguishes_readings_below_and_above_the_measuring_range(
+    rule, number, bound, status, expected
+):
     value = Value(kind=GLUCOSE.names("mg/dL"), number=number, unit="mg/dL", bound=bound)
     (parsed,) = read_rules([f"blood glucose {rule} mg/dL"])
     assert parsed.is_met(Reading(device=DEVICE, taken_ms=0, values=(value,), status=status)) is expected
 
 
-async def test_readings_of_the_same_minute_are_kept_apart_and_count_once(tmp_path):
+async def test_readings_in_the_same_minute_stay_distinct_and_reimports_are_duplicates(tmp_path):
     scan, automatic = "13-11-2023 08:00,1,,101", "13-11-2023 08:00,0,99"
     scale = {
         "weight.csv": 'Date,"Weight (kg)"\n"2023-11-13 07:00:00",71.4',
@@ -114,8 +116,8 @@ async def test_a_long_import_anchors_its_minutes_as_it_goes(tmp_path, monkeypatc
         return outcomes
 
     async with home(tmp_path) as at:
-        take = at.gateway.take
-        monkeypatch.setattr(at.gateway, "take", take_slowly)
+        take = at.gateway.ingest
+        monkeypatch.setattr(at.gateway, "ingest", take_slowly)
         assert await imported(at, apple(record("HeartRate", 70, "count/min"))) == {"kept": 1}
         assert await at.gateway.anchor(at.gateway.minute) == 0
 
@@ -165,12 +167,12 @@ async def test_nothing_new_is_stored_for_an_erased_account_under_a_legal_hold(tm
         await at.pass_time(2 * HOUR_MS)
 
         assert (await at.measure(2)).refusal.code == "devices.bound_to_nobody"
-        assert await at.gateway.flag() == 0
-        assert await at.book.ask(alerts.waiting) == []
+        assert await at.gateway.submit_alerts() == 0
+        assert await at.book.ask(alerts.open_alerts) == []
         monkeypatch.setattr(hub, "erased_patients", unreachable)
         assert (await at.measure(3)).verdict == "refused"
         assert [one.number for one in await stored(at.book, petra.identity)] == [1]
-        assert await at.book.ask(lambda one: assignments.refused(one, [1], 0)) == []
+        assert await at.book.ask(lambda one: assignments.rejection_counts(one, [1], 0)) == []
 
         await bind(at.book, at.care.north.identity, device="D2")
         assert (await at.measure(1, device="D2")).verdict == "kept"

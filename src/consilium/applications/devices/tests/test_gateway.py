@@ -47,7 +47,7 @@ async def test_each_minute_is_anchored_once(database) -> None:
         assert (known.since, known.last, known.missing, known.count) == (first, at.gateway.minute - 1, 0, 2)
 
 
-async def test_minutes_in_which_the_gateway_did_not_run_show(database) -> None:
+async def test_minutes_while_the_gateway_was_down_count_as_missing(database) -> None:
     async with home(database) as at:
         care = at.care
         await at.measure(1)
@@ -62,7 +62,7 @@ async def test_minutes_in_which_the_gateway_did_not_run_show(database) -> None:
         assert known.missing == 9
 
 
-async def test_no_answer_is_no_minute_lost(database) -> None:
+async def test_a_lost_anchor_response_loses_no_minute(database) -> None:
     """The network takes a minute, and its answer never comes: the gateway says it again, with what came meanwhile
     behind it."""
     async with home(database) as at:
@@ -99,7 +99,7 @@ async def plan_for(at: Home, *responders: bytes, rules: str) -> None:
     await at.book.change(lambda file: alerts.watch(file, at.care.petra.identity, "lungs", at.now_ms))
 
 
-async def test_three_low_readings_are_looked_at_once(database) -> None:
+async def test_three_low_readings_raise_one_alert(database) -> None:
     async with home(database) as at:
         care = at.care
         nurse = await staff(care.north, "nurse")
@@ -127,7 +127,7 @@ async def test_three_low_readings_are_looked_at_once(database) -> None:
         assert (await at.gateway.tick()).flagged == 1
 
 
-async def test_a_day_is_one_record_and_what_comes_late_another_version(database) -> None:
+async def test_a_day_becomes_one_record_and_late_readings_create_a_new_version(database) -> None:
     async with home(database) as at:
         care = at.care
         midnight_ms = at.now_ms // DAY_MS * DAY_MS + DAY_MS
@@ -140,7 +140,7 @@ async def test_a_day_is_one_record_and_what_comes_late_another_version(database)
         (first,) = (await at.gateway.tick()).recorded
         assert (first.patient, first.version, first.refusal) == (care.petra.identity, 1, None)
         late_ms = midnight_ms + 8 * HOUR_MS + 6 * MINUTE_MS
-        await at.gateway.take([reading(3, late_ms, 103, arrived_ms=None)])
+        await at.gateway.ingest([reading(3, late_ms, 103, arrived_ms=None)])
         assert not (await at.gateway.tick()).recorded
         await at.pass_time(7 * HOUR_MS)
         (second,) = (await at.gateway.tick()).recorded
@@ -162,14 +162,14 @@ async def test_a_day_is_one_record_and_what_comes_late_another_version(database)
         assert b"Late by more than an hour: 1 reading" in found[second.record]
 
 
-async def test_who_looked_goes_into_the_chart_of_that_day_and_class(database) -> None:
+async def test_a_closed_alert_is_added_to_the_record_of_its_day_and_category(database) -> None:
     async with home(database) as at:
         nurse = await staff(at.care.north, "nurse")
         await plan_for(at, nurse.identity, rules="body temperature above 38 Cel")
         await bind(at.book, at.care.petra.identity, device="serial|D2", sensitivity=REPRODUCTIVE)
         await at.measure(1, 97)
         await at.measure(1, 39, kind=TEMPERATURE, device="serial|D2")
-        await at.gateway.flag()
+        await at.gateway.submit_alerts()
         (look,) = await sync_alerts(at.care.north, at.book)
         await at.pass_time(2 * DAY_MS)
         first = {one.record: one for one in (await at.gateway.tick()).recorded}
@@ -183,38 +183,38 @@ async def test_who_looked_goes_into_the_chart_of_that_day_and_class(database) ->
         days = await at.book.ask(
             lambda file: sorted(recording._day_of(file, row) for row in file.execute(schema.DAYS.select()))
         )
-        told = [await at.book.ask(lambda file, day=day: content_of(file, Day(*day)).looks) for day in days]
+        told = [await at.book.ask(lambda file, day=day: content_of(file, Day(*day)).alerts) for day in days]
         assert [len(one) for one in told] == [0, 1]
 
 
-async def test_a_patient_who_stays_silent_is_asked_for_again(database) -> None:
+async def test_continued_silence_raises_another_alert(database) -> None:
     async with home(database) as at:
         north = at.care.north
         await plan_for(at, north.identity, rules="no reading for 24 hours")
         for _ in range(2):
             await at.pass_time(DAY_MS - HOUR_MS)
-            assert await at.gateway.flag() == 0
+            assert await at.gateway.submit_alerts() == 0
             await at.pass_time(2 * HOUR_MS)
-            assert await at.gateway.flag() == 1
+            assert await at.gateway.submit_alerts() == 1
             (look,) = await sync_alerts(north, at.book)
             await client.answer(north, look.id)
             await client.close(north, look.id)
             assert await sync_alerts(north, at.book) == []
 
 
-async def test_who_has_just_got_a_device_is_not_silent(database) -> None:
+async def test_silence_is_measured_from_the_start_of_the_assignment(database) -> None:
     async with home(database) as at:
         north = at.care.north
         await at.book.change(lambda file: assignments.release(file, 1, at.now_ms, at.now_ms))
         await plan_for(at, north.identity, rules="no reading for 24 hours")
         await at.pass_time(2 * DAY_MS)
         await bind(at.book, at.care.petra.identity, at.now_ms)
-        assert await at.gateway.flag() == 0
+        assert await at.gateway.submit_alerts() == 0
         await at.pass_time(25 * HOUR_MS)
-        assert await at.gateway.flag() == 1
+        assert await at.gateway.submit_alerts() == 1
 
 
-async def test_a_chart_is_corrected_where_a_device_was_another_s(database) -> None:
+async def test_a_backdated_release_removes_readings_from_the_chart(database) -> None:
     """The nurse says two days later that Petra had given it back before."""
     async with home(database) as at:
         since_ms = at.now_ms
@@ -231,7 +231,9 @@ async def test_a_chart_is_corrected_where_a_device_was_another_s(database) -> No
         assert b"Observation" not in payload
 
 
-async def test_two_programs_record_a_day_once(database, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_two_concurrent_processes_record_a_day_only_once(
+    database, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Somebody anchors by hand while the gateway records: the second waits, and finds nothing left to do."""
     real, is_recording, goes_on = recording.import_records, asyncio.Event(), asyncio.Event()
 
@@ -253,7 +255,7 @@ async def test_two_programs_record_a_day_once(database, monkeypatch: pytest.Monk
         assert [len((await one).recorded) for one in (first, second)] == [1, 0]
 
 
-async def test_a_day_that_fails_waits_for_its_siblings() -> None:
+async def test_all_of_waits_for_every_task_after_a_failure_or_cancellation() -> None:
     ended = []
 
     async def one(number: int) -> None:
@@ -273,7 +275,7 @@ async def test_a_day_that_fails_waits_for_its_siblings() -> None:
     assert ended == [0, 1, 2, 1, 2, 3]
 
 
-async def test_a_plan_that_ends_takes_along_what_nobody_was_asked_yet(database) -> None:
+async def test_ending_a_plan_drops_its_unsubmitted_alerts(database) -> None:
     async with home(database) as at:
         north = at.care.north
         await plan_for(at, north.identity, rules="blood glucose below 54")
@@ -281,26 +283,26 @@ async def test_a_plan_that_ends_takes_along_what_nobody_was_asked_yet(database) 
         await client.plan(north, some("plan"), bytes(32), (), 1)
         assert (await at.gateway.tick()).flagged == 0  # the program was killed before the book heard of it
         await at.book.change(lambda file: alerts.drop_plan(file, "lungs"))
-        assert not await at.gateway.has_news()
+        assert not await at.gateway.has_pending_alerts()
         assert (await at.gateway.tick()).flagged == 0
 
 
-async def test_who_takes_a_look_s_id_keeps_nobody_from_being_asked(database) -> None:
+async def test_an_alert_is_still_raised_if_another_institution_takes_its_id(database) -> None:
     async with home(database) as at:
         north, south = at.care.north, at.care.south
         await plan_for(at, north.identity, rules="blood glucose below 54")
         await at.measure(1, 50)
-        (look,) = await at.book.ask(alerts.waiting)
+        (look,) = await at.book.ask(alerts.open_alerts)
         await client.plan(south, some("another"), bytes(32), [south.identity], 15)
         await client.flag(south, look.id, some("another"))
-        assert [await at.gateway.flag() for _ in range(2)] == [0, 1]
+        assert [await at.gateway.submit_alerts() for _ in range(2)] == [0, 1]
         (look,) = await sync_alerts(north, at.book)
         (known,) = await client.looks(north, [look.id])
         assert known is not None
         assert (look.state, known.institution) == ("flagged", north.identity)
 
 
-async def test_a_clock_that_is_ahead_for_a_moment_stops_nothing(database) -> None:
+async def test_the_gateway_recovers_after_its_clock_was_briefly_ahead(database) -> None:
     async with home(database) as at:
         right, ahead = (
             at.care.north,
@@ -313,7 +315,7 @@ async def test_a_clock_that_is_ahead_for_a_moment_stops_nothing(database) -> Non
         )
         gateway = Gateway(ahead, at.book, at.owner, right)
         await gateway.begin()
-        await gateway.take([reading(1, at.now_ms)])
+        await gateway.ingest([reading(1, at.now_ms)])
         assert not (await gateway.tick()).recorded
         await at.measure(2)
         gateway = Gateway(right, at.book, at.owner, right)
@@ -329,19 +331,19 @@ async def test_a_clock_that_is_ahead_for_a_moment_stops_nothing(database) -> Non
         assert end == 3  # who has the device, and both readings
 
 
-async def test_a_nurse_s_wallet_is_no_gateway(database) -> None:
+async def test_a_nurses_wallet_cannot_act_as_a_gateway(database) -> None:
     async with home(database) as at:
         nurse = at.care.session(await staff(at.care.north, "nurse"))
         assert await code_of(Gateway(nurse, at.book, at.owner).begin()) == "devices.not_a_gateway"
 
 
-async def test_closing_a_look_corrects_the_chart_at_night(database) -> None:
+async def test_closing_an_alert_updates_the_chart_only_in_the_nightly_batch(database) -> None:
     """Soon afterwards it would say on the chain whom the look was about."""
     async with home(database) as at:
         north = at.care.north
         await plan_for(at, north.identity, rules="blood glucose below 54")
         await at.measure(1, 50)
-        await at.gateway.flag()
+        await at.gateway.submit_alerts()
         await at.pass_time(2 * DAY_MS - at.now_ms % DAY_MS + 2 * HOUR_MS)
         assert len((await at.gateway.tick()).recorded) == 1
         (look,) = await sync_alerts(north, at.book)
@@ -354,7 +356,7 @@ async def test_closing_a_look_corrects_the_chart_at_night(database) -> None:
         assert len((await at.gateway.tick()).recorded) == 1
 
 
-async def test_what_is_asked_is_not_taken_for_closed_before_it_is_certified(
+async def test_an_external_alert_is_not_treated_as_closed_before_it_is_certified(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with home(tmp_path) as at, DeviceDatabase(tmp_path / "south.sqlite") as book:
@@ -363,7 +365,7 @@ async def test_what_is_asked_is_not_taken_for_closed_before_it_is_certified(
         await plan_for(at, south.identity, rules="blood glucose below 54")
         await at.measure(1, 50)
         before = await certified_height(south.rpc)
-        await at.gateway.flag()
+        await at.gateway.submit_alerts()
         with monkeypatch.context() as patch:
             patch.setattr(south.rpc, "state", AsyncMock(return_value=(None, before)))
             patch.setattr(south.rpc, "states", AsyncMock(side_effect=lambda keys: [None] * len(keys)))
@@ -372,13 +374,13 @@ async def test_what_is_asked_is_not_taken_for_closed_before_it_is_certified(
         assert len(await external_alerts(south, book, owner)) == 1
 
 
-async def test_another_institution_finds_what_it_is_asked(tmp_path: Path) -> None:
+async def test_another_institution_sees_the_alerts_that_it_must_respond_to(tmp_path: Path) -> None:
     async with home(tmp_path) as at, DeviceDatabase(tmp_path / "south.sqlite") as book:
         south = at.care.south
         owner = await book.owner(south.identity)
         await plan_for(at, south.identity, rules="blood glucose below 54")
         await at.measure(1, 50)
-        await at.gateway.flag()
+        await at.gateway.submit_alerts()
         await at.care.catch_up()
         ((look, found),) = (await external_alerts(south, book, owner)).items()
         assert found.institution == at.care.north.identity

@@ -33,7 +33,9 @@ async def hand_on(book: DeviceDatabase, now_ms: int, *, is_cleared: bool) -> Non
 
 @pytest.mark.integration
 @pytest.mark.parametrize("seed", range(30))
-async def test_nothing_of_the_new_patient_is_in_the_old_chart(seed: int, tmp_path: Path) -> None:
+async def test_no_reading_of_the_new_patient_reaches_the_previous_patients_chart(
+    seed: int, tmp_path: Path
+) -> None:
     """Each reading's value says which it is. The clock is set at any time, and with a new battery it goes back; the
     counter may begin anew; what is in the memory comes in any order; and the nurse writes it down hours later."""
     chance = Random(seed)

@@ -51,12 +51,12 @@ async def lived(path: Path, *, measure: bool) -> tuple[list[bytes], ContractHarn
             )
             world.time_ms = at_ms
             world.ok(APP, sealed.body)
-            await book.change(lambda file, place=sealed.place: minutes.anchored(file, APP.id, place))
+            await book.change(lambda file, place=sealed.position: minutes.mark_anchored(file, APP.id, place))
             told.append(codec.encode(sealed.body))
     return told, world
 
 
-async def test_the_chain_does_not_tell_whether_anybody_measures(tmp_path: Path) -> None:
+async def test_anchors_do_not_reveal_whether_any_readings_arrived(tmp_path: Path) -> None:
     busy, world = await lived(tmp_path / "busy", measure=True)
     quiet, other = await lived(tmp_path / "quiet", measure=False)
     assert [len(one) for one in busy] == [len(one) for one in quiet]
@@ -76,7 +76,7 @@ async def test_no_patient_and_no_device_reaches_the_chain(tmp_path: Path) -> Non
         assert f"device {number:04}".encode() not in chain
 
 
-def test_a_root_is_not_guessed_from_what_came() -> None:
+def test_a_root_cannot_be_recomputed_without_the_entrys_salt() -> None:
     """Whoever knows device, time and value, and tries all values, finds nothing without the entry's salt."""
     secret, guessed = some("secret", 32), some("guessed", 32)
     came = codec.encode(Came(reading(1, NOW_MS, 97)))

@@ -30,7 +30,7 @@ def cases(test_data: Path) -> dict[str, Any]:
     return {one["id"]: one | {"path": folder / one["input"]} for one in found}
 
 
-def test_bodies_are_taken_and_refused_as_their_schemas_say(cases: dict[str, Any]) -> None:
+def test_open_mhealth_examples_are_accepted_or_rejected_as_expected(cases: dict[str, Any]) -> None:
     known = {name: case for name, case in cases.items() if name.startswith("omh-")}
     assert known
     for case in known.values():
@@ -47,7 +47,7 @@ def test_bodies_are_taken_and_refused_as_their_schemas_say(cases: dict[str, Any]
             assert reason in refused.value.detail or "is not one of" in refused.value.detail, name
 
 
-def test_resources_have_as_many_readings_as_they_say(cases: dict[str, Any]) -> None:
+def test_fhir_examples_yield_the_expected_readings(cases: dict[str, Any]) -> None:
     known = [case for name, case in cases.items() if name.startswith(("phd-", "r4-"))]
     assert known
     for case in known:
@@ -69,7 +69,7 @@ def test_resources_have_as_many_readings_as_they_say(cases: dict[str, Any]) -> N
             assert len(missing) == answer["without_value"]
 
 
-def test_series_say_what_is_known_of_them(cases: dict[str, Any]) -> None:
+def test_series_statistics_match_the_known_answers(cases: dict[str, Any]) -> None:
     known = {name: case for name, case in cases.items() if name.startswith("series-")}
     assert known
     for name, case in known.items():
@@ -112,7 +112,7 @@ def test_series_say_what_is_known_of_them(cases: dict[str, Any]) -> None:
             assert abs(float(pulse.per_minute) - answer["pulse_per_minute"]) <= 0.5
 
 
-def test_days_are_paid_for_as_the_code_says(cases: dict[str, Any]) -> None:
+def test_billable_days_and_cpt_codes_match_the_known_answers(cases: dict[str, Any]) -> None:
     known = [case for name, case in cases.items() if name.startswith("days-")]
     assert known
     for case in known:

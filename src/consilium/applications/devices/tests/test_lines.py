@@ -25,21 +25,21 @@ def read(**said: object) -> Reading:
     return found
 
 
-def test_a_line_is_a_reading() -> None:
+def test_a_json_line_is_parsed_as_a_reading() -> None:
     found = read(run=1, number=41, taken="2026-03-02T08:00:00Z", value=5.4, unit="mmol/L")
     assert (found.run, found.number, found.taken_ms, found.arrived_ms) == (1, 41, NOW_MS, NOW_MS)
     assert (kind_of(found.values[0].kind), str(found.values[0].number)) == (GLUCOSE, "5.4")
     assert kind_of(read(value=91, unit="%").values[0].kind) is OXYGEN
 
 
-def test_a_pressure_has_two_numbers() -> None:
+def test_a_blood_pressure_line_is_parsed_into_two_values() -> None:
     found = read(values={"systolic": 141, "diastolic": 87}, unit="mmHg")
     assert [str(one.number) for one in found.values] == ["141", "87"]
     assert found.taken_ms is None  # it has no clock
     assert read(value={"systolic": 141, "diastolic": 87}, unit="mmHg").values == found.values
 
 
-def test_a_clock_is_noted_or_lost() -> None:
+def test_a_clock_line_gives_the_device_time_or_none_if_it_is_lost() -> None:
     (noted,) = read_line(line(clock="2026-03-02T10:00:00Z"), UTC, NOW_MS)
     assert isinstance(noted, ClockNote)
     assert noted.device_ms == NOW_MS + 7_200_000
@@ -64,7 +64,7 @@ def test_a_number_may_be_written_as_in_a_table(said: dict[str, object], number: 
     assert (str(value.number), value.unit) == (number, unit)
 
 
-def test_what_a_meter_shows_is_a_value() -> None:
+def test_meter_texts_such_as_hi_and_120_over_80_are_parsed() -> None:
     (value,) = read(value="HI", unit="mg/dL").values
     assert (value.number, value.bound) == (None, ">")
     for said in ({"value": "120/80 mmHg"}, {"value": "120/80", "kind": "blood pressure"}):
@@ -79,7 +79,7 @@ def test_a_time_may_be_written_as_in_a_table(taken: object) -> None:
     assert read(value=97, taken=taken).taken_ms == NOW_MS
 
 
-def test_a_day_alone_is_a_time_that_is_not_known_better() -> None:
+def test_a_date_without_a_time_spans_the_day_but_cannot_set_a_clock() -> None:
     for taken in ("02.03.2026", "2026-03-02"):
         found = read(value=97, taken=taken)
         assert (found.until_ms or 0) - (found.taken_ms or 0) == 86_400_000
@@ -99,19 +99,21 @@ def test_a_day_alone_is_a_time_that_is_not_known_better() -> None:
         ("", None),
     ],
 )
-def test_a_clock_may_show_any_time(shown: object, taken_ms: int | None) -> None:
+def test_any_device_time_is_accepted_for_readings_and_clock_comparisons(
+    shown: object, taken_ms: int | None
+) -> None:
     assert read(value=97, taken=shown).taken_ms == taken_ms
     (noted,) = read_line(line(clock=shown), UTC, NOW_MS)
     assert isinstance(noted, ClockNote)
     assert noted.device_ms == taken_ms
 
 
-def test_what_is_unknown_is_kept_as_such() -> None:
+def test_an_unknown_measurement_kind_is_stored_under_its_name() -> None:
     found = read(value=3, kind="mood")
     assert found.values[0].kind == ("|mood",)
 
 
-def test_a_document_on_a_line_is_read_as_one() -> None:
+def test_a_fhir_observation_on_one_line_is_parsed() -> None:
     observation = {
         "resourceType": "Observation",
         "status": "final",
@@ -153,7 +155,9 @@ def test_a_document_on_a_line_is_read_as_one() -> None:
         ({"values": {f"mood {number}": 1 for number in range(65)}}, "bad_member", "too many"),
     ],
 )
-def test_what_does_not_fit_is_refused_by_name(said: dict[str, object], code: str, reason: str) -> None:
+def test_an_invalid_line_is_rejected_with_its_code_and_reason(
+    said: dict[str, object], code: str, reason: str
+) -> None:
     with pytest.raises(Refused) as refused:
         read_line(line(**said), UTC, NOW_MS)
     assert refused.value.code == f"devices.{code}"
@@ -163,6 +167,6 @@ def test_what_does_not_fit_is_refused_by_name(said: dict[str, object], code: str
 @pytest.mark.parametrize(
     "raw", [b"", b"x", b"[]", b"[" * 100_000, b'{"device": "' + b"x" * 300 + b'"}', b"\xff\xfe"]
 )
-def test_no_line_breaks_the_reader(raw: bytes) -> None:
+def test_a_malformed_line_is_rejected_without_crashing_the_reader(raw: bytes) -> None:
     with pytest.raises(Refused, match="devices"):
         read_line(raw, UTC, NOW_MS)

@@ -13,13 +13,13 @@ import pytest
 
 from consilium.applications.devices.database.days import ReadingFlag, readings
 from consilium.applications.devices.tests.home import Home, home
-from consilium.applications.devices.workflows.file_import import take_path
+from consilium.applications.devices.workflows.file_import import import_file
 from consilium.applications.devices.workflows.listener import (
     HOST,
     Tally,
+    ingest_lines,
+    ingest_stream,
     serving,
-    take_input,
-    take_lines,
 )
 
 TABLE = """time,glucose mg/dL
@@ -33,7 +33,7 @@ TABLE = """time,glucose mg/dL
 async def take_file(at, raw, zone, device, tally):
     path = at.book.database.folder.parent / "readings"
     path.write_bytes(raw)
-    return await take_path(at.gateway, path, zone, device, tally)
+    return await import_file(at.gateway, path, zone, device, tally)
 
 
 def line(number: int, **more: Any) -> bytes:
@@ -43,7 +43,7 @@ def line(number: int, **more: Any) -> bytes:
 
 
 @pytest.mark.integration
-async def test_a_port_answers_each_line_once_it_is_safe(tmp_path: Path) -> None:
+async def test_the_listener_replies_to_each_line_with_its_outcome(tmp_path: Path) -> None:
     async with home(tmp_path) as at, serving(at.gateway, 0, UTC, Tally()) as port:
         reader, writer = await asyncio.open_connection(HOST, port)
         writer.write(
@@ -63,7 +63,7 @@ async def test_a_port_answers_each_line_once_it_is_safe(tmp_path: Path) -> None:
         assert answers[2]["why"]["code"] == "devices.bound_to_nobody"
 
 
-async def test_what_names_no_device_is_refused_by_itself(tmp_path: Path) -> None:
+async def test_a_line_without_a_device_is_rejected_without_affecting_the_others(tmp_path: Path) -> None:
     async with home(tmp_path) as at:
         tally, observation = (
             Tally(),
@@ -71,11 +71,11 @@ async def test_what_names_no_device_is_refused_by_itself(tmp_path: Path) -> None
         )
         observation |= {"effectiveDateTime": "2023-11-14T08:00:00Z", "valueQuantity": {"value": 1}}
         sent = [line(1), line(2, device=" "), json.dumps(observation).encode(), line(3)]
-        answers = await take_lines(at.gateway, sent, UTC, tally)
+        answers = await ingest_lines(at.gateway, sent, UTC, tally)
         assert [next(iter(one)) for one in answers] == ["kept", "error", "error", "kept"]
 
 
-async def test_a_table_that_is_exported_again_counts_once(tmp_path: Path) -> None:
+async def test_importing_a_table_again_stores_only_its_new_readings(tmp_path: Path) -> None:
     async with home(tmp_path) as at:
         first, second = Tally(), Tally()
         await take_file(at, TABLE.encode(), UTC, ("serial|D1",), first)
@@ -85,7 +85,7 @@ async def test_a_table_that_is_exported_again_counts_once(tmp_path: Path) -> Non
         assert (second.value["kept"], second.value["repeated"]) == (1, 4)
 
 
-async def test_lines_of_a_file_that_are_wrong_are_named(tmp_path: Path) -> None:
+async def test_invalid_lines_of_a_file_are_reported_by_number(tmp_path: Path) -> None:
     async with home(tmp_path) as at:
         tally = Tally()
         wrong = await take_file(at, b"\n".join([line(1), b"{}", line(2)]), UTC, (), tally)
@@ -93,7 +93,7 @@ async def test_lines_of_a_file_that_are_wrong_are_named(tmp_path: Path) -> None:
         assert tally.value["kept"] == 2
 
 
-async def test_a_clock_that_began_anew_keeps_no_reading_back(tmp_path: Path) -> None:
+async def test_readings_are_still_accepted_after_the_clock_resets_to_1970(tmp_path: Path) -> None:
     """A battery was changed, and the device counts from 1970."""
 
     def taken(number: int) -> bytes:
@@ -103,7 +103,7 @@ async def test_a_clock_that_began_anew_keeps_no_reading_back(tmp_path: Path) -> 
         now_ms = at.now_ms
         clocks = [line(0, clock=one) for one in ("1970-01-01T00:05:00Z", None)]
         sent = [taken(1), clocks[0], taken(2), clocks[1], taken(3)]
-        answers = await take_lines(at.gateway, sent, UTC, Tally())
+        answers = await ingest_lines(at.gateway, sent, UTC, Tally())
         assert [next(iter(one)) for one in answers] == ["kept", "clocks", "kept", "clocks", "kept"]
         kept = await at.book.ask(
             lambda file: readings(file, file.database.patient_ref(at.care.petra.identity), 0, 2**62)
@@ -112,16 +112,16 @@ async def test_a_clock_that_began_anew_keeps_no_reading_back(tmp_path: Path) -> 
     assert [one.number for one in kept if ReadingFlag.UNTIMED in one.marks] == [1, 3]
 
 
-async def test_a_file_of_lines_may_begin_with_a_wrong_one(tmp_path: Path) -> None:
+async def test_a_json_lines_file_is_recognised_even_if_its_first_line_is_invalid(tmp_path: Path) -> None:
     async with home(tmp_path) as at:
         wrong = await take_file(at, b"\n".join([line(1, taken="soon"), line(2)]), UTC, (), Tally())
         assert [(one["line"], "`taken`" in one["error"]["detail"]) for one in wrong] == [(1, True)]
 
 
-async def test_standard_input_ends_with_its_last_line(tmp_path: Path, capsys: Any) -> None:
+async def test_the_last_line_of_standard_input_is_read_without_a_newline(tmp_path: Path, capsys: Any) -> None:
     async def take(at: Home, raw: bytes) -> Tally:
         tally = Tally()
-        await take_input(at.gateway, io.BufferedReader(io.BytesIO(raw)), UTC, tally)  # type: ignore[arg-type]
+        await ingest_stream(at.gateway, io.BufferedReader(io.BytesIO(raw)), UTC, tally)  # type: ignore[arg-type]
         return tally
 
     async with home(tmp_path) as at:

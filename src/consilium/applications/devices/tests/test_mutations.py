@@ -70,12 +70,12 @@ def read_json(document):
     ],
     ids=["dexcom", "libreview", "omron", "withings", "withings watch", "table"],
 )
-def test_tables(lines, file_name, harmless):
+def test_the_table_reader_silently_ignores_only_harmless_fields(lines, file_name, harmless):
     """The last duration of a watch's row is harmless, because no sample follows it."""
     assert ignored_fields(list(csv.DictReader(lines)), lambda rows: read_rows(rows, file_name)) == harmless
 
 
-def test_apple_health():
+def test_the_apple_health_reader_silently_ignores_only_the_source_name():
     def read_record(attributes):
         written = " ".join(f"{name}={quoteattr(value)}" for name, value in attributes.items())
         return read(apple(f"<Record {written}/>").encode(), UTC)
@@ -85,7 +85,7 @@ def test_apple_health():
     assert ignored_fields(attributes | {"sourceName": "Phone"}, read_record) == {"sourceName"}
 
 
-def test_fhir():
+def test_the_fhir_reader_silently_ignores_only_the_unit_system():
     document = observation(
         id="one",
         valueQuantity={"value": 70, "comparator": "<", "code": "%", "system": "http://unitsofmeasure.org"},
@@ -98,7 +98,7 @@ def test_fhir():
     assert ignored_fields(document, read_json) == {"valueQuantity.system"}
 
 
-def test_open_mhealth():
+def test_the_open_mhealth_reader_silently_ignores_only_harmless_header_fields():
     header = HEADER | {
         "user_id": "ada",
         "acquisition_provenance": {"source_name": "app", "modality": "sensed"},
@@ -126,7 +126,7 @@ def test_open_mhealth():
         {"clock": "2026-03-02T08:00:00Z", "arrived": "2026-03-02T09:00:00Z", "value": 95},
     ],
 )
-def test_gateway_lines(line):
+def test_the_line_reader_silently_ignores_no_field(line):
     assert not ignored_fields(
         {"device": "D1", **line}, lambda one: read_line(json.dumps(one).encode(), UTC, 1)
     )

@@ -19,20 +19,20 @@ def read(value: Any, schema: str = "") -> Any:
     return read_open_mhealth(json.dumps(value).encode(), UTC, schema)
 
 
-def test_a_body_is_a_reading_with_its_circumstances() -> None:
+def test_a_body_becomes_a_reading_and_its_context_becomes_remarks() -> None:
     found = read(GLUCOSE | {"temporal_relationship_to_meal": "fasting"})
     (value,) = found.readings[0].values
     assert (kind_of(value.kind), value.number, value.unit) == (measurements.GLUCOSE, 95, "mg/dL")
     assert found.remarks[0].says == ("|fasting",)
 
 
-def test_a_data_point_has_its_name_its_arrival_and_whose_it_is() -> None:
+def test_the_header_gives_a_reading_its_id_arrival_time_and_person() -> None:
     (found,) = read({"header": HEADER | {"user_id": "ada"}, "body": GLUCOSE}).readings
     assert (found.names, found.person) == (("omh|one",), ("omh|ada",))
     assert (found.arrived_ms or 0) - (found.taken_ms or 0) == 60_000
 
 
-def test_the_lowest_of_four_months_is_no_reading_of_glucose() -> None:
+def test_a_statistic_is_not_treated_as_a_glucose_reading() -> None:
     months = {
         "time_interval": {
             "start_date_time": "2026-01-01T00:00:00Z",
@@ -64,24 +64,24 @@ def test_the_lowest_of_four_months_is_no_reading_of_glucose() -> None:
         ),
     ],
 )
-def test_what_the_schema_does_not_allow_is_named(change: dict[str, Any], reason: str) -> None:
+def test_a_schema_violation_is_named_in_the_error(change: dict[str, Any], reason: str) -> None:
     with pytest.raises(Refused) as refused:
         read(GLUCOSE | change)
     assert reason in refused.value.detail
 
 
-def test_earlier_versions_knew_mornings_and_readings_without_a_time() -> None:
+def test_older_schemas_allow_parts_of_a_day_and_readings_without_a_time() -> None:
     morning = {"time_interval": {"date": "2026-03-02", "part_of_day": "morning"}}
     assert read(GLUCOSE | {"effective_time_frame": morning}, "blood-glucose-3.0").readings
     assert read({"blood_glucose": GLUCOSE["blood_glucose"]}, "blood-glucose-2.0").readings[0].taken_ms is None
 
 
-def test_steps_take_some_time() -> None:
+def test_a_step_count_requires_a_time_interval() -> None:
     with pytest.raises(Refused, match="'time_interval' is a required property"):
         read({"step_count": {"value": 60, "unit": "steps"}, "effective_time_frame": NOON})
 
 
-def test_a_data_point_of_something_else_is_taken_and_has_no_readings() -> None:
+def test_a_data_point_with_an_unsupported_schema_has_no_readings() -> None:
     walk = HEADER | {"schema_id": {"namespace": "omh", "name": "physical-activity", "version": "1.0"}}
     assert read({"header": walk, "body": {}}).readings == ()
 
@@ -123,7 +123,9 @@ def test_a_data_point_of_something_else_is_taken_and_has_no_readings() -> None:
         ),
     ],
 )
-def test_other_things_are_measured_too(schema: str, body: Any, kind: Any, reason: str) -> None:
+def test_other_measurement_schemas_are_parsed_and_validated(
+    schema: str, body: Any, kind: Any, reason: str
+) -> None:
     body = body | {"effective_time_frame": NOON}
     if reason:
         with pytest.raises(Refused, match=reason):
@@ -132,12 +134,12 @@ def test_other_things_are_measured_too(schema: str, body: Any, kind: Any, reason
         assert kind_of(read(body, schema).readings[0].values[0].kind) is kind
 
 
-def test_all_that_a_header_lacks_is_named() -> None:
+def test_the_error_lists_every_missing_header_field() -> None:
     with pytest.raises(Refused, match="header: 'id' is a required property; header: 'schema_id' is"):
         read({"header": {"creation_date_time": "2026-03-02T12:01:00Z"}, "body": {}})
 
 
-def test_data_points_stand_in_a_list_or_one_a_line() -> None:
+def test_data_points_can_be_a_json_list_or_one_per_line() -> None:
     point = json.dumps({"header": HEADER, "body": GLUCOSE}).encode()
     assert len(read_open_mhealth(b"[" + point + b"," + point + b"]", UTC).readings) == 2
     assert len(read_open_mhealth(point + b"\n" + point + b"\n", UTC).readings) == 2

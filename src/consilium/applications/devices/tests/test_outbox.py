@@ -41,10 +41,10 @@ async def test_a_day_is_not_recorded_twice_after_a_failover(at):
     assert await record_count(at) == 1
 
 
-async def test_a_rejected_correction_does_not_repeat_the_record(at, monkeypatch):
+async def test_a_rejected_correction_does_not_duplicate_the_daily_record(at, monkeypatch):
     measured_ms = at.now_ms - 2 * DAY_MS
     await record(at)
-    await at.gateway.take([reading(2, measured_ms + 1, 103, arrived_ms=None)])
+    await at.gateway.ingest([reading(2, measured_ms + 1, 103, arrived_ms=None)])
     monkeypatch.setattr(
         corrections, "correct", AsyncMock(side_effect=RefusedByLedger("corrections.unknown_record"))
     )

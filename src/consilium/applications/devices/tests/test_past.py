@@ -32,16 +32,16 @@ def ms(moment: datetime) -> int:
         ("2h", datetime(2026, 3, 2, 11, 30, tzinfo=BERLIN)),
     ],
 )
-def test_times_are_those_of_the_patients_place(typed: str, meant: datetime) -> None:
+def test_entered_times_are_resolved_in_the_patients_time_zone(typed: str, meant: datetime) -> None:
     assert past(typed).ms(ms(NOW), BERLIN) == ms(meant)
 
 
-def test_a_day_begins_where_the_patients_are() -> None:
+def test_a_date_means_midnight_in_the_patients_time_zone() -> None:
     assert past("2026-03-02").ms(ms(NOW), NEW_YORK) == ms(datetime(2026, 3, 2, tzinfo=NEW_YORK))
 
 
 @pytest.mark.parametrize("typed", ["14:00", "2026-03-03", "2027-03-02", "2026-03-02T13:00Z"])
-def test_nothing_has_happened_in_the_future(typed: str) -> None:
+def test_a_future_time_is_rejected(typed: str) -> None:
     with pytest.raises(Refused, match="is in the future"):
         past(typed).ms(ms(NOW), BERLIN)
 
@@ -49,6 +49,6 @@ def test_nothing_has_happened_in_the_future(typed: str) -> None:
 @pytest.mark.parametrize(
     "typed", ["", "now", "3/2/2026", "2026-02-30", "25:00", "0026-03-02", "2026-03-02 9", "5x"]
 )
-def test_what_is_no_time_is_refused_at_once(typed: str) -> None:
+def test_invalid_time_text_is_rejected_when_parsed(typed: str) -> None:
     with pytest.raises(Refused, match="bad_value"):
         past(typed)

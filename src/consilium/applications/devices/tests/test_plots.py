@@ -54,7 +54,7 @@ def test_no_line_crosses_a_missing_reading() -> None:
     assert len(broken) == 2
 
 
-def test_what_is_known_to_be_missing_breaks_a_line_too() -> None:
+def test_a_known_gap_breaks_the_line() -> None:
     noon = START_MS + 720 * MINUTE_MS
     assert len(lines(draw(plot(day(), missing=[(noon, noon + 10 * MINUTE_MS)]), "svg"))) == 2
 
@@ -66,7 +66,7 @@ def test_days_without_readings_break_the_line_through_the_means() -> None:
     assert [points for points in drawn if points > 1][-2:] == [4, 4]
 
 
-def test_the_words_say_what_the_picture_shows() -> None:
+def test_the_text_description_matches_the_plot_and_is_embedded_in_the_svg() -> None:
     said = describe_plot(
         plot(day(9, 10), target=(70, 140), late=[START_MS], corrected=[START_MS, START_MS + 600_000])
     )
@@ -91,7 +91,7 @@ def test_a_day_without_readings_is_a_gap() -> None:
 
 
 @pytest.mark.parametrize("dark", [False, True])
-def test_a_picture_for_people_and_files(dark: bool) -> None:
+def test_a_png_has_the_expected_size_and_an_embedded_description(dark: bool) -> None:
     pressures = [
         series([START_MS, START_MS + DAY_MS], [one, one + 5], kind)
         for one, kind in ((120, measurements.SYSTOLIC), (80, measurements.DIASTOLIC))
@@ -102,7 +102,7 @@ def test_a_picture_for_people_and_files(dark: bool) -> None:
 
 
 @pytest.mark.parametrize("look", [LIGHT, DARK])
-def test_everything_stands_out_from_the_page(look: Any) -> None:
+def test_theme_colours_meet_the_wcag_contrast_ratio(look: Any) -> None:
     """Contrast as WCAG 2.2 counts it: 4.5 for text, 3 for lines."""
 
     def brightness(colour: str) -> float:
@@ -120,7 +120,7 @@ def test_everything_stands_out_from_the_page(look: Any) -> None:
         assert min(contrast(one, page) for one in (look.ink, look.soft, *look.lines)) >= 4.5
 
 
-def test_without_matplotlib_it_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_plotting_without_matplotlib_reports_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
     known = builtins.__import__
 
     def without(name: str, *rest: Any) -> Any:
@@ -134,7 +134,7 @@ def test_without_matplotlib_it_says_what_to_install(monkeypatch: pytest.MonkeyPa
     assert refused.value.code == "devices.no_plots"
 
 
-def test_times_are_those_of_the_patient_s_place_when_clocks_change() -> None:
+def test_axis_labels_use_the_patients_zone_when_daylight_saving_time_starts() -> None:
     def said(svg: bytes) -> Iterator[str]:
         return (one.text or "" for one in ElementTree.fromstring(svg).iter(f"{SVG}text"))
 

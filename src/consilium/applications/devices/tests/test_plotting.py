@@ -55,7 +55,7 @@ def test_a_file_is_drawn_without_a_node(table: Path, tmp_path: Path) -> None:
         (["--out", "home.png", "--since", "2027-01-01"], "no readings in this period"),
     ],
 )
-def test_what_cannot_be_drawn_says_why(
+def test_plot_file_explains_why_it_cannot_draw_a_plot(
     table: Path, given: list[str], reason: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -75,7 +75,7 @@ async def ward(care: MemoryNetwork, file: Path) -> None:
             await book.take([one], arrived_ms)
 
 
-def test_a_patient_s_day_is_drawn_from_the_book(tmp_path: Path) -> None:
+def test_a_patients_day_is_plotted_from_the_database(tmp_path: Path) -> None:
     node = MemoryNode(lambda care: ward(care, tmp_path / "book.sqlite"))
     patient = wallet_of("petra").identity.hex()
     said = node.run(app, "plot", "--patient", patient, "--since", "2026-03-02", "--out", str(tmp_path / "day.png"),

@@ -49,7 +49,9 @@ def pressure(number: int, hour: int, high: int, low: int) -> StoredReading:
     )
 
 
-async def test_a_patient_sees_a_day(consilium_cluster: Any, visitor: Visitor) -> None:
+async def test_a_patient_sees_a_day_of_readings_in_the_portal(
+    consilium_cluster: Any, visitor: Visitor
+) -> None:
     session, patient = consilium_cluster.session(0), consilium_cluster.patient.wallet
     day = [glucose(number) for number in range(288) if not 140 < number < 160]
     gap = Gap(1, 1, 141, 159, day[140].moment_ms, day[141].moment_ms)
@@ -59,7 +61,7 @@ async def test_a_patient_sees_a_day(consilium_cluster: Any, visitor: Visitor) ->
         start_ms = MIDNIGHT_MS + shift * DAY_MS
         gaps = [gap] if shift else []
         found = Content(date(2026, 3, 2 + shift), start_ms, start_ms + DAY_MS, moved, gaps, [], NAMES)
-        raw = daily_record.record(found, patient.identity, session.identity, BERLIN, start_ms + DAY_MS)
+        raw = daily_record.build_record(found, patient.identity, session.identity, BERLIN, start_ms + DAY_MS)
         await import_records(
             session, patient.identity, [Payload(raw, daily_record.header(found), (GENERAL,))], unsorted=True
         )

@@ -45,13 +45,13 @@ def day_of(run_node: Callable[..., str], web_packages: None) -> Callable[..., An
 
     def read(*day: StoredReading, gaps: tuple[Gap, ...] = (), browser: str = "Europe/Berlin") -> Any:
         content = Content(date(2026, 3, 29), MIDNIGHT_MS, MIDNIGHT_MS + DAY_MS, day, gaps, (), NAMES)
-        raw = daily_record.record(content, some("petra"), some("north"), BERLIN, MIDNIGHT_MS + DAY_MS)
+        raw = daily_record.build_record(content, some("petra"), some("north"), BERLIN, MIDNIGHT_MS + DAY_MS)
         return json.loads(run_node(script, browser, given=raw.decode()))
 
     return read
 
 
-def test_a_sensor_s_day_with_a_gap_on_the_day_when_clocks_change(day_of: Callable[..., Any]) -> None:
+def test_the_portal_plots_a_day_with_a_gap_and_a_daylight_saving_change(day_of: Callable[..., Any]) -> None:
     day = [kept(number, 5 * number, 90 + number % 7) for number in range(288) if not 100 < number < 110]
     gap = Gap(1, 1, 101, 109, MIDNIGHT_MS + 500 * MINUTE_MS, MIDNIGHT_MS + 550 * MINUTE_MS)
     found = day_of(*day, gaps=(gap,))
@@ -67,7 +67,7 @@ def test_a_sensor_s_day_with_a_gap_on_the_day_when_clocks_change(day_of: Callabl
     assert (elsewhere["clocks"][0][0], elsewhere["clocks"][0][-1]) == ("00:00", "00:55")
 
 
-def test_pressures_are_drawn_together_and_what_came_late_is_marked(day_of: Callable[..., Any]) -> None:
+def test_both_pressures_share_a_plot_and_late_readings_are_marked(day_of: Callable[..., Any]) -> None:
     def pressure(number: int, high: int, low: int, mark: ReadingFlag) -> StoredReading:
         one = kept(number, 60 * number, high, mark, kind=SYSTOLIC)
         lower = Value(kind=DIASTOLIC.names("mm[Hg]"), number=low, unit="mm[Hg]")  # type: ignore[arg-type]
@@ -91,6 +91,6 @@ def test_pressures_are_drawn_together_and_what_came_late_is_marked(day_of: Calla
     assert [point["isLate"] for point in one["series"][0]["points"]] == [False, True]
 
 
-def test_what_contradicts_is_not_drawn(day_of: Callable[..., Any]) -> None:
+def test_a_conflicting_value_is_not_plotted(day_of: Callable[..., Any]) -> None:
     found = day_of(kept(1, 60, 95), kept(1, 60, 300, ReadingFlag.CONTRADICTS), kept(2, 65, 96))
     assert [point["value"] for point in found["measured"][0]["series"][0]["points"]] == [95, 96]

@@ -34,7 +34,7 @@ async def test_a_reading_is_proved_offline(tmp_path: Path) -> None:
     found = proofs.verify(raw, genesis)
     assert isinstance(found.entry, Came)
     assert (str(found.entry.reading.values[0].number), found.gateway) == ("92", north)
-    assert found.fixed_ms >= found.last * MINUTE_MS
+    assert found.anchored_ms >= found.last_minute * MINUTE_MS
     assert isinstance(proofs.verify(bound, genesis).entry, Bound)  # who had it is fixed as well
 
     proof = codec.decode(raw, Proof, proofs.PROOF_BYTES_MAX)
@@ -56,7 +56,7 @@ async def test_a_reading_is_proved_offline(tmp_path: Path) -> None:
         (b'{"device": "D1"}\n', "a text"),
         ("Uhrzeit;Blutdruck\n".encode("utf-16"), "a text"),
         (proof.receipt, "a receipt"),
-        (raw[:-1], "it is truncated"),
+        (raw[:-1], "the file is truncated"),
         (raw + b"\0", "in another format"),
         (b"\x89PNG\r\n\x1a\n\0", "in another format"),
         (b"\x92\x05\x05", "in another format"),
@@ -68,7 +68,7 @@ async def test_a_reading_is_proved_offline(tmp_path: Path) -> None:
         proofs.verify(b"\x99\x02" + raw[2:] + b"\0", genesis)
 
 
-async def test_what_came_just_now_is_proved_in_a_minute(tmp_path: Path) -> None:
+async def test_a_reading_cannot_be_proved_before_its_minute_is_anchored(tmp_path: Path) -> None:
     async with home(tmp_path) as at:
         await measured(at)
         await at.measure(6)

@@ -68,7 +68,9 @@ def places(value: Any, path: tuple[Any, ...] = ()) -> list[tuple[Any, ...]]:
 
 
 @given(st.sampled_from(DOCUMENTS), st.data())
-def test_a_document_with_something_odd_in_it(document: dict[str, Any], data: st.DataObject) -> None:
+def test_a_document_with_a_mutated_value_never_crashes_the_reader(
+    document: dict[str, Any], data: st.DataObject
+) -> None:
     changed = json.loads(json.dumps(document))
     *around, last = data.draw(st.sampled_from(places(changed)))
     holder = changed
@@ -79,7 +81,9 @@ def test_a_document_with_something_odd_in_it(document: dict[str, Any], data: st.
 
 
 @given(st.sampled_from(SAME), st.integers(0, 150), st.integers(0, 4), st.text(TYPED, max_size=4))
-def test_a_table_in_which_somebody_typed(text: str, place: int, gone: int, typed: str) -> None:
+def test_a_table_with_a_random_edit_never_crashes_the_reader(
+    text: str, place: int, gone: int, typed: str
+) -> None:
     use((text[:place] + typed + text[place + gone :]).encode("utf-8", "surrogatepass"))
 
 
@@ -107,6 +111,6 @@ def test_a_table_in_which_somebody_typed(text: str, place: int, gone: int, typed
         ),
     ],
 )
-def test_past_its_limits_a_file_is_refused_before_it_is_read(raw: bytes, reason: str) -> None:
+def test_a_file_that_exceeds_a_limit_is_rejected(raw: bytes, reason: str) -> None:
     with pytest.raises(Refused, match=reason):
         read(raw, BERLIN)

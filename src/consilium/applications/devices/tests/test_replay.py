@@ -55,7 +55,7 @@ def steps(*acts: tuple[float, str, str, Any]) -> Sequence[dict[str, Any]]:
     ]
 
 
-async def test_streams_alarms_and_files_are_answered(tmp_path: Path) -> None:
+async def test_replay_handles_stream_alarm_and_file_cases(tmp_path: Path) -> None:
     had = {"bindings": [{"device": "D1", "person": "P1", "since": at(-60)}], "revoked": {"D1": at(100)}}
     stream = lines(had, sent(1, 0), sent(2, 5), sent(2, 5), sent(5, 20), sent(4, 15, 80), sent(9, 100))
     rule = {
@@ -111,7 +111,7 @@ async def test_streams_alarms_and_files_are_answered(tmp_path: Path) -> None:
     assert differing["case"] == "wrong"
 
 
-async def test_cases_at_the_same_time_have_the_same_people(tmp_path: Path) -> None:
+async def test_concurrent_replay_cases_can_share_the_same_responders(tmp_path: Path) -> None:
     rule = {"answer_within_minutes": 10, "responders": ["nurse Eibe", "doctor Linde"]}
     pulse = rule | {"when": "pulse above 120 in two readings in a row"}
     pressure = rule | {
@@ -154,7 +154,7 @@ async def test_cases_at_the_same_time_have_the_same_people(tmp_path: Path) -> No
     assert (found["differ"], found["not_replayable"]) == ([], [])
 
 
-async def test_numbers_that_are_missing_where_a_device_was_handed_on(tmp_path: Path) -> None:
+async def test_replay_reports_missing_numbers_across_a_reassignment(tmp_path: Path) -> None:
     had = {
         "bindings": [
             {"device": "D1", "person": "P1", "since": at(-60), "until": at(20)},
@@ -191,7 +191,7 @@ async def test_files_are_read_in_the_zone_and_the_unit_of_their_patient(tmp_path
 
 
 @pytest.mark.timeout(300)
-async def test_recorded_and_ruled_answers_agree(test_data: Path) -> None:
+async def test_replay_agrees_with_the_expected_answers_of_the_test_data(test_data: Path) -> None:
     """All but the bulk, which `test_known_answers` has."""
     folder = test_data / "devices"
     if not folder.is_dir():

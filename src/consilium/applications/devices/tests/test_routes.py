@@ -85,7 +85,7 @@ async def test_a_low_reading_reaches_the_subscriber_and_the_nurse(ward):
     patient, serial = await ward.admit("Ada")
     pager = await ward.gateway.service("devices.monitor", scope="system/Task.r")
     async with hook() as (received, address):
-        wanted = requests.written(
+        wanted = requests.to_resource(
             requests.Asked(topics.TASK.url, address, requests.FULL), "x", "requested", ""
         )
         for caller in (ward.hub, ward.nurse):
@@ -118,14 +118,14 @@ async def test_a_low_reading_reaches_the_subscriber_and_the_nurse(ward):
     assert (await ward.alerts(patient), await ward.values(patient)) == ([], [86])
 
 
-async def test_a_plain_post_only_files_the_record(ward):
+async def test_a_plain_fhir_post_raises_no_alert_and_stores_no_device_reading(ward):
     patient, serial = await ward.admit("Grace")
     reading = oxygen(serial, 80, subject={"reference": f"Patient/{patient.hex()}"})
     assert (await ward.hub.post("/fhir/Observation", reading)).status == 201
     assert (await ward.alerts(patient), await ward.values(patient)) == ([], [])
 
 
-async def test_bad_readings_are_named_and_change_nothing(ward):
+async def test_invalid_readings_are_rejected_with_a_reason_and_not_stored(ward):
     (patient, serial), (other, _) = await ward.admit("Edith"), await ward.admit("Mary")
     without_device = {name: value for name, value in oxygen(serial, 97).items() if name != "device"}
     for bad, words in (
@@ -142,7 +142,7 @@ async def test_bad_readings_are_named_and_change_nothing(ward):
     assert await ward.values(patient) == []
 
 
-async def test_a_returned_device_no_longer_records(ward):
+async def test_readings_from_a_released_device_are_rejected(ward):
     patient, serial = await ward.admit("Joan")
     label = f"(01)04012345123456(21){serial}"
     assert (await ward.nurse.post(f"{APP}/releases", {"serial": label})).status == 204
@@ -171,12 +171,12 @@ async def test_a_later_assignment_to_the_same_patient_keeps_the_category(ward, c
     assert [(one.sensitivity, one.is_cleared) for one in found] == [(code, False), (code, True)]
 
 
-async def test_a_subscription_that_changes_to_tasks_receives_only_new_alerts(ward):
+async def test_a_subscription_that_is_changed_to_fhir_tasks_receives_only_new_alerts(ward):
     (_, old_serial), (patient, serial) = await ward.admit("Hertha"), await ward.admit("Lise")
     pager = await ward.gateway.service("devices.monitor", scope="system/*.rs")
     async with hook() as (received, address):
         before, after = (
-            requests.written(requests.Asked(topic.url, address, requests.FULL), "x", "requested", "")
+            requests.to_resource(requests.Asked(topic.url, address, requests.FULL), "x", "requested", "")
             for topic in (topics.RECORD, topics.TASK)
         )
         identifier = (await pager.post("/fhir/Subscription", before)).json["id"]

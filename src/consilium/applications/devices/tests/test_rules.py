@@ -20,7 +20,7 @@ def rule(text: str) -> ThresholdRule:
     return found
 
 
-def test_a_sentence_is_a_rule() -> None:
+def test_a_sentence_is_parsed_into_a_threshold_rule() -> None:
     found = rule("Oxygen saturation  below 90 % in three readings in a row.")
     assert (found.kind, found.is_below, found.number, found.row) == (OXYGEN, True, Decimal(90), 3)
     assert rule("SpO2 under 90").kind is OXYGEN
@@ -37,7 +37,7 @@ def test_one_sentence_may_have_two_rules() -> None:
     assert silence == MissingDataRule("no blood pressure for 2 days", SYSTOLIC, 48 * HOUR_MS)
 
 
-def test_a_rule_compares_in_its_own_unit() -> None:
+def test_a_reading_is_converted_to_the_rules_unit_before_comparison() -> None:
     low = rule("blood glucose below 54 mg/dL")
     assert low.is_met(reading(1, 0, Decimal("3.0"), unit="mmol/L")) is False
     assert low.is_met(reading(1, 0, Decimal("2.9"), unit="mmol/L")) is True
@@ -47,7 +47,7 @@ def test_a_rule_compares_in_its_own_unit() -> None:
     assert low.is_met(reading(1, 0, 120, kind=SYSTOLIC)) is None
 
 
-def test_what_lies_below_a_sensor_s_scale_is_low() -> None:
+def test_a_reading_below_the_sensor_range_meets_a_low_threshold() -> None:
     low, high = rule("blood glucose below 54 mg/dL"), rule("blood glucose above 250 mg/dL")
     off = _without_number("<")
     assert (low.is_met(off), high.is_met(off)) == (True, False)
@@ -73,6 +73,6 @@ def _without_number(bound: str) -> Reading:
         "",
     ],
 )
-def test_half_a_rule_is_none(text: str) -> None:
+def test_a_partly_understood_rule_is_rejected(text: str) -> None:
     with pytest.raises(Refused, match=r"devices\.bad_rule"):
         read_rules([text])

@@ -42,7 +42,7 @@ def reading(
     return Reading(**{"device": (), "taken_ms": NOON_MS + after_ms, "values": (value,)} | said)
 
 
-def test_a_series_is_in_the_order_of_time_and_in_one_unit() -> None:
+def test_a_series_is_sorted_by_time_and_converted_to_one_unit() -> None:
     found = series_of(
         [reading(2, 5.0, "mmol/L"), reading(0, 95), reading(1, 102), reading(3, 80, status="cancelled")],
         measurements.GLUCOSE,
@@ -50,12 +50,12 @@ def test_a_series_is_in_the_order_of_time_and_in_one_unit() -> None:
     assert (found.unit, found.numbers) == ("mg/dL", [95, 102, 90])
 
 
-def test_ten_mmol_end_the_range_as_180_mg_do() -> None:
+def test_range_limits_in_mmol_count_as_within_the_mg_range() -> None:
     found = series_of([reading(0, 10.0, "mmol/L"), reading(1, 3.9, "mmol/L")], measurements.GLUCOSE, "mg/dL")
     assert shares(found, 70, 180).within == 2
 
 
-def test_what_a_meter_cannot_measure_is_low_and_not_missing() -> None:
+def test_a_reading_below_the_meter_range_counts_as_low_and_not_as_missing() -> None:
     found = series_of([reading(0, 95), reading(1, None, bound="<"), reading(2, None)], measurements.GLUCOSE)
     said = overview(found, UTC, (70, 180))
     assert said.shares is not None
@@ -63,7 +63,7 @@ def test_what_a_meter_cannot_measure_is_low_and_not_missing() -> None:
     assert (said.mean, said.lowest) == (95, 95)
 
 
-def test_a_sensor_that_repeats_its_last_number_says_40_or_less() -> None:
+def test_a_repeated_sensor_limit_is_reported_as_or_less() -> None:
     found = series_of(
         [reading(one, number) for one, number in enumerate([60, 40, 40, 70])], measurements.GLUCOSE
     )
@@ -72,7 +72,7 @@ def test_a_sensor_that_repeats_its_last_number_says_40_or_less() -> None:
     assert not overview(steady, UTC).or_less
 
 
-def test_a_gap_is_longer_than_some_intervals_of_the_series_itself() -> None:
+def test_the_gap_threshold_follows_the_typical_interval_of_the_series() -> None:
     every_5_minutes = [0, 5, 10, 15, 20, 40, 45, 50]
     found = series([NOON_MS + one * MINUTE_MS for one in every_5_minutes], range(8))
     assert gaps(found) == [(NOON_MS + 20 * MINUTE_MS, NOON_MS + 40 * MINUTE_MS)]
@@ -80,7 +80,7 @@ def test_a_gap_is_longer_than_some_intervals_of_the_series_itself() -> None:
 
 
 @given(st.lists(st.integers(0, 10**7), max_size=30), st.integers(1, 10**6))
-def test_gaps_are_found_as_by_looking_at_every_moment(times: list[int], limit: int) -> None:
+def test_gaps_match_a_brute_force_reference(times: list[int], limit: int) -> None:
     times.sort()
     twin = [
         (before, after)
@@ -91,7 +91,7 @@ def test_gaps_are_found_as_by_looking_at_every_moment(times: list[int], limit: i
     assert gaps(series(times, times), limit) == sorted(twin)
 
 
-def test_a_part_of_a_series_and_times_that_repeat() -> None:
+def test_between_and_repeated_times_handle_duplicate_timestamps() -> None:
     found = series([1, 1, 2, 3], [1, 2, 3, 4])
     assert repeated_times(found) == 1
     assert between(found, 1, 3).numbers == [1, 2, 3]
@@ -116,16 +116,16 @@ def pressures(change: Sequence[float], seed: int = 1) -> Series:
         ([-day * 5.0 for day in range(10)], "too short"),
     ],
 )
-def test_a_trend_is_more_than_what_lies_between_days(change: list[float], trend: str) -> None:
+def test_a_trend_must_exceed_the_day_to_day_scatter(change: list[float], trend: str) -> None:
     assert overview(pressures(change), UTC).trend == trend
 
 
-def test_chance_rarely_looks_like_a_trend() -> None:
+def test_random_noise_is_rarely_reported_as_a_trend() -> None:
     assert sum(overview(pressures([0.0] * 60, seed), UTC).trend != "none" for seed in range(100)) <= 1
 
 
 @pytest.mark.parametrize("beats", [48, 72, 150])
-def test_the_pulse_of_a_wave_with_a_second_small_wave_in_each_beat(beats: int) -> None:
+def test_the_pulse_estimate_ignores_the_second_wave_of_each_beat(beats: int) -> None:
     def wave(second: float) -> float:
         phase = second * beats / 60 % 1
         return (
@@ -161,12 +161,12 @@ def test_noise_and_single_readings_have_no_pulse() -> None:
         (40, date(2026, 4, 1), "99454"),
     ],
 )
-def test_the_code_follows_from_the_days(days: int, first: date, code: str) -> None:
+def test_the_cpt_code_depends_on_the_number_of_days_with_readings(days: int, first: date, code: str) -> None:
     found = payable_days((first + timedelta(days=one) for one in range(days)), first)
     assert (len(found.days), found.code) == (min(days, 30), code)
 
 
-def test_a_day_is_that_of_the_patient_s_calendar() -> None:
+def test_billable_days_use_the_patients_time_zone() -> None:
     late = datetime(2026, 4, 2, 3, 0, tzinfo=UTC)  # still the first of April in New York
     after_ms = int(late.timestamp() * 1000) - NOON_MS
     readings = [reading(after_ms, 95), reading(after_ms + DAY_MS, None), reading(after_ms - DAY_MS, 95)]

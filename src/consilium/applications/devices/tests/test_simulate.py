@@ -24,19 +24,21 @@ async def run(folder: Path, seed: str, size: Size) -> Found:
 
 @pytest.mark.integration
 @pytest.mark.parametrize("seed", ["one", "two"])
-async def test_every_fault_is_found(seed: str, tmp_path: Path) -> None:
+async def test_the_simulation_detects_every_injected_fault(seed: str, tmp_path: Path) -> None:
     found = await run(tmp_path, seed, Size(300, 30))
     assert found.wrong == []
     assert set(found.faults) == set(Fault)
     assert found.missing_minutes > 0
 
 
-async def test_a_fault_that_is_not_found_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_simulation_reports_an_undetected_fault(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(acceptance, "LATE_MS", 10**12)
     found = await run(tmp_path, "one", Size(100, 10))
     assert found.wrong
     assert all(str(Fault.LATE) in one for one in found.wrong)
 
 
-def test_another_device_changes_nobody_s_fault() -> None:
+def test_adding_devices_does_not_change_the_faults_of_the_others() -> None:
     assert [fault_of("seed", one) for one in range(50)] == [fault_of("seed", one) for one in range(100)][:50]

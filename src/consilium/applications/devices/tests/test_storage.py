@@ -55,9 +55,9 @@ async def test_no_row_or_file_contains_personal_data(database):
         ]
         outcomes = (await book.take(came, NOON_MS))[1:]
         assert [one.verdict for one in outcomes] == ["kept", "kept", "refused", "refused"]
-        (alert,) = await book.ask(alerts.waiting)
-        await book.change(lambda one: alerts.closed(one, alert.id, NOON_MS, "a canary note"))
-        value_hash = outcomes[1].place.number
+        (alert,) = await book.ask(alerts.open_alerts)
+        await book.change(lambda one: alerts.mark_closed(one, alert.id, NOON_MS, "a canary note"))
+        value_hash = outcomes[1].position.number
         assert [(one.run, one.number) for one in await readings_of(book, ADA)] == [
             (UNCOUNTED, value_hash),
             (1, 1),
@@ -89,23 +89,25 @@ async def test_an_erasure_spares_other_patients_and_their_proofs(database):
         (batch,) = await book.change(
             lambda one: minutes.pending_batches(one, NORTH, secret, NOON_MS // MINUTE_MS + 1)
         )
-        await book.change(lambda one: minutes.anchored(one, NORTH, batch.place))
+        await book.change(lambda one: minutes.mark_anchored(one, NORTH, batch.position))
 
         database.erase(ADA, [schema.SCHEMA])
 
         assert (
             await readings_of(book, ADA)
-            == await book.ask(alerts.waiting)
+            == await book.ask(alerts.open_alerts)
             == await book.ask(alerts.watched)
             == []
         )
-        assert await book.ask(lambda one: assignments.refused(one, [1], 0)) == []
-        assert {one.person for one in await book.ask(lambda one: assignments.held(one, NOON_MS))} == {
+        assert await book.ask(lambda one: assignments.rejection_counts(one, [1], 0)) == []
+        assert {
+            one.person for one in await book.ask(lambda one: assignments.device_statuses(one, NOON_MS))
+        } == {
             None,
             BEA,
         }
         entry = await book.ask(lambda one: assignments.entry_of(one, "D2", None, 1))
-        *_, shown = await book.ask(lambda one: minutes.show(one, secret, entry))
+        *_, shown = await book.ask(lambda one: minutes.prove_entry(one, secret, entry))
         assert entries.is_included_in(shown, batch.root)
 
         # The device still sends the erased patient's readings, and later it sends its memory for a new patient.
@@ -117,7 +119,7 @@ async def test_an_erasure_spares_other_patients_and_their_proofs(database):
             [reading(1, NOON_MS, 600), reading(4, None), reading(5, later_ms)], later_ms
         )
         assert [one.verdict for one in outcomes] == ["refused", "refused", "kept"]
-        assert await book.ask(lambda one: assignments.refused(one, [1], 0)) == [
+        assert await book.ask(lambda one: assignments.rejection_counts(one, [1], 0)) == [
             ("D1", "devices.whose_is_unknown", 1)
         ]
     assert database.keys.of_patient(database.patient_ref(ADA)) is None
@@ -147,7 +149,7 @@ def released_file(database, *statements):
         return {name: [dict(row) for row in file.execute(f"SELECT * FROM {name}")] for name in tables}
 
 
-async def test_the_released_file_is_imported_whole(database):
+async def test_a_legacy_database_file_is_imported_completely(database):
     going = codec.encode(recording.Going(b"r" * 16, None, b"signed"))
     old = released_file(
         database,
@@ -181,12 +183,12 @@ async def test_the_released_file_is_imported_whole(database):
         assert {one.verdict for one in await book.take(sent, sent[-1].arrived_ms)} == {"repeated"}
         for number, raw in raws.items():
             _, batch, shown = await book.ask(
-                lambda one, number=number: minutes.show(one, owner["secret"], number)
+                lambda one, number=number: minutes.prove_entry(one, owner["secret"], number)
             )
             assert shown.entry == raw
             assert batch.root in [one["root"] for one in old["minutes"]]
             assert entries.is_included_in(shown, batch.root)
-        assert [(one.id, one.person, one.rule) for one in await book.ask(alerts.waiting)] == [
+        assert [(one.id, one.person, one.rule) for one in await book.ask(alerts.open_alerts)] == [
             (look["id"], who, look["rule"])
         ]
         first, _ = await book.ask(
@@ -195,15 +197,15 @@ async def test_the_released_file_is_imported_whole(database):
         del closed["sensitivity"]
         assert first._asdict() == {**closed, "person": who}
         assert await book.ask(alerts.watched) == [(who, old["plans"][0]["name"])]
-        assert await book.ask(alerts.asked) == [bytes(16)]
+        assert await book.ask(alerts.external_alert_ids) == [bytes(16)]
         assert await book.ask(lambda one: alerts.cursor_of(one, b"\1")) == "a position"
-        assert {one.transaction for _, one in await book.ask(recording._going)} == {b"signed"}
+        assert {one.transaction for _, one in await book.ask(recording._pending_days)} == {b"signed"}
     assert list(database.folder.glob(f"{DATABASE_FILE}*")) == []
     stored = stored_bytes(database)
     assert [one for one in (who, look["id"], look["rule"].encode(), *raws.values()) if one in stored] == []
 
 
-async def test_a_file_is_not_merged_into_a_store_in_use(database):
+async def test_a_legacy_file_is_not_merged_into_a_store_in_use(database):
     async with DeviceDatabase(database) as book:
         await bind(book, ADA)
     released_file(database)

@@ -29,7 +29,7 @@ def numbers(found: tuple[Reading, ...]) -> list[list[Decimal | None]]:
 
 
 @pytest.mark.parametrize("text", SAME)
-def test_the_same_readings_however_they_are_written(text: str) -> None:
+def test_different_table_notations_yield_the_same_readings(text: str) -> None:
     first, second, *_ = table(text)
     assert first.taken_ms == datetime(2026, 3, 2, 7, 0, tzinfo=UTC).timestamp() * 1000
     assert (second.taken_ms or 0) - first.taken_ms == 300_000
@@ -38,49 +38,49 @@ def test_the_same_readings_however_they_are_written(text: str) -> None:
     assert kind_of(first.values[0].kind) is measurements.GLUCOSE
 
 
-def test_a_dot_separates_hours_and_minutes() -> None:
+def test_a_dot_is_accepted_between_hours_and_minutes() -> None:
     dotted, plain = (read_table(f"time,pulse\n2026-03-02 08{sign}30,70\n".encode(), UTC) for sign in ".:")
     assert dotted == plain
 
 
-def test_two_words_mean_something_together() -> None:
+def test_a_two_word_heading_such_as_peak_flow_is_recognised() -> None:
     found = table("time,weight_kg,peak flow (L/min)\n2026-03-02 08:00,80,420\n")
     assert [kind_of(one.kind) for one in found[0].values] == [measurements.WEIGHT, measurements.PEAK_FLOW]
 
 
-def test_a_reading_is_known_by_its_place_although_times_repeat() -> None:
+def test_rows_with_the_same_time_are_numbered_by_position() -> None:
     found = table("time,pulse\n2026-03-02 08:00,70\n2026-03-02 08:00,71\n")
     assert [one.number for one in found] == [1, 2]
 
 
-def test_blood_pressures_stand_in_one_cell_or_in_two() -> None:
+def test_a_blood_pressure_parses_the_same_from_one_cell_or_separate_columns() -> None:
     apart = table("Datum,DIA,SYS,Puls\n2026-03-02,80,120,65\n")
     together = table("Datum;Blutdruck\n2026-03-02;120/80/65\n")
     assert numbers(apart) == numbers(together) == [[120, 80, 65]]
 
 
-def test_a_meter_shows_that_there_is_less_than_it_can_measure() -> None:
+def test_lo_and_less_than_cells_are_read_as_below_the_meter_range() -> None:
     found = table("time,glucose mg/dL\n2026-03-02 08:00,95\n2026-03-02 09:00,LO\n2026-03-02 10:00,<40\n")
     assert [(one.values[0].number, one.values[0].bound) for one in found[1:]] == [(None, "<"), (40, "<")]
 
 
-def test_an_empty_cell_is_a_try_without_a_value() -> None:
+def test_an_empty_cell_is_a_reading_that_is_not_counted() -> None:
     found = table("time,glucose_mg_dl\n2026-03-02 08:00,95\n2026-03-02 08:05,\n2026-03-02 08:10,n/a\n")
     assert [one.counts for one in found] == [True, False, False]
 
 
-def test_a_unit_may_follow_from_the_numbers_alone() -> None:
+def test_a_missing_unit_is_inferred_from_the_values() -> None:
     assert table("time,BG\n2026-03-02 08:00,5.2\n")[0].values[0].unit == "mmol/L"
     assert table("time,temp\n2026-03-02 08:00,98.6\n")[0].values[0].unit == "[degF]"
 
 
-def test_what_beats_too_often_for_a_heart_is_a_signal() -> None:
+def test_a_pulse_column_sampled_faster_than_a_heartbeat_is_a_waveform() -> None:
     rows = "".join(f"2026-03-02 08:00:00.{place:02}0,{300 + place}\n" for place in range(50))
     assert kind_of(table("datetime,hr\n" + rows)[0].values[0].kind) is measurements.SIGNAL
 
 
 @pytest.mark.parametrize("newest_first", [False, True])
-def test_in_the_night_when_clocks_go_back_an_hour_comes_twice(newest_first: bool) -> None:
+def test_the_repeated_hour_at_the_end_of_daylight_saving_is_resolved_by_row_order(newest_first: bool) -> None:
     start = datetime(2025, 10, 26, 0, 0, tzinfo=UTC)
     moments = [start + timedelta(minutes=15 * place) for place in range(12)]
     rows = [f"{one.astimezone(BERLIN):%Y-%m-%d %H:%M},70" for one in moments]
@@ -108,13 +108,13 @@ def test_in_the_night_when_clocks_go_back_an_hour_comes_twice(newest_first: bool
         ("time,pulse\n46083.5,70\n", "'46083.5' may be a spreadsheet date serial"),
     ],
 )
-def test_what_cannot_be_read_names_its_place_and_the_way_out(text: str, reason: str) -> None:
+def test_a_table_error_names_the_location_and_the_remedy(text: str, reason: str) -> None:
     with pytest.raises(Refused, match=reason) as refused:
         table(text)
     assert refused.value.code == "devices.bad_table"
 
 
-def test_a_unit_of_something_else_is_refused() -> None:
+def test_a_unit_of_another_measurement_is_rejected() -> None:
     with pytest.raises(Refused, match="column 'pulse_kg': 'kg' is not a unit for pulse"):
         table("time,pulse_kg\n2026-03-02 08:00,70\n")
 
@@ -123,7 +123,7 @@ def test_a_unit_of_something_else_is_refused() -> None:
     st.lists(st.tuples(st.integers(0, 10**9), st.decimals(20, 600, places=1)), min_size=1, max_size=20),
     st.sampled_from([",", ";", "\t"]),
 )
-def test_what_was_written_is_read_again(rows: list[tuple[int, Decimal]], separator: str) -> None:
+def test_table_times_and_values_round_trip(rows: list[tuple[int, Decimal]], separator: str) -> None:
     start = datetime(2026, 1, 1, tzinfo=UTC)
     lines = [
         f"{(start + timedelta(milliseconds=after)).isoformat()}{separator}{value}" for after, value in rows
@@ -145,7 +145,7 @@ def test_what_was_written_is_read_again(rows: list[tuple[int, Decimal]], separat
         (b'// from the meter\n{"heart_rate": 1}', "'// from the meter' precedes the JSON: remove it"),
     ],
 )
-def test_what_is_no_text_says_what_to_do(raw: bytes, reason: str) -> None:
+def test_a_binary_file_is_rejected_with_advice(raw: bytes, reason: str) -> None:
     with pytest.raises(Refused, match=reason):
         read(raw, UTC)
 
@@ -160,5 +160,5 @@ def test_what_is_no_text_says_what_to_do(raw: bytes, reason: str) -> None:
         b"```csv\ntime,pulse\n2026-03-02 08:00,70\n```\n",
     ],
 )
-def test_a_file_tells_its_format_itself(raw: bytes) -> None:
+def test_the_file_format_is_detected_from_its_content(raw: bytes) -> None:
     assert len(read(raw, UTC).readings) == 1

@@ -27,10 +27,10 @@ from consilium.ledger.errors import Refused
         (units.LENGTH, "5.75", "[ft_i]", "175", "cm"),
     ],
 )
-def test_a_number_in_another_unit_is_what_guidelines_say(
+def test_unit_conversions_match_the_values_in_clinical_guidelines(
     scale: units.Scale, number: str, unit: str, told: str, wanted: str
 ) -> None:
-    assert str(scale.told(Decimal(number), unit, wanted)) == told
+    assert str(scale.convert(Decimal(number), unit, wanted)) == told
 
 
 SIZES = {
@@ -67,7 +67,7 @@ def test_the_shared_conversions_agree_with_the_definitions_of_the_units():
             places = Decimal(1).scaleb(-scale.units[wanted])
             for number in map(Decimal, ("0", "3.9", "54", "97.3", "180")):
                 exact = number * Decimal(SIZES[unit]) / Decimal(SIZES[wanted])
-                assert scale.told(number, unit, wanted) == exact.quantize(places), (number, unit, wanted)
+                assert scale.convert(number, unit, wanted) == exact.quantize(places), (number, unit, wanted)
 
 
 @pytest.mark.parametrize(
@@ -91,7 +91,7 @@ def test_a_measurement_is_recognised_under_any_name_of_its_code_system(system):
         ("furlong", "furlong"),
     ],
 )
-def test_a_unit_is_known_however_it_is_written(written: str, code: str) -> None:
+def test_unit_spellings_are_normalised_to_ucum(written: str, code: str) -> None:
     assert units.ucum(written) == code
 
 
@@ -99,17 +99,17 @@ def test_a_unit_is_known_however_it_is_written(written: str, code: str) -> None:
     ("unit", "said"),
     [("kg", "'kg' is not a unit for blood glucose"), ("", "it has no unit for blood glucose")],
 )
-def test_a_unit_that_does_not_fit_is_refused_by_name(unit: str, said: str) -> None:
+def test_an_unsuitable_unit_is_rejected_and_named_in_the_error(unit: str, said: str) -> None:
     with pytest.raises(Refused, match=said) as refused:
         measured(measurements.GLUCOSE.names("mg/dL"), Decimal(95), unit, where="the meter")
     assert refused.value.code == "devices.wrong_unit"
 
 
-def test_no_code_means_two_things() -> None:
+def test_no_code_belongs_to_two_measurement_types() -> None:
     codes = [one for kind in KINDS for one in (*kind.loinc, *kind.ieee)]
     assert len(codes) == len(set(codes))
 
 
-def test_a_test_solution_in_a_glucose_meter_is_no_blood() -> None:
+def test_a_glucose_control_solution_is_not_blood_glucose() -> None:
     assert kind_of((f"{measurements.IEEE}|160184",)) is measurements.GLUCOSE
     assert kind_of((f"{measurements.IEEE}|160208",)) is None

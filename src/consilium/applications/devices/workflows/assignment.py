@@ -1,4 +1,4 @@
-"""Assign a device to a patient, for the commands and the nurse's page."""
+"""Assign a device to a patient. The command line and the nurse's page both use this module."""
 
 from __future__ import annotations
 
@@ -25,21 +25,21 @@ class Assigned(NamedTuple):
     Attributes:
         serial: The device's printed serial number.
         similar: Other devices with similar serial numbers, if this device is new.
-        was_others: Whether another patient had the device before.
-        taken_up: How many readings that had already arrived now belong to the patient.
+        had_other_patient: Whether the device was assigned to another patient before.
+        accepted_readings: How many readings that had already arrived now belong to the patient.
         zone: The device's own time zone, if it has one.
     """
 
     serial: str
     similar: list[str]
-    was_others: bool
-    taken_up: int
+    had_other_patient: bool
+    accepted_readings: int
     zone: tzinfo | None
 
 
 def category_code(name: str) -> int:
     """Return the code of a sensitivity category. Raises `cli.bad_value`."""
-    code = next((code for code, known in classes.NAMES.items() if known == name), None)
+    code = next((code for code, category_name in classes.NAMES.items() if category_name == name), None)
     if code is None:
         raise Refused("cli.bad_value", f"{name[:40]!r}: give one of {', '.join(classes.NAMES.values())}")
     return code
@@ -54,24 +54,29 @@ async def require_patient(session: Session, patient: bytes) -> None:
 
 
 async def assign(
-    book: DeviceDatabase, device: str, binding: Binding, now_ms: int, zone: ZoneInfo | None = None
+    database: DeviceDatabase, device: str, binding: Binding, now_ms: int, zone: ZoneInfo | None = None
 ) -> Assigned:
-    """Store an assignment, and accept the readings that it explains. Raises `devices.bound_already`."""
+    """Store an assignment, and accept the earlier readings that now belong to the patient.
+
+    Raises Refused `devices.bound_already` if the device is already assigned.
+    """
 
     def write(transaction: DatabaseTransaction) -> tuple[int, Assigned]:
-        number, similar = device_names.find_device(transaction, device), []
-        if number is None:
-            similar = device_names.similar_serials(transaction, device)
-            number = device_names.new_device(transaction, (device,))
-        others = {one.person for one in assignments.bindings_of(transaction, number)} - {binding.person}
-        assignments.bind(transaction, number, binding, now_ms)
+        device_number, similar_serials = device_names.find_device(transaction, device), []
+        if device_number is None:
+            similar_serials = device_names.similar_serials(transaction, device)
+            device_number = device_names.new_device(transaction, (device,))
+        other_patients = {
+            stored_binding.person for stored_binding in assignments.bindings_of(transaction, device_number)
+        } - {binding.person}
+        assignments.bind(transaction, device_number, binding, now_ms)
         if zone is not None:
-            device_zones.set_zone(transaction, number, zone)
-        serial, own_zone = (
-            device_names.label_of(transaction, number),
-            device_zones.zone_of(transaction, number),
+            device_zones.set_zone(transaction, device_number, zone)
+        serial, device_zone = (
+            device_names.label_of(transaction, device_number),
+            device_zones.zone_of(transaction, device_number),
         )
-        return number, Assigned(serial, similar, bool(others), 0, own_zone)
+        return device_number, Assigned(serial, similar_serials, bool(other_patients), 0, device_zone)
 
-    number, assigned = await book.change(write)
-    return assigned._replace(taken_up=await book.take_up(number))
+    device_number, assignment = await database.change(write)
+    return assignment._replace(accepted_readings=await database.take_up(device_number))

@@ -23,15 +23,15 @@ from consilium.applications.devices.model import measurements, series
 from consilium.applications.devices.model.acceptance import device_run_number
 from consilium.applications.devices.model.measurements import kind_of
 from consilium.applications.devices.model.readings import VOID, Names, Reading
-from consilium.applications.devices.model.timestamps import written
-from consilium.applications.devices.model.units import shown
+from consilium.applications.devices.model.timestamps import format_instant
+from consilium.applications.devices.model.units import display_unit
 from consilium.client import HeaderFields
 from consilium.formats import encode_document as encoded
 
 MEDIA_TYPE: Final = "application/fhir+json"
 SECOND_MS: Final = 1_000
 DEVICES: Final = "urn:consilium:device"
-"""The identifier system for devices that do not give one."""
+"""The identifier system for a device whose identifier has no system."""
 SAMPLED_MIN: Final = 6
 """The minimum number of evenly spaced readings that are combined into SampledData."""
 
@@ -42,9 +42,9 @@ class Content(NamedTuple):
     day: date
     since_ms: int
     until_ms: int
-    kept: Sequence[StoredReading]
+    readings: Sequence[StoredReading]
     gaps: Sequence[Gap]
-    looks: Sequence[StoredAlert]
+    alerts: Sequence[StoredAlert]
     names: dict[int, Names]
 
 
@@ -55,195 +55,212 @@ def header(content: Content) -> HeaderFields:
     )
 
 
-def record(content: Content, patient: bytes, author: bytes, zone: Any, now_ms: int) -> bytes:
+def build_record(content: Content, patient: bytes, author: bytes, zone: Any, now_ms: int) -> bytes:
     """Serialise the day as a FHIR Bundle for the chart."""
     resources = [
-        encoded(_page(content, patient, author, zone, now_ms)),
-        *_observations(content.kept, zone),
-        *(encoded(_missing(one, content.names[one.device], zone)) for one in content.gaps),
+        encoded(_summary_composition(content, patient, author, zone, now_ms)),
+        *_observations(content.readings, zone),
+        *(encoded(_gap_observation(gap, content.names[gap.device], zone)) for gap in content.gaps),
     ]
-    entries = b",".join(b'{"resource":' + one + b"}" for one in resources)
+    entries = b",".join(b'{"resource":' + resource + b"}" for resource in resources)
     return b'{"resourceType":"Bundle","type":"collection","entry":[' + entries + b"]}"
 
 
-def told(content: Content, zone: Any) -> Iterator[str]:
+def summary_sentences(content: Content, zone: Any) -> Iterator[str]:
     """Yield the sentences of the day's narrative summary."""
-    counted = [one.reading for one in content.kept if ReadingFlag.CONTRADICTS not in one.marks]
+    valid_readings = [
+        stored_reading.reading
+        for stored_reading in content.readings
+        if ReadingFlag.CONTRADICTS not in stored_reading.marks
+    ]
     for kind in measurements.KINDS:
-        found = series.series_of(counted, kind)
-        if found.numbers:
-            low, high = min(found.numbers), max(found.numbers)
-            span = f"{low}" if low == high else f"{low} to {high}"
-            yield f"{kind.title}: {_many(found.readings, 'reading')}, {span} {shown(found.unit)}".strip()
+        kind_series = series.series_of(valid_readings, kind)
+        if kind_series.numbers:
+            low, high = min(kind_series.numbers), max(kind_series.numbers)
+            range_text = f"{low}" if low == high else f"{low} to {high}"
+            yield f"{kind.title}: {_pluralise(kind_series.readings, 'reading')}, {range_text} {display_unit(kind_series.unit)}".strip()
         for bound, side in (("<", "below"), (">", "above")):
-            beyond = sum(
+            out_of_range_count = sum(
                 value.bound == bound and kind_of(value.kind) is kind
-                for one in counted
-                if one.status not in VOID
-                for value in one.values
+                for reading in valid_readings
+                if reading.status not in VOID
+                for value in reading.values
             )
-            if beyond:
-                yield f"{kind.title}: {_many(beyond, 'reading')} {side} the measuring range"
-    others = sum(all(kind_of(value.kind) is None for value in one.values) for one in counted)
-    if others:
-        yield f"Of another kind: {_many(others, 'reading')}"
+            if out_of_range_count:
+                yield f"{kind.title}: {_pluralise(out_of_range_count, 'reading')} {side} the measuring range"
+    other_kind_count = sum(
+        all(kind_of(value.kind) is None for value in reading.values) for reading in valid_readings
+    )
+    if other_kind_count:
+        yield f"Of another kind: {_pluralise(other_kind_count, 'reading')}"
     for gap in content.gaps:
         yield (
-            f"Missing: {_many(gap.missing, 'reading')} of {_called(content.names[gap.device])} between "
-            f"{_clock(gap.since_ms, zone)} and {_clock(gap.until_ms, zone)} ({_numbers(gap)})"
+            f"Missing: {_pluralise(gap.missing, 'reading')} of {_serial_number(content.names[gap.device])} between "
+            f"{_format_time(gap.since_ms, zone)} and {_format_time(gap.until_ms, zone)} ({_format_gap_numbers(gap)})"
         )
-    marks = Counter(mark for one in content.kept for mark in one.marks)
-    if marks[ReadingFlag.LATE]:
-        yield f"Late by more than an hour: {_many(marks[ReadingFlag.LATE], 'reading')}"
-    if marks[ReadingFlag.UNTIMED]:
-        yield f"Without a clock: {_many(marks[ReadingFlag.UNTIMED], 'reading')}, shown at the time of arrival"
-    if marks[ReadingFlag.CONTRADICTS]:
-        again = _many(marks[ReadingFlag.CONTRADICTS], "reading")
-        yield f"Contradicting: {again} came again with another value; the first one counts"
-    moved: dict[int, set[int]] = defaultdict(set)
-    for one in content.kept:
-        if one.moved_ms:
-            moved[one.device].add(round(one.moved_ms / SECOND_MS))
-    for device, seconds in moved.items():
-        told = " and ".join(f"{one:+d} s" for one in sorted(seconds) if one)
-        if told:
-            yield f"Clock of {_called(content.names[device])}: corrected by {told}"
-    for look in content.looks:
-        yield describe_alert(look, zone)
+    flag_counts = Counter(flag for stored_reading in content.readings for flag in stored_reading.marks)
+    if flag_counts[ReadingFlag.LATE]:
+        yield f"Late by more than an hour: {_pluralise(flag_counts[ReadingFlag.LATE], 'reading')}"
+    if flag_counts[ReadingFlag.UNTIMED]:
+        yield f"Without a clock: {_pluralise(flag_counts[ReadingFlag.UNTIMED], 'reading')}, shown at the time of arrival"
+    if flag_counts[ReadingFlag.CONTRADICTS]:
+        conflict_count_text = _pluralise(flag_counts[ReadingFlag.CONTRADICTS], "reading")
+        yield f"Contradicting: {conflict_count_text} came again with another value; the first one counts"
+    corrections_by_device: dict[int, set[int]] = defaultdict(set)
+    for stored_reading in content.readings:
+        if stored_reading.moved_ms:
+            corrections_by_device[stored_reading.device].add(round(stored_reading.moved_ms / SECOND_MS))
+    for device, corrections_s in corrections_by_device.items():
+        corrections_text = " and ".join(
+            f"{correction_s:+d} s" for correction_s in sorted(corrections_s) if correction_s
+        )
+        if corrections_text:
+            yield f"Clock of {_serial_number(content.names[device])}: corrected by {corrections_text}"
+    for alert in content.alerts:
+        yield describe_alert(alert, zone)
 
 
-def describe_alert(look: StoredAlert, zone: Any) -> str:
+def describe_alert(alert: StoredAlert, zone: Any) -> str:
     """Describe an alert and its outcome in one sentence."""
-    since = "" if look.flagged_ms is None else f" since {_clock(look.flagged_ms, zone)}"
-    note = f". {look.note}" if look.note else ""
-    if look.answered_ms is None:
-        told = (
-            "Alert closed without acknowledgement" if look.state == "closed" else "Alert not yet acknowledged"
+    since_text = "" if alert.flagged_ms is None else f" since {_format_time(alert.flagged_ms, zone)}"
+    note = f". {alert.note}" if alert.note else ""
+    if alert.answered_ms is None:
+        status_text = (
+            "Alert closed without acknowledgement"
+            if alert.state == "closed"
+            else "Alert not yet acknowledged"
         )
-        return f"{told}, open{since}: {look.rule}{note}"
-    by = f" by {look.answered_by.hex()}" if look.answered_by else ""
-    return f"Alert acknowledged{by} at {_clock(look.answered_ms, zone)}, open{since}: {look.rule}{note}"
+        return f"{status_text}, open{since_text}: {alert.rule}{note}"
+    responder_text = f" by {alert.answered_by.hex()}" if alert.answered_by else ""
+    return f"Alert acknowledged{responder_text} at {_format_time(alert.answered_ms, zone)}, open{since_text}: {alert.rule}{note}"
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-def _observations(kept: Sequence[StoredReading], zone: Any) -> Iterator[bytes]:
+def _observations(readings: Sequence[StoredReading], zone: Any) -> Iterator[bytes]:
     """Yield an Observation for each reading, combining evenly spaced readings into SampledData."""
-    for row in sorted(_rows(kept), key=lambda row: row[0].moment_ms):
-        first = write_observation(_as_recorded(row[0]), zone)
-        if len(row) < SAMPLED_MIN:
-            yield first
-            yield from (write_observation(_as_recorded(one), zone) for one in row[1:])
+    for group in sorted(_group_readings(readings), key=lambda group: group[0].moment_ms):
+        first_observation = write_observation(_corrected_reading(group[0]), zone)
+        if len(group) < SAMPLED_MIN:
+            yield first_observation
+            yield from (
+                write_observation(_corrected_reading(stored_reading), zone) for stored_reading in group[1:]
+            )
             continue
-        said = msgspec.json.decode(first)
-        quantity = said.pop("valueQuantity") | {"value": 0}
-        del said["effectiveDateTime"]
-        said["effectivePeriod"] = {
-            "start": written(row[0].moment_ms, zone),
-            "end": written(row[-1].moment_ms, zone),
+        observation = msgspec.json.decode(first_observation)
+        quantity = observation.pop("valueQuantity") | {"value": 0}
+        del observation["effectiveDateTime"]
+        observation["effectivePeriod"] = {
+            "start": format_instant(group[0].moment_ms, zone),
+            "end": format_instant(group[-1].moment_ms, zone),
         }
-        said["valueSampledData"] = {
+        observation["valueSampledData"] = {
             "origin": quantity,
-            "period": row[1].moment_ms - row[0].moment_ms,
+            "period": group[1].moment_ms - group[0].moment_ms,
             "dimensions": 1,
-            "data": " ".join(str(one.reading.values[0].number) for one in row),
+            "data": " ".join(str(stored_reading.reading.values[0].number) for stored_reading in group),
         }
-        yield encoded(said)
+        yield encoded(observation)
 
 
-def _rows(kept: Sequence[StoredReading]) -> Iterator[list[StoredReading]]:
+def _group_readings(readings: Sequence[StoredReading]) -> Iterator[list[StoredReading]]:
     """Group consecutive, evenly spaced readings of one device and type. Every other reading is its own group."""
-    rows: dict[Any, list[StoredReading]] = {}
-    for one in kept:
-        value = one.reading.values[0] if len(one.reading.values) == 1 else None
-        if value is None or value.number is None or value.bound or not _is_plain(one):
-            yield [one]
+    groups_by_key: dict[Any, list[StoredReading]] = {}
+    for stored_reading in readings:
+        value = stored_reading.reading.values[0] if len(stored_reading.reading.values) == 1 else None
+        if value is None or value.number is None or value.bound or not _can_be_sample(stored_reading):
+            yield [stored_reading]
             continue
-        key = (one.device, one.run, value.kind, value.unit)
-        row = rows.setdefault(key, [])
-        if row and not _continues(row, one):
-            yield row
-            row = rows[key] = []
-        row.append(one)
-    yield from rows.values()
+        key = (stored_reading.device, stored_reading.run, value.kind, value.unit)
+        group = groups_by_key.setdefault(key, [])
+        if group and not _continues_group(group, stored_reading):
+            yield group
+            group = groups_by_key[key] = []
+        group.append(stored_reading)
+    yield from groups_by_key.values()
 
 
-def _continues(row: Sequence[StoredReading], one: StoredReading) -> bool:
-    step_ms = one.moment_ms - row[-1].moment_ms
-    is_next = one.number == row[-1].number + 1 and step_ms > 0
-    return is_next and (len(row) == 1 or step_ms == row[1].moment_ms - row[0].moment_ms)
+def _continues_group(group: Sequence[StoredReading], stored_reading: StoredReading) -> bool:
+    step_ms = stored_reading.moment_ms - group[-1].moment_ms
+    is_next = stored_reading.number == group[-1].number + 1 and step_ms > 0
+    return is_next and (len(group) == 1 or step_ms == group[1].moment_ms - group[0].moment_ms)
 
 
-def _is_plain(one: StoredReading) -> bool:
+def _can_be_sample(stored_reading: StoredReading) -> bool:
     """Return whether a reading is final, numbered, instantaneous and unflagged, so that it can become a sample."""
-    reading = one.reading
+    reading = stored_reading.reading
     return (
-        not one.marks
+        not stored_reading.marks
         and reading.number is not None
         and reading.status == "final"
         and reading.until_ms is None
     )
 
 
-def _as_recorded(one: StoredReading) -> Reading:
+def _corrected_reading(stored_reading: StoredReading) -> Reading:
     """Return a reading with its corrected time. The arrival time is kept only for late or untimed readings."""
-    reading = one.reading
-    is_odd = one.marks & (ReadingFlag.LATE | ReadingFlag.UNTIMED)
-    until_ms = None if reading.until_ms is None else reading.until_ms + one.moved_ms
+    reading = stored_reading.reading
+    is_late_or_untimed = stored_reading.marks & (ReadingFlag.LATE | ReadingFlag.UNTIMED)
+    until_ms = None if reading.until_ms is None else reading.until_ms + stored_reading.moved_ms
     return msgspec.structs.replace(
         reading,
         device=tuple(name if "|" in name else f"{DEVICES}|{name}" for name in reading.device),
-        run=max(0, device_run_number(one.run)),
+        run=max(0, device_run_number(stored_reading.run)),
         gateway=(),
         person=(),
-        taken_ms=None if ReadingFlag.UNTIMED in one.marks else one.moment_ms,
+        taken_ms=None if ReadingFlag.UNTIMED in stored_reading.marks else stored_reading.moment_ms,
         until_ms=until_ms,
-        arrived_ms=reading.arrived_ms if is_odd else None,
-        status="registered" if ReadingFlag.CONTRADICTS in one.marks else reading.status,
+        arrived_ms=reading.arrived_ms if is_late_or_untimed else None,
+        status="registered" if ReadingFlag.CONTRADICTS in stored_reading.marks else reading.status,
         names=reading.names if reading.number is None else (),
     )
 
 
-def _missing(gap: Gap, device: Names, zone: Any) -> dict[str, Any]:
+def _gap_observation(gap: Gap, device: Names, zone: Any) -> dict[str, Any]:
     system, _, value = f"{'' if '|' in device[0] else f'{DEVICES}|'}{device[0]}".rpartition("|")
     return {
         "resourceType": "Observation",
         "status": "final",
         "code": {"text": "Readings that never came"},
-        "effectivePeriod": {"start": written(gap.since_ms, zone), "end": written(gap.until_ms, zone)},
+        "effectivePeriod": {
+            "start": format_instant(gap.since_ms, zone),
+            "end": format_instant(gap.until_ms, zone),
+        },
         "device": {"identifier": {"system": system, "value": value}},
-        "valueString": f"{_many(gap.missing, 'reading')}: {_numbers(gap)}",
+        "valueString": f"{_pluralise(gap.missing, 'reading')}: {_format_gap_numbers(gap)}",
     }
 
 
-def _page(content: Content, patient: bytes, author: bytes, zone: Any, now_ms: int) -> dict[str, Any]:
-    lines = "".join(f"<li>{escape(one)}</li>" for one in told(content, zone))
-    text = f'<div xmlns="http://www.w3.org/1999/xhtml"><ul>{lines}</ul></div>'
+def _summary_composition(
+    content: Content, patient: bytes, author: bytes, zone: Any, now_ms: int
+) -> dict[str, Any]:
+    list_items = "".join(f"<li>{escape(sentence)}</li>" for sentence in summary_sentences(content, zone))
+    xhtml = f'<div xmlns="http://www.w3.org/1999/xhtml"><ul>{list_items}</ul></div>'
     return {
         "resourceType": "Composition",
         "status": "final",
         "type": {"text": "Readings at home"},
         "subject": {"reference": f"Patient/{patient.hex()}"},
-        "date": written(now_ms // SECOND_MS * SECOND_MS, zone),
+        "date": format_instant(now_ms // SECOND_MS * SECOND_MS, zone),
         "author": [{"reference": f"Organization/{author.hex()}"}],
         "title": f"Readings at home, {content.day}",
-        "section": [{"title": "The day", "text": {"status": "generated", "div": text}}],
+        "section": [{"title": "The day", "text": {"status": "generated", "div": xhtml}}],
     }
 
 
-def _many(count: int, what: str) -> str:
-    return f"{count} {what}" + ("" if count == 1 else "s")
+def _pluralise(count: int, noun: str) -> str:
+    return f"{count} {noun}" + ("" if count == 1 else "s")
 
 
-def _numbers(gap: Gap) -> str:
+def _format_gap_numbers(gap: Gap) -> str:
     return f"number {gap.first}" if gap.missing == 1 else f"numbers {gap.first} to {gap.last}"
 
 
-def _called(names: Iterable[str]) -> str:
+def _serial_number(names: Iterable[str]) -> str:
     """Return a device's printed serial number."""
     return next(iter(names), "a device").rpartition("|")[2]
 
 
-def _clock(time_ms: int, zone: Any) -> str:
-    return written(time_ms // SECOND_MS * SECOND_MS, zone)[11:16]
+def _format_time(time_ms: int, zone: Any) -> str:
+    return format_instant(time_ms // SECOND_MS * SECOND_MS, zone)[11:16]

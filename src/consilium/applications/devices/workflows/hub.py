@@ -1,8 +1,8 @@
 """The device gateway: it receives readings, anchors them every minute, raises alerts and writes daily records.
 
-    gateway = Gateway(session, book, owner)
+    gateway = Gateway(session, database, owner)
     await gateway.begin()
-    outcomes = await gateway.take(readings)
+    outcomes = await gateway.ingest(readings)
     await gateway.tick()  # normally once a minute
 
 Readings are stored before they are acknowledged. All other work is driven from the database and retried until
@@ -60,24 +60,24 @@ class Gateway:
     """A running device gateway that signs with `session`.
 
     `recorder` writes daily records for the institution, or is None if they are written elsewhere. Received data is
-    retained for `kept_ms`, or is not deleted by this gateway if that is None.
+    retained for `retention_ms`, or is not deleted by this gateway if that is None.
     """
 
     def __init__(
         self,
         session: Session,
-        book: DeviceDatabase,
+        database: DeviceDatabase,
         owner: Owner,
         recorder: Session | None = None,
         *,
-        kept_ms: int | None = KEPT_MS,
+        retention_ms: int | None = KEPT_MS,
     ) -> None:
         self._session = session
-        self._book = book
+        self._database = database
         self._owner = owner
         self._recorder = recorder
-        self._kept_ms = kept_ms
-        self._asked_at = 0
+        self._retention_ms = retention_ms
+        self._silence_check_minute = 0
         self._offline_until_ms = 0
 
     @property
@@ -104,29 +104,29 @@ class Gateway:
             Refused: `devices.not_a_gateway`, or `devices.clock_behind` because this clock is used to correct the
                 devices' clocks.
         """
-        who = await self._session.identity_of(self._session.identity)
-        if who.kind not in (identity.APPLICATION, identity.INSTITUTION):
-            raise contract.NOT_A_GATEWAY(who.kind)  # its batches could never be anchored
+        signer_identity = await self._session.identity_of(self._session.identity)
+        if signer_identity.kind not in (identity.APPLICATION, identity.INSTITUTION):
+            raise contract.NOT_A_GATEWAY(signer_identity.kind)  # its batches could never be anchored
         ahead_ms = self._session.clock_ms - await self._session.tip_ms()
         if ahead_ms < -CLOCK_MS_MAX:
-            raise CLOCK_BEHIND(f"by {-ahead_ms // 1000} s")
+            raise CLOCK_BEHIND(f"it is behind by {-ahead_ms // 1000} s")
         gateway, secret = self._session.identity, self._owner.secret
         minute = await self.time_ms() // MINUTE_MS
-        await self._book.change(lambda transaction: minutes.begin(transaction, gateway, secret, minute))
+        await self._database.change(lambda transaction: minutes.begin(transaction, gateway, secret, minute))
 
-    async def take(self, came: Sequence[Reading | ClockNote]) -> list[Outcome | None]:
+    async def ingest(self, received: Sequence[Reading | ClockNote]) -> list[Outcome | None]:
         """Durably store received readings and clock comparisons, and return their outcomes."""
         now_ms = self._session.clock_ms
-        senders = {one.device for one in came}
-        await self._check_erasures(await self._book.ask(partial(unmarked_patients, senders=senders)))
-        return await self._book.take(came, now_ms)
+        senders = {message.device for message in received}
+        await self._check_erasures(await self._database.ask(partial(unmarked_patients, senders=senders)))
+        return await self._database.take(received, now_ms)
 
     async def zones(self, senders: Collection[Names]) -> Mapping[Names, tzinfo]:
         """Return the configured time zones of those senders that have one."""
-        return await self._book.ask(partial(zones_of, senders=senders)) if senders else {}
+        return await self._database.ask(partial(zones_of, senders=senders)) if senders else {}
 
     async def _check_erasures(self, patients: Sequence[bytes]) -> None:
-        """Mark those of the patients whom the ledger has erased, so that nothing new is stored about them.
+        """Mark the patients that the ledger reports as erased, so that nothing new is stored about them.
 
         Readings must be stored during a network outage, so the check then pauses and the existing marks apply.
         """
@@ -134,14 +134,14 @@ class Gateway:
             return
         try:
             async with asyncio.timeout(ERASURE_CHECK_TIMEOUT_S):
-                erased = await erased_patients(self._session, patients)
+                erased_ids = await erased_patients(self._session, patients)
         except (Refused, TimeoutError) as error:
             if isinstance(error, Refused) and not is_network_outage(error):
                 raise
             self._offline_until_ms = self.now_ms + MINUTE_MS
             return
-        if erased:
-            await self._book.change(partial(mark_erased, patients=erased))
+        if erased_ids:
+            await self._database.change(partial(mark_erased, patients=erased_ids))
 
     async def tick(self, *, is_last: bool = False) -> TickResult:
         """Raise alerts, anchor completed minutes, write due daily records and prune old data.
@@ -149,82 +149,107 @@ class Gateway:
         With `is_last`, the current minute is anchored too. Raises Refused if the network is unreachable or a clock
         is wrong.
         """
-        async with self._book.alone():
-            flagged = await self.flag()
+        async with self._database.exclusive():
+            alert_count = await self.submit_alerts()
             now_ms = await self.time_ms()
-            anchored = await self.anchor(now_ms // MINUTE_MS + is_last)
-            recorded: Sequence[DailyRecordResult] = ()
+            root_count = await self.anchor(now_ms // MINUTE_MS + is_last)
+            daily_records: Sequence[DailyRecordResult] = ()
             if self._recorder is not None:
-                recorded = await record_due(self._recorder, self._book, self._owner, now_ms)
-            if self._kept_ms is not None:
-                await self._book.change(partial(prune, now_ms=now_ms, kept_ms=self._kept_ms))
-        return TickResult(anchored, flagged, recorded)
+                daily_records = await record_due(self._recorder, self._database, self._owner, now_ms)
+            if self._retention_ms is not None:
+                await self._database.change(partial(prune, now_ms=now_ms, kept_ms=self._retention_ms))
+        return TickResult(root_count, alert_count, daily_records)
 
     async def anchor(self, minute: int) -> int:
-        """Anchor all minutes before `minute` and return the number of roots submitted."""
+        """Anchor the log of every minute before `minute` on the ledger, and return the number of Merkle roots
+        submitted.
+        """
         gateway, secret = self._session.identity, self._owner.secret
-        count = 0
-        await self._book.change(partial(minutes.reset_future_minutes, minute=self.minute))
-        while waiting := await self._book.change(
+        root_count = 0
+        await self._database.change(partial(minutes.reset_future_minutes, minute=self.minute))
+        while pending_batches := await self._database.change(
             partial(minutes.pending_batches, gateway=gateway, secret=secret, minute=minute)
         ):
-            for one in waiting:
-                await client.anchor(self._session, one.body)
-                await self._book.change(partial(minutes.anchored, gateway=gateway, place=one.place))
-                count += 1
-        return count
+            for batch in pending_batches:
+                await client.anchor(self._session, batch.body)
+                await self._database.change(
+                    partial(minutes.mark_anchored, gateway=gateway, place=batch.position)
+                )
+                root_count += 1
+        return root_count
 
     async def anchor_during_import(self) -> None:
-        """Anchor the completed minutes, because a batch is hashed in memory. An outage postpones this."""
+        """Anchor the completed minutes during a long import, so that no batch grows too large to hash in memory.
+
+        Anchoring is postponed if the network is unavailable.
+        """
         try:
-            async with self._book.alone():
+            async with self._database.exclusive():
                 await self.anchor(await self.time_ms() // MINUTE_MS)
         except Refused as refusal:
             if not is_network_outage(refusal):
                 raise
 
-    async def has_news(self) -> bool:
-        """Return whether an alert is waiting to be submitted, which should not wait for the next minute."""
-        return await self._book.ask(alerts.has_due)
+    async def has_pending_alerts(self) -> bool:
+        """Return whether an alert is waiting to be submitted. The caller should then not wait for the next minute."""
+        return await self._database.ask(alerts.has_due)
 
-    async def flag(self) -> int:
+    async def submit_alerts(self) -> int:
         """Check for silent devices, submit pending alerts to the ledger and return how many were submitted."""
-        if self.minute >= self._asked_at + SILENCE_MINUTES:
+        if self.minute >= self._silence_check_minute + SILENCE_MINUTES:
             now_ms = await self.time_ms()
-            self._asked_at = now_ms // MINUTE_MS
+            self._silence_check_minute = now_ms // MINUTE_MS
             await self._check_missing_data(now_ms)
-        due = await self._book.ask(alerts.due)
-        plans = {one.name: one.id for one in await self._book.ask(alerts.plans)} if due else {}
-        for ended in {one.plan for one in due} - plans.keys():
-            await self._book.change(partial(alerts.drop_plan, name=ended))
-        return sum(await all_of(self._flag(one, plans[one.plan]) for one in due if one.plan in plans))
+        due_alerts = await self._database.ask(alerts.due)
+        plan_ids_by_name = (
+            {plan.name: plan.id for plan in await self._database.ask(alerts.plans)} if due_alerts else {}
+        )
+        for ended_plan in {alert.plan for alert in due_alerts} - plan_ids_by_name.keys():
+            await self._database.change(partial(alerts.drop_plan, name=ended_plan))
+        return sum(
+            await all_of(
+                self._submit_alert(alert, plan_ids_by_name[alert.plan])
+                for alert in due_alerts
+                if alert.plan in plan_ids_by_name
+            )
+        )
 
     async def _check_missing_data(self, now_ms: int) -> None:
-        """Search for silent devices without the write lock, and take it only to create their alerts."""
-        after: bytes | None = b""
-        while after is not None:
-            silent, after = await self._book.ask(partial(alerts.find_silent, now_ms=now_ms, after=after))
-            if silent:
-                await self._check_erasures(await self._book.ask(partial(identities_of, people=silent)))
-                await self._book.change(partial(alerts.check_missing_data, people=silent, now_ms=now_ms))
+        """Create alerts for devices that have stopped sending. Only the creation takes the write lock, not the search."""
+        cursor: bytes | None = b""
+        while cursor is not None:
+            silent_patients, cursor = await self._database.ask(
+                partial(alerts.find_silent, now_ms=now_ms, after=cursor)
+            )
+            if silent_patients:
+                await self._check_erasures(
+                    await self._database.ask(partial(identities_of, people=silent_patients))
+                )
+                await self._database.change(
+                    partial(alerts.check_missing_data, people=silent_patients, now_ms=now_ms)
+                )
 
-    async def _flag(self, look: alerts.StoredAlert, plan: bytes) -> bool:
+    async def _submit_alert(self, alert: alerts.StoredAlert, plan_id: bytes) -> bool:
         """Submit one alert and return whether it is now on the ledger."""
         try:
-            await client.flag(self._session, look.id, plan)
+            await client.flag(self._session, alert.id, plan_id)
         except RefusedByLedger as refusal:
             if refusal.code == contract.UNKNOWN_PLAN.code:
                 return False  # the plan is ending, and `drop_plan` will close the alert
             if refusal.code != contract.ID_TAKEN.code:
                 raise
-            (known,) = await client.looks(self._session, [look.id])
-            if known is None or known.institution != self._owner.who:  # otherwise an earlier run submitted it
-                await self._book.change(partial(alerts.regenerate_id, look=look.id))
+            (ledger_alert,) = await client.looks(self._session, [alert.id])
+            if (
+                ledger_alert is None or ledger_alert.institution != self._owner.who
+            ):  # otherwise an earlier run submitted it
+                await self._database.change(partial(alerts.regenerate_id, alert_id=alert.id))
                 return False
-        (known,) = await client.looks(self._session, [look.id])
-        flagged_ms = self._session.clock_ms if known is None else known.flagged_ms
-        await self._book.change(lambda transaction: alerts.flagged(transaction, look.id, flagged_ms))
-        await log_alert(self._session, look.id, look.person, () if known is None else known.responders)
+        (ledger_alert,) = await client.looks(self._session, [alert.id])
+        flagged_ms = self._session.clock_ms if ledger_alert is None else ledger_alert.flagged_ms
+        await self._database.change(lambda transaction: alerts.mark_raised(transaction, alert.id, flagged_ms))
+        await log_alert(
+            self._session, alert.id, alert.person, () if ledger_alert is None else ledger_alert.responders
+        )
         return True
 
 
@@ -244,44 +269,71 @@ async def log_alert(session: Session, alert: bytes, patient: bytes, responders: 
                 await log_disclosure(session, disclosure_of(alert, responder), [patient])
 
 
-async def sync_alerts(session: Session, book: DeviceDatabase) -> list[alerts.StoredAlert]:
+async def sync_alerts(session: Session, database: DeviceDatabase) -> list[alerts.StoredAlert]:
     """Update the local alerts with acknowledgements and closures from the ledger, and return the open ones."""
-    known = [one for one in await book.ask(alerts.waiting) if one.state != "due"]
-    found = await client.looks(session, [one.id for one in known])
-    for one, look in zip(known, found, strict=True):
-        told = await client.closing(session, one.id) if look is None else look
-        if told is not None:
-            await book.change(partial(_keep, look=one.id, told=told, now_ms=session.clock_ms))
-    return await book.ask(alerts.waiting)
+    submitted_alerts = [alert for alert in await database.ask(alerts.open_alerts) if alert.state != "due"]
+    ledger_alerts = await client.looks(session, [alert.id for alert in submitted_alerts])
+    for alert, ledger_alert in zip(submitted_alerts, ledger_alerts, strict=True):
+        ledger_status = await client.closing(session, alert.id) if ledger_alert is None else ledger_alert
+        if ledger_status is not None:
+            await database.change(
+                partial(
+                    _store_alert_status,
+                    alert_id=alert.id,
+                    ledger_status=ledger_status,
+                    now_ms=session.clock_ms,
+                )
+            )
+    return await database.ask(alerts.open_alerts)
 
 
-async def external_alerts(session: Session, book: DeviceDatabase, owner: Owner) -> dict[bytes, contract.Look]:
+async def external_alerts(
+    session: Session, database: DeviceDatabase, owner: Owner
+) -> dict[bytes, contract.Look]:
     """Return the open alerts that other institutions have assigned to this institution or to the signer.
 
     Only the institution that raised an alert knows the patient.
     """
-    for who in dict.fromkeys((owner.who, session.identity)):
-        seen = await Bookmark.resume(session.rpc, await book.ask(partial(alerts.cursor_of, subject=who)))
-        named, cursor = await client.asked(session, who, seen.position)
-        if named:
-            await book.change(
-                partial(alerts.store_external_alerts, subject=who, named=named, cursor=str(seen.at(cursor)))
+    for responder in dict.fromkeys((owner.who, session.identity)):
+        bookmark = await Bookmark.resume(
+            session.rpc, await database.ask(partial(alerts.cursor_of, subject=responder))
+        )
+        alert_ids, cursor = await client.asked(session, responder, bookmark.position)
+        if alert_ids:
+            await database.change(
+                partial(
+                    alerts.store_external_alerts,
+                    subject=responder,
+                    alert_ids=alert_ids,
+                    cursor=str(bookmark.at(cursor)),
+                )
             )
-    named = await book.ask(alerts.asked)
-    found = await client.looks(session, named)
-    closed = [one for one, look in zip(named, found, strict=True) if look is None]
-    if closed:
-        await book.change(partial(alerts.drop_external_alerts, named=closed))
-    return {one: look for one, look in zip(named, found, strict=True) if look is not None}
+    alert_ids = await database.ask(alerts.external_alert_ids)
+    ledger_alerts = await client.looks(session, alert_ids)
+    closed_ids = [
+        alert_id
+        for alert_id, ledger_alert in zip(alert_ids, ledger_alerts, strict=True)
+        if ledger_alert is None
+    ]
+    if closed_ids:
+        await database.change(partial(alerts.drop_external_alerts, alert_ids=closed_ids))
+    return {
+        alert_id: ledger_alert
+        for alert_id, ledger_alert in zip(alert_ids, ledger_alerts, strict=True)
+        if ledger_alert is not None
+    }
 
 
-def _keep(
-    transaction: DatabaseTransaction, look: bytes, told: contract.Look | contract.Looked, now_ms: int
+def _store_alert_status(
+    transaction: DatabaseTransaction,
+    alert_id: bytes,
+    ledger_status: contract.Look | contract.Looked,
+    now_ms: int,
 ) -> None:
-    if told.answered_by is not None and told.answered_ms is not None:
-        alerts.answered(transaction, look, told.answered_by, told.answered_ms)
-    if isinstance(told, contract.Looked):
-        alerts.closed(transaction, look, now_ms)
+    if ledger_status.answered_by is not None and ledger_status.answered_ms is not None:
+        alerts.mark_acknowledged(transaction, alert_id, ledger_status.answered_by, ledger_status.answered_ms)
+    if isinstance(ledger_status, contract.Looked):
+        alerts.mark_closed(transaction, alert_id, now_ms)
 
 
 def is_network_outage(refusal: Refused) -> bool:

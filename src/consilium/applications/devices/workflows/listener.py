@@ -1,4 +1,4 @@
-"""Feed a gateway from standard input or a local TCP port.
+"""Receive readings for a device gateway from standard input or a local TCP port.
 
 Each line is one message and is acknowledged once it is stored. A sender can safely resend an unacknowledged line.
 """
@@ -42,113 +42,122 @@ class Tally:
 
     def __init__(self) -> None:
         self.verdicts: Counter[str] = Counter()
-        self.refused: Counter[str] = Counter()
+        self.rejections_by_code: Counter[str] = Counter()
 
     def count(self, outcomes: Sequence[Outcome | None]) -> Acknowledgement:
         """Add one line's outcomes to the counts and return the acknowledgement for that line."""
-        answer: Counter[str] = Counter()
-        for one in outcomes:
-            if one is None:
-                answer["clocks"] += 1
+        counts: Counter[str] = Counter()
+        for outcome in outcomes:
+            if outcome is None:
+                counts["clocks"] += 1
                 continue
-            answer[one.verdict.value] += 1
-            if one.refusal is not None:
-                self.refused[one.refusal.code] += 1
-        self.verdicts += answer
-        refusals = [one.refusal for one in outcomes if one is not None and one.refusal is not None]
-        why = {"why": error_value(refusals[0].code, "")} if refusals else {}
-        return {**answer, **why}
+            counts[outcome.verdict.value] += 1
+            if outcome.refusal is not None:
+                self.rejections_by_code[outcome.refusal.code] += 1
+        self.verdicts += counts
+        refusals = [
+            outcome.refusal for outcome in outcomes if outcome is not None and outcome.refusal is not None
+        ]
+        rejection_field = {"why": error_value(refusals[0].code, "")} if refusals else {}
+        return {**counts, **rejection_field}
 
     @property
     def value(self) -> Acknowledgement:
         """The counts as a JSON object."""
-        return {**{one.value: self.verdicts[one.value] for one in Verdict}, "why": dict(self.refused)}
+        return {
+            **{verdict.value: self.verdicts[verdict.value] for verdict in Verdict},
+            "why": dict(self.rejections_by_code),
+        }
 
 
-async def take_lines(
+async def ingest_lines(
     gateway: Gateway, lines: Sequence[bytes], zone: tzinfo, tally: Tally, device: Names = ()
 ) -> list[Acknowledgement]:
     """Process lines and return an acknowledgement for each. An invalid line does not affect the others.
 
-    `zone` is the institution's. `device` stands for the device of a document that names none.
+    `zone` is the institution's time zone. `device` is used for a document that does not identify its device.
     """
     readers = [partial(read_line, line, now_ms=gateway.now_ms, device=device) for line in lines]
-    read = await read_in_device_zones(gateway, readers, zone)
-    came: list[Reading | ClockNote] = []
-    for found in read:
-        came += [] if isinstance(found, Refused) else found
-    outcomes = iter(await gateway.take(came) if came else ())
-    answers = []
-    for found in read:
-        if isinstance(found, Refused):
+    parsed_lines = await read_in_device_zones(gateway, readers, zone)
+    received: list[Reading | ClockNote] = []
+    for parsed_line in parsed_lines:
+        received += [] if isinstance(parsed_line, Refused) else parsed_line
+    outcomes = iter(await gateway.ingest(received) if received else ())
+    acknowledgements = []
+    for parsed_line in parsed_lines:
+        if isinstance(parsed_line, Refused):
             tally.verdicts["unreadable"] += 1
-            answers.append({"error": error_value(found.code, found.detail)})
+            acknowledgements.append({"error": error_value(parsed_line.code, parsed_line.detail)})
         else:
-            answers.append(tally.count([next(outcomes) for _ in found]))
-    return answers
+            acknowledgements.append(tally.count([next(outcomes) for _ in parsed_line]))
+    return acknowledgements
 
 
-async def take_input(gateway: Gateway, stream: BinaryIO, zone: tzinfo, tally: Tally) -> None:
+async def ingest_stream(gateway: Gateway, stream: BinaryIO, zone: tzinfo, tally: Tally) -> None:
     """Process lines from a stream until it ends, reporting invalid ones on standard error."""
-    rest = b""
+    partial_line = b""
     while chunk := await asyncio.to_thread(stream.read1, CHUNK_BYTES):  # type: ignore[attr-defined]
-        *lines, rest = (rest + chunk).split(b"\n")
-        if len(rest) > LINE_BYTES_MAX:
+        *lines, partial_line = (partial_line + chunk).split(b"\n")
+        if len(partial_line) > LINE_BYTES_MAX:
             raise BAD_LINE(f"a line has more than {LINE_BYTES_MAX} bytes")
-        await _take_and_report(gateway, lines, zone, tally)
-    await _take_and_report(gateway, [rest], zone, tally)
+        await _ingest_and_report(gateway, lines, zone, tally)
+    await _ingest_and_report(gateway, [partial_line], zone, tally)
 
 
-async def _take_and_report(gateway: Gateway, lines: Sequence[bytes], zone: tzinfo, tally: Tally) -> None:
-    for one in await take_lines(gateway, [line for line in lines if line.strip()], zone, tally):
-        if "error" in one:
-            print(one["error"]["detail"], file=sys.stderr, flush=True)
+async def _ingest_and_report(gateway: Gateway, lines: Sequence[bytes], zone: tzinfo, tally: Tally) -> None:
+    for acknowledgement in await ingest_lines(gateway, [line for line in lines if line.strip()], zone, tally):
+        if "error" in acknowledgement:
+            print(acknowledgement["error"]["detail"], file=sys.stderr, flush=True)
 
 
 @asynccontextmanager
 async def serving(gateway: Gateway, port: int, zone: tzinfo, tally: Tally) -> AsyncIterator[int]:
-    """Accept and acknowledge lines on a local port. Yields the port, which is chosen automatically for 0."""
-    room = asyncio.Semaphore(CONNECTIONS_MAX)
+    """Accept and acknowledge lines on a local port, and yield the port number. If `port` is 0, a free one is chosen."""
+    connection_slots = asyncio.Semaphore(CONNECTIONS_MAX)
 
-    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def handle_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
-            async with room:
-                await _converse(gateway, reader, writer, zone, tally)
+            async with connection_slots:
+                await _serve_connection(gateway, reader, writer, zone, tally)
         except (OSError, TimeoutError, asyncio.IncompleteReadError):
             pass  # a disconnected sender resends whatever was not acknowledged
         finally:
             writer.close()
 
     try:
-        server = await asyncio.start_server(answer, HOST, port, limit=LINE_BYTES_MAX)
+        server = await asyncio.start_server(handle_connection, HOST, port, limit=LINE_BYTES_MAX)
     except OSError as error:
-        why = "it is already in use" if error.errno == errno.EADDRINUSE else os.strerror(error.errno or 0)
-        raise Refused("cli.bad_value", f"port {port}: {why}") from None
+        reason = "it is already in use" if error.errno == errno.EADDRINUSE else os.strerror(error.errno or 0)
+        raise Refused("cli.bad_value", f"port {port}: {reason}") from None
     async with server:
         yield server.sockets[0].getsockname()[1]
 
 
-async def _converse(
+async def _serve_connection(
     gateway: Gateway, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, zone: tzinfo, tally: Tally
 ) -> None:
-    rest = b""
+    partial_line = b""
     while True:
         async with asyncio.timeout(IDLE_S):
             chunk = await reader.read(CHUNK_BYTES)
-        *lines, rest = (rest + chunk).split(b"\n")
+        *lines, partial_line = (partial_line + chunk).split(b"\n")
         if not chunk:
-            lines, rest = [rest], b""
-        lines = [one for one in lines if one.strip()]
+            lines, partial_line = [partial_line], b""
+        lines = [line for line in lines if line.strip()]
         try:
-            answers = await take_lines(gateway, lines, zone, tally) if lines else []
+            acknowledgements = await ingest_lines(gateway, lines, zone, tally) if lines else []
         except Refused as refusal:
             if refusal.code not in TRANSIENT:
                 raise
             return  # The connection closes without an acknowledgement, so the sender retries.
-        if len(rest) > LINE_BYTES_MAX:
-            answers.append({"error": error_value(BAD_LINE.code, f"more than {LINE_BYTES_MAX} bytes")})
-        writer.write(b"".join(msgspec.json.encode(one) + b"\n" for one in answers))
+        if len(partial_line) > LINE_BYTES_MAX:
+            acknowledgements.append(
+                {"error": error_value(BAD_LINE.code, f"more than {LINE_BYTES_MAX} bytes")}
+            )
+        writer.write(
+            b"".join(msgspec.json.encode(acknowledgement) + b"\n" for acknowledgement in acknowledgements)
+        )
         async with asyncio.timeout(IDLE_S):
             await writer.drain()
-        if not chunk or len(rest) > LINE_BYTES_MAX:
+        if not chunk or len(partial_line) > LINE_BYTES_MAX:
             return

@@ -40,22 +40,26 @@ class VerifiedEntry(NamedTuple):
 
     entry: Entry
     gateway: bytes
-    first: int
-    last: int
-    fixed_ms: int
+    first_minute: int
+    last_minute: int
+    anchored_ms: int
 
 
-async def prove(session: Session, book: DeviceDatabase, owner: Owner, entry: int) -> bytes:
+async def prove(session: Session, database: DeviceDatabase, owner: Owner, entry_number: int) -> bytes:
     """Build a proof for a log entry number. Raises `devices.not_kept` if it is not anchored or was pruned."""
-    gateway, sealed, shown = await book.ask(lambda file: minutes.show(file, owner.secret, entry))
+    gateway, batch, entry_proof = await database.ask(
+        lambda transaction: minutes.prove_entry(transaction, owner.secret, entry_number)
+    )
     receipt = await session.rpc.state_receipt(contract.GATEWAYS.key(gateway))
-    anchored = _anchored(receipt, session.genesis, gateway)[0]
-    if sealed.place >= anchored.count:
-        raise NOT_KEPT("the ledger has not certified it yet; try again shortly")
-    leaves = await book.ask(lambda file: minutes.history(file, gateway, anchored.count))
-    path = merkle.inclusion_proof_of_hashes(leaves, sealed.place)
+    gateway_state = _verify_gateway_state(receipt, session.genesis, gateway)[0]
+    if batch.position >= gateway_state.count:
+        raise NOT_KEPT("the ledger has not certified the entry yet; try again shortly")
+    leaves = await database.ask(
+        lambda transaction: minutes.history(transaction, gateway, gateway_state.count)
+    )
+    path = merkle.inclusion_proof_of_hashes(leaves, batch.position)
     return codec.encode(
-        Proof(PROOF_VERSION, gateway, sealed.first, sealed.last, sealed.root, shown, path, receipt)
+        Proof(PROOF_VERSION, gateway, batch.first, batch.last, batch.root, entry_proof, path, receipt)
     )
 
 
@@ -65,35 +69,35 @@ def verify(raw: bytes, genesis: Genesis, trusted: bytes | None = None) -> Verifi
     Raises:
         Refused: `devices.not_a_proof`, `devices.not_proved`, `codec.newer_version` or `receipt.*`.
     """
-    proof = _read(raw)
-    anchored, time_ms = _anchored(proof.receipt, genesis, proof.gateway, trusted)
+    proof = _decode_proof(raw)
+    gateway_state, time_ms = _verify_gateway_state(proof.receipt, genesis, proof.gateway, trusted)
     leaf, path = contract.minute_leaf(proof.first, proof.last, proof.root), proof.path
-    is_there = path.size == anchored.count and merkle.verify_inclusion(
-        leaf, path.index, path.size, path.path, contract.history_of(anchored)
+    is_anchored = path.size == gateway_state.count and merkle.verify_inclusion(
+        leaf, path.index, path.size, path.path, contract.history_of(gateway_state)
     )
-    if not is_there:
-        raise NOT_PROVED("the gateway never anchored such minutes")
+    if not is_anchored:
+        raise NOT_PROVED("the gateway did not anchor the minutes that the proof contains")
     if not entries.is_included_in(proof.shown, proof.root):
         raise NOT_PROVED("the entry is not included in the anchored minutes")
     entry = entries.read_entry(proof.shown.entry)
     return VerifiedEntry(entry, proof.gateway, proof.first, proof.last, time_ms)
 
 
-def _read(raw: bytes) -> Proof:
+def _decode_proof(raw: bytes) -> Proof:
     try:
         return codec.decode(raw, Proof, PROOF_BYTES_MAX)
     except Refused:
         if not raw.strip():
-            raise NOT_A_PROOF("it is empty") from None
+            raise NOT_A_PROOF("the file is empty") from None
         if _is_text(raw):
-            raise NOT_A_PROOF("it is a text file, and proofs are binary") from None
+            raise NOT_A_PROOF("this is a text file, but proofs are binary") from None
         if _is_receipt(raw):
-            raise NOT_A_PROOF("it is a receipt: `consilium receipt verify` checks it") from None
+            raise NOT_A_PROOF("the file is a receipt; check it with `consilium receipt verify`") from None
     if raw[0] & 0xF >= len(
         Proof.__struct_fields__
     ):  # a newer format has at least as many fields after its version
         codec.require_known("the proof", codec.leading_version(raw), PROOF_VERSION)
-    raise NOT_A_PROOF("it is truncated or in another format")
+    raise NOT_A_PROOF("the file is truncated or in another format")
 
 
 def _is_text(raw: bytes) -> bool:
@@ -111,10 +115,10 @@ def _is_receipt(raw: bytes) -> bool:
     return True
 
 
-def _anchored(
+def _verify_gateway_state(
     receipt: bytes, genesis: Genesis, gateway: bytes, trusted: bytes | None = None
 ) -> tuple[contract.Gateway, int]:
-    proved = verify_receipt(receipt, genesis, trusted)
-    if proved.key != contract.GATEWAYS.key(gateway) or proved.value is None:
-        raise NOT_PROVED("the receipt is about something else")
-    return contract.GATEWAYS.decode(proved.value), proved.time_ms
+    verified_state = verify_receipt(receipt, genesis, trusted)
+    if verified_state.key != contract.GATEWAYS.key(gateway) or verified_state.value is None:
+        raise NOT_PROVED("the receipt does not certify this gateway's state")
+    return contract.GATEWAYS.decode(verified_state.value), verified_state.time_ms

@@ -48,7 +48,7 @@ RETRY_DELAY_MS: Final = 6 * 60 * 60 * 1000
 """The delay before retrying a day that the ledger rejected."""
 OUTAGE_PREFIXES: Final = frozenset({"custodian", "mempool", "rpc", "transaction", "vault"})
 """Prefixes of error codes that indicate a problem with the network rather than with one day."""
-GOING_BYTES_MAX: Final = TRANSACTION_BYTES_MAX + 1_024
+OUTBOX_ENTRY_BYTES_MAX: Final = TRANSACTION_BYTES_MAX + 1_024
 
 _T = TypeVar("_T")
 
@@ -75,24 +75,27 @@ class DailyRecordResult(NamedTuple):
 
 
 async def record_due(
-    session: Session, book: DeviceDatabase, owner: Owner, now_ms: int
+    session: Session, database: DeviceDatabase, owner: Owner, now_ms: int
 ) -> list[DailyRecordResult]:
-    """Record all days that are due. Call it under `book.alone`, with a session that may write for the institution.
+    """Write the records of all days that are due.
 
-    Raises Refused if the network is unreachable. Nothing is lost, and the next call resumes.
+    Call it while holding `database.alone()`, with a session that may write for the institution. Raises Refused if the
+    network is unreachable. Nothing is lost, and the next call resumes.
     """
-    found = await _resume(session, book, now_ms)
-    together = Together(
+    all_results = await _resume(session, database, now_ms)
+    batching_session = Together(
         session.rpc,
         session.genesis,
         session.wallet,
         clock_ms=lambda: session.clock_ms,
         sender=session.identity,
     )
-    while due := await book.ask(lambda transaction: _due(transaction, now_ms)):
-        results = await all_of(_unless_erased(_record(together, book, owner, day, now_ms)) for day in due)
-        found += [one for one in results if one is not None]
-    return found
+    while due_days := await database.ask(lambda transaction: _due_days(transaction, now_ms)):
+        batch_results = await all_of(
+            _unless_erased(_record_day(batching_session, database, owner, day, now_ms)) for day in due_days
+        )
+        all_results += [day_result for day_result in batch_results if day_result is not None]
+    return all_results
 
 
 async def all_of(calls: Iterable[Coroutine[Any, Any, _T]]) -> list[_T]:
@@ -100,17 +103,17 @@ async def all_of(calls: Iterable[Coroutine[Any, Any, _T]]) -> list[_T]:
 
     A submitted transaction may still commit, and the next run must not treat it as abandoned.
     """
-    tasks = [asyncio.create_task(one) for one in calls]
+    tasks = [asyncio.create_task(call) for call in calls]
     if tasks:
         try:
             await asyncio.wait(tasks)
         except asyncio.CancelledError:
             await asyncio.wait(tasks)
             raise
-    errors = [error for one in tasks if (error := one.exception()) is not None]
+    errors = [error for task in tasks if (error := task.exception()) is not None]
     if errors:
         raise errors[0]
-    return [one.result() for one in tasks]
+    return [task.result() for task in tasks]
 
 
 async def _unless_erased(call: Coroutine[Any, Any, _T]) -> _T | None:
@@ -123,56 +126,58 @@ async def _unless_erased(call: Coroutine[Any, Any, _T]) -> _T | None:
         return None
 
 
-async def _record(
-    session: Session, book: DeviceDatabase, owner: Owner, day: Day, now_ms: int
+async def _record_day(
+    session: Session, database: DeviceDatabase, owner: Owner, day: Day, now_ms: int
 ) -> DailyRecordResult:
-    going, patient, version = await book.change(lambda transaction: _begin(transaction, day))
-    content = await book.ask(lambda transaction: content_of(transaction, day))
+    outbox_entry, patient, version = await database.change(lambda transaction: _begin_day(transaction, day))
+    content = await database.ask(lambda transaction: content_of(transaction, day))
     zone = Days(owner.zone).zone
-    raw = await asyncio.to_thread(daily_record.record, content, patient, owner.who, zone, now_ms)
+    bundle_bytes = await asyncio.to_thread(
+        daily_record.build_record, content, patient, owner.who, zone, now_ms
+    )
 
-    payload = Payload(raw, daily_record.header(content), (day.sensitivity,), going.record)
-    outbox = Outbox[Going](session, _DayOutbox(book, day, now_ms + RETRY_DELAY_MS))
+    payload = Payload(bundle_bytes, daily_record.header(content), (day.sensitivity,), outbox_entry.record)
+    outbox = Outbox[Going](session, _DayOutbox(database, day, now_ms + RETRY_DELAY_MS))
     try:
         await outbox.run(
-            lambda keep: import_records(session, patient, [payload], keep_last=keep, unsorted=True),
-            partial(Going, going.record, going.outdated),
+            lambda persist: import_records(session, patient, [payload], keep_last=persist, unsorted=True),
+            partial(Going, outbox_entry.record, outbox_entry.outdated),
         )
     except Refused as refusal:
         if outbox.pending is not None or _is_outage(refusal):
             raise
-        await book.change(lambda transaction: _put_off(transaction, day, now_ms + RETRY_DELAY_MS))
+        await database.change(lambda transaction: _postpone(transaction, day, now_ms + RETRY_DELAY_MS))
         return DailyRecordResult(patient, content.day, None, version, refusal)
-    return await _complete(session, book, outbox, day, going)
+    return await _complete(session, database, outbox, day, outbox_entry)
 
 
-async def _resume(session: Session, book: DeviceDatabase, now_ms: int) -> list[DailyRecordResult]:
+async def _resume(session: Session, database: DeviceDatabase, now_ms: int) -> list[DailyRecordResult]:
     """Resume the days that an earlier run left pending, and return those whose correction was rejected."""
-    found = []
-    for day, going in await book.ask(_going):
-        outbox = Outbox[Going](session, _DayOutbox(book, day, now_ms))
-        if not going.transaction:
-            await book.change(partial(_put_off, day=day, until_ms=now_ms))
-        elif await outbox.resume(going) is not None:
-            found.append(await _unless_erased(_complete(session, book, outbox, day, going)))
-    return [one for one in found if one is not None and one.refusal is not None]
+    results = []
+    for day, outbox_entry in await database.ask(_pending_days):
+        outbox = Outbox[Going](session, _DayOutbox(database, day, now_ms))
+        if not outbox_entry.transaction:
+            await database.change(partial(_postpone, day=day, until_ms=now_ms))
+        elif await outbox.resume(outbox_entry) is not None:
+            results.append(await _unless_erased(_complete(session, database, outbox, day, outbox_entry)))
+    return [day_result for day_result in results if day_result is not None and day_result.refusal is not None]
 
 
 async def _complete(
-    session: Session, book: DeviceDatabase, outbox: Outbox[Going], day: Day, going: Going
+    session: Session, database: DeviceDatabase, outbox: Outbox[Going], day: Day, outbox_entry: Going
 ) -> DailyRecordResult:
     """Replace the previous version with the committed record. The day counts as recorded even if that is rejected."""
     rejection = None
     try:
-        if going.outdated is not None and await corrections.can_correct(session):
-            await corrections.correct(session, {going.record: going.outdated})
+        if outbox_entry.outdated is not None and await corrections.can_correct(session):
+            await corrections.correct(session, {outbox_entry.record: outbox_entry.outdated})
     except Refused as refusal:
         if _is_outage(refusal):
             raise
         rejection = refusal
     await outbox.complete()
-    _, version, patient = await book.ask(partial(_latest, day=day))
-    return DailyRecordResult(patient, date.fromordinal(day.number), going.record, version, rejection)
+    _, version, patient = await database.ask(partial(_latest_version, day=day))
+    return DailyRecordResult(patient, date.fromordinal(day.number), outbox_entry.record, version, rejection)
 
 
 def _is_outage(refusal: Refused) -> bool:
@@ -184,18 +189,18 @@ def _is_outage(refusal: Refused) -> bool:
 class _DayOutbox(NamedTuple):
     """The outbox store of one day. If its transaction has no effect, the day is due again at `retry_ms`."""
 
-    book: DeviceDatabase
+    database: DeviceDatabase
     day: Day
     retry_ms: int
 
     async def save(self, going: Going) -> None:
-        await self.book.change(partial(_note, day=self.day, going=going))
+        await self.database.change(partial(_save_outbox_entry, day=self.day, outbox_entry=going))
 
     async def settle(self, going: Going, outcome: Outcome) -> None:
         if outcome == "committed":
-            await self.book.change(partial(_done, day=self.day, record=going.record))
+            await self.database.change(partial(_mark_recorded, day=self.day, record=going.record))
         else:
-            await self.book.change(partial(_put_off, day=self.day, until_ms=self.retry_ms))
+            await self.database.change(partial(_postpone, day=self.day, until_ms=self.retry_ms))
 
 
 # --- rows -------------------------------------------------------------------------------------------------------------
@@ -205,24 +210,38 @@ def content_of(transaction: DatabaseTransaction, day: Day) -> daily_record.Conte
     """Load the readings, gaps and alerts of one day."""
     days = Days.of(transaction)
     since_ms, until_ms = days.bounds(day.number)
-    kept = readings(transaction, day.person, since_ms, until_ms, day.sensitivity)
-    own = alerts.alerts_of(transaction, day.person, since_ms, until_ms, day.sensitivity)
-    names = {one.device: device_names.names_of(transaction, one.device) for one in kept}
+    day_readings = readings(transaction, day.person, since_ms, until_ms, day.sensitivity)
+    day_alerts = alerts.alerts_of(transaction, day.person, since_ms, until_ms, day.sensitivity)
+    names_by_device = {
+        stored_reading.device: device_names.names_of(transaction, stored_reading.device)
+        for stored_reading in day_readings
+    }
     return daily_record.Content(
-        date.fromordinal(day.number), since_ms, until_ms, kept, gaps(transaction, kept), own, names
+        date.fromordinal(day.number),
+        since_ms,
+        until_ms,
+        day_readings,
+        gaps(transaction, day_readings),
+        day_alerts,
+        names_by_device,
     )
 
 
-def _due(transaction: DatabaseTransaction, now_ms: int) -> Sequence[Day]:
-    c = tables.DAYS.c
-    query = tables.DAYS.select().where(c.due_ms <= now_ms, c.going.is_(None)).order_by(c.due_ms)
+def _due_days(transaction: DatabaseTransaction, now_ms: int) -> Sequence[Day]:
+    columns = tables.DAYS.c
+    query = (
+        tables.DAYS.select().where(columns.due_ms <= now_ms, columns.going.is_(None)).order_by(columns.due_ms)
+    )
     return [_day_of(transaction, row) for row in transaction.execute(query.limit(CONCURRENT_DAYS))]
 
 
-def _going(transaction: DatabaseTransaction) -> list[tuple[Day, Going]]:
+def _pending_days(transaction: DatabaseTransaction) -> list[tuple[Day, Going]]:
     rows = transaction.execute(tables.DAYS.select().where(tables.DAYS.c.going.is_not(None)))
     return [
-        (_day_of(transaction, row), codec.decode(transaction.decrypt(row.going), Going, GOING_BYTES_MAX))
+        (
+            _day_of(transaction, row),
+            codec.decode(transaction.decrypt(row.going), Going, OUTBOX_ENTRY_BYTES_MAX),
+        )
         for row in rows
     ]
 
@@ -243,7 +262,7 @@ def _update(transaction: DatabaseTransaction, day: Day, **values: object) -> Non
     transaction.execute(tables.DAYS.update().where(is_day(transaction, day)), values)
 
 
-def _latest(transaction: DatabaseTransaction, day: Day) -> tuple[bytes | None, int, bytes]:
+def _latest_version(transaction: DatabaseTransaction, day: Day) -> tuple[bytes | None, int, bytes]:
     """Return the day's latest record, its version and the patient."""
     row = _row(transaction, day)
     return (
@@ -253,19 +272,19 @@ def _latest(transaction: DatabaseTransaction, day: Day) -> tuple[bytes | None, i
     )
 
 
-def _begin(transaction: DatabaseTransaction, day: Day) -> tuple[Going, bytes, int]:
-    outdated, version, patient = _latest(transaction, day)
-    going = Going(new_id(), outdated)
-    _update(transaction, day, due_ms=None, going=transaction.encrypt(day.person, codec.encode(going)))
-    return going, patient, version
+def _begin_day(transaction: DatabaseTransaction, day: Day) -> tuple[Going, bytes, int]:
+    previous_record, version, patient = _latest_version(transaction, day)
+    outbox_entry = Going(new_id(), previous_record)
+    _update(transaction, day, due_ms=None, going=transaction.encrypt(day.person, codec.encode(outbox_entry)))
+    return outbox_entry, patient, version
 
 
-def _note(transaction: DatabaseTransaction, day: Day, going: Going) -> None:
+def _save_outbox_entry(transaction: DatabaseTransaction, day: Day, outbox_entry: Going) -> None:
     _row(transaction, day)  # Encrypting for an erased patient would create a new key.
-    _update(transaction, day, going=transaction.encrypt(day.person, codec.encode(going)))
+    _update(transaction, day, going=transaction.encrypt(day.person, codec.encode(outbox_entry)))
 
 
-def _done(transaction: DatabaseTransaction, day: Day, record: bytes) -> None:
+def _mark_recorded(transaction: DatabaseTransaction, day: Day, record: bytes) -> None:
     version = _row(transaction, day).version + 1
     _update(
         transaction,
@@ -276,6 +295,6 @@ def _done(transaction: DatabaseTransaction, day: Day, record: bytes) -> None:
     )
 
 
-def _put_off(transaction: DatabaseTransaction, day: Day, until_ms: int) -> None:
+def _postpone(transaction: DatabaseTransaction, day: Day, until_ms: int) -> None:
     _update(transaction, day, going=None)
     schedule(transaction, day, until_ms)

@@ -1,4 +1,7 @@
-"""Read a time without a zone in its device's configured zone, or else in the institution's, and say which."""
+"""Choose the time zone for times that have none, and report the choice to the user.
+
+The device's configured zone is used if it has one. Otherwise the institution's zone is used.
+"""
 
 from __future__ import annotations
 
@@ -15,48 +18,53 @@ from consilium.ledger.api import Refused
 
 Received = list[Reading | ClockNote]
 Reader = Callable[[tzinfo], Received]
-"""A function that parses one input, given the zone of times without one."""
+"""A function that parses one input. Its argument is the time zone to assume for times that have none."""
 
 
 async def read_in_device_zones(
-    gateway: Gateway, readers: Sequence[Reader], institution: tzinfo
+    gateway: Gateway, readers: Sequence[Reader], institution_zone: tzinfo
 ) -> list[Received | Refused]:
-    """Return what each reader finds, or its error.
+    """Run each reader, and return its readings or its error.
 
-    Only the parsed input names its devices. An input that needed a zone is therefore parsed again if one of them has
-    its own.
+    The devices are known only after parsing. An input that contains times without a zone is therefore parsed again if
+    one of its devices has a configured zone.
     """
-    results, without_zone = await asyncio.to_thread(_read_all, readers, institution)
-    zones = await gateway.zones({one.device for found in without_zone.values() for one in found})
+    results, zoneless_by_index = await asyncio.to_thread(_read_all, readers, institution_zone)
+    zones_by_device = await gateway.zones(
+        {message.device for received in zoneless_by_index.values() for message in received}
+    )
 
     def read_again() -> None:
-        for place, found in without_zone.items():
+        for index, received in zoneless_by_index.items():
             try:
-                results[place] = _read_again(readers[place], found, zones, institution)
+                results[index] = _read_again(readers[index], received, zones_by_device, institution_zone)
             except Refused as refusal:
-                results[place] = refusal
+                results[index] = refusal
 
-    if without_zone:
+    if zoneless_by_index:
         await asyncio.to_thread(read_again)
     return results
 
 
 def _read_all(
-    readers: Sequence[Reader], institution: tzinfo
+    readers: Sequence[Reader], institution_zone: tzinfo
 ) -> tuple[list[Received | Refused], dict[int, Received]]:
-    """Return each reader's result, and by position those results for which the institution's zone was assumed."""
+    """Run each reader with the institution's zone.
+
+    Return all results, and separately, by index, the results that contain times without a zone.
+    """
     results: list[Received | Refused] = []
-    without_zone: dict[int, Received] = {}
-    for place, read in enumerate(readers):
-        assumed = AssumedZone(institution)
+    zoneless_by_index: dict[int, Received] = {}
+    for index, reader in enumerate(readers):
+        assumed_zone = AssumedZone(institution_zone)
         try:
-            results.append(found := read(assumed))
+            results.append(received := reader(assumed_zone))
         except Refused as refusal:
             results.append(refusal)
             continue
-        if assumed.was_used:
-            without_zone[place] = found
-    return results, without_zone
+        if assumed_zone.was_used:
+            zoneless_by_index[index] = received
+    return results, zoneless_by_index
 
 
 def local_time_zone() -> str:
@@ -65,19 +73,21 @@ def local_time_zone() -> str:
     return (configured if isinstance(configured, ZoneInfo) else local_zone()).key
 
 
-def note_zone(device_zone: tzinfo | None, institution: tzinfo) -> None:
-    """Tell the user in which zone the times without one were read."""
+def note_zone(device_zone: tzinfo | None, institution_zone: tzinfo) -> None:
+    """Tell the user which time zone was assumed for times that have none."""
     if device_zone is None:
-        strict.note(f"Times without a zone were read in {institution}, the institution's zone.")
+        strict.note(f"Times without a zone were read in {institution_zone}, the institution's zone.")
     else:
         strict.zone(device_zone)
 
 
 def _read_again(
-    read: Reader, found: Received, zones: Mapping[Names, tzinfo], institution: tzinfo
+    reader: Reader, received: Received, zones_by_device: Mapping[Names, tzinfo], institution_zone: tzinfo
 ) -> Received:
-    by_zone: dict[tzinfo | None, Received] = {}
-    for zone in dict.fromkeys(zones.get(one.device) for one in found):
-        note_zone(zone, institution)
-        by_zone[zone] = found if zone is None else read(zone)
-    return [by_zone[zones.get(one.device)][place] for place, one in enumerate(found)]
+    received_by_zone: dict[tzinfo | None, Received] = {}
+    for zone in dict.fromkeys(zones_by_device.get(message.device) for message in received):
+        note_zone(zone, institution_zone)
+        received_by_zone[zone] = received if zone is None else reader(zone)
+    return [
+        received_by_zone[zones_by_device.get(message.device)][index] for index, message in enumerate(received)
+    ]

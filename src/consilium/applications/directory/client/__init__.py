@@ -1,7 +1,7 @@
 """Publish an institution's listing, and load the directory.
 
 await directory.list(clinic, Path("listing.json").read_bytes())
-for one in await directory.listings(session): ...
+for listing in await directory.listings(session): ...
 """
 
 from __future__ import annotations
@@ -21,7 +21,9 @@ from consilium.formats import strict
 
 DOCUMENT: Final = "directory.listing"
 CLOCK_MARGIN_MS: Final = DAY_MS
-"""An end that exceeds the limit by less than this is shortened, because `90d` counts from the caller's clock."""
+"""An expiry that exceeds the 90-day limit by less than this margin is shortened instead of rejected, because the caller
+computes `90d` from its own clock.
+"""
 _ENCODER: Final = msgspec.json.Encoder(decimal_format="number")
 
 
@@ -39,31 +41,37 @@ async def list(session: Session, bundle: bytes, until_ms: int | None = None) -> 
         Refused: `directory.bad_listing`, `directory.bad_period`, `documents.*`, and as `Session.submit`.
     """
     resources = await asyncio.to_thread(listing.read, bundle)
-    until_ms = await _end_of(session, until_ms)
-    entries = [{"resource": one} for one in resources.values()]
+    until_ms = await _checked_expiry_ms(session, until_ms)
+    entries = [{"resource": resource} for resource in resources.values()]
     content = _ENCODER.encode({"resourceType": "Bundle", "type": "collection", "entry": entries})
     if len(content) > contract.LISTING_BYTES_MAX:
-        raise BAD_LISTING(f"it has {len(content)} bytes; the limit is {contract.LISTING_BYTES_MAX}")
+        raise BAD_LISTING(f"the listing has {len(content)} bytes; the limit is {contract.LISTING_BYTES_MAX}")
 
     unused.report(resources)
 
     async def check_licence(practitioner: listing.Resource) -> None:
         if not await credentials.is_licensed(session, listing.identity_of(practitioner) or b""):
             strict.note(
-                f"{listing.reference_to(practitioner)} has no valid licence, and is hidden until then."
+                f"{listing.reference_to(practitioner)} has no valid licence, and stays hidden without one."
             )
 
     await in_parts(listing.of_type(resources, "Practitioner"), check_licence)
-    previous = next(iter(await documents.find(session.rpc, session.identity, DOCUMENT)), None)
-    version = previous.about.version if previous else 0
-    served = previous.digest if previous and previous.about.withdrawn_ms is None else None
-    if served == document_digest(session.identity, DOCUMENT, version, contract.MEDIA_TYPE, content):
-        return await _confirm(session, served, until_ms)
+    previous_document = next(iter(await documents.find(session.rpc, session.identity, DOCUMENT)), None)
+    version = previous_document.about.version if previous_document else 0
+    previous_digest = (
+        previous_document.digest
+        if previous_document and previous_document.about.withdrawn_ms is None
+        else None
+    )
+    if previous_digest == document_digest(session.identity, DOCUMENT, version, contract.MEDIA_TYPE, content):
+        return await _submit_listing(session, previous_digest, until_ms)
     digest, _ = await documents.publish(session, content, DOCUMENT, version + 1, contract.MEDIA_TYPE)
-    listed = await _confirm(session, digest, until_ms)
-    if served is not None:
-        await documents.withdraw(session, served)  # Every node would otherwise keep serving the old version.
-    return listed
+    listing_state = await _submit_listing(session, digest, until_ms)
+    if previous_digest is not None:
+        await documents.withdraw(
+            session, previous_digest
+        )  # Every node would otherwise keep serving the old version.
+    return listing_state
 
 
 async def renew(session: Session, until_ms: int | None = None) -> contract.Listed:
@@ -78,7 +86,9 @@ async def renew(session: Session, until_ms: int | None = None) -> contract.Liste
     Raises:
         Refused: `directory.not_listed`, `directory.bad_period`, and as `Session.submit`.
     """
-    return await _confirm(session, (await _own(session)).document, await _end_of(session, until_ms))
+    return await _submit_listing(
+        session, (await _require_own_listing(session)).document, await _checked_expiry_ms(session, until_ms)
+    )
 
 
 async def unlist(session: Session) -> Committed:
@@ -90,24 +100,24 @@ async def unlist(session: Session) -> Committed:
     Raises:
         Refused: `directory.not_listed`, and as `Session.submit`.
     """
-    await _own(session)
+    await _require_own_listing(session)
     return await session.act("directory.unlist", contract.Unlist(), certified=True)
 
 
-async def _own(session: Session) -> contract.Listed:
-    if (listed := await session.state(contract.LISTINGS, session.identity)) is None:
+async def _require_own_listing(session: Session) -> contract.Listed:
+    if (listing_state := await session.state(contract.LISTINGS, session.identity)) is None:
         raise contract.NOT_LISTED(session.identity.hex())
-    return listed
+    return listing_state
 
 
-async def _end_of(session: Session, until_ms: int | None) -> int:
+async def _checked_expiry_ms(session: Session, until_ms: int | None) -> int:
     time_ms = await session.tip_ms()
     latest_ms = time_ms + contract.LIFETIME_MS_MAX
     if until_ms is not None and not time_ms < until_ms < latest_ms + CLOCK_MARGIN_MS:
-        raise contract.BAD_PERIOD(f"until {until_ms} ms")
+        raise contract.BAD_PERIOD(f"the requested expiry is {until_ms} ms")
     return min(until_ms or latest_ms, latest_ms)
 
 
-async def _confirm(session: Session, document: bytes, until_ms: int) -> contract.Listed:
+async def _submit_listing(session: Session, document: bytes, until_ms: int) -> contract.Listed:
     await session.act("directory.list", contract.ListServices(document, until_ms), certified=True)
-    return await _own(session)
+    return await _require_own_listing(session)

@@ -1,4 +1,4 @@
-"""Load the current listings, without the clinicians who are unlicensed, and join them with free slots."""
+"""Load the current listings, remove unlicensed clinicians, and attach each clinician's free slots."""
 
 from __future__ import annotations
 
@@ -32,79 +32,106 @@ class Schedule(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """What the directory shows of an institution. If its document is unreadable, `problem` says why."""
+    """An institution's listing as the directory shows it. If its document is unreadable, `problem` gives the reason."""
 
     institution: bytes
-    listed: contract.Listed
+    state_entry: contract.Listed
     resources: Resources
     schedules: list[Schedule]
     problem: str = ""
 
 
 async def listings(session: Session) -> list[Listing]:
-    """Load every current listing, so that the node cannot tell which one is of interest.
+    """Load every current listing, so that the node cannot tell which one the caller is looking for.
 
     Returns:
         The listings of active institutions that have not lapsed.
     """
     time_ms = await session.tip_ms()
 
-    def current(state: StateReader) -> list[tuple[bytes, contract.Listed]]:
-        found = [(one, contract.LISTINGS.get(state, one)) for one in documents.publishers(state)]
+    def current_listings(state: StateReader) -> list[tuple[bytes, contract.Listed]]:
+        listing_states = [
+            (publisher, contract.LISTINGS.get(state, publisher)) for publisher in documents.publishers(state)
+        ]
         return [
-            (institution, listed)
-            for institution, listed in found
-            if listed and time_ms < listed.until_ms and identity.standing(state, institution) is None
+            (institution, listing_state)
+            for institution, listing_state in listing_states
+            if listing_state
+            and time_ms < listing_state.until_ms
+            and identity.standing(state, institution) is None
         ]
 
-    return await in_parts(await CertifiedState(session.rpc).judge(current), partial(_load, session, time_ms))
+    return await in_parts(
+        await CertifiedState(session.rpc).judge(current_listings), partial(_load_listing, session, time_ms)
+    )
 
 
-async def _load(session: Session, time_ms: int, entry: tuple[bytes, contract.Listed]) -> Listing:
-    institution, listed = entry
+async def _load_listing(session: Session, time_ms: int, entry: tuple[bytes, contract.Listed]) -> Listing:
+    institution, listing_state = entry
     try:
-        _, raw = await published_documents.fetch(session.rpc, listed.document)
+        _, raw = await published_documents.fetch(session.rpc, listing_state.document)
         resources = await asyncio.to_thread(listing.read, raw)
     except Refused as refusal:
         if refusal.code not in _UNREADABLE:
             raise
-        return Listing(institution, listed, {}, [], refusal.words)
+        return Listing(institution, listing_state, {}, [], refusal.words)
     resources = listing.in_use(resources, dates.format_instant(time_ms).partition("T")[0])
-    slots: dict[str, list[FreeSlot]] = {}
+    slots_by_region: dict[str, list[FreeSlot]] = {}
     for region in sorted({"", *map(listing.region_of, of_type(resources, "Location"))}):
-        slots[region] = []
-        for find in hooks.FREE_SLOTS.providers():
-            slots[region] += await find(session, institution, time_ms + HORIZON_MS, region)
-    practitioners, with_slots = of_type(resources, "Practitioner"), {one.practitioner for one in slots[""]}
+        slots_by_region[region] = []
+        for find_slots in hooks.FREE_SLOTS.providers():
+            slots_by_region[region] += await find_slots(session, institution, time_ms + HORIZON_MS, region)
+    practitioners, practitioners_with_slots = (
+        of_type(resources, "Practitioner"),
+        {slot.practitioner for slot in slots_by_region[""]},
+    )
 
     async def is_shown(practitioner: Resource) -> bool:
         # Without the check for employment or slots, a listing could borrow any stranger's licence.
-        person = listing.identity_of(practitioner) or b""
-        if not await credentials.is_licensed(session, person):
+        practitioner_id = listing.identity_of(practitioner) or b""
+        if not await credentials.is_licensed(session, practitioner_id):
             return False
-        return person in with_slots or (await session.identity_of(person)).sponsor == institution
+        return (
+            practitioner_id in practitioners_with_slots
+            or (await session.identity_of(practitioner_id)).sponsor == institution
+        )
 
-    for practitioner, is_kept in zip(practitioners, await in_parts(practitioners, is_shown), strict=True):
-        if not is_kept:
+    for practitioner, is_visible in zip(practitioners, await in_parts(practitioners, is_shown), strict=True):
+        if not is_visible:
             del resources[listing.reference_to(practitioner)]
     for role in of_type(resources, "PractitionerRole"):
         if not linked(resources, role, "practitioner"):
             del resources[listing.reference_to(role)]
-    return Listing(institution, listed, resources, _schedules(resources, slots))
+    return Listing(institution, listing_state, resources, _build_schedules(resources, slots_by_region))
 
 
-def _schedules(resources: Resources, slots: dict[str, list[FreeSlot]]) -> list[Schedule]:
-    found: dict[tuple[str, ...], Schedule] = {}
+def _build_schedules(resources: Resources, slots_by_region: dict[str, list[FreeSlot]]) -> list[Schedule]:
+    schedules_by_key: dict[tuple[str, ...], Schedule] = {}
     for role in of_type(resources, "PractitionerRole"):
         (practitioner,) = linked(resources, role, "practitioner")
-        person, own = listing.identity_of(practitioner), linked(resources, role, "location")
+        practitioner_id, role_locations = (
+            listing.identity_of(practitioner),
+            linked(resources, role, "location"),
+        )
         for service in linked(resources, role, "healthcareService"):
-            locations = linked(resources, service, "location")
-            ids = {one["id"] for one in locations}
-            places: list[Resource | None] = [*([one for one in own if one["id"] in ids] or own or locations)]
-            for location in places or [None]:
+            service_locations = linked(resources, service, "location")
+            service_location_ids = {service_location["id"] for service_location in service_locations}
+            schedule_locations: list[Resource | None] = [
+                *(
+                    [
+                        role_location
+                        for role_location in role_locations
+                        if role_location["id"] in service_location_ids
+                    ]
+                    or role_locations
+                    or service_locations
+                )
+            ]
+            for location in schedule_locations or [None]:
                 region = listing.region_of(location) if location else ""
-                free = [one for one in slots.get(region, ()) if one.practitioner == person]
+                free_slots = [
+                    slot for slot in slots_by_region.get(region, ()) if slot.practitioner == practitioner_id
+                ]
                 key = (service["id"], practitioner["id"], location["id"] if location else "")
-                found[key] = Schedule(service, practitioner, location, free)
-    return list(found.values())
+                schedules_by_key[key] = Schedule(service, practitioner, location, free_slots)
+    return list(schedules_by_key.values())

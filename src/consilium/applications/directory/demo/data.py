@@ -11,7 +11,7 @@ from consilium.client import published_documents as documents
 
 ROLES: Final[tuple[DemoRole, ...]] = ()
 PLANS: Final = {"oak-hill-silver": "Oak Hill Silver", "oak-hill-basic": "Oak Hill Basic"}
-"""The accepted plans by document name. The claims application publishes the first."""
+"""The titles of the accepted plans by document name. The claims application's demo publishes the first plan."""
 
 
 async def seed(demo: DemoNetwork) -> None:
@@ -24,7 +24,11 @@ async def seed(demo: DemoNetwork) -> None:
     await demo.wait_for("visit")  # That application sets the hospital's consent form.
     await hooks.DEMO_SLOTS.provider()(hospital, insurer, dermatologist, sample.REGION)
     await demo.wait_for("claims")
-    published = await documents.find(insurer.rpc, insurer.identity)
-    plans = {PLANS[one.about.name]: one.digest for one in published if one.about.name in PLANS}
+    published_documents = await documents.find(insurer.rpc, insurer.identity)
+    plan_digests = {
+        PLANS[document.about.name]: document.digest
+        for document in published_documents
+        if document.about.name in PLANS
+    }
     clinicians = {"skin": dermatologist.identity, "family": demo.staff("doctor").wallet.identity}
-    await client.list(hospital, sample.bundle("Riverside Clinic", clinicians, plans))
+    await client.list(hospital, sample.bundle("Riverside Clinic", clinicians, plan_digests))

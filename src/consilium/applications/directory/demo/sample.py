@@ -27,7 +27,10 @@ CLINICIANS: Final = {
 
 
 def bundle(clinic: str, clinicians: Mapping[str, bytes], plans: Mapping[str, bytes]) -> bytes:
-    """Return a listing with both services. `clinicians` maps services to ledger ids, and `plans` names to digests."""
+    """Return a sample listing with both services.
+
+    `clinicians` maps each service to a practitioner's ledger id, and `plans` maps each plan's name to its digest.
+    """
     address = {
         "line": ["12 River Road"],
         "city": "Springfield",
@@ -44,15 +47,15 @@ def bundle(clinic: str, clinicians: Mapping[str, bytes], plans: Mapping[str, byt
     for index, (name, digest) in enumerate(plans.items()):
         identifier = [{"system": DOCUMENT_SYSTEM, "value": digest.hex()}]
         resources.append(_resource("InsurancePlan", f"plan-{index}", name=name, identifier=identifier))
-    for service, person in clinicians.items():
+    for service, practitioner_id in clinicians.items():
         name, languages = CLINICIANS[service]
         resources += [
             _resource(
                 "Practitioner",
                 service,
-                identifier=[{"system": IDENTITY_SYSTEM, "value": person.hex()}],
+                identifier=[{"system": IDENTITY_SYSTEM, "value": practitioner_id.hex()}],
                 name=[{"text": name, "family": name.split()[-1]}],
-                communication=[coded("urn:ietf:bcp:47", one) for one in languages],
+                communication=[coded("urn:ietf:bcp:47", language) for language in languages],
             ),
             _resource(
                 "PractitionerRole",
@@ -61,7 +64,7 @@ def bundle(clinic: str, clinicians: Mapping[str, bytes], plans: Mapping[str, byt
                 healthcareService=[{"reference": f"HealthcareService/{service}"}],
             ),
         ]
-    entries = [{"resource": one} for one in resources]
+    entries = [{"resource": resource} for resource in resources]
     return msgspec.json.encode({"resourceType": "Bundle", "type": "collection", "entry": entries})
 
 
@@ -97,12 +100,12 @@ def _resource(kind: str, identifier: str, /, **elements: Any) -> Resource:
 
 def plan(name: str) -> bytes:
     """Return an insurance plan with a copay for office visits, and a deductible for everything else."""
-    visits = {
+    office_visits = {
         "title": "Office visit",
         "codes": [f"{CPT}|99213"],
         "pays_percent": 100,
         "copay_per_unit": "25.00",
     }
-    services = [visits | {"before_deductible": True}, {"title": "Everything else", "pays_percent": 80}]
+    services = [office_visits | {"before_deductible": True}, {"title": "Everything else", "pays_percent": 80}]
     terms = {"form": 1, "name": name, "version": 1, "from": "2020-01-01", "currency": "USD"}
     return msgspec.json.encode(terms | {"deductible": "500.00", "services": services})

@@ -31,38 +31,42 @@ async def tell(stage: Stage) -> None:
     """Run the demo, printing each step after it has happened."""
     teller = stage.teller
     clinic, _, pharmacy, insurer = stage.sessions
-    home = demo_actors.visitor(pharmacy)
+    patient_session = demo_actors.visitor(pharmacy)
     doctor, licence = await licensed_dermatologist(clinic, insurer)
-    plan, _ = await documents.publish(insurer, sample.plan(PLAN), "plan.trust-silver", 1, "application/json")
+    plan_digest, _ = await documents.publish(
+        insurer, sample.plan(PLAN), "plan.trust-silver", 1, "application/json"
+    )
     await hooks.DEMO_SLOTS.provider()(clinic, insurer, doctor, sample.REGION)
 
     teller.heading("A hospital lists its services")
-    listed = await client.list(
-        clinic, sample.bundle(INSTITUTIONS[0], {"skin": doctor.identity}, {PLAN: plan})
+    listing_state = await client.list(
+        clinic, sample.bundle(INSTITUTIONS[0], {"skin": doctor.identity}, {PLAN: plan_digest})
     )
     teller.tell(
         f"{INSTITUTIONS[0]} publishes its services, clinicians, prices and accepted plans as FHIR. The listing "
-        f"lapses on {when(listed.until_ms)} unless it is renewed. The hospital asks for a whole year:"
+        f"lapses on {when(listing_state.until_ms)} unless it is renewed. The hospital asks for a whole year:"
     )
-    await stage.refused(client.renew(clinic, listed.confirmed_ms + 365 * DAY_MS), "directory")
+    await stage.refused(client.renew(clinic, listing_state.confirmed_ms + 365 * DAY_MS), "directory")
 
     teller.heading("A patient searches, and no node learns what for")
-    (found,) = await _search(home, plan)
-    if (price := listing.price_of(found.service)) is None:
+    (schedule,) = await _search(patient_session, plan_digest)
+    if (price := listing.price_of(schedule.service)) is None:
         raise Refused("demo.failed", "the service has no price")
-    share = await hooks.ESTIMATE.provider()(home, plan, utc_now().date(), *price)
-    if share is None:
+    patient_share = await hooks.ESTIMATE.provider()(patient_session, plan_digest, utc_now().date(), *price)
+    if patient_share is None:
         raise Refused("demo.failed", "the plan gives no estimate for the service")
     teller.tell(
         f"{PATIENT}, a fictional patient, does not log in. Her device loads all listings, and looks for a "
         f"dermatologist who speaks Turkish and accepts {PLAN}:"
     )
-    teller.answer(f"{DERMATOLOGIST}, {format_local_time(found.slots[0].start_ms)}", True)
-    teller.answer(f"She pays {money.written(share.high, 2)} of {money.written(price.units, 2)} USD.", True)
-    await hooks.DEMO_VISIT.provider()(home, clinic, doctor, found.slots[0], sample.REGION)
-    (later,) = await _search(home, plan)
+    teller.answer(f"{DERMATOLOGIST}, {format_local_time(schedule.slots[0].start_ms)}", True)
+    teller.answer(
+        f"She pays {money.written(patient_share.high, 2)} of {money.written(price.units, 2)} USD.", True
+    )
+    await hooks.DEMO_VISIT.provider()(patient_session, clinic, doctor, schedule.slots[0], sample.REGION)
+    (later_schedule,) = await _search(patient_session, plan_digest)
     teller.tell(
-        f"She books that slot and attends. Of {len(found.slots)} slots, {len(later.slots)} remain free."
+        f"She books that slot and attends. Of {len(schedule.slots)} slots, {len(later_schedule.slots)} remain free."
     )
 
     teller.heading("A clinician is shown only while licensed")
@@ -70,20 +74,22 @@ async def tell(stage: Stage) -> None:
     teller.tell(
         f"The issuer revokes the licence of {DERMATOLOGIST}. The hospital does not change its listing:"
     )
-    teller.answer(f"The same search finds {len(await _search(home, plan))} clinicians.", False)
+    teller.answer(
+        f"The same search finds {len(await _search(patient_session, plan_digest))} clinicians.", False
+    )
 
     voucher = await hooks.DEMO_SALE.provider()(stage)
     await hooks.TAKE.provider()(pharmacy, voucher)
     teller.answer(f"She spends her voucher at {INSTITUTIONS[2]}.", True)
 
 
-async def _search(session: Session, plan: bytes) -> list[Schedule]:
+async def _search(session: Session, plan_digest: bytes) -> list[Schedule]:
     """Find the dermatologists who speak Turkish and accept a plan."""
     return [
         schedule
-        for one in await client.listings(session)
-        if plan in map(listing.plan_of, listing.of_type(one.resources, "InsurancePlan"))
-        for schedule in one.schedules
+        for published_listing in await client.listings(session)
+        if plan_digest in map(listing.plan_of, listing.of_type(published_listing.resources, "InsurancePlan"))
+        for schedule in published_listing.schedules
         if _has_code(schedule.service, "specialty", sample.DERMATOLOGY)
         and _has_code(schedule.practitioner, "communication", "tr")
     ]
@@ -91,5 +97,7 @@ async def _search(session: Session, plan: bytes) -> list[Schedule]:
 
 def _has_code(resource: listing.Resource, element: str, code: str) -> bool:
     return any(
-        one.get("code") == code for each in resource.get(element, ()) for one in each.get("coding", ())
+        coding.get("code") == code
+        for concept in resource.get(element, ())
+        for coding in concept.get("coding", ())
     )

@@ -49,7 +49,7 @@ class Price(NamedTuple):
 def read(raw: bytes) -> Resources:
     """Validate a listing, and make its references relative. Raises Refused `directory.bad_listing`."""
     if len(raw) > LISTING_BYTES_MAX:
-        raise BAD_LISTING(f"it has {len(raw)} bytes; the limit is {LISTING_BYTES_MAX}")
+        raise BAD_LISTING(f"the listing has {len(raw)} bytes; the limit is {LISTING_BYTES_MAX}")
     try:
         bundle = read_json(raw, DEPTH_MAX, VALUES_MAX)
     except Refused as refusal:
@@ -61,7 +61,7 @@ def read(raw: bytes) -> Resources:
     aliases: dict[str, str] = {}
     for index, entry in enumerate(bundle["entry"]):
         try:
-            resource = _resource(entry)
+            resource = _validate_entry(entry)
         except Refused as refusal:
             raise BAD_LISTING(f"entry[{index}]: {refusal.detail}") from None
         if (reference := reference_to(resource)) in resources:
@@ -69,32 +69,36 @@ def read(raw: bytes) -> Resources:
         resources[reference] = resource
         aliases[reference] = aliases[str(entry.get("fullUrl", reference))] = reference
     if not of_type(resources, "HealthcareService"):
-        raise BAD_LISTING("it has no HealthcareService")
+        raise BAD_LISTING("the listing has no HealthcareService")
 
     def resolve(target: str) -> str:
         if target not in aliases and not target.startswith(("http://", "https://")):
-            raise BAD_LISTING(f"the reference {target[:80]!r} leads to no entry")
+            raise BAD_LISTING(f"the reference {target[:80]!r} does not match any entry")
         return aliases.get(target, target)
 
-    resources = {reference: with_references(one, resolve) for reference, one in resources.items()}
+    resources = {reference: with_references(resource, resolve) for reference, resource in resources.items()}
     _require_limits(resources)
     return resources
 
 
 def _require_limits(resources: Resources) -> None:
-    counts = [len(one.get("location", ())) for one in of_type(resources, "HealthcareService")]
+    location_counts = [
+        len(service.get("location", ())) for service in of_type(resources, "HealthcareService")
+    ]
     for role in of_type(resources, "PractitionerRole"):
         services = linked(resources, role, "healthcareService")
-        counts += [max(len(one.get("location", ())), len(role.get("location", ()))) for one in services]
-    if sum(one or 1 for one in counts) > COMBINATIONS_MAX:
+        location_counts += [
+            max(len(service.get("location", ())), len(role.get("location", ()))) for service in services
+        ]
+    if sum(count or 1 for count in location_counts) > COMBINATIONS_MAX:
         raise BAD_LISTING(
-            f"it has more than {COMBINATIONS_MAX} combinations of service, location and clinician"
+            f"the listing has more than {COMBINATIONS_MAX} combinations of service, location and clinician"
         )
-    if len({region_of(one) for one in of_type(resources, "Location")}) > REGIONS_MAX:
-        raise BAD_LISTING(f"its locations are in more than {REGIONS_MAX} regions")
+    if len({region_of(location) for location in of_type(resources, "Location")}) > REGIONS_MAX:
+        raise BAD_LISTING(f"the listing has locations in more than {REGIONS_MAX} regions")
 
 
-def _resource(entry: Any) -> Resource:
+def _validate_entry(entry: Any) -> Resource:
     resource = entry.get("resource") if isinstance(entry, dict) else None
     if not isinstance(resource, dict) or resource.get("resourceType") not in TYPES:
         raise BAD_LISTING(f"a listing is public, and may contain only {', '.join(TYPES)}")
@@ -102,8 +106,10 @@ def _resource(entry: Any) -> Resource:
         strict.note("Narratives are not published, because they are HTML.")
     if problems := fhir_problems(resource):
         raise BAD_LISTING(problems[0])
-    if unsupported := {"contained", "implicitRules", "modifierExtension"}.intersection(_keys(resource)):
-        raise BAD_LISTING(f"`{min(unsupported)}` is not supported")
+    if unsupported_keys := {"contained", "implicitRules", "modifierExtension"}.intersection(
+        _nested_keys(resource)
+    ):
+        raise BAD_LISTING(f"`{min(unsupported_keys)}` is not supported")
     resource.setdefault("id", str(entry.get("fullUrl", "")).removeprefix("urn:uuid:").rpartition("/")[2])
     if not _ID.fullmatch(resource["id"]):
         raise BAD_LISTING("the resource needs an id of at most 64 letters, digits, dots and hyphens")
@@ -115,23 +121,26 @@ def _resource(entry: Any) -> Resource:
     return resource
 
 
-def _keys(value: Any) -> Iterator[str]:
+def _nested_keys(value: Any) -> Iterator[str]:
     if isinstance(value, dict):
         yield from value
-    for one in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
-        yield from _keys(one)
+    for child in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
+        yield from _nested_keys(child)
 
 
-def with_references(value: Any, change: Callable[[str], str | None]) -> Any:
-    """Return a copy with changed references. If `change` returns None, the Reference is marked as withheld."""
+def with_references(value: Any, map_reference: Callable[[str], str | None]) -> Any:
+    """Return a copy of a JSON value in which `map_reference` has replaced each FHIR reference.
+
+    If it returns None, the Reference is replaced by the text "Not listed".
+    """
     if isinstance(value, list):
-        return [with_references(one, change) for one in value]
+        return [with_references(child, map_reference) for child in value]
     if not isinstance(value, dict):
         return value
-    copy = {key: with_references(one, change) for key, one in value.items()}
+    copy = {key: with_references(child, map_reference) for key, child in value.items()}
     if not isinstance(value.get("reference"), str):
         return copy
-    target = change(value["reference"])
+    target = map_reference(value["reference"])
     return {"display": "Not listed"} if target is None else copy | {"reference": target}
 
 
@@ -140,31 +149,43 @@ def reference_to(resource: Mapping[str, Any]) -> str:
     return f"{resource['resourceType']}/{resource['id']}"
 
 
-def of_type(resources: Resources, kind: str) -> list[Resource]:
+def of_type(resources: Resources, resource_type: str) -> list[Resource]:
     """Return the resources of one type."""
-    return [one for one in resources.values() if one["resourceType"] == kind]
+    return [resource for resource in resources.values() if resource["resourceType"] == resource_type]
 
 
 def linked(resources: Resources, resource: Resource, element: str) -> list[Resource]:
-    """Return the listing's resources to which an element refers, if they have the type that the element names."""
-    value = resource.get(element, [])
-    targets = (one.get("reference") for one in (value if isinstance(value, list) else [value]))
+    """Return the listing's resources to which an element of `resource` refers.
+
+    Only resources whose type matches the element's name are returned: `location` yields only Locations.
+    """
+    element_value = resource.get(element, [])
+    targets = (
+        reference.get("reference")
+        for reference in (element_value if isinstance(element_value, list) else [element_value])
+    )
     return [
-        resources[one]
-        for one in targets
-        if one in resources and one.lower().startswith(f"{element.lower()}/")
+        resources[target]
+        for target in targets
+        if target in resources and target.lower().startswith(f"{element.lower()}/")
     ]
 
 
 def in_use(resources: Resources, day: str) -> Resources:
     """Return the resources that are active on an ISO date, without the services and roles of closed locations."""
-    active = {reference: one for reference, one in resources.items() if _is_active(one, day)}
+    active_resources = {
+        reference: resource for reference, resource in resources.items() if _is_active(resource, day)
+    }
 
     def is_closed(resource: Resource) -> bool:
-        targets = {one.get("reference") for one in resource.get("location", ())}
-        return bool(targets) and all(one in resources and one not in active for one in targets)
+        targets = {location.get("reference") for location in resource.get("location", ())}
+        return bool(targets) and all(
+            target in resources and target not in active_resources for target in targets
+        )
 
-    return {reference: one for reference, one in active.items() if not is_closed(one)}
+    return {
+        reference: resource for reference, resource in active_resources.items() if not is_closed(resource)
+    }
 
 
 def _is_active(resource: Resource, day: str) -> bool:
@@ -178,41 +199,45 @@ def _is_active(resource: Resource, day: str) -> bool:
 
 def identifier_of(resource: Resource, system: str) -> str:
     """Return a resource's identifier in a system, or an empty string."""
-    found = (one.get("value", "") for one in resource.get("identifier", ()) if one.get("system") == system)
-    return next(found, "")
+    identifier_values = (
+        identifier.get("value", "")
+        for identifier in resource.get("identifier", ())
+        if identifier.get("system") == system
+    )
+    return next(identifier_values, "")
 
 
 def identity_of(practitioner: Resource) -> bytes | None:
     """Return a Practitioner's id on the ledger."""
-    return _hexadecimal(identifier_of(practitioner, IDENTITY_SYSTEM), 16)
+    return _parse_hex(identifier_of(practitioner, IDENTITY_SYSTEM), 16)
 
 
 def plan_of(plan: Resource) -> bytes | None:
     """Return the digest of the payer's document that an InsurancePlan names."""
-    return _hexadecimal(identifier_of(plan, DOCUMENT_SYSTEM), 32)
+    return _parse_hex(identifier_of(plan, DOCUMENT_SYSTEM), 32)
 
 
-def _hexadecimal(text: str, size: int) -> bytes | None:
+def _parse_hex(text: str, size: int) -> bytes | None:
     return bytes.fromhex(text) if re.fullmatch(f"[0-9a-fA-F]{{{2 * size}}}", text) else None
 
 
 def price_of(service: Resource) -> Price | None:
     """Return a service's price, if it has one. Raises Refused `directory.bad_listing`."""
-    prices = [one for one in service.get("extension", ()) if one.get("url") == PRICE]
+    prices = [extension for extension in service.get("extension", ()) if extension.get("url") == PRICE]
     if not prices:
         return None
-    parts = {one.get("url"): one for one in prices[0].get("extension", ())}
+    extensions_by_url = {extension.get("url"): extension for extension in prices[0].get("extension", ())}
     with suppress(KeyError, Refused):
-        code, amount = parts["code"]["valueCoding"], parts["amount"]["valueMoney"]
+        code, amount = extensions_by_url["code"]["valueCoding"], extensions_by_url["amount"]["valueMoney"]
         units = money.minor_units(str(amount["value"]), money.digits_of(amount["currency"]), by_program=True)
         if len(prices) == 1 and units >= 0 and re.fullmatch("[A-Z]{3}", amount["currency"]):
             return Price(f"{code['system']}|{code['code']}", units, amount["currency"])
     raise BAD_LISTING(
-        "a service has one price, with a `code` (valueCoding) and an `amount` (valueMoney) of 0 or more"
+        "a service must have only one price, with a `code` (valueCoding) and an `amount` (valueMoney) of 0 or more"
     )
 
 
 def region_of(location: Resource) -> str:
     """Return a Location's ISO 3166 region, or an empty string if its address does not use those codes."""
     country, state = (location.get("address", {}).get(name, "").upper() for name in ("country", "state"))
-    return next((one for one in (f"{country}-{state}", country) if _REGION.fullmatch(one)), "")
+    return next((region for region in (f"{country}-{state}", country) if _REGION.fullmatch(region)), "")

@@ -28,28 +28,36 @@ _ELEMENTS: Final = {
 _EXTENSIONS: Final = {
     PRICE,
     *(
-        f"{PLAN_NET}/StructureDefinition/{one}"
-        for one in ("delivery-method", "network-reference", "newpatients")
+        f"{PLAN_NET}/StructureDefinition/{extension_name}"
+        for extension_name in ("delivery-method", "network-reference", "newpatients")
     ),
 }
 
 
 def report(resources: Resources) -> None:
-    """Note the clinicians who cannot be found, and the elements that only the FHIR API serves."""
+    """Warn the publisher about clinicians whom patients cannot find, and about elements that only the FHIR API shows."""
     roles = [
-        one for one in of_type(resources, "PractitionerRole") if linked(resources, one, "healthcareService")
+        role
+        for role in of_type(resources, "PractitionerRole")
+        if linked(resources, role, "healthcareService")
     ]
-    serving = {one["id"] for role in roles for one in linked(resources, role, "practitioner")}
-    for one in of_type(resources, "Practitioner"):
-        if one["id"] not in serving:
+    findable_ids = {
+        practitioner["id"] for role in roles for practitioner in linked(resources, role, "practitioner")
+    }
+    for practitioner in of_type(resources, "Practitioner"):
+        if practitioner["id"] not in findable_ids:
             strict.note(
-                f"Patients cannot find {reference_to(one)}, because no PractitionerRole links them to a service."
+                f"Patients cannot find {reference_to(practitioner)}, because no PractitionerRole links them to a service."
             )
-    unused: dict[str, set[str]] = {}
-    for one in resources.values():
-        names = one.keys() - f"{_COMMON} {_ELEMENTS.get(one['resourceType'], '')}".split()
-        urls = {each.get("url", "") for each in one.get("extension", ())} - _EXTENSIONS
-        unused.setdefault(one["resourceType"], set()).update(names, (url.rpartition("/")[2] for url in urls))
-    for kind, names in unused.items():
-        if names:
-            strict.note(f"Only the FHIR API shows these parts of {kind}: {', '.join(sorted(names))}.")
+    unused_by_type: dict[str, set[str]] = {}
+    for resource in resources.values():
+        element_names = resource.keys() - f"{_COMMON} {_ELEMENTS.get(resource['resourceType'], '')}".split()
+        urls = {extension.get("url", "") for extension in resource.get("extension", ())} - _EXTENSIONS
+        unused_by_type.setdefault(resource["resourceType"], set()).update(
+            element_names, (url.rpartition("/")[2] for url in urls)
+        )
+    for resource_type, element_names in unused_by_type.items():
+        if element_names:
+            strict.note(
+                f"Only the FHIR API shows these parts of {resource_type}: {', '.join(sorted(element_names))}."
+            )

@@ -31,9 +31,13 @@ async def _snapshot(context: Context) -> Snapshot:
     async with state.setdefault("lock", asyncio.Lock()):
         if "snapshot" not in state or state["snapshot"].time_ms < time_ms:
             time_ms = await context.session.tip_ms()
-            found = await catalogue.listings(context.session)
+            listings = await catalogue.listings(context.session)
             resources = await asyncio.to_thread(
-                lambda: [each for one in found for each in fhir.resources_of(one, context.portal_url)]
+                lambda: [
+                    resource
+                    for listing in listings
+                    for resource in fhir.resources_of(listing, context.portal_url)
+                ]
             )
             state["snapshot"] = Snapshot(time_ms, resources)
         snapshot: Snapshot = state["snapshot"]
@@ -41,9 +45,9 @@ async def _snapshot(context: Context) -> Snapshot:
 
 
 def _type_of(request: Request) -> str:
-    if (kind := request.path["type"]) not in fhir.TYPES:
-        raise NOT_FOUND(f"the types are {', '.join(fhir.TYPES)}")
-    return kind
+    if (resource_type := request.path["type"]) not in fhir.TYPES:
+        raise NOT_FOUND(f"the supported resource types are {', '.join(fhir.TYPES)}")
+    return resource_type
 
 
 async def metadata(context: Context, _request: Request) -> Resource:
@@ -53,17 +57,19 @@ async def metadata(context: Context, _request: Request) -> Resource:
 
 async def search(context: Context, request: Request) -> Resource:
     """Search one resource type."""
-    kind, snapshot = _type_of(request), await _snapshot(context)
-    return await context.search_public(snapshot.resources, kind, request.query, f"{context.base_url}/fhir")
+    resource_type, snapshot = _type_of(request), await _snapshot(context)
+    return await context.search_public(
+        snapshot.resources, resource_type, request.query, f"{context.base_url}/fhir"
+    )
 
 
 async def read(context: Context, request: Request) -> Resource:
     """Read one resource."""
-    wanted = _type_of(request), request.path["id"]
-    for one in (await _snapshot(context)).resources:
-        if (one["resourceType"], one["id"]) == wanted:
-            return one
-    raise NOT_FOUND(f"no {wanted[0]} has this id")
+    type_and_id = _type_of(request), request.path["id"]
+    for resource in (await _snapshot(context)).resources:
+        if (resource["resourceType"], resource["id"]) == type_and_id:
+            return resource
+    raise NOT_FOUND(f"no {type_and_id[0]} has this id")
 
 
 async def bulk_publish(context: Context, _request: Request) -> dict[str, Any]:
@@ -72,16 +78,21 @@ async def bulk_publish(context: Context, _request: Request) -> dict[str, Any]:
         "transactionTime": dates.format_instant((await _snapshot(context)).time_ms),
         "request": f"{context.base_url}/fhir/$bulk-publish",
         "requiresAccessToken": False,
-        "output": [{"type": one, "url": f"{context.base_url}/bulk/{one}.ndjson"} for one in fhir.TYPES],
+        "output": [
+            {"type": resource_type, "url": f"{context.base_url}/bulk/{resource_type}.ndjson"}
+            for resource_type in fhir.TYPES
+        ],
         "error": [],
     }
 
 
 async def bulk_file(context: Context, request: Request) -> bytes:
     """Return all resources of one type, one on each line."""
-    kind, snapshot = _type_of(request), await _snapshot(context)
-    chosen = [one for one in snapshot.resources if one["resourceType"] == kind]
-    return await asyncio.to_thread(_ENCODER.encode_lines, chosen)
+    resource_type, snapshot = _type_of(request), await _snapshot(context)
+    matching_resources = [
+        resource for resource in snapshot.resources if resource["resourceType"] == resource_type
+    ]
+    return await asyncio.to_thread(_ENCODER.encode_lines, matching_resources)
 
 
 ROUTES: Final = Routes(

@@ -15,47 +15,58 @@ from consilium.formats import dates
 TYPES: Final = (*listing.TYPES, "Schedule", "Slot")
 DEEP_LINK: Final = "http://fhir-registry.smarthealthit.org/StructureDefinition/booking-deep-link"
 SLOTS_MAX: Final = 20_000
-"""The Slot resources of one listing. A slot is repeated for each of its clinician's services and locations."""
+"""The maximum number of Slot resources for one listing. A slot counts once for each of its clinician's services and
+locations.
+"""
 
 
-def resources_of(found: Listing, portal_url: str) -> Iterator[Resource]:
-    """Yield a listing's resources under ids that no other institution can take."""
+def resources_of(published_listing: Listing, portal_url: str) -> Iterator[Resource]:
+    """Yield a listing's resources with new ids that cannot collide with those of another institution."""
 
     def rename(target: str) -> str | None:
-        if target in found.resources:
-            return f"{target.partition('/')[0]}/{_id(found, target)}"
+        if target in published_listing.resources:
+            return f"{target.partition('/')[0]}/{_global_id(published_listing, target)}"
         return target if "://" in target else None
 
     meta = {
-        "lastUpdated": dates.format_instant(found.listed.confirmed_ms),
-        "source": f"{IDENTITY_SYSTEM}:{found.institution.hex()}",
+        "lastUpdated": dates.format_instant(published_listing.state_entry.confirmed_ms),
+        "source": f"{IDENTITY_SYSTEM}:{published_listing.institution.hex()}",
     }
-    for reference, one in found.resources.items():
-        profiles = {key: value for key, value in one.get("meta", {}).items() if key == "profile"}
-        yield listing.with_references(one, rename) | {"id": _id(found, reference), "meta": profiles | meta}
-    share = _slots_per_schedule(found.schedules)
-    for schedule in found.schedules:
-        slots = sorted(schedule.slots, key=lambda one: one.start_ms)
+    for reference, resource in published_listing.resources.items():
+        profiles = {key: value for key, value in resource.get("meta", {}).items() if key == "profile"}
+        yield listing.with_references(resource, rename) | {
+            "id": _global_id(published_listing, reference),
+            "meta": profiles | meta,
+        }
+    slot_limit = _slots_per_schedule(published_listing.schedules)
+    for schedule in published_listing.schedules:
+        slots = sorted(schedule.slots, key=lambda free_slot: free_slot.start_ms)
         actors = [
-            reference_to(one) for one in (schedule.location, schedule.service, schedule.practitioner) if one
+            reference_to(actor)
+            for actor in (schedule.location, schedule.service, schedule.practitioner)
+            if actor
         ]
-        identifier = _id(found, *actors)
+        schedule_id = _global_id(published_listing, *actors)
         yield {
             "resourceType": "Schedule",
-            "id": identifier,
+            "id": schedule_id,
             **_service_types(schedule),
-            "actor": [{"reference": rename(one)} for one in actors],
-            **({"planningHorizon": _until(slots[share].start_ms)} if len(slots) > share else {}),
+            "actor": [{"reference": rename(actor)} for actor in actors],
+            **(
+                {"planningHorizon": _period_ending(slots[slot_limit].start_ms)}
+                if len(slots) > slot_limit
+                else {}
+            ),
         }
         # The part after `#` stays in the browser, so the portal's node does not learn the service.
-        link = f"{portal_url}#/care/{found.institution.hex()}/{schedule.service['id']}"
-        for slot in slots[:share]:
+        link = f"{portal_url}#/care/{published_listing.institution.hex()}/{schedule.service['id']}"
+        for slot in slots[:slot_limit]:
             extension = {"url": DEEP_LINK, "valueUrl": f"{link}/{slot.id}"}
             yield {
                 "resourceType": "Slot",
-                "id": _id(found, identifier, slot.id),
+                "id": _global_id(published_listing, schedule_id, slot.id),
                 **({"extension": [extension]} if portal_url else {}),
-                "schedule": {"reference": f"Schedule/{identifier}"},
+                "schedule": {"reference": f"Schedule/{schedule_id}"},
                 "status": "free",
                 "start": dates.format_instant(slot.start_ms),
                 "end": dates.format_instant(slot.end_ms),
@@ -64,12 +75,12 @@ def resources_of(found: Listing, portal_url: str) -> Iterator[Resource]:
 
 def _slots_per_schedule(schedules: Sequence[Schedule]) -> int:
     """Return how many slots each schedule may serve, so that all of them stay within `SLOTS_MAX`."""
-    if sum(len(one.slots) for one in schedules) <= SLOTS_MAX:
+    if sum(len(schedule.slots) for schedule in schedules) <= SLOTS_MAX:
         return SLOTS_MAX
-    return SLOTS_MAX // sum(1 for one in schedules if one.slots)
+    return SLOTS_MAX // sum(1 for schedule in schedules if schedule.slots)
 
 
-def _until(time_ms: int) -> dict[str, str]:
+def _period_ending(time_ms: int) -> dict[str, str]:
     return {"end": dates.format_instant(time_ms)}
 
 
@@ -79,11 +90,11 @@ def _service_types(schedule: Schedule) -> dict[str, Any]:
     return {"serviceType": types, **({"specialty": service["specialty"]} if "specialty" in service else {})}
 
 
-def _id(found: Listing, *parts: str) -> str:
-    return hashlib.sha256(found.institution + " ".join(parts).encode()).hexdigest()[:32]
+def _global_id(published_listing: Listing, *parts: str) -> str:
+    return hashlib.sha256(published_listing.institution + " ".join(parts).encode()).hexdigest()[:32]
 
 
-def capabilities(base: str, time_ms: int) -> Resource:
+def capabilities(base_url: str, time_ms: int) -> Resource:
     """Return the CapabilityStatement of the directory's FHIR base."""
     interactions = [{"code": "read"}, {"code": "search-type"}]
     return {
@@ -91,10 +102,13 @@ def capabilities(base: str, time_ms: int) -> Resource:
         "status": "active",
         "date": dates.format_instant(time_ms),
         "kind": "instance",
-        "implementation": {"description": "The network's directory of care", "url": base},
+        "implementation": {"description": "The network's directory of care", "url": base_url},
         "fhirVersion": "4.0.1",
         "format": ["json"],
         "rest": [
-            {"mode": "server", "resource": [{"type": one, "interaction": interactions} for one in TYPES]}
+            {
+                "mode": "server",
+                "resource": [{"type": resource_type, "interaction": interactions} for resource_type in TYPES],
+            }
         ],
     }

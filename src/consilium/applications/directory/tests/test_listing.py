@@ -33,7 +33,7 @@ def changed(change: Callable[[list[Any]], object], person: bytes = bytes(16)) ->
     return json.dumps(bundle | {"entry": [{"resource": one} for one in resources]}).encode()
 
 
-def test_bad_listings_are_refused_with_the_place() -> None:
+def test_an_invalid_listing_is_rejected_with_the_location_of_the_error() -> None:
     def price(all_: list[Any]) -> Any:
         return all_[SERVICE]["extension"][1]["extension"][1]["valueMoney"]
 
@@ -46,7 +46,7 @@ def test_bad_listings_are_refused_with_the_place() -> None:
             lambda all_: all_.append({"resourceType": "Patient", "id": "ada"})
         ): "entry[6]: a listing is public",
         changed(lambda all_: all_.append(all_[LOCATION])): "Location/main appears twice",
-        changed(lambda all_: all_.pop(LOCATION)): "'Location/main' leads to no entry",
+        changed(lambda all_: all_.pop(LOCATION)): "'Location/main' does not match any entry",
         changed(lambda all_: all_[SERVICE].update(name=7)): "entry[2]: ",
         changed(lambda all_: all_[SERVICE].update(modifierExtension=modifier)): "modifierExtension",
         changed(lambda all_: all_[PRACTITIONER].pop("identifier")): "ledger id",
@@ -110,7 +110,7 @@ def test_python_and_the_browser_agree_where_a_clinician_works(run_node: Callable
         changed(lambda all_: at_branch(all_, "suspended")): [],
     }
     for (raw, places), entries in zip(cases.items(), in_browser(run_node, [*cases]), strict=True):
-        schedules = catalogue._schedules(listing.in_use(listing.read(raw), DAY), {})
+        schedules = catalogue._build_schedules(listing.in_use(listing.read(raw), DAY), {})
         assert [one.location and one.location["name"] for one in schedules] == places
         assert [one["place"]["name"] for one in entries if one["clinician"]] == places
 
@@ -149,7 +149,9 @@ async def slots_of(town: Clinic) -> list[int]:
     return [len(one.slots) for one in found.schedules]
 
 
-async def test_slots_and_clinicians_follow_the_ledger(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_shown_slots_and_clinicians_reflect_ledger_bookings_and_licences(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async with clinic() as town:
         await client.list(town.north, changed(lambda _: None, town.dora.identity))
         assert await slots_of(town) == [0]  # Dora has no permit for Illinois.

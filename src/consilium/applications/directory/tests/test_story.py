@@ -43,7 +43,9 @@ MARKUP = "<img src=x onerror=alert(1)>"
 BASE = "/apps/directory/fhir"
 
 
-async def test_the_story(visitor: Visitor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_directory_walkthrough_and_demo_run_on_a_cluster(
+    visitor: Visitor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     async with LocalCluster(4, tmp_path / "town", observers=1) as cluster:
         shown = StringIO()
@@ -88,8 +90,8 @@ async def test_the_story(visitor: Visitor, tmp_path: Path, monkeypatch: pytest.M
         await cluster.wait_level()
         replayed = Session(cluster.clients[late], cluster.genesis, Wallet.create("reader"))
         found = await client.listings(replayed)
-        assert [(one.listed, one.resources) for one in found] == [
-            (one.listed, one.resources) for one in await client.listings(clinic)
+        assert [(one.state_entry, one.resources) for one in found] == [
+            (one.state_entry, one.resources) for one in await client.listings(clinic)
         ]
         assert [bool(one.problem) for one in found].count(False) == 2
 
@@ -199,7 +201,7 @@ async def earn_and_spend(visitor: Visitor, cluster: LocalCluster, stage: Stage) 
     await sale._fund(bank, university)
     ada = await demo_actors.patient(clinic)
     await sale._permit(ada, clinic)
-    terms = offer_of(sale.OFFERED | {"smallest": 1, "title": MARKUP})
+    terms = offer_of(sale.OFFER_JSON | {"smallest": 1, "title": MARKUP})
     order = await sale._order(
         clinic, university, await datasets.offer(clinic, terms, clinic.clock_ms + DAY_MS)
     )

@@ -55,7 +55,7 @@ RELAY_MS: Final = 10 * 60 * 1000
 
 _W = TypeVar("_W", bound=codec.Wire)
 _Submission: TypeAlias = contract.Admit | contract.Follow
-_WITH_HEADER: Final[Mapping[str, type[codec.Wire]]] = {
+_OPERATIONS_WITH_HEADER: Final[Mapping[str, type[codec.Wire]]] = {
     "federation.admit": contract.Admit,
     "federation.follow": contract.Follow,
 }
@@ -84,16 +84,18 @@ async def describe(
         Refused: `federation.bad_description`.
     """
     if institutions is None:
-        members = (await session.rpc.status())["validators"]
-        institutions = {bytes.fromhex(one["institution"]): one["name"] for one in members}
-    listed = [
-        links.RemoteInstitution(who, clean_name(text) or who.hex())
-        for who, text in sorted(institutions.items())
+        validators = (await session.rpc.status())["validators"]
+        institutions = {
+            bytes.fromhex(validator["institution"]): validator["name"] for validator in validators
+        }
+    remote_institutions = [
+        links.RemoteInstitution(institution_id, clean_name(institution_name) or institution_id.hex())
+        for institution_id, institution_name in sorted(institutions.items())
     ]
     time_ms = await session.tip_ms()
     proof = await proofs.prove(session.rpc, lambda state: protocol_version(state, time_ms), 1)
     signers = links.verify(proof, session.chain_id, session.genesis.validators)[-1]
-    network = links.RemoteNetwork(session.chain_id, name, country, list(addresses), listed)
+    network = links.RemoteNetwork(session.chain_id, name, country, list(addresses), remote_institutions)
     checkpoint = codec.encode(replace(proof, changes=[]))
     return description.validated(Recognise(network, list(signers.validators), checkpoint))
 
@@ -108,7 +110,7 @@ async def recognise(session: Session, body: Recognise) -> LinkTally:
     Returns:
         The count of the votes for this description.
     """
-    return _result(await session.act("federation.recognise", body), LinkTally)
+    return _decode_result(await session.act("federation.recognise", body), LinkTally)
 
 
 async def end(session: Session, chain_id: bytes) -> LinkTally:
@@ -120,7 +122,7 @@ async def end(session: Session, chain_id: bytes) -> LinkTally:
     Returns:
         The count of the votes to end it.
     """
-    return _result(await session.act("federation.end", contract.End(chain_id)), LinkTally)
+    return _decode_result(await session.act("federation.end", contract.End(chain_id)), LinkTally)
 
 
 async def current_links(session: Session) -> list[Link]:
@@ -129,7 +131,7 @@ async def current_links(session: Session) -> list[Link]:
     Returns:
         The links, including frozen and lapsed ones.
     """
-    return await CertifiedState(session.rpc).judge(links.current)
+    return await CertifiedState(session.rpc).judge(links.current_links)
 
 
 async def trusted_link(session: Session, chain_id: bytes) -> Link:
@@ -144,8 +146,10 @@ async def trusted_link(session: Session, chain_id: bytes) -> Link:
     Raises:
         Refused: `federation.unknown_network`, `federation.frozen` or `federation.lapsed`.
     """
-    found = [one for one in await current_links(session) if one.network.chain_id.startswith(chain_id)]
-    return links.require_trusted(found[0] if len(found) == 1 else None, session.clock_ms)
+    matching_links = [
+        link for link in await current_links(session) if link.network.chain_id.startswith(chain_id)
+    ]
+    return links.require_trusted(matching_links[0] if len(matching_links) == 1 else None, session.clock_ms)
 
 
 async def follow(session: Session, chain_id: bytes) -> int:
@@ -179,20 +183,24 @@ async def freeze(session: Session, first: bytes, second: bytes) -> Committed:
     Returns:
         The committed transaction.
     """
-    found = [evidence_in(raw, session.chain_id) for raw in (first, second)]
-    link = await trusted_link(session, found[0].header.chain_id)
+    evidence = [evidence_in(raw, session.chain_id) for raw in (first, second)]
+    link = await trusted_link(session, evidence[0].header.chain_id)
     time_ms = await session.tip_ms()
 
-    def shortest(proof: light_client.ChainProof, state: StateReader) -> bytes:
-        """Drop the changes before the newest validator set that the link knows."""
+    def shortest_proof(proof: light_client.ChainProof, state: StateReader) -> bytes:
+        """Encode the proof without the validator set changes that precede the newest set that the link knows."""
         for start in reversed(range(len(proof.changes) + 1)):
-            part = replace(proof, changes=proof.changes[start:])
-            if links.known_signers(state, link, part.first.validators_hash, time_ms) is not None:
-                return codec.encode(part)
+            shortened_proof = replace(proof, changes=proof.changes[start:])
+            if links.known_signers(state, link, shortened_proof.first.validators_hash, time_ms) is not None:
+                return codec.encode(shortened_proof)
         raise links.FORGED_PROOF("no validator set that this network has trusted leads to the header")
 
-    one, other = [await CertifiedState(session.rpc).judge(partial(shortest, proof)) for proof in found]
-    return await session.act("federation.freeze", contract.Freeze(link.network.chain_id, one, other))
+    first_proof, second_proof = [
+        await CertifiedState(session.rpc).judge(partial(shortest_proof, proof)) for proof in evidence
+    ]
+    return await session.act(
+        "federation.freeze", contract.Freeze(link.network.chain_id, first_proof, second_proof)
+    )
 
 
 def evidence_in(raw: bytes, chain_id: bytes) -> light_client.ChainProof:
@@ -214,12 +222,12 @@ def evidence_in(raw: bytes, chain_id: bytes) -> light_client.ChainProof:
     if receipt.header.chain_id != chain_id:
         return light_client.proof_of(receipt)
     if not isinstance(receipt.statement, StateStatement):
-        for one in open_transaction(receipt.statement.transaction, chain_id).value.operations:
-            if (kind := _WITH_HEADER.get(one.name)) is not None:
-                body = cast(_Submission, codec.decode(one.body, kind, len(one.body)))
+        for operation in open_transaction(receipt.statement.transaction, chain_id).value.operations:
+            if (body_type := _OPERATIONS_WITH_HEADER.get(operation.name)) is not None:
+                body = cast(_Submission, codec.decode(operation.body, body_type, len(operation.body)))
                 proof = codec.decode(body.proof, light_client.ChainProof, contract.PROOF_BYTES_MAX)
                 return replace(proof, entries=[])
-    raise links.WRONG_CHAIN("the receipt belongs to this network, and contains no header of another")
+    raise links.WRONG_CHAIN("the receipt belongs to this network, and contains no header of another network")
 
 
 async def genesis_of(rpc: RpcClient, link: Link) -> Genesis:
@@ -253,18 +261,18 @@ async def admit(employer: Session, practitioner: bytes, visitor: Session) -> Adm
         Refused: `federation.not_licensed`, and the errors of the other network's ledger.
     """
     time_ms = employer.clock_ms
-    licence = await CertifiedState(employer.rpc).judge(partial(_licence, practitioner, time_ms))
+    licence = await CertifiedState(employer.rpc).judge(partial(_find_valid_licence, practitioner, time_ms))
     link = links.require_trusted(await visitor.state(links.LINKS, employer.chain_id), time_ms)
     proof = await proofs.prove(
-        employer.rpc, lambda state: links.licensed(state, practitioner, licence, time_ms), link.height
+        employer.rpc, lambda state: links.require_licensed(state, practitioner, licence, time_ms), link.height
     )
     body = admission(
         visitor.chain_id, proof, practitioner, licence, visitor.wallet.signing, employer.wallet.signing
     )
-    signed = carried.sign(
+    signed_operation = carried.sign(
         employer.wallet.signing, visitor.chain_id, "federation.admit", body, not_after_ms=time_ms + RELAY_MS
     )
-    return _result(await carry(visitor.rpc, [signed]), Admitted)
+    return _decode_result(await carry(visitor.rpc, [signed_operation]), Admitted)
 
 
 def admission(
@@ -288,11 +296,18 @@ def admission(
     Returns:
         The body.
     """
-    remote = proof.header.chain_id
-    possession = key.sign(contract.admission_digest(chain_id, remote, practitioner))
-    raw = codec.encode(proof)
+    remote_chain_id = proof.header.chain_id
+    possession = key.sign(contract.admission_digest(chain_id, remote_chain_id, practitioner))
+    encoded_proof = codec.encode(proof)
     return contract.Admit(
-        remote, practitioner, licence, raw, key.public, possession, employer.public, carried.UNSIGNED
+        remote_chain_id,
+        practitioner,
+        licence,
+        encoded_proof,
+        key.public,
+        possession,
+        employer.public,
+        carried.UNSIGNED,
     )
 
 
@@ -304,13 +319,15 @@ async def introduce(reader: Session, patient: bytes, name: str) -> None:
         patient: The patient's id.
         name: The reader's name.
     """
-    recipient = (await reader.identity_of(patient)).encryption_key
-    sealed = boxes.seal_to(recipient, clean_name(name).encode().ljust(NAME_BYTES))
+    recipient_key = (await reader.identity_of(patient)).encryption_key
+    encrypted_name = boxes.seal_to(recipient_key, clean_name(name).encode().ljust(NAME_BYTES))
     await reader.act(
-        "federation.introduce", contract.Introduce(patient, letter_digest(sealed)), certified=True
+        "federation.introduce", contract.Introduce(patient, letter_digest(encrypted_name)), certified=True
     )
-    place = patient + reader.identity
-    await private_data.leave(reader, (), contract.READER_NAME, place, sealed, reader.wallet.signing)
+    state_key = patient + reader.identity
+    await private_data.leave(
+        reader, (), contract.READER_NAME, state_key, encrypted_name, reader.wallet.signing
+    )
 
 
 async def reader_name(patient: Session, reader: bytes) -> str:
@@ -324,10 +341,16 @@ async def reader_name(patient: Session, reader: bytes) -> str:
         The name, or an empty string if there is none or it cannot be decrypted.
     """
     with suppress(Refused):
-        if (known := await patient.state(contract.INTRODUCTIONS, patient.identity, reader)) is not None:
-            place = patient.identity + reader
-            sealed = await private_data.fetch(patient, (), contract.READER_NAME, place, digest=known.sealed)
-            return clean_name(boxes.open_sealed(patient.wallet.encryption, sealed).decode(errors="replace"))
+        if (
+            introduction := await patient.state(contract.INTRODUCTIONS, patient.identity, reader)
+        ) is not None:
+            state_key = patient.identity + reader
+            encrypted_name = await private_data.fetch(
+                patient, (), contract.READER_NAME, state_key, digest=introduction.sealed
+            )
+            return clean_name(
+                boxes.open_sealed(patient.wallet.encryption, encrypted_name).decode(errors="replace")
+            )
     return ""
 
 
@@ -358,15 +381,18 @@ def patient_reference(chain_id: bytes, patient: bytes) -> str:
     return (chain_id[: len(patient)] + patient).hex()
 
 
-def _licence(practitioner: bytes, time_ms: int, state: StateReader) -> bytes:
-    indexed = LICENCES.get(state, practitioner)
-    for one in () if indexed is None else indexed.unrevoked:
-        if credentials.problem_of(state, one.credential, practitioner, credentials.LICENCE, time_ms) is None:
-            return one.credential
+def _find_valid_licence(practitioner: bytes, time_ms: int, state: StateReader) -> bytes:
+    licence_index = LICENCES.get(state, practitioner)
+    for licence in () if licence_index is None else licence_index.unrevoked:
+        if (
+            credentials.problem_of(state, licence.credential, practitioner, credentials.LICENCE, time_ms)
+            is None
+        ):
+            return licence.credential
     raise links.NOT_LICENSED("the practitioner has no valid licence")
 
 
-def _result(done: Committed, kind: type[_W]) -> _W:
-    if not done.leaf.results:
+def _decode_result(committed: Committed, result_type: type[_W]) -> _W:
+    if not committed.leaf.results:
         raise Refused("rpc.remote_error", "the node reported a transaction without a result")
-    return codec.decode(done.leaf.results[0], kind, RESULT_BYTES_MAX)
+    return codec.decode(committed.leaf.results[0], result_type, RESULT_BYTES_MAX)

@@ -1,4 +1,4 @@
-"""Build the proofs that one network gives another from a node's receipts."""
+"""Build light-client proofs for another network from a node's receipts."""
 
 from __future__ import annotations
 
@@ -15,32 +15,35 @@ from consilium.ledger.api import Refused, StateReader, StateStatement, codec, de
 class _Recorder:
     """A state source that reads every key at one height, and keeps the proofs."""
 
-    def __init__(self, rpc: RpcClient, since: int | None) -> None:
+    def __init__(self, rpc: RpcClient, since_height: int | None) -> None:
         self._rpc = rpc
-        self._since = since
+        self._since_height = since_height
         self.proof: light_client.ChainProof | None = None
 
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
         height = None if self.proof is None else self.proof.header.height - 1
-        raw = await self._rpc.state_receipt(key, height, self._since)
+        raw = await self._rpc.state_receipt(key, height, self._since_height)
         try:
             receipt = decode_receipt(raw)
         except Refused as refusal:
             raise links.FORGED_PROOF(refusal.words) from None
-        entry = receipt.statement
+        statement = receipt.statement
         if receipt.sealing is None or receipt.extension is not None:
             raise links.STALE_HEADER("the node is behind the trusted header")
         self.proof = self.proof or light_client.proof_of(receipt)
-        if not isinstance(entry, StateStatement) or entry.key != key:
+        if not isinstance(statement, StateStatement) or statement.key != key:
             raise links.FORGED_PROOF("the node proved something other than the requested entry")
-        self.proof.entries.append(entry)
-        return entry.value, receipt.header.height - 1
+        self.proof.entries.append(statement)
+        return statement.value, receipt.header.height - 1
 
 
 async def prove(
     rpc: RpcClient, rule: Callable[[StateReader], object], trusted_height: int
 ) -> light_client.ChainProof:
-    """Return an unverified proof of the entries that a function reads, for a verifier who trusts a header's signers."""
+    """Return an unverified proof of the state entries that `rule` reads.
+
+    The proof is for a verifier that already trusts the validators at `trusted_height`.
+    """
     recorder = _Recorder(rpc, trusted_height - 1)
     await CertifiedState(recorder).judge(lambda state: rule(light_client.BoundedReads(state)))
     if recorder.proof is None:
@@ -64,6 +67,6 @@ async def newer_header(rpc: RpcClient, link: links.Link, time_ms: int) -> light_
 
 
 def follow_steps(proof: light_client.ChainProof) -> list[contract.Follow]:
-    """Return the operations that lead to a proof's header, in order."""
+    """Split a proof into the `federation.follow` operations that must be submitted, in order, to reach its header."""
     steps = light_client.split(proof, contract.PROOF_BYTES_MAX)
-    return [contract.Follow(proof.header.chain_id, codec.encode(one)) for one in steps]
+    return [contract.Follow(proof.header.chain_id, codec.encode(step)) for step in steps]

@@ -58,7 +58,7 @@ from consilium.ledger.api import (
 
 ADMISSION_MS: Final = 60 * 60 * 1000
 VOTE_MS: Final = 30 * DAY_MS
-"""How long a vote waits for a quorum."""
+"""How long a vote remains valid while it waits for a quorum."""
 PROOF_BYTES_MAX: Final = OPERATION_BODY_BYTES_MAX - 512
 PROOF_WEIGHT: Final = 2
 """The charge for each byte of a proof. At worst, every 64 bytes are a signature to verify."""
@@ -73,11 +73,12 @@ TOO_MANY: Final = Refusal(
 NO_FORK: Final = Refusal(
     "federation.no_fork",
     "The two headers do not conflict.",
-    "Give two receipts whose signed headers differ at the same height, or of which the higher one is not the later.",
+    "Provide two receipts whose signed headers differ at the same height, or in which the header with the greater "
+    "height does not have the later time.",
 )
 UNKNOWN_INSTITUTION: Final = Refusal(
     "federation.unknown_institution",
-    "The recognition of the other network does not list this institution.",
+    "The other network's recognised description does not list this institution.",
     "Ask that network for a new description, and vote for it with `consilium federation recognise`.",
 )
 NO_CONSENT: Final = Refusal(
@@ -124,7 +125,8 @@ class Follow(codec.Wire, frozen=True):
 
 class Freeze(codec.Wire, frozen=True):
     """`federation.freeze`: anyone submits two signed headers that cannot belong to one chain, which suspends the link
-    and all its readers. The headers differ at the same height, or the higher one is not the later one.
+    and all its readers. The headers differ at the same height, or the header with the greater height does not have the
+    later time.
     """
 
     chain_id: ChainId
@@ -158,7 +160,7 @@ class Introduce(codec.Wire, frozen=True):
 
 
 class LinkVote(codec.Wire, frozen=True):
-    """One institution's open vote. `terms` is None for a vote to end the link."""
+    """One institution's pending vote. `terms` is the digest of the description, or None for a vote to end the link."""
 
     institution: fields.Runs
     terms: TermsDigest | None
@@ -166,7 +168,7 @@ class LinkVote(codec.Wire, frozen=True):
 
 
 class LinkVotes(codec.Wire, frozen=True):
-    """The open votes about one network."""
+    """The pending votes about one network."""
 
     votes: Annotated[list[LinkVote], msgspec.Meta(max_length=VALIDATORS_MAX), fields.BALLOT]
 
@@ -231,18 +233,20 @@ def proved_version(proof: light_client.ChainProof) -> int:
 
 def _recognise(body: Recognise, context: OperationContext) -> LinkTally:
     chain_id, terms = body.network.chain_id, terms_digest(body)
-    validators = _voters(context)
+    validators = _require_voter(context)
     if chain_id == context.chain_id:
         raise links.WRONG_CHAIN("a network cannot recognise itself")
-    if len({one.institution for one in body.network.institutions}) < len(body.network.institutions):
+    if len({institution.institution for institution in body.network.institutions}) < len(
+        body.network.institutions
+    ):
         raise Refused("codec.malformed", "the description lists an institution twice")
-    proof = _decode(body.proof, context)
+    proof = _decode_proof(body.proof, context)
     signers = links.verify(proof, chain_id, body.validators)[-1]
     links.require_recent(proof.header.time_ms, context.time_ms, links.TRUST_MS)
     version = _require_supported(proved_version(proof))
-    before = LINKS.get(context.state, chain_id)
-    if before is not None and before.terms == terms:
-        if before.status != "active":
+    previous_link = LINKS.get(context.state, chain_id)
+    if previous_link is not None and previous_link.terms == terms:
+        if previous_link.status != "active":
             raise links.STALE_HEADER("the link was frozen or ended after this description was accepted")
         return LinkTally(chain_id, validators.quorum, validators.quorum, True)
     tally = _vote(chain_id, terms, validators, context)
@@ -260,58 +264,63 @@ def _recognise(body: Recognise, context: OperationContext) -> LinkTally:
             version,
             list(signers.validators),
         )
-        _establish(_without_rollback(link, before, context), before, context)
+        _store_link(_without_rollback(link, previous_link, context), previous_link, context)
     return tally
 
 
-def _without_rollback(voted: Link, before: Link | None, context: OperationContext) -> Link:
-    """Keep the header that an active link has followed during the vote, so that former keys are not trusted again."""
-    if before is None or before.status != "active":
-        return voted
-    if before.height <= voted.height or before.time_ms <= voted.time_ms:
-        return voted
-    _remember_signers(voted, ValidatorSet(voted.validators), context)
+def _without_rollback(voted_link: Link, previous_link: Link | None, context: OperationContext) -> Link:
+    """Return the voted link, but keep the newer header if an active link has advanced during the vote.
+
+    Otherwise the vote would make replaced validator keys trusted again.
+    """
+    if previous_link is None or previous_link.status != "active":
+        return voted_link
+    if previous_link.height <= voted_link.height or previous_link.time_ms <= voted_link.time_ms:
+        return voted_link
+    _remember_signers(voted_link, ValidatorSet(voted_link.validators), context)
     return replace(
-        voted,
-        height=before.height,
-        time_ms=before.time_ms,
-        version=before.version,
-        validators=before.validators,
+        voted_link,
+        height=previous_link.height,
+        time_ms=previous_link.time_ms,
+        version=previous_link.version,
+        validators=previous_link.validators,
     )
 
 
-def _remember_signers(link: Link, replaced: ValidatorSet, context: OperationContext) -> None:
-    former = links.FormerSigners(link.terms, list(replaced.validators), context.time_ms + links.TRUST_MS)
+def _remember_signers(link: Link, replaced_set: ValidatorSet, context: OperationContext) -> None:
+    former_signers = links.FormerSigners(
+        link.terms, list(replaced_set.validators), context.time_ms + links.TRUST_MS
+    )
     context.charge(INSTITUTION_WEIGHT)
-    links.FORMER_SIGNERS.put(context.state, former, link.network.chain_id, replaced.hash)
+    links.FORMER_SIGNERS.put(context.state, former_signers, link.network.chain_id, replaced_set.hash)
 
 
-def _establish(link: Link, before: Link | None, context: OperationContext) -> None:
+def _store_link(link: Link, previous_link: Link | None, context: OperationContext) -> None:
     state, network = context.state, link.network
-    former = [] if before is None else before.institutions
-    context.charge(INSTITUTION_WEIGHT * (len(network.institutions) + len(former)))
-    _list(network.chain_id, context, is_listed=True)
+    previous_institutions = [] if previous_link is None else previous_link.institutions
+    context.charge(INSTITUTION_WEIGHT * (len(network.institutions) + len(previous_institutions)))
+    _set_listed(network.chain_id, context, is_listed=True)
     LINKS.put(state, link, network.chain_id)
     sponsor = foreign.activate(None, network.chain_id, context)
-    for one in network.institutions:
-        local = foreign.activate(sponsor, network.party(one.institution), context)
+    for institution in network.institutions:
+        local_id = foreign.activate(sponsor, network.party(institution.institution), context)
         links.INSTITUTIONS.put(
-            state, links.ForeignInstitution(one.name, network.name, network.country), local
+            state, links.ForeignInstitution(institution.name, network.name, network.country), local_id
         )
-    for local in former:
-        if local not in link.institutions:
-            foreign.suspend(local, context)
+    for local_id in previous_institutions:
+        if local_id not in link.institutions:
+            foreign.suspend(local_id, context)
 
 
 def _end(body: End, context: OperationContext) -> LinkTally:
-    validators, link = _voters(context), LINKS.get(context.state, body.chain_id)
+    validators, link = _require_voter(context), LINKS.get(context.state, body.chain_id)
     if link is None:
         raise links.UNKNOWN_NETWORK()
     if link.status == "ended":
         return LinkTally(body.chain_id, validators.quorum, validators.quorum, True)
     tally = _vote(body.chain_id, None, validators, context)
     if tally.is_decided:
-        _list(body.chain_id, context, is_listed=False)
+        _set_listed(body.chain_id, context, is_listed=False)
         LINKS.put(context.state, replace(link, status="ended"), body.chain_id)
         foreign.suspend(link.network.local_id, context)
     return tally
@@ -319,8 +328,8 @@ def _end(body: End, context: OperationContext) -> LinkTally:
 
 def _follow(body: Follow, context: OperationContext) -> None:
     link = links.require_trusted(LINKS.get(context.state, body.chain_id), context.time_ms)
-    proof = _decode(body.proof, context)
-    sets = links.verify_recent(link, proof, context.time_ms, links.TRUST_MS)
+    proof = _decode_proof(body.proof, context)
+    validator_sets = links.verify_recent(link, proof, context.time_ms, links.TRUST_MS)
     header = proof.header
     # The last step of a long proof may add only the protocol version.
     version = proved_version(proof) if proof.entries else link.version
@@ -328,27 +337,29 @@ def _follow(body: Follow, context: OperationContext) -> None:
         raise links.STALE_HEADER(
             f"the header has height {header.height}, and {link.height} is already trusted"
         )
-    for replaced in sets[:-1]:
-        _remember_signers(link, replaced, context)
-    signers = list(sets[-1].validators)
-    followed = replace(
+    for replaced_set in validator_sets[:-1]:
+        _remember_signers(link, replaced_set, context)
+    signers = list(validator_sets[-1].validators)
+    updated_link = replace(
         link, height=header.height, time_ms=header.time_ms, version=version, validators=signers
     )
-    LINKS.put(context.state, followed, body.chain_id)
+    LINKS.put(context.state, updated_link, body.chain_id)
     FOLLOWED.emit(context, [link.network.local_id], LinkHeight(body.chain_id, header.height))
 
 
 def _freeze(body: Freeze, context: OperationContext) -> None:
     link = links.require_trusted(LINKS.get(context.state, body.chain_id), context.time_ms)
-    first, second = _decode(body.first, context), _decode(body.second, context)
+    first, second = _decode_proof(body.first, context), _decode_proof(body.second, context)
     for proof in (first, second):
         signers = links.known_signers(context.state, link, proof.first.validators_hash, context.time_ms)
         links.verify(proof, body.chain_id, signers or link.validators)
-    lower, higher = sorted((first.header, second.header), key=lambda one: one.height)
-    height = higher.height
+    lower_header, higher_header = sorted((first.header, second.header), key=lambda header: header.height)
+    height = higher_header.height
     # Block time increases with the height. This exposes a forger who picks a height that the chain has not reached.
-    if lower == higher or (lower.height < height and lower.time_ms < higher.time_ms):
-        raise NO_FORK(f"the headers have the heights {lower.height} and {height}, and do not conflict")
+    if lower_header == higher_header or (
+        lower_header.height < height and lower_header.time_ms < higher_header.time_ms
+    ):
+        raise NO_FORK(f"the headers have the heights {lower_header.height} and {height}, and do not conflict")
     if height < link.voted_height:
         raise links.STALE_HEADER("the members have voted for a later header since this fork")
     LINKS.put(context.state, replace(link, status="frozen"), body.chain_id)
@@ -360,14 +371,14 @@ def _freeze(body: Freeze, context: OperationContext) -> None:
 def _admit(body: Admit, context: OperationContext) -> Admitted:
     link = links.require_trusted(LINKS.get(context.state, body.chain_id), context.time_ms)
     _require_supported(link.version)
-    proof = _decode(body.proof, context)
+    proof = _decode_proof(body.proof, context)
     links.verify_recent(link, proof, context.time_ms, links.PROOF_AGE_MS_MAX)
-    employer, keys, licence_ms = _evaluate(
-        proof, lambda state: links.licensed(state, body.practitioner, body.licence, context.time_ms)
+    employer, employer_keys, licence_expiry_ms = _evaluate(
+        proof, lambda state: links.require_licensed(state, body.practitioner, body.licence, context.time_ms)
     )
-    if all(one.institution != employer for one in link.network.institutions):
+    if all(remote_institution.institution != employer for remote_institution in link.network.institutions):
         raise UNKNOWN_INSTITUTION(employer.hex())
-    if body.act is None or body.employer_key not in keys:
+    if body.act is None or body.employer_key not in employer_keys:
         raise Refused("carried.bad_signature", "the practitioner's employer must sign the admission")
     carried.require(
         body.act, "federation.admit", replace(body, act=None), body.employer_key, context, once=False
@@ -378,7 +389,7 @@ def _admit(body: Admit, context: OperationContext) -> Admitted:
         raise Refused("identity.bad_proof")
     institution = foreign.local_id(link.network.local_id, link.network.party(employer))
     reader = foreign.activate(institution, body.practitioner, context)
-    admitted = Admitted(reader, min(context.time_ms + ADMISSION_MS, licence_ms, link.expires_ms))
+    admitted = Admitted(reader, min(context.time_ms + ADMISSION_MS, licence_expiry_ms, link.expires_ms))
     foreign.add_key(reader, body.key, admitted.not_after, context)
     ADMITTED.emit(context, [reader, institution], admitted)
     return admitted
@@ -396,12 +407,12 @@ def _introduce(body: Introduce, context: OperationContext) -> None:
     )
 
 
-def _voters(context: OperationContext) -> ValidatorSet:
+def _require_voter(context: OperationContext) -> ValidatorSet:
     """Return the validator set, if the sender runs one of its validators."""
     if context.validators is None:
         raise ValueError("the operation context has no validator set")
     validators = context.validators
-    if all(one.institution != context.sender for one in validators.validators):
+    if all(validator.institution != context.sender for validator in validators.validators):
         raise Refused("governance.no_validator", context.sender.hex())
     context.charge(LINK_WEIGHT)
     return validators
@@ -411,28 +422,28 @@ def _vote(
     chain_id: bytes, terms: bytes | None, validators: ValidatorSet, context: OperationContext
 ) -> LinkTally:
     """Replace the sender's vote, and count the validators whose institutions agree with it."""
-    members = [one.institution for one in validators.validators]
+    member_ids = [validator.institution for validator in validators.validators]
     votes = [
-        one
-        for one in (VOTES.get(context.state, chain_id) or LinkVotes([])).votes
-        if one.institution != context.sender
-        and one.institution in members
-        and context.time_ms < one.time_ms + VOTE_MS
+        vote
+        for vote in (VOTES.get(context.state, chain_id) or LinkVotes([])).votes
+        if vote.institution != context.sender
+        and vote.institution in member_ids
+        and context.time_ms < vote.time_ms + VOTE_MS
     ]
     votes.append(LinkVote(context.sender, terms, context.time_ms))
-    agreeing = sum(members.count(one.institution) for one in votes if one.terms == terms)
-    tally = LinkTally(chain_id, agreeing, validators.quorum, agreeing >= validators.quorum)
+    agreeing_count = sum(member_ids.count(vote.institution) for vote in votes if vote.terms == terms)
+    tally = LinkTally(chain_id, agreeing_count, validators.quorum, agreeing_count >= validators.quorum)
     VOTES.put(context.state, LinkVotes([] if tally.is_decided else votes), chain_id)
     VOTED.emit(context, [context.sender], tally)
     return tally
 
 
-def _list(chain_id: bytes, context: OperationContext, *, is_listed: bool) -> None:
-    listed = (links.NETWORKS.get(context.state) or links.Links([])).networks
-    others = [one for one in listed if one != chain_id]
-    if is_listed and len(others) >= links.LINKS_MAX:
+def _set_listed(chain_id: bytes, context: OperationContext, *, is_listed: bool) -> None:
+    chain_ids = (links.NETWORKS.get(context.state) or links.Links([])).networks
+    other_ids = [listed_id for listed_id in chain_ids if listed_id != chain_id]
+    if is_listed and len(other_ids) >= links.LINKS_MAX:
         raise TOO_MANY()
-    links.NETWORKS.put(context.state, links.Links([*others, chain_id] if is_listed else others))
+    links.NETWORKS.put(context.state, links.Links([*other_ids, chain_id] if is_listed else other_ids))
 
 
 def _require_supported(version: int) -> int:
@@ -441,7 +452,7 @@ def _require_supported(version: int) -> int:
     return version
 
 
-def _decode(raw: bytes, context: OperationContext) -> light_client.ChainProof:
+def _decode_proof(raw: bytes, context: OperationContext) -> light_client.ChainProof:
     context.charge(LINK_WEIGHT + PROOF_WEIGHT * len(raw))
     try:
         return codec.decode(raw, light_client.ChainProof, PROOF_BYTES_MAX)

@@ -29,7 +29,7 @@ from consilium.ledger.api import (
 
 NAME: Final = "federation"
 TRUST_MS: Final = 90 * DAY_MS
-"""How long a header's signers are trusted. After that, their keys may have left the network and could forge."""
+"""How long a header's signers are trusted. After that, they may have left the network and could forge headers."""
 SKEW_MS_MAX: Final = 5 * 60 * 1000
 PROOF_AGE_MS_MAX: Final = 60 * 60 * 1000
 SUPPORTED_VERSIONS: Final = (6,)
@@ -115,8 +115,9 @@ class RemoteInstitution(codec.Wire, frozen=True):
 
 
 class RemoteNetwork(codec.Wire, frozen=True):
-    """What the members accept about another network. `country` is an ISO 3166-1 code, and `addresses` are the only
-    ones that nodes and gateways contact.
+    """The description of another network that the members have voted to accept.
+
+    `country` is an ISO 3166-1 code. Nodes and gateways contact the network only at `addresses`.
     """
 
     chain_id: ChainId
@@ -135,13 +136,19 @@ class RemoteNetwork(codec.Wire, frozen=True):
         return foreign.local_id(None, self.chain_id)
 
     def party(self, institution: bytes) -> bytes:
-        """Return what an institution's local id derives from. A consent is for one country, so this includes it."""
+        """Return the bytes from which an institution's local id is derived.
+
+        They include the country, because a consent applies to one country only.
+        """
         return self.country.encode() + institution
 
     def local_institutions(self) -> dict[bytes, RemoteInstitution]:
         """Return the institutions by their ids on this ledger."""
-        network = self.local_id
-        return {foreign.local_id(network, self.party(one.institution)): one for one in self.institutions}
+        network_id = self.local_id
+        return {
+            foreign.local_id(network_id, self.party(remote_institution.institution)): remote_institution
+            for remote_institution in self.institutions
+        }
 
 
 class Link(codec.Wire, frozen=True):
@@ -174,7 +181,7 @@ class Links(codec.Wire, frozen=True):
 
 
 class FormerSigners(codec.Wire, frozen=True):
-    """A replaced validator set. Until `until_ms`, its signatures still prove a fork, and nothing else."""
+    """A validator set that has been replaced. Until `until_ms`, its signatures are accepted only as evidence of a fork."""
 
     terms: TermsDigest
     validators: Validators
@@ -182,8 +189,9 @@ class FormerSigners(codec.Wire, frozen=True):
 
 
 class ForeignInstitution(codec.Wire, frozen=True):
-    """An institution of another network as the access log shows it, also after the link has ended. `called` is the
-    network's name.
+    """The names that the access log shows for an institution of another network, even after the link has ended.
+
+    `called` is the network's name.
     """
 
     name: Name
@@ -199,14 +207,14 @@ FORMER_SIGNERS: Final = application_slot(
 INSTITUTIONS: Final = application_slot(NAME, "institutions", (ID_BYTES,), ForeignInstitution, 1024)
 
 
-def current(state: StateReader) -> list[Link]:
+def current_links(state: StateReader) -> list[Link]:
     """Return the links that no vote has ended, including frozen and lapsed ones."""
-    found = (LINKS.get(state, one) for one in (NETWORKS.get(state) or Links([])).networks)
-    return [one for one in found if one is not None]
+    stored_links = (LINKS.get(state, chain_id) for chain_id in (NETWORKS.get(state) or Links([])).networks)
+    return [link for link in stored_links if link is not None]
 
 
 def require_trusted(link: Link | None, time_ms: int) -> Link:
-    """Return a link that is active and has not lapsed, or raise the reason why it is not."""
+    """Return the link if it is active and has not lapsed. Otherwise raise Refused with the reason."""
     if link is None or link.status == "ended":
         raise UNKNOWN_NETWORK()
     if link.status == "frozen":
@@ -216,10 +224,12 @@ def require_trusted(link: Link | None, time_ms: int) -> Link:
     return link
 
 
-def verify(proof: light_client.ChainProof, chain_id: bytes, trusted: list[Validator]) -> list[ValidatorSet]:
+def verify(
+    proof: light_client.ChainProof, chain_id: bytes, trusted_validators: list[Validator]
+) -> list[ValidatorSet]:
     """Verify a proof's headers like `light_client.verify_header`, with this application's error codes."""
     try:
-        return light_client.verify_header(proof, chain_id, ValidatorSet(trusted))
+        return light_client.verify_header(proof, chain_id, ValidatorSet(trusted_validators))
     except ValueError:
         raise FORGED_PROOF("two validators have the same key") from None
     except Refused as refusal:
@@ -236,13 +246,13 @@ def verify_recent(
     is_replaced = header.height < link.height and header.validators_hash != ValidatorSet(link.validators).hash
     if is_replaced and header.chain_id == link.network.chain_id:
         raise STALE_HEADER("the validators that signed the header have been replaced")
-    sets = verify(proof.since(link.height), link.network.chain_id, link.validators)
+    validator_sets = verify(proof.since(link.height), link.network.chain_id, link.validators)
     require_recent(header.time_ms, time_ms, age_ms_max)
-    return sets
+    return validator_sets
 
 
 def require_recent(header_ms: int, time_ms: int, age_ms_max: int) -> None:
-    """Check a header's time against this network's."""
+    """Raise Refused if a header's time is too far ahead of this network's time, or older than `age_ms_max`."""
     if header_ms > time_ms + SKEW_MS_MAX:
         raise FUTURE_HEADER(f"the header is {(header_ms - time_ms) // 1000} s ahead")
     if header_ms + age_ms_max <= time_ms:
@@ -253,26 +263,35 @@ def known_signers(state: StateReader, link: Link, digest: bytes, time_ms: int) -
     """Return the validator set with this hash, if its signatures count as evidence of a fork."""
     if digest == ValidatorSet(link.validators).hash:
         return link.validators
-    former = FORMER_SIGNERS.get(state, link.network.chain_id, digest)
-    is_valid = former is not None and former.terms == link.terms and time_ms < former.until_ms
-    return former.validators if former is not None and is_valid else None
+    former_signers = FORMER_SIGNERS.get(state, link.network.chain_id, digest)
+    is_valid = (
+        former_signers is not None
+        and former_signers.terms == link.terms
+        and time_ms < former_signers.until_ms
+    )
+    return former_signers.validators if former_signers is not None and is_valid else None
 
 
-def licensed(
+def require_licensed(
     state: StateReader, practitioner: bytes, licence: bytes, time_ms: int
 ) -> tuple[bytes, list[bytes], int]:
-    """Return an active and licensed practitioner's employer, the employer's keys, and the licence's expiry.
+    """Check that a practitioner is active and licensed, and return the employer's id, its keys and the licence's
+    expiry.
 
-    `state` is the other network's.
+    `state` is the state of the other network.
     """
-    known = identity.IDENTITIES.get(state, practitioner)
-    if known is None or known.kind != identity.PRACTITIONER or known.sponsor is None:
+    practitioner_identity = identity.IDENTITIES.get(state, practitioner)
+    if (
+        practitioner_identity is None
+        or practitioner_identity.kind != identity.PRACTITIONER
+        or practitioner_identity.sponsor is None
+    ):
         raise NOT_LICENSED("the identity is not a practitioner")
     problem = identity.standing(state, practitioner) or credentials.problem_of(
         state, licence, practitioner, credentials.LICENCE, time_ms
     )
-    employer = identity.IDENTITIES.get(state, known.sponsor)
+    employer = identity.IDENTITIES.get(state, practitioner_identity.sponsor)
     credential = credentials.CREDENTIALS.get(state, licence)
     if problem is not None or employer is None or credential is None:
         raise NOT_LICENSED(f"the practitioner's own network reports {problem}")
-    return known.sponsor, employer.keys, credential.not_after
+    return practitioner_identity.sponsor, employer.keys, credential.not_after

@@ -38,7 +38,9 @@ class _File(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def validated(body: Recognise) -> Recognise:
-    """Return a description that is within the contract's bounds. Raises Refused `federation.bad_description`."""
+    """Return the description if it is within the contract's limits. Otherwise raise Refused
+    `federation.bad_description`.
+    """
     try:
         return codec.decode(codec.encode(body), Recognise, OPERATION_BODY_BYTES_MAX)
     except Refused as refusal:
@@ -48,26 +50,35 @@ def validated(body: Recognise) -> Recognise:
 def write(path: Path, body: Recognise) -> None:
     """Write a description to a new JSON file."""
     network = body.network
-    file = _File(
+    document = _File(
         "consilium-network/1",
         Hex32(network.chain_id),
         network.name,
         network.country,
         network.addresses,
-        [_Institution(Hex16(one.institution), one.name) for one in network.institutions],
-        [_Validator(Hex32(one.key), Hex16(one.institution)) for one in body.validators],
+        [
+            _Institution(Hex16(institution.institution), institution.name)
+            for institution in network.institutions
+        ],
+        [_Validator(Hex32(validator.key), Hex16(validator.institution)) for validator in body.validators],
         body.proof,
     )
-    write_new(path, msgspec.json.format(encode_json(file), indent=2) + b"\n")
+    write_new(path, msgspec.json.format(encode_json(document), indent=2) + b"\n")
 
 
 def read(path: Path) -> Recognise:
     """Read a description. Raises Refused `federation.bad_description` or `cli.*`."""
     try:
-        file = decode_json(read_given(path, FILE_BYTES_MAX).removeprefix(b"\xef\xbb\xbf"), _File)
+        document = decode_json(read_given(path, FILE_BYTES_MAX).removeprefix(b"\xef\xbb\xbf"), _File)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise BAD_DESCRIPTION(f"{path}: {error}") from None
-    institutions = [RemoteInstitution(bytes(one.id), one.name) for one in file.institutions]
-    network = RemoteNetwork(bytes(file.chain_id), file.name, file.country, file.addresses, institutions)
-    validators = [Validator(bytes(one.key), bytes(one.institution)) for one in file.validators]
-    return validated(Recognise(network, validators, file.proof))
+    institutions = [
+        RemoteInstitution(bytes(institution.id), institution.name) for institution in document.institutions
+    ]
+    network = RemoteNetwork(
+        bytes(document.chain_id), document.name, document.country, document.addresses, institutions
+    )
+    validators = [
+        Validator(bytes(validator.key), bytes(validator.institution)) for validator in document.validators
+    ]
+    return validated(Recognise(network, validators, document.proof))

@@ -162,7 +162,7 @@ async def test_a_patient_is_treated_in_another_network(visitor, tmp_path):
         await denial()
         await there.refused("federation.frozen", *admitting)
         await home.pass_time(seconds=30)
-        status = await demo.FOLLOWED.poll(
+        status = await demo.FOLLOW_RETRY.poll(
             home.clients[0].status, lambda one: "frozen" in one["applications"]["warning"]
         )
         assert [one["code"] for one in status["applications"]["problems"]] == ["federation.frozen"]
@@ -174,7 +174,7 @@ async def test_a_patient_is_treated_in_another_network(visitor, tmp_path):
         await there.refused("federation.not_licensed", *admitting)
 
 
-async def test_the_demo():
+async def test_the_demo_reads_an_allergy_from_the_other_network():
     printed = StringIO()
     async with (
         LocalCluster(2, names=demo.INSTITUTIONS) as home,

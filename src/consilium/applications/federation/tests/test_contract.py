@@ -80,7 +80,7 @@ def test_recognition_needs_a_quorum_of_identical_recent_votes(world):
     world.ok(NORTH, contract.End(CHAIN_ID))
     assert link_of(world).status == "active"
     world.ok(WEST, contract.End(CHAIN_ID))
-    assert links.current(world.state) == []
+    assert links.current_links(world.state) == []
     assert world.refused(NORTH, remote.admitting()) == "federation.unknown_network"
 
 
@@ -103,7 +103,7 @@ def test_a_bad_description_is_refused(world):
     assert world.refused(NORTH, remote.recognising()) == "federation.unsupported_version"
 
 
-def test_only_a_consent_that_names_the_reader_or_the_institution_permits(world, remote):
+def test_a_foreign_reader_needs_a_consent_that_names_them_or_their_institution(world, remote):
     world.ok(NORTH, remote.admitting())
     assert DORA.id != READER
     # The other network uses the same ids as local parties, and gains nothing by it.
@@ -194,7 +194,7 @@ def test_a_team_cannot_inherit_a_foreign_institution_s_consents(world):
     assert world.refused(NORTH, Remote(world).recognising()) == "teams.id_taken"
 
 
-def test_a_long_chain_of_changes_is_followed_in_steps_and_former_keys_prove_nothing(world, remote):
+def test_many_validator_changes_are_followed_in_steps_and_old_keys_are_rejected(world, remote):
     former = Remote(world)
     for number in range(72):
         remote.replace_validator(number % 4, f"validator {number}")

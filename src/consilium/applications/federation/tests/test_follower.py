@@ -47,7 +47,7 @@ async def served(mock):
 
 
 @pytest.mark.integration
-async def test_the_job_follows_reports_bad_answers_by_name_and_warns_weeks_ahead():
+async def test_the_follower_job_submits_headers_reports_errors_and_warns_before_expiry():
     world, submitted = ContractHarness(), []
     remote = Remote(world)
     mock = SimpleNamespace(remote=remote, raw=b"", ahead_ms=0)
@@ -104,7 +104,7 @@ def test_the_doctor_reports_the_job_s_problems():
     assert (finding.code, finding.detail) == tuple(problem.values())
 
 
-def test_a_description_survives_its_file_and_a_bad_file_is_refused(tmp_path):
+def test_a_description_file_round_trips_and_an_invalid_one_is_rejected(tmp_path):
     body, path = Remote(ContractHarness()).recognising(), tmp_path / "alpine.json"
     description.write(path, body)
     text = path.read_text()

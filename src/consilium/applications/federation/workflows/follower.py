@@ -22,19 +22,19 @@ ADDRESS_TIMEOUT_S: Final = 10.0
 
 async def run(context: NodeContext) -> list[Refused]:
     """Follow every link, and return the problems."""
-    current = await asyncio.to_thread(links.current, context.state())
-    found = await asyncio.gather(*(_problems(link, context) for link in current))
-    return [problem for problems in found for problem in problems]
+    current_links = await asyncio.to_thread(links.current_links, context.state())
+    problems_per_link = await asyncio.gather(*(_follow_and_check(link, context) for link in current_links))
+    return [problem for problems in problems_per_link for problem in problems]
 
 
-def require_lasting(link: links.Link, time_ms: int) -> None:
+def require_not_expiring(link: links.Link, time_ms: int) -> None:
     """Check that a link is trusted, and does not lapse within WARNING_MS."""
-    left_ms = links.require_trusted(link, time_ms).expires_ms - time_ms
-    if left_ms < WARNING_MS:
-        raise EXPIRING(f"trust in {link.network.name} lapses in {left_ms // DAY_MS} days")
+    remaining_ms = links.require_trusted(link, time_ms).expires_ms - time_ms
+    if remaining_ms < WARNING_MS:
+        raise EXPIRING(f"trust in {link.network.name} lapses in {remaining_ms // DAY_MS} days")
 
 
-async def _problems(link: links.Link, context: NodeContext) -> list[Refused]:
+async def _follow_and_check(link: links.Link, context: NodeContext) -> list[Refused]:
     problems = []
     try:
         links.require_trusted(link, context.clock_ms())
@@ -45,16 +45,16 @@ async def _problems(link: links.Link, context: NodeContext) -> list[Refused]:
             await _follow(link, context)
     except Refused as refusal:
         problems.append(Refused(refusal.code, f"{link.network.name}: {refusal.words}", refusal.entry))
-    followed = await asyncio.to_thread(links.LINKS.get, context.state(), link.network.chain_id)
+    updated_link = await asyncio.to_thread(links.LINKS.get, context.state(), link.network.chain_id)
     try:
-        require_lasting(followed or link, context.clock_ms())
+        require_not_expiring(updated_link or link, context.clock_ms())
     except Refused as refusal:
         problems.insert(0, refusal)
     return problems
 
 
 async def _follow(link: links.Link, context: NodeContext) -> None:
-    proof = await _newest(link, context)
+    proof = await _fetch_newest_proof(link, context)
     header, version = proof.header, contract.proved_version(proof)
     has_changed = version != link.version or header.validators_hash != ValidatorSet(link.validators).hash
     if context.submit is not None and (has_changed or header.time_ms >= link.time_ms + REFRESH_MS):
@@ -63,26 +63,29 @@ async def _follow(link: links.Link, context: NodeContext) -> None:
             if code not in (OK, links.STALE_HEADER.code):  # If it is stale, another node was faster.
                 raise Refused(code, f"the ledger did not accept the header at height {header.height}")
     if version not in links.SUPPORTED_VERSIONS:
-        raise links.UNSUPPORTED_VERSION(f"it runs protocol version {version}")
+        raise links.UNSUPPORTED_VERSION(f"the other network runs protocol version {version}")
 
 
-async def _newest(link: links.Link, context: NodeContext) -> light_client.ChainProof:
-    """Ask all of a link's addresses, so that one that lags or lies cannot hide a validator set change."""
+async def _fetch_newest_proof(link: links.Link, context: NodeContext) -> light_client.ChainProof:
+    """Return the newest valid proof from all of a link's addresses.
 
-    async def ask(address: str) -> light_client.ChainProof | Refused:
+    All are queried, so that a lagging or dishonest node cannot hide a validator set change.
+    """
+
+    async def try_address(address: str) -> light_client.ChainProof | Refused:
         try:
-            return await _ask(address, link, context.clock_ms())
+            return await _fetch_proof(address, link, context.clock_ms())
         except Refused as refusal:
             return refusal
 
-    answers = await asyncio.gather(*map(ask, link.network.addresses))
-    valid = [one for one in answers if not isinstance(one, Refused)]
-    if not valid:
-        raise next(one for one in answers if isinstance(one, Refused))
-    return max(valid, key=lambda one: one.header.height)
+    replies = await asyncio.gather(*map(try_address, link.network.addresses))
+    valid_proofs = [reply for reply in replies if not isinstance(reply, Refused)]
+    if not valid_proofs:
+        raise next(reply for reply in replies if isinstance(reply, Refused))
+    return max(valid_proofs, key=lambda proof: proof.header.height)
 
 
-async def _ask(address: str, link: links.Link, time_ms: int) -> light_client.ChainProof:
+async def _fetch_proof(address: str, link: links.Link, time_ms: int) -> light_client.ChainProof:
     try:
         async with asyncio.timeout(ADDRESS_TIMEOUT_S), RpcClient(address) as remote:
             return await proofs.newer_header(remote, link, time_ms)

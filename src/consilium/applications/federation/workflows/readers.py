@@ -1,4 +1,4 @@
-"""Keep the sessions in which an institution's practitioners read in other networks."""
+"""Manage the sessions in which an institution's practitioners read records in other networks."""
 
 from __future__ import annotations
 
@@ -24,17 +24,20 @@ class _Admission:
     terms: bytes
     not_after: int
     connections: AsyncExitStack
-    introduced: set[bytes] = field(default_factory=set)
+    introduced_to: set[bytes] = field(default_factory=set)
 
 
 class Readers:
-    """Implements the hook `foreign_readers`. Keys stay in memory, and only the recognised addresses are contacted."""
+    """The sessions of an institution's practitioners in other networks, for the hook `foreign_readers`.
+
+    Their keys stay in memory, and only the addresses in a recognised description are contacted.
+    """
 
     def __init__(self, institution: Session) -> None:
         self._institution = institution
-        self._open: dict[bytes, _Admission] = {}
+        self._admissions_by_key: dict[bytes, _Admission] = {}
         """All admissions that have not expired, by key."""
-        self._newest: dict[tuple[bytes, bytes], bytes] = {}
+        self._newest_keys: dict[tuple[bytes, bytes], bytes] = {}
         self._locks: WeakValueDictionary[tuple[bytes, bytes], asyncio.Lock] = WeakValueDictionary()
 
     async def __aenter__(self) -> Self:
@@ -46,30 +49,30 @@ class Readers:
     async def session(self, network: bytes, practitioner: bytes) -> Session:
         """Return a practitioner's session in a linked network, and have them admitted first if necessary."""
         link = await client.trusted_link(self._institution, network)
-        place = (link.network.chain_id, practitioner)
-        async with self._locks.setdefault(place, asyncio.Lock()):
+        reader_key = (link.network.chain_id, practitioner)
+        async with self._locks.setdefault(reader_key, asyncio.Lock()):
             now_ms = self._institution.clock_ms
-            known = self._open.get(self._newest.get(place, b""))
-            if known is None or known.terms != link.terms or known.not_after <= now_ms + RENEW_MS:
+            admission = self._admissions_by_key.get(self._newest_keys.get(reader_key, b""))
+            if admission is None or admission.terms != link.terms or admission.not_after <= now_ms + RENEW_MS:
                 await self._close_expired(now_ms)
-                known = await self._admit(link, practitioner)
-                self._newest[place] = key = known.session.wallet.signing.public
-                self._open[key] = known
-            return known.session
+                admission = await self._admit(link, practitioner)
+                self._newest_keys[reader_key] = public_key = admission.session.wallet.signing.public
+                self._admissions_by_key[public_key] = admission
+            return admission.session
 
     async def introduce(self, reader: Session, patient: bytes, name: str) -> None:
-        """Tell a patient the reader's name, once for each admission."""
-        known = self._open.get(reader.wallet.signing.public)
-        if name and known is not None and patient not in known.introduced:
+        """Send the reader's name to a patient's access log. This happens only once for each admission and patient."""
+        admission = self._admissions_by_key.get(reader.wallet.signing.public)
+        if name and admission is not None and patient not in admission.introduced_to:
             await client.introduce(reader, patient, name)
-            known.introduced.add(patient)
+            admission.introduced_to.add(patient)
 
     async def close(self) -> None:
         """Close all connections."""
         await self._close_expired(None)
 
     async def _admit(self, link: Link, practitioner: bytes) -> _Admission:
-        if len(self._open) >= SESSIONS_MAX:
+        if len(self._admissions_by_key) >= SESSIONS_MAX:
             raise Refused("rpc.busy", f"{SESSIONS_MAX} sessions in other networks are open")
         wallet, network = Wallet.create("reader", "guest"), link.network
 
@@ -86,8 +89,14 @@ class Readers:
             return _Admission(session, link.terms, admitted.not_after, stack.pop_all())
 
     async def _close_expired(self, now_ms: int | None) -> None:
-        expired = [key for key, one in self._open.items() if now_ms is None or one.not_after <= now_ms]
-        closing = [self._open.pop(key) for key in expired]
-        self._newest = {place: key for place, key in self._newest.items() if key in self._open}
-        for one in closing:
-            await one.connections.aclose()
+        expired_keys = [
+            key
+            for key, admission in self._admissions_by_key.items()
+            if now_ms is None or admission.not_after <= now_ms
+        ]
+        expired_admissions = [self._admissions_by_key.pop(key) for key in expired_keys]
+        self._newest_keys = {
+            reader_key: key for reader_key, key in self._newest_keys.items() if key in self._admissions_by_key
+        }
+        for admission in expired_admissions:
+            await admission.connections.aclose()

@@ -1,4 +1,7 @@
-"""Let a patient permit genes to a reader, with a consent whose encrypted condition names the genes' labels."""
+"""Let a patient give a reader access to individual genes.
+
+The permission is a consent whose encrypted condition lists the genes' labels.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,11 @@ class Permission(NamedTuple):
 
 
 class Granted(NamedTuple):
-    """A new permission. The `unreached` custodians did not confirm its condition, and release nothing without it."""
+    """A new permission.
+
+    `unreached` lists the custodians that did not confirm receiving the consent's condition. They release nothing until
+    they have it.
+    """
 
     permission: Permission
     committed: Committed
@@ -56,31 +63,37 @@ async def permit(
         Refused: `genomes.not_found` if the patient's genome has no such gene, and as `consent.grant_provisions`.
     """
     genomes = await read_genomes(session, OWN_PURPOSE, session.identity)
-    wanted = {one.upper() for one in genes}
-    regions = [(name, one) for genome in genomes for name, one in genome.regions.items()]
-    if not wanted or wanted.difference(name.upper() for name, _ in regions):
-        known = ", ".join(sorted({name for name, _ in regions}))
-        raise NOT_FOUND(f"your genome has only these genes: {known}" if known else "your chart has no genome")
-    chosen = [(name, one) for name, one in regions if name.upper() in wanted]
-    names = sorted({name for name, _ in chosen})
+    requested_genes = {gene.upper() for gene in genes}
+    regions = [(name, region) for genome in genomes for name, region in genome.regions.items()]
+    if not requested_genes or requested_genes.difference(name.upper() for name, _ in regions):
+        available_genes = ", ".join(sorted({name for name, _ in regions}))
+        raise NOT_FOUND(
+            f"your genome has only these genes: {available_genes}"
+            if available_genes
+            else "your chart has no genome"
+        )
+    selected_regions = [(name, region) for name, region in regions if name.upper() in requested_genes]
+    gene_names = sorted({name for name, _ in selected_regions})
     provision = Provision(
         depth=0,
         effect="permit",
         actors=[reader],
         purposes=list(purposes),
-        compartments=sorted({compartment for _, one in chosen for compartment in one.compartments}),
+        compartments=sorted(
+            {compartment for _, region in selected_regions for compartment in region.compartments}
+        ),
         not_before=0,
         not_after=until_ms,
         conditional=True,
     )
     unreached: list[bytes] = []
-    identifier, committed = await consent.grant_provisions(
+    consent_id, committed = await consent.grant_provisions(
         session,
         [provision],
-        conditions=[Condition(provision=0, labels=list(map(label_of, names)))],
+        conditions=[Condition(provision=0, labels=list(map(label_of, gene_names)))],
         on_undelivered=unreached.extend,
     )
-    return Granted(Permission(identifier, reader, names, purposes, until_ms), committed, unreached)
+    return Granted(Permission(consent_id, reader, gene_names, purposes, until_ms), committed, unreached)
 
 
 async def permissions(session: Session) -> list[Permission]:
@@ -92,22 +105,37 @@ async def permissions(session: Session) -> list[Permission]:
     Returns:
         The permissions, oldest first.
     """
-    found, now_ms = [], await session.tip_ms()
-    for line in await consents_of(session.rpc, session.identity):
-        if line.is_conditional and line.effect == "permit" and line.standing(now_ms) == "active":
-            genes = await _genes_of(session, line.consent)
+    gene_permissions, now_ms = [], await session.tip_ms()
+    for consent_entry in await consents_of(session.rpc, session.identity):
+        if (
+            consent_entry.is_conditional
+            and consent_entry.effect == "permit"
+            and consent_entry.standing(now_ms) == "active"
+        ):
+            genes = await _genes_of(session, consent_entry.consent)
             if genes != []:
-                found.append(Permission(line.consent, line.grantee, genes, line.purposes, line.not_after_ms))
-    return found
+                gene_permissions.append(
+                    Permission(
+                        consent_entry.consent,
+                        consent_entry.grantee,
+                        genes,
+                        consent_entry.purposes,
+                        consent_entry.not_after_ms,
+                    )
+                )
+    return gene_permissions
 
 
-async def _genes_of(session: Session, identifier: bytes) -> list[str] | None:
-    """Return the genes that a consent names, or None if its condition is unavailable or was for an earlier wallet."""
+async def _genes_of(session: Session, consent_id: bytes) -> list[str] | None:
+    """Return the genes that a consent permits.
+
+    Return None if its condition is unavailable or was encrypted for one of the patient's earlier wallets.
+    """
     try:
-        conditions = await conditions_of(session, identifier)
+        conditions = await conditions_of(session, consent_id)
     except Refused as refusal:
         if refusal.code not in ("vault.unknown", "sealing.wrong_key"):
             raise
         return None
-    labels = (label for one in conditions for label in one.labels or ())
-    return [one.removeprefix(LABEL_PREFIX) for one in labels if one.startswith(LABEL_PREFIX)]
+    labels = (label for condition in conditions for label in condition.labels or ())
+    return [label.removeprefix(LABEL_PREFIX) for label in labels if label.startswith(LABEL_PREFIX)]

@@ -43,9 +43,13 @@ from consilium.contracts.api import classes
 from consilium.formats import dates
 
 RECORD_BYTES_MAX: Final = 3 * 1024 * 1024
-"""Readers decrypt a record of this size in memory. A larger remainder is uploaded as a stream."""
+"""The largest record that readers decrypt in memory. If the variants outside all regions exceed it, they are uploaded
+as a stream.
+"""
 PADDING_RECORDS_MAX: Final = 12
-"""A random number of empty records keeps the size of the bundle from showing that it is a genome."""
+"""The maximum number of empty padding records. A random number of them is added, so that a bundle's size does not
+reveal that it is a genome.
+"""
 PADDING_TYPE: Final = "application/vnd.consilium.padding"
 
 _GZIP: Final = "application/gzip"
@@ -69,12 +73,12 @@ class ImportedGenome:
 
 
 class _Ids(NamedTuple):
-    """Derives the ids of one import from `genome`, which is the id of the remainder's record."""
+    """Derives the record ids of one import from `genome`, the id of the record with the variants outside all regions."""
 
     session: Session
     genome: bytes
 
-    def of(self, part: str) -> bytes:
+    def part_id(self, part: str) -> bytes:
         """Return the id of a named part."""
         return own_id(self.session.wallet, f"genomes.{part}", self.session.chain_id, self.genome)
 
@@ -107,93 +111,115 @@ async def import_genome(
     with TemporaryDirectory(prefix="consilium-genome-") as folder:
         parts = await asyncio.to_thread(split, path, panel, Path(folder))
         regions = {name: await asyncio.to_thread(_read_small, file) for name, file in parts.regions.items()}
-        if large := [name for name, data in regions.items() if not data]:
-            raise TOO_LARGE(f"the region {large[0]} has more than {RECORD_BYTES_MAX} bytes after compression")
-        earlier, outdated = _current_import(session, await records_of(session.rpc, patient))
-        is_new = earlier is None or earlier.of(parts.digest.hex()) not in outdated
+        if oversized_regions := [name for name, content in regions.items() if not content]:
+            raise TOO_LARGE(
+                f"the region {oversized_regions[0]} has more than {RECORD_BYTES_MAX} bytes after compression"
+            )
+        previous_ids, outdated_records = _current_import(session, await records_of(session.rpc, patient))
+        is_new = previous_ids is None or previous_ids.part_id(parts.digest.hex()) not in outdated_records
         if is_new:
-            ids, payloads = await _remainder(session, patient, parts.remainder, class_map)
-            source = fhir.Provenance(patient, dates.format_instant(session.clock_ms), panel.digest)
-            payloads |= _gene_payloads(ids, regions, parts.calls, source)
-            await _record(ids, patient, parts, payloads, earlier, outdated, class_map)
+            ids, payloads = await _prepare_remainder(session, patient, parts.remainder, class_map)
+            provenance = fhir.Provenance(patient, dates.format_instant(session.clock_ms), panel.digest)
+            payloads |= _gene_payloads(ids, regions, parts.calls, provenance)
+            await _write_records(ids, patient, parts, payloads, previous_ids, outdated_records, class_map)
     return ImportedGenome(parts.calls, parts.lines, parts.remainder_lines, is_new)
 
 
 def _read_small(path: Path) -> bytes:
-    """Return a file's content, or nothing if it is too large for a bundle."""
+    """Return a file's content, or empty bytes if the file is too large for a bundle."""
     return path.read_bytes() if path.stat().st_size <= RECORD_BYTES_MAX else b""
 
 
-def _current_import(session: Session, lines: Sequence[RecordLine]) -> tuple[_Ids | None, set[bytes]]:
+def _current_import(session: Session, record_lines: Sequence[RecordLine]) -> tuple[_Ids | None, set[bytes]]:
     """Return the institution's newest complete import, and those of its records that nothing has replaced."""
-    own = [one for one in lines if one.author == session.identity]
-    bundles = {one.bundle for one in own if one.visible}
-    for line in sorted(own, key=lambda one: one.anchored_ms, reverse=True):
+    own_records = [record_line for record_line in record_lines if record_line.author == session.identity]
+    bundle_ids = {record_line.bundle for record_line in own_records if record_line.visible}
+    for line in sorted(own_records, key=lambda record_line: record_line.anchored_ms, reverse=True):
         ids = _Ids(session, line.record)
-        if (bundle := ids.of("bundle")) in bundles:
-            current = (one for one in own if one.visible and one.later is None)
-            return ids, {one.record for one in current if one.bundle == bundle or one is line}
+        if (bundle_id := ids.part_id("bundle")) in bundle_ids:
+            current_records = (
+                record_line
+                for record_line in own_records
+                if record_line.visible and record_line.later is None
+            )
+            return ids, {
+                record_line.record
+                for record_line in current_records
+                if record_line.bundle == bundle_id or record_line is line
+            }
     return None, set()
 
 
-async def _remainder(
+async def _prepare_remainder(
     session: Session, patient: bytes, path: Path, class_map: ClassMap | None
 ) -> tuple[_Ids, dict[str, Payload]]:
-    """Return the import's ids and the remainder's payload. A large remainder is uploaded now, and has no payload."""
+    """Return the import's ids and the payload of the variants outside all regions.
+
+    If those variants are too large for a bundle, they are uploaded now and no payload is returned.
+    """
     header = HeaderFields("Binary", "other-variants.vcf.gz", _GZIP, labels=_LABELS)
-    if data := await asyncio.to_thread(_read_small, path):
+    if content := await asyncio.to_thread(_read_small, path):
         ids = _Ids(session, new_id())
-        return ids, {"remainder": Payload(data, header, _CLASSES, ids.genome)}
-    sent = await files.send(session, patient, path, header, classes=_CLASSES, class_map=class_map)
-    return _Ids(session, sent.record), {}
+        return ids, {"remainder": Payload(content, header, _CLASSES, ids.genome)}
+    uploaded_file = await files.send(session, patient, path, header, classes=_CLASSES, class_map=class_map)
+    return _Ids(session, uploaded_file.record), {}
 
 
 def _gene_payloads(
-    ids: _Ids, regions: Mapping[str, bytes], calls: Sequence[Call], source: fhir.Provenance
+    ids: _Ids, regions: Mapping[str, bytes], calls: Sequence[Call], provenance: fhir.Provenance
 ) -> dict[str, Payload]:
-    """Return the variants and Observations of each region by the name of the part."""
+    """Return the payloads of each region's variants and each gene's Observations, keyed by part name."""
     payloads = {}
-    for name, data in regions.items():
+    for name, region_bytes in regions.items():
         url, labels = RegionName(ids.genome, name).url, (*_LABELS, label_of(name))
         header = HeaderFields("Binary", f"{name}.vcf.gz", _GZIP, url, labels=labels)
-        payloads[f"region {name}"] = Payload(data, header, _CLASSES, ids.of(f"region {name}"))
+        payloads[f"region {name}"] = Payload(region_bytes, header, _CLASSES, ids.part_id(f"region {name}"))
     for call in calls:
-        genotype = fhir.genotype(call, secrets.token_hex(16), source)
-        phenotype = fhir.phenotype(call, secrets.token_hex(16), genotype["id"], source)
+        genotype = fhir.genotype(call, secrets.token_hex(16), provenance)
+        phenotype = fhir.phenotype(call, secrets.token_hex(16), genotype["id"], provenance)
         for part, resource in ((f"genotype {call.gene}", genotype), (f"phenotype {call.gene}", phenotype)):
             labels = (*_LABELS, label_of(call.gene))
             header = HeaderFields("Observation", resource["id"], "application/fhir+json", labels=labels)
-            payloads[part] = Payload(msgspec.json.encode(resource), header, _CLASSES, ids.of(part))
+            payloads[part] = Payload(msgspec.json.encode(resource), header, _CLASSES, ids.part_id(part))
     return payloads
 
 
-async def _record(
+async def _write_records(
     ids: _Ids,
     patient: bytes,
     parts: Split,
     payloads: Mapping[str, Payload],
-    earlier: _Ids | None,
+    previous_ids: _Ids | None,
     outdated: set[bytes],
     class_map: ClassMap | None,
 ) -> None:
     """Anchor the payloads with padding in random order, and let them replace the `outdated` records."""
-    replaced: dict[bytes, bytes] = {}
-    if earlier is not None:
-        pairs = {ids.genome: earlier.genome, **{ids.of(part): earlier.of(part) for part in payloads}}
-        replaced = {new: old for new, old in pairs.items() if old in outdated}
-    leftover = outdated.difference(replaced.values())
-    count = max(len(leftover), 1 + secrets.randbelow(PADDING_RECORDS_MAX))
+    replacements: dict[bytes, bytes] = {}
+    if previous_ids is not None:
+        previous_by_new_id = {
+            ids.genome: previous_ids.genome,
+            **{ids.part_id(part): previous_ids.part_id(part) for part in payloads},
+        }
+        replacements = {
+            new_record: old_record
+            for new_record, old_record in previous_by_new_id.items()
+            if old_record in outdated
+        }
+    unmatched_records = outdated.difference(replacements.values())
+    padding_count = max(len(unmatched_records), 1 + secrets.randbelow(PADDING_RECORDS_MAX))
     # The id of one padding record depends on the content, so that a repeated import can be recognised.
-    padding = [ids.of(parts.digest.hex()), *(new_id() for _ in range(count - 1))]
-    replaced.update(zip(padding, leftover, strict=False))
-    empty = Payload(b"\n", HeaderFields("Binary", "padding", PADDING_TYPE, labels=_LABELS), _CLASSES)
-    bundle = [*payloads.values(), *(replace(empty, record=one) for one in padding)]
+    padding_ids = [ids.part_id(parts.digest.hex()), *(new_id() for _ in range(padding_count - 1))]
+    replacements.update(zip(padding_ids, unmatched_records, strict=False))
+    empty_payload = Payload(b"\n", HeaderFields("Binary", "padding", PADDING_TYPE, labels=_LABELS), _CLASSES)
+    bundle = [*payloads.values(), *(replace(empty_payload, record=padding_id) for padding_id in padding_ids)]
     await import_records(
         ids.session,
         patient,
-        sorted(bundle, key=lambda one: one.record or b""),  # The ids are pseudorandom, so this shuffles.
+        sorted(
+            bundle, key=lambda payload: payload.record or b""
+        ),  # The ids are pseudorandom, so this shuffles.
         class_map=class_map,
-        bundle=ids.of("bundle"),
+        bundle=ids.part_id("bundle"),
         unsorted=class_map is None,
-        closing=partial(corrections.correction_operations, ids.session, dict(sorted(replaced.items()))),
+        closing=partial(corrections.correction_operations, ids.session, dict(sorted(replacements.items()))),
     )

@@ -53,7 +53,8 @@ class Genome:
 async def read_genomes(
     session: Session, purpose: str, patient: bytes, asker: charts.Asker = charts.BY_HAND
 ) -> list[Genome]:
-    """Read what the custodians release of a patient's genomes. The request does not show which gene is wanted.
+    """Return the parts of a patient's genomes that the custodians release to the reader. The request does not reveal
+    which gene the reader wants.
 
     Args:
         session: The reader's session.
@@ -68,19 +69,24 @@ async def read_genomes(
         Refused: as `charts.read_records`, if a permitted record cannot be read.
     """
     released = await read_sensitive(session, purpose, patient, asker)
-    payloads = {(line.author, line.record): one.payload for line, one in released.opened}
-    found: dict[tuple[bytes, bytes], dict[str, Region]] = {}
-    for line, one in reversed(released.opened):
-        if name := region_name(one.header.fields.full_url):
-            region = Region(one.payload, (line.compartment, *line.also))
-            found.setdefault((line.author, name.genome), {})[name.region] = region
+    payloads_by_record = {
+        (record_line.author, record_line.record): opened_record.payload
+        for record_line, opened_record in released.opened
+    }
+    regions_by_genome: dict[tuple[bytes, bytes], dict[str, Region]] = {}
+    for record_line, opened_record in reversed(released.opened):
+        if parsed_name := region_name(opened_record.header.fields.full_url):
+            region = Region(opened_record.payload, (record_line.compartment, *record_line.also))
+            regions_by_genome.setdefault((record_line.author, parsed_name.genome), {})[parsed_name.region] = (
+                region
+            )
     return [
         Genome(
             dict(sorted(regions.items())),
-            payloads.get((author, record)),
+            payloads_by_record.get((author, record)),
             record if record in released.large else None,
         )
-        for (author, record), regions in found.items()
+        for (author, record), regions in regions_by_genome.items()
     ]
 
 
@@ -97,11 +103,11 @@ def choose(genomes: Sequence[Genome], genes: Collection[str] = ()) -> Genome:
     Raises:
         Refused: `genomes.not_found`.
     """
-    wanted = {one.upper() for one in genes}
+    requested_genes = {gene.upper() for gene in genes}
     for genome in genomes:
-        regions = {name: one for name, one in genome.regions.items() if name.upper() in wanted}
-        if wanted == set(map(str.upper, regions)):
-            return Genome(regions) if wanted else genome
+        regions = {name: region for name, region in genome.regions.items() if name.upper() in requested_genes}
+        if requested_genes == set(map(str.upper, regions)):
+            return Genome(regions) if requested_genes else genome
     raise NOT_FOUND(NOTHING_READABLE)
 
 
@@ -122,16 +128,20 @@ def select_vcf(
         Refused: `genomes.not_found`, or `genomes.too_large` if the result needs an export.
     """
     for genome in genomes:
-        parts = [merging.open_part(one.data) for one in genome.regions.values()]
-        parts = [one for one in parts if not wanted or any(map(wanted.overlaps, merging.intervals_of(one)))]
+        parts = [merging.open_part(region.data) for region in genome.regions.values()]
+        parts = [
+            part for part in parts if not wanted or any(map(wanted.overlaps, merging.intervals_of(part)))
+        ]
         if not parts and not genome.is_whole:
             continue
         remainder = merging.open_part(genome.remainder) if genome.remainder else None
         header, body = merging.merged_header(parts, remainder), bytearray()
         if header_only and (parts or remainder):
             return header, b""
-        covered = (interval for one in parts for interval in merging.intervals_of(one))
-        if genome.large_remainder and not (wanted and any(one.contains(wanted) for one in covered)):
+        covered_intervals = (interval for part in parts for interval in merging.intervals_of(part))
+        if genome.large_remainder and not (
+            wanted and any(covered_interval.contains(wanted) for covered_interval in covered_intervals)
+        ):
             raise TOO_LARGE(
                 "the range is not within one region of the panel, and the rest of the genome is large"
             )
@@ -162,25 +172,25 @@ async def export_genome(
     Raises:
         Refused: `cli.unwritable`, `genomes.extra_missing`, and as `files.read`.
     """
-    with TemporaryDirectory(prefix="consilium-genome-") as name:
-        downloaded = Path(name) / "remainder.vcf.gz"
+    with TemporaryDirectory(prefix="consilium-genome-") as folder:
+        remainder_path = Path(folder) / "remainder.vcf.gz"
         if genome.large_remainder:
-            await files.read(session, (), purpose, genome.large_remainder, downloaded)
-        return await asyncio.to_thread(_write, genome, downloaded, recipient, target)
+            await files.read(session, (), purpose, genome.large_remainder, remainder_path)
+        return await asyncio.to_thread(_write_encrypted, genome, remainder_path, recipient, target)
 
 
-def _write(genome: Genome, downloaded: Path, recipient: bytes, target: Path) -> int:
-    merged, count = downloaded.with_name("merged.vcf.gz"), 0
+def _write_encrypted(genome: Genome, remainder_path: Path, recipient: bytes, target: Path) -> int:
+    merged_path, line_count = remainder_path.with_name("merged.vcf.gz"), 0
     with ExitStack() as stack:
-        parts = [merging.open_part(one.data) for one in genome.regions.values()]
+        parts = [merging.open_part(region.data) for region in genome.regions.values()]
         remainder = merging.open_part(genome.remainder) if genome.remainder else None
         if genome.large_remainder:
-            remainder = stack.enter_context(open_vcf(downloaded))
-        file = stack.enter_context(bgzip_writer(merged))
+            remainder = stack.enter_context(open_vcf(remainder_path))
+        file = stack.enter_context(bgzip_writer(merged_path))
         file.write(merging.merged_header(parts, remainder))
         for line in merging.merged_lines(parts, remainder):
             file.write(line.encode())
-            count += 1
-    with merged.open("rb") as source, whole_file(target) as encrypted:
-        encryption.encrypt(source, encrypted, recipient)
-    return count
+            line_count += 1
+    with merged_path.open("rb") as source, whole_file(target) as encrypted_file:
+        encryption.encrypt(source, encrypted_file, recipient)
+    return line_count

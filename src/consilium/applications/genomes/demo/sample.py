@@ -1,4 +1,4 @@
-"""A small panel and a generated genome for demonstrations. The panel is far too incomplete for anybody's care."""
+"""A small panel and a generated genome for demonstrations. The panel is far too incomplete for clinical use."""
 
 from __future__ import annotations
 
@@ -59,8 +59,8 @@ _LINES: Final = (
 
 def vcf(genotypes: Mapping[str, str] | None = None) -> str:
     """Return the VCF of a poor metabolizer of CYP2C19 whose TPMT is uncertain. `genotypes` replaces calls by rsID."""
-    changed = genotypes or {}
+    overrides = genotypes or {}
     return HEADER + "".join(
-        f"{chromosome}\t{position}\t{name}\t{ref}\t{alt}\t.\tPASS\t.\tGT\t{changed.get(name, genotype)}\n"
-        for chromosome, position, name, ref, alt, genotype in _LINES
+        f"{chromosome}\t{position}\t{rsid}\t{ref}\t{alt}\t.\tPASS\t.\tGT\t{overrides.get(rsid, genotype)}\n"
+        for chromosome, position, rsid, ref, alt, genotype in _LINES
     )

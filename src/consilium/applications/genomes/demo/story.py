@@ -19,7 +19,7 @@ from consilium.ledger.api import Refused
 INSTITUTIONS: Final = ("Harbour Laboratory", "Linden Cardiology", "North Hospital", "Medical Board")
 LABORATORY, CARDIOLOGY = range(2)
 GENE: Final = "CYP2C19"
-CLOSED_GENE: Final = "APOE"
+UNPERMITTED_GENE: Final = "APOE"
 
 
 async def tell(stage: Stage) -> None:
@@ -55,10 +55,10 @@ async def tell(stage: Stage) -> None:
     for line in client.select_vcf(genomes)[1].decode().splitlines():
         teller.row("  ".join(line.split("\t")))
     teller.tell(
-        f"The ledger logs the request, but does not show the gene. {DOCTOR} now asks for {CLOSED_GENE}."
+        f"The ledger logs the request, but does not show the gene. {DOCTOR} now asks for {UNPERMITTED_GENE}."
     )
     with stage.refusal("genomes"):
-        client.choose(genomes, [CLOSED_GENE])
+        client.choose(genomes, [UNPERMITTED_GENE])
     teller.command(
         "bcftools view https://HOST/apps/genomes/variants/PATIENT",
         "A gateway serves the same lines by htsget:",
@@ -81,7 +81,7 @@ async def tell(stage: Stage) -> None:
 
 
 async def _cards(doctor: Session, patient: bytes) -> list[decision_support.Card]:
-    """Return the cards of decision support for clopidogrel, which must include the drug-gene result."""
+    """Return the decision support cards for a clopidogrel order, and check that they include the drug-gene result."""
     table = decision_support.read_rules(sample.ADVICE.encode(), "sample-advice.csv")
     order = {"resourceType": "MedicationRequest", "medicationCodeableConcept": {"text": "Clopidogrel 75 mg"}}
     cards = await advise(doctor, patient, [order], terminology.Tables([table] if table else []))

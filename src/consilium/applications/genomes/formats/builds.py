@@ -37,19 +37,19 @@ CHROMOSOME_LENGTHS: Final = {
     "chrY": 57_227_415,
 }
 MATCHING_SITES_MIN: Final = 20
-"""If the header does not state the build, this many lines must have the panel's position and reference bases."""
+"""If the header does not state the genome build, at least this many variants must match the panel's sites."""
 
 _GRCH37_LENGTHS: Final = {249_250_621, 171_115_067, 159_138_663, 135_534_747, 133_851_895, 115_169_878}
 """The lengths of chromosomes 1, 6, 7, 10, 12 and 13 in GRCh37. They only serve to name that build in the error."""
 _GRCH38: Final = re.compile(
     r"(?<![a-z0-9])(?:grch38|hg38|hs38|b38|assembly38|38(?=$))(?![0-9])", re.IGNORECASE
 )
-_OTHER: Final = re.compile(
+_OTHER_BUILD: Final = re.compile(
     r"(?<![a-z0-9])(?:grch3[67]|hg1[6-9]|hs37(?:d5)?|b3[67](?![a-z])|g1k_v37|assembly1[89]|ncbi ?3[4-7]|t2t|chm13"
     r"|hs1(?![a-z])|grcm\d+|mm\d+(?![a-z])|3[67](?=$))(?![0-9])",
     re.IGNORECASE,
 )
-_STATEMENT: Final = re.compile(r"##(?:reference|assembly|genome[_-]?build|build)=(.*)", re.IGNORECASE)
+_BUILD_LINE: Final = re.compile(r"##(?:reference|assembly|genome[_-]?build|build)=(.*)", re.IGNORECASE)
 
 
 def attribute(line: str, key: str) -> str:
@@ -62,13 +62,15 @@ def states_grch38(header: Iterable[str]) -> bool:
     """Return whether the header shows GRCh38. Raises Refused `genomes.other_build` if any line shows another build."""
     is_stated = False
     for line in header:
-        named = match[1].strip() if (match := _STATEMENT.match(line)) else ""
+        build_name = match[1].strip() if (match := _BUILD_LINE.match(line)) else ""
         if line.startswith("##contig="):
-            named = attribute(line, "assembly")
-        if _GRCH38.search(named):
+            build_name = attribute(line, "assembly")
+        if _GRCH38.search(build_name):
             is_stated = True
-        elif other := _OTHER.search(named):
-            raise OTHER_BUILD(f"the header names the genome build {other[0]}, and only GRCh38 is supported")
+        elif other_match := _OTHER_BUILD.search(build_name):
+            raise OTHER_BUILD(
+                f"the header names the genome build {other_match[0]}, and only GRCh38 is supported"
+            )
         if line.startswith("##contig="):
             is_stated |= _has_length_of_grch38(line)
     return is_stated
@@ -93,16 +95,28 @@ def require_grch38(panel: Panel, variants: Sequence[Variant], *, is_stated: bool
         Refused: `genomes.other_build` or `genomes.unknown_build`.
     """
     sites = [site for gene in panel.genes for site in gene.sites]
-    bases = {(one.chromosome, at): base for one in sites for at, base in enumerate(one.ref, one.position)}
-    for one in variants:
-        for at, base in enumerate(one.ref, one.position):
-            if base not in ("N", expected := bases.get((one.chromosome, at), base)):
+    bases_by_position = {
+        (site.chromosome, position): base
+        for site in sites
+        for position, base in enumerate(site.ref, site.position)
+    }
+    for variant in variants:
+        for position, base in enumerate(variant.ref, variant.position):
+            if base not in (
+                "N",
+                expected_base := bases_by_position.get((variant.chromosome, position), base),
+            ):
                 raise OTHER_BUILD(
-                    f"the reference base at {one.chromosome}:{at} is {base}, but the genome build GRCh38 has {expected}"
+                    f"the reference base at {variant.chromosome}:{position} is {base}, but the genome build GRCh38 has {expected_base}"
                 )
-    found = {(one.chromosome, one.position, one.ref, alt) for one in variants for alt in one.alts}
-    matching = sum(
-        any((one.chromosome, one.position, one.ref, alt) in found for alt in one.alts) for one in sites
+    called_variants = {
+        (variant.chromosome, variant.position, variant.ref, alt)
+        for variant in variants
+        for alt in variant.alts
+    }
+    matching_sites = sum(
+        any((site.chromosome, site.position, site.ref, alt) in called_variants for alt in site.alts)
+        for site in sites
     )
-    if not is_stated and matching < MATCHING_SITES_MIN:
+    if not is_stated and matching_sites < MATCHING_SITES_MIN:
         raise UNKNOWN_BUILD("the header neither names a genome build nor gives the length of a chromosome")

@@ -45,11 +45,11 @@ class Provenance(NamedTuple):
     panel: str
 
 
-def genotype(call: Call, identifier: str, source: Provenance) -> Resource:
-    """Return the Observation of a diplotype. It has no value unless exactly one diplotype fits."""
+def genotype(call: Call, identifier: str, provenance: Provenance) -> Resource:
+    """Return the Observation of a gene's diplotype. It has a value only if exactly one diplotype matches the genotypes."""
     is_known = len(call.diplotypes) == 1
     return {
-        **_observation("genotype", identifier, source),
+        **_observation("genotype", identifier, provenance),
         "code": {**_concept(_LOINC, "84413-4"), "text": f"{call.gene} genotype"},
         **(
             {"valueCodeableConcept": {"text": f"{call.gene} {call.diplotypes[0]}"}}
@@ -60,13 +60,13 @@ def genotype(call: Call, identifier: str, source: Provenance) -> Resource:
     }
 
 
-def phenotype(call: Call, identifier: str, genotype_id: str, source: Provenance) -> Resource:
+def phenotype(call: Call, identifier: str, genotype_id: str, provenance: Provenance) -> Resource:
     """Return the Observation of a phenotype. An uncertain phenotype has no value, and its conclusion says why."""
     display = call.phenotype.capitalize()
     coding = _concept(_LOINC, _PHENOTYPE_CODES[display], display) if display in _PHENOTYPE_CODES else {}
     value = {"valueCodeableConcept": {**coding, "text": call.phenotype}}
     return {
-        **_observation("therapeutic-implication", identifier, source),
+        **_observation("therapeutic-implication", identifier, provenance),
         "code": {**_concept(_CODES, "therapeutic-implication"), "text": f"{call.gene} phenotype"},
         "derivedFrom": [{"reference": f"Observation/{genotype_id}"}],
         "component": [
@@ -83,7 +83,7 @@ def phenotype(call: Call, identifier: str, genotype_id: str, source: Provenance)
     }
 
 
-def _observation(profile: str, identifier: str, source: Provenance) -> Resource:
+def _observation(profile: str, identifier: str, provenance: Provenance) -> Resource:
     return {
         "resourceType": "Observation",
         "id": identifier,
@@ -96,9 +96,9 @@ def _observation(profile: str, identifier: str, source: Provenance) -> Resource:
             _concept(f"{_HL7}/observation-category", "laboratory"),
             _concept(f"{_HL7}/v2-0074", "GE"),
         ],
-        "subject": {"reference": f"Patient/{source.patient.hex()}"},
-        "effectiveDateTime": source.instant,
-        "method": {"text": f"Called from a VCF with the panel {source.panel}"},
+        "subject": {"reference": f"Patient/{provenance.patient.hex()}"},
+        "effectiveDateTime": provenance.instant,
+        "method": {"text": f"Called from a VCF with the panel {provenance.panel}"},
     }
 
 

@@ -15,7 +15,7 @@ def is_installed() -> bool:
 
 
 def library(name: str) -> Any:
-    """Return a module of the extra. Raises Refused `genomes.extra_missing`."""
+    """Import and return a module of the optional extra `genomes`. Raises Refused `genomes.extra_missing`."""
     try:
         return import_module(name)
     except ImportError:

@@ -17,15 +17,15 @@ _REGION: Final = re.compile(rf"{REGION_LINE}\S+ (\S+):([0-9]{{1,10}})-([0-9]{{1,
 _ORDER: Final = {name: index for index, name in enumerate(CHROMOSOME_LENGTHS)}
 
 
-def open_part(data: bytes) -> Vcf:
-    """Open the payload of a region's or the remainder's record."""
-    return read_vcf(BytesIO(data))
+def open_part(payload: bytes) -> Vcf:
+    """Open the payload of a genome record as a VCF. It holds one region, or the variants outside all regions."""
+    return read_vcf(BytesIO(payload))
 
 
 def intervals_of(region: Vcf) -> list[Interval]:
     """Return the intervals that a region's file covers."""
     matches = filter(None, map(_REGION.fullmatch, region.header))
-    return [Interval(one[1], int(one[2]), int(one[3])) for one in matches]
+    return [Interval(match[1], int(match[2]), int(match[3])) for match in matches]
 
 
 def merged_header(regions: Sequence[Vcf], remainder: Vcf | None) -> bytes:
@@ -36,30 +36,33 @@ def merged_header(regions: Sequence[Vcf], remainder: Vcf | None) -> bytes:
 
 def merged_lines(regions: Sequence[Vcf], remainder: Vcf | None) -> Iterator[Line]:
     """Yield the lines of all parts. They are sorted if the imported file was."""
-    waiting: dict[str, deque[Line]] = {}
+    queues_by_chromosome: dict[str, deque[Line]] = {}
     for line in sorted(
-        _bounded(regions), key=lambda one: (_ORDER.get(one.chromosome, len(_ORDER)), one.position)
+        _lines_within_budget(regions),
+        key=lambda region_line: (_ORDER.get(region_line.chromosome, len(_ORDER)), region_line.position),
     ):
-        waiting.setdefault(line.chromosome, deque()).append(line)
+        queues_by_chromosome.setdefault(line.chromosome, deque()).append(line)
     chromosome, queue = "", deque[Line]()
     for line in () if remainder is None else remainder.lines:
         if line.chromosome != chromosome:
             yield from queue
-            chromosome, queue = line.chromosome, waiting.pop(line.chromosome, deque())
+            chromosome, queue = line.chromosome, queues_by_chromosome.pop(line.chromosome, deque())
         while queue and queue[0].position < line.position:
             yield queue.popleft()
         yield line
-    for rest in (queue, *waiting.values()):
-        yield from rest
+    for remaining_queue in (queue, *queues_by_chromosome.values()):
+        yield from remaining_queue
 
 
-def within(lines: Iterable[Line], wanted: Interval) -> Iterator[Line]:
-    """Yield the lines that overlap a range, with reference blocks cut to it."""
+def within(lines: Iterable[Line], requested_range: Interval) -> Iterator[Line]:
+    """Yield the lines that overlap a range, and trim reference blocks to that range."""
     for line in lines:
-        if wanted.overlaps(Interval(line.chromosome, line.position, line.last)):
-            yield from (piece for interval, piece in pieces(line, [wanted]) if interval or piece is line)
+        if requested_range.overlaps(Interval(line.chromosome, line.position, line.last)):
+            yield from (
+                piece for interval, piece in pieces(line, [requested_range]) if interval or piece is line
+            )
 
 
-def _bounded(regions: Sequence[Vcf]) -> Iterator[Line]:
+def _lines_within_budget(regions: Sequence[Vcf]) -> Iterator[Line]:
     budget = RegionBudget()
     return (budget.count(line) for part in regions for line in part.lines)

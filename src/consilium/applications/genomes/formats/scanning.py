@@ -26,11 +26,11 @@ from consilium.applications.genomes.model.panel import Interval, Panel
 from consilium.applications.genomes.model.variants import SHIFT_BASES_MAX, Variant
 
 NEAR_BYTES_MAX: Final = 16 * 1024 * 1024
-"""The limit on the lines near a panel's positions, which stay in memory."""
+"""The maximum total size of the lines near a panel's positions, because those lines stay in memory."""
 
 _PASSED: Final = frozenset({"PASS", "."})
 _QUALITIES: Final = ("DP", "MIN_DP", "GQ", "RGQ")
-"""If one of these is 0, the caller had no evidence. GATK nevertheless writes the genotype 0/0."""
+"""The quality fields. If one is 0, the variant caller had no evidence, although GATK still writes the genotype 0/0."""
 _HEADER: Final = "\n".join(
     (
         "##fileformat=VCFv4.4",
@@ -41,7 +41,7 @@ _HEADER: Final = "\n".join(
         f"{COLUMNS}\n",
     )
 ).encode()
-"""Pipelines omit definitions or give them different types, so pysam gets the same ones for every file."""
+"""The header that pysam receives for every file, because pipelines omit field definitions or give them other types."""
 
 
 class IntervalIndex:
@@ -49,32 +49,34 @@ class IntervalIndex:
 
     def __init__(self, intervals: Iterable[Interval]) -> None:
         self._by_chromosome: dict[str, tuple[list[int], list[Interval]]] = {}
-        for one in sorted(intervals):
-            lasts, known = self._by_chromosome.setdefault(one.chromosome, ([], []))
-            lasts.append(one.last)
-            known.append(one)
+        for interval in sorted(intervals):
+            end_positions, chromosome_intervals = self._by_chromosome.setdefault(
+                interval.chromosome, ([], [])
+            )
+            end_positions.append(interval.last)
+            chromosome_intervals.append(interval)
 
     def overlapping(self, line: Line) -> Sequence[Interval]:
         """Return the overlapping intervals from left to right."""
         if line.chromosome not in self._by_chromosome:
             return ()
-        lasts, known = self._by_chromosome[line.chromosome]
-        start = end = bisect_left(lasts, line.position)
-        while end < len(known) and known[end].first <= line.last:
+        end_positions, intervals = self._by_chromosome[line.chromosome]
+        start = end = bisect_left(end_positions, line.position)
+        while end < len(intervals) and intervals[end].first <= line.last:
             end += 1
-        return known[start:end]
+        return intervals[start:end]
 
 
 class Scanner:
-    """Watches the lines of a file go by, and then calls the panel's genes."""
+    """Collects the lines near the panel's positions while a file is read, and then calls the panel's genes."""
 
     def __init__(self, vcf: Vcf, panel: Panel) -> None:
         self._pysam = libraries.pysam()
         self._is_build_stated = builds.states_grch38(vcf.header)
         self._panel = panel
         self._index = IntervalIndex(_neighbourhoods(panel))
-        self._near: list[tuple[int, int, bytes]] = []
-        self._size = 0
+        self._nearby_lines: list[tuple[int, int, bytes]] = []
+        self._nearby_bytes = 0
 
     def add(self, line: Line) -> None:
         """Keep a line if it could affect a position of the panel."""
@@ -84,9 +86,9 @@ class Scanner:
         columns[ID] = columns[QUAL] = columns[INFO] = b"."
         if columns[SAMPLE].count(b":") > columns[FORMAT].count(b":"):
             raise BAD_VCF(f"the line at {line.chromosome}:{line.position} has more values than FORMAT names")
-        self._near.append((line.position, line.last, text := line._replace(columns=columns).encode()))
-        self._size += len(text)
-        if self._size > NEAR_BYTES_MAX:
+        self._nearby_lines.append((line.position, line.last, text := line._replace(columns=columns).encode()))
+        self._nearby_bytes += len(text)
+        if self._nearby_bytes > NEAR_BYTES_MAX:
             raise TOO_LARGE(f"the lines near the panel's positions have more than {NEAR_BYTES_MAX} bytes")
 
     def calls(self) -> list[Call]:
@@ -97,12 +99,12 @@ class Scanner:
 
     def _variants(self) -> Iterator[Variant]:
         with TemporaryFile() as file:
-            file.writelines((_HEADER, *(text for _, _, text in self._near)))
+            file.writelines((_HEADER, *(text for _, _, text in self._nearby_lines)))
             file.seek(0)
             with self._pysam.VariantFile(file) as records:
-                for position, last, text in self._near:
+                for position, last_position, text in self._nearby_lines:
                     try:
-                        yield _variant(next(records), last)
+                        yield _variant(next(records), last_position)
                     except (OSError, ValueError, StopIteration):
                         chromosome = text.partition(b"\t")[0].decode()
                         raise BAD_VCF(f"the line at {chromosome}:{position} is malformed") from None
@@ -131,28 +133,34 @@ def call_file(path: Path, panel: Panel) -> list[Call]:
 
 def _neighbourhoods(panel: Panel) -> list[Interval]:
     """Return disjoint intervals that contain every representation of the panel's variants."""
-    merged: list[Interval] = []
+    merged_intervals: list[Interval] = []
     for site in sorted(site for gene in panel.genes for site in gene.sites):
-        near = Interval(site.chromosome, site.position - SHIFT_BASES_MAX, site.last + SHIFT_BASES_MAX)
-        if merged and merged[-1].overlaps(near):
-            merged[-1] = merged[-1]._replace(last=max(merged[-1].last, near.last))
+        neighbourhood = Interval(
+            site.chromosome, site.position - SHIFT_BASES_MAX, site.last + SHIFT_BASES_MAX
+        )
+        if merged_intervals and merged_intervals[-1].overlaps(neighbourhood):
+            merged_intervals[-1] = merged_intervals[-1]._replace(
+                last=max(merged_intervals[-1].last, neighbourhood.last)
+            )
         else:
-            merged.append(near)
-    return merged
+            merged_intervals.append(neighbourhood)
+    return merged_intervals
 
 
-def _variant(record: Any, last: int) -> Variant:
+def _variant(record: Any, last_position: int) -> Variant:
     sample = record.samples[0]
-    indexes = tuple(sample.allele_indices or ()) if "GT" in record.format else ()
+    allele_indexes = tuple(sample.allele_indices or ()) if "GT" in record.format else ()
     filters = {*record.filter, *(sample.get("FT") or ".").split(";")} - _PASSED
     # DeepVariant marks a candidate that it has called as the reference with the filter RefCall.
-    has_passed = not filters or (filters == {"RefCall"} and indexes == (0, 0))
+    has_passed = not filters or (filters == {"RefCall"} and allele_indexes == (0, 0))
     has_evidence = not any(sample.get(key) in ("0", "0.0", "0.00") for key in _QUALITIES)
     # A single allele on its own is a half call, because the panel's genes are diploid.
     genotype = (
-        (*indexes, None, None)[:2] if has_passed and has_evidence and len(indexes) <= 2 else (None, None)
+        (*allele_indexes, None, None)[:2]
+        if has_passed and has_evidence and len(allele_indexes) <= 2
+        else (None, None)
     )
-    named = [value for key in ("PS", "PID") if (value := sample.get(key)) not in (None, ".")]
-    phase_set = "".join(named[:1]) if len(indexes) == 2 and sample.phased else None
+    phase_set_names = [value for key in ("PS", "PID") if (value := sample.get(key)) not in (None, ".")]
+    phase_set = "".join(phase_set_names[:1]) if len(allele_indexes) == 2 and sample.phased else None
     alts = tuple(alt.upper() for alt in record.alts or ())
-    return Variant(record.chrom, record.pos, last, record.ref.upper(), alts, genotype, phase_set)
+    return Variant(record.chrom, record.pos, last_position, record.ref.upper(), alts, genotype, phase_set)

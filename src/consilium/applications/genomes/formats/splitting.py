@@ -34,20 +34,22 @@ from consilium.applications.genomes.model.panel import Interval, Panel
 from consilium.applications.genomes.model.variants import ANY_OTHER
 
 REGION_LINE: Final = "##panelRegion="
-"""The header line that names an interval whose lines are all in the file, as `CYP2C19 chr10:94761501-94853314`."""
+"""The prefix of the header line that lists an interval which the file covers completely, such as `CYP2C19
+chr10:94761501-94853314`.
+"""
 REGIONS_MAX: Final = 200
 REGION_NAME_CHARS_MAX: Final = 11
 """A record's label has 16 characters, including the prefix `gene:`."""
 REGION_LINES_MAX: Final = 400_000
 REGION_BYTES_MAX: Final = 64 * 1024 * 1024
 
-_NO_VARIANT: Final = frozenset({b".", *(one.encode() for one in ANY_OTHER)})
+_NO_VARIANT: Final = frozenset({b".", *(symbol.encode() for symbol in ANY_OTHER)})
 _LEADING_POSITION: Final = re.compile(rb"[0-9]{1,10}")
 
 
 @dataclass(frozen=True, slots=True)
 class Split:
-    """The files and results that a VCF has produced.
+    """The files and phenotype calls that result from splitting a VCF.
 
     Attributes:
         lines: The number of lines in each region.
@@ -81,59 +83,81 @@ class RegionBudget:
 
 def split(path: Path, panel: Panel, folder: Path) -> Split:
     """Split a file into `folder`, and call the panel's genes. Raises the errors of `call_file`."""
-    names = region_names(panel)
-    index, digest = IntervalIndex(names), hashlib.sha256(panel.digest.encode())
+    names_by_interval = region_names(panel)
+    index, digest = IntervalIndex(names_by_interval), hashlib.sha256(panel.digest.encode())
     paths = {name: folder / f"region-{number}.vcf.gz" for number, name in enumerate(panel.regions)}
     paths[""] = folder / "remainder.vcf.gz"
-    counts, budget = dict.fromkeys(paths, 0), RegionBudget()
+    line_counts, budget = dict.fromkeys(paths, 0), RegionBudget()
     phase_sets: dict[tuple[Interval, bytes], bytes] = {}
     with open_vcf(path) as vcf, ExitStack() as stack:
         scanner = Scanner(vcf, panel)
         files = {name: stack.enter_context(bgzip_writer(target)) for name, target in paths.items()}
         for name, file in files.items():
-            own = [f"{REGION_LINE}{name} {one}" for one in panel.regions.get(name, ())]
+            region_header_lines = [
+                f"{REGION_LINE}{name} {region_interval}" for region_interval in panel.regions.get(name, ())
+            ]
             file.write(
                 encode_header(
-                    [*vcf.definitions(), "##reference=GRCh38", *vcf.contigs(is_whole=not name), *own]
+                    [
+                        *vcf.definitions(),
+                        "##reference=GRCh38",
+                        *vcf.contigs(is_whole=not name),
+                        *region_header_lines,
+                    ]
                 )
             )
         for line in vcf.lines:
             scanner.add(line)
-            overlapped = index.overlapping(line)
-            for interval, piece in pieces(line, overlapped) if overlapped else ((None, line),):
-                name = "" if interval is None else names[interval]
-                stored = piece if interval is None else budget.count(_confined(piece, interval, phase_sets))
-                text = stored.encode()
+            overlapping_intervals = index.overlapping(line)
+            for interval, piece in (
+                pieces(line, overlapping_intervals) if overlapping_intervals else ((None, line),)
+            ):
+                name = "" if interval is None else names_by_interval[interval]
+                stored_line = (
+                    piece
+                    if interval is None
+                    else budget.count(_confine_phase_set(piece, interval, phase_sets))
+                )
+                text = stored_line.encode()
                 files[name].write(text)
                 digest.update(text)
-                counts[name] += 1
-    if not any(counts.values()):
+                line_counts[name] += 1
+    if not any(line_counts.values()):
         raise BAD_VCF("the file has a header, but no data lines")
-    remainder, remainder_lines = paths.pop(""), counts.pop("")
-    return Split(paths, remainder, counts, remainder_lines, scanner.calls(), digest.digest())
+    remainder, remainder_lines = paths.pop(""), line_counts.pop("")
+    return Split(paths, remainder, line_counts, remainder_lines, scanner.calls(), digest.digest())
 
 
 def region_names(panel: Panel) -> dict[Interval, str]:
-    """Return each interval's region. Raises Refused `genomes.bad_panel` unless each region can be permitted alone."""
+    """Return the region name of each of the panel's intervals.
+
+    Raises Refused `genomes.bad_panel` if the regions cannot be permitted independently, for example because two
+    overlap.
+    """
     if len(panel.regions) > REGIONS_MAX:
         raise BAD_PANEL(f"the panel has more than {REGIONS_MAX} regions")
-    named = sorted((one, name) for name, intervals in panel.regions.items() for one in intervals)
-    for (left, first), (right, second) in pairwise(named):
-        if left.overlaps(right):
-            raise BAD_PANEL(f"the regions {first} and {second} overlap, so one would disclose the other")
+    named_intervals = sorted(
+        (interval, name) for name, intervals in panel.regions.items() for interval in intervals
+    )
+    for (left_interval, left_name), (right_interval, right_name) in pairwise(named_intervals):
+        if left_interval.overlaps(right_interval):
+            raise BAD_PANEL(
+                f"the regions {left_name} and {right_name} overlap, so one would disclose the other"
+            )
     for name in panel.regions:
         if len(name) > REGION_NAME_CHARS_MAX:
             raise BAD_PANEL(f"the region {name} needs a name of at most {REGION_NAME_CHARS_MAX} characters")
     for gene in panel.genes:
         for site in gene.sites:
-            place = Interval(site.chromosome, site.position, site.last)
-            if not any(one.contains(place) for one in panel.regions.get(gene.name, ())):
+            site_interval = Interval(site.chromosome, site.position, site.last)
+            if not any(interval.contains(site_interval) for interval in panel.regions.get(gene.name, ())):
                 raise BAD_PANEL(f"no region with the name {gene.name} contains the position {site}")
-    return dict(named)
+    return dict(named_intervals)
 
 
 def pieces(line: Line, intervals: Sequence[Interval]) -> Iterator[tuple[Interval | None, Line]]:
-    """Assign a line to the sorted intervals that it overlaps. None stands for the bases outside them.
+    """Split a line among the sorted intervals that it overlaps, and yield each piece with its interval. The interval is
+    None for bases outside them.
 
     A reference block is cut at their edges. A variant that crosses an edge belongs to no interval.
     """
@@ -143,11 +167,11 @@ def pieces(line: Line, intervals: Sequence[Interval]) -> Iterator[tuple[Interval
         yield None, line
     else:
         position = line.position
-        for one in intervals:
-            if position < one.first:
-                yield None, _block(line, position, one.first - 1)
-            yield one, _block(line, max(position, one.first), min(line.last, one.last))
-            position = one.last + 1
+        for interval in intervals:
+            if position < interval.first:
+                yield None, _block(line, position, interval.first - 1)
+            yield interval, _block(line, max(position, interval.first), min(line.last, interval.last))
+            position = interval.last + 1
         if position <= line.last:
             yield None, _block(line, position, line.last)
 
@@ -160,13 +184,17 @@ def _block(line: Line, first: int, last: int) -> Line:
     return Line(line.chromosome, first, last, columns)
 
 
-def _confined(line: Line, interval: Interval, renamed: dict[tuple[Interval, bytes], bytes]) -> Line:
-    """Rename a phase set that is named after a variant outside the interval, because the name discloses it."""
+def _confine_phase_set(
+    line: Line, interval: Interval, renamed_phase_sets: dict[tuple[Interval, bytes], bytes]
+) -> Line:
+    """Rename a phase set that is named after a variant outside the interval, because the name discloses that variant's
+    position.
+    """
     keys, values = line.columns[FORMAT].split(b":"), line.columns[SAMPLE].split(b":")
     for index, (key, value) in enumerate(zip(keys, values, strict=False)):
-        named = _LEADING_POSITION.match(value) if key in (b"PS", b"PID") else None
-        if named and not interval.first <= int(named[0]) <= interval.last:
-            values[index] = renamed.setdefault((interval, value), line.columns[POS])
+        position_match = _LEADING_POSITION.match(value) if key in (b"PS", b"PID") else None
+        if position_match and not interval.first <= int(position_match[0]) <= interval.last:
+            values[index] = renamed_phase_sets.setdefault((interval, value), line.columns[POS])
     return line._replace(columns=[*line.columns[:SAMPLE], b":".join(values)])
 
 

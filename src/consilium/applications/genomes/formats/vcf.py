@@ -1,4 +1,4 @@
-"""Stream the lines of one person's VCF or BCF file in bounded memory, and refuse a damaged file by name.
+"""Stream the lines of one person's VCF or BCF file in bounded memory, and reject a damaged file with a specific error.
 
 The reader checks the structure of every line itself, because htslib accepts a line that was cut off, and loads a line
 of any length. `scanning` passes the lines that decide a phenotype to pysam.
@@ -73,7 +73,7 @@ class Vcf:
 
 @contextmanager
 def open_vcf(path: Path) -> Iterator[Vcf]:
-    """Open a plain, gzip, bgzip or BCF file, whatever its name.
+    """Open a plain, gzip, bgzip or BCF file. The format is detected from the content, not from the file name.
 
     Raises:
         Refused: `genomes.truncated`, `genomes.multi_sample`, `genomes.bad_vcf` or `cli.unreadable`, also from `lines`.
@@ -90,24 +90,24 @@ def open_vcf(path: Path) -> Iterator[Vcf]:
 
 def read_vcf(file: IO[bytes]) -> Vcf:
     """Read the header of a file that is open and seekable. Raises the same errors as `open_vcf`."""
-    numbered = enumerate(_text_lines(file), 1)
-    return Vcf(_header(numbered), _data_lines(numbered))
+    numbered_lines = enumerate(_text_lines(file), 1)
+    return Vcf(_read_header(numbered_lines), _data_lines(numbered_lines))
 
 
 def _text_lines(file: IO[bytes]) -> Iterator[bytes]:
-    start = file.read(len(_BGZF_END))
-    if start.startswith(_GZIP) and start[12:14] == b"BC":
-        file.seek(-len(start), os.SEEK_END)
+    first_bytes = file.read(len(_BGZF_END))
+    if first_bytes.startswith(_GZIP) and first_bytes[12:14] == b"BC":
+        file.seek(-len(first_bytes), os.SEEK_END)
         if file.read() != _BGZF_END:
             raise TRUNCATED("the file is truncated: the block that ends a bgzip file is missing")
     file.seek(0)
-    stream = gzip.GzipFile(fileobj=file) if start.startswith(_GZIP) else file
+    stream = gzip.GzipFile(fileobj=file) if first_bytes.startswith(_GZIP) else file
     try:
-        first = stream.readline(LINE_BYTES_MAX)
-        if first.startswith(b"BCF\x02"):
+        first_line = stream.readline(LINE_BYTES_MAX)
+        if first_line.startswith(b"BCF\x02"):
             yield from _bcf_lines(file)
-        elif first:
-            yield first.removeprefix(_BOM)
+        elif first_line:
+            yield first_line.removeprefix(_BOM)
             yield from iter(partial(stream.readline, LINE_BYTES_MAX), b"")
     except EOFError:
         raise TRUNCATED("the file is truncated: its compressed data ends early") from None
@@ -121,37 +121,37 @@ def _bcf_lines(file: IO[bytes]) -> Iterator[bytes]:
         os.lseek(file.fileno(), 0, os.SEEK_SET)
         with pysam.VariantFile(file) as variants:
             header = str(variants.header).encode().splitlines(keepends=True)
-            yield from chain(header, (str(one).encode() for one in variants))
+            yield from chain(header, (str(variant).encode() for variant in variants))
     except (OSError, ValueError):
         raise TRUNCATED("the BCF file is truncated or damaged") from None
 
 
-def _header(numbered: Iterator[tuple[int, bytes]]) -> list[str]:
+def _read_header(numbered_lines: Iterator[tuple[int, bytes]]) -> list[str]:
     header: list[str] = []
-    size = 0
-    for number, raw in numbered:
-        line, size = raw.decode(errors="replace").rstrip(), size + len(raw)
-        if number == 1 and not _FIRST_LINE.startswith(raw[: len(_FIRST_LINE)]):
+    header_bytes = 0
+    for line_number, raw in numbered_lines:
+        line, header_bytes = raw.decode(errors="replace").rstrip(), header_bytes + len(raw)
+        if line_number == 1 and not _FIRST_LINE.startswith(raw[: len(_FIRST_LINE)]):
             raise BAD_VCF(f"the file does not begin with {_FIRST_LINE.decode()}")
-        if size > HEADER_BYTES_MAX or len(raw) == LINE_BYTES_MAX:
-            raise BAD_VCF(f"line {number}: the header is too large")
+        if header_bytes > HEADER_BYTES_MAX or len(raw) == LINE_BYTES_MAX:
+            raise BAD_VCF(f"line {line_number}: the header is too large")
         if not raw.endswith(b"\n"):
             break
         if line.startswith("##"):
             header.append(line)
         elif line:
-            _require_one_sample(number, line.split("\t"))
+            _require_one_sample(line_number, line.split("\t"))
             return header
-    raise TRUNCATED("the file is truncated: it ends before its header does")
+    raise TRUNCATED("the file is truncated: it ends inside the header")
 
 
-def _require_one_sample(number: int, names: list[str]) -> None:
-    if names[:FORMAT] != COLUMNS.split("\t")[:FORMAT]:
-        raise BAD_VCF(f"line {number}: the #CHROM line with tab-separated column names is missing")
-    if len(names) <= SAMPLE:
+def _require_one_sample(line_number: int, column_names: list[str]) -> None:
+    if column_names[:FORMAT] != COLUMNS.split("\t")[:FORMAT]:
+        raise BAD_VCF(f"line {line_number}: the #CHROM line with tab-separated column names is missing")
+    if len(column_names) <= SAMPLE:
         raise BAD_VCF("the file has no sample, and so no genotypes")
-    if len(names) > SAMPLE + 1:
-        raise MULTI_SAMPLE(f"the file is a multi-sample VCF with {len(names) - SAMPLE} samples")
+    if len(column_names) > SAMPLE + 1:
+        raise MULTI_SAMPLE(f"the file is a multi-sample VCF with {len(column_names) - SAMPLE} samples")
 
 
 @lru_cache(maxsize=64)
@@ -160,28 +160,30 @@ def _chromosome(raw: bytes) -> tuple[str, bytes]:
     return name, name.encode()
 
 
-def _data_lines(numbered: Iterator[tuple[int, bytes]]) -> Iterator[Line]:
-    for number, raw in numbered:
+def _data_lines(numbered_lines: Iterator[tuple[int, bytes]]) -> Iterator[Line]:
+    for line_number, raw in numbered_lines:
         if not raw.endswith(b"\n"):
             if len(raw) == LINE_BYTES_MAX:
-                raise BAD_VCF(f"line {number} has more than {LINE_BYTES_MAX} bytes")
+                raise BAD_VCF(f"line {line_number} has more than {LINE_BYTES_MAX} bytes")
             # Without its line break, a line is known to be complete only if it ends with a whole genotype.
             if not _WHOLE_GENOTYPE.search(raw):
-                raise TRUNCATED(f"the file is truncated: it ends in the middle of line {number}")
+                raise TRUNCATED(f"the file is truncated: it ends in the middle of line {line_number}")
         columns = raw.rstrip().split(b"\t", SAMPLE + 1)
         if len(columns) != SAMPLE + 1 or columns[SAMPLE].endswith((b"/", b"|", b":")):
             if columns == [b""]:
                 continue
             if len(columns) > SAMPLE + 1:
-                raise MULTI_SAMPLE(f"line {number} has the columns of a multi-sample VCF")
-            raise TRUNCATED(f"line {number} is truncated: it does not have ten complete columns")
+                raise MULTI_SAMPLE(f"line {line_number} has the columns of a multi-sample VCF")
+            raise TRUNCATED(f"line {line_number} is truncated: it does not have ten complete columns")
         if not (
             columns[POS].isdigit() and len(columns[POS]) <= 10 and columns[REF].isalpha() and all(columns)
         ):
-            raise BAD_VCF(f"line {number} has an invalid position or reference allele, or an empty column")
+            raise BAD_VCF(
+                f"line {line_number} has an invalid position or reference allele, or an empty column"
+            )
         chromosome, columns[CHROM] = _chromosome(columns[CHROM])
         position = int(columns[POS])
-        last = position + len(columns[REF]) - 1
-        if b"END=" in columns[INFO] and (end := END.search(columns[INFO])):
-            last = max(last, int(end[1]))
-        yield Line(chromosome, position, last, columns)
+        last_position = position + len(columns[REF]) - 1
+        if b"END=" in columns[INFO] and (end_match := END.search(columns[INFO])):
+            last_position = max(last_position, int(end_match[1]))
+        yield Line(chromosome, position, last_position, columns)

@@ -14,7 +14,7 @@ from consilium.applications.genomes.model.variants import Variant
 
 UNCERTAIN: Final = "uncertain"
 LISTED_MAX: Final = 5
-"""How many diplotypes or positions a sentence names."""
+"""The maximum number of diplotypes or positions that a conclusion lists."""
 
 _Haplotype = tuple[frozenset[str], ...]
 
@@ -38,73 +38,91 @@ class Call:
 
     @property
     def phenotype(self) -> str:
-        """The only phenotype that fits, or else UNCERTAIN."""
+        """The phenotype if exactly one matches the genotypes, and otherwise UNCERTAIN."""
         return self.phenotypes[0] if len(self.phenotypes) == 1 else UNCERTAIN
 
     @property
     def conclusion(self) -> str:
         """The result in words. An uncertain result includes the reason."""
         if self.phenotype != UNCERTAIN:
-            return f"{self.gene} {_listed(self.diplotypes, ' or ')}: {self.phenotype}."
+            return f"{self.gene} {_format_list(self.diplotypes, ' or ')}: {self.phenotype}."
         return f"{self.gene} is uncertain. {self.reason}"
 
     @property
     def reason(self) -> str:
         """Why the result is uncertain, or an empty string."""
         if self.unexplained:
-            return f"The calls at {_listed(self.unexplained)} match no allele of the panel."
+            return f"The calls at {_format_list(self.unexplained)} match no allele of the panel."
         if not self.diplotypes:
             return "No pair of the panel's alleles has this combination of variants."
         if self.phenotype != UNCERTAIN:
             return ""
-        fitting = f"These phenotypes fit: {', '.join(self.phenotypes)}."
+        phenotypes_sentence = f"These phenotypes fit: {', '.join(self.phenotypes)}."
         if self.uncalled:
-            return f"{fitting} There is no reliable call at {_listed(self.uncalled)}."
-        return f"{fitting} Phasing would decide between {_listed(self.diplotypes, ' and ')}."
+            return f"{phenotypes_sentence} There is no reliable call at {_format_list(self.uncalled)}."
+        return f"{phenotypes_sentence} Phasing would decide between {_format_list(self.diplotypes, ' and ')}."
 
 
 def call_gene(gene: Gene, variants: Sequence[Variant]) -> Call:
-    """Return the diplotypes and phenotypes that fit a person's variants."""
+    """Return the diplotypes and phenotypes that are consistent with a person's variants."""
     genotypes = genotypes_of(gene, variants)
-    present = [{allele for pair in one.pairs for allele in pair} for one in genotypes]
-    candidates = [
+    alleles_by_site = [
+        {allele for pair in site_genotypes.pairs for allele in pair} for site_genotypes in genotypes
+    ]
+    candidate_alleles = [
         name
         for name in sorted(gene.alleles, key=_natural_order)
-        if all(options & alleles for options, alleles in zip(gene.alleles[name], present, strict=True))
+        if all(
+            allowed_sequences & alleles
+            for allowed_sequences, alleles in zip(gene.alleles[name], alleles_by_site, strict=True)
+        )
     ]
     groups = _phase_groups(genotypes)
-    fitting = [
+    matching_pairs = [
         (first, second)
-        for first, second in combinations_with_replacement(candidates, 2)
+        for first, second in combinations_with_replacement(candidate_alleles, 2)
         if all(_fits(group, gene.alleles[first], gene.alleles[second]) for group in groups)
     ]
-    haplotypes = [gene.alleles[name] for name in {name for pair in fitting for name in pair}]
+    haplotypes = [gene.alleles[name] for name in {name for pair in matching_pairs for name in pair}]
     return Call(
         gene.name,
-        diplotypes=tuple(map("/".join, fitting)),
-        phenotypes=tuple(sorted({gene.phenotypes.get(frozenset(pair), INDETERMINATE) for pair in fitting})),
-        uncalled=tuple(
-            one.site
-            for index, one in enumerate(genotypes)
-            if not one.is_called and len({haplotype[index] for haplotype in haplotypes}) > 1
+        diplotypes=tuple(map("/".join, matching_pairs)),
+        phenotypes=tuple(
+            sorted({gene.phenotypes.get(frozenset(pair), INDETERMINATE) for pair in matching_pairs})
         ),
-        unexplained=tuple(one.site for one in genotypes if all(UNKNOWN_ALLELE in pair for pair in one.pairs)),
+        uncalled=tuple(
+            site_genotypes.site
+            for index, site_genotypes in enumerate(genotypes)
+            if not site_genotypes.is_called and len({haplotype[index] for haplotype in haplotypes}) > 1
+        ),
+        unexplained=tuple(
+            site_genotypes.site
+            for site_genotypes in genotypes
+            if all(UNKNOWN_ALLELE in pair for pair in site_genotypes.pairs)
+        ),
     )
 
 
 def _phase_groups(genotypes: Sequence[Genotypes]) -> list[dict[int, Genotypes]]:
     """Group the sites by phase set, keeping their indexes. A site without phase forms its own group."""
     groups: dict[str | int, dict[int, Genotypes]] = {}
-    for index, one in enumerate(genotypes):
-        if len(one.pairs) < (len(one.site.alts) + 2) ** 2:  # A site that allows every pair excludes nothing.
-            groups.setdefault(index if one.phase_set is None else one.phase_set, {})[index] = one
+    for index, site_genotypes in enumerate(genotypes):
+        if (
+            len(site_genotypes.pairs) < (len(site_genotypes.site.alts) + 2) ** 2
+        ):  # A site that allows every pair excludes nothing.
+            groups.setdefault(index if site_genotypes.phase_set is None else site_genotypes.phase_set, {})[
+                index
+            ] = site_genotypes
     return list(groups.values())
 
 
 def _fits(group: dict[int, Genotypes], first: _Haplotype, second: _Haplotype) -> bool:
     """Return whether two haplotypes explain all sites of a phase group in one of their two orders."""
     return any(
-        all(not one.pairs.isdisjoint(product(left[index], right[index])) for index, one in group.items())
+        all(
+            not site_genotypes.pairs.isdisjoint(product(left[index], right[index]))
+            for index, site_genotypes in group.items()
+        )
         for left, right in ((first, second), (second, first))
     )
 
@@ -114,7 +132,7 @@ def _natural_order(name: str) -> list[tuple[int, str]]:
     return [(int(digits or 0), text) for digits, text in re.findall(r"(\d{1,18})|(\D+)", name)]
 
 
-def _listed(items: Iterable[object], separator: str = ", ") -> str:
+def _format_list(items: Iterable[object], separator: str = ", ") -> str:
     names = list(map(str, items))
-    further = len(names) - LISTED_MAX
-    return separator.join(names[:LISTED_MAX]) + (f" (and {further} more)" if further > 0 else "")
+    omitted_count = len(names) - LISTED_MAX
+    return separator.join(names[:LISTED_MAX]) + (f" (and {omitted_count} more)" if omitted_count > 0 else "")

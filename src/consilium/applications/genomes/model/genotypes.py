@@ -23,7 +23,7 @@ from consilium.applications.genomes.model.variants import (
 )
 
 UNKNOWN_ALLELE: Final = "?"
-"""Stands for every sequence that the panel does not list at a position. No named allele has it."""
+"""The placeholder for any sequence that the panel does not list at a position. No named allele has it."""
 _BASES: Final = frozenset("ACGTN")
 
 
@@ -41,7 +41,7 @@ class Genotypes(NamedTuple):
 
 
 class _Evidence(NamedTuple):
-    """What one line says about one site.
+    """The evidence that one VCF line gives about one site.
 
     Attributes:
         effects: For each allele of the line, the site's alleles that it may be. None means that it changes nothing.
@@ -53,16 +53,16 @@ class _Evidence(NamedTuple):
     shows_reference: bool
 
     @property
-    def listed(self) -> frozenset[str]:
+    def listed_alleles(self) -> frozenset[str]:
         """The site's alleles that the line lists."""
         return frozenset(allele for effect in self.effects for allele in effect or ())
 
     @property
-    def carried(self) -> frozenset[str]:
+    def carried_alleles(self) -> frozenset[str]:
         """The listed alleles that the person has, or may have because the call is missing."""
         indexes = [index for index in self.variant.genotype if index is not None]
         if len(indexes) < len(self.variant.genotype):
-            return self.listed
+            return self.listed_alleles
         return frozenset(allele for index in indexes for allele in self.effects[index] or ())
 
 
@@ -77,69 +77,90 @@ class _SiteReader:
     def __init__(self, gene: Gene, site: Site, variants: Sequence[Variant]) -> None:
         first, last = site.position - SHIFT_BASES_MAX, site.last + SHIFT_BASES_MAX
 
-        def is_near(one: Variant | Site) -> bool:
-            return one.chromosome == site.chromosome and one.position <= last and first <= one.last
+        def is_near(source: Variant | Site) -> bool:
+            return source.chromosome == site.chromosome and source.position <= last and first <= source.last
 
         self._site = site
         self._variants = list(filter(is_near, variants))
-        sites = list(filter(is_near, gene.sites))
-        sources: list[Variant | Site] = [*self._variants, *sites]
+        nearby_sites = list(filter(is_near, gene.sites))
+        nearby_sources: list[Variant | Site] = [*self._variants, *nearby_sites]
         self._bases = {
-            at: base
-            for one in sources
-            for at in range(max(first, one.position), min(last + 1, one.position + len(one.ref)))
-            if (base := one.ref[at - one.position]) != "N"
+            position: base
+            for source in nearby_sources
+            for position in range(
+                max(first, source.position), min(last + 1, source.position + len(source.ref))
+            )
+            if (base := source.ref[position - source.position]) != "N"
         }
         self._edits = {alt: edit_of(site.position, site.ref, alt) for alt in site.alts}
         self._other_edits = [
-            edit_of(one.position, one.ref, alt) for one in sites if one != site for alt in one.alts
+            edit_of(other_site.position, other_site.ref, alt)
+            for other_site in nearby_sites
+            if other_site != site
+            for alt in other_site.alts
         ]
 
     def genotypes(self) -> Genotypes:
         """Return the pairs of alleles that agree with every line."""
         site = self._site
-        everything = frozenset({site.ref, *site.alts, UNKNOWN_ALLELE})
-        lines = [one for one in map(self._evidence, self._variants) if one.shows_reference or one.listed]
-        carried = frozenset(allele for one in lines for allele in one.carried)
-        pairs, phase_set = set(product(everything, everything)), None
-        for line in lines:
+        all_alleles = frozenset({site.ref, *site.alts, UNKNOWN_ALLELE})
+        evidence_lines = [
+            evidence
+            for evidence in map(self._evidence, self._variants)
+            if evidence.shows_reference or evidence.listed_alleles
+        ]
+        carried_alleles = frozenset(
+            allele for evidence in evidence_lines for allele in evidence.carried_alleles
+        )
+        pairs, phase_set = set(product(all_alleles, all_alleles)), None
+        for evidence in evidence_lines:
             # In a split multi-allelic line, 0 also stands for the alleles of the other lines.
-            unchanged = {site.ref} | (carried - line.listed) if line.shows_reference else everything
-            first, second = (
-                everything if index is None else line.effects[index] or unchanged
-                for index in line.variant.genotype
+            unchanged_alleles = (
+                {site.ref} | (carried_alleles - evidence.listed_alleles)
+                if evidence.shows_reference
+                else all_alleles
             )
-            allowed = set(product(first, second))
-            own = _phase_set(line.variant)
-            if first != second and own is not None and phase_set in (None, own):
-                phase_set = own
+            first_alleles, second_alleles = (
+                all_alleles if index is None else evidence.effects[index] or unchanged_alleles
+                for index in evidence.variant.genotype
+            )
+            allowed_pairs = set(product(first_alleles, second_alleles))
+            line_phase_set = _phase_set(evidence.variant)
+            if (
+                first_alleles != second_alleles
+                and line_phase_set is not None
+                and phase_set in (None, line_phase_set)
+            ):
+                phase_set = line_phase_set
             else:
-                allowed.update(product(second, first))
-            pairs &= allowed
+                allowed_pairs.update(product(second_alleles, first_alleles))
+            pairs &= allowed_pairs
         return Genotypes(site, frozenset(pairs), phase_set)
 
     def _evidence(self, variant: Variant) -> _Evidence:
         site = self._site
         effects = (None, *(self._effect(variant, alt) for alt in variant.alts))
-        covers = variant.position <= site.position <= variant.last
-        lists_allele = any(one is not None and len(one) == 1 and one <= set(site.alts) for one in effects)
+        covers_site = variant.position <= site.position <= variant.last
+        lists_allele = any(
+            effect is not None and len(effect) == 1 and effect <= set(site.alts) for effect in effects
+        )
         lists_other = variant.position == site.position and any(effects) and _has_sequences(variant)
         is_exhaustive = variant.is_reference or not ANY_OTHER.isdisjoint(variant.alts)
         is_substitution = not any(edit.growth for edit in self._edits.values()) and all(
             _BASES.issuperset(alt) and len(alt) == len(variant.ref) for alt in variant.alts
         )
         shows_reference = lists_allele or (
-            covers and (lists_other or is_exhaustive or is_substitution) and self._is_covered
+            covers_site and (lists_other or is_exhaustive or is_substitution) and self._is_covered
         )
         return _Evidence(variant, effects, shows_reference)
 
     @cached_property
     def _is_covered(self) -> bool:
         """Whether each of the site's reference bases has a call, which may take several lines."""
-        called = [one for one in self._variants if one.genotype != (None, None)]
+        called_variants = [variant for variant in self._variants if variant.genotype != (None, None)]
         return all(
-            any(one.position <= at <= one.last for one in called)
-            for at in range(self._site.position, self._site.last + 1)
+            any(variant.position <= position <= variant.last for variant in called_variants)
+            for position in range(self._site.position, self._site.last + 1)
         )
 
     def _effect(self, variant: Variant, alt: str) -> frozenset[str] | None:
@@ -153,18 +174,18 @@ class _SiteReader:
         if len(alt) == len(variant.ref):
             return self._substitution(dict(enumerate(alt, variant.position)))
         edit = edit_of(variant.position, variant.ref, alt)
-        matches = {name: compare(edit, known, self._bases) for name, known in self._edits.items()}
-        if same := [name for name, match in matches.items() if match is Match.YES]:
-            return frozenset(same)
+        matches = {name: compare(edit, site_edit, self._bases) for name, site_edit in self._edits.items()}
+        if certain_alleles := [name for name, match in matches.items() if match is Match.YES]:
+            return frozenset(certain_alleles)
         is_unknown = self._touches(edit) and not self._belongs_to_other_site(edit)
-        otherwise = UNKNOWN_ALLELE if is_unknown else site.ref
-        if possible := [name for name, match in matches.items() if match is Match.POSSIBLE]:
-            return frozenset({*possible, otherwise})
+        fallback_allele = UNKNOWN_ALLELE if is_unknown else site.ref
+        if possible_alleles := [name for name, match in matches.items() if match is Match.POSSIBLE]:
+            return frozenset({*possible_alleles, fallback_allele})
         return frozenset({UNKNOWN_ALLELE}) if is_unknown else None
 
     def _substitution(self, bases: dict[int, str]) -> frozenset[str] | None:
         site = self._site
-        sequence = "".join(bases.get(at, base) for at, base in enumerate(site.ref, site.position))
+        sequence = "".join(bases.get(position, base) for position, base in enumerate(site.ref, site.position))
         if sequence == site.ref or self._belongs_to_other_site(edit_of(site.position, site.ref, sequence)):
             return None
         return frozenset({sequence if sequence in site.alts else UNKNOWN_ALLELE})
@@ -173,21 +194,26 @@ class _SiteReader:
         """Return whether an indel removes one of the site's bases, or inserts where the site's own indels do."""
         site = self._site
         if edit.start < edit.end:
-            is_indel_site = any(one.growth for one in self._edits.values())
+            is_indel_site = any(site_edit.growth for site_edit in self._edits.values())
             return edit.start <= site.last + is_indel_site and site.position < edit.end
-        return any(one.growth for one in self._edits.values()) and site.position < edit.start <= site.last + 1
+        return (
+            any(site_edit.growth for site_edit in self._edits.values())
+            and site.position < edit.start <= site.last + 1
+        )
 
     def _belongs_to_other_site(self, edit: Edit) -> bool:
-        return any(compare(edit, known, self._bases) is Match.YES for known in self._other_edits)
+        return any(compare(edit, other_edit, self._bases) is Match.YES for other_edit in self._other_edits)
 
     @cached_property
     def _is_deleted_by_other_site(self) -> bool:
-        """Whether the person has a deletion of the panel that spans this site, and so explains a `*`."""
+        """Whether the person has a deletion, defined at another site of the panel, that spans this site and so explains
+        a `*` allele.
+        """
         edits = (
-            edit_of(one.position, one.ref, one.alts[index - 1])
-            for one in self._variants
-            for index in one.genotype
-            if index and _BASES.issuperset(one.alts[index - 1])
+            edit_of(variant.position, variant.ref, variant.alts[index - 1])
+            for variant in self._variants
+            for index in variant.genotype
+            if index and _BASES.issuperset(variant.alts[index - 1])
         )
         return any(self._touches(edit) and self._belongs_to_other_site(edit) for edit in edits)
 

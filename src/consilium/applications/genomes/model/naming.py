@@ -11,7 +11,9 @@ _URL: Final = re.compile(r"urn:consilium:genome:([0-9a-f]{32}):region:([A-Za-z0-
 
 
 class RegionName(NamedTuple):
-    """A region's record. `genome` identifies the import, and is also the id of the remainder's record."""
+    """The name of a region's record. `genome` identifies the import, and is also the id of the record with the variants
+    outside all regions.
+    """
 
     genome: bytes
     region: str
@@ -29,5 +31,5 @@ def region_name(url: str) -> RegionName | None:
 
 
 def label_of(region: str) -> str:
-    """Return the label that a consent for this region requires of a record."""
+    """Return the label that a record must have for a consent to this region to cover it."""
     return f"{LABEL_PREFIX}{region}"

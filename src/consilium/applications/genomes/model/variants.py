@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 SHIFT_BASES_MAX: Final = 100
 """The greatest distance between two representations of one insertion or deletion."""
 ANY_OTHER: Final = frozenset({"<NON_REF>", "<*>", "<X>"})
-"""The symbols with which a gVCF stands for every allele that a line does not list."""
+"""The gVCF symbols that represent any allele that a line does not list."""
 
 
 class Variant(NamedTuple):
@@ -58,26 +58,50 @@ class Match(Enum):
 
 def edit_of(position: int, ref: str, alt: str) -> Edit:
     """Return the smallest edit that turns `ref` into `alt`, as far to the left as these bases allow."""
-    shortest = min(len(ref), len(alt))
-    suffix = next((at for at in range(shortest) if ref[-1 - at] != alt[-1 - at]), shortest)
-    prefix = next((at for at in range(shortest - suffix) if ref[at] != alt[at]), shortest - suffix)
-    return Edit(position + prefix, position + len(ref) - suffix, alt[prefix : len(alt) - suffix])
+    shorter_length = min(len(ref), len(alt))
+    suffix_length = next(
+        (offset for offset in range(shorter_length) if ref[-1 - offset] != alt[-1 - offset]), shorter_length
+    )
+    prefix_length = next(
+        (offset for offset in range(shorter_length - suffix_length) if ref[offset] != alt[offset]),
+        shorter_length - suffix_length,
+    )
+    return Edit(
+        position + prefix_length,
+        position + len(ref) - suffix_length,
+        alt[prefix_length : len(alt) - suffix_length],
+    )
 
 
-def compare(one: Edit, other: Edit, bases: Mapping[int, str]) -> Match:
-    """Compare two edits by applying each to the known reference `bases`. An indel in a repeat has several positions."""
-    if one == other:
+def compare(first_edit: Edit, second_edit: Edit, bases: Mapping[int, str]) -> Match:
+    """Compare two edits by applying each to the known reference `bases`.
+
+    Their positions may differ, because an indel in a repeat can be written at several positions.
+    """
+    if first_edit == second_edit:
         return Match.YES
-    if one.growth != other.growth or not one.growth or abs(one.start - other.start) > SHIFT_BASES_MAX:
+    if (
+        first_edit.growth != second_edit.growth
+        or not first_edit.growth
+        or abs(first_edit.start - second_edit.start) > SHIFT_BASES_MAX
+    ):
         return Match.NO
-    start, end = min(one.start, other.start), max(one.end, other.end)
+    start, end = min(first_edit.start, second_edit.start), max(first_edit.end, second_edit.end)
 
-    def applied(edit: Edit) -> list[str | int]:
+    def apply_edit(edit: Edit) -> list[str | int]:
         """Return the edited sequence, in which an unknown base is represented by its position."""
-        before, after = range(start, edit.start), range(edit.end, end)
-        return [*(bases.get(at, at) for at in before), *edit.inserted, *(bases.get(at, at) for at in after)]
+        positions_before, positions_after = range(start, edit.start), range(edit.end, end)
+        return [
+            *(bases.get(position, position) for position in positions_before),
+            *edit.inserted,
+            *(bases.get(position, position) for position in positions_after),
+        ]
 
-    different = [pair for pair in zip(applied(one), applied(other), strict=True) if pair[0] != pair[1]]
-    if any(isinstance(first, str) and isinstance(second, str) for first, second in different):
+    differing_pairs = [
+        pair
+        for pair in zip(apply_edit(first_edit), apply_edit(second_edit), strict=True)
+        if pair[0] != pair[1]
+    ]
+    if any(isinstance(first, str) and isinstance(second, str) for first, second in differing_pairs):
         return Match.NO
-    return Match.POSSIBLE if different else Match.YES
+    return Match.POSSIBLE if differing_pairs else Match.YES

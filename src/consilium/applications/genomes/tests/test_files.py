@@ -58,7 +58,7 @@ VARIATIONS = {
 
 
 @pytest.mark.parametrize("content", VARIATIONS.values(), ids=VARIATIONS)
-def test_variations_give_the_same_result(run, content):
+def test_vcf_format_variations_give_the_same_calls(run, content):
     assert run(content) == RESULT
 
 
@@ -103,7 +103,7 @@ REFUSED = {
 
 
 @pytest.mark.parametrize(("content", "code", "detail"), REFUSED.values(), ids=REFUSED)
-def test_bad_input_is_refused_by_name(run, content, code, detail):
+def test_an_invalid_vcf_is_rejected_with_a_specific_error_code(run, content, code, detail):
     error = run(content)["error"]
     assert error["code"] == f"genomes.{code}"
     assert detail in error["detail"]

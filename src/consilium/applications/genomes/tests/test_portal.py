@@ -15,7 +15,7 @@ from tests.portal.conftest import (
 pytestmark = pytest.mark.cluster
 
 
-async def test_a_patient_shares_one_gene_and_stops(consilium_cluster, visitor):
+async def test_a_patient_shares_one_gene_in_the_portal_and_revokes_the_permission(consilium_cluster, visitor):
     cluster, page = consilium_cluster, visitor.page
     page.set_default_timeout(15000)
     patient, reader = cluster.patient, cluster.session(3)

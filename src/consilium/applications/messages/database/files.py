@@ -19,7 +19,7 @@ from consilium.applications.messages.model import (
 from consilium.contracts.api import DAY_MS
 from consilium.database import DatabaseTransaction
 
-UPLOAD_KEPT_MS: Final = DAY_MS
+UPLOAD_LIFETIME_MS: Final = DAY_MS
 UPLOADS_BYTES_MAX: Final = 4 * FILES_BYTES_MAX
 UPLOADS_PARTS_MAX: Final = 4_096
 """A patient's unsent uploads are limited in size and in the number of parts."""
@@ -41,17 +41,17 @@ class Upload:
             "start": start,
             "patient": self._patient,
             "size": len(content),
-            "until_ms": time_ms + UPLOAD_KEPT_MS,
+            "until_ms": time_ms + UPLOAD_LIFETIME_MS,
             "content": transaction.encrypt(self._patient, content),
         }
         expire_uploads(transaction, time_ms)
         transaction.upsert(UPLOADS, row)
         query = sa.select(sa.func.count().label("parts"), sa.func.sum(UPLOADS.c.size).label("size"))
-        total = transaction.execute(query.where(UPLOADS.c.patient == self._patient)).one()
-        if total.parts > UPLOADS_PARTS_MAX or total.size > UPLOADS_BYTES_MAX:
+        totals = transaction.execute(query.where(UPLOADS.c.patient == self._patient)).one()
+        if totals.parts > UPLOADS_PARTS_MAX or totals.size > UPLOADS_BYTES_MAX:
             raise RATE_LIMITED("too many attachments were uploaded and not sent; they expire after a day")
 
-    def received(self) -> int:
+    def received_bytes(self) -> int:
         """Return how many bytes have arrived without a gap."""
         query = sa.select(UPLOADS.c.start, UPLOADS.c.size).where(UPLOADS.c.key == self._key)
         end = 0
@@ -60,7 +60,7 @@ class Upload:
                 end = max(end, part.start + part.size)
         return end
 
-    def take(self, file: FileReference) -> bytes:
+    def assemble(self, file: FileReference) -> bytes:
         """Return the whole file, and delete its parts. Raises Refused `messages.missing_file`."""
         content = bytearray(file.size)
         for page in self._transaction.pages(UPLOADS, UPLOADS.c.key == self._key):
@@ -82,8 +82,8 @@ def put(transaction: DatabaseTransaction, thread: Thread, sha256: str, content: 
     patient = transaction.database.patient_ref(bytes.fromhex(thread.patient))
     row = {"key": _key(transaction, thread, sha256), "patient": patient}
     for number, start in enumerate(range(0, len(content), PIECE_BYTES)):
-        encrypted = transaction.encrypt(patient, content[start : start + PIECE_BYTES])
-        transaction.insert_new(FILES, row | {"piece": number, "content": encrypted})
+        encrypted_piece = transaction.encrypt(patient, content[start : start + PIECE_BYTES])
+        transaction.insert_new(FILES, row | {"piece": number, "content": encrypted_piece})
 
 
 def piece(transaction: DatabaseTransaction, thread: Thread, sha256: str, number: int) -> bytes:
@@ -101,7 +101,9 @@ def pieces_of(attachment: Attachment) -> range:
 
 def content_of(transaction: DatabaseTransaction, thread: Thread, attachment: Attachment) -> bytes:
     """Return a whole attachment."""
-    return b"".join(piece(transaction, thread, attachment.sha256, one) for one in pieces_of(attachment))
+    return b"".join(
+        piece(transaction, thread, attachment.sha256, piece_number) for piece_number in pieces_of(attachment)
+    )
 
 
 def _key(transaction: DatabaseTransaction, thread: Thread, sha256: str) -> bytes:

@@ -11,13 +11,16 @@ from consilium.contracts.api import DAY_MS
 from consilium.database import DatabaseTransaction
 
 TIP: Final = ""
-"""Takes the place of the thread in the notification of a tip."""
+"""The value of the `thread` column in a notification about a health tip."""
 RETRY_MS: Final = 60_000
-KEPT_MS: Final = DAY_MS
+RETRY_WINDOW_MS: Final = DAY_MS
 
 
 class Pending(NamedTuple):
-    """A queued notification about a patient's thread, or about a tip. A retry skips those who are `notified`."""
+    """A queued notification about a patient's thread or about a health tip.
+
+    `notified` lists the recipients who already have it, so that a retry skips them.
+    """
 
     patient: bytes
     thread: str
@@ -27,9 +30,11 @@ class Pending(NamedTuple):
 
 def queue(transaction: DatabaseTransaction, patient: bytes, thread: str, time_ms: int) -> None:
     """Queue the notification of a reply."""
-    ref = transaction.database.patient_ref(patient)
-    row = {"patient": ref, "thread": thread, "queued_ms": time_ms, "due_ms": time_ms}
-    transaction.upsert(NOTIFICATIONS, row | {"account": transaction.encrypt(ref, patient), "notified": None})
+    patient_ref = transaction.database.patient_ref(patient)
+    row = {"patient": patient_ref, "thread": thread, "queued_ms": time_ms, "due_ms": time_ms}
+    transaction.upsert(
+        NOTIFICATIONS, row | {"account": transaction.encrypt(patient_ref, patient), "notified": None}
+    )
 
 
 def queue_tip(transaction: DatabaseTransaction, time_ms: int) -> None:
@@ -43,7 +48,7 @@ def queue_tip(transaction: DatabaseTransaction, time_ms: int) -> None:
 
 def cancel_tip(transaction: DatabaseTransaction, patient: bytes) -> None:
     """Remove the notification of a tip for a patient who has opted out."""
-    transaction.execute(NOTIFICATIONS.delete().where(*_row(transaction, patient, TIP)))
+    transaction.execute(NOTIFICATIONS.delete().where(*_row_conditions(transaction, patient, TIP)))
 
 
 def due(transaction: DatabaseTransaction, time_ms: int, limit: int) -> list[Pending]:
@@ -63,20 +68,27 @@ def due(transaction: DatabaseTransaction, time_ms: int, limit: int) -> list[Pend
 
 
 def finish(transaction: DatabaseTransaction, pending: Pending, time_ms: int, *, is_sent: bool) -> None:
-    """Remove a notification, or schedule its retry. One that a newer message has queued again stays as it is."""
-    row = (
-        *_row(transaction, pending.patient, pending.thread),
+    """Remove a sent or expired notification, or schedule its retry.
+
+    If a newer message has queued the notification again, it is left unchanged.
+    """
+    conditions = (
+        *_row_conditions(transaction, pending.patient, pending.thread),
         NOTIFICATIONS.c.queued_ms == pending.queued_ms,
     )
-    if is_sent or time_ms > pending.queued_ms + KEPT_MS:
-        transaction.execute(NOTIFICATIONS.delete().where(*row))
-    elif transaction.execute(NOTIFICATIONS.select().where(*row)).first() is not None:
-        notified = transaction.pack(transaction.database.patient_ref(pending.patient), pending.notified)
-        retry = NOTIFICATIONS.update().values(due_ms=time_ms + RETRY_MS, notified=notified)
-        transaction.execute(retry.where(*row))
+    if is_sent or time_ms > pending.queued_ms + RETRY_WINDOW_MS:
+        transaction.execute(NOTIFICATIONS.delete().where(*conditions))
+    elif transaction.execute(NOTIFICATIONS.select().where(*conditions)).first() is not None:
+        packed_recipients = transaction.pack(
+            transaction.database.patient_ref(pending.patient), pending.notified
+        )
+        retry_update = NOTIFICATIONS.update().values(due_ms=time_ms + RETRY_MS, notified=packed_recipients)
+        transaction.execute(retry_update.where(*conditions))
 
 
-def _row(transaction: DatabaseTransaction, patient: bytes, thread: str) -> tuple[sa.ColumnElement[bool], ...]:
+def _row_conditions(
+    transaction: DatabaseTransaction, patient: bytes, thread: str
+) -> tuple[sa.ColumnElement[bool], ...]:
     return NOTIFICATIONS.c.patient == transaction.database.patient_ref(
         patient
     ), NOTIFICATIONS.c.thread == thread

@@ -11,26 +11,30 @@ from consilium.database import DatabaseTransaction
 
 def by_id(transaction: DatabaseTransaction) -> dict[str, Team]:
     """Return all teams, including the closed ones, in the order of their names."""
-    found = (transaction.unpack(row.team, Team) for row in transaction.execute(TEAMS.select()).all())
-    return {one.id: one for one in sorted(found, key=lambda one: one.name.casefold())}
+    teams = (transaction.unpack(row.team, Team) for row in transaction.execute(TEAMS.select()).all())
+    return {team.id: team for team in sorted(teams, key=lambda team: team.name.casefold())}
 
 
 def put(
     transaction: DatabaseTransaction, name: str, members: str | None = None, *, is_open: bool = True
 ) -> Team:
     """Create the team with this name, or change it. If `members` is None, an existing team keeps its members."""
-    known = (one for one in by_id(transaction).values() if one.name.casefold() == name.casefold())
-    before = next(known, None)
-    if before is None and not is_open:
+    matching_teams = (
+        stored_team
+        for stored_team in by_id(transaction).values()
+        if stored_team.name.casefold() == name.casefold()
+    )
+    existing_team = next(matching_teams, None)
+    if existing_team is None and not is_open:
         raise UNKNOWN_TEAM(name)
-    before = before or Team(new_id().hex(), name)
-    team = Team(before.id, name, before.members if members is None else members, is_open)
+    existing_team = existing_team or Team(new_id().hex(), name)
+    team = Team(existing_team.id, name, existing_team.members if members is None else members, is_open)
     transaction.upsert(TEAMS, {"id": team.id, "team": transaction.pack(None, team)})
     return team
 
 
-def require_open(transaction: DatabaseTransaction, team: str) -> None:
-    """Check that a team takes new threads. Raises Refused `messages.unknown_team`."""
-    found = by_id(transaction).get(team)
-    if found is None or not found.is_open:
-        raise UNKNOWN_TEAM(team)
+def require_open(transaction: DatabaseTransaction, team_id: str) -> None:
+    """Check that a team exists and accepts new threads. Raises Refused `messages.unknown_team`."""
+    stored_team = by_id(transaction).get(team_id)
+    if stored_team is None or not stored_team.is_open:
+        raise UNKNOWN_TEAM(team_id)

@@ -53,16 +53,18 @@ def save(transaction: DatabaseTransaction, thread: Thread) -> Thread:
 
 def of_patient(transaction: DatabaseTransaction, patient: bytes) -> list[Thread]:
     """Return a patient's threads, newest first."""
-    found = (transaction.unpack(row.thread, Thread) for row in transaction.rows_of(THREADS, patient))
-    return sorted(found, key=lambda one: -one.updated_ms)
+    patient_threads = (
+        transaction.unpack(row.thread, Thread) for row in transaction.rows_of(THREADS, patient)
+    )
+    return sorted(patient_threads, key=lambda thread: -thread.updated_ms)
 
 
 def of_teams(
-    transaction: DatabaseTransaction, ids: Collection[str], limit: int, *, is_done: bool
+    transaction: DatabaseTransaction, team_ids: Collection[str], limit: int, *, is_done: bool
 ) -> list[Thread]:
-    """Return the open threads that have waited longest, or the finished ones that are newest."""
+    """Return the teams' open threads, oldest first, or with `is_done` their finished threads, newest first."""
     order = THREADS.c.updated_ms.desc() if is_done else THREADS.c.updated_ms.asc()
-    query = THREADS.select().where(THREADS.c.is_done == is_done, THREADS.c.team.in_(ids))
+    query = THREADS.select().where(THREADS.c.is_done == is_done, THREADS.c.team.in_(team_ids))
     rows = transaction.execute(query.order_by(order).limit(limit)).all()
     return [transaction.unpack(row.thread, Thread) for row in rows]
 
@@ -100,20 +102,26 @@ def send(
         "draft": lookup("messages.draft", patient, msgspec.json.encode(replace(draft, name=""))),
         "sender": lookup("messages.sender", patient, writer.id),
     }
-    if earlier := transaction.execute(MESSAGES.select().where(MESSAGES.c.key == row["key"])).first():
-        if earlier.draft != row["draft"]:
+    if existing_row := transaction.execute(MESSAGES.select().where(MESSAGES.c.key == row["key"])).first():
+        if existing_row.draft != row["draft"]:
             raise ALREADY_SENT(draft.id)
-        return get(transaction, earlier.thread)
+        return get(transaction, existing_row.thread)
     thread = _thread_for(transaction, patient, writer, draft, row["key"][:16].hex())
     require_sizes(draft.files)
-    file_bytes = sum(one.size for one in draft.files)
+    file_bytes = sum(file.size for file in draft.files)
     _require_rate(transaction, row["sender"], file_bytes, time_ms)
-    attachments = _attach(transaction, thread, draft.files, content_of)
+    attachments = _store_attachments(transaction, thread, draft.files, content_of)
     message = Message(draft.id, thread.count + 1, time_ms, writer, draft.text, attachments)
-    ref = transaction.database.patient_ref(patient)
-    position = {"thread": thread.id, "number": message.number, "sent_ms": time_ms, "file_bytes": file_bytes}
+    patient_ref = transaction.database.patient_ref(patient)
+    message_columns = {
+        "thread": thread.id,
+        "number": message.number,
+        "sent_ms": time_ms,
+        "file_bytes": file_bytes,
+    }
     transaction.insert(
-        MESSAGES, {**row, **position, "patient": ref, "message": transaction.pack(ref, message)}
+        MESSAGES,
+        {**row, **message_columns, "patient": patient_ref, "message": transaction.pack(patient_ref, message)},
     )
     thread = replace(thread, count=message.number, updated_ms=time_ms)
     if writer.capacity != STAFF:
@@ -123,7 +131,7 @@ def send(
 
 
 def _thread_for(
-    transaction: DatabaseTransaction, patient: bytes, writer: Writer, draft: Draft, new_id: str
+    transaction: DatabaseTransaction, patient: bytes, writer: Writer, draft: Draft, new_thread_id: str
 ) -> Thread:
     if (opening := draft.opening) is None:
         thread = get(transaction, draft.thread or "")
@@ -132,7 +140,7 @@ def _thread_for(
         return thread
     teams.require_open(transaction, opening.team)
     return Thread(
-        id=new_id,
+        id=new_thread_id,
         patient=patient.hex(),
         team=opening.team,
         subject=opening.subject,
@@ -144,29 +152,29 @@ def _thread_for(
 
 def _require_rate(transaction: DatabaseTransaction, sender: bytes, file_bytes: int, time_ms: int) -> None:
     query = sa.select(MESSAGES.c.sent_ms, MESSAGES.c.file_bytes)
-    today = transaction.execute(
+    recent_messages = transaction.execute(
         query.where(MESSAGES.c.sender == sender, MESSAGES.c.sent_ms > time_ms - DAY_MS)
     ).all()
-    in_last_hour = sum(one.sent_ms > time_ms - HOUR_MS for one in today)
-    if in_last_hour >= MESSAGES_PER_HOUR_MAX or len(today) >= MESSAGES_PER_DAY_MAX:
+    last_hour_count = sum(row.sent_ms > time_ms - HOUR_MS for row in recent_messages)
+    if last_hour_count >= MESSAGES_PER_HOUR_MAX or len(recent_messages) >= MESSAGES_PER_DAY_MAX:
         raise RATE_LIMITED(
             f"the limits are {MESSAGES_PER_HOUR_MAX} messages an hour and {MESSAGES_PER_DAY_MAX} a day"
         )
-    if file_bytes + sum(one.file_bytes for one in today) > FILES_PER_DAY_BYTES_MAX:
+    if file_bytes + sum(row.file_bytes for row in recent_messages) > FILES_PER_DAY_BYTES_MAX:
         raise RATE_LIMITED(f"the limit for attachments is {FILES_PER_DAY_BYTES_MAX} bytes a day")
 
 
-def _attach(
+def _store_attachments(
     transaction: DatabaseTransaction,
     thread: Thread,
-    announced: tuple[FileReference, ...],
+    file_references: tuple[FileReference, ...],
     content_of: Callable[[FileReference], bytes],
 ) -> tuple[Attachment, ...]:
-    contents: dict[tuple[str, int], bytes] = {}
+    contents_by_key: dict[tuple[str, int], bytes] = {}
     attachments = []
-    for file in announced:
-        if (key := (file.sha256, file.size)) not in contents:
-            contents[key] = content_of(file)
-        attachments.append(attachment_of(file, contents[key]))
-        files.put(transaction, thread, file.sha256, contents[key])
+    for file in file_references:
+        if (key := (file.sha256, file.size)) not in contents_by_key:
+            contents_by_key[key] = content_of(file)
+        attachments.append(attachment_of(file, contents_by_key[key]))
+        files.put(transaction, thread, file.sha256, contents_by_key[key])
     return tuple(attachments)

@@ -18,24 +18,30 @@ TIPS_SHOWN_MAX: Final = 50
 
 
 def subscription_of(transaction: DatabaseTransaction, patient: bytes) -> Subscription:
-    """Return a patient's choice. A patient who has never chosen receives no tips."""
+    """Return whether a patient has opted in to health tips. A patient who has never chosen is opted out."""
     row = _row_of(transaction, patient)
     return Subscription() if row is None else Subscription(bool(row.is_on), row.version)
 
 
 def subscribe(transaction: DatabaseTransaction, patient: bytes, choice: Subscription) -> Subscription:
     """Opt a patient in or out if `choice` has the current version, and return the stored choice."""
-    current = subscription_of(transaction, patient)
-    if choice.version != current.version or choice.is_on == current.is_on:
-        return current
-    ref = transaction.database.patient_ref(patient)
-    row = {"is_on": choice.is_on, "version": current.version + 1, "after_tip": _last_number(transaction)}
-    transaction.upsert(SUBSCRIPTIONS, {**row, "patient": ref, "account": transaction.encrypt(ref, patient)})
+    stored_choice = subscription_of(transaction, patient)
+    if choice.version != stored_choice.version or choice.is_on == stored_choice.is_on:
+        return stored_choice
+    patient_ref = transaction.database.patient_ref(patient)
+    row = {
+        "is_on": choice.is_on,
+        "version": stored_choice.version + 1,
+        "after_tip": _last_number(transaction),
+    }
+    transaction.upsert(
+        SUBSCRIPTIONS, {**row, "patient": patient_ref, "account": transaction.encrypt(patient_ref, patient)}
+    )
     notifications.cancel_tip(transaction, patient)
-    return Subscription(choice.is_on, current.version + 1)
+    return Subscription(choice.is_on, stored_choice.version + 1)
 
 
-def subscribers(transaction: DatabaseTransaction) -> int:
+def subscriber_count(transaction: DatabaseTransaction) -> int:
     """Return the number of patients who have opted in."""
     count: int = transaction.execute(sa.select(sa.func.count()).where(SUBSCRIPTIONS.c.is_on)).scalar_one()
     return count
@@ -59,22 +65,25 @@ def send(transaction: DatabaseTransaction, tip: Tip) -> Tip:
     Raises Refused `messages.already_sent` or `messages.rate_limited`.
     """
     if (row := transaction.execute(TIPS.select().where(TIPS.c.id == tip.id)).first()) is not None:
-        earlier = transaction.unpack(row.tip, Tip)
-        if (earlier.title, earlier.text) != (tip.title, tip.text):
+        existing_tip = transaction.unpack(row.tip, Tip)
+        if (existing_tip.title, existing_tip.text) != (tip.title, tip.text):
             raise ALREADY_SENT(tip.id)
-        return earlier
-    if sum(one.sent_ms > tip.sent_ms - DAY_MS for one in newest(transaction)) >= TIPS_PER_DAY_MAX:
+        return existing_tip
+    if (
+        sum(recent_tip.sent_ms > tip.sent_ms - DAY_MS for recent_tip in newest(transaction))
+        >= TIPS_PER_DAY_MAX
+    ):
         raise RATE_LIMITED(f"the limit is {TIPS_PER_DAY_MAX} tips a day")
-    sent = Tip(tip.id, tip.title, tip.text, tip.sent_ms, tip.author, subscribers(transaction))
+    sent_tip = Tip(tip.id, tip.title, tip.text, tip.sent_ms, tip.author, subscriber_count(transaction))
     number = _last_number(transaction) + 1
-    transaction.insert(TIPS, {"number": number, "id": sent.id, "tip": transaction.pack(None, sent)})
-    notifications.queue_tip(transaction, sent.sent_ms)
-    return sent
+    transaction.insert(TIPS, {"number": number, "id": sent_tip.id, "tip": transaction.pack(None, sent_tip)})
+    notifications.queue_tip(transaction, sent_tip.sent_ms)
+    return sent_tip
 
 
 def _row_of(transaction: DatabaseTransaction, patient: bytes) -> sa.Row[Any] | None:
-    ref = transaction.database.patient_ref(patient)
-    return transaction.execute(SUBSCRIPTIONS.select().where(SUBSCRIPTIONS.c.patient == ref)).first()
+    patient_ref = transaction.database.patient_ref(patient)
+    return transaction.execute(SUBSCRIPTIONS.select().where(SUBSCRIPTIONS.c.patient == patient_ref)).first()
 
 
 def _last_number(transaction: DatabaseTransaction) -> int:

@@ -39,7 +39,7 @@ THREADS: Final = (
     ),
     (4, "Letter for my employer", "", "Could you confirm that I attended the clinic last Monday?"),
 )
-"""The patient's index, the subject, the medication of a refill request, and the text."""
+"""The sample threads, each with the patient's index, the subject, the medication of a refill request, and the text."""
 ANSWER: Final = "Yes, please eat nothing for eight hours before the test. You can drink water as usual."
 TIP: Final = {
     "title": "Measuring your blood pressure at home",
@@ -48,7 +48,7 @@ TIP: Final = {
 
 
 async def seed(demo: DemoNetwork) -> None:
-    """Create a team and four threads. The visitor's patient has an answer and a tip."""
+    """Create a team and four threads. The patient whom the demo's visitor plays also receives a reply and a health tip."""
     store = LazyStore(demo.database(DemoSite.HOSPITAL), SCHEMA_MODULE)
     team = await store.run(lambda transaction: teams.put(transaction, TEAM), write=True)
     hospital = demo.session(DemoSite.HOSPITAL).identity
@@ -59,8 +59,13 @@ async def seed(demo: DemoNetwork) -> None:
         return await client.send(channel, Opening(team.id, subject, medication), text)
 
     await demo.grant("doctor", "messages.care-team")
-    first, *_ = await asyncio.gather(*(write(demo.patients[one[0]], *one[1:]) for one in THREADS))
+    first_thread, *_ = await asyncio.gather(
+        *(write(demo.patients[sample_thread[0]], *sample_thread[1:]) for sample_thread in THREADS)
+    )
     await demo.request(
-        ROLE, "POST", "/apps/messages/messages", {"id": new_id().hex(), "thread": first, "text": ANSWER}
+        ROLE,
+        "POST",
+        "/apps/messages/messages",
+        {"id": new_id().hex(), "thread": first_thread, "text": ANSWER},
     )
     await demo.request(ROLE, "POST", "/apps/messages/tips", {"id": new_id().hex(), **TIP})

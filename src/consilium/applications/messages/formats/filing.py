@@ -44,9 +44,9 @@ def categories_in(thread: Thread, messages: Sequence[Message]) -> list[str]:
     """
     texts = [thread.subject, thread.medication]
     for message in messages:
-        texts += [message.text, *(one.name for one in message.attachments)]
-    found = {code for text in texts for code in sensitive_terms.categories_in(text)}
-    return [classes.NAMES[code] for code in sorted(found)]
+        texts += [message.text, *(attachment.name for attachment in message.attachments)]
+    category_codes = {code for text in texts for code in sensitive_terms.categories_in(text)}
+    return [classes.NAMES[code] for code in sorted(category_codes)]
 
 
 def communication(
@@ -54,7 +54,7 @@ def communication(
 ) -> dict[str, Any]:
     """Return a message as a Communication. `contents` are its attachments, and `team` is the team's name."""
     patient, writer = {"reference": f"Patient/{thread.patient}"}, message.writer
-    named = {
+    writer_reference = {
         "type": "Practitioner" if writer.capacity == "staff" else "RelatedPerson",
         "identifier": {"system": IDENTITY_SYSTEM, "value": writer.id},
         "display": writer.name
@@ -67,8 +67,14 @@ def communication(
     if message.text.strip():
         payload.append({"contentString": message.text})
     for attachment, content in zip(message.attachments, contents, strict=True):
-        file = {"contentType": attachment.media_type, "title": attachment.name, "size": attachment.size}
-        payload.append({"contentAttachment": {**file, "data": base64.b64encode(content).decode()}})
+        attachment_fields = {
+            "contentType": attachment.media_type,
+            "title": attachment.name,
+            "size": attachment.size,
+        }
+        payload.append(
+            {"contentAttachment": {**attachment_fields, "data": base64.b64encode(content).decode()}}
+        )
     return {
         "resourceType": "Communication",
         "id": f"{thread.id}-{message.number}",
@@ -80,14 +86,18 @@ def communication(
         "sent": datetime.fromtimestamp(message.sent_ms / 1000, UTC).isoformat(timespec="milliseconds"),
         "sender": patient
         if writer.capacity == "patient"
-        else {key: one for key, one in named.items() if one},
+        else {key: field_value for key, field_value in writer_reference.items() if field_value},
         "recipient": [patient if writer.capacity == "staff" else {"type": "CareTeam", "display": team}],
         "payload": payload,
     }
 
 
 def _labels(categories: Collection[str]) -> list[dict[str, str]]:
-    """Return the security labels. `N` says that a person has reviewed the free text, so it is not `restricted`."""
+    """Return the FHIR security labels for the categories.
+
+    The confidentiality code `N` (normal) shows that a person has reviewed the free text, so that it is not treated as
+    `restricted`.
+    """
     level = "R" if "restricted" in categories else "N"
     codes = [code for name, code in _LABELS.items() if name in categories]
     labels = [{"system": f"{_CODE_SYSTEMS}/v3-ActCode", "code": code} for code in codes]

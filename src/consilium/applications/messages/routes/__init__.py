@@ -9,7 +9,7 @@ from consilium.applications.messages.model import FILES_BYTES_MAX, Tip
 from consilium.applications.messages.routes import inbox, notifier, tips, views
 
 MESSAGE_BYTES_MAX: Final = FILES_BYTES_MAX * 4 // 3 + 64 * 1024
-"""A message's attachments arrive in base64."""
+"""The request size limit for a message. It allows for attachments encoded in base64."""
 
 ROUTES: Final = Routes(
     permissions={

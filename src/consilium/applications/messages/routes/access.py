@@ -26,23 +26,23 @@ def writer_of(context: Context) -> Writer:
 
 async def own_teams(context: Context) -> dict[str, Team]:
     """Return the teams whose inbox the caller may read."""
-    known, person = await store_of(context).run(teams.by_id), context.caller.person
-    joined = {""}
-    if any(one.members for one in known.values()):
-        found = await CertifiedState(context.session.rpc).judge(
+    teams_by_id, person = await store_of(context).run(teams.by_id), context.caller.person
+    joined_teams = {""}
+    if any(team.members for team in teams_by_id.values()):
+        ledger_team_ids = await CertifiedState(context.session.rpc).judge(
             lambda state: ledger_teams.teams_of(state, person)
         )
-        joined |= {one.hex() for one in found}
-    return {one.id: one for one in known.values() if one.members in joined}
+        joined_teams |= {ledger_team_id.hex() for ledger_team_id in ledger_team_ids}
+    return {team.id: team for team in teams_by_id.values() if team.members in joined_teams}
 
 
-async def open_thread(context: Context, identifier: str) -> tuple[Thread, Team]:
+async def open_thread(context: Context, thread_id: str) -> tuple[Thread, Team]:
     """Return a thread and its team, if the caller may read it. Raises Refused `messages.unknown_thread`.
 
-    A message can be about anything, so a patient's denial of any category hides it.
+    A message can be about any topic, so the thread is hidden if the patient has denied the caller any category.
     """
-    thread = await store_of(context).run(lambda transaction: threads.get(transaction, identifier))
+    thread = await store_of(context).run(lambda transaction: threads.get(transaction, thread_id))
     team = (await own_teams(context)).get(thread.team)
     if team is None or not await context.visible([bytes.fromhex(thread.patient)], completely=True):
-        raise UNKNOWN_THREAD(identifier)
+        raise UNKNOWN_THREAD(thread_id)
     return thread, team

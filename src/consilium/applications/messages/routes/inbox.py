@@ -28,13 +28,15 @@ DOWNLOAD_HEADERS: Final = {
 
 async def list_threads(context: Context, request: Request) -> Response:
     """List the threads of the caller's teams."""
-    own, is_done = await own_teams(context), request.parameters.status == "done"
-    found = await store_of(context).run(
-        lambda transaction: threads.of_teams(transaction, list(own), THREADS_LISTED_MAX, is_done=is_done)
+    caller_teams, is_done = await own_teams(context), request.parameters.status == "done"
+    team_threads = await store_of(context).run(
+        lambda transaction: threads.of_teams(
+            transaction, list(caller_teams), THREADS_LISTED_MAX, is_done=is_done
+        )
     )
-    rows = await _rows(context, found, own)
-    inbox = views.Inbox(rows, len(found) - len(rows), len(found) == THREADS_LISTED_MAX)
-    return Response(inbox, patients=sorted({bytes.fromhex(one.thread.patient) for one in rows}))
+    rows = await _visible_rows(context, team_threads, caller_teams)
+    inbox = views.Inbox(rows, len(team_threads) - len(rows), len(team_threads) == THREADS_LISTED_MAX)
+    return Response(inbox, patients=sorted({bytes.fromhex(row.thread.patient) for row in rows}))
 
 
 async def search(context: Context, request: Request) -> Response:
@@ -42,10 +44,19 @@ async def search(context: Context, request: Request) -> Response:
     patient = await context.account(request.value.patient.strip())
     if patient is None or not (name := await _name_of(context, patient)):
         raise RouteError(NOT_REGISTERED("no patient has this record number"), 404, field="patient")
-    own = await own_teams(context)
-    found = await store_of(context).run(lambda transaction: threads.of_patient(transaction, patient))
-    rows = [views.Row(one, name, own[one.team].name) for one in found if one.team in own]
-    return Response(views.PatientInbox(patient.hex(), name, rows, _open(own.values())), patients=[patient])
+    caller_teams = await own_teams(context)
+    patient_threads = await store_of(context).run(
+        lambda transaction: threads.of_patient(transaction, patient)
+    )
+    rows = [
+        views.Row(thread, name, caller_teams[thread.team].name)
+        for thread in patient_threads
+        if thread.team in caller_teams
+    ]
+    return Response(
+        views.PatientInbox(patient.hex(), name, rows, _open_team_names(caller_teams.values())),
+        patients=[patient],
+    )
 
 
 async def read(context: Context, request: Request) -> Response:
@@ -55,44 +66,55 @@ async def read(context: Context, request: Request) -> Response:
     messages = await _messages(context, thread, thread.count)
     row = views.Row(thread, await _name_of(context, patient), team.name)
     categories = await asyncio.to_thread(filing.categories_in, thread, messages)
-    known = await store.run(teams.by_id)
-    return Response(views.Detail(row, messages, _open(known.values()), categories), patients=[patient])
+    teams_by_id = await store.run(teams.by_id)
+    return Response(
+        views.Detail(row, messages, _open_team_names(teams_by_id.values()), categories), patients=[patient]
+    )
 
 
 async def change(context: Context, request: Request) -> Response:
     """Apply a `Change` to a thread."""
-    opened, _ = await open_thread(context, request.path["id"])
-    asked: views.Change = request.value
-    handler = writer_of(context) if asked.handler == "me" else None
+    original_thread, _ = await open_thread(context, request.path["id"])
+    changes: views.Change = request.value
+    handler = writer_of(context) if changes.handler == "me" else None
 
     def apply(transaction: DatabaseTransaction) -> None:
-        thread = threads.get(transaction, opened.id)
-        if asked.is_done and asked.seen != thread.count:
+        thread = threads.get(transaction, original_thread.id)
+        if changes.is_done and changes.seen != thread.count:
             raise CHANGED(
-                f"the conversation has {thread.count} messages, of which you have seen {asked.seen}"
+                f"the conversation has {thread.count} messages, of which you have seen {changes.seen}"
             )
-        if asked.team not in (None, thread.team):
-            teams.require_open(transaction, asked.team or "")
-            thread = replace(thread, team=asked.team, handler=None)
-        if asked.handler is not None:
+        if changes.team not in (None, thread.team):
+            teams.require_open(transaction, changes.team or "")
+            thread = replace(thread, team=changes.team, handler=None)
+        if changes.handler is not None:
             thread = replace(thread, handler=handler)
-        if asked.is_done is not None:
-            thread = replace(thread, is_done=asked.is_done)
-        if asked.is_confidential:
+        if changes.is_done is not None:
+            thread = replace(thread, is_done=changes.is_done)
+        if changes.is_confidential:
             thread = replace(thread, is_shared=False, representative=None)
         threads.save(transaction, thread)
 
     await store_of(context).run(apply, write=True)
-    return Response(patients=[bytes.fromhex(opened.patient)])
+    return Response(patients=[bytes.fromhex(original_thread.patient)])
 
 
 async def download(context: Context, request: Request) -> Response:
     """Return an attachment in a form that no browser displays or runs."""
     thread, _ = await open_thread(context, request.path["id"])
     attachments = (
-        one for message in await _messages(context, thread, thread.count) for one in message.attachments
+        candidate_attachment
+        for message in await _messages(context, thread, thread.count)
+        for candidate_attachment in message.attachments
     )
-    attachment = next((one for one in attachments if one.sha256 == request.path["digest"]), None)
+    attachment = next(
+        (
+            candidate_attachment
+            for candidate_attachment in attachments
+            if candidate_attachment.sha256 == request.path["digest"]
+        ),
+        None,
+    )
     if attachment is None:
         raise UNKNOWN_THREAD("the conversation has no such attachment")
     content = await store_of(context).run(
@@ -103,18 +125,21 @@ async def download(context: Context, request: Request) -> Response:
 
 async def send(context: Context, request: Request) -> Response:
     """Store a staff member's message, and queue the patient's notification."""
-    given: views.Outgoing = request.value
-    if given.opening is None:
-        patient = bytes.fromhex((await open_thread(context, given.thread or ""))[0].patient)
-    elif given.opening.team not in await own_teams(context):
-        raise UNKNOWN_TEAM(given.opening.team)
-    elif not await _name_of(context, patient := bytes.fromhex(given.patient or "")):
+    outgoing: views.Outgoing = request.value
+    if outgoing.opening is None:
+        patient = bytes.fromhex((await open_thread(context, outgoing.thread or ""))[0].patient)
+    elif outgoing.opening.team not in await own_teams(context):
+        raise UNKNOWN_TEAM(outgoing.opening.team)
+    elif not await _name_of(context, patient := bytes.fromhex(outgoing.patient or "")):
         raise NOT_REGISTERED(patient.hex())
     writer, time_ms = writer_of(context), context.session.clock_ms
 
     def store(transaction: DatabaseTransaction) -> Thread:
-        contents = {reference_to(one.name, one.content): one.content for one in given.files}
-        draft = Draft(given.id, given.text, given.opening, given.thread, tuple(contents))
+        contents = {
+            reference_to(attached_file.name, attached_file.content): attached_file.content
+            for attached_file in outgoing.files
+        }
+        draft = Draft(outgoing.id, outgoing.text, outgoing.opening, outgoing.thread, tuple(contents))
         return threads.send(transaction, patient, writer, draft, contents.__getitem__, time_ms)
 
     return Response(views.Sent((await store_of(context).run(store, write=True)).id), patients=[patient])
@@ -127,15 +152,15 @@ async def file(context: Context, request: Request) -> Response:
     categories = {request.value.category, *await asyncio.to_thread(filing.categories_in, thread, messages)}
 
     def convert(message: Message, transaction: DatabaseTransaction) -> dict[str, Any]:
-        contents = [files.content_of(transaction, thread, one) for one in message.attachments]
+        contents = [files.content_of(transaction, thread, attachment) for attachment in message.attachments]
         return filing.communication(thread, team.name, message, contents, categories)
 
     references = []
     for message in messages:
         if not (reference := message.filed_as):
             (reference,) = await context.file(await store.run(partial(convert, message)))
-            mark = partial(threads.mark_filed, thread=thread, message=message, reference=reference)
-            await store.run(mark, write=True)
+            mark_filed = partial(threads.mark_filed, thread=thread, message=message, reference=reference)
+            await store.run(mark_filed, write=True)
         references.append(reference)
     return Response(references, patients=[bytes.fromhex(thread.patient)])
 
@@ -154,15 +179,19 @@ async def _name_of(context: Context, patient: bytes) -> str:
     return (await context.names(await context.visible([patient], completely=True))).get(patient, "")
 
 
-async def _rows(context: Context, found: Sequence[Thread], own: Mapping[str, Team]) -> list[views.Row]:
-    shown = await context.visible({bytes.fromhex(one.patient) for one in found}, completely=True)
-    names = await context.names(shown)
+async def _visible_rows(
+    context: Context, candidate_threads: Sequence[Thread], caller_teams: Mapping[str, Team]
+) -> list[views.Row]:
+    visible_patients = await context.visible(
+        {bytes.fromhex(thread.patient) for thread in candidate_threads}, completely=True
+    )
+    names = await context.names(visible_patients)
     return [
-        views.Row(one, names.get(patient, ""), own[one.team].name)
-        for one in found
-        if (patient := bytes.fromhex(one.patient)) in shown
+        views.Row(thread, names.get(patient, ""), caller_teams[thread.team].name)
+        for thread in candidate_threads
+        if (patient := bytes.fromhex(thread.patient)) in visible_patients
     ]
 
 
-def _open(known: Collection[Team]) -> dict[str, str]:
-    return {one.id: one.name for one in known if one.is_open}
+def _open_team_names(all_teams: Collection[Team]) -> dict[str, str]:
+    return {team.id: team.name for team in all_teams if team.is_open}

@@ -21,18 +21,30 @@ NOTIFICATIONS_PER_RUN_MAX: Final = 32
 async def notify_patients(context: JobContext) -> None:
     """Send the queued notifications. If a node is unreachable, the notification is retried for a day."""
     store, time_ms = store_of(context), context.session.clock_ms
-    due = await store.run(partial(notifications.due, time_ms=time_ms, limit=NOTIFICATIONS_PER_RUN_MAX))
+    due_notifications = await store.run(
+        partial(notifications.due, time_ms=time_ms, limit=NOTIFICATIONS_PER_RUN_MAX)
+    )
 
     async def deliver(pending: notifications.Pending) -> None:
-        people = [one for one in await _readers(context, pending, time_ms) if one not in pending.notified]
-        reached = [one for one in people if await notify(context.session, one, representatives=False)]
-        progress = pending._replace(notified=(*pending.notified, *reached))
-        finish = partial(notifications.finish, pending=progress, time_ms=time_ms, is_sent=reached == people)
+        recipients = [
+            recipient
+            for recipient in await _recipients(context, pending, time_ms)
+            if recipient not in pending.notified
+        ]
+        notified_recipients = [
+            recipient
+            for recipient in recipients
+            if await notify(context.session, recipient, representatives=False)
+        ]
+        progress = pending._replace(notified=(*pending.notified, *notified_recipients))
+        finish = partial(
+            notifications.finish, pending=progress, time_ms=time_ms, is_sent=notified_recipients == recipients
+        )
         await store.run(finish, write=True)
 
     async with asyncio.TaskGroup() as group:
-        for one in due:
-            group.create_task(deliver(one))
+        for notification in due_notifications:
+            group.create_task(deliver(notification))
 
 
 async def expire_uploads(context: JobContext) -> None:
@@ -40,8 +52,11 @@ async def expire_uploads(context: JobContext) -> None:
     await store_of(context).run(partial(files.expire_uploads, time_ms=context.session.clock_ms), write=True)
 
 
-async def _readers(context: JobContext, pending: notifications.Pending, time_ms: int) -> list[bytes]:
-    """Return the patient and the representatives who may read the news. Others must not learn that it exists."""
+async def _recipients(context: JobContext, pending: notifications.Pending, time_ms: int) -> list[bytes]:
+    """Return the patient and those representatives who may read the new message or tip.
+
+    The other representatives must not learn that it exists.
+    """
     thread: Thread | None = None
     if pending.thread != notifications.TIP:
         try:
@@ -56,10 +71,11 @@ async def _readers(context: JobContext, pending: notifications.Pending, time_ms:
     def representatives(state: StateReader) -> list[bytes]:
         account = representation.account_of(state, pending.patient)
         return [
-            one.identity
-            for one in account.representatives
-            if representation.capacity_of(state, one.identity, pending.patient, time_ms) is not None
-            and (thread is None or thread.is_open_to(one.identity, one.capacity))
+            representative.identity
+            for representative in account.representatives
+            if representation.capacity_of(state, representative.identity, pending.patient, time_ms)
+            is not None
+            and (thread is None or thread.is_open_to(representative.identity, representative.capacity))
         ]
 
     return [pending.patient, *await CertifiedState(context.session.rpc).judge(representatives)]

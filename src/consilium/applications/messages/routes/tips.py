@@ -1,4 +1,4 @@
-"""The handlers with which staff send health tips. They learn how many patients have opted in, and not which."""
+"""The handlers with which staff send health tips. Staff see how many patients have opted in, but not which ones."""
 
 from __future__ import annotations
 
@@ -31,11 +31,13 @@ class Tips(msgspec.Struct, frozen=True):
 
 async def list_tips(context: Context, _: Request) -> Tips:
     """Return the newest tips."""
-    return await store_of(context).run(lambda one: Tips(tips.subscribers(one), tips.newest(one)))
+    return await store_of(context).run(
+        lambda transaction: Tips(tips.subscriber_count(transaction), tips.newest(transaction))
+    )
 
 
 async def send(context: Context, request: Request) -> Tip:
     """Send a tip to the patients who have opted in."""
-    given: NewTip = request.value
-    tip = Tip(given.id, given.title, given.text, context.session.clock_ms, context.caller.name, 0)
+    new_tip: NewTip = request.value
+    tip = Tip(new_tip.id, new_tip.title, new_tip.text, context.session.clock_ms, context.caller.name, 0)
     return await store_of(context).run(lambda transaction: tips.send(transaction, tip), write=True)

@@ -22,7 +22,7 @@ from consilium.applications.messages.model import (
 
 
 class Filter(Strict, frozen=True):
-    """The threads to list."""
+    """The query parameters that select the open or the finished threads."""
 
     status: Literal["open", "done"] = "open"
 
@@ -75,20 +75,25 @@ class Change(Strict, frozen=True):
 
 
 class Filing(Strict, frozen=True):
-    """The category that the caller chose after reading the thread's first `seen` messages."""
+    """A request to file a thread's first `seen` messages in the chart, under the sensitivity category that the caller
+    chose.
+    """
 
     category: Category
     seen: Count
 
 
 class Sent(msgspec.Struct, frozen=True):
-    """The thread in which a message is stored."""
+    """The response to a sent message: the id of the thread in which it is stored."""
 
     thread: str
 
 
 class Row(msgspec.Struct, frozen=True):
-    """A thread, with the names of its patient and team. The patient's is empty if the institution has none."""
+    """A thread, with the names of its patient and team.
+
+    `name` is empty if the institution does not know the patient's name.
+    """
 
     thread: Thread
     name: str
@@ -104,7 +109,7 @@ class Inbox(msgspec.Struct, frozen=True):
 
 
 class PatientInbox(msgspec.Struct, frozen=True):
-    """One patient's threads, and the teams in whose name the caller can start another."""
+    """One patient's threads, and the teams on whose behalf the caller can start a new thread."""
 
     patient: str
     name: str

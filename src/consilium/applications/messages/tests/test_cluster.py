@@ -83,7 +83,7 @@ async def test_only_the_addressed_institution_can_read_a_call(consilium_cluster,
         await client.overview(channel)
 
 
-async def test_threads_follow_the_account_and_the_representation(consilium_cluster):
+async def test_thread_access_tracks_account_recovery_and_changes_of_representative(consilium_cluster):
     cluster, patient = consilium_cluster, consilium_cluster.patient
     team, carer = await new_team(cluster), await cluster.new_patient("Cal")
     first = await connect(cluster, patient.wallet)

@@ -158,7 +158,7 @@ async def read_and_request_a_refill(patient):
     return medication
 
 
-async def test_a_message_its_answer_a_tip_and_a_refill(visitor, tmp_path):
+async def test_the_portal_handles_a_message_a_reply_a_tip_and_a_refill_request(visitor, tmp_path):
     async with demo_of(tmp_path, "messages", "prescription", "uploads") as demo:
         patient = await visitor.somebody_else()
         await write_with_a_bad_connection(demo, patient, tmp_path)

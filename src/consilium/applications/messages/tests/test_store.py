@@ -140,7 +140,7 @@ def test_a_file_that_could_run_is_refused_whatever_its_name(clinic, content):
     assert clinic.threads_of(ADA) == set()
 
 
-def test_incomplete_oversized_and_abandoned_uploads(clinic, monkeypatch):
+def test_incomplete_and_oversized_uploads_are_rejected_and_abandoned_ones_expire(clinic, monkeypatch):
     sha256 = hashlib.sha256(PDF).hexdigest()
     file = {"name": "scan.pdf", "size": len(PDF), "sha256": sha256}
     clinic.call("upload", {"sha256": sha256, "start": 0}, PDF[:100])
@@ -168,7 +168,7 @@ def test_a_malformed_message_is_rejected(clinic, change):
         clinic.call("send", clinic.draft() | change)
 
 
-def test_only_patients_write_and_only_to_open_teams(clinic):
+def test_only_registered_patients_start_threads_and_only_with_open_teams(clinic):
     assert clinic.call("overview", is_registered=False).teams == {}
     with refused("not_registered"):
         clinic.call("send", clinic.draft(), is_registered=False)

@@ -36,7 +36,7 @@ class Position(Strict, frozen=True):
 
 
 class Part(Strict, frozen=True):
-    """The file to which the call's data belongs, and the data's offset in it."""
+    """The parameters of an upload call: the hash of the file, and the offset of the uploaded bytes in it."""
 
     sha256: Sha256
     start: Count
@@ -52,34 +52,36 @@ class Piece(Strict, frozen=True):
 
 def overview(transaction: DatabaseTransaction, request: PatientRequest) -> Overview:
     """Return the teams, the threads that the caller may read, and the patient's tips."""
-    known = teams.by_id(transaction)
-    readable = [one for one in threads.of_patient(transaction, request.patient) if _may_read(request, one)]
-    can_write = request.is_registered or bool(readable)
+    teams_by_id = teams.by_id(transaction)
+    readable_threads = [
+        thread for thread in threads.of_patient(transaction, request.patient) if _may_read(request, thread)
+    ]
+    can_write = request.is_registered or bool(readable_threads)
     return Overview(
-        {one.id: one.name for one in known.values() if one.is_open and can_write},
-        [_summary(one, known, request) for one in readable],
+        {team.id: team.name for team in teams_by_id.values() if team.is_open and can_write},
+        [_summary(thread, teams_by_id, request) for thread in readable_threads],
         tips.subscription_of(transaction, request.patient),
-        [replace(one, recipients=0) for one in tips.received_by(transaction, request.patient)],
+        [replace(tip, recipients=0) for tip in tips.received_by(transaction, request.patient)],
     )
 
 
 def read(transaction: DatabaseTransaction, request: PatientRequest) -> Conversation:
     """Return a thread with its messages."""
-    thread = _readable(transaction, request, request.value)
+    thread = _require_readable(transaction, request, request.value)
     summary = _summary(thread, teams.by_id(transaction), request)
     return Conversation(summary, threads.messages_of(transaction, thread))
 
 
 def mark_read(transaction: DatabaseTransaction, request: PatientRequest) -> None:
     """Record how far the caller has read a thread."""
-    thread, reader = _readable(transaction, request, request.value.thread), request.signer.hex()
+    thread, reader = _require_readable(transaction, request, request.value.thread), request.signer.hex()
     if (number := min(request.value.number, thread.count)) > thread.read.get(reader, 0):
         threads.save(transaction, replace(thread, read=thread.read | {reader: number}))
 
 
 def hide(transaction: DatabaseTransaction, request: PatientRequest) -> None:
     """Hide a thread from all representatives. Only the patient may do this."""
-    thread = _readable(transaction, request, request.value)
+    thread = _require_readable(transaction, request, request.value)
     if request.signer != request.patient:
         raise UNKNOWN_THREAD("only the patient can hide a conversation")
     threads.save(transaction, replace(thread, is_shared=False, representative=None))
@@ -91,10 +93,10 @@ def send(transaction: DatabaseTransaction, request: PatientRequest) -> str:
     if draft.thread is None:
         _require_registered(transaction, request)
     else:
-        _readable(transaction, request, draft.thread)
+        _require_readable(transaction, request, draft.thread)
 
     def content_of(file: FileReference) -> bytes:
-        return files.Upload(transaction, request.patient, request.signer, file.sha256).take(file)
+        return files.Upload(transaction, request.patient, request.signer, file.sha256).assemble(file)
 
     name = "" if request.signer == request.patient else draft.name.strip()
     writer = Writer(request.signer.hex(), request.capacity, name)
@@ -114,13 +116,15 @@ def upload(transaction: DatabaseTransaction, request: PatientRequest) -> None:
 
 def received(transaction: DatabaseTransaction, request: PatientRequest) -> int:
     """Return the offset from which an interrupted upload continues."""
-    return files.Upload(transaction, request.patient, request.signer, request.value).received()
+    return files.Upload(transaction, request.patient, request.signer, request.value).received_bytes()
 
 
 def download(transaction: DatabaseTransaction, request: PatientRequest) -> bytes:
     """Return a piece of an attachment."""
     piece: Piece = request.value
-    return files.piece(transaction, _readable(transaction, request, piece.thread), piece.sha256, piece.number)
+    return files.piece(
+        transaction, _require_readable(transaction, request, piece.thread), piece.sha256, piece.number
+    )
 
 
 def subscribe(transaction: DatabaseTransaction, request: PatientRequest) -> Subscription:
@@ -136,26 +140,28 @@ def _may_read(request: PatientRequest, thread: Thread) -> bool:
     return request.signer == request.patient or thread.is_open_to(request.signer, request.capacity)
 
 
-def _readable(transaction: DatabaseTransaction, request: PatientRequest, thread: str) -> Thread:
-    found = threads.get(transaction, thread)
-    if not _may_read(request, found):
-        raise UNKNOWN_THREAD(thread)
-    return found
+def _require_readable(transaction: DatabaseTransaction, request: PatientRequest, thread_id: str) -> Thread:
+    stored_thread = threads.get(transaction, thread_id)
+    if not _may_read(request, stored_thread):
+        raise UNKNOWN_THREAD(thread_id)
+    return stored_thread
 
 
 def _require_registered(transaction: DatabaseTransaction, request: PatientRequest) -> None:
-    """Accept the institution's patients, and those who already have a thread there, if it has any team."""
+    """Raise Refused unless the institution has a team, and the patient is registered there or already has a thread
+    there.
+    """
     is_known = request.is_registered or any(
-        _may_read(request, one) for one in threads.of_patient(transaction, request.patient)
+        _may_read(request, thread) for thread in threads.of_patient(transaction, request.patient)
     )
     if not is_known or not teams.by_id(transaction):
         raise NOT_REGISTERED(request.patient.hex())
 
 
-def _summary(thread: Thread, known: dict[str, Team], request: PatientRequest) -> Summary:
+def _summary(thread: Thread, teams_by_id: dict[str, Team], request: PatientRequest) -> Summary:
     return Summary(
         id=thread.id,
-        team=known[thread.team].name,
+        team=teams_by_id[thread.team].name,
         subject=thread.subject,
         medication=thread.medication,
         is_shared=thread.is_shared,

@@ -40,8 +40,8 @@ from consilium.applications.prescription.workflows import (
 from consilium.applications.prescription.workflows.dispensing_point import (
     SlipOption,
     Slips,
-    counter,
     desk,
+    dispensing_point_for,
     onlooker,
     prompt_for_slip,
     with_error_origin,
@@ -79,7 +79,7 @@ def _doctor(
     return open_wallet(doctor_wallet, doctor_passphrase_file)
 
 
-def _prescribed(
+def _order_or_file(
     prescription_file: Annotated[
         Path | None,
         argument(
@@ -118,7 +118,7 @@ def _prescribed(
         bytes | None,
         variant(
             options.Patient,
-            "The patient's account, for checking their chart. Their export and erasure then reach the prescription.",
+            "The patient's account, for checking their chart. Their export and erasure then cover the prescription.",
         ),
     ] = None,
     code: Annotated[
@@ -169,7 +169,7 @@ async def issue(
     chosen: Node,
     report: Report,
     doctor: Annotated[Wallet, Made(_doctor)],
-    prescribed: Annotated[typed_orders.Order | Path, Made(_prescribed)],
+    prescribed: Annotated[typed_orders.Order | Path, Made(_order_or_file)],
     until: UntilOption = None,
     replaces: Annotated[
         str | None, option("--replaces SLIP", "The slip of the prescription that this one replaces and ends.")
@@ -216,42 +216,44 @@ async def issue(
     If the order names the patient's account, the doctor first reads the chart, which the access log shows. A critical
     alert, such as an allergy, stops the command. This check is not a certified medical device.
     """
-    here = counter(session, chosen, report, slips)
+    dispensing_point = dispensing_point_for(session, chosen, report, slips)
     if isinstance(prescribed, typed_orders.Order) and prescribed.account is not None:
         await require_linkable(session, prescribed.account)
-    before = None if replaces is None else await here.slips.find(replaces)
-    skipped: list[fhir.Order] = []
-    review = order_marks.Review(not_duplicate, saved_slips=here.slips.undispensed_for)
+    replaced_status = None if replaces is None else await dispensing_point.slips.find(replaces)
+    skipped_orders: list[fhir.Order] = []
+    review = order_marks.Review(not_duplicate, saved_slips=dispensing_point.slips.undispensed_for)
     tables = await terminology_of(chosen, session)
-    with with_error_origin(report), issuing.naming(prescribed):
-        wanted = await orders.ordered(
-            session, prescribed, doctor.label, until, country, skipped.append, tables
+    with with_error_origin(report), issuing.errors_naming_file(prescribed):
+        new_orders = await orders.parse_orders(
+            session, prescribed, doctor.label, until, country, skipped_orders.append, tables
         )
-    if before is not None and len(wanted) > 1:
+    if replaced_status is not None and len(new_orders) > 1:
         raise Refused(
             "cli.bad_value",
-            f"one prescription cannot be replaced by {len(wanted)} medicines: issue them one by one",
+            f"one prescription cannot be replaced by {len(new_orders)} medicines: issue them one by one",
         )
-    if wanted[0].source:
-        report.note(f"Rules: {wanted[0].source}")
-    issued: list[printout.IssuedSlip] = []
+    if new_orders[0].source:
+        report.note(f"Rules: {new_orders[0].source}")
+    issued_slips: list[printout.IssuedSlip] = []
     with with_error_origin(report):
-        wanted = await issuing.new_orders(session, wanted, before, review, skipped.append)
-    cards = await alerts.check(session, chosen, doctor, wanted, chart, tables)
+        new_orders = await issuing.new_orders(
+            session, new_orders, replaced_status, review, skipped_orders.append
+        )
+    cards = await alerts.check(session, chosen, doctor, new_orders, chart, tables)
     for card in cards:
         report.note(card.text())
-    with with_error_origin(report, printout.answer(issued, skipped, cards)):
-        wanted = alerts.overridden(wanted, cards, override)
-    for one in wanted:
-        with with_error_origin(report, printout.answer(issued, skipped, cards)):
-            found = await issuing.issue(here, doctor, one, before, review)
-        review = review.with_sibling(found.state.key)
-        name, seen = await here.save(found)
-        directions = display.directions_of(one.prescription)
-        issued.append(printout.IssuedSlip(found.slip, seen, name, directions))
+    with with_error_origin(report, printout.answer(issued_slips, skipped_orders, cards)):
+        new_orders = alerts.with_override(new_orders, cards, override)
+    for order in new_orders:
+        with with_error_origin(report, printout.answer(issued_slips, skipped_orders, cards)):
+            status = await issuing.issue(dispensing_point, doctor, order, replaced_status, review)
+        review = review.with_sibling(status.state.key)
+        slip_name, summary = await dispensing_point.save(status)
+        directions = display.directions_of(order.prescription)
+        issued_slips.append(printout.IssuedSlip(status.slip, summary, slip_name, directions))
     if print_to is not None:
-        printout.write(print_to, issued, doctor.label)
-    return printout.answer(issued, skipped, cards)
+        printout.write(print_to, issued_slips, doctor.label)
+    return printout.answer(issued_slips, skipped_orders, cards)
 
 
 @app.command("hold", epilog=example("consilium prescription hold --node demo/node-0 --slip K7QM"))
@@ -260,8 +262,8 @@ async def hold(
     session: Session, chosen: Node, report: Report, slip: SlipArgument, *, slips: Slips = None
 ) -> Answer:
     """Put a prescription that your institution issued on hold. It cannot be dispensed until you resume it."""
-    here = counter(session, chosen, report, slips)
-    return await here.act(slip, lambda found, keep: client.hold(session, found))
+    dispensing_point = dispensing_point_for(session, chosen, report, slips)
+    return await dispensing_point.act(slip, lambda status, keep: client.hold(session, status))
 
 
 @app.command("resume", epilog=example("consilium prescription resume --node demo/node-0 --slip K7QM"))
@@ -270,8 +272,8 @@ async def resume(
     session: Session, chosen: Node, report: Report, slip: SlipArgument, *, slips: Slips = None
 ) -> Answer:
     """Resume a prescription that your institution put on hold."""
-    here = counter(session, chosen, report, slips)
-    return await here.act(slip, lambda found, keep: client.resume(session, found))
+    dispensing_point = dispensing_point_for(session, chosen, report, slips)
+    return await dispensing_point.act(slip, lambda status, keep: client.resume(session, status))
 
 
 @app.command(
@@ -301,14 +303,16 @@ async def cancel(
 
     Quantities that were already dispensed stay on record.
     """
-    here = counter(session, chosen, report, slips)
-    return await here.act(slip, lambda found, keep: client.cancel(session, found, as_patient=for_patient))
+    dispensing_point = dispensing_point_for(session, chosen, report, slips)
+    return await dispensing_point.act(
+        slip, lambda status, keep: client.cancel(session, status, as_patient=for_patient)
+    )
 
 
 # --- pharmacies -----------------------------------------------------------------------------------------------------
 
 
-def _given(
+def _dispense_input(
     amount: AmountOption = None,
     dispense_file: Annotated[
         Path | None,
@@ -321,10 +325,10 @@ def _given(
     return dispensing.DispenseInput(amount, dispense_file)
 
 
-GivenOptions = Annotated[dispensing.DispenseInput, Made(_given)]
+DispenseOptions = Annotated[dispensing.DispenseInput, Made(_dispense_input)]
 
 
-def _claimable(
+def _slip_or_permit(
     permit_file: Annotated[
         Path | None,
         option(
@@ -352,16 +356,20 @@ async def claim(
     session: Session,
     chosen: Node,
     report: Report,
-    slip: Annotated[str | Permit, Made(_claimable)],
+    slip: Annotated[str | Permit, Made(_slip_or_permit)],
     *,
     slips: Slips = None,
 ) -> Answer:
     """Claim and read a prescription, as a pharmacy. No other pharmacy can dispense it until you release it."""
-    here = counter(session, chosen, report, slips)
+    dispensing_point = dispensing_point_for(session, chosen, report, slips)
     if isinstance(slip, Permit):
-        done = await here.act(slip.view.code, lambda found, keep: client.claim(session, slip, keep=keep))
-        return Answer(done.value, f"{done.shown}\nIts short name here is {done.value['slip']}.")
-    return await here.act(slip, lambda found, keep: client.claim(session, found, keep=keep))
+        claim_answer = await dispensing_point.act(
+            slip.view.code, lambda status, keep: client.claim(session, slip, keep=keep)
+        )
+        return Answer(
+            claim_answer.value, f"{claim_answer.shown}\nIts short name here is {claim_answer.value['slip']}."
+        )
+    return await dispensing_point.act(slip, lambda status, keep: client.claim(session, status, keep=keep))
 
 
 @app.command(
@@ -378,7 +386,7 @@ async def fill(
     chosen: Node,
     report: Report,
     slip: SlipArgument,
-    given: GivenOptions,
+    given: DispenseOptions,
     packs: Annotated[
         list[str] | None,
         option(
@@ -395,13 +403,17 @@ async def fill(
     An unclaimed prescription is claimed in the same transaction. If the connection fails, repeat the command: it is
     recorded only once.
     """
-    here, given = (
-        counter(session, chosen, report, slips),
+    dispensing_point, given = (
+        dispensing_point_for(session, chosen, report, slips),
         given._replace(tables=await terminology_of(chosen, session)),
     )
     if packs:
-        return await here.give(slip, lambda found, keep: given.from_packs(here, chosen, packs, found, keep))
-    return await here.give(slip, lambda found, keep: given.by(client.fill, here, found, keep))
+        return await dispensing_point.dispense(
+            slip, lambda status, keep: given.from_packs(dispensing_point, chosen, packs, status, keep)
+        )
+    return await dispensing_point.dispense(
+        slip, lambda status, keep: given.record(client.fill, dispensing_point, status, keep)
+    )
 
 
 @app.command(
@@ -413,16 +425,18 @@ async def report_(
     chosen: Node,
     report: Report,
     slip: SlipArgument,
-    given: GivenOptions,
+    given: DispenseOptions,
     *,
     slips: Slips = None,
 ) -> Answer:
     """Report what you are preparing to dispense, so that the patient and the prescriber can see it."""
-    here, given = (
-        counter(session, chosen, report, slips),
+    dispensing_point, given = (
+        dispensing_point_for(session, chosen, report, slips),
         given._replace(tables=await terminology_of(chosen, session)),
     )
-    return await here.act(slip, lambda found, keep: given.by(client.report, here, found, keep))
+    return await dispensing_point.act(
+        slip, lambda status, keep: given.record(client.report, dispensing_point, status, keep)
+    )
 
 
 @app.command("release", epilog=example("consilium prescription release --node demo/node-1 --slip K7QM"))
@@ -434,8 +448,8 @@ async def release(
 
     If a pharmacy has been inactive for 30 days, the issuer or a holder of the slip can force the release.
     """
-    here = counter(session, chosen, report, slips)
-    return await here.act(slip, lambda found, keep: client.release(session, found))
+    dispensing_point = dispensing_point_for(session, chosen, report, slips)
+    return await dispensing_point.act(slip, lambda status, keep: client.release(session, status))
 
 
 @app.command(
@@ -453,9 +467,9 @@ async def transfer(
     slips: Slips = None,
 ) -> Answer:
     """Transfer a prescription that you hold to another pharmacy. Send it the code that this command prints."""
-    here = counter(session, chosen, report, slips)
-    answer = await here.act(slip, lambda found, keep: client.transfer(session, found, to))
-    code = (await here.slips.find(slip)).view.code
+    dispensing_point = dispensing_point_for(session, chosen, report, slips)
+    answer = await dispensing_point.act(slip, lambda status, keep: client.transfer(session, status, to))
+    code = (await dispensing_point.slips.find(slip)).view.code
     return Answer({**answer.value, "code": code}, f"{answer.shown}\nThe code for {to.hex()}: {code}")
 
 
@@ -470,8 +484,8 @@ async def reverse(
     slips: Slips = None,
 ) -> Answer:
     """Reverse your pharmacy's last dispensing because the medicine was not collected."""
-    here = counter(session, chosen, report, slips)
-    return await here.act(slip, lambda found, keep: client.reverse(session, found, keep=keep))
+    dispensing_point = dispensing_point_for(session, chosen, report, slips)
+    return await dispensing_point.act(slip, lambda status, keep: client.reverse(session, status, keep=keep))
 
 
 @app.command(
@@ -483,13 +497,13 @@ async def supply(
     chosen: Node,
     report: Report,
     slip: SlipArgument,
-    given: GivenOptions,
+    given: DispenseOptions,
     at: Annotated[
         int | None,
         option(
             "--at TIME",
             "When it was supplied, such as 2026-12-24T09:30+01:00.",
-            parser=dispensing.past,
+            parser=dispensing.parse_past_time,
             show_default="now",
         ),
     ] = None,
@@ -500,9 +514,11 @@ async def supply(
 
     The supply is accepted even if it exceeds the remaining quantity. The excess is recorded and shown.
     """
-    here = counter(session, chosen, report, slips)
+    dispensing_point = dispensing_point_for(session, chosen, report, slips)
     given = given._replace(tables=await terminology_of(chosen, session))
-    return await here.give(slip, lambda found, keep: given.by(client.supply, here, found, keep, at_ms=at))
+    return await dispensing_point.dispense(
+        slip, lambda status, keep: given.record(client.supply, dispensing_point, status, keep, at_ms=at)
+    )
 
 
 # --- holders of a slip ------------------------------------------------------------------------------------------------
@@ -535,11 +551,11 @@ async def show(
     slips: Slips = None,
 ) -> Answer:
     """Show a prescription, what has been dispensed, and which pharmacy holds it."""
-    here = counter(session, chosen, report, slips)
-    found, answer = await here.show(slip, whole=keep)
+    dispensing_point = dispensing_point_for(session, chosen, report, slips)
+    status, answer = await dispensing_point.show(slip, save_full_slip=keep)
     if fhir is not None:
-        written = fhir_export.write_all(found, await session.tip_ms())
-        write_new(fhir, fhir_export.as_xml(written) if fhir.suffix == ".xml" else written, SECRET_MODE)
+        fhir_json = fhir_export.write_all(status, await session.tip_ms())
+        write_new(fhir, fhir_export.as_xml(fhir_json) if fhir.suffix == ".xml" else fhir_json, SECRET_MODE)
     return answer
 
 
@@ -579,12 +595,16 @@ async def list_(
     A patient sees their medication list, a practice what it has prescribed, and a pharmacy the prescriptions it
     handles.
     """
-    here = counter(session, chosen, report, slips)
-    found = await medication_list.of_slips(here, doctor)
+    dispensing_point = dispensing_point_for(session, chosen, report, slips)
+    medications = await medication_list.of_slips(dispensing_point, doctor)
     if chart is not None:
-        found = medication_list.with_chart(found, chart)
-    checked = None if interactions_file is None else medication_list.checked(found, interactions_file)
-    return medication_list.answer(found, checked)
+        medications = medication_list.with_chart(medications, chart)
+    interaction_check = (
+        None
+        if interactions_file is None
+        else medication_list.check_interactions(medications, interactions_file)
+    )
+    return medication_list.answer(medications, interaction_check)
 
 
 @app.command(
@@ -606,12 +626,14 @@ async def allow(
     slips: Slips = None,
 ) -> Answer:
     """Write a permit that lets one pharmacy claim your prescription. The pharmacy cannot pass it on."""
-    here = counter(session, chosen, report, slips)
+    dispensing_point = dispensing_point_for(session, chosen, report, slips)
     with with_error_origin(report):
-        permit = await client.allow(session, require_whole(await here.slips.find(slip)), pharmacy, until)
+        permit = await client.allow(
+            session, require_whole(await dispensing_point.slips.find(slip)), pharmacy, until
+        )
     write_new(out, permits.write(permit), SECRET_MODE)
-    told = f"{out}: send it to {pharmacy.hex()}, which can claim the prescription until {when(until)}"
-    return Answer({"file": str(out), "pharmacy": pharmacy.hex(), "until_ms": until}, told)
+    message = f"{out}: send it to {pharmacy.hex()}, which can claim the prescription until {when(until)}"
+    return Answer({"file": str(out), "pharmacy": pharmacy.hex(), "until_ms": until}, message)
 
 
 # --- accreditation and clean-up ---------------------------------------------------------------------------------------
@@ -638,9 +660,9 @@ async def accredit(
 
     An end date in the past revokes it. A doctor and their institution must both be accredited.
     """
-    done = await client.accredit(session, subject, task, until)
+    committed_transaction = await client.accredit(session, subject, task, until)
     return Answer(
-        {"subject": subject.hex(), "task": task, "until_ms": until, **committed(done)},
+        {"subject": subject.hex(), "task": task, "until_ms": until, **committed(committed_transaction)},
         f"{subject.hex()} may {task} until {when(until)}",
     )
 
@@ -652,5 +674,5 @@ async def clear(session: Session, chosen: Node, report: Report, *, slips: Slips 
 
     Their final status stays in the local folder.
     """
-    here = counter(session, chosen, report, slips)
-    return await medication_list.clear(here)
+    dispensing_point = dispensing_point_for(session, chosen, report, slips)
+    return await medication_list.clear(dispensing_point)

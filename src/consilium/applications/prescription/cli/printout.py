@@ -14,8 +14,8 @@ from consilium.appkit import Answer, qr
 from consilium.applications.prescription.formats.fhir import Order
 from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
-from consilium.applications.prescription.workflows.dispensing_point import value
-from consilium.applications.prescription.workflows.status_text import details, ordered
+from consilium.applications.prescription.workflows.dispensing_point import summary_json
+from consilium.applications.prescription.workflows.status_text import details, format_prescribed
 from consilium.client import SECRET_MODE, write_new
 
 if TYPE_CHECKING:
@@ -54,48 +54,57 @@ class IssuedSlip(NamedTuple):
 
     def value(self) -> dict[str, Any]:
         """Return the slip as JSON fields."""
-        return {"code": self.slip.code, "link": self.slip.link(), **value(self.called, self.seen)}
+        return {"code": self.slip.code, "link": self.slip.link(), **summary_json(self.called, self.seen)}
 
 
 def answer(
     issued: Sequence[IssuedSlip], skipped: Sequence[Order] = (), cards: Sequence[decision_support.Card] = ()
 ) -> Answer:
-    """Describe the slips that were issued, and the requests that were skipped. The JSON also has the `cards`."""
-    parts: list[RenderableType] = []
-    for one in issued:
-        parts += [
-            Text(f"{one.seen.medicine}: {ordered(one.seen)} until {one.seen.last_day}, at any pharmacy."),
-            *map(Text, details(one.seen)),
-            qr.shown(one.slip.link()),
-            f"Slip: {one.slip.code}",
-            f"Link: {one.slip.link()}",
+    """Return the command's output: the issued slips and the skipped requests. The JSON also has the decision support
+    cards.
+    """
+    output_parts: list[RenderableType] = []
+    for issued_slip in issued:
+        output_parts += [
+            Text(
+                f"{issued_slip.seen.medicine}: {format_prescribed(issued_slip.seen)} until {issued_slip.seen.last_day}, at any pharmacy."
+            ),
+            *map(Text, details(issued_slip.seen)),
+            qr.shown(issued_slip.slip.link()),
+            f"Slip: {issued_slip.slip.code}",
+            f"Link: {issued_slip.slip.link()}",
         ]
-    if parts:
-        parts.append("Give the slip to the patient. Anyone who has it can collect the medicine.")
-    ended = [
-        {"request": one.prescription.request, "medicine": one.prescription.medicine, "status": one.status}
-        for one in skipped
+    if output_parts:
+        output_parts.append("Give the slip to the patient. Anyone who has it can collect the medicine.")
+    skipped_requests = [
+        {
+            "request": order.prescription.request,
+            "medicine": order.prescription.medicine,
+            "status": order.status,
+        }
+        for order in skipped
     ]
-    parts += [
-        Text("Not issued: {medicine} ({request}), because it is {status}.".format_map(one)) for one in ended
+    output_parts += [
+        Text("Not issued: {medicine} ({request}), because it is {status}.".format_map(skipped_request))
+        for skipped_request in skipped_requests
     ]
-    result = {"slips": [one.value() for one in issued], "skipped": ended}
-    return Answer({**result, "cards": [one.to_json() for one in cards]}, Group(*parts))
+    json_value = {"slips": [issued_slip.value() for issued_slip in issued], "skipped": skipped_requests}
+    return Answer({**json_value, "cards": [card.to_json() for card in cards]}, Group(*output_parts))
 
 
 def write(path: Path, issued: Sequence[IssuedSlip], doctor: str) -> None:
     """Write the slips to a printable HTML page. Raises Refused `cli.unwritable`."""
-    slips = "\n".join(
+    slips_html = "\n".join(
         _SLIP.format(
-            picture=qr.inline(one.slip.link()),
-            medicine=escape(one.seen.product or one.seen.medicine),
-            patient=escape(one.seen.patient),
-            amount=escape(ordered(one.seen)),
-            directions=escape(one.directions),
-            last_day=one.seen.last_day,
+            picture=qr.inline(issued_slip.slip.link()),
+            medicine=escape(issued_slip.seen.product or issued_slip.seen.medicine),
+            patient=escape(issued_slip.seen.patient),
+            amount=escape(format_prescribed(issued_slip.seen)),
+            directions=escape(issued_slip.directions),
+            last_day=issued_slip.seen.last_day,
             doctor=escape(doctor),
-            code=one.slip.code,
+            code=issued_slip.slip.code,
         )
-        for one in issued
+        for issued_slip in issued
     )
-    write_new(path, _PAGE.format(slips=slips).encode(), SECRET_MODE)
+    write_new(path, _PAGE.format(slips=slips_html).encode(), SECRET_MODE)

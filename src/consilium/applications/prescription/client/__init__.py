@@ -2,7 +2,7 @@
 
     issued = await issue(clinic, doctor, prescription, limits)      # the patient is given `issued.slip.code`
     filled = await fill(pharmacy, slip.read("K7QM-…"), dispenses)   # any pharmacy; claims it if it is unclaimed
-    found = await show(clinic, issued.slip.view)                    # the prescriber sees what was dispensed
+    status = await show(clinic, issued.slip.view)                   # the prescriber sees what was dispensed
 
 Each function takes either a slip, whose current state it looks up, or the result of an earlier call. An operation
 on a stale result fails with `prescription.unknown`, so nothing happens twice.
@@ -30,7 +30,7 @@ from consilium.applications.prescription.client import dispense_checks, order_ma
 from consilium.applications.prescription.client.order_marks import Review as Review
 from consilium.applications.prescription.client.queries import (
     SlipStatus as SlipStatus,
-    known as ledger,
+    cached_state as ledger,
     look as look,
     read_note,
     show as show,
@@ -40,11 +40,11 @@ from consilium.applications.prescription.client.submission import (
     Keep,
     Unfinished as Unfinished,
     act,
+    dry_run,
     redeliver,
-    rehearsed,
-    settled,
     signed_for,
-    submitted,
+    submit_and_deliver,
+    submit_operations,
 )
 from consilium.applications.prescription.errors import NO_AMOUNT
 from consilium.applications.prescription.formats import fhir
@@ -134,7 +134,7 @@ async def issue(
         prescription=prescription,
         limits=limits,
         signed_ms=time_ms,
-        who=await ledger(session, {}).judge(partial(checks.key_owner, key=doctor.signing.public)),
+        doctor_id=await ledger(session, {}).judge(partial(checks.key_owner, key=doctor.signing.public)),
     )
     return await issue_signed(session, slip, text, replaces=replaces, review=review, others=others, keep=keep)
 
@@ -169,34 +169,38 @@ async def issue_signed(
     await _require_not_erased(session, text)
     time_ms = await session.tip_ms()
     if time_ms >= text.limits.until_ms:
-        raise contract.BAD_LIMITS("its last day has passed")
-    known = ledger(session, {contract.SLIPS.key(slip.place(0)): None})
-    rule = partial(checks.require_text, text=text, key=slip.signing.public, clinic=session.identity)
-    await known.judge(partial(rule, chain_id=session.chain_id))
-    sealed = document.seal_text(slip.document_key, text)
-    issuing = ledger_limits.issue(slip, text.limits, letter_digest(sealed), time_ms)
-    operations = [operation("prescription.issue", issuing)]
-    before = None if replaces is None else await _found(session, replaces)
-    if before is not None:
-        operations.insert(0, operation("prescription.cancel", contract.Cancel(*before.names(), True, None)))
-        known = before.known
-    check = partial(
-        order_marks.reserve, session, text.prescription, slip.signing.public, before, review, time_ms
+        raise contract.BAD_LIMITS("the prescription's last day has passed")
+    ledger_state = ledger(session, {contract.SLIPS.key(slip.place(0)): None})
+    check_text = partial(checks.require_text, text=text, key=slip.signing.public, clinic=session.identity)
+    await ledger_state.judge(partial(check_text, chain_id=session.chain_id))
+    encrypted_text = document.seal_text(slip.document_key, text)
+    issue_body = ledger_limits.issue(slip, text.limits, letter_digest(encrypted_text), time_ms)
+    operations = [operation("prescription.issue", issue_body)]
+    replaced_status = None if replaces is None else await _status_of(session, replaces)
+    if replaced_status is not None:
+        operations.insert(
+            0, operation("prescription.cancel", contract.Cancel(*replaced_status.names(), True, None))
+        )
+        ledger_state = replaced_status.known
+    reserve_marks = partial(
+        order_marks.reserve, session, text.prescription, slip.signing.public, replaced_status, review, time_ms
     )
-    marks = await check()
+    marks = await reserve_marks()
     operations += [operation("prescription.issue", mark) for mark in marks]
-    known = known.after([(contract.SLIPS.key(mark.place), None) for mark in marks])
-    await rehearsed(session, known, operations, time_ms)
-    slip.remember(letter_digest(sealed), text)
+    ledger_state = ledger_state.after([(contract.SLIPS.key(mark.place), None) for mark in marks])
+    await dry_run(session, ledger_state, operations, time_ms)
+    slip.remember(letter_digest(encrypted_text), text)
     try:
-        found = await submitted(
-            session, slip, operations, known, 0, {contract.TEXT_LETTER: sealed}, others, keep
+        status = await submit_and_deliver(
+            session, slip, operations, ledger_state, 0, {contract.TEXT_LETTER: encrypted_text}, others, keep
         )
     except Refused as refusal:
         if refusal.code == contract.PLACE_TAKEN.code:
-            await check()  # A concurrent command took a mark first. This raises the error for a duplicate.
+            await (
+                reserve_marks()
+            )  # A concurrent command took a mark first. This raises the error for a duplicate.
         raise
-    return replace(found, text=text, note=Note())
+    return replace(status, text=text, note=Note())
 
 
 def sign_draft(doctor: Wallet, chain_id: bytes, draft: bytes) -> bytes:
@@ -214,7 +218,7 @@ def sign_draft(doctor: Wallet, chain_id: bytes, draft: bytes) -> bytes:
         Refused: `codec.*` if the draft is malformed.
     """
     text = codec.decode(draft, Text, texts.OPEN_BYTES_MAX)
-    signed = document.sign_text(
+    signed_text = document.sign_text(
         doctor,
         chain_id,
         key=text.key,
@@ -222,9 +226,9 @@ def sign_draft(doctor: Wallet, chain_id: bytes, draft: bytes) -> bytes:
         prescription=text.prescription,
         limits=text.limits,
         signed_ms=text.signed_ms,
-        who=text.doctor,
+        doctor_id=text.doctor,
     )
-    return codec.encode(signed)
+    return codec.encode(signed_text)
 
 
 async def hold(session: Session, slip: View | SlipStatus) -> SlipStatus:
@@ -239,8 +243,8 @@ async def hold(session: Session, slip: View | SlipStatus) -> SlipStatus:
     Raises:
         Refused: `prescription.*`, and as `Session.submit`.
     """
-    found = await _found(session, slip)
-    return await act(session, found, "prescription.hold", contract.Hold(*found.names()))
+    status = await _status_of(session, slip)
+    return await act(session, status, "prescription.hold", contract.Hold(*status.names()))
 
 
 async def resume(session: Session, slip: View | SlipStatus) -> SlipStatus:
@@ -256,8 +260,8 @@ async def resume(session: Session, slip: View | SlipStatus) -> SlipStatus:
         Refused: `prescription.unknown`, `prescription.not_the_prescriber`, `prescription.place_taken`, and as
             `Session.submit`.
     """
-    found = await _found(session, slip)
-    return await act(session, found, "prescription.resume", contract.Resume(*found.names()))
+    status = await _status_of(session, slip)
+    return await act(session, status, "prescription.resume", contract.Resume(*status.names()))
 
 
 async def cancel(session: Session, slip: View | SlipStatus, *, as_patient: bool = False) -> SlipStatus:
@@ -274,11 +278,11 @@ async def cancel(session: Session, slip: View | SlipStatus, *, as_patient: bool 
     Raises:
         Refused: `prescription.not_the_prescriber`, `prescription.with_a_pharmacy`.
     """
-    found = await _found(session, slip)
-    body = contract.Cancel(*found.names(), False, None)
+    status = await _status_of(session, slip)
+    body = contract.Cancel(*status.names(), False, None)
     if as_patient:
-        body = signed_for(session, found.slip, "prescription.cancel", body, await session.tip_ms())
-    return await act(session, found, "prescription.cancel", body)
+        body = signed_for(session, status.slip, "prescription.cancel", body, await session.tip_ms())
+    return await act(session, status, "prescription.cancel", body)
 
 
 # --- patients -------------------------------------------------------------------------------------------------------
@@ -303,12 +307,14 @@ async def allow(session: Session, slip: Slip | SlipStatus, pharmacy: bytes, not_
     Raises:
         Refused: `prescription.look_only` without the full slip, and as `look`.
     """
-    found = await _found(session, slip)
-    bare = contract.Claim(*found.names(), carried.UNSIGNED)
-    key, end_ms = slips.require_whole(found.slip).signing, not_after_ms + -not_after_ms % DAY_MS
-    chain = session.chain_id
-    signed = carried.sign(key, chain, "prescription.claim", bare, not_after_ms=end_ms, carrier=pharmacy)
-    return Permit(found.slip.view, signed)
+    status = await _status_of(session, slip)
+    unsigned_claim = contract.Claim(*status.names(), carried.UNSIGNED)
+    key, end_ms = slips.require_whole(status.slip).signing, not_after_ms + -not_after_ms % DAY_MS
+    chain_id = session.chain_id
+    signed_claim = carried.sign(
+        key, chain_id, "prescription.claim", unsigned_claim, not_after_ms=end_ms, carrier=pharmacy
+    )
+    return Permit(status.slip.view, signed_claim)
 
 
 # --- pharmacies -----------------------------------------------------------------------------------------------------
@@ -339,25 +345,25 @@ async def claim(
     """
     time_ms = await session.tip_ms()
     if not isinstance(slip, Permit):
-        found = await _found(session, slip)
-        claiming = _claiming(session, found, time_ms)
-        await rehearsed(session, found.known, [claiming], time_ms)
-        found = await show(session, found, others=others)
-        _require_fillable(found, time_ms)
-        await _require_not_erased(session, _text(found))
-        return await settled(session, found, [claiming], others=others, keep=keep)
-    found = await look(session, slip.view)
-    claiming = operation("prescription.claim", slip.claim.body)
-    await rehearsed(session, found.known, [claiming], time_ms)
-    found = await settled(session, found, [claiming], others=others, keep=keep)
+        status = await _status_of(session, slip)
+        claim_operation = _claim_operation(session, status, time_ms)
+        await dry_run(session, status.known, [claim_operation], time_ms)
+        status = await show(session, status, others=others)
+        _require_fillable(status, time_ms)
+        await _require_not_erased(session, _require_text(status))
+        return await submit_operations(session, status, [claim_operation], other_nodes=others, keep=keep)
+    status = await look(session, slip.view)
+    claim_operation = operation("prescription.claim", slip.claim.body)
+    await dry_run(session, status.known, [claim_operation], time_ms)
+    status = await submit_operations(session, status, [claim_operation], other_nodes=others, keep=keep)
     try:
-        found = await show(session, found, others=others)
-        _require_fillable(found, time_ms)
-        await _require_not_erased(session, _text(found))
+        status = await show(session, status, others=others)
+        _require_fillable(status, time_ms)
+        await _require_not_erased(session, _require_text(status))
     except Refused:
-        await release(session, found)
+        await release(session, status)
         raise
-    return found
+    return status
 
 
 async def fill(
@@ -388,39 +394,46 @@ async def fill(
     Raises:
         Refused: `prescription.more_than_prescribed`, `prescription.too_early`, `prescription.not_the_holder`.
     """
-    found, time_ms, operations = await _found(session, slip), await session.tip_ms(), list[Operation]()
-    if found.state.pharmacy is None and isinstance(found.slip, Slip):
-        operations.append(_claiming(session, found, time_ms))
-    names = found.names(len(operations))
+    status, time_ms, operations = await _status_of(session, slip), await session.tip_ms(), list[Operation]()
+    if status.state.pharmacy is None and isinstance(status.slip, Slip):
+        operations.append(_claim_operation(session, status, time_ms))
+    names = status.names(len(operations))
     is_reported = not dispenses and amount is None
     # First report the errors that the ledger would raise for any quantity.
-    least = contract.Fill(*names, 1, None if is_reported else bytes(32), fact)
+    minimal_fill = contract.Fill(*names, 1, None if is_reported else bytes(32), fact)
     try:
-        await rehearsed(session, found.known, [*operations, operation("prescription.fill", least)], time_ms)
+        await dry_run(
+            session, status.known, [*operations, operation("prescription.fill", minimal_fill)], time_ms
+        )
     except Refused as refusal:
         if refusal.code == contract.TOO_EARLY.code:  # The ledger knows only a rounded interval.
-            found = await show(session, found, others=others)
+            status = await show(session, status, others=others)
             refusal.detail = (
-                dispense_checks.next_fill(_text(found), found.note or Note(), time_ms) or refusal.detail
+                dispense_checks.next_fill(_require_text(status), status.note or Note(), time_ms)
+                or refusal.detail
             )
         raise
-    found = await show(session, found, others=others)
-    await _require_not_erased(session, _text(found))
+    status = await show(session, status, others=others)
+    await _require_not_erased(session, _require_text(status))
     if is_reported:
-        note, sealed = await read_note(session, found, contract.REPORT_LETTER, others), None
-        given = note.entries[-1].amount
-        _require_fillable(found, time_ms)
+        note, encrypted_note = await read_note(session, status, contract.REPORT_LETTER, others), None
+        quantity = note.entries[-1].amount
+        _require_fillable(status, time_ms)
         with reading():
-            checks.require_amount_left(_text(found).limits, found.note or Note(), given, time_ms)
+            checks.require_amount_left(_require_text(status).limits, status.note or Note(), quantity, time_ms)
     else:
-        note, given = _checked_dispensing(session, found, dispenses, amount, time_ms, tables)
-        sealed = _sealed(found, note)
-    digest = None if sealed is None else letter_digest(sealed)
+        note, quantity = _checked_dispensing(session, status, dispenses, amount, time_ms, tables)
+        encrypted_note = _encrypt_note(status, note)
+    digest = None if encrypted_note is None else letter_digest(encrypted_note)
     operations.append(
-        operation("prescription.fill", contract.Fill(*names, _parts(found, given), digest, fact))
+        operation(
+            "prescription.fill", contract.Fill(*names, _to_ledger_parts(status, quantity), digest, fact)
+        )
     )
-    left = {} if sealed is None else {contract.NOTE_LETTER: sealed}
-    return await settled(session, replace(found, note=note), operations, left, others, keep)
+    private_texts = {} if encrypted_note is None else {contract.NOTE_LETTER: encrypted_note}
+    return await submit_operations(
+        session, replace(status, note=note), operations, private_texts, others, keep
+    )
 
 
 async def report(
@@ -451,15 +464,19 @@ async def report(
     Raises:
         Refused: `prescription.*`, and as `Session.submit`.
     """
-    found, time_ms = await _found(session, slip), await session.tip_ms()
-    least = operation("prescription.report", contract.Report(*found.names(), bytes(32)))
-    await rehearsed(session, found.known, [least], time_ms)
-    found = await show(session, found, others=others)
-    note, _ = _checked_dispensing(session, found, dispenses, amount, time_ms, tables)
-    await _require_not_erased(session, _text(found))
-    sealed = _sealed(found, note)
-    reporting = operation("prescription.report", contract.Report(*found.names(), letter_digest(sealed)))
-    return await settled(session, found, [reporting], {contract.REPORT_LETTER: sealed}, others, keep)
+    status, time_ms = await _status_of(session, slip), await session.tip_ms()
+    trial_operation = operation("prescription.report", contract.Report(*status.names(), bytes(32)))
+    await dry_run(session, status.known, [trial_operation], time_ms)
+    status = await show(session, status, others=others)
+    note, _ = _checked_dispensing(session, status, dispenses, amount, time_ms, tables)
+    await _require_not_erased(session, _require_text(status))
+    encrypted_note = _encrypt_note(status, note)
+    report_operation = operation(
+        "prescription.report", contract.Report(*status.names(), letter_digest(encrypted_note))
+    )
+    return await submit_operations(
+        session, status, [report_operation], {contract.REPORT_LETTER: encrypted_note}, others, keep
+    )
 
 
 async def release(session: Session, slip: View | SlipStatus) -> SlipStatus:
@@ -477,11 +494,11 @@ async def release(session: Session, slip: View | SlipStatus) -> SlipStatus:
         Refused: `prescription.unknown`, `prescription.place_taken`, `prescription.not_the_holder`,
             `prescription.with_a_pharmacy`, `prescription.not_signed_for`, and as `Session.submit`.
     """
-    found = await _found(session, slip)
-    body = contract.Release(*found.names(), None)
-    if session.identity not in (found.state.pharmacy, found.state.clinic) and isinstance(found.slip, Slip):
-        body = signed_for(session, found.slip, "prescription.release", body, await session.tip_ms())
-    return await act(session, found, "prescription.release", body)
+    status = await _status_of(session, slip)
+    body = contract.Release(*status.names(), None)
+    if session.identity not in (status.state.pharmacy, status.state.clinic) and isinstance(status.slip, Slip):
+        body = signed_for(session, status.slip, "prescription.release", body, await session.tip_ms())
+    return await act(session, status, "prescription.release", body)
 
 
 async def transfer(session: Session, slip: View | SlipStatus, to: bytes) -> SlipStatus:
@@ -497,10 +514,10 @@ async def transfer(session: Session, slip: View | SlipStatus, to: bytes) -> Slip
     Raises:
         Refused: `prescription.*`, and as `Session.submit`.
     """
-    found = await show(session, await _found(session, slip))
+    status = await show(session, await _status_of(session, slip))
     with reading():
-        checks.require_transfers(_text(found).limits, ledger_limits.transfers(found.state) + 1)
-    return await act(session, found, "prescription.transfer", contract.Transfer(*found.names(), to))
+        checks.require_transfers(_require_text(status).limits, ledger_limits.transfers(status.state) + 1)
+    return await act(session, status, "prescription.transfer", contract.Transfer(*status.names(), to))
 
 
 async def reverse(
@@ -520,16 +537,20 @@ async def reverse(
         Refused: `prescription.unknown`, `prescription.place_taken`, `prescription.nothing_to_reverse`, and as
             `Session.submit`.
     """
-    found, time_ms = await _found(session, slip), await session.tip_ms()
-    least = operation("prescription.reverse", contract.Reverse(*found.names(), bytes(32)))
-    await rehearsed(session, found.known, [least], time_ms)
-    found = await show(session, found, others=others)
-    entries = (found.note or Note()).entries
-    note = _with_entry(session, found, "reverse", entries[-1].amount if entries else Decimal(0), (), time_ms)
-    sealed = _sealed(found, note)
-    reversing = operation("prescription.reverse", contract.Reverse(*found.names(), letter_digest(sealed)))
-    left = {contract.NOTE_LETTER: sealed}
-    return await settled(session, replace(found, note=note), [reversing], left, others, keep)
+    status, time_ms = await _status_of(session, slip), await session.tip_ms()
+    trial_operation = operation("prescription.reverse", contract.Reverse(*status.names(), bytes(32)))
+    await dry_run(session, status.known, [trial_operation], time_ms)
+    status = await show(session, status, others=others)
+    entries = (status.note or Note()).entries
+    note = _with_entry(session, status, "reverse", entries[-1].amount if entries else Decimal(0), (), time_ms)
+    encrypted_note = _encrypt_note(status, note)
+    reverse_operation = operation(
+        "prescription.reverse", contract.Reverse(*status.names(), letter_digest(encrypted_note))
+    )
+    private_texts = {contract.NOTE_LETTER: encrypted_note}
+    return await submit_operations(
+        session, replace(status, note=note), [reverse_operation], private_texts, others, keep
+    )
 
 
 async def supply(
@@ -561,26 +582,34 @@ async def supply(
         Refused: `prescription.not_accredited`, `prescription.unknown`, `prescription.not_signed_for`,
             `prescription.place_taken`, and as `Session.submit`.
     """
-    found = await show(session, await _found(session, slip), others=others)
-    time_ms, text, before = await session.tip_ms(), found.text, found.note or Note()
+    status = await show(session, await _status_of(session, slip), others=others)
+    time_ms, text, previous_note = await session.tip_ms(), status.text, status.note or Note()
     if text is None:  # the patient has since deleted it, so the prescribed total is unknown
-        given = sum((one.amount or Decimal(0) for one in dispenses), Decimal(0)) if amount is None else amount
+        quantity = (
+            sum((dispense.amount or Decimal(0) for dispense in dispenses), Decimal(0))
+            if amount is None
+            else amount
+        )
     else:
         with reading():
-            checks.require_dispenses(text, before, dispenses)
+            checks.require_dispenses(text, previous_note, dispenses)
             dispense_checks.require_patient_and_product(text, dispenses, tables or terminology.Tables())
-            given = amount or checks.amount_of(text, before, dispenses, time_ms, is_emergency=True)
-    note = _with_entry(session, found, "supply", amounts.require_amount(given), dispenses, time_ms)
-    sealed = _sealed(found, note)
-    parts = contract.WHOLE if text is None else _parts(found, given)
-    nameless = (contract.NO_NAME, contract.NO_NAME, parts, letter_digest(sealed))
-    bare = contract.Supply(*nameless, carried.UNSIGNED)
-    signed = signed_for(session, found.slip, "prescription.supply", bare, time_ms)
-    name, place = found.names()
-    supplying = operation("prescription.supply", msgspec.structs.replace(signed, name=name, next=place))
-    await rehearsed(session, found.known, [supplying], time_ms)
-    left = {contract.NOTE_LETTER: sealed}
-    return await settled(session, replace(found, note=note), [supplying], left, others, keep)
+            quantity = amount or checks.amount_of(text, previous_note, dispenses, time_ms, is_emergency=True)
+    note = _with_entry(session, status, "supply", amounts.require_amount(quantity), dispenses, time_ms)
+    encrypted_note = _encrypt_note(status, note)
+    parts = contract.WHOLE if text is None else _to_ledger_parts(status, quantity)
+    body_fields = (contract.NO_NAME, contract.NO_NAME, parts, letter_digest(encrypted_note))
+    unsigned_body = contract.Supply(*body_fields, carried.UNSIGNED)
+    signed_body = signed_for(session, status.slip, "prescription.supply", unsigned_body, time_ms)
+    name, next_key = status.names()
+    supply_operation = operation(
+        "prescription.supply", msgspec.structs.replace(signed_body, name=name, next=next_key)
+    )
+    await dry_run(session, status.known, [supply_operation], time_ms)
+    private_texts = {contract.NOTE_LETTER: encrypted_note}
+    return await submit_operations(
+        session, replace(status, note=note), [supply_operation], private_texts, others, keep
+    )
 
 
 async def clear(session: Session, ended: Sequence[View | SlipStatus]) -> Committed:
@@ -595,8 +624,8 @@ async def clear(session: Session, ended: Sequence[View | SlipStatus]) -> Committ
     Raises:
         Refused: `prescription.nothing_to_clear`, and as `Session.submit`.
     """
-    found = [await _found(session, one) for one in ended]
-    body = contract.Clear([one.names()[0] for one in found])
+    statuses = [await _status_of(session, slip) for slip in ended]
+    body = contract.Clear([status.names()[0] for status in statuses])
     return await session.act("prescription.clear", body, certified=True)
 
 
@@ -619,26 +648,26 @@ async def finish(session: Session, unfinished: Unfinished, *, others: Sequence[R
     return await show(session, slip, others=others)
 
 
-async def _found(session: Session, slip: View | SlipStatus) -> SlipStatus:
+async def _status_of(session: Session, slip: View | SlipStatus) -> SlipStatus:
     return await look(session, slip) if isinstance(slip, View) else slip
 
 
-def _claiming(session: Session, found: SlipStatus, time_ms: int) -> Operation:
+def _claim_operation(session: Session, status: SlipStatus, time_ms: int) -> Operation:
     """Build the claim operation for this pharmacy, signed with the slip. Raises Refused `prescription.look_only`."""
-    bare = contract.Claim(*found.names(), carried.UNSIGNED)
+    unsigned_claim = contract.Claim(*status.names(), carried.UNSIGNED)
     return operation(
-        "prescription.claim", signed_for(session, found.slip, "prescription.claim", bare, time_ms)
+        "prescription.claim", signed_for(session, status.slip, "prescription.claim", unsigned_claim, time_ms)
     )
 
 
-def _text(found: SlipStatus) -> Text:
+def _require_text(status: SlipStatus) -> Text:
     """Return the decrypted prescription.
 
     Raises Refused `prescription.not_the_holder` if the caller may not read it.
     """
-    if found.text is None:
+    if status.text is None:
         raise contract.NOT_THE_HOLDER()
-    return found.text
+    return status.text
 
 
 async def _require_not_erased(session: Session, text: Text) -> None:
@@ -646,75 +675,75 @@ async def _require_not_erased(session: Session, text: Text) -> None:
         await require_not_erased(session, patient)
 
 
-def _require_fillable(found: SlipStatus, time_ms: int) -> None:
+def _require_fillable(status: SlipStatus, time_ms: int) -> None:
     with reading():
         # Earlier releases issued requests that are not orders, and their tokens are still on the ledger.
-        fhir.require_dispensable(_text(found).prescription)
-        checks.require_time(_text(found).limits, found.note or Note(), time_ms)
+        fhir.require_dispensable(_require_text(status).prescription)
+        checks.require_time(_require_text(status).limits, status.note or Note(), time_ms)
 
 
 def _checked_dispensing(
     session: Session,
-    found: SlipStatus,
+    status: SlipStatus,
     dispenses: Sequence[Dispense],
     amount: Decimal | None,
     time_ms: int,
     tables: terminology.Tables | None,
 ) -> tuple[Note, Decimal]:
     """Validate a dispensing, and return the updated dispensing record and the quantity. Raises RefusedByReader."""
-    _require_fillable(found, time_ms)
-    text, before = _text(found), found.note or Note()
+    _require_fillable(status, time_ms)
+    text, previous_note = _require_text(status), status.note or Note()
     with reading():
-        checks.require_transfers(text.limits, ledger_limits.transfers(found.state))
-        checks.require_dispenses(text, before, dispenses)
+        checks.require_transfers(text.limits, ledger_limits.transfers(status.state))
+        checks.require_dispenses(text, previous_note, dispenses)
         dispense_checks.require_matching(text, dispenses, tables or terminology.Tables())
         try:
-            given = checks.amount_of(text, before, dispenses, time_ms) if amount is None else amount
-            checks.require_amount_left(text.limits, before, given, time_ms)
+            quantity = checks.amount_of(text, previous_note, dispenses, time_ms) if amount is None else amount
+            checks.require_amount_left(text.limits, previous_note, quantity, time_ms)
         except Refused as refusal:
             if refusal.code == contract.TOO_EARLY.code:
-                refusal.detail = dispense_checks.next_fill(text, before, time_ms)
+                refusal.detail = dispense_checks.next_fill(text, previous_note, time_ms)
             raise
-    return _with_entry(session, found, "fill", given, dispenses, time_ms), given
+    return _with_entry(session, status, "fill", quantity, dispenses, time_ms), quantity
 
 
 def _with_entry(
     session: Session,
-    found: SlipStatus,
-    what: Literal["fill", "reverse", "supply"],
+    status: SlipStatus,
+    entry_kind: Literal["fill", "reverse", "supply"],
     amount: Decimal,
     dispenses: Sequence[Dispense],
     time_ms: int,
 ) -> Note:
-    return document.noted(
-        found.note or Note(),
+    return document.with_signed_entry(
+        status.note or Note(),
         session.wallet,
         session.chain_id,
         pharmacy=session.identity,
-        key=found.state.key,
-        act=what,
+        key=status.state.key,
+        entry_kind=entry_kind,
         amount=amount,
         dispenses=dispenses,
         time_ms=time_ms,
     )
 
 
-def _sealed(found: SlipStatus, note: Note) -> bytes:
-    sealed = document.seal_note(found.slip.document_key, note)
-    found.slip.remember(letter_digest(sealed), note)
-    return sealed
+def _encrypt_note(status: SlipStatus, note: Note) -> bytes:
+    encrypted_note = document.seal_note(status.slip.document_key, note)
+    status.slip.remember(letter_digest(encrypted_note), note)
+    return encrypted_note
 
 
-def _parts(found: SlipStatus, amount: Decimal) -> int:
+def _to_ledger_parts(status: SlipStatus, amount: Decimal) -> int:
     """Convert a dispensed quantity to ledger parts. Raises Refused `prescription.no_amount`."""
-    limits, noted = _text(found).limits, found.noted
-    share = amounts.parts_of(amount, limits.total)
-    if not share:
-        raise NO_AMOUNT(f"{amounts.written(amount)} of {amounts.written(limits.total)}")
-    after = (found.given or Fraction(0)) + Fraction(amount)
+    limits, noted_quantity = _require_text(status).limits, status.noted
+    parts = amounts.parts_of(amount, limits.total)
+    if not parts:
+        raise NO_AMOUNT(f"{amounts.format_quantity(amount)} of {amounts.format_quantity(limits.total)}")
+    total_dispensed = (status.given or Fraction(0)) + Fraction(amount)
     # the remainder is less than one part
-    if Fraction(limits.total) - after < amounts.given_of(1, limits.total):
-        share = amounts.parts_of(max(after, Fraction(limits.total)), limits.total) - found.parts
-    elif noted is not None:
-        share = amounts.blurred_parts(after, limits, found.slip.document_key) - found.parts
-    return min(max(share, 1), contract.WHOLE)
+    if Fraction(limits.total) - total_dispensed < amounts.quantity_of(1, limits.total):
+        parts = amounts.parts_of(max(total_dispensed, Fraction(limits.total)), limits.total) - status.parts
+    elif noted_quantity is not None:
+        parts = amounts.blurred_parts(total_dispensed, limits, status.slip.document_key) - status.parts
+    return min(max(parts, 1), contract.WHOLE)

@@ -47,48 +47,62 @@ def require_packs(
     text: Text, gtins: Sequence[str], dispenses: Sequence[Dispense], tables: terminology.Tables
 ) -> None:
     """Check that each scanned pack holds a permitted product. Raises Refused `prescription.substitution_forbidden`."""
-    declared = max(filter(None, map(fhir.declared_substitution, dispenses)), default=None)
+    declared_substitution = max(filter(None, map(fhir.declared_substitution, dispenses)), default=None)
     for gtin in gtins:
-        pzn = _GERMAN_GTIN.fullmatch(gtin)
-        codes = [f"{GTIN_SYSTEM}|{gtin}", *([f"{terminology.PZN}|{pzn[1]}"] if pzn else [])]
-        _require_product(text, "", codes, declared, tables)
+        pzn_match = _GERMAN_GTIN.fullmatch(gtin)
+        codes = [f"{GTIN_SYSTEM}|{gtin}", *([f"{terminology.PZN}|{pzn_match[1]}"] if pzn_match else [])]
+        _require_product(text, "", codes, declared_substitution, tables)
 
 
 def next_fill(text: Text, note: Note, time_ms: int) -> str:
-    """Say how long a fill lasts and when the next one is due, or return an empty string if it is due now."""
-    ready, due = checks.ready(text.limits, note, time_ms)
-    if not due:
+    """Return a message that says when the next fill is due, or an empty string if it is due now."""
+    available_amount, due_date = checks.available_now(text.limits, note, time_ms)
+    if not due_date:
         return ""
     days = fhir.supply_days(text.prescription)
-    lasts = f"the last fill lasts {days} days, and " if days else ""
-    meanwhile = f"; until then {amounts.written(ready)} {text.limits.unit}".rstrip() if ready else ""
-    return f"{lasts}the next fill is due on {due}{meanwhile}"
+    duration_text = f"the last fill lasts {days} days, and " if days else ""
+    available_text = (
+        f"; until then {amounts.format_quantity(available_amount)} {text.limits.unit}".rstrip()
+        if available_amount
+        else ""
+    )
+    return f"{duration_text}the next fill is due on {due_date}{available_text}"
 
 
 def _require_product(
-    text: Text, name: str, codes: Sequence[str], declared: Substitution | None, tables: terminology.Tables
+    text: Text,
+    name: str,
+    codes: Sequence[str],
+    declared_substitution: Substitution | None,
+    tables: terminology.Tables,
 ) -> None:
     prescription, rules = text.prescription, limits.rules_of(text.prescription.country)
-    ordered, given = (
+    ordered_product, dispensed = (
         Product.of(prescription.medicine, prescription.products, tables),
         Product.of(name, codes, tables),
     )
-    allowed = Substitution.NONE
+    allowed_substitution = Substitution.NONE
     if text.limits.may_substitute:
-        allowed = max(fhir.allowed_substitution(prescription), Substitution.GENERIC)
+        allowed_substitution = max(fhir.allowed_substitution(prescription), Substitution.GENERIC)
     # In these systems a pharmacy dispenses brands as a matter of course, so another name alone proves nothing.
-    has_brands = rules.by_substance or any(code.system == terminology.PZN for code in given.codes)
-    if not products.require_permitted(ordered, given, allowed, declared, has_brands=has_brands):
+    has_brands = rules.by_substance or any(code.system == terminology.PZN for code in dispensed.codes)
+    if not products.require_permitted(
+        ordered_product, dispensed, allowed_substitution, declared_substitution, has_brands=has_brands
+    ):
         strict.note(
-            f"No drug table confirms that {given} is equivalent to {ordered}. The pharmacist must check it."
+            f"No drug table confirms that {dispensed} is equivalent to {ordered_product}. The pharmacist must check it."
         )
 
 
 def _require_schedule(prescription: Prescription, tables: terminology.Tables) -> None:
-    """Apply the pharmacy's own table, because the prescriber may have had none."""
-    if marks := schedules.marks(tables, prescription.products):
+    """Check the drug's controlled-substance schedule in the pharmacy's own table, because the prescriber may have had
+    no table.
+    """
+    if schedule_codes := schedules.marks(tables, prescription.products):
         rules = limits.rules_of(prescription.country)
-        if (kind := rules.kind_of(set(marks))) is not rules.kinds[-1] and kind.name != prescription.category:
+        if (kind := rules.kind_of(set(schedule_codes))) is not rules.kinds[
+            -1
+        ] and kind.name != prescription.category:
             limits.limits_of(msgspec.structs.replace(prescription, category=kind.name), rules)
 
 
@@ -96,24 +110,30 @@ def _require_patient(prescription: Prescription, dispense: Dispense) -> None:
     """Compare the dates of birth and the names, unless an identifier shows that the patient is the same."""
     if checks.is_same(prescription.patient, dispense.patient):
         return
-    given = display.person_in(dispense.resource, "MedicationDispense")
-    if not any(given):
+    dispensed_to = display.person_in(dispense.resource, "MedicationDispense")
+    if not any(dispensed_to):
         return
-    ordered = display.person_in(prescription.bundle, "MedicationRequest")
-    if not (ordered.born.startswith(given.born) or given.born.startswith(ordered.born)):
+    ordered_for = display.person_in(prescription.bundle, "MedicationRequest")
+    if not (ordered_for.born.startswith(dispensed_to.born) or dispensed_to.born.startswith(ordered_for.born)):
         raise OTHER_PATIENT(f"{dispense.id} is for a patient with another date of birth")
-    shorter, longer = sorted((_name_parts(ordered.name), _name_parts(given.name)), key=len)
-    if not all(any(_is_same_part(one, other) for other in longer) for one in shorter):
-        raise OTHER_PATIENT(f"{dispense.id} is for {given.name}, but the prescription is for {ordered.name}")
+    shorter_name, longer_name = sorted(
+        (_name_parts(ordered_for.name), _name_parts(dispensed_to.name)), key=len
+    )
+    if not all(any(_is_same_part(part, other_part) for other_part in longer_name) for part in shorter_name):
+        raise OTHER_PATIENT(
+            f"{dispense.id} is for {dispensed_to.name}, but the prescription is for {ordered_for.name}"
+        )
 
 
 def _name_parts(name: str) -> list[str]:
     letters = (
-        one for one in unicodedata.normalize("NFKD", name.casefold()) if not unicodedata.combining(one)
+        character
+        for character in unicodedata.normalize("NFKD", name.casefold())
+        if not unicodedata.combining(character)
     )
     return re.findall(r"[^\W\d_]+", "".join(letters))
 
 
-def _is_same_part(one: str, other: str) -> bool:
+def _is_same_part(part: str, other_part: str) -> bool:
     """Return whether two parts of a name are equal, or one is the other's initial."""
-    return one in (other, other[0]) or other == one[0]
+    return part in (other_part, other_part[0]) or other_part == part[0]

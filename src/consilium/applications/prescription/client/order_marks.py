@@ -50,7 +50,7 @@ _SCHEME: Final = re.compile(r"\A(?:https?://(?:www\.)?|urn:(?:oid|uuid):)")
 
 @dataclass(frozen=True, slots=True)
 class Review:
-    """A prescriber's part in the check for suspected duplicates.
+    """The prescriber's input to the check for suspected duplicates.
 
     Attributes:
         reason: Why the order is not a duplicate, or None if the prescriber has not been asked.
@@ -70,13 +70,15 @@ class Review:
             raise Refused("cli.bad_value", f"give a reason of 1 to {REASON_CHARS_MAX} characters")
 
     @classmethod
-    def signed_in(cls, limits: Limits) -> Review:
-        """Return the review that `recorded_in` wrote into signed limits."""
-        reasons = [one.removeprefix(REASON_PREFIX) for one in limits.rules if one.startswith(REASON_PREFIX)]
+    def from_limits(cls, limits: Limits) -> Review:
+        """Recover the review that `recorded_in` stored in the signed limits."""
+        reasons = [
+            rule.removeprefix(REASON_PREFIX) for rule in limits.rules if rule.startswith(REASON_PREFIX)
+        ]
         return cls(next(iter(reasons), None))
 
     def with_sibling(self, key: bytes) -> Review:
-        """Return a copy that also knows the slip with this public key."""
+        """Return a copy that also lists the slip with this public key among the siblings."""
         return replace(self, siblings=(*self.siblings, key))
 
     def recorded_in(self, limits: Limits) -> Limits:
@@ -88,7 +90,9 @@ class Review:
 
 
 class _Facts(NamedTuple):
-    """The normalised facts that a mark has fingerprints of. A fact that the order does not state is empty."""
+    """The normalised fields of an order that a duplicate mark stores as fingerprints. A field that the order lacks is
+    empty.
+    """
 
     system: str
     group: str
@@ -101,41 +105,56 @@ class _Facts(NamedTuple):
 
 
 class _Comparison:
-    """The result of comparing an order with an earlier mark: True, False, or None if one of them lacks the fact."""
+    """The field-by-field comparison of an order with an earlier duplicate mark.
 
-    def __init__(self, facts: _Facts, mark: bytes, own: bytes, blank: bytes) -> None:
+    `equal` holds True or False for each field, or None if either side lacks the field.
+    """
+
+    def __init__(
+        self, facts: _Facts, mark_fingerprints: bytes, order_fingerprints: bytes, blank_fingerprints: bytes
+    ) -> None:
         self.equal: dict[str, bool | None] = {}
         for position, name in enumerate(facts._fields):
-            part = slice(position * FINGERPRINT_BYTES, (position + 1) * FINGERPRINT_BYTES)
-            self.equal[name] = None if blank[part] in (mark[part], own[part]) else mark[part] == own[part]
+            field_slice = slice(position * FINGERPRINT_BYTES, (position + 1) * FINGERPRINT_BYTES)
+            self.equal[name] = (
+                None
+                if blank_fingerprints[field_slice]
+                in (mark_fingerprints[field_slice], order_fingerprints[field_slice])
+                else mark_fingerprints[field_slice] == order_fingerprints[field_slice]
+            )
 
     @property
     def has_same_content(self) -> bool:
         """Whether the patient and the medication are the same."""
         equal = self.equal
-        patient = (equal["patient_id"], equal["patient_name"])
-        return (True in patient or False not in patient) and bool(equal["code"] or equal["medication"])
+        patient_matches = (equal["patient_id"], equal["patient_name"])
+        return (True in patient_matches or False not in patient_matches) and bool(
+            equal["code"] or equal["medication"]
+        )
 
 
-class _Keyed:
-    """The values that derive from the institution's secret."""
+class _MarkHasher:
+    """Derives the state keys, public keys and fingerprints of duplicate marks from the institution's secret."""
 
     def __init__(self, session: Session) -> None:
         self._secret = bytes(_SECRET.digest(session.wallet.root, session.chain_id))
 
-    def places(self, subject: tuple[str, ...]) -> list[bytes]:
+    def state_keys(self, subject: tuple[str, ...]) -> list[bytes]:
         return [self._digest("place", subject, number)[:ID_BYTES] for number in range(KEYS_PER_VALUE)]
 
-    def owner(self, place: bytes, slip_key: bytes) -> bytes:
+    def owner(self, state_key: bytes, slip_key: bytes) -> bytes:
         """Return the mark's public key, for which no private key is known."""
-        return self._digest("owner", place, slip_key)
+        return self._digest("owner", state_key, slip_key)
 
-    def fingerprints(self, place: bytes, facts: _Facts) -> bytes:
-        return b"".join(self._digest("fact", place, *one)[:FINGERPRINT_BYTES] for one in enumerate(facts))
+    def fingerprints(self, state_key: bytes, facts: _Facts) -> bytes:
+        return b"".join(
+            self._digest("fact", state_key, *numbered_fact)[:FINGERPRINT_BYTES]
+            for numbered_fact in enumerate(facts)
+        )
 
-    def compare(self, place: bytes, facts: _Facts, mark: contract.Slip) -> _Comparison:
-        blank = self.fingerprints(place, _Facts._make("" for _ in facts))
-        return _Comparison(facts, mark.text, self.fingerprints(place, facts), blank)
+    def compare(self, state_key: bytes, facts: _Facts, mark: contract.Slip) -> _Comparison:
+        blank_fingerprints = self.fingerprints(state_key, _Facts._make("" for _ in facts))
+        return _Comparison(facts, mark.text, self.fingerprints(state_key, facts), blank_fingerprints)
 
     def _digest(self, *parts: object) -> bytes:
         return hmac.digest(self._secret, codec.encode(parts), "sha256")
@@ -149,7 +168,8 @@ async def reserve(
     review: Review | None,
     time_ms: int,
 ) -> list[contract.Issue]:
-    """Check an order against the institution's earlier marks, and return the marks to submit with its slip.
+    """Check an order against the institution's earlier duplicate marks, and return the new marks to submit with its
+    slip.
 
     Args:
         session: The issuing institution's session.
@@ -163,36 +183,41 @@ async def reserve(
         Refused: `prescription.duplicate_order`, `prescription.suspected_duplicate`, and `prescription.place_taken` if
             this very slip has been issued.
     """
-    keyed, marks, suspicions = _Keyed(session), [], []
+    hasher, marks, suspicions = _MarkHasher(session), [], []
     for subject, facts in _subjects(prescription, with_content=review is not None).items():
-        places = keyed.places(subject)
-        entries = dict(zip(places, await session.states(contract.SLIPS, places), strict=True))
-        for place, mark in entries.items():
+        state_keys = hasher.state_keys(subject)
+        marks_by_key = dict(zip(state_keys, await session.states(contract.SLIPS, state_keys), strict=True))
+        for state_key, mark in marks_by_key.items():
             if mark is None or mark.clinic != session.identity:
                 continue
-            if mark.key == keyed.owner(place, slip_key):
+            if mark.key == hasher.owner(state_key, slip_key):
                 raise contract.PLACE_TAKEN("this slip has already been issued")
-            if replaced is not None and mark.key == keyed.owner(place, replaced.state.key):
+            if replaced is not None and mark.key == hasher.owner(state_key, replaced.state.key):
                 if replaced.parts and subject[0] == "identifier":
                     suspicions.append("part of this order was dispensed on the slip that it replaces")
                 continue
-            if replaced is not None and _is_superseded(keyed, entries, place, replaced):
+            if replaced is not None and _is_superseded(hasher, marks_by_key, state_key, replaced):
                 continue
             is_sibling = review is not None and mark.key in (
-                keyed.owner(place, key) for key in review.siblings
+                hasher.owner(state_key, key) for key in review.siblings
             )
-            suspicion = _judge(subject, keyed.compare(place, facts, mark), prescription)
+            suspicion = _suspicion(subject, hasher.compare(state_key, facts, mark), prescription)
             if not suspicion or is_sibling or review is None or review.reason is not None:
                 continue
-            # Without a free place, the new slip gets no mark, so the cancelled ones must keep raising the question.
-            cancelled = (
-                await _cancelled_keys(session, review, prescription) if None in entries.values() else []
+            # If no state key is free, the new slip gets no mark, so cancelled slips must still count as suspects.
+            cancelled_keys = (
+                await _cancelled_keys(session, review, prescription) if None in marks_by_key.values() else []
             )
-            if mark.key not in (keyed.owner(place, key) for key in cancelled):
+            if mark.key not in (hasher.owner(state_key, key) for key in cancelled_keys):
                 suspicions.append(suspicion)
-        if free := [place for place, mark in entries.items() if mark is None]:
+        if free_keys := [state_key for state_key, mark in marks_by_key.items() if mark is None]:
             marks.append(
-                _mark(free[0], keyed.owner(free[0], slip_key), keyed.fingerprints(free[0], facts), time_ms)
+                _mark(
+                    free_keys[0],
+                    hasher.owner(free_keys[0], slip_key),
+                    hasher.fingerprints(free_keys[0], facts),
+                    time_ms,
+                )
             )
         elif subject[0] == "identifier":
             raise DUPLICATE_ORDER(f"{KEYS_PER_VALUE} prescriptions already have the identifier {subject[1]}")
@@ -217,16 +242,27 @@ async def _cancelled_keys(session: Session, review: Review, prescription: Prescr
 
 
 def _is_superseded(
-    keyed: _Keyed, entries: dict[bytes, contract.Slip | None], place: bytes, replaced: SlipStatus
+    hasher: _MarkHasher,
+    marks_by_key: dict[bytes, contract.Slip | None],
+    state_key: bytes,
+    replaced: SlipStatus,
 ) -> bool:
-    """Return whether a later mark is that of the replaced slip, which has already been checked against this one."""
-    later = list(entries.items())[list(entries).index(place) + 1 :]
-    return any(mark is not None and mark.key == keyed.owner(at, replaced.state.key) for at, mark in later)
+    """Return whether the replaced slip has a mark after `state_key`. If so, it was already checked against the mark at
+    that key.
+    """
+    later_marks = list(marks_by_key.items())[list(marks_by_key).index(state_key) + 1 :]
+    return any(
+        mark is not None and mark.key == hasher.owner(later_key, replaced.state.key)
+        for later_key, mark in later_marks
+    )
 
 
-def _judge(subject: tuple[str, ...], compared: _Comparison, prescription: Prescription) -> str:
-    """Return why an earlier mark is suspect, or an empty string. Raises Refused `prescription.duplicate_order`."""
-    equal = compared.equal
+def _suspicion(subject: tuple[str, ...], comparison: _Comparison, prescription: Prescription) -> str:
+    """Return why an order may duplicate an earlier one, or an empty string if it does not.
+
+    Raises Refused `prescription.duplicate_order` if it is certainly a duplicate.
+    """
+    equal = comparison.equal
     if subject[0] == "content":
         if equal["patient_id"] is False:
             return ""
@@ -238,35 +274,38 @@ def _judge(subject: tuple[str, ...], compared: _Comparison, prescription: Prescr
             )
         return ""
     is_same_numbering = equal["system"] is not False and equal["group"] is not False
-    if compared.has_same_content and (is_same_numbering or equal["day"]):
+    if comparison.has_same_content and (is_same_numbering or equal["day"]):
         raise DUPLICATE_ORDER(
             f"order {prescription.request} for {prescription.medicine} has already been issued"
         )
-    if compared.has_same_content:
+    if comparison.has_same_content:
         return "an earlier order for this patient and medication has the same number in another identifier system"
     return "an order with another patient or medication has the same identifier" if is_same_numbering else ""
 
 
 def _subjects(prescription: Prescription, *, with_content: bool) -> dict[tuple[str, ...], _Facts]:
-    """Return what each of an order's marks is keyed by, with its facts. An order without FHIR has no marks."""
+    """Return the subjects from which an order's duplicate marks are derived, each with the order's normalised fields.
+
+    An order without a FHIR request has no marks.
+    """
     requests = fhir.requests_of(prescription)
     if not requests:
         return {}
-    identifiers = sorted(_split(fhir.identifiers_of(prescription)))[:IDENTIFIERS_MAX]
+    identifiers = sorted(_split_identifiers(fhir.identifiers_of(prescription)))[:IDENTIFIERS_MAX]
     facts = _Facts(
         system="",
-        group=_plain(requests[0]["groupIdentifier"]["value"].text()),
-        patient_id=min((value for value, _ in _split(prescription.patient)), default=""),
-        patient_name=" ".join(sorted(re.findall(r"\w+", _plain(display.patient_of(prescription))))),
-        code=min((value for value, _ in _split(prescription.products)), default=""),
-        medication=_plain(prescription.medicine).replace(" ", ""),
+        group=_normalise(requests[0]["groupIdentifier"]["value"].text()),
+        patient_id=min((value for value, _ in _split_identifiers(prescription.patient)), default=""),
+        patient_name=" ".join(sorted(re.findall(r"\w+", _normalise(display.patient_of(prescription))))),
+        code=min((value for value, _ in _split_identifiers(prescription.products)), default=""),
+        medication=_normalise(prescription.medicine).replace(" ", ""),
         day=prescription.written.isoformat(),
         identifier=identifiers[0][0] if identifiers else "",
     )
     subjects: dict[tuple[str, ...], _Facts] = {
         ("identifier", value): facts._replace(system=system) for value, system in identifiers
     }
-    if not identifiers and (resource_id := _plain(requests[0]["id"].text())):
+    if not identifiers and (resource_id := _normalise(requests[0]["id"].text())):
         # Many systems number their resources from 1, so an id identifies an order only together with its content.
         subjects[
             "identifier", resource_id, facts.patient_id or facts.patient_name, facts.medication, facts.day
@@ -276,18 +315,18 @@ def _subjects(prescription: Prescription, *, with_content: bool) -> dict[tuple[s
     return subjects
 
 
-def _split(names: tuple[str, ...]) -> Iterator[tuple[str, str]]:
+def _split_identifiers(names: tuple[str, ...]) -> Iterator[tuple[str, str]]:
     """Yield the normalised value and system of each `system|value`."""
     for name in names:
-        system, _, value = _plain(name).partition("|")
+        system, _, value = _normalise(name).partition("|")
         yield _SCHEME.sub("", value), _SCHEME.sub("", system).rstrip("/")
 
 
-def _plain(text: str) -> str:
+def _normalise(text: str) -> str:
     return " ".join(unicodedata.normalize("NFKC", text).casefold().split())
 
 
-def _mark(place: bytes, owner: bytes, fingerprints: bytes, time_ms: int) -> contract.Issue:
-    """Build a mark. It lasts as long as the ledger allows, which is longer than any prescription is valid."""
+def _mark(state_key: bytes, owner: bytes, fingerprints: bytes, time_ms: int) -> contract.Issue:
+    """Build a duplicate mark. It lasts as long as the ledger allows, which is longer than any prescription is valid."""
     until_ms = time_ms - time_ms % DAY_MS + contract.LIFETIME_MS_MAX
-    return contract.Issue(place, owner, 0, until_ms, contract.WHOLE, 0, 1, 0, fingerprints)
+    return contract.Issue(state_key, owner, 0, until_ms, contract.WHOLE, 0, 1, 0, fingerprints)

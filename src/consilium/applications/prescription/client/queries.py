@@ -40,15 +40,16 @@ MOVES_MAX: Final = 10_000
 
 _MOVING: Final = ("letters.not_here", "letters.not_yours")
 """The errors that a node returns if it or its peer has seen a move that certified state does not show yet."""
-_PEOPLE: Final = (identity.IDENTITIES.prefix, identity.KEYS.prefix, contract.ACCREDITED.prefix)
+_CACHED_PREFIXES: Final = (identity.IDENTITIES.prefix, identity.KEYS.prefix, contract.ACCREDITED.prefix)
 _SOURCES: Final[WeakKeyDictionary[Session, Remembering]] = WeakKeyDictionary()
 
 
 @dataclass(frozen=True, slots=True)
 class SlipStatus:
-    """A slip's ledger state with its decrypted text and note, which are None if the caller may not read them.
+    """A slip's ledger state, with its decrypted prescription text and dispensing note.
 
-    `place` is its current state key, and `number` is the number of its latest name.
+    The text and the note are None if the caller may not read them. `place` is the slip's current state key, and
+    `number` is the index of its latest single-use name.
     """
 
     slip: View
@@ -61,7 +62,7 @@ class SlipStatus:
     note: Note | None = None
 
     def names(self, ahead: int = 0) -> tuple[bytes, bytes]:
-        """Return the name for the next operation and the state key after it.
+        """Return the slip's single-use name for the next operation, and the state key to which that operation moves it.
 
         `ahead` is the number of earlier operations on the slip in the same transaction.
         """
@@ -76,16 +77,20 @@ class SlipStatus:
             return None
         note = self.note or Note()
         noted = Fraction(note.given())
-        told = amounts.blurred_parts(noted, self.text.limits, self.slip.document_key)
-        return noted if abs(told - self.parts) <= len(note.entries) else None
+        noted_parts = amounts.blurred_parts(noted, self.text.limits, self.slip.document_key)
+        return noted if abs(noted_parts - self.parts) <= len(note.entries) else None
 
     @property
     def given(self) -> Fraction | None:
         """The dispensed quantity, including any excess: from the note if it is consistent, or else from the ledger."""
         if self.text is None:
             return None
-        noted = self.noted
-        return amounts.given_of(self.parts, self.text.limits.total) if noted is None else noted
+        noted_quantity = self.noted
+        return (
+            amounts.quantity_of(self.parts, self.text.limits.total)
+            if noted_quantity is None
+            else noted_quantity
+        )
 
     @property
     def parts(self) -> int:
@@ -95,40 +100,40 @@ class SlipStatus:
     @property
     def left(self) -> Fraction | None:
         """The remaining quantity in the prescription's unit."""
-        given = self.given
+        dispensed = self.given
         return (
             None
-            if self.text is None or given is None
-            else max(Fraction(self.text.limits.total) - given, Fraction(0))
+            if self.text is None or dispensed is None
+            else max(Fraction(self.text.limits.total) - dispensed, Fraction(0))
         )
 
 
-def known(session: Session, read: Mapping[bytes, bytes | None]) -> CertifiedState:
-    """Return certified state that is preloaded with `read` and that caches identities, keys and accreditations."""
+def cached_state(session: Session, preloaded: Mapping[bytes, bytes | None]) -> CertifiedState:
+    """Return certified state that is preloaded with `preloaded` and that caches identities, keys and accreditations."""
     source = _SOURCES.get(session)
     if source is None:
-        source = _SOURCES[session] = Remembering(session.rpc, _PEOPLE)
-    return CertifiedState(source, read)
+        source = _SOURCES[session] = Remembering(session.rpc, _CACHED_PREFIXES)
+    return CertifiedState(source, preloaded)
 
 
-def free(slip: View, number: int) -> list[Change]:
+def assume_next_keys_free(slip: View, number: int) -> list[Change]:
     """Return state entries that assume the slip's next two keys are free.
 
     They need not be fetched: if one is taken, the ledger picks another key and the next look-up finds it.
     """
-    return [(contract.SLIPS.key(slip.place(number + ahead)), None) for ahead in (1, 2)]
+    return [(contract.SLIPS.key(slip.place(number + offset)), None) for offset in (1, 2)]
 
 
 async def look(session: Session, slip: View) -> SlipStatus:
     """Find a slip's current state on the ledger. Raises Refused `prescription.unknown`."""
-    found = await _at(session, slip, slip.place(slip.seen), slip.seen)
+    status = await _status_at(session, slip, slip.place(slip.seen), slip.seen)
     for start in dict.fromkeys((slip.seen, 0)):
-        found = found or await _find_by_events(session, slip, start)
-    found = found or await _find_by_probing(session, slip)
-    if found is None:
+        status = status or await _find_by_events(session, slip, start)
+    status = status or await _find_by_probing(session, slip)
+    if status is None:
         raise contract.UNKNOWN()
-    slip.seen = found.number
-    return found
+    slip.seen = status.number
+    return status
 
 
 async def show(session: Session, slip: View | SlipStatus, *, others: Sequence[RpcClient] = ()) -> SlipStatus:
@@ -142,55 +147,61 @@ async def show(session: Session, slip: View | SlipStatus, *, others: Sequence[Rp
         RefusedByReader: `prescription.not_signed`, `prescription.not_accredited` or
             `prescription.text_differs` if no authorised doctor signed it.
     """
-    found = await look(session, slip) if isinstance(slip, View) else slip
-    state = found.state
-    gave_last = None if state.last is None else state.last.pharmacy
-    is_reader = isinstance(found.slip, Slip) or session.identity in (state.clinic, state.pharmacy, gave_last)
+    status = await look(session, slip) if isinstance(slip, View) else slip
+    state = status.state
+    last_dispenser = None if state.last is None else state.last.pharmacy
+    is_reader = isinstance(status.slip, Slip) or session.identity in (
+        state.clinic,
+        state.pharmacy,
+        last_dispenser,
+    )
     if not is_reader or state.text == contract.NO_TEXT:
-        return replace(found, text=None, note=None)
-    text = found.slip.opened.get(state.text)
+        return replace(status, text=None, note=None)
+    text = status.slip.opened.get(state.text)
     if text is None:
-        sealed = await _fetch_private_data(session, found, contract.TEXT_LETTER, others)
+        encrypted_text = await _fetch_private_data(session, status, contract.TEXT_LETTER, others)
         with reading():
-            text = document.open_text(found.slip.document_key, sealed)
+            text = document.open_text(status.slip.document_key, encrypted_text)
             rule = partial(checks.require_text, text=text, key=state.key, clinic=state.clinic)
-            await found.known.judge(partial(rule, chain_id=session.chain_id))
-        found.slip.remember(state.text, text)
-        found.slip.key = state.key
-    note = Note() if state.note is None else await read_note(session, found, contract.NOTE_LETTER, others)
-    return replace(found, text=text, note=note)
+            await status.known.judge(partial(rule, chain_id=session.chain_id))
+        status.slip.remember(state.text, text)
+        status.slip.key = state.key
+    note = Note() if state.note is None else await read_note(session, status, contract.NOTE_LETTER, others)
+    return replace(status, text=text, note=note)
 
 
 async def read_note(
-    session: Session, found: SlipStatus, kind: LetterKind, others: Sequence[RpcClient]
+    session: Session, status: SlipStatus, kind: LetterKind, other_nodes: Sequence[RpcClient]
 ) -> Note:
     """Fetch and verify the dispensing record or the pending report.
 
     Raises RefusedByReader `prescription.text_differs`, and Refused `letters.*`.
     """
-    known: Note | None = found.slip.opened.get(kind.named_by(found.state, 0) or b"")
-    if known is not None:
-        return known
-    sealed = await _fetch_private_data(session, found, kind, others)
+    cached_note: Note | None = status.slip.opened.get(kind.named_by(status.state, 0) or b"")
+    if cached_note is not None:
+        return cached_note
+    encrypted_note = await _fetch_private_data(session, status, kind, other_nodes)
     with reading():
-        opened = document.open_note(found.slip.document_key, sealed)
-    rule = partial(checks.verified_entries, note=opened, key=found.state.key, chain_id=session.chain_id)
-    note = await found.known.judge(rule)
-    found.slip.remember(letter_digest(sealed), note)
+        unverified_note = document.open_note(status.slip.document_key, encrypted_note)
+    rule = partial(
+        checks.verified_entries, note=unverified_note, key=status.state.key, chain_id=session.chain_id
+    )
+    note = await status.known.judge(rule)
+    status.slip.remember(letter_digest(encrypted_note), note)
     return note
 
 
 async def _fetch_private_data(
-    session: Session, found: SlipStatus, kind: LetterKind, others: Sequence[RpcClient]
+    session: Session, status: SlipStatus, kind: LetterKind, other_nodes: Sequence[RpcClient]
 ) -> bytes:
     """Fetch a slip's encrypted text, authenticating with the slip's key if available. Retry if the slip has moved."""
-    key = found.slip.signing if isinstance(found.slip, Slip) else None
-    digest = kind.named_by(found.state, 0)
-    place = found.place
+    signing_key = status.slip.signing if isinstance(status.slip, Slip) else None
+    digest = kind.named_by(status.state, 0)
+    state_key = status.place
     attempts = BEHIND_RETRY.schedule()
     while True:
         try:
-            return await private_data.fetch(session, others, kind, place, key, digest=digest)
+            return await private_data.fetch(session, other_nodes, kind, state_key, signing_key, digest=digest)
         except Refused as refusal:
             if refusal.code == "letters.not_named":
                 attempts.delay_s = 0.0
@@ -198,38 +209,44 @@ async def _fetch_private_data(
                 raise
             if not await attempts.pause():
                 raise
-            asked, place = place, (await look(session, found.slip)).place
-            if place == asked and refusal.code == "letters.not_named":
+            previous_key, state_key = state_key, (await look(session, status.slip)).place
+            if state_key == previous_key and refusal.code == "letters.not_named":
                 raise
 
 
-async def _at(session: Session, slip: View, place: bytes, number: int) -> SlipStatus | None:
+async def _status_at(session: Session, slip: View, state_key: bytes, number: int) -> SlipStatus | None:
     """Return the slip at this state key, checking its public key because another slip could have been put there."""
-    state = await session.state(contract.SLIPS, place)
+    state = await session.state(contract.SLIPS, state_key)
     if state is None or slip.key not in (None, state.key):
         return None
-    read = {contract.SLIPS.key(place): codec.encode(state)}
-    return SlipStatus(slip, number, place, state, known(session, read).after(free(slip, number)))
+    preloaded = {contract.SLIPS.key(state_key): codec.encode(state)}
+    return SlipStatus(
+        slip,
+        number,
+        state_key,
+        state,
+        cached_state(session, preloaded).after(assume_next_keys_free(slip, number)),
+    )
 
 
 async def _find_by_events(session: Session, slip: View, number: int) -> SlipStatus | None:
     """Find the slip by following its move events from the state key with this number."""
-    place, after = slip.place(number), BEFORE_ALL
+    state_key, cursor = slip.place(number), BEFORE_ALL
     for _ in range(MOVES_MAX):
-        moves = await session.rpc.events(after, 1, [contract.CHANGED.name], place)
+        moves = await session.rpc.events(cursor, 1, [contract.CHANGED.name], state_key)
         if not moves:
             break
-        place = codec.decode(moves[0].event.data, contract.Changed, EVENT_BYTES_MAX).place
-        after = moves[0].cursor
-        number += place == slip.place(number + 1)
-    if after == BEFORE_ALL:
+        state_key = codec.decode(moves[0].event.data, contract.Changed, EVENT_BYTES_MAX).place
+        cursor = moves[0].cursor
+        number += state_key == slip.place(number + 1)
+    if cursor == BEFORE_ALL:
         return None
-    await wait_until_visible(session.rpc, height=after.height, timeout_s=MOVE_VISIBLE_TIMEOUT_S)
-    return await _at(session, slip, place, number)
+    await wait_until_visible(session.rpc, height=cursor.height, timeout_s=MOVE_VISIBLE_TIMEOUT_S)
+    return await _status_at(session, slip, state_key, number)
 
 
 async def _find_by_probing(session: Session, slip: View) -> SlipStatus | None:
     """Find the slip by probing its next names, because a node that started from a snapshot lacks older events."""
     numbers = range(slip.seen + 1, slip.seen + 1 + NAMES_AHEAD_MAX)
-    found = await in_parts(numbers, lambda number: _at(session, slip, slip.place(number), number))
-    return next(filter(None, found), None)
+    statuses = await in_parts(numbers, lambda number: _status_at(session, slip, slip.place(number), number))
+    return next(filter(None, statuses), None)

@@ -13,7 +13,7 @@ from typing import Annotated, Final, TypeVar
 import msgspec
 
 from consilium.applications.prescription import contract
-from consilium.applications.prescription.client.queries import SlipStatus, free, look
+from consilium.applications.prescription.client.queries import SlipStatus, assume_next_keys_free, look
 from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.model.slip import View
 from consilium.client import (
@@ -74,108 +74,122 @@ Sealed = Mapping[LetterKind, bytes]
 NOTHING: Final[Sealed] = {}
 
 
-async def act(session: Session, found: SlipStatus, name: str, body: codec.Wire) -> SlipStatus:
+async def act(session: Session, status: SlipStatus, operation_name: str, body: codec.Wire) -> SlipStatus:
     """Dry-run and submit one operation that has no private data. Return the updated slip."""
-    operations = [registry.operation(name, body)]
-    await rehearsed(session, found.known, operations, await session.tip_ms())
-    return await settled(session, found, operations)
+    operations = [registry.operation(operation_name, body)]
+    await dry_run(session, status.known, operations, await session.tip_ms())
+    return await submit_operations(session, status, operations)
 
 
-async def rehearsed(
-    session: Session, known: CertifiedState, operations: Sequence[Operation], time_ms: int
+async def dry_run(
+    session: Session, ledger_state: CertifiedState, operations: Sequence[Operation], time_ms: int
 ) -> None:
-    """Dry-run the operations against the known state at a block time. Raises RefusedByLedger."""
-    await rehearse(session, _RULES, operations, known, time_ms)
+    """Dry-run the operations against the given ledger state at a block time. Raises RefusedByLedger."""
+    await rehearse(session, _RULES, operations, ledger_state, time_ms)
 
 
-async def settled(
+async def submit_operations(
     session: Session,
-    found: SlipStatus,
+    status: SlipStatus,
     operations: Sequence[Operation],
-    sealed: Sealed = NOTHING,
-    others: Sequence[RpcClient] = (),
+    private_texts: Sealed = NOTHING,
+    other_nodes: Sequence[RpcClient] = (),
     keep: Keep | None = None,
 ) -> SlipStatus:
-    """Submit operations that each rename the slip, and return the updated slip."""
-    number = found.number + len(operations)
-    after = await submitted(session, found.slip, operations, found.known, number, sealed, others, keep)
-    return replace(after, text=found.text, note=found.note)
+    """Submit operations, each of which moves the slip to its next state key, and return the slip's new status."""
+    number = status.number + len(operations)
+    new_status = await submit_and_deliver(
+        session, status.slip, operations, status.known, number, private_texts, other_nodes, keep
+    )
+    return replace(new_status, text=status.text, note=status.note)
 
 
-async def _decided(
-    session: Session, slip: View, operations: Sequence[Operation], known: CertifiedState, done: Committed
-) -> SlipStatus:
-    """Compute the slip's state after a committed transaction by running the contract locally."""
-    try:
-        changes = await rehearse(session, _RULES, operations, known, done.time_ms)
-    except RefusedByLedger:  # the local state was stale
-        return await look(session, slip)
-    known, place = known.after(changes), slip.place(slip.seen)
-    state = await known.judge(lambda reader: contract.SLIPS.get(reader, place))
-    if state is None or slip.key not in (None, state.key):
-        return await look(session, slip)
-    return SlipStatus(slip, slip.seen, place, state, known.after(free(slip, slip.seen)))
-
-
-async def submitted(
+async def _status_after_commit(
     session: Session,
     slip: View,
     operations: Sequence[Operation],
-    known: CertifiedState,
+    ledger_state: CertifiedState,
+    committed: Committed,
+) -> SlipStatus:
+    """Compute the slip's state after a committed transaction by running the contract locally."""
+    try:
+        changes = await rehearse(session, _RULES, operations, ledger_state, committed.time_ms)
+    except RefusedByLedger:  # the local state was stale
+        return await look(session, slip)
+    ledger_state, state_key = ledger_state.after(changes), slip.place(slip.seen)
+    state = await ledger_state.judge(lambda reader: contract.SLIPS.get(reader, state_key))
+    if state is None or slip.key not in (None, state.key):
+        return await look(session, slip)
+    return SlipStatus(
+        slip, slip.seen, state_key, state, ledger_state.after(assume_next_keys_free(slip, slip.seen))
+    )
+
+
+async def submit_and_deliver(
+    session: Session,
+    slip: View,
+    operations: Sequence[Operation],
+    ledger_state: CertifiedState,
     number: int,
-    sealed: Sealed,
-    others: Sequence[RpcClient],
+    private_texts: Sealed,
+    other_nodes: Sequence[RpcClient],
     keep: Keep | None,
 ) -> SlipStatus:
-    """Submit operations that move the slip to its name `number`, deliver their private data, and return the slip.
+    """Submit operations that advance the slip to name number `number`, deliver their private data, and return the
+    slip's new status.
 
     Raises Interrupted if the transaction may have committed. After any other error it has no effect.
     """
     outbox = Outbox[Unfinished](session, keep)
-    named = tuple((kind.digest, text) for kind, text in sealed.items())
+    texts_by_field = tuple((kind.digest, text) for kind, text in private_texts.items())
     try:
-        done = await outbox.submit(
-            operations, lambda raw: Unfinished(UNFINISHED_VERSION, slip.code, slip.seen, raw, named)
+        committed = await outbox.submit(
+            operations, lambda raw: Unfinished(UNFINISHED_VERSION, slip.code, slip.seen, raw, texts_by_field)
         )
         slip.seen = number
-        await _deliver(session, slip, sealed, others)
-        found = await _decided(session, slip, operations, known, done)
+        await _deliver(session, slip, private_texts, other_nodes)
+        status = await _status_after_commit(session, slip, operations, ledger_state, committed)
         await outbox.complete()
     except Refused as refusal:
         if outbox.pending is None:
             raise
         raise Interrupted(refusal, outbox.pending) from None
-    return found
+    return status
 
 
 async def redeliver(
-    session: Session, slip: View, unfinished: Unfinished, others: Sequence[RpcClient] = ()
+    session: Session, slip: View, unfinished: Unfinished, other_nodes: Sequence[RpcClient] = ()
 ) -> None:
-    """Deliver the private data of a resumed entry that has committed."""
-    kinds = {kind.digest: kind for kind in contract.CONTRACT.letters}
+    """Deliver the private data of a resumed outbox entry whose transaction has committed."""
+    kinds_by_field = {kind.digest: kind for kind in contract.CONTRACT.letters}
     await look(session, slip)
     await _deliver(
-        session, slip, {kinds[name]: text for name, text in unfinished.letters if name in kinds}, others
+        session,
+        slip,
+        {kinds_by_field[name]: text for name, text in unfinished.letters if name in kinds_by_field},
+        other_nodes,
     )
 
 
-async def _deliver(session: Session, slip: View, sealed: Sealed, others: Sequence[RpcClient]) -> None:
+async def _deliver(
+    session: Session, slip: View, private_texts: Sealed, other_nodes: Sequence[RpcClient]
+) -> None:
     """Deliver private data under the slip's current name, which a later transaction may have changed."""
-    place = slip.place(slip.seen)
-    for kind, text in sealed.items():
-        if not await deliver(session, others, kind, place, text):
-            found = await look(session, slip)
-            if kind.named_by(found.state, 0) == letter_digest(text):
-                await letters.leave(session, others, kind, found.place, text)
+    state_key = slip.place(slip.seen)
+    for kind, text in private_texts.items():
+        if not await deliver(session, other_nodes, kind, state_key, text):
+            status = await look(session, slip)
+            if kind.named_by(status.state, 0) == letter_digest(text):
+                await letters.leave(session, other_nodes, kind, status.place, text)
 
 
-def signed_for(session: Session, slip: View, name: str, bare: _W, time_ms: int) -> _W:
+def signed_for(session: Session, slip: View, operation_name: str, body: _W, time_ms: int) -> _W:
     """Sign an operation body with the slip's key, for this session only. Raises Refused `prescription.look_only`."""
     signed = carried.sign(
         slips.require_whole(slip).signing,
         session.chain_id,
-        name,
-        msgspec.structs.replace(bare, act=carried.UNSIGNED),
+        operation_name,
+        msgspec.structs.replace(body, act=carried.UNSIGNED),
         not_after_ms=time_ms + VALIDITY_MAX_MS,
         carrier=session.identity,
     )

@@ -14,37 +14,40 @@ from consilium.contracts.api import DAY_MS
 from consilium.database import DatabaseTransaction
 
 WAITING_MAX: Final = 200
-"""The most drafts that can wait for one prescriber."""
+"""The maximum number of drafts that can await one prescriber's signature."""
 SWEPT_MAX: Final = 1_000
 KEPT_AFTER_EXPIRY_MS: Final = 30 * DAY_MS
 
 
-def get(transaction: DatabaseTransaction, identifier: str) -> Draft | None:
+def get(transaction: DatabaseTransaction, task_id: str) -> Draft | None:
     """Return the draft with a Task's id, or None."""
-    return next(iter(_select(transaction, 1, DRAFTS.c.key == _key(transaction, identifier))), None)
+    return next(iter(_select(transaction, 1, DRAFTS.c.key == _key(transaction, task_id))), None)
 
 
 def put(transaction: DatabaseTransaction, draft: Draft) -> None:
-    """Save a draft, under its patient's key if their account is known."""
-    owner = None if draft.patient is None else transaction.database.patient_ref(draft.patient)
+    """Save a draft. It is encrypted under its patient's key if the patient's account is known."""
+    patient_ref = None if draft.patient is None else transaction.database.patient_ref(draft.patient)
     row = {
         "key": _key(transaction, draft.id),
-        "patient": owner,
-        "waits_for": _prescriber(transaction, draft.text.doctor) if draft.state == "draft" else None,
+        "patient": patient_ref,
+        "waits_for": _prescriber_hash(transaction, draft.text.doctor) if draft.state == "draft" else None,
         "until_ms": draft.until_ms,
-        "draft": transaction.pack(owner, draft),
+        "draft": transaction.pack(patient_ref, draft),
     }
     transaction.upsert(DRAFTS, row)
 
 
 def waiting_for(transaction: DatabaseTransaction, prescriber: bytes, now_ms: int) -> list[Draft]:
     """Return a prescriber's unsigned drafts, oldest first."""
-    is_waiting = DRAFTS.c.waits_for == _prescriber(transaction, prescriber)
+    is_waiting = DRAFTS.c.waits_for == _prescriber_hash(transaction, prescriber)
     return _select(transaction, WAITING_MAX, is_waiting, DRAFTS.c.until_ms > now_ms)
 
 
 def sweep(transaction: DatabaseTransaction, now_ms: int) -> None:
-    """Delete expired drafts. Of an issued prescription, keep only the read-only view until it has expired too."""
+    """Delete expired drafts.
+
+    If a draft was issued, keep only its slip's read-only view until the prescription has expired too.
+    """
     for draft in _select(transaction, SWEPT_MAX, DRAFTS.c.until_ms <= now_ms):
         until_ms = draft.text.limits.until_ms + KEPT_AFTER_EXPIRY_MS
         if draft.state == "issued" and now_ms < until_ms:
@@ -55,12 +58,14 @@ def sweep(transaction: DatabaseTransaction, now_ms: int) -> None:
 
 def _select(transaction: DatabaseTransaction, limit: int, *conditions: sa.ColumnElement[bool]) -> list[Draft]:
     query = sa.select(DRAFTS.c.draft).where(*conditions).order_by(DRAFTS.c.until_ms).limit(limit)
-    return [transaction.unpack(one, Draft) for one in transaction.execute(query).scalars().all()]
+    return [
+        transaction.unpack(packed_draft, Draft) for packed_draft in transaction.execute(query).scalars().all()
+    ]
 
 
-def _key(transaction: DatabaseTransaction, identifier: str) -> bytes:
-    return transaction.database.lookup("prescription.draft", identifier)
+def _key(transaction: DatabaseTransaction, task_id: str) -> bytes:
+    return transaction.database.lookup("prescription.draft", task_id)
 
 
-def _prescriber(transaction: DatabaseTransaction, prescriber: bytes) -> bytes:
+def _prescriber_hash(transaction: DatabaseTransaction, prescriber: bytes) -> bytes:
     return transaction.database.lookup("prescription.prescriber", prescriber)

@@ -17,10 +17,10 @@ from consilium.database import DatabaseTransaction, PatientRef
 
 
 class _Row(msgspec.Struct, frozen=True):
-    """A slip's encrypted value.
+    """The value that is stored, encrypted, in a slip's row.
 
     Attributes:
-        names: Its local names, of which the first is shown. The paper's code and the view's code each give one.
+        names: The slip's local names, of which the first is shown. The full code and the read-only code each give one.
         queued: Further outbox entries. An earlier release could have one in each of two files for the same slip.
     """
 
@@ -39,50 +39,64 @@ class SlipTables:
 
     def get(self, slip: View) -> Saved | None:
         """Return a saved slip, or None."""
-        row, _ = self._row(slip)
+        row, _ = self._load_row(slip)
         return None if row is None else Saved(row.names[0], row.kept, row.changed_s)
 
-    def put(self, slip: View, kept: Kept, patient: bytes | None = None) -> str:
-        """Save a slip, under the patient's key if their id is or was given, and return its local name."""
-        before, owner = self._row(slip)
-        names, queued = ((), ()) if before is None else (before.names, before.queued)
+    def put(self, slip: View, stored_slip: Kept, patient: bytes | None = None) -> str:
+        """Save a slip and return its local name.
+
+        It is encrypted under the patient's key if the patient's id is given now or was given earlier.
+        """
+        previous_row, patient_ref = self._load_row(slip)
+        names, queued_entries = (
+            ((), ()) if previous_row is None else (previous_row.names, previous_row.queued)
+        )
         if not names or (isinstance(slip, Slip) and not any(map(slip.code.startswith, names))):
             names = (self._free_name(slip), *names)
-        if kept.unfinished is None and queued:
-            kept, queued = replace(kept, unfinished=queued[0]), queued[1:]
-        owner = owner if patient is None else self._database.patient_ref(patient)
-        self._write(slip, _Row(names, kept, utc_now().timestamp(), queued), owner)
+        if stored_slip.unfinished is None and queued_entries:
+            stored_slip, queued_entries = (
+                replace(stored_slip, unfinished=queued_entries[0]),
+                queued_entries[1:],
+            )
+        patient_ref = patient_ref if patient is None else self._database.patient_ref(patient)
+        self._write(slip, _Row(names, stored_slip, utc_now().timestamp(), queued_entries), patient_ref)
         return names[0]
 
     def delete(self, slip: View) -> None:
         """Delete a saved slip, unless it has another outbox entry."""
-        row, _ = self._row(slip)
+        row, _ = self._load_row(slip)
         if row is not None and row.queued:
             self.put(slip, replace(row.kept, unfinished=None))
             return
         for table in (SLIPS, PREFIXES):
             self._transaction.execute(table.delete().where(table.c.key == self._key(slip)))
 
-    def starting_with(self, letters: str) -> list[tuple[str, Kept]]:
-        """Return the slips that have a local name that starts with these whole groups."""
+    def starting_with(self, name_prefix: str) -> list[tuple[str, Kept]]:
+        """Return the slips with a local name that starts with `name_prefix`, which must consist of whole character
+        groups.
+        """
         return sorted(
-            ((row.names[0], row.kept) for row in self._near(letters) if _starts(row, letters)),
-            key=lambda one: one[0],
+            (
+                (row.names[0], row.kept)
+                for row in self._with_same_prefix(name_prefix)
+                if _has_name_prefix(row, name_prefix)
+            ),
+            key=lambda named_slip: named_slip[0],
         )
 
-    def each(self) -> list[tuple[str, Kept]]:
+    def all_slips(self) -> list[tuple[str, Kept]]:
         """Return every saved slip, sorted by local name."""
         rows = [self._unpack(row) for page in self._transaction.pages(SLIPS) for row in page]
-        return sorted(((row.names[0], row.kept) for row in rows), key=lambda one: one[0])
+        return sorted(((row.names[0], row.kept) for row in rows), key=lambda named_slip: named_slip[0])
 
     def held_by(self, pharmacy: str) -> list[Kept]:
         """Return the slips that a pharmacy has claimed."""
-        query = SLIPS.select().where(SLIPS.c.holder == self._holder(pharmacy))
+        query = SLIPS.select().where(SLIPS.c.holder == self._holder_hash(pharmacy))
         return [self._unpack(row).kept for row in self._transaction.execute(query).all()]
 
     def filled_for(self, patient: str) -> list[Kept]:
-        """Return the slips that have had a refill date and this `refills.patient_key`."""
-        return [row.kept for row in self._indexed(self._filled_for(patient))]
+        """Return the slips that have had a refill date, for the patient whose `refills.patient_key` is given."""
+        return [row.kept for row in self._rows_by_prefix(self._patient_hash(patient))]
 
     def of_patient(self, patient: bytes) -> list[tuple[bytes, Kept]]:
         """Return the slips that name a patient's id on the ledger, each with its key in the table."""
@@ -90,36 +104,39 @@ class SlipTables:
 
     def merge(self, saved: Saved) -> None:
         """Import an earlier release's file. If the slip is already saved, keep both names and the newer state."""
-        slip = saved.kept.slip()
-        row, owner = self._row(slip)
-        new = _Row((saved.name,), saved.kept, saved.changed_s)
-        self._write(slip, new if row is None else _merged(row, new), owner)
+        slip = saved.stored_slip.slip()
+        row, patient_ref = self._load_row(slip)
+        imported_row = _Row((saved.name,), saved.stored_slip, saved.changed_s)
+        self._write(slip, imported_row if row is None else _merged(row, imported_row), patient_ref)
 
     def _write(self, slip: View, row: _Row, patient: PatientRef | None) -> None:
-        owned, holder = {"key": self._key(slip), "patient": patient}, row.kept.holder
-        values = {"holder": holder and self._holder(holder), "slip": self._transaction.pack(patient, row)}
-        self._transaction.upsert(SLIPS, {**owned, **values})
+        key_columns, holder = {"key": self._key(slip), "patient": patient}, row.kept.holder
+        values = {
+            "holder": holder and self._holder_hash(holder),
+            "slip": self._transaction.pack(patient, row),
+        }
+        self._transaction.upsert(SLIPS, {**key_columns, **values})
         prefixes = {self._prefix(name) for name in row.names}
         if row.kept.seen is not None and row.kept.seen.refill_ms:
-            prefixes.add(self._filled_for(refills.patient_key(row.kept.seen)))
-        self._transaction.upsert(PREFIXES, [{**owned, "prefix": prefix} for prefix in prefixes])
+            prefixes.add(self._patient_hash(refills.patient_key(row.kept.seen)))
+        self._transaction.upsert(PREFIXES, [{**key_columns, "prefix": prefix} for prefix in prefixes])
 
-    def _row(self, slip: View) -> tuple[_Row | None, PatientRef | None]:
-        found = self._transaction.execute(SLIPS.select().where(SLIPS.c.key == self._key(slip))).first()
-        return (None, None) if found is None else (self._unpack(found), found.patient)
+    def _load_row(self, slip: View) -> tuple[_Row | None, PatientRef | None]:
+        database_row = self._transaction.execute(SLIPS.select().where(SLIPS.c.key == self._key(slip))).first()
+        return (None, None) if database_row is None else (self._unpack(database_row), database_row.patient)
 
-    def _near(self, letters: str) -> list[_Row]:
-        """Return the slips that have a local name with the same first group."""
-        return self._indexed(self._prefix(letters))
+    def _with_same_prefix(self, name: str) -> list[_Row]:
+        """Return the slips with a local name that starts with the same character group as `name`."""
+        return self._rows_by_prefix(self._prefix(name))
 
-    def _indexed(self, lookup: bytes) -> list[_Row]:
-        keys = sa.select(PREFIXES.c.key).where(PREFIXES.c.prefix == lookup)
+    def _rows_by_prefix(self, prefix_hash: bytes) -> list[_Row]:
+        keys = sa.select(PREFIXES.c.key).where(PREFIXES.c.prefix == prefix_hash)
         rows = self._transaction.execute(SLIPS.select().where(SLIPS.c.key.in_(keys))).all()
         return [self._unpack(row) for row in rows]
 
     def _free_name(self, slip: View) -> str:
-        taken = {name for row in self._near(slip.code) for name in row.names}
-        return next((name for name in local_names(slip) if name not in taken), slip.code)
+        used_names = {name for row in self._with_same_prefix(slip.code) for name in row.names}
+        return next((name for name in local_names(slip) if name not in used_names), slip.code)
 
     def _unpack(self, row: sa.Row[Any]) -> _Row:
         return self._transaction.unpack(row.slip, _Row)
@@ -130,29 +147,35 @@ class SlipTables:
     def _prefix(self, name: str) -> bytes:
         return self._database.lookup("prescription.prefix", name.partition("-")[0])
 
-    def _filled_for(self, patient: str) -> bytes:
+    def _patient_hash(self, patient: str) -> bytes:
         return self._database.lookup("prescription.filled_for", patient)
 
-    def _holder(self, pharmacy: str) -> bytes:
+    def _holder_hash(self, pharmacy: str) -> bytes:
         return self._database.lookup("prescription.holder", pharmacy)
 
 
-def _starts(row: _Row, letters: str) -> bool:
-    return any(name.startswith(letters) for name in row.names)
+def _has_name_prefix(row: _Row, name_prefix: str) -> bool:
+    return any(name.startswith(name_prefix) for name in row.names)
 
 
-def _merged(one: _Row, other: _Row) -> _Row:
-    older, newer = sorted((one, other), key=lambda row: (row.kept.number, row.changed_s))
-    entries = (newer.kept.unfinished, *newer.queued, older.kept.unfinished, *older.queued)
-    pending = tuple(dict.fromkeys(filter(None, entries)))
-    kept = replace(
-        newer.kept,
-        code=(older if isinstance(older.kept.slip(), Slip) else newer).kept.code,
-        seen=newer.kept.seen or older.kept.seen,
-        unfinished=next(iter(pending), None),
+def _merged(first_row: _Row, second_row: _Row) -> _Row:
+    older_row, newer_row = sorted((first_row, second_row), key=lambda row: (row.kept.number, row.changed_s))
+    outbox_entries = (
+        newer_row.kept.unfinished,
+        *newer_row.queued,
+        older_row.kept.unfinished,
+        *older_row.queued,
+    )
+    pending_entries = tuple(dict.fromkeys(filter(None, outbox_entries)))
+    merged_slip = replace(
+        newer_row.kept,
+        code=(older_row if isinstance(older_row.kept.slip(), Slip) else newer_row).kept.code,
+        seen=newer_row.kept.seen or older_row.kept.seen,
+        unfinished=next(iter(pending_entries), None),
     )
     # The name on the patient's paper comes first.
     names = sorted(
-        {*one.names, *other.names}, key=lambda name: (kept.slip().view.code.startswith(name), name)
+        {*first_row.names, *second_row.names},
+        key=lambda name: (merged_slip.slip().view.code.startswith(name), name),
     )
-    return _Row(tuple(names), kept, newer.changed_s, pending[1:])
+    return _Row(tuple(names), merged_slip, newer_row.changed_s, pending_entries[1:])

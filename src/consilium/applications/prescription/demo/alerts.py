@@ -1,4 +1,4 @@
-"""Decision support in `consilium demo`: an allergic patient, and example tables that are not for anybody's care."""
+"""Decision support data for `consilium demo`: an allergic patient, and example tables that are not for clinical use."""
 
 from __future__ import annotations
 
@@ -32,10 +32,10 @@ async def seed(demo: DemoNetwork) -> None:
         if (table := decision_support.read_rules(text.encode(), name)) is not None:
             await load_table(demo.database(DemoSite.HOSPITAL), table)
     patient = demo.patients[ALLERGIC_PATIENT]
-    status = "http://terminology.hl7.org/CodeSystem/allergyintolerance-clinical"
+    status_system = "http://terminology.hl7.org/CodeSystem/allergyintolerance-clinical"
     allergy = {
         "resourceType": "AllergyIntolerance",
-        "clinicalStatus": {"coding": [{"system": status, "code": "active"}]},
+        "clinicalStatus": {"coding": [{"system": status_system, "code": "active"}]},
         "category": ["medication"],
         "criticality": "high",
         "code": {

@@ -38,23 +38,29 @@ PRESCRIPTIONS: Final = (
     (3, "Metformin 500 mg", 56, "tablets", "Take one tablet twice a day with meals."),
     (4, "Levothyroxine 50 micrograms", 28, "tablets", "Take one tablet before breakfast."),
 )
-"""The patient's index, the medication, the quantity, its unit and the directions."""
+"""The sample prescriptions, each with the patient's index, the medication, the quantity, its unit and the directions.
+"""
 
 
 async def seed(demo: DemoNetwork) -> None:
-    """Issue the prescriptions. The visitor's patient keeps hers, and the others order theirs at the pharmacy."""
+    """Issue the sample prescriptions.
+
+    The patient whom the demo's visitor plays keeps her slips. The other patients send theirs to the pharmacy.
+    """
     await asyncio.gather(_accredit(demo), demo_alerts.seed(demo))
-    issued = await asyncio.gather(*(_issue(demo, demo.patients[one[0]], *one[1:]) for one in PRESCRIPTIONS))
-    own = []
-    for (index, medication, *_), status in zip(PRESCRIPTIONS, issued, strict=True):
+    statuses = await asyncio.gather(
+        *(_issue(demo, demo.patients[sample[0]], *sample[1:]) for sample in PRESCRIPTIONS)
+    )
+    visitor_slips = []
+    for (index, medication, *_), status in zip(PRESCRIPTIONS, statuses, strict=True):
         if index == 0:
-            own.append({"code": status.slip.code, "seen": 0, "medicine": medication})
+            visitor_slips.append({"code": status.slip.code, "seen": 0, "medicine": medication})
             name = demo.patients[0].name
             label = {"en": f"Prescription: {medication} for {name}", "de": f"Rezept: {medication} für {name}"}
             demo.show_code("pharmacist", label, status.slip.code)
         else:
             await _order(demo, status)
-    demo.keep(own)
+    demo.keep(visitor_slips)
     if await demo.wait_for("supply"):
         for code in demo.shared.get("supply.packs", ())[:2]:
             label = {"en": "Pack: Amoxicillin 500 mg", "de": "Packung: Amoxicillin 500 mg"}
@@ -83,7 +89,7 @@ async def _issue(
     order = Order(medication, None, Amount(Decimal(quantity), unit), 0, 0, patient.name, directions, True)
     until_ms = await hospital.tip_ms() + VALID_DAYS * DAY_MS
     with strict.collect():  # The demo has no drug table, and does not need a warning about that.
-        ((prescription, limits, _),) = await orders.ordered(hospital, order, doctor.name, until_ms, None)
+        ((prescription, limits, _),) = await orders.parse_orders(hospital, order, doctor.name, until_ms, None)
     return await client.issue(hospital, doctor.wallet, prescription, limits)
 
 

@@ -25,45 +25,45 @@ INSTITUTIONS: Final = ("Hillside Practice", "Linden Pharmacy", "Harbour Pharmacy
 PRACTICE, LINDEN, HARBOUR, BOARD = range(4)
 ORDER: Final = Order("Amoxicillin 500 mg", None, Amount(Decimal(20), "capsules"), 0, 0, PATIENT, None, True)
 DAYS: Final = 28
-LEFT_CHARS: Final = 30
+LEFT_COLUMN_CHARS: Final = 30
 
 
 async def tell(stage: Stage) -> None:
     """Run the demo. Each step is printed after it has happened."""
     sessions, teller = stage.sessions, stage.teller
-    doctor = await _accredited(sessions)
+    doctor = await _accredit_parties(sessions)
     teller.heading("A doctor prescribes")
-    issued = await _issued(sessions[PRACTICE], doctor)
+    status = await _issue(sessions[PRACTICE], doctor)
     teller.tell(
         f"{DOCTOR} of {INSTITUTIONS[PRACTICE]} prescribes {ORDER.amount} of {ORDER.medicine} for {PATIENT}, "
         "a fictional patient. She gets a slip, on paper or on her phone:"
     )
-    teller.row(issued.slip.code)
+    teller.row(status.slip.code)
     teller.tell("Compare what a pharmacy reads from her slip with what every node in the network knows:")
-    _compare(teller, issued)
+    _show_comparison(teller, status)
 
     teller.heading("She presents it at two pharmacies at the same time")
-    others = [sessions[LINDEN], sessions[HARBOUR]]
+    pharmacies = [sessions[LINDEN], sessions[HARBOUR]]
     teller.tell("Both enter the code and try to dispense it at the same moment:")
-    outcomes = await asyncio.gather(*(_filled(one, issued) for one in others))
-    for name, (given, said) in zip(INSTITUTIONS[LINDEN : HARBOUR + 1], outcomes, strict=True):
-        teller.answer(f"{name}: {said}", given)
-    if [given for given, _ in outcomes].count(True) != 1:
-        raise Refused("demo.failed", "not exactly one pharmacy filled it")
+    outcomes = await asyncio.gather(*(_try_fill(pharmacy, status) for pharmacy in pharmacies))
+    for name, (is_dispensed, message) in zip(INSTITUTIONS[LINDEN : HARBOUR + 1], outcomes, strict=True):
+        teller.answer(f"{name}: {message}", is_dispensed)
+    if [is_dispensed for is_dispensed, _ in outcomes].count(True) != 1:
+        raise Refused("demo.failed", "exactly one pharmacy should have filled the prescription")
     teller.tell(
         "The pharmacies did not contact each other or a central service. The four nodes agreed on which was "
         "first."
     )
 
     teller.heading("The doctor sees that it was dispensed")
-    seen = status_text.seen(
-        await client.show(sessions[PRACTICE], issued.slip.view), await sessions[PRACTICE].tip_ms()
+    summary = status_text.summarise(
+        await client.show(sessions[PRACTICE], status.slip.view), await sessions[PRACTICE].tip_ms()
     )
-    teller.row(f"{seen.medicine}: {status_text.short_status(seen)}")
+    teller.row(f"{summary.medicine}: {status_text.short_status(summary)}")
     teller.tell(f"{INSTITUTIONS[BOARD]} has every block, and knows neither {PATIENT} nor her medicine.")
 
 
-async def _accredited(sessions: Sequence[Session]) -> Wallet:
+async def _accredit_parties(sessions: Sequence[Session]) -> Wallet:
     """Enrol the doctor, have the board accredit all parties, and return the doctor's wallet."""
     doctor, board = await demo_actors.practitioner(sessions[PRACTICE]), sessions[BOARD]
     end_ms = await board.tip_ms() + 365 * DAY_MS
@@ -73,40 +73,45 @@ async def _accredited(sessions: Sequence[Session]) -> Wallet:
         (sessions[LINDEN].identity, "dispense"),
         (sessions[HARBOUR].identity, "dispense"),
     ]
-    await asyncio.gather(*(client.accredit(board, who, task, end_ms) for who, task in subjects))
+    await asyncio.gather(*(client.accredit(board, subject, task, end_ms) for subject, task in subjects))
     return doctor
 
 
-async def _issued(practice: Session, doctor: Wallet) -> SlipStatus:
+async def _issue(practice: Session, doctor: Wallet) -> SlipStatus:
     until_ms = await practice.tip_ms() + DAYS * DAY_MS
     with strict.collect():  # The demo has no drug table, and the notice about it is not part of the story.
-        ((prescription, limits, _),) = await orders.ordered(practice, ORDER, DOCTOR, until_ms, None)
+        ((prescription, limits, _),) = await orders.parse_orders(practice, ORDER, DOCTOR, until_ms, None)
     return await client.issue(practice, doctor, prescription, limits)
 
 
-def _compare(teller: Teller, issued: SlipStatus) -> None:
-    slip, until = issued.state, datetime.fromtimestamp((issued.state.until_ms - 1) / 1000, UTC).date()
-    exact = issued.text.limits.until_ms if issued.text is not None else slip.until_ms
-    last_day = datetime.fromtimestamp((exact - 1) / 1000, UTC).date()
+def _show_comparison(teller: Teller, status: SlipStatus) -> None:
+    slip, ledger_last_day = (
+        status.state,
+        datetime.fromtimestamp((status.state.until_ms - 1) / 1000, UTC).date(),
+    )
+    exact_until_ms = status.text.limits.until_ms if status.text is not None else slip.until_ms
+    last_day = datetime.fromtimestamp((exact_until_ms - 1) / 1000, UTC).date()
     pairs = [
         ("the slip says", "the chain knows"),
         (PATIENT, f"a single-use key: {slip.key.hex()[:8]}…"),
         (ORDER.medicine, f"a digest: {slip.text.hex()[:8]}…"),
         (str(ORDER.amount), "100% remains"),
-        (f"until {last_day}", f"expires by {until}"),
+        (f"until {last_day}", f"expires by {ledger_last_day}"),
         (f"{DOCTOR}, {INSTITUTIONS[PRACTICE]}", INSTITUTIONS[PRACTICE]),
     ]
-    for left, right in pairs:
-        teller.row(f"{left:<{LEFT_CHARS}}  {right}")
+    for slip_text, chain_text in pairs:
+        teller.row(f"{slip_text:<{LEFT_COLUMN_CHARS}}  {chain_text}")
 
 
-async def _filled(pharmacy: Session, issued: SlipStatus) -> tuple[bool, str]:
+async def _try_fill(pharmacy: Session, issued_status: SlipStatus) -> tuple[bool, str]:
     """Try to dispense the prescription. Return whether it succeeded and the message for the pharmacist."""
     now = datetime.fromtimestamp(await pharmacy.tip_ms() / 1000, UTC)
     dispenses = [typed_orders.dispense(None, ORDER.amount, now)]
     try:
         await with_current_state(
-            pharmacy, slips.read(issued.slip.code), lambda found: client.fill(pharmacy, found, dispenses)
+            pharmacy,
+            slips.read(issued_status.slip.code),
+            lambda status: client.fill(pharmacy, status, dispenses),
         )
     except Refused as refusal:
         if not refusal.code.startswith("prescription."):

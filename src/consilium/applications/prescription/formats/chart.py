@@ -30,11 +30,17 @@ class ChartMedication(NamedTuple):
 def medicines(path: Path) -> list[ChartMedication]:
     """Read the medications from a file or a folder. Raises Refused `cli.bad_value`, `cli.unreadable`."""
     files = sorted(path.glob("*.json"))[:FILES_MAX] if path.is_dir() else [path]
-    resources = [one for file in files for one in values.resources(_read(file))]
-    named = {
-        f"Medication/{one.get('id')}": one for one in resources if one.get("resourceType") == "Medication"
+    resources = [resource for file in files for resource in values.resources(_read(file))]
+    medications_by_reference = {
+        f"Medication/{resource.get('id')}": resource
+        for resource in resources
+        if resource.get("resourceType") == "Medication"
     }
-    return [_charted(one, named) for one in resources if one.get("resourceType") in _KINDS]
+    return [
+        _chart_medication(resource, medications_by_reference)
+        for resource in resources
+        if resource.get("resourceType") in _KINDS
+    ]
 
 
 def _read(path: Path) -> Any:
@@ -44,22 +50,39 @@ def _read(path: Path) -> Any:
         raise Refused("cli.bad_value", f"{path}: {error}") from None
 
 
-def _charted(resource: dict[str, Any], named: dict[str, dict[str, Any]]) -> ChartMedication:
+def _chart_medication(
+    resource: dict[str, Any], medications_by_reference: dict[str, dict[str, Any]]
+) -> ChartMedication:
     concept = resource.get("medicationCodeableConcept")
     reference = resource.get("medicationReference")
-    told = ""
+    reference_display = ""
     if not isinstance(concept, dict):
-        pointer = str(reference.get("reference", "")) if isinstance(reference, dict) else ""
-        told = str(reference.get("display", "")) if isinstance(reference, dict) else ""
-        contained = values.parts(resource.get("contained"))
-        inside = next((one for one in contained if f"#{one.get('id')}" == pointer), None)
-        found = inside or named.get("/".join(pointer.split("/")[-2:])) or {}
-        concept = found.get("code")
+        target_reference = str(reference.get("reference", "")) if isinstance(reference, dict) else ""
+        reference_display = str(reference.get("display", "")) if isinstance(reference, dict) else ""
+        contained_resources = values.parts(resource.get("contained"))
+        contained_medication = next(
+            (
+                contained_resource
+                for contained_resource in contained_resources
+                if f"#{contained_resource.get('id')}" == target_reference
+            ),
+            None,
+        )
+        medication = (
+            contained_medication
+            or medications_by_reference.get("/".join(target_reference.split("/")[-2:]))
+            or {}
+        )
+        concept = medication.get("code")
     concept = concept if isinstance(concept, dict) else {}
     codings = values.parts(concept.get("coding"))
-    displays = [str(one["display"]) for one in codings if one.get("display")]
-    codes = tuple(f"{one.get('system', '')}|{one['code']}" for one in codings if one.get("code"))
-    name = concept.get("text") or told or next(iter((*displays, *codes)), "a medicine without a name")
+    displays = [str(coding["display"]) for coding in codings if coding.get("display")]
+    codes = tuple(f"{coding.get('system', '')}|{coding['code']}" for coding in codings if coding.get("code"))
+    name = (
+        concept.get("text")
+        or reference_display
+        or next(iter((*displays, *codes)), "a medicine without a name")
+    )
     return ChartMedication(
         str(resource.get("id", "")), str(name), codes, str(resource.get("status", "unknown"))
     )

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from consilium.applications.prescription.formats import display, fhir, orders
-from consilium.applications.prescription.model.amounts import written
+from consilium.applications.prescription.model.amounts import format_quantity
 from consilium.applications.prescription.model.document import Prescription
 from consilium.client import read_given
 from consilium.formats import DOCUMENT_BYTES_MAX, as_utf8, recognition
@@ -17,63 +17,67 @@ def convert(path: Path) -> dict[str, Any] | None:
     if path.stat().st_size > DOCUMENT_BYTES_MAX:
         return None
     raw = read_given(path, DOCUMENT_BYTES_MAX)
-    if (found := recognition.recognise(raw)) is not None and found.key != "ncpdp":
+    if (detected_format := recognition.recognise(raw)) is not None and detected_format.key != "ncpdp":
         return None
     raw = orders.as_fhir(raw)
-    if _has(raw, "MedicationDispense"):
-        return {"dispenses": [_dispense(one) for one in fhir.read_dispensed(raw)]}
-    if not _has(raw, "MedicationRequest"):
+    if _mentions_type(raw, "MedicationDispense"):
+        return {"dispenses": [_dispense_json(dispensed) for dispensed in fhir.read_dispensed(raw)]}
+    if not _mentions_type(raw, "MedicationRequest"):
         return None
-    requests = fhir.read_orders(raw)
-    for one in requests:
-        if one.status not in fhir.OVER:
-            fhir.require_dispensable(one.prescription, is_new=True)
-    return {"prescriptions": [{"status": one.status, **_prescription(one.prescription)} for one in requests]}
-
-
-def _has(raw: bytes, kind: str) -> bool:
-    text = as_utf8(raw)
-    return f'"{kind}"'.encode() in text or f"<{kind}".encode() in text
-
-
-def _prescription(one: Prescription) -> dict[str, Any]:
-    patient = display.person_in(one.bundle, "MedicationRequest")
+    parsed_orders = fhir.read_orders(raw)
+    for order in parsed_orders:
+        if order.status not in fhir.ENDED_STATUSES:
+            fhir.require_dispensable(order.prescription, is_new=True)
     return {
-        "request": one.request,
-        "identifiers": list(fhir.identifiers_of(one)),
-        "group": fhir.requests_of(one)[0]["groupIdentifier"]["value"].text(),
-        "country": one.country,
-        "category": one.category,
-        "written": one.written.isoformat(),
-        "first_day": one.first_day and one.first_day.isoformat(),
-        "last_day": one.last_day and one.last_day.isoformat(),
-        "patient": {"name": patient.name, "born": patient.born, "identifiers": list(one.patient)},
-        "medication": display.product_of(one),
-        "codes": list(one.products),
-        "quantity": None if one.amount is None else written(one.amount),
-        "unit": one.unit,
-        "refills": one.repeats,
-        "supply_days": fhir.supply_days(one),
-        "days_between_fills": one.every_days,
-        "substitution": fhir.allowed_substitution(one).name.lower(),
-        "directions": display.directions_of(one),
-        "notes": list(display.notes_of(one)),
+        "prescriptions": [
+            {"status": order.status, **_prescription_json(order.prescription)} for order in parsed_orders
+        ]
     }
 
 
-def _dispense(one: fhir.Dispensed) -> dict[str, Any]:
-    dispense, declared = one.dispense, fhir.declared_substitution(one.dispense)
+def _mentions_type(raw: bytes, resource_type: str) -> bool:
+    text = as_utf8(raw)
+    return f'"{resource_type}"'.encode() in text or f"<{resource_type}".encode() in text
+
+
+def _prescription_json(prescription: Prescription) -> dict[str, Any]:
+    patient = display.person_in(prescription.bundle, "MedicationRequest")
+    return {
+        "request": prescription.request,
+        "identifiers": list(fhir.identifiers_of(prescription)),
+        "group": fhir.requests_of(prescription)[0]["groupIdentifier"]["value"].text(),
+        "country": prescription.country,
+        "category": prescription.category,
+        "written": prescription.written.isoformat(),
+        "first_day": prescription.first_day and prescription.first_day.isoformat(),
+        "last_day": prescription.last_day and prescription.last_day.isoformat(),
+        "patient": {"name": patient.name, "born": patient.born, "identifiers": list(prescription.patient)},
+        "medication": display.product_of(prescription),
+        "codes": list(prescription.products),
+        "quantity": None if prescription.amount is None else format_quantity(prescription.amount),
+        "unit": prescription.unit,
+        "refills": prescription.repeats,
+        "supply_days": fhir.supply_days(prescription),
+        "days_between_fills": prescription.every_days,
+        "substitution": fhir.allowed_substitution(prescription).name.lower(),
+        "directions": display.directions_of(prescription),
+        "notes": list(display.notes_of(prescription)),
+    }
+
+
+def _dispense_json(dispensed: fhir.Dispensed) -> dict[str, Any]:
+    dispense, declared_substitution = dispensed.dispense, fhir.declared_substitution(dispensed.dispense)
     medication = display.medication_in(dispense.resource, "MedicationDispense")
     patient = display.person_in(dispense.resource, "MedicationDispense")
     return {
         "id": dispense.id,
-        "status": one.status,
-        "orders": list(one.prescriptions),
-        "day": one.day and one.day.isoformat(),
+        "status": dispensed.status,
+        "orders": list(dispensed.prescriptions),
+        "day": dispensed.day and dispensed.day.isoformat(),
         "patient": {"name": patient.name, "born": patient.born, "identifiers": list(dispense.patient)},
         "medication": medication and medication.description,
         "codes": list(dispense.products),
-        "quantity": None if dispense.amount is None else written(dispense.amount),
+        "quantity": None if dispense.amount is None else format_quantity(dispense.amount),
         "unit": dispense.unit,
-        "substitution": None if declared is None else declared.name.lower(),
+        "substitution": None if declared_substitution is None else declared_substitution.name.lower(),
     }

@@ -29,18 +29,22 @@ class Person(NamedTuple):
     born: str = ""
 
 
-def person_in(raw: bytes, kind: str) -> Person:
+def person_in(raw: bytes, resource_type: str) -> Person:
     """Return the subject of the first resource of a type in a FHIR document."""
     with suppress(Refused):
         document = document_of(raw)
-        for resource in document.of(kind):
+        for resource in document.of(resource_type):
             subject = resource.value.get("subject")
             target = document.follow(subject, resource)
             patient = {} if target is None else target.value
             names = sorted(
-                values.parts(patient.get("name")), key=lambda one: one.get("use") in ("old", "maiden")
+                values.parts(patient.get("name")),
+                key=lambda human_name: human_name.get("use") in ("old", "maiden"),
             )
-            labels = [*map(_human, names), *(one.get("display") or "" for one in values.parts(subject))]
+            labels = [
+                *map(_format_human_name, names),
+                *(reference.get("display") or "" for reference in values.parts(subject)),
+            ]
             return Person(
                 in_a_line(next(filter(None, labels), "")), in_a_line(patient.get("birthDate") or "")
             )
@@ -52,12 +56,14 @@ def patient_of(prescription: Prescription) -> str:
     return person_in(prescription.bundle, "MedicationRequest").name[:WORD_CHARS_MAX]
 
 
-def medication_in(raw: bytes, kind: str) -> Medication | None:
+def medication_in(raw: bytes, resource_type: str) -> Medication | None:
     """Return the medication of the first resource of a type in a FHIR document, or None."""
     with suppress(Refused):
         document = document_of(raw)
-        for resource in document.of(kind):
-            return read_medication(document, resource, member_of(resource.value, kind), is_strict=False)
+        for resource in document.of(resource_type):
+            return read_medication(
+                document, resource, member_of(resource.value, resource_type), is_strict=False
+            )
     return None
 
 
@@ -74,9 +80,12 @@ def dispensed_products(prescription: Prescription, note: Note) -> tuple[str, ...
         if entry.act == "reverse":
             del fills[-1:]
         else:
-            padded = (*resources, *[b""] * len(entry.dispenses))
+            padded_resources = (*resources, *[b""] * len(entry.dispenses))
             fills.append(
-                [_product(prescription, *pair) for pair in zip(entry.dispenses, padded, strict=False)]
+                [
+                    _product(prescription, *pair)
+                    for pair in zip(entry.dispenses, padded_resources, strict=False)
+                ]
             )
     return tuple(dict.fromkeys(name for fill in fills for name in fill if name))
 
@@ -94,7 +103,9 @@ def directions_of(prescription: Prescription) -> str:
 
 def notes_of(prescription: Prescription) -> tuple[str, ...]:
     """Return the prescriber's notes for the pharmacy."""
-    notes = [note for one in fhir.requests_of(prescription) for note in values.parts(one.value.get("note"))]
+    notes = [
+        note for request in fhir.requests_of(prescription) for note in values.parts(request.value.get("note"))
+    ]
     return tuple(str(note["text"]) for note in notes if note.get("text"))
 
 
@@ -113,11 +124,11 @@ def _product(prescription: Prescription, dispense: Dispense, resource: bytes) ->
         return name
     if set(dispense.products) <= set(prescription.products):
         return prescription.medicine
-    return in_a_line(", ".join(" ".join(terminology.Code.parse(one)) for one in dispense.products))
+    return in_a_line(", ".join(" ".join(terminology.Code.parse(code)) for code in dispense.products))
 
 
-def _human(name: dict[str, Any]) -> str:
+def _format_human_name(name: dict[str, Any]) -> str:
     """Format a FHIR HumanName."""
-    given = name.get("given")
-    parts = [*(given if isinstance(given, list) else [given]), name.get("family")]
-    return str(name.get("text") or " ".join(str(one) for one in parts if one))
+    given_names = name.get("given")
+    parts = [*(given_names if isinstance(given_names, list) else [given_names]), name.get("family")]
+    return str(name.get("text") or " ".join(str(part) for part in parts if part))

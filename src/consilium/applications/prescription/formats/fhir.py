@@ -24,9 +24,9 @@ from consilium.applications.prescription.formats.fhir_values import (
     amount_of,
     days_of,
     document_of,
+    extract_resource,
     member_of,
     report_extensions,
-    taken,
 )
 from consilium.applications.prescription.formats.medication import Medication, read_medication
 from consilium.applications.prescription.model.amounts import require_amount
@@ -43,21 +43,27 @@ from consilium.applications.prescription.model.rules.form import Rules
 from consilium.formats import Document, Found, Member, read_resource, strict, values
 from consilium.ledger.api import Refused
 
-PART: Final = "https://fhir.kbv.de/StructureDefinition/KBV_EX_ERP_Multiple_Prescription"
+MULTIPLE_PRESCRIPTION_URL: Final = "https://fhir.kbv.de/StructureDefinition/KBV_EX_ERP_Multiple_Prescription"
 """The German extension for one part of a multiple prescription, which has its own validity period."""
 PARTS_MAX: Final = 4
-LAST_DAY: Final = "https://gematik.de/fhir/erp/StructureDefinition/GEM_ERP_EX_ExpiryDate"
-GIVEN: Final = frozenset({"", "completed", "in-progress", "unknown"})
+EXPIRY_DATE_URL: Final = "https://gematik.de/fhir/erp/StructureDefinition/GEM_ERP_EX_ExpiryDate"
+HANDED_OVER_STATUSES: Final = frozenset({"", "completed", "in-progress", "unknown"})
 """The MedicationDispense statuses which mean that the medicine has been or is being dispensed."""
-BEING_GIVEN: Final = GIVEN | {"preparation"}
+REPORTABLE_STATUSES: Final = HANDED_OVER_STATUSES | {"preparation"}
 """The statuses that are accepted in a report of a pending dispensing."""
-DISPENSED: Final = BEING_GIVEN | {"cancelled", "declined", "entered-in-error", "on-hold", "stopped"}
-SECRETS: Final = ("AccessCode", "Secret")
+DISPENSE_STATUSES: Final = REPORTABLE_STATUSES | {
+    "cancelled",
+    "declined",
+    "entered-in-error",
+    "on-hold",
+    "stopped",
+}
+SECRET_SUFFIXES: Final = ("AccessCode", "Secret")
 """The suffixes of identifier systems whose values are access tokens for a national service and not identifiers."""
-OVER: Final = frozenset({"cancelled", "completed", "entered-in-error", "stopped"})
+ENDED_STATUSES: Final = frozenset({"cancelled", "completed", "entered-in-error", "stopped"})
 """The statuses of a MedicationRequest that has ended."""
-ORDERED: Final = OVER | {"", "active", "draft", "on-hold", "unknown"}
-NOT_DISPENSABLE: Final = OVER | {"draft", "on-hold"}
+REQUEST_STATUSES: Final = ENDED_STATUSES | {"", "active", "draft", "on-hold", "unknown"}
+NOT_DISPENSABLE: Final = ENDED_STATUSES | {"draft", "on-hold"}
 """The statuses which say that a pharmacy must not dispense a MedicationRequest."""
 ORDER_INTENTS: Final = frozenset(
     {"order", "original-order", "reflex-order", "filler-order", "instance-order"}
@@ -164,7 +170,7 @@ def read_prescription(raw: bytes, rules: Rules | None = None) -> Prescription:
     """
     orders = read_orders(raw, rules)
     if len(orders) > 1:
-        raise BAD_DOCUMENT(f"it has {len(orders)} prescriptions: issue each one separately")
+        raise BAD_DOCUMENT(f"the document has {len(orders)} prescriptions: issue each one separately")
     require_dispensable(orders[0].prescription, is_new=True)
     return orders[0].prescription
 
@@ -188,19 +194,23 @@ def require_dispensable(prescription: Prescription, *, is_new: bool = False) -> 
 
 
 def requests_of(prescription: Prescription) -> list[Member]:
-    """Return the prescription's MedicationRequest, all in its document if none has its id, or none without FHIR."""
+    """Return the prescription's MedicationRequest as a list.
+
+    If no request has the prescription's id, all requests in its document are returned. The list is empty if the
+    prescription has no FHIR document.
+    """
     try:
         document = document_of(prescription.bundle)
     except Refused:
         return []
-    requests = [member_of(found.value, found.kind) for found in document.of("MedicationRequest")]
+    requests = [member_of(resource.value, resource.kind) for resource in document.of("MedicationRequest")]
     return [request for request in requests if _request_id(request) == prescription.request] or requests
 
 
-def _reason_not_to_dispense(request: Member, is_new: bool, *, extensions: bool = True) -> str | None:
+def _reason_not_to_dispense(request: Member, is_new: bool, *, check_extensions: bool = True) -> str | None:
     if request["doNotPerform"].truth():
         return "doNotPerform is true"
-    status, intent = request["status"].word(ORDERED), request["intent"].word(INTENTS)
+    status, intent = request["status"].word(REQUEST_STATUSES), request["intent"].word(INTENTS)
     if status in NOT_DISPENSABLE or (is_new and status != "active"):
         return f"status is {status or 'missing'}"
     if intent not in ORDER_INTENTS and (intent or is_new):
@@ -208,15 +218,15 @@ def _reason_not_to_dispense(request: Member, is_new: bool, *, extensions: bool =
     # FHIR forbids acting on a resource whose modifiers the reader does not understand.
     if request["implicitRules"]:
         return "implicitRules names rules that this program does not know"
-    if extensions and (path := next(_modifier_extensions(request.value), None)):
+    if check_extensions and (path := next(_modifier_extensions(request.value), None)):
         return f"{path} may change the meaning of the request"
     return None
 
 
 def _modifier_extensions(element: Any) -> Iterator[str]:
     """Yield the path of each modifier extension in an element, except in contained resources."""
-    for item in values.parts(element):
-        for name, value in item.items():
+    for part in values.parts(element):
+        for name, value in part.items():
             if name == "modifierExtension" and value:
                 yield name
             elif name != "contained":
@@ -235,54 +245,69 @@ def read_orders(
     `extra_marks` returns the markers that a drug table gives for a product's codes, such as its schedule.
     """
     document = document_of(raw)
-    found = document.require("MedicationRequest")
-    chosen = rules or rules_for_document(document)
-    for kind in sorted({one.kind for one in document.found} - _KNOWN_RESOURCES):
+    request_resources = document.require("MedicationRequest")
+    effective_rules = rules or rules_for_document(document)
+    for kind in sorted({resource.kind for resource in document.found} - _KNOWN_RESOURCES):
         strict.skipped(kind)
-    return [_order(document, one, chosen, extra_marks) for one in found]
+    return [_parse_order(document, resource, effective_rules, extra_marks) for resource in request_resources]
 
 
 def rules_for_document(document: Document) -> Rules:
     """Return the built-in rules of the country whose profiles the document uses, or else the general rules."""
-    shown = {
+    profiles_and_markers = {
         str(profile)
-        for one in document.found
-        if isinstance(meta := one.value.get("meta"), dict) and isinstance(meta.get("profile"), list)
+        for resource in document.found
+        if isinstance(meta := resource.value.get("meta"), dict) and isinstance(meta.get("profile"), list)
         for profile in meta["profile"]
     }
-    shown |= {mark for one in document.of("MedicationRequest") for mark in _marks(one.value)}
-    known = form.shipped()
+    profiles_and_markers |= {
+        mark for resource in document.of("MedicationRequest") for mark in _marks(resource.value)
+    }
+    rules_by_country = form.shipped()
     return next(
-        (rules for rules in known.values() if any(one.startswith(rules.profiles) for one in shown)),
-        known[form.PLAIN],
+        (
+            rules
+            for rules in rules_by_country.values()
+            if any(marker.startswith(rules.profiles) for marker in profiles_and_markers)
+        ),
+        rules_by_country[form.PLAIN],
     )
 
 
-def _reading(found: Found, harmless: Collection[str], *, is_strict: bool) -> AbstractContextManager[Member]:
-    """Open a resource. The strict reading rule applies only if the caller may act on the resource."""
+def _open_resource(
+    resource: Found, ignorable_paths: Collection[str], *, is_strict: bool
+) -> AbstractContextManager[Member]:
+    """Open a resource for reading.
+
+    With `is_strict`, which is for a resource that the caller may act on, elements that are not read are reported.
+    """
     if is_strict:
-        return read_resource(found.value, BAD_MEMBER, harmless)
-    return nullcontext(member_of(found.value, found.kind))
+        return read_resource(resource.value, BAD_MEMBER, ignorable_paths)
+    return nullcontext(member_of(resource.value, resource.kind))
 
 
-def _order(
-    document: Document, found: Found, rules: Rules, extra_marks: Callable[[Names], Collection[str]]
+def _parse_order(
+    document: Document, resource: Found, rules: Rules, extra_marks: Callable[[Names], Collection[str]]
 ) -> Order:
-    is_order = _reason_not_to_dispense(member_of(found.value, found.kind), is_new=False) is None
-    with _reading(found, _HARMLESS_IN_REQUESTS, is_strict=is_order) as request:
+    is_order = _reason_not_to_dispense(member_of(resource.value, resource.kind), is_new=False) is None
+    with _open_resource(resource, _HARMLESS_IN_REQUESTS, is_strict=is_order) as request:
         if is_order:
             _reason_not_to_dispense(
-                request, is_new=False, extensions=False
+                request, is_new=False, check_extensions=False
             )  # This marks the modifiers as read.
             report_extensions(request, _KNOWN_EXTENSIONS)
             report_extensions(request["dispenseRequest"], _KNOWN_EXTENSIONS)
-            _require_living(document.follow(request["subject"].value, found))
-        medication = read_medication(document, found, request, is_strict=is_order)
-        marks = {mark for one in _around(document, found) for mark in _marks(one)}
-        category = rules.kind_of({*marks, *extra_marks(medication.codes)}).name
-        prescription = _prescription(document, found, request, rules, medication, category)
+            _require_living(document.follow(request["subject"].value, resource))
+        medication = read_medication(document, resource, request, is_strict=is_order)
+        markers = {
+            mark
+            for related_resource in _related_resources(document, resource)
+            for mark in _marks(related_resource)
+        }
+        category = rules.kind_of({*markers, *extra_marks(medication.codes)}).name
+        prescription = _parse_prescription(document, resource, request, rules, medication, category)
         request["identifier"].names()  # `_names` reads them from the untracked resource.
-        return Order(prescription, request["status"].word(ORDERED), _names(document, found))
+        return Order(prescription, request["status"].word(REQUEST_STATUSES), _names(document, resource))
 
 
 def _require_living(subject: Found | None) -> None:
@@ -294,47 +319,55 @@ def _require_living(subject: Found | None) -> None:
             raise patient.refuse("the patient is recorded as deceased")
 
 
-def _prescription(
-    document: Document, found: Found, request: Member, rules: Rules, medication: Medication, category: str
+def _parse_prescription(
+    document: Document, resource: Found, request: Member, rules: Rules, medication: Medication, category: str
 ) -> Prescription:
-    supply, zone = request["dispenseRequest"], ZoneInfo(rules.zone)
-    if supply["initialFill"]["quantity"]:
-        raise supply["initialFill"].refuse(
+    dispense_request, zone = request["dispenseRequest"], ZoneInfo(rules.zone)
+    if dispense_request["initialFill"]["quantity"]:
+        raise dispense_request["initialFill"].refuse(
             "a separate initial fill is not supported: issue it as its own prescription"
         )
-    amount, unit = amount_of(supply["quantity"])
+    amount, unit = amount_of(dispense_request["quantity"])
     if amount is not None:
         require_amount(amount)
-    part = _part(request)
-    period = part or supply["validityPeriod"]
-    written = _written(document, found, request, period, zone)
+    part_period = _part_period(request)
+    period = part_period or dispense_request["validityPeriod"]
+    written_date = _date_written(document, resource, request, period, zone)
     first_day = period["start"].day(zone)
-    if part is not None and first_day is not None and first_day < written:
-        raise period["start"].refuse(f"{first_day} is before {written}, when it was written")
-    prior, repeats = request["priorPrescription"], supply["numberOfRepeatsAllowed"].whole()
-    lasts_days = days_of(supply["expectedSupplyDuration"])
-    refill_days = lasts_days * REFILL_PERCENT // 100 if repeats else 0
+    if part_period is not None and first_day is not None and first_day < written_date:
+        raise period["start"].refuse(f"{first_day} is before {written_date}, when it was written")
+    prior_prescription, repeats = (
+        request["priorPrescription"],
+        dispense_request["numberOfRepeatsAllowed"].whole(),
+    )
+    duration_days = days_of(dispense_request["expectedSupplyDuration"])
+    refill_days = duration_days * REFILL_PERCENT // 100 if repeats else 0
     return Prescription(
-        bundle=taken(document, found),
+        bundle=extract_resource(document, resource),
         request=_request_id(request),
-        patient=_person(document, found, request["subject"]),
+        patient=_party_identifiers(document, resource, request["subject"]),
         medicine=medication.name,
         products=medication.codes,
         amount=amount,
         unit=unit,
         repeats=repeats,
-        every_days=days_of(supply["dispenseInterval"]) if supply["dispenseInterval"] else refill_days,
-        written=written,
+        every_days=days_of(dispense_request["dispenseInterval"])
+        if dispense_request["dispenseInterval"]
+        else refill_days,
+        written=written_date,
         first_day=first_day,
         last_day=period["end"].day(zone, last=True),
-        may_substitute=_allowed(request["substitution"]) > Substitution.NONE,
+        may_substitute=_parse_allowed_substitution(request["substitution"]) > Substitution.NONE,
         category=category,
         country=rules.country,
-        replaces=(_id_of(prior["reference"].text()) or prior["identifier"]["value"].text()) or None,
+        replaces=(
+            _id_of(prior_prescription["reference"].text()) or prior_prescription["identifier"]["value"].text()
+        )
+        or None,
     )
 
 
-def _written(document: Document, found: Found, request: Member, period: Member, zone: tzinfo) -> date:
+def _date_written(document: Document, resource: Found, request: Member, period: Member, zone: tzinfo) -> date:
     """Return the date of the prescription. If `authoredOn` is missing, report which other date was used.
 
     A Provenance can be recorded years before the signature, so `recorded` is the last resort.
@@ -342,21 +375,32 @@ def _written(document: Document, found: Found, request: Member, period: Member, 
     if (day := request["authoredOn"].day(zone)) is not None:
         return day
     provenances = [
-        member_of(one.value, one.kind)
-        for one in document.of("Provenance")
-        if any(document.follow(target, one) is found for target in values.parts(one.value.get("target")))
+        member_of(provenance.value, provenance.kind)
+        for provenance in document.of("Provenance")
+        if any(
+            document.follow(target, provenance) is resource
+            for target in values.parts(provenance.value.get("target"))
+        )
     ]
-    signed = provenances
-    if not signed and len(document.of("Provenance")) == len(document.of("MessageHeader")) == 1:
+    signed_provenances = provenances
+    if not signed_provenances and len(document.of("Provenance")) == len(document.of("MessageHeader")) == 1:
         # One signature covers a whole NHS message, although its targets often omit some of the items.
-        signed = [member_of(one.value, one.kind) for one in document.of("Provenance")]
-    others = [signature["when"] for one in signed for signature in one["signature"]]
-    others.append(period["start"])
+        signed_provenances = [
+            member_of(provenance.value, provenance.kind) for provenance in document.of("Provenance")
+        ]
+    date_elements = [
+        signature["when"] for provenance in signed_provenances for signature in provenance["signature"]
+    ]
+    date_elements.append(period["start"])
     if not document.of("MedicationDispense"):
-        others += [member_of(one.value, "Composition")["date"] for one in document.of("Composition")]
-        others += [member_of(one.value, "Bundle")["timestamp"] for one in document.of("Bundle")]
-    others += [one[name] for one in provenances for name in ("occurredDateTime", "recorded")]
-    for member in others:
+        date_elements += [
+            member_of(composition.value, "Composition")["date"] for composition in document.of("Composition")
+        ]
+        date_elements += [member_of(bundle.value, "Bundle")["timestamp"] for bundle in document.of("Bundle")]
+    date_elements += [
+        provenance[name] for provenance in provenances for name in ("occurredDateTime", "recorded")
+    ]
+    for member in date_elements:
         if (day := member.day(zone)) is not None:
             strict.note(
                 f"MedicationRequest.authoredOn is missing, so the date of writing is taken from {member.path}."
@@ -365,27 +409,32 @@ def _written(document: Document, found: Found, request: Member, period: Member, 
     raise request["authoredOn"].refuse("the date of the prescription is missing")
 
 
-def _part(request: Member) -> Member | None:
+def _part_period(request: Member) -> Member | None:
     """Return the validity period of a part of a multiple prescription, or None if the request is not such a part.
 
     Raises Refused `prescription.bad_member` if the extension is inconsistent.
     """
     for extension in request["extension"]:
-        if extension["url"].text() == PART:
-            said = {one["url"].text(): one for one in extension["extension"]}
-            nothing = member_of(None, f"{extension.path}.extension")
-            number, period = said.get("Nummerierung", nothing), said.get("Zeitraum", nothing)["valuePeriod"]
-            if not said.get("Kennzeichen", nothing)["valueBoolean"].truth():
-                if number or period:
+        if extension["url"].text() == MULTIPLE_PRESCRIPTION_URL:
+            extensions_by_url = {
+                inner_extension["url"].text(): inner_extension for inner_extension in extension["extension"]
+            }
+            absent_member = member_of(None, f"{extension.path}.extension")
+            numbering, period = (
+                extensions_by_url.get("Nummerierung", absent_member),
+                extensions_by_url.get("Zeitraum", absent_member)["valuePeriod"],
+            )
+            if not extensions_by_url.get("Kennzeichen", absent_member)["valueBoolean"].truth():
+                if numbering or period:
                     raise extension.refuse(
                         "it has a part number or period but is not marked as a multiple prescription"
                     )
                 return None
-            part = number["valueRatio"]["numerator"]["value"].whole()
-            parts = number["valueRatio"]["denominator"]["value"].whole()
-            if not 1 <= part <= parts or not 2 <= parts <= PARTS_MAX:
-                raise number.refuse(
-                    f"part {part} of {parts}: a multiple prescription has 2 to {PARTS_MAX} parts"
+            part_number = numbering["valueRatio"]["numerator"]["value"].whole()
+            part_count = numbering["valueRatio"]["denominator"]["value"].whole()
+            if not 1 <= part_number <= part_count or not 2 <= part_count <= PARTS_MAX:
+                raise numbering.refuse(
+                    f"part {part_number} of {part_count}: a multiple prescription has 2 to {PARTS_MAX} parts"
                 )
             if not period["start"]:
                 raise period["start"].refuse("a part of a multiple prescription needs a start date")
@@ -394,9 +443,11 @@ def _part(request: Member) -> Member | None:
 
 
 def allowed_substitution(prescription: Prescription) -> Substitution:
-    """Return the widest substitution that the prescriber allows. Without a code, that is a generic."""
+    """Return the widest substitution that the prescriber allows. If the prescription does not say, generics are
+    allowed.
+    """
     requests = requests_of(prescription)
-    return _allowed(requests[0]["substitution"]) if requests else Substitution.GENERIC
+    return _parse_allowed_substitution(requests[0]["substitution"]) if requests else Substitution.GENERIC
 
 
 def supply_days(prescription: Prescription) -> int:
@@ -408,7 +459,7 @@ def supply_days(prescription: Prescription) -> int:
         return 0
 
 
-def _allowed(substitution: Member) -> Substitution:
+def _parse_allowed_substitution(substitution: Member) -> Substitution:
     is_allowed, concept = substitution["allowedBoolean"].truth(), substitution["allowedCodeableConcept"]
     if is_allowed is not None or not concept:
         return Substitution.NONE if is_allowed is False else Substitution.GENERIC
@@ -429,24 +480,36 @@ def _substitutions(concept: Member) -> list[Substitution]:
 
 
 def read_dispenses(
-    raw: bytes, prescription: Sequence[str] = (), *, states: Collection[str] = GIVEN
+    raw: bytes, prescription: Sequence[str] = (), *, states: Collection[str] = HANDED_OVER_STATUSES
 ) -> list[Dispense]:
     """Parse the MedicationDispenses whose status is in `states`, optionally only those for the named `prescription`.
 
     Raises Refused `prescription.bad_document` (also if nothing was dispensed), `prescription.bad_member`,
     `bundle.*`.
     """
-    dispensed = read_dispensed(raw)
-    given = [one for one in dispensed if one.status in states and one.dispense.amount != 0]
-    if not given:
-        said = ", ".join(sorted({one.status for one in dispensed if one.status not in states}))
+    all_dispenses = read_dispensed(raw)
+    accepted_dispenses = [
+        parsed_dispense
+        for parsed_dispense in all_dispenses
+        if parsed_dispense.status in states and parsed_dispense.dispense.amount != 0
+    ]
+    if not accepted_dispenses:
+        other_statuses = ", ".join(
+            sorted(
+                {
+                    parsed_dispense.status
+                    for parsed_dispense in all_dispenses
+                    if parsed_dispense.status not in states
+                }
+            )
+        )
         raise BAD_DOCUMENT(
-            f"nothing was dispensed: {f'the status is {said}' if said else 'the quantity is 0'}"
+            f"nothing was dispensed: {f'the status is {other_statuses}' if other_statuses else 'the quantity is 0'}"
         )
     return [
-        one.dispense
-        for one in given
-        if not prescription or is_same(prescription, one.prescriptions) is not False
+        parsed_dispense.dispense
+        for parsed_dispense in accepted_dispenses
+        if not prescription or is_same(prescription, parsed_dispense.prescriptions) is not False
     ]
 
 
@@ -456,25 +519,31 @@ def read_dispensed(raw: bytes) -> list[Dispensed]:
     Raises the same errors as `read_dispenses`.
     """
     document = document_of(raw)
-    found = document.require("MedicationDispense")
-    dispensed = []
-    for one in found:
-        is_given = member_of(one.value, one.kind)["status"].word(DISPENSED) in BEING_GIVEN
-        with _reading(one, _HARMLESS_IN_DISPENSES, is_strict=is_given) as member:
-            dispensed.append(_dispensed(document, one, member, is_given))
-    return dispensed
+    resources = document.require("MedicationDispense")
+    parsed_dispenses = []
+    for resource in resources:
+        is_reportable = (
+            member_of(resource.value, resource.kind)["status"].word(DISPENSE_STATUSES) in REPORTABLE_STATUSES
+        )
+        with _open_resource(resource, _HARMLESS_IN_DISPENSES, is_strict=is_reportable) as member:
+            parsed_dispenses.append(_parse_dispense(document, resource, member, is_reportable))
+    return parsed_dispenses
 
 
 def declared_substitution(dispense: Dispense) -> Substitution | None:
     """Return the substitution that a dispense's resource declares, or None if it says nothing."""
     try:
-        found = document_of(dispense.resource).of("MedicationDispense")
+        resources = document_of(dispense.resource).of("MedicationDispense")
     except Refused:
         return None
-    return _declared(member_of(found[0].value, found[0].kind)["substitution"]) if found else None
+    return (
+        _parse_declared_substitution(member_of(resources[0].value, resources[0].kind)["substitution"])
+        if resources
+        else None
+    )
 
 
-def _declared(substitution: Member) -> Substitution | None:
+def _parse_declared_substitution(substitution: Member) -> Substitution | None:
     """Return the declared kind of substitution. Without a known code, a substitution counts as a generic."""
     was_substituted, kinds = substitution["wasSubstituted"].truth(), _substitutions(substitution["type"])
     if was_substituted is False and any(kinds):
@@ -484,28 +553,32 @@ def _declared(substitution: Member) -> Substitution | None:
     return max(kinds, default=Substitution.GENERIC if was_substituted else Substitution.NONE)
 
 
-def _dispensed(document: Document, found: Found, said: Member, is_given: bool) -> Dispensed:
-    if is_given:
-        report_extensions(said, ("urn:consilium:pack",))
-        _declared(said["substitution"])
-    amount, unit = amount_of(said["quantity"])
-    products = read_medication(document, found, said, is_strict=is_given).codes
-    resource = taken(document, found)
+def _parse_dispense(document: Document, source: Found, member: Member, is_reportable: bool) -> Dispensed:
+    if is_reportable:
+        report_extensions(member, ("urn:consilium:pack",))
+        _parse_declared_substitution(member["substitution"])
+    amount, unit = amount_of(member["quantity"])
+    products = read_medication(document, source, member, is_strict=is_reportable).codes
+    excerpt = extract_resource(document, source)
     dispense = Dispense(
-        id=said["id"].text() or said["identifier"]["value"].text() or hashlib.sha256(resource).hexdigest(),
-        patient=_person(document, found, said["subject"]),
+        id=member["id"].text() or member["identifier"]["value"].text() or hashlib.sha256(excerpt).hexdigest(),
+        patient=_party_identifiers(document, source, member["subject"]),
         products=products,
         amount=amount,
         unit=unit if amount is not None else "",
-        resource=resource,
+        resource=excerpt,
     )
-    handed = said["whenHandedOver"] or said["whenPrepared"]
-    prescriptions = [
-        name for one in said["authorizingPrescription"] for name in _referred(document, found, one)
+    handover_time = member["whenHandedOver"] or member["whenPrepared"]
+    prescription_names = [
+        name
+        for reference in member["authorizingPrescription"]
+        for name in _referenced_names(document, source, reference)
     ]
-    prescriptions += said["identifier"].names()
-    day = handed.day(ZoneInfo("UTC"))
-    return Dispensed(dispense, said["status"].word(DISPENSED), tuple(dict.fromkeys(prescriptions)), day)
+    prescription_names += member["identifier"].names()
+    day = handover_time.day(ZoneInfo("UTC"))
+    return Dispensed(
+        dispense, member["status"].word(DISPENSE_STATUSES), tuple(dict.fromkeys(prescription_names)), day
+    )
 
 
 # --- tasks ----------------------------------------------------------------------------------------------------------
@@ -517,22 +590,30 @@ def read_task(raw: bytes) -> Task:
     Raises Refused `prescription.bad_document`, `prescription.bad_member`, `bundle.*`.
     """
     document = document_of(raw)
-    found = document.of("Task")
-    if len(found) != 1:
-        raise BAD_DOCUMENT(f"it has {len(found)} Tasks instead of one")
-    task = member_of(found[0].value, "Task")
-    ends = [one["valueDate"] for one in task["extension"] if one["url"].text() == LAST_DAY]
-    ends.append(task["restriction"]["period"]["end"])
-    last_day = next((day for one in ends if (day := one.day(ZoneInfo("UTC"), last=True)) is not None), None)
-    own = [name for name in task["identifier"].names() if not name.partition("|")[0].endswith(SECRETS)]
-    names = (*_referred(document, found[0], task["focus"]), *own)
+    task_resources = document.of("Task")
+    if len(task_resources) != 1:
+        raise BAD_DOCUMENT(f"the document has {len(task_resources)} Tasks instead of one")
+    task = member_of(task_resources[0].value, "Task")
+    end_dates = [
+        extension["valueDate"]
+        for extension in task["extension"]
+        if extension["url"].text() == EXPIRY_DATE_URL
+    ]
+    end_dates.append(task["restriction"]["period"]["end"])
+    last_day = next(
+        (day for end_date in end_dates if (day := end_date.day(ZoneInfo("UTC"), last=True)) is not None), None
+    )
+    task_identifiers = [
+        name for name in task["identifier"].names() if not name.partition("|")[0].endswith(SECRET_SUFFIXES)
+    ]
+    names = (*_referenced_names(document, task_resources[0], task["focus"]), *task_identifiers)
     return Task(
         id=task["id"].text(),
         status=task["status"].text(),
         text=task["code"]["text"].text(),
         prescriptions=tuple(dict.fromkeys(names)),
-        requester=_person(document, found[0], task["requester"]),
-        owner=_person(document, found[0], task["owner"]),
+        requester=_party_identifiers(document, task_resources[0], task["requester"]),
+        owner=_party_identifiers(document, task_resources[0], task["owner"]),
         last_day=last_day,
     )
 
@@ -546,43 +627,53 @@ def identifiers_of(prescription: Prescription) -> Names:
         document = document_of(prescription.bundle)
     except Refused:
         return ()
-    found = document.of("MedicationRequest")
-    named = [one for one in found if _request_id(member_of(one.value, one.kind)) == prescription.request]
-    if not found:
+    requests = document.of("MedicationRequest")
+    matching_requests = [
+        resource
+        for resource in requests
+        if _request_id(member_of(resource.value, resource.kind)) == prescription.request
+    ]
+    if not requests:
         return ()
-    request = (named or found)[0]
+    request = (matching_requests or requests)[0]
     names = member_of(request.value, request.kind)["identifier"].names() or _names(document, request)
-    return tuple(one for one in names if not one.startswith("MedicationRequest|"))
+    return tuple(name for name in names if not name.startswith("MedicationRequest|"))
 
 
-def _names(document: Document, found: Found) -> Names:
+def _names(document: Document, resource: Found) -> Names:
     """Return the names that can refer to a resource: its identifiers, its Bundle's identifiers and its id."""
-    own = member_of(found.value, found.kind)["identifier"].names()
-    is_alone = found.container is None and len(document.of(found.kind)) == 1
+    identifiers = member_of(resource.value, resource.kind)["identifier"].names()
+    is_alone = resource.container is None and len(document.of(resource.kind)) == 1
     bundles = document.of("Bundle") if is_alone else []
-    held = [name for one in bundles for name in member_of(one.value, "Bundle")["identifier"].names()]
-    return (*own, *held, *([f"{found.kind}|{found.id}"] if found.id else []))
+    bundle_identifiers = [
+        name for bundle in bundles for name in member_of(bundle.value, "Bundle")["identifier"].names()
+    ]
+    return (*identifiers, *bundle_identifiers, *([f"{resource.kind}|{resource.id}"] if resource.id else []))
 
 
-def _referred(document: Document, source: Found, reference: Member) -> Names:
+def _referenced_names(document: Document, source: Found, reference: Member) -> Names:
     """Return the names of the resource that a Reference points to."""
-    target, named = document.follow(reference.value, source), reference["identifier"].names()
+    target, identifiers = document.follow(reference.value, source), reference["identifier"].names()
     if target is not None:
         return _names(document, target)
-    written = reference["reference"].text()
-    kind = written.partition("/_history/")[0].rpartition("/")[0].rpartition("/")[2]
-    return (*named, f"{kind or reference['type'].text()}|{_id_of(written)}") if written else named
+    reference_text = reference["reference"].text()
+    resource_type = reference_text.partition("/_history/")[0].rpartition("/")[0].rpartition("/")[2]
+    return (
+        (*identifiers, f"{resource_type or reference['type'].text()}|{_id_of(reference_text)}")
+        if reference_text
+        else identifiers
+    )
 
 
-def _person(document: Document, source: Found, reference: Member) -> Names:
+def _party_identifiers(document: Document, source: Found, reference: Member) -> Names:
     """Return the identifiers of a person or institution. A resource id is a last resort, as it varies by document."""
     target = document.follow(reference.value, source)
-    identified = () if target is None else member_of(target.value, target.kind)["identifier"].names()
-    found = (*reference["identifier"].names(), *identified)
-    if found or target is not None:
-        return tuple(dict.fromkeys(found))[:NAMES_MAX]
-    written = reference["reference"].text()
-    return (f"{written.rpartition('/')[0]}|{_id_of(written)}",) if written else ()
+    target_identifiers = () if target is None else member_of(target.value, target.kind)["identifier"].names()
+    identifiers = (*reference["identifier"].names(), *target_identifiers)
+    if identifiers or target is not None:
+        return tuple(dict.fromkeys(identifiers))[:NAMES_MAX]
+    reference_text = reference["reference"].text()
+    return (f"{reference_text.rpartition('/')[0]}|{_id_of(reference_text)}",) if reference_text else ()
 
 
 def _id_of(reference: str) -> str:
@@ -592,35 +683,36 @@ def _id_of(reference: str) -> str:
 # --- markers that select the rules ------------------------------------------------------------------------------------
 
 
-def _around(document: Document, found: Found) -> Iterator[Any]:
+def _related_resources(document: Document, request: Found) -> Iterator[Any]:
     """Yield the resources that determine which rules apply: the request, its medication, coverage and Composition."""
-    yield {name: value for name, value in found.value.items() if name != "contained"}
-    references = [found.value.get("medicationReference"), *_listed(found.value.get("insurance"))]
+    yield {name: value for name, value in request.value.items() if name != "contained"}
+    references = [request.value.get("medicationReference"), *_as_list(request.value.get("insurance"))]
     for reference in references:
-        target = document.follow(reference, found)
+        target = document.follow(reference, request)
         if target is not None:
             yield target.value
     if len(document.of("MedicationRequest")) == 1:
-        yield from (one.value for one in document.of("Composition"))
+        yield from (composition.value for composition in document.of("Composition"))
 
 
-def _listed(value: Any) -> list[Any]:
+def _as_list(value: Any) -> list[Any]:
     return value if isinstance(value, list) else [value]
 
 
 def _marks(value: Any) -> Iterator[str]:
     """Yield each coding as `system|code`, and the URL of each extension whose value is true."""
     if isinstance(value, list):
-        for one in value:
-            yield from _marks(one)
+        for child in value:
+            yield from _marks(child)
     elif isinstance(value, dict):
         if isinstance(value.get("code"), str):
             yield f"{value.get('system') or ''}|{value['code']}"
-        url, inner = value.get("url"), _listed(value.get("extension"))
+        url, inner_extensions = value.get("url"), _as_list(value.get("extension"))
         if isinstance(url, str) and any(
-            isinstance(one, dict) and one.get("valueBoolean") is True for one in (value, *inner)
+            isinstance(extension, dict) and extension.get("valueBoolean") is True
+            for extension in (value, *inner_extensions)
         ):
             yield url
-        for one in value.values():
-            if isinstance(one, dict | list):
-                yield from _marks(one)
+        for child in value.values():
+            if isinstance(child, dict | list):
+                yield from _marks(child)

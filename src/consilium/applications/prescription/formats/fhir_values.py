@@ -11,7 +11,7 @@ from consilium.applications.prescription.errors import BAD_DOCUMENT, BAD_MEMBER
 from consilium.formats import Document, Found, Member, strict
 
 DAYS_MAX: Final = 100_000
-OTHERS: Final = frozenset(
+EXCLUDED_TYPES: Final = frozenset(
     {
         "Bundle",
         "Composition",
@@ -24,7 +24,7 @@ OTHERS: Final = frozenset(
 )
 """Resource types that are never included in an excerpt, because they are or describe other prescriptions."""
 
-_DAYS: Final = {
+_DAYS_PER_UNIT: Final = {
     **dict.fromkeys(("a", "year", "years"), Decimal(365)),
     **dict.fromkeys(("mo", "month", "months"), Decimal(30)),
     **dict.fromkeys(("wk", "week", "weeks"), Decimal(7)),
@@ -41,7 +41,7 @@ _METRIC: Final = {
     **dict.fromkeys(("mg", "milligram"), ("g", Decimal("0.001"))),
 }
 """Metric units with their base unit and factor, so that litres can be prescribed and millilitres dispensed."""
-_WORDS: Final = {
+_UNIT_SYNONYMS: Final = {
     **dict.fromkeys(("tab", "tabs", "tbl", "tabl", "tablette", "tabletten", "tablet"), "tablet"),
     **dict.fromkeys(("cap", "caps", "kps", "kapsel", "kapseln", "capsule"), "capsule"),
     **dict.fromkeys(("package", "pack", "packung", "packungen", "pckg", "op"), "package"),
@@ -59,21 +59,21 @@ def member_of(value: Any, name: str) -> Member:
     return Member(value, name, BAD_MEMBER)
 
 
-def report_extensions(element: Member, known: Collection[str]) -> None:
-    """Report each extension of an element by its URL, unless the URL ends with one of the `known` names."""
+def report_extensions(element: Member, known_names: Collection[str]) -> None:
+    """Report each extension of an element by its URL, unless the URL ends with one of the `known_names` names."""
     for extension in element["extension"]:
-        if (url := extension["url"].text()).rpartition("/")[2] not in known:
+        if (url := extension["url"].text()).rpartition("/")[2] not in known_names:
             strict.skipped(f"{element.path}.extension ({url})")
 
 
-def taken(document: Document, wanted: Found) -> bytes:
+def extract_resource(document: Document, resource: Found) -> bytes:
     """Return a resource and everything that it refers to.
 
     If it is the only one of its type, return the document byte for byte so that signatures over it stay valid.
     """
-    if len(document.of(wanted.kind)) == 1 and wanted.container is None:
+    if len(document.of(resource.kind)) == 1 and resource.container is None:
         return document.raw
-    return document.excerpt(wanted, document.reached(wanted, OTHERS))
+    return document.excerpt(resource, document.reached(resource, EXCLUDED_TYPES))
 
 
 def days_of(duration: Member) -> int:
@@ -84,11 +84,11 @@ def days_of(duration: Member) -> int:
     if number is None:
         raise duration["value"].refuse("missing")
     unit = (duration["code"].text() or duration["unit"].text()).strip("{}").casefold()
-    if unit not in _DAYS:
+    if unit not in _DAYS_PER_UNIT:
         raise duration["code"].refuse(f"{unit!r} is not a unit of time: use d, wk, mo or a")
-    days = math.ceil(number * _DAYS[unit])
+    days = math.ceil(number * _DAYS_PER_UNIT[unit])
     if days > DAYS_MAX:
-        raise duration.refuse(f"{days} days")
+        raise duration.refuse(f"{days} days is too long")
     return days
 
 
@@ -102,14 +102,14 @@ def amount_of(quantity: Member) -> tuple[Decimal | None, str]:
     number = quantity["value"].number()
     if number is None:
         raise quantity["value"].refuse("missing")
-    said = quantity["unit"].text() or quantity["code"].text()
-    plain = said.strip("{} ").casefold().removesuffix("(s)")
-    plain = plain if plain in _METRIC or plain in _WORDS else plain.removesuffix("s")
-    if plain in _METRIC:
-        unit, factor = _METRIC[plain]
-        return _plain(number * factor), unit
-    return _plain(number), _WORDS.get(plain, said)
+    unit_text = quantity["unit"].text() or quantity["code"].text()
+    unit_key = unit_text.strip("{} ").casefold().removesuffix("(s)")
+    unit_key = unit_key if unit_key in _METRIC or unit_key in _UNIT_SYNONYMS else unit_key.removesuffix("s")
+    if unit_key in _METRIC:
+        unit, factor = _METRIC[unit_key]
+        return _without_trailing_zeros(number * factor), unit
+    return _without_trailing_zeros(number), _UNIT_SYNONYMS.get(unit_key, unit_text)
 
 
-def _plain(number: Decimal) -> Decimal:
+def _without_trailing_zeros(number: Decimal) -> Decimal:
     return number.quantize(Decimal(1)) if number == number.to_integral_value() else number.normalize()

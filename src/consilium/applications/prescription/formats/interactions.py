@@ -46,32 +46,45 @@ class Interactions:
 
     def __init__(self, rows: Sequence[tuple[str, str, str, str]]) -> None:
         self._rows = rows
-        self._places: defaultdict[str, tuple[set[int], set[int]]] = defaultdict(lambda: (set(), set()))
-        for place, row in enumerate(rows):
+        self._rows_by_pattern: defaultdict[str, tuple[set[int], set[int]]] = defaultdict(
+            lambda: (set(), set())
+        )
+        for row_index, row in enumerate(rows):
             for side in (0, 1):
-                self._places[row[side]][side].add(place)
+                self._rows_by_pattern[row[side]][side].add(row_index)
 
     def among(self, medicines: Mapping[str, Collection[str]]) -> InteractionReport:
         """Check medicines that are taken together, given as a mapping from name to codes (`system|code`)."""
-        met = {name: self._met(codes) for name, codes in medicines.items()}
-        found: list[tuple[int, Interaction]] = []
-        for (one, (one_first, one_second)), (other, (other_first, other_second)) in combinations(
-            met.items(), 2
-        ):
-            for place in (one_first & other_second) | (one_second & other_first):
-                _, _, severity, sentence = self._rows[place]
-                found.append((place, Interaction(one, other, severity, sentence)))
-        unknown = [name for name, (first, second) in met.items() if not first | second]
-        return InteractionReport([one for _, one in sorted(found)], unknown)
+        rows_by_medicine = {name: self._matching_rows(codes) for name, codes in medicines.items()}
+        numbered_interactions: list[tuple[int, Interaction]] = []
+        for (medicine, (first_rows, second_rows)), (
+            other_medicine,
+            (other_first_rows, other_second_rows),
+        ) in combinations(rows_by_medicine.items(), 2):
+            for row_index in (first_rows & other_second_rows) | (second_rows & other_first_rows):
+                _, _, severity, sentence = self._rows[row_index]
+                numbered_interactions.append(
+                    (row_index, Interaction(medicine, other_medicine, severity, sentence))
+                )
+        unlisted_medicines = [
+            name for name, (first, second) in rows_by_medicine.items() if not first | second
+        ]
+        return InteractionReport(
+            [interaction for _, interaction in sorted(numbered_interactions)], unlisted_medicines
+        )
 
-    def _met(self, codes: Collection[str]) -> tuple[set[int], set[int]]:
-        """Return the rows that match one of these codes in the first column, and those that do in the second."""
-        keys = {key for code in codes for key in _keys(code)} & self._places.keys()
-        first, second = set[int](), set[int]()
-        for key in keys:
-            first |= self._places[key][0]
-            second |= self._places[key][1]
-        return first, second
+    def _matching_rows(self, codes: Collection[str]) -> tuple[set[int], set[int]]:
+        """Return two sets of row indexes: the rows whose first column matches one of the codes, and those whose second
+        does.
+        """
+        patterns = {
+            pattern for code in codes for pattern in _matching_patterns(code)
+        } & self._rows_by_pattern.keys()
+        first_rows, second_rows = set[int](), set[int]()
+        for pattern in patterns:
+            first_rows |= self._rows_by_pattern[pattern][0]
+            second_rows |= self._rows_by_pattern[pattern][1]
+        return first_rows, second_rows
 
 
 def read(path: Path) -> Interactions:
@@ -80,19 +93,21 @@ def read(path: Path) -> Interactions:
         table = csv_reader.read_table(read_given(path, TABLE_BYTES_MAX), TITLES, allow_short_rows=True)
     except ValueError as error:
         raise Refused("cli.bad_value", f"{path}: {error}") from None
-    order = [index for title in TITLES if (index := table.column(title)) is not None]
-    if len(order) < len(TITLES):
+    column_indexes = [index for title in TITLES if (index := table.column(title)) is not None]
+    if len(column_indexes) < len(TITLES):
         raise Refused("cli.bad_value", f"{path}: the header row must contain {','.join(TITLES)}")
     rows = []
-    for line, cells in table.rows:
-        first, second, severity, sentence = row = [cells[index] for index in order]
+    for line_number, cells in table.rows:
+        first, second, severity, sentence = row = [cells[index] for index in column_indexes]
         if not all(row):
-            raise Refused("cli.bad_value", f"{path}, line {line}: all {len(TITLES)} cells must be filled in")
+            raise Refused(
+                "cli.bad_value", f"{path}, line {line_number}: all {len(TITLES)} cells must be filled in"
+            )
         rows.append((first, second, severity, sentence))
     return Interactions(rows)
 
 
-def _keys(code: str) -> Iterator[str]:
+def _matching_patterns(code: str) -> Iterator[str]:
     """Yield every table pattern that matches a code."""
     for text, start in ((code, code.rfind("|") + 1), (code.rpartition("|")[2], 0)):
         yield text

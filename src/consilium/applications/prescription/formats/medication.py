@@ -11,7 +11,7 @@ from typing import Final
 
 from consilium.applications.prescription.errors import BAD_MEMBER
 from consilium.applications.prescription.formats.fhir_values import member_of, report_extensions
-from consilium.applications.prescription.model.amounts import written
+from consilium.applications.prescription.model.amounts import format_quantity
 from consilium.applications.prescription.model.document import NAMES_MAX, WORD_CHARS_MAX, Names
 from consilium.formats import Document, Found, Member, read_resource
 
@@ -50,41 +50,45 @@ class Medication:
 
 
 def read_medication(document: Document, source: Found, resource: Member, *, is_strict: bool) -> Medication:
-    """Read a resource's medication. If `is_strict`, apply the strict reading rule to a referenced Medication.
+    """Read the medication that a resource names. With `is_strict`, the unread elements of a referenced Medication are
+    reported.
 
     Raises Refused `prescription.bad_member`.
     """
     reference = resource["medicationReference"]
     target = document.follow(reference.value, source)
     if target is None:
-        return _described(
+        return _build_medication(
             resource["medicationCodeableConcept"], reference, member_of(None, ""), document, source
         )
-    plain = nullcontext(member_of(target.value, target.kind))
-    with read_resource(target.value, BAD_MEMBER, _HARMLESS) if is_strict else plain as medication:
+    lenient_reader = nullcontext(member_of(target.value, target.kind))
+    with read_resource(target.value, BAD_MEMBER, _HARMLESS) if is_strict else lenient_reader as medication:
         if is_strict:
             report_extensions(medication, _KNOWN_EXTENSIONS)
             if (status := medication["status"].text()) not in ("", "active"):
                 raise medication["status"].refuse(f"the medication is {status}")
-        return _described(medication["code"], reference, medication, document, target)
+        return _build_medication(medication["code"], reference, medication, document, target)
 
 
-def _described(
+def _build_medication(
     concept: Member, reference: Member, medication: Member, document: Document, source: Found
 ) -> Medication:
-    codes = tuple(one for one in concept["coding"].names() if not one.startswith(NO_PRODUCTS))
+    codes = tuple(code for code in concept["coding"].names() if not code.startswith(NO_PRODUCTS))
     title = _label(concept) or reference["display"].text()
-    ingredients = [_ingredient(one, document, source) for one in medication["ingredient"]]
-    listed = ", ".join(filter(None, ingredients))
-    name = title or listed or next(iter(codes), "")
-    if title and not all(_is_in(one, title) for one in ingredients):
-        name += f" ({listed})"
+    ingredients = [_ingredient(ingredient, document, source) for ingredient in medication["ingredient"]]
+    ingredients_text = ", ".join(filter(None, ingredients))
+    name = title or ingredients_text or next(iter(codes), "")
+    if title and not all(_is_in(ingredient_text, title) for ingredient_text in ingredients):
+        name += f" ({ingredients_text})"
     form = _label(medication["form"]) or medication["form"]["coding"]["code"].text()
     if not _is_in(form, name):
         name = f"{name}, {form}" if name else form
-    pack = [_ratio(medication["amount"]), *map(_extension_text, medication.extensions(*_PACK_EXTENSIONS))]
-    short = name if len(name) <= WORD_CHARS_MAX else name[: WORD_CHARS_MAX - 1] + "…"
-    return Medication(short, "; ".join(filter(None, (name, *pack))), codes[:NAMES_MAX])
+    pack_details = [
+        _ratio(medication["amount"]),
+        *map(_extension_text, medication.extensions(*_PACK_EXTENSIONS)),
+    ]
+    short_name = name if len(name) <= WORD_CHARS_MAX else name[: WORD_CHARS_MAX - 1] + "…"
+    return Medication(short_name, "; ".join(filter(None, (name, *pack_details))), codes[:NAMES_MAX])
 
 
 def _ingredient(ingredient: Member, document: Document, source: Found) -> str:
@@ -111,15 +115,17 @@ def _ratio(ratio: Member) -> str:
 
 def _quantity(quantity: Member) -> str:
     number = quantity["value"].number()
-    sizes = [_extension_text(one) for one in quantity.extensions("KBV_EX_ERP_Medication_PackagingSize")]
+    sizes = [
+        _extension_text(extension) for extension in quantity.extensions("KBV_EX_ERP_Medication_PackagingSize")
+    ]
     sizes += map(_extension_text, quantity.extensions("medication-packaging-size-extension"))
-    value = next(iter(sizes), "") if number is None else written(number)
+    value = next(iter(sizes), "") if number is None else format_quantity(number)
     unit = quantity["unit"].text() or quantity["code"].text()
     return f"{quantity['comparator'].text()}{value} {'' if unit == '1' else unit}".strip() if value else ""
 
 
 def _label(concept: Member) -> str:
-    labels = (concept["text"].text(), *(one["display"].text() for one in concept["coding"]))
+    labels = (concept["text"].text(), *(coding["display"].text() for coding in concept["coding"]))
     return next(filter(None, labels), "")
 
 

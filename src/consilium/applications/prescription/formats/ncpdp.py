@@ -59,15 +59,15 @@ class _Message:
         parser = xml_parser_for(begin, end)
         parser.CharacterDataHandler = builder.data
         parse_xml(parser, as_utf8(raw).lstrip())
-        self.root, self._used = builder.close(), set[Element]()
+        self.root, self._read_elements = builder.close(), set[Element]()
 
     def text(self, path: str) -> str:
         """Return an element's text, or an empty string. Raises Refused if the element is repeated."""
-        found = self.root.findall(path)
-        if len(found) > 1:
-            raise BAD_MEMBER(f"{path}: it occurs {len(found)} times")
-        self._used.update(found)
-        return (found[0].text or "").strip() if found else ""
+        elements = self.root.findall(path)
+        if len(elements) > 1:
+            raise BAD_MEMBER(f"{path}: it occurs {len(elements)} times")
+        self._read_elements.update(elements)
+        return (elements[0].text or "").strip() if elements else ""
 
     def required(self, *paths: str) -> str:
         """Return the text of the first of these elements that has one. Raises Refused if none has."""
@@ -80,7 +80,7 @@ class _Message:
         """Report each element below `element` that has a text and was not read."""
         for child in element:
             if not f"{path}{child.tag}/".startswith(_HARMLESS):
-                if (child.text or "").strip() and child not in self._used:
+                if (child.text or "").strip() and child not in self._read_elements:
                     strict.skipped(path + child.tag)
                 self.report_unread(child, f"{path}{child.tag}/")
 
@@ -88,15 +88,15 @@ class _Message:
 def as_fhir(raw: bytes) -> bytes:
     """Return a NewRx as FHIR. Raises Refused `prescription.bad_document`, `prescription.bad_member`, `bundle.*`."""
     message = _Message(raw)
-    if (kinds := [one.tag[:40] for one in message.root.findall("Body/*")]) != ["NewRx"]:
+    if (message_types := [element.tag[:40] for element in message.root.findall("Body/*")]) != ["NewRx"]:
         raise BAD_DOCUMENT(
-            f"it is an NCPDP SCRIPT message with {', '.join(kinds[:3]) or 'no body'}, and only NewRx is supported"
+            f"the NCPDP SCRIPT message has {', '.join(message_types[:3]) or 'no body'}, and only NewRx is supported"
         )
     if message.text("Header/TestMessage").casefold() in ("1", "true"):
         raise BAD_MEMBER("Header/TestMessage: a test message is not an order to dispense")
     if message.root.find(f"{_DRUG}/DoNotFill") is not None:
         raise BAD_MEMBER(f"{_DRUG}/DoNotFill: the prescriber does not want this order dispensed now")
-    number = message.text("Header/PrescriberOrderNumber") or message.required("Header/MessageID")
+    order_number = message.text("Header/PrescriberOrderNumber") or message.required("Header/MessageID")
     substitutions = message.text(f"{_DRUG}/Substitutions")
     if substitutions not in ("", "0", "1"):
         raise BAD_MEMBER(f"{_DRUG}/Substitutions: {substitutions[:40]!r} is neither 0 nor 1")
@@ -104,7 +104,7 @@ def as_fhir(raw: bytes) -> bytes:
         "resourceType": "MedicationRequest",
         "meta": {"profile": [PROFILE]},
         "contained": [_patient(message)],
-        "identifier": [{"system": "urn:consilium:ncpdp-order", "value": number}],
+        "identifier": [{"system": "urn:consilium:ncpdp-order", "value": order_number}],
         "status": "active",
         "intent": "order",
         "category": [_schedule(message)],
@@ -121,23 +121,26 @@ def as_fhir(raw: bytes) -> bytes:
 
 
 def _patient(message: _Message) -> dict[str, Any]:
-    given = [message.text(f"{_PATIENT}/Name/{part}") for part in ("FirstName", "MiddleName")]
+    given_names = [message.text(f"{_PATIENT}/Name/{part}") for part in ("FirstName", "MiddleName")]
     return {
         "resourceType": "Patient",
         "id": "patient",
-        "name": [{"family": message.required(f"{_PATIENT}/Name/LastName"), "given": given}],
+        "name": [{"family": message.required(f"{_PATIENT}/Name/LastName"), "given": given_names}],
         "birthDate": message.text(f"{_PATIENT}/DateOfBirth/Date"),
     }
 
 
 def _medication(message: _Message) -> dict[str, Any]:
-    coding, coded = [], f"{_DRUG}/DrugCoded"
-    if message.text(f"{coded}/DrugDBCode/Qualifier") in _RXNORM_QUALIFIERS:
-        code = message.required(f"{coded}/DrugDBCode/Code")
+    coding, coded_path = [], f"{_DRUG}/DrugCoded"
+    if message.text(f"{coded_path}/DrugDBCode/Qualifier") in _RXNORM_QUALIFIERS:
+        code = message.required(f"{coded_path}/DrugDBCode/Code")
         coding.append({"system": "http://www.nlm.nih.gov/research/umls/rxnorm", "code": code})
-    if message.text(f"{coded}/ProductCode/Qualifier") == "ND":
+    if message.text(f"{coded_path}/ProductCode/Qualifier") == "ND":
         coding.append(
-            {"system": "http://hl7.org/fhir/sid/ndc", "code": message.required(f"{coded}/ProductCode/Code")}
+            {
+                "system": "http://hl7.org/fhir/sid/ndc",
+                "code": message.required(f"{coded_path}/ProductCode/Code"),
+            }
         )
     return {"coding": coding, "text": message.required(f"{_DRUG}/DrugDescription")}
 
@@ -153,11 +156,11 @@ def _dispense_request(message: _Message) -> dict[str, Any]:
         message.text(f"{_DRUG}/DaysSupply"),
     )
     quantity = {"value": message.required(f"{_DRUG}/Quantity/Value"), "unit": _UNITS.get(unit, unit)}
-    dates = f"{_DRUG}/OtherMedicationDate[OtherMedicationDateQualifier='{{}}']/OtherMedicationDate/Date"
+    date_path = f"{_DRUG}/OtherMedicationDate[OtherMedicationDateQualifier='{{}}']/OtherMedicationDate/Date"
     return {
         "validityPeriod": {
-            "start": message.text(dates.format("EffectiveDate")),
-            "end": message.text(dates.format("ExpirationDate")),
+            "start": message.text(date_path.format("EffectiveDate")),
+            "end": message.text(date_path.format("ExpirationDate")),
         },
         "numberOfRepeatsAllowed": message.required(f"{_DRUG}/NumberOfRefills"),
         "quantity": quantity,
@@ -168,8 +171,12 @@ def _dispense_request(message: _Message) -> dict[str, Any]:
 def _without_blanks(value: Any) -> Any:
     if isinstance(value, dict):
         return {
-            name: kept for name, one in value.items() if (kept := _without_blanks(one)) not in ("", [], {})
+            name: cleaned_child
+            for name, child in value.items()
+            if (cleaned_child := _without_blanks(child)) not in ("", [], {})
         }
     if isinstance(value, list):
-        return [kept for one in value if (kept := _without_blanks(one)) not in ("", [], {})]
+        return [
+            cleaned_child for child in value if (cleaned_child := _without_blanks(child)) not in ("", [], {})
+        ]
     return value

@@ -40,7 +40,7 @@ def as_fhir(raw: bytes) -> bytes:
     return raw if recognition.recognise(raw) is None else ncpdp.as_fhir(raw)
 
 
-async def ordered(
+async def parse_orders(
     session: Session,
     order: typed_orders.Order | Path | bytes,
     doctor: str,
@@ -62,20 +62,24 @@ async def ordered(
         raw = order
     else:
         raw = typed_orders.request(order, doctor, datetime.fromtimestamp(time_ms / 1000, UTC))
-    shown = fhir.rules_for_document(document_of(raw)).country
-    in_force = await rules_in_force(session.rpc, shown if country is None else country)
+    document_country = fhir.rules_for_document(document_of(raw)).country
+    in_force = await rules_in_force(session.rpc, document_country if country is None else country)
     rules = in_force.rules
     if country and rules.country == PLAIN != country.lower():
-        known = ", ".join(name for name in form.shipped() if name != PLAIN)
+        known_countries = ", ".join(name for name in form.shipped() if name != PLAIN)
         raise Refused(
             "cli.bad_value",
-            f"{country[:40]!r}: rules exist for {known}; omit the country to use the general rules",
+            f"{country[:40]!r}: rules exist for {known_countries}; omit the country to use the general rules",
         )
     tables = tables or terminology.Tables()
     requests = fhir.read_orders(raw, rules, partial(schedules.marks, tables))
-    found = [one.prescription for one in requests if one.status not in fhir.OVER]
+    prescriptions = [
+        parsed_order.prescription
+        for parsed_order in requests
+        if parsed_order.status not in fhir.ENDED_STATUSES
+    ]
     # Check every request before the caller issues the first. If all have ended, the error names a status.
-    for prescription in found or [requests[0].prescription]:
+    for prescription in prescriptions or [requests[0].prescription]:
         fhir.require_dispensable(prescription, is_new=True)
         if prescription.amount is None:
             raise BAD_MEMBER(
@@ -84,12 +88,17 @@ async def ordered(
         if notice := schedules.notice(prescription, rules, tables):
             strict.note(notice)
     for request in requests:
-        if request.status in fhir.OVER:
+        if request.status in fhir.ENDED_STATUSES:
             on_skipped(request)
     if until_ms is not None:
         # A typed date arrives as the end of that day in UTC, and means the same date in every time zone.
         zone = ZoneInfo(rules.zone) if until_ms % DAY_MS else UTC
         last_day = datetime.fromtimestamp((until_ms - 1) / 1000, zone).date()
-        found = [msgspec.structs.replace(one, last_day=last_day) for one in found]
+        prescriptions = [
+            msgspec.structs.replace(prescription, last_day=last_day) for prescription in prescriptions
+        ]
     source = "" if rules.country == PLAIN else in_force.source
-    return [Ordered(one, limits_of(one, rules, now_ms=time_ms), source) for one in found]
+    return [
+        Ordered(prescription, limits_of(prescription, rules, now_ms=time_ms), source)
+        for prescription in prescriptions
+    ]

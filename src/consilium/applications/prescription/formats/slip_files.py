@@ -17,14 +17,16 @@ from consilium.ledger.api import Refused
 FOLDER: Final = "slips"
 SUFFIX: Final = ".slip"
 FILE_BYTES_MAX: Final = 1024 * 1024
-KEPT_MAX: Final = 100_000
+SLIPS_MAX: Final = 100_000
 
-CALLED_GROUPS: Final = 2
-"""How many groups of a code form a local name. One is enough to type, but could collide in a large pharmacy."""
+NAME_GROUPS: Final = 2
+"""The number of a code's character groups that form a local name. A user may type just one, but one alone could collide
+in a large pharmacy.
+"""
 
 
 class Kept(msgspec.Struct, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
-    """What is saved of a slip. `number` is how many operations the slip had when it was last seen."""
+    """The saved form of a slip. `number` is how many operations the slip had when it was last seen."""
 
     code: Annotated[str, msgspec.Meta(max_length=slips.CODE_TEXT_CHARS_MAX)]
     number: Annotated[int, msgspec.Meta(ge=0)] = 0
@@ -33,9 +35,9 @@ class Kept(msgspec.Struct, kw_only=True, omit_defaults=True, forbid_unknown_fiel
 
     def slip(self) -> View:
         """Return the slip, set to start look-ups at its last known name. Raises Refused `prescription.bad_code`."""
-        found = slips.read(self.code)
-        found.seen = self.number
-        return found
+        slip = slips.read(self.code)
+        slip.seen = self.number
+        return slip
 
     @property
     def holder(self) -> str | None:
@@ -47,7 +49,7 @@ class Saved(NamedTuple):
     """A saved slip with its local name, and the time of its last change in Unix seconds."""
 
     name: str
-    kept: Kept
+    stored_slip: Kept
     changed_s: float
 
 
@@ -59,52 +61,60 @@ class SlipFiles:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._found: dict[View, Path] = {}
+        self._paths_by_view: dict[View, Path] = {}
 
     def get(self, slip: View) -> Saved | None:
         """Return a saved slip, or None."""
-        path = self._place(slip)
+        path = self._path_of(slip)
         return read_saved(path) if path.exists() else None
 
-    def put(self, slip: View, kept: Kept, patient: bytes | None = None) -> str:
+    def put(self, slip: View, stored_slip: Kept, patient: bytes | None = None) -> str:
         """Save a slip, and return its local name."""
-        path = self._place(slip)
+        path = self._path_of(slip)
         private_folder(self._path)
-        write_over(path, msgspec.json.format(msgspec.json.encode(kept)) + b"\n", SECRET_MODE)
-        self._found[slip.view] = path
+        write_over(path, msgspec.json.format(msgspec.json.encode(stored_slip)) + b"\n", SECRET_MODE)
+        self._paths_by_view[slip.view] = path
         return path.stem
 
     def delete(self, slip: View) -> None:
         """Delete a saved slip."""
-        self._place(slip).unlink()
+        self._path_of(slip).unlink()
 
-    def starting_with(self, letters: str) -> list[tuple[str, Kept]]:
-        """Return the slips whose local names start with these letters."""
-        paths = sorted(self._path.glob(f"{letters}*{SUFFIX}"))[:KEPT_MAX]
-        found = [(path.stem, read_saved(path).kept) for path in paths]
-        self._found.update((kept.slip().view, path) for path, (_, kept) in zip(paths, found, strict=True))
-        return found
+    def starting_with(self, name_prefix: str) -> list[tuple[str, Kept]]:
+        """Return the slips whose local names start with `name_prefix`."""
+        paths = sorted(self._path.glob(f"{name_prefix}*{SUFFIX}"))[:SLIPS_MAX]
+        named_slips = [(path.stem, read_saved(path).stored_slip) for path in paths]
+        self._paths_by_view.update(
+            (stored_slip.slip().view, path) for path, (_, stored_slip) in zip(paths, named_slips, strict=True)
+        )
+        return named_slips
 
-    def each(self) -> list[tuple[str, Kept]]:
+    def all_slips(self) -> list[tuple[str, Kept]]:
         """Return every saved slip, sorted by local name."""
         return self.starting_with("")
 
     def held_by(self, pharmacy: str) -> list[Kept]:
         """Return the slips that a pharmacy has claimed."""
-        return [kept for _, kept in self.each() if kept.holder == pharmacy]
+        return [stored_slip for _, stored_slip in self.all_slips() if stored_slip.holder == pharmacy]
 
     def filled_for(self, patient: str) -> list[Kept]:
-        """Return the slips that have a refill date. A folder has no index of patients."""
-        return [kept for _, kept in self.each() if kept.seen is not None and kept.seen.refill_ms]
+        """Return all slips that have a refill date. `patient` is ignored, because a folder has no index of patients."""
+        return [
+            stored_slip
+            for _, stored_slip in self.all_slips()
+            if stored_slip.seen is not None and stored_slip.seen.refill_ms
+        ]
 
-    def _place(self, slip: View) -> Path:
-        """Return the path of a slip's file. A file that holds only the view may be named after the paper's code."""
-        known = self._found.get(slip.view)
-        if known is not None and known.exists():
-            return known
+    def _path_of(self, slip: View) -> Path:
+        """Return the path of a slip's file. A file that holds only the read-only view may be named after the full
+        slip's code.
+        """
+        cached_path = self._paths_by_view.get(slip.view)
+        if cached_path is not None and cached_path.exists():
+            return cached_path
         for name in local_names(slip):
             path = self._path / f"{name}{SUFFIX}"
-            if not path.exists() or read_saved(path).kept.slip().view == slip.view:
+            if not path.exists() or read_saved(path).stored_slip.slip().view == slip.view:
                 return path
         raise Refused("cli.unwritable", f"{self._path}: every file name for this slip is taken")
 
@@ -112,13 +122,13 @@ class SlipFiles:
 def local_names(slip: View) -> list[str]:
     """Return the prefixes of a slip's code that can serve as its local name, shortest first."""
     groups = slip.code.split("-")
-    return ["-".join(groups[:count]) for count in range(CALLED_GROUPS, len(groups))]
+    return ["-".join(groups[:count]) for count in range(NAME_GROUPS, len(groups))]
 
 
 def read_saved(path: Path) -> Saved:
     """Read a slip's file. Raises Refused `cli.bad_value` or `config.*`."""
     try:
-        kept = msgspec.json.decode(read_bounded(path, FILE_BYTES_MAX), type=Kept)
+        stored_slip = msgspec.json.decode(read_bounded(path, FILE_BYTES_MAX), type=Kept)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise Refused("cli.bad_value", f"{path}: {error}") from None
-    return Saved(path.stem, kept, path.stat().st_mtime)
+    return Saved(path.stem, stored_slip, path.stat().st_mtime)

@@ -35,16 +35,16 @@ class Amount(NamedTuple):
 
 def amount(text: str) -> Amount:
     """Parse a quantity such as `20`, `20 capsules`, `2.5 ml` or `2,5ml`. Raises Refused `cli.bad_value`."""
-    typed = _AMOUNT.fullmatch(text.strip())
-    if typed is None or not Decimal(typed[1].replace(",", ".")):
+    match = _AMOUNT.fullmatch(text.strip())
+    if match is None or not Decimal(match[1].replace(",", ".")):
         raise Refused("cli.bad_value", f"{text[:80]!r}: give a quantity such as 20, 20 capsules or 2.5 ml")
-    if _THOUSANDS.fullmatch(typed[1]):
-        whole = re.sub("[.,]", "", typed[1])
-        raise Refused("cli.bad_value", f"{text[:80]!r}: is that {whole}? Write it without a point or comma")
-    return Amount(Decimal(typed[1].replace(",", ".")), (typed[2] or "").strip())
+    if _THOUSANDS.fullmatch(match[1]):
+        digits = re.sub("[.,]", "", match[1])
+        raise Refused("cli.bad_value", f"{text[:80]!r}: is that {digits}? Write it without a point or comma")
+    return Amount(Decimal(match[1].replace(",", ".")), (match[2] or "").strip())
 
 
-def counted(amount: Amount) -> tuple[Decimal | None, str]:
+def normalise_amount(amount: Amount) -> tuple[Decimal | None, str]:
     """Normalise a quantity's unit, so that `20 Kapseln` becomes 20 capsules and `0.1 l` becomes 100 mL."""
     return amount_of(member_of(_quantity(amount), "amount"))
 
@@ -61,82 +61,90 @@ class Order(NamedTuple):
     directions: str | None
     may_substitute: bool
     account: bytes | None = None
-    """The patient's id on the ledger, through which their export and erasure find the prescription."""
+    """The patient's id on the ledger. It lets a data export or an erasure for that patient find the prescription."""
 
 
-def request(order: Order, doctor: str, written: datetime) -> bytes:
+def request(order: Order, doctor: str, authored_on: datetime) -> bytes:
     """Build a Bundle with the MedicationRequest for an order."""
-    supply: dict[str, Any] = {
+    dispense_request: dict[str, Any] = {
         "quantity": _quantity(order.amount),
         "numberOfRepeatsAllowed": order.refills,
     }
     if order.every_days:
-        days = {"value": order.every_days, "unit": "day", "system": "http://unitsofmeasure.org", "code": "d"}
-        supply["dispenseInterval"] = days
-    asked: dict[str, Any] = {
+        interval = {
+            "value": order.every_days,
+            "unit": "day",
+            "system": "http://unitsofmeasure.org",
+            "code": "d",
+        }
+        dispense_request["dispenseInterval"] = interval
+    medication_request: dict[str, Any] = {
         "resourceType": "MedicationRequest",
         "id": str(uuid.uuid4()),
         "status": "active",
         "intent": "order",
         "medicationCodeableConcept": concept(order.medicine, () if order.code is None else (order.code,)),
         "subject": {"display": order.patient},
-        "authoredOn": written.isoformat(timespec="seconds"),
+        "authoredOn": authored_on.isoformat(timespec="seconds"),
         "requester": {"display": doctor},
-        "dispenseRequest": supply,
+        "dispenseRequest": dispense_request,
         "substitution": {"allowedBoolean": order.may_substitute},
     }
     if order.account is not None:
-        asked["subject"]["identifier"] = {"system": "urn:consilium:person", "value": order.account.hex()}
+        medication_request["subject"]["identifier"] = {
+            "system": "urn:consilium:person",
+            "value": order.account.hex(),
+        }
     if order.directions:
-        asked["dosageInstruction"] = [{"text": order.directions}]
-    return _bundle(asked)
+        medication_request["dosageInstruction"] = [{"text": order.directions}]
+    return _bundle(medication_request)
 
 
 def dispense(
-    prescription: Prescription | None, given: Amount | None, handed_over: datetime, event: str = ""
+    prescription: Prescription | None, quantity: Amount | None, handed_over: datetime, event: str = ""
 ) -> Dispense:
-    """Build a dispense for a quantity, or for all that is available if `given` is None.
+    """Build a dispense for a quantity, or for all that is available if `quantity` is None.
 
     If `event` is given, the id is derived from it, so that a repeated command is recognised as a duplicate.
     """
     products = () if prescription is None else prescription.products
     medicine = AS_PRESCRIBED if prescription is None else prescription.medicine
-    gave: dict[str, Any] = {
+    resource: dict[str, Any] = {
         "resourceType": "MedicationDispense",
-        "id": str(uuid.uuid5(uuid.NAMESPACE_OID, f"{event}/{given}") if event else uuid.uuid4()),
+        "id": str(uuid.uuid5(uuid.NAMESPACE_OID, f"{event}/{quantity}") if event else uuid.uuid4()),
         "status": "completed",
         "medicationCodeableConcept": concept(medicine, products),
         "whenHandedOver": handed_over.isoformat(timespec="seconds"),
     }
     if prescription is not None:
-        gave["authorizingPrescription"] = [{"reference": f"MedicationRequest/{prescription.request}"}]
-    if given is not None:
-        gave["quantity"] = _quantity(given)
-    value, unit = (None, "") if given is None else counted(given)
+        resource["authorizingPrescription"] = [{"reference": f"MedicationRequest/{prescription.request}"}]
+    if quantity is not None:
+        resource["quantity"] = _quantity(quantity)
+    value, unit = (None, "") if quantity is None else normalise_amount(quantity)
     return Dispense(
-        id=gave["id"],
+        id=resource["id"],
         products=products,
         amount=value,
         unit=unit,
-        resource=json.dumps(gave, ensure_ascii=False).encode(),
+        resource=json.dumps(resource, ensure_ascii=False).encode(),
     )
 
 
-def with_packs(dispense: Dispense, notes: Sequence[str]) -> Dispense:
+def with_packs(dispense: Dispense, receipts: Sequence[str]) -> Dispense:
     """Add the patient's pack receipts to a dispense. Raises Refused `cli.bad_value` if its resource is XML."""
     try:
         resource = json.loads(dispense.resource)
     except ValueError:
         raise Refused("cli.bad_value", "packs can be added only to a MedicationDispense in JSON") from None
-    added = [{"url": PACK, "valueString": note} for note in notes]
-    resource["extension"] = [*resource.get("extension", ()), *added]
+    extensions = [{"url": PACK, "valueString": receipt} for receipt in receipts]
+    resource["extension"] = [*resource.get("extension", ()), *extensions]
     return msgspec.structs.replace(dispense, resource=json.dumps(resource, ensure_ascii=False).encode())
 
 
 def _bundle(resource: Mapping[str, Any]) -> bytes:
     entry = {"fullUrl": f"urn:uuid:{resource['id']}", "resource": resource}
-    value = {"resourceType": "Bundle", "type": "collection", "entry": [entry]}
-    return json.dumps(value, ensure_ascii=False, indent=1).encode()
+    bundle = {"resourceType": "Bundle", "type": "collection", "entry": [entry]}
+    return json.dumps(bundle, ensure_ascii=False, indent=1).encode()
 
 
 def concept(text: str, codes: Sequence[str]) -> dict[str, Any]:

@@ -3,8 +3,8 @@
 A fill takes the difference between the cumulative parts before and after it. Rounding errors therefore do not
 accumulate, and the last tablet takes the last part.
 
-An exact fraction such as 13/60 would reveal that 60 tablets were prescribed. Within a portion, the ledger is
-therefore told up to one unit less than was dispensed, by an offset that only the slip's readers know.
+An exact fraction such as 13/60 would reveal that 60 tablets were prescribed. Within a portion, the client therefore
+reports up to one unit less to the ledger than was dispensed, by an offset that only the slip's readers know.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ AMOUNT_MAX: Final = Decimal(10) ** 12
 PLACES_MAX: Final = 6
 """The maximum number of decimal places in a quantity."""
 
-_LESS: Final = Tag("consilium/prescription/less/1")
+_BLUR_TAG: Final = Tag("consilium/prescription/less/1")
 
 
 def is_amount(amount: Decimal) -> bool:
@@ -38,35 +38,39 @@ def require_amount(amount: Decimal) -> Decimal:
     return amount
 
 
-def parts_of(given: Decimal | Fraction, total: Decimal) -> int:
+def parts_of(dispensed: Decimal | Fraction, total: Decimal) -> int:
     """Convert a cumulative dispensed quantity to parts, rounding down."""
-    return int(WHOLE * Fraction(given) // Fraction(total))
+    return int(WHOLE * Fraction(dispensed) // Fraction(total))
 
 
-def blurred_parts(given: Decimal | Fraction, limits: Limits, key: bytes) -> int:
-    """Return the blurred number of parts that the ledger records for a cumulative quantity.
+def blurred_parts(dispensed: Decimal | Fraction, limits: Limits, key: bytes) -> int:
+    """Return the number of parts that the ledger records for a cumulative quantity, lowered by a secret offset to hide
+    the pack size.
 
     `key` is the slip's document key. The result is exact at the boundaries of portions.
     """
-    portion, exact = Fraction(limits.portion), Fraction(given)
-    if exact >= limits.total:
-        return parts_of(exact, limits.total)
-    within = exact % portion
-    less = Fraction(int.from_bytes(_LESS.digest(key)[:8], "big"), 2**64)
-    return parts_of(exact - less * min(within, portion - within, Fraction(1)), limits.total)
+    portion, exact_quantity = Fraction(limits.portion), Fraction(dispensed)
+    if exact_quantity >= limits.total:
+        return parts_of(exact_quantity, limits.total)
+    used_of_portion = exact_quantity % portion
+    blur_fraction = Fraction(int.from_bytes(_BLUR_TAG.digest(key)[:8], "big"), 2**64)
+    return parts_of(
+        exact_quantity - blur_fraction * min(used_of_portion, portion - used_of_portion, Fraction(1)),
+        limits.total,
+    )
 
 
-def given_of(parts: int, total: Decimal) -> Fraction:
+def quantity_of(parts: int, total: Decimal) -> Fraction:
     """Convert parts to a quantity."""
     return Fraction(total) * parts / WHOLE
 
 
-def most_of(portion: Decimal, total: Decimal) -> int:
+def max_parts_of(portion: Decimal, total: Decimal) -> int:
     """Return the maximum number of parts that one portion can take, wherever it starts."""
     return min(-int(-WHOLE * Fraction(portion) // Fraction(total)), WHOLE)
 
 
-def written(amount: Decimal | Fraction) -> str:
+def format_quantity(amount: Decimal | Fraction) -> str:
     """Format a quantity without trailing zeros, such as `20` or `2.5`."""
     value = (
         amount if isinstance(amount, Decimal) else round(Decimal(amount.numerator) / amount.denominator, 3)

@@ -22,21 +22,21 @@ from consilium.applications.prescription.errors import (
     REST_TOO_LATE,
     TEXT_DIFFERS,
 )
-from consilium.applications.prescription.model.amounts import is_amount, require_amount, written
+from consilium.applications.prescription.model.amounts import format_quantity, is_amount, require_amount
 from consilium.applications.prescription.model.document import (
     Dispense,
     Entry,
     Limits,
     Note,
     Text,
-    is_noted,
+    is_entry_signed,
     is_signed,
 )
 from consilium.contracts.api import identity
 from consilium.formats import terminology
 from consilium.ledger.api import StateReader
 
-UNSAID: Final = frozenset({"", "1"})
+UNSPECIFIED_UNITS: Final = frozenset({"", "1"})
 """The units that are compatible with any other unit."""
 
 
@@ -46,13 +46,13 @@ def require_sound(limits: Limits) -> None:
     require_amount(limits.portion)
     if limits.portion > limits.total:
         raise contract.BAD_LIMITS(
-            f"{written(limits.portion)} at a time is more than the total of {written(limits.total)}"
+            f"{format_quantity(limits.portion)} at a time is more than the total of {format_quantity(limits.total)}"
         )
     if limits.from_ms >= limits.until_ms:
-        raise contract.BAD_LIMITS(f"it ends {_day(limits.until_ms, limits)}, before it begins")
+        raise contract.BAD_LIMITS(f"the prescription ends {_day(limits.until_ms, limits)}, before it begins")
     if limits.portion * limits.fills < limits.total:
         raise contract.BAD_LIMITS(
-            f"{limits.fills} times {written(limits.portion)} is less than {written(limits.total)}"
+            f"{limits.fills} times {format_quantity(limits.portion)} is less than {format_quantity(limits.total)}"
         )
 
 
@@ -63,7 +63,7 @@ def require_text(state: StateReader, *, text: Text, key: bytes, clinic: bytes, c
     accreditation invalidates prescriptions that were signed after that time.
     """
     if (text.key, text.clinic) != (key, clinic):
-        raise TEXT_DIFFERS("it belongs to another slip")
+        raise TEXT_DIFFERS("the text belongs to another slip")
     if not is_signed(text, chain_id):
         raise NOT_SIGNED("the signature is invalid")
     doctor = identity.IDENTITIES.get(state, text.doctor)
@@ -82,28 +82,31 @@ def verified_entries(state: StateReader, *, note: Note, key: bytes, chain_id: by
     Any holder of the slip could encrypt forged entries. The ledger remains authoritative for the dispensed total.
     """
     resources = (*note.resources, *[()] * len(note.entries))
-    kept = [
-        (entry, papers)
-        for entry, papers in zip(note.entries, resources, strict=False)
+    valid_entries = [
+        (entry, entry_resources)
+        for entry, entry_resources in zip(note.entries, resources, strict=False)
         if (not entry.amount or is_amount(entry.amount))
-        and is_noted(entry, chain_id, key)
+        and is_entry_signed(entry, chain_id, key)
         and _was_valid_key(state, entry.pharmacy_key, entry.pharmacy, entry.time_ms)
     ]
-    return Note(tuple(entry for entry, _ in kept), tuple(papers for _, papers in kept))
+    return Note(
+        tuple(entry for entry, _ in valid_entries),
+        tuple(entry_resources for _, entry_resources in valid_entries),
+    )
 
 
 def key_owner(state: StateReader, key: bytes) -> bytes | None:
     """Return the current or former owner of a key, or None if the ledger does not know the key."""
-    known = identity.KEYS.get(state, key)
-    return None if known is None else known.identity
+    key_entry = identity.KEYS.get(state, key)
+    return None if key_entry is None else key_entry.identity
 
 
-def _was_valid_key(state: StateReader, key: bytes, who: bytes, time_ms: int) -> bool:
+def _was_valid_key(state: StateReader, key: bytes, owner: bytes, time_ms: int) -> bool:
     """Return whether a key was valid for this identity at the given time."""
-    own = identity.KEYS.get(state, key)
-    if own is None or own.identity != who:
+    key_entry = identity.KEYS.get(state, key)
+    if key_entry is None or key_entry.identity != owner:
         return False
-    return all(end is None or time_ms < end for end in (own.revoked_ms, own.not_after))
+    return all(end_ms is None or time_ms < end_ms for end_ms in (key_entry.revoked_ms, key_entry.not_after))
 
 
 def require_time(limits: Limits, note: Note, time_ms: int) -> None:
@@ -112,17 +115,21 @@ def require_time(limits: Limits, note: Note, time_ms: int) -> None:
     Raises Refused `prescription.before_its_time`, `prescription.past_its_end`, `prescription.rest_too_late`.
     """
     if time_ms < limits.from_ms:
-        raise contract.BEFORE_ITS_TIME(f"it begins on {_day(limits.from_ms, limits)}")
+        raise contract.BEFORE_ITS_TIME(f"the prescription is valid from {_day(limits.from_ms, limits)}")
     if time_ms >= limits.until_ms:
-        raise contract.PAST_ITS_END(f"its last day was {_day(limits.until_ms - 1, limits)}{_by(limits)}")
+        raise contract.PAST_ITS_END(
+            f"its last day was {_day(limits.until_ms - 1, limits)}{_cite_rules(limits)}"
+        )
     if limits.rest_until_ms is not None and time_ms >= limits.rest_until_ms and note.given() > 0:
-        raise REST_TOO_LATE(f"the last day for it was {_day(limits.rest_until_ms - 1, limits)}{_by(limits)}")
+        raise REST_TOO_LATE(
+            f"the last day for the rest was {_day(limits.rest_until_ms - 1, limits)}{_cite_rules(limits)}"
+        )
 
 
 def require_transfers(limits: Limits, count: int) -> None:
     """Check that `count` transfers between pharmacies are allowed. Raises Refused `prescription.too_often`."""
     if count > limits.transfers:
-        raise contract.TOO_OFTEN(f"{limits.transfers} transfers are allowed{_by(limits)}")
+        raise contract.TOO_OFTEN(f"{limits.transfers} transfers are allowed{_cite_rules(limits)}")
 
 
 def require_dispenses(text: Text, note: Note, dispenses: Sequence[Dispense]) -> None:
@@ -130,11 +137,11 @@ def require_dispenses(text: Text, note: Note, dispenses: Sequence[Dispense]) -> 
 
     Raises Refused `prescription.other_patient`, `prescription.given_already`.
     """
-    known = note.dispenses()
+    recorded_ids = note.dispenses()
     for dispense in dispenses:
-        if dispense.id in known:
+        if dispense.id in recorded_ids:
             raise GIVEN_ALREADY(f"{dispense.id} is already recorded")
-        known.add(dispense.id)
+        recorded_ids.add(dispense.id)
         if is_same(text.prescription.patient, dispense.patient) is False:
             raise OTHER_PATIENT(f"{dispense.id} is for another patient")
 
@@ -152,20 +159,20 @@ def amount_of(
     amounts = [dispense.amount for dispense in dispenses if dispense.amount is not None]
     if len(amounts) == len(dispenses):
         return require_amount(sum(amounts, Decimal(0)))
-    amount, again_day = ready(text.limits, note, time_ms)
-    if amount <= 0 and again_day and not is_emergency:
-        raise contract.TOO_EARLY(f"the next fill is due on {again_day}")
+    amount, next_due_day = available_now(text.limits, note, time_ms)
+    if amount <= 0 and next_due_day and not is_emergency:
+        raise contract.TOO_EARLY(f"the next fill is due on {next_due_day}")
     if amount <= 0:
         raise NO_AMOUNT("nothing is left to dispense now")
     return amount
 
 
-def ready(limits: Limits, note: Note, time_ms: int) -> tuple[Decimal, str]:
+def available_now(limits: Limits, note: Note, time_ms: int) -> tuple[Decimal, str]:
     """Return the quantity that can be dispensed now, and the date of the next portion if it is not yet due."""
-    begun, again_ms = _portion(limits, note.entries)
-    waits = time_ms < again_ms
-    amount = min(begun if waits else limits.portion, limits.total - note.given())
-    return max(amount, Decimal(0)), _day(again_ms, limits) if waits else ""
+    portion_remainder, next_portion_ms = _portion_state(limits, note.entries)
+    must_wait = time_ms < next_portion_ms
+    amount = min(portion_remainder if must_wait else limits.portion, limits.total - note.given())
+    return max(amount, Decimal(0)), _day(next_portion_ms, limits) if must_wait else ""
 
 
 def last_day(limits: Limits) -> str:
@@ -175,8 +182,8 @@ def last_day(limits: Limits) -> str:
 
 def require_unit(limits: Limits, unit: str) -> None:
     """Raise Refused `prescription.other_unit` if the unit is incompatible with the prescription's."""
-    one, other = _plain(limits.unit), _plain(unit)
-    if one != other and not {one, other} & UNSAID:
+    prescribed_unit, dispensed_unit = _normalise_unit(limits.unit), _normalise_unit(unit)
+    if prescribed_unit != dispensed_unit and not {prescribed_unit, dispensed_unit} & UNSPECIFIED_UNITS:
         raise OTHER_UNIT(f"{unit} instead of {limits.unit}")
 
 
@@ -186,47 +193,62 @@ def require_amount_left(limits: Limits, note: Note, amount: Decimal, time_ms: in
     Raises Refused `prescription.more_than_prescribed`, `prescription.too_early`, `prescription.no_amount`.
     """
     require_amount(amount)
-    left = limits.total - note.given()
-    if amount > left or amount > limits.portion:
+    remaining = limits.total - note.given()
+    if amount > remaining or amount > limits.portion:
         raise contract.MORE_THAN_PRESCRIBED(
-            f"{written(max(left, Decimal(0)))} {limits.unit} are left, {written(limits.portion)} at a time".replace(
+            f"{format_quantity(max(remaining, Decimal(0)))} {limits.unit} are left, {format_quantity(limits.portion)} at a time".replace(
                 "  ", " "
             )
         )
-    ready, again_ms = _portion(limits, note.entries)
-    if amount > ready and time_ms < again_ms:
-        until = f"; until then {written(ready)} {limits.unit}".rstrip() if ready else ""
-        raise contract.TOO_EARLY(f"the next fill is due on {_day(again_ms, limits)}{until}")
+    portion_remainder, next_portion_ms = _portion_state(limits, note.entries)
+    if amount > portion_remainder and time_ms < next_portion_ms:
+        available_text = (
+            f"; until then {format_quantity(portion_remainder)} {limits.unit}".rstrip()
+            if portion_remainder
+            else ""
+        )
+        raise contract.TOO_EARLY(f"the next fill is due on {_day(next_portion_ms, limits)}{available_text}")
 
 
-def is_same(ones: Sequence[str], others: Sequence[str]) -> bool | None:
+def is_same(identifiers: Sequence[str], other_identifiers: Sequence[str]) -> bool | None:
     """Return whether two lists of identifiers denote the same entity, or None if they have no system in common."""
-    ones, others = ([_plain_identifier(one) for one in names] for names in (ones, others))
-    if set(ones) & set(others):
+    identifiers, other_identifiers = (
+        [_normalise_identifier(identifier) for identifier in names]
+        for names in (identifiers, other_identifiers)
+    )
+    if set(identifiers) & set(other_identifiers):
         return True
-    systems = {one.partition("|")[0] for one in ones if "|" in one}
-    return False if any(other.partition("|")[0] in systems for other in others if "|" in other) else None
+    systems = {identifier.partition("|")[0] for identifier in identifiers if "|" in identifier}
+    return (
+        False
+        if any(
+            other_identifier.partition("|")[0] in systems
+            for other_identifier in other_identifiers
+            if "|" in other_identifier
+        )
+        else None
+    )
 
 
-def _plain_identifier(name: str) -> str:
+def _normalise_identifier(name: str) -> str:
     system, bar, value = name.partition("|")
     return f"{terminology.system_name(system)}|{value}" if bar else name
 
 
-def _portion(limits: Limits, entries: Sequence[Entry]) -> tuple[Decimal, int]:
+def _portion_state(limits: Limits, entries: Sequence[Entry]) -> tuple[Decimal, int]:
     """Return the remainder of the current portion and the time of the next, like the contract but without rounding."""
-    ready, again_ms = Decimal(0), 0
+    portion_remainder, next_portion_ms = Decimal(0), 0
     for entry in entries:
         if entry.act == "reverse":
-            ready = min(ready + entry.amount, limits.portion)
+            portion_remainder = min(portion_remainder + entry.amount, limits.portion)
         elif entry.act == "fill":
-            if entry.amount > ready:
-                ready, again_ms = limits.portion, _days_later(entry.time_ms, limits)
-            ready -= min(entry.amount, ready)
-    return ready, again_ms
+            if entry.amount > portion_remainder:
+                portion_remainder, next_portion_ms = limits.portion, _next_portion_ms(entry.time_ms, limits)
+            portion_remainder -= min(entry.amount, portion_remainder)
+    return portion_remainder, next_portion_ms
 
 
-def _days_later(time_ms: int, limits: Limits) -> int:
+def _next_portion_ms(time_ms: int, limits: Limits) -> int:
     """Return the start of the day on which the next portion is due."""
     if not limits.every_days:
         return time_ms
@@ -247,10 +269,10 @@ def _local(time_ms: int, limits: Limits) -> datetime:
     return datetime.fromtimestamp(time_ms / 1000, zone)
 
 
-def _by(limits: Limits) -> str:
+def _cite_rules(limits: Limits) -> str:
     return f" ({'; '.join(limits.rules)})" if limits.rules else ""
 
 
-def _plain(unit: str) -> str:
+def _normalise_unit(unit: str) -> str:
     """Normalise a unit, so that `{tablet}`, `Tablets` and `tablet(s)` compare equal."""
     return unit.strip("{} ").casefold().removesuffix("(s)").removesuffix("s")

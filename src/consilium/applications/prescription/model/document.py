@@ -164,7 +164,9 @@ class Note(codec.Wire, frozen=True):
 
     def given(self) -> Decimal:
         """Return the net dispensed quantity in the prescription's unit."""
-        return sum((-one.amount if one.act == "reverse" else one.amount for one in self.entries), Decimal(0))
+        return sum(
+            (-entry.amount if entry.act == "reverse" else entry.amount for entry in self.entries), Decimal(0)
+        )
 
     def dispenses(self) -> set[str]:
         """Return the ids of all recorded MedicationDispenses, including reversed ones."""
@@ -183,12 +185,16 @@ def sign_text(
     prescription: Prescription,
     limits: Limits,
     signed_ms: int,
-    who: bytes | None = None,
+    doctor_id: bytes | None = None,
 ) -> Text:
-    """Sign a prescription for the slip with this key. `who` is the doctor's id if the wallet's key was added later."""
-    identity = who or doctor.identity
-    bare = Text(key, clinic, identity, doctor.signing.public, signed_ms, prescription, limits, _UNSIGNED)
-    return msgspec.structs.replace(bare, signature=doctor.signing.sign(_digest(_TEXT, chain_id, bare)))
+    """Sign a prescription for the slip with this key. `doctor_id` is the doctor's id if the wallet's key was added later."""
+    signer_id = doctor_id or doctor.identity
+    unsigned_text = Text(
+        key, clinic, signer_id, doctor.signing.public, signed_ms, prescription, limits, _UNSIGNED
+    )
+    return msgspec.structs.replace(
+        unsigned_text, signature=doctor.signing.sign(_digest(_TEXT, chain_id, unsigned_text))
+    )
 
 
 def is_signed(text: Text, chain_id: bytes) -> bool:
@@ -196,36 +202,36 @@ def is_signed(text: Text, chain_id: bytes) -> bool:
     return verify(text.doctor_key, _digest(_TEXT, chain_id, text), text.signature)
 
 
-def noted(
+def with_signed_entry(
     note: Note,
     wallet: Wallet,
     chain_id: bytes,
     *,
     pharmacy: bytes,
     key: bytes,
-    act: Literal["fill", "reverse", "supply"],
+    entry_kind: Literal["fill", "reverse", "supply"],
     amount: Decimal,
     dispenses: Sequence[Dispense],
     time_ms: int,
 ) -> Note:
     """Return the dispensing record with a new entry, which the pharmacy's wallet signs for the slip with this key."""
-    resources = tuple(one.resource for one in dispenses)
-    bare = Entry(
-        act=act,
+    resources = tuple(dispense.resource for dispense in dispenses)
+    unsigned_entry = Entry(
+        act=entry_kind,
         pharmacy=pharmacy,
         pharmacy_key=wallet.signing.public,
         time_ms=time_ms,
         amount=amount,
-        dispenses=tuple(msgspec.structs.replace(one, resource=b"") for one in dispenses),
+        dispenses=tuple(msgspec.structs.replace(dispense, resource=b"") for dispense in dispenses),
         resources=_RESOURCE.digest(codec.encode(resources)),
         signature=_UNSIGNED,
     )
-    signature = wallet.signing.sign(_digest(_ENTRY, chain_id, bare, key))
-    entry = msgspec.structs.replace(bare, signature=signature)
+    signature = wallet.signing.sign(_digest(_ENTRY, chain_id, unsigned_entry, key))
+    entry = msgspec.structs.replace(unsigned_entry, signature=signature)
     return Note((*note.entries, entry), (*note.resources, resources))
 
 
-def is_noted(entry: Entry, chain_id: bytes, key: bytes) -> bool:
+def is_entry_signed(entry: Entry, chain_id: bytes, key: bytes) -> bool:
     """Return whether an entry's signature is valid for this slip. The caller must check who owns the signing key."""
     return verify(entry.pharmacy_key, _digest(_ENTRY, chain_id, entry, key), entry.signature)
 
@@ -248,31 +254,33 @@ def seal_note(key: bytes, note: Note) -> bytes:
     If it is too long, the oldest FHIR resources are dropped. Quantities, times and pharmacies are always kept.
     """
 
-    def sealed(left_out: int) -> bytes | None:
-        kept = ((),) * left_out + note.resources[left_out:]
+    def try_encrypt(dropped_count: int) -> bytes | None:
+        remaining_resources = ((),) * dropped_count + note.resources[dropped_count:]
         try:
-            return _seal(key, Note(note.entries, kept), _ENTRY)
+            return _seal(key, Note(note.entries, remaining_resources), _ENTRY)
         except Refused:
             return None
 
-    all_of_it = sealed(0)
-    if all_of_it is not None:
-        return all_of_it
-    fewest = bisect(range(len(note.entries)), False, key=lambda left_out: sealed(left_out) is not None)
-    shorter = sealed(fewest)
-    if shorter is None:
+    complete_ciphertext = try_encrypt(0)
+    if complete_ciphertext is not None:
+        return complete_ciphertext
+    fewest_dropped = bisect(
+        range(len(note.entries)), False, key=lambda dropped_count: try_encrypt(dropped_count) is not None
+    )
+    shortened_ciphertext = try_encrypt(fewest_dropped)
+    if shortened_ciphertext is None:
         raise TOO_LONG(f"{len(note.entries)} fills")
-    return shorter
+    return shortened_ciphertext
 
 
-def open_text(key: bytes, sealed: bytes) -> Text:
+def open_text(key: bytes, ciphertext: bytes) -> Text:
     """Decrypt the output of `seal_text`. Raises Refused `prescription.text_differs`, `codec.newer_version`."""
-    return _open(key, sealed, Text, _TEXT)
+    return _open(key, ciphertext, Text, _TEXT)
 
 
-def open_note(key: bytes, sealed: bytes) -> Note:
+def open_note(key: bytes, ciphertext: bytes) -> Note:
     """Decrypt the output of `seal_note`. Raises Refused `prescription.text_differs`, `codec.newer_version`."""
-    return _open(key, sealed, Note, _ENTRY)
+    return _open(key, ciphertext, Note, _ENTRY)
 
 
 def _seal(key: bytes, value: codec.Wire, tag: Tag) -> bytes:
@@ -282,13 +290,15 @@ def _seal(key: bytes, value: codec.Wire, tag: Tag) -> bytes:
         raise TOO_LONG(str(error)) from None
 
 
-def _open(key: bytes, sealed: bytes, kind: type[_W], tag: Tag) -> _W:
+def _open(key: bytes, ciphertext: bytes, value_type: type[_W], tag: Tag) -> _W:
     try:
-        return texts.unseal(key, sealed, kind, tag)
+        return texts.unseal(key, ciphertext, value_type, tag)
     except ValueError as error:
         raise TEXT_DIFFERS(str(error)) from None
 
 
-def account_of(patient: Iterable[str]) -> bytes | None:
-    """Return the id on the ledger that is among a prescription's names for its patient, or None."""
-    return next((bytes.fromhex(one[1]) for one in map(_ACCOUNT.fullmatch, patient) if one), None)
+def account_of(patient_identifiers: Iterable[str]) -> bytes | None:
+    """Return the patient's ledger id if it is among the identifiers that a prescription gives, or else None."""
+    return next(
+        (bytes.fromhex(match[1]) for match in map(_ACCOUNT.fullmatch, patient_identifiers) if match), None
+    )

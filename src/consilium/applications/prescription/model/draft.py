@@ -19,7 +19,7 @@ class Draft(msgspec.Struct, frozen=True, kw_only=True):
         patient: The patient's account, if the institution knows it.
         is_for_chart: Whether the patient has agreed to an entry in their chart.
         siblings: The public keys of the slips that were drafted from the same document.
-        until_ms: The time at which the draft expires or, once it is issued, at which less of it is kept.
+        until_ms: The time at which the draft expires or, once it is issued, at which it is reduced or deleted.
     """
 
     id: str

@@ -27,7 +27,7 @@ _SUBSTANCE: Final = re.compile(
     r"|profen|fenac|coxib|oxicam|nisolon|nison|metason|tiroxin|trexat|purinol|pentin|gabalin|goxin|daron"
     r"|lukast|afil|tinib)"
 )
-"""Common endings of nonproprietary names, as `_spelled` writes them."""
+"""Common endings of nonproprietary names, in the spelling that `_normalise_spelling` produces."""
 _SPELLING: Final = str.maketrans("yz", "ic")
 _FORMS: Final = {
     form: re.compile(pattern)
@@ -53,19 +53,21 @@ _MODIFIED_RELEASE: Final = re.compile(
 
 def strengths(name: str) -> set[Strength]:
     """Return the strengths in a name. Masses are in milligrams, and concentrations are per millilitre."""
-    found = set()
-    for numbers, unit, volume, per in _STRENGTH.findall(name.casefold()):
+    parsed_strengths = set()
+    for numbers, unit, volume, volume_unit in _STRENGTH.findall(name.casefold()):
         if unit == "g" and "%" in name:
             continue  # This is the size of the tube.
-        factor, base = _base_unit(unit)
+        factor, base_unit = _base_unit(unit)
         for number in filter(None, map(_number, re.split("[/-]", numbers))):
-            found.add((number * factor / int(volume or 1), f"{base}/{per}"))
-    return found
+            parsed_strengths.add((number * factor / int(volume or 1), f"{base_unit}/{volume_unit}"))
+    return parsed_strengths
 
 
 def substances(name: str) -> set[str]:
-    """Return the words that end like a nonproprietary name, in one spelling. Most brand names have none."""
-    return {one for one in map(_spelled, _words(name)) if _SUBSTANCE.fullmatch(one)}
+    """Return the words of a name that end like a nonproprietary drug name, with normalised spelling. Most brand names
+    have none.
+    """
+    return {word for word in map(_normalise_spelling, _words(name)) if _SUBSTANCE.fullmatch(word)}
 
 
 def forms(name: str) -> set[str]:
@@ -78,18 +80,18 @@ def is_modified_release(name: str) -> bool:
     return _MODIFIED_RELEASE.search(name.casefold()) is not None
 
 
-def start_alike(one: str, other: str) -> bool:
+def start_alike(name: str, other_name: str) -> bool:
     """Return whether two names have the same first word."""
-    return _words(one)[:1] == _words(other)[:1]
+    return _words(name)[:1] == _words(other_name)[:1]
 
 
-def agree(ordered: str, given: str) -> bool:
+def agree(ordered_name: str, dispensed_name: str) -> bool:
     """Return whether the dispensed product's name has the words that precede the strength in the ordered one."""
-    before_strength = re.split(r"[0-9,(]", ordered, maxsplit=1)[0]
-    words = _words(before_strength) or _words(ordered)
-    if before_strength == ordered:
+    before_strength = re.split(r"[0-9,(]", ordered_name, maxsplit=1)[0]
+    words = _words(before_strength) or _words(ordered_name)
+    if before_strength == ordered_name:
         words = words[:1]
-    return set(words[:1]) | (set(words) - _SALTS) <= set(_words(given))
+    return set(words[:1]) | (set(words) - _SALTS) <= set(_words(dispensed_name))
 
 
 def _base_unit(unit: str) -> tuple[Fraction, str]:
@@ -108,8 +110,8 @@ def _number(text: str) -> Fraction | None:
 
 
 def _words(name: str) -> list[str]:
-    return [one.removesuffix("e") for one in _WORD.findall(name.casefold())]
+    return [word.removesuffix("e") for word in _WORD.findall(name.casefold())]
 
 
-def _spelled(word: str) -> str:
+def _normalise_spelling(word: str) -> str:
     return word.replace("ph", "f").replace("th", "t").translate(_SPELLING)

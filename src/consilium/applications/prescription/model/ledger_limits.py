@@ -21,8 +21,8 @@ INTERVAL_DAYS: Final = 20
 """The on-chain interval for prescriptions that are filled every three weeks or less often. Others have none."""
 
 
-def issue(slip: Slip, limits: Limits, text: bytes, time_ms: int) -> contract.Issue:
-    """Build the `prescription.issue` body for a slip at a block time. `text` is the digest of its encrypted text."""
+def issue(slip: Slip, limits: Limits, text_digest: bytes, time_ms: int) -> contract.Issue:
+    """Build the `prescription.issue` body for a slip at a block time. `text_digest` is the digest of its encrypted text."""
     today_ms = time_ms - time_ms % DAY_MS
     days = -(-(limits.until_ms - today_ms) // DAY_MS)
     return contract.Issue(
@@ -30,11 +30,11 @@ def issue(slip: Slip, limits: Limits, text: bytes, time_ms: int) -> contract.Iss
         key=slip.signing.public,
         from_ms=limits.from_ms - limits.from_ms % DAY_MS if limits.from_ms > time_ms else 0,
         until_ms=today_ms + next((period for period in PERIODS_DAYS if period >= days), days) * DAY_MS,
-        most=amounts.most_of(limits.portion, limits.total),
+        most=amounts.max_parts_of(limits.portion, limits.total),
         every_ms=INTERVAL_DAYS * DAY_MS if limits.every_days > INTERVAL_DAYS else 0,
         fills=min(limits.fills, contract.FILLS_MAX),
         transfers=contract.TRANSFERS_MAX,
-        text=text,
+        text=text_digest,
     )
 
 

@@ -39,86 +39,96 @@ def limits_of(prescription: Prescription, rules: Rules, *, now_ms: int | None = 
         raise AGAINST_THE_RULES(kind.forbidden + (f" ({kind.sources[0].rule})" if kind.sources else ""))
     _require_products(prescription, rules)
     _require_refills(prescription, kind)
-    first = prescription.first_day or prescription.written
-    last = _last_day(prescription, kind, first)
+    first_day = prescription.first_day or prescription.written
+    last_day = _last_day(prescription, kind, first_day)
     zone = ZoneInfo(rules.zone)
-    until_ms = _begins_ms(last + timedelta(days=1), zone)
+    until_ms = _day_start_ms(last_day + timedelta(days=1), zone)
     if now_ms is not None and now_ms >= until_ms:
-        raise contract.PAST_ITS_END(f"its last day was {last}")
+        raise contract.PAST_ITS_END(f"its last day was {last_day}")
     amount = prescription.amount
     # Without a quantity, treat the prescription as a single unit.
     portion = Decimal(1) if amount is None else amount
-    times = 1 + prescription.repeats
+    fill_count = 1 + prescription.repeats
     return Limits(
-        total=portion * times,
+        total=portion * fill_count,
         portion=portion,
         unit="" if amount is None else prescription.unit,
-        from_ms=_begins_ms(first, zone),
+        from_ms=_day_start_ms(first_day, zone),
         until_ms=until_ms,
         every_days=prescription.every_days,
-        fills=contract.FILLS_MAX if kind.in_portions else min(times, contract.FILLS_MAX),
+        fills=contract.FILLS_MAX if kind.in_portions else min(fill_count, contract.FILLS_MAX),
         transfers=contract.TRANSFERS_MAX if kind.transfers is None else kind.transfers,
         rest_until_ms=None
         if kind.rest is None
-        else _begins_ms(_end_of(kind.rest, prescription.written) + timedelta(days=1), zone),
+        else _day_start_ms(_end_of(kind.rest, prescription.written) + timedelta(days=1), zone),
         may_substitute=kind.may_substitute and (prescription.may_substitute or rules.by_substance),
         zone=rules.zone,
-        rules=_for_people(kind),
+        rules=_display_rules(kind),
     )
 
 
 def _require_products(prescription: Prescription, rules: Rules) -> None:
     for product in prescription.products:
         system, _, number = product.rpartition("|")
-        for known in rules.product_numbers:
-            if system == known.system and not (len(number) == known.digits and number.isdecimal()):
-                raise BAD_PRODUCT_NUMBER(f"{known.name} {number}: it must have {known.digits} digits")
+        for number_format in rules.product_numbers:
+            if system == number_format.system and not (
+                len(number) == number_format.digits and number.isdecimal()
+            ):
+                raise BAD_PRODUCT_NUMBER(
+                    f"{number_format.name} {number}: it must have {number_format.digits} digits"
+                )
 
 
 def _require_refills(prescription: Prescription, kind: Kind) -> None:
-    ordered = prescription.repeats
-    if kind.refills is None or ordered <= kind.refills:
+    refill_count = prescription.repeats
+    if kind.refills is None or refill_count <= kind.refills:
         return
     if not kind.refills:
-        raise NO_REFILLS(f"{ordered} ordered, none allowed: {_by(kind)}")
-    raise TOO_MANY_REFILLS(f"{ordered} ordered, {kind.refills} allowed: {_by(kind)}")
+        raise NO_REFILLS(f"{refill_count} ordered, none allowed: {_cite_kind(kind)}")
+    raise TOO_MANY_REFILLS(f"{refill_count} ordered, {kind.refills} allowed: {_cite_kind(kind)}")
 
 
-def _last_day(prescription: Prescription, kind: Kind, first: date) -> date:
+def _last_day(prescription: Prescription, kind: Kind, first_day: date) -> date:
     """Return the prescriber's expiry date, or the legal one if that is earlier or the prescriber gave none."""
-    if prescription.last_day is not None and prescription.last_day < first:
-        raise contract.BAD_LIMITS(f"it ends on {prescription.last_day}, before it begins on {first}")
+    if prescription.last_day is not None and prescription.last_day < first_day:
+        raise contract.BAD_LIMITS(
+            f"the prescription ends on {prescription.last_day}, before it begins on {first_day}"
+        )
     if prescription.last_day is not None and prescription.last_day < prescription.written:
         raise contract.BAD_LIMITS(
-            f"it ends on {prescription.last_day}, before {prescription.written}, when it was written"
+            f"the prescription ends on {prescription.last_day}, before {prescription.written}, when it was written"
         )
-    begin = max(first, prescription.written) if kind.counts_from_first_day else prescription.written
-    last = prescription.last_day or _end_of(kind.valid, begin)
+    start_day = max(first_day, prescription.written) if kind.counts_from_first_day else prescription.written
+    last_day = prescription.last_day or _end_of(kind.valid, start_day)
     if kind.at_most is not None:
-        last = min(last, _end_of(kind.at_most, begin))
-    last = min(last, prescription.written + timedelta(days=LIFETIME_DAYS))
-    if last < first:
-        raise contract.BAD_LIMITS(f"it begins on {first}, but by law it expires on {last}: {kind.title}")
-    return last
+        last_day = min(last_day, _end_of(kind.at_most, start_day))
+    last_day = min(last_day, prescription.written + timedelta(days=LIFETIME_DAYS))
+    if last_day < first_day:
+        raise contract.BAD_LIMITS(
+            f"the prescription begins on {first_day}, but by law it expires on {last_day}: {kind.title}"
+        )
+    return last_day
 
 
-def _end_of(period: Period, begin: date) -> date:
+def _end_of(period: Period, start_day: date) -> date:
     """Return the last day of a period. Adding months clamps to the end of a shorter month."""
-    months = begin.month - 1 + period.months
-    year, month = begin.year + months // 12, months % 12 + 1
-    day = min(begin.day, calendar.monthrange(year, month)[1])
+    months = start_day.month - 1 + period.months
+    year, month = start_day.year + months // 12, months % 12 + 1
+    day = min(start_day.day, calendar.monthrange(year, month)[1])
     return date(year, month, day) + timedelta(days=period.days - period.begins_with_first_day)
 
 
-def _begins_ms(day: date, zone: tzinfo) -> int:
+def _day_start_ms(day: date, zone: tzinfo) -> int:
     return int(datetime.combine(day, time(), zone).timestamp() * 1000)
 
 
-def _by(kind: Kind) -> str:
-    """Return the kind's title and its first source, which is the one that states the prohibition, for an error."""
+def _cite_kind(kind: Kind) -> str:
+    """Return the title of a kind of prescription for an error message, with its first legal source, which states the
+    prohibition.
+    """
     return f"{kind.title} ({kind.sources[0].rule})" if kind.sources else kind.title
 
 
-def _for_people(kind: Kind) -> tuple[str, ...]:
-    told = [*(one.rule for one in kind.sources), *([kind.to_know] if kind.to_know else [])]
-    return tuple(one[:WORD_CHARS_MAX] for one in told)[:NAMES_MAX]
+def _display_rules(kind: Kind) -> tuple[str, ...]:
+    rule_texts = [*(source.rule for source in kind.sources), *([kind.to_know] if kind.to_know else [])]
+    return tuple(text[:WORD_CHARS_MAX] for text in rule_texts)[:NAMES_MAX]

@@ -47,12 +47,12 @@ def read(raw: bytes) -> Permit:
     Raises Refused `prescription.bad_permit`, `prescription.bad_code`, `carried.*`, `codec.newer_version`.
     """
     if len(raw) > PERMIT_BYTES_MAX:
-        raise BAD_PERMIT(f"it has {len(raw)} bytes; the limit is {PERMIT_BYTES_MAX}")
+        raise BAD_PERMIT(f"the file has {len(raw)} bytes; the limit is {PERMIT_BYTES_MAX}")
     refuse_newer(raw, "the permit", FORMAT)
     try:
         file = decode_json(raw, _File)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise BAD_PERMIT(str(error)) from None
     if file.format != FORMAT:
-        raise BAD_PERMIT(f"its format is {file.format[:80]!r}")
+        raise BAD_PERMIT(f"the file's format is {file.format[:80]!r}")
     return Permit(slip.read(file.view).view, carried.read(file.claim, CLAIM, contract.Claim))

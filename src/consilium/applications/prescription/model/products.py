@@ -68,22 +68,23 @@ class Product:
         return f"{self.name} {self.drug.form}" if self.drug else self.name
 
     def __str__(self) -> str:
-        return self.name or ", ".join(one.code for one in self.codes)
+        return self.name or ", ".join(code.code for code in self.codes)
 
 
 def require_permitted(
     ordered: Product,
-    given: Product,
+    dispensed: Product,
     allowed: Substitution,
     declared: Substitution | None,
     *,
     has_brands: bool,
 ) -> bool:
-    """Check a dispensed product. Return whether it could be verified, or else is the pharmacist's responsibility.
+    """Check that a dispensed product is the ordered one or a permitted substitute. Return True if that could be
+    verified, and False if the pharmacist must verify it.
 
     Args:
         ordered: The prescribed product.
-        given: The dispensed product.
+        dispensed: The dispensed product.
         allowed: The widest substitution that the prescription allows.
         declared: The substitution that the pharmacy declares, if any.
         has_brands: Whether pharmacies commonly dispense brands without declaring a substitution.
@@ -91,98 +92,117 @@ def require_permitted(
     Raises:
         Refused: `prescription.substitution_forbidden`.
     """
-    is_same_code = _is_same(_product_codes(ordered), _product_codes(given))
+    is_same_code = _is_same(_product_codes(ordered), _product_codes(dispensed))
     # A code may name only the ingredient, so a shared code does not outweigh another strength.
-    if is_same_code and not _strengths_differ(ordered, given, is_lenient=True):
+    if is_same_code and not _strengths_differ(ordered, dispensed, is_lenient=True):
         return True
-    is_equivalent = _is_equivalent(ordered, given, is_lenient=has_brands)
-    has_other_name = bool(ordered.name and given.name) and not drug_names.agree(ordered.name, given.name)
-    has_same_strength = not ordered.strengths.isdisjoint(given.strengths)
+    is_equivalent = _is_equivalent(ordered, dispensed, is_lenient=has_brands)
+    has_other_name = bool(ordered.name and dispensed.name) and not drug_names.agree(
+        ordered.name, dispensed.name
+    )
+    has_same_strength = not ordered.strengths.isdisjoint(dispensed.strengths)
     may_be_brand = has_brands and has_same_strength
     is_suspect = is_equivalent is False or (is_equivalent is None and has_other_name and not may_be_brand)
-    needed = declared or Substitution.NONE
-    if needed is Substitution.EQUIVALENT and not is_suspect:
-        needed = Substitution.GENERIC
+    needed_substitution = declared or Substitution.NONE
+    if needed_substitution is Substitution.EQUIVALENT and not is_suspect:
+        needed_substitution = Substitution.GENERIC
     if is_equivalent is False:
-        needed = Substitution.THERAPEUTIC
+        needed_substitution = Substitution.THERAPEUTIC
     elif is_same_code is False or is_suspect:
-        needed = max(needed, Substitution.GENERIC)
-    if allowed in _ALLOWED and needed > allowed:
-        names = (
-            (given, ordered)
-            if given.name
-            else (given, f"{ordered} ({', '.join(c.code for c in ordered.codes)})")
+        needed_substitution = max(needed_substitution, Substitution.GENERIC)
+    if allowed in _ALLOWED and needed_substitution > allowed:
+        product_labels = (
+            (dispensed, ordered)
+            if dispensed.name
+            else (dispensed, f"{ordered} ({', '.join(code.code for code in ordered.codes)})")
         )
         raise SUBSTITUTION_FORBIDDEN(
-            f"{names[0]} instead of {names[1]}: the prescription allows {_ALLOWED[allowed]}"
+            f"{product_labels[0]} instead of {product_labels[1]}: the prescription allows {_ALLOWED[allowed]}"
         )
     if is_suspect and not declared:
         raise SUBSTITUTION_FORBIDDEN(
-            f"{given} instead of {ordered}, and the dispense declares no substitution. If the product is a permitted "
+            f"{dispensed} instead of {ordered}, and the dispense declares no substitution. If the product is a permitted "
             "substitute, give its kind in MedicationDispense.substitution.type"
         )
-    is_same_substance = bool(is_equivalent) or (bool(given.name) and not has_other_name)
+    is_same_substance = bool(is_equivalent) or (bool(dispensed.name) and not has_other_name)
     return is_same_substance and (has_same_strength or not ordered.strengths)
 
 
-def _is_equivalent(ordered: Product, given: Product, *, is_lenient: bool) -> bool | None:
+def _is_equivalent(ordered: Product, dispensed: Product, *, is_lenient: bool) -> bool | None:
     """Return False if two products differ in substance, strength or form, and None if their substances are unknown.
 
     If `is_lenient`, one name may state further strengths, such as that of a salt, and capsules count as tablets.
     """
-    if _strengths_differ(ordered, given, is_lenient) or _forms_differ(ordered, given, is_lenient):
+    if _strengths_differ(ordered, dispensed, is_lenient) or _forms_differ(ordered, dispensed, is_lenient):
         return False
-    ingredients = [_ingredients(one) for one in (ordered, given)]
+    ingredients = [_ingredients(product) for product in (ordered, dispensed)]
     if all(ingredients):
         return ingredients[0] == ingredients[1]
-    wanted, named = drug_names.substances(ordered.name), drug_names.substances(given.name)
-    if wanted and not named <= wanted:
+    ordered_substances, dispensed_substances = (
+        drug_names.substances(ordered.name),
+        drug_names.substances(dispensed.name),
+    )
+    if ordered_substances and not dispensed_substances <= ordered_substances:
         return False
-    return _is_same(_substance_codes(ordered), _substance_codes(given))
+    return _is_same(_substance_codes(ordered), _substance_codes(dispensed))
 
 
-def _strengths_differ(ordered: Product, given: Product, is_lenient: bool) -> bool:
-    ones, others = ordered.strengths, given.strengths
-    masses = [{one for one in some if one[1].startswith("mg/")} for some in (ones, others)]
+def _strengths_differ(ordered: Product, dispensed: Product, is_lenient: bool) -> bool:
+    ordered_set, dispensed_set = ordered.strengths, dispensed.strengths
+    masses = [
+        {strength for strength in strengths if strength[1].startswith("mg/")}
+        for strengths in (ordered_set, dispensed_set)
+    ]
     if all(masses):
-        ones, others = masses
-    elif {unit for _, unit in ones}.isdisjoint(unit for _, unit in others):
+        ordered_set, dispensed_set = masses
+    elif {unit for _, unit in ordered_set}.isdisjoint(unit for _, unit in dispensed_set):
         return False
-    return not (ones <= others or others <= ones) if is_lenient else ones != others
+    return (
+        not (ordered_set <= dispensed_set or dispensed_set <= ordered_set)
+        if is_lenient
+        else ordered_set != dispensed_set
+    )
 
 
-def _forms_differ(ordered: Product, given: Product, is_lenient: bool) -> bool:
-    ones, others = drug_names.forms(ordered.form), drug_names.forms(given.form)
-    if is_lenient and not ones.isdisjoint(_SOLID_FORMS):
-        ones |= _SOLID_FORMS
-    if not (ones and others):
+def _forms_differ(ordered: Product, dispensed: Product, is_lenient: bool) -> bool:
+    ordered_forms, dispensed_forms = drug_names.forms(ordered.form), drug_names.forms(dispensed.form)
+    if is_lenient and not ordered_forms.isdisjoint(_SOLID_FORMS):
+        ordered_forms |= _SOLID_FORMS
+    if not (ordered_forms and dispensed_forms):
         return False
-    if not (ones <= others or others <= ones):
+    if not (ordered_forms <= dispensed_forms or dispensed_forms <= ordered_forms):
         return True
     # A brand name often implies a modified release without stating it.
-    is_comparable = drug_names.start_alike(ordered.name, given.name)
-    is_slow = [drug_names.is_modified_release(one.form) for one in (ordered, given)]
-    return is_comparable and is_slow[0] != is_slow[1]
+    is_comparable = drug_names.start_alike(ordered.name, dispensed.name)
+    is_modified_release = [drug_names.is_modified_release(product.form) for product in (ordered, dispensed)]
+    return is_comparable and is_modified_release[0] != is_modified_release[1]
 
 
-def _is_same(ones: Sequence[terminology.Code], others: Sequence[terminology.Code]) -> bool | None:
+def _is_same(
+    first_codes: Sequence[terminology.Code], second_codes: Sequence[terminology.Code]
+) -> bool | None:
     """Return whether two lists of codes share a code, or None if they have no system in common."""
-    if any(one.is_a(other) for one in others for other in ones):
+    if any(second_code.is_a(first_code) for second_code in second_codes for first_code in first_codes):
         return True
-    systems = [{form.system for code in codes for form in code.forms()} for codes in (ones, others)]
+    systems = [
+        {form.system for code in codes for form in code.forms()} for codes in (first_codes, second_codes)
+    ]
     return False if systems[0] & systems[1] else None
 
 
 def _product_codes(product: Product) -> list[terminology.Code]:
     """Return the codes that identify a product. An ATC code says nothing about its strength or form."""
-    return [one for one in product.codes if one.system != terminology.ATC]
+    return [code for code in product.codes if code.system != terminology.ATC]
 
 
 def _substance_codes(product: Product) -> list[terminology.Code]:
-    listed = (terminology.Code.of("atc", one) for one in (product.drug.atc if product.drug else ()))
-    return [*(one for one in product.codes if one.system == terminology.ATC), *listed]
+    table_codes = (terminology.Code.of("atc", code) for code in (product.drug.atc if product.drug else ()))
+    return [*(code for code in product.codes if code.system == terminology.ATC), *table_codes]
 
 
 def _ingredients(product: Product) -> set[str]:
-    listed = product.drug.ingredients if product.drug else ()
-    return {str(terminology.Code.parse(one)) if "|" in one else one.strip().casefold() for one in listed}
+    table_ingredients = product.drug.ingredients if product.drug else ()
+    return {
+        str(terminology.Code.parse(ingredient)) if "|" in ingredient else ingredient.strip().casefold()
+        for ingredient in table_ingredients
+    }

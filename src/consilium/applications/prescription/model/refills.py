@@ -14,7 +14,7 @@ from consilium.contracts.api import DAY_MS
 from consilium.formats import terminology
 
 DAYS_MAX: Final = 3_660
-"""The longest time that a fill is taken to last."""
+"""The maximum number of days that a fill is assumed to last."""
 
 
 def last_fill(limits: Limits, note: Note, portion_days: int) -> tuple[int, int]:
@@ -31,30 +31,33 @@ def last_fill(limits: Limits, note: Note, portion_days: int) -> tuple[int, int]:
     return fills[-1].time_ms, fills[-1].time_ms + int(days * DAY_MS)
 
 
-def patient_key(seen: Seen) -> str:
-    """Return the words of the patient's name in a fixed order."""
-    return " ".join(sorted(re.findall(r"\w+", seen.patient.casefold())))
+def patient_key(summary: Seen) -> str:
+    """Return a key for matching patients by name: the words of the name, in lower case and sorted."""
+    return " ".join(sorted(re.findall(r"\w+", summary.patient.casefold())))
 
 
-def warnings(seen: Seen, others: Iterable[Seen]) -> tuple[str, ...]:
+def warnings(summary: Seen, other_summaries: Iterable[Seen]) -> tuple[str, ...]:
     """Return a warning for each of the patient's other prescriptions that still supplies the same medication."""
-    time_ms = seen.seen_ms if seen.is_open else seen.filled_ms
+    time_ms = summary.seen_ms if summary.is_open else summary.filled_ms
     return tuple(
-        f"Possible early refill: this patient received {other.medicine} on another prescription on "
-        f"{_day(other.filled_ms)}, and no refill is due before {_day(other.refill_ms)}."
-        for other in others
-        if other.filled_ms <= time_ms < other.refill_ms and _is_same_therapy(seen, other)
+        f"Possible early refill: this patient received {other_summary.medicine} on another prescription on "
+        f"{_day(other_summary.filled_ms)}, and no refill is due before {_day(other_summary.refill_ms)}."
+        for other_summary in other_summaries
+        if other_summary.filled_ms <= time_ms < other_summary.refill_ms
+        and _is_same_therapy(summary, other_summary)
     )
 
 
-def _is_same_therapy(one: Seen, other: Seen) -> bool:
-    if patient_key(one) != patient_key(other) or (one.born and other.born and one.born != other.born):
+def _is_same_therapy(first: Seen, second: Seen) -> bool:
+    if patient_key(first) != patient_key(second) or (
+        first.born and second.born and first.born != second.born
+    ):
         return False
-    codes = [set(map(terminology.Code.parse, each.products)) for each in (one, other)]
+    codes = [set(map(terminology.Code.parse, summary.products)) for summary in (first, second)]
     return bool(
         codes[0] & codes[1]
-        or drug_names.substances(one.medicine) & drug_names.substances(other.medicine)
-        or drug_names.agree(one.medicine, other.medicine)
+        or drug_names.substances(first.medicine) & drug_names.substances(second.medicine)
+        or drug_names.agree(first.medicine, second.medicine)
     )
 
 

@@ -50,11 +50,11 @@ class View:
         self.seen = seen
         self.opened: Final[dict[bytes, Any]] = {} if opened is None else opened
         self.key: bytes | None = None
-        self._names: Final = self._shown()
-        self.document_key: Final[bytes] = _DOCUMENT.digest(self._names)
+        self._name_secret: Final = self._view_secret()
+        self.document_key: Final[bytes] = _DOCUMENT.digest(self._name_secret)
         """The 32-byte key that encrypts the prescription and its dispensing records."""
 
-    def _shown(self) -> bytes:
+    def _view_secret(self) -> bytes:
         return self.secret
 
     def remember(self, digest: bytes, opened: Any) -> None:
@@ -66,13 +66,13 @@ class View:
     @property
     def view(self) -> View:
         """The read-only view of this slip."""
-        view = View(self._names, self.seen, self.opened)
+        view = View(self._name_secret, self.seen, self.opened)
         view.key = self.key
         return view
 
     def name(self, number: int) -> bytes:
         """Return the slip's 16-byte name for its operation with this zero-based number."""
-        return _NAME.digest(self._names, number.to_bytes(8, "big"))[:SECRET_BYTES]
+        return _NAME.digest(self._name_secret, number.to_bytes(8, "big"))[:SECRET_BYTES]
 
     def place(self, number: int) -> bytes:
         """Return the 16-byte state key of the slip before the operation with this number."""
@@ -110,7 +110,7 @@ class Slip(View):
         self.signing: Final = SigningKey(_SIGNING.digest(secret))
         self.key = self.signing.public
 
-    def _shown(self) -> bytes:
+    def _view_secret(self) -> bytes:
         return _VIEW.digest(self.secret)[:SECRET_BYTES]
 
 
@@ -127,8 +127,8 @@ def read(text: str) -> Slip | View:
     return Slip(secret) if kind == secret_codes.SLIP else View(secret)
 
 
-def require_whole(found: View) -> Slip:
+def require_whole(slip: View) -> Slip:
     """Return the slip if it can sign. Raises Refused `prescription.look_only` for a read-only view."""
-    if not isinstance(found, Slip):
+    if not isinstance(slip, Slip):
         raise LOOK_ONLY()
-    return found
+    return slip

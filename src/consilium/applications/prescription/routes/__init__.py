@@ -29,7 +29,7 @@ def _operation(
     return FhirOperation(path, collecting_notes(handler), permission, summary, is_read=is_read)
 
 
-_read = partial(_operation, is_read=True)
+_read_operation = partial(_operation, is_read=True)
 
 ROUTES: Final = Routes(
     permissions={
@@ -38,20 +38,22 @@ ROUTES: Final = Routes(
     },
     roles={"prescriber": Role("Prescriber", ("prescribe",)), "pharmacist": Role("Pharmacist", ("dispense",))},
     statuses={
-        **{one.code: 403 for one in _FORBIDDEN},
-        **{one.code: 404 for one in (contract.UNKNOWN, errors.UNKNOWN_DRAFT)},
-        **{one.code: 409 for one in _CONFLICTS},
+        **{refusal.code: 403 for refusal in _FORBIDDEN},
+        **{refusal.code: 404 for refusal in (contract.UNKNOWN, errors.UNKNOWN_DRAFT)},
+        **{refusal.code: 409 for refusal in _CONFLICTS},
         errors.NOT_SIGNED.code: 422,
     },
     jobs=(Job("sweep", SWEEP_INTERVAL_S, prescriber.sweep),),
     routes=(
         _operation("MedicationRequest/$draft", prescriber.create, "prescribe", "Draft a prescription."),
         _operation("Task/{id}/$sign", prescriber.sign, "prescribe", "Issue a draft with its signature."),
-        _read("Task/{id}/$status", prescriber.status, "prescribe", "Return a prescription's status."),
+        _read_operation(
+            "Task/{id}/$status", prescriber.status, "prescribe", "Return a prescription's status."
+        ),
         _operation(
             "Task/{id}/$cancel", prescriber.cancel, "prescribe", "Cancel a draft or its prescription."
         ),
-        _read("Task/$fetch", pharmacy.fetch, "dispense", "Read a prescription by its token."),
+        _read_operation("Task/$fetch", pharmacy.fetch, "dispense", "Read a prescription by its token."),
         _operation("Task/$accept", pharmacy.accept, "dispense", "Reserve a prescription."),
         _operation("Task/$release", pharmacy.release, "dispense", "Give up a reservation."),
         _operation("MedicationDispense/$dispense", pharmacy.dispense, "dispense", "Dispense a prescription."),

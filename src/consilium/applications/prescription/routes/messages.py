@@ -31,33 +31,36 @@ _TYPES: Final[Mapping[str, type]] = {
 
 
 class Parameters:
-    """An operation's input. `expected` maps each parameter's name to its element, such as `valueString`.
+    """The input parameters of a FHIR operation. `expected` maps each parameter's name to its element, such as
+    `valueString`.
 
-    A body that is not a Parameters resource stands for the operation's only resource parameter.
+    A body that is not a Parameters resource is treated as the operation's only resource parameter.
     """
 
-    def __init__(self, request: Request, expected: Mapping[str, str], repeating: str = "") -> None:
+    def __init__(self, request: Request, expected: Mapping[str, str], repeating_name: str = "") -> None:
         self._values: dict[str, list[Any]] = {}
         body = request.value or {"resourceType": "Parameters"}
-        if unknown := [name for name in request.query if not name.startswith("_")]:
-            raise invalid(unknown[0][:100], "send it in the body, as a Parameters resource")
+        if query_names := [name for name in request.query if not name.startswith("_")]:
+            raise invalid(query_names[0][:100], "send it in the body, as a Parameters resource")
         if body["resourceType"] != "Parameters":
             name = next((name for name, element in expected.items() if element == "resource"), None)
             if name is None:
                 raise RouteError(BAD_MEMBER("expected Parameters"), field="resourceType")
             self._values[name] = [body]
             return
-        given = body.get("parameter", [])
-        if not isinstance(given, list) or not all(isinstance(one, dict) for one in given):
+        parameters = body.get("parameter", [])
+        if not isinstance(parameters, list) or not all(
+            isinstance(parameter, dict) for parameter in parameters
+        ):
             raise RouteError(BAD_MEMBER("expected a list of parameters"), field="Parameters.parameter")
-        for one in given:
-            name = str(one.get("name"))[:100]
+        for parameter in parameters:
+            name = str(parameter.get("name"))[:100]
             if name not in expected:
                 raise invalid(name, f"is unknown; the parameters are {', '.join(expected) or 'none'}")
-            if not isinstance(value := one.get(expected[name]), _TYPES[expected[name]]):
+            if not isinstance(value := parameter.get(expected[name]), _TYPES[expected[name]]):
                 raise invalid(name, f"needs a {expected[name]}")
             self._values.setdefault(name, []).append(value)
-            if len(self._values[name]) > (REPEATS_MAX if name == repeating else 1):
+            if len(self._values[name]) > (REPEATS_MAX if name == repeating_name else 1):
                 raise invalid(name, "is given too often")
 
     def get(self, name: str) -> Any:
@@ -93,33 +96,44 @@ def invalid(parameter: str, reason: str, status: int = 400) -> RouteError:
     return RouteError(BAD_MEMBER(reason), status, field=path_of(parameter))
 
 
-def described(prescription: Prescription) -> dict[str, Any]:
-    """Return the elements of a Task that say who gets what."""
+def description_elements(prescription: Prescription) -> dict[str, Any]:
+    """Return the Task elements that name the patient, the medication and the directions."""
     name = display.patient_of(prescription)
-    words = (display.product_of(prescription), display.directions_of(prescription))
-    return {"description": ": ".join(filter(None, words)), **({"for": {"display": name}} if name else {})}
+    description_parts = (display.product_of(prescription), display.directions_of(prescription))
+    return {
+        "description": ": ".join(filter(None, description_parts)),
+        **({"for": {"display": name}} if name else {}),
+    }
 
 
-def task(found: SlipStatus, time_ms: int) -> dict[str, Any]:
+def task(status: SlipStatus, time_ms: int) -> dict[str, Any]:
     """Return an issued prescription's status as a Task."""
-    if found.text is None:
-        return bare_task(found, time_ms)
-    written: dict[str, Any] = json.loads(fhir_export.write_task(found, time_ms), parse_float=Decimal)
-    return written | described(found.text.prescription)
+    if status.text is None:
+        return bare_task(status, time_ms)
+    task_resource: dict[str, Any] = json.loads(fhir_export.write_task(status, time_ms), parse_float=Decimal)
+    return task_resource | description_elements(status.text.prescription)
 
 
-def whole_prescription(found: SlipStatus, time_ms: int) -> dict[str, Any]:
+def whole_prescription(status: SlipStatus, time_ms: int) -> dict[str, Any]:
     """Return a Bundle of the Task, the MedicationRequest, the dispenses, and the signed document as a Binary."""
-    written = json.loads(fhir_export.write_all(found, time_ms), parse_float=Decimal)
-    resources = [one["resource"] for one in written["entry"] if one["resource"]["resourceType"] != "Task"]
-    signed = found.text.prescription.bundle if found.text else b""
+    exported_bundle = json.loads(fhir_export.write_all(status, time_ms), parse_float=Decimal)
+    resources = [
+        bundle_entry["resource"]
+        for bundle_entry in exported_bundle["entry"]
+        if bundle_entry["resource"]["resourceType"] != "Task"
+    ]
+    signed_document = status.text.prescription.bundle if status.text else b""
     media_type = (
         "application/fhir+xml"
-        if signed.lstrip(b"\xef\xbb\xbf \t\r\n")[:1] == b"<"
+        if signed_document.lstrip(b"\xef\xbb\xbf \t\r\n")[:1] == b"<"
         else "application/fhir+json"
     )
-    binary = {"resourceType": "Binary", "contentType": media_type, "data": base64.b64encode(signed).decode()}
-    return bundle([task(found, time_ms), *resources, binary])
+    binary = {
+        "resourceType": "Binary",
+        "contentType": media_type,
+        "data": base64.b64encode(signed_document).decode(),
+    }
+    return bundle([task(status, time_ms), *resources, binary])
 
 
 def bundle(resources: Iterable[Mapping[str, Any]]) -> dict[str, Any]:
@@ -128,7 +142,7 @@ def bundle(resources: Iterable[Mapping[str, Any]]) -> dict[str, Any]:
     return {
         "resourceType": "Bundle",
         "type": "collection",
-        "entry": [{"fullUrl": f"urn:uuid:{uuid.uuid4()}", "resource": one} for one in entries],
+        "entry": [{"fullUrl": f"urn:uuid:{uuid.uuid4()}", "resource": resource} for resource in entries],
     }
 
 
@@ -138,9 +152,9 @@ def with_notes(resource: Mapping[str, Any]) -> dict[str, Any]:
     return {**resource, **({"note": notes} if notes else {})}
 
 
-def bare_task(found: SlipStatus, time_ms: int) -> dict[str, Any]:
+def bare_task(status: SlipStatus, time_ms: int) -> dict[str, Any]:
     """Return the Task of a prescription whose text is gone or cannot be read."""
-    return {"resourceType": "Task", **fhir_export.task_status(found, time_ms), "intent": "order"}
+    return {"resourceType": "Task", **fhir_export.task_status(status, time_ms), "intent": "order"}
 
 
 def _outcome(notes: Sequence[str]) -> list[dict[str, Any]]:

@@ -1,4 +1,5 @@
-"""The operations on a prescription's token, which travels in the body so that no URL or log contains it.
+"""The pharmacy's FHIR operations on a prescription's token. The token travels in the body, so that no URL or log
+contains it.
 
 Each write first resumes the slip's outbox and then reads the ledger, so a retry finds that its work is done.
 """
@@ -43,48 +44,69 @@ _DISPENSE_PARAMETERS: Final = {
 async def fetch(context: Context, request: Request) -> Response:
     """Return a prescription without reserving it."""
     slip = messages.Parameters(request, _TOKEN).slip()
-    here = await portal_dispensing_point(context.desk, "dispense")
-    return await _respond(here, await client.show(here.session, await here.slips.find(slip.code)))
+    dispensing_point = await portal_dispensing_point(context.desk, "dispense")
+    return await _respond(
+        dispensing_point,
+        await client.show(dispensing_point.session, await dispensing_point.slips.find(slip.code)),
+    )
 
 
 async def accept(context: Context, request: Request) -> Response:
     """Reserve a prescription, so that no other pharmacy can dispense it."""
-    here = await portal_dispensing_point(context.desk, "dispense")
-    async with _current(context, here, messages.Parameters(request, _TOKEN).slip()) as found:
-        is_held = found.state.pharmacy == here.session.identity
+    dispensing_point = await portal_dispensing_point(context.desk, "dispense")
+    async with _locked_status(
+        context, dispensing_point, messages.Parameters(request, _TOKEN).slip()
+    ) as status:
+        is_held = status.state.pharmacy == dispensing_point.session.identity
         return await _respond(
-            here, found if is_held else await client.claim(here.session, found, keep=here.slips)
+            dispensing_point,
+            status
+            if is_held
+            else await client.claim(dispensing_point.session, status, keep=dispensing_point.slips),
         )
 
 
 async def release(context: Context, request: Request) -> Response:
     """Give up a reservation."""
-    here = await portal_dispensing_point(context.desk, "dispense")
-    async with _current(context, here, messages.Parameters(request, _TOKEN).slip()) as found:
+    dispensing_point = await portal_dispensing_point(context.desk, "dispense")
+    async with _locked_status(
+        context, dispensing_point, messages.Parameters(request, _TOKEN).slip()
+    ) as status:
         return await _respond(
-            here, found if found.state.pharmacy is None else await client.release(here.session, found)
+            dispensing_point,
+            status
+            if status.state.pharmacy is None
+            else await client.release(dispensing_point.session, status),
         )
 
 
 async def cancel(context: Context, request: Request) -> Response:
     """Cancel a prescription, as its issuer or as the pharmacy that holds it."""
-    here = DispensingPoint.at(context.desk)
-    async with _current(context, here, messages.Parameters(request, _TOKEN).slip()) as found:
-        needed = "prescribe" if found.state.pharmacy is None else "dispense"
-        current = found
-        if found.state.state != "cancelled":
-            if needed not in context.caller.permissions:
-                raise contract.NOT_THE_PRESCRIBER() if needed == "prescribe" else contract.WITH_A_PHARMACY()
-            current = await here.opened(await client.cancel(here.session, found))
-        await prescriber.update_chart(context, here, current)
-        return await _respond(here, current)
+    dispensing_point = DispensingPoint.at(context.desk)
+    async with _locked_status(
+        context, dispensing_point, messages.Parameters(request, _TOKEN).slip()
+    ) as status:
+        needed_permission = "prescribe" if status.state.pharmacy is None else "dispense"
+        new_status = status
+        if status.state.state != "cancelled":
+            if needed_permission not in context.caller.permissions:
+                raise (
+                    contract.NOT_THE_PRESCRIBER()
+                    if needed_permission == "prescribe"
+                    else contract.WITH_A_PHARMACY()
+                )
+            new_status = await dispensing_point.with_text(
+                await client.cancel(dispensing_point.session, status)
+            )
+        await prescriber.update_chart(context, dispensing_point, new_status)
+        return await _respond(dispensing_point, new_status)
 
 
 async def dispense(context: Context, request: Request) -> Response:
     """Dispense, sell the scanned packs in the same transaction, and release any remainder."""
-    given = messages.Parameters(request, _DISPENSE_PARAMETERS, repeating="pack")
-    slip, resource, packs = given.slip(), given.get("dispense"), given.all("pack")
-    amount = _amount(given.get("quantity"))
+    parameters = messages.Parameters(request, _DISPENSE_PARAMETERS, repeating_name="pack")
+    slip, resource, packs = parameters.slip(), parameters.get("dispense"), parameters.all("pack")
+    amount = _amount(parameters.get("quantity"))
     is_unidentified = (
         resource is None
         and "idempotency-key" not in request.headers
@@ -94,86 +116,117 @@ async def dispense(context: Context, request: Request) -> Response:
         raise messages.invalid(
             "quantity", "needs an Idempotency-Key or a `dispense`, so that a retry dispenses once"
         )
-    here = await portal_dispensing_point(context.desk, "dispense")
+    dispensing_point = await portal_dispensing_point(context.desk, "dispense")
     document = None if resource is None else encode_document(resource)
     tables = await terminology_of(context.database)
-    wanted = DispenseInput(amount, document, tables=tables, event=context.idempotency_key)
-    async with _current(context, here, slip) as before:
-        if (text := before.text) is None:
+    dispense_input = DispenseInput(amount, document, tables=tables, event=context.idempotency_key)
+    async with _locked_status(context, dispensing_point, slip) as previous_status:
+        if (text := previous_status.text) is None:
             raise contract.NOT_THE_HOLDER()
-        if is_unidentified and _is_refill(text, before.note or Note(), here.session.identity):
+        if is_unidentified and _is_refill(
+            text, previous_status.note or Note(), dispensing_point.session.identity
+        ):
             raise messages.invalid(
                 "dispense",
                 "is missing: this pharmacy has dispensed the prescription before, so a refill needs a "
                 "`dispense`, a serialised `pack` or an Idempotency-Key",
                 409,
             )
-        dispenses = wanted.dispenses(
-            text.prescription, datetime.fromtimestamp(here.session.clock_ms / 1_000, UTC)
+        dispenses = dispense_input.dispenses(
+            text.prescription, datetime.fromtimestamp(dispensing_point.session.clock_ms / 1_000, UTC)
         )
-        patient = await _patient(context, text, dispenses) if given.get("chart") else None
-        recorded = _recorded(
-            before.note or Note(), dispenses, here.session.identity, is_typed=resource is None
+        patient = await _patient_account(context, text, dispenses) if parameters.get("chart") else None
+        recorded_resources = _recorded_resources(
+            previous_status.note or Note(),
+            dispenses,
+            dispensing_point.session.identity,
+            is_typed=resource is None,
         )
-        if recorded is not None:
-            await _require_same_packs(context, packs, recorded)
+        if recorded_resources is not None:
+            await _require_same_packs(context, packs, recorded_resources)
             strict.note("This dispensing had already been recorded.")
-            found = before
+            status = previous_status
         elif packs:
-            found = await wanted.from_packs(here, context.database, packs, before, here.slips)
-        else:
-            found = await wanted.by(client.fill, here, before, here.slips)
-        if found is not before and found.state.pharmacy == here.session.identity:
-            with suppress(Refused):  # The Task then shows that this pharmacy still holds the remainder.
-                found = await client.release(here.session, found)
-        if patient is not None:
-            ids = {one.id for one in dispenses}
-            await file_in_chart(
-                context, chart_entries.dispenses(found, text, here.session.identity, patient, ids)
+            status = await dispense_input.from_packs(
+                dispensing_point, context.database, packs, previous_status, dispensing_point.slips
             )
-        return await _respond(here, found)
+        else:
+            status = await dispense_input.record(
+                client.fill, dispensing_point, previous_status, dispensing_point.slips
+            )
+        if status is not previous_status and status.state.pharmacy == dispensing_point.session.identity:
+            with suppress(Refused):  # The Task then shows that this pharmacy still holds the remainder.
+                status = await client.release(dispensing_point.session, status)
+        if patient is not None:
+            dispense_ids = {new_dispense.id for new_dispense in dispenses}
+            await file_in_chart(
+                context,
+                chart_entries.dispenses(
+                    status, text, dispensing_point.session.identity, patient, dispense_ids
+                ),
+            )
+        return await _respond(dispensing_point, status)
 
 
 @asynccontextmanager
-async def _current(context: Context, here: DispensingPoint, slip: View) -> AsyncIterator[SlipStatus]:
+async def _locked_status(
+    context: Context, dispensing_point: DispensingPoint, slip: View
+) -> AsyncIterator[SlipStatus]:
     async with exclusive(context, slip):
-        slip = await here.slips.find(slip.code)
-        while await here.resume(slip) is not None:
+        slip = await dispensing_point.slips.find(slip.code)
+        while await dispensing_point.resume(slip) is not None:
             pass
-        yield await here.opened(await client.look(here.session, slip))
+        yield await dispensing_point.with_text(await client.look(dispensing_point.session, slip))
 
 
-async def _respond(here: DispensingPoint, found: SlipStatus) -> Response:
-    found = await here.opened(found)
-    _, seen = await here.save(found)
-    for line in (await here.with_refill_warnings(found.slip, seen)).notes:
+async def _respond(dispensing_point: DispensingPoint, status: SlipStatus) -> Response:
+    status = await dispensing_point.with_text(status)
+    _, summary = await dispensing_point.save(status)
+    for line in (await dispensing_point.with_refill_warnings(status.slip, summary)).notes:
         strict.note(line)
-    time_ms = await here.session.tip_ms()
-    if found.text is None:
-        return Response(messages.bundle([messages.bare_task(found, time_ms)]))
-    account = account_of(found.text.prescription.patient)
-    return Response(messages.whole_prescription(found, time_ms), patients=[account] if account else [])
+    time_ms = await dispensing_point.session.tip_ms()
+    if status.text is None:
+        return Response(messages.bundle([messages.bare_task(status, time_ms)]))
+    account = account_of(status.text.prescription.patient)
+    return Response(messages.whole_prescription(status, time_ms), patients=[account] if account else [])
 
 
 def _is_refill(text: Text, note: Note, pharmacy: bytes) -> bool:
     """Return whether a prescription has refills left, and this pharmacy has dispensed it before."""
     has_refills = text.limits.portion < text.limits.total and note.given() < text.limits.total
-    return has_refills and any(one.pharmacy == pharmacy for one in note.entries)
+    return has_refills and any(entry.pharmacy == pharmacy for entry in note.entries)
 
 
-def _recorded(note: Note, dispenses: Sequence[Dispense], pharmacy: bytes, *, is_typed: bool) -> bytes | None:
-    """Return the resources with which this pharmacy has recorded exactly these dispenses, unless it reversed them."""
+def _recorded_resources(
+    note: Note, dispenses: Sequence[Dispense], pharmacy: bytes, *, is_typed: bool
+) -> bytes | None:
+    """Return the stored FHIR resources if this pharmacy has already recorded exactly these dispenses, or else None.
 
-    def content(found: Sequence[Dispense]) -> list[object]:
+    A reversed dispensing does not count.
+    """
+
+    def comparable_form(fill_dispenses: Sequence[Dispense]) -> list[object]:
         # Scanned packs change a typed dispense's products, but its id already stands for the whole request.
-        return [one.id if is_typed else (one.id, one.amount, one.products) for one in found]
+        return [
+            fill_dispense.id if is_typed else (fill_dispense.id, fill_dispense.amount, fill_dispense.products)
+            for fill_dispense in fill_dispenses
+        ]
 
-    standing: list[tuple[list[object], bytes]] = []
+    unreversed_fills: list[tuple[list[object], bytes]] = []
     for entry, resources in zip(note.entries, chain(note.resources, repeat(())), strict=False):
         if entry.pharmacy == pharmacy:
-            recorded = (content(entry.dispenses), b"".join(resources))
-            standing = standing[:-1] if entry.act == "reverse" else [*standing, recorded]
-    return next((resources for found, resources in standing if found == content(dispenses)), None)
+            recorded_fill = (comparable_form(entry.dispenses), b"".join(resources))
+            unreversed_fills = (
+                unreversed_fills[:-1] if entry.act == "reverse" else [*unreversed_fills, recorded_fill]
+            )
+    return next(
+        (
+            resources
+            for fill_content, resources in unreversed_fills
+            if fill_content == comparable_form(dispenses)
+        ),
+        None,
+    )
 
 
 async def _has_serial_numbers(context: Context, packs: Sequence[str]) -> bool:
@@ -183,11 +236,11 @@ async def _has_serial_numbers(context: Context, packs: Sequence[str]) -> bool:
         return sale.has_serial_numbers
 
 
-async def _require_same_packs(context: Context, packs: Sequence[str], recorded: bytes) -> None:
+async def _require_same_packs(context: Context, packs: Sequence[str], recorded_resources: bytes) -> None:
     """Reject a repeated dispense with other packs, because those packs would stay in stock."""
     if packs:
         async with pack_sale(context.session, context.database, packs) as sale:
-            if not sale.is_recorded_in(recorded.decode(errors="replace")):
+            if not sale.is_recorded_in(recorded_resources.decode(errors="replace")):
                 raise GIVEN_ALREADY(
                     "this dispense was recorded with other packs; give the new one another id"
                 )
@@ -208,11 +261,24 @@ def _amount(quantity: dict[str, object] | None) -> typed_orders.Amount | None:
     return typed_orders.Amount(Decimal(str(value)), unit)
 
 
-async def _patient(context: Context, text: Text, dispenses: Sequence[Dispense]) -> bytes:
+async def _patient_account(context: Context, text: Text, dispenses: Sequence[Dispense]) -> bytes:
     """Return the account that the prescription names, or else the one that the pharmacy's own dispense names."""
-    account = await find_account(context, text.prescription.patient, are_own_ids=False)
-    own = await find_account(context, [name for one in dispenses for name in one.patient], are_own_ids=True)
-    if len(accounts := {one for one in (account, own) if one is not None}) != 1:
+    prescribed_account = await find_account(context, text.prescription.patient, are_own_ids=False)
+    dispensed_account = await find_account(
+        context,
+        [name for pharmacy_dispense in dispenses for name in pharmacy_dispense.patient],
+        are_own_ids=True,
+    )
+    if (
+        len(
+            accounts := {
+                candidate_account
+                for candidate_account in (prescribed_account, dispensed_account)
+                if candidate_account is not None
+            }
+        )
+        != 1
+    ):
         raise messages.invalid(
             "chart", "needs a prescription or a dispense that identifies one patient's account", 422
         )

@@ -38,8 +38,8 @@ from consilium.database import DatabaseTransaction
 from consilium.formats import encode_document, strict
 from consilium.ledger.api import Refused, codec
 
-DRAFT_KEPT_MS: Final = 7 * DAY_MS
-TOKEN_KEPT_MS: Final = DAY_MS
+DRAFT_LIFETIME_MS: Final = 7 * DAY_MS
+TOKEN_LIFETIME_MS: Final = DAY_MS
 CLOCK_SKEW_MS: Final = 5 * 60_000
 TOKEN_SYSTEM: Final = "urn:consilium:prescription:token"
 _DRAFT_PARAMETERS: Final = {
@@ -63,133 +63,161 @@ class WaitingDraft(msgspec.Struct, frozen=True):
 
 async def create(context: Context, request: Request) -> Response:
     """Store a draft for each MedicationRequest of a document, all or none. A repeated document gets the same drafts."""
-    given = messages.Parameters(request, _DRAFT_PARAMETERS)
-    prescriber, is_for_chart = _prescriber(context, given.get("prescriber")), bool(given.get("chart"))
-    here = await _practice(context, prescriber)
+    parameters = messages.Parameters(request, _DRAFT_PARAMETERS)
+    prescriber, is_for_chart = (
+        _prescriber(context, parameters.get("prescriber")),
+        bool(parameters.get("chart")),
+    )
+    dispensing_point = await _prescribing_context(context, prescriber)
     session = context.session
-    review = order_marks.Review(given.get("not-duplicate"), saved_slips=here.slips.undispensed_for)
-    raw = encode_document(await _with_patient(context, given.require("request"), is_for_chart))
+    review = order_marks.Review(
+        parameters.get("not-duplicate"), saved_slips=dispensing_point.slips.undispensed_for
+    )
+    raw = encode_document(await _with_patient(context, parameters.require("request"), is_for_chart))
     tables, time_ms = await terminology_of(context.database), await session.tip_ms()
 
-    def skipped(order: Any) -> None:
+    def note_skipped(order: Any) -> None:
         strict.note(f"{order.prescription.request} is {order.status}, so it was not drafted.")
 
     # The gateway answers a repeated key itself, so a key that arrives here belongs to a new request.
     is_deliberate = "idempotency-key" in request.headers
-    found, new = list[Draft](), list[Draft]()
-    for order in await orders.ordered(session, raw, "", None, given.get("country"), skipped, tables):
+    all_drafts, new_drafts = list[Draft](), list[Draft]()
+    for order in await orders.parse_orders(
+        session, raw, "", None, parameters.get("country"), note_skipped, tables
+    ):
         limits = review.recorded_in(order.limits)
-        identifier = _task_id(context, prescriber, order.prescription, limits, is_for_chart=is_for_chart)
-        known = await _load(context, identifier)
-        if known is None or (known.state == "cancelled" and is_deliberate):
+        task_id = _task_id(context, prescriber, order.prescription, limits, is_for_chart=is_for_chart)
+        draft = await _load_draft(context, task_id)
+        if draft is None or (draft.state == "cancelled" and is_deliberate):
             slip = slips.new()
             await order_marks.reserve(session, order.prescription, slip.signing.public, None, review, time_ms)
-            text = prescribing.unsigned(slip, session, prescriber, time_ms, order.prescription, limits)
+            text = prescribing.unsigned_text(slip, session, prescriber, time_ms, order.prescription, limits)
             document.seal_text(slip.document_key, text)  # Refuse a document that is too long to be issued.
-            patient = await _patient(context, text, is_for_chart)
-            until_ms = min(time_ms + DRAFT_KEPT_MS, order.limits.until_ms)
-            known = Draft(
-                id=identifier,
+            patient = await _patient_account(context, text, is_for_chart)
+            until_ms = min(time_ms + DRAFT_LIFETIME_MS, order.limits.until_ms)
+            draft = Draft(
+                id=task_id,
                 code=slip.code,
                 text=text,
                 patient=patient,
                 is_for_chart=is_for_chart,
                 until_ms=until_ms,
             )
-            new.append(known)
-        elif known.state == "cancelled":
+            new_drafts.append(draft)
+        elif draft.state == "cancelled":
             strict.note(
-                f"Task/{identifier} was cancelled or replaced. To draft it again, send a new Idempotency-Key."
+                f"Task/{task_id} was cancelled or replaced. To draft it again, send a new Idempotency-Key."
             )
-        found.append(known)
+        all_drafts.append(draft)
 
     def save(transaction: DatabaseTransaction) -> list[Draft]:
-        if new and len(drafts.waiting_for(transaction, prescriber, time_ms)) + len(new) > drafts.WAITING_MAX:
+        if (
+            new_drafts
+            and len(drafts.waiting_for(transaction, prescriber, time_ms)) + len(new_drafts)
+            > drafts.WAITING_MAX
+        ):
             raise TOO_MANY_DRAFTS(f"at most {drafts.WAITING_MAX} can wait for one prescriber")
-        for one in new:
-            other = drafts.get(transaction, one.id)  # A concurrent request may have stored the same draft.
-            if other is None or other.state == "cancelled" or other.until_ms <= time_ms:
-                drafts.put(transaction, replace(one, siblings=tuple(each.text.key for each in found)))
-        return [drafts.get(transaction, one.id) or one for one in found]
+        for new_draft in new_drafts:
+            stored_draft = drafts.get(
+                transaction, new_draft.id
+            )  # A concurrent request may have stored the same draft.
+            if stored_draft is None or stored_draft.state == "cancelled" or stored_draft.until_ms <= time_ms:
+                drafts.put(
+                    transaction,
+                    replace(new_draft, siblings=tuple(sibling.text.key for sibling in all_drafts)),
+                )
+        return [
+            drafts.get(transaction, requested_draft.id) or requested_draft for requested_draft in all_drafts
+        ]
 
-    saved = await _store(context).run(save, write=True)
-    await _replace_earlier_drafts(context, here, prescriber, saved, time_ms)
-    tasks = [await _task(context, one, await _issued(context, one)) for one in saved]
-    return Response(messages.bundle(tasks), 201 if new else 200, patients=_patients(*saved))
+    saved_drafts = await _store(context).run(save, write=True)
+    await _replace_earlier_drafts(context, dispensing_point, prescriber, saved_drafts, time_ms)
+    tasks = [
+        await _task(context, saved_draft, await _issued_status(context, saved_draft))
+        for saved_draft in saved_drafts
+    ]
+    return Response(messages.bundle(tasks), 201 if new_drafts else 200, patients=_patients(*saved_drafts))
 
 
 async def sign(context: Context, request: Request) -> Response:
     """Issue a draft with the prescriber's signature, and return the patient's token."""
-    signed = _signed_text(messages.Parameters(request, {"text": "valueBase64Binary"}).require("text"))
-    slip = slips.read((await _require(context, request)).code)
+    signed_text = _signed_text(messages.Parameters(request, {"text": "valueBase64Binary"}).require("text"))
+    slip = slips.read((await _require_draft(context, request)).code)
     async with exclusive(context, slip):
-        draft = await _require(context, request)
-        here, time_ms = await _practice(context, draft.text.doctor), await context.session.tip_ms()
-        bare = replace(signed, doctor_key=draft.text.doctor_key, signature=draft.text.signature)
-        is_timely = (
-            draft.text.signed_ms <= signed.signed_ms <= max(time_ms, context.session.clock_ms) + CLOCK_SKEW_MS
+        draft = await _require_draft(context, request)
+        dispensing_point, time_ms = (
+            await _prescribing_context(context, draft.text.doctor),
+            await context.session.tip_ms(),
         )
-        if replace(bare, signed_ms=draft.text.signed_ms) != draft.text or not is_timely:
+        unsigned_text = replace(signed_text, doctor_key=draft.text.doctor_key, signature=draft.text.signature)
+        is_timely = (
+            draft.text.signed_ms
+            <= signed_text.signed_ms
+            <= max(time_ms, context.session.clock_ms) + CLOCK_SKEW_MS
+        )
+        if replace(unsigned_text, signed_ms=draft.text.signed_ms) != draft.text or not is_timely:
             raise RouteError(
                 NOT_SIGNED("the signed text differs from the draft"), 422, field=messages.path_of("text")
             )
-        await prescribing.require_own_key(context.session, signed)
+        await prescribing.require_own_key(context.session, signed_text)
         if draft.state == "cancelled":
             raise contract.CANCELLED("the draft was cancelled")
-        found = await here.resume(slip) or await _issued(context, draft)
-        found = found or await prescribing.issue_signed(
-            here, slips.require_whole(slip), signed, draft.siblings
+        slip_status = await dispensing_point.resume(slip) or await _issued_status(context, draft)
+        slip_status = slip_status or await prescribing.issue_signed(
+            dispensing_point, slips.require_whole(slip), signed_text, draft.siblings
         )
-        draft = await _record(context, here, draft, found)
+        draft = await _record_issued(context, dispensing_point, draft, slip_status)
     token = (
         {"identifier": [{"system": TOKEN_SYSTEM, "value": slip.code}]} if isinstance(slip, slips.Slip) else {}
     )
     return Response(
-        messages.with_notes(await _task(context, draft, found) | token), patients=_patients(draft)
+        messages.with_notes(await _task(context, draft, slip_status) | token), patients=_patients(draft)
     )
 
 
 async def status(context: Context, request: Request) -> Response:
     """Return the Task of a draft or of the prescription that it became, and update its entry in the chart."""
-    draft = await _require(context, request)
-    if (found := await _issued(context, draft)) is not None and found.text is not None:
-        await _file(context, draft, found, await context.session.tip_ms())
-    return Response(messages.with_notes(await _task(context, draft, found)), patients=_patients(draft))
+    draft = await _require_draft(context, request)
+    if (slip_status := await _issued_status(context, draft)) is not None and slip_status.text is not None:
+        await _file_if_agreed(context, draft, slip_status, await context.session.tip_ms())
+    return Response(messages.with_notes(await _task(context, draft, slip_status)), patients=_patients(draft))
 
 
 async def cancel(context: Context, request: Request) -> Response:
     """Cancel a draft or the prescription that it became. Repeating this changes nothing."""
     messages.Parameters(request, {})
-    slip = slips.read((await _require(context, request)).code)
+    slip = slips.read((await _require_draft(context, request)).code)
     async with exclusive(context, slip):
-        draft = await _require(context, request)
-        here = DispensingPoint.at(context.desk)
-        if (found := await _cancel_if_unsigned(context, here, draft)) is None:
+        draft = await _require_draft(context, request)
+        dispensing_point = DispensingPoint.at(context.desk)
+        if (slip_status := await _cancel_if_unsigned(context, dispensing_point, draft)) is None:
             draft = replace(draft, state="cancelled")
         else:
-            if found.state.state != "cancelled":
-                found = await client.cancel(context.session, found)
-            draft = await _record(context, here, draft, found)
-    return Response(messages.with_notes(await _task(context, draft, found)), patients=_patients(draft))
+            if slip_status.state.state != "cancelled":
+                slip_status = await client.cancel(context.session, slip_status)
+            draft = await _record_issued(context, dispensing_point, draft, slip_status)
+    return Response(messages.with_notes(await _task(context, draft, slip_status)), patients=_patients(draft))
 
 
 async def waiting(context: Context, request: Request) -> Response:
     """List the drafts that wait for the caller's signature."""
     person, time_ms = context.caller.person, await context.session.tip_ms()
-    found = await _store(context).run(lambda transaction: drafts.waiting_for(transaction, person, time_ms))
-    visible = await context.visible(_patients(*found))
+    waiting_drafts = await _store(context).run(
+        lambda transaction: drafts.waiting_for(transaction, person, time_ms)
+    )
+    visible_patients = await context.visible(_patients(*waiting_drafts))
     rows = [
         WaitingDraft(
-            one.id,
-            display.patient_of(one.text.prescription),
-            display.product_of(one.text.prescription),
-            one.text.signed_ms,
-            _to_sign(one, time_ms),
+            draft.id,
+            display.patient_of(draft.text.prescription),
+            display.product_of(draft.text.prescription),
+            draft.text.signed_ms,
+            _text_to_sign(draft, time_ms),
         )
-        for one in found
-        if one.patient is None or one.patient in visible
+        for draft in waiting_drafts
+        if draft.patient is None or draft.patient in visible_patients
     ]
-    return Response(rows, patients=list(visible))
+    return Response(rows, patients=list(visible_patients))
 
 
 async def sweep(context: JobContext) -> None:
@@ -198,22 +226,22 @@ async def sweep(context: JobContext) -> None:
     await _store(context).run(lambda transaction: drafts.sweep(transaction, now_ms), write=True)
 
 
-async def update_chart(context: Context, here: DispensingPoint, found: SlipStatus) -> None:
+async def update_chart(context: Context, dispensing_point: DispensingPoint, slip_status: SlipStatus) -> None:
     """File a prescription's current status, if this institution drafted it for the patient's chart."""
-    if (text := found.text) is None:
+    if (text := slip_status.text) is None:
         return
-    draft = await _load(
+    draft = await _load_draft(
         context, _task_id(context, text.doctor, text.prescription, text.limits, is_for_chart=True)
     )
     if draft is not None and draft.text.key == text.key:
-        await _record(context, here, draft, found)
+        await _record_issued(context, dispensing_point, draft, slip_status)
 
 
 def _task_id(
     context: Context, prescriber: bytes, prescription: Prescription, limits: Limits, *, is_for_chart: bool
 ) -> str:
     """Derive a draft's id from its content, so that a repeated request finds the same draft."""
-    reason = order_marks.Review.signed_in(limits).reason or ""
+    reason = order_marks.Review.from_limits(limits).reason or ""
     content = (prescriber, codec.encode(prescription), reason, int(is_for_chart))
     return context.database.lookup("prescription.task", *content).hex()
 
@@ -223,8 +251,8 @@ def _store(context: JobContext) -> LazyStore:
     return store
 
 
-async def _load(context: Context, identifier: str) -> Draft | None:
-    draft = await _store(context).run(lambda transaction: drafts.get(transaction, identifier))
+async def _load_draft(context: Context, task_id: str) -> Draft | None:
+    draft = await _store(context).run(lambda transaction: drafts.get(transaction, task_id))
     is_expired = (
         draft is not None and draft.state != "issued" and draft.until_ms <= await context.session.tip_ms()
     )
@@ -232,46 +260,63 @@ async def _load(context: Context, identifier: str) -> Draft | None:
 
 
 async def _replace_earlier_drafts(
-    context: Context, here: DispensingPoint, prescriber: bytes, saved: list[Draft], time_ms: int
+    context: Context,
+    dispensing_point: DispensingPoint,
+    prescriber: bytes,
+    saved_drafts: list[Draft],
+    time_ms: int,
 ) -> None:
     """Cancel the waiting drafts of earlier versions of these orders, so that the prescriber cannot sign them."""
-    current, ids = [one for one in saved if one.state == "draft"], {one.id for one in saved}
+    unsigned_drafts, saved_ids = (
+        [saved_draft for saved_draft in saved_drafts if saved_draft.state == "draft"],
+        {saved_draft.id for saved_draft in saved_drafts},
+    )
 
     def compare(transaction: DatabaseTransaction) -> list[tuple[Draft, Relation]]:
-        others = (one for one in drafts.waiting_for(transaction, prescriber, time_ms) if one.id not in ids)
-        return [(other, relation(other, current)) for other in others]
+        other_drafts = (
+            waiting_draft
+            for waiting_draft in drafts.waiting_for(transaction, prescriber, time_ms)
+            if waiting_draft.id not in saved_ids
+        )
+        return [(other_draft, relation(other_draft, unsigned_drafts)) for other_draft in other_drafts]
 
     async def is_cancelled(draft: Draft) -> bool:
         async with exclusive(context, slips.read(draft.code)):
-            return await _cancel_if_unsigned(context, here, draft) is None
+            return await _cancel_if_unsigned(context, dispensing_point, draft) is None
 
-    for other, related in await _store(context).run(compare):
-        if related is Relation.EARLIER_VERSION and await is_cancelled(other):
-            strict.note(f"Task/{other.id} was an earlier draft of the same order, and has been cancelled.")
-        elif related is not Relation.NONE:
-            strict.note(f"Task/{other.id} may be the same order. Cancel it if this one replaces it.")
+    for earlier_draft, draft_relation in await _store(context).run(compare):
+        if draft_relation is Relation.EARLIER_VERSION and await is_cancelled(earlier_draft):
+            strict.note(
+                f"Task/{earlier_draft.id} was an earlier draft of the same order, and has been cancelled."
+            )
+        elif draft_relation is not Relation.NONE:
+            strict.note(f"Task/{earlier_draft.id} may be the same order. Cancel it if this one replaces it.")
 
 
-async def _cancel_if_unsigned(context: Context, here: DispensingPoint, draft: Draft) -> SlipStatus | None:
+async def _cancel_if_unsigned(
+    context: Context, dispensing_point: DispensingPoint, draft: Draft
+) -> SlipStatus | None:
     """Cancel a draft, or return its prescription if it has been issued. The caller holds the slip's lock."""
-    found = await here.resume(slips.read(draft.code)) or await _issued(context, draft)
-    if found is None:
-        cancelled = replace(draft, state="cancelled")
-        await _store(context).run(lambda transaction: drafts.put(transaction, cancelled), write=True)
-    return found
+    slip_status = await dispensing_point.resume(slips.read(draft.code)) or await _issued_status(
+        context, draft
+    )
+    if slip_status is None:
+        cancelled_draft = replace(draft, state="cancelled")
+        await _store(context).run(lambda transaction: drafts.put(transaction, cancelled_draft), write=True)
+    return slip_status
 
 
-async def _require(context: Context, request: Request) -> Draft:
-    if (draft := await _load(context, request.path["id"])) is None:
+async def _require_draft(context: Context, request: Request) -> Draft:
+    if (draft := await _load_draft(context, request.path["id"])) is None:
         raise UNKNOWN_DRAFT(f"Task/{request.path['id']}")
     return draft
 
 
-async def _practice(context: Context, prescriber: bytes) -> DispensingPoint:
+async def _prescribing_context(context: Context, prescriber: bytes) -> DispensingPoint:
     return await portal_dispensing_point(replace_field(context.desk, person=prescriber), "prescribe")
 
 
-async def _issued(context: Context, draft: Draft) -> SlipStatus | None:
+async def _issued_status(context: Context, draft: Draft) -> SlipStatus | None:
     """Return the prescription on the ledger, or None if the draft has not been issued."""
     try:
         return await client.show(context.session, slips.read(draft.code))
@@ -281,37 +326,39 @@ async def _issued(context: Context, draft: Draft) -> SlipStatus | None:
         return None
 
 
-async def _record(context: Context, here: DispensingPoint, draft: Draft, found: SlipStatus) -> Draft:
+async def _record_issued(
+    context: Context, dispensing_point: DispensingPoint, draft: Draft, slip_status: SlipStatus
+) -> Draft:
     """Save an issued prescription's state, and file it in the chart if the patient has agreed."""
-    await here.save(found)
+    await dispensing_point.save(slip_status)
     time_ms = await context.session.tip_ms()
     if draft.state != "issued":
-        draft = replace(draft, state="issued", until_ms=time_ms + TOKEN_KEPT_MS)
+        draft = replace(draft, state="issued", until_ms=time_ms + TOKEN_LIFETIME_MS)
         await _store(context).run(lambda transaction: drafts.put(transaction, draft), write=True)
-    await _file(context, draft, found, time_ms)
+    await _file_if_agreed(context, draft, slip_status, time_ms)
     return draft
 
 
-async def _file(context: Context, draft: Draft, found: SlipStatus, time_ms: int) -> None:
+async def _file_if_agreed(context: Context, draft: Draft, slip_status: SlipStatus, time_ms: int) -> None:
     if draft.is_for_chart and draft.patient is not None:
-        await file_in_chart(context, [chart_entries.request(found, draft.text, draft.patient, time_ms)])
+        await file_in_chart(context, [chart_entries.request(slip_status, draft.text, draft.patient, time_ms)])
 
 
-async def _task(context: Context, draft: Draft, found: SlipStatus | None) -> dict[str, Any]:
+async def _task(context: Context, draft: Draft, slip_status: SlipStatus | None) -> dict[str, Any]:
     time_ms = await context.session.tip_ms()
-    if found is not None:
-        return messages.task(found, time_ms) | {"id": draft.id}
+    if slip_status is not None:
+        return messages.task(slip_status, time_ms) | {"id": draft.id}
     task = {"resourceType": "Task", "id": draft.id, "status": draft.state, "intent": "order"}
     owner = {"identifier": {"system": IDENTITY_SYSTEM, "value": draft.text.doctor.hex()}}
-    text = {
+    text_input = {
         "type": {"text": "text"},
-        "valueBase64Binary": base64.b64encode(_to_sign(draft, time_ms)).decode(),
+        "valueBase64Binary": base64.b64encode(_text_to_sign(draft, time_ms)).decode(),
     }
-    to_do = {"owner": owner, "input": [text]} if draft.state == "draft" else {}
-    return {**task, **messages.described(draft.text.prescription), **to_do}
+    signing_elements = {"owner": owner, "input": [text_input]} if draft.state == "draft" else {}
+    return {**task, **messages.description_elements(draft.text.prescription), **signing_elements}
 
 
-def _to_sign(draft: Draft, time_ms: int) -> bytes:
+def _text_to_sign(draft: Draft, time_ms: int) -> bytes:
     return codec.encode(replace(draft.text, signed_ms=max(time_ms, draft.text.signed_ms)))
 
 
@@ -322,12 +369,14 @@ def _signed_text(encoded: str) -> Text:
         raise messages.invalid("text", "is not a signed prescription in base64") from None
 
 
-def _prescriber(context: Context, given: str | None) -> bytes:
-    if given is None:
+def _prescriber(context: Context, reference: str | None) -> bytes:
+    if reference is None:
         return context.caller.person
     try:
-        if len(found := bytes.fromhex(given.removeprefix("Practitioner/"))) == len(context.caller.person):
-            return found
+        if len(practitioner_id := bytes.fromhex(reference.removeprefix("Practitioner/"))) == len(
+            context.caller.person
+        ):
+            return practitioner_id
     except ValueError:
         pass
     raise messages.invalid("prescriber", "is not a practitioner's id on the ledger")
@@ -336,24 +385,25 @@ def _prescriber(context: Context, given: str | None) -> bytes:
 async def _with_patient(
     context: Context, resource: Mapping[str, Any], is_for_chart: bool
 ) -> Mapping[str, Any]:
-    """Complete a single request whose subject refers to a chart, because the pharmacy cannot resolve that reference.
+    """Add the patient's details to a single MedicationRequest whose subject refers to a chart, because the pharmacy
+    cannot resolve that reference.
 
-    It gets the patient's name, and their account only if they have agreed to chart entries.
+    The name is always added. The account is added only if the patient has agreed to chart entries.
     """
     subject = resource.get("subject")
     if resource.get("resourceType") != "MedicationRequest" or not isinstance(subject, dict):
         return resource
     if (account := await context.account(subject)) is None:
         return resource
-    added: dict[str, Any] = {}
+    subject_additions: dict[str, Any] = {}
     if "display" not in subject and (name := (await context.names([account])).get(account)):
-        added["display"] = name
+        subject_additions["display"] = name
     if is_for_chart:
-        added["identifier"] = {"system": IDENTITY_SYSTEM, "value": account.hex()}
-    return {**resource, "subject": added | subject}
+        subject_additions["identifier"] = {"system": IDENTITY_SYSTEM, "value": account.hex()}
+    return {**resource, "subject": subject_additions | subject}
 
 
-async def _patient(context: Context, text: Text, is_for_chart: bool) -> bytes | None:
+async def _patient_account(context: Context, text: Text, is_for_chart: bool) -> bytes | None:
     account = await find_account(context, text.prescription.patient, are_own_ids=True)
     if account is not None:
         await require_not_erased(context.session, account)
@@ -364,5 +414,5 @@ async def _patient(context: Context, text: Text, is_for_chart: bool) -> bytes | 
     return account
 
 
-def _patients(*found: Draft) -> list[bytes]:
-    return [one.patient for one in found if one.patient is not None]
+def _patients(*stored_drafts: Draft) -> list[bytes]:
+    return [draft.patient for draft in stored_drafts if draft.patient is not None]

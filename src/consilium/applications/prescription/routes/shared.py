@@ -1,4 +1,4 @@
-"""What the prescriber's and the pharmacy's operations have in common."""
+"""Helpers that the prescriber's and the pharmacy's FHIR operations share."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from consilium.ledger.api import Refused
 LOCKS: Final = 64
 LOCK_TIMEOUT_S: Final = 30.0
 _TRANSIENT: Final = frozenset({"database", "rpc", "gateway.unreachable", "receiving.full"})
-"""Error codes, and areas of them, after which a retry can succeed."""
+"""The error codes and code prefixes after which a retry can succeed."""
 
 Handler = Callable[[Context, Request], Awaitable[Any]]
 
 
 def collecting_notes(handler: Handler) -> Handler:
-    """Let a handler return the notes of the readers, such as the elements that they did not use."""
+    """Wrap a handler so that it collects the parsers' notes, such as warnings about elements that they did not use."""
 
     @wraps(handler)
     async def handle(context: Context, request: Request) -> Any:
@@ -34,23 +34,23 @@ def collecting_notes(handler: Handler) -> Handler:
 
 def exclusive(context: Context, slip: View) -> AbstractAsyncContextManager[None]:
     """Return a context in which no other request of this institution changes the prescription."""
-    number = context.database.lookup("prescription.lock", slip.view.secret)[0] % LOCKS
-    return context.database.exclusive(f"prescription-{number}", LOCK_TIMEOUT_S)
+    lock_number = context.database.lookup("prescription.lock", slip.view.secret)[0] % LOCKS
+    return context.database.exclusive(f"prescription-{lock_number}", LOCK_TIMEOUT_S)
 
 
-async def find_account(context: Context, names: Sequence[str], *, are_own_ids: bool) -> bytes | None:
-    """Return the account that a prescription's names for its patient lead to, or None unless there is exactly one.
+async def find_account(context: Context, identifiers: Sequence[str], *, are_own_ids: bool) -> bytes | None:
+    """Return the account that a prescription's patient identifiers match, or None unless exactly one does.
 
-    A resource id counts only if `are_own_ids` says that the calling system wrote it.
+    A FHIR resource id counts only if `are_own_ids` says that the calling system assigned it.
     """
-    found = {account_of(names)} if not are_own_ids else set()
-    for name in names:
-        system, _, value = name.rpartition("|")
+    candidate_accounts = {account_of(identifiers)} if not are_own_ids else set()
+    for identifier in identifiers:
+        system, _, value = identifier.rpartition("|")
         if system != "Patient" and system:
-            found.add(await context.account(name))
+            candidate_accounts.add(await context.account(identifier))
         elif system and are_own_ids:
-            found.add(await context.account(f"Patient/{value}"))
-    accounts = [one for one in found if one is not None]
+            candidate_accounts.add(await context.account(f"Patient/{value}"))
+    accounts = [account for account in candidate_accounts if account is not None]
     return accounts[0] if len(accounts) == 1 else None
 
 

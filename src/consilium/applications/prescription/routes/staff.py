@@ -112,68 +112,80 @@ class Waiting(msgspec.Struct, frozen=True):
     seen: Seen
 
 
-async def look(desk: Desk, asked: Look) -> Shown:
+async def look(desk: Desk, request: Look) -> Shown:
     """Show a prescription and what can be dispensed from it."""
-    return await _shown(await _counter(desk), slips.read(asked.slip))
+    return await _portal_view(await _dispensing_point(desk), slips.read(request.slip))
 
 
-async def fill(desk: Desk, asked: Filling) -> Shown:
+async def fill(desk: Desk, request: Filling) -> Shown:
     """Dispense all or part of a prescription, then release it so that any pharmacy can dispense the rest."""
-    here, slip = await _counter(desk), slips.read(asked.slip)
+    dispensing_point, slip = await _dispensing_point(desk), slips.read(request.slip)
     tables = None if desk.database is None else await terminology_of(desk.database)
-    given = DispenseInput(typed_orders.amount(asked.amount) if asked.amount else None, None, tables=tables)
+    dispense_input = DispenseInput(
+        typed_orders.amount(request.amount) if request.amount else None, None, tables=tables
+    )
 
-    async def give(found: SlipStatus, keep: Keep) -> SlipStatus:
-        _require_newest(found, asked.number)
-        if not asked.packs:
-            return await given.by(client.fill, here, found, keep)
-        return await given.from_packs(here, _database(desk), asked.packs, found, keep)
+    async def dispense(status: SlipStatus, keep: Keep) -> SlipStatus:
+        _require_newest(status, request.number)
+        if not request.packs:
+            return await dispense_input.record(client.fill, dispensing_point, status, keep)
+        return await dispense_input.from_packs(dispensing_point, _database(desk), request.packs, status, keep)
 
-    await here.act(slip.code, give)
+    await dispensing_point.act(slip.code, dispense)
     with suppress(Refused):  # it is fully dispensed, or this pharmacy still holds it and the page shows that
-        await client.release(here.session, slip)
-    return await _shown(here, slip)
+        await client.release(dispensing_point.session, slip)
+    return await _portal_view(dispensing_point, slip)
 
 
 async def pack(context: Desk, request: ScannedPack) -> PackDescription:
     """Describe a scanned pack without selling it."""
-    here = await _counter(context)
-    async with pack_sale(here.session, _database(context), [request.code]) as sale:
+    dispensing_point = await _dispensing_point(context)
+    async with pack_sale(dispensing_point.session, _database(context), [request.code]) as sale:
         return PackDescription(", ".join(await sale.product_names()), sale.has_serial_numbers)
 
 
-async def reverse(desk: Desk, asked: On) -> Shown:
+async def reverse(desk: Desk, request: On) -> Shown:
     """Reverse this pharmacy's last dispensing."""
-    here, slip = await _counter(desk), slips.read(asked.slip)
+    dispensing_point, slip = await _dispensing_point(desk), slips.read(request.slip)
 
-    async def back(found: SlipStatus, keep: Keep) -> SlipStatus:
-        _require_newest(found, asked.number)
-        return await client.reverse(here.session, found, keep=keep)
+    async def reverse_last(status: SlipStatus, keep: Keep) -> SlipStatus:
+        _require_newest(status, request.number)
+        return await client.reverse(dispensing_point.session, status, keep=keep)
 
-    await here.act(slip.code, back)
-    return await _shown(here, slip)
+    await dispensing_point.act(slip.code, reverse_last)
+    return await _portal_view(dispensing_point, slip)
 
 
-async def release(desk: Desk, asked: Look) -> Shown:
+async def release(desk: Desk, request: Look) -> Shown:
     """Release a prescription that was ordered but not collected."""
-    here, slip = await _counter(desk), slips.read(asked.slip)
-    await here.act(slip.code, lambda found, keep: client.release(here.session, found))
-    return await _shown(here, slip)
+    dispensing_point, slip = await _dispensing_point(desk), slips.read(request.slip)
+    await dispensing_point.act(
+        slip.code, lambda status, keep: client.release(dispensing_point.session, status)
+    )
+    return await _portal_view(dispensing_point, slip)
 
 
-async def order(desk: Desk, asked: Order) -> Shown:
+async def order(desk: Desk, request: Order) -> Shown:
     """Claim a prescription that a patient ordered remotely with a permit."""
-    here, permit = await _counter(desk), permits.read(asked.permit.encode())
-    await here.act(permit.view.code, lambda found, keep: client.claim(here.session, permit, keep=keep))
-    return await _shown(here, permit.view)
+    dispensing_point, permit = await _dispensing_point(desk), permits.read(request.permit.encode())
+    await dispensing_point.act(
+        permit.view.code, lambda status, keep: client.claim(dispensing_point.session, permit, keep=keep)
+    )
+    return await _portal_view(dispensing_point, permit.view)
 
 
-async def held(desk: Desk, asked: Nothing) -> list[Waiting]:
+async def held(desk: Desk, request: Nothing) -> list[Waiting]:
     """List the prescriptions that this pharmacy holds, sorted by patient name."""
-    here = await _counter(desk)
-    claimed = await here.slips.held_by(here.session.identity)
-    found = [Waiting(kept.code, kept.seen) for kept in claimed if kept.seen is not None]
-    return sorted(found, key=lambda one: (one.seen.patient, one.seen.medicine))[:HELD_MAX]
+    dispensing_point = await _dispensing_point(desk)
+    claimed_slips = await dispensing_point.slips.held_by(dispensing_point.session.identity)
+    held_prescriptions = [
+        Waiting(stored_slip.code, stored_slip.seen)
+        for stored_slip in claimed_slips
+        if stored_slip.seen is not None
+    ]
+    return sorted(
+        held_prescriptions, key=lambda prescription: (prescription.seen.patient, prescription.seen.medicine)
+    )[:HELD_MAX]
 
 
 ACTS: Final[Mapping[str, Act]] = {
@@ -188,7 +200,7 @@ ACTS: Final[Mapping[str, Act]] = {
 }
 
 
-async def _counter(desk: Desk) -> DispensingPoint:
+async def _dispensing_point(desk: Desk) -> DispensingPoint:
     return await portal_dispensing_point(desk, "dispense")
 
 
@@ -198,22 +210,22 @@ def _database(context: Desk) -> Database:
     return context.database
 
 
-def _require_newest(found: SlipStatus, number: int) -> None:
-    if found.number != number:
+def _require_newest(status: SlipStatus, shown_version: int) -> None:
+    if status.number != shown_version:
         raise GIVEN_MEANWHILE("the prescription has changed since it was shown")
 
 
-async def _shown(here: DispensingPoint, slip: View) -> Shown:
-    found = await client.show(here.session, await client.look(here.session, slip))
-    _, seen = await here.save(found)
-    own, last = here.session.identity, found.state.last
+async def _portal_view(dispensing_point: DispensingPoint, slip: View) -> Shown:
+    status = await client.show(dispensing_point.session, await client.look(dispensing_point.session, slip))
+    _, summary = await dispensing_point.save(status)
+    pharmacy_id, last_dispensing = dispensing_point.session.identity, status.state.last
     return Shown(
         slip=slip.code,
-        number=found.number,
-        seen=await here.with_refill_warnings(slip, seen),
-        how="" if found.text is None else display.directions_of(found.text.prescription),
+        number=status.number,
+        seen=await dispensing_point.with_refill_warnings(slip, summary),
+        how="" if status.text is None else display.directions_of(status.text.prescription),
         is_whole=isinstance(slip, slips.Slip),
-        is_held=found.state.pharmacy == own,
-        is_last=last is not None and last.pharmacy == own,
-        dosage=[] if found.text is None else display.dosage_of(found.text.prescription),
+        is_held=status.state.pharmacy == pharmacy_id,
+        is_last=last_dispensing is not None and last_dispensing.pharmacy == pharmacy_id,
+        dosage=[] if status.text is None else display.dosage_of(status.text.prescription),
     )

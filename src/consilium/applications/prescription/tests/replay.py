@@ -17,7 +17,7 @@ from typing import Any, ClassVar, Final
 
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.formats import fhir
-from consilium.applications.prescription.formats.fhir_values import OTHERS, document_of
+from consilium.applications.prescription.formats.fhir_values import EXCLUDED_TYPES, document_of
 from consilium.applications.prescription.model import limits, slip as slips
 from consilium.applications.prescription.model.document import Dispense, Prescription
 from consilium.applications.prescription.model.rules.form import PLAIN, Rules
@@ -105,7 +105,7 @@ class _Prescribed:
 class Replay(Adapter):
     """See the module."""
 
-    called = frozenset({"prescription", "prescriptions"})
+    application_names = frozenset({"prescription", "prescriptions"})
     whys: ClassVar = {code: WHYS.get(code, ()) for code in CATALOGUE if code.startswith(VERDICTS)}
 
     def __init__(self, network: Network) -> None:
@@ -226,7 +226,7 @@ class Replay(Adapter):
         dispenses = [
             one
             for raw in _documents(step, "MedicationDispense")
-            for one in fhir.read_dispenses(raw, states=fhir.BEING_GIVEN)
+            for one in fhir.read_dispenses(raw, states=fhir.REPORTABLE_STATUSES)
         ]
         session, held = self._parties.session(by), self._held(meant, step)
         meant.keep(by, await client.report(session, held, dispenses))
@@ -285,7 +285,7 @@ class Replay(Adapter):
 
     # --- what is known afterwards -----------------------------------------------------------------------------------
 
-    async def known(self, case: Case) -> Mapping[str, Any]:
+    async def final_state(self, case: Case) -> Mapping[str, Any]:
         """Each prescription by its id and by its medicine; of one alone, or of several, what holds for all."""
         every = self._all(case)
         if not every:
@@ -357,18 +357,18 @@ class Replay(Adapter):
         for order in fhir.read_orders(raw, _rules(step.case)):
             issuing = {"op": "issue", "by": doctor, "resource": _while_active(order)}
             await self.do_issue(replace(step, said=issuing))
-            if order.status in fhir.OVER:
+            if order.status in fhir.ENDED_STATUSES:
                 await self.do_cancel(replace(step, said=issuing | {"op": "cancel"}))
 
 
 def _while_active(order: fhir.Order) -> bytes:
     """Return the order's document as it was before the order ended."""
-    if order.status not in fhir.OVER:
+    if order.status not in fhir.ENDED_STATUSES:
         return order.prescription.bundle
     request = document_of(order.prescription.bundle)
     found = request.require("MedicationRequest")[0]
     found.value["status"] = "active"
-    return request.excerpt(found, request.reached(found, OTHERS))
+    return request.excerpt(found, request.reached(found, EXCLUDED_TYPES))
 
 
 def _sums(every: Sequence[_Prescribed], facts: Sequence[Mapping[str, Any]]) -> dict[str, Any]:

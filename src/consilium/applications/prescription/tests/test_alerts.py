@@ -29,7 +29,7 @@ from tests.portal.visitor import CHEAP, PASSPHRASE, Visitor
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 
-async def test_penicillin_for_an_allergic_patient(
+async def test_prescribing_penicillin_for_an_allergic_patient_raises_an_alert(
     visitor: Visitor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv(PASSPHRASE_VARIABLE, PASSPHRASE)

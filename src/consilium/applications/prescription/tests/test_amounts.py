@@ -16,30 +16,30 @@ AMOUNTS = st.decimals(min_value="0.01", max_value=5_000, places=2)
 
 
 @given(st.lists(AMOUNTS, min_size=1, max_size=40))
-def test_parts_of_all_fillings_add_up_to_the_whole(fillings: list[Decimal]) -> None:
+def test_the_ledger_parts_of_all_fills_add_up_to_the_total(fillings: list[Decimal]) -> None:
     total, before, taken = sum(fillings, Decimal(0)), Decimal(0), 0
     for amount in fillings:
         parts = amounts.parts_of(before + amount, total) - amounts.parts_of(before, total)
         assert abs(parts - Fraction(amount) / Fraction(total) * WHOLE) < 1
         before, taken = before + amount, taken + parts
-        assert abs(amounts.given_of(taken, total) - Fraction(before)) <= Fraction(total) / WHOLE
+        assert abs(amounts.quantity_of(taken, total) - Fraction(before)) <= Fraction(total) / WHOLE
     assert taken == WHOLE
 
 
 @given(AMOUNTS, st.integers(min_value=0, max_value=30), st.data())
-def test_a_portion_fits_into_the_most_at_a_time_wherever_it_begins(
+def test_a_portion_never_exceeds_the_per_fill_part_limit_at_any_offset(
     portion: Decimal, repeats: int, data: st.DataObject
 ) -> None:
     total = portion * (1 + repeats)
     begins = data.draw(st.decimals(min_value=0, max_value=total - portion, places=2))
     parts = amounts.parts_of(begins + portion, total) - amounts.parts_of(begins, total)
-    assert parts <= amounts.most_of(portion, total) <= WHOLE
+    assert parts <= amounts.max_parts_of(portion, total) <= WHOLE
     if repeats < 16:
-        assert amounts.most_of(portion, total) * (1 + repeats) == WHOLE
+        assert amounts.max_parts_of(portion, total) * (1 + repeats) == WHOLE
 
 
 @pytest.mark.parametrize("amount", ["0", "-1", "NaN", "Infinity", "1E+13", "1E-7", "1E-999999"])
-def test_what_is_no_amount_is_refused(amount: str) -> None:
+def test_an_invalid_quantity_is_rejected(amount: str) -> None:
     with pytest.raises(Refused, match="no_amount"):
         amounts.require_amount(Decimal(amount))
 
@@ -48,6 +48,6 @@ def test_what_is_no_amount_is_refused(amount: str) -> None:
     ("amount", "text"),
     [("20", "20"), ("2.50", "2.5"), ("1E+2", "100"), (Fraction(40), "40"), (Fraction(1, 3), "0.333")],
 )
-def test_amounts_are_written_as_people_write_them(amount: str | Fraction, text: str) -> None:
+def test_quantities_are_formatted_in_plain_decimal_notation(amount: str | Fraction, text: str) -> None:
     value = Decimal(amount) if isinstance(amount, str) else amount
-    assert amounts.written(value) == text
+    assert amounts.format_quantity(value) == text

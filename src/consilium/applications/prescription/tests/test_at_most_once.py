@@ -181,11 +181,11 @@ def lived(seed: int) -> Run:
 @pytest.mark.integration
 @settings(max_examples=EXAMPLES, derandomize=True, deadline=None, database=None)
 @given(st.integers(0, 2**32 - 1))
-def test_never_more_than_prescribed(seed: int) -> None:
+def test_random_operations_never_dispense_more_than_prescribed(seed: int) -> None:
     lived(seed)
 
 
-def test_what_is_tried_succeeds_often_enough_to_show_something() -> None:
+def test_the_random_simulation_exercises_every_operation() -> None:
     done: Counter[str] = Counter()
     for seed in range(20):
         done += lived(seed).done

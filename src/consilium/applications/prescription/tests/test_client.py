@@ -46,7 +46,7 @@ async def test_a_prescription_is_filled_in_portions_and_then_never_again() -> No
         assert seen.note.resources == ((b"{}",), (b"{}",))
 
 
-async def test_the_rest_is_given_elsewhere_once_the_first_pharmacy_lets_go() -> None:
+async def test_another_pharmacy_dispenses_the_rest_after_the_first_releases_the_slip() -> None:
     async with town() as here:
         paper = (await here.issue()).slip
         await client.claim(here.linden, paper)
@@ -62,7 +62,7 @@ async def test_the_rest_is_given_elsewhere_once_the_first_pharmacy_lets_go() -> 
 
 
 @pytest.mark.parametrize("at_first", [None, "letters.not_yours", "letters.not_here"])
-async def test_who_reads_a_slip_while_another_fills_it_is_told_that_it_is_filled(
+async def test_a_fill_that_loses_a_race_reports_the_prescription_as_used_up(
     monkeypatch: pytest.MonkeyPatch, at_first: str | None
 ) -> None:
     monkeypatch.setattr(queries, "BEHIND_RETRY", queries.BEHIND_RETRY._replace(first_s=0.0))
@@ -84,7 +84,7 @@ async def test_who_reads_a_slip_while_another_fills_it_is_told_that_it_is_filled
         assert await said(late) == ("used_up", "ledger")
 
 
-async def test_a_pharmacy_s_own_program_refuses_what_the_ledger_cannot_see() -> None:
+async def test_the_pharmacy_client_rejects_invalid_fills_that_the_ledger_cannot_detect() -> None:
     async with town() as here:
         paper = (await here.issue(may_substitute=False, portion=Decimal(30))).slip
         other = {"patient": ("https://rx.example.org/party|kim",)}
@@ -103,7 +103,7 @@ async def test_a_pharmacy_s_own_program_refuses_what_the_ledger_cannot_see() -> 
         assert await said(client.fill(here.linden, paper, given(1, 30))) == ("given_already", "reader")
 
 
-async def test_periods_are_exact_for_who_reads_and_rounded_for_the_chain() -> None:
+async def test_the_client_enforces_exact_periods_and_the_ledger_rounded_ones() -> None:
     async with town() as here:
         begins_ms = later(here.care, 2 * DAY_MS)
         early = (await here.issue(from_ms=begins_ms)).slip
@@ -127,7 +127,7 @@ async def test_periods_are_exact_for_who_reads_and_rounded_for_the_chain() -> No
         assert await said(client.fill(here.linden, apart, given(2))) == ("ok", "")
 
 
-async def test_a_wallet_lets_one_pharmacy_claim_that_cannot_pass_the_slip_on() -> None:
+async def test_a_permit_lets_only_the_named_pharmacy_claim_and_only_once() -> None:
     async with town() as here:
         paper = (await here.issue()).slip
         stranger = here.care.session(Wallet.create("phone"))
@@ -148,7 +148,7 @@ async def test_a_wallet_lets_one_pharmacy_claim_that_cannot_pass_the_slip_on() -
                 permits.read(bad)
 
 
-async def test_it_moves_as_often_as_the_sealed_text_allows() -> None:
+async def test_the_client_enforces_the_transfer_limit_in_the_encrypted_text() -> None:
     """The chain is not told how often: that would say which law holds."""
     async with town() as here:
         issued = await here.issue(transfers=1)
@@ -159,7 +159,7 @@ async def test_it_moves_as_often_as_the_sealed_text_allows() -> None:
         await client.fill(here.harbour, moved.slip.view, given(1, 60))
 
 
-async def test_what_a_permit_opens_and_cannot_be_filled_is_let_go_again() -> None:
+async def test_an_expired_prescription_claimed_with_a_permit_is_released_again() -> None:
     async with town() as here:
         paper = (await here.issue(until_ms=later(here.care, DAY_MS))).slip
         await here.days(2)
@@ -168,7 +168,7 @@ async def test_what_a_permit_opens_and_cannot_be_filled_is_let_go_again() -> Non
         assert (await client.look(here.clinic, paper.view)).state.pharmacy is None
 
 
-async def test_a_portion_that_is_reported_is_filled_without_saying_it_again() -> None:
+async def test_a_fill_without_a_quantity_uses_the_last_reported_one() -> None:
     async with town() as here:
         paper = (await here.issue()).slip
         await client.claim(here.linden, paper)
@@ -180,7 +180,7 @@ async def test_a_portion_that_is_reported_is_filled_without_saying_it_again() ->
         assert (await client.show(here.clinic, paper.view)).note == filled.note
 
 
-async def test_what_nobody_picked_up_is_taken_back_and_given_elsewhere() -> None:
+async def test_an_uncollected_fill_is_reversed_and_another_pharmacy_can_dispense_it() -> None:
     async with town() as here:
         paper = (await here.issue()).slip
         await client.fill(here.linden, paper, given(1, 60))
@@ -190,7 +190,7 @@ async def test_what_nobody_picked_up_is_taken_back_and_given_elsewhere() -> None
         assert (await client.fill(here.harbour, paper, given(2, 60))).given == 60
 
 
-async def test_the_doctor_stops_replaces_and_cancels() -> None:
+async def test_the_prescriber_can_hold_replace_and_cancel_a_prescription() -> None:
     async with town() as here:
         issued = await here.issue()
         paper, register = issued.slip, issued.slip.view
@@ -215,7 +215,7 @@ async def test_the_doctor_stops_replaces_and_cancels() -> None:
         assert await said(client.claim(here.linden, other.slip)) == ("cancelled", "ledger")
 
 
-async def test_a_patient_deletes_what_a_filled_prescription_said() -> None:
+async def test_a_patient_can_delete_the_text_of_a_filled_prescription() -> None:
     async with town() as here:
         paper = (await here.issue()).slip
         await client.fill(here.linden, paper, given(1, 60))
@@ -228,7 +228,7 @@ async def test_a_patient_deletes_what_a_filled_prescription_said() -> None:
         assert (supplied.state.state, supplied.state.over) == ("deleted", contract.WHOLE)
 
 
-async def test_who_may_not_prescribe_issues_nothing() -> None:
+async def test_issuing_fails_for_an_unauthorised_prescriber_or_invalid_limits() -> None:
     async with town() as here:
         intern = await staff(here.clinic, "ben")
         foreign = await staff(here.harbour, "cleo")
@@ -262,24 +262,26 @@ async def test_a_prescription_that_no_doctor_signed_is_not_claimed(monkeypatch: 
         assert (await client.look(here.clinic, forged)).state.state == "issued"
 
 
-async def test_a_pharmacy_says_for_itself_alone_what_was_given(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_dispensing_entry_forged_for_another_pharmacy_is_ignored(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """It runs another program, which books a filling for its neighbour too."""
     async with town() as here:
-        paper, noted = (await here.issue()).slip, document.noted
+        paper, noted = (await here.issue()).slip, document.with_signed_entry
 
         def lying(*known: Any, **said: Any) -> document.Note:
             others = said | {"pharmacy": here.harbour.identity, "amount": Decimal(30)}
             return noted(noted(*known, **others), *known[1:], **said)
 
         with monkeypatch.context() as program:
-            program.setattr(document, "noted", lying)
+            program.setattr(document, "with_signed_entry", lying)
             await client.fill(here.linden, paper, given(1))
         seen = await client.show(here.clinic, slip.read(paper.view.code))
         assert [(one.pharmacy, one.amount) for one in seen.note.entries] == [(here.linden.identity, 20)]
         assert (seen.given, seen.note.resources) == (20, ((b"{}",),))
 
 
-async def test_a_doctor_who_left_has_prescribed_before() -> None:
+async def test_a_prescription_stays_valid_after_its_doctor_is_suspended() -> None:
     async with town() as here:
         paper = (await here.issue()).slip
         await here.clinic.act("identity.suspend", suspending(here.doctor.identity))
@@ -303,7 +305,7 @@ def suspending(who: bytes) -> Any:
     return Suspend(who)
 
 
-async def test_an_emergency_stands_and_what_was_more_than_was_left_shows() -> None:
+async def test_an_emergency_supply_is_accepted_and_its_excess_is_recorded() -> None:
     async with town() as here:
         paper = (await here.issue()).slip
         await client.fill(here.linden, paper, given(1, 50))
@@ -315,7 +317,7 @@ async def test_an_emergency_stands_and_what_was_more_than_was_left_shows() -> No
 
 
 @pytest.mark.parametrize("method", ["wait", "letters.leave"])
-async def test_an_answer_that_never_came_is_no_yes_and_is_asked_for_again(method: str) -> None:
+async def test_a_fill_that_timed_out_is_resumed_and_recorded_once(method: str) -> None:
     async with town() as here:
         kept = []
 
@@ -333,7 +335,7 @@ async def test_an_answer_that_never_came_is_no_yes_and_is_asked_for_again(method
             assert (done.given, len(done.note.entries)) == (20, 1)
 
 
-async def test_what_was_never_sent_is_dead_after_its_end(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_unsent_fill_expires_and_has_no_effect(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("consilium.client.session.UNDECIDED_S", 0.1)
     async with town() as here:
         paper = (await here.issue()).slip
@@ -345,7 +347,7 @@ async def test_what_was_never_sent_is_dead_after_its_end(monkeypatch: pytest.Mon
         assert (await client.look(here.clinic, paper.view)).state.state == "issued"
 
 
-async def test_a_slip_is_found_after_many_moves_and_wherever_somebody_put_it() -> None:
+async def test_a_slip_is_found_after_many_moves_even_to_an_arbitrary_state_key() -> None:
     async with town() as here:
         paper = (await here.issue()).slip
         old = slip.read(paper.code)
@@ -364,7 +366,7 @@ async def test_a_slip_is_found_after_many_moves_and_wherever_somebody_put_it() -
         assert await said(client.look(here.clinic, slip.new())) == ("unknown", "client")
 
 
-async def test_another_slip_in_its_way_hides_it_from_nobody() -> None:
+async def test_a_slip_is_still_found_if_other_slips_occupy_its_next_state_keys() -> None:
     """A patient has an accomplice put slips where the next ones would stand, to keep the doctor from stopping it."""
     async with town() as here:
         issued = await here.issue()
@@ -380,7 +382,7 @@ async def test_another_slip_in_its_way_hides_it_from_nobody() -> None:
         assert await said(client.claim(here.linden, slip.read(issued.slip.code))) == ("on_hold", "ledger")
 
 
-async def test_small_portions_add_up_to_the_whole_on_the_chain_too() -> None:
+async def test_fractional_fills_add_up_to_the_total_on_the_ledger() -> None:
     async with town() as here:
         paper = (await here.issue(total=Decimal(7), portion=Decimal("3.5"))).slip
         for number, amount in enumerate(("1", "0.5", "2", "3", "0.25")):
@@ -390,7 +392,7 @@ async def test_small_portions_add_up_to_the_whole_on_the_chain_too() -> None:
         assert (done.state.state, done.state.left, done.given) == ("filled", 0, 7)
 
 
-async def test_a_note_that_somebody_shortened_takes_nothing_from_the_patient() -> None:
+async def test_the_ledger_quantity_applies_if_the_dispensing_record_was_truncated() -> None:
     async with town() as here:
         paper = (await here.issue()).slip
         first = await client.fill(here.linden, paper, given(1, 40))
@@ -421,14 +423,14 @@ async def test_a_request_that_is_not_an_order_is_never_issued(tmp_path: Path) ->
         for elements, reason in NOT_ORDERS:
             (path := tmp_path / "request.json").write_bytes(content := raw(request(**elements)))
             with pytest.raises(Refused, match=reason):
-                await orders.ordered(here.clinic, path, "Dr. Ada", None, None)
+                await orders.parse_orders(here.clinic, path, "Dr. Ada", None, None)
             prescription = msgspec.structs.replace(WRITTEN, bundle=content)
             with pytest.raises(Refused, match=reason):
                 await client.issue(here.clinic, here.doctor, prescription, here.limits(), keep=kept.append)
         assert kept == []
         path.write_bytes(raw(bundle(request(1), request(2, status="draft"))))
         with pytest.raises(Refused, match="status is draft, so 'rx2' is not an order"):
-            await orders.ordered(here.clinic, path, "Dr. Ada", None, None)
+            await orders.parse_orders(here.clinic, path, "Dr. Ada", None, None)
 
 
 async def test_a_pharmacy_refuses_a_non_order_that_an_earlier_release_issued(

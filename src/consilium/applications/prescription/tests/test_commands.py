@@ -43,7 +43,7 @@ async def released(here: Town) -> None:
     await client.release(here.linden, slips.Slip(SLIP.secret).view)
 
 
-def test_a_doctor_prescribes_in_one_line_and_hands_out_a_page() -> None:
+def test_issue_creates_a_prescription_from_options_and_prints_the_slip() -> None:
     done = node().run(app, "issue", "--doctor", "lee.wallet", *AMOXICILLIN, "--print", "slip.html")
     (one,) = done["slips"]
     assert (one["code"], one["medicine"], one["patient"]) == (SLIP.code, "Amoxicillin 500 mg", "Ada Example")
@@ -66,13 +66,13 @@ def test_a_doctor_prescribes_in_one_line_and_hands_out_a_page() -> None:
         (("rx.json", "--medicine", "Amoxicillin"), "already gives"),
     ],
 )
-def test_a_prescription_that_says_too_little_or_too_much(typed: tuple[str, ...], says: str) -> None:
+def test_issue_rejects_missing_or_conflicting_options(typed: tuple[str, ...], says: str) -> None:
     refused = node().run(app, "issue", *typed, "--doctor", "lee.wallet", status=2)
     assert says in refused["error"]["detail"]
 
 
 @pytest.mark.parametrize("country", ["DE", "US"])
-def test_a_last_day_is_that_day_wherever_it_is(country: str) -> None:
+def test_a_typed_last_day_is_the_same_date_in_every_country(country: str) -> None:
     typed_day = ("--until", "2023-12-31", "--country", country)
     (one,) = node().run(app, "issue", "--doctor", "lee.wallet", *AMOXICILLIN, *typed_day)["slips"]
     assert one["last_day"] == "2023-12-31"
@@ -101,13 +101,13 @@ def test_show_prints_a_structured_dosage() -> None:
     assert node(issued_weekly).run(app, "show", "--slip", SLIP.code)["directions"] == "15 mg every 7 days"
 
 
-def test_rules_that_nobody_has_are_not_passed_over() -> None:
+def test_issue_rejects_an_unknown_country_and_lists_the_known_ones() -> None:
     typed_country = ("--country", "Germany")
     refused = node().run(app, "issue", "--doctor", "lee.wallet", *AMOXICILLIN, *typed_country, status=2)
     assert "DE, GB, US" in refused["error"]["detail"]
 
 
-def test_a_clerk_gives_a_part_and_needs_four_letters_from_then_on() -> None:
+def test_after_a_partial_fill_the_first_four_characters_identify_the_slip() -> None:
     typed = SLIP.code.lower().replace("-", " ")
     done = node(issued).run(app, "fill", "--slip", typed, "--amount", "20 tablets", *LINDEN)
     assert (done["given"], done["left"], done["state"], done["slip"]) == (
@@ -121,7 +121,7 @@ def test_a_clerk_gives_a_part_and_needs_four_letters_from_then_on() -> None:
     assert (rest["given"], rest["state"], rest["says"]) == ("60", "filled", "60 tablets dispensed")
 
 
-def test_who_presses_twice_gives_once_and_may_say_it_again() -> None:
+def test_a_repeated_fill_is_rejected_once_and_accepted_on_the_next_attempt() -> None:
     there, twenty = node(issued, filled), ("fill", "--slip", SLIP.code, "--amount", "20", *LINDEN)
     refused = there.run(app, *twenty, status=1)["error"]
     assert refused["code"] == "prescription.given_meanwhile"
@@ -129,12 +129,12 @@ def test_who_presses_twice_gives_once_and_may_say_it_again() -> None:
     assert there.run(app, *twenty)["given"] == "40"
 
 
-def test_a_file_that_is_not_there_is_looked_for_by_whoever_typed_it() -> None:
+def test_issue_reports_a_missing_file_as_unreadable() -> None:
     refused = node().run(app, "issue", "none.json", "--doctor", "lee.wallet", status=2)
     assert refused["error"]["code"] == "cli.unreadable"
 
 
-def test_a_refusal_says_who_refused() -> None:
+def test_an_error_reports_whether_the_ledger_or_the_client_rejected_the_fill() -> None:
     there = node(issued, filled)
     refused = there.run(app, "fill", "--slip", SLIP.code, *HARBOUR, status=1)
     assert (refused["error"]["code"], refused["refused_by"]) == ("prescription.not_the_holder", "ledger")
@@ -149,7 +149,7 @@ def test_a_refusal_says_who_refused() -> None:
     assert refused["error"]["code"] == "prescription.other_unit"
 
 
-def test_a_patient_s_own_wallet_signs_nothing_on_the_chain() -> None:
+def test_a_patient_wallet_cannot_sign_a_prescription_transaction() -> None:
     refused = node(issued).run(
         app, "cancel", "--for-patient", "--slip", SLIP.code, "--wallet", "petra.wallet", status=2
     )
@@ -158,7 +158,7 @@ def test_a_patient_s_own_wallet_signs_nothing_on_the_chain() -> None:
     assert done["says"] == "cancelled, never collected"
 
 
-def test_what_was_not_answered_is_given_once() -> None:
+def test_repeating_an_unconfirmed_fill_dispenses_only_once() -> None:
     """The line dies when the clerk has pressed the key; the ledger has it. The clerk types it again."""
 
     async def broken_off(here: Town) -> None:
@@ -170,10 +170,10 @@ def test_what_was_not_answered_is_given_once() -> None:
     there = node(issued, broken_off)
     done = there.run(app, "fill", "--slip", SLIP.code, "--amount", "20", *LINDEN)
     assert (done["given"], done["left"]) == ("20", "40")
-    assert SlipFiles(Path("linden")).get(SLIP).kept.unfinished is None
+    assert SlipFiles(Path("linden")).get(SLIP).stored_slip.unfinished is None
 
 
-def test_a_pharmacy_that_let_go_still_knows_what_it_gave() -> None:
+def test_a_pharmacy_still_sees_what_it_dispensed_after_releasing_the_slip() -> None:
     node(issued).run(app, "fill", "--slip", SLIP.code, "--amount", "20", *LINDEN)
     done = node(issued, filled).run(app, "release", "--slip", SLIP.code[:4], *LINDEN)
     assert (done["state"], done["medicine"], done["says"]) == (
@@ -183,7 +183,7 @@ def test_a_pharmacy_that_let_go_still_knows_what_it_gave() -> None:
     )
 
 
-def test_the_patient_s_list_has_slips_and_chart_and_asks_a_table() -> None:
+def test_list_combines_slips_with_the_chart_and_checks_interactions() -> None:
     Path("chart").mkdir()
     warfarin = {
         "resourceType": "MedicationStatement",
@@ -205,8 +205,8 @@ def test_the_patient_s_list_has_slips_and_chart_and_asks_a_table() -> None:
     assert listed["not_in_table"] == []
 
 
-def test_a_practice_sees_what_was_fetched() -> None:
-    asyncio.run(SlipStore(StoreLocation(Path("slips"))).keep(SLIP))
+def test_list_shows_a_practice_how_much_was_dispensed() -> None:
+    asyncio.run(SlipStore(StoreLocation(Path("slips"))).save_summary(SLIP))
     lee = wallet_of("lee").identity.hex()
     (one,) = node(issued, filled, released).run(app, "list", "--doctor", lee)["medicines"]
     assert one["says"] == "20 of 60 tablets dispensed"
@@ -224,7 +224,7 @@ def test_a_permit_lets_one_pharmacy_claim() -> None:
     assert refused["error"]["code"] == "carried.other_carrier"
 
 
-def test_a_pharmacy_hands_over_by_a_code_that_speaks_for_nobody() -> None:
+def test_transfer_prints_a_read_only_code_with_which_the_recipient_can_fill() -> None:
     harbour = wallet_of("institution 2").identity.hex()
     there = node(issued, filled)
     moved = there.run(app, "transfer", harbour, "--slip", SLIP.code, *LINDEN)
@@ -237,7 +237,7 @@ def test_a_pharmacy_hands_over_by_a_code_that_speaks_for_nobody() -> None:
     assert done["says"] == "60 tablets dispensed"
 
 
-def test_what_was_reported_is_what_is_filled() -> None:
+def test_fill_without_an_amount_dispenses_the_reported_quantity() -> None:
     async def reported(here: Town) -> None:
         await client.report(here.linden, slips.Slip(SLIP.secret).view, given(2, 15))
 
@@ -248,18 +248,18 @@ def test_what_was_reported_is_what_is_filled() -> None:
     assert (done["given"], done["left"]) == ("35", "25")
 
 
-def test_what_a_pharmacy_gave_without_a_network_shows() -> None:
+def test_supply_records_an_offline_dispensing_and_shows_the_excess() -> None:
     there = node(issued, filled)
     typed_at = ("--amount", "50", "--at", "2023-11-14T08:00+01:00")
     done = there.run(app, "supply", "--slip", SLIP.code, *typed_at, *HARBOUR)
     assert done["says"] == "70 of 60 tablets dispensed, 10 more than prescribed"
 
 
-def test_other_systems_read_a_slip_as_fhir() -> None:
+def test_show_exports_a_prescription_as_fhir_json_or_xml() -> None:
     async def ordered(here: Town) -> None:
         amount = typed.Amount(Decimal(60), "tablets")
         order = typed.Order("Amoxicillin 500 mg", None, amount, 0, 0, "Ada Example", None, True)
-        (one,) = await orders.ordered(here.clinic, order, "Lee", None, None)
+        (one,) = await orders.parse_orders(here.clinic, order, "Lee", None, None)
         await client.issue(here.clinic, here.doctor, one.prescription, one.limits)
 
     there = node(ordered, filled)
@@ -270,7 +270,7 @@ def test_other_systems_read_a_slip_as_fhir() -> None:
     assert "<MedicationDispense" in Path("rx.xml").read_text()
 
 
-def test_nobody_loses_a_slip_of_which_the_doctor_was_not_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_slip_can_be_recovered_after_issue_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     """The line dies while a prescription is issued. Its patient gets the slip all the same, and only one."""
 
     send = Session.send
@@ -284,8 +284,8 @@ def test_nobody_loses_a_slip_of_which_the_doctor_was_not_told(monkeypatch: pytes
         line.setattr(Session, "send", dead)
         refused = node().run(app, "issue", "--doctor", "lee.wallet", *AMOXICILLIN, status=3)
     assert refused["error"]["code"] == "rpc.timeout"
-    ((called, kept),) = SlipFiles(Path("slips")).each()
+    ((called, kept),) = SlipFiles(Path("slips")).all_slips()
     assert kept.unfinished is not None
     found = node().run(app, "show", "--slip", called)
     assert (found["code"], found["says"]) == (SLIP.code, "not collected")
-    assert [one.unfinished for _, one in SlipFiles(Path("slips")).each()] == [None]
+    assert [one.unfinished for _, one in SlipFiles(Path("slips")).all_slips()] == [None]

@@ -45,7 +45,7 @@ def claimed(world: ContractHarness, who: w.Actor = LINDEN, number: int = 0) -> C
 # --- twice ----------------------------------------------------------------------------------------------------------
 
 
-def test_two_pharmacies_press_at_once(world: ContractHarness) -> None:
+def test_only_one_of_two_fills_in_the_same_block_succeeds(world: ContractHarness) -> None:
     """Each claims and fills in one transaction; both are in one block."""
     issued(world)
     pressed = [world.sign(who, cases.claiming(world, 0, who), cases.filling()) for who in (LINDEN, HARBOUR)]
@@ -55,7 +55,7 @@ def test_two_pharmacies_press_at_once(world: ContractHarness) -> None:
     assert world.refused(HARBOUR, cases.claiming(world, 2, HARBOUR)) == "prescription.used_up"
 
 
-def test_the_same_filling_sent_again(world: ContractHarness) -> None:
+def test_a_replayed_fill_is_rejected(world: ContractHarness) -> None:
     claimed(issued(world))
     fill = cases.filling(parts=THIRD)
     world.ok(LINDEN, fill)
@@ -63,7 +63,7 @@ def test_the_same_filling_sent_again(world: ContractHarness) -> None:
     assert slip_of(world, 2).left == WHOLE - THIRD
 
 
-def test_a_pharmacy_hands_in_again_what_the_patient_signed_for_once(world: ContractHarness) -> None:
+def test_a_pharmacy_cannot_replay_a_signed_claim(world: ContractHarness) -> None:
     """It brings the slip back to where it stood when the patient signed."""
     issued(world)
     claim = cases.claiming(world, 0, LINDEN)
@@ -73,7 +73,7 @@ def test_a_pharmacy_hands_in_again_what_the_patient_signed_for_once(world: Contr
     assert world.refused(LINDEN, claim) == "carried.used_already"
 
 
-def test_an_emergency_supply_that_is_taken_back_gives_no_further_filling(world: ContractHarness) -> None:
+def test_reversing_an_emergency_supply_does_not_allow_an_early_fill(world: ContractHarness) -> None:
     claimed(in_thirds(world))
     world.ok(LINDEN, cases.filling(1, THIRD))
     before = slip_of(world, 2)
@@ -87,7 +87,7 @@ def test_an_emergency_supply_that_is_taken_back_gives_no_further_filling(world: 
     assert world.refused(LINDEN, cases.filling(4, THIRD)) == "prescription.too_early"
 
 
-def test_a_supply_beyond_the_whole_counts_and_opens_nothing(world: ContractHarness) -> None:
+def test_reversing_an_excess_supply_does_not_reopen_a_filled_prescription(world: ContractHarness) -> None:
     claimed(issued(world))
     world.ok(LINDEN, cases.filling())
     world.ok(HARBOUR, cases.supplying(world, 2, THIRD, HARBOUR))
@@ -96,7 +96,7 @@ def test_a_supply_beyond_the_whole_counts_and_opens_nothing(world: ContractHarne
     assert (slip_of(world, 4).state, slip_of(world, 4).over, slip_of(world, 4).left) == ("filled", 0, 0)
 
 
-def test_deleting_the_slip_hides_no_supply(world: ContractHarness) -> None:
+def test_an_emergency_supply_is_recorded_even_on_a_deleted_slip(world: ContractHarness) -> None:
     """Filled, deleted, and then shown on paper to a pharmacy without a network."""
     claimed(issued(world))
     world.ok(LINDEN, cases.filling())
@@ -108,7 +108,7 @@ def test_deleting_the_slip_hides_no_supply(world: ContractHarness) -> None:
     assert slip_of(world, 4).over == THIRD
 
 
-def test_a_supply_is_handed_in_after_the_slip_moved(world: ContractHarness) -> None:
+def test_an_offline_supply_can_be_submitted_once_after_the_slip_has_moved(world: ContractHarness) -> None:
     issued(world)
     offline = cases.supplying(world, 0, THIRD, HARBOUR)
     claimed(world)
@@ -121,7 +121,7 @@ def test_a_supply_is_handed_in_after_the_slip_moved(world: ContractHarness) -> N
     assert world.refused(HARBOUR, again) == "carried.used_already"
 
 
-def test_what_is_given_again_after_a_reversal_begins_its_own_interval(world: ContractHarness) -> None:
+def test_a_fill_after_a_reversal_starts_a_new_refill_interval(world: ContractHarness) -> None:
     claimed(in_thirds(world))
     world.ok(LINDEN, cases.filling(1, THIRD))
     world.time_ms += 24 * DAY_MS
@@ -133,7 +133,7 @@ def test_what_is_given_again_after_a_reversal_begins_its_own_interval(world: Con
     world.ok(LINDEN, cases.filling(4, THIRD))
 
 
-def test_a_filling_is_paid_for_or_taken_back(world: ContractHarness) -> None:
+def test_a_fill_can_be_reversed_only_until_it_is_paid_for(world: ContractHarness) -> None:
     fact = some("fact")
     claimed(issued(world))
     world.ok(LINDEN, cases.filling(fact=fact))
@@ -153,21 +153,23 @@ def copy_of(world: ContractHarness) -> ContractHarness:
     return other
 
 
-def test_who_may_not_dispense_any_more_gives_nothing(world: ContractHarness) -> None:
+def test_a_pharmacy_that_lost_its_accreditation_cannot_fill_report_or_transfer(
+    world: ContractHarness,
+) -> None:
     claimed(issued(world))
     world.ok(WEST, cases.accrediting(LINDEN, not_after=0))
     for body in (cases.filling(), cases.reporting(), cases.transferring(to=HARBOUR)):
         assert world.refused(LINDEN, body) == "prescription.not_accredited"
 
 
-def test_a_revocation_runs_before_the_fillings_of_its_block(world: ContractHarness) -> None:
+def test_a_revoked_accreditation_takes_effect_before_fills_in_the_same_block(world: ContractHarness) -> None:
     claimed(issued(world))
     fill = world.sign(LINDEN, cases.filling())
     outcome = world.block([fill, world.sign(WEST, cases.accrediting(LINDEN, not_after=0))])
     assert [refused.code for _, refused in outcome.refusals] == ["prescription.not_accredited"]
 
 
-def test_a_claim_is_for_one_pharmacy(world: ContractHarness) -> None:
+def test_a_claim_needs_the_slip_signature_for_the_claiming_pharmacy(world: ContractHarness) -> None:
     issued(world)
     anybody = cases.signed(world, contract.Claim(cases.name(0), cases.place(1), cases.carried.UNSIGNED), None)
     assert world.refused(LINDEN, anybody) == "prescription.not_signed_for"
@@ -177,7 +179,7 @@ def test_a_claim_is_for_one_pharmacy(world: ContractHarness) -> None:
     assert world.refused(LINDEN, forged) == "carried.bad_signature"
 
 
-def test_the_first_and_the_last_moment(world: ContractHarness) -> None:
+def test_the_validity_period_includes_its_start_and_excludes_its_end(world: ContractHarness) -> None:
     first_ms, end_ms = cases.TODAY_MS + 5 * DAY_MS, cases.TODAY_MS + 9 * DAY_MS
     issued(world, from_ms=first_ms, until_ms=end_ms)
     world.time_ms = first_ms - w.STEP_MS - 1
@@ -190,7 +192,7 @@ def test_the_first_and_the_last_moment(world: ContractHarness) -> None:
     assert world.refused(LINDEN, cases.filling(2, THIRD)) == "prescription.past_its_end"
 
 
-def test_what_was_cancelled_covers_no_supply(world: ContractHarness) -> None:
+def test_a_supply_on_a_cancelled_prescription_counts_entirely_as_excess(world: ContractHarness) -> None:
     issued(world)
     world.ok(CLINIC, cases.cancelling())
     anybodys = contract.Supply(
@@ -204,7 +206,7 @@ def test_what_was_cancelled_covers_no_supply(world: ContractHarness) -> None:
     assert (slip_of(world, 2).over, slip_of(world, 2).left) == (THIRD, WHOLE)
 
 
-def test_who_ends_what_a_pharmacy_is_at_work_on(world: ContractHarness) -> None:
+def test_only_the_holding_pharmacy_can_cancel_a_claimed_prescription(world: ContractHarness) -> None:
     """That pharmacy alone, in its own name; and it does not say that the doctor prescribed anew."""
     claimed(issued(world))
     assert world.refused(LINDEN, cases.cancelling_by_word(world, 1)) == "prescription.with_a_pharmacy"
@@ -215,7 +217,7 @@ def test_who_ends_what_a_pharmacy_is_at_work_on(world: ContractHarness) -> None:
 # --- stuck ----------------------------------------------------------------------------------------------------------
 
 
-def test_a_pharmacy_that_is_silent_lets_go_after_thirty_days(world: ContractHarness) -> None:
+def test_a_release_can_be_forced_after_thirty_days_of_pharmacy_inactivity(world: ContractHarness) -> None:
     claimed(issued(world))
     began_ms = world.time_ms
     world.time_ms = began_ms + 20 * DAY_MS
@@ -223,20 +225,22 @@ def test_a_pharmacy_that_is_silent_lets_go_after_thirty_days(world: ContractHarn
     world.ok(CLINIC, cases.holding(1))
     world.ok(CLINIC, cases.resuming(2))
     world.ok(HARBOUR, cases.supplying(world, 3, 1, HARBOUR))
-    world.time_ms = began_ms + contract.SILENT_MS - 3 * w.STEP_MS
+    world.time_ms = began_ms + contract.INACTIVITY_MS - 3 * w.STEP_MS
     assert world.refused(MILL, cases.releasing_by_word(world, 4)) == "prescription.with_a_pharmacy"
     assert world.refused(CLINIC, cases.releasing(4)) == "prescription.with_a_pharmacy"
     world.ok(MILL, cases.releasing_by_word(world, 4))
     claimed(world, HARBOUR, 5)
 
 
-def test_a_silent_pharmacy_lets_go_by_nobody_elses_wish(world: ContractHarness) -> None:
+def test_a_third_party_cannot_force_a_release_without_the_slip_signature(world: ContractHarness) -> None:
     claimed(issued(world)).time_ms += 40 * DAY_MS
     assert world.refused(OTHER_CLINIC, cases.releasing()) == "prescription.not_signed_for"
 
 
 @pytest.mark.parametrize("closed", ["suspended", "not accredited"])
-def test_a_pharmacy_that_closed_lets_go_at_once(world: ContractHarness, closed: str) -> None:
+def test_a_suspended_or_unaccredited_pharmacy_can_be_forced_to_release_at_once(
+    world: ContractHarness, closed: str
+) -> None:
     claimed(issued(world))
     if closed == "suspended":
         settle(world, LINDEN, "suspended")
@@ -246,7 +250,7 @@ def test_a_pharmacy_that_closed_lets_go_at_once(world: ContractHarness, closed: 
     assert slip_of(world, 3).pharmacy == HARBOUR.id
 
 
-def test_nobody_is_given_a_slip_who_could_not_fill_it(world: ContractHarness) -> None:
+def test_a_slip_can_be_transferred_only_to_an_active_accredited_pharmacy(world: ContractHarness) -> None:
     claimed(issued(world))
     settle(world, HARBOUR, "suspended")
     dentist = w.actor("a pharmacist")
@@ -257,7 +261,7 @@ def test_nobody_is_given_a_slip_who_could_not_fill_it(world: ContractHarness) ->
     world.ok(LINDEN, cases.transferring(to=MILL))
 
 
-def test_a_slip_that_was_put_where_nobody_has_the_name(world: ContractHarness) -> None:
+def test_a_slip_moved_to_an_arbitrary_state_key_can_be_addressed_by_that_key(world: ContractHarness) -> None:
     claimed(issued(world))
     nowhere = some("a place without a name")
     world.ok(LINDEN, contract.Report(cases.name(1), nowhere, some("note", 32)))
@@ -271,7 +275,7 @@ def test_a_slip_that_was_put_where_nobody_has_the_name(world: ContractHarness) -
     assert slip_of(world, 7).stopped
 
 
-def test_a_doctor_stops_a_slip_whose_next_places_are_taken(world: ContractHarness) -> None:
+def test_the_issuer_can_cancel_a_slip_whose_next_state_keys_are_occupied(world: ContractHarness) -> None:
     """By another clinic, which the patient told them."""
     issued(world)
     for number in range(1, 4):
@@ -287,7 +291,7 @@ def test_a_doctor_stops_a_slip_whose_next_places_are_taken(world: ContractHarnes
     assert (found[1].state, found[1].clinic) == ("cancelled", CLINIC.id)
 
 
-def test_a_clinic_that_is_suspended_leaves_its_slips(world: ContractHarness) -> None:
+def test_suspending_a_clinic_leaves_its_prescriptions_and_holds_in_force(world: ContractHarness) -> None:
     """What it stopped stays stopped: the doctor had a reason, and another doctor can prescribe."""
     issued(world)
     world.ok(CLINIC, cases.issuing("stopped"))
@@ -302,7 +306,7 @@ def test_a_clinic_that_is_suspended_leaves_its_slips(world: ContractHarness) -> 
     world.ok(LINDEN, cases.signed(world, by_word, None))
 
 
-def test_an_issuer_that_is_gone_is_followed_by_another(world: ContractHarness) -> None:
+def test_another_issuer_can_accredit_once_the_first_issuer_is_suspended(world: ContractHarness) -> None:
     second = w.actor("another issuer")
     settle(world, second)
     known = identity.IDENTITIES.get(world.state, second.id)
@@ -319,7 +323,7 @@ def test_an_issuer_that_is_gone_is_followed_by_another(world: ContractHarness) -
     assert contract.may(world.state, LINDEN.id, "dispense", world.time_ms)
 
 
-def test_an_institution_that_is_no_issuer_any_more_has_accredited_nobody(world: ContractHarness) -> None:
+def test_accreditations_end_when_their_issuer_loses_the_issuer_role(world: ContractHarness) -> None:
     known = identity.IDENTITIES.get(world.state, WEST.id)
     assert known is not None
     without = msgspec.structs.replace(known, roles=["authority"])
@@ -327,7 +331,7 @@ def test_an_institution_that_is_no_issuer_any_more_has_accredited_nobody(world: 
     assert world.refused(CLINIC, cases.issuing()) == "prescription.not_accredited"
 
 
-def test_a_slip_is_stopped_before_its_first_day(world: ContractHarness) -> None:
+def test_a_prescription_can_be_put_on_hold_before_its_first_day(world: ContractHarness) -> None:
     issued(world, from_ms=cases.TODAY_MS + 5 * DAY_MS)
     world.ok(CLINIC, cases.holding())
 
@@ -337,7 +341,7 @@ def test_an_interval_longer_than_any_slip_is_refused(world: ContractHarness) -> 
     assert world.refused(CLINIC, bad) == "prescription.bad_limits"
 
 
-def test_what_is_over_is_cleared_by_anybody(world: ContractHarness) -> None:
+def test_any_member_can_clear_a_slip_thirty_days_after_it_expires(world: ContractHarness) -> None:
     issued(world)
     world.ok(CLINIC, cases.issuing("longer", until_ms=cases.TODAY_MS + 300 * DAY_MS))
     both = contract.Clear([cases.name(0), cases.name(0, "longer"), some("unknown")])

@@ -161,7 +161,7 @@ def test_the_date_of_writing_comes_from_the_provenance_of_the_request(read, sign
             ),
             "deceased",
         ),
-        (script({"Body": {"CancelRx": ""}}), "NCPDP SCRIPT message with CancelRx"),
+        (script({"Body": {"CancelRx": ""}}), "NCPDP SCRIPT message has CancelRx"),
         (script({**NEW_RX, "Header": {"TestMessage": "1"}}), "test message"),
         (script(NEW_RX).replace(b"<Value>14</Value>", b""), "Quantity/Value: missing"),
     ],

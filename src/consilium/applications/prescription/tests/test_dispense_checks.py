@@ -200,10 +200,10 @@ async def test_the_schedule_comes_from_the_drug_table(tmp_path):
     (tmp_path / "order.json").write_bytes(raw(refilled))
     async with town() as here:
         with pytest.raises(Refused, match=r"no_refills.*schedule II"):
-            await orders.ordered(here.clinic, Path("order.json"), "Lee", None, None, tables=TABLES)
+            await orders.parse_orders(here.clinic, Path("order.json"), "Lee", None, None, tables=TABLES)
         with strict.collect() as notes:
-            await orders.ordered(here.clinic, Path("order.json"), "Lee", None, None)
-            await orders.ordered(here.clinic, Path("order.json"), "Lee", None, "any", tables=TABLES)
+            await orders.parse_orders(here.clinic, Path("order.json"), "Lee", None, None)
+            await orders.parse_orders(here.clinic, Path("order.json"), "Lee", None, "any", tables=TABLES)
     assert "was not checked, because no drug table is loaded" in notes.lines[0]
     assert "is in schedule II, but the rules in use set no limits" in notes.lines[1]
     assert verdict(refilled, given(oxycodone), TABLES) == "no_refills"
@@ -242,7 +242,7 @@ async def test_an_early_refill_on_another_prescription_is_shown(location, monkey
         identifier = [{"system": f"{RX}/prescription", "value": f"order {number}"}]
         changes = {"identifier": identifier, "medicationCodeableConcept": medication}
         found = await issued(here, order(subject={"display": patient}, dispenseRequest=supply, **changes))
-        return found.slip, (await point.show(found.slip.code, whole=False))[1].value.get("notes", ())
+        return found.slip, (await point.show(found.slip.code, save_full_slip=False))[1].value.get("notes", ())
 
     async with town() as here:
         point = DispensingPoint(here.linden, SlipStore(location), Report(as_json=True))
@@ -265,7 +265,9 @@ async def test_the_prescriber_sees_the_substitute_and_everyone_sees_patient_and_
     async with town() as here:
         slip = (await issued(here, resource)).slip
         await client.fill(here.linden, slip, fhir.read_dispenses(raw(given(ATORVASTATIN, "TE"))))
-        shown = status_text.describe_status(status_text.seen(await client.show(here.clinic, slip.view), 0))
+        shown = status_text.describe_status(
+            status_text.summarise(await client.show(here.clinic, slip.view), 0)
+        )
     assert "20 capsules dispensed as Atorvastatin 20 MG Oral Tablet" in shown
     assert shown.splitlines()[1:] == ["Patient: Ada Example", "Dosage: One at night"]
 

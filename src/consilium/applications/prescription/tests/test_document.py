@@ -47,13 +47,13 @@ def text(bundle: bytes = b"{}") -> Text:
 def note(count: int, size: int = 0) -> Note:
     found = Note()
     for number in range(count):
-        found = document.noted(
+        found = document.with_signed_entry(
             found,
             PHARMACY,
             CHAIN,
             pharmacy=PHARMACY.identity,
             key=SLIP,
-            act="fill",
+            entry_kind="fill",
             amount=Decimal(1),
             dispenses=[Dispense(id=f"d{number}", resource=noise(size, number))],
             time_ms=number,
@@ -72,7 +72,7 @@ def noise(size: int, number: int = 0) -> bytes:
     return bytes(boxes.encrypt(KEY, number.to_bytes(24, "big"), bytes(size), b""))
 
 
-def test_what_is_sealed_opens_with_the_slip_s_key_and_no_other() -> None:
+def test_an_encrypted_text_decrypts_only_with_the_slip_key() -> None:
     sealed = document.seal_text(KEY, text(b"<Bundle/>"))
     assert document.open_text(KEY, sealed) == text(b"<Bundle/>")
     assert b"Ramipril" not in sealed
@@ -80,7 +80,7 @@ def test_what_is_sealed_opens_with_the_slip_s_key_and_no_other() -> None:
     assert refused(document.seal_note(KEY, note(1))) == "prescription.text_differs"
 
 
-def test_lengths_say_little() -> None:
+def test_ciphertexts_are_padded_to_fixed_lengths() -> None:
     short = {len(document.seal_text(KEY, text(b"x" * size))) for size in (0, 10, 1_000, 5_000)}
     assert short == {len(document.seal_note(KEY, note(1)))} == {texts.LENGTHS[0]}
     assert len(document.seal_text(KEY, text(noise(20_000)))) == texts.LENGTHS[2]
@@ -88,27 +88,27 @@ def test_lengths_say_little() -> None:
         document.seal_text(KEY, text(noise(70_000)))
 
 
-def test_a_long_note_keeps_who_gave_what_and_loses_the_oldest_resources() -> None:
+def test_an_oversized_note_keeps_all_entries_and_drops_the_oldest_resources() -> None:
     opened = document.open_note(KEY, document.seal_note(KEY, note(20, 6_000)))
     assert (opened.given(), len(opened.entries)) == (20, 20)
     assert [len(resources) for resources in opened.resources] == [0] * 10 + [1] * 10
     assert opened.resources[-1] == (noise(6_000, 19),)
 
 
-def test_signatures_hold_for_one_slip_on_one_network() -> None:
+def test_signatures_are_valid_only_for_one_slip_on_one_network() -> None:
     signed = text()
     assert document.is_signed(signed, CHAIN)
     assert not document.is_signed(signed, b"d" * 32)
     assert not document.is_signed(msgspec.structs.replace(signed, key=b"t" * 32), CHAIN)
     (entry,) = note(1).entries
-    assert document.is_noted(entry, CHAIN, SLIP)
-    assert not document.is_noted(entry, CHAIN, b"t" * 32)
-    assert not document.is_noted(msgspec.structs.replace(entry, amount=Decimal(2)), CHAIN, SLIP)
+    assert document.is_entry_signed(entry, CHAIN, SLIP)
+    assert not document.is_entry_signed(entry, CHAIN, b"t" * 32)
+    assert not document.is_entry_signed(msgspec.structs.replace(entry, amount=Decimal(2)), CHAIN, SLIP)
 
 
 @settings(max_examples=50)
 @given(st.binary(max_size=200))
-def test_any_bytes_are_refused_with_a_code(raw: bytes) -> None:
+def test_decrypting_arbitrary_bytes_fails_with_an_error_code(raw: bytes) -> None:
     assert refused(raw) in ("codec.newer_version", "prescription.text_differs")
 
 
@@ -121,7 +121,7 @@ def test_any_bytes_are_refused_with_a_code(raw: bytes) -> None:
         (packed := zlib.compress(bytes(50_000_000))) and len(packed).to_bytes(4, "big") + packed,
     ],
 )
-def test_whoever_has_the_key_and_seals_nonsense_is_refused(plain: bytes) -> None:
+def test_a_malformed_plaintext_under_the_correct_key_is_rejected(plain: bytes) -> None:
     nonce: Any = bytes(24)
     sealed = b"\x01" + nonce + boxes.encrypt(KEY, nonce, plain, document._TEXT.prefix)
     assert refused(sealed) == "prescription.text_differs"

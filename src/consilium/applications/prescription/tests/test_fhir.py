@@ -37,7 +37,7 @@ def refused(value: Any) -> str:
     return str(caught.value)
 
 
-def test_a_request_is_read_whatever_holds_it() -> None:
+def test_a_request_is_parsed_the_same_from_any_container_and_encoding() -> None:
     one = request()
     expected = fhir.read_prescription(raw(one))
     assert (expected.patient, expected.products) == ((f"{RX}/party|pat",), (f"{RX}/medicine|AMX500",))
@@ -59,7 +59,7 @@ def test_a_request_is_read_whatever_holds_it() -> None:
         }
 
 
-def test_several_medicines_are_several_prescriptions_and_none_takes_another_along() -> None:
+def test_each_medicine_becomes_a_prescription_with_only_its_own_resources() -> None:
     medicine = {
         "resourceType": "Medication",
         "id": "m",
@@ -85,7 +85,7 @@ def test_several_medicines_are_several_prescriptions_and_none_takes_another_alon
     assert "2 prescriptions" in refused(whole)
 
 
-def test_what_is_contained_is_found_and_goes_along() -> None:
+def test_contained_resources_are_resolved_and_included_in_the_prescription() -> None:
     contained = [
         {"resourceType": "Medication", "id": "m", "code": {"text": "Insulin"}},
         {"resourceType": "Organization", "id": "else"},
@@ -102,7 +102,7 @@ def test_what_is_contained_is_found_and_goes_along() -> None:
     assert f"{RX}/prescription|rx7" in given.prescriptions
 
 
-def test_resources_that_refer_to_each_other_in_a_circle_end() -> None:
+def test_circular_references_do_not_cause_an_endless_loop() -> None:
     one = {"resourceType": "Organization", "id": "a", "partOf": {"reference": "Organization/b"}}
     two = {"resourceType": "Organization", "id": "b", "partOf": {"reference": "Organization/a"}}
     first = request(1, performer={"reference": "Organization/a"})
@@ -121,9 +121,7 @@ def test_resources_that_refer_to_each_other_in_a_circle_end() -> None:
         ({"value": 3, "unit": "puffs"}, (Decimal(3), "puffs")),
     ],
 )
-def test_amounts_are_understood_as_people_write_them(
-    quantity: dict[str, Any], expected: tuple[Decimal, str]
-) -> None:
+def test_quantities_and_units_are_normalised(quantity: dict[str, Any], expected: tuple[Decimal, str]) -> None:
     found = fhir.read_prescription(raw(request(dispenseRequest={"quantity": quantity})))
     assert (found.amount, found.unit) == expected
 
@@ -138,7 +136,7 @@ def test_amounts_are_understood_as_people_write_them(
         ("2026-03-02T09:00:00.123456789Z", "2026-03-30 09:00", date(2026, 3, 2), date(2026, 3, 30)),
     ],
 )
-def test_dates_of_every_precision_are_days_in_the_country(
+def test_dates_of_any_precision_become_days_in_the_country_time_zone(
     start: str, end: str, first: date, last: date
 ) -> None:
     period = {"validityPeriod": {"start": start, "end": end}}
@@ -198,11 +196,11 @@ def test_intervals_are_whole_days(interval: dict[str, Any], days: int) -> None:
         (b"<!DOCTYPE x [<!ENTITY a 'b'>]><Patient xmlns='http://hl7.org/fhir'/>", "DOCTYPE"),
     ],
 )
-def test_a_refusal_names_the_member_and_the_way_out(value: Any, told: str) -> None:
+def test_an_error_names_the_invalid_element_and_how_to_fix_it(value: Any, told: str) -> None:
     assert told in refused(value)
 
 
-def test_a_medicine_by_its_substance_has_a_name_and_no_product_number() -> None:
+def test_an_ingredient_prescription_has_a_name_but_no_product_code() -> None:
     medicine = {
         "resourceType": "Medication",
         "id": "m",
@@ -221,7 +219,7 @@ def part(number: int = 2, of: int = 4, is_part: bool = True, **period: str) -> d
     """Germany's extension for one part of several."""
     ratio = {"numerator": {"value": number}, "denominator": {"value": of}}
     return {
-        "url": fhir.PART,
+        "url": fhir.MULTIPLE_PRESCRIPTION_URL,
         "extension": [
             {"url": "Kennzeichen", "valueBoolean": is_part},
             {"url": "Nummerierung", "valueRatio": ratio},
@@ -230,7 +228,7 @@ def part(number: int = 2, of: int = 4, is_part: bool = True, **period: str) -> d
     }
 
 
-def test_a_part_of_several_has_a_period_of_its_own() -> None:
+def test_a_part_of_a_multiple_prescription_has_its_own_validity_period() -> None:
     extension = part(start="2026-06-02", end="2026-09-01")
     found = fhir.read_prescription(raw(request(extension=[extension])), rules_of("DE"))
     assert (found.category, found.first_day, found.last_day) == ("part", date(2026, 6, 2), date(2026, 9, 1))
@@ -252,14 +250,14 @@ def test_a_part_whose_numbers_contradict_each_other_is_refused(extension: dict[s
     assert told in refused(request(extension=[extension]))
 
 
-def test_names_are_one_line_and_change_no_terminal() -> None:
+def test_medicine_names_lose_line_breaks_and_control_characters() -> None:
     found = fhir.read_prescription(
         raw(request(medicationCodeableConcept={"text": "\x1b[31mAmoxicillin\xa0500\n mg\x00"}))
     )
     assert found.medicine == "[31mAmoxicillin 500 mg"
 
 
-def test_who_may_substitute_and_what_is_replaced() -> None:
+def test_the_substitution_flag_and_prior_prescription_are_parsed() -> None:
     read = lambda **other: fhir.read_prescription(raw(request(**other)))  # noqa: E731
     assert read().may_substitute
     assert not read(substitution={"allowedBoolean": False}).may_substitute
@@ -267,7 +265,7 @@ def test_who_may_substitute_and_what_is_replaced() -> None:
     assert read(priorPrescription={"reference": "MedicationRequest/rx0/_history/3"}).replaces == "rx0"
 
 
-def test_dispenses_of_one_prescription_that_gave_something() -> None:
+def test_read_dispenses_skips_void_dispenses_and_filters_by_prescription() -> None:
     nothing = dispense(3, quantity={"value": 0, "unit": "capsule"})
     document = raw(bundle(dispense(1), dispense(2), nothing, dispense(4, status="entered-in-error")))
     assert [one.id for one in fhir.read_dispenses(document)] == ["fill1", "fill2"]
@@ -277,21 +275,21 @@ def test_dispenses_of_one_prescription_that_gave_something() -> None:
     assert (first.amount, first.unit, first.patient) == (Decimal(20), "capsule", (f"{RX}/party|pat",))
 
 
-def test_what_is_being_prepared_is_reported_and_not_given() -> None:
+def test_a_dispense_in_preparation_can_be_reported_but_not_filled() -> None:
     prepared = raw(dispense(1, status="preparation"))
-    assert [one.id for one in fhir.read_dispenses(prepared, states=fhir.BEING_GIVEN)] == ["fill1"]
+    assert [one.id for one in fhir.read_dispenses(prepared, states=fhir.REPORTABLE_STATUSES)] == ["fill1"]
     with pytest.raises(Refused, match=r"bad_document: nothing was dispensed: the status is preparation"):
         fhir.read_dispenses(prepared)
     with pytest.raises(Refused, match="nothing was dispensed: the quantity is 0"):
         fhir.read_dispenses(raw(dispense(1, quantity={"value": 0})))
 
 
-def test_a_list_of_lines_is_a_document() -> None:
+def test_ndjson_is_accepted_as_a_document() -> None:
     lines = b"\n".join(raw(request(number)) for number in range(3)) + b"\n"
     assert [order.prescription.request for order in fhir.read_orders(lines)] == ["rx0", "rx1", "rx2"]
 
 
-def test_a_task_says_what_and_who_and_no_secret() -> None:
+def test_a_task_is_parsed_without_its_access_code() -> None:
     task = {
         "resourceType": "Task",
         "id": "t",
@@ -340,7 +338,7 @@ def places(value: Any) -> list[tuple[Any, Any]]:
 @pytest.mark.integration
 @settings(max_examples=300)
 @given(st.data())
-def test_whatever_stands_in_a_member_is_read_or_refused(data: st.DataObject) -> None:
+def test_any_element_value_is_either_parsed_or_rejected(data: st.DataObject) -> None:
     extension = part(start="2026-03-02")
     patient = {"resourceType": "Patient", "id": "p", "identifier": [{"system": "s", "value": "v"}]}
     whole = bundle(
@@ -403,7 +401,7 @@ def test_directions_include_a_step_without_text() -> None:
         ({"intent": None}, "intent is missing"),
     ],
 )
-def test_a_request_that_may_not_be_an_order_is_not_issued_but_an_earlier_one_is_filled(
+def test_an_ambiguous_order_cannot_be_issued_but_an_existing_one_can_be_filled(
     elements: dict[str, Any], reason: str
 ) -> None:
     assert f"MedicationRequest.{reason}" in refused(request(**elements))

@@ -45,7 +45,7 @@ def told(here: Town, found: client.SlipStatus) -> tuple[str, str, dict[str, Any]
     )
 
 
-async def test_a_prescription_s_states_and_amounts() -> None:
+async def test_the_fhir_export_reflects_each_status_and_the_dispensed_quantity() -> None:
     async with town() as here:
         found = await issued(here)
         assert told(here, found) == ("active", "ready", {"given": 0, "left": 60})
@@ -70,7 +70,7 @@ async def test_a_prescription_s_states_and_amounts() -> None:
         assert json.loads(fhir_export.write_request(seen, now(here) + 800 * DAY_MS))["status"] == "stopped"
 
 
-async def test_what_was_typed_is_written_from_what_the_pharmacy_signed() -> None:
+async def test_a_typed_dispense_is_exported_from_the_signed_entry() -> None:
     async with town() as here:
         found = await issued(here)
         typed = client.Dispense(id="typed", amount=Decimal(20), unit="capsule")
@@ -79,7 +79,7 @@ async def test_what_was_typed_is_written_from_what_the_pharmacy_signed() -> None
         assert (one.id, one.amount, one.unit) == ("typed", Decimal(20), "capsule")
 
 
-async def test_all_of_it_is_written_as_xml_too() -> None:
+async def test_tasks_and_dispenses_export_as_xml_and_non_r4_elements_are_rejected() -> None:
     async with town() as here:
         found = await client.fill(
             here.linden, (await issued(here)).slip, fhir.read_dispenses(raw(dispense()))
@@ -91,7 +91,7 @@ async def test_all_of_it_is_written_as_xml_too() -> None:
             fhir_export.as_xml(fhir_export.write_request(found, now(here)))
 
 
-async def test_who_may_not_read_the_text_writes_nothing() -> None:
+async def test_export_fails_for_a_caller_who_cannot_read_the_prescription() -> None:
     async with town() as here:
         found = await client.look(here.harbour, (await issued(here)).slip.view)
         with pytest.raises(Refused, match="not allowed to read the prescription"):

@@ -23,12 +23,12 @@ from consilium.ledger.errors import Refused
         ("3 sachets", "3", "sachets"),
     ],
 )
-def test_an_amount_is_in_the_unit_of_prescriptions(text: str, amount: str, unit: str) -> None:
+def test_a_typed_quantity_is_normalised_to_prescription_units(text: str, amount: str, unit: str) -> None:
     given = typed_orders.dispense(None, typed_orders.amount(text), datetime(2026, 3, 2, tzinfo=UTC))
     assert (given.amount, given.unit) == (Decimal(amount), unit)
 
 
-def test_who_types_the_same_event_again_means_the_same() -> None:
+def test_typed_dispenses_for_the_same_event_get_the_same_id() -> None:
     twenty, now = typed_orders.amount("20"), datetime(2026, 3, 2, tzinfo=UTC)
     ids = [
         typed_orders.dispense(None, twenty, now, event).id for event in ("linden/1", "linden/1", "harbour/1")
@@ -46,11 +46,13 @@ def test_who_types_the_same_event_again_means_the_same() -> None:
         ("2170-12-20T09:30Z", "is in the future"),
     ],
 )
-def test_when_it_was_given_is_a_moment_that_is_over(text: str, says: str) -> None:
+def test_an_invalid_or_future_supply_time_is_rejected(text: str, says: str) -> None:
     with pytest.raises(Refused, match="bad_value") as refusal:
-        dispensing.past(text)
+        dispensing.parse_past_time(text)
     assert says in refusal.value.detail
 
 
-def test_a_time_is_typed_with_a_blank_or_a_t() -> None:
-    assert dispensing.past("2023-12-20 09:30+01:00") == dispensing.past("2023-12-20T08:30Z")
+def test_date_and_time_can_be_separated_by_a_space_or_a_t() -> None:
+    assert dispensing.parse_past_time("2023-12-20 09:30+01:00") == dispensing.parse_past_time(
+        "2023-12-20T08:30Z"
+    )

@@ -297,14 +297,16 @@ def taken(region: Region, is_own: Callable[[Prescribed], bool]) -> tuple[list[Se
 
 @pytest.mark.integration
 @pytest.mark.parametrize("is_own", [is_of_the_pharmacy, is_of_the_insurer])
-def test_medicines_are_guessed_by_shares_alone(is_own: Callable[[Prescribed], bool]) -> None:
+def test_the_ledger_reveals_no_more_about_medicines_than_dispensed_fractions_do(
+    is_own: Callable[[Prescribed], bool],
+) -> None:
     own, others = taken(lived(), is_own)
     plain = guesses(own, others, [openly, shape, nothing])
     assert advantage(guesses(own, others, [everything, shape, nothing]), plain) < DEVIATIONS
 
 
 @pytest.mark.integration
-def test_who_guesses_so_would_find_what_is_told() -> None:
+def test_the_inference_attack_succeeds_if_exact_limits_are_published() -> None:
     """The same with exact periods and transfers, which name what is controlled."""
     own, others = taken(lived(told_exactly), is_of_the_insurer)
     plain = guesses(own, others, [openly, shape, nothing])
@@ -380,20 +382,20 @@ def people(region: Region) -> tuple[list[Seen], list[Seen]]:
 
 
 @pytest.mark.integration
-def test_slips_of_different_days_are_tied_together_by_habits_alone() -> None:
+def test_slips_from_different_days_can_be_linked_only_by_patient_habits() -> None:
     own, others = (pairs_of(slips, is_one_sitting=False) for slips in people(lived()))
     habits, everything = (partners(own, others, view) for view in (as_habits_say, as_all_says))
     assert advantage(everything, habits) < DEVIATIONS
 
 
-def test_what_is_prescribed_at_one_sitting_is_seen_to_belong_together() -> None:
+def test_prescriptions_issued_at_one_visit_can_be_linked() -> None:
     """A leak that stays, and that the README names: a clinic rarely prescribes for two people in one minute."""
     _, others = people(lived())
     together = [is_same for _, is_same in pairs_of(others, is_one_sitting=True)]
     assert sum(together) > len(together) // 2
 
 
-def test_no_value_that_names_a_slip_or_a_patient_stands_in_two_transactions() -> None:
+def test_no_slip_or_patient_identifier_appears_in_two_transactions() -> None:
     """Only institutions do: all else is drawn anew."""
     region, found = lived(), defaultdict(set)
     for act in region.acts:

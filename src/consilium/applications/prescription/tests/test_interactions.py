@@ -32,7 +32,7 @@ def test_a_pair_is_found_in_either_order(turned: bool, tmp_path: Path) -> None:
     assert unknown == ["Metformin"]
 
 
-def test_a_code_alone_means_every_system_and_a_star_all_that_begin_so(tmp_path: Path) -> None:
+def test_a_bare_code_matches_any_system_and_a_star_matches_a_prefix(tmp_path: Path) -> None:
     known = table(tmp_path)
     (found,) = known.among({"Ibuprofen": IBUPROFEN, "Sertraline": {"urn:mine|N06AB"}}).found
     assert found.severity == "moderate"
@@ -40,12 +40,12 @@ def test_a_code_alone_means_every_system_and_a_star_all_that_begin_so(tmp_path: 
     assert not known.among({"Warfarin": WARFARIN, "Another": {"urn:mine|M01AE01"}}).found
 
 
-def test_a_medicine_without_a_code_is_said_to_be_unknown(tmp_path: Path) -> None:
+def test_a_medicine_without_a_code_is_reported_as_unknown(tmp_path: Path) -> None:
     assert table(tmp_path).among({"Herbs": set()}) == ([], ["Herbs"])
 
 
 @pytest.mark.parametrize("separator", [",", ";", "\t"])
-def test_a_spreadsheet_s_table_is_read_in_every_country(separator: str, tmp_path: Path) -> None:
+def test_a_spreadsheet_export_is_read_with_any_separator(separator: str, tmp_path: Path) -> None:
     rows = (
         ["Severity", "first", "second", "sentence", "", "by"],
         [" "] * 6,
@@ -68,7 +68,9 @@ def test_a_spreadsheet_s_table_is_read_in_every_country(separator: str, tmp_path
         ('first,second,severity,sentence\na,b,c,"d\n', "line 2"),
     ],
 )
-def test_a_table_that_is_none_says_where(text: str, says: str, tmp_path: Path) -> None:
+def test_an_invalid_table_is_rejected_with_the_location_of_the_error(
+    text: str, says: str, tmp_path: Path
+) -> None:
     with pytest.raises(Refused, match=says) as caught:
         table(tmp_path, text)
     assert caught.value.code == "cli.bad_value"

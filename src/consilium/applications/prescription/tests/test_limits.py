@@ -70,11 +70,13 @@ def last_day(found: Limits, until_ms: int | None = None) -> date:
         ("GB", "controlled", date(2026, 3, 30)),
     ],
 )
-def test_how_long_it_lasts_where_the_doctor_says_nothing(country: str, category: str, last: date) -> None:
+def test_the_default_validity_applies_if_the_doctor_gives_no_last_day(
+    country: str, category: str, last: date
+) -> None:
     assert last_day(limits(country, category)) == last
 
 
-def test_the_earlier_day_of_doctor_and_law_counts_and_belongs_to_it() -> None:
+def test_the_earlier_of_the_prescribed_and_legal_last_day_applies_inclusively() -> None:
     assert last_day(limits("US", "schedule-3-or-4", last_day=date(2026, 4, 1))) == date(2026, 4, 1)
     assert last_day(limits("US", "schedule-3-or-4", last_day=date(2026, 9, 18))) == date(2026, 9, 2)
     assert last_day(limits("DE", last_day=date(2026, 9, 18))) == date(2026, 9, 18)
@@ -82,16 +84,16 @@ def test_the_earlier_day_of_doctor_and_law_counts_and_belongs_to_it() -> None:
     assert found.until_ms == datetime(2026, 3, 31, tzinfo=UTC).timestamp() * 1000
 
 
-def test_days_are_those_of_the_country_also_where_its_clocks_change() -> None:
+def test_validity_follows_the_country_time_zone_across_daylight_saving() -> None:
     found = limits("DE", first_day=date(2026, 3, 28), last_day=date(2026, 3, 29))
     assert (found.until_ms - found.from_ms) // 3_600_000 == 47
 
 
-def test_the_last_day_of_a_shorter_month() -> None:
+def test_validity_in_months_is_clamped_to_the_end_of_a_shorter_month() -> None:
     assert last_day(limits("DE", written=date(2025, 11, 30))) == date(2026, 2, 28)
 
 
-def test_refills_and_portions() -> None:
+def test_refills_determine_the_total_the_portion_and_the_interval() -> None:
     found = limits("US", "schedule-3-or-4", repeats=5, every_days=25)
     assert (found.total, found.portion, found.every_days, found.transfers) == (120, 20, 25, 1)
     assert limits("any", amount=None, unit="").total == 1
@@ -109,13 +111,13 @@ def test_refills_and_portions() -> None:
             "DE",
             "part",
             {"first_day": date(2026, 9, 24), "last_day": date(2026, 6, 26)},
-            "prescription.bad_limits: it ends on 2026-06-26, before it begins on 2026-09-24",
+            "prescription.bad_limits: the prescription ends on 2026-06-26, before it begins on 2026-09-24",
         ),
         (
             "any",
             "ordinary",
             {"first_day": date(2026, 2, 1), "last_day": date(2026, 2, 28)},
-            "prescription.bad_limits: it ends on 2026-02-28, before 2026-03-02, when it was written",
+            "prescription.bad_limits: the prescription ends on 2026-02-28, before 2026-03-02, when it was written",
         ),
         ("DE", "narcotic", {}, "on their official form: no pharmacy could fill this (BtMVV § 8)"),
         ("DE", "t-prescription", {"first_day": date(2026, 4, 1)}, "prescription.bad_limits"),
@@ -123,13 +125,13 @@ def test_refills_and_portions() -> None:
         ("DE", "ordinary", {"products": (GERMAN_PRODUCT + "1234567X",)}, "prescription.bad_product_number"),
     ],
 )
-def test_what_no_pharmacy_might_fill_is_refused_with_its_rule(
+def test_a_prescription_that_breaks_a_rule_is_rejected_with_that_rule(
     country: str, category: str, other: dict[str, Any], told: str
 ) -> None:
     assert told in refused(country, category, **other)
 
 
-def test_what_is_over_is_not_issued() -> None:
+def test_an_expired_prescription_cannot_be_issued() -> None:
     end_ms = limits("DE").until_ms
     limits_of(prescription(), rules_of("DE"), now_ms=end_ms - 1)
     with pytest.raises(Refused, match=r"prescription\.past_its_end"):
@@ -139,7 +141,7 @@ def test_what_is_over_is_not_issued() -> None:
 # --- files of rules -------------------------------------------------------------------------------------------------
 
 
-def test_every_rule_has_its_source_and_every_kind_can_be_meant() -> None:
+def test_every_built_in_kind_has_a_legal_source_and_can_be_selected() -> None:
     known = form.shipped()
     assert {"any", "DE", "GB", "US"} <= {*known}
     for rules in known.values():
@@ -153,7 +155,7 @@ def test_every_rule_has_its_source_and_every_kind_can_be_meant() -> None:
 @pytest.mark.parametrize(
     ("change", "told"),
     [
-        ({"form": 2}, "newer form"),
+        ({"form": 2}, "format version is newer"),
         ({"zone": "Europe/Atlantis"}, "Atlantis"),
         ({"zone": "../../etc/passwd"}, "prescription.bad_rules"),
         ({"kinds": []}, "$.kinds"),
@@ -164,14 +166,16 @@ def test_every_rule_has_its_source_and_every_kind_can_be_meant() -> None:
         ),
     ],
 )
-def test_a_file_that_says_something_else_is_refused_with_the_place(change: dict[str, Any], told: str) -> None:
+def test_an_invalid_rules_file_is_rejected_with_the_location_of_the_error(
+    change: dict[str, Any], told: str
+) -> None:
     written = json.loads((Path(form.__file__).parent / "de.json").read_text(encoding="utf-8"))
     with pytest.raises(Refused, match=r"prescription\.bad_rules") as caught:
         form.read(json.dumps(written | change).encode())
     assert told in str(caught.value)
 
 
-async def test_what_the_network_adopted_holds_and_else_the_program_s_own() -> None:
+async def test_adopted_rules_override_the_built_in_ones() -> None:
     written = json.loads((Path(form.__file__).parent / "de.json").read_text(encoding="utf-8"))
     async with network() as care:
         before = await rules_in_force(care.west.rpc, "DE")
@@ -198,6 +202,6 @@ async def adopt(care: Any, content: bytes, version: int) -> None:
     await care.tick()
 
 
-def test_where_substances_are_prescribed_another_number_is_no_substitution() -> None:
+def test_substitution_is_always_allowed_where_doctors_prescribe_by_substance() -> None:
     assert limits("GB", may_substitute=False).may_substitute
     assert not limits("DE", may_substitute=False).may_substitute

@@ -102,7 +102,7 @@ async def test_a_suspected_duplicate_needs_a_reason_that_the_pharmacist_sees():
         typed = typed_orders.Order(
             "amoxicillin", None, typed_orders.Amount(Decimal(60)), 0, 0, "Example, Ada", None, True
         )
-        (retyped,) = await orders.ordered(here.clinic, typed, "Lee", None, None)
+        (retyped,) = await orders.parse_orders(here.clinic, typed, "Lee", None, None)
         attempt = client.issue(
             here.clinic, here.doctor, retyped.prescription, retyped.limits, review=client.Review()
         )
@@ -110,7 +110,7 @@ async def test_a_suspected_duplicate_needs_a_reason_that_the_pharmacist_sees():
         changed = order(medicationCodeableConcept=IBUPROFEN)
         assert await said(issue(here, changed)) == SUSPECTED
         issued = await issue(here, changed, "Our system reuses numbers")
-        seen = status_text.seen(await client.show(here.linden, slips.read(issued.slip.code)), 0)
+        seen = status_text.summarise(await client.show(here.linden, slips.read(issued.slip.code)), 0)
         assert "Note: Not a duplicate: Our system reuses numbers" in status_text.describe_status(seen)
 
 
@@ -168,9 +168,9 @@ async def test_a_cancelled_prescription_is_suspected_only_if_it_was_dispensed(
             typed = typed_orders.Order(
                 "amoxicillin", None, typed_orders.Amount(Decimal(60)), 0, 0, "Ada Example", None, True
             )
-            (new,) = await orders.ordered(here.clinic, typed, "Lee", None, None)
+            (new,) = await orders.parse_orders(here.clinic, typed, "Lee", None, None)
             issued = await client.issue(here.clinic, here.doctor, new.prescription, new.limits, review=review)
-            await saved.keep(issued.slip, status_text.seen(issued, 0))
+            await saved.save_summary(issued.slip, status_text.summarise(issued, 0))
             return issued
 
         earlier = await issue_typed()

@@ -85,8 +85,8 @@ async def test_a_prescription_stays_saved_if_its_text_was_not_delivered(here, da
         await counter.issue(
             lambda keep: client.issue(here.clinic, here.doctor, WRITTEN, here.limits(), keep=keep)
         )
-    ((name, _),) = await counter.slips.each()
-    found, _ = await counter.show(name, whole=False)
+    ((name, _),) = await counter.slips.all_slips()
+    found, _ = await counter.show(name, save_full_slip=False)
     assert found.text.prescription == WRITTEN
 
 
@@ -100,7 +100,7 @@ async def test_a_prescription_that_expired_unsent_is_deleted(here, database, mon
         )
     await here.care.pass_time(VALIDITY_MAX_MS + 1)
     assert await counter.resume(interrupted.value.unfinished.slip()) is None
-    assert await counter.slips.each() == []
+    assert await counter.slips.all_slips() == []
 
 
 async def test_the_portal_delivers_the_text_when_the_doctor_retries(here, database):

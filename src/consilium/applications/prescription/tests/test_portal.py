@@ -38,7 +38,7 @@ async def accredited(cluster: Any, task: contract.Task, *who: bytes) -> None:
         await client.accredit(board, one, task, await board.tip_ms() + 365 * DAY_MS)
 
 
-async def test_from_the_practice_to_the_pharmacy(
+async def test_a_doctor_prescribes_and_a_pharmacist_dispenses_in_the_portal(
     consilium_cluster: Any, visitor: Visitor, tmp_path: Path
 ) -> None:
     lee, sam = (Wallet.create(name, "practitioner") for name in ("Dr Lee", "Sam"))

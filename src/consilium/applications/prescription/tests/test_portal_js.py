@@ -51,11 +51,11 @@ def read(code: str) -> Any:
     return [not isinstance(found, Slip), found.secret.hex()]
 
 
-def test_what_follows_from_a_slip(do: Do) -> None:
+def test_javascript_and_python_derive_the_same_values_from_a_slip(do: Do) -> None:
     assert [do("about", secret=one.hex()) for one in SECRETS] == [about(Slip(one)) for one in SECRETS]
 
 
-def test_codes_are_read_alike(do: Do) -> None:
+def test_javascript_and_python_parse_slip_codes_identically(do: Do) -> None:
     code = Slip(bytes(range(16))).code
     codes = [code, code.lower().replace("-", " "), f"consilium:slip/{code}", f"https://rx.example/#{code}"]
     codes += [Slip(bytes(range(16))).view.code, code.replace("0", "O"), code[:-1], f"{code[:-1]}?", ""]
@@ -72,7 +72,7 @@ def test_codes_are_read_alike(do: Do) -> None:
     ]
 
 
-async def test_what_was_sealed_is_opened_and_counted_alike(do: Do) -> None:
+async def test_javascript_decrypts_a_prescription_and_counts_fills_like_python(do: Do) -> None:
     async with town() as here:
         issued = await here.issue(portion=Decimal(30))
         found = await client.fill(here.linden, issued.slip, given(1, 13))
@@ -80,13 +80,13 @@ async def test_what_was_sealed_is_opened_and_counted_alike(do: Do) -> None:
         assert found.text is not None
         assert found.note is not None
         sealed = document.seal_text(found.slip.document_key, found.text)
-        forged = document.noted(
+        forged = document.with_signed_entry(
             found.note,
             Wallet.create("somebody"),
             bytes(32),
             pharmacy=bytes(16),
             key=found.state.key,
-            act="fill",
+            entry_kind="fill",
             amount=Decimal("2.5"),
             dispenses=(),
             time_ms=1,

@@ -122,7 +122,7 @@ def issuing(made: slip.Slip, now_ms: int) -> contract.Issue:
     )
 
 
-async def test_a_hundred_pharmacies_press_at_once_and_one_fills() -> None:
+async def test_only_one_of_a_hundred_concurrent_pharmacies_fills_a_prescription() -> None:
     pharmacies = [Wallet.create(f"pharmacy {number}", "institution") for number in range(PHARMACIES)]
     async with LocalCluster(NODES) as cluster:
         now_ms = await cluster.session(0).tip_ms()

@@ -87,7 +87,7 @@ def step(entry: int, op: str, by: str, why: str = "", minute: int = 0) -> dict[s
     return {"entry": entry, "op": op, "by": by, "at": DAY.format(f"11:{minute or entry:02}"), **expected}
 
 
-async def test_each_party_acts_with_what_it_was_handed_and_each_refusal_has_its_speaker(
+async def test_replay_runs_each_step_as_its_party_and_reports_the_origin_of_errors(
     tmp_path: Path,
 ) -> None:
     resources = [request(), dispense(1, 20), dispense(2, 60), dispense(3, 10, subject=party("patient2"))]
@@ -117,7 +117,7 @@ async def test_each_party_acts_with_what_it_was_handed_and_each_refusal_has_its_
     }
 
 
-async def test_lines_say_by_themselves_who_does_what(tmp_path: Path) -> None:
+async def test_replay_infers_actors_and_operations_from_ndjson_resources(tmp_path: Path) -> None:
     lines = [
         request(1),
         request(2),
@@ -136,7 +136,7 @@ async def test_lines_say_by_themselves_who_does_what(tmp_path: Path) -> None:
     assert (found["steps"], found["agree"], found["differ"]) == (7, 1, [])
 
 
-async def test_lines_stop_take_back_and_replace(tmp_path: Path) -> None:
+async def test_replay_infers_holds_reversals_and_replacements_from_ndjson(tmp_path: Path) -> None:
     lines = [
         request(1),
         {**request(1), "status": "on-hold"},
@@ -156,7 +156,7 @@ async def test_lines_stop_take_back_and_replace(tmp_path: Path) -> None:
     assert (found["agree"], found["differ"]) == (1, [])
 
 
-async def test_who_has_no_claim_is_refused_whoever_it_is(tmp_path: Path) -> None:
+async def test_replay_rejects_steps_by_unauthorised_parties(tmp_path: Path) -> None:
     nothing = request(2, dispenseRequest={"quantity": {"value": 0, "unit": "capsule"}})
     refused = {"expect": "refuse"}
     steps = [
@@ -182,7 +182,7 @@ async def test_who_has_no_claim_is_refused_whoever_it_is(tmp_path: Path) -> None
     assert (found["agree"], found["differ"], found["not_replayable"]) == (1, [], [])
 
 
-async def test_an_unknown_op_ends_its_case_alone(tmp_path: Path) -> None:
+async def test_an_unknown_operation_fails_only_its_own_replay_case(tmp_path: Path) -> None:
     wrong = {
         "id": "wrong",
         "files": ["a.json"],
@@ -195,7 +195,7 @@ async def test_an_unknown_op_ends_its_case_alone(tmp_path: Path) -> None:
 
 
 @pytest.mark.timeout(300)
-async def test_recorded_and_ruled_answers_agree(test_data: Path) -> None:
+async def test_replaying_the_recorded_cases_gives_the_expected_outcomes(test_data: Path) -> None:
     """All but the large case, and what is older than the clock of this node."""
     folder = test_data / "prescriptions"
     cases, adapter = _cases.read(_cases.parse([str(folder)]), _cases.adapters())
@@ -210,7 +210,7 @@ async def test_recorded_and_ruled_answers_agree(test_data: Path) -> None:
 
 @pytest.mark.cluster
 @pytest.mark.timeout(300)
-def test_the_command_replays_on_real_nodes_in_the_past(tmp_path: Path) -> None:
+def test_the_replay_script_runs_a_backdated_case_on_real_nodes(tmp_path: Path) -> None:
     steps = [
         step(0, "issue", "doctor"),
         step(0, "claim", "pharmacy1", minute=1),

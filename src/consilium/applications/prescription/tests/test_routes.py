@@ -331,7 +331,7 @@ async def test_published_prescriptions_are_drafted_as_the_command_reads_them(
         (file := tmp_path / Path(name).name).write_bytes(raw)
         reply = await town.ehr.post(DRAFT, raw, content_type=f"application/fhir+{name.rpartition('.')[2]}")
         try:
-            expected = await orders.ordered(town.session, file, "", None, None)
+            expected = await orders.parse_orders(town.session, file, "", None, None)
         except Refused as refusal:
             assert (name, reply.code) == (name, refusal.code)  # noqa: PT017
             continue

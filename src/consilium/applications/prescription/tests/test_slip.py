@@ -17,7 +17,7 @@ KNOWN = slip.Slip(bytes(range(16)))
 
 
 @given(SECRETS, st.booleans())
-def test_a_code_is_read_as_it_was_written(secret: bytes, whole: bool) -> None:
+def test_a_slip_code_round_trips(secret: bytes, whole: bool) -> None:
     made = slip.Slip(secret) if whole else slip.Slip(secret).view
     assert re.fullmatch(f"[{LETTERS}]{{4}}(-[{LETTERS}]{{4}}){{6}}", made.code)
     read = slip.read(made.code)
@@ -25,7 +25,7 @@ def test_a_code_is_read_as_it_was_written(secret: bytes, whole: bool) -> None:
     assert isinstance(read, slip.Slip) == whole
 
 
-def test_a_slip_stays_the_same_for_whoever_has_it_on_paper() -> None:
+def test_codes_and_keys_derived_from_a_slip_match_known_values() -> None:
     assert KNOWN.code == "0004-1061-050R-3GG2-8A1C-60T3-GF99"
     assert KNOWN.view.code == "DXK8-73HG-WSAW-RG7R-GJAR-E2AQ-S1QG"
     assert KNOWN.place(0).hex() == "0237db814d469ad831588eb6f13f61e2"
@@ -34,16 +34,16 @@ def test_a_slip_stays_the_same_for_whoever_has_it_on_paper() -> None:
 
 
 @pytest.mark.parametrize("typed", [KNOWN.link(), KNOWN.link("https://portal.example.org/medicines?lang=de")])
-def test_a_link_is_read_too(typed: str) -> None:
+def test_a_slip_is_parsed_from_a_link(typed: str) -> None:
     assert slip.read(typed) == KNOWN
 
 
-def test_a_voucher_is_no_slip() -> None:
+def test_a_voucher_code_is_rejected_as_a_slip() -> None:
     with pytest.raises(Refused, match="the code is not for a prescription"):
         slip.read(secret_codes.write(secret_codes.VOUCHER, KNOWN.secret))
 
 
-def test_who_has_the_view_finds_and_opens_the_slip_and_cannot_speak_for_it() -> None:
+def test_a_view_can_locate_and_decrypt_a_slip_but_cannot_sign() -> None:
     view = KNOWN.view
     assert [view.name(number) for number in range(3)] == [KNOWN.name(number) for number in range(3)]
     assert view.document_key == KNOWN.document_key

@@ -23,45 +23,48 @@ from consilium.testkit.memory.network import code_of
 from tests.databases import leaked, store_location
 
 
-async def test_an_institution_saves_the_view_under_the_letters_on_the_paper(location):
+async def test_an_institution_saves_the_view_under_the_prefix_of_the_full_code(location):
     store, slip = SlipStore(location), slips.new()
     slip.seen = 3
-    called = await store.keep(slip)
+    called = await store.save_summary(slip)
     assert called == slip.code[:9]
     found = await SlipStore(location).find(called[:4].lower())
     assert (found, found.seen) == (slip.view, 3)
     found.seen = 4
-    assert await store.keep(found) == called
+    assert await store.save_summary(found) == called
     for text in (called, str(location.path / f"{called}.slip")):
         again = SlipStore(location)
-        assert await again.keep(await again.find(text)) == called
-    assert await store.each() == [(called, Kept(code=slip.view.code, number=4))]
+        assert await again.save_summary(await again.find(text)) == called
+    assert await store.all_slips() == [(called, Kept(code=slip.view.code, number=4))]
 
 
 async def test_only_its_owner_can_read_a_slips_file(tmp_path):
-    called = await SlipStore(StoreLocation(tmp_path)).keep(slips.new())
+    called = await SlipStore(StoreLocation(tmp_path)).save_summary(slips.new())
     assert (tmp_path / f"{called}.slip").stat().st_mode & 0o777 == 0o600
 
 
-async def test_a_later_change_was_not_known(location):
+async def test_the_operation_count_is_zero_if_the_slip_changed_after_the_given_time(location):
     store, slip = SlipStore(location), slips.new()
-    assert await store.known(slip, time.time()) == 0
+    assert await store.operation_count_at(slip, time.time()) == 0
     slip.seen = 2
-    await store.keep(slip)
-    assert [await store.known(slip, time.time() + offset_s) for offset_s in (-600, 600)] == [0, 2]
+    await store.save_summary(slip)
+    assert [await store.operation_count_at(slip, time.time() + offset_s) for offset_s in (-600, 600)] == [
+        0,
+        2,
+    ]
 
 
 async def test_a_patient_saves_the_whole_slip_and_does_not_lose_it(location):
     store, slip = SlipStore(location), slips.new()
-    called = await store.keep(slip, whole=True)
-    await store.keep(slip)
+    called = await store.save_summary(slip, save_full_slip=True)
+    await store.save_summary(slip)
     assert await store.find(called) == slip
 
 
-async def test_two_slips_that_begin_alike_are_kept_apart(location):
+async def test_slips_with_the_same_code_prefix_get_distinct_local_names(location):
     store, one = SlipStore(location), slips.Slip(b"\x80" + bytes(15))
     twin, close = (slips.Slip(one.secret[:size] + b"\xff" * (16 - size)) for size in (3, 6))
-    assert [await store.keep(slip) for slip in (one, twin, close)] == [
+    assert [await store.save_summary(slip) for slip in (one, twin, close)] == [
         one.code[:9],
         twin.code[:9],
         close.code[:14],
@@ -70,7 +73,7 @@ async def test_two_slips_that_begin_alike_are_kept_apart(location):
     assert await store.find(twin.code[:9]) == twin.view
 
 
-async def test_the_text_of_a_photo_has_the_code_somewhere(tmp_path):
+async def test_a_slip_code_is_found_in_ocr_text(tmp_path):
     store, slip, photo = SlipStore(StoreLocation(tmp_path / "slips")), slips.new(), tmp_path / "photo.txt"
     spoken = slip.code.lower().replace("-", " ").replace("0", "o")
     for text in (
@@ -81,7 +84,7 @@ async def test_the_text_of_a_photo_has_the_code_somewhere(tmp_path):
         photo.write_text(text)
         assert await store.find(str(photo)) == slip
     photo.write_text("Nothing of the kind")
-    with pytest.raises(Refused, match="it contains no code"):
+    with pytest.raises(Refused, match="the file contains no slip code"):
         await store.find(str(photo))
 
 
@@ -93,32 +96,34 @@ async def test_text_that_names_no_slip_is_rejected(location):
 
 async def test_a_gateway_and_a_command_share_one_row_for_a_slip_and_its_view(database):
     gateway, command, slip = SlipStore(database), SlipStore(store_location(database, "slips")), slips.new()
-    first = await gateway.keep(slip.view, CLAIMED)
+    first = await gateway.save_summary(slip.view, CLAIMED)
     assert [kept.seen for kept in await command.held_by(PHARMACY)] == [CLAIMED]
-    assert await command.keep(slip, replace(CLAIMED, state="filled")) == slip.code[:9]
+    assert await command.save_summary(slip, replace(CLAIMED, state="filled")) == slip.code[:9]
     assert (await gateway.held_by(PHARMACY), await gateway.find(first)) == ([], slip.view)
-    assert len(await gateway.each()) == 1
+    assert len(await gateway.all_slips()) == 1
 
 
 async def test_slips_are_encrypted_and_erased_with_the_patient_whom_they_name(database):
     store, named, anonymous = SlipStore(database), slips.new(), slips.new()
-    await store.keep(named)
-    await store.keep(named, CLAIMED, patient=("urn:mrn|7", f"Patient|{ADA.hex()}"))
-    await store.keep(named, CLAIMED)
-    called = await store.keep(anonymous, CLAIMED, patient=("urn:mrn|7",))
+    await store.save_summary(named)
+    await store.save_summary(named, CLAIMED, patient_identifiers=("urn:mrn|7", f"Patient|{ADA.hex()}"))
+    await store.save_summary(named, CLAIMED)
+    called = await store.save_summary(anonymous, CLAIMED, patient_identifiers=("urn:mrn|7",))
     codes = [slip.code[:9].encode() for slip in (named, named.view, anonymous, anonymous.view)]
     assert (
         leaked(database, SCHEMA, ADA, named.view.secret, b"Methadone", b"Lovelace", b"2031-05", *codes) == []
     )
     assert database.erase(ADA, [SCHEMA]) == 2
-    assert [name for name, _ in await store.each()] == [called]
+    assert [name for name, _ in await store.all_slips()] == [called]
 
 
 async def test_the_accounting_names_each_pharmacy_of_the_patients_own_prescriptions(database):
     store, holder, dispenser = SlipStore(database), b"h" * 16, b"d" * 16
     seen = replace(CLAIMED, pharmacy=holder.hex(), gave_last=dispenser.hex())
-    await store.keep(slips.new(), seen, patient=(f"urn:consilium:person|{ADA.hex()}",))
-    await store.keep(slips.new(), replace(seen, pharmacy=(b"o" * 16).hex()), patient=("urn:mrn|7",))
+    await store.save_summary(slips.new(), seen, patient_identifiers=(f"urn:consilium:person|{ADA.hex()}",))
+    await store.save_summary(
+        slips.new(), replace(seen, pharmacy=(b"o" * 16).hex()), patient_identifiers=("urn:mrn|7",)
+    )
     with database.read() as transaction:
         found = [(one.application, one.recipient, one.purpose) for one in PRIVACY.account(transaction, ADA)]
         assert list(PRIVACY.export(transaction, ADA)) == [("prescriptions", seen)]
@@ -136,10 +141,10 @@ async def test_an_earlier_folder_is_imported_with_every_name_and_outbox_entry(da
     (folder / "printout.html").write_text("the user's own file")
     store = SlipStore(database)
     assert [await store.find(name) for name in names] == [slip.view] * 2
-    ((name, kept),) = await store.each()
+    ((name, kept),) = await store.all_slips()
     assert (name, kept.number, kept.seen, kept.unfinished) == (names[0], 2, CLAIMED, b"newer")
     with database.write() as transaction:
         SlipTables(transaction).put(slip, replace(kept, unfinished=None))
-        assert SlipTables(transaction).get(slip).kept.unfinished == b"older entry"
+        assert SlipTables(transaction).get(slip).stored_slip.unfinished == b"older entry"
     assert [one.name for one in folder.iterdir()] == ["printout.html"]
     assert leaked(database, SCHEMA, b"Methadone", *(name.encode() for name in names)) == []

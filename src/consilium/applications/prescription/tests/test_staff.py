@@ -29,7 +29,7 @@ async def counter(database) -> AsyncIterator[tuple[Town, Desk]]:
         yield here, Desk(here.linden, pharmacist.identity, Path("absent"), database)
 
 
-async def test_a_part_is_given_once_and_the_rest_anywhere(database) -> None:
+async def test_a_partial_fill_is_recorded_once_and_releases_the_remainder(database) -> None:
     async with counter(database) as (here, at):
         code = (await here.issue()).slip.code
         shown = await staff.look(at, staff.Look(f"consilium:slip/{code}"))
@@ -49,7 +49,7 @@ async def test_a_part_is_given_once_and_the_rest_anywhere(database) -> None:
         assert (whole.seen.state, whole.seen.left) == ("filled", "0")
 
 
-async def test_what_a_patient_orders_waits_until_it_is_fetched(database) -> None:
+async def test_a_remote_order_is_listed_as_held_until_it_is_released(database) -> None:
     async with counter(database) as (here, at):
         paper = (await here.issue()).slip
         permit = await client.allow(here.harbour, paper, here.linden.identity, later(here.care, DAY_MS))  # type: ignore[arg-type]
@@ -61,7 +61,7 @@ async def test_what_a_patient_orders_waits_until_it_is_fetched(database) -> None
         assert (released.is_held, await staff.held(at, staff.Nothing())) == (False, [])
 
 
-async def test_only_who_may_dispense_acts(database) -> None:
+async def test_staff_actions_require_accreditation_and_never_read_local_files(database) -> None:
     async with counter(database) as (here, at):
         cleaner = await network.staff(here.linden, "eve")
         code = (await here.issue()).slip.code
@@ -71,7 +71,7 @@ async def test_only_who_may_dispense_acts(database) -> None:
             await staff.look(at, staff.Look(str(Path(__file__))))
 
 
-async def test_a_doctor_signs_what_was_written_here_once(database) -> None:
+async def test_a_portal_draft_needs_the_doctor_signature_and_is_issued_once(database) -> None:
     async with town() as here:
         at = Desk(here.clinic, here.doctor.identity, Path("absent"), database)
         asked = prescribing.Ordered("Ada", "Ramipril 5 mg", "60 tablets", "Dr Lee", days=28)

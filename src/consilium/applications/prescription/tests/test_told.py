@@ -36,10 +36,12 @@ def plain(portion: Decimal, portions: int = 1, every_days: int = 0, days: int = 
 
 @QUICK
 @given(st.decimals("0.5", 400, places=1), st.integers(1, 13), st.lists(st.integers(1, 40), max_size=30), KEYS)
-def test_whatever_is_given_adds_up(portion: Decimal, portions: int, halves: list[int], key: bytes) -> None:
+def test_blurred_parts_add_up_to_the_total_for_any_sequence_of_fills(
+    portion: Decimal, portions: int, halves: list[int], key: bytes
+) -> None:
     """In halves of a tablet, never across the end of a portion: no part twice, none left over, no portion too long."""
     limits = plain(portion, portions)
-    most = amounts.most_of(limits.portion, limits.total)
+    most = amounts.max_parts_of(limits.portion, limits.total)
     given = Fraction(0)
     for number in range(portions):
         began = gone = amounts.blurred_parts(given, limits, key)
@@ -56,7 +58,7 @@ def test_whatever_is_given_adds_up(portion: Decimal, portions: int, halves: list
 
 @QUICK
 @given(st.decimals("0.5", 400, places=1), st.integers(1, 13), KEYS, st.data())
-def test_a_portion_is_never_too_much(
+def test_blurred_parts_of_a_portion_never_exceed_the_per_fill_limit(
     portion: Decimal, portions: int, key: bytes, data: st.DataObject
 ) -> None:
     """Wherever it begins: after some tablets were given, too."""
@@ -64,19 +66,19 @@ def test_a_portion_is_never_too_much(
     begins = data.draw(st.decimals(0, limits.total - portion, places=1))
     amount = data.draw(st.decimals("0.1", portion, places=1))
     parts = amounts.blurred_parts(begins + amount, limits, key) - amounts.blurred_parts(begins, limits, key)
-    assert 0 < parts <= amounts.most_of(limits.portion, limits.total)
+    assert 0 < parts <= amounts.max_parts_of(limits.portion, limits.total)
 
 
 @QUICK
 @given(st.integers(2, 150), KEYS)
-def test_each_tablet_counts(total: int, key: bytes) -> None:
+def test_each_tablet_increases_the_blurred_part_count(total: int, key: bytes) -> None:
     limits = plain(Decimal(total))
     ends = [amounts.blurred_parts(Fraction(number), limits, key) for number in range(total + 1)]
     assert (ends[0], ends[-1]) == (0, WHOLE)
     assert ends == sorted(set(ends))
 
 
-def test_others_cannot_tell_how_many_tablets_there_are() -> None:
+def test_blurred_parts_do_not_reveal_the_pack_size() -> None:
     """Thirteen of sixty look like thirteen of sixty-one, or like fifteen of seventy."""
     keys = [some(f"key {number}", 32) for number in range(200)]
     shares = {
@@ -91,7 +93,7 @@ def test_others_cannot_tell_how_many_tablets_there_are() -> None:
 
 @QUICK
 @given(st.integers(1, 700), st.integers(0, 120))
-def test_the_chain_refuses_nothing_that_the_exact_limits_allow(days: int, every_days: int) -> None:
+def test_ledger_limits_are_never_stricter_than_the_exact_limits(days: int, every_days: int) -> None:
     limits = plain(Decimal(30), 3, every_days, days)
     issue = ledger_limits.issue(slip.Slip(bytes(16)), limits, bytes(32), START_MS + 1)
     assert issue.from_ms <= limits.from_ms
@@ -103,7 +105,7 @@ def test_the_chain_refuses_nothing_that_the_exact_limits_allow(days: int, every_
 
 @pytest.mark.parametrize("country", sorted(form.shipped()))
 @pytest.mark.parametrize("written", [date(2026, 1, 1), date(2027, 8, 31), date(2028, 2, 29)])
-def test_which_of_its_laws_holds_for_a_medicine_does_not_show(country: str, written: date) -> None:
+def test_ledger_limits_do_not_reveal_the_legal_category_of_a_medicine(country: str, written: date) -> None:
     """A narcotic for seven days, a controlled medicine that moves once, any other for a year: all look alike."""
     rules = form.shipped()[country]
     kinds = [kind for kind in rules.kinds if not kind.forbidden]

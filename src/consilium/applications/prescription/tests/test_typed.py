@@ -21,14 +21,14 @@ from consilium.ledger.errors import Refused
         ("1000", "1000", ""),
     ],
 )
-def test_amounts(text: str, value: str, unit: str) -> None:
+def test_a_typed_quantity_is_parsed_into_value_and_unit(text: str, value: str, unit: str) -> None:
     assert typed_orders.amount(text) == (Decimal(value), unit)
 
 
 @pytest.mark.parametrize(
     "text", ["", "capsules", "0", "-3", "1.000", "1,000 ml", "20 30", "1e9", "٣", "٣ ml"]
 )
-def test_what_is_no_amount_or_could_be_two(text: str) -> None:
+def test_an_invalid_or_ambiguous_quantity_is_rejected(text: str) -> None:
     with pytest.raises(Refused) as caught:
         typed_orders.amount(text)
     assert caught.value.code == "cli.bad_value"

@@ -43,18 +43,21 @@ async def check(
     account: bytes | None,
     tables: terminology.Tables,
 ) -> list[decision_support.Card]:
-    """Return the cards for the orders. `account` is the patient of the orders that name none.
+    """Check the orders against their patients' charts, and return the decision support cards. `account` is the patient
+    of the orders that name none.
 
     Raises Refused `cli.bad_value` if an order names another account.
     """
-    by_patient: dict[bytes | None, list[dict[str, Any]]] = {}
+    resources_by_patient: dict[bytes | None, list[dict[str, Any]]] = {}
     for position, order in enumerate(orders):
-        own = account_of(order.prescription.patient)
-        if account is not None and own not in (None, account):
+        order_account = account_of(order.prescription.patient)
+        if account is not None and order_account not in (None, account):
             raise Refused("cli.bad_value", "--chart: the order is for another patient")
-        by_patient.setdefault(own or account, []).extend(_resources(order.prescription, _id(position)))
+        resources_by_patient.setdefault(order_account or account, []).extend(
+            _resources(order.prescription, _order_id(position))
+        )
     cards = []
-    for patient, resources in by_patient.items():
+    for patient, resources in resources_by_patient.items():
         if patient is None:
             cards += decision_support.not_checked(_NO_ACCOUNT)
         else:
@@ -63,36 +66,42 @@ async def check(
     return cards
 
 
-def overridden(
-    orders: Sequence[Ordered], cards: Sequence[decision_support.Card], why: str | None
+def with_override(
+    orders: Sequence[Ordered], cards: Sequence[decision_support.Card], override_reason: str | None
 ) -> Sequence[Ordered]:
     """Add the reason to each order with a critical alert, so that the prescriber signs it and the pharmacist sees it.
 
     Raises Refused `prescription.critical_alert` if there is such an order and no reason.
     """
-    critical = {one.order: one.summary for one in cards if one.indicator == "critical"}
-    if critical and why is None:
-        raise CRITICAL_ALERT("; ".join(critical.values()))
-    found = list(orders)
+    critical_by_order = {card.order: card.summary for card in cards if card.indicator == "critical"}
+    if critical_by_order and override_reason is None:
+        raise CRITICAL_ALERT("; ".join(critical_by_order.values()))
+    updated_orders = list(orders)
     for position, order in enumerate(orders):
-        if f"MedicationRequest/{_id(position)}" in critical:
-            # The last place is left for the reason why an order is not a duplicate.
-            rules = (*order.limits.rules[: NAMES_MAX - 2], f"{OVERRIDE_PREFIX}{why}")
-            found[position] = order._replace(limits=msgspec.structs.replace(order.limits, rules=rules))
-    return found
+        if f"MedicationRequest/{_order_id(position)}" in critical_by_order:
+            # The last entry is reserved for the reason why an order is not a duplicate.
+            rules = (*order.limits.rules[: NAMES_MAX - 2], f"{OVERRIDE_PREFIX}{override_reason}")
+            updated_orders[position] = order._replace(
+                limits=msgspec.structs.replace(order.limits, rules=rules)
+            )
+    return updated_orders
 
 
-def _id(position: int) -> str:
+def _order_id(position: int) -> str:
     return f"order-{position + 1}"
 
 
-def _resources(prescription: Prescription, identifier: str) -> list[dict[str, Any]]:
+def _resources(prescription: Prescription, resource_id: str) -> list[dict[str, Any]]:
     """Return a prescription's MedicationRequest with a new id, and the Medications to which it refers."""
     document = document_of(prescription.bundle)
     requests = document.of("MedicationRequest")
-    request = next((one for one in requests if one.id == prescription.request), requests[0])
-    order = {**request.value, "id": identifier}
+    request = next((resource for resource in requests if resource.id == prescription.request), requests[0])
+    order = {**request.value, "id": resource_id}
     if (medication := document.follow(order.get("medicationReference"), request)) is None:
         return [order]
-    order["medicationReference"] = {"reference": f"Medication/{identifier}"}
-    return [order, {**medication.value, "id": identifier}, *(one.value for one in document.of("Medication"))]
+    order["medicationReference"] = {"reference": f"Medication/{resource_id}"}
+    return [
+        order,
+        {**medication.value, "id": resource_id},
+        *(medication_resource.value for medication_resource in document.of("Medication")),
+    ]

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 _TIME: Final = re.compile(r"\d{4}-\d{2}-\d{2}[T ]\d", re.ASCII)
 
 
-def past(text: str) -> int:
+def parse_past_time(text: str) -> int:
     """Parse a past date and time into milliseconds since 1970. Raises Refused `cli.bad_value`."""
     if _TIME.match(text) is None:
         raise Refused(
@@ -44,11 +44,11 @@ def past(text: str) -> int:
 
 
 def pack_sale(
-    session: Session, chosen: Node | Database, codes: Sequence[str]
+    session: Session, node: Node | Database, codes: Sequence[str]
 ) -> AbstractAsyncContextManager[Sale]:
     """Look up scanned packs without selling them. Raises Refused `application.not_offered`, `supply.*`."""
-    packs = hooks.PACKS.provider()
-    return packs(session, chosen, codes)
+    open_sale = hooks.PACKS.provider()
+    return open_sale(session, node, codes)
 
 
 class DispenseInput(NamedTuple):
@@ -65,92 +65,103 @@ class DispenseInput(NamedTuple):
     tables: terminology.Tables | None = None
     event: str = ""
 
-    async def by(
+    async def record(
         self,
-        act: Callable[..., Awaitable[SlipStatus]],
-        here: DispensingPoint,
-        found: SlipStatus,
+        operation: Callable[..., Awaitable[SlipStatus]],
+        dispensing_point: DispensingPoint,
+        status: SlipStatus,
         keep: Keep,
         *,
         at_ms: int | None = None,
     ) -> SlipStatus:
-        """Record the dispensing through `client.fill`, `report` or `supply`, as handed over now or at `at_ms`."""
-        is_unsaid = (
+        """Record the dispensing with `operation`, which is `client.fill`, `client.report` or `client.supply`.
+
+        The time of handover is `at_ms`, or else now.
+        """
+        is_unspecified = (
             self.amount is None
             and self.dispense_file is None
             and not (self.notes or self.gtins or self.event)
         )
-        if is_unsaid and act is client.fill and found.state.reported is not None:
-            return await act(here.session, found, keep=keep)
+        if is_unspecified and operation is client.fill and status.state.reported is not None:
+            return await operation(dispensing_point.session, status, keep=keep)
         # the operation raises the same error, unless the ledger has a more specific one
         with suppress(Refused):
-            found = await client.show(here.session, found)
-        handed_over = datetime.fromtimestamp((at_ms or await here.session.tip_ms()) / 1000, UTC)
-        prescription = None if found.text is None else found.text.prescription
-        states = fhir.BEING_GIVEN if act is client.report else fhir.GIVEN
-        event = self.event if at_ms is None else f"{here.session.identity.hex()}/{at_ms}"
-        dispenses = self._dispenses(prescription, handed_over, event, states)
-        if self.gtins and found.text is not None:
+            status = await client.show(dispensing_point.session, status)
+        handed_over = datetime.fromtimestamp((at_ms or await dispensing_point.session.tip_ms()) / 1000, UTC)
+        prescription = None if status.text is None else status.text.prescription
+        accepted_statuses = (
+            fhir.REPORTABLE_STATUSES if operation is client.report else fhir.HANDED_OVER_STATUSES
+        )
+        event = self.event if at_ms is None else f"{dispensing_point.session.identity.hex()}/{at_ms}"
+        dispenses = self._dispenses(prescription, handed_over, event, accepted_statuses)
+        if self.gtins and status.text is not None:
             with reading_private_data():
                 dispense_checks.require_packs(
-                    found.text, self.gtins, dispenses, self.tables or terminology.Tables()
+                    status.text, self.gtins, dispenses, self.tables or terminology.Tables()
                 )
         if self.notes:
             dispenses = [typed_orders.with_packs(dispenses[0], self.notes), *dispenses[1:]]
-        return await act(here.session, found, dispenses, tables=self.tables, keep=keep)
+        return await operation(dispensing_point.session, status, dispenses, tables=self.tables, keep=keep)
 
     async def from_packs(
         self,
-        here: DispensingPoint,
-        chosen: Node | Database,
+        dispensing_point: DispensingPoint,
+        node: Node | Database,
         codes: Sequence[str],
-        found: SlipStatus,
+        status: SlipStatus,
         keep: Keep,
     ) -> SlipStatus:
         """Fill the prescription and sell these packs atomically.
 
         The dispensing record gives the patient their receipts.
         """
-        async with pack_sale(here.session, chosen, codes) as sale:
-            given = self._replace(notes=tuple(map(str, sale.notes)), gtins=tuple(sale.gtins))
+        async with pack_sale(dispensing_point.session, node, codes) as sale:
+            input_with_packs = self._replace(notes=tuple(map(str, sale.notes)), gtins=tuple(sale.gtins))
 
-            async def fill(part: Session) -> SlipStatus:
-                return await given.by(client.fill, replace(here, session=part), found, keep)
+            async def fill(atomic_session: Session) -> SlipStatus:
+                return await input_with_packs.record(
+                    client.fill, replace(dispensing_point, session=atomic_session), status, keep
+                )
 
-            filled, _ = await as_one(here.session, fill, sale.sell)
-        done: SlipStatus = filled
-        return done
+            fill_result, _ = await as_one(dispensing_point.session, fill, sale.sell)
+        new_status: SlipStatus = fill_result
+        return new_status
 
     def dispenses(self, prescription: Prescription, handed_over: datetime) -> list[Dispense]:
         """Return the dispenses that a fill would record, before any packs are added."""
-        return self._dispenses(prescription, handed_over, self.event, fhir.GIVEN)
+        return self._dispenses(prescription, handed_over, self.event, fhir.HANDED_OVER_STATUSES)
 
     def _dispenses(
-        self, prescription: Prescription | None, handed_over: datetime, event: str, states: Collection[str]
+        self,
+        prescription: Prescription | None,
+        handed_over: datetime,
+        event: str,
+        accepted_statuses: Collection[str],
     ) -> list[Dispense]:
         if self.dispense_file is None:
             return [typed_orders.dispense(self._substituted(prescription), self.amount, handed_over, event)]
-        given = self.dispense_file
+        dispense_file = self.dispense_file
         raw, source = (
-            (given, "the request")
-            if isinstance(given, bytes)
-            else (read_given(given, DOCUMENT_BYTES_MAX), str(given))
+            (dispense_file, "the request")
+            if isinstance(dispense_file, bytes)
+            else (read_given(dispense_file, DOCUMENT_BYTES_MAX), str(dispense_file))
         )
         recognition.refuse_other_formats(raw, expected="a FHIR R4 MedicationDispense")
-        every = fhir.read_dispenses(raw, states=states)
+        all_dispenses = fhir.read_dispenses(raw, states=accepted_statuses)
         # A resource id is local to one system, so only business identifiers show that an order is another one.
-        order = () if prescription is None else fhir.identifiers_of(prescription)
-        found = fhir.read_dispenses(raw, order, states=states)
-        if not found:
-            raise OTHER_ORDER(f"{source} has no MedicationDispense for {', '.join(order)}")
-        if len(found) < len(every):
+        order_identifiers = () if prescription is None else fhir.identifiers_of(prescription)
+        matching_dispenses = fhir.read_dispenses(raw, order_identifiers, states=accepted_statuses)
+        if not matching_dispenses:
+            raise OTHER_ORDER(f"{source} has no MedicationDispense for {', '.join(order_identifiers)}")
+        if len(matching_dispenses) < len(all_dispenses):
             strict.note(
-                f"{len(every) - len(found)} dispenses in the file are for other orders, and were not recorded."
+                f"{len(all_dispenses) - len(matching_dispenses)} dispenses in the file are for other orders, and were not recorded."
             )
-        if self.amount is None or len(found) != 1:
-            return found
-        amount, unit = typed_orders.counted(self.amount)
-        return [msgspec.structs.replace(found[0], amount=amount, unit=unit)]
+        if self.amount is None or len(matching_dispenses) != 1:
+            return matching_dispenses
+        amount, unit = typed_orders.normalise_amount(self.amount)
+        return [msgspec.structs.replace(matching_dispenses[0], amount=amount, unit=unit)]
 
     def _substituted(self, prescription: Prescription | None) -> Prescription | None:
         """Return the prescription with the scanned packs as its product, unless they are the ordered product."""

@@ -30,7 +30,7 @@ from consilium.appkit import (
 )
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus, Unfinished
-from consilium.applications.prescription.client.queries import known, read_note
+from consilium.applications.prescription.client.queries import cached_state, read_note
 from consilium.applications.prescription.client.submission import Interrupted, Keep, redeliver
 from consilium.applications.prescription.errors import GIVEN_MEANWHILE
 from consilium.applications.prescription.formats.slip_files import FOLDER
@@ -42,9 +42,9 @@ from consilium.applications.prescription.workflows.slip_store import SlipStore
 from consilium.client import Outbox, RefusedByLedger, Session, Wallet, is_erased
 from consilium.ledger.api import Refused
 
-ELSEWHERE: Final = frozenset({contract.NOT_THE_HOLDER.code, contract.WITH_A_PHARMACY.code})
+HELD_ELSEWHERE_CODES: Final = frozenset({contract.NOT_THE_HOLDER.code, contract.WITH_A_PHARMACY.code})
 """The errors to which the holding pharmacy's name is added."""
-MOMENT_MS: Final = 60_000
+REPEAT_WINDOW_MS: Final = 60_000
 """The window in which a second fill may be an accidental repeat of the first."""
 WHO: Final = {
     "client": "rejected by this client before anything was sent",
@@ -83,8 +83,9 @@ def desk(
 
 
 def onlooker(node: Node) -> Signer:
-    """Return the node's institution as the reader, or else a throwaway wallet, in which case the slip's key gives
-    access.
+    """Return the signer for a read-only command.
+
+    This is the node's institution if there is one. Otherwise it is a throwaway wallet, and the slip's key gives access.
     """
     try:
         return Signer(node.institution())
@@ -98,9 +99,9 @@ async def with_current_state(
     session: Session, slip: View, perform: Callable[[SlipStatus], Awaitable[SlipStatus]]
 ) -> SlipStatus:
     """Run `perform` on the slip's current state, and retry once if a concurrent operation has changed it."""
-    found = await client.look(session, slip)
+    status = await client.look(session, slip)
     try:
-        return await perform(found)
+        return await perform(status)
     except RefusedByLedger as refusal:
         if refusal.code != contract.UNKNOWN.code:
             raise
@@ -139,115 +140,127 @@ class DispensingPoint:
         saved = SlipStore(desk.database or StoreLocation(desk.folder / FOLDER))
         return cls(desk.session, saved, Report(as_json=True))
 
-    async def give(self, typed: str, perform: Callable[[SlipStatus, Keep], Awaitable[SlipStatus]]) -> Answer:
-        """Like `act`, but reject what looks like an accidental repeat of a fill.
+    async def dispense(
+        self, slip_reference: str, perform: Callable[[SlipStatus, Keep], Awaitable[SlipStatus]]
+    ) -> Answer:
+        """Run a dispensing operation like `act`, but reject what looks like an accidental repeat of the last fill.
 
         Raises Refused `prescription.given_meanwhile`.
         """
-        known = await self.slips.known(await self.slips.find(typed), began_s())
+        known_version = await self.slips.operation_count_at(await self.slips.find(slip_reference), began_s())
 
-        async def once(found: SlipStatus, keep: Keep) -> SlipStatus:
-            state, time_ms = found.state, await self.session.tip_ms()
-            gave_last = state.last is not None and state.last.pharmacy == self.session.identity
-            is_newest = gave_last and state.reported is None and time_ms < state.acted_ms + MOMENT_MS
-            if is_newest and found.number > known:
-                _, seen = await self.save(found)  # the user has now been warned, so a repeat is deliberate
-                raise GIVEN_MEANWHILE(status_text.short_status(seen))
-            return await perform(found, keep)
+        async def perform_unless_repeat(status: SlipStatus, keep: Keep) -> SlipStatus:
+            state, time_ms = status.state, await self.session.tip_ms()
+            is_last_dispenser = state.last is not None and state.last.pharmacy == self.session.identity
+            was_just_filled = (
+                is_last_dispenser and state.reported is None and time_ms < state.acted_ms + REPEAT_WINDOW_MS
+            )
+            if was_just_filled and status.number > known_version:
+                _, summary = await self.save(
+                    status
+                )  # the user has now been warned, so a repeat is deliberate
+                raise GIVEN_MEANWHILE(status_text.short_status(summary))
+            return await perform(status, keep)
 
-        return await self.act(typed, once)
+        return await self.act(slip_reference, perform_unless_repeat)
 
-    async def act(self, typed: str, perform: Callable[[SlipStatus, Keep], Awaitable[SlipStatus]]) -> Answer:
+    async def act(
+        self, slip_reference: str, perform: Callable[[SlipStatus, Keep], Awaitable[SlipStatus]]
+    ) -> Answer:
         """Run an operation on a slip, save its new state and describe it."""
-        slip = await self.slips.find(typed)
+        slip = await self.slips.find(slip_reference)
         with with_error_origin(self.report):
-            done = await self.resume(slip)
-            if done is None:
-                done = await self._performed(slip, perform)
+            status = await self.resume(slip)
+            if status is None:
+                status = await self._perform(slip, perform)
             else:
                 self.report.note(
                     "The previous operation on this slip was unconfirmed but did take effect. Nothing new "
                     "was submitted."
                 )
-        return await self.answer(done)
+        return await self.answer(status)
 
-    async def issue(self, make: Callable[[Keep], Awaitable[SlipStatus]]) -> SlipStatus:
+    async def issue(self, submit: Callable[[Keep], Awaitable[SlipStatus]]) -> SlipStatus:
         """Issue a prescription. If the outcome is unknown, save the slip and tell the user how to check it."""
         try:
-            return await make(self.slips)
+            return await submit(self.slips)
         except Interrupted as interrupted:
-            called = await self.slips.keep(interrupted.unfinished.slip())
+            local_name = await self.slips.save_summary(interrupted.unfinished.slip())
             self.report.note(
                 "It is not yet known whether the transaction committed. Do not prescribe it again: "
-                f"`consilium prescription show --slip {called}` checks and shows the slip."
+                f"`consilium prescription show --slip {local_name}` checks and shows the slip."
             )
             raise
 
-    async def show(self, typed: str, *, whole: bool) -> tuple[SlipStatus, Answer]:
-        """Return a slip's content and status. With `whole`, save the full slip and not only its view."""
-        slip = await self.slips.find(typed)
-        finished = await self.resume(slip)
-        found = finished or await self.opened(await client.look(self.session, slip))
-        answer = await self.answer(found, whole=whole)
-        if finished is not None and type(finished.slip) is not type(slip):
-            code = finished.slip.code  # it was issued, but its code was never shown
+    async def show(self, slip_reference: str, *, save_full_slip: bool) -> tuple[SlipStatus, Answer]:
+        """Return a slip's content and status. With `save_full_slip`, save the full slip and not only its view."""
+        slip = await self.slips.find(slip_reference)
+        resumed_status = await self.resume(slip)
+        status = resumed_status or await self.with_text(await client.look(self.session, slip))
+        answer = await self.answer(status, save_full_slip=save_full_slip)
+        if resumed_status is not None and type(resumed_status.slip) is not type(slip):
+            code = resumed_status.slip.code  # it was issued, but its code was never shown
             answer = Answer({**answer.value, "code": code}, f"{answer.shown}\nSlip: {code}")
-        return found, answer
+        return status, answer
 
-    async def answer(self, found: SlipStatus, *, whole: bool = False) -> Answer:
+    async def answer(self, status: SlipStatus, *, save_full_slip: bool = False) -> Answer:
         """Save a slip's current state and describe it."""
-        name, seen = await self.save(found, whole=whole)
-        seen = await self.with_refill_warnings(found.slip, seen)
-        return Answer(value(name, seen), status_text.describe_status(seen))
+        name, summary = await self.save(status, save_full_slip=save_full_slip)
+        summary = await self.with_refill_warnings(status.slip, summary)
+        return Answer(summary_json(name, summary), status_text.describe_status(summary))
 
-    async def with_refill_warnings(self, slip: View, seen: Seen) -> Seen:
+    async def with_refill_warnings(self, slip: View, summary: Seen) -> Seen:
         """Add a note for each of the patient's other saved slips whose last fill is not yet due for a refill."""
         try:
-            warnings = await self.slips.early_refills(slip, seen)
+            warnings = await self.slips.early_refills(slip, summary)
         except Refused as refusal:  # The operation has committed, so another slip's file must not fail it.
             warnings = (f"The other saved slips were not checked for an early refill: {refusal.words}",)
-        return msgspec.structs.replace(seen, notes=(*seen.notes, *warnings))
+        return msgspec.structs.replace(summary, notes=(*summary.notes, *warnings))
 
-    async def save(self, found: SlipStatus, *, whole: bool = False) -> tuple[str, Seen]:
+    async def save(self, status: SlipStatus, *, save_full_slip: bool = False) -> tuple[str, Seen]:
         """Save a slip's current state, and return its local name and its summary for lists."""
-        found = await self.opened(found)
-        time_ms, before = await self.session.tip_ms(), await self.slips.seen(found.slip)
-        seen = status_text.seen(found, time_ms, before, await self._reported(found))
-        patient = () if found.text is None else found.text.prescription.patient
-        account = account_of(patient) if self.slips.is_in_database else None
+        status = await self.with_text(status)
+        time_ms, previous_summary = await self.session.tip_ms(), await self.slips.last_summary(status.slip)
+        summary = status_text.summarise(
+            status, time_ms, previous_summary, await self._reported_quantity(status)
+        )
+        patient_identifiers = () if status.text is None else status.text.prescription.patient
+        account = account_of(patient_identifiers) if self.slips.is_in_database else None
         if account is not None and await is_erased(self.session, account):
-            return await self.slips.discard(found.slip), seen
-        return await self.slips.keep(found.slip, seen, whole=whole, patient=patient), seen
+            return await self.slips.discard(status.slip), summary
+        return await self.slips.save_summary(
+            status.slip, summary, save_full_slip=save_full_slip, patient_identifiers=patient_identifiers
+        ), summary
 
-    async def _reported(self, found: SlipStatus) -> Decimal:
+    async def _reported_quantity(self, status: SlipStatus) -> Decimal:
         """Return the quantity that the pharmacy has reported as pending, or 0 if it is unavailable."""
-        if found.text is None or found.state.reported is None:
+        if status.text is None or status.state.reported is None:
             return Decimal(0)
         try:
-            note = await read_note(self.session, found, contract.REPORT_LETTER, ())
+            note = await read_note(self.session, status, contract.REPORT_LETTER, ())
         except Refused as refusal:
             self.report.note(f"Cannot read the pending dispensing: {refusal.words}")
             return Decimal(0)
         return note.entries[-1].amount if note.entries else Decimal(0)
 
-    async def opened(self, found: SlipStatus) -> SlipStatus:
-        """Add the decrypted prescription to a slip.
+    async def with_text(self, status: SlipStatus) -> SlipStatus:
+        """Return a slip's status with its decrypted prescription.
 
-        If it is unavailable or invalid, warn and keep the ledger state.
+        If the prescription is unavailable or invalid, warn and return the status unchanged.
         """
-        if found.text is not None:
-            return found
+        if status.text is not None:
+            return status
         try:
-            return await client.show(self.session, found)
+            return await client.show(self.session, status)
         except Refused as refusal:
             self.report.note(f"Cannot read the prescription: {refusal.words}")
-            return found
+            return status
 
-    async def _performed(
+    async def _perform(
         self, slip: View, perform: Callable[[SlipStatus, Keep], Awaitable[SlipStatus]]
     ) -> SlipStatus:
         try:
-            return await with_current_state(self.session, slip, lambda found: perform(found, self.slips))
+            return await with_current_state(self.session, slip, lambda status: perform(status, self.slips))
         except Interrupted:
             self.report.note(
                 "It is not yet known whether the transaction committed. Repeat the same command: it takes "
@@ -255,10 +268,10 @@ class DispensingPoint:
             )
             raise
         except Refused as refusal:
-            if refusal.code in ELSEWHERE:
-                found = await client.look(self.session, slip)
-                if found.state.pharmacy is not None:
-                    refusal.detail = f"{refusal.words} {found.state.pharmacy.hex()} holds it."
+            if refusal.code in HELD_ELSEWHERE_CODES:
+                status = await client.look(self.session, slip)
+                if status.state.pharmacy is not None:
+                    refusal.detail = f"{refusal.words} {status.state.pharmacy.hex()} holds it."
             raise
 
     async def resume(self, slip: View) -> SlipStatus | None:
@@ -268,14 +281,16 @@ class DispensingPoint:
             return None
         slip = unfinished.slip()  # The entry may hold the whole slip, even if the caller has only its view.
         await redeliver(self.session, slip, unfinished)
-        found = await self.opened(await client.look(self.session, slip))
+        status = await self.with_text(await client.look(self.session, slip))
         await outbox.complete()
-        return found
+        return status
 
 
-def counter(session: Session, chosen: Node, report: Report, folder: Path | None) -> DispensingPoint:
+def dispensing_point_for(
+    session: Session, node: Node, report: Report, folder: Path | None
+) -> DispensingPoint:
     """Create a command's context, using the `--slips` folder or else the institution's database."""
-    return DispensingPoint(session, SlipStore(StoreLocation.of(session, chosen, FOLDER, folder)), report)
+    return DispensingPoint(session, SlipStore(StoreLocation.of(session, node, FOLDER, folder)), report)
 
 
 async def portal_dispensing_point(desk: Desk, task: contract.Task) -> DispensingPoint:
@@ -284,33 +299,39 @@ async def portal_dispensing_point(desk: Desk, task: contract.Task) -> Dispensing
     Raises Refused `prescription.not_accredited` unless they may do the task.
     """
     time_ms = await desk.session.tip_ms()
-    if not await known(desk.session, {}).judge(lambda state: contract.may(state, desk.person, task, time_ms)):
+    if not await cached_state(desk.session, {}).judge(
+        lambda state: contract.may(state, desk.person, task, time_ms)
+    ):
         raise contract.NOT_ACCREDITED(f"{desk.person.hex()} to {task}")
     return DispensingPoint.at(desk)
 
 
-def value(called: str, seen: Seen) -> dict[str, Any]:
+def summary_json(local_name: str, summary: Seen) -> dict[str, Any]:
     """Return a slip's summary as JSON fields, with its local name."""
-    return {"slip": called, **msgspec.to_builtins(seen), "says": status_text.short_status(seen)}
+    return {"slip": local_name, **msgspec.to_builtins(summary), "says": status_text.short_status(summary)}
 
 
 @contextmanager
-def with_error_origin(report: Report, done: Answer | None = None) -> Iterator[None]:
+def with_error_origin(report: Report, partial_answer: Answer | None = None) -> Iterator[None]:
     """Add the origin to prescription errors: this client, its check of decrypted data, or the ledger.
 
-    `done` holds results that were completed before the error, and is reported with it.
+    `partial_answer` holds results that were completed before the error, and is reported with it.
     """
     try:
         yield
     except Refused as refusal:
         if not refusal.code.startswith("prescription."):
             raise
-        who = client.refused_by(refusal)
-        if done is None:
-            report.stands({"refused_by": who})
+        origin = client.refused_by(refusal)
+        if partial_answer is None:
+            report.stands({"refused_by": origin})
         else:
-            shown = done.shown
-            report.stands({**done.value, "refused_by": who}, lambda console: console.print(shown))
-        said = refusal.words
-        told = said if said.startswith("the ledger refused") else f"{WHO[who]}: {said}"
-        raise Refused(refusal.code, told, refusal.entry) from None
+            partial_output = partial_answer.shown
+            report.stands(
+                {**partial_answer.value, "refused_by": origin}, lambda console: console.print(partial_output)
+            )
+        error_text = refusal.words
+        message = (
+            error_text if error_text.startswith("the ledger refused") else f"{WHO[origin]}: {error_text}"
+        )
+        raise Refused(refusal.code, message, refusal.entry) from None

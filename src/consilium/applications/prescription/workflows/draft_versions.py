@@ -10,29 +10,36 @@ from consilium.applications.prescription.model.draft import Draft
 
 
 class Relation(IntEnum):
-    """What a waiting draft is to a new one, in order of certainty."""
+    """How a waiting draft relates to a new one. The values are ordered by how certainly the new draft replaces it."""
 
     NONE = 0
     SIMILAR = 1
     EARLIER_VERSION = 2
 
 
-def relation(waiting: Draft, new: Iterable[Draft]) -> Relation:
+def relation(waiting_draft: Draft, new_drafts: Iterable[Draft]) -> Relation:
     """Return the closest relation of a waiting draft to any of the new ones."""
-    return max((_relation(waiting, one) for one in new), default=Relation.NONE)
+    return max((_relation(waiting_draft, new_draft) for new_draft in new_drafts), default=Relation.NONE)
 
 
-def _relation(waiting: Draft, new: Draft) -> Relation:
-    old_order, new_order = waiting.text.prescription, new.text.prescription
-    if (waiting.patient or display.patient_of(old_order)) != (new.patient or display.patient_of(new_order)):
+def _relation(waiting_draft: Draft, new_draft: Draft) -> Relation:
+    old_order, new_order = waiting_draft.text.prescription, new_draft.text.prescription
+    if (waiting_draft.patient or display.patient_of(old_order)) != (
+        new_draft.patient or display.patient_of(new_order)
+    ):
         return Relation.NONE
     is_same_medication = old_order.medicine == new_order.medicine
-    old_names, new_names = set(fhir.identifiers_of(old_order)), set(fhir.identifiers_of(new_order))
-    if old_names and new_names:
-        if old_names.isdisjoint(new_names):
+    old_identifiers, new_identifiers = (
+        set(fhir.identifiers_of(old_order)),
+        set(fhir.identifiers_of(new_order)),
+    )
+    if old_identifiers and new_identifiers:
+        if old_identifiers.isdisjoint(new_identifiers):
             return Relation.NONE
         # The medications of one prescription can share its number.
-        is_certain = is_same_medication or (old_names == new_names and len(waiting.siblings) <= 1)
+        is_certain = is_same_medication or (
+            old_identifiers == new_identifiers and len(waiting_draft.siblings) <= 1
+        )
         return Relation.EARLIER_VERSION if is_certain else Relation.SIMILAR
     # Many systems number the resources of each document from 1, so an id proves nothing.
     has_same_id = old_order.request == new_order.request != fhir.DEFAULT_REQUEST_ID

@@ -1,10 +1,10 @@
 """Export a prescription as FHIR R4 MedicationRequest, MedicationDispense and Task resources.
 
-    request = write_request(found, time_ms)       # the order, with its current status
-    dispenses = write_dispenses(found)            # a Bundle of all dispensings so far
-    task = write_task(found, time_ms)             # its status, its holder and the remaining quantity
+For example, `write_request(status, time_ms)` returns the order with its current status, `write_dispenses(status)`
+returns a Bundle of all dispensings so far, and `write_task(status, time_ms)` returns a Task with the holder and the
+remaining quantity.
 
-`found` is the result of `client.show` for a caller who may decrypt the prescription. Resources that a doctor or
+`status` is the result of `client.show` for a caller who may decrypt the prescription. Resources that a doctor or
 pharmacy wrote are preserved, including unknown elements. `as_xml` converts any of the results to XML.
 """
 
@@ -28,7 +28,7 @@ from consilium.formats import encode_document as encoded, xml_of
 from consilium.ledger.api import Refused
 
 TASK_CODES: Final = "http://hl7.org/fhir/CodeSystem/task-code"
-OTHER: Final = "urn:consilium:prescription"
+LOCAL_CODE_SYSTEM: Final = "urn:consilium:prescription"
 """The code system for concepts that have no FHIR code."""
 
 
@@ -51,50 +51,56 @@ _STATES: Final[dict[State, _StatusCodes]] = {
 }
 
 
-def write_request(found: SlipStatus, time_ms: int) -> bytes:
+def write_request(status: SlipStatus, time_ms: int) -> bytes:
     """Return the doctor's MedicationRequest with its status at the given block time."""
-    request = dict(_original(_text(found).prescription))
-    words = _STATES[state_of(found, time_ms)]
+    request = dict(_original_request(_text(status).prescription))
+    status_codes = _STATES[state_of(status, time_ms)]
     # In FHIR, `cancelled` implies that nothing has been dispensed.
-    is_begun = words.request == "cancelled" and bool(found.given)
-    request["status"] = "stopped" if is_begun else words.request
-    if words.request not in ("active", "completed"):
-        request["statusReason"] = {"text": words.text}
+    is_begun = status_codes.request == "cancelled" and bool(status.given)
+    request["status"] = "stopped" if is_begun else status_codes.request
+    if status_codes.request not in ("active", "completed"):
+        request["statusReason"] = {"text": status_codes.text}
     return encoded(request)
 
 
-def write_dispenses(found: SlipStatus) -> bytes:
+def write_dispenses(status: SlipStatus) -> bytes:
     """Return a Bundle of all dispensings, including emergency supplies. Reversed ones are `entered-in-error`."""
-    prescription = _text(found).prescription
-    fillings: list[tuple[bytes, list[dict[str, Any]]]] = []
-    if found.note is not None:
-        for entry, resources in zip(found.note.entries, found.note.resources, strict=True):
+    prescription = _text(status).prescription
+    fills: list[tuple[bytes, list[dict[str, Any]]]] = []
+    if status.note is not None:
+        for entry, resources in zip(status.note.entries, status.note.resources, strict=True):
             if entry.act == "reverse":
-                mine = [made for pharmacy, made in fillings if pharmacy == entry.pharmacy]
-                standing = [made for made in mine if made and made[0]["status"] == "completed"]
-                for one in standing[-1] if standing else []:
-                    one["status"] = "entered-in-error"
-            else:
-                raws = [*resources, *[b""] * len(entry.dispenses)]
-                made = [
-                    dispense_resource(prescription, entry, *one)
-                    for one in zip(entry.dispenses, raws, strict=False)
+                pharmacy_fills = [
+                    fill_resources for pharmacy, fill_resources in fills if pharmacy == entry.pharmacy
                 ]
-                fillings.append((entry.pharmacy, made))
-    entries = [{"resource": one} for _, made in fillings for one in made]
+                unreversed_fills = [
+                    fill_resources
+                    for fill_resources in pharmacy_fills
+                    if fill_resources and fill_resources[0]["status"] == "completed"
+                ]
+                for resource in unreversed_fills[-1] if unreversed_fills else []:
+                    resource["status"] = "entered-in-error"
+            else:
+                raw_resources = [*resources, *[b""] * len(entry.dispenses)]
+                fill_resources = [
+                    dispense_resource(prescription, entry, *dispense_and_raw)
+                    for dispense_and_raw in zip(entry.dispenses, raw_resources, strict=False)
+                ]
+                fills.append((entry.pharmacy, fill_resources))
+    entries = [{"resource": resource} for _, fill_resources in fills for resource in fill_resources]
     return encoded(
         {"resourceType": "Bundle", "type": "collection", **({"entry": entries} if entries else {})}
     )
 
 
-def write_task(found: SlipStatus, time_ms: int) -> bytes:
+def write_task(status: SlipStatus, time_ms: int) -> bytes:
     """Return a Task with the prescription's status at the given block time."""
-    text = _text(found)
+    text = _text(status)
     limits = text.limits
     task: dict[str, Any] = {
         "resourceType": "Task",
         "id": text.prescription.request,
-        **task_status(found, time_ms),
+        **task_status(status, time_ms),
         "intent": "order",
         "code": {"coding": [{"system": TASK_CODES, "code": "fulfill"}]},
         "focus": {"reference": f"MedicationRequest/{text.prescription.request}"},
@@ -102,12 +108,12 @@ def write_task(found: SlipStatus, time_ms: int) -> bytes:
         "requester": _institution(text.clinic),
         "restriction": {"period": {"start": _instant(limits.from_ms), "end": _instant(limits.until_ms - 1)}},
         "output": [
-            _quantity("given", found.given or Fraction(0), limits.unit),
-            _quantity("left", found.left or Fraction(0), limits.unit),
+            _quantity("given", status.given or Fraction(0), limits.unit),
+            _quantity("left", status.left or Fraction(0), limits.unit),
         ],
     }
-    if found.state.pharmacy is not None:
-        task["owner"] = _institution(found.state.pharmacy)
+    if status.state.pharmacy is not None:
+        task["owner"] = _institution(status.state.pharmacy)
     return encoded(task)
 
 
@@ -117,10 +123,10 @@ def dispense_resource(
     """Return the pharmacy's original MedicationDispense, or rebuild it from the signed entry if it was dropped."""
     with suppress(Refused):
         originals = document_of(raw).of("MedicationDispense") if raw else []
-        for one in originals:
-            if one.id in ("", dispense.id):
-                return one.value | {"status": "completed"}
-    made: dict[str, Any] = {
+        for original in originals:
+            if original.id in ("", dispense.id):
+                return original.value | {"status": "completed"}
+    resource: dict[str, Any] = {
         "resourceType": "MedicationDispense",
         "id": dispense.id,
         "status": "completed",
@@ -130,34 +136,41 @@ def dispense_resource(
         "whenHandedOver": _instant(entry.time_ms),
     }
     if dispense.amount is not None:
-        made["quantity"] = {"value": dispense.amount, **({"unit": dispense.unit} if dispense.unit else {})}
+        resource["quantity"] = {
+            "value": dispense.amount,
+            **({"unit": dispense.unit} if dispense.unit else {}),
+        }
     if entry.act == "supply":
-        made["note"] = [{"text": "emergency supply, recorded afterwards"}]
-    return made
+        resource["note"] = [{"text": "emergency supply, recorded afterwards"}]
+    return resource
 
 
-def task_status(found: SlipStatus, time_ms: int) -> dict[str, Any]:
+def task_status(status: SlipStatus, time_ms: int) -> dict[str, Any]:
     """Return a Task's `status` and `businessStatus`, for which the ledger's state is enough."""
-    words = _STATES[state_of(found, time_ms)]
-    return {"status": words.task, "businessStatus": {"text": words.text}}
+    status_codes = _STATES[state_of(status, time_ms)]
+    return {"status": status_codes.task, "businessStatus": {"text": status_codes.text}}
 
 
-def write_all(found: SlipStatus, time_ms: int) -> bytes:
+def write_all(status: SlipStatus, time_ms: int) -> bytes:
     """Return the request, the dispenses and the task in one Bundle."""
     request, dispenses, task = (
-        json.loads(written, parse_float=Decimal)
-        for written in (write_request(found, time_ms), write_dispenses(found), write_task(found, time_ms))
+        json.loads(resource_json, parse_float=Decimal)
+        for resource_json in (
+            write_request(status, time_ms),
+            write_dispenses(status),
+            write_task(status, time_ms),
+        )
     )
     entries = [{"resource": request}, *dispenses.get("entry", []), {"resource": task}]
     return encoded({"resourceType": "Bundle", "type": "collection", "entry": entries})
 
 
-def as_xml(written: bytes) -> bytes:
+def as_xml(resource_json: bytes) -> bytes:
     """Convert a JSON resource to XML. Raises Refused `prescription.bad_document` if it has elements that are not in
     R4.
     """
     try:
-        return xml_of(json.loads(written, parse_float=Decimal)).encode()
+        return xml_of(json.loads(resource_json, parse_float=Decimal)).encode()
     except (KeyError, TypeError, AttributeError) as error:
         raise BAD_DOCUMENT(f"{error} is not an R4 element, so it cannot be written as XML") from None
 
@@ -165,25 +178,28 @@ def as_xml(written: bytes) -> bytes:
 # --- internals --------------------------------------------------------------------------------------------------------
 
 
-def _text(found: SlipStatus) -> Text:
-    if found.text is None:
+def _text(status: SlipStatus) -> Text:
+    if status.text is None:
         raise BAD_DOCUMENT("the caller is not allowed to read the prescription")
-    return found.text
+    return status.text
 
 
-def _original(prescription: Prescription) -> dict[str, Any]:
+def _original_request(prescription: Prescription) -> dict[str, Any]:
     """Return the MedicationRequest from the doctor's document."""
-    found = document_of(prescription.bundle).of("MedicationRequest")
-    named = [one for one in found if one.id == prescription.request]
-    if not found:
-        raise BAD_DOCUMENT("it has no MedicationRequest")
-    return (named or found)[0].value
+    requests = document_of(prescription.bundle).of("MedicationRequest")
+    matching_requests = [request for request in requests if request.id == prescription.request]
+    if not requests:
+        raise BAD_DOCUMENT("the document has no MedicationRequest")
+    return (matching_requests or requests)[0].value
 
 
 def _quantity(name: str, amount: Fraction, unit: str) -> dict[str, Any]:
     value = round(Decimal(amount.numerator) / amount.denominator, 6).normalize()
     quantity = {"value": value + 0 if value else 0, **({"unit": unit} if unit else {})}
-    return {"type": {"coding": [{"system": OTHER, "code": name}], "text": name}, "valueQuantity": quantity}
+    return {
+        "type": {"coding": [{"system": LOCAL_CODE_SYSTEM, "code": name}], "text": name},
+        "valueQuantity": quantity,
+    }
 
 
 def _institution(identity: bytes) -> dict[str, Any]:

@@ -24,7 +24,7 @@ NO_SLIP: Final = bytes(32)
 
 
 @contextmanager
-def naming(source: object) -> Iterator[None]:
+def errors_naming_file(source: object) -> Iterator[None]:
     """Add the file's name to an error about its content, if `source` is a file."""
     try:
         yield
@@ -50,29 +50,29 @@ async def new_orders(
     """
     if len(orders) == 1 or replaces is not None:
         return orders
-    new, duplicates, time_ms = [], [], await session.tip_ms()
+    unissued_orders, duplicate_errors, time_ms = [], [], await session.tip_ms()
     for order in orders:
         try:
             await order_marks.reserve(session, order.prescription, NO_SLIP, None, review, time_ms)
-            new.append(order)
+            unissued_orders.append(order)
         except Refused as refusal:
             if refusal.code != DUPLICATE_ORDER.code:
                 raise
-            duplicates.append(refusal)
+            duplicate_errors.append(refusal)
             on_skipped(fhir.Order(order.prescription, ALREADY_ISSUED, ()))
-    if not new:
-        raise duplicates[0]
-    return new
+    if not unissued_orders:
+        raise duplicate_errors[0]
+    return unissued_orders
 
 
 async def issue(
-    here: DispensingPoint, doctor: Wallet, order: Ordered, replaces: View | None, review: Review
+    dispensing_point: DispensingPoint, doctor: Wallet, order: Ordered, replaces: View | None, review: Review
 ) -> SlipStatus:
-    """Issue an order. Retry once if a different order took one of its marks at the same moment."""
+    """Issue an order. Retry once if a concurrent order took the state key of one of its duplicate marks."""
 
     async def attempt(keep: Keep) -> SlipStatus:
         return await client.issue(
-            here.session,
+            dispensing_point.session,
             doctor,
             order.prescription,
             order.limits,
@@ -82,8 +82,8 @@ async def issue(
         )
 
     try:
-        return await here.issue(attempt)
+        return await dispensing_point.issue(attempt)
     except Refused as refusal:
         if refusal.code != contract.PLACE_TAKEN.code:
             raise
-    return await here.issue(attempt)
+    return await dispensing_point.issue(attempt)

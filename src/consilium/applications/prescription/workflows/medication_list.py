@@ -19,12 +19,12 @@ from consilium.applications.prescription.formats.interactions import Interaction
 from consilium.applications.prescription.formats.slip_files import Kept
 from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.workflows import status_text
-from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint, value
+from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint, summary_json
 from consilium.client import in_parts
 from consilium.ledger.api import Refused
 
 COLUMNS: Final = ("medicine", "status", "last day", "slip")
-OF_SEVERAL: Final = ("patient", "medicine", "status", "last day", "slip")
+COLUMNS_WITH_PATIENT: Final = ("patient", "medicine", "status", "last day", "slip")
 
 
 class Medicine(NamedTuple):
@@ -43,125 +43,142 @@ class Medicine(NamedTuple):
 # --- sources ----------------------------------------------------------------------------------------------------------
 
 
-async def of_slips(here: DispensingPoint, doctor: bytes | None = None) -> list[Medicine]:
+async def of_slips(dispensing_point: DispensingPoint, doctor: bytes | None = None) -> list[Medicine]:
     """Return the current status of all saved slips, or of those that one doctor prescribed."""
 
-    time_ms = await here.session.tip_ms()
+    time_ms = await dispensing_point.session.tip_ms()
 
-    async def look(called: str, kept: Kept) -> tuple[str, Seen | None]:
-        if kept.seen is not None and time_ms >= kept.seen.until_ms + contract.KEPT_MS:
-            return called, _ended(kept.seen, time_ms)  # its state can no longer change
+    async def refresh(local_name: str, stored_slip: Kept) -> tuple[str, Seen | None]:
+        if stored_slip.seen is not None and time_ms >= stored_slip.seen.until_ms + contract.RETENTION_MS:
+            return local_name, _final_summary(stored_slip.seen, time_ms)  # its state can no longer change
         try:
-            found = await client.look(here.session, kept.slip())
+            status = await client.look(dispensing_point.session, stored_slip.slip())
         except Refused as refusal:
             if refusal.code != contract.UNKNOWN.code:
                 raise
-            return called, None if kept.seen is None else _ended(kept.seen, time_ms)
-        _, seen = await here.save(found)
-        return called, seen
+            return local_name, None if stored_slip.seen is None else _final_summary(stored_slip.seen, time_ms)
+        _, summary = await dispensing_point.save(status)
+        return local_name, summary
 
-    looked = await in_parts(await here.slips.each(), lambda one: look(*one))
+    named_summaries = await in_parts(
+        await dispensing_point.slips.all_slips(), lambda named_slip: refresh(*named_slip)
+    )
     return [
-        _of_slip(called, seen)
-        for called, seen in looked
-        if seen is not None and (doctor is None or seen.doctor == doctor.hex())
+        _of_slip(local_name, summary)
+        for local_name, summary in named_summaries
+        if summary is not None and (doctor is None or summary.doctor == doctor.hex())
     ]
 
 
-def with_chart(found: Sequence[Medicine], path: Path) -> list[Medicine]:
+def with_chart(medicines: Sequence[Medicine], path: Path) -> list[Medicine]:
     """Add a chart's medications to the list, skipping those that already have a slip."""
-    known = {one.request for one in found if one.request}
-    charted = [
+    known_requests = {medicine.request for medicine in medicines if medicine.request}
+    chart_medicines = [
         Medicine(
-            name=one.medicine,
-            products=one.products,
-            became=f"in the chart: {one.status}",
+            name=chart_medication.medicine,
+            products=chart_medication.products,
+            became=f"in the chart: {chart_medication.status}",
             last_day="",
             slip="",
-            request=one.request,
-            is_taken=one.status not in chart.ENDED,
-            value={"medicine": one.medicine, "products": one.products, "status": one.status},
+            request=chart_medication.request,
+            is_taken=chart_medication.status not in chart.ENDED,
+            value={
+                "medicine": chart_medication.medicine,
+                "products": chart_medication.products,
+                "status": chart_medication.status,
+            },
         )
-        for one in chart.medicines(path)
-        if one.request not in known
+        for chart_medication in chart.medicines(path)
+        if chart_medication.request not in known_requests
     ]
-    return [*found, *charted]
+    return [*medicines, *chart_medicines]
 
 
-def _of_slip(called: str, seen: Seen) -> Medicine:
+def _of_slip(local_name: str, summary: Seen) -> Medicine:
     return Medicine(
-        name=seen.medicine or f"slip {called}",
-        products=seen.products,
-        became=status_text.short_status(seen),
-        last_day=seen.last_day,
-        slip=called,
-        request=seen.request,
-        is_taken=seen.is_open or seen.was_given,
-        value=value(called, seen),
+        name=summary.medicine or f"slip {local_name}",
+        products=summary.products,
+        became=status_text.short_status(summary),
+        last_day=summary.last_day,
+        slip=local_name,
+        request=summary.request,
+        is_taken=summary.is_open or summary.was_given,
+        value=summary_json(local_name, summary),
     )
 
 
-def _ended(seen: Seen, time_ms: int) -> Seen:
+def _final_summary(summary: Seen, time_ms: int) -> Seen:
     """Return the last known state of a slip that the ledger may have removed, marking it as expired if it is."""
-    return msgspec.structs.replace(seen, state="over") if seen.is_open and time_ms >= seen.until_ms else seen
+    return (
+        msgspec.structs.replace(summary, state="over")
+        if summary.is_open and time_ms >= summary.until_ms
+        else summary
+    )
 
 
 # --- output -----------------------------------------------------------------------------------------------------------
 
 
-def checked(found: Sequence[Medicine], table_file: Path) -> InteractionReport:
+def check_interactions(medicines: Sequence[Medicine], table_file: Path) -> InteractionReport:
     """Check the medicines that the patient takes against an interaction table."""
-    taken: dict[str, set[str]] = {}
-    for one in found:
-        if one.is_taken:
-            taken.setdefault(one.name, set()).update(one.products)
-    return interactions.read(table_file).among(taken)
+    codes_by_name: dict[str, set[str]] = {}
+    for medicine in medicines:
+        if medicine.is_taken:
+            codes_by_name.setdefault(medicine.name, set()).update(medicine.products)
+    return interactions.read(table_file).among(codes_by_name)
 
 
-def answer(found: Sequence[Medicine], said: InteractionReport | None) -> Answer:
+def answer(medicines: Sequence[Medicine], report: InteractionReport | None) -> Answer:
     """Format the medication list with the result of the interaction check, if any."""
-    title = "1 medicine" if len(found) == 1 else f"{len(found)} medicines"
-    rows = [(one.name, one.became, one.last_day, one.slip) for one in found]
-    patients = [str(one.value.get("patient") or "") for one in found]
+    title = "1 medicine" if len(medicines) == 1 else f"{len(medicines)} medicines"
+    rows = [(medicine.name, medicine.became, medicine.last_day, medicine.slip) for medicine in medicines]
+    patients = [str(medicine.value.get("patient") or "") for medicine in medicines]
     if len(set(patients) - {""}) > 1:  # the list belongs to a practice or a pharmacy
-        named = [(patient, *row) for patient, row in zip(patients, rows, strict=True)]
-        shown = table(title, OF_SEVERAL, named)
+        rows_with_patient = [(patient, *row) for patient, row in zip(patients, rows, strict=True)]
+        medicines_table = table(title, COLUMNS_WITH_PATIENT, rows_with_patient)
     else:
-        shown = table(title, COLUMNS, rows)
-    told: dict[str, Any] = {"medicines": [one.value for one in found]}
-    if said is None:
-        return Answer(told, shown)
-    told["interactions"] = [one._asdict() for one in said.found]
-    told["not_in_table"] = list(said.unknown)
-    return Answer(told, Group(shown, _said(said)))
+        medicines_table = table(title, COLUMNS, rows)
+    json_value: dict[str, Any] = {"medicines": [medicine.value for medicine in medicines]}
+    if report is None:
+        return Answer(json_value, medicines_table)
+    json_value["interactions"] = [interaction._asdict() for interaction in report.found]
+    json_value["not_in_table"] = list(report.unknown)
+    return Answer(json_value, Group(medicines_table, _format_interactions(report)))
 
 
-def _said(said: InteractionReport) -> str:
-    lines = [f"{one.severity}: {one.first} and {one.second}. {one.sentence}" for one in said.found]
+def _format_interactions(report: InteractionReport) -> str:
+    lines = [
+        f"{interaction.severity}: {interaction.first} and {interaction.second}. {interaction.sentence}"
+        for interaction in report.found
+    ]
     lines = lines or ["The table lists no interactions between these medicines."]
-    if said.unknown:
-        lines.append(f"Not checked, because the table does not include them: {', '.join(said.unknown)}.")
+    if report.unknown:
+        lines.append(f"Not checked, because the table does not include them: {', '.join(report.unknown)}.")
     return "\n".join(lines)
 
 
 # --- clean-up ---------------------------------------------------------------------------------------------------------
 
 
-async def clear(here: DispensingPoint) -> Answer:
+async def clear(dispensing_point: DispensingPoint) -> Answer:
     """Remove slips that expired at least 30 days ago from the ledger. Their final state stays saved."""
-    time_ms = await here.session.tip_ms()
-    ended = []
-    for _, kept in await here.slips.each():
-        if kept.seen is not None and time_ms >= kept.seen.until_ms + contract.KEPT_MS:
+    time_ms = await dispensing_point.session.tip_ms()
+    expired_slips = []
+    for _, stored_slip in await dispensing_point.slips.all_slips():
+        if stored_slip.seen is not None and time_ms >= stored_slip.seen.until_ms + contract.RETENTION_MS:
             try:
-                found = await client.look(here.session, kept.slip())
+                status = await client.look(dispensing_point.session, stored_slip.slip())
             except Refused as refusal:
                 if refusal.code != contract.UNKNOWN.code:
                     raise
                 continue
-            if time_ms >= found.state.until_ms + contract.KEPT_MS:
-                ended.append(found)
-    for start in range(0, len(ended), contract.CLEARED_MAX):
-        await client.clear(here.session, ended[start : start + contract.CLEARED_MAX])
-    told = f"{len(ended)} removed from the ledger" if ended else "no saved slip expired at least 30 days ago"
-    return Answer({"cleared": len(ended)}, told)
+            if time_ms >= status.state.until_ms + contract.RETENTION_MS:
+                expired_slips.append(status)
+    for start in range(0, len(expired_slips), contract.CLEARED_MAX):
+        await client.clear(dispensing_point.session, expired_slips[start : start + contract.CLEARED_MAX])
+    message = (
+        f"{len(expired_slips)} removed from the ledger"
+        if expired_slips
+        else "no saved slip expired at least 30 days ago"
+    )
+    return Answer({"cleared": len(expired_slips)}, message)

@@ -76,43 +76,50 @@ class Issued(msgspec.Struct, frozen=True):
     slip: str
 
 
-async def draft(desk: Desk, asked: Ordered) -> Draft:
+async def draft(desk: Desk, request: Ordered) -> Draft:
     """Draft the prescription for the doctor to sign."""
-    here = await portal_dispensing_point(desk, "prescribe")
-    session = here.session
+    dispensing_point = await portal_dispensing_point(desk, "prescribe")
+    session = dispensing_point.session
     time_ms, slip = await session.tip_ms(), slips.new()
     order = Order(
-        medicine=asked.medicine,
+        medicine=request.medicine,
         code=None,
-        amount=typed_orders.amount(asked.amount),
-        refills=asked.repeats,
+        amount=typed_orders.amount(request.amount),
+        refills=request.repeats,
         every_days=0,
-        patient=asked.patient,
-        directions=asked.directions or None,
+        patient=request.patient,
+        directions=request.directions or None,
         may_substitute=True,
     )
-    until_ms = time_ms + asked.days * DAY_MS if asked.days else None
-    ((prescription, limits, _),) = await orders.ordered(
-        session, order, asked.doctor, until_ms, asked.country or None
+    until_ms = time_ms + request.days * DAY_MS if request.days else None
+    ((prescription, limits, _),) = await orders.parse_orders(
+        session, order, request.doctor, until_ms, request.country or None
     )
-    review = order_marks.Review(asked.reason.strip() or None, saved_slips=here.slips.undispensed_for)
+    review = order_marks.Review(
+        request.reason.strip() or None, saved_slips=dispensing_point.slips.undispensed_for
+    )
     await order_marks.reserve(session, prescription, slip.signing.public, None, review, time_ms)
-    text = unsigned(slip, session, desk.person, time_ms, prescription, review.recorded_in(limits))
+    text = unsigned_text(slip, session, desk.person, time_ms, prescription, review.recorded_in(limits))
     return Draft(slip.code, codec.encode(text).hex())
 
 
-async def issue(desk: Desk, asked: Signed) -> Issued:
+async def issue(desk: Desk, request: Signed) -> Issued:
     """Issue a signed prescription. Repeating the request issues it only once."""
-    here, slip = await portal_dispensing_point(desk, "prescribe"), slips.require_whole(slips.read(asked.slip))
-    text = codec.decode(bytes.fromhex(asked.text), Text, texts.OPEN_BYTES_MAX)
+    dispensing_point, slip = (
+        await portal_dispensing_point(desk, "prescribe"),
+        slips.require_whole(slips.read(request.slip)),
+    )
+    text = codec.decode(bytes.fromhex(request.text), Text, texts.OPEN_BYTES_MAX)
     if text.doctor != desk.person:
         raise NOT_SIGNED("the signer is not the user who is logged in")
-    await require_own_key(here.session, text)
-    await here.save(await here.resume(slip) or await issue_signed(here, slip, text))
+    await require_own_key(dispensing_point.session, text)
+    await dispensing_point.save(
+        await dispensing_point.resume(slip) or await issue_signed(dispensing_point, slip, text)
+    )
     return Issued(slip.code)
 
 
-def unsigned(
+def unsigned_text(
     slip: slips.Slip,
     session: Session,
     doctor: bytes,
@@ -134,24 +141,26 @@ async def require_own_key(session: Session, text: Text) -> None:
     key = await session.state(identity.KEYS, text.doctor_key)
     is_own = key is not None and (key.identity, key.not_after, key.revoked_ms) == (text.doctor, None, None)
     if not is_own or not is_signed(text, session.chain_id):
-        raise NOT_SIGNED("the prescriber's own key has not signed it")
+        raise NOT_SIGNED("the prescriber's own key has not signed the prescription")
 
 
 async def issue_signed(
-    here: DispensingPoint, slip: slips.Slip, text: Text, siblings: tuple[bytes, ...] = ()
+    dispensing_point: DispensingPoint, slip: slips.Slip, text: Text, siblings: tuple[bytes, ...] = ()
 ) -> SlipStatus:
-    """Issue a signed text, or return its prescription if it has been issued. `siblings` are as in `Review`."""
+    """Issue a signed prescription, or return its status if it has already been issued. `siblings` are as in `Review`."""
     review = replace(
-        order_marks.Review.signed_in(text.limits), siblings=siblings, saved_slips=here.slips.undispensed_for
+        order_marks.Review.from_limits(text.limits),
+        siblings=siblings,
+        saved_slips=dispensing_point.slips.undispensed_for,
     )
     try:
-        return await here.issue(
-            lambda keep: client.issue_signed(here.session, slip, text, review=review, keep=keep)
+        return await dispensing_point.issue(
+            lambda keep: client.issue_signed(dispensing_point.session, slip, text, review=review, keep=keep)
         )
     except Refused as refusal:
         if refusal.code != contract.PLACE_TAKEN.code:
             raise
-        return await client.show(here.session, slip)
+        return await client.show(dispensing_point.session, slip)
 
 
 ACTS: Final[Mapping[str, Act]] = {"draft": Act(Ordered, draft), "issue": Act(Signed, issue)}

@@ -1,4 +1,4 @@
-"""Saved slips: an institution's in its database, and anybody else's in a folder.
+"""Store saved slips: an institution keeps them in its database, and any other user in a folder.
 
 A patient saves the full slip, which can sign. An institution saves only the read-only view. A saved slip also holds the
 outbox entry of an unconfirmed operation until it is resolved.
@@ -40,10 +40,10 @@ if TYPE_CHECKING:
 SCHEMA_MODULE: Final = "consilium.applications.prescription.database.schema"
 PHOTO_CHARS_MAX: Final = 100_000
 UNDISPENSED_MAX: Final = 32
-"""The most slips of one patient that a check for duplicates looks up on the ledger."""
+"""The maximum number of a patient's slips that a check for duplicates looks up on the ledger."""
 
-_SHORT: Final = re.compile(r"[0-9A-Za-z]{4}(?:-[0-9A-Za-z]{4}){0,5}")
-_ALIKE: Final = str.maketrans("OIL", "011")
+_NAME_PREFIX: Final = re.compile(r"[0-9A-Za-z]{4}(?:-[0-9A-Za-z]{4}){0,5}")
+_LOOKALIKES: Final = str.maketrans("OIL", "011")
 
 _T = TypeVar("_T")
 
@@ -54,23 +54,25 @@ class SlipRecords(Protocol):
     def get(self, slip: View) -> Saved | None:
         """Return a saved slip, or None."""
 
-    def put(self, slip: View, kept: Kept, patient: bytes | None = None) -> str:
+    def put(self, slip: View, stored_slip: Kept, patient: bytes | None = None) -> str:
         """Save a slip, and return its local name. `patient` is the patient's id on the ledger, if it is known."""
 
     def delete(self, slip: View) -> None:
         """Delete a saved slip."""
 
-    def starting_with(self, letters: str) -> list[tuple[str, Kept]]:
-        """Return the slips whose local names start with these whole groups."""
+    def starting_with(self, name_prefix: str) -> list[tuple[str, Kept]]:
+        """Return the slips whose local names start with `name_prefix`, which consists of whole character groups."""
 
-    def each(self) -> list[tuple[str, Kept]]:
+    def all_slips(self) -> list[tuple[str, Kept]]:
         """Return every saved slip, sorted by local name."""
 
     def held_by(self, pharmacy: str) -> list[Kept]:
         """Return the slips that the pharmacy with this hexadecimal id has claimed."""
 
     def filled_for(self, patient: str) -> list[Kept]:
-        """Return at least the slips that have a refill date and this `refills.patient_key`."""
+        """Return the slips that have a refill date and this `refills.patient_key`. The result may include other
+        patients' slips.
+        """
 
 
 class SlipStore:
@@ -79,13 +81,13 @@ class SlipStore:
     All methods raise Refused `database.*` if the database fails, and `cli.bad_value` if a file is malformed.
     """
 
-    def __init__(self, place: Database | StoreLocation) -> None:
-        self._path = place.path if isinstance(place, StoreLocation) else None
+    def __init__(self, location: Database | StoreLocation) -> None:
+        self._path = location.path if isinstance(location, StoreLocation) else None
         self._storage: SlipFiles | LazyStore
-        if isinstance(place, StoreLocation) and not place.is_in_node_folder:
-            self._storage = SlipFiles(place.path)
+        if isinstance(location, StoreLocation) and not location.is_in_node_folder:
+            self._storage = SlipFiles(location.path)
         else:
-            self._storage = LazyStore(place, SCHEMA_MODULE, self._path)
+            self._storage = LazyStore(location, SCHEMA_MODULE, self._path)
 
     async def find(self, text: str) -> View:
         """Resolve a code, a link, a file that contains either, or the first characters of a saved slip.
@@ -97,79 +99,93 @@ class SlipStore:
             try:
                 slip = slips.read(text)
             except Refused as refusal:
-                slip = self._named(records, text, refusal)
+                slip = self._resolve_name(records, text, refusal)
             saved = records.get(slip)
-            slip.seen = max(slip.seen, saved.kept.number if saved else 0)
+            slip.seen = max(slip.seen, saved.stored_slip.number if saved else 0)
             return slip
 
         return await self._run(find)
 
-    async def each(self) -> list[tuple[str, Kept]]:
+    async def all_slips(self) -> list[tuple[str, Kept]]:
         """Return every saved slip with its local name."""
-        return await self._run(lambda records: records.each())
+        return await self._run(lambda records: records.all_slips())
 
     async def held_by(self, pharmacy: bytes) -> list[Kept]:
         """Return the slips that a pharmacy had claimed when they were last seen."""
         return await self._run(lambda records: records.held_by(pharmacy.hex()))
 
     async def undispensed_for(self, prescription: Prescription) -> list[View]:
-        """Return the newest slips for a patient of the same name, of which nothing was dispensed when last seen."""
-        words = _words(display.patient_of(prescription))
+        """Return the newest saved slips whose patient has the same name as the prescription's, and that were
+        undispensed when last seen.
+        """
+        name_words = _words(display.patient_of(prescription))
 
         def find(records: SlipRecords) -> list[View]:
-            found = [
-                (kept.seen.seen_ms, kept)
-                for _, kept in records.each()
-                if kept.seen and not kept.seen.was_given and _words(kept.seen.patient) == words
+            dated_slips = [
+                (stored_slip.seen.seen_ms, stored_slip)
+                for _, stored_slip in records.all_slips()
+                if stored_slip.seen
+                and not stored_slip.seen.was_given
+                and _words(stored_slip.seen.patient) == name_words
             ]
-            found.sort(key=lambda pair: pair[0], reverse=True)
-            return [kept.slip() for _, kept in found[:UNDISPENSED_MAX]]
+            dated_slips.sort(key=lambda pair: pair[0], reverse=True)
+            return [stored_slip.slip() for _, stored_slip in dated_slips[:UNDISPENSED_MAX]]
 
         return await self._run(find)
 
-    async def early_refills(self, slip: View, seen: Seen) -> tuple[str, ...]:
+    async def early_refills(self, slip: View, summary: Seen) -> tuple[str, ...]:
         """Return a warning for each other saved slip that still supplies this medication to the same patient."""
-        if not (patient := refills.patient_key(seen)):
+        if not (patient_key := refills.patient_key(summary)):
             return ()
-        found = await self._run(lambda records: records.filled_for(patient))
+        stored_slips = await self._run(lambda records: records.filled_for(patient_key))
         return refills.warnings(
-            seen, [one.seen for one in found if one.seen and one.slip().view != slip.view]
+            summary,
+            [
+                stored_slip.seen
+                for stored_slip in stored_slips
+                if stored_slip.seen and stored_slip.slip().view != slip.view
+            ],
         )
 
-    async def seen(self, slip: View) -> Seen | None:
+    async def last_summary(self, slip: View) -> Seen | None:
         """Return a slip's last saved summary, or None."""
         saved = await self._get(slip)
-        return None if saved is None else saved.kept.seen
+        return None if saved is None else saved.stored_slip.seen
 
-    async def known(self, slip: View, time_s: float) -> int:
+    async def operation_count_at(self, slip: View, time_s: float) -> int:
         """Return the slip's saved operation count as of `time_s`, or 0 if it is not saved or has changed since."""
         saved = await self._get(slip)
-        return 0 if saved is None or saved.changed_s >= time_s else saved.kept.number
+        return 0 if saved is None or saved.changed_s >= time_s else saved.stored_slip.number
 
     async def unfinished(self, slip: View) -> Unfinished | None:
         """Return the slip's pending outbox entry, or None."""
         saved = await self._get(slip)
-        if saved is None or saved.kept.unfinished is None:
+        if saved is None or saved.stored_slip.unfinished is None:
             return None
-        return codec.decode(saved.kept.unfinished, Unfinished, FILE_BYTES_MAX)
+        return codec.decode(saved.stored_slip.unfinished, Unfinished, FILE_BYTES_MAX)
 
-    async def keep(
-        self, slip: View, seen: Seen | None = None, *, whole: bool = False, patient: Iterable[str] = ()
+    async def save_summary(
+        self,
+        slip: View,
+        summary: Seen | None = None,
+        *,
+        save_full_slip: bool = False,
+        patient_identifiers: Iterable[str] = (),
     ) -> str:
-        """Save a slip's summary and its view, or the full slip if `whole`. Return its local name.
+        """Save a slip's summary and its read-only view, or the full slip with `save_full_slip`. Return its local name.
 
-        `patient` holds the prescription's names for its patient. If one is an id on the ledger, that patient's
-        erasure deletes the slip from the institution's database.
+        If one of `patient_identifiers` is an id on the ledger, that patient's erasure deletes the slip from the
+        institution's database.
         """
-        patient_id = account_of(patient)
+        patient_id = account_of(patient_identifiers)
 
-        def keep(records: SlipRecords) -> str:
-            kept = _kept(records, slip)
-            if whole and not isinstance(kept.slip(), slips.Slip):
-                kept = replace(kept, code=slip.code)
-            return records.put(slip, replace(kept, seen=seen or kept.seen), patient_id)
+        def write_slip(records: SlipRecords) -> str:
+            stored_slip = _stored_or_new(records, slip)
+            if save_full_slip and not isinstance(stored_slip.slip(), slips.Slip):
+                stored_slip = replace(stored_slip, code=slip.code)
+            return records.put(slip, replace(stored_slip, seen=summary or stored_slip.seen), patient_id)
 
-        return await self._run(keep, write=True)
+        return await self._run(write_slip, write=True)
 
     @property
     def is_in_database(self) -> bool:
@@ -177,11 +193,11 @@ class SlipStore:
         return not isinstance(self._storage, SlipFiles)
 
     async def discard(self, slip: View) -> str:
-        """Delete a slip that was saved only for an operation that has finished, and return a name for it."""
+        """Delete a saved slip that has neither a summary nor a pending operation, and return a local name for it."""
 
         def discard(records: SlipRecords) -> str:
             saved = records.get(slip)
-            if saved is not None and saved.kept.seen is None and saved.kept.unfinished is None:
+            if saved is not None and saved.stored_slip.seen is None and saved.stored_slip.unfinished is None:
                 records.delete(slip)
             return next(iter(local_names(slip))) if saved is None else saved.name
 
@@ -191,7 +207,8 @@ class SlipStore:
         """Store an outbox entry with its slip."""
         slip, entry = unfinished.slip(), codec.encode(unfinished)
         await self._run(
-            lambda records: records.put(slip, replace(_kept(records, slip), unfinished=entry)), write=True
+            lambda records: records.put(slip, replace(_stored_or_new(records, slip), unfinished=entry)),
+            write=True,
         )
 
     async def settle(self, unfinished: Unfinished, outcome: Outcome) -> None:
@@ -199,13 +216,13 @@ class SlipStore:
         slip = unfinished.slip()
 
         def settle(records: SlipRecords) -> None:
-            kept = _kept(records, slip)
-            if kept.unfinished != codec.encode(unfinished):
+            stored_slip = _stored_or_new(records, slip)
+            if stored_slip.unfinished != codec.encode(unfinished):
                 return
-            if outcome != "committed" and kept.seen is None and kept.code == slip.view.code:
+            if outcome != "committed" and stored_slip.seen is None and stored_slip.code == slip.view.code:
                 records.delete(slip)
             else:
-                records.put(slip, replace(kept, unfinished=None))
+                records.put(slip, replace(stored_slip, unfinished=None))
 
         await self._run(settle, write=True)
 
@@ -223,28 +240,36 @@ class SlipStore:
 
         return await self._storage.run(in_tables, write=write)
 
-    def _named(self, records: SlipRecords, text: str, not_a_code: Refused) -> View:
+    def _resolve_name(self, records: SlipRecords, text: str, parse_error: Refused) -> View:
         """Return the slip in the file that `text` names, or the saved slip whose name starts with it."""
         file = named_file(text)
-        letters = (self._local_name(text) or text).strip()
-        found = (
-            records.starting_with(letters.upper().translate(_ALIKE)) if _SHORT.fullmatch(letters) else None
+        name_prefix = (self._local_name(text) or text).strip()
+        matching_slips = (
+            records.starting_with(name_prefix.upper().translate(_LOOKALIKES))
+            if _NAME_PREFIX.fullmatch(name_prefix)
+            else None
         )
         if file is not None:
-            return _in_file(file)
-        if found is None:
-            raise not_a_code from None
-        if len(found) > 1:
-            raise Refused("cli.ambiguous", f"{text}: {', '.join(name for name, _ in found[:5])}") from None
-        if not found:
-            where = self._path if isinstance(self._storage, SlipFiles) else "the institution's database"
-            raise BAD_CODE(
-                f"{not_a_code.detail}; and no slip in {where} starts with these characters"
+            return _read_from_file(file)
+        if matching_slips is None:
+            raise parse_error from None
+        if len(matching_slips) > 1:
+            raise Refused(
+                "cli.ambiguous", f"{text}: {', '.join(name for name, _ in matching_slips[:5])}"
             ) from None
-        return found[0][1].slip()
+        if not matching_slips:
+            storage_name = (
+                self._path if isinstance(self._storage, SlipFiles) else "the institution's database"
+            )
+            raise BAD_CODE(
+                f"{parse_error.detail}; and no slip in {storage_name} starts with these characters"
+            ) from None
+        return matching_slips[0][1].slip()
 
     def _local_name(self, text: str) -> str | None:
-        """Return the name in a path such as `slips/NAME.slip`, which stands for a saved slip even without a file."""
+        """Return the name in a path such as `slips/NAME.slip`, which refers to a saved slip even if no such file
+        exists.
+        """
         path = Path(text)
         return path.stem if path.suffix == SUFFIX and path.parent == self._path else None
 
@@ -253,16 +278,16 @@ def _words(name: str) -> list[str]:
     return sorted(re.findall(r"\w+", name.casefold()))
 
 
-def _kept(records: SlipRecords, slip: View) -> Kept:
-    """Return what is saved of a slip, or else its view, with the slip's current operation count."""
+def _stored_or_new(records: SlipRecords, slip: View) -> Kept:
+    """Return a slip's saved entry, or a new entry with only its view. Either has the slip's current operation count."""
     saved = records.get(slip)
-    return replace(saved.kept if saved else Kept(code=slip.view.code), number=slip.seen)
+    return replace(saved.stored_slip if saved else Kept(code=slip.view.code), number=slip.seen)
 
 
-def _in_file(path: Path) -> View:
+def _read_from_file(path: Path) -> View:
     """Read a slip from a saved slip file, or from any text that contains its code or link, such as OCR output."""
     if path.suffix == SUFFIX:
-        return read_saved(path).kept.slip()
+        return read_saved(path).stored_slip.slip()
     text = read_bounded(path, FILE_BYTES_MAX).decode("utf-8", "replace")[:PHOTO_CHARS_MAX]
     refusals = []
     for candidate in secret_codes.in_text(text):
@@ -272,4 +297,4 @@ def _in_file(path: Path) -> View:
             refusals.append(refusal)
     if refusals:
         raise refusals[0]
-    raise BAD_CODE(f"{path}: it contains no code")
+    raise BAD_CODE(f"{path}: the file contains no slip code")

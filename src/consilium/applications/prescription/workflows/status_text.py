@@ -17,36 +17,41 @@ from consilium.applications.prescription.model import amounts, checks, refills
 from consilium.applications.prescription.model.document import OVERRIDE_PREFIX, REASON_PREFIX, Note
 from consilium.applications.prescription.model.last_seen import Seen, State
 
-COUNTED: Final = frozenset({"ampoule", "bottle", "capsule", "dose", "package", "patch", "tablet", "vial"})
+COUNTABLE_UNITS: Final = frozenset(
+    {"ampoule", "bottle", "capsule", "dose", "package", "patch", "tablet", "vial"}
+)
 """The units that take a plural."""
 
 _NOTHING: Final = Fraction(0)
 
 
-def state_of(found: SlipStatus, time_ms: int) -> State:
+def state_of(status: SlipStatus, time_ms: int) -> State:
     """Return a prescription's state at a block time, including expiry, which the ledger does not record."""
-    slip = found.state
+    slip = status.state
     if slip.state not in ("claimed", "issued"):
         return slip.state
-    return "over" if time_ms >= _until_ms(found) else "on_hold" if slip.stopped else slip.state
+    return "over" if time_ms >= _until_ms(status) else "on_hold" if slip.stopped else slip.state
 
 
-def _until_ms(found: SlipStatus) -> int:
-    return found.state.until_ms if found.text is None else found.text.limits.until_ms
+def _until_ms(status: SlipStatus) -> int:
+    return status.state.until_ms if status.text is None else status.text.limits.until_ms
 
 
-def seen(
-    found: SlipStatus, time_ms: int, before: Seen | None = None, reported: Decimal | Fraction = _NOTHING
+def summarise(
+    status: SlipStatus,
+    time_ms: int,
+    previous_summary: Seen | None = None,
+    reported: Decimal | Fraction = _NOTHING,
 ) -> Seen:
     """Summarise the result of `client.show` at a block time. `reported` is the pending quantity.
 
-    `before` supplies the clinical fields for a caller that can no longer read them, such as a pharmacy that has
+    `previous_summary` supplies the clinical fields for a caller that can no longer read them, such as a pharmacy that has
     released the slip.
     """
-    slip, text = found.state, found.text
-    until_ms = _until_ms(found)
-    about = Seen(
-        state=state_of(found, time_ms),
+    slip, text = status.state, status.text
+    until_ms = _until_ms(status)
+    ledger_summary = Seen(
+        state=state_of(status, time_ms),
         clinic=slip.clinic.hex(),
         pharmacy=slip.pharmacy.hex() if slip.pharmacy else None,
         gave_last=slip.last.pharmacy.hex() if slip.last else None,
@@ -56,19 +61,23 @@ def seen(
         seen_ms=time_ms,
     )
     if text is None:
-        return about if before is None else _recalled(about, before, found)
+        return (
+            ledger_summary
+            if previous_summary is None
+            else _with_earlier_fields(ledger_summary, previous_summary, status)
+        )
     prescription = text.prescription
-    ready, again_day = checks.ready(text.limits, found.note or Note(), time_ms)
+    available_amount, next_due_day = checks.available_now(text.limits, status.note or Note(), time_ms)
     patient, product = (
         display.person_in(prescription.bundle, "MedicationRequest"),
         display.product_of(prescription),
     )
-    dispensed = display.dispensed_products(prescription, found.note or Note())
-    reasons = [one for one in text.limits.rules if one.startswith((REASON_PREFIX, OVERRIDE_PREFIX))]
+    dispensed_products = display.dispensed_products(prescription, status.note or Note())
+    reasons = [rule for rule in text.limits.rules if rule.startswith((REASON_PREFIX, OVERRIDE_PREFIX))]
     portion_days = text.limits.every_days or fhir.supply_days(prescription) * fhir.REFILL_PERCENT // 100
-    filled_ms, refill_ms = refills.last_fill(text.limits, found.note or Note(), portion_days)
+    filled_ms, refill_ms = refills.last_fill(text.limits, status.note or Note(), portion_days)
     return msgspec.structs.replace(
-        about,
+        ledger_summary,
         filled_ms=filled_ms,
         refill_ms=refill_ms,
         medicine=prescription.medicine,
@@ -79,21 +88,21 @@ def seen(
         product="" if product == prescription.medicine else product,
         directions=display.directions_of(prescription),
         notes=(*display.notes_of(prescription), *reasons),
-        substitutes=() if set(dispensed) <= {prescription.medicine} else dispensed,
+        substitutes=() if set(dispensed_products) <= {prescription.medicine} else dispensed_products,
         doctor=text.doctor.hex(),
-        total=amounts.written(text.limits.total),
-        given=amounts.written(found.given or Fraction(0)),
-        left=amounts.written(found.left or Fraction(0)),
-        ready=amounts.written(ready),
-        reported=amounts.written(reported) if reported else "",
-        again_day=again_day,
-        portion=amounts.written(text.limits.portion),
+        total=amounts.format_quantity(text.limits.total),
+        given=amounts.format_quantity(status.given or Fraction(0)),
+        left=amounts.format_quantity(status.left or Fraction(0)),
+        ready=amounts.format_quantity(available_amount),
+        reported=amounts.format_quantity(reported) if reported else "",
+        again_day=next_due_day,
+        portion=amounts.format_quantity(text.limits.portion),
         every_days=text.limits.every_days,
         unit=text.limits.unit,
     )
 
 
-_SAID: Final = (
+_CLINICAL_FIELDS: Final = (
     "born",
     "directions",
     "doctor",
@@ -115,53 +124,59 @@ _SAID: Final = (
 """The summary fields that are kept if the encrypted text is no longer readable."""
 
 
-def _recalled(about: Seen, before: Seen, found: SlipStatus) -> Seen:
-    recalled = {name: getattr(before, name) for name in _SAID}
-    recalled["until_ms"] = min(about.until_ms, before.until_ms)
-    if before.total:
-        total, over = Decimal(before.total), found.state.over
-        given = amounts.given_of(contract.WHOLE - found.state.left + over, total)
-        recalled["given"] = amounts.written(given)
-        recalled["left"] = amounts.written(max(Fraction(total) - given, Fraction(0)))
-    return msgspec.structs.replace(about, **recalled)
+def _with_earlier_fields(ledger_summary: Seen, previous_summary: Seen, status: SlipStatus) -> Seen:
+    fields = {name: getattr(previous_summary, name) for name in _CLINICAL_FIELDS}
+    fields["until_ms"] = min(ledger_summary.until_ms, previous_summary.until_ms)
+    if previous_summary.total:
+        total, excess_parts = Decimal(previous_summary.total), status.state.over
+        dispensed = amounts.quantity_of(contract.WHOLE - status.state.left + excess_parts, total)
+        fields["given"] = amounts.format_quantity(dispensed)
+        fields["left"] = amounts.format_quantity(max(Fraction(total) - dispensed, Fraction(0)))
+    return msgspec.structs.replace(ledger_summary, **fields)
 
 
-def short_status(one: Seen) -> str:
+def short_status(summary: Seen) -> str:
     """Describe a prescription's status in a few words."""
-    given = _given(one)
-    match one.state:
+    dispensed_text = _dispensed_text(summary)
+    match summary.state:
         case "filled":
-            return given
+            return dispensed_text
         case "deleted":
-            return f"{given}; the patient deleted it"
+            return f"{dispensed_text}; the patient deleted it"
         case "cancelled" | "replaced" | "over":
-            ended = "expired" if one.state == "over" else one.state
-            return f"{ended}; {given}" if one.was_given else f"{ended}, never collected"
+            end_state = "expired" if summary.state == "over" else summary.state
+            return f"{end_state}; {dispensed_text}" if summary.was_given else f"{end_state}, never collected"
         case "on_hold":
-            return f"on hold; {given}" if one.was_given else "on hold"
+            return f"on hold; {dispensed_text}" if summary.was_given else "on hold"
         case "claimed":
-            giving = f", which is preparing {amount_of(one.reported, one.unit)}" if one.reported else ""
-            return f"at {one.pharmacy}{giving}" + (f"; {given}" if one.was_given else "")
+            preparing_text = (
+                f", which is preparing {amount_of(summary.reported, summary.unit)}"
+                if summary.reported
+                else ""
+            )
+            return f"at {summary.pharmacy}{preparing_text}" + (
+                f"; {dispensed_text}" if summary.was_given else ""
+            )
         case _:
-            return given if one.was_given else "not collected"
+            return dispensed_text if summary.was_given else "not collected"
 
 
-def describe_status(one: Seen) -> str:
+def describe_status(summary: Seen) -> str:
     """Describe a prescription's status and the next step."""
-    medicine = one.medicine or "The prescription"
-    return "\n".join([f"{medicine}: {short_status(one)}. {_next(one)}", *details(one)])
+    medicine = summary.medicine or "The prescription"
+    return "\n".join([f"{medicine}: {short_status(summary)}. {_next_step(summary)}", *details(summary)])
 
 
-def details(one: Seen) -> list[str]:
+def details(summary: Seen) -> list[str]:
     """Return the lines that a pharmacist must check: the patient, the full product, the directions and any notes."""
-    if not one.total:
+    if not summary.total:
         return []
     lines = [
-        f"Patient: {one.patient or 'the prescription gives no name'}"
-        + (f", born {one.born}" if one.born else ""),
-        *([f"Product: {one.product}"] if one.product else []),
-        f"Dosage: {one.directions or 'the prescription gives no directions'}",
-        *(f"Note: {note}" for note in one.notes),
+        f"Patient: {summary.patient or 'the prescription gives no name'}"
+        + (f", born {summary.born}" if summary.born else ""),
+        *([f"Product: {summary.product}"] if summary.product else []),
+        f"Dosage: {summary.directions or 'the prescription gives no directions'}",
+        *(f"Note: {note}" for note in summary.notes),
     ]
     return ["".join(char if char.isprintable() else " " for char in line) for line in lines]
 
@@ -170,37 +185,37 @@ def amount_of(number: str, unit: str) -> str:
     """Format a quantity, such as `20 capsules`, `1 capsule` or `150 mL`."""
     if unit in ("", "1"):
         return number
-    return f"{number} {unit}s" if unit in COUNTED and number != "1" else f"{number} {unit}"
+    return f"{number} {unit}s" if unit in COUNTABLE_UNITS and number != "1" else f"{number} {unit}"
 
 
-def _given(one: Seen) -> str:
-    if not one.total:
-        return "some was dispensed" if one.gave_last else "nothing was dispensed"
-    of = one.total if one.given == one.total else f"{one.given} of {one.total}"
-    if not one.was_given:
+def _dispensed_text(summary: Seen) -> str:
+    if not summary.total:
+        return "some was dispensed" if summary.gave_last else "nothing was dispensed"
+    quantity_text = summary.total if summary.given == summary.total else f"{summary.given} of {summary.total}"
+    if not summary.was_given:
         return "nothing dispensed"
-    over = Decimal(one.given) - Decimal(one.total)
-    beyond = f", {amounts.written(over)} more than prescribed" if over > 0 else ""
-    products = f" as {' and '.join(one.substitutes)}" if one.substitutes else ""
-    return f"{amount_of(of, one.unit)} dispensed{products}{beyond}"
+    excess = Decimal(summary.given) - Decimal(summary.total)
+    excess_text = f", {amounts.format_quantity(excess)} more than prescribed" if excess > 0 else ""
+    substitutes_text = f" as {' and '.join(summary.substitutes)}" if summary.substitutes else ""
+    return f"{amount_of(quantity_text, summary.unit)} dispensed{substitutes_text}{excess_text}"
 
 
-def ordered(one: Seen) -> str:
+def format_prescribed(summary: Seen) -> str:
     """Format the prescribed quantity, such as `60 capsules` or `20 capsules at a time, 80 in all, 28 days apart`."""
-    if one.portion == one.total:
-        return amount_of(one.total, one.unit)
-    apart = f", {one.every_days} days apart" if one.every_days else ""
-    return f"{amount_of(one.portion, one.unit)} at a time, {one.total} in all{apart}"
+    if summary.portion == summary.total:
+        return amount_of(summary.total, summary.unit)
+    interval_text = f", {summary.every_days} days apart" if summary.every_days else ""
+    return f"{amount_of(summary.portion, summary.unit)} at a time, {summary.total} in all{interval_text}"
 
 
-def _next(one: Seen) -> str:
-    match one.state:
-        case "issued" if one.from_ms > one.seen_ms:
-            return f"Any pharmacy can dispense it from {when(one.from_ms)}."
+def _next_step(summary: Seen) -> str:
+    match summary.state:
+        case "issued" if summary.from_ms > summary.seen_ms:
+            return f"Any pharmacy can dispense it from {when(summary.from_ms)}."
         case "issued":
-            return f"Any pharmacy can dispense {_ready(one)}."
+            return f"Any pharmacy can dispense {_available_text(summary)}."
         case "claimed":
-            return f"That pharmacy can dispense {_ready(one)}, or release it."
+            return f"That pharmacy can dispense {_available_text(summary)}, or release it."
         case "on_hold":
             return "The prescriber can `resume` or cancel it."
         case "replaced":
@@ -211,15 +226,15 @@ def _next(one: Seen) -> str:
             return "Ask the doctor for a new prescription."
 
 
-def _ready(one: Seen) -> str:
+def _available_text(summary: Seen) -> str:
     """Describe what can be dispensed next, and when."""
-    if one.ready in ("", "0"):
-        return f"more from {one.again_day}" if one.again_day else f"the rest until {one.last_day}"
-    now = amount_of(one.ready, one.unit)
+    if summary.ready in ("", "0"):
+        return f"more from {summary.again_day}" if summary.again_day else f"the rest until {summary.last_day}"
+    available_amount = amount_of(summary.ready, summary.unit)
     return (
-        f"{now} until {one.last_day}"
-        if one.ready == one.left
-        else f"{now} now, and more until {one.last_day}"
+        f"{available_amount} until {summary.last_day}"
+        if summary.ready == summary.left
+        else f"{available_amount} now, and more until {summary.last_day}"
     )
 
 

@@ -16,81 +16,110 @@ from consilium.applications.questions.errors import NO_RESULT
 from consilium.applications.questions.model.secure.values import Missing
 
 
-def opened(identifier: bytes, until_ms: int, missing: Sequence[Missing]) -> Answer:
-    """Confirm a new secure table, and show its own missing values."""
-    value = {"table": identifier.hex(), "until_ms": until_ms, "missing": msgspec.to_builtins(missing)}
+def opened(table_id: bytes, until_ms: int, missing: Sequence[Missing]) -> Answer:
+    """Confirm a new secure table, and show how many values are missing from its columns."""
+    json_value = {"table": table_id.hex(), "until_ms": until_ms, "missing": msgspec.to_builtins(missing)}
     return Answer(
-        value, Group(f"table {identifier.hex()} is open until {when(until_ms)}", *_missing(missing))
+        json_value, Group(f"table {table_id.hex()} is open until {when(until_ms)}", *_missing(missing))
     )
 
 
-def listing(found: Sequence[tuple[bytes, version_2.Aggregation]], time_ms: int) -> Answer:
+def listing(aggregations: Sequence[tuple[bytes, version_2.Aggregation]], time_ms: int) -> Answer:
     """Format one row per aggregation."""
     rows = [
-        (one.hex(), version_2.status_of(about, time_ms), about.until_ms, about.asker.hex())
-        for one, about in found
+        (
+            aggregation_id.hex(),
+            version_2.status_of(aggregation, time_ms),
+            aggregation.until_ms,
+            aggregation.asker.hex(),
+        )
+        for aggregation_id, aggregation in aggregations
     ]
-    value = [dict(zip(("aggregation", "status", "until_ms", "asker"), row, strict=True)) for row in rows]
-    if not found:
-        return Answer(value, "There are no aggregations.")
-    shown = [(one, status, when(until_ms), asker) for one, status, until_ms, asker in rows]
-    return Answer(value, table("Aggregations", ("aggregation", "status", "deadline", "by"), shown))
+    json_rows = [dict(zip(("aggregation", "status", "until_ms", "asker"), row, strict=True)) for row in rows]
+    if not aggregations:
+        return Answer(json_rows, "There are no aggregations.")
+    display_rows = [
+        (aggregation_id, status, when(until_ms), requester)
+        for aggregation_id, status, until_ms, requester in rows
+    ]
+    return Answer(json_rows, table("Aggregations", ("aggregation", "status", "deadline", "by"), display_rows))
 
 
-def report(found: AggregationReport) -> Answer:
+def report(aggregation_report: AggregationReport) -> Answer:
     """Format an aggregation's request, progress and result. Raises `questions.no_result` if it has failed."""
-    if explanation := found.explanation():
+    if explanation := aggregation_report.explanation():
         raise NO_RESULT(explanation)
-    model = found.formula.definition if found.formula else None
+    model = aggregation_report.formula.definition if aggregation_report.formula else None
     sites = [
         {
-            "owner": one.owner.hex(),
-            "table": one.table.hex(),
-            "joined": one.key is not None,
-            "rounds": one.rounds,
+            "owner": participant.owner.hex(),
+            "table": participant.table.hex(),
+            "joined": participant.key is not None,
+            "rounds": participant.rounds,
         }
-        for one in found.about.participants
+        for participant in aggregation_report.about.participants
     ]
-    value = {
-        "aggregation": found.id.hex(),
-        "status": found.status,
-        "document": found.about.document.hex(),
+    json_value = {
+        "aggregation": aggregation_report.id.hex(),
+        "status": aggregation_report.status,
+        "document": aggregation_report.about.document.hex(),
         "model": msgspec.to_builtins(model),
         "sites": sites,
-        "waiting_for": [one.hex() for one in found.awaited],
-        **msgspec.to_builtins(found.findings or Findings()),
+        "waiting_for": [institution.hex() for institution in aggregation_report.awaited],
+        **msgspec.to_builtins(aggregation_report.findings or Findings()),
     }
-    request = (
+    request_text = (
         f"A {model.model} model of {model.outcome} on {', '.join(model.terms) or 'no terms'}"
         if model
         else "Counts"
     )
-    shown: list[Any] = [Text(f"{request}, over {len(sites)} institutions.")]
-    if found.findings is None:
-        step = "join" if found.status == "joining" else f"finish round {version_2.round_of(found.about)}"
-        shown.append(table(f"Yet to {step}", ("institution",), [(one.hex(),) for one in found.awaited]))
+    output_parts: list[Any] = [Text(f"{request_text}, over {len(sites)} institutions.")]
+    if aggregation_report.findings is None:
+        step = (
+            "join"
+            if aggregation_report.status == "joining"
+            else f"finish round {version_2.round_of(aggregation_report.about)}"
+        )
+        output_parts.append(
+            table(
+                f"Yet to {step}",
+                ("institution",),
+                [(institution.hex(),) for institution in aggregation_report.awaited],
+            )
+        )
     else:
-        shown += [_findings(found.findings), *_missing(found.findings.missing)]
-    return Answer(value, Group(*shown))
+        output_parts += [
+            _findings(aggregation_report.findings),
+            *_missing(aggregation_report.findings.missing),
+        ]
+    return Answer(json_value, Group(*output_parts))
 
 
-def _findings(found: Findings) -> Any:
-    if found.counts:
-        counts = [(one.question, one.group, _count(one.count)) for one in found.counts]
+def _findings(findings: Findings) -> Any:
+    if findings.counts:
+        counts = [
+            (group_count.question, group_count.group, _count(group_count.count))
+            for group_count in findings.counts
+        ]
         return table("Counts", ("question", "who", "count"), counts)
     rows = [
-        (one.term, f"{one.estimate:.6g}", f"{one.standard_error:.4g}", f"{one.low:.4g} to {one.high:.4g}")
-        for one in found.coefficients
+        (
+            coefficient.term,
+            f"{coefficient.estimate:.6g}",
+            f"{coefficient.standard_error:.4g}",
+            f"{coefficient.low:.4g} to {coefficient.high:.4g}",
+        )
+        for coefficient in findings.coefficients
     ]
-    title = f"{found.persons} patients, deviance {found.deviance:.6g}"
+    title = f"{findings.persons} patients, deviance {findings.deviance:.6g}"
     return table(title, ("term", "coefficient", "standard error", "95% interval"), rows)
 
 
 def _missing(missing: Sequence[Missing]) -> list[Any]:
     rows = [
-        (one.column, _count(one.absent), _count(one.out_of_range))
-        for one in missing
-        if (one.absent, one.out_of_range) != (0, 0)
+        (column_counts.column, _count(column_counts.absent), _count(column_counts.out_of_range))
+        for column_counts in missing
+        if (column_counts.absent, column_counts.out_of_range) != (0, 0)
     ]
     return [table("Missing values", ("column", "absent", "out of range"), rows)] if rows else []
 

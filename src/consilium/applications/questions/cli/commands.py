@@ -98,32 +98,34 @@ ShelfOption = Annotated[
 
 
 @dataclass(frozen=True, slots=True)
-class _People:
+class _RowSource:
     """The source of patient rows: a CSV file, or a list of patients whose charts are read."""
 
     data: Path | None
     patients: Path | None
     everyone: bool
 
-    async def rows(self, session: Session, node: Node, has: Design) -> Sequence[Row]:
+    async def rows(self, session: Session, node: Node, study: Design) -> Sequence[Row]:
         """Load the rows. Raises `questions.bad_data`, or any error of `charts.read`."""
         if [self.data is not None, self.patients is not None, self.everyone].count(True) != 1:
             raise BAD_DATA(
-                "name either a table (--data) or patients, whose charts are read (--charts or --all-charts)"
+                "give exactly one source of patient data: a CSV file (--data) or charts (--charts or --all-charts)"
             )
-        loaded = await terminology_of(node, session)
-        matching.report_gaps(has, loaded)
+        terminology_tables = await terminology_of(node, session)
+        matching.report_gaps(study, terminology_tables)
         if self.data is not None:
-            return rows.read(read_given(self.data, rows.DATA_BYTES_MAX), has, identity_id, loaded)
+            return rows.read(
+                read_given(self.data, rows.DATA_BYTES_MAX), study, identity_id, terminology_tables
+            )
         if self.everyone:
-            return await client.read_charts(session, has, loaded)
+            return await client.read_charts(session, study, terminology_tables)
         patients = patients_in(self.patients or Path())
         if not patients:
             raise BAD_DATA(f"{self.patients} contains no patient ids")
-        return await charts.read(session, patients, has, loaded)
+        return await charts.read(session, patients, study, terminology_tables)
 
 
-def _people(
+def _row_source(
     data: Annotated[
         Path | None,
         option(
@@ -142,11 +144,11 @@ def _people(
     everyone: Annotated[
         bool, option("--all-charts", "Read the charts of all patients who consent to research by you.")
     ] = False,
-) -> _People:
-    return _People(data, patients, everyone)
+) -> _RowSource:
+    return _RowSource(data, patients, everyone)
 
 
-People = Annotated[_People, Made(_people)]
+People = Annotated[_RowSource, Made(_row_source)]
 
 
 # --- viewing ----------------------------------------------------------------------------------------------------------
@@ -157,7 +159,7 @@ People = Annotated[_People, Made(_people)]
 async def tables(
     session: Session,
     owner: Annotated[
-        bytes | None, argument("WHO", "Whose.", parser=identity_id, show_default="all institutions")
+        bytes | None, argument("WHO", "The owner.", parser=identity_id, show_default="all institutions")
     ] = None,
 ) -> Answer:
     """List the tables that institutions have opened for queries, with their mode and remaining privacy budget."""
@@ -190,21 +192,21 @@ async def cost(
     ] = 1,
 ) -> Answer:
     """Show a count's margin of error at a given privacy cost, and the total privacy loss of several answers."""
-    asked = design.design_of({"columns": {"sex": {}}, "questions": [{"count": {}}]})
-    (spread,) = privacy_budget.scales(asked, micro_rho)
-    epsilon = privacy_budget.epsilon_of_gaussian(spread.count, answers)
-    margin = privacy_budget.Z_95 * spread.count
-    value = {
+    study = design.design_of({"columns": {"sex": {}}, "questions": [{"count": {}}]})
+    (noise_scale,) = privacy_budget.scales(study, micro_rho)
+    epsilon = privacy_budget.epsilon_of_gaussian(noise_scale.count, answers)
+    margin = privacy_budget.Z_95 * noise_scale.count
+    json_value = {
         "margin": margin,
         "epsilon": epsilon,
         "delta": privacy_budget.DELTA,
         "micro_rho": micro_rho * answers,
     }
-    said = (
+    message = (
         f"± {margin:.1f} patients with 95% confidence. {answers} such answers cost {micro_rho * answers:,} "
         f"micro-rho: epsilon {epsilon:.3f} at delta {privacy_budget.DELTA:g}"
     )
-    return Answer(value, said)
+    return Answer(json_value, message)
 
 
 # --- tables -----------------------------------------------------------------------------------------------------------
@@ -230,8 +232,8 @@ async def check(session: Session, chosen: Node, document: DocumentArgument, peop
 
     Each patient's research consent is checked on the ledger. No other data leaves the institution.
     """
-    has = await client.read_document(session, document)
-    return output.counting(await client.check(session, has, await people.rows(session, chosen, has)))
+    study = await client.read_document(session, document)
+    return output.counting(await client.check(session, study, await people.rows(session, chosen, study)))
 
 
 @app.command(
@@ -256,7 +258,7 @@ async def open_(
             "Answer any question with added noise, up to this budget in micro-rho.",
             min=0,
             max=contract.BUDGET_MAX,
-            show_default="none: exact answers to the list",
+            show_default="none: exact answers to the published questions",
         ),
     ] = 0,
     asker: AskerOption = None,
@@ -270,16 +272,16 @@ async def open_(
     A table never does both. An exact list is checked first, and is not opened if an answer could identify a
     patient.
     """
-    has = await client.read_document(session, document)
+    study = await client.read_document(session, document)
     table = await client.open(
         session,
         name,
         document,
         until,
-        await people.rows(session, chosen, has),
-        _shelf(session, chosen, shelf),
+        await people.rows(session, chosen, study),
+        _answer_store(session, chosen, shelf),
         budget=budget,
-        askers=[identity_id(one) for one in asker or ()],
+        askers=[identity_id(requester) for requester in asker or ()],
         leave_out=leave_out,
     )
     return Answer(
@@ -291,8 +293,10 @@ async def open_(
 @signed(by=institution)
 async def close(session: Session, table: TableArgument) -> Answer:
     """Close a table to further queries. It cannot be reopened."""
-    done = await client.close(session, table)
-    return Answer({"table": table.hex(), **committed(done)}, f"table {table.hex()} is closed")
+    committed_transaction = await client.close(session, table)
+    return Answer(
+        {"table": table.hex(), **committed(committed_transaction)}, f"table {table.hex()} is closed"
+    )
 
 
 # --- asking and answering ---------------------------------------------------------------------------------------------
@@ -337,10 +341,10 @@ async def ask(
     ] = "7d",  # type: ignore[assignment]
 ) -> Answer:
     """Send an inquiry to several tables. Each institution commits to its answer before it sees any other."""
-    read = identifier("a table's id")
+    parse_table_id = identifier("a table's id")
     raw = None if questions is None else read_given(questions, design.FILE_BYTES_MAX)
-    tables_ = [read(one) for one in asked]
-    inquiry = await client.ask(session, tables_, raw, price, commit_ms=to_commit, open_ms=to_open)
+    table_ids = [parse_table_id(table_text) for table_text in asked]
+    inquiry = await client.ask(session, table_ids, raw, price, commit_ms=to_commit, open_ms=to_open)
     return Answer({"inquiry": inquiry.hex()}, f"inquiry {inquiry.hex()}")
 
 
@@ -357,16 +361,20 @@ async def commit(
     shelf: ShelfOption = None,
 ) -> Answer:
     """Compute this institution's answer and commit to it, excluding patients who have withdrawn consent."""
-    has = await client.asked_of(session, inquiry, table)
-    found = await client.commit(
-        session, inquiry, await people.rows(session, chosen, has), _shelf(session, chosen, shelf), table
+    study = await client.asked_of(session, inquiry, table)
+    counting = await client.commit(
+        session,
+        inquiry,
+        await people.rows(session, chosen, study),
+        _answer_store(session, chosen, shelf),
+        table,
     )
-    value = {
+    json_value = {
         "inquiry": inquiry.hex(),
-        "persons": found.persons if found else None,
-        "unknown": list(found.unknown) if found else None,
+        "persons": counting.persons if counting else None,
+        "unknown": list(counting.unknown) if counting else None,
     }
-    return Answer(value, output.committed(found))
+    return Answer(json_value, output.committed(counting))
 
 
 @app.command("refuse", epilog=example("consilium questions refuse 5b0c… --node demo/node-0"))
@@ -379,7 +387,7 @@ async def refuse(
     shelf: ShelfOption = None,
 ) -> Answer:
     """Commit to an answer that withholds every count. Reveal it like any other answer."""
-    await client.refuse(session, inquiry, _shelf(session, chosen, shelf), table)
+    await client.refuse(session, inquiry, _answer_store(session, chosen, shelf), table)
     return Answer({"inquiry": inquiry.hex()}, "the refusal is committed: publish it with `reveal`")
 
 
@@ -393,8 +401,13 @@ async def reveal(
     shelf: ShelfOption = None,
 ) -> Answer:
     """Reveal this institution's answer, once all have committed or the commit deadline has passed."""
-    done = await client.reveal(session, inquiry, _shelf(session, chosen, shelf), table)
-    return Answer({"inquiry": inquiry.hex(), **committed(done)}, "the answer is revealed: see it with `show`")
+    committed_transaction = await client.reveal(
+        session, inquiry, _answer_store(session, chosen, shelf), table
+    )
+    return Answer(
+        {"inquiry": inquiry.hex(), **committed(committed_transaction)},
+        "the answer is revealed: see it with `show`",
+    )
 
 
 @app.command(
@@ -420,12 +433,12 @@ async def extract(
 
     Run this before every use, because one patient's withdrawal can break the guarantee for others.
     """
-    promised = design.read_file(read_given(file, design.FILE_BYTES_MAX))
-    found = await client.extract(session, promised, await people.rows(session, chosen, promised))
-    write_new(out, rows.written(promised, found), SECRET_MODE)
+    study = design.read_file(read_given(file, design.FILE_BYTES_MAX))
+    extract_rows = await client.extract(session, study, await people.rows(session, chosen, study))
+    write_new(out, rows.to_csv(study, extract_rows), SECRET_MODE)
     return Answer(
-        {"persons": len(found), "out": str(out)},
-        f"{out} has {len(found)} patients, in groups of at least {promised.k}",
+        {"persons": len(extract_rows), "out": str(out)},
+        f"{out} has {len(extract_rows)} patients, in groups of at least {study.k}",
     )
 
 
@@ -438,11 +451,13 @@ async def rows_(
 ) -> Answer:
     """Write the rows of the patients who currently consent, without ids, for this institution's own program."""
     study = await client.read_document(session, document)
-    found = await client.consenting_rows(
+    consenting_rows = await client.consenting_rows(
         session, await people.rows(session, chosen, snapshots.exact_values(study))
     )
-    write_new(out, rows.written(study, found), SECRET_MODE)
-    return Answer({"persons": len(found), "out": str(out)}, f"{out} has {len(found)} patients")
+    write_new(out, rows.to_csv(study, consenting_rows), SECRET_MODE)
+    return Answer(
+        {"persons": len(consenting_rows), "out": str(out)}, f"{out} has {len(consenting_rows)} patients"
+    )
 
 
 # --- secure aggregation -----------------------------------------------------------------------------------------------
@@ -473,8 +488,8 @@ async def open_secure(
         document,
         until,
         await people.rows(session, chosen, study),
-        _shelf(session, chosen, shelf),
-        askers=[identity_id(one) for one in asker or ()],
+        _answer_store(session, chosen, shelf),
+        askers=[identity_id(requester) for requester in asker or ()],
     )
     return aggregation_output.opened(table, until, missing)
 
@@ -501,9 +516,9 @@ async def aggregate(
 ) -> Answer:
     """Request a regression model or counts by secure aggregation, which hides each institution's own sums."""
     raw = None if model is None else read_given(model, design.FILE_BYTES_MAX)
-    tables_ = [identifier("a table's id")(one) for one in asked]
-    made = await client.aggregate(session, tables_, raw, within_ms=within)
-    return Answer({"aggregation": made.hex()}, f"aggregation {made.hex()}")
+    table_ids = [identifier("a table's id")(table_text) for table_text in asked]
+    aggregation_id = await client.aggregate(session, table_ids, raw, within_ms=within)
+    return Answer({"aggregation": aggregation_id.hex()}, f"aggregation {aggregation_id.hex()}")
 
 
 @app.command("aggregations", epilog=example("consilium questions aggregations --node demo/node-0"))
@@ -519,7 +534,7 @@ async def join(
     session: Session, aggregation: AggregationArgument, chosen: Node, shelf: ShelfOption = None
 ) -> Answer:
     """Approve an aggregation. The institution's gateway then computes the rounds, or else `contribute` does."""
-    await client.join(session, aggregation, _shelf(session, chosen, shelf))
+    await client.join(session, aggregation, _answer_store(session, chosen, shelf))
     return aggregation_output.report(await client.aggregation(session, aggregation))
 
 
@@ -536,7 +551,7 @@ async def contribute(
 ) -> Answer:
     """Compute this institution's part of each round of an aggregation that it has joined. Run it again to resume."""
     return aggregation_output.report(
-        await client.contribute(session, aggregation, _shelf(session, chosen, shelf), wait)
+        await client.contribute(session, aggregation, _answer_store(session, chosen, shelf), wait)
     )
 
 
@@ -544,8 +559,10 @@ async def contribute(
 @signed(by=institution)
 async def decline(session: Session, aggregation: AggregationArgument) -> Answer:
     """Stop an aggregation that this institution requested or was asked to join."""
-    done = await client.decline(session, aggregation)
-    return Answer({"aggregation": aggregation.hex(), **committed(done)}, "the aggregation is stopped")
+    committed_transaction = await client.decline(session, aggregation)
+    return Answer(
+        {"aggregation": aggregation.hex(), **committed(committed_transaction)}, "the aggregation is stopped"
+    )
 
 
 @app.command("result", epilog=example("consilium questions result 5b0c… --node demo/node-3"))
@@ -555,8 +572,8 @@ async def result(session: Session, aggregation: AggregationArgument) -> Answer:
     return aggregation_output.report(await client.aggregation(session, aggregation))
 
 
-def _shelf(session: Session, chosen: Node, named: Path | None) -> AnswerStore:
+def _answer_store(session: Session, node: Node, shelf_folder: Path | None) -> AnswerStore:
     """Return the answer store. Raises `questions.not_on_shelf` if neither --shelf nor a node folder is given."""
-    if named is None and folder_of(chosen) is None:
-        raise SHELF("--node is an address: name a folder")
-    return AnswerStore(StoreLocation.of(session, chosen, FOLDER, named))
+    if shelf_folder is None and folder_of(node) is None:
+        raise SHELF("--node is an address, so give a folder with --shelf")
+    return AnswerStore(StoreLocation.of(session, node, FOLDER, shelf_folder))

@@ -16,7 +16,7 @@ from consilium.applications.questions.contract.version_2 import SECURE
 from consilium.applications.questions.formats import results
 from consilium.applications.questions.formats.results import Bar, QuestionResult
 
-STANDING: Final[Mapping[str, str]] = {
+STATUS_TEXTS: Final[Mapping[str, str]] = {
     "waiting": "has yet to commit",
     "committed": "has committed",
     "answered": "has answered",
@@ -27,136 +27,161 @@ STANDING: Final[Mapping[str, str]] = {
 """The description of each status. Capitals mark an institution that broke the protocol."""
 
 
-def tables(found: Sequence[Table | SecureTable]) -> Answer:
+def tables(open_tables: Sequence[Table | SecureTable]) -> Answer:
     """Format one row per table, with its mode, columns and owner."""
-    value = [
+    json_rows = [
         {
-            "table": one.id.hex(),
-            "title": one.design.title,
-            "owner": one.about.owner.hex(),
-            "way": one.about.way if isinstance(one, Table) else SECURE,
-            "left": one.about.left if isinstance(one, Table) else 0,
-            "until_ms": one.about.until_ms,
-            "document": one.about.document.hex(),
-            "columns": [column.name for column in one.design.columns],
-            "questions": [results.describe(one.design, question) for question in one.design.questions],
-            "askers": [who.hex() for who in one.about.askers],
+            "table": open_table.id.hex(),
+            "title": open_table.design.title,
+            "owner": open_table.about.owner.hex(),
+            "way": open_table.about.way if isinstance(open_table, Table) else SECURE,
+            "left": open_table.about.left if isinstance(open_table, Table) else 0,
+            "until_ms": open_table.about.until_ms,
+            "document": open_table.about.document.hex(),
+            "columns": [column.name for column in open_table.design.columns],
+            "questions": [
+                results.describe(open_table.design, question) for question in open_table.design.questions
+            ],
+            "askers": [requester.hex() for requester in open_table.about.askers],
         }
-        for one in found
+        for open_table in open_tables
     ]
     rows = [
         (
-            one.id.hex(),
-            one.design.title,
-            _mode(one),
-            ", ".join(column.name for column in one.design.columns),
-            one.about.owner.hex(),
+            open_table.id.hex(),
+            open_table.design.title,
+            _mode(open_table),
+            ", ".join(column.name for column in open_table.design.columns),
+            open_table.about.owner.hex(),
         )
-        for one in found
+        for open_table in open_tables
     ]
-    if not found:
-        return Answer(value, "No tables are open for queries.")
-    return Answer(value, table("Tables", ("table", "about", "answers", "columns", "by"), rows))
+    if not open_tables:
+        return Answer(json_rows, "No tables are open for queries.")
+    return Answer(json_rows, table("Tables", ("table", "about", "answers", "columns", "by"), rows))
 
 
-def inquiries(found: Sequence[tuple[bytes, Inquiry]]) -> Answer:
+def inquiries(inquiries_with_ids: Sequence[tuple[bytes, Inquiry]]) -> Answer:
     """Format one row per inquiry, with its commitments and deadlines."""
-    value = [
+    json_rows = [
         {
-            "inquiry": one.hex(),
-            "asker": about.asker.hex(),
-            "until_ms": about.until_ms,
-            "committed": about.committed,
+            "inquiry": inquiry_id.hex(),
+            "asker": inquiry_state.asker.hex(),
+            "until_ms": inquiry_state.until_ms,
+            "committed": inquiry_state.committed,
         }
-        for one, about in found
+        for inquiry_id, inquiry_state in inquiries_with_ids
     ]
     rows = [
         (
-            one.hex(),
-            f"{about.committed} of {len(about.tables)}",
-            when(about.commit_until_ms),
-            when(about.until_ms),
-            about.asker.hex(),
+            inquiry_id.hex(),
+            f"{inquiry_state.committed} of {len(inquiry_state.tables)}",
+            when(inquiry_state.commit_until_ms),
+            when(inquiry_state.until_ms),
+            inquiry_state.asker.hex(),
         )
-        for one, about in found
+        for inquiry_id, inquiry_state in inquiries_with_ids
     ]
-    if not found:
-        return Answer(value, "There are no inquiries.")
+    if not inquiries_with_ids:
+        return Answer(json_rows, "There are no inquiries.")
     return Answer(
-        value, table("Inquiries", ("inquiry", "committed", "commit until", "reveal until", "by"), rows)
+        json_rows, table("Inquiries", ("inquiry", "committed", "commit until", "reveal until", "by"), rows)
     )
 
 
-def inquiry(found: InquiryReport) -> Answer:
+def inquiry(report: InquiryReport) -> Answer:
     """Format an inquiry's combined results and each institution's status."""
     sites = [
-        {"table": one.table.id.hex(), "owner": one.table.about.owner.hex(), "standing": one.standing}
-        for one in found.sites
+        {"table": site.table.id.hex(), "owner": site.table.about.owner.hex(), "standing": site.standing}
+        for site in report.sites
     ]
-    value = {"inquiry": found.id.hex(), "sites": sites, "answers": [_value(one) for one in found.told]}
-    stand = [(one.table.about.owner.hex(), STANDING[one.standing]) for one in found.sites]
-    shown: list[Any] = [table("Institutions", ("institution", ""), stand)]
-    if any(one.standing == "answered" for one in found.sites):
-        answers = [row for number, one in enumerate(found.told, 1) for row in _rows(number, one)]
-        shown.insert(0, table("Answers", ("question", "", "answer", "institutions"), answers))
-        shown.insert(1, "A count omits the patients whose data does not answer its question.")
-    return Answer(value, Group(*shown))
+    json_value = {
+        "inquiry": report.id.hex(),
+        "sites": sites,
+        "answers": [_result_json(question_result) for question_result in report.told],
+    }
+    status_rows = [(site.table.about.owner.hex(), STATUS_TEXTS[site.standing]) for site in report.sites]
+    output_parts: list[Any] = [table("Institutions", ("institution", ""), status_rows)]
+    if any(site.standing == "answered" for site in report.sites):
+        answer_rows = [
+            row
+            for number, question_result in enumerate(report.told, 1)
+            for row in _rows(number, question_result)
+        ]
+        output_parts.insert(0, table("Answers", ("question", "", "answer", "institutions"), answer_rows))
+        output_parts.insert(1, "A count omits the patients whose data does not answer its question.")
+    return Answer(json_value, Group(*output_parts))
 
 
-def counting(found: Counting) -> Answer:
+def counting(local_check: Counting) -> Answer:
     """Format the counts of a local check, with the reason for each withheld one."""
-    cells = found.counted.cells
-    numbers = [number for number, one in enumerate(found.design.questions, 1) for _ in one.cells]
-    labels = results.labels(found.design)
-    value = {
-        "persons": found.persons,
-        "left_out": found.left_out,
+    cells = local_check.counted.cells
+    question_numbers = [
+        number for number, question in enumerate(local_check.design.questions, 1) for _ in question.cells
+    ]
+    labels = results.labels(local_check.design)
+    json_value = {
+        "persons": local_check.persons,
+        "left_out": local_check.left_out,
         "counts": [
-            {"question": number, "group": label, "count": one.count, "unknown": unknown, "why": one.told}
-            for number, label, one, unknown in zip(numbers, labels, cells, found.unknown, strict=True)
+            {
+                "question": number,
+                "group": label,
+                "count": cell.count,
+                "unknown": unknown_count,
+                "why": cell.told,
+            }
+            for number, label, cell, unknown_count in zip(
+                question_numbers, labels, cells, local_check.unknown, strict=True
+            )
         ],
     }
     rows = [
-        (number, label, "withheld" if one.count is None else one.count, unknown, one.told)
-        for number, label, one, unknown in zip(numbers, labels, cells, found.unknown, strict=True)
+        (number, label, "withheld" if cell.count is None else cell.count, unknown_count, cell.told)
+        for number, label, cell, unknown_count in zip(
+            question_numbers, labels, cells, local_check.unknown, strict=True
+        )
     ]
-    said = (
-        f"{found.persons} patients are counted. {found.left_out} are excluded because they have not "
+    summary = (
+        f"{local_check.persons} patients are counted. {local_check.left_out} are excluded because they have not "
         "consented to research."
     )
-    return Answer(value, Group(said, table("", ("question", "who", "count", "unknown", "why"), rows)))
+    return Answer(json_value, Group(summary, table("", ("question", "who", "count", "unknown", "why"), rows)))
 
 
-def committed(found: Counting | None) -> str:
+def committed(local_check: Counting | None) -> str:
     """Confirm a commitment and list the counts that will be withheld."""
-    if found is None:
+    if local_check is None:
         return "committed to the previously saved answer"
-    withheld = [f"  question {number}: {cell.told}" for number, cell in found.withheld]
-    persons = (
-        f"committed to an answer about {found.persons} patients; {found.left_out} have not consented to "
+    withheld_lines = [f"  question {number}: {cell.told}" for number, cell in local_check.withheld]
+    summary = (
+        f"committed to an answer about {local_check.persons} patients; {local_check.left_out} have not consented to "
         "research"
     )
-    if found.over_budget:
-        persons += f", and {found.over_budget} have spent their personal privacy budget"
-    unknown = [
+    if local_check.over_budget:
+        summary += f", and {local_check.over_budget} have spent their personal privacy budget"
+    unknown_lines = [
         f"  {label}: {count}"
-        for label, count in zip(results.labels(found.design), found.unknown, strict=True)
+        for label, count in zip(results.labels(local_check.design), local_check.unknown, strict=True)
         if count
     ]
     heading = "patients who are not counted because their data does not answer the question:"
-    lines = [*(["withheld:", *withheld] if withheld else []), *([heading, *unknown] if unknown else [])]
-    return "\n".join([persons, *lines])
+    lines = [
+        *(["withheld:", *withheld_lines] if withheld_lines else []),
+        *([heading, *unknown_lines] if unknown_lines else []),
+    ]
+    return "\n".join([summary, *lines])
 
 
-def _mode(one: Table | SecureTable) -> str:
-    if isinstance(one, SecureTable):
+def _mode(open_table: Table | SecureTable) -> str:
+    if isinstance(open_table, SecureTable):
         return "by secure aggregation"
-    return f"with noise, {one.about.left:,} left" if one.about.way == NOISY else "exact"
+    return f"with noise, {open_table.about.left:,} left" if open_table.about.way == NOISY else "exact"
 
 
-def _value(one: QuestionResult) -> dict[str, Any]:
+def _result_json(question_result: QuestionResult) -> dict[str, Any]:
     return {
-        "question": one.label,
+        "question": question_result.label,
         "counts": [
             {
                 "who": bar.label,
@@ -165,21 +190,22 @@ def _value(one: QuestionResult) -> dict[str, Any]:
                 "of": bar.of,
                 "withheld": list(bar.withheld),
             }
-            for bar in one.bars
+            for bar in question_result.bars
         ],
-        "mean": one.mean,
-        "mean_margin": one.mean_margin,
+        "mean": question_result.mean,
+        "mean_margin": question_result.mean_margin,
     }
 
 
-def _rows(number: int, one: QuestionResult) -> list[tuple[object, ...]]:
+def _rows(number: int, question_result: QuestionResult) -> list[tuple[object, ...]]:
     rows: list[tuple[object, ...]] = [
-        (number, bar.label if len(one.bars) > 1 else one.label, _count(bar), bar.of) for bar in one.bars
+        (number, bar.label if len(question_result.bars) > 1 else question_result.label, _count(bar), bar.of)
+        for bar in question_result.bars
     ]
-    if one.mean is not None:
-        (bar,) = one.bars
-        mean = f"{one.mean:.2f}{_margin(one.mean_margin, 2)}, of {_count(bar)}"
-        rows = [(number, one.label, mean, bar.of)]
+    if question_result.mean is not None:
+        (bar,) = question_result.bars
+        mean = f"{question_result.mean:.2f}{_margin(question_result.mean_margin, 2)}, of {_count(bar)}"
+        rows = [(number, question_result.label, mean, bar.of)]
     return rows
 
 
@@ -190,5 +216,5 @@ def _count(bar: Bar) -> str:
     return f"{bar.count}{_margin(bar.margin, 0)}" + (f" (others withheld: {reasons})" if reasons else "")
 
 
-def _margin(margin: float, places: int) -> str:
-    return f" ± {margin:.{places}f}" if margin else ""
+def _margin(margin: float, decimal_places: int) -> str:
+    return f" ± {margin:.{decimal_places}f}" if margin else ""

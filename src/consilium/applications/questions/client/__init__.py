@@ -1,15 +1,15 @@
 """Client functions for federated queries, including consent checks, disclosure control and noise.
 
-    listed = await client.publish(university, raw)                                # columns and questions
-    table = await client.open(hospital, "Asthma", listed, until_ms, rows, shelf)  # checks the whole list
-    asked = await client.ask(university, [table.id, …])
-    await client.commit(hospital, asked, rows, shelf)                             # checks each patient's consent
-    await client.reveal(hospital, asked, shelf)                                   # after all have committed
-    (told, *_) = (await queries.inquiry(university, asked)).told
+    digest = await client.publish(university, raw)                                # columns and questions
+    table = await client.open(hospital, "Asthma", digest, until_ms, rows, shelf)  # checks the whole list
+    inquiry = await client.ask(university, [table.id, …])
+    await client.commit(hospital, inquiry, rows, shelf)                            # checks each patient's consent
+    await client.reveal(hospital, inquiry, shelf)                                  # after all have committed
+    (answer, *_) = (await queries.inquiry(university, inquiry)).told
 
 Secure aggregation adds up three or more institutions' counts, or fits a regression model, and hides each one's part:
 
-    table, _ = await client.open_secure(hospital, "Heart", listed, until_ms, rows, shelf)
+    table, _ = await client.open_secure(hospital, "Heart", digest, until_ms, rows, shelf)
     fit = await client.aggregate(university, [table, …], model)
     await client.join(hospital, fit, shelf)
     report = await client.contribute(hospital, fit, shelf, wait_s=600)            # all institutions at the same time
@@ -108,8 +108,10 @@ class Counting:
     @property
     def withheld(self) -> list[tuple[int, Cell]]:
         """The withheld counts, each with its question number."""
-        numbers = [number for number, one in enumerate(self.design.questions, 1) for _ in one.cells]
-        pairs = zip(numbers, self.counted.cells, strict=True)
+        question_numbers = [
+            number for number, question in enumerate(self.design.questions, 1) for _ in question.cells
+        ]
+        pairs = zip(question_numbers, self.counted.cells, strict=True)
         return [(number, cell) for number, cell in pairs if cell.count is None]
 
 
@@ -137,14 +139,14 @@ async def publish(session: Session, content: bytes, about: Design | None = None)
 
 async def _publish_document(session: Session, content: bytes) -> bytes:
     content = text_files.decode(content).encode()  # publish UTF-8 whatever the source encoding
-    found = await documents.find(session.rpc, session.identity, DOCUMENT)
-    version = found[0].about.version if found else 0
-    if found and found[0].about.withdrawn_ms is None:
-        same = published.document_digest(session.identity, DOCUMENT, version, JSON, content)
-        if found[0].digest == same:
-            return same
-    digest, done = await documents.publish(session, content, DOCUMENT, version + 1, JSON)
-    await session.rpc.wait(done.id, certified=True)  # later operations refer to this document
+    published_versions = await documents.find(session.rpc, session.identity, DOCUMENT)
+    version = published_versions[0].about.version if published_versions else 0
+    if published_versions and published_versions[0].about.withdrawn_ms is None:
+        content_digest = published.document_digest(session.identity, DOCUMENT, version, JSON, content)
+        if published_versions[0].digest == content_digest:
+            return content_digest
+    digest, committed = await documents.publish(session, content, DOCUMENT, version + 1, JSON)
+    await session.rpc.wait(committed.id, certified=True)  # later operations refer to this document
     return digest
 
 
@@ -204,10 +206,10 @@ async def check(
     Returns:
         The counts, with the numbers of patients counted and excluded.
     """
-    within = await _consenting(session, rows)
-    counted = await _exact(asked, within, told, earlier)
-    unknown = await asyncio.to_thread(unknown_counts, asked, within)
-    return Counting(asked, counted, len(within), len(rows) - len(within), unknown=unknown)
+    consenting = await _consenting(session, rows)
+    counts = await _count_exactly(asked, consenting, told, earlier)
+    unknown_per_cell = await asyncio.to_thread(unknown_counts, asked, consenting)
+    return Counting(asked, counts, len(consenting), len(rows) - len(consenting), unknown=unknown_per_cell)
 
 
 async def open(
@@ -242,24 +244,26 @@ async def open(
         Refused: `questions.singles_out` if an exact count could identify a patient, `questions.both_ways`,
             `questions.other_list` or other `questions.*` codes.
     """
-    way: Way = NOISY if budget else EXACT
+    mode: Way = NOISY if budget else EXACT
     body = contract.Open(
-        contract.table_id(session.identity, name), document, way, budget, list(askers), until_ms
+        contract.table_id(session.identity, name), document, mode, budget, list(askers), until_ms
     )
     await _dry_run(session, "questions.open", body)
-    has = await read_document(session, document)
-    if way == EXACT and not has.questions:
+    study = await read_document(session, document)
+    if mode == EXACT and not study.questions:
         raise BAD_QUESTIONS(
             "a table without a budget answers a list of questions, and this document has none"
         )
-    patients = [one.patient for one in rows]
-    if way == EXACT:
-        design.require_exact_answers(has)
-    earlier, told = await _before(session, shelf, body.table, way, document, has, patients)
-    if way == EXACT and not leave_out:
-        require_whole(await check(session, has, rows, told, earlier))
-    design.with_earlier_questions(has, earlier)
-    await asyncio.to_thread(shelf.place, body.table, way, document, patients)
+    patients = [row.patient for row in rows]
+    if mode == EXACT:
+        design.require_exact_answers(study)
+    earlier_designs, earlier_counts = await _earlier_answers(
+        session, shelf, body.table, mode, document, study, patients
+    )
+    if mode == EXACT and not leave_out:
+        require_whole(await check(session, study, rows, earlier_counts, earlier_designs))
+    design.with_earlier_questions(study, earlier_designs)
+    await asyncio.to_thread(shelf.save_table, body.table, mode, document, patients)
     await _send_operation(session, "questions.open", body)
     return await table_of(session, body.table)
 
@@ -273,10 +277,10 @@ def require_whole(counting: Counting) -> None:
     Raises:
         Refused: `questions.singles_out`, with safer alternatives.
     """
-    if withheld := counting.withheld:
-        told = [f"question {number}: {cell.told}" for number, cell in withheld]
+    if withheld_cells := counting.withheld:
+        reasons = [f"question {number}: {cell.told}" for number, cell in withheld_cells]
         smallest = counting.design.smallest
-        raise SINGLES_OUT(f"{'. '.join(told)}. Counts of 0 and from {smallest} on are answered")
+        raise SINGLES_OUT(f"{'. '.join(reasons)}. Counts of 0 and from {smallest} on are answered")
 
 
 async def close(session: Session, table: bytes) -> Committed:
@@ -324,15 +328,15 @@ async def ask(
     Raises:
         Refused: `questions.budget_spent` with the remaining budget, or other `questions.*` codes.
     """
-    earlier = await session.state(contract.INQUIRIES, identifier) if identifier else None
-    if identifier and earlier is not None and earlier.asker == session.identity:
+    existing_inquiry = await session.state(contract.INQUIRIES, identifier) if identifier else None
+    if identifier and existing_inquiry is not None and existing_inquiry.asker == session.identity:
         return identifier
-    known = [await table_of(session, one) for one in dict.fromkeys(asked)]
-    document = known[0].about.document
-    if known[0].about.way == EXACT and questions is not None:
-        raise contract.NOT_LISTED(f"table {known[0].id.hex()} answers its own list")
-    if known[0].about.way == NOISY:
-        document = await _publish_for(session, known, questions, cost)
+    query_tables = [await table_of(session, table_id) for table_id in dict.fromkeys(asked)]
+    document = query_tables[0].about.document
+    if query_tables[0].about.way == EXACT and questions is not None:
+        raise contract.NOT_LISTED(f"table {query_tables[0].id.hex()} answers its own list")
+    if query_tables[0].about.way == NOISY:
+        document = await _publish_for(session, query_tables, questions, cost)
     now_ms = await session.tip_ms()
     commit_until_ms = now_ms + commit_ms
     body = contract.Ask(
@@ -355,8 +359,8 @@ async def asked_of(session: Session, inquiry: bytes, table: bytes | None = None)
     Raises:
         Refused: `questions.unknown` if there are none.
     """
-    _, _, asked = await _own(session, inquiry, table)
-    return asked
+    _, _, study = await _load_own_part(session, inquiry, table)
+    return study
 
 
 async def commit(
@@ -377,29 +381,39 @@ async def commit(
         Refused: `questions.unknown`, `questions.not_yours`, `questions.not_now`, `questions.done_already`, and as
             `Session.submit`.
     """
-    place, known, asked = await _own(session, inquiry, table)
-    kept, counting = await asyncio.to_thread(shelf.answer, inquiry, known.id), None
-    trial = contract.Commit(inquiry, known.id, bytes(32))
-    await _dry_run(session, "questions.commit", trial)
-    if kept is None:
-        way, patients = known.about.way, [one.patient for one in rows]
-        earlier, told = await _before(session, shelf, known.id, way, place.document, asked, patients)
-        await asyncio.to_thread(shelf.place, known.id, way, known.about.document, patients)
-        within = await _consenting(session, rows)
-        if way == EXACT:
-            counted = await _exact(asked, within, told, earlier)
-            used, counted = within, await _with_safe_means(shelf, known.id, asked, within, counted)
-        else:
-            used = await _within_budget(session, shelf, within)
-            counted = await engine.noisy(asked, columns(asked, used), place.cost)
-        disclosure = Disclosure("questions", inquiry, place.asker, RESEARCH)
-        await research.record_use(session, disclosure, [one.patient for one in used])
-        unknown = await asyncio.to_thread(unknown_counts, asked, used)
-        counting = Counting(
-            asked, counted, len(used), len(rows) - len(within), len(within) - len(used), unknown
+    inquiry_state, own_table, study = await _load_own_part(session, inquiry, table)
+    saved_answer, counting = await asyncio.to_thread(shelf.answer, inquiry, own_table.id), None
+    trial_commit = contract.Commit(inquiry, own_table.id, bytes(32))
+    await _dry_run(session, "questions.commit", trial_commit)
+    if saved_answer is None:
+        mode, patients = own_table.about.way, [row.patient for row in rows]
+        earlier_designs, earlier_counts = await _earlier_answers(
+            session, shelf, own_table.id, mode, inquiry_state.document, study, patients
         )
-        kept = await _save_answer(shelf, inquiry, place, known.id, counted)
-    await _commit_to(session, inquiry, kept)
+        await asyncio.to_thread(shelf.save_table, own_table.id, mode, own_table.about.document, patients)
+        consenting = await _consenting(session, rows)
+        if mode == EXACT:
+            counts = await _count_exactly(study, consenting, earlier_counts, earlier_designs)
+            used_rows, counts = (
+                consenting,
+                await _with_safe_means(shelf, own_table.id, study, consenting, counts),
+            )
+        else:
+            used_rows = await _within_budget(session, shelf, consenting)
+            counts = await engine.noisy(study, columns(study, used_rows), inquiry_state.cost)
+        disclosure = Disclosure("questions", inquiry, inquiry_state.asker, RESEARCH)
+        await research.record_use(session, disclosure, [row.patient for row in used_rows])
+        unknown_per_cell = await asyncio.to_thread(unknown_counts, study, used_rows)
+        counting = Counting(
+            study,
+            counts,
+            len(used_rows),
+            len(rows) - len(consenting),
+            len(consenting) - len(used_rows),
+            unknown_per_cell,
+        )
+        saved_answer = await _save_answer(shelf, inquiry, inquiry_state, own_table.id, counts)
+    await _commit_to(session, inquiry, saved_answer)
     return counting
 
 
@@ -416,13 +430,15 @@ async def refuse(session: Session, inquiry: bytes, shelf: AnswerStore, table: by
     Raises:
         Refused: as `commit`. The code is `questions.done_already` if the institution has already computed its answer.
     """
-    place, known, asked = await _own(session, inquiry, table)
-    await _dry_run(session, "questions.commit", contract.Commit(inquiry, known.id, bytes(32)))
-    refusal = Counted([Cell(None, results.REFUSED) for _ in asked.cells], [None for _ in asked.questions])
-    kept = await _save_answer(shelf, inquiry, place, known.id, refusal)
-    if kept.content.encode() != results.written(refusal):
+    inquiry_state, own_table, study = await _load_own_part(session, inquiry, table)
+    await _dry_run(session, "questions.commit", contract.Commit(inquiry, own_table.id, bytes(32)))
+    withheld_counts = Counted(
+        [Cell(None, results.REFUSED) for _ in study.cells], [None for _ in study.questions]
+    )
+    saved_answer = await _save_answer(shelf, inquiry, inquiry_state, own_table.id, withheld_counts)
+    if saved_answer.content.encode() != results.encode_answer(withheld_counts):
         raise contract.DONE_ALREADY("the answer is already computed: commit to it")
-    await _commit_to(session, inquiry, kept)
+    await _commit_to(session, inquiry, saved_answer)
 
 
 async def reveal(
@@ -442,13 +458,17 @@ async def reveal(
         Refused: `questions.not_now` outside the reveal phase, or `questions.not_on_shelf` if the saved answer is
             missing or does not match.
     """
-    _, known, _ = await _own(session, inquiry, table)
-    kept = await asyncio.to_thread(shelf.answer, inquiry, known.id)
-    if kept is None:
+    _, own_table, _ = await _load_own_part(session, inquiry, table)
+    saved_answer = await asyncio.to_thread(shelf.answer, inquiry, own_table.id)
+    if saved_answer is None:
         raise SHELF(f"{shelf.folder}")
-    body = contract.Reveal(inquiry, known.id, bytes.fromhex(kept.salt), kept.content.encode())
-    said = await session.state(contract.SAID, inquiry, known.id)
-    if said and said.commitment != contract.commitment_of(inquiry, known.id, body.salt, body.content):
+    body = contract.Reveal(
+        inquiry, own_table.id, bytes.fromhex(saved_answer.salt), saved_answer.content.encode()
+    )
+    commitment_entry = await session.state(contract.SAID, inquiry, own_table.id)
+    if commitment_entry and commitment_entry.commitment != contract.commitment_of(
+        inquiry, own_table.id, body.salt, body.content
+    ):
         raise SHELF(f"the answer in {shelf.folder} does not match the institution's commitment")
     return await _submit(session, "questions.reveal", body)
 
@@ -486,11 +506,11 @@ async def open_secure(
     table = contract.table_id(session.identity, name)
     body = version_2.OpenSecure(table, document, list(askers), until_ms)
     await _dry_run(session, "questions.open_secure", body)
-    missing = await snapshots.save(
+    missing_values = await snapshots.save(
         session, shelf, table, document, await read_document(session, document), rows
     )
     await _send_operation(session, "questions.open_secure", body)
-    return table, missing
+    return table, missing_values
 
 
 async def aggregate(
@@ -516,16 +536,16 @@ async def aggregate(
         Refused: `questions.exposes_site`, `questions.bad_model`, `questions.not_active` or other `questions.*` codes.
     """
     await _require_version_2(session)
-    earlier = await session.state(version_2.AGGREGATIONS, identifier) if identifier else None
-    if identifier and earlier is not None and earlier.asker == session.identity:
+    existing_aggregation = await session.state(version_2.AGGREGATIONS, identifier) if identifier else None
+    if identifier and existing_aggregation is not None and existing_aggregation.asker == session.identity:
         return identifier
     if not 0 < len(asked) <= contract.TABLES_MAX:
         raise version_2.EXPOSES_SITE(f"name {version_2.SITES_MIN} to {contract.TABLES_MAX} tables")
-    first = await reports.secure_table(session, asked[0])
+    first_table = await reports.secure_table(session, asked[0])
     until_ms = await session.tip_ms() + within_ms
-    body = version_2.Aggregate(identifier or new_id(), first.about.document, list(asked), until_ms)
+    body = version_2.Aggregate(identifier or new_id(), first_table.about.document, list(asked), until_ms)
     await _dry_run(session, "questions.aggregate", body)
-    await asyncio.to_thread(reports.analysis_of, first.design, model)
+    await asyncio.to_thread(reports.analysis_of, first_table.design, model)
     if model is not None:
         document = await _publish_document(session, model)
         body = version_2.Aggregate(body.aggregation, document, body.tables, until_ms)
@@ -545,20 +565,24 @@ async def join(session: Session, identifier: bytes, shelf: AnswerStore) -> None:
             stopped the aggregation because it conflicts with an earlier one, or other `questions.*` codes.
     """
     report = await reports.aggregation(session, identifier)
-    own = site.own_participant(session, report.about)
-    if own.key is None:
+    own_participant = site.own_participant(session, report.about)
+    if own_participant.key is None:
         await _dry_run(session, "questions.join", version_2.Join(identifier, boxes.new_box_key().public))
-        dissolved = await snapshots.dissolved_partners(session, shelf, own.table, report.about)
+        dissolved_partners = await snapshots.dissolved_partners(
+            session, shelf, own_participant.table, report.about
+        )
         try:
             await shelf.aggregations(
-                lambda tables: snapshots.check_earlier(tables, own.table, report.about, dissolved)
+                lambda tables: snapshots.check_earlier(
+                    tables, own_participant.table, report.about, dissolved_partners
+                )
             )
         except StopAggregation as stop:
             await _submit(
-                session, "questions.decline", version_2.Decline(identifier, stop.reason, stop.about)
+                session, "questions.decline", version_2.Decline(identifier, stop.reason, stop.positions)
             )
             raise NO_RESULT(reports.REASONS[stop.reason]) from None
-        key = await site.create_key(shelf, identifier, own.table)
+        key = await site.create_key(shelf, identifier, own_participant.table)
         await _send_operation(session, "questions.join", version_2.Join(identifier, key))
 
 
@@ -624,8 +648,8 @@ async def consenting_rows(session: Session, rows: Sequence[Row]) -> list[Row]:
     Returns:
         The remaining rows.
     """
-    out = await research.kept_out(session, [one.patient for one in rows])
-    return [one for one in rows if one.patient not in out]
+    excluded_patients = await research.kept_out(session, [row.patient for row in rows])
+    return [row for row in rows if row.patient not in excluded_patients]
 
 
 async def extract(session: Session, promised: Design, rows: Sequence[Row]) -> list[Row]:
@@ -648,11 +672,11 @@ async def extract(session: Session, promised: Design, rows: Sequence[Row]) -> li
             'the file has no anonymity requirement: add, for example, "anonymous": {"k": 5, "by": ["sex", '
             '"age"]}'
         )
-    within = await _consenting(session, rows)
-    require_alike(await engine.alike(promised, columns(promised, within)), promised.k)
+    consenting = await _consenting(session, rows)
+    require_alike(await engine.alike(promised, columns(promised, consenting)), promised.k)
     own_use = Disclosure("questions", new_id(), session.identity, RESEARCH)
-    await research.record_use(session, own_use, [one.patient for one in within])
-    return within
+    await research.record_use(session, own_use, [row.patient for row in consenting])
+    return consenting
 
 
 def require_alike(found: Alike, k: int) -> None:
@@ -675,31 +699,35 @@ def require_alike(found: Alike, k: int) -> None:
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-async def _own(
+async def _load_own_part(
     session: Session, inquiry: bytes, table: bytes | None
 ) -> tuple[contract.Inquiry, Table, Design]:
     """Return an inquiry, the session's table in it, and the questions for that table."""
-    known = await session.state(contract.INQUIRIES, inquiry)
-    if known is None:
+    inquiry_state = await session.state(contract.INQUIRIES, inquiry)
+    if inquiry_state is None:
         raise contract.UNKNOWN(f"inquiry {inquiry.hex()}")
-    for one in known.tables:
-        if table in (None, one):
-            found = await table_of(session, one)
-            if found.about.owner == session.identity:
-                (asked,) = await read_questions(session, known, [found])
-                return known, found, asked
+    for table_id in inquiry_state.tables:
+        if table in (None, table_id):
+            candidate_table = await table_of(session, table_id)
+            if candidate_table.about.owner == session.identity:
+                (study,) = await read_questions(session, inquiry_state, [candidate_table])
+                return inquiry_state, candidate_table, study
     raise contract.UNKNOWN(
         f"inquiry {inquiry.hex()} asks no {'such table' if table else 'table'} of this institution"
     )
 
 
 async def _save_answer(
-    shelf: AnswerStore, inquiry: bytes, about: contract.Inquiry, table: bytes, counted: Counted
+    answer_store: AnswerStore,
+    inquiry: bytes,
+    inquiry_state: contract.Inquiry,
+    table: bytes,
+    cell_counts: Counted,
 ) -> Answer:
-    content, salt = results.written(counted), secrets.token_bytes(SALT_BYTES)
-    counts = [one.count for one in counted.cells] if about.way == EXACT else []
-    answer = Answer(table.hex(), about.document.hex(), salt.hex(), content.decode(), counts)
-    return await asyncio.to_thread(shelf.keep_first, inquiry, answer)
+    content, salt = results.encode_answer(cell_counts), secrets.token_bytes(SALT_BYTES)
+    counts = [cell.count for cell in cell_counts.cells] if inquiry_state.way == EXACT else []
+    answer = Answer(table.hex(), inquiry_state.document.hex(), salt.hex(), content.decode(), counts)
+    return await asyncio.to_thread(answer_store.save_answer_once, inquiry, answer)
 
 
 async def _commit_to(session: Session, inquiry: bytes, answer: Answer) -> None:
@@ -708,90 +736,107 @@ async def _commit_to(session: Session, inquiry: bytes, answer: Answer) -> None:
     await _send_operation(session, "questions.commit", contract.Commit(inquiry, table, bytes(commitment)))
 
 
-async def _before(
+async def _earlier_answers(
     session: Session,
-    shelf: AnswerStore,
+    answer_store: AnswerStore,
     table: bytes,
-    way: Way,
+    mode: Way,
     document: bytes,
-    asked: Design,
+    study: Design,
     patients: Sequence[bytes],
 ) -> tuple[list[Design], list[list[int | None]]]:
     """Return the question lists of overlapping tables and all earlier answers, as `engine.exact` takes them."""
-    lists = await asyncio.to_thread(shelf.beside, table, way, patients)
-    earlier = [await read_document(session, one) for one in lists]
-    told: list[list[int | None]] = []
-    behind = 0
-    for listed, has in reversed([*zip(lists, earlier, strict=True), (document, asked)]):
-        answers = await asyncio.to_thread(shelf.told, listed, table, patients)
-        told += [[*counts, *[None] * behind] for counts in answers]
-        behind += len(has.cells)
-    return earlier, told
+    earlier_documents = await asyncio.to_thread(answer_store.check_overlap, table, mode, patients)
+    earlier_designs = [await read_document(session, digest) for digest in earlier_documents]
+    earlier_counts: list[list[int | None]] = []
+    later_cell_count = 0
+    for list_document, list_design in reversed(
+        [*zip(earlier_documents, earlier_designs, strict=True), (document, study)]
+    ):
+        answers = await asyncio.to_thread(answer_store.earlier_counts, list_document, table, patients)
+        earlier_counts += [[*counts, *[None] * later_cell_count] for counts in answers]
+        later_cell_count += len(list_design.cells)
+    return earlier_designs, earlier_counts
 
 
-async def _publish_for(session: Session, known: Sequence[Table], questions: bytes | None, cost: int) -> bytes:
+async def _publish_for(
+    session: Session, query_tables: Sequence[Table], questions: bytes | None, cost: int
+) -> bytes:
     """Publish questions after checking that every table can interpret them and has enough budget."""
-    counted: list[set[str]] = []
-    for one in known:
-        if questions is None or not (asked := design.read(questions, one.design)).questions:
-            raise BAD_QUESTIONS("these tables have no list: provide the questions")
-        counted = counted or results.groups(asked)
-        if results.groups(asked) != counted:
+    group_labels: list[set[str]] = []
+    for table in query_tables:
+        if questions is None or not (study := design.read(questions, table.design)).questions:
             raise BAD_QUESTIONS(
-                f"tables {known[0].id.hex()} and {one.id.hex()} describe their columns differently, so their "
+                "these tables have no published list of questions, so you must provide the questions"
+            )
+        group_labels = group_labels or results.groups(study)
+        if results.groups(study) != group_labels:
+            raise BAD_QUESTIONS(
+                f"tables {query_tables[0].id.hex()} and {table.id.hex()} describe their columns differently, so their "
                 "counts cannot be added up: query them separately"
             )
-        if one.about.way == NOISY and not 0 < cost <= one.about.left:
+        if table.about.way == NOISY and not 0 < cost <= table.about.left:
             raise contract.BUDGET_SPENT(
-                f"{one.about.left} left of table {one.id.hex()}, for an answer that costs {cost}"
+                f"{table.about.left} left of table {table.id.hex()}, for an answer that costs {cost}"
             )
-    return await publish(session, questions or b"", known[0].design)
+    return await publish(session, questions or b"", query_tables[0].design)
 
 
 async def _consenting(session: Session, rows: Sequence[Row]) -> list[Row]:
-    out = await research.exclusions(session, [one.patient for one in rows])
-    return [one for one in rows if one.patient not in out]
+    excluded_patients = await research.exclusions(session, [row.patient for row in rows])
+    return [row for row in rows if row.patient not in excluded_patients]
 
 
-async def _exact(
-    asked: Design, rows: Sequence[Row], told: Sequence[Sequence[int | None]], earlier: Sequence[Design]
+async def _count_exactly(
+    study: Design,
+    rows: Sequence[Row],
+    earlier_counts: Sequence[Sequence[int | None]],
+    earlier_designs: Sequence[Design],
 ) -> Counted:
-    """Answer exactly. The audit counts the earlier questions again, so their terms must be matched too."""
-    design.require_exact_answers(asked)
-    values = await asyncio.to_thread(columns, design.with_earlier_questions(asked, earlier), rows)
-    return await engine.exact(asked, values, told, earlier)
+    """Compute exact counts. The disclosure audit counts the earlier questions again, so their columns are prepared too."""
+    design.require_exact_answers(study)
+    values = await asyncio.to_thread(columns, design.with_earlier_questions(study, earlier_designs), rows)
+    return await engine.exact(study, values, earlier_counts, earlier_designs)
 
 
 async def _with_safe_means(
-    shelf: AnswerStore, table: bytes, asked: Design, rows: Sequence[Row], counted: Counted
+    answer_store: AnswerStore, table: bytes, study: Design, rows: Sequence[Row], counts: Counted
 ) -> Counted:
-    """Withhold the means that an earlier answer makes revealing, and save the values behind the others."""
-    if any(one is not None for one in counted.sums):
-        earlier = await asyncio.to_thread(shelf.used_values, [one.patient for one in rows])
-        counted = await without_revealing_means(asked, rows, counted, earlier)
-    if any(one is not None for one in counted.sums):
-        names = [one.name for one in asked.columns]
-        values = {one.patient: dict(zip(names, one.values, strict=True)) for one in rows}
-        await asyncio.to_thread(shelf.keep_values, table, values)
-    return counted
+    """Withhold each mean that would reveal individual values when compared with an earlier answer.
+
+    The values behind the remaining means are saved for later comparisons.
+    """
+    if any(cell_sum is not None for cell_sum in counts.sums):
+        earlier_values = await asyncio.to_thread(answer_store.used_values, [row.patient for row in rows])
+        counts = await without_revealing_means(study, rows, counts, earlier_values)
+    if any(cell_sum is not None for cell_sum in counts.sums):
+        column_names = [column.name for column in study.columns]
+        values_by_patient = {row.patient: dict(zip(column_names, row.values, strict=True)) for row in rows}
+        await asyncio.to_thread(answer_store.save_used_values, table, values_by_patient)
+    return counts
 
 
-async def _within_budget(session: Session, shelf: AnswerStore, rows: Sequence[Row]) -> list[Row]:
-    """Return the patients for whom all their tables together have spent no more than the network allows a person.
+async def _within_budget(session: Session, answer_store: AnswerStore, rows: Sequence[Row]) -> list[Row]:
+    """Return the rows of the patients whose tables, taken together, have not exceeded the network's privacy budget for
+    one person.
 
     The ledger has already charged the inquiry. Raises Refused `questions.budget_spent` if no patient remains.
     """
-    ceiling = (await research.rules(session)).person_budget
-    tables_of = await asyncio.to_thread(shelf.memberships, [one.patient for one in rows])
-    ids = sorted({table for found in tables_of.values() for table in found})
-    states = zip(ids, await session.states(contract.TABLES, ids), strict=True)
-    spent = {table: 0 if state is None else state.budget - state.left for table, state in states}
-    within = [one for one in rows if sum(spent[table] for table in tables_of[one.patient]) <= ceiling]
-    if rows and not within:
+    person_budget = (await research.rules(session)).person_budget
+    tables_by_patient = await asyncio.to_thread(answer_store.memberships, [row.patient for row in rows])
+    table_ids = sorted({table for patient_tables in tables_by_patient.values() for table in patient_tables})
+    states = zip(table_ids, await session.states(contract.TABLES, table_ids), strict=True)
+    spent_by_table = {table: 0 if state is None else state.budget - state.left for table, state in states}
+    rows_within_budget = [
+        row
+        for row in rows
+        if sum(spent_by_table[table] for table in tables_by_patient[row.patient]) <= person_budget
+    ]
+    if rows and not rows_within_budget:
         raise contract.BUDGET_SPENT(
-            f"each patient's tables have spent more than the {ceiling} that the network allows"
+            f"each patient's tables have spent more than the {person_budget} that the network allows"
         )
-    return within
+    return rows_within_budget
 
 
 async def _send_operation(session: Session, name: str, body: codec.Wire) -> Committed:

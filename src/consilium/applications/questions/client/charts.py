@@ -36,11 +36,11 @@ async def read(
     reader = ChartReader(design, datetime.fromtimestamp(await session.tip_ms() / 1000, UTC).date(), tables)
     await asyncio.to_thread(matching.report_sensitive_terms, design, tables)
 
-    async def row_of(patient: bytes) -> Row | None:
+    async def read_row(patient: bytes) -> Row | None:
         chart = await chart_for(session, RESEARCH, patient)
         return None if chart is None else await asyncio.to_thread(reader.row, patient, chart)
 
-    return [one for one in await in_parts(patients, row_of) if one is not None]
+    return [patient_row for patient_row in await in_parts(patients, read_row) if patient_row is not None]
 
 
 class ChartReader:
@@ -49,34 +49,38 @@ class ChartReader:
     def __init__(self, design: Design, today: date, tables: terminology.Tables | None = None) -> None:
         self._design, self._today, self._matcher = design, today, terminology.Matcher(tables)
         self._sources = [sources.source_of(column) for column in design.columns]
-        self._kinds = {place: one.kinds for place, one in enumerate(self._sources) if not one.code}
+        self._kinds = {index: source.kinds for index, source in enumerate(self._sources) if not source.code}
         self._first_units: dict[int, str] = {}
 
     def row(self, patient: bytes, chart: Sequence[Resource]) -> Row:
         """Return a patient's row. A value that the chart does not determine is None."""
         values: dict[str, Any] = {}
         facts: dict[int, Sequence[terminology.Fact]] = {}
-        selected = ViewValues(chart, self._today.year)
-        for place, (column, source) in enumerate(zip(self._design.columns, self._sources, strict=True)):
+        view_values = ViewValues(chart, self._today.year)
+        for index, (column, source) in enumerate(zip(self._design.columns, self._sources, strict=True)):
             if column.view and column.kind == "words":
-                values[column.name], facts[place] = selected.terms(column)
+                values[column.name], facts[index] = view_values.terms(column)
             elif column.view:
-                values[column.name] = selected.latest(column)
+                values[column.name] = view_values.latest(column)
             elif source.kinds in ((SEX,), (AGE,)):
                 values[column.name] = self._demographic(source.kinds[0], chart)
             elif not source.code:
                 day = self._today if source.is_current else None
-                facts[place] = terminology.facts_of(chart, source.kinds, self._matcher.tables, day)
-                values[column.name] = _texts(facts[place])
+                facts[index] = terminology.facts_of(chart, source.kinds, self._matcher.tables, day)
+                values[column.name] = _texts(facts[index])
             else:
-                found = terminology.latest(chart, source.code, self._matcher) or []
-                concepts = [terminology.Fact(terminology.value_concept(one)) for one in found]
+                measurements = terminology.latest(chart, source.code, self._matcher) or []
+                concepts = [
+                    terminology.Fact(terminology.value_concept(measurement)) for measurement in measurements
+                ]
                 if column.kind == "number":
-                    values[column.name] = self._number(place, found)
+                    values[column.name] = self._latest_number(index, measurements)
                 elif column.kind == "word":
-                    values[column.name] = _only(_category(column, one) for one in found)
+                    values[column.name] = _unanimous_value(
+                        _category(column, measurement) for measurement in measurements
+                    )
                 else:
-                    facts[place] = concepts or [terminology.Fact(terminology.Concept())]
+                    facts[index] = concepts or [terminology.Fact(terminology.Concept())]
                     values[column.name] = _texts(concepts)
         try:
             return replace(
@@ -86,70 +90,91 @@ class ChartReader:
             raise BAD_QUESTIONS(f"the chart of {patient.hex()}: {error}") from None
 
     def _demographic(self, kind: str, chart: Sequence[Resource]) -> Any:
-        people = [one for one in chart if one.get("resourceType") == "Patient"]
+        persons = [person for person in chart if person.get("resourceType") == "Patient"]
         if kind == SEX:
-            return _only(str(one["gender"]) for one in people if one.get("gender"))
-        births = [str(one["birthDate"]) for one in people if one.get("birthDate")]
-        if any(born.count("-") < 2 for born in births):
+            return _unanimous_value(str(person["gender"]) for person in persons if person.get("gender"))
+        birth_dates = [str(person["birthDate"]) for person in persons if person.get("birthDate")]
+        if any(birth_date.count("-") < 2 for birth_date in birth_dates):
             strict.note("Some birth dates have no day. Those ages may be one year too high.")
-        if any(one.get("deceasedBoolean") is True or one.get("deceasedDateTime") for one in people):
+        if any(person.get("deceasedBoolean") is True or person.get("deceasedDateTime") for person in persons):
             strict.note("Some patients have died. They are counted, with the age that they would have today.")
-        return _only(age_in_years(born, self._today) for born in births)
+        return _unanimous_value(age_in_years(birth_date, self._today) for birth_date in birth_dates)
 
-    def _number(self, place: int, found: Sequence[terminology.Measurement]) -> str | None:
-        """Return the newest value. A bound or a tie gives a value only if no question depends on which it is."""
-        column = self._design.columns[place]
-        quantities = [quantity for one in found if (quantity := self._converted(place, one)) is not None]
-        if not found or len(quantities) < len(found):
+    def _latest_number(
+        self, column_index: int, measurements: Sequence[terminology.Measurement]
+    ) -> str | None:
+        """Return the newest value of a number column, or None if it is unknown.
+
+        For a bound such as `>400`, or several equally recent values, the result is None if a question's answer depends
+        on the exact value.
+        """
+        column = self._design.columns[column_index]
+        quantities = [
+            quantity
+            for measurement in measurements
+            if (quantity := self._convert_quantity(column_index, measurement)) is not None
+        ]
+        if not measurements or len(quantities) < len(measurements):
             return None
-        if any(abs(one.value.scaleb(column.digits)) >= NUMBER_MAX for one in quantities):
+        if any(abs(quantity.value.scaleb(column.digits)) >= NUMBER_MAX for quantity in quantities):
             return None
-        possible = [number for one in quantities for number in _extremes(column, one)]
-        if min(possible) == max(possible) or not _is_decisive(
-            self._design, place, min(possible), max(possible)
+        possible_values = [number for quantity in quantities for number in _extremes(column, quantity)]
+        if min(possible_values) == max(possible_values) or not _is_decisive(
+            self._design, column_index, min(possible_values), max(possible_values)
         ):
-            return column.written(possible[0])
+            return column.written(possible_values[0])
         return None
 
-    def _converted(self, place: int, measurement: terminology.Measurement) -> terminology.Quantity | None:
-        column, quantity = self._design.columns[place], measurement.quantity
+    def _convert_quantity(
+        self, column_index: int, measurement: terminology.Measurement
+    ) -> terminology.Quantity | None:
+        column, quantity = self._design.columns[column_index], measurement.quantity
         if quantity is None:
             return None
-        unit = column.unit or sources.standard_unit(self._sources[place].code)
+        unit = column.unit or sources.standard_unit(self._sources[column_index].code)
         if unit:
             if not column.unit:
                 strict.note(
                     f"The column {column.name} has no `unit`, so its values were converted to {unit}."
                 )
             return quantity.to(unit, terminology.analyte_of(measurement.concept.codes))
-        first = self._first_units.setdefault(place, quantity.unit)
-        if first != quantity.unit and terminology.convert(1, quantity.unit, first) != 1:
-            units = " and ".join(sorted(repr(one[:40]) for one in (first, quantity.unit)))
+        first_unit = self._first_units.setdefault(column_index, quantity.unit)
+        if first_unit != quantity.unit and terminology.convert(1, quantity.unit, first_unit) != 1:
+            units = " and ".join(sorted(repr(unit_name[:40]) for unit_name in (first_unit, quantity.unit)))
             raise BAD_QUESTIONS(f"column {column.name}: the charts mix the units {units}: give it a `unit`")
-        if first:
+        if first_unit:
             strict.note(
-                f"The column {column.name} has no `unit`. It is in {first} here, and may differ elsewhere."
+                f"The column {column.name} has no `unit`. It is in {first_unit} here, and may differ elsewhere."
             )
         return quantity
 
 
 def _extremes(column: Column, quantity: terminology.Quantity) -> tuple[int, int]:
-    """Return the scaled value that is nearest to a quantity's bound, and the one that is farthest from it."""
-    scaled = quantity.value.scaleb(column.digits)
+    """Return the two ends of the range that a quantity allows, as scaled integers.
+
+    An exact value is returned twice. For a bound such as `>400`, the nearest allowed value comes first.
+    """
+    scaled_value = quantity.value.scaleb(column.digits)
     if not quantity.comparator:
-        return (int(scaled.to_integral_value()),) * 2
+        return (int(scaled_value.to_integral_value()),) * 2
     step = Decimal("0.000001") * (len(quantity.comparator) == 1)
     if quantity.comparator[0] == "<":
-        return int((scaled - step).to_integral_value("ROUND_FLOOR")), -NUMBER_MAX
-    return int((scaled + step).to_integral_value("ROUND_FLOOR")), NUMBER_MAX
+        return int((scaled_value - step).to_integral_value("ROUND_FLOOR")), -NUMBER_MAX
+    return int((scaled_value + step).to_integral_value("ROUND_FLOOR")), NUMBER_MAX
 
 
-def _is_decisive(design: Design, place: int, low: int, high: int) -> bool:
-    """Return whether a result could depend on which value from `low` to `high` the column has."""
-    if not design.questions or any(one.verb == "mean" and one.column == place for one in design.questions):
+def _is_decisive(design: Design, column_index: int, low: int, high: int) -> bool:
+    """Return whether any question's answer could change as the column's value varies between `low` and `high`."""
+    if not design.questions or any(
+        question.verb == "mean" and question.column == column_index for question in design.questions
+    ):
         return True
     edges = [
-        edge for cell in design.cells for one in cell if one.column == place for edge in (one.low, one.high)
+        edge
+        for cell in design.cells
+        for condition in cell
+        if condition.column == column_index
+        for edge in (condition.low, condition.high)
     ]
     return any(edge is not None and low < edge <= high for edge in edges)
 
@@ -163,15 +188,17 @@ def _category(column: Column, measurement: terminology.Measurement) -> str | Non
     ]
     if not texts and measurement.quantity is not None and not measurement.quantity.comparator:
         texts = [str(measurement.quantity.value)]
-    return next((one for one in texts if not column.values or one.casefold() in column.values), None)
+    return next((label for label in texts if not column.values or label.casefold() in column.values), None)
 
 
 def _texts(facts: Iterable[terminology.Fact]) -> list[str]:
     concepts = [fact.concept for fact in facts if fact.certainty is terminology.Truth.YES]
-    return [text for one in concepts for text in (*(code.printed() for code in one.codes), *one.names)]
+    return [
+        text for concept in concepts for text in (*(code.printed() for code in concept.codes), *concept.names)
+    ]
 
 
-def _only(values: Iterable[Any]) -> Any:
+def _unanimous_value(values: Iterable[Any]) -> Any:
     """Return the value on which all sources agree, or None."""
-    distinct = set(values)
-    return distinct.pop() if len(distinct) == 1 else None
+    distinct_values = set(values)
+    return distinct_values.pop() if len(distinct_values) == 1 else None

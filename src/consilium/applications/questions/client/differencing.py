@@ -23,49 +23,63 @@ CHANGED: Final = "too few patients' values have changed since an earlier answer"
 async def without_revealing_means(
     design: Design,
     rows: Sequence[Row],
-    counted: Counted,
-    earlier: Iterable[Mapping[bytes, Mapping[str, Value]]],
+    answer: Counted,
+    earlier_answers: Iterable[Mapping[bytes, Mapping[str, Value]]],
 ) -> Counted:
-    """Return the answer without those means.
+    """Return the answer without the means that would reveal the values of a few changed patients.
 
     Args:
         design: The table's columns and questions.
         rows: The data of the patients who were counted.
-        counted: The answer for them.
-        earlier: For each earlier answer, the values that it used for these patients, by column name.
+        answer: The answer for them.
+        earlier_answers: For each earlier answer, the values that it used for these patients, by column name.
     """
-    cells, sums = list(counted.cells), list(counted.sums)
-    places = [sum(len(one.cells) for one in design.questions[:number]) for number in range(len(sums))]
-    audited: dict[frozenset[bytes], Counted] = {}
-    for before in earlier:
-        for number, question in enumerate(design.questions):
-            if sums[number] is None or question.column is None:
+    cells, sums = list(answer.cells), list(answer.sums)
+    first_cell_indexes = [
+        sum(len(question.cells) for question in design.questions[:question_index])
+        for question_index in range(len(sums))
+    ]
+    audits_by_patients: dict[frozenset[bytes], Counted] = {}
+    for earlier_values in earlier_answers:
+        for question_index, question in enumerate(design.questions):
+            if sums[question_index] is None or question.column is None:
                 continue
-            for changed in _changed_groups(design, rows, before, question.column):
-                key = frozenset(one.patient for one in changed)
-                if key not in audited:
-                    audited[key] = await engine.exact(design, columns(design, changed))
-                if audited[key].cells[places[number]].count is None:
-                    cells[places[number]], sums[number] = Cell(None, CHANGED, about=len(changed)), None
-    return msgspec.structs.replace(counted, cells=cells, sums=sums)
+            for changed_rows in _changed_groups(design, rows, earlier_values, question.column):
+                changed_patients = frozenset(row.patient for row in changed_rows)
+                if changed_patients not in audits_by_patients:
+                    audits_by_patients[changed_patients] = await engine.exact(
+                        design, columns(design, changed_rows)
+                    )
+                if (
+                    audits_by_patients[changed_patients].cells[first_cell_indexes[question_index]].count
+                    is None
+                ):
+                    cells[first_cell_indexes[question_index]], sums[question_index] = (
+                        Cell(None, CHANGED, about=len(changed_rows)),
+                        None,
+                    )
+    return msgspec.structs.replace(answer, cells=cells, sums=sums)
 
 
 def _changed_groups(
-    design: Design, rows: Sequence[Row], before: Mapping[bytes, Mapping[str, Value]], column: int
+    design: Design, rows: Sequence[Row], earlier_values: Mapping[bytes, Mapping[str, Value]], column: int
 ) -> Iterator[list[Row]]:
     """Yield the patients who differ in the mean's column, and those who differ in any column.
 
     A change in another column can move a patient into or out of the mean's group.
     """
-    if not before:
+    if not earlier_values:
         return
-    for places in ([column], range(len(design.columns))):
-        names = {design.columns[place].name: place for place in places}
-        changed = [
-            one
-            for one in rows
-            if (old := before.get(one.patient)) is None
-            or any(name in old and old[name] != one.values[place] for name, place in names.items())
+    for column_indexes in ([column], range(len(design.columns))):
+        indexes_by_name = {design.columns[index].name: index for index in column_indexes}
+        changed_rows = [
+            row
+            for row in rows
+            if (old_values := earlier_values.get(row.patient)) is None
+            or any(
+                name in old_values and old_values[name] != row.values[index]
+                for name, index in indexes_by_name.items()
+            )
         ]
-        if changed:
-            yield changed
+        if changed_rows:
+            yield changed_rows

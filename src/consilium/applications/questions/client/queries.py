@@ -52,67 +52,96 @@ async def tables(session: Session, owner: bytes | None = None) -> list[Table]:
 
 
 async def table_ids(session: Session, owner: bytes | None = None) -> list[bytes]:
-    """Return the ids of the tables that `tables` returns."""
+    """Return the ids of the open tables of one institution, or of all institutions."""
     state = CertifiedState(session.rpc)
     owners = [owner] if owner else await state.judge(contract.openers)
-    listed = await in_parts(owners, partial(standing, session, contract.OWN, contract.TABLES))
-    return [one.id for some in listed for one in some]
+    tables_per_owner = await in_parts(owners, partial(standing, session, contract.OWN, contract.TABLES))
+    return [active_table.id for owner_tables in tables_per_owner for active_table in owner_tables]
 
 
 async def table(session: Session, identifier: bytes) -> Table:
     """Return a table, even if it is closed. Raises `questions.unknown` or `questions.bad_questions`."""
-    known = await session.state(contract.TABLES, identifier)
-    if known is None:
+    table_state = await session.state(contract.TABLES, identifier)
+    if table_state is None:
         raise contract.UNKNOWN(f"table {identifier.hex()}")
-    _, content = await documents.fetch(session.rpc, known.document)
-    return Table(identifier, known, design.read(content))
+    _, content = await documents.fetch(session.rpc, table_state.document)
+    return Table(identifier, table_state, design.read(content))
 
 
 async def inquiries(session: Session) -> list[tuple[bytes, Inquiry]]:
     """Return the inquiries that the session's institution sent or received, ordered by end time."""
-    own = await standing(session, contract.OWN, contract.TABLES)
-    keys = [session.identity, *(one.id for one in own)]
-    found = await in_parts(keys, partial(standing, session, contract.LISTED, contract.INQUIRIES))
-    every = {one.id: one for some in found for one in some}.values()
-    return [(one.id, one.thing) for one in sorted(every, key=lambda one: (one.until_ms, one.id))]
+    own_tables = await standing(session, contract.OWN, contract.TABLES)
+    list_keys = [session.identity, *(active_table.id for active_table in own_tables)]
+    inquiries_per_key = await in_parts(
+        list_keys, partial(standing, session, contract.LISTED, contract.INQUIRIES)
+    )
+    distinct_inquiries = {
+        active_inquiry.id: active_inquiry
+        for key_inquiries in inquiries_per_key
+        for active_inquiry in key_inquiries
+    }.values()
+    return [
+        (active_inquiry.id, active_inquiry.thing)
+        for active_inquiry in sorted(
+            distinct_inquiries, key=lambda active_inquiry: (active_inquiry.until_ms, active_inquiry.id)
+        )
+    ]
 
 
 async def inquiry(session: Session, identifier: bytes) -> InquiryReport:
     """Return an inquiry and its results, even if it has ended. Raises `questions.unknown` if it does not exist."""
-    known = await session.state(contract.INQUIRIES, identifier)
-    if known is None:
+    inquiry_state = await session.state(contract.INQUIRIES, identifier)
+    if inquiry_state is None:
         raise contract.UNKNOWN(f"inquiry {identifier.hex()}")
     time_ms = await session.tip_ms()
-    asked = await in_parts(known.tables, partial(table, session))
-    questions = await read_questions(session, known, asked)
-    for one in questions:
-        await asyncio.to_thread(matching.report_sensitive_terms, one)
-    raw = await session.rpc.states([contract.SAID.key(identifier, one) for one in known.tables])
-    said = [None if one is None else contract.SAID.decode(one) for one in raw]
-    parts = [
+    queried_tables = await in_parts(inquiry_state.tables, partial(table, session))
+    designs = await read_questions(session, inquiry_state, queried_tables)
+    for table_design in designs:
+        await asyncio.to_thread(matching.report_sensitive_terms, table_design)
+    encoded_answers = await session.rpc.states(
+        [contract.SAID.key(identifier, table_id) for table_id in inquiry_state.tables]
+    )
+    stored_answers = [
+        None if encoded_answer is None else contract.SAID.decode(encoded_answer)
+        for encoded_answer in encoded_answers
+    ]
+    site_answers = [
         SiteAnswer(
-            one.id,
-            one.about.owner,
-            its,
-            results.read(heard.content, its) if heard and heard.content else None,
+            queried_table.id,
+            queried_table.about.owner,
+            table_design,
+            results.read(stored_answer.content, table_design)
+            if stored_answer and stored_answer.content
+            else None,
         )
-        for one, its, heard in zip(asked, questions, said, strict=True)
+        for queried_table, table_design, stored_answer in zip(
+            queried_tables, designs, stored_answers, strict=True
+        )
     ]
     sites = [
         Site(
-            one,
-            contract.answer_status(known, its, time_ms),
-            part.content is not None and results.REFUSED in part.content.why,
-            privacy_budget.count_margin(part.design, known.cost),
+            queried_table,
+            contract.answer_status(inquiry_state, stored_answer, time_ms),
+            site_answer.content is not None and results.REFUSED in site_answer.content.why,
+            privacy_budget.count_margin(site_answer.design, inquiry_state.cost),
         )
-        for one, its, part in zip(asked, said, parts, strict=True)
+        for queried_table, stored_answer, site_answer in zip(
+            queried_tables, stored_answers, site_answers, strict=True
+        )
     ]
-    return InquiryReport(identifier, known, tuple(sites), tuple(results.combine_answers(parts, known.cost)))
+    return InquiryReport(
+        identifier,
+        inquiry_state,
+        tuple(sites),
+        tuple(results.combine_answers(site_answers, inquiry_state.cost)),
+    )
 
 
-async def read_questions(session: Session, known: Inquiry, asked: Sequence[Table]) -> list[Design]:
+async def read_questions(
+    session: Session, inquiry_state: Inquiry, queried_tables: Sequence[Table]
+) -> list[Design]:
     """Return the inquiry's questions for each table, interpreted with that table's columns."""
-    if known.way == contract.EXACT:
-        return [one.design for one in asked]
-    _, content = await documents.fetch(session.rpc, known.document)
-    return [design.read(content, one.design) for one in asked]
+    if inquiry_state.way == contract.EXACT:
+        return [queried_table.design for queried_table in queried_tables]
+    _, content = await documents.fetch(session.rpc, inquiry_state.document)
+    return [design.read(content, queried_table.design) for queried_table in queried_tables]

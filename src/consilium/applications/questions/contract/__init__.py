@@ -281,8 +281,8 @@ def table_id(owner: bytes, name: str) -> bytes:
 
 def openers(state: StateReader) -> list[bytes]:
     """Return the institutions that have ever opened a table."""
-    known = OPENERS.get(state)
-    return [] if known is None else known.institutions
+    owner_index = OPENERS.get(state)
+    return [] if owner_index is None else owner_index.institutions
 
 
 def commitment_of(inquiry: bytes, table: bytes, salt: bytes, content: bytes) -> Digest:
@@ -292,18 +292,18 @@ def commitment_of(inquiry: bytes, table: bytes, salt: bytes, content: bytes) -> 
 
 def table_of(state: StateReader, table: bytes) -> AskedTable:
     """Return a table, even if it is closed. Raises `questions.unknown` if it does not exist."""
-    known = TABLES.get(state, table)
-    if known is None:
+    table_state = TABLES.get(state, table)
+    if table_state is None:
         raise UNKNOWN(f"table {table.hex()}")
-    return known
+    return table_state
 
 
 def inquiry_of(state: StateReader, inquiry: bytes) -> Inquiry:
     """Return an inquiry, even if it has ended. Raises `questions.unknown` if it does not exist."""
-    known = INQUIRIES.get(state, inquiry)
-    if known is None:
+    inquiry_state = INQUIRIES.get(state, inquiry)
+    if inquiry_state is None:
         raise UNKNOWN(f"inquiry {inquiry.hex()}")
-    return known
+    return inquiry_state
 
 
 def may_reveal(inquiry: Inquiry, time_ms: int) -> bool:
@@ -312,13 +312,13 @@ def may_reveal(inquiry: Inquiry, time_ms: int) -> bool:
     return time_ms < inquiry.until_ms and (is_complete or inquiry.commit_until_ms <= time_ms)
 
 
-def answer_status(inquiry: Inquiry, said: Said | None, time_ms: int) -> AnswerStatus:
+def answer_status(inquiry: Inquiry, answer: Said | None, time_ms: int) -> AnswerStatus:
     """Return the status of a table's owner in an inquiry at a block time."""
-    if said is None:
+    if answer is None:
         return "waiting" if time_ms < inquiry.commit_until_ms else "silent"
-    if said.departed is not None:
+    if answer.departed is not None:
         return "departed"
-    if said.content is not None:
+    if answer.content is not None:
         return "answered"
     return "committed" if time_ms < inquiry.until_ms else "unopened"
 
@@ -327,84 +327,88 @@ def answer_status(inquiry: Inquiry, said: Said | None, time_ms: int) -> AnswerSt
 
 
 def open_table(body: Open, context: OperationContext) -> None:
-    """Handle `questions.open`."""
+    """Handle `questions.open`: store the sender's new table and add it to the index of open tables."""
     state, owner = context.state, context.sender
     require_new_table(body.table, body.until_ms, context)
     if (body.way == NOISY) != (body.budget > 0):
-        raise BUDGET_SPENT("a noisy table has a budget, and an exact one has none")
+        raise BUDGET_SPENT("a noisy table needs a budget, and an exact table cannot have one")
     documents.keep(context, body.document)
-    opened = AskedTable(owner, body.document, body.way, body.budget, body.budget, body.askers, body.until_ms)
-    TABLES.put(state, opened, body.table)
+    table_state = AskedTable(
+        owner, body.document, body.way, body.budget, body.budget, body.askers, body.until_ms
+    )
+    TABLES.put(state, table_state, body.table)
     OWN.add(context, body.table, body.until_ms, owner)
     announce_table(body.table, context)
 
 
 def close_table(body: Close, context: OperationContext) -> None:
-    """Handle `questions.close`."""
-    known = _own(body.table, context)
-    if known.until_ms <= context.time_ms:
+    """Handle `questions.close`: end the sender's table now, so that it accepts no more inquiries."""
+    table_state = _require_own_table(body.table, context)
+    if table_state.until_ms <= context.time_ms:
         raise UNKNOWN(f"table {body.table.hex()} is closed")
-    TABLES.put(context.state, msgspec.structs.replace(known, until_ms=context.time_ms), body.table)
+    TABLES.put(context.state, msgspec.structs.replace(table_state, until_ms=context.time_ms), body.table)
     OWN.remove(context, body.table, context.sender)
     CLOSED.emit(context, [body.table, context.sender], TableChanged(body.table))
 
 
 def _ask(body: Ask, context: OperationContext) -> None:
-    state, asker = context.state, context.sender
+    state, requester = context.state, context.sender
     require_institution(context)
     if INQUIRIES.get(state, body.inquiry) is not None:
         raise DONE_ALREADY(f"inquiry {body.inquiry.hex()}")
     if not context.time_ms < body.commit_until_ms < body.until_ms <= context.time_ms + INQUIRY_MS_MAX:
-        raise BAD_TIME(f"commit until {body.commit_until_ms} ms, open until {body.until_ms} ms")
+        raise BAD_TIME(f"commitments are due at {body.commit_until_ms} ms and answers at {body.until_ms} ms")
     if len(set(body.tables)) < len(body.tables):
-        raise DONE_ALREADY("a table is named twice")
-    way = table_of(state, body.tables[0]).way
-    listed_until = body.until_ms + LISTED_MS
+        raise DONE_ALREADY("the inquiry lists the same table twice")
+    mode = table_of(state, body.tables[0]).way
+    listed_until_ms = body.until_ms + LISTED_MS
     for table in body.tables:
         context.charge(TABLE_WEIGHT)
-        _spend(table, way, body, context)
-        LISTED.add(context, body.inquiry, listed_until, table)
-    if way == NOISY:
+        _spend(table, mode, body, context)
+        LISTED.add(context, body.inquiry, listed_until_ms, table)
+    if mode == NOISY:
         keep_questions(body.document, context)
-    asked = Inquiry(asker, body.document, way, body.tables, body.cost, body.commit_until_ms, body.until_ms, 0)
-    INQUIRIES.put(state, asked, body.inquiry)
-    LISTED.add(context, body.inquiry, listed_until, asker)
-    ASKED.emit(context, [body.inquiry, asker], Answered(body.inquiry, None))
+    inquiry = Inquiry(
+        requester, body.document, mode, body.tables, body.cost, body.commit_until_ms, body.until_ms, 0
+    )
+    INQUIRIES.put(state, inquiry, body.inquiry)
+    LISTED.add(context, body.inquiry, listed_until_ms, requester)
+    ASKED.emit(context, [body.inquiry, requester], Answered(body.inquiry, None))
 
 
 def _commit(body: Commit, context: OperationContext) -> None:
-    known = _asked(body.inquiry, body.table, context)
-    if context.time_ms >= known.commit_until_ms:
-        raise NOT_NOW(f"the commit deadline was {known.commit_until_ms} ms")
+    inquiry = _require_own_inquiry_table(body.inquiry, body.table, context)
+    if context.time_ms >= inquiry.commit_until_ms:
+        raise NOT_NOW(f"the commit deadline was {inquiry.commit_until_ms} ms")
     if SAID.get(context.state, body.inquiry, body.table) is not None:
-        raise DONE_ALREADY("it has committed to an answer")
+        raise DONE_ALREADY("the institution has already committed to an answer")
     SAID.put(context.state, Said(body.commitment, None, None), body.inquiry, body.table)
-    more = msgspec.structs.replace(known, committed=known.committed + 1)
-    INQUIRIES.put(context.state, more, body.inquiry)
-    _tell(COMMITTED, body, context)
+    updated_inquiry = msgspec.structs.replace(inquiry, committed=inquiry.committed + 1)
+    INQUIRIES.put(context.state, updated_inquiry, body.inquiry)
+    _emit_answer_event(COMMITTED, body, context)
 
 
 def _reveal(body: Reveal, context: OperationContext) -> None:
-    known = _asked(body.inquiry, body.table, context)
-    said = SAID.get(context.state, body.inquiry, body.table)
-    if said is None:
+    inquiry = _require_own_inquiry_table(body.inquiry, body.table, context)
+    answer = SAID.get(context.state, body.inquiry, body.table)
+    if answer is None:
         raise NOT_NOW("the institution has not committed to an answer")
-    if said.content is not None or said.departed is not None:
+    if answer.content is not None or answer.departed is not None:
         raise DONE_ALREADY("the institution has already revealed its answer")
-    if not may_reveal(known, context.time_ms):
-        missing = len(known.tables) - known.committed
+    if not may_reveal(inquiry, context.time_ms):
+        uncommitted_count = len(inquiry.tables) - inquiry.committed
         raise NOT_NOW(
-            f"{missing} have yet to commit, until {known.commit_until_ms} ms; it ends at {known.until_ms} ms"
+            f"{uncommitted_count} have yet to commit, until {inquiry.commit_until_ms} ms; it ends at {inquiry.until_ms} ms"
         )
     # A mismatch is recorded instead of rejected, because a rejection would leave no trace in state.
-    fits = commitment_of(body.inquiry, body.table, body.salt, body.content) == said.commitment
-    opened = (
-        msgspec.structs.replace(said, content=body.content)
-        if fits
-        else msgspec.structs.replace(said, departed=context.time_ms)
+    matches_commitment = commitment_of(body.inquiry, body.table, body.salt, body.content) == answer.commitment
+    updated_answer = (
+        msgspec.structs.replace(answer, content=body.content)
+        if matches_commitment
+        else msgspec.structs.replace(answer, departed=context.time_ms)
     )
-    SAID.put(context.state, opened, body.inquiry, body.table)
-    _tell(ANSWERED if fits else DEPARTED, body, context)
+    SAID.put(context.state, updated_answer, body.inquiry, body.table)
+    _emit_answer_event(ANSWERED if matches_commitment else DEPARTED, body, context)
 
 
 # --- helpers, of which version 2 uses the public ones -----------------------------------------------------------------
@@ -424,9 +428,9 @@ def require_new_table(table: bytes, until_ms: int, context: OperationContext) ->
 
 def announce_table(table: bytes, context: OperationContext) -> None:
     """Add the sender to the index of table owners, and emit `questions.opened`."""
-    owner, others = context.sender, openers(context.state)
-    if owner not in others and len(others) < OPENERS_MAX:
-        OPENERS.put(context.state, Openers([*others, owner]))
+    owner, table_owners = context.sender, openers(context.state)
+    if owner not in table_owners and len(table_owners) < OPENERS_MAX:
+        OPENERS.put(context.state, Openers([*table_owners, owner]))
     OPENED.emit(context, [table, owner], TableChanged(table))
 
 
@@ -436,31 +440,35 @@ def require_institution(context: OperationContext) -> None:
         raise Refused("identity.not_an_institution", context.sender.hex())
 
 
-def _own(table: bytes, context: OperationContext) -> AskedTable:
-    known = table_of(context.state, table)
-    if known.owner != context.sender:
-        raise NOT_YOURS(f"table {table.hex()} belongs to {known.owner.hex()}")
-    return known
+def _require_own_table(table: bytes, context: OperationContext) -> AskedTable:
+    table_state = table_of(context.state, table)
+    if table_state.owner != context.sender:
+        raise NOT_YOURS(f"table {table.hex()} belongs to {table_state.owner.hex()}")
+    return table_state
 
 
-def _spend(table: bytes, way: str, body: Ask, context: OperationContext) -> None:
+def _spend(table: bytes, mode: str, body: Ask, context: OperationContext) -> None:
     """Check that the sender may query a table, and deduct the cost from a noisy table's budget."""
-    known = table_of(context.state, table)
-    if known.until_ms <= context.time_ms:
+    table_state = table_of(context.state, table)
+    if table_state.until_ms <= context.time_ms:
         raise UNKNOWN(f"table {table.hex()} is closed")
-    if known.askers and context.sender not in known.askers:
+    if table_state.askers and context.sender not in table_state.askers:
         raise NOT_YOURS(f"table {table.hex()} is restricted to other requesters")
-    if known.way != way:
-        raise BOTH_WAYS(f"table {table.hex()} is {known.way}")
-    if way == EXACT:
-        if body.document != known.document:
-            raise NOT_LISTED(f"table {table.hex()} answers {known.document.hex()}")
+    if table_state.way != mode:
+        raise BOTH_WAYS(f"table {table.hex()} is {table_state.way}")
+    if mode == EXACT:
+        if body.document != table_state.document:
+            raise NOT_LISTED(
+                f"table {table.hex()} answers only the question list {table_state.document.hex()}"
+            )
         if body.cost:
-            raise BUDGET_SPENT(f"table {table.hex()} is exact, and has no budget")
+            raise BUDGET_SPENT(f"table {table.hex()} is exact, so the cost must be 0")
         return
-    if not 0 < body.cost <= known.left:
-        raise BUDGET_SPENT(f"{known.left} left of table {table.hex()}, for an answer that costs {body.cost}")
-    TABLES.put(context.state, msgspec.structs.replace(known, left=known.left - body.cost), table)
+    if not 0 < body.cost <= table_state.left:
+        raise BUDGET_SPENT(
+            f"{table_state.left} left of table {table.hex()}, for an answer that costs {body.cost}"
+        )
+    TABLES.put(context.state, msgspec.structs.replace(table_state, left=table_state.left - body.cost), table)
 
 
 def keep_questions(document: bytes, context: OperationContext) -> None:
@@ -470,17 +478,17 @@ def keep_questions(document: bytes, context: OperationContext) -> None:
     documents.keep(context, document)
 
 
-def _asked(inquiry: bytes, table: bytes, context: OperationContext) -> Inquiry:
+def _require_own_inquiry_table(inquiry: bytes, table: bytes, context: OperationContext) -> Inquiry:
     """Return an inquiry after checking that it includes this table and that the sender owns the table."""
-    known = inquiry_of(context.state, inquiry)
-    if table not in known.tables:
-        raise UNKNOWN(f"inquiry {inquiry.hex()} does not ask table {table.hex()}")
-    _own(table, context)
-    return known
+    inquiry_state = inquiry_of(context.state, inquiry)
+    if table not in inquiry_state.tables:
+        raise UNKNOWN(f"inquiry {inquiry.hex()} does not include table {table.hex()}")
+    _require_own_table(table, context)
+    return inquiry_state
 
 
-def _tell(what: EventKind, body: Commit | Reveal, context: OperationContext) -> None:
-    what.emit(context, [body.inquiry, context.sender], Answered(body.inquiry, body.table))
+def _emit_answer_event(event_kind: EventKind, body: Commit | Reveal, context: OperationContext) -> None:
+    event_kind.emit(context, [body.inquiry, context.sender], Answered(body.inquiry, body.table))
 
 
 CONTRACT: Final = Contract(

@@ -239,7 +239,7 @@ CHANGED: Final = EventKind("questions.aggregation_changed", AggregationChanged)
 
 def owners_of(aggregation: Aggregation) -> list[bytes]:
     """Return the participating institutions, in the requester's order."""
-    return [one.owner for one in aggregation.participants]
+    return [participant.owner for participant in aggregation.participants]
 
 
 def partners_of(aggregation: Aggregation) -> bytes:
@@ -249,28 +249,37 @@ def partners_of(aggregation: Aggregation) -> bytes:
 
 def round_of(aggregation: Aggregation) -> int:
     """Return the first round that some participant has not finished."""
-    return min(one.rounds for one in aggregation.participants)
+    return min(participant.rounds for participant in aggregation.participants)
 
 
 def status_of(aggregation: Aggregation, time_ms: int) -> Status:
     """Return an aggregation's status at a block time."""
     if aggregation.stopped is not None:
         return "stopped"
-    if aggregation.result is not None and len({one.rounds for one in aggregation.participants}) == 1:
+    if (
+        aggregation.result is not None
+        and len({participant.rounds for participant in aggregation.participants}) == 1
+    ):
         return "completed"
     if aggregation.until_ms <= time_ms:
         return "expired"
-    return "running" if all(one.key for one in aggregation.participants) else "joining"
+    return "running" if all(participant.key for participant in aggregation.participants) else "joining"
 
 
 def awaited(aggregation: Aggregation) -> list[bytes]:
     """Return the institutions that an unfinished aggregation is waiting for, or was waiting for when it expired."""
-    absent = [one.owner for one in aggregation.participants if one.key is None]
-    return absent or [one.owner for one in aggregation.participants if one.rounds == round_of(aggregation)]
+    unjoined_owners = [
+        participant.owner for participant in aggregation.participants if participant.key is None
+    ]
+    return unjoined_owners or [
+        participant.owner
+        for participant in aggregation.participants
+        if participant.rounds == round_of(aggregation)
+    ]
 
 
 def may_drop_silent(state: StateReader, partners: bytes, aggregation: Aggregation, time_ms: int) -> bool:
-    """Return whether the patients bound to `partners` may be in an aggregation that leaves out the silent ones.
+    """Return whether patients bound to `partners` may join an aggregation that omits the unresponsive institutions.
 
     They may if every aggregation of these partners has ended in its first round, and if every institution of the new
     one contributed to it. None of them then knows an earlier total to subtract from a new one.
@@ -311,7 +320,7 @@ def _close(body: contract.Close, context: OperationContext) -> None:
     if SECURE_TABLES.get(context.state, body.table) is None:
         contract.close_table(body, context)
         return
-    table = _open_table(context.state, body.table, context.time_ms)
+    table = _require_open_table(context.state, body.table, context.time_ms)
     if table.owner != context.sender:
         raise NOT_YOURS(f"table {body.table.hex()} belongs to {table.owner.hex()}")
     SECURE_TABLES.put(context.state, msgspec.structs.replace(table, until_ms=context.time_ms), body.table)
@@ -320,94 +329,100 @@ def _close(body: contract.Close, context: OperationContext) -> None:
 
 
 def _aggregate(body: Aggregate, context: OperationContext) -> None:
-    state, asker = context.state, context.sender
+    state, requester = context.state, context.sender
     contract.require_institution(context)
     if AGGREGATIONS.get(state, body.aggregation) is not None:
         raise DONE_ALREADY(f"aggregation {body.aggregation.hex()}")
     if not context.time_ms < body.until_ms <= context.time_ms + contract.INQUIRY_MS_MAX:
         raise BAD_TIME(f"until {body.until_ms} ms")
     context.charge(contract.TABLE_WEIGHT * len(body.tables))
-    tables = [_open_table(state, one, context.time_ms) for one in body.tables]
-    owners, study = {one.owner for one in tables}, tables[0].document
+    tables = [_require_open_table(state, table_id, context.time_ms) for table_id in body.tables]
+    owners, study = {table.owner for table in tables}, tables[0].document
     if len(owners) < max(SITES_MIN, len(tables)):
         raise EXPOSES_SITE(
-            f"it needs one table from each of at least {SITES_MIN} institutions; "
+            f"an aggregation needs one table from each of at least {SITES_MIN} institutions; "
             f"the request names {len(tables)} from {len(owners)}"
         )
     participants = []
     for identifier, table in zip(body.tables, tables, strict=True):
-        if table.askers and asker not in table.askers:
+        if table.askers and requester not in table.askers:
             raise NOT_YOURS(f"table {identifier.hex()} is restricted to other requesters")
         if table.document != study:
             raise OTHER_STUDY(f"tables {body.tables[0].hex()} and {identifier.hex()}")
         participants.append(Participant(table.owner, identifier, None, 0))
-    aggregation = Aggregation(asker, study, body.document, participants, body.until_ms, None, None)
+    aggregation = Aggregation(requester, study, body.document, participants, body.until_ms, None, None)
     _require_partners(state, aggregation, context.time_ms)
     if body.document != study:
         contract.keep_questions(body.document, context)
-    for key in (asker, *body.tables):
+    for key in (requester, *body.tables):
         LISTED.add(context, body.aggregation, body.until_ms + contract.LISTED_MS, key)
     _save(body.aggregation, aggregation, context)
 
 
 def _join(body: Join, context: OperationContext) -> None:
     state = context.state
-    aggregation = _unfinished(body.aggregation, context)
-    own = _own_participant(aggregation, context)
-    if own.key is not None:
+    aggregation = _require_unfinished(body.aggregation, context)
+    own_participant = _own_participant(aggregation, context)
+    if own_participant.key is not None:
         raise DONE_ALREADY("the institution has already joined")
     _require_partners(state, aggregation, context.time_ms)
-    aggregation = _with(aggregation, msgspec.structs.replace(own, key=body.key))
+    aggregation = _with_participant(aggregation, msgspec.structs.replace(own_participant, key=body.key))
     if status_of(aggregation, context.time_ms) == "running":
         partners = partners_of(aggregation)
-        for one in aggregation.participants:
-            bound = msgspec.structs.replace(_table(state, one.table), partners=partners)
-            SECURE_TABLES.put(state, bound, one.table)
+        for participant in aggregation.participants:
+            bound_table = msgspec.structs.replace(_require_table(state, participant.table), partners=partners)
+            SECURE_TABLES.put(state, bound_table, participant.table)
         HISTORIES.put(state, AggregationHistory([*_history(state, partners), body.aggregation]), partners)
     _save(body.aggregation, aggregation, context)
 
 
 def _contribute(body: Contribute, context: OperationContext) -> None:
-    aggregation = _unfinished(body.aggregation, context)
-    own = _own_participant(aggregation, context)
-    if body.round < own.rounds:
+    aggregation = _require_unfinished(body.aggregation, context)
+    own_participant = _own_participant(aggregation, context)
+    if body.round < own_participant.rounds:
         raise DONE_ALREADY(f"the institution has already contributed to round {body.round}")
     if status_of(aggregation, context.time_ms) != "running" or body.round != round_of(aggregation):
         raise NOT_NOW(f"round {body.round} has not begun")
     if body.round == ROUNDS_MAX or (body.vector is None) == (body.result is None):
         raise NOT_NOW(f"each of at most {ROUNDS_MAX} rounds takes either a vector or the result")
-    is_first = all(one.rounds == body.round for one in aggregation.participants)
+    is_first = all(participant.rounds == body.round for participant in aggregation.participants)
     if not is_first and body.result != aggregation.result:
         # The ledger records a mismatch instead of rejecting it, because a rejection would leave no trace in state.
-        aggregation = msgspec.structs.replace(aggregation, stopped=Stopped(own.owner, "disagreement", []))
+        aggregation = msgspec.structs.replace(
+            aggregation, stopped=Stopped(own_participant.owner, "disagreement", [])
+        )
     else:
         aggregation = msgspec.structs.replace(aggregation, result=body.result)
         if body.vector is not None:
             vector = MaskedVector(body.vector, owners_of(aggregation), context.time_ms, aggregation.until_ms)
-            VECTORS.put(context.state, vector, body.aggregation, own.owner, bytes([body.round]))
-    _save(body.aggregation, _with(aggregation, msgspec.structs.replace(own, rounds=body.round + 1)), context)
+            VECTORS.put(context.state, vector, body.aggregation, own_participant.owner, bytes([body.round]))
+    _save(
+        body.aggregation,
+        _with_participant(aggregation, msgspec.structs.replace(own_participant, rounds=body.round + 1)),
+        context,
+    )
 
 
 def _decline(body: Decline, context: OperationContext) -> None:
-    aggregation = _unfinished(body.aggregation, context)
+    aggregation = _require_unfinished(body.aggregation, context)
     if context.sender != aggregation.asker:
         _own_participant(aggregation, context)
-    stopped = Stopped(context.sender, body.reason, body.about)
-    _save(body.aggregation, msgspec.structs.replace(aggregation, stopped=stopped), context)
+    stop_record = Stopped(context.sender, body.reason, body.about)
+    _save(body.aggregation, msgspec.structs.replace(aggregation, stopped=stop_record), context)
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-def _table(state: StateReader, identifier: bytes) -> SecureTable:
+def _require_table(state: StateReader, identifier: bytes) -> SecureTable:
     table = SECURE_TABLES.get(state, identifier)
     if table is None:
         raise UNKNOWN(f"there is no secure table {identifier.hex()}")
     return table
 
 
-def _open_table(state: StateReader, identifier: bytes, time_ms: int) -> SecureTable:
-    table = _table(state, identifier)
+def _require_open_table(state: StateReader, identifier: bytes, time_ms: int) -> SecureTable:
+    table = _require_table(state, identifier)
     if table.until_ms <= time_ms:
         raise UNKNOWN(f"table {identifier.hex()} is closed")
     return table
@@ -419,20 +434,20 @@ def _history(state: StateReader, partners: bytes) -> list[bytes]:
 
 
 def _require_partners(state: StateReader, aggregation: Aggregation, time_ms: int) -> None:
-    """Check that no table is bound to other institutions, and that these may start another aggregation."""
+    """Check that no table is bound to a different set of institutions, and that this set is below HISTORY_MAX."""
     partners = partners_of(aggregation)
-    for one in aggregation.participants:
-        bound = _table(state, one.table).partners or partners
-        if bound != partners and not may_drop_silent(state, bound, aggregation, time_ms):
+    for participant in aggregation.participants:
+        bound_partners = _require_table(state, participant.table).partners or partners
+        if bound_partners != partners and not may_drop_silent(state, bound_partners, aggregation, time_ms):
             raise EXPOSES_SITE(
-                f"table {one.table.hex()} has been aggregated with a different set of institutions, and the "
+                f"table {participant.table.hex()} has been aggregated with a different set of institutions, and the "
                 "difference between the two results would reveal the sums of those in only one set"
             )
     if len(_history(state, partners)) >= HISTORY_MAX:
         raise TOO_MANY(f"these institutions have already started {HISTORY_MAX} aggregations")
 
 
-def _unfinished(identifier: bytes, context: OperationContext) -> Aggregation:
+def _require_unfinished(identifier: bytes, context: OperationContext) -> Aggregation:
     aggregation = AGGREGATIONS.get(context.state, identifier)
     if aggregation is None:
         raise UNKNOWN(f"aggregation {identifier.hex()}")
@@ -442,14 +457,17 @@ def _unfinished(identifier: bytes, context: OperationContext) -> Aggregation:
 
 
 def _own_participant(aggregation: Aggregation, context: OperationContext) -> Participant:
-    for one in aggregation.participants:
-        if one.owner == context.sender:
-            return one
+    for participant in aggregation.participants:
+        if participant.owner == context.sender:
+            return participant
     raise NOT_YOURS("the aggregation includes no table of this institution")
 
 
-def _with(aggregation: Aggregation, changed: Participant) -> Aggregation:
-    participants = [changed if one.owner == changed.owner else one for one in aggregation.participants]
+def _with_participant(aggregation: Aggregation, updated_participant: Participant) -> Aggregation:
+    participants = [
+        updated_participant if participant.owner == updated_participant.owner else participant
+        for participant in aggregation.participants
+    ]
     return msgspec.structs.replace(aggregation, participants=participants)
 
 
@@ -468,8 +486,8 @@ CONTRACT: Final = replace(
     version=2,
     operations=(
         *(
-            replace(one, handler=_CHANGED_HANDLERS.get(one.name, one.handler))
-            for one in contract.CONTRACT.operations
+            replace(operation, handler=_CHANGED_HANDLERS.get(operation.name, operation.handler))
+            for operation in contract.CONTRACT.operations
         ),
         OperationSpec("questions.open_secure", OpenSecure, _open_secure),
         OperationSpec("questions.aggregate", Aggregate, _aggregate),

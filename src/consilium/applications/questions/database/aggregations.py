@@ -1,4 +1,4 @@
-"""The queries of an institution's secure tables and of its part in aggregations."""
+"""Database queries for an institution's secure tables and for its state in each aggregation."""
 
 from __future__ import annotations
 
@@ -22,38 +22,46 @@ class AggregationTables:
         """Return whether the institution has opened this table with this store."""
         return self._transaction.execute(TABLES.select().where(TABLES.c.id == table)).first() is not None
 
-    def put_rows(self, source: bytes, rows: Mapping[bytes, UsedRow]) -> None:
+    def put_rows(self, source_id: bytes, rows: Mapping[bytes, UsedRow]) -> None:
         """Replace the rows of a table or aggregation, which are keyed by patient id."""
         transaction, patients = self._transaction, list(rows)
-        transaction.execute(SECURE_ROWS.delete().where(SECURE_ROWS.c.source == source))
+        transaction.execute(SECURE_ROWS.delete().where(SECURE_ROWS.c.source == source_id))
         for start in range(0, len(patients), PATIENTS_PER_QUERY):
-            refs = {
-                transaction.database.patient_ref(one): one
-                for one in patients[start : start + PATIENTS_PER_QUERY]
+            patients_by_ref = {
+                transaction.database.patient_ref(patient): patient
+                for patient in patients[start : start + PATIENTS_PER_QUERY]
             }
-            transaction.load_keys(list(refs))
-            packed = {ref: transaction.pack(ref, (one, rows[one])) for ref, one in refs.items()}
+            transaction.load_keys(list(patients_by_ref))
+            packed_rows = {
+                ref: transaction.pack(ref, (patient, rows[patient]))
+                for ref, patient in patients_by_ref.items()
+            }
             transaction.insert_new(
                 SECURE_ROWS,
-                [{"source": source, "patient": ref, "content": one} for ref, one in packed.items()],
+                [
+                    {"source": source_id, "patient": ref, "content": packed_row}
+                    for ref, packed_row in packed_rows.items()
+                ],
             )
 
-    def rows(self, source: bytes) -> dict[bytes, UsedRow]:
+    def rows(self, source_id: bytes) -> dict[bytes, UsedRow]:
         """Return the rows of a table or aggregation by patient id. Those of erased patients are gone."""
-        found: dict[bytes, UsedRow] = {}
-        for page in self._transaction.pages(SECURE_ROWS, SECURE_ROWS.c.source == source):
+        rows_by_patient: dict[bytes, UsedRow] = {}
+        for page in self._transaction.pages(SECURE_ROWS, SECURE_ROWS.c.source == source_id):
             self._transaction.load_keys([row.patient for row in page])
-            found.update(self._transaction.unpack(row.content, tuple[bytes, UsedRow]) for row in page)
-        return found
+            rows_by_patient.update(
+                self._transaction.unpack(row.content, tuple[bytes, UsedRow]) for row in page
+            )
+        return rows_by_patient
 
     def add_participation(self, aggregation: bytes, secret: bytes) -> bytes | None:
-        """Store the secret key for an aggregation unless it has had one, and return the stored key."""
+        """Store an aggregation's secret key unless the institution has joined before, and return the stored key."""
         row = {"aggregation": aggregation, "secret": self._transaction.encrypt(None, secret), "cohort": None}
         self._transaction.insert_new(PARTICIPATIONS, [row])
         return self.participation(aggregation).secret
 
     def participation(self, aggregation: bytes) -> Participation:
-        """Return the institution's part in an aggregation. Both fields are None if it has not joined."""
+        """Return the institution's secret key and cohort for an aggregation. Both are None if it has not joined."""
         transaction = self._transaction
         row = transaction.execute(
             PARTICIPATIONS.select().where(PARTICIPATIONS.c.aggregation == aggregation)
@@ -74,10 +82,10 @@ class AggregationTables:
         patients = sa.select(members.c.patient).where(members.c.source == table)
         query = sa.select(SECURE_ROWS.c.source).where(SECURE_ROWS.c.patient.in_(patients)).distinct()
         cohorts = [self.participation(row.source).cohort for row in self._transaction.execute(query).all()]
-        return [one for one in cohorts if one is not None]
+        return [cohort for cohort in cohorts if cohort is not None]
 
     def start(self, aggregation: bytes, cohort: Cohort, rows: Mapping[bytes, UsedRow]) -> None:
-        """Fix the rows of an aggregation, unless another process has done so."""
+        """Store an aggregation's cohort and rows, unless another process has already stored them."""
         is_new = sa.and_(PARTICIPATIONS.c.aggregation == aggregation, PARTICIPATIONS.c.cohort.is_(None))
         update = PARTICIPATIONS.update().where(is_new).values(cohort=self._transaction.pack(None, cohort))
         if self._transaction.execute(update).rowcount:
@@ -88,13 +96,13 @@ class AggregationTables:
         pages = self._transaction.pages(ROUNDS, ROUNDS.c.aggregation == aggregation)
         return [self._transaction.unpack(row.content, SavedRound) for page in pages for row in page]
 
-    def add_round(self, aggregation: bytes, number: int, saved: SavedRound) -> list[SavedRound]:
+    def add_round(self, aggregation: bytes, round_number: int, saved_round: SavedRound) -> list[SavedRound]:
         """Store a round unless another process has stored it or finished the aggregation, and return all rounds."""
         if self.participation(aggregation).secret is not None:
             row = {
                 "aggregation": aggregation,
-                "number": number,
-                "content": self._transaction.pack(None, saved),
+                "number": round_number,
+                "content": self._transaction.pack(None, saved_round),
             }
             self._transaction.insert_new(ROUNDS, [row])
         return self.rounds(aggregation)

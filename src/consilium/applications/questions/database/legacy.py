@@ -1,4 +1,4 @@
-"""Import the folder of tables and answers that an earlier release kept."""
+"""Import the table and answer files that an earlier release wrote, before the store moved to the database."""
 
 from __future__ import annotations
 
@@ -40,10 +40,10 @@ def load(transaction: DatabaseTransaction, path: Path) -> None:
     identifier = bytes.fromhex(path.stem.partition("-")[0])
     try:
         if path.suffix == ".answer":
-            tables.keep(identifier, msgspec.json.decode(content, type=Answer))
+            tables.save_answer(identifier, msgspec.json.decode(content, type=Answer))
         else:
             table = msgspec.json.decode(content, type=_TableFile)
-            tables.place(
+            tables.save_table(
                 identifier, table.way, bytes.fromhex(table.document), map(bytes.fromhex, table.patients)
             )
     except msgspec.DecodeError as error:

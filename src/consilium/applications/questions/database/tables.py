@@ -1,4 +1,4 @@
-"""The queries of an institution's answer store."""
+"""Database queries for an institution's answer store."""
 
 from __future__ import annotations
 
@@ -18,36 +18,40 @@ PATIENTS_PER_QUERY: Final = 500
 
 
 class AnswerTables:
-    """The answer store within one transaction."""
+    """Reads and writes the answer store's tables within one database transaction."""
 
     def __init__(self, transaction: DatabaseTransaction) -> None:
         self.transaction = transaction
 
     def overlapping(self, table: bytes, patients: Iterable[bytes]) -> list[StoredTable]:
         """Return this table if it is stored, and the tables that have any of these patients, sorted by id."""
-        shared = Counter({table: 0})
-        for part in self._in_parts(patients):
+        shared_counts = Counter({table: 0})
+        for batch in self._patient_ref_batches(patients):
             query = sa.select(MEMBERS.c.table_id, sa.func.count().label("members")).where(
-                MEMBERS.c.patient.in_(part)
+                MEMBERS.c.patient.in_(batch)
             )
             for row in self.transaction.execute(query.group_by(MEMBERS.c.table_id)):
-                shared[row.table_id] += row.members
-        rows = self.transaction.execute(TABLES.select().where(TABLES.c.id.in_(list(shared))))
-        return sorted(StoredTable(row.id, row.way, row.document, shared[row.id]) for row in rows)
+                shared_counts[row.table_id] += row.members
+        rows = self.transaction.execute(TABLES.select().where(TABLES.c.id.in_(list(shared_counts))))
+        return sorted(StoredTable(row.id, row.way, row.document, shared_counts[row.id]) for row in rows)
 
-    def place(self, table: bytes, way: str, document: bytes, patients: Iterable[bytes]) -> None:
+    def save_table(self, table: bytes, mode: str, document: bytes, patients: Iterable[bytes]) -> None:
         """Store a table, and add these patients to its members."""
-        self.transaction.upsert(TABLES, {"id": table, "way": way, "document": document})
-        for part in self._in_parts(patients):
-            self.transaction.database.keys.create(part)  # A backup encrypts each row under its patient's key.
-            self.transaction.insert_new(MEMBERS, [{"patient": one, "table_id": table} for one in part])
+        self.transaction.upsert(TABLES, {"id": table, "way": mode, "document": document})
+        for batch in self._patient_ref_batches(patients):
+            self.transaction.database.keys.create(
+                batch
+            )  # A backup encrypts each row under its patient's key.
+            self.transaction.insert_new(
+                MEMBERS, [{"patient": patient_ref, "table_id": table} for patient_ref in batch]
+            )
 
-    def keep(self, inquiry: bytes, answer: Answer) -> None:
+    def save_answer(self, inquiry: bytes, answer: Answer) -> None:
         """Store an answer."""
         row = {"table_id": bytes.fromhex(answer.table), "inquiry": inquiry}
         self.transaction.upsert(ANSWERS, {**row, "answer": self.transaction.pack(None, answer)})
 
-    def keep_first(self, inquiry: bytes, answer: Answer) -> Answer:
+    def save_answer_once(self, inquiry: bytes, answer: Answer) -> Answer:
         """Store an answer unless the table already has one for the inquiry, and return the stored one."""
         table = bytes.fromhex(answer.table)
         row = {"table_id": table, "inquiry": inquiry, "answer": self.transaction.pack(None, answer)}
@@ -62,45 +66,58 @@ class AnswerTables:
 
     def memberships(self, patients: Iterable[bytes]) -> dict[bytes, set[bytes]]:
         """Return the ids of the tables that each of these patients has ever been in."""
-        ids = {self.transaction.database.patient_ref(one): one for one in patients}
-        found: dict[bytes, set[bytes]] = {one: set() for one in ids.values()}
-        for part in self._in_parts(ids.values()):
-            for row in self.transaction.execute(MEMBERS.select().where(MEMBERS.c.patient.in_(part))):
-                found[ids[row.patient]].add(row.table_id)
-        return found
+        patients_by_ref = {self.transaction.database.patient_ref(patient): patient for patient in patients}
+        tables_by_patient: dict[bytes, set[bytes]] = {patient: set() for patient in patients_by_ref.values()}
+        for batch in self._patient_ref_batches(patients_by_ref.values()):
+            for row in self.transaction.execute(MEMBERS.select().where(MEMBERS.c.patient.in_(batch))):
+                tables_by_patient[patients_by_ref[row.patient]].add(row.table_id)
+        return tables_by_patient
 
     def modes(self, patients: Iterable[bytes]) -> dict[bytes, str]:
         """Return the mode of the tables that each of these patients is in."""
-        ways = {row.id: row.way for page in self.transaction.pages(TABLES) for row in page}
+        modes_by_table = {row.id: row.way for page in self.transaction.pages(TABLES) for row in page}
         return {
-            patient: ways[min(tables)] for patient, tables in self.memberships(patients).items() if tables
+            patient: modes_by_table[min(tables)]
+            for patient, tables in self.memberships(patients).items()
+            if tables
         }
 
-    def keep_values(self, table: bytes, values: Mapping[bytes, Mapping[str, Value]]) -> None:
+    def save_used_values(self, table: bytes, values: Mapping[bytes, Mapping[str, Value]]) -> None:
         """Store the patients' values that an answer has used."""
         transaction, database = self.transaction, self.transaction.database
         dataset = database.lookup("questions.dataset", msgspec.msgpack.encode(sorted(values.items())))
-        by_ref = {database.patient_ref(patient): one for patient, one in values.items()}
-        for part in self._in_parts(values):
-            transaction.load_keys(part)
-            shared = {"table_id": table, "dataset": dataset}
-            rows = [{**shared, "patient": one, "used": transaction.pack(one, by_ref[one])} for one in part]
+        values_by_ref = {
+            database.patient_ref(patient): patient_values for patient, patient_values in values.items()
+        }
+        for batch in self._patient_ref_batches(values):
+            transaction.load_keys(batch)
+            common_columns = {"table_id": table, "dataset": dataset}
+            rows = [
+                {
+                    **common_columns,
+                    "patient": patient_ref,
+                    "used": transaction.pack(patient_ref, values_by_ref[patient_ref]),
+                }
+                for patient_ref in batch
+            ]
             transaction.insert_new(USED_VALUES, rows)
 
     def used_values(self, patients: Iterable[bytes]) -> list[dict[bytes, dict[str, Value]]]:
         """Return these patients' values in each dataset from which any table has released a mean."""
-        ids = {self.transaction.database.patient_ref(one): one for one in patients}
-        found: dict[tuple[bytes, bytes], dict[bytes, dict[str, Value]]] = {}
-        for part in self._in_parts(ids.values()):
-            self.transaction.load_keys(part)
+        patients_by_ref = {self.transaction.database.patient_ref(patient): patient for patient in patients}
+        datasets: dict[tuple[bytes, bytes], dict[bytes, dict[str, Value]]] = {}
+        for batch in self._patient_ref_batches(patients_by_ref.values()):
+            self.transaction.load_keys(batch)
             for row in self.transaction.execute(
-                USED_VALUES.select().where(USED_VALUES.c.patient.in_(part))
+                USED_VALUES.select().where(USED_VALUES.c.patient.in_(batch))
             ).all():
-                used = self.transaction.unpack(row.used, dict[str, Value])
-                found.setdefault((row.table_id, row.dataset), {})[ids[row.patient]] = used
-        return list(found.values())
+                patient_values = self.transaction.unpack(row.used, dict[str, Value])
+                datasets.setdefault((row.table_id, row.dataset), {})[patients_by_ref[row.patient]] = (
+                    patient_values
+                )
+        return list(datasets.values())
 
-    def _in_parts(self, patients: Iterable[bytes]) -> Iterator[list[PatientRef]]:
+    def _patient_ref_batches(self, patients: Iterable[bytes]) -> Iterator[list[PatientRef]]:
         refs = sorted(set(map(self.transaction.database.patient_ref, patients)))
         for start in range(0, len(refs), PATIENTS_PER_QUERY):
             yield refs[start : start + PATIENTS_PER_QUERY]

@@ -37,7 +37,7 @@ class UsedRow(msgspec.Struct, frozen=True):
 
 
 class Cohort(msgspec.Struct, frozen=True):
-    """What an institution fixed for an aggregation, besides the rows.
+    """A summary of the patients that an institution selected for an aggregation.
 
     Attributes:
         partners: The hash of the participating institutions.

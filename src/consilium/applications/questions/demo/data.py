@@ -68,7 +68,7 @@ MEDICATIONS: Final = {
         }
     ],
 }
-ANSWERED: Final = [{"histogram": "sex"}, {"count": {"age": {"from": 50}}}]
+ANSWERED_QUESTIONS: Final = [{"histogram": "sex"}, {"count": {"age": {"from": 50}}}]
 WAITING: Final[tuple[list[dict[str, Any]], ...]] = (
     [{"histogram": "age", "step": 20}],
     [{"count": {"diagnosis": "type 2 diabetes mellitus"}}],
@@ -78,7 +78,7 @@ WAITING: Final[tuple[list[dict[str, Any]], ...]] = (
 async def seed(demo: DemoNetwork) -> None:
     """Publish two studies, open a table for one, answer one inquiry and leave two waiting."""
     hospital, university = demo.session(DemoSite.HOSPITAL), demo.session(DemoSite.UNIVERSITY)
-    chronic = await client.publish(university, json.dumps(CHRONIC).encode())
+    chronic_study = await client.publish(university, json.dumps(CHRONIC).encode())
     await client.publish(university, json.dumps(MEDICATIONS).encode())
     if not engine.is_installed():
         for role in ROLES:
@@ -87,15 +87,17 @@ async def seed(demo: DemoNetwork) -> None:
     if not await demo.wait_for("datasets"):  # That application obtains the same consents.
         await asyncio.gather(
             *(
-                consent.grant(one.session, hospital.identity, [RESEARCH], not_after_ms=consent.FOREVER)
-                for one in demo.patients[1:]
+                consent.grant(patient.session, hospital.identity, [RESEARCH], not_after_ms=consent.FOREVER)
+                for patient in demo.patients[1:]
             )
         )
     store = AnswerStore(demo.folder(DemoSite.HOSPITAL) / FOLDER, demo.database(DemoSite.HOSPITAL))
-    rows = await client.read_charts(hospital, await client.read_document(hospital, chronic))
+    rows = await client.read_charts(hospital, await client.read_document(hospital, chronic_study))
     until_ms = await hospital.tip_ms() + OPEN_MS
-    table = await client.open(hospital, "Chronic conditions", chronic, until_ms, rows, store, budget=BUDGET)
-    inquiry = await client.ask(university, [table.id], json.dumps(ANSWERED).encode(), COST)
+    table = await client.open(
+        hospital, "Chronic conditions", chronic_study, until_ms, rows, store, budget=BUDGET
+    )
+    inquiry = await client.ask(university, [table.id], json.dumps(ANSWERED_QUESTIONS).encode(), COST)
 
     async def answer() -> None:
         await client.commit(hospital, inquiry, rows, store)

@@ -32,7 +32,7 @@ STUDY: Final = {
     },
     "questions": [{"histogram": "sex"}],
 }
-FITTED: Final = {"model": "linear", "outcome": "systolic", "terms": ["age", "sex", "bmi"]}
+FITTED_MODEL: Final = {"model": "linear", "outcome": "systolic", "terms": ["age", "sex", "bmi"]}
 WAITING: Final = {"model": "linear", "outcome": "bmi", "terms": ["age", "sex"]}
 
 
@@ -40,17 +40,17 @@ async def seed(demo: DemoNetwork) -> None:
     """Open a secure table of invented patients at three hospitals, fit one model, and request another."""
     university = demo.session(DemoSite.UNIVERSITY)
     study = await client.publish(university, json.dumps(STUDY).encode())
-    tables = await asyncio.gather(*(_open(demo, site, study) for site in SITES))
-    fitted = await client.aggregate(university, tables, json.dumps(FITTED).encode())
+    tables = await asyncio.gather(*(_open_secure_table(demo, site, study) for site in SITES))
+    fitted_id = await client.aggregate(university, tables, json.dumps(FITTED_MODEL).encode())
 
     async def take_part(site: DemoSite) -> None:
-        await client.join(demo.session(site), fitted, _store(demo, site))
-        await client.contribute(demo.session(site), fitted, _store(demo, site), WAIT_S)
+        await client.join(demo.session(site), fitted_id, _store(demo, site))
+        await client.contribute(demo.session(site), fitted_id, _store(demo, site), WAIT_S)
 
     async def request_another() -> None:
-        waiting = await client.aggregate(university, tables, json.dumps(WAITING).encode())
+        pending_id = await client.aggregate(university, tables, json.dumps(WAITING).encode())
         await asyncio.gather(
-            *(client.join(demo.session(one), waiting, _store(demo, one)) for one in SITES[1:])
+            *(client.join(demo.session(site), pending_id, _store(demo, site)) for site in SITES[1:])
         )
 
     await asyncio.gather(*map(take_part, SITES), request_another())
@@ -61,11 +61,12 @@ async def approve_requests(demo: DemoNetwork) -> None:
     observer = demo.session(SITES[1])
     async for event in EventCursor(observer.rpc, [version_2.CHANGED.name]).follow():
         identifier = event.event.subjects[0]
-        about = await reports.stored(observer, identifier)
+        aggregation = await reports.read_aggregation_state(observer, identifier)
         for site in SITES[1:]:
             session = demo.session(site)
-            if about.stopped is None and any(
-                one.owner == session.identity and not one.key for one in about.participants
+            if aggregation.stopped is None and any(
+                participant.owner == session.identity and not participant.key
+                for participant in aggregation.participants
             ):
                 try:
                     await client.join(session, identifier, _store(demo, site))
@@ -80,21 +81,21 @@ def _store(demo: DemoNetwork, site: DemoSite) -> AnswerStore:
     return AnswerStore(demo.folder(site) / FOLDER, demo.database(site))
 
 
-async def _open(demo: DemoNetwork, site: DemoSite, study: bytes) -> bytes:
-    session, columns = demo.session(site), design.design_of(STUDY)
+async def _open_secure_table(demo: DemoNetwork, site: DemoSite, study: bytes) -> bytes:
+    session, study_design = demo.session(site), design.design_of(STUDY)
 
-    async def patient(number: int) -> rows.Row:
-        own = await demo_actors.patient(session)
-        await consent.grant(own, session.identity, [RESEARCH], not_after_ms=consent.FOREVER)
-        chance = Random(site * PATIENTS_PER_SITE + number)
-        age, bmi, is_male = chance.randint(30, 80), round(chance.uniform(20, 36), 1), number % 2
-        systolic = round(65 + 0.5 * age + 1.3 * bmi + 2 * is_male + chance.uniform(-5, 5))
+    async def create_patient_row(number: int) -> rows.Row:
+        patient_session = await demo_actors.patient(session)
+        await consent.grant(patient_session, session.identity, [RESEARCH], not_after_ms=consent.FOREVER)
+        rng = Random(site * PATIENTS_PER_SITE + number)
+        age, bmi, is_male = rng.randint(30, 80), round(rng.uniform(20, 36), 1), number % 2
+        systolic = round(65 + 0.5 * age + 1.3 * bmi + 2 * is_male + rng.uniform(-5, 5))
         values = {"age": age, "sex": ("female", "male")[is_male], "bmi": bmi, "systolic": systolic}
-        return rows.row(columns, own.identity, values)
+        return rows.row(study_design, patient_session.identity, values)
 
-    people = await asyncio.gather(*map(patient, range(PATIENTS_PER_SITE)))
+    patient_rows = await asyncio.gather(*map(create_patient_row, range(PATIENTS_PER_SITE)))
     until_ms = await session.tip_ms() + OPEN_MS
     table, _ = await client.open_secure(
-        session, "Blood pressure", study, until_ms, people, _store(demo, site)
+        session, "Blood pressure", study, until_ms, patient_rows, _store(demo, site)
     )
     return table

@@ -35,91 +35,95 @@ LIST: Final = {
     "columns": COLUMNS,
     "questions": [{"count": {"diagnoses": "asthma"}}, {"count": {"diagnoses": "asthma", "sex": "female"}}],
 }
-FREE: Final = {"title": "Asthma, with noise", "columns": COLUMNS}
-ASKED: Final = b'[{"count": {"diagnoses": "asthma"}}]'
+NOISY_STUDY: Final = {"title": "Asthma, with noise", "columns": COLUMNS}
+ASTHMA_QUESTION: Final = b'[{"count": {"diagnoses": "asthma"}}]'
 
 
 async def tell(stage: Stage) -> None:
     """Run the demo, printing each step after it has happened."""
-    teller, sessions = stage.teller, list(stage.sessions)
+    narrator, sessions = stage.teller, list(stage.sessions)
     university = sessions[UNIVERSITY]
-    people = await asyncio.gather(*map(patients, stage.sessions))
+    rows_per_site = await asyncio.gather(*map(patients, stage.sessions))
     with TemporaryDirectory() as folder:
-        shelves = [AnswerStore(Path(folder) / str(place)) for place in range(len(sessions))]
+        stores = [AnswerStore(Path(folder) / str(index)) for index in range(len(sessions))]
 
-        teller.heading("Questions that would identify a patient")
-        teller.tell(
+        narrator.heading("Questions that would identify a patient")
+        narrator.tell(
             f"{INSTITUTIONS[0]} has {PATIENTS} fictional patients with asthma, one of them a man. It is "
             "asked how many patients have asthma, and how many of them are women. Neither count alone "
             "reveals him, but their difference does:"
         )
-        listed = await client.publish(university, json.dumps(LIST).encode())
+        exact_study = await client.publish(university, json.dumps(LIST).encode())
         until_ms = await university.tip_ms() + MONTH_MS
         with stage.refusal("questions", show_detail=True):
             await client.open(
                 sessions[0],
                 "Asthma, exactly",
-                listed,
+                exact_study,
                 until_ms,
-                people[0],
+                rows_per_site[0],
                 AnswerStore(Path(folder) / "none"),
             )
 
-        teller.heading("Four institutions answer without sharing any record")
-        described = await client.publish(university, json.dumps(FREE).encode())
+        narrator.heading("Four institutions answer without sharing any record")
+        noisy_study = await client.publish(university, json.dumps(NOISY_STUDY).encode())
         tables = [
-            await client.open(one, "Asthma", described, until_ms, its, shelf, budget=BUDGET)
-            for one, its, shelf in zip(sessions, people, shelves, strict=True)
+            await client.open(session, "Asthma", noisy_study, until_ms, site_rows, store, budget=BUDGET)
+            for session, site_rows, store in zip(sessions, rows_per_site, stores, strict=True)
         ]
-        bar = (await _ask(sessions, people, shelves, tables, departs=None)).told[0].bars[0]
-        teller.tell(
+        bar = (await _ask(sessions, rows_per_site, stores, tables, cheating_index=None)).told[0].bars[0]
+        narrator.tell(
             f"{INSTITUTIONS[UNIVERSITY]} asks all four how many patients have asthma. Each counts locally, "
             "adds noise, and commits to its answer before it sees any other. The true number is "
             f"{PATIENTS * len(sessions)}:"
         )
-        teller.answer(f"{bar.count}, give or take {bar.margin:.0f}", True)
-        left = (await queries.table(university, tables[0].id)).about.left
-        teller.row(
-            f"Each table has {left:,} of its privacy budget of {BUDGET:,} left, shared by all requesters."
+        narrator.answer(f"{bar.count}, give or take {bar.margin:.0f}", True)
+        remaining_budget = (await queries.table(university, tables[0].id)).about.left
+        narrator.row(
+            f"Each table has {remaining_budget:,} of its privacy budget of {BUDGET:,} left, shared by all requesters."
         )
 
-        teller.heading("One institution breaks its commitment")
-        found = await _ask(sessions, people, shelves, tables, departs=CLINIC)
-        teller.tell(
+        narrator.heading("One institution breaks its commitment")
+        report = await _ask(sessions, rows_per_site, stores, tables, cheating_index=CLINIC)
+        narrator.tell(
             f"Asked again, {INSTITUTIONS[CLINIC]} sees the other answers and reveals a larger one. Every "
             "node reports:"
         )
-        for name, site in zip(INSTITUTIONS, found.sites, strict=True):
-            teller.row(f"{name}: {site.standing}")
+        for name, site in zip(INSTITUTIONS, report.sites, strict=True):
+            narrator.row(f"{name}: {site.standing}")
 
 
 async def _ask(
     sessions: list[Session],
-    people: list[list[Row]],
-    shelves: list[AnswerStore],
+    rows_per_site: list[list[Row]],
+    stores: list[AnswerStore],
     tables: list[Table],
-    departs: int | None,
+    cheating_index: int | None,
 ) -> InquiryReport:
-    """Run one inquiry and return its results. The institution at index `departs` reveals a mismatching answer."""
+    """Run one inquiry and return its results. The institution at index `cheating_index` reveals a mismatching answer."""
     university = sessions[UNIVERSITY]
-    inquiry = await client.ask(university, [one.id for one in tables], ASKED, COST)
-    for session, its, shelf in zip(sessions, people, shelves, strict=True):
-        await client.commit(session, inquiry, its, shelf)
-    for place, (session, shelf) in enumerate(zip(sessions, shelves, strict=True)):
-        if place != departs:
-            await client.reveal(session, inquiry, shelf)
+    inquiry = await client.ask(university, [table.id for table in tables], ASTHMA_QUESTION, COST)
+    for session, site_rows, store in zip(sessions, rows_per_site, stores, strict=True):
+        await client.commit(session, inquiry, site_rows, store)
+    for index, (session, store) in enumerate(zip(sessions, stores, strict=True)):
+        if index != cheating_index:
+            await client.reveal(session, inquiry, store)
             continue
-        other = contract.Reveal(inquiry, tables[place].id, bytes(32), b'{"counts":[400],"sums":[null]}')
-        await session.act("questions.reveal", other)
+        false_reveal = contract.Reveal(
+            inquiry, tables[index].id, bytes(32), b'{"counts":[400],"sums":[null]}'
+        )
+        await session.act("questions.reveal", false_reveal)
     return await queries.inquiry(university, inquiry)
 
 
 async def patients(institution: Session) -> list[Row]:
     """Create an institution's demo patients, who all consent to research. One of them is a man."""
-    has, found = design.design_of({"columns": COLUMNS}), []
-    for place in range(PATIENTS):
-        own = await demo_actors.patient(institution)
-        await consent.grant(own, institution.identity, [client.RESEARCH], not_after_ms=consent.FOREVER)
-        said = {"sex": "female" if place else "male", "diagnoses": ["asthma"]}
-        found.append(rows.row(has, own.identity, said))
-    return found
+    study_design, patient_rows = design.design_of({"columns": COLUMNS}), []
+    for index in range(PATIENTS):
+        patient_session = await demo_actors.patient(institution)
+        await consent.grant(
+            patient_session, institution.identity, [client.RESEARCH], not_after_ms=consent.FOREVER
+        )
+        values = {"sex": "female" if index else "male", "diagnoses": ["asthma"]}
+        patient_rows.append(rows.row(study_design, patient_session.identity, values))
+    return patient_rows

@@ -20,7 +20,7 @@ def convert(path: Path) -> dict[str, Any] | None:
     return {
         "title": study.title,
         "smallest": study.smallest,
-        "anonymous": {"k": study.k, "by": [study.columns[place].name for place in study.alike]},
+        "anonymous": {"k": study.k, "by": [study.columns[index].name for index in study.alike]},
         "columns": {column.name: _column(column) for column in study.columns},
         "questions": [results.describe(study, question) for question in study.questions],
         "counts": results.labels(study),

@@ -18,11 +18,11 @@ from consilium.applications.questions.model.disclosure_audit import Audit, Withh
 from consilium.applications.questions.model.privacy_budget import scales
 
 MEMORY_MB: Final = 512
-INSTEAD_MAX: Final = 8
+ALTERNATIVES_MAX: Final = 8
 """The maximum number of withheld counts for which an acceptable alternative is suggested."""
-MISSING: Final = 3
+EXIT_NOT_INSTALLED: Final = 3
 """The exit code if DuckDB or OpenDP is not installed."""
-TOO_MUCH: Final = 4
+EXIT_OUT_OF_MEMORY: Final = 4
 """The exit code if the memory limit is exceeded."""
 SANDBOX_SETTINGS: Final = (
     "temp_directory = ''",
@@ -32,11 +32,11 @@ SANDBOX_SETTINGS: Final = (
     "lock_configuration = true",
 )
 """The settings that stop DuckDB from accessing files or loading extensions."""
-SMALL: Final = "too small"
-SINCE: Final = "with an earlier answer it gives away a small group"
-WITH_TOTAL: Final = "together with the number of patients in the table, it reveals a small group"
-ELSEWHERE: Final = "with another table's answers it gives away a small group"
-BROKEN: Final = "the table is not anonymous enough now"
+REASON_TOO_SMALL: Final = "too small"
+REASON_EARLIER_ANSWER: Final = "with an earlier answer it gives away a small group"
+REASON_WITH_TOTAL: Final = "together with the number of patients in the table, it reveals a small group"
+REASON_OTHER_TABLE: Final = "with another table's answers it gives away a small group"
+REASON_NOT_ANONYMOUS: Final = "the table is not anonymous enough now"
 TYPES: Final = {"word": "VARCHAR", "number": "BIGINT", "words": "VARCHAR[]"}
 
 
@@ -81,7 +81,7 @@ class Counted(msgspec.Struct, frozen=True):
 
 
 class Alike(msgspec.Struct, frozen=True):
-    """Anonymity statistics for rows grouped by some columns.
+    """The k-anonymity statistics of a table whose rows are grouped by the identifying columns.
 
     `k` is the smallest group's size, `single` counts unique patients, and `few` counts rows in groups below the
     required size. `l` (l-diversity) is the smallest number of distinct values of another column within a group.
@@ -102,72 +102,82 @@ class Counter:
         import duckdb
 
         self._design = design
-        self._base = duckdb.connect(":memory:", config={"threads": "1", "memory_limit": f"{MEMORY_MB}MB"})
+        self._connection = duckdb.connect(
+            ":memory:", config={"threads": "1", "memory_limit": f"{MEMORY_MB}MB"}
+        )
         for setting in SANDBOX_SETTINGS:
-            self._base.execute(f"SET {setting}")
-        columns = ", ".join(f"c{place} {TYPES[one.kind]}" for place, one in enumerate(design.columns))
-        self._base.execute(f"CREATE TABLE people ({columns})")
-        parts = ", ".join(f"unnest(CAST(? AS {TYPES[one.kind]}[]))" for one in design.columns)
+            self._connection.execute(f"SET {setting}")
+        columns_sql = ", ".join(
+            f"c{index} {TYPES[column.kind]}" for index, column in enumerate(design.columns)
+        )
+        self._connection.execute(f"CREATE TABLE people ({columns_sql})")
+        unnest_sql = ", ".join(f"unnest(CAST(? AS {TYPES[column.kind]}[]))" for column in design.columns)
         if values and values[0]:
-            self._base.execute(f"INSERT INTO people SELECT {parts}", [list(column) for column in values])
+            self._connection.execute(
+                f"INSERT INTO people SELECT {unnest_sql}", [list(column) for column in values]
+            )
 
     def atoms(self, cells: Sequence[Group]) -> dict[int, int]:
-        """Count the patients by the bitmask of cells that they are in."""
-        parts: list[str] = []
+        """Return the number of patients for each combination of cells, keyed by a bitmask of the cell indexes."""
+        bit_expressions: list[str] = []
         parameters: list[Any] = []
         for cell in cells:
-            condition, its = self._condition(cell)
-            parts.append(f"CASE WHEN {condition} THEN '1' ELSE '0' END")
-            parameters += its
-        mask = " || ".join(parts) or "''"
-        rows = self._base.execute(
+            condition, cell_parameters = self._condition(cell)
+            bit_expressions.append(f"CASE WHEN {condition} THEN '1' ELSE '0' END")
+            parameters += cell_parameters
+        mask = " || ".join(bit_expressions) or "''"
+        rows = self._connection.execute(
             f"SELECT {mask} AS cells, count(*) FROM people GROUP BY cells", parameters
         ).fetchall()
-        return {int(found[::-1] or "0", 2): persons for found, persons in rows}
+        return {int(bit_string[::-1] or "0", 2): persons for bit_string, persons in rows}
 
-    def sum(self, group: Group, place: int) -> int:
+    def sum(self, group: Group, column_index: int) -> int:
         """Sum a column over a group, with values clamped to the column's range and centred on its middle."""
-        column = self._design.columns[place]
-        condition, parameters = self._condition((*group, Filter(place)))
-        found = self._base.execute(
-            f"SELECT coalesce(sum(least(greatest(c{place}, ?), ?) - ?), 0) FROM people WHERE {condition}",
+        column = self._design.columns[column_index]
+        condition, parameters = self._condition((*group, Filter(column_index)))
+        row = self._connection.execute(
+            f"SELECT coalesce(sum(least(greatest(c{column_index}, ?), ?) - ?), 0) FROM people WHERE {condition}",
             [column.low, column.high, middle(column), *parameters],
         ).fetchone()
-        return int(found[0]) if found else 0
+        return int(row[0]) if row else 0
 
-    def alike(self, places: Sequence[int], k: int) -> Alike:
-        """Compute the anonymity statistics for grouping by the columns at `places`."""
-        by = ", ".join(f"c{place}" for place in places)
-        others = [place for place in range(len(self._design.columns)) if place not in places]
-        kinds = ", ".join(f"count(DISTINCT coalesce(CAST(c{place} AS VARCHAR), ''))" for place in others)
-        different = f"least({kinds})" if len(others) > 1 else kinds or "1"
-        found = self._base.execute(
+    def alike(self, column_indexes: Sequence[int], k: int) -> Alike:
+        """Compute the anonymity statistics for grouping by the columns at `column_indexes`."""
+        group_by_sql = ", ".join(f"c{index}" for index in column_indexes)
+        other_indexes = [index for index in range(len(self._design.columns)) if index not in column_indexes]
+        distinct_counts_sql = ", ".join(
+            f"count(DISTINCT coalesce(CAST(c{index} AS VARCHAR), ''))" for index in other_indexes
+        )
+        diversity_sql = (
+            f"least({distinct_counts_sql})" if len(other_indexes) > 1 else distinct_counts_sql or "1"
+        )
+        row = self._connection.execute(
             "SELECT coalesce(sum(n), 0), coalesce(min(n), 0), coalesce(min(d), 0), count(*), "
             "count(*) FILTER (WHERE n = 1), coalesce(sum(n) FILTER (WHERE n < ?), 0) "
-            f"FROM (SELECT count(*) AS n, {different} AS d FROM people GROUP BY {by})",
+            f"FROM (SELECT count(*) AS n, {diversity_sql} AS d FROM people GROUP BY {group_by_sql})",
             [k],
         ).fetchone()
-        return Alike(*map(int, found or [0] * 6))
+        return Alike(*map(int, row or [0] * 6))
 
     def _condition(self, group: Group) -> tuple[str, list[Any]]:
         """Return the SQL condition for a group, and its parameters."""
-        parts: list[str] = []
+        clauses: list[str] = []
         parameters: list[Any] = []
-        for one in group:
-            name = f"c{one.column}"
-            marks = ", ".join("?" * len(one.words))
-            if one.words and self._design.columns[one.column].kind == "words":
-                parts.append(f"list_has_any({name}, [{marks}]::VARCHAR[])")
-            elif one.words:
-                parts.append(f"{name} IN ({marks})")
+        for condition in group:
+            column_name = f"c{condition.column}"
+            placeholders = ", ".join("?" * len(condition.words))
+            if condition.words and self._design.columns[condition.column].kind == "words":
+                clauses.append(f"list_has_any({column_name}, [{placeholders}]::VARCHAR[])")
+            elif condition.words:
+                clauses.append(f"{column_name} IN ({placeholders})")
             else:
-                parts.append(f"{name} IS NOT NULL")
-            parameters += one.words
-            for bound, compare in ((one.low, ">="), (one.high, "<")):
+                clauses.append(f"{column_name} IS NOT NULL")
+            parameters += condition.words
+            for bound, operator in ((condition.low, ">="), (condition.high, "<")):
                 if bound is not None:
-                    parts.append(f"{name} {compare} ?")
+                    clauses.append(f"{column_name} {operator} ?")
                     parameters.append(bound)
-        return " AND ".join(parts) or "true", parameters
+        return " AND ".join(clauses) or "true", parameters
 
 
 def middle(column: Column) -> int:
@@ -180,54 +190,71 @@ def counted_group(question: Question, cell: Group) -> Group:
     if (
         question.verb != "mean"
         or question.column is None
-        or any(one.column == question.column for one in cell)
+        or any(condition.column == question.column for condition in cell)
     ):
         return cell
     return (*cell, Filter(question.column))
 
 
 def exact(
-    design: Design, counter: Counter, told: Sequence[Sequence[int | None]] = (), before: int = 0
+    design: Design,
+    counter: Counter,
+    earlier_answers: Sequence[Sequence[int | None]] = (),
+    earlier_question_count: int = 0,
 ) -> Counted:
     """Answer a list of questions exactly, withholding every count that could reveal a small group.
 
-    The first `before` questions are treated as answered elsewhere and are not returned. `told` holds earlier
+    The first `earlier_question_count` questions are treated as answered elsewhere and are not returned. `earlier_answers` holds earlier
     answers, aligned with the last cells. A small difference from one of them would reveal who has joined or
     withdrawn since.
     """
     cells = _cells(design)
-    others = sum(len(one.cells) for one in design.questions[:before])
+    earlier_cell_count = sum(len(question.cells) for question in design.questions[:earlier_question_count])
     audit = _audit(design, counter, cells)
-    earlier: dict[frozenset[Filter], set[int]] = {}
-    for counts in told:
-        for cell, old in zip(reversed(cells), reversed(counts), strict=False):
-            if old is not None:
-                earlier.setdefault(frozenset(cell), set()).add(old)
-    found, changed = [Cell(None)] * len(cells), 0
+    earlier_counts_by_cell: dict[frozenset[Filter], set[int]] = {}
+    for counts in earlier_answers:
+        for cell, old_count in zip(reversed(cells), reversed(counts), strict=False):
+            if old_count is not None:
+                earlier_counts_by_cell.setdefault(frozenset(cell), set()).add(old_count)
+    result_cells, changed_count = [Cell(None)] * len(cells), 0
     # Audit the previously released counts first, because the requester knows them even if they are withheld now.
-    for place in sorted(range(len(cells)), key=lambda one: frozenset(cells[one]) not in earlier):
-        count, olds = audit.count(place), earlier.get(frozenset(cells[place]), ())
-        withheld = audit.admit(place, is_known=bool(olds))
-        if few := min(
-            (abs(count - old) for old in olds if 0 < abs(count - old) < design.smallest), default=0
+    for index in sorted(
+        range(len(cells)), key=lambda cell_index: frozenset(cells[cell_index]) not in earlier_counts_by_cell
+    ):
+        count, old_counts = audit.count(index), earlier_counts_by_cell.get(frozenset(cells[index]), ())
+        withheld = audit.admit(index, is_known=bool(old_counts))
+        if small_difference := min(
+            (
+                abs(count - old_count)
+                for old_count in old_counts
+                if 0 < abs(count - old_count) < design.smallest
+            ),
+            default=0,
         ):
-            found[place], changed = Cell(None, SINCE, about=few), few
-        elif changed and not olds and withheld is None:
+            result_cells[index], changed_count = (
+                Cell(None, REASON_EARLIER_ANSWER, about=small_difference),
+                small_difference,
+            )
+        elif changed_count and not old_counts and withheld is None:
             # It was not audited against patients who have since left, and could reveal them with the earlier
             # answer.
-            found[place] = Cell(None, SINCE, about=changed)
+            result_cells[index] = Cell(None, REASON_EARLIER_ANSWER, about=changed_count)
         elif withheld is None:
-            found[place] = Cell(count)
+            result_cells[index] = Cell(count)
         else:
-            found[place] = Cell(None, _why(withheld, design, before), about=withheld.about)
-    refused = [place for place, cell in enumerate(found) if cell.count is None and place >= others][
-        :INSTEAD_MAX
-    ]
-    for place in refused:
-        found[place] = msgspec.structs.replace(
-            found[place], instead=_instead(design, counter, cells, found, place)
+            result_cells[index] = Cell(
+                None, _withholding_reason(withheld, design, earlier_question_count), about=withheld.about
+            )
+    withheld_indexes = [
+        index for index, cell in enumerate(result_cells) if cell.count is None and index >= earlier_cell_count
+    ][:ALTERNATIVES_MAX]
+    for index in withheld_indexes:
+        result_cells[index] = msgspec.structs.replace(
+            result_cells[index], instead=_suggest_alternative(design, counter, cells, result_cells, index)
         )
-    return Counted(found[others:], _sums(design, counter, found)[before:])
+    return Counted(
+        result_cells[earlier_cell_count:], _sums(design, counter, result_cells)[earlier_question_count:]
+    )
 
 
 def noisy(design: Design, counter: Counter, cost: int) -> Counted:
@@ -236,20 +263,24 @@ def noisy(design: Design, counter: Counter, cost: int) -> Counted:
 
     dp.enable_features("contrib")
 
-    def noise(value: int, scale: float) -> int:
+    def with_noise(value: int, scale: float) -> int:
         # OpenDP treats a Python int as 32 bits, which a sum of costs in cents can exceed.
-        add = dp.m.make_gaussian(dp.atom_domain(T="i64"), dp.absolute_distance(T="i64"), scale=scale)
-        return int(add(value))
+        add_noise = dp.m.make_gaussian(dp.atom_domain(T="i64"), dp.absolute_distance(T="i64"), scale=scale)
+        return int(add_noise(value))
 
     cells, sums = [], []
-    for question, spread in zip(design.questions, scales(design, cost), strict=True):
+    for question, noise_scale in zip(design.questions, scales(design, cost), strict=True):
         groups = [counted_group(question, cell) for cell in question.cells]
         atoms = counter.atoms(groups)
-        for place in range(len(groups)):
-            count = sum(persons for atom, persons in atoms.items() if atom >> place & 1)
-            cells.append(Cell(noise(count, spread.count)))
+        for index in range(len(groups)):
+            count = sum(persons for atom, persons in atoms.items() if atom >> index & 1)
+            cells.append(Cell(with_noise(count, noise_scale.count)))
         is_mean = question.verb == "mean" and question.column is not None
-        sums.append(noise(counter.sum(question.where, question.column or 0), spread.sum) if is_mean else None)
+        sums.append(
+            with_noise(counter.sum(question.where, question.column or 0), noise_scale.sum)
+            if is_mean
+            else None
+        )
     return Counted(cells, sums)
 
 
@@ -260,8 +291,8 @@ def anonymity_violation(design: Design, counter: Counter) -> int:
     """Return the smallest group's size if the table is no longer k-anonymous, as after a withdrawal, else 0."""
     if design.k <= 1:
         return 0
-    alike = counter.alike(design.alike, design.k)
-    return alike.k if alike.few else 0
+    statistics = counter.alike(design.alike, design.k)
+    return statistics.k if statistics.few else 0
 
 
 def _cells(design: Design) -> list[Group]:
@@ -269,14 +300,14 @@ def _cells(design: Design) -> list[Group]:
 
 
 def _audit(design: Design, counter: Counter, cells: Sequence[Group]) -> Audit:
-    """Start the audit of these cells.
+    """Create the disclosure audit that decides which of these cells' counts may be released.
 
     A view runs on charts, so the public access log shows how many patients its table has. That total then counts as
     known, and has the index after the last cell.
     """
     is_total_public = any(column.view for column in design.columns)
-    audited = [*cells, ()] if is_total_public else cells
-    audit = Audit(atoms_of(audited, design.columns, counter.atoms(audited)), design.smallest)
+    audited_cells = [*cells, ()] if is_total_public else cells
+    audit = Audit(atoms_of(audited_cells, design.columns, counter.atoms(audited_cells)), design.smallest)
     if is_total_public:
         audit.admit(len(cells), is_known=True)
     return audit
@@ -285,40 +316,53 @@ def _audit(design: Design, counter: Counter, cells: Sequence[Group]) -> Audit:
 def _sums(design: Design, counter: Counter, cells: Sequence[Cell]) -> list[int | None]:
     """Return the sum for each mean whose count is released, and None for other questions."""
     sums: list[int | None] = []
-    place = 0
+    cell_index = 0
     for question in design.questions:
-        leaves = question.verb == "mean" and question.column is not None and cells[place].count is not None
-        sums.append(counter.sum(question.where, question.column or 0) if leaves else None)
-        place += len(question.cells)
+        is_released = (
+            question.verb == "mean" and question.column is not None and cells[cell_index].count is not None
+        )
+        sums.append(counter.sum(question.where, question.column or 0) if is_released else None)
+        cell_index += len(question.cells)
     return sums
 
 
-def _why(withheld: Withheld, design: Design, before: int) -> str:
+def _withholding_reason(withheld: Withheld, design: Design, earlier_question_count: int) -> str:
     if not withheld.given:
-        return SMALL
-    numbers = [number for number, one in enumerate(design.questions, 1 - before) for _ in one.cells]
-    if len(numbers) in withheld.given:
-        return WITH_TOTAL
-    if any(numbers[place] < 1 for place in withheld.given):
-        return ELSEWHERE
-    given = list(dict.fromkeys(str(numbers[place]) for place in withheld.given))
-    named = (
-        f"question {given[0]}" if len(given) == 1 else f"questions {', '.join(given[:-1])} and {given[-1]}"
+        return REASON_TOO_SMALL
+    question_numbers = [
+        number
+        for number, question in enumerate(design.questions, 1 - earlier_question_count)
+        for _ in question.cells
+    ]
+    if len(question_numbers) in withheld.given:
+        return REASON_WITH_TOTAL
+    if any(question_numbers[index] < 1 for index in withheld.given):
+        return REASON_OTHER_TABLE
+    related_numbers = list(dict.fromkeys(str(question_numbers[index]) for index in withheld.given))
+    questions_text = (
+        f"question {related_numbers[0]}"
+        if len(related_numbers) == 1
+        else f"questions {', '.join(related_numbers[:-1])} and {related_numbers[-1]}"
     )
-    return f"with {named} it gives away a small group"
+    return f"with {questions_text} it gives away a small group"
 
 
-def _instead(
-    design: Design, counter: Counter, cells: Sequence[Group], found: Sequence[Cell], place: int
+def _suggest_alternative(
+    design: Design, counter: Counter, cells: Sequence[Group], result_cells: Sequence[Cell], cell_index: int
 ) -> str:
     """Suggest the first condition whose removal makes a withheld count safe, given the released counts."""
-    kept = [cells[one] for one, cell in enumerate(found) if cell.count is not None]
-    for one in cells[place]:
-        wider = [*kept, tuple(other for other in cells[place] if other is not one)]
-        audit = _audit(design, counter, wider)
-        refused = [audit.admit(number) for number in range(len(wider))]
-        if refused[-1] is None:
-            return f"without {design.columns[one.column].name}"
+    released_groups = [cells[index] for index, cell in enumerate(result_cells) if cell.count is not None]
+    for condition in cells[cell_index]:
+        trial_groups = [
+            *released_groups,
+            tuple(
+                other_condition for other_condition in cells[cell_index] if other_condition is not condition
+            ),
+        ]
+        audit = _audit(design, counter, trial_groups)
+        audit_results = [audit.admit(index) for index in range(len(trial_groups))]
+        if audit_results[-1] is None:
+            return f"without {design.columns[condition.column].name}"
     return ""
 
 
@@ -330,21 +374,25 @@ def main() -> int:
         answer: Counted | Alike
         if task.what == "alike":
             answer = counter.alike(task.design.alike, task.design.k)
-        elif about := anonymity_violation(task.design, counter):
-            own = task.design.questions[task.before :]
-            nothing = [Cell(None, BROKEN, about=about) for one in own for _ in one.cells]
-            answer = Counted(nothing, [None for _ in own])
+        elif smallest_group := anonymity_violation(task.design, counter):
+            own_questions = task.design.questions[task.before :]
+            withheld_cells = [
+                Cell(None, REASON_NOT_ANONYMOUS, about=smallest_group)
+                for question in own_questions
+                for _ in question.cells
+            ]
+            answer = Counted(withheld_cells, [None for _ in own_questions])
         elif task.what == "exact":
             answer = exact(task.design, counter, task.told, task.before)
         else:
             answer = noisy(task.design, counter, task.cost)
-    except ImportError as missing:
-        print(missing, file=sys.stderr)
-        return MISSING
+    except ImportError as import_error:
+        print(import_error, file=sys.stderr)
+        return EXIT_NOT_INSTALLED
     except Exception as error:
         if type(error).__name__ != "OutOfMemoryException":
             raise
-        return TOO_MUCH
+        return EXIT_OUT_OF_MEMORY
     sys.stdout.buffer.write(msgspec.json.encode(answer))
     return 0
 

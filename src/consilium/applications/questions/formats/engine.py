@@ -12,9 +12,9 @@ import msgspec
 
 from consilium.applications.questions.errors import BUSY, NOT_INSTALLED
 from consilium.applications.questions.formats.counting_process import (
+    EXIT_NOT_INSTALLED,
+    EXIT_OUT_OF_MEMORY,
     MEMORY_MB,
-    MISSING,
-    TOO_MUCH,
     Alike,
     Counted,
     Task,
@@ -35,36 +35,43 @@ def is_installed() -> bool:
 async def exact(
     design: Design,
     values: Sequence[Sequence[Any]],
-    told: Sequence[Sequence[int | None]] = (),
-    earlier: Sequence[Design] = (),
+    earlier_answers: Sequence[Sequence[int | None]] = (),
+    earlier_designs: Sequence[Design] = (),
 ) -> Counted:
     """Answer a list of questions exactly, withholding counts that could identify a patient.
 
     Args:
         values: The table's columns.
-        told: Earlier answers, aligned with the end of the combined cells of `earlier` and `design`.
-        earlier: Other question lists about some of the same patients.
+        earlier_answers: Earlier answers, aligned with the end of the combined cells of `earlier_designs` and `design`.
+        earlier_designs: Other question lists about some of the same patients.
     """
-    every, before = with_earlier_questions(design, earlier), sum(len(one.questions) for one in earlier)
+    combined_design, earlier_question_count = (
+        with_earlier_questions(design, earlier_designs),
+        sum(len(earlier_design.questions) for earlier_design in earlier_designs),
+    )
     task = Task(
-        every, [list(one) for one in values], "exact", told=[list(one) for one in told], before=before
+        combined_design,
+        [list(column) for column in values],
+        "exact",
+        told=[list(counts) for counts in earlier_answers],
+        before=earlier_question_count,
     )
     return await _run(task, Counted)
 
 
 async def noisy(design: Design, values: Sequence[Sequence[Any]], cost: int) -> Counted:
     """Answer the questions with noise, at a total privacy cost in micro-rho."""
-    return await _run(Task(design, [list(one) for one in values], "noisy", cost), Counted)
+    return await _run(Task(design, [list(column) for column in values], "noisy", cost), Counted)
 
 
 async def alike(design: Design, values: Sequence[Sequence[Any]]) -> Alike:
     """Compute anonymity statistics for the design's `alike` columns."""
-    return await _run(Task(design, [list(one) for one in values], "alike"), Alike)
+    return await _run(Task(design, [list(column) for column in values], "alike"), Alike)
 
 
-async def _run(task: Task, kind: type[_T]) -> _T:
+async def _run(task: Task, result_type: type[_T]) -> _T:
     """Run a task in the subprocess. Raises `questions.not_installed` or `questions.too_long`."""
-    running = await asyncio.create_subprocess_exec(
+    process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", MODULE),
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
@@ -72,19 +79,19 @@ async def _run(task: Task, kind: type[_T]) -> _T:
     )
     try:
         async with asyncio.timeout(COUNT_S_MAX):
-            out, error = await running.communicate(msgspec.json.encode(task))
+            stdout, stderr = await process.communicate(msgspec.json.encode(task))
     except TimeoutError:
         raise BUSY(f"after {COUNT_S_MAX:.0f} s") from None
     finally:
-        if running.returncode is None:
-            running.kill()
-            await running.wait()
-    if running.returncode == MISSING:
-        raise NOT_INSTALLED(error.decode(errors="replace").strip())
-    if running.returncode == TOO_MUCH:
-        raise BUSY(f"it took more than {MEMORY_MB} MB")
-    if running.returncode != 0:
+        if process.returncode is None:
+            process.kill()
+            await process.wait()
+    if process.returncode == EXIT_NOT_INSTALLED:
+        raise NOT_INSTALLED(stderr.decode(errors="replace").strip())
+    if process.returncode == EXIT_OUT_OF_MEMORY:
+        raise BUSY(f"the query needed more than {MEMORY_MB} MB")
+    if process.returncode != 0:
         raise RuntimeError(
-            f"{MODULE} ended with {running.returncode}: {error.decode(errors='replace')[-500:]}"
+            f"{MODULE} ended with {process.returncode}: {stderr.decode(errors='replace')[-500:]}"
         )
-    return msgspec.json.decode(out, type=kind)
+    return msgspec.json.decode(stdout, type=result_type)

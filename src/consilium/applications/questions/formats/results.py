@@ -30,9 +30,9 @@ class Content(msgspec.Struct, frozen=True):
     sums: list[int | None]
     why: dict[str, list[int]] = {}
 
-    def reason(self, place: int) -> str:
+    def reason(self, index: int) -> str:
         """Return the reason why a count is withheld."""
-        return next((why for why, places in self.why.items() if place in places), OTHER_REASON)
+        return next((reason for reason, indexes in self.why.items() if index in indexes), OTHER_REASON)
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,16 +66,18 @@ class QuestionResult:
     mean_margin: float = 0.0
 
 
-def written(counted: Counted) -> bytes:
+def encode_answer(answer: Counted) -> bytes:
     """Encode an answer for the ledger. Raises `questions.singles_out` if it is too large."""
-    why: dict[str, list[int]] = {}
-    for place, cell in enumerate(counted.cells):
+    indexes_by_reason: dict[str, list[int]] = {}
+    for index, cell in enumerate(answer.cells):
         if cell.count is None:
-            why.setdefault(cell.told, []).append(place)
-    content = msgspec.json.encode(Content([one.count for one in counted.cells], list(counted.sums), why))
+            indexes_by_reason.setdefault(cell.told, []).append(index)
+    content = msgspec.json.encode(
+        Content([cell.count for cell in answer.cells], list(answer.sums), indexes_by_reason)
+    )
     if len(content) > CONTENT_BYTES_MAX:
         raise SINGLES_OUT(
-            f"{sum(map(len, why.values()))} counts would have to be withheld: ask fewer questions"
+            f"{sum(map(len, indexes_by_reason.values()))} counts would have to be withheld: ask fewer questions"
         )
     return content
 
@@ -83,83 +85,107 @@ def written(counted: Counted) -> bytes:
 def read(content: bytes, design: Design) -> Content | None:
     """Decode an untrusted revealed answer, or return None if it does not match the questions."""
     try:
-        found = msgspec.json.decode(content, type=Content)
+        answer = msgspec.json.decode(content, type=Content)
     except msgspec.DecodeError:
         return None
-    fits = len(found.counts) == len(design.cells) and len(found.sums) == len(design.questions)
-    return found if fits else None
+    matches_design = len(answer.counts) == len(design.cells) and len(answer.sums) == len(design.questions)
+    return answer if matches_design else None
 
 
-def combine_answers(parts: Sequence[SiteAnswer], cost: int) -> list[QuestionResult]:
+def combine_answers(site_answers: Sequence[SiteAnswer], cost: int) -> list[QuestionResult]:
     """Combine the institutions' answers for each question. `cost` is each table's privacy cost, or 0 if exact."""
-    if not parts:
+    if not site_answers:
         return []
     # Counts are summed by position, so a table with different cells is excluded.
-    counted = groups(parts[0].design)
-    heard = [(one, one.content) for one in parts if one.content is not None and groups(one.design) == counted]
-    design, found, place = parts[0].design, [], 0
-    spreads = scales(design, cost) if cost else [NoiseScale(0.0)] * len(design.questions)
-    for number, (question, spread) in enumerate(zip(design.questions, spreads, strict=True)):
+    expected_groups = groups(site_answers[0].design)
+    usable_answers = [
+        (site_answer, site_answer.content)
+        for site_answer in site_answers
+        if site_answer.content is not None and groups(site_answer.design) == expected_groups
+    ]
+    design, question_results, first_cell = site_answers[0].design, [], 0
+    noise_scales = scales(design, cost) if cost else [NoiseScale(0.0)] * len(design.questions)
+    for question_index, (question, noise_scale) in enumerate(
+        zip(design.questions, noise_scales, strict=True)
+    ):
         bars = []
-        for at, cell in enumerate(question.cells, place):
-            counts = [count for _, said in heard if (count := said.counts[at]) is not None]
-            withheld = tuple(said.reason(at) for _, said in heard if said.counts[at] is None)
+        for cell_index, cell in enumerate(question.cells, first_cell):
+            counts = [
+                count for _, content in usable_answers if (count := content.counts[cell_index]) is not None
+            ]
+            withheld = tuple(
+                content.reason(cell_index)
+                for _, content in usable_answers
+                if content.counts[cell_index] is None
+            )
             # The noise is an integer, so round the margin: 4.9 would otherwise act as 4.
-            margin = max(1, round(Z_95 * spread.count * len(counts) ** 0.5)) if cost and counts else 0
+            margin = max(1, round(Z_95 * noise_scale.count * len(counts) ** 0.5)) if cost and counts else 0
             bars.append(Bar(label(design, cell), sum(counts), margin, len(counts), withheld))
-        mean, margin = _mean(question, number, place, [(one, said, cost) for one, said in heard])
-        found.append(QuestionResult(describe(design, question), tuple(bars), mean, margin))
-        place += len(question.cells)
-    return found
+        mean, margin = _mean(
+            question,
+            question_index,
+            first_cell,
+            [(site_answer, content, cost) for site_answer, content in usable_answers],
+        )
+        question_results.append(QuestionResult(describe(design, question), tuple(bars), mean, margin))
+        first_cell += len(question.cells)
+    return question_results
 
 
 def describe(design: Design, question: Question) -> str:
     """Describe a question in words."""
-    what = {"count": "how many", "mean": "mean", "histogram": "how many, by"}[question.verb]
-    of = "" if question.column is None else f" {design.columns[question.column].name}"
-    group = label(design, question.where)
-    return f"{what}{of}{f': {group}' if question.where else ''}"
+    verb_text = {"count": "how many", "mean": "mean", "histogram": "how many, by"}[question.verb]
+    column_text = "" if question.column is None else f" {design.columns[question.column].name}"
+    group_label = label(design, question.where)
+    return f"{verb_text}{column_text}{f': {group_label}' if question.where else ''}"
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _mean(
-    question: Question, number: int, place: int, heard: Sequence[tuple[SiteAnswer, Content, int]]
+    question: Question,
+    question_index: int,
+    cell_index: int,
+    usable_answers: Sequence[tuple[SiteAnswer, Content, int]],
 ) -> tuple[float | None, float]:
     """Return the overall mean and its margin. Each institution's sum is centred on the middle of its own range."""
     if question.verb != "mean" or question.column is None:
         return None, 0.0
     persons, total, noises = 0, 0.0, list[tuple[float, float, float]]()
-    for part, said, cost in heard:
-        count, summed = said.counts[place], said.sums[number]
-        if count is None or summed is None:
+    for site_answer, content, cost in usable_answers:
+        count, centred_sum = content.counts[cell_index], content.sums[question_index]
+        if count is None or centred_sum is None:
             continue
-        column = part.design.columns[question.column]
+        column = site_answer.design.columns[question.column]
         persons += count
-        total += (summed + middle(column) * count) / 10**column.digits
+        total += (centred_sum + middle(column) * count) / 10**column.digits
         if cost:
-            spread = scales(part.design, cost)[number]
-            noises.append((spread.sum / 10**column.digits, spread.count, middle(column) / 10**column.digits))
+            noise_scale = scales(site_answer.design, cost)[question_index]
+            noises.append(
+                (noise_scale.sum / 10**column.digits, noise_scale.count, middle(column) / 10**column.digits)
+            )
     if persons <= 0:
         return None, 0.0
     mean = total / persons
     # Noise in a count also moves the mean, in proportion to the mean's distance from the centre.
-    noise = hypot(*(hypot(of_sum, of_count * (mean - centre)) for of_sum, of_count, centre in noises))
+    noise = hypot(
+        *(hypot(sum_noise, count_noise * (mean - centre)) for sum_noise, count_noise, centre in noises)
+    )
     return mean, Z_95 * noise / persons
 
 
 def groups(design: Design) -> list[set[str]]:
     """Return each cell's conditions in a form that does not depend on column order."""
-    found = []
+    condition_sets = []
     for question in design.questions:
         for cell in question.cells:
             # Columns of the same name have different meanings if different views fill them.
-            used = [design.columns[one.column] for one in cell]
-            used += [] if question.column is None else [design.columns[question.column]]
-            views = {f"{one.name} {one.view}" for one in used if one.view}
-            found.append({_condition(design, one) for one in cell} | views)
-    return found
+            used_columns = [design.columns[condition.column] for condition in cell]
+            used_columns += [] if question.column is None else [design.columns[question.column]]
+            views = {f"{column.name} {column.view}" for column in used_columns if column.view}
+            condition_sets.append({_describe_condition(design, condition) for condition in cell} | views)
+    return condition_sets
 
 
 def labels(design: Design) -> list[str]:
@@ -169,18 +195,18 @@ def labels(design: Design) -> list[str]:
 
 def label(design: Design, group: Group) -> str:
     """Describe a group's conditions in words."""
-    return ", ".join(_condition(design, one) for one in group) or "everybody"
+    return ", ".join(_describe_condition(design, condition) for condition in group) or "everybody"
 
 
-def _condition(design: Design, one: Filter) -> str:
-    column = design.columns[one.column]
-    if one.words:
-        return f"{column.name} {' or '.join(one.words)}"
-    if one.low is not None and one.high == one.low + 1:
-        return f"{column.name} {column.written(one.low)}"
-    ends = [
-        f"{word} {column.written(end)}"
-        for word, end in (("from", one.low), ("below", one.high))
-        if end is not None
+def _describe_condition(design: Design, condition: Filter) -> str:
+    column = design.columns[condition.column]
+    if condition.words:
+        return f"{column.name} {' or '.join(condition.words)}"
+    if condition.low is not None and condition.high == condition.low + 1:
+        return f"{column.name} {column.written(condition.low)}"
+    bound_texts = [
+        f"{word} {column.written(bound)}"
+        for word, bound in (("from", condition.low), ("below", condition.high))
+        if bound is not None
     ]
-    return " ".join((column.name, *ends))
+    return " ".join((column.name, *bound_texts))

@@ -64,20 +64,22 @@ class Column:
 
     def number(self, text: object) -> int:
         """Parse a decimal number into the column's scaled integer. Raises ValueError if it is invalid or ambiguous."""
-        said = str(text).strip()
-        if _THOUSANDS.fullmatch(said) and self.digits < 3:
-            raise ValueError(f"{said!r} could be two numbers: write it without a comma, or with a point")
+        number_text = str(text).strip()
+        if _THOUSANDS.fullmatch(number_text) and self.digits < 3:
+            raise ValueError(
+                f"{number_text!r} could be two numbers: write it without a comma, or with a point"
+            )
         try:
-            scaled = Decimal(said.replace(",", ".")).scaleb(self.digits)
+            scaled = Decimal(number_text.replace(",", ".")).scaleb(self.digits)
             # check first, because converting a huge exponent to an integer takes minutes
             if abs(scaled) <= NUMBER_MAX:
                 return int(scaled.to_integral_value())
         except ArithmeticError:
-            raise ValueError(f"{said[:CHARS_MAX]!r} is not a number") from None
-        raise ValueError(f"{said[:CHARS_MAX]!r} is too long")
+            raise ValueError(f"{number_text[:CHARS_MAX]!r} is not a number") from None
+        raise ValueError(f"{number_text[:CHARS_MAX]!r} is too long")
 
     def is_rounded(self, text: str) -> bool:
-        """Return whether `number` rounds a text that it accepts."""
+        """Return whether parsing this valid text with `number` loses decimal places."""
         return Decimal(text.strip().replace(",", ".")).scaleb(self.digits) != self.number(text)
 
     def written(self, number: int) -> str:
@@ -96,7 +98,7 @@ class Filter:
 
 
 Group = tuple[Filter, ...]
-"""The patients who match all these filters, with at most one per column. An empty group matches all patients."""
+"""The filters that define a set of patients, at most one per column. An empty group matches all patients."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,8 +118,8 @@ class Question:
         """The groups of patients that this question counts."""
         if self.verb != "histogram":
             return [self.where]
-        others = tuple(one for one in self.where if one.column != self.column)
-        return [(*others, bar) for bar in self.bars]
+        other_filters = tuple(condition for condition in self.where if condition.column != self.column)
+        return [(*other_filters, bar) for bar in self.bars]
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,27 +144,34 @@ class Design:
 
     def place(self, name: str) -> int:
         """Return the index of the named column. Raises `questions.bad_questions` if there is none."""
-        for place, column in enumerate(self.columns):
+        for index, column in enumerate(self.columns):
             if column.name == word(name):
-                return place
-        known = ", ".join(column.name for column in self.columns)
-        raise BAD_QUESTIONS(f"there is no column {name[:CHARS_MAX]!r}; there are {known}")
+                return index
+        column_names = ", ".join(column.name for column in self.columns)
+        raise BAD_QUESTIONS(f"there is no column {name[:CHARS_MAX]!r}; there are {column_names}")
 
 
-def with_earlier_questions(design: Design, earlier: Sequence[Design]) -> Design:
+def with_earlier_questions(design: Design, earlier_designs: Sequence[Design]) -> Design:
     """Return `design` with the questions of earlier designs about overlapping patients placed before its own.
 
     Raises:
         Refused: `questions.other_list` if `design` lacks a column that those questions use.
     """
     questions: list[Question] = []
-    for other in earlier:
-        places = {place: _same(design, other.columns[place]) for place in _asked_columns(other)}
-        for one in other.questions:
-            where = tuple(replace(each, column=places[each.column]) for each in one.where)
-            bars = tuple(replace(each, column=places[each.column]) for each in one.bars)
-            column = None if one.column is None else places[one.column]
-            questions.append(Question(one.verb, where, column, bars))
+    for earlier_design in earlier_designs:
+        new_indexes = {
+            old_index: _find_same_column(design, earlier_design.columns[old_index])
+            for old_index in _queried_columns(earlier_design)
+        }
+        for question in earlier_design.questions:
+            where = tuple(
+                replace(condition, column=new_indexes[condition.column]) for condition in question.where
+            )
+            bars = tuple(
+                replace(condition, column=new_indexes[condition.column]) for condition in question.bars
+            )
+            column = None if question.column is None else new_indexes[question.column]
+            questions.append(Question(question.verb, where, column, bars))
     return replace(design, questions=(*questions, *design.questions))
 
 
@@ -171,23 +180,25 @@ def require_exact_answers(design: Design) -> None:
 
     A view can compute a number that is zero for all patients but one, and an exact mean would reveal that value.
     """
-    for number, one in enumerate(design.questions, 1):
-        if one.verb == "mean" and one.column is not None and design.columns[one.column].view:
+    for number, question in enumerate(design.questions, 1):
+        if question.verb == "mean" and question.column is not None and design.columns[question.column].view:
             raise BAD_QUESTIONS(
                 f"question {number}: the mean of a view's column needs a table with a privacy budget"
             )
 
 
-def _asked_columns(design: Design) -> set[int]:
-    named = {one.column for question in design.questions for one in question.where}
-    return named | {question.column for question in design.questions if question.column is not None}
+def _queried_columns(design: Design) -> set[int]:
+    filtered_columns = {condition.column for question in design.questions for condition in question.where}
+    return filtered_columns | {
+        question.column for question in design.questions if question.column is not None
+    }
 
 
-def _same(design: Design, column: Column) -> int:
+def _find_same_column(design: Design, column: Column) -> int:
     """Return the index of the column with the same definition, including its view but not its chart source."""
-    for place, one in enumerate(design.columns):
-        if replace(one, source="") == replace(column, source=""):
-            return place
+    for index, design_column in enumerate(design.columns):
+        if replace(design_column, source="") == replace(column, source=""):
+            return index
     raise OTHER_LIST(column.name)
 
 
@@ -196,67 +207,79 @@ def word(value: object) -> str:
     return " ".join(str(value).split()).casefold()
 
 
-def read(raw: bytes, about: Design | None = None) -> Design:
-    """Parse a published design, or questions `about` an existing design.
+def read(raw: bytes, table_design: Design | None = None) -> Design:
+    """Parse a published design, or questions that refer to the columns of `table_design`.
 
     Raises `questions.bad_questions` if it is invalid.
     """
-    return design_of(_parsed(raw), about)
+    return design_of(_parse_json(raw), table_design)
 
 
-def read_file(raw: bytes, about: Design | None = None) -> Design:
+def read_file(raw: bytes, table_design: Design | None = None) -> Design:
     """Parse a user's file as `read` does, and report the fields that have no effect."""
     recognition.refuse_other_formats(raw, expected="a study as JSON")
-    with strict.reading(_parsed(raw), "study") as tracked:
-        return design_of(tracked, about)
+    with strict.reading(_parse_json(raw), "study") as tracked_json:
+        return design_of(tracked_json, table_design)
 
 
-def _parsed(raw: bytes) -> Mapping[str, Any]:
+def _parse_json(raw: bytes) -> Mapping[str, Any]:
     try:
-        said = text_files.read_json(raw, "the file", Decimal)
+        document = text_files.read_json(raw, "the file", Decimal)
     except (ValueError, ArithmeticError) as error:
         raise BAD_QUESTIONS(str(error)) from None
-    if view_columns.is_view(said):
-        return {"title": said.get("title", said.get("name", "")), "view": said}
-    return _object({"questions": said} if isinstance(said, list) else said, "the file")
+    if view_columns.is_view(document):
+        return {"title": document.get("title", document.get("name", "")), "view": document}
+    return _require_object({"questions": document} if isinstance(document, list) else document, "the file")
 
 
-def design_of(said: Mapping[str, Any], about: Design | None = None) -> Design:
+def design_of(document: Mapping[str, Any], table_design: Design | None = None) -> Design:
     """Build a design from parsed JSON, with the same checks as `read`."""
-    _only(said, ("title", "columns", "view", "questions", "smallest", "anonymous"), "the file")
-    if about is None:
-        columns = _columns_with_views(said) if "view" in said else _columns(said.get("columns"))
-        known = Design(_text(said.get("title", "")), columns)
-    elif "view" in said:
+    _reject_unknown_keys(
+        document, ("title", "columns", "view", "questions", "smallest", "anonymous"), "the file"
+    )
+    if table_design is None:
+        columns = _columns_with_views(document) if "view" in document else _columns(document.get("columns"))
+        base_design = Design(_text(document.get("title", "")), columns)
+    elif "view" in document:
         raise BAD_QUESTIONS("view: a table's columns are fixed. Publish the view as a new study")
     else:
-        known = Design(
-            _text(said.get("title", about.title)), about.columns, (), about.smallest, about.k, about.alike
+        base_design = Design(
+            _text(document.get("title", table_design.title)),
+            table_design.columns,
+            (),
+            table_design.smallest,
+            table_design.k,
+            table_design.alike,
         )
-    smallest = _whole(said.get("smallest", known.smallest), "smallest", SMALLEST_MIN, NUMBER_MAX)
-    k, alike = known.k, known.alike
+    smallest = _require_integer(
+        document.get("smallest", base_design.smallest), "smallest", SMALLEST_MIN, NUMBER_MAX
+    )
+    k, alike = base_design.k, base_design.alike
     # Only the table sets its anonymity requirement. Testing one that a requester chose would leak an exact count.
-    if about is None and "anonymous" in said:
-        k, alike = _anonymity_requirement(said["anonymous"], known)
-    asked = said.get("questions", [])
-    if not isinstance(asked, list) or len(asked) > QUESTIONS_MAX:
+    if table_design is None and "anonymous" in document:
+        k, alike = _anonymity_requirement(document["anonymous"], base_design)
+    question_specs = document.get("questions", [])
+    if not isinstance(question_specs, list) or len(question_specs) > QUESTIONS_MAX:
         raise BAD_QUESTIONS(f"questions: expected a list, {QUESTIONS_MAX} at most")
-    questions = tuple(_question(one, number, known) for number, one in enumerate(asked, 1))
-    made = Design(known.title, known.columns, questions, smallest, k, alike)
-    if len(made.cells) > CELLS_MAX:
-        raise BAD_QUESTIONS(f"the questions have {len(made.cells)} counts; the limit is {CELLS_MAX}")
-    return made
+    questions = tuple(
+        _question(question_spec, number, base_design)
+        for number, question_spec in enumerate(question_specs, 1)
+    )
+    design = Design(base_design.title, base_design.columns, questions, smallest, k, alike)
+    if len(design.cells) > CELLS_MAX:
+        raise BAD_QUESTIONS(f"the questions have {len(design.cells)} counts; the limit is {CELLS_MAX}")
+    return design
 
 
 # --- columns ----------------------------------------------------------------------------------------------------------
 
 
-def _columns(said: Any) -> tuple[Column, ...]:
-    named = _object(said, "columns")
-    if not 0 < len(named) <= COLUMNS_MAX:
-        raise BAD_QUESTIONS(f"columns: a table must have 1 to {COLUMNS_MAX}")
-    columns = tuple(_column(word(name), one) for name, one in named.items())
-    names = [one.name for one in columns]
+def _columns(columns_json: Any) -> tuple[Column, ...]:
+    specs_by_name = _require_object(columns_json, "columns")
+    if not 0 < len(specs_by_name) <= COLUMNS_MAX:
+        raise BAD_QUESTIONS(f"columns: a table must have 1 to {COLUMNS_MAX} columns")
+    columns = tuple(_column(word(name), column_spec) for name, column_spec in specs_by_name.items())
+    names = [column.name for column in columns]
     if len(set(names)) < len(names) or not all(names) or PATIENT in names:
         raise BAD_QUESTIONS(
             f"columns: each needs a unique name, and {PATIENT!r} is reserved and cannot be queried"
@@ -264,173 +287,214 @@ def _columns(said: Any) -> tuple[Column, ...]:
     return columns
 
 
-def _columns_with_views(said: Mapping[str, Any]) -> tuple[Column, ...]:
+def _columns_with_views(document: Mapping[str, Any]) -> tuple[Column, ...]:
     """Return the views' columns, with the ranges and values that `columns` gives them, and then its other columns."""
-    declared = {word(name): one for name, one in _object(said.get("columns", {}), "columns").items()}
-    selected = {word(one.name): one for one in view_columns.columns_of(said["view"])}
-    for name in selected.keys() & declared.keys():
-        if not {"source", "unit"}.isdisjoint(_object(declared[name], f"column {name!r}")):
+    declared_specs = {
+        word(name): column_spec
+        for name, column_spec in _require_object(document.get("columns", {}), "columns").items()
+    }
+    view_columns_by_name = {
+        word(view_column.name): view_column for view_column in view_columns.columns_of(document["view"])
+    }
+    for name in view_columns_by_name.keys() & declared_specs.keys():
+        if not {"source", "unit"}.isdisjoint(_require_object(declared_specs[name], f"column {name!r}")):
             raise BAD_QUESTIONS(f"column {name!r}: the view fills it, so it has no `source` or `unit`")
-    defaults = {name: one.default_definition() for name, one in selected.items() if name not in declared}
-    columns = _columns({name: defaults.get(name) for name in selected} | declared)
+    defaults = {
+        name: view_column.default_definition()
+        for name, view_column in view_columns_by_name.items()
+        if name not in declared_specs
+    }
+    columns = _columns({name: defaults.get(name) for name in view_columns_by_name} | declared_specs)
     return tuple(
-        replace(one, source=selected[one.name].name, view=selected[one.name].view)
-        if one.name in selected
-        else one
-        for one in columns
+        replace(
+            column, source=view_columns_by_name[column.name].name, view=view_columns_by_name[column.name].view
+        )
+        if column.name in view_columns_by_name
+        else column
+        for column in columns
     )
 
 
-def _column(name: str, said: Any) -> Column:
-    where = f"column {name[:CHARS_MAX]!r}"
-    about = _object(said, where)
-    _only(about, ("values", "from", "to", "digits", "several", "source", "unit"), where)
-    source = _text(about.get("source", ""))
-    if "from" in about or "to" in about:
-        if not {"from", "to"} <= about.keys():
-            raise BAD_QUESTIONS(f"{where}: a number has both `from` and `to`")
-        digits = _whole(about.get("digits", 0), f"{where}, digits", 0, DIGITS_MAX)
-        bare = Column(name, "number", digits=digits)
-        low, high = (_number(bare, about[end], where) for end in ("from", "to"))
+def _column(name: str, column_json: Any) -> Column:
+    location = f"column {name[:CHARS_MAX]!r}"
+    spec = _require_object(column_json, location)
+    _reject_unknown_keys(spec, ("values", "from", "to", "digits", "several", "source", "unit"), location)
+    source = _text(spec.get("source", ""))
+    if "from" in spec or "to" in spec:
+        if not {"from", "to"} <= spec.keys():
+            raise BAD_QUESTIONS(f"{location}: a number column needs both `from` and `to`")
+        digits = _require_integer(spec.get("digits", 0), f"{location}, digits", 0, DIGITS_MAX)
+        unbounded_column = Column(name, "number", digits=digits)
+        low, high = (_number(unbounded_column, spec[bound_key], location) for bound_key in ("from", "to"))
         if low >= high:
-            raise BAD_QUESTIONS(f"{where}: `from` is not below `to`")
-        return Column(name, "number", (), low, high, digits, source, _unit(about.get("unit", ""), where))
-    several = about.get("several", False)
-    if not isinstance(several, bool):
-        raise BAD_QUESTIONS(f"{where}: `several` is true or false, without quotation marks")
-    return Column(name, "words" if several else "word", _words(about.get("values", []), where), source=source)
+            raise BAD_QUESTIONS(f"{location}: `from` is not below `to`")
+        return Column(name, "number", (), low, high, digits, source, _unit(spec.get("unit", ""), location))
+    has_several = spec.get("several", False)
+    if not isinstance(has_several, bool):
+        raise BAD_QUESTIONS(f"{location}: `several` must be true or false, without quotation marks")
+    return Column(
+        name, "words" if has_several else "word", _words(spec.get("values", []), location), source=source
+    )
 
 
-def _unit(said: Any, where: str) -> str:
-    if not isinstance(said, str):
-        raise BAD_QUESTIONS(f"{where}: `unit` is a UCUM code, such as kg or mm[Hg]")
-    return terminology.ucum(_text(said))
+def _unit(unit_json: Any, location: str) -> str:
+    if not isinstance(unit_json, str):
+        raise BAD_QUESTIONS(f"{location}: `unit` must be a UCUM code, such as kg or mm[Hg]")
+    return terminology.ucum(_text(unit_json))
 
 
-def _anonymity_requirement(said: Any, design: Design) -> tuple[int, tuple[int, ...]]:
-    about = _object(said, "anonymous")
-    _only(about, ("k", "by"), "anonymous")
-    names = about.get("by", [column.name for column in design.columns])
+def _anonymity_requirement(requirement_json: Any, design: Design) -> tuple[int, tuple[int, ...]]:
+    spec = _require_object(requirement_json, "anonymous")
+    _reject_unknown_keys(spec, ("k", "by"), "anonymous")
+    names = spec.get("by", [column.name for column in design.columns])
     if not isinstance(names, list) or not names:
         raise BAD_QUESTIONS("anonymous: `by` must list the columns that could identify a patient")
-    alike = tuple(dict.fromkeys(design.place(str(name)) for name in names))
-    return _whole(about.get("k"), "anonymous, k", 2, NUMBER_MAX), alike
+    column_indexes = tuple(dict.fromkeys(design.place(str(name)) for name in names))
+    return _require_integer(spec.get("k"), "anonymous, k", 2, NUMBER_MAX), column_indexes
 
 
 # --- questions --------------------------------------------------------------------------------------------------------
 
 
-def _question(said: Any, number: int, design: Design) -> Question:
-    where = f"question {number}"
-    about = _object(said, where)
-    verbs = [verb for verb in VERBS if verb in about]
+def _question(question_json: Any, number: int, design: Design) -> Question:
+    location = f"question {number}"
+    spec = _require_object(question_json, location)
+    verbs = [verb for verb in VERBS if verb in spec]
     if len(verbs) != 1:
-        raise BAD_QUESTIONS(f"{where}: it must ask for exactly one of {', '.join(VERBS)}")
+        raise BAD_QUESTIONS(f"{location}: it must ask for exactly one of {', '.join(VERBS)}")
     (verb,) = verbs
     if verb == "count":
-        _only(about, (verb,), where)
-        return Question(verb, _group(about[verb], where, design))
-    _only(about, (verb, "where", "step"), where)
-    group = _group(about.get("where", {}), where, design)
-    place = design.place(str(about[verb]))
-    column = design.columns[place]
+        _reject_unknown_keys(spec, (verb,), location)
+        return Question(verb, _group(spec[verb], location, design))
+    _reject_unknown_keys(spec, (verb, "where", "step"), location)
+    group = _group(spec.get("where", {}), location, design)
+    column_index = design.place(str(spec[verb]))
+    column = design.columns[column_index]
     if verb == "mean":
         if column.kind != "number":
-            raise BAD_QUESTIONS(f"{where}: only numbers have a mean; {column.name} has words")
-        return Question(verb, group, place)
-    if any(one.column == place for one in group):
-        raise BAD_QUESTIONS(f"{where}: `where` and the histogram are about the same column")
-    step = about.get("step") if column.kind == "number" else None
-    return Question(verb, group, place, _bars(place, column, step, where))
+            raise BAD_QUESTIONS(f"{location}: only numbers have a mean; {column.name} has words")
+        return Question(verb, group, column_index)
+    if any(condition.column == column_index for condition in group):
+        raise BAD_QUESTIONS(f"{location}: `where` cannot filter on the histogram's own column")
+    step = spec.get("step") if column.kind == "number" else None
+    return Question(verb, group, column_index, _bars(column_index, column, step, location))
 
 
-def _bars(place: int, column: Column, step: Any, where: str) -> tuple[Filter, ...]:
+def _bars(column_index: int, column: Column, step: Any, location: str) -> tuple[Filter, ...]:
     """Build a histogram's bars. They are disjoint, so one patient affects only one bar."""
     if column.kind == "words":
-        raise BAD_QUESTIONS(f"{where}: a person has several {column.name}; count each of them")
+        raise BAD_QUESTIONS(f"{location}: {column.name} has several values per patient; count each one")
     if column.kind == "word":
         if not column.values:
             raise BAD_QUESTIONS(
-                f"{where}: the table does not list the `values` of {column.name}; count each of them"
+                f"{location}: the table does not list the `values` of {column.name}; count each of them"
             )
-        return tuple(Filter(place, (value,)) for value in column.values)
-    width = _number(column, step if step is not None else 0, where)
+        return tuple(Filter(column_index, (value,)) for value in column.values)
+    width = _number(column, step if step is not None else 0, location)
     if width <= 0 or (column.high - column.low) // width >= CELLS_MAX:
-        raise BAD_QUESTIONS(f"{where}: a histogram of numbers needs a `step` and fewer than {CELLS_MAX} bars")
+        raise BAD_QUESTIONS(
+            f"{location}: a histogram of numbers needs a `step` and fewer than {CELLS_MAX} bars"
+        )
     # The last bar includes the column's maximum.
     return tuple(
-        Filter(place, low=low, high=min(low + width, column.high + 1))
+        Filter(column_index, low=low, high=min(low + width, column.high + 1))
         for low in range(column.low, column.high + 1, width)
     )
 
 
-def _group(said: Any, where: str, design: Design) -> Group:
-    if said in ("", None):
+def _group(conditions_json: Any, location: str, design: Design) -> Group:
+    if conditions_json in ("", None):
         return ()
-    about = _object(said, where)
-    found = [_filter(design.place(str(name)), wanted, where, design) for name, wanted in about.items()]
-    if len({one.column for one in found}) < len(found):
-        raise BAD_QUESTIONS(f"{where}: a column is named twice")
-    return tuple(sorted(found, key=lambda one: one.column))
+    conditions = _require_object(conditions_json, location)
+    filters = [
+        _filter(design.place(str(name)), condition_json, location, design)
+        for name, condition_json in conditions.items()
+    ]
+    if len({condition.column for condition in filters}) < len(filters):
+        raise BAD_QUESTIONS(f"{location}: a column is named twice")
+    return tuple(sorted(filters, key=lambda condition: condition.column))
 
 
-def _filter(place: int, wanted: Any, where: str, design: Design) -> Filter:
-    column = design.columns[place]
+def _filter(column_index: int, condition_json: Any, location: str, design: Design) -> Filter:
+    column = design.columns[column_index]
     if column.kind != "number":
-        words = _words(wanted if isinstance(wanted, list) else [wanted], f"{where}, {column.name}")
+        words = _words(
+            condition_json if isinstance(condition_json, list) else [condition_json],
+            f"{location}, {column.name}",
+        )
         if not words:
-            raise BAD_QUESTIONS(f"{where}, {column.name}: it names no value")
-        if column.values and (other := next((one for one in words if one not in column.values), None)):
-            raise BAD_QUESTIONS(f"{where}: {column.name} is never {other!r}, but {', '.join(column.values)}")
-        return Filter(place, words)
-    if not isinstance(wanted, dict):
-        number = _number(column, wanted, f"{where}, {column.name}")
-        return Filter(place, low=number, high=number + 1)
-    _only(wanted, ("from", "below"), f"{where}, {column.name}")
+            raise BAD_QUESTIONS(f"{location}, {column.name}: the condition lists no value")
+        if column.values and (
+            unlisted_word := next(
+                (filter_word for filter_word in words if filter_word not in column.values), None
+            )
+        ):
+            raise BAD_QUESTIONS(
+                f"{location}: {column.name} cannot be {unlisted_word!r}, only {', '.join(column.values)}"
+            )
+        return Filter(column_index, words)
+    if not isinstance(condition_json, dict):
+        number = _number(column, condition_json, f"{location}, {column.name}")
+        return Filter(column_index, low=number, high=number + 1)
+    _reject_unknown_keys(condition_json, ("from", "below"), f"{location}, {column.name}")
     low, high = (
-        _number(column, wanted[end], f"{where}, {column.name}") if end in wanted else None
-        for end in ("from", "below")
+        _number(column, condition_json[bound_key], f"{location}, {column.name}")
+        if bound_key in condition_json
+        else None
+        for bound_key in ("from", "below")
     )
     if (low is None and high is None) or (low is not None and high is not None and low >= high):
-        raise BAD_QUESTIONS(f"{where}, {column.name}: expected `from`, `below` or both, the lower one first")
-    return Filter(place, low=low, high=high)
+        raise BAD_QUESTIONS(
+            f"{location}, {column.name}: expected `from`, `below` or both, the lower one first"
+        )
+    return Filter(column_index, low=low, high=high)
 
 
 # --- validation -------------------------------------------------------------------------------------------------------
 
 
-def _object(said: Any, where: str) -> Mapping[str, Any]:
-    if not isinstance(said, Mapping):
-        raise BAD_QUESTIONS(f"{where}: expected an object")
-    return said
+def _require_object(json_value: Any, location: str) -> Mapping[str, Any]:
+    if not isinstance(json_value, Mapping):
+        raise BAD_QUESTIONS(f"{location}: expected an object")
+    return json_value
 
 
-def _only(said: Mapping[str, Any], known: Sequence[str], where: str) -> None:
+def _reject_unknown_keys(json_object: Mapping[str, Any], allowed_keys: Sequence[str], location: str) -> None:
     """Reject unknown keys, because a misspelt condition would silently change the question."""
-    if unknown := next((str(one) for one in said if one not in known), None):
-        raise BAD_QUESTIONS(f"{where}: {unknown[:CHARS_MAX]!r} is not one of {', '.join(known)}")
+    if unknown_key := next((str(key) for key in json_object if key not in allowed_keys), None):
+        raise BAD_QUESTIONS(
+            f"{location}: {unknown_key[:CHARS_MAX]!r} is not one of {', '.join(allowed_keys)}"
+        )
 
 
-def _text(said: Any) -> str:
-    return " ".join(str(said).split())[:CHARS_MAX]
+def _text(json_value: Any) -> str:
+    return " ".join(str(json_value).split())[:CHARS_MAX]
 
 
-def _words(said: Any, where: str) -> tuple[str, ...]:
-    if not isinstance(said, list) or len(said) > VALUES_MAX:
-        raise BAD_QUESTIONS(f"{where}: expected a list of words, {VALUES_MAX} at most")
-    if any(isinstance(one, list | dict | None) or len(str(one)) > CHARS_MAX for one in said):
-        raise BAD_QUESTIONS(f"{where}: a value is one word or code, of {CHARS_MAX} characters at most")
-    return tuple(dict.fromkeys(word(one) for one in said))
+def _words(json_value: Any, location: str) -> tuple[str, ...]:
+    if not isinstance(json_value, list) or len(json_value) > VALUES_MAX:
+        raise BAD_QUESTIONS(f"{location}: expected a list of words, {VALUES_MAX} at most")
+    if any(
+        isinstance(raw_word, list | dict | None) or len(str(raw_word)) > CHARS_MAX for raw_word in json_value
+    ):
+        raise BAD_QUESTIONS(
+            f"{location}: each value must be a word or code of {CHARS_MAX} characters at most"
+        )
+    return tuple(dict.fromkeys(word(raw_word) for raw_word in json_value))
 
 
-def _whole(said: Any, where: str, least: int, most: int) -> int:
-    if isinstance(said, bool) or not isinstance(said, int) or not least <= said <= most:
-        raise BAD_QUESTIONS(f"{where}: expected a whole number from {least} to {most}")
-    return said
+def _require_integer(json_value: Any, location: str, minimum: int, maximum: int) -> int:
+    if (
+        isinstance(json_value, bool)
+        or not isinstance(json_value, int)
+        or not minimum <= json_value <= maximum
+    ):
+        raise BAD_QUESTIONS(f"{location}: expected a whole number from {minimum} to {maximum}")
+    return json_value
 
 
-def _number(column: Column, said: Any, where: str) -> int:
+def _number(column: Column, json_value: Any, location: str) -> int:
     try:
-        return column.number(said)
+        return column.number(json_value)
     except ValueError as error:
-        raise BAD_QUESTIONS(f"{where}: {error}") from None
+        raise BAD_QUESTIONS(f"{location}: {error}") from None

@@ -25,7 +25,7 @@ from consilium.applications.questions.model.matching import has_related_terms, t
 
 ATOMS_MAX: Final = 2_048
 """Above this number, empty atoms are ignored. That can only cause more counts to be withheld."""
-TOGETHER_MAX: Final = 2
+TERMS_PER_PATIENT_MAX: Final = 2
 """For a multi-valued column, how many of the queried values one patient is assumed to have at most."""
 
 Number = int | Fraction
@@ -34,7 +34,10 @@ Row = dict[int, Number]
 
 @dataclass(frozen=True, slots=True)
 class Withheld:
-    """Why a count is withheld: it reveals `about` this many patients, alone or `given` the cells at these indexes."""
+    """The reason why a count is withheld: it would reveal a group of `group_size` patients.
+
+    `related_cells` has the indexes of the other counts that are needed to derive the group, if there are any.
+    """
 
     about: int
     given: tuple[int, ...] = ()
@@ -50,152 +53,180 @@ class Audit:
     atoms: Mapping[int, int]
     smallest: int
     _pivots: dict[int, tuple[Row, Row]] = field(default_factory=dict)
-    _few: list[tuple[Row, Row]] = field(default_factory=list)
+    _small_rows: list[tuple[Row, Row]] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        order = sorted(self.atoms, key=lambda atom: (-self.atoms[atom], atom))
-        self._many = {atom for atom in order if self.atoms[atom] >= self.smallest}
-        self._rank = {atom: place for place, atom in enumerate(order)}
+        atoms_by_size = sorted(self.atoms, key=lambda atom: (-self.atoms[atom], atom))
+        self._large_atoms = {atom for atom in atoms_by_size if self.atoms[atom] >= self.smallest}
+        self._rank = {atom: rank for rank, atom in enumerate(atoms_by_size)}
 
     def count(self, cell: int) -> int:
         """Return the number of patients in a cell."""
         return sum(persons for atom, persons in self.atoms.items() if atom >> cell & 1)
 
     def admit(self, cell: int, *, is_known: bool = False) -> Withheld | None:
-        """Admit a count given those already admitted, or return why it must be withheld.
+        """Release a cell's count if it is safe together with those already released, or return why it is not.
 
         A count that `is_known` from an earlier answer constrains later counts even if it is withheld now.
         """
         count = self.count(cell)
-        small = Withheld(count) if 0 < count < self.smallest else None
-        if small and not is_known:
-            return small
+        withheld_as_small = Withheld(count) if 0 < count < self.smallest else None
+        if withheld_as_small and not is_known:
+            return withheld_as_small
         row: Row = {atom: 1 for atom in self.atoms if atom >> cell & 1}
-        made: Row = {cell: 1}
-        while many := [atom for atom in row if atom in self._many]:
-            pivot = min(many, key=self._rank.__getitem__)
+        cell_factors: Row = {cell: 1}
+        while large_atoms := [atom for atom in row if atom in self._large_atoms]:
+            pivot = min(large_atoms, key=self._rank.__getitem__)
             if pivot not in self._pivots:
-                self._pivots[pivot] = _divided(row, row[pivot]), _divided(made, row[pivot])
+                self._pivots[pivot] = _divided(row, row[pivot]), _divided(cell_factors, row[pivot])
                 return None
-            known, how = self._pivots[pivot]
+            pivot_row, pivot_cell_factors = self._pivots[pivot]
             factor = row[pivot]
-            row, made = _subtract(row, known, factor), _subtract(made, how, factor)
+            row, cell_factors = (
+                _subtract(row, pivot_row, factor),
+                _subtract(cell_factors, pivot_cell_factors, factor),
+            )
         if not row:
-            return small  # it is a linear combination of admitted counts
-        withheld = small or self._gives_away(cell, row, made)
+            return withheld_as_small  # it is a linear combination of admitted counts
+        withheld = withheld_as_small or self._find_disclosure(cell, row, cell_factors)
         if is_known or not withheld:
-            self._few.append((row, made))
+            self._small_rows.append((row, cell_factors))
         return withheld
 
-    def _gives_away(self, cell: int, row: Row, made: Row) -> Withheld | None:
-        for tried, how in self._with_others(row, made):
-            if about := self._tells_of(tried):
-                return Withheld(about, tuple(sorted(one for one in how if one != cell)))
+    def _find_disclosure(self, cell: int, row: Row, cell_factors: Row) -> Withheld | None:
+        for combined_row, combined_factors in self._combine_with_small_rows(row, cell_factors):
+            if group_size := self._revealed_group_size(combined_row):
+                return Withheld(
+                    group_size,
+                    tuple(sorted(other_cell for other_cell in combined_factors if other_cell != cell)),
+                )
         return None
 
-    def _with_others(self, row: Row, made: Row) -> Iterable[tuple[Row, Row]]:
+    def _combine_with_small_rows(self, row: Row, cell_factors: Row) -> Iterable[tuple[Row, Row]]:
         """Yield a row over small atoms, and its sums and differences with one or two other such rows."""
-        yield row, made
+        yield row, cell_factors
         for size in (1, 2):
-            for others in combinations(self._few, size):
+            for other_rows in combinations(self._small_rows, size):
                 for signs in ((1,), (-1,)) if size == 1 else ((1, 1), (1, -1), (-1, 1), (-1, -1)):
-                    left, how = row, made
-                    for (other, its), sign in zip(others, signs, strict=True):
-                        left, how = _subtract(left, other, sign), _subtract(how, its, sign)
-                    yield left, how
+                    combined_row, combined_factors = row, cell_factors
+                    for (other_row, other_factors), sign in zip(other_rows, signs, strict=True):
+                        combined_row, combined_factors = (
+                            _subtract(combined_row, other_row, sign),
+                            _subtract(combined_factors, other_factors, sign),
+                        )
+                    yield combined_row, combined_factors
 
-    def _tells_of(self, row: Row) -> int:
-        """Return the size of the small group that a row reveals, or 0 if it reveals none."""
+    def _revealed_group_size(self, row: Row) -> int:
+        """Return the size of the small patient group that a linear combination of counts reveals, or 0 if there is
+        none.
+        """
         factors = row.values()
         if not row or (min(factors) < 0 < max(factors)):
             return 0
-        about = sum(self.atoms[atom] for atom in row)
-        return about if about < self.smallest else 0
+        group_size = sum(self.atoms[atom] for atom in row)
+        return group_size if group_size < self.smallest else 0
 
 
 def atoms_of(
-    cells: Sequence[Group], columns: Sequence[Column], occupied: Mapping[int, int]
+    cells: Sequence[Group], columns: Sequence[Column], occupied_atoms: Mapping[int, int]
 ) -> dict[int, int]:
-    """Return the occupied atoms, plus the possible empty ones if there are not too many.
+    """Return the number of patients in each atom, including possible empty atoms unless there are too many.
 
     If one term may imply another, as J45.9 implies J45, the requester knows that some atoms are empty. All empty atoms
     are then left out. The same holds for a view's columns, which their author can make depend on each other.
     """
-    if any(columns[one.column].view for cell in cells for one in cell):
-        return dict(occupied)
-    if any(has_related_terms(column, terms_of(cells, place)) for place, column in enumerate(columns)):
-        return dict(occupied)
-    for together in range(TOGETHER_MAX, 0, -1):
-        possible = _possible(cells, columns, together)
-        if possible is not None:
-            return {**dict.fromkeys(possible, 0), **occupied}
-    return dict(occupied)
+    if any(columns[condition.column].view for cell in cells for condition in cell):
+        return dict(occupied_atoms)
+    if any(has_related_terms(column, terms_of(cells, index)) for index, column in enumerate(columns)):
+        return dict(occupied_atoms)
+    for terms_per_patient in range(TERMS_PER_PATIENT_MAX, 0, -1):
+        possible_atoms = _possible_atoms(cells, columns, terms_per_patient)
+        if possible_atoms is not None:
+            return {**dict.fromkeys(possible_atoms, 0), **occupied_atoms}
+    return dict(occupied_atoms)
 
 
 def all_atoms(cells: Sequence[Group], columns: Sequence[Column]) -> set[int] | None:
     """Return every atom that a patient could be in, or None if there are too many."""
-    terms = [len(terms_of(cells, place)) for place, one in enumerate(columns) if one.kind == "words"]
-    together = max(terms, default=0)
-    return None if 2**together > ATOMS_MAX else _possible(cells, columns, together)
+    term_counts = [
+        len(terms_of(cells, index)) for index, column in enumerate(columns) if column.kind == "words"
+    ]
+    terms_per_patient = max(term_counts, default=0)
+    return None if 2**terms_per_patient > ATOMS_MAX else _possible_atoms(cells, columns, terms_per_patient)
 
 
-def _possible(cells: Sequence[Group], columns: Sequence[Column], together: int) -> set[int] | None:
+def _possible_atoms(
+    cells: Sequence[Group], columns: Sequence[Column], terms_per_patient: int
+) -> set[int] | None:
     """Return the bitmasks of cells that one patient could be in together, or None if there are too many."""
-    everywhere = (1 << len(cells)) - 1
-    found = {everywhere}
-    for place, column in enumerate(columns):
-        filters = {cell: one for cell, group in enumerate(cells) for one in group if one.column == place}
+    all_cells_mask = (1 << len(cells)) - 1
+    atoms = {all_cells_mask}
+    for index, column in enumerate(columns):
+        filters = {
+            cell: condition
+            for cell, group in enumerate(cells)
+            for condition in group
+            if condition.column == index
+        }
         if not filters:
             continue
-        free = everywhere & ~sum(1 << cell for cell in filters)
+        unfiltered_mask = all_cells_mask & ~sum(1 << cell for cell in filters)
         masks = {
-            free | sum(1 << cell for cell, one in filters.items() if _holds(one, value))
-            for value in _values(column, list(filters.values()), together)
+            unfiltered_mask
+            | sum(1 << cell for cell, condition in filters.items() if _matches(condition, value))
+            for value in _representative_values(column, list(filters.values()), terms_per_patient)
         }
-        if len(found) * len(masks) > ATOMS_MAX * len(cells):
+        if len(atoms) * len(masks) > ATOMS_MAX * len(cells):
             return None
-        found = {one & mask for one in found for mask in masks}
-        if len(found) > ATOMS_MAX:
+        atoms = {atom & mask for atom in atoms for mask in masks}
+        if len(atoms) > ATOMS_MAX:
             return None
-    return found
+    return atoms
 
 
-def _values(
-    column: Column, filters: Sequence[Filter], together: int
+def _representative_values(
+    column: Column, filters: Sequence[Filter], terms_per_patient: int
 ) -> Iterable[frozenset[str] | int | None]:
     """Yield a representative value for each way that a column's filters can match. None is a missing value."""
     yield None
     if column.kind == "number":
-        edges = {edge for one in filters for edge in (one.low, one.high) if edge is not None}
+        edges = {
+            edge for condition in filters for edge in (condition.low, condition.high) if edge is not None
+        }
         yield min(edges, default=0) - 1
         yield from sorted(edges)
         return
-    words = sorted({word for one in filters for word in one.words})
-    for size in range(1, (together if column.kind == "words" else 1) + 1):
+    words = sorted({word for condition in filters for word in condition.words})
+    for size in range(1, (terms_per_patient if column.kind == "words" else 1) + 1):
         yield from map(frozenset, combinations(words, size))
 
 
-def _holds(one: Filter, value: frozenset[str] | int | None) -> bool:
+def _matches(condition: Filter, value: frozenset[str] | int | None) -> bool:
     if value is None:
         return False
     if isinstance(value, int):
-        return (one.low is None or one.low <= value) and (one.high is None or value < one.high)
-    return not value.isdisjoint(one.words)
+        return (condition.low is None or condition.low <= value) and (
+            condition.high is None or value < condition.high
+        )
+    return not value.isdisjoint(condition.words)
 
 
-def _subtract(row: Row, other: Row, factor: Number) -> Row:
-    """Return `row` minus `factor` times `other`."""
-    left = dict(row)
-    for place, value in other.items():
-        remaining = left.get(place, 0) - factor * value
-        if remaining:
-            left[place] = remaining
+def _subtract(row: Row, other_row: Row, factor: Number) -> Row:
+    """Return `row` minus `factor` times `other_row`."""
+    difference = dict(row)
+    for index, coefficient in other_row.items():
+        new_coefficient = difference.get(index, 0) - factor * coefficient
+        if new_coefficient:
+            difference[index] = new_coefficient
         else:
-            left.pop(place, None)
-    return left
+            difference.pop(index, None)
+    return difference
 
 
-def _divided(row: Row, by: Number) -> Row:
-    if by == 1:
+def _divided(row: Row, divisor: Number) -> Row:
+    if divisor == 1:
         return row
-    return {place: -value if by == -1 else Fraction(value) / by for place, value in row.items()}
+    return {
+        index: -coefficient if divisor == -1 else Fraction(coefficient) / divisor
+        for index, coefficient in row.items()
+    }

@@ -20,64 +20,79 @@ UNKNOWN: Final = "unknown:"
 Truth = terminology.Truth
 
 
-def terms_of(cells: Sequence[Group], place: int) -> list[str]:
+def terms_of(cells: Sequence[Group], column_index: int) -> list[str]:
     """Return the distinct terms that the cells ask for in a column."""
-    return sorted({term for cell in cells for one in cell if one.column == place for term in one.words})
+    return sorted(
+        {
+            term
+            for cell in cells
+            for condition in cell
+            if condition.column == column_index
+            for term in condition.words
+        }
+    )
 
 
 def report_gaps(design: Design, tables: terminology.Tables) -> None:
-    """Tell the user about the terms that an institution's tables cannot evaluate in full."""
-    for _, terms in _asked_terms(design):
+    """Warn about the study's terms that the institution's terminology tables cannot fully evaluate."""
+    for _, terms in _queried_terms(design):
         terminology.Matcher(tables).report_gaps(terms)
 
 
 def report_sensitive_terms(design: Design, tables: terminology.Tables | None = None) -> None:
     """Tell the user about the terms that are not counted in charts because their records are sensitive."""
-    for column, terms in _asked_terms(design):
+    for column, terms in _queried_terms(design):
         with suppress(Refused):  # A column without a valid source is not read from charts.
             source = sources.source_of(column)
             sensitive_terms.report(terms, source.kinds, tables or terminology.Tables())
 
 
-def _asked_terms(design: Design) -> list[tuple[Column, list[str]]]:
+def _queried_terms(design: Design) -> list[tuple[Column, list[str]]]:
     return [
-        (column, [term.removeprefix(UNKNOWN).strip() for term in terms_of(design.cells, place)])
-        for place, column in enumerate(design.columns)
+        (column, [term.removeprefix(UNKNOWN).strip() for term in terms_of(design.cells, index)])
+        for index, column in enumerate(design.columns)
         if column.kind == "words"
     ]
 
 
-def has_term(row: Row, place: int, term: str) -> Truth:
+def has_term(row: Row, column_index: int, term: str) -> Truth:
     """Return whether a patient has a term in a multi-valued column. An empty cell of a table is unknown."""
     if term.startswith(UNKNOWN):
-        rest = term[len(UNKNOWN) :].strip()
-        return Truth.of(not rest.startswith(UNKNOWN) and has_term(row, place, rest) is Truth.UNKNOWN)
-    if place in row.facts:
-        found = row.matcher.has(row.facts[place], [term])
-        is_withheld = place in row.kinds and sensitive_terms.is_sensitive(
-            term, row.kinds[place], row.matcher.tables
+        inner_term = term[len(UNKNOWN) :].strip()
+        return Truth.of(
+            not inner_term.startswith(UNKNOWN) and has_term(row, column_index, inner_term) is Truth.UNKNOWN
         )
-        return found | Truth.UNKNOWN if is_withheld else found
-    texts = row.values[place]
+    if column_index in row.facts:
+        truth = row.matcher.has(row.facts[column_index], [term])
+        is_withheld = column_index in row.kinds and sensitive_terms.is_sensitive(
+            term, row.kinds[column_index], row.matcher.tables
+        )
+        return truth | Truth.UNKNOWN if is_withheld else truth
+    texts = row.values[column_index]
     if not isinstance(texts, list) or not texts:
         return Truth.UNKNOWN
     return Truth.YES if term in texts else row.matcher.has(map(terminology.Fact.of_text, texts), [term])
 
 
 def unknown_counts(design: Design, rows: Sequence[Row]) -> list[int]:
-    """Return, for each cell, the number of patients of whom it is unknown whether they belong to it."""
+    """Return, for each cell, the number of patients whose data does not show whether they belong to it."""
     cells = [
         (*cell, Filter(question.column)) if question.verb == "mean" and question.column is not None else cell
         for question in design.questions
         for cell in question.cells
     ]
-    filters = {one for cell in cells for one in cell}
+    filters = {condition for cell in cells for condition in cell}
     counts = [0] * len(cells)
     for row in rows:
-        results = {one: _holds(design.columns[one.column], one, row) for one in filters}
-        if Truth.UNKNOWN in results.values():
-            for number, cell in enumerate(cells):
-                counts[number] += Truth.all(results[one] for one in cell) is Truth.UNKNOWN
+        truth_by_filter = {
+            condition: _evaluate_condition(design.columns[condition.column], condition, row)
+            for condition in filters
+        }
+        if Truth.UNKNOWN in truth_by_filter.values():
+            for cell_index, cell in enumerate(cells):
+                counts[cell_index] += (
+                    Truth.all(truth_by_filter[condition] for condition in cell) is Truth.UNKNOWN
+                )
     return counts
 
 
@@ -87,12 +102,12 @@ def has_related_terms(column: Column, terms: Sequence[str]) -> bool:
         return False
     is_medication = "medication" in column.source.casefold()
     return any(
-        is_medication or any(one.startswith(UNKNOWN) for one in pair) or terminology.may_be_related(*pair)
+        is_medication or any(term.startswith(UNKNOWN) for term in pair) or terminology.may_be_related(*pair)
         for pair in combinations(terms, 2)
     )
 
 
-def _holds(column: Column, condition: Filter, row: Row) -> Truth:
+def _evaluate_condition(column: Column, condition: Filter, row: Row) -> Truth:
     value = row.values[condition.column]
     if column.kind == "words":
         return Truth.any(has_term(row, condition.column, term) for term in condition.words)

@@ -25,7 +25,7 @@ DELTA: Final = 1e-6
 """The default probability that the epsilon bound fails. It is less than one over the size of any table."""
 ANSWERS_MAX: Final = 100_000
 EPSILON_MAX: Final = 1e4
-UPWARDS: Final = 1 + 1e-12
+SAFETY_FACTOR: Final = 1 + 1e-12
 """A safety factor, so that rounding never makes the noise smaller than the cost requires."""
 Z_95: Final = 1.96
 """The number of standard deviations for a 95% confidence interval."""
@@ -48,22 +48,24 @@ def scales(design: Design, cost: int) -> list[NoiseScale]:
     One patient changes one count or one histogram bar by 1. A mean spends half on its count and half on its sum.
     """
     rho = cost / MICRO / max(1, len(design.questions))
-    spreads = []
+    noise_scales = []
     for question in design.questions:
         if question.verb != "mean" or question.column is None:
-            spreads.append(NoiseScale(_scale(1, rho)))
+            noise_scales.append(NoiseScale(_scale(1, rho)))
         else:
-            spreads.append(
+            noise_scales.append(
                 NoiseScale(
                     _scale(1, rho / 2), _scale(sum_sensitivity(design.columns[question.column]), rho / 2)
                 )
             )
-    return spreads
+    return noise_scales
 
 
 def count_margin(design: Design, cost: int) -> float:
     """Return the 95% error bound of the most accurate count in one table's answer. It is 0 for an exact table."""
-    return Z_95 * min((one.count for one in scales(design, cost)), default=0.0) if cost else 0.0
+    return (
+        Z_95 * min((noise_scale.count for noise_scale in scales(design, cost)), default=0.0) if cost else 0.0
+    )
 
 
 def sum_sensitivity(column: Column) -> int:
@@ -72,8 +74,8 @@ def sum_sensitivity(column: Column) -> int:
     return max(column.high - middle, middle - column.low)
 
 
-def _scale(change: int, rho: float) -> float:
-    return change * sqrt(1 / (2 * rho)) * UPWARDS
+def _scale(sensitivity: int, rho: float) -> float:
+    return sensitivity * sqrt(1 / (2 * rho)) * SAFETY_FACTOR
 
 
 def epsilon_of_rho(rho: float, delta: float = DELTA) -> float:
@@ -81,40 +83,51 @@ def epsilon_of_rho(rho: float, delta: float = DELTA) -> float:
     return rho + 2 * sqrt(rho * log(1 / delta))
 
 
-def epsilon_of_gaussian(deviation: float, answers: int, delta: float = DELTA) -> float:
+def epsilon_of_gaussian(deviation: float, answer_count: int, delta: float = DELTA) -> float:
     """Return the combined epsilon of several counts with Gaussian noise."""
-    means = sqrt(answers) / deviation
+    mean_distance = sqrt(answer_count) / deviation
 
-    def chance(epsilon: float) -> float:
+    def failure_probability(epsilon: float) -> float:
         # Use logarithms, because the second term multiplies a huge number by a tiny one.
-        far = _normal(-epsilon / means - means / 2)
-        return _normal(means / 2 - epsilon / means) - (exp(epsilon + log(far)) if far > 0 else 0.0)
+        tail_probability = _normal(-epsilon / mean_distance - mean_distance / 2)
+        return _normal(mean_distance / 2 - epsilon / mean_distance) - (
+            exp(epsilon + log(tail_probability)) if tail_probability > 0 else 0.0
+        )
 
-    return _smallest(chance, delta)
+    return _smallest_epsilon(failure_probability, delta)
 
 
-def epsilon_of_laplace(scale: float, answers: int, delta: float = DELTA) -> float:
+def epsilon_of_laplace(scale: float, answer_count: int, delta: float = DELTA) -> float:
     """Return the combined epsilon of several counts with Laplace noise.
 
     The standard deviation is `scale` * sqrt(2).
     """
-    each = 1 / scale
-    most = answers * each
-    width = min(most, answers * each * each / 2 + _TAILS * each * sqrt(answers))
-    steps = max(1, int(_GRID * each / (width + each)))
-    step = each / steps
+    epsilon_per_answer = 1 / scale
+    max_epsilon = answer_count * epsilon_per_answer
+    loss_range = min(
+        max_epsilon,
+        answer_count * epsilon_per_answer * epsilon_per_answer / 2
+        + _TAILS * epsilon_per_answer * sqrt(answer_count),
+    )
+    steps = max(1, int(_GRID * epsilon_per_answer / (loss_range + epsilon_per_answer)))
+    step = epsilon_per_answer / steps
     losses = [0.0] * (2 * _GRID)
-    for place, mass in _losses(each, steps):
-        losses[place] += mass  # negative losses wrap around to the end
-    summed = _fft([one**answers for one in _fft([complex(one) for one in losses], -1)], 1)
-    found = [
-        (place * step, max(0.0, one.real / len(losses))) for place, one in enumerate(summed[:_GRID]) if place
+    for index, mass in _losses(epsilon_per_answer, steps):
+        losses[index] += mass  # negative losses wrap around to the end
+    convolved_masses = _fft(
+        [coefficient**answer_count for coefficient in _fft([complex(loss_mass) for loss_mass in losses], -1)],
+        1,
+    )
+    loss_distribution = [
+        (index * step, max(0.0, scaled_mass.real / len(losses)))
+        for index, scaled_mass in enumerate(convolved_masses[:_GRID])
+        if index
     ]
 
-    def chance(epsilon: float) -> float:
-        return sum(-mass * expm1(epsilon - loss) for loss, mass in found if loss > epsilon)
+    def failure_probability(epsilon: float) -> float:
+        return sum(-mass * expm1(epsilon - loss) for loss, mass in loss_distribution if loss > epsilon)
 
-    return min(most, _smallest(chance, delta))
+    return min(max_epsilon, _smallest_epsilon(failure_probability, delta))
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
@@ -124,35 +137,35 @@ def _normal(value: float) -> float:
     return erfc(-value / sqrt(2)) / 2
 
 
-def _smallest(chance: Callable[[float], float], delta: float) -> float:
+def _smallest_epsilon(failure_probability: Callable[[float], float], delta: float) -> float:
     """Find by bisection the smallest epsilon whose failure probability, a decreasing function, is at most `delta`."""
     low, high = 0.0, 1.0
-    if chance(low) <= delta:
+    if failure_probability(low) <= delta:
         return low
-    while chance(high) > delta:
+    while failure_probability(high) > delta:
         low, high = high, 2 * high
         if high > EPSILON_MAX:
             return inf
     for _ in range(50):
         middle = (low + high) / 2
-        low, high = (middle, high) if chance(middle) > delta else (low, middle)
+        low, high = (middle, high) if failure_probability(middle) > delta else (low, middle)
     return high
 
 
-def _losses(each: float, steps: int) -> list[tuple[int, float]]:
-    """Discretise the privacy loss of one Laplace answer on a grid of `steps` points up to its maximum, `each`.
+def _losses(max_loss: float, steps: int) -> list[tuple[int, float]]:
+    """Discretise the privacy loss of one Laplace answer on a grid of `steps` points up to `max_loss`.
 
     The mass between two points is split between them so that its mean is preserved.
     """
-    found = [(steps, 0.5), (-steps, exp(-each) / 2)]
-    for place in range(-steps, steps):
-        low, high = place * each / steps, (place + 1) * each / steps
-        edges = [exp((one - each) / 2) / 2 for one in (low, high)]
-        mass = edges[1] - edges[0]
-        mean = ((high - 2) * edges[1] - (low - 2) * edges[0]) / mass
-        upper = mass * (mean - low) / (high - low)
-        found += [(place, mass - upper), (place + 1, upper)]
-    return found
+    masses_by_point = [(steps, 0.5), (-steps, exp(-max_loss) / 2)]
+    for point in range(-steps, steps):
+        low, high = point * max_loss / steps, (point + 1) * max_loss / steps
+        cumulative_masses = [exp((loss - max_loss) / 2) / 2 for loss in (low, high)]
+        mass = cumulative_masses[1] - cumulative_masses[0]
+        mean = ((high - 2) * cumulative_masses[1] - (low - 2) * cumulative_masses[0]) / mass
+        upper_mass = mass * (mean - low) / (high - low)
+        masses_by_point += [(point, mass - upper_mass), (point + 1, upper_mass)]
+    return masses_by_point
 
 
 def _fft(values: Sequence[complex], sign: int) -> list[complex]:
@@ -160,7 +173,9 @@ def _fft(values: Sequence[complex], sign: int) -> list[complex]:
     if len(values) == 1:
         return list(values)
     even, odd = _fft(values[::2], sign), _fft(values[1::2], sign)
-    turned = [cmath.exp(sign * 2j * pi * place / len(values)) * one for place, one in enumerate(odd)]
-    return [a + b for a, b in zip(even, turned, strict=True)] + [
-        a - b for a, b in zip(even, turned, strict=True)
+    twiddled = [
+        cmath.exp(sign * 2j * pi * index / len(values)) * odd_term for index, odd_term in enumerate(odd)
+    ]
+    return [even_term + twiddled_term for even_term, twiddled_term in zip(even, twiddled, strict=True)] + [
+        even_term - twiddled_term for even_term, twiddled_term in zip(even, twiddled, strict=True)
     ]

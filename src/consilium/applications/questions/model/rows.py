@@ -21,16 +21,18 @@ from consilium.applications.questions.model.patient_row import Row as Row, Value
 from consilium.formats import csv_reader, csv_writer, strict, terminology
 
 DATA_BYTES_MAX: Final = 256 * 1024 * 1024
-BETWEEN: Final = "|"
-TOLD_CHARS: Final = 200
+VALUE_SEPARATOR: Final = "|"
+QUOTED_CHARS_MAX: Final = 200
 MISSING_MARKERS: Final = frozenset({"na", "n/a", "#n/a", "#nv", "null", "\\n", "?", "."})
-"""What R, spreadsheets, databases and statistics packages write for a missing value, after `word`."""
+"""The markers that R, spreadsheets, databases and statistics packages write for a missing value, in lower case."""
 
 
-def row(design: Design, patient: bytes, said: Mapping[str, Any]) -> Row:
+def row(design: Design, patient: bytes, raw_values: Mapping[str, Any]) -> Row:
     """Build a row from values keyed by column name. Raises ValueError if a value does not fit its column."""
-    known = {word(name): value for name, value in said.items()}
-    return Row(patient, tuple(_value(column, known.get(column.name)) for column in design.columns))
+    values_by_column = {word(name): value for name, value in raw_values.items()}
+    return Row(
+        patient, tuple(_parse_value(column, values_by_column.get(column.name)) for column in design.columns)
+    )
 
 
 def read(
@@ -42,44 +44,54 @@ def read(
         Refused: `questions.bad_data`, or any error from `patient`, which parses the patient column.
     """
     names, lines = table(raw)
-    if missing := next(
-        (one for one in (PATIENT, *(one.name for one in design.columns)) if one not in names), None
+    if missing_column := next(
+        (name for name in (PATIENT, *(column.name for column in design.columns)) if name not in names), None
     ):
-        raise BAD_DATA(f"the column {missing} is missing; it has {', '.join(names)[:TOLD_CHARS]}")
+        raise BAD_DATA(
+            f"the column {missing_column} is missing; the file has {', '.join(names)[:QUOTED_CHARS_MAX]}"
+        )
     for name in names:
         if name != PATIENT and all(name != column.name for column in design.columns):
             strict.skipped(f"column {name}")
-    found, seen, matcher = [], dict[bytes, int](), terminology.Matcher(tables)
-    for number, cells in lines:
-        said = dict(zip(names, cells, strict=True))
-        if not said[PATIENT]:
-            raise BAD_DATA(f"line {number} names no patient")
-        whose = patient(said[PATIENT])
-        if whose in seen:
+    patient_rows, lines_by_patient, matcher = [], dict[bytes, int](), terminology.Matcher(tables)
+    for line_number, cells in lines:
+        cells_by_column = dict(zip(names, cells, strict=True))
+        if not cells_by_column[PATIENT]:
+            raise BAD_DATA(f"line {line_number} has no patient id")
+        patient_id = patient(cells_by_column[PATIENT])
+        if patient_id in lines_by_patient:
             raise BAD_DATA(
-                f"lines {seen[whose]} and {number} are of the same patient: use one row per patient"
+                f"lines {lines_by_patient[patient_id]} and {line_number} are of the same patient: use one row per patient"
             )
-        seen[whose] = number
-        said |= {one.name: "" for one in design.columns if _is_marked_missing(one, said[one.name])}
+        lines_by_patient[patient_id] = line_number
+        cells_by_column |= {
+            column.name: ""
+            for column in design.columns
+            if _is_marked_missing(column, cells_by_column[column.name])
+        }
         try:
-            found.append(replace(_listed(design, row(design, whose, said)), matcher=matcher))
+            patient_rows.append(
+                replace(
+                    _require_listed_values(design, row(design, patient_id, cells_by_column)), matcher=matcher
+                )
+            )
         except ValueError as error:
-            raise BAD_DATA(f"line {number}: {error}") from None
-        for column, value in zip(design.columns, found[-1].values, strict=True):
-            if isinstance(value, int) and column.is_rounded(said[column.name]):
+            raise BAD_DATA(f"line {line_number}: {error}") from None
+        for column, value in zip(design.columns, patient_rows[-1].values, strict=True):
+            if isinstance(value, int) and column.is_rounded(cells_by_column[column.name]):
                 strict.note(f"Values of {column.name} were rounded, because its `digits` is {column.digits}.")
-    return found
+    return patient_rows
 
 
 def table(raw: bytes) -> tuple[list[str], list[tuple[int, list[str]]]]:
     """Return a file's column names and its non-empty rows with their line numbers. Raises `questions.bad_data`."""
     try:
-        names, found = csv_reader.read_table(raw, [PATIENT])
+        names, lines = csv_reader.read_table(raw, [PATIENT])
     except ValueError as error:
         raise BAD_DATA(str(error)) from None
-    if not found:
-        raise BAD_DATA("it has no rows")
-    return [word(one) for one in names], found
+    if not lines:
+        raise BAD_DATA("the file has no rows")
+    return [word(name) for name in names], lines
 
 
 def columns(design: Design, rows: Sequence[Row]) -> list[list[Value]]:
@@ -87,28 +99,41 @@ def columns(design: Design, rows: Sequence[Row]) -> list[list[Value]]:
 
     A multi-valued column also gets each of the design's terms that the patient matches, such as J45 for J45.909.
     """
-    found: list[list[Value]] = []
-    for place, column in enumerate(design.columns):
-        terms = matching.terms_of(design.cells, place) if column.kind == "words" else []
-        found.append([_with_terms(one, place, terms) if terms else one.values[place] for one in rows])
-    return found
+    column_values: list[list[Value]] = []
+    for index, column in enumerate(design.columns):
+        terms = matching.terms_of(design.cells, index) if column.kind == "words" else []
+        column_values.append(
+            [
+                _with_terms(patient_row, index, terms) if terms else patient_row.values[index]
+                for patient_row in rows
+            ]
+        )
+    return column_values
 
 
-def _with_terms(one: Row, place: int, terms: Sequence[str]) -> Value:
-    texts = one.values[place]
-    others = [text for text in texts if text not in terms] if isinstance(texts, list) else []
-    return others + [term for term in terms if matching.has_term(one, place, term) is terminology.Truth.YES]
+def _with_terms(patient_row: Row, column_index: int, terms: Sequence[str]) -> Value:
+    texts = patient_row.values[column_index]
+    other_texts = [text for text in texts if text not in terms] if isinstance(texts, list) else []
+    return other_texts + [
+        term for term in terms if matching.has_term(patient_row, column_index, term) is terminology.Truth.YES
+    ]
 
 
-def written(design: Design, rows: Sequence[Row]) -> bytes:
+def to_csv(design: Design, rows: Sequence[Row]) -> bytes:
     """Serialise rows as CSV in random order, without patient ids."""
-    lines = [[_cell(*pair) for pair in zip(design.columns, one.values, strict=True)] for one in rows]
+    lines = [
+        [_cell(*pair) for pair in zip(design.columns, patient_row.values, strict=True)]
+        for patient_row in rows
+    ]
     SystemRandom().shuffle(lines)
     return csv_writer.write([[column.name for column in design.columns], *lines], newline="\n")
 
 
 def _is_marked_missing(column: Column, text: str) -> bool:
-    """Recognise a marker, and report it. In a category without a list of values, the same text may be a value."""
+    """Return whether a cell holds a missing-value marker such as `NA`, and tell the user if it does.
+
+    In a text column that does not list its values, the same text counts as an ordinary value.
+    """
     is_closed = column.kind == "number" or (column.kind == "word" and bool(column.values))
     if not is_closed or word(text) not in MISSING_MARKERS or word(text) in column.values:
         return False
@@ -116,27 +141,29 @@ def _is_marked_missing(column: Column, text: str) -> bool:
     return True
 
 
-def _listed(design: Design, read: Row) -> Row:
+def _require_listed_values(design: Design, patient_row: Row) -> Row:
     """Raise ValueError for a value that the design does not list. Otherwise `F` for `female` would count no women."""
-    for column, value in zip(design.columns, read.values, strict=True):
+    for column, value in zip(design.columns, patient_row.values, strict=True):
         if column.values and isinstance(value, str) and value not in column.values:
             raise ValueError(
-                f"{column.name} is {value[:TOLD_CHARS]!r}: write {', '.join(column.values)[:TOLD_CHARS]}, "
+                f"{column.name} is {value[:QUOTED_CHARS_MAX]!r}: write {', '.join(column.values)[:QUOTED_CHARS_MAX]}, "
                 "or leave the cell empty"
             )
-    return read
+    return patient_row
 
 
 def _cell(column: Column, value: Value) -> str:
     if isinstance(value, list):
-        return BETWEEN.join(value)
+        return VALUE_SEPARATOR.join(value)
     return "" if value is None else column.written(value) if isinstance(value, int) else value
 
 
-def _value(column: Column, said: Any) -> Value:
+def _parse_value(column: Column, raw_value: Any) -> Value:
     if column.kind == "words":
-        parts = said if isinstance(said, list | tuple) else str(said or "").split(BETWEEN)
+        parts = (
+            raw_value if isinstance(raw_value, list | tuple) else str(raw_value or "").split(VALUE_SEPARATOR)
+        )
         return list(dict.fromkeys(filter(None, map(word, parts))))
-    if said is None or not str(said).strip():
+    if raw_value is None or not str(raw_value).strip():
         return None
-    return column.number(said) if column.kind == "number" else word(said)
+    return column.number(raw_value) if column.kind == "number" else word(raw_value)

@@ -29,7 +29,10 @@ _STANDARD_UNITS: Final = {
 
 
 class Source(NamedTuple):
-    """The resource types of a column, or `sex` or `age`. `code` selects the observations whose latest value it has."""
+    """A column's parsed source. `kinds` has FHIR resource types, or `sex` or `age`.
+
+    If `code` is set, the column holds the latest value of the observations with that code.
+    """
 
     kinds: tuple[str, ...]
     code: str = ""
@@ -39,15 +42,17 @@ class Source(NamedTuple):
 def source_of(column: Column) -> Source:
     """Parse a column's source. Raises `questions.bad_questions` if it is missing or cannot fill the column."""
     if column.view:
-        return Source((view_columns.parsed(column.view).resource,))
+        return Source((view_columns.parse_view(column.view).resource,))
     text = column.source or (column.name if column.name in (SEX, AGE) else "")
     if not text:
         raise BAD_QUESTIONS(f"column {column.name} cannot be read from charts: give it a `source`")
     if text.casefold() in (SEX, AGE):
         return Source((text.casefold(),))
     is_current = text.casefold().startswith(_CURRENT)
-    typed, _, code = text[len(_CURRENT) * is_current :].partition(" ")
-    kind = next((one for one in fhir_types() if one.casefold() == typed.casefold()), None)
+    type_text, _, code = text[len(_CURRENT) * is_current :].partition(" ")
+    kind = next(
+        (fhir_type for fhir_type in fhir_types() if fhir_type.casefold() == type_text.casefold()), None
+    )
     if kind is None or (code and (kind != "Observation" or is_current)):
         raise BAD_QUESTIONS(
             f"column {column.name}: the source {text!r} is not sex, age, a FHIR resource type, or "

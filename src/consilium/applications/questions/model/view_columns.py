@@ -38,40 +38,40 @@ class ViewColumn(NamedTuple):
         return {"from": -DEFAULT_RANGE, "to": DEFAULT_RANGE, "digits": _DIGITS[self.type]}
 
 
-def is_view(value: Any) -> bool:
+def is_view(document: Any) -> bool:
     """Return whether a file is a ViewDefinition, as opposed to a study that contains one."""
-    return isinstance(value, dict) and "select" in value
+    return isinstance(document, dict) and "select" in document
 
 
 @lru_cache(_CACHED_VIEWS)
-def parsed(text: str) -> views.View:
+def parse_view(text: str) -> views.View:
     """Parse a view's canonical JSON. Raises Refused `views.invalid` or `views.identifying`."""
     view = views.read(text.encode())
     views.require_deidentified(view)
     return view
 
 
-def columns_of(value: Any) -> list[ViewColumn]:
+def columns_of(views_json: Any) -> list[ViewColumn]:
     """Return the columns of a study's views. Raises `questions.bad_questions`, with the element at fault."""
-    listed = value if isinstance(value, list) else [value]
-    if not 0 < len(listed) <= VIEWS_MAX:
+    definitions = views_json if isinstance(views_json, list) else [views_json]
+    if not 0 < len(definitions) <= VIEWS_MAX:
         raise BAD_QUESTIONS(f"view: expected 1 to {VIEWS_MAX} ViewDefinitions")
-    found: list[ViewColumn] = []
-    for position, definition in enumerate(listed):
-        place = f"view[{position}]" if isinstance(value, list) else "view"
+    view_columns: list[ViewColumn] = []
+    for position, definition in enumerate(definitions):
+        location = f"view[{position}]" if isinstance(views_json, list) else "view"
         try:
             text = _CANONICAL.encode(strict.use(definition)).decode()
-            view = parsed(text)
-        except Refused as refused:
-            raise BAD_QUESTIONS(f"{place}, {refused.detail}") from None
+            view = parse_view(text)
+        except Refused as refusal:
+            raise BAD_QUESTIONS(f"{location}, {refusal.detail}") from None
         except (RecursionError, UnicodeError):
-            raise BAD_QUESTIONS(f"{place}: expected a ViewDefinition") from None
+            raise BAD_QUESTIONS(f"{location}: expected a ViewDefinition") from None
         for column in view.columns:
             if column.is_key:
                 strict.note(f"The column {column.name} is a key, and cannot be queried.")
-            elif any(one.name.casefold() == column.name.casefold() for one in found):
-                raise BAD_QUESTIONS(f"{place}: the column {column.name} is already defined")
+            elif any(view_column.name.casefold() == column.name.casefold() for view_column in view_columns):
+                raise BAD_QUESTIONS(f"{location}: the column {column.name} is already defined")
             else:
                 is_repeated = column.is_collection or view.resource != "Patient"
-                found.append(ViewColumn(column.name, text, column.type, is_repeated))
-    return found
+                view_columns.append(ViewColumn(column.name, text, column.type, is_repeated))
+    return view_columns

@@ -39,7 +39,7 @@ class ViewValues:
         return texts, [terminology.Fact.of_text(text) for text in texts]
 
     def latest(self, column: Column) -> str | None:
-        """Return the value of the newest resource that has one, or None if it is ambiguous or unsuitable."""
+        """Return the column's value in the newest resource, or None if the newest values conflict or are invalid."""
         cells = self._cells(column) or []
         newest = max((time_ms for time_ms, _ in cells), default=0)
         texts = {text for time_ms, text in cells if time_ms == newest}
@@ -54,7 +54,7 @@ class ViewValues:
 
     def _cells(self, column: Column) -> list[tuple[int, str]] | None:
         """Return a column's values with the times of their resources, or None if the view fails."""
-        view = view_columns.parsed(column.view)
+        view = view_columns.parse_view(column.view)
         if column.view not in self._rows:
             self._rows[column.view] = self._run(view)
         rows, position = self._rows[column.view], view.names.index(column.source)
@@ -69,12 +69,15 @@ class ViewValues:
 
     def _run(self, view: views.View) -> list[tuple[int, views.Row]] | None:
         budget, rows = views.Budget(), list[tuple[int, views.Row]]()
-        medications = [one for one in self._chart if one.get("resourceType") == "Medication"]
+        medications = [resource for resource in self._chart if resource.get("resourceType") == "Medication"]
         try:
             for resource in self._chart:
                 if resource.get("resourceType") == view.resource:
-                    time_ms, copy = _time_ms(resource), self._deidentifier.resource(resource, medications)
-                    rows += [(time_ms, row) for row in views.rows_of(view, copy, budget)]
+                    time_ms, deidentified_resource = (
+                        _time_ms(resource),
+                        self._deidentifier.resource(resource, medications),
+                    )
+                    rows += [(time_ms, row) for row in views.rows_of(view, deidentified_resource, budget)]
         except Refused:
             return None
         return rows

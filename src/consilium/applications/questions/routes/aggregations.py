@@ -24,8 +24,8 @@ WAIT_S: Final = 10.0
 
 async def list_aggregations(context: Context, _request: Request) -> list[bodies.Aggregation]:
     """List the recent aggregations that the institution requested or was asked to join."""
-    listed = await reports.aggregations(context.session)
-    return await in_parts([identifier for identifier, _ in listed], partial(_describe, context.session))
+    aggregations = await reports.aggregations(context.session)
+    return await in_parts([identifier for identifier, _ in aggregations], partial(_describe, context.session))
 
 
 async def read_aggregation(context: Context, request: Request) -> bodies.Aggregation:
@@ -34,12 +34,12 @@ async def read_aggregation(context: Context, request: Request) -> bodies.Aggrega
 
 
 async def request_aggregation(context: Context, request: Request) -> bodies.Aggregation:
-    """Request a model or counts."""
-    wanted: bodies.NewAggregation = request.value
+    """Request a secure aggregation that fits a regression model or adds up a study's counts."""
+    body: bodies.NewAggregation = request.value
     identifier = await client.aggregate(
         context.session,
-        [bytes.fromhex(one) for one in wanted.tables],
-        None if wanted.model is None else msgspec.json.encode(wanted.model),
+        [bytes.fromhex(table_id) for table_id in body.tables],
+        None if body.model is None else msgspec.json.encode(body.model),
         identifier=context.stable_secret("aggregation")[:ID_BYTES],
     )
     return await _describe(context.session, identifier)
@@ -50,23 +50,26 @@ async def decide(context: Context, request: Request) -> bodies.Aggregation:
     session, identifier = context.session, path_id(request)
     if request.value.decision == "approve":
         await client.join(session, identifier, store_of(context))
-    elif (await reports.stored(session, identifier)).stopped is None:
+    elif (await reports.read_aggregation_state(session, identifier)).stopped is None:
         await client.decline(session, identifier)
     return await _describe(session, identifier)
 
 
 async def advance(context: JobContext) -> None:
-    """Take the possible steps of every aggregation that the institution has joined. One failure blocks no other."""
+    """Run the pending rounds of every aggregation that the institution has joined.
+
+    If one aggregation fails, the others still run, and the last error is raised at the end.
+    """
     session, store = context.session, context.state.setdefault("store", store_of(context))
     failure: Refused | None = None
     for identifier in await store.aggregations(lambda tables: tables.unfinished()):
         try:
-            about = await reports.stored(session, identifier)
-            status = version_2.status_of(about, await session.tip_ms())
+            aggregation = await reports.read_aggregation_state(session, identifier)
+            status = version_2.status_of(aggregation, await session.tip_ms())
             if status != "joining":
                 await client.contribute(session, identifier, store, WAIT_S)
-        except Refused as refused:
-            failure = refused
+        except Refused as refusal:
+            failure = refusal
     if failure is not None:
         raise failure
 
@@ -74,12 +77,14 @@ async def advance(context: JobContext) -> None:
 async def _describe(session: Session, identifier: bytes) -> bodies.Aggregation:
     try:
         report = await reports.aggregation(session, identifier)
-    except Refused as refused:
-        if refused.code not in UNREADABLE:
+    except Refused as refusal:
+        if refusal.code not in UNREADABLE:
             raise
-        about = await reports.stored(session, identifier)
-        outline = _outline(session, identifier, about, version_2.status_of(about, await session.tip_ms()))
-        return msgspec.structs.replace(outline, error=refused.words)
+        aggregation = await reports.read_aggregation_state(session, identifier)
+        outline = _outline(
+            session, identifier, aggregation, version_2.status_of(aggregation, await session.tip_ms())
+        )
+        return msgspec.structs.replace(outline, error=refusal.words)
     return msgspec.structs.replace(
         _outline(session, identifier, report.about, report.status),
         study=bodies.study_of(report.about.study, report.study),
@@ -91,21 +96,24 @@ async def _describe(session: Session, identifier: bytes) -> bodies.Aggregation:
 
 
 def _outline(
-    session: Session, identifier: bytes, about: version_2.Aggregation, status: version_2.Status
+    session: Session, identifier: bytes, aggregation: version_2.Aggregation, status: version_2.Status
 ) -> bodies.Aggregation:
-    awaited = [] if status in ("completed", "stopped") else version_2.awaited(about)
+    awaited_owners = [] if status in ("completed", "stopped") else version_2.awaited(aggregation)
     return bodies.Aggregation(
         id=identifier.hex(),
-        asker=about.asker.hex(),
-        is_own=about.asker == session.identity,
-        until_ms=about.until_ms,
+        asker=aggregation.asker.hex(),
+        is_own=aggregation.asker == session.identity,
+        until_ms=aggregation.until_ms,
         status=status,
-        round=version_2.round_of(about),
+        round=version_2.round_of(aggregation),
         participants=[
             bodies.Participant(
-                one.owner.hex(), one.owner == session.identity, bool(one.key), one.owner in awaited
+                participant.owner.hex(),
+                participant.owner == session.identity,
+                bool(participant.key),
+                participant.owner in awaited_owners,
             )
-            for one in about.participants
+            for participant in aggregation.participants
         ],
-        reason=about.stopped.reason if about.stopped else None,
+        reason=aggregation.stopped.reason if aggregation.stopped else None,
     )

@@ -156,7 +156,7 @@ class Inquiry(msgspec.Struct, frozen=True):
 
 
 class Participant(msgspec.Struct, frozen=True):
-    """An institution in an aggregation. It is awaited if the next step is its turn, also after the deadline."""
+    """An institution in an aggregation. `is_awaited` means that the aggregation waits for it, or did when it expired."""
 
     owner: str
     is_own: bool
@@ -187,27 +187,27 @@ class Aggregation(msgspec.Struct, frozen=True):
 
 
 def study_of(digest: bytes, design: Design) -> Study:
-    """Describe a study."""
-    questions = [results.describe(design, one) for one in design.questions]
-    columns = [_column(design, place) for place in range(len(design.columns))]
-    views = list(dict.fromkeys(one.view for one in design.columns if one.view))
+    """Convert a study design to its JSON response body."""
+    questions = [results.describe(design, question) for question in design.questions]
+    columns = [_column(design, index) for index in range(len(design.columns))]
+    views = list(dict.fromkeys(column.view for column in design.columns if column.view))
     return Study(digest.hex(), design.title, columns, questions, design.smallest, views)
 
 
 def table_of(table: queries.Table | reports.SecureTable, institution: bytes) -> Table:
-    """Describe a table as an institution sees it."""
-    about = table.about
-    plain = about if isinstance(about, contract.AskedTable) else None
+    """Convert a table to its JSON response body, which says whether `institution` owns it and may query it."""
+    table_state = table.about
+    non_secure_state = table_state if isinstance(table_state, contract.AskedTable) else None
     return Table(
         id=table.id.hex(),
-        owner=about.owner.hex(),
-        study=study_of(about.document, table.design),
-        mode=plain.way if plain else version_2.SECURE,
-        budget=plain.budget if plain else 0,
-        budget_left=plain.left if plain else 0,
-        until_ms=about.until_ms,
-        is_own=about.owner == institution,
-        may_ask=not about.askers or institution in about.askers,
+        owner=table_state.owner.hex(),
+        study=study_of(table_state.document, table.design),
+        mode=non_secure_state.way if non_secure_state else version_2.SECURE,
+        budget=non_secure_state.budget if non_secure_state else 0,
+        budget_left=non_secure_state.left if non_secure_state else 0,
+        until_ms=table_state.until_ms,
+        is_own=table_state.owner == institution,
+        may_ask=not table_state.askers or institution in table_state.askers,
     )
 
 
@@ -229,10 +229,10 @@ def results_of(report: queries.InquiryReport) -> list[Result]:
     ]
 
 
-def _column(design: Design, place: int) -> StudyColumn:
-    column = design.columns[place]
+def _column(design: Design, column_index: int) -> StudyColumn:
+    column = design.columns[column_index]
     if column.kind == "number":
-        low, high = (float(column.written(end)) for end in (column.low, column.high))
+        low, high = (float(column.written(bound)) for bound in (column.low, column.high))
         return StudyColumn(column.name, "number", [], low, high)
     kind: Literal["category", "categories"] = "category" if column.kind == "word" else "categories"
-    return StudyColumn(column.name, kind, list(column.values), None, None, listed_terms(design, place))
+    return StudyColumn(column.name, kind, list(column.values), None, None, listed_terms(design, column_index))

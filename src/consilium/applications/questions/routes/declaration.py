@@ -10,7 +10,7 @@ from consilium.applications.questions.routes import aggregations, bodies, inquir
 
 CHARTS_TIMEOUT_S: Final = 600.0
 
-_EITHER: Final = ("ask", "answer")
+_ASK_OR_ANSWER: Final = ("ask", "answer")
 
 ROUTES: Final = Routes(
     permissions={
@@ -35,15 +35,15 @@ ROUTES: Final = Routes(
             "GET",
             "engine",
             tables.engine_status,
-            _EITHER,
-            "Say whether this gateway can count.",
+            _ASK_OR_ANSWER,
+            "Report whether this gateway has the query engine installed.",
             returns=bodies.Engine,
         ),
         Route(
             "GET",
             "studies",
             tables.list_studies,
-            _EITHER,
+            _ASK_OR_ANSWER,
             "List the published studies.",
             returns=list[bodies.ListedStudy],
         ),
@@ -51,7 +51,7 @@ ROUTES: Final = Routes(
             "POST",
             "studies",
             tables.publish_study,
-            _EITHER,
+            _ASK_OR_ANSWER,
             "Publish a SQL on FHIR ViewDefinition, or a study with views, columns and questions.",
             accepts=("application/json", "application/fhir+json"),
             returns=bodies.PublishedStudy,
@@ -59,7 +59,12 @@ ROUTES: Final = Routes(
             bytes_max=FILE_BYTES_MAX,
         ),
         Route(
-            "GET", "tables", tables.list_tables, _EITHER, "List the open tables.", returns=list[bodies.Table]
+            "GET",
+            "tables",
+            tables.list_tables,
+            _ASK_OR_ANSWER,
+            "List the open tables.",
+            returns=list[bodies.Table],
         ),
         Route(
             "POST",
@@ -72,12 +77,14 @@ ROUTES: Final = Routes(
             status=201,
             timeout_s=CHARTS_TIMEOUT_S,
         ),
-        Route("DELETE", "tables/{id}", tables.close_table, "answer", "Close a table for good.", status=204),
+        Route(
+            "DELETE", "tables/{id}", tables.close_table, "answer", "Permanently close a table.", status=204
+        ),
         Route(
             "GET",
             "inquiries",
             inquiries.list_inquiries,
-            _EITHER,
+            _ASK_OR_ANSWER,
             "List the current inquiries that this institution sent or received.",
             returns=list[bodies.Inquiry],
         ),
@@ -96,7 +103,7 @@ ROUTES: Final = Routes(
             "GET",
             "inquiries/{id}",
             inquiries.read_inquiry,
-            _EITHER,
+            _ASK_OR_ANSWER,
             "Read an inquiry and its results.",
             returns=bodies.Inquiry,
         ),
@@ -114,7 +121,7 @@ ROUTES: Final = Routes(
             "GET",
             "aggregations",
             aggregations.list_aggregations,
-            _EITHER,
+            _ASK_OR_ANSWER,
             "List the recent aggregations that this institution requested or was asked to join.",
             returns=list[bodies.Aggregation],
         ),
@@ -133,7 +140,7 @@ ROUTES: Final = Routes(
             "GET",
             "aggregations/{id}",
             aggregations.read_aggregation,
-            _EITHER,
+            _ASK_OR_ANSWER,
             "Read an aggregation and its result.",
             returns=bodies.Aggregation,
         ),

@@ -21,8 +21,8 @@ from consilium.ledger.api import Refused
 
 async def list_inquiries(context: Context, _request: Request) -> list[bodies.Inquiry]:
     """List the current inquiries that the institution sent or received."""
-    listed = await queries.inquiries(context.session)
-    return await in_parts([identifier for identifier, _ in listed], partial(_describe, context.session))
+    inquiries = await queries.inquiries(context.session)
+    return await in_parts([identifier for identifier, _ in inquiries], partial(_describe, context.session))
 
 
 async def read_inquiry(context: Context, request: Request) -> bodies.Inquiry:
@@ -31,84 +31,87 @@ async def read_inquiry(context: Context, request: Request) -> bodies.Inquiry:
 
 
 async def ask(context: Context, request: Request) -> bodies.Inquiry:
-    """Send an inquiry."""
-    wanted: bodies.NewInquiry = request.value
+    """Send an inquiry to one or more tables, and return its current state."""
+    body: bodies.NewInquiry = request.value
     identifier = await client.ask(
         context.session,
-        [bytes.fromhex(one) for one in wanted.tables],
-        None if wanted.questions is None else msgspec.json.encode(wanted.questions),
-        wanted.cost,
+        [bytes.fromhex(table_id) for table_id in body.tables],
+        None if body.questions is None else msgspec.json.encode(body.questions),
+        body.cost,
         identifier=context.stable_secret("inquiry")[:ID_BYTES],
     )
     return await _describe(context.session, identifier)
 
 
 async def decide(context: Context, request: Request) -> bodies.Inquiry:
-    """Commit to an answer or a refusal, and reveal it if the other institutions have committed too."""
+    """Apply a data steward's decision: commit to an answer or a refusal, and reveal it once the others have committed."""
     session, store, inquiry = context.session, store_of(context), path_id(request)
     decision, table = request.value.decision, bytes.fromhex(request.value.table)
     await client.asked_of(session, inquiry, table)  # This fails unless the table is the institution's.
-    said = await session.state(contract.SAID, inquiry, table)
-    saved = await asyncio.to_thread(store.answer, inquiry, table)
+    ledger_answer = await session.state(contract.SAID, inquiry, table)
+    saved_answer = await asyncio.to_thread(store.answer, inquiry, table)
     if (
-        saved is not None
+        saved_answer is not None
         and decision != "release"
-        and (results.REFUSED in saved.content) != (decision == "refuse")
+        and (results.REFUSED in saved_answer.content) != (decision == "refuse")
     ):
         raise contract.DONE_ALREADY("the institution has already made the opposite decision")
-    if said is None and decision == "approve":
+    if ledger_answer is None and decision == "approve":
         await _commit(context, inquiry, table)
-    elif said is None and decision == "refuse":
+    elif ledger_answer is None and decision == "refuse":
         await client.refuse(session, inquiry, store, table)
-    found = await _describe(session, inquiry)
-    is_pending = said is None or (said.content is None and said.departed is None)
-    if is_pending and (found.may_release or decision == "release"):
+    description = await _describe(session, inquiry)
+    is_pending = ledger_answer is None or (ledger_answer.content is None and ledger_answer.departed is None)
+    if is_pending and (description.may_release or decision == "release"):
         await client.reveal(session, inquiry, store, table)
         return await _describe(session, inquiry)
-    return found
+    return description
 
 
 async def _commit(context: Context, inquiry: bytes, table: bytes) -> None:
-    """Count the table's members. All consenting patients' charts are read, so that the log reveals no cohort."""
+    """Compute an answer from the table's patients, and commit to it.
+
+    The charts of all consenting patients are read, so that the access log does not reveal who is in the table.
+    """
     require_engine()
     session, store = context.session, store_of(context)
-    about = await _stored(session, inquiry)
-    if await session.tip_ms() >= about.commit_until_ms:
+    inquiry_state = await _read_inquiry_state(session, inquiry)
+    if await session.tip_ms() >= inquiry_state.commit_until_ms:
         raise contract.NOT_NOW("the deadline for answers has passed")
-    asked = await client.asked_of(session, inquiry, table)
-    rows = await client.read_charts(session, asked, await terminology_of(context.database))
-    tables_of = await asyncio.to_thread(store.memberships, [one.patient for one in rows])
-    members = [one for one in rows if table in tables_of[one.patient]]
-    if not members:
+    study = await client.asked_of(session, inquiry, table)
+    rows = await client.read_charts(session, study, await terminology_of(context.database))
+    tables_by_patient = await asyncio.to_thread(store.memberships, [row.patient for row in rows])
+    member_rows = [row for row in rows if table in tables_by_patient[row.patient]]
+    if not member_rows:
         raise SHELF("the institution's database has no consenting patient in this table")
-    await client.commit(session, inquiry, members, store, table)
+    await client.commit(session, inquiry, member_rows, store, table)
 
 
-async def _stored(session: Session, identifier: bytes) -> contract.Inquiry:
-    about = await session.state(contract.INQUIRIES, identifier)
-    if about is None:
+async def _read_inquiry_state(session: Session, identifier: bytes) -> contract.Inquiry:
+    inquiry_state = await session.state(contract.INQUIRIES, identifier)
+    if inquiry_state is None:
         raise contract.UNKNOWN(f"inquiry {identifier.hex()}")
-    return about
+    return inquiry_state
 
 
 async def _describe(session: Session, identifier: bytes) -> bodies.Inquiry:
-    about = await _stored(session, identifier)
-    described = partial(
+    inquiry_state = await _read_inquiry_state(session, identifier)
+    build_description = partial(
         bodies.Inquiry,
         id=identifier.hex(),
-        asker=about.asker.hex(),
-        is_own=about.asker == session.identity,
-        cost=about.cost,
-        commit_until_ms=about.commit_until_ms,
-        until_ms=about.until_ms,
-        may_release=contract.may_reveal(about, await session.tip_ms()),
+        asker=inquiry_state.asker.hex(),
+        is_own=inquiry_state.asker == session.identity,
+        cost=inquiry_state.cost,
+        commit_until_ms=inquiry_state.commit_until_ms,
+        until_ms=inquiry_state.until_ms,
+        may_release=contract.may_reveal(inquiry_state, await session.tip_ms()),
     )
     try:
         report = await queries.inquiry(session, identifier)
-    except Refused as refused:
-        if refused.code not in UNREADABLE:
+    except Refused as refusal:
+        if refusal.code not in UNREADABLE:
             raise
-        return described(error=refused.words)
+        return build_description(error=refusal.words)
     sites = [
         bodies.Site(
             bodies.table_of(site.table, session.identity),
@@ -117,6 +120,8 @@ async def _describe(session: Session, identifier: bytes) -> bodies.Inquiry:
         )
         for site in report.sites
     ]
-    return described(
-        questions=[one.label for one in report.told], sites=sites, results=bodies.results_of(report)
+    return build_description(
+        questions=[question_result.label for question_result in report.told],
+        sites=sites,
+        results=bodies.results_of(report),
     )

@@ -45,47 +45,49 @@ def store_of(context: JobContext) -> AnswerStore:
 def path_id(request: Request) -> bytes:
     """Return the id in the request's path. Raises `questions.unknown` if it is malformed."""
     with suppress(ValueError):
-        if len(found := bytes.fromhex(request.path["id"])) == ID_BYTES:
-            return found
-    raise contract.UNKNOWN("an id has 32 hexadecimal digits")
+        if len(identifier := bytes.fromhex(request.path["id"])) == ID_BYTES:
+            return identifier
+    raise contract.UNKNOWN("the id must have 32 hexadecimal digits")
 
 
 def require_engine() -> None:
-    """Raise `questions.not_installed` before any chart is read in vain."""
+    """Raise `questions.not_installed` if DuckDB or OpenDP is missing. Call this before reading any chart."""
     if not engine.is_installed():
         raise NOT_INSTALLED()
 
 
 async def engine_status(_context: Context, _request: Request) -> bodies.Engine:
-    """Say whether the gateway can count."""
+    """Report whether the gateway has the query engine (DuckDB and OpenDP) installed."""
     return bodies.Engine(engine.is_installed())
 
 
 async def list_studies(context: Context, _request: Request) -> list[bodies.ListedStudy]:
     """List the studies of all institutions, newest first for each."""
-    newest = await documents.find(context.session.rpc, None, client.DOCUMENT)
-    found = await in_parts([one.digest for one in newest], partial(_studies, context.session))
-    return [study for some in found for study in some]
+    newest_documents = await documents.find(context.session.rpc, None, client.DOCUMENT)
+    studies_per_institution = await in_parts(
+        [document.digest for document in newest_documents], partial(_studies, context.session)
+    )
+    return [study for studies in studies_per_institution for study in studies]
 
 
-async def _studies(session: Session, newest: bytes) -> list[bodies.ListedStudy]:
-    found: list[bodies.ListedStudy] = []
-    digest: bytes | None = newest
+async def _studies(session: Session, newest_digest: bytes) -> list[bodies.ListedStudy]:
+    studies: list[bodies.ListedStudy] = []
+    digest: bytes | None = newest_digest
     for _ in range(VERSIONS_MAX):
-        about = None if digest is None else await session.state(published.DOCUMENTS, digest)
-        if digest is None or about is None:
+        document_state = None if digest is None else await session.state(published.DOCUMENTS, digest)
+        if digest is None or document_state is None:
             break
-        if about.withdrawn_ms is None and about.size <= design.FILE_BYTES_MAX:
+        if document_state.withdrawn_ms is None and document_state.size <= design.FILE_BYTES_MAX:
             _, content = await documents.fetch(session.rpc, digest)
             with suppress(Refused):  # The questions of an inquiry are not a study.
                 study = bodies.study_of(digest, await asyncio.to_thread(design.read, content))
-                found.append(bodies.ListedStudy(study, about.publisher.hex()))
-        digest = about.replaces
-    return found
+                studies.append(bodies.ListedStudy(study, document_state.publisher.hex()))
+        digest = document_state.replaces
+    return studies
 
 
 async def publish_study(context: Context, request: Request) -> bodies.PublishedStudy:
-    """Publish a study or a ViewDefinition. The same content has no second effect if it is the newest document."""
+    """Publish a study or a ViewDefinition. Publishing the institution's newest document again has no effect."""
     with strict.collect() as notes:
         study = await asyncio.to_thread(design.read_file, request.body)
         digest = await client.publish(context.session, request.body)
@@ -93,32 +95,36 @@ async def publish_study(context: Context, request: Request) -> bodies.PublishedS
 
 
 async def list_tables(context: Context, _request: Request) -> list[bodies.Table]:
-    """List the open tables. One whose study is invalid cannot be queried, and must not hide the others."""
+    """List the open tables. A table whose study is invalid is omitted, so that it cannot break the whole list."""
     session = context.session
 
-    async def readable(read: TableReader, identifier: bytes) -> list[bodies.Table]:
+    async def describe_if_readable(read: TableReader, identifier: bytes) -> list[bodies.Table]:
         try:
             return [bodies.table_of(await read(session, identifier), session.identity)]
-        except Refused as refused:
-            if refused.code not in UNREADABLE:
+        except Refused as refusal:
+            if refusal.code not in UNREADABLE:
                 raise
             return []
 
-    found = await in_parts(await queries.table_ids(session), partial(readable, queries.table))
-    found += await in_parts(await reports.secure_table_ids(session), partial(readable, reports.secure_table))
-    return [table for some in found for table in some]
+    table_lists = await in_parts(
+        await queries.table_ids(session), partial(describe_if_readable, queries.table)
+    )
+    table_lists += await in_parts(
+        await reports.secure_table_ids(session), partial(describe_if_readable, reports.secure_table)
+    )
+    return [table for table_list in table_lists for table in table_list]
 
 
 async def open_table(context: Context, request: Request) -> bodies.Table:
     """Open a table of all patients who consent to research."""
     session, name = context.session, context.stable_secret("table").hex()
-    wanted: bodies.NewTable = request.value
-    identifier, document = contract.table_id(session.identity, name), bytes.fromhex(wanted.study)
-    askers = [bytes.fromhex(one) for one in wanted.askers]
-    until_ms = await session.tip_ms() + wanted.days * DAY_MS
-    if wanted.secure:
-        if wanted.budget:
-            raise contract.BUDGET_SPENT("a secure table has no budget")
+    body: bodies.NewTable = request.value
+    identifier, document = contract.table_id(session.identity, name), bytes.fromhex(body.study)
+    askers = [bytes.fromhex(asker_id) for asker_id in body.askers]
+    until_ms = await session.tip_ms() + body.days * DAY_MS
+    if body.secure:
+        if body.budget:
+            raise contract.BUDGET_SPENT("a secure table cannot have a budget")
         if await session.state(version_2.SECURE_TABLES, identifier) is None:
             study = snapshots.exact_values(await client.read_document(session, document))
             rows = await _available_rows(context, study, is_secure=True)
@@ -128,7 +134,7 @@ async def open_table(context: Context, request: Request) -> bodies.Table:
     elif await session.state(contract.TABLES, identifier) is None:
         require_engine()
         study = await client.read_document(session, document)
-        if not wanted.budget:
+        if not body.budget:
             design.require_exact_answers(study)
         await client.open(
             session,
@@ -137,9 +143,9 @@ async def open_table(context: Context, request: Request) -> bodies.Table:
             until_ms,
             await _available_rows(context, study, is_secure=False),
             store_of(context),
-            budget=wanted.budget,
+            budget=body.budget,
             askers=askers,
-            leave_out=wanted.leave_out,
+            leave_out=body.leave_out,
         )
     return bodies.table_of(await _table(session, identifier), session.identity)
 
@@ -147,11 +153,13 @@ async def open_table(context: Context, request: Request) -> bodies.Table:
 async def _available_rows(context: Context, study: design.Design, *, is_secure: bool) -> list[Row]:
     """Read the consenting patients' charts. A patient is never in both a secure table and a table of another mode."""
     rows = await client.read_charts(context.session, study, await terminology_of(context.database))
-    modes = await asyncio.to_thread(store_of(context).modes, [one.patient for one in rows])
-    taken = {patient for patient, mode in modes.items() if (mode == version_2.SECURE) != is_secure}
-    if taken and len(taken) == len(rows):
+    modes = await asyncio.to_thread(store_of(context).modes, [row.patient for row in rows])
+    other_mode_patients = {
+        patient for patient, mode in modes.items() if (mode == version_2.SECURE) != is_secure
+    }
+    if other_mode_patients and len(other_mode_patients) == len(rows):
         raise contract.BOTH_WAYS("every consenting patient is already in a table of another mode")
-    return [one for one in rows if one.patient not in taken]
+    return [row for row in rows if row.patient not in other_mode_patients]
 
 
 async def _table(session: Session, identifier: bytes) -> queries.Table | reports.SecureTable:
@@ -161,8 +169,11 @@ async def _table(session: Session, identifier: bytes) -> queries.Table | reports
 
 async def close_table(context: Context, request: Request) -> None:
     """Close a table, unless it is closed already."""
-    session, own = context.session, context.session.identity
+    session, institution = context.session, context.session.identity
     table = await _table(session, path_id(request))
-    still_open = [*await queries.table_ids(session, own), *await reports.secure_table_ids(session, own)]
-    if table.about.owner != own or table.id in still_open:
+    open_table_ids = [
+        *await queries.table_ids(session, institution),
+        *await reports.secure_table_ids(session, institution),
+    ]
+    if table.about.owner != institution or table.id in open_table_ids:
         await client.close(session, table.id)

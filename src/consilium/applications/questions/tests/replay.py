@@ -55,7 +55,7 @@ PLACES: Final = 3
 class Replay(Adapter):
     """See the module."""
 
-    called = frozenset({"data", "questions", "research"})
+    application_names = frozenset({"data", "questions", "research"})
     whys: ClassVar = {one.code: () for one in plugins.refusals("questions")}
 
     def __init__(self, network: Network) -> None:
@@ -181,7 +181,7 @@ class Replay(Adapter):
             found[str(one.get("n", number))] = round(epsilon, PLACES)
         step.case.notes["known"] = {"epsilon": found}
 
-    async def known(self, case: Case) -> Mapping[str, Any]:
+    async def final_state(self, case: Case) -> Mapping[str, Any]:
         """What was answered; of a budget, what is left."""
         if "table" in case.notes:
             table = await queries.table(self.network.session(0), case.notes["table"])

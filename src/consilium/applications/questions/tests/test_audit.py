@@ -53,7 +53,7 @@ def people(**counts: int) -> list[Person]:
     ]
 
 
-def test_small_counts_are_withheld_and_none_is_none() -> None:
+def test_small_counts_are_withheld_but_zero_is_reported() -> None:
     there = people(f40north=11, m40north=10)
     asked = [{"count": {"sex": "f"}}, {"count": {"sex": "m"}}, {"count": {"age": {"from": 90}}}]
     assert audited(there, asked) == [11, Withheld(10), 0]
@@ -81,7 +81,7 @@ OLD_WOMEN = {"count": {"sex": "f", "age": {"from": 60}}}
         (people(f40x=20, f60x=20, m60x=20, m40x=2), [ALL, WOMEN, OLD, OLD_WOMEN], Withheld(2, (0, 1, 2))),
     ],
 )
-def test_what_follows_from_others_is_withheld(
+def test_a_count_that_reveals_a_small_group_with_other_counts_is_withheld(
     there: list[Person], questions: list[dict[str, Any]], withheld: Withheld
 ) -> None:
     *others, last = audited(there, questions)
@@ -89,7 +89,7 @@ def test_what_follows_from_others_is_withheld(
     assert all(isinstance(one, int) for one in others)
 
 
-def test_what_comes_out_right_by_chance_is_answered() -> None:
+def test_a_difference_that_is_small_only_by_coincidence_is_answered() -> None:
     """All who are ill are women here, but who asks does not know that."""
     there = people(f40x=12, f41x=3)
     assert audited(there, [WOMEN, {"count": {"ill": "asthma", "age": 40}}]) == [15, 12]
@@ -112,7 +112,7 @@ CONDITIONS = st.fixed_dictionaries(
     st.lists(st.integers(0, 6), min_size=32, max_size=32),
     st.lists(CONDITIONS, min_size=1, max_size=5),
 )
-def test_no_sum_or_difference_of_answers_tells_of_a_few(
+def test_no_sum_or_difference_of_answers_reveals_a_small_group(
     sizes: list[int], asked: list[dict[str, Any]]
 ) -> None:
     """Against a twin that tries every way to add and subtract what was answered."""

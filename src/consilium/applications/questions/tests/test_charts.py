@@ -89,7 +89,9 @@ def test_patients_whose_charts_do_not_answer_are_counted_as_unknown():
         ({"mean": "glucose"}, [measured("2345-7", 400, "mg/dL", comparator=">")], 0, 1),
     ],
 )
-def test_a_bound_or_a_tie_counts_only_if_it_decides_the_question(question, observations, count, unknown):
+def test_a_bounded_or_tied_observation_counts_only_if_the_answer_is_certain(
+    question, observations, count, unknown
+):
     asked = study(question)
     found = read(asked, observations, observations)
     assert answer(asked, found).cells[0].count == 2 * count
@@ -115,7 +117,7 @@ def test_a_column_without_a_unit_refuses_mixed_units():
         read(asked, *charts)
 
 
-def test_coded_values_integers_and_current_medications():
+def test_coded_values_integers_and_current_medications_are_read_from_charts():
     asked = study(
         smoking={"values": ["never", "current"], "source": "Observation 72166-2"},
         score={"from": 0, "to": 27, "source": "Observation 44261-6"},
@@ -133,7 +135,7 @@ def test_coded_values_integers_and_current_medications():
 
 
 @pytest.mark.parametrize("source", ["Conditon", "Condition J45"])
-def test_a_source_that_no_chart_can_have_is_refused(source):
+def test_an_unsupported_column_source_is_rejected(source):
     with pytest.raises(Refused, match="is not sex, age, a FHIR resource type"):
         read(study(diagnoses={"several": True, "source": source}))
 

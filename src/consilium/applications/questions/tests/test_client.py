@@ -24,7 +24,7 @@ FREE = {"columns": COLUMNS}
 HOW_MANY = raw([{"count": {"diagnoses": "ASTHMA"}}, {"mean": "age"}])
 
 
-async def test_two_hospitals_answer_a_list_and_no_row_leaves(tmp_path: Path) -> None:
+async def test_exact_answers_of_two_hospitals_are_combined(tmp_path: Path) -> None:
     async with study(tmp_path) as there:
         north, south, west = there.care.north, there.care.south, there.care.west
         tables = [(await there.open(one)).id for one in (north, south)]
@@ -47,7 +47,7 @@ async def test_two_hospitals_answer_a_list_and_no_row_leaves(tmp_path: Path) -> 
         assert [one.standing for one in found.sites] == ["answered", "answered"]
 
 
-async def test_who_withdraws_is_in_no_answer_and_is_not_given_away_by_the_difference(tmp_path: Path) -> None:
+async def test_a_patient_who_withdraws_is_excluded_and_not_revealed_by_differencing(tmp_path: Path) -> None:
     async with study(tmp_path) as there:
         north, west = there.care.north, there.care.west
         table = await there.open(north)
@@ -68,7 +68,7 @@ async def test_who_withdraws_is_in_no_answer_and_is_not_given_away_by_the_differ
                 await there.open(north, "The same persons by another name", said)
 
 
-async def test_a_list_that_would_single_somebody_out_opens_no_table(tmp_path: Path) -> None:
+async def test_a_table_whose_answers_could_identify_a_patient_needs_leave_out(tmp_path: Path) -> None:
     async with study(tmp_path, north=(4, 1)) as there:
         with pytest.raises(Refused) as refused:
             await there.open(there.care.north)
@@ -83,7 +83,7 @@ async def test_a_list_that_would_single_somebody_out_opens_no_table(tmp_path: Pa
         assert [(one.of, one.withheld) for one in sexes.bars] == [(1, ()), (0, ("too small",))]
 
 
-async def test_noise_is_paid_from_a_budget_that_all_share(tmp_path: Path) -> None:
+async def test_all_requesters_share_the_privacy_budget_of_a_noisy_table(tmp_path: Path) -> None:
     async with study(tmp_path) as there:
         north, south, west = there.care.north, there.care.south, there.care.west
         tables = [(await there.open(one, said=FREE, budget=COST)).id for one in (north, south)]
@@ -102,7 +102,7 @@ async def test_noise_is_paid_from_a_budget_that_all_share(tmp_path: Path) -> Non
         assert [one.about.left for one in await client.tables(west)] == [0, 0]
 
 
-async def test_no_data_set_is_answered_in_both_ways(tmp_path: Path) -> None:
+async def test_the_same_patients_cannot_be_in_both_an_exact_and_a_noisy_table(tmp_path: Path) -> None:
     async with study(tmp_path) as there:
         exact = await there.open(there.care.north)
         with pytest.raises(Refused, match="7 persons are in table") as refused:
@@ -116,7 +116,7 @@ async def test_no_data_set_is_answered_in_both_ways(tmp_path: Path) -> None:
         assert await code_of(asking) == contract.BOTH_WAYS.code
 
 
-async def test_who_departs_or_is_silent_is_named(tmp_path: Path) -> None:
+async def test_sites_that_break_a_commitment_or_do_not_answer_are_reported(tmp_path: Path) -> None:
     async with study(tmp_path) as there:
         north, south, west = there.care.north, there.care.south, there.care.west
         tables = [(await there.open(one)).id for one in (north, south)]
@@ -136,7 +136,7 @@ async def test_who_departs_or_is_silent_is_named(tmp_path: Path) -> None:
         assert await code_of(there.reveal(north, inquiry)) == contract.DONE_ALREADY.code
 
 
-async def test_a_commitment_that_got_no_answer_is_sent_again_and_not_counted_anew(tmp_path: Path) -> None:
+async def test_a_repeated_commit_keeps_the_saved_answer(tmp_path: Path) -> None:
     async with study(tmp_path) as there:
         north = there.care.north
         table = await there.open(north)
@@ -153,7 +153,7 @@ async def test_a_commitment_that_got_no_answer_is_sent_again_and_not_counted_ane
         )
 
 
-async def test_an_extract_keeps_its_promise_until_somebody_withdraws(tmp_path: Path) -> None:
+async def test_an_extract_is_rejected_once_a_withdrawal_breaks_k_anonymity(tmp_path: Path) -> None:
     async with study(tmp_path, north=(3, 3), south=(0, 0)) as there:
         north = there.care.north
         promised = design.design_of({"columns": COLUMNS, "anonymous": {"k": 3, "by": ["sex"]}})
@@ -166,7 +166,7 @@ async def test_an_extract_keeps_its_promise_until_somebody_withdraws(tmp_path: P
             await client.extract(north, design.design_of(FREE), there.rows(north))
 
 
-async def test_tables_whose_bars_differ_are_not_asked_together(tmp_path: Path) -> None:
+async def test_tables_with_different_histogram_bins_cannot_be_queried_together(tmp_path: Path) -> None:
     async with study(tmp_path, north=(0, 0), south=(0, 0)) as there:
         adults = {"columns": {**COLUMNS, "age": {"from": 18, "to": 120}}}
         north = await there.open(there.care.north, said=FREE, budget=COST)
@@ -178,7 +178,7 @@ async def test_tables_whose_bars_differ_are_not_asked_together(tmp_path: Path) -
         await client.ask(there.care.west, [north.id, south.id], HOW_MANY, COST)
 
 
-def test_noise_costs_no_more_than_was_paid() -> None:
+def test_the_privacy_loss_of_the_noise_does_not_exceed_the_charged_cost() -> None:
     import opendp.prelude as dp
 
     dp.enable_features("contrib")
@@ -192,11 +192,11 @@ def test_noise_costs_no_more_than_was_paid() -> None:
         assert cost * 0.999 <= sum(spent) * 1_000_000 <= cost * (1 + 1e-9)
 
 
-def test_people_are_invented_as_asked() -> None:
+def test_the_sample_generator_creates_the_requested_women_and_men() -> None:
     assert [one["sex"] for one in asthma(1, 1)] == ["Female", "male"]
 
 
-async def test_lists_of_two_studies_are_tried_together(tmp_path: Path) -> None:
+async def test_questions_of_overlapping_tables_are_audited_together(tmp_path: Path) -> None:
     async with study(tmp_path, north=(6, 1), south=(0, 0)) as there:
         north = there.care.north
         everybody = {**LIST, "questions": [{"count": {}}]}

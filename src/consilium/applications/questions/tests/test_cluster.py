@@ -38,7 +38,9 @@ def lay_out(folder: Path, walk: str, patients: list[list[str]]) -> None:
         Path(f"patients-{place}").write_text("\n".join(some))
 
 
-async def test_the_walk(consilium_cluster: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_readme_walkthrough_runs_on_a_cluster(
+    consilium_cluster: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     walk = README.read_text().partition("\n### Walkthrough\n")[2].partition("\n##")[0]
     people = [await demo.patients(consilium_cluster.session(place)) for place in range(2)]
@@ -56,7 +58,7 @@ async def test_the_walk(consilium_cluster: Any, tmp_path: Path, monkeypatch: pyt
     assert (everybody["count"], everybody["of"], men["of"]) == (2 * demo.PATIENTS, 2, 2)
 
 
-async def test_the_demonstration(consilium_cluster: Any) -> None:
+async def test_the_demo_gives_a_noisy_count_and_reports_a_broken_commitment(consilium_cluster: Any) -> None:
     shown = StringIO()
     sessions = [consilium_cluster.session(place) for place in range(4)]
     await demo.tell(Stage(sessions, Teller(Console(file=shown, width=80))))

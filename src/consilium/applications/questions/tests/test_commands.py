@@ -33,7 +33,7 @@ def files(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 
 def write(people: Sequence[Row]) -> None:
     """The file has the patients of this network, who are others in the next."""
-    lines = rows.written(design.design_of({"columns": COLUMNS}), people).decode().splitlines()
+    lines = rows.to_csv(design.design_of({"columns": COLUMNS}), people).decode().splitlines()
     patients = ["patient", *(one.patient.hex() for one in people)]
     Path("all.csv").write_text("".join(f"{one},{line}\n" for one, line in zip(patients, lines, strict=True)))
 
@@ -57,7 +57,7 @@ class Hospital:
         return self.node.run(app, *arguments, status=status)
 
 
-def test_a_hospital_sees_what_it_would_answer_and_opens_a_table() -> None:
+def test_check_previews_the_counts_and_open_creates_a_table() -> None:
     hospital = Hospital(LIST)
     found = hospital.run("check", hospital.document, "--data", "all.csv")
     assert [(one["group"], one["count"]) for one in found["counts"]] == [
@@ -71,7 +71,7 @@ def test_a_hospital_sees_what_it_would_answer_and_opens_a_table() -> None:
     assert Path("shelf", "questions.database").stat().st_mode & 0o777 == 0o700
 
 
-def test_a_list_that_singles_out_says_what_would_be_accepted() -> None:
+def test_open_rejects_an_identifying_question_and_suggests_an_alternative() -> None:
     questions = [{"count": {}}, {"count": {"sex": "female"}}]
     hospital = Hospital({**LIST, "questions": questions}, women=6, men=1)
     error = hospital.run("open", "Asthma", hospital.document, "--data", "all.csv", *AT, status=1)["error"]
@@ -82,7 +82,7 @@ def test_a_list_that_singles_out_says_what_would_be_accepted() -> None:
     )
 
 
-def test_people_come_from_one_place() -> None:
+def test_check_requires_exactly_one_nonempty_source_of_patients() -> None:
     hospital = Hospital(LIST)
     Path("nobody").mkdir()
     for given in ((), ("--charts", "nobody"), ("--data", "all.csv", "--charts", "all.csv")):
@@ -90,7 +90,7 @@ def test_people_come_from_one_place() -> None:
         assert error["code"] == "questions.bad_data"
 
 
-def test_a_cost_is_told_as_people_know_it() -> None:
+def test_cost_shows_the_margin_of_error_and_epsilon() -> None:
     done = CliRunner().invoke(
         app, ["cost", "100000", "--answers", "2", "--node", "there"], obj=MemoryNode().find
     )

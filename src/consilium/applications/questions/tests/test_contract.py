@@ -12,7 +12,7 @@ from consilium.testkit.contracts import NORTH, SOUTH, ContractHarness
 from tests.unit.contracts.samples.nodes import WorldNode
 
 
-async def test_two_open_tables_for_the_same_study_at_the_same_time() -> None:
+async def test_a_dry_run_of_open_succeeds_while_another_site_opens_the_same_study() -> None:
     """South's is in a block between two entries that North reads."""
     world = ContractHarness()
     for who, body in cases.published():

@@ -34,7 +34,7 @@ async def counts(*questions: dict[str, Any], smallest: int = 2, **more: Any) -> 
     return [one.count for one in found.cells] + [one for one in found.sums if one is not None]
 
 
-async def test_words_stay_words_and_what_is_unknown_fits_no_condition() -> None:
+async def test_text_values_are_treated_literally_and_unknown_values_match_no_condition() -> None:
     assert await counts(
         {"count": {"site": NASTY}},
         {"count": {"ill": [NASTY, "x"]}},
@@ -50,13 +50,13 @@ async def test_a_table_that_is_not_anonymous_enough_answers_nothing() -> None:
     assert await counts({"count": {}}, anonymous={**promise, "k": 5}) == [20]
 
 
-async def test_a_table_without_anybody_is_counted() -> None:
+async def test_an_empty_table_counts_zero() -> None:
     has = design_of({"columns": COLUMNS, "questions": [{"count": {}}]})
     assert (await engine.exact(has, [[], [], []])).cells[0].count == 0
 
 
-def test_duckdb_reaches_no_file_and_cannot_be_let() -> None:
-    base = Counter(design_of({"columns": COLUMNS}), VALUES)._base
+def test_duckdb_file_access_is_disabled_and_cannot_be_enabled() -> None:
+    base = Counter(design_of({"columns": COLUMNS}), VALUES)._connection
     for said in (
         f"SELECT * FROM read_text('{__file__}')",
         "SET enable_external_access = true",
@@ -66,9 +66,7 @@ def test_duckdb_reaches_no_file_and_cannot_be_let() -> None:
             base.execute(said)
 
 
-async def test_where_duckdb_is_missing_it_is_said_how_to_get_it(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+async def test_a_missing_duckdb_raises_not_installed(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     (tmp_path / "duckdb.py").write_text("raise ImportError(\"No module named 'duckdb'\")")
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
     with pytest.raises(Refused, match="No module named 'duckdb'") as refused:
@@ -76,14 +74,14 @@ async def test_where_duckdb_is_missing_it_is_said_how_to_get_it(
     assert refused.value.code == "questions.not_installed"
 
 
-async def test_what_takes_too_long_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_count_that_exceeds_the_time_limit_is_aborted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(engine, "COUNT_S_MAX", 0.0)
     with pytest.raises(Refused) as refused:
         await counts({"count": {}})
     assert refused.value.code == "questions.too_long"
 
 
-def test_costs_are_those_of_other_accountants() -> None:
+def test_epsilon_values_match_reference_privacy_accounting() -> None:
     """dp-accounting 0.6.0 has the first three; the fourth is what one answer with Laplace noise tells by definition."""
     assert epsilon_of_gaussian(10, 1) == pytest.approx(0.397, abs=1e-3)
     assert epsilon_of_gaussian(10, 16) == pytest.approx(1.766, abs=1e-3)
@@ -92,7 +90,7 @@ def test_costs_are_those_of_other_accountants() -> None:
     assert epsilon_of_gaussian(10, 16) < epsilon_of_rho(16 / 200)
 
 
-def test_what_was_withheld_does_not_leave_once_the_count_beside_it_is_withheld() -> None:
+def test_a_withheld_count_stays_withheld_after_a_patient_withdraws() -> None:
     """31 persons were told, and the 30 women withheld. Then the one man withdraws."""
     has = design_of({"columns": {"sex": {}}, "questions": [{"count": {}}, {"count": {"sex": "f"}}]})
     for sexes in (["f"] * 29 + ["m"], ["f"] * 30):
@@ -100,7 +98,7 @@ def test_what_was_withheld_does_not_leave_once_the_count_beside_it_is_withheld()
         assert [one.count for one in found.cells] == [None, None]
 
 
-def test_a_sum_of_costs_in_cents_gets_its_noise() -> None:
+def test_a_noisy_sum_of_large_values_is_close_to_the_true_sum() -> None:
     has = design_of(
         {"columns": {"cost": {"from": 0, "to": 10**6, "digits": 2}}, "questions": [{"mean": "cost"}]}
     )

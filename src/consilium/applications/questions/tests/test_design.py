@@ -23,7 +23,7 @@ def asked(*questions: Any, **more: Any) -> design.Design:
     return design.read(json.dumps({"columns": COLUMNS, "questions": questions, **more}).encode())
 
 
-def test_letter_case_commas_and_marks_of_order_do_not_matter() -> None:
+def test_parsing_ignores_case_decimal_commas_and_a_byte_order_mark() -> None:
     raw = json.dumps(
         {"columns": COLUMNS, "questions": [{"count": {"SEX": " FEMALE", "hba1c": {"from": "6,5"}}}]}
     )
@@ -32,7 +32,7 @@ def test_letter_case_commas_and_marks_of_order_do_not_matter() -> None:
     )
 
 
-def test_a_histogram_has_a_bar_for_everybody_within_the_range() -> None:
+def test_histogram_bins_cover_the_whole_range_of_the_column() -> None:
     (question,) = asked({"histogram": "HbA1c", "step": 5}).questions
     assert question.bars == (
         Filter(1, low=30, high=80),
@@ -42,7 +42,7 @@ def test_a_histogram_has_a_bar_for_everybody_within_the_range() -> None:
     )
 
 
-def test_questions_are_told_in_words() -> None:
+def test_describe_renders_questions_as_text() -> None:
     has = asked(
         {"count": {}}, {"mean": "hba1c", "where": {"diagnoses": ["E10", "E11"], "hba1c": {"below": 8}}}
     )
@@ -52,7 +52,7 @@ def test_questions_are_told_in_words() -> None:
     ]
 
 
-def test_free_questions_are_a_list_about_the_columns_of_a_table() -> None:
+def test_a_bare_question_list_is_parsed_against_the_columns_of_a_table() -> None:
     about = asked()
     assert (
         design.read(b'[{"count": {"sex": "male"}}]', about).questions
@@ -64,13 +64,13 @@ def test_free_questions_are_a_list_about_the_columns_of_a_table() -> None:
     ("question", "words"),
     [
         ({"count": {"name": "Ada"}}, "no column 'name'; there are sex, hba1c, diagnoses"),
-        ({"count": {"sex": "femal"}}, "never 'femal', but female, male"),
+        ({"count": {"sex": "femal"}}, "cannot be 'femal', only female, male"),
         ({"count": {"hba1c": "high"}}, "'high' is not a number"),
         ({"count": {"hba1c": {"from": 9, "below": 8}}}, "the lower one first"),
         ({"count": {"hba1c": {"above": 9}}}, "'above' is not one of from, below"),
-        ({"count": {"sex": []}}, "names no value"),
+        ({"count": {"sex": []}}, "lists no value"),
         ({"mean": "sex"}, "only numbers have a mean"),
-        ({"histogram": "diagnoses"}, "a person has several diagnoses"),
+        ({"histogram": "diagnoses"}, "diagnoses has several values per patient"),
         ({"histogram": "hba1c"}, "needs a `step`"),
         ({"histogram": "hba1c", "step": 0.1}, "fewer than 128 bars"),
         ({"count": {}, "mean": "hba1c"}, "must ask for exactly one of"),
@@ -78,7 +78,7 @@ def test_free_questions_are_a_list_about_the_columns_of_a_table() -> None:
         ("SELECT * FROM people", "expected an object"),
     ],
 )
-def test_what_cannot_be_asked_is_refused_by_its_name(question: Any, words: str) -> None:
+def test_an_invalid_question_is_rejected_with_its_number(question: Any, words: str) -> None:
     with pytest.raises(Refused) as refused:
         asked({"count": {}}, question)
     assert refused.value.code == "questions.bad_questions"
@@ -100,17 +100,17 @@ def test_what_cannot_be_asked_is_refused_by_its_name(question: Any, words: str) 
         ({"columns": {"sex": {}}, "questions": [{"count": {}}] * 65}, "64 at most"),
     ],
 )
-def test_a_table_that_says_nothing_sound_is_refused(said: dict[str, Any], words: str) -> None:
+def test_an_invalid_table_design_is_rejected(said: dict[str, Any], words: str) -> None:
     with pytest.raises(Refused, match=words):
         design.design_of(said)
 
 
-def test_no_json_is_refused() -> None:
+def test_invalid_json_is_rejected() -> None:
     with pytest.raises(Refused, match="invalid JSON"):
         design.read(b"{")
 
 
-def test_who_asks_cannot_change_what_a_table_promises() -> None:
+def test_a_requester_cannot_change_the_anonymity_requirement_of_a_table() -> None:
     about = asked(anonymous={"k": 5, "by": ["sex"]})
     free = design.design_of({"questions": [{"count": {}}], "anonymous": {"k": 77, "by": ["hba1c"]}}, about)
     assert (free.k, free.alike) == (5, (0,))

@@ -54,7 +54,7 @@ async def switch(demo, visitor, name):
     return visitor, visitor.page
 
 
-async def test_a_researcher_and_a_data_steward_at_work(demo, visitor):
+async def test_a_researcher_and_a_data_steward_complete_their_portal_workflows(demo, visitor):
     steward = await visitor.somebody_else()
     await asyncio.gather(demo.log_in(visitor, "researcher"), demo.log_in(steward, "data-steward"))
     for story in (

@@ -39,7 +39,7 @@ def changed(change, sites=PEOPLE):
 def refusal(model, sites, **more):
     with pytest.raises(StopAggregation) as stop:
         simulate(model, sites, **more)
-    return (stop.value.reason, *stop.value.about)
+    return (stop.value.reason, *stop.value.positions)
 
 
 @pytest.mark.parametrize("family", OUTCOMES)
@@ -127,7 +127,7 @@ def test_a_large_site_cannot_subtract_its_sums_to_see_a_few_patients():
     assert simulate(LINEAR, [PEOPLE[0], PEOPLE[1][:2], PEOPLE[2][:1]]).persons == 43
 
 
-def test_a_site_without_rows_and_a_constant_column():
+def test_an_empty_site_is_ignored_and_a_constant_column_is_rejected():
     assert simulate(HYPERTENSION, [*PEOPLE, []]) == simulate(HYPERTENSION, PEOPLE)
     assert refusal(HYPERTENSION, [*PEOPLE[:2], []]) == ("too_few_sites",)
     assert refusal(HYPERTENSION, changed(lambda *_: {"age": 50})) == ("constant", 1)
@@ -195,7 +195,7 @@ def test_an_invalid_model_is_explained(change, message):
 @pytest.mark.parametrize(
     ("degrees", "quantile"), [(1, 12.7062), (2, 4.3027), (5, 2.5706), (30, 2.0423), (5000, 1.9604)]
 )
-def test_student_quantiles(degrees, quantile):
+def test_student_t_quantiles_match_reference_values(degrees, quantile):
     assert numerics.student_95(degrees) == pytest.approx(quantile, abs=1e-4)
 
 

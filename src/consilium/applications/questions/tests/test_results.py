@@ -12,7 +12,7 @@ from consilium.applications.questions.model.privacy_budget import scales
 PERSONS, AGE, MIDDLE, COST, RUNS = 2_000, 3, 60, 600_000, 2_000
 
 
-def test_nineteen_of_twenty_answers_are_within_their_margins() -> None:
+def test_95_percent_of_noisy_answers_are_within_their_margins() -> None:
     """Of small children, far from the middle of the range, where the noise of the count matters to the mean."""
     has = design_of({"columns": {"age": {"from": 0, "to": 120}}, "questions": [{"mean": "age"}]})
     (spread,), chance = scales(has, COST), Random(1)
@@ -29,7 +29,7 @@ def test_nineteen_of_twenty_answers_are_within_their_margins() -> None:
     assert 0.935 < means / RUNS < 0.965
 
 
-def test_bars_of_other_groups_are_not_added_up() -> None:
+def test_histograms_with_different_groups_are_not_added_together() -> None:
     designs = [
         design_of({"columns": {"sex": {"values": values}}, "questions": [{"histogram": "sex"}]})
         for values in (["f", "m"], ["m", "f"])

@@ -117,7 +117,7 @@ async def test_a_view_is_offered_ordered_delivered_and_accepted(callers, hospita
     signed = await datasets.vouch(
         hospital, guarded, hospital.identity, [], await hospital.tip_ms() + 3_600_000
     )
-    attestation = json.loads(encode_json(researcher_checks.written(guarded, signed)))
+    attestation = json.loads(encode_json(researcher_checks.to_file_format(guarded, signed)))
     attested = order | {"offer": guarded.hex(), "attestation": attestation}
     assert (await researcher.post("/apps/datasets/orders", attested)).json["state"] == "open"
     placed = await researcher.post("/apps/datasets/orders", order)

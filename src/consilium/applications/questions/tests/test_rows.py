@@ -39,7 +39,7 @@ def patient(text: str) -> bytes:
         ),
     ],
 )
-def test_a_table_is_read_in_any_usual_form(raw: bytes) -> None:
+def test_a_csv_file_is_read_in_common_dialects_and_encodings(raw: bytes) -> None:
     ada, ben = rows.read(raw, HAS, patient)
     assert (ada.patient, ada.values) == (ADA, ("female", 42, ["j45", "e11"], 65))
     assert (ben.patient, ben.values) == (BEN, (None, None, [], None))
@@ -58,11 +58,11 @@ def test_a_table_is_read_in_any_usual_form(raw: bytes) -> None:
         (b"patient,sex,age,diagnoses,hba1c\nada,f,1e999999,,\n", "too long"),
         (b"patient,sex,age,diagnoses,hba1c\nada,f,1,,1e999999\n", "not a number"),
         (b"patient,sex,age,diagnoses,hba1c\nada,f,NaN,,\n", "not a number"),
-        (b"patient,sex,age,diagnoses,hba1c\n,f,1,,\n", "line 2 names no patient"),
+        (b"patient,sex,age,diagnoses,hba1c\n,f,1,,\n", "line 2 has no patient id"),
         (b"patient,sex,sex,diagnoses,hba1c\nada,f,1,,\n", "the same name"),
     ],
 )
-def test_a_table_that_is_none_is_refused(raw: bytes, words: str) -> None:
+def test_an_invalid_csv_file_is_rejected(raw: bytes, words: str) -> None:
     with pytest.raises(Refused, match=words) as refused:
         rows.read(raw, HAS, patient)
     assert refused.value.code == "questions.bad_data"
@@ -82,16 +82,16 @@ def test_rounding_and_markers_for_missing_values_are_reported() -> None:
 
 def test_an_extract_has_no_ids_and_can_be_read_again() -> None:
     raw = b"patient,sex,age,diagnoses,hba1c\nada,Female,42,J45|E11,6.5\n"
-    written = rows.written(HAS, rows.read(raw, HAS, patient))
+    written = rows.to_csv(HAS, rows.read(raw, HAS, patient))
     assert written == b"sex,age,diagnoses,hba1c\nfemale,42,j45|e11,6.5\n"
 
 
-def test_words_of_windows_are_counted_and_formulas_are_not_handed_on() -> None:
+def test_cp1252_text_is_read_and_spreadsheet_formulas_are_escaped() -> None:
     raw = "patient;sex;age;diagnoses;hba1c\nada;=1+1;-1;Ménière;\n".encode("cp1252")
-    assert rows.written(HAS, rows.read(raw, HAS, patient)).decode().endswith("\n'=1+1,-1,ménière,\n")
+    assert rows.to_csv(HAS, rows.read(raw, HAS, patient)).decode().endswith("\n'=1+1,-1,ménière,\n")
 
 
-def test_a_word_that_the_study_does_not_list_is_not_silently_nobodys() -> None:
+def test_a_value_that_the_study_does_not_list_is_rejected() -> None:
     has = design.design_of({"columns": {"sex": {"values": ["female", "male"]}}})
     with pytest.raises(Refused, match="line 2: sex is 'f': write female, male"):
         rows.read(b"patient,sex\nada,F\n", has, patient)
@@ -106,7 +106,7 @@ def measured(value: float, day: str) -> dict[str, Any]:
     return {**coded, "effectiveDateTime": day, "valueQuantity": {"value": value}}
 
 
-def test_a_chart_says_what_columns_ask_for() -> None:
+def test_chart_resources_are_mapped_to_column_values() -> None:
     refuted = {"verificationStatus": {"coding": [{"code": "refuted"}]}}
     reader = charts.ChartReader(HAS, date(2026, 3, 1))
     found = reader.row(

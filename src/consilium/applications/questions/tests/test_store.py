@@ -25,20 +25,28 @@ def test_tables_and_answers_are_found_again_and_nothing_is_in_plaintext(database
         write_earlier_files(shelf.folder)
         database.prepare(SCHEMA)
     else:
-        shelf.place(TABLE, EXACT, DOCUMENT, PATIENTS[:300])
-        shelf.place(TABLE, EXACT, DOCUMENT, PATIENTS[200:])
-        shelf.keep(INQUIRY, ANSWER)
+        shelf.save_table(TABLE, EXACT, DOCUMENT, PATIENTS[:300])
+        shelf.save_table(TABLE, EXACT, DOCUMENT, PATIENTS[200:])
+        shelf.save_answer(INQUIRY, ANSWER)
     assert (shelf.answer(INQUIRY, TABLE), shelf.answer(INQUIRY, OTHER)) == (ANSWER, None)
-    assert (shelf.beside(OTHER, EXACT, PATIENTS[:1]), shelf.beside(TABLE, EXACT, PATIENTS)) == (
+    assert (shelf.check_overlap(OTHER, EXACT, PATIENTS[:1]), shelf.check_overlap(TABLE, EXACT, PATIENTS)) == (
         [DOCUMENT],
         [],
     )
-    assert shelf.told(DOCUMENT, TABLE, []) == shelf.told(DOCUMENT, OTHER, PATIENTS[-1:]) == [[412, None]]
-    assert shelf.told(DOCUMENT, OTHER, [b"a stranger"]) == shelf.told(b"another list", TABLE, PATIENTS) == []
+    assert (
+        shelf.earlier_counts(DOCUMENT, TABLE, [])
+        == shelf.earlier_counts(DOCUMENT, OTHER, PATIENTS[-1:])
+        == [[412, None]]
+    )
+    assert (
+        shelf.earlier_counts(DOCUMENT, OTHER, [b"a stranger"])
+        == shelf.earlier_counts(b"another list", TABLE, PATIENTS)
+        == []
+    )
     assert leaked(database, SCHEMA, PATIENTS[0], b"asthma", ANSWER.salt.encode()) == []
     assert database.erase(PATIENTS[0], [SCHEMA]) == 1
     with pytest.raises(Refused, match="599 persons are in table"):
-        shelf.beside(OTHER, "budget", PATIENTS)
+        shelf.check_overlap(OTHER, "budget", PATIENTS)
 
 
 def test_only_the_stores_files_leave_a_users_folder(tmp_path):

@@ -122,7 +122,7 @@ def test_a_count_of_all_patients_but_one_is_withheld():
         ).cells
 
     (withheld,) = answer(61, 70, 71, 72, 73)
-    assert (withheld.count, withheld.why) == (None, counting_process.WITH_TOTAL)
+    assert (withheld.count, withheld.why) == (None, counting_process.REASON_WITH_TOTAL)
     assert [cell.count for cell in answer(59, 60, 61, 70, 71, 72, 73)] == [4]
 
 

@@ -138,12 +138,12 @@ async def recommit(session: Session, former: Wallet | None = None) -> Committed:
     Raises:
         Refused: `records.class_map_wrong` if `former` does not know the categories, `recovery.no_backup`.
     """
-    known = (
+    class_map = (
         await category_backup.fetch(session)
         if former is None
         else await class_map_from(session, former.speaking_for(session.identity))
     )
-    commitments = recommit_classes(session.chain_id, session.wallet.speaking_for(session.identity), known)
+    commitments = recommit_classes(session.chain_id, session.wallet.speaking_for(session.identity), class_map)
     return await session.act("recovery.recommit", version_2.Recommit(commitments), certified=True)
 
 

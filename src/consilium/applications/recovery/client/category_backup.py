@@ -28,8 +28,8 @@ _CODES: Final = {name: code for code, name in classes.NAMES.items()}
 
 async def categories_of(session: Session) -> dict[bytes, int]:
     """Return each compartment's category. Raises Refused `records.class_map_wrong` if the wallet does not know them."""
-    known = await class_map_from(session, session.wallet.speaking_for(session.identity))
-    return {one.compartment: one.class_code for one in known.entries}
+    class_map = await class_map_from(session, session.wallet.speaking_for(session.identity))
+    return {map_entry.compartment: map_entry.class_code for map_entry in class_map.entries}
 
 
 async def store(session: Session, categories: Mapping[bytes, int]) -> list[bytes]:
@@ -38,16 +38,18 @@ async def store(session: Session, categories: Mapping[bytes, int]) -> list[bytes
     Raises Refused `recovery.backup_incomplete` after it has tried every custodian.
     """
     patient, custodians = session.identity, await _custodians(session)
-    plain = msgspec.json.encode({one.hex(): classes.NAMES[code] for one, code in categories.items()})
+    plaintext = msgspec.json.encode(
+        {compartment.hex(): classes.NAMES[code] for compartment, code in categories.items()}
+    )
     keys = [secrets.token_bytes(boxes.CIPHER_KEY_BYTES) for _ in custodians]
     failures = []
     for index, custodian in enumerate(custodians):
-        sealed = boxes.encrypt(keys[index - 1], boxes.SINGLE_USE, plain, patient)
-        text = f"{keys[index].hex()} {base64.b64encode(sealed).decode()}"
-        part = deposits.Deposit(patient, APPLICATION, REFERENCE, new_id(), text, codec.UINT_MAX)
+        ciphertext = boxes.encrypt(keys[index - 1], boxes.SINGLE_USE, plaintext, patient)
+        text = f"{keys[index].hex()} {base64.b64encode(ciphertext).decode()}"
+        deposit = deposits.Deposit(patient, APPLICATION, REFERENCE, new_id(), text, codec.UINT_MAX)
         try:
-            if not await deposits.store(session, custodian, part):
-                failures.append(f"{custodian.hex()} takes no deposits")
+            if not await deposits.store(session, custodian, deposit):
+                failures.append(f"{custodian.hex()} does not accept deposits")
         except Refused as refusal:
             failures.append(f"{custodian.hex()} answered {refusal.code}")
     if failures:
@@ -60,30 +62,39 @@ async def fetch(session: Session) -> dict[bytes, int]:
 
     Raises Refused `recovery.no_backup`, or the error of an unavailable institution if the others' parts do not suffice.
     """
-    collected, custodians = await data_of(session), await _custodians(session)
-    parts = {
-        institution: str(item.value.get("text"))
-        for institution, items in collected.items.items()
-        for item in items
-        if (item.application, item.section) == (APPLICATION, "deposits") and isinstance(item.value, dict)
+    patient_data, custodians = await data_of(session), await _custodians(session)
+    parts_by_institution = {
+        institution: str(exported_item.value.get("text"))
+        for institution, items in patient_data.items.items()
+        for exported_item in items
+        if (exported_item.application, exported_item.section) == (APPLICATION, "deposits")
+        and isinstance(exported_item.value, dict)
     }
     # One custodian's own key and ciphertext prove nothing if there are others, because it could have made both.
-    pairs = [(one, one) for one in custodians] if len(custodians) == 1 else list(permutations(parts, 2))
+    pairs = (
+        [(custodian, custodian) for custodian in custodians]
+        if len(custodians) == 1
+        else list(permutations(parts_by_institution, 2))
+    )
     for key_holder, map_holder in pairs:
         with suppress(Refused, KeyError, ValueError, msgspec.DecodeError):
-            return _combine(session.identity, parts[key_holder], parts[map_holder])
+            return _combine(
+                session.identity, parts_by_institution[key_holder], parts_by_institution[map_holder]
+            )
     for custodian in custodians:
-        if custodian in collected.errors:
-            raise collected.errors[custodian]
+        if custodian in patient_data.errors:
+            raise patient_data.errors[custodian]
     raise NO_BACKUP()
 
 
 def _combine(patient: bytes, key_part: str, map_part: str) -> dict[bytes, int]:
-    key, sealed = bytes.fromhex(key_part.partition(" ")[0]), base64.b64decode(map_part.partition(" ")[2])
+    key, ciphertext = bytes.fromhex(key_part.partition(" ")[0]), base64.b64decode(map_part.partition(" ")[2])
     if len(key) != boxes.CIPHER_KEY_BYTES:
         raise ValueError("the key has the wrong length")
-    names = msgspec.json.decode(boxes.decrypt(key, boxes.SINGLE_USE, sealed, patient), type=dict[str, str])
-    return {bytes.fromhex(one): _CODES[name] for one, name in names.items()}
+    category_names = msgspec.json.decode(
+        boxes.decrypt(key, boxes.SINGLE_USE, ciphertext, patient), type=dict[str, str]
+    )
+    return {bytes.fromhex(compartment): _CODES[name] for compartment, name in category_names.items()}
 
 
 async def _custodians(session: Session) -> list[bytes]:

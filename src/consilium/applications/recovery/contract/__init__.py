@@ -110,7 +110,7 @@ APPROVED_ALREADY: Final = Refusal(
 )
 NOT_A_GUARDIAN: Final = Refusal(
     "recovery.not_a_guardian",
-    "The sender may not take this part in the patient's recovery.",
+    "The sender is not authorised to perform this step of the patient's recovery.",
     "Ask one of the patient's guardians. From version 2, the hospital that enrolled the patient can also start one.",
 )
 NOT_READY: Final = Refusal(
@@ -142,9 +142,9 @@ VETOED: Final = EventKind("recovery.vetoed", RecoveryChanged)
 COMPLETED: Final = EventKind("recovery.completed", RecoveryChanged)
 
 
-def approvals_needed(guardians: int) -> int:
+def approvals_needed(guardian_count: int) -> int:
     """Return the number of approvals that make a strict majority of the guardians."""
-    return guardians // 2 + 1
+    return guardian_count // 2 + 1
 
 
 def _guardians(patient: bytes, context: OperationContext) -> list[bytes]:
@@ -153,7 +153,7 @@ def _guardians(patient: bytes, context: OperationContext) -> list[bytes]:
     representation.speaks_as(context, patient)
     account = representation.account_of(context.state, patient)
     leases = representation.current(account, representation.GUARDIAN, context.time_ms)
-    guardians = [one.identity for one in leases]
+    guardians = [lease.identity for lease in leases]
     if context.sender not in guardians:
         raise NOT_A_GUARDIAN(patient.hex())
     return guardians
@@ -161,22 +161,26 @@ def _guardians(patient: bytes, context: OperationContext) -> list[bytes]:
 
 def open_proposals(state: StateReader, patient: bytes, time_ms: int) -> list[Recovery]:
     """Return a patient's proposals that have not expired, oldest first."""
-    known = PROPOSALS.get(state, patient)
-    lasting = known.proposals if known else []
-    return [one for one in lasting if time_ms < (one.ready_ms or one.proposed_ms) + LIFETIME_MS]
+    recoveries = PROPOSALS.get(state, patient)
+    proposals = recoveries.proposals if recoveries else []
+    return [
+        proposal
+        for proposal in proposals
+        if time_ms < (proposal.ready_ms or proposal.proposed_ms) + LIFETIME_MS
+    ]
 
 
 def _propose(body: ProposeRecovery, context: OperationContext) -> None:
     guardians = _guardians(body.patient, context)
     check_new_key(body.patient, body.key, body.encryption_key, body.proof, context)
-    known = _open(body.patient, guardians, context)
-    for one in known:
-        if one.key == body.key:
+    proposals = _valid_proposals(body.patient, guardians, context)
+    for proposal in proposals:
+        if proposal.key == body.key:
             _approve(ApproveRecovery(body.patient, body.key), context)
             return
-        if one.proposer == context.sender and one.approved_by != [context.sender]:
-            raise PENDING(one.key.hex())
-    proposed = Recovery(
+        if proposal.proposer == context.sender and proposal.approved_by != [context.sender]:
+            raise PENDING(proposal.key.hex())
+    new_proposal = Recovery(
         key=body.key,
         encryption_key=body.encryption_key,
         proof=body.proof,
@@ -185,76 +189,82 @@ def _propose(body: ProposeRecovery, context: OperationContext) -> None:
         approved_by=[context.sender],
         ready_ms=None,
     )
-    others = [one for one in known if one.proposer != context.sender]
-    _keep(proposed, others, body.patient, guardians, PROPOSED, context)
+    other_proposals = [proposal for proposal in proposals if proposal.proposer != context.sender]
+    _store_proposal(new_proposal, other_proposals, body.patient, guardians, PROPOSED, context)
 
 
 def _approve(body: ApproveRecovery, context: OperationContext) -> None:
     guardians = _guardians(body.patient, context)
-    known = _open(body.patient, guardians, context)
-    found = _named(known, body.patient, body.key)
-    if context.sender in found.approved_by:
+    proposals = _valid_proposals(body.patient, guardians, context)
+    proposal = _find_proposal(proposals, body.patient, body.key)
+    if context.sender in proposal.approved_by:
         raise APPROVED_ALREADY(body.patient.hex())
-    approved = msgspec.structs.replace(found, approved_by=[*found.approved_by, context.sender])
-    others = [one for one in known if one.key != body.key]
-    _keep(approved, others, body.patient, guardians, APPROVED, context)
+    approved_proposal = msgspec.structs.replace(proposal, approved_by=[*proposal.approved_by, context.sender])
+    other_proposals = [other_proposal for other_proposal in proposals if other_proposal.key != body.key]
+    _store_proposal(approved_proposal, other_proposals, body.patient, guardians, APPROVED, context)
 
 
-def _open(patient: bytes, guardians: list[bytes], context: OperationContext) -> list[Recovery]:
+def _valid_proposals(patient: bytes, guardians: list[bytes], context: OperationContext) -> list[Recovery]:
     """Return the open proposals of current guardians, counting only current guardians' approvals."""
     return [
-        msgspec.structs.replace(one, approved_by=[who for who in one.approved_by if who in guardians])
-        for one in open_proposals(context.state, patient, context.time_ms)
-        if one.proposer in guardians
+        msgspec.structs.replace(
+            proposal, approved_by=[approver for approver in proposal.approved_by if approver in guardians]
+        )
+        for proposal in open_proposals(context.state, patient, context.time_ms)
+        if proposal.proposer in guardians
     ]
 
 
-def _keep(
+def _store_proposal(
     recovery: Recovery,
-    others: list[Recovery],
+    other_proposals: list[Recovery],
     patient: bytes,
     guardians: list[bytes],
     kind: EventKind,
     context: OperationContext,
 ) -> None:
     """Store a proposal and emit its event. The waiting period starts once, when it first has enough approvals."""
-    counted = recovery.approved_by
+    approvers = recovery.approved_by
     ready_ms = recovery.ready_ms
-    if ready_ms is None and len(counted) >= approvals_needed(len(guardians)):
+    if ready_ms is None and len(approvers) >= approvals_needed(len(guardians)):
         ready_ms = context.time_ms + settings.veto_period_ms(context.state)
-    kept = msgspec.structs.replace(recovery, ready_ms=ready_ms)
-    together = sorted([*others, kept], key=lambda one: one.proposed_ms)
-    PROPOSALS.put(context.state, Recoveries(together), patient)
-    kind.emit(context, [patient, *guardians[:7]], RecoveryChanged(kept.key, len(counted), ready_ms))
+    updated_proposal = msgspec.structs.replace(recovery, ready_ms=ready_ms)
+    all_proposals = sorted([*other_proposals, updated_proposal], key=lambda proposal: proposal.proposed_ms)
+    PROPOSALS.put(context.state, Recoveries(all_proposals), patient)
+    kind.emit(
+        context, [patient, *guardians[:7]], RecoveryChanged(updated_proposal.key, len(approvers), ready_ms)
+    )
 
 
 def _veto(body: VetoRecovery, context: OperationContext) -> None:
-    known = open_proposals(context.state, context.sender, context.time_ms)
-    vetoed = _named(known, context.sender, body.key)
-    left = [one for one in known if one.key != body.key]
-    PROPOSALS.put(context.state, Recoveries(left), context.sender)
-    told = RecoveryChanged(vetoed.key, len(vetoed.approved_by), vetoed.ready_ms)
-    VETOED.emit(context, [context.sender, *vetoed.approved_by[:7]], told)
+    proposals = open_proposals(context.state, context.sender, context.time_ms)
+    vetoed_proposal = _find_proposal(proposals, context.sender, body.key)
+    remaining_proposals = [proposal for proposal in proposals if proposal.key != body.key]
+    PROPOSALS.put(context.state, Recoveries(remaining_proposals), context.sender)
+    event_data = RecoveryChanged(
+        vetoed_proposal.key, len(vetoed_proposal.approved_by), vetoed_proposal.ready_ms
+    )
+    VETOED.emit(context, [context.sender, *vetoed_proposal.approved_by[:7]], event_data)
 
 
 def _complete(body: CompleteRecovery, context: OperationContext) -> None:
     guardians = _guardians(body.patient, context)
-    found = _named(_open(body.patient, guardians, context), body.patient, body.key)
-    counted = found.approved_by
-    if len(counted) < approvals_needed(len(guardians)):
-        raise TOO_FEW_APPROVALS(f"{len(counted)} of {len(guardians)} guardians")
-    if found.ready_ms is None or context.time_ms < found.ready_ms:
-        raise NOT_READY(f"ready at {found.ready_ms} ms")
-    replace_keys(body.patient, found.key, found.encryption_key, found.proof, context)
+    proposal = _find_proposal(_valid_proposals(body.patient, guardians, context), body.patient, body.key)
+    approvers = proposal.approved_by
+    if len(approvers) < approvals_needed(len(guardians)):
+        raise TOO_FEW_APPROVALS(f"{len(approvers)} of {len(guardians)} guardians have approved")
+    if proposal.ready_ms is None or context.time_ms < proposal.ready_ms:
+        raise NOT_READY(f"the waiting period ends at {proposal.ready_ms} ms")
+    replace_keys(body.patient, proposal.key, proposal.encryption_key, proposal.proof, context)
     context.state.delete(PROPOSALS.key(body.patient))
-    told = RecoveryChanged(found.key, len(counted), found.ready_ms)
-    COMPLETED.emit(context, [body.patient, *guardians[:7]], told)
+    event_data = RecoveryChanged(proposal.key, len(approvers), proposal.ready_ms)
+    COMPLETED.emit(context, [body.patient, *guardians[:7]], event_data)
 
 
-def _named(known: list[Recovery], patient: bytes, key: bytes) -> Recovery:
-    for one in known:
-        if one.key == key:
-            return one
+def _find_proposal(proposals: list[Recovery], patient: bytes, key: bytes) -> Recovery:
+    for proposal in proposals:
+        if proposal.key == key:
+            return proposal
     raise UNKNOWN(patient.hex())
 
 

@@ -94,44 +94,52 @@ class Participants:
         sponsor = representation.require_patient(state, patient).sponsor
         account = representation.account_of(state, patient)
         custodians, threshold = custody_of(state, patient)
-        self._responsible = [sponsor, *custodians]
+        self._responsible_institutions = [sponsor, *custodians]
         self._institutions_needed = min(max(INSTITUTIONS_MIN, threshold), ENTRIES_MAX)
-        appointed = representation.current(account, representation.GUARDIAN, time_ms)
-        self.guardians = [one.identity for one in appointed if not has_died(state, one.identity, time_ms)]
+        guardian_leases = representation.current(account, representation.GUARDIAN, time_ms)
+        self.guardians = [
+            lease.identity for lease in guardian_leases if not has_died(state, lease.identity, time_ms)
+        ]
 
-    def may_approve(self, who: bytes) -> bool:
-        """Return whether `who` is a guardian, or an active institution that enrols patients."""
-        return who in self.guardians or self._enrols_patients(who)
+    def may_approve(self, party: bytes) -> bool:
+        """Return whether `party` is a guardian, or an active institution that enrols patients."""
+        return party in self.guardians or self._enrols_patients(party)
 
-    def may_propose(self, who: bytes) -> bool:
-        """Return whether `who` is a guardian, or an approving institution that is responsible for the patient."""
-        return who in self.guardians or (who in self._responsible and self._enrols_patients(who))
+    def may_propose(self, party: bytes) -> bool:
+        """Return whether `party` is a guardian, or an approving institution that is responsible for the patient."""
+        return party in self.guardians or (
+            party in self._responsible_institutions and self._enrols_patients(party)
+        )
 
     def have_agreed(self, approvers: list[bytes]) -> bool:
         """Return whether these approvals are enough."""
         if sum(map(self._enrols_patients, approvers)) >= self._institutions_needed:
             return True
-        guardians = sum(one in self.guardians for one in approvers)
+        guardian_approvals = sum(approver in self.guardians for approver in approvers)
         controllers = dict.fromkeys(map(self._controller, approvers))
         is_independent = None in controllers or len(controllers) >= INSTITUTIONS_MIN
-        return is_independent and guardians >= contract.approvals_needed(len(self.guardians))
+        return is_independent and guardian_approvals >= contract.approvals_needed(len(self.guardians))
 
     def proposals(self) -> list[Recovery]:
         """Return the open proposals of current participants, with only current participants' approvals."""
         return [
-            msgspec.structs.replace(one, approved_by=list(filter(self.may_approve, one.approved_by)))
-            for one in contract.open_proposals(self._state, self._patient, self._time_ms)
-            if self.may_propose(one.proposer)
+            msgspec.structs.replace(
+                proposal, approved_by=list(filter(self.may_approve, proposal.approved_by))
+            )
+            for proposal in contract.open_proposals(self._state, self._patient, self._time_ms)
+            if self.may_propose(proposal.proposer)
         ]
 
-    def _enrols_patients(self, who: bytes) -> bool:
-        return identity.has_role(self._state, who, identity.MANAGER)
+    def _enrols_patients(self, party: bytes) -> bool:
+        return identity.has_role(self._state, party, identity.MANAGER)
 
-    def _controller(self, who: bytes) -> bytes | None:
-        """Return the institution that `who` is or works for, or that manages their wallet."""
-        account = representation.account_of(self._state, who)
-        is_managed = any(one.identity == account.manager for one in account.representatives)
-        return account.manager if is_managed else institution_of(self._state, who)
+    def _controller(self, party: bytes) -> bytes | None:
+        """Return the institution that `party` is or works for, or that manages their wallet."""
+        account = representation.account_of(self._state, party)
+        is_managed = any(
+            representative.identity == account.manager for representative in account.representatives
+        )
+        return account.manager if is_managed else institution_of(self._state, party)
 
 
 def request_id(key: bytes) -> bytes:
@@ -148,36 +156,36 @@ def _participants(patient: bytes, context: OperationContext) -> Participants:
     return participants
 
 
-def _find(proposals: list[Recovery], patient: bytes, key: bytes) -> Recovery:
-    for one in proposals:
-        if one.key == key:
-            return one
+def _find_proposal(proposals: list[Recovery], patient: bytes, key: bytes) -> Recovery:
+    for proposal in proposals:
+        if proposal.key == key:
+            return proposal
     raise contract.UNKNOWN(patient.hex())
 
 
 def _emit(kind: EventKind, patient: bytes, proposal: Recovery, context: OperationContext) -> None:
     account = representation.account_of(context.state, patient)
     guardians = representation.current(account, representation.GUARDIAN, context.time_ms)
-    notified = [one.identity for one in guardians[:NOTIFIED_GUARDIANS_MAX]]
-    data = RecoveryChanged(proposal.key, len(proposal.approved_by), proposal.ready_ms)
-    kind.emit(context, [patient, request_id(proposal.key), *notified], data)
+    notified_guardians = [guardian.identity for guardian in guardians[:NOTIFIED_GUARDIANS_MAX]]
+    event_data = RecoveryChanged(proposal.key, len(proposal.approved_by), proposal.ready_ms)
+    kind.emit(context, [patient, request_id(proposal.key), *notified_guardians], event_data)
 
 
 def _store(
     patient: bytes,
     proposal: Recovery,
-    others: list[Recovery],
+    other_proposals: list[Recovery],
     participants: Participants,
     context: OperationContext,
 ) -> Recovery:
-    """Store a proposal beside the others, and start its waiting period if it has just been agreed."""
-    if len(others) >= ENTRIES_MAX or len(proposal.approved_by) > ENTRIES_MAX:
+    """Store a proposal with the patient's other proposals. Start its waiting period if it now has enough approvals."""
+    if len(other_proposals) >= ENTRIES_MAX or len(proposal.approved_by) > ENTRIES_MAX:
         raise FULL(patient.hex())
     if proposal.ready_ms is None and participants.have_agreed(proposal.approved_by):
         ready_ms = context.time_ms + settings.veto_period_ms(context.state)
         proposal = msgspec.structs.replace(proposal, ready_ms=ready_ms)
-    ordered = sorted([*others, proposal], key=lambda one: one.proposed_ms)
-    PROPOSALS.put(context.state, Recoveries(ordered), patient)
+    all_proposals = sorted([*other_proposals, proposal], key=lambda open_proposal: open_proposal.proposed_ms)
+    PROPOSALS.put(context.state, Recoveries(all_proposals), patient)
     return proposal
 
 
@@ -185,43 +193,47 @@ def _propose(body: ProposeRecovery, context: OperationContext) -> None:
     participants = _participants(body.patient, context)
     check_new_key(body.patient, body.key, body.encryption_key, body.proof, context)
     proposals = participants.proposals()
-    if any(one.key == body.key for one in proposals):
+    if any(open_proposal.key == body.key for open_proposal in proposals):
         _approve(ApproveRecovery(body.patient, body.key), context)
         return
     if not participants.may_propose(context.sender):
         raise contract.NOT_A_GUARDIAN(body.patient.hex())
-    for one in proposals:
-        if one.proposer == context.sender and one.approved_by != [context.sender]:
-            raise contract.PENDING(one.key.hex())
+    for open_proposal in proposals:
+        if open_proposal.proposer == context.sender and open_proposal.approved_by != [context.sender]:
+            raise contract.PENDING(open_proposal.key.hex())
     proposal = Recovery(
         body.key, body.encryption_key, body.proof, context.sender, context.time_ms, [context.sender], None
     )
-    others = [one for one in proposals if one.proposer != context.sender]
-    stored = _store(body.patient, proposal, others, participants, context)
-    _emit(contract.PROPOSED, body.patient, stored, context)
+    other_proposals = [
+        open_proposal for open_proposal in proposals if open_proposal.proposer != context.sender
+    ]
+    stored_proposal = _store(body.patient, proposal, other_proposals, participants, context)
+    _emit(contract.PROPOSED, body.patient, stored_proposal, context)
 
 
 def _approve(body: ApproveRecovery, context: OperationContext) -> None:
     participants = _participants(body.patient, context)
     proposals = participants.proposals()
-    proposal = _find(proposals, body.patient, body.key)
+    proposal = _find_proposal(proposals, body.patient, body.key)
     if context.sender in proposal.approved_by:
         raise contract.APPROVED_ALREADY(body.patient.hex())
     # If earlier approvals have stopped counting, the patient gets a whole waiting period again.
     ready_ms = proposal.ready_ms if participants.have_agreed(proposal.approved_by) else None
-    approved = msgspec.structs.replace(
+    approved_proposal = msgspec.structs.replace(
         proposal, approved_by=[*proposal.approved_by, context.sender], ready_ms=ready_ms
     )
-    others = [one for one in proposals if one.key != body.key]
-    stored = _store(body.patient, approved, others, participants, context)
-    _emit(contract.APPROVED, body.patient, stored, context)
+    other_proposals = [open_proposal for open_proposal in proposals if open_proposal.key != body.key]
+    stored_proposal = _store(body.patient, approved_proposal, other_proposals, participants, context)
+    _emit(contract.APPROVED, body.patient, stored_proposal, context)
 
 
 def _remove(patient: bytes, key: bytes, context: OperationContext) -> Recovery:
     proposals = contract.open_proposals(context.state, patient, context.time_ms)
-    removed = _find(proposals, patient, key)
-    PROPOSALS.put(context.state, Recoveries([one for one in proposals if one.key != key]), patient)
-    return removed
+    removed_proposal = _find_proposal(proposals, patient, key)
+    PROPOSALS.put(
+        context.state, Recoveries([proposal for proposal in proposals if proposal.key != key]), patient
+    )
+    return removed_proposal
 
 
 def _veto(body: VetoRecovery, context: OperationContext) -> None:
@@ -230,19 +242,19 @@ def _veto(body: VetoRecovery, context: OperationContext) -> None:
 
 def _cancel(body: CancelRecovery, context: OperationContext) -> None:
     identity.require_lasting_key(context)
-    removed = _remove(body.patient, body.key, context)
-    if removed.proposer != context.sender:
+    removed_proposal = _remove(body.patient, body.key, context)
+    if removed_proposal.proposer != context.sender:
         raise NOT_THE_PROPOSER(body.patient.hex())
-    _emit(CANCELLED, body.patient, removed, context)
+    _emit(CANCELLED, body.patient, removed_proposal, context)
 
 
 def _complete(body: CompleteRecovery, context: OperationContext) -> None:
     participants = _participants(body.patient, context)
-    proposal = _find(participants.proposals(), body.patient, body.key)
+    proposal = _find_proposal(participants.proposals(), body.patient, body.key)
     if not participants.have_agreed(proposal.approved_by):
         raise contract.TOO_FEW_APPROVALS(f"approvals so far: {len(proposal.approved_by)}")
     if proposal.ready_ms is None or context.time_ms < proposal.ready_ms:
-        raise contract.NOT_READY(f"ready at {proposal.ready_ms} ms")
+        raise contract.NOT_READY(f"the waiting period ends at {proposal.ready_ms} ms")
     replace_keys(body.patient, proposal.key, proposal.encryption_key, proposal.proof, context)
     context.state.delete(PROPOSALS.key(body.patient))
     _emit(contract.COMPLETED, body.patient, proposal, context)

@@ -39,7 +39,7 @@ class Handover(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Enrolment(msgspec.Struct, frozen=True):
-    """Whether the device has the account. Otherwise a second institution must approve its key first."""
+    """The outcome of a handover. If `is_complete` is false, a second institution must first approve the device's key."""
 
     is_complete: bool
 
@@ -53,94 +53,98 @@ async def hand_over(context: Context, request: Request) -> Response:
         raise Refused("identity.bad_proof", "the claim is for another patient")
     is_complete = claim.key in (await session.identity_of(patient)).keys
     if not is_complete:
-        if (managed := await managed_session(context, patient)) is None:
+        if (patient_session := await managed_session(context, patient)) is None:
             raise HAS_OWN_KEY()
-        await _require_no_guardian(managed)
+        await _require_no_guardian(patient_session)
         if is_complete := await is_new(session, patient):
             with suppress(Refused):  # The device repeats the backup at each login until it succeeds.
-                await client.back_up(managed)
-            await handover.hand_over(managed, claim)
+                await client.back_up(patient_session)
+            await handover.hand_over(patient_session, claim)
         else:
-            await _propose(session, managed, claim, request.value.sealed)
+            await _propose(session, patient_session, claim, request.value.sealed)
     return Response(Enrolment(is_complete), patients=[patient])
 
 
 async def advance(context: JobContext) -> None:
     """Back up the categories of managed accounts that have an open recovery, and complete the approved claims."""
     now_ms = context.session.clock_ms
-    earlier: dict[tuple[bytes, int | None], int | None] = context.state.get("enrolments", {})
+    previous_attempts: dict[tuple[bytes, int | None], int | None] = context.state.get("enrolments", {})
     # For each stage of an open proposal, this holds the time of the next attempt, or None if nothing is left to do.
-    attempts = {}
-    for patient, one in await open_recoveries(context):
-        stage = (one.key, one.ready_ms)
-        attempts[stage] = due_ms = earlier.get(stage, 0)
+    next_attempts = {}
+    for patient, proposal in await open_recoveries(context):
+        stage = (proposal.key, proposal.ready_ms)
+        next_attempts[stage] = due_ms = previous_attempts.get(stage, 0)
         if due_ms is not None and due_ms <= now_ms:
-            attempts[stage] = now_ms + RETRY_PAUSE_MS
+            next_attempts[stage] = now_ms + RETRY_PAUSE_MS
             with suppress(Refused):
-                await _advance(context, patient, one)
-                attempts[stage] = None
-    context.state["enrolments"] = attempts
+                await _advance(context, patient, proposal)
+                next_attempts[stage] = None
+    context.state["enrolments"] = next_attempts
 
 
 async def _advance(context: JobContext, patient: bytes, proposal: contract.Recovery) -> None:
     session, key = context.session, proposal.key
     is_approved = proposal.proposer == session.identity and proposal.ready_ms is not None
-    if (managed := await managed_session(context, patient)) is None:
+    if (patient_session := await managed_session(context, patient)) is None:
         if is_approved and key in (await session.identity_of(patient)).keys:
             await client.cancel(session, patient, key)  # An earlier attempt stopped after the handover.
         return
-    sealed = await _load_claim(session.identity, managed, key) if is_approved else b""
-    if not sealed:
-        await client.back_up(managed)
+    encrypted_claim = await _load_claim(session.identity, patient_session, key) if is_approved else b""
+    if not encrypted_claim:
+        await client.back_up(patient_session)
         return
     with suppress(Refused):
-        await client.back_up(managed)
+        await client.back_up(patient_session)
     try:
-        await _require_no_guardian(managed)
-        await handover.hand_over(managed, handover.open_claim(session, sealed))
+        await _require_no_guardian(patient_session)
+        await handover.hand_over(patient_session, handover.open_claim(session, encrypted_claim))
     except Refused as refusal:
         if not refusal.code.startswith(FINAL_ERRORS):
             raise
     await client.cancel(session, patient, key)
 
 
-async def _require_no_guardian(managed: Session) -> None:
-    account = await account_of(managed, managed.identity)
-    if representation.current(account, representation.GUARDIAN, await managed.tip_ms()):
+async def _require_no_guardian(patient_session: Session) -> None:
+    account = await account_of(patient_session, patient_session.identity)
+    if representation.current(account, representation.GUARDIAN, await patient_session.tip_ms()):
         raise HAS_GUARDIAN()
 
 
-async def _propose(session: Session, managed: Session, claim: handover.Claim, sealed: bytes) -> None:
-    """Store the claim and propose its key, in place of the institution's earlier proposal."""
-    patient, key = managed.identity, bytes(claim.key)
-    for one in await client.proposals(session, patient):
-        if one.proposer == session.identity:
-            if one.key == key:
+async def _propose(
+    session: Session, patient_session: Session, claim: handover.Claim, encrypted_claim: bytes
+) -> None:
+    """Store the device's encrypted claim, and propose its key after cancelling the institution's earlier proposal."""
+    patient, key = patient_session.identity, bytes(claim.key)
+    for earlier_proposal in await client.proposals(session, patient):
+        if earlier_proposal.proposer == session.identity:
+            if earlier_proposal.key == key:
                 return
-            await client.cancel(session, patient, one.key)
-    text, until_ms = base64.b64encode(sealed).decode(), session.clock_ms + CLAIM_LIFETIME_MS
+            await client.cancel(session, patient, earlier_proposal.key)
+    text, until_ms = base64.b64encode(encrypted_claim).decode(), session.clock_ms + CLAIM_LIFETIME_MS
     for index, start in enumerate(range(0, len(text), deposits.TEXT_CHARS_MAX)):
-        reference = own_id(managed.wallet, "claim piece", bytes([index]))
+        reference = own_id(patient_session.wallet, "claim piece", bytes([index]))
         piece = text[start : start + deposits.TEXT_CHARS_MAX]
-        part = deposits.Deposit(
-            patient, APPLICATION, reference, _ticket(managed, key, index), piece, until_ms
+        deposit = deposits.Deposit(
+            patient, APPLICATION, reference, _ticket(patient_session, key, index), piece, until_ms
         )
-        if not await deposits.store(managed, session.identity, part):
+        if not await deposits.store(patient_session, session.identity, deposit):
             raise Refused("rpc.unreachable", "the institution has no validator that can store the claim")
     proposal = contract.ProposeRecovery(patient, key, bytes(claim.encryption_key), bytes(claim.proof))
     await client.propose(session, proposal)
 
 
-async def _load_claim(institution: bytes, managed: Session, key: bytes) -> bytes:
+async def _load_claim(institution: bytes, patient_session: Session, key: bytes) -> bytes:
     """Return the stored claim for a key. It is empty if the proposal is an ordinary recovery."""
     pieces = []
     for index in count():
-        piece = await deposits.resolve(managed, institution, deposits.pointer(_ticket(managed, key, index)))
+        piece = await deposits.resolve(
+            patient_session, institution, deposits.pointer(_ticket(patient_session, key, index))
+        )
         if piece is None:
             break
         pieces.append(piece)
     return base64.b64decode("".join(pieces))
 
 
-def _ticket(managed: Session, key: bytes, index: int) -> bytes:
-    return own_id(managed.wallet, "claim ticket", key, bytes([index]))
+def _ticket(patient_session: Session, key: bytes, index: int) -> bytes:
+    return own_id(patient_session.wallet, "claim ticket", key, bytes([index]))

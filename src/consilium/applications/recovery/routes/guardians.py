@@ -30,7 +30,7 @@ class Appointment(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Review(msgspec.Struct, frozen=True):
-    """What a request file says. Names are empty if this institution does not know them."""
+    """The contents of a request to appoint a guardian. Names are empty if this institution does not know them."""
 
     institution: str
     patient: str
@@ -42,46 +42,46 @@ class Review(msgspec.Struct, frozen=True):
     is_countersigned: bool
 
 
-def _read(context: Context, request: Request) -> tuple[drafts.Draft, representation.Appoint]:
+def _read_request_file(context: Context, request: Request) -> tuple[drafts.Draft, representation.Appoint]:
     try:
         draft = drafts.draft_from_json(request.body)
     except Refused as refusal:
         raise BAD_REQUEST_FILE(refusal.detail) from None
     if draft.operation != OPERATION or bytes(draft.chain_id) != context.session.chain_id:
-        raise BAD_REQUEST_FILE("it is for another operation or another network")
+        raise BAD_REQUEST_FILE("the request is for another operation or another network")
     body = codec.decode(draft.body, representation.Appoint, OPERATION_BODY_BYTES_MAX)
     if body.capacity != representation.GUARDIAN:
-        raise BAD_REQUEST_FILE("it does not appoint a guardian")
+        raise BAD_REQUEST_FILE("the request does not appoint a guardian")
     return draft, body
 
 
-def _file(draft: drafts.Draft, *patients: bytes) -> Response:
+def _file_response(draft: drafts.Draft, *patients: bytes) -> Response:
     return Response(json.loads(drafts.draft_to_json(draft)), patients=patients)
 
 
 async def draft_request(context: Context, request: Request) -> Response:
-    """Return the request file for a second institution."""
-    given: Appointment = request.value
-    patient = await require_own_patient(context, given.patient)
-    guardian = await require_own_patient(context, given.guardian)
+    """Create the request file for a guardian's appointment, which a second institution must countersign."""
+    appointment: Appointment = request.value
+    patient = await require_own_patient(context, appointment.patient)
+    guardian = await require_own_patient(context, appointment.guardian)
     account = await account_of(context.session, patient)
     if account.manager != context.session.identity:
         raise Refused("representation.not_the_patient", "only the patient can appoint a guardian now")
     if await managed_session(context, guardian) is not None:
         raise NOT_ENROLLED()
-    if not is_quarter_day(given.until_ms):
-        raise Refused("representation.not_a_quarter_day", str(given.until_ms))
+    if not is_quarter_day(appointment.until_ms):
+        raise Refused("representation.not_a_quarter_day", str(appointment.until_ms))
     body = representation.Appoint(
-        patient, guardian, representation.GUARDIAN, given.until_ms, account.changes, None
+        patient, guardian, representation.GUARDIAN, appointment.until_ms, account.changes, None
     )
-    return _file(drafts.drafted(context.session, OPERATION, body), patient, guardian)
+    return _file_response(drafts.drafted(context.session, OPERATION, body), patient, guardian)
 
 
 async def review(context: Context, request: Request) -> Response:
-    """Describe a request file."""
-    draft, body = _read(context, request)
+    """Return the patient, guardian and end date in a request file, so that staff can review it before they sign."""
+    draft, body = _read_request_file(context, request)
     names = await context.names([body.patient, body.representative])
-    described = Review(
+    description = Review(
         institution=context.institution_name(bytes(draft.sender)),
         patient=body.patient.hex(),
         patient_name=names.get(body.patient, ""),
@@ -91,24 +91,29 @@ async def review(context: Context, request: Request) -> Response:
         is_ours=bytes(draft.sender) == context.session.identity,
         is_countersigned=draft.attestation is not None,
     )
-    return Response(described, patients=list(names))
+    return Response(description, patients=list(names))
 
 
 async def countersign(context: Context, request: Request) -> Response:
     """Return another institution's request file with this institution's countersignature."""
-    draft, body = _read(context, request)
+    draft, body = _read_request_file(context, request)
     if bytes(draft.sender) == context.session.identity:
         raise Refused("attestation.not_independent", "an institution cannot countersign its own request")
-    return _file(drafts.sign_draft(draft, context.session.wallet, context.session.identity), body.patient)
+    return _file_response(
+        drafts.sign_draft(draft, context.session.wallet, context.session.identity), body.patient
+    )
 
 
 async def appoint(context: Context, request: Request) -> Response:
-    """Submit the institution's own request, unless that appointment already stands."""
-    draft, body = _read(context, request)
+    """Submit the institution's own appointment request, unless the guardian is already appointed on those terms."""
+    draft, body = _read_request_file(context, request)
     session = context.session
-    standing = (await account_of(session, body.patient)).representatives
-    wanted = (body.representative, body.capacity, body.not_after)
-    if all((one.identity, one.capacity, one.not_after) != wanted for one in standing):
-        done = await drafts.submit_draft(session, draft)
-        await wait_until_visible(session.rpc, height=done.height)
+    representatives = (await account_of(session, body.patient)).representatives
+    appointment = (body.representative, body.capacity, body.not_after)
+    if all(
+        (representative.identity, representative.capacity, representative.not_after) != appointment
+        for representative in representatives
+    ):
+        transaction = await drafts.submit_draft(session, draft)
+        await wait_until_visible(session.rpc, height=transaction.height)
     return Response(patients=[body.patient])

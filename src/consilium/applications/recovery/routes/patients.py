@@ -53,7 +53,7 @@ class Guardian(msgspec.Struct, frozen=True):
 
 
 class Patient(msgspec.Struct, frozen=True):
-    """What reception and the patient's new device need to know about an account."""
+    """A patient's account details, as reception staff and the patient's new device need them."""
 
     account: str
     name: str
@@ -82,61 +82,62 @@ async def _describe(context: Context, patient: bytes) -> Response:
     session = context.session
     account = await account_of(session, patient)
     guardians = representation.current(account, representation.GUARDIAN, await session.tip_ms())
-    names = await context.names([patient, *(one.identity for one in guardians)])
+    names = await context.names([patient, *(guardian.identity for guardian in guardians)])
     compartments, wait_ms = await CertifiedState(session.rpc).judge(
         lambda state: (compartments_of(state, patient), settings.veto_period_ms(state))
     )
-    described = Patient(
+    description = Patient(
         account=patient.hex(),
         name=names.get(patient, ""),
         is_managed=await managed_session(context, patient) is not None,
         is_new=await is_new(session, patient),
         generation=account.generation,
-        compartments=[one.hex() for one in compartments],
+        compartments=[compartment.hex() for compartment in compartments],
         guardians=[
-            Guardian(one.identity.hex(), names.get(one.identity, ""), one.not_after) for one in guardians
+            Guardian(guardian.identity.hex(), names.get(guardian.identity, ""), guardian.not_after)
+            for guardian in guardians
         ],
         recovery_wait_ms=wait_ms,
     )
-    return Response(described, patients=list({patient, *names}))
+    return Response(description, patients=list({patient, *names}))
 
 
-async def _by_number(context: Context, number: str) -> bytes | None:
+async def _find_by_number(context: Context, number: str) -> bytes | None:
     system = context.settings.record_number_system
-    found = await context.account(f"{system}|{number}") if system else None
-    return found or await context.account(number)
+    account = await context.account(f"{system}|{number}") if system else None
+    return account or await context.account(number)
 
 
 async def find(context: Context, request: Request) -> Response:
     """Find one of the institution's patients. A wrong date of birth gets the same answer as an unknown number."""
     search: Search = request.value
-    patient = await _by_number(context, search.number.strip())
-    born = None if patient is None else await context.birth_date(patient)
-    if patient is None or born is None or not search.born.isoformat().startswith(born):
+    patient = await _find_by_number(context, search.number.strip())
+    birth_date = None if patient is None else await context.birth_date(patient)
+    if patient is None or birth_date is None or not search.born.isoformat().startswith(birth_date):
         raise RouteError(NO_PATIENT(), 404, field="number")
     return await _describe(context, patient)
 
 
 async def register(context: Context, request: Request) -> Response:
-    """File a new Patient, and wait until it has an account. Repeating a registration returns the same patient."""
-    new: Registration = request.value
-    system, number = context.settings.record_number_system, new.number.strip()
+    """Import a new Patient, and wait until it has an account. Repeating a registration returns the same patient."""
+    registration: Registration = request.value
+    system, number = context.settings.record_number_system, registration.number.strip()
     if not system:
         raise NO_NUMBER_SYSTEM()
-    if (patient := await _by_number(context, number)) is None:
+    if (patient := await _find_by_number(context, number)) is None:
         resource = {
             "resourceType": "Patient",
             "id": f"new-{context.idempotency_key}",
             "identifier": [{"type": MEDICAL_RECORD, "system": system, "value": number}],
-            "name": [{"use": "official", "family": new.family, "given": [new.given]}],
-            "birthDate": new.born.isoformat(),
+            "name": [{"use": "official", "family": registration.family, "given": [registration.given]}],
+            "birthDate": registration.born.isoformat(),
         }
         (reference,) = await context.file(resource)
         patient = bytes.fromhex(reference.removeprefix("Patient/"))
     if not await RECORDING_POLL.poll(lambda: _is_recorded(context, patient)):
         raise RouteError(Refused("rpc.timeout", "the new patient is not on the ledger yet"), 503)
-    stored = (await context.names([patient])).get(patient), await context.birth_date(patient)
-    if stored != (f"{new.given} {new.family}", new.born.isoformat()):
+    stored_details = (await context.names([patient])).get(patient), await context.birth_date(patient)
+    if stored_details != (f"{registration.given} {registration.family}", registration.born.isoformat()):
         raise RouteError(NUMBER_TAKEN(), 409, field="number")
     return await _describe(context, patient)
 
@@ -144,7 +145,7 @@ async def register(context: Context, request: Request) -> Response:
 async def _is_recorded(context: Context, patient: bytes) -> bool:
     """Return whether the importer has finished with the patient's wallet, so that a claim cannot interrupt it."""
     rpc = context.session.rpc
-    if not [one async for one in events_of(rpc, RECORDED_EVENTS, patient)]:
+    if not [event async for event in events_of(rpc, RECORDED_EVENTS, patient)]:
         return False
     return bool(await CertifiedState(rpc).judge(lambda state: compartments_of(state, patient)))
 
@@ -152,9 +153,9 @@ async def _is_recorded(context: Context, patient: bytes) -> bool:
 async def is_new(session: Session, patient: bytes) -> bool:
     """Return whether an account was opened within NEW_ACCOUNT_MS, and has no record except the patient's details."""
     is_recent, record_count = False, 0
-    async for one in events_of(session.rpc, (OPENED_EVENT, ANCHORED_EVENT), patient):
-        if one.event.kind == OPENED_EVENT:
-            is_recent = await session.tip_ms() < one.event.time_ms + NEW_ACCOUNT_MS
+    async for logged_event in events_of(session.rpc, (OPENED_EVENT, ANCHORED_EVENT), patient):
+        if logged_event.event.kind == OPENED_EVENT:
+            is_recent = await session.tip_ms() < logged_event.event.time_ms + NEW_ACCOUNT_MS
         else:
             record_count += 1
         if record_count > 1 or not is_recent:

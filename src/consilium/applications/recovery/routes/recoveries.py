@@ -20,7 +20,7 @@ from consilium.client import BEFORE_ALL, Cursor, RefusedByLedger, events_of
 NUMBER_DIGITS: Final = 12
 REFUSED_PAUSE_MS: Final = 60 * 60 * 1000
 CERTIFIED_WITHIN_MS: Final = 10 * 60 * 1000
-"""State trails its events, so a patient without a visible proposal is dropped only after this time."""
+"""Certified state lags behind events, so a patient without a visible proposal is still watched for this long."""
 
 Key = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{64}\Z")]
 
@@ -42,7 +42,7 @@ class Approval(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Cancellation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The patient whose recovery the institution has started."""
+    """A request to cancel the recovery that this institution started for a patient."""
 
     patient: Id
 
@@ -70,55 +70,58 @@ class _Watch:
 
 
 def recovery_number(key: bytes) -> str:
-    """Return the digits by which the patient and an approver agree on a proposed key."""
+    """Derive a 12-digit number from a proposed key. The patient reads it out, so that an approver can check the key."""
     return f"{int.from_bytes(key[:8], 'big') % 10**NUMBER_DIGITS:0{NUMBER_DIGITS}d}"
 
 
 async def open_recoveries(context: JobContext) -> list[tuple[bytes, contract.Recovery]]:
     """Return the network's open proposals, each with its patient."""
     watch: _Watch = context.state.setdefault("recoveries", _Watch())
-    session, found = context.session, []
+    session, patient_proposals = context.session, []
     async with watch.lock:
-        async for one in events_of(session.rpc, [contract.PROPOSED.name], None, watch.after):
-            watch.after, watch.patients[one.event.subjects[0]] = one.cursor, one.event.time_ms
+        async for logged_event in events_of(session.rpc, [contract.PROPOSED.name], None, watch.after):
+            watch.after, watch.patients[logged_event.event.subjects[0]] = (
+                logged_event.cursor,
+                logged_event.event.time_ms,
+            )
         for patient, proposed_ms in list(watch.patients.items()):
             proposals = await client.proposals(session, patient)
-            found += [(patient, one) for one in proposals]
+            patient_proposals += [(patient, proposal) for proposal in proposals]
             if not proposals and proposed_ms + CERTIFIED_WITHIN_MS < await session.tip_ms():
                 del watch.patients[patient]
-    return found
+    return patient_proposals
 
 
 async def worklist(context: Context, request: Request) -> Response:
     """List the network's open recoveries."""
-    found, own = await open_recoveries(context), context.session.identity
-    shown = await context.visible({patient for patient, _ in found})
-    names = await context.names(shown)
+    patient_proposals, institution = await open_recoveries(context), context.session.identity
+    visible_patients = await context.visible({patient for patient, _ in patient_proposals})
+    names = await context.names(visible_patients)
     rows = [
         Row(
             patient=patient.hex(),
             name=names.get(patient, ""),
-            proposer=one.proposer.hex(),
-            proposer_name=context.institution_name(one.proposer),
-            proposed_ms=one.proposed_ms,
-            ready_ms=one.ready_ms,
-            is_ours=one.proposer == own,
-            is_approved=own in one.approved_by,
+            proposer=proposal.proposer.hex(),
+            proposer_name=context.institution_name(proposal.proposer),
+            proposed_ms=proposal.proposed_ms,
+            ready_ms=proposal.ready_ms,
+            is_ours=proposal.proposer == institution,
+            is_approved=institution in proposal.approved_by,
         )
-        for patient, one in found
-        if patient in shown
+        for patient, proposal in patient_proposals
+        if patient in visible_patients
     ]
-    return Response(rows, patients=sorted(shown))
+    return Response(rows, patients=sorted(visible_patients))
 
 
 async def start(context: Context, request: Request) -> Response:
     """Propose the new device's key. It has no effect until a second party approves it."""
-    given: Proposal = request.value
-    patient = await require_own_patient(context, given.patient)
+    body: Proposal = request.value
+    patient = await require_own_patient(context, body.patient)
     if await managed_session(context, patient) is not None:
         raise NOT_ENROLLED()
-    key, encryption_key, proof = map(bytes.fromhex, (given.key, given.encryption_key, given.proof))
-    if all(one.key != key for one in await client.proposals(context.session, patient)):
+    key, encryption_key, proof = map(bytes.fromhex, (body.key, body.encryption_key, body.proof))
+    if all(proposal.key != key for proposal in await client.proposals(context.session, patient)):
         await client.propose(context.session, contract.ProposeRecovery(patient, key, encryption_key, proof))
     return Response(patients=[patient])
 
@@ -127,34 +130,44 @@ async def approve(context: Context, request: Request) -> Response:
     """Approve the recovery whose number the patient has read out."""
     session, patient = context.session, bytes.fromhex(request.value.patient)
     number = "".join(filter(str.isdigit, request.value.number))
-    matching = [one for one in await client.proposals(session, patient) if recovery_number(one.key) == number]
-    if len(matching) != 1:
+    matching_proposals = [
+        proposal
+        for proposal in await client.proposals(session, patient)
+        if recovery_number(proposal.key) == number
+    ]
+    if len(matching_proposals) != 1:
         raise RouteError(WRONG_NUMBER(), 422, field="number")
-    if session.identity not in matching[0].approved_by:
-        await client.approve(session, patient, matching[0].key)
+    if session.identity not in matching_proposals[0].approved_by:
+        await client.approve(session, patient, matching_proposals[0].key)
     return Response(patients=[patient])
 
 
 async def cancel(context: Context, request: Request) -> Response:
     """Withdraw the institution's proposal, if it has one."""
     session, patient = context.session, bytes.fromhex(request.value.patient)
-    for one in await client.proposals(session, patient):
-        if one.proposer == session.identity:
-            await client.cancel(session, patient, one.key)
+    for proposal in await client.proposals(session, patient):
+        if proposal.proposer == session.identity:
+            await client.cancel(session, patient, proposal.key)
     return Response(patients=[patient])
 
 
 async def complete_due(context: JobContext) -> None:
     """Complete the recoveries that this institution has approved and whose waiting period has ended."""
     session = context.session
-    refused: dict[bytes, int] = context.state.get("refused", {})
-    refused = context.state["refused"] = {key: ms for key, ms in refused.items() if session.clock_ms < ms}
-    for patient, one in await open_recoveries(context):
-        if one.ready_ms is None or session.identity not in one.approved_by or one.key in refused:
+    retry_times: dict[bytes, int] = context.state.get("refused", {})
+    retry_times = context.state["refused"] = {
+        key: retry_ms for key, retry_ms in retry_times.items() if session.clock_ms < retry_ms
+    }
+    for patient, proposal in await open_recoveries(context):
+        if (
+            proposal.ready_ms is None
+            or session.identity not in proposal.approved_by
+            or proposal.key in retry_times
+        ):
             continue
-        if one.ready_ms <= await session.tip_ms():
+        if proposal.ready_ms <= await session.tip_ms():
             try:
-                await client.complete(session, patient, one.key)
+                await client.complete(session, patient, proposal.key)
             except RefusedByLedger:
-                # Another institution or a veto came first, an approver has lost its standing, or the patient has died.
-                refused[one.key] = session.clock_ms + REFUSED_PAUSE_MS
+                # Another institution or a veto came first, an approver no longer qualifies, or the patient has died.
+                retry_times[proposal.key] = session.clock_ms + REFUSED_PAUSE_MS

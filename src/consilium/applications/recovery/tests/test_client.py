@@ -56,7 +56,7 @@ async def test_a_new_wallet_learns_the_categories_from_the_former_one(
         assert all(after.class_of(one.compartment) == one.class_code for one in before.entries)
 
 
-async def test_a_live_key_says_no() -> None:
+async def test_the_patient_can_veto_a_recovery_with_a_valid_key() -> None:
     async with network() as care:
         guardians, fresh, _ = await proposed(care)
         key = fresh.signing.public
@@ -68,7 +68,7 @@ async def test_a_live_key_says_no() -> None:
         assert await code_of(late) != "ok"
 
 
-async def test_one_guardian_alone_recovers_nothing_and_a_stranger_proposes_nothing() -> None:
+async def test_one_guardian_cannot_complete_a_recovery_and_a_stranger_cannot_propose_one() -> None:
     async with network() as care:
         guardians, fresh, offer = await proposed(care)
         alone = client.complete(guardians[0], care.petra.identity, fresh.signing.public)
@@ -79,7 +79,7 @@ async def test_one_guardian_alone_recovers_nothing_and_a_stranger_proposes_nothi
         )
 
 
-async def test_what_can_still_be_completed_is_listed_however_long_the_network_waits(
+async def test_a_proposal_is_listed_until_its_lifetime_after_the_waiting_period_ends(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The time to complete is counted from the end of the waiting time, not from the proposal."""

@@ -50,7 +50,7 @@ def wallet_files(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         wallets.save(wallet, Path(f"{name}.wallet"), PASSPHRASE, Cost(1, 8 * 1024))
 
 
-def test_an_offer_goes_from_the_patient_to_a_guardian() -> None:
+def test_a_guardian_proposes_the_offer_file_and_malformed_files_are_rejected() -> None:
     node, patient = MemoryNode(guarded), PETRA.identity.hex()
     offered = node.run(app, "offer", "--patient", patient, "--wallet", "fresh.wallet", "--out", "petra.offer")
     assert (offered["patient"], offered["key"]) == (patient, FRESH.signing.public.hex())

@@ -34,11 +34,11 @@ def started(world: ContractHarness) -> ContractHarness:
 
 
 @pytest.mark.parametrize(("guardians", "needed"), [(1, 1), (2, 2), (3, 2), (4, 3), (8, 5)])
-def test_more_than_half(guardians: int, needed: int) -> None:
+def test_recovery_needs_approval_from_more_than_half_of_the_guardians(guardians: int, needed: int) -> None:
     assert contract.approvals_needed(guardians) == needed
 
 
-def test_a_new_key_speaks_after_the_waiting_time(world: ContractHarness) -> None:
+def test_the_new_key_replaces_the_old_one_after_the_waiting_period(world: ContractHarness) -> None:
     started(world)
     ready = world.time_ms + WAIT_MS
     world.time_ms = ready - 2 * w.STEP_MS
@@ -50,14 +50,14 @@ def test_a_new_key_speaks_after_the_waiting_time(world: ContractHarness) -> None
     assert world.refused(PAUL, cases.completing()) == "recovery.unknown"
 
 
-def test_one_of_three_is_too_few(world: ContractHarness) -> None:
+def test_one_approval_of_three_guardians_cannot_complete_a_recovery(world: ContractHarness) -> None:
     world.ok(PAUL, cases.proposing(world))
     assert world.refused(PAUL, cases.approving()) == "recovery.approved_already"
     world.time_ms += WAIT_MS
     assert world.refused(PAUL, cases.completing()) == "recovery.too_few_approvals"
 
 
-def test_any_live_key_of_the_patient_vetoes(world: ContractHarness) -> None:
+def test_any_valid_key_of_the_patient_can_veto_a_recovery(world: ContractHarness) -> None:
     second = w.actor("petra's second")
     digest = identity.addition_digest(chain_id=world.chain_id, identity=PETRA.id, key=second.key.public)
     world.ok(PETRA, identity.AddKey(second.key.public, second.key.sign(digest)))
@@ -69,7 +69,7 @@ def test_any_live_key_of_the_patient_vetoes(world: ContractHarness) -> None:
     assert world.refused(PAUL, cases.completing()) == "recovery.unknown"
 
 
-def test_a_veto_in_the_last_block_comes_first(world: ContractHarness) -> None:
+def test_a_veto_beats_a_completion_in_the_same_block(world: ContractHarness) -> None:
     started(world)
     world.time_ms += WAIT_MS
     completing = world.sign(PAUL, cases.completing())
@@ -89,14 +89,14 @@ def test_only_guardians_take_part_in_version_1(world: ContractHarness) -> None:
     assert world.refused(PAUL, cases.proposing(world)) == "recovery.not_a_guardian"
 
 
-def test_who_was_dismissed_does_not_count(world: ContractHarness) -> None:
+def test_a_dismissed_guardians_approval_does_not_count(world: ContractHarness) -> None:
     started(world)
     world.ok(PETRA, representation.Dismiss(PETRA.id, DAN.id))
     world.time_ms += WAIT_MS
     assert world.refused(PAUL, cases.completing()) == "recovery.too_few_approvals"
 
 
-def test_one_guardian_cannot_take_away_what_the_others_agreed_on(world: ContractHarness) -> None:
+def test_one_guardian_cannot_replace_a_proposal_that_others_approved(world: ContractHarness) -> None:
     started(world)
     ready = world.time_ms + WAIT_MS
     thief = w.actor("thief")
@@ -111,7 +111,7 @@ def test_one_guardian_cannot_take_away_what_the_others_agreed_on(world: Contract
     world.ok(PAUL, cases.completing())
 
 
-def test_who_proposes_the_same_key_approves_it(world: ContractHarness) -> None:
+def test_proposing_an_already_proposed_key_counts_as_an_approval(world: ContractHarness) -> None:
     world.ok(PAUL, cases.proposing(world))
     world.ok(DAN, cases.proposing(world))
     (kept,) = contract.open_proposals(world.state, PETRA.id, world.time_ms)
@@ -126,7 +126,9 @@ def test_a_proposal_that_is_not_approved_lapses(world: ContractHarness) -> None:
     assert world.refused(DAN, cases.approving()) == "recovery.unknown"
 
 
-def test_a_network_may_wait_longer_than_a_proposal_lasts(world: ContractHarness) -> None:
+def test_recovery_completes_when_the_waiting_period_exceeds_the_proposal_lifetime(
+    world: ContractHarness,
+) -> None:
     settled = settings.with_veto_period(contract.LIFETIME_MS + 1)
     world.state.values[settings.SETTINGS.key()] = codec.encode(settled)
     started(world)
@@ -134,7 +136,7 @@ def test_a_network_may_wait_longer_than_a_proposal_lasts(world: ContractHarness)
     world.ok(DORA, cases.completing())
 
 
-def test_a_proposal_lapses(world: ContractHarness) -> None:
+def test_an_approved_proposal_expires_if_it_is_not_completed(world: ContractHarness) -> None:
     started(world)
     world.time_ms += WAIT_MS + contract.LIFETIME_MS
     assert world.refused(PAUL, cases.completing()) == "recovery.unknown"
@@ -142,12 +144,14 @@ def test_a_proposal_lapses(world: ContractHarness) -> None:
     world.ok(PAUL, cases.proposing(world))
 
 
-def test_a_key_that_did_not_sign_is_not_proposed(world: ContractHarness) -> None:
+def test_a_proposal_with_an_invalid_proof_of_possession_is_rejected(world: ContractHarness) -> None:
     body = msgspec.structs.replace(cases.proposing(world), encryption_key=bytes(32))
     assert world.refused(PAUL, body) == "identity.bad_proof"
 
 
-def test_a_take_over_ends_it(world: ContractHarness) -> None:
+def test_guardians_cannot_complete_a_recovery_after_the_patient_claims_the_account(
+    world: ContractHarness,
+) -> None:
     started(world)
     own = w.actor("petra's own")
     world.ok(PETRA, care.taking_over(world, fresh=own))
@@ -155,7 +159,7 @@ def test_a_take_over_ends_it(world: ContractHarness) -> None:
     assert world.refused(PAUL, cases.completing()) == "recovery.not_a_guardian"
 
 
-def test_an_employer_does_not_become_the_patient_by_its_employees_guardianship() -> None:
+def test_an_employers_session_key_cannot_act_for_an_employee_who_is_a_guardian() -> None:
     world = ContractHarness().populate()
     shift = w.actor("a session key")
     world.ok(PETRA, care.appointing(DORA))

@@ -145,7 +145,7 @@ def test_only_the_patient_replaces_the_category_commitments(world):
     assert [records.COMPARTMENTS.get(world.state, one).class_commitment for one in ids] == commitments
 
 
-def test_the_managing_hospital_has_no_other_way_to_a_key_or_a_guardian(world):
+def test_the_managing_hospital_cannot_claim_the_account_or_appoint_a_guardian_alone(world):
     assert world.refused(NORTH, care.taking_over(world)) == "records.not_yours"
     appointment = care.appointing(PAUL)
     assert world.refused(NORTH, appointment) == "attestation.missing"

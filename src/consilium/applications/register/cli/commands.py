@@ -54,8 +54,8 @@ CodeOption = Annotated[
 ]
 
 
-def _files(paths: list[Path]) -> list[bytes]:
-    return [read_given(one, readers.FILE_BYTES_MAX) for one in paths]
+def _read_files(paths: list[Path]) -> list[bytes]:
+    return [read_given(path, readers.FILE_BYTES_MAX) for path in paths]
 
 
 # --- readers ----------------------------------------------------------------------------------------------------------
@@ -75,8 +75,12 @@ async def show(session: Session, trial: TrialArgument) -> Answer:
     The output says whether it was registered before it started and whether its primary outcome changed. If several
     trials match, they are listed.
     """
-    found = await parsers.trials(session.rpc, trial)
-    return output.shown(found) if len(found) == 1 or number_of(trial) else output.listed(found)
+    histories = await parsers.trials(session.rpc, trial)
+    return (
+        output.format_details(histories)
+        if len(histories) == 1 or number_of(trial)
+        else output.format_search_results(histories)
+    )
 
 
 @app.command(
@@ -98,7 +102,7 @@ async def find(
     ] = None,
 ) -> Answer:
     """Find trials whose current registration contains all the given words."""
-    return output.listed(await client.find(session.rpc, " ".join(text or ())))
+    return output.format_search_results(await client.find(session.rpc, " ".join(text or ())))
 
 
 @app.command(
@@ -123,8 +127,8 @@ async def compare(
     ] = None,
 ) -> Answer:
     """Show the changes between versions, with the old and new text."""
-    known = await parsers.trial(session.rpc, trial)
-    return output.compared(known, parsers.steps(known, first, last))
+    history = await parsers.trial(session.rpc, trial)
+    return output.format_changes(history, parsers.steps(history, first, last))
 
 
 @app.command(
@@ -140,21 +144,26 @@ async def check(
 ) -> Answer:
     """Check whether, and when, a file was published or committed to for a trial. Exits with 1 if it was not."""
     content = read_given(file, readers.FILE_BYTES_MAX)
-    known = await parsers.trial(session.rpc, trial)
-    found = [known.said(number) for number in commitments.versions_of(known, content, code)]
-    value = {
-        "trial": known.id.hex(),
-        "versions": [{"version": one.number, "said_ms": one.version.said_ms} for one in found],
+    history = await parsers.trial(session.rpc, trial)
+    matching_versions = [history.said(number) for number in commitments.versions_of(history, content, code)]
+    answer_json = {
+        "trial": history.id.hex(),
+        "versions": [
+            {"version": details.number, "said_ms": details.version.said_ms} for details in matching_versions
+        ],
     }
-    if not found:
+    if not matching_versions:
         hint = (
             "" if code else " If it is not published yet, ask its owner for the verification code (`--code`)."
         )
         return Answer(
-            value, f"{file} does not exactly match any version of this trial.{hint}", ExitStatus.REFUSED
+            answer_json, f"{file} does not exactly match any version of this trial.{hint}", ExitStatus.REFUSED
         )
-    told = [f"version {one.number}, recorded on {when(one.version.said_ms)}" for one in found]
-    return Answer(value, f"{file} is {'; and '.join(told)}.")
+    descriptions = [
+        f"version {details.number}, recorded on {when(details.version.said_ms)}"
+        for details in matching_versions
+    ]
+    return Answer(answer_json, f"{file} is {'; and '.join(descriptions)}.")
 
 
 @app.command(
@@ -173,31 +182,39 @@ async def export(
         Form,
         option(
             "--form",
-            "ctgov: as it was published, for a registration ClinicalTrials.gov's JSON; xml: its older XML; "
+            "ctgov: the file as published (ClinicalTrials.gov JSON for registrations); xml: its older XML; "
             "tables: AACT's; r4, r5: FHIR.",
         ),
     ] = "ctgov",
     version: Annotated[
-        int | None, option("--version", "Which version.", min=1, show_default="the current registration")
+        int | None,
+        option("--version", "The version to export.", min=1, show_default="the current registration"),
     ] = None,
 ) -> Answer:
     """Export a version of a registration, or a published protocol, to a file.
 
     The `tables` format writes two files whose names start with yours.
     """
-    known = await parsers.trial(session.rpc, trial)
-    said = known.said(version or (known.facts.current if known.facts else 1))
-    whole = next((one.registration for one in known.heard if one.version == said.number), None)
-    if form == "ctgov" and (version is not None or whole == said.registration):
-        files = {"": await client.read(session.rpc, said)}
-    elif whole is not None:
-        files = readers.written([whole], form)
+    history = await parsers.trial(session.rpc, trial)
+    details = history.said(version or (history.facts.current if history.facts else 1))
+    merged_registration = next(
+        (
+            recorded_registration.registration
+            for recorded_registration in history.heard
+            if recorded_registration.version == details.number
+        ),
+        None,
+    )
+    if form == "ctgov" and (version is not None or merged_registration == details.registration):
+        files = {"": await client.read(session.rpc, details)}
+    elif merged_registration is not None:
+        files = readers.written([merged_registration], form)
     else:
-        raise contract.UNKNOWN(f"version {said.number} is not a readable registration")
-    paths = [out if len(files) == 1 else free_path(f"{out}{ending}") for ending in files]
+        raise contract.UNKNOWN(f"version {details.number} is not a readable registration")
+    paths = [out if len(files) == 1 else free_path(f"{out}{suffix}") for suffix in files]
     for path, raw in zip(paths, files.values(), strict=True):
         write_new(path, raw)
-    return Answer({"files": [str(one) for one in paths]}, f"written: {', '.join(map(str, paths))}")
+    return Answer({"files": [str(path) for path in paths]}, f"written: {', '.join(map(str, paths))}")
 
 
 @app.command(
@@ -212,16 +229,23 @@ async def receipt(
 
     Anyone can check it offline with `consilium receipt verify`.
     """
-    known = await parsers.trial(session.rpc, trial)
-    said = known.said(version).version
-    key = contract.VERSIONS.key(known.id, contract.place_of(version))
-    raw = await session.rpc.state_receipt(key)
-    verify_receipt(raw, session.genesis, None)
-    write_new(out, raw)
-    file = "" if said.file is None else said.file.hex()
-    value = {"file": str(out), "trial": known.id.hex(), "version": version, "sha256": file or None}
-    told = f", of a file with the SHA-256 {file}" if file else ", which is not published yet"
-    return Answer(value, f"{out} proves version {version}, recorded {when(said.said_ms)}{told}")
+    history = await parsers.trial(session.rpc, trial)
+    trial_version = history.said(version).version
+    key = contract.VERSIONS.key(history.id, contract.place_of(version))
+    receipt_bytes = await session.rpc.state_receipt(key)
+    verify_receipt(receipt_bytes, session.genesis, None)
+    write_new(out, receipt_bytes)
+    file_hash = "" if trial_version.file is None else trial_version.file.hex()
+    answer_json = {
+        "file": str(out),
+        "trial": history.id.hex(),
+        "version": version,
+        "sha256": file_hash or None,
+    }
+    file_note = f", of a file with the SHA-256 {file_hash}" if file_hash else ", which is not published yet"
+    return Answer(
+        answer_json, f"{out} proves version {version}, recorded {when(trial_version.said_ms)}{file_note}"
+    )
 
 
 # --- trial owners -----------------------------------------------------------------------------------------------------
@@ -269,9 +293,9 @@ def draft(
     ] = None,
 ) -> Answer:
     """Draft a registration file from options or another file. Review it, because entries are permanent."""
-    base = readers.read([read_given(source, readers.FILE_BYTES_MAX)])[0] if source else None
+    base_registration = readers.read([read_given(source, readers.FILE_BYTES_MAX)])[0] if source else None
     today = dates.day_of(wall_ms())
-    answers = {
+    values_by_path = {
         "identificationModule.briefTitle": title,
         "identificationModule.orgStudyIdInfo": number and {"id": number},
         "sponsorCollaboratorsModule.leadSponsor": sponsor and {"name": sponsor},
@@ -283,9 +307,9 @@ def draft(
         "outcomesModule.primaryOutcomes": parsers.outcomes(outcome or ()),
         "outcomesModule.secondaryOutcomes": parsers.outcomes(secondary or ()),
     }
-    made = parsers.draft(base, answers, today)
-    registration.require_complete(made)
-    write_new(out, registration.written(made))
+    new_registration = parsers.draft(base_registration, values_by_path, today)
+    registration.require_complete(new_registration)
+    write_new(out, registration.to_json(new_registration))
     return Answer({"file": str(out)}, f"{out}: review it, then run `consilium register enter {out}`")
 
 
@@ -311,8 +335,10 @@ async def enter(
 
     Publication is permanent and cannot be withdrawn.
     """
-    found = readers.read(_files(files), [str(one) for one in files])
-    return output.taken(list(zip(found, await client.enter(session, found), strict=True)))
+    registrations = readers.read(_read_files(files), [str(path) for path in files])
+    return output.format_submissions(
+        list(zip(registrations, await client.enter(session, registrations), strict=True))
+    )
 
 
 @app.command(
@@ -328,9 +354,9 @@ async def amend(
         content, media_type = read_given(file, readers.FILE_BYTES_MAX), client.JSON
     else:
         content, media_type = parsers.paper(file)
-    known = await parsers.trial(session.rpc, trial, session.identity)
-    done = await client.amend(session, known.id, paper, content, media_type)
-    return _version(known.id, done, f"{output.PAPERS[paper]} published")
+    history = await parsers.trial(session.rpc, trial, session.identity)
+    submission = await client.amend(session, history.id, paper, content, media_type)
+    return _version_answer(history.id, submission, f"{output.PAPERS[paper]} published")
 
 
 @app.command(
@@ -353,19 +379,19 @@ async def commit(
 
     Keep the file unchanged. Give the printed code, with the file, to reviewers such as the ethics committee.
     """
-    content = _to_open_later(file, paper)
-    known = None if trial is None else await parsers.trial(session.rpc, trial, session.identity)
-    done = await client.commit(session, paper, content, known.id if known else None)
-    value = {
-        "trial": done.trial.hex(),
-        "version": done.version,
-        "code": done.code.hex(),
-        "is_new": done.is_new,
+    content = _read_for_commitment(file, paper)
+    history = None if trial is None else await parsers.trial(session.rpc, trial, session.identity)
+    commitment = await client.commit(session, paper, content, history.id if history else None)
+    answer_json = {
+        "trial": commitment.trial.hex(),
+        "version": commitment.version,
+        "code": commitment.code.hex(),
+        "is_new": commitment.is_new,
     }
-    told = "committed" if done.is_new else "known already"
+    status_text = "committed" if commitment.is_new else "known already"
     return Answer(
-        value,
-        f"{file}: {told}, as version {done.version} of trial {done.trial.hex()}\ncode: {done.code.hex()}",
+        answer_json,
+        f"{file}: {status_text}, as version {commitment.version} of trial {commitment.trial.hex()}\ncode: {commitment.code.hex()}",
     )
 
 
@@ -379,16 +405,18 @@ async def open_(
 ) -> Answer:
     """Publish a file that you committed to earlier. Readers see the date of the commitment."""
     content, media_type = parsers.paper(file)
-    known = await parsers.trial(session.rpc, trial, session.identity)
-    own = code or commitments.code_of(session.wallet, known.id, content)
-    numbers = commitments.versions_of(known, content, own)
-    if not numbers:
-        raise contract.OTHER_FILE(f"{file} is not a version of {known.id.hex()}")
-    done = await client.open(session, known.id, numbers[0], content, media_type, own)
-    since = when(known.said(numbers[0]).version.said_ms)
+    history = await parsers.trial(session.rpc, trial, session.identity)
+    verification_code = code or commitments.code_of(session.wallet, history.id, content)
+    version_numbers = commitments.versions_of(history, content, verification_code)
+    if not version_numbers:
+        raise contract.OTHER_FILE(f"{file} is not a version of {history.id.hex()}")
+    transaction = await client.open(
+        session, history.id, version_numbers[0], content, media_type, verification_code
+    )
+    commitment_time = when(history.said(version_numbers[0]).version.said_ms)
     return Answer(
-        {"trial": known.id.hex(), "version": numbers[0], **committed(done)},
-        f"{file}: version {numbers[0]} is now public, with its commitment of {since}",
+        {"trial": history.id.hex(), "version": version_numbers[0], **committed(transaction)},
+        f"{file}: version {version_numbers[0]} is now public, with its commitment of {commitment_time}",
     )
 
 
@@ -422,48 +450,55 @@ async def approve(
     code: CodeOption = None,
 ) -> Answer:
     """Publicly record that this institution, as an ethics committee, approved a version of a trial."""
-    known = await parsers.trial(session.rpc, trial)
-    said = known.said(version)
+    history = await parsers.trial(session.rpc, trial)
+    details = history.said(version)
     if file is not None:
-        if version not in commitments.versions_of(known, read_given(file, readers.FILE_BYTES_MAX), code):
+        if version not in commitments.versions_of(history, read_given(file, readers.FILE_BYTES_MAX), code):
             raise contract.OTHER_FILE(f"{file} is not version {version}")
-    elif said.is_closed:
-        raise UNREAD(f"version {version}, {output.PAPERS[said.version.paper]}")
+    elif details.is_closed:
+        raise UNREAD(f"version {version}, {output.PAPERS[details.version.paper]}")
     day = from_day.date() if from_day else dates.day_of(session.clock_ms)
-    done = await client.approve(session, known.id, version, day)
-    value = {"trial": known.id.hex(), "version": version, "from_day": day.isoformat(), **committed(done)}
-    told = f"version {version} of {_named(known)}, entered by {known.trial.owner.hex()}: approved from {day}"
-    return Answer(value, told)
+    transaction = await client.approve(session, history.id, version, day)
+    answer_json = {
+        "trial": history.id.hex(),
+        "version": version,
+        "from_day": day.isoformat(),
+        **committed(transaction),
+    }
+    message = f"version {version} of {_trial_label(history)}, entered by {history.trial.owner.hex()}: approved from {day}"
+    return Answer(answer_json, message)
 
 
 @app.command("revoke", epilog=example("consilium register revoke NCT04523987 1 --node demo/node-1"))
 @signed(by=institution)
 async def revoke(session: Session, trial: TrialArgument, version: VersionArgument) -> Answer:
     """Revoke this institution's approval from now on. The history still shows it."""
-    known = await parsers.trial(session.rpc, trial)
-    done = await client.revoke(session, known.id, version)
-    value = {"trial": known.id.hex(), "version": version, **committed(done)}
-    return Answer(value, f"version {version} of {_named(known)}: this institution's approval is revoked")
+    history = await parsers.trial(session.rpc, trial)
+    transaction = await client.revoke(session, history.id, version)
+    answer_json = {"trial": history.id.hex(), "version": version, **committed(transaction)}
+    return Answer(
+        answer_json, f"version {version} of {_trial_label(history)}: this institution's approval is revoked"
+    )
 
 
-def _named(known: TrialHistory) -> str:
-    return known.trial.numbers[0] if known.trial.numbers else known.id.hex()
+def _trial_label(history: TrialHistory) -> str:
+    return history.trial.numbers[0] if history.trial.numbers else history.id.hex()
 
 
-def _to_open_later(file: Path, paper: Paper) -> bytes:
+def _read_for_commitment(file: Path, paper: Paper) -> bytes:
     """Read a file exactly as it will later be published.
 
     Raises:
         Refused: `register.not_in_form` if a registration is not in the canonical form that `draft` writes.
     """
     content, _ = parsers.paper(file)
-    if paper == "registration" and registration.written(readers.read_published(content)) != content:
+    if paper == "registration" and registration.to_json(readers.read_published(content)) != content:
         raise NOT_IN_FORM(str(file))
     return content
 
 
-def _version(trial: bytes, done: Taken, told: str) -> Answer:
-    value = {"trial": trial.hex(), "version": done.version, "is_new": done.is_new}
-    if not done.is_new:
-        return Answer(value, f"known already: version {done.version} of trial {trial.hex()}")
-    return Answer(value, f"{told}, as version {done.version} of trial {trial.hex()}")
+def _version_answer(trial: bytes, submission: Taken, action_text: str) -> Answer:
+    answer_json = {"trial": trial.hex(), "version": submission.version, "is_new": submission.is_new}
+    if not submission.is_new:
+        return Answer(answer_json, f"known already: version {submission.version} of trial {trial.hex()}")
+    return Answer(answer_json, f"{action_text}, as version {submission.version} of trial {trial.hex()}")

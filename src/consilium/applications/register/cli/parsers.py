@@ -32,10 +32,10 @@ STATUS: Final = "statusModule"
 
 async def trials(source: Source, text: str) -> list[TrialHistory]:
     """Return the trials that match a number, an id prefix or words. Raises `register.unknown` if there are none."""
-    found = await find(source, text)
-    if not found:
+    histories = await find(source, text)
+    if not histories:
         raise contract.UNKNOWN(repr(text[:100]))
-    return found
+    return histories
 
 
 async def trial(source: Source, text: str, owner: bytes | None = None) -> TrialHistory:
@@ -47,14 +47,16 @@ async def trial(source: Source, text: str, owner: bytes | None = None) -> TrialH
     Raises:
         Refused: `register.unknown` or `cli.ambiguous`.
     """
-    found = await trials(source, text)
-    found = [one for one in found if one.trial.owner == owner] or found
-    if len({one.trial.owner for one in found}) == 1:
-        found = [one for one in found if one.trial.numbers[:1] == [number_of(text)]] or found
-    if len(found) > 1:
-        named = ", ".join(one.id.hex() for one in found[:5])
-        raise Refused("cli.ambiguous", f"{text[:100]!r} matches {len(found)} trials: {named}")
-    return found[0]
+    histories = await trials(source, text)
+    histories = [history for history in histories if history.trial.owner == owner] or histories
+    if len({history.trial.owner for history in histories}) == 1:
+        histories = [
+            history for history in histories if history.trial.numbers[:1] == [number_of(text)]
+        ] or histories
+    if len(histories) > 1:
+        trial_ids_text = ", ".join(history.id.hex() for history in histories[:5])
+        raise Refused("cli.ambiguous", f"{text[:100]!r} matches {len(histories)} trials: {trial_ids_text}")
+    return histories[0]
 
 
 def paper(path: Path) -> tuple[bytes, MediaType]:
@@ -65,28 +67,30 @@ def paper(path: Path) -> tuple[bytes, MediaType]:
     return read_given(path, DOCUMENT_BYTES_MAX), media_type
 
 
-def draft(base: Registration | None, answers: Mapping[str, Any], today: date) -> Registration:
+def draft(base: Registration | None, values_by_path: Mapping[str, Any], today: date) -> Registration:
     """Build a registration dated today from values keyed by field path, with defaults from `base`.
 
     Raises:
         Refused: `register.bad_member`.
     """
-    value: dict[str, Any] = msgspec.to_builtins(base or Registration())
-    said = {path: answer for path, answer in answers.items() if answer not in (None, [], ())}
+    registration_json: dict[str, Any] = msgspec.to_builtins(base or Registration())
+    stated_values = {
+        path: field_value for path, field_value in values_by_path.items() if field_value not in (None, [], ())
+    }
     if base is None:
-        said.setdefault(f"{STATUS}.overallStatus", "NOT_YET_RECRUITING")
-    for path, answer in {**said, f"{STATUS}.lastUpdateSubmitDate": today.isoformat()}.items():
-        *parents, last = path.split(".")
-        place = value.setdefault("protocolSection", {})
+        stated_values.setdefault(f"{STATUS}.overallStatus", "NOT_YET_RECRUITING")
+    for path, field_value in {**stated_values, f"{STATUS}.lastUpdateSubmitDate": today.isoformat()}.items():
+        *parents, field_name = path.split(".")
+        section = registration_json.setdefault("protocolSection", {})
         for parent in parents:
-            place = place.setdefault(parent, {})
-        place[last] = answer
-    return registration.build_registration(value)
+            section = section.setdefault(parent, {})
+        section[field_name] = field_value
+    return registration.build_registration(registration_json)
 
 
 def outcomes(texts: Sequence[str]) -> list[dict[str, str]]:
     """Parse outcomes of the form `measure; time frame`."""
-    parts = [one.partition(";") for one in texts]
+    parts = [outcome_text.partition(";") for outcome_text in texts]
     return [{"measure": measure.strip(), "timeFrame": when.strip()} for measure, _, when in parts]
 
 
@@ -94,21 +98,29 @@ def expected(text: str | None, today: date) -> dict[str, str] | None:
     """Build a date structure for a day or month, marked as estimated unless it has passed."""
     if text is None:
         return None
-    meant = dates.span(text)
-    kind = registration.ESTIMATED if meant is None or meant.last > today else registration.ACTUAL
+    date_span = dates.span(text)
+    kind = registration.ESTIMATED if date_span is None or date_span.last > today else registration.ACTUAL
     return {"date": text, "type": kind}
 
 
-def steps(known: TrialHistory, first: int | None, last: int | None) -> Sequence[Step]:
+def steps(history: TrialHistory, from_version: int | None, to_version: int | None) -> Sequence[Step]:
     """Return the changes in each version, or between two given versions. Raises `register.unknown`."""
-    found = known.facts
-    if found is None:
+    trial_facts = history.facts
+    if trial_facts is None:
         raise contract.UNKNOWN("the trial has no readable registration")
-    if first is None and last is None:
-        return found.steps
-    heard = {one.version: one for one in known.heard}
-    before, after = first or known.heard[0].version, last or found.current
-    missing = next((one for one in (before, after) if one not in heard), None)
-    if missing is not None:
-        raise contract.UNKNOWN(f"version {missing} is not a readable registration")
-    return [facts.step(heard[before], heard[after])]
+    if from_version is None and to_version is None:
+        return trial_facts.steps
+    registrations_by_version = {
+        recorded_registration.version: recorded_registration for recorded_registration in history.heard
+    }
+    earlier_version, later_version = (
+        from_version or history.heard[0].version,
+        to_version or trial_facts.current,
+    )
+    missing_version = next(
+        (version for version in (earlier_version, later_version) if version not in registrations_by_version),
+        None,
+    )
+    if missing_version is not None:
+        raise contract.UNKNOWN(f"version {missing_version} is not a readable registration")
+    return [facts.step(registrations_by_version[earlier_version], registrations_by_version[later_version])]

@@ -1,9 +1,9 @@
 """Client functions for the trial registry: operations and public queries.
 
-    (taken,) = await client.enter(session, readers.read([raw]))  # a new trial or a new version
-    closed = await client.commit(session, "protocol", pdf, taken.trial)
-    for known in await client.find(session.rpc, "NCT04523987"):
-        print(known.facts)
+    (result,) = await client.enter(session, readers.read([raw]))  # a new trial or a new version
+    commitment = await client.commit(session, "protocol", pdf, result.trial)
+    for history in await client.find(session.rpc, "NCT04523987"):
+        print(history.facts)
 
 Submitting a registration or file is idempotent, so an interrupted call can be repeated.
 """
@@ -19,7 +19,7 @@ from consilium.appkit import CONFLICT
 from consilium.applications.register import contract
 from consilium.applications.register.client import commitments, matching, queries
 from consilium.applications.register.client.matching import VersionAssignment
-from consilium.applications.register.client.publishing import TOGETHER_BYTES_MAX, VersionAllocator, submit
+from consilium.applications.register.client.publishing import BATCH_BYTES_MAX, VersionAllocator, submit
 from consilium.applications.register.client.queries import find as find, look as look, read as read
 from consilium.applications.register.contract import Paper
 from consilium.applications.register.errors import BAD_FILE
@@ -30,7 +30,7 @@ from consilium.client import Committed, RefusedByLedger, Session, registry
 from consilium.contracts.api import MediaType
 from consilium.ledger.api import Operation, Refused
 
-TOGETHER_MAX: Final = 12
+REGISTRATIONS_PER_BATCH: Final = 12
 """The maximum number of registrations in one transaction."""
 CONFLICT_CODES: Final = frozenset({"documents.not_newer", "register.not_next"})
 """The error codes for a conflict with a concurrent submission by the same institution."""
@@ -92,10 +92,10 @@ async def enter(
     Returns:
         One result for each registration, in order. A rejected one has its error in `refusal`.
     """
-    taken: list[Taken] = []
-    for group in _groups(registrations):
-        taken += await _enter_together(session, group, trial)
-    return taken
+    submissions: list[Taken] = []
+    for batch in _batches(registrations):
+        submissions += await _enter_batch(session, batch, trial)
+    return submissions
 
 
 async def amend(session: Session, trial: bytes, paper: Paper, content: bytes, media_type: MediaType) -> Taken:
@@ -117,10 +117,10 @@ async def amend(session: Session, trial: bytes, paper: Paper, content: bytes, me
         return await _amend_registration(session, trial, content)
 
     async def attempt() -> Taken:
-        (known,) = await look(session.rpc, [trial])
-        if same := commitments.versions_of(known, content):
-            return Taken(trial, same[0])
-        version = known.trial.versions + 1
+        (history,) = await look(session.rpc, [trial])
+        if matching_versions := commitments.versions_of(history, content):
+            return Taken(trial, matching_versions[0])
+        version = history.trial.versions + 1
         operations = await _version_operations(
             VersionAllocator(session), trial, version, paper, content, media_type=media_type
         )
@@ -146,20 +146,24 @@ async def commit(session: Session, paper: Paper, content: bytes, trial: bytes | 
         Refused: `register.*`, `identity.not_an_institution`, and as `Session.submit`.
     """
     operations: list[Operation] = []
-    versions = 0
-    own = trial or commitments.new_trial(session.wallet, session.identity, content)
-    code = commitments.code_of(session.wallet, own, content)
-    (entry,) = await queries.entries(session.rpc, contract.TRIALS, [(own,)])
-    if entry is not None or trial is not None:
-        (known,) = await look(session.rpc, [own])
-        if same := commitments.versions_of(known, content, code):
-            return Closed(own, same[0], code, None)
-        versions = known.trial.versions
+    version_count = 0
+    trial_id = trial or commitments.new_trial(session.wallet, session.identity, content)
+    code = commitments.code_of(session.wallet, trial_id, content)
+    (trial_state,) = await queries.entries(session.rpc, contract.TRIALS, [(trial_id,)])
+    if trial_state is not None or trial is not None:
+        (history,) = await look(session.rpc, [trial_id])
+        if matching_versions := commitments.versions_of(history, content, code):
+            return Closed(trial_id, matching_versions[0], code, None)
+        version_count = history.trial.versions
     else:
-        operations.append(registry.operation("register.enter", contract.Enter(own, [])))
-    body = contract.Commit(own, versions + 1, paper, commitments.commitment(own, code, content))
-    done = await session.submit([*operations, registry.operation("register.commit", body)], certified=True)
-    return Closed(own, versions + 1, code, done)
+        operations.append(registry.operation("register.enter", contract.Enter(trial_id, [])))
+    body = contract.Commit(
+        trial_id, version_count + 1, paper, commitments.commitment(trial_id, code, content)
+    )
+    transaction = await session.submit(
+        [*operations, registry.operation("register.commit", body)], certified=True
+    )
+    return Closed(trial_id, version_count + 1, code, transaction)
 
 
 async def open(
@@ -185,20 +189,24 @@ async def open(
     Raises:
         Refused: `register.other_file` before anything is sent, other `register.*` codes, or `documents.*`.
     """
-    (known,) = await look(session.rpc, [trial])
-    said = known.said(version)
-    if not said.is_closed:
+    (history,) = await look(session.rpc, [trial])
+    details = history.said(version)
+    if not details.is_closed:
         raise contract.OPEN_ALREADY(f"version {version}")
     code = code or commitments.code_of(session.wallet, trial, content)
-    if commitments.commitment(trial, code, content) != said.version.commitment:
+    if commitments.commitment(trial, code, content) != details.version.commitment:
         raise contract.OTHER_FILE(f"version {version}")
-    digest, operations = await VersionAllocator(session).publish(content, said.version.paper, media_type)
+    digest, operations = await VersionAllocator(session).publish(content, details.version.paper, media_type)
     operations.append(
         registry.operation("register.open", contract.Open(trial, version, digest, commitments.salt_of(code)))
     )
-    found = queries.registration_of(content) if said.version.paper == "registration" else None
-    if found and (numbers := matching.added(known.trial.numbers, found)):
-        operations.append(registry.operation("register.enter", contract.Enter(trial, numbers)))
+    parsed_registration = (
+        queries.registration_of(content) if details.version.paper == "registration" else None
+    )
+    if parsed_registration and (
+        new_numbers := matching.missing_numbers(history.trial.numbers, parsed_registration)
+    ):
+        operations.append(registry.operation("register.enter", contract.Enter(trial, new_numbers)))
     return await submit(session, operations)
 
 
@@ -242,81 +250,102 @@ async def revoke(session: Session, trial: bytes, version: int) -> Committed:
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-def _groups(registrations: Iterable[Registration]) -> Iterator[list[Registration]]:
+def _batches(registrations: Iterable[Registration]) -> Iterator[list[Registration]]:
     """Split registrations into batches that each fit in one transaction."""
-    group: list[Registration] = []
-    size = 0
-    for one in registrations:
-        added = len(registration.written(one))
-        if group and (len(group) == TOGETHER_MAX or size + added > TOGETHER_BYTES_MAX):
-            yield group
-            group, size = [], 0
-        group.append(one)
-        size += added
-    if group:
-        yield group
+    batch: list[Registration] = []
+    batch_bytes = 0
+    for trial_registration in registrations:
+        registration_bytes = len(registration.to_json(trial_registration))
+        if batch and (
+            len(batch) == REGISTRATIONS_PER_BATCH or batch_bytes + registration_bytes > BATCH_BYTES_MAX
+        ):
+            yield batch
+            batch, batch_bytes = [], 0
+        batch.append(trial_registration)
+        batch_bytes += registration_bytes
+    if batch:
+        yield batch
 
 
 async def _amend_registration(session: Session, trial: bytes, content: bytes) -> Taken:
-    found = readers.read([content])
-    if len(found) != 1:
-        raise BAD_FILE(f"the file has {len(found)} registrations, but a version must have exactly one")
-    (taken,) = await enter(session, found, trial)
-    if taken.refusal is not None:
-        raise taken.refusal
-    return taken
+    registrations = readers.read([content])
+    if len(registrations) != 1:
+        raise BAD_FILE(
+            f"the file has {len(registrations)} registrations, but a version must have exactly one"
+        )
+    (submission,) = await enter(session, registrations, trial)
+    if submission.refusal is not None:
+        raise submission.refusal
+    return submission
 
 
-async def _enter_together(
-    session: Session, group: Sequence[Registration], trial: bytes | None
-) -> list[Taken]:
+async def _enter_batch(session: Session, batch: Sequence[Registration], trial: bytes | None) -> list[Taken]:
     """Submit registrations in one transaction, and retry them individually if it is rejected."""
 
     async def attempt() -> list[Taken]:
-        places = await matching.places(session.rpc, session.identity, group, trial)
-        desk = VersionAllocator(session)
-        found: list[VersionAssignment | Refused] = []
+        matcher = await matching.load_matcher(session.rpc, session.identity, batch, trial)
+        allocator = VersionAllocator(session)
+        assignments: list[VersionAssignment | Refused] = []
         operations: list[Operation] = []
-        for one in group:
+        for trial_registration in batch:
             try:
-                registration.require_complete(one)
+                registration.require_complete(trial_registration)
             except Refused as refusal:
-                found.append(refusal)
+                assignments.append(refusal)
                 continue
-            place = places.take(one, trial)
-            found.append(place)
-            operations += await _entered(desk, place, one) if place.is_new else []
-        done = await submit(session, operations) if operations else None
-        return [_taken(one, done) for one in found]
+            assignment = matcher.assign(trial_registration, trial)
+            assignments.append(assignment)
+            operations += (
+                await _entry_operations(allocator, assignment, trial_registration)
+                if assignment.is_new
+                else []
+            )
+        transaction = await submit(session, operations) if operations else None
+        return [_submission_result(assignment, transaction) for assignment in assignments]
 
     try:
-        return await (CONFLICT.call(attempt, *CONFLICT_CODES) if len(group) == 1 else attempt())
+        return await (CONFLICT.call(attempt, *CONFLICT_CODES) if len(batch) == 1 else attempt())
     except RefusedByLedger as refusal:
-        if len(group) == 1:
+        if len(batch) == 1:
             return [Taken(refusal=refusal)]
-    return [each for one in group for each in await _enter_together(session, [one], trial)]
+    return [
+        submission
+        for trial_registration in batch
+        for submission in await _enter_batch(session, [trial_registration], trial)
+    ]
 
 
-def _taken(found: VersionAssignment | Refused, done: Committed | None) -> Taken:
-    if isinstance(found, Refused):
-        return Taken(refusal=found)
-    return Taken(found.trial, found.version, done if found.is_new else None)
+def _submission_result(assignment: VersionAssignment | Refused, transaction: Committed | None) -> Taken:
+    if isinstance(assignment, Refused):
+        return Taken(refusal=assignment)
+    return Taken(assignment.trial, assignment.version, transaction if assignment.is_new else None)
 
 
-async def _entered(desk: VersionAllocator, place: VersionAssignment, found: Registration) -> list[Operation]:
-    content = registration.written(found)
-    said = await _version_operations(
-        desk, place.trial, place.version, "registration", content, media_type=JSON
+async def _entry_operations(
+    allocator: VersionAllocator, assignment: VersionAssignment, trial_registration: Registration
+) -> list[Operation]:
+    content = registration.to_json(trial_registration)
+    version_operations = await _version_operations(
+        allocator, assignment.trial, assignment.version, "registration", content, media_type=JSON
     )
-    if place.numbers is None:
-        return said
-    return [registry.operation("register.enter", contract.Enter(place.trial, place.numbers)), *said]
+    if assignment.numbers is None:
+        return version_operations
+    return [
+        registry.operation("register.enter", contract.Enter(assignment.trial, assignment.numbers)),
+        *version_operations,
+    ]
 
 
 async def _version_operations(
-    desk: VersionAllocator, trial: bytes, version: int, paper: Paper, content: bytes, *, media_type: MediaType
+    allocator: VersionAllocator,
+    trial: bytes,
+    version: int,
+    paper: Paper,
+    content: bytes,
+    *,
+    media_type: MediaType,
 ) -> list[Operation]:
     """Build the operations that publish a document and record it as a version."""
-    digest, operations = await desk.publish(content, paper, media_type)
+    digest, operations = await allocator.publish(content, paper, media_type)
     body = contract.Amend(trial, version, paper, digest)
     return [*operations, registry.operation("register.amend", body)]

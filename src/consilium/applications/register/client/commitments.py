@@ -44,10 +44,11 @@ def new_trial(wallet: Wallet, owner: bytes, content: bytes) -> bytes:
 
 def versions_of(known: TrialHistory, content: bytes, code: bytes | None = None) -> list[int]:
     """Return the numbers of the versions that match this file. Unpublished versions match only with their code."""
-    file = sha256(content).digest()
-    closed = None if code is None else commitment(known.id, code, content)
+    file_hash = sha256(content).digest()
+    expected_commitment = None if code is None else commitment(known.id, code, content)
     return [
-        one.number
-        for one in known.versions
-        if one.version.file == file or (closed is not None and one.version.commitment == closed)
+        details.number
+        for details in known.versions
+        if details.version.file == file_hash
+        or (expected_commitment is not None and details.version.commitment == expected_commitment)
     ]

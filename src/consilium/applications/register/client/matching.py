@@ -37,120 +37,149 @@ class VersionAssignment(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Own:
+class _OwnTrial:
     """One of the institution's trials, including the versions that are about to be submitted."""
 
     is_entered: bool = False
     versions: int = 0
     numbers: list[str] = field(default_factory=list)
-    said: list[RecordedRegistration] = field(default_factory=list)
+    registrations: list[RecordedRegistration] = field(default_factory=list)
 
     @property
-    def firsts(self) -> set[str]:
+    def primary_numbers(self) -> set[str]:
         """The primary registry numbers of the trial's registrations."""
-        return {one.numbers[0] for _, _, one in self.said if one.numbers}
+        return {registration.numbers[0] for _, _, registration in self.registrations if registration.numbers}
 
-    def has_number_of(self, found: Registration) -> bool:
-        """Return whether either one's primary number is among the other's numbers.
+    def has_number_of(self, registration: Registration) -> bool:
+        """Return whether a registration and this trial share a number that is the primary number of either.
 
         A shared secondary number is not enough, because several trials can follow one protocol.
         """
-        return not self.firsts.isdisjoint(found.numbers) or not set(found.numbers[:1]).isdisjoint(
-            self.numbers
-        )
+        return not self.primary_numbers.isdisjoint(registration.numbers) or not set(
+            registration.numbers[:1]
+        ).isdisjoint(self.numbers)
 
-    def version_of(self, found: Registration) -> int | None:
-        """Return the version that a registration repeats, or None if it says something new."""
-        for version, _, said in self.said:
+    def version_of(self, registration: Registration) -> int | None:
+        """Return the version that a registration duplicates, or None if it contains new information."""
+        for version, _, recorded_registration in self.registrations:
             # A record that removes fields is new, even if a partial one that kept them has the same content.
-            removes_more = said.is_partial and (
-                not found.is_partial or found.stated_empty != said.stated_empty
+            removes_more = recorded_registration.is_partial and (
+                not registration.is_partial or registration.stated_empty != recorded_registration.stated_empty
             )
-            if said.is_same(found) and not removes_more:
+            if recorded_registration.is_same(registration) and not removes_more:
                 return version
-        if not found.is_partial:
+        if not registration.is_partial:
             return None
-        day = RecordedRegistration(0, PENDING_MS, found).day
-        earlier = [one for one in facts.in_order(self.said) if one.day.first <= day.first]
+        day = RecordedRegistration(0, PENDING_MS, registration).day
+        earlier_registrations = [
+            recorded for recorded in facts.in_order(self.registrations) if recorded.day.first <= day.first
+        ]
         return (
-            earlier[-1].version if earlier and partial.adds_nothing(found, earlier[-1].registration) else None
+            earlier_registrations[-1].version
+            if earlier_registrations
+            and partial.adds_nothing(registration, earlier_registrations[-1].registration)
+            else None
         )
 
-    def may_be(self, found: Registration) -> bool:
+    def may_include(self, registration: Registration) -> bool:
         """Return whether a registration can belong to this trial. Two numbers from one registry mean two trials."""
-        own, first = self.firsts, found.numbers[:1]
-        return not first or first[0] in own or registry_of(first[0]) not in map(registry_of, own)
+        own_numbers, primary_number = self.primary_numbers, registration.numbers[:1]
+        return (
+            not primary_number
+            or primary_number[0] in own_numbers
+            or registry_of(primary_number[0]) not in map(registry_of, own_numbers)
+        )
 
 
 class TrialMatcher:
     """Assigns registrations to an institution's existing or new trials."""
 
-    def __init__(self, owner: bytes, known: Sequence[TrialHistory]) -> None:
+    def __init__(self, owner: bytes, histories: Sequence[TrialHistory]) -> None:
         self._owner = owner
         self._trials = {
-            one.id: _Own(
+            history.id: _OwnTrial(
                 True,
-                one.trial.versions,
-                list(one.trial.numbers),
+                history.trial.versions,
+                list(history.trial.numbers),
                 [
-                    RecordedRegistration(said.number, said.version.said_ms, said.registration)
-                    for said in one.versions
-                    if said.registration is not None
+                    RecordedRegistration(details.number, details.version.said_ms, details.registration)
+                    for details in history.versions
+                    if details.registration is not None
                 ],
             )
-            for one in known
+            for history in histories
         }
 
-    def take(self, found: Registration, trial: bytes | None = None) -> VersionAssignment:
+    def assign(self, registration: Registration, trial: bytes | None = None) -> VersionAssignment:
         """Assign a registration to its version, reserving a new one if needed, in `trial` or the matching trial."""
-        trial = trial or self._trial(found)
-        own = self._trials.setdefault(trial, _Own())
-        if (version := own.version_of(found)) is not None:
+        trial = trial or self._match_trial(registration)
+        own_trial = self._trials.setdefault(trial, _OwnTrial())
+        if (version := own_trial.version_of(registration)) is not None:
             return VersionAssignment(trial, version, False, None)
-        more = added(own.numbers, found)
-        numbers = more if more or not own.is_entered else None
-        own.is_entered = True
-        own.versions += 1
-        own.numbers += more
-        own.said.append(RecordedRegistration(own.versions, PENDING_MS, found))
-        return VersionAssignment(trial, own.versions, True, numbers)
+        new_numbers = missing_numbers(own_trial.numbers, registration)
+        numbers = new_numbers if new_numbers or not own_trial.is_entered else None
+        own_trial.is_entered = True
+        own_trial.versions += 1
+        own_trial.numbers += new_numbers
+        own_trial.registrations.append(RecordedRegistration(own_trial.versions, PENDING_MS, registration))
+        return VersionAssignment(trial, own_trial.versions, True, numbers)
 
-    def _trial(self, found: Registration) -> bytes:
+    def _match_trial(self, registration: Registration) -> bytes:
         """Return the id of the trial that matches by derived id or by number, or else the id for a new trial."""
-        named = trials_of(self._owner, found)
-        numbered = [trial for trial, own in self._trials.items() if own.has_number_of(found)]
-        fits = (one for one in (*named, *numbered) if one in self._trials and self._trials[one].may_be(found))
-        return next(fits, named[0])
+        derived_ids = trials_of(self._owner, registration)
+        ids_by_number = [
+            trial for trial, own_trial in self._trials.items() if own_trial.has_number_of(registration)
+        ]
+        matching_ids = (
+            trial_id
+            for trial_id in (*derived_ids, *ids_by_number)
+            if trial_id in self._trials and self._trials[trial_id].may_include(registration)
+        )
+        return next(matching_ids, derived_ids[0])
 
 
-def added(numbers: Sequence[str], found: Registration) -> list[str]:
+def missing_numbers(numbers: Sequence[str], registration: Registration) -> list[str]:
     """Return a registration's numbers that its trial lacks, up to the limit per trial."""
-    return [one for one in found.numbers if one not in numbers][: contract.NUMBERS_MAX - len(numbers)]
+    return [number for number in registration.numbers if number not in numbers][
+        : contract.NUMBERS_MAX - len(numbers)
+    ]
 
 
-def trials_of(owner: bytes, found: Registration) -> list[bytes]:
+def trials_of(owner: bytes, registration: Registration) -> list[bytes]:
     """Derive candidate trial ids from the first registry number, the sponsor's number and the title.
 
     A new trial uses the first of them.
     """
-    own = found.protocol_section.identification_module.org_study_id_info.id
-    names = [one for one in (*found.numbers[:1], own, found.title) if one] or [""]
-    return [contract.trial_id(owner, _TRIAL.digest(owner, one.encode())) for one in names]
+    sponsor_number = registration.protocol_section.identification_module.org_study_id_info.id
+    names = [name for name in (*registration.numbers[:1], sponsor_number, registration.title) if name] or [""]
+    return [contract.trial_id(owner, _TRIAL.digest(owner, name.encode())) for name in names]
 
 
-async def places(
+async def load_matcher(
     source: Source, owner: bytes, registrations: Sequence[Registration], trial: bytes | None = None
 ) -> TrialMatcher:
     """Load the institution's trials that these registrations may belong to."""
-    numbers = list(dict.fromkeys(number for one in registrations for number in one.numbers))
-    listed = await entries(source, contract.NUMBERS, [(contract.number_key(one),) for one in numbers])
-    candidates = dict.fromkeys(
+    numbers = list(dict.fromkeys(number for registration in registrations for number in registration.numbers))
+    namesake_lists = await entries(
+        source, contract.NUMBERS, [(contract.number_key(number),) for number in numbers]
+    )
+    candidate_ids = dict.fromkeys(
         [
-            *(named.trial for one in listed if one for named in one.trials if named.owner == owner),
-            *(trial for one in registrations for trial in trials_of(owner, one)),
+            *(
+                namesake.trial
+                for namesakes in namesake_lists
+                if namesakes
+                for namesake in namesakes.trials
+                if namesake.owner == owner
+            ),
+            *(trial for registration in registrations for trial in trials_of(owner, registration)),
             *([trial] if trial else []),
         ]
     )
-    found = await entries(source, contract.TRIALS, [(one,) for one in candidates])
-    mine = [one for one, known in zip(candidates, found, strict=True) if known and known.owner == owner]
-    return TrialMatcher(owner, await look(source, mine))
+    trial_states = await entries(source, contract.TRIALS, [(trial_id,) for trial_id in candidate_ids])
+    own_ids = [
+        trial_id
+        for trial_id, trial_state in zip(candidate_ids, trial_states, strict=True)
+        if trial_state and trial_state.owner == owner
+    ]
+    return TrialMatcher(owner, await look(source, own_ids))

@@ -16,7 +16,7 @@ from consilium.client import CertifiedState, Committed, Session, registry, slice
 from consilium.contracts.api import DOCUMENT_BYTES_MAX, MediaType, Publish, Supply, documents
 from consilium.ledger.api import Operation, Refused, StateReader
 
-TOGETHER_BYTES_MAX: Final = 80_000
+BATCH_BYTES_MAX: Final = 80_000
 """The maximum size of the documents in one transaction, which keeps it within the weight limit."""
 
 
@@ -26,7 +26,7 @@ class VersionAllocator:
     def __init__(self, session: Session) -> None:
         self._session = session
         self._state = CertifiedState(session.rpc)
-        self._last: dict[str, int] = {}
+        self._last_versions: dict[str, int] = {}
 
     async def publish(
         self, content: bytes, paper: Paper, media_type: MediaType
@@ -39,15 +39,17 @@ class VersionAllocator:
         if not 0 < len(content) <= DOCUMENT_BYTES_MAX:
             raise Refused("documents.bad_size", f"{len(content)} bytes; the limit is {DOCUMENT_BYTES_MAX}")
         name, publisher = f"register.{paper}", self._session.identity
-        if name not in self._last:
-            self._last[name] = await self._state.judge(partial(_newest, publisher=publisher, name=name))
-        number = self._last[name] = self._last[name] + 1
-        digest = documents.document_digest(publisher, name, number, media_type, content)
-        pieces = [Supply(digest, place, one) for place, one in enumerate(documents.cut(content))]
-        last = Publish(digest, name, number, media_type, len(content))
+        if name not in self._last_versions:
+            self._last_versions[name] = await self._state.judge(
+                partial(_latest_version, publisher=publisher, name=name)
+            )
+        version = self._last_versions[name] = self._last_versions[name] + 1
+        digest = documents.document_digest(publisher, name, version, media_type, content)
+        pieces = [Supply(digest, index, chunk) for index, chunk in enumerate(documents.cut(content))]
+        publication = Publish(digest, name, version, media_type, len(content))
         return digest, [
-            *(registry.operation("documents.supply", one) for one in pieces),
-            registry.operation("documents.publish", last),
+            *(registry.operation("documents.supply", piece) for piece in pieces),
+            registry.operation("documents.publish", publication),
         ]
 
 
@@ -56,15 +58,21 @@ async def submit(session: Session, operations: Sequence[Operation]) -> Committed
 
     Content that is too large for one transaction is uploaded first, and the rest then takes effect atomically.
     """
-    pieces = [one for one in operations if one.name == "documents.supply"]
-    if sum(len(one.body) for one in pieces) <= TOGETHER_BYTES_MAX:
+    pieces = [operation for operation in operations if operation.name == "documents.supply"]
+    if sum(len(operation.body) for operation in pieces) <= BATCH_BYTES_MAX:
         return await session.submit(operations, certified=True)
-    for part in slices(pieces):
-        await session.submit(part)
-    return await session.submit([one for one in operations if one not in pieces], certified=True)
+    for piece_batch in slices(pieces):
+        await session.submit(piece_batch)
+    return await session.submit(
+        [operation for operation in operations if operation not in pieces], certified=True
+    )
 
 
-def _newest(state: StateReader, publisher: bytes, name: str) -> int:
+def _latest_version(state: StateReader, publisher: bytes, name: str) -> int:
     """Return the latest version number under a document name, or 0."""
-    found = [one.document for one in documents.newest_of(state, publisher) if one.name == name]
-    return documents.about(state, found[0]).version if found else 0
+    digests = [
+        newest_document.document
+        for newest_document in documents.newest_of(state, publisher)
+        if newest_document.name == name
+    ]
+    return documents.about(state, digests[0]).version if digests else 0

@@ -59,7 +59,7 @@ class VersionDetails:
     @property
     def standing(self) -> list[Approval]:
         """The approvals that have not been revoked."""
-        return [one for one in self.approvals if one.revoked_ms is None]
+        return [approval for approval in self.approvals if approval.revoked_ms is None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,24 +73,24 @@ class TrialHistory:
     @property
     def heard(self) -> list[RecordedRegistration]:
         """The readable registrations, sorted by their own dates."""
-        found = [
-            RecordedRegistration(one.number, one.version.said_ms, one.registration)
-            for one in self.versions
-            if one.registration is not None
+        registrations = [
+            RecordedRegistration(details.number, details.version.said_ms, details.registration)
+            for details in self.versions
+            if details.registration is not None
         ]
-        return facts.in_order(found)
+        return facts.in_order(registrations)
 
     @property
     def current(self) -> Registration | None:
         """The current registration, or None if none is readable."""
-        heard = self.heard
-        return heard[-1].registration if heard else None
+        registrations = self.heard
+        return registrations[-1].registration if registrations else None
 
     @property
     def facts(self) -> Facts | None:
         """The facts derived from the trial's registrations, or None if none is readable."""
-        heard = self.heard
-        return facts.facts(heard) if heard else None
+        registrations = self.heard
+        return facts.facts(registrations) if registrations else None
 
     def said(self, number: int) -> VersionDetails:
         """Return the version with this number. Raises `register.unknown` if there is none."""
@@ -103,10 +103,10 @@ class TrialHistory:
 
 async def look(source: Source, trials: Sequence[bytes]) -> list[TrialHistory]:
     """Load these trials, in the given order. Raises `register.unknown` if one does not exist."""
-    found: list[TrialHistory] = []
+    histories: list[TrialHistory] = []
     for start in range(0, len(trials), TRIALS_AT_ONCE):
-        found += await _load_batch(source, trials[start : start + TRIALS_AT_ONCE])
-    return found
+        histories += await _load_batch(source, trials[start : start + TRIALS_AT_ONCE])
+    return histories
 
 
 async def find(source: Source, text: str) -> list[TrialHistory]:
@@ -116,14 +116,14 @@ async def find(source: Source, text: str) -> list[TrialHistory]:
     """
     number = number_of(text)
     if number is not None:
-        return await look(source, await under(source, number))
+        return await look(source, await trials_by_number(source, number))
     words = text.casefold().split()
-    everything = await all_trials(source)
+    all_ids = await all_trials(source)
     if _DIGITS.fullmatch(text.strip()) and (
-        named := [one for one in everything if one.hex().startswith(words[0].rstrip("…"))]
+        matching_ids := [trial_id for trial_id in all_ids if trial_id.hex().startswith(words[0].rstrip("…"))]
     ):
-        return await look(source, named)
-    return [one for one in await look(source, everything) if _speaks_of(one, words)]
+        return await look(source, matching_ids)
+    return [history for history in await look(source, all_ids) if _contains_words(history, words)]
 
 
 async def read(source: Source, said: VersionDetails) -> bytes:
@@ -136,42 +136,52 @@ async def read(source: Source, said: VersionDetails) -> bytes:
     return content
 
 
-async def under(source: Source, number: str) -> list[bytes]:
+async def trials_by_number(source: Source, number: str) -> list[bytes]:
     """Return the ids of the trials under a registry number."""
-    (known,) = await entries(source, contract.NUMBERS, [(contract.number_key(number),)])
-    return [] if known is None else [one.trial for one in known.trials]
+    (namesakes,) = await entries(source, contract.NUMBERS, [(contract.number_key(number),)])
+    return [] if namesakes is None else [namesake.trial for namesake in namesakes.trials]
 
 
 async def all_trials(source: Source) -> list[bytes]:
     """Return the ids of all trials, in registration order."""
-    (last,) = await entries(source, contract.LAST, [()])
-    pages = [(place_of(page),) for page in range(0 if last is None else last.page + 1)]
-    return [one for page in await entries(source, contract.PAGES, pages) if page for one in page.trials]
+    (last_page,) = await entries(source, contract.LAST, [()])
+    page_keys = [(place_of(page),) for page in range(0 if last_page is None else last_page.page + 1)]
+    return [
+        trial_id
+        for page in await entries(source, contract.PAGES, page_keys)
+        if page
+        for trial_id in page.trials
+    ]
 
 
 def registration_of(content: bytes) -> Registration | None:
     """Parse a published registration, or return None if the content is invalid. It still counts as a version."""
     try:
-        found = readers.read_published(content)
+        registration = readers.read_published(content)
     except (Refused, ValueError):
         return None
-    return found
+    return registration
 
 
-def _speaks_of(known: TrialHistory, words: Iterable[str]) -> bool:
-    current = known.current
-    if current is None:
+def _contains_words(history: TrialHistory, words: Iterable[str]) -> bool:
+    registration = history.current
+    if registration is None:
         return False
-    protocol = current.protocol_section
-    named, sponsors = protocol.identification_module, protocol.sponsor_collaborators_module
-    said = (
-        *(named.brief_title, named.official_title, named.acronym, named.org_study_id_info.id),
-        *(one.name for one in (sponsors.lead_sponsor, *sponsors.collaborators)),
+    protocol = registration.protocol_section
+    identification, sponsors = protocol.identification_module, protocol.sponsor_collaborators_module
+    searchable_texts = (
+        *(
+            identification.brief_title,
+            identification.official_title,
+            identification.acronym,
+            identification.org_study_id_info.id,
+        ),
+        *(sponsor.name for sponsor in (sponsors.lead_sponsor, *sponsors.collaborators)),
         *protocol.conditions_module.conditions,
-        *(one.name for one in protocol.arms_interventions_module.interventions),
-        *known.trial.numbers,
+        *(intervention.name for intervention in protocol.arms_interventions_module.interventions),
+        *history.trial.numbers,
     )
-    text = "\n".join(said).casefold()
+    text = "\n".join(searchable_texts).casefold()
     return all(word in text for word in words)
 
 
@@ -179,69 +189,89 @@ def _speaks_of(known: TrialHistory, words: Iterable[str]) -> bool:
 
 
 async def _load_batch(source: Source, trials: Sequence[bytes]) -> list[TrialHistory]:
-    found = await entries(source, contract.TRIALS, [(one,) for one in trials])
-    places = [
+    trial_states = await entries(source, contract.TRIALS, [(trial_id,) for trial_id in trials])
+    version_keys = [
         (trial, place_of(number))
-        for trial, known in zip(trials, found, strict=True)
-        if known is not None
-        for number in range(1, known.versions + 1)
+        for trial, trial_state in zip(trials, trial_states, strict=True)
+        if trial_state is not None
+        for number in range(1, trial_state.versions + 1)
     ]
-    versions = dict(zip(places, await entries(source, contract.VERSIONS, places), strict=True))
-    approvals = dict(zip(places, await entries(source, contract.APPROVALS, places), strict=True))
-    named = {one.document: one.paper for one in versions.values() if one and one.document}
-    published = await _documents(source, list(named))
-    registrations = [one for one in published if named[one] == "registration"]
-    contents = await contents_of(source, {one: published[one] for one in registrations})
+    versions = dict(zip(version_keys, await entries(source, contract.VERSIONS, version_keys), strict=True))
+    approvals = dict(zip(version_keys, await entries(source, contract.APPROVALS, version_keys), strict=True))
+    papers_by_digest = {
+        version.document: version.paper for version in versions.values() if version and version.document
+    }
+    documents_by_digest = await _documents(source, list(papers_by_digest))
+    registration_digests = [
+        digest for digest in documents_by_digest if papers_by_digest[digest] == "registration"
+    ]
+    contents = await contents_of(
+        source, {digest: documents_by_digest[digest] for digest in registration_digests}
+    )
 
-    def said(trial: bytes, number: int) -> VersionDetails:
-        place = trial, place_of(number)
-        version, approved = versions[place], approvals[place]
+    def version_details(trial: bytes, number: int) -> VersionDetails:
+        version_key = trial, place_of(number)
+        version, trial_approvals = versions[version_key], approvals[version_key]
         if version is None:  # the node answered from two different heights
             raise Refused("rpc.behind", f"version {number} of {trial.hex()}")
         digest = version.document or b""
         registration = registration_of(contents[digest]) if digest in contents else None
-        approvals_of = tuple(approved.approvals) if approved else ()
-        return VersionDetails(number, version, approvals_of, published.get(digest), registration)
-
-    known = []
-    for trial, one in zip(trials, found, strict=True):
-        if one is None:
-            raise contract.UNKNOWN(trial.hex())
-        known.append(
-            TrialHistory(trial, one, tuple(said(trial, number) for number in range(1, one.versions + 1)))
+        version_approvals = tuple(trial_approvals.approvals) if trial_approvals else ()
+        return VersionDetails(
+            number, version, version_approvals, documents_by_digest.get(digest), registration
         )
-    return known
+
+    histories = []
+    for trial, trial_state in zip(trials, trial_states, strict=True):
+        if trial_state is None:
+            raise contract.UNKNOWN(trial.hex())
+        histories.append(
+            TrialHistory(
+                trial,
+                trial_state,
+                tuple(version_details(trial, number) for number in range(1, trial_state.versions + 1)),
+            )
+        )
+    return histories
 
 
 async def _documents(source: Source, digests: Sequence[bytes]) -> dict[bytes, Document]:
     """Return those of the documents that exist and are not withdrawn."""
-    found = await entries(source, documents.DOCUMENTS, [(one,) for one in digests])
-    pairs = zip(digests, found, strict=True)
-    return {digest: one for digest, one in pairs if one is not None and one.withdrawn_ms is None}
+    document_states = await entries(source, documents.DOCUMENTS, [(digest,) for digest in digests])
+    pairs = zip(digests, document_states, strict=True)
+    return {
+        digest: document
+        for digest, document in pairs
+        if document is not None and document.withdrawn_ms is None
+    }
 
 
-async def contents_of(source: Source, named: Mapping[bytes, Document]) -> dict[bytes, bytes]:
+async def contents_of(source: Source, documents_by_digest: Mapping[bytes, Document]) -> dict[bytes, bytes]:
     """Fetch documents' contents and verify their digests. Raises `documents.other_bytes` on a mismatch."""
-    places = [
-        (digest, place)
-        for digest, one in named.items()
-        for place in documents.places(one.publisher, digest, one.size)
+    piece_keys = [
+        (digest, state_key)
+        for digest, document in documents_by_digest.items()
+        for state_key in documents.places(document.publisher, digest, document.size)
     ]
-    contents = dict.fromkeys(named, b"")
-    raw = await source.states([place for _, place in places]) if places else []
-    for (digest, _), one in zip(places, raw, strict=True):
-        contents[digest] += documents.PIECES.decode(one).content if one is not None else b""
-    for digest, about in named.items():
-        own = about.publisher, about.name, about.version, about.media_type
-        if documents.document_digest(*own, contents[digest]) != digest:
+    contents = dict.fromkeys(documents_by_digest, b"")
+    encoded_pieces = await source.states([state_key for _, state_key in piece_keys]) if piece_keys else []
+    for (digest, _), encoded_piece in zip(piece_keys, encoded_pieces, strict=True):
+        contents[digest] += (
+            documents.PIECES.decode(encoded_piece).content if encoded_piece is not None else b""
+        )
+    for digest, document in documents_by_digest.items():
+        digest_fields = document.publisher, document.name, document.version, document.media_type
+        if documents.document_digest(*digest_fields, contents[digest]) != digest:
             raise Refused("documents.other_bytes", digest.hex())
     return contents
 
 
-async def entries(source: Source, slot: Slot[_W], places: Sequence[tuple[bytes, ...]]) -> list[_W | None]:
+async def entries(source: Source, slot: Slot[_W], key_parts: Sequence[tuple[bytes, ...]]) -> list[_W | None]:
     """Read and decode state entries. Raises `codec.newer_version` if they need a newer protocol version."""
-    found = await source.states([slot.key(*one) for one in places]) if places else []
+    encoded_entries = await source.states([slot.key(*parts) for parts in key_parts]) if key_parts else []
     try:
-        return [None if one is None else slot.decode(one) for one in found]
+        return [
+            None if encoded_entry is None else slot.decode(encoded_entry) for encoded_entry in encoded_entries
+        ]
     except Refused as refusal:
         raise Refused("codec.newer_version", f"state: {refusal.detail}") from None

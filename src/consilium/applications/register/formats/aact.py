@@ -44,7 +44,7 @@ KINDS: Final = {
     "other": "otherOutcomes",
     "post-hoc": "otherOutcomes",
 }
-HARMLESS: Final = (
+IGNORED_COLUMNS: Final = (
     "id",
     "created_at",
     "updated_at",
@@ -76,8 +76,8 @@ def read(tables: Iterable[Sequence[Row]]) -> list[Registration]:
     """Return the registrations in the tables, in study order. Raises `register.bad_file` or `register.bad_member`."""
     studies: list[Row] = []
     outcomes: dict[str, dict[str, list[dict[str, str]]]] = defaultdict(lambda: defaultdict(list))
-    tracked = [strict.track(list(table)) for table in tables]
-    for table in tracked:
+    tracked_tables = [strict.track(list(table)) for table in tables]
+    for table in tracked_tables:
         if table and "overall_status" in table[0]:
             studies += table
             continue
@@ -85,23 +85,25 @@ def read(tables: Iterable[Sequence[Row]]) -> list[Registration]:
             kind = KINDS.get(row["outcome_type"].lower())
             if kind is None:
                 raise BAD_FILE(f"{row['nct_id']}: {row['outcome_type']!r} is not one of {', '.join(KINDS)}")
-            said = {"measure": row["measure"], "timeFrame": row.get("time_frame", "")}
-            outcomes[row["nct_id"]][kind].append({**said, "description": row.get("description", "")})
+            outcome = {"measure": row["measure"], "timeFrame": row.get("time_frame", "")}
+            outcomes[row["nct_id"]][kind].append({**outcome, "description": row.get("description", "")})
     if not studies:
         raise BAD_FILE("the table of studies is missing: pass `studies` together with `design_outcomes`")
-    found = [partial.with_all_outcomes(_registration(row, outcomes[row["nct_id"]])) for row in studies]
-    for table in tracked:
+    registrations = [
+        partial.with_all_outcomes(_registration(row, outcomes[row["nct_id"]])) for row in studies
+    ]
+    for table in tracked_tables:
         for row in table:
-            strict.report_unread(row, "", HARMLESS)
-    return found
+            strict.report_unread(row, "", IGNORED_COLUMNS)
+    return registrations
 
 
 def _registration(row: Row, outcomes: Mapping[str, Any]) -> Registration:
-    enrolled = row.get("enrollment", "")
-    if enrolled and not enrolled.isdecimal():
-        raise BAD_FILE(f"{row['nct_id']}: enrollment {enrolled[:40]!r} is not a number")
+    enrollment_text = row.get("enrollment", "")
+    if enrollment_text and not enrollment_text.isdecimal():
+        raise BAD_FILE(f"{row['nct_id']}: enrollment {enrollment_text[:40]!r} is not a number")
     phase = row.get("phase", "")
-    value = {
+    registration_json = {
         "protocolSection": {
             "identificationModule": {
                 "nctId": row["nct_id"],
@@ -113,18 +115,20 @@ def _registration(row: Row, outcomes: Mapping[str, Any]) -> Registration:
             "statusModule": {
                 "overallStatus": row["overall_status"],
                 "whyStopped": row.get("why_stopped"),
-                "startDateStruct": _dated(row, "start"),
-                "primaryCompletionDateStruct": _dated(row, "primary_completion"),
-                "completionDateStruct": _dated(row, "completion"),
+                "startDateStruct": _date_struct(row, "start"),
+                "primaryCompletionDateStruct": _date_struct(row, "primary_completion"),
+                "completionDateStruct": _date_struct(row, "completion"),
                 "studyFirstSubmitDate": row.get("study_first_submitted_date"),
                 "resultsFirstSubmitDate": row.get("results_first_submitted_date"),
                 "lastUpdateSubmitDate": row.get("last_update_submitted_date"),
             },
             "designModule": {
                 "studyType": code(row.get("study_type", "")),
-                "phases": [code(one) for one in phase.split("/") if one] if phase != "N/A" else ["NA"],
+                "phases": [code(phase_label) for phase_label in phase.split("/") if phase_label]
+                if phase != "N/A"
+                else ["NA"],
                 "enrollmentInfo": {
-                    "count": int(enrolled) if enrolled else None,
+                    "count": int(enrollment_text) if enrollment_text else None,
                     "type": code(row.get("enrollment_type", "")),
                 },
             },
@@ -133,29 +137,29 @@ def _registration(row: Row, outcomes: Mapping[str, Any]) -> Registration:
         "derivedSection": {"miscInfoModule": {"versionHolder": row.get("processed_date")}},
         "hasResults": bool(row.get("results_first_submitted_date")),
     }
-    return registration.build_registration(value, f"{row['nct_id']}: ")
+    return registration.build_registration(registration_json, f"{row['nct_id']}: ")
 
 
-def _dated(row: Row, name: str) -> dict[str, str]:
-    said = row.get(f"{name}_month_year") or row.get(f"{name}_date", "")
-    return {"date": iso(said), "type": code(row.get(f"{name}_date_type", ""))}
+def _date_struct(row: Row, name: str) -> dict[str, str]:
+    date_text = row.get(f"{name}_month_year") or row.get(f"{name}_date", "")
+    return {"date": iso(date_text), "type": code(row.get(f"{name}_date_type", ""))}
 
 
 # --- writing ----------------------------------------------------------------------------------------------------------
 
 
-def written(found: Sequence[Registration]) -> dict[str, bytes]:
+def to_tables(registrations: Sequence[Registration]) -> dict[str, bytes]:
     """Serialise registrations as both AACT tables, keyed by file name."""
-    studies = [_study(one) for one in found]
+    studies = [_study_row(trial_registration) for trial_registration in registrations]
     outcomes = [
-        _outcome(one, kind, outcome)
-        for one in found
-        for kind, listed in (
-            ("primary", one.outcomes.primary_outcomes),
-            ("secondary", one.outcomes.secondary_outcomes),
-            ("other", one.outcomes.other_outcomes),
+        _outcome_row(trial_registration, kind, outcome)
+        for trial_registration in registrations
+        for kind, outcomes_of_kind in (
+            ("primary", trial_registration.outcomes.primary_outcomes),
+            ("secondary", trial_registration.outcomes.secondary_outcomes),
+            ("other", trial_registration.outcomes.other_outcomes),
         )
-        for outcome in listed
+        for outcome in outcomes_of_kind
     ]
     return {
         "studies.psv": _table(STUDY_COLUMNS, studies),
@@ -163,45 +167,48 @@ def written(found: Sequence[Registration]) -> dict[str, bytes]:
     }
 
 
-def _study(one: Registration) -> tuple[str, ...]:
-    named, status = one.protocol_section.identification_module, one.status
-    design = one.protocol_section.design_module
+def _study_row(trial_registration: Registration) -> tuple[str, ...]:
+    identification, status = (
+        trial_registration.protocol_section.identification_module,
+        trial_registration.status,
+    )
+    design = trial_registration.protocol_section.design_module
     start, completion = status.start_date_struct, status.primary_completion_date_struct
-    enrolled = design.enrollment_info
+    enrollment = design.enrollment_info
     return (
-        named.nct_id,
+        identification.nct_id,
         _text(design.study_type),
         status.study_first_submit_date,
         start.date,
         _kind(start.type),
         registration.STATUSES.get(status.overall_status, ""),
-        "" if enrolled.count is None else str(enrolled.count),
-        _kind(enrolled.type),
+        "" if enrollment.count is None else str(enrollment.count),
+        _kind(enrollment.type),
         completion.date,
         _kind(completion.type),
         status.results_first_submit_date,
         status.last_update_submit_date,
-        one.derived_section.misc_info_module.version_holder,
-        named.brief_title,
-        named.official_title,
-        named.acronym,
+        trial_registration.derived_section.misc_info_module.version_holder,
+        identification.brief_title,
+        identification.official_title,
+        identification.acronym,
         "/".join(map(text, design.phases)),
-        named.organization.full_name,
+        identification.organization.full_name,
         status.why_stopped,
     )
 
 
-def _outcome(one: Registration, kind: str, outcome: Outcome) -> tuple[str, ...]:
-    named = one.protocol_section.identification_module
-    return named.nct_id, kind, outcome.measure, outcome.time_frame, outcome.description
+def _outcome_row(trial_registration: Registration, kind: str, outcome: Outcome) -> tuple[str, ...]:
+    identification = trial_registration.protocol_section.identification_module
+    return identification.nct_id, kind, outcome.measure, outcome.time_frame, outcome.description
 
 
-def _text(said: str) -> str:
-    return text(said) if said else ""
+def _text(registry_code: str) -> str:
+    return text(registry_code) if registry_code else ""
 
 
-def _kind(said: str) -> str:
-    return {"ACTUAL": "Actual", "ESTIMATED": "Anticipated"}.get(said, "")
+def _kind(date_type: str) -> str:
+    return {"ACTUAL": "Actual", "ESTIMATED": "Anticipated"}.get(date_type, "")
 
 
 def _table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> bytes:

@@ -26,5 +26,5 @@ def convert(path: Path) -> dict[str, Any] | None:
     with path.open("rb") as file:
         if not _SIGNS.search(as_utf8(file.read(HEAD_BYTES))):
             return None
-    found = readers.read([read_given(path, readers.FILE_BYTES_MAX)], [str(path)])
-    return {"registrations": [lean(msgspec.to_builtins(one)) for one in found]}
+    registrations = readers.read([read_given(path, readers.FILE_BYTES_MAX)], [str(path)])
+    return {"registrations": [lean(msgspec.to_builtins(registration)) for registration in registrations]}

@@ -40,7 +40,7 @@ STATES: Final = {
     "withdrawn": "WITHDRAWN",
 }
 """Maps HL7 study status codes to the registry's."""
-R5_ALONE: Final = frozenset(
+R5_ONLY_ELEMENTS: Final = frozenset(
     {
         "associatedParty",
         "comparisonGroup",
@@ -52,7 +52,7 @@ R5_ALONE: Final = frozenset(
     }
 )
 """The elements that identify an R5 study, whose `status` describes the resource and not the study."""
-WHOLE: Final = "overall-study"
+OVERALL_STUDY: Final = "overall-study"
 """The progress status that gives the whole study's period instead of a state."""
 SPONSORS: Final = ("lead-sponsor", "sponsor")
 OUTCOMES: Final = {
@@ -72,7 +72,7 @@ PHASES: Final = {
 }
 NOT_PUBLISHED: Final = frozenset({"draft", "entered-in-error", "retired"})
 PUBLICATION_STATES: Final = NOT_PUBLISHED | {"unknown"}
-HARMLESS: Final = (
+IGNORED_ELEMENTS: Final = (
     "contact",
     "principalInvestigator",
     "*.coding",
@@ -80,7 +80,7 @@ HARMLESS: Final = (
     "identifier.type",
     "*.reference",
 )
-"""People, whom a registration omits on purpose, and other ways to state a concept or reference that was read."""
+"""Elements that are skipped without a warning: personal details, and duplicates of a concept or reference."""
 PEOPLE_MAX: Final = 100_000_000
 
 _TIMED: Final = re.compile(r"(.*?)\s*\[\s*Time Frame:\s*(.*?)\s*\]\s*", re.DOTALL | re.IGNORECASE)
@@ -94,35 +94,39 @@ def read(raw: bytes) -> list[Registration]:
     """
     document = Document(raw, BAD_FILE)
     # Skip contained studies, which describe the sites of their parent study.
-    found = [one for one in document.require(KIND) if one.container is None]
-    return [_read(document, one) for one in found]
+    studies = [study for study in document.require(KIND) if study.container is None]
+    return [_read(document, study) for study in studies]
 
 
-def _read(document: Document, found: Found) -> Registration:
-    with read_resource(found.value, BAD_MEMBER, HARMLESS) as study:
+def _read(document: Document, resource: Found) -> Registration:
+    with read_resource(resource.value, BAD_MEMBER, IGNORED_ELEMENTS) as study:
         if study["status"].word({*STATES, *PUBLICATION_STATES}) in NOT_PUBLISHED:
             raise study["status"].refuse(
-                f"it is {study['status'].text()}, and a registration cannot be withdrawn"
+                f"the status is {study['status'].text()}, and publication is permanent"
             )
-        made = _Study(document, found, study).registration()
-        if any(one["code"].text() == "SUBSETTED" for one in study["meta"]["tag"]):
-            return partial.marked(made)
+        trial_registration = _Study(document, resource, study).registration()
+        if any(tag["code"].text() == "SUBSETTED" for tag in study["meta"]["tag"]):
+            return partial.mark_partial(trial_registration)
         # The resource has no place for many of the registry's fields.
-        return partial.with_all_outcomes(made) if made.is_on_record else made
+        return (
+            partial.with_all_outcomes(trial_registration)
+            if trial_registration.is_on_record
+            else trial_registration
+        )
 
 
 class _Study:
     """Converts one ResearchStudy and the resources that it refers to."""
 
-    def __init__(self, document: Document, found: Found, study: Member) -> None:
+    def __init__(self, document: Document, resource: Found, study: Member) -> None:
         self._document = document
-        self._found = found
+        self._resource = resource
         self._study = study
-        self._is_r5 = not R5_ALONE.isdisjoint(found.value)
+        self._is_r5 = not R5_ONLY_ELEMENTS.isdisjoint(resource.value)
 
     def registration(self) -> Registration:
         study = self._study
-        value = {
+        protocol = {
             "identificationModule": self._identification(),
             "statusModule": self._status(),
             "sponsorCollaboratorsModule": {"leadSponsor": {"name": self._sponsor()}},
@@ -131,74 +135,89 @@ class _Study:
                 "detailedDescription": _text(study["description"]),
             },
             "conditionsModule": {
-                "conditions": [_display_text(one) for one in study["condition"]],
-                "keywords": [_display_text(one) for one in study["keyword"]],
+                "conditions": [_display_text(concept) for concept in study["condition"]],
+                "keywords": [_display_text(concept) for concept in study["keyword"]],
             },
             "designModule": {
                 "studyType": self._type(),
                 "phases": PHASES.get(_code(study["phase"]), []),
                 "designInfo": {"primaryPurpose": code(_code(study["primaryPurposeType"]).replace("-", " "))},
-                "enrollmentInfo": self._enrolled(),
+                "enrollmentInfo": self._enrollment(),
             },
             "armsInterventionsModule": {"armGroups": list(self._arms())},
             "outcomesModule": self._outcomes(),
         }
-        where = f"{KIND}/{self._found.id}: " if self._found.id else ""
-        return registration.build_registration({"protocolSection": value}, where)
+        location = f"{KIND}/{self._resource.id}: " if self._resource.id else ""
+        return registration.build_registration({"protocolSection": protocol}, location)
 
     def _identification(self) -> dict[str, Any]:
-        """Build the identification module. An identifier without a type or system is normally the sponsor's own."""
-        listed = [
-            (one["value"].text(), bool(one["type"] or one["system"])) for one in self._study["identifier"]
+        """Build the identification module. An identifier without a type or system is preferred as the sponsor's id."""
+        identifiers = [
+            (identifier["value"].text(), bool(identifier["type"] or identifier["system"]))
+            for identifier in self._study["identifier"]
         ]
-        numbers = numbers_in(said for said, _ in listed)
-        nct = next((one for one in numbers if one.startswith("NCT")), "")
-        own = sorted(
-            (is_typed, place) for place, (said, is_typed) in enumerate(listed) if number_of(said) is None
+        numbers = numbers_in(identifier_text for identifier_text, _ in identifiers)
+        nct_number = next((number for number in numbers if number.startswith("NCT")), "")
+        sponsor_id_ranks = sorted(
+            (is_typed, index)
+            for index, (identifier_text, is_typed) in enumerate(identifiers)
+            if number_of(identifier_text) is None
         )
-        labels = [one for one in self._study["label"] if "official" in _display_text(one["type"]).casefold()]
+        official_labels = [
+            label for label in self._study["label"] if "official" in _display_text(label["type"]).casefold()
+        ]
         return {
-            "nctId": nct,
-            "orgStudyIdInfo": {"id": listed[own[0][1]][0] if own else ""},
-            "secondaryIdInfos": [{"id": one, "type": "REGISTRY"} for one in numbers if one != nct],
+            "nctId": nct_number,
+            "orgStudyIdInfo": {"id": identifiers[sponsor_id_ranks[0][1]][0] if sponsor_id_ranks else ""},
+            "secondaryIdInfos": [
+                {"id": number, "type": "REGISTRY"} for number in numbers if number != nct_number
+            ],
             "briefTitle": _text(self._study["title"]),
-            "officialTitle": _text(labels[0]["value"]) if labels else "",
+            "officialTitle": _text(official_labels[0]["value"]) if official_labels else "",
         }
 
     def _status(self) -> dict[str, Any]:
         """Build the status module, from `status` in R4 or from `progressStatus` in R5."""
         study = self._study
-        progress = {_code(one["state"]): one for one in study["progressStatus"]}
-        whole = progress.pop(WHOLE, None)
-        going_on = [name for name, one in progress.items() if name in STATES and not one["period"]["end"]]
-        said = next(iter(going_on), "") if self._is_r5 else study["status"].text()
-        state = STATES.get(said, "")
-        period = study["period"] if whole is None else whole["period"]
-        is_actual = None if whole is None else whole["actual"].truth()
-        kind = "" if is_actual is None else ACTUAL if is_actual else ESTIMATED
+        progress_by_state = {
+            _code(progress_status["state"]): progress_status for progress_status in study["progressStatus"]
+        }
+        overall_status = progress_by_state.pop(OVERALL_STUDY, None)
+        current_states = [
+            name
+            for name, progress_status in progress_by_state.items()
+            if name in STATES and not progress_status["period"]["end"]
+        ]
+        fhir_status = next(iter(current_states), "") if self._is_r5 else study["status"].text()
+        state = STATES.get(fhir_status, "")
+        period = study["period"] if overall_status is None else overall_status["period"]
+        is_actual = None if overall_status is None else overall_status["actual"].truth()
+        date_type = "" if is_actual is None else ACTUAL if is_actual else ESTIMATED
         # One `actual` flag covers both dates, so False says nothing about the start of a study that has begun.
-        begun = kind if is_actual or state == "NOT_YET_RECRUITING" else ""
+        start_date_type = date_type if is_actual or state == "NOT_YET_RECRUITING" else ""
         return {
             "overallStatus": state,
             "whyStopped": _display_text(study["whyStopped"]) or _display_text(study["reasonStopped"]),
-            "startDateStruct": {"date": _day(period["start"]), "type": begun},
-            "completionDateStruct": {"date": _day(period["end"]), "type": kind},
+            "startDateStruct": {"date": _day(period["start"]), "type": start_date_type},
+            "completionDateStruct": {"date": _day(period["end"]), "type": date_type},
             "lastUpdateSubmitDate": _day(study["date"]) or _day(study["meta"]["lastUpdated"]),
         }
 
     def _sponsor(self) -> str:
         """Return the sponsor's name, from an organisation reference in R4 or the associated parties in R5."""
-        parties = {_code(one["role"]): one for one in self._study["associatedParty"]}
+        parties_by_role = {_code(party["role"]): party for party in self._study["associatedParty"]}
         for role in SPONSORS:
-            if role in parties:
-                if self._is_person(parties[role]["party"]):
-                    strict.use(parties[role].value)
+            if role in parties_by_role:
+                if self._is_person(parties_by_role[role]["party"]):
+                    strict.use(parties_by_role[role].value)
                     return registration.ANONYMOUS_SPONSOR
-                return _text(parties[role]["name"]) or self._named(parties[role]["party"])
-        return self._named(self._study["sponsor"])
+                return _text(parties_by_role[role]["name"]) or self._referenced_name(
+                    parties_by_role[role]["party"]
+                )
+        return self._referenced_name(self._study["sponsor"])
 
     def _is_person(self, reference: Member) -> bool:
-        target = self._document.follow(reference.value, self._found)
+        target = self._document.follow(reference.value, self._resource)
         kinds = (
             reference["type"].text(),
             *reference["reference"].text().split("/")[-2:-1],
@@ -206,28 +225,33 @@ class _Study:
         )
         return any(kind in ("Practitioner", "PractitionerRole") for kind in kinds)
 
-    def _named(self, reference: Member) -> str:
+    def _referenced_name(self, reference: Member) -> str:
         target = self._follow(reference)
         return _text(reference["display"]) or (_text(target["name"]) if target is not None else "")
 
     def _follow(self, reference: Member) -> Member | None:
-        found = self._document.follow(reference.value, self._found)
-        return None if found is None else Member(found.value, found.kind, BAD_MEMBER)
+        target = self._document.follow(reference.value, self._resource)
+        return None if target is None else Member(target.value, target.kind, BAD_MEMBER)
 
     def _type(self) -> str:
         study = self._study
-        said = " ".join(
-            _display_text(one) for name in ("studyDesign", "category", "classifier") for one in study[name]
+        design_text = " ".join(
+            _display_text(concept)
+            for name in ("studyDesign", "category", "classifier")
+            for concept in study[name]
         ).upper()
-        return next((one for one in ("INTERVENTIONAL", "OBSERVATIONAL") if one in said), "")
+        return next(
+            (study_type for study_type in ("INTERVENTIONAL", "OBSERVATIONAL") if study_type in design_text),
+            "",
+        )
 
-    def _enrolled(self) -> dict[str, Any]:
+    def _enrollment(self) -> dict[str, Any]:
         """Return the enrolment, from the recruitment numbers in R5 or a referenced Group in R4."""
         recruitment = self._study["recruitment"]
         for name, kind in (("actualNumber", ACTUAL), ("targetNumber", ESTIMATED)):
             if recruitment[name]:
                 return {"count": recruitment[name].whole(PEOPLE_MAX), "type": kind}
-        groups = [self._follow(one) for one in self._study["enrollment"]]
+        groups = [self._follow(reference) for reference in self._study["enrollment"]]
         group = groups[0] if groups else None
         if group is None or not group["quantity"]:
             return {}
@@ -237,29 +261,29 @@ class _Study:
         }
 
     def _arms(self) -> Iterator[dict[str, str]]:
-        for one in (*self._study["comparisonGroup"], *self._study["arm"]):
-            kind = code(_display_text(one["type"]).replace("-", " "))
-            yield {"label": _text(one["name"]), "type": kind, "description": _text(one["description"])}
+        for arm in (*self._study["comparisonGroup"], *self._study["arm"]):
+            kind = code(_display_text(arm["type"]).replace("-", " "))
+            yield {"label": _text(arm["name"]), "type": kind, "description": _text(arm["description"])}
 
     def _outcomes(self) -> dict[str, list[dict[str, str]]]:
-        found: dict[str, list[dict[str, str]]] = {}
-        for one in [*self._study["outcomeMeasure"]] or [*self._study["objective"]]:
-            kinds = [OUTCOMES[kind] for each in one["type"] if (kind := _code(each)) in OUTCOMES]
-            name = _text(one["name"])
-            timed = _TIMED.fullmatch(name)
-            said = {
-                "measure": timed[1] if timed else name,
-                "timeFrame": timed[2] if timed else "",
-                "description": _text(one["description"]),
+        outcomes_by_kind: dict[str, list[dict[str, str]]] = {}
+        for outcome in [*self._study["outcomeMeasure"]] or [*self._study["objective"]]:
+            kinds = [OUTCOMES[kind] for concept in outcome["type"] if (kind := _code(concept)) in OUTCOMES]
+            name = _text(outcome["name"])
+            time_frame_match = _TIMED.fullmatch(name)
+            outcome_json = {
+                "measure": time_frame_match[1] if time_frame_match else name,
+                "timeFrame": time_frame_match[2] if time_frame_match else "",
+                "description": _text(outcome["description"]),
             }
-            found.setdefault(kinds[0] if kinds else "otherOutcomes", []).append(said)
-        return found
+            outcomes_by_kind.setdefault(kinds[0] if kinds else "otherOutcomes", []).append(outcome_json)
+        return outcomes_by_kind
 
 
 def _text(member: Member) -> str:
     """Return a string element without truncating it. Raises `register.bad_member` if it is not a string."""
     if member.value is not None and not isinstance(member.value, str):
-        raise member.refuse("not a string")
+        raise member.refuse("expected a string")
     return (member.value or "").strip()
 
 

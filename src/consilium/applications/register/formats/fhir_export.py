@@ -7,7 +7,7 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from consilium.applications.register.formats.fhir import KIND, OUTCOMES, PHASES, WHOLE
+from consilium.applications.register.formats.fhir import KIND, OUTCOMES, OVERALL_STUDY, PHASES
 from consilium.applications.register.formats.registry_codes import text
 from consilium.applications.register.model.registration import ACTUAL, Registration, lean
 from consilium.applications.register.model.registry_numbers import registry_of
@@ -42,77 +42,88 @@ Version = Literal["R4", "R5"]
 Json = dict[str, Any]
 
 
-def written(found: Registration, version: Version) -> bytes:
+def to_json(registration: Registration, version: Version) -> bytes:
     """Serialise a registration as FHIR JSON. In R4, an unknown status becomes a data-absent-reason extension."""
-    own = _r4(found) if version == "R4" else _r5(found)
-    study = lean({"resourceType": KIND, **_in_both(found), **own})
+    version_elements = _r4(registration) if version == "R4" else _r5(registration)
+    study = lean({"resourceType": KIND, **_common_elements(registration), **version_elements})
     return msgspec.json.format(msgspec.json.encode(study), indent=1) + b"\n"
 
 
-def _in_both(found: Registration) -> Json:
-    protocol = found.protocol_section
-    phase = next((one for one, codes in PHASES.items() if codes == [*protocol.design_module.phases]), "")
+def _common_elements(registration: Registration) -> Json:
+    protocol = registration.protocol_section
+    phase = next(
+        (fhir_phase for fhir_phase, codes in PHASES.items() if codes == [*protocol.design_module.phases]), ""
+    )
     purpose = protocol.design_module.design_info.primary_purpose.lower().replace("_", "-")
-    own = protocol.identification_module.org_study_id_info.id
+    sponsor_id = protocol.identification_module.org_study_id_info.id
     return {
-        "identifier": [*map(_identifier, found.numbers), {"value": own}],
-        "title": found.title,
+        "identifier": [*map(_identifier, registration.numbers), {"value": sponsor_id}],
+        "title": registration.title,
         "phase": _coded(f"{HL7}research-study-phase", phase),
         "primaryPurposeType": _coded(f"{HL7}research-study-prim-purp-type", purpose),
-        "condition": [{"text": one} for one in protocol.conditions_module.conditions],
-        "keyword": [{"text": one} for one in protocol.conditions_module.keywords],
+        "condition": [{"text": condition} for condition in protocol.conditions_module.conditions],
+        "keyword": [{"text": keyword} for keyword in protocol.conditions_module.keywords],
     }
 
 
-def _r4(found: Registration) -> Json:
-    protocol = found.protocol_section
-    enrolled, described = protocol.design_module.enrollment_info, protocol.description_module
-    group = {"resourceType": "Group", "id": "people", "type": "person", "actual": enrolled.type == ACTUAL}
-    state = R4_STATES.get(found.status.overall_status)
-    unknown = {"extension": [{"url": ABSENT, "valueCode": "unknown"}]}
+def _r4(registration: Registration) -> Json:
+    protocol = registration.protocol_section
+    enrollment, description = protocol.design_module.enrollment_info, protocol.description_module
+    group = {"resourceType": "Group", "id": "people", "type": "person", "actual": enrollment.type == ACTUAL}
+    state = R4_STATES.get(registration.status.overall_status)
+    unknown_status = {"extension": [{"url": ABSENT, "valueCode": "unknown"}]}
     return {
-        **({"status": state} if state else {"_status": unknown}),
+        **({"status": state} if state else {"_status": unknown_status}),
         **(
             {}
-            if enrolled.count is None
+            if enrollment.count is None
             else {
-                "contained": [{**group, "quantity": enrolled.count}],
+                "contained": [{**group, "quantity": enrollment.count}],
                 "enrollment": [{"reference": "#people"}],
             }
         ),
-        "category": [_type(found)],
-        "description": "\n\n".join(filter(None, (described.brief_summary, described.detailed_description))),
-        "period": _period(found),
+        "category": [_type(registration)],
+        "description": "\n\n".join(
+            filter(None, (description.brief_summary, description.detailed_description))
+        ),
+        "period": _period(registration),
         "sponsor": {"display": protocol.sponsor_collaborators_module.lead_sponsor.name},
-        "reasonStopped": {"text": found.status.why_stopped},
-        "arm": list(_arms(found)),
-        "objective": [{**one, "type": one["type"][0], "description": None} for one in _outcomes(found)],
+        "reasonStopped": {"text": registration.status.why_stopped},
+        "arm": list(_arms(registration)),
+        "objective": [
+            {**outcome, "type": outcome["type"][0], "description": None}
+            for outcome in _outcomes(registration)
+        ],
     }
 
 
-def _r5(found: Registration) -> Json:
-    protocol = found.protocol_section
-    enrolled = protocol.design_module.enrollment_info
-    period = _period(found)
-    whole = {"state": _coded(STATES, WHOLE), "actual": _is_over(found), "period": period}
+def _r5(registration: Registration) -> Json:
+    protocol = registration.protocol_section
+    enrollment = protocol.design_module.enrollment_info
+    period = _period(registration)
+    overall_status = {
+        "state": _coded(STATES, OVERALL_STUDY),
+        "actual": _is_over(registration),
+        "period": period,
+    }
     sponsor = protocol.sponsor_collaborators_module.lead_sponsor.name
-    official = protocol.identification_module.official_title
+    official_title = protocol.identification_module.official_title
     return {
         "status": "active",
-        "date": found.status.last_update_submit_date,
-        "label": [{"type": {"text": "Official Title"}, "value": official}] if official else [],
-        "studyDesign": [_type(found)],
+        "date": registration.status.last_update_submit_date,
+        "label": [{"type": {"text": "Official Title"}, "value": official_title}] if official_title else [],
+        "studyDesign": [_type(registration)],
         "descriptionSummary": protocol.description_module.brief_summary,
         "description": protocol.description_module.detailed_description,
         "associatedParty": [{"name": sponsor, "role": _coded(ROLES, "lead-sponsor")}] if sponsor else [],
         "progressStatus": [
-            {"state": _coded(STATES, R5_STATES.get(found.status.overall_status, ""))},
-            whole if lean(period) else {},
+            {"state": _coded(STATES, R5_STATES.get(registration.status.overall_status, ""))},
+            overall_status if lean(period) else {},
         ],
-        "whyStopped": {"text": found.status.why_stopped},
-        "recruitment": {"actualNumber" if enrolled.type == ACTUAL else "targetNumber": enrolled.count},
-        "comparisonGroup": list(_arms(found)),
-        "outcomeMeasure": list(_outcomes(found)),
+        "whyStopped": {"text": registration.status.why_stopped},
+        "recruitment": {"actualNumber" if enrollment.type == ACTUAL else "targetNumber": enrollment.count},
+        "comparisonGroup": list(_arms(registration)),
+        "outcomeMeasure": list(_outcomes(registration)),
     }
 
 
@@ -130,33 +141,37 @@ def _coded(system: str, code: str) -> Json:
     return coded(system, code) if code else {}
 
 
-def _type(found: Registration) -> Json:
-    kind = found.protocol_section.design_module.study_type
+def _type(registration: Registration) -> Json:
+    kind = registration.protocol_section.design_module.study_type
     return {"text": text(kind)} if kind else {}
 
 
-def _period(found: Registration) -> Json:
-    status = found.status
+def _period(registration: Registration) -> Json:
+    status = registration.status
     return {"start": status.start_date_struct.date, "end": status.completion_date_struct.date}
 
 
-def _is_over(found: Registration) -> bool:
+def _is_over(registration: Registration) -> bool:
     """Return whether the completion date is actual, because FHIR has one flag for both the start and the end."""
-    return found.status.completion_date_struct.type == ACTUAL
+    return registration.status.completion_date_struct.type == ACTUAL
 
 
-def _arms(found: Registration) -> Iterator[Json]:
-    for one in found.protocol_section.arms_interventions_module.arm_groups:
-        kind = {"text": text(one.type)} if one.type else {}
-        yield {"name": one.label, "type": kind, "description": one.description}
+def _arms(registration: Registration) -> Iterator[Json]:
+    for arm in registration.protocol_section.arms_interventions_module.arm_groups:
+        kind = {"text": text(arm.type)} if arm.type else {}
+        yield {"name": arm.label, "type": kind, "description": arm.description}
 
 
-def _outcomes(found: Registration) -> Iterator[Json]:
+def _outcomes(registration: Registration) -> Iterator[Json]:
     """Yield all outcomes in R5 form, with the time frame appended to the name."""
-    outcomes = found.outcomes
-    listed = outcomes.primary_outcomes, outcomes.secondary_outcomes, outcomes.other_outcomes
-    for kind, some in zip(OUTCOMES, listed, strict=True):
-        for one in some:
-            when = f" [Time Frame: {one.time_frame}]" if one.time_frame else ""
-            coded = _coded(f"{HL7}research-study-objective-type", kind)
-            yield {"name": f"{one.measure}{when}", "type": [coded], "description": one.description}
+    outcomes = registration.outcomes
+    outcome_lists = outcomes.primary_outcomes, outcomes.secondary_outcomes, outcomes.other_outcomes
+    for kind, outcomes_of_kind in zip(OUTCOMES, outcome_lists, strict=True):
+        for outcome in outcomes_of_kind:
+            time_frame_suffix = f" [Time Frame: {outcome.time_frame}]" if outcome.time_frame else ""
+            type_concept = _coded(f"{HL7}research-study-objective-type", kind)
+            yield {
+                "name": f"{outcome.measure}{time_frame_suffix}",
+                "type": [type_concept],
+                "description": outcome.description,
+            }

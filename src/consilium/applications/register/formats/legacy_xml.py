@@ -53,20 +53,20 @@ class Element:
 
     def all(self, path: str) -> list[Element]:
         """Return all descendants at a path such as `location/facility/name`."""
-        found = [self]
+        elements = [self]
         for name in path.split("/"):
-            found = [one for element in found for one in element.children if one.name == name]
-        return found
+            elements = [child for element in elements for child in element.children if child.name == name]
+        return elements
 
-    def add(self, path: str, made: Element) -> None:
+    def add(self, path: str, child: Element) -> None:
         """Append an element at a path, creating missing parents."""
-        parents, _, made.name = path.rpartition("/")
-        place = self
+        parents, _, child.name = path.rpartition("/")
+        parent = self
         for name in parents.split("/") if parents else ():
-            if not place.children or place.children[-1].name != name:
-                place.children.append(Element(name))
-            place = place.children[-1]
-        place.children.append(made)
+            if not parent.children or parent.children[-1].name != name:
+                parent.children.append(Element(name))
+            parent = parent.children[-1]
+        parent.children.append(child)
 
 
 # --- field converters -------------------------------------------------------------------------------------------------
@@ -79,52 +79,66 @@ class Kind(NamedTuple):
     write: Callable[[Any], list[Element]]
 
 
-def _text_element(words: str, **attributes: str) -> Element:
-    return Element("", {name: one for name, one in attributes.items() if one}, [], [words])
+def _text_element(content: str, **attributes: str) -> Element:
+    return Element(
+        "",
+        {name: attribute_value for name, attribute_value in attributes.items() if attribute_value},
+        [],
+        [content],
+    )
 
 
-def _first(found: list[Element]) -> str:
-    return found[0].line if found else ""
+def _first_text(elements: list[Element]) -> str:
+    return elements[0].line if elements else ""
 
 
-def _dated(found: list[Element]) -> dict[str, str]:
-    kind = code(found[0].attributes.get("type", "")) if found else ""
-    return {"date": iso(_first(found)), "type": kind}
+def _read_date_struct(elements: list[Element]) -> dict[str, str]:
+    kind = code(elements[0].attributes.get("type", "")) if elements else ""
+    return {"date": iso(_first_text(elements)), "type": kind}
 
 
-def _block(found: list[Element]) -> str:
-    lines = "".join(found[0].parts).strip().splitlines() if found else []
+def _block(elements: list[Element]) -> str:
+    lines = "".join(elements[0].parts).strip().splitlines() if elements else []
     return "\n".join(line.strip() for line in lines)
 
 
-def _count(found: list[Element]) -> dict[str, Any]:
-    said = _first(found)
-    kind = code(found[0].attributes.get("type", "")) if found else ""
-    return {"count": int(said) if said.isdecimal() else None, "type": kind}
+def _count(elements: list[Element]) -> dict[str, Any]:
+    count_text = _first_text(elements)
+    kind = code(elements[0].attributes.get("type", "")) if elements else ""
+    return {"count": int(count_text) if count_text.isdecimal() else None, "type": kind}
 
 
-def _masking(found: list[Element]) -> dict[str, Any]:
+def _masking(elements: list[Element]) -> dict[str, Any]:
     """Parse masking such as `Double (Participant, Investigator)`, or a bare list of roles.
 
     The level is derived from the roles, because old records say double-blind for any number of them.
     """
-    said = _BLINDED.fullmatch(_first(found))
-    if said is None or code(said[0]) == _OPEN:
-        return {"masking": _OPEN if said else ""}
-    people = [code(one) for one in (said[2] or said[1]).split(",") if code(one) in MASKED]
-    return {"masking": BLIND[len(people)] if people else code(said[1]), "whoMasked": people}
+    match = _BLINDED.fullmatch(_first_text(elements))
+    if match is None or code(match[0]) == _OPEN:
+        return {"masking": _OPEN if match else ""}
+    masked_roles = [code(role) for role in (match[2] or match[1]).split(",") if code(role) in MASKED]
+    return {
+        "masking": BLIND[len(masked_roles)] if masked_roles else code(match[1]),
+        "whoMasked": masked_roles,
+    }
 
 
-def _masked(value: dict[str, Any]) -> list[Element]:
-    who = ", ".join(map(text, value.get("whoMasked", ())))
+def _masking_elements(masking_info: dict[str, Any]) -> list[Element]:
+    roles_text = ", ".join(map(text, masking_info.get("whoMasked", ())))
     return (
-        [_text_element(text(value["masking"]) + (f" ({who})" if who else ""))] if value.get("masking") else []
+        [_text_element(text(masking_info["masking"]) + (f" ({roles_text})" if roles_text else ""))]
+        if masking_info.get("masking")
+        else []
     )
 
 
-def _phases(found: list[Element]) -> list[str]:
-    said = _first(found)
-    return [code(said)] if said == "N/A" else [code(one) for one in said.split("/") if one]
+def _phases(elements: list[Element]) -> list[str]:
+    phase_text = _first_text(elements)
+    return (
+        [code(phase_text)]
+        if phase_text == "N/A"
+        else [code(phase_label) for phase_label in phase_text.split("/") if phase_label]
+    )
 
 
 def _type_of(value: dict[str, str]) -> str:
@@ -132,21 +146,24 @@ def _type_of(value: dict[str, str]) -> str:
     return {"ACTUAL": "Actual", "ESTIMATED": "Anticipated"}.get(value.get("type", ""), "")
 
 
-TEXT: Final = Kind(_first, lambda value: [_text_element(value)])
-TEXTS: Final = Kind(lambda found: [one.line for one in found], lambda value: list(map(_text_element, value)))
-CODE: Final = Kind(lambda found: code(_first(found)), lambda value: [_text_element(text(value))])
+TEXT: Final = Kind(_first_text, lambda value: [_text_element(value)])
+TEXTS: Final = Kind(
+    lambda elements: [element.line for element in elements], lambda value: list(map(_text_element, value))
+)
+CODE: Final = Kind(lambda elements: code(_first_text(elements)), lambda value: [_text_element(text(value))])
 TRUTH: Final = Kind(
-    lambda found: {"YES": True, "NO": False}.get(code(_first(found))),
+    lambda elements: {"YES": True, "NO": False}.get(code(_first_text(elements))),
     lambda value: [_text_element("Yes" if value else "No")],
 )
-DAY: Final = Kind(lambda found: iso(_first(found)), lambda value: [_text_element(in_words(value))])
+DAY: Final = Kind(lambda elements: iso(_first_text(elements)), lambda value: [_text_element(in_words(value))])
 DATED: Final = Kind(
-    _dated,
+    _read_date_struct,
     lambda value: [_text_element(in_words(value["date"]), type=_type_of(value))] if value.get("date") else [],
 )
 BLOCK: Final = Kind(_block, lambda value: [_text_element(value)])
 AGE: Final = Kind(
-    lambda found: "" if _first(found) == "N/A" else _first(found), lambda value: [_text_element(value)]
+    lambda elements: "" if _first_text(elements) == "N/A" else _first_text(elements),
+    lambda value: [_text_element(value)],
 )
 COUNT: Final = Kind(
     _count,
@@ -154,17 +171,17 @@ COUNT: Final = Kind(
         [_text_element(str(value["count"]), type=_type_of(value))] if value.get("count") is not None else []
     ),
 )
-MASKING: Final = Kind(_masking, _masked)
+MASKING: Final = Kind(_masking, _masking_elements)
 PHASES: Final = Kind(
-    _phases, lambda value: [_text_element("/".join(text(one) for one in value))] if value else []
+    _phases, lambda value: [_text_element("/".join(text(phase) for phase in value))] if value else []
 )
 NUMBERS: Final = Kind(
-    lambda found: [{"id": one.line} for one in found],
-    lambda value: [_text_element(one["id"]) for one in value if one.get("id")],
+    lambda elements: [{"id": element.line} for element in elements],
+    lambda value: [_text_element(id_info["id"]) for id_info in value if id_info.get("id")],
 )
-STATUS: Final = Kind(_first, lambda value: [_text_element(registration.STATUSES[value])])
+STATUS: Final = Kind(_first_text, lambda value: [_text_element(registration.STATUSES[value])])
 HEADER: Final = Kind(
-    lambda found: iso(_first(found).partition(PROCESSED)[2]),
+    lambda elements: iso(_first_text(elements).partition(PROCESSED)[2]),
     lambda value: [_text_element(PROCESSED + in_words(value))],
 )
 
@@ -303,7 +320,7 @@ PEOPLE: Final = (
     *("responsible_party/investigator_full_name", "responsible_party/name_title"),
 )
 """The paths of elements that name people."""
-HARMLESS: Final = (
+IGNORED_ELEMENTS: Final = (
     *(
         "required_header",
         "overall_official",
@@ -314,8 +331,8 @@ HARMLESS: Final = (
     *("location/contact", "location/contact_backup", "location/investigator", "location_countries"),
     *("condition_browse", "intervention_browse", "number_of_arms", "number_of_groups", "study_design"),
 )
-"""People, what the registry derives from other elements, and the line that `_modernise` reads."""
-IN_A_LINE: Final = {
+"""Elements that are skipped without a warning: personal details, derived values and the old `study_design` line."""
+LEGACY_DESIGN_LABELS: Final = {
     "allocation": "Allocation",
     "intervention_model": "Intervention Model",
     "masking": "Masking",
@@ -333,13 +350,13 @@ def read(raw: bytes) -> Registration:
     """Parse a UTF-8 XML registration. Raises `register.bad_file`, `register.bad_member` or `bundle.*`."""
     root = _Tree().root(raw)
     if root.name != ROOT:
-        raise BAD_FILE(f"its root element is {root.name:.40}, and not {ROOT}")
+        raise BAD_FILE(f"the root element is {root.name:.40}, but must be {ROOT}")
     _modernise(root)
-    found = _members(root, ROWS)
-    _report_unread(root, "", {*_paths(ROWS, ""), *PEOPLE, *HARMLESS})
-    found["hasResults"] = bool(root.all("clinical_results"))
+    registration_json = _read_fields(root, ROWS)
+    _report_unread(root, "", {*_paths(ROWS, ""), *PEOPLE, *IGNORED_ELEMENTS})
+    registration_json["hasResults"] = bool(root.all("clinical_results"))
     return registration.build_registration(
-        found, people=[one.line for path in PEOPLE for one in root.all(path)]
+        registration_json, people=[element.line for path in PEOPLE for element in root.all(path)]
     )
 
 
@@ -348,53 +365,57 @@ def _paths(rows: Rows, prefix: str) -> Iterator[str]:
         yield from [prefix + path] if isinstance(kind, Kind) else _paths(kind, f"{prefix}{path}/")
 
 
-def _report_unread(element: Element, prefix: str, known: Collection[str]) -> None:
-    """Report the outermost elements that neither are nor contain a known one."""
-    for one in {child.name: child for child in element.children}.values():
-        path = prefix + one.name
-        if path in known:
+def _report_unread(element: Element, prefix: str, known_paths: Collection[str]) -> None:
+    """Warn about the XML elements that the reader skips. For a skipped subtree, only its root is reported."""
+    for child_element in {child.name: child for child in element.children}.values():
+        path = prefix + child_element.name
+        if path in known_paths:
             continue
-        if any(each.startswith(f"{path}/") for each in known):
-            inner = [child for same in element.all(one.name) for child in same.children]
-            _report_unread(Element(one.name, children=inner), f"{path}/", known)
+        if any(known_path.startswith(f"{path}/") for known_path in known_paths):
+            grandchildren = [
+                child for sibling in element.all(child_element.name) for child in sibling.children
+            ]
+            _report_unread(Element(child_element.name, children=grandchildren), f"{path}/", known_paths)
         else:
             strict.skipped(path)
 
 
 def _modernise(root: Element) -> None:
     """Rewrite older element names and forms to the latest schema."""
-    for name, old in RENAMED.items():
+    for name, old_name in RENAMED.items():
         if not root.all(name):
-            for one in root.all(old):
-                one.name = name
-    if code(_first(root.all("study_type"))) != "INTERVENTIONAL":
+            for element in root.all(old_name):
+                element.name = name
+    if code(_first_text(root.all("study_type"))) != "INTERVENTIONAL":
         root.children = [
-            one for one in root.children if one.name != "phase"
+            element for element in root.children if element.name != "phase"
         ]  # older records have N/A where newer ones omit the phase
-    (line,) = root.all("study_design")[:1] or [Element("")]
-    for name, called in IN_A_LINE.items():
-        said = re.search(rf"\b{called}: (.+?)(?=, [A-Z][A-Za-z ]+: |$)", line.line)
-        if said is not None:
-            root.add(f"study_design_info/{name}", _text_element(said[1]))
+    (design_line,) = root.all("study_design")[:1] or [Element("")]
+    for name, label in LEGACY_DESIGN_LABELS.items():
+        match = re.search(rf"\b{label}: (.+?)(?=, [A-Z][A-Za-z ]+: |$)", design_line.line)
+        if match is not None:
+            root.add(f"study_design_info/{name}", _text_element(match[1]))
 
 
-def _members(element: Element, rows: Rows) -> dict[str, Any]:
-    found: dict[str, Any] = {}
+def _read_fields(element: Element, rows: Rows) -> dict[str, Any]:
+    fields_json: dict[str, Any] = {}
     for path, name, kind in rows:
         elements = element.all(path)
         if not elements:
             continue
-        *parents, last = name.removesuffix("[]").split(".")
-        place = found
+        *parents, field_name = name.removesuffix("[]").split(".")
+        section = fields_json
         for parent in parents:
-            place = place.setdefault(parent, {})
+            section = section.setdefault(parent, {})
         if isinstance(kind, Kind):
             value = kind.read(elements)
-            place[last] = {**place[last], **value} if isinstance(place.get(last), dict) else value
+            section[field_name] = (
+                {**section[field_name], **value} if isinstance(section.get(field_name), dict) else value
+            )
         else:
-            inner = [_members(one, kind) for one in elements]
-            place[last] = inner if name.endswith("[]") else inner[0]
-    return found
+            nested_fields = [_read_fields(child, kind) for child in elements]
+            section[field_name] = nested_fields if name.endswith("[]") else nested_fields[0]
+    return fields_json
 
 
 class _Tree:
@@ -402,69 +423,71 @@ class _Tree:
 
     def __init__(self) -> None:
         self._count = 0
-        self._open: list[Element] = []
+        self._open_elements: list[Element] = []
         self._root: Element | None = None
 
     def root(self, raw: bytes) -> Element:
         """Parse a document and return its root. Raises `bundle.not_xml`, `bundle.too_deep` or `bundle.oversized`."""
         parser = parser_for(self._begin, self._end)
         parser.buffer_text = True
-        parser.CharacterDataHandler = self._heard
+        parser.CharacterDataHandler = self._append_text
         parse(parser, raw)
         if self._root is None:
-            raise Refused("bundle.not_xml", "it has no element")
+            raise Refused("bundle.not_xml", "the document has no element")
         return self._root
 
     def _begin(self, name: str, attributes: dict[str, str]) -> None:
         self._count += 1
         if self._count > ELEMENTS_MAX:
             raise Refused("bundle.oversized", f"the document has more than {ELEMENTS_MAX} elements")
-        if len(self._open) >= DEPTH_MAX:
+        if len(self._open_elements) >= DEPTH_MAX:
             raise Refused("bundle.too_deep", f"the document nests more than {DEPTH_MAX} levels deep")
         element = Element(name.rpartition("|")[2], attributes)
-        if self._open:
-            self._open[-1].children.append(element)
+        if self._open_elements:
+            self._open_elements[-1].children.append(element)
         else:
             self._root = element
-        self._open.append(element)
+        self._open_elements.append(element)
 
     def _end(self, name: str) -> None:
-        self._open.pop()
+        self._open_elements.pop()
 
-    def _heard(self, said: str) -> None:
-        self._open[-1].parts.append(said)
+    def _append_text(self, characters: str) -> None:
+        self._open_elements[-1].parts.append(characters)
 
 
 # --- writing ----------------------------------------------------------------------------------------------------------
 
 
-def written(found: Registration) -> bytes:
+def to_xml(trial_registration: Registration) -> bytes:
     """Serialise a registration as legacy XML. It round-trips, except for fields that the format lacks."""
     root = Element(ROOT)
-    _add_members(root, msgspec.to_builtins(found), ROWS)
+    _add_members(root, msgspec.to_builtins(trial_registration), ROWS)
     return f'<?xml version="1.0" encoding="UTF-8"?>\n{_xml(root, "")}\n'.encode()
 
 
 def _add_members(element: Element, value: dict[str, Any], rows: Rows) -> None:
     for path, name, kind in rows:
-        said: Any = value
-        for part in name.removesuffix("[]").split("."):
-            said = said.get(part) if isinstance(said, dict) else None
-        if said in (None, "", [], {}):
+        field_value: Any = value
+        for key in name.removesuffix("[]").split("."):
+            field_value = field_value.get(key) if isinstance(field_value, dict) else None
+        if field_value in (None, "", [], {}):
             continue
         if isinstance(kind, Kind):
-            for one in kind.write(said):
-                element.add(path, one)
+            for child in kind.write(field_value):
+                element.add(path, child)
             continue
-        for one in said if name.endswith("[]") else [said]:
-            inner = Element("")
-            _add_members(inner, one, kind)
-            element.add(path, inner)
+        for nested_value in field_value if name.endswith("[]") else [field_value]:
+            nested_element = Element("")
+            _add_members(nested_element, nested_value, kind)
+            element.add(path, nested_element)
 
 
 def _xml(element: Element, indent: str) -> str:
-    opening = element.name + "".join(f" {name}={quoteattr(one)}" for name, one in element.attributes.items())
+    opening_tag = element.name + "".join(
+        f" {name}={quoteattr(attribute_value)}" for name, attribute_value in element.attributes.items()
+    )
     if not element.children:
-        return f"{indent}<{opening}>{escape(''.join(element.parts))}</{element.name}>"
-    inner = "\n".join(_xml(one, indent + "  ") for one in element.children)
-    return f"{indent}<{opening}>\n{inner}\n{indent}</{element.name}>"
+        return f"{indent}<{opening_tag}>{escape(''.join(element.parts))}</{element.name}>"
+    children_xml = "\n".join(_xml(child, indent + "  ") for child in element.children)
+    return f"{indent}<{opening_tag}>\n{children_xml}\n{indent}</{element.name}>"

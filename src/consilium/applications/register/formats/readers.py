@@ -40,11 +40,11 @@ COMPLETE_MODULES: Final = frozenset(
     }
 )
 """The modules that a complete record of the API has, besides `derivedSection` and `hasResults`."""
-HARMLESS: Final = (
+IGNORED_FIELDS: Final = (
     *("derivedSection", "*.centralContacts", "*.contacts", "*.overallOfficials", "*.geoPoint"),
     *("*.responsibleParty.investigator*", "*.responsibleParty.old*", "*.largeDocs.size"),
 )
-"""People, whom a registration omits on purpose, and what the registry derives from other fields."""
+"""Fields that are skipped without a warning: personal details, and values that the registry derives."""
 EXPECTED: Final = "ClinicalTrials.gov JSON, XML and CSV, AACT tables, and FHIR ResearchStudy resources"
 
 Form = Literal["ctgov", "r4", "r5", "tables", "xml"]
@@ -57,134 +57,149 @@ def read(files: Sequence[bytes], names: Sequence[str] = ()) -> list[Registration
         Refused: `register.bad_file`, `register.bad_member` or `bundle.*`.
     """
     # A file that this application wrote has a `source`, and its names were checked before.
-    return [one if one.source else _sourced(sponsors.without_people(one)) for one in _read(files, names)]
+    return [
+        trial_registration
+        if trial_registration.source
+        else _with_source(sponsors.without_people(trial_registration))
+        for trial_registration in _read(files, names)
+    ]
 
 
 def _read(files: Sequence[bytes], names: Sequence[str]) -> list[Registration]:
-    found: list[Registration] = []
-    rows: list[Sequence[aact.Row]] = []
-    for place, raw in enumerate(files):
+    registrations: list[Registration] = []
+    aact_tables: list[Sequence[aact.Row]] = []
+    for index, raw in enumerate(files):
         try:
             if len(raw) > FILE_BYTES_MAX:
                 raise BAD_FILE(f"{len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
             recognition.refuse_other_formats(raw, expected=EXPECTED)
             text = as_utf8(raw)
             if search_csv.is_download(text):
-                found += search_csv.read(text)
+                registrations += search_csv.read(text)
             elif (table := aact.rows_of(text)) is not None:
-                rows.append(table)
+                aact_tables.append(table)
             else:
-                found += _of_one(text)
+                registrations += _read_json_or_xml(text)
         except Refused as refusal:
             if not names:
                 raise
-            raise Refused(refusal.code, f"{names[place]}: {refusal.detail}") from None
-    if rows:
-        found += aact.read(rows)
-    return found
+            raise Refused(refusal.code, f"{names[index]}: {refusal.detail}") from None
+    if aact_tables:
+        registrations += aact.read(aact_tables)
+    return registrations
 
 
 def read_published(content: bytes) -> Registration:
-    """Read a version as the ledger has it. It is partial only if it says so.
+    """Parse a registration that is published on the ledger. It counts as partial only if it has `isPartial`.
 
     Raises:
         Refused: As `read` does, or `register.bad_file` unless the file has exactly one registration.
     """
     with strict.collect():
-        found = [_sourced(one) for one in _read([content], ())]
-    if len(found) != 1:
-        raise BAD_FILE(f"the file has {len(found)} registrations, but a version must have exactly one")
+        registrations = [_with_source(trial_registration) for trial_registration in _read([content], ())]
+    if len(registrations) != 1:
+        raise BAD_FILE(
+            f"the file has {len(registrations)} registrations, but a version must have exactly one"
+        )
     return (
-        found[0]
+        registrations[0]
         if b'"isPartial"' in content
-        else msgspec.structs.replace(found[0], is_partial=False, stated_empty=())
+        else msgspec.structs.replace(registrations[0], is_partial=False, stated_empty=())
     )
 
 
-def _of_one(text: bytes) -> list[Registration]:
-    bare = text.lstrip()
-    if bare[:1] == b"<":
-        return fhir.read(text) if fhir.NAMESPACE in bare[:4_096] else [legacy_xml.read(bare)]
-    value = read_json(text, DEPTH_MAX, VALUES_MAX)
-    if _is_fhir(value):
+def _read_json_or_xml(text: bytes) -> list[Registration]:
+    stripped_text = text.lstrip()
+    if stripped_text[:1] == b"<":
+        return (
+            fhir.read(text) if fhir.NAMESPACE in stripped_text[:4_096] else [legacy_xml.read(stripped_text)]
+        )
+    document = read_json(text, DEPTH_MAX, VALUES_MAX)
+    if _is_fhir(document):
         return fhir.read(text)
-    if isinstance(value, dict) and value.get("nextPageToken"):
+    if isinstance(document, dict) and document.get("nextPageToken"):
         strict.note("The search has more pages than this file.")
-    is_history = isinstance(value, dict) and "versions" in value
-    return [_study(one, where, is_history=is_history) for where, one in _studies(value, "")]
+    is_history = isinstance(document, dict) and "versions" in document
+    return [_study(study, location, is_history=is_history) for location, study in _studies(document, "")]
 
 
-def _study(value: dict[str, Any], where: str, *, is_history: bool) -> Registration:
-    """Read a study of the API. A record of the registry is partial unless it shows that it is complete."""
-    found = registration.build_registration(value, where, set(_people(value)))
-    with strict.reading(value, "", HARMLESS) as tracked:
-        _use(tracked, found)
-    is_complete = {"derivedSection", "hasResults"} <= value.keys() and set(
-        value["protocolSection"] or ()
+def _study(study_json: dict[str, Any], location: str, *, is_history: bool) -> Registration:
+    """Read a study in the API's JSON format. A registry record counts as partial unless it has all the usual modules."""
+    trial_registration = registration.build_registration(study_json, location, set(_people(study_json)))
+    with strict.reading(study_json, "", IGNORED_FIELDS) as tracked_json:
+        _mark_used(tracked_json, trial_registration)
+    is_complete = {"derivedSection", "hasResults"} <= study_json.keys() and set(
+        study_json["protocolSection"] or ()
     ) >= COMPLETE_MODULES
     # A file that this application wrote has a `source`, and says itself whether it is partial.
-    if is_complete or is_history or found.source or found.is_partial or not found.is_on_record:
-        return found
-    return partial.marked(found, _empty_lists(value, ""))
+    if (
+        is_complete
+        or is_history
+        or trial_registration.source
+        or trial_registration.is_partial
+        or not trial_registration.is_on_record
+    ):
+        return trial_registration
+    return partial.mark_partial(trial_registration, _empty_lists(study_json, ""))
 
 
-def _use(tracked: Any, part: Any) -> None:
-    """Mark the fields for which the model has a place as used."""
-    if isinstance(tracked, list) and isinstance(part, tuple) and part:
-        for one in tracked:
-            _use(one, part[0])
-    elif isinstance(tracked, dict) and isinstance(part, msgspec.Struct):
-        for name, key in zip(part.__struct_fields__, part.__struct_encode_fields__, strict=True):
-            _use(tracked.get(key), getattr(part, name))
+def _mark_used(tracked_json: Any, model_part: Any) -> None:
+    """Mark the JSON fields that the registration model stores as used, so that they are not reported as skipped."""
+    if isinstance(tracked_json, list) and isinstance(model_part, tuple) and model_part:
+        for list_item in tracked_json:
+            _mark_used(list_item, model_part[0])
+    elif isinstance(tracked_json, dict) and isinstance(model_part, msgspec.Struct):
+        for name, key in zip(model_part.__struct_fields__, model_part.__struct_encode_fields__, strict=True):
+            _mark_used(tracked_json.get(key), getattr(model_part, name))
 
 
-def _empty_lists(value: dict[str, Any], prefix: str) -> Iterator[str]:
-    for name, one in value.items():
-        if isinstance(one, dict):
-            yield from _empty_lists(one, f"{prefix}{name}.")
-        elif one == []:
+def _empty_lists(json_object: dict[str, Any], prefix: str) -> Iterator[str]:
+    for name, member in json_object.items():
+        if isinstance(member, dict):
+            yield from _empty_lists(member, f"{prefix}{name}.")
+        elif member == []:
             yield f"{prefix}{name}"
 
 
-def _studies(value: Any, where: str) -> Iterator[tuple[str, dict[str, Any]]]:
+def _studies(document: Any, location: str) -> Iterator[tuple[str, dict[str, Any]]]:
     """Yield each study of an API response with its position: a single study, a page, a list or a version history."""
-    if isinstance(value, dict) and "protocolSection" in value:
-        yield where, value
+    if isinstance(document, dict) and "protocolSection" in document:
+        yield location, document
         return
-    listed = value
-    if isinstance(value, dict):
-        listed = value.get("studies", value.get("versions", value.get("study")))
-    listed = [listed] if isinstance(listed, dict) else listed
-    if not isinstance(listed, list) or not listed or not all(isinstance(one, dict) for one in listed):
-        raise BAD_FILE("it has no protocolSection, so it is not a registration")
-    for place, one in enumerate(listed):
-        yield from _studies(one, f"{where}{place}: " if len(listed) > 1 else where)
+    studies = document
+    if isinstance(document, dict):
+        studies = document.get("studies", document.get("versions", document.get("study")))
+    studies = [studies] if isinstance(studies, dict) else studies
+    if not isinstance(studies, list) or not studies or not all(isinstance(study, dict) for study in studies):
+        raise BAD_FILE("the file has no protocolSection, so it is not a registration")
+    for index, study in enumerate(studies):
+        yield from _studies(study, f"{location}{index}: " if len(studies) > 1 else location)
 
 
 def _is_fhir(value: Any) -> bool:
-    first = value[0] if isinstance(value, list) and value else value
-    return isinstance(first, dict) and "resourceType" in first
+    first_resource = value[0] if isinstance(value, list) and value else value
+    return isinstance(first_resource, dict) and "resourceType" in first_resource
 
 
-def _people(value: Any, is_named: bool = False) -> Iterator[str]:
+def _people(value: Any, is_in_people_section: bool = False) -> Iterator[str]:
     """Yield the names of the people that a study mentions."""
     if isinstance(value, list):
-        for one in value:
-            yield from _people(one, is_named)
+        for child in value:
+            yield from _people(child, is_in_people_section)
     elif isinstance(value, dict):
-        for name, one in value.items():
-            if is_named and name in NAMES and isinstance(one, str):
-                yield one
-            yield from _people(one, is_named or name in PEOPLE)
+        for name, child in value.items():
+            if is_in_people_section and name in NAMES and isinstance(child, str):
+                yield child
+            yield from _people(child, is_in_people_section or name in PEOPLE)
 
 
-def _sourced(found: Registration) -> Registration:
+def _with_source(trial_registration: Registration) -> Registration:
     """Add the source attribution that ClinicalTrials.gov requires."""
-    if found.source or not found.protocol_section.identification_module.nct_id:
-        return found
-    processed = found.derived_section.misc_info_module.version_holder
-    when = f", data processed on {processed}" if processed else ""
-    return msgspec.structs.replace(found, source=f"{SOURCE}{when}. {LEFT_OUT}")
+    if trial_registration.source or not trial_registration.protocol_section.identification_module.nct_id:
+        return trial_registration
+    processed_date = trial_registration.derived_section.misc_info_module.version_holder
+    date_note = f", data processed on {processed_date}" if processed_date else ""
+    return msgspec.structs.replace(trial_registration, source=f"{SOURCE}{date_note}. {LEFT_OUT}")
 
 
 def written(found: Sequence[Registration], form: Form) -> dict[str, bytes]:
@@ -194,14 +209,14 @@ def written(found: Sequence[Registration], form: Form) -> dict[str, bytes]:
         Refused: `register.bad_file`.
     """
     if form == "tables":
-        return {f"-{name}": raw for name, raw in aact.written(found).items()}
-    (one,) = found
+        return {f"-{name}": raw for name, raw in aact.to_tables(found).items()}
+    (trial_registration,) = found
     match form:
         case "ctgov":
-            return {".json": registration.written(one)}
+            return {".json": registration.to_json(trial_registration)}
         case "xml":
-            return {".xml": legacy_xml.written(one)}
+            return {".xml": legacy_xml.to_xml(trial_registration)}
         case "r4":
-            return {".json": fhir_export.written(one, "R4")}
+            return {".json": fhir_export.to_json(trial_registration, "R4")}
         case "r5":
-            return {".json": fhir_export.written(one, "R5")}
+            return {".json": fhir_export.to_json(trial_registration, "R5")}

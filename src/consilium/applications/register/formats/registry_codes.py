@@ -51,10 +51,12 @@ _LOWER: Final = frozenset({"of", "or"})
 _NO_LETTERS: Final = re.compile(r"[^A-Z0-9]+")
 
 
-def code(said: str) -> str:
+def code(label: str) -> str:
     """Return the registry's code for a label, or an empty string for an empty label."""
-    bare = " ".join(said.split())
-    return _CODES.get(bare.casefold()) or _NO_LETTERS.sub("_", bare.upper()).strip("_")
+    normalised_label = " ".join(label.split())
+    return _CODES.get(normalised_label.casefold()) or _NO_LETTERS.sub("_", normalised_label.upper()).strip(
+        "_"
+    )
 
 
 def text(code: str) -> str:

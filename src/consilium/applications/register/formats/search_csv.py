@@ -19,7 +19,7 @@ from consilium.formats import csv_reader, strict
 
 NUMBER: Final = "NCT Number"
 HEAD_BYTES: Final = 8_192
-HARMLESS: Final = ("rank", "url", "study_url")
+IGNORED_COLUMNS: Final = ("rank", "url", "study_url")
 OUTCOMES: Final = {
     "primary_outcome_measures": "primaryOutcomes",
     "secondary_outcome_measures": "secondaryOutcomes",
@@ -40,27 +40,29 @@ def read(raw: bytes) -> list[Registration]:
         raise BAD_FILE(str(error)) from None
     if not records:
         raise BAD_FILE("there are no rows below the header")
-    found = []
+    registrations = []
     for line, record in records:
-        with strict.reading(record, "", HARMLESS) as row:
-            found.append(_registration(row, f"line {line}: "))
-    return found
+        with strict.reading(record, "", IGNORED_COLUMNS) as row:
+            registrations.append(_registration(row, f"line {line}: "))
+    return registrations
 
 
-def _registration(row: Mapping[str, str], where: str) -> Registration:
+def _registration(row: Mapping[str, str], location: str) -> Registration:
     def text(*columns: str) -> str:
-        return next(filter(None, (row.get(one, "") for one in columns)), "")
+        return next(filter(None, (row.get(column, "") for column in columns)), "")
 
     def items(column: str) -> list[str]:
-        return [one.strip() for one in text(column).split("|") if one.strip()]
+        return [cell_item.strip() for cell_item in text(column).split("|") if cell_item.strip()]
 
     def dated(column: str) -> dict[str, str]:
         return {"date": iso(text(column))}
 
-    enrolled = text("enrollment")
-    if enrolled and not (enrolled.isdecimal() and len(enrolled) < 10):
-        raise BAD_FILE(f"{where}Enrollment {enrolled[:40]!r} is not a number")
-    outcomes = {name: [{"measure": one} for one in items(column)] for column, name in OUTCOMES.items()}
+    enrollment_text = text("enrollment")
+    if enrollment_text and not (enrollment_text.isdecimal() and len(enrollment_text) < 10):
+        raise BAD_FILE(f"{location}Enrollment {enrollment_text[:40]!r} is not a number")
+    outcomes = {
+        name: [{"measure": measure} for measure in items(column)] for column, name in OUTCOMES.items()
+    }
     if any(outcomes.values()):
         strict.note(
             "The CSV file joins each outcome with its time frame. The JSON download keeps them apart."
@@ -87,18 +89,24 @@ def _registration(row: Mapping[str, str], where: str) -> Registration:
         "conditionsModule": {"conditions": items("conditions")},
         "designModule": {
             "studyType": code(text("study_type")),
-            "phases": [code(one) for one in items("phases")],
-            "enrollmentInfo": {"count": int(enrolled) if enrolled else None},
+            "phases": [code(phase_label) for phase_label in items("phases")],
+            "enrollmentInfo": {"count": int(enrollment_text) if enrollment_text else None},
         },
-        "armsInterventionsModule": {"interventions": [_intervention(one) for one in items("interventions")]},
+        "armsInterventionsModule": {
+            "interventions": [
+                _intervention(intervention_text) for intervention_text in items("interventions")
+            ]
+        },
         "outcomesModule": outcomes,
         "eligibilityModule": {"sex": code(text("sex", "gender"))},
     }
     has_results = code(text("study_results")) in ("YES", "HAS_RESULTS")
-    found = registration.build_registration({"protocolSection": protocol, "hasResults": has_results}, where)
-    if not found.is_on_record:
-        raise BAD_FILE(f"{where}{NUMBER} {text('nct_number')[:40]!r} is not a number such as NCT04523987")
-    return partial.marked(found)
+    trial_registration = registration.build_registration(
+        {"protocolSection": protocol, "hasResults": has_results}, location
+    )
+    if not trial_registration.is_on_record:
+        raise BAD_FILE(f"{location}{NUMBER} {text('nct_number')[:40]!r} is not a number such as NCT04523987")
+    return partial.mark_partial(trial_registration)
 
 
 def _intervention(text: str) -> dict[str, str]:

@@ -27,7 +27,10 @@ class Span(NamedTuple):
 
 
 class DateComparison(NamedTuple):
-    """The order of two dates and their minimum distance in days, negative if before. The same day is `before` by 0."""
+    """The order of two dates, and their minimum distance in days (negative if before).
+
+    Two equal dates give `before` with a distance of 0.
+    """
 
     order: Order
     days: int | None = None
@@ -36,20 +39,20 @@ class DateComparison(NamedTuple):
 def span(text: str) -> Span | None:
     """Parse a date or date-time, or return None if it is invalid or its year is implausible."""
     try:
-        found = dates.parse(text)
+        parsed_date = dates.parse(text)
     except ValueError:
         return None
-    return Span(found.start.date(), found.last_day) if found.start.year in YEARS else None
+    return Span(parsed_date.start.date(), parsed_date.last_day) if parsed_date.start.year in YEARS else None
 
 
-def compare(one: Span | None, other: Span | None) -> DateComparison:
+def compare(day: Span | None, reference: Span | None) -> DateComparison:
     """Compare two dates. If either is a month, the result must hold for each of its days."""
-    if one is None or other is None:
+    if day is None or reference is None:
         return DateComparison("cannot tell")
-    if one.last <= other.first:
-        return DateComparison("before", (one.last - other.first).days)
-    if one.first > other.last:
-        return DateComparison("after", (one.first - other.last).days)
+    if day.last <= reference.first:
+        return DateComparison("before", (day.last - reference.first).days)
+    if day.first > reference.last:
+        return DateComparison("after", (day.first - reference.last).days)
     return DateComparison("cannot tell")
 
 
@@ -66,11 +69,11 @@ def iso(text: str) -> str:
 
 def in_words(text: str) -> str:
     """Format an ISO date in the registry's legacy style, such as `July 29, 2008`."""
-    meant = span(text)
-    if meant is None or len(text) < 7:
+    date_span = span(text)
+    if date_span is None or len(text) < 7:
         return text
-    first = meant.first
-    return f"{first:%B} {first.day}, {first.year}" if len(text) >= 10 else f"{first:%B %Y}"
+    first_day = date_span.first
+    return f"{first_day:%B} {first_day.day}, {first_day.year}" if len(text) >= 10 else f"{first_day:%B %Y}"
 
 
 def day_of(time_ms: int) -> date:

@@ -78,9 +78,13 @@ class RecordedRegistration(NamedTuple):
         The registry's date is ignored if it is in the future or the trial has no registry number. Otherwise an
         owner could backdate a change to before the start.
         """
-        said = days.day_of(self.said_ms)
-        own = self.registration.day if self.registration.is_on_record else None
-        return own if own is not None and own.first <= said else Span(said, said)
+        recorded_day = days.day_of(self.said_ms)
+        registry_day = self.registration.day if self.registration.is_on_record else None
+        return (
+            registry_day
+            if registry_day is not None and registry_day.first <= recorded_day
+            else Span(recorded_day, recorded_day)
+        )
 
 
 class _Fact(msgspec.Struct, frozen=True):
@@ -154,75 +158,88 @@ class Facts(_Fact, frozen=True):
     papers: tuple[PublishedPaper, ...]
 
 
-def facts(said: Sequence[RecordedRegistration]) -> Facts:
+def facts(versions: Sequence[RecordedRegistration]) -> Facts:
     """Derive the facts from one or more versions, given in any order."""
-    ordered = in_order(said)
-    current = ordered[-1].registration
-    steps = [step(*pair) for pair in pairwise(ordered)]
-    entered = days.day_of(min(one.said_ms for one in said))
+    ordered_versions = in_order(versions)
+    current_registration = ordered_versions[-1].registration
+    steps = [step(*pair) for pair in pairwise(ordered_versions)]
+    entry_day = days.day_of(min(version.said_ms for version in versions))
     return Facts(
-        current=ordered[-1].version,
-        registered=registered(ordered),
-        entered=timing(current, Span(entered, entered)),
+        current=ordered_versions[-1].version,
+        registered=registered(ordered_versions),
+        entered=timing(current_registration, Span(entry_day, entry_day)),
         steps=tuple(steps),
-        outcome_changes=tuple(_outcome_changes(ordered)),
-        papers=tuple(_papers(current)),
+        outcome_changes=tuple(_outcome_changes(ordered_versions)),
+        papers=tuple(_papers(current_registration)),
     )
 
 
-def in_order(said: Sequence[RecordedRegistration]) -> list[RecordedRegistration]:
+def in_order(versions: Sequence[RecordedRegistration]) -> list[RecordedRegistration]:
     """Sort versions by their own dates, so that an old version recorded late does not become the current one.
 
     Each partial version is completed from the one before it.
     """
-    ordered: list[RecordedRegistration] = []
-    for one in sorted(said, key=lambda one: (one.day.first, one.version)):
-        ordered.append(_filled(one, ordered[-1]) if ordered else one)
-    return ordered
+    ordered_versions: list[RecordedRegistration] = []
+    for version in sorted(versions, key=lambda version: (version.day.first, version.version)):
+        ordered_versions.append(_filled(version, ordered_versions[-1]) if ordered_versions else version)
+    return ordered_versions
 
 
-def _filled(one: RecordedRegistration, other: RecordedRegistration) -> RecordedRegistration:
-    return one._replace(registration=partial.filled(one.registration, other.registration))
+def _filled(version: RecordedRegistration, base_version: RecordedRegistration) -> RecordedRegistration:
+    return version._replace(
+        registration=partial.fill_from_base(version.registration, base_version.registration)
+    )
 
 
 # --- before or after the start ----------------------------------------------------------------------------------------
 
 
-def registered(ordered: Sequence[RecordedRegistration]) -> Timing:
+def registered(ordered_versions: Sequence[RecordedRegistration]) -> Timing:
     """Return whether a trial was registered before its start, by its registry's date or else its first entry here."""
-    current = ordered[-1].registration
-    day = days.span(current.status.study_first_submit_date) if current.is_on_record else None
+    current_registration = ordered_versions[-1].registration
+    day = (
+        days.span(current_registration.status.study_first_submit_date)
+        if current_registration.is_on_record
+        else None
+    )
     if day is None:
-        first = days.day_of(min(one.said_ms for one in ordered))
-        day = Span(first, first)
-        if current.is_partial and current.is_on_record:
+        entry_day = days.day_of(min(version.said_ms for version in ordered_versions))
+        day = Span(entry_day, entry_day)
+        if current_registration.is_partial and current_registration.is_on_record:
             # The registry's date is unknown, but it cannot be later than the first posting or the entry here.
-            found = timing(current, days.span(current.status.study_first_post_date_struct.date) or day)
-            return Timing("cannot tell", found.day) if found.verdict == "after" else found
-    return timing(current, day)
+            latest_timing = timing(
+                current_registration,
+                days.span(current_registration.status.study_first_post_date_struct.date) or day,
+            )
+            return (
+                Timing("cannot tell", latest_timing.day)
+                if latest_timing.verdict == "after"
+                else latest_timing
+            )
+    return timing(current_registration, day)
 
 
 def timing(registration: Registration, day: Span) -> Timing:
-    """Compare a date with the trial's start.
+    """Return whether a date is before or after the trial's start.
 
-    A start that is only estimated or has not happened cannot make it late.
+    If the start is only estimated or has not happened, a later date gives `cannot tell` instead of `after`.
     """
-    said = written(day)
-    if _is_empty(registration):
-        return Timing("nobody enrolled", said)
-    found = compare(day, registration.start)
+    day_text = format_span(day)
+    if _has_no_participants(registration):
+        return Timing("nobody enrolled", day_text)
+    comparison = compare(day, registration.start)
     has_begun = (
         registration.status.start_date_struct.type != ESTIMATED
         and registration.status.overall_status != "NOT_YET_RECRUITING"
     )
-    if found.order == "after" and not has_begun:
-        return Timing("cannot tell", said)
-    return Timing(found.order, said, found.days)
+    if comparison.order == "after" and not has_begun:
+        return Timing("cannot tell", day_text)
+    return Timing(comparison.order, day_text, comparison.days)
 
 
 def phase(registration: Registration, day: Span) -> Phase:
     """Return the trial's phase on the date of a registration, from its status or else from its dates."""
-    if _is_empty(registration):
+    if _has_no_participants(registration):
         return "nobody enrolled"
     return PHASES.get(registration.status.overall_status) or by_dates(registration, day)
 
@@ -236,159 +253,196 @@ def by_dates(registration: Registration, day: Span) -> Phase:
     return {"before": "before the start", "after": "after the start"}.get(order, "cannot tell")  # type: ignore[return-value]
 
 
-def _is_empty(registration: Registration) -> bool:
+def _has_no_participants(registration: Registration) -> bool:
     """Return whether the trial never enrolled a participant, in which case nothing counts as late."""
-    enrolled = registration.protocol_section.design_module.enrollment_info
+    enrollment = registration.protocol_section.design_module.enrollment_info
     return registration.status.overall_status == "WITHDRAWN" or (
-        enrolled.count == 0 and enrolled.type == ACTUAL
+        enrollment.count == 0 and enrollment.type == ACTUAL
     )
 
 
 def _papers(registration: Registration) -> Iterator[PublishedPaper]:
-    for one in registration.document_section.large_document_module.large_docs:
-        day = days.span(one.date)
-        named = [name for member, name in PAPERS if getattr(one, member)]
-        where = "cannot tell" if day is None else by_dates(registration, day)
-        yield PublishedPaper(" with ".join(named) or one.label, one.date, where)
+    for document in registration.document_section.large_document_module.large_docs:
+        day = days.span(document.date)
+        paper_names = [name for member, name in PAPERS if getattr(document, member)]
+        trial_phase = "cannot tell" if day is None else by_dates(registration, day)
+        yield PublishedPaper(" with ".join(paper_names) or document.label, document.date, trial_phase)
 
 
 # --- differences between versions -------------------------------------------------------------------------------------
 
 
-def compared(before: Registration, after: Registration) -> tuple[tuple[Change, ...], tuple[str, ...]]:
+def compare_registrations(
+    before: Registration, after: Registration
+) -> tuple[tuple[Change, ...], tuple[str, ...]]:
     """Return the changed key fields and the names of the other changed modules."""
     changes = [
-        Change(what, was, now) for what, of in _FIELDS.items() if (was := of(before)) != (now := of(after))
+        Change(field_name, old_value, new_value)
+        for field_name, get_field in _FIELDS.items()
+        if (old_value := get_field(before)) != (new_value := get_field(after))
     ]
-    for what, members in (
+    for field_name, attribute in (
         ("primary outcomes", "primary_outcomes"),
         ("secondary outcomes", "secondary_outcomes"),
     ):
-        old, new = ([text_of(each) for each in getattr(one.outcomes, members)] for one in (before, after))
-        gone, come = _list_difference(old, new)
-        if gone or come:
-            changes.append(Change(what, len(old), len(new), gone, come))
-    also = [name for member, name in PARTS.items() if _bare(before, member) != _bare(after, member)]
-    return tuple(changes), tuple(also)
+        old_texts, new_texts = (
+            [text_of(outcome) for outcome in getattr(registration.outcomes, attribute)]
+            for registration in (before, after)
+        )
+        removed_texts, added_texts = _list_difference(old_texts, new_texts)
+        if removed_texts or added_texts:
+            changes.append(Change(field_name, len(old_texts), len(new_texts), removed_texts, added_texts))
+    changed_modules = [
+        name
+        for member, name in PARTS.items()
+        if _module_words(before, member) != _module_words(after, member)
+    ]
+    return tuple(changes), tuple(changed_modules)
 
 
 def step(before: RecordedRegistration, after: RecordedRegistration) -> Step:
     """Return the differences between any two versions. A field that the earlier one omitted has not changed."""
-    changes, also = compared(_filled(before, after).registration, after.registration)
-    return Step(after.version, before.version, written(after.day), changes, also)
+    changes, also = compare_registrations(_filled(before, after).registration, after.registration)
+    return Step(after.version, before.version, format_span(after.day), changes, also)
 
 
-def _outcome_changes(ordered: Sequence[RecordedRegistration]) -> Iterator[OutcomeChange]:
-    for earlier, after in pairwise(ordered):
+def _outcome_changes(ordered_versions: Sequence[RecordedRegistration]) -> Iterator[OutcomeChange]:
+    for earlier, after in pairwise(ordered_versions):
         before = _filled(earlier, after)
-        old, new = before.registration.outcomes, after.registration.outcomes
-        was, now = _list_difference(*([text_of(one) for one in each.primary_outcomes] for each in (old, new)))
-        if not was and not now:
+        old_outcomes, new_outcomes = before.registration.outcomes, after.registration.outcomes
+        removed_texts, added_texts = _list_difference(
+            *(
+                [text_of(outcome) for outcome in outcomes.primary_outcomes]
+                for outcomes in (old_outcomes, new_outcomes)
+            )
+        )
+        if not removed_texts and not added_texts:
             continue
         yield OutcomeChange(
             after.version,
-            written(after.day),
+            format_span(after.day),
             phase(after.registration, after.day),
-            ", ".join(_kinds(before.registration, after.registration)),
-            was,
-            now,
+            ", ".join(_change_kinds(before.registration, after.registration)),
+            removed_texts,
+            added_texts,
         )
 
 
-def _list_difference(old: Sequence[str], new: Sequence[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+def _list_difference(
+    old_texts: Sequence[str], new_texts: Sequence[str]
+) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the items that were removed and added, ignoring order but counting duplicates."""
-    gone, come = list(old), list(new)
-    for one in old:
-        if one in come:
-            gone.remove(one)
-            come.remove(one)
-    return tuple(gone), tuple(come)
+    removed_texts, added_texts = list(old_texts), list(new_texts)
+    for text in old_texts:
+        if text in added_texts:
+            removed_texts.remove(text)
+            added_texts.remove(text)
+    return tuple(removed_texts), tuple(added_texts)
 
 
-def _kinds(before: Registration, after: Registration) -> Iterator[str]:
+def _change_kinds(before: Registration, after: Registration) -> Iterator[str]:
     """Classify the changes to the primary outcomes from their texts."""
-    old, new = list(before.outcomes.primary_outcomes), list(after.outcomes.primary_outcomes)
-    gone = [one for one in old if text_of(one) not in map(text_of, new)]
-    come = [one for one in new if text_of(one) not in map(text_of, old)]
-    yield from _moved(gone, after.outcomes.secondary_outcomes, "primary to secondary")
-    yield from _moved(come, before.outcomes.secondary_outcomes, "secondary to primary")
-    for kind, is_pair in (("description", _is_description), ("timing", _is_timing), ("wording", _is_wording)):
-        pairs = [(one, other) for one in gone for other in come if is_pair(one, other)]
+    old_outcomes, new_outcomes = list(before.outcomes.primary_outcomes), list(after.outcomes.primary_outcomes)
+    removed_outcomes = [
+        outcome for outcome in old_outcomes if text_of(outcome) not in map(text_of, new_outcomes)
+    ]
+    added_outcomes = [
+        outcome for outcome in new_outcomes if text_of(outcome) not in map(text_of, old_outcomes)
+    ]
+    yield from _extract_moved(removed_outcomes, after.outcomes.secondary_outcomes, "primary to secondary")
+    yield from _extract_moved(added_outcomes, before.outcomes.secondary_outcomes, "secondary to primary")
+    for kind, is_pair in (
+        ("description", _is_description_change),
+        ("timing", _is_timing_change),
+        ("wording", _is_wording_change),
+    ):
+        pairs = [
+            (outcome, added_outcome)
+            for outcome in removed_outcomes
+            for added_outcome in added_outcomes
+            if is_pair(outcome, added_outcome)
+        ]
         if pairs:
             yield kind
-        for one, other in pairs:
-            gone, come = (
-                [each for each in gone if each is not one],
-                [each for each in come if each is not other],
+        for outcome, added_outcome in pairs:
+            removed_outcomes, added_outcomes = (
+                [other_outcome for other_outcome in removed_outcomes if other_outcome is not outcome],
+                [other_outcome for other_outcome in added_outcomes if other_outcome is not added_outcome],
             )
-    if come:
+    if added_outcomes:
         yield "new primary"
-    if gone:
+    if removed_outcomes:
         yield "primary omitted"
 
 
-def _moved(changed: list[Outcome], others: Sequence[Outcome], kind: str) -> Iterator[str]:
-    """Remove from `changed` the outcomes that are secondary in the other version, and yield `kind` if any were."""
-    there = {_words(one.measure) for one in others}
-    found = [one for one in changed if _words(one.measure) in there]
-    for one in found:
-        changed.remove(one)
-    if found:
+def _extract_moved(
+    changed_outcomes: list[Outcome], secondary_outcomes: Sequence[Outcome], kind: str
+) -> Iterator[str]:
+    """Remove from `changed_outcomes` the outcomes that are secondary in the other version, and yield `kind` if any were."""
+    secondary_measures = {_words(outcome.measure) for outcome in secondary_outcomes}
+    moved_outcomes = [
+        outcome for outcome in changed_outcomes if _words(outcome.measure) in secondary_measures
+    ]
+    for outcome in moved_outcomes:
+        changed_outcomes.remove(outcome)
+    if moved_outcomes:
         yield kind
 
 
-def _is_description(one: Outcome, other: Outcome) -> bool:
-    return _is_timing(one, other) and _words(one.time_frame) == _words(other.time_frame)
+def _is_description_change(old_outcome: Outcome, new_outcome: Outcome) -> bool:
+    return _is_timing_change(old_outcome, new_outcome) and _words(old_outcome.time_frame) == _words(
+        new_outcome.time_frame
+    )
 
 
-def _is_timing(one: Outcome, other: Outcome) -> bool:
-    return _words(one.measure) == _words(other.measure)
+def _is_timing_change(old_outcome: Outcome, new_outcome: Outcome) -> bool:
+    return _words(old_outcome.measure) == _words(new_outcome.measure)
 
 
-def _is_wording(one: Outcome, other: Outcome) -> bool:
+def _is_wording_change(old_outcome: Outcome, new_outcome: Outcome) -> bool:
     """Return whether two outcome measures share more than half of their words."""
-    old, new = set(_words(one.measure)), set(_words(other.measure))
-    return 2 * len(old & new) > max(len(old), len(new))
+    old_words, new_words = set(_words(old_outcome.measure)), set(_words(new_outcome.measure))
+    return 2 * len(old_words & new_words) > max(len(old_words), len(new_words))
 
 
-def _words(said: str) -> tuple[str, ...]:
-    return tuple(said.lower().split())
+def _words(text: str) -> tuple[str, ...]:
+    return tuple(text.lower().split())
 
 
 def text_of(outcome: Outcome) -> str:
     """Return an outcome's measure, time frame and description on one line, with whitespace normalised."""
-    how = " ".join(outcome.description.split())
-    return f"{name_of(outcome)}: {how}" if how else name_of(outcome)
+    description = " ".join(outcome.description.split())
+    return f"{name_of(outcome)}: {description}" if description else name_of(outcome)
 
 
 def name_of(outcome: Outcome) -> str:
     """Return an outcome's measure and time frame."""
-    measure, when = " ".join(outcome.measure.split()), " ".join(outcome.time_frame.split())
-    return f"{measure} [{when}]" if when else measure
+    measure, time_frame = " ".join(outcome.measure.split()), " ".join(outcome.time_frame.split())
+    return f"{measure} [{time_frame}]" if time_frame else measure
 
 
-def _bare(registration: Registration, member: str) -> list[str]:
+def _module_words(registration: Registration, module_name: str) -> list[str]:
     """Return a module's content in a form that ignores line breaks."""
-    part = getattr(registration.protocol_section, member)
-    if isinstance(part, Design):  # enrolment is compared as a separate field
-        part = msgspec.structs.replace(part, enrollment_info=Enrolment())
-    return msgspec.json.encode(part).decode().replace("\\n", " ").split()
+    module = getattr(registration.protocol_section, module_name)
+    if isinstance(module, Design):  # enrolment is compared as a separate field
+        module = msgspec.structs.replace(module, enrollment_info=Enrolment())
+    return msgspec.json.encode(module).decode().replace("\\n", " ").split()
 
 
-def written(day: Span) -> str:
+def format_span(day: Span) -> str:
     """Format a date as registries do: as a month if the day is not given."""
     return day.first.isoformat() if day.first == day.last else day.first.isoformat()[:7]
 
 
 def _date_of(member: str) -> Callable[[Registration], str | None]:
-    return lambda one: getattr(one.status, member).date or None
+    return lambda registration: getattr(registration.status, member).date or None
 
 
 _FIELDS: Final[dict[str, Callable[[Registration], str | int | None]]] = {
-    "status": lambda one: one.status.overall_status or None,
+    "status": lambda registration: registration.status.overall_status or None,
     "start date": _date_of("start_date_struct"),
-    "enrolment": lambda one: one.target,
+    "enrolment": lambda registration: registration.target,
     "primary completion": _date_of("primary_completion_date_struct"),
-    "first registered": lambda one: one.status.study_first_submit_date or None,
+    "first registered": lambda registration: registration.status.study_first_submit_date or None,
 }
 """The key fields, whose old and new values are reported."""

@@ -23,46 +23,48 @@ OWN_FIELDS: Final = (
 NAMES: Final = ("measure", "name", "label", "facility", "id")
 """The fields that identify an item of a list."""
 QUALIFIED: Final = ("date", "count")
-"""A new date or count does not inherit whether the old one was actual or estimated."""
+"""The fields that are marked actual or estimated. A changed value does not inherit the old value's marker."""
 OUTCOME_LISTS: Final = ("primaryOutcomes", "secondaryOutcomes", "otherOutcomes")
 
 _SPACE: Final = re.compile(r"[ \t\r\n]+")
 
 
-def marked(found: Registration, stated_empty: Iterable[str] = ()) -> Registration:
+def mark_partial(registration: Registration, stated_empty: Iterable[str] = ()) -> Registration:
     """Mark a registration as partial. `stated_empty` has the paths of the lists that its source says are empty."""
-    return msgspec.structs.replace(found, is_partial=True, stated_empty=tuple(stated_empty))
+    return msgspec.structs.replace(registration, is_partial=True, stated_empty=tuple(stated_empty))
 
 
-def with_all_outcomes(found: Registration) -> Registration:
-    """Mark a registration as partial, from a format that lists either all outcomes or none."""
-    listed = lean(msgspec.to_builtins(found.outcomes))
-    absent = [name for name in OUTCOME_LISTS if listed and name not in listed]
-    return marked(found, (f"protocolSection.outcomesModule.{name}" for name in absent))
+def with_all_outcomes(registration: Registration) -> Registration:
+    """Mark a registration as partial. If it lists any outcomes, its missing outcome lists count as empty."""
+    outcome_lists = lean(msgspec.to_builtins(registration.outcomes))
+    absent_lists = [name for name in OUTCOME_LISTS if outcome_lists and name not in outcome_lists]
+    return mark_partial(registration, (f"protocolSection.outcomesModule.{name}" for name in absent_lists))
 
 
-def filled(found: Registration, base: Registration) -> Registration:
+def fill_from_base(registration: Registration, base: Registration) -> Registration:
     """Return a partial registration with the other fields of `base`, and a complete one unchanged."""
-    if not found.is_partial:
-        return found
-    inherited = lean(msgspec.to_builtins(base))
-    for path in (*OWN_FIELDS, *found.stated_empty):
-        _remove(inherited, path.split("."))
-    value = _merged(lean(msgspec.to_builtins(found)), inherited)
-    stated_empty = sorted({*found.stated_empty, *base.stated_empty}) if base.is_partial else []
-    return msgspec.convert({**value, "isPartial": base.is_partial, "statedEmpty": stated_empty}, Registration)
+    if not registration.is_partial:
+        return registration
+    inherited_fields = lean(msgspec.to_builtins(base))
+    for path in (*OWN_FIELDS, *registration.stated_empty):
+        _remove(inherited_fields, path.split("."))
+    merged_json = _merged(lean(msgspec.to_builtins(registration)), inherited_fields)
+    stated_empty = sorted({*registration.stated_empty, *base.stated_empty}) if base.is_partial else []
+    return msgspec.convert(
+        {**merged_json, "isPartial": base.is_partial, "statedEmpty": stated_empty}, Registration
+    )
 
 
-def adds_nothing(found: Registration, base: Registration) -> bool:
-    """Return whether a partial registration only repeats what `base` says."""
-    whole = filled(found, base)
-    if found.day is None:
+def adds_nothing(registration: Registration, base: Registration) -> bool:
+    """Return whether a partial registration contains no information that `base` lacks."""
+    merged_registration = fill_from_base(registration, base)
+    if registration.day is None:
         status = msgspec.structs.replace(
-            whole.status, last_update_submit_date=base.status.last_update_submit_date
+            merged_registration.status, last_update_submit_date=base.status.last_update_submit_date
         )
-        protocol = msgspec.structs.replace(whole.protocol_section, status_module=status)
-        whole = msgspec.structs.replace(whole, protocol_section=protocol)
-    return whole.is_same(base)
+        protocol = msgspec.structs.replace(merged_registration.protocol_section, status_module=status)
+        merged_registration = msgspec.structs.replace(merged_registration, protocol_section=protocol)
+    return merged_registration.is_same(base)
 
 
 def _remove(value: Any, path: list[str]) -> None:
@@ -76,40 +78,67 @@ def _merged(stated: Any, base: Any) -> Any:
     if isinstance(stated, dict) and isinstance(base, dict):
         if any(name in stated and stated[name] != base.get(name) for name in QUALIFIED):
             return stated
-        return {**base, **{name: _merged(one, base.get(name)) for name, one in stated.items()}}
+        return {
+            **base,
+            **{name: _merged(stated_value, base.get(name)) for name, stated_value in stated.items()},
+        }
     if isinstance(stated, list) and isinstance(base, list) and isinstance(stated[0], dict):
         return _merged_items(stated, base)
     return stated
 
 
-def _merged_items(stated: list[dict[str, Any]], base: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Complete each item from its counterpart. A list that names its items is complete, and replaces the old one."""
-    if all(_name(one) is None and any(_repeats(one, other) for other in base) for one in stated):
-        return base
-    left, found = list(base), {}
-    for place, one in enumerate(stated):
-        if (same := next((other for other in left if _repeats(one, other)), None)) is not None:
-            left.remove(same)
-            found[place] = same
-    for place, one in enumerate(stated):
-        if place not in found:
-            # Items without names can be matched only by their position.
-            unnamed = [base[place]] if len(base) == len(stated) else []
-            same = next(
-                iter(unnamed if _name(one) is None else (o for o in left if _name(o) == _name(one))), None
+def _merged_items(
+    stated_items: list[dict[str, Any]], base_items: list[dict[str, Any]]
+) -> list[dict[str, Any]]:
+    """Fill in each list item from the matching item of the base version.
+
+    If the items have names, the new list counts as complete: base items that it lacks are dropped.
+    """
+    if all(
+        _name(stated_item) is None and any(_repeats(stated_item, base_item) for base_item in base_items)
+        for stated_item in stated_items
+    ):
+        return base_items
+    unmatched_items, merged_by_index = list(base_items), {}
+    for index, stated_item in enumerate(stated_items):
+        if (
+            counterpart := next(
+                (base_item for base_item in unmatched_items if _repeats(stated_item, base_item)), None
             )
-            found[place] = one if same is None else _merged(one, same)
-    return [found[place] for place in range(len(stated))]
+        ) is not None:
+            unmatched_items.remove(counterpart)
+            merged_by_index[index] = counterpart
+    for index, stated_item in enumerate(stated_items):
+        if index not in merged_by_index:
+            # Items without names can be matched only by their position.
+            positional_match = [base_items[index]] if len(base_items) == len(stated_items) else []
+            counterpart = next(
+                iter(
+                    positional_match
+                    if _name(stated_item) is None
+                    else (
+                        base_item for base_item in unmatched_items if _name(base_item) == _name(stated_item)
+                    )
+                ),
+                None,
+            )
+            merged_by_index[index] = stated_item if counterpart is None else _merged(stated_item, counterpart)
+    return [merged_by_index[index] for index in range(len(stated_items))]
 
 
-def _name(item: dict[str, Any]) -> Any:
-    return next((item[name] for name in NAMES if name in item), None)
+def _name(list_item: dict[str, Any]) -> Any:
+    return next((list_item[name] for name in NAMES if name in list_item), None)
 
 
-def _repeats(stated: dict[str, Any], item: dict[str, Any]) -> bool:
-    """Return whether an item has all the stated fields. The CSV download joins an outcome's fields with commas."""
-    if stated.keys() == {"measure"}:
-        joined = ", ".join(item[name] for name in ("measure", "description", "timeFrame") if name in item)
-        if _SPACE.sub("", joined) == _SPACE.sub("", stated["measure"]):
+def _repeats(stated_item: dict[str, Any], base_item: dict[str, Any]) -> bool:
+    """Return whether a base item matches every field of a partial record's item.
+
+    The CSV download joins an outcome's fields with commas, so that form matches too.
+    """
+    if stated_item.keys() == {"measure"}:
+        joined_text = ", ".join(
+            base_item[name] for name in ("measure", "description", "timeFrame") if name in base_item
+        )
+        if _SPACE.sub("", joined_text) == _SPACE.sub("", stated_item["measure"]):
             return True
-    return all(item.get(name) == value for name, value in stated.items())
+    return all(base_item.get(name) == value for name, value in stated_item.items())

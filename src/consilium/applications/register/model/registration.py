@@ -302,15 +302,19 @@ class Registration(_Part, frozen=True):
     @property
     def title(self) -> str:
         """The brief title, or else the official title."""
-        named = self.protocol_section.identification_module
-        return named.brief_title or named.official_title
+        identification = self.protocol_section.identification_module
+        return identification.brief_title or identification.official_title
 
     @property
     def numbers(self) -> list[str]:
         """The trial's registry numbers, with that of ClinicalTrials.gov first."""
-        named = self.protocol_section.identification_module
+        identification = self.protocol_section.identification_module
         return numbers_in(
-            (named.nct_id, named.org_study_id_info.id, *(one.id for one in named.secondary_id_infos))
+            (
+                identification.nct_id,
+                identification.org_study_id_info.id,
+                *(secondary_id.id for secondary_id in identification.secondary_id_infos),
+            )
         )
 
     @property
@@ -335,9 +339,9 @@ class Registration(_Part, frozen=True):
 
     def is_same(self, other: Registration) -> bool:
         """Return whether two registrations have the same content, ignoring where and when they were fetched."""
-        return self._said() == other._said()
+        return self._content() == other._content()
 
-    def _said(self) -> Registration:
+    def _content(self) -> Registration:
         return msgspec.structs.replace(
             self, source="", is_partial=False, stated_empty=(), derived_section=Derived()
         )
@@ -346,8 +350,10 @@ class Registration(_Part, frozen=True):
 # --- reading and writing ----------------------------------------------------------------------------------------------
 
 
-def build_registration(value: Any, where: str = "", people: Collection[str] = ()) -> Registration:
-    """Build a validated registration from JSON values. `where` is a prefix for error messages.
+def build_registration(
+    registration_json: Any, location: str = "", people: Collection[str] = ()
+) -> Registration:
+    """Build a validated registration from JSON values. `location` is a prefix for error messages.
 
     A sponsor's name is removed if it matches one of the `people` that the original names.
 
@@ -355,55 +361,59 @@ def build_registration(value: Any, where: str = "", people: Collection[str] = ()
         Refused: `register.bad_member`.
     """
     try:
-        found = msgspec.convert(lean(value), Registration)
+        registration = msgspec.convert(lean(registration_json), Registration)
     except msgspec.ValidationError as error:
-        raise BAD_MEMBER(f"{where}{str(error).replace('`$.', '`')}") from None
-    return _without(people, checked(found, where))
+        raise BAD_MEMBER(f"{location}{str(error).replace('`$.', '`')}") from None
+    return _anonymise_sponsors(people, validate_registration(registration, location))
 
 
-def checked(registration: Registration, where: str = "") -> Registration:
+def validate_registration(registration: Registration, location: str = "") -> Registration:
     """Validate the dates, enrolment and status, and normalise the status to a code. Raises `register.bad_member`."""
     for name, text in _dates(registration):
         if text and dates.span(text) is None:
-            raise BAD_MEMBER(f"{where}{name}: {text[:40]!r} is not a date: write 2026-03-30 or 2026-03")
+            raise BAD_MEMBER(f"{location}{name}: {text[:40]!r} is not a date: write 2026-03-30 or 2026-03")
     count = registration.target
     if count is not None and count < 0:
-        raise BAD_MEMBER(f"{where}enrollmentInfo.count: {count} people")
-    said = registration.status.overall_status
-    code = status_code(said)
+        raise BAD_MEMBER(f"{location}enrollmentInfo.count: {count} is negative")
+    stated_status = registration.status.overall_status
+    code = status_code(stated_status)
     if code is None:
-        raise BAD_MEMBER(f"{where}overallStatus: {said[:40]!r} is not one of {', '.join(STATUSES)}")
-    if code == said:
+        raise BAD_MEMBER(
+            f"{location}overallStatus: {stated_status[:40]!r} is not one of {', '.join(STATUSES)}"
+        )
+    if code == stated_status:
         return registration
     status = msgspec.structs.replace(registration.status, overall_status=code)
     protocol = msgspec.structs.replace(registration.protocol_section, status_module=status)
     return msgspec.structs.replace(registration, protocol_section=protocol)
 
 
-def _without(people: Collection[str], found: Registration) -> Registration:
+def _anonymise_sponsors(people: Collection[str], registration: Registration) -> Registration:
     """Replace the names of sponsors who are individuals."""
-    names = {bare_name(one) for one in people} - {""}
-    protocol = found.protocol_section
-    named, sponsors = protocol.identification_module, protocol.sponsor_collaborators_module
+    names = {bare_name(person) for person in people} - {""}
+    protocol = registration.protocol_section
+    identification, sponsors = protocol.identification_module, protocol.sponsor_collaborators_module
 
     def is_person(name: str, kind: str) -> bool:
         return kind == INDIVIDUAL or bare_name(name) in names
 
-    def firm(one: Firm) -> Firm:
-        return msgspec.structs.replace(one, name=ANONYMOUS_SPONSOR) if is_person(one.name, one.kind) else one
+    def anonymise(firm: Firm) -> Firm:
+        return (
+            msgspec.structs.replace(firm, name=ANONYMOUS_SPONSOR) if is_person(firm.name, firm.kind) else firm
+        )
 
-    if is_person(named.organization.full_name, named.organization.kind):
-        organization = msgspec.structs.replace(named.organization, full_name=ANONYMOUS_SPONSOR)
-        named = msgspec.structs.replace(named, organization=organization)
+    if is_person(identification.organization.full_name, identification.organization.kind):
+        organization = msgspec.structs.replace(identification.organization, full_name=ANONYMOUS_SPONSOR)
+        identification = msgspec.structs.replace(identification, organization=organization)
     sponsors = msgspec.structs.replace(
         sponsors,
-        lead_sponsor=firm(sponsors.lead_sponsor),
-        collaborators=tuple(map(firm, sponsors.collaborators)),
+        lead_sponsor=anonymise(sponsors.lead_sponsor),
+        collaborators=tuple(map(anonymise, sponsors.collaborators)),
     )
     protocol = msgspec.structs.replace(
-        protocol, identification_module=named, sponsor_collaborators_module=sponsors
+        protocol, identification_module=identification, sponsor_collaborators_module=sponsors
     )
-    return msgspec.structs.replace(found, protocol_section=protocol)
+    return msgspec.structs.replace(registration, protocol_section=protocol)
 
 
 def bare_name(name: str) -> str:
@@ -418,11 +428,11 @@ def status_code(text: str) -> str | None:
     return code if code in STATUSES or not code else None
 
 
-def written(registration: Registration) -> bytes:
+def to_json(registration: Registration) -> bytes:
     """Serialise a registration as canonical, readable JSON. Raises `register.bad_file` if it is too large."""
     raw = msgspec.json.format(msgspec.json.encode(lean(msgspec.to_builtins(registration))), indent=1) + b"\n"
     if len(raw) > REGISTRATION_BYTES_MAX:
-        raise BAD_FILE(f"it would have {len(raw)} bytes; the limit is {REGISTRATION_BYTES_MAX}")
+        raise BAD_FILE(f"the registration would have {len(raw)} bytes; the limit is {REGISTRATION_BYTES_MAX}")
     return raw
 
 
@@ -435,17 +445,17 @@ def require_complete(registration: Registration) -> None:
     protocol = registration.protocol_section
     if protocol.identification_module.nct_id:
         return
-    missing = [
-        f"no {what}"
-        for what, said in (
+    missing_fields = [
+        f"no {field_label}"
+        for field_label, field_value in (
             ("title", registration.title),
-            ("primary outcome", any(one.measure for one in registration.outcomes.primary_outcomes)),
+            ("primary outcome", any(outcome.measure for outcome in registration.outcomes.primary_outcomes)),
             ("sponsor", protocol.sponsor_collaborators_module.lead_sponsor.name),
         )
-        if not said
+        if not field_value
     ]
-    if missing:
-        raise INCOMPLETE(", ".join(missing))
+    if missing_fields:
+        raise INCOMPLETE(", ".join(missing_fields))
 
 
 def _dates(registration: Registration) -> Iterator[tuple[str, str]]:
@@ -464,8 +474,8 @@ def _dates(registration: Registration) -> Iterator[tuple[str, str]]:
 def lean(value: Any) -> Any:
     """Recursively remove empty values."""
     if isinstance(value, dict):
-        kept = {name: lean(one) for name, one in value.items()}
-        return {name: one for name, one in kept.items() if one not in _NOTHING}
+        cleaned_members = {name: lean(member) for name, member in value.items()}
+        return {name: member for name, member in cleaned_members.items() if member not in _NOTHING}
     if isinstance(value, list | tuple):
-        return [one for one in map(lean, value) if one not in _NOTHING]
+        return [member for member in map(lean, value) if member not in _NOTHING]
     return value

@@ -39,26 +39,28 @@ REGISTRIES: Final = {
 """The pattern of each registry's numbers, in upper case."""
 
 _PREFIX: Final = re.compile(r"(?:EUCTR|EU ?CT(?: NUMBER)?|EUDRACT|JPRN|UTN)[ :-]*(?=[0-9A-Z])")
-_ANY: Final = re.compile("|".join(f"(?P<r{place}>{one})" for place, one in enumerate(REGISTRIES.values())))
+_ANY: Final = re.compile(
+    "|".join(f"(?P<r{index}>{pattern})" for index, pattern in enumerate(REGISTRIES.values()))
+)
 _WITHIN: Final = re.compile(r"\b(?:NCT[0-9]{8}|ISRCTN[0-9]{8}|DRKS[0-9]{8})\b")
 
 
 def number_of(text: str) -> str | None:
     """Return the canonical registry number in a text or URL, or None if there is none."""
-    said = " ".join(text.split()).upper()
-    bare = _PREFIX.sub("", said, count=1).replace(" ", "")
-    if _ANY.fullmatch(bare):
-        return bare
-    found = _WITHIN.search(said) if "/" in said else None
-    return found[0] if found else None
+    upper_text = " ".join(text.split()).upper()
+    number = _PREFIX.sub("", upper_text, count=1).replace(" ", "")
+    if _ANY.fullmatch(number):
+        return number
+    match = _WITHIN.search(upper_text) if "/" in upper_text else None
+    return match[0] if match else None
 
 
 def registry_of(number: str) -> str:
     """Return the name of the registry that issues this number, or an empty string."""
-    found = _ANY.fullmatch(number)
-    return "" if found is None else list(REGISTRIES)[int(str(found.lastgroup)[1:])]
+    match = _ANY.fullmatch(number)
+    return "" if match is None else list(REGISTRIES)[int(str(match.lastgroup)[1:])]
 
 
-def numbers_in(said: Iterable[str]) -> list[str]:
+def numbers_in(texts: Iterable[str]) -> list[str]:
     """Return the distinct registry numbers among these texts."""
-    return list(dict.fromkeys(number for one in said if (number := number_of(one)) is not None))
+    return list(dict.fromkeys(number for text in texts if (number := number_of(text)) is not None))

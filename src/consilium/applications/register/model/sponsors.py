@@ -31,36 +31,44 @@ _ORGANISATION: Final = re.compile(
 _LEGAL_FORM: Final = re.compile(r"\b(?:inc|llc|ltd|limited|corp|corporation|gmbh|plc|a/s)\.?$")
 
 
-def without_people(found: Registration) -> Registration:
-    """Anonymise a sponsor-investigator, and omit the unclear names of a partial registry record.
+def without_people(registration: Registration) -> Registration:
+    """Remove sponsor names that may belong to a person, because publication is permanent.
 
-    Readers take an omitted name from the version before, as they do every field that a partial record lacks.
+    A sponsor-investigator is anonymised, and a partial registry record loses each name that is not clearly an
+    organisation's. Readers take an omitted name from the previous version, as they do for every missing field.
     """
-    protocol = found.protocol_section
-    named, sponsors = protocol.identification_module, protocol.sponsor_collaborators_module
-    lead, party = sponsors.lead_sponsor, sponsors.responsible_party.type
-    if party == SPONSOR_INVESTIGATOR and _may_be_person(lead):
-        if named.organization.full_name == lead.name:
-            named = replace(named, organization=replace(named.organization, full_name=ANONYMOUS_SPONSOR))
-        sponsors = replace(sponsors, lead_sponsor=replace(lead, name=ANONYMOUS_SPONSOR))
-    if found.is_partial and found.is_on_record:
-        before = named, sponsors
-        if party not in ORGANISATION_PARTIES and _may_be_person(sponsors.lead_sponsor):
-            sponsors = replace(sponsors, lead_sponsor=replace(lead, name=""))
+    protocol = registration.protocol_section
+    identification, sponsors = protocol.identification_module, protocol.sponsor_collaborators_module
+    lead_sponsor, party_type = sponsors.lead_sponsor, sponsors.responsible_party.type
+    if party_type == SPONSOR_INVESTIGATOR and _may_be_person(lead_sponsor):
+        if identification.organization.full_name == lead_sponsor.name:
+            identification = replace(
+                identification, organization=replace(identification.organization, full_name=ANONYMOUS_SPONSOR)
+            )
+        sponsors = replace(sponsors, lead_sponsor=replace(lead_sponsor, name=ANONYMOUS_SPONSOR))
+    if registration.is_partial and registration.is_on_record:
+        original_modules = identification, sponsors
+        if party_type not in ORGANISATION_PARTIES and _may_be_person(sponsors.lead_sponsor):
+            sponsors = replace(sponsors, lead_sponsor=replace(lead_sponsor, name=""))
         # A shorter list would read as the removal of a collaborator.
         if any(map(_may_be_person, sponsors.collaborators)):
             sponsors = replace(sponsors, collaborators=())
-        submitter = Firm(name=named.organization.full_name, kind=named.organization.kind)
+        submitter = Firm(name=identification.organization.full_name, kind=identification.organization.kind)
         if submitter.name != sponsors.lead_sponsor.name and _may_be_person(submitter):
-            named = replace(named, organization=replace(named.organization, full_name=""))
-        if (named, sponsors) != before:
+            identification = replace(
+                identification, organization=replace(identification.organization, full_name="")
+            )
+        if (identification, sponsors) != original_modules:
             strict.note(OMITTED)
-    protocol = replace(protocol, identification_module=named, sponsor_collaborators_module=sponsors)
-    return replace(found, protocol_section=protocol)
+    protocol = replace(protocol, identification_module=identification, sponsor_collaborators_module=sponsors)
+    return replace(registration, protocol_section=protocol)
 
 
 def _may_be_person(firm: Firm) -> bool:
-    """Return whether neither the class nor the name shows an organisation. A comma may precede an affiliation."""
+    """Return whether a sponsor could be a person, because neither its class nor its name indicates an organisation.
+
+    Text after a comma may be the person's affiliation, so it is not searched for words such as `university`.
+    """
     if firm.name in ("", ANONYMOUS_SPONSOR) or firm.kind in ORGANISATION_CLASSES:
         return False
     name = firm.name.strip().casefold()

@@ -36,7 +36,7 @@ VERDICTS: Final = ("bundle.", "documents.", "register.")
 class Replay(Adapter):
     """See the module."""
 
-    called = frozenset({"register", "registry", "trial", "trials"})
+    application_names = frozenset({"register", "registry", "trial", "trials"})
     whys: ClassVar = {code: () for code in CATALOGUE if code.startswith(VERDICTS)}
 
     # --- what files say -----------------------------------------------------------------------------------------------
@@ -107,7 +107,7 @@ class Replay(Adapter):
 
     # --- what is known afterwards -------------------------------------------------------------------------------------
 
-    async def known(self, case: Case) -> Mapping[str, Any]:
+    async def final_state(self, case: Case) -> Mapping[str, Any]:
         """Of one trial, what its versions say together; of many, each one's verdict."""
         found = await client.look(self.network.clients[0], list(case.notes.get("trials", ())))
         if len(found) != 1:

@@ -67,7 +67,7 @@ def published(said: list[RecordedRegistration]) -> list[dict[str, Any]]:
         {
             "version": one.version,
             "saidMs": one.said_ms,
-            "registration": json.loads(registration.written(one.registration)),
+            "registration": json.loads(registration.to_json(one.registration)),
         }
         for one in said
     ]

@@ -54,7 +54,7 @@ def numbered(*numbers: str, **more: Any) -> Registration:
     return registration.build_registration(found)
 
 
-async def test_what_changed_is_a_version_and_the_rest_is_known(care: MemoryNetwork) -> None:
+async def test_only_a_changed_registration_creates_a_new_version(care: MemoryNetwork) -> None:
     first, second = await client.enter(care.north, [made(), LATER])
     renamed = made(title="Walking", updated="2022-07-01", primary=[SOONER])
     again = await client.enter(care.north, [made(), LATER, renamed])
@@ -78,9 +78,9 @@ async def test_an_older_version_never_becomes_the_current_one(care: MemoryNetwor
     assert (older.version, known.current) == (2, known.said(1).registration)
 
 
-async def test_one_bad_registration_among_many(care: MemoryNetwork) -> None:
+async def test_a_rejected_registration_does_not_affect_the_rest_of_its_batch(care: MemoryNetwork) -> None:
     """Each is taken or refused by itself, by the client or by the ledger."""
-    for number in range(contract.NAMESAKES_OF_ONE_MAX):
+    for number in range(contract.NAMESAKES_PER_OWNER_MAX):
         await client.enter(care.north, [numbered(f"NCT0000{number:04}", "DRKS00000001")])
     said = [
         numbered("NCT99000001"),
@@ -98,7 +98,7 @@ async def test_one_bad_registration_among_many(care: MemoryNetwork) -> None:
     assert len(await client.find(care.rpc, "NCT99000003")) == 0
 
 
-async def test_two_institutions_stand_beside_each_other(care: MemoryNetwork) -> None:
+async def test_two_institutions_can_register_the_same_number_as_separate_trials(care: MemoryNetwork) -> None:
     await client.enter(care.north, [made()])
     await client.enter(care.south, [LATER])
     await care.catch_up()
@@ -109,7 +109,7 @@ async def test_two_institutions_stand_beside_each_other(care: MemoryNetwork) -> 
     )
 
 
-async def test_nobody_takes_a_trials_place_before_its_owner_enters_it(care: MemoryNetwork) -> None:
+async def test_another_institution_cannot_claim_a_trial_id_before_its_owner(care: MemoryNetwork) -> None:
     """Its id follows from its owner and its number, which everybody knows."""
     (place, *_) = matching.trials_of(care.north.identity, made())
     taking = care.south.act("register.enter", contract.Enter(place, []))
@@ -121,7 +121,7 @@ async def test_nobody_takes_a_trials_place_before_its_owner_enters_it(care: Memo
 async def test_a_trial_without_a_number_gets_one_later(care: MemoryNetwork) -> None:
     """Its new title would make it another trial: so its owner says which one it is."""
     (taken,) = await client.enter(care.north, [nameless("Walking")])
-    content = registration.written(made(title="Walking after surgery"))
+    content = registration.to_json(made(title="Walking after surgery"))
     done = await client.amend(care.north, taken.trial, "registration", content, client.JSON)
     assert (done.trial, done.version) == (taken.trial, 2)
     assert not (await client.amend(care.north, taken.trial, "registration", content, client.JSON)).is_new
@@ -141,7 +141,7 @@ async def test_a_trial_without_a_number_gets_one_later(care: MemoryNetwork) -> N
         (["NCT99000002", "NCT99000001"], ["NCT99000001"], False),  # the first continues the second
     ],
 )
-async def test_which_registrations_are_of_one_trial(
+async def test_registrations_are_matched_to_trials_by_their_registry_numbers(
     care: MemoryNetwork, first: list[str], second: list[str], is_same: bool
 ) -> None:
     taken = await client.enter(care.north, [numbered(*first), numbered(*second, people=7)])
@@ -149,14 +149,14 @@ async def test_which_registrations_are_of_one_trial(
     assert [one.refusal for one in taken] == [None, None]
 
 
-async def test_a_hospitals_own_number_names_the_trial_that_a_registry_knows_later(
+async def test_the_sponsors_number_matches_a_trial_that_later_gets_a_registry_number(
     care: MemoryNetwork,
 ) -> None:
     first, second = await client.enter(care.north, [made(number=""), made()])
     assert (second.trial, second.version) == (first.trial, 2)
 
 
-async def test_papers_and_registrations_follow_each_other(care: MemoryNetwork) -> None:
+async def test_documents_and_registrations_share_one_version_sequence(care: MemoryNetwork) -> None:
     (taken,) = await client.enter(care.north, [made()])
     for is_new in (True, False):
         done = await client.amend(care.north, taken.trial, "protocol", PROTOCOL, "application/pdf")
@@ -172,7 +172,9 @@ async def test_papers_and_registrations_follow_each_other(care: MemoryNetwork) -
     assert await code_of(client.read(care.rpc, known.said(2))) == "documents.withdrawn"
 
 
-async def test_a_closed_file_is_opened_with_the_very_bytes(care: MemoryNetwork) -> None:
+async def test_a_committed_file_is_published_only_with_identical_bytes_and_its_code(
+    care: MemoryNetwork,
+) -> None:
     (taken,) = await client.enter(care.north, [made()])
     closed = await client.commit(care.north, "protocol", PROTOCOL, taken.trial)
     again = await client.commit(care.north, "protocol", PROTOCOL, taken.trial)
@@ -191,8 +193,10 @@ async def test_a_closed_file_is_opened_with_the_very_bytes(care: MemoryNetwork) 
     assert await client.read(care.rpc, said) == PROTOCOL
 
 
-async def test_a_closed_registration_is_found_by_its_number_once_it_is_open(care: MemoryNetwork) -> None:
-    content = registration.written(made())
+async def test_a_committed_registration_is_found_by_number_only_after_publication(
+    care: MemoryNetwork,
+) -> None:
+    content = registration.to_json(made())
     closed = await client.commit(care.north, "registration", content)
     assert (await client.commit(care.north, "registration", content)).trial == closed.trial
     assert await client.find(care.rpc, "NCT99000001") == []
@@ -203,15 +207,17 @@ async def test_a_closed_registration_is_found_by_its_number_once_it_is_open(care
     assert current.is_same(made())
 
 
-async def test_a_closed_registration_opens_beside_another_trial_with_its_number(care: MemoryNetwork) -> None:
-    content = registration.written(made())
+async def test_a_committed_registration_can_be_published_if_another_trial_has_its_number(
+    care: MemoryNetwork,
+) -> None:
+    content = registration.to_json(made())
     closed = await client.commit(care.north, "registration", content)
     await client.enter(care.north, [made()])
     await client.open(care.north, closed.trial, 1, content, client.JSON)
     assert len(await client.find(care.rpc, "NCT99000001")) == 2
 
 
-async def test_committees_say_what_they_approved_and_no_longer_approve(care: MemoryNetwork) -> None:
+async def test_a_version_lists_both_current_and_revoked_approvals(care: MemoryNetwork) -> None:
     (taken,) = await client.enter(care.north, [made()])
     assert await code_of(client.approve(care.north, taken.trial, 1, DAY)) == "register.own_trial"
     await client.approve(care.south, taken.trial, 1, DAY)
@@ -223,7 +229,7 @@ async def test_committees_say_what_they_approved_and_no_longer_approve(care: Mem
     assert [one.committee for one in said.standing] == [care.west.identity]
 
 
-async def test_offices_of_one_institution_enter_at_once(care: MemoryNetwork) -> None:
+async def test_concurrent_submissions_by_one_institution_all_succeed(care: MemoryNetwork) -> None:
     """Numbers of documents and versions are taken by whoever is first; the others try again."""
     said = [[made(number=f"NCT9900000{number}"), made(people=number)] for number in range(3)]
     taken = await asyncio.gather(*(client.enter(care.north, one) for one in said))

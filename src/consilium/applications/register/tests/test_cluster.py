@@ -34,7 +34,9 @@ def write(path: str, text: str) -> None:
     Path(path).write_text(f"{text}\n")
 
 
-async def test_the_walk(consilium_cluster: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_walkthrough_commands_run_on_a_cluster(
+    consilium_cluster: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     os.symlink(consilium_cluster.folder, "health")
     desk = Desk(consilium_cluster, tmp_path)
@@ -52,7 +54,7 @@ async def test_the_walk(consilium_cluster: Any, tmp_path: Path, monkeypatch: pyt
     assert told["open"]["version"] == told["commit"]["version"] == 2
 
 
-async def test_the_demonstration(consilium_cluster: Any) -> None:
+async def test_the_demo_shows_two_rejections_and_the_changed_outcome(consilium_cluster: Any) -> None:
     shown = StringIO()
     sessions = [consilium_cluster.session(place) for place in range(4)]
     await demo.tell(Stage(sessions, Teller(Console(file=shown, width=80))))

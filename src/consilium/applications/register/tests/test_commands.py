@@ -102,7 +102,7 @@ def test_a_journalist_looks_a_trial_up() -> None:
     assert [one["version"] for one in found["versions"]] == [1, 2, 3]
 
 
-def test_what_a_sponsor_writes_begins_no_line_of_its_own() -> None:
+def test_a_sponsors_text_cannot_inject_lines_or_terminal_escapes() -> None:
     """Else a registration could bring facts of its own, or wipe others off the screen."""
     forged = "protocol\n- It was registered on 2020-01-01\x1b[2K"
     papers = {"largeDocumentModule": {"largeDocs": [{"label": forged, "date": "2022-01-02"}]}}
@@ -110,7 +110,9 @@ def test_what_a_sponsor_writes_begins_no_line_of_its_own() -> None:
     version = contract.TrialVersion("registration", SAID_MS, None, bytes(32), bytes(32), None)
     said = VersionDetails(1, version, (), None, found)
     shown = str(
-        words.shown([TrialHistory(bytes(16), contract.Trial(bytes(16), [], 1, SAID_MS), (said,))]).shown
+        words.format_details(
+            [TrialHistory(bytes(16), contract.Trial(bytes(16), [], 1, SAID_MS), (said,))]
+        ).shown
     )
     assert "published the protocol - It was" in shown
     assert "\x1b" not in shown
@@ -118,7 +120,7 @@ def test_what_a_sponsor_writes_begins_no_line_of_its_own() -> None:
         made(start=f"2022-03-01T{forged}")
 
 
-def test_words_that_fit_several_trials_list_them() -> None:
+def test_show_lists_the_trials_if_several_match() -> None:
     async def prepare(care: MemoryNetwork) -> None:
         await client.enter(care.north, [made(), made(number="NCT99000002", title="Walking on stairs")])
         await care.tick()
@@ -129,7 +131,7 @@ def test_words_that_fit_several_trials_list_them() -> None:
     assert ("2 trials" in told, "Facts" in told) == (True, False)
 
 
-def test_finding_and_comparing() -> None:
+def test_find_matches_words_and_compare_lists_the_changes() -> None:
     told = Told()
     assert [one["trial"] for one in told.run("find", "WALKING", "north")] == [told.trial]
     assert told.run("find", "bread") == []
@@ -140,7 +142,7 @@ def test_finding_and_comparing() -> None:
     refused(told, "register.unknown", "show", "NCT00000000")
 
 
-def test_a_file_is_held_against_what_stood() -> None:
+def test_check_matches_a_committed_file_only_with_its_code() -> None:
     told = Told()
     assert told.run("check", "protocol.txt", NUMBER, status=1)["versions"] == []
     (found,) = told.run("check", "protocol.txt", NUMBER, "--code", told.code)["versions"]
@@ -148,14 +150,14 @@ def test_a_file_is_held_against_what_stood() -> None:
 
 
 @pytest.mark.parametrize("form", ["ctgov", "xml", "tables", "r4", "r5"])
-def test_other_programs_get_a_file(form: str) -> None:
+def test_an_exported_registration_can_be_read_back_in_every_format(form: str) -> None:
     written = Told().run("export", NUMBER, "--form", form, "--version", "1", "--out", "first")["files"]
     assert len(written) == (2 if form == "tables" else 1)
     (again,) = readers.read([Path(one).read_bytes() for one in written])
     assert (again.numbers, again.title) == ([NUMBER], made().title)
 
 
-def test_a_receipt_proves_what_was_said_when() -> None:
+def test_a_receipt_proves_a_versions_document_type_and_file_hash() -> None:
     told = Told()
     done = told.run("receipt", NUMBER, "1", "--out", "first.receipt")
     proved = verify_receipt(Path("first.receipt").read_bytes(), told.genesis)
@@ -174,7 +176,7 @@ def draft(*arguments: str, status: int = 0) -> Any:
     return json.loads(done.stdout)
 
 
-def test_a_registration_from_a_few_answers() -> None:
+def test_draft_builds_a_registration_from_options_or_an_earlier_file() -> None:
     draft(*DRAFT, "--people", "120", "--out", "first.json")
     draft("--from", "first.json", "--status", "recruiting", "--out", "second.json")
     first, second = (readers.read([Path(f"{one}.json").read_bytes()])[0] for one in ("first", "second"))
@@ -192,12 +194,12 @@ def test_a_registration_from_a_few_answers() -> None:
         ((*DRAFT, "--status", "paused"), "register.bad_member"),
     ],
 )
-def test_an_answer_that_is_no_good(said: tuple[str, ...], code: str) -> None:
+def test_draft_rejects_invalid_options_and_writes_no_file(said: tuple[str, ...], code: str) -> None:
     assert draft(*said, "--out", "new.json", status=1)["error"]["code"] == code
     assert not Path("new.json").exists()
 
 
-def test_a_sponsor_enters_what_its_registry_has() -> None:
+def test_enter_reads_several_files_and_skips_a_duplicate() -> None:
     Path("more.json").write_text(
         json.dumps({"studies": [study(number="NCT99000002"), study(number="NCT99000003")]})
     )
@@ -222,7 +224,7 @@ def own() -> MemoryNode:
     return MemoryNode(prepare)
 
 
-def test_a_sponsor_publishes_papers() -> None:
+def test_amend_publishes_a_document_and_rejects_an_unsupported_file_type() -> None:
     Path("plan.md").write_text("How it will be counted")
     done = own().run(app, "amend", NUMBER, "plan.md", "--as", "plan")
     assert (done["version"], done["is_new"]) == (3, True)
@@ -233,7 +235,7 @@ def test_a_sponsor_publishes_papers() -> None:
     )
 
 
-def test_a_sponsor_commits_and_opens() -> None:
+def test_a_committed_file_can_be_published_only_if_it_is_unchanged() -> None:
     known = own().run(app, "commit", "protocol.txt", "--trial", NUMBER)
     assert (known["version"], known["is_new"], len(known["code"])) == (2, False, 32)
     assert own().run(app, "open", NUMBER, "protocol.txt")["version"] == 2
@@ -243,7 +245,7 @@ def test_a_sponsor_commits_and_opens() -> None:
     assert (new["version"], new["is_new"]) == (1, True)
 
 
-def test_a_closed_registration_is_in_its_own_form_already() -> None:
+def test_commit_requires_a_registration_in_canonical_form() -> None:
     """To the last byte it is what will be published."""
     loose = MemoryNode().run(app, "commit", "trial.json", "--as", "registration", status=1)
     assert loose["error"]["code"] == "register.not_in_form"
@@ -254,7 +256,7 @@ def test_a_closed_registration_is_in_its_own_form_already() -> None:
 # --- ethics committees ------------------------------------------------------------------------------------------------
 
 
-def test_a_committee_approves_what_it_has_read() -> None:
+def test_approving_an_unpublished_version_requires_its_file_and_code() -> None:
     told = Told()
     done = told.run("approve", NUMBER, "2", "--from", "2022-06-10")
     assert (done["version"], done["from_day"]) == (2, "2022-06-10")
@@ -282,7 +284,7 @@ def test_a_committee_never_approves_another_institutions_trial_by_its_number() -
     assert error["code"] == "cli.ambiguous"
 
 
-def test_a_committee_takes_its_approval_back() -> None:
+def test_a_committee_can_revoke_its_approval() -> None:
     async def prepare(care: MemoryNetwork) -> None:
         (taken,) = await client.enter(care.south, [made()])
         await client.approve(care.north, taken.trial, 1, date(2022, 1, 5))

@@ -44,7 +44,7 @@ def publish(world: ContractHarness, who: Actor, content: bytes = FILE, version: 
         world.ok(who, body)  # type: ignore[arg-type]
 
 
-def test_what_was_said_stays_with_its_time(world: ContractHarness) -> None:
+def test_an_amendment_leaves_the_earlier_versions_time_and_hash_unchanged(world: ContractHarness) -> None:
     publish(world, NORTH)
     world.ok(NORTH, cases.amending())
     said_ms = world.time_ms
@@ -67,7 +67,7 @@ def test_a_registration_is_not_withdrawn_and_a_protocol_may_be(world: ContractHa
     assert contract.version_of(world.state, TRIAL, 2).file == sha256(SECOND).digest()
 
 
-def test_registrations_take_no_room_from_what_else_is_published(
+def test_registrations_do_not_count_towards_the_document_quota(
     monkeypatch: pytest.MonkeyPatch, world: ContractHarness
 ) -> None:
     """They are never withdrawn: an institution with many trials could publish nothing any more."""
@@ -81,7 +81,7 @@ def test_registrations_take_no_room_from_what_else_is_published(
     assert world.refused(NORTH, documents.Supply(w.some("more", 32), 0, FILE)) == "documents.too_many"
 
 
-def test_a_commitment_is_worth_nothing_in_another_trial(world: ContractHarness) -> None:
+def test_a_copied_commitment_cannot_be_opened_in_another_trial(world: ContractHarness) -> None:
     """Whoever copies one would otherwise have known a protocol before its author published it."""
     world.ok(NORTH, cases.committing())
     world.ok(SOUTH, contract.Enter(OTHER, []))
@@ -92,7 +92,7 @@ def test_a_commitment_is_worth_nothing_in_another_trial(world: ContractHarness) 
     assert world.refused(SOUTH, body) == "register.other_file"
 
 
-def test_a_closed_version_is_opened_once_and_keeps_its_time(world: ContractHarness) -> None:
+def test_a_committed_version_is_published_once_and_keeps_its_commitment_time(world: ContractHarness) -> None:
     world.ok(NORTH, cases.committing())
     said_ms = world.time_ms
     world.time_ms += 400 * w.DAY_MS
@@ -103,7 +103,7 @@ def test_a_closed_version_is_opened_once_and_keeps_its_time(world: ContractHarne
     assert world.refused(NORTH, cases.opening()) == "register.open_already"
 
 
-def test_an_approval_stays_to_be_seen_when_it_is_taken_back(world: ContractHarness) -> None:
+def test_a_revoked_approval_stays_in_the_history(world: ContractHarness) -> None:
     world.ok(NORTH, cases.committing())
     world.ok(SOUTH, cases.approving())
     world.ok(WEST, cases.approving(from_day=TODAY - 30))
@@ -118,16 +118,16 @@ def test_an_approval_stays_to_be_seen_when_it_is_taken_back(world: ContractHarne
     ]
 
 
-def test_no_committee_leaves_the_others_without_room(world: ContractHarness) -> None:
+def test_the_approvals_per_committee_are_limited(world: ContractHarness) -> None:
     world.ok(NORTH, cases.committing())
-    for _ in range(contract.APPROVALS_OF_ONE_MAX):
+    for _ in range(contract.APPROVALS_PER_COMMITTEE_MAX):
         world.ok(SOUTH, cases.approving())
         world.ok(SOUTH, cases.revoking())
     assert world.refused(SOUTH, cases.approving()) == "register.too_many"
     world.ok(WEST, cases.approving())
 
 
-def test_two_institutions_stand_beside_each_other_under_a_number(world: ContractHarness) -> None:
+def test_a_registry_number_lists_the_trials_of_both_institutions(world: ContractHarness) -> None:
     world.ok(SOUTH, cases.entering(OTHER))
     world.ok(SOUTH, cases.entering(OTHER))  # said again, it is the same
     assert contract.trials_under(world.state, NUMBER) == [
@@ -136,14 +136,14 @@ def test_two_institutions_stand_beside_each_other_under_a_number(world: Contract
     ]
 
 
-def test_one_institution_leaves_room_under_a_number(world: ContractHarness) -> None:
-    for number in range(1, contract.NAMESAKES_OF_ONE_MAX):
+def test_the_trials_per_institution_under_one_number_are_limited(world: ContractHarness) -> None:
+    for number in range(1, contract.NAMESAKES_PER_OWNER_MAX):
         world.ok(NORTH, cases.entering(contract.trial_id(NORTH.id, w.some(f"trial {number}"))))
     assert world.refused(NORTH, cases.entering(SECOND_TRIAL)) == "register.too_many"
     world.ok(SOUTH, cases.entering(OTHER))
 
 
-def test_a_few_institutions_leave_room_under_a_number(
+def test_a_crowded_number_accepts_only_an_institutions_first_trial(
     monkeypatch: pytest.MonkeyPatch, world: ContractHarness
 ) -> None:
     monkeypatch.setattr(contract, "FURTHER_NAMESAKES_MAX", 2)
@@ -154,7 +154,7 @@ def test_a_few_institutions_leave_room_under_a_number(
     world.ok(WEST, cases.entering(contract.trial_id(WEST.id, w.some("trial"))))
 
 
-def test_a_trial_does_not_grow_without_end(monkeypatch: pytest.MonkeyPatch, world: ContractHarness) -> None:
+def test_the_versions_per_trial_are_limited(monkeypatch: pytest.MonkeyPatch, world: ContractHarness) -> None:
     """Who looks its number up reads it all, beside the trials of others."""
     monkeypatch.setattr(contract, "VERSIONS_MAX", 2)
     for version in (1, 2):
@@ -184,7 +184,7 @@ def test_every_trial_is_listed_page_by_page(monkeypatch: pytest.MonkeyPatch, wor
 @pytest.mark.parametrize(
     "number", ["nct99000001", "NCT 9900", "N" * 41, "ABC", "-NCT99000001", "NCT99000001\n"]
 )
-def test_a_number_has_one_form(world: ContractHarness, number: str) -> None:
+def test_a_registry_number_in_non_canonical_form_is_rejected(world: ContractHarness, number: str) -> None:
     assert world.refused(NORTH, contract.Enter(TRIAL, [number])) == "codec.malformed"
 
 

@@ -55,17 +55,19 @@ STAY = {"measure": "Days in hospital", "timeFrame": "6 months"}
         ({"registered": "2023-01-01", "status": "WITHDRAWN"}, ("nobody enrolled", None)),
     ],
 )
-def test_registered_before_or_after_the_start(said: dict[str, Any], expected: tuple[str, int | None]) -> None:
+def test_the_registration_date_is_classified_as_before_or_after_the_start(
+    said: dict[str, Any], expected: tuple[str, int | None]
+) -> None:
     found = facts.facts(heard(made(**said))).registered
     assert (found.verdict, found.days) == expected
 
 
-def test_without_a_registry_it_counts_when_it_was_said_here() -> None:
+def test_without_a_registry_date_the_ledger_date_counts_as_registration() -> None:
     found = facts.facts(heard(made(registered="", start="2023-12-24", kind="ESTIMATED")))
     assert found.registered == found.entered == Timing("before", "2023-11-14", -40)
 
 
-def test_nobody_dates_back_what_no_registry_knows() -> None:
+def test_a_trial_without_a_registry_number_cannot_be_backdated() -> None:
     """Its owner could otherwise have registered long ago, and changed the outcome before the start."""
     first, later = (
         made(number="", registered="2020-01-01", updated="2022-01-10", status=status, primary=[one])
@@ -79,13 +81,13 @@ def test_nobody_dates_back_what_no_registry_knows() -> None:
     assert (change.version, change.day, change.phase) == (2, "2024-02-12", "after the start")
 
 
-def test_an_older_one_after_a_newer_is_never_the_current_one() -> None:
+def test_an_older_version_that_is_recorded_later_does_not_become_current() -> None:
     newer, older = made(updated="2022-06-01", people=200), made(updated="2022-02-01")
     found = facts.facts(heard(newer, older))
     assert (found.current, [(one.follows, one.version) for one in found.steps]) == (1, [(2, 1)])
 
 
-def test_nobody_speaks_of_a_day_to_come() -> None:
+def test_a_future_date_does_not_make_a_version_the_current_one() -> None:
     """Else a version could stay the current one for ever."""
     found = facts.facts(heard(made(updated="2199-01-01"), made(updated="2023-11-14", people=1)))
     assert found.current == 2
@@ -103,13 +105,13 @@ def test_nobody_speaks_of_a_day_to_come() -> None:
         ([STAY], [WALK], "new primary, primary omitted"),
     ],
 )
-def test_what_became_of_a_primary_outcome(primary: Any, secondary: Any, kind: str) -> None:
+def test_a_primary_outcome_change_is_classified_by_kind(primary: Any, secondary: Any, kind: str) -> None:
     later = made(status="RECRUITING", updated="2022-06-01", primary=primary, secondary=secondary)
     (found,) = facts.facts(heard(made(), later)).outcome_changes
     assert (found.version, found.day, found.phase, found.kind) == (2, "2022-06-01", "while recruiting", kind)
 
 
-def test_lines_and_spaces_change_nothing() -> None:
+def test_whitespace_differences_are_not_reported_as_changes() -> None:
     broken = {"measure": "Pain on a\n 0-10  scale", "timeFrame": "12 weeks "}
     found = facts.facts(heard(made(), made(updated="2022-06-01", primary=[broken])))
     assert (found.outcome_changes, found.steps[0].changes, found.steps[0].also) == ((), (), ())
@@ -133,7 +135,7 @@ def test_the_phase_follows_from_the_status_and_else_from_the_dates(status: str, 
     assert found.phase == phase
 
 
-def test_fields_are_told_with_old_and_new() -> None:
+def test_a_changed_field_is_reported_with_its_old_and_new_value() -> None:
     later = made(
         status="RECRUITING", start="2022-05", people=200, updated="2022-06-01", secondary=[WALK, STAY]
     )
@@ -147,7 +149,7 @@ def test_fields_are_told_with_old_and_new() -> None:
     assert step.changes[-1].come == ("Days in hospital [6 months]",)
 
 
-def test_facts_are_the_same_whatever_the_order_of_hearing() -> None:
+def test_facts_do_not_depend_on_the_order_of_the_input_versions() -> None:
     chance = random.Random("order")
     for _ in range(50):
         said = drawn(chance)
@@ -165,7 +167,7 @@ def test_browsers_find_the_same_facts(run_node: Callable[..., str]) -> None:
         assert found == told(said)
 
 
-def test_what_is_no_registration_hides_nothing_in_a_browser(run_node: Callable[..., str]) -> None:
+def test_the_browser_skips_invalid_registrations_as_python_does(run_node: Callable[..., str]) -> None:
     """The ledger does not read what somebody publishes as one, and a page shows all trials under a number."""
     good = study(people=None, sponsorCollaboratorsModule=None)
     wrong: list[dict[str, Any]] = [
@@ -197,15 +199,13 @@ def test_browsers_find_the_same_facts_in_real_trials(run_node: Callable[..., str
     files += [[one.read_bytes()] for one in sorted((test_data / "trials/registry/ctgov-v2").iterdir())]
     histories = [heard(*readers.read(one), said_ms=SAID_MS + 10**11) for one in files]
     assert in_a_browser(run_node, histories) == list(map(told, histories))
-    written = [registration.written(one.registration).decode() for said in histories for one in said]
+    written = [registration.to_json(one.registration).decode() for said in histories for one in said]
     assert None not in json.loads(
         run_node(str(Path(__file__).with_name("published.mjs")), given=json.dumps(written))
     )
 
 
-def test_the_page_shows_that_an_approval_was_taken_back(
-    run_node: Callable[..., str], web_packages: None
-) -> None:
+def test_the_page_shows_a_revoked_approval(run_node: Callable[..., str], web_packages: None) -> None:
     approval = {"committee": "22" * 16, "from_day": 18_997, "said_ms": SAID_MS, "revoked_ms": SAID_MS}
     version = {"paper": "protocol", "said_ms": SAID_MS, "document": None}
     said = {"number": 1, "version": version, "approvals": [approval], "registration": None}

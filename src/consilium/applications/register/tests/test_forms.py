@@ -83,9 +83,9 @@ def refusal(*files: Any) -> str:
 # --- what comes in ----------------------------------------------------------------------------------------------------
 
 
-def test_people_are_left_out_whatever_is_published() -> None:
+def test_personal_details_are_omitted_from_a_published_registration() -> None:
     found = one(study(**PEOPLE))
-    text = registration.written(found).decode()
+    text = registration.to_json(found).decode()
     assert "Springfield" in text
     for person in ("Ada", "Otto", "Cleo", "555", "example.org"):
         assert person not in text
@@ -99,7 +99,7 @@ def test_a_sponsor_that_is_a_person_has_no_name(name: str) -> None:
     assert found.protocol_section.sponsor_collaborators_module.lead_sponsor.name == "A person"
 
 
-def test_the_older_xml() -> None:
+def test_legacy_xml_is_read_without_personal_names() -> None:
     found = one(XML.encode())
     protocol, status = found.protocol_section, found.status
     assert (found.title, found.numbers, status.overall_status) == (
@@ -116,10 +116,10 @@ def test_the_older_xml() -> None:
         "whoMasked": ("PARTICIPANT", "INVESTIGATOR"),
     }
     assert found.source.startswith("ClinicalTrials.gov, data processed on 2016-06-27.")
-    assert b"Mispel" not in registration.written(found)
+    assert b"Mispel" not in registration.to_json(found)
 
 
-def test_a_study_of_r4_and_its_xml() -> None:
+def test_a_fhir_r4_study_reads_the_same_from_json_xml_and_a_bundle() -> None:
     from consilium.formats.fhir.xml import xml_of
 
     found = one(R4)
@@ -134,7 +134,7 @@ def test_a_study_of_r4_and_its_xml() -> None:
     assert one({"resourceType": "Bundle", "type": "collection", "entry": [{"resource": R4}]}) == found
 
 
-def test_tables_belong_together() -> None:
+def test_the_two_aact_tables_are_joined_into_one_registration() -> None:
     studies = (
         b"nct_id|overall_status|start_date|start_month_year\nNCT99000001|Recruiting|2022-03-31|2022-03\n"
     )
@@ -144,7 +144,7 @@ def test_tables_belong_together() -> None:
     assert found.outcomes.primary_outcomes[0].measure == "Pain | walking"
 
 
-def test_a_page_and_a_history_have_several() -> None:
+def test_search_pages_and_histories_yield_several_registrations() -> None:
     pages = [{"studies": [study(), study(number="NCT99000002")]}, [study(), study()]]
     history = {"history": {}, "versions": [{"version": 0, **study()}, {"version": 1, **study(people=1)}]}
     for value in (*pages, history):
@@ -165,16 +165,16 @@ def test_a_page_and_a_history_have_several() -> None:
             {"people": "many"},
             "Expected `int | null`, got `str` - at `protocolSection.designModule.enrollmentInfo.count`",
         ),
-        ({"people": -1}, "enrollmentInfo.count: -1 people"),
+        ({"people": -1}, "enrollmentInfo.count: -1 is negative"),
         ({"primary": ["Pain"]}, "protocolSection.outcomesModule.primaryOutcomes[0]"),
     ],
 )
-def test_a_part_is_refused_by_its_name(said: dict[str, Any], told: str) -> None:
+def test_the_error_for_an_invalid_field_names_the_field(said: dict[str, Any], told: str) -> None:
     assert refusal(study(**said)).startswith("register.bad_member: ")
     assert told in refusal(study(**said))
 
 
-def test_the_other_registrations_are_named_too() -> None:
+def test_an_error_names_which_of_several_registrations_is_invalid() -> None:
     """Which of many it is, whoever sent them has to find."""
     assert "1: startDateStruct.date" in refusal({"studies": [study(), study(start="2022-13")]})
     assert "NCT2: enrollment 'x'" in refusal(b"nct_id|overall_status|enrollment\nNCT1||\nNCT2||x\n")
@@ -198,11 +198,11 @@ def test_the_other_registrations_are_named_too() -> None:
         (b'{"protocolSection": {}, "protocolSection": {}}', "bundle.duplicate_key"),
     ],
 )
-def test_what_is_no_registration(raw: bytes, code: str) -> None:
+def test_a_file_that_is_not_a_registration_is_rejected(raw: bytes, code: str) -> None:
     assert refusal(raw).partition(":")[0] == code
 
 
-def test_what_a_registry_has_is_taken_with_what_is_missing_there() -> None:
+def test_an_incomplete_registration_is_accepted_only_with_an_nct_number() -> None:
     registration.require_complete(
         one({"protocolSection": {"identificationModule": {"nctId": "NCT99000001"}}})
     )
@@ -214,7 +214,7 @@ def test_what_a_registry_has_is_taken_with_what_is_missing_there() -> None:
 
 
 @pytest.mark.parametrize("form", ["ctgov", "xml", "tables", "r4", "r5"])
-def test_every_form_is_read_again(form: Form) -> None:
+def test_every_export_format_round_trips(form: Form) -> None:
     """Facts follow from what every form has a place for; FHIR has none for when something was registered."""
     chance = random.Random(form)
     for said in [drawn(chance) for _ in range(40)]:
@@ -222,9 +222,11 @@ def test_every_form_is_read_again(form: Form) -> None:
         files = readers.written([found], form)
         again = one(*files.values())
         if form == "ctgov":
-            assert registration.written(again) == registration.written(found) or again.source != found.source
+            assert registration.to_json(again) == registration.to_json(found) or again.source != found.source
         if form in ("ctgov", "xml", "tables"):
-            assert facts(heard(again)) == facts(heard(partial.marked(found) if again.is_partial else found))
+            assert facts(heard(again)) == facts(
+                heard(partial.mark_partial(found) if again.is_partial else found)
+            )
         assert [each.measure.split() for each in again.outcomes.primary_outcomes] == [
             each.measure.split() for each in found.outcomes.primary_outcomes
         ]
@@ -236,7 +238,7 @@ def test_every_form_is_read_again(form: Form) -> None:
 def test_the_same_registration_gives_the_same_bytes() -> None:
     """Commitments and digests are over these."""
     found = one(study())
-    assert registration.written(one(registration.written(found))) == registration.written(found)
+    assert registration.to_json(one(registration.to_json(found))) == registration.to_json(found)
     assert found.is_same(
         one({**study(), "derivedSection": {"miscInfoModule": {"versionHolder": "2024-01-03"}}})
     )
@@ -247,7 +249,7 @@ def test_the_same_registration_gives_the_same_bytes() -> None:
 
 
 @pytest.mark.parametrize("text", ["March 2, 2022", "March 2022", "2022-03-02", "", "soon"])
-def test_dates_in_words(text: str) -> None:
+def test_written_out_dates_round_trip_through_iso_format(text: str) -> None:
     assert dates.in_words(dates.iso(text)) in (text, "March 2, 2022")
 
 
@@ -261,7 +263,7 @@ def test_dates_in_words(text: str) -> None:
         ("05/12/2008", "05/12/2008"),  # two days: refused by name afterwards
     ],
 )
-def test_other_registries_write_dates_otherwise(text: str, day: str) -> None:
+def test_other_registries_date_formats_are_converted_to_iso(text: str, day: str) -> None:
     assert dates.iso(text) == day
 
 
@@ -280,14 +282,14 @@ def test_other_registries_write_dates_otherwise(text: str, day: str) -> None:
         ("", None),
     ],
 )
-def test_a_number_however_it_is_typed(typed: str, number: str | None) -> None:
+def test_registry_numbers_are_normalised_from_any_spelling(typed: str, number: str | None) -> None:
     assert registry_numbers.number_of(typed) == number
 
 
 # --- real ones --------------------------------------------------------------------------------------------------------
 
 
-def test_real_registrations_keep_what_they_say(test_data: Path) -> None:
+def test_real_registrations_round_trip_through_json_and_xml(test_data: Path) -> None:
     """ClinicalTrials.gov, as processed on the days that each file names."""
     folder = test_data / "trials/registry"
     files = [[path] for path in sorted(folder.glob("history/*/*.xml"))] + [
@@ -296,5 +298,5 @@ def test_real_registrations_keep_what_they_say(test_data: Path) -> None:
     for paths in [*files, [folder / "studies.psv", folder / "design_outcomes.psv"]]:
         found = readers.read([path.read_bytes() for path in paths])
         for each in found:
-            assert registration.written(one(registration.written(each))) == registration.written(each)
+            assert registration.to_json(one(registration.to_json(each))) == registration.to_json(each)
             assert facts(heard(one(readers.written([each], "xml")[".xml"]))) == facts(heard(each))

@@ -142,12 +142,12 @@ def test_a_partial_record_names_a_sponsor_only_if_it_is_an_organisation(sponsor,
     ],
     ids=["download", "table", "collaborator", "fhir"],
 )
-def test_an_unclear_name_is_left_out_and_the_earlier_one_stays(file):
+def test_a_sponsor_name_that_may_be_a_person_is_omitted_and_the_earlier_one_is_used(file):
     with strict.collect() as notes:
         found = read(file)
-    assert b"Mispel" not in registration.written(found)
+    assert b"Mispel" not in registration.to_json(found)
     assert sponsors.OMITTED in notes.lines
-    assert b"North Hospital" in registration.written(partial.filled(found, WHOLE))
+    assert b"North Hospital" in registration.to_json(partial.fill_from_base(found, WHOLE))
 
 
 def test_a_practitioner_who_sponsors_a_fhir_study_is_not_named():
@@ -156,11 +156,11 @@ def test_a_practitioner_who_sponsors_a_fhir_study_is_not_named():
     assert read(resource).protocol_section.sponsor_collaborators_module.lead_sponsor.name == "A person"
 
 
-def test_a_published_version_keeps_the_name_that_it_has():
+def test_reading_a_published_version_does_not_anonymise_its_sponsor():
     content = json.dumps(
         study(sponsorCollaboratorsModule={"leadSponsor": {"name": "Mispel Quitte"}})
     ).encode()
-    assert b"Mispel Quitte" in registration.written(readers.read_published(content))
+    assert b"Mispel Quitte" in registration.to_json(readers.read_published(content))
 
 
 def test_a_refusal_names_the_file_and_line():
@@ -218,7 +218,7 @@ def test_browsers_complete_partial_records_alike(run_node):
     def thinned(one):
         found = registration.build_registration(some(msgspec.to_builtins(one.registration)))
         empty = ["protocolSection.outcomesModule.secondaryOutcomes"] * (chance.random() < 0.2)
-        return one._replace(registration=partial.marked(found, empty)) if chance.random() < 0.6 else one
+        return one._replace(registration=partial.mark_partial(found, empty)) if chance.random() < 0.6 else one
 
     histories = [[thinned(one) for one in drawn(chance)] for _ in range(150)]
     histories += [heard(read(DOWNLOAD)), heard(read(DOWNLOAD), WHOLE)]
@@ -254,4 +254,4 @@ def test_real_partial_records_agree_with_their_known_answers(test_data):
             assert list(protocol.design_module.phases) == known.get("phases", [])
             assert list(protocol.conditions_module.conditions) == known["conditions"]
             assert set(value["protocolSection"]) == set(known["modules"])
-            assert partial.filled(one, WHOLE).outcomes == WHOLE.outcomes
+            assert partial.fill_from_base(one, WHOLE).outcomes == WHOLE.outcomes

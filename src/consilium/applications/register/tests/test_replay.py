@@ -60,7 +60,7 @@ async def test_a_history_is_entered_version_by_version(tmp_path: Path) -> None:
     assert [one["case"] for one in found["differ"]] == ["wrong"]
 
 
-async def test_what_is_no_registers_business_is_told_so(tmp_path: Path) -> None:
+async def test_a_research_subject_is_reported_as_not_replayable(tmp_path: Path) -> None:
     subject = {"resourceType": "ResearchSubject", "status": "candidate"}
     bad = study(start="2024-02-30")
     cases = [

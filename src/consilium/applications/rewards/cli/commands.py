@@ -157,38 +157,38 @@ async def open_(
     With `--at`, its money is reserved for members and you cannot withdraw it before the programme ends. Fund it
     with `consilium accounts transfer AMOUNT --to YOURSELF --programme NAME`.
     """
-    called = await parsers.own_name(session, parsers.programme_name(name))
+    programme_name = await parsers.own_name(session, parsers.programme_name(name))
     parsers.require_known_facts(rewards)
-    find = hooks.CURRENCY.provider()
-    code = parsers.currency_of([year_max, *(one.amount for one in rewards)])
-    money = await find(session, code, session.identity)
+    find_currency = hooks.CURRENCY.provider()
+    currency_code = parsers.currency_of([year_max, *(reward.amount for reward in rewards)])
+    currency = await find_currency(session, currency_code, session.identity)
     rules = contract.Open(
-        name=called,
-        currency=money.id,
-        kinds=[one.of(money.digits, again) for one in rewards],
-        year_max=parsers.units(year_max, money.digits),
+        name=programme_name,
+        currency=currency.id,
+        kinds=[reward.to_contract_kind(currency.digits, again) for reward in rewards],
+        year_max=parsers.units(year_max, currency.digits),
         seers=seen_by,
         admitters=admitted_by or seen_by,
         scheme=number,
         until_ms=until,
     )
     parsers.require_within(rules.kinds, rules.year_max)
-    done = await client.open(session, rules, client.Places(at, lifetime) if at else None)
-    found = await parsers.programme(session, called, session.identity)
-    answer = output.programme(found, await session.tip_ms())
-    return Answer({**answer.value, **committed(done)}, answer.shown)
+    transaction = await client.open(session, rules, client.Places(at, lifetime) if at else None)
+    details = await parsers.programme(session, programme_name, session.identity)
+    answer = output.programme(details, await session.tip_ms())
+    return Answer({**answer.value, **committed(transaction)}, answer.shown)
 
 
 @app.command("clear", epilog=example("consilium rewards clear 'Kept appointments' --node demo/node-0"))
 @signed(by=anybody)
 async def clear(session: Session, programme: ProgrammeArgument, of: Of = None) -> Answer:
     """Delete the membership list of a programme that has ended from the nodes' state."""
-    found = await parsers.programme(session, programme, of)
-    members = await client.members(session, found.id)
+    details = await parsers.programme(session, programme, of)
+    members = await client.members(session, details.id)
     for start in range(0, len(members), contract.CLEARED_MAX):
         await client.clear(session, members[start : start + contract.CLEARED_MAX])
     return Answer(
-        {"programme": found.id.hex(), "members": len(members)}, f"{len(members)} members are cleared"
+        {"programme": details.id.hex(), "members": len(members)}, f"{len(members)} memberships were deleted"
     )
 
 
@@ -259,27 +259,43 @@ async def admit(
     """
     if patient is not None and number is None:
         raise Refused("cli.bad_value", "--patient needs a national identifier")
-    found = await parsers.programme(session, programme, of)
-    made = None if card is not None else codes.new_member()
-    mark = None
+    details = await parsers.programme(session, programme, of)
+    new_member = None if card is not None else codes.new_member()
+    enrolment_tag = None
     if number is not None:
         async with parsers.institutions(session, cast(Sequence[Node], institution or ())) as members:
-            mark = await client.mark(session, found.id, number, members, partial=partial, patient=patient)
+            enrolment_tag = await client.mark(
+                session, details.id, number, members, partial=partial, patient=patient
+            )
 
     async def perform(keep: Keep) -> Committed:
-        member = card if made is None else made.id
-        return await client.admit(session, found.id, member or b"", mark, instead=instead, keep=keep)
+        member = card if new_member is None else new_member.id
+        return await client.admit(
+            session, details.id, member or b"", enrolment_tag, instead=instead, keep=keep
+        )
 
-    said = ("admit", found.id.hex(), card and card.hex(), mark and mark.hex(), instead)
-    done = await _once(session, chosen, report, said, perform, () if made is None else (made.code,))
-    value = {"programme": found.id.hex(), "is_again": done.is_again, **committed(done.committed)}
-    if not done.beside:
-        return Answer(value, f"admitted to {found.rules.name}: they earn from now on")
-    handed = codes.read_member(done.beside[0])
+    request_key = (
+        "admit",
+        details.id.hex(),
+        card and card.hex(),
+        enrolment_tag and enrolment_tag.hex(),
+        instead,
+    )
+    outcome = await _run_idempotently(
+        session, chosen, report, request_key, perform, () if new_member is None else (new_member.code,)
+    )
+    answer_json = {
+        "programme": details.id.hex(),
+        "is_again": outcome.is_again,
+        **committed(outcome.committed),
+    }
+    if not outcome.beside:
+        return Answer(answer_json, f"admitted to {details.rules.name}: they earn from now on")
+    issued_member = codes.read_member(outcome.beside[0])
     if print_to is not None:
-        printout.write_member(print_to, handed, found.rules.name)
-    answer = output.handed(handed, found.rules.name)
-    return Answer({**value, **answer.value}, answer.shown)
+        printout.write_member(print_to, issued_member, details.rules.name)
+    answer = output.format_issued_member(issued_member, details.rules.name)
+    return Answer({**answer_json, **answer.value}, answer.shown)
 
 
 @app.command(
@@ -299,31 +315,37 @@ async def confirm(
 
     Create them in one batch at the end of the day, because the ledger shows which codes were created together.
     """
-    fresh = [codes.new_attendance_code() for _ in range(count)]
+    new_codes = [codes.new_attendance_code() for _ in range(count)]
 
     async def perform(keep: Keep) -> Committed:
-        return await client.confirm(session, [codes.attendance_key(one).public for one in fresh], keep=keep)
+        return await client.confirm(
+            session, [codes.attendance_key(code).public for code in new_codes], keep=keep
+        )
 
-    done = await _once(session, chosen, report, ("confirm", count), perform, fresh)
+    outcome = await _run_idempotently(session, chosen, report, ("confirm", count), perform, new_codes)
     if print_to is not None:
-        printout.write_kept(print_to, done.beside, session.genesis.network)
-    answer = output.kept(done.beside)
-    return Answer({**answer.value, "is_again": done.is_again, **committed(done.committed)}, answer.shown)
+        printout.write_attendance_codes(print_to, outcome.beside, session.genesis.network)
+    answer = output.format_attendance_codes(outcome.beside)
+    return Answer(
+        {**answer.value, "is_again": outcome.is_again, **committed(outcome.committed)}, answer.shown
+    )
 
 
-async def _once(
+async def _run_idempotently(
     session: Session,
-    chosen: Node,
+    node: Node,
     report: Report,
-    said: Sequence[object],
+    request_key: Sequence[object],
     perform: Callable[[Keep], Awaitable[Committed]],
-    beside: Sequence[str],
+    issued_codes: Sequence[str],
 ) -> Once:
     """Run an operation idempotently. If an earlier run committed it but showed no result, return that run's codes."""
-    location = StoreLocation.of(session, chosen, FOLDER)
+    location = StoreLocation.of(session, node, FOLDER)
     store = LazyStore(location, SCHEMA_MODULE, location.path) if location.is_in_node_folder else None
-    retyped = Retyped(location.path, report.when_told, store)
-    return await retyped.once(session, json.dumps(said), perform, beside, however_late=bool(beside))
+    idempotency = Retyped(location.path, report.when_told, store)
+    return await idempotency.once(
+        session, json.dumps(request_key), perform, issued_codes, however_late=bool(issued_codes)
+    )
 
 
 # --- members ----------------------------------------------------------------------------------------------------------
@@ -342,12 +364,12 @@ def join(
 
     Only you ever have the code. Create a separate one for each programme so that your memberships cannot be linked.
     """
-    made = codes.new_member()
+    member = codes.new_member()
     if out is not None:
-        write_new(out, f"{made.code}\n".encode(), SECRET_MODE)
+        write_new(out, f"{member.code}\n".encode(), SECRET_MODE)
     if card is not None:
-        write_new(card, f"{made.card}\n".encode())
-    return output.member(made)
+        write_new(card, f"{member.card}\n".encode())
+    return output.member(member)
 
 
 @app.command(
@@ -391,11 +413,11 @@ async def earn(
 @unsigned
 async def mine(session: Session, member: MemberArgument) -> Answer:
     """Show your rewards and vouchers. Your member code is all that you need to recover them."""
-    known = await client.membership(session, member.id)
-    there = await client.programme(session, known.programme)
-    if there is None:
-        raise contract.UNKNOWN(known.programme.hex())
-    return output.earned([one async for one in client.earned(session, member)], known, there)
+    membership = await client.membership(session, member.id)
+    programme = await client.programme(session, membership.programme)
+    if programme is None:
+        raise contract.UNKNOWN(membership.programme.hex())
+    return output.earned([reward async for reward in client.earned(session, member)], membership, programme)
 
 
 @app.command("lookups", epilog=example("consilium rewards lookups my.member --node demo/node-1"))

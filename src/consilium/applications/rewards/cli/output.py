@@ -17,40 +17,44 @@ from consilium.applications.rewards.model.codes import Member
 from consilium.contracts.api import DAY_MS
 from consilium.formats import money
 
-PICTURES_MAX: Final = 2
+QR_CODES_MAX: Final = 2
 """The maximum number of codes that are shown as QR codes. More would not fit on a screen."""
 
 
-def written(units: int, budget: Budget | None) -> str:
+def format_amount(units: int, budget: Budget | None) -> str:
     """Format an amount in a programme's currency, such as `5.00 USD`."""
     return str(units) if budget is None else f"{money.written(units, budget.currency.digits)} {budget.code}"
 
 
-def programmes(found: Sequence[ProgrammeDetails]) -> Answer:
+def programmes(programme_list: Sequence[ProgrammeDetails]) -> Answer:
     """Format a table of the active programmes."""
     rows = [
         (
-            one.rules.name,
-            one.rules.owner.hex(),
-            ", ".join(f"{written(kind.amount, one.budget)} for {kind.fact}" for kind in one.rules.kinds),
-            "nothing" if one.budget is None else written(one.budget.left, one.budget),
-            when(one.rules.until_ms),
+            details.rules.name,
+            details.rules.owner.hex(),
+            ", ".join(
+                f"{format_amount(kind.amount, details.budget)} for {kind.fact}"
+                for kind in details.rules.kinds
+            ),
+            "nothing" if details.budget is None else format_amount(details.budget.left, details.budget),
+            when(details.rules.until_ms),
         )
-        for one in found
+        for details in programme_list
     ]
-    if not found:
+    if not programme_list:
         return Answer([], "There are no reward programmes yet.")
     return Answer(
-        [value(one) for one in found], table("Rewards", ("name", "of", "what", "left", "until"), rows)
+        [programme_json(details) for details in programme_list],
+        table("Rewards", ("name", "of", "what", "left", "until"), rows),
     )
 
 
-def value(one: ProgrammeDetails) -> dict[str, Any]:
+def programme_json(details: ProgrammeDetails) -> dict[str, Any]:
     """Return a programme as a JSON object."""
-    rules, budget = one.rules, one.budget
+    rules, budget = details.rules, details.budget
     digits = 0 if budget is None else budget.currency.digits
     return {
-        "programme": one.id.hex(),
+        "programme": details.id.hex(),
         "name": rules.name,
         "owner": rules.owner.hex(),
         "rewards": [
@@ -65,69 +69,71 @@ def value(one: ProgrammeDetails) -> dict[str, Any]:
         "year_max": money.written(rules.year_max, digits),
         "currency": None if budget is None else budget.code,
         "left": None if budget is None else money.written(budget.left, digits),
-        "seen_by": [who.hex() for who in rules.seers],
-        "admitted_by": [who.hex() for who in rules.admitters],
-        "places": [] if budget is None else [who.hex() for who in budget.places],
+        "seen_by": [institution.hex() for institution in rules.seers],
+        "admitted_by": [institution.hex() for institution in rules.admitters],
+        "places": [] if budget is None else [institution.hex() for institution in budget.places],
         "number": rules.scheme,
         "until_ms": rules.until_ms,
     }
 
 
-def programme(one: ProgrammeDetails, time_ms: int) -> Answer:
+def programme(details: ProgrammeDetails, time_ms: int) -> Answer:
     """Describe a programme's rules in sentences."""
-    rules, budget = one.rules, one.budget
+    rules, budget = details.rules, details.budget
     lines = [f"{rules.name}, of {rules.owner.hex()}", ""]
     for kind in rules.kinds:
-        pause = f", again after {kind.again_ms / DAY_MS:g} days" if kind.again_ms else ""
-        often = (
-            "" if kind.times_max == contract.TIMES_MAX else f", {kind.times_max} times a year at most{pause}"
+        interval_text = f", again after {kind.again_ms / DAY_MS:g} days" if kind.again_ms else ""
+        limit_text = (
+            ""
+            if kind.times_max == contract.TIMES_MAX
+            else f", {kind.times_max} times a year at most{interval_text}"
         )
-        lines.append(f"{written(kind.amount, budget)} for {kind.fact}{often or pause}")
+        lines.append(f"{format_amount(kind.amount, budget)} for {kind.fact}{limit_text or interval_text}")
     lines += [
-        f"At most {written(rules.year_max, budget)} a year for each member.",
-        f"Activities are confirmed by: {_named(rules.seers)}",
-        f"Members are admitted by: {_named(rules.admitters)}",
+        f"At most {format_amount(rules.year_max, budget)} a year for each member.",
+        f"Activities are confirmed by: {_join_ids(rules.seers)}",
+        f"Members are admitted by: {_join_ids(rules.admitters)}",
         f"Identifier required: {rules.scheme or 'none'}",
     ]
     if budget is None:
         lines.append("It has no budget reserved for members: open it again with --at.")
     else:
-        lines.append(f"Spent at: {_named(budget.places)}, within {budget.lifetime_ms / DAY_MS:g} days")
-        lines.append(f"Left: {written(budget.left, budget)}")
+        lines.append(f"Spent at: {_join_ids(budget.places)}, within {budget.lifetime_ms / DAY_MS:g} days")
+        lines.append(f"Left: {format_amount(budget.left, budget)}")
     is_over = time_ms >= rules.until_ms
     lines.append(f"{'It ended' if is_over else 'Until'} {when(rules.until_ms)}")
-    return Answer({**value(one), "is_over": is_over}, "\n".join(lines))
+    return Answer({**programme_json(details), "is_over": is_over}, "\n".join(lines))
 
 
-def member(one: Member) -> Answer:
+def member(new_member: Member) -> Answer:
     """Format a new member's secret code and the card that they show to be admitted."""
     parts: list[RenderableType] = [
-        f"Keep this code secret. Anyone who has it can spend your rewards.\n\n  {one.code}\n",
-        f"Show this code when you join the programme:\n\n  {one.card}\n",
-        qr.shown(codes.link(one.card)),
+        f"Keep this code secret. Anyone who has it can spend your rewards.\n\n  {new_member.code}\n",
+        f"Show this code when you join the programme:\n\n  {new_member.card}\n",
+        qr.shown(codes.link(new_member.card)),
     ]
-    return Answer({"member": one.code, "card": one.card}, Group(*parts))
+    return Answer({"member": new_member.code, "card": new_member.card}, Group(*parts))
 
 
-def handed(one: Member, programme: str) -> Answer:
+def format_issued_member(new_member: Member, programme: str) -> Answer:
     """Format a member code that the clinic created for a person without one."""
     parts: list[RenderableType] = [
         f"Admitted to {programme}. Hand this code over and keep no copy: anyone who has it can spend their "
         "rewards.\n",
-        qr.shown(codes.link(one.code)),
-        one.code,
+        qr.shown(codes.link(new_member.code)),
+        new_member.code,
     ]
-    return Answer({"member": one.code}, Group(*parts))
+    return Answer({"member": new_member.code}, Group(*parts))
 
 
-def kept(found: Sequence[str]) -> Answer:
+def format_attendance_codes(attendance_codes: Sequence[str]) -> Answer:
     """Format attendance codes to hand out."""
     parts: list[RenderableType] = []
-    for one in found[:PICTURES_MAX] if len(found) <= PICTURES_MAX else ():
-        parts.append(qr.shown(codes.link(one)))
-    parts += found
+    for code in attendance_codes[:QR_CODES_MAX] if len(attendance_codes) <= QR_CODES_MAX else ():
+        parts.append(qr.shown(codes.link(code)))
+    parts += attendance_codes
     parts.append("Give one code to each person who attended. Each code earns one reward.")
-    return Answer({"codes": list(found)}, Group(*parts))
+    return Answer({"codes": list(attendance_codes)}, Group(*parts))
 
 
 PRIVACY_WARNING = (
@@ -136,60 +142,65 @@ PRIVACY_WARNING = (
 )
 
 
-def reward(one: NewReward) -> Answer:
+def reward(new_reward: NewReward) -> Answer:
     """Format an earned voucher with its code."""
-    budget = one.programme.budget
+    budget = new_reward.programme.budget
     digits = 0 if budget is None else budget.currency.digits
-    answer = {
-        "code": one.code,
-        "amount": money.written(one.amount, digits),
+    answer_json = {
+        "code": new_reward.code,
+        "amount": money.written(new_reward.amount, digits),
         "currency": None if budget is None else budget.code,
-        "places": [] if budget is None else [who.hex() for who in budget.places],
-        "is_again": one.done is None,
-        **({} if one.done is None else committed(one.done)),
+        "places": [] if budget is None else [institution.hex() for institution in budget.places],
+        "is_again": new_reward.done is None,
+        **({} if new_reward.done is None else committed(new_reward.done)),
     }
-    begun = "You have already earned this" if one.done is None else "You earned"
-    places = "" if budget is None else f"\nShow it at {naming.current().readable(_named(budget.places))}."
-    told = f"{begun}: {written(one.amount, budget)}\n\n  {one.code}\n{places}"
-    return Answer(answer, Group(qr.shown(one.link), told, PRIVACY_WARNING))
+    prefix = "You have already earned this" if new_reward.done is None else "You earned"
+    places_text = (
+        "" if budget is None else f"\nShow it at {naming.current().readable(_join_ids(budget.places))}."
+    )
+    message = f"{prefix}: {format_amount(new_reward.amount, budget)}\n\n  {new_reward.code}\n{places_text}"
+    return Answer(answer_json, Group(qr.shown(new_reward.link), message, PRIVACY_WARNING))
 
 
-def earned(found: Sequence[Reward], known: contract.Membership, there: ProgrammeDetails) -> Answer:
+def earned(rewards: Sequence[Reward], membership: contract.Membership, details: ProgrammeDetails) -> Answer:
     """Format a member's vouchers and their total for this year."""
-    budget = there.budget
+    budget = details.budget
     digits = 0 if budget is None else budget.currency.digits
     rows = [
         (
-            one.code,
-            "spent" if one.left is None else written(one.left.amount, budget),
-            "" if one.left is None else _day(one.left.until_ms - 1),
-            _day(one.time_ms),
-            one.fact,
-            written(one.amount, budget),
+            earned_reward.code,
+            "spent" if earned_reward.left is None else format_amount(earned_reward.left.amount, budget),
+            "" if earned_reward.left is None else _day(earned_reward.left.until_ms - 1),
+            _day(earned_reward.time_ms),
+            earned_reward.fact,
+            format_amount(earned_reward.amount, budget),
         )
-        for one in found
+        for earned_reward in rewards
     ]
-    answer = {
-        "programme": there.id.hex(),
-        "name": there.rules.name,
-        "this_year": money.written(known.total, digits),
-        "year_max": money.written(there.rules.year_max, digits),
+    answer_json = {
+        "programme": details.id.hex(),
+        "name": details.rules.name,
+        "this_year": money.written(membership.total, digits),
+        "year_max": money.written(details.rules.year_max, digits),
         "vouchers": [
             {
-                "code": one.code,
-                "fact": one.fact,
-                "amount": money.written(one.amount, digits),
-                "left": None if one.left is None else money.written(one.left.amount, digits),
-                "until_ms": None if one.left is None else one.left.until_ms,
-                "time_ms": one.time_ms,
+                "code": earned_reward.code,
+                "fact": earned_reward.fact,
+                "amount": money.written(earned_reward.amount, digits),
+                "left": None
+                if earned_reward.left is None
+                else money.written(earned_reward.left.amount, digits),
+                "until_ms": None if earned_reward.left is None else earned_reward.left.until_ms,
+                "time_ms": earned_reward.time_ms,
             }
-            for one in found
+            for earned_reward in rewards
         ],
     }
-    told = f"This year: {written(known.total, budget)} of {written(there.rules.year_max, budget)}"
+    total_text = f"This year: {format_amount(membership.total, budget)} of {format_amount(details.rules.year_max, budget)}"
     columns = ("voucher", "left", "last day", "earned", "by", "amount")
     return Answer(
-        answer, Group(table(there.rules.name, columns, rows), told, PRIVACY_WARNING) if rows else told
+        answer_json,
+        Group(table(details.rules.name, columns, rows), total_text, PRIVACY_WARNING) if rows else total_text,
     )
 
 
@@ -198,5 +209,5 @@ def _day(time_ms: int) -> str:
     return datetime.fromtimestamp(time_ms / 1000, UTC).date().isoformat()
 
 
-def _named(who: Sequence[bytes]) -> str:
-    return ", ".join(one.hex() for one in who)
+def _join_ids(institutions: Sequence[bytes]) -> str:
+    return ", ".join(institution.hex() for institution in institutions)

@@ -49,66 +49,71 @@ _T = TypeVar("_T")
 
 
 class Reward(NamedTuple):
-    """A reward as typed: the kind of fact, the amount, and the maximum number of times per year."""
+    """A reward option as the user typed it: the activity's fact name, the amount, and the maximum times per year."""
 
     fact: str
     amount: str
     times: int
 
-    def of(self, digits: int, again_ms: int) -> contract.Kind:
+    def to_contract_kind(self, digits: int, again_ms: int) -> contract.Kind:
         """Convert to the contract's form, with the amount in minor units. Raises `money.*` errors."""
         return contract.Kind(self.fact, units(self.amount, digits), self.times, again_ms)
 
 
 def reward(text: str) -> Reward:
     """Parse `visit.attended=5` or `visit.attended=5x20`. Raises `cli.bad_value` if it is invalid."""
-    found = _KIND.fullmatch(text)
-    times = int(found[3] or contract.TIMES_MAX) if found else 0
-    if found is None or not 0 < times <= contract.TIMES_MAX:
+    match = _KIND.fullmatch(text)
+    times = int(match[3] or contract.TIMES_MAX) if match else 0
+    if match is None or not 0 < times <= contract.TIMES_MAX:
         raise Refused(
             "cli.bad_value",
             f"{text[:100]!r}: write visit.attended=5, or visit.attended=5x20 for 20 times a year",
         )
-    return Reward(found[1].lower(), found[2], times)
+    return Reward(match[1].lower(), match[2], times)
 
 
 def require_known_facts(kinds: Sequence[Reward]) -> None:
-    """Raise `cli.bad_value` if no application produces one of these facts, which would lock money that cannot be
-    earned.
+    """Raise `cli.bad_value` if a reward is for an activity that no application attests.
+
+    No member could earn such a reward, so its money would stay locked.
     """
     providers = hooks.EARNED_BY.providers()
-    known = sorted([contract.KEPT.name, *(fact for facts in providers for fact in facts())])
-    for one in kinds:
-        if one.fact not in known:
-            told = ", ".join(get_close_matches(one.fact, known, cutoff=0.8) or known)
+    known_facts = sorted([contract.KEPT.name, *(fact for facts in providers for fact in facts())])
+    for typed_reward in kinds:
+        if typed_reward.fact not in known_facts:
+            suggestions = ", ".join(
+                get_close_matches(typed_reward.fact, known_facts, cutoff=0.8) or known_facts
+            )
             raise Refused(
-                "cli.bad_value", f"{one.fact!r} is not an activity that can be rewarded; choose from {told}"
+                "cli.bad_value",
+                f"{typed_reward.fact!r} is not an activity that can be rewarded; choose from {suggestions}",
             )
 
 
 def require_within(kinds: Sequence[contract.Kind], year_max: int) -> None:
     """Raise `cli.bad_value` if a reward exceeds the yearly maximum, because it could never be paid."""
-    for one in kinds:
-        if one.amount > year_max:
-            raise Refused("cli.bad_value", f"the reward for {one.fact} is more than --year-max")
+    for kind in kinds:
+        if kind.amount > year_max:
+            raise Refused("cli.bad_value", f"the reward for {kind.fact} is more than --year-max")
 
 
-def currency_of(sums: Sequence[str]) -> str | None:
+def currency_of(amounts: Sequence[str]) -> str | None:
     """Return the currency code written with these amounts, or None. Raises `money.bad_currency` if they differ."""
-    named = {code for one in sums if (code := money.with_currency(one)[1]) is not None}
-    if len(named) > 1:
+    currency_codes = {code for amount in amounts if (code := money.with_currency(amount)[1]) is not None}
+    if len(currency_codes) > 1:
         raise Refused(
-            "money.bad_currency", f"a programme has one currency, and not {' and '.join(sorted(named))}"
+            "money.bad_currency",
+            f"the amounts must be in one currency, but are in {' and '.join(sorted(currency_codes))}",
         )
-    return next(iter(named), None)
+    return next(iter(currency_codes), None)
 
 
 def units(text: str, digits: int) -> int:
     """Parse a positive amount into minor units. Raises `money.*` errors."""
-    found = money.minor_units(money.with_currency(text)[0], digits)
-    if found <= 0:
+    amount = money.minor_units(money.with_currency(text)[0], digits)
+    if amount <= 0:
         raise Refused("money.not_positive", text)
-    return found
+    return amount
 
 
 def programme_name(text: str) -> str:
@@ -116,7 +121,8 @@ def programme_name(text: str) -> str:
     name = " ".join(text.split())
     if not name or cleaned(name) != name:
         raise Refused(
-            "cli.bad_value", f"{text[:100]!r} cannot be a name: {contract.NAME_CHARS_MAX} characters at most"
+            "cli.bad_value",
+            f"{text[:100]!r} is not a valid name: use {contract.NAME_CHARS_MAX} characters at most",
         )
     return name
 
@@ -126,8 +132,18 @@ async def own_name(session: Session, name: str) -> str:
 
     The id is derived from the exact spelling, so a variant would open a second programme.
     """
-    own = [one.rules.name for one in await queries.programmes(session) if one.rules.owner == session.identity]
-    return name if name in own else next((one for one in own if likeness(one) == likeness(name)), name)
+    own_names = [
+        details.rules.name
+        for details in await queries.programmes(session)
+        if details.rules.owner == session.identity
+    ]
+    return (
+        name
+        if name in own_names
+        else next(
+            (existing_name for existing_name in own_names if likeness(existing_name) == likeness(name)), name
+        )
+    )
 
 
 async def programme(session: Session, text: str, owner: bytes | None) -> ProgrammeDetails:
@@ -137,25 +153,35 @@ async def programme(session: Session, text: str, owner: bytes | None) -> Program
         Refused: `rewards.unknown` or `cli.ambiguous`.
     """
     if re.fullmatch(r"[0-9a-f]{32}", text.strip().lower()):
-        found = await queries.programme(session, bytes.fromhex(text.strip()))
-        if found is not None:
-            return found
-    running = await queries.programmes(session)
-    alike = [
-        one
-        for one in running
-        if likeness(one.rules.name) == likeness(text) and owner in (None, one.rules.owner)
+        details = await queries.programme(session, bytes.fromhex(text.strip()))
+        if details is not None:
+            return details
+    active_programmes = await queries.programmes(session)
+    matches = [
+        active_programme
+        for active_programme in active_programmes
+        if likeness(active_programme.rules.name) == likeness(text)
+        and owner in (None, active_programme.rules.owner)
     ]
-    if len({one.rules.owner for one in alike}) == 1:  # `--of` cannot distinguish programmes of the same owner
-        return next((one for one in alike if one.rules.name == text), alike[0])
-    if alike:
-        told = " or ".join(one.rules.owner.hex() for one in alike[:3])
-        raise Refused("cli.ambiguous", f"{text[:64]!r}: say whose it is, with --of {told}")
-    over = await queries.programme(session, programme_of(owner or session.identity, " ".join(text.split())))
-    if over is None:
-        told = ", ".join(cleaned(one.rules.name) for one in running[:5])
-        raise contract.UNKNOWN(f"{text[:64]!r}; there is {told or 'none'}")
-    return over
+    if (
+        len({active_programme.rules.owner for active_programme in matches}) == 1
+    ):  # `--of` cannot distinguish programmes of the same owner
+        return next(
+            (active_programme for active_programme in matches if active_programme.rules.name == text),
+            matches[0],
+        )
+    if matches:
+        choices_text = " or ".join(active_programme.rules.owner.hex() for active_programme in matches[:3])
+        raise Refused("cli.ambiguous", f"{text[:64]!r}: select the owner with --of {choices_text}")
+    ended_programme = await queries.programme(
+        session, programme_of(owner or session.identity, " ".join(text.split()))
+    )
+    if ended_programme is None:
+        choices_text = ", ".join(
+            cleaned(active_programme.rules.name) for active_programme in active_programmes[:5]
+        )
+        raise contract.UNKNOWN(f"{text[:64]!r}; active programmes: {choices_text or 'none'}")
+    return ended_programme
 
 
 # --- codes ----------------------------------------------------------------------------------------------------------
@@ -180,31 +206,35 @@ def activity_key(text: str) -> SigningKey:
         Refused: `rewards.nothing_to_earn_by` or `rewards.bad_code`.
     """
     readers = hooks.EARNING_KEY.providers()
-    for read in readers:
-        found = read(text)
-        if found is not None:
-            return found
+    for read_key in readers:
+        key = read_key(text)
+        if key is not None:
+            return key
     seed = text.strip().rsplit("/", 1)[-1]
     if re.fullmatch(r"[0-9a-f]{64}", seed):
         return SigningKey(bytes.fromhex(seed))
     if named_file(text) is None and not re.match(rf"\W*(?:\S*[#/=])?{codes.KEPT}\b", text, re.IGNORECASE):
-        no_file = "; there is no such file" if _FILE.fullmatch(text) else ""
-        raise NOTHING_TO_EARN_BY(f"{text[:40]!r}{no_file}")
+        no_file_hint = "; there is no such file" if _FILE.fullmatch(text) else ""
+        raise NOTHING_TO_EARN_BY(f"{text[:40]!r}{no_file_hint}")
     return _typed_or_in_file(text, codes.KEPT, codes.attendance_key)
 
 
-def _typed_or_in_file(text: str, word: str, read: Callable[[str], _T]) -> _T:
+def _typed_or_in_file(text: str, prefix: str, parse_code: Callable[[str], _T]) -> _T:
     path = named_file(text)
     if path is None and _FILE.fullmatch(text):
         raise BAD_CODE(f"{text[:100]!r}: there is no such file")
     if path is None:
-        return read(text)
-    written = as_utf8(read_given(path, FILE_BYTES_MAX)).decode("utf-8", "replace")
-    found = {" ".join(one.split()).upper() for one in re.findall(_CODE.format(word), written, re.IGNORECASE)}
-    if len(found) != 1:
-        there = f"it contains {len(found)} {word} codes; type the one that you mean"
-        raise BAD_CODE(f"{path}: {there if found else f'it contains no code that begins with {word}'}")
-    return read(found.pop())
+        return parse_code(text)
+    file_text = as_utf8(read_given(path, FILE_BYTES_MAX)).decode("utf-8", "replace")
+    found_codes = {
+        " ".join(code.split()).upper() for code in re.findall(_CODE.format(prefix), file_text, re.IGNORECASE)
+    }
+    if len(found_codes) != 1:
+        several_codes_text = f"it contains {len(found_codes)} {prefix} codes; type the one that you mean"
+        raise BAD_CODE(
+            f"{path}: {several_codes_text if found_codes else f'it contains no code that begins with {prefix}'}"
+        )
+    return parse_code(found_codes.pop())
 
 
 # --- national identifiers ---------------------------------------------------------------------------------------------
@@ -217,38 +247,40 @@ def number(text: str) -> OfficialNumber:
     errors.
     """
     if text != STANDARD_INPUT:
-        written = as_utf8(read_given(Path(text), NUMBER_CHARS_MAX)).decode("utf-8", "replace")
+        typed_text = as_utf8(read_given(Path(text), NUMBER_CHARS_MAX)).decode("utf-8", "replace")
     elif sys.stdin.isatty():
-        written = str(typer.prompt("National identifier (us-ssn:…)", err=True))
+        typed_text = str(typer.prompt("National identifier (us-ssn:…)", err=True))
     else:
-        written = sys.stdin.read(NUMBER_CHARS_MAX)
-    scheme, colon, digits = written.strip().partition(":")
+        typed_text = sys.stdin.read(NUMBER_CHARS_MAX)
+    scheme, colon, digits = typed_text.strip().partition(":")
     if not colon:
-        raise Refused("patients.unknown_scheme", "write the kind before the number, as in us-ssn:…")
+        raise Refused(
+            "patients.unknown_scheme", "write the identifier's type before the number, as in us-ssn:…"
+        )
     return official_number(scheme.strip(), digits)
 
 
-def nodes(context: typer.Context, named: list[str] | None) -> list[Node]:
+def nodes(context: typer.Context, locations: list[str] | None) -> list[Node]:
     """Resolve an option's node folders or URLs, as a Typer `callback`. Raises the same errors as `--node`."""
-    return [] if context.resilient_parsing else [find_node(context, one) for one in named or ()]
+    return [] if context.resilient_parsing else [find_node(context, location) for location in locations or ()]
 
 
 @asynccontextmanager
-async def institutions(session: Session, others: Sequence[Node]) -> AsyncIterator[list[patients.Member]]:
+async def institutions(session: Session, other_nodes: Sequence[Node]) -> AsyncIterator[list[patients.Member]]:
     """Connect to the institutions that jointly hash national identifiers: this one and those named, or else all.
 
     Raises:
         Refused: `rpc.*` or `patients.disabled`.
     """
-    if not others:
+    if not other_nodes:
         yield await patients.all_members(session)
         return
     async with AsyncExitStack() as stack:
         clients = [session.rpc]
-        for one in others:
-            client, _ = await stack.enter_async_context(one.connect())
+        for node in other_nodes:
+            client, _ = await stack.enter_async_context(node.connect())
             clients.append(client)
-        yield [await patients.member_of(one) for one in clients]
+        yield [await patients.member_of(rpc_client) for rpc_client in clients]
 
 
 def scheme(text: str) -> str:
@@ -256,9 +288,11 @@ def scheme(text: str) -> str:
 
     A programme's scheme is permanent, so a typing error would exclude every applicant.
     """
-    found = text.strip().lower()
-    if found not in SCHEMES and not (re.match(r"[a-z]{2}-", found) and found[3:] in ANYWHERE):
+    scheme_name = text.strip().lower()
+    if scheme_name not in SCHEMES and not (
+        re.match(r"[a-z]{2}-", scheme_name) and scheme_name[3:] in ANYWHERE
+    ):
         raise Refused(
-            "cli.bad_value", f"{text[:40]!r}: the kinds of numbers are {', '.join(sorted(SCHEMES))}"
+            "cli.bad_value", f"{text[:40]!r}: the identifier types are {', '.join(sorted(SCHEMES))}"
         )
-    return found
+    return scheme_name

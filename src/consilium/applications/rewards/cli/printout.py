@@ -33,24 +33,26 @@ _SECTION: Final = """<section>
 
 def write_member(path: Path, member: Member, programme: str) -> None:
     """Write a page with a member's secret code. Raises `cli.unwritable`."""
-    about = "Use this code to claim and view your rewards. Look after it like cash, and do not share it."
-    _write(path, programme, [(programme, about, member.code)])
+    description = (
+        "Use this code to claim and view your rewards. Look after it like cash, and do not share it."
+    )
+    _write(path, programme, [(programme, description, member.code)])
 
 
-def write_kept(path: Path, found: Sequence[str], network: str) -> None:
+def write_attendance_codes(path: Path, attendance_codes: Sequence[str], network: str) -> None:
     """Write a page with one attendance code per person. Raises `cli.unwritable`."""
-    about = (
+    description = (
         f"Thank you for coming. If you are in a rewards programme on the {network} network, you can use this "
         "code once to claim a reward."
     )
-    _write(path, "You attended", [("You attended", about, code) for code in found])
+    _write(path, "You attended", [("You attended", description, code) for code in attendance_codes])
 
 
-def _write(path: Path, title: str, found: Sequence[tuple[str, str, str]]) -> None:
+def _write(path: Path, title: str, cards: Sequence[tuple[str, str, str]]) -> None:
     sections = "\n".join(
         _SECTION.format(
-            picture=qr.inline(codes.link(code)), heading=escape(heading), about=escape(about), code=code
+            picture=qr.inline(codes.link(code)), heading=escape(heading), about=escape(description), code=code
         )
-        for heading, about, code in found
+        for heading, description, code in cards
     )
     write_new(path, _PAGE.format(title=escape(title), sections=sections).encode(), SECRET_MODE)

@@ -22,11 +22,11 @@ from consilium.applications.rewards.client.queries import (
     ClaimableActivity,
     ProgrammeDetails,
     earned as earned,
+    find_claimable as find_claimable,
     members as members,
     membership as membership,
     programme as programme,
     programmes as programmes,
-    seen as seen,
 )
 from consilium.applications.rewards.errors import NO_BUDGET, WRONG_NUMBER
 from consilium.applications.rewards.model.codes import Member
@@ -104,18 +104,22 @@ async def open(session: Session, rules: contract.Open, places: Places | None = N
             `rewards.bad_rules`, and as `Session.submit`.
     """
 
-    async def say(part: Session) -> Committed:
-        return await _submit(part, [("rewards.open", rules)])
+    async def submit_rules(batch_session: Session) -> Committed:
+        return await _submit(batch_session, [("rewards.open", rules)])
 
     if places is None:
-        return await say(session)
-    bind = hooks.BIND.provider()
-    fact, at, lifetime_ms = contract.EARNED.name, places.institutions, places.lifetime_ms
-    done: Committed
-    _, done = await as_one(
-        session, lambda part: bind(part, rules.name, rules.until_ms, fact, at, lifetime_ms), say
+        return await submit_rules(session)
+    reserve_money = hooks.BIND.provider()
+    fact, institutions, lifetime_ms = contract.EARNED.name, places.institutions, places.lifetime_ms
+    transaction: Committed
+    _, transaction = await as_one(
+        session,
+        lambda batch_session: reserve_money(
+            batch_session, rules.name, rules.until_ms, fact, institutions, lifetime_ms
+        ),
+        submit_rules,
     )
-    return done
+    return transaction
 
 
 async def mark(
@@ -148,13 +152,13 @@ async def mark(
     if rules is None:
         raise contract.UNKNOWN(programme.hex())
     if rules.scheme != number.scheme:
-        raise WRONG_NUMBER(f"it asks for {rules.scheme or 'none'}, and this is {number.scheme}")
+        raise WRONG_NUMBER(f"the programme needs {rules.scheme or 'no identifier'}, not {number.scheme}")
 
     async def is_enrolled(tag: bytes) -> bool:
         return await session.state(contract.MARKS, programme, tag[:ID_BYTES]) is not None
 
     scope = await _scope(session, programme)
-    made = await enrolment_tags.obtain(
+    full_tag = await enrolment_tags.obtain(
         session,
         scope,
         number,
@@ -164,7 +168,7 @@ async def mark(
         partial=partial,
         patient=patient,
     )
-    return made[:ID_BYTES]
+    return full_tag[:ID_BYTES]
 
 
 async def lookups(
@@ -246,7 +250,7 @@ async def confirm(session: Session, keys: Sequence[bytes], *, keep: Keep | None 
             `Session.submit`.
     """
     require_at_most(keys, CONFIRMED_MAX, "codes", "confirm the others after them")
-    return await _submit(session, [("rewards.confirm", contract.Confirm(one)) for one in sorted(keys)], keep)
+    return await _submit(session, [("rewards.confirm", contract.Confirm(key)) for key in sorted(keys)], keep)
 
 
 async def earn(
@@ -268,20 +272,20 @@ async def earn(
     Raises:
         Refused: `rewards.*`, `accounts.not_enough` or `carrying.*`.
     """
-    known = await membership(session, member.id)
-    programme_id = known.programme
-    there = await programme(session, programme_id)
-    if there is None or there.budget is None:
+    membership_state = await membership(session, member.id)
+    programme_id = membership_state.programme
+    details = await programme(session, programme_id)
+    if details is None or details.budget is None:
         raise NO_BUDGET(programme_id.hex())
-    found = await seen(session, there.rules, thing.public)
-    if found is None:
-        async for one in earned(session, member, about_key(thing.public)):
-            return NewReward(one.code, one.link, one.amount, there, None)
+    activity = await find_claimable(session, details.rules, thing.public)
+    if activity is None:
+        async for earlier_reward in earned(session, member, about_key(thing.public)):
+            return NewReward(earlier_reward.code, earlier_reward.link, earlier_reward.amount, details, None)
         raise contract.NOT_SEEN()
-    chain_id, currency, time_ms = session.chain_id, there.rules.currency, await session.tip_ms()
-    acts, voucher = signed(member, thing, chain_id, programme_id, currency, found, time_ms)
-    done = await carry(session.rpc, acts, institution=carrier)
-    return NewReward(voucher.code, voucher.link, found.kind.amount, there, done)
+    chain_id, currency, time_ms = session.chain_id, details.rules.currency, await session.tip_ms()
+    operations, voucher = signed(member, thing, chain_id, programme_id, currency, activity, time_ms)
+    transaction = await carry(session.rpc, operations, institution=carrier)
+    return NewReward(voucher.code, voucher.link, activity.kind.amount, details, transaction)
 
 
 def signed(
@@ -308,10 +312,10 @@ def signed(
         The two signed operations in submission order, and the voucher.
     """
     end_ms = (time_ms // SIGNED_FOR_MS + 2) * SIGNED_FOR_MS
-    make = hooks.EARNED.provider()
+    make_voucher = hooks.EARNED.provider()
     secret = member.voucher_secret(about_key(thing.public))
-    voucher = make(secret, chain_id, programme, currency, seen.kind.amount, end_ms)
-    bare = contract.Earn(
+    voucher = make_voucher(secret, chain_id, programme, currency, seen.kind.amount, end_ms)
+    unsigned_claim = contract.Earn(
         fact=seen.kind.fact,
         seer=seen.seer,
         key=thing.public,
@@ -321,10 +325,16 @@ def signed(
         word=None,
         act=carried.UNSIGNED,
     )
-    word = carried.sign(member.signing, chain_id, "rewards.earn", bare, not_after_ms=end_ms).act
-    whole = msgspec.structs.replace(bare, word=word)
+    member_signature = carried.sign(
+        member.signing, chain_id, "rewards.earn", unsigned_claim, not_after_ms=end_ms
+    ).act
+    member_signed_claim = msgspec.structs.replace(unsigned_claim, word=member_signature)
     return Signed(
-        (carried.sign(thing, chain_id, "rewards.earn", whole, not_after_ms=end_ms), voucher.act), voucher
+        (
+            carried.sign(thing, chain_id, "rewards.earn", member_signed_claim, not_after_ms=end_ms),
+            voucher.act,
+        ),
+        voucher,
     )
 
 
@@ -345,14 +355,17 @@ async def clear(session: Session, members: Sequence[bytes]) -> Committed:
 
 
 async def _scope(session: Session, programme: bytes) -> enrolment_tags.Scope:
-    """Return the programme with its clinics, including former ones, which still store their members' tags."""
+    """Return the scope for enrolment tag lookups: the programme and its current and former clinics.
+
+    Former clinics are included because they still store their members' tags.
+    """
     rules = await session.state(contract.PROGRAMMES, programme)
     if rules is None:
         raise contract.UNKNOWN(programme.hex())
     admissions = events_of(
         session.rpc, (contract.ADMITTED.name,), programme, await first_position(session.rpc)
     )
-    clinics = {*rules.admitters, *{item.event.subjects[2] async for item in admissions}}
+    clinics = {*rules.admitters, *{admission.event.subjects[2] async for admission in admissions}}
     return enrolment_tags.Scope("rewards", programme, sorted(clinics), (rules.owner,))
 
 

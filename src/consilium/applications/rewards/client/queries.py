@@ -44,10 +44,16 @@ class ClaimableActivity:
 
 async def programmes(session: Session) -> list[ProgrammeDetails]:
     """Return the active programmes, oldest first."""
-    listed = await session.state(contract.LISTED)
+    programme_list = await session.state(contract.LISTED)
     time_ms = await session.tip_ms()
-    ids = [one.programme for one in (listed.listed if listed else ()) if time_ms < one.until_ms]
-    return [found for one in ids if (found := await programme(session, one)) is not None]
+    ids = [
+        listing.programme
+        for listing in (programme_list.listed if programme_list else ())
+        if time_ms < listing.until_ms
+    ]
+    return [
+        details for programme_id in ids if (details := await programme(session, programme_id)) is not None
+    ]
 
 
 async def programme(session: Session, identifier: bytes) -> ProgrammeDetails | None:
@@ -55,37 +61,41 @@ async def programme(session: Session, identifier: bytes) -> ProgrammeDetails | N
     rules = await session.state(contract.PROGRAMMES, identifier)
     if rules is None:
         return None
-    budget = hooks.BUDGET.provider()
-    return ProgrammeDetails(identifier, rules, await budget(session, identifier, rules.currency))
+    read_budget = hooks.BUDGET.provider()
+    return ProgrammeDetails(identifier, rules, await read_budget(session, identifier, rules.currency))
 
 
 async def membership(session: Session, member: bytes) -> contract.Membership:
     """Return a membership with this year's totals. Raises `rewards.no_member` if there is none."""
-    known = await session.state(contract.MEMBERS, member)
-    if known is None:
+    membership_state = await session.state(contract.MEMBERS, member)
+    if membership_state is None:
         raise contract.NO_MEMBER(member.hex())
-    return contract.this_year(known, await session.tip_ms())
+    return contract.this_year(membership_state, await session.tip_ms())
 
 
-async def seen(session: Session, rules: contract.RewardRules, key: bytes) -> ClaimableActivity | None:
+async def find_claimable(
+    session: Session, rules: contract.RewardRules, key: bytes
+) -> ClaimableActivity | None:
     """Return the reward that the programme pays for an activity's key, or None if it is unconfirmed or claimed."""
-    asked = [(kind, seer) for kind in rules.kinds for seer in rules.seers]
-    about, time_ms = about_key(key), await session.tip_ms()
-    for start in range(0, len(asked), contract.PLACES_MAX):
-        some = asked[start : start + contract.PLACES_MAX]
-        keys = [FACTS.key(FactKind(kind.fact).code, seer, about) for kind, seer in some]
-        for (kind, seer), raw in zip(some, await session.rpc.states(keys), strict=True):
+    kind_seer_pairs = [(kind, confirmer) for kind in rules.kinds for confirmer in rules.seers]
+    fact_subject, time_ms = about_key(key), await session.tip_ms()
+    for start in range(0, len(kind_seer_pairs), contract.PLACES_MAX):
+        batch = kind_seer_pairs[start : start + contract.PLACES_MAX]
+        keys = [FACTS.key(FactKind(kind.fact).code, confirmer, fact_subject) for kind, confirmer in batch]
+        for (kind, confirmer), raw in zip(batch, await session.rpc.states(keys), strict=True):
             if raw is not None and time_ms < FACTS.decode(raw).not_after:
-                return ClaimableActivity(kind, seer)
+                return ClaimableActivity(kind, confirmer)
     return None
 
 
 async def members(session: Session, programme: bytes) -> list[bytes]:
     """Return the ids of a programme's current members, in order of admission."""
-    admitted = [item async for item in events_of(session.rpc, (contract.ADMITTED.name,), programme)]
-    ids = list(dict.fromkeys(item.event.subjects[1] for item in admitted))
-    found = zip(ids, await session.states(contract.MEMBERS, ids) if ids else (), strict=True)
-    return [one for one, known in found if known is not None]
+    admissions = [
+        admission async for admission in events_of(session.rpc, (contract.ADMITTED.name,), programme)
+    ]
+    ids = list(dict.fromkeys(admission.event.subjects[1] for admission in admissions))
+    memberships = zip(ids, await session.states(contract.MEMBERS, ids) if ids else (), strict=True)
+    return [member_id for member_id, membership_state in memberships if membership_state is not None]
 
 
 async def earned(session: Session, member: Member, thing: bytes | None = None) -> AsyncIterator[Reward]:
@@ -93,16 +103,23 @@ async def earned(session: Session, member: Member, thing: bytes | None = None) -
 
     Voucher codes are derived from the member code.
     """
-    make = hooks.EARNED.provider()
-    funds = hooks.FUNDS.provider()
-    async for item in events_of(session.rpc, (contract.PAID.name,), thing or member.id):
-        if member.id not in item.event.subjects:
+    make_voucher = hooks.EARNED.provider()
+    read_funds = hooks.FUNDS.provider()
+    async for payment in events_of(session.rpc, (contract.PAID.name,), thing or member.id):
+        if member.id not in payment.event.subjects:
             continue
-        told = codec.decode(item.event.data, contract.Earned, EVENT_BYTES_MAX)
-        _, programme, about = item.event.subjects
-        secret = member.voucher_secret(about)
-        voucher = make(secret, session.chain_id, programme, bytes(16), told.amount, 0)
-        # otherwise another client created the voucher, and only it has the code
-        if voucher.voucher == told.voucher:
-            left = await funds(session, voucher.code)
-            yield Reward(voucher.code, voucher.link, told.fact, told.amount, item.event.time_ms, left)
+        payment_data = codec.decode(payment.event.data, contract.Earned, EVENT_BYTES_MAX)
+        _, programme, fact_subject = payment.event.subjects
+        secret = member.voucher_secret(fact_subject)
+        voucher = make_voucher(secret, session.chain_id, programme, bytes(16), payment_data.amount, 0)
+        # If the ids differ, another client created the voucher, and only that client has its code.
+        if voucher.voucher == payment_data.voucher:
+            remaining_funds = await read_funds(session, voucher.code)
+            yield Reward(
+                voucher.code,
+                voucher.link,
+                payment_data.fact,
+                payment_data.amount,
+                payment.event.time_ms,
+                remaining_funds,
+            )

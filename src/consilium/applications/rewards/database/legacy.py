@@ -1,4 +1,4 @@
-"""Import the `rewards` folder that an earlier release kept in a node's folder."""
+"""Import the pending transactions that an earlier release stored as files in a node's `rewards` folder."""
 
 from __future__ import annotations
 

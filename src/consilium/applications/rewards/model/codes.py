@@ -42,12 +42,12 @@ class Member:
     @property
     def code(self) -> str:
         """The secret member code, MEMBER-…."""
-        return _written(MEMBER, self.secret)
+        return _format_code(MEMBER, self.secret)
 
     @property
     def card(self) -> str:
         """The public code that the member shows to be admitted, JOIN-…."""
-        return _written(JOIN, self.id)
+        return _format_code(JOIN, self.id)
 
     def voucher_secret(self, about: bytes) -> bytes:
         """Derive the 16-byte secret of the voucher for an activity, so that vouchers can be recovered from the member
@@ -66,22 +66,22 @@ def new_member() -> Member:
 
 def read_member(text: str) -> Member:
     """Parse a MEMBER code. Raises `rewards.bad_code` if it is invalid."""
-    return Member(_read(MEMBER, text))
+    return Member(_parse_code(MEMBER, text))
 
 
 def read_card(text: str) -> bytes:
     """Parse a JOIN code into a member id. Raises `rewards.bad_code` if it is invalid."""
-    return _read(JOIN, text)
+    return _parse_code(JOIN, text)
 
 
 def new_attendance_code() -> str:
     """Generate a new attendance code."""
-    return _written(KEPT, random(secret_codes.SECRET_BYTES))
+    return _format_code(KEPT, random(secret_codes.SECRET_BYTES))
 
 
 def attendance_key(text: str) -> SigningKey:
     """Derive the signing key of an attendance code. Raises `rewards.bad_code` if the code is invalid."""
-    return SigningKey(_KEPT.digest(_read(KEPT, text)))
+    return SigningKey(_KEPT.digest(_parse_code(KEPT, text)))
 
 
 def link(code: str) -> str:
@@ -89,17 +89,17 @@ def link(code: str) -> str:
     return LINK + code
 
 
-def _written(word: str, secret: bytes) -> str:
-    return f"{word}-{secret_codes.write(secret_codes.SLIP, secret)}"
+def _format_code(prefix: str, secret: bytes) -> str:
+    return f"{prefix}-{secret_codes.write(secret_codes.SLIP, secret)}"
 
 
-def _read(word: str, text: str) -> bytes:
+def _parse_code(prefix: str, text: str) -> bytes:
     """Decode the bytes after a code's prefix. The prefix is required, so that code types cannot be confused."""
-    said = re.split(r"[#/=]", text[: secret_codes.CODE_TEXT_CHARS_MAX + 1].strip())[-1].strip()
-    found = re.match(r"([A-Za-z]+)[\s\-\u2010-\u2015\u2212._:]+", said)
-    if found is None or found[1].upper() != word:
-        raise BAD_CODE(f"it does not begin with {word}")
-    kind, secret = secret_codes.read(said[found.end() :], BAD_CODE)
+    code_text = re.split(r"[#/=]", text[: secret_codes.CODE_TEXT_CHARS_MAX + 1].strip())[-1].strip()
+    match = re.match(r"([A-Za-z]+)[\s\-\u2010-\u2015\u2212._:]+", code_text)
+    if match is None or match[1].upper() != prefix:
+        raise BAD_CODE(f"the code does not begin with {prefix}")
+    kind, secret = secret_codes.read(code_text[match.end() :], BAD_CODE)
     if kind != secret_codes.SLIP:
-        raise BAD_CODE(f"what follows {word} is the code of something else")
+        raise BAD_CODE(f"the text after {prefix} is a different type of code")
     return secret

@@ -27,7 +27,7 @@ from tests.unit.node.services.patient_index.founders import founders
 NUMBER = official_number("us-ssn", "536-22-8143")
 
 
-async def test_who_came_earns_at_home_and_spends_where_the_fund_says() -> None:
+async def test_an_attendance_earns_a_voucher_that_only_approved_places_accept() -> None:
     async with fund() as here:
         me, home = await here.admitted(), here.at_home()
         reward = await client.earn(home, me, await here.came())
@@ -39,7 +39,7 @@ async def test_who_came_earns_at_home_and_spends_where_the_fund_says() -> None:
         assert has.units == 55_00
 
 
-async def test_where_the_answer_is_lost_the_same_voucher_is_there_again(
+async def test_retrying_a_claim_after_a_lost_response_returns_the_same_voucher(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async with fund() as here:
@@ -66,7 +66,7 @@ async def test_where_the_answer_is_lost_the_same_voucher_is_there_again(
         assert known.left is None
 
 
-async def test_what_the_fund_cannot_pay_is_earned_later() -> None:
+async def test_a_claim_above_the_budget_succeeds_after_a_top_up() -> None:
     async with fund(budget=4_99) as here:
         me, home, came = await here.admitted(), here.at_home(), await here.came()
         assert await code_of(client.earn(home, me, came)) == "accounts.not_enough"
@@ -78,7 +78,7 @@ async def test_what_the_fund_cannot_pay_is_earned_later() -> None:
         assert found.budget.left == 0
 
 
-async def test_a_vaccination_earns_by_its_certificate() -> None:
+async def test_a_vaccination_certificate_earns_a_reward() -> None:
     async with fund() as here:
         care = here.care
         await vaccination.permit(care.west, care.south.identity, "South Clinic", later(care, DAY_MS))
@@ -88,7 +88,7 @@ async def test_a_vaccination_earns_by_its_certificate() -> None:
 
 
 @pytest.mark.integration
-async def test_one_person_is_one_member_at_all_clinics(tmp_path: Path) -> None:
+async def test_a_second_clinic_cannot_admit_the_same_national_identifier(tmp_path: Path) -> None:
     async with fund() as here, founders(here.care, tmp_path) as three:
         await three.found_key()
         care = here.care
@@ -111,7 +111,7 @@ async def test_one_person_is_one_member_at_all_clinics(tmp_path: Path) -> None:
 
 
 @pytest.mark.integration
-async def test_only_a_clinic_can_look_up_a_member_who_sees_it_and_can_unlink(tmp_path: Path) -> None:
+async def test_only_clinics_look_up_members_and_members_see_lookups_and_can_unlink(tmp_path: Path) -> None:
     async with fund(scheme="us-ssn") as here, founders(here.care, tmp_path) as three:
         await three.found_key()
         care, programme, ada = here.care, here.programme, codes.new_member()
@@ -137,7 +137,7 @@ async def test_only_a_clinic_can_look_up_a_member_who_sees_it_and_can_unlink(tmp
 
 
 @pytest.mark.parametrize("wrong", ["", "MEMBER", "KEPT-{}", "MEMBER-{}A", "VISIT-{}", "{}"])
-def test_a_code_is_read_as_what_it_is(wrong: str) -> None:
+def test_a_member_code_tolerates_case_and_spacing_but_malformed_codes_are_rejected(wrong: str) -> None:
     me = codes.new_member()
     letters = me.code.removeprefix("MEMBER-")
     assert codes.read_member(codes.link(me.code.lower().replace("-", " "))).id == me.id

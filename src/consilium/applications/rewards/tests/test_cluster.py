@@ -34,7 +34,7 @@ def number(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     Path("number").write_text("us-ssn:536-22-8143\n")
 
 
-async def test_the_walk(tmp_path: Path) -> None:
+async def test_the_walkthrough_commands_run_on_a_cluster(tmp_path: Path) -> None:
     told = {}
     async with LocalCluster(4, tmp_path / "town") as cluster:
         desk = Desk(cluster, tmp_path)

@@ -32,7 +32,7 @@ from tests.unit.node.services.patient_index.founders import Founders, founders
 PASSPHRASE = "a sentence of words"
 NORTH, SOUTH, WEST = (wallet_of(f"institution {number}").identity.hex() for number in range(3))
 ADA = Member(bytes(range(16)))
-CAME = codes._written(codes.KEPT, bytes(range(16)))
+CAME = codes._format_code(codes.KEPT, bytes(range(16)))
 BY_SOUTH = ("--wallet", "south.wallet")
 
 
@@ -106,7 +106,7 @@ def test_a_fund_opens_a_programme_and_anybody_reads_its_rules() -> None:
         ("rewards.kept=5 EUR", "money.bad_currency"),
     ],
 )
-def test_a_rule_that_can_be_read_in_two_ways_is_refused(reward: str, code: str) -> None:
+def test_open_rejects_an_ambiguous_reward_option(reward: str, code: str) -> None:
     opening = (
         "open",
         "X",
@@ -122,7 +122,7 @@ def test_a_rule_that_can_be_read_in_two_ways_is_refused(reward: str, code: str) 
     assert node().run(app, *opening, "--for", reward, status=2)["error"]["code"] == code
 
 
-def test_who_shows_a_card_is_admitted_and_who_has_none_gets_a_code() -> None:
+def test_admit_accepts_a_card_or_else_issues_a_new_member_code() -> None:
     assert node().run(app, "admit", NAME, ADA.card.lower(), *BY_SOUTH)["programme"]
     assert node(admitted).run(app, "admit", NAME, "my.member", *BY_SOUTH, status=1)["error"]["code"] == (
         "rewards.admitted_already"
@@ -136,7 +136,7 @@ def test_who_shows_a_card_is_admitted_and_who_has_none_gets_a_code() -> None:
     assert node().run(app, "admit", NAME, ADA.card, status=1)["error"]["code"] == "rewards.no_admitter"
 
 
-def test_after_a_lost_answer_the_first_codes_are_shown() -> None:
+def test_retrying_confirm_after_a_timeout_shows_the_original_codes() -> None:
     async def silent(here: Fund) -> None:
         here.care.rpc.fail["wait"] = [Refused("rpc.timeout", "nobody answered")]
 
@@ -148,7 +148,7 @@ def test_after_a_lost_answer_the_first_codes_are_shown() -> None:
 
 
 @pytest.mark.parametrize("me", [ADA.code, "my.member", codes.link(ADA.code)])
-def test_people_earn_from_home_and_find_what_they_earned(me: str) -> None:
+def test_earn_is_idempotent_and_mine_lists_the_voucher(me: str) -> None:
     done = node(admitted, came).run(app, "earn", me, CAME)
     assert (done["amount"], done["places"], done["is_again"]) == ("5.00", [SOUTH], False)
     here = node(admitted, came, earned)
@@ -159,7 +159,7 @@ def test_people_earn_from_home_and_find_what_they_earned(me: str) -> None:
     assert [(one["code"], one["left"]) for one in mine["vouchers"]] == [(done["code"], "5.00")]
 
 
-def test_the_vouchers_stand_first_on_a_narrow_screen() -> None:
+def test_mine_shows_the_complete_voucher_code_in_the_first_column() -> None:
     done = CliRunner().invoke(
         app, ["mine", ADA.code, "--node", "there"], obj=node(admitted, came, earned).find
     )
@@ -178,12 +178,14 @@ def test_the_vouchers_stand_first_on_a_narrow_screen() -> None:
         ((ADA.code, codes.new_attendance_code()), "rewards.not_seen", 1),
     ],
 )
-def test_a_wrong_code_is_refused_by_name(typed: tuple[str, str], code: str, status: int) -> None:
+def test_earn_rejects_a_wrong_code_with_an_error_code_and_a_remedy(
+    typed: tuple[str, str], code: str, status: int
+) -> None:
     refused = node(admitted, came).run(app, "earn", *typed, status=status)["error"]
     assert (refused["code"], bool(refused["remedy"])) == (code, True)
 
 
-def test_a_file_that_is_not_there_is_named() -> None:
+def test_earn_reports_a_missing_file() -> None:
     for typed in (("ado.member", CAME), (ADA.code, "ada.vaccinatoin")):
         refused = node(admitted, came).run(app, "earn", *typed, status=1)["error"]
         assert "there is no such file" in refused["detail"]
@@ -201,7 +203,7 @@ RULES = ("--year-max", "100", "--seen-by", SOUTH, "--at", SOUTH, "--until", "120
         (("--for", "rewards.kept=5", "--number", "us-snn"), "us-ssn"),
     ],
 )
-def test_no_money_is_locked_for_what_nobody_can_earn(typed: tuple[str, ...], why: str) -> None:
+def test_open_rejects_rewards_that_no_member_could_earn(typed: tuple[str, ...], why: str) -> None:
     assert why in node().run(app, "open", "Other", *RULES, *typed, status=2)["error"]["detail"]
 
 
@@ -210,12 +212,12 @@ def test_another_spelling_changes_the_rules_and_opens_no_second_programme() -> N
     assert (done["name"], done["left"], done["rewards"][0]["amount"]) == (NAME, "50.00", "6.00")
 
 
-def test_a_file_is_no_slip_whatever_it_is_called() -> None:
+def test_a_file_named_like_a_visit_code_is_read_as_a_file() -> None:
     Path("visit-today.html").write_text(f"<code>{CAME}</code>")
     assert node(admitted, came).run(app, "earn", ADA.code, "visit-today.html")["amount"] == "5.00"
 
 
-def test_other_applications_say_what_else_people_earn_by(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_earn_accepts_activity_keys_from_other_applications(monkeypatch: pytest.MonkeyPatch) -> None:
     key = codes.attendance_key(CAME)
     providers = [*EARNING_KEY.providers(), lambda text: key if text == "a visit" else None]
     monkeypatch.setattr(EARNING_KEY, "providers", lambda: iter(providers))
@@ -224,13 +226,13 @@ def test_other_applications_say_what_else_people_earn_by(monkeypatch: pytest.Mon
     assert by_visit["code"] == here.run(app, "earn", ADA.code, key.seed.hex())["code"]
 
 
-def test_a_code_is_made_without_a_node() -> None:
+def test_join_creates_a_member_code_without_a_node() -> None:
     done = CliRunner().invoke(app, ["join", "--out", "new.member"])
     assert done.exit_code == 0
     assert Path("new.member").read_text().split()[0] in done.stdout
 
 
-def test_members_are_let_go_after_the_end() -> None:
+def test_clear_is_rejected_while_the_programme_runs() -> None:
     assert node(admitted).run(app, "clear", NAME, status=1)["error"]["code"] == "rewards.still_runs"
 
 
@@ -268,7 +270,9 @@ class Town(MemoryNode):
 
 
 @pytest.mark.integration
-def test_one_person_is_admitted_once_by_their_number(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_admit_requires_the_right_national_identifier_and_enough_institutions(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async def member_of(client: Any) -> Institution:
         members = town.three[0].members
         return next((one for one in members if one.rpc is client), members[town.index])

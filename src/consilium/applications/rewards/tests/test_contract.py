@@ -42,7 +42,7 @@ def both(world: ContractHarness, number: int = 0, **changes: Any) -> tuple[codec
     return earned, money.granting(world, programme=FUND, voucher=voucher)
 
 
-def test_a_visit_becomes_a_voucher_once(world: ContractHarness) -> None:
+def test_a_visit_earns_only_one_voucher(world: ContractHarness) -> None:
     seen(world)
     world.ok(WEST, *both(world))
     held = accounts.HOLDS.get(world.state, some("of visit/0"))
@@ -51,7 +51,7 @@ def test_a_visit_becomes_a_voucher_once(world: ContractHarness) -> None:
     assert world.refused(SOUTH, both(world)[1]) == "accounts.unseen"
 
 
-def test_what_was_earned_and_not_made_is_made_once_later(world: ContractHarness) -> None:
+def test_a_voucher_can_be_granted_once_in_a_later_transaction(world: ContractHarness) -> None:
     seen(world)
     earned, granted = both(world)
     world.ok(WEST, earned)
@@ -59,7 +59,9 @@ def test_what_was_earned_and_not_made_is_made_once_later(world: ContractHarness)
     assert world.refused(WEST, granted) == "accounts.unseen"
 
 
-def test_nobody_loses_a_reward_to_who_hands_in_half_of_it(world: ContractHarness) -> None:
+def test_a_relayer_who_submits_only_the_claim_cannot_cost_the_member_the_voucher(
+    world: ContractHarness,
+) -> None:
     """Others see on its way what a member signed, and any of them may hand it in."""
     seen(world)
     earned, granted = both(world)
@@ -70,7 +72,7 @@ def test_nobody_loses_a_reward_to_who_hands_in_half_of_it(world: ContractHarness
     assert world.refused(WEST, earned, granted) == "rewards.not_seen"
 
 
-def test_the_budget_is_never_passed_and_what_was_done_is_not_lost(world: ContractHarness) -> None:
+def test_a_claim_above_the_budget_fails_and_succeeds_after_a_top_up(world: ContractHarness) -> None:
     for number in range(3):
         seen(world, visit(number))
     for number in range(2):
@@ -82,7 +84,7 @@ def test_the_budget_is_never_passed_and_what_was_done_is_not_lost(world: Contrac
     assert accounts.ACCOUNTS.get(world.state, money.USD, FUND).balance == 0
 
 
-def test_a_voucher_is_spent_at_the_programmes_places_alone(world: ContractHarness) -> None:
+def test_a_voucher_can_be_spent_only_at_the_programmes_places(world: ContractHarness) -> None:
     seen(world)
     world.ok(WEST, *both(world))
     there = {who.name: money.handing_in(world, 5_00, "of visit/0", who) for who in (NORTH, SOUTH, WEST)}
@@ -93,7 +95,7 @@ def test_a_voucher_is_spent_at_the_programmes_places_alone(world: ContractHarnes
     world.ok(SOUTH, there["south"])
 
 
-def test_nobody_changes_what_was_earned_on_its_way(world: ContractHarness) -> None:
+def test_a_relayer_cannot_alter_a_signed_claim(world: ContractHarness) -> None:
     """Whoever hands it in sees all of it."""
     seen(world)
     signed = earning(world)
@@ -116,7 +118,7 @@ def test_nobody_changes_what_was_earned_on_its_way(world: ContractHarness) -> No
     world.ok(WEST, signed)
 
 
-def test_two_accounts_of_one_person_are_one(world: ContractHarness) -> None:
+def test_the_same_enrolment_tag_cannot_be_admitted_with_a_second_key(world: ContractHarness) -> None:
     """Another clinic makes the same mark of the same number."""
     world.ok(NORTH, cases.opening(currency=money.USD, admitters=[SOUTH.id, WEST.id]))
     assert world.refused(WEST, cases.admitting(BOB)) == "rewards.admitted_already"
@@ -129,7 +131,7 @@ def earn(world: ContractHarness, who: Actor, number: int) -> str:
     return str(world.leaf(WEST, earning(world, who, visit(number))).code)
 
 
-def test_who_lost_the_key_goes_on_with_what_they_had(world: ContractHarness) -> None:
+def test_a_replacement_key_inherits_the_members_yearly_totals(world: ContractHarness) -> None:
     assert [earn(world, ADA, number) for number in range(10)] == ["ok"] * 10
     world.ok(SOUTH, cases.admitting(BOB, instead=True))
     assert earn(world, ADA, 11) == "rewards.no_member"
@@ -137,7 +139,7 @@ def test_who_lost_the_key_goes_on_with_what_they_had(world: ContractHarness) -> 
     assert contract.MARKS.get(world.state, FUND, MARK).member == contract.member_of(BOB.key.public)
 
 
-def test_a_year_ends_with_the_calendars(world: ContractHarness) -> None:
+def test_the_yearly_limit_resets_with_the_calendar_year(world: ContractHarness) -> None:
     assert [earn(world, ADA, number) for number in range(11)][-2:] == ["ok", "rewards.enough"]
     year = day_of(world.time_ms).year
     while day_of(world.time_ms + DAY_MS).year == year:
@@ -147,7 +149,7 @@ def test_a_year_ends_with_the_calendars(world: ContractHarness) -> None:
     assert [earn(world, ADA, number) for number in range(12, 23)] == ["ok"] * 10 + ["rewards.enough"]
 
 
-def test_each_kind_has_a_number_and_a_time_of_its_own(world: ContractHarness) -> None:
+def test_each_reward_kind_has_its_own_yearly_count_and_minimum_interval(world: ContractHarness) -> None:
     kinds = [cases.kind(times_max=3, again_ms=7 * DAY_MS), cases.kind(cases.GIVEN, times_max=1)]
     world.ok(NORTH, cases.opening(kinds=kinds))
     assert [earn(world, ADA, 1), earn(world, ADA, 2)] == ["ok", "rewards.too_soon"]
@@ -158,7 +160,7 @@ def test_each_kind_has_a_number_and_a_time_of_its_own(world: ContractHarness) ->
         assert earn(world, ADA, number) == code
 
 
-def test_after_the_end_nothing_is_left_of_who_was_a_member(world: ContractHarness) -> None:
+def test_clearing_an_ended_programme_removes_the_member_and_tag_from_state(world: ContractHarness) -> None:
     member = contract.member_of(ADA.key.public)
     assert earn(world, ADA, 0) == "ok"
     world.time_ms += 301 * DAY_MS
@@ -168,7 +170,7 @@ def test_after_the_end_nothing_is_left_of_who_was_a_member(world: ContractHarnes
     assert left == []
 
 
-def test_what_nobody_earned_goes_back_at_the_end_and_not_before(world: ContractHarness) -> None:
+def test_the_unspent_budget_can_be_withdrawn_only_after_the_programme_ends(world: ContractHarness) -> None:
     seen(world)
     world.ok(WEST, *both(world))
     rest = money.paying(FUND, money.part(NORTH, BUDGET - 5_00))
@@ -180,7 +182,7 @@ def test_what_nobody_earned_goes_back_at_the_end_and_not_before(world: ContractH
     assert accounts.ACCOUNTS.get(world.state, money.USD, FUND).balance == 0
 
 
-def test_what_a_desk_confirmed_earns_once_however_often_it_says_so(world: ContractHarness) -> None:
+def test_an_attendance_cannot_be_confirmed_again_after_its_reward_is_claimed(world: ContractHarness) -> None:
     """A clinic's program says the same again each night: the first may have served by then."""
     world.ok(NORTH, cases.opening(currency=money.USD, kinds=[cases.kind(contract.KEPT)]))
     world.ok(SOUTH, cases.CONFIRMING)
@@ -188,7 +190,7 @@ def test_what_a_desk_confirmed_earns_once_however_often_it_says_so(world: Contra
     assert world.refused(SOUTH, cases.CONFIRMING) == "rewards.confirmed_already"
 
 
-def test_nobody_fills_the_list_of_all_programmes_for_others(world: ContractHarness) -> None:
+def test_a_full_programme_list_evicts_an_entry_and_each_owner_is_limited(world: ContractHarness) -> None:
     """Whoever has most of them makes room for others. What is not listed goes on all the same."""
     full = [
         contract.Listed(some(f"{owner} {number}"), some(f"owner {owner}"), world.time_ms + DAY_MS)

@@ -27,7 +27,7 @@ CLINIC, FUND, PHARMACY, BANK = range(4)
 NAME = "Kept appointments"
 
 
-async def test_somebody_earns_on_their_phone(consilium_cluster: Any, visitor: Visitor) -> None:
+async def test_a_member_claims_a_reward_in_the_portal(consilium_cluster: Any, visitor: Visitor) -> None:
     clinic, fund, pharmacy, bank = map(consilium_cluster.session, (CLINIC, FUND, PHARMACY, BANK))
     await accounts.open(bank, "USD", 1_000_00)
     await consilium_cluster.wait_level()  # The fund's client checks the currency at its own node.

@@ -32,7 +32,7 @@ from consilium.applications.supply.cli.context import (
     ByCountOption,
     LotArgument,
     goods,
-    opened,
+    open_inventory,
     record,
 )
 from consilium.applications.supply.database.records import Lot
@@ -95,10 +95,10 @@ async def verify(
     Without a code, it reads from a scanner and answers each scan immediately. Exits with status 1 if a pack must
     not be dispensed.
     """
-    async with context.opened_if_present(session, chosen, book) as known:
+    async with context.open_inventory_if_present(session, chosen, book) as inventory_database:
         if codes and len(codes) == 1:
-            return await scanning.one(session, known, codes[0])
-        return await scanning.many(session, known, report, codes)
+            return await scanning.verify_one(session, inventory_database, codes[0])
+        return await scanning.verify_many(session, inventory_database, report, codes)
 
 
 @app.command(
@@ -127,11 +127,11 @@ async def sell(
     Give the recipient the receipt that is shown. With it they can check for recalls (`mine`) without revealing what
     they take.
     """
-    async with opened(session, chosen, book) as known:
-        sale = await selling.prepared(session, known, named)
+    async with open_inventory(session, chosen, book) as inventory_database:
+        sale = await selling.prepare_sale(session, inventory_database, named)
         await sale.sell(session)
     if note is not None:
-        write_new(note, "".join(f"{one}\n" for one in sale.notes).encode(), SECRET_MODE)
+        write_new(note, "".join(f"{receipt}\n" for receipt in sale.notes).encode(), SECRET_MODE)
     return output.sold(named, sale.notes)
 
 
@@ -142,7 +142,7 @@ async def sell(
 async def reverse(session: Session, chosen: Node, named: Goods, *, book: BookOption = None) -> Answer:
     """Reverse a sale within ten days, if the packs never left the premises."""
     event = manual_event(Correction, named, session.clock_ms, of="selling")
-    return await _recorded(session, chosen, book, named, event, "sale reversed, back in stock")
+    return await _record_event(session, chosen, book, named, event, "sale reversed, back in stock")
 
 
 @app.command("mine", epilog=example("consilium supply mine notes --node demo/node-1"))
@@ -161,8 +161,8 @@ async def mine(
 
     The node does not learn which ones you have.
     """
-    own = noted.read(files)
-    return output.mine(own, recalling.affected(own, await recalling.recalled(session)))
+    receipts = noted.read(files)
+    return output.mine(receipts, recalling.affected(receipts, await recalling.recalled(session)))
 
 
 # --- goods ----------------------------------------------------------------------------------------------------------
@@ -172,18 +172,18 @@ async def mine(
 @signed(by=anybody)
 async def stock(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
     """List each lot's packs in stock, in transit, sold and set aside, from the local database."""
-    async with opened(session, chosen, book) as known:
-        await capture.finish(session, known)  # resolve any unconfirmed transactions first
-        await inventory.coming(session, known)
-        return output.stock(await inventory.rows(known))
+    async with open_inventory(session, chosen, book) as inventory_database:
+        await capture.finish(session, inventory_database)  # resolve any unconfirmed transactions first
+        await inventory.incoming_shipments(session, inventory_database)
+        return output.stock(await inventory.rows(inventory_database))
 
 
 @app.command("incoming", epilog=example("consilium supply incoming --node demo/node-1"))
 @signed(by=anybody)
 async def incoming(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
     """List the shipments to your institution that have not been received yet."""
-    async with opened(session, chosen, book) as known:
-        return output.incoming(await inventory.coming(session, known))
+    async with open_inventory(session, chosen, book) as inventory_database:
+        return output.incoming(await inventory.incoming_shipments(session, inventory_database))
 
 
 @app.command(
@@ -207,13 +207,17 @@ async def capture_(
 
     Each event is accepted or rejected independently. If a document is invalid, none of its events is recorded.
     """
-    captured: dict[Path, list[capture.Outcome]] = {}
-    async with opened(session, chosen, book) as known:
-        async for path, outcomes in capture.Recorder(session, known).capture_files(files, by_count=by_count):
-            captured[path] = outcomes
-            done = output.captured(captured)
-            report.stands(done.value, lambda console, shown=done.shown: console.print(shown))  # type: ignore[misc]
-    return output.captured(captured)
+    outcomes_by_file: dict[Path, list[capture.Outcome]] = {}
+    async with open_inventory(session, chosen, book) as inventory_database:
+        async for path, outcomes in capture.Recorder(session, inventory_database).capture_files(
+            files, by_count=by_count
+        ):
+            outcomes_by_file[path] = outcomes
+            interim_answer = output.captured(outcomes_by_file)
+            report.stands(
+                interim_answer.value, lambda console, rendering=interim_answer.shown: console.print(rendering)
+            )  # type: ignore[misc]
+    return output.captured(outcomes_by_file)
 
 
 @app.command(
@@ -240,18 +244,18 @@ async def export(
     book: BookOption = None,
 ) -> Answer:
     """Export your institution's events as an EPCIS 2.0 document in JSON-LD. It names no patient."""
-    period = [None if one is None else dates.to_ms(one) for one in (since, before)]
-    async with opened(session, chosen, book) as inventory_database:
+    period = [None if day is None else dates.to_ms(day) for day in (since, before)]
+    async with open_inventory(session, chosen, book) as inventory_database:
         await capture.finish(session, inventory_database)
-        exported = await client.export_epcis(inventory_database, *period)
-    write_new(out, exported.document, SECRET_MODE)
-    text = f"{out}: {plural(exported.events, 'event')}"
-    if exported.omitted:
+        export_result = await client.export_epcis(inventory_database, *period)
+    write_new(out, export_result.document, SECRET_MODE)
+    text = f"{out}: {plural(export_result.events, 'event')}"
+    if export_result.omitted:
         text += (
-            f"\nNot exported: {plural(exported.omitted, 'event')} that an earlier release recorded without content. "
+            f"\nNot exported: {plural(export_result.omitted, 'event')} that an earlier release recorded without content. "
             "If you still have their documents, capture them again and repeat the export."
         )
-    return Answer({"file": str(out), "events": exported.events, "omitted": exported.omitted}, text)
+    return Answer({"file": str(out), "events": export_result.events, "omitted": export_result.omitted}, text)
 
 
 @app.command("names", epilog=example("consilium supply names names.csv --node demo/node-1"))
@@ -269,10 +273,10 @@ async def names(
     book: BookOption = None,
 ) -> Answer:
     """Store the names that the work pages show for products (by GTIN) and outside suppliers (by GLN)."""
-    by_code = product_names.from_table(dscsa.read_table(file))
-    async with opened(session, chosen, book) as inventory_database:
-        await inventory_database.set_names(by_code)
-    count = len({code.lstrip("0") for code in by_code})
+    names_by_code = product_names.from_table(dscsa.read_table(file))
+    async with open_inventory(session, chosen, book) as inventory_database:
+        await inventory_database.set_names(names_by_code)
+    count = len({code.lstrip("0") for code in names_by_code})
     return Answer({"names": count}, f"{plural(count, 'name')} stored")
 
 
@@ -306,13 +310,13 @@ async def make(
 ) -> Answer:
     """Commission new packs, as their manufacturer, and add them to your stock."""
     day = last_day.date() if last_day else None
-    first_over = day or named.first_over
-    if first_over is not None and midnight_after(first_over) <= await session.tip_ms():
-        raise contract.BAD_PERIOD(f"{first_over} has passed")
+    earliest_expiry = day or named.first_over
+    if earliest_expiry is not None and midnight_after(earliest_expiry) <= await session.tip_ms():
+        raise contract.BAD_PERIOD(f"{earliest_expiry} has passed")
     event = manual_event(
         Commissioning, named, session.clock_ms, lot=lot or "", last_day=day, by_count=by_count
     )
-    return await _recorded(session, chosen, book, named, event, "made")
+    return await _record_event(session, chosen, book, named, event, "made")
 
 
 @app.command("describe", epilog=example("consilium supply describe 09521001123457 --node demo/node-0"))
@@ -329,10 +333,10 @@ async def describe(
     Packs are added to the list automatically when they are first shipped.
     """
     gtin = getattr(scanned(product).key, "gtin", "")
-    async with opened(session, chosen, book) as known:
-        pages = await serial_publishing.describe_again(session, known, gtin)
+    async with open_inventory(session, chosen, book) as inventory_database:
+        page_count = await serial_publishing.describe_again(session, inventory_database, gtin)
     return Answer(
-        {"gtin": gtin, "pages": pages}, f"{gtin}: published {pages} pages of its serial number list"
+        {"gtin": gtin, "pages": page_count}, f"{gtin}: published {page_count} pages of its serial number list"
     )
 
 
@@ -356,13 +360,13 @@ async def send(
     book: BookOption = None,
 ) -> Answer:
     """Ship packs and cases to another institution, with an encrypted packing list. They are yours until received."""
-    async with opened(session, chosen, book) as known:
-        gln = await typed_events.gln_of(known, to)
+    async with open_inventory(session, chosen, book) as inventory_database:
+        gln = await typed_events.gln_of(inventory_database, to)
         event = manual_event(Shipping, named, session.clock_ms, receiver=gln, is_return=back)
-        await record(session, known, event)
+        await record(session, inventory_database, event)
     return Answer(
         {**output.goods_value(named), "to": to.hex()},
-        f"{output.called(named)} shipped to {to.hex()}, which must receive them",
+        f"{output.describe_goods(named)} shipped to {to.hex()}, which must receive them",
     )
 
 
@@ -382,13 +386,15 @@ async def receive(
     book: BookOption = None,
 ) -> Answer:
     """Receive goods that have arrived. Anything that was shipped but is missing stays with the sender."""
-    async with opened(session, chosen, book) as known:
-        coming = await inventory.coming(session, known)  # this also removes cancelled items from their cases
-        named = arrived or inventory.all_of(coming)
-        if not named:
-            return Answer(output.goods_value(named), "There are no incoming shipments.")
-        await record(session, known, manual_event(Receiving, named, session.clock_ms))
-    return Answer(output.goods_value(named), f"{output.called(named)} received")
+    async with open_inventory(session, chosen, book) as inventory_database:
+        incoming_shipments = await inventory.incoming_shipments(
+            session, inventory_database
+        )  # this also removes cancelled items from their cases
+        received_goods = arrived or inventory.all_of(incoming_shipments)
+        if not received_goods:
+            return Answer(output.goods_value(received_goods), "There are no incoming shipments.")
+        await record(session, inventory_database, manual_event(Receiving, received_goods, session.clock_ms))
+    return Answer(output.goods_value(received_goods), f"{output.describe_goods(received_goods)} received")
 
 
 @app.command(
@@ -398,7 +404,7 @@ async def receive(
 async def call_off(session: Session, chosen: Node, named: Goods, *, book: BookOption = None) -> Answer:
     """Cancel the shipment of goods that have not been received."""
     event = manual_event(VoidShipping, named, session.clock_ms)
-    return await _recorded(session, chosen, book, named, event, "back in stock")
+    return await _record_event(session, chosen, book, named, event, "back in stock")
 
 
 @app.command(
@@ -417,13 +423,13 @@ async def remove(
     book: BookOption = None,
 ) -> Answer:
     """Decommission packs that were destroyed, used up or never made."""
-    now = session.clock_ms
-    events = {
-        "destroyed": manual_event(Destroying, named, now),
-        "used": manual_event(Decommissioning, named, now),
-        "void": manual_event(Correction, named, now, of="making"),
+    now_ms = session.clock_ms
+    events_by_reason = {
+        "destroyed": manual_event(Destroying, named, now_ms),
+        "used": manual_event(Decommissioning, named, now_ms),
+        "void": manual_event(Correction, named, now_ms, of="making"),
     }
-    return await _recorded(session, chosen, book, named, events[why], "decommissioned")
+    return await _record_event(session, chosen, book, named, events_by_reason[why], "decommissioned")
 
 
 @app.command(
@@ -434,7 +440,7 @@ async def remove(
 async def stop(session: Session, chosen: Node, named: Goods, why: Why, *, book: BookOption = None) -> Answer:
     """Block packs that are stolen or suspect, so that they cannot be sold or shipped."""
     event = manual_event(Hold, named, session.clock_ms, reason=why)
-    return await _recorded(session, chosen, book, named, event, "stopped")
+    return await _record_event(session, chosen, book, named, event, "stopped")
 
 
 @app.command(
@@ -447,16 +453,23 @@ async def resume(
 ) -> Answer:
     """Unblock packs that have been found or cleared."""
     event = manual_event(Hold, named, session.clock_ms, reason=why, is_lifted=True)
-    return await _recorded(session, chosen, book, named, event, "unblocked")
+    return await _record_event(session, chosen, book, named, event, "unblocked")
 
 
-async def _recorded(
-    session: Session, chosen: Node, book: Path | None, named: ScannedGoods, event: ReportedEvent, became: str
+async def _record_event(
+    session: Session,
+    node: Node,
+    database_path: Path | None,
+    scanned_goods: ScannedGoods,
+    event: ReportedEvent,
+    outcome_text: str,
 ) -> Answer:
     """Record one event and describe the result."""
-    async with opened(session, chosen, book) as known:
-        await record(session, known, event)
-    return Answer(output.goods_value(named), f"{output.called(named)}: {became}")
+    async with open_inventory(session, node, database_path) as inventory_database:
+        await record(session, inventory_database, event)
+    return Answer(
+        output.goods_value(scanned_goods), f"{output.describe_goods(scanned_goods)}: {outcome_text}"
+    )
 
 
 # --- DSCSA documents --------------------------------------------------------------------------------------------------
@@ -488,10 +501,10 @@ async def statement(
 ) -> Answer:
     """Write the DSCSA transaction information and transaction statement for a shipment (United States)."""
     table = dscsa.read_table(names)
-    async with opened(session, chosen, book) as known:
-        shipment = await inventory.shipment_of(known, scanned(sent).key)
-        paper = await dscsa.statement(known, session.identity, shipment, table)
-    return _written(out, paper)
+    async with open_inventory(session, chosen, book) as inventory_database:
+        shipment = await inventory.shipment_of(inventory_database, scanned(sent).key)
+        document = await dscsa.statement(inventory_database, session.identity, shipment, table)
+    return _write_document(out, document)
 
 
 @app.command(
@@ -512,19 +525,21 @@ async def trace(
 ) -> Answer:
     """Answer a DSCSA tracing request: who supplied a pack or lot, who received it, and whom to notify."""
     table = dscsa.read_table(names)
-    async with opened(session, chosen, book) as known:
-        paper = await dscsa.traced(known, session.identity, scanned(asked).key, table)
-    return _written(out, paper)
-
-
-def _written(out: Path, paper: dscsa.DscsaDocument) -> Answer:
-    write_json(out, paper.value)
-    told = f"{out}: {plural(len(paper.value['transaction_information']), 'transaction')}"
-    if paper.missing:
-        told += "\nThe law requires more details. Add these to the --names table:\n" + "\n".join(
-            paper.missing
+    async with open_inventory(session, chosen, book) as inventory_database:
+        document = await dscsa.tracing_response(
+            inventory_database, session.identity, scanned(asked).key, table
         )
-    return Answer({"file": str(out), "missing": list(paper.missing), **paper.value}, told)
+    return _write_document(out, document)
+
+
+def _write_document(path: Path, document: dscsa.DscsaDocument) -> Answer:
+    write_json(path, document.value)
+    message = f"{path}: {plural(len(document.value['transaction_information']), 'transaction')}"
+    if document.missing:
+        message += "\nThe law requires more details. Add these to the --names table:\n" + "\n".join(
+            document.missing
+        )
+    return Answer({"file": str(path), "missing": list(document.missing), **document.value}, message)
 
 
 # --- recalls --------------------------------------------------------------------------------------------------------
@@ -558,11 +573,11 @@ async def recall(
 
     Lots that were made from it are blocked too. `recalls LOT` shows which institutions have responded.
     """
-    async with opened(session, chosen, book) as known:
-        lots = await context.resolve_lots(session, known, lot)
-    await recalling.recall_all(session, lots, reach, notice)
+    async with open_inventory(session, chosen, book) as inventory_database:
+        lot_ids = await context.resolve_lots(session, inventory_database, lot)
+    await recalling.recall_all(session, lot_ids, reach, notice)
     return Answer(
-        {"lots": [one.hex() for one in lots], "reach": reach},
+        {"lots": [lot_id.hex() for lot_id in lot_ids], "reach": reach},
         f"{lot} is recalled. `consilium supply recalls '{lot}'` shows who has responded.",
     )
 
@@ -571,11 +586,11 @@ async def recall(
 @signed(by=anybody)
 async def lift(session: Session, chosen: Node, lot: LotArgument, *, book: BookOption = None) -> Answer:
     """Withdraw a recall that your institution issued in error."""
-    async with opened(session, chosen, book) as known:
-        lots = await context.resolve_lots(session, known, lot)
-    for one in lots:
-        await client.lift(session, one)
-    return Answer({"lots": [one.hex() for one in lots]}, f"{lot} is no longer recalled")
+    async with open_inventory(session, chosen, book) as inventory_database:
+        lot_ids = await context.resolve_lots(session, inventory_database, lot)
+    for lot_id in lot_ids:
+        await client.lift(session, lot_id)
+    return Answer({"lots": [lot_id.hex() for lot_id in lot_ids]}, f"{lot} is no longer recalled")
 
 
 @app.command(
@@ -610,15 +625,21 @@ async def recalls(
             "cli.bad_value",
             "--watch cannot be combined with a lot or --json: programs should subscribe to events",
         )
-    async with opened(session, chosen, book) as known:
+    async with open_inventory(session, chosen, book) as inventory_database:
         if watch:
-            async for found in inventory.watched(session, known):
-                report.console.print(output.recalls(found).shown)
+            async for recalled_stock in inventory.watch_recalls(session, inventory_database):
+                report.console.print(output.recalls(recalled_stock).shown)
         if lot is None:
-            return output.recalls(await inventory.recalls_here(session, known))
-        lots = await context.resolve_lots(session, known, lot)
-        steps = {one: own.step for one in lots if (own := await known.lot(one)) is not None}
-    return output.standing([await recalling.standing(session, one) for one in lots], steps)
+            return output.recalls(await inventory.recalls_here(session, inventory_database))
+        lot_ids = await context.resolve_lots(session, inventory_database, lot)
+        steps_by_lot = {
+            lot_id: local_lot.step
+            for lot_id in lot_ids
+            if (local_lot := await inventory_database.lot(lot_id)) is not None
+        }
+    return output.format_recall_progress(
+        [await recalling.recall_progress(session, lot_id) for lot_id in lot_ids], steps_by_lot
+    )
 
 
 @app.command(
@@ -651,21 +672,27 @@ async def answer(
     """Respond to recalls with the number of packs that you quarantined and of sold packs that you accounted for."""
     if lot is None and (aside is not None or heard):
         raise Refused("cli.bad_value", "--aside and --heard apply to one recall: give its lot")
-    async with opened(session, chosen, book) as known:
-        await known.require_owner(session.identity)
-        found = await inventory.recalls_here(session, known)
+    async with open_inventory(session, chosen, book) as inventory_database:
+        await inventory_database.require_owner(session.identity)
+        recalled_stock = await inventory.recalls_here(session, inventory_database)
         if lot is not None:
-            meant = await context.resolve_lots(session, known, lot)
-            found = [one for one in found if one.row.lot.id in meant]
-            if not found:
+            lot_ids = await context.resolve_lots(session, inventory_database, lot)
+            recalled_stock = [
+                stock_entry for stock_entry in recalled_stock if stock_entry.row.lot.id in lot_ids
+            ]
+            if not recalled_stock:
                 raise contract.NOT_RECALLED(lot)
-    said = [
-        (row.lot, output.aside_of(row) if aside is None else _steps(row.lot, aside), _steps(row.lot, heard))
-        for row, _, _ in found
+    responses = [
+        (
+            row.lot,
+            output.shelf_count(row) if aside is None else _steps(row.lot, aside),
+            _steps(row.lot, heard),
+        )
+        for row, _, _ in recalled_stock
     ]
-    for one, count, of_sold in said:
-        await client.answer(session, one.id, count, of_sold)
-    return output.answered(said)
+    for recalled_lot, quarantined_count, accounted_count in responses:
+        await client.answer(session, recalled_lot.id, quarantined_count, accounted_count)
+    return output.format_responses(responses)
 
 
 def _steps(lot: Lot, quantity: int) -> int:
@@ -696,9 +723,9 @@ async def accredit(
 
     An end date in the past revokes the accreditation.
     """
-    done = await client.accredit(session, prefix, maker, until)
+    transaction = await client.accredit(session, prefix, maker, until)
     return Answer(
-        {"prefix": prefix, "maker": maker.hex(), "until_ms": until, **committed(done)},
+        {"prefix": prefix, "maker": maker.hex(), "until_ms": until, **committed(transaction)},
         f"{maker.hex()} is the manufacturer for {prefix} until {when(until)}",
     )
 
@@ -720,8 +747,8 @@ async def introduce(
 ) -> Answer:
     """Map a GLN in your documents to an institution. Manufacturers are recognised by their company prefix."""
     number = gs1_keys.number(gln.strip(), gs1_keys.GLN_DIGITS, "GLN")
-    async with opened(session, chosen, book) as known:
-        await known.introduce(number, who)
+    async with open_inventory(session, chosen, book) as inventory_database:
+        await inventory_database.introduce(number, who)
     return Answer({"gln": number, "who": who.hex()}, f"{number} is {who.hex()}")
 
 
@@ -729,9 +756,9 @@ async def introduce(
 @signed(by=anybody)
 async def clear(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
     """Remove the expired lots in your local database from the ledger's state."""
-    async with opened(session, chosen, book) as known:
-        lots = await inventory.clear(session, known)
+    async with open_inventory(session, chosen, book) as inventory_database:
+        lot_ids = await inventory.clear(session, inventory_database)
     return Answer(
-        {"lots": [one.hex() for one in lots]},
-        f"Removed from the ledger's state: {plural(len(lots), 'lot')}",
+        {"lots": [lot_id.hex() for lot_id in lot_ids]},
+        f"Removed from the ledger's state: {plural(len(lot_ids), 'lot')}",
     )

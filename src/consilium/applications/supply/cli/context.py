@@ -28,7 +28,7 @@ from consilium.applications.supply.workflows import capture, typed_events
 from consilium.applications.supply.workflows.event_rules import ReportedEvent
 from consilium.applications.supply.workflows.lot_transfers import whole_lot
 from consilium.applications.supply.workflows.typed_events import ScannedGoods
-from consilium.applications.supply.workflows.verify import require_sound_scanner
+from consilium.applications.supply.workflows.verify import check_scanner_faults
 from consilium.client import Session
 from consilium.contracts.api import ID_BYTES
 from consilium.ledger.api import Refused
@@ -86,16 +86,16 @@ def scans(codes: CodesArgument = None) -> list[str]:
         return codes
     if sys.stdin.isatty():
         typer.echo("Scan the packs. Enter an empty line to finish.", err=True)
-    found = []
+    scanned_codes = []
     for line in sys.stdin:
         if not line.strip():
             break
-        found.append(line.rstrip("\r\n"))
-        if len(found) > SCANS_MAX:
+        scanned_codes.append(line.rstrip("\r\n"))
+        if len(scanned_codes) > SCANS_MAX:
             raise Refused("cli.bad_value", f"more than {SCANS_MAX} codes: submit them as an EPCIS document")
-    if not found:
+    if not scanned_codes:
         raise Refused("cli.bad_value", "no code was scanned or typed")
-    return found
+    return scanned_codes
 
 
 def goods(
@@ -103,14 +103,19 @@ def goods(
 ) -> ScannedGoods:
     """Parse the goods that the command's codes and `--count` or `--quantity` identify."""
     if quantity is None:
-        return typed_events.named(scans(codes), count)
-    measured = _QUANTITY.fullmatch(quantity.strip().upper())
-    if count is not None or measured is None or not Decimal(measured[1]) or measured[2] in PIECES:
+        return typed_events.parse_codes(scans(codes), count)
+    quantity_match = _QUANTITY.fullmatch(quantity.strip().upper())
+    if (
+        count is not None
+        or quantity_match is None
+        or not Decimal(quantity_match[1])
+        or quantity_match[2] in PIECES
+    ):
         raise Refused(
             "cli.bad_value",
             "give either --count for packs, or --quantity with a number and a UN/CEFACT unit, such as '2.5 LTR'",
         )
-    return typed_events.named(scans(codes), Decimal(measured[1]), measured[2])
+    return typed_events.parse_codes(scans(codes), Decimal(quantity_match[1]), quantity_match[2])
 
 
 def goods_or_all(
@@ -126,28 +131,31 @@ def goods_or_all(
 
 
 @asynccontextmanager
-async def opened(session: Session, chosen: Node, path: Path | None) -> AsyncIterator[InventoryDatabase]:
+async def open_inventory(session: Session, node: Node, path: Path | None) -> AsyncIterator[InventoryDatabase]:
     """Open the institution's inventory database, creating it if needed."""
-    async with InventoryDatabase(StoreLocation.of(session, chosen, BOOK_FILE, path)) as book:
-        yield book
+    async with InventoryDatabase(StoreLocation.of(session, node, BOOK_FILE, path)) as inventory_database:
+        yield inventory_database
 
 
 @asynccontextmanager
-async def opened_if_present(
-    session: Session, chosen: Node, path: Path | None
+async def open_inventory_if_present(
+    session: Session, node: Node, path: Path | None
 ) -> AsyncIterator[InventoryDatabase | None]:
     """Open the inventory database for a query, or yield None if there is neither a node's folder nor a store."""
-    location = StoreLocation.of(session, chosen, BOOK_FILE)
+    location = StoreLocation.of(session, node, BOOK_FILE)
     files = (location.path, location.path.with_name(f"{BOOK_FILE}.database"))
-    if path is None and not location.is_in_node_folder and not any(one.exists() for one in files):
+    if path is None and not location.is_in_node_folder and not any(file.exists() for file in files):
         yield None
         return
-    async with opened(session, chosen, path) as book:
-        yield book
+    async with open_inventory(session, node, path) as inventory_database:
+        yield inventory_database
 
 
 def onlooker(node: Node) -> Signer:
-    """Return the node's institution, so that its own packs verify as its own, or else an anonymous reader."""
+    """Return the signer for a read-only command: the node's institution if there is one, or else an anonymous reader.
+
+    Signing as the institution lets a check recognise the institution's own packs.
+    """
     try:
         return Signer(node.institution())
     except Refused as refusal:
@@ -156,59 +164,86 @@ def onlooker(node: Node) -> Signer:
         return nobody(node)
 
 
-async def record(session: Session, book: InventoryDatabase, *events: ReportedEvent) -> None:
+async def record(session: Session, inventory_database: InventoryDatabase, *events: ReportedEvent) -> None:
     """Record events and raise the first error. If the outcome is unknown, the error says how to check it."""
-    events = tuple([await _as_listed(session, book, one) for one in events])
+    events = tuple([await _with_listed_serials(session, inventory_database, event) for event in events])
     try:
-        outcomes = await capture.Recorder(session, book).record(events)
+        outcomes = await capture.Recorder(session, inventory_database).record(events)
     except Refused as refusal:
-        if not (refusal.code.startswith("rpc.") or await book.waiting() or await book.letters()):
+        if not (
+            refusal.code.startswith("rpc.")
+            or await inventory_database.pending_transaction()
+            or await inventory_database.letters()
+        ):
             raise
-        told = f"{refusal.words} It may still have been recorded: check later with `consilium supply stock`."
-        raise Refused(refusal.code, told, refusal.entry) from None
-    for one, outcome in zip(events, outcomes, strict=True):
+        message = (
+            f"{refusal.words} It may still have been recorded: check later with `consilium supply stock`."
+        )
+        raise Refused(refusal.code, message, refusal.entry) from None
+    for event, outcome in zip(events, outcomes, strict=True):
         if outcome.refusal is not None:
-            await _refuse(session, book, one, outcome.refusal)
+            await _raise_rejection(session, inventory_database, event, outcome.refusal)
 
 
-async def _as_listed(session: Session, book: InventoryDatabase, told: ReportedEvent) -> ReportedEvent:
-    event = told.event
+async def _with_listed_serials(
+    session: Session, inventory_database: InventoryDatabase, reported_event: ReportedEvent
+) -> ReportedEvent:
+    event = reported_event.event
     # the manufacturer defines the serial numbers of new packs
     if isinstance(event, Commissioning | ErrorDeclaration):
-        return told
-    items = await typed_events.as_listed(session, book, event.items)
-    return told._replace(event=msgspec.structs.replace(event, items=items))
+        return reported_event
+    items = await typed_events.correct_case(session, inventory_database, event.items)
+    return reported_event._replace(event=msgspec.structs.replace(event, items=items))
 
 
-async def _refuse(
-    session: Session, book: InventoryDatabase, told: ReportedEvent, refusal: Refused
+async def _raise_rejection(
+    session: Session, inventory_database: InventoryDatabase, reported_event: ReportedEvent, refusal: Refused
 ) -> NoReturn:
-    """Raise a rejection. It must not suggest a copy if the scanner is faulty or the user scanned a pack twice."""
+    """Raise the error for a rejected event, with a more specific cause if there is one.
+
+    A faulty scanner or a pack that was scanned twice must not be reported as a counterfeit.
+    """
     if refusal.code in (UNKNOWN_PACK.code, UNKNOWN.code, NOT_IN_SHIPMENT.code):
-        unknown = [one for one in getattr(told.event, "items", ()) if isinstance(one, gs1_keys.Pack)]
-        for one in [one for one in unknown[:DIAGNOSED_MAX] if not await book.pack(one)]:
-            if await serial_lookup.find(session, one) is None:
-                await require_sound_scanner(session, book, one)
+        scanned_packs = [
+            pack_key
+            for pack_key in getattr(reported_event.event, "items", ())
+            if isinstance(pack_key, gs1_keys.Pack)
+        ]
+        for pack_key in [
+            pack_key
+            for pack_key in scanned_packs[:DIAGNOSED_MAX]
+            if not await inventory_database.pack(pack_key)
+        ]:
+            if await serial_lookup.find(session, pack_key) is None:
+                await check_scanner_faults(session, inventory_database, pack_key)
     is_own = refusal.detail == session.identity.hex()
     if not is_own and refusal.code != NOT_IN_SHIPMENT.code:
         raise refusal
-    items = [one for one in getattr(told.event, "items", ()) if isinstance(one, gs1_keys.Pack)]
-    known = [(str(one), pack) for one in items if (pack := await book.pack(one))]
-    here = [name for name, pack in known if pack.state == "held"]
-    sold = [f"{name} was sold here on {day_of(pack.at_ms)}" for name, pack in known if pack.state == "sold"]
-    if refusal.code == SOLD_ALREADY.code and sold:
+    packs = [
+        pack_key
+        for pack_key in getattr(reported_event.event, "items", ())
+        if isinstance(pack_key, gs1_keys.Pack)
+    ]
+    stored_packs = [
+        (str(pack_key), pack) for pack_key in packs if (pack := await inventory_database.pack(pack_key))
+    ]
+    held_codes = [name for name, pack in stored_packs if pack.state == "held"]
+    sale_messages = [
+        f"{name} was sold here on {day_of(pack.at_ms)}" for name, pack in stored_packs if pack.state == "sold"
+    ]
+    if refusal.code == SOLD_ALREADY.code and sale_messages:
         hint = "A repeated scan counts only once. To undo the sale, use `consilium supply reverse`."
-        raise SOLD_ALREADY(f"{sold[0]}. {hint}")
+        raise SOLD_ALREADY(f"{sale_messages[0]}. {hint}")
     if (
         refusal.code in (NOT_THE_HOLDER.code, NOT_IN_SHIPMENT.code)
-        and here
-        and (is_own or len(here) == len(items))
+        and held_codes
+        and (is_own or len(held_codes) == len(packs))
     ):
-        raise HERE_ALREADY(", ".join(here))
+        raise HERE_ALREADY(", ".join(held_codes))
     raise refusal
 
 
-async def resolve_lots(session: Session, book: InventoryDatabase, text: str) -> list[bytes]:
+async def resolve_lots(session: Session, inventory_database: InventoryDatabase, text: str) -> list[bytes]:
     """Resolve a code or id to the ledger ids of its lots. One lot number can correspond to several.
 
     Raises Refused `supply.unknown` and the errors of `codes.scanned`.
@@ -216,18 +251,21 @@ async def resolve_lots(session: Session, book: InventoryDatabase, text: str) -> 
     if _ID.fullmatch(text):
         return [bytes.fromhex(text)]
     key = scanned(text).key
-    found: Sequence[Lot] = ()
+    lots: Sequence[Lot] = ()
     if isinstance(key, gs1_keys.Lot):
-        found = await book.lots(key.gtin, key.lot)
+        lots = await inventory_database.lots(key.gtin, key.lot)
     elif isinstance(key, gs1_keys.Product):
-        found = await book.lots(key.gtin)
+        lots = await inventory_database.lots(key.gtin)
     elif isinstance(key, gs1_keys.Pack):
-        pack = await book.pack(key)
-        listed = None if pack else await serial_lookup.find(session, key)
-        lot = pack.lot if pack else listed.lot if listed else None
+        pack = await inventory_database.pack(key)
+        listing = None if pack else await serial_lookup.find(session, key)
+        lot = pack.lot if pack else listing.lot if listing else None
         if lot is not None:
-            return [one.id for one in await book.ask(lambda store: whole_lot(store, lot))] or [lot]
-    found = [one for one in found if one.is_on_ledger]
-    if not found:
+            return [
+                stored_lot.id
+                for stored_lot in await inventory_database.ask(lambda store: whole_lot(store, lot))
+            ] or [lot]
+    lots = [stored_lot for stored_lot in lots if stored_lot.is_on_ledger]
+    if not lots:
         raise UNKNOWN(f"{key} is not in this institution's database: give the code of one of its packs")
-    return [one.id for one in found]
+    return [stored_lot.id for stored_lot in lots]

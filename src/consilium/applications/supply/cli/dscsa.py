@@ -72,78 +72,99 @@ def read_table(path: Path | None) -> Table:
     return {_code(row["code"]): row for row in rows}
 
 
-async def statement(book: InventoryDatabase, me: bytes, shipment: bytes, table: Table) -> DscsaDocument:
+async def statement(
+    inventory_database: InventoryDatabase, institution: bytes, shipment: bytes, table: Table
+) -> DscsaDocument:
     """Build a shipment's transaction information and statement.
 
     Raises Refused `cli.bad_value` if this institution did not send it.
     """
-    found = await book.ask(lambda store: _written(store, me, trades.of_shipment(store, shipment), table))
-    if not found or not found[0]["sent"]:
-        raise Refused("cli.bad_value", f"{shipment.hex()}: this institution did not send such a shipment")
-    said = {"by": found[0]["from"], "states_that_it": list(STATEMENT)}
-    value = {"shipment": shipment.hex(), "transaction_information": found, "transaction_statement": said}
-    return DscsaDocument(value, _missing(found))
+    transactions = await inventory_database.ask(
+        lambda store: _transaction_information(store, institution, trades.of_shipment(store, shipment), table)
+    )
+    if not transactions or not transactions[0]["sent"]:
+        raise Refused("cli.bad_value", f"{shipment.hex()}: this institution did not send this shipment")
+    transaction_statement = {"by": transactions[0]["from"], "states_that_it": list(STATEMENT)}
+    document = {
+        "shipment": shipment.hex(),
+        "transaction_information": transactions,
+        "transaction_statement": transaction_statement,
+    }
+    return DscsaDocument(document, _missing_details(transactions))
 
 
-async def traced(book: InventoryDatabase, me: bytes, asked: gs1_keys.Key, table: Table) -> DscsaDocument:
+async def tracing_response(
+    inventory_database: InventoryDatabase, institution: bytes, traced_key: gs1_keys.Key, table: Table
+) -> DscsaDocument:
     """Build a tracing response: this institution's transactions for a pack or lot, and the partners to notify."""
 
-    def look(store: Inventory) -> list[dict[str, Any]]:
-        return _written(store, me, list(_trades(store, asked)), table)
+    def read_transactions(store: Inventory) -> list[dict[str, Any]]:
+        return _transaction_information(store, institution, list(_trades(store, traced_key)), table)
 
-    found = await book.ask(look)
-    partners = {one["from" if not one["sent"] else "to"]["id"] for one in found} - {""}
-    value = {
-        "asked_for": str(asked),
-        "transaction_information": found,
+    transactions = await inventory_database.ask(read_transactions)
+    partners = {
+        transaction["from" if not transaction["sent"] else "to"]["id"] for transaction in transactions
+    } - {""}
+    document = {
+        "asked_for": str(traced_key),
+        "transaction_information": transactions,
         "partners_to_notify": sorted(partners),
     }
-    return DscsaDocument(value, _missing(found))
+    return DscsaDocument(document, _missing_details(transactions))
 
 
-def _trades(store: Inventory, asked: gs1_keys.Key) -> Iterable[Trade]:
-    if isinstance(asked, gs1_keys.Pack):
-        if (pack := pack_of(store, asked)) is not None:
-            for one in trades.of_lot(store, pack.lot, pack.place):
-                yield one._replace(first=pack.place, packs=1)
-    elif isinstance(asked, gs1_keys.Lot):
-        for known in lots_of(store, asked.gtin, asked.lot):
-            yield from trades.of_lot(store, known.id)
+def _trades(store: Inventory, traced_key: gs1_keys.Key) -> Iterable[Trade]:
+    if isinstance(traced_key, gs1_keys.Pack):
+        if (pack := pack_of(store, traced_key)) is not None:
+            for trade in trades.of_lot(store, pack.lot, pack.place):
+                yield trade._replace(first=pack.place, packs=1)
+    elif isinstance(traced_key, gs1_keys.Lot):
+        for lot in lots_of(store, traced_key.gtin, traced_key.lot):
+            yield from trades.of_lot(store, lot.id)
     else:
-        raise Refused("cli.bad_value", f"{asked}: give the code of a pack, or of a lot")
+        raise Refused("cli.bad_value", f"{traced_key}: give the code of a pack, or of a lot")
 
 
-def _written(store: Inventory, me: bytes, found: Sequence[Trade], table: Table) -> list[dict[str, Any]]:
+def _transaction_information(
+    store: Inventory, institution: bytes, shipment_trades: Sequence[Trade], table: Table
+) -> list[dict[str, Any]]:
     """Build the transaction information, with one entry for each lot in each shipment."""
-    parts: dict[tuple[bytes, bytes], list[Trade]] = defaultdict(list)
-    for one in found:
-        parts[one.shipment, one.lot].append(one)
-    written = []
-    for (shipment, lot), trades_of_it in parts.items():
-        known, first = store.lots.require(lot), trades_of_it[0]
-        count = sum(one.packs for one in trades_of_it)
-        mine, partner = _party(me.hex(), table), _party(first.partner.hex() or first.supplier, table)
-        written.append(
+    trades_by_shipment_lot: dict[tuple[bytes, bytes], list[Trade]] = defaultdict(list)
+    for trade in shipment_trades:
+        trades_by_shipment_lot[trade.shipment, trade.lot].append(trade)
+    transactions = []
+    for (shipment, lot), lot_trades in trades_by_shipment_lot.items():
+        stored_lot, first_trade = store.lots.require(lot), lot_trades[0]
+        count = sum(trade.packs for trade in lot_trades)
+        own_party, partner = (
+            _party(institution.hex(), table),
+            _party(first_trade.partner.hex() or first_trade.supplier, table),
+        )
+        transactions.append(
             {
                 "product": {
-                    "gtin": known.gtin,
-                    "ndc": ndc_of(known.gtin),
-                    **_known(table, known.gtin, OF_PRODUCT),
+                    "gtin": stored_lot.gtin,
+                    "ndc": ndc_of(stored_lot.gtin),
+                    **_table_details(table, stored_lot.gtin, OF_PRODUCT),
                 },
-                "lot": known.lot,
-                "expires": last_day(known),
-                "containers": None if known.unit else count,
-                **({"quantity": quantity_value(known.step, count), "unit": known.unit} if known.unit else {}),
-                "serial_numbers": [serial for one in trades_of_it for serial in _serials(store, one)],
-                "date": day_of(first.at_ms),
-                "from": mine if first.is_mine else partner,
-                "to": partner if first.is_mine else mine,
-                "sent": first.is_mine,
-                "is_return": first.is_return,
+                "lot": stored_lot.lot,
+                "expires": last_day(stored_lot),
+                "containers": None if stored_lot.unit else count,
+                **(
+                    {"quantity": quantity_value(stored_lot.step, count), "unit": stored_lot.unit}
+                    if stored_lot.unit
+                    else {}
+                ),
+                "serial_numbers": [serial for trade in lot_trades for serial in _serials(store, trade)],
+                "date": day_of(first_trade.at_ms),
+                "from": own_party if first_trade.is_mine else partner,
+                "to": partner if first_trade.is_mine else own_party,
+                "sent": first_trade.is_mine,
+                "is_return": first_trade.is_return,
                 "shipment": shipment.hex(),
             }
         )
-    return written
+    return transactions
 
 
 def ndc_of(gtin: str) -> str | None:
@@ -151,20 +172,20 @@ def ndc_of(gtin: str) -> str | None:
     return gtin[3:13] if gtin.startswith(_US) else None
 
 
-def _serials(store: Inventory, one: Trade) -> list[str]:
-    if one.first == COUNTED:
+def _serials(store: Inventory, trade: Trade) -> list[str]:
+    if trade.first == COUNTED:
         return []
-    packs = store.packs.where(lot=one.lot, place=range(one.first, one.first + one.packs))
+    packs = store.packs.where(lot=trade.lot, place=range(trade.first, trade.first + trade.packs))
     return [pack.serial for pack in sorted(packs, key=lambda pack: pack.place)]
 
 
-def _party(who: str, table: Table) -> dict[str, str | None]:
-    return {"id": who, **_known(table, who, OF_PARTY)}
+def _party(party_id: str, table: Table) -> dict[str, str | None]:
+    return {"id": party_id, **_table_details(table, party_id, OF_PARTY)}
 
 
-def _known(table: Table, code: str, names: Sequence[str]) -> dict[str, str | None]:
+def _table_details(table: Table, code: str, columns: Sequence[str]) -> dict[str, str | None]:
     row = table.get(_code(code), {})
-    return {name: row.get(name) or None for name in names}
+    return {name: row.get(name) or None for name in columns}
 
 
 def _code(text: str) -> str:
@@ -173,11 +194,11 @@ def _code(text: str) -> str:
     return text.lstrip("0") if text.isdigit() else text
 
 
-def _missing(found: Sequence[Mapping[str, Any]]) -> list[str]:
-    """List the columns that the names table lacks for each code."""
-    absent: dict[str, list[str]] = {}
-    for one in found:
-        for known in (one["product"], one["from"], one["to"]):
-            names = [name for name, value in known.items() if value is None and name != "ndc"]
-            absent[known.get("gtin") or known["id"]] = names
-    return [f"{code}: {', '.join(names)}" for code, names in absent.items() if names]
+def _missing_details(transactions: Sequence[Mapping[str, Any]]) -> list[str]:
+    """Return a line for each product or party whose legally required details are missing from the names table."""
+    missing_by_code: dict[str, list[str]] = {}
+    for transaction in transactions:
+        for details in (transaction["product"], transaction["from"], transaction["to"]):
+            names = [name for name, value in details.items() if value is None and name != "ndc"]
+            missing_by_code[details.get("gtin") or details["id"]] = names
+    return [f"{code}: {', '.join(names)}" for code, names in missing_by_code.items() if names]

@@ -15,8 +15,8 @@ from consilium.applications.supply.contract.packs import Party
 from consilium.applications.supply.database.records import Lot, State
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import ErrorDeclaration, SupplierShipment
-from consilium.applications.supply.model.expiry import doubtful_day
-from consilium.applications.supply.model.measures import Step, described
+from consilium.applications.supply.model.expiry import placeholder_day
+from consilium.applications.supply.model.measures import Step, format_quantity
 from consilium.applications.supply.model.pack_receipts import PackReceipt
 from consilium.applications.supply.workflows import typed_events
 from consilium.applications.supply.workflows.capture import Outcome
@@ -27,7 +27,7 @@ from consilium.contracts.api import DAY_MS
 from consilium.ledger.api import Refused
 
 SHELF: Final[tuple[State, ...]] = ("held", "aside", "suspect")
-PICTURES_MAX: Final = 3
+QR_CODES_MAX: Final = 3
 """The maximum number of pack receipts that are shown as QR codes. More would not fit on a screen."""
 _STATES: Final = {
     "destroyed": "destroyed by",
@@ -42,118 +42,131 @@ _STATES: Final = {
 }
 
 
-def sentence(found: Verdict) -> str:
+def sentence(verdict: Verdict) -> str:
     """Return the verification verdict as a sentence for the person who holds the pack."""
-    if found.against is None and found.known is not None and found.last_day is None:
-        return f"{_verdict(found)} No expiry date is recorded, so check the date on the pack."
-    return _verdict(found)
+    if verdict.against is None and verdict.known is not None and verdict.last_day is None:
+        return f"{_verdict_text(verdict)} No expiry date is recorded, so check the date on the pack."
+    return _verdict_text(verdict)
 
 
-def _verdict(found: Verdict) -> str:
-    if found.against is None:
-        if found.place is None:
-            state = "not recalled" if found.last_day is None else "neither recalled nor expired"
+def _verdict_text(verdict: Verdict) -> str:
+    if verdict.against is None:
+        if verdict.place is None:
+            state = "not recalled" if verdict.last_day is None else "neither recalled nor expired"
             return (
                 f"Yes: its lot is {state}. Without a serial number, it cannot be distinguished from a copy."
             )
-        if found.known is not None and found.known.outside:
+        if verdict.known is not None and verdict.known.outside:
             return (
                 "Yes: it has not been sold in this network before. Its manufacturer is not a member, so its "
                 "authenticity cannot be checked."
             )
-        where = (
+        source_note = (
             ""
-            if found.source == "book"
+            if verdict.source == "book"
             else " It is in the manufacturer's list, but not in your own database."
         )
-        return f"Yes: it is genuine, and was not sold before.{where}"
-    entry = found.against.entry
-    return f"No. {entry.cause} {entry.remedy}"
+        return f"Yes: it is genuine, and was not sold before.{source_note}"
+    error_entry = verdict.against.entry
+    return f"No. {error_entry.cause} {error_entry.remedy}"
 
 
 def unreadable(code: str, refusal: Refused) -> Answer:
     """Format the result for an unreadable code in a series of scans."""
-    says = f"This code cannot be read: {refusal.words.rstrip('.')}. {refusal.entry.remedy}"
-    told = {"code": code, "may_be_handed_out": False, "because": refusal.code, "says": says}
-    return Answer(told, says, ExitStatus.REFUSED)
+    message = f"This code cannot be read: {refusal.words.rstrip('.')}. {refusal.entry.remedy}"
+    answer_json = {"code": code, "may_be_handed_out": False, "because": refusal.code, "says": message}
+    return Answer(answer_json, message, ExitStatus.REFUSED)
 
 
-def value(code: str, found: Verdict) -> dict[str, Any]:
+def verdict_json(code: str, verdict: Verdict) -> dict[str, Any]:
     """Return a verification verdict as JSON fields."""
-    against, party, known = found.against, found.party, found.known
+    objection, party, ledger_lot = verdict.against, verdict.party, verdict.known
     return {
         "code": code,
-        "pack": str(found.key),
-        "may_be_handed_out": against is None,
-        "because": None if against is None else against.code,
-        "says": sentence(found),
-        "known_from": found.source,
-        "lot": found.number or None,
-        "lot_id": found.lot.hex() or None,
-        "last_day": None if found.last_day is None else found.last_day.isoformat(),
-        "maker": None if known is None else known.maker.hex(),
-        "from": None if found.sender is None else found.sender.hex(),
+        "pack": str(verdict.key),
+        "may_be_handed_out": objection is None,
+        "because": None if objection is None else objection.code,
+        "says": sentence(verdict),
+        "known_from": verdict.source,
+        "lot": verdict.number or None,
+        "lot_id": verdict.lot.hex() or None,
+        "last_day": None if verdict.last_day is None else verdict.last_day.isoformat(),
+        "maker": None if ledger_lot is None else ledger_lot.maker.hex(),
+        "from": None if verdict.sender is None else verdict.sender.hex(),
         "state": None if party is None else party.state,
         "with": None if party is None or party.state in ("loose", "sent") else party.who.hex(),
         "sold_on": _sold_on(party),
     }
 
 
-def shown(found: Verdict, reader: bytes = b"") -> RenderableType:
+def format_verdict(verdict: Verdict, reader: bytes = b"") -> RenderableType:
     """Format a verdict with its supporting details. `reader` is the institution that asked."""
-    rows: list[tuple[str, object]] = [("pack", _printed(found.key))]
-    if found.number:
-        rows.append(("lot", found.number))
-    if found.last_day is not None:
-        rows.append(("expiry", found.last_day))
-    elif found.known and not found.known.outside and (doubtful := doubtful_day(found.known.until_ms)):
+    rows: list[tuple[str, object]] = [("pack", _printed(verdict.key))]
+    if verdict.number:
+        rows.append(("lot", verdict.number))
+    if verdict.last_day is not None:
+        rows.append(("expiry", verdict.last_day))
+    elif (
+        verdict.known and not verdict.known.outside and (doubtful := placeholder_day(verdict.known.until_ms))
+    ):
         rows.append(("expiry", f"unknown; {doubtful} is probably the placeholder of an earlier release"))
-    if found.known is not None:
-        made = "brought in by" if found.known.outside else "made by"
-        rows.append((made, found.known.maker.hex()))
-    if found.sender is not None:
-        rows.append(("came from", found.sender.hex()))
-    if found.party is not None:
-        party = found.party
-        who = "" if party.state == "loose" else f" {party.who.hex()}"
+    if verdict.known is not None:
+        maker_label = "brought in by" if verdict.known.outside else "made by"
+        rows.append((maker_label, verdict.known.maker.hex()))
+    if verdict.sender is not None:
+        rows.append(("came from", verdict.sender.hex()))
+    if verdict.party is not None:
+        party = verdict.party
+        holder_text = "" if party.state == "loose" else f" {party.who.hex()}"
         if reader == party.who:
-            who = " you"
+            holder_text = " you"
         day = _sold_on(party)
-        rows.append(("now", f"{_STATES[party.state]}{who}{f', last on {day}' if day else ''}"))
-    if found.against is not None and " " in found.against.detail:  # an id alone is above
-        rows.append(("detail", found.against.detail))
-    return sheet(sentence(found), rows)
+        rows.append(("now", f"{_STATES[party.state]}{holder_text}{f', last on {day}' if day else ''}"))
+    if (
+        verdict.against is not None and " " in verdict.against.detail
+    ):  # A detail that is only an id is shown above.
+        rows.append(("detail", verdict.against.detail))
+    return sheet(sentence(verdict), rows)
 
 
 def sold(goods: typed_events.ScannedGoods, notes: Sequence[PackReceipt]) -> Answer:
     """Format a sale with the pack receipts for the recipient."""
     parts: list[RenderableType] = [
-        f"Sold: {called(goods)}. Give the recipient this receipt, to check for recalls:"
+        f"Sold: {describe_goods(goods)}. Give the recipient this receipt, to check for recalls:"
     ]
-    for one in notes:
-        parts += [qr.shown(str(one)), str(one)] if len(notes) <= PICTURES_MAX else [str(one)]
-    return Answer({**goods_value(goods), "notes": [str(one) for one in notes]}, Group(*parts))
+    for receipt in notes:
+        parts += [qr.shown(str(receipt)), str(receipt)] if len(notes) <= QR_CODES_MAX else [str(receipt)]
+    return Answer({**goods_value(goods), "notes": [str(receipt) for receipt in notes]}, Group(*parts))
 
 
-def called(goods: typed_events.ScannedGoods) -> str:
+def describe_goods(goods: typed_events.ScannedGoods) -> str:
     """Describe goods as a number of packs and cases."""
-    cases = sum(not isinstance(one, gs1_keys.Pack) for one in goods.items)
-    packs = len(goods.items) - cases + sum(int(one.count or 0) for one in goods.amounts if not one.unit)
-    counted = [plural(n, thing) for n, thing in ((packs, "pack"), (cases, "case")) if n]
+    case_count = sum(not isinstance(key, gs1_keys.Pack) for key in goods.items)
+    pack_count = (
+        len(goods.items)
+        - case_count
+        + sum(int(amount.count or 0) for amount in goods.amounts if not amount.unit)
+    )
+    count_texts = [
+        plural(count, noun) for count, noun in ((pack_count, "pack"), (case_count, "case")) if count
+    ]
     return " and ".join(
-        [*counted, *(described(one.count or 0, one.unit) for one in goods.amounts if one.unit)]
+        [
+            *count_texts,
+            *(format_quantity(amount.count or 0, amount.unit) for amount in goods.amounts if amount.unit),
+        ]
     )
 
 
 def goods_value(goods: typed_events.ScannedGoods) -> dict[str, Any]:
     """Return goods as JSON fields."""
     return {
-        "items": [str(one) for one in goods.items],
+        "items": [str(key) for key in goods.items],
         "amounts": [
-            {"of": str(one.of), "count": None, "quantity": f"{one.count:f}", "unit": one.unit}
-            if one.unit
-            else {"of": str(one.of), "count": one.count}
-            for one in goods.amounts
+            {"of": str(amount.of), "count": None, "quantity": f"{amount.count:f}", "unit": amount.unit}
+            if amount.unit
+            else {"of": str(amount.of), "count": amount.count}
+            for amount in goods.amounts
         ],
     }
 
@@ -176,169 +189,190 @@ def _printed(key: gs1_keys.Key) -> str:
     return f"(01){key.gtin}(21){key.serial}" if isinstance(key, gs1_keys.Pack) else str(key)
 
 
-def mine(own: Sequence[PackReceipt], found: Sequence[tuple[PackReceipt, contract.Recalled]]) -> Answer:
+def mine(
+    receipts: Sequence[PackReceipt], recalled_receipts: Sequence[tuple[PackReceipt, contract.Recalled]]
+) -> Answer:
     """Format the result of a patient's recall check."""
-    value = [
+    recalled_json = [
         {
-            "pack": one.code,
-            "handed_out": one.day.isoformat(),
-            "recalled_on": day_of(recalled.since_ms),
-            "reach": recalled.reach,
-            "notice": None if recalled.notice is None else recalled.notice.hex(),
+            "pack": receipt.code,
+            "handed_out": receipt.day.isoformat(),
+            "recalled_on": day_of(recall.since_ms),
+            "reach": recall.reach,
+            "notice": None if recall.notice is None else recall.notice.hex(),
         }
-        for one, recalled in found
+        for receipt, recall in recalled_receipts
     ]
-    if not found:
+    if not recalled_receipts:
         return Answer(
-            {"packs": len(own), "recalled": []}, f"Not recalled: {plural(len(own), 'pack')} of yours"
+            {"packs": len(receipts), "recalled": []},
+            f"Not recalled: {plural(len(receipts), 'pack')} of yours",
         )
     rows = [
         (
-            one.code,
-            one.day,
-            day_of(recalled.since_ms),
-            "bring it back" if recalled.reach == "patients" else "keep it; ask your pharmacy",
-            "" if recalled.notice is None else f"/documents/{recalled.notice.hex()}",
+            receipt.code,
+            receipt.day,
+            day_of(recall.since_ms),
+            "bring it back" if recall.reach == "patients" else "keep it; ask your pharmacy",
+            "" if recall.notice is None else f"/documents/{recall.notice.hex()}",
         )
-        for one, recalled in found
+        for receipt, recall in recalled_receipts
     ]
     columns = ("pack", "you got it on", "recalled on", "what to do", "why")
-    told = f"Recalled: {len(found)} of {plural(len(own), 'pack')} of yours"
-    return Answer({"packs": len(own), "recalled": value}, table(told, columns, rows))
+    title = f"Recalled: {len(recalled_receipts)} of {plural(len(receipts), 'pack')} of yours"
+    return Answer({"packs": len(receipts), "recalled": recalled_json}, table(title, columns, rows))
 
 
-def stock(found: Sequence[Row]) -> Answer:
+def stock(stock_rows: Sequence[Row]) -> Answer:
     """Format the stock of each lot in the database."""
-    value = [
+    answer_json = [
         {
-            "lot_id": one.lot.id.hex(),
-            **_lot(one.lot),
-            **{state: quantity_value(one.lot.step, n) for state, n in one.packs.items()},
+            "lot_id": row.lot.id.hex(),
+            **_lot_json(row.lot),
+            **{state: quantity_value(row.lot.step, count) for state, count in row.packs.items()},
         }
-        for one in found
+        for row in stock_rows
     ]
-    named: tuple[State, ...] = ("held", "coming", "sent", "sold")
+    column_states: tuple[State, ...] = ("held", "coming", "sent", "sold")
     rows = [
         (
-            one.lot.gtin,
-            one.lot.lot,
-            last_day(one.lot) or "not stated",
-            *(one.lot.step.text(one.packs[state]) if state in one.packs else "" for state in named),
+            row.lot.gtin,
+            row.lot.lot,
+            last_day(row.lot) or "not stated",
+            *(row.lot.step.text(row.packs[state]) if state in row.packs else "" for state in column_states),
             ", ".join(
-                f"{one.lot.step.text(n)} {state}" for state, n in one.packs.items() if state not in named
+                f"{row.lot.step.text(count)} {state}"
+                for state, count in row.packs.items()
+                if state not in column_states
             ),
         )
-        for one in found
+        for row in stock_rows
     ]
     columns = ("product", "lot", "expiry", "here", "coming", "sent", "sold", "else")
-    return Answer(value, table(plural(len(found), "lot"), columns, rows))
+    return Answer(answer_json, table(plural(len(stock_rows), "lot"), columns, rows))
 
 
-def incoming(found: Sequence[IncomingShipment]) -> Answer:
+def incoming(shipments: Sequence[IncomingShipment]) -> Answer:
     """Format the incoming shipments."""
-    value = [
+    answer_json = [
         {
-            "shipment": one.id.hex(),
-            "from": one.sender.hex() or None,
-            **({} if one.supplier is None else {"from_outside": True, "supplier": one.supplier or None}),
-            "is_return": one.is_return,
-            "packs": one.packs,
-            **goods_value(one.goods),
+            "shipment": shipment.id.hex(),
+            "from": shipment.sender.hex() or None,
+            **(
+                {}
+                if shipment.supplier is None
+                else {"from_outside": True, "supplier": shipment.supplier or None}
+            ),
+            "is_return": shipment.is_return,
+            "packs": shipment.packs,
+            **goods_value(shipment.goods),
         }
-        for one in found
+        for shipment in shipments
     ]
     rows = [
         (
-            one.sender.hex() or f"{one.supplier or 'a supplier'} (outside the network)",
-            called(one.goods) or "its packing list cannot be read",
-            one.packs,
-            "yes" if one.is_return else "",
+            shipment.sender.hex() or f"{shipment.supplier or 'a supplier'} (outside the network)",
+            describe_goods(shipment.goods) or "its packing list cannot be read",
+            shipment.packs,
+            "yes" if shipment.is_return else "",
         )
-        for one in found
+        for shipment in shipments
     ]
     columns = ("from", "contents", "total packs", "returned")
-    return Answer(value, table(f"{plural(len(found), 'shipment')} incoming", columns, rows))
+    return Answer(answer_json, table(f"{plural(len(shipments), 'shipment')} incoming", columns, rows))
 
 
-def captured(found: Mapping[Path, Sequence[Outcome]]) -> Answer:
+def captured(outcomes_by_file: Mapping[Path, Sequence[Outcome]]) -> Answer:
     """Format the outcomes of captured events. The exit status is non-zero if any was rejected."""
-    value = [
+    answer_json = [
         {
             "file": str(path),
-            "event": one.event.number,
-            "kind": _kind(one),
-            "recorded": one.refusal is None,
-            "is_known": one.is_known,
-            **({} if one.refusal is None else {"because": one.refusal.code, "detail": one.refusal.words}),
+            "event": outcome.event.number,
+            "kind": _kind(outcome),
+            "recorded": outcome.refusal is None,
+            "is_known": outcome.is_known,
+            **(
+                {}
+                if outcome.refusal is None
+                else {"because": outcome.refusal.code, "detail": outcome.refusal.words}
+            ),
         }
-        for path, outcomes in found.items()
-        for one in outcomes
+        for path, outcomes in outcomes_by_file.items()
+        for outcome in outcomes
     ]
-    bad = [
-        (path, one.event.number, _kind(one), f"{one.refusal.code}: {one.refusal.words}")
-        for path, outcomes in found.items()
-        for one in outcomes
-        if one.refusal is not None
+    rejected_rows = [
+        (path, outcome.event.number, _kind(outcome), f"{outcome.refusal.code}: {outcome.refusal.words}")
+        for path, outcomes in outcomes_by_file.items()
+        for outcome in outcomes
+        if outcome.refusal is not None
     ]
-    known = sum(one.is_known for outcomes in found.values() for one in outcomes)
-    told = f"{plural(len(value) - len(bad), 'event')} recorded" + (
-        f", {known} of them already known" if known else ""
+    known_count = sum(outcome.is_known for outcomes in outcomes_by_file.values() for outcome in outcomes)
+    summary = f"{plural(len(answer_json) - len(rejected_rows), 'event')} recorded" + (
+        f", {known_count} of them already known" if known_count else ""
     )
     events = [
-        one.event for outcomes in found.values() for one in outcomes if not (one.refusal or one.is_known)
+        outcome.event
+        for outcomes in outcomes_by_file.values()
+        for outcome in outcomes
+        if not (outcome.refusal or outcome.is_known)
     ]
-    if shipments := sum(isinstance(one, SupplierShipment) for one in events):
-        told += f"; {plural(shipments, 'shipment')} from outside the network in transit to you"
-    if not bad:
-        return Answer(value, told)
-    shown = table(f"{told}; {len(bad)} refused", ("file", "event", "kind", "why"), bad)
-    return Answer(value, shown, ExitStatus.REFUSED)
+    if shipment_count := sum(isinstance(event, SupplierShipment) for event in events):
+        summary += f"; {plural(shipment_count, 'shipment')} from outside the network in transit to you"
+    if not rejected_rows:
+        return Answer(answer_json, summary)
+    rendering = table(
+        f"{summary}; {len(rejected_rows)} refused", ("file", "event", "kind", "why"), rejected_rows
+    )
+    return Answer(answer_json, rendering, ExitStatus.REFUSED)
 
 
-def _kind(one: Outcome) -> str:
-    event = one.event
+def _kind(outcome: Outcome) -> str:
+    event = outcome.event
     return (
         f"wrong {type(event.event).__name__}" if isinstance(event, ErrorDeclaration) else type(event).__name__
     )
 
 
-def recalls(found: Sequence[RecalledStock]) -> Answer:
+def recalls(recalled_stock: Sequence[RecalledStock]) -> Answer:
     """Format the recalled lots that this institution holds or has sold."""
-    value = [
+    answer_json = [
         {
-            "lot_id": one.row.lot.id.hex(),
-            **_lot(one.row.lot),
-            "recalled_on": day_of(one.recalled.since_ms),
-            "reach": one.recalled.reach,
-            "here": quantity_value(one.row.lot.step, aside_of(one.row)),
-            "sold": quantity_value(one.row.lot.step, one.row.packs.get("sold", 0)),
+            "lot_id": stock_entry.row.lot.id.hex(),
+            **_lot_json(stock_entry.row.lot),
+            "recalled_on": day_of(stock_entry.recalled.since_ms),
+            "reach": stock_entry.recalled.reach,
+            "here": quantity_value(stock_entry.row.lot.step, shelf_count(stock_entry.row)),
+            "sold": quantity_value(stock_entry.row.lot.step, stock_entry.row.packs.get("sold", 0)),
         }
-        for one in found
+        for stock_entry in recalled_stock
     ]
     rows = [
         (
-            one.row.lot.gtin,
-            one.row.lot.lot,
-            day_of(one.recalled.since_ms),
-            one.row.lot.step.text(aside_of(one.row)),
-            one.row.lot.step.text(one.row.packs.get("sold", 0)),
-            one.recalled.reach,
+            stock_entry.row.lot.gtin,
+            stock_entry.row.lot.lot,
+            day_of(stock_entry.recalled.since_ms),
+            stock_entry.row.lot.step.text(shelf_count(stock_entry.row)),
+            stock_entry.row.lot.step.text(stock_entry.row.packs.get("sold", 0)),
+            stock_entry.recalled.reach,
         )
-        for one in found
+        for stock_entry in recalled_stock
     ]
     columns = ("product", "lot", "recalled on", "take off the shelf", "sold here", "reaches")
     return Answer(
-        value, table(f"Recalled lots in stock or sold here: {plural(len(found), 'lot')}", columns, rows)
+        answer_json,
+        table(f"Recalled lots in stock or sold here: {plural(len(recalled_stock), 'lot')}", columns, rows),
     )
 
 
-def standing(found: Sequence[RecallProgress], steps: Mapping[bytes, Step]) -> Answer:
+def format_recall_progress(recall_progress: Sequence[RecallProgress], steps: Mapping[bytes, Step]) -> Answer:
     """Format the progress of recalls: each holder's packs and response. `steps` has the lots' units, if known."""
-    value = [
+    answer_json = [
         {
-            "lot_id": one.lot.hex(),
-            "recalled_on": None if one.known.recalled is None else day_of(one.known.recalled.since_ms),
-            "silent": len(one.silent),
+            "lot_id": progress.lot.hex(),
+            "recalled_on": None
+            if progress.known.recalled is None
+            else day_of(progress.known.recalled.since_ms),
+            "silent": len(progress.silent),
             **({"unit": step.unit} if step.unit else {}),
             "holders": [
                 {
@@ -349,11 +383,11 @@ def standing(found: Sequence[RecallProgress], steps: Mapping[bytes, Step]) -> An
                     "aside": None if holder.answered is None else quantity_value(step, holder.answered.aside),
                     "heard": None if holder.answered is None else quantity_value(step, holder.answered.heard),
                 }
-                for holder in one.holders
+                for holder in progress.holders
             ],
         }
-        for one in found
-        for step in [steps.get(one.lot, Step())]
+        for progress in recall_progress
+        for step in [steps.get(progress.lot, Step())]
     ]
     rows = [
         (
@@ -362,16 +396,18 @@ def standing(found: Sequence[RecallProgress], steps: Mapping[bytes, Step]) -> An
             step.text(holder.sold),
             "" if holder.answered is None else step.text(holder.answered.aside),
             "" if holder.answered is None else step.text(holder.answered.heard),
-            _answered(one, holder),
+            _answered(progress, holder),
         )
-        for one in found
-        for step in [steps.get(one.lot, Step())]
-        for holder in one.holders
+        for progress in recall_progress
+        for step in [steps.get(progress.lot, Step())]
+        for holder in progress.holders
     ]
-    silent = sum(len(one.silent) for one in found)
+    silent_count = sum(len(progress.silent) for progress in recall_progress)
     columns = ("who", "has", "sold", "set aside", "accounted for", "answered")
-    told = f"{silent} of {len(rows)} have not answered" if silent else "No responses are outstanding"
-    return Answer(value, table(told, columns, rows))
+    title = (
+        f"{silent_count} of {len(rows)} have not answered" if silent_count else "No responses are outstanding"
+    )
+    return Answer(answer_json, table(title, columns, rows))
 
 
 def _answered(recall: RecallProgress, holder: Holder) -> str:
@@ -380,27 +416,27 @@ def _answered(recall: RecallProgress, holder: Holder) -> str:
     return "not yet" if holder in recall.silent else ""
 
 
-def answered(said: Sequence[tuple[Lot, int, int]]) -> Answer:
+def format_responses(responses: Sequence[tuple[Lot, int, int]]) -> Answer:
     """Format this institution's responses to recalls."""
-    value = [
+    answer_json = [
         {
             "lot_id": lot.id.hex(),
-            **_lot(lot),
-            "aside": quantity_value(lot.step, aside),
-            "heard": quantity_value(lot.step, heard),
+            **_lot_json(lot),
+            "aside": quantity_value(lot.step, quarantined_count),
+            "heard": quantity_value(lot.step, accounted_count),
         }
-        for lot, aside, heard in said
+        for lot, quarantined_count, accounted_count in responses
     ]
-    if not said:
-        return Answer(value, "This institution has never held a recalled lot.")
+    if not responses:
+        return Answer(answer_json, "This institution has never held a recalled lot.")
     lines = [
-        f"lot {lot.lot} of {lot.gtin}: {lot.step.text(aside)} set aside, {lot.step.text(heard)} accounted for"
-        for lot, aside, heard in said
+        f"lot {lot.lot} of {lot.gtin}: {lot.step.text(quarantined_count)} set aside, {lot.step.text(accounted_count)} accounted for"
+        for lot, quarantined_count, accounted_count in responses
     ]
-    return Answer(value, "\n".join(lines))
+    return Answer(answer_json, "\n".join(lines))
 
 
-def aside_of(row: Row) -> int:
+def shelf_count(row: Row) -> int:
     """Return the number of a recalled lot's packs that must be taken off the shelf."""
     return sum(row.packs.get(state, 0) for state in SHELF)
 
@@ -410,7 +446,7 @@ def last_day(lot: Lot) -> str | None:
     return None if lot.last_day is None else lot.last_day.isoformat()
 
 
-def _lot(lot: Lot) -> dict[str, Any]:
+def _lot_json(lot: Lot) -> dict[str, Any]:
     return {"gtin": lot.gtin, "lot": lot.lot, "last_day": last_day(lot)} | (
         {"unit": lot.unit} if lot.unit else {}
     )

@@ -1,4 +1,4 @@
-"""Verify a series of scans. Each is answered immediately, even if the previous one failed."""
+"""Verify a series of scanned pack codes. Each result is printed immediately, and a failure does not stop the series."""
 
 from __future__ import annotations
 
@@ -18,37 +18,45 @@ from consilium.client import Session
 from consilium.ledger.api import Refused
 
 
-async def one(session: Session, book: InventoryDatabase | None, code: str) -> Answer:
+async def verify_one(session: Session, inventory_database: InventoryDatabase | None, code: str) -> Answer:
     """Verify one pack and format the details. Raises Refused `supply.*` if the code cannot be read."""
-    began_s = stopwatch_s()
-    found = await verify(session, book, scanned(code))
-    value = {**output.value(code, found), "took_ms": round(1000 * (stopwatch_s() - began_s), 1)}
-    return Answer(value, output.shown(found, session.identity), _status(found.against is None))
+    start_s = stopwatch_s()
+    verdict = await verify(session, inventory_database, scanned(code))
+    answer_json = {
+        **output.verdict_json(code, verdict),
+        "took_ms": round(1000 * (stopwatch_s() - start_s), 1),
+    }
+    return Answer(
+        answer_json, output.format_verdict(verdict, session.identity), _status(verdict.against is None)
+    )
 
 
-async def many(
-    session: Session, book: InventoryDatabase | None, report: Report, codes: Sequence[str] | None
+async def verify_many(
+    session: Session,
+    inventory_database: InventoryDatabase | None,
+    report: Report,
+    codes: Sequence[str] | None,
 ) -> Answer:
     """Verify several codes, or each scan until an empty line. Print a sentence for each, and details for failures."""
-    values: list[dict[str, Any]] = []
+    verdicts: list[dict[str, Any]] = []
     async for code in _scans(codes):
         try:
-            answer = await one(session, book, code)
+            answer = await verify_one(session, inventory_database, code)
         except Refused as refusal:
             if not refusal.code.startswith("supply."):
                 raise
             answer = output.unreadable(code, refusal)
-        values.append(answer.value)
+        verdicts.append(answer.value)
         if not report.as_json:
-            is_fine = answer.status is ExitStatus.OK
-            report.console.print(answer.value["says"] if is_fine else answer.shown, markup=False)
-    bad = sum(not value["may_be_handed_out"] for value in values)
-    told = f"{plural(len(values), 'pack')}, {bad or 'none'} of which must not be handed out"
-    return Answer(values, told, _status(not bad))
+            is_dispensable = answer.status is ExitStatus.OK
+            report.console.print(answer.value["says"] if is_dispensable else answer.shown, markup=False)
+    rejected_count = sum(not verdict["may_be_handed_out"] for verdict in verdicts)
+    summary = f"{plural(len(verdicts), 'pack')}, {rejected_count or 'none'} of which must not be handed out"
+    return Answer(verdicts, summary, _status(not rejected_count))
 
 
-def _status(is_fine: bool) -> ExitStatus:
-    return ExitStatus.OK if is_fine else ExitStatus.REFUSED
+def _status(is_dispensable: bool) -> ExitStatus:
+    return ExitStatus.OK if is_dispensable else ExitStatus.REFUSED
 
 
 async def _scans(codes: Sequence[str] | None) -> AsyncIterator[str]:

@@ -10,8 +10,8 @@ from consilium.applications.supply.cli import context
 from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.model import gs1_keys, serial_lookup
 from consilium.applications.supply.model.events import Dispensing
-from consilium.applications.supply.model.pack_receipts import PackReceipt, found_in
-from consilium.applications.supply.workflows.typed_events import ScannedGoods, as_listed, manual_event
+from consilium.applications.supply.model.pack_receipts import PackReceipt, find_receipts
+from consilium.applications.supply.workflows.typed_events import ScannedGoods, correct_case, manual_event
 from consilium.client import Session
 
 
@@ -43,14 +43,14 @@ class Sale:
 
     def is_recorded_in(self, text: str) -> bool:
         """Return whether a text contains receipts for these packs and for no others."""
-        return {one.code for one in found_in(text)} == {one.code for one in self.notes}
+        return {receipt.code for receipt in find_receipts(text)} == {receipt.code for receipt in self.notes}
 
     async def sell(self, session: Session) -> None:
         """Record the sale. Raises Refused `supply.*`, and sells nothing, if any pack must not be dispensed."""
         await context.record(session, self.book, manual_event(Dispensing, self.goods, session.clock_ms))
 
 
-async def prepared(session: Session, book: InventoryDatabase, goods: ScannedGoods) -> Sale:
+async def prepare_sale(session: Session, inventory_database: InventoryDatabase, goods: ScannedGoods) -> Sale:
     """Prepare a sale and its receipts without recording it.
 
     Raises Refused `supply.expired` if a scanned expiry date has passed. The ledger knows an expiry date only if it
@@ -58,29 +58,31 @@ async def prepared(session: Session, book: InventoryDatabase, goods: ScannedGood
     """
     day = datetime.fromtimestamp(await session.tip_ms() / 1000, UTC).date()
     if goods.first_over is not None and goods.first_over < day:
-        raise contract.EXPIRED(f"its code says {goods.first_over}")
-    goods = goods._replace(items=await as_listed(session, book, goods.items))
-    found: list[tuple[str, str, bytes]] = []
-    for item in goods.items:
-        if isinstance(item, gs1_keys.Pack):
-            pack = await book.pack(item)
-            lot = pack.lot if pack else await _listed(session, item)
+        raise contract.EXPIRED(f"the expiry date in the scanned code is {goods.first_over}")
+    goods = goods._replace(items=await correct_case(session, inventory_database, goods.items))
+    sold_packs: list[tuple[str, str, bytes]] = []
+    for key in goods.items:
+        if isinstance(key, gs1_keys.Pack):
+            pack = await inventory_database.pack(key)
+            lot = pack.lot if pack else await _look_up_lot(session, key)
             if lot is not None:
-                found.append((item.gtin, item.serial, lot))
+                sold_packs.append((key.gtin, key.serial, lot))
     for amount in goods.amounts:
         if isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product):
-            number = amount.of.lot if isinstance(amount.of, gs1_keys.Lot) else None
-            found += [
-                (one.gtin, "", one.id) for one in await book.lots(amount.of.gtin, number) if one.is_on_ledger
+            lot_number = amount.of.lot if isinstance(amount.of, gs1_keys.Lot) else None
+            sold_packs += [
+                (stored_lot.gtin, "", stored_lot.id)
+                for stored_lot in await inventory_database.lots(amount.of.gtin, lot_number)
+                if stored_lot.is_on_ledger
             ]
-    known = await session.states(contract.LOTS, [lot for _, _, lot in found])
-    notes = [
-        PackReceipt(day, (lot, *(one.made_of if one else ())), gtin, serial)
-        for (gtin, serial, lot), one in zip(found, known, strict=True)
+    ledger_lots = await session.states(contract.LOTS, [lot for _, _, lot in sold_packs])
+    receipts = [
+        PackReceipt(day, (lot, *(ledger_lot.made_of if ledger_lot else ())), gtin, serial)
+        for (gtin, serial, lot), ledger_lot in zip(sold_packs, ledger_lots, strict=True)
     ]
-    return Sale(book, goods, notes)
+    return Sale(inventory_database, goods, receipts)
 
 
-async def _listed(session: Session, item: gs1_keys.Pack) -> bytes | None:
-    listed = await serial_lookup.find(session, item)
-    return None if listed is None else listed.lot
+async def _look_up_lot(session: Session, pack: gs1_keys.Pack) -> bytes | None:
+    listing = await serial_lookup.find(session, pack)
+    return None if listing is None else listing.lot

@@ -451,28 +451,30 @@ def month_key(time_ms: int) -> bytes:
 
 def maker_of(state: StateReader, prefix: str, time_ms: int) -> bytes | None:
     """Return the manufacturer that a current issuer has accredited for a company prefix, or None."""
-    known = MAKERS.get(state, prefix_key(prefix))
+    accreditation = MAKERS.get(state, prefix_key(prefix))
     if (
-        known is None
-        or time_ms >= known.not_after
-        or not identity.has_role(state, known.issuer, identity.ISSUER)
+        accreditation is None
+        or time_ms >= accreditation.not_after
+        or not identity.has_role(state, accreditation.issuer, identity.ISSUER)
     ):
         return None
-    return known.maker
+    return accreditation.maker
 
 
-def recall_of(state: StateReader, lot: bytes, known: Lot) -> bytes | None:
-    """Return the id of the lot or one of its ingredient lots if that is recalled, or None."""
-    for one in (lot, *known.made_of):
-        found = known if one == lot else LOTS.get(state, one)
-        if found is not None and found.recalled is not None:
-            return one
+def recall_of(state: StateReader, lot: bytes, lot_state: Lot) -> bytes | None:
+    """Return the id of this lot if it is recalled, or else that of a recalled ingredient lot, or None."""
+    for lot_id in (lot, *lot_state.made_of):
+        checked_lot = lot_state if lot_id == lot else LOTS.get(state, lot_id)
+        if checked_lot is not None and checked_lot.recalled is not None:
+            return lot_id
     return None
 
 
-def is_to_clear(known: Lot, time_ms: int) -> bool:
+def is_to_clear(lot_state: Lot, time_ms: int) -> bool:
     """Return whether a lot has expired and still has state that can be removed."""
-    return time_ms >= known.until_ms and (known.recalled is None or known.cleared < known.made)
+    return time_ms >= lot_state.until_ms and (
+        lot_state.recalled is None or lot_state.cleared < lot_state.made
+    )
 
 
 # --- handlers -------------------------------------------------------------------------------------------------------
@@ -483,10 +485,10 @@ def _accredit(body: Accredit, context: OperationContext) -> None:
     identity.require_role(state, context.sender, identity.ISSUER)
     _require_institution(body.subject, context)
     key = prefix_key(body.prefix)
-    known = MAKERS.get(state, key)
-    holds = known is not None and maker_of(state, body.prefix, context.time_ms) is not None
-    if known is not None and holds and known.issuer != context.sender:
-        raise ACCREDITED_BY_ANOTHER(known.issuer.hex())
+    accreditation = MAKERS.get(state, key)
+    is_valid = accreditation is not None and maker_of(state, body.prefix, context.time_ms) is not None
+    if accreditation is not None and is_valid and accreditation.issuer != context.sender:
+        raise ACCREDITED_BY_ANOTHER(accreditation.issuer.hex())
     MAKERS.put(state, Maker(body.subject, context.sender, body.not_after), key)
 
 
@@ -495,58 +497,63 @@ def _make(body: Make, context: OperationContext) -> None:
 
 
 def commission(body: Make, context: OperationContext, ends_after_ms: int, charged_packs: int) -> None:
-    """Add packs to a lot that must end after `ends_after_ms`, and charge for the storage of `charged_packs`."""
+    """Add new packs to a lot, creating the lot if needed.
+
+    The lot must expire after `ends_after_ms`. The sender is charged for storing `charged_packs` packs.
+    """
     _require_institution(context.sender, context)
     if body.prefix is not None and maker_of(context.state, body.prefix, context.time_ms) != context.sender:
         raise NOT_ACCREDITED(body.prefix)
     if not ends_after_ms < body.until_ms <= context.time_ms + LIFETIME_MS_MAX:
         raise BAD_PERIOD(f"until {body.until_ms} ms")
-    known = LOTS.get(context.state, body.lot)
-    if known is None:
+    lot_state = LOTS.get(context.state, body.lot)
+    if lot_state is None:
         if body.first:
             raise UNKNOWN(body.lot.hex())
-        made_of = _all_parts(body.made_of, context)
-        outside = body.prefix is None
-        known = Lot(context.sender, outside, body.told, 0, 0, body.until_ms, made_of, None)
-    elif known.maker != context.sender or known.made != body.first:
-        raise MADE_ALREADY(f"{known.made} packs")
-    elif known.told != body.told or known.outside != (body.prefix is None):
+        made_of = _with_ingredient_lots(body.made_of, context)
+        is_outside = body.prefix is None
+        lot_state = Lot(context.sender, is_outside, body.told, 0, 0, body.until_ms, made_of, None)
+    elif lot_state.maker != context.sender or lot_state.made != body.first:
+        raise MADE_ALREADY(f"{lot_state.made} packs")
+    elif lot_state.told != body.told or lot_state.outside != (body.prefix is None):
         raise TOLD_OTHERWISE()
-    elif known.until_ms != body.until_ms:
-        raise BAD_PERIOD(f"the lot ends at {known.until_ms} ms")
-    elif known.recalled is not None:
+    elif lot_state.until_ms != body.until_ms:
+        raise BAD_PERIOD(f"the lot ends at {lot_state.until_ms} ms")
+    elif lot_state.recalled is not None:
         raise RECALLED()
-    elif any(one not in known.made_of for one in body.made_of):
-        known = msgspec.structs.replace(known, made_of=_all_parts([*known.made_of, *body.made_of], context))
-    if known.made + body.count > PACKS_MAX:
+    elif any(ingredient_lot not in lot_state.made_of for ingredient_lot in body.made_of):
+        lot_state = msgspec.structs.replace(
+            lot_state, made_of=_with_ingredient_lots([*lot_state.made_of, *body.made_of], context)
+        )
+    if lot_state.made + body.count > PACKS_MAX:
         raise MADE_ALREADY(f"a lot has at most {PACKS_MAX} packs")
     context.charge(packs.CHUNK_WEIGHT * (charged_packs // CHUNK_PACKS + 1))
-    mine = Party(context.sender, "held")
-    if known.told != "packs":
-        packs.count_in(context, body.lot, body.count, mine)
-    if known.told != "never":
-        party = mine if known.told == "packs" else Party(context.sender, "loose")
-        packs.add(context, body.lot, known.made, body.count, party)
-    LOTS.put(context.state, msgspec.structs.replace(known, made=known.made + body.count), body.lot)
+    sender_party = Party(context.sender, "held")
+    if lot_state.told != "packs":
+        packs.count_in(context, body.lot, body.count, sender_party)
+    if lot_state.told != "never":
+        party = sender_party if lot_state.told == "packs" else Party(context.sender, "loose")
+        packs.add(context, body.lot, lot_state.made, body.count, party)
+    LOTS.put(context.state, msgspec.structs.replace(lot_state, made=lot_state.made + body.count), body.lot)
 
 
-def _all_parts(lots: list[bytes], context: OperationContext) -> list[bytes]:
+def _with_ingredient_lots(lots: list[bytes], context: OperationContext) -> list[bytes]:
     """Return these lots and all of their ingredient lots."""
-    found: dict[bytes, None] = {}
+    all_lots: dict[bytes, None] = {}
     for lot in lots:
-        known = _lot(lot, context)
-        found |= dict.fromkeys((lot, *known.made_of))
-    if len(found) > MADE_OF_MAX:
-        raise TOLD_OTHERWISE(f"it is made of {len(found)} lots; the limit is {MADE_OF_MAX}")
-    return list(found)
+        lot_state = _require_lot(lot, context)
+        all_lots |= dict.fromkeys((lot, *lot_state.made_of))
+    if len(all_lots) > MADE_OF_MAX:
+        raise TOLD_OTHERWISE(f"the lot is made of {len(all_lots)} lots; the limit is {MADE_OF_MAX}")
+    return list(all_lots)
 
 
 def _describe(body: Describe, context: OperationContext) -> None:
     _require_institution(context.sender, context)
     if not context.time_ms < body.until_ms <= context.time_ms + LIFETIME_MS_MAX:
         raise BAD_PERIOD(f"until {body.until_ms} ms")
-    known = LIST_PAGES.get(context.state, body.page)
-    if known is not None and known.maker != context.sender:
+    existing_page = LIST_PAGES.get(context.state, body.page)
+    if existing_page is not None and existing_page.maker != context.sender:
         raise SHIPMENT_TAKEN(body.page.hex())
     LIST_PAGES.put(context.state, Page(context.sender, body.key, body.until_ms, body.text), body.page)
 
@@ -558,13 +565,13 @@ def _send(body: Send, context: OperationContext) -> None:
     if body.to == context.sender:
         raise NOT_AN_INSTITUTION("goods must be shipped to a different institution")
     until_ms = context.time_ms + IN_TRANSIT_MS
-    for one in body.goods:
-        until_ms = max(until_ms, _lot(one.lot, context).until_ms)
+    for goods in body.goods:
+        until_ms = max(until_ms, _require_lot(goods.lot, context).until_ms)
         if not body.back:
-            _require_sellable(one.lot, context)
-    mine, sent = Party(context.sender, "held"), Party(body.shipment, "sent")
-    _give(body.goods, mine, sent, context)
-    count = sum(one.count for one in body.goods)
+            _require_sellable(goods.lot, context)
+    sender_party, shipment_party = Party(context.sender, "held"), Party(body.shipment, "sent")
+    _move_goods(body.goods, sender_party, shipment_party, context)
+    count = sum(goods.count for goods in body.goods)
     shipment = Shipment(context.sender, body.to, body.back, count, until_ms, body.text)
     SHIPMENTS.put(context.state, shipment, body.shipment)
     SENT.emit(context, [body.to, context.sender], Moved(body.shipment, count))
@@ -574,194 +581,212 @@ def _receive(body: Receive, context: OperationContext) -> None:
     shipment = SHIPMENTS.get(context.state, body.shipment)
     if shipment is None or shipment.to != context.sender:
         raise NOT_IN_SHIPMENT(body.shipment.hex())
-    _take(body, shipment, RECEIVED, context)
+    _take_from_shipment(body, shipment, RECEIVED, context)
 
 
 def _call_off(body: CallOff, context: OperationContext) -> None:
     shipment = SHIPMENTS.get(context.state, body.shipment)
     if shipment is None or shipment.sender != context.sender:
         raise NOT_IN_SHIPMENT(body.shipment.hex())
-    _take(body, shipment, CALLED_OFF, context)
+    _take_from_shipment(body, shipment, CALLED_OFF, context)
 
 
-def _take(body: Receive | CallOff, shipment: Shipment, told: EventKind, context: OperationContext) -> None:
+def _take_from_shipment(
+    body: Receive | CallOff, shipment: Shipment, event_kind: EventKind, context: OperationContext
+) -> None:
     """Move goods from a shipment to the sender of the transaction."""
-    _give(body.goods, Party(body.shipment, "sent"), Party(context.sender, "held"), context, NOT_IN_SHIPMENT)
-    count = sum(one.count for one in body.goods)
+    _move_goods(
+        body.goods, Party(body.shipment, "sent"), Party(context.sender, "held"), context, NOT_IN_SHIPMENT
+    )
+    count = sum(goods.count for goods in body.goods)
     if count < shipment.left:
-        rest = msgspec.structs.replace(shipment, left=shipment.left - count)
-        SHIPMENTS.put(context.state, rest, body.shipment)
+        updated_shipment = msgspec.structs.replace(shipment, left=shipment.left - count)
+        SHIPMENTS.put(context.state, updated_shipment, body.shipment)
     else:
         context.state.delete(SHIPMENTS.key(body.shipment))
-    told.emit(context, [shipment.sender, shipment.to], Moved(body.shipment, count))
+    event_kind.emit(context, [shipment.sender, shipment.to], Moved(body.shipment, count))
 
 
 def _sell(body: Sell, context: OperationContext) -> None:
     _require_institution(context.sender, context)
-    sold = Party(context.sender, "sold", context.time_ms // DAY_MS)
-    for one in body.goods:
-        _require_sellable(one.lot, context)
-        _change(one, Party(context.sender, "held"), sold, context)
+    sold_party = Party(context.sender, "sold", context.time_ms // DAY_MS)
+    for goods in body.goods:
+        _require_sellable(goods.lot, context)
+        _move_lot_goods(goods, Party(context.sender, "held"), sold_party, context)
 
 
 def _reverse(body: Reverse, context: OperationContext) -> None:
     today = context.time_ms // DAY_MS
 
-    def may(party: Party) -> None:
+    def require_reversible(party: Party) -> None:
         _require_party(party, Party(context.sender, "sold"))
         if today > party.day + REVERSED_WITHIN_DAYS:
-            raise REVERSED_TOO_LATE(f"on day {party.day}, and this is {today}")
+            raise REVERSED_TOO_LATE(f"the last sale was on day {party.day}, and today is day {today}")
 
-    for one in body.goods:
-        _require_sellable(one.lot, context)
-        _change(one, Party(context.sender, "sold"), Party(context.sender, "held"), context, may)
+    for goods in body.goods:
+        _require_sellable(goods.lot, context)
+        _move_lot_goods(
+            goods, Party(context.sender, "sold"), Party(context.sender, "held"), context, require_reversible
+        )
 
 
 def _remove(body: Remove, context: OperationContext) -> None:
-    _give(body.goods, Party(context.sender, "held"), Party(context.sender, body.why), context)
+    _move_goods(body.goods, Party(context.sender, "held"), Party(context.sender, body.why), context)
 
 
 def _stop(body: Stop, context: OperationContext) -> None:
-    _give(body.goods, Party(context.sender, "held"), Party(context.sender, body.why), context)
+    _move_goods(body.goods, Party(context.sender, "held"), Party(context.sender, body.why), context)
 
 
 def _resume(body: Resume, context: OperationContext) -> None:
-    _give(body.goods, Party(context.sender, body.why), Party(context.sender, "held"), context)
+    _move_goods(body.goods, Party(context.sender, body.why), Party(context.sender, "held"), context)
 
 
 def _recall(body: Recall, context: OperationContext) -> None:
-    lot = _lot(body.lot, context)
+    lot = _require_lot(body.lot, context)
     if lot.maker != context.sender and not identity.has_role(context.state, context.sender, identity.ISSUER):
         raise NOT_THE_MAKER(lot.maker.hex())
     if lot.recalled is not None:
         raise RECALLED(f"since {lot.recalled.since_ms} ms")
     key = month_key(context.time_ms)
-    known = RECALLS.get(context.state, key)
-    lots = [] if known is None else known.lots
+    month_recalls = RECALLS.get(context.state, key)
+    lots = [] if month_recalls is None else month_recalls.lots
     is_nearly_full = len(lots) >= RECALLS_OF_MAKERS_MAX
     if len(lots) >= RECALLS_MAX or (
         is_nearly_full and not identity.has_role(context.state, context.sender, identity.ISSUER)
     ):
         raise TOO_MANY_RECALLS(f"there are {len(lots)}")
     RECALLS.put(context.state, Recalls([*lots, body.lot]), key)
-    recalled = Recalled(context.sender, context.time_ms, body.reach, body.notice)
-    LOTS.put(context.state, msgspec.structs.replace(lot, recalled=recalled), body.lot)
-    told = dict.fromkeys((lot.maker, context.sender, body.lot))
-    RECALL_CHANGED.emit(context, list(told), RecallChanged(body.lot, context.time_ms))
+    recall = Recalled(context.sender, context.time_ms, body.reach, body.notice)
+    LOTS.put(context.state, msgspec.structs.replace(lot, recalled=recall), body.lot)
+    event_subjects = dict.fromkeys((lot.maker, context.sender, body.lot))
+    RECALL_CHANGED.emit(context, list(event_subjects), RecallChanged(body.lot, context.time_ms))
 
 
 def _lift(body: Lift, context: OperationContext) -> None:
-    lot = _lot(body.lot, context)
+    lot = _require_lot(body.lot, context)
     if lot.recalled is None:
         raise NOT_RECALLED(body.lot.hex())
     if lot.recalled.by != context.sender:
         raise NOT_THE_MAKER(lot.recalled.by.hex())
     key = month_key(lot.recalled.since_ms)
-    known = RECALLS.get(context.state, key)
-    RECALLS.put(context.state, Recalls([one for one in known.lots if one != body.lot] if known else []), key)
+    month_recalls = RECALLS.get(context.state, key)
+    RECALLS.put(
+        context.state,
+        Recalls([lot_id for lot_id in month_recalls.lots if lot_id != body.lot] if month_recalls else []),
+        key,
+    )
     LOTS.put(context.state, msgspec.structs.replace(lot, recalled=None), body.lot)
-    told = dict.fromkeys((lot.maker, context.sender, body.lot))
-    RECALL_CHANGED.emit(context, list(told), RecallChanged(body.lot, None))
+    event_subjects = dict.fromkeys((lot.maker, context.sender, body.lot))
+    RECALL_CHANGED.emit(context, list(event_subjects), RecallChanged(body.lot, None))
 
 
 def _answer(body: Answer, context: OperationContext) -> None:
     _require_institution(context.sender, context)
-    lot = _lot(body.lot, context)
+    lot = _require_lot(body.lot, context)
     if recall_of(context.state, body.lot, lot) is None:
         raise NOT_RECALLED(body.lot.hex())
     if lot.cleared == lot.made:
         raise UNKNOWN(body.lot.hex())
     if body.aside + body.heard > lot.made:
         raise MORE_THAN_THERE(f"the lot has {lot.made}")
-    said = packs.Answered(context.sender, body.aside, body.heard, context.time_ms)
-    packs.answer(context, body.lot, said)
+    response = packs.Answered(context.sender, body.aside, body.heard, context.time_ms)
+    packs.answer(context, body.lot, response)
 
 
 def _clear(body: Clear, context: OperationContext) -> None:
-    state, done = context.state, False
-    for slot, named in ((LIST_PAGES, body.pages), (SHIPMENTS, body.shipments)):
-        for one in named:
-            ended = slot.get(state, one)
-            if ended is not None and context.time_ms >= ended.until_ms:
-                state.delete(slot.key(one))
-                done = True
+    state, has_cleared = context.state, False
+    for slot, identifiers in ((LIST_PAGES, body.pages), (SHIPMENTS, body.shipments)):
+        for identifier in identifiers:
+            stored_entry = slot.get(state, identifier)
+            if stored_entry is not None and context.time_ms >= stored_entry.until_ms:
+                state.delete(slot.key(identifier))
+                has_cleared = True
     for lot in body.lots:
-        known = LOTS.get(state, lot)
-        if known is not None and is_to_clear(known, context.time_ms):
-            _drop(lot, known, context)
-            done = True
-    if not done:
+        lot_state = LOTS.get(state, lot)
+        if lot_state is not None and is_to_clear(lot_state, context.time_ms):
+            _delete_lot_chunks(lot, lot_state, context)
+            has_cleared = True
+    if not has_cleared:
         raise NOTHING_TO_CLEAR()
 
 
-def _drop(lot: bytes, known: Lot, context: OperationContext) -> None:
-    """Delete a lot's next chunks. After the last one, delete the lot too unless it is recalled."""
-    chunks = 0 if known.told == "never" else -(-known.made // CHUNK_PACKS)
-    first = known.cleared // CHUNK_PACKS
-    end = min(first + CLEARED_CHUNKS, chunks)
-    for number in range(first, end):
+def _delete_lot_chunks(lot: bytes, lot_state: Lot, context: OperationContext) -> None:
+    """Delete the next batch of an expired lot's pack chunks. After the last, delete the lot unless it is recalled."""
+    chunk_count = 0 if lot_state.told == "never" else -(-lot_state.made // CHUNK_PACKS)
+    first_chunk = lot_state.cleared // CHUNK_PACKS
+    end_chunk = min(first_chunk + CLEARED_CHUNKS, chunk_count)
+    for chunk_number in range(first_chunk, end_chunk):
         context.charge(packs.CHUNK_WEIGHT // 4)
-        context.state.delete(packs.CHUNKS.key(lot, number.to_bytes(4, "big")))
-    if end < chunks:
-        LOTS.put(context.state, msgspec.structs.replace(known, cleared=end * CHUNK_PACKS), lot)
+        context.state.delete(packs.CHUNKS.key(lot, chunk_number.to_bytes(4, "big")))
+    if end_chunk < chunk_count:
+        LOTS.put(context.state, msgspec.structs.replace(lot_state, cleared=end_chunk * CHUNK_PACKS), lot)
         return
     packs.drop_pages(context, lot)
-    if known.recalled is None:
+    if lot_state.recalled is None:
         context.state.delete(LOTS.key(lot))
     else:
-        LOTS.put(context.state, msgspec.structs.replace(known, cleared=known.made), lot)
+        LOTS.put(context.state, msgspec.structs.replace(lot_state, cleared=lot_state.made), lot)
 
 
 # --- internals --------------------------------------------------------------------------------------------------------
 
 
-def _give(
-    goods: list[Goods], whose: Party, to: Party, context: OperationContext, otherwise: Refusal | None = None
-) -> None:
-    """Move packs from `whose` to `to`. If any are elsewhere, raise `otherwise` or the specific error."""
-
-    def may(party: Party) -> None:
-        if otherwise is not None and (party.who, party.state) != (whose.who, whose.state):
-            raise otherwise(party.state)
-        _require_party(party, whose)
-
-    for one in goods:
-        _change(one, whose, to, context, may)
-
-
-def _change(
-    goods: Goods,
-    whose: Party,
-    to: Party,
+def _move_goods(
+    goods: list[Goods],
+    from_party: Party,
+    to_party: Party,
     context: OperationContext,
-    may: Callable[[Party], None] | None = None,
+    error_if_elsewhere: Refusal | None = None,
+) -> None:
+    """Move packs from `from_party` to `to_party`. If any are elsewhere, raise `error_if_elsewhere` or the specific error."""
+
+    def require_source(party: Party) -> None:
+        if error_if_elsewhere is not None and (party.who, party.state) != (from_party.who, from_party.state):
+            raise error_if_elsewhere(party.state)
+        _require_party(party, from_party)
+
+    for lot_goods in goods:
+        _move_lot_goods(lot_goods, from_party, to_party, context, require_source)
+
+
+def _move_lot_goods(
+    goods: Goods,
+    from_party: Party,
+    to_party: Party,
+    context: OperationContext,
+    check_party: Callable[[Party], None] | None = None,
 ) -> None:
     """Move some packs of a lot between parties, according to the lot's tracking mode."""
-    lot = _lot(goods.lot, context)
-    is_told = lot.told == "packs" or (lot.told == "sales" and "sold" in (whose.state, to.state))
-    if sum(span.count for span in goods.places) != (goods.count if is_told else 0):
+    lot = _require_lot(goods.lot, context)
+    lists_packs = lot.told == "packs" or (
+        lot.told == "sales" and "sold" in (from_party.state, to_party.state)
+    )
+    if sum(span.count for span in goods.places) != (goods.count if lists_packs else 0):
         raise TOLD_OTHERWISE(f"{goods.count} packs of a lot whose tracking mode is: {lot.told}")
 
     def require(party: Party) -> None:
-        _require_party(party, whose)
+        _require_party(party, from_party)
 
-    may = may or require
+    check_party = check_party or require
     if lot.told == "packs":
-        packs.move(context, goods.lot, goods.places, may, to)
+        packs.move(context, goods.lot, goods.places, check_party, to_party)
         return
-    packs.count_out(context, goods.lot, goods.count, whose, may)
-    packs.count_in(context, goods.lot, goods.count, to)
-    if is_told:
-        loose = Party(lot.maker, "loose")
-        if to.state == "sold":
-            packs.move(context, goods.lot, goods.places, lambda one: _require_party(one, loose), to)
+    packs.count_out(context, goods.lot, goods.count, from_party, check_party)
+    packs.count_in(context, goods.lot, goods.count, to_party)
+    if lists_packs:
+        loose_party = Party(lot.maker, "loose")
+        if to_party.state == "sold":
+            packs.move(
+                context, goods.lot, goods.places, lambda party: _require_party(party, loose_party), to_party
+            )
         else:
-            packs.move(context, goods.lot, goods.places, may, loose)
+            packs.move(context, goods.lot, goods.places, check_party, loose_party)
 
 
-def _require_party(party: Party, whose: Party) -> None:
+def _require_party(party: Party, expected_party: Party) -> None:
     """Check that a pack has the expected holder and status, and raise the error for its actual status if not."""
-    if (party.who, party.state) == (whose.who, whose.state):
+    if (party.who, party.state) == (expected_party.who, expected_party.state):
         return
     match party.state:
         case "held":
@@ -782,26 +807,26 @@ def _require_party(party: Party, whose: Party) -> None:
 
 def _require_sellable(lot: bytes, context: OperationContext) -> None:
     """Check that a lot can be sold. Raises RECALLED, EXPIRED, UNKNOWN."""
-    known = _lot(lot, context)
-    recalled = recall_of(context.state, lot, known)
-    if recalled is not None:
-        raise RECALLED(recalled.hex())
-    if context.time_ms >= known.until_ms:
-        raise EXPIRED(f"it ended at {known.until_ms} ms")
+    lot_state = _require_lot(lot, context)
+    recalled_lot = recall_of(context.state, lot, lot_state)
+    if recalled_lot is not None:
+        raise RECALLED(recalled_lot.hex())
+    if context.time_ms >= lot_state.until_ms:
+        raise EXPIRED(f"the lot expired at {lot_state.until_ms} ms")
 
 
-def _lot(lot: bytes, context: OperationContext) -> Lot:
-    known = LOTS.get(context.state, lot)
-    if known is None:
+def _require_lot(lot: bytes, context: OperationContext) -> Lot:
+    lot_state = LOTS.get(context.state, lot)
+    if lot_state is None:
         raise UNKNOWN(lot.hex())
-    return known
+    return lot_state
 
 
-def _require_institution(who: bytes, context: OperationContext) -> None:
-    known = identity.IDENTITIES.get(context.state, who)
-    is_institution = known is not None and known.kind == identity.INSTITUTION
-    if not is_institution or identity.standing(context.state, who) is not None:
-        raise NOT_AN_INSTITUTION(who.hex())
+def _require_institution(identity_id: bytes, context: OperationContext) -> None:
+    identity_state = identity.IDENTITIES.get(context.state, identity_id)
+    is_institution = identity_state is not None and identity_state.kind == identity.INSTITUTION
+    if not is_institution or identity.standing(context.state, identity_id) is not None:
+        raise NOT_AN_INSTITUTION(identity_id.hex())
 
 
 CONTRACT: Final = Contract(

@@ -116,110 +116,120 @@ CHUNKS: Final = application_slot("supply", "chunks", (ID_BYTES, 4), Chunk, 9_600
 COUNTS: Final = application_slot("supply", "counts", (ID_BYTES, 1), Counts, 12_288)
 ANSWERS: Final = application_slot("supply", "answers", (ID_BYTES, 1), Answers, 12_288)
 
-May = Callable[[Party], None]
+PartyCheck = Callable[[Party], None]
 """A check that raises Refused if packs may not be taken from this party."""
 
 
-def parties(state: StateReader, lot: bytes, number: int) -> list[Party]:
+def parties(state: StateReader, lot: bytes, chunk_number: int) -> list[Party]:
     """Return the party of each pack in a chunk in order, or an empty list if there is no such chunk."""
-    named, codes = _read(state, lot, number)
-    return [named[code] for code in codes]
+    chunk_parties, party_indexes = _read_chunk(state, lot, chunk_number)
+    return [chunk_parties[party_index] for party_index in party_indexes]
 
 
-def party_of(state: StateReader, lot: bytes, place: int) -> Party | None:
+def party_of(state: StateReader, lot: bytes, pack_number: int) -> Party | None:
     """Return a pack's holder and status, or None if the lot has no such pack."""
-    number, at = divmod(place, CHUNK_PACKS)
-    named, codes = _read(state, lot, number)
-    return named[codes[at]] if at < len(codes) else None
+    chunk_number, offset = divmod(pack_number, CHUNK_PACKS)
+    chunk_parties, party_indexes = _read_chunk(state, lot, chunk_number)
+    return chunk_parties[party_indexes[offset]] if offset < len(party_indexes) else None
 
 
 def holdings(state: StateReader, lot: bytes, page: int) -> list[Holding]:
     """Return the holdings on one page of a lot's counts."""
-    found = COUNTS.get(state, lot, bytes((page,)))
-    return [] if found is None else found.holdings
+    counts_page = COUNTS.get(state, lot, bytes((page,)))
+    return [] if counts_page is None else counts_page.holdings
 
 
-def add(context: OperationContext, lot: bytes, first: int, count: int, party: Party) -> None:
+def add(context: OperationContext, lot: bytes, first_pack: int, count: int, party: Party) -> None:
     """Append new packs to a lot."""
     while count:
-        number, at = divmod(first, CHUNK_PACKS)
-        here = min(count, CHUNK_PACKS - at)
-        named, codes = _read(context.state, lot, number)
-        codes += bytes((_code(named, party),)) * here
-        _keep(context, lot, number, named, codes)
-        first, count = first + here, count - here
+        chunk_number, offset = divmod(first_pack, CHUNK_PACKS)
+        added_count = min(count, CHUNK_PACKS - offset)
+        chunk_parties, party_indexes = _read_chunk(context.state, lot, chunk_number)
+        party_indexes += bytes((_party_index(chunk_parties, party),)) * added_count
+        _store_chunk(context, lot, chunk_number, chunk_parties, party_indexes)
+        first_pack, count = first_pack + added_count, count - added_count
 
 
-def move(context: OperationContext, lot: bytes, spans: Sequence[Span], may: May, to: Party) -> None:
-    """Assign packs to a party, after checking each current party with `may`. Raises UNKNOWN_PACK."""
+def move(
+    context: OperationContext, lot: bytes, spans: Sequence[Span], check_party: PartyCheck, to_party: Party
+) -> None:
+    """Assign packs to a party, after checking each current party with `check_party`. Raises UNKNOWN_PACK."""
     chunks: dict[int, tuple[list[Party], bytearray]] = {}
-    after = 0
+    span_end = 0
     for span in spans:
-        if span.first < after:
+        if span.first < span_end:
             raise UNKNOWN_PACK("packs must be listed in ascending order, once each")
-        after = span.first + span.count
-        place = span.first
-        while place < after:
-            number, at = divmod(place, CHUNK_PACKS)
-            if number not in chunks:
-                chunks[number] = _read(context.state, lot, number)
-                _charge(context, chunks[number][0])
-            named, codes = chunks[number]
-            end = min(CHUNK_PACKS, at + after - place)
-            if end > len(codes):
-                raise UNKNOWN_PACK(f"there is no pack {number * CHUNK_PACKS + len(codes)}")
-            for code in dict.fromkeys(codes[at:end]):
-                may(named[code])
-            codes[at:end] = bytes((_code(named, to),)) * (end - at)
-            place += end - at
-    for number, (named, codes) in chunks.items():
-        _keep(context, lot, number, named, codes)
+        span_end = span.first + span.count
+        pack_number = span.first
+        while pack_number < span_end:
+            chunk_number, offset = divmod(pack_number, CHUNK_PACKS)
+            if chunk_number not in chunks:
+                chunks[chunk_number] = _read_chunk(context.state, lot, chunk_number)
+                _charge(context, chunks[chunk_number][0])
+            chunk_parties, party_indexes = chunks[chunk_number]
+            end = min(CHUNK_PACKS, offset + span_end - pack_number)
+            if end > len(party_indexes):
+                raise UNKNOWN_PACK(f"there is no pack {chunk_number * CHUNK_PACKS + len(party_indexes)}")
+            for party_index in dict.fromkeys(party_indexes[offset:end]):
+                check_party(chunk_parties[party_index])
+            party_indexes[offset:end] = bytes((_party_index(chunk_parties, to_party),)) * (end - offset)
+            pack_number += end - offset
+    for chunk_number, (chunk_parties, party_indexes) in chunks.items():
+        _store_chunk(context, lot, chunk_number, chunk_parties, party_indexes)
 
 
 def count_in(context: OperationContext, lot: bytes, count: int, party: Party) -> None:
     """Add packs to a party's count. Raises TOO_MANY_HOLDERS."""
     page = party.who[0] % PAGES
-    known = holdings(context.state, lot, page)
-    _charge(context, known)
-    had = sum(one.count for one in known if _same(one.party, party))
-    others = [one for one in known if not _same(one.party, party)]
-    if len(others) >= PAGE_HOLDINGS_MAX:
+    page_holdings = holdings(context.state, lot, page)
+    _charge(context, page_holdings)
+    previous_count = sum(holding.count for holding in page_holdings if _is_same_party(holding.party, party))
+    other_holdings = [holding for holding in page_holdings if not _is_same_party(holding.party, party)]
+    if len(other_holdings) >= PAGE_HOLDINGS_MAX:
         raise TOO_MANY_HOLDERS(lot.hex())
-    COUNTS.put(context.state, Counts([*others, Holding(party, had + count)]), lot, bytes((page,)))
+    COUNTS.put(
+        context.state, Counts([*other_holdings, Holding(party, previous_count + count)]), lot, bytes((page,))
+    )
 
 
-def count_out(context: OperationContext, lot: bytes, count: int, party: Party, may: May) -> None:
-    """Subtract packs from a party's count, after checking the party with `may`. Raises MORE_THAN_THERE."""
+def count_out(
+    context: OperationContext, lot: bytes, count: int, party: Party, check_party: PartyCheck
+) -> None:
+    """Subtract packs from a party's count, after checking the party with `check_party`. Raises MORE_THAN_THERE."""
     page = party.who[0] % PAGES
-    known = holdings(context.state, lot, page)
-    _charge(context, known)
-    found = next((one for one in known if _same(one.party, party)), None)
-    if found is None or found.count < count:
-        raise MORE_THAN_THERE(f"{count} of {0 if found is None else found.count}")
-    may(found.party)
-    left = [Holding(found.party, found.count - count)] if found.count > count else []
-    rest = [one for one in known if one is not found] + left
-    if rest:
-        COUNTS.put(context.state, Counts(rest), lot, bytes((page,)))
+    page_holdings = holdings(context.state, lot, page)
+    _charge(context, page_holdings)
+    own_holding = next((holding for holding in page_holdings if _is_same_party(holding.party, party)), None)
+    if own_holding is None or own_holding.count < count:
+        raise MORE_THAN_THERE(f"{count} of {0 if own_holding is None else own_holding.count}")
+    check_party(own_holding.party)
+    reduced_holdings = (
+        [Holding(own_holding.party, own_holding.count - count)] if own_holding.count > count else []
+    )
+    new_holdings = [holding for holding in page_holdings if holding is not own_holding] + reduced_holdings
+    if new_holdings:
+        COUNTS.put(context.state, Counts(new_holdings), lot, bytes((page,)))
     else:
         context.state.delete(COUNTS.key(lot, bytes((page,))))
 
 
 def answers(state: StateReader, lot: bytes, page: int) -> list[Answered]:
     """Return one page of the responses to a lot's recall."""
-    found = ANSWERS.get(state, lot, bytes((page,)))
-    return [] if found is None else found.answers
+    answers_page = ANSWERS.get(state, lot, bytes((page,)))
+    return [] if answers_page is None else answers_page.answers
 
 
-def answer(context: OperationContext, lot: bytes, said: Answered) -> None:
+def answer(context: OperationContext, lot: bytes, response: Answered) -> None:
     """Store an institution's response to a recall, replacing its previous one. Raises TOO_MANY_HOLDERS."""
-    page = said.who[0] % PAGES
-    known = answers(context.state, lot, page)
-    _charge(context, known)
-    others = [one for one in known if one.who != said.who]
-    if len(others) >= PAGE_HOLDINGS_MAX:
+    page = response.who[0] % PAGES
+    page_responses = answers(context.state, lot, page)
+    _charge(context, page_responses)
+    other_responses = [
+        stored_response for stored_response in page_responses if stored_response.who != response.who
+    ]
+    if len(other_responses) >= PAGE_HOLDINGS_MAX:
         raise TOO_MANY_HOLDERS(lot.hex())
-    ANSWERS.put(context.state, Answers([*others, said]), lot, bytes((page,)))
+    ANSWERS.put(context.state, Answers([*other_responses, response]), lot, bytes((page,)))
 
 
 def drop_pages(context: OperationContext, lot: bytes) -> None:
@@ -230,45 +240,51 @@ def drop_pages(context: OperationContext, lot: bytes) -> None:
         context.state.delete(ANSWERS.key(lot, bytes((page,))))
 
 
-def _same(one: Party, other: Party) -> bool:
-    return (one.who, one.state) == (other.who, other.state)
+def _is_same_party(party: Party, other_party: Party) -> bool:
+    return (party.who, party.state) == (other_party.who, other_party.state)
 
 
-def _read(state: StateReader, lot: bytes, number: int) -> tuple[list[Party], bytearray]:
+def _read_chunk(state: StateReader, lot: bytes, chunk_number: int) -> tuple[list[Party], bytearray]:
     """Return a chunk's parties and the decoded party index of each pack."""
-    found = CHUNKS.get(state, lot, number.to_bytes(4, "big"))
-    if found is None:
+    chunk = CHUNKS.get(state, lot, chunk_number.to_bytes(4, "big"))
+    if chunk is None:
         return [], bytearray()
-    codes = bytearray(found.packs)
-    if len(codes) < found.count:
-        pairs = zip(found.packs[::2], found.packs[1::2], strict=True)
-        codes = bytearray().join(bytes((code,)) * count for code, count in pairs)
-    return list(found.parties), codes
+    party_indexes = bytearray(chunk.packs)
+    if len(party_indexes) < chunk.count:
+        runs = zip(chunk.packs[::2], chunk.packs[1::2], strict=True)
+        party_indexes = bytearray().join(bytes((party_index,)) * count for party_index, count in runs)
+    return list(chunk.parties), party_indexes
 
 
-def _charge(context: OperationContext, standing: Sequence[object]) -> None:
+def _charge(context: OperationContext, parties: Sequence[object]) -> None:
     """Charge the execution cost of a state entry with these parties."""
-    context.charge(CHUNK_WEIGHT + PARTY_WEIGHT * len(standing))
+    context.charge(CHUNK_WEIGHT + PARTY_WEIGHT * len(parties))
 
 
-def _code(named: list[Party], party: Party) -> int:
+def _party_index(chunk_parties: list[Party], party: Party) -> int:
     """Return a party's index in the list, adding it if needed. A seller appears once, with its last day of sale."""
-    for code, known in enumerate(named):
-        if _same(known, party):
-            named[code] = party
-            return code
-    named.append(party)
-    return len(named) - 1
+    for index, listed_party in enumerate(chunk_parties):
+        if _is_same_party(listed_party, party):
+            chunk_parties[index] = party
+            return index
+    chunk_parties.append(party)
+    return len(chunk_parties) - 1
 
 
-def _keep(context: OperationContext, lot: bytes, number: int, named: list[Party], codes: bytearray) -> None:
+def _store_chunk(
+    context: OperationContext,
+    lot: bytes,
+    chunk_number: int,
+    chunk_parties: list[Party],
+    party_indexes: bytearray,
+) -> None:
     """Store a chunk, dropping unused parties and ordering the rest by their first pack."""
-    used = list(dict.fromkeys(codes))
+    used_indexes = list(dict.fromkeys(party_indexes))
     table = bytearray(range(256))
-    for code, before in enumerate(used):
-        table[before] = code
-    packs = bytes(codes.translate(table))
-    runs = b"".join(bytes((code, len(list(same)))) for code, same in groupby(packs))
-    short = min(packs, runs, key=len)
-    chunk = Chunk([named[one] for one in used], len(packs), short)
-    CHUNKS.put(context.state, chunk, lot, number.to_bytes(4, "big"))
+    for new_index, old_index in enumerate(used_indexes):
+        table[old_index] = new_index
+    packs = bytes(party_indexes.translate(table))
+    runs = b"".join(bytes((new_index, len(list(run)))) for new_index, run in groupby(packs))
+    shortest_encoding = min(packs, runs, key=len)
+    chunk = Chunk([chunk_parties[old_index] for old_index in used_indexes], len(packs), shortest_encoding)
+    CHUNKS.put(context.state, chunk, lot, chunk_number.to_bytes(4, "big"))

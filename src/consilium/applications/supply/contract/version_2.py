@@ -21,7 +21,7 @@ CONTRACT: Final = replace(
     contract.CONTRACT,
     version=2,
     operations=tuple(
-        replace(one, handler=_make) if one.name == "supply.make" else one
-        for one in contract.CONTRACT.operations
+        replace(operation, handler=_make) if operation.name == "supply.make" else operation
+        for operation in contract.CONTRACT.operations
     ),
 )

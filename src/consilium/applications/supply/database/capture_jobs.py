@@ -1,4 +1,4 @@
-"""The reports of captures over HTTP. All functions block."""
+"""Store and read the reports of EPCIS capture jobs that were submitted over HTTP. All functions block."""
 
 from __future__ import annotations
 

@@ -36,7 +36,7 @@ _TIMES: Final = {"eventTime": _LOG.event_ms, "recordTime": _LOG.recorded_ms}
 
 
 class Position(NamedTuple):
-    """The place of an event in a query's order."""
+    """The position of an event in a query's sort order, from which a later page continues."""
 
     sort_value: int
     sequence: int
@@ -51,14 +51,18 @@ class Page(NamedTuple):
 
 def export(transaction: DatabaseTransaction, since_ms: int | None, until_ms: int | None) -> EpcisExport:
     """Return the events of a period as an EPCIS document, in the order in which they were recorded."""
-    conditions = _settled(transaction)
+    conditions = _exclude_pending(transaction)
     conditions += [] if since_ms is None else [_LOG.event_ms >= since_ms]
     conditions += [] if until_ms is None else [_LOG.event_ms < until_ms]
-    events = [_exported(one) for _, one in _scan(transaction, conditions)]
-    count = sa.select(sa.func.count())
-    recorded = transaction.execute(count.select_from(EVENTS.table)).scalar_one()
-    logged = transaction.execute(count.where(_LOG.is_own, sa.not_(_LOG.is_declaration))).scalar_one()
-    return EpcisExport(encode(epcis_writer.document(events, wall_ms())), len(events), recorded - logged)
+    events = [_exported(logged_event) for _, logged_event in _scan(transaction, conditions)]
+    count_query = sa.select(sa.func.count())
+    recorded_count = transaction.execute(count_query.select_from(EVENTS.table)).scalar_one()
+    logged_count = transaction.execute(
+        count_query.where(_LOG.is_own, sa.not_(_LOG.is_declaration))
+    ).scalar_one()
+    return EpcisExport(
+        encode(epcis_writer.document(events, wall_ms())), len(events), recorded_count - logged_count
+    )
 
 
 def search(database: Database, query: EventQuery, after: Position | None, count: int) -> Page:
@@ -67,35 +71,49 @@ def search(database: Database, query: EventQuery, after: Position | None, count:
         update_index(database)
     conditions = [compare(_TIMES[name], bound) for name, compare, bound in query.times]
     for terms in query.terms:
-        having = EVENT_TERMS.c.term.in_([_term(database, *one) for one in terms])
-        conditions.append(_LOG.sequence.in_(sa.select(EVENT_TERMS.c.sequence).where(having)))
+        has_term = EVENT_TERMS.c.term.in_([_term(database, *field_and_value) for field_and_value in terms])
+        conditions.append(_LOG.sequence.in_(sa.select(EVENT_TERMS.c.sequence).where(has_term)))
     events: list[ExportedEvent] = []
-    size = 0
+    page_bytes = 0
     with database.read() as transaction:
-        conditions += _settled(transaction)
+        conditions += _exclude_pending(transaction)
         rows = _scan(transaction, conditions, query.order_by, query.is_descending, after)
-        for scanned, (position, logged) in enumerate(rows):
-            event = _exported(logged)
-            matches = query.matches(event.fields)
-            if scanned == SCANNED_EVENTS_MAX or (matches and (len(events) == count or size > PAGE_BYTES_MAX)):
+        for scanned_count, (position, logged_event) in enumerate(rows):
+            event = _exported(logged_event)
+            is_match = query.matches(event.fields)
+            if scanned_count == SCANNED_EVENTS_MAX or (
+                is_match and (len(events) == count or page_bytes > PAGE_BYTES_MAX)
+            ):
                 return Page(events, after)
-            if matches:
+            if is_match:
                 events.append(event)
-                size += len(logged.body)
+                page_bytes += len(logged_event.body)
             after = position
     return Page(events, None)
 
 
-def stored(store: Inventory, event: Event, is_declaration: bool) -> ExportedEvent:
-    """Return a recorded event or its error declaration from the log, which may have it under an earlier id or hash."""
+def read_logged_event(store: Inventory, event: Event, is_declaration: bool) -> ExportedEvent:
+    """Return the logged form of a recorded event or its error declaration.
+
+    The log may store the event under an earlier id or a legacy hash, so those are tried too.
+    """
     record = (
         store.events.get(event.id) or (event.legacy_hash and store.events.get(event.legacy_hash)) or event
     )
-    logged = store.event_log.get(record.id, record.hash, is_declaration)
-    same_content = (
-        one for digest in (event.hash, event.legacy_hash) for one in store.event_log.where(hash=digest)
+    logged_event = store.event_log.get(record.id, record.hash, is_declaration)
+    same_hash_events = (
+        event_with_hash
+        for digest in (event.hash, event.legacy_hash)
+        for event_with_hash in store.event_log.where(hash=digest)
     )
-    return _exported(logged or next(one for one in same_content if one.is_declaration == is_declaration))
+    return _exported(
+        logged_event
+        or next(
+            event_with_hash
+            for event_with_hash in same_hash_events
+            if event_with_hash.is_declaration == is_declaration
+        )
+    )
 
 
 def values(database: Database, field: str, after: bytes, count: int) -> tuple[list[str], bytes | None]:
@@ -105,35 +123,37 @@ def values(database: Database, field: str, after: bytes, count: int) -> tuple[li
     query = EVENT_VALUES.select().where(columns.field == field, columns.term > after).order_by(columns.term)
     with database.read() as transaction:
         rows = transaction.execute(query.limit(count + 1)).all()
-        found = [transaction.unpack(row.value, str) for row in rows[:count]]
-    return found, rows[count - 1].term if len(rows) > count else None
+        field_values = [transaction.unpack(row.value, str) for row in rows[:count]]
+    return field_values, rows[count - 1].term if len(rows) > count else None
 
 
 def update_index(database: Database) -> None:
     """Index the events that were logged since the last call. Concurrent calls write the same rows."""
     while True:  # Each round indexes one batch.
         with database.read() as transaction:
-            terms, listed = _next_batch(transaction)
-        if not terms:
+            term_rows, value_rows = _next_batch(transaction)
+        if not term_rows:
             return
         with database.write() as transaction:
-            transaction.insert_new(EVENT_TERMS, terms)
-            transaction.insert_new(EVENT_VALUES, listed)
+            transaction.insert_new(EVENT_TERMS, term_rows)
+            transaction.insert_new(EVENT_VALUES, value_rows)
 
 
 def _next_batch(transaction: DatabaseTransaction) -> tuple[list[dict[str, object]], list[dict[str, object]]]:
-    last = transaction.execute(sa.select(sa.func.max(EVENT_TERMS.c.sequence))).scalar() or 0
-    terms: list[dict[str, object]] = []
-    listed: dict[bytes, dict[str, object]] = {}
-    for _, logged in _scan(transaction, [_LOG.sequence > last, *_settled(transaction)]):
-        for field, value in event_fields.indexed(_exported(logged).fields):
+    last_sequence = transaction.execute(sa.select(sa.func.max(EVENT_TERMS.c.sequence))).scalar() or 0
+    term_rows: list[dict[str, object]] = []
+    value_rows: dict[bytes, dict[str, object]] = {}
+    for _, logged_event in _scan(
+        transaction, [_LOG.sequence > last_sequence, *_exclude_pending(transaction)]
+    ):
+        for field, value in event_fields.indexed_values(_exported(logged_event).fields):
             term = _term(transaction.database, field, event_fields.canonical(field, value))
-            terms.append({"term": term, "sequence": logged.sequence})
-            if field in event_fields.LISTED and term not in listed:
-                listed[term] = {"field": field, "term": term, "value": transaction.pack(None, value)}
-        if len(terms) >= BATCH_TERMS:
+            term_rows.append({"term": term, "sequence": logged_event.sequence})
+            if field in event_fields.LISTABLE_FIELDS and term not in value_rows:
+                value_rows[term] = {"field": field, "term": term, "value": transaction.pack(None, value)}
+        if len(term_rows) >= BATCH_TERMS:
             break
-    return terms, list(listed.values())
+    return term_rows, list(value_rows.values())
 
 
 def _scan(
@@ -143,36 +163,45 @@ def _scan(
     is_descending: bool = False,
     after: Position | None = None,
 ) -> Iterator[tuple[Position, LoggedEvent]]:
-    key = [_TIMES[order_by], _LOG.sequence] if order_by else [_LOG.sequence]
-    first = sa.select(key[0].label("sort_value"), _LOG.record).where(*conditions).limit(BATCH_EVENTS)
-    first = first.order_by(*(one.desc() if is_descending else one for one in key))
+    sort_columns = [_TIMES[order_by], _LOG.sequence] if order_by else [_LOG.sequence]
+    base_query = (
+        sa.select(sort_columns[0].label("sort_value"), _LOG.record).where(*conditions).limit(BATCH_EVENTS)
+    )
+    base_query = base_query.order_by(*(column.desc() if is_descending else column for column in sort_columns))
     while True:  # Each round reads one batch.
-        query = first
+        query = base_query
         if after is not None:
-            bound = sa.tuple_(*(sa.literal(one, sa.BigInteger) for one in after[-len(key) :]))
-            query = first.where(sa.tuple_(*key) < bound if is_descending else sa.tuple_(*key) > bound)
+            bound = sa.tuple_(
+                *(sa.literal(position_part, sa.BigInteger) for position_part in after[-len(sort_columns) :])
+            )
+            query = base_query.where(
+                sa.tuple_(*sort_columns) < bound if is_descending else sa.tuple_(*sort_columns) > bound
+            )
         rows = transaction.execute(query).all()
         for row in rows:
-            _, logged = EVENT_LOG.decoder.decode(transaction.decrypt(row.record))
-            after = Position(row.sort_value, logged.sequence)
-            yield after, logged
+            _, logged_event = EVENT_LOG.decoder.decode(transaction.decrypt(row.record))
+            after = Position(row.sort_value, logged_event.sequence)
+            yield after, logged_event
         if len(rows) < BATCH_EVENTS:
             return
 
 
-def _settled(transaction: DatabaseTransaction) -> list[sa.ColumnElement[bool]]:
+def _exclude_pending(transaction: DatabaseTransaction) -> list[sa.ColumnElement[bool]]:
     """Return the condition that excludes the events of the pending ledger transaction, if there is one."""
     query = sa.select(UNDO.c.records).where(UNDO.c.collection == EVENT_LOG.name).order_by(UNDO.c.revision)
     undo_record = transaction.execute(query.limit(1)).scalar()
     if undo_record is None:
         return []
-    inserted, _ = transaction.unpack(undo_record, list[list[msgspec.Raw]])
-    return [_LOG.sequence < min(EVENT_LOG.decoder.decode(one)[1].sequence for one in inserted)]
+    inserted_records, _ = transaction.unpack(undo_record, list[list[msgspec.Raw]])
+    return [
+        _LOG.sequence
+        < min(EVENT_LOG.decoder.decode(encoded_record)[1].sequence for encoded_record in inserted_records)
+    ]
 
 
-def _exported(logged: LoggedEvent) -> ExportedEvent:
-    added = {"eventID": logged.id, "recordTime": dates.format_instant(logged.recorded_ms)}
-    return ExportedEvent(decode(logged.body) | added, logged.labels)
+def _exported(logged_event: LoggedEvent) -> ExportedEvent:
+    added_fields = {"eventID": logged_event.id, "recordTime": dates.format_instant(logged_event.recorded_ms)}
+    return ExportedEvent(decode(logged_event.body) | added_fields, logged_event.labels)
 
 
 def _term(database: Database, field: str, value: str) -> bytes:

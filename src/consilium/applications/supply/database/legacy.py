@@ -54,38 +54,42 @@ def _load(store: Inventory, file: sqlite3.Connection) -> None:
             "the database already has an inventory, and two inventories cannot be merged; "
             "move the file out of the node's folder, and select it with --book"
         )
-    for gln, who in file.execute("SELECT gln, who FROM partners"):
+    for gln, institution in file.execute("SELECT gln, who FROM partners"):
         if gln:
-            queries.introduce(transaction, gln, who)
-        elif queries.claim(transaction, who) != who:
-            raise ANOTHERS_BOOK(f"it belongs to {who.hex()}")
+            queries.introduce(transaction, gln, institution)
+        elif queries.claim(transaction, institution) != institution:
+            raise ANOTHERS_BOOK(f"the inventory belongs to {institution.hex()}")
     revision = 1
-    for table, (name, record) in _TABLES.items():
+    for table, (name, record_type) in _TABLES.items():
         collection, cursor = (
             store.collections[name],
             file.execute(f"SELECT rowid, * FROM {table} ORDER BY rowid"),
         )
         while rows := cursor.fetchmany(ROWS_PER_STATEMENT):
             transaction.insert(
-                collection.collection.table, [collection.row_of(_numbered(row, record)) for row in rows]
+                collection.collection.table, [collection.row_of(_numbered(row, record_type)) for row in rows]
             )
             revision = max(revision, rows[-1][0])
-    for waiting in file.execute("SELECT id, raw FROM waiting"):
-        queries.save_pending(transaction, records.PendingTransaction(*waiting))
-        for table, (name, record) in _TABLES.items():
-            save_undo(transaction, revision, name, _undo_record(file, table, record))
+    for pending_row in file.execute("SELECT id, raw FROM waiting"):
+        queries.save_pending(transaction, records.PendingTransaction(*pending_row))
+        for table, (name, record_type) in _TABLES.items():
+            save_undo(transaction, revision, name, _undo_record(file, table, record_type))
     transaction.insert(schema.REVISION, {"id": 1, "number": revision})
 
 
-def _numbered(row: Sequence[Any], record: Any) -> tuple[int, Any]:
-    return row[0], msgspec.convert(tuple(row)[1:], record, strict=False)
+def _numbered(row: Sequence[Any], record_type: Any) -> tuple[int, Any]:
+    return row[0], msgspec.convert(tuple(row)[1:], record_type, strict=False)
 
 
-def _undo_record(file: sqlite3.Connection, table: str, record: Any) -> tuple[list[Any], list[Any]]:
-    """Convert a table's undo log: remove each changed row as it is now, and restore it as it was at first."""
-    current = file.execute(f"SELECT rowid, * FROM {table} WHERE rowid IN (SELECT changed FROM undo_{table})")
-    first = file.execute(
+def _undo_record(file: sqlite3.Connection, table: str, record_type: Any) -> tuple[list[Any], list[Any]]:
+    """Convert a table's undo log into two lists: the changed rows to remove, and their original versions to restore."""
+    current_rows = file.execute(
+        f"SELECT rowid, * FROM {table} WHERE rowid IN (SELECT changed FROM undo_{table})"
+    )
+    first_changes = file.execute(
         f"SELECT * FROM undo_{table} WHERE change IN (SELECT MIN(change) FROM undo_{table} GROUP BY changed)"
     )
-    earlier = [_numbered((rowid, *values), record) for _, rowid, is_new, *values in first if not is_new]
-    return [_numbered(row, record) for row in current], earlier
+    original_records = [
+        _numbered((rowid, *values), record_type) for _, rowid, is_new, *values in first_changes if not is_new
+    ]
+    return [_numbered(row, record_type) for row in current_rows], original_records

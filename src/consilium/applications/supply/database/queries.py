@@ -1,4 +1,4 @@
-"""Statements that go directly to the database: the owner, partners, the pending transaction and totals."""
+"""Direct SQL queries for the inventory's owner, its trading partners, its pending transaction and its stock totals."""
 
 from __future__ import annotations
 
@@ -24,35 +24,40 @@ def claim(transaction: DatabaseTransaction, institution: bytes) -> bytes:
     return bytes(transaction.execute(sa.select(OWNER.c.who)).scalar_one())
 
 
-def introduce(transaction: DatabaseTransaction, gln: str, who: bytes) -> None:
+def introduce(transaction: DatabaseTransaction, gln: str, institution: bytes) -> None:
     """Map a GLN to an institution."""
-    lookup, record = transaction.database.lookup, transaction.pack(None, (gln, who))
+    lookup, record = transaction.database.lookup, transaction.pack(None, (gln, institution))
     transaction.upsert(
-        PARTNERS, {"gln": lookup("supply.gln", gln), "who": lookup("supply.partner", who), "record": record}
+        PARTNERS,
+        {"gln": lookup("supply.gln", gln), "who": lookup("supply.partner", institution), "record": record},
     )
 
 
 def partner(transaction: DatabaseTransaction, gln: str) -> bytes | None:
     """Return the institution that a GLN has been mapped to, or None."""
-    found = _partners(transaction, PARTNERS.c.gln == transaction.database.lookup("supply.gln", gln))
-    return found[0][1] if found else None
+    mappings = _partners(transaction, PARTNERS.c.gln == transaction.database.lookup("supply.gln", gln))
+    return mappings[0][1] if mappings else None
 
 
-def gln_of(transaction: DatabaseTransaction, who: bytes) -> str | None:
+def gln_of(transaction: DatabaseTransaction, institution: bytes) -> str | None:
     """Return the lowest GLN that has been mapped to an institution, or None."""
-    found = _partners(transaction, PARTNERS.c.who == transaction.database.lookup("supply.partner", who))
-    return min((gln for gln, _ in found), default=None)
+    mappings = _partners(
+        transaction, PARTNERS.c.who == transaction.database.lookup("supply.partner", institution)
+    )
+    return min((gln for gln, _ in mappings), default=None)
 
 
-def public_gln_of(transaction: DatabaseTransaction, who: bytes) -> str:
+def public_gln_of(transaction: DatabaseTransaction, institution: bytes) -> str:
     """Return an institution's lowest GLN that is not internal, or an empty string."""
-    found = _partners(transaction, PARTNERS.c.who == transaction.database.lookup("supply.partner", who))
-    return min((gln for gln, _ in found if not is_internal(gln)), default="")
+    mappings = _partners(
+        transaction, PARTNERS.c.who == transaction.database.lookup("supply.partner", institution)
+    )
+    return min((gln for gln, _ in mappings if not is_internal(gln)), default="")
 
 
 def _partners(transaction: DatabaseTransaction, condition: sa.ColumnElement[bool]) -> list[tuple[str, bytes]]:
-    found = transaction.execute(sa.select(PARTNERS.c.record).where(condition)).scalars()
-    return [transaction.unpack(one, tuple[str, bytes]) for one in found]
+    records = transaction.execute(sa.select(PARTNERS.c.record).where(condition)).scalars()
+    return [transaction.unpack(record, tuple[str, bytes]) for record in records]
 
 
 def pending(transaction: DatabaseTransaction) -> PendingTransaction | None:
@@ -61,31 +66,36 @@ def pending(transaction: DatabaseTransaction) -> PendingTransaction | None:
     return None if row is None else PendingTransaction(row.id, transaction.decrypt(row.signed))
 
 
-def save_pending(transaction: DatabaseTransaction, waiting: PendingTransaction) -> None:
+def save_pending(transaction: DatabaseTransaction, pending_transaction: PendingTransaction) -> None:
     """Store a signed transaction before it is sent."""
-    transaction.insert(PENDING, {"id": waiting.id, "signed": transaction.encrypt(None, waiting.transaction)})
+    transaction.insert(
+        PENDING,
+        {"id": pending_transaction.id, "signed": transaction.encrypt(None, pending_transaction.transaction)},
+    )
 
 
-def remove_pending(transaction: DatabaseTransaction, waiting: bytes) -> None:
+def remove_pending(transaction: DatabaseTransaction, transaction_id: bytes) -> None:
     """Remove a pending transaction and its undo records, unless another process has done so."""
-    if transaction.execute(PENDING.delete().where(PENDING.c.id == waiting)).rowcount:
+    if transaction.execute(PENDING.delete().where(PENDING.c.id == transaction_id)).rowcount:
         transaction.execute(UNDO.delete())
 
 
-def remove_letter(transaction: DatabaseTransaction, letter: PendingPrivateData) -> None:
+def remove_letter(transaction: DatabaseTransaction, private_data: PendingPrivateData) -> None:
     """Remove delivered private data, unless a newer version has replaced it."""
     store = Inventory(transaction.database)
-    if store.run(lambda _: store.letters.get(letter.place, letter.kind)) == letter:
-        key = store.letters.key_hash((letter.place, letter.kind))
+    if store.run(lambda _: store.letters.get(private_data.place, private_data.kind)) == private_data:
+        key = store.letters.key_hash((private_data.place, private_data.kind))
         transaction.execute(LETTERS.table.delete().where(LETTERS.table.c.key == key))
 
 
 def stock(store: Inventory) -> list[Stock]:
     """Return the stored number of packs of each lot in each state."""
-    c = PACKS.table.c
-    query = sa.select(c.state, c.lot, sa.func.count().label("packs")).where(c.state != "loose")
+    columns = PACKS.table.c
+    query = sa.select(columns.state, columns.lot, sa.func.count().label("packs")).where(
+        columns.state != "loose"
+    )
     totals: Counter[tuple[bytes, State]] = Counter()
-    for row in store.transaction().execute(query.group_by(c.state, c.lot)):
+    for row in store.transaction().execute(query.group_by(columns.state, columns.lot)):
         totals[row.lot, row.state] += row.packs
     for amount in store.amounts.where():
         totals[amount.lot, amount.state] += amount.packs

@@ -34,7 +34,7 @@ Origin = Literal["made", "outside", "received"]
 
 
 class Lot(NamedTuple):
-    """A lot with its ledger `id`, its printed `lot` number (empty if unknown) and its end `until_ms`.
+    """A production lot with its ledger `id`, its printed `lot` number (empty if unknown) and its expiry `until_ms`.
 
     If this institution commissioned it, `made` is its number of packs on the ledger. If it is measured, each
     "pack" is `10 ** exponent` of `unit`.
@@ -52,7 +52,7 @@ class Lot(NamedTuple):
 
     @property
     def step(self) -> Step:
-        """What the ledger counts as one."""
+        """The quantity that the ledger counts as one pack: a whole pack, or a fixed amount of a measured unit."""
         return Step(self.unit, self.exponent)
 
     @property
@@ -214,7 +214,7 @@ class ListedRange(NamedTuple):
 
 
 class Note(NamedTuple):
-    """A named text, such as a position in the ledger's events."""
+    """A named text value that the inventory stores for itself, such as its cursor in the ledger's event stream."""
 
     name: str
     text: str

@@ -27,33 +27,35 @@ class Collection(Generic[_R]):
 
     Args:
         name: The table's name within the store.
-        record: The type of its records.
+        record_type: The type of its records.
         key: The fields that identify a record.
         indexes: The fields of each index.
         hashed: The fields that queries use through keyed hashes.
-        plain: The column type of each other field that queries use.
+        plain_columns: The column type of each other field that queries use.
     """
 
     def __init__(
         self,
         name: str,
-        record: type[_R],
+        record_type: type[_R],
         key: tuple[str, ...],
         *indexes: tuple[str, ...],
         hashed: tuple[str, ...] = (),
-        **plain: Any,
+        **plain_columns: Any,
     ) -> None:
         self.name = name
         self.key = key
         self.hashed = hashed
-        self.plain = tuple(plain)
-        self.decoder: msgspec.msgpack.Decoder[tuple[int, _R]] = msgspec.msgpack.Decoder(tuple[int, record])  # type: ignore[valid-type]
+        self.plain = tuple(plain_columns)
+        self.decoder: msgspec.msgpack.Decoder[tuple[int, _R]] = msgspec.msgpack.Decoder(
+            tuple[int, record_type]
+        )  # type: ignore[valid-type]
         """Decodes a record with the serial number that orders it."""
         self.table = SCHEMA.table(
             name,
             sa.Column("key", sa.LargeBinary, primary_key=True),
             *(sa.Column(field, sa.LargeBinary, nullable=False) for field in hashed),
-            *(sa.Column(field, kind, nullable=False) for field, kind in plain.items()),
+            *(sa.Column(field, kind, nullable=False) for field, kind in plain_columns.items()),
             sa.Column("record", sa.LargeBinary, nullable=False),
             *(sa.Index(f"ix_supply_{name}_{fields[0]}", *fields) for fields in indexes),
         )
@@ -211,7 +213,7 @@ def _add_event_log(operations: Operations, transaction: DatabaseTransaction) -> 
 
 
 @SCHEMA.after_restore
-def _advise(transaction: DatabaseTransaction, _: bool) -> list[str]:
+def _restore_warnings(transaction: DatabaseTransaction, _: bool) -> list[str]:
     if transaction.execute(LOTS.select.limit(1)).first() is None:
         return []
     return [

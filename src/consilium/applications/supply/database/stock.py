@@ -1,6 +1,6 @@
 """Select and move the goods that events refer to in the inventory database, including the contents of cases.
 
-These functions run within `InventoryDatabase.trying`.
+These functions run within `InventoryDatabase.try_change`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from consilium.applications.supply.database.tally import NO_SHIPMENT, NOWHERE, a
 from consilium.applications.supply.errors import INSIDE_ANOTHER, NESTING_CYCLE, TOO_PRECISE
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import Amount
-from consilium.applications.supply.model.measures import described
+from consilium.applications.supply.model.measures import format_quantity
 from consilium.applications.supply.model.serial_lookup import ListedPack
 
 if TYPE_CHECKING:
@@ -45,8 +45,8 @@ class Goods:
     @property
     def states(self) -> set[State]:
         """The set of states that these goods are in."""
-        packs = {one.state for one in self.packs.values()}
-        return packs | set(self.cases.values()) | {one.state for one in self.amounts}
+        packs = {pack.state for pack in self.packs.values()}
+        return packs | set(self.cases.values()) | {amount.state for amount in self.amounts}
 
 
 def pick(
@@ -54,7 +54,7 @@ def pick(
     items: Iterable[gs1_keys.Key],
     amounts: Iterable[Amount],
     states: Sequence[State],
-    listed: Mapping[gs1_keys.Pack, ListedPack | None],
+    listings: Mapping[gs1_keys.Pack, ListedPack | None],
     *,
     alone: bool = False,
     also: Collection[State] = (),
@@ -69,21 +69,21 @@ def pick(
     Raises:
         Refused: `supply.inside_another`, `supply.more_than_there`, `supply.not_the_holder`,
             `supply.unknown_pack`, or the status error of a pack that is tracked by quantity.
-        Unlisted: If a pack must be looked up in its manufacturer's list first.
+        LookupNeeded: If a pack must be looked up in its manufacturer's list first.
     """
     goods, items = Goods(), list(items)
-    known_packs(
-        store, [item for item in items if isinstance(item, gs1_keys.Pack)]
-    )  # This reads them together.
-    for item in items:
-        if not isinstance(item, gs1_keys.Pack):
-            _pick_case(store, str(item), goods)
-    for item in items:
-        if isinstance(item, gs1_keys.Pack) and (item.gtin, item.serial) not in goods.packs:
-            one = known(store, item, listed)
-            if one.state not in (*states, *also) and tally.is_counted_until_sold(store, one.lot):
-                one = tally.track_individually(store, one, states, alone=alone)
-            goods.packs[item.gtin, item.serial] = one
+    known_packs(store, [key for key in items if isinstance(key, gs1_keys.Pack)])  # This reads them together.
+    for key in items:
+        if not isinstance(key, gs1_keys.Pack):
+            _pick_case(store, str(key), goods)
+    for key in items:
+        if isinstance(key, gs1_keys.Pack) and (key.gtin, key.serial) not in goods.packs:
+            picked_pack = require_pack(store, key, listings)
+            if picked_pack.state not in (*states, *also) and tally.is_counted_until_sold(
+                store, picked_pack.lot
+            ):
+                picked_pack = tally.track_individually(store, picked_pack, states, alone=alone)
+            goods.packs[key.gtin, key.serial] = picked_pack
     for amount in amounts:
         goods.amounts += _pick_amount(store, amount, states)
     if "coming" not in states:
@@ -93,23 +93,31 @@ def pick(
             if pack.state in states and pack.inside and pack.inside not in goods.cases:
                 raise INSIDE_ANOTHER(f"{pack.serial} is in {pack.inside}")
         for name, state in goods.cases.items():
-            outer = inside_of(store, name)
-            if state in states and outer and outer not in goods.cases:
-                raise INSIDE_ANOTHER(f"{name} is in {outer}")
+            outer_case = inside_of(store, name)
+            if state in states and outer_case and outer_case not in goods.cases:
+                raise INSIDE_ANOTHER(f"{name} is in {outer_case}")
     return goods
 
 
 def require_registered(store: Inventory, goods: Goods) -> None:
-    """Raise ON_ITS_WAY for goods from outside the network that have not been received. The ledger lacks them."""
-    every: list[Pack | PackQuantity] = [*goods.packs.values(), *goods.amounts]
-    if any(is_from_supplier(store, one) for one in {one.shipment for one in every if one.state == "coming"}):
-        raise contract.ON_ITS_WAY("it comes from a supplier outside the network")
+    """Raise ON_ITS_WAY if any goods come from outside the network and have not been received.
+
+    Such goods are not on the ledger yet, so the contract cannot reject them.
+    """
+    packs_and_amounts: list[Pack | PackQuantity] = [*goods.packs.values(), *goods.amounts]
+    if any(
+        is_from_supplier(store, shipment)
+        for shipment in {
+            stock_entry.shipment for stock_entry in packs_and_amounts if stock_entry.state == "coming"
+        }
+    ):
+        raise contract.ON_ITS_WAY("the goods come from a supplier outside the network")
 
 
 def is_from_supplier(store: Inventory, shipment: bytes) -> bool:
     """Return whether a shipment comes from outside the network."""
-    found = store.shipments.get(shipment)
-    return found is not None and not found.partner
+    stored_shipment = store.shipments.get(shipment)
+    return stored_shipment is not None and not stored_shipment.partner
 
 
 def put(
@@ -118,47 +126,53 @@ def put(
     state: State,
     shipment: bytes = NO_SHIPMENT,
     at_ms: int = 0,
-    within: Collection[str] | None = None,
+    moving_cases: Collection[str] | None = None,
 ) -> None:
     """Set the goods' state and shipment, unpacking them from any case that does not move with them.
 
-    `within` lists the cases that do move, and defaults to the goods' own cases.
+    `moving_cases` lists the cases that do move, and defaults to the goods' own cases.
     """
-    within = goods.cases if within is None else within
-    moved = [
-        one._replace(
+    moving_cases = goods.cases if moving_cases is None else moving_cases
+    moved_packs = [
+        pack._replace(
             state=state,
-            inside=one.inside if one.inside in within else NOWHERE,
+            inside=pack.inside if pack.inside in moving_cases else NOWHERE,
             shipment=shipment,
             at_ms=at_ms,
         )
-        for one in goods.packs.values()
+        for pack in goods.packs.values()
     ]
-    tally.put_packs(store, moved)
+    tally.put_packs(store, moved_packs)
     for name in goods.cases:
-        outer = inside_of(store, name)
-        update_case(store, name, state=state, inside=outer if outer in within else NOWHERE, shipment=shipment)
-    for one in goods.amounts:
-        inside = one.inside if one.inside in within else NOWHERE
-        take(store, one)
-        add(store, PackQuantity(one.lot, state, inside, shipment, one.packs))
+        outer_case = inside_of(store, name)
+        update_case(
+            store,
+            name,
+            state=state,
+            inside=outer_case if outer_case in moving_cases else NOWHERE,
+            shipment=shipment,
+        )
+    for amount in goods.amounts:
+        case_name = amount.inside if amount.inside in moving_cases else NOWHERE
+        take(store, amount)
+        add(store, PackQuantity(amount.lot, state, case_name, shipment, amount.packs))
 
 
-def put_into(store: Inventory, goods: Goods, tops: Collection[gs1_keys.Key], case: str) -> None:
+def put_into(store: Inventory, goods: Goods, top_level_keys: Collection[gs1_keys.Key], case: str) -> None:
     """Put an event's top-level items into a case, or take them out if `case` is empty. They keep their contents."""
-    set_case(store, [item for item in tops if isinstance(item, gs1_keys.Pack)], case)
-    for item in tops:
-        if not isinstance(item, gs1_keys.Pack):
-            update_case(store, str(item), inside=case)
-    for one in goods.amounts:
-        if one.inside not in goods.cases:
-            take(store, one)
-            add(store, one._replace(inside=case))
+    set_case(store, [key for key in top_level_keys if isinstance(key, gs1_keys.Pack)], case)
+    for key in top_level_keys:
+        if not isinstance(key, gs1_keys.Pack):
+            update_case(store, str(key), inside=case)
+    for amount in goods.amounts:
+        if amount.inside not in goods.cases:
+            take(store, amount)
+            add(store, amount._replace(inside=case))
 
 
 def set_case(store: Inventory, packs: Iterable[gs1_keys.Pack], case: str) -> None:
     """Put packs into a case, or take them out if `case` is empty."""
-    tally.put_packs(store, [one._replace(inside=case) for one in known_packs(store, packs)])
+    tally.put_packs(store, [pack._replace(inside=case) for pack in known_packs(store, packs)])
 
 
 def known_packs(store: Inventory, packs: Iterable[gs1_keys.Pack]) -> list[Pack]:
@@ -174,45 +188,46 @@ def pack_of(store: Inventory, key: gs1_keys.Pack) -> Pack | None:
 def lots_of(store: Inventory, gtin: str, lot: str | None = None, **fields: object) -> list[Lot]:
     """Return a product's lots, oldest first. A printed lot number or the values of other fields narrow the result."""
     return [
-        one
-        for one in store.lots.where(gtin=gtin)
-        if lot in (None, one.lot) and all(getattr(one, name) == value for name, value in fields.items())
+        stored_lot
+        for stored_lot in store.lots.where(gtin=gtin)
+        if lot in (None, stored_lot.lot)
+        and all(getattr(stored_lot, name) == value for name, value in fields.items())
     ]
 
 
 def begin_case(store: Inventory, name: str, state: State = "held") -> None:
     """Create an empty case, or empty an existing one for reuse."""
     if store.cases.get(name) is not None:
-        store.packs.put_many(one._replace(inside=NOWHERE) for one in store.packs.where(inside=name))
-        store.cases.put_many(one._replace(inside=NOWHERE) for one in store.cases.where(inside=name))
+        store.packs.put_many(pack._replace(inside=NOWHERE) for pack in store.packs.where(inside=name))
+        store.cases.put_many(case._replace(inside=NOWHERE) for case in store.cases.where(inside=name))
     store.cases.put(Case(name, state, NOWHERE, NO_SHIPMENT))
 
 
 def update_case(store: Inventory, name: str, **changes: Any) -> None:
     """Change the fields of a case if it is known."""
-    if (known := store.cases.get(name)) is not None:
-        store.cases.put(known._replace(**changes))
+    if (case := store.cases.get(name)) is not None:
+        store.cases.put(case._replace(**changes))
 
 
 def case_state(store: Inventory, name: str) -> State | None:
     """Return a case's state, or None if it is unknown."""
-    found = store.cases.get(name)
-    return None if found is None else found.state
+    case = store.cases.get(name)
+    return None if case is None else case.state
 
 
 def inside_of(store: Inventory, name: str) -> str:
     """Return the name of the case that contains this case, or an empty string."""
-    found = store.cases.get(name)
-    return NOWHERE if found is None else found.inside
+    case = store.cases.get(name)
+    return NOWHERE if case is None else case.inside
 
 
-def require_no_cycle(store: Inventory, item: str, case: str) -> None:
-    """Check that packing `item` into `case` creates no cycle. Raises Refused `supply.nesting_cycle`."""
-    outer = case
-    while outer:
-        if outer == item:
-            raise NESTING_CYCLE(f"{case} is in {item}")
-        outer = inside_of(store, outer)
+def require_no_cycle(store: Inventory, inner_name: str, case: str) -> None:
+    """Check that packing `inner_name` into `case` creates no cycle. Raises Refused `supply.nesting_cycle`."""
+    outer_case = case
+    while outer_case:
+        if outer_case == inner_name:
+            raise NESTING_CYCLE(f"{case} is in {inner_name}")
+        outer_case = inside_of(store, outer_case)
 
 
 def contents(store: Inventory, case: str) -> Goods:
@@ -228,30 +243,36 @@ def _pick_case(store: Inventory, name: str, goods: Goods) -> None:
     state = case_state(store, name)
     if state is None:
         raise contract.NOT_THE_HOLDER(f"the case {name} is not recorded at this institution")
-    waiting = [name]
-    while waiting:
-        case = waiting.pop()
+    pending_cases = [name]
+    while pending_cases:
+        case = pending_cases.pop()
         goods.cases[case] = state
-        goods.packs |= {(one.gtin, one.serial): one for one in store.packs.where(inside=case, state=state)}
+        goods.packs |= {
+            (pack.gtin, pack.serial): pack for pack in store.packs.where(inside=case, state=state)
+        }
         goods.amounts += store.amounts.where(inside=case, state=state)
-        waiting += [
-            one.name for one in store.cases.where(inside=case, state=state) if one.name not in goods.cases
+        pending_cases += [
+            inner_case.name
+            for inner_case in store.cases.where(inside=case, state=state)
+            if inner_case.name not in goods.cases
         ]
 
 
-def known(store: Inventory, key: gs1_keys.Pack, listed: Mapping[gs1_keys.Pack, ListedPack | None]) -> Pack:
+def require_pack(
+    store: Inventory, key: gs1_keys.Pack, listings: Mapping[gs1_keys.Pack, ListedPack | None]
+) -> Pack:
     """Return a pack from the database, adding it from its manufacturer's list if necessary."""
-    found = pack_of(store, key)
-    if found is not None:
-        return found
-    if key not in listed:
+    pack = pack_of(store, key)
+    if pack is not None:
+        return pack
+    if key not in listings:
         raise LookupNeeded(key)
-    known = listed[key]
-    if known is None:
+    listing = listings[key]
+    if listing is None:
         raise UNKNOWN_PACK(f"no member's list has {key}")
-    found = Pack(key.gtin, key.serial, known.lot, known.place, "sent", NOWHERE, NO_SHIPMENT, 0)
-    store.packs.put(found)
-    return found
+    pack = Pack(key.gtin, key.serial, listing.lot, listing.place, "sent", NOWHERE, NO_SHIPMENT, 0)
+    store.packs.put(pack)
+    return pack
 
 
 def _pick_amount(store: Inventory, amount: Amount, states: Sequence[State]) -> list[PackQuantity]:
@@ -264,37 +285,41 @@ def _pick_amount(store: Inventory, amount: Amount, states: Sequence[State]) -> l
         return []
     if not lots:
         raise contract.UNKNOWN(str(amount.of))
-    if all(one.told == "packs" for one in lots):
+    if all(lot.told == "packs" for lot in lots):
         raise contract.TOLD_OTHERWISE(f"{amount.of}: identify each pack")
-    if amount.count is not None and all(one.step.size_in(amount.unit) is None for one in lots):
+    if amount.count is not None and all(lot.step.size_in(amount.unit) is None for lot in lots):
         raise contract.TOLD_OTHERWISE(
             f"{amount.of} is tracked in {lots[0].unit or 'packs'}, not in {amount.unit or 'packs'}"
         )
-    there = [one for lot in lots for one in tally.quantities(store, lot.id, states)]
-    found, lacking = portion(store, amount, [one for one in there if not one.inside or one.state == "coming"])
-    if lacking or not found:
-        wanted = described(amount.count, amount.unit) if amount.count else "all"
-        raise MORE_THAN_THERE(f"{amount.of}: {(amount.count or 0) - lacking:f} of {wanted}")
-    return found
+    available = [quantity for lot in lots for quantity in tally.quantities(store, lot.id, states)]
+    selected, shortfall = portion(
+        store,
+        amount,
+        [quantity for quantity in available if not quantity.inside or quantity.state == "coming"],
+    )
+    if shortfall or not selected:
+        requested_text = format_quantity(amount.count, amount.unit) if amount.count else "all"
+        raise MORE_THAN_THERE(f"{amount.of}: {(amount.count or 0) - shortfall:f} of {requested_text}")
+    return selected
 
 
 def portion(
-    store: Inventory, amount: Amount, there: Iterable[PackQuantity]
+    store: Inventory, amount: Amount, available: Iterable[PackQuantity]
 ) -> tuple[list[PackQuantity], Decimal]:
-    """Select an amount from quantities, in their order. Return the parts, and how much of the amount they lack.
+    """Take an amount from the available quantities, in order. Return the parts taken and the amount still missing.
 
     Raises Refused `supply.too_precise`.
     """
     if amount.count is None:
-        return list(there), Decimal(0)
-    found, left, too_coarse = [], Fraction(amount.count), ""
-    for some in there:
-        step = store.lots.require(some.lot).step
-        if (size := step.size_in(amount.unit)) is not None:
-            count = min(left // size, some.packs)
-            left -= count * size
-            found += [some._replace(packs=count)] if count else []
-            too_coarse = step.text(1) if count < some.packs else too_coarse
-    if left and too_coarse:
-        raise TOO_PRECISE(f"{amount.of} is tracked in steps of {too_coarse}")
-    return found, Decimal(left.numerator) / left.denominator
+        return list(available), Decimal(0)
+    selected, remaining, coarse_step_text = [], Fraction(amount.count), ""
+    for quantity in available:
+        step = store.lots.require(quantity.lot).step
+        if (step_size := step.size_in(amount.unit)) is not None:
+            count = min(remaining // step_size, quantity.packs)
+            remaining -= count * step_size
+            selected += [quantity._replace(packs=count)] if count else []
+            coarse_step_text = step.text(1) if count < quantity.packs else coarse_step_text
+    if remaining and coarse_step_text:
+        raise TOO_PRECISE(f"{amount.of} is tracked in steps of {coarse_step_text}")
+    return selected, Decimal(remaining.numerator) / remaining.denominator

@@ -1,7 +1,7 @@
 """An institution's inventory in its database: serial numbers, cases, recorded events and pending transactions.
 
-    async with InventoryDatabase(database) as book:
-        known = await book.pack(Pack("09521001123457", "1001"))
+    async with InventoryDatabase(database) as inventory:
+        pack = await inventory.pack(Pack("09521001123457", "1001"))
 
 The ledger records who holds a pack, but only this store maps it to its serial number.
 
@@ -74,8 +74,8 @@ class InventoryDatabase:
 
     def __init__(self, source: Database | StoreLocation | Path) -> None:
         self.source = StoreLocation(source) if isinstance(source, Path) else source
-        self._turn = asyncio.Lock()
-        self._latest: _Change | None = None
+        self._writer_lock = asyncio.Lock()
+        self._latest_change: _Change | None = None
         self._change: ContextVar[_Change | None] = ContextVar("inventory change", default=None)
 
     async def __aenter__(self) -> InventoryDatabase:
@@ -87,11 +87,11 @@ class InventoryDatabase:
         if isinstance(self.source, StoreLocation):
             await asyncio.to_thread(self.database.close)
 
-    async def ask(self, question: Callable[[Inventory], _T]) -> _T:
+    async def ask(self, function: Callable[[Inventory], _T]) -> _T:
         """Run a function on the inventory and return its result. Only within `changing` may it make changes."""
         change = self._change.get()
         store = change.store if change and change.store else unit_of_work.Inventory(self.database)
-        return await self.database.run(store.run, question)
+        return await self.database.run(store.run, function)
 
     # --- queries ------------------------------------------------------------------------------------------------------
 
@@ -109,8 +109,8 @@ class InventoryDatabase:
 
     async def packs(self, lot: bytes, state: State = "held") -> list[Pack]:
         """Return a lot's packs in one state, ordered by number."""
-        found = await self.ask(lambda store: store.packs.where(lot=lot, state=state))
-        return sorted(found, key=lambda one: one.place)
+        packs = await self.ask(lambda store: store.packs.where(lot=lot, state=state))
+        return sorted(packs, key=lambda pack: pack.place)
 
     async def stock(self) -> list[Stock]:
         """Return the number of packs of each lot in each state."""
@@ -120,22 +120,22 @@ class InventoryDatabase:
         """Return the institution that a GLN has been mapped to, or None."""
         return await self.ask(lambda store: queries.partner(store.transaction(), gln))
 
-    async def gln_of(self, who: bytes) -> str | None:
+    async def gln_of(self, institution: bytes) -> str | None:
         """Return a GLN that has been mapped to an institution, or None."""
-        return await self.ask(lambda store: queries.gln_of(store.transaction(), who))
+        return await self.ask(lambda store: queries.gln_of(store.transaction(), institution))
 
-    async def introduce(self, gln: str, who: bytes) -> None:
+    async def introduce(self, gln: str, institution: bytes) -> None:
         """Map a location's or company's GLN to an institution."""
-        await self._write(partial(queries.introduce, gln=gln, who=who))
+        await self._write(partial(queries.introduce, gln=gln, institution=institution))
 
     async def names(self, codes: Iterable[str]) -> dict[str, str]:
         """Return the names of the products and outside suppliers with these GTINs and GLNs, if they are known."""
         return await self.ask(lambda store: names.find(store.transaction(), codes))
 
-    async def set_names(self, by_code: Mapping[str, str], *, replace: bool = True) -> None:
-        """Store the names of products and outside suppliers by GTIN or GLN. Unless `replace`, known names stay."""
-        if by_code:
-            await self._write(partial(names.save, by_code=by_code, replace=replace))
+    async def set_names(self, names_by_code: Mapping[str, str], *, replace: bool = True) -> None:
+        """Store the names of products and outside suppliers by GTIN or GLN. Overwrite existing ones only if `replace`."""
+        if names_by_code:
+            await self._write(partial(names.save, names_by_code=names_by_code, replace=replace))
 
     async def export(self, since_ms: int | None = None, until_ms: int | None = None) -> EpcisExport:
         """Return the logged events of a period as an EPCIS document."""
@@ -160,9 +160,9 @@ class InventoryDatabase:
 
         `keep` commits them early. With `discard`, they are never committed.
         """
-        async with self._turn, AsyncExitStack() as lock:
+        async with self._writer_lock, AsyncExitStack() as lock:
             await lock.enter_async_context(self.database.exclusive("supply", LOCK_TIMEOUT_S))
-            change = self._latest = _Change(unit_of_work.Inventory(self.database), lock)
+            change = self._latest_change = _Change(unit_of_work.Inventory(self.database), lock)
             token = self._change.set(change)
             try:
                 yield
@@ -172,8 +172,8 @@ class InventoryDatabase:
                 change.store = None
                 self._change.reset(token)
 
-    async def trying(self, change: Callable[[Inventory], _T]) -> _T:
-        """Make a change within `changing`. It is undone if it raises an exception or if `take_back` follows."""
+    async def try_change(self, change: Callable[[Inventory], _T]) -> _T:
+        """Apply a change within `changing`. It is undone if it raises, or if the caller then calls `undo_last_change`."""
 
         def attempt(store: Inventory) -> _T:
             store.savepoint()
@@ -185,37 +185,41 @@ class InventoryDatabase:
 
         return await self.ask(attempt)
 
-    async def take_back(self) -> None:
-        """Undo the last change that `trying` made."""
+    async def undo_last_change(self) -> None:
+        """Undo the last change that `try_change` made."""
         await self.ask(unit_of_work.Inventory.roll_back)
 
-    async def keep(self, waiting: PendingTransaction, letters: Sequence[PendingPrivateData] = ()) -> None:
+    async def keep(
+        self, pending_transaction: PendingTransaction, private_data: Sequence[PendingPrivateData] = ()
+    ) -> None:
         """Durably commit the changes in `changing` with their ledger transaction, before that is sent.
 
         This releases the lock. `settle` later confirms or undoes the changes.
         """
-        change = self._latest  # A joint transaction calls this from another task.
+        change = self._latest_change  # A joint transaction calls this from another task.
         if change is None or change.store is None:
             raise RuntimeError("call `keep` once within `changing`")
-        await self.database.run(change.store.run, lambda store: store.letters.put_many(letters))
-        await self.database.run(change.store.commit, partial(queries.save_pending, waiting=waiting))
+        await self.database.run(change.store.run, lambda store: store.letters.put_many(private_data))
+        await self.database.run(
+            change.store.commit, partial(queries.save_pending, pending_transaction=pending_transaction)
+        )
         change.store = None
         await change.lock.aclose()
 
-    async def settle(self, waiting: bytes, *, is_taken: bool) -> None:
-        """Record the outcome of the pending transaction, undoing its changes unless `is_taken`. This is idempotent."""
-        remove = partial(queries.remove_pending, waiting=waiting)
-        if is_taken:
+    async def settle(self, transaction_id: bytes, *, is_committed: bool) -> None:
+        """Record the outcome of the pending transaction, undoing its changes unless `is_committed`. This is idempotent."""
+        remove = partial(queries.remove_pending, transaction_id=transaction_id)
+        if is_committed:
             await self._write(remove)
             return
         async with self.database.exclusive("supply", LOCK_TIMEOUT_S):
-            known = await self.waiting()
-            if known is not None and known.id == waiting:
+            pending_transaction = await self.pending_transaction()
+            if pending_transaction is not None and pending_transaction.id == transaction_id:
                 store = unit_of_work.Inventory(self.database)
                 await self.database.run(store.run, unit_of_work.Inventory.undo)
                 await self.database.run(store.commit, remove)
 
-    async def waiting(self) -> PendingTransaction | None:
+    async def pending_transaction(self) -> PendingTransaction | None:
         """Return the pending transaction, or None."""
         return await self.ask(lambda store: queries.pending(store.transaction()))
 
@@ -228,9 +232,9 @@ class InventoryDatabase:
             lambda store: [] if queries.pending(store.transaction()) else store.letters.where()
         )
 
-    async def left(self, letter: PendingPrivateData) -> None:
+    async def mark_delivered(self, private_data: PendingPrivateData) -> None:
         """Remove private data from the queue after a node has stored it."""
-        await self._write(partial(queries.remove_letter, letter=letter))
+        await self._write(partial(queries.remove_letter, private_data=private_data))
 
     # --- internals ----------------------------------------------------------------------------------------------------
 
@@ -251,13 +255,13 @@ class InventoryDatabase:
 class DatabaseOutbox(NamedTuple):
     """The outbox store of a database. `letters` is the private data that is saved with a new entry."""
 
-    book: InventoryDatabase
+    inventory_database: InventoryDatabase
     letters: Sequence[PendingPrivateData] = ()
 
     async def save(self, entry: PendingTransaction) -> None:
         """Commit the changes in progress together with the entry."""
-        await self.book.keep(entry, self.letters)
+        await self.inventory_database.keep(entry, self.letters)
 
     async def settle(self, entry: PendingTransaction, outcome: Outcome) -> None:
         """Remove the entry, and undo its changes to the stock unless it has committed."""
-        await self.book.settle(entry.id, is_taken=outcome == "committed")
+        await self.inventory_database.settle(entry.id, is_committed=outcome == "committed")

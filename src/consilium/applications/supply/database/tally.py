@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 NOWHERE: Final = ""
 """The value of `inside` for an item that is not in a case."""
 NO_SHIPMENT: Final = b""
-_AGAINST: Final[dict[State, Refusal]] = {
+_ERRORS_BY_STATE: Final[dict[State, Refusal]] = {
     "aside": contract.SUSPECT,
     "destroyed": contract.REMOVED,
     "opened": contract.SOLD_ALREADY,
@@ -34,31 +34,35 @@ _AGAINST: Final[dict[State, Refusal]] = {
 """The error for each local pack state. The ledger cannot identify these packs, so the database must reject them."""
 
 
-def add(store: Inventory, some: PackQuantity) -> None:
+def add(store: Inventory, quantity: PackQuantity) -> None:
     """Add a quantity to the stock."""
-    known = store.amounts.get(*some[:4])
-    store.amounts.put(some._replace(packs=some.packs + (known.packs if known else 0)))
+    stored_quantity = store.amounts.get(*quantity[:4])
+    store.amounts.put(
+        quantity._replace(packs=quantity.packs + (stored_quantity.packs if stored_quantity else 0))
+    )
 
 
-def take(store: Inventory, some: PackQuantity) -> None:
+def take(store: Inventory, quantity: PackQuantity) -> None:
     """Subtract a quantity from the stock."""
-    known = store.amounts.get(*some[:4])
-    if known is not None and known.packs > some.packs:
-        store.amounts.put(known._replace(packs=known.packs - some.packs))
+    stored_quantity = store.amounts.get(*quantity[:4])
+    if stored_quantity is not None and stored_quantity.packs > quantity.packs:
+        store.amounts.put(stored_quantity._replace(packs=stored_quantity.packs - quantity.packs))
     else:
-        store.amounts.delete(some)
+        store.amounts.delete(quantity)
 
 
 def quantities(store: Inventory, lot: bytes, states: Sequence[State]) -> list[PackQuantity]:
     """Return a lot's quantities in any of the states, starting with those that are not in a case."""
-    found = [one for state in sorted(set(states)) for one in store.amounts.where(lot=lot, state=state)]
-    return sorted(found, key=lambda one: (one.inside, one.shipment))
+    lot_quantities = [
+        quantity for state in sorted(set(states)) for quantity in store.amounts.where(lot=lot, state=state)
+    ]
+    return sorted(lot_quantities, key=lambda quantity: (quantity.inside, quantity.shipment))
 
 
 def is_counted_until_sold(store: Inventory, lot: bytes) -> bool:
     """Return whether a lot's packs are tracked by quantity until they are sold."""
-    known = store.lots.get(lot)
-    return known is not None and known.told == "sales"
+    stored_lot = store.lots.get(lot)
+    return stored_lot is not None and stored_lot.told == "sales"
 
 
 def track_individually(store: Inventory, pack: Pack, states: Sequence[State], *, alone: bool) -> Pack:
@@ -68,17 +72,17 @@ def track_individually(store: Inventory, pack: Pack, states: Sequence[State], *,
 
     Raises Refused `supply.more_than_there`, `supply.inside_another`, or the error for the pack's own state.
     """
-    if pack.state in _AGAINST:
+    if pack.state in _ERRORS_BY_STATE:
         owner = store.owner()
-        raise _AGAINST[pack.state](owner.hex() if owner else pack.serial)
-    there = quantities(store, pack.lot, states)
-    if not there:
-        raise MORE_THAN_THERE(f"none of the lot of {pack.serial} is left")
-    some = there[0]._replace(packs=1)
-    if some.inside and not alone:
+        raise _ERRORS_BY_STATE[pack.state](owner.hex() if owner else pack.serial)
+    available = quantities(store, pack.lot, states)
+    if not available:
+        raise MORE_THAN_THERE(f"the lot of {pack.serial} has no packs in stock")
+    single_pack = available[0]._replace(packs=1)
+    if single_pack.inside and not alone:
         raise INSIDE_ANOTHER(f"{pack.serial} is in a case")
-    take(store, some)
-    pack = pack._replace(state=some.state, inside=some.inside, shipment=some.shipment)
+    take(store, single_pack)
+    pack = pack._replace(state=single_pack.state, inside=single_pack.inside, shipment=single_pack.shipment)
     store.packs.put(pack)
     return pack
 

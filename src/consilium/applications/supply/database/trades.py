@@ -37,25 +37,29 @@ def write(store: Inventory, move: Move, time_ms: int) -> None:
     if not isinstance(shipment, bytes):
         return
     if move.kind == "call_off":
-        _take_back(store, shipment, move)
+        _remove_cancelled(store, shipment, move)
         return
-    rows = [(lot, COUNTED, count) for lot, count in move.places.counted.items()]
+    rows = [(lot, COUNTED, count) for lot, count in move.selection.counts_by_lot.items()]
     rows += [
         (lot, span.first, span.count)
-        for lot, numbers in move.places.numbered.items()
+        for lot, numbers in move.selection.numbers_by_lot.items()
         for span in spans_of(numbers)
     ]
-    for lot, first, count in rows:
-        known = store.transfers.get(shipment, lot, first) or Transfer(shipment, lot, first, 0, time_ms)
-        store.transfers.put(known._replace(packs=known.packs + count))
+    for lot, first_pack, count in rows:
+        transfer = store.transfers.get(shipment, lot, first_pack) or Transfer(
+            shipment, lot, first_pack, 0, time_ms
+        )
+        store.transfers.put(transfer._replace(packs=transfer.packs + count))
 
 
-def of_lot(store: Inventory, lot: bytes, place: int | None = None) -> list[Trade]:
-    """Return the transfers of a lot, or of its pack with number `place`, in chronological order."""
-    found = [
-        one for one in store.transfers.where(lot=lot) if place is None or 0 <= place - one.first < one.packs
+def of_lot(store: Inventory, lot: bytes, pack_number: int | None = None) -> list[Trade]:
+    """Return the transfers of a lot, or of its pack with number `pack_number`, in chronological order."""
+    transfers = [
+        transfer
+        for transfer in store.transfers.where(lot=lot)
+        if pack_number is None or 0 <= pack_number - transfer.first < transfer.packs
     ]
-    return _trades(store, sorted(found, key=lambda one: one.at_ms))
+    return _trades(store, sorted(transfers, key=lambda transfer: transfer.at_ms))
 
 
 def of_shipment(store: Inventory, shipment: bytes) -> list[Trade]:
@@ -66,33 +70,37 @@ def of_shipment(store: Inventory, shipment: bytes) -> list[Trade]:
 def _trades(store: Inventory, transfers: Iterable[Transfer]) -> list[Trade]:
     return [
         Trade(
-            known.id,
-            known.partner,
-            known.is_mine,
-            known.is_return,
-            one.lot,
-            one.first,
-            one.packs,
-            one.at_ms,
-            known.supplier,
+            shipment.id,
+            shipment.partner,
+            shipment.is_mine,
+            shipment.is_return,
+            transfer.lot,
+            transfer.first,
+            transfer.packs,
+            transfer.at_ms,
+            shipment.supplier,
         )
-        for one in transfers
-        if (known := store.shipments.get(one.shipment)) is not None
+        for transfer in transfers
+        if (shipment := store.shipments.get(transfer.shipment)) is not None
     ]
 
 
-def _take_back(store: Inventory, shipment: bytes, move: Move) -> None:
-    for lot, numbers in move.places.numbered.items():
-        rows = sorted(store.transfers.where(shipment=shipment, lot=lot))
-        left = {place for one in rows for place in range(one.first, one.first + one.packs)} - set(numbers)
-        for one in rows:
-            store.transfers.delete(one)
+def _remove_cancelled(store: Inventory, shipment: bytes, move: Move) -> None:
+    for lot, numbers in move.selection.numbers_by_lot.items():
+        transfers = sorted(store.transfers.where(shipment=shipment, lot=lot))
+        remaining_numbers = {
+            pack_number
+            for transfer in transfers
+            for pack_number in range(transfer.first, transfer.first + transfer.packs)
+        } - set(numbers)
+        for transfer in transfers:
+            store.transfers.delete(transfer)
         store.transfers.put_many(
-            rows[0]._replace(first=span.first, packs=span.count) for span in spans_of(left)
+            transfers[0]._replace(first=span.first, packs=span.count) for span in spans_of(remaining_numbers)
         )
-    for lot, count in move.places.counted.items():
-        known = store.transfers.get(shipment, lot, COUNTED)
-        if known is not None and known.packs > count:
-            store.transfers.put(known._replace(packs=known.packs - count))
-        elif known is not None:
-            store.transfers.delete(known)
+    for lot, count in move.selection.counts_by_lot.items():
+        counted_transfer = store.transfers.get(shipment, lot, COUNTED)
+        if counted_transfer is not None and counted_transfer.packs > count:
+            store.transfers.put(counted_transfer._replace(packs=counted_transfer.packs - count))
+        elif counted_transfer is not None:
+            store.transfers.delete(counted_transfer)

@@ -29,7 +29,7 @@ Numbered: TypeAlias = tuple[int, _R]
 
 
 class Records(Generic[_R]):
-    """One collection as it will be after the unit's changes. Queries return records oldest first."""
+    """A view of one collection that includes the unit of work's uncommitted changes. Queries return the oldest first."""
 
     def __init__(self, unit: Inventory, collection: schema.Collection[_R]) -> None:
         self.collection = collection
@@ -44,53 +44,59 @@ class Records(Generic[_R]):
 
     def get(self, *key: object) -> _R | None:
         """Return the record with a key, or None."""
-        found = self._current(key)
-        return None if found is None else found[1]
+        numbered = self._current(key)
+        return None if numbered is None else numbered[1]
 
     def require(self, *key: object) -> _R:
         """Return a record that another record refers to. Raises Refused `database.damaged` if it is missing."""
-        if (found := self.get(*key)) is None:
+        if (record := self.get(*key)) is None:
             raise Refused("database.damaged", f"a record is missing from {self.collection.table.name}")
-        return found
+        return record
 
     def get_many(self, keys: Iterable[Key]) -> list[_R]:
-        """Return those of the records that exist, with few queries."""
-        wanted = list(keys)
-        unread = [key for key in wanted if key not in self._stored]
-        if len(unread) > 1:
-            for start in range(0, len(unread), KEYS_PER_QUERY):
-                part = unread[start : start + KEYS_PER_QUERY]
+        """Return the records with these keys, skipping missing ones. The keys are read in batches."""
+        requested_keys = list(keys)
+        unread_keys = [key for key in requested_keys if key not in self._stored]
+        if len(unread_keys) > 1:
+            for start in range(0, len(unread_keys), KEYS_PER_QUERY):
+                batch = unread_keys[start : start + KEYS_PER_QUERY]
                 self._read(
                     self.collection.select.where(
-                        self.collection.table.c.key.in_([self.key_hash(key) for key in part])
+                        self.collection.table.c.key.in_([self.key_hash(key) for key in batch])
                     )
                 )
-                for key in part:
+                for key in batch:
                     self._stored.setdefault(key, None)
-        return [found[1] for found in map(self._current, wanted) if found is not None]
+        return [numbered[1] for numbered in map(self._current, requested_keys) if numbered is not None]
 
     def where(self, **conditions: Any) -> list[_R]:
         """Return the records whose fields have these values, or lie in these ranges. Name the most selective first."""
         query = tuple(conditions.items())
         if query not in self._results:
             self._results[query] = self._read(
-                self.collection.select.where(*(self._sql(*one) for one in query))
+                self.collection.select.where(*(self._sql(*condition) for condition in query))
             )
         keys = {*self._results[query], *self._changed_candidates(query)}
-        found = [one for one in map(self._current, keys) if one is not None and _matches(one[1], query)]
-        return [record for _, record in sorted(found, key=lambda one: one[0])]
+        matches = [
+            numbered
+            for numbered in map(self._current, keys)
+            if numbered is not None and _matches(numbered[1], query)
+        ]
+        return [record for _, record in sorted(matches, key=lambda numbered: numbered[0])]
 
     def put(self, record: _R) -> None:
         """Insert a record, or replace the one with its key."""
         key = self.key_of(record)
-        known = self._current(key)
-        self._change(key, (self._unit.next_number() if known is None else known[0], record))
+        existing_record = self._current(key)
+        self._change(
+            key, (self._unit.next_number() if existing_record is None else existing_record[0], record)
+        )
 
     def put_many(self, records: Iterable[_R]) -> None:
-        """Insert or replace records, with few queries."""
-        listed = list(records)
-        self.get_many(map(self.key_of, listed))
-        for record in listed:
+        """Insert or replace several records, reading their stored versions in batches first."""
+        record_list = list(records)
+        self.get_many(map(self.key_of, record_list))
+        for record in record_list:
             self.put(record)
 
     def delete(self, record: _R) -> None:
@@ -117,13 +123,13 @@ class Records(Generic[_R]):
 
     def changes(self) -> tuple[list[dict[str, Any]], list[dict[str, bytes]]]:
         """Return the encrypted rows to write, and the keys of the rows to delete."""
-        written, deleted = [], []
+        rows_to_write, keys_to_delete = [], []
         for key, numbered in self._differences():
             if numbered is None:
-                deleted.append({"old_key": self.key_hash(key)})
+                keys_to_delete.append({"old_key": self.key_hash(key)})
             else:
-                written.append(self.row_of(numbered))
-        return written, deleted
+                rows_to_write.append(self.row_of(numbered))
+        return rows_to_write, keys_to_delete
 
     def row_of(self, numbered: Numbered[_R]) -> dict[str, Any]:
         """Return a record's encrypted row."""
@@ -137,21 +143,25 @@ class Records(Generic[_R]):
     def undo_record(self) -> tuple[list[Numbered[_R]], list[Numbered[_R]]]:
         """Return the records that the changes insert, and the earlier versions of those that they replace or delete."""
         pairs = [(self._stored[key], numbered) for key, numbered in self._differences()]
-        inserted = [after for before, after in pairs if before is None and after is not None]
-        return inserted, [before for before, _ in pairs if before is not None]
+        inserted_records = [
+            new_record for old_record, new_record in pairs if old_record is None and new_record is not None
+        ]
+        return inserted_records, [old_record for old_record, _ in pairs if old_record is not None]
 
     def undo(self, encoded: bytes) -> None:
         """Reverse the changes that an encoded `undo_record` describes."""
         parts = msgspec.msgpack.decode(encoded, type=list[list[msgspec.Raw]])
-        inserted, earlier = ([self.collection.decoder.decode(one) for one in part] for part in parts)
-        self.get_many(self.key_of(record) for _, record in inserted + earlier)
-        for _, record in inserted:
+        inserted_records, earlier_records = (
+            [self.collection.decoder.decode(encoded_record) for encoded_record in part] for part in parts
+        )
+        self.get_many(self.key_of(record) for _, record in inserted_records + earlier_records)
+        for _, record in inserted_records:
             self.delete(record)
-        for numbered in earlier:
+        for numbered in earlier_records:
             self._change(self.key_of(numbered[1]), numbered)
 
     def _differences(self) -> Iterator[tuple[Key, Numbered[_R] | None]]:
-        return ((key, one) for key, one in self._changed.items() if one != self._stored[key])
+        return ((key, numbered) for key, numbered in self._changed.items() if numbered != self._stored[key])
 
     def _current(self, key: Key) -> Numbered[_R] | None:
         if key in self._changed:
@@ -204,9 +214,9 @@ class Records(Generic[_R]):
 
 
 def _matches(record: object, query: Key) -> bool:
-    for field, wanted in query:
+    for field, expected_value in query:
         value = getattr(record, field)
-        if not (value in wanted if isinstance(wanted, range) else value == wanted):
+        if not (value in expected_value if isinstance(expected_value, range) else value == expected_value):
             return False
     return True
 
@@ -231,17 +241,19 @@ class Inventory:
         self.notes = Records(self, schema.NOTES)
         self.letters = Records(self, schema.LETTERS)
         self.collections: dict[str, Records[Any]] = {
-            one.collection.name: one for one in vars(self).values() if isinstance(one, Records)
+            records.collection.name: records
+            for records in vars(self).values()
+            if isinstance(records, Records)
         }
-        self._turn = threading.Lock()
-        self._open = ExitStack()
+        self._lock = threading.Lock()
+        self._exit_stack = ExitStack()
         self._transaction: DatabaseTransaction | None = None
         self._revision: int | None = None
         self._numbers_used = 0
 
     def run(self, work: Callable[[Inventory], _T]) -> _T:
         """Call a function with this inventory. Its queries share one read transaction, which ends with the call."""
-        with self._turn, self._open:
+        with self._lock, self._exit_stack:
             try:
                 return work(self)
             finally:
@@ -250,7 +262,7 @@ class Inventory:
     def transaction(self) -> DatabaseTransaction:
         """Return the read transaction of the current call."""
         if self._transaction is None:
-            self._transaction = self._open.enter_context(self.database.read())
+            self._transaction = self._exit_stack.enter_context(self.database.read())
             if self._revision is None:
                 self._revision = _revision(self._transaction)
         return self._transaction
@@ -268,40 +280,44 @@ class Inventory:
 
     def savepoint(self) -> None:
         """Make the current state the one that `roll_back` restores."""
-        for one in self.collections.values():
-            one.savepoint()
+        for records in self.collections.values():
+            records.savepoint()
 
     def roll_back(self) -> None:
         """Undo the changes since the savepoint."""
-        for one in self.collections.values():
-            one.roll_back()
+        for records in self.collections.values():
+            records.roll_back()
 
-    def commit(self, also: Callable[[DatabaseTransaction], object] | None = None) -> None:
-        """Store the changes, in one transaction with those that `also` makes first. Do not call it within `run`.
+    def commit(self, extra_writes: Callable[[DatabaseTransaction], object] | None = None) -> None:
+        """Store the changes in one database transaction, after running `extra_writes` in it. Do not call within `run`.
 
         While a ledger transaction is pending, the replaced records are saved for `undo`.
 
         Raises:
             Refused: `database.locked` if another process has changed the inventory, because this one lost the lock.
         """
-        changes = self.run(lambda _: [(one, *one.changes()) for one in self.collections.values()])
+        changes = self.run(
+            lambda _: [(collection, *collection.changes()) for collection in self.collections.values()]
+        )
         changes = [change for change in changes if change[1] or change[2]]
-        if not changes and also is None:
+        if not changes and extra_writes is None:
             return
         with self.database.write() as transaction:
-            stored = _revision(transaction)
-            if self._revision not in (None, stored):
+            stored_revision = _revision(transaction)
+            if self._revision not in (None, stored_revision):
                 raise Refused("database.locked", "another process has changed the inventory")
-            if also is not None:
-                also(transaction)
-            revision = stored + self._numbers_used + 1
+            if extra_writes is not None:
+                extra_writes(transaction)
+            revision = stored_revision + self._numbers_used + 1
             transaction.upsert(schema.REVISION, {"id": 1, "number": revision})
             is_pending = transaction.execute(sa.select(schema.PENDING.c.id)).first() is not None
-            for records, written, deleted in changes:
+            for records, rows_to_write, keys_to_delete in changes:
                 table = records.collection.table
-                transaction.upsert(table, written)
-                if deleted:
-                    transaction.execute(table.delete().where(table.c.key == sa.bindparam("old_key")), deleted)
+                transaction.upsert(table, rows_to_write)
+                if keys_to_delete:
+                    transaction.execute(
+                        table.delete().where(table.c.key == sa.bindparam("old_key")), keys_to_delete
+                    )
                 if is_pending:
                     save_undo(transaction, revision, records.collection.name, records.undo_record())
 

@@ -49,14 +49,14 @@ MAKER_PREFIX: Final = "9521001"
 WHOLESALER: Final = "Meridian Pharmaceutical Wholesale"
 
 
-def _numbered(digits: str) -> str:
+def _with_check_digit(digits: str) -> str:
     return digits + gs1_keys.check_digit(digits)
 
 
 MAKER_GLN, PHARMACY_GLN, WHOLESALER_GLN = (
-    _numbered(f"{one}00000") for one in (MAKER_PREFIX, "9521005", "9529003")
+    _with_check_digit(f"{prefix}00000") for prefix in (MAKER_PREFIX, "9521005", "9529003")
 )
-CASE: Final = f"(00){_numbered(f'0{MAKER_PREFIX}000004711')}"
+CASE: Final = f"(00){_with_check_digit(f'0{MAKER_PREFIX}000004711')}"
 
 
 class _Batch(NamedTuple):
@@ -75,13 +75,18 @@ class _Batch(NamedTuple):
     def codes(self, today: date) -> list[str]:
         """Return the code on each pack."""
         serials = (
-            hashlib.sha256(f"{self.lot} {one}".encode()).hexdigest()[:10].upper() for one in range(self.packs)
+            hashlib.sha256(f"{self.lot} {index}".encode()).hexdigest()[:10].upper()
+            for index in range(self.packs)
         )
-        return [f"(01){self.gtin}(21){one}(17){self.expiry(today):%y%m%d}(10){self.lot}" for one in serials]
+        return [
+            f"(01){self.gtin}(21){serial}(17){self.expiry(today):%y%m%d}(10){self.lot}" for serial in serials
+        ]
 
 
-def _batch(item: str, name: str, lot: str, days: int, packs: int, prefix: str = MAKER_PREFIX) -> _Batch:
-    return _Batch(_numbered(f"0{prefix}{item}"), name, lot, days, packs)
+def _batch(
+    item_number: str, name: str, lot: str, days: int, packs: int, prefix: str = MAKER_PREFIX
+) -> _Batch:
+    return _Batch(_with_check_digit(f"0{prefix}{item_number}"), name, lot, days, packs)
 
 
 _AMOXICILLIN: Final = _Batch(example.GTIN, example.NAME, "AX4417", 540, 12)
@@ -113,50 +118,69 @@ async def seed(demo: DemoNetwork) -> None:
     )
 
     def event(kind: Callable[..., Event], codes: Sequence[str], **fields: Any) -> ReportedEvent:
-        return typed_events.manual_event(kind, typed_events.named(codes), now_ms, **fields)
+        return typed_events.manual_event(kind, typed_events.parse_codes(codes), now_ms, **fields)
 
-    stocked = [code for one in _ON_SHELF for code in one.codes(today)]
-    cased, loose = _IN_CASE.codes(today), [*_LOOSE.codes(today), *_RECALLED_IN_TRANSIT.codes(today)]
+    shelf_codes = [code for batch in _ON_SHELF for code in batch.codes(today)]
+    case_codes, loose_codes = (
+        _IN_CASE.codes(today),
+        [*_LOOSE.codes(today), *_RECALLED_IN_TRANSIT.codes(today)],
+    )
     async with (
-        InventoryDatabase(demo.database(DemoSite.UNIVERSITY)) as factory,
-        InventoryDatabase(demo.database(DemoSite.PHARMACY)) as shelf,
+        InventoryDatabase(demo.database(DemoSite.UNIVERSITY)) as factory_inventory,
+        InventoryDatabase(demo.database(DemoSite.PHARMACY)) as pharmacy_inventory,
     ):
-        for book in (factory, shelf):
-            await book.introduce(MAKER_GLN, maker.identity)
-            await book.introduce(PHARMACY_GLN, pharmacy.identity)
-            await book.set_names({one.gtin: one.name for one in (*_ON_SHELF, _IN_CASE, _LOOSE)})
-        packing = event(Packing, cased, case=typed_events.named([CASE]).items[0])
-        made = event(Commissioning, [*stocked, *cased, *loose])
-        await context.record(maker, factory, made, packing, event(Shipping, stocked, receiver=PHARMACY_GLN))
-        await context.record(maker, factory, event(Shipping, [CASE, *loose], receiver=PHARMACY_GLN))
-        sold = event(Dispensing, [*_VALSARTAN.codes(today)[-3:], *_AMOXICILLIN.codes(today)[-2:]])
-        await context.record(pharmacy, shelf, event(Receiving, stocked, sender=MAKER_GLN), sold)
+        for inventory_database in (factory_inventory, pharmacy_inventory):
+            await inventory_database.introduce(MAKER_GLN, maker.identity)
+            await inventory_database.introduce(PHARMACY_GLN, pharmacy.identity)
+            await inventory_database.set_names(
+                {batch.gtin: batch.name for batch in (*_ON_SHELF, _IN_CASE, _LOOSE)}
+            )
+        packing = event(Packing, case_codes, case=typed_events.parse_codes([CASE]).items[0])
+        commissioning = event(Commissioning, [*shelf_codes, *case_codes, *loose_codes])
+        await context.record(
+            maker,
+            factory_inventory,
+            commissioning,
+            packing,
+            event(Shipping, shelf_codes, receiver=PHARMACY_GLN),
+        )
+        await context.record(
+            maker, factory_inventory, event(Shipping, [CASE, *loose_codes], receiver=PHARMACY_GLN)
+        )
+        dispensing = event(Dispensing, [*_VALSARTAN.codes(today)[-3:], *_AMOXICILLIN.codes(today)[-2:]])
+        await context.record(
+            pharmacy, pharmacy_inventory, event(Receiving, shelf_codes, sender=MAKER_GLN), dispensing
+        )
         demo.shared["supply.packs"] = _AMOXICILLIN.codes(today)[:5]
-        recalled = [
+        recalled_lots = [
             lot.id
-            for one in (_VALSARTAN, _RECALLED_IN_TRANSIT)
-            for lot in await factory.lots(one.gtin, one.lot)
+            for batch in (_VALSARTAN, _RECALLED_IN_TRANSIT)
+            for lot in await factory_inventory.lots(batch.gtin, batch.lot)
         ]
-        await recalls.recall_all(maker, recalled, "patients")
-        await _announce_wholesaler(pharmacy, shelf, now_ms)
+        await recalls.recall_all(maker, recalled_lots, "patients")
+        await _announce_wholesaler(pharmacy, pharmacy_inventory, now_ms)
     _show_codes(demo, today)
 
 
-async def _announce_wholesaler(pharmacy: Session, shelf: InventoryDatabase, now_ms: int) -> None:
+async def _announce_wholesaler(pharmacy: Session, pharmacy_inventory: InventoryDatabase, now_ms: int) -> None:
     """Capture the file that a wholesaler outside the network sends ahead of its goods."""
     batches, today = (_FROM_WHOLESALER, _EXPIRED), dates.day_of(now_ms)
-    steps = [(Commissioning, one.codes(today)) for one in batches]
-    steps.append((Shipping, [code for one in batches for code in one.codes(today)]))  # type: ignore[arg-type]
+    steps = [(Commissioning, batch.codes(today)) for batch in batches]
+    steps.append((Shipping, [code for batch in batches for code in batch.codes(today)]))  # type: ignore[arg-type]
     events = []
     for kind, codes in steps:
-        event: Any = typed_events.manual_event(kind, typed_events.named(codes), now_ms - DAY_MS).event
+        event: Any = typed_events.manual_event(kind, typed_events.parse_codes(codes), now_ms - DAY_MS).event
         body = body_of(event, WHOLESALER_GLN, PHARMACY_GLN, has_labels=kind is Commissioning)
         events.append(epcis_writer.ExportedEvent(decode(body.json)))
     with strict.collect():  # The capture notes that a lot has expired, which is intended here.
-        for outcome in await capture.capture(pharmacy, shelf, encode(epcis_writer.document(events, now_ms))):
+        for outcome in await capture.capture(
+            pharmacy, pharmacy_inventory, encode(epcis_writer.document(events, now_ms))
+        ):
             if outcome.refusal is not None:
                 raise outcome.refusal
-    await shelf.set_names({WHOLESALER_GLN: WHOLESALER} | {one.gtin: one.name for one in batches})
+    await pharmacy_inventory.set_names(
+        {WHOLESALER_GLN: WHOLESALER} | {batch.gtin: batch.name for batch in batches}
+    )
 
 
 def _show_codes(demo: DemoNetwork, today: date) -> None:

@@ -41,17 +41,22 @@ async def shelf_pack(
     now_ms = await issuer.tip_ms()
     expiry = dates.day_of(now_ms) + timedelta(days=SHELF_LIFE_DAYS)
     code = f"(01){gtin}(21){serial or secrets.token_hex(5).upper()}(17){expiry:%y%m%d}(10){lot}"
-    goods = typed_events.named([code])
+    goods = typed_events.parse_codes([code])
     await client.accredit(issuer, gtin[1:8], maker.identity, now_ms + SHELF_LIFE_DAYS * DAY_MS)
     await wait_until_visible(issuer.rpc, maker.rpc)
-    async with demo_actors.temporary_stores(InventoryDatabase, 1) as (factory,):
-        gln = await typed_events.gln_of(factory, pharmacy.identity)
-        made = typed_events.manual_event(Commissioning, goods, now_ms)
+    async with demo_actors.temporary_stores(InventoryDatabase, 1) as (factory_inventory,):
+        gln = await typed_events.gln_of(factory_inventory, pharmacy.identity)
+        commissioning = typed_events.manual_event(Commissioning, goods, now_ms)
         await context.record(
-            maker, factory, made, typed_events.manual_event(Shipping, goods, now_ms, receiver=gln)
+            maker,
+            factory_inventory,
+            commissioning,
+            typed_events.manual_event(Shipping, goods, now_ms, receiver=gln),
         )
     await wait_until_visible(maker.rpc, pharmacy.rpc)
-    async with InventoryDatabase(pharmacy_store) as shelf:
-        await context.record(pharmacy, shelf, typed_events.manual_event(Receiving, goods, now_ms))
-        await shelf.set_names({GTIN: NAME}, replace=False)
+    async with InventoryDatabase(pharmacy_store) as pharmacy_inventory:
+        await context.record(
+            pharmacy, pharmacy_inventory, typed_events.manual_event(Receiving, goods, now_ms)
+        )
+        await pharmacy_inventory.set_names({GTIN: NAME}, replace=False)
     return code

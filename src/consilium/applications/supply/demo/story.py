@@ -33,54 +33,54 @@ class Trader(NamedTuple):
     """An institution's session and its local inventory database."""
 
     session: Session
-    book: InventoryDatabase
+    inventory_database: InventoryDatabase
 
 
 async def tell(stage: Stage) -> None:
     """Run the demo. Each step is printed after it has happened."""
-    teller = stage.teller
-    async with demo_actors.temporary_stores(InventoryDatabase, len(stage.sessions)) as books:
-        traders = [Trader(*pair) for pair in zip(stage.sessions, books, strict=True)]
+    narrator = stage.teller
+    async with demo_actors.temporary_stores(InventoryDatabase, len(stage.sessions)) as databases:
+        traders = [Trader(*pair) for pair in zip(stage.sessions, databases, strict=True)]
         maker, linden, harbour, _ = traders
-        teller.heading("A lot goes from its manufacturer to two pharmacies")
+        narrator.heading("A lot goes from its manufacturer to two pharmacies")
         await _deliver(traders)
-        teller.tell(
+        narrator.tell(
             f"{INSTITUTIONS[MAKER]} made {len(SERIALS)} packs of {MEDICINE} and shipped two to each "
             "pharmacy, with an encrypted packing list. Every node knows who holds how many packs, but not "
             "of which product."
         )
 
-        teller.heading(f"{PATIENT} gets a pack")
-        teller.tell(f"{INSTITUTIONS[LINDEN]} scans it:")
-        teller.row(_code(SERIALS[0]))
-        await _ask(teller, linden, SERIALS[0], is_fine=True)
-        note = await _sell(linden, SERIALS[0])
-        teller.tell("The pack is marked as sold. She keeps a receipt for it, on paper or on her phone:")
-        teller.row(f"{str(note)[:66]}…")
+        narrator.heading(f"{PATIENT} gets a pack")
+        narrator.tell(f"{INSTITUTIONS[LINDEN]} scans it:")
+        narrator.row(_code(SERIALS[0]))
+        await _verify_and_show(narrator, linden, SERIALS[0], should_pass=True)
+        receipt = await _sell(linden, SERIALS[0])
+        narrator.tell("The pack is marked as sold. She keeps a receipt for it, on paper or on her phone:")
+        narrator.row(f"{str(receipt)[:66]}…")
 
-        teller.heading("A copy of it turns up elsewhere")
-        teller.tell(f"{INSTITUTIONS[HARBOUR]} is offered a pack with the same serial number:")
-        await _ask(teller, harbour, SERIALS[0], is_fine=False)
+        narrator.heading("A copy of it turns up elsewhere")
+        narrator.tell(f"{INSTITUTIONS[HARBOUR]} is offered a pack with the same serial number:")
+        await _verify_and_show(narrator, harbour, SERIALS[0], should_pass=False)
 
-        teller.heading("The lot is recalled")
-        (lot,) = await maker.book.lots(GTIN, LOT)
+        narrator.heading("The lot is recalled")
+        (lot,) = await maker.inventory_database.lots(GTIN, LOT)
         await client.recall(maker.session, lot.id, "patients")
-        teller.tell(f"After one transaction from {INSTITUTIONS[MAKER]}, no pack of the lot can be sold:")
-        await _ask(teller, linden, SERIALS[1], is_fine=False)
-        (found,) = await inventory.recalls_here(linden.session, linden.book)
-        await client.answer(linden.session, lot.id, output.aside_of(found.row), 0)
-        standing = await recalls.standing(maker.session, lot.id)
-        silent = [INSTITUTIONS[_place(traders, one.who)] for one in standing.silent]
-        teller.tell(
-            f"{INSTITUTIONS[LINDEN]} took {output.aside_of(found.row)} off the shelf and responded. "
-            f"{INSTITUTIONS[MAKER]} sees who has not responded: {', '.join(silent)}."
+        narrator.tell(f"After one transaction from {INSTITUTIONS[MAKER]}, no pack of the lot can be sold:")
+        await _verify_and_show(narrator, linden, SERIALS[1], should_pass=False)
+        (recalled_stock,) = await inventory.recalls_here(linden.session, linden.inventory_database)
+        await client.answer(linden.session, lot.id, output.shelf_count(recalled_stock.row), 0)
+        progress = await recalls.recall_progress(maker.session, lot.id)
+        silent_names = [INSTITUTIONS[_trader_index(traders, holder.who)] for holder in progress.silent]
+        narrator.tell(
+            f"{INSTITUTIONS[LINDEN]} took {output.shelf_count(recalled_stock.row)} off the shelf and responded. "
+            f"{INSTITUTIONS[MAKER]} sees who has not responded: {', '.join(silent_names)}."
         )
 
-        teller.heading("The recall reaches the patient anonymously")
-        mine = recalls.affected([note], await recalls.recalled(stage.sessions[AGENCY]))
-        if not mine or silent != [INSTITUTIONS[HARBOUR]]:
+        narrator.heading("The recall reaches the patient anonymously")
+        affected_receipts = recalls.affected([receipt], await recalls.recalled(stage.sessions[AGENCY]))
+        if not affected_receipts or silent_names != [INSTITUTIONS[HARBOUR]]:
             raise Refused("demo.failed", "the recall did not reach the expected parties")
-        teller.tell(
+        narrator.tell(
             f"{PATIENT}'s phone downloads the same list of recalls as every other phone, finds her pack in "
             "it, and tells her to return it. No pharmacy, manufacturer or node knows that she has it."
         )
@@ -93,38 +93,44 @@ async def _deliver(traders: Sequence[Trader]) -> None:
     end_ms = now_ms + 365 * DAY_MS
     await client.accredit(agency.session, PREFIX, maker.session.identity, end_ms)
     last_day = (datetime.fromtimestamp(now_ms / 1000, UTC) + timedelta(days=DAYS)).date()
-    made = typed_events.manual_event(Commissioning, _packs(SERIALS), now_ms, lot=LOT, last_day=last_day)
-    await context.record(maker.session, maker.book, made)
+    commissioning = typed_events.manual_event(
+        Commissioning, _packs(SERIALS), now_ms, lot=LOT, last_day=last_day
+    )
+    await context.record(maker.session, maker.inventory_database, commissioning)
     for pharmacy, serials in ((linden, SERIALS[:2]), (harbour, SERIALS[2:])):
-        gln = await typed_events.gln_of(maker.book, pharmacy.session.identity)
-        sent = typed_events.manual_event(Shipping, _packs(serials), now_ms, receiver=gln)
-        await context.record(maker.session, maker.book, sent)
-        arrived = inventory.all_of(await inventory.coming(pharmacy.session, pharmacy.book))
+        gln = await typed_events.gln_of(maker.inventory_database, pharmacy.session.identity)
+        shipping = typed_events.manual_event(Shipping, _packs(serials), now_ms, receiver=gln)
+        await context.record(maker.session, maker.inventory_database, shipping)
+        arrived_goods = inventory.all_of(
+            await inventory.incoming_shipments(pharmacy.session, pharmacy.inventory_database)
+        )
         await context.record(
-            pharmacy.session, pharmacy.book, typed_events.manual_event(Receiving, arrived, now_ms)
+            pharmacy.session,
+            pharmacy.inventory_database,
+            typed_events.manual_event(Receiving, arrived_goods, now_ms),
         )
 
 
-async def _ask(teller: Teller, who: Trader, serial: str, *, is_fine: bool) -> None:
-    found = await verify(who.session, who.book, scanned(_code(serial)))
-    if (found.against is None) != is_fine:
-        raise Refused("demo.failed", output.sentence(found))
-    teller.answer(output.sentence(found), is_fine)
+async def _verify_and_show(narrator: Teller, trader: Trader, serial: str, *, should_pass: bool) -> None:
+    verdict = await verify(trader.session, trader.inventory_database, scanned(_code(serial)))
+    if (verdict.against is None) != should_pass:
+        raise Refused("demo.failed", output.sentence(verdict))
+    narrator.answer(output.sentence(verdict), should_pass)
 
 
 async def _sell(pharmacy: Trader, serial: str) -> PackReceipt:
-    sale = await selling.prepared(pharmacy.session, pharmacy.book, _packs([serial]))
+    sale = await selling.prepare_sale(pharmacy.session, pharmacy.inventory_database, _packs([serial]))
     await sale.sell(pharmacy.session)
     return sale.notes[0]
 
 
 def _packs(serials: Sequence[str]) -> typed_events.ScannedGoods:
-    return typed_events.named([_code(one) for one in serials])
+    return typed_events.parse_codes([_code(serial) for serial in serials])
 
 
 def _code(serial: str) -> str:
     return f"(01){GTIN}(21){serial}"
 
 
-def _place(traders: Sequence[Trader], who: bytes) -> int:
-    return next(number for number, one in enumerate(traders) if one.session.identity == who)
+def _trader_index(traders: Sequence[Trader], institution: bytes) -> int:
+    return next(index for index, trader in enumerate(traders) if trader.session.identity == institution)

@@ -55,7 +55,7 @@ _INVERTED_SYMBOLOGY: Final = ("]D1", "]D2", "]q1", "]q3", "]c1")
 _USUAL: Final = re.compile(r"[A-Za-z0-9./-]*")
 """Matches the characters that manufacturers use in serial and lot numbers."""
 
-KEYS_KEPT: Final = 32_768
+KEY_CACHE_SIZE: Final = 32_768
 """The size of the parse cache. Events repeat the same packs at each step from manufacturer to patient."""
 
 
@@ -75,14 +75,14 @@ class Scan(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def read(text: str) -> Key:
-    """Return the key that a code identifies. Raises the same errors as `scanned`."""
+    """Parse any pack, case or location code into its GS1 key. Raises the same errors as `scanned`."""
     beginning = text[:8].lower()
     if len(text) <= CODE_CHARS_MAX and beginning == "urn:epc:":
         return of_urn(text)
     return scanned(text).key
 
 
-@lru_cache(maxsize=KEYS_KEPT)
+@lru_cache(maxsize=KEY_CACHE_SIZE)
 def identified(uri: str) -> Key:
     """Parse an identifier in an EPCIS event: a GS1 key or any other URI.
 
@@ -107,7 +107,7 @@ def identified(uri: str) -> Key:
     raise BAD_CODE(f"{uri[:80]!r} is not a URI")
 
 
-@lru_cache(maxsize=KEYS_KEPT)
+@lru_cache(maxsize=KEY_CACHE_SIZE)
 def link_of(uri: str) -> str | None:
     """Return the canonical GS1 Digital Link for any notation of a GS1 key, or None for anything else."""
     if not uri[:8].lower().startswith(("urn:epc:", *_WEB)):
@@ -140,10 +140,10 @@ def scanned(text: str, today: date | None = None) -> Scan:
 
 
 def _require_same_layout(text: str, today: date | None) -> None:
-    """Raise KEYBOARD_LAYOUT if an unreadable text is a usual code in another keyboard layout."""
-    for meant, mismatch in in_other_layouts(text):
+    """Raise KEYBOARD_LAYOUT if an unreadable scan would be a valid code under another keyboard layout."""
+    for intended_text, mismatch in in_other_layouts(text):
         try:
-            scan = _scanned(meant, today)
+            scan = _scanned(intended_text, today)
         except Refused:
             continue
         if not isinstance(scan.key, Other) and _USUAL.fullmatch(scan.serial + scan.lot):
@@ -151,10 +151,10 @@ def _require_same_layout(text: str, today: date | None) -> None:
 
 
 def _scanned(text: str, today: date | None) -> Scan:
-    cell = _IN_CELL.fullmatch(text)
-    text = SYMBOLOGY.sub("", (cell[1] or cell[2] or "") if cell else text)
+    cell_match = _IN_CELL.fullmatch(text)
+    text = SYMBOLOGY.sub("", (cell_match[1] or cell_match[2] or "") if cell_match else text)
     if not text.strip():
-        raise BAD_CODE("it is empty")
+        raise BAD_CODE("the code is empty")
     if _WITHOUT_SCHEME.match(text):
         text = "https://" + text
     beginning = text[:8].lower()
@@ -174,15 +174,15 @@ def _scanned(text: str, today: date | None) -> Scan:
 
 
 def _scan(key: Key, fields: dict[str, str], today: date | None) -> Scan:
-    now = today or utc_now().date()
+    current_day = today or utc_now().date()
     ppn = fields.get("PPN", "")
     return Scan(
         key=key,
         gtin="" if ppn else getattr(key, "gtin", ""),
         serial=getattr(key, "serial", ""),
         lot=fields.get("10", getattr(key, "lot", "")),
-        expiry=day_of(fields["17"], now) if "17" in fields else None,
-        made=day_of(fields["11"], now) if "11" in fields else None,
+        expiry=day_of(fields["17"], current_day) if "17" in fields else None,
+        made=day_of(fields["11"], current_day) if "11" in fields else None,
         sscc=getattr(key, "sscc", ""),
         ppn=ppn,
         pzn=pzn_of(ppn) if ppn else "",
@@ -195,19 +195,22 @@ def _of_number(digits: str) -> dict[str, str]:
         if len(digits) < GTIN_DIGITS_MIN:
             raise TOO_SHORT(f"{digits} has {len(digits)} digits; the shortest product number has 8")
         return {"01": gtin(digits)}
-    first: Refused | None = None
-    ways: list[tuple[Callable[[str], dict[str, str]], str]] = [(fields_of, digits), (fields_of, "0" + digits)]
+    first_refusal: Refused | None = None
+    attempts: list[tuple[Callable[[str], dict[str, str]], str]] = [
+        (fields_of, digits),
+        (fields_of, "0" + digits),
+    ]
     if len(digits) in (SSCC_DIGITS - 1, SSCC_DIGITS):
-        ways.insert(1 if digits.startswith("01") else 0, (_sscc, digits))
-    for way, text in ways:
+        attempts.insert(1 if digits.startswith("01") else 0, (_sscc, digits))
+    for parse, text in attempts:
         try:
-            fields = way(text)
+            fields = parse(text)
             key_of(fields)
         except Refused as refusal:
-            first = first or refusal
+            first_refusal = first_refusal or refusal
         else:
             return fields
-    raise first or BAD_CODE(digits)
+    raise first_refusal or BAD_CODE(digits)
 
 
 def _sscc(digits: str) -> dict[str, str]:

@@ -28,23 +28,29 @@ def convert(path: Path) -> dict[str, Any] | None:
         head = file.read(HEAD_BYTES)
     if not _EPCIS.search(documents.head_of(head, HEAD_BYTES)):
         return None
-    with documents.naming(path):
+    with documents.errors_with_path(path):
         events = documents.read(read_given(path, documents.DOCUMENT_BYTES_MAX))
-    return {"format": "EPCIS", "events": [_event(one) for one in events]}
+    return {"format": "EPCIS", "events": [_event_to_json(event) for event in events]}
 
 
-def _event(event: Event | ErrorDeclaration) -> dict[str, Any]:
+def _event_to_json(event: Event | ErrorDeclaration) -> dict[str, Any]:
     if isinstance(event, ErrorDeclaration):
         declaration = {"reason": event.reason, "corrective_events": list(event.instead)}
-        return {**_event(event.event), "error_declaration": declaration}
-    fields = _value(event)
+        return {**_event_to_json(event.event), "error_declaration": declaration}
+    fields = _to_json(event)
     return {"kind": type(event).__name__, "time": dates.format_instant(fields.pop("time_ms")), **fields}
 
 
-def _value(value: Any) -> Any:
+def _to_json(value: Any) -> Any:
     if isinstance(value, Key):
         return str(value)
     if isinstance(value, msgspec.Struct):
         fields = msgspec.structs.asdict(value).items()
-        return {name: _value(one) for name, one in fields if one not in (None, "", ()) and one is not False}
-    return [_value(one) for one in value] if isinstance(value, tuple) else msgspec.to_builtins(value)
+        return {
+            name: _to_json(field_value)
+            for name, field_value in fields
+            if field_value not in (None, "", ()) and field_value is not False
+        }
+    return (
+        [_to_json(element) for element in value] if isinstance(value, tuple) else msgspec.to_builtins(value)
+    )

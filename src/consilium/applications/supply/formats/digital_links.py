@@ -10,9 +10,9 @@ from typing import Final
 from urllib.parse import unquote
 
 from consilium.applications.supply.errors import BAD_CODE, COMPRESSED_LINK, NO_KEY
-from consilium.applications.supply.formats.gs1_fields import PRIMARY, joined
+from consilium.applications.supply.formats.gs1_fields import PRIMARY_IDENTIFIERS, collect_fields
 
-_WORDS: Final = {
+_IDENTIFIERS_BY_SHORT_NAME: Final = {
     "gtin": "01",
     "sscc": "00",
     "gln": "414",
@@ -34,7 +34,7 @@ _WORDS: Final = {
     "cpsn": "8011",
     "tpx": "235",
 }
-"""The short names that the first edition used in place of application identifiers."""
+"""The short names that the first edition of the standard used in place of application identifiers."""
 _LINK: Final = re.compile(r"https?://[^/?#\s]+(/[^?#]*)?(?:\?([^#]*))?(?:#.*)?", re.IGNORECASE | re.DOTALL)
 _COMPRESSED: Final = re.compile(r"(?=.*[a-z])(?=.*[A-Z])(?=.*[0-9])[A-Za-z0-9_-]{10,}")
 
@@ -47,20 +47,27 @@ def link_fields(text: str) -> dict[str, str]:
     link = _LINK.fullmatch(text)
     if link is None:
         raise BAD_CODE(f"{text[:80]!r} is not a web address")
-    parts = [one for one in (link[1] or "").split("/") if one]
-    coded = [_WORDS.get(one.lower(), one) for one in parts]
-    first = next((i for i, one in enumerate(coded) if one in PRIMARY and (len(parts) - i) % 2 == 0), None)
-    if first is None:
-        if parts and _COMPRESSED.fullmatch(parts[-1]):
+    segments = [segment for segment in (link[1] or "").split("/") if segment]
+    coded_segments = [_IDENTIFIERS_BY_SHORT_NAME.get(segment.lower(), segment) for segment in segments]
+    key_index = next(
+        (
+            i
+            for i, segment in enumerate(coded_segments)
+            if segment in PRIMARY_IDENTIFIERS and (len(segments) - i) % 2 == 0
+        ),
+        None,
+    )
+    if key_index is None:
+        if segments and _COMPRESSED.fullmatch(segments[-1]):
             raise COMPRESSED_LINK(text[:200])
         raise NO_KEY(f"{text[:200]} is not a GS1 Digital Link")
-    pairs = list(zip(coded[first::2], parts[first + 1 :: 2], strict=True))
-    if any(not one.isdigit() for one, _ in pairs):
+    pairs = list(zip(coded_segments[key_index::2], segments[key_index + 1 :: 2], strict=True))
+    if any(not identifier.isdigit() for identifier, _ in pairs):
         raise BAD_CODE(
             f"{text[:200]}: the key must be followed by pairs of application identifiers and values"
         )
-    for one in re.split("[&;]", link[2] or ""):
-        name, _, value = one.partition("=")
+    for parameter in re.split("[&;]", link[2] or ""):
+        name, _, value = parameter.partition("=")
         if name.isdigit() and value:
             pairs.append((name, value))
-    return joined((name, unquote(value)) for name, value in pairs)
+    return collect_fields((name, unquote(value)) for name, value in pairs)

@@ -31,7 +31,7 @@ VALUES_MAX: Final = 2_000_000
 DEPTH_MAX: Final = 64
 
 _GZIP: Final = b"\x1f\x8b"
-_DECLARED: Final = re.compile(rb"""<\?xml[^>]*?\bencoding\s*=\s*["']([A-Za-z0-9._-]+)["']""")
+_ENCODING_DECLARATION: Final = re.compile(rb"""<\?xml[^>]*?\bencoding\s*=\s*["']([A-Za-z0-9._-]+)["']""")
 
 
 def read(raw: bytes) -> tuple[Event | ErrorDeclaration, ...]:
@@ -55,7 +55,7 @@ class Contents(NamedTuple):
 
 
 def read_contents(raw: bytes) -> Contents:
-    """Return everything that a capture stores of a document. Raises the same errors as `read`."""
+    """Return a document's events, event bodies and master data names. Raises the same errors as `read`."""
     faults = Faults()
     parsed = parse(raw, faults)
     events = events_of(parsed, faults)
@@ -68,8 +68,8 @@ def read_contents(raw: bytes) -> Contents:
 
 
 @contextmanager
-def naming(path: Path) -> Iterator[None]:
-    """Add the file's name to the refusal of a document."""
+def errors_with_path(path: Path) -> Iterator[None]:
+    """Prefix the file's path to the message of any document error that the block raises."""
     try:
         yield
     except Refused as refusal:
@@ -79,13 +79,13 @@ def naming(path: Path) -> Iterator[None]:
 
 
 def parse(raw: bytes, faults: Faults) -> epcis_json.Parsed:
-    """Return a document's events as they are written. Raises Refused `bundle.*`, `supply.bad_document`."""
-    unpacked = _unpacked(raw)
-    recognition.refuse_other_formats(unpacked, ("epcis",), "EPCIS 1.2 and 2.0")
-    text = as_utf8(unpacked)
+    """Parse a document without classifying its events. Raises Refused `bundle.*`, `supply.bad_document`."""
+    decompressed = _decompress(raw)
+    recognition.refuse_other_formats(decompressed, ("epcis",), "EPCIS 1.2 and 2.0")
+    text = as_utf8(decompressed)
     if text.lstrip()[:1] != b"<":
         return epcis_json.parse(read_json(text, DEPTH_MAX, VALUES_MAX), faults)
-    xml = _declared(text.lstrip()) if text is unpacked else text.lstrip()
+    xml = _recode_xml(text.lstrip()) if text is decompressed else text.lstrip()
     return epcis_xml.parse(xml, VALUES_MAX, DEPTH_MAX, faults)
 
 
@@ -99,11 +99,11 @@ def head_of(start: bytes, bytes_max: int) -> bytes:
     return start.replace(b"\0", b"")
 
 
-def _unpacked(raw: bytes) -> bytes:
+def _decompress(raw: bytes) -> bytes:
     if raw.startswith(_GZIP):
         try:
-            with gzip.GzipFile(fileobj=io.BytesIO(raw)) as packed:
-                raw = packed.read(DOCUMENT_BYTES_MAX + 1)
+            with gzip.GzipFile(fileobj=io.BytesIO(raw)) as gzip_file:
+                raw = gzip_file.read(DOCUMENT_BYTES_MAX + 1)
         except (EOFError, zlib.error, gzip.BadGzipFile) as error:
             raise BAD_DOCUMENT(f"its gzip data is damaged: {error}") from None
     if len(raw) > DOCUMENT_BYTES_MAX:
@@ -113,12 +113,14 @@ def _unpacked(raw: bytes) -> bytes:
     return raw
 
 
-def _declared(text: bytes) -> bytes:
+def _recode_xml(text: bytes) -> bytes:
     """Convert XML from its declared encoding to UTF-8."""
-    declared = _DECLARED.match(text)
-    if declared is None or declared[1].lower() in (b"utf-8", b"utf8", b"us-ascii"):
+    declaration = _ENCODING_DECLARATION.match(text)
+    if declaration is None or declaration[1].lower() in (b"utf-8", b"utf8", b"us-ascii"):
         return text
     try:
-        return text.decode(declared[1].decode()).encode()
+        return text.decode(declaration[1].decode()).encode()
     except (LookupError, UnicodeError):
-        raise BAD_DOCUMENT(f"it cannot be decoded in its declared encoding, {declared[1].decode()}") from None
+        raise BAD_DOCUMENT(
+            f"it cannot be decoded in its declared encoding, {declaration[1].decode()}"
+        ) from None

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from consilium.applications.supply.formats.problems import Faults, said
+from consilium.applications.supply.formats.problems import Faults, quote_value
 from consilium.applications.supply.model.timestamps import loose_ms_of
 from consilium.formats import strict
 
@@ -25,13 +25,15 @@ PREFIXES: Final = {
     "rdfs": "http://www.w3.org/2000/01/rdf-schema#",
 }
 """The namespace prefixes that the standard EPCIS context declares."""
-_EPCIS: Final = ("epcis:", "https://ref.gs1.org/epcis/", "https://ns.gs1.org/epcis/")
-_PREFIXED: Final = frozenset({"epcis:bizRules", "epcis:certificationInfo", "epcis:persistentDisposition"})
+_EPCIS_TYPE_PREFIXES: Final = ("epcis:", "https://ref.gs1.org/epcis/", "https://ns.gs1.org/epcis/")
+_PREFIXED_FIELDS: Final = frozenset(
+    {"epcis:bizRules", "epcis:certificationInfo", "epcis:persistentDisposition"}
+)
 """Standard fields that our export prefixes where the XML schema allows them and the JSON schema does not."""
-_REMARKS: Final = frozenset({"rdfs:comment", "comment"})
+_COMMENT_FIELDS: Final = frozenset({"rdfs:comment", "comment"})
 
 
-_HARMLESS: Final = (
+_IGNORED_FIELDS: Final = (
     *(
         "@context",
         "id",
@@ -41,11 +43,11 @@ _HARMLESS: Final = (
         "sender",
         "receiver",
         "instanceIdentifier",
-        *sorted(_REMARKS),
+        *sorted(_COMMENT_FIELDS),
     ),
     *("schemaVersion", "creationDate", "*.queryName", "*.subscriptionID", "*.vocabularyList.type"),
 )
-"""The fields of a document that say nothing about goods."""
+"""The document fields that do not describe goods, so they are skipped without a warning."""
 IGNORE_FIELDS: Final = "ignoreFields"
 """The name of the document's list of extensions that the event hash excludes."""
 
@@ -69,71 +71,86 @@ class Parsed(NamedTuple):
     """The namespace prefixes that apply to each event."""
 
 
-def parse(value: Any, faults: Faults) -> Parsed:
+def parse(document: Any, faults: Faults) -> Parsed:
     """Parse a document or a single event, and report the fields outside of events that are not read."""
-    if not isinstance(value, dict):
+    if not isinstance(document, dict):
         faults.add("", "the document is not an object")
         return Parsed()
-    if not value.get("@context"):
+    if not document.get("@context"):
         faults.add("@context", "it is missing; EPCIS in JSON requires it")
-    kind = _kind(value)
-    prefixes = _declared(value.get("@context"), PREFIXES, "@context", faults)
-    if kind not in ("EPCISDocument", "EPCISQueryDocument"):
-        if "epcisBody" in value or not kind:
-            faults.add("type", f"{said(kind)} is not an EPCIS document type")
+    document_type = _type_name(document)
+    prefixes = _context_prefixes(document.get("@context"), PREFIXES, "@context", faults)
+    if document_type not in ("EPCISDocument", "EPCISQueryDocument"):
+        if "epcisBody" in document or not document_type:
+            faults.add("type", f"{quote_value(document_type)} is not an EPCIS document type")
             return Parsed()
-        return Parsed([("event", _event(value, prefixes, "event", faults))], prefixes=[prefixes])
-    with strict.reading(value, "", _HARMLESS) as tracked:
-        body, place = _body(tracked, kind, faults)
-        master_data = list(_master_data(tracked))
-        listed = [tracked[name] for name in value if name.rpartition(":")[2] == IGNORE_FIELDS]
-        strict.use([body, listed])
-    names = [name for one in listed if isinstance(one, list) for name in one if isinstance(name, str)]
-    unhashed = frozenset(_named(dict.fromkeys(names), prefixes, IGNORE_FIELDS, faults))
-    found, contexts = [], []
-    for number, one in enumerate(body):
-        here = f"{place}[{number}]"
-        if isinstance(one, dict):
-            inner = _declared(one.get("@context"), prefixes, f"{here}.@context", faults)
-            found.append((here, _event(one, inner, here, faults)))
-            contexts.append(inner)
+        return Parsed([("event", _parse_event(document, prefixes, "event", faults))], prefixes=[prefixes])
+    with strict.reading(document, "", _IGNORED_FIELDS) as tracked_document:
+        raw_events, list_path = _event_list(tracked_document, document_type, faults)
+        master_data = list(_master_data(tracked_document))
+        ignore_lists = [
+            tracked_document[name] for name in document if name.rpartition(":")[2] == IGNORE_FIELDS
+        ]
+        strict.use([raw_events, ignore_lists])
+    names = [
+        name
+        for ignore_list in ignore_lists
+        if isinstance(ignore_list, list)
+        for name in ignore_list
+        if isinstance(name, str)
+    ]
+    unhashed_names = frozenset(_expand_names(dict.fromkeys(names), prefixes, IGNORE_FIELDS, faults))
+    events, prefixes_per_event = [], []
+    for index, raw_event in enumerate(raw_events):
+        event_path = f"{list_path}[{index}]"
+        if isinstance(raw_event, dict):
+            event_prefixes = _context_prefixes(
+                raw_event.get("@context"), prefixes, f"{event_path}.@context", faults
+            )
+            events.append((event_path, _parse_event(raw_event, event_prefixes, event_path, faults)))
+            prefixes_per_event.append(event_prefixes)
         else:
-            faults.add(here, "it is not an object")
-    return Parsed(found, master_data, unhashed, prefixes=contexts)
+            faults.add(event_path, "it is not an object")
+    return Parsed(events, master_data, unhashed_names, prefixes=prefixes_per_event)
 
 
 def _master_data(document: Json) -> Iterator[Attribute]:
-    results = _objects(document.get("epcisBody"), "queryResults")
-    sources = [body for one in results for body in _objects(one, "resultsBody")]
-    for data in (*_objects(document.get("epcisHeader"), "epcisMasterData"), *sources):
-        for vocabulary in _objects(data, "vocabularyList"):
+    query_results = _objects(document.get("epcisBody"), "queryResults")
+    result_bodies = [body for query_result in query_results for body in _objects(query_result, "resultsBody")]
+    for master_data in (*_objects(document.get("epcisHeader"), "epcisMasterData"), *result_bodies):
+        for vocabulary in _objects(master_data, "vocabularyList"):
             for element in _objects(vocabulary, "vocabularyElementList"):
-                for one in _objects(element, "attributes"):
+                for attribute in _objects(element, "attributes"):
                     yield Attribute(
-                        str(element.get("id")), str(one.get("id")), strict.use(one.get("attribute"))
+                        str(element.get("id")),
+                        str(attribute.get("id")),
+                        strict.use(attribute.get("attribute")),
                     )
 
 
 def _objects(parent: Any, name: str) -> list[Json]:
     value = parent.get(name) if isinstance(parent, dict) else None
-    return [one for one in (value if isinstance(value, list) else [value]) if isinstance(one, dict)]
+    return [child for child in (value if isinstance(value, list) else [value]) if isinstance(child, dict)]
 
 
-def _kind(value: Json) -> str:
-    kind = value.get("type", value.get("@type"))
-    if not isinstance(kind, str):
+def _type_name(fields: Json) -> str:
+    type_name = fields.get("type", fields.get("@type"))
+    if not isinstance(type_name, str):
         return ""
-    kind = kind.strip()
-    return next((kind[len(one) :] for one in _EPCIS if kind.startswith(one)), kind)
+    type_name = type_name.strip()
+    return next(
+        (type_name[len(prefix) :] for prefix in _EPCIS_TYPE_PREFIXES if type_name.startswith(prefix)),
+        type_name,
+    )
 
 
-def _body(value: Json, kind: str, faults: Faults) -> tuple[list[Any], str]:
-    if kind == "EPCISDocument":
-        if not isinstance(value.get("schemaVersion"), str):
+def _event_list(document: Json, document_type: str, faults: Faults) -> tuple[list[Any], str]:
+    if document_type == "EPCISDocument":
+        if not isinstance(document.get("schemaVersion"), str):
             faults.add("schemaVersion", "it is missing")
-        require_created(value.get("creationDate"), faults)
-    body = value.get("epcisBody")
-    if kind == "EPCISQueryDocument" and isinstance(body, dict):
+        require_created(document.get("creationDate"), faults)
+    body = document.get("epcisBody")
+    if document_type == "EPCISQueryDocument" and isinstance(body, dict):
         results = body.get("queryResults")
         body = results.get("resultsBody") if isinstance(results, dict) else None
     if not isinstance(body, dict):
@@ -152,55 +169,62 @@ def require_created(text: Any, faults: Faults) -> None:
     if text is None:
         faults.add("creationDate", "it is missing")
     elif not isinstance(text, str) or loose_ms_of(text) is None:
-        faults.add("creationDate", f"{said(text)} is not a date with a time")
+        faults.add("creationDate", f"{quote_value(text)} is not a date with a time")
 
 
-def _declared(context: Any, known: Mapping[str, str], place: str, faults: Faults) -> Mapping[str, str]:
+def _context_prefixes(
+    context: Any, inherited_prefixes: Mapping[str, str], path: str, faults: Faults
+) -> Mapping[str, str]:
     """Return the namespace prefixes that apply within a JSON-LD context."""
-    found = dict(known)
-    for one in context if isinstance(context, list) else [context]:
-        if isinstance(one, dict):
-            for name, target in one.items():
-                address = target.get("@id") if isinstance(target, dict) else target
-                if isinstance(address, str) and name not in PREFIXES:
-                    found[name] = address
-        elif one is not None and not isinstance(one, str):
-            faults.add(place, "it has an entry that is neither a URL nor an object")
-    return found
+    prefixes = dict(inherited_prefixes)
+    for context_entry in context if isinstance(context, list) else [context]:
+        if isinstance(context_entry, dict):
+            for name, target in context_entry.items():
+                namespace = target.get("@id") if isinstance(target, dict) else target
+                if isinstance(namespace, str) and name not in PREFIXES:
+                    prefixes[name] = namespace
+        elif context_entry is not None and not isinstance(context_entry, str):
+            faults.add(path, "it has an entry that is neither a URL nor an object")
+    return prefixes
 
 
-def _event(value: Json, prefixes: Mapping[str, str], place: str, faults: Faults) -> Json:
-    event: Json = _named(value, prefixes, place, faults)
+def _parse_event(raw_event: Json, prefixes: Mapping[str, str], path: str, faults: Faults) -> Json:
+    event: Json = _expand_names(raw_event, prefixes, path, faults)
     event.pop("@context", None)
-    event["type"] = _kind(value)
+    event["type"] = _type_name(raw_event)
     event.pop("@type", None)
     return event
 
 
-def _named(value: Any, prefixes: Mapping[str, str], place: str, faults: Faults) -> Any:
+def _expand_names(value: Any, prefixes: Mapping[str, str], path: str, faults: Faults) -> Any:
     """Recursively expand prefixed names to `{namespace}name`."""
     if isinstance(value, list):
-        if value and isinstance(value[0], str) and all(isinstance(one, str) for one in value):
+        if value and isinstance(value[0], str) and all(isinstance(element, str) for element in value):
             return value
-        return [_named(one, prefixes, f"{place}[{number}]", faults) for number, one in enumerate(value)]
+        return [
+            _expand_names(element, prefixes, f"{path}[{index}]", faults)
+            for index, element in enumerate(value)
+        ]
     if not isinstance(value, dict):
         return value
-    found = {}
-    for name, one in value.items():
-        if name in _REMARKS:
+    expanded = {}
+    for name, field_value in value.items():
+        if name in _COMMENT_FIELDS:
             continue
-        name = name.removeprefix("epcis:") if name in _PREFIXED else name
+        name = name.removeprefix("epcis:") if name in _PREFIXED_FIELDS else name
         if ":" in name:
-            prefix, _, local = name.partition(":")
-            if local.startswith("//"):
-                space, _, local = name.rpartition("/")
-                full = f"{{{space}/}}{local}"
+            prefix, _, local_name = name.partition(":")
+            if local_name.startswith("//"):
+                namespace, _, local_name = name.rpartition("/")
+                expanded_name = f"{{{namespace}/}}{local_name}"
             elif prefix in prefixes:
-                full = f"{{{prefixes[prefix]}}}{local}"
+                expanded_name = f"{{{prefixes[prefix]}}}{local_name}"
             else:
-                faults.add(f"{place}.{name:.80}", f"the context does not declare the prefix {prefix[:40]!r}")
+                faults.add(f"{path}.{name:.80}", f"the context does not declare the prefix {prefix[:40]!r}")
                 continue
-            found[full] = _named(one, prefixes, f"{place}.{name:.80}", faults)
+            expanded[expanded_name] = _expand_names(field_value, prefixes, f"{path}.{name:.80}", faults)
         else:
-            found["id" if name == "@id" else name] = _named(one, prefixes, f"{place}.{name:.80}", faults)
-    return found
+            expanded["id" if name == "@id" else name] = _expand_names(
+                field_value, prefixes, f"{path}.{name:.80}", faults
+            )
+    return expanded

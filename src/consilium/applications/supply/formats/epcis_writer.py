@@ -14,7 +14,7 @@ from consilium.formats import dates
 CONTEXT: Final = "https://ref.gs1.org/standards/epcis/2.0.0/epcis-context.jsonld"
 VERSION: Final = "2.0"
 _CLASS_VOCABULARY: Final = "urn:epcglobal:epcis:vtype:EPCClass"
-_ATTRIBUTE: Final = "urn:epcglobal:cbv:mda#"
+_ATTRIBUTE_PREFIX: Final = "urn:epcglobal:cbv:mda#"
 _IDENTIFIERS: Final = frozenset(
     (
         *("epcList", "childEPCs", "inputEPCList", "outputEPCList", "parentID"),
@@ -26,7 +26,7 @@ _IDENTIFIERS: Final = frozenset(
 
 
 class ExportedEvent(NamedTuple):
-    """An event in JSON-LD, and the URI, lot number and expiry date of the goods that master data must describe."""
+    """An event in JSON-LD, with the labels (URI, lot number, expiry date) to export as master data."""
 
     fields: Json
     labels: Sequence[tuple[str, str, date | None]] = ()
@@ -34,31 +34,38 @@ class ExportedEvent(NamedTuple):
 
 def document(events: Sequence[ExportedEvent], created_ms: int) -> Json:
     """Return an `EPCISDocument` with these events."""
-    context, listed = _shared_context(events)
+    context, event_list = _shared_context(events)
     vocabularies = _master_data(events)
     header = {"epcisHeader": {"epcisMasterData": vocabularies}} if vocabularies else {}
-    return _envelope("EPCISDocument", context, created_ms) | header | {"epcisBody": {"eventList": listed}}
+    return _envelope("EPCISDocument", context, created_ms) | header | {"epcisBody": {"eventList": event_list}}
 
 
 def query_document(events: Sequence[ExportedEvent], created_ms: int, name: str = "SimpleEventQuery") -> Json:
     """Return an `EPCISQueryDocument` with these events as the results of a query."""
-    context, listed = _shared_context(events)
-    results = {"queryName": name, "resultsBody": {"eventList": listed} | _master_data(events)}
+    context, event_list = _shared_context(events)
+    results = {"queryName": name, "resultsBody": {"eventList": event_list} | _master_data(events)}
     return _envelope("EPCISQueryDocument", context, created_ms) | {"epcisBody": {"queryResults": results}}
 
 
 def single_event(fields: Json) -> Json:
-    """Return an event with the context that it needs outside of a document."""
+    """Return the event with its own `@context`, so that it is valid outside a document."""
     return fields | {"@context": [CONTEXT, *fields.get("@context", ())]}
 
 
 def with_digital_links(value: Any) -> Any:
     """Return an event in which every EPC URN of its goods, locations and parties is a GS1 Digital Link."""
     if isinstance(value, dict):
-        return {name: with_digital_links(one) if name in _IDENTIFIERS else one for name, one in value.items()}
+        return {
+            name: with_digital_links(field_value) if name in _IDENTIFIERS else field_value
+            for name, field_value in value.items()
+        }
     if isinstance(value, list):
-        converted = [with_digital_links(one) for one in value]
-        return list(dict.fromkeys(converted)) if all(isinstance(one, str) for one in value) else converted
+        converted = [with_digital_links(element) for element in value]
+        return (
+            list(dict.fromkeys(converted))
+            if all(isinstance(element, str) for element in value)
+            else converted
+        )
     return (link_of(value) or value) if isinstance(value, str) and value.startswith("urn:") else value
 
 
@@ -69,34 +76,36 @@ def _envelope(kind: str, context: list[Any], created_ms: int) -> Json:
 
 def _shared_context(events: Iterable[ExportedEvent]) -> tuple[list[Any], list[Json]]:
     """Move the events' prefixes to the document. An event keeps a prefix that an earlier one defines differently."""
-    shared: dict[str, str] = {}
-    listed = []
+    shared_prefixes: dict[str, str] = {}
+    event_list = []
     for event in events:
         fields = dict(event.fields)
-        declared = [pair for context in fields.pop("@context", ()) for pair in context.items()]
-        own = {prefix: uri for prefix, uri in declared if shared.setdefault(prefix, uri) != uri}
-        listed.append({"@context": [own], **fields} if own else fields)
-    return [CONTEXT, shared] if shared else [CONTEXT], listed
+        declared_prefixes = [pair for context in fields.pop("@context", ()) for pair in context.items()]
+        conflicting_prefixes = {
+            prefix: uri for prefix, uri in declared_prefixes if shared_prefixes.setdefault(prefix, uri) != uri
+        }
+        event_list.append({"@context": [conflicting_prefixes], **fields} if conflicting_prefixes else fields)
+    return [CONTEXT, shared_prefixes] if shared_prefixes else [CONTEXT], event_list
 
 
 def _master_data(events: Iterable[ExportedEvent]) -> Json:
     """Return the `vocabularyList` field, if any. It omits a value on which the events disagree."""
-    stated: dict[str, dict[str, set[str]]] = defaultdict(lambda: defaultdict(set))
-    for uri, lot, last_day in (label for event in events for label in event.labels):
+    attributes_by_uri: dict[str, dict[str, set[str]]] = defaultdict(lambda: defaultdict(set))
+    for uri, lot, expiry_date in (label for event in events for label in event.labels):
         if lot:
-            stated[uri]["lotNumber"].add(lot)
-        if last_day:
-            stated[uri]["itemExpirationDate"].add(last_day.isoformat())
+            attributes_by_uri[uri]["lotNumber"].add(lot)
+        if expiry_date:
+            attributes_by_uri[uri]["itemExpirationDate"].add(expiry_date.isoformat())
     elements = [
         {
             "id": uri,
             "attributes": [
-                {"id": _ATTRIBUTE + name, "attribute": min(values)}
+                {"id": _ATTRIBUTE_PREFIX + name, "attribute": min(values)}
                 for name, values in attributes.items()
                 if len(values) == 1
             ],
         }
-        for uri, attributes in stated.items()
+        for uri, attributes in attributes_by_uri.items()
     ]
     return (
         {"vocabularyList": [{"type": _CLASS_VOCABULARY, "vocabularyElementList": elements}]}

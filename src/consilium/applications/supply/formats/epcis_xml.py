@@ -25,7 +25,7 @@ from consilium.applications.supply.formats.epcis_json import (
     require_created,
 )
 from consilium.applications.supply.formats.event_kinds import FIELDS
-from consilium.applications.supply.formats.problems import Faults, said
+from consilium.applications.supply.formats.problems import Faults, quote_value
 from consilium.formats import parse_xml, strict, xml_parser_for as parser_for
 from consilium.ledger.api import Refused
 
@@ -35,27 +35,27 @@ DOCUMENTS: Final = {
 }
 """The supported root elements and the prefixes of their namespaces."""
 PREFIXES_MAX: Final = 256
-"""The number of namespace prefixes that are kept. Further namespaces get generated prefixes."""
+"""The maximum number of namespace prefixes that are stored. Further namespaces get generated prefixes."""
 
 _WRAPPERS: Final = frozenset({"extension", "baseExtension"})
 _LISTS_OF_KEYS: Final = frozenset({"epcList", "inputEPCList", "outputEPCList", "childEPCs"})
-_QUANTITIES: Final = frozenset(
+_QUANTITY_LISTS: Final = frozenset(
     {"quantityList", "childQuantityList", "inputQuantityList", "outputQuantityList"}
 )
-_TYPED: Final = {
+_ITEM_BY_TYPED_LIST: Final = {
     "bizTransactionList": "bizTransaction",
     "sourceList": "source",
     "destinationList": "destination",
 }
-_ITEMS: Final = frozenset({"epc", "quantityElement", *_TYPED.values()})
-"""The items of the standard's lists. An unknown element that contains one is a misspelt list."""
-_STANDARD: Final = frozenset(
-    one.lower() for names in (*FIELDS.values(), ("id", "uom", "correctiveEventIDs")) for one in names
+_LIST_ITEMS: Final = frozenset({"epc", "quantityElement", *_ITEM_BY_TYPED_LIST.values()})
+"""The element names of the standard's list items. An unknown element that contains one is a misspelt list."""
+_STANDARD_NAMES: Final = frozenset(
+    name.lower() for names in (*FIELDS.values(), ("id", "uom", "correctiveEventIDs")) for name in names
 )
 """The standard's field names in lower case."""
-_HARMLESS: Final = frozenset({"StandardBusinessDocumentHeader", "queryName", "subscriptionID"})
+_IGNORED_ELEMENTS: Final = frozenset({"StandardBusinessDocumentHeader", "queryName", "subscriptionID"})
 _DECIMAL: Final = re.compile(r"[+-]?(?:[0-9]{1,40}(?:\.[0-9]{0,40})?|\.[0-9]{1,40})")
-_INSTANCE: Final = "http://www.w3.org/2001/XMLSchema-instance|"
+_XSI_PREFIX: Final = "http://www.w3.org/2001/XMLSchema-instance|"
 
 
 @dataclass(slots=True)
@@ -76,18 +76,18 @@ class _Element:
 
     def inner(self) -> Iterator[_Element]:
         """Yield the child elements, flattening extension wrappers."""
-        for one in self.children:
-            if one.name in _WRAPPERS:
-                yield from one.inner()
+        for child in self.children:
+            if child.name in _WRAPPERS:
+                yield from child.inner()
             else:
-                yield one
+                yield child
 
     def find(self, *path: str) -> list[_Element]:
         """Return the descendants at a path of names, in any namespace."""
-        found = [self]
+        matches = [self]
         for name in path:
-            found = [one for parent in found for one in parent.inner() if one.local_name == name]
-        return found
+            matches = [child for parent in matches for child in parent.inner() if child.local_name == name]
+        return matches
 
 
 def parse(text: bytes, elements_max: int, depth_max: int, faults: Faults) -> Parsed:
@@ -95,15 +95,15 @@ def parse(text: bytes, elements_max: int, depth_max: int, faults: Faults) -> Par
 
     Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`.
     """
-    tree = _Tree(elements_max, depth_max)
+    tree = _TreeParser(elements_max, depth_max)
     root = tree.root(text)
-    if root.local_name == "Envelope" and len(enclosed := root.find("Body", "EPCISDocument")) == 1:
-        (root,) = enclosed
+    if root.local_name == "Envelope" and len(enclosed_documents := root.find("Body", "EPCISDocument")) == 1:
+        (root,) = enclosed_documents
     elif root.local_name in FIELDS:
-        event = _event(root, root.local_name, "event", faults)
+        event = _parse_event(root, root.local_name, "event", faults)
         return Parsed([("event", event)], is_xml=True, prefixes=[tree.prefixes])
     elif not root.name.removeprefix("{").startswith(DOCUMENTS.get(root.local_name, "?")):
-        faults.add("", f"its root element is {said(root.local_name)}, which is not an EPCIS document")
+        faults.add("", f"its root element is {quote_value(root.local_name)}, which is not an EPCIS document")
         return Parsed()
     path = ["EPCISBody", "QueryResults", "resultsBody", "EventList"]
     if root.local_name == "EPCISDocument":
@@ -111,135 +111,148 @@ def parse(text: bytes, elements_max: int, depth_max: int, faults: Faults) -> Par
         if not root.attributes.get("schemaVersion"):
             faults.add("schemaVersion", "it is missing")
         require_created(root.attributes.get("creationDate"), faults)
-    if not (lists := root.find(*path)):
+    if not (event_lists := root.find(*path)):
         faults.add("EventList", "it is missing: the document has no events")
     events = []
-    for number, one in enumerate(event for each in lists for event in each.inner()):
-        place = f"eventList[{number}]"
-        events.append((place, _event(one, one.name, place, faults)))
+    for index, event_element in enumerate(
+        event for event_list in event_lists for event in event_list.inner()
+    ):
+        event_path = f"eventList[{index}]"
+        events.append((event_path, _parse_event(event_element, event_element.name, event_path, faults)))
     _report_unread(root, "", {*path, "EPCISHeader"})
-    unhashed = frozenset(one.name for listed in root.find(IGNORE_FIELDS) for one in listed.inner())
-    return Parsed(events, list(_master_data(root)), unhashed, True, [tree.prefixes] * len(events))
+    unhashed_names = frozenset(
+        ignored_element.name
+        for ignore_list in root.find(IGNORE_FIELDS)
+        for ignored_element in ignore_list.inner()
+    )
+    return Parsed(events, list(_master_data(root)), unhashed_names, True, [tree.prefixes] * len(events))
 
 
-def _report_unread(element: _Element, place: str, containers: set[str]) -> None:
+def _report_unread(element: _Element, path: str, containers: set[str]) -> None:
     """Report the elements outside of the events and the master data."""
-    for one in element.inner():
-        name = one.local_name
-        if name in ("EventList", IGNORE_FIELDS, *_HARMLESS) or (place, name) == (
+    for child in element.inner():
+        name = child.local_name
+        if name in ("EventList", IGNORE_FIELDS, *_IGNORED_ELEMENTS) or (path, name) == (
             "EPCISHeader.",
             "EPCISMasterData",
         ):
             continue
         if name in containers:
-            _report_unread(one, f"{place}{name}.", containers)
+            _report_unread(child, f"{path}{name}.", containers)
         else:
-            strict.skipped(place + name)
+            strict.skipped(path + name)
 
 
 def _master_data(root: _Element) -> Iterator[Attribute]:
     for vocabulary in root.find("EPCISHeader", "EPCISMasterData", "VocabularyList", "Vocabulary"):
         for element in vocabulary.find("VocabularyElementList", "VocabularyElement"):
-            for one in element.find("attribute"):
-                value = one.text or one.attributes.get("value", "")
-                yield Attribute(element.attributes.get("id", ""), one.attributes.get("id", ""), value)
+            for attribute in element.find("attribute"):
+                value = attribute.text or attribute.attributes.get("value", "")
+                yield Attribute(element.attributes.get("id", ""), attribute.attributes.get("id", ""), value)
 
 
-def _event(element: _Element, kind: str, place: str, faults: Faults) -> Json:
-    found = {**_members(element, place, faults), "type": kind}
-    return _quantity(found) if kind == "QuantityEvent" else found
+def _parse_event(element: _Element, event_type: str, path: str, faults: Faults) -> Json:
+    event = {**_parse_fields(element, path, faults), "type": event_type}
+    return _convert_quantity(event) if event_type == "QuantityEvent" else event
 
 
-def _members(element: _Element, place: str, faults: Faults) -> Json:
-    found: Json = {}
-    direct = set(map(id, element.children))
-    for one in element.inner():
-        if one.attributes.get(f"{_INSTANCE}nil") in ("true", "1"):
+def _parse_fields(element: _Element, path: str, faults: Faults) -> Json:
+    fields: Json = {}
+    direct_child_ids = set(map(id, element.children))
+    for child in element.inner():
+        if child.attributes.get(f"{_XSI_PREFIX}nil") in ("true", "1"):
             continue
-        if one.name.startswith("{"):
-            _add(found, one.name, _added(one))
-        elif _is_vendor_element(one, is_wrapped=id(one) not in direct):
-            _add(found, "{}" + one.name, _added(one))
-        elif one.name in found:
-            faults.add(f"{place}.{one.name}", "it appears twice")
+        if child.name.startswith("{"):
+            _add_field(fields, child.name, _parse_extension(child))
+        elif _is_vendor_element(child, is_wrapped=id(child) not in direct_child_ids):
+            _add_field(fields, "{}" + child.name, _parse_extension(child))
+        elif child.name in fields:
+            faults.add(f"{path}.{child.name}", "it appears twice")
         else:
-            found[one.name] = _member(one, f"{place}.{one.name}", faults)
-    return found
+            fields[child.name] = _parse_field(child, f"{path}.{child.name}", faults)
+    return fields
 
 
 def _is_vendor_element(element: _Element, is_wrapped: bool) -> bool:
     """Return whether an element without a namespace is a vendor's block, or a vendor's field in `extension`."""
-    if element.name.lower() in _STANDARD or any(one.name in _ITEMS for one in element.children):
+    if element.name.lower() in _STANDARD_NAMES or any(
+        child.name in _LIST_ITEMS for child in element.children
+    ):
         return False
     return is_wrapped or bool(element.children)
 
 
-def _member(one: _Element, place: str, faults: Faults) -> Any:
-    name = one.name
+def _parse_field(element: _Element, path: str, faults: Faults) -> Any:
+    name = element.name
     if name in _LISTS_OF_KEYS:
-        return [inner.text for inner in one.inner()]
-    if name in _QUANTITIES:
-        return [_quantity(_members(inner, place, faults)) for inner in one.inner()]
-    if name in _TYPED:
-        return [_plain(inner.attributes) | {_TYPED[name]: inner.text} for inner in one.inner()]
+        return [child.text for child in element.inner()]
+    if name in _QUANTITY_LISTS:
+        return [_convert_quantity(_parse_fields(child, path, faults)) for child in element.inner()]
+    if name in _ITEM_BY_TYPED_LIST:
+        return [
+            _attribute_fields(child.attributes) | {_ITEM_BY_TYPED_LIST[name]: child.text}
+            for child in element.inner()
+        ]
     if name == "persistentDisposition":
         return {
-            kind: [inner.text for inner in one.inner() if inner.name == kind] for kind in ("set", "unset")
+            kind: [child.text for child in element.inner() if child.name == kind] for kind in ("set", "unset")
         }
     if name == "correctiveEventIDs":
-        return [inner.text for inner in one.inner()]
+        return [child.text for child in element.inner()]
     if name == "sensorElementList":
-        return [_sensor(inner) for inner in one.inner()]
+        return [_parse_sensor(child) for child in element.inner()]
     if name == "ilmd":
-        return _added(one) or {}
-    if one.children:
-        return _members(one, place, faults)
-    return one.text
+        return _parse_extension(element) or {}
+    if element.children:
+        return _parse_fields(element, path, faults)
+    return element.text
 
 
-def _sensor(element: _Element) -> Json:
-    found: Json = {"sensorReport": []}
-    for one in element.inner():
-        if one.name == "sensorReport":
-            found["sensorReport"].append(_plain(one.attributes))
-        elif one.name == "sensorMetadata":
-            found[one.name] = _plain(one.attributes)
+def _parse_sensor(element: _Element) -> Json:
+    fields: Json = {"sensorReport": []}
+    for child in element.inner():
+        if child.name == "sensorReport":
+            fields["sensorReport"].append(_attribute_fields(child.attributes))
+        elif child.name == "sensorMetadata":
+            fields[child.name] = _attribute_fields(child.attributes)
         else:
-            _add(found, one.name, _added(one))
-    return found
+            _add_field(fields, child.name, _parse_extension(child))
+    return fields
 
 
-def _quantity(found: Json) -> Json:
-    text = found.get("quantity")
+def _convert_quantity(fields: Json) -> Json:
+    text = fields.get("quantity")
     if isinstance(text, str) and _DECIMAL.fullmatch(text):
-        found["quantity"] = Decimal(text)
-    return found
+        fields["quantity"] = Decimal(text)
+    return fields
 
 
-def _added(element: _Element) -> Any:
+def _parse_extension(element: _Element) -> Any:
     """Convert an extension element to text or an object."""
-    found: Json = dict(_plain(element.attributes))
-    for one in element.inner():
-        _add(found, one.name, _added(one))
-    return found or element.text
+    fields: Json = dict(_attribute_fields(element.attributes))
+    for child in element.inner():
+        _add_field(fields, child.name, _parse_extension(child))
+    return fields or element.text
 
 
-def _add(found: Json, name: str, value: Any) -> None:
-    if name not in found:
-        found[name] = value
-    elif isinstance(found[name], list):
-        found[name].append(value)
+def _add_field(fields: Json, name: str, value: Any) -> None:
+    if name not in fields:
+        fields[name] = value
+    elif isinstance(fields[name], list):
+        fields[name].append(value)
     else:
-        found[name] = [found[name], value]
+        fields[name] = [fields[name], value]
 
 
-def _plain(attributes: dict[str, str]) -> dict[str, str]:
-    return {_full(name): text for name, text in attributes.items() if not name.startswith(_INSTANCE)}
+def _attribute_fields(attributes: dict[str, str]) -> dict[str, str]:
+    return {
+        _expanded_name(name): text for name, text in attributes.items() if not name.startswith(_XSI_PREFIX)
+    }
 
 
-def _full(name: str) -> str:
-    space, mark, local = name.rpartition("|")
-    return f"{{{space}}}{local}" if mark else name
+def _expanded_name(name: str) -> str:
+    namespace, separator, local_name = name.rpartition("|")
+    return f"{{{namespace}}}{local_name}" if separator else name
 
 
 def _require_empty_doctype(name: str, system_id: str | None, public_id: str | None, has_subset: int) -> None:
@@ -249,14 +262,14 @@ def _require_empty_doctype(name: str, system_id: str | None, public_id: str | No
         )
 
 
-class _Tree:
+class _TreeParser:
     """An XML parser that limits the number and depth of elements."""
 
     def __init__(self, elements_max: int, depth_max: int) -> None:
         self._elements_max = elements_max
         self._depth_max = depth_max
-        self._count = 0
-        self._open: list[_Element] = []
+        self._element_count = 0
+        self._open_elements: list[_Element] = []
         self._root: _Element | None = None
         self.prefixes: dict[str, str] = {}
         """The first namespace that the document declares for each prefix."""
@@ -268,7 +281,7 @@ class _Tree:
         """
         parser = parser_for(self._begin, self._end)
         parser.buffer_text = True
-        parser.CharacterDataHandler = self._said
+        parser.CharacterDataHandler = self._append_text
         parser.StartDoctypeDeclHandler = _require_empty_doctype
         parser.StartNamespaceDeclHandler = self._declare
         parse_xml(parser, text)
@@ -277,26 +290,26 @@ class _Tree:
         return self._root
 
     def _begin(self, name: str, attributes: dict[str, str]) -> None:
-        self._count += 1
-        if self._count > self._elements_max:
+        self._element_count += 1
+        if self._element_count > self._elements_max:
             raise Refused("bundle.oversized", f"the document has more than {self._elements_max} elements")
-        if len(self._open) >= self._depth_max:
+        if len(self._open_elements) >= self._depth_max:
             raise Refused("bundle.too_deep", f"the document nests more than {self._depth_max} levels deep")
-        space, _, local = name.rpartition("|")
-        is_own = bool(self._open) and space.startswith(tuple(DOCUMENTS.values()))
-        element = _Element(local if is_own else _full(name), attributes)
-        if self._open:
-            self._open[-1].children.append(element)
+        namespace, _, local_name = name.rpartition("|")
+        is_epcis_child = bool(self._open_elements) and namespace.startswith(tuple(DOCUMENTS.values()))
+        element = _Element(local_name if is_epcis_child else _expanded_name(name), attributes)
+        if self._open_elements:
+            self._open_elements[-1].children.append(element)
         else:
             self._root = element
-        self._open.append(element)
+        self._open_elements.append(element)
 
     def _declare(self, prefix: str | None, namespace: str | None) -> None:
         if prefix and namespace and len(self.prefixes) < PREFIXES_MAX:
             self.prefixes.setdefault(prefix, namespace)
 
     def _end(self, name: str) -> None:
-        self._open.pop()
+        self._open_elements.pop()
 
-    def _said(self, text: str) -> None:
-        self._open[-1].parts.append(text)
+    def _append_text(self, text: str) -> None:
+        self._open_elements[-1].parts.append(text)

@@ -55,7 +55,7 @@ _TYPED_LISTS: Final = {
 
 
 class EventBody(NamedTuple):
-    """An event in JSON-LD without its id and record time, and the labels that only master data states for it."""
+    """An event in JSON-LD without its id and record time, plus the labels that appear only in master data."""
 
     json: bytes
     labels: tuple[Label, ...] = ()
@@ -72,25 +72,25 @@ def decode(raw: bytes) -> Any:
 
 
 def json_ld(event: Json, prefixes: Mapping[str, str]) -> Json:
-    """Return a valid parsed event in JSON-LD, redacted. `prefixes` are the namespaces that its document declares."""
+    """Convert a valid parsed event to redacted JSON-LD. `prefixes` are the namespaces that its document declares."""
     context = _Context(prefixes)
-    body: Json = context.compact(redacted(_normalised(event)))
+    body: Json = context.compact(redacted(_normalise_event(event)))
     # The JSON schema is stricter than the XML schema, but it accepts any field with a prefix.
     if body["type"] not in ("ObjectEvent", "TransformationEvent"):
-        _prefix(body, "persistentDisposition")
+        _add_epcis_prefix(body, "persistentDisposition")
     certificates = body.get("certificationInfo", [])
     if not all(map(vocabulary.is_uri, certificates if isinstance(certificates, list) else [certificates])):
-        _prefix(body, "certificationInfo")
+        _add_epcis_prefix(body, "certificationInfo")
     return {"@context": [context.used], **body} if context.used else body
 
 
-def _prefix(fields: Any, name: str) -> None:
+def _add_epcis_prefix(fields: Any, name: str) -> None:
     if isinstance(fields, dict) and name in fields:
         fields[f"epcis:{name}"] = fields.pop(name)
 
 
-def _normalised(event: Json) -> Json:
-    body = {"type": event["type"]} | _trimmed(event)
+def _normalise_event(event: Json) -> Json:
+    body = {"type": event["type"]} | _trim_fields(event)
     for name in ("eventID", "recordTime"):
         body.pop(name, None)
     if body["type"] == "QuantityEvent":  # EPCIS 2.0 replaced this type with a quantity list.
@@ -99,23 +99,29 @@ def _normalised(event: Json) -> Json:
     elif body["type"].startswith("{"):
         namespace, _, name = body["type"][1:].partition("}")
         body["type"] = namespace + ("" if namespace.endswith(("/", "#", ":")) else "#") + name
-    _convert(body, "eventTime", _time)
+    _convert(body, "eventTime", _normalise_time)
     _convert(body, "bizStep", vocabulary.STEPS.word)
     _convert(body, "disposition", vocabulary.DISPOSITIONS.word)
     _convert(body, "persistentDisposition", _persistent_disposition)
-    _convert(body, "errorDeclaration", _declaration)
+    _convert(body, "errorDeclaration", _normalise_declaration)
     _convert(body, "sensorElementList", _sensor_elements)
     for name in EPC_LISTS:
         if isinstance(body.get(name), list):
-            body[name] = list(dict.fromkeys(str(one).strip() for one in body[name]))
+            body[name] = list(dict.fromkeys(str(epc).strip() for epc in body[name]))
     for name in (*QUANTITY_LISTS, *_TYPED_LISTS):
         if isinstance(body.get(name), list):
-            body[name] = [_trimmed(one) if isinstance(one, dict) else one for one in body[name]]
+            body[name] = [
+                _trim_fields(list_item) if isinstance(list_item, dict) else list_item
+                for list_item in body[name]
+            ]
     for name, terms in _TYPED_LISTS.items():
-        for one in body[name] if isinstance(body.get(name), list) else ():
-            _convert(one, "type", terms.word)
+        for typed_item in body[name] if isinstance(body.get(name), list) else ():
+            _convert(typed_item, "type", terms.word)
     if isinstance(body.get("ilmd"), dict):
-        ilmd = {name if name.startswith("{") else "{}" + name: one for name, one in body.pop("ilmd").items()}
+        ilmd = {
+            name if name.startswith("{") else "{}" + name: field_value
+            for name, field_value in body.pop("ilmd").items()
+        }
         # The schema allows ILMD only where goods are created. Elsewhere, its fields become extensions.
         body = body | {"ilmd": ilmd} if body.get("action", "ADD") == "ADD" else ilmd | body
     if body["type"] in ("ObjectEvent", "TransactionEvent") and not body.get("quantityList"):
@@ -123,7 +129,7 @@ def _normalised(event: Json) -> Json:
     return body
 
 
-def _trimmed(fields: Json) -> Json:
+def _trim_fields(fields: Json) -> Json:
     """Return a copy without the standard fields that are null, and without spaces around the others."""
     return {
         name: value.strip() if isinstance(value, str) and not name.startswith("{") else value
@@ -136,14 +142,14 @@ def _convert(fields: Any, name: str, convert: Callable[[Any], Any]) -> None:
     """Replace a field with its converted value. If the conversion returns None, the field stays as it is."""
     if isinstance(fields, dict) and name in fields:
         value = fields[name]
-        if convert in _OF_STRUCTURES or isinstance(value, str):
+        if convert in _STRUCTURE_CONVERTERS or isinstance(value, str):
             converted = convert(value)
             fields[name] = value if converted is None else converted
             if converted == {}:
                 del fields[name]
 
 
-def _time(text: str) -> str | None:
+def _normalise_time(text: str) -> str | None:
     time_ms = None if _RFC_3339.fullmatch(text) else timestamps.loose_ms_of(text)
     return None if time_ms is None else dates.format_instant(time_ms)
 
@@ -152,7 +158,11 @@ def _persistent_disposition(value: Any) -> Json | None:
     if not isinstance(value, dict):
         return None
     return {
-        name: list(dict.fromkeys(vocabulary.DISPOSITIONS.word(str(one)) or str(one) for one in terms))
+        name: list(
+            dict.fromkeys(
+                vocabulary.DISPOSITIONS.word(str(disposition)) or str(disposition) for disposition in terms
+            )
+        )
         if name in ("set", "unset") and isinstance(terms, list)
         else terms
         for name, terms in value.items()
@@ -160,23 +170,23 @@ def _persistent_disposition(value: Any) -> Json | None:
     }
 
 
-def _declaration(value: Json) -> Json:
-    declaration = _trimmed(value)
-    _convert(declaration, "declarationTime", _time)
+def _normalise_declaration(value: Json) -> Json:
+    declaration = _trim_fields(value)
+    _convert(declaration, "declarationTime", _normalise_time)
     _convert(declaration, "reason", vocabulary.ERRORS.word)
     return declaration
 
 
 def _sensor_elements(value: Any) -> Any:
     if isinstance(value, list):
-        return [_sensor_elements(one) for one in value]
+        return [_sensor_elements(sensor_element) for sensor_element in value]
     if not isinstance(value, dict):
         return value
     element = dict(value)
     if isinstance(reports := element.get("sensorReport"), list):
-        element["sensorReport"] = [_sensor_fields(one) for one in reports]
+        element["sensorReport"] = [_sensor_fields(report) for report in reports]
         for report in element["sensorReport"]:
-            _prefix(report, "bizRules")
+            _add_epcis_prefix(report, "bizRules")
     if "sensorMetadata" in element:
         element["sensorMetadata"] = _sensor_fields(element["sensorMetadata"])
     return element
@@ -189,7 +199,7 @@ def _sensor_fields(value: Any) -> Any:
     for name in _SENSOR_NUMBERS:
         _convert(fields, name, lambda text: Decimal(text) if _NUMBER.fullmatch(text) else None)
     for name in ("time", "startTime", "endTime"):
-        _convert(fields, name, _time)
+        _convert(fields, name, _normalise_time)
     for name in ("type", "exception"):
         _convert(fields, name, _measurement)
     _convert(fields, "booleanValue", _BOOLEANS.get)
@@ -203,42 +213,50 @@ def _measurement(text: str) -> str:
     return term if term == uri or term in _COMMON_MEASUREMENTS else f"gs1:{term}"
 
 
-_OF_STRUCTURES: Final = (_persistent_disposition, _declaration, _sensor_elements)
+_STRUCTURE_CONVERTERS: Final = (_persistent_disposition, _normalise_declaration, _sensor_elements)
 """The conversions that take objects and lists. The others take text."""
 
 
 class _Context:
-    """The prefixes of one event. It keeps the document's own prefixes, because values can use them too."""
+    """The namespace prefixes of one event. It reuses the document's prefixes, because values can contain them too."""
 
-    def __init__(self, declared: Mapping[str, str]) -> None:
-        self._declared = {name: uri for name, uri in declared.items() if _PREFIX.fullmatch(name)} | PREFIXES
-        self._by_namespace = {uri: name for name, uri in self._declared.items()}
+    def __init__(self, declared_prefixes: Mapping[str, str]) -> None:
+        self._namespace_by_prefix = {
+            name: uri for name, uri in declared_prefixes.items() if _PREFIX.fullmatch(name)
+        } | PREFIXES
+        self._prefix_by_namespace = {uri: name for name, uri in self._namespace_by_prefix.items()}
         self.used: dict[str, str] = {}
 
     def compact(self, value: Any) -> Any:
         """Replace each `{namespace}name` with `prefix:name`, and record the prefixes that need a declaration."""
         if isinstance(value, dict):
-            return {self._name(name): self.compact(one) for name, one in value.items()}
+            return {
+                self._compact_name(name): self.compact(field_value) for name, field_value in value.items()
+            }
         if isinstance(value, list):
-            return [self.compact(one) for one in value]
+            return [self.compact(element) for element in value]
         if isinstance(value, str):
             prefix, colon, _ = value.partition(":")
             if colon:
-                self._use(prefix)
+                self._mark_used(prefix)
         return value
 
-    def _name(self, name: str) -> str:
+    def _compact_name(self, name: str) -> str:
         if not name.startswith("{"):
             return name
-        namespace, _, local = name[1:].rpartition("}")
+        namespace, _, local_name = name[1:].rpartition("}")
         namespace = namespace or UNQUALIFIED
-        if namespace not in self._by_namespace:
-            names = (f"ext{number}" for number in range(1, len(self._declared) + 2))
-            prefix = self._by_namespace[namespace] = next(one for one in names if one not in self._declared)
-            self._declared[prefix] = namespace
-        self._use(self._by_namespace[namespace])
-        return f"{self._by_namespace[namespace]}:{local}"
+        if namespace not in self._prefix_by_namespace:
+            generated_prefixes = (f"ext{number}" for number in range(1, len(self._namespace_by_prefix) + 2))
+            prefix = self._prefix_by_namespace[namespace] = next(
+                generated_prefix
+                for generated_prefix in generated_prefixes
+                if generated_prefix not in self._namespace_by_prefix
+            )
+            self._namespace_by_prefix[prefix] = namespace
+        self._mark_used(self._prefix_by_namespace[namespace])
+        return f"{self._prefix_by_namespace[namespace]}:{local_name}"
 
-    def _use(self, prefix: str) -> None:
-        if prefix in self._declared and prefix not in PREFIXES:
-            self.used[prefix] = self._declared[prefix]
+    def _mark_used(self, prefix: str) -> None:
+        if prefix in self._namespace_by_prefix and prefix not in PREFIXES:
+            self.used[prefix] = self._namespace_by_prefix[prefix]

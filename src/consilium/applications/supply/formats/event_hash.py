@@ -32,10 +32,10 @@ from consilium.applications.supply.model.vocabulary import (
 )
 
 _NUMBER: Final = re.compile(r"([+-]?)0*([0-9]+)(?:\.([0-9]*?)0*)?")
-_WHOLE: Final = re.compile(rf"-?[1-9][0-9]{{0,{sys.float_info.max_10_exp - 1}}}")
-_APART: Final = frozenset({"errorDeclaration", "eventID", "recordTime", "type"})
+_INTEGER: Final = re.compile(rf"-?[1-9][0-9]{{0,{sys.float_info.max_10_exp - 1}}}")
+_EXCLUDED_FIELDS: Final = frozenset({"errorDeclaration", "eventID", "recordTime", "type"})
 
-_FIRST: Final = (
+_ORDERED_FIELDS: Final = (
     "eventTime",
     "eventTimeZoneOffset",
     "certificationInfo",
@@ -58,7 +58,7 @@ _FIRST: Final = (
     "sensorElementList",
 )
 """The fields that are hashed first, in this order. The others follow, sorted by their text."""
-_INSIDE: Final[Mapping[str, tuple[str, ...]]] = {
+_SUBFIELD_ORDER: Final[Mapping[str, tuple[str, ...]]] = {
     "quantityElement": ("epcClass", "quantity", "uom"),
     "persistentDisposition": ("set", "unset"),
     "readPoint": ("id",),
@@ -104,7 +104,7 @@ _INSIDE: Final[Mapping[str, tuple[str, ...]]] = {
     ),
 }
 """The order of the subfields within each field."""
-_ITEM: Final = {
+_ITEM_BY_LIST: Final = {
     **dict.fromkeys(("epcList", "inputEPCList", "outputEPCList", "childEPCs"), "epc"),
     **dict.fromkeys(
         ("quantityList", "childQuantityList", "inputQuantityList", "outputQuantityList"), "quantityElement"
@@ -115,10 +115,10 @@ _ITEM: Final = {
     "sensorElementList": "sensorElement",
 }
 """The element name for the items of each list."""
-_UNNAMED: Final = frozenset({"bizTransaction", "source", "destination"})
-"""Items whose own name is omitted, because their value repeats it."""
-_TIMES: Final = frozenset({"eventTime", "time", "startTime", "endTime"})
-_WORDS: Final[Mapping[tuple[str, str], Vocabulary]] = {
+_UNNAMED_ITEMS: Final = frozenset({"bizTransaction", "source", "destination"})
+"""List items whose element name is left out of the hashed text, because their value field has the same name."""
+_TIME_FIELDS: Final = frozenset({"eventTime", "time", "startTime", "endTime"})
+_VOCABULARY_BY_FIELD: Final[Mapping[tuple[str, str], Vocabulary]] = {
     ("", "bizStep"): STEPS,
     ("", "disposition"): DISPOSITIONS,
     ("persistentDisposition", "set"): DISPOSITIONS,
@@ -137,96 +137,113 @@ def event_hash(event: Mapping[str, Any]) -> str:
 
 
 def legacy_hash(event: Mapping[str, Any]) -> str:
-    """Return the hash under which an earlier release recorded an event. It hashed sensor reports as written."""
-    return _uri(_joined(event, []))
+    """Return the event hash that an earlier release computed, which did not normalise sensor reports."""
+    return _uri(_canonical_event(event, []))
 
 
 def hashed_text(event: Mapping[str, Any]) -> str:
     """Return the canonical pre-hash string of an event."""
     sensors, rules = _split_rules(event.get("sensorElementList", []))
-    return _joined({**event, "sensorElementList": sensors}, rules)
+    return _canonical_event({**event, "sensorElementList": sensors}, rules)
 
 
 def _uri(text: str) -> str:
     return f"ni:///sha-256;{hashlib.sha256(text.encode()).hexdigest()}?ver=CBV2.0"
 
 
-def _joined(event: Mapping[str, Any], rules: list[Any]) -> str:
-    first = "".join(_text("", name, event[name]) for name in _FIRST if name in event)
-    others = [
-        _text("", name.removeprefix("{}"), event[name])
+def _canonical_event(event: Mapping[str, Any], rules: list[Any]) -> str:
+    ordered_text = "".join(
+        _canonical_field("", name, event[name]) for name in _ORDERED_FIELDS if name in event
+    )
+    other_texts = [
+        _canonical_field("", name.removeprefix("{}"), event[name])
         for name in event
-        if name not in _APART and name not in _FIRST
+        if name not in _EXCLUDED_FIELDS and name not in _ORDERED_FIELDS
     ]
-    others.append(_text("", "sensorElementList", rules))
-    return f"eventType={event['type']}{first}{''.join(sorted(others))}"
+    other_texts.append(_canonical_field("", "sensorElementList", rules))
+    return f"eventType={event['type']}{ordered_text}{''.join(sorted(other_texts))}"
 
 
 def _split_rules(sensors: Any) -> tuple[Any, list[Any]]:
     """Normalise sensor elements, and separate their reports' `bizRules`, which are hashed among the extensions."""
     if not isinstance(sensors, list):
         return sensors, []
-    kept, rules = [], []
+    normalised_elements, rules = [], []
     for element in sensors:
         reports = element.get("sensorReport") if isinstance(element, dict) else None
-        if not isinstance(reports, list) or not all(isinstance(one, dict) for one in reports):
-            kept.append(element)
+        if not isinstance(reports, list) or not all(isinstance(report, dict) for report in reports):
+            normalised_elements.append(element)
             continue
-        kept.append(element | {"sensorReport": [_report(one) for one in reports]})
-        rules.append({"sensorReport": [{"bizRules": one.get("bizRules", "")} for one in reports]})
-    return kept, rules
+        normalised_elements.append(
+            element | {"sensorReport": [_normalise_report(report) for report in reports]}
+        )
+        rules.append({"sensorReport": [{"bizRules": report.get("bizRules", "")} for report in reports]})
+    return normalised_elements, rules
 
 
-def _report(report: Mapping[str, Any]) -> dict[str, Any]:
-    return {name: _reported(name, value) for name, value in report.items() if name != "bizRules"}
+def _normalise_report(report: Mapping[str, Any]) -> dict[str, Any]:
+    return {
+        name: _normalise_report_value(name, value) for name, value in report.items() if name != "bizRules"
+    }
 
 
-def _reported(name: str, value: Any) -> Any:
+def _normalise_report_value(name: str, value: Any) -> Any:
     """Expand a sensor report's component, and round its whole numbers to double precision."""
     if isinstance(value, list):
-        return [_reported(name, one) for one in value]
+        return [_normalise_report_value(name, element) for element in value]
     if isinstance(value, dict):
         return value
-    text = _value("sensorReport", name, value)
+    text = _canonical_value("sensorReport", name, value)
     if name == "component" and text.startswith("cbv:"):
         return SITE + text.removeprefix("cbv:")
-    return int(float(text)) if _WHOLE.fullmatch(text) else value
+    return int(float(text)) if _INTEGER.fullmatch(text) else value
 
 
-def _text(around: str, name: str, value: Any) -> str:
+def _canonical_field(parent_name: str, name: str, value: Any) -> str:
     """Return the canonical text of a field's name and value. Empty fields contribute nothing."""
     if isinstance(value, list):
-        item = _ITEM.get(name)
-        inner = "".join(sorted(_text("" if item else around, item or name, one) for one in value))
-        return f"{name}{inner}" if item and inner else inner
+        item_name = _ITEM_BY_LIST.get(name)
+        inner_text = "".join(
+            sorted(
+                _canonical_field("" if item_name else parent_name, item_name or name, element)
+                for element in value
+            )
+        )
+        return f"{name}{inner_text}" if item_name and inner_text else inner_text
     if isinstance(value, dict):
-        inner = "".join(_members(name, value))
-        return inner if name in _UNNAMED or not inner else f"{name}{inner}"
-    said = _value(around, name, value)
-    return f"{name}={said}" if said else ""
+        inner_text = "".join(_canonical_subfields(name, value))
+        return inner_text if name in _UNNAMED_ITEMS or not inner_text else f"{name}{inner_text}"
+    value_text = _canonical_value(parent_name, name, value)
+    return f"{name}={value_text}" if value_text else ""
 
 
-def _members(name: str, value: Mapping[str, Any]) -> Iterator[str]:
-    known = _INSIDE.get(name, ())
-    yield from (_text(name, one, value[one]) for one in known if one in value)
-    yield from sorted(_text(name, one, value[one]) for one in value if one not in known)
+def _canonical_subfields(name: str, value: Mapping[str, Any]) -> Iterator[str]:
+    ordered_names = _SUBFIELD_ORDER.get(name, ())
+    yield from (
+        _canonical_field(name, subfield, value[subfield]) for subfield in ordered_names if subfield in value
+    )
+    yield from sorted(
+        _canonical_field(name, subfield, value[subfield])
+        for subfield in value
+        if subfield not in ordered_names
+    )
 
 
-def _value(around: str, name: str, value: Any) -> str:
+def _canonical_value(parent_name: str, name: str, value: Any) -> str:
     if isinstance(value, bool):
         return "true" if value else "false"
     text = f"{value:f}" if isinstance(value, Decimal) else str(value).strip()
     if name == "epc":
         return link_of(text) or text
-    if name in _TIMES:
+    if name in _TIME_FIELDS:
         return utc(text)
-    vocabulary = _WORDS.get((around, name))
+    vocabulary = _VOCABULARY_BY_FIELD.get((parent_name, name))
     if vocabulary is not None:
         return vocabulary.address(vocabulary.word(text) or text)
-    if (around, name) in _MEASUREMENTS:
+    if (parent_name, name) in _MEASUREMENTS:
         return measurement(text)
     number = _NUMBER.fullmatch(text)
     if number is not None:
-        sign, whole, part = number.groups("")
-        return ("-" if sign == "-" else "") + whole + (f".{part}" if part else "")
+        sign, integer_part, fraction = number.groups("")
+        return ("-" if sign == "-" else "") + integer_part + (f".{fraction}" if fraction else "")
     return link_of(text) or text

@@ -16,10 +16,10 @@ from consilium.applications.supply.errors import BAD_QUERY
 from consilium.applications.supply.formats.codes import identified
 from consilium.applications.supply.formats.epcis_json import PREFIXES, Json
 from consilium.applications.supply.formats.event_bodies import QUANTITY_LISTS
-from consilium.applications.supply.formats.event_fields import INSTANCES, at, canonical, texts
+from consilium.applications.supply.formats.event_fields import INSTANCES, canonical, texts, values_at
 from consilium.applications.supply.formats.event_kinds import ACTIONS, FIELDS
 from consilium.applications.supply.formats.event_members import key_at
-from consilium.applications.supply.formats.problems import said
+from consilium.applications.supply.formats.problems import quote_value
 from consilium.applications.supply.model import gs1_keys, timestamps, vocabulary
 from consilium.applications.supply.model.vocabulary import Vocabulary
 from consilium.ledger.api import Refused
@@ -37,7 +37,7 @@ _COMPARISONS: Final[Mapping[str, Callable[[Any, Any], Any]]] = {
     "LT": operator.lt,
     "LE": operator.le,
 }
-_EQUALS: Final[Mapping[str, tuple[tuple[str, ...], Vocabulary | None]]] = {
+_EQUALITY_PARAMETERS: Final[Mapping[str, tuple[tuple[str, ...], Vocabulary | None]]] = {
     "eventType": (("type",), None),
     "EQ_eventID": (("eventID",), None),
     "EQ_action": (("action",), None),
@@ -52,8 +52,8 @@ _EQUALS: Final[Mapping[str, tuple[tuple[str, ...], Vocabulary | None]]] = {
     "EQ_correctiveEventID": (("errorDeclaration", "correctiveEventIDs"), None),
 }
 """The path of the field that each parameter compares, and the vocabulary of its values."""
-_INDEXED: Final = ("eventType", "eventID", "bizStep", "disposition", "readPoint", "bizLocation")
-_MATCHES: Final = {
+_INDEXED_FIELDS: Final = ("eventType", "eventID", "bizStep", "disposition", "readPoint", "bizLocation")
+_MATCH_PARAMETERS: Final = {
     "MATCH_epc": ("epcList", "childEPCs"),
     "MATCH_parentID": ("parentID",),
     "MATCH_inputEPC": ("inputEPCList",),
@@ -98,17 +98,17 @@ def parse(parameters: Iterable[tuple[str, str]], prefixes: Mapping[str, str] | N
 
     Raises Refused `supply.bad_query`, whose detail begins with the parameter's name.
     """
-    query, given = EventQuery(), list(parameters)
-    if len(given) > PARAMETERS_MAX:
+    query, parameter_pairs = EventQuery(), list(parameters)
+    if len(parameter_pairs) > PARAMETERS_MAX:
         raise BAD_QUERY(f"the query has more than {PARAMETERS_MAX} parameters")
-    for name, text in given:
+    for name, text in parameter_pairs:
         try:
-            _add(query, name, text, {**(prefixes or {}), **PREFIXES})
+            _add_parameter(query, name, text, {**(prefixes or {}), **PREFIXES})
         except ValueError as error:
             raise BAD_QUERY(f"{name[:200]}: {error}") from None
-    named = dict(given)
-    query.is_descending = bool(query.order_by) and named.get("orderDirection") != "ASC"
-    if "orderDirection" in named and not query.order_by:
+    values_by_name = dict(parameter_pairs)
+    query.is_descending = bool(query.order_by) and values_by_name.get("orderDirection") != "ASC"
+    if "orderDirection" in values_by_name and not query.order_by:
         raise BAD_QUERY("orderDirection: it needs orderBy")
     if query.count_limit is not None and query.count_max is not None:
         raise BAD_QUERY("maxEventCount: it cannot be combined with eventCountLimit")
@@ -118,35 +118,39 @@ def parse(parameters: Iterable[tuple[str, str]], prefixes: Mapping[str, str] | N
 def positive_integer(text: str) -> int:
     """Parse a count. Raises ValueError."""
     if not re.fullmatch(r"[0-9]{1,9}", text) or not int(text):
-        raise ValueError(f"{said(text)} is not a positive whole number")
+        raise ValueError(f"{quote_value(text)} is not a positive whole number")
     return int(text)
 
 
-def _add(query: EventQuery, name: str, text: str, prefixes: Mapping[str, str]) -> None:
-    if name in _EQUALS:
+def _add_parameter(query: EventQuery, name: str, text: str, prefixes: Mapping[str, str]) -> None:
+    if name in _EQUALITY_PARAMETERS:
         _add_equality(query, name, _values(text))
-    elif name in _MATCHES:
+    elif name in _MATCH_PARAMETERS:
         _add_match(query, name, _values(text))
-    elif time := _TIME.fullmatch(name):
-        compare, bound = _COMPARISONS[time[1]], _time(text)
-        is_indexed = time[2] in ("eventTime", "recordTime")
-        path = (time[2],) if is_indexed else ("errorDeclaration", "declarationTime")
-        query.times += [(time[2], compare, bound)] if is_indexed else []
-        query.conditions.append(lambda event: _any(at(event, *path), timestamps.ms_of, compare, bound))
-    elif typed := _TYPED.fullmatch(name):
-        query.conditions.append(_typed(typed[1], typed[2], _values(text)))
-    elif quantity := _QUANTITY.fullmatch(name):
-        if (number := _number(text)) is None:
-            raise ValueError(f"{said(text)} is not a number")
-        test = _comparison(quantity[1], str(number))
+    elif time_match := _TIME.fullmatch(name):
+        compare, bound = _COMPARISONS[time_match[1]], _time(text)
+        is_indexed = time_match[2] in ("eventTime", "recordTime")
+        path = (time_match[2],) if is_indexed else ("errorDeclaration", "declarationTime")
+        query.times += [(time_match[2], compare, bound)] if is_indexed else []
         query.conditions.append(
-            lambda event: test([n for one in QUANTITY_LISTS for n in at(event, one, "quantity")])
+            lambda event: _any_satisfies(values_at(event, *path), timestamps.ms_of, compare, bound)
+        )
+    elif typed_match := _TYPED.fullmatch(name):
+        query.conditions.append(_typed_condition(typed_match[1], typed_match[2], _values(text)))
+    elif quantity_match := _QUANTITY.fullmatch(name):
+        if (number := _number(text)) is None:
+            raise ValueError(f"{quote_value(text)} is not a number")
+        test = _comparison(quantity_match[1], str(number))
+        query.conditions.append(
+            lambda event: test(
+                [amount for list_name in QUANTITY_LISTS for amount in values_at(event, list_name, "quantity")]
+            )
         )
     elif name == "EXISTS_errorDeclaration":
         test = _comparison("EXISTS", text)
-        query.conditions.append(lambda event: test(at(event, "errorDeclaration")))
-    elif extension := _EXTENSION.fullmatch(name):
-        query.conditions.append(_extension(extension, text, prefixes))
+        query.conditions.append(lambda event: test(values_at(event, "errorDeclaration")))
+    elif extension_match := _EXTENSION.fullmatch(name):
+        query.conditions.append(_extension_condition(extension_match, text, prefixes))
     elif name == "orderBy":
         query.order_by = _one_of(text, ("eventTime", "recordTime"))
     elif name == "orderDirection":
@@ -160,34 +164,40 @@ def _add(query: EventQuery, name: str, text: str, prefixes: Mapping[str, str]) -
 
 
 def _add_equality(query: EventQuery, name: str, values: list[str]) -> None:
-    (path, terms), indexed = _EQUALS[name], name.removeprefix("EQ_")
-    for one in values:
+    (path, terms), field_name = _EQUALITY_PARAMETERS[name], name.removeprefix("EQ_")
+    for value in values:
         if name == "EQ_action":
-            _one_of(one, ACTIONS)
-        elif name == "eventType" and not vocabulary.is_uri(one):
-            _one_of(one, tuple(FIELDS))
+            _one_of(value, ACTIONS)
+        elif name == "eventType" and not vocabulary.is_uri(value):
+            _one_of(value, tuple(FIELDS))
         elif path[-1] == "id":
-            _key(one)
+            _key(value)
         elif terms is None and name != "eventType":
-            _uri(one)
-    wanted = {_term(one, terms) if terms else canonical(indexed, one) for one in values}
-    query.terms += [{(indexed, one) for one in wanted}] if indexed in _INDEXED else []
+            _uri(value)
+    accepted_values = {_term(value, terms) if terms else canonical(field_name, value) for value in values}
+    query.terms += (
+        [{(field_name, value) for value in accepted_values}] if field_name in _INDEXED_FIELDS else []
+    )
     query.conditions.append(
-        lambda event: any(canonical(indexed, one) in wanted for one in texts(event, path[:1], *path[1:]))
+        lambda event: any(
+            canonical(field_name, value) in accepted_values for value in texts(event, path[:1], *path[1:])
+        )
     )
 
 
 def _add_match(query: EventQuery, name: str, values: list[str]) -> None:
-    """Add a `MATCH_` parameter. A product matches its packs and lots, and a company pattern all of its keys."""
+    """Add a `MATCH_` parameter. A product matches its packs and lots, and a company pattern matches all its keys."""
     companies = [
-        (found[1], found[2].strip("*")) for one in values if (found := _COMPANY_PATTERN.fullmatch(one))
+        (pattern_match[1], pattern_match[2].strip("*"))
+        for uri in values
+        if (pattern_match := _COMPANY_PATTERN.fullmatch(uri))
     ]
-    keys = {_key(one) for one in values if not _COMPANY_PATTERN.fullmatch(one)}
+    keys = {_key(uri) for uri in values if not _COMPANY_PATTERN.fullmatch(uri)}
     is_class = name.endswith("Class")
-    if not is_class and any(isinstance(one, gs1_keys.Lot) for one in keys):
+    if not is_class and any(isinstance(key, gs1_keys.Lot) for key in keys):
         raise ValueError("a lot is not an EPC: use MATCH_anyEPCClass or EQ_ILMD_cbvmda:lotNumber")
 
-    def is_wanted(key: gs1_keys.Key | None) -> bool:
+    def matches_key(key: gs1_keys.Key | None) -> bool:
         numbers = {"sgtin": getattr(key, "gtin", ""), "sscc": getattr(key, "sscc", "")}
         is_of_company = any(
             numbers[kind] and numbers[kind][1:].startswith(prefix) for kind, prefix in companies
@@ -196,10 +206,10 @@ def _add_match(query: EventQuery, name: str, values: list[str]) -> None:
 
     path = ("epcClass",) if is_class else ()
     query.conditions.append(
-        lambda event: any(is_wanted(key_at(one)) for one in texts(event, _MATCHES[name], *path))
+        lambda event: any(matches_key(key_at(uri)) for uri in texts(event, _MATCH_PARAMETERS[name], *path))
     )
-    if not companies and (not is_class or all(hasattr(one, "gtin") for one in keys)):
-        query.terms.append({_goods_term(one, is_class) for one in values})
+    if not companies and (not is_class or all(hasattr(key, "gtin") for key in keys)):
+        query.terms.append({_goods_term(uri, is_class) for uri in values})
 
 
 def _goods_term(uri: str, is_class: bool) -> tuple[str, str]:
@@ -209,78 +219,89 @@ def _goods_term(uri: str, is_class: bool) -> tuple[str, str]:
     return "epc", canonical("epc", uri)
 
 
-def _typed(item: str, kind: str, values: list[str]) -> Condition:
-    term = _term(kind, vocabulary.TRANSACTIONS if item == "bizTransaction" else vocabulary.PARTIES)
-    wanted = {canonical(item, _uri(one)) for one in values}
+def _typed_condition(value_field: str, value_type: str, values: list[str]) -> Condition:
+    term = _term(
+        value_type, vocabulary.TRANSACTIONS if value_field == "bizTransaction" else vocabulary.PARTIES
+    )
+    accepted_values = {canonical(value_field, _uri(uri)) for uri in values}
     return lambda event: any(
-        isinstance(one, dict) and one.get("type") == term and canonical(item, str(one.get(item))) in wanted
-        for one in at(event, f"{item}List")
+        isinstance(typed_item, dict)
+        and typed_item.get("type") == term
+        and canonical(value_field, str(typed_item.get(value_field))) in accepted_values
+        for typed_item in values_at(event, f"{value_field}List")
     )
 
 
-def _extension(parts: re.Match[str], text: str, prefixes: Mapping[str, str]) -> Condition:
-    comparison, is_inner, scope, name = parts.groups()
-    namespace, mark, local = name.rpartition("#" if "#" in name else ":")
-    if mark == ":" and namespace not in prefixes:
+def _extension_condition(name_match: re.Match[str], text: str, prefixes: Mapping[str, str]) -> Condition:
+    comparison, is_inner, scope, name = name_match.groups()
+    namespace, separator, local_name = name.rpartition("#" if "#" in name else ":")
+    if separator == ":" and namespace not in prefixes:
         raise ValueError(
-            f"declare the prefix {said(namespace)} in the header GS1-Extensions, or write namespace#name"
+            f"declare the prefix {quote_value(namespace)} in the header GS1-Extensions, or write namespace#name"
         )
-    wanted = ((namespace if mark == "#" else prefixes[namespace]).rstrip("#/:"), local)
+    target_name = ((namespace if separator == "#" else prefixes[namespace]).rstrip("#/:"), local_name)
     path = {"ILMD_": ("ilmd",), "ERROR_DECLARATION_": ("errorDeclaration",)}.get(scope, ())
     test = _comparison(comparison, text)
 
     def condition(event: Json) -> bool:
-        declared = PREFIXES | {
-            prefix: uri for one in event.get("@context", ()) for prefix, uri in one.items()
+        event_prefixes = PREFIXES | {
+            prefix: uri for context in event.get("@context", ()) for prefix, uri in context.items()
         }
-        parents = at(event, *path)
+        parents = values_at(event, *path)
         if is_inner:
-            outer = [value for one in parents for key, value in one.items() if ":" in key]
-            parents = list(_objects(outer))
-        found = [
+            extension_values = [value for parent in parents for key, value in parent.items() if ":" in key]
+            parents = list(_objects(extension_values))
+        field_values = [
             value
-            for one in parents
-            for key, value in one.items()
-            if (declared.get(key.partition(":")[0], "").rstrip("#/:"), key.partition(":")[2]) == wanted
+            for parent in parents
+            for key, value in parent.items()
+            if (event_prefixes.get(key.partition(":")[0], "").rstrip("#/:"), key.partition(":")[2])
+            == target_name
         ]
-        return test(at(found))
+        return test(values_at(field_values))
 
     return condition
 
 
 def _objects(value: Any) -> Iterator[Json]:
-    for one in at(value):
-        if isinstance(one, dict):
-            yield one
-            yield from _objects(list(one.values()))
+    for element in values_at(value):
+        if isinstance(element, dict):
+            yield element
+            yield from _objects(list(element.values()))
 
 
 def _comparison(name: str, text: str) -> Callable[[list[Any]], bool]:
-    """Return a test for a field's values. They are compared as numbers or times if the parameter is one."""
+    """Return a predicate for a field's values. It compares numbers or times if `text` is a number or a time."""
     if name == "EXISTS":
         _one_of(text, ("", "true"))
-        return lambda found: any(one not in ("", {}) for one in found)
-    readers: tuple[Callable[[str], Any], ...] = (_number, timestamps.ms_of, _day)
+        return lambda field_values: any(value not in ("", {}) for value in field_values)
+    parsers: tuple[Callable[[str], Any], ...] = (_number, timestamps.ms_of, _day)
     has_leading_zero = name == "EQ" and re.match(r"0[0-9]", text)  # A lot number such as 007 is text.
-    read = next((one for one in readers if one(text) is not None), None)
-    if read is not None and not has_leading_zero:
-        return lambda found: _any(found, read, _COMPARISONS[name], read(text))
+    parse_value = next((parser for parser in parsers if parser(text) is not None), None)
+    if parse_value is not None and not has_leading_zero:
+        return lambda field_values: _any_satisfies(
+            field_values, parse_value, _COMPARISONS[name], parse_value(text)
+        )
     if name != "EQ":
-        raise ValueError(f"{said(text)} is not a number, a date, or a time with an offset")
-    wanted = set(_values(text))
-    return lambda found: any(
-        (str(one).lower() if isinstance(one, bool) else str(one)) in wanted for one in found
+        raise ValueError(f"{quote_value(text)} is not a number, a date, or a time with an offset")
+    accepted_values = set(_values(text))
+    return lambda field_values: any(
+        (str(value).lower() if isinstance(value, bool) else str(value)) in accepted_values
+        for value in field_values
     )
 
 
-def _any(
-    found: list[Any], read: Callable[[str], Any], compare: Callable[[Any, Any], Any], bound: Any
+def _any_satisfies(
+    field_values: list[Any], parse_value: Callable[[str], Any], compare: Callable[[Any, Any], Any], bound: Any
 ) -> bool:
-    return any((value := read(str(one))) is not None and compare(value, bound) for one in found)
+    return any(
+        (value := parse_value(str(field_value))) is not None and compare(value, bound)
+        for field_value in field_values
+    )
 
 
 def _values(text: str) -> list[str]:
-    values = [one.strip() for one in text.split("|")]
+    values = [alternative.strip() for alternative in text.split("|")]
     if not all(values) or len(values) > VALUES_MAX:
         raise ValueError(f"it needs between 1 and {VALUES_MAX} values, none of which is empty")
     return values
@@ -297,25 +318,25 @@ def _day(text: str) -> str | None:
 def _time(text: str) -> int:
     time_ms = timestamps.ms_of(text.replace(" ", "+"))  # A plus sign that is not encoded arrives as a space.
     if time_ms is None:
-        raise ValueError(f"{said(text)} is not a date with a time and an offset")
+        raise ValueError(f"{quote_value(text)} is not a date with a time and an offset")
     return time_ms
 
 
 def _one_of(text: str, allowed: tuple[str, ...]) -> str:
     if text not in allowed:
-        raise ValueError(f"{said(text)} is not one of {', '.join(filter(None, allowed))}")
+        raise ValueError(f"{quote_value(text)} is not one of {', '.join(filter(None, allowed))}")
     return text
 
 
 def _term(text: str, terms: Vocabulary) -> str:
     if (term := terms.word(text)) is None:
-        raise ValueError(f"{said(text)} is not a term of the Core Business Vocabulary")
+        raise ValueError(f"{quote_value(text)} is not a term of the Core Business Vocabulary")
     return term
 
 
 def _uri(text: str) -> str:
     if not vocabulary.is_uri(text):
-        raise ValueError(f"{said(text)} is not a URI")
+        raise ValueError(f"{quote_value(text)} is not a URI")
     return text
 
 
@@ -325,5 +346,7 @@ def _key(text: str) -> gs1_keys.Key:
     except Refused as refusal:
         raise ValueError(refusal.detail) from None
     if text.startswith("urn:epc:idpat:") and "*" in text and not isinstance(key, gs1_keys.Product):
-        raise ValueError(f"the pattern {said(text)} is not supported: only SGTIN and SSCC patterns are")
+        raise ValueError(
+            f"the pattern {quote_value(text)} is not supported: only SGTIN and SSCC patterns are"
+        )
     return key

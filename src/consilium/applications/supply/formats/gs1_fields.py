@@ -23,13 +23,13 @@ from consilium.applications.supply.model.gs1_keys import (
     Party,
     Place,
     Product,
+    checked_text,
     gtin,
     number,
     quoted,
-    written,
 )
 
-PRIMARY: Final = (
+PRIMARY_IDENTIFIERS: Final = (
     "01",
     "00",
     "414",
@@ -48,13 +48,13 @@ PRIMARY: Final = (
 """The application identifiers that are primary keys."""
 
 
-def joined(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
+def collect_fields(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
     """Collect fields by application identifier. Raises Refused `supply.bad_code` if one has two values."""
-    found: dict[str, str] = {}
-    for name, value in pairs:
-        if found.setdefault(name, value) != value:
-            raise BAD_CODE(f"({name}) has two values: {found[name]!r} and {value!r}")
-    return found
+    fields: dict[str, str] = {}
+    for identifier, value in pairs:
+        if fields.setdefault(identifier, value) != value:
+            raise BAD_CODE(f"({identifier}) has two values: {fields[identifier]!r} and {value!r}")
+    return fields
 
 
 def key_of(fields: Mapping[str, str]) -> Key:
@@ -66,22 +66,29 @@ def key_of(fields: Mapping[str, str]) -> Key:
     if "01" in fields and "235" not in fields:
         product = gtin(fields["01"])
         if "21" in fields:
-            return Pack(product, written(fields["21"], SERIAL_CHARS_MAX, "serial number"))
+            return Pack(product, checked_text(fields["21"], SERIAL_CHARS_MAX, "serial number"))
         if "10" in fields:
-            return Lot(product, written(fields["10"], LOT_CHARS_MAX, "lot number"))
+            return Lot(product, checked_text(fields["10"], LOT_CHARS_MAX, "lot number"))
         return Product(product)
     if "00" in fields:
         return Case(number(fields["00"], SSCC_DIGITS, "SSCC"))
     if "414" in fields:
-        part = fields.get("254", "")
+        extension = fields.get("254", "")
         return Place(
-            number(fields["414"], GLN_DIGITS, "GLN"), written(part, PART_CHARS_MAX, "part") if part else ""
+            number(fields["414"], GLN_DIGITS, "GLN"),
+            checked_text(extension, PART_CHARS_MAX, "part") if extension else "",
         )
     if "417" in fields:
         return Party(number(fields["417"], GLN_DIGITS, "GLN"))
-    primary = next((one for one in PRIMARY if one in fields), None)
-    if primary is None:
-        raise NO_KEY(f"it has {', '.join(f'({one})' for one in fields) or 'nothing'} alone")
+    primary_identifier = next(
+        (identifier for identifier in PRIMARY_IDENTIFIERS if identifier in fields), None
+    )
+    if primary_identifier is None:
+        raise NO_KEY(f"it has {', '.join(f'({identifier})' for identifier in fields) or 'nothing'} alone")
     return Other(
-        "/".join(f"{one}/{quoted(fields[one])}" for one in (primary, "21", "8011", "235") if one in fields)
+        "/".join(
+            f"{identifier}/{quoted(fields[identifier])}"
+            for identifier in (primary_identifier, "21", "8011", "235")
+            if identifier in fields
+        )
     )

@@ -17,9 +17,9 @@ from consilium.applications.supply.formats import product_names
 from consilium.applications.supply.formats.codes import scanned
 from consilium.applications.supply.formats.epcis_json import Attribute
 from consilium.applications.supply.formats.event_members import EventReader, key_at
-from consilium.applications.supply.formats.problems import Faults, said
+from consilium.applications.supply.formats.problems import Faults, quote_value
 from consilium.applications.supply.model.events import Label
-from consilium.applications.supply.model.gs1_keys import LOT_CHARS_MAX, Key, Lot, Pack, Product, written
+from consilium.applications.supply.model.gs1_keys import LOT_CHARS_MAX, Key, Lot, Pack, Product, checked_text
 from consilium.formats import strict
 from consilium.ledger.api import Refused
 
@@ -30,70 +30,96 @@ _NAMES: Final = LOT_NAMES | EXPIRY_NAMES
 _GS1_NAMESPACE: Final = re.compile(r"\{(?:urn:epcglobal:|https?://(?:[a-z]+\.)*gs1(?:us)?\.org/)")
 _DAY: Final = re.compile(r"([0-9]{4})(-?)([0-9]{2})\2([0-9]{2})(?:T.*|Z|[+-][0-9]{2}:[0-9]{2})?")
 
-Report = Callable[[str, str], None]
+FaultReporter = Callable[[str, str], None]
 """Records a fault, given the field's name and a description."""
 
 
-class Stated(NamedTuple):
+class LotAndExpiry(NamedTuple):
     """A lot number and an expiry date. Each is empty if it is not stated."""
 
     lot: str = ""
     last_day: date | None = None
 
 
-MasterData = Mapping[Key, Stated]
+MasterData = Mapping[Key, LotAndExpiry]
 
 
 def master_data(attributes: Iterable[Attribute], faults: Faults) -> MasterData:
-    """Return what a document's master data states about packs and lots, and report the other attributes."""
-    fields: dict[Key, list[tuple[str, Any]]] = defaultdict(list)
-    for one in attributes:
-        name = _local(one.name)
-        if name in _NAMES and isinstance(key := key_at(one.subject), Pack | Lot):
-            fields[key].append((name, one.value))
-        elif not product_names.is_read(one):
+    """Return the lot number and expiry date of each pack and lot in the master data. Report other attributes as
+    skipped.
+    """
+    fields_by_key: dict[Key, list[tuple[str, Any]]] = defaultdict(list)
+    for attribute in attributes:
+        name = _local_name(attribute.name)
+        if name in _NAMES and isinstance(key := key_at(attribute.subject), Pack | Lot):
+            fields_by_key[key].append((name, attribute.value))
+        elif not product_names.is_name_attribute(attribute):
             strict.skipped(f"master data {name}")
     return {
-        key: _stated(some, lambda name, text: faults.add(f"master data of {key}, {name}", text))  # noqa: B023
-        for key, some in fields.items()
+        key: _parse_fields(key_fields, lambda name, text: faults.add(f"master data of {key}, {name}", text))  # noqa: B023
+        for key, key_fields in fields_by_key.items()
     }
 
 
-def of_event(reader: EventReader) -> Stated:
+def of_event(reader: EventReader) -> LotAndExpiry:
     """Return the lot number and expiry date that an event states for all of its goods.
 
-    A field outside of GS1's namespaces counts only in ILMD, and only if no GS1 field has the same meaning.
+    A field outside GS1's namespaces is used only if it is in ILMD and no GS1 field has the same meaning.
     """
-    ilmd = reader.inner("ilmd")
-    places = [("", reader.event), *([("ilmd.", ilmd.event)] if ilmd else [])]
+    ilmd = reader.nested_reader("ilmd")
+    containers = [("", reader.event), *([("ilmd.", ilmd.event)] if ilmd else [])]
     fields = []
-    for names in (LOT_NAMES, EXPIRY_NAMES):
-        found = [(path, name, data) for path, data in places for name in data if _local(name) in names]
-        chosen = [one for one in found if _GS1_NAMESPACE.match(one[1])] or [one for one in found if one[0]]
-        fields += [(path + _local(name), strict.use(data[name])) for path, name, data in chosen]
-    return _stated(fields, reader.fault)
+    for field_names in (LOT_NAMES, EXPIRY_NAMES):
+        matching_fields = [
+            (path, name, container)
+            for path, container in containers
+            for name in container
+            if _local_name(name) in field_names
+        ]
+        preferred_fields = [match for match in matching_fields if _GS1_NAMESPACE.match(match[1])] or [
+            match for match in matching_fields if match[0]
+        ]
+        fields += [
+            (path + _local_name(name), strict.use(container[name]))
+            for path, name, container in preferred_fields
+        ]
+    return _parse_fields(fields, reader.fault)
 
 
 def of_goods(
-    reader: EventReader, keys: Iterable[Key], uris: Iterable[Any], shared: Stated, known: MasterData
+    reader: EventReader,
+    keys: Iterable[Key],
+    uris: Iterable[Any],
+    event_label: LotAndExpiry,
+    master_labels: MasterData,
 ) -> tuple[Label, ...]:
-    """Return the labels that master data or the `uris` add to what the event states for all of its goods."""
-    linked = dict(_in_links(reader, uris))
-    if not linked and not known:
+    """Return a label for each key to which master data or a Digital Link adds a lot number or an expiry date."""
+    link_labels = dict(_labels_in_links(reader, uris))
+    if not link_labels and not master_labels:
         return ()
     labels = []
     for key in keys:
         if isinstance(key, Pack | Lot | Product):
-            default = shared._replace(lot=key.lot) if isinstance(key, Lot) else shared
-            stated = [default, linked.get(key, Stated()), known.get(key, Stated())]
-            stated += [known.get(Lot(key.gtin, one.lot), Stated()) for one in stated if one.lot]
-            found = _agreed(stated, lambda name, text: reader.fault(name, f"{key}: {text}"))  # noqa: B023
-            if found != default:
-                labels.append(Label(key, *found))
+            default_label = event_label._replace(lot=key.lot) if isinstance(key, Lot) else event_label
+            statements = [
+                default_label,
+                link_labels.get(key, LotAndExpiry()),
+                master_labels.get(key, LotAndExpiry()),
+            ]
+            statements += [
+                master_labels.get(Lot(key.gtin, statement.lot), LotAndExpiry())
+                for statement in statements
+                if statement.lot
+            ]
+            merged_label = _merge_statements(
+                statements, lambda name, text: reader.fault(name, f"{key}: {text}")
+            )  # noqa: B023
+            if merged_label != default_label:
+                labels.append(Label(key, *merged_label))
     return tuple(labels)
 
 
-def _in_links(reader: EventReader, uris: Iterable[Any]) -> Iterable[tuple[Key, Stated]]:
+def _labels_in_links(reader: EventReader, uris: Iterable[Any]) -> Iterable[tuple[Key, LotAndExpiry]]:
     for uri in uris:
         if (
             isinstance(uri, str)
@@ -103,53 +129,53 @@ def _in_links(reader: EventReader, uris: Iterable[Any]) -> Iterable[tuple[Key, S
             try:
                 scan = scanned(uri)
             except Refused as refusal:
-                reader.fault("epcList", f"{said(uri)}: {refusal.detail}")
+                reader.fault("epcList", f"{quote_value(uri)}: {refusal.detail}")
             else:
-                yield scan.key, Stated(scan.lot, scan.expiry)
+                yield scan.key, LotAndExpiry(scan.lot, scan.expiry)
 
 
-def _stated(fields: Iterable[tuple[str, Any]], report: Report) -> Stated:
-    found = []
+def _parse_fields(fields: Iterable[tuple[str, Any]], report: FaultReporter) -> LotAndExpiry:
+    statements = []
     for name, value in fields:
-        for one in value if isinstance(value, list) else [value]:
-            text = one.get("@value") if isinstance(one, dict) else one
+        for field_value in value if isinstance(value, list) else [value]:
+            text = field_value.get("@value") if isinstance(field_value, dict) else field_value
             if not isinstance(text, str):
-                report(name, f"{said(one)} is not a text")
+                report(name, f"{quote_value(field_value)} is not a text")
             elif text.strip():
-                found.append(_field(name, text.strip(), report))
-    return _agreed(found, report)
+                statements.append(_parse_field(name, text.strip(), report))
+    return _merge_statements(statements, report)
 
 
-def _field(name: str, text: str, report: Report) -> Stated:
+def _parse_field(name: str, text: str, report: FaultReporter) -> LotAndExpiry:
     try:
         if name.rpartition(".")[2] in LOT_NAMES:
-            return Stated(lot=written(text, LOT_CHARS_MAX, "lot number"))
-        return Stated(last_day=_day(text))
+            return LotAndExpiry(lot=checked_text(text, LOT_CHARS_MAX, "lot number"))
+        return LotAndExpiry(last_day=_parse_day(text))
     except Refused as refusal:
         report(name, refusal.detail)
     except ValueError:
-        report(name, f"{said(text)} is not a date such as 2028-02-29")
-    return Stated()
+        report(name, f"{quote_value(text)} is not a date such as 2028-02-29")
+    return LotAndExpiry()
 
 
-def _agreed(stated: list[Stated], report: Report) -> Stated:
-    lots = sorted({one.lot for one in stated if one.lot})
-    days = sorted({one.last_day for one in stated if one.last_day})
+def _merge_statements(statements: list[LotAndExpiry], report: FaultReporter) -> LotAndExpiry:
+    lots = sorted({statement.lot for statement in statements if statement.lot})
+    days = sorted({statement.last_day for statement in statements if statement.last_day})
     if len(lots) > 1:
-        report("lotNumber", f"the document states both {said(lots[0])} and {said(lots[1])}")
+        report("lotNumber", f"the document states both {quote_value(lots[0])} and {quote_value(lots[1])}")
     if len(days) > 1:
         report("itemExpirationDate", f"the document states both {days[0]} and {days[1]}")
-    return Stated(lots[0] if lots else "", days[0] if days else None)
+    return LotAndExpiry(lots[0] if lots else "", days[0] if days else None)
 
 
-def _day(text: str) -> date:
+def _parse_day(text: str) -> date:
     """Parse a date, in which day 00 is the last of the month, as in a barcode. Raises ValueError."""
-    parts = _DAY.fullmatch(text)
-    if parts is None:
+    date_match = _DAY.fullmatch(text)
+    if date_match is None:
         raise ValueError(text)
-    year, month, day = int(parts[1]), int(parts[3]), int(parts[4])
+    year, month, day = int(date_match[1]), int(date_match[3]), int(date_match[4])
     return date(year, month, day or monthrange(year, month)[1])
 
 
-def _local(name: str) -> str:
+def _local_name(name: str) -> str:
     return re.split("[}#/:]", name)[-1]

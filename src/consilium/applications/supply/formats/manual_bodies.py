@@ -1,4 +1,4 @@
-"""Write the EPCIS 2.0 event for something that a user recorded with a command or on a page."""
+"""Build the EPCIS 2.0 event for an action that a user recorded with a command or on a web page."""
 
 from __future__ import annotations
 
@@ -21,31 +21,32 @@ def body_of(event: Event, own_gln: str, partner_gln: str, has_labels: bool) -> E
         partner_gln: The GLN of the receiver of a shipment, or of the sender of a delivery.
         has_labels: Whether the event defines the lot numbers and expiry dates of its goods.
     """
-    keys = [*event.items, *(one.of for one in event.amounts)]
-    labels = {one.of: one for one in event.labels_of(keys) if has_labels and hasattr(one.of, "gtin")}
+    keys = [*event.items, *(amount.of for amount in event.amounts)]
+    labels = {label.of: label for label in event.labels_of(keys) if has_labels and hasattr(label.of, "gtin")}
     body: Json = {
         "type": "ObjectEvent",
         "eventTime": dates.format_instant(event.time_ms),
         "eventTimeZoneOffset": "+00:00",
         "action": "OBSERVE",
-        "epcList": [_uri(one) for one in event.items],
-        **_meaning(event),
+        "epcList": [_uri(key) for key in event.items],
+        **_kind_fields(event),
     }
     if isinstance(event, events.Transformation):
         del body["action"]
-        body |= {"inputEPCList": body.pop("epcList"), "outputEPCList": [_uri(one) for one in event.made]}
-        body["outputQuantityList"] = [_quantity(one, {}) for one in event.made_amounts]
+        body |= {"inputEPCList": body.pop("epcList"), "outputEPCList": [_uri(key) for key in event.made]}
+        body["outputQuantityList"] = [_quantity(amount, {}) for amount in event.made_amounts]
         labels = {
-            one.of: one for one in event.labels_of([*event.made, *(one.of for one in event.made_amounts)])
+            label.of: label
+            for label in event.labels_of([*event.made, *(amount.of for amount in event.made_amounts)])
         }
-        quantities = "inputQuantityList"
+        quantity_field = "inputQuantityList"
     elif isinstance(event, events.Packing | events.Unpacking):
         body |= {"type": "AggregationEvent", "parentID": _uri(event.case), "childEPCs": body.pop("epcList")}
-        quantities = "childQuantityList"
+        quantity_field = "childQuantityList"
     else:
-        quantities = "quantityList"
+        quantity_field = "quantityList"
     if event.amounts:
-        body[quantities] = [_quantity(one, labels) for one in event.amounts]
+        body[quantity_field] = [_quantity(amount, labels) for amount in event.amounts]
     if own_gln:
         body["readPoint"] = {"id": gs1_keys.Place(own_gln).link}
     if isinstance(event, events.Shipping | events.Receiving):
@@ -53,18 +54,18 @@ def body_of(event: Event, own_gln: str, partner_gln: str, has_labels: bool) -> E
         for name, gln in zip(("source", "destination"), glns, strict=True):
             if gln:
                 body[f"{name}List"] = [{"type": "possessing_party", name: gs1_keys.Party(gln).link}]
-    stated = {(one.lot, one.last_day) for one in labels.values()}
-    if len(stated) == 1 and isinstance(event, events.Commissioning | events.Transformation):
-        ((lot, last_day),) = stated
+    lots_and_expiries = {(label.lot, label.last_day) for label in labels.values()}
+    if len(lots_and_expiries) == 1 and isinstance(event, events.Commissioning | events.Transformation):
+        ((lot, last_day),) = lots_and_expiries
         ilmd = {"cbvmda:lotNumber": lot, "cbvmda:itemExpirationDate": last_day}
         body["ilmd"] = {name: value for name, value in ilmd.items() if value}
         return EventBody(encode(body))
     return EventBody(
-        encode(body), tuple(Label(_class(one), one.lot, one.last_day) for one in labels.values())
+        encode(body), tuple(Label(_class_key(label), label.lot, label.last_day) for label in labels.values())
     )
 
 
-def _meaning(event: Event) -> dict[str, Any]:
+def _kind_fields(event: Event) -> dict[str, Any]:
     """Return the action, business step and disposition from which the reader recognises an event's kind."""
     match event:
         case events.Commissioning():
@@ -93,13 +94,15 @@ def _meaning(event: Event) -> dict[str, Any]:
         case events.Correction():
             return {"action": "DELETE", "bizStep": VOID_COMMISSIONING, "disposition": "inactive"}
         case events.Hold():
-            return _blocking(event.reason if event.reason in BLOCKED else "non_conformant", event.is_lifted)
+            return _hold_fields(
+                event.reason if event.reason in BLOCKED else "non_conformant", event.is_lifted
+            )
         case events.Recall():
-            return _blocking("recalled", event.is_lifted)
+            return _hold_fields("recalled", event.is_lifted)
     return {"bizStep": "inspecting"}
 
 
-def _blocking(disposition: str, is_lifted: bool) -> dict[str, Any]:
+def _hold_fields(disposition: str, is_lifted: bool) -> dict[str, Any]:
     if is_lifted:
         return {
             "bizStep": "inspecting",
@@ -110,12 +113,12 @@ def _blocking(disposition: str, is_lifted: bool) -> dict[str, Any]:
 
 
 def _quantity(amount: Amount, labels: dict[gs1_keys.Key, Label]) -> Json:
-    key = _class(labels[amount.of]) if amount.of in labels else amount.of
+    key = _class_key(labels[amount.of]) if amount.of in labels else amount.of
     fields = {"epcClass": _uri(key), "quantity": amount.count, "uom": amount.unit or None}
     return {name: value for name, value in fields.items() if value is not None}
 
 
-def _class(label: Label) -> gs1_keys.Key:
+def _class_key(label: Label) -> gs1_keys.Key:
     """Return the lot if a label gives a product's lot number, and otherwise the label's own key."""
     is_lot = isinstance(label.of, gs1_keys.Product) and label.lot
     return gs1_keys.Lot(getattr(label.of, "gtin", ""), label.lot) if is_lot else label.of

@@ -9,20 +9,20 @@ from consilium.ledger.api import Refused
 
 FAULTS_MAX: Final = 1_000
 """The maximum number of faults for one document. A faulty exporter repeats its mistake in every event."""
-FAULTS_SAID_MAX: Final = 12
+FAULTS_IN_MESSAGE_MAX: Final = 12
 """The maximum number of faults in the message. `NotValid.faults` has all of them."""
-SAID_CHARS_MAX: Final = 120
+QUOTED_CHARS_MAX: Final = 120
 """The maximum length of a value that a message quotes."""
 
 
 class Fault(NamedTuple):
     """A fault's path, such as `eventList[3].action`, and its description."""
 
-    place: str
+    path: str
     text: str
 
     def __str__(self) -> str:
-        return f"{self.place}: {self.text}" if self.place else self.text
+        return f"{self.path}: {self.text}" if self.path else self.text
 
 
 class NotValid(Refused):
@@ -30,31 +30,31 @@ class NotValid(Refused):
 
     def __init__(self, faults: list[Fault]) -> None:
         self.faults = tuple(faults)
-        said = [str(one) for one in faults[:FAULTS_SAID_MAX]]
-        if len(faults) > FAULTS_SAID_MAX:
-            said.append(f"and {len(faults) - FAULTS_SAID_MAX} more")
-        super().__init__(BAD_DOCUMENT.code, "; ".join(said))
+        descriptions = [str(fault) for fault in faults[:FAULTS_IN_MESSAGE_MAX]]
+        if len(faults) > FAULTS_IN_MESSAGE_MAX:
+            descriptions.append(f"and {len(faults) - FAULTS_IN_MESSAGE_MAX} more")
+        super().__init__(BAD_DOCUMENT.code, "; ".join(descriptions))
 
 
 class Faults:
     """The faults that have been found in a document so far."""
 
     def __init__(self) -> None:
-        self.found: list[Fault] = []
+        self.recorded: list[Fault] = []
 
-    def add(self, place: str, text: str) -> None:
+    def add(self, path: str, text: str) -> None:
         """Record a fault. Raises NotValid when the limit is reached."""
-        self.found.append(Fault(place, text))
-        if len(self.found) >= FAULTS_MAX:
-            raise NotValid(self.found)
+        self.recorded.append(Fault(path, text))
+        if len(self.recorded) >= FAULTS_MAX:
+            raise NotValid(self.recorded)
 
     def require_none(self) -> None:
         """Raise NotValid if any fault has been recorded."""
-        if self.found:
-            raise NotValid(self.found)
+        if self.recorded:
+            raise NotValid(self.recorded)
 
 
-def said(value: object) -> str:
+def quote_value(value: object) -> str:
     """Quote a value for a message, truncating it if it is long."""
     text = value if isinstance(value, str) else str(value)
-    return repr(text if len(text) <= SAID_CHARS_MAX else text[:SAID_CHARS_MAX] + "…")
+    return repr(text if len(text) <= QUOTED_CHARS_MAX else text[:QUOTED_CHARS_MAX] + "…")

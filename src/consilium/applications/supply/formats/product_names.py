@@ -20,9 +20,9 @@ _PRODUCT_DETAILS: Final = ("strengthDescription", "dosageFormType", "netContentD
 _COLUMNS: Final = ("name", "strength", "form", "container")
 
 
-def is_read(attribute: Attribute) -> bool:
+def is_name_attribute(attribute: Attribute) -> bool:
     """Return whether a master data attribute is part of the name of a product, location or party."""
-    key, name = key_at(attribute.subject), _local(attribute.name)
+    key, name = key_at(attribute.subject), _local_name(attribute.name)
     if isinstance(key, gs1_keys.Product | gs1_keys.Lot):
         return name in _PRODUCT_NAMES + _PRODUCT_DETAILS and isinstance(attribute.value, str)
     return (
@@ -34,14 +34,18 @@ def is_read(attribute: Attribute) -> bool:
 
 def from_master_data(attributes: Iterable[Attribute]) -> dict[str, str]:
     """Return the names that master data states, by GTIN or GLN."""
-    fields: dict[str, dict[str, str]] = defaultdict(dict)
-    for one in filter(is_read, attributes):
-        key = key_at(one.subject)
-        fields[getattr(key, "gtin", "") or getattr(key, "gln", "")].setdefault(_local(one.name), one.value)
+    fields_by_code: dict[str, dict[str, str]] = defaultdict(dict)
+    for attribute in filter(is_name_attribute, attributes):
+        key = key_at(attribute.subject)
+        fields_by_code[getattr(key, "gtin", "") or getattr(key, "gln", "")].setdefault(
+            _local_name(attribute.name), attribute.value
+        )
     names = {}
-    for code, values in fields.items():
-        if name := next((values[one] for one in ("name", *_PRODUCT_NAMES) if values.get(one)), ""):
-            names[code] = joined([name, *(values.get(one, "") for one in _PRODUCT_DETAILS)])
+    for code, values in fields_by_code.items():
+        if name := next(
+            (values[field_name] for field_name in ("name", *_PRODUCT_NAMES) if values.get(field_name)), ""
+        ):
+            names[code] = join_name([name, *(values.get(field_name, "") for field_name in _PRODUCT_DETAILS)])
     return names
 
 
@@ -52,7 +56,7 @@ def from_table(table: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
     """
     names: dict[str, str] = {}
     for code, row in table.items():
-        name = joined(row.get(one) or "" for one in _COLUMNS)
+        name = join_name(row.get(column) or "" for column in _COLUMNS)
         try:
             gtin = gs1_keys.gtin(code)
         except Refused as refusal:
@@ -63,10 +67,10 @@ def from_table(table: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
     return names
 
 
-def joined(parts: Iterable[str]) -> str:
+def join_name(parts: Iterable[str]) -> str:
     """Join the parts of a name with single spaces, and shorten the result to NAME_CHARS_MAX."""
     return " ".join(" ".join(parts).split())[:NAME_CHARS_MAX]
 
 
-def _local(name: str) -> str:
+def _local_name(name: str) -> str:
     return re.split("[#/:]", name)[-1]

@@ -1,6 +1,6 @@
-"""Remove what must not be stored in the event log: data about patients, and GLNs that are only for internal use.
+"""Remove patient data and internal GLNs from an event before the event log stores it.
 
-The inventory has no patients' keys, so an erasure could not reach such data.
+The inventory is not encrypted with patients' keys, so erasing a patient's data could not remove it from there.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from consilium.applications.supply.formats.epcis_json import Json
-from consilium.applications.supply.formats.event_kinds import GIVEN
+from consilium.applications.supply.formats.event_kinds import DISPENSING_STEPS
 from consilium.applications.supply.formats.event_members import gln_at, key_at
 from consilium.applications.supply.model import gs1_keys
 from consilium.formats import strict
@@ -24,7 +24,7 @@ _KEPT_IN_DISPENSING: Final = frozenset(
         *("readPoint", "bizLocation", "sourceList", "destinationList"),
     )
 )
-_PLACES: Final = {
+_LOCATION_FIELDS: Final = {
     "readPoint": "id",
     "bizLocation": "id",
     "sourceList": "source",
@@ -41,22 +41,22 @@ def redacted(event: Json) -> Json:
     A dispensing event keeps only its goods, times, vocabulary terms and GLNs, because an extension, a prescription
     number or a delivery address can identify the patient.
     """
-    is_dispensing = event.get("bizStep") in GIVEN or event.get("disposition") in _DISPENSED
+    is_dispensing = event.get("bizStep") in DISPENSING_STEPS or event.get("disposition") in _DISPENSED
     body = _without_patient_fields(event) if is_dispensing else dict(event)
-    for name, identifier in _PLACES.items():
+    for name, identifier in _LOCATION_FIELDS.items():
         if name not in body:
             continue
         entries = body[name] if isinstance(body[name], list) else [body[name]]
-        kept = [one for one in entries if _may_keep(one, identifier, is_dispensing)]
-        if len(kept) < len(entries):
+        allowed_entries = [entry for entry in entries if _may_keep(entry, identifier, is_dispensing)]
+        if len(allowed_entries) < len(entries):
             strict.note(f"Not stored: an entry of {name} that is an internal GLN or can identify a patient.")
-            body[name] = kept
-            if not kept:
+            body[name] = allowed_entries
+            if not allowed_entries:
                 del body[name]
     for name in ("epcList", "childEPCs"):
         if isinstance(body.get(name), list) and any(map(_is_patient, body[name])):
             strict.note(f"Not stored: an entry of {name} that identifies a patient.")
-            body[name] = [one for one in body[name] if not _is_patient(one)]
+            body[name] = [epc for epc in body[name] if not _is_patient(epc)]
             if name == "childEPCs" and not body[name]:  # An event that adds no children is invalid.
                 body[name] = [WITHHELD]
     if _is_patient(body.get("parentID")):
@@ -72,8 +72,8 @@ def _without_patient_fields(event: Json) -> Json:
             body[name] = _without_extensions(value)
         if body.get(name) != value:
             field = name.rpartition("}")[2]
-            part = f"the extensions in {field}" if name in body else field
-            strict.note(f"Not stored: {part} of a dispensing event, which can identify a patient.")
+            removed_part = f"the extensions in {field}" if name in body else field
+            strict.note(f"Not stored: {removed_part} of a dispensing event, which can identify a patient.")
     if body["type"] == "TransactionEvent":  # This type is invalid without a business transaction.
         body["bizTransactionList"] = [{"bizTransaction": WITHHELD}]
     return body
@@ -81,8 +81,8 @@ def _without_patient_fields(event: Json) -> Json:
 
 def _without_extensions(value: Any) -> Any:
     if isinstance(value, dict):
-        return {name: one for name, one in value.items() if not name.startswith("{")}
-    return [_without_extensions(one) for one in value] if isinstance(value, list) else value
+        return {name: field_value for name, field_value in value.items() if not name.startswith("{")}
+    return [_without_extensions(element) for element in value] if isinstance(value, list) else value
 
 
 def _may_keep(entry: Any, identifier: str, is_dispensing: bool) -> bool:

@@ -1,4 +1,4 @@
-"""The ways in which a scanner that acts as a keyboard garbles a code, and the codes that it may have scanned.
+"""Detect codes that a misconfigured keyboard-mode scanner has garbled, and work out what it may have scanned.
 
 A garbled code is rejected and never corrected, because the user must repair the scanner's settings.
 """
@@ -23,12 +23,15 @@ _LAYOUTS: Final = {
     "Russian": '1234567890-=йцукенгшщзхъфывапролджэячсмитьбю.!"№;%:?*()_+ЙЦУКЕНГШЩЗХЪФЫВАПРОЛДЖЭЯЧСМИТЬБЮ,',
 }
 """The characters of each layout on the keys of `_US`, first without and then with Shift."""
-_SWAPS: Final = [
-    (f"the scanner is set to {scanner} and the computer to {computer}", str.maketrans(typed, meant))
+_LAYOUT_MISMATCHES: Final = [
+    (
+        f"the scanner is set to {scanner} and the computer to {computer}",
+        str.maketrans(typed_chars, intended_chars),
+    )
     for name, keys in _LAYOUTS.items()
-    for scanner, computer, typed, meant in (("US", name, keys, _US), (name, "US", _US, keys))
+    for scanner, computer, typed_chars, intended_chars in (("US", name, keys, _US), (name, "US", _US, keys))
 ]
-_SWAPS.append(  # A scanner that types digits on the numeric keypad changes only letters.
+_LAYOUT_MISMATCHES.append(  # A scanner that types digits on the numeric keypad changes only letters.
     ("only one of the scanner and the computer is set to French", str.maketrans("aqzwAQZW", "qawzQAWZ"))
 )
 _NEXT_FIELD: Final = re.compile(r"(?=10|11|15|17|21|240|71[0-9]|9[0-9])")
@@ -36,32 +39,34 @@ _NEXT_FIELD: Final = re.compile(r"(?=10|11|15|17|21|240|71[0-9]|9[0-9])")
 
 
 class Suspicion(NamedTuple):
-    """A pack that may have been scanned, and the error to report if it exists."""
+    """A pack that the user may have scanned, and the scanner error to report if that pack exists."""
 
     pack: Pack
     fault: Refused
 
 
 def in_other_layouts(text: str) -> Iterator[tuple[str, str]]:
-    """Yield each text that a mismatch of keyboard layouts turns into this one, with a description of the mismatch."""
-    for mismatch, table in _SWAPS:
-        if (meant := text.translate(table)) != text:
-            yield meant, mismatch
+    """Yield each text that the wrong keyboard layout would garble into `text`, with a description of the mismatch."""
+    for mismatch, table in _LAYOUT_MISMATCHES:
+        if (intended_text := text.translate(table)) != text:
+            yield intended_text, mismatch
 
 
 def suspicions(key: Key) -> list[Suspicion]:
     """Return the packs that a faulty scanner would read as this pack or lot."""
-    found: dict[str, Refused] = {}
+    faults_by_serial: dict[str, Refused] = {}
     if isinstance(key, Lot):
-        for lot, rest in _splits(key.lot):
-            if serial := fields_of(rest).get("21"):
-                found.setdefault(
+        for lot, following_fields in _splits(key.lot):
+            if serial := fields_of(following_fields).get("21"):
+                faults_by_serial.setdefault(
                     serial, LOST_SEPARATOR(f"the lot number {lot} runs on into the serial number")
                 )
     elif isinstance(key, Pack):
         for serial, fault in _variants(key.serial, "serial number"):
-            found.setdefault(serial, fault)
-    return [Suspicion(Pack(getattr(key, "gtin", ""), serial), fault) for serial, fault in found.items()]
+            faults_by_serial.setdefault(serial, fault)
+    return [
+        Suspicion(Pack(getattr(key, "gtin", ""), serial), fault) for serial, fault in faults_by_serial.items()
+    ]
 
 
 def fault_in(scanned: str, recorded: str, name: str) -> Refused | None:
@@ -70,19 +75,24 @@ def fault_in(scanned: str, recorded: str, name: str) -> Refused | None:
 
 
 def _variants(text: str, name: str) -> Iterator[tuple[str, Refused]]:
-    for meant in (text.swapcase(), text.upper()):
-        if meant != text:
-            yield meant, CAPS_LOCK(f"the {name} {meant} was read as {text}")
-    for meant, mismatch in in_other_layouts(text):
-        if meant.isascii():
-            yield meant, KEYBOARD_LAYOUT(f"the {name} {meant} was read as {text}, as if {mismatch}")
-    for meant, _ in _splits(text):
-        yield meant, LOST_SEPARATOR(f"the {name} {meant} runs on into the next field")
+    for intended_text in (text.swapcase(), text.upper()):
+        if intended_text != text:
+            yield intended_text, CAPS_LOCK(f"the {name} {intended_text} was read as {text}")
+    for intended_text, mismatch in in_other_layouts(text):
+        if intended_text.isascii():
+            yield (
+                intended_text,
+                KEYBOARD_LAYOUT(f"the {name} {intended_text} was read as {text}, as if {mismatch}"),
+            )
+    for intended_text, _ in _splits(text):
+        yield intended_text, LOST_SEPARATOR(f"the {name} {intended_text} runs on into the next field")
 
 
 def _splits(text: str) -> Iterator[tuple[str, str]]:
-    """Yield each way to split a value into a shorter value and further fields. A stray character may be between."""
-    for start in (one.start() for one in _NEXT_FIELD.finditer(text, 1)):
+    """Yield each way to split a value into a shorter value and further fields, allowing one stray character between
+    them.
+    """
+    for start in (match.start() for match in _NEXT_FIELD.finditer(text, 1)):
         try:
             fields_of(text[start:])
         except Refused as refusal:

@@ -27,19 +27,19 @@ from consilium.applications.supply.errors import (
     TOO_LONG,
     TOO_SHORT,
 )
-from consilium.applications.supply.formats.gs1_fields import joined
+from consilium.applications.supply.formats.gs1_fields import collect_fields
 from consilium.applications.supply.model.gs1_keys import check_digit
 
 GS: Final = "\x1d"
 SYMBOLOGY: Final = re.compile(r"\A\][A-Za-z][0-9]")
 """Matches the symbology identifier that scanners prepend, such as `]d2`, `]C1` or `]Q3`."""
-_SAID: Final = re.compile(
+_GS_NOTATIONS: Final = re.compile(
     r"[<\[{(](?:GS|FNC1|F1|0?x?1D)[>\]})]|\\x1d|\\u001d|_x001D_|%1D|&#(?:29|x1D);|\^\]|"
     r"\N{SYMBOL FOR GROUP SEPARATOR}|\N{LEFT RIGHT ARROW}",
     re.IGNORECASE,
 )
 """Matches the notations for GS in screens, logs, JSON, Excel, web forms and terminals."""
-_STRANGE: Final = re.compile(r"[\s#$@\[\\\]^`{|}~\x00-\x1f]+")
+_FORBIDDEN_CHARS: Final = re.compile(r"[\s#$@\[\\\]^`{|}~\x00-\x1f]+")
 """Matches characters that no field may contain, which a scanner can be configured to send for FNC1."""
 _BRACKETED: Final = re.compile(r"\(([0-9]{2,4})\)")
 
@@ -67,11 +67,11 @@ def _field_at(start: str) -> _Field:
     from biip.gs1_application_identifiers import GS1ApplicationIdentifier
 
     try:
-        found = GS1ApplicationIdentifier.extract(start)
+        identifier = GS1ApplicationIdentifier.extract(start)
     except ParseError:
         raise BAD_CODE(f"no GS1 field begins with {start!r}") from None
-    _, *lengths = map(int, _LENGTH.findall(found.format))
-    return _Field(found.ai, sum(lengths), not found.separator_required)
+    _, *lengths = map(int, _LENGTH.findall(identifier.format))
+    return _Field(identifier.ai, sum(lengths), not identifier.separator_required)
 
 
 def fields_of(text: str) -> dict[str, str]:
@@ -79,17 +79,17 @@ def fields_of(text: str) -> dict[str, str]:
 
     Raises Refused `supply.bad_code`, `supply.too_long`, `supply.too_short`, `supply.lost_separator`.
     """
-    text = _SAID.sub(GS, text)
-    ifa = _IFA.match(text)
-    if ifa is not None:
-        return joined(_ifa_fields(text[ifa.end() :]))
-    text = _STRANGE.sub(GS, text).strip(GS)
+    text = _GS_NOTATIONS.sub(GS, text)
+    ifa_match = _IFA.match(text)
+    if ifa_match is not None:
+        return collect_fields(_ifa_fields(text[ifa_match.end() :]))
+    text = _FORBIDDEN_CHARS.sub(GS, text).strip(GS)
     if _BRACKETED.match(text):
-        return joined(_bracketed(text))
-    found = joined(_elements(text))
-    if "17" not in found:
-        _require_separators(found)
-    return found
+        return collect_fields(_bracketed_fields(text))
+    fields = collect_fields(_elements(text))
+    if "17" not in fields:
+        _require_separators(fields)
+    return fields
 
 
 def _elements(text: str) -> Iterator[tuple[str, str]]:
@@ -102,23 +102,23 @@ def _elements(text: str) -> Iterator[tuple[str, str]]:
             value, _, text = rest.partition(GS)
             if len(value) > length and not text:
                 _require_separators({name: value[: 4 * length]}, is_overlong=True)
-        yield name, _of_length(name, value)
+        yield name, _check_length(name, value)
 
 
-def _bracketed(text: str) -> Iterator[tuple[str, str]]:
+def _bracketed_fields(text: str) -> Iterator[tuple[str, str]]:
     parts = _BRACKETED.split(text)[1:]
     for name, value in zip(parts[::2], parts[1::2], strict=True):
-        field, plain = _field_at(name), value.strip(GS)
+        field, clean_value = _field_at(name), value.strip(GS)
         if field.name != name:
             raise BAD_CODE(f"({name}) is not a GS1 application identifier")
         if field.is_fixed:
-            plain = plain.replace(GS, "")  # digits are printed in groups
+            clean_value = clean_value.replace(GS, "")  # digits are printed in groups
         if name in ("01", "02"):
-            plain = plain.zfill(field.chars_max)
-        yield name, _of_length(name, plain)
+            clean_value = clean_value.zfill(field.chars_max)
+        yield name, _check_length(name, clean_value)
 
 
-def _of_length(name: str, value: str) -> str:
+def _check_length(name: str, value: str) -> str:
     _, chars_max, is_fixed = _field_at(name)
     if len(value) > chars_max:
         raise TOO_LONG(f"({name}) has {len(value)} characters; {chars_max} are allowed")
@@ -129,12 +129,15 @@ def _of_length(name: str, value: str) -> str:
     return value
 
 
-def _require_separators(found: dict[str, str], *, is_overlong: bool = False) -> None:
-    """Detect a serial or lot number that runs on into an expiry date or, if it is too long, into the other number."""
-    for name, other in (("10", "21"), ("21", "10")):
-        value = found.get(name, "")
-        if is_overlong and other in value[1:-1]:
-            raise LOST_SEPARATOR(f"({name}) would be {value!r}, with ({other}) in it")
+def _require_separators(fields: dict[str, str], *, is_overlong: bool = False) -> None:
+    """Raise an error if a serial or lot number contains a following field because the separator was lost.
+
+    The check looks for an expiry date and, if the value is too long, for a lot or serial number.
+    """
+    for name, other_name in (("10", "21"), ("21", "10")):
+        value = fields.get(name, "")
+        if is_overlong and other_name in value[1:-1]:
+            raise LOST_SEPARATOR(f"({name}) would be {value!r}, with ({other_name}) in it")
         if any(_LAST_DAY.fullmatch(value, start) for start in range(1, len(value) - 7)):
             raise LOST_SEPARATOR(f"({name}) would be {value!r}, with a date in it")
 
@@ -144,12 +147,12 @@ def _require_separators(found: dict[str, str], *, is_overlong: bool = False) -> 
 
 def _ifa_fields(text: str) -> Iterator[tuple[str, str]]:
     for part in re.split("[\x1d\x1e\x04]+", text):
-        name = next((one for one in _IFA_FIELDS if part.startswith(one)), None)
+        name = next((prefix for prefix in _IFA_FIELDS if part.startswith(prefix)), None)
         if name is not None:  # other fields do not identify the pack
             value = part[len(name) :]
             identifier = _IFA_FIELDS[name]
             if name != "9N":
-                value = value[2:] if name == "16D" else _of_length(identifier, value)
+                value = value[2:] if name == "16D" else _check_length(identifier, value)
             yield identifier, value
 
 
@@ -160,16 +163,16 @@ def pzn_of(ppn: str) -> str:
     """
     if not re.fullmatch(r"11[0-9]{10}", ppn):
         raise BAD_CODE(f"{ppn[:40]!r} is not a German pharmacy product number (PPN)")
-    total = sum(weight * ord(one) for weight, one in enumerate(ppn[:-2], 2)) % 97
-    if int(ppn[-2:]) != total:
-        raise BAD_CHECK_DIGIT(f"PPN {ppn} ends in {ppn[-2:]}, but its check digits should be {total:02}")
+    checksum = sum(weight * ord(character) for weight, character in enumerate(ppn[:-2], 2)) % 97
+    if int(ppn[-2:]) != checksum:
+        raise BAD_CHECK_DIGIT(f"PPN {ppn} ends in {ppn[-2:]}, but its check digits should be {checksum:02}")
     return ppn[2:10]
 
 
 def gtin_of(pzn: str) -> str:
     """Return the GTIN (NTIN) for a German product number. A pack may carry either of them."""
-    plain = "04150" + pzn
-    return plain + check_digit(plain)
+    digits = "04150" + pzn
+    return digits + check_digit(digits)
 
 
 # --- dates ----------------------------------------------------------------------------------------------------------

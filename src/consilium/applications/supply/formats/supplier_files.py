@@ -31,21 +31,21 @@ from consilium.applications.supply.model.events import (
 from consilium.applications.supply.model.gs1_keys import Key, Lot, Pack, Product
 
 Members = Mapping[str, bytes | None]
-"""The institution at each GLN, or None if it is not a member's."""
+"""Maps each GLN to the id of the institution that owns it, or to None if no member owns it."""
 
 
-def is_inbound(event: Event | ErrorDeclaration, members: Members, me: bytes) -> bool:
+def is_inbound(event: Event | ErrorDeclaration, members: Members, own_id: bytes) -> bool:
     """Return whether an event is a shipment from a non-member to this institution."""
     return (
         isinstance(event, Shipping)
-        and members.get(event.receiver) == me
+        and members.get(event.receiver) == own_id
         and members.get(event.sender) is None
         and members.get(event.place) is None
     )
 
 
-def _is_history(event: Event | ErrorDeclaration, members: Members) -> bool:
-    """Return whether an event can be a supplier's, and so describe a shipment in another file."""
+def _may_be_supplier_event(event: Event | ErrorDeclaration, members: Members) -> bool:
+    """Return whether an event may come from a supplier, in which case it may describe a shipment in another file."""
     event = event.event if isinstance(event, ErrorDeclaration) else event
     if not event.place:
         return isinstance(event, Commissioning)
@@ -53,59 +53,81 @@ def _is_history(event: Event | ErrorDeclaration, members: Members) -> bool:
 
 
 def combined_files(
-    files: Sequence[Sequence[Event | ErrorDeclaration]], members: Members, me: bytes
+    files: Sequence[Sequence[Event | ErrorDeclaration]], members: Members, own_id: bytes
 ) -> list[Sequence[Event | ErrorDeclaration]]:
     """Combine the files that come from suppliers as if they were one, and return the events of each file."""
-    is_foreign = [
-        any(is_inbound(one, members, me) for one in file) or all(_is_history(one, members) for one in file)
+    supplier_flags = [
+        any(is_inbound(event, members, own_id) for event in file)
+        or all(_may_be_supplier_event(event, members) for event in file)
         for file in files
     ]
-    events = iter(combined([one for file in compress(files, is_foreign) for one in file], members, me))
+    events = iter(
+        combined([event for file in compress(files, supplier_flags) for event in file], members, own_id)
+    )
     return [
-        list(islice(events, len(file))) if foreign else file
-        for file, foreign in zip(files, is_foreign, strict=True)
+        list(islice(events, len(file))) if is_supplier_file else file
+        for file, is_supplier_file in zip(files, supplier_flags, strict=True)
     ]
 
 
 def combined(
-    events: Sequence[Event | ErrorDeclaration], members: Members, me: bytes
+    events: Sequence[Event | ErrorDeclaration], members: Members, own_id: bytes
 ) -> list[Event | ErrorDeclaration]:
-    """Replace inbound shipments and the supplier's events that led to them. Other events stay unchanged."""
-    inbound = [one for one in events if isinstance(one, Shipping) and is_inbound(one, members, me)]
-    if not inbound:
+    """Replace each inbound shipment with a `SupplierShipment`, and the events behind it with `SupplierHistory`.
+
+    Other events stay unchanged.
+    """
+    inbound_shipments = [
+        event for event in events if isinstance(event, Shipping) and is_inbound(event, members, own_id)
+    ]
+    if not inbound_shipments:
         return list(events)
-    last_ms = max(one.time_ms for one in inbound)
-    places = {gln for one in inbound for gln in (one.place, one.sender) if gln}
-    retracted = {one.event.id for one in events if isinstance(one, ErrorDeclaration)}
+    last_ms = max(shipment.time_ms for shipment in inbound_shipments)
+    supplier_glns = {
+        gln for shipment in inbound_shipments for gln in (shipment.place, shipment.sender) if gln
+    }
+    retracted_ids = {
+        declaration.event.id for declaration in events if isinstance(declaration, ErrorDeclaration)
+    }
 
     def is_earlier(event: Event) -> bool:
-        kinds = Commissioning | Transformation | Packing | Unpacking | Shipping | Receiving
-        return isinstance(event, kinds) and event.time_ms <= last_ms and members.get(event.place) is None
+        history_types = Commissioning | Transformation | Packing | Unpacking | Shipping | Receiving
+        return (
+            isinstance(event, history_types) and event.time_ms <= last_ms and members.get(event.place) is None
+        )
 
     history, shipments = _History(), {}
-    earlier = [one for one in events if not isinstance(one, ErrorDeclaration) and is_earlier(one)]
-    earlier = list({one.id: one for one in earlier}.values())  # A supplier's files can repeat events.
-    for one in sorted(earlier, key=lambda one: (one.time_ms, isinstance(one, Shipping))):
-        if isinstance(one, Shipping) and is_inbound(one, members, me):
-            shipments[one.id] = history.shipment(one, one.sender or one.place)
-        elif one.id not in retracted:
-            history.apply(one)
-    shipped = {_key(one.goods) for each in shipments.values() for one in each.packed}
+    earlier_events = [
+        event for event in events if not isinstance(event, ErrorDeclaration) and is_earlier(event)
+    ]
+    earlier_events = list(
+        {event.id: event for event in earlier_events}.values()
+    )  # A supplier's files can repeat events.
+    for event in sorted(earlier_events, key=lambda event: (event.time_ms, isinstance(event, Shipping))):
+        if isinstance(event, Shipping) and is_inbound(event, members, own_id):
+            shipments[event.id] = history.shipment(event, event.sender or event.place)
+        elif event.id not in retracted_ids:
+            history.apply(event)
+    shipped_keys = {_key(packed.goods) for shipment in shipments.values() for packed in shipment.packed}
 
-    def replaced(event: Event) -> Event:
-        if event.id in shipments and is_inbound(event, members, me):
+    def convert(event: Event) -> Event:
+        if event.id in shipments and is_inbound(event, members, own_id):
             return SupplierShipment(
-                **_common(event), supplier=shipments[event.id].supplier, packed=shipments[event.id].packed
+                **_common_fields(event),
+                supplier=shipments[event.id].supplier,
+                packed=shipments[event.id].packed,
             )
-        if is_earlier(event) and (event.place in places or not shipped.isdisjoint(_subjects(event))):
-            return SupplierHistory(**_common(event))
+        if is_earlier(event) and (
+            event.place in supplier_glns or not shipped_keys.isdisjoint(_subject_keys(event))
+        ):
+            return SupplierHistory(**_common_fields(event))
         return event
 
     return [
-        msgspec.structs.replace(one, event=replaced(one.event))
-        if isinstance(one, ErrorDeclaration)
-        else replaced(one)
-        for one in events
+        msgspec.structs.replace(event, event=convert(event.event))
+        if isinstance(event, ErrorDeclaration)
+        else convert(event)
+        for event in events
     ]
 
 
@@ -115,7 +137,7 @@ def shipment_of(event: Receiving) -> SupplierShipment:
 
 
 class _History:
-    """The labels and the contents of cases after the events so far."""
+    """Tracks the labels of goods and the contents of cases while a supplier's events are replayed."""
 
     def __init__(self) -> None:
         self._labels: dict[Key, Label] = {}
@@ -123,75 +145,79 @@ class _History:
 
     def apply(self, event: Event) -> None:
         """Apply the next event."""
-        for label in event.labels_of(_subjects(event)):
+        for label in event.labels_of(_subject_keys(event)):
             if not isinstance(label.of, Product):  # The next quantity of a product can be of another lot.
-                self._labels[label.of] = self._merged(label)
+                self._labels[label.of] = self._merge_label(label)
         if isinstance(event, Packing):
             self._contents.setdefault(event.case, []).extend((*event.items, *event.amounts))
         elif isinstance(event, Unpacking):
-            inside = self._contents.pop(event.case, [])
+            contents = self._contents.pop(event.case, [])
             if event.items or event.amounts:
-                self._contents[event.case] = list(_without(inside, set(event.items), event.amounts))
+                self._contents[event.case] = list(_without(contents, set(event.items), event.amounts))
         elif event.contents:
             self._contents[event.items[0]] = list(event.contents)
 
     def shipment(self, event: Shipping | Receiving, supplier: str) -> SupplierShipment:
         """Return a shipment with the nested contents of its cases."""
         self.apply(event)
-        own = {one.of: one for one in event.labels_of(_subjects(event))}
-        nested = self._nested(event.items)
-        tops = [one for one in event.items if one not in nested] or event.items
-        waiting: list[tuple[Key | Amount, str]] = [(one, "") for one in (*tops, *event.amounts)]
-        packed, seen = [], set()
-        for goods, inside in waiting:
+        event_labels = {label.of: label for label in event.labels_of(_subject_keys(event))}
+        nested_keys = self._nested_keys(event.items)
+        top_level_keys = [key for key in event.items if key not in nested_keys] or event.items
+        queue: list[tuple[Key | Amount, str]] = [(goods, "") for goods in (*top_level_keys, *event.amounts)]
+        packed, seen_keys = [], set()
+        for goods, case_name in queue:
             key = _key(goods)
             if not isinstance(goods, Amount):
-                if key in seen:
+                if key in seen_keys:
                     continue
-                seen.add(key)
-            label = self._merged(own.get(key) or Label(key, key.lot if isinstance(key, Lot) else ""))
+                seen_keys.add(key)
+            label = self._merge_label(
+                event_labels.get(key) or Label(key, key.lot if isinstance(key, Lot) else "")
+            )
             if isinstance(goods, Amount) or (isinstance(key, Pack) and key not in self._contents):
-                packed.append(Packed(goods, inside, label))
+                packed.append(Packed(goods, case_name, label))
                 continue
-            packed.append(Packed(key, inside))
+            packed.append(Packed(key, case_name))
             if isinstance(key, Pack):  # A case with a serial number of its own is also a pack.
                 packed.append(Packed(key, str(key), label))
-            waiting += [(one, str(key)) for one in self._contents.get(key, ())]
-        return SupplierShipment(**_common(event), supplier=supplier, packed=tuple(packed))
+            queue += [(content, str(key)) for content in self._contents.get(key, ())]
+        return SupplierShipment(**_common_fields(event), supplier=supplier, packed=tuple(packed))
 
-    def _nested(self, cases: Iterable[Key]) -> set[Key]:
+    def _nested_keys(self, cases: Iterable[Key]) -> set[Key]:
         """Return the items that are inside these cases, at any depth."""
-        waiting, found = list(cases), set[Key]()
-        for case in waiting:
-            inside = {one for one in self._contents.get(case, ()) if not isinstance(one, Amount)} - found
-            found |= inside
-            waiting += inside
-        return found
+        queue, nested_keys = list(cases), set[Key]()
+        for case in queue:
+            new_keys = {
+                content for content in self._contents.get(case, ()) if not isinstance(content, Amount)
+            } - nested_keys
+            nested_keys |= new_keys
+            queue += new_keys
+        return nested_keys
 
-    def _merged(self, label: Label) -> Label:
-        known = self._labels.get(label.of, label)
-        return Label(label.of, known.lot or label.lot, known.last_day or label.last_day)
+    def _merge_label(self, label: Label) -> Label:
+        earlier_label = self._labels.get(label.of, label)
+        return Label(label.of, earlier_label.lot or label.lot, earlier_label.last_day or label.last_day)
 
 
 def _without(
-    inside: Iterable[Key | Amount], items: Collection[Key], amounts: Iterable[Amount]
+    contents: Iterable[Key | Amount], items: Collection[Key], amounts: Iterable[Amount]
 ) -> Iterator[Key | Amount]:
-    left = {(one.of, one.unit): one.count for one in amounts}
-    for one in inside:
-        if not isinstance(one, Amount):
-            if one not in items:
-                yield one
-        elif (wanted := left.get((one.of, one.unit), 0)) is not None:
-            taken = min(wanted, one.count or 0)
-            left[one.of, one.unit] = wanted - taken
-            if one.count != taken:
-                yield msgspec.structs.replace(one, count=one.count and one.count - taken)
+    counts_to_remove = {(amount.of, amount.unit): amount.count for amount in amounts}
+    for goods in contents:
+        if not isinstance(goods, Amount):
+            if goods not in items:
+                yield goods
+        elif (count_to_remove := counts_to_remove.get((goods.of, goods.unit), 0)) is not None:
+            removed_count = min(count_to_remove, goods.count or 0)
+            counts_to_remove[goods.of, goods.unit] = count_to_remove - removed_count
+            if goods.count != removed_count:
+                yield msgspec.structs.replace(goods, count=goods.count and goods.count - removed_count)
 
 
-def _subjects(event: Event) -> list[Key]:
+def _subject_keys(event: Event) -> list[Key]:
     if isinstance(event, Transformation):
-        return [*event.made, *(one.of for one in event.made_amounts)]
-    keys = [*event.items, *(one.of for one in event.amounts), *map(_key, event.contents)]
+        return [*event.made, *(amount.of for amount in event.made_amounts)]
+    keys = [*event.items, *(amount.of for amount in event.amounts), *map(_key, event.contents)]
     return [*keys, event.case] if isinstance(event, Packing | Unpacking) else keys
 
 
@@ -199,5 +225,5 @@ def _key(goods: Key | Amount) -> Key:
     return goods.of if isinstance(goods, Amount) else goods
 
 
-def _common(event: Event) -> dict[str, Any]:
+def _common_fields(event: Event) -> dict[str, Any]:
     return {name: getattr(event, name) for name in Common.__struct_fields__}

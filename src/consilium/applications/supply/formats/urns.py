@@ -26,8 +26,8 @@ from consilium.applications.supply.model.gs1_keys import (
     Place,
     Product,
     check_digit,
+    checked_text,
     quoted,
-    written,
 )
 
 
@@ -64,7 +64,7 @@ _SCHEMES: Final = {
 }
 _URN: Final = re.compile(r"urn:epc:(id|class|idpat):([a-z]+):([^.]*)\.([^.]*)(?:\.(.*))?", re.IGNORECASE)
 _PREFIX_DIGITS: Final = range(6, 13)
-_WHOLE_KIND: Final = "*"
+_WILDCARD: Final = "*"
 """The wildcard that replaces the serial number in a pattern for a whole class."""
 
 
@@ -73,45 +73,45 @@ def of_urn(text: str) -> Key:
 
     Raises Refused `supply.bad_code`, `supply.too_long`, `supply.too_short`.
     """
-    parts = _URN.fullmatch(text)
-    if parts is None:
+    urn_match = _URN.fullmatch(text)
+    if urn_match is None:
         raise BAD_CODE(f"{text[:80]!r} is not an EPC URN")
-    form, name, prefix, reference, serial = parts.groups("")
-    name = name.lower()
-    scheme = _SCHEMES.get(name)
+    form, scheme_name, prefix, reference, serial = urn_match.groups("")
+    scheme_name = scheme_name.lower()
+    scheme = _SCHEMES.get(scheme_name)
     if scheme is None:
         return Other(text)
     if "%" in serial:
         serial = unquote(serial)
     if scheme.digits:
-        known = _from_prefix(prefix, reference, scheme.digits, scheme.is_turned)
+        gs1_number = _printed_number(prefix, reference, scheme.digits, scheme.is_turned)
     else:
-        known = _with_prefix(prefix, unquote(reference))
-    match name:
-        case "sgtin" if serial != _WHOLE_KIND or form.lower() == "id":
-            return Pack(known, written(serial, SERIAL_CHARS_MAX, "serial number"))
+        gs1_number = _with_prefix(prefix, unquote(reference))
+    match scheme_name:
+        case "sgtin" if serial != _WILDCARD or form.lower() == "id":
+            return Pack(gs1_number, checked_text(serial, SERIAL_CHARS_MAX, "serial number"))
         case "sgtin":
-            return Product(known)
+            return Product(gs1_number)
         case "lgtin":
-            return Lot(known, written(serial, LOT_CHARS_MAX, "lot number"))
+            return Lot(gs1_number, checked_text(serial, LOT_CHARS_MAX, "lot number"))
         case "sscc":
-            return Case(known)
+            return Case(gs1_number)
         case "sgln":
-            return Place(known, "" if serial == "0" else written(serial, PART_CHARS_MAX, "part"))
+            return Place(gs1_number, "" if serial == "0" else checked_text(serial, PART_CHARS_MAX, "part"))
         case "pgln":
-            return Party(known)
-    return _other(scheme, known, "" if serial == _WHOLE_KIND and form.lower() == "idpat" else serial)
+            return Party(gs1_number)
+    return _other(scheme, gs1_number, "" if serial == _WILDCARD and form.lower() == "idpat" else serial)
 
 
-def _other(scheme: _Scheme, known: str, serial: str) -> Other:
+def _other(scheme: _Scheme, gs1_number: str, serial: str) -> Other:
     if scheme.code == "8006":  # a piece of a set: its index and the total are part of the number
         piece, total, serial = (*serial.split(".", 2), "", "")[:3]
-        known, serial = known + piece + total, serial.removesuffix(_WHOLE_KIND)
+        gs1_number, serial = gs1_number + piece + total, serial.removesuffix(_WILDCARD)
     elif scheme.code == "8003":
-        known = "0" + known
+        gs1_number = "0" + gs1_number
     if scheme.serial and serial:
-        return Other(f"{scheme.code}/{quoted(known)}/{scheme.serial}/{quoted(serial)}")
-    return Other(f"{scheme.code}/{quoted(known + serial)}")
+        return Other(f"{scheme.code}/{quoted(gs1_number)}/{scheme.serial}/{quoted(serial)}")
+    return Other(f"{scheme.code}/{quoted(gs1_number + serial)}")
 
 
 def _with_prefix(prefix: str, reference: str) -> str:
@@ -121,13 +121,15 @@ def _with_prefix(prefix: str, reference: str) -> str:
 
 
 @lru_cache(maxsize=4_096)
-def _from_prefix(prefix: str, reference: str, digits: int, is_turned: bool) -> str:
+def _printed_number(prefix: str, reference: str, digits: int, is_turned: bool) -> str:
     """Return the printed form of the number, with its check digit and without a separator after the company prefix."""
-    both = _with_prefix(prefix, reference)
-    if not (both.isascii() and both.isdigit()):
+    joined_digits = _with_prefix(prefix, reference)
+    if not (joined_digits.isascii() and joined_digits.isdigit()):
         raise BAD_CODE(f"{prefix}.{reference[:40]} must contain only digits")
-    if len(both) != digits:
-        refusal = TOO_SHORT if len(both) < digits else TOO_LONG
-        raise refusal(f"{prefix}.{reference} has {len(both)} digits, not {digits}: leading zeros count here")
-    plain = reference[:1] + prefix + reference[1:] if is_turned else both
-    return plain + check_digit(plain)
+    if len(joined_digits) != digits:
+        error_type = TOO_SHORT if len(joined_digits) < digits else TOO_LONG
+        raise error_type(
+            f"{prefix}.{reference} has {len(joined_digits)} digits, not {digits}: leading zeros are required"
+        )
+    ordered_digits = reference[:1] + prefix + reference[1:] if is_turned else joined_digits
+    return ordered_digits + check_digit(ordered_digits)

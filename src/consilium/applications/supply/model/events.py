@@ -61,7 +61,7 @@ class Common(msgspec.Struct, frozen=True, kw_only=True):
     """The contents that the event observed in its only item, which is a case."""
     lot: str = ""
     last_day: date | None = None
-    """With `lot`, what the event states about the goods that it creates or takes in."""
+    """The expiry date. It and `lot` apply to all goods that the event creates or receives."""
     labels: tuple[Label, ...] = ()
     """The labels that differ from `lot` and `last_day`."""
     step: str = ""
@@ -71,9 +71,9 @@ class Common(msgspec.Struct, frozen=True, kw_only=True):
 
     def labels_of(self, keys: Iterable[Key]) -> list[Label]:
         """Return the label of each pack, lot or product."""
-        own = {one.of: one for one in self.labels}
+        labels_by_key = {label.of: label for label in self.labels}
         return [
-            own.get(key) or Label(key, key.lot if isinstance(key, Lot) else self.lot, self.last_day)
+            labels_by_key.get(key) or Label(key, key.lot if isinstance(key, Lot) else self.lot, self.last_day)
             for key in keys
         ]
 
@@ -152,7 +152,7 @@ class Hold(Common, frozen=True, kw_only=True):
 
 
 class Correction(Common, frozen=True, kw_only=True):
-    """A manual correction which says that packs were never made or never sold.
+    """A manual correction that cancels the commissioning or the sale of packs.
 
     EPCIS uses error declarations for this.
     """

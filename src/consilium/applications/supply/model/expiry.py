@@ -32,7 +32,7 @@ def midnight_after(day: date) -> int:
 
 
 def end_of(last_day: date | None, now_ms: int, *, is_outside: bool) -> int:
-    """Return the ledger's end for a new lot."""
+    """Return the `until_ms` of a new lot: the time at which the ledger removes it."""
     if last_day is None:
         return (now_ms + RETENTION_MS) // DAY_MS * DAY_MS + _UNSTATED_MS
     return max(0, midnight_after(last_day) - (is_outside or _may_be_placeholder(last_day)))
@@ -42,11 +42,11 @@ def last_day_of(until_ms: int, *, is_outside: bool) -> date | None:
     """Return a lot's expiry date, or None if none was stated."""
     if until_ms % DAY_MS == _UNSTATED_MS or (is_outside and not until_ms % DAY_MS):
         return None
-    return None if doubtful_day(until_ms) else _day_before(until_ms)
+    return None if placeholder_day(until_ms) else _day_before(until_ms)
 
 
-def doubtful_day(until_ms: int) -> date | None:
-    """Return the date that an earlier release recorded if it is probably a placeholder, and otherwise None."""
+def placeholder_day(until_ms: int) -> date | None:
+    """Return the stored expiry date if it is probably a placeholder from an earlier release, and otherwise None."""
     day = _day_before(until_ms)
     return day if not until_ms % DAY_MS and _may_be_placeholder(day) else None
 

@@ -28,7 +28,7 @@ PART_CHARS_MAX: Final = 20
 INTERNAL_PREFIX: Final = "04"
 """The GS1 prefix for numbers that have a meaning only within one company."""
 
-_WRITTEN: Final = re.compile(r"[!\"%&'()*+,\-./0-9:;<=>?A-Z_a-z]+")
+_ALLOWED_CHARS: Final = re.compile(r"[!\"%&'()*+,\-./0-9:;<=>?A-Z_a-z]+")
 """The characters that are allowed in serial and lot numbers: GS1 character set 82."""
 
 
@@ -163,13 +163,15 @@ def number(digits: str, length: int, name: str) -> str:
         raise BAD_CODE(f"{name} {digits[:40]!r} must contain only digits")
     if len(digits) > length:
         raise TOO_LONG(f"{name} {digits[:40]} has {len(digits)} digits, not {length}")
-    whole = digits.zfill(length)
-    if not int(whole):
+    padded = digits.zfill(length)
+    if not int(padded):
         raise BAD_CODE(f"{name} {digits} must not be zero")
-    right = check_digit(whole[:-1])
-    if whole[-1] != right:
-        raise BAD_CHECK_DIGIT(f"{name} {digits} ends in {whole[-1]}, but its check digit should be {right}")
-    return whole
+    expected_digit = check_digit(padded[:-1])
+    if padded[-1] != expected_digit:
+        raise BAD_CHECK_DIGIT(
+            f"{name} {digits} ends in {padded[-1]}, but its check digit should be {expected_digit}"
+        )
+    return padded
 
 
 def gtin(digits: str) -> str:
@@ -177,13 +179,13 @@ def gtin(digits: str) -> str:
     return number(digits, GTIN_DIGITS, "GTIN")
 
 
-def written(text: str, chars_max: int, name: str) -> str:
+def checked_text(text: str, chars_max: int, name: str) -> str:
     """Validate a serial or lot number. Raises Refused `supply.bad_code`, `supply.too_long`, `supply.too_short`."""
     if not text:
         raise TOO_SHORT(f"the {name} is empty")
     if len(text) > chars_max:
         raise TOO_LONG(f"the {name} {text[:60]!r} has {len(text)} characters; {chars_max} are allowed")
-    if not _WRITTEN.fullmatch(text):
+    if not _ALLOWED_CHARS.fullmatch(text):
         raise BAD_CODE(f"the {name} {text!r} has characters that GS1 does not allow")
     return text
 

@@ -28,15 +28,17 @@ _METRIC: Final = {
 
 
 class Step(NamedTuple):
-    """What the ledger counts as one: `10 ** exponent` of `unit`, or one pack if `unit` is empty."""
+    """The smallest quantity that the ledger counts: `10 ** exponent` of `unit`, or one pack if `unit` is empty."""
 
     unit: str = ""
     exponent: int = 0
 
     def size_in(self, unit: str) -> Fraction | None:
         """Return the size of a step in a unit, or None if the units cannot be converted."""
-        (base, own), (other_base, other) = (_METRIC.get(one, (one, 0)) for one in (self.unit, unit))
-        return Fraction(10) ** (self.exponent + own - other) if base == other_base else None
+        (base, own_exponent), (other_base, other_exponent) = (
+            _METRIC.get(unit_code, (unit_code, 0)) for unit_code in (self.unit, unit)
+        )
+        return Fraction(10) ** (self.exponent + own_exponent - other_exponent) if base == other_base else None
 
     def steps_in(self, quantity: int | Decimal, unit: str) -> int | None:
         """Return the number of steps in a quantity, or None unless it is a whole number."""
@@ -50,10 +52,10 @@ class Step(NamedTuple):
 
     def text(self, steps: int) -> str:
         """Format a number of steps, with the unit if there is one."""
-        return described(self.quantity(steps), self.unit)
+        return format_quantity(self.quantity(steps), self.unit)
 
 
-def described(quantity: int | Decimal, unit: str) -> str:
+def format_quantity(quantity: int | Decimal, unit: str) -> str:
     """Format a quantity, such as `15.5 LTR`, or a bare number of packs."""
     return f"{quantity:f} {unit}" if isinstance(quantity, Decimal) else f"{quantity} {unit}".strip()
 
@@ -65,8 +67,10 @@ def step_for(quantity: int | Decimal, unit: str) -> Step:
     """
     if not unit:
         return Step()
-    for exponent in sorted(range(-EXPONENT_MAX, EXPONENT_MAX), key=lambda one: abs(one - USUAL_EXPONENT)):
+    for exponent in sorted(
+        range(-EXPONENT_MAX, EXPONENT_MAX), key=lambda exponent: abs(exponent - USUAL_EXPONENT)
+    ):
         steps = Step(unit, exponent).steps_in(quantity, unit)
         if steps is not None and steps <= PACKS_MAX:
             return Step(unit, exponent)
-    raise TOO_PRECISE(f"{described(quantity, unit)} has more than seven significant digits")
+    raise TOO_PRECISE(f"{format_quantity(quantity, unit)} has more than seven significant digits")

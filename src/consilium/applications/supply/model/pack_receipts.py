@@ -28,7 +28,7 @@ FILE_BYTES_MAX: Final = 16 * 1024 * 1024
 """The maximum size of a file that is searched for receipts."""
 
 _LOT: Final = rf"[0-9a-f]{{{2 * ID_BYTES}}}"
-_NOTE: Final = re.compile(
+_RECEIPT: Final = re.compile(
     rf"consilium:pack/([0-9]{{4}}-[0-9]{{2}}-[0-9]{{2}})/({_LOT}(?:\.{_LOT}){{0,{MADE_OF_MAX}}})"
     r"/01/([0-9]{14})(?:/21/([A-Za-z0-9_~%-]{1,60}))?"
 )
@@ -44,7 +44,7 @@ class PackReceipt(NamedTuple):
 
     def __str__(self) -> str:
         serial = quote(self.serial, safe="").replace(".", "%2E")
-        lots = ".".join(one.hex() for one in self.lots)
+        lots = ".".join(lot_id.hex() for lot_id in self.lots)
         return f"{SCHEME}{self.day}/{lots}/01/{self.gtin}" + (f"/21/{serial}" if serial else "")
 
     @property
@@ -53,30 +53,36 @@ class PackReceipt(NamedTuple):
         return f"(01){self.gtin}" + (f"(21){self.serial}" if self.serial else "")
 
 
-def found_in(text: str) -> list[PackReceipt]:
+def find_receipts(text: str) -> list[PackReceipt]:
     """Return the distinct receipts anywhere in a text."""
-    found: dict[PackReceipt, None] = {}
-    for day, lots, gtin, serial in _NOTE.findall(text):
+    receipts: dict[PackReceipt, None] = {}
+    for day, lots, gtin, serial in _RECEIPT.findall(text):
         try:
-            note = PackReceipt(
+            receipt = PackReceipt(
                 dates.parse_day(day),
-                tuple(bytes.fromhex(one) for one in lots.split(".")),
+                tuple(bytes.fromhex(lot_hex) for lot_hex in lots.split(".")),
                 gs1_keys.gtin(gtin),
                 unquote(serial),
             )
         except (Refused, ValueError):  # the text only resembles a receipt
             continue
-        found[note] = None
-    return list(found)
+        receipts[receipt] = None
+    return list(receipts)
 
 
 def read(files: Sequence[Path]) -> list[PackReceipt]:
     """Read the receipts from files and folders. Raises Refused `supply.no_note`, `cli.unreadable`, `cli.bad_value`."""
-    found: dict[PackReceipt, None] = {}
+    receipts: dict[PackReceipt, None] = {}
     for path in files:
-        inner = sorted(one for one in path.rglob("*") if one.is_file()) if path.is_dir() else [path]
-        for one in inner:
-            found |= dict.fromkeys(found_in(read_given(one, FILE_BYTES_MAX).decode("utf-8", "replace")))
-    if not found:
+        file_paths = (
+            sorted(file_path for file_path in path.rglob("*") if file_path.is_file())
+            if path.is_dir()
+            else [path]
+        )
+        for file_path in file_paths:
+            receipts |= dict.fromkeys(
+                find_receipts(read_given(file_path, FILE_BYTES_MAX).decode("utf-8", "replace"))
+            )
+    if not receipts:
         raise NO_NOTE(", ".join(map(str, files)))
-    return list(found)
+    return list(receipts)

@@ -21,7 +21,7 @@ from consilium.ledger.api import Refused, codec
 
 LIST_VERSION: Final = 1
 MEASURED_VERSION: Final = 2
-"""The version of a list that has measured goods. Other lists stay readable for earlier releases."""
+"""The format version of a list with measured goods. Other lists use version 1, so earlier releases can read them."""
 LISTED_MAX: Final = 1_000
 """The maximum number of serialised packs in one list, so that it fits in private data and in one operation."""
 CASES_MAX: Final = 2_048
@@ -92,24 +92,28 @@ class MeasuredList(ShipmentList, frozen=True):
     measures: Annotated[list[Measure], msgspec.Meta(max_length=LOTS_MAX)]
 
 
-def seal(listed: ShipmentList, receiver: bytes) -> bytes:
+def seal(packing_list: ShipmentList, receiver: bytes) -> bytes:
     """Compress a packing list and encrypt it for the receiver's encryption key."""
-    return boxes.seal_to(receiver, zlib.compress(codec.encode(listed)))
+    return boxes.seal_to(receiver, zlib.compress(codec.encode(packing_list)))
 
 
-def opened(sealed: bytes, key: boxes.BoxKey) -> ShipmentList:
+def decrypt(ciphertext: bytes, key: boxes.BoxKey) -> ShipmentList:
     """Decrypt and validate a packing list. Raises Refused `sealing.*`, `codec.*`."""
-    unpacking = zlib.decompressobj()
+    decompressor = zlib.decompressobj()
     try:
-        raw = unpacking.decompress(boxes.open_sealed(key, sealed), LIST_BYTES_MAX + 1)
+        raw = decompressor.decompress(boxes.open_sealed(key, ciphertext), LIST_BYTES_MAX + 1)
     except zlib.error as error:
         raise Refused("codec.malformed", f"invalid packing list: {error}") from None
     version = codec.leading_version(raw)
     codec.require_known("the packing list", version, MEASURED_VERSION)
-    found = codec.decode(raw, MeasuredList if version == MEASURED_VERSION else ShipmentList, LIST_BYTES_MAX)
-    cases = [one.inside for one in found.cases]
-    named = [one.inside for lot in found.lots for one in lot.runs]
-    named += [one.inside for lot in found.lots for one in lot.amounts]
-    if max(named, default=0) > len(cases) or any(one > place for place, one in enumerate(cases)):
+    packing_list = codec.decode(
+        raw, MeasuredList if version == MEASURED_VERSION else ShipmentList, LIST_BYTES_MAX
+    )
+    parent_indexes = [case.inside for case in packing_list.cases]
+    case_indexes = [run.inside for lot in packing_list.lots for run in lot.runs]
+    case_indexes += [amount.inside for lot in packing_list.lots for amount in lot.amounts]
+    if max(case_indexes, default=0) > len(parent_indexes) or any(
+        parent_index > index for index, parent_index in enumerate(parent_indexes)
+    ):
         raise Refused("codec.malformed", "invalid packing list: it refers to a case that it does not contain")
-    return found
+    return packing_list

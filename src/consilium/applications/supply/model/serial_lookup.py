@@ -27,10 +27,10 @@ PAGES_MAX: Final = 100_000
 _PAGE: Final = Tag("consilium/supply-page/1")
 _PAGE_KEY: Final = Tag("consilium/supply-page-key/1")
 _ENTRY: Final = Tag("consilium/supply-page-entry/1")
-_FOUND_BYTES: Final = 6
+_TAG_BYTES: Final = 6
 """The length of the tag by which an entry is found."""
-_PLACE_BYTES: Final = 4
-_ENTRY_BYTES: Final = _FOUND_BYTES + ID_BYTES + _PLACE_BYTES
+_PACK_NUMBER_BYTES: Final = 4
+_ENTRY_BYTES: Final = _TAG_BYTES + ID_BYTES + _PACK_NUMBER_BYTES
 
 
 class Entry(NamedTuple):
@@ -68,80 +68,94 @@ def key_of(maker: bytes, gtin: str, number: int) -> SigningKey:
 
 def page(gtin: str, entries: Iterable[Entry]) -> bytes:
     """Encode a page, sorting the encrypted entries so that their order reveals nothing."""
-    return b"".join(sorted(_entry(gtin, one) for one in entries))
+    return b"".join(sorted(_encrypt_entry(gtin, entry) for entry in entries))
 
 
-def look_up(text: bytes, pack: gs1_keys.Pack) -> Entry | None:
+def look_up(page_bytes: bytes, pack: gs1_keys.Pack) -> Entry | None:
     """Return a pack's entry on a page, or None."""
     secret = _secret(pack.gtin, pack.serial)
-    at = text.find(secret[:_FOUND_BYTES])
-    while at % _ENTRY_BYTES and at != -1:
-        at = text.find(secret[:_FOUND_BYTES], at + 1)
-    if at == -1 or at + _ENTRY_BYTES > len(text):
+    offset = page_bytes.find(secret[:_TAG_BYTES])
+    while offset % _ENTRY_BYTES and offset != -1:
+        offset = page_bytes.find(secret[:_TAG_BYTES], offset + 1)
+    if offset == -1 or offset + _ENTRY_BYTES > len(page_bytes):
         return None
-    found = _hidden(text[at + _FOUND_BYTES : at + _ENTRY_BYTES], secret)
-    return Entry(pack.serial, found[:ID_BYTES], int.from_bytes(found[ID_BYTES:], "big"))
+    plaintext = _xor(page_bytes[offset + _TAG_BYTES : offset + _ENTRY_BYTES], secret)
+    return Entry(pack.serial, plaintext[:ID_BYTES], int.from_bytes(plaintext[ID_BYTES:], "big"))
 
 
-async def firm_of(session: Session, number: str) -> Manufacturer | None:
+async def manufacturer_of(session: Session, number: str) -> Manufacturer | None:
     """Return the member that is accredited for the company prefix of a 14-digit GTIN or a GLN, or None."""
     digits = number[1:] if len(number) == gs1_keys.GTIN_DIGITS else number
-    known = CertifiedState(session.rpc)
+    certified_state = CertifiedState(session.rpc)
     time_ms = await session.tip_ms()
     lengths = range(contract.PREFIX_DIGITS, contract.PREFIX_DIGITS_MIN - 1, -1)
     prefixes = [digits[:length] for length in lengths]
-    found = await session.states(contract.MAKERS, [contract.prefix_key(one) for one in prefixes])
-    for prefix, entry in zip(prefixes, found, strict=True):
-        if entry is not None:
-            maker = await known.judge(lambda state: contract.maker_of(state, prefix, time_ms))  # noqa: B023
+    accreditations = await session.states(
+        contract.MAKERS, [contract.prefix_key(prefix) for prefix in prefixes]
+    )
+    for prefix, accreditation in zip(prefixes, accreditations, strict=True):
+        if accreditation is not None:
+            maker = await certified_state.judge(lambda state: contract.maker_of(state, prefix, time_ms))  # noqa: B023
             if maker is not None:
                 return Manufacturer(prefix, maker)
     return None
 
 
-async def find(session: Session, pack: gs1_keys.Pack, others: Sequence[RpcClient] = ()) -> ListedPack | None:
+async def find(
+    session: Session, pack: gs1_keys.Pack, other_nodes: Sequence[RpcClient] = ()
+) -> ListedPack | None:
     """Look up a pack in its manufacturer's list on the nodes. Return None if no member has listed it.
 
     Raises Refused `letters.*` or `rpc.*` if a page cannot be fetched.
     """
-    found = await find_any(session, [pack], others)
-    return None if found is None else found[1]
+    match = await find_any(session, [pack], other_nodes)
+    return None if match is None else match[1]
 
 
 async def find_any(
-    session: Session, packs: Sequence[gs1_keys.Pack], others: Sequence[RpcClient] = ()
+    session: Session, packs: Sequence[gs1_keys.Pack], other_nodes: Sequence[RpcClient] = ()
 ) -> tuple[gs1_keys.Pack, ListedPack] | None:
-    """Return one of several packs of a product that is listed, in one pass. Raises the same errors as `find`."""
+    """Return the first of several packs of one product that the manufacturer has listed, with its entry, or None.
+
+    Each page is fetched at most once. Raises the same errors as `find`.
+    """
     gtin = packs[0].gtin
-    firm = await firm_of(session, gtin)
-    if firm is None:
+    manufacturer = await manufacturer_of(session, gtin)
+    if manufacturer is None:
         return None
-    maker = firm.who
+    maker = manufacturer.who
     for start in range(0, PAGES_MAX, PAGES_AT_ONCE):
-        names = [name_of(maker, gtin, number) for number in range(start, start + PAGES_AT_ONCE)]
-        for number, known in enumerate(await session.states(contract.LIST_PAGES, names), start):
-            if known is None:
+        page_ids = [name_of(maker, gtin, number) for number in range(start, start + PAGES_AT_ONCE)]
+        for number, page_state in enumerate(await session.states(contract.LIST_PAGES, page_ids), start):
+            if page_state is None:
                 return None
-            if known.maker != maker:  # anyone who can read the code could have registered this page
+            if page_state.maker != maker:  # anyone who can read the code could have registered this page
                 continue
             key = key_of(maker, gtin, number)
-            text = await private_data.fetch(
-                session, others, contract.PAGE_LETTER, names[number - start], key, digest=known.text
+            page_bytes = await private_data.fetch(
+                session,
+                other_nodes,
+                contract.PAGE_LETTER,
+                page_ids[number - start],
+                key,
+                digest=page_state.text,
             )
             for pack in packs:
-                if (entry := look_up(text, pack)) is not None:
+                if (entry := look_up(page_bytes, pack)) is not None:
                     return pack, ListedPack(maker, entry.lot, entry.place)
     return None
 
 
-def _entry(gtin: str, one: Entry) -> bytes:
-    secret = _secret(gtin, one.serial)
-    return secret[:_FOUND_BYTES] + _hidden(one.lot + one.place.to_bytes(_PLACE_BYTES, "big"), secret)
+def _encrypt_entry(gtin: str, entry: Entry) -> bytes:
+    secret = _secret(gtin, entry.serial)
+    return secret[:_TAG_BYTES] + _xor(entry.lot + entry.place.to_bytes(_PACK_NUMBER_BYTES, "big"), secret)
 
 
-def _hidden(text: bytes, secret: bytes) -> bytes:
+def _xor(text: bytes, secret: bytes) -> bytes:
     """Encrypt or decrypt an entry by XOR with its single-use secret."""
-    return bytes(one ^ other for one, other in zip(text, secret[_FOUND_BYTES:], strict=False))
+    return bytes(
+        text_byte ^ secret_byte for text_byte, secret_byte in zip(text, secret[_TAG_BYTES:], strict=False)
+    )
 
 
 def _secret(gtin: str, serial: str) -> bytes:

@@ -13,16 +13,21 @@ _OFFSET: Final = re.compile(r"[+-](?:0[0-9]|1[0-3]):[0-5][0-9]|[+-]14:00")
 def ms_of(text: str) -> int | None:
     """Return milliseconds since 1970, rounding half up, or None unless it has a date, time and offset."""
     try:
-        found = dates.parse(text.strip())
+        parsed_time = dates.parse(text.strip())
     except ValueError:
         return None
-    return dates.to_ms(found.start) + (found.fraction[3:4] >= "5") if found.is_instant else None
+    return (
+        dates.to_ms(parsed_time.start) + (parsed_time.fraction[3:4] >= "5")
+        if parsed_time.is_instant
+        else None
+    )
 
 
 def loose_ms_of(text: str) -> int | None:
-    """Return milliseconds since 1970 for a time on which no rule depends, or None if it is invalid.
+    """Parse a timestamp leniently into milliseconds since 1970, or return None if it is invalid.
 
-    The time may lack seconds. If it lacks an offset, it is read as UTC.
+    The time may lack seconds. If it lacks an offset, it is read as UTC. Use this only where no rule depends on the
+    time.
     """
     try:
         return dates.to_ms(dates.parse_datetime(text.strip()))

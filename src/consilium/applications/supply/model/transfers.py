@@ -15,18 +15,18 @@ from consilium.applications.supply.contract.packs import Span
 from consilium.client import registry
 from consilium.ledger.api import Operation
 
-SPANS_TOGETHER: Final = 1_000
+SPANS_PER_OPERATION: Final = 1_000
 """The maximum number of pack ranges in one operation. This is below the contract's limit."""
 
 
 class PackSelection(NamedTuple):
     """A set of packs by lot id: pack numbers for serialised packs, and quantities for the others."""
 
-    numbered: dict[bytes, list[int]]
-    counted: dict[bytes, int]
+    numbers_by_lot: dict[bytes, list[int]]
+    counts_by_lot: dict[bytes, int]
 
     def __bool__(self) -> bool:
-        return bool(self.numbered or self.counted)
+        return bool(self.numbers_by_lot or self.counts_by_lot)
 
 
 class Move(NamedTuple):
@@ -34,7 +34,7 @@ class Move(NamedTuple):
 
     kind: str
     of: tuple[Hashable, ...]
-    places: PackSelection
+    selection: PackSelection
 
 
 Act: TypeAlias = Move | contract.Make | contract.Recall | contract.Lift | contract.Describe
@@ -60,41 +60,46 @@ ORDER: Final = ("receive", "remove", "sell", "send")
 """The order in which merged operations run, so that packs are received before they leave."""
 
 
-def joined(acts: Iterable[Act]) -> list[Act]:
-    """Merge equivalent operations. None of their events may undo another."""
+def merge_operations(pending_operations: Iterable[Act]) -> list[Act]:
+    """Merge equivalent operations. The caller must not pass events that undo each other."""
     moves: dict[tuple[str, tuple[Hashable, ...]], PackSelection] = {}
     makes: dict[bytes, contract.Make] = {}
-    others: list[Act] = []
-    for act in acts:
-        if isinstance(act, Move):
-            places = moves.setdefault(act[:2], PackSelection({}, {}))
-            for lot, numbers in act.places.numbered.items():
-                places.numbered.setdefault(lot, []).extend(numbers)
-            for lot, count in act.places.counted.items():
-                places.counted[lot] = places.counted.get(lot, 0) + count
-        elif isinstance(act, contract.Make):
-            known = makes.get(act.lot)
-            more = act.count + (known.count if known else 0)
-            made_of = list(dict.fromkeys([*(known.made_of if known else ()), *act.made_of]))
-            makes[act.lot] = msgspec.structs.replace(known or act, count=more, made_of=made_of)
+    other_operations: list[Act] = []
+    for operation in pending_operations:
+        if isinstance(operation, Move):
+            selection = moves.setdefault(operation[:2], PackSelection({}, {}))
+            for lot, numbers in operation.selection.numbers_by_lot.items():
+                selection.numbers_by_lot.setdefault(lot, []).extend(numbers)
+            for lot, count in operation.selection.counts_by_lot.items():
+                selection.counts_by_lot[lot] = selection.counts_by_lot.get(lot, 0) + count
+        elif isinstance(operation, contract.Make):
+            earlier_make = makes.get(operation.lot)
+            total_count = operation.count + (earlier_make.count if earlier_make else 0)
+            made_of = list(
+                dict.fromkeys([*(earlier_make.made_of if earlier_make else ()), *operation.made_of])
+            )
+            makes[operation.lot] = msgspec.structs.replace(
+                earlier_make or operation, count=total_count, made_of=made_of
+            )
         else:
-            others.append(act)
-    moved = [Move(*named, places) for named, places in moves.items()]
-    moved.sort(key=lambda one: ORDER.index(one.kind) if one.kind in ORDER else 0)
-    return [*others, *makes.values(), *moved]
+            other_operations.append(operation)
+    merged_moves = [Move(*move_key, selection) for move_key, selection in moves.items()]
+    merged_moves.sort(key=lambda move: ORDER.index(move.kind) if move.kind in ORDER else 0)
+    return [*other_operations, *makes.values(), *merged_moves]
 
 
-def operations(act: Act, shipments: Shipments) -> list[Operation]:
+def operations(pending: Act, shipments: Shipments) -> list[Operation]:
     """Build the ledger operations for a pending operation, splitting it if its goods do not fit in one."""
-    if isinstance(act, Move):
+    if isinstance(pending, Move):
         return [
-            registry.operation(f"supply.{act.kind}", _body(act, goods, shipments)) for goods in _goods(act)
+            registry.operation(f"supply.{pending.kind}", _body(pending, goods, shipments))
+            for goods in _goods_batches(pending)
         ]
-    return [registry.operation(f"supply.{type(act).__name__.lower()}", act)]
+    return [registry.operation(f"supply.{type(pending).__name__.lower()}", pending)]
 
 
 def _body(
-    act: Move, goods: list[Goods], shipments: Shipments
+    move: Move, goods: list[Goods], shipments: Shipments
 ) -> (
     contract.Send
     | contract.Receive
@@ -105,49 +110,49 @@ def _body(
     | contract.Stop
     | contract.Resume
 ):
-    named = act.of[0] if act.of else None
-    match act.kind, named:
+    id_or_reason = move.of[0] if move.of else None
+    match move.kind, id_or_reason:
         case "send", bytes():
-            sent = shipments[named]
-            return contract.Send(named, sent.to, sent.is_return, goods, sent.text)
+            shipment = shipments[id_or_reason]
+            return contract.Send(id_or_reason, shipment.to, shipment.is_return, goods, shipment.text)
         case "receive", bytes():
-            return contract.Receive(named, goods)
+            return contract.Receive(id_or_reason, goods)
         case "call_off", bytes():
-            return contract.CallOff(named, goods)
+            return contract.CallOff(id_or_reason, goods)
         case "sell", None:
             return contract.Sell(goods)
         case "reverse", None:
             return contract.Reverse(goods)
         case "remove", "destroyed" | "used" | "void":
-            return contract.Remove(goods, named)
+            return contract.Remove(goods, id_or_reason)
         case "stop", "stolen" | "suspect":
-            return contract.Stop(goods, named)
+            return contract.Stop(goods, id_or_reason)
         case "resume", "destroyed" | "stolen" | "suspect" | "used":
-            return contract.Resume(goods, named)
-    raise ValueError(f"{act.kind} of {named!r}")
+            return contract.Resume(goods, id_or_reason)
+    raise ValueError(f"{move.kind} of {id_or_reason!r}")
 
 
-def _goods(act: Move) -> Iterator[list[Goods]]:
+def _goods_batches(move: Move) -> Iterator[list[Goods]]:
     """Yield a move's goods in batches that each fit in one operation."""
-    every = _each(act.places)
-    room = SPANS_TOGETHER
-    part: list[Goods] = []
-    for goods in every:
-        if part and (len(part) == contract.GOODS_MAX or len(goods.places) > room):
-            yield part
-            part, room = [], SPANS_TOGETHER
-        part.append(goods)
-        room -= len(goods.places)
-    if part:
-        yield part
+    all_goods = _iter_goods(move.selection)
+    spans_left = SPANS_PER_OPERATION
+    batch: list[Goods] = []
+    for goods in all_goods:
+        if batch and (len(batch) == contract.GOODS_MAX or len(goods.places) > spans_left):
+            yield batch
+            batch, spans_left = [], SPANS_PER_OPERATION
+        batch.append(goods)
+        spans_left -= len(goods.places)
+    if batch:
+        yield batch
 
 
-def _each(places: PackSelection) -> Iterator[Goods]:
-    for lot, numbers in places.numbered.items():
+def _iter_goods(selection: PackSelection) -> Iterator[Goods]:
+    for lot, numbers in selection.numbers_by_lot.items():
         spans = iter(spans_of(numbers))
-        while some := list(islice(spans, SPANS_TOGETHER)):
-            yield Goods(lot, sum(span.count for span in some), some)
-    for lot, count in places.counted.items():
+        while span_batch := list(islice(spans, SPANS_PER_OPERATION)):
+            yield Goods(lot, sum(span.count for span in span_batch), span_batch)
+    for lot, count in selection.counts_by_lot.items():
         yield Goods(lot, count, [])
 
 

@@ -17,31 +17,31 @@ MEASUREMENTS: Final = "https://gs1.org/voc/"
 
 
 class Vocabulary(NamedTuple):
-    """The terms for one EPCIS field, with their prefixes in URLs (`begins`) and in URNs."""
+    """The terms for one EPCIS field, with their prefix in URLs (`url_prefix`) and their type in URNs (`urn`)."""
 
-    begins: str
+    url_prefix: str
     urn: str
     words: frozenset[str]
 
     def word(self, text: str) -> str | None:
         """Return the bare CBV term or a custom URI, or None if the text is neither."""
         text = text.strip()
-        bare = self._bare(text)
-        if bare is None:
+        bare_term = self._strip_prefix(text)
+        if bare_term is None:
             return text if _URI.fullmatch(text) else None
-        return bare if bare in self.words else None
+        return bare_term if bare_term in self.words else None
 
     def address(self, word: str) -> str:
         """Return the URL of a CBV term. A custom URI is returned unchanged."""
-        return SITE + self.begins + word if word in self.words else word
+        return SITE + self.url_prefix + word if word in self.words else word
 
-    def _bare(self, text: str) -> str | None:
+    def _strip_prefix(self, text: str) -> str | None:
         """Strip any CBV prefix from a known or unknown term. Return None if the text is not in a CBV notation."""
         if ":" not in text:
             return text
-        for beginning in (f"urn:epcglobal:cbv:{self.urn}:", SITE + self.begins, "cbv:" + self.begins):
-            if text[: len(beginning)].lower() == beginning.lower():
-                return text[len(beginning) :]
+        for prefix in (f"urn:epcglobal:cbv:{self.urn}:", SITE + self.url_prefix, "cbv:" + self.url_prefix):
+            if text[: len(prefix)].lower() == prefix.lower():
+                return text[len(prefix) :]
         return None
 
 
@@ -93,9 +93,9 @@ ERRORS: Final = Vocabulary("ER-", "er", frozenset(("did_not_occur", "incorrect_d
 
 def measurement(text: str) -> str:
     """Normalise a sensor measurement type to a URL in the GS1 web vocabulary, or keep a custom URI."""
-    for beginning in ("gs1:", "https://ref.gs1.org/voc/", MEASUREMENTS):
-        if text.startswith(beginning):
-            return MEASUREMENTS + text[len(beginning) :]
+    for prefix in ("gs1:", "https://ref.gs1.org/voc/", MEASUREMENTS):
+        if text.startswith(prefix):
+            return MEASUREMENTS + text[len(prefix) :]
     return text if ":" in text else MEASUREMENTS + text
 
 

@@ -24,7 +24,7 @@ from consilium.applications.supply.errors import (
 )
 from consilium.applications.supply.formats import epcis_writer
 from consilium.applications.supply.formats.event_bodies import encode
-from consilium.applications.supply.formats.problems import said
+from consilium.applications.supply.formats.problems import quote_value
 from consilium.applications.supply.model.events import ErrorDeclaration, subject_of
 from consilium.applications.supply.routes import protocol
 from consilium.applications.supply.routes.protocol import CAPTURE_EVENTS_MAX, Call, route
@@ -48,10 +48,10 @@ _BODY: Final[dict[str, Any]] = {
 async def _capture_document(call: Call) -> Response:
     behaviour = call.request.headers.get(BEHAVIOUR.lower(), "rollback").strip()
     if behaviour not in ("rollback", "proceed"):
-        raise BAD_HEADER(f"{BEHAVIOUR}: {said(behaviour)} is neither rollback nor proceed")
+        raise BAD_HEADER(f"{BEHAVIOUR}: {quote_value(behaviour)} is neither rollback nor proceed")
     job_id, created_ms = call.context.idempotency_key, wall_ms()
     with strict.collect() as notes:
-        document = await _parsed(call)
+        document = await _parse_document(call)
         recorder = Recorder(call.context.session, call.inventory)
         outcomes, is_dry_run = await recorder.capture_parsed(document, all_or_none=behaviour == "rollback")
     report = {
@@ -70,7 +70,7 @@ async def _capture_document(call: Call) -> Response:
 
 async def _capture_event(call: Call) -> Response:
     with strict.collect():
-        document = await _parsed(call)
+        document = await _parse_document(call)
         if len(document.events) != 1:
             error = BAD_DOCUMENT(
                 f"it has {len(document.events)} events: send one, or use the capture interface"
@@ -82,26 +82,26 @@ async def _capture_event(call: Call) -> Response:
         return protocol.problem_response(_problem(outcome, outcome.refusal, "event"))
     event = subject_of(outcome.event)
     stored = await call.inventory.ask(
-        lambda store: event_search.stored(store, event, event is not outcome.event)
+        lambda store: event_search.read_logged_event(store, event, event is not outcome.event)
     )
     location = call.url("events", stored.fields["eventID"])
     return call.reply(epcis_writer.single_event(stored.fields), 201, {"Location": location})
 
 
 async def _list_jobs(call: Call) -> Response:
-    before: Any = Annotated[int, msgspec.Meta(ge=0, le=2**62)]
-    reports, position = await call.run(capture_jobs.page, call.position(before), call.page_size())
-    return call.reply([msgspec.Raw(one) for one in reports], headers=call.next_link(position))
+    position_type: Any = Annotated[int, msgspec.Meta(ge=0, le=2**62)]
+    reports, position = await call.run(capture_jobs.page, call.position(position_type), call.page_size())
+    return call.reply([msgspec.Raw(report) for report in reports], headers=call.next_link(position))
 
 
 async def _read_job(call: Call) -> Response:
     job_id = call.request.path["capture_id"]
     if not job_id.isalnum() or (report := await call.run(capture_jobs.find, job_id)) is None:
-        raise NOT_FOUND(f"there is no capture job {said(job_id)}")
+        raise NOT_FOUND(f"there is no capture job {quote_value(job_id)}")
     return call.reply(report, headers={BEHAVIOUR: msgspec.json.decode(report)["captureErrorBehaviour"]})
 
 
-async def _parsed(call: Call) -> ParsedDocument:
+async def _parse_document(call: Call) -> ParsedDocument:
     document = await asyncio.to_thread(capture.parse, call.request.body)
     if len(document.events) > CAPTURE_EVENTS_MAX:
         error = BAD_DOCUMENT(f"it has {len(document.events)} events, and the limit is {CAPTURE_EVENTS_MAX}")
@@ -110,22 +110,30 @@ async def _parsed(call: Call) -> ParsedDocument:
 
 
 def _results(outcomes: Sequence[Outcome], is_dry_run: bool) -> dict[str, Any]:
-    """Return a job's verdict and counts. An event that a document repeats is a duplicate and not an error."""
-    failed = [
-        (one, one.refusal) for one in outcomes if one.refusal and one.refusal.code != REPEATED_EVENT.code
+    """Return a job's success flag, errors and event counts. A repeated event counts as a duplicate, not an error."""
+    failures = [
+        (outcome, outcome.refusal)
+        for outcome in outcomes
+        if outcome.refusal and outcome.refusal.code != REPEATED_EVENT.code
     ]
-    captured = 0 if is_dry_run else sum(one.refusal is None and not one.is_known for one in outcomes)
-    rejected = len(outcomes) if is_dry_run else len(failed)
+    captured_count = (
+        0 if is_dry_run else sum(outcome.refusal is None and not outcome.is_known for outcome in outcomes)
+    )
+    rejected_count = len(outcomes) if is_dry_run else len(failures)
     errors = [
-        protocol.problem_document(_problem(one, refusal, f"eventList[{one.event.number}]"))
-        | {"instance": subject_of(one.event).id}
-        for one, refusal in failed[:ERRORS_MAX]
+        protocol.problem_document(_problem(outcome, refusal, f"eventList[{outcome.event.number}]"))
+        | {"instance": subject_of(outcome.event).id}
+        for outcome, refusal in failures[:ERRORS_MAX]
     ]
-    counts = {"captured": captured, "known": len(outcomes) - captured - rejected, "rejected": rejected}
-    return {"success": not failed, "errors": errors, **counts}
+    counts = {
+        "captured": captured_count,
+        "known": len(outcomes) - captured_count - rejected_count,
+        "rejected": rejected_count,
+    }
+    return {"success": not failures, "errors": errors, **counts}
 
 
-def _problem(outcome: Outcome, refusal: Refused, place: str) -> Problem:
+def _problem(outcome: Outcome, refusal: Refused, event_path: str) -> Problem:
     """Describe a rejected event, and name the field that the rejection most likely concerns."""
     event = outcome.event
     if refusal.code == ID_CONFLICT.code:
@@ -140,9 +148,9 @@ def _problem(outcome: Outcome, refusal: Refused, place: str) -> Problem:
         field = ""  # The event has several lists of goods.
     else:
         field = ".quantityList" if event.amounts else ".epcList"
-    detail = f"{place}{field}: {refusal.entry.cause} {refusal.detail}".strip()
+    detail = f"{event_path}{field}: {refusal.entry.cause} {refusal.detail}".strip()
     status = 409 if refusal.code == ID_CONFLICT.code else 400
-    return Problem(status, refusal.code, detail, refusal.entry.remedy, place + field)
+    return Problem(status, refusal.code, detail, refusal.entry.remedy, event_path + field)
 
 
 ROUTES: Final = (

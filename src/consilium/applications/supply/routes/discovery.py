@@ -13,11 +13,14 @@ from consilium.applications.supply.routes.capture import BEHAVIOUR
 
 def routes_for(routes: Iterable[Route]) -> Iterator[Route]:
     """Yield an `OPTIONS` route for each path of these routes."""
-    methods: dict[str, list[str]] = defaultdict(list)
-    for one in routes:
-        methods[one.path.removeprefix(protocol.ROOT).removeprefix("/")].append(one.method)
-    for path, allowed in methods.items():
-        headers = {"Allow": ", ".join(("OPTIONS", *sorted(allowed))), "GS1-EPC-Format": "Never_Translates"}
+    methods_by_path: dict[str, list[str]] = defaultdict(list)
+    for route in routes:
+        methods_by_path[route.path.removeprefix(protocol.ROOT).removeprefix("/")].append(route.method)
+    for path, allowed_methods in methods_by_path.items():
+        headers = {
+            "Allow": ", ".join(("OPTIONS", *sorted(allowed_methods))),
+            "GS1-EPC-Format": "Never_Translates",
+        }
         if path == "capture":
             headers |= {**protocol.CAPTURE_LIMITS, BEHAVIOUR: "rollback"}
         handler, summary = (

@@ -39,13 +39,16 @@ class Check(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class DeliveryReceipt(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """With `unpack`, cases are emptied on receipt, so that their packs can be dispensed."""
+    """A request to receive a delivery. With `unpack`, cases are emptied, so that their packs can be dispensed."""
 
     unpack: bool = True
 
 
 class ScanReceipt(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A code to receive. `quantity` is for goods without serial numbers, and `accept` overrides a bad verdict."""
+    """A request to receive a scanned code.
+
+    `quantity` is for goods without serial numbers, and `accept` receives the goods even if verification fails.
+    """
 
     code: _Code
     quantity: _Quantity | None = None
@@ -54,7 +57,7 @@ class ScanReceipt(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Selection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The code of one pack of the lot, or none for all of its stock."""
+    """The goods that a request applies to: the pack with this code, or the whole lot if there is no code."""
 
     code: _Code | None = None
 
@@ -70,14 +73,14 @@ async def _deliveries(action: Action, _: Request) -> list[Delivery]:
 
 
 async def _receive_delivery(action: Action, request: Request) -> list[LotLine]:
-    return await goods_in.receive_delivery(action, _id(request, "delivery"), request.value.unpack)
+    return await goods_in.receive_delivery(action, _path_id(request, "delivery"), request.value.unpack)
 
 
 async def _receive_scan(action: Action, request: Request) -> ScanResult:
-    given: ScanReceipt = request.value
-    quantity = None if given.quantity is None else Decimal(given.quantity)
+    receipt: ScanReceipt = request.value
+    quantity = None if receipt.quantity is None else Decimal(receipt.quantity)
     return await goods_in.receive_scan(
-        action, given.code, goods_in.Receipt(quantity, given.accept, given.unpack)
+        action, receipt.code, goods_in.Receipt(quantity, receipt.accept, receipt.unpack)
     )
 
 
@@ -94,56 +97,56 @@ async def _recalls(action: Action, _: Request) -> list[RecalledLot]:
 
 
 async def _lot_details(action: Action, request: Request) -> LotDetails:
-    lot = await _lot(action, request)
+    lot = await _load_lot(action, request)
     supplier = await lot_actions.supplier_of(action.book, lot)
     return await worklists.lot_details(action.session, action.book, lot.id, supplier)
 
 
 async def _quarantine(action: Action, request: Request) -> None:
-    lot = await _lot(action, request)
-    if (pack := await _pack(action, request, lot)) is None:
+    lot = await _load_lot(action, request)
+    if (pack := await _load_pack(action, request, lot)) is None:
         await lot_actions.quarantine(action, lot)
     elif pack.state not in worklists.QUARANTINED:
         await lot_actions.quarantine(action, lot, ScannedGoods((gs1_keys.Pack(pack.gtin, pack.serial),), ()))
 
 
 async def _release(action: Action, request: Request) -> None:
-    lot = await _lot(action, request)
-    pack = await _pack(action, request, lot)
+    lot = await _load_lot(action, request)
+    pack = await _load_pack(action, request, lot)
     await lot_actions.release(action, lot, None if pack is None else gs1_keys.Pack(pack.gtin, pack.serial))
 
 
 async def _report(action: Action, request: Request) -> None:
-    await lot_actions.report(action, await _lot(action, request))
+    await lot_actions.report(action, await _load_lot(action, request))
 
 
 async def _return(action: Action, request: Request) -> None:
-    await lot_actions.return_to_supplier(action, await _lot(action, request))
+    await lot_actions.return_to_supplier(action, await _load_lot(action, request))
 
 
 async def _destroy(action: Action, request: Request) -> None:
-    await lot_actions.destroy(action, await _lot(action, request))
+    await lot_actions.destroy(action, await _load_lot(action, request))
 
 
 async def _name_product(action: Action, request: Request) -> None:
     gtin = gs1_keys.gtin(request.path["gtin"])
-    await action.book.set_names({gtin: product_names.joined([request.value.name])})
+    await action.book.set_names({gtin: product_names.join_name([request.value.name])})
 
 
-def _id(request: Request, what: str) -> bytes:
+def _path_id(request: Request, resource_name: str) -> bytes:
     if not re.fullmatch(r"[0-9a-f]{32}", request.path["id"]):
-        raise NOT_FOUND(f"there is no such {what}")
+        raise NOT_FOUND(f"there is no such {resource_name}")
     return bytes.fromhex(request.path["id"])
 
 
-async def _lot(action: Action, request: Request) -> Lot:
-    if (lot := await action.book.lot(_id(request, "lot"))) is None:
+async def _load_lot(action: Action, request: Request) -> Lot:
+    if (lot := await action.book.lot(_path_id(request, "lot"))) is None:
         raise NOT_FOUND("there is no such lot")
     return lot
 
 
-async def _pack(action: Action, request: Request, lot: Lot) -> Pack | None:
-    """Return the pack whose code the request gives, if it gives one. Raises Refused `supply.other_lot`."""
+async def _load_pack(action: Action, request: Request, lot: Lot) -> Pack | None:
+    """Return the pack whose code is in the request, or None if there is no code. Raises Refused `supply.other_lot`."""
     if request.value.code is None:
         return None
     key = scanned(request.value.code).key
@@ -162,9 +165,9 @@ def _route(
     **options: Any,
 ) -> Route:
     async def handle(context: Context, request: Request) -> Any:
-        async with InventoryDatabase(context.database) as book:
-            await capture.finish(context.session, book)
-            return await handler(Action(context.session, book, context.idempotency_key), request)
+        async with InventoryDatabase(context.database) as inventory_db:
+            await capture.finish(context.session, inventory_db)
+            return await handler(Action(context.session, inventory_db, context.idempotency_key), request)
 
     return Route(
         method, path, handle, permission, summary, status=200 if "returns" in options else 204, **options

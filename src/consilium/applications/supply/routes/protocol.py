@@ -17,7 +17,7 @@ from consilium.applications.supply.errors import BAD_HEADER, BAD_QUERY, NOT_ACCE
 from consilium.applications.supply.formats.epcis_writer import VERSION
 from consilium.applications.supply.formats.event_bodies import encode
 from consilium.applications.supply.formats.event_queries import positive_integer
-from consilium.applications.supply.formats.problems import NotValid, said
+from consilium.applications.supply.formats.problems import NotValid, quote_value
 from consilium.ledger.api import Refused
 
 ROOT: Final = "epcis"
@@ -81,7 +81,7 @@ class Call:
 
     def url(self, *segments: str) -> str:
         """Return the URL of an EPCIS resource."""
-        return "/".join((self.context.base_url, ROOT, *(quote(one, safe="") for one in segments)))
+        return "/".join((self.context.base_url, ROOT, *(quote(segment, safe="") for segment in segments)))
 
     async def run(self, function: Callable[..., _T], *arguments: Any) -> _T:
         """Call a blocking function of the store with the database and further arguments."""
@@ -91,16 +91,18 @@ class Call:
     def page_size(self) -> int:
         """Return `perPage`, capped at PAGE_ITEMS_MAX. Raises Refused `supply.bad_query`."""
         try:
-            return min(positive_integer(self._single("perPage") or str(PAGE_ITEMS_DEFAULT)), PAGE_ITEMS_MAX)
+            return min(
+                positive_integer(self._single_parameter("perPage") or str(PAGE_ITEMS_DEFAULT)), PAGE_ITEMS_MAX
+            )
         except ValueError as error:
             raise BAD_QUERY(f"perPage: {error}") from None
 
-    def position(self, kind: type[_T]) -> _T | None:
+    def position(self, position_type: type[_T]) -> _T | None:
         """Return the value in `nextPageToken`, or None for the first page. Raises Refused `supply.bad_query`."""
-        if (token := self._single("nextPageToken")) is None:
+        if (token := self._single_parameter("nextPageToken")) is None:
             return None
         try:
-            return msgspec.msgpack.decode(base64.urlsafe_b64decode(token + "=="), type=kind)
+            return msgspec.msgpack.decode(base64.urlsafe_b64decode(token + "=="), type=position_type)
         except (ValueError, msgspec.DecodeError):
             raise BAD_QUERY("nextPageToken: it is not a token from this resource's Link header") from None
 
@@ -110,7 +112,7 @@ class Call:
             return {}
         token = base64.urlsafe_b64encode(msgspec.msgpack.encode(position)).decode().rstrip("=")
         query = urlencode({**self.request.query, "nextPageToken": [token]}, doseq=True, quote_via=quote)
-        url = self.url(*(one.format_map(self.request.path) for one in self.path.split("/")))
+        url = self.url(*(segment.format_map(self.request.path) for segment in self.path.split("/")))
         return {"Link": f'<{url}?{query}>; rel="next"'}
 
     def reply(self, body: object, status: int = 200, headers: Mapping[str, str] | None = None) -> Response:
@@ -119,7 +121,7 @@ class Call:
         raw = body if body is None or isinstance(body, bytes) else encode(body)
         return Response(raw, status, content_type=media_type, headers={**VERSIONS, **(headers or {})})
 
-    def _single(self, name: str) -> str | None:
+    def _single_parameter(self, name: str) -> str | None:
         values = self.request.query.get(name, ())
         if len(values) > 1 or "" in values:
             raise BAD_QUERY(f"{name}: it needs exactly one value")
@@ -135,7 +137,7 @@ def route(
     parameters: tuple[str, ...] | None = (),
     **options: Any,
 ) -> Route:
-    """Declare an EPCIS route. It refuses other query `parameters`; with None, the handler must check them."""
+    """Declare an EPCIS route that accepts only the query `parameters`. If that is None, the handler checks them."""
 
     async def handle(context: Context, request: Request) -> Response:
         try:
@@ -146,8 +148,8 @@ def route(
             async with InventoryDatabase(context.database) as inventory:
                 await inventory.require_owner(context.session.identity)
                 return await handler(Call(context, request, inventory, path))
-        except NotValid as invalid:
-            return _invalid_document(invalid)
+        except NotValid as error:
+            return _invalid_document(error)
         except Refused as refusal:
             if refusal.code not in _FIELD_ERRORS:
                 raise
@@ -161,16 +163,18 @@ def route(
 
 def problem_document(problem: Problem) -> dict[str, Any]:
     """Return an RFC 7807 document with the EPCIS exception type. `code`, `field` and `remedy` are our extensions."""
-    default = _EXCEPTIONS.get(problem.status, ("ImplementationException", "The server could not answer"))
-    kind, title = _QUERY_EXCEPTIONS.get(problem.code, default)
+    default_exception = _EXCEPTIONS.get(
+        problem.status, ("ImplementationException", "The server could not answer")
+    )
+    exception_type, title = _QUERY_EXCEPTIONS.get(problem.code, default_exception)
     extensions = {"code": problem.code, "field": problem.field, "remedy": problem.remedy}
-    standard = {
-        "type": f"epcisException:{kind}",
+    standard_fields = {
+        "type": f"epcisException:{exception_type}",
         "title": title,
         "status": problem.status,
         "detail": problem.message,
     }
-    return standard | {name: value for name, value in extensions.items() if value}
+    return standard_fields | {name: value for name, value in extensions.items() if value}
 
 
 def problem_response(problem: Problem, **members: Any) -> Response:
@@ -180,10 +184,10 @@ def problem_response(problem: Problem, **members: Any) -> Response:
     return Response(body, problem.status, content_type="application/problem+json", headers=headers)
 
 
-def _invalid_document(invalid: NotValid) -> Response:
-    problem = Problem(400, invalid.code, invalid.detail, invalid.entry.remedy, invalid.faults[0].place)
+def _invalid_document(error: NotValid) -> Response:
+    problem = Problem(400, error.code, error.detail, error.entry.remedy, error.faults[0].path)
     return problem_response(
-        problem, errors=[{"field": one.place, "detail": one.text} for one in invalid.faults]
+        problem, errors=[{"field": fault.path, "detail": fault.text} for fault in error.faults]
     )
 
 
@@ -196,7 +200,7 @@ def _negotiate(request: Request) -> None:
         if (text := headers.get(name.lower(), "").strip()) == "":
             continue
         if not _VERSION.fullmatch(text):
-            raise BAD_HEADER(f"{name}: {said(text)} is not a version such as {VERSION}")
+            raise BAD_HEADER(f"{name}: {quote_value(text)} is not a version such as {VERSION}")
         version = tuple(map(int, f"{text}.0".split(".")))[:2]
         allows_older = name.endswith("-Min") or is_capture
         if (version > (2, 0) and not name.endswith("-Max")) or (version < (2, 0) and not allows_older):

@@ -17,7 +17,7 @@ from consilium.applications.supply.errors import BAD_HEADER, BAD_QUERY, NOT_FOUN
 from consilium.applications.supply.formats import epcis_writer, event_queries
 from consilium.applications.supply.formats.event_bodies import decode, encode
 from consilium.applications.supply.formats.event_queries import EventQuery
-from consilium.applications.supply.formats.problems import said
+from consilium.applications.supply.formats.problems import quote_value
 from consilium.applications.supply.model.vocabulary import is_uri
 from consilium.applications.supply.routes import protocol
 from consilium.applications.supply.routes.protocol import PAGING, Call, route
@@ -26,7 +26,7 @@ from consilium.formats import read_json
 DEFINITION_BYTES_MAX: Final = 64 * 1024
 DEFINITION_DEPTH_MAX: Final = 8
 SEARCH_TIMEOUT_S: Final = 300.0
-"""The first search after a large capture also indexes its events."""
+"""The timeout of a search. It is long because the first search after a large capture also indexes its events."""
 RESOURCES: Final = {
     "eventTypes": ("eventType", "eventType"),
     "epcs": ("epc", "MATCH_anyEPC"),
@@ -49,9 +49,11 @@ class _Token(NamedTuple):
     returned: _Number
 
 
-async def _events(call: Call, fixed: Iterable[tuple[str, str]] = ()) -> Response:
+async def _events(call: Call, fixed_parameters: Iterable[tuple[str, str]] = ()) -> Response:
     return await _results(
-        call, event_queries.parse([*fixed, *_parameters(call)], _prefixes(call)), "SimpleEventQuery"
+        call,
+        event_queries.parse([*fixed_parameters, *_parameters(call)], _prefixes(call)),
+        "SimpleEventQuery",
     )
 
 
@@ -66,46 +68,50 @@ async def _event(call: Call) -> Response:
         )
         if page.events:
             return await _reply(call, page, "SimpleEventQuery", {})
-    raise NOT_FOUND(f"there is no event {said(event_id)}")
+    raise NOT_FOUND(f"there is no event {quote_value(event_id)}")
 
 
 async def _results(call: Call, query: EventQuery, name: str) -> Response:
-    token, size = call.position(_Token), call.page_size()
-    after, returned = (Position(*token[:2]), token.returned) if token else (None, 0)
+    token, page_size = call.position(_Token), call.page_size()
+    after, returned_count = (Position(*token[:2]), token.returned) if token else (None, 0)
     if query.count_max is not None and token is None:
         await _require_at_most(call, query, query.count_max)
     if query.count_limit is not None:
-        size = max(0, min(size, query.count_limit - returned))
-    page = await call.run(event_search.search, query, after, size)
-    returned += len(page.events)
-    is_last = page.after is None or (query.count_limit is not None and returned >= query.count_limit)
+        page_size = max(0, min(page_size, query.count_limit - returned_count))
+    page = await call.run(event_search.search, query, after, page_size)
+    returned_count += len(page.events)
+    is_last = page.after is None or (query.count_limit is not None and returned_count >= query.count_limit)
     return await _reply(
-        call, page, name, call.next_link(None if is_last else (*(page.after or ()), returned))
+        call, page, name, call.next_link(None if is_last else (*(page.after or ()), returned_count))
     )
 
 
 async def _require_at_most(call: Call, query: EventQuery, count_max: int) -> None:
-    after, found = None, 0
-    while found <= count_max:
+    after, match_count = None, 0
+    while match_count <= count_max:
         page = await call.run(event_search.search, query, after, protocol.PAGE_ITEMS_MAX)
-        after, found = page.after, found + len(page.events)
+        after, match_count = page.after, match_count + len(page.events)
         if after is None:
             break
-    if found > count_max:
+    if match_count > count_max:
         raise TOO_MANY_EVENTS(f"maxEventCount: more than {count_max} events match")
 
 
 async def _reply(call: Call, page: Page, name: str, headers: Mapping[str, str]) -> Response:
-    translates = _wants_links(call)
+    wants_links = _wants_links(call)
 
-    def write() -> bytes:
+    def encode_document() -> bytes:
         events = page.events
-        if translates:
-            events = [one._replace(fields=epcis_writer.with_digital_links(one.fields)) for one in events]
+        if wants_links:
+            events = [
+                event._replace(fields=epcis_writer.with_digital_links(event.fields)) for event in events
+            ]
         return encode(epcis_writer.query_document(events, wall_ms(), name))
 
-    epc_format = protocol.DIGITAL_LINKS if translates else "Never_Translates"
-    return call.reply(await asyncio.to_thread(write), headers={**headers, "GS1-EPC-Format": epc_format})
+    epc_format = protocol.DIGITAL_LINKS if wants_links else "Never_Translates"
+    return call.reply(
+        await asyncio.to_thread(encode_document), headers={**headers, "GS1-EPC-Format": epc_format}
+    )
 
 
 def _wants_links(call: Call) -> bool:
@@ -114,11 +120,11 @@ def _wants_links(call: Call) -> bool:
 
 def _parameters(call: Call) -> list[tuple[str, str]]:
     """Return the query's parameters. A repeated parameter is refused, because it could mean "and" or "or"."""
-    given = {name: values for name, values in call.request.query.items() if name not in PAGING}
-    for name, values in given.items():
+    values_by_name = {name: values for name, values in call.request.query.items() if name not in PAGING}
+    for name, values in values_by_name.items():
         if len(values) > 1:
             raise BAD_QUERY(f"{name}: it is repeated: give it once, and separate its values with |")
-    return [(name, values[0]) for name, values in given.items()]
+    return [(name, values[0]) for name, values in values_by_name.items()]
 
 
 def _prefixes(call: Call) -> dict[str, str]:
@@ -127,7 +133,7 @@ def _prefixes(call: Call) -> dict[str, str]:
     try:
         if text.startswith("{"):
             return msgspec.json.decode(text, type=dict[str, str])
-        return dict(map(str.strip, one.split("=", 1)) for one in text.split(",") if one.strip())  # type: ignore[misc]
+        return dict(map(str.strip, pair.split("=", 1)) for pair in text.split(",") if pair.strip())  # type: ignore[misc]
     except (ValueError, msgspec.DecodeError):
         raise BAD_HEADER("GS1-Extensions: write it as prefix=URI, with commas between entries") from None
 
@@ -150,7 +156,7 @@ async def _values(call: Call, field: str) -> Response:
 async def _subresources(call: Call, field: str, parameter: str) -> Response:
     value = call.request.path["value"]
     if not (await call.run(event_search.search, event_queries.parse([(parameter, value)]), None, 1)).events:
-        raise NOT_FOUND(f"there is no event with the {field} {said(value)}")
+        raise NOT_FOUND(f"there is no event with the {field} {quote_value(value)}")
     return _collection(call, ["events"], {})
 
 
@@ -182,16 +188,20 @@ def _resource_routes() -> Iterator[Route]:
 
 
 async def _create_query(call: Call) -> Response:
-    given = read_json(call.request.body, DEFINITION_DEPTH_MAX, DEFINITION_BYTES_MAX)
-    given = given if isinstance(given, dict) else {}
-    name, query = given.get("name"), given.get("query")
+    body = read_json(call.request.body, DEFINITION_DEPTH_MAX, DEFINITION_BYTES_MAX)
+    body = body if isinstance(body, dict) else {}
+    name, query = body.get("name"), body.get("query")
     if not isinstance(name, str) or not _QUERY_NAME.fullmatch(name):
         raise BAD_QUERY("name: it needs up to 100 letters, digits, spaces and the characters . _ ~ -")
     if not isinstance(query, dict):
         raise BAD_QUERY("query: it must be an object of query parameters")
-    for unknown in sorted(given.keys() - {"name", "query", "@context"}):
-        raise BAD_QUERY(f"{unknown}: this field is not supported")
-    prefixes = _prefixes(call) | _declared(given.get("@context")) | _declared(query.pop("@context", None))
+    for unknown_field in sorted(body.keys() - {"name", "query", "@context"}):
+        raise BAD_QUERY(f"{unknown_field}: this field is not supported")
+    prefixes = (
+        _prefixes(call)
+        | _context_prefixes(body.get("@context"))
+        | _context_prefixes(query.pop("@context", None))
+    )
     definition = {**({"@context": prefixes} if prefixes else {}), "name": name, "query": query}
     event_queries.parse(_stored_parameters(query), prefixes)
     await call.run(named_queries.create, name, encode(definition))
@@ -199,8 +209,10 @@ async def _create_query(call: Call) -> Response:
 
 
 async def _list_queries(call: Call) -> Response:
-    found, position = await call.run(named_queries.page, call.position(bytes) or b"", call.page_size())
-    return call.reply([msgspec.Raw(one) for one in found], headers=call.next_link(position))
+    definitions, position = await call.run(named_queries.page, call.position(bytes) or b"", call.page_size())
+    return call.reply(
+        [msgspec.Raw(definition) for definition in definitions], headers=call.next_link(position)
+    )
 
 
 async def _read_query(call: Call) -> Response:
@@ -209,7 +221,7 @@ async def _read_query(call: Call) -> Response:
 
 async def _delete_query(call: Call) -> Response:
     if not await call.run(named_queries.delete, call.request.path["name"]):
-        raise NOT_FOUND(f"there is no query {said(call.request.path['name'])}")
+        raise NOT_FOUND(f"there is no query {quote_value(call.request.path['name'])}")
     return call.reply(None, 204)
 
 
@@ -220,27 +232,40 @@ async def _run_query(call: Call) -> Response:
 
 
 async def _definition(call: Call) -> Any:
-    if (found := await call.run(named_queries.find, call.request.path["name"])) is None:
-        raise NOT_FOUND(f"there is no query {said(call.request.path['name'])}")
-    return decode(found)
+    if (raw_definition := await call.run(named_queries.find, call.request.path["name"])) is None:
+        raise NOT_FOUND(f"there is no query {quote_value(call.request.path['name'])}")
+    return decode(raw_definition)
 
 
-def _declared(context: Any) -> dict[str, str]:
-    entries = [one for one in (context if isinstance(context, list) else [context]) if isinstance(one, dict)]
-    return {prefix: uri for one in entries for prefix, uri in one.items() if isinstance(uri, str)}
+def _context_prefixes(context: Any) -> dict[str, str]:
+    context_objects = [
+        context_entry
+        for context_entry in (context if isinstance(context, list) else [context])
+        if isinstance(context_entry, dict)
+    ]
+    return {
+        prefix: uri
+        for context_entry in context_objects
+        for prefix, uri in context_entry.items()
+        if isinstance(uri, str)
+    }
 
 
 def _stored_parameters(query: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Convert the parameters of a query definition to their form in a URL."""
     for name, value in query.items():
         values = value if isinstance(value, list) else [value]
-        if any(isinstance(one, list | dict) for one in values):
+        if any(isinstance(alternative, list | dict) for alternative in values):
             raise BAD_QUERY(f"{name}: it must be a value or a list of values")
         yield (
             name,
             "|".join(
-                "" if one is None else str(one).lower() if isinstance(one, bool) else str(one)
-                for one in values
+                ""
+                if alternative is None
+                else str(alternative).lower()
+                if isinstance(alternative, bool)
+                else str(alternative)
+                for alternative in values
             ),
         )
 

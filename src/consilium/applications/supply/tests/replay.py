@@ -71,7 +71,7 @@ SCANS: Final = "scans"
 class Replay(Adapter):
     """See the module."""
 
-    called = frozenset({"supply", "supply-chain", "supply chain"})
+    application_names = frozenset({"supply", "supply-chain", "supply chain"})
     whys: ClassVar = {code: WHYS.get(code, ()) for code in CATALOGUE if code.startswith(VERDICTS)}
     at_once: ClassVar = 2_048
 
@@ -182,7 +182,7 @@ class Replay(Adapter):
 
     # --- what is known afterwards -------------------------------------------------------------------------------------
 
-    async def known(self, case: Case) -> Mapping[str, Any]:
+    async def final_state(self, case: Case) -> Mapping[str, Any]:
         """Of documents that are read, which events they have; of others, where everything is."""
         told = [one for file in case.files for one in _events(case, file)]
         if case.said.get("kind"):

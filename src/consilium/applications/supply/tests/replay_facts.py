@@ -74,7 +74,7 @@ class Found:
         rows: dict[gs1_keys.Pack, Pack] = {}
         wanted = list(named)
         for one in self._parties.recorders.values():
-            found = await one.book.ask(lambda file: file.packs.where())
+            found = await one.inventory_db.ask(lambda file: file.packs.where())
             by_key = {gs1_keys.Pack(row.gtin, row.serial): row for row in found}
             for key in wanted:
                 if key in by_key and (key not in rows or by_key[key].state == "held"):
@@ -99,7 +99,7 @@ class Found:
         if known.to is not None:
             fact["to"] = known.to
         if known.holder is not None:
-            book = self._parties.recorders[known.holder].book
+            book = self._parties.recorders[known.holder].inventory_db
             here = await book.pack(gs1_keys.Pack(known.pack.gtin, known.pack.serial))
             lot = await book.lot(known.pack.lot)
             fact["inside"] = self._names.get(here.inside if here else "")
@@ -118,11 +118,11 @@ class Found:
         found: dict[str, str] = {}
         inside = ""
         for party, recorder in self._parties.recorders.items():
-            state = await recorder.book.ask(lambda file: stock.case_state(file, name))
+            state = await recorder.inventory_db.ask(lambda file: stock.case_state(file, name))
             if state is not None:
                 found[state] = party
             if state == "held":
-                inside = await recorder.book.ask(lambda file: stock.inside_of(file, name))
+                inside = await recorder.inventory_db.ask(lambda file: stock.inside_of(file, name))
         at = next((one for one in ("held", "sent", *found) if one in found), "unknown")
         fact = {
             "holder": found.get(at),
@@ -140,7 +140,7 @@ class Found:
             ids = {
                 lot.id: None
                 for one in self._parties.recorders.values()
-                for lot in await one.book.lots(key.gtin, key.lot)
+                for lot in await one.inventory_db.lots(key.gtin, key.lot)
                 if lot.told != "packs"
             }
             count: Counter[str] = Counter()
@@ -163,7 +163,7 @@ class Found:
         inside = 0
         for one in known:
             if one.state == "held" and one.holder is not None:
-                book = self._parties.recorders[one.holder].book
+                book = self._parties.recorders[one.holder].inventory_db
                 here = await book.pack(gs1_keys.Pack(one.pack.gtin, one.pack.serial))
                 inside += here is not None and bool(here.inside)
         makers = {one.pack.lot: await self._maker(one.pack.lot) for one in known}
@@ -196,7 +196,7 @@ class Found:
 
     async def _was_away(self, pack: Pack) -> bool:
         key = gs1_keys.Pack(pack.gtin, pack.serial)
-        found = [await one.book.pack(key) for one in self._parties.recorders.values()]
+        found = [await one.inventory_db.pack(key) for one in self._parties.recorders.values()]
         return any(one is not None and one.state == "sent" for one in found)
 
 

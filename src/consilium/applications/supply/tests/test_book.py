@@ -25,7 +25,7 @@ def laid(number: int, state: str = "held") -> Pack:
 
 async def write(book: InventoryDatabase, *packs: Pack) -> None:
     for pack in packs:
-        await book.trying(lambda store, pack=pack: store.packs.put(pack))
+        await book.try_change(lambda store, pack=pack: store.packs.put(pack))
 
 
 def fail_halfway(store) -> None:
@@ -43,14 +43,14 @@ async def known(book: InventoryDatabase) -> list[tuple[str, str]]:
     return sorted((one.serial, one.state) for one in await book.ask(lambda store: store.packs.where(lot=LOT)))
 
 
-async def test_what_is_tried_can_be_taken_back(database) -> None:
+async def test_a_tentative_change_is_rolled_back_on_request_or_on_error(database) -> None:
     async with InventoryDatabase(database) as book:
         async with book.changing():
             await write(book, laid(1), laid(2))
-            await book.take_back()
+            await book.undo_last_change()
             await write(book, laid(3))
             with pytest.raises(Refused, match=r"supply\.serial_taken"):
-                await book.trying(fail_halfway)
+                await book.try_change(fail_halfway)
         assert await known(book) == [("1", "held"), ("3", "held")]
         with pytest.raises(Refused):
             await broken_off(book)
@@ -58,7 +58,7 @@ async def test_what_is_tried_can_be_taken_back(database) -> None:
 
 
 @pytest.mark.parametrize("is_taken", [True, False])
-async def test_killed_while_the_ledger_decides_it_says_what_is_open(database, *, is_taken: bool) -> None:
+async def test_a_pending_transaction_survives_a_crash_and_can_be_settled(database, *, is_taken: bool) -> None:
     letter = PendingPrivateData(b"place", "page", b"text")
     killed = InventoryDatabase(database)
     await killed.__aenter__()
@@ -66,19 +66,19 @@ async def test_killed_while_the_ledger_decides_it_says_what_is_open(database, *,
         await write(killed, laid(1), laid(2))
     async with killed.changing():
         await write(killed, laid(1, "sold")._replace(inside=""), laid(3))
-        await killed.trying(lambda store: store.packs.delete(laid(2)))
+        await killed.try_change(lambda store: store.packs.delete(laid(2)))
         await killed.keep(PendingTransaction(b"id", b"signed"), [letter])
     async with InventoryDatabase(database) as book:
         assert await book.letters() == []
-        waiting = await book.waiting()
+        waiting = await book.pending_transaction()
         assert waiting == PendingTransaction(b"id", b"signed")
         for _ in range(2):
-            await book.settle(b"id", is_taken=is_taken)
-        assert await book.waiting() is None
+            await book.settle(b"id", is_committed=is_taken)
+        assert await book.pending_transaction() is None
         after = [("1", "sold"), ("3", "held")] if is_taken else [("1", "held"), ("2", "held")]
         assert await known(book) == after
         assert await book.letters() == ([letter] if is_taken else [])
-        await book.left(letter)
+        await book.mark_delivered(letter)
         assert await book.letters() == []
         first = await book.pack(gs1_keys.Pack("1", "1"))
         assert first is not None
@@ -86,7 +86,7 @@ async def test_killed_while_the_ledger_decides_it_says_what_is_open(database, *,
     await killed.__aexit__()
 
 
-async def test_a_refusal_takes_no_letter_of_an_earlier_act(database) -> None:
+async def test_a_rejection_keeps_the_private_data_of_an_earlier_transaction(database) -> None:
     """Another program may just be about to leave it."""
     earlier, later = (
         PendingPrivateData(b"one", "shipment", b"list"),
@@ -96,11 +96,11 @@ async def test_a_refusal_takes_no_letter_of_an_earlier_act(database) -> None:
         for letter in (earlier, later):
             async with book.changing():
                 await book.keep(PendingTransaction(letter.place, b"signed"), [letter])
-            await book.settle(letter.place, is_taken=letter is earlier)
+            await book.settle(letter.place, is_committed=letter is earlier)
         assert await book.letters() == [earlier]
 
 
-async def test_who_gives_up_leaves_the_book_to_others(database) -> None:
+async def test_a_cancelled_writer_does_not_keep_the_inventory_locked(database) -> None:
     async with InventoryDatabase(database) as first, InventoryDatabase(database) as second:
         async with second.changing():
             waiting = asyncio.create_task(broken_off(first))
@@ -115,7 +115,7 @@ async def test_who_gives_up_leaves_the_book_to_others(database) -> None:
         assert await known(first) == [("1", "held"), ("2", "held")]
 
 
-async def test_partners_have_several_places(database) -> None:
+async def test_introducing_a_gln_again_replaces_its_partner(database) -> None:
     async with InventoryDatabase(database) as book:
         await book.introduce("9521003000005", b"a" * 16)
         await book.introduce("9521003000005", b"b" * 16)
@@ -123,7 +123,7 @@ async def test_partners_have_several_places(database) -> None:
         assert await book.partner("9521003000012") is None
 
 
-async def test_a_newer_or_broken_book_is_left_alone(tmp_path: Path) -> None:
+async def test_a_newer_or_corrupt_inventory_file_is_rejected_and_left_unchanged(tmp_path: Path) -> None:
     with sqlite3.connect(tmp_path / "newer") as file:
         file.execute(f"PRAGMA user_version = {VERSION_MAX + 1}")
     (tmp_path / "broken").write_bytes(b"no book at all" * 100)
@@ -170,5 +170,5 @@ async def test_a_rejection_also_undoes_the_changes_that_followed(database) -> No
             await book.keep(PendingTransaction(b"id", b"signed"))
         async with book.changing():
             await write(book, laid(1, "coming"), laid(2))
-        await book.settle(b"id", is_taken=False)
+        await book.settle(b"id", is_committed=False)
         assert await known(book) == [("1", "held")]

@@ -33,7 +33,7 @@ from consilium.applications.supply.tests.market import (
 )
 from consilium.applications.supply.workflows import capture
 from consilium.applications.supply.workflows.inventory import recalls_here
-from consilium.applications.supply.workflows.recalls import standing
+from consilium.applications.supply.workflows.recalls import recall_progress
 from consilium.applications.supply.workflows.verify import verify
 from consilium.client import private_data
 from consilium.config.simulated_clock import reach
@@ -43,7 +43,7 @@ from consilium.ledger.transaction import VALIDITY_MAX_MS
 OUTSIDE = "9529990"
 
 
-async def test_packs_go_in_their_case_from_maker_to_counter(database, tmp_path: Path) -> None:
+async def test_cased_packs_are_tracked_from_manufacturer_to_pharmacy_sale(database, tmp_path: Path) -> None:
     async with trade(tmp_path, database) as here:
         boxes = [packed(1, MAKER, case(1), packs(1, 5)), packed(2, MAKER, case(9), [case(1)])]
         leave = sent(3, MAKER, WHOLESALER, [case(9)])
@@ -69,7 +69,7 @@ async def test_packs_go_in_their_case_from_maker_to_counter(database, tmp_path: 
         assert (lot_here.id, lot_here.origin) == (known.lot, "received")
 
 
-async def test_who_has_a_copy_hears_from_the_ledger_where_the_true_pack_is(database, tmp_path: Path) -> None:
+async def test_selling_a_copy_fails_with_the_genuine_packs_ledger_status(database, tmp_path: Path) -> None:
     async with trade(tmp_path, database) as here:
         await here.record(MAKER, made(0, packs(1, 3)), sent(1, MAKER, WHOLESALER, packs(1, 2)))
         assert await here.record(PHARMACY, sold(2, PHARMACY, [pack(1)])) == ["on_its_way"]
@@ -81,7 +81,7 @@ async def test_who_has_a_copy_hears_from_the_ledger_where_the_true_pack_is(datab
         assert await here.state(PHARMACY, 1) is None
 
 
-async def test_cases_hold_what_was_packed(database, tmp_path: Path) -> None:
+async def test_events_that_contradict_a_cases_contents_are_rejected(database, tmp_path: Path) -> None:
     async with trade(tmp_path, database) as here:
         steps = {
             "ok": packed(1, MAKER, case(1), packs(1, 2)),
@@ -97,7 +97,7 @@ async def test_cases_hold_what_was_packed(database, tmp_path: Path) -> None:
         assert (await here.books[MAKER].pack(key(3))).inside == ""  # type: ignore[union-attr]
 
 
-async def test_a_document_that_is_not_valid_counts_for_nothing(database, tmp_path: Path) -> None:
+async def test_an_invalid_document_records_none_of_its_events(database, tmp_path: Path) -> None:
     async with trade(tmp_path, database) as here:
         bad = [
             made(0, packs(1, 2)),
@@ -106,12 +106,12 @@ async def test_a_document_that_is_not_valid_counts_for_nothing(database, tmp_pat
         ]
         with pytest.raises(NotValid) as refused:
             await capture.capture(here.sessions[MAKER], here.books[MAKER], document(*bad))
-        places = [fault.place for fault in refused.value.faults]
+        places = [fault.path for fault in refused.value.faults]
         assert [place.partition(".")[2] for place in places] == ["bizStep", "action"]
         assert await here.books[MAKER].stock() == []
 
 
-async def test_an_event_counts_once_however_often_it_comes(database, tmp_path: Path) -> None:
+async def test_a_repeated_event_is_recorded_once(database, tmp_path: Path) -> None:
     async with trade(tmp_path, database) as here:
         first = made(0, packs(1, 2))
         assert await here.record(MAKER, first, first) == ["ok", "repeated_event"]
@@ -127,14 +127,18 @@ async def test_an_event_counts_once_however_often_it_comes(database, tmp_path: P
         assert await here.record(WHOLESALER, *history) == ["ok", "ok"]
 
 
-async def test_numbers_are_made_once_by_their_firm(database, tmp_path: Path) -> None:
+async def test_a_serial_number_is_commissioned_once_and_only_by_its_manufacturer(
+    database, tmp_path: Path
+) -> None:
     async with trade(tmp_path, database) as here:
         twice = [made(0, packs(1, 2)), made(1, packs(2, 2))]
         assert await here.record(MAKER, *twice) == ["ok", "serial_taken"]
         assert await here.record(WHOLESALER, made(2, packs(9, 1), WHOLESALER)) == ["not_accredited"]
 
 
-async def test_what_nobody_built_on_can_be_declared_wrong(database, tmp_path: Path) -> None:
+async def test_an_error_declaration_undoes_an_event_unless_later_events_depend_on_it(
+    database, tmp_path: Path
+) -> None:
     async with trade(tmp_path, database) as here:
         born, left, stays = made(0, packs(1, 3)), sent(1, MAKER, WHOLESALER, [pack(1)]), made(2, packs(8, 1))
         assert await here.record(MAKER, born, left, stays) == ["ok"] * 3
@@ -152,7 +156,7 @@ async def test_what_nobody_built_on_can_be_declared_wrong(database, tmp_path: Pa
         assert await here.state(WHOLESALER, 1) == "held"
 
 
-async def test_a_lot_is_counted_where_packs_have_no_numbers(database, tmp_path: Path) -> None:
+async def test_a_lot_without_serial_numbers_is_tracked_by_quantity(database, tmp_path: Path) -> None:
     def vials(count: int) -> dict[str, object]:
         return {"quantityList": [{"epcClass": lot(), "quantity": count}]}
 
@@ -169,7 +173,9 @@ async def test_a_lot_is_counted_where_packs_have_no_numbers(database, tmp_path: 
         }
 
 
-async def test_goods_from_outside_are_taken_in_and_others_are_not(database, tmp_path: Path) -> None:
+async def test_outside_goods_can_be_received_but_a_members_unshipped_packs_cannot(
+    database, tmp_path: Path
+) -> None:
     foreign = [pack(1, f"{OUTSIDE}.044444")]
     async with trade(tmp_path, database) as here:
         await here.record(MAKER, made(0, packs(1, 3)), sent(1, MAKER, WHOLESALER, [pack(1)]))
@@ -182,7 +188,9 @@ async def test_goods_from_outside_are_taken_in_and_others_are_not(database, tmp_
         ]
 
 
-async def test_stopped_and_recalled_packs_go_to_nobody_but_back(database, tmp_path: Path) -> None:
+async def test_blocked_packs_cannot_be_sold_and_recalled_packs_can_only_be_returned(
+    database, tmp_path: Path
+) -> None:
     async with trade(tmp_path, database) as here:
         await here.record(MAKER, made(0, packs(1, 9)), sent(1, MAKER, WHOLESALER, packs(1, 5)))
         stolen = event(3, WHOLESALER, "holding", [pack(1)], disposition="stolen")
@@ -208,7 +216,7 @@ async def test_stopped_and_recalled_packs_go_to_nobody_but_back(database, tmp_pa
         assert await here.record(MAKER, got(12, MAKER, WHOLESALER, [pack(4)])) == ["ok"]
 
 
-async def test_what_is_repacked_stays_tied_to_its_lot(database, tmp_path: Path) -> None:
+async def test_a_recall_also_blocks_packs_that_were_repackaged_from_the_lot(database, tmp_path: Path) -> None:
     async with trade(tmp_path, database) as here:
         await here.record(MAKER, made(0, packs(1, 2)), sent(1, MAKER, WHOLESALER, [pack(1)]))
         small = [pack(number, f"{WHOLESALER}.000100") for number in (1, 2)]
@@ -233,7 +241,7 @@ async def test_what_is_repacked_stays_tied_to_its_lot(database, tmp_path: Path) 
         assert await here.record(WHOLESALER, sold(6, WHOLESALER, small)) == ["recalled"]
 
 
-async def test_what_was_signed_comes_to_its_end_after_a_crash(
+async def test_capturing_again_resolves_a_transaction_whose_response_was_lost(
     database, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The node takes it, and no answer comes: the same document again finds it decided."""
@@ -248,19 +256,21 @@ async def test_what_was_signed_comes_to_its_end_after_a_crash(
         monkeypatch.setattr(session, "send", cut_off)
         with pytest.raises(Refused, match=r"rpc\.timeout"):
             await here.record(MAKER, made(0, packs(1, 3)))
-        assert await here.books[MAKER].waiting() is not None
+        assert await here.books[MAKER].pending_transaction() is not None
         monkeypatch.setattr(session, "send", send)
         assert await here.record(MAKER, made(0, packs(1, 3)), sent(1, MAKER, WHOLESALER, [pack(1)])) == [
             "ok",
             "ok",
         ]
-        assert await here.books[MAKER].waiting() is None
+        assert await here.books[MAKER].pending_transaction() is None
         (known,) = await here.books[MAKER].lots(key(1).gtin)
         assert known.made == 3
 
 
 @pytest.mark.integration
-async def test_what_never_left_is_undone(database, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_unsent_transaction_is_undone_after_it_expires(
+    database, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with trade(tmp_path, database) as here:
         session = here.sessions[MAKER]
 
@@ -279,7 +289,7 @@ async def test_what_never_left_is_undone(database, tmp_path: Path, monkeypatch: 
         assert await here.record(MAKER, made(0, packs(1, 3))) == ["ok"]
 
 
-async def test_a_list_that_no_letter_holds_stops_nothing_else(
+async def test_an_oversized_packing_list_fails_only_its_own_shipment(
     database, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Once the ledger had such a shipment, nothing could be recorded any more: its list would never get away."""
@@ -291,7 +301,9 @@ async def test_a_list_that_no_letter_holds_stops_nothing_else(
         assert await here.record(WHOLESALER, got(3, WHOLESALER, MAKER, [pack(1)])) == ["ok"]
 
 
-async def test_a_partner_who_is_introduced_meanwhile_is_known(database, tmp_path: Path) -> None:
+async def test_a_rejected_shipment_succeeds_after_its_partners_gln_is_introduced(
+    database, tmp_path: Path
+) -> None:
     async with trade(tmp_path, database) as here:
         recorder = capture.Recorder(here.sessions[MAKER], here.books[MAKER])
         await recorder.capture(document(made(0, packs(1, 2))))
@@ -303,7 +315,7 @@ async def test_a_partner_who_is_introduced_meanwhile_is_known(database, tmp_path
         assert outcome.refusal is None
 
 
-async def test_nobody_reads_of_one_failure_once_for_each_event(
+async def test_a_network_failure_logs_no_asyncio_error_per_event(
     database, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with trade(tmp_path, database) as here:
@@ -318,7 +330,7 @@ async def test_nobody_reads_of_one_failure_once_for_each_event(
         assert [one.message for one in caplog.records if one.name == "asyncio"] == []
 
 
-async def test_many_counters_share_a_transaction(database, tmp_path: Path) -> None:
+async def test_concurrent_sales_are_batched_into_shared_transactions(database, tmp_path: Path) -> None:
     async with trade(tmp_path, database) as here:
         await here.record(MAKER, made(0, packs(1, 40)))
         recorder = capture.Recorder(here.sessions[MAKER], here.books[MAKER])
@@ -332,7 +344,7 @@ async def test_many_counters_share_a_transaction(database, tmp_path: Path) -> No
         assert (sold_here.state, sold_here.packs) == ("sold", 40)
 
 
-async def test_packs_with_serial_numbers_travel_by_count_and_are_found_when_they_are_recalled(
+async def test_serialised_packs_shipped_by_quantity_are_found_in_a_recall(
     database,
     tmp_path: Path,
 ) -> None:
@@ -363,7 +375,8 @@ async def test_packs_with_serial_numbers_travel_by_count_and_are_found_when_they
         (found,) = await recalls_here(pharmacy, book)
         assert found.row.packs == {"held": 4, "sold": 1}
         known = {
-            one.who: (one.here, one.sold) for one in (await standing(pharmacy, found.row.lot.id)).holders
+            one.who: (one.here, one.sold)
+            for one in (await recall_progress(pharmacy, found.row.lot.id)).holders
         }
         assert known == {
             here.sessions[MAKER].identity: (1, 0),
@@ -372,9 +385,7 @@ async def test_packs_with_serial_numbers_travel_by_count_and_are_found_when_they
         }
 
 
-async def test_who_makes_packs_may_say_that_cases_are_not_unpacked_by_number(
-    database, tmp_path: Path
-) -> None:
+async def test_scan_at_sale_tracks_packs_by_quantity_even_inside_cases(database, tmp_path: Path) -> None:
     some = {"quantityList": [{"epcClass": lot("LA26", "9521001.012345"), "quantity": 3}]}
     async with trade(tmp_path, database) as here:
         boxed, out = packed(1, MAKER, case(1), packs(1, 5)), packed(2, MAKER, case(1), packs(5, 1), "DELETE")

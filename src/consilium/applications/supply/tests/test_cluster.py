@@ -28,7 +28,9 @@ def commands() -> list[str]:
     return [line for line in typed if line and not line.startswith("consilium cluster ")]
 
 
-async def test_the_walk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_walkthrough_commands_run_on_a_cluster(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     said = []
     async with LocalCluster(4, tmp_path / "trade") as cluster:

@@ -54,7 +54,7 @@ SCAN = f"01{GTIN}211001"
         f"\ufeff{SCAN}\r\n",
     ],
 )
-def test_one_pack_has_one_form(text: str) -> None:
+def test_every_notation_of_a_pack_gives_the_same_key(text: str) -> None:
     assert read(text) == PACK
     assert str(read(text)) == "01/09521001123457/21/1001"
     assert read(PACK.link) == PACK
@@ -82,7 +82,7 @@ def test_one_pack_has_one_form(text: str) -> None:
         "\t",
     ],
 )
-def test_a_separator_is_known_however_it_is_written(separator: str) -> None:
+def test_every_spelling_of_the_field_separator_is_recognised(separator: str) -> None:
     scan = scanned(f"{SCAN}{separator}1728022910LA26", TODAY)
     assert (scan.key, scan.lot, scan.expiry) == (PACK, "LA26", date(2028, 2, 29))
 
@@ -113,11 +113,11 @@ def test_a_separator_is_known_however_it_is_written(separator: str) -> None:
         ("urn:epc:idpat:itip:9521001.012345.01.02.*", Other("8006/095210011234570102")),
     ],
 )
-def test_other_things_have_their_own(text: str, key: Any) -> None:
+def test_codes_other_than_packs_give_their_own_key_types(text: str, key: Any) -> None:
     assert read(text) == key
 
 
-def test_names_outside_of_gs1_stay_as_they_are() -> None:
+def test_non_gs1_identifiers_are_kept_unchanged() -> None:
     assert identified("urn:uuid:6f64c6a5-37b0-5c2e-abd1-cfc7554d1f39").path.startswith("urn:uuid:")
     assert identified("https://example.com/crates/7") == Other("https://example.com/crates/7")
 
@@ -148,27 +148,27 @@ def test_names_outside_of_gs1_stay_as_they_are() -> None:
         ("1" * 3_000, "too_long"),
     ],
 )
-def test_what_cannot_be_read_is_refused_by_name(text: str, code: str) -> None:
+def test_an_unreadable_code_raises_a_specific_error(text: str, code: str) -> None:
     with pytest.raises(Refused) as refusal:
         scanned(text, TODAY)
     assert refusal.value.code == f"supply.{code}"
 
 
-def test_a_german_pack_bears_one_of_two_numbers() -> None:
+def test_a_german_ppn_gives_the_same_key_as_its_gtin() -> None:
     """The product number of IFA, or the GTIN that follows from it."""
     scan = scanned("[)>\x1e06\x1d9N111234567842\x1d1TLA26\x1dD280229\x1dS1001\x1e\x04", TODAY)
     assert (scan.ppn, scan.pzn, scan.lot, scan.gtin) == ("111234567842", "12345678", "LA26", "")
     assert scan.key == read("(01)04150123456782(21)1001")
 
 
-def test_dates_lie_within_fifty_years() -> None:
+def test_two_digit_years_resolve_to_within_fifty_years_of_today() -> None:
     assert day_of("280200", TODAY) == date(2028, 2, 29)
     assert day_of("760101", TODAY) == date(2076, 1, 1)
     assert day_of("770101", TODAY) == date(1977, 1, 1)
     assert day_of("000101", date(2099, 1, 1)) == date(2100, 1, 1)
 
 
-def test_small_letters_are_another_pack_that_may_be_meant() -> None:
+def test_a_lower_case_serial_is_a_different_key_with_an_upper_case_variant() -> None:
     typed, printed = read(f"(01){GTIN}(21)hv-2201"), read(f"(01){GTIN}(21)HV-2201")
     assert typed != printed
     assert in_capitals(typed) == printed
@@ -176,7 +176,7 @@ def test_small_letters_are_another_pack_that_may_be_meant() -> None:
     assert in_capitals(read(f"(01){GTIN}(10)la26")) == Lot(GTIN, "LA26")
 
 
-def test_a_firm_issues_under_its_prefix() -> None:
+def test_a_gtin_matches_only_its_own_company_prefix() -> None:
     assert issued_under(GTIN, "9521001")
     assert not issued_under(GTIN, "9521002")
 
@@ -201,7 +201,7 @@ def test_urn_link_and_scan_agree(number: tuple[int, str], serial: str) -> None:
     assert read(pack.link) == pack
 
 
-def test_scans_of_others(test_data: Path) -> None:
+def test_the_shared_scan_cases_give_their_expected_results(test_data: Path) -> None:
     """`too-short` is here `supply.too_short`, and so on."""
     codes = {"check-digit": "bad_check_digit", "date": "bad_date", "no-gtin": "no_key"}
     cases = json.loads((test_data / "supply/own/scans.json").read_bytes())["scans"]

@@ -75,7 +75,7 @@ async def sent_on(there: Trade) -> None:
     await there.linden.send(there.harbour, 1002)
 
 
-def test_a_pack_is_verified_by_its_code_and_by_scan_after_scan() -> None:
+def test_verify_checks_one_code_or_a_series_of_codes() -> None:
     there = Institution(1, sold)
     found = there.run(app, "verify", code(1002), *LINDEN)
     assert (found["may_be_handed_out"], found["known_from"], found["lot"]) == (True, "book", LOT)
@@ -88,7 +88,7 @@ def test_a_pack_is_verified_by_its_code_and_by_scan_after_scan() -> None:
     assert [one["may_be_handed_out"] for one in both] == [False, False, True]
 
 
-def test_who_buys_a_pack_finds_its_recall_by_the_note() -> None:
+def test_a_patient_finds_a_recall_with_the_pack_receipt() -> None:
     done = Institution(1).run(app, "sell", code(1001), *LINDEN)
     (note,) = done["notes"]
     Path("drawer").mkdir()
@@ -109,13 +109,13 @@ def test_who_buys_a_pack_finds_its_recall_by_the_note() -> None:
     )
 
 
-def test_a_sale_is_taken_back_at_the_counter() -> None:
+def test_reverse_undoes_a_sale_and_rejects_an_unsold_pack() -> None:
     Institution(1, sold).run(app, "reverse", code(1001), *LINDEN)
     refused = Institution(1).run(app, "reverse", code(1001), *LINDEN, status=1)
     assert refused["error"]["code"] == "supply.here_already"
 
 
-def test_what_was_done_here_before_is_not_called_another_s() -> None:
+def test_repeating_an_action_reports_the_local_state_instead_of_a_copy() -> None:
     """Who scans twice hears that, and not of copies and other institutions."""
     here = Institution(1)
     for again in (["receive"], ["call-off"], ["reverse"], ["resume", "--why", "suspect"]):
@@ -130,7 +130,7 @@ def test_what_was_done_here_before_is_not_called_another_s() -> None:
     )
 
 
-def test_another_s_book_is_left_alone() -> None:
+def test_commands_reject_another_institutions_inventory() -> None:
     """A wrong folder, or a copy of a file: what one institution has is not written down as another's."""
     for words in (["stock"], ["incoming"], ["answer"], ["sell", code(1003)], ["receive", "--all"]):
         refused = Institution(1).run(app, *words, *MAKER, status=1)["error"]
@@ -154,13 +154,13 @@ def test_goods_are_made_sent_and_received() -> None:
     assert Institution(1, sent_on).run(app, "call-off", code(1002), *LINDEN)["items"]
 
 
-def test_what_looks_wrong_is_stopped() -> None:
+def test_stop_blocks_a_pack_and_resume_rejects_one_that_is_not_blocked() -> None:
     Institution(1).run(app, "stop", code(1001), "--why", "stolen", *LINDEN)
     refused = Institution(1).run(app, "resume", code(1001), "--why", "stolen", *LINDEN, status=1)
     assert refused["error"]["code"].startswith("supply.")
 
 
-def test_a_recall_is_answered_and_who_is_silent_is_counted() -> None:
+def test_holders_answer_a_recall_and_missing_responses_are_counted() -> None:
     maker = Institution(0, sold, sent_on)
     assert len(maker.run(app, "recall", THE_LOT, "--reach", "patients", *MAKER)["lots"]) == 1
     linden = Institution(1, sold, recalled)
@@ -192,13 +192,13 @@ def test_documents_are_captured_event_by_event() -> None:
     Institution(0).run(app, "capture", "bad.json", *MAKER, status=1)
 
 
-def test_numbers_of_partners_are_introduced() -> None:
+def test_introduce_maps_a_gln_to_an_institution() -> None:
     harbour = wallet_of("institution 2").identity.hex()
     done = Institution(0).run(app, "introduce", "9521005000006", harbour, *MAKER)
     assert done["who"] == harbour
 
 
-def test_an_authority_says_who_makes_packs() -> None:
+def test_an_issuer_accredits_a_manufacturer_for_a_prefix() -> None:
     who = wallet_of("institution 1").identity.hex()
     done = Institution(0).run(app, "accredit", "9521002", who, "--until", "2025-01-01")
     assert (done["prefix"], done["maker"]) == ("9521002", who)
@@ -222,7 +222,7 @@ async def sold_there(there: Trade) -> None:
     await there.harbour.sell(1004)
 
 
-def test_packs_that_came_by_count_are_sold_by_their_codes() -> None:
+def test_packs_received_by_quantity_must_be_sold_by_serial_number() -> None:
     Institution(2, counted).run(app, "receive", "--all", *HARBOUR)
     found = Institution(2, arrived).run(app, "verify", code(1004), *HARBOUR)
     assert (found["may_be_handed_out"], found["known_from"]) == (True, "maker")
@@ -236,7 +236,7 @@ def test_packs_that_came_by_count_are_sold_by_their_codes() -> None:
     assert refused["code"] == "supply.told_otherwise"
 
 
-def test_a_maker_says_that_packs_are_scanned_at_the_sale() -> None:
+def test_make_with_scan_at_sale_adds_the_packs_to_stock() -> None:
     new = ["--lot", "NEW", "--last-day", "2025-01-31", "--scan-at-sale"]
     Institution(0).run(app, "make", code(3001), code(3002), *new, *MAKER)
     stock = Institution(0, scanned_late).run(app, "stock", *MAKER)

@@ -63,7 +63,7 @@ async def test_an_event_that_an_earlier_release_recorded_is_known_and_can_be_ret
 def test_the_placeholder_of_an_earlier_release_is_not_an_expiry_date():
     placeholder, month_end = date(2037, 1, 1), date(2037, 1, 31)
     assert expiry.last_day_of(expiry.midnight_after(placeholder), is_outside=False) is None
-    assert expiry.doubtful_day(expiry.midnight_after(placeholder)) == placeholder
+    assert expiry.placeholder_day(expiry.midnight_after(placeholder)) == placeholder
     assert expiry.last_day_of(expiry.midnight_after(month_end), is_outside=False) == month_end
     stated = expiry.end_of(placeholder, 0, is_outside=False)
     assert expiry.last_day_of(stated, is_outside=False) == placeholder

@@ -87,12 +87,12 @@ def test_an_event_is_the_same_from_json_and_from_xml() -> None:
         lambda raw: b"\r\n" + raw,
     ],
 )
-def test_bytes_come_as_systems_save_them(pack: Any) -> None:
+def test_gzip_utf16_and_a_byte_order_mark_do_not_change_the_parsed_events(pack: Any) -> None:
     assert read(pack(document(SAME_IN_JSON))) == (one(SAME_IN_JSON),)
     assert read(pack(xml(SHIPPING).encode()).replace(b"\r\n<", b"<")) == (one(SAME_IN_JSON),)
 
 
-def test_xml_says_what_it_is_written_in() -> None:
+def test_the_xml_encoding_declaration_is_honoured() -> None:
     text = xml(SHIPPING).replace("UTF-8", "ISO-8859-1").replace("red", "grün")
     assert read(text.encode("latin-1")) == read(text.replace("ISO-8859-1", "UTF-8").encode())
 
@@ -102,7 +102,7 @@ def test_xml_may_give_every_element_the_namespace_of_the_document() -> None:
     assert read(text.encode()) == (one(SAME_IN_JSON),)
 
 
-def test_later_editions_stand_in_wrappers() -> None:
+def test_xml_events_inside_extension_wrappers_are_read() -> None:
     text = """
     <extension><TransformationEvent>
      <eventTime>2026-03-02T14:00:00Z</eventTime><eventTimeZoneOffset>+00:00</eventTimeZoneOffset>
@@ -134,7 +134,7 @@ def test_later_editions_stand_in_wrappers() -> None:
     assert read(xml(text).encode()) == (one(same),)
 
 
-def test_answers_to_queries_come_in_xml_too() -> None:
+def test_xml_query_documents_are_read() -> None:
     text = (
         '<q:EPCISQueryDocument xmlns:q="urn:epcglobal:epcis-query:xsd:1" xmlns:own="https://ns.example.com/epcis/">'
         f"<EPCISBody><q:QueryResults><resultsBody><EventList>{SHIPPING}</EventList></resultsBody></q:QueryResults>"
@@ -249,7 +249,7 @@ KINDS: list[tuple[str, dict[str, Any], type, dict[str, Any]]] = [
 @pytest.mark.parametrize(
     ("value", "kind", "members"), [case[1:] for case in KINDS], ids=[case[0] for case in KINDS]
 )
-def test_what_happened_follows_from_action_step_and_state(
+def test_the_event_kind_follows_from_action_business_step_and_disposition(
     value: Any, kind: type, members: dict[str, Any]
 ) -> None:
     found = one(value)
@@ -272,7 +272,7 @@ def test_an_error_declaration_names_the_event_that_it_takes_back() -> None:
     )
 
 
-def test_one_thing_under_two_names_is_there_once() -> None:
+def test_two_notations_of_the_same_pack_or_lot_are_merged() -> None:
     found = one(event(epcList=[PACKS[0], f"https://id.gs1.org/01/{GTIN}/21/1001"]))
     assert found.items == (Pack(GTIN, "1001"),)
     amounts = [
@@ -335,10 +335,10 @@ WRONG: list[tuple[str, dict[str, Any]]] = [
 
 
 @pytest.mark.parametrize(("place", "value"), WRONG)
-def test_a_fault_is_named_and_nothing_counts(place: str, value: dict[str, Any]) -> None:
+def test_one_invalid_field_rejects_the_document_and_is_named(place: str, value: dict[str, Any]) -> None:
     with pytest.raises(NotValid) as refusal:
         read(document(SAME_IN_JSON, value))
-    assert [fault.place for fault in refusal.value.faults] == [f"eventList[1].{place}"]
+    assert [fault.path for fault in refusal.value.faults] == [f"eventList[1].{place}"]
     assert refusal.value.code == "supply.bad_document"
 
 
@@ -375,10 +375,10 @@ def test_all_faults_are_named_at_once() -> None:
         (xml(SHIPPING.replace("<action>", "<action>ADD</action><action>")).encode(), "eventList[0].action"),
     ],
 )
-def test_documents_without_a_sound_frame_are_refused(raw: bytes, place: str) -> None:
+def test_a_document_with_an_invalid_envelope_is_rejected(raw: bytes, place: str) -> None:
     with pytest.raises(NotValid) as refusal:
         read(raw)
-    assert place in [fault.place for fault in refusal.value.faults]
+    assert place in [fault.path for fault in refusal.value.faults]
 
 
 def test_documents_have_limits(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -416,7 +416,7 @@ JUNK = st.recursive(
 
 
 @given(st.data())
-def test_junk_is_refused_or_read(data: st.DataObject) -> None:
+def test_arbitrary_values_are_read_or_rejected_without_a_crash(data: st.DataObject) -> None:
     """Whatever stands in place of a value: no other error comes out."""
     lists = {
         "quantityList": [{"epcClass": LOT, "quantity": 1}],
@@ -434,7 +434,7 @@ def test_junk_is_refused_or_read(data: st.DataObject) -> None:
         read(json.dumps(value).encode())
 
 
-def test_documents_of_others(test_data: Path) -> None:
+def test_the_shared_documents_are_read_or_rejected_as_expected(test_data: Path) -> None:
     """Every document that is valid is read, and every other is refused with the event and the element."""
     folder = test_data / "supply"
     cases = json.loads((folder / "cases.json").read_bytes())["cases"]
@@ -445,7 +445,7 @@ def test_documents_of_others(test_data: Path) -> None:
             if case.get("why") == "malformed":
                 with pytest.raises(NotValid) as refusal:
                     read(raw)
-                assert refusal.value.faults[0].place
+                assert refusal.value.faults[0].path
             elif case.get("kind") != "scans":
                 read_whole += len(read(raw))
     assert read_whole > 1_000

@@ -19,7 +19,7 @@ NAMES = """code;name;strength;form;container;address
 """
 
 
-async def test_a_statement_goes_with_a_shipment(tmp_path: Path) -> None:
+async def test_only_the_sender_gets_a_statement_with_the_shipments_details(tmp_path: Path) -> None:
     async with trade(tmp_path) as there:
         maker, linden = there.maker.session.identity, there.linden.session.identity
         (tmp_path / "names.csv").write_text(NAMES.format(maker=maker.hex()))
@@ -37,29 +37,33 @@ async def test_a_statement_goes_with_a_shipment(tmp_path: Path) -> None:
             await dscsa.statement(there.linden.book, linden, shipment, table)
 
 
-async def test_a_tracing_request_is_answered_with_all_hand_overs(tmp_path: Path) -> None:
+async def test_a_tracing_response_lists_every_transfer_and_partner(tmp_path: Path) -> None:
     async with trade(tmp_path) as there:
         linden, harbour = there.linden, there.harbour
         await linden.send(harbour, 1002)
         await harbour.receive()
         await harbour.send(linden, 1002, is_return=True)
         await linden.receive()
-        paper = await dscsa.traced(linden.book, linden.session.identity, gs1_keys.Pack(GTIN, "1002"), {})
+        paper = await dscsa.tracing_response(
+            linden.book, linden.session.identity, gs1_keys.Pack(GTIN, "1002"), {}
+        )
         ways = [(one["sent"], one["is_return"]) for one in paper.value["transaction_information"]]
         assert ways == [(False, False), (True, False), (False, True)]
         assert paper.value["partners_to_notify"] == sorted(
             one.session.identity.hex() for one in (there.maker, harbour)
         )
-        lot = await dscsa.traced(linden.book, linden.session.identity, gs1_keys.Lot(GTIN, LOT), {})
+        lot = await dscsa.tracing_response(linden.book, linden.session.identity, gs1_keys.Lot(GTIN, LOT), {})
         assert lot.value["transaction_information"][0]["containers"] == 2
 
 
-async def test_what_was_called_off_changed_no_hands(tmp_path: Path) -> None:
+async def test_a_cancelled_shipment_is_omitted_from_a_tracing_response(tmp_path: Path) -> None:
     async with trade(tmp_path) as there:
         linden = there.linden
         await linden.send(there.harbour, 1001, 1002)
         await linden.record(VoidShipping, code(1001))
-        paper = await dscsa.traced(linden.book, linden.session.identity, gs1_keys.Pack(GTIN, "1001"), {})
+        paper = await dscsa.tracing_response(
+            linden.book, linden.session.identity, gs1_keys.Pack(GTIN, "1001"), {}
+        )
         assert [one["sent"] for one in paper.value["transaction_information"]] == [False]
 
 
@@ -68,7 +72,7 @@ def test_a_national_drug_code_is_read_from_its_number() -> None:
     assert dscsa.ndc_of(GTIN) is None
 
 
-def test_a_table_without_titles_is_none(tmp_path: Path) -> None:
+def test_a_names_table_without_the_required_headers_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "names.csv").write_text("a,b\n1,2\n")
     with pytest.raises(Refused, match="code and name"):
         dscsa.read_table(tmp_path / "names.csv")

@@ -232,7 +232,7 @@ async def test_bad_requests_get_problem_documents(gateway, system):
     assert problem(await gateway.anonymous.get(f"{EPCIS}/events"))[:2] == (401, "SecurityException")
 
 
-async def test_discovery(system):
+async def test_discovery_lists_the_resources_methods_and_limits(system):
     assert "bizLocations" in (await system.get(f"{EPCIS}/")).json["member"]
     reply = await system.request("OPTIONS", f"{EPCIS}/capture")
     assert (reply.status, reply.headers["Allow"]) == (204, "OPTIONS, GET, POST")

@@ -43,7 +43,7 @@ EVENT = shipping(
         EVENT | {"bizTransactionList": []},
     ],
 )
-def test_the_same_event_in_other_writings(other: dict[str, Any]) -> None:
+def test_equivalent_notations_of_an_event_have_the_same_hash(other: dict[str, Any]) -> None:
     assert hash_of(other) == hash_of(EVENT)
 
 
@@ -57,18 +57,18 @@ def test_the_same_event_in_other_writings(other: dict[str, Any]) -> None:
         EVENT | {"example:lorry": "red"},
     ],
 )
-def test_another_event(other: dict[str, Any]) -> None:
+def test_a_different_event_has_a_different_hash(other: dict[str, Any]) -> None:
     assert hash_of(other) != hash_of(EVENT)
 
 
-def test_an_event_without_an_id_has_its_hash_for_one() -> None:
+def test_an_event_without_an_id_uses_its_hash_as_the_id() -> None:
     (found,) = read(document(event(epcList=PACKS)))
     assert found.id == found.hash
     assert found.hash.startswith("ni:///sha-256;")
     assert found.hash.endswith("?ver=CBV2.0")
 
 
-def test_hashes_of_others(test_data: Path) -> None:
+def test_hashes_match_the_reference_implementations_values(test_data: Path) -> None:
     """Those that the standard's reference implementation gives."""
     folder = test_data / "supply"
     cases = [one for one in json.loads((folder / "cases.json").read_bytes())["cases"] if "event_hash" in one]

@@ -167,10 +167,10 @@ async def test_an_event_is_invisible_until_its_transaction_has_committed(tmp_pat
     async with InventoryDatabase(tmp_path / "inventory.sqlite") as book:
         for is_committed in (False, True):
             async with book.changing():
-                await book.trying(lambda store: event_logging.append(store, event, body, None, b"", 0))
+                await book.try_change(lambda store: event_logging.append(store, event, body, None, b"", 0))
                 await book.keep(PendingTransaction(b"id", b"signed"))
             assert (await book.export()).events == 0
-            await book.settle(b"id", is_taken=is_committed)
+            await book.settle(b"id", is_committed=is_committed)
             assert (await book.export()).events == is_committed
 
 

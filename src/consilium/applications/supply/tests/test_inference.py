@@ -164,13 +164,13 @@ def split() -> tuple[list[Pair], list[Pair]]:
     return own, pairs_of(one for one in sales if not one.patient // len(PHARMACIES) % 2)
 
 
-def test_sales_are_tied_together_by_habits_alone() -> None:
+def test_the_ledger_links_a_patients_sales_no_better_than_buying_habits_do() -> None:
     own, others = split()
     habits, everything = (partners(own, others, view) for view in (as_habits_say, as_all_says))
     assert advantage(everything, habits) < DEVIATIONS
 
 
-def test_who_guesses_so_would_find_what_names_a_patient() -> None:
+def test_the_linkage_test_detects_a_planted_patient_marker() -> None:
     """The same if each sale had a mark of whom it is for."""
     own, others = split()
 
@@ -180,7 +180,7 @@ def test_who_guesses_so_would_find_what_names_a_patient() -> None:
     assert advantage(partners(own, others, marked), partners(own, others, as_habits_say)) > DEVIATIONS
 
 
-def test_nothing_but_lots_stands_in_a_sale_and_elsewhere() -> None:
+def test_lot_ids_are_the_only_values_that_sales_share_with_other_transactions() -> None:
     region = lived()
     lots = {w.some(medicine) for medicine in MEDICINES}
     sales = {sale.transaction for sale in region.sales}

@@ -25,15 +25,15 @@ def listed(*cases: Case, runs: int = 1, serials: int = 2) -> ShipmentList:
     return ShipmentList(packing_lists.LIST_VERSION, list(cases), [lot])
 
 
-def test_the_receiver_alone_reads_it() -> None:
+def test_only_the_receiver_can_decrypt_a_packing_list() -> None:
     goods = listed(Case("00/1", 0), Case("00/2", 1))
     sealed = packing_lists.seal(goods, KEY.public)
-    assert packing_lists.opened(sealed, KEY) == goods
+    assert packing_lists.decrypt(sealed, KEY) == goods
     with pytest.raises(Refused, match=r"sealing\."):
-        packing_lists.opened(sealed, boxes.new_box_key())
+        packing_lists.decrypt(sealed, boxes.new_box_key())
 
 
-def test_the_longest_list_fits_into_a_letter() -> None:
+def test_the_longest_packing_list_fits_the_private_data_limit() -> None:
     assert (
         len(packing_lists.seal(listed(runs=packing_lists.LISTED_MAX, serials=1), KEY.public))
         <= LETTER_BYTES_MAX
@@ -49,18 +49,18 @@ def test_the_longest_list_fits_into_a_letter() -> None:
         zlib.compress(codec.encode(listed(Case("00/1", 0)))[:-1]),
     ],
 )
-def test_what_is_no_list_is_refused(raw: bytes) -> None:
+def test_a_malformed_packing_list_is_rejected(raw: bytes) -> None:
     with pytest.raises(Refused, match=r"codec\."):
-        packing_lists.opened(boxes.seal_to(KEY.public, raw), KEY)
+        packing_lists.decrypt(boxes.seal_to(KEY.public, raw), KEY)
 
 
-def test_a_newer_list_says_so() -> None:
+def test_a_packing_list_of_a_newer_version_raises_newer_version() -> None:
     raw = zlib.compress(codec.encode([packing_lists.MEASURED_VERSION + 1, "something"]))
     with pytest.raises(Refused, match=r"codec\.newer_version"):
-        packing_lists.opened(boxes.seal_to(KEY.public, raw), KEY)
+        packing_lists.decrypt(boxes.seal_to(KEY.public, raw), KEY)
 
 
-def test_a_page_answers_who_has_the_number_and_nobody_else() -> None:
+def test_a_list_page_reveals_an_entry_only_for_its_gtin_and_serial_number() -> None:
     entries = [
         serial_lookup.Entry(f"S{number}", os.urandom(16), number)
         for number in range(serial_lookup.PAGE_PACKS)
@@ -75,7 +75,7 @@ def test_a_page_answers_who_has_the_number_and_nobody_else() -> None:
     assert text == serial_lookup.page(GTIN, reversed(entries))
 
 
-def test_pages_have_names_that_follow_from_the_code() -> None:
+def test_page_names_and_keys_are_derived_deterministically() -> None:
     maker = b"m" * 16
     names = {serial_lookup.name_of(maker, GTIN, number) for number in range(3)}
     assert len(names) == 3

@@ -45,7 +45,7 @@ CARTON = pack(900, f"{SUPPLIER}.544444")
 
 
 async def incoming(here, who):
-    return await inventory.coming(here.sessions[who], here.books[who])
+    return await inventory.incoming_shipments(here.sessions[who], here.books[who])
 
 
 async def receive_all(here, who):
@@ -90,7 +90,7 @@ async def test_a_supplier_file_announces_goods_that_are_then_received_and_sold(t
             sold(10, PHARMACY, FOREIGN[2:]),
         ]
         assert await here.record(PHARMACY, *opened, *sales) == ["ok"] * 3 + ["sold_already", "unknown_pack"]
-        traced = await dscsa.traced(here.books[PHARMACY], b"me", scanned(FOREIGN[0]).key, {})
+        traced = await dscsa.tracing_response(here.books[PHARMACY], b"me", scanned(FOREIGN[0]).key, {})
         assert traced.value["partners_to_notify"] == [shipment["supplier"]]
 
 
@@ -143,7 +143,7 @@ async def test_measured_quantities_are_summed_exactly_and_can_be_recalled(tmp_pa
         (row,) = await stock(here, MAKER)
         assert (row["held"], row["sent"], row["unit"]) == ("20", "10.3", "LTR")
         (shipment,) = await incoming(here, WHOLESALER)
-        assert output.called(shipment.goods) == "10.3 LTR"
+        assert output.describe_goods(shipment.goods) == "10.3 LTR"
         await receive_all(here, WHOLESALER)
         assert await here.record(WHOLESALER, sold(7, WHOLESALER, **litres(0.3))) == ["ok"]
 
@@ -187,7 +187,7 @@ async def test_no_expiry_date_is_invented(tmp_path):
 async def test_each_scanned_code_keeps_its_own_lot_and_expiry(tmp_path):
     async with trade(tmp_path) as here:
         for kind, gtin in ((Commissioning, GTIN), (Receiving, "04012345678901")):
-            goods = typed_events.named([f"(01){gtin}(21){n}(17)2{n}0131(10)L{n}" for n in (5, 6)])
+            goods = typed_events.parse_codes([f"(01){gtin}(21){n}(17)2{n}0131(10)L{n}" for n in (5, 6)])
             await context.record(
                 here.sessions[MAKER], here.books[MAKER], typed_events.manual_event(kind, goods, 0)
             )

@@ -43,7 +43,9 @@ def size(world: ContractHarness) -> int:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_what_anybody_tries_leaves_each_pack_with_one(world: ContractHarness, seed: int) -> None:
+def test_random_operations_leave_each_pack_with_the_holder_that_a_model_predicts(
+    world: ContractHarness, seed: int
+) -> None:
     """Against the plainest bookkeeping there is: a dictionary."""
     chance, count = random.Random(seed), 500
     world.ok(NORTH, cases.making(count))
@@ -88,7 +90,7 @@ def test_what_anybody_tries_leaves_each_pack_with_one(world: ContractHarness, se
     assert {"send", "receive", "sell"} <= set(done)
 
 
-def test_whole_cases_take_next_to_nothing(world: ContractHarness) -> None:
+def test_whole_cases_need_less_than_half_a_byte_of_state_per_pack(world: ContractHarness) -> None:
     world.ok(NORTH, cases.making(9_600))
     for case in range(0, 200, 2):
         world.ok(NORTH, cases.sending(cases.packs(48 * case, 48), shipment=f"case {case}"))
@@ -96,7 +98,9 @@ def test_whole_cases_take_next_to_nothing(world: ContractHarness) -> None:
     assert size(world) < 9_600 * 0.5
 
 
-def test_packs_picked_one_by_one_take_a_byte_each_and_their_parties(world: ContractHarness) -> None:
+def test_individually_sold_packs_need_one_byte_of_state_each_plus_their_holders(
+    world: ContractHarness,
+) -> None:
     world.ok(NORTH, cases.making(2_400))
     for first in range(0, 2_400, 240):
         spans = [Span(place, 1) for place in range(first, first + 240, 2)]
@@ -107,7 +111,7 @@ def test_packs_picked_one_by_one_take_a_byte_each_and_their_parties(world: Contr
     assert whose(world, 3)[1] == Party(NORTH.id, "held")
 
 
-def test_chunks_and_counts_of_many_parties_weigh_more(world: ContractHarness) -> None:
+def test_the_execution_cost_grows_with_the_number_of_holders(world: ContractHarness) -> None:
     """Whoever sends packs one by one makes them longer, for all nodes."""
     world.ok(NORTH, cases.making(240))
     world.ok(*cases.COUNTED)
@@ -134,7 +138,7 @@ def charged(world: ContractHarness, goods: list[contract.Goods]) -> int:
     return context.weight
 
 
-def test_a_lot_of_which_packs_were_cleared_is_gone(world: ContractHarness) -> None:
+def test_a_large_expired_lot_is_cleared_in_several_operations(world: ContractHarness) -> None:
     world.ok(NORTH, cases.making(240 * contract.CLEARED_CHUNKS + 1))
     world.time_ms = cases.LAST_MS
     world.ok(SOUTH, contract.Clear([LOT], [], []))
@@ -153,7 +157,7 @@ def test_a_recall_reaches_what_was_made_of_the_lot(world: ContractHarness) -> No
         assert world.refused(NORTH, contract.Sell([cases.packs(0, lot=lot)])) == "supply.recalled"
 
 
-def test_what_was_made_of_a_recalled_lot_stays_stopped_when_that_is_over(world: ContractHarness) -> None:
+def test_a_derived_lot_stays_blocked_after_its_recalled_source_lot_expires(world: ContractHarness) -> None:
     """Anybody may clear a lot after its last day."""
     sale = contract.Sell([cases.packs(0, lot="bottles")])
     world.ok(NORTH, cases.making())
@@ -172,7 +176,7 @@ def test_what_was_made_of_a_recalled_lot_stays_stopped_when_that_is_over(world: 
     world.ok(NORTH, sale)
 
 
-def test_goods_past_their_last_day_travel_back_undisturbed(world: ContractHarness) -> None:
+def test_a_return_of_expired_goods_cannot_be_cleared_while_in_transit(world: ContractHarness) -> None:
     world.ok(NORTH, cases.making())
     world.ok(NORTH, cases.sending(cases.packs(0, 5)))
     world.ok(SOUTH, cases.receiving(cases.packs(0, 5)))
@@ -183,7 +187,7 @@ def test_goods_past_their_last_day_travel_back_undisturbed(world: ContractHarnes
 
 
 @pytest.mark.parametrize("suspended", [NORTH, SOUTH])
-def test_goods_on_their_way_are_taken_by_whoever_is_still_a_member(
+def test_goods_in_transit_can_be_claimed_by_the_party_that_is_not_suspended(
     world: ContractHarness, suspended: Actor
 ) -> None:
     world.ok(NORTH, cases.making())
@@ -202,7 +206,7 @@ def test_goods_on_their_way_are_taken_by_whoever_is_still_a_member(
     assert whose(world, 1) == [Party(other.id, "held")]
 
 
-def test_makers_leave_room_for_the_recalls_of_authorities(
+def test_manufacturers_cannot_use_the_recall_capacity_reserved_for_regulators(
     world: ContractHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(contract, "RECALLS_OF_MAKERS_MAX", 2)
@@ -214,7 +218,7 @@ def test_makers_leave_room_for_the_recalls_of_authorities(
     world.ok(WEST, cases.recalling("c"))
 
 
-def test_vials_are_never_more_than_were_made(world: ContractHarness) -> None:
+def test_a_holder_cannot_sell_or_ship_more_than_its_quantity(world: ContractHarness) -> None:
     world.ok(*cases.COUNTED)
     world.ok(NORTH, cases.sending(cases.some_of(600)))
     world.ok(SOUTH, cases.receiving(cases.some_of(600)))

@@ -83,13 +83,13 @@ def steps() -> list[dict[str, Any]]:
     ]
 
 
-async def test_cases_share_a_network_and_no_pack(tmp_path: Path) -> None:
+async def test_two_replay_cases_with_the_same_packs_do_not_interfere(tmp_path: Path) -> None:
     alike = [{"id": name, "files": ["all.json"], "steps": steps(), "final": FINAL} for name in "ab"]
     found = await replayed(write(tmp_path, *alike, all=document(*TRADE)))
     assert (found["agree"], found["differ"], found["not_replayable"]) == (2, [], [])
 
 
-async def test_events_of_a_large_file_go_in_the_order_of_their_packs(
+async def test_a_large_file_replays_with_the_expected_rejections(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(reading, "LARGE_STEPS", len(TRADE))
@@ -145,7 +145,7 @@ async def test_codes_and_documents_are_read(tmp_path: Path) -> None:
 
 
 @pytest.mark.timeout(300)
-async def test_recorded_and_ruled_answers_agree(test_data: Path) -> None:
+async def test_the_shared_supply_cases_replay_with_their_expected_results(test_data: Path) -> None:
     """All but the large case."""
     found = await replayed(test_data / "supply")
     assert (found["differ"], found["not_replayable"]) == ([], [])

@@ -39,13 +39,13 @@ def test_prefixes_and_framing_are_removed(text, key):
         (f"01{GTIN}172802292155555555555555555510LA26", "lost_separator"),
     ],
 )
-def test_faults_that_the_code_alone_shows(text, fault):
+def test_scanner_faults_are_diagnosed_from_the_code_alone(text, fault):
     with pytest.raises(Refused) as refusal:
         scanned(text)
     assert refusal.value.code == f"supply.{fault}"
 
 
-async def test_faults_that_a_known_pack_shows(tmp_path):
+async def test_scanner_faults_are_diagnosed_by_comparison_with_known_packs(tmp_path):
     async with trade(tmp_path) as there:
         await there.maker.make("7ZK", "aB3")
         await there.maker.send(there.linden, "7ZK", "aB3")

@@ -15,7 +15,7 @@ from consilium.applications.supply.workflows import inventory, recalls
 from consilium.client.session import RefusedByLedger
 
 
-async def test_a_pharmacy_is_told_of_a_recall_when_it_comes(tmp_path: Path) -> None:
+async def test_a_watching_pharmacy_is_notified_of_a_new_recall(tmp_path: Path) -> None:
     async with trade(tmp_path) as there:
         (lot,) = await there.maker.book.lots(GTIN)
 
@@ -25,13 +25,13 @@ async def test_a_pharmacy_is_told_of_a_recall_when_it_comes(tmp_path: Path) -> N
                 yield event
 
         there.care.rpc.subscribe = subscribe  # type: ignore[attr-defined]
-        told = inventory.watched(there.linden.session, there.linden.book)
+        told = inventory.watch_recalls(there.linden.session, there.linden.book)
         (found,) = await anext(told)
         assert (found.row.lot.lot, found.row.packs["held"], found.recalled.reach) == (LOT, 2, "pharmacies")
         await told.aclose()  # type: ignore[attr-defined]
 
 
-async def test_a_recall_that_was_begun_is_brought_to_its_end(tmp_path: Path) -> None:
+async def test_recall_all_completes_a_partial_recall_of_several_lots(tmp_path: Path) -> None:
     """One number may stand for several lots: packs with serial numbers, and others."""
     async with trade(tmp_path) as there:
         maker = there.maker
@@ -45,18 +45,18 @@ async def test_a_recall_that_was_begun_is_brought_to_its_end(tmp_path: Path) -> 
             await recalls.recall_all(maker.session, lots, "patients")
 
 
-async def test_what_was_called_off_holds_up_nothing_that_arrives(tmp_path: Path) -> None:
+async def test_a_cancelled_pack_does_not_block_receiving_the_rest_of_a_shipment(tmp_path: Path) -> None:
     async with trade(tmp_path) as there:
         maker, harbour = there.maker, there.harbour
         await maker.make(2001, 2002)
         await maker.send(harbour, 2001, 2002)
-        (coming,) = await inventory.coming(harbour.session, harbour.book)
+        (coming,) = await inventory.incoming_shipments(harbour.session, harbour.book)
         assert coming.packs == 2
         await maker.record(VoidShipping, code(2001))
         await harbour.receive()
         await maker.send(harbour, 2001)
-        await inventory.coming(harbour.session, harbour.book)
+        await inventory.incoming_shipments(harbour.session, harbour.book)
         await maker.record(VoidShipping, code(2001))
-        assert not inventory.all_of(await inventory.coming(harbour.session, harbour.book))
+        assert not inventory.all_of(await inventory.incoming_shipments(harbour.session, harbour.book))
         (row,) = await inventory.rows(harbour.book)
         assert row.packs == {"held": 1}

@@ -67,14 +67,14 @@ async def test_the_released_file_is_imported_with_its_pending_transaction(databa
     async with InventoryDatabase(database) as book:
         assert await records_of(book) == after
         assert await book.partner("9521003000005") == b"\3"
-        assert await book.waiting() == (b"\4", b"a canary transaction")
+        assert await book.pending_transaction() == (b"\4", b"a canary transaction")
         with pytest.raises(Refused, match=r"supply\.anothers_book"):
             await book.require_owner(bytes(16))
         assert list(database.folder.glob(f"{BOOK_FILE}*")) == []
         secrets = ("canary", "09521001123457", "C94TQH", "H5N6YA", "9521003000005", "urn:uuid")
         stored = stored_bytes(database)
         assert [one for one in secrets if one.encode() in stored] == []
-        await book.settle(b"\4", is_taken=False)
+        await book.settle(b"\4", is_committed=False)
         assert await records_of(book) == before
 
     write_released_file(database)

@@ -40,7 +40,7 @@ def write(folder: Path) -> None:
 
 
 @pytest.mark.timeout(600)
-async def test_each_event_is_answered_as_the_state_of_its_packs_asks(tmp_path: Path) -> None:
+async def test_the_story_cases_replay_with_their_expected_results(tmp_path: Path) -> None:
     write(tmp_path)
     cases, adapter = _cases.read(_cases.parse([str(tmp_path)]), _cases.adapters())
     done = await replay(cases, adapter, lambda text: None, open_network=MemoryCluster)

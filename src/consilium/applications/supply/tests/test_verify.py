@@ -31,7 +31,7 @@ async def reason(who: Trader, text: str) -> str | None:
     return None if against is None else against.code
 
 
-async def test_a_pack_that_came_with_its_list_is_known_from_the_own_book(tmp_path: Path) -> None:
+async def test_a_received_pack_is_verified_from_the_local_inventory(tmp_path: Path) -> None:
     async with trade(tmp_path) as there:
         found = await asked(there.linden, code(1001))
         assert found.against is None
@@ -41,7 +41,7 @@ async def test_a_pack_that_came_with_its_list_is_known_from_the_own_book(tmp_pat
         assert await asked(there.linden, f"]d201{GTIN}211001\x1d10{LOT}") == found
 
 
-async def test_a_pack_is_refused_by_what_is_wrong_with_it(tmp_path: Path) -> None:
+async def test_verify_gives_the_specific_reason_for_rejecting_a_pack(tmp_path: Path) -> None:
     async with trade(tmp_path) as there:
         linden, harbour = there.linden, there.harbour
         assert await reason(linden, f"{code(1001)}(10)OTHER") == "supply.not_as_printed"
@@ -55,14 +55,14 @@ async def test_a_pack_is_refused_by_what_is_wrong_with_it(tmp_path: Path) -> Non
             found = await asked(who, code(1001))
             assert found.against is not None
             assert found.against.code == "supply.sold_already"
-            assert output.value("", found)["with"] == linden.session.identity.hex()
+            assert output.verdict_json("", found)["with"] == linden.session.identity.hex()
         assert (await asked(harbour, code(1001))).source == "maker"
         await client.recall(there.maker.session, found.lot, "patients")
         assert await reason(linden, code(1002)) == "supply.recalled"
         assert output.sentence(await asked(linden, code(1002))).startswith("No. The pack's lot is recalled.")
 
 
-async def test_a_code_without_a_serial_number_says_what_its_lot_does(tmp_path: Path) -> None:
+async def test_a_code_without_a_serial_number_is_verified_by_its_lots_status(tmp_path: Path) -> None:
     async with trade(tmp_path) as there:
         assert await reason(there.linden, GTIN) == "supply.no_serial"
         vials = f"(01){GTIN}(10)V1"
@@ -74,7 +74,7 @@ async def test_a_code_without_a_serial_number_says_what_its_lot_does(tmp_path: P
         assert await reason(there.maker, vials) == "supply.recalled"
 
 
-async def test_nobody_else_writes_a_maker_s_list(tmp_path: Path) -> None:
+async def test_another_institution_cannot_forge_a_manufacturers_serial_number_list(tmp_path: Path) -> None:
     """Whoever reads the code on a pack could take the names of its next pages, for copies or to be in the way."""
     async with trade(tmp_path) as there:
         session, maker = there.harbour.session, there.maker.session.identity
@@ -95,20 +95,22 @@ async def test_nobody_else_writes_a_maker_s_list(tmp_path: Path) -> None:
         assert await reason(there.harbour, f"(01){OTHER}(21)666") == "supply.not_listed"
 
 
-async def test_who_has_no_book_asks_the_maker_s_list(tmp_path: Path) -> None:
+async def test_a_reader_without_an_inventory_uses_the_manufacturers_list(tmp_path: Path) -> None:
     """A patient, or an inspector."""
     async with trade(tmp_path) as there:
         found = await verify(there.care.patient, None, scanned(code(1001)))
         assert (found.source, found.against and found.against.code) == ("maker", "supply.not_the_holder")
 
 
-async def test_what_verify_reads_is_sold(tmp_path: Path) -> None:
+async def test_sell_and_verify_treat_lower_case_and_outside_codes_alike(tmp_path: Path) -> None:
     """Small letters mean the same pack to both. Of one from outside, its code alone knows the last day."""
     small, outside = f"(01){GTIN}(21)ab7", "(01)04012345678901(21)x1"
     async with trade(tmp_path) as there:
         await there.maker.make("AB7")
         assert (await asked(there.maker, small)).against is None
-        sale = await selling.prepared(there.maker.session, there.maker.book, typed_events.named([small]))
+        sale = await selling.prepare_sale(
+            there.maker.session, there.maker.book, typed_events.parse_codes([small])
+        )
         await sale.sell(there.maker.session)
         assert sale.notes[0].serial == "AB7"
         assert await reason(there.maker, small) == "supply.sold_already"
@@ -117,4 +119,6 @@ async def test_what_verify_reads_is_sold(tmp_path: Path) -> None:
         await linden.record(Receiving, outside)
         assert "its authenticity cannot be checked" in output.sentence(await asked(linden, outside))
         with pytest.raises(Refused, match=r"supply\.expired"):
-            await selling.prepared(linden.session, linden.book, typed_events.named([f"{outside}(17)200131"]))
+            await selling.prepare_sale(
+                linden.session, linden.book, typed_events.parse_codes([f"{outside}(17)200131"])
+            )

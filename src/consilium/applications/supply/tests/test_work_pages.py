@@ -28,7 +28,7 @@ async def exported_rows(page):
     return list(csv.DictReader((await (await download.value).path()).read_text("utf-8-sig").splitlines()))
 
 
-async def test_a_day_at_goods_in(visitor, tmp_path):
+async def test_the_goods_in_pages_receive_deliveries_and_show_the_stock(visitor, tmp_path):
     page = visitor.page
     async with demo_of(tmp_path, "supply") as demo:
         case, expected, recalled, expired, falsified, on_shelf = demo.codes("goods-in")

@@ -36,7 +36,7 @@ class Trader:
     book: InventoryDatabase
 
     async def record(self, kind: Any, *codes: str, **more: Any) -> None:
-        named = typed_events.named(codes, more.pop("count", None))
+        named = typed_events.parse_codes(codes, more.pop("count", None))
         await context.record(
             self.session, self.book, typed_events.manual_event(kind, named, self.session.clock_ms, **more)
         )
@@ -51,7 +51,9 @@ class Trader:
     async def receive(self) -> None:
         """What is on its way; another node may be a moment behind its sender's."""
         async with asyncio.timeout(30):
-            while not (named := inventory.all_of(await inventory.coming(self.session, self.book))):  # noqa: ASYNC110
+            while not (
+                named := inventory.all_of(await inventory.incoming_shipments(self.session, self.book))
+            ):  # noqa: ASYNC110
                 await asyncio.sleep(0.1)
         told = typed_events.manual_event(Receiving, named, self.session.clock_ms)
         await context.record(self.session, self.book, told)

@@ -19,139 +19,182 @@ from consilium.ledger.api import EVENT_BYTES_MAX, Refused, codec
 if TYPE_CHECKING:
     from consilium.applications.supply.database.unit_of_work import Inventory
 
-AT_ONCE: Final = 16
-_SEEN: Final = "shipments"
+CONCURRENT_FETCHES: Final = 16
+_BOOKMARK_KEY: Final = "shipments"
 
 
 class Arrival(NamedTuple):
-    """A shipment to this institution. `listed` is None if its packing list cannot be fetched or read yet."""
+    """A shipment to this institution. `packing_list` is None if the list cannot be fetched or read yet."""
 
     id: bytes
-    known: contract.Shipment
-    listed: packing_lists.ShipmentList | None
+    ledger_shipment: contract.Shipment
+    packing_list: packing_lists.ShipmentList | None
 
 
-async def look(session: Session, book: InventoryDatabase, others: Sequence[RpcClient] = ()) -> list[Arrival]:
-    """Record incoming shipments in the database, within `book.changing`, and return the new ones.
+async def fetch_new(
+    session: Session, inventory_db: InventoryDatabase, other_nodes: Sequence[RpcClient] = ()
+) -> list[Arrival]:
+    """Record incoming shipments in the database, and return the new ones. Call this within `inventory_db.changing`.
 
     Raises Refused `rpc.*` or `database.*`.
     """
-    seen, unread = await book.ask(_seen)
-    bookmark = await Bookmark.resume(session.rpc, seen)
+    saved_bookmark, unread_ids = await inventory_db.ask(_load_progress)
+    bookmark = await Bookmark.resume(session.rpc, saved_bookmark)
     cursor = EventCursor(session.rpc, [contract.SENT.name], session.identity, after=bookmark.position)
-    ids = unread + [
-        codec.decode(one.event.data, contract.Moved, EVENT_BYTES_MAX).shipment
-        async for one in cursor.read()
-        if one.event.subjects[0] == session.identity
+    shipment_ids = unread_ids + [
+        codec.decode(notification.event.data, contract.Moved, EVENT_BYTES_MAX).shipment
+        async for notification in cursor.read()
+        if notification.event.subjects[0] == session.identity
     ]
-    places = asyncio.Semaphore(AT_ONCE)
+    semaphore = asyncio.Semaphore(CONCURRENT_FETCHES)
 
-    async def fetch(shipment: bytes, known: contract.Shipment) -> Arrival:
-        async with places:
-            return Arrival(shipment, known, await _list(session, shipment, known, others))
+    async def fetch(shipment_id: bytes, ledger_shipment: contract.Shipment) -> Arrival:
+        async with semaphore:
+            return Arrival(
+                shipment_id,
+                ledger_shipment,
+                await _fetch_packing_list(session, shipment_id, ledger_shipment, other_nodes),
+            )
 
-    standing = zip(ids, await session.states(contract.SHIPMENTS, ids), strict=True) if ids else ()
-    found = await asyncio.gather(*(fetch(one, known) for one, known in standing if known is not None))
-    if found or cursor.position != bookmark.position:
-        await book.ask(lambda store: _write(store, found, bookmark.at(cursor.position)))
-    return found
+    ledger_shipments = (
+        zip(shipment_ids, await session.states(contract.SHIPMENTS, shipment_ids), strict=True)
+        if shipment_ids
+        else ()
+    )
+    new_arrivals = await asyncio.gather(
+        *(
+            fetch(shipment_id, ledger_shipment)
+            for shipment_id, ledger_shipment in ledger_shipments
+            if ledger_shipment is not None
+        )
+    )
+    if new_arrivals or cursor.position != bookmark.position:
+        await inventory_db.ask(
+            lambda store: _save_arrivals(store, new_arrivals, bookmark.at(cursor.position))
+        )
+    return new_arrivals
 
 
-async def _list(
-    session: Session, shipment: bytes, known: contract.Shipment, others: Sequence[RpcClient]
+async def _fetch_packing_list(
+    session: Session, shipment_id: bytes, ledger_shipment: contract.Shipment, other_nodes: Sequence[RpcClient]
 ) -> packing_lists.ShipmentList | None:
-    """Return a shipment's packing list, or None if it is missing or invalid, so that its packs cannot be identified."""
-    if known.text is None:
+    """Return a shipment's packing list, or None if it is missing or invalid."""
+    if ledger_shipment.text is None:
         return None
     try:
-        sealed = await private_data.fetch(
-            session, others, contract.SHIPMENT_LETTER, shipment, digest=known.text
+        ciphertext = await private_data.fetch(
+            session, other_nodes, contract.SHIPMENT_LETTER, shipment_id, digest=ledger_shipment.text
         )
-        return packing_lists.opened(sealed, session.wallet.encryption)
+        return packing_lists.decrypt(ciphertext, session.wallet.encryption)
     except Refused as refusal:
         if refusal.code.partition(".")[0] not in ("codec", "letters", "sealing"):
             raise
         return None
 
 
-def _seen(store: Inventory) -> tuple[str | None, list[bytes]]:
-    seen, unread = store.notes.get(_SEEN), store.shipments.where(is_mine=False, is_read=False)
-    return None if seen is None else seen.text, [one.id for one in unread]
+def _load_progress(store: Inventory) -> tuple[str | None, list[bytes]]:
+    bookmark_note, unread_shipments = (
+        store.notes.get(_BOOKMARK_KEY),
+        store.shipments.where(is_mine=False, is_read=False),
+    )
+    return None if bookmark_note is None else bookmark_note.text, [
+        shipment.id for shipment in unread_shipments
+    ]
 
 
-def _write(store: Inventory, found: Sequence[Arrival], bookmark: Bookmark) -> None:
-    for one in found:
-        known = store.shipments.get(one.id) or Shipment(
-            one.id, one.known.sender, False, one.known.back, False
+def _save_arrivals(store: Inventory, new_arrivals: Sequence[Arrival], bookmark: Bookmark) -> None:
+    for arrival in new_arrivals:
+        shipment = store.shipments.get(arrival.id) or Shipment(
+            arrival.id, arrival.ledger_shipment.sender, False, arrival.ledger_shipment.back, False
         )
-        store.shipments.put(known._replace(is_read=one.listed is not None))
-        if one.listed is not None:
-            announce(store, one.id, one.listed)
-    store.notes.put(Note(_SEEN, str(bookmark)))
+        store.shipments.put(shipment._replace(is_read=arrival.packing_list is not None))
+        if arrival.packing_list is not None:
+            mark_incoming(store, arrival.id, arrival.packing_list)
+    store.notes.put(Note(_BOOKMARK_KEY, str(bookmark)))
 
 
-def announce(store: Inventory, shipment: bytes, listed: packing_lists.ShipmentList) -> None:
+def mark_incoming(store: Inventory, shipment: bytes, packing_list: packing_lists.ShipmentList) -> None:
     """Mark the goods on a packing list as incoming. A list never changes goods that are already in stock."""
-    names = [tally.NOWHERE, *(one.name for one in listed.cases)]
-    for case in listed.cases:
+    case_names = [tally.NOWHERE, *(case.name for case in packing_list.cases)]
+    for case in packing_list.cases:
         state = stock.case_state(store, case.name)
         if state in (None, "sent", "void", "sold"):
             stock.begin_case(store, case.name, "coming")
         if state != "held":
-            stock.update_case(store, case.name, inside=names[case.inside], shipment=shipment)
-    measures = listed.measures if isinstance(listed, packing_lists.MeasuredList) else []
-    steps = {one.lot: Step(one.unit, one.exponent) for one in measures}
-    for lot in listed.lots:
+            stock.update_case(store, case.name, inside=case_names[case.inside], shipment=shipment)
+    measures = packing_list.measures if isinstance(packing_list, packing_lists.MeasuredList) else []
+    steps_by_lot = {measure.lot: Step(measure.unit, measure.exponent) for measure in measures}
+    for lot in packing_list.lots:
         if store.lots.get(lot.id) is None:
-            step = steps.get(lot.id, Step())
+            step = steps_by_lot.get(lot.id, Step())
             store.lots.put(Lot(lot.id, lot.gtin, lot.lot, lot.until_ms, lot.told, 0, "received", *step))
         packs = [
-            Pack(lot.gtin, serial, lot.id, place, "coming", names[run.inside], shipment, 0)
+            Pack(lot.gtin, serial, lot.id, pack_number, "coming", case_names[run.inside], shipment, 0)
             for run in lot.runs
-            for place, serial in enumerate(run.serials, run.first)
+            for pack_number, serial in enumerate(run.serials, run.first)
         ]
-        known = store.packs.get_many((one.gtin, one.serial) for one in packs)
-        here = {one.serial for one in known if one.state not in ("coming", "sent", "void")}
-        store.packs.put_many(one for one in packs if one.serial not in here)
-        for some in lot.amounts:
-            tally.add(store, PackQuantity(lot.id, "coming", names[some.inside], shipment, some.count))
+        stored_packs = store.packs.get_many((pack.gtin, pack.serial) for pack in packs)
+        serials_in_stock = {
+            pack.serial for pack in stored_packs if pack.state not in ("coming", "sent", "void")
+        }
+        store.packs.put_many(pack for pack in packs if pack.serial not in serials_in_stock)
+        for amount in lot.amounts:
+            tally.add(
+                store, PackQuantity(lot.id, "coming", case_names[amount.inside], shipment, amount.count)
+            )
 
 
-def listed(store: Inventory, shipment: bytes, sent: OutgoingShipment) -> packing_lists.ShipmentList:
+def build_packing_list(
+    store: Inventory, shipment: bytes, outgoing: OutgoingShipment
+) -> packing_lists.ShipmentList:
     """Record an outgoing shipment and build its packing list."""
-    store.shipments.put(Shipment(shipment, sent.to, True, sent.is_return, True))
-    packs = sorted(store.packs.where(shipment=shipment), key=lambda one: (one.lot, one.place))
+    store.shipments.put(Shipment(shipment, outgoing.to, True, outgoing.is_return, True))
+    packs = sorted(store.packs.where(shipment=shipment), key=lambda pack: (pack.lot, pack.place))
     amounts = store.amounts.where(shipment=shipment)
-    own = [one.name for one in store.cases.where(shipment=shipment)]
-    places = {tally.NOWHERE: 0}
+    case_names = [case.name for case in store.cases.where(shipment=shipment)]
+    case_indexes = {tally.NOWHERE: 0}
     cases: list[packing_lists.Case] = []
 
-    def place_of(name: str) -> int:
-        if name not in places:
-            inside = place_of(stock.inside_of(store, name))
-            cases.append(packing_lists.Case(name, inside))
-            places[name] = len(cases)
-        return places[name]
+    def case_index_of(name: str) -> int:
+        if name not in case_indexes:
+            parent_index = case_index_of(stock.inside_of(store, name))
+            cases.append(packing_lists.Case(name, parent_index))
+            case_indexes[name] = len(cases)
+        return case_indexes[name]
 
-    for name in own:
-        place_of(name)
-    runs: dict[bytes, list[packing_lists.Run]] = {}
-    for _, serial, lot, place, _, inside, *_ in packs:
-        known, case = runs.setdefault(lot, []), place_of(inside)
-        if known and known[-1].inside == case and known[-1].first + len(known[-1].serials) == place:
-            known[-1].serials.append(serial)
+    for name in case_names:
+        case_index_of(name)
+    runs_by_lot: dict[bytes, list[packing_lists.Run]] = {}
+    for _, serial, lot, pack_number, _, inside, *_ in packs:
+        lot_runs, case_index = runs_by_lot.setdefault(lot, []), case_index_of(inside)
+        if (
+            lot_runs
+            and lot_runs[-1].inside == case_index
+            and lot_runs[-1].first + len(lot_runs[-1].serials) == pack_number
+        ):
+            lot_runs[-1].serials.append(serial)
         else:
-            known.append(packing_lists.Run(place, [serial], case))
+            lot_runs.append(packing_lists.Run(pack_number, [serial], case_index))
     lots = []
-    for lot in dict.fromkeys([*runs, *(one.lot for one in amounts)]):
-        _, gtin, number, until_ms, told, *_ = store.lots.require(lot)
-        counted = [packing_lists.Some(one.packs, place_of(one.inside)) for one in amounts if one.lot == lot]
+    for lot in dict.fromkeys([*runs_by_lot, *(amount.lot for amount in amounts)]):
+        _, gtin, lot_number, until_ms, tracking_mode, *_ = store.lots.require(lot)
+        quantities = [
+            packing_lists.Some(amount.packs, case_index_of(amount.inside))
+            for amount in amounts
+            if amount.lot == lot
+        ]
         lots.append(
             packing_lists.Lot(
-                lot, gtin, number, until_ms, cast(contract.TrackingMode, told), runs.get(lot, []), counted
+                lot,
+                gtin,
+                lot_number,
+                until_ms,
+                cast(contract.TrackingMode, tracking_mode),
+                runs_by_lot.get(lot, []),
+                quantities,
             )
         )
-    steps = {one.id: store.lots.require(one.id).step for one in lots}
-    if measures := [packing_lists.Measure(lot, *step) for lot, step in steps.items() if step.unit]:
+    steps_by_lot = {listed_lot.id: store.lots.require(listed_lot.id).step for listed_lot in lots}
+    if measures := [packing_lists.Measure(lot, *step) for lot, step in steps_by_lot.items() if step.unit]:
         return packing_lists.MeasuredList(packing_lists.MEASURED_VERSION, cases, lots, measures)
     return packing_lists.ShipmentList(packing_lists.LIST_VERSION, cases, lots)

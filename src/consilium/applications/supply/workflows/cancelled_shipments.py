@@ -18,65 +18,82 @@ if TYPE_CHECKING:
     from consilium.applications.supply.database.unit_of_work import Inventory
 
 
-async def forget(session: Session, book: InventoryDatabase) -> None:
-    """Remove goods that are no longer in transit, within `book.changing`. Raises Refused `rpc.*`."""
-    coming, counted = await book.ask(_coming), await book.ask(_counted)
-    standing = await session.states(contract.SHIPMENTS, list(coming))
+async def remove_cancelled(session: Session, inventory_db: InventoryDatabase) -> None:
+    """Remove the goods that are no longer in transit. Call this within `inventory_db.changing`. Raises Refused `rpc.*`."""
+    incoming_packs, incoming_counts = (
+        await inventory_db.ask(_incoming_packs),
+        await inventory_db.ask(_incoming_counts),
+    )
+    ledger_shipments = await session.states(contract.SHIPMENTS, list(incoming_packs))
     state = CertifiedState(session.rpc)
-    for (shipment, listed), known in zip(coming.items(), standing, strict=True):
-        if known is None:
-            await book.ask(lambda store, name=shipment, gone=listed: _drop(store, name, gone, is_over=True))  # type: ignore[misc]
-        elif known.left < len(listed) + sum(counted.get(shipment, {}).values()):
-            for lot, count in counted.get(shipment, {}).items():
-                surplus = count - await _left(state, lot, shipment)
-                await book.ask(partial(_take_out, shipment=shipment, lot=lot, surplus=surplus))
-            gone = [one for one in listed if not await _travels(state, one)]
-            await book.ask(lambda store, name=shipment, gone=gone: _drop(store, name, gone, is_over=False))  # type: ignore[misc]
+    for (shipment, listed_packs), ledger_shipment in zip(
+        incoming_packs.items(), ledger_shipments, strict=True
+    ):
+        if ledger_shipment is None:
+            await inventory_db.ask(
+                lambda store, shipment_id=shipment, cancelled_packs=listed_packs: _drop(
+                    store, shipment_id, cancelled_packs, is_closed=True
+                )
+            )  # type: ignore[misc]
+        elif ledger_shipment.left < len(listed_packs) + sum(incoming_counts.get(shipment, {}).values()):
+            for lot, count in incoming_counts.get(shipment, {}).items():
+                surplus = count - await _quantity_in_transit(state, lot, shipment)
+                await inventory_db.ask(partial(_reduce_incoming, shipment=shipment, lot=lot, surplus=surplus))
+            cancelled_packs = [pack for pack in listed_packs if not await _is_in_transit(state, pack)]
+            await inventory_db.ask(
+                lambda store, shipment_id=shipment, cancelled_packs=cancelled_packs: _drop(
+                    store, shipment_id, cancelled_packs, is_closed=False
+                )
+            )  # type: ignore[misc]
 
 
-async def _travels(state: CertifiedState, pack: Pack) -> bool:
+async def _is_in_transit(state: CertifiedState, pack: Pack) -> bool:
     """Return whether a pack is still in its shipment. This is assumed for packs that are tracked by quantity."""
     party = await state.judge(lambda reader: packs.party_of(reader, pack.lot, pack.place))
     return party is None or party.state == "loose" or (party.who, party.state) == (pack.shipment, "sent")
 
 
-async def _left(state: CertifiedState, lot: bytes, shipment: bytes) -> int:
+async def _quantity_in_transit(state: CertifiedState, lot: bytes, shipment: bytes) -> int:
     """Return the quantity of a lot that is still in a shipment, according to the ledger."""
-    there = await state.judge(lambda reader: packs.holdings(reader, lot, shipment[0] % packs.PAGES))
-    return sum(one.count for one in there if one.party.who == shipment)
+    holdings = await state.judge(lambda reader: packs.holdings(reader, lot, shipment[0] % packs.PAGES))
+    return sum(holding.count for holding in holdings if holding.party.who == shipment)
 
 
-def _counted(store: Inventory) -> dict[bytes, dict[bytes, int]]:
+def _incoming_counts(store: Inventory) -> dict[bytes, dict[bytes, int]]:
     """Return the incoming quantities by shipment and lot."""
-    found: dict[bytes, dict[bytes, int]] = defaultdict(dict)
-    for one in store.amounts.where(state="coming"):
-        found[one.shipment][one.lot] = found[one.shipment].get(one.lot, 0) + one.packs
-    return found
-
-
-def _take_out(store: Inventory, shipment: bytes, lot: bytes, surplus: int) -> None:
-    """Reduce an incoming quantity by `surplus`, starting with packs that are not in a case."""
-    for some in sorted(store.amounts.where(shipment=shipment, state="coming", lot=lot)):
-        if surplus > 0:
-            tally.take(store, some._replace(packs=min(surplus, some.packs)))
-            surplus -= some.packs
-
-
-def _coming(store: Inventory) -> dict[bytes, list[Pack]]:
-    found: dict[bytes, list[Pack]] = defaultdict(list)
-    for pack in store.packs.where(state="coming"):
-        found[pack.shipment].append(pack)
+    counts: dict[bytes, dict[bytes, int]] = defaultdict(dict)
     for amount in store.amounts.where(state="coming"):
-        found[amount.shipment] += []
-    return {name: packs for name, packs in found.items() if not stock.is_from_supplier(store, name)}
+        counts[amount.shipment][amount.lot] = counts[amount.shipment].get(amount.lot, 0) + amount.packs
+    return counts
 
 
-def _drop(store: Inventory, shipment: bytes, gone: Iterable[Pack], *, is_over: bool) -> None:
+def _reduce_incoming(store: Inventory, shipment: bytes, lot: bytes, surplus: int) -> None:
+    """Reduce an incoming quantity by `surplus`, starting with packs that are not in a case."""
+    for amount in sorted(store.amounts.where(shipment=shipment, state="coming", lot=lot)):
+        if surplus > 0:
+            tally.take(store, amount._replace(packs=min(surplus, amount.packs)))
+            surplus -= amount.packs
+
+
+def _incoming_packs(store: Inventory) -> dict[bytes, list[Pack]]:
+    packs_by_shipment: dict[bytes, list[Pack]] = defaultdict(list)
+    for pack in store.packs.where(state="coming"):
+        packs_by_shipment[pack.shipment].append(pack)
+    for amount in store.amounts.where(state="coming"):
+        packs_by_shipment[amount.shipment] += []
+    return {
+        shipment_id: packs
+        for shipment_id, packs in packs_by_shipment.items()
+        if not stock.is_from_supplier(store, shipment_id)
+    }
+
+
+def _drop(store: Inventory, shipment: bytes, cancelled_packs: Iterable[Pack], *, is_closed: bool) -> None:
     """Remove cancelled packs and empty cases.
 
     Packs that were made here stay known, so they are not commissioned twice.
     """
-    for pack in store.packs.get_many((one.gtin, one.serial) for one in gone):
+    for pack in store.packs.get_many((pack.gtin, pack.serial) for pack in cancelled_packs):
         if pack.state != "coming":
             continue
         lot = store.lots.get(pack.lot)
@@ -84,17 +101,17 @@ def _drop(store: Inventory, shipment: bytes, gone: Iterable[Pack], *, is_over: b
             store.packs.put(pack._replace(state="sent", inside=tally.NOWHERE))
         else:
             store.packs.delete(pack)
-    if is_over:
+    if is_closed:
         for amount in store.amounts.where(shipment=shipment, state="coming"):
             store.amounts.delete(amount)
-    while empty := [
-        one for one in store.cases.where(shipment=shipment, state="coming") if _is_empty(store, one.name)
+    while empty_cases := [
+        case for case in store.cases.where(shipment=shipment, state="coming") if _is_empty(store, case.name)
     ]:
-        for case in empty:  # Each round removes the innermost cases.
+        for case in empty_cases:  # Each round removes the innermost cases.
             store.cases.delete(case)
 
 
 def _is_empty(store: Inventory, case: str) -> bool:
     return not any(
-        kind.where(inside=case, state="coming") for kind in (store.packs, store.amounts, store.cases)
+        table.where(inside=case, state="coming") for table in (store.packs, store.amounts, store.cases)
     )

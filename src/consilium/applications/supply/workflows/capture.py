@@ -1,7 +1,7 @@
 """Capture the events of an EPCIS document in the institution's database and on the ledger.
 
-    async with InventoryDatabase(database) as book:
-        for outcome in await capture(session, book, raw):
+    async with InventoryDatabase(database) as inventory_db:
+        for outcome in await capture(session, inventory_db, raw):
             print(outcome.event.number, outcome.refusal or "recorded")
 
 Each event is atomic, and an invalid document is rejected entirely. Consecutive events share one transaction. A dry
@@ -48,7 +48,7 @@ from consilium.applications.supply.model.events import (
     Transformation,
     VoidShipping,
 )
-from consilium.applications.supply.model.transfers import Act, Move, joined, operations
+from consilium.applications.supply.model.transfers import Act, Move, merge_operations, operations
 from consilium.applications.supply.workflows import arrivals, cancelled_shipments
 from consilium.applications.supply.workflows.event_rules import (
     EventEffects,
@@ -57,7 +57,7 @@ from consilium.applications.supply.workflows.event_rules import (
     ReportedEvent,
     decide,
 )
-from consilium.applications.supply.workflows.serial_publishing import described
+from consilium.applications.supply.workflows.serial_publishing import prepare_pages
 from consilium.client import (
     CertifiedState,
     Outbox,
@@ -76,19 +76,19 @@ from consilium.client import (
 from consilium.formats import dates, strict
 from consilium.ledger.api import Operation, Refused, open_transaction
 
-TOGETHER_MAX: Final = 512
+BATCH_EVENTS_MAX: Final = 512
 """The maximum number of events in one transaction. Most of their operations are merged."""
-GOODS_TOGETHER_MAX: Final = 1_000_000
+BATCH_GOODS_MAX: Final = 1_000_000
 """The number of goods after which the files that were read so far are recorded, to limit memory."""
-TOO_MUCH: Final = ("codec.oversized", "transaction.too_heavy")
-ALONE: Final = (ErrorDeclaration, Hold, Recall, Transformation, VoidShipping)
+TOO_LARGE_CODES: Final = ("codec.oversized", "transaction.too_heavy")
+UNBATCHED_EVENTS: Final = (ErrorDeclaration, Hold, Recall, Transformation, VoidShipping)
 """Events that get their own transaction, because they undo other events or change what is allowed."""
-NOT_COMING: Final = (contract.NOT_IN_SHIPMENT.code, MORE_THAN_THERE.code)
-KINDS: Final = {"page": contract.PAGE_LETTER, "shipment": contract.SHIPMENT_LETTER}
+NOT_INCOMING_CODES: Final = (contract.NOT_IN_SHIPMENT.code, MORE_THAN_THERE.code)
+PRIVATE_DATA_KINDS: Final = {"page": contract.PAGE_LETTER, "shipment": contract.SHIPMENT_LETTER}
 
-_RULES: Final = {
-    one.version: registry.Registry((*registry.CONTRACTS, one))
-    for one in (contract.CONTRACT, version_2.CONTRACT)
+_REGISTRY_BY_VERSION: Final = {
+    supply_contract.version: registry.Registry((*registry.CONTRACTS, supply_contract))
+    for supply_contract in (contract.CONTRACT, version_2.CONTRACT)
 }
 
 
@@ -112,14 +112,15 @@ class ParsedDocument(NamedTuple):
     def reported(self) -> list[ReportedEvent]:
         """The events with their bodies."""
         return [
-            ReportedEvent(one, self.digest, body) for one, body in zip(self.events, self.bodies, strict=True)
+            ReportedEvent(event, self.digest, body)
+            for event, body in zip(self.events, self.bodies, strict=True)
         ]
 
     @property
     def size(self) -> int:
         """The number of events and of the goods that they name."""
-        events = (one.event if isinstance(one, ErrorDeclaration) else one for one in self.events)
-        return sum(1 + len(one.items) + len(one.amounts) + len(one.contents) for one in events)
+        events = (event.event if isinstance(event, ErrorDeclaration) else event for event in self.events)
+        return sum(1 + len(event.items) + len(event.amounts) + len(event.contents) for event in events)
 
 
 def parse(raw: bytes, by_count: bool = False) -> ParsedDocument:
@@ -134,39 +135,43 @@ def parse(raw: bytes, by_count: bool = False) -> ParsedDocument:
 
 async def capture(
     session: Session,
-    book: InventoryDatabase,
+    inventory_db: InventoryDatabase,
     document: bytes,
-    others: Sequence[RpcClient] = (),
+    other_nodes: Sequence[RpcClient] = (),
     *,
     by_count: bool = False,
 ) -> list[Outcome]:
     """Record the events of an EPCIS document, and return the outcome of each.
 
     Args:
-        others: Further nodes to fetch lists from if the session's node lacks them.
+        other_nodes: Further nodes to fetch lists from if the session's node lacks them.
         by_count: Track newly commissioned packs by quantity until they are sold.
 
     Raises:
         NotValid: `supply.bad_document` if the document is invalid. Nothing is recorded.
         Refused: `rpc.*` if a response was lost. Capture the same document again to resume.
     """
-    return await Recorder(session, book, others).capture(document, by_count=by_count)
+    return await Recorder(session, inventory_db, other_nodes).capture(document, by_count=by_count)
 
 
 class Recorder:
     """Batches concurrent captures: events that arrive during one transaction are submitted in the next."""
 
-    def __init__(self, session: Session, book: InventoryDatabase, others: Sequence[RpcClient] = ()) -> None:
+    def __init__(
+        self, session: Session, inventory_db: InventoryDatabase, other_nodes: Sequence[RpcClient] = ()
+    ) -> None:
         self.session = session
-        self.book = book
-        self._others = others
-        self._waiting: deque[tuple[ReportedEvent, asyncio.Future[Outcome]]] = deque()
-        self._working: asyncio.Task[None] | None = None
+        self.inventory_db = inventory_db
+        self._other_nodes = other_nodes
+        self._queue: deque[tuple[ReportedEvent, asyncio.Future[Outcome]]] = deque()
+        self._worker: asyncio.Task[None] | None = None
 
     async def capture(self, document: bytes, *, by_count: bool = False) -> list[Outcome]:
         """Record the events of an EPCIS document. Raises the same errors as the module's `capture`."""
-        (parsed,) = await self._with_suppliers([await asyncio.to_thread(parse, document, by_count)])
-        return await self._record_document(parsed)
+        (parsed_document,) = await self._combine_supplier_events(
+            [await asyncio.to_thread(parse, document, by_count)]
+        )
+        return await self._record_document(parsed_document)
 
     async def capture_parsed(
         self, document: ParsedDocument, *, all_or_none: bool
@@ -176,10 +181,12 @@ class Recorder:
         With `all_or_none`, nothing is recorded unless a dry run accepts every event. The ledger cannot undo a
         transaction, so if its state changes after the dry run, one event can still fail while others are recorded.
         """
-        (document,) = await self._with_suppliers([document])
+        (document,) = await self._combine_supplier_events([document])
         if all_or_none and len(document.events) > 1:
-            outcomes = await _DryRun(self.session, self.book, self._others).run(document.reported)
-            if any(one.refusal and one.refusal.code != REPEATED_EVENT.code for one in outcomes):
+            outcomes = await _DryRun(self.session, self.inventory_db, self._other_nodes).run(
+                document.reported
+            )
+            if any(outcome.refusal and outcome.refusal.code != REPEATED_EVENT.code for outcome in outcomes):
                 _note_remedies(outcomes)
                 return outcomes, True
         return await self._record_document(document), False
@@ -191,285 +198,355 @@ class Recorder:
 
         If a file is invalid, those before it are recorded. Raises the errors of `capture`, with the file's name.
         """
-        waiting = deque(paths)
-        while waiting:
+        remaining_paths = deque(paths)
+        while remaining_paths:
             group: list[tuple[Path, ParsedDocument]] = []
             refusal: Refused | None = None
-            size = 0
+            goods_count = 0
             try:
-                while waiting and size < GOODS_TOGETHER_MAX:
-                    path = waiting.popleft()
+                while remaining_paths and goods_count < BATCH_GOODS_MAX:
+                    path = remaining_paths.popleft()
                     raw = await asyncio.to_thread(read_given, path, documents.DOCUMENT_BYTES_MAX)
-                    with documents.naming(path):
+                    with documents.errors_with_path(path):
                         group.append((path, await asyncio.to_thread(parse, raw, by_count)))
-                    size += group[-1][1].size
-            except Refused as invalid:
-                refusal = invalid
-            combined = await self._with_suppliers([one for _, one in group])
-            for (path, _), document in zip(group, combined, strict=True):
+                    goods_count += group[-1][1].size
+            except Refused as error:
+                refusal = error
+            combined_documents = await self._combine_supplier_events([document for _, document in group])
+            for (path, _), document in zip(group, combined_documents, strict=True):
                 yield path, await self._record_document(document)
             if refusal is not None:
                 raise refusal
 
     async def _record_document(self, document: ParsedDocument) -> list[Outcome]:
         outcomes = await self.record(document.reported)
-        if any(one.refusal is None for one in outcomes):
-            await self.book.set_names(document.names, replace=False)
+        if any(outcome.refusal is None for outcome in outcomes):
+            await self.inventory_db.set_names(document.names, replace=False)
         today = dates.day_of(self.session.clock_ms)
-        for one in outcomes:
-            if one.refusal is None and not one.is_known and not isinstance(one.event, ErrorDeclaration):
-                _note_gaps(one.event, today)
+        for outcome in outcomes:
+            if (
+                outcome.refusal is None
+                and not outcome.is_known
+                and not isinstance(outcome.event, ErrorDeclaration)
+            ):
+                _note_gaps(outcome.event, today)
         _note_remedies(outcomes)
         return outcomes
 
-    async def _with_suppliers(self, files: list[ParsedDocument]) -> list[ParsedDocument]:
-        """Recognise the shipments that suppliers outside the network address to this institution."""
+    async def _combine_supplier_events(self, files: list[ParsedDocument]) -> list[ParsedDocument]:
+        """Return the documents with the shipments from suppliers outside the network converted to `SupplierShipment`."""
         members: dict[str, bytes | None] = {}
-        me, events = self.session.identity, [one for file in files for one in file.events]
+        own_id, events = self.session.identity, [event for file in files for event in file.events]
 
         async def look_up(glns: Iterable[str]) -> None:
             for gln in set(glns) - members.keys() - {""}:
-                members[gln] = await _member_at(self.session, self.book, gln)
+                members[gln] = await _member_at(self.session, self.inventory_db, gln)
 
-        shipments = [one for one in events if isinstance(one, Shipping)]
-        await look_up(one.place for one in shipments)
-        shipments = [one for one in shipments if members.get(one.place) is None]
-        await look_up(gln for one in shipments for gln in (one.sender, one.receiver))
-        if not any(supplier_files.is_inbound(one, members, me) for one in shipments):
+        shipments = [event for event in events if isinstance(event, Shipping)]
+        await look_up(shipment.place for shipment in shipments)
+        shipments = [shipment for shipment in shipments if members.get(shipment.place) is None]
+        await look_up(gln for shipment in shipments for gln in (shipment.sender, shipment.receiver))
+        if not any(supplier_files.is_inbound(shipment, members, own_id) for shipment in shipments):
             return files
-        await look_up((one.event if isinstance(one, ErrorDeclaration) else one).place for one in events)
-        combined = await asyncio.to_thread(
-            supplier_files.combined_files, [file.events for file in files], members, me
+        await look_up(
+            (event.event if isinstance(event, ErrorDeclaration) else event).place for event in events
         )
-        return [file._replace(events=own) for file, own in zip(files, combined, strict=True)]
+        events_per_file = await asyncio.to_thread(
+            supplier_files.combined_files, [file.events for file in files], members, own_id
+        )
+        return [
+            file._replace(events=file_events)
+            for file, file_events in zip(files, events_per_file, strict=True)
+        ]
 
-    async def record(self, told: Sequence[ReportedEvent]) -> list[Outcome]:
+    async def record(self, reported_events: Sequence[ReportedEvent]) -> list[Outcome]:
         """Record events in order. Raises the same errors as `capture`."""
         loop = asyncio.get_running_loop()
-        answers: list[asyncio.Future[Outcome]] = [loop.create_future() for _ in told]
-        self._waiting.extend(zip(told, answers, strict=True))
-        if self._working is None or self._working.done():
-            self._working = asyncio.create_task(self._work())
-        return await asyncio.gather(*answers)
+        futures: list[asyncio.Future[Outcome]] = [loop.create_future() for _ in reported_events]
+        self._queue.extend(zip(reported_events, futures, strict=True))
+        if self._worker is None or self._worker.done():
+            self._worker = asyncio.create_task(self._process_queue())
+        return await asyncio.gather(*futures)
 
-    async def _work(self) -> None:
-        together = TOGETHER_MAX
-        while self._waiting:
-            part = list(islice(self._waiting, together))
+    async def _process_queue(self) -> None:
+        batch_size = BATCH_EVENTS_MAX
+        while self._queue:
+            batch = list(islice(self._queue, batch_size))
             try:
-                done, together = await self._some([one for one, _ in part], together)
+                outcomes, batch_size = await self._record_batch(
+                    [reported for reported, _ in batch], batch_size
+                )
             except Exception as error:  # noqa: BLE001 - waiting callers get the error and may retry
-                for _, answer in self._waiting:
-                    if not answer.done():
-                        answer.set_exception(error)
-                self._waiting.clear()
+                for _, future in self._queue:
+                    if not future.done():
+                        future.set_exception(error)
+                self._queue.clear()
                 return
-            for outcome in done:
-                _, answer = self._waiting.popleft()
-                if not answer.done():  # the caller may have cancelled
-                    answer.set_result(outcome)
+            for outcome in outcomes:
+                _, future = self._queue.popleft()
+                if not future.done():  # the caller may have cancelled
+                    future.set_result(outcome)
 
-    async def _some(self, told: Sequence[ReportedEvent], together: int) -> tuple[list[Outcome], int]:
-        """Record a batch from the start of `told`. Return its outcomes and the size of the next batch to try."""
+    async def _record_batch(
+        self, reported_events: Sequence[ReportedEvent], batch_size: int
+    ) -> tuple[list[Outcome], int]:
+        """Record a batch from the start of `reported_events`. Return its outcomes and the size of the next batch to try."""
         refusal: Refused
         try:
-            await finish(self.session, self.book, self._others)
-            done = await _EventBatch(self.session, self.book, self._others).record(told)
-            await finish(self.session, self.book, self._others)
-            return done, TOGETHER_MAX
-        except RefusedByLedger as by_ledger:  # the state changed after the dry run
-            refusal, together = by_ledger, 1
-        except Refused as too_much:
-            if too_much.code not in TOO_MUCH:
+            await finish(self.session, self.inventory_db, self._other_nodes)
+            outcomes = await _EventBatch(self.session, self.inventory_db, self._other_nodes).record(
+                reported_events
+            )
+            await finish(self.session, self.inventory_db, self._other_nodes)
+            return outcomes, BATCH_EVENTS_MAX
+        except RefusedByLedger as ledger_error:  # the state changed after the dry run
+            refusal, batch_size = ledger_error, 1
+        except Refused as size_error:
+            if size_error.code not in TOO_LARGE_CODES:
                 raise
-            refusal, together = too_much, max(1, len(told) // 2)
-        return ([Outcome(told[0].event, refusal)] if len(told) == 1 else []), together
+            refusal, batch_size = size_error, max(1, len(reported_events) // 2)
+        return ([Outcome(reported_events[0].event, refusal)] if len(reported_events) == 1 else []), batch_size
 
 
-async def finish(session: Session, book: InventoryDatabase, others: Sequence[RpcClient] = ()) -> None:
+async def finish(
+    session: Session, inventory_db: InventoryDatabase, other_nodes: Sequence[RpcClient] = ()
+) -> None:
     """Resume the pending transaction, if any, and deliver the lists that the nodes still lack.
 
     Raises Refused `supply.anothers_book`.
     """
-    await book.require_owner(session.identity)
-    outbox, waiting = Outbox[PendingTransaction](session, DatabaseOutbox(book)), await book.waiting()
-    if waiting is not None and await outbox.resume(waiting) is not None:
+    await inventory_db.require_owner(session.identity)
+    outbox, pending_transaction = (
+        Outbox[PendingTransaction](session, DatabaseOutbox(inventory_db)),
+        await inventory_db.pending_transaction(),
+    )
+    if pending_transaction is not None and await outbox.resume(pending_transaction) is not None:
         await outbox.complete()  # The private data has its own table, from which it is delivered below.
-    left = await book.letters()
-    await asyncio.gather(*(_leave(session, book, one, others) for one in left))
+    undelivered = await inventory_db.letters()
+    await asyncio.gather(
+        *(
+            _deliver_private_data(session, inventory_db, private_item, other_nodes)
+            for private_item in undelivered
+        )
+    )
 
 
-async def _leave(
-    session: Session, book: InventoryDatabase, letter: PendingPrivateData, others: Sequence[RpcClient]
+async def _deliver_private_data(
+    session: Session,
+    inventory_db: InventoryDatabase,
+    pending_data: PendingPrivateData,
+    other_nodes: Sequence[RpcClient],
 ) -> None:
-    await deliver(session, others, KINDS[letter.kind], letter.place, letter.text)
-    await book.left(letter)
+    await deliver(
+        session, other_nodes, PRIVATE_DATA_KINDS[pending_data.kind], pending_data.place, pending_data.text
+    )
+    await inventory_db.mark_delivered(pending_data)
 
 
-async def _member_at(session: Session, book: InventoryDatabase, gln: str) -> bytes | None:
-    """Return the institution that a GLN is mapped to or whose company prefix it has, or None."""
-    who = await book.partner(gln)
-    firm = None if who else await serial_lookup.firm_of(session, gln)
-    return who or (firm.who if firm else None)
+async def _member_at(session: Session, inventory_db: InventoryDatabase, gln: str) -> bytes | None:
+    """Return the institution that the GLN is mapped to, or else the owner of its company prefix, or None."""
+    partner_id = await inventory_db.partner(gln)
+    manufacturer = None if partner_id else await serial_lookup.manufacturer_of(session, gln)
+    return partner_id or (manufacturer.who if manufacturer else None)
 
 
 class _EventBatch:
     """Builds and submits one transaction for several events."""
 
-    def __init__(self, session: Session, book: InventoryDatabase, others: Sequence[RpcClient]) -> None:
+    def __init__(
+        self, session: Session, inventory_db: InventoryDatabase, other_nodes: Sequence[RpcClient]
+    ) -> None:
         self._session = session
-        self._book = book
+        self._inventory_db = inventory_db
         self._facts = Facts(session.identity, 0)
-        self._others = others
-        self._acts: list[Act] = []
+        self._other_nodes = other_nodes
+        self._operations: list[Act] = []
         self._state = CertifiedState(session.rpc)
-        self._has_forgotten = False
+        self._has_removed_cancelled = False
         self._version = 0
 
-    async def record(self, told: Sequence[ReportedEvent]) -> list[Outcome]:
+    async def record(self, reported_events: Sequence[ReportedEvent]) -> list[Outcome]:
         """Record as many leading events as can share a transaction, and return their outcomes."""
         outcomes: list[Outcome] = []
-        async with self._book.changing():
-            if await self._book.waiting() is not None:  # another process submitted first
+        async with self._inventory_db.changing():
+            if await self._inventory_db.pending_transaction() is not None:  # another process submitted first
                 return outcomes
             self._facts.time_ms = await self._session.tip_ms()
-            for one in told:
-                is_alone = isinstance(one.event, ALONE)
-                if is_alone and self._acts:
+            for reported in reported_events:
+                is_unbatched = isinstance(reported.event, UNBATCHED_EVENTS)
+                if is_unbatched and self._operations:
                     break
-                outcomes.append(await self._try(one))
-                if is_alone and self._acts:
+                outcomes.append(await self._try_event(reported))
+                if is_unbatched and self._operations:
                     break
-            if self._acts:
+            if self._operations:
                 await self._submit()
         return outcomes
 
-    async def _try(self, one: ReportedEvent) -> Outcome:
+    async def _try_event(self, reported: ReportedEvent) -> Outcome:
         try:
-            decided = await self._decide(one)
-            await self._rehearse(decided)
+            effects = await self._decide(reported)
+            await self._dry_run(effects)
         except Refused as refusal:
-            if not isinstance(refusal, RefusedByLedger) and not _is_verdict(refusal):
+            if not isinstance(refusal, RefusedByLedger) and not _is_rejection(refusal):
                 raise
-            await self._book.take_back()
-            is_stale = isinstance(one.event, Receiving) and refusal.code in NOT_COMING
-            if is_stale and not self._has_forgotten:  # the shipment may have been cancelled and sent again
-                self._has_forgotten = True
-                await cancelled_shipments.forget(self._session, self._book)
+            await self._inventory_db.undo_last_change()
+            is_stale = isinstance(reported.event, Receiving) and refusal.code in NOT_INCOMING_CODES
+            if (
+                is_stale and not self._has_removed_cancelled
+            ):  # the shipment may have been cancelled and sent again
+                self._has_removed_cancelled = True
+                await cancelled_shipments.remove_cancelled(self._session, self._inventory_db)
                 self._facts.has_looked = False
-                return await self._try(one)
-            return Outcome(one.event, refusal)
-        self._acts += decided.acts
-        return Outcome(one.event, is_known=decided.is_known)
+                return await self._try_event(reported)
+            return Outcome(reported.event, refusal)
+        self._operations += effects.operations
+        return Outcome(reported.event, is_known=effects.is_known)
 
-    async def _decide(self, one: ReportedEvent) -> EventEffects:
+    async def _decide(self, reported: ReportedEvent) -> EventEffects:
         facts = self._facts
         while True:  # each round looks up one more missing fact
             try:
-                return await self._book.trying(lambda store: decide(store, one, facts))
-            except stock.LookupNeeded as unlisted:
-                pack = unlisted.pack
-                facts.listed[pack] = await serial_lookup.find(self._session, pack, self._others)
-            except MissingInformation as unknown:
-                await self._find_out(unknown)
+                return await self._inventory_db.try_change(lambda store: decide(store, reported, facts))
+            except stock.LookupNeeded as lookup:
+                pack = lookup.pack
+                facts.listed[pack] = await serial_lookup.find(self._session, pack, self._other_nodes)
+            except MissingInformation as missing:
+                await self._look_up(missing)
 
-    async def _find_out(self, unknown: MissingInformation) -> None:
-        facts, name = self._facts, unknown.name
-        match unknown.kind:
+    async def _look_up(self, missing: MissingInformation) -> None:
+        facts, name = self._facts, missing.name
+        match missing.kind:
             case "arrivals":
-                await arrivals.look(self._session, self._book, self._others)
+                await arrivals.fetch_new(self._session, self._inventory_db, self._other_nodes)
                 facts.has_looked = True
             case "firms":
-                facts.firms[name] = await serial_lookup.firm_of(self._session, name)
+                facts.firms[name] = await serial_lookup.manufacturer_of(self._session, name)
             case "places":
-                facts.places[name] = await _member_at(self._session, self._book, name)
+                facts.places[name] = await _member_at(self._session, self._inventory_db, name)
 
-    async def _rehearse(self, decided: EventEffects) -> None:
+    async def _dry_run(self, effects: EventEffects) -> None:
         """Dry-run an event's operations. Raises RefusedByLedger if the ledger would reject them."""
-        for acts, counts in ((decided.asked, False), (decided.acts, True)):
-            tried = [one for act in acts for one in self._alone(act)]
-            if tried:
+        for pending_operations, keeps_changes in ((effects.checks, False), (effects.operations, True)):
+            ledger_operations = [
+                operation for pending in pending_operations for operation in self._dry_run_operations(pending)
+            ]
+            if ledger_operations:
                 changes = await rehearse(
-                    self._session, await self._rules(acts), tried, self._state, self._facts.time_ms
+                    self._session,
+                    await self._rules(pending_operations),
+                    ledger_operations,
+                    self._state,
+                    self._facts.time_ms,
                 )
-                if counts:
+                if keeps_changes:
                     self._state = self._state.after(changes)
 
-    async def _rules(self, acts: Sequence[Act]) -> registry.Registry:
-        """Return the network's rules. The versions differ only in commissioning, so other operations need no query."""
-        if not self._version and any(isinstance(one, contract.Make) for one in acts):
-            self._version = await contract_version(self._session, "supply", self._facts.time_ms)
-        return _RULES.get(self._version, _RULES[contract.CONTRACT.version])
+    async def _rules(self, pending_operations: Sequence[Act]) -> registry.Registry:
+        """Return the contract registry that the network uses.
 
-    def _alone(self, act: Act) -> list[Operation]:
+        The contract versions differ only in commissioning, so the version is queried only for those operations.
+        """
+        if not self._version and any(isinstance(pending, contract.Make) for pending in pending_operations):
+            self._version = await contract_version(self._session, "supply", self._facts.time_ms)
+        return _REGISTRY_BY_VERSION.get(self._version, _REGISTRY_BY_VERSION[contract.CONTRACT.version])
+
+    def _dry_run_operations(self, pending: Act) -> list[Operation]:
         """Return the operations for a dry run of one move. Each send gets a temporary id, as they are merged later."""
         shipments = self._facts.shipments
-        if isinstance(act, Move) and act.kind == "send":
-            name = new_id()
-            return operations(act._replace(of=(name,)), {name: shipments[act.of[0]]})  # type: ignore[index]
-        return operations(act, shipments)
+        if isinstance(pending, Move) and pending.kind == "send":
+            temporary_id = new_id()
+            return operations(pending._replace(of=(temporary_id,)), {temporary_id: shipments[pending.of[0]]})  # type: ignore[index]
+        return operations(pending, shipments)
 
     async def _submit(self) -> None:
-        left = [one for shipment in self._sent() for one in [await self._list(shipment)]]
-        pages_named, pages_left = await described(self._session, self._book, self._facts)
-        acts = [*pages_named, *joined(self._acts)]
-        all_of_it = [one for act in acts for one in operations(act, self._facts.shipments)]
-        if len(slices(all_of_it)) > 1:
-            raise Refused("codec.oversized", f"{len(all_of_it)} operations")
-        outbox = Outbox[PendingTransaction](self._session, DatabaseOutbox(self._book, [*left, *pages_left]))
+        pending_lists = [
+            pending_list
+            for shipment in self._outgoing_shipment_ids()
+            for pending_list in [await self._encrypt_packing_list(shipment)]
+        ]
+        page_operations, pending_pages = await prepare_pages(self._session, self._inventory_db, self._facts)
+        pending_operations = [*page_operations, *merge_operations(self._operations)]
+        ledger_operations = [
+            operation
+            for pending in pending_operations
+            for operation in operations(pending, self._facts.shipments)
+        ]
+        if len(slices(ledger_operations)) > 1:
+            raise Refused("codec.oversized", f"{len(ledger_operations)} operations")
+        outbox = Outbox[PendingTransaction](
+            self._session, DatabaseOutbox(self._inventory_db, [*pending_lists, *pending_pages])
+        )
         await outbox.submit(
-            all_of_it, lambda raw: PendingTransaction(open_transaction(raw, self._session.chain_id).id, raw)
+            ledger_operations,
+            lambda raw: PendingTransaction(open_transaction(raw, self._session.chain_id).id, raw),
         )
         await outbox.complete()
 
-    def _sent(self) -> list[bytes]:
-        sent = [act.of[0] for act in self._acts if isinstance(act, Move) and act.kind == "send"]
-        return [one for one in dict.fromkeys(sent) if isinstance(one, bytes)]
+    def _outgoing_shipment_ids(self) -> list[bytes]:
+        shipment_ids = [
+            pending.of[0]
+            for pending in self._operations
+            if isinstance(pending, Move) and pending.kind == "send"
+        ]
+        return [shipment_id for shipment_id in dict.fromkeys(shipment_ids) if isinstance(shipment_id, bytes)]
 
-    async def _list(self, shipment: bytes) -> PendingPrivateData:
+    async def _encrypt_packing_list(self, shipment: bytes) -> PendingPrivateData:
         """Build and encrypt a shipment's packing list, and store its digest for the ledger."""
-        sent = self._facts.shipments[shipment]
-        listed = await self._book.ask(lambda store: arrivals.listed(store, shipment, sent))
-        receiver = await self._session.identity_of(sent.to)
-        text = packing_lists.seal(listed, receiver.encryption_key)
-        if len(text) > private_data.LETTER_BYTES_MAX or len(listed.cases) > packing_lists.CASES_MAX:
+        outgoing = self._facts.shipments[shipment]
+        packing_list = await self._inventory_db.ask(
+            lambda store: arrivals.build_packing_list(store, shipment, outgoing)
+        )
+        receiver = await self._session.identity_of(outgoing.to)
+        ciphertext = packing_lists.seal(packing_list, receiver.encryption_key)
+        if (
+            len(ciphertext) > private_data.LETTER_BYTES_MAX
+            or len(packing_list.cases) > packing_lists.CASES_MAX
+        ):
             raise Refused(
-                "codec.oversized", f"the packing list: {len(text)} bytes, {len(listed.cases)} cases"
+                "codec.oversized",
+                f"the packing list: {len(ciphertext)} bytes, {len(packing_list.cases)} cases",
             )
-        sent.text = letter_digest(text)
-        return PendingPrivateData(shipment, "shipment", text)
+        outgoing.text = letter_digest(ciphertext)
+        return PendingPrivateData(shipment, "shipment", ciphertext)
 
 
 class _DryRun(_EventBatch):
     """Tries all events of a document in order, and then discards their changes."""
 
-    async def run(self, told: Sequence[ReportedEvent]) -> list[Outcome]:
+    async def run(self, reported_events: Sequence[ReportedEvent]) -> list[Outcome]:
         """Return the outcome that each event would have."""
         outcomes = []
-        await finish(self._session, self._book, self._others)
-        async with self._book.changing(discard=True):
+        await finish(self._session, self._inventory_db, self._other_nodes)
+        async with self._inventory_db.changing(discard=True):
             self._facts.time_ms = await self._session.tip_ms()
-            for one in told:
-                self._acts.clear()
+            for reported in reported_events:
+                self._operations.clear()
                 self._facts.shipments.clear()
-                outcomes.append(await self._try(one))
-                for shipment in self._sent():  # A later event can cancel the shipment.
-                    sent = self._facts.shipments[shipment]
-                    await self._book.ask(partial(arrivals.listed, shipment=shipment, sent=sent))
+                outcomes.append(await self._try_event(reported))
+                for shipment in self._outgoing_shipment_ids():  # A later event can cancel the shipment.
+                    outgoing = self._facts.shipments[shipment]
+                    await self._inventory_db.ask(
+                        partial(arrivals.build_packing_list, shipment=shipment, outgoing=outgoing)
+                    )
         return outcomes
 
-    def _alone(self, act: Act) -> list[Operation]:
-        return operations(act, self._facts.shipments)
+    def _dry_run_operations(self, pending: Act) -> list[Operation]:
+        return operations(pending, self._facts.shipments)
 
 
 def _note_remedies(outcomes: Iterable[Outcome]) -> None:
-    """Tell the user how to avoid the rejections that have a common cause."""
-    for one in outcomes:
-        if isinstance(one.event, Shipping) and one.refusal and one.refusal.detail == one.event.receiver:
+    """Add a note that tells the user how to fix each rejection that has a well-known cause."""
+    for outcome in outcomes:
+        if (
+            isinstance(outcome.event, Shipping)
+            and outcome.refusal
+            and outcome.refusal.detail == outcome.event.receiver
+        ):
             strict.note(
-                f"If the GLN {one.event.receiver} is yours or a member's, map it with `consilium supply introduce`."
+                f"If the GLN {outcome.event.receiver} is yours or a member's, map it with `consilium supply introduce`."
             )
-        elif one.refusal and one.refusal.code == contract.NOT_ACCREDITED.code:
+        elif outcome.refusal and outcome.refusal.code == contract.NOT_ACCREDITED.code:
             strict.note(
                 "If a supplier outside the network commissioned these goods, capture this file in one command "
                 "with the file that ships them to you."
@@ -483,27 +560,27 @@ def _note_gaps(event: Event, today: date) -> None:
         if isinstance(event, Transformation)
         else (event.items, event.amounts)
     )
-    for one in (*event.amounts, *amounts):
-        if not isinstance(one.of, gs1_keys.Lot | gs1_keys.Product):
-            strict.note(f"The quantity of {one.of} is not tracked, because it has no GTIN.")
+    for amount in (*event.amounts, *amounts):
+        if not isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product):
+            strict.note(f"The quantity of {amount.of} is not tracked, because it has no GTIN.")
     labels = []
     if isinstance(event, SupplierShipment):
-        labels = [one.label for one in event.packed if one.label is not None]
+        labels = [packed.label for packed in event.packed if packed.label is not None]
     elif isinstance(event, Commissioning | Transformation):
-        labels = event.labels_of([*items, *(one.of for one in amounts if one.count)])
-        for one in amounts:
-            if not one.count:
-                strict.note(f"None of {one.of} was commissioned, because the event states no quantity.")
-    for gtin, lot, last_day in dict.fromkeys(
-        (getattr(one.of, "gtin", ""), one.lot, one.last_day) for one in labels
+        labels = event.labels_of([*items, *(amount.of for amount in amounts if amount.count)])
+        for amount in amounts:
+            if not amount.count:
+                strict.note(f"None of {amount.of} was commissioned, because the event states no quantity.")
+    for gtin, lot, expiry_date in dict.fromkeys(
+        (getattr(label.of, "gtin", ""), label.lot, label.last_day) for label in labels
     ):
-        goods = f"lot {lot} of {gtin}" if lot else f"goods of {gtin} without a lot number"
-        if gtin and last_day is None:
-            strict.note(f"An event states no expiry date for {goods}.")
-        elif gtin and last_day is not None and last_day < today:
-            strict.note(f"The expiry date {last_day} of {goods} has passed, so they cannot be sold.")
+        description = f"lot {lot} of {gtin}" if lot else f"goods of {gtin} without a lot number"
+        if gtin and expiry_date is None:
+            strict.note(f"An event states no expiry date for {description}.")
+        elif gtin and expiry_date is not None and expiry_date < today:
+            strict.note(f"The expiry date {expiry_date} of {description} has passed, so they cannot be sold.")
 
 
-def _is_verdict(refusal: Refused) -> bool:
+def _is_rejection(refusal: Refused) -> bool:
     """Return whether an error is a rejection of the event and not a technical failure."""
     return refusal.code.startswith("supply.")

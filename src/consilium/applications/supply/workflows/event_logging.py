@@ -1,6 +1,6 @@
 """Append events to the event log, from which EPCIS exports and queries are answered.
 
-These functions run within `InventoryDatabase.trying`, so an event that the ledger rejects also leaves the log.
+These functions run within `InventoryDatabase.trying`, so an event that the ledger rejects is rolled back from the log.
 """
 
 from __future__ import annotations
@@ -36,10 +36,10 @@ def append(
     """Append an event unless the log has it already. `record` is None if the event is another member's."""
     is_declaration = isinstance(reported, ErrorDeclaration)
     event = reported.event if isinstance(reported, ErrorDeclaration) else reported
-    name, digest = (event.id, event.hash) if record is None else (record.id, record.hash)
-    if store.event_log.get(name, digest, is_declaration) is not None:
+    event_id, digest = (event.id, event.hash) if record is None else (record.id, record.hash)
+    if store.event_log.get(event_id, digest, is_declaration) is not None:
         return
-    if record is None and name == digest and store.event_log.where(hash=digest):
+    if record is None and event_id == digest and store.event_log.where(hash=digest):
         return
     if body is None:
         body = _manual_body(store, event, institution)
@@ -47,22 +47,24 @@ def append(
             declaration = {"declarationTime": dates.format_instant(reported.declared_ms)}
             body = body._replace(json=encode(decode(body.json) | {"errorDeclaration": declaration}))
     labels = tuple(
-        (one.of.link, one.lot, one.last_day)
-        for one in body.labels
-        if isinstance(one.of, gs1_keys.Pack | gs1_keys.Lot) and (one.lot or one.last_day)
+        (label.of.link, label.lot, label.last_day)
+        for label in body.labels
+        if isinstance(label.of, gs1_keys.Pack | gs1_keys.Lot) and (label.lot or label.last_day)
     )
     is_own, sequence = record is not None, store.next_number()
     store.event_log.put(
-        LoggedEvent(name, digest, is_declaration, is_own, sequence, event.time_ms, time_ms, body.json, labels)
+        LoggedEvent(
+            event_id, digest, is_declaration, is_own, sequence, event.time_ms, time_ms, body.json, labels
+        )
     )
 
 
 def is_exported(store: Inventory, record: RecordedEvent, event: Event) -> bool:
-    """Return whether an event is the export of a recorded one. Redaction gives the export another hash."""
-    logged = store.event_log.get(record.id, record.hash, False)
-    if logged is None:
+    """Return whether an event is our own export of a recorded event. Redaction gives the export a different hash."""
+    logged_event = store.event_log.get(record.id, record.hash, False)
+    if logged_event is None:
         return False
-    ((_, fields),) = epcis_json.parse(epcis_writer.single_event(decode(logged.body)), Faults()).events
+    ((_, fields),) = epcis_json.parse(epcis_writer.single_event(decode(logged_event.body)), Faults()).events
     return event_hash(fields) == event.hash
 
 
@@ -71,7 +73,7 @@ def _manual_body(store: Inventory, event: Event, institution: bytes) -> EventBod
     if gs1_keys.is_internal(partner_gln):
         partner = queries.partner(store.transaction(), partner_gln)
         partner_gln = "" if partner is None else queries.public_gln_of(store.transaction(), partner)
-    gtins = {getattr(one.of, "gtin", "") for one in event.labels}
+    gtins = {getattr(label.of, "gtin", "") for label in event.labels}
     has_labels = isinstance(event, Commissioning) or (
         isinstance(event, Receiving) and any(lots_of(store, gtin, origin="outside") for gtin in gtins)
     )

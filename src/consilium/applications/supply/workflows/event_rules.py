@@ -3,7 +3,7 @@
 The database checks what the ledger cannot see: cases, serial numbers and who recorded an event. If an event refers
 to a pack that is not here, the ledger supplies the error, because it knows where the pack is.
 
-These functions run within `InventoryDatabase.trying`. If they need outside information, they raise
+These functions run within `InventoryDatabase.try_change`. If they need outside information, they raise
 MissingInformation, and the caller looks it up and tries the event again.
 """
 
@@ -63,7 +63,7 @@ from consilium.applications.supply.model.events import (
     Unpacking,
     VoidShipping,
 )
-from consilium.applications.supply.model.measures import described
+from consilium.applications.supply.model.measures import format_quantity
 from consilium.applications.supply.model.packing_lists import LISTED_MAX, LOTS_MAX
 from consilium.applications.supply.model.serial_lookup import ListedPack, Manufacturer
 from consilium.applications.supply.model.transfers import Act, Move, OutgoingShipment, PackSelection
@@ -73,10 +73,10 @@ from consilium.contracts.api import DAY_MS
 if TYPE_CHECKING:
     from consilium.applications.supply.database.unit_of_work import Inventory
 
-HERE: Final[tuple[State, ...]] = ("held",)
-HERE_OR_ASIDE: Final[tuple[State, ...]] = ("held", "aside")
+IN_STOCK: Final[tuple[State, ...]] = ("held",)
+IN_STOCK_OR_ASIDE: Final[tuple[State, ...]] = ("held", "aside")
 OPENED: Final[tuple[State, ...]] = ("opened",)
-ASIDE: Final = frozenset(("damaged", "disposed", "expired", "non_sellable_other"))
+SET_ASIDE_DISPOSITIONS: Final = frozenset(("damaged", "disposed", "expired", "non_sellable_other"))
 """The dispositions that block dispensing without making goods suspect, so that they can still be returned."""
 _Lifted = TypeVar("_Lifted", Hold, Recall)
 _T = TypeVar("_T")
@@ -112,12 +112,12 @@ class UnpackedContents(NamedTuple):
 class EventEffects(NamedTuple):
     """The ledger operations for an event.
 
-    `asked` is only dry-run, to find out who holds the packs. `is_known` marks a duplicate event, which has no
-    effect.
+    `checks` are dry-run but never submitted, to verify who holds the packs. `is_known` marks a duplicate event, which
+    has no effect.
     """
 
-    acts: Sequence[Act] = ()
-    asked: Sequence[Act] = ()
+    operations: Sequence[Act] = ()
+    checks: Sequence[Act] = ()
     is_known: bool = False
 
 
@@ -151,113 +151,136 @@ class Facts:
         return self.places[gln]
 
     def look(self) -> None:
-        """Raise Unknown unless incoming shipments have been checked already."""
+        """Raise MissingInformation unless incoming shipments have already been fetched."""
         if not self.has_looked:
             raise MissingInformation("arrivals", "")
 
     def ready(self, to: bytes, is_return: bool, goods: stock.Goods) -> bytes:
         """Add the goods to a prepared shipment that has room for them, or start a new one. Return its id."""
-        lots = {one.lot for one in goods.packs.values()} | {one.lot for one in goods.amounts}
-        count = len(goods.packs) + sum(one.packs for one in goods.amounts)
-        for shipment, sent in self.shipments.items():
-            has_room = sent.packs + len(goods.packs) <= LISTED_MAX and len(sent.lots | lots) <= LOTS_MAX
-            if has_room and sent.count + count <= PACKS_MAX and (sent.to, sent.is_return) == (to, is_return):
-                sent.packs += len(goods.packs)
-                sent.count += count
-                sent.lots |= lots
+        lot_ids = {pack.lot for pack in goods.packs.values()} | {amount.lot for amount in goods.amounts}
+        count = len(goods.packs) + sum(amount.packs for amount in goods.amounts)
+        for shipment, outgoing in self.shipments.items():
+            has_room = (
+                outgoing.packs + len(goods.packs) <= LISTED_MAX and len(outgoing.lots | lot_ids) <= LOTS_MAX
+            )
+            if (
+                has_room
+                and outgoing.count + count <= PACKS_MAX
+                and (outgoing.to, outgoing.is_return) == (to, is_return)
+            ):
+                outgoing.packs += len(goods.packs)
+                outgoing.count += count
+                outgoing.lots |= lot_ids
                 return shipment
         shipment = new_id()
-        self.shipments[shipment] = OutgoingShipment(to, is_return, len(goods.packs), lots, count=count)
+        self.shipments[shipment] = OutgoingShipment(to, is_return, len(goods.packs), lot_ids, count=count)
         return shipment
 
 
-def decide(store: Inventory, told: ReportedEvent, facts: Facts) -> EventEffects:
-    """Apply an event and return its ledger operations. Raises Refused `supply.*`, Unknown, `stock.LookupNeeded`."""
-    event = told.event
+def decide(store: Inventory, reported: ReportedEvent, facts: Facts) -> EventEffects:
+    """Apply an event to the inventory and return its ledger operations.
+
+    Raises Refused `supply.*`, MissingInformation or `stock.LookupNeeded`.
+    """
+    event = reported.event
     if isinstance(event, ErrorDeclaration):
-        decided = _written(store, _take_back(store, _with_cases(store, event.event), facts), facts)
-        _log(store, told, _recorded(store, event.event), facts)
-        return decided
-    if (known := _duplicate_of(store, event, told.document)) is not None:
-        _log(store, told, known, facts)  # An earlier release recorded events without their bodies.
+        effects = _record_transfers(store, _undo_event(store, _with_cases(store, event.event), facts), facts)
+        _log(store, reported, _find_record(store, event.event), facts)
+        return effects
+    if (earlier_record := _duplicate_of(store, event, reported.document)) is not None:
+        _log(
+            store, reported, earlier_record, facts
+        )  # An earlier release recorded events without their bodies.
         return EventEffects(is_known=True)
     if event.place and facts.at(event.place) not in (None, facts.me):
         _log(
-            store, told, None, facts
+            store, reported, None, facts
         )  # The institution at that location has recorded this event on the ledger.
         return EventEffects(is_known=True)
-    decided = _written(store, _decide(store, _with_cases(store, event), facts), facts)
+    effects = _record_transfers(store, _decide(store, _with_cases(store, event), facts), facts)
     kind = type(event).__name__
-    record = RecordedEvent(event.id, event.hash, told.document, event.number, kind, event.time_ms, False)
+    record = RecordedEvent(event.id, event.hash, reported.document, event.number, kind, event.time_ms, False)
     store.events.put(record)
-    _log(store, told, record, facts)
-    return decided
+    _log(store, reported, record, facts)
+    return effects
 
 
-def _log(store: Inventory, told: ReportedEvent, record: RecordedEvent | None, facts: Facts) -> None:
-    event_logging.append(store, told.event, told.body, record, facts.me, facts.time_ms)
+def _log(store: Inventory, reported: ReportedEvent, record: RecordedEvent | None, facts: Facts) -> None:
+    event_logging.append(store, reported.event, reported.body, record, facts.me, facts.time_ms)
 
 
 def _with_cases(store: Inventory, event: Event) -> Event:
     """Treat a serial number as a case if goods were packed into it, so that the event applies to its contents."""
     if isinstance(event, Commissioning | Recall | Observation):
         return event
-    names = [(str(one),) for one in event.items if isinstance(one, gs1_keys.Pack)]
-    cases = {one.name for one in store.cases.get_many(names)}
-    if not cases:
+    names = [(str(key),) for key in event.items if isinstance(key, gs1_keys.Pack)]
+    case_names = {case.name for case in store.cases.get_many(names)}
+    if not case_names:
         return event
-    items = tuple(gs1_keys.Other(str(one)) if str(one) in cases else one for one in event.items)
+    items = tuple(gs1_keys.Other(str(key)) if str(key) in case_names else key for key in event.items)
     return msgspec.structs.replace(event, items=items)
 
 
-def _written(store: Inventory, decided: EventEffects, facts: Facts) -> EventEffects:
+def _record_transfers(store: Inventory, effects: EventEffects, facts: Facts) -> EventEffects:
     """Adapt the operations to their lots' tracking modes, and record their transfers in the database."""
-    acts, asked = ([_as_told(store, act) for act in part] for part in (decided.acts, decided.asked))
-    for act in acts:
-        if isinstance(act, Move):
-            trades.write(store, act, facts.time_ms)
-    return decided._replace(acts=acts, asked=asked)
+    operations, checks = (
+        [_adapt_to_tracking_mode(store, operation) for operation in operation_list]
+        for operation_list in (effects.operations, effects.checks)
+    )
+    for operation in operations:
+        if isinstance(operation, Move):
+            trades.write(store, operation, facts.time_ms)
+    return effects._replace(operations=operations, checks=checks)
 
 
-def _as_told(store: Inventory, act: Act) -> Act:
+def _adapt_to_tracking_mode(store: Inventory, operation: Act) -> Act:
     """Replace pack numbers with quantities for `sales` lots, whose packs are identified only in a sale."""
-    if not isinstance(act, Move) or act.kind in ("sell", "reverse"):
-        return act
-    numbered, counted = dict(act.places.numbered), dict(act.places.counted)
-    for lot in act.places.numbered:
+    if not isinstance(operation, Move) or operation.kind in ("sell", "reverse"):
+        return operation
+    numbers_by_lot, counts_by_lot = (
+        dict(operation.selection.numbers_by_lot),
+        dict(operation.selection.counts_by_lot),
+    )
+    for lot in operation.selection.numbers_by_lot:
         if tally.is_counted_until_sold(store, lot):
-            counted[lot] = counted.get(lot, 0) + len(numbered.pop(lot))
-    return act._replace(places=PackSelection(numbered, counted))
+            counts_by_lot[lot] = counts_by_lot.get(lot, 0) + len(numbers_by_lot.pop(lot))
+    return operation._replace(selection=PackSelection(numbers_by_lot, counts_by_lot))
 
 
-def _recorded(store: Inventory, event: Event) -> RecordedEvent | None:
+def _find_record(store: Inventory, event: Event) -> RecordedEvent | None:
     """Return the record with an event's id, or None. Raises Refused `supply.id_conflict` if its content differs."""
-    for name in _hashes(event) if event.id == event.hash else [event.id]:
-        if (known := store.events.get(name)) is not None:
-            if known.hash not in _hashes(event) and not event_logging.is_exported(store, known, event):
+    for event_id in _hashes(event) if event.id == event.hash else [event.id]:
+        if (record := store.events.get(event_id)) is not None:
+            if record.hash not in _hashes(event) and not event_logging.is_exported(store, record, event):
                 raise ID_CONFLICT(event.id)
-            return known
+            return record
     return None
 
 
 def _hashes(event: Event) -> list[str]:
-    return [one for one in (event.hash, event.legacy_hash) if one]
+    return [digest for digest in (event.hash, event.legacy_hash) if digest]
 
 
 def _duplicate_of(store: Inventory, event: Event, document: bytes) -> RecordedEvent | None:
     """Return an event's earlier record, or None. Raises Refused `supply.id_conflict`, `supply.repeated_event`."""
-    known = _recorded(store, event)
-    if known is None and event.id == event.hash:
-        known = next((one for digest in _hashes(event) for one in store.events.where(hash=digest)), None)
-    if known is not None and known.document == document and known.number != event.number:
-        raise REPEATED_EVENT(f"it repeats event {known.number}")
-    return known
+    earlier_record = _find_record(store, event)
+    if earlier_record is None and event.id == event.hash:
+        earlier_record = next(
+            (record for digest in _hashes(event) for record in store.events.where(hash=digest)), None
+        )
+    if (
+        earlier_record is not None
+        and earlier_record.document == document
+        and earlier_record.number != event.number
+    ):
+        raise REPEATED_EVENT(f"it repeats event {earlier_record.number}")
+    return earlier_record
 
 
 def _decide(store: Inventory, event: Event, facts: Facts) -> EventEffects:
     match event:
         case Commissioning():
-            return EventEffects(_make(store, event, event.items, event.amounts, facts, ()))
+            return EventEffects(_commission(store, event, event.items, event.amounts, facts, ()))
         case Packing():
             return _pack(store, event, facts)
         case Unpacking():
@@ -265,7 +288,7 @@ def _decide(store: Inventory, event: Event, facts: Facts) -> EventEffects:
         case Shipping():
             return _ship(store, event, facts)
         case VoidShipping():
-            return _call_off(store, event, facts)
+            return _cancel_shipment(store, event, facts)
         case Receiving():
             return _receive(store, event, facts)
         case Dispensing():
@@ -275,12 +298,12 @@ def _decide(store: Inventory, event: Event, facts: Facts) -> EventEffects:
         case Destroying():
             return _remove(store, event, "destroyed", facts)
         case Transformation():
-            used = stock.pick(store, event.items, event.amounts, HERE, facts.listed)
-            stock.put(store, used, "used")
-            places = places_of(used)
-            lots = tuple(dict.fromkeys((*places.numbered, *places.counted)))
-            made = _make(store, event, event.made, event.made_amounts, facts, lots)
-            return EventEffects([*_moves("remove", places, "used"), *made])
+            inputs = stock.pick(store, event.items, event.amounts, IN_STOCK, facts.listed)
+            stock.put(store, inputs, "used")
+            selection = selection_of(inputs)
+            input_lots = tuple(dict.fromkeys((*selection.numbers_by_lot, *selection.counts_by_lot)))
+            make_operations = _commission(store, event, event.made, event.made_amounts, facts, input_lots)
+            return EventEffects([*_moves("remove", selection, "used"), *make_operations])
         case Recall():
             return EventEffects(_recall(store, event, facts))
         case Hold():
@@ -294,7 +317,7 @@ def _decide(store: Inventory, event: Event, facts: Facts) -> EventEffects:
         case SupplierShipment():
             _require_outside(supplier_shipments.packs_of(event), facts)
             supplier_shipments.require_contents(event)
-            supplier_shipments.announce(store, event, facts.time_ms)
+            supplier_shipments.mark_incoming(store, event, facts.time_ms)
             return EventEffects()
         case Observation():
             return EventEffects()
@@ -303,7 +326,7 @@ def _decide(store: Inventory, event: Event, facts: Facts) -> EventEffects:
 # --- commissioning ----------------------------------------------------------------------------------------------------
 
 
-def _make(
+def _commission(
     store: Inventory,
     event: Commissioning | Transformation,
     items: Iterable[gs1_keys.Key],
@@ -312,60 +335,62 @@ def _make(
     made_of: tuple[bytes, ...],
 ) -> list[Act]:
     """Create new packs, cases and quantities."""
-    packs: dict[Label, list[gs1_keys.Pack]] = defaultdict(list)
+    packs_by_label: dict[Label, list[gs1_keys.Pack]] = defaultdict(list)
     for label in event.labels_of(items):
-        item = label.of
-        if isinstance(item, gs1_keys.Pack):
-            packs[Label(gs1_keys.Product(item.gtin), label.lot, label.last_day)].append(item)
-        elif stock.case_state(store, str(item)) not in (None, "sent", "void"):
-            raise SERIAL_TAKEN(str(item))
+        key = label.of
+        if isinstance(key, gs1_keys.Pack):
+            packs_by_label[Label(gs1_keys.Product(key.gtin), label.lot, label.last_day)].append(key)
+        elif stock.case_state(store, str(key)) not in (None, "sent", "void"):
+            raise SERIAL_TAKEN(str(key))
         else:
-            stock.begin_case(store, str(item))
-    acts: list[Act] = []
-    for label, new in packs.items():
-        gtin = new[0].gtin
-        for known in stock.known_packs(store, new):
-            if known.state != "void":
-                raise SERIAL_TAKEN(f"{known.gtin} {known.serial}: {known.state}")
-        counted = lots_of(store, gtin, label.lot, told="sales", origin="made")
+            stock.begin_case(store, str(key))
+    operations: list[Act] = []
+    for label, new_packs in packs_by_label.items():
+        gtin = new_packs[0].gtin
+        for existing_pack in stock.known_packs(store, new_packs):
+            if existing_pack.state != "void":
+                raise SERIAL_TAKEN(f"{existing_pack.gtin} {existing_pack.serial}: {existing_pack.state}")
+        counted_lots = lots_of(store, gtin, label.lot, told="sales", origin="made")
         by_count = isinstance(event, Commissioning) and event.by_count
-        is_loose = by_count or any(one.until_ms > facts.time_ms for one in counted)
-        prefix, amount = _own_prefix(gtin, facts), Amount(label.of, len(new))
+        is_loose = by_count or any(lot.until_ms > facts.time_ms for lot in counted_lots)
+        prefix, amount = _own_prefix(gtin, facts), Amount(label.of, len(new_packs))
         lot, _ = new_lots.lot_for(
             store, label, amount, "sales" if is_loose else "packs", "made", facts.time_ms
         )
-        acts.append(new_lots.grow(store, lot, len(new), prefix, made_of))
+        operations.append(new_lots.grow(store, lot, len(new_packs), prefix, made_of))
         state: State = "loose" if is_loose else "held"
         store.packs.put_many(
-            Pack(gtin, pack.serial, lot.id, place, state, tally.NOWHERE, tally.NO_SHIPMENT, 0)
-            for place, pack in enumerate(new, lot.made)
+            Pack(gtin, pack.serial, lot.id, pack_number, state, tally.NOWHERE, tally.NO_SHIPMENT, 0)
+            for pack_number, pack in enumerate(new_packs, lot.made)
         )
         if is_loose:
-            tally.add(store, PackQuantity(lot.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, len(new)))
-    for amount, label in zip(amounts, event.labels_of(one.of for one in amounts), strict=True):
+            tally.add(store, PackQuantity(lot.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, len(new_packs)))
+    for amount, label in zip(amounts, event.labels_of(amount.of for amount in amounts), strict=True):
         if isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product) and amount.count:
             prefix = _own_prefix(amount.of.gtin, facts)
             lot, steps = new_lots.lot_for(store, label, amount, "never", "made", facts.time_ms)
-            acts.append(new_lots.grow(store, lot, steps, prefix, made_of))
+            operations.append(new_lots.grow(store, lot, steps, prefix, made_of))
             tally.add(store, PackQuantity(lot.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, steps))
-    return acts
+    return operations
 
 
-def _loosened(store: Inventory, amounts: Iterable[Amount], facts: Facts) -> list[Act]:
+def _convert_lots(store: Inventory, amounts: Iterable[Amount], facts: Facts) -> list[Act]:
     """Return the operations that convert serialised lots to `sales` mode before their packs are moved by quantity."""
-    acts: list[Act] = []
+    operations: list[Act] = []
     for lot in lot_transfers.lots_to_convert(store, amounts):
-        told, changed = lot_transfers.convert_to_counted(store, lot, _own_prefix(lot.gtin, facts))
-        acts += told
-        facts.pages |= changed
-    return acts
+        lot_operations, changed_pages = lot_transfers.convert_to_counted(
+            store, lot, _own_prefix(lot.gtin, facts)
+        )
+        operations += lot_operations
+        facts.pages |= changed_pages
+    return operations
 
 
 def _own_prefix(gtin: str, facts: Facts) -> str:
-    firm = facts.firm(gtin)
-    if firm is None or firm.who != facts.me:
+    manufacturer = facts.firm(gtin)
+    if manufacturer is None or manufacturer.who != facts.me:
         raise contract.NOT_ACCREDITED(f"{gtin} belongs to another company")
-    return firm.prefix
+    return manufacturer.prefix
 
 
 # --- cases ----------------------------------------------------------------------------------------------------------
@@ -374,199 +399,224 @@ def _own_prefix(gtin: str, facts: Facts) -> str:
 def _pack(store: Inventory, event: Packing, facts: Facts) -> EventEffects:
     case = str(event.case)
     state = stock.case_state(store, case)
-    comes_back = not isinstance(event.case, gs1_keys.Case) and state in ("sent", "sold")
-    if state is None or state == "void" or comes_back:
+    is_reused = not isinstance(event.case, gs1_keys.Case) and state in ("sent", "sold")
+    if state is None or state == "void" or is_reused:
         stock.begin_case(store, case)
     elif state != "held":
         raise contract.NOT_THE_HOLDER(f"{case}: {state}")
-    for item in event.items:
-        if isinstance(item, gs1_keys.Pack):
+    for key in event.items:
+        if isinstance(key, gs1_keys.Pack):
             continue
-        if not isinstance(item, gs1_keys.Case) and stock.case_state(store, str(item)) is None:
-            stock.begin_case(store, str(item))
-        stock.require_no_cycle(store, str(item), case)
-        outer = stock.inside_of(store, str(item))
-        if outer and stock.case_state(store, str(item)) == "held":
-            raise ALREADY_PACKED(f"{item} is in {outer}")
-    loosened = _loosened(store, event.amounts, facts)
-    goods = stock.pick(store, event.items, event.amounts, HERE, facts.listed, alone=True)
-    for known in goods.packs.values():
-        if known.state == "held" and known.inside and known.inside not in goods.cases:
-            raise ALREADY_PACKED(f"{known.serial} is in {known.inside}")
+        if not isinstance(key, gs1_keys.Case) and stock.case_state(store, str(key)) is None:
+            stock.begin_case(store, str(key))
+        stock.require_no_cycle(store, str(key), case)
+        outer_case = stock.inside_of(store, str(key))
+        if outer_case and stock.case_state(store, str(key)) == "held":
+            raise ALREADY_PACKED(f"{key} is in {outer_case}")
+    conversions = _convert_lots(store, event.amounts, facts)
+    goods = stock.pick(store, event.items, event.amounts, IN_STOCK, facts.listed, alone=True)
+    for pack in goods.packs.values():
+        if pack.state == "held" and pack.inside and pack.inside not in goods.cases:
+            raise ALREADY_PACKED(f"{pack.serial} is in {pack.inside}")
     stock.put_into(store, goods, event.items, case)
-    own = pack_of(store, event.case) if isinstance(event.case, gs1_keys.Pack) else None
-    if own is not None and own.state == "held" and own.inside != case:
+    case_pack = pack_of(store, event.case) if isinstance(event.case, gs1_keys.Pack) else None
+    if case_pack is not None and case_pack.state == "held" and case_pack.inside != case:
         # A case with a serial number of its own is also a pack, which must move with it.
-        stock.update_case(store, case, inside=own.inside)
-        store.packs.put(own._replace(inside=case))
-    return EventEffects(loosened, asked=_whose(goods))
+        stock.update_case(store, case, inside=case_pack.inside)
+        store.packs.put(case_pack._replace(inside=case))
+    return EventEffects(conversions, checks=_holder_checks(goods))
 
 
 def _unpack(store: Inventory, event: Unpacking, facts: Facts) -> EventEffects:
     case = str(event.case)
-    whole = stock.contents(store, case)
-    if whole.cases[case] != "held":
-        stock.require_registered(store, whole)
-        return EventEffects(asked=_whose(whole))
-    amounts = [one for one in whole.amounts if one.inside == case]
+    contents = stock.contents(store, case)
+    if contents.cases[case] != "held":
+        stock.require_registered(store, contents)
+        return EventEffects(checks=_holder_checks(contents))
+    amounts = [quantity for quantity in contents.amounts if quantity.inside == case]
     if not event.items and not event.amounts:
-        packs = [gs1_keys.Pack(*name) for name, one in whole.packs.items() if one.inside == case]
-        packs = [one for one in packs if one != event.case]
-        cases = [name for name in whole.cases if stock.inside_of(store, name) == case]
-        emptied = UnpackedContents(packs, cases, [(one.lot, one.packs) for one in amounts])
-        _note(store, _EMPTIED + event.id, emptied)
+        packs = [gs1_keys.Pack(*pack_key) for pack_key, pack in contents.packs.items() if pack.inside == case]
+        packs = [pack for pack in packs if pack != event.case]
+        cases = [name for name in contents.cases if stock.inside_of(store, name) == case]
+        former_contents = UnpackedContents(
+            packs, cases, [(quantity.lot, quantity.packs) for quantity in amounts]
+        )
+        _save_note(store, _EMPTIED + event.id, former_contents)
     else:
-        packs = [one for one in event.items if isinstance(one, gs1_keys.Pack)]
-        cases = [str(one) for one in event.items if not isinstance(one, gs1_keys.Pack)]
-        counted = _counted_in(store, packs, amounts, facts)
-        packs = [one for one in packs if one not in counted]
+        packs = [key for key in event.items if isinstance(key, gs1_keys.Pack)]
+        cases = [str(key) for key in event.items if not isinstance(key, gs1_keys.Pack)]
+        counted_packs = _counted_packs(store, packs, amounts, facts)
+        packs = [pack for pack in packs if pack not in counted_packs]
         for pack in packs:
-            known = whole.packs.get((pack.gtin, pack.serial))
-            if known is None or known.inside != case:
+            stored_pack = contents.packs.get((pack.gtin, pack.serial))
+            if stored_pack is None or stored_pack.inside != case:
                 raise NOT_IN_CASE(f"{pack}: {case}")
         for name in cases:
             if stock.inside_of(store, name) != case:
                 raise NOT_IN_CASE(f"{name}: {case}")
-        amounts = [some for amount in event.amounts for some in _of_case(store, amount, amounts)]
-        amounts += counted.values()
+        amounts = [
+            quantity for amount in event.amounts for quantity in _select_from_case(store, amount, amounts)
+        ]
+        amounts += counted_packs.values()
     stock.set_case(store, packs, tally.NOWHERE)
     for name in cases:
         stock.update_case(store, name, inside=tally.NOWHERE)
-    for some in amounts:
-        tally.take(store, some)
-        tally.add(store, some._replace(inside=tally.NOWHERE))
+    for quantity in amounts:
+        tally.take(store, quantity)
+        tally.add(store, quantity._replace(inside=tally.NOWHERE))
     return EventEffects()
 
 
-def _counted_in(
+def _counted_packs(
     store: Inventory,
     packs: Sequence[gs1_keys.Pack],
-    there: Sequence[PackQuantity],
+    case_quantities: Sequence[PackQuantity],
     facts: Facts,
 ) -> dict[gs1_keys.Pack, PackQuantity]:
     """Return the packs that a case holds as part of a quantity. Raises NOT_IN_CASE if it holds too few."""
-    by_lot = {one.lot: one for one in there if tally.is_counted_until_sold(store, one.lot)}
-    if not by_lot:
+    quantities_by_lot = {
+        quantity.lot: quantity
+        for quantity in case_quantities
+        if tally.is_counted_until_sold(store, quantity.lot)
+    }
+    if not quantities_by_lot:
         return {}
-    found: dict[gs1_keys.Pack, PackQuantity] = {}
+    quantities_by_pack: dict[gs1_keys.Pack, PackQuantity] = {}
     for pack in dict.fromkeys(packs):
-        lot = stock.known(store, pack, facts.listed).lot
-        if lot in by_lot:
-            found[pack] = by_lot[lot]._replace(packs=1)
-            if sum(one.lot == lot for one in found.values()) > by_lot[lot].packs:
-                raise NOT_IN_CASE(f"{pack}: the case has {by_lot[lot].packs} of its lot")
-    return found
+        lot = stock.require_pack(store, pack, facts.listed).lot
+        if lot in quantities_by_lot:
+            quantities_by_pack[pack] = quantities_by_lot[lot]._replace(packs=1)
+            if (
+                sum(quantity.lot == lot for quantity in quantities_by_pack.values())
+                > quantities_by_lot[lot].packs
+            ):
+                raise NOT_IN_CASE(f"{pack}: the case has {quantities_by_lot[lot].packs} of its lot")
+    return quantities_by_pack
 
 
-def _note(store: Inventory, name: str, said: object) -> None:
+def _save_note(store: Inventory, name: str, details: object) -> None:
     """Save details that an event does not state, in case an error declaration later undoes it."""
-    store.notes.put(Note(name, msgspec.json.encode(said).decode()))
+    store.notes.put(Note(name, msgspec.json.encode(details).decode()))
 
 
-def _noted(store: Inventory, name: str, kind: type[_T]) -> _T | None:
-    found = store.notes.get(name)
-    return None if found is None else msgspec.json.decode(found.text, type=kind)
+def _load_note(store: Inventory, name: str, details_type: type[_T]) -> _T | None:
+    note = store.notes.get(name)
+    return None if note is None else msgspec.json.decode(note.text, type=details_type)
 
 
 def _refill(store: Inventory, event: Unpacking, facts: Facts) -> EventEffects:
     """Undo an unpacking by putting the items back into the case."""
-    told = _told(event)
+    event_fields = _fields_without_case(event)
     if not event.items and not event.amounts:
-        emptied = _noted(store, _EMPTIED + event.id, UnpackedContents)
-        if emptied is None:
+        former_contents = _load_note(store, _EMPTIED + event.id, UnpackedContents)
+        if former_contents is None:
             raise NOT_TAKEN_BACK("the former contents of the case were not recorded")
-        lots = [(store.lots.require(name), count) for name, count in emptied.amounts]
-        told["items"] = (*emptied.packs, *(gs1_keys.Other(name) for name in emptied.cases))
-        told["amounts"] = tuple(
-            Amount(gs1_keys.Lot(lot.gtin, lot.lot), lot.step.quantity(count), lot.unit) for lot, count in lots
+        lot_counts = [(store.lots.require(lot_id), count) for lot_id, count in former_contents.amounts]
+        event_fields["items"] = (
+            *former_contents.packs,
+            *(gs1_keys.Other(name) for name in former_contents.cases),
         )
-    return _pack(store, Packing(**told, case=event.case), facts)
+        event_fields["amounts"] = tuple(
+            Amount(gs1_keys.Lot(lot.gtin, lot.lot), lot.step.quantity(count), lot.unit)
+            for lot, count in lot_counts
+        )
+    return _pack(store, Packing(**event_fields, case=event.case), facts)
 
 
-def _of_case(store: Inventory, amount: Amount, there: Sequence[PackQuantity]) -> list[PackQuantity]:
+def _select_from_case(
+    store: Inventory, amount: Amount, case_quantities: Sequence[PackQuantity]
+) -> list[PackQuantity]:
     """Select a quantity from among the packs in a case."""
     if not isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product):
         return []
-    number = amount.of.lot if isinstance(amount.of, gs1_keys.Lot) else None
-    lots = {one.id for one in lots_of(store, amount.of.gtin, number)}
-    found, lacking = stock.portion(store, amount, [one for one in there if one.lot in lots])
-    if lacking:
-        raise NOT_IN_CASE(f"{described(lacking, amount.unit)} of {amount.of}")
-    return found
+    lot_number = amount.of.lot if isinstance(amount.of, gs1_keys.Lot) else None
+    lot_ids = {lot.id for lot in lots_of(store, amount.of.gtin, lot_number)}
+    selected, shortfall = stock.portion(
+        store, amount, [quantity for quantity in case_quantities if quantity.lot in lot_ids]
+    )
+    if shortfall:
+        raise NOT_IN_CASE(f"{format_quantity(shortfall, amount.unit)} of {amount.of}")
+    return selected
 
 
 # --- shipping and receiving -------------------------------------------------------------------------------------------
 
 
 def _ship(store: Inventory, event: Shipping, facts: Facts) -> EventEffects:
-    to = facts.at(event.receiver) if event.receiver else None
-    if to is None:
+    receiver_id = facts.at(event.receiver) if event.receiver else None
+    if receiver_id is None:
         raise contract.NOT_AN_INSTITUTION(event.receiver or "the event names no receiver")
-    loosened = _loosened(store, event.amounts, facts)
+    conversions = _convert_lots(store, event.amounts, facts)
     goods = stock.pick(
-        store, event.items, event.amounts, HERE_OR_ASIDE if event.is_return else HERE, facts.listed
+        store, event.items, event.amounts, IN_STOCK_OR_ASIDE if event.is_return else IN_STOCK, facts.listed
     )
     _require_not_aside(goods, event.is_return)
-    return EventEffects([*loosened, *_sent(store, goods, to, event.is_return, facts)])
+    return EventEffects([*conversions, *_send_goods(store, goods, receiver_id, event.is_return, facts)])
 
 
-def _sent(
+def _send_goods(
     store: Inventory,
     goods: stock.Goods,
-    to: bytes,
+    receiver_id: bytes,
     is_return: bool,
     facts: Facts,
     state: State = "sent",
 ) -> Iterable[Act]:
-    for part in _parts(goods):
-        shipment = facts.ready(to, is_return, part)
-        stock.put(store, part, state, shipment, within=goods.cases)
-        places = places_of(part)
-        if places:
-            yield Move("send", (shipment,), places)
+    for part in _split_goods(goods):
+        shipment = facts.ready(receiver_id, is_return, part)
+        stock.put(store, part, state, shipment, moving_cases=goods.cases)
+        selection = selection_of(part)
+        if selection:
+            yield Move("send", (shipment,), selection)
 
 
-def _parts(goods: stock.Goods) -> Iterable[stock.Goods]:
+def _split_goods(goods: stock.Goods) -> Iterable[stock.Goods]:
     """Split goods into parts that each fit in one shipment. The cases go with the first part."""
-    part, lots, count = stock.Goods(cases=goods.cases), set[bytes](), 0
-    every: list[Pack | PackQuantity] = [*goods.packs.values(), *goods.amounts]
-    for one in every:
-        size = 1 if isinstance(one, Pack) else one.packs
+    part, lot_ids, count = stock.Goods(cases=goods.cases), set[bytes](), 0
+    all_goods: list[Pack | PackQuantity] = [*goods.packs.values(), *goods.amounts]
+    for pack_or_quantity in all_goods:
+        size = 1 if isinstance(pack_or_quantity, Pack) else pack_or_quantity.packs
         is_full = len(part.packs) == LISTED_MAX or count + size > PACKS_MAX
-        if is_full or (len(lots) == LOTS_MAX and one.lot not in lots):
+        if is_full or (len(lot_ids) == LOTS_MAX and pack_or_quantity.lot not in lot_ids):
             yield part
-            part, lots, count = stock.Goods(), set(), 0
+            part, lot_ids, count = stock.Goods(), set(), 0
         count += size
-        lots.add(one.lot)
-        if isinstance(one, Pack):
-            part.packs[one.gtin, one.serial] = one
+        lot_ids.add(pack_or_quantity.lot)
+        if isinstance(pack_or_quantity, Pack):
+            part.packs[pack_or_quantity.gtin, pack_or_quantity.serial] = pack_or_quantity
         else:
-            part.amounts.append(one)
+            part.amounts.append(pack_or_quantity)
     yield part
 
 
-def _call_off(store: Inventory, event: VoidShipping | Shipping, facts: Facts) -> EventEffects:
+def _cancel_shipment(store: Inventory, event: VoidShipping | Shipping, facts: Facts) -> EventEffects:
     if _is_from_supplier(store, event):
         return _withdraw(store, event, facts)
     goods = stock.pick(store, event.items, event.amounts, ("sent",), facts.listed, alone=True)
     if goods.states != {"sent"}:
         raise contract.NOT_IN_SHIPMENT("it was not sent from here")
-    acts = list(_by_shipment("call_off", goods))
+    moves = list(_by_shipment("call_off", goods))
     if isinstance(event, VoidShipping):
-        _note(store, _CALLED_OFF + event.id, [act.of[0] for act in acts])
+        _save_note(store, _CALLED_OFF + event.id, [move.of[0] for move in moves])
     stock.put(store, goods, "held")
-    return EventEffects(acts)
+    return EventEffects(moves)
 
 
 def _is_from_supplier(store: Inventory, event: Event) -> bool:
     """Return whether an event refers to no shipment other than those of suppliers outside the network."""
-    packs = [one for one in event.items if isinstance(one, gs1_keys.Pack)]
-    found: list[Pack | Case | PackQuantity] = [*stock.known_packs(store, packs)]
-    found += store.cases.get_many((str(one),) for one in event.items if not isinstance(one, gs1_keys.Pack))
-    for of in (one.of for one in event.amounts if isinstance(one.of, gs1_keys.Lot | gs1_keys.Product)):
-        for lot in lots_of(store, of.gtin, of.lot if isinstance(of, gs1_keys.Lot) else None):
-            found += tally.quantities(store, lot.id, ("coming", "sent"))
-    return bool(found) and all(stock.is_from_supplier(store, one.shipment) for one in found)
+    packs = [key for key in event.items if isinstance(key, gs1_keys.Pack)]
+    stored_goods: list[Pack | Case | PackQuantity] = [*stock.known_packs(store, packs)]
+    stored_goods += store.cases.get_many(
+        (str(key),) for key in event.items if not isinstance(key, gs1_keys.Pack)
+    )
+    for class_key in (
+        amount.of for amount in event.amounts if isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product)
+    ):
+        for lot in lots_of(
+            store, class_key.gtin, class_key.lot if isinstance(class_key, gs1_keys.Lot) else None
+        ):
+            stored_goods += tally.quantities(store, lot.id, ("coming", "sent"))
+    return bool(stored_goods) and all(stock.is_from_supplier(store, row.shipment) for row in stored_goods)
 
 
 def _withdraw(store: Inventory, event: Event, facts: Facts) -> EventEffects:
@@ -577,111 +627,120 @@ def _withdraw(store: Inventory, event: Event, facts: Facts) -> EventEffects:
 
 def _send_again(store: Inventory, event: VoidShipping, facts: Facts) -> EventEffects:
     """Undo the cancellation of a shipment by shipping the goods to the same receiver again."""
-    shipments = _noted(store, _CALLED_OFF + event.id, list[bytes]) or []
-    went = {(one.partner, one.is_return) for one in map(store.shipments.require, shipments)}
-    if len(went) != 1:
+    shipment_ids = _load_note(store, _CALLED_OFF + event.id, list[bytes]) or []
+    destinations = {
+        (shipment.partner, shipment.is_return) for shipment in map(store.shipments.require, shipment_ids)
+    }
+    if len(destinations) != 1:
         raise NOT_TAKEN_BACK("the goods had been sent to several receivers")
-    ((to, is_return),) = went
-    goods = stock.pick(store, event.items, event.amounts, HERE_OR_ASIDE if is_return else HERE, facts.listed)
+    ((receiver_id, is_return),) = destinations
+    goods = stock.pick(
+        store, event.items, event.amounts, IN_STOCK_OR_ASIDE if is_return else IN_STOCK, facts.listed
+    )
     _require_not_aside(goods, is_return)
-    return EventEffects(list(_sent(store, goods, to, is_return, facts)))
+    return EventEffects(list(_send_goods(store, goods, receiver_id, is_return, facts)))
 
 
 def _receive(store: Inventory, event: Receiving, facts: Facts) -> EventEffects:
     """Receive goods that a member shipped, or register goods from a non-member as new."""
     stock.known_packs(
-        store, [one for one in event.items if isinstance(one, gs1_keys.Pack)]
-    )  # This reads them together.
-    if event.amounts or not all(_state(store, item) == "coming" for item in event.items):
+        store, [key for key in event.items if isinstance(key, gs1_keys.Pack)]
+    )  # This loads all of the packs in one query.
+    if event.amounts or not all(_state(store, key) == "coming" for key in event.items):
         facts.look()
-    is_new = [_state(store, item) is None and not _comes_by_count(store, item) for item in event.items]
+    unknown_flags = [_state(store, key) is None and not _comes_by_count(store, key) for key in event.items]
     sender = facts.at(event.sender) if event.sender else None
-    if sender is None and all(is_new) and not _is_coming(store, event.amounts):
-        return _from_outside(store, event, facts)
-    for item, is_unknown in zip(event.items, is_new, strict=True):
+    if sender is None and all(unknown_flags) and not _is_coming(store, event.amounts):
+        return _receive_from_outside(store, event, facts)
+    for key, is_unknown in zip(event.items, unknown_flags, strict=True):
         if is_unknown:
-            raise contract.NOT_IN_SHIPMENT(str(item))
+            raise contract.NOT_IN_SHIPMENT(str(key))
     for amount in event.amounts:
         if isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product) and not _is_coming(store, [amount]):
             raise contract.NOT_IN_SHIPMENT(str(amount.of))
     goods = stock.pick(store, event.items, event.amounts, ("coming",), facts.listed, alone=True)
-    if any(one != "coming" for one in goods.states):
+    if any(state != "coming" for state in goods.states):
         raise contract.NOT_IN_SHIPMENT("some of the goods are not in an incoming shipment")
-    return _take_in(store, goods, facts)
+    return _add_to_stock(store, goods, facts)
 
 
-def _take_in(store: Inventory, goods: stock.Goods, facts: Facts) -> EventEffects:
+def _add_to_stock(store: Inventory, goods: stock.Goods, facts: Facts) -> EventEffects:
     """Add incoming goods to the stock. Those from outside the network are new to the ledger."""
-    acts: list[Act] = [*supplier_shipments.register(store, goods)]
-    for act in _by_shipment("receive", goods):
-        if isinstance(act.of[0], bytes) and stock.is_from_supplier(store, act.of[0]):
-            trades.write(store, act, facts.time_ms)
+    operations: list[Act] = [*supplier_shipments.register(store, goods)]
+    for move in _by_shipment("receive", goods):
+        if isinstance(move.of[0], bytes) and stock.is_from_supplier(store, move.of[0]):
+            trades.write(store, move, facts.time_ms)
         else:
-            acts.append(act._replace(kind="call_off") if _is_mine(store, act.of[0]) else act)
+            operations.append(move._replace(kind="call_off") if _is_mine(store, move.of[0]) else move)
     stock.put(store, goods, "held")
-    return EventEffects(acts)
+    return EventEffects(operations)
 
 
-def _hand_back(store: Inventory, event: Receiving, facts: Facts) -> EventEffects:
+def _undo_receiving(store: Inventory, event: Receiving, facts: Facts) -> EventEffects:
     """Undo a receiving event by starting a return to the sender.
 
     The ledger never assigns goods without the receiver's consent, so they stay in transit until the sender accepts
     them. A corrected receiving event cancels the return.
     """
-    goods = stock.pick(store, event.items, event.amounts, HERE_OR_ASIDE, facts.listed)
-    lots = {one.lot: one.place for one in goods.packs.values()} | {
-        one.lot: trades.COUNTED for one in goods.amounts
+    goods = stock.pick(store, event.items, event.amounts, IN_STOCK_OR_ASIDE, facts.listed)
+    pack_numbers_by_lot = {pack.lot: pack.place for pack in goods.packs.values()} | {
+        quantity.lot: trades.COUNTED for quantity in goods.amounts
     }
-    lots |= {lot: trades.COUNTED for lot in lots if tally.is_counted_until_sold(store, lot)}
-    origins = {one.origin for one in store.lots.get_many((lot,) for lot in lots)}
+    pack_numbers_by_lot |= {
+        lot: trades.COUNTED for lot in pack_numbers_by_lot if tally.is_counted_until_sold(store, lot)
+    }
+    origins = {lot.origin for lot in store.lots.get_many((lot,) for lot in pack_numbers_by_lot)}
     if origins == {"outside"}:
         return _remove(store, event, "void", facts)
-    came = [[one for one in trades.of_lot(store, *lot) if not one.is_mine] for lot in lots.items()]
-    senders = {one[-1].partner for one in came if one}
+    incoming_transfers = [
+        [transfer for transfer in trades.of_lot(store, *lot_and_number) if not transfer.is_mine]
+        for lot_and_number in pack_numbers_by_lot.items()
+    ]
+    senders = {transfers[-1].partner for transfers in incoming_transfers if transfers}
     if len(senders) != 1 or b"" in senders:
         raise NOT_TAKEN_BACK("the goods came from several senders")
-    return EventEffects(list(_sent(store, goods, senders.pop(), True, facts, "coming")))
+    return EventEffects(list(_send_goods(store, goods, senders.pop(), True, facts, "coming")))
 
 
 def _is_mine(store: Inventory, shipment: Hashable) -> bool:
     """Return whether this institution sent the shipment."""
-    found = store.shipments.get(shipment)
-    return found is not None and found.is_mine
+    shipment_row = store.shipments.get(shipment)
+    return shipment_row is not None and shipment_row.is_mine
 
 
-def _state(store: Inventory, item: gs1_keys.Key) -> State | None:
-    if isinstance(item, gs1_keys.Pack):
-        known = pack_of(store, item)
-        return None if known is None else known.state
-    return stock.case_state(store, str(item))
+def _state(store: Inventory, key: gs1_keys.Key) -> State | None:
+    if isinstance(key, gs1_keys.Pack):
+        pack = pack_of(store, key)
+        return None if pack is None else pack.state
+    return stock.case_state(store, str(key))
 
 
 def _is_coming(store: Inventory, amounts: Iterable[Amount]) -> bool:
     return any(
-        _coming_told(store, one.of.gtin)
-        for one in amounts
-        if isinstance(one.of, gs1_keys.Lot | gs1_keys.Product)
+        _incoming_modes(store, amount.of.gtin)
+        for amount in amounts
+        if isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product)
     )
 
 
-def _comes_by_count(store: Inventory, item: gs1_keys.Key) -> bool:
+def _comes_by_count(store: Inventory, key: gs1_keys.Key) -> bool:
     """Return whether a pack could be part of an incoming quantity, which its manufacturer's list can confirm."""
-    return isinstance(item, gs1_keys.Pack) and "sales" in _coming_told(store, item.gtin)
+    return isinstance(key, gs1_keys.Pack) and "sales" in _incoming_modes(store, key.gtin)
 
 
-def _coming_told(store: Inventory, gtin: str) -> set[str]:
+def _incoming_modes(store: Inventory, gtin: str) -> set[str]:
     """Return the tracking modes of a product's incoming quantities."""
-    coming = {one.lot for one in store.amounts.where(state="coming")}
-    return {one.told for one in lots_of(store, gtin) if one.id in coming}
+    incoming_lot_ids = {quantity.lot for quantity in store.amounts.where(state="coming")}
+    return {lot.told for lot in lots_of(store, gtin) if lot.id in incoming_lot_ids}
 
 
-def _from_outside(store: Inventory, event: Receiving, facts: Facts) -> EventEffects:
+def _receive_from_outside(store: Inventory, event: Receiving, facts: Facts) -> EventEffects:
     """Receive goods from outside the network that no shipment has announced."""
     shipment = supplier_files.shipment_of(event)
     _require_outside(supplier_shipments.packs_of(shipment), facts)
-    supplier_shipments.announce(store, shipment, facts.time_ms)
+    supplier_shipments.mark_incoming(store, shipment, facts.time_ms)
     items = _with_cases(store, event).items
-    return _take_in(
+    return _add_to_stock(
         store, stock.pick(store, items, event.amounts, ("coming",), facts.listed, alone=True), facts
     )
 
@@ -693,7 +752,7 @@ def _require_outside(packs: Iterable[gs1_keys.Pack], facts: Facts) -> None:
             if pack not in facts.listed:
                 raise stock.LookupNeeded(pack)
             if facts.listed[pack] is None:
-                raise contract.UNKNOWN(f"its maker's list has no {pack}")
+                raise contract.UNKNOWN(f"the manufacturer's serial number list does not contain {pack}")
             raise contract.NOT_IN_SHIPMENT(f"{pack} is held by another institution")
 
 
@@ -701,83 +760,87 @@ def _require_outside(packs: Iterable[gs1_keys.Pack], facts: Facts) -> None:
 
 
 def _sell(store: Inventory, event: Dispensing, facts: Facts) -> EventEffects:
-    goods = stock.pick(store, event.items, event.amounts, HERE, facts.listed, also=OPENED)
+    goods = stock.pick(store, event.items, event.amounts, IN_STOCK, facts.listed, also=OPENED)
     _require_not_aside(goods, False)
-    opened = {name: one for name, one in goods.packs.items() if one.state == "opened"}
-    whole = stock.Goods(
-        {name: one for name, one in goods.packs.items() if name not in opened}, goods.cases, goods.amounts
+    opened_packs = {pack_key: pack for pack_key, pack in goods.packs.items() if pack.state == "opened"}
+    unopened_goods = stock.Goods(
+        {pack_key: pack for pack_key, pack in goods.packs.items() if pack_key not in opened_packs},
+        goods.cases,
+        goods.amounts,
     )
     state: State = "opened" if event.is_part else "sold"
-    stock.put(store, stock.Goods(opened), state, at_ms=facts.time_ms)
-    stock.put(store, whole, state, at_ms=facts.time_ms)
-    return EventEffects(_moves("sell", places_of(whole)))
+    stock.put(store, stock.Goods(opened_packs), state, at_ms=facts.time_ms)
+    stock.put(store, unopened_goods, state, at_ms=facts.time_ms)
+    return EventEffects(_moves("sell", selection_of(unopened_goods)))
 
 
-def _remove(store: Inventory, event: Event, why: contract.Lost, facts: Facts) -> EventEffects:
-    goods = stock.pick(store, event.items, event.amounts, HERE_OR_ASIDE, facts.listed)
-    stock.put(store, goods, why)
-    return EventEffects(_moves("remove", places_of(goods), why))
+def _remove(store: Inventory, event: Event, reason: contract.Lost, facts: Facts) -> EventEffects:
+    goods = stock.pick(store, event.items, event.amounts, IN_STOCK_OR_ASIDE, facts.listed)
+    stock.put(store, goods, reason)
+    return EventEffects(_moves("remove", selection_of(goods), reason))
 
 
 def _hold(store: Inventory, event: Hold, facts: Facts) -> EventEffects:
-    why: contract.Stopped = "stolen" if event.reason == "stolen" else "suspect"
-    state: State = "aside" if event.reason in ASIDE else why
-    stopped: tuple[State, ...] = (state,) if event.is_lifted else HERE_OR_ASIDE
-    goods = stock.pick(store, event.items, event.amounts, stopped, facts.listed, alone=True)
-    places = places_of(goods)
+    reason: contract.Stopped = "stolen" if event.reason == "stolen" else "suspect"
+    state: State = "aside" if event.reason in SET_ASIDE_DISPOSITIONS else reason
+    required_states: tuple[State, ...] = (state,) if event.is_lifted else IN_STOCK_OR_ASIDE
+    goods = stock.pick(store, event.items, event.amounts, required_states, facts.listed, alone=True)
+    selection = selection_of(goods)
     stock.put(store, goods, "held" if event.is_lifted else state)
     if state == "aside":
-        return EventEffects(asked=_moves("stop", places, why))
-    return EventEffects(_moves("resume" if event.is_lifted else "stop", places, why))
+        return EventEffects(checks=_moves("stop", selection, reason))
+    return EventEffects(_moves("resume" if event.is_lifted else "stop", selection, reason))
 
 
 def _recall(store: Inventory, event: Recall, facts: Facts) -> list[Act]:
-    lots: dict[bytes, None] = {}
-    for item in (*event.items, *(one.of for one in event.amounts)):
-        if isinstance(item, gs1_keys.Pack):
-            known = pack_of(store, item)
-            found = [] if known is None else lot_transfers.whole_lot(store, known.lot)
-        elif isinstance(item, gs1_keys.Lot):
-            found = lots_of(store, item.gtin, item.lot)
-        elif isinstance(item, gs1_keys.Product):
-            found = lots_of(store, item.gtin)
+    lot_ids: dict[bytes, None] = {}
+    for key in (*event.items, *(amount.of for amount in event.amounts)):
+        if isinstance(key, gs1_keys.Pack):
+            pack = pack_of(store, key)
+            matching_lots = [] if pack is None else lot_transfers.whole_lot(store, pack.lot)
+        elif isinstance(key, gs1_keys.Lot):
+            matching_lots = lots_of(store, key.gtin, key.lot)
+        elif isinstance(key, gs1_keys.Product):
+            matching_lots = lots_of(store, key.gtin)
         else:
             continue
-        found = [one for one in found if one.is_on_ledger]
-        if not found:
-            firm = facts.firm(getattr(item, "gtin", ""))
-            is_mine = firm is not None and firm.who == facts.me
-            raise (contract.UNKNOWN if is_mine else contract.NOT_THE_MAKER)(str(item))
-        own = [one for one in found if one.origin != "received"]
-        lots |= dict.fromkeys(one.id for one in own or found)
+        matching_lots = [lot for lot in matching_lots if lot.is_on_ledger]
+        if not matching_lots:
+            manufacturer = facts.firm(getattr(key, "gtin", ""))
+            is_mine = manufacturer is not None and manufacturer.who == facts.me
+            raise (contract.UNKNOWN if is_mine else contract.NOT_THE_MAKER)(str(key))
+        own_lots = [lot for lot in matching_lots if lot.origin != "received"]
+        lot_ids |= dict.fromkeys(lot.id for lot in own_lots or matching_lots)
     if event.is_lifted:
-        return [contract.Lift(lot) for lot in lots]
-    return [contract.Recall(lot, "patients", None) for lot in lots]
+        return [contract.Lift(lot) for lot in lot_ids]
+    return [contract.Recall(lot, "patients", None) for lot in lot_ids]
 
 
 # --- error declarations -----------------------------------------------------------------------------------------------
 
 
-def _take_back(store: Inventory, event: Event, facts: Facts) -> EventEffects:
+def _undo_event(store: Inventory, event: Event, facts: Facts) -> EventEffects:
     """Undo an event, provided that no later event depends on it."""
-    known = _recorded(store, event)
-    if known is None:
+    record = _find_record(store, event)
+    if record is None:
         raise NOT_THE_AUTHOR(event.id)
-    event = msgspec.structs.replace(event, id=known.id)  # The event's notes are stored under the recorded id.
-    if known.is_void:
+    event = msgspec.structs.replace(
+        event, id=record.id
+    )  # The event's notes are stored under the recorded id.
+    if record.is_void:
         return EventEffects(is_known=True)
-    store.events.put(known._replace(is_void=True))
-    if known.kind == SupplierHistory.__name__ and not isinstance(event, SupplierHistory):
+    store.events.put(record._replace(is_void=True))
+    if record.kind == SupplierHistory.__name__ and not isinstance(event, SupplierHistory):
         raise NOT_TAKEN_BACK(
             "it describes a supplier's shipment: cancel that, and capture the corrected file"
         )
-    if known.kind == SupplierShipment.__name__:
+    if record.kind == SupplierShipment.__name__:
         return _withdraw(store, event, facts)
     match event:
         case Commissioning():
             return _remove(store, event, "void", facts)
         case Packing():
-            return _unpack(store, Unpacking(**_told(event), case=event.case), facts)
+            return _unpack(store, Unpacking(**_fields_without_case(event), case=event.case), facts)
         case Unpacking():
             return _refill(store, event, facts)
         case Destroying():
@@ -785,19 +848,19 @@ def _take_back(store: Inventory, event: Event, facts: Facts) -> EventEffects:
         case Decommissioning():
             return EventEffects(_restore(store, event, "used", facts))
         case Transformation():
-            made = msgspec.structs.replace(event, items=event.made, amounts=event.made_amounts)
-            gone = _remove(store, made, "void", facts)
-            return EventEffects([*gone.acts, *_restore(store, event, "used", facts)])
+            outputs_event = msgspec.structs.replace(event, items=event.made, amounts=event.made_amounts)
+            removal = _remove(store, outputs_event, "void", facts)
+            return EventEffects([*removal.operations, *_restore(store, event, "used", facts)])
         case Shipping():
-            return _call_off(store, event, facts)
+            return _cancel_shipment(store, event, facts)
         case Receiving():
-            return _hand_back(store, event, facts)
+            return _undo_receiving(store, event, facts)
         case Dispensing():
             return _reverse(store, event, facts)
         case Hold():
-            return _hold(store, _turned(event), facts)
+            return _hold(store, _inverted(event), facts)
         case Recall():
-            return EventEffects(_recall(store, _turned(event), facts))
+            return EventEffects(_recall(store, _inverted(event), facts))
         case VoidShipping():
             return _send_again(store, event, facts)
         case Observation():
@@ -806,69 +869,69 @@ def _take_back(store: Inventory, event: Event, facts: Facts) -> EventEffects:
             raise NOT_TAKEN_BACK(type(event).__name__)
 
 
-def _restore(store: Inventory, event: Event, why: contract.Mistaken, facts: Facts) -> list[Act]:
+def _restore(store: Inventory, event: Event, reason: contract.Mistaken, facts: Facts) -> list[Act]:
     """Return wrongly decommissioned packs to stock."""
-    goods = stock.pick(store, event.items, event.amounts, (why,), facts.listed, alone=True)
+    goods = stock.pick(store, event.items, event.amounts, (reason,), facts.listed, alone=True)
     stock.put(store, goods, "held")
-    return _moves("resume", places_of(goods), why)
+    return _moves("resume", selection_of(goods), reason)
 
 
 def _reverse(store: Inventory, event: Correction | Dispensing, facts: Facts) -> EventEffects:
     """Reverse a sale, checking each pack's own date of sale. The ledger knows only the latest date for a group."""
     goods = stock.pick(store, event.items, event.amounts, ("sold", "opened"), facts.listed, alone=True)
-    for one in goods.packs.values():
-        if one.state in ("sold", "opened"):
-            days = facts.time_ms // DAY_MS - one.at_ms // DAY_MS
+    for pack in goods.packs.values():
+        if pack.state in ("sold", "opened"):
+            days = facts.time_ms // DAY_MS - pack.at_ms // DAY_MS
             if days > contract.REVERSED_WITHIN_DAYS:
-                raise contract.REVERSED_TOO_LATE(f"{one.serial} was sold {days} days ago")
+                raise contract.REVERSED_TOO_LATE(f"{pack.serial} was sold {days} days ago")
     stock.put(store, goods, "held")
-    return EventEffects(_moves("reverse", places_of(goods)))
+    return EventEffects(_moves("reverse", selection_of(goods)))
 
 
-def _turned(event: _Lifted) -> _Lifted:
+def _inverted(event: _Lifted) -> _Lifted:
     return msgspec.structs.replace(event, is_lifted=not event.is_lifted)
 
 
-def _told(event: Packing | Unpacking) -> dict[str, Any]:
+def _fields_without_case(event: Packing | Unpacking) -> dict[str, Any]:
     return {name: getattr(event, name) for name in event.__struct_fields__ if name != "case"}
 
 
 # --- internals --------------------------------------------------------------------------------------------------------
 
 
-def places_of(goods: stock.Goods) -> PackSelection:
+def selection_of(goods: stock.Goods) -> PackSelection:
     """Convert goods to the ledger's pack numbers and quantities."""
-    numbered: dict[bytes, list[int]] = defaultdict(list)
-    counted: dict[bytes, int] = defaultdict(int)
+    numbers_by_lot: dict[bytes, list[int]] = defaultdict(list)
+    counts_by_lot: dict[bytes, int] = defaultdict(int)
     for pack in goods.packs.values():
-        numbered[pack.lot].append(pack.place)
-    for some in goods.amounts:
-        counted[some.lot] += some.packs
-    return PackSelection(dict(numbered), dict(counted))
+        numbers_by_lot[pack.lot].append(pack.place)
+    for quantity in goods.amounts:
+        counts_by_lot[quantity.lot] += quantity.packs
+    return PackSelection(dict(numbers_by_lot), dict(counts_by_lot))
 
 
-def _moves(kind: str, places: PackSelection, *of: str) -> list[Act]:
-    return [Move(kind, of, places)] if places else []
+def _moves(kind: str, selection: PackSelection, *details: str) -> list[Act]:
+    return [Move(kind, details, selection)] if selection else []
 
 
 def _by_shipment(kind: str, goods: stock.Goods) -> Iterable[Move]:
-    parts: dict[bytes, stock.Goods] = defaultdict(stock.Goods)
-    for name, pack in goods.packs.items():
-        parts[pack.shipment].packs[name] = pack
-    for some in goods.amounts:
-        parts[some.shipment].amounts.append(some)
-    for shipment, part in parts.items():
-        yield Move(kind, (shipment,), places_of(part))
+    goods_by_shipment: dict[bytes, stock.Goods] = defaultdict(stock.Goods)
+    for pack_key, pack in goods.packs.items():
+        goods_by_shipment[pack.shipment].packs[pack_key] = pack
+    for quantity in goods.amounts:
+        goods_by_shipment[quantity.shipment].amounts.append(quantity)
+    for shipment, part in goods_by_shipment.items():
+        yield Move(kind, (shipment,), selection_of(part))
 
 
-def _whose(goods: stock.Goods) -> list[Act]:
+def _holder_checks(goods: stock.Goods) -> list[Act]:
     """Return operations whose dry run makes the ledger explain why goods are not in stock, or none if they all are."""
     if goods.states <= {"held"}:
         return []
-    places = places_of(goods)
-    if not places:
-        raise contract.NOT_THE_HOLDER("it is not here")
-    return _moves("stop", places, "suspect")
+    selection = selection_of(goods)
+    if not selection:
+        raise contract.NOT_THE_HOLDER("the goods are not in this institution's stock")
+    return _moves("stop", selection, "suspect")
 
 
 def _require_not_aside(goods: stock.Goods, is_return: bool) -> None:

@@ -1,4 +1,4 @@
-"""Give a verdict on a scanned pack or case, and receive it if it is expected and sound."""
+"""Check a scanned pack or case, and receive it if it is expected and fit for use."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ _UNFIT: Final = ("recalled", "expired")
 
 
 class ScanResult(msgspec.Struct, kw_only=True):
-    """The verdict on a scan, with the fields of its code and the lots that it stands for.
+    """The verdict on a scan, with the fields of its code and the lots that it contains.
 
     `error` is the code of the error behind the verdict. `can_accept` means that a user may receive the goods anyway.
     """
@@ -89,44 +89,50 @@ class ScanResult(msgspec.Struct, kw_only=True):
 
 
 class Receipt(NamedTuple):
-    """How to receive goods. `accept` overrides a verdict that allows it, and `unpack` empties cases onto the shelf."""
+    """Options for receiving goods.
+
+    `accept` receives them despite a verdict that can be overridden, and `unpack` empties cases onto the shelf.
+    """
 
     quantity: Decimal | None = None
     accept: bool = False
     unpack: bool = True
 
 
-async def check(session: Session, book: InventoryDatabase, code: str) -> ScanResult:
+async def check(session: Session, inventory_db: InventoryDatabase, code: str) -> ScanResult:
     """Return whether a pack on the shelf may be dispensed. This changes nothing."""
     result = ScanResult(verdict="good")
     try:
-        scan = await _read(book, code, result)
-        found = await verify.verify(session, book, scan)
-        result.lines = await worklists.lines_of(session, book, {found.lot: 1})
-        if found.against is not None:
-            raise found.against
+        scan = await _read_code(inventory_db, code, result)
+        verification = await verify.verify(session, inventory_db, scan)
+        result.lines = await worklists.lines_of(session, inventory_db, {verification.lot: 1})
+        if verification.against is not None:
+            raise verification.against
         if (
-            isinstance(found.key, gs1_keys.Pack)
-            and (pack := await book.pack(found.key))
+            isinstance(verification.key, gs1_keys.Pack)
+            and (pack := await inventory_db.pack(verification.key))
             and pack.state == "aside"
         ):
             raise contract.SUSPECT("it is in quarantine")
-        held, aside = await book.ask(
-            lambda store: [tally.quantities(store, found.lot, (one,)) for one in ("held", "aside")]
+        held_quantities, quarantined_quantities = await inventory_db.ask(
+            lambda store: [tally.quantities(store, verification.lot, (state,)) for state in ("held", "aside")]
         )
-        if not held and (aside or found.place is None):
+        if not held_quantities and (quarantined_quantities or verification.place is None):
             raise contract.SUSPECT("all of this lot is in quarantine")
-        result.is_outside = found.known is not None and found.known.outside
+        result.is_outside = verification.known is not None and verification.known.outside
     except Refused as refusal:
         return _rejected(result, refusal)
     return result
 
 
 async def receive_scan(action: Action, code: str, receipt: Receipt) -> ScanResult:
-    """Receive what a code identifies, unless the verdict is bad. Accepted goods that are unfit go into quarantine."""
+    """Receive the goods that a code identifies, unless the verdict rejects them.
+
+    If the user accepts recalled or expired goods, they go into quarantine.
+    """
     result = ScanResult(verdict="good")
     try:
-        scan, is_retry = await _read(action.book, code, result), await action.is_done("receive")
+        scan, is_retry = await _read_code(action.book, code, result), await action.is_done("receive")
         goods = await _identify(action, scan, receipt, result, is_retry)
         action = await _once_per_pack(action, goods, result.lines)
         if result.verdict == "good":
@@ -141,25 +147,27 @@ async def receive_scan(action: Action, code: str, receipt: Receipt) -> ScanResul
 
 
 async def receive_delivery(action: Action, shipment: bytes, unpack: bool) -> list[LotLine]:
-    """Receive the rest of a delivery, and quarantine its unfit lots. Raises Refused `supply.not_in_shipment`."""
+    """Receive the rest of a delivery, and quarantine recalled or expired lots. Raises Refused `supply.not_in_shipment`."""
     if await action.is_done("receive"):
         return []
-    found = [
-        one for one in await inventory.coming(action.session, action.book) if one.id == shipment and one.goods
+    deliveries = [
+        delivery
+        for delivery in await inventory.incoming_shipments(action.session, action.book)
+        if delivery.id == shipment and delivery.goods
     ]
-    if not found:
+    if not deliveries:
         raise contract.NOT_IN_SHIPMENT("this delivery is not expected, or its packing list cannot be read")
     counts = await action.book.ask(lambda store: worklists.in_transit(store, shipment))
     lines = await worklists.lines_of(action.session, action.book, counts)
-    await _receive(action, found[0].goods, lines, unpack)
+    await _receive(action, deliveries[0].goods, lines, unpack)
     return lines
 
 
-async def _read(book: InventoryDatabase, code: str, result: ScanResult) -> Scan:
+async def _read_code(inventory_db: InventoryDatabase, code: str, result: ScanResult) -> Scan:
     scan = scanned(code)
     result.gtin, result.serial, result.sscc = getattr(scan.key, "gtin", ""), scan.serial, scan.sscc
     result.lot, result.expiry = scan.lot, scan.expiry
-    result.product = (await book.names([result.gtin])).get(result.gtin, "")
+    result.product = (await inventory_db.names([result.gtin])).get(result.gtin, "")
     return scan
 
 
@@ -173,45 +181,51 @@ def _rejected(result: ScanResult, refusal: Refused) -> ScanResult:
 async def _identify(
     action: Action, scan: Scan, receipt: Receipt, result: ScanResult, is_retry: bool
 ) -> ScannedGoods:
-    """Return the expected goods that a scan stands for, and describe them in `result`. Raises the reason against."""
-    session, book, key = action.session, action.book, scan.key
-    state, counts = await book.ask(lambda store: _local(store, key))
+    """Return the expected goods that a scan identifies, and describe them in `result`.
+
+    Raises Refused with the reason if the goods cannot be received.
+    """
+    session, inventory_db, key = action.session, action.book, scan.key
+    state, counts = await inventory_db.ask(lambda store: _local_state(store, key))
     if state != "coming" and state not in _ON_PREMISES:
-        await inventory.coming(session, book)
-        state, counts = await book.ask(lambda store: _local(store, key))
-    result.lines = await worklists.lines_of(session, book, counts)
+        await inventory.incoming_shipments(session, inventory_db)
+        state, counts = await inventory_db.ask(lambda store: _local_state(store, key))
+    result.lines = await worklists.lines_of(session, inventory_db, counts)
     if isinstance(key, gs1_keys.Lot | gs1_keys.Product):
-        return await _counted(action, key, receipt.quantity, result, is_retry)
+        return await _identify_quantity(action, key, receipt.quantity, result, is_retry)
     if state in _ON_PREMISES and not is_retry:
         raise HERE_ALREADY(str(key))
     goods = ScannedGoods((key,), (), (Label(key, scan.lot, scan.expiry),))
     if state != "coming" and not is_retry:
         if not isinstance(key, gs1_keys.Pack):
             raise contract.NOT_IN_SHIPMENT(str(key))
-        goods = await _unlisted(action, scan, result) or goods
+        goods = await _identify_unlisted(action, scan, result) or goods
     if isinstance(key, gs1_keys.Pack) and len(result.lines) == 1:
         verify.require_label(scan, result.lines[0].lot, result.lines[0].expiry)
     return goods
 
 
-async def _unlisted(action: Action, scan: Scan, result: ScanResult) -> ScannedGoods | None:
+async def _identify_unlisted(action: Action, scan: Scan, result: ScanResult) -> ScannedGoods | None:
     """Examine a pack that no packing list names. It can be part of a quantity, or come from outside the network."""
-    found = await verify.verify(action.session, action.book, scan)
-    code = found.against.code if found.against else ""
-    if code == "supply.not_made_here":
-        result.verdict, result.error = "unverifiable", code
+    verification = await verify.verify(action.session, action.book, scan)
+    error_code = verification.against.code if verification.against else ""
+    if error_code == "supply.not_made_here":
+        result.verdict, result.error = "unverifiable", error_code
         return None
-    result.lines = await worklists.lines_of(action.session, action.book, {found.lot: 1})
-    quantities = await action.book.ask(lambda store: tally.quantities(store, found.lot, ("coming",)))
-    is_counted = bool(quantities) and found.party is not None and found.party.state == "loose"
+    result.lines = await worklists.lines_of(action.session, action.book, {verification.lot: 1})
+    quantities = await action.book.ask(lambda store: tally.quantities(store, verification.lot, ("coming",)))
+    is_counted = bool(quantities) and verification.party is not None and verification.party.state == "loose"
     is_listed = (
-        isinstance(found.key, gs1_keys.Pack) and (pack := await action.book.pack(found.key)) is not None
+        isinstance(verification.key, gs1_keys.Pack)
+        and (pack := await action.book.pack(verification.key)) is not None
     )
     if is_counted or (is_listed and pack is not None and pack.state == "coming"):
-        return ScannedGoods((found.key,), ())  # The serial number may have been typed in lower case.
-    if found.against is None or code == "supply.on_its_way":
-        raise (HERE_ALREADY if is_listed and not code else contract.NOT_IN_SHIPMENT)(str(found.key))
-    raise found.against
+        return ScannedGoods((verification.key,), ())  # The serial number may have been typed in lower case.
+    if verification.against is None or error_code == "supply.on_its_way":
+        raise (HERE_ALREADY if is_listed and not error_code else contract.NOT_IN_SHIPMENT)(
+            str(verification.key)
+        )
+    raise verification.against
 
 
 async def _once_per_pack(action: Action, goods: ScannedGoods, lines: list[LotLine]) -> Action:
@@ -224,29 +238,31 @@ async def _once_per_pack(action: Action, goods: ScannedGoods, lines: list[LotLin
     if lot is None or lot.told != "sales":
         return action
     transfers = await action.book.ask(lambda store: trades.of_lot(store, lot.id))
-    shipped = sum(one.is_mine for one in transfers)  # After a shipment of this lot, the pack can come back.
+    shipment_count = sum(
+        transfer.is_mine for transfer in transfers
+    )  # After a shipment of this lot, the pack can come back.
     action = Action(
-        action.session, action.book, f"{action.session.identity.hex()} {goods.items[0]} {shipped}"
+        action.session, action.book, f"{action.session.identity.hex()} {goods.items[0]} {shipment_count}"
     )
     if await action.is_done("receive"):
         raise HERE_ALREADY(str(goods.items[0]))
     return action
 
 
-async def _counted(
+async def _identify_quantity(
     action: Action,
     key: gs1_keys.Lot | gs1_keys.Product,
     quantity: Decimal | None,
     result: ScanResult,
     is_retry: bool,
 ) -> ScannedGoods:
-    """Return a quantity of the one expected lot that a code without a serial number stands for."""
+    """Return the quantity to receive for a code without a serial number, which must match exactly one expected lot."""
     if is_retry:
         return ScannedGoods((), (Amount(key),))
-    lots = {one.lot for one in result.lines}
-    if len(lots) != 1:
-        is_serialised = any(one.told == "packs" for one in await action.book.lots(key.gtin))
-        raise (NO_SERIAL if lots or is_serialised else contract.NOT_IN_SHIPMENT)(str(key))
+    lot_numbers = {line.lot for line in result.lines}
+    if len(lot_numbers) != 1:
+        is_serialised = any(lot.told == "packs" for lot in await action.book.lots(key.gtin))
+        raise (NO_SERIAL if lot_numbers or is_serialised else contract.NOT_IN_SHIPMENT)(str(key))
     if quantity is None:
         result.verdict = "needs_quantity"
         return ScannedGoods((), ())
@@ -256,11 +272,11 @@ async def _counted(
     return ScannedGoods((), (Amount(gs1_keys.Lot(key.gtin, line.lot), count, line.unit),))
 
 
-def _local(store: Inventory, key: gs1_keys.Key) -> tuple[str | None, Counter[bytes]]:
+def _local_state(store: Inventory, key: gs1_keys.Key) -> tuple[str | None, Counter[bytes]]:
     """Return the state of a pack or case and the quantities in it, or the expected quantities of a lot or product."""
     if isinstance(key, gs1_keys.Lot | gs1_keys.Product):
         lots = stock.lots_of(store, key.gtin, key.lot if isinstance(key, gs1_keys.Lot) else None)
-        amounts = [one for lot in lots for one in tally.quantities(store, lot.id, ("coming",))]
+        amounts = [quantity for lot in lots for quantity in tally.quantities(store, lot.id, ("coming",))]
         return "coming" if amounts else None, worklists.counts_of(stock.Goods(amounts=amounts))
     if (state := stock.case_state(store, str(key))) is not None:
         return state, worklists.counts_of(stock.contents(store, str(key)))
@@ -269,7 +285,7 @@ def _local(store: Inventory, key: gs1_keys.Key) -> tuple[str | None, Counter[byt
 
 
 def _fitness(lines: list[LotLine], printed_expiry: date | None, today: date) -> Verdict:
-    conditions = {one.condition for one in lines}
+    conditions = {line.condition for line in lines}
     if "recalled" in conditions:
         return "recalled"
     return "expired" if "expired" in conditions or (printed_expiry or today) < today else "good"
@@ -282,36 +298,46 @@ async def _receive(
     unpack: bool,
     printed_expiry: date | None = None,
 ) -> None:
-    book = action.book
+    inventory_db = action.book
     await action.record("receive", Receiving, goods)
-    arrived = await book.ask(lambda store: _contents(store, goods))
-    for name in arrived.cases if unpack else ():
+    received_goods = await inventory_db.ask(lambda store: _contents(store, goods))
+    for name in received_goods.cases if unpack else ():
         await action.record(f"unpack {name}", Unpacking, ScannedGoods((), ()), case=inventory.case_key(name))
     # Only these goods go into quarantine, because the rest of their lot has not been removed from stock yet.
     has_expired = _fitness([], printed_expiry, dates.day_of(await action.session.tip_ms())) == "expired"
-    unfit = {
-        bytes.fromhex(one.lot_id): Decimal(one.quantity)
-        for one in lines
-        if has_expired or one.condition in _UNFIT
+    unfit_quantities = {
+        bytes.fromhex(line.lot_id): Decimal(line.quantity)
+        for line in lines
+        if has_expired or line.condition in _UNFIT
     }
     if has_expired:
-        unfit = dict.fromkeys((one.lot for one in arrived.packs.values()), Decimal(0)) | unfit
-    for lot in await book.ask(lambda store: store.lots.get_many((one,) for one in unfit)):
-        keys = tuple(gs1_keys.Pack(*name) for name, one in arrived.packs.items() if one.lot == lot.id)
-        rest = unfit[lot.id] - len(keys)
-        amount = Amount(gs1_keys.Lot(lot.gtin, lot.lot), rest if lot.unit else int(rest), lot.unit)
-        has_amount = rest > 0 and lot.told != "packs"
+        unfit_quantities = (
+            dict.fromkeys((pack.lot for pack in received_goods.packs.values()), Decimal(0)) | unfit_quantities
+        )
+    for lot in await inventory_db.ask(
+        lambda store: store.lots.get_many((lot_id,) for lot_id in unfit_quantities)
+    ):
+        keys = tuple(
+            gs1_keys.Pack(*pack_key) for pack_key, pack in received_goods.packs.items() if pack.lot == lot.id
+        )
+        remaining_quantity = unfit_quantities[lot.id] - len(keys)
+        amount = Amount(
+            gs1_keys.Lot(lot.gtin, lot.lot),
+            remaining_quantity if lot.unit else int(remaining_quantity),
+            lot.unit,
+        )
+        has_amount = remaining_quantity > 0 and lot.told != "packs"
         await lot_actions.quarantine(action, lot, ScannedGoods(keys, (amount,) if has_amount else ()))
 
 
 def _contents(store: Inventory, goods: ScannedGoods) -> stock.Goods:
     """Return the serialised packs and the cases among some goods, at any depth. Outer cases come first."""
-    found = stock.Goods()
-    for item in goods.items:
-        if stock.case_state(store, str(item)) == "held":
-            inside = stock.contents(store, str(item))
-            found.cases |= inside.cases
-            found.packs |= inside.packs
-        elif isinstance(item, gs1_keys.Pack) and (pack := stock.pack_of(store, item)) is not None:
-            found.packs[item.gtin, item.serial] = pack
-    return found
+    contents = stock.Goods()
+    for key in goods.items:
+        if stock.case_state(store, str(key)) == "held":
+            case_contents = stock.contents(store, str(key))
+            contents.cases |= case_contents.cases
+            contents.packs |= case_contents.packs
+        elif isinstance(key, gs1_keys.Pack) and (pack := stock.pack_of(store, key)) is not None:
+            contents.packs[key.gtin, key.serial] = pack
+    return contents

@@ -48,79 +48,113 @@ class IncomingShipment(NamedTuple):
 
 
 class RecalledStock(NamedTuple):
-    """A recalled lot that this institution holds or held. `by` is the id of the recalled lot or ingredient lot."""
+    """A recalled lot that this institution holds or held. `cause_id` is the id of the recalled lot or ingredient."""
 
     row: Row
-    by: bytes
+    cause_id: bytes
     recalled: contract.Recalled
 
 
-async def rows(book: InventoryDatabase) -> list[Row]:
+async def rows(inventory_db: InventoryDatabase) -> list[Row]:
     """Return every lot that this institution holds or held, sorted by product and expiry."""
     counts: dict[bytes, dict[State, int]] = defaultdict(dict)
-    for one in await book.stock():
-        counts[one.lot][one.state] = one.packs
-    lots = await book.ask(lambda store: store.lots.get_many((lot,) for lot in counts))
-    known = [Row(lot, counts[lot.id]) for lot in lots]
-    return sorted(known, key=lambda one: (one.lot.gtin, one.lot.until_ms, one.lot.lot, one.lot.id))
+    for stock_count in await inventory_db.stock():
+        counts[stock_count.lot][stock_count.state] = stock_count.packs
+    lots = await inventory_db.ask(lambda store: store.lots.get_many((lot,) for lot in counts))
+    stock_rows = [Row(lot, counts[lot.id]) for lot in lots]
+    return sorted(stock_rows, key=lambda row: (row.lot.gtin, row.lot.until_ms, row.lot.lot, row.lot.id))
 
 
-async def coming(session: Session, book: InventoryDatabase) -> list[IncomingShipment]:
+async def incoming_shipments(session: Session, inventory_db: InventoryDatabase) -> list[IncomingShipment]:
     """Synchronise and return the shipments that await receiving. Raises Refused `rpc.*`, `supply.anothers_book`."""
-    await book.require_owner(session.identity)
-    async with book.changing():
-        await arrivals.look(session, book)
-        await cancelled_shipments.forget(session, book)
-    ids = await book.ask(
-        lambda store: [one.id for one in store.shipments.where(is_mine=False) if one.partner]
+    await inventory_db.require_owner(session.identity)
+    async with inventory_db.changing():
+        await arrivals.fetch_new(session, inventory_db)
+        await cancelled_shipments.remove_cancelled(session, inventory_db)
+    shipment_ids = await inventory_db.ask(
+        lambda store: [shipment.id for shipment in store.shipments.where(is_mine=False) if shipment.partner]
     )
-    standing = await session.states(contract.SHIPMENTS, ids)
-    left = {shipment: known.left for shipment, known in zip(ids, standing, strict=True) if known is not None}
-    found = await book.ask(lambda store: _coming(store, [*left, *_of_suppliers(store)]))
-    return [one if one.goods else one._replace(packs=left.get(one.id, one.packs)) for one in found]
-
-
-async def recalls_here(session: Session, book: InventoryDatabase) -> list[RecalledStock]:
-    """Return the recalled lots of which this institution holds or held packs."""
-    every, mine = await recalled(session), await rows(book)
-    known = await session.states(contract.LOTS, [one.lot.id for one in mine])
+    ledger_shipments = await session.states(contract.SHIPMENTS, shipment_ids)
+    packs_in_transit = {
+        shipment_id: ledger_shipment.left
+        for shipment_id, ledger_shipment in zip(shipment_ids, ledger_shipments, strict=True)
+        if ledger_shipment is not None
+    }
+    shipments = await inventory_db.ask(
+        lambda store: _load_shipments(store, [*packs_in_transit, *_supplier_shipment_ids(store)])
+    )
     return [
-        RecalledStock(row, by, every[by])
-        for row, lot in zip(mine, known, strict=True)
-        for by in [next((one for one in (row.lot.id, *(lot.made_of if lot else ())) if one in every), None)]
-        if by is not None
+        shipment
+        if shipment.goods
+        else shipment._replace(packs=packs_in_transit.get(shipment.id, shipment.packs))
+        for shipment in shipments
     ]
 
 
-async def watched(session: Session, book: InventoryDatabase) -> AsyncIterator[list[RecalledStock]]:
+async def recalls_here(session: Session, inventory_db: InventoryDatabase) -> list[RecalledStock]:
+    """Return the recalled lots of which this institution holds or held packs."""
+    recalls_by_lot, stock_rows = await recalled(session), await rows(inventory_db)
+    ledger_lots = await session.states(contract.LOTS, [row.lot.id for row in stock_rows])
+    return [
+        RecalledStock(row, cause_id, recalls_by_lot[cause_id])
+        for row, lot in zip(stock_rows, ledger_lots, strict=True)
+        for cause_id in [
+            next(
+                (
+                    lot_id
+                    for lot_id in (row.lot.id, *(lot.made_of if lot else ()))
+                    if lot_id in recalls_by_lot
+                ),
+                None,
+            )
+        ]
+        if cause_id is not None
+    ]
+
+
+async def watch_recalls(
+    session: Session, inventory_db: InventoryDatabase
+) -> AsyncIterator[list[RecalledStock]]:
     """Yield this institution's recalled lots, and then each new batch of them, indefinitely."""
-    known: dict[bytes, None] = {}
+    reported_lot_ids: dict[bytes, None] = {}
     cursor = await EventCursor.from_now(session.rpc, [RECALLED])
     async with aclosing(cursor.follow()) as recalls:
         while True:
-            found = [one for one in await recalls_here(session, book) if one.row.lot.id not in known]
-            known |= dict.fromkeys(one.row.lot.id for one in found)
-            if found:
-                yield found
+            new_recalls = [
+                recall
+                for recall in await recalls_here(session, inventory_db)
+                if recall.row.lot.id not in reported_lot_ids
+            ]
+            reported_lot_ids |= dict.fromkeys(recall.row.lot.id for recall in new_recalls)
+            if new_recalls:
+                yield new_recalls
             await anext(recalls)
 
 
-def _of_suppliers(store: Inventory) -> list[bytes]:
+def _supplier_shipment_ids(store: Inventory) -> list[bytes]:
     """Return the shipments from outside the network that still have goods in transit."""
-    every: list[Pack | PackQuantity | Case] = [
+    incoming_goods: list[Pack | PackQuantity | Case] = [
         *store.packs.where(state="coming"),
         *store.amounts.where(state="coming"),
         *store.cases.where(state="coming"),
     ]
-    return [one for one in dict.fromkeys(one.shipment for one in every) if is_from_supplier(store, one)]
+    return [
+        shipment_id
+        for shipment_id in dict.fromkeys(row.shipment for row in incoming_goods)
+        if is_from_supplier(store, shipment_id)
+    ]
 
 
-def _coming(store: Inventory, shipments: Iterable[bytes]) -> list[IncomingShipment]:
+def _load_shipments(store: Inventory, shipment_ids: Iterable[bytes]) -> list[IncomingShipment]:
     return [
         IncomingShipment(
-            one.id, one.partner, one.is_return, *_goods(store, one.id), None if one.partner else one.supplier
+            shipment.id,
+            shipment.partner,
+            shipment.is_return,
+            *_goods(store, shipment.id),
+            None if shipment.partner else shipment.supplier,
         )
-        for one in store.shipments.get_many((one,) for one in shipments)
+        for shipment in store.shipments.get_many((shipment_id,) for shipment_id in shipment_ids)
     ]
 
 
@@ -131,19 +165,19 @@ def _goods(store: Inventory, shipment: bytes) -> tuple[ScannedGoods, int]:
         store.packs.where(shipment=shipment, state="coming"),
     )
     amounts = store.amounts.where(shipment=shipment, state="coming")
-    items = [case_key(one.name) for one in cases if not one.inside]
-    items += [gs1_keys.Pack(one.gtin, one.serial) for one in packs if not one.inside]
-    loose = [
+    items = [case_key(case.name) for case in cases if not case.inside]
+    items += [gs1_keys.Pack(pack.gtin, pack.serial) for pack in packs if not pack.inside]
+    loose_amounts = [
         Amount(
             gs1_keys.Lot(lot.gtin, lot.lot) if lot.lot else gs1_keys.Product(lot.gtin),
-            lot.step.quantity(one.packs),
+            lot.step.quantity(quantity.packs),
             lot.unit,
         )
-        for one in amounts
-        if not one.inside and (lot := store.lots.get(one.lot)) is not None
+        for quantity in amounts
+        if not quantity.inside and (lot := store.lots.get(quantity.lot)) is not None
     ]
-    counted = sum(one.packs for one in amounts if not store.lots.require(one.lot).unit)
-    return ScannedGoods(tuple(items), tuple(loose)), len(packs) + counted
+    counted_packs = sum(quantity.packs for quantity in amounts if not store.lots.require(quantity.lot).unit)
+    return ScannedGoods(tuple(items), tuple(loose_amounts)), len(packs) + counted_packs
 
 
 def case_key(name: str) -> gs1_keys.Key:
@@ -151,41 +185,41 @@ def case_key(name: str) -> gs1_keys.Key:
     return codes.identified(gs1_keys.SITE + name if name[0].isdigit() else name)
 
 
-def all_of(found: Sequence[IncomingShipment]) -> ScannedGoods:
+def all_of(shipments: Sequence[IncomingShipment]) -> ScannedGoods:
     """Combine the goods of several shipments."""
     sums: dict[tuple[gs1_keys.Key, str], int | Decimal] = defaultdict(int)
-    for amount in (amount for one in found for amount in one.goods.amounts):
+    for amount in (amount for shipment in shipments for amount in shipment.goods.amounts):
         sums[amount.of, amount.unit] += amount.count or 0
     return ScannedGoods(
-        tuple(item for one in found for item in one.goods.items),
-        tuple(Amount(of, count, unit) for (of, unit), count in sums.items()),
+        tuple(key for shipment in shipments for key in shipment.goods.items),
+        tuple(Amount(class_key, count, unit) for (class_key, unit), count in sums.items()),
     )
 
 
-async def shipment_of(book: InventoryDatabase, key: gs1_keys.Key) -> bytes:
+async def shipment_of(inventory_db: InventoryDatabase, key: gs1_keys.Key) -> bytes:
     """Return the id of the shipment in which a pack or case last left. Raises Refused `supply.not_in_shipment`."""
-    found: Pack | Case | None
+    pack_or_case: Pack | Case | None
     if isinstance(key, gs1_keys.Pack):
-        found = await book.pack(key)
+        pack_or_case = await inventory_db.pack(key)
     else:
-        found = await book.ask(lambda store: store.cases.get(str(key)))
-    if found is None or found.state != "sent":
+        pack_or_case = await inventory_db.ask(lambda store: store.cases.get(str(key)))
+    if pack_or_case is None or pack_or_case.state != "sent":
         raise contract.NOT_IN_SHIPMENT(f"{key} is not recorded as shipped by this institution")
-    return found.shipment
+    return pack_or_case.shipment
 
 
-async def clear(session: Session, book: InventoryDatabase) -> list[bytes]:
-    """Remove the database's expired lots from the ledger's state, and return those that were still there."""
+async def clear(session: Session, inventory_db: InventoryDatabase) -> list[bytes]:
+    """Remove this institution's expired lots from the ledger state, and return the ids of those that were removed."""
     time_ms = await session.tip_ms()
-    ended = await book.ask(
-        lambda store: [one.id for one in store.lots.where(until_ms=range(-codec.UINT_MAX, time_ms + 1))]
+    expired_ids = await inventory_db.ask(
+        lambda store: [lot.id for lot in store.lots.where(until_ms=range(-codec.UINT_MAX, time_ms + 1))]
     )
-    standing = await session.states(contract.LOTS, ended)
-    left = [
-        lot
-        for lot, known in zip(ended, standing, strict=True)
-        if known is not None and contract.is_to_clear(known, time_ms)
+    ledger_lots = await session.states(contract.LOTS, expired_ids)
+    ids_to_clear = [
+        lot_id
+        for lot_id, ledger_lot in zip(expired_ids, ledger_lots, strict=True)
+        if ledger_lot is not None and contract.is_to_clear(ledger_lot, time_ms)
     ]
-    for start in range(0, len(left), contract.MADE_OF_MAX):
-        await client.clear(session, left[start : start + contract.MADE_OF_MAX])
-    return left
+    for start in range(0, len(ids_to_clear), contract.MADE_OF_MAX):
+        await client.clear(session, ids_to_clear[start : start + contract.MADE_OF_MAX])
+    return ids_to_clear

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Action:
-    """One request of a user. Its events have ids that derive from `key`, so a retry records none of them twice."""
+    """One user request. The ids of its events are derived from `key`, so a retry never records an event twice."""
 
     session: Session
     book: InventoryDatabase
@@ -42,11 +42,11 @@ class Action:
 
     async def record(self, step: str, kind: Callable[..., Event], goods: ScannedGoods, **fields: Any) -> None:
         """Record one event. Raises Refused `supply.*` if it is rejected."""
-        reported, name = (
+        reported, event_id = (
             typed_events.manual_event(kind, goods, self.session.clock_ms, **fields),
             self._event_id(step),
         )
-        event = msgspec.structs.replace(reported.event, id=name, hash=name)
+        event = msgspec.structs.replace(reported.event, id=event_id, hash=event_id)
         (outcome,) = await capture.Recorder(self.session, self.book).record(
             [ReportedEvent(event, reported.document)]
         )
@@ -58,20 +58,23 @@ class Action:
 
 
 async def quarantine(action: Action, lot: Lot, goods: ScannedGoods | None = None) -> None:
-    """Take some goods of a lot, or else all, off the shelf. They can be returned or destroyed, but not dispensed."""
+    """Quarantine the given goods of a lot, or all of its stock. They can be returned or destroyed, but not dispensed."""
     if goods is None:
         goods = await action.book.ask(lambda store: _goods(store, lot, "held"))
     if goods.amounts:
-        for packed in await action.book.ask(lambda store: tally.quantities(store, lot.id, ("held",))):
-            if packed.inside:  # A quantity cannot leave its case without an event.
-                contents, case = ScannedGoods((), _amounts(lot, [packed])), inventory.case_key(packed.inside)
+        for quantity in await action.book.ask(lambda store: tally.quantities(store, lot.id, ("held",))):
+            if quantity.inside:  # A quantity cannot leave its case without an event.
+                contents, case = (
+                    ScannedGoods((), _amounts(lot, [quantity])),
+                    inventory.case_key(quantity.inside),
+                )
                 await action.record(f"unpack {lot.id.hex()} {case}", Unpacking, contents, case=case)
     if goods:
         await action.record(f"quarantine {lot.id.hex()}", Hold, goods, reason="non_sellable_other")
 
 
 async def release(action: Action, lot: Lot, pack: gs1_keys.Pack | None = None) -> None:
-    """Put one quarantined pack of a lot, or else all, back on the shelf. This is idempotent.
+    """Release one pack of a lot from quarantine, or all of them if `pack` is None. This is idempotent.
 
     Raises Refused `supply.recalled`, `supply.expired`, or `supply.suspect` if only suspect packs were selected.
     """
@@ -84,8 +87,8 @@ async def release(action: Action, lot: Lot, pack: gs1_keys.Pack | None = None) -
     if goods:
         await action.record("release", Hold, goods, reason="non_sellable_other", is_lifted=True)
     elif not await action.is_done("release"):
-        suspect = await action.book.ask(lambda store: _goods(store, lot, "suspect"))
-        if suspect and (pack is None or pack in suspect.items):
+        suspect_goods = await action.book.ask(lambda store: _goods(store, lot, "suspect"))
+        if suspect_goods and (pack is None or pack in suspect_goods.items):
             raise contract.SUSPECT("a release from quarantine does not lift the report of a suspect pack")
 
 
@@ -94,19 +97,25 @@ async def report(action: Action, lot: Lot) -> None:
 
     The number of dispensed packs that an earlier response accounted for is kept. Raises Refused `supply.not_recalled`.
     """
-    stock = [one for one in await action.book.stock() if one.lot == lot.id]
-    returns = await action.book.ask(lambda store: trades.of_lot(store, lot.id))
-    withdrawn = sum(one.packs for one in stock if one.state in (*QUARANTINED, "destroyed"))
-    withdrawn += sum(one.packs for one in returns if one.is_mine and one.is_return)
-    earlier = await worklists.own_answer(action.session, lot.id)
-    if earlier is None or earlier.aside != withdrawn:
-        await client.answer(action.session, lot.id, withdrawn, 0 if earlier is None else earlier.heard)
+    stock = [stock_count for stock_count in await action.book.stock() if stock_count.lot == lot.id]
+    transfers = await action.book.ask(lambda store: trades.of_lot(store, lot.id))
+    withdrawn_count = sum(
+        stock_count.packs for stock_count in stock if stock_count.state in (*QUARANTINED, "destroyed")
+    )
+    withdrawn_count += sum(
+        transfer.packs for transfer in transfers if transfer.is_mine and transfer.is_return
+    )
+    earlier_response = await worklists.own_answer(action.session, lot.id)
+    if earlier_response is None or earlier_response.aside != withdrawn_count:
+        await client.answer(
+            action.session, lot.id, withdrawn_count, 0 if earlier_response is None else earlier_response.heard
+        )
 
 
-async def supplier_of(book: InventoryDatabase, lot: Lot) -> bytes | None:
+async def supplier_of(inventory_db: InventoryDatabase, lot: Lot) -> bytes | None:
     """Return the member that supplied a lot, or None if it came from outside the network or from several members."""
-    transfers = await book.ask(lambda store: trades.of_lot(store, lot.id))
-    senders = {one.partner for one in transfers if not one.is_mine and not one.is_return}
+    transfers = await inventory_db.ask(lambda store: trades.of_lot(store, lot.id))
+    senders = {transfer.partner for transfer in transfers if not transfer.is_mine and not transfer.is_return}
     return (senders.pop() or None) if len(senders) == 1 else None
 
 
@@ -135,10 +144,12 @@ async def _dispose(action: Action, lot: Lot, kind: Callable[..., Event], **field
 
 
 def _goods(store: Inventory, lot: Lot, state: State) -> ScannedGoods:
-    items = tuple(gs1_keys.Pack(one.gtin, one.serial) for one in store.packs.where(lot=lot.id, state=state))
+    items = tuple(
+        gs1_keys.Pack(pack.gtin, pack.serial) for pack in store.packs.where(lot=lot.id, state=state)
+    )
     return ScannedGoods(items, _amounts(lot, tally.quantities(store, lot.id, (state,))))
 
 
 def _amounts(lot: Lot, quantities: Iterable[PackQuantity]) -> tuple[Amount, ...]:
-    steps = sum(one.packs for one in quantities)
+    steps = sum(quantity.packs for quantity in quantities)
     return (Amount(gs1_keys.Lot(lot.gtin, lot.lot), lot.step.quantity(steps), lot.unit),) if steps else ()

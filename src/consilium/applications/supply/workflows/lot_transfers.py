@@ -26,63 +26,81 @@ if TYPE_CHECKING:
 def lots_to_convert(store: Inventory, amounts: Iterable[Amount]) -> list[Lot]:
     """Return this manufacturer's serialised lots that an event moves by quantity.
 
-    An ambiguous product matches none.
+    If an amount names only a product and several of its lots are in stock, none of them is returned.
     """
-    found: list[Lot] = []
+    convertible_lots: list[Lot] = []
     for amount in amounts:
         if amount.unit or not isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product):
             continue
-        number = amount.of.lot if isinstance(amount.of, gs1_keys.Lot) else None
-        made = lots_of(store, amount.of.gtin, number, told="packs", origin="made")
-        lots = [one for one in made if _at_hand(store, one.id)]
-        if number is not None or len(lots) == 1:
-            found += [one for one in lots if one not in found]
-    return found
+        lot_number = amount.of.lot if isinstance(amount.of, gs1_keys.Lot) else None
+        own_lots = lots_of(store, amount.of.gtin, lot_number, told="packs", origin="made")
+        lots = [lot for lot in own_lots if _unpacked_stock(store, lot.id)]
+        if lot_number is not None or len(lots) == 1:
+            convertible_lots += [lot for lot in lots if lot not in convertible_lots]
+    return convertible_lots
 
 
 def convert_to_counted(store: Inventory, lot: Lot, prefix: str) -> tuple[list[Act], set[tuple[str, int]]]:
     """Move a lot's unpacked stock to a `sales` lot. Return the ledger operations and the changed pages of the list."""
-    packs = _at_hand(store, lot.id)
-    moved = [one.place for one in packs]
-    known = lots_of(store, lot.gtin, lot.lot, told="sales", origin="made", until_ms=lot.until_ms)
-    into = known[-1] if known else lot._replace(id=new_id(), told="sales", made=0)
-    places = {place: number for number, place in enumerate(moved, into.made)}
-    store.packs.put_many(one._replace(lot=into.id, place=places[one.place], state="loose") for one in packs)
-    tally.add(store, PackQuantity(into.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, len(moved)))
-    store.lots.put(into._replace(made=into.made + len(moved)))
-    acts: list[Act] = [
-        contract.Make(into.id, into.made, len(moved), "sales", into.until_ms, prefix, [lot.id]),
-        Move("remove", ("used",), PackSelection({lot.id: moved}, {})),
+    packs = _unpacked_stock(store, lot.id)
+    old_numbers = [pack.place for pack in packs]
+    counted_lots = lots_of(store, lot.gtin, lot.lot, told="sales", origin="made", until_ms=lot.until_ms)
+    target_lot = counted_lots[-1] if counted_lots else lot._replace(id=new_id(), told="sales", made=0)
+    new_numbers = {
+        old_number: new_number for new_number, old_number in enumerate(old_numbers, target_lot.made)
+    }
+    store.packs.put_many(
+        pack._replace(lot=target_lot.id, place=new_numbers[pack.place], state="loose") for pack in packs
+    )
+    tally.add(store, PackQuantity(target_lot.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, len(old_numbers)))
+    store.lots.put(target_lot._replace(made=target_lot.made + len(old_numbers)))
+    operations: list[Act] = [
+        contract.Make(
+            target_lot.id, target_lot.made, len(old_numbers), "sales", target_lot.until_ms, prefix, [lot.id]
+        ),
+        Move("remove", ("used",), PackSelection({lot.id: old_numbers}, {})),
     ]
-    return acts, _list_anew(store, lot.id, into.id, places)
+    return operations, _update_serial_list(store, lot.id, target_lot.id, new_numbers)
 
 
 def whole_lot(store: Inventory, lot: bytes) -> list[Lot]:
     """Return all ledger lots that share this lot's printed number, unless they state another expiry date."""
-    known = store.lots.get(lot)
-    if known is None:
+    stored_lot = store.lots.get(lot)
+    if stored_lot is None:
         return []
-    numbered = lots_of(store, known.gtin, known.lot) if known.lot else []
-    same = [one for one in numbered if known.last_day is None or one.last_day in (None, known.last_day)]
-    return [known, *(one for one in same if one.id != lot)]
+    same_number_lots = lots_of(store, stored_lot.gtin, stored_lot.lot) if stored_lot.lot else []
+    matching_lots = [
+        other_lot
+        for other_lot in same_number_lots
+        if stored_lot.last_day is None or other_lot.last_day in (None, stored_lot.last_day)
+    ]
+    return [stored_lot, *(other_lot for other_lot in matching_lots if other_lot.id != lot)]
 
 
-def _at_hand(store: Inventory, lot: bytes) -> list[Pack]:
-    return sorted(store.packs.where(lot=lot, state="held", inside=tally.NOWHERE), key=lambda one: one.place)
+def _unpacked_stock(store: Inventory, lot: bytes) -> list[Pack]:
+    return sorted(store.packs.where(lot=lot, state="held", inside=tally.NOWHERE), key=lambda pack: pack.place)
 
 
-def _list_anew(store: Inventory, lot: bytes, into: bytes, places: Mapping[int, int]) -> set[tuple[str, int]]:
+def _update_serial_list(
+    store: Inventory, lot: bytes, target_lot: bytes, new_numbers: Mapping[int, int]
+) -> set[tuple[str, int]]:
     """Update the serial number list for converted packs that were shipped and returned. Return the changed pages."""
-    changed = set()
-    for listed in store.pages.where(lot=lot):
-        moved = [places[place] for place in listed.places if place in places]
-        if not moved:
+    changed_pages = set()
+    for listed_range in store.pages.where(lot=lot):
+        moved_numbers = [
+            new_numbers[pack_number] for pack_number in listed_range.places if pack_number in new_numbers
+        ]
+        if not moved_numbers:
             continue
-        stays = [place for place in listed.places if place not in places]
-        store.pages.delete(listed)
-        spans = [(lot, span) for span in spans_of(stays)] + [(into, span) for span in spans_of(moved)]
+        remaining_numbers = [
+            pack_number for pack_number in listed_range.places if pack_number not in new_numbers
+        ]
+        store.pages.delete(listed_range)
+        spans = [(lot, span) for span in spans_of(remaining_numbers)] + [
+            (target_lot, span) for span in spans_of(moved_numbers)
+        ]
         store.pages.put_many(
-            listed._replace(lot=of, first=span.first, packs=span.count) for of, span in spans
+            listed_range._replace(lot=lot_id, first=span.first, packs=span.count) for lot_id, span in spans
         )
-        changed.add((listed.gtin, listed.number))
-    return changed
+        changed_pages.add((listed_range.gtin, listed_range.number))
+    return changed_pages

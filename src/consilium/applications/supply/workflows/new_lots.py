@@ -20,31 +20,37 @@ def lot_for(
     store: Inventory,
     label: Label,
     amount: Amount,
-    told: contract.TrackingMode,
+    tracking_mode: contract.TrackingMode,
     origin: Origin,
     time_ms: int,
 ) -> tuple[Lot, int]:
-    """Return this institution's lot for goods with a label, and the number of the ledger's steps in their amount.
+    """Find or create this institution's lot for goods with a label. Return it and the amount in the lot's steps.
 
-    Goods without an expiry date get that of an unexpired lot with the same printed number, and otherwise have none.
-
-    Raises Refused `supply.bad_period`, `supply.too_precise`.
+    Goods without an expiry date take the date of an unexpired lot with the same printed number, if there is one. Raises
+    Refused `supply.bad_period`, `supply.too_precise`.
     """
     gtin, quantity = getattr(label.of, "gtin", ""), amount.count or 0
-    last_day, known = label.last_day, lots_of(store, gtin, label.lot, told=told, origin=origin)
-    dated = [one.last_day for one in known if label.lot and one.last_day and one.until_ms > time_ms]
-    if dated:
-        if last_day not in (None, dated[-1]):
-            raise contract.BAD_PERIOD(f"lot {label.lot} has the expiry date {dated[-1]}, not {last_day}")
-        last_day = dated[-1]
-    for lot in reversed(known):
+    last_day, matching_lots = (
+        label.last_day,
+        lots_of(store, gtin, label.lot, told=tracking_mode, origin=origin),
+    )
+    expiry_dates = [
+        lot.last_day for lot in matching_lots if label.lot and lot.last_day and lot.until_ms > time_ms
+    ]
+    if expiry_dates:
+        if last_day not in (None, expiry_dates[-1]):
+            raise contract.BAD_PERIOD(
+                f"lot {label.lot} has the expiry date {expiry_dates[-1]}, not {last_day}"
+            )
+        last_day = expiry_dates[-1]
+    for lot in reversed(matching_lots):
         steps = lot.step.steps_in(quantity, amount.unit)
         is_same = lot.last_day == last_day and (last_day is not None or lot.until_ms > time_ms)
         if is_same and steps is not None and (not lot.unit or lot.made + steps <= PACKS_MAX):
             return lot, steps
     step = measures.step_for(quantity, amount.unit)
     until_ms = expiry.end_of(last_day, time_ms, is_outside=origin == "outside")
-    lot = Lot(new_id(), gtin, label.lot, until_ms, told, 0, origin, *step)
+    lot = Lot(new_id(), gtin, label.lot, until_ms, tracking_mode, 0, origin, *step)
     store.lots.put(lot)
     return lot, step.steps_in(quantity, amount.unit) or 0
 
@@ -56,5 +62,5 @@ def grow(
     if lot.made + count > PACKS_MAX:
         raise contract.MADE_ALREADY(f"a lot has at most {PACKS_MAX} packs")
     store.lots.put(lot._replace(made=lot.made + count))
-    told = cast(contract.TrackingMode, lot.told)
-    return contract.Make(lot.id, lot.made, count, told, lot.until_ms, prefix, list(made_of))
+    tracking_mode = cast(contract.TrackingMode, lot.told)
+    return contract.Make(lot.id, lot.made, count, tracking_mode, lot.until_ms, prefix, list(made_of))

@@ -20,21 +20,25 @@ from consilium.contracts.api import DAY_MS
 MONTHS: Final = 72
 """How many months of recalls every client fetches. A shorter query would reveal when a patient got a pack."""
 MONTH_MS: Final = 30 * DAY_MS
-SETS_ASIDE: Final = ("held", "suspect")
+ON_SHELF_STATES: Final = ("held", "suspect")
 """The states of packs that are still on an institution's shelves."""
 
 
 async def recalled(session: Session) -> dict[bytes, Recalled]:
     """Return the recalls by lot id, oldest first."""
     now_ms = await session.tip_ms()
-    months = [contract.month_key(max(0, now_ms - ago * MONTH_MS)) for ago in reversed(range(MONTHS))]
-    lists = await session.states(contract.RECALLS, list(dict.fromkeys(months)))
-    lots = [lot for one in lists if one is not None for lot in one.lots]
-    known = await session.states(contract.LOTS, lots)
+    month_keys = [
+        contract.month_key(max(0, now_ms - months_ago * MONTH_MS)) for months_ago in reversed(range(MONTHS))
+    ]
+    monthly_lists = await session.states(contract.RECALLS, list(dict.fromkeys(month_keys)))
+    lot_ids = [
+        lot_id for monthly_list in monthly_lists if monthly_list is not None for lot_id in monthly_list.lots
+    ]
+    ledger_lots = await session.states(contract.LOTS, lot_ids)
     return {
-        lot: one.recalled
-        for lot, one in zip(lots, known, strict=True)
-        if one is not None and one.recalled is not None
+        lot_id: ledger_lot.recalled
+        for lot_id, ledger_lot in zip(lot_ids, ledger_lots, strict=True)
+        if ledger_lot is not None and ledger_lot.recalled is not None
     }
 
 
@@ -42,20 +46,30 @@ async def recall_all(
     session: Session, lots: Sequence[bytes], reach: contract.Reach, notice: bytes | None = None
 ) -> None:
     """Recall the lots that share a lot number together, skipping any that are already recalled."""
-    known = await session.states(contract.LOTS, lots)
-    left = [lot for lot, one in zip(lots, known, strict=True) if one is None or one.recalled is None]
-    recalls = [
-        registry.operation("supply.recall", contract.Recall(lot, reach, notice)) for lot in left or lots
+    ledger_lots = await session.states(contract.LOTS, lots)
+    unrecalled_lots = [
+        lot
+        for lot, ledger_lot in zip(lots, ledger_lots, strict=True)
+        if ledger_lot is None or ledger_lot.recalled is None
     ]
-    for together in slices(recalls):
-        await session.submit(together)
+    recalls = [
+        registry.operation("supply.recall", contract.Recall(lot, reach, notice))
+        for lot in unrecalled_lots or lots
+    ]
+    for batch in slices(recalls):
+        await session.submit(batch)
 
 
 def affected(
-    notes: Iterable[PackReceipt], found: Mapping[bytes, Recalled]
+    receipts: Iterable[PackReceipt], recalls_by_lot: Mapping[bytes, Recalled]
 ) -> list[tuple[PackReceipt, Recalled]]:
     """Return the receipts whose lot or ingredient lot is recalled, each with its recall."""
-    return [(note, found[lot]) for note in notes for lot in note.lots if lot in found]
+    return [
+        (receipt, recalls_by_lot[lot])
+        for receipt in receipts
+        for lot in receipt.lots
+        if lot in recalls_by_lot
+    ]
 
 
 class Holder(NamedTuple):
@@ -78,63 +92,76 @@ class RecallProgress(NamedTuple):
     @property
     def silent(self) -> list[Holder]:
         """The holders that have not responded, apart from the institution that issued the recall."""
-        by = None if self.known.recalled is None else self.known.recalled.by
-        return [one for one in self.holders if one.answered is None and one.who != by]
+        issuer = None if self.known.recalled is None else self.known.recalled.by
+        return [holder for holder in self.holders if holder.answered is None and holder.who != issuer]
 
 
-async def standing(session: Session, lot: bytes) -> RecallProgress:
+async def recall_progress(session: Session, lot: bytes) -> RecallProgress:
     """Return who holds or sold packs of a lot, and who has responded to its recall.
 
     Raises Refused `supply.unknown`.
     """
-    known = await session.state(contract.LOTS, lot)
-    if known is None:
+    ledger_lot = await session.state(contract.LOTS, lot)
+    if ledger_lot is None:
         raise contract.UNKNOWN(lot.hex())
-    counted = await _counted(session, lot, known)
-    shipments = [party.who for party in counted if party.state == "sent"]
-    senders = dict(zip(shipments, await session.states(contract.SHIPMENTS, shipments), strict=True))
-    here: Counter[bytes] = Counter()
-    sold: Counter[bytes] = Counter()
-    for party, count in counted.items():
+    counts_by_party = await _counts_by_party(session, lot, ledger_lot)
+    shipment_ids = [party.who for party in counts_by_party if party.state == "sent"]
+    shipments_by_id = dict(
+        zip(shipment_ids, await session.states(contract.SHIPMENTS, shipment_ids), strict=True)
+    )
+    held_counts: Counter[bytes] = Counter()
+    sold_counts: Counter[bytes] = Counter()
+    for party, count in counts_by_party.items():
         if party.state == "sent":
-            shipment = senders[party.who]
+            shipment = shipments_by_id[party.who]
             if shipment is not None:
-                here[shipment.sender] += count
-        elif party.state in SETS_ASIDE:
-            here[party.who] += count
+                held_counts[shipment.sender] += count
+        elif party.state in ON_SHELF_STATES:
+            held_counts[party.who] += count
         elif party.state == "sold":
-            sold[party.who] += count
+            sold_counts[party.who] += count
     answers = await _answers(session, lot)
-    everybody = sorted({*here, *sold, *answers})
+    institutions = sorted({*held_counts, *sold_counts, *answers})
     return RecallProgress(
-        lot, known, [Holder(who, here[who], sold[who], answers.get(who)) for who in everybody]
+        lot,
+        ledger_lot,
+        [
+            Holder(institution, held_counts[institution], sold_counts[institution], answers.get(institution))
+            for institution in institutions
+        ],
     )
 
 
-async def _counted(session: Session, lot: bytes, known: contract.Lot) -> Counter[Party]:
+async def _counts_by_party(session: Session, lot: bytes, ledger_lot: contract.Lot) -> Counter[Party]:
     """Return the number of a lot's packs that each party holds."""
-    if known.told == "packs":
-        numbers = range(known.cleared // CHUNK_PACKS, -(-known.made // CHUNK_PACKS))
-        state = await _read(session, [CHUNKS.key(lot, number.to_bytes(4, "big")) for number in numbers])
-        every = await state.judge(lambda reader: [packs.parties(reader, lot, number) for number in numbers])
-        return Counter(_undated(party) for chunk in every for party in chunk)
-    state = await _read(session, [COUNTS.key(lot, bytes((page,))) for page in range(PAGES)])
+    if ledger_lot.told == "packs":
+        chunk_numbers = range(ledger_lot.cleared // CHUNK_PACKS, -(-ledger_lot.made // CHUNK_PACKS))
+        state = await _prefetch_state(
+            session, [CHUNKS.key(lot, number.to_bytes(4, "big")) for number in chunk_numbers]
+        )
+        chunks = await state.judge(
+            lambda reader: [packs.parties(reader, lot, number) for number in chunk_numbers]
+        )
+        return Counter(_undated(party) for chunk in chunks for party in chunk)
+    state = await _prefetch_state(session, [COUNTS.key(lot, bytes((page,))) for page in range(PAGES)])
     pages = await state.judge(lambda reader: [packs.holdings(reader, lot, page) for page in range(PAGES)])
-    found: Counter[Party] = Counter()
-    for one in (one for page in pages for one in page):
-        found[_undated(one.party)] += one.count
-    return found
+    counts: Counter[Party] = Counter()
+    for holding in (holding for page in pages for holding in page):
+        counts[_undated(holding.party)] += holding.count
+    return counts
 
 
 async def _answers(session: Session, lot: bytes) -> dict[bytes, Answered]:
-    state = await _read(session, [packs.ANSWERS.key(lot, bytes((page,))) for page in range(PAGES)])
+    state = await _prefetch_state(session, [packs.ANSWERS.key(lot, bytes((page,))) for page in range(PAGES)])
     pages = await state.judge(lambda reader: [packs.answers(reader, lot, page) for page in range(PAGES)])
-    return {one.who: one for page in pages for one in page}
+    return {answer.who: answer for page in pages for answer in page}
 
 
-async def _read(session: Session, names: Sequence[bytes]) -> CertifiedState:
+async def _prefetch_state(session: Session, state_keys: Sequence[bytes]) -> CertifiedState:
     """Return certified state with these entries prefetched, because fetching them one by one would be slow."""
-    return CertifiedState(session.rpc, dict(zip(names, await session.rpc.states(names), strict=True)))
+    return CertifiedState(
+        session.rpc, dict(zip(state_keys, await session.rpc.states(state_keys), strict=True))
+    )
 
 
 def _undated(party: Party) -> Party:

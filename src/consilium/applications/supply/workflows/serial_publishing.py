@@ -18,7 +18,7 @@ from consilium.client import Session, letter_digest, private_data
 if TYPE_CHECKING:
     from consilium.applications.supply.database.unit_of_work import Inventory
 
-_Number: TypeAlias = tuple[str, int]
+_PageId: TypeAlias = tuple[str, int]
 """A product's GTIN and a page number in its list."""
 
 
@@ -31,122 +31,141 @@ class _Page(NamedTuple):
     until_ms: int
 
 
-async def described(
-    session: Session, book: InventoryDatabase, facts: Facts
+async def prepare_pages(
+    session: Session, inventory_db: InventoryDatabase, facts: Facts
 ) -> tuple[list[contract.Describe], list[PendingPrivateData]]:
     """Return the operations and private data that add the packs now being shipped to the manufacturer's list."""
     shipments = list(facts.shipments)
-    taken: set[_Number] = set()
+    taken_pages: set[_PageId] = set()
     while True:
-        changed = await book.trying(lambda store: _changed(store, shipments, taken, facts.pages))
-        others = await _of_others(session, changed)
-        if not others:
+        changed_pages = await inventory_db.try_change(
+            lambda store: _update_pages(store, shipments, taken_pages, facts.pages)
+        )
+        foreign_pages = await _pages_of_others(session, changed_pages)
+        if not foreign_pages:
             break
-        await book.take_back()
-        taken.update(others)
-    told = [_page_publication(session, page) for page in changed]
-    return [named for named, _ in told], [letter for _, letter in told]
+        await inventory_db.undo_last_change()
+        taken_pages.update(foreign_pages)
+    publications = [_page_publication(session, page) for page in changed_pages]
+    return [operation for operation, _ in publications], [pending_data for _, pending_data in publications]
 
 
-async def _of_others(session: Session, changed: Sequence[_Page]) -> set[_Number]:
+async def _pages_of_others(session: Session, changed_pages: Sequence[_Page]) -> set[_PageId]:
     """Return the pages whose ids another institution has taken, as anyone can derive them from a pack's code."""
-    names = [serial_lookup.name_of(session.identity, one.gtin, one.number) for one in changed]
-    standing = await session.states(contract.LIST_PAGES, names) if names else []
+    state_ids = [serial_lookup.name_of(session.identity, page.gtin, page.number) for page in changed_pages]
+    ledger_pages = await session.states(contract.LIST_PAGES, state_ids) if state_ids else []
     return {
-        (one.gtin, one.number)
-        for one, known in zip(changed, standing, strict=True)
-        if known is not None and known.maker != session.identity
+        (page.gtin, page.number)
+        for page, ledger_page in zip(changed_pages, ledger_pages, strict=True)
+        if ledger_page is not None and ledger_page.maker != session.identity
     }
 
 
-async def describe_again(session: Session, book: InventoryDatabase, gtin: str) -> int:
+async def describe_again(session: Session, inventory_db: InventoryDatabase, gtin: str) -> int:
     """Republish all pages of a product's list after the nodes have lost them, and return their number.
 
     Raises Refused `supply.unknown` if none of its packs is listed.
     """
-    numbers = await book.ask(lambda store: sorted({one.number for one in store.pages.where(gtin=gtin)}))
-    found = [await book.ask(partial(_page, gtin=gtin, number=number)) for number in numbers]
-    if not found:
+    page_numbers = await inventory_db.ask(
+        lambda store: sorted({listed_range.number for listed_range in store.pages.where(gtin=gtin)})
+    )
+    pages = [await inventory_db.ask(partial(_page, gtin=gtin, number=number)) for number in page_numbers]
+    if not pages:
         raise contract.UNKNOWN(gtin)
-    for one in found:
-        named, letter = _page_publication(session, one)
-        await client.describe(session, named)
-        await private_data.leave(session, (), contract.PAGE_LETTER, letter.place, letter.text)
-    return len(found)
+    for page in pages:
+        operation, pending_data = _page_publication(session, page)
+        await client.describe(session, operation)
+        await private_data.leave(session, (), contract.PAGE_LETTER, pending_data.place, pending_data.text)
+    return len(pages)
 
 
 def _page_publication(session: Session, page: _Page) -> tuple[contract.Describe, PendingPrivateData]:
     """Build the ledger operation and the private data for a page."""
-    name = serial_lookup.name_of(session.identity, page.gtin, page.number)
+    page_id = serial_lookup.name_of(session.identity, page.gtin, page.number)
     key = serial_lookup.key_of(session.identity, page.gtin, page.number).public
-    text = serial_lookup.page(page.gtin, page.entries)
-    return contract.Describe(name, key, page.until_ms, letter_digest(text)), PendingPrivateData(
-        name, "page", text
+    page_bytes = serial_lookup.page(page.gtin, page.entries)
+    return contract.Describe(page_id, key, page.until_ms, letter_digest(page_bytes)), PendingPrivateData(
+        page_id, "page", page_bytes
     )
 
 
-def _changed(
+def _update_pages(
     store: Inventory,
     shipments: Iterable[bytes],
-    taken: Collection[_Number],
-    others: Iterable[_Number],
+    taken_pages: Collection[_PageId],
+    already_changed: Iterable[_PageId],
 ) -> list[_Page]:
-    """Add these shipments' unlisted packs to pages that are not `taken`. Return the changed pages and `others`.
+    """Add these shipments' unlisted packs to the serial number list, skipping the `taken_pages`.
 
-    If a lot is tracked by quantity, any of its packs could be in a shipment, so all are listed.
+    Return the pages that changed, including those in `already_changed`. If a lot is tracked by quantity, any of its
+    packs could be in a shipment, so all are listed.
     """
-    new: dict[tuple[str, bytes], list[int]] = {}
-    listed: dict[bytes, set[int]] = {}
+    unlisted_numbers: dict[tuple[str, bytes], list[int]] = {}
+    listed_numbers: dict[bytes, set[int]] = {}
     for shipment in shipments:
         for pack in store.packs.where(shipment=shipment, state="sent"):
             lot = store.lots.get(pack.lot)
             if lot is not None and lot.origin == "made":
-                if lot.id not in listed:
-                    listed[lot.id] = _listed(store, lot.id)
-                if pack.place not in listed[lot.id]:
-                    new.setdefault((pack.gtin, lot.id), []).append(pack.place)
-        new |= _counted(store, shipment)
-    changed: dict[_Number, None] = dict.fromkeys(sorted(others))
-    for (gtin, lot_id), places in new.items():
-        for span in spans_of(places):
-            changed |= dict.fromkeys((gtin, number) for number in _enter(store, gtin, lot_id, span, taken))
-    return [_page(store, gtin, number) for gtin, number in changed]
+                if lot.id not in listed_numbers:
+                    listed_numbers[lot.id] = _listed_numbers(store, lot.id)
+                if pack.place not in listed_numbers[lot.id]:
+                    unlisted_numbers.setdefault((pack.gtin, lot.id), []).append(pack.place)
+        unlisted_numbers |= _unlisted_counted_packs(store, shipment)
+    changed_pages: dict[_PageId, None] = dict.fromkeys(sorted(already_changed))
+    for (gtin, lot_id), pack_numbers in unlisted_numbers.items():
+        for span in spans_of(pack_numbers):
+            changed_pages |= dict.fromkeys(
+                (gtin, number) for number in _add_to_pages(store, gtin, lot_id, span, taken_pages)
+            )
+    return [_page(store, gtin, number) for gtin, number in changed_pages]
 
 
-def _listed(store: Inventory, lot: bytes) -> set[int]:
-    return {place for one in store.pages.where(lot=lot) for place in one.places}
+def _listed_numbers(store: Inventory, lot: bytes) -> set[int]:
+    return {pack_number for listed_range in store.pages.where(lot=lot) for pack_number in listed_range.places}
 
 
-def _counted(store: Inventory, shipment: bytes) -> dict[tuple[str, bytes], list[int]]:
+def _unlisted_counted_packs(store: Inventory, shipment: bytes) -> dict[tuple[str, bytes], list[int]]:
     """Return the unlisted packs of the `sales` lots from which this shipment takes a quantity."""
-    found = {}
-    for lot in store.lots.get_many({(one.lot,): None for one in store.amounts.where(shipment=shipment)}):
-        if (lot.told, lot.origin) == ("sales", "made") and len(listed := _listed(store, lot.id)) < lot.made:
-            loose = store.packs.where(lot=lot.id, state="loose")
-            found[lot.gtin, lot.id] = [one.place for one in loose if one.place not in listed]
-    return found
+    numbers_by_lot = {}
+    for lot in store.lots.get_many(
+        {(quantity.lot,): None for quantity in store.amounts.where(shipment=shipment)}
+    ):
+        if (lot.told, lot.origin) == ("sales", "made") and len(
+            listed_numbers := _listed_numbers(store, lot.id)
+        ) < lot.made:
+            loose_packs = store.packs.where(lot=lot.id, state="loose")
+            numbers_by_lot[lot.gtin, lot.id] = [
+                pack.place for pack in loose_packs if pack.place not in listed_numbers
+            ]
+    return numbers_by_lot
 
 
-def _enter(store: Inventory, gtin: str, lot: bytes, span: Span, taken: Collection[_Number]) -> Iterable[int]:
+def _add_to_pages(
+    store: Inventory, gtin: str, lot: bytes, span: Span, taken_pages: Collection[_PageId]
+) -> Iterable[int]:
     """Add a range of packs to the last page, and to new pages if it is full.
 
     Yield the numbers of the changed pages.
     """
-    first, left = span.first, span.count
+    first, remaining_count = span.first, span.count
     ranges = store.pages.where(gtin=gtin)
-    number = max((one.number for one in ranges), default=0)
-    full = sum(one.packs for one in ranges if one.number == number)
-    while left:
-        while full == serial_lookup.PAGE_PACKS or (gtin, number) in taken:
-            number, full = number + 1, 0
-        count = min(left, serial_lookup.PAGE_PACKS - full)
-        store.pages.put(ListedRange(gtin, number, lot, first, count))
-        yield number
-        first, left, full = first + count, left - count, full + count
+    page_number = max((listed_range.number for listed_range in ranges), default=0)
+    page_fill = sum(listed_range.packs for listed_range in ranges if listed_range.number == page_number)
+    while remaining_count:
+        while page_fill == serial_lookup.PAGE_PACKS or (gtin, page_number) in taken_pages:
+            page_number, page_fill = page_number + 1, 0
+        count = min(remaining_count, serial_lookup.PAGE_PACKS - page_fill)
+        store.pages.put(ListedRange(gtin, page_number, lot, first, count))
+        yield page_number
+        first, remaining_count, page_fill = first + count, remaining_count - count, page_fill + count
 
 
 def _page(store: Inventory, gtin: str, number: int) -> _Page:
     ranges = sorted(store.pages.where(gtin=gtin, number=number))
-    packs = [pack for one in ranges for pack in store.packs.where(lot=one.lot, place=one.places)]
-    entries = [serial_lookup.Entry(one.serial, one.lot, one.place) for one in packs]
-    return _Page(gtin, number, entries, max(store.lots.require(one.lot).until_ms for one in packs))
+    packs = [
+        pack
+        for listed_range in ranges
+        for pack in store.packs.where(lot=listed_range.lot, place=listed_range.places)
+    ]
+    entries = [serial_lookup.Entry(pack.serial, pack.lot, pack.place) for pack in packs]
+    return _Page(gtin, number, entries, max(store.lots.require(pack.lot).until_ms for pack in packs))

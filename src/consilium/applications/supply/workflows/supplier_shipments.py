@@ -21,76 +21,93 @@ UNNUMBERED: Final = -1
 """The number of a pack that is not on the ledger yet."""
 
 
-def announce(store: Inventory, event: SupplierShipment, time_ms: int) -> None:
+def mark_incoming(store: Inventory, event: SupplierShipment, time_ms: int) -> None:
     """Record the goods as incoming. Raises Refused `supply.serial_taken`, `supply.told_otherwise`."""
     shipment = new_id()
     store.shipments.put(Shipment(shipment, b"", False, False, True, event.supplier))
-    for known in stock.known_packs(store, packs_of(event)):
-        if known.state != "void":
-            raise SERIAL_TAKEN(f"{known.gtin} {known.serial}: {known.state}")
-    lots: dict[object, bytes] = {}
-    for one in event.packed:
-        goods, label = one.goods, one.label
+    for existing_pack in stock.known_packs(store, packs_of(event)):
+        if existing_pack.state != "void":
+            raise SERIAL_TAKEN(f"{existing_pack.gtin} {existing_pack.serial}: {existing_pack.state}")
+    lot_ids: dict[object, bytes] = {}
+    for packed in event.packed:
+        goods, label = packed.goods, packed.label
         if label is None:
             if stock.case_state(store, str(goods)) not in (None, "sent", "sold", "void"):
                 raise SERIAL_TAKEN(str(goods))
             stock.begin_case(store, str(goods), "coming")
-            stock.update_case(store, str(goods), inside=one.inside, shipment=shipment)
+            stock.update_case(store, str(goods), inside=packed.inside, shipment=shipment)
         elif isinstance(goods, gs1_keys.Pack):
-            name = (goods.gtin, label.lot, label.last_day)
-            if name not in lots:
-                lots[name] = new_lots.lot_for(store, label, Amount(goods, 1), "packs", "outside", time_ms)[
-                    0
-                ].id
+            label_key = (goods.gtin, label.lot, label.last_day)
+            if label_key not in lot_ids:
+                lot_ids[label_key] = new_lots.lot_for(
+                    store, label, Amount(goods, 1), "packs", "outside", time_ms
+                )[0].id
             store.packs.put(
-                Pack(goods.gtin, goods.serial, lots[name], UNNUMBERED, "coming", one.inside, shipment, 0)
+                Pack(
+                    goods.gtin,
+                    goods.serial,
+                    lot_ids[label_key],
+                    UNNUMBERED,
+                    "coming",
+                    packed.inside,
+                    shipment,
+                    0,
+                )
             )
         elif isinstance(goods, Amount) and isinstance(goods.of, gs1_keys.Lot | gs1_keys.Product):
             if not goods.count:
                 raise contract.TOLD_OTHERWISE(f"the supplier states no quantity for {goods.of}")
             lot, steps = new_lots.lot_for(store, label, goods, "never", "outside", time_ms)
-            tally.add(store, PackQuantity(lot.id, "coming", one.inside, shipment, steps))
+            tally.add(store, PackQuantity(lot.id, "coming", packed.inside, shipment, steps))
 
 
 def require_contents(event: SupplierShipment) -> None:
-    """Raise Refused `supply.no_contents` if nothing says what a shipped case or pallet contains."""
-    filled = {one.inside for one in event.packed}
-    for one in event.packed:
-        if isinstance(one.goods, gs1_keys.Case) and not one.inside and str(one.goods) not in filled:
-            raise NO_CONTENTS(str(one.goods))
+    """Raise Refused `supply.no_contents` if no event states the contents of a shipped case or pallet."""
+    filled_cases = {packed.inside for packed in event.packed}
+    for packed in event.packed:
+        if (
+            isinstance(packed.goods, gs1_keys.Case)
+            and not packed.inside
+            and str(packed.goods) not in filled_cases
+        ):
+            raise NO_CONTENTS(str(packed.goods))
 
 
 def packs_of(event: SupplierShipment) -> list[gs1_keys.Pack]:
     """Return the serialised packs in a shipment."""
     return [
-        one.goods for one in event.packed if isinstance(one.goods, gs1_keys.Pack) and one.label is not None
+        packed.goods
+        for packed in event.packed
+        if isinstance(packed.goods, gs1_keys.Pack) and packed.label is not None
     ]
 
 
 def register(store: Inventory, goods: stock.Goods) -> list[contract.Make]:
-    """Number those of the goods that come from suppliers, and return the operations that put them on the ledger."""
-    added: dict[bytes, int] = defaultdict(int)
-    for name, pack in goods.packs.items():
+    """Assign pack numbers to the goods from suppliers, and return the operations that add them to the ledger."""
+    added_by_lot: dict[bytes, int] = defaultdict(int)
+    for pack_key, pack in goods.packs.items():
         if pack.place == UNNUMBERED:
-            goods.packs[name] = pack._replace(place=store.lots.require(pack.lot).made + added[pack.lot])
-            added[pack.lot] += 1
-    for some in goods.amounts:
-        if stock.is_from_supplier(store, some.shipment):
-            added[some.lot] += some.packs
-    return [new_lots.grow(store, store.lots.require(lot), count) for lot, count in added.items()]
+            goods.packs[pack_key] = pack._replace(
+                place=store.lots.require(pack.lot).made + added_by_lot[pack.lot]
+            )
+            added_by_lot[pack.lot] += 1
+    for quantity in goods.amounts:
+        if stock.is_from_supplier(store, quantity.shipment):
+            added_by_lot[quantity.lot] += quantity.packs
+    return [new_lots.grow(store, store.lots.require(lot), count) for lot, count in added_by_lot.items()]
 
 
 def withdraw(store: Inventory, goods: stock.Goods) -> None:
     """Remove goods that a supplier did not ship after all. Raises Refused `supply.not_in_shipment` for other goods."""
     cases = [store.cases.require(name) for name in goods.cases]
-    every: list[Pack | PackQuantity | Case] = [*goods.packs.values(), *goods.amounts, *cases]
-    if not all(one.state == "coming" and stock.is_from_supplier(store, one.shipment) for one in every):
+    rows: list[Pack | PackQuantity | Case] = [*goods.packs.values(), *goods.amounts, *cases]
+    if not all(row.state == "coming" and stock.is_from_supplier(store, row.shipment) for row in rows):
         raise contract.NOT_IN_SHIPMENT(
             "some of the goods are not in transit from a supplier outside the network"
         )
     for pack in goods.packs.values():
         store.packs.delete(pack)
-    for some in goods.amounts:
-        tally.take(store, some)
+    for quantity in goods.amounts:
+        tally.take(store, quantity)
     for case in cases:
         store.cases.delete(case)

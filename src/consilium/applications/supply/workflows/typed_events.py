@@ -38,81 +38,95 @@ class ScannedGoods(NamedTuple):
         return bool(self.items or self.amounts)
 
 
-def named(texts: Sequence[str], count: int | Decimal | None = None, unit: str = "") -> ScannedGoods:
+def parse_codes(texts: Sequence[str], count: int | Decimal | None = None, unit: str = "") -> ScannedGoods:
     """Parse codes into distinct goods. `count`, in `unit` if the goods are measured, applies to each lot or product.
 
     Raises Refused `cli.bad_value`, `supply.*`.
     """
-    scans = [codes.scanned(one) for one in texts]
-    items = [one.key for one in scans if not isinstance(one.key, gs1_keys.Lot | gs1_keys.Product)]
-    kinds = [one.key for one in scans if isinstance(one.key, gs1_keys.Lot | gs1_keys.Product)]
-    if kinds and count is None:
-        raise Refused("cli.bad_value", f"{kinds[0]} is not a single pack: give --count, or scan each pack")
-    if count is not None and not kinds:
+    scans = [codes.scanned(text) for text in texts]
+    items = [scan.key for scan in scans if not isinstance(scan.key, gs1_keys.Lot | gs1_keys.Product)]
+    class_keys = [scan.key for scan in scans if isinstance(scan.key, gs1_keys.Lot | gs1_keys.Product)]
+    if class_keys and count is None:
+        raise Refused(
+            "cli.bad_value", f"{class_keys[0]} is not a single pack: give --count, or scan each pack"
+        )
+    if count is not None and not class_keys:
         raise Refused(
             "cli.bad_value",
             "--count is for packs without serial numbers, but these codes identify individual items",
         )
     return ScannedGoods(
         tuple(dict.fromkeys(items)),
-        tuple(Amount(one, count, unit) for one in dict.fromkeys(kinds)),
-        tuple(Label(one.key, one.lot, one.expiry) for one in scans),
-        min((one.expiry for one in scans if one.expiry is not None), default=None),
+        tuple(Amount(class_key, count, unit) for class_key in dict.fromkeys(class_keys)),
+        tuple(Label(scan.key, scan.lot, scan.expiry) for scan in scans),
+        min((scan.expiry for scan in scans if scan.expiry is not None), default=None),
     )
 
 
-def one_for_each_scan(texts: Sequence[str]) -> ScannedGoods:
-    """Parse codes of which each stands for one pack. A code without a serial number counts as often as it is given.
+def parse_single_packs(texts: Sequence[str]) -> ScannedGoods:
+    """Parse codes that each identify one pack. A code without a serial number counts once for each time it is given.
 
     Raises Refused `supply.*`.
     """
-    keys = [codes.scanned(one).key for one in texts]
+    keys = [codes.scanned(text).key for text in texts]
     counts = Counter(key for key in keys if isinstance(key, gs1_keys.Lot | gs1_keys.Product))
-    goods = named(texts, 1 if counts else None)
+    goods = parse_codes(texts, 1 if counts else None)
     return goods._replace(amounts=tuple(Amount(key, count, "") for key, count in counts.items()))
 
 
-async def as_listed(
-    session: Session, book: InventoryDatabase, items: Iterable[gs1_keys.Key]
+async def correct_case(
+    session: Session, inventory_db: InventoryDatabase, items: Iterable[gs1_keys.Key]
 ) -> tuple[gs1_keys.Key, ...]:
     """Convert a serial number to upper case if only that form matches a known pack, as `verify` does."""
-    found = []
-    for item in items:
-        capitals = gs1_keys.in_capitals(item)
-        if isinstance(item, gs1_keys.Pack) and isinstance(capitals, gs1_keys.Pack) and capitals != item:
-            for one in (item, capitals):
-                if await book.pack(one) or await serial_lookup.find(session, one):
-                    item = one
+    corrected_keys = []
+    for key in items:
+        upper_case_key = gs1_keys.in_capitals(key)
+        if (
+            isinstance(key, gs1_keys.Pack)
+            and isinstance(upper_case_key, gs1_keys.Pack)
+            and upper_case_key != key
+        ):
+            for variant in (key, upper_case_key):
+                if await inventory_db.pack(variant) or await serial_lookup.find(session, variant):
+                    key = variant
                     break
-        found.append(item)
-    return tuple(found)
+        corrected_keys.append(key)
+    return tuple(corrected_keys)
 
 
-def manual_event(kind: Callable[..., _E], goods: ScannedGoods, time_ms: int, **more: Any) -> ReportedEvent:
+def manual_event(
+    kind: Callable[..., _E], goods: ScannedGoods, time_ms: int, **event_fields: Any
+) -> ReportedEvent:
     """Build an event of the given kind for these goods, with a new random id.
 
     A `lot` or `last_day` among the further fields takes precedence over the codes.
     """
-    name, lot, last_day = uuid.uuid4().urn, more.get("lot"), more.get("last_day")
-    more["labels"] = tuple(
+    event_id, lot, last_day = uuid.uuid4().urn, event_fields.get("lot"), event_fields.get("last_day")
+    event_fields["labels"] = tuple(
         Label(
-            one.of,
-            one.of.lot if isinstance(one.of, gs1_keys.Lot) else lot or one.lot,
-            last_day or one.last_day,
+            label.of,
+            label.of.lot if isinstance(label.of, gs1_keys.Lot) else lot or label.lot,
+            last_day or label.last_day,
         )
-        for one in goods.labels
+        for label in goods.labels
     )
     event = kind(
-        number=0, id=name, hash=name, time_ms=time_ms, items=goods.items, amounts=goods.amounts, **more
+        number=0,
+        id=event_id,
+        hash=event_id,
+        time_ms=time_ms,
+        items=goods.items,
+        amounts=goods.amounts,
+        **event_fields,
     )
-    return ReportedEvent(event, hashlib.sha256(name.encode()).digest())
+    return ReportedEvent(event, hashlib.sha256(event_id.encode()).digest())
 
 
-async def gln_of(book: InventoryDatabase, who: bytes) -> str:
+async def gln_of(inventory_db: InventoryDatabase, institution: bytes) -> str:
     """Return an institution's GLN from the database, assigning an internal one if it has none."""
-    if (found := await book.gln_of(who)) is not None:
-        return found
-    digits = f"{OWN_USE}{int.from_bytes(who, 'big') % 10**10:010}"
+    if (stored_gln := await inventory_db.gln_of(institution)) is not None:
+        return stored_gln
+    digits = f"{OWN_USE}{int.from_bytes(institution, 'big') % 10**10:010}"
     gln = digits + gs1_keys.check_digit(digits)
-    await book.introduce(gln, who)
+    await inventory_db.introduce(gln, institution)
     return gln

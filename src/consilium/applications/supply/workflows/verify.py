@@ -28,15 +28,15 @@ from consilium.ledger.api import Refused
 Source = Literal["book", "maker"]
 
 _RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
-_OF_ONLOOKERS: Final = (contract.NOT_AN_INSTITUTION.code, packs.MORE_THAN_THERE.code)
+_NON_HOLDER_ERRORS: Final = (contract.NOT_AN_INSTITUTION.code, packs.MORE_THAN_THERE.code)
 """Errors that only mean that the verifier holds none of a lot that is tracked by quantity."""
 
 
 class Verdict(NamedTuple):
     """The result of verifying a pack. `against` is the reason not to dispense it, or None.
 
-    `source` says where the pack was found. `lot` and `place` identify it on the ledger, and `place` is None without
-    a serial number. `party` is its current or last holder.
+    `source` says where the pack was found. `lot` is its ledger lot id, and `place` is its pack number in that lot, or
+    None without a serial number. `known` is the lot's ledger state, and `party` is the current or last holder.
     """
 
     key: gs1_keys.Key
@@ -62,39 +62,47 @@ class Verdict(NamedTuple):
 
 
 async def verify(
-    session: Session, book: InventoryDatabase | None, scan: Scan, others: Sequence[RpcClient] = ()
+    session: Session,
+    inventory_db: InventoryDatabase | None,
+    scan: Scan,
+    other_nodes: Sequence[RpcClient] = (),
 ) -> Verdict:
-    """Verify a scanned pack. `others` are further nodes to fetch the manufacturer's list from.
+    """Verify a scanned pack. `other_nodes` are further nodes to fetch the manufacturer's list from.
 
     Raises Refused `rpc.*` or `letters.*` if no node responds.
     """
-    found = Verdict(scan.key, None)
+    verdict = Verdict(scan.key, None)
     try:
-        found = (
-            await _found(session, book, scan.key, others)
+        verdict = (
+            await _find_pack(session, inventory_db, scan.key, other_nodes)
             if isinstance(scan.key, gs1_keys.Pack)
-            else await _counted(session, book, scan.key, others)
+            else await _find_counted_lot(session, inventory_db, scan.key, other_nodes)
         )
-        if found.place == UNNUMBERED:
+        if verdict.place == UNNUMBERED:
             raise contract.ON_ITS_WAY("it comes from a supplier outside the network")
-        name, place = found.lot, found.place
-        state, time_ms = await asyncio.gather(_read(session, name, place), session.tip_ms())
-        lot = await state.judge(lambda reader: contract.LOTS.get(reader, name))
+        lot_id, pack_number = verdict.lot, verdict.place
+        state, time_ms = await asyncio.gather(_prefetch_state(session, lot_id, pack_number), session.tip_ms())
+        lot = await state.judge(lambda reader: contract.LOTS.get(reader, lot_id))
         party = (
-            None if place is None else await state.judge(lambda reader: packs.party_of(reader, name, place))
+            None
+            if pack_number is None
+            else await state.judge(lambda reader: packs.party_of(reader, lot_id, pack_number))
         )
-        found = found._replace(known=lot, party=party)
-        await _require_sellable(session, state, found, time_ms)
-        _require_as_printed(found, scan, time_ms)
+        verdict = verdict._replace(known=lot, party=party)
+        await _require_sellable(session, state, verdict, time_ms)
+        _require_as_printed(verdict, scan, time_ms)
     except Refused as refusal:
         if not isinstance(refusal, RefusedByLedger) and not refusal.code.startswith("supply."):
             raise
-        return found._replace(against=refusal)
-    return found
+        return verdict._replace(against=refusal)
+    return verdict
 
 
-async def _found(
-    session: Session, book: InventoryDatabase | None, pack: gs1_keys.Pack, others: Sequence[RpcClient]
+async def _find_pack(
+    session: Session,
+    inventory_db: InventoryDatabase | None,
+    pack: gs1_keys.Pack,
+    other_nodes: Sequence[RpcClient],
 ) -> Verdict:
     """Find a pack in the database or its manufacturer's list.
 
@@ -102,100 +110,118 @@ async def _found(
     """
     for key in (pack, gs1_keys.in_capitals(pack)):  # a user who typed lower case may have meant upper case
         if isinstance(key, gs1_keys.Pack):
-            found = await _in_book(book, key) or await _in_list(session, key, others)
-            if found is not None:
-                return found
-    await require_sound_scanner(session, book, pack, others)
-    if await serial_lookup.firm_of(session, pack.gtin) is None:
+            verdict = await _find_in_inventory(inventory_db, key) or await _find_in_serial_list(
+                session, key, other_nodes
+            )
+            if verdict is not None:
+                return verdict
+    await check_scanner_faults(session, inventory_db, pack, other_nodes)
+    if await serial_lookup.manufacturer_of(session, pack.gtin) is None:
         raise NOT_MADE_HERE(str(pack))
     raise NOT_LISTED(str(pack))
 
 
-async def require_sound_scanner(
-    session: Session, book: InventoryDatabase | None, key: gs1_keys.Key, others: Sequence[RpcClient] = ()
+async def check_scanner_faults(
+    session: Session,
+    inventory_db: InventoryDatabase | None,
+    key: gs1_keys.Key,
+    other_nodes: Sequence[RpcClient] = (),
 ) -> None:
     """Raise the scanner's fault if an unknown code is a garbled form of a known pack's code."""
     faults = dict(scanner_faults.suspicions(key))
     for pack, fault in faults.items():
-        if book is not None and await book.pack(pack):
+        if inventory_db is not None and await inventory_db.pack(pack):
             raise fault
-    if faults and (listed := await serial_lookup.find_any(session, list(faults), others)):
-        raise faults[listed[0]]
+    if faults and (match := await serial_lookup.find_any(session, list(faults), other_nodes)):
+        raise faults[match[0]]
 
 
-async def _counted(
-    session: Session, book: InventoryDatabase | None, key: gs1_keys.Key, others: Sequence[RpcClient]
+async def _find_counted_lot(
+    session: Session,
+    inventory_db: InventoryDatabase | None,
+    key: gs1_keys.Key,
+    other_nodes: Sequence[RpcClient],
 ) -> Verdict:
     """Find a local lot whose packs have no serial numbers. Raises Refused `supply.no_serial` if there is none."""
-    known = [] if book is None or not isinstance(key, gs1_keys.Lot) else await book.lots(key.gtin, key.lot)
-    for lot in reversed(known):
+    matching_lots = (
+        []
+        if inventory_db is None or not isinstance(key, gs1_keys.Lot)
+        else await inventory_db.lots(key.gtin, key.lot)
+    )
+    for lot in reversed(matching_lots):
         if lot.told == "never" and lot.is_on_ledger:
             return Verdict(key, None, "book", lot.id, None, lot.lot)
-    await require_sound_scanner(session, book, key, others)
-    if book is not None and isinstance(key, gs1_keys.Lot) and not known:
-        for lot in await book.lots(key.gtin):
+    await check_scanner_faults(session, inventory_db, key, other_nodes)
+    if inventory_db is not None and isinstance(key, gs1_keys.Lot) and not matching_lots:
+        for lot in await inventory_db.lots(key.gtin):
             if fault := scanner_faults.fault_in(key.lot, lot.lot, "lot number"):
                 raise fault
     raise NO_SERIAL(str(key))
 
 
-async def _in_book(book: InventoryDatabase | None, key: gs1_keys.Pack) -> Verdict | None:
-    pack = None if book is None else await book.pack(key)
-    if book is None or pack is None:
+async def _find_in_inventory(inventory_db: InventoryDatabase | None, key: gs1_keys.Pack) -> Verdict | None:
+    pack = None if inventory_db is None else await inventory_db.pack(key)
+    if inventory_db is None or pack is None:
         return None
-    lot = await book.lot(pack.lot)
+    lot = await inventory_db.lot(pack.lot)
     if lot is not None and pack.place == UNNUMBERED:
         return Verdict(key, None, "book", b"", pack.place, lot.lot, announced_day=lot.last_day)
-    place = COUNTED if lot and lot.told == "sales" else pack.place
-    trades = await book.ask(lambda store: of_lot(store, pack.lot, place))
-    sender = next((one.partner for one in reversed(trades) if not one.is_mine), None) or None
+    pack_number = COUNTED if lot and lot.told == "sales" else pack.place
+    transfers = await inventory_db.ask(lambda store: of_lot(store, pack.lot, pack_number))
+    sender = (
+        next((transfer.partner for transfer in reversed(transfers) if not transfer.is_mine), None) or None
+    )
     return Verdict(key, None, "book", pack.lot, pack.place, lot.lot if lot else "", sender=sender)
 
 
-async def _in_list(session: Session, key: gs1_keys.Pack, others: Sequence[RpcClient]) -> Verdict | None:
-    listed = await serial_lookup.find(session, key, others)
-    return None if listed is None else Verdict(key, None, "maker", listed.lot, listed.place)
+async def _find_in_serial_list(
+    session: Session, key: gs1_keys.Pack, other_nodes: Sequence[RpcClient]
+) -> Verdict | None:
+    listed_pack = await serial_lookup.find(session, key, other_nodes)
+    return None if listed_pack is None else Verdict(key, None, "maker", listed_pack.lot, listed_pack.place)
 
 
-async def _read(session: Session, lot: bytes, place: int | None) -> CertifiedState:
+async def _prefetch_state(session: Session, lot: bytes, pack_number: int | None) -> CertifiedState:
     """Prefetch the state that the dry run needs in one request, because separate requests would be slow."""
-    names = [contract.LOTS.key(lot), identity.IDENTITIES.key(session.identity)]
-    if place is not None:
-        names.append(packs.CHUNKS.key(lot, (place // packs.CHUNK_PACKS).to_bytes(4, "big")))
-    return CertifiedState(session.rpc, dict(zip(names, await session.rpc.states(names), strict=True)))
+    state_keys = [contract.LOTS.key(lot), identity.IDENTITIES.key(session.identity)]
+    if pack_number is not None:
+        state_keys.append(packs.CHUNKS.key(lot, (pack_number // packs.CHUNK_PACKS).to_bytes(4, "big")))
+    return CertifiedState(
+        session.rpc, dict(zip(state_keys, await session.rpc.states(state_keys), strict=True))
+    )
 
 
-async def _require_sellable(session: Session, state: CertifiedState, found: Verdict, time_ms: int) -> None:
+async def _require_sellable(session: Session, state: CertifiedState, verdict: Verdict, time_ms: int) -> None:
     """Check that the ledger would let the pack's holder sell it, and that the caller is that holder."""
-    lot, party = found.known, found.party
-    if lot is not None and found.place is None:
-        sale = registry.operation("supply.sell", contract.Sell([Goods(found.lot, 1, [])]))
+    lot, party = verdict.known, verdict.party
+    if lot is not None and verdict.place is None:
+        sale = registry.operation("supply.sell", contract.Sell([Goods(verdict.lot, 1, [])]))
         await rehearse(session, _RULES, [sale], state, time_ms)
         return
-    if lot is None or party is None or found.place is None:
+    if lot is None or party is None or verdict.place is None:
         raise contract.UNKNOWN()
     is_loose = party.state == "loose"
     holder = session.identity if is_loose else party.who if party.state == "held" else lot.maker
     seller = Session(session.rpc, session.genesis, session.wallet, sender=holder)
-    sale = registry.operation("supply.sell", contract.Sell([Goods(found.lot, 1, [Span(found.place, 1)])]))
+    sale = registry.operation("supply.sell", contract.Sell([Goods(verdict.lot, 1, [Span(verdict.place, 1)])]))
     try:
         await rehearse(seller, _RULES, [sale], state, time_ms)
     except RefusedByLedger as refusal:
-        if party.state == "sold" and refusal.code in _OF_ONLOOKERS:
+        if party.state == "sold" and refusal.code in _NON_HOLDER_ERRORS:
             raise contract.SOLD_ALREADY(party.who.hex()) from None
-        if not is_loose or refusal.code not in _OF_ONLOOKERS:
+        if not is_loose or refusal.code not in _NON_HOLDER_ERRORS:
             raise
     if not is_loose and party.who != session.identity:
         raise contract.NOT_THE_HOLDER(party.who.hex())
 
 
-def _require_as_printed(found: Verdict, scan: Scan, time_ms: int) -> None:
+def _require_as_printed(verdict: Verdict, scan: Scan, time_ms: int) -> None:
     """Check the scanned expiry and lot number against the manufacturer's record, to detect relabelled packs.
 
     An earlier release may have recorded a placeholder expiry, so an earlier scanned date is accepted.
     """
     has_expired = scan.expiry is not None and scan.expiry < datetime.fromtimestamp(time_ms / 1000, UTC).date()
-    require_label(scan, "" if has_expired else found.number, found.last_day)
+    require_label(scan, "" if has_expired else verdict.number, verdict.last_day)
     if has_expired:
         raise contract.EXPIRED(f"its code says {scan.expiry}")
 

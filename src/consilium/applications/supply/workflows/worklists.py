@@ -88,49 +88,63 @@ class LotDetails(msgspec.Struct, kw_only=True):
     supplier: str | None
 
 
-async def deliveries(session: Session, book: InventoryDatabase) -> list[Delivery]:
+async def deliveries(session: Session, inventory_db: InventoryDatabase) -> list[Delivery]:
     """Return the expected deliveries, oldest first."""
-    shipments = await inventory.coming(session, book)
-    counts = [await book.ask(partial(in_transit, shipment=one.id)) for one in shipments]
-    described = await _describe(session, book, {lot for one in counts for lot in one})
-    members = await member_names(session)
-    suppliers = await book.names(one.supplier for one in shipments if one.supplier)
+    shipments = await inventory.incoming_shipments(session, inventory_db)
+    counts = [await inventory_db.ask(partial(in_transit, shipment=shipment.id)) for shipment in shipments]
+    lines_by_lot = await _describe(
+        session, inventory_db, {lot for lot_counts in counts for lot in lot_counts}
+    )
+    member_names_by_id = await member_names(session)
+    supplier_names = await inventory_db.names(
+        shipment.supplier for shipment in shipments if shipment.supplier
+    )
     return [
         Delivery(
-            id=one.id.hex(),
-            sender=members.get(one.sender, one.sender.hex())
-            or suppliers.get(one.supplier or "", one.supplier or ""),
-            is_outside=one.supplier is not None,
-            is_return=one.is_return,
-            packs=one.packs,
-            cases=[_case_label(str(item)) for item in one.goods.items if not isinstance(item, gs1_keys.Pack)],
-            lines=_lines(described, count),
+            id=shipment.id.hex(),
+            sender=member_names_by_id.get(shipment.sender, shipment.sender.hex())
+            or supplier_names.get(shipment.supplier or "", shipment.supplier or ""),
+            is_outside=shipment.supplier is not None,
+            is_return=shipment.is_return,
+            packs=shipment.packs,
+            cases=[
+                _case_label(str(key)) for key in shipment.goods.items if not isinstance(key, gs1_keys.Pack)
+            ],
+            lines=_lines(lines_by_lot, lot_counts),
         )
-        for one, count in zip(shipments, counts, strict=True)
-        if count or one.packs
+        for shipment, lot_counts in zip(shipments, counts, strict=True)
+        if lot_counts or shipment.packs
     ]
 
 
-async def shelf(session: Session, book: InventoryDatabase) -> list[ShelfLot]:
+async def shelf(session: Session, inventory_db: InventoryDatabase) -> list[ShelfLot]:
     """Return the lots that are on the premises."""
-    rows = [one for one in await inventory.rows(book) if any(map(one.packs.get, ("held", *QUARANTINED)))]
-    described = await _describe(session, book, [one.lot.id for one in rows])
-    return [_shelf_lot(one, described[one.lot.id][1]) for one in rows]
+    rows = [
+        row for row in await inventory.rows(inventory_db) if any(map(row.packs.get, ("held", *QUARANTINED)))
+    ]
+    lines_by_lot = await _describe(session, inventory_db, [row.lot.id for row in rows])
+    return [_shelf_lot(row, lines_by_lot[row.lot.id][1]) for row in rows]
 
 
-async def recalls(session: Session, book: InventoryDatabase) -> list[RecalledLot]:
+async def recalls(session: Session, inventory_db: InventoryDatabase) -> list[RecalledLot]:
     """Return the recalled lots that this institution holds or has held."""
-    found = [one for one in await inventory.recalls_here(session, book) if one.row.packs.keys() - {"coming"}]
-    described = await _describe(session, book, [one.row.lot.id for one in found])
-    members = await member_names(session)
+    recalled_stock = [
+        recalled
+        for recalled in await inventory.recalls_here(session, inventory_db)
+        if recalled.row.packs.keys() - {"coming"}
+    ]
+    lines_by_lot = await _describe(
+        session, inventory_db, [recalled.row.lot.id for recalled in recalled_stock]
+    )
+    member_names_by_id = await member_names(session)
     lots = []
-    for row, _, recall in found:
+    for row, _, recall in recalled_stock:
         answer = await own_answer(session, row.lot.id)
         lots.append(
             RecalledLot(
-                **msgspec.structs.asdict(_shelf_lot(row, described[row.lot.id][1])),
+                **msgspec.structs.asdict(_shelf_lot(row, lines_by_lot[row.lot.id][1])),
                 recalled_on=dates.day_of(recall.since_ms),
-                recalled_by=members.get(recall.by, recall.by.hex()),
+                recalled_by=member_names_by_id.get(recall.by, recall.by.hex()),
                 reach=recall.reach,
                 reported=None if answer is None else _quantity(row.lot, answer.aside),
             )
@@ -139,27 +153,32 @@ async def recalls(session: Session, book: InventoryDatabase) -> list[RecalledLot
 
 
 async def lot_details(
-    session: Session, book: InventoryDatabase, lot: bytes, supplier: bytes | None
+    session: Session, inventory_db: InventoryDatabase, lot: bytes, supplier: bytes | None
 ) -> LotDetails:
     """Return the packs of a lot that are on the premises, beginning with those that are not in quarantine."""
-    found: list[Pack] = [one for state in ("held", *QUARANTINED) for one in await book.packs(lot, state)]
-    lines = [
-        PackLine(one.serial, _case_label(one.inside), one.state != "held") for one in found[:LISTED_PACKS_MAX]
+    stored_packs: list[Pack] = [
+        pack for state in ("held", *QUARANTINED) for pack in await inventory_db.packs(lot, state)
     ]
-    name = None if supplier is None else (await member_names(session)).get(supplier, supplier.hex())
-    return LotDetails(packs=lines, is_truncated=len(found) > LISTED_PACKS_MAX, supplier=name)
+    lines = [
+        PackLine(pack.serial, _case_label(pack.inside), pack.state != "held")
+        for pack in stored_packs[:LISTED_PACKS_MAX]
+    ]
+    supplier_name = None if supplier is None else (await member_names(session)).get(supplier, supplier.hex())
+    return LotDetails(packs=lines, is_truncated=len(stored_packs) > LISTED_PACKS_MAX, supplier=supplier_name)
 
 
-async def lines_of(session: Session, book: InventoryDatabase, counts: Mapping[bytes, int]) -> list[LotLine]:
-    """Describe quantities, which are given in the ledger's steps by lot id. Unknown lots are left out."""
-    return _lines(await _describe(session, book, counts), counts)
+async def lines_of(
+    session: Session, inventory_db: InventoryDatabase, counts: Mapping[bytes, int]
+) -> list[LotLine]:
+    """Return a `LotLine` for each known lot in `counts`, which maps lot ids to quantities in the ledger's steps."""
+    return _lines(await _describe(session, inventory_db, counts), counts)
 
 
 def counts_of(goods: stock.Goods) -> Counter[bytes]:
     """Return the quantity of each lot among some goods."""
-    counts = Counter(one.lot for one in goods.packs.values())
-    for one in goods.amounts:
-        counts[one.lot] += one.packs
+    counts = Counter(pack.lot for pack in goods.packs.values())
+    for quantity in goods.amounts:
+        counts[quantity.lot] += quantity.packs
     return counts
 
 
@@ -167,47 +186,64 @@ async def own_answer(session: Session, lot: bytes) -> packs.Answered | None:
     """Return this institution's response to a lot's recall, or None."""
     page = session.identity[0] % packs.PAGES
     answers = await CertifiedState(session.rpc).judge(lambda reader: packs.answers(reader, lot, page))
-    return next((one for one in answers if one.who == session.identity), None)
+    return next((answer for answer in answers if answer.who == session.identity), None)
 
 
 async def member_names(session: Session) -> dict[bytes, str]:
     """Return the names that this institution's node has for the members."""
     validators = (await session.rpc.status()).get("validators", ())
-    return {bytes.fromhex(one["institution"]): one["name"] for one in validators if one.get("name")}
-
-
-async def _describe(
-    session: Session, book: InventoryDatabase, ids: Iterable[bytes]
-) -> dict[bytes, tuple[Lot, LotLine]]:
-    lots = await book.ask(lambda store: store.lots.get_many((one,) for one in ids))
-    names = await book.names({one.gtin for one in lots})
-    recalled = await _recalled_among(session, [one.id for one in lots])
-    today = dates.day_of(await session.tip_ms())
     return {
-        one.id: (
-            one,
-            LotLine(
-                lot_id=one.id.hex(),
-                gtin=one.gtin,
-                product=names.get(one.gtin, ""),
-                lot=one.lot,
-                expiry=one.last_day,
-                condition="recalled" if one.id in recalled else _condition(one.last_day, today),
-                quantity="0",
-                unit=one.unit,
-            ),
-        )
-        for one in lots
+        bytes.fromhex(validator["institution"]): validator["name"]
+        for validator in validators
+        if validator.get("name")
     }
 
 
-async def _recalled_among(session: Session, ids: Sequence[bytes]) -> set[bytes]:
+async def _describe(
+    session: Session, inventory_db: InventoryDatabase, lot_ids: Iterable[bytes]
+) -> dict[bytes, tuple[Lot, LotLine]]:
+    lots = await inventory_db.ask(lambda store: store.lots.get_many((lot_id,) for lot_id in lot_ids))
+    names = await inventory_db.names({lot.gtin for lot in lots})
+    recalled_ids = await _recalled_among(session, [lot.id for lot in lots])
+    today = dates.day_of(await session.tip_ms())
+    return {
+        lot.id: (
+            lot,
+            LotLine(
+                lot_id=lot.id.hex(),
+                gtin=lot.gtin,
+                product=names.get(lot.gtin, ""),
+                lot=lot.lot,
+                expiry=lot.last_day,
+                condition="recalled" if lot.id in recalled_ids else _condition(lot.last_day, today),
+                quantity="0",
+                unit=lot.unit,
+            ),
+        )
+        for lot in lots
+    }
+
+
+async def _recalled_among(session: Session, lot_ids: Sequence[bytes]) -> set[bytes]:
     """Return the lots that are recalled, or that were made from a recalled lot."""
-    states = dict(zip(ids, await session.states(contract.LOTS, ids), strict=True))
-    parts = list({part for one in states.values() if one for part in one.made_of})
-    every = states | dict(zip(parts, await session.states(contract.LOTS, parts), strict=True))
-    recalled = {lot for lot, one in every.items() if one and one.recalled}
-    return {lot for lot, one in states.items() if one and not recalled.isdisjoint((lot, *one.made_of))}
+    ledger_lots = dict(zip(lot_ids, await session.states(contract.LOTS, lot_ids), strict=True))
+    ingredient_ids = list(
+        {
+            ingredient_id
+            for ledger_lot in ledger_lots.values()
+            if ledger_lot
+            for ingredient_id in ledger_lot.made_of
+        }
+    )
+    all_lots = ledger_lots | dict(
+        zip(ingredient_ids, await session.states(contract.LOTS, ingredient_ids), strict=True)
+    )
+    recalled_ids = {lot_id for lot_id, ledger_lot in all_lots.items() if ledger_lot and ledger_lot.recalled}
+    return {
+        lot_id
+        for lot_id, ledger_lot in ledger_lots.items()
+        if ledger_lot and not recalled_ids.isdisjoint((lot_id, *ledger_lot.made_of))
+    }
 
 
 def _condition(expiry: date | None, today: date) -> Condition:
@@ -218,17 +254,17 @@ def _condition(expiry: date | None, today: date) -> Condition:
     return "expired" if expiry < today else "expiring"
 
 
-def _lines(described: Mapping[bytes, tuple[Lot, LotLine]], counts: Mapping[bytes, int]) -> list[LotLine]:
+def _lines(lines_by_lot: Mapping[bytes, tuple[Lot, LotLine]], counts: Mapping[bytes, int]) -> list[LotLine]:
     return [
-        msgspec.structs.replace(described[lot][1], quantity=_quantity(described[lot][0], count))
+        msgspec.structs.replace(lines_by_lot[lot][1], quantity=_quantity(lines_by_lot[lot][0], count))
         for lot, count in counts.items()
-        if lot in described
+        if lot in lines_by_lot
     ]
 
 
 def _shelf_lot(row: inventory.Row, line: LotLine) -> ShelfLot:
     def total(*states: State) -> str:
-        return _quantity(row.lot, sum(row.packs.get(one, 0) for one in states))
+        return _quantity(row.lot, sum(row.packs.get(state, 0) for state in states))
 
     fields = msgspec.structs.asdict(line) | {"quantity": total("held")}
     return ShelfLot(**fields, quarantined=total(*QUARANTINED), dispensed=total("sold", "opened"))
@@ -240,8 +276,12 @@ def _quantity(lot: Lot, steps: int) -> str:
 
 def in_transit(store: Inventory, shipment: bytes) -> Counter[bytes]:
     """Return the quantity of each lot in a shipment that has not been received."""
-    found = {(one.gtin, one.serial): one for one in store.packs.where(shipment=shipment, state="coming")}
-    return counts_of(stock.Goods(found, amounts=store.amounts.where(shipment=shipment, state="coming")))
+    incoming_packs = {
+        (pack.gtin, pack.serial): pack for pack in store.packs.where(shipment=shipment, state="coming")
+    }
+    return counts_of(
+        stock.Goods(incoming_packs, amounts=store.amounts.where(shipment=shipment, state="coming"))
+    )
 
 
 def _case_label(name: str) -> str:

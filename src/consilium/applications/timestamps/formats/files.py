@@ -20,7 +20,7 @@ from consilium.ledger.api import Refused
 
 SUFFIX: Final = ".timestamp"
 SYNCED_SINGLY_MAX: Final = 1_000
-"""A larger batch of proofs is flushed to disk as a whole."""
+"""The maximum number of proofs that are flushed to disk one by one. A larger batch is flushed with one sync."""
 NAME_BYTES_MAX: Final = 255
 """The longest file name that common file systems allow."""
 
@@ -53,24 +53,36 @@ def find(paths: Sequence[Path], proofs: Path | None) -> Listing:
     targets: dict[str, Target] = {}
     skipped, found_proofs = [], set()
     for path in paths:
-        top, is_folder = os.path.abspath(path), path.is_dir()
-        if not is_folder and proofs is None and _is_beside_its_file(top):
-            top = top.removesuffix(SUFFIX)
-        for file in _walk(top) if is_folder else [top]:
-            if proofs is None and _is_beside_its_file(file):
+        root_path, is_folder = os.path.abspath(path), path.is_dir()
+        if not is_folder and proofs is None and _is_next_to_its_file(root_path):
+            root_path = root_path.removesuffix(SUFFIX)
+        for file in _walk(root_path) if is_folder else [root_path]:
+            if proofs is None and _is_next_to_its_file(file):
                 continue
             if file.endswith(SUFFIX) and _is_proof(file):
                 found_proofs.update([file] if proofs is None else [])
             elif is_folder and not os.path.isfile(file):
                 skipped.append(file)
             else:
-                relative = file.removeprefix(os.path.dirname(top)).lstrip(os.sep)
+                relative = file.removeprefix(os.path.dirname(root_path)).lstrip(os.sep)
                 proof = _proof_path(file if proofs is None else os.path.join(proofs, relative))
-                if (other := targets.setdefault(proof, Target(file, proof)).file) != file:
-                    raise Refused("cli.bad_value", f"{other} and {file} would share the proof {proof}")
-        if is_folder and proofs is not None and (mirror := proofs / os.path.basename(top)).is_dir():
-            unmatched = (one for one in _walk(os.path.join(proofs, mirror.name)) if one not in targets)
-            found_proofs.update(one for one in unmatched if one.endswith(SUFFIX) and _is_proof(one))
+                if (other_file := targets.setdefault(proof, Target(file, proof)).file) != file:
+                    raise Refused("cli.bad_value", f"{other_file} and {file} would share the proof {proof}")
+        if (
+            is_folder
+            and proofs is not None
+            and (proof_folder := proofs / os.path.basename(root_path)).is_dir()
+        ):
+            unmatched_paths = (
+                proof_path
+                for proof_path in _walk(os.path.join(proofs, proof_folder.name))
+                if proof_path not in targets
+            )
+            found_proofs.update(
+                proof_path
+                for proof_path in unmatched_paths
+                if proof_path.endswith(SUFFIX) and _is_proof(proof_path)
+            )
     if not targets:
         raise EMPTY()
     return Listing(list(targets.values()), skipped, sorted(found_proofs - targets.keys()))
@@ -88,7 +100,7 @@ def _hash_of_name(name: str) -> str:
     return hashlib.sha256(os.fsencode(name)).hexdigest()[:32]
 
 
-def _is_beside_its_file(path: str) -> bool:
+def _is_next_to_its_file(path: str) -> bool:
     return path.endswith(SUFFIX) and os.path.isfile(path.removesuffix(SUFFIX))
 
 
@@ -96,19 +108,19 @@ def _is_proof(path: str) -> bool:
     """Return whether a file starts like a proof. Other programs also use the suffix."""
     if not os.path.isfile(path):
         return False
-    with _reporting("cli.unreadable", path), open(path, "rb") as opened:
-        return b'"consilium-timestamp/' in opened.read(256)
+    with _reporting("cli.unreadable", path), open(path, "rb") as stream:
+        return b'"consilium-timestamp/' in stream.read(256)
 
 
-def _walk(top: str) -> Iterator[str]:
+def _walk(root_path: str) -> Iterator[str]:
     def fail(error: OSError) -> None:
         raise Refused("cli.unreadable", f"{error.filename}: {error.strerror}")
 
-    for folder, folders, names in os.walk(top, onerror=fail):
+    for folder, folders, names in os.walk(root_path, onerror=fail):
         folders.sort()
         links = [name for name in folders if os.path.islink(os.path.join(folder, name))]
-        kept = [name for name in names if not _TEMPORARY.fullmatch(name)]
-        yield from (os.path.join(folder, name) for name in sorted(kept + links))
+        file_names = [name for name in names if not _TEMPORARY.fullmatch(name)]
+        yield from (os.path.join(folder, name) for name in sorted(file_names + links))
 
 
 def digest_of(file: str) -> bytes:
@@ -116,9 +128,9 @@ def digest_of(file: str) -> bytes:
     with _reporting("cli.unreadable", file):
         if not stat.S_ISREG(os.stat(file).st_mode):
             raise Refused("cli.unreadable", f"{file} is not a regular file")
-        with open(file, "rb", buffering=0) as opened:
+        with open(file, "rb", buffering=0) as stream:
             digest = hashlib.sha256()
-            while chunk := opened.read(64 * 1024):
+            while chunk := stream.read(64 * 1024):
                 digest.update(chunk)
     return digest.digest()
 
@@ -201,11 +213,11 @@ def write_proofs(targets: Sequence[Target], proofs: Iterable[Proof]) -> None:
         for target, temporary, proof in zip(targets, temporaries(), proofs, strict=True):
             with suppress(OSError):
                 os.unlink(temporary)
-            with _reporting("cli.unwritable", target.proof), open(temporary, "xb") as opened:
-                opened.write(proof.encode())
+            with _reporting("cli.unwritable", target.proof), open(temporary, "xb") as stream:
+                stream.write(proof.encode())
                 if not is_large:
-                    opened.flush()
-                    os.fsync(opened.fileno())
+                    stream.flush()
+                    os.fsync(stream.fileno())
         if is_large:
             os.sync()
         for target, temporary in zip(targets, temporaries(), strict=True):

@@ -80,7 +80,7 @@ class Batch:
 
     @property
     def root(self) -> bytes:
-        """The only value that leaves the machine."""
+        """The Merkle root of the batch, which is the only value that leaves this machine."""
         return self._rows[-1]
 
     def proof(self, index: int, receipt: bytes) -> Proof:
@@ -133,22 +133,31 @@ class Verifier:
         return timestamp
 
     def _verify_anchor(self, receipt: bytes, witness_proof: str | None) -> tuple[list[bytes], Timestamp]:
-        proved, witnessed_ms = self._verify_receipt(receipt, witness_proof)
-        if proved.transaction is None or proved.leaf is None or proved.leaf.code != OK:
+        verified_receipt, witnessed_ms = self._verify_receipt(receipt, witness_proof)
+        if (
+            verified_receipt.transaction is None
+            or verified_receipt.leaf is None
+            or verified_receipt.leaf.code != OK
+        ):
             raise BAD_PROOF("the receipt does not show a successful transaction")
         roots = [
-            codec.decode(one.body, Create, OPERATION_BODY_BYTES_MAX).root
-            for one in proved.transaction.operations
-            if one.name == "timestamps.create"
+            codec.decode(operation.body, Create, OPERATION_BODY_BYTES_MAX).root
+            for operation in verified_receipt.transaction.operations
+            if operation.name == "timestamps.create"
         ]
-        return roots, Timestamp(proved.time_ms, witnessed_ms, proved.height, proved.transaction.sender)
+        return roots, Timestamp(
+            verified_receipt.time_ms,
+            witnessed_ms,
+            verified_receipt.height,
+            verified_receipt.transaction.sender,
+        )
 
     def _verify_receipt(self, receipt: bytes, witness_proof: str | None) -> tuple[Proved, int | None]:
         if self._policy is not None:
             if witness_proof is None:
                 raise NOT_WITNESSED()
-            found = verify_witnessed(receipt, witness_proof.encode(), self._policy, self._genesis)
-            return found.proved, found.cosigned.time_ms
+            witnessed_receipt = verify_witnessed(receipt, witness_proof.encode(), self._policy, self._genesis)
+            return witnessed_receipt.proved, witnessed_receipt.cosigned.time_ms
         if self._genesis is None:
             raise Refused("cli.bad_value", "verification needs the genesis file, a witness policy or both")
         return verify_receipt(receipt, self._genesis), None
@@ -164,8 +173,8 @@ def _node(row: bytes, position: int) -> bytes:
 
 
 def _row_above(row: bytes) -> bytes:
-    above = bytearray()
+    parent_row = bytearray()
     for position in range(0, len(row) // DIGEST_BYTES, 2):
         left, right = _node(row, position), _node(row, position + 1)
-        above += merkle.node_hash(left, right) if right else left
-    return bytes(above)
+        parent_row += merkle.node_hash(left, right) if right else left
+    return bytes(parent_row)

@@ -100,7 +100,9 @@ def use_the_commands(node, genesis):
     assert Path("odd/build.timestamp").read_text() == "2026"
 
 
-async def test_the_commands(consilium_cluster, tmp_path, monkeypatch):
+async def test_timestamp_commands_work_on_a_cluster_and_sync_a_large_batch_once(
+    consilium_cluster, tmp_path, monkeypatch
+):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(files, "SYNCED_SINGLY_MAX", 3)
     flushes = []

@@ -34,7 +34,7 @@ def test_a_batch_is_an_rfc_6962_tree_of_distinctly_salted_hashes():
     assert Batch(DIGESTS).root != Batch(DIGESTS).root
 
 
-async def test_a_failure_names_the_data_the_path_or_the_header():
+async def test_verification_errors_distinguish_bad_data_bad_path_and_bad_receipt():
     async with network() as here:
         batch = Batch(DIGESTS)
         done, receipt = await client.create(here.north, batch)
@@ -61,7 +61,7 @@ async def test_a_failure_names_the_data_the_path_or_the_header():
     assert code(verifier=Verifier()) == "cli.bad_value"
 
 
-def test_a_repeated_run_leaves_nothing_of_an_interrupted_one(tmp_path):
+def test_rewriting_proofs_after_an_interruption_leaves_no_temporary_files(tmp_path):
     for name in "abc":
         (tmp_path / name).touch()
     listing = files.find([tmp_path], None)

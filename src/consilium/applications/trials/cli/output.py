@@ -19,109 +19,135 @@ from consilium.applications.trials.contract.trial import Course
 from consilium.applications.trials.formats.randomisation_file import letters
 
 
-def shown(
-    known: TrialOverview,
-    registered: Sequence[TrialRegistration],
+def format_trial(
+    overview: TrialOverview,
+    registrations: Sequence[TrialRegistration],
     reactions: Mapping[bytes, Reaction],
     now_ms: int,
 ) -> Answer:
     """Format a trial's roles, progress and notable facts at `now_ms`."""
-    trial, course = known.trial, known.course
-    current = documents.in_force(course, now_ms)
-    overdue = [who.hex() for who, one in reactions.items() if one.is_late(now_ms)]
-    value: dict[str, Any] = {
-        "trial": known.id.hex(),
+    trial, course = overview.trial, overview.course
+    current_form = documents.in_force(course, now_ms)
+    overdue_ids = [
+        reaction_id.hex() for reaction_id, reaction in reactions.items() if reaction.is_late(now_ms)
+    ]
+    json_output: dict[str, Any] = {
+        "trial": overview.id.hex(),
         "sponsor": trial.owner.hex(),
         "committee": trial.committee.hex(),
-        "sites": [site.hex() for site, one in known.sites.items() if one.ended_ms is None],
+        "sites": [site_id.hex() for site_id, site in overview.sites.items() if site.ended_ms is None],
         "protocol": course.protocol,
-        "form": None if current is None else current.form,
+        "form": None if current_form is None else current_form.form,
         "enrolled": course.enrolled,
         "left": course.left,
         "randomised": course.randomised,
         "opened": course.opened,
-        "registered_after_days": known.registered_after_days,
+        "registered_after_days": overview.registered_after_days,
         "locked_ms": course.locked_ms,
         "revealed_ms": course.revealed_ms,
         "reports": course.reports,
         "reactions": len(reactions),
-        "reactions_late": overdue,
+        "reactions_late": overdue_ids,
     }
     drawing = trial.drawing
     if drawing is not None:
-        value |= {
+        json_output |= {
             "keeper": drawing.keeper.hex(),
             "desk": drawing.desk.hex(),
             "monitors": drawing.monitors.hex(),
         }
     rows = [
-        (name.removesuffix("_ms").replace("_", " "), _cell(name, one))
-        for name, one in value.items()
-        if one not in (None, [])
+        (name.removesuffix("_ms").replace("_", " "), _cell(name, field_value))
+        for name, field_value in json_output.items()
+        if field_value not in (None, [])
     ]
     return Answer(
-        {**value, "facts": facts(known, registered, len(overdue))}, _page(known, registered, overdue, rows)
+        {**json_output, "facts": facts(overview, registrations, len(overdue_ids))},
+        _page(overview, registrations, overdue_ids, rows),
     )
 
 
-def facts(known: TrialOverview, registered: Sequence[TrialRegistration], late: int) -> list[str]:
+def facts(overview: TrialOverview, registrations: Sequence[TrialRegistration], late_count: int) -> list[str]:
     """List the facts that a reader of the results should know, such as late registration or changed outcomes."""
-    course, found = known.course, []
-    days = known.registered_after_days
+    course, sentences = overview.course, []
+    days = overview.registered_after_days
     if days is not None and days > 0:
-        found.append(f"It was registered {days} days after the first participant was enrolled.")
+        sentences.append(f"It was registered {days} days after the first participant was enrolled.")
     elif days is not None:
-        found.append("It was registered before the first participant was enrolled, or on that day.")
-    for before, after in itertools.pairwise(registered):
-        if before.outcomes != after.outcomes:
-            changed = when(after.said_ms)[:10]
-            found.append(
-                f"Its primary outcomes were changed on {changed}, after {after.enrolled} participants."
+        sentences.append("It was registered before the first participant was enrolled, or on that day.")
+    for earlier_registration, later_registration in itertools.pairwise(registrations):
+        if earlier_registration.outcomes != later_registration.outcomes:
+            change_date = when(later_registration.said_ms)[:10]
+            sentences.append(
+                f"Its primary outcomes were changed on {change_date}, after {later_registration.enrolled} participants."
             )
     if course.left:
-        found.append(
+        sentences.append(
             f"{course.left} of {course.enrolled} participants withdrew. They are still counted as enrolled."
         )
     if course.opened:
-        found.append(f"{course.opened} of {course.randomised} participants were unblinded early.")
-    if late:
-        found.append(f"{late} serious reactions were reported late, or are overdue.")
-    return found
+        sentences.append(f"{course.opened} of {course.randomised} participants were unblinded early.")
+    if late_count:
+        sentences.append(f"{late_count} serious reactions were reported late, or are overdue.")
+    return sentences
 
 
-def people(known: Sequence[tuple[bytes, str, Participant]], course: Course) -> Answer:
+def people(participants: Sequence[tuple[bytes, str, Participant]], course: Course) -> Answer:
     """Format a site's participants with their names, ids and re-consent deadlines."""
-    value, rows = [], []
-    for who, name, one in known:
-        due = [each.again_by_ms for each in course.forms if each.form > one.form and each.again_by_ms]
-        by_ms = None if one.state == "left" else min(due, default=None)
-        said = {"name": name, "participant": who.hex(), "state": one.state, "form": one.form}
-        value.append({**said, "is_randomised": one.place is not None, "sign_by_ms": by_ms})
+    json_output, rows = [], []
+    for participant_id, name, participant in participants:
+        deadlines = [
+            form.again_by_ms for form in course.forms if form.form > participant.form and form.again_by_ms
+        ]
+        deadline_ms = None if participant.state == "left" else min(deadlines, default=None)
+        fields = {
+            "name": name,
+            "participant": participant_id.hex(),
+            "state": participant.state,
+            "form": participant.form,
+        }
+        json_output.append(
+            {**fields, "is_randomised": participant.place is not None, "sign_by_ms": deadline_ms}
+        )
         rows.append(
-            (*said.values(), "" if one.place is None else "yes", "" if by_ms is None else when(by_ms))
+            (
+                *fields.values(),
+                "" if participant.place is None else "yes",
+                "" if deadline_ms is None else when(deadline_ms),
+            )
         )
     columns = ("name", "id", "state", "form", "randomised", "re-consent by")
-    return Answer(value, table(f"{len(rows)} participants", columns, rows))
+    return Answer(json_output, table(f"{len(rows)} participants", columns, rows))
 
 
-def safety(found: Safety, now_ms: int) -> Answer:
+def safety(safety_report: Safety, now_ms: int) -> Answer:
     """Format serious adverse reactions and emergency unblindings, with the texts that the reader may see."""
-    reactions, openings, rows = [], [], []
-    for which, (one, text) in found.reactions.items():
-        is_late = one.is_late(now_ms)
-        times = {"learnt_ms": one.learnt_ms, "due_ms": one.due_ms, "told_ms": one.told_ms}
-        reactions.append({"reaction": which.hex(), **times, "is_late": is_late, "report": text})
-        told = "not reported" if one.told_ms is None else f"reported on {when(one.told_ms)[:10]}"
-        state = f"due by {when(one.due_ms - 1)[:10]}, {told}{': late' if is_late else ''}"
-        rows.append(("reaction", which.hex(), when(one.learnt_ms), state, text or ""))
-    for who, (opened, text) in found.openings.items():
-        openings.append({"participant": who.hex(), "hour_ms": opened.hour_ms, "reason": text})
-        rows.append(
-            ("opening", who.hex(), when(opened.hour_ms), f"entered {when(opened.entered_ms)}", text or "")
+    reactions, unblindings, rows = [], [], []
+    for reaction_id, (reaction, text) in safety_report.reactions.items():
+        is_late = reaction.is_late(now_ms)
+        times = {"learnt_ms": reaction.learnt_ms, "due_ms": reaction.due_ms, "told_ms": reaction.told_ms}
+        reactions.append({"reaction": reaction_id.hex(), **times, "is_late": is_late, "report": text})
+        report_status = (
+            "not reported" if reaction.told_ms is None else f"reported on {when(reaction.told_ms)[:10]}"
         )
-    title = f"{len(reactions)} reactions, {len(openings)} unblindings"
+        state = f"due by {when(reaction.due_ms - 1)[:10]}, {report_status}{': late' if is_late else ''}"
+        rows.append(("reaction", reaction_id.hex(), when(reaction.learnt_ms), state, text or ""))
+    for participant_id, (unblinding, text) in safety_report.openings.items():
+        unblindings.append(
+            {"participant": participant_id.hex(), "hour_ms": unblinding.hour_ms, "reason": text}
+        )
+        rows.append(
+            (
+                "opening",
+                participant_id.hex(),
+                when(unblinding.hour_ms),
+                f"entered {when(unblinding.entered_ms)}",
+                text or "",
+            )
+        )
+    title = f"{len(reactions)} reactions, {len(unblindings)} unblindings"
     return Answer(
-        {"reactions": reactions, "openings": openings},
+        {"reactions": reactions, "openings": unblindings},
         table(title, ("what", "id", "when", "state", "text"), rows),
     )
 
@@ -129,8 +155,11 @@ def safety(found: Safety, now_ms: int) -> Answer:
 def results(rows: Sequence[Row]) -> Answer:
     """Format summary statistics by treatment arm."""
     arms = sorted({arm for row in rows for arm in row.arms})
-    value = [
-        {"what": row.what, "arms": {letters([arm]): _plain(one) for arm, one in row.arms.items()}}
+    json_output = [
+        {
+            "what": row.what,
+            "arms": {letters([arm]): _summary_json(summary) for arm, summary in row.arms.items()},
+        }
         | ({"unit": row.unit} if row.unit else {})
         for row in rows
     ]
@@ -139,16 +168,20 @@ def results(rows: Sequence[Row]) -> Answer:
         for row in rows
     ]
     return Answer(
-        value, table(f"{len(rows)} values", ("value", *(f"arm {letters([arm])}" for arm in arms)), lines)
+        json_output,
+        table(f"{len(rows)} values", ("value", *(f"arm {letters([arm])}" for arm in arms)), lines),
     )
 
 
 def _page(
-    known: TrialOverview, registered: Sequence[TrialRegistration], late: Sequence[str], rows: Sequence[Any]
+    overview: TrialOverview,
+    registrations: Sequence[TrialRegistration],
+    overdue_ids: Sequence[str],
+    rows: Sequence[Any],
 ) -> Any:
     from rich.console import Group
 
-    return Group(table("", ("", ""), rows), *facts(known, registered, len(late)))
+    return Group(table("", ("", ""), rows), *facts(overview, registrations, len(overdue_ids)))
 
 
 def _cell(name: str, value: Any) -> str:
@@ -157,33 +190,39 @@ def _cell(name: str, value: Any) -> str:
     return ", ".join(value) if isinstance(value, list) else str(value)
 
 
-def _plain(one: Summary) -> dict[str, Any]:
-    return {name: None if each is None else str(each) for name, each in one._asdict().items()} | {
-        "values": one.values
-    }
+def _summary_json(summary: Summary) -> dict[str, Any]:
+    return {
+        name: None if statistic is None else str(statistic) for name, statistic in summary._asdict().items()
+    } | {"values": summary.values}
 
 
-def _summary(one: Summary | None) -> str:
-    if one is None:
+def _summary(summary: Summary | None) -> str:
+    if summary is None:
         return ""
     return (
-        f"{one.values}" if one.mean is None else f"{one.values}: mean {one.mean} ({one.least} to {one.most})"
+        f"{summary.values}"
+        if summary.mean is None
+        else f"{summary.values}: mean {summary.mean} ({summary.least} to {summary.most})"
     )
 
 
-def taken(found: Sequence[ImportResult]) -> Answer:
+def format_import(import_results: Sequence[ImportResult]) -> Answer:
     """Format the result of a data import. The exit status is an error if any value was rejected."""
-    refused = [(one.item, one.refusal) for one in found if one.refusal is not None]
-    new = sum(one.entry is not None for one in found)
-    value = {
-        "taken": new,
-        "known": len(found) - new - len(refused),
+    rejections = [
+        (import_result.item, import_result.refusal)
+        for import_result in import_results
+        if import_result.refusal is not None
+    ]
+    imported_count = sum(import_result.entry is not None for import_result in import_results)
+    json_output = {
+        "taken": imported_count,
+        "known": len(import_results) - imported_count - len(rejections),
         "refused": [
-            {"subject": item.subject, "what": item.what, "code": why.code, "detail": why.detail}
-            for item, why in refused
+            {"subject": item.subject, "what": item.what, "code": refusal.code, "detail": refusal.detail}
+            for item, refusal in rejections
         ],
     }
-    told = f"{new} values imported, {value['known']} already recorded, {len(refused)} rejected"
-    rows = [(item.subject, item.what, item.value, why.words) for item, why in refused]
-    shown = table(told, ("subject", "what", "value", "reason"), rows) if rows else told
-    return Answer(value, shown, ExitStatus.REFUSED if refused else ExitStatus.OK)
+    summary = f"{imported_count} values imported, {json_output['known']} already recorded, {len(rejections)} rejected"
+    rows = [(item.subject, item.what, item.value, refusal.words) for item, refusal in rejections]
+    display = table(summary, ("subject", "what", "value", "reason"), rows) if rows else summary
+    return Answer(json_output, display, ExitStatus.REFUSED if rejections else ExitStatus.OK)

@@ -42,38 +42,41 @@ FormOption = Annotated[
     ),
 ]
 Text = Annotated[Path, argument("FILE", "The file.")]
-Reason = Annotated[str, option("--reason TEXT", "Why.")]
+Reason = Annotated[str, option("--reason TEXT", "The reason.")]
 
 
-def book_of(session: Session, chosen: Node, trial: bytes, path: Path | None) -> SiteLog:
+def site_log_of(session: Session, node: Node, trial: bytes, path: Path | None) -> SiteLog:
     """Return the site log at `path`, or else the trial's default log in the institution's database."""
-    folder = StoreLocation.of(session, chosen, FOLDER)
+    folder = StoreLocation.of(session, node, FOLDER)
     if path is None and not folder.is_in_node_folder:
         private_folder(folder.path)
-    return SiteLog(StoreLocation.of(session, chosen, f"{FOLDER}/{trial.hex()}{SUFFIX}", path))
+    return SiteLog(StoreLocation.of(session, node, f"{FOLDER}/{trial.hex()}{SUFFIX}", path))
 
 
-def participant_id(book: SiteLog, text: str) -> bytes:
+def participant_id(site_log: SiteLog, text: str) -> bytes:
     """Resolve a participant's name or id to their id. Raises `trials.unknown` if there is no match."""
-    known = book.person(text)
-    if known is not None:
-        return known.participant
+    person = site_log.person(text)
+    if person is not None:
+        return person.participant
     try:
         return identifier("a participant's id")(text)
     except Refused:
-        named = ", ".join(sorted(one.name for one in book.people.values())[:20]) or "no participants yet"
-        raise UNKNOWN(f"{text!r} is not a participant in {book.path}: {named}") from None
+        known_names = (
+            ", ".join(sorted(other_person.name for other_person in site_log.people.values())[:20])
+            or "no participants yet"
+        )
+        raise UNKNOWN(f"{text!r} is not a participant in {site_log.path}: {known_names}") from None
 
 
 def number_in(path: Path) -> OfficialNumber:
-    """Read a national identifier from a file, because other users of the machine could read an argument.
+    """Read a national identifier from a file. It is not passed as an argument, which other local users could see.
 
     Raises:
         Refused: `patients.*`.
     """
     text = as_utf8(read_given(path, NUMBER_BYTES_MAX)).decode("utf-8", "replace")
-    scheme, _, written = text.strip().partition(":")
-    return official_number(scheme, written)
+    scheme, _, number_text = text.strip().partition(":")
+    return official_number(scheme, number_text)
 
 
 @asynccontextmanager
@@ -85,14 +88,16 @@ async def tagging(
     partial: bool = False,
     patient: bytes | None = None,
 ) -> AsyncIterator[Tagger | None]:
-    """Yield a function that obtains a national identifier's tags, or None without an identifier.
+    """Yield a function that obtains the tags of a national identifier, or yield None if there is no identifier.
 
-    The given nodes evaluate the OPRF, or else all institutions through the session's node.
+    The given nodes evaluate the OPRF. If none are given, all institutions do, through the session's node.
     """
     if number is None:
         yield None
         return
     async with AsyncExitStack() as stack:
-        clients = [(await stack.enter_async_context(one.connect()))[0] for one in nodes]
-        members = [await patients.member_of(one) for one in clients] or await patients.all_members(session)
+        clients = [(await stack.enter_async_context(node.connect()))[0] for node in nodes]
+        members = [
+            await patients.member_of(rpc_client) for rpc_client in clients
+        ] or await patients.all_members(session)
         yield national_identifiers.tagger(session, number, members, partial=partial, patient=patient)

@@ -47,10 +47,10 @@ app = group()
 @unsigned
 async def show(session: Session, trial: TrialArgument) -> Answer:
     """Show a trial's organisers, its progress and publicly verifiable facts about it."""
-    known = await queries.look(session, trial)
-    registered = await queries.registrations(session, trial)
+    overview = await queries.look(session, trial)
+    registrations = await queries.registrations(session, trial)
     reactions = await queries.reactions(session, trial)
-    return output.shown(known, registered, reactions, await session.tip_ms())
+    return output.format_trial(overview, registrations, reactions, await session.tip_ms())
 
 
 @app.command("data", epilog=example("consilium trials data 9f3e… node-1 --node demo/node-0"))
@@ -58,41 +58,41 @@ async def show(session: Session, trial: TrialArgument) -> Answer:
 async def data(
     session: Session,
     trial: TrialArgument,
-    site: Annotated[bytes, argument("SITE", "Whose.", parser=identity_id)],
+    site: Annotated[bytes, argument("SITE", "The site whose data to read.", parser=identity_id)],
     history: Annotated[bool, option("--history", "Include the earlier values that were corrected.")] = False,
 ) -> Answer:
     """Read a site's data as sponsor, monitor or the site itself, verified as complete against the ledger."""
     entries = await data_entry.read(session, trial, site)
-    found = entries if history else audit_trail.current(entries)
-    value = [
+    shown_entries = entries if history else audit_trail.current(entries)
+    json_output = [
         {
-            "entry": one.number,
-            "participant": one.participant.hex(),
-            "what": one.what,
-            "value": one.value,
-            "of": one.of,
-            "reason": one.reason,
-            "by": one.by,
-            "at_ms": one.at_ms,
-            "is_signed": one.key is not None,
+            "entry": entry.number,
+            "participant": entry.participant.hex(),
+            "what": entry.what,
+            "value": entry.value,
+            "of": entry.of,
+            "reason": entry.reason,
+            "by": entry.by,
+            "at_ms": entry.at_ms,
+            "is_signed": entry.key is not None,
         }
-        for one in found
+        for entry in shown_entries
     ]
     rows = [
         (
-            one.number,
-            one.participant.hex(),
-            one.what,
-            one.value,
-            one.of or "",
-            one.reason,
-            one.by,
-            when(one.at_ms),
+            entry.number,
+            entry.participant.hex(),
+            entry.what,
+            entry.value,
+            entry.of or "",
+            entry.reason,
+            entry.by,
+            when(entry.at_ms),
         )
-        for one in found
+        for entry in shown_entries
     ]
     columns = ("entry", "participant", "what", "value", "corrects", "reason", "by", "at")
-    return Answer(value, table(f"{len(found)} values", columns, rows))
+    return Answer(json_output, table(f"{len(shown_entries)} values", columns, rows))
 
 
 @app.command("results", epilog=example("consilium trials results 9f3e… --node demo/node-3"))
@@ -131,24 +131,27 @@ async def check(
     ] = None,
 ) -> Answer:
     """Verify a trial's randomisation by repeating it from the public seeds."""
-    found = await unblinded.check(session, trial)
-    value: dict[str, Any] = {
-        "root": found.root.hex(),
-        "arms": {who.hex(): randomisation_file.letters([arm]) for who, arm in found.arms.items()},
+    verification = await unblinded.check(session, trial)
+    json_output: dict[str, Any] = {
+        "root": verification.root.hex(),
+        "arms": {
+            participant_id.hex(): randomisation_file.letters([arm])
+            for participant_id, arm in verification.arms.items()
+        },
     }
     if out is not None:
-        known = await queries.look(session, trial)
-        seeds = await queries.seeds(session, known.trial, trial)
-        file = randomisation_file.write(
-            drawing_of(known.trial).design,
-            found.root,
-            [one.commitment for one in seeds],
-            [one.seed for one in seeds if one.seed is not None],
-            found.places,
+        overview = await queries.look(session, trial)
+        seeds = await queries.seeds(session, overview.trial, trial)
+        file_text = randomisation_file.write(
+            drawing_of(overview.trial).design,
+            verification.root,
+            [seed.commitment for seed in seeds],
+            [seed.seed for seed in seeds if seed.seed is not None],
+            verification.places,
         )
-        write_new(out, file.encode())
-        value["file"] = str(out)
-    return Answer(value, f"all {len(found.arms)} arms are those that follow from both seeds")
+        write_new(out, file_text.encode())
+        json_output["file"] = str(out)
+    return Answer(json_output, f"all {len(verification.arms)} arms are those that follow from both seeds")
 
 
 @app.command(
@@ -171,11 +174,14 @@ async def lots_(
 ) -> Answer:
     """Make a verifiable random selection, such as the sites that monitors visit (RFC 3797)."""
     try:
-        sources = [[int(number) for number in one.split(",")] for one in source]
+        sources = [[int(number) for number in source_text.split(",")] for source_text in source]
     except ValueError:
         raise Refused("cli.bad_value", "--source takes numbers with commas between them") from None
-    drawn = [chosen for _, chosen in random_draw.draw(among, draw, sources)]
-    return Answer({"chosen": drawn, "key": random_draw.key_of(sources).decode()}, " ".join(map(str, drawn)))
+    selected_numbers = [selected_number for _, selected_number in random_draw.draw(among, draw, sources)]
+    return Answer(
+        {"chosen": selected_numbers, "key": random_draw.key_of(sources).decode()},
+        " ".join(map(str, selected_numbers)),
+    )
 
 
 # --- participants, from home ------------------------------------------------------------------------------------------
@@ -185,19 +191,33 @@ async def lots_(
 @unsigned
 async def mine(session: Session, code: CodeArgument) -> Answer:
     """Show which consent form you signed for your trial, and whether there is a newer one."""
-    _, one = await queries.participant_for_key(session, participant_key.read(code))
-    course, now_ms = await queries.course(session, one.trial), await session.tip_ms()
-    current, forms = documents.in_force(course, now_ms), await queries.forms(session, one.trial)
-    value: dict[str, Any] = {"trial": one.trial.hex(), "state": one.state, "signed": one.form}
-    told = f"You have signed form {one.form}."
-    if one.state == "left":
-        return Answer(value, "You have left the trial. No more data is collected about you.")
-    if current is not None and current.form != one.form:
-        document = forms[current.form].document.hex()
-        value |= {"newer": current.form, "sign_by_ms": current.again_by_ms, "document": document}
-        until = "" if current.again_by_ms is None else f" Sign it by {when(current.again_by_ms)}, or leave."
-        told += f" Form {current.form} is in force now: `consilium documents get {document}`.{until}"
-    return Answer(value, told)
+    _, participant = await queries.participant_for_key(session, participant_key.read(code))
+    course, now_ms = await queries.course(session, participant.trial), await session.tip_ms()
+    current_form, forms = documents.in_force(course, now_ms), await queries.forms(session, participant.trial)
+    json_output: dict[str, Any] = {
+        "trial": participant.trial.hex(),
+        "state": participant.state,
+        "signed": participant.form,
+    }
+    message = f"You have signed form {participant.form}."
+    if participant.state == "left":
+        return Answer(json_output, "You have left the trial. No more data is collected about you.")
+    if current_form is not None and current_form.form != participant.form:
+        document = forms[current_form.form].document.hex()
+        json_output |= {
+            "newer": current_form.form,
+            "sign_by_ms": current_form.again_by_ms,
+            "document": document,
+        }
+        deadline_text = (
+            ""
+            if current_form.again_by_ms is None
+            else f" Sign it by {when(current_form.again_by_ms)}, or leave."
+        )
+        message += (
+            f" Form {current_form.form} is in force now: `consilium documents get {document}`.{deadline_text}"
+        )
+    return Answer(json_output, message)
 
 
 @app.command("renew", epilog=example("consilium trials renew TRIAL-… --node https://node.example"))
@@ -207,14 +227,21 @@ async def renew(session: Session, code: CodeArgument, form: FormOption = None) -
 
     Read the form first: `mine` tells you where to get it.
     """
-    own = participant_key.read(code)
-    who, one = await queries.participant_for_key(session, own)
+    key = participant_key.read(code)
+    participant_id, participant = await queries.participant_for_key(session, key)
     now_ms = await session.tip_ms()
-    form = queries.form_to_sign(await queries.course(session, one.trial), form, now_ms)
+    form = queries.form_to_sign(await queries.course(session, participant.trial), form, now_ms)
     until_ms = now_ms + DAY_MS
-    act = own.consent(session.chain_id, one.trial, one.site, form, until_ms=until_ms, participant=who)
-    done = await carry(session.rpc, [act])
-    return Answer({"form": form, **committed(done)}, f"you have consented to form {form}")
+    signed_consent = key.consent(
+        session.chain_id,
+        participant.trial,
+        participant.site,
+        form,
+        until_ms=until_ms,
+        participant=participant_id,
+    )
+    transaction = await carry(session.rpc, [signed_consent])
+    return Answer({"form": form, **committed(transaction)}, f"you have consented to form {form}")
 
 
 @app.command("leave", epilog=example("consilium trials leave TRIAL-… --node https://node.example"))
@@ -224,13 +251,17 @@ async def leave(session: Session, code: CodeArgument) -> Answer:
 
     Data that has already been recorded is kept, and no more is added.
     """
-    own = participant_key.read(code)
-    who, one = await queries.participant_for_key(session, own)
-    if one.state == "left":
-        return Answer({"left_ms": one.since_ms}, f"you left the trial at {when(one.since_ms)}")
-    act = own.leave(session.chain_id, until_ms=await session.tip_ms() + DAY_MS, participant=who)
-    done = await carry(session.rpc, [act])
-    return Answer(committed(done), "you have left the trial")
+    key = participant_key.read(code)
+    participant_id, participant = await queries.participant_for_key(session, key)
+    if participant.state == "left":
+        return Answer(
+            {"left_ms": participant.since_ms}, f"you left the trial at {when(participant.since_ms)}"
+        )
+    signed_withdrawal = key.leave(
+        session.chain_id, until_ms=await session.tip_ms() + DAY_MS, participant=participant_id
+    )
+    transaction = await carry(session.rpc, [signed_withdrawal])
+    return Answer(committed(transaction), "you have left the trial")
 
 
 @app.command("lookups", epilog=example("consilium trials lookups TRIAL-… --node https://node.example"))

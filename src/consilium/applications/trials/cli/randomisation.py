@@ -67,17 +67,20 @@ async def assign(
     ] = False,
 ) -> Answer:
     """Send new allocations to the pharmacies and the emergency service, as the unblinded statistician."""
-    lost = [identifier("a participant's id")(one) for one in again or ()]
+    resend_ids = [identifier("a participant's id")(id_text) for id_text in again or ()]
     cursor = await EventCursor.from_now(session.rpc, [RANDOMISED.name], trial)
-    told = await client.assign(session, trial, lost)
+    assigned_ids = await client.assign(session, trial, resend_ids)
     if follow:
         report.note(
-            f"{len(told)} allocations sent. Each new one is sent as soon as a participant is randomised."
+            f"{len(assigned_ids)} allocations sent. Each new one is sent as soon as a participant is randomised."
         )
         async with aclosing(cursor.follow()) as events:
             async for _ in events:
-                told += await client.assign(session, trial)
-    return Answer({"participants": [one.hex() for one in told]}, f"{len(told)} allocations sent")
+                assigned_ids += await client.assign(session, trial)
+    return Answer(
+        {"participants": [participant_id.hex() for participant_id in assigned_ids]},
+        f"{len(assigned_ids)} allocations sent",
+    )
 
 
 @app.command("interim", epilog=example("consilium trials interim 9f3e… --node demo/node-3"))
@@ -114,9 +117,9 @@ async def reveal(
 @signed(by=anybody)
 async def arm(session: Session, participant: ParticipantArgument) -> Answer:
     """Show a participant's arm to an authorised recipient, verified against the committed allocation list."""
-    found = await unblinded.arm(session, participant)
-    value = {"participant": participant.hex(), "arm": letters([found.arm])}
-    return Answer(value, f"arm {letters([found.arm])}")
+    allocation = await unblinded.arm(session, participant)
+    json_output = {"participant": participant.hex(), "arm": letters([allocation.arm])}
+    return Answer(json_output, f"arm {letters([allocation.arm])}")
 
 
 # --- emergencies ------------------------------------------------------------------------------------------------------
@@ -144,10 +147,11 @@ async def open_(
 
     The unblinding is logged in the folder. Record it on the ledger afterwards with `unblind`.
     """
-    found = emergency.open_now(folder, session.wallet, participant, reason, wall_ms())
-    value = {"participant": participant.hex(), "arm": letters([found.arm])}
+    allocation = emergency.open_now(folder, session.wallet, participant, reason, wall_ms())
+    json_output = {"participant": participant.hex(), "arm": letters([allocation.arm])}
     return Answer(
-        value, f"arm {letters([found.arm])}. When there is time, record this with `consilium trials unblind`"
+        json_output,
+        f"arm {letters([allocation.arm])}. When there is time, record this with `consilium trials unblind`",
     )
 
 
@@ -155,5 +159,8 @@ async def open_(
 @signed(by=anybody)
 async def unblind(session: Session, folder: Folder) -> Answer:
     """Record emergency unblindings on the ledger with their hour. Reasons are encrypted for the ethics committee."""
-    entered = await client.unblind(session, folder)
-    return Answer({"participants": [one.hex() for one in entered]}, f"{len(entered)} unblindings recorded")
+    recorded_ids = await client.unblind(session, folder)
+    return Answer(
+        {"participants": [participant_id.hex() for participant_id in recorded_ids]},
+        f"{len(recorded_ids)} unblindings recorded",
+    )

@@ -69,24 +69,32 @@ async def count(session: Session, chosen: Node, call: CallArgument, charts: Char
     Only patients who consent to research and are known to be eligible are counted. You can answer once, and a small
     count is never published.
     """
-    screened: list[Screening] = []
+    screenings: list[Screening] = []
     tables = await terminology_of(chosen, session)
-    least, done = await client.count(
-        session, call, patients_in(charts), tables=tables, report=screened.append
+    lower_bound, transaction = await client.count(
+        session, call, patients_in(charts), tables=tables, report=screenings.append
     )
-    value, lines = _unknown(screened[0], "not counted")
-    text = "\n".join([f"published: {_many(least)} known to be eligible", *lines])
-    return Answer({"least": least, **value, **committed(done)}, text)
+    unknown_json, lines = _summarise_unknown(screenings[0], "not counted")
+    text = "\n".join([f"published: {_format_lower_bound(lower_bound)} known to be eligible", *lines])
+    return Answer({"least": lower_bound, **unknown_json, **committed(transaction)}, text)
 
 
 @app.command("counts", epilog=example("consilium trials counts 5b0c… --node demo/node-0"))
 @unsigned
 async def counts(session: Session, call: CallArgument) -> Answer:
     """Show the number of eligible patients that each institution reported."""
-    found = await recruiting.counts(session, await recruiting.call_of(session, call))
-    value = [{"institution": who.hex(), "least": one.least} for who, one in found.items()]
-    rows = [(who.hex(), _many(one.least)) for who, one in found.items()]
-    return Answer(value, table(f"{len(rows)} institutions", ("institution", "known to be eligible"), rows))
+    counts_by_institution = await recruiting.counts(session, await recruiting.call_of(session, call))
+    json_output = [
+        {"institution": institution_id.hex(), "least": eligible_count.least}
+        for institution_id, eligible_count in counts_by_institution.items()
+    ]
+    rows = [
+        (institution_id.hex(), _format_lower_bound(eligible_count.least))
+        for institution_id, eligible_count in counts_by_institution.items()
+    ]
+    return Answer(
+        json_output, table(f"{len(rows)} institutions", ("institution", "known to be eligible"), rows)
+    )
 
 
 @app.command("invite", epilog=example("consilium trials invite 5b0c… --charts patients --node demo/node-1"))
@@ -107,22 +115,24 @@ async def invite(
     No other institution learns who they are or how many there are.
     """
     trial = (await recruiting.call_of(session, call)).trial
-    screened: list[Screening] = []
+    screenings: list[Screening] = []
     tables = await terminology_of(chosen, session)
-    async with parsers.book_of(session, chosen, trial, book_file) as book:
-        asked = await client.invite(
+    async with parsers.site_log_of(session, chosen, trial, book_file) as site_log:
+        invited_count = await client.invite(
             session,
             call,
             patients_in(charts),
-            book,
+            site_log,
             tables=tables,
             include_unknown=include_unknown,
-            report=screened.append,
+            report=screenings.append,
         )
-    value, lines = _unknown(
-        screened[0], "included" if include_unknown else "not invited without --include-unknown"
+    unknown_json, lines = _summarise_unknown(
+        screenings[0], "included" if include_unknown else "not invited without --include-unknown"
     )
-    return Answer({"asked": asked, **value}, "\n".join([f"patients invited: {asked}", *lines]))
+    return Answer(
+        {"asked": invited_count, **unknown_json}, "\n".join([f"patients invited: {invited_count}", *lines])
+    )
 
 
 @app.command(
@@ -131,31 +141,31 @@ async def invite(
 @signed(by=person)
 async def invitations(session: Session) -> Answer:
     """See which trials you have been invited to take part in."""
-    found = await recruiting.invitations(session)
-    value = [
+    patient_invitations = await recruiting.invitations(session)
+    json_output = [
         {
-            "trial": one.about.trial.hex(),
-            "title": one.criteria.title,
-            "about": one.criteria.about,
-            "institution": one.about.owner.hex(),
-            "until_ms": one.about.until_ms,
-            "said_yes": _said_yes(one),
+            "trial": invitation.about.trial.hex(),
+            "title": invitation.criteria.title,
+            "about": invitation.criteria.about,
+            "institution": invitation.about.owner.hex(),
+            "until_ms": invitation.about.until_ms,
+            "said_yes": _has_accepted(invitation),
         }
-        for one in found
+        for invitation in patient_invitations
     ]
     rows = [
         (
-            one.about.trial.hex(),
-            one.criteria.title,
-            one.criteria.about,
-            one.about.owner.hex(),
-            when(one.about.until_ms),
-            "yes" if _said_yes(one) else "",
+            invitation.about.trial.hex(),
+            invitation.criteria.title,
+            invitation.criteria.about,
+            invitation.about.owner.hex(),
+            when(invitation.about.until_ms),
+            "yes" if _has_accepted(invitation) else "",
         )
-        for one in found
+        for invitation in patient_invitations
     ]
     columns = ("trial", "title", "about", "invited by", "until", "your answer")
-    return Answer(value, table(f"{len(rows)} invitations", columns, rows))
+    return Answer(json_output, table(f"{len(rows)} invitations", columns, rows))
 
 
 @app.command(
@@ -185,41 +195,56 @@ async def answer(
 
     This is not consent: the site will give you more information first. If you say no, nothing is sent.
     """
-    said = " ".join(reach.split())
-    if bool(said) == no:
+    contact_details = " ".join(reach.split())
+    if bool(contact_details) == no:
         raise Refused("cli.bad_value", "give either your contact details (--reach 'Petra, 020 …') or --no")
-    if len(said) > REACH_CHARS_MAX:
-        raise Refused("cli.bad_value", f"--reach has {len(said)} characters; the limit is {REACH_CHARS_MAX}")
-    invited = await recruiting.invitation_to(session, trial)
-    done = await client.answer(session, invited, said or None, site)
+    if len(contact_details) > REACH_CHARS_MAX:
+        raise Refused(
+            "cli.bad_value", f"--reach has {len(contact_details)} characters; the limit is {REACH_CHARS_MAX}"
+        )
+    invitation = await recruiting.invitation_to(session, trial)
+    transaction = await client.answer(session, invitation, contact_details or None, site)
     if no:
-        told = "nothing was sent, so your answer stays private" if done is None else "your yes is taken back"
+        message = (
+            "nothing was sent, so your answer stays private"
+            if transaction is None
+            else "your acceptance is withdrawn"
+        )
     else:
-        told = "the site knows how to reach you"
-    return Answer({"yes": not no, **({} if done is None else committed(done))}, told)
+        message = "the site knows how to reach you"
+    return Answer({"yes": not no, **({} if transaction is None else committed(transaction))}, message)
 
 
 @app.command("volunteers", epilog=example("consilium trials volunteers 9f3e… --node demo/node-1"))
 @signed(by=institution)
 async def volunteers(session: Session, trial: TrialArgument) -> Answer:
     """List the patients who said yes to your site, with their contact details."""
-    found = await recruiting.volunteers(session, trial)
-    value = [{"id": one.id.hex(), "asked_by": one.asked_by.hex(), "reach": one.reach} for one in found]
-    rows = [(one.reach or "the contact details have not arrived yet", one.asked_by.hex()) for one in found]
-    return Answer(value, table(f"{len(rows)} would take part", ("contact details", "invited by"), rows))
+    site_volunteers = await recruiting.volunteers(session, trial)
+    json_output = [
+        {"id": volunteer.id.hex(), "asked_by": volunteer.asked_by.hex(), "reach": volunteer.reach}
+        for volunteer in site_volunteers
+    ]
+    rows = [
+        (volunteer.reach or "the contact details have not arrived yet", volunteer.asked_by.hex())
+        for volunteer in site_volunteers
+    ]
+    return Answer(json_output, table(f"{len(rows)} would take part", ("contact details", "invited by"), rows))
 
 
-def _unknown(screening: Screening, outcome: str) -> tuple[dict[str, Any], list[str]]:
+def _summarise_unknown(screening: Screening, outcome: str) -> tuple[dict[str, Any], list[str]]:
     """Count the patients of unknown eligibility, in total and by criterion, as JSON and as lines of text."""
     counts = Counter(name for names in screening.unknown.values() for name in names)
-    value = {"unknown": len(screening.unknown), "unknown_by_criterion": dict(sorted(counts.items()))}
+    json_output = {"unknown": len(screening.unknown), "unknown_by_criterion": dict(sorted(counts.items()))}
     lines = [f"  {name} cannot be evaluated for {count}" for name, count in sorted(counts.items())]
-    return value, [f"eligibility unknown: {len(screening.unknown)} ({outcome})", *lines] if lines else []
+    return json_output, [
+        f"eligibility unknown: {len(screening.unknown)} ({outcome})",
+        *lines,
+    ] if lines else []
 
 
-def _many(least: int) -> str:
-    return f"at least {least}" if least else f"less than {SMALLEST}"
+def _format_lower_bound(lower_bound: int) -> str:
+    return f"at least {lower_bound}" if lower_bound else f"less than {SMALLEST}"
 
 
-def _said_yes(one: PatientInvitation) -> bool:
-    return one.said is not None and one.said.sealed is not None
+def _has_accepted(invitation: PatientInvitation) -> bool:
+    return invitation.said is not None and invitation.said.sealed is not None

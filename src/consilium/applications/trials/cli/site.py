@@ -117,33 +117,44 @@ async def consent(
     """
     if patient is not None:
         await require_linkable(session, patient)
-    async with parsers.book_of(session, chosen, trial, book_file) as book:
+    async with parsers.site_log_of(session, chosen, trial, book_file) as site_log:
         course, now_ms = (await queries.look(session, trial)).course, await session.tip_ms()
         form = queries.form_to_sign(course, form, now_ms)
         if of_age is not None and of_age <= now_ms:
             raise Refused("cli.bad_value", "--of-age must be the future date on which they come of age")
-        known = book.person(name)
-        is_there = known is not None and await session.state(PARTICIPANTS, known.participant) is not None
-        if is_there and not lost:
+        person = site_log.person(name)
+        has_consented = (
+            person is not None and await session.state(PARTICIPANTS, person.participant) is not None
+        )
+        if has_consented and not lost:
             raise NAME_TAKEN(name)
-        if lost and not is_there:
-            raise UNKNOWN(f"{name!r} has not consented in {book.path}, and so has no code to replace")
-        own = participant_key.new()
-        who = known.participant if known is not None and is_there else own.participant
+        if lost and not has_consented:
+            raise UNKNOWN(f"{name!r} has not consented in {site_log.path}, and so has no code to replace")
+        key = participant_key.new()
+        participant_id = person.participant if person is not None and has_consented else key.participant
         until_ms = now_ms + DAY_MS
-        act = own.consent(session.chain_id, trial, session.identity, form, until_ms=until_ms, participant=who)
-        if not is_there:
-            await book.know(Person(participant=who, name=name, of_age_ms=of_age, patient=patient))
+        signed_consent = key.consent(
+            session.chain_id, trial, session.identity, form, until_ms=until_ms, participant=participant_id
+        )
+        if not has_consented:
+            await site_log.save_person(
+                Person(participant=participant_id, name=name, of_age_ms=of_age, patient=patient)
+            )
         elif patient is not None:
-            await accounts.link(session, book, who, patient)
-        done = await client.consent(session, act)
+            await accounts.link(session, site_log, participant_id, patient)
+        transaction = await client.consent(session, signed_consent)
     await _declare_retention(session, report)
-    value = {"participant": who.hex(), "form": form, "code": own.code, **committed(done)}
-    told = (
-        f"{name} has consented to form {form}, with the id {who.hex()}. Their private participant code: "
-        f"{own.code}"
+    json_output = {
+        "participant": participant_id.hex(),
+        "form": form,
+        "code": key.code,
+        **committed(transaction),
+    }
+    message = (
+        f"{name} has consented to form {form}, with the id {participant_id.hex()}. Their private participant code: "
+        f"{key.code}"
     )
-    return Answer(value, told)
+    return Answer(json_output, message)
 
 
 async def _declare_retention(session: Session, report: Report) -> None:
@@ -170,9 +181,9 @@ async def link(
     The link stays in the site's database. If they have already enrolled with a national identifier, also register it
     with `consilium patients register`, so that their erasure destroys the enrolment's link to it.
     """
-    async with parsers.book_of(session, chosen, trial, book_file) as book:
-        participant = parsers.participant_id(book, who)
-        await accounts.link(session, book, participant, patient)
+    async with parsers.site_log_of(session, chosen, trial, book_file) as site_log:
+        participant = parsers.participant_id(site_log, who)
+        await accounts.link(session, site_log, participant, patient)
     await _declare_retention(session, report)  # The consent may predate retention rules.
     return Answer(
         {"participant": participant.hex(), "patient": patient.hex()}, f"{who} is linked to {patient.hex()}"
@@ -216,19 +227,19 @@ async def enrol(
     """
     if patient is not None and number is None:
         raise Refused("cli.bad_value", "--patient needs a national identifier")
-    async with parsers.book_of(session, chosen, trial, book_file) as book:
-        participant = parsers.participant_id(book, who)
-        data_entry.require_own_consent(book, participant, await session.tip_ms())
-        patient = await accounts.account_for_enrolment(session, book, participant, patient)
+    async with parsers.site_log_of(session, chosen, trial, book_file) as site_log:
+        participant = parsers.participant_id(site_log, who)
+        data_entry.require_own_consent(site_log, participant, await session.tip_ms())
+        patient = await accounts.account_for_enrolment(session, site_log, participant, patient)
     async with parsers.tagging(
-        session, number, [find(one) for one in custodian or ()], partial=partial, patient=patient
+        session, number, [find(node_name) for node_name in custodian or ()], partial=partial, patient=patient
     ) as tag:
-        done = await client.enrol(session, participant, tag)
-    value = {"participant": participant.hex(), **committed(done)}
+        transaction = await client.enrol(session, participant, tag)
+    json_output = {"participant": participant.hex(), **committed(transaction)}
     return Answer(
-        value,
+        json_output,
         f"{who} is enrolled"
-        + ("" if number else "; without a number, a second enrolment would not be noticed"),
+        + ("" if number else "; without a national identifier, a duplicate enrolment cannot be detected"),
     )
 
 
@@ -250,13 +261,18 @@ async def randomise(
 
     The unblinded statistician then sends the arm to the pharmacy.
     """
-    async with parsers.book_of(session, chosen, trial, book_file) as book:
-        participant = parsers.participant_id(book, who)
-        data_entry.require_own_consent(book, participant, await session.tip_ms())
-    done = await client.randomise(session, participant, stratum)
-    one = await queries.participant(session, participant)
-    value = {"participant": participant.hex(), "stratum": stratum, "place": one.place, **committed(done)}
-    return Answer(value, f"{who} has place {one.place} of stratum {stratum}")
+    async with parsers.site_log_of(session, chosen, trial, book_file) as site_log:
+        participant = parsers.participant_id(site_log, who)
+        data_entry.require_own_consent(site_log, participant, await session.tip_ms())
+    transaction = await client.randomise(session, participant, stratum)
+    ledger_participant = await queries.participant(session, participant)
+    json_output = {
+        "participant": participant.hex(),
+        "stratum": stratum,
+        "place": ledger_participant.place,
+        **committed(transaction),
+    }
+    return Answer(json_output, f"{who} has place {ledger_participant.place} of stratum {stratum}")
 
 
 @app.command("people", epilog=example("consilium trials people 9f3e… --node demo/node-1"))
@@ -266,11 +282,15 @@ async def people(
 ) -> Answer:
     """List your site's participants with their ids and any deadline to sign a newer consent form."""
     course = (await queries.look(session, trial)).course
-    async with parsers.book_of(session, chosen, trial, book_file) as book:
-        names = {who: one.name for who, one in book.people.items()}
-    found = await session.states(PARTICIPANTS, list(names)) if names else []
-    known = [(who, names[who], one) for who, one in zip(names, found, strict=True) if one is not None]
-    return output.people(known, course)
+    async with parsers.site_log_of(session, chosen, trial, book_file) as site_log:
+        names = {participant_id: person.name for participant_id, person in site_log.people.items()}
+    ledger_participants = await session.states(PARTICIPANTS, list(names)) if names else []
+    rows = [
+        (participant_id, names[participant_id], participant)
+        for participant_id, participant in zip(names, ledger_participants, strict=True)
+        if participant is not None
+    ]
+    return output.people(rows, course)
 
 
 @app.command("discharge", epilog=example("consilium trials discharge 9f3e… P01 --node demo/node-1"))
@@ -279,10 +299,12 @@ async def discharge(
     session: Session, chosen: Node, trial: TrialArgument, who: PersonArgument, book_file: BookOption = None
 ) -> Answer:
     """Withdraw a participant on the site's initiative. Data that is already recorded is kept."""
-    async with parsers.book_of(session, chosen, trial, book_file) as book:
-        participant = parsers.participant_id(book, who)
-    done = await client.discharge(session, participant)
-    return Answer({"participant": participant.hex(), **committed(done)}, f"{who} is withdrawn from the trial")
+    async with parsers.site_log_of(session, chosen, trial, book_file) as site_log:
+        participant = parsers.participant_id(site_log, who)
+    transaction = await client.discharge(session, participant)
+    return Answer(
+        {"participant": participant.hex(), **committed(transaction)}, f"{who} is withdrawn from the trial"
+    )
 
 
 @app.command(
@@ -302,9 +324,9 @@ async def enter(
     book_file: BookOption = None,
 ) -> Answer:
     """Write a value to the site's log. Use `record` to submit new entries to the ledger."""
-    async with parsers.book_of(session, chosen, trial, book_file) as book:
+    async with parsers.site_log_of(session, chosen, trial, book_file) as site_log:
         entry = await data_entry.enter(
-            session, book, parsers.participant_id(book, who), what, value, by=by, signer=signer
+            session, site_log, parsers.participant_id(site_log, who), what, value, by=by, signer=signer
         )
     return Answer(
         {"entry": entry.number, "what": what, "value": value}, f"entry {entry.number}: {what} is {value}"
@@ -330,8 +352,10 @@ async def correct(
     book_file: BookOption = None,
 ) -> Answer:
     """Correct an entry. The earlier value stays readable, with who corrected it, when and why."""
-    async with parsers.book_of(session, chosen, trial, book_file) as book:
-        entry = await data_entry.correct(session, book, number, value, by=by, reason=reason, signer=signer)
+    async with parsers.site_log_of(session, chosen, trial, book_file) as site_log:
+        entry = await data_entry.correct(
+            session, site_log, number, value, by=by, reason=reason, signer=signer
+        )
     return Answer(
         {"entry": entry.number, "of": number, "value": value}, f"entry {entry.number} corrects {number}"
     )
@@ -348,15 +372,17 @@ async def grown(
     form: parsers.FormOption = None,
     book_file: BookOption = None,
 ) -> Answer:
-    """Record the own consent of a participant who has come of age.
+    """Record that a participant who has come of age has now consented in person.
 
     It is stored only in the site's log, so that no ledger date reveals a birthday. Their new code becomes valid on
     the ledger after `hand-over`.
     """
-    async with parsers.book_of(session, chosen, trial, book_file) as book:
-        own = await data_entry.grown(session, book, parsers.participant_id(book, who), by=by, form=form)
+    async with parsers.site_log_of(session, chosen, trial, book_file) as site_log:
+        new_key = await data_entry.grown(
+            session, site_log, parsers.participant_id(site_log, who), by=by, form=form
+        )
     return Answer(
-        {"code": own.code}, f"{who} has consented in person. Their own participant code: {own.code}"
+        {"code": new_key.code}, f"{who} has consented in person. Their own participant code: {new_key.code}"
     )
 
 
@@ -373,9 +399,11 @@ async def hand_over(
 
     Do this for all of them together on the first day of a quarter.
     """
-    async with parsers.book_of(session, chosen, trial, book_file) as book:
-        for one in who:
-            await client.consent(session, data_entry.own_consent(book, parsers.participant_id(book, one)))
+    async with parsers.site_log_of(session, chosen, trial, book_file) as site_log:
+        for name in who:
+            await client.consent(
+                session, data_entry.own_consent(site_log, parsers.participant_id(site_log, name))
+            )
     return Answer({"handed_over": len(who)}, f"{len(who)} participants now use their own codes")
 
 
@@ -388,10 +416,10 @@ async def record(
 
     Run it once a day. No entry is submitted twice.
     """
-    async with parsers.book_of(session, chosen, trial, book_file) as book:
-        done = await client.record(session, trial, book)
-        count = len(book.entries)
-    return Answer({"entries": count, "batches": len(done)}, f"all {count} entries are submitted")
+    async with parsers.site_log_of(session, chosen, trial, book_file) as site_log:
+        transactions = await client.record(session, trial, site_log)
+        count = len(site_log.entries)
+    return Answer({"entries": count, "batches": len(transactions)}, f"all {count} entries are submitted")
 
 
 @app.command(
@@ -414,9 +442,9 @@ async def import_(
     REDCap's CSV and ODM exports are read as they are.
     """
     items = await asyncio.to_thread(readers.read, file)
-    async with parsers.book_of(session, chosen, trial, book_file) as book:
-        taken = await data_import.take(session, book, items)
-    return output.taken(taken)
+    async with parsers.site_log_of(session, chosen, trial, book_file) as site_log:
+        import_results = await data_import.take(session, site_log, items)
+    return output.format_import(import_results)
 
 
 @app.command("export", epilog=example("consilium trials export 9f3e… --out data.xml --node demo/node-1"))
@@ -431,9 +459,9 @@ async def export(
     ] = None,
 ) -> Answer:
     """Export a site's submitted data and full audit trail as CDISC ODM, verified against the ledger."""
-    whose = site or session.identity
-    entries = await data_entry.read(session, trial, whose)
+    site_id = site or session.identity
+    entries = await data_entry.read(session, trial, site_id)
     protocol = str((await queries.course(session, trial)).protocol or "")
-    written = odm.write(trial.hex(), protocol, whose.hex(), entries, await session.tip_ms())
-    write_new(out, written, SECRET_MODE)
+    odm_xml = odm.write(trial.hex(), protocol, site_id.hex(), entries, await session.tip_ms())
+    write_new(out, odm_xml, SECRET_MODE)
     return Answer({"file": str(out), "entries": len(entries)}, f"{out}: {len(entries)} entries")

@@ -89,10 +89,10 @@ def _drawing(
     if keeper is None or len(seed or ()) != 2:
         raise Refused("cli.bad_value", "randomisation needs --keeper and two --seed options")
     try:
-        parts = [int(one) for one in shares.split(":")]
+        ratio = [int(share_text) for share_text in shares.split(":")]
     except ValueError:
         raise Refused("cli.bad_value", f"--arms {shares[:40]!r}: give 1:1 or 2:1") from None
-    design = Design(parts, list(block or (4 * sum(parts) // 2, 6 * sum(parts) // 2)), strata, places)
+    design = Design(ratio, list(block or (4 * sum(ratio) // 2, 6 * sum(ratio) // 2)), strata, places)
     return Drawing(design, list(seed or ()), keeper, desk or keeper, monitors or keeper, not is_open)  # type: ignore[arg-type]
 
 
@@ -105,13 +105,15 @@ def _apart(
         ),
     ] = None,
 ) -> list[Apart]:
-    found = []
-    for one in apart or ():
-        trial, _, days = one.partition(":")
+    exclusions = []
+    for exclusion_text in apart or ():
+        trial, _, days = exclusion_text.partition(":")
         if not (days or "0").isdecimal():
-            raise Refused("cli.bad_value", f"--apart {one[:80]!r}: give a trial's id, a colon and days")
-        found.append(Apart(identifier("a trial's id")(trial), int(days or 0)))
-    return found
+            raise Refused(
+                "cli.bad_value", f"--apart {exclusion_text[:80]!r}: give a trial's id, a colon and days"
+            )
+        exclusions.append(Apart(identifier("a trial's id")(trial), int(days or 0)))
+    return exclusions
 
 
 def _content(path: Text) -> tuple[bytes, MediaType]:
@@ -139,9 +141,13 @@ async def begin(
     ] = False,
 ) -> Answer:
     """Create a trial as its sponsor and assign its roles. These settings cannot be changed later."""
-    made, done = await client.begin(session, committee, drawn, numbered=not any_person, apart=apart or ())
-    value = {"trial": made.hex(), **committed(done)}
-    return Answer(value, f"trial {made.hex()} has begun: admit its sites, submit its protocol and form")
+    trial_id, transaction = await client.begin(
+        session, committee, drawn, numbered=not any_person, apart=apart or ()
+    )
+    json_output = {"trial": trial_id.hex(), **committed(transaction)}
+    return Answer(
+        json_output, f"trial {trial_id.hex()} has begun: admit its sites, submit its protocol and form"
+    )
 
 
 @app.command(
@@ -162,8 +168,10 @@ async def admit(
     ] = None,
 ) -> Answer:
     """Add a site to a trial. In a blinded trial, a separate pharmacy receives the allocations and dispenses."""
-    done = await client.admit(session, trial, site, pharmacy)
-    return Answer({"trial": trial.hex(), "site": site.hex(), **committed(done)}, f"{site.hex()} is a site")
+    transaction = await client.admit(session, trial, site, pharmacy)
+    return Answer(
+        {"trial": trial.hex(), "site": site.hex(), **committed(transaction)}, f"{site.hex()} is a site"
+    )
 
 
 @app.command("dismiss", epilog=example("consilium trials dismiss 9f3e… node-1 --node demo/node-0"))
@@ -174,34 +182,36 @@ async def dismiss(
     site: Annotated[bytes, argument("SITE", "The site's institution.", parser=identity_id)],
 ) -> Answer:
     """Close a site to new enrolment. Its participants and data remain."""
-    done = await client.dismiss(session, trial, site)
-    return Answer({"site": site.hex(), **committed(done)}, f"{site.hex()} is closed to new enrolment")
+    transaction = await client.dismiss(session, trial, site)
+    return Answer({"site": site.hex(), **committed(transaction)}, f"{site.hex()} is closed to new enrolment")
 
 
 @app.command("submit", epilog=example("consilium trials submit 9f3e… form consent.pdf --node demo/node-0"))
 @signed(by=anybody)
 async def submit(session: Session, trial: TrialArgument, paper: PaperArgument, content: Content) -> Answer:
     """Submit a protocol or consent form to the ethics committee. The form is published; the protocol is not."""
-    version, done = await client.submit(session, trial, paper, *content)
-    value = {"paper": paper, "version": version, **committed(done)}
-    return Answer(value, f"{paper} {version} waits for the ethics committee")
+    version, transaction = await client.submit(session, trial, paper, *content)
+    json_output = {"paper": paper, "version": version, **committed(transaction)}
+    return Answer(json_output, f"{paper} {version} waits for the ethics committee")
 
 
 @app.command("approve", epilog=example("consilium trials approve 9f3e… form 1 --node demo/node-2"))
 @signed(by=anybody)
 async def approve(session: Session, trial: TrialArgument, paper: PaperArgument, version: Version) -> Answer:
     """Approve a version of the protocol or consent form, as the ethics committee."""
-    done = await client.approve(session, trial, paper, version)
-    return Answer({"paper": paper, "version": version, **committed(done)}, f"{paper} {version} is approved")
+    transaction = await client.approve(session, trial, paper, version)
+    return Answer(
+        {"paper": paper, "version": version, **committed(transaction)}, f"{paper} {version} is approved"
+    )
 
 
 @app.command("revoke", epilog=example("consilium trials revoke 9f3e… protocol 1 --node demo/node-2"))
 @signed(by=anybody)
 async def revoke(session: Session, trial: TrialArgument, paper: PaperArgument, version: Version) -> Answer:
     """Revoke an approval, as the ethics committee. No participant can then be enrolled under that version."""
-    done = await client.revoke(session, trial, paper, version)
+    transaction = await client.revoke(session, trial, paper, version)
     return Answer(
-        {"paper": paper, "version": version, **committed(done)},
+        {"paper": paper, "version": version, **committed(transaction)},
         f"the approval of {paper} {version} is revoked",
     )
 
@@ -231,10 +241,10 @@ async def enforce(
     ] = None,
 ) -> Answer:
     """Make an approved consent form the current one."""
-    done = await client.enforce(session, trial, version, from_ms=from_ms, again_by_ms=again_by)
-    begins_ms = max(from_ms, done.time_ms)
-    value = {"version": version, "from_ms": begins_ms, **committed(done)}
-    return Answer(value, f"form {version} is in force from {when(begins_ms)} on")
+    transaction = await client.enforce(session, trial, version, from_ms=from_ms, again_by_ms=again_by)
+    begins_ms = max(from_ms, transaction.time_ms)
+    json_output = {"version": version, "from_ms": begins_ms, **committed(transaction)}
+    return Answer(json_output, f"form {version} is in force from {when(begins_ms)} on")
 
 
 @app.command(
@@ -246,16 +256,16 @@ async def enforce(
 @signed(by=anybody)
 async def register(session: Session, trial: TrialArgument, content: Content, outcome: Outcomes) -> Answer:
     """Publish the trial's registration and its primary outcomes. `consilium register draft` creates the file."""
-    done = await client.register(session, trial, content[0], outcome, content[1])
-    return Answer({"outcomes": outcome, **committed(done)}, "the registration is published")
+    transaction = await client.register(session, trial, content[0], outcome, content[1])
+    return Answer({"outcomes": outcome, **committed(transaction)}, "the registration is published")
 
 
 @app.command("plan", epilog=example("consilium trials plan 9f3e… analysis.pdf --node demo/node-0"))
 @signed(by=anybody)
 async def plan(session: Session, trial: TrialArgument, content: Content) -> Answer:
     """Commit to the final statistical analysis plan before unblinding. The file is not published."""
-    done = await client.plan(session, trial, content[0])
-    return Answer(committed(done), "the plan is committed: keep the file unchanged")
+    transaction = await client.plan(session, trial, content[0])
+    return Answer(committed(transaction), "the plan is committed: keep the file unchanged")
 
 
 @app.command("lock", epilog=example("consilium trials lock 9f3e… --node demo/node-0"))
@@ -274,8 +284,8 @@ async def lock(session: Session, trial: TrialArgument) -> Answer:
 @signed(by=anybody)
 async def report(session: Session, trial: TrialArgument, content: Content, outcome: Outcomes) -> Answer:
     """Publish results, naming the registered primary outcomes that they report."""
-    done = await client.report(session, trial, content[0], outcome, content[1])
-    return Answer(committed(done), "the results are published")
+    transaction = await client.report(session, trial, content[0], outcome, content[1])
+    return Answer(committed(transaction), "the results are published")
 
 
 @app.command("alert", epilog=example("consilium trials alert 9f3e… --fatal --node demo/node-0"))
@@ -286,11 +296,11 @@ async def alert(
     fatal: Annotated[bool, option("--fatal", "The reaction was fatal or life-threatening.")] = False,
 ) -> Answer:
     """Record an unexpected serious adverse reaction. Its report is due in 15 days, or 7 with --fatal."""
-    reaction, done = await client.alert(session, trial, fatal=fatal)
+    reaction, transaction = await client.alert(session, trial, fatal=fatal)
     days = client.DAYS_IF_FATAL if fatal else client.DAYS
-    value = {"reaction": reaction.hex(), "days": days, **committed(done)}
+    json_output = {"reaction": reaction.hex(), "days": days, **committed(transaction)}
     return Answer(
-        value, f"reaction {reaction.hex()}: report it within {days} days (`consilium trials notify`)"
+        json_output, f"reaction {reaction.hex()}: report it within {days} days (`consilium trials notify`)"
     )
 
 
@@ -300,5 +310,5 @@ async def notify(session: Session, reaction: ReactionArgument, content: Content)
     """Send the ethics committee an encrypted report or follow-up on an adverse reaction."""
     if content[0].startswith(b"%PDF"):
         raise BAD_FILE("a report is plain text, not PDF")
-    done = await client.notify(session, reaction, spreadsheet.text_of(content[0]))
-    return Answer({"reaction": reaction.hex(), **committed(done)}, "reported to the ethics committee")
+    transaction = await client.notify(session, reaction, spreadsheet.text_of(content[0]))
+    return Answer({"reaction": reaction.hex(), **committed(transaction)}, "reported to the ethics committee")

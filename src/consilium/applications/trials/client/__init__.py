@@ -1,11 +1,11 @@
 """Client functions for the operations of a clinical trial.
 
-    own = participant_key.new()  # the participant's code
-    await client.consent(site, own.consent(chain_id, trial, site.identity, 1, until_ms=soon))
-    await client.enrol(site, own.participant)
-    await client.randomise(site, own.participant)
+    key = participant_key.new()  # the participant's code
+    await client.consent(site, key.consent(chain_id, trial, site.identity, 1, until_ms=soon))
+    await client.enrol(site, key.participant)
+    await client.randomise(site, key.participant)
     await client.assign(keeper, trial)
-    arm = await unblinded.arm(pharmacy, own.participant)
+    arm = await unblinded.arm(pharmacy, key.participant)
 
 Queries are in `queries`, data entry in `data_entry`, and emergency unblinding in `emergency`. Each function returns
 once its operation is certified. If a response is lost, repeating the call reports what is already recorded.
@@ -38,7 +38,7 @@ from consilium.applications.trials.contract import (
     recruitment,
     trial,
 )
-from consilium.applications.trials.contract.trial import Apart, Drawing, place_of
+from consilium.applications.trials.contract.trial import Apart, Drawing, number_key
 from consilium.applications.trials.database.store import Asked, Batch, SiteLog
 from consilium.applications.trials.errors import BAD_BOOK, BAD_CRITERIA, ELSEWHERE
 from consilium.applications.trials.model import audit_trail
@@ -80,7 +80,7 @@ DAYS: Final = 15
 TEXT: Final[MediaType] = "text/plain"
 
 numbers: Final = national_identifiers
-"""The module's name in release ef180154."""
+"""An alias for `national_identifiers`, which was called `numbers` in release ef180154."""
 
 _RULES: Final = Registry((*registry.CONTRACTS, contract.CONTRACT))
 
@@ -113,12 +113,12 @@ async def begin(
         Refused: `trials.unknown` if a trial in `apart` does not exist, because that exclusion would have no effect
             and could not be corrected.
     """
-    for other in apart:
-        if await session.state(trial.TRIALS, other.trial) is None:
-            raise trial.UNKNOWN(f"trial {other.trial.hex()}")
-    made = identifier or new_id()
-    body = trial.Begin(made, committee, numbered, list(apart), drawn)
-    return made, await _act(session, "begin", body)
+    for exclusion in apart:
+        if await session.state(trial.TRIALS, exclusion.trial) is None:
+            raise trial.UNKNOWN(f"trial {exclusion.trial.hex()}")
+    trial_id = identifier or new_id()
+    body = trial.Begin(trial_id, committee, numbered, list(apart), drawn)
+    return trial_id, await _submit(session, "begin", body)
 
 
 async def admit(session: Session, which: bytes, site: bytes, dispenser: bytes | None = None) -> Committed:
@@ -136,7 +136,7 @@ async def admit(session: Session, which: bytes, site: bytes, dispenser: bytes | 
         Refused: `trials.unknown`, `trials.not_yours`, `trials.locked`, `identity.not_an_institution`,
             `trials.not_apart`, and as `Session.submit`.
     """
-    return await _act(session, "admit", trial.Admit(which, site, dispenser or site))
+    return await _submit(session, "admit", trial.Admit(which, site, dispenser or site))
 
 
 async def dismiss(session: Session, which: bytes, site: bytes) -> Committed:
@@ -152,7 +152,7 @@ async def dismiss(session: Session, which: bytes, site: bytes) -> Committed:
     Raises:
         Refused: `trials.unknown`, `trials.not_yours`, and as `Session.submit`.
     """
-    return await _act(session, "dismiss", trial.Dismiss(which, site))
+    return await _submit(session, "dismiss", trial.Dismiss(which, site))
 
 
 async def submit(
@@ -181,14 +181,14 @@ async def submit(
     else:
         version = course.protocols + 1
         document = publishing.protocol_digest(session.identity, version, media_type, content)
-    newest = await session.state(documents.PAPERS, *documents.paper_key(which, paper, version - 1))
-    if newest is not None and newest.revoked_ms is None:
-        same = document
+    latest_version = await session.state(documents.PAPERS, *documents.paper_key(which, paper, version - 1))
+    if latest_version is not None and latest_version.revoked_ms is None:
+        digest_as_latest = document
         if paper == "protocol":
-            same = publishing.protocol_digest(session.identity, version - 1, media_type, content)
-        if newest.document == same:
+            digest_as_latest = publishing.protocol_digest(session.identity, version - 1, media_type, content)
+        if latest_version.document == digest_as_latest:
             raise documents.NOT_NEXT(f"{paper} {version - 1} is identical to this file")
-    return version, await _act(session, "submit", documents.Submit(which, paper, version, document))
+    return version, await _submit(session, "submit", documents.Submit(which, paper, version, document))
 
 
 async def enforce(
@@ -210,7 +210,7 @@ async def enforce(
         Refused: `trials.unknown`, `trials.not_yours`, `trials.not_approved`, `trials.form_over`, `trials.too_soon`,
             `trials.not_next`, and as `Session.submit`.
     """
-    return await _act(session, "enforce", documents.Enforce(which, version, from_ms, again_by_ms))
+    return await _submit(session, "enforce", documents.Enforce(which, version, from_ms, again_by_ms))
 
 
 async def register(
@@ -237,7 +237,7 @@ async def register(
     """
     document = await publishing.publish(session, "registration", content, media_type)
     body = documents.Register(which, document, documents.outcomes_of(list(outcomes)))
-    return await _act(session, "register", body)
+    return await _submit(session, "register", body)
 
 
 async def plan(session: Session, which: bytes, content: bytes) -> Committed:
@@ -253,7 +253,7 @@ async def plan(session: Session, which: bytes, content: bytes) -> Committed:
     Raises:
         Refused: `trials.unknown`, `trials.not_yours`, `trials.locked`, and as `Session.submit`.
     """
-    return await _act(session, "plan", data.Plan(which, sha256(content).digest()))
+    return await _submit(session, "plan", data.Plan(which, sha256(content).digest()))
 
 
 async def lock(session: Session, which: bytes) -> Committed:
@@ -268,7 +268,7 @@ async def lock(session: Session, which: bytes) -> Committed:
     Raises:
         Refused: `trials.unknown`, `trials.not_yours`, `trials.locked`, and as `Session.submit`.
     """
-    return await _act(session, "lock", data.Lock(which))
+    return await _submit(session, "lock", data.Lock(which))
 
 
 async def report(
@@ -291,15 +291,15 @@ async def report(
         Refused: `trials.not_ready`, `trials.unknown`, `trials.not_yours`, `trials.other_outcomes`,
             `documents.withdrawn`, and as `Session.submit`.
     """
-    asked = documents.outcomes_of(list(outcomes))
-    known = await queries.look(session, which)
-    if known.trial.owner != session.identity:
-        raise trial.NOT_YOURS(f"the sponsor is {known.trial.owner.hex()}")
-    data.require_ready(known.trial, known.course)
-    if known.course.outcomes != asked:
+    outcomes_digest = documents.outcomes_of(list(outcomes))
+    overview = await queries.look(session, which)
+    if overview.trial.owner != session.identity:
+        raise trial.NOT_YOURS(f"the sponsor is {overview.trial.owner.hex()}")
+    data.require_ready(overview.trial, overview.course)
+    if overview.course.outcomes != outcomes_digest:
         raise data.OTHER_OUTCOMES()
     document = await publishing.publish(session, "report", content, media_type)
-    return await _act(session, "report", data.Report(which, document, asked))
+    return await _submit(session, "report", data.Report(which, document, outcomes_digest))
 
 
 async def alert(
@@ -320,9 +320,9 @@ async def alert(
     Raises:
         Refused: `trials.unknown`, `trials.not_yours`, `trials.taken`, and as `Session.submit`.
     """
-    made = reaction or new_id()
-    body = data.Alert(which, made, DAYS_IF_FATAL if fatal else DAYS)
-    return made, await _act(session, "alert", body)
+    reaction_id = reaction or new_id()
+    body = data.Alert(which, reaction_id, DAYS_IF_FATAL if fatal else DAYS)
+    return reaction_id, await _submit(session, "alert", body)
 
 
 async def notify(session: Session, reaction: bytes, text: str) -> Committed:
@@ -339,12 +339,16 @@ async def notify(session: Session, reaction: bytes, text: str) -> Committed:
         Refused: `trials.bad_text` for invalid text, `trials.unknown`, `trials.not_yours`, and as `Session.submit`.
     """
     require_text("the report", text, REPORT_CHARS_MAX)
-    known = await session.state(data.REACTIONS, reaction)
-    if known is None:
+    ledger_reaction = await session.state(data.REACTIONS, reaction)
+    if ledger_reaction is None:
         raise trial.UNKNOWN(f"reaction {reaction.hex()}")
-    sealed = await _encrypt_for(session, [known.committee, known.owner], ReportText(text))
-    body = data.Notify(reaction, letter_digest(sealed))
-    return await _submit_with_private_data(session, "notify", body, data.REACTION_LETTER, reaction, sealed)
+    ciphertext = await _encrypt_for(
+        session, [ledger_reaction.committee, ledger_reaction.owner], ReportText(text)
+    )
+    body = data.Notify(reaction, letter_digest(ciphertext))
+    return await _submit_with_private_data(
+        session, "notify", body, data.REACTION_LETTER, reaction, ciphertext
+    )
 
 
 # --- the ethics committee ---------------------------------------------------------------------------------------------
@@ -364,7 +368,7 @@ async def approve(session: Session, which: bytes, paper: documents.Kind, version
     Raises:
         Refused: `trials.not_yours`, `trials.unknown`, `trials.approved_already`, and as `Session.submit`.
     """
-    return await _act(session, "approve", documents.Approve(which, paper, version))
+    return await _submit(session, "approve", documents.Approve(which, paper, version))
 
 
 async def revoke(session: Session, which: bytes, paper: documents.Kind, version: int) -> Committed:
@@ -381,7 +385,7 @@ async def revoke(session: Session, which: bytes, paper: documents.Kind, version:
     Raises:
         Refused: `trials.not_yours`, `trials.unknown`, `trials.not_approved`, and as `Session.submit`.
     """
-    return await _act(session, "revoke", documents.Revoke(which, paper, version))
+    return await _submit(session, "revoke", documents.Revoke(which, paper, version))
 
 
 # --- participants and sites -------------------------------------------------------------------------------------------
@@ -432,7 +436,7 @@ async def discharge(session: Session, participant: bytes) -> Committed:
     Raises:
         Refused: `trials.no_consent`, `trials.not_yours`, `trials.left`, and as `Session.submit`.
     """
-    return await _act(session, "discharge", participants.Discharge(participant))
+    return await _submit(session, "discharge", participants.Discharge(participant))
 
 
 async def enrol(
@@ -452,31 +456,31 @@ async def enrol(
     Raises:
         Refused: `trials.elsewhere` if they are in such a trial.
     """
-    one = await queries.participant(session, participant)
-    known = await queries.look(session, one.trial)
-    newest = max(1, known.course.protocols)  # if none is approved, the ledger reports that
-    version = protocol or known.course.protocol or newest
-    made, others = None, []
+    ledger_participant = await queries.participant(session, participant)
+    overview = await queries.look(session, ledger_participant.trial)
+    latest_protocol = max(1, overview.course.protocols)  # if none is approved, the ledger reports that
+    version = protocol or overview.course.protocol or latest_protocol
+    enrolment_tag, exclusions = None, []
     if tag is not None:
         # Skip the lookups if the ledger would reject the enrolment anyway.
         await _dry_run(session, "enrol", participants.Enrol(participant, version, new_id() + new_id()))
-        others = await national_identifiers.excluding(session, one.trial, known.trial)
-        await national_identifiers.require_apart(session, others, tag, await session.tip_ms())
-        made = await tag(one.trial)
-    body = participants.Enrol(participant, version, made)
+        exclusions = await national_identifiers.excluding(session, ledger_participant.trial, overview.trial)
+        await national_identifiers.require_apart(session, exclusions, tag, await session.tip_ms())
+        enrolment_tag = await tag(ledger_participant.trial)
+    body = participants.Enrol(participant, version, enrolment_tag)
     await _dry_run(session, "enrol", body)
-    done = await _act(session, "enrol", body)
-    if tag is not None and others:
+    transaction = await _submit(session, "enrol", body)
+    if tag is not None and exclusions:
         # The person may have been enrolled elsewhere concurrently. The later enrolment is withdrawn.
         try:
             await national_identifiers.require_apart(
-                session, others, tag, done.time_ms, before_ms=done.time_ms
+                session, exclusions, tag, transaction.time_ms, before_ms=transaction.time_ms
             )
         except Refused as refusal:
             if refusal.code == ELSEWHERE.code:
                 await discharge(session, participant)
             raise
-    return done
+    return transaction
 
 
 async def randomise(session: Session, participant: bytes, stratum: int = 0) -> Committed:
@@ -493,7 +497,7 @@ async def randomise(session: Session, participant: bytes, stratum: int = 0) -> C
         Refused: `trials.not_yours`, `trials.unknown`, `trials.locked`, `trials.left`, `trials.no_consent`,
             `trials.assigned_already`, `trials.full`, and as `Session.submit`.
     """
-    return await _act(session, "randomise", randomisation.Randomise(participant, stratum))
+    return await _submit(session, "randomise", randomisation.Randomise(participant, stratum))
 
 
 async def record(session: Session, which: bytes, book: SiteLog) -> list[Committed]:
@@ -509,70 +513,82 @@ async def record(session: Session, which: bytes, book: SiteLog) -> list[Committe
     Raises:
         Refused: `trials.bad_book` if the log is an outdated copy.
     """
-    known = await queries.look(session, which)
-    readers = [known.trial.owner, session.identity]
-    readers += [known.trial.drawing.monitors] if known.trial.drawing else []
-    done: list[Committed] = []
-    site = known.sites.get(session.identity) or trial.Site(session.identity, 0)
+    overview = await queries.look(session, which)
+    readers = [overview.trial.owner, session.identity]
+    readers += [overview.trial.drawing.monitors] if overview.trial.drawing else []
+    transactions: list[Committed] = []
+    site = overview.sites.get(session.identity) or trial.Site(session.identity, 0)
     if site.entries > len(book.entries):
         raise BAD_BOOK(
             f"the ledger has {site.entries} entries, and {book.path} {len(book.entries)}: an older copy?"
         )
     # the batch was committed, but its private data may not have been stored
-    if kept := book.batches.get(site.batches):
-        place = which + session.identity + place_of(kept.number)
-        await private_data.leave(session, (), data.DATA_LETTER, place, kept.sealed)
-    number, entered = site.batches, site.entries
-    await _require_of(session, which, book, entered)
+    if last_batch := book.batches.get(site.batches):
+        data_key = which + session.identity + number_key(last_batch.number)
+        await private_data.leave(session, (), data.DATA_LETTER, data_key, last_batch.sealed)
+    batch_number, submitted_count = site.batches, site.entries
+    await _require_same_trial(session, which, book, submitted_count)
     # A participant may have been linked after their entries were sent. Logging is idempotent.
-    sent = book.accounts_of(one.participant for one in book.entries[:entered])
-    await _log_batch(session, which, readers, sent)
-    while entered < len(book.entries):
-        number += 1
-        batch = book.batches.get(number)
+    linked_accounts = book.accounts_of(entry.participant for entry in book.entries[:submitted_count])
+    await _log_batch(session, which, readers, linked_accounts)
+    while submitted_count < len(book.entries):
+        batch_number += 1
+        batch = book.batches.get(batch_number)
         if batch is None:
-            batch = await _batch(session, readers, number, book.entries[entered:], entered)
-            await book.keep(batch)
-        entries = book.entries[entered : batch.entries]
-        await _log_batch(session, which, readers, book.accounts_of(one.participant for one in entries))
+            batch = await _encrypt_batch(
+                session, readers, batch_number, book.entries[submitted_count:], submitted_count
+            )
+            await book.save_batch(batch)
+        entries = book.entries[submitted_count : batch.entries]
+        await _log_batch(session, which, readers, book.accounts_of(entry.participant for entry in entries))
         body = data.Record(
             trial=which,
-            number=number,
+            number=batch_number,
             entries=len(entries),
-            corrections=sum(one.of is not None for one in entries),
+            corrections=sum(entry.of is not None for entry in entries),
             root=audit_trail.root(entries),
             sealed=letter_digest(batch.sealed),
         )
-        place = which + session.identity + place_of(number)
-        done.append(
-            await _submit_with_private_data(session, "record", body, data.DATA_LETTER, place, batch.sealed)
+        data_key = which + session.identity + number_key(batch_number)
+        transactions.append(
+            await _submit_with_private_data(session, "record", body, data.DATA_LETTER, data_key, batch.sealed)
         )
-        entered = batch.entries
-    return done
+        submitted_count = batch.entries
+    return transactions
 
 
-async def _require_of(session: Session, which: bytes, book: SiteLog, entered: int) -> None:
+async def _require_same_trial(
+    session: Session, trial_id: bytes, site_log: SiteLog, submitted_count: int
+) -> None:
     """Reject the log of another trial, which would disclose that trial's data to this sponsor."""
-    ids = list({one.participant for one in book.entries[entered:]})
-    for one in await session.states(participants.PARTICIPANTS, ids) if ids else ():
-        if one is not None and one.trial != which:
-            raise BAD_BOOK(f"{book.path} has data of trial {one.trial.hex()}: each trial needs its own log")
+    participant_ids = list({entry.participant for entry in site_log.entries[submitted_count:]})
+    for participant in (
+        await session.states(participants.PARTICIPANTS, participant_ids) if participant_ids else ()
+    ):
+        if participant is not None and participant.trial != trial_id:
+            raise BAD_BOOK(
+                f"{site_log.path} has data of trial {participant.trial.hex()}: each trial needs its own log"
+            )
 
 
-async def _batch(
-    session: Session, readers: Sequence[bytes], number: int, left: Sequence[Entry], before: int
+async def _encrypt_batch(
+    session: Session,
+    readers: Sequence[bytes],
+    batch_number: int,
+    pending_entries: Sequence[Entry],
+    submitted_count: int,
 ) -> Batch:
     """Encrypt a batch of the pending entries, halving it until it fits the private data size limit."""
-    count = min(len(left), data.ENTRIES_MAX)
+    count = min(len(pending_entries), data.ENTRIES_MAX)
     while True:
         try:
-            sealed = await _encrypt_for(session, readers, DataText(tuple(left[:count])))
+            ciphertext = await _encrypt_for(session, readers, DataText(tuple(pending_entries[:count])))
         except ValueError:
             if count == 1:
                 raise
             count = (count + 1) // 2
         else:
-            return Batch(number, before + count, sealed)
+            return Batch(batch_number, submitted_count + count, ciphertext)
 
 
 # --- randomisation ----------------------------------------------------------------------------------------------------
@@ -590,12 +606,12 @@ async def commit(session: Session, which: bytes) -> Committed:
     Raises:
         Refused: `trials.unknown`, `trials.not_yours`, `trials.taken`, and as `Session.submit`.
     """
-    drawn = trial.drawing_of((await queries.look(session, which)).trial)
+    drawing = trial.drawing_of((await queries.look(session, which)).trial)
     seed = unblinded.own_seed(session.wallet, which)
-    sealed = await _encrypt_for(session, [drawn.keeper], SeedText(seed))
-    body = randomisation.Commit(which, sha256(seed).digest(), letter_digest(sealed))
+    ciphertext = await _encrypt_for(session, [drawing.keeper], SeedText(seed))
+    body = randomisation.Commit(which, sha256(seed).digest(), letter_digest(ciphertext))
     return await _submit_with_private_data(
-        session, "commit", body, randomisation.SEED_LETTER, which + session.identity, sealed
+        session, "commit", body, randomisation.SEED_LETTER, which + session.identity, ciphertext
     )
 
 
@@ -613,7 +629,7 @@ async def draw(session: Session, which: bytes) -> Committed:
     """
     await _dry_run(session, "draw", randomisation.Draw(which, bytes(32)))  # reports whose seed is missing
     arms = await unblinded.own_list(session, which)
-    return await _act(session, "draw", randomisation.Draw(which, arms.root))
+    return await _submit(session, "draw", randomisation.Draw(which, arms.root))
 
 
 async def assign(session: Session, which: bytes, again: Sequence[bytes] = ()) -> list[bytes]:
@@ -629,20 +645,28 @@ async def assign(session: Session, which: bytes, again: Sequence[bytes] = ()) ->
     Raises:
         Refused: `trials.no_consent`, `trials.unknown`, `trials.not_yours`, and as `Session.submit`.
     """
-    known = await queries.look(session, which)
-    desk = trial.drawing_of(known.trial).desk
+    overview = await queries.look(session, which)
+    emergency_service = trial.drawing_of(overview.trial).desk
     arms = await unblinded.own_list(session, which)
-    told: list[bytes] = []
-    for who, one in (await queries.people(session, which)).items():
-        if one.place is None or one.state == "left" or (one.sealed is not None and who not in again):
+    assigned_ids: list[bytes] = []
+    for participant_id, participant in (await queries.people(session, which)).items():
+        if (
+            participant.place is None
+            or participant.state == "left"
+            or (participant.sealed is not None and participant_id not in again)
+        ):
             continue
-        sealed = await _encrypt_for(
-            session, [one.dispenser or one.site, desk], unblinded.allocation_of(arms, who, one)
+        ciphertext = await _encrypt_for(
+            session,
+            [participant.dispenser or participant.site, emergency_service],
+            unblinded.allocation_of(arms, participant_id, participant),
         )
-        body = randomisation.Assign(who, letter_digest(sealed))
-        await _submit_with_private_data(session, "assign", body, participants.ASSIGNMENT, who, sealed)
-        told.append(who)
-    return told
+        body = randomisation.Assign(participant_id, letter_digest(ciphertext))
+        await _submit_with_private_data(
+            session, "assign", body, participants.ASSIGNMENT, participant_id, ciphertext
+        )
+        assigned_ids.append(participant_id)
+    return assigned_ids
 
 
 async def unblind(session: Session, folder: Path) -> list[bytes]:
@@ -658,14 +682,18 @@ async def unblind(session: Session, folder: Path) -> list[bytes]:
         Refused: `trials.no_consent`, `trials.unknown`, `trials.not_yours`, `trials.bad_hour`,
             `trials.opened_already`, and as `Session.submit`.
     """
-    entered: list[bytes] = []
-    for one in await asyncio.to_thread(emergency.openings, folder):
-        if await session.state(randomisation.OPENINGS, one.participant) is None:
-            body = randomisation.Unblind(one.participant, one.hour_ms, letter_digest(one.sealed))
-            await _act(session, "unblind", body)
-            entered.append(one.participant)
-        await private_data.leave(session, (), randomisation.OPENING_LETTER, one.participant, one.sealed)
-    return entered
+    recorded_ids: list[bytes] = []
+    for unblinding in await asyncio.to_thread(emergency.openings, folder):
+        if await session.state(randomisation.OPENINGS, unblinding.participant) is None:
+            body = randomisation.Unblind(
+                unblinding.participant, unblinding.hour_ms, letter_digest(unblinding.sealed)
+            )
+            await _submit(session, "unblind", body)
+            recorded_ids.append(unblinding.participant)
+        await private_data.leave(
+            session, (), randomisation.OPENING_LETTER, unblinding.participant, unblinding.sealed
+        )
+    return recorded_ids
 
 
 async def interim(session: Session, which: bytes) -> Committed:
@@ -680,15 +708,15 @@ async def interim(session: Session, which: bytes) -> Committed:
     Raises:
         Refused: `trials.unknown`, `trials.not_yours`, `trials.not_next`, and as `Session.submit`.
     """
-    known = await queries.look(session, which)
-    monitors = trial.drawing_of(known.trial).monitors
+    overview = await queries.look(session, which)
+    monitors = trial.drawing_of(overview.trial).monitors
     arms = await unblinded.own_list(session, which)
-    text = unblinded.allocations_so_far(arms, await queries.people(session, which))
-    sealed = await _encrypt_for(session, [monitors], text)
-    number = known.course.interims + 1
-    body = randomisation.Interim(which, number, letter_digest(sealed))
+    allocations = unblinded.allocations_so_far(arms, await queries.people(session, which))
+    ciphertext = await _encrypt_for(session, [monitors], allocations)
+    number = overview.course.interims + 1
+    body = randomisation.Interim(which, number, letter_digest(ciphertext))
     return await _submit_with_private_data(
-        session, "interim", body, randomisation.INTERIM_LETTER, which + place_of(number), sealed
+        session, "interim", body, randomisation.INTERIM_LETTER, which + number_key(number), ciphertext
     )
 
 
@@ -708,13 +736,13 @@ async def reveal(session: Session, which: bytes, seeder: bytes | None = None) ->
         Refused: `trials.unknown`, `trials.no_plan`, `trials.not_yours`, `trials.other_seed`, `trials.taken`, and as
             `Session.submit`.
     """
-    whose = seeder or session.identity
-    if whose == session.identity:
+    seeder_id = seeder or session.identity
+    if seeder_id == session.identity:
         seed = await unblinded.committed_seed(session, which)
     else:
-        seed = await unblinded.sealed_seed(session, which, whose)
-    await _dry_run(session, "reveal", randomisation.Reveal(which, whose, seed))
-    return await _act(session, "reveal", randomisation.Reveal(which, whose, seed))
+        seed = await unblinded.sealed_seed(session, which, seeder_id)
+    await _dry_run(session, "reveal", randomisation.Reveal(which, seeder_id, seed))
+    return await _submit(session, "reveal", randomisation.Reveal(which, seeder_id, seed))
 
 
 # --- recruitment ------------------------------------------------------------------------------------------------------
@@ -748,13 +776,13 @@ async def count(
     # fail before any chart is read
     await _dry_run(session, "count", recruitment.Count(call.trial, document, 0))
     terms = (*call.criteria.who.terms, *call.criteria.without.terms)
-    if missing := terminology.Matcher(tables).missing_value_sets(terms):
+    if missing_sets := terminology.Matcher(tables).missing_value_sets(terms):
         raise BAD_CRITERIA(
-            f"a count is final, so load the value set {missing[0]} with `terminology load` first"
+            f"a count is final, so load the value set {missing_sets[0]} with `terminology load` first"
         )
     report(screening := await recruiting.screen(session, call, patients, tables))
-    least = recruitment.at_least(len(screening.eligible))
-    return least, await _act(session, "count", recruitment.Count(call.trial, document, least))
+    lower_bound = recruitment.at_least(len(screening.eligible))
+    return lower_bound, await _submit(session, "count", recruitment.Count(call.trial, document, lower_bound))
 
 
 async def invite(
@@ -788,19 +816,23 @@ async def invite(
     """
     call = await recruiting.call_of(session, document)
     await recruiting.send_last(session, call.trial, book)  # it may have been saved but not sent
-    made = new_id()
-    body = recruitment.Invite(made, call.trial, document, recruiting.opening_key(made).public, bytes(32))
+    invitation_id = new_id()
+    body = recruitment.Invite(
+        invitation_id, call.trial, document, recruiting.opening_key(invitation_id).public, bytes(32)
+    )
     await _dry_run(session, "invite", body)
     # Read every chart each time, because omitting a patient from the access requests would reveal their invitation.
-    before = recruiting.already_invited(book)
+    already_invited = recruiting.already_invited(book)
     report(screening := await recruiting.screen(session, call, patients, tables))
     candidates = [*screening.eligible, *(screening.unknown if include_unknown else ())]
-    people = [one for one in candidates if one not in before]
-    for start in range(0, len(people) or 1, recruiting.PLACES_MAX):
-        part = people[start : start + recruiting.PLACES_MAX]
-        await book.ask(Asked(new_id(), document, await recruiting.build_invitation(session, part), part))
+    invitees = [patient for patient in candidates if patient not in already_invited]
+    for start in range(0, len(invitees) or 1, recruiting.SLOTS_MAX):
+        batch = invitees[start : start + recruiting.SLOTS_MAX]
+        await book.save_invitation(
+            Asked(new_id(), document, await recruiting.build_invitation(session, batch), batch)
+        )
         await recruiting.send_last(session, call.trial, book)
-    return len(people)
+    return len(invitees)
 
 
 async def answer(
@@ -822,74 +854,76 @@ async def answer(
     Raises:
         Refused: `trials.*`, `carried.*`, `carrying.*`.
     """
-    own, sealed = invited.own, None
+    key, ciphertext = invited.own, None
     if reach is None:
         if invited.said is None or invited.said.sealed is None:
             return None
-        told = invited.said.site
+        site_id = invited.said.site
     else:
-        told = await recruiting.site_for(session, invited.about, site)
-        sealed = await _encrypt_for(session, [told], ReachText(await _deposit(session, told, own, reach)))
-    digest = None if sealed is None else letter_digest(sealed)
-    body = recruitment.Answer(invited.id, told, own.signing.public, digest, carried.UNSIGNED)
-    until_ms = await session.tip_ms() + DAY_MS
-    act = carried.sign(own.signing, session.chain_id, "trials.answer", body, not_after_ms=until_ms)
-    done = await carry(session.rpc, [act])
-    if sealed is not None:
-        await private_data.leave(
-            session, (), recruitment.ANSWER_LETTER, own.participant, sealed, key=own.signing
+        site_id = await recruiting.site_for(session, invited.about, site)
+        ciphertext = await _encrypt_for(
+            session, [site_id], ReachText(await _deposit(session, site_id, key, reach))
         )
-    if invited.said is not None and (reach is None or invited.said.site != told):
-        await _deposit(session, invited.said.site, own, "")
-    return done
+    digest = None if ciphertext is None else letter_digest(ciphertext)
+    body = recruitment.Answer(invited.id, site_id, key.signing.public, digest, carried.UNSIGNED)
+    until_ms = await session.tip_ms() + DAY_MS
+    signed_answer = carried.sign(key.signing, session.chain_id, "trials.answer", body, not_after_ms=until_ms)
+    transaction = await carry(session.rpc, [signed_answer])
+    if ciphertext is not None:
+        await private_data.leave(
+            session, (), recruitment.ANSWER_LETTER, key.participant, ciphertext, key=key.signing
+        )
+    if invited.said is not None and (reach is None or invited.said.site != site_id):
+        await _deposit(session, invited.said.site, key, "")
+    return transaction
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-async def _act(session: Session, verb: str, body: codec.Wire) -> Committed:
-    return await session.act(f"trials.{verb}", body, certified=True)
+async def _submit(session: Session, operation_name: str, body: codec.Wire) -> Committed:
+    return await session.act(f"trials.{operation_name}", body, certified=True)
 
 
-async def _deposit(session: Session, site: bytes, own: ParticipantKey, reach: str) -> str:
+async def _deposit(session: Session, site: bytes, key: ParticipantKey, contact_details: str) -> str:
     """Deposit a volunteer's contact details at a site, and return the text that the private data must contain."""
     ticket, until_ms = new_id(), await session.tip_ms() + DAY_MS + recruitment.ANSWERED_MS
-    deposit = deposits.Deposit(session.identity, "trials", own.participant, ticket, reach, until_ms)
-    return deposits.pointer(ticket) if await deposits.store(session, site, deposit) else reach
+    deposit = deposits.Deposit(session.identity, "trials", key.participant, ticket, contact_details, until_ms)
+    return deposits.pointer(ticket) if await deposits.store(session, site, deposit) else contact_details
 
 
 async def _log_batch(
-    session: Session, which: bytes, readers: Sequence[bytes], patients: Sequence[bytes]
+    session: Session, trial_id: bytes, readers: Sequence[bytes], patients: Sequence[bytes]
 ) -> None:
-    """Log that the linked patients' trial data goes to these readers. An erased patient has no log."""
+    """Log the disclosure of the linked patients' trial data to these readers. Erased patients are skipped."""
     erased = await erased_patients(session, patients) if patients else []
-    logged = [one for one in patients if one not in erased]
-    for reader in readers if logged else ():
+    patients_to_log = [patient for patient in patients if patient not in erased]
+    for reader in readers if patients_to_log else ():
         if reader != session.identity:
-            await log_disclosure(session, Disclosure("trials", which, reader, "CLINTRCH"), logged)
+            await log_disclosure(session, Disclosure("trials", trial_id, reader, "CLINTRCH"), patients_to_log)
 
 
-async def _relay(session: Session, signed: Carried[Any]) -> Committed:
-    done = await carried.hand_in(session, signed)
-    return await session.rpc.wait(done.id, certified=True)
+async def _relay(session: Session, signed_operation: Carried[Any]) -> Committed:
+    transaction = await carried.hand_in(session, signed_operation)
+    return await session.rpc.wait(transaction.id, certified=True)
 
 
-async def _dry_run(session: Session, verb: str, body: codec.Wire) -> None:
+async def _dry_run(session: Session, operation_name: str, body: codec.Wire) -> None:
     """Dry-run an operation that carries personal data or a seed, because a rejected transaction stays in the chain."""
-    operations = [registry.operation(f"trials.{verb}", body)]
+    operations = [registry.operation(f"trials.{operation_name}", body)]
     await rehearse(session, _RULES, operations, CertifiedState(session.rpc), await session.tip_ms())
 
 
 async def _submit_with_private_data(
-    session: Session, verb: str, body: codec.Wire, kind: Any, place: bytes, sealed: bytes
+    session: Session, operation_name: str, body: codec.Wire, kind: Any, data_key: bytes, ciphertext: bytes
 ) -> Committed:
     """Submit an operation and then store the private data that it refers to."""
-    done = await _act(session, verb, body)
-    await private_data.leave(session, (), kind, place, sealed)
-    return done
+    transaction = await _submit(session, operation_name, body)
+    await private_data.leave(session, (), kind, data_key, ciphertext)
+    return transaction
 
 
-async def _encrypt_for(session: Session, readers: Sequence[bytes], text: codec.Wire) -> bytes:
+async def _encrypt_for(session: Session, readers: Sequence[bytes], plaintext: codec.Wire) -> bytes:
     """Encrypt private data for these readers. Raises ValueError if it is too large."""
-    found = [await session.identity_of(one) for one in dict.fromkeys(readers)]
-    return await asyncio.to_thread(seal, [one.encryption_key for one in found], text)
+    identities = [await session.identity_of(reader_id) for reader_id in dict.fromkeys(readers)]
+    return await asyncio.to_thread(seal, [reader.encryption_key for reader in identities], plaintext)

@@ -16,38 +16,46 @@ RETENTION_YEARS: Final = 25
 """The archiving period in Article 58 of the EU's Clinical Trials Regulation."""
 
 
-async def link(session: Session, book: SiteLog, participant: bytes, patient: bytes) -> None:
-    """Link a participant to an account, in place of any other. Raises `trials.unknown`, and as `require_linkable`."""
+async def link(session: Session, site_log: SiteLog, participant: bytes, patient: bytes) -> None:
+    """Link a participant to an account, replacing any earlier link.
+
+    Raises `trials.unknown`, and the errors of `require_linkable`.
+    """
     await require_linkable(session, patient)
-    if (person := book.people.get(participant)) is None:
-        raise UNKNOWN(f"the participant {participant.hex()} is not in {book.path}")
+    if (person := site_log.people.get(participant)) is None:
+        raise UNKNOWN(f"the participant {participant.hex()} is not in {site_log.path}")
     if person.patient != patient:
-        await book.know(replace(person, patient=patient))
+        await site_log.save_person(replace(person, patient=patient))
 
 
 async def account_for_enrolment(
-    session: Session, book: SiteLog, participant: bytes, named: bytes | None
+    session: Session, site_log: SiteLog, participant: bytes, requested_account: bytes | None
 ) -> bytes | None:
     """Return the account whose erasure must destroy the link from a participant's national identifier.
 
-    It is the `named` account, which this also links to the participant, or else the linked one. A site without a
-    validator gets no default, because the institution that stores its tags must not learn the account.
+    If `requested_account` is given, this function links it to the participant and returns it. Otherwise it returns the
+    account that is already linked. A site without a validator gets no default, because the institution that stores its
+    tags must not learn the account.
 
     Raises:
         Refused: `cli.bad_value` if the participant is linked to another account, `erasure.erased`, and as `link`.
     """
-    linked = next(iter(book.accounts_of([participant])), None)
-    if linked is None:
-        if named is not None and participant in book.people:
-            await link(session, book, participant, named)
-        return named
-    if named not in (None, linked):
+    linked_account = next(iter(site_log.accounts_of([participant])), None)
+    if linked_account is None:
+        if requested_account is not None and participant in site_log.people:
+            await link(session, site_log, participant, requested_account)
+        return requested_account
+    if requested_account not in (None, linked_account):
         raise Refused(
             "cli.bad_value",
-            f"the participant is linked to {linked.hex()}: correct that with `trials link` first",
+            f"the participant is linked to {linked_account.hex()}: correct that with `trials link` first",
         )
-    await require_not_erased(session, linked)
-    return linked if named is not None or await enrolment_tags.can_name_accounts(session) else None
+    await require_not_erased(session, linked_account)
+    return (
+        linked_account
+        if requested_account is not None or await enrolment_tags.can_name_accounts(session)
+        else None
+    )
 
 
 async def declare_retention(session: Session) -> bool:

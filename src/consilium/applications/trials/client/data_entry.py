@@ -15,7 +15,7 @@ from consilium.appkit import monotonic_s
 from consilium.applications.trials.client import queries
 from consilium.applications.trials.contract import participants
 from consilium.applications.trials.contract.data import DATA_LETTER
-from consilium.applications.trials.contract.trial import LOCKED, NOT_YOURS, Course, place_of
+from consilium.applications.trials.contract.trial import LOCKED, NOT_YOURS, Course, number_key
 from consilium.applications.trials.database.store import SiteLog
 from consilium.applications.trials.errors import BAD_TEXT, BROKEN_TRAIL, ENTERED_ALREADY, NOT_OF_AGE, OF_AGE
 from consilium.applications.trials.model import audit_trail, participant_key as slips
@@ -36,22 +36,22 @@ from consilium.contracts.api import DAY_MS, identity, is_quarter_day
 
 OWN_CONSENT_MS: Final = 400 * DAY_MS
 """The minimum time for which the signed consent of a participant who has come of age can be submitted."""
-RECENT_S: Final = 1.0
+CACHE_TTL_S: Final = 1.0
 
 
 class ParticipantCache:
     """A one-second cache of one participant's ledger state, so that an import does not query it for every value."""
 
     def __init__(self) -> None:
-        self._said: dict[bytes, tuple[participants.Participant, Course, int]] = {}
+        self._cached: dict[bytes, tuple[participants.Participant, Course, int]] = {}
         self._until_s = 0.0
 
     async def of(self, session: Session, participant: bytes) -> tuple[participants.Participant, Course, int]:
         """Return the participant, the trial's progress and the time. Raises `trials.not_yours` or `trials.locked`."""
-        if participant not in self._said or monotonic_s() >= self._until_s:
-            self._said = {participant: await _own(session, participant)}
-            self._until_s = monotonic_s() + RECENT_S
-        return self._said[participant]
+        if participant not in self._cached or monotonic_s() >= self._until_s:
+            self._cached = {participant: await _load_site_participant(session, participant)}
+            self._until_s = monotonic_s() + CACHE_TTL_S
+        return self._cached[participant]
 
 
 async def enter(
@@ -74,14 +74,21 @@ async def enter(
         Refused: `trials.locked`, `trials.left`, `trials.no_consent`, `trials.of_age`, `trials.entered_already` or
             `erasure.erased`.
     """
-    one, course, now_ms = await (recent or ParticipantCache()).of(session, participant)
-    participants.require_taking_part(one, course, now_ms)
+    ledger_participant, course, now_ms = await (recent or ParticipantCache()).of(session, participant)
+    participants.require_taking_part(ledger_participant, course, now_ms)
     require_own_consent(book, participant, now_ms)
     _require_new(book, participant, what)
     for patient in book.accounts_of([participant]):
         await require_not_erased(session, patient)
     return await _add(
-        book, signer, participant=participant, what=what, value=value, reason=reason, by=by, at_ms=now_ms
+        book,
+        signer,
+        participant=participant,
+        item_name=what,
+        value=value,
+        reason=reason,
+        author=by,
+        at_ms=now_ms,
     )
 
 
@@ -103,20 +110,25 @@ async def correct(
     """
     if not 0 < number <= len(book.entries):
         raise BROKEN_TRAIL(f"there is no entry {number}; the log has {len(book.entries)}")
-    before = book.entries[number - 1]
-    _, _, now_ms = await (recent or ParticipantCache()).of(session, before.participant)
-    last = book.standing[before.participant, before.what]
-    if (last.of, last.value, last.reason, last.by) == (number, value, reason.strip(), by):
-        return last
+    original_entry = book.entries[number - 1]
+    _, _, now_ms = await (recent or ParticipantCache()).of(session, original_entry.participant)
+    latest_entry = book.current_entries[original_entry.participant, original_entry.what]
+    if (latest_entry.of, latest_entry.value, latest_entry.reason, latest_entry.by) == (
+        number,
+        value,
+        reason.strip(),
+        by,
+    ):
+        return latest_entry
     return await _add(
         book,
         signer,
-        participant=before.participant,
-        what=before.what,
+        participant=original_entry.participant,
+        item_name=original_entry.what,
         value=value,
-        of=number,
+        corrected_number=number,
         reason=reason.strip(),
-        by=by,
+        author=by,
         at_ms=now_ms,
     )
 
@@ -124,7 +136,7 @@ async def correct(
 async def grown(
     session: Session, book: SiteLog, participant: bytes, *, by: str, form: int | None = None
 ) -> ParticipantKey:
-    """Record the own consent of a participant who has come of age, and return their new key.
+    """Record that a participant who has come of age has consented in person, and return their new key.
 
     The key becomes valid on the ledger when `own_consent` is submitted. Submit those together on the first day of a
     quarter, so that no date reveals a birthday. `form` is the version that they signed.
@@ -132,27 +144,29 @@ async def grown(
     Raises:
         Refused: `trials.locked`, `trials.left`, `trials.form_over` or `trials.not_of_age`.
     """
-    one, course, now_ms = await _own(session, participant)
-    if one.state == "left":
-        raise participants.LEFT(f"at {one.since_ms} ms")
+    ledger_participant, course, now_ms = await _load_site_participant(session, participant)
+    if ledger_participant.state == "left":
+        raise participants.LEFT(f"at {ledger_participant.since_ms} ms")
     person = book.people.get(participant)
     if person is None or person.of_age_ms is None:
         raise NOT_OF_AGE("the site's log has no date on which they come of age")
     if now_ms < person.of_age_ms:
         raise NOT_OF_AGE(f"{person.name} comes of age at {person.of_age_ms} ms")
     version = queries.form_to_sign(course, form, now_ms)
-    fresh, until_ms = slips.new(), _quarter_day_after(now_ms + OWN_CONSENT_MS)
-    signed = fresh.consent(
+    new_key, until_ms = slips.new(), _quarter_day_after(now_ms + OWN_CONSENT_MS)
+    signed_consent = new_key.consent(
         session.chain_id,
-        one.trial,
-        one.site,
+        ledger_participant.trial,
+        ledger_participant.site,
         version,
         until_ms=until_ms,
         participant=participant,
     )
-    value = carried.write(signed).decode()
-    await _add(book, None, participant=participant, what=OWN_CONSENT, value=value, by=by, at_ms=now_ms)
-    return fresh
+    value = carried.write(signed_consent).decode()
+    await _add(
+        book, None, participant=participant, item_name=OWN_CONSENT, value=value, author=by, at_ms=now_ms
+    )
+    return new_key
 
 
 def _quarter_day_after(time_ms: int) -> int:
@@ -166,58 +180,72 @@ def _quarter_day_after(time_ms: int) -> int:
     return day_ms
 
 
-def own_consent(book: SiteLog, participant: bytes) -> Carried[participants.Consent]:
+def own_consent(site_log: SiteLog, participant: bytes) -> Carried[participants.Consent]:
     """Return the signed consent of a participant who has come of age. Raises `trials.no_consent` if there is none."""
-    found = [one for one in book.entries if (one.participant, one.what) == (participant, OWN_CONSENT)]
-    if not found:
+    consent_entries = [
+        entry for entry in site_log.entries if (entry.participant, entry.what) == (participant, OWN_CONSENT)
+    ]
+    if not consent_entries:
         raise participants.NO_CONSENT(f"{participant.hex()} has not consented in person")
-    return carried.read(found[-1].value.encode(), "trials.consent", participants.Consent)
+    return carried.read(consent_entries[-1].value.encode(), "trials.consent", participants.Consent)
 
 
-def require_own_consent(book: SiteLog, participant: bytes, now_ms: int) -> None:
+def require_own_consent(site_log: SiteLog, participant: bytes, now_ms: int) -> None:
     """Raise `trials.of_age` if a participant has come of age and has only a parent's consent."""
-    person = book.people.get(participant)
+    person = site_log.people.get(participant)
     if person is None or person.of_age_ms is None or now_ms < person.of_age_ms:
         return
-    if (participant, OWN_CONSENT) not in book.standing:
+    if (participant, OWN_CONSENT) not in site_log.current_entries:
         raise OF_AGE(person.name)
 
 
-async def _own(session: Session, participant: bytes) -> tuple[participants.Participant, Course, int]:
+async def _load_site_participant(
+    session: Session, participant: bytes
+) -> tuple[participants.Participant, Course, int]:
     """Return a participant of this site, the progress of their unlocked trial, and the current block time."""
-    one = await queries.participant(session, participant)
-    if one.site != session.identity:
-        raise NOT_YOURS(f"their site is {one.site.hex()}")
-    course = await queries.course(session, one.trial)
+    ledger_participant = await queries.participant(session, participant)
+    if ledger_participant.site != session.identity:
+        raise NOT_YOURS(f"their site is {ledger_participant.site.hex()}")
+    course = await queries.course(session, ledger_participant.trial)
     if course.locked_ms is not None:
         raise LOCKED(f"since {course.locked_ms} ms")
-    return one, course, await session.tip_ms()
+    return ledger_participant, course, await session.tip_ms()
 
 
-def _require_new(book: SiteLog, participant: bytes, what: str) -> None:
+def _require_new(site_log: SiteLog, participant: bytes, item_name: str) -> None:
     """Reject a second entry for the same item, which would count twice and change the value without a reason."""
-    if what == OWN_CONSENT:
-        raise BAD_TEXT(f"`{what}` is written by `consilium trials grown`: give the value another name")
-    known = book.standing.get((participant, what))
-    if known is not None:
-        raise ENTERED_ALREADY(f"{what}, by entry {known.number}")
+    if item_name == OWN_CONSENT:
+        raise BAD_TEXT(f"`{item_name}` is written by `consilium trials grown`: give the value another name")
+    existing_entry = site_log.current_entries.get((participant, item_name))
+    if existing_entry is not None:
+        raise ENTERED_ALREADY(f"{item_name}, by entry {existing_entry.number}")
 
 
 async def _add(
-    book: SiteLog,
+    site_log: SiteLog,
     signer: Wallet | None,
     *,
     participant: bytes,
-    what: str,
+    item_name: str,
     value: str,
-    of: int | None = None,
+    corrected_number: int | None = None,
     reason: str = "",
-    by: str,
+    author: str,
     at_ms: int,
 ) -> Entry:
-    entry = Entry(len(book.entries) + 1, participant, what, value, of, reason, by, at_ms, random(16))
+    entry = Entry(
+        len(site_log.entries) + 1,
+        participant,
+        item_name,
+        value,
+        corrected_number,
+        reason,
+        author,
+        at_ms,
+        random(16),
+    )
     entry = entry if signer is None else audit_trail.signed(entry, signer.signing)
-    await book.add(entry)
+    await site_log.add(entry)
     return entry
 
 
@@ -231,41 +259,47 @@ async def read(session: Session, trial: bytes, site: bytes, clients: Sequence[Rp
         Refused: `trials.broken_trail`, `trials.no_reason` (detected by the reader), `letters.*` or
             `trials.unreadable`.
     """
-    found: list[Entry] = []
+    verified_entries: list[Entry] = []
     for number, batch in enumerate(await queries.batches(session, trial, site), start=1):
-        place = trial + site + place_of(number)
-        sealed = await private_data.fetch(session, clients, DATA_LETTER, place, digest=batch.sealed)
-        entries = unseal(session.wallet, sealed, DataText).entries
+        data_key = trial + site + number_key(number)
+        ciphertext = await private_data.fetch(session, clients, DATA_LETTER, data_key, digest=batch.sealed)
+        entries = unseal(session.wallet, ciphertext, DataText).entries
         with reading():
             if audit_trail.root(entries) != batch.root or len(entries) != batch.entries:
                 raise BROKEN_TRAIL(f"batch {number} does not match its record on the ledger")
-            if sum(one.of is not None for one in entries) != batch.corrections:
+            if sum(entry.of is not None for entry in entries) != batch.corrections:
                 raise BROKEN_TRAIL(
                     f"batch {number} has a different number of corrections than the ledger records"
                 )
-            for one in entries:
-                audit_trail.require_next(found, one)
-                found.append(one)
+            for entry in entries:
+                audit_trail.require_next(verified_entries, entry)
+                verified_entries.append(entry)
     with reading():
-        await _require_staff(session, site, found)
-    return found
+        await _require_staff(session, site, verified_entries)
+    return verified_entries
 
 
 async def _require_staff(session: Session, site: bytes, entries: Sequence[Entry]) -> None:
     """Raise `trials.broken_trail` unless each signature is by the site's staff, with a key that was valid then."""
-    keys = list(dict.fromkeys(one.key for one in entries if one.key is not None))
-    known = dict(zip(keys, await session.states(identity.KEYS, keys) if keys else (), strict=True))
-    people = list(dict.fromkeys(one.identity for one in known.values() if one is not None))
-    found = await session.states(identity.IDENTITIES, people) if people else []
-    staff = {who for who, one in zip(people, found, strict=True) if one and site in (who, one.sponsor)}
-    for one in entries:
-        entry = known.get(one.key) if one.key is not None else None
-        if one.key is not None and (
-            entry is None or entry.identity not in staff or not _was_valid(entry, one.at_ms)
+    keys = list(dict.fromkeys(entry.key for entry in entries if entry.key is not None))
+    key_entries = dict(zip(keys, await session.states(identity.KEYS, keys) if keys else (), strict=True))
+    signer_ids = list(
+        dict.fromkeys(key_entry.identity for key_entry in key_entries.values() if key_entry is not None)
+    )
+    signers = await session.states(identity.IDENTITIES, signer_ids) if signer_ids else []
+    staff_ids = {
+        signer_id
+        for signer_id, signer in zip(signer_ids, signers, strict=True)
+        if signer and site in (signer_id, signer.sponsor)
+    }
+    for entry in entries:
+        key_entry = key_entries.get(entry.key) if entry.key is not None else None
+        if entry.key is not None and (
+            key_entry is None or key_entry.identity not in staff_ids or not _was_valid(key_entry, entry.at_ms)
         ):
-            raise BROKEN_TRAIL(f"entry {one.number} was not signed with a valid key of the site's staff")
+            raise BROKEN_TRAIL(f"entry {entry.number} was not signed with a valid key of the site's staff")
 
 
-def _was_valid(entry: identity.KeyEntry, at_ms: int) -> bool:
-    ends = [one for one in (entry.revoked_ms, entry.not_after) if one is not None]
-    return entry.added_ms <= at_ms < min(ends, default=at_ms + 1)
+def _was_valid(key_entry: identity.KeyEntry, at_ms: int) -> bool:
+    end_times = [end_ms for end_ms in (key_entry.revoked_ms, key_entry.not_after) if end_ms is not None]
+    return key_entry.added_ms <= at_ms < min(end_times, default=at_ms + 1)

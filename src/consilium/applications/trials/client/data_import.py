@@ -36,65 +36,72 @@ class ImportResult:
 async def take(session: Session, book: SiteLog, items: Iterable[Item]) -> list[ImportResult]:
     """Import values, matching each subject to a participant in the site's log by name or id."""
     # Match spreadsheet names case-insensitively, or `Pain` could differ from `pain` without needing a reason.
-    called = {what.casefold(): what for _, what in book.standing}
-    told = [_named(one, called) for one in odm.in_time_order(items)]
-    left = Counter((one.subject, one.what) for one in told)
+    names_by_folded = {item_name.casefold(): item_name for _, item_name in book.current_entries}
+    ordered_items = [_with_stored_name(item, names_by_folded) for item in odm.in_time_order(items)]
+    remaining_counts = Counter((item.subject, item.what) for item in ordered_items)
     trails: dict[tuple[bytes, str], deque[Entry]] = defaultdict(deque)
     for entry in book.entries:
         trails[entry.participant, entry.what].append(entry)
-    found: list[ImportResult] = []
-    recent = data_entry.ParticipantCache()
-    for item in told:
-        left[item.subject, item.what] -= 1
-        who = _whose(book, item)
-        is_last = not left[item.subject, item.what]
-        if who is not None and _was_taken(trails[who, item.what], item, is_last=is_last):
-            found.append(ImportResult(item))
+    results: list[ImportResult] = []
+    cache = data_entry.ParticipantCache()
+    for item in ordered_items:
+        remaining_counts[item.subject, item.what] -= 1
+        participant_id = _participant_id(book, item)
+        is_last = not remaining_counts[item.subject, item.what]
+        if participant_id is not None and _was_imported(
+            trails[participant_id, item.what], item, is_last=is_last
+        ):
+            results.append(ImportResult(item))
             continue
-        for one in _parts(book, who, item):
+        for part in _parts(book, participant_id, item):
             try:
-                found.append(ImportResult(one, await _take(session, book, one, recent)))
+                results.append(ImportResult(part, await _import_item(session, book, part, cache)))
             except Refused as refusal:
                 if not refusal.code.startswith("trials."):
                     raise
-                found.append(ImportResult(one, refusal=refusal))
-    return found
+                results.append(ImportResult(part, refusal=refusal))
+    return results
 
 
-def _named(item: Item, called: dict[str, str]) -> Item:
+def _with_stored_name(item: Item, names_by_folded: dict[str, str]) -> Item:
     """Return an item under the name that the log already has for it."""
-    if item.former_name and item.former_name.casefold() in called:
+    if item.former_name and item.former_name.casefold() in names_by_folded:
         return replace(item, what=item.former_name)
-    return item if item.study else replace(item, what=called.setdefault(item.what.casefold(), item.what))
+    return (
+        item
+        if item.study
+        else replace(item, what=names_by_folded.setdefault(item.what.casefold(), item.what))
+    )
 
 
-async def _take(
-    session: Session, book: SiteLog, item: Item, recent: data_entry.ParticipantCache
+async def _import_item(
+    session: Session, site_log: SiteLog, item: Item, cache: data_entry.ParticipantCache
 ) -> Entry | None:
     """Import one value. Raises `trials.unknown`, or the errors of `data_entry.enter` and `data_entry.correct`."""
-    who = _whose(book, item)
-    if who is None:
-        raise UNKNOWN(f"subject {item.subject!r} is not a participant in {book.path}")
-    before, value = book.standing.get((who, item.what)), _value(item)
-    if _is_stored_as(item, "" if before is None else before.value):
+    participant_id = _participant_id(site_log, item)
+    if participant_id is None:
+        raise UNKNOWN(f"subject {item.subject!r} is not a participant in {site_log.path}")
+    current_entry, value = site_log.current_entries.get((participant_id, item.what)), _value(item)
+    if _is_stored_as(item, "" if current_entry is None else current_entry.value):
         return None
-    if before is None:
+    if current_entry is None:
         reason = item.reason if item.change == "Update" else ""
         return await data_entry.enter(
-            session, book, who, item.what, value, by=_by(item), reason=reason, recent=recent
+            session, site_log, participant_id, item.what, value, by=_author(item), reason=reason, recent=cache
         )
-    at_ms, current_ms = odm.time_ms(item.at), _changed_ms(before)
+    at_ms, current_ms = odm.time_ms(item.at), _changed_ms(current_entry)
     if at_ms is not None and current_ms is not None and at_ms < current_ms:
         if any(
-            (one.participant, one.what) == (who, item.what) and _is_stored_as(item, one.value)
-            for one in book.entries
+            (entry.participant, entry.what) == (participant_id, item.what)
+            and _is_stored_as(item, entry.value)
+            for entry in site_log.entries
         ):
             return None
         raise OLDER_RECORD(
-            f"it is of {item.at}, and entry {before.number} is of {dates.format_instant(current_ms)}"
+            f"it is dated {item.at}, but entry {current_entry.number} is dated {dates.format_instant(current_ms)}"
         )
     return await data_entry.correct(
-        session, book, before.number, value, by=_by(item), reason=item.reason, recent=recent
+        session, site_log, current_entry.number, value, by=_author(item), reason=item.reason, recent=cache
     )
 
 
@@ -108,41 +115,45 @@ def _changed_ms(entry: Entry) -> int | None:
     return entry.at_ms if stated_ms is None and entry.of is not None else stated_ms
 
 
-def _whose(book: SiteLog, item: Item) -> bytes | None:
-    person = book.person(item.subject)
+def _participant_id(site_log: SiteLog, item: Item) -> bytes | None:
+    person = site_log.person(item.subject)
     with suppress(ValueError):
-        person = person or book.people.get(bytes.fromhex(item.subject))
+        person = person or site_log.people.get(bytes.fromhex(item.subject))
     return None if person is None else person.participant
 
 
-def _was_taken(trail: deque[Entry], item: Item, *, is_last: bool) -> bool:
+def _was_imported(trail: deque[Entry], item: Item, *, is_last: bool) -> bool:
     """Return whether a value is already in the item's `trail`, and consume the trail up to it.
 
     A file with an audit trail repeats values that have since been corrected, and they must not be restored. The
     file's final value for an item is recognised only by its timestamp.
     """
-    for place, entry in enumerate(trail):
-        is_same = bool(item.at) and entry.by == _by(item)
+    for index, entry in enumerate(trail):
+        is_same = bool(item.at) and entry.by == _author(item)
         if _is_stored_as(item, entry.value) and (
             is_same or (not is_last and item.reason in ("", entry.reason))
         ):
-            for _ in range(place + 1):
+            for _ in range(index + 1):
                 trail.popleft()
             return True
     return False
 
 
-def _parts(book: SiteLog, who: bytes | None, item: Item) -> Iterator[Item]:
+def _parts(site_log: SiteLog, participant_id: bytes | None, item: Item) -> Iterator[Item]:
     """Expand the removal of a subject, event, form or group into a removal of each of its values."""
-    if not item.is_whole or who is None:
+    if not item.is_whole or participant_id is None:
         yield item
         return
-    within = f"{item.what}/" if item.what else ""
-    inside = [one for one in book.entries if one.participant == who and one.what.startswith(within)]
-    if item.at and any(not one.value and one.by == _by(item) for one in inside):
+    name_prefix = f"{item.what}/" if item.what else ""
+    affected_entries = [
+        entry
+        for entry in site_log.entries
+        if entry.participant == participant_id and entry.what.startswith(name_prefix)
+    ]
+    if item.at and any(not entry.value and entry.by == _author(item) for entry in affected_entries):
         return  # this removal was imported before, and the current values were entered later
-    for what in dict.fromkeys(one.what for one in inside if one.what != OWN_CONSENT):
-        yield replace(item, what=what, is_whole=False)
+    for item_name in dict.fromkeys(entry.what for entry in affected_entries if entry.what != OWN_CONSENT):
+        yield replace(item, what=item_name, is_whole=False)
 
 
 def _value(item: Item) -> str:
@@ -154,5 +165,5 @@ def _is_stored_as(item: Item, stored: str) -> bool:
     return stored == _value(item) or (item.change != "Remove" and stored == item.value)
 
 
-def _by(item: Item) -> str:
+def _author(item: Item) -> str:
     return f"{item.by or 'another system'}{f', {item.at}' if item.at else ''}"

@@ -53,16 +53,18 @@ class Opening(msgspec.Struct, frozen=True):
 
 async def stock(session: Session, trial: bytes, folder: Path, clients: Sequence[RpcClient] = ()) -> int:
     """Copy all new allocations to the emergency folder and return their number. Raises `letters.*` errors."""
-    known = await queries.look(session, trial)
-    committee = await session.identity_of(known.trial.committee)
+    overview = await queries.look(session, trial)
+    committee = await session.identity_of(overview.trial.committee)
     await asyncio.to_thread(folder.mkdir, parents=True, exist_ok=True)
     count = 0
-    for who, one in (await queries.people(session, trial)).items():
-        path = folder / f"{who.hex()}.arm"
-        if one.sealed is None or await asyncio.to_thread(path.exists):
+    for participant_id, participant in (await queries.people(session, trial)).items():
+        path = folder / f"{participant_id.hex()}.arm"
+        if participant.sealed is None or await asyncio.to_thread(path.exists):
             continue
-        sealed = await private_data.fetch(session, clients, ASSIGNMENT, who, digest=one.sealed)
-        copy = Copy(known.trial, known.course.root or b"", committee.encryption_key, sealed)
+        ciphertext = await private_data.fetch(
+            session, clients, ASSIGNMENT, participant_id, digest=participant.sealed
+        )
+        copy = Copy(overview.trial, overview.course.root or b"", committee.encryption_key, ciphertext)
         await asyncio.to_thread(write_atomically, path, codec.encode(copy), SECRET_MODE)
         count += 1
     return count
@@ -82,18 +84,18 @@ def open_now(folder: Path, wallet: Wallet, participant: bytes, reason: str, now_
             f"{folder} has no allocation for {participant.hex()}: `consilium trials stock` copies new ones"
         )
     copy = codec.decode(read_bounded(path, COPY_BYTES_MAX), Copy, COPY_BYTES_MAX)
-    found = unblinded.read_arm(wallet, copy.sealed, participant, copy.trial, copy.root)
+    allocation = unblinded.read_arm(wallet, copy.sealed, participant, copy.trial, copy.root)
     # In an emergency, a reason that is too long is truncated instead of rejected.
-    said = reason.strip()[:REASON_CHARS_MAX].encode(errors="replace").decode()
-    sealed = seal([copy.committee_key, wallet.encryption_public], ReasonText(said))
-    opening = Opening(participant, now_ms // HOUR_MS * HOUR_MS, sealed)
+    reason_text = reason.strip()[:REASON_CHARS_MAX].encode(errors="replace").decode()
+    ciphertext = seal([copy.committee_key, wallet.encryption_public], ReasonText(reason_text))
+    unblinding = Opening(participant, now_ms // HOUR_MS * HOUR_MS, ciphertext)
     descriptor = os.open(folder / LOG, os.O_WRONLY | os.O_CREAT | os.O_APPEND, SECRET_MODE)
     with os.fdopen(descriptor, "ab") as log:
         # start a new line in case a crash left a partial one
-        log.write(b"\n" + msgspec.json.encode(opening) + b"\n")
+        log.write(b"\n" + msgspec.json.encode(unblinding) + b"\n")
         log.flush()
         os.fsync(log.fileno())
-    return found
+    return allocation
 
 
 def openings(folder: Path) -> list[Opening]:
@@ -105,9 +107,9 @@ def openings(folder: Path) -> list[Opening]:
         raise UNKNOWN(f"there is no folder {folder}: name the one that `consilium trials open` used")
     path = folder / LOG
     lines = read_bounded(path, LOG_BYTES_MAX).splitlines() if path.is_file() else []
-    found: dict[bytes, Opening] = {}
+    by_participant: dict[bytes, Opening] = {}
     for line in lines:
         with suppress(msgspec.DecodeError):
-            one = msgspec.json.decode(line, type=Opening)
-            found.setdefault(one.participant, one)
-    return list(found.values())
+            unblinding = msgspec.json.decode(line, type=Opening)
+            by_participant.setdefault(unblinding.participant, unblinding)
+    return list(by_participant.values())

@@ -37,17 +37,17 @@ def tagger(
     """
 
     async def tag(trial: bytes) -> bytes:
-        async def is_enrolled(found: bytes) -> bool:
-            return await session.state(TAGS, trial, found) is not None
+        async def is_enrolled(enrolment_tag: bytes) -> bool:
+            return await session.state(TAGS, trial, enrolment_tag) is not None
 
-        known = await queries.look(session, trial)
-        via = await _enrolling_in(session, known)
+        overview = await queries.look(session, trial)
+        entitling_trial = await _entitling_trial(session, overview)
         return await enrolment_tags.obtain(
             session,
-            _scope(known),
+            _scope(overview),
             number,
             members,
-            via=via,
+            via=entitling_trial,
             is_enrolled=is_enrolled,
             partial=partial,
             patient=patient,
@@ -57,85 +57,93 @@ def tagger(
 
 
 async def lookups(
-    session: Session, own: ParticipantKey, members: Sequence[Member] = ()
+    session: Session, key: ParticipantKey, members: Sequence[Member] = ()
 ) -> enrolment_tags.TagReport:
     """Return who looked up a participant by their national identifier. Raises `trials.no_consent`."""
-    who, one = await queries.participant_for_key(session, own)
-    scope = _scope(await queries.look(session, one.trial))
-    return await enrolment_tags.lookups(session, scope, who, own.signing, members)
+    participant_id, participant = await queries.participant_for_key(session, key)
+    scope = _scope(await queries.look(session, participant.trial))
+    return await enrolment_tags.lookups(session, scope, participant_id, key.signing, members)
 
 
-async def unlink(session: Session, own: ParticipantKey, members: Sequence[Member] = ()) -> int:
+async def unlink(session: Session, key: ParticipantKey, members: Sequence[Member] = ()) -> int:
     """Destroy the link from a former participant's national identifier, as `enrolment_tags.unlink` does."""
-    who, one = await queries.participant_for_key(session, own)
-    scope = _scope(await queries.look(session, one.trial))
-    return await enrolment_tags.unlink(session, scope, who, own.signing, members)
+    participant_id, participant = await queries.participant_for_key(session, key)
+    scope = _scope(await queries.look(session, participant.trial))
+    return await enrolment_tags.unlink(session, scope, participant_id, key.signing, members)
 
 
 async def enrolled(session: Session, trial: bytes, tag: Tagger) -> Participant | None:
     """Return the participant enrolled in a trial with this identifier, or None if there is no match."""
-    found = await session.state(TAGS, trial, await tag(trial))
-    return None if found is None else await session.state(PARTICIPANTS, found.participant)
+    tag_entry = await session.state(TAGS, trial, await tag(trial))
+    return None if tag_entry is None else await session.state(PARTICIPANTS, tag_entry.participant)
 
 
-async def excluding(session: Session, which: bytes, known: Trial) -> list[Apart]:
+async def excluding(session: Session, trial_id: bytes, trial: Trial) -> list[Apart]:
     """Return the trials that this one excludes, and unlocked trials that exclude it.
 
     Both directions are needed, because a trial cannot name trials that start later.
     """
-    others = await queries.subjects(session, None, BEGUN.name, 0)
-    named = {one.trial for one in known.apart}
-    found = list(known.apart)
-    for other, one in zip(others, await session.states(TRIALS, others) if others else (), strict=True):
-        if one is not None and other not in named and any(each.trial == which for each in one.apart):
-            course = await queries.course(session, other)
+    all_trial_ids = await queries.subjects(session, None, BEGUN.name, 0)
+    excluded_ids = {exclusion.trial for exclusion in trial.apart}
+    exclusions = list(trial.apart)
+    for other_id, other_trial in zip(
+        all_trial_ids, await session.states(TRIALS, all_trial_ids) if all_trial_ids else (), strict=True
+    ):
+        if (
+            other_trial is not None
+            and other_id not in excluded_ids
+            and any(exclusion.trial == trial_id for exclusion in other_trial.apart)
+        ):
+            course = await queries.course(session, other_id)
             if course.locked_ms is None:
-                found.append(Apart(other, 0))
-    return found
+                exclusions.append(Apart(other_id, 0))
+    return exclusions
 
 
 async def require_apart(
-    session: Session, others: Sequence[Apart], tag: Tagger, time_ms: int, *, before_ms: int | None = None
+    session: Session, exclusions: Sequence[Apart], tag: Tagger, time_ms: int, *, before_ms: int | None = None
 ) -> None:
     """Raise `trials.elsewhere` if the person is known to be in one of these trials or in its washout period.
 
     With `before_ms`, later enrolments are ignored. A data lock ends participation for everyone who is still in that
     trial.
     """
-    for apart in others:
-        course = await queries.course(session, apart.trial)
+    for exclusion in exclusions:
+        course = await queries.course(session, exclusion.trial)
         # Tag requests are rate-limited, so skip a trial without participants.
-        other = await enrolled(session, apart.trial, tag) if course.enrolled else None
-        if other is None or (before_ms is not None and other.since_ms > before_ms):
+        participant = await enrolled(session, exclusion.trial, tag) if course.enrolled else None
+        if participant is None or (before_ms is not None and participant.since_ms > before_ms):
             continue
-        ended_ms = other.since_ms if other.state == "left" else course.locked_ms
+        ended_ms = participant.since_ms if participant.state == "left" else course.locked_ms
         if ended_ms is None:
-            raise ELSEWHERE(f"they take part in {apart.trial.hex()}")
+            raise ELSEWHERE(f"they take part in {exclusion.trial.hex()}")
         days = time_ms // DAY_MS - ended_ms // DAY_MS
-        if days < apart.days:
-            raise ELSEWHERE(f"they left {apart.trial.hex()} {days} days ago; {apart.days} are required")
+        if days < exclusion.days:
+            raise ELSEWHERE(
+                f"they left {exclusion.trial.hex()} {days} days ago; {exclusion.days} are required"
+            )
 
 
-def _scope(known: queries.TrialOverview) -> enrolment_tags.Scope:
+def _scope(overview: queries.TrialOverview) -> enrolment_tags.Scope:
     return enrolment_tags.Scope(
-        "trials", known.id, list(known.sites), (known.trial.committee, known.trial.owner)
+        "trials", overview.id, list(overview.sites), (overview.trial.committee, overview.trial.owner)
     )
 
 
-async def _enrolling_in(session: Session, known: queries.TrialOverview) -> bytes:
+async def _entitling_trial(session: Session, overview: queries.TrialOverview) -> bytes:
     """Return the trial that entitles the session's institution to ask for this trial's tags.
 
     If there is none, return this trial, for which the sites will refuse the request.
     """
-    own = await enrolment_tags.institution_of(session)
-    site = known.sites.get(own)
-    if site is not None and site.ended_ms is None and known.course.locked_ms is None:
-        return known.id
-    for other in await excluding(session, known.id, known.trial):
+    institution = await enrolment_tags.institution_of(session)
+    site = overview.sites.get(institution)
+    if site is not None and site.ended_ms is None and overview.course.locked_ms is None:
+        return overview.id
+    for exclusion in await excluding(session, overview.id, overview.trial):
         site, course = (
-            await session.state(SITES, other.trial, own),
-            await queries.course(session, other.trial),
+            await session.state(SITES, exclusion.trial, institution),
+            await queries.course(session, exclusion.trial),
         )
         if site is not None and site.ended_ms is None and course.locked_ms is None and course.protocol:
-            return other.trial
-    return known.id
+            return exclusion.trial
+    return overview.id

@@ -27,9 +27,9 @@ async def _publish(session: Session, name: str, content: bytes, media_type: Medi
     )
     if version and documents.document_digest(publisher, name, version, media_type, content) == digest:
         return digest
-    made, done = await acts.publish(session, content, name, version + 1, media_type)
-    await session.rpc.wait(done.id, certified=True)
-    return made
+    new_digest, transaction = await acts.publish(session, content, name, version + 1, media_type)
+    await session.rpc.wait(transaction.id, certified=True)
+    return new_digest
 
 
 def protocol_digest(sponsor: bytes, version: int, media_type: MediaType, content: bytes) -> bytes:
@@ -38,5 +38,5 @@ def protocol_digest(sponsor: bytes, version: int, media_type: MediaType, content
 
 
 def _newest(state: StateReader, publisher: bytes, name: str) -> tuple[bytes, int]:
-    found = [one.document for one in documents.newest_of(state, publisher) if one.name == name]
-    return (found[0], documents.about(state, found[0]).version) if found else (b"", 0)
+    digests = [latest.document for latest in documents.newest_of(state, publisher) if latest.name == name]
+    return (digests[0], documents.about(state, digests[0]).version) if digests else (b"", 0)

@@ -8,7 +8,7 @@ from consilium.applications.trials import contract as contract
 from consilium.applications.trials.contract import data, documents, participants, randomisation, trial
 from consilium.applications.trials.contract.data import Reaction, TrialBatch
 from consilium.applications.trials.contract.participants import Participant
-from consilium.applications.trials.contract.trial import Course, Site, Trial, place_of
+from consilium.applications.trials.contract.trial import Course, Site, Trial, number_key
 from consilium.applications.trials.model.participant_key import ParticipantKey
 from consilium.client import Session, events_of, first_position
 from consilium.contracts.api import DAY_MS
@@ -40,24 +40,26 @@ class TrialOverview:
 
 async def look(session: Session, which: bytes) -> TrialOverview:
     """Return a trial with its progress and sites. Raises `trials.unknown` if it does not exist."""
-    found = await session.state(trial.TRIALS, which)
-    if found is None:
+    ledger_trial = await session.state(trial.TRIALS, which)
+    if ledger_trial is None:
         raise trial.UNKNOWN(which.hex())
-    places = await subjects(session, which, trial.ADMITTED.name, 2)
-    sites = {one: site for one in places if (site := await session.state(trial.SITES, which, one))}
-    return TrialOverview(which, found, await course(session, which), sites)
+    site_ids = await subjects(session, which, trial.ADMITTED.name, 2)
+    sites = {
+        site_id: site for site_id in site_ids if (site := await session.state(trial.SITES, which, site_id))
+    }
+    return TrialOverview(which, ledger_trial, await course(session, which), sites)
 
 
-async def course(session: Session, which: bytes) -> Course:
+async def course(session: Session, trial_id: bytes) -> Course:
     """Return a trial's progress."""
-    return await session.state(trial.COURSES, which) or Course()
+    return await session.state(trial.COURSES, trial_id) or Course()
 
 
-def form_to_sign(known: Course, named: int | None, time_ms: int) -> int:
-    """Return the named consent form version, or else the current one. Raises as `documents.require_form`."""
-    current = documents.in_force(known, time_ms)
-    form = named or (current.form if current else 1)
-    documents.require_form(known, form, time_ms)
+def form_to_sign(trial_course: Course, requested_form: int | None, time_ms: int) -> int:
+    """Return the requested consent form version, or else the current one. Raises as `documents.require_form`."""
+    current_form = documents.in_force(trial_course, time_ms)
+    form = requested_form or (current_form.form if current_form else 1)
+    documents.require_form(trial_course, form, time_ms)
     return form
 
 
@@ -67,80 +69,99 @@ async def people(session: Session, which: bytes) -> dict[bytes, Participant]:
     Raises:
         Refused: `rpc.behind` if the node's history starts after some of them.
     """
-    ids = await subjects(session, which, participants.CONSENTED.name, 0)
-    found = await session.states(participants.PARTICIPANTS, ids) if ids else []
-    known = {one: each for one, each in zip(ids, found, strict=True) if each is not None}
-    placed = sum(one.place is not None for one in known.values())
-    if placed < (await course(session, which)).randomised:
+    participant_ids = await subjects(session, which, participants.CONSENTED.name, 0)
+    ledger_participants = (
+        await session.states(participants.PARTICIPANTS, participant_ids) if participant_ids else []
+    )
+    participants_by_id = {
+        participant_id: ledger_participant
+        for participant_id, ledger_participant in zip(participant_ids, ledger_participants, strict=True)
+        if ledger_participant is not None
+    }
+    randomised_count = sum(
+        ledger_participant.place is not None for ledger_participant in participants_by_id.values()
+    )
+    if randomised_count < (await course(session, which)).randomised:
         raise Refused("rpc.behind", "this node does not have the whole history: use another node")
-    return known
+    return participants_by_id
 
 
-async def participant(session: Session, who: bytes) -> Participant:
+async def participant(session: Session, participant_id: bytes) -> Participant:
     """Return a participant. Raises `trials.no_consent` if they never consented."""
-    found = await session.state(participants.PARTICIPANTS, who)
-    if found is None:
-        raise participants.NO_CONSENT(f"{who.hex()} has signed nothing")
-    return found
+    ledger_participant = await session.state(participants.PARTICIPANTS, participant_id)
+    if ledger_participant is None:
+        raise participants.NO_CONSENT(f"{participant_id.hex()} has not signed a consent form")
+    return ledger_participant
 
 
-async def participant_for_key(session: Session, own: ParticipantKey) -> tuple[bytes, Participant]:
+async def participant_for_key(session: Session, key: ParticipantKey) -> tuple[bytes, Participant]:
     """Return the participant that an original or replacement key belongs to. Raises `trials.no_consent`."""
-    later = await session.state(participants.SPEAKERS, own.participant)
-    who = own.participant if later is None else later.participant
-    return who, await participant(session, who)
+    replacement = await session.state(participants.SPEAKERS, key.participant)
+    participant_id = key.participant if replacement is None else replacement.participant
+    return participant_id, await participant(session, participant_id)
 
 
-async def batches(session: Session, which: bytes, site: bytes) -> list[TrialBatch]:
+async def batches(session: Session, trial_id: bytes, site: bytes) -> list[TrialBatch]:
     """Return the ledger's records of a site's data batches. Raises `trials.unknown` or `rpc.behind`."""
-    known = await session.state(trial.SITES, which, site)
-    if known is None:
+    ledger_site = await session.state(trial.SITES, trial_id, site)
+    if ledger_site is None:
         raise trial.UNKNOWN(f"{site.hex()} is not a site of this trial")
-    keys = [data.BATCHES.key(which, site, place_of(number + 1)) for number in range(known.batches)]
-    found = await session.rpc.states(keys) if keys else []
-    if None in found:
+    keys = [data.BATCHES.key(trial_id, site, number_key(number + 1)) for number in range(ledger_site.batches)]
+    raw_batches = await session.rpc.states(keys) if keys else []
+    if None in raw_batches:
         raise Refused("rpc.behind", "the node answered from two different heights")
-    return [data.BATCHES.decode(one) for one in found if one is not None]
+    return [data.BATCHES.decode(raw) for raw in raw_batches if raw is not None]
 
 
-async def forms(session: Session, which: bytes) -> dict[int, documents.TrialPaper]:
+async def forms(session: Session, trial_id: bytes) -> dict[int, documents.TrialPaper]:
     """Return all versions of the consent form, keyed by number."""
-    count = (await course(session, which)).drafts
-    found = [
-        await session.state(documents.PAPERS, *documents.paper_key(which, "form", one + 1))
-        for one in range(count)
+    count = (await course(session, trial_id)).drafts
+    versions = [
+        await session.state(documents.PAPERS, *documents.paper_key(trial_id, "form", index + 1))
+        for index in range(count)
     ]
-    return {number: one for number, one in enumerate(found, start=1) if one is not None}
+    return {number: version for number, version in enumerate(versions, start=1) if version is not None}
 
 
-async def registrations(session: Session, which: bytes) -> list[documents.TrialRegistration]:
+async def registrations(session: Session, trial_id: bytes) -> list[documents.TrialRegistration]:
     """Return a trial's registrations in chronological order."""
-    count = (await course(session, which)).registrations
-    found = [await session.state(documents.REGISTRATIONS, which, place_of(one + 1)) for one in range(count)]
-    return [one for one in found if one is not None]
+    count = (await course(session, trial_id)).registrations
+    stored_registrations = [
+        await session.state(documents.REGISTRATIONS, trial_id, number_key(index + 1))
+        for index in range(count)
+    ]
+    return [registration for registration in stored_registrations if registration is not None]
 
 
-async def reactions(session: Session, which: bytes) -> dict[bytes, Reaction]:
+async def reactions(session: Session, trial_id: bytes) -> dict[bytes, Reaction]:
     """Return the adverse reactions that the sponsor recorded, keyed by id."""
-    ids = await subjects(session, which, data.ALERTED.name, 0)
-    found = await session.states(data.REACTIONS, ids) if ids else []
-    return {one: each for one, each in zip(ids, found, strict=True) if each is not None}
+    reaction_ids = await subjects(session, trial_id, data.ALERTED.name, 0)
+    stored_reactions = await session.states(data.REACTIONS, reaction_ids) if reaction_ids else []
+    return {
+        reaction_id: reaction
+        for reaction_id, reaction in zip(reaction_ids, stored_reactions, strict=True)
+        if reaction is not None
+    }
 
 
-async def seeds(session: Session, known: Trial, which: bytes) -> list[randomisation.TrialSeed]:
+async def seeds(session: Session, ledger_trial: Trial, trial_id: bytes) -> list[randomisation.TrialSeed]:
     """Return the seed commitments in provider order. Raises `trials.unknown` if one is missing."""
-    seeders = trial.drawing_of(known).seeders
-    found = [await session.state(randomisation.SEEDS, which, one) for one in seeders]
-    missing = [one for one, each in zip(seeders, found, strict=True) if each is None]
-    if missing:
-        raise trial.UNKNOWN(f"{missing[0].hex()} has not committed a seed yet")
-    return [one for one in found if one is not None]
+    seeders = trial.drawing_of(ledger_trial).seeders
+    commitments = [await session.state(randomisation.SEEDS, trial_id, seeder) for seeder in seeders]
+    missing_seeders = [
+        seeder for seeder, commitment in zip(seeders, commitments, strict=True) if commitment is None
+    ]
+    if missing_seeders:
+        raise trial.UNKNOWN(f"{missing_seeders[0].hex()} has not committed a seed yet")
+    return [commitment for commitment in commitments if commitment is not None]
 
 
-async def subjects(session: Session, which: bytes | None, kind: str, place: int) -> list[bytes]:
-    """Return the distinct subjects at index `place` of all `kind` events about `which`, or about anything if None."""
-    after = await first_position(session.rpc)
-    found: dict[bytes, None] = {}
-    async for item in events_of(session.rpc, (kind,), which, after):
-        found[item.event.subjects[place]] = None
-    return list(found)
+async def subjects(session: Session, trial_id: bytes | None, kind: str, subject_index: int) -> list[bytes]:
+    """Return the distinct subjects at `subject_index` in all events of this `kind` about a trial, or about any trial if
+    `trial_id` is None.
+    """
+    start_position = await first_position(session.rpc)
+    distinct_subjects: dict[bytes, None] = {}
+    async for notification in events_of(session.rpc, (kind,), trial_id, start_position):
+        distinct_subjects[notification.event.subjects[subject_index]] = None
+    return list(distinct_subjects)

@@ -3,7 +3,7 @@
 For every screening, the institution requests access to each chart from the ledger with the purpose `CLINTRCH`.
 Consent to research (`HRESCH`) includes that purpose.
 
-An invitation has PLACES_MAX slots. Each is a 16-byte secret encrypted for a patient's wallet or for a discarded
+An invitation has SLOTS_MAX slots. Each is a 16-byte secret encrypted for a patient's wallet or for a discarded
 key. The slots look alike, so the invitation reveals neither who is invited nor how many. A patient's client fetches
 it with a publicly derivable key and tries every slot. The patient signs their answer with the secret.
 """
@@ -45,11 +45,11 @@ from consilium.client import (
 from consilium.formats import secret_codes, strict, terminology
 from consilium.ledger.api import Refused, SigningKey, Tag
 
-ASKING: Final = "CLINTRCH"
-PLACES_MAX: Final = 512
+SCREENING_PURPOSE: Final = "CLINTRCH"
+SLOTS_MAX: Final = 512
 """The number of slots in an invitation. More patients need another invitation."""
-PLACE_BYTES: Final = secret_codes.SECRET_BYTES + boxes.BOX_OVERHEAD_BYTES
-NOT_HERE: Final = ("letters.not_here", "letters.not_named", "letters.not_yours")
+SLOT_BYTES: Final = secret_codes.SECRET_BYTES + boxes.BOX_OVERHEAD_BYTES
+UNAVAILABLE_CODES: Final = ("letters.not_here", "letters.not_named", "letters.not_yours")
 """The error codes for private data that has not arrived yet or has expired."""
 
 _OPEN: Final = Tag("consilium/trials/invitation/1")
@@ -112,16 +112,16 @@ async def publish(session: Session, trial: bytes, raw: bytes) -> bytes:
         )
     criteria = msgspec.structs.replace(criteria, trial=trial.hex())
     await asyncio.to_thread(screening.report_sensitive_terms, criteria, terminology.Tables())
-    known = await queries.look(session, trial)
-    if session.identity not in (known.trial.owner, *sites_of(known)):
+    overview = await queries.look(session, trial)
+    if session.identity not in (overview.trial.owner, *sites_of(overview)):
         raise NOT_YOURS("only the sponsor or a site can publish eligibility criteria")
     return await publishing.publish(session, "call", msgspec.json.encode(criteria), "application/json")
 
 
 async def call_of(session: Session, document: bytes) -> PublishedCriteria:
     """Fetch and parse published eligibility criteria. Raises `trials.no_call` or `documents.*`."""
-    about, raw = await documents.fetch(session.rpc, document)
-    if about.name != recruitment.CALL:
+    metadata, raw = await documents.fetch(session.rpc, document)
+    if metadata.name != recruitment.CALL:
         raise recruitment.NO_CALL(document.hex())
     try:
         criteria = eligibility.read(raw)
@@ -134,33 +134,47 @@ async def call_of(session: Session, document: bytes) -> PublishedCriteria:
 
 async def counts(session: Session, call: PublishedCriteria) -> dict[bytes, Fitting]:
     """Return each institution's published count of eligible patients."""
-    said = await queries.subjects(session, call.trial, recruitment.FITTING_COUNTED.name, 1)
-    found = [await session.state(recruitment.FITTING, call.document, one) for one in said]
-    return {one: each for one, each in zip(said, found, strict=True) if each is not None}
+    institution_ids = await queries.subjects(session, call.trial, recruitment.FITTING_COUNTED.name, 1)
+    eligible_counts = [
+        await session.state(recruitment.FITTING, call.document, institution_id)
+        for institution_id in institution_ids
+    ]
+    return {
+        institution_id: eligible_count
+        for institution_id, eligible_count in zip(institution_ids, eligible_counts, strict=True)
+        if eligible_count is not None
+    }
 
 
 async def volunteers(session: Session, trial: bytes) -> list[Volunteer]:
     """Return the patients whose current acceptance is addressed to the session's institution."""
-    ids = await queries.subjects(session, trial, recruitment.ANSWERED.name, 0)
-    found = await session.states(recruitment.WILLINGNESS, ids) if ids else []
-    now_ms, told = await session.tip_ms(), []
-    for who, one in zip(ids, found, strict=True):
-        if one is None or one.site != session.identity or one.sealed is None or now_ms >= one.until_ms:
+    volunteer_ids = await queries.subjects(session, trial, recruitment.ANSWERED.name, 0)
+    answers = await session.states(recruitment.WILLINGNESS, volunteer_ids) if volunteer_ids else []
+    now_ms, site_volunteers = await session.tip_ms(), []
+    for volunteer_id, answer in zip(volunteer_ids, answers, strict=True):
+        if (
+            answer is None
+            or answer.site != session.identity
+            or answer.sealed is None
+            or now_ms >= answer.until_ms
+        ):
             continue
-        invitation = await session.state(recruitment.INVITATIONS, one.invitation)
+        invitation = await session.state(recruitment.INVITATIONS, answer.invitation)
         if invitation is not None:
-            told.append(Volunteer(who, invitation.owner, await _reach(session, who)))
-    return told
+            site_volunteers.append(
+                Volunteer(volunteer_id, invitation.owner, await _contact_details(session, volunteer_id))
+            )
+    return site_volunteers
 
 
-async def _reach(session: Session, who: bytes) -> str | None:
+async def _contact_details(session: Session, volunteer_id: bytes) -> str | None:
     try:
-        sealed = await private_data.fetch(session, (), recruitment.ANSWER_LETTER, who)
+        ciphertext = await private_data.fetch(session, (), recruitment.ANSWER_LETTER, volunteer_id)
     except Refused as refusal:
-        if refusal.code in NOT_HERE:
+        if refusal.code in UNAVAILABLE_CODES:
             return None
         raise
-    text = unseal(session.wallet, sealed, ReachText).reach
+    text = unseal(session.wallet, ciphertext, ReachText).reach
     return await deposits.resolve(session, session.identity, text) or deposits.DELETED
 
 
@@ -173,68 +187,80 @@ async def screen(
     patients: Sequence[bytes],
     tables: terminology.Tables | None = None,
 ) -> Screening:
-    """Test the charts of the patients who permit screening by this institution. Chart errors propagate."""
+    """Screen the charts of the patients who permit this institution to do so. An error in reading a chart is raised."""
     today = datetime.fromtimestamp(await session.tip_ms() / 1000, UTC).date()
     matcher = terminology.Matcher(tables)
     await asyncio.to_thread(screening.report_gaps, call.criteria, matcher)
 
     async def result_of(patient: bytes) -> tuple[terminology.Truth, list[str]]:
-        chart = await chart_for(session, ASKING, patient)
+        chart = await chart_for(session, SCREENING_PURPOSE, patient)
         if chart is None:
             return terminology.Truth.NO, []
         return await asyncio.to_thread(screening.screen, call.criteria, chart, today, matcher)
 
-    once = list(dict.fromkeys(patients))
-    SystemRandom().shuffle(once)  # the order of access requests must not reveal the list's order
-    results = dict(zip(once, await in_parts(once, result_of), strict=True))
+    unique_patients = list(dict.fromkeys(patients))
+    SystemRandom().shuffle(unique_patients)  # the order of access requests must not reveal the list's order
+    results = dict(zip(unique_patients, await in_parts(unique_patients, result_of), strict=True))
     return Screening(
-        [one for one, (result, _) in results.items() if result is terminology.Truth.YES],
-        {one: names for one, (result, names) in results.items() if result is terminology.Truth.UNKNOWN},
+        [patient for patient, (result, _) in results.items() if result is terminology.Truth.YES],
+        {
+            patient: unknown_criteria
+            for patient, (result, unknown_criteria) in results.items()
+            if result is terminology.Truth.UNKNOWN
+        },
     )
 
 
-def already_invited(book: SiteLog) -> set[bytes]:
+def already_invited(site_log: SiteLog) -> set[bytes]:
     """Return the patients that the site's log shows as already invited to its trial."""
-    newest = {one.invitation: one.people for one in book.asked}
-    return {who for people in newest.values() for who in people}
+    invitees_by_id = {invitation.invitation: invitation.people for invitation in site_log.invitations}
+    return {patient for invitees in invitees_by_id.values() for patient in invitees}
 
 
-async def send_last(session: Session, trial: bytes, book: SiteLog) -> None:
+async def send_last(session: Session, trial: bytes, site_log: SiteLog) -> None:
     """Send the last invitation in the site's log, unless it is already sent.
 
     If its criteria were withdrawn first, its patients count as not invited. Raises the ledger's errors or
     `letters.*`.
     """
-    if not book.asked:
+    if not site_log.invitations:
         return
-    last = book.asked[-1]
-    known = await session.state(recruitment.INVITATIONS, last.invitation)
-    if known is None:
-        key = opening_key(last.invitation).public
-        body = recruitment.Invite(last.invitation, trial, last.call, key, letter_digest(last.sealed))
+    last_invitation = site_log.invitations[-1]
+    ledger_invitation = await session.state(recruitment.INVITATIONS, last_invitation.invitation)
+    if ledger_invitation is None:
+        key = opening_key(last_invitation.invitation).public
+        body = recruitment.Invite(
+            last_invitation.invitation,
+            trial,
+            last_invitation.call,
+            key,
+            letter_digest(last_invitation.sealed),
+        )
         try:
             await session.act("trials.invite", body, certified=True)
         except Refused as refusal:
             if refusal.code != "documents.withdrawn":
                 raise
-            await book.ask(msgspec.structs.replace(last, people=[]))
+            await site_log.save_invitation(msgspec.structs.replace(last_invitation, people=[]))
             return
-    elif await session.tip_ms() >= known.until_ms:
+    elif await session.tip_ms() >= ledger_invitation.until_ms:
         return  # the invitation has expired
-    await private_data.leave(session, (), recruitment.INVITATION_LETTER, last.invitation, last.sealed)
+    await private_data.leave(
+        session, (), recruitment.INVITATION_LETTER, last_invitation.invitation, last_invitation.sealed
+    )
 
 
 async def build_invitation(session: Session, patients: Sequence[bytes]) -> bytes:
-    """Build an encrypted invitation for at most PLACES_MAX patients."""
-    keys = [(await session.identity_of(one)).encryption_key for one in patients]
-    return await asyncio.to_thread(_letter, keys)
+    """Build an encrypted invitation for at most SLOTS_MAX patients."""
+    keys = [(await session.identity_of(patient)).encryption_key for patient in patients]
+    return await asyncio.to_thread(_encrypt_slots, keys)
 
 
-def _letter(keys: Sequence[bytes]) -> bytes:
-    nobody = boxes.new_box_key().public
-    readers = [*keys, *[nobody] * (PLACES_MAX - len(keys))]
-    SystemRandom().shuffle(readers)
-    return b"".join(boxes.seal_to(one, random(secret_codes.SECRET_BYTES)) for one in readers)
+def _encrypt_slots(keys: Sequence[bytes]) -> bytes:
+    discarded_key = boxes.new_box_key().public
+    slot_keys = [*keys, *[discarded_key] * (SLOTS_MAX - len(keys))]
+    SystemRandom().shuffle(slot_keys)
+    return b"".join(boxes.seal_to(key, random(secret_codes.SECRET_BYTES)) for key in slot_keys)
 
 
 def opening_key(invitation: bytes) -> SigningKey:
@@ -253,71 +279,99 @@ async def invitations(session: Session) -> list[PatientInvitation]:
     Raises:
         Refused: `identity.unknown` or `rpc.*`.
     """
-    own = (await session.identity_of(session.identity)).sponsor
-    here = (await session.rpc.status()).get("institution")
-    askers = dict.fromkeys(one for one in (own, bytes.fromhex(here) if here else None) if one)
-    found: dict[bytes, PatientInvitation] = {}
-    for asker in askers:
-        ids = await queries.subjects(session, asker, recruitment.INVITED.name, 0)
-        known = await session.states(recruitment.INVITATIONS, ids) if ids else []
+    managing_organisation = (await session.identity_of(session.identity)).sponsor
+    node_institution = (await session.rpc.status()).get("institution")
+    inviters = dict.fromkeys(
+        institution
+        for institution in (
+            managing_organisation,
+            bytes.fromhex(node_institution) if node_institution else None,
+        )
+        if institution
+    )
+    invitations_by_trial: dict[bytes, PatientInvitation] = {}
+    for inviter in inviters:
+        invitation_ids = await queries.subjects(session, inviter, recruitment.INVITED.name, 0)
+        ledger_invitations = (
+            await session.states(recruitment.INVITATIONS, invitation_ids) if invitation_ids else []
+        )
         now_ms = await session.tip_ms()
-        for which, one in zip(ids, known, strict=True):
-            if one is None or now_ms >= one.until_ms + recruitment.ANSWERED_MS or one.trial in found:
+        for invitation_id, invitation in zip(invitation_ids, ledger_invitations, strict=True):
+            if (
+                invitation is None
+                or now_ms >= invitation.until_ms + recruitment.ANSWERED_MS
+                or invitation.trial in invitations_by_trial
+            ):
                 continue
-            invited = await _invited(session, which, one)
-            if invited is not None and (now_ms < one.until_ms or invited.says_yes(now_ms)):
-                found[one.trial] = invited
-    return list(found.values())
+            patient_invitation = await _open_invitation(session, invitation_id, invitation)
+            if patient_invitation is not None and (
+                now_ms < invitation.until_ms or patient_invitation.says_yes(now_ms)
+            ):
+                invitations_by_trial[invitation.trial] = patient_invitation
+    return list(invitations_by_trial.values())
 
 
 async def invitation_to(session: Session, trial: bytes) -> PatientInvitation:
     """Return the patient's invitation to a trial. Raises `trials.not_invited` if there is none."""
-    found = next((one for one in await invitations(session) if one.about.trial == trial), None)
-    if found is None:
+    invitation = next(
+        (
+            candidate_invitation
+            for candidate_invitation in await invitations(session)
+            if candidate_invitation.about.trial == trial
+        ),
+        None,
+    )
+    if invitation is None:
         raise NOT_INVITED(trial.hex())
-    return found
+    return invitation
 
 
-async def site_for(session: Session, about: Invitation, wanted: bytes | None = None) -> bytes:
+async def site_for(session: Session, invitation: Invitation, preferred_site: bytes | None = None) -> bytes:
     """Choose the site that receives an acceptance. Raises `trials.unknown` if there is none.
 
-    The order of preference is `wanted`, the inviting institution, the criteria's publisher, then the first site.
+    The order of preference is `preferred_site`, the inviting institution, the criteria's publisher, then the first site.
     """
-    sites = sites_of(await queries.look(session, about.trial))
-    publisher = (await documents.fetch(session.rpc, about.call))[0].publisher
-    found = next((one for one in (wanted or about.owner, publisher, *sites) if one in sites), None)
-    if found is None or (wanted is not None and found != wanted):
-        raise UNKNOWN(f"the trial's sites are {', '.join(one.hex() for one in sites) or 'not named yet'}")
-    return found
+    sites = sites_of(await queries.look(session, invitation.trial))
+    publisher = (await documents.fetch(session.rpc, invitation.call))[0].publisher
+    chosen_site = next(
+        (site for site in (preferred_site or invitation.owner, publisher, *sites) if site in sites), None
+    )
+    if chosen_site is None or (preferred_site is not None and chosen_site != preferred_site):
+        raise UNKNOWN(f"the trial's sites are {', '.join(site.hex() for site in sites) or 'not named yet'}")
+    return chosen_site
 
 
-def sites_of(known: queries.TrialOverview) -> list[bytes]:
+def sites_of(overview: queries.TrialOverview) -> list[bytes]:
     """Return the sites that are open to enrolment."""
-    return [one for one, site in known.sites.items() if site.ended_ms is None]
+    return [site_id for site_id, site in overview.sites.items() if site.ended_ms is None]
 
 
-async def _invited(session: Session, which: bytes, about: Invitation) -> PatientInvitation | None:
+async def _open_invitation(
+    session: Session, invitation_id: bytes, invitation: Invitation
+) -> PatientInvitation | None:
     """Return the invitation if one of its slots decrypts with the session's wallet, otherwise None."""
     try:
-        key = opening_key(which)
-        letter = await private_data.fetch(session, (), recruitment.INVITATION_LETTER, which, key)
-        secret = await asyncio.to_thread(_own_place, session.wallet, letter)
+        key = opening_key(invitation_id)
+        encrypted_slots = await private_data.fetch(
+            session, (), recruitment.INVITATION_LETTER, invitation_id, key
+        )
+        secret = await asyncio.to_thread(_decrypt_own_slot, session.wallet, encrypted_slots)
         if secret is None:
             return None
-        call = await call_of(session, about.call)
+        call = await call_of(session, invitation.call)
     except Refused as refusal:
-        if refusal.code in (*NOT_HERE, "documents.withdrawn", recruitment.NO_CALL.code):
+        if refusal.code in (*UNAVAILABLE_CODES, "documents.withdrawn", recruitment.NO_CALL.code):
             return None
         raise
-    own = ParticipantKey(secret)
-    said = await session.state(recruitment.WILLINGNESS, own.participant)
-    return PatientInvitation(which, about, call.criteria, own, said)
+    patient_key = ParticipantKey(secret)
+    answer = await session.state(recruitment.WILLINGNESS, patient_key.participant)
+    return PatientInvitation(invitation_id, invitation, call.criteria, patient_key, answer)
 
 
-def _own_place(wallet: Wallet, letter: bytes) -> bytes | None:
-    for start in range(0, min(len(letter), PLACES_MAX * PLACE_BYTES), PLACE_BYTES):
+def _decrypt_own_slot(wallet: Wallet, encrypted_slots: bytes) -> bytes | None:
+    for start in range(0, min(len(encrypted_slots), SLOTS_MAX * SLOT_BYTES), SLOT_BYTES):
         with suppress(Refused):
-            secret = boxes.open_sealed(wallet.encryption, letter[start : start + PLACE_BYTES])
+            secret = boxes.open_sealed(wallet.encryption, encrypted_slots[start : start + SLOT_BYTES])
             if len(secret) == secret_codes.SECRET_BYTES:
                 return secret
     return None

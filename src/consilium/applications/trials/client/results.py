@@ -16,13 +16,13 @@ from typing import Final, NamedTuple
 
 from consilium.applications.trials.client import data_entry, queries, unblinded
 from consilium.applications.trials.contract.randomisation import INTERIM_LETTER
-from consilium.applications.trials.contract.trial import UNKNOWN, drawing_of, place_of
+from consilium.applications.trials.contract.trial import UNKNOWN, drawing_of, number_key
 from consilium.applications.trials.model import audit_trail
 from consilium.applications.trials.model.audit_trail import OWN_CONSENT
 from consilium.applications.trials.model.private_data import ArmsText, unseal
 from consilium.client import Session, private_data
 
-PLACES: Final = Decimal("0.01")
+MEAN_PRECISION: Final = Decimal("0.01")
 _THOUSANDS: Final = re.compile(r"[+-]?[1-9]\d{0,2},\d{3}")
 """Matches numbers such as 8,500, which may be 8.5 or 8500. They get no mean unless other values disambiguate them."""
 _WITH_UNIT: Final = re.compile(r"[+-]?[\d.,]+ (?!\d)(\S+)")
@@ -47,25 +47,34 @@ class Row(NamedTuple):
 
 def summaries(values: Sequence[tuple[str, int, str]]) -> list[Row]:
     """Summarise tuples of item name, arm and value by item and arm."""
-    found: dict[str, dict[int, list[str]]] = defaultdict(lambda: defaultdict(list))
-    for what, arm, value in values:
-        if what != OWN_CONSENT and value.strip():  # a removed value is empty
-            found[what][arm].append(value)
-    return [_row(what, some) for what, some in found.items()]
+    values_by_item: dict[str, dict[int, list[str]]] = defaultdict(lambda: defaultdict(list))
+    for item_name, arm, value in values:
+        if item_name != OWN_CONSENT and value.strip():  # a removed value is empty
+            values_by_item[item_name][arm].append(value)
+    return [_row(item_name, values_by_arm) for item_name, values_by_arm in values_by_item.items()]
 
 
-def _row(what: str, arms: dict[int, list[str]]) -> Row:
+def _row(item_name: str, values_by_arm: dict[int, list[str]]) -> Row:
     """Summarise one item. If its values do not all have the same unit, no arm gets a mean."""
     units = {
-        found[1] if (found := _WITH_UNIT.fullmatch(one)) else "" for each in arms.values() for one in each
+        unit_match[1] if (unit_match := _WITH_UNIT.fullmatch(value)) else ""
+        for arm_values in values_by_arm.values()
+        for value in arm_values
     }
     if len(units) > 1:
-        return Row(what, {arm: Summary(len(each), None, None, None) for arm, each in sorted(arms.items())})
+        return Row(
+            item_name,
+            {
+                arm: Summary(len(arm_values), None, None, None)
+                for arm, arm_values in sorted(values_by_arm.items())
+            },
+        )
     (unit,) = units
-    found_arms = {
-        arm: _summary([one.removesuffix(unit) for one in each]) for arm, each in sorted(arms.items())
+    summaries_by_arm = {
+        arm: _summary([value.removesuffix(unit) for value in arm_values])
+        for arm, arm_values in sorted(values_by_arm.items())
     }
-    return Row(what, found_arms, unit)
+    return Row(item_name, summaries_by_arm, unit)
 
 
 async def look(session: Session, trial: bytes) -> list[Row]:
@@ -75,46 +84,50 @@ async def look(session: Session, trial: bytes) -> list[Row]:
         Refused: `trials.unknown` if this institution has no access to the arms, `trials.broken_trail` or
             `letters.*`.
     """
-    known = await queries.look(session, trial)
-    if known.course.revealed_ms is not None:
+    overview = await queries.look(session, trial)
+    if overview.course.revealed_ms is not None:
         arms = (await unblinded.check(session, trial)).arms
     else:
-        arms = await _interim(session, trial)
+        arms = await _interim_arms(session, trial)
     values: list[tuple[str, int, str]] = []
-    for site in known.sites:
+    for site in overview.sites:
         entries = audit_trail.current(await data_entry.read(session, trial, site))
-        values += [(one.what, arms[one.participant], one.value) for one in entries if one.participant in arms]
+        values += [
+            (entry.what, arms[entry.participant], entry.value)
+            for entry in entries
+            if entry.participant in arms
+        ]
     return summaries(values)
 
 
-async def _interim(session: Session, trial: bytes) -> dict[bytes, int]:
-    known = await queries.look(session, trial)
-    number = known.course.interims
-    if not number or drawing_of(known.trial).monitors != session.identity:
+async def _interim_arms(session: Session, trial: bytes) -> dict[bytes, int]:
+    overview = await queries.look(session, trial)
+    number = overview.course.interims
+    if not number or drawing_of(overview.trial).monitors != session.identity:
         raise UNKNOWN("the unblinded statistician has not sent this institution any allocations")
-    sealed = await private_data.fetch(session, (), INTERIM_LETTER, trial + place_of(number))
-    strata = unseal(session.wallet, sealed, ArmsText).strata
+    ciphertext = await private_data.fetch(session, (), INTERIM_LETTER, trial + number_key(number))
+    strata = unseal(session.wallet, ciphertext, ArmsText).strata
     return {
-        who: strata[one.stratum or 0][one.place]
-        for who, one in (await queries.people(session, trial)).items()
-        if one.place is not None and one.place < len(strata[one.stratum or 0])
+        participant_id: strata[participant.stratum or 0][participant.place]
+        for participant_id, participant in (await queries.people(session, trial)).items()
+        if participant.place is not None and participant.place < len(strata[participant.stratum or 0])
     }
 
 
 def _summary(values: Sequence[str]) -> Summary:
-    numbers = [one for one in map(_number, values) if one is not None]
-    with_comma = [one.strip() for one in values if "," in one]
-    is_unclear = bool(with_comma) and all(map(_THOUSANDS.fullmatch, with_comma))
-    if len(numbers) < len(values) or is_unclear:
+    numbers = [number for number in map(_number, values) if number is not None]
+    comma_values = [value.strip() for value in values if "," in value]
+    is_ambiguous = bool(comma_values) and all(map(_THOUSANDS.fullmatch, comma_values))
+    if len(numbers) < len(values) or is_ambiguous:
         return Summary(len(values), None, None, None)
-    mean = (sum(numbers, Decimal()) / len(numbers)).quantize(PLACES)
+    mean = (sum(numbers, Decimal()) / len(numbers)).quantize(MEAN_PRECISION)
     return Summary(len(values), mean, min(numbers), max(numbers))
 
 
 def _number(text: str) -> Decimal | None:
     """Parse a number with a decimal point or comma, or return None."""
     try:
-        found = Decimal(text.strip().replace(",", "."))
+        number = Decimal(text.strip().replace(",", "."))
     except InvalidOperation:
         return None
-    return found if found.is_finite() and abs(found.adjusted()) < 20 else None
+    return number if number.is_finite() and abs(number.adjusted()) < 20 else None

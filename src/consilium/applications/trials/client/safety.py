@@ -31,25 +31,31 @@ class Safety:
 async def look(session: Session, trial: bytes) -> Safety:
     """Return a trial's reactions and unblindings. Raises `trials.unknown`, `letters.*` or `trials.unreadable`."""
     await queries.look(session, trial)
-    found = Safety({}, {})
-    for which, one in (await queries.reactions(session, trial)).items():
+    safety_report = Safety({}, {})
+    for reaction_id, reaction in (await queries.reactions(session, trial)).items():
         report = None
-        if one.sealed is not None and session.identity in (one.committee, one.owner):
-            report = await _read(session, data.REACTION_LETTER, which, one.sealed, ReportText)
-        found.reactions[which] = one, None if report is None else report.report
-    for who in await queries.subjects(session, trial, randomisation.UNBLINDED.name, 0):
-        if (opened := await session.state(randomisation.OPENINGS, who)) is not None:
+        if reaction.sealed is not None and session.identity in (reaction.committee, reaction.owner):
+            report = await _read(session, data.REACTION_LETTER, reaction_id, reaction.sealed, ReportText)
+        safety_report.reactions[reaction_id] = reaction, None if report is None else report.report
+    for participant_id in await queries.subjects(session, trial, randomisation.UNBLINDED.name, 0):
+        if (unblinding := await session.state(randomisation.OPENINGS, participant_id)) is not None:
             reason = None
-            if session.identity in (opened.committee, opened.desk):
-                reason = await _read(session, randomisation.OPENING_LETTER, who, opened.sealed, ReasonText)
-            found.openings[who] = opened, None if reason is None else reason.reason
-    return found
+            if session.identity in (unblinding.committee, unblinding.desk):
+                reason = await _read(
+                    session, randomisation.OPENING_LETTER, participant_id, unblinding.sealed, ReasonText
+                )
+            safety_report.openings[participant_id] = unblinding, None if reason is None else reason.reason
+    return safety_report
 
 
-async def _read(session: Session, kind: LetterKind, place: bytes, digest: bytes, text: type[_W]) -> _W | None:
+async def _read(
+    session: Session, kind: LetterKind, data_key: bytes, digest: bytes, text_type: type[_W]
+) -> _W | None:
     """Fetch and decrypt private data, or return None if it has not arrived, so that the rest can still be read."""
     try:
-        return unseal(session.wallet, await private_data.fetch(session, (), kind, place, digest=digest), text)
+        return unseal(
+            session.wallet, await private_data.fetch(session, (), kind, data_key, digest=digest), text_type
+        )
     except Refused as refusal:
         if refusal.code != "letters.not_here":
             raise

@@ -42,9 +42,11 @@ def own_seed(wallet: Wallet, trial: bytes) -> bytes:
 
 async def committed_seed(session: Session, trial: bytes) -> bytes:
     """Return the seed to which the institution has committed, even if it has replaced its keys since."""
-    known = await session.state(SEEDS, trial, session.identity)
+    ledger_seed = await session.state(SEEDS, trial, session.identity)
     seeds = [own_seed(wallet, trial) for wallet in session.wallet.each_generation]
-    return next((one for one in seeds if known and sha256(one).digest() == known.commitment), seeds[0])
+    return next(
+        (seed for seed in seeds if ledger_seed and sha256(seed).digest() == ledger_seed.commitment), seeds[0]
+    )
 
 
 async def sealed_seed(
@@ -55,10 +57,10 @@ async def sealed_seed(
     Raises:
         Refused: `letters.*`, `trials.unreadable` or `trials.other_list`.
     """
-    sealed = await private_data.fetch(session, clients, SEED_LETTER, trial + seeder)
-    seed = unseal(session.wallet, sealed, SeedText).seed
-    known = await session.state(SEEDS, trial, seeder)
-    if known is None or sha256(seed).digest() != known.commitment:
+    ciphertext = await private_data.fetch(session, clients, SEED_LETTER, trial + seeder)
+    seed = unseal(session.wallet, ciphertext, SeedText).seed
+    ledger_seed = await session.state(SEEDS, trial, seeder)
+    if ledger_seed is None or sha256(seed).digest() != ledger_seed.commitment:
         with reading():
             raise OTHER_LIST(f"the encrypted seed of {seeder.hex()} does not match its commitment")
     return seed
@@ -67,30 +69,34 @@ async def sealed_seed(
 async def own_list(session: Session, trial: bytes, clients: Sequence[RpcClient] = ()) -> ArmList:
     """Derive the allocation list, as the unblinded statistician. Raises the errors of `sealed_seed`."""
     drawing = drawing_of((await queries.look(session, trial)).trial)
-    seeds = [await sealed_seed(session, trial, one, clients) for one in drawing.seeders]
+    seeds = [await sealed_seed(session, trial, seeder, clients) for seeder in drawing.seeders]
     return await asyncio.to_thread(allocation_list.make, seeds, drawing.design)
 
 
-def allocation_of(arms: ArmList, participant: bytes, one: Participant) -> ArmText:
+def allocation_of(arms: ArmList, participant_id: bytes, participant: Participant) -> ArmText:
     """Build a randomised participant's allocation with its Merkle proof."""
-    stratum, place = one.stratum or 0, one.place or 0
+    stratum, position = participant.stratum or 0, participant.place or 0
     return ArmText(
-        participant=participant,
+        participant=participant_id,
         stratum=stratum,
-        place=place,
-        arm=arms.arms[stratum][place],
-        salt=arms.salt(stratum, place),
-        proof=arms.proof(stratum, place),
+        place=position,
+        arm=arms.arms[stratum][position],
+        salt=arms.salt(stratum, position),
+        proof=arms.proof(stratum, position),
     )
 
 
 def allocations_so_far(arms: ArmList, people: dict[bytes, Participant]) -> ArmsText:
     """Return the arms of all positions used so far."""
-    taken = [0] * arms.design.strata
-    for one in people.values():
-        if one.place is not None:
-            taken[one.stratum or 0] = max(taken[one.stratum or 0], one.place + 1)
-    return ArmsText(tuple(bytes(found[:count]) for found, count in zip(arms.arms, taken, strict=True)))
+    used_counts = [0] * arms.design.strata
+    for participant in people.values():
+        if participant.place is not None:
+            used_counts[participant.stratum or 0] = max(
+                used_counts[participant.stratum or 0], participant.place + 1
+            )
+    return ArmsText(
+        tuple(bytes(stratum_arms[:count]) for stratum_arms, count in zip(arms.arms, used_counts, strict=True))
+    )
 
 
 async def arm(session: Session, participant: bytes, clients: Sequence[RpcClient] = ()) -> ArmText:
@@ -99,21 +105,23 @@ async def arm(session: Session, participant: bytes, clients: Sequence[RpcClient]
     Raises:
         Refused: `letters.*`, `trials.unreadable` or `trials.other_list`.
     """
-    one = await queries.participant(session, participant)
-    known = await queries.look(session, one.trial)
-    sealed = await private_data.fetch(session, clients, ASSIGNMENT, participant)
-    return read_arm(session.wallet, sealed, participant, known.trial, known.course.root or b"")
+    ledger_participant = await queries.participant(session, participant)
+    overview = await queries.look(session, ledger_participant.trial)
+    ciphertext = await private_data.fetch(session, clients, ASSIGNMENT, participant)
+    return read_arm(session.wallet, ciphertext, participant, overview.trial, overview.course.root or b"")
 
 
-def read_arm(wallet: Wallet, sealed: bytes, participant: bytes, known: Trial, root: bytes) -> ArmText:
+def read_arm(wallet: Wallet, ciphertext: bytes, participant: bytes, trial: Trial, root: bytes) -> ArmText:
     """Decrypt an allocation that is already fetched, and verify it against the list's root."""
-    text = unseal(wallet, sealed, ArmText)
-    design = drawing_of(known).design
-    place = text.salt, text.stratum, text.place, text.arm, text.proof
-    if text.participant != participant or not allocation_list.verify_allocation(root, design, *place):
+    allocation = unseal(wallet, ciphertext, ArmText)
+    design = drawing_of(trial).design
+    proof_arguments = allocation.salt, allocation.stratum, allocation.place, allocation.arm, allocation.proof
+    if allocation.participant != participant or not allocation_list.verify_allocation(
+        root, design, *proof_arguments
+    ):
         with reading():
             raise OTHER_LIST(f"the arm of {participant.hex()} is not in the committed list")
-    return text
+    return allocation
 
 
 async def check(session: Session, trial: bytes) -> VerifiedRandomisation:
@@ -123,16 +131,25 @@ async def check(session: Session, trial: bytes) -> VerifiedRandomisation:
         Refused: `trials.other_list` if the committed list does not match, or `trials.not_ready` if a seed is
             missing.
     """
-    known = await queries.look(session, trial)
-    found = await queries.seeds(session, known.trial, trial)
-    seeds = [one.seed for one in found if one.seed is not None]
-    if len(seeds) < len(found):
-        raise NOT_READY(f"{len(found) - len(seeds)} of {len(found)} seeds are missing")
-    arms = await asyncio.to_thread(allocation_list.make, seeds, drawing_of(known.trial).design)
-    if arms.root != known.course.root:
+    overview = await queries.look(session, trial)
+    commitments = await queries.seeds(session, overview.trial, trial)
+    seeds = [commitment.seed for commitment in commitments if commitment.seed is not None]
+    if len(seeds) < len(commitments):
+        raise NOT_READY(f"{len(commitments) - len(seeds)} of {len(commitments)} seeds are missing")
+    arms = await asyncio.to_thread(allocation_list.make, seeds, drawing_of(overview.trial).design)
+    if arms.root != overview.course.root:
         raise OTHER_LIST("the committed allocation list does not match the one derived from the seeds")
     people = await queries.people(session, trial)
-    places = {who: (one.stratum or 0, one.place) for who, one in people.items() if one.place is not None}
+    positions = {
+        participant_id: (participant.stratum or 0, participant.place)
+        for participant_id, participant in people.items()
+        if participant.place is not None
+    }
     return VerifiedRandomisation(
-        arms.root, {who: arms.arms[one][place] for who, (one, place) in places.items()}, places
+        arms.root,
+        {
+            participant_id: arms.arms[stratum][position]
+            for participant_id, (stratum, position) in positions.items()
+        },
+        positions,
     )

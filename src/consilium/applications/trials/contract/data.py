@@ -28,8 +28,8 @@ from consilium.applications.trials.contract.trial import (
     Root,
     Told,
     Trial,
+    number_key,
     own_trial,
-    place_of,
     progress_of,
     require_open,
     site_of,
@@ -171,10 +171,10 @@ def require_ready(trial: Trial, course: Course) -> None:
 
 
 def record(body: Record, context: OperationContext) -> None:
-    """Execute `trials.record`, whose rules are described at `Record`."""
-    state, who = context.state, context.sender
+    """Execute `trials.record`: store a site's next batch of data. `Record` describes the rules."""
+    state, site_id = context.state, context.sender
     trial = trial_of(state, body.trial)
-    site = site_of(state, body.trial, who)
+    site = site_of(state, body.trial, site_id)
     require_open(context, body.trial)
     if body.number != site.batches + 1 or body.corrections > body.entries:
         raise NOT_NEXT(f"the site has {site.batches} batches")
@@ -184,71 +184,75 @@ def record(body: Record, context: OperationContext) -> None:
         corrections=body.corrections,
         root=body.root,
         said_ms=context.time_ms,
-        site=who,
+        site=site_id,
         owner=trial.owner,
         monitors=trial.drawing.monitors if trial.drawing else None,
         sealed=body.sealed,
     )
-    BATCHES.put(state, batch, body.trial, who, place_of(body.number))
-    counted = msgspec.structs.replace(
+    BATCHES.put(state, batch, body.trial, site_id, number_key(body.number))
+    updated_site = msgspec.structs.replace(
         site,
         batches=body.number,
         entries=site.entries + body.entries,
         corrections=site.corrections + body.corrections,
     )
-    SITES.put(state, counted, body.trial, who)
-    RECORDED.emit(context, [body.trial, who, trial.owner], Told(body.trial, body.number))
+    SITES.put(state, updated_site, body.trial, site_id)
+    RECORDED.emit(context, [body.trial, site_id, trial.owner], Told(body.trial, body.number))
 
 
 def plan(body: Plan, context: OperationContext) -> None:
-    """Execute `trials.plan`, whose rules are described at `Plan`."""
-    own, course = own_trial(context, body.trial), progress_of(context.state, body.trial)
-    seeders = own.drawing.seeders if own.drawing else []
-    seeds = [SEEDS.get(context.state, body.trial, one) for one in seeders]
-    if any(one is not None and one.seed is not None for one in seeds):
+    """Execute `trials.plan`: store the digest of the analysis plan. `Plan` describes the rules."""
+    trial, course = own_trial(context, body.trial), progress_of(context.state, body.trial)
+    seeders = trial.drawing.seeders if trial.drawing else []
+    seeds = [SEEDS.get(context.state, body.trial, seeder) for seeder in seeders]
+    if any(commitment is not None and commitment.seed is not None for commitment in seeds):
         raise LOCKED("a seed is already revealed, so the other seed's provider knows all allocations")
     COURSES.put(context.state, msgspec.structs.replace(course, plan=body.document), body.trial)
-    PLANNED.emit(context, [body.trial, own.owner], Told(body.trial))
+    PLANNED.emit(context, [body.trial, trial.owner], Told(body.trial))
 
 
 def lock(body: Lock, context: OperationContext) -> None:
-    """Execute `trials.lock`, whose rules are described at `Lock`."""
-    own, course = own_trial(context, body.trial), require_open(context, body.trial)
+    """Execute `trials.lock`: lock the trial's data. `Lock` describes the rules."""
+    trial, course = own_trial(context, body.trial), require_open(context, body.trial)
     COURSES.put(context.state, msgspec.structs.replace(course, locked_ms=context.time_ms), body.trial)
-    LOCKED_DATA.emit(context, [body.trial, own.owner], Told(body.trial))
+    LOCKED_DATA.emit(context, [body.trial, trial.owner], Told(body.trial))
 
 
 def report(body: Report, context: OperationContext) -> None:
-    """Execute `trials.report`, whose rules are described at `Report`."""
-    state, own = context.state, own_trial(context, body.trial)
+    """Execute `trials.report`: record the published results. `Report` describes the rules."""
+    state, trial = context.state, own_trial(context, body.trial)
     course = progress_of(state, body.trial)
-    require_ready(own, course)
-    if documents.served(state, body.document).publisher != own.owner:
+    require_ready(trial, course)
+    if documents.served(state, body.document).publisher != trial.owner:
         raise NOT_YOURS("the report must be published by the sponsor")
     if body.outcomes != course.outcomes:
         raise OTHER_OUTCOMES()
     documents.keep(context, body.document)
     COURSES.put(state, msgspec.structs.replace(course, reports=course.reports + 1), body.trial)
-    REPORTED.emit(context, [body.trial, own.owner], Told(body.trial, course.reports + 1))
+    REPORTED.emit(context, [body.trial, trial.owner], Told(body.trial, course.reports + 1))
 
 
 def alert(body: Alert, context: OperationContext) -> None:
-    """Execute `trials.alert`, whose rules are described at `Alert`."""
-    own = own_trial(context, body.trial)
+    """Execute `trials.alert`: record an adverse reaction and its deadline. `Alert` describes the rules."""
+    trial = own_trial(context, body.trial)
     if REACTIONS.get(context.state, body.reaction) is not None:
         raise TAKEN(body.reaction.hex())
     due_ms = (context.time_ms // DAY_MS + body.days + 1) * DAY_MS  # the deadline includes the whole last day
-    learnt = Reaction(body.trial, context.time_ms, due_ms, own.owner, own.committee)
-    REACTIONS.put(context.state, learnt, body.reaction)
-    ALERTED.emit(context, [body.reaction, body.trial, own.owner, own.committee], Told(body.trial))
+    reaction = Reaction(body.trial, context.time_ms, due_ms, trial.owner, trial.committee)
+    REACTIONS.put(context.state, reaction, body.reaction)
+    ALERTED.emit(context, [body.reaction, body.trial, trial.owner, trial.committee], Told(body.trial))
 
 
 def notify(body: Notify, context: OperationContext) -> None:
-    """Execute `trials.notify`, whose rules are described at `Notify`."""
-    known = REACTIONS.get(context.state, body.reaction)
-    if known is None:
+    """Execute `trials.notify`: attach a report to an adverse reaction. `Notify` describes the rules."""
+    reaction = REACTIONS.get(context.state, body.reaction)
+    if reaction is None:
         raise UNKNOWN(f"reaction {body.reaction.hex()}")
-    own_trial(context, known.trial)
-    told = msgspec.structs.replace(known, told_ms=known.told_ms or context.time_ms, sealed=body.sealed)
-    REACTIONS.put(context.state, told, body.reaction)
-    NOTIFIED.emit(context, [body.reaction, known.trial, known.owner, known.committee], Told(known.trial))
+    own_trial(context, reaction.trial)
+    reported_reaction = msgspec.structs.replace(
+        reaction, told_ms=reaction.told_ms or context.time_ms, sealed=body.sealed
+    )
+    REACTIONS.put(context.state, reported_reaction, body.reaction)
+    NOTIFIED.emit(
+        context, [body.reaction, reaction.trial, reaction.owner, reaction.committee], Told(reaction.trial)
+    )

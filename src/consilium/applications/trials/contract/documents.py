@@ -23,8 +23,8 @@ from consilium.applications.trials.contract.trial import (
     Outcomes,
     Paper,
     Told,
+    number_key,
     own_trial,
-    place_of,
     progress_of,
     require_sender,
     trial_of,
@@ -156,51 +156,57 @@ def outcomes_of(texts: list[str]) -> Digest:
 
 def paper_key(trial: bytes, paper: str, version: int) -> tuple[bytes, bytes, bytes]:
     """Return the parts of a document version's state key."""
-    return trial, _KINDS[paper], place_of(version)
+    return trial, _KINDS[paper], number_key(version)
 
 
 def paper_of(state: StateReader, trial: bytes, paper: str, version: int) -> TrialPaper:
     """Return a protocol or form version. Raises `trials.unknown` if it does not exist."""
-    known = PAPERS.get(state, *paper_key(trial, paper, version))
-    if known is None:
+    stored_paper = PAPERS.get(state, *paper_key(trial, paper, version))
+    if stored_paper is None:
         raise UNKNOWN(f"{paper} {version} of {trial.hex()}")
-    return known
+    return stored_paper
 
 
 def in_force(course: Course, time_ms: int) -> InForce | None:
     """Return the consent form that is current at this block time, or None."""
-    begun = [one for one in course.forms if one.from_ms <= time_ms]
-    return begun[-1] if begun else None
+    effective_forms = [form for form in course.forms if form.from_ms <= time_ms]
+    return effective_forms[-1] if effective_forms else None
 
 
 def require_form(course: Course, form: int, time_ms: int) -> None:
     """Raise `trials.not_approved` or `trials.form_over` unless this consent form is the current one."""
-    current = in_force(course, time_ms)
-    if current is None or form > current.form:
-        raise NOT_APPROVED(f"form {form}" + ("" if current is None else f"; form {current.form} is in force"))
-    if form != current.form:
-        raise FORM_OVER(f"form {current.form} replaced it at {current.from_ms} ms")
+    current_form = in_force(course, time_ms)
+    if current_form is None or form > current_form.form:
+        raise NOT_APPROVED(
+            f"form {form}" + ("" if current_form is None else f"; form {current_form.form} is in force")
+        )
+    if form != current_form.form:
+        raise FORM_OVER(f"form {current_form.form} replaced it at {current_form.from_ms} ms")
 
 
 def lapsed(course: Course, form: int, time_ms: int) -> InForce | None:
     """Return a newer form whose re-consent deadline has passed, which invalidates consent to `form`, or None."""
-    newer = [one for one in course.forms if one.form > form and one.again_by_ms is not None]
-    return next((one for one in newer if time_ms >= (one.again_by_ms or 0)), None)
+    newer_forms = [
+        newer_form
+        for newer_form in course.forms
+        if newer_form.form > form and newer_form.again_by_ms is not None
+    ]
+    return next((newer_form for newer_form in newer_forms if time_ms >= (newer_form.again_by_ms or 0)), None)
 
 
 # --- handlers ---------------------------------------------------------------------------------------------------------
 
 
 def submit(body: Submit, context: OperationContext) -> None:
-    """Execute `trials.submit`, whose rules are described at `Submit`."""
+    """Execute `trials.submit`: store a protocol or consent form version for approval. `Submit` describes the rules."""
     state = context.state
-    own = own_trial(context, body.trial)
+    trial = own_trial(context, body.trial)
     course = progress_of(state, body.trial)
-    count = course.protocols if body.paper == "protocol" else course.drafts
-    if body.version != count + 1:
-        raise NOT_NEXT(f"it has {count} versions")
+    version_count = course.protocols if body.paper == "protocol" else course.drafts
+    if body.version != version_count + 1:
+        raise NOT_NEXT(f"it has {version_count} versions")
     if body.paper == "form":
-        if documents.served(state, body.document).publisher != own.owner:
+        if documents.served(state, body.document).publisher != trial.owner:
             raise NOT_YOURS("the form must be published by the sponsor")
         documents.keep(context, body.document)
     PAPERS.put(
@@ -208,13 +214,13 @@ def submit(body: Submit, context: OperationContext) -> None:
         TrialPaper(body.document, context.time_ms),
         *paper_key(body.trial, body.paper, body.version),
     )
-    counted = {"protocols" if body.paper == "protocol" else "drafts": body.version}
-    COURSES.put(state, msgspec.structs.replace(course, **counted), body.trial)
-    SUBMITTED.emit(context, [body.trial, own.owner, own.committee], Told(body.trial, body.version))
+    updated_fields = {"protocols" if body.paper == "protocol" else "drafts": body.version}
+    COURSES.put(state, msgspec.structs.replace(course, **updated_fields), body.trial)
+    SUBMITTED.emit(context, [body.trial, trial.owner, trial.committee], Told(body.trial, body.version))
 
 
 def approve(body: Approve, context: OperationContext) -> None:
-    """Execute `trials.approve`, whose rules are described at `Approve`."""
+    """Execute `trials.approve`: approve a protocol or consent form version. `Approve` describes the rules."""
     paper = _paper_for_committee(body, context)
     if paper.approved_ms is not None:
         raise APPROVED_ALREADY(f"{body.paper} {body.version}")
@@ -222,21 +228,21 @@ def approve(body: Approve, context: OperationContext) -> None:
     if body.paper == "protocol":
         course = msgspec.structs.replace(course, protocol=max(body.version, course.protocol or 0))
     elif not course.forms:
-        first = InForce(body.version, context.time_ms, None)
-        course = msgspec.structs.replace(course, forms=[first])
+        first_form = InForce(body.version, context.time_ms, None)
+        course = msgspec.structs.replace(course, forms=[first_form])
     _put(body, msgspec.structs.replace(paper, approved_ms=context.time_ms), course, context)
     _emit_review_event(body, APPROVED, context)
 
 
 def revoke(body: Revoke, context: OperationContext) -> None:
-    """Execute `trials.revoke`, whose rules are described at `Revoke`."""
+    """Execute `trials.revoke`: revoke the approval of a version. `Revoke` describes the rules."""
     paper = _paper_for_committee(body, context)
     if paper.approved_ms is None or paper.revoked_ms is not None:
         raise NOT_APPROVED(f"{body.paper} {body.version}")
     course = progress_of(context.state, body.trial)
     if body.paper == "form":
-        left = [one for one in course.forms if one.form != body.version]
-        course = msgspec.structs.replace(course, forms=left)
+        remaining_forms = [form for form in course.forms if form.form != body.version]
+        course = msgspec.structs.replace(course, forms=remaining_forms)
     elif course.protocol == body.version:
         course = msgspec.structs.replace(course, protocol=None)
     _put(body, msgspec.structs.replace(paper, revoked_ms=context.time_ms), course, context)
@@ -244,38 +250,38 @@ def revoke(body: Revoke, context: OperationContext) -> None:
 
 
 def enforce(body: Enforce, context: OperationContext) -> None:
-    """Execute `trials.enforce`, whose rules are described at `Enforce`."""
-    own = own_trial(context, body.trial)
+    """Execute `trials.enforce`: make an approved consent form the current one. `Enforce` describes the rules."""
+    trial = own_trial(context, body.trial)
     paper = paper_of(context.state, body.trial, "form", body.version)
     if paper.approved_ms is None or paper.revoked_ms is not None:
         raise NOT_APPROVED(f"form {body.version}")
     course = progress_of(context.state, body.trial)
-    last = course.forms[-1] if course.forms else None
-    if last is not None and body.version <= last.form:
-        raise FORM_OVER(f"form {last.form} is the newest")
-    from_ms = max(body.from_ms, context.time_ms, last.from_ms if last else 0)
+    latest_form = course.forms[-1] if course.forms else None
+    if latest_form is not None and body.version <= latest_form.form:
+        raise FORM_OVER(f"form {latest_form.form} is the newest")
+    from_ms = max(body.from_ms, context.time_ms, latest_form.from_ms if latest_form else 0)
     if body.again_by_ms is not None and body.again_by_ms <= from_ms:
         raise TOO_SOON(f"it is in force from {from_ms} ms on")
     if len(course.forms) >= FORMS_MAX:
         raise NOT_NEXT(f"at most {FORMS_MAX} forms")
-    added = InForce(body.version, from_ms, body.again_by_ms)
-    course = msgspec.structs.replace(course, forms=[*course.forms, added])
+    new_form = InForce(body.version, from_ms, body.again_by_ms)
+    course = msgspec.structs.replace(course, forms=[*course.forms, new_form])
     COURSES.put(context.state, course, body.trial)
-    ENFORCED.emit(context, [body.trial, own.owner, own.committee], Told(body.trial, body.version))
+    ENFORCED.emit(context, [body.trial, trial.owner, trial.committee], Told(body.trial, body.version))
 
 
 def register(body: Register, context: OperationContext) -> None:
-    """Execute `trials.register`, whose rules are described at `Register`."""
-    state, own = context.state, own_trial(context, body.trial)
+    """Execute `trials.register`: store the trial's registration. `Register` describes the rules."""
+    state, trial = context.state, own_trial(context, body.trial)
     course = progress_of(state, body.trial)
-    if documents.served(state, body.document).publisher != own.owner:
+    if documents.served(state, body.document).publisher != trial.owner:
         raise NOT_YOURS("the registration must be published by the sponsor")
     if course.locked_ms is not None and course.outcomes is not None:
         raise LOCKED("outcomes cannot be changed after the data lock")
     documents.keep(context, body.document)
     number = course.registrations + 1
-    said = TrialRegistration(body.document, body.outcomes, context.time_ms, course.enrolled)
-    REGISTRATIONS.put(state, said, body.trial, place_of(number))
+    registration = TrialRegistration(body.document, body.outcomes, context.time_ms, course.enrolled)
+    REGISTRATIONS.put(state, registration, body.trial, number_key(number))
     course = msgspec.structs.replace(
         course,
         registrations=number,
@@ -283,7 +289,7 @@ def register(body: Register, context: OperationContext) -> None:
         outcomes=body.outcomes,
     )
     COURSES.put(state, course, body.trial)
-    REGISTERED.emit(context, [body.trial, own.owner], Told(body.trial, number))
+    REGISTERED.emit(context, [body.trial, trial.owner], Told(body.trial, number))
 
 
 def _paper_for_committee(body: Approve | Revoke, context: OperationContext) -> TrialPaper:

@@ -167,23 +167,23 @@ def participant_of(key: bytes) -> bytes:
     return bytes(_PARTICIPANT.digest(key)[:ID_BYTES])
 
 
-def known(state: StateReader, participant: bytes) -> Participant:
+def require_participant(state: StateReader, participant: bytes) -> Participant:
     """Return a participant. Raises `trials.no_consent` if they never consented."""
-    found = PARTICIPANTS.get(state, participant)
-    if found is None:
+    stored_participant = PARTICIPANTS.get(state, participant)
+    if stored_participant is None:
         raise NO_CONSENT(f"{participant.hex()} has signed nothing")
-    return found
+    return stored_participant
 
 
-def require_taking_part(one: Participant, course: Course, time_ms: int) -> None:
+def require_taking_part(participant: Participant, course: Course, time_ms: int) -> None:
     """Raise `trials.left` or `trials.no_consent` unless the participant is enrolled with valid consent at `time_ms`."""
-    if one.state == "left":
-        raise LEFT(f"at {one.since_ms} ms")
-    if one.state != "enrolled":
+    if participant.state == "left":
+        raise LEFT(f"at {participant.since_ms} ms")
+    if participant.state != "enrolled":
         raise NO_CONSENT("the participant is not enrolled")
-    missing = lapsed(course, one.form, time_ms)
-    if missing is not None:
-        raise NO_CONSENT(f"form {missing.form} was to be signed by {missing.again_by_ms} ms")
+    unsigned_form = lapsed(course, participant.form, time_ms)
+    if unsigned_form is not None:
+        raise NO_CONSENT(f"form {unsigned_form.form} was to be signed by {unsigned_form.again_by_ms} ms")
 
 
 def require_active_site(site: Site) -> None:
@@ -196,82 +196,86 @@ def require_active_site(site: Site) -> None:
 
 
 def consent(body: Consent, context: OperationContext) -> None:
-    """Execute `trials.consent`, whose rules are described at `Consent`."""
+    """Execute `trials.consent`: record a participant's consent to a form. `Consent` describes the rules."""
     state = context.state
     course = require_open(context, body.trial)
     require_form(course, body.form, context.time_ms)
-    before = PARTICIPANTS.get(state, body.participant)
-    if before is None:
+    participant = PARTICIPANTS.get(state, body.participant)
+    if participant is None:
         require_sender(context, body.site, "site")
         require_active_site(site_of(state, body.trial, body.site))
         if body.participant != participant_of(body.key):
             raise TAKEN("the participant id does not match the key")
-        before = Participant(body.trial, body.site, body.key, body.form, "consented", context.time_ms)
-    elif (before.trial, before.site) != (body.trial, body.site):
+        participant = Participant(body.trial, body.site, body.key, body.form, "consented", context.time_ms)
+    elif (participant.trial, participant.site) != (body.trial, body.site):
         raise UNKNOWN("the participant belongs to another site")
-    elif before.state == "left":
-        raise LEFT(f"at {before.since_ms} ms")
-    elif before.key != body.key:
-        require_sender(context, before.site, "site")
+    elif participant.state == "left":
+        raise LEFT(f"at {participant.since_ms} ms")
+    elif participant.key != body.key:
+        require_sender(context, participant.site, "site")
         SPEAKERS.put(state, Tagged(body.participant), participant_of(body.key))
-    bare = msgspec.structs.replace(body, act=None)
-    carried.require(body.act, "trials.consent", bare, body.key, context, once=True)
-    signed = msgspec.structs.replace(before, form=body.form, key=body.key)
-    PARTICIPANTS.put(state, signed, body.participant)
+    signed_body = msgspec.structs.replace(body, act=None)
+    carried.require(body.act, "trials.consent", signed_body, body.key, context, once=True)
+    updated_participant = msgspec.structs.replace(participant, form=body.form, key=body.key)
+    PARTICIPANTS.put(state, updated_participant, body.participant)
     CONSENTED.emit(context, [body.participant, body.trial, body.site], Told(body.trial, body.form))
 
 
 def enrol(body: Enrol, context: OperationContext) -> None:
-    """Execute `trials.enrol`, whose rules are described at `Enrol`."""
-    state, one = context.state, known(context.state, body.participant)
-    require_sender(context, one.site, "site")
-    trial, course = trial_of(state, one.trial), require_open(context, one.trial)
-    require_active_site(site_of(state, one.trial, one.site))
-    if one.state != "consented":
-        raise LEFT() if one.state == "left" else ENROLLED_ALREADY(body.participant.hex())
+    """Execute `trials.enrol`: enrol a participant who has consented. `Enrol` describes the rules."""
+    state, participant = context.state, require_participant(context.state, body.participant)
+    require_sender(context, participant.site, "site")
+    trial, course = trial_of(state, participant.trial), require_open(context, participant.trial)
+    require_active_site(site_of(state, participant.trial, participant.site))
+    if participant.state != "consented":
+        raise LEFT() if participant.state == "left" else ENROLLED_ALREADY(body.participant.hex())
     if trial.drawing is not None and course.root is None:
         raise LIST_MISSING()
     if body.protocol != course.protocol:
         raise NOT_APPROVED(f"protocol {body.protocol}; approved is {course.protocol or 'none'}")
-    current = in_force(course, context.time_ms)
-    if current is None or current.form != one.form:
-        raise NO_CONSENT(f"form {current.form} is in force" if current else "no form is in force")
+    current_form = in_force(course, context.time_ms)
+    if current_form is None or current_form.form != participant.form:
+        raise NO_CONSENT(f"form {current_form.form} is in force" if current_form else "no form is in force")
     if body.tag is not None:
-        if TAGS.get(state, one.trial, body.tag) is not None:
+        if TAGS.get(state, participant.trial, body.tag) is not None:
             raise ENROLLED_ALREADY("the same national identifier")
-        TAGS.put(state, Tagged(body.participant), one.trial, body.tag)
+        TAGS.put(state, Tagged(body.participant), participant.trial, body.tag)
     elif trial.numbered:
         raise NO_NUMBER()
-    enrolled = msgspec.structs.replace(one, state="enrolled", since_ms=context.time_ms)
-    PARTICIPANTS.put(state, enrolled, body.participant)
+    enrolled_participant = msgspec.structs.replace(participant, state="enrolled", since_ms=context.time_ms)
+    PARTICIPANTS.put(state, enrolled_participant, body.participant)
     first_ms = course.first_enrolled_ms or context.time_ms
     course = msgspec.structs.replace(course, enrolled=course.enrolled + 1, first_enrolled_ms=first_ms)
-    COURSES.put(state, course, one.trial)
-    ENROLLED.emit(context, [body.participant, one.trial, one.site], Told(one.trial, course.enrolled))
+    COURSES.put(state, course, participant.trial)
+    ENROLLED.emit(
+        context,
+        [body.participant, participant.trial, participant.site],
+        Told(participant.trial, course.enrolled),
+    )
 
 
 def leave(body: Leave, context: OperationContext) -> None:
-    """Execute `trials.leave`, whose rules are described at `Leave`."""
-    one = known(context.state, body.participant)
-    bare = msgspec.structs.replace(body, act=None)
-    carried.require(body.act, "trials.leave", bare, one.key, context, once=False)
-    _end(body.participant, one, context)
+    """Execute `trials.leave`: withdraw a participant at their own request. `Leave` describes the rules."""
+    participant = require_participant(context.state, body.participant)
+    signed_body = msgspec.structs.replace(body, act=None)
+    carried.require(body.act, "trials.leave", signed_body, participant.key, context, once=False)
+    _withdraw(body.participant, participant, context)
 
 
 def discharge(body: Discharge, context: OperationContext) -> None:
-    """Execute `trials.discharge`, whose rules are described at `Discharge`."""
-    one = known(context.state, body.participant)
-    require_sender(context, one.site, "site")
-    _end(body.participant, one, context)
+    """Execute `trials.discharge`: withdraw a participant at the site's request. `Discharge` describes the rules."""
+    participant = require_participant(context.state, body.participant)
+    require_sender(context, participant.site, "site")
+    _withdraw(body.participant, participant, context)
 
 
-def _end(participant: bytes, one: Participant, context: OperationContext) -> None:
+def _withdraw(participant_id: bytes, participant: Participant, context: OperationContext) -> None:
     """Withdraw a participant, so that no further data or allocation is added for them."""
-    if one.state == "left":
-        raise LEFT(f"at {one.since_ms} ms")
-    course = progress_of(context.state, one.trial)
-    if one.state == "enrolled":
-        COURSES.put(context.state, msgspec.structs.replace(course, left=course.left + 1), one.trial)
-    ended = msgspec.structs.replace(one, state="left", since_ms=context.time_ms)
-    PARTICIPANTS.put(context.state, ended, participant)
-    LEFT_TRIAL.emit(context, [participant, one.trial, one.site], Told(one.trial))
+    if participant.state == "left":
+        raise LEFT(f"at {participant.since_ms} ms")
+    course = progress_of(context.state, participant.trial)
+    if participant.state == "enrolled":
+        COURSES.put(context.state, msgspec.structs.replace(course, left=course.left + 1), participant.trial)
+    withdrawn_participant = msgspec.structs.replace(participant, state="left", since_ms=context.time_ms)
+    PARTICIPANTS.put(context.state, withdrawn_participant, participant_id)
+    LEFT_TRIAL.emit(context, [participant_id, participant.trial, participant.site], Told(participant.trial))

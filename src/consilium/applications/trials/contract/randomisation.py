@@ -22,7 +22,7 @@ from consilium.applications.trials.contract.participants import (
     STRATUM_PLACE,
     Participant,
     Participation,
-    known,
+    require_participant,
     require_taking_part,
 )
 from consilium.applications.trials.contract.trial import (
@@ -37,7 +37,7 @@ from consilium.applications.trials.contract.trial import (
     Root,
     Told,
     drawing_of,
-    place_of,
+    number_key,
     progress_of,
     require_open,
     require_sender,
@@ -196,12 +196,14 @@ REVEALED: Final = EventKind("trials.revealed", Told)
 
 
 def commit(body: Commit, context: OperationContext) -> None:
-    """Execute `trials.commit`, whose rules are described at `Commit`."""
+    """Execute `trials.commit`: store a provider's seed commitment. `Commit` describes the rules."""
     trial, drawing = _sponsor_and_drawing(body.trial, context)
     if context.sender not in drawing.seeders:
         raise NOT_YOURS("this institution is not one of the two seed providers")
-    before = SEEDS.get(context.state, body.trial, context.sender)
-    if before is not None and (before.commitment != body.commitment or before.seed is not None):
+    earlier_seed = SEEDS.get(context.state, body.trial, context.sender)
+    if earlier_seed is not None and (
+        earlier_seed.commitment != body.commitment or earlier_seed.seed is not None
+    ):
         raise TAKEN("this institution has committed a seed")
     seed = TrialSeed(body.commitment, drawing.keeper, body.sealed)
     SEEDS.put(context.state, seed, body.trial, context.sender)
@@ -209,106 +211,116 @@ def commit(body: Commit, context: OperationContext) -> None:
 
 
 def draw(body: Draw, context: OperationContext) -> None:
-    """Execute `trials.draw`, whose rules are described at `Draw`."""
+    """Execute `trials.draw`: store the Merkle root of the allocation list. `Draw` describes the rules."""
     owner, drawing = _sponsor_and_drawing(body.trial, context)
     require_sender(context, drawing.keeper, "unblinded statistician")
     course = progress_of(context.state, body.trial)
     if course.root is not None:
         raise TAKEN("the allocation list is already committed")
-    missing = [one for one in drawing.seeders if SEEDS.get(context.state, body.trial, one) is None]
-    if missing:
-        raise UNKNOWN(f"{missing[0].hex()} has not committed a seed yet")
+    missing_seeders = [
+        seeder for seeder in drawing.seeders if SEEDS.get(context.state, body.trial, seeder) is None
+    ]
+    if missing_seeders:
+        raise UNKNOWN(f"{missing_seeders[0].hex()} has not committed a seed yet")
     COURSES.put(context.state, msgspec.structs.replace(course, root=body.root), body.trial)
     DRAWN.emit(context, [body.trial, owner, drawing.keeper], Told(body.trial))
 
 
 def randomise(body: Randomise, context: OperationContext) -> None:
-    """Execute `trials.randomise`, whose rules are described at `Randomise`."""
-    state, one = context.state, known(context.state, body.participant)
-    require_sender(context, one.site, "site")
-    _, drawing = _sponsor_and_drawing(one.trial, context)
-    course = require_open(context, one.trial)
-    require_taking_part(one, course, context.time_ms)
-    if one.place is not None:
-        raise ASSIGNED_ALREADY(f"stratum {one.stratum}, place {one.place}")
+    """Execute `trials.randomise`: give a participant the next list position. `Randomise` describes the rules."""
+    state, participant = context.state, require_participant(context.state, body.participant)
+    require_sender(context, participant.site, "site")
+    _, drawing = _sponsor_and_drawing(participant.trial, context)
+    course = require_open(context, participant.trial)
+    require_taking_part(participant, course, context.time_ms)
+    if participant.place is not None:
+        raise ASSIGNED_ALREADY(f"stratum {participant.stratum}, place {participant.place}")
     if body.stratum >= drawing.design.strata:
         raise FULL(f"strata are numbered from 0 to {drawing.design.strata - 1}")
-    place = (TAKEN_PLACES.get(state, one.trial, place_of(body.stratum)) or NextPlace(0)).taken
-    if place >= drawing.design.places:
-        raise FULL(f"all {place} are taken")
-    TAKEN_PLACES.put(state, NextPlace(place + 1), one.trial, place_of(body.stratum))
-    placed = msgspec.structs.replace(
-        one,
+    position = (TAKEN_PLACES.get(state, participant.trial, number_key(body.stratum)) or NextPlace(0)).taken
+    if position >= drawing.design.places:
+        raise FULL(f"all {position} are taken")
+    TAKEN_PLACES.put(state, NextPlace(position + 1), participant.trial, number_key(body.stratum))
+    randomised_participant = msgspec.structs.replace(
+        participant,
         stratum=body.stratum,
-        place=place,
-        dispenser=site_of(state, one.trial, one.site).dispenser,
+        place=position,
+        dispenser=site_of(state, participant.trial, participant.site).dispenser,
         desk=drawing.desk,
     )
-    PARTICIPANTS.put(state, placed, body.participant)
+    PARTICIPANTS.put(state, randomised_participant, body.participant)
     course = msgspec.structs.replace(course, randomised=course.randomised + 1)
-    COURSES.put(state, course, one.trial)
-    subjects = [body.participant, one.trial, one.site, drawing.keeper]
-    RANDOMISED.emit(context, subjects, Told(one.trial, place))
+    COURSES.put(state, course, participant.trial)
+    subjects = [body.participant, participant.trial, participant.site, drawing.keeper]
+    RANDOMISED.emit(context, subjects, Told(participant.trial, position))
 
 
 def assign(body: Assign, context: OperationContext) -> None:
-    """Execute `trials.assign`, whose rules are described at `Assign`."""
-    one = _placed(body.participant, context)
-    _, drawing = _sponsor_and_drawing(one.trial, context)
+    """Execute `trials.assign`: store the digest of a participant's allocation. `Assign` describes the rules."""
+    participant = _require_randomised(body.participant, context)
+    _, drawing = _sponsor_and_drawing(participant.trial, context)
     require_sender(context, drawing.keeper, "unblinded statistician")
-    PARTICIPANTS.put(context.state, msgspec.structs.replace(one, sealed=body.sealed), body.participant)
-    told = [one.dispenser or one.site, drawing.desk]
-    ASSIGNED.emit(context, list(dict.fromkeys([body.participant, one.trial, *told])), Told(one.trial))
+    PARTICIPANTS.put(
+        context.state, msgspec.structs.replace(participant, sealed=body.sealed), body.participant
+    )
+    recipients = [participant.dispenser or participant.site, drawing.desk]
+    ASSIGNED.emit(
+        context,
+        list(dict.fromkeys([body.participant, participant.trial, *recipients])),
+        Told(participant.trial),
+    )
 
 
 def unblind(body: Unblind, context: OperationContext) -> None:
-    """Execute `trials.unblind`, whose rules are described at `Unblind`."""
-    one = _placed(body.participant, context)
-    _, drawing = _sponsor_and_drawing(one.trial, context)
+    """Execute `trials.unblind`: record an emergency unblinding. `Unblind` describes the rules."""
+    participant = _require_randomised(body.participant, context)
+    _, drawing = _sponsor_and_drawing(participant.trial, context)
     require_sender(context, drawing.desk, "emergency service")
     if body.hour_ms % HOUR_MS or body.hour_ms > context.time_ms:
         raise BAD_HOUR(f"{body.hour_ms} ms")
     if OPENINGS.get(context.state, body.participant) is not None:
         raise OPENED_ALREADY()
-    committee = trial_of(context.state, one.trial).committee
-    opened = TrialOpening(body.hour_ms, context.time_ms, drawing.desk, committee, body.sealed)
-    OPENINGS.put(context.state, opened, body.participant)
-    course = progress_of(context.state, one.trial)
-    COURSES.put(context.state, msgspec.structs.replace(course, opened=course.opened + 1), one.trial)
-    UNBLINDED.emit(context, [body.participant, one.trial, one.site, committee], Told(one.trial))
+    committee = trial_of(context.state, participant.trial).committee
+    unblinding = TrialOpening(body.hour_ms, context.time_ms, drawing.desk, committee, body.sealed)
+    OPENINGS.put(context.state, unblinding, body.participant)
+    course = progress_of(context.state, participant.trial)
+    COURSES.put(context.state, msgspec.structs.replace(course, opened=course.opened + 1), participant.trial)
+    UNBLINDED.emit(
+        context, [body.participant, participant.trial, participant.site, committee], Told(participant.trial)
+    )
 
 
 def interim(body: Interim, context: OperationContext) -> None:
-    """Execute `trials.interim`, whose rules are described at `Interim`."""
+    """Execute `trials.interim`: record an interim allocation list for the monitors. `Interim` describes the rules."""
     _, drawing = _sponsor_and_drawing(body.trial, context)
     require_sender(context, drawing.keeper, "unblinded statistician")
     course = progress_of(context.state, body.trial)
     if body.number != course.interims + 1:
         raise NOT_NEXT(f"there are {course.interims}")
-    said = InterimList(context.time_ms, drawing.monitors, body.sealed)
-    INTERIMS.put(context.state, said, body.trial, place_of(body.number))
+    interim_list = InterimList(context.time_ms, drawing.monitors, body.sealed)
+    INTERIMS.put(context.state, interim_list, body.trial, number_key(body.number))
     COURSES.put(context.state, msgspec.structs.replace(course, interims=body.number), body.trial)
     INTERIM.emit(context, [body.trial, drawing.monitors], Told(body.trial, body.number))
 
 
 def reveal(body: Reveal, context: OperationContext) -> None:
-    """Execute `trials.reveal`, whose rules are described at `Reveal`."""
+    """Execute `trials.reveal`: publish a committed seed. `Reveal` describes the rules."""
     state = context.state
     owner, drawing = _sponsor_and_drawing(body.trial, context)
     if context.sender not in (body.seeder, drawing.keeper):
         raise NOT_YOURS("only the seed's provider or the unblinded statistician can reveal it")
     course = progress_of(state, body.trial)
     _require_ready(course)
-    known_seed = SEEDS.get(state, body.trial, body.seeder)
-    if known_seed is None or sha256(body.seed).digest() != known_seed.commitment:
+    stored_seed = SEEDS.get(state, body.trial, body.seeder)
+    if stored_seed is None or sha256(body.seed).digest() != stored_seed.commitment:
         raise OTHER_SEED(body.seeder.hex())
-    if known_seed.seed is not None:
+    if stored_seed.seed is not None:
         raise TAKEN("the seed is already revealed")
-    SEEDS.put(state, msgspec.structs.replace(known_seed, seed=body.seed), body.trial, body.seeder)
-    others = [SEEDS.get(state, body.trial, one) for one in drawing.seeders]
-    if all(one is not None and one.seed is not None for one in others):
-        revealed = msgspec.structs.replace(course, revealed_ms=context.time_ms)
-        COURSES.put(state, revealed, body.trial)
+    SEEDS.put(state, msgspec.structs.replace(stored_seed, seed=body.seed), body.trial, body.seeder)
+    all_seeds = [SEEDS.get(state, body.trial, seeder) for seeder in drawing.seeders]
+    if all(commitment is not None and commitment.seed is not None for commitment in all_seeds):
+        revealed_course = msgspec.structs.replace(course, revealed_ms=context.time_ms)
+        COURSES.put(state, revealed_course, body.trial)
     REVEALED.emit(context, [body.trial, owner, context.sender], Told(body.trial))
 
 
@@ -319,14 +331,14 @@ def _require_ready(course: Course) -> None:
         raise NO_PLAN("; ".join(missing))
 
 
-def _sponsor_and_drawing(trial: bytes, context: OperationContext) -> tuple[bytes, Drawing]:
+def _sponsor_and_drawing(trial_id: bytes, context: OperationContext) -> tuple[bytes, Drawing]:
     """Return a trial's sponsor and its randomisation settings."""
-    found = trial_of(context.state, trial)
-    return found.owner, drawing_of(found)
+    trial = trial_of(context.state, trial_id)
+    return trial.owner, drawing_of(trial)
 
 
-def _placed(participant: bytes, context: OperationContext) -> Participant:
-    one = known(context.state, participant)
-    if one.place is None:
-        raise UNKNOWN(f"{participant.hex()} is not randomised")
-    return one
+def _require_randomised(participant_id: bytes, context: OperationContext) -> Participant:
+    participant = require_participant(context.state, participant_id)
+    if participant.place is None:
+        raise UNKNOWN(f"{participant_id.hex()} is not randomised")
+    return participant

@@ -163,9 +163,11 @@ def require_call(state: StateReader, trial: bytes, call: bytes) -> None:
     Raises:
         Refused: `trials.no_call`, `trials.unknown` or `documents.*`.
     """
-    known, said = trial_of(state, trial), documents.served(state, call)
-    site = SITES.get(state, trial, said.publisher)
-    if said.name != CALL or (said.publisher != known.owner and (site is None or site.ended_ms is not None)):
+    ledger_trial, document = trial_of(state, trial), documents.served(state, call)
+    site = SITES.get(state, trial, document.publisher)
+    if document.name != CALL or (
+        document.publisher != ledger_trial.owner and (site is None or site.ended_ms is not None)
+    ):
         raise NO_CALL(call.hex())
 
 
@@ -173,7 +175,7 @@ def require_call(state: StateReader, trial: bytes, call: bytes) -> None:
 
 
 def count(body: Count, context: OperationContext) -> None:
-    """Execute `trials.count`, whose rules are described at `Count`."""
+    """Execute `trials.count`: store an institution's count of eligible patients. `Count` describes the rules."""
     state, sender = context.state, context.sender
     require_open(context, body.trial)
     require_call(state, body.trial, body.call)
@@ -187,7 +189,7 @@ def count(body: Count, context: OperationContext) -> None:
 
 
 def invite(body: Invite, context: OperationContext) -> None:
-    """Execute `trials.invite`, whose rules are described at `Invite`."""
+    """Execute `trials.invite`: store an invitation to patients. `Invite` describes the rules."""
     state, course = context.state, require_open(context, body.trial)
     require_call(state, body.trial, body.call)
     _require_institution(context)
@@ -196,29 +198,29 @@ def invite(body: Invite, context: OperationContext) -> None:
     if INVITATIONS.get(state, body.invitation) is not None:
         raise TAKEN(body.invitation.hex())
     until_ms = context.time_ms + INVITED_MS
-    made = Invitation(body.trial, body.call, context.sender, body.key, body.sealed, until_ms)
-    INVITATIONS.put(state, made, body.invitation)
+    invitation = Invitation(body.trial, body.call, context.sender, body.key, body.sealed, until_ms)
+    INVITATIONS.put(state, invitation, body.invitation)
     INVITED.emit(context, [body.invitation, body.trial, context.sender], Told(body.trial))
 
 
 def answer(body: Answer, context: OperationContext) -> None:
-    """Execute `trials.answer`, whose rules are described at `Answer`."""
-    state, who = context.state, participant_of(body.key)
-    asked, before = INVITATIONS.get(state, body.invitation), WILLINGNESS.get(state, who)
-    if asked is None:
+    """Execute `trials.answer`: store a patient's response to an invitation. `Answer` describes the rules."""
+    state, volunteer_id = context.state, participant_of(body.key)
+    invitation, earlier_answer = INVITATIONS.get(state, body.invitation), WILLINGNESS.get(state, volunteer_id)
+    if invitation is None:
         raise UNKNOWN(f"invitation {body.invitation.hex()}")
-    if before is not None and before.invitation != body.invitation:
+    if earlier_answer is not None and earlier_answer.invitation != body.invitation:
         raise TAKEN("the key has answered another invitation")
     if body.sealed is not None:
-        if context.time_ms >= asked.until_ms:
-            raise CALL_OVER(f"it ended at {asked.until_ms} ms")
-        require_active_site(site_of(state, asked.trial, body.site))
-    bare = msgspec.structs.replace(body, act=None)
-    carried.require(body.act, "trials.answer", bare, body.key, context, once=True)
+        if context.time_ms >= invitation.until_ms:
+            raise CALL_OVER(f"it ended at {invitation.until_ms} ms")
+        require_active_site(site_of(state, invitation.trial, body.site))
+    signed_body = msgspec.structs.replace(body, act=None)
+    carried.require(body.act, "trials.answer", signed_body, body.key, context, once=True)
     until_ms = context.time_ms + ANSWERED_MS
-    said = Willing(body.invitation, body.site, body.key, body.sealed, until_ms)
-    WILLINGNESS.put(state, said, who)
-    ANSWERED.emit(context, [who, asked.trial, body.site], Told(asked.trial))
+    new_answer = Willing(body.invitation, body.site, body.key, body.sealed, until_ms)
+    WILLINGNESS.put(state, new_answer, volunteer_id)
+    ANSWERED.emit(context, [volunteer_id, invitation.trial, body.site], Told(invitation.trial))
 
 
 def _require_institution(context: OperationContext) -> None:

@@ -239,12 +239,12 @@ DISMISSED: Final = EventKind("trials.dismissed", Told)
 # --- queries ----------------------------------------------------------------------------------------------------------
 
 
-def trial_of(state: StateReader, trial: bytes) -> Trial:
+def trial_of(state: StateReader, trial_id: bytes) -> Trial:
     """Return a trial. Raises `trials.unknown` if it does not exist."""
-    known = TRIALS.get(state, trial)
-    if known is None:
-        raise UNKNOWN(f"trial {trial.hex()}")
-    return known
+    trial = TRIALS.get(state, trial_id)
+    if trial is None:
+        raise UNKNOWN(f"trial {trial_id.hex()}")
+    return trial
 
 
 def progress_of(state: StateReader, trial: bytes) -> Course:
@@ -252,24 +252,24 @@ def progress_of(state: StateReader, trial: bytes) -> Course:
     return COURSES.get(state, trial) or Course()
 
 
-def own_trial(context: OperationContext, trial: bytes) -> Trial:
+def own_trial(context: OperationContext, trial_id: bytes) -> Trial:
     """Return a trial after checking that the sender is its sponsor. Raises `trials.not_yours` otherwise."""
-    known = trial_of(context.state, trial)
-    require_sender(context, known.owner, "sponsor")
-    return known
+    trial = trial_of(context.state, trial_id)
+    require_sender(context, trial.owner, "sponsor")
+    return trial
 
 
-def drawing_of(known: Trial) -> Drawing:
+def drawing_of(trial: Trial) -> Drawing:
     """Return a trial's randomisation settings. Raises `trials.unknown` if it is not randomised."""
-    if known.drawing is None:
+    if trial.drawing is None:
         raise UNKNOWN("this trial is not randomised")
-    return known.drawing
+    return trial.drawing
 
 
-def require_sender(context: OperationContext, who: bytes, part: str) -> None:
-    """Raise `trials.not_yours`, naming the role `part`, unless the sender is `who`."""
-    if context.sender != who:
-        raise NOT_YOURS(f"the {part} is {who.hex()}")
+def require_sender(context: OperationContext, expected_sender: bytes, role: str) -> None:
+    """Raise `trials.not_yours` unless the sender is `expected_sender`. The message names the `role`."""
+    if context.sender != expected_sender:
+        raise NOT_YOURS(f"the {role} is {expected_sender.hex()}")
 
 
 def require_open(context: OperationContext, trial: bytes) -> Course:
@@ -280,15 +280,15 @@ def require_open(context: OperationContext, trial: bytes) -> Course:
     return course
 
 
-def site_of(state: StateReader, trial: bytes, who: bytes) -> Site:
+def site_of(state: StateReader, trial: bytes, institution: bytes) -> Site:
     """Return a trial's site. Raises `trials.unknown` if the institution is not one."""
-    known = SITES.get(state, trial, who)
-    if known is None:
-        raise UNKNOWN(f"{who.hex()} is not a site of {trial.hex()}")
-    return known
+    site = SITES.get(state, trial, institution)
+    if site is None:
+        raise UNKNOWN(f"{institution.hex()} is not a site of {trial.hex()}")
+    return site
 
 
-def place_of(number: int) -> bytes:
+def number_key(number: int) -> bytes:
     """Encode a number for a state key."""
     return number.to_bytes(4, "big")
 
@@ -297,58 +297,58 @@ def place_of(number: int) -> bytes:
 
 
 def begin(body: Begin, context: OperationContext) -> None:
-    """Execute `trials.begin`, whose rules are described at `Begin`."""
+    """Execute `trials.begin`: create a trial with its roles and design. `Begin` describes the rules."""
     state, owner = context.state, context.sender
     _require_institution(context, owner)
     if TRIALS.get(state, body.trial) is not None:
         raise TAKEN(body.trial.hex())
-    others = [body.committee]
+    role_holders = [body.committee]
     if body.drawing is not None:
-        _require_sound(body.drawing, owner)
-        others += [body.drawing.keeper, body.drawing.desk, body.drawing.monitors, *body.drawing.seeders]
-    for who in others:
-        _require_institution(context, who)
+        _require_valid_design(body.drawing, owner)
+        role_holders += [body.drawing.keeper, body.drawing.desk, body.drawing.monitors, *body.drawing.seeders]
+    for institution in role_holders:
+        _require_institution(context, institution)
     if body.committee == owner:
         raise NOT_APART("the sponsor cannot be the ethics committee")
-    made = Trial(owner, body.committee, body.numbered, body.apart, body.drawing, context.time_ms)
-    TRIALS.put(state, made, body.trial)
+    trial = Trial(owner, body.committee, body.numbered, body.apart, body.drawing, context.time_ms)
+    TRIALS.put(state, trial, body.trial)
     COURSES.put(state, Course(), body.trial)
-    BEGUN.emit(context, list(dict.fromkeys([body.trial, owner, *others]))[:8], Told(body.trial))
+    BEGUN.emit(context, list(dict.fromkeys([body.trial, owner, *role_holders]))[:8], Told(body.trial))
 
 
 def admit(body: Admit, context: OperationContext) -> None:
-    """Execute `trials.admit`, whose rules are described at `Admit`."""
-    known = own_trial(context, body.trial)
+    """Execute `trials.admit`: add a site to a trial. `Admit` describes the rules."""
+    trial = own_trial(context, body.trial)
     require_open(context, body.trial)
     _require_institution(context, body.site)
     _require_institution(context, body.dispenser)
-    drawing = known.drawing
+    drawing = trial.drawing
     if drawing is not None:
         if body.site in (drawing.keeper, drawing.desk, drawing.monitors):
             raise NOT_APART("an institution that knows the allocations cannot be a site")
         if drawing.blind:
-            _require_blind(body, known.owner, context)
-    before = SITES.get(context.state, body.trial, body.site)
-    site = before or Site(body.dispenser, context.time_ms)
+            _require_blind(body, trial.owner, context)
+    existing_site = SITES.get(context.state, body.trial, body.site)
+    site = existing_site or Site(body.dispenser, context.time_ms)
     site = msgspec.structs.replace(site, dispenser=body.dispenser, ended_ms=None)
     SITES.put(context.state, site, body.trial, body.site)
-    ADMITTED.emit(context, [body.trial, known.owner, body.site], Told(body.trial))
+    ADMITTED.emit(context, [body.trial, trial.owner, body.site], Told(body.trial))
 
 
 def dismiss(body: Dismiss, context: OperationContext) -> None:
-    """Execute `trials.dismiss`, whose rules are described at `Dismiss`."""
-    known = own_trial(context, body.trial)
+    """Execute `trials.dismiss`: close a site to new enrolment. `Dismiss` describes the rules."""
+    trial = own_trial(context, body.trial)
     site = site_of(context.state, body.trial, body.site)
     if site.ended_ms is not None:
         raise UNKNOWN(f"{body.site.hex()} is already closed to enrolment")
-    ended = msgspec.structs.replace(site, ended_ms=context.time_ms)
-    SITES.put(context.state, ended, body.trial, body.site)
-    DISMISSED.emit(context, [body.trial, known.owner, body.site], Told(body.trial))
+    closed_site = msgspec.structs.replace(site, ended_ms=context.time_ms)
+    SITES.put(context.state, closed_site, body.trial, body.site)
+    DISMISSED.emit(context, [body.trial, trial.owner, body.site], Told(body.trial))
 
 
-def _require_institution(context: OperationContext, who: bytes) -> None:
-    if identity.require(context.state, who).kind != identity.INSTITUTION:
-        raise Refused("identity.not_an_institution", who.hex())
+def _require_institution(context: OperationContext, institution: bytes) -> None:
+    if identity.require(context.state, institution).kind != identity.INSTITUTION:
+        raise Refused("identity.not_an_institution", institution.hex())
 
 
 def _require_blind(body: Admit, owner: bytes, context: OperationContext) -> None:
@@ -361,9 +361,9 @@ def _require_blind(body: Admit, owner: bytes, context: OperationContext) -> None
     DISPENSERS.put(state, Dispenser(context.time_ms), body.trial, body.dispenser)
 
 
-def _require_sound(drawing: Drawing, owner: bytes) -> None:
+def _require_valid_design(drawing: Drawing, owner: bytes) -> None:
     design = drawing.design
-    if any(length % sum(design.shares) for length in design.blocks):
+    if any(block_size % sum(design.shares) for block_size in design.blocks):
         raise BAD_DESIGN(f"each block size must be a multiple of {sum(design.shares)}")
     if design.strata * design.places > PLACES_MAX:
         raise BAD_DESIGN(f"{design.strata * design.places} places; the limit is {PLACES_MAX}")

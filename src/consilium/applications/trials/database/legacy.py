@@ -38,9 +38,11 @@ def load(transaction: DatabaseTransaction, path: Path) -> None:
         content = file.read(FILE_BYTES_MAX + 1)
     if len(content) > FILE_BYTES_MAX:
         raise ValueError(f"it has more than {FILE_BYTES_MAX} bytes")
-    *lines, truncated = content.split(b"\n")
-    starts = [f'{{"{field}":'.encode() for field in _Line.__struct_fields__]
-    if not lines and not any(truncated.startswith(one) or one.startswith(truncated) for one in starts):
+    *lines, partial_line = content.split(b"\n")
+    line_prefixes = [f'{{"{field}":'.encode() for field in _Line.__struct_fields__]
+    if not lines and not any(
+        partial_line.startswith(prefix) or prefix.startswith(partial_line) for prefix in line_prefixes
+    ):
         raise ValueError("it is not a site's log")
     tables = LogTables(transaction, log_key(transaction.database, path))
     if lines and not tables.is_empty():

@@ -1,10 +1,10 @@
 """The tables of a site's logs. The column `log` is a keyed hash of a log's name.
 
-A participant's id is a pseudonym for one trial, and selects the key of the participant's name and account. The
+A participant's id is a pseudonym for one trial, and selects the key that encrypts their name and account. The
 institution's key encrypts the entries, because an audit trail must stay complete. An invitation's recipients are
-patients, whose own keys apply.
+patients, so their own keys encrypt those rows.
 
-All tables are journaled, because the ledger has the Merkle roots of entries that a restore must not take back.
+All tables are journaled, because restoring a backup must not lose entries whose Merkle roots are on the ledger.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """A site's append-only log of one trial's participants and data, in the institution's database.
 
-    async with SiteLog(node_folder / "trials" / f"{trial.hex()}.book") as book:
-        await book.add(entry)
+    async with SiteLog(node_folder / "trials" / f"{trial.hex()}.book") as site_log:
+        await site_log.add(entry)
 
 The ledger has only keys and hashes, and this log links them to people. Each change is durable before it is relied on.
 """
@@ -39,7 +39,7 @@ LOCK_TIMEOUT_S: Final = 5.0
 class SiteLog:
     """A site's open log and its contents. Only one process at a time has a log open.
 
-    `people` is keyed by id and `batches` by number. `entries` and `asked` (invitations) are in order. `standing`
+    `people` is keyed by id and `batches` by number. `entries` and `invitations` are in order. `current_entries`
     has the current entry for each participant and item. All methods raise Refused `database.*` if the database fails.
 
     Args:
@@ -49,19 +49,19 @@ class SiteLog:
     """
 
     def __init__(self, path: Path | StoreLocation, database: Database | None = None) -> None:
-        self._shared: Final = database
+        self._shared_database: Final = database
         self._location: Final = StoreLocation(path) if isinstance(path, Path) else path
         self.path: Final = self._location.path
         self.people: Final[dict[bytes, Person]] = {}
         self.entries: Final[list[Entry]] = []
-        self.standing: Final[dict[tuple[bytes, str], Entry]] = {}
+        self.current_entries: Final[dict[tuple[bytes, str], Entry]] = {}
         self.batches: Final[dict[int, Batch]] = {}
-        self.asked: Final[list[Asked]] = []
-        self._called: Final[dict[str, Person]] = {}
+        self.invitations: Final[list[Asked]] = []
+        self._people_by_name: Final[dict[str, Person]] = {}
         self._database: Database | None = None
         self._key = b""
-        self._held = AsyncExitStack()
-        self._writing: Final = asyncio.Lock()
+        self._exit_stack = AsyncExitStack()
+        self._write_lock: Final = asyncio.Lock()
 
     @classmethod
     def of_trial(cls, database: Database, trial: bytes) -> SiteLog:
@@ -77,68 +77,70 @@ class SiteLog:
 
     async def __aenter__(self) -> SiteLog:
         """Open, lock and load the log. Raises `trials.bad_book` if it is in use or its folder does not exist."""
-        async with AsyncExitStack() as held:
+        async with AsyncExitStack() as exit_stack:
             database = await asyncio.to_thread(self._open)
-            if self._shared is None:
-                held.push_async_callback(asyncio.to_thread, database.close)
+            if self._shared_database is None:
+                exit_stack.push_async_callback(asyncio.to_thread, database.close)
             try:
-                await held.enter_async_context(database.exclusive(f"trial-{self._key.hex()}", LOCK_TIMEOUT_S))
+                await exit_stack.enter_async_context(
+                    database.exclusive(f"trial-{self._key.hex()}", LOCK_TIMEOUT_S)
+                )
             except Refused as refusal:
                 if refusal.code != "database.locked":
                     raise
                 raise BAD_BOOK(f"another process is writing to {self.path}") from None
             await asyncio.to_thread(self._load, database)
-            self._database, self._held = database, held.pop_all()
+            self._database, self._exit_stack = database, exit_stack.pop_all()
         return self
 
     async def __aexit__(self, *_: object) -> None:
         self._database = None
-        await self._held.aclose()
+        await self._exit_stack.aclose()
 
     def person(self, name: str) -> Person | None:
         """Return the participant with this name, or the latest one if an interrupted consent was restarted."""
-        return self._called.get(name.strip().casefold())
+        return self._people_by_name.get(name.strip().casefold())
 
     def accounts_of(self, participants: Iterable[bytes]) -> list[bytes]:
         """Return the distinct accounts that these participants are linked to."""
         people = filter(None, map(self.people.get, participants))
-        return sorted({one.patient for one in people if one.patient is not None})
+        return sorted({person.patient for person in people if person.patient is not None})
 
-    async def know(self, person: Person) -> None:
+    async def save_person(self, person: Person) -> None:
         """Add or update a participant. Raises `trials.bad_text` if the name is invalid."""
         require_text("the name", person.name, NAME_CHARS_MAX)
-        async with self._writing:
+        async with self._write_lock:
             await asyncio.to_thread(self._write, lambda tables: tables.add_person(person))
-            self._meet(person)
+            self._index_person(person)
 
     async def add(self, entry: Entry) -> None:
         """Append a value or correction. Raises `trials.bad_text`, or the errors of `audit_trail.require_next`."""
         audit_trail.require_texts(entry)
-        async with self._writing:
+        async with self._write_lock:
             audit_trail.require_next(self.entries, entry)
             await asyncio.to_thread(self._write, lambda tables: tables.add_entry(entry))
-            self._stand(entry)
+            self._index_entry(entry)
 
-    async def keep(self, batch: Batch) -> None:
+    async def save_batch(self, batch: Batch) -> None:
         """Save a batch before it is submitted."""
-        async with self._writing:
+        async with self._write_lock:
             await asyncio.to_thread(self._write, lambda tables: tables.put_batch(batch))
             self.batches[batch.number] = batch
 
-    async def ask(self, asked: Asked) -> None:
+    async def save_invitation(self, invitation: Asked) -> None:
         """Save an invitation before it is sent."""
-        async with self._writing:
-            await asyncio.to_thread(self._write, lambda tables: tables.add_invitation(asked))
-            self.asked.append(asked)
+        async with self._write_lock:
+            await asyncio.to_thread(self._write, lambda tables: tables.add_invitation(invitation))
+            self.invitations.append(invitation)
 
     def _open(self) -> Database:
         from consilium.applications.trials.database.schema import SCHEMA
         from consilium.applications.trials.database.tables import log_key
 
-        if self._shared is not None:
-            self._shared.prepare(SCHEMA)
-            self._key = log_key(self._shared, self.path)
-            return self._shared
+        if self._shared_database is not None:
+            self._shared_database.prepare(SCHEMA)
+            self._key = log_key(self._shared_database, self.path)
+            return self._shared_database
         location = replace(self._location, path=self.path.parent)
         if location.path.name != FOLDER or not location.is_in_node_folder:
             location = self._location
@@ -154,11 +156,11 @@ class SiteLog:
         with database.read() as transaction:
             tables = LogTables(transaction, self._key)
             for person in tables.people():
-                self._meet(person)
+                self._index_person(person)
             for entry in tables.entries():
-                self._stand(entry)
+                self._index_entry(entry)
             self.batches.update((batch.number, batch) for batch in tables.batches())
-            self.asked.extend(tables.invitations())
+            self.invitations.extend(tables.invitations())
 
     def _write(self, change: Callable[[LogTables], None]) -> None:
         from consilium.applications.trials.database.tables import LogTables
@@ -168,9 +170,9 @@ class SiteLog:
         with self._database.write() as transaction:
             change(LogTables(transaction, self._key))
 
-    def _meet(self, person: Person) -> None:
-        self.people[person.participant] = self._called[person.name.strip().casefold()] = person
+    def _index_person(self, person: Person) -> None:
+        self.people[person.participant] = self._people_by_name[person.name.strip().casefold()] = person
 
-    def _stand(self, entry: Entry) -> None:
+    def _index_entry(self, entry: Entry) -> None:
         self.entries.append(entry)
-        self.standing[entry.participant, entry.what] = entry
+        self.current_entries[entry.participant, entry.what] = entry

@@ -1,4 +1,4 @@
-"""The queries of a site's log."""
+"""The SQL queries that read and write a site's log."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _T = TypeVar("_T")
 
 
 def log_key(database: Database, path: Path) -> bytes:
-    """Return the key of the log that a path stands for. A separate database has one log, whatever its path."""
+    """Return the database key of the log at a path. A separate database holds only one log, so it ignores the path."""
     if database.config is None:
         return database.lookup("trials.log")
     folder = "" if StoreLocation(path).is_in_node_folder else FOLDER
@@ -40,7 +40,7 @@ def account_key(database: Database, patient: bytes) -> bytes:
 
 
 class LogTables:
-    """One log within one transaction."""
+    """Reads and writes the rows of one site log within one transaction."""
 
     def __init__(self, transaction: DatabaseTransaction, log: bytes) -> None:
         self._transaction = transaction
@@ -57,12 +57,14 @@ class LogTables:
     def add_person(self, person: Person) -> None:
         """Append a participant's name."""
         number = self._transaction.next_number("trials")
-        ref = self._database.patient_ref(person.participant)
+        patient_ref = self._database.patient_ref(person.participant)
         # An earlier row may link the participant to another account.
-        earlier = PEOPLE.update().where(PEOPLE.c.patient == ref, PEOPLE.c.account.is_not(None))
-        self._transaction.execute(earlier.values(account=None))
+        unlink_statement = PEOPLE.update().where(
+            PEOPLE.c.patient == patient_ref, PEOPLE.c.account.is_not(None)
+        )
+        self._transaction.execute(unlink_statement.values(account=None))
         account = person.patient and account_key(self._database, person.patient)
-        self._transaction.insert(PEOPLE, {**self._row(number, person, ref), "account": account})
+        self._transaction.insert(PEOPLE, {**self._row(number, person, patient_ref), "account": account})
 
     def add_entry(self, entry: Entry) -> None:
         """Append an entry. Raises Refused `trials.bad_book` if its number is taken."""
@@ -73,25 +75,36 @@ class LogTables:
         """Store a batch."""
         self._transaction.upsert(BATCHES, self._row(batch.number, batch))
 
-    def add_invitation(self, asked: Asked) -> None:
+    def add_invitation(self, invitation: Asked) -> None:
         """Append an invitation, and store each recipient under their own key."""
         number = self._transaction.next_number("trials")
-        self._transaction.insert(INVITATIONS, self._row(number, (asked.invitation, asked.call, asked.sealed)))
-        patients = {self._database.patient_ref(one): (place, one) for place, one in enumerate(asked.people)}
-        self._database.keys.create(patients)
-        self._transaction.insert(RECIPIENTS, [self._row(number, one, ref) for ref, one in patients.items()])
+        self._transaction.insert(
+            INVITATIONS, self._row(number, (invitation.invitation, invitation.call, invitation.sealed))
+        )
+        recipients_by_ref = {
+            self._database.patient_ref(patient): (index, patient)
+            for index, patient in enumerate(invitation.people)
+        }
+        self._database.keys.create(recipients_by_ref)
+        self._transaction.insert(
+            RECIPIENTS,
+            [
+                self._row(number, recipient, patient_ref)
+                for patient_ref, recipient in recipients_by_ref.items()
+            ],
+        )
 
     def people(self) -> list[Person]:
         """Return the participants' names in the order in which they were added."""
-        return [one for _, one in self._values(PEOPLE, Person)]
+        return [person for _, person in self._values(PEOPLE, Person)]
 
     def entries(self) -> list[Entry]:
         """Return the entries in order."""
-        return [one for _, one in self._values(ENTRIES, Entry)]
+        return [entry for _, entry in self._values(ENTRIES, Entry)]
 
     def batches(self) -> list[Batch]:
         """Return the batches in order."""
-        return [one for _, one in self._values(BATCHES, Batch)]
+        return [batch for _, batch in self._values(BATCHES, Batch)]
 
     def invitations(self) -> list[Asked]:
         """Return the invitations in order, without the recipients who have been erased."""
@@ -99,7 +112,7 @@ class LogTables:
         for number, recipient in self._values(RECIPIENTS, tuple[int, bytes]):
             recipients[number].append(recipient)
         return [
-            Asked(*fields, [one for _, one in sorted(recipients[number])])
+            Asked(*fields, [patient for _, patient in sorted(recipients[number])])
             for number, fields in self._values(INVITATIONS, tuple[bytes, bytes, bytes])
         ]
 
@@ -107,8 +120,8 @@ class LogTables:
         row = {"log": self._log, "number": number, "value": self._transaction.pack(patient, value)}
         return row if patient is None else {**row, "patient": patient}
 
-    def _values(self, table: sa.Table, kind: type[_T]) -> Iterator[tuple[int, _T]]:
+    def _values(self, table: sa.Table, value_type: type[_T]) -> Iterator[tuple[int, _T]]:
         for page in self._transaction.pages(table, table.c.log == self._log):
             if "patient" in table.c:
                 self._transaction.load_keys([row.patient for row in page])
-            yield from ((row.number, self._transaction.unpack(row.value, kind)) for row in page)
+            yield from ((row.number, self._transaction.unpack(row.value, value_type)) for row in page)

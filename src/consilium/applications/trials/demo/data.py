@@ -64,7 +64,7 @@ PARTICIPANTS: Final = (
 
 async def seed(demo: DemoNetwork) -> None:
     """Start a trial, recruit for it, and amend its consent form."""
-    sponsor, keeper = demo.session(DemoSite.UNIVERSITY), demo.session(DemoSite.PHARMACY)
+    sponsor, statistician = demo.session(DemoSite.UNIVERSITY), demo.session(DemoSite.PHARMACY)
     trial = await _begin(demo)
     await demo.configure(DemoSite.HOSPITAL, {"studies": {trial.hex(): STUDY}})
     await _recruit(demo, trial)
@@ -80,7 +80,7 @@ async def seed(demo: DemoNetwork) -> None:
         else:
             label = {"en": f"The participant code of {name}", "de": f"Der Teilnahmecode von {name}"}
             demo.show_code(ROLE, label, person["code"])
-    await client.assign(keeper, trial)
+    await client.assign(statistician, trial)
 
 
 async def _post(demo: DemoNetwork, path: str, body: Any = None) -> Any:
@@ -88,19 +88,26 @@ async def _post(demo: DemoNetwork, path: str, body: Any = None) -> Any:
 
 
 async def _begin(demo: DemoNetwork) -> bytes:
-    sponsor, site, keeper, committee = map(demo.session, DemoSite)
-    unblinded = keeper.identity
+    sponsor, site, statistician, committee = map(demo.session, DemoSite)
+    statistician_id = statistician.identity
     design = Design([1, 1], [4, 6], 2, 60)
-    drawing = Drawing(design, [sponsor.identity, committee.identity], unblinded, unblinded, unblinded, True)
+    drawing = Drawing(
+        design,
+        [sponsor.identity, committee.identity],
+        statistician_id,
+        statistician_id,
+        statistician_id,
+        True,
+    )
     trial, _ = await client.begin(sponsor, committee.identity, drawing, numbered=False)
     await asyncio.gather(
-        client.admit(sponsor, trial, site.identity, keeper.identity),
+        client.admit(sponsor, trial, site.identity, statistician.identity),
         _approve(demo, trial, "protocol", TITLE.encode()),
         _approve(demo, trial, "form", FIRST_FORM),
         client.commit(sponsor, trial),
         client.commit(committee, trial),
     )
-    await client.draw(keeper, trial)
+    await client.draw(statistician, trial)
     return trial
 
 
@@ -125,16 +132,20 @@ async def _enrol_all(demo: DemoNetwork, trial: bytes) -> list[dict[str, str]]:
 
 async def _recruit(demo: DemoNetwork, trial: bytes) -> None:
     """Invite some patients who allow recruitment, and let one of them volunteer."""
-    site, invited = demo.session(DemoSite.HOSPITAL), demo.patients[-3:]
+    site, invited_patients = demo.session(DemoSite.HOSPITAL), demo.patients[-3:]
     call = await recruiting.publish(demo.session(DemoSite.UNIVERSITY), trial, msgspec.json.encode(CRITERIA))
     await asyncio.gather(
         *(
-            consent.grant(one.session, site.identity, [recruiting.ASKING], not_after_ms=consent.FOREVER)
-            for one in invited
+            consent.grant(
+                patient.session, site.identity, [recruiting.SCREENING_PURPOSE], not_after_ms=consent.FOREVER
+            )
+            for patient in invited_patients
         )
     )
     async with SiteLog.of_trial(demo.database(DemoSite.HOSPITAL), trial) as log:
-        await client.invite(site, call, [one.account for one in invited], log)
-        volunteer = next(one for one in invited if one.account in recruiting.already_invited(log))
+        await client.invite(site, call, [patient.account for patient in invited_patients], log)
+        volunteer = next(
+            patient for patient in invited_patients if patient.account in recruiting.already_invited(log)
+        )
     invitation = await recruiting.invitation_to(volunteer.session, trial)
     await client.answer(volunteer.session, invitation, f"{volunteer.name}, 555-0142, after 5 pm")

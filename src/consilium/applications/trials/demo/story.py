@@ -42,16 +42,16 @@ async def tell(stage: Stage) -> None:
         "commits to it. The list can no longer be changed, and neither the sponsor nor the hospital can "
         "predict an arm."
     )
-    own = participant_key.new()
-    await stage.refused(client.consent(site, await _consent(site, own, trial, form=2)), *EXPECTED_ERRORS)
+    key = participant_key.new()
+    await stage.refused(client.consent(site, await _consent(site, key, trial, form=2)), *EXPECTED_ERRORS)
     teller.tell("That consent was rejected because the ethics committee has not approved its form.")
 
     with tempfile.TemporaryDirectory() as folder:
-        async with SiteLog(Path(folder) / "north.book") as book:
-            slips = await _enrol(stage, trial, book)
-            await _night(stage, trial, slips, Path(folder) / "desk")
-            await _leave(stage, book, slips)
-            await client.record(site, trial, book)
+        async with SiteLog(Path(folder) / "north.book") as site_log:
+            keys_by_name = await _enrol(stage, trial, site_log)
+            await _unblind_in_emergency(stage, trial, keys_by_name, Path(folder) / "desk")
+            await _leave(stage, site_log, keys_by_name)
+            await client.record(site, trial, site_log)
 
     teller.heading("Data lock, unblinding and the report")
     await client.register(sponsor, trial, b"{}", [OUTCOME])
@@ -60,12 +60,14 @@ async def tell(stage: Stage) -> None:
     await client.plan(sponsor, trial, b"We compare the means.")
     for session in (sponsor, committee):
         await client.reveal(session, trial)
-    found = await unblinded.check(site, trial)
+    verification = await unblinded.check(site, trial)
     teller.tell("With both seeds, anyone can verify the randomisation:")
-    teller.answer(f"All {len(found.arms)} arms are those that follow from the seeds.", True)
+    teller.answer(f"All {len(verification.arms)} arms are those that follow from the seeds.", True)
     for row in await results.look(sponsor, trial):
-        for arm, one in row.arms.items():
-            teller.row(f"{row.what}, arm {letters([arm])}: {one.values} participants, mean {one.mean}")
+        for arm, summary in row.arms.items():
+            teller.row(
+                f"{row.what}, arm {letters([arm])}: {summary.values} participants, mean {summary.mean}"
+            )
     await stage.refused(
         client.report(sponsor, trial, b"They sleep better.", ["Hours of sleep"]), *EXPECTED_ERRORS
     )
@@ -74,80 +76,90 @@ async def tell(stage: Stage) -> None:
 
 
 async def _begin(sessions: Sequence[Session]) -> bytes:
-    sponsor, site, committee, keeper = sessions
-    who = keeper.identity
-    drawn = Drawing(Design([1, 1], [4], 1, 40), [sponsor.identity, committee.identity], who, who, who, True)
-    trial, _ = await client.begin(sponsor, committee.identity, drawn, numbered=False)
-    await client.admit(sponsor, trial, site.identity, who)
+    sponsor, site, committee, statistician = sessions
+    statistician_id = statistician.identity
+    drawing = Drawing(
+        Design([1, 1], [4], 1, 40),
+        [sponsor.identity, committee.identity],
+        statistician_id,
+        statistician_id,
+        statistician_id,
+        True,
+    )
+    trial, _ = await client.begin(sponsor, committee.identity, drawing, numbered=False)
+    await client.admit(sponsor, trial, site.identity, statistician_id)
     for paper, content in (("protocol", b"Two medicines, 12 weeks."), ("form", FORM)):
         version, _ = await client.submit(sponsor, trial, paper, content)  # type: ignore[arg-type]
         await client.approve(committee, trial, paper, version)  # type: ignore[arg-type]
     for session in (sponsor, committee):
         await client.commit(session, trial)
-    await client.draw(keeper, trial)
+    await client.draw(statistician, trial)
     return trial
 
 
-async def _enrol(stage: Stage, trial: bytes, book: SiteLog) -> dict[str, ParticipantKey]:
-    site, keeper = stage.sessions[SITE], stage.sessions[KEEPER]
+async def _enrol(stage: Stage, trial: bytes, site_log: SiteLog) -> dict[str, ParticipantKey]:
+    site, statistician = stage.sessions[SITE], stage.sessions[KEEPER]
     stage.teller.heading("Four people take part")
-    slips = {name: participant_key.new() for name in PAIN}
-    for name, own in slips.items():
-        await client.consent(site, await _consent(site, own, trial))
-        await client.enrol(site, own.participant)
-        await client.randomise(site, own.participant)
-        await book.know(Person(participant=own.participant, name=name))
-        await data_entry.enter(site, book, own.participant, "pain", PAIN[name], by="Dr Lee")
-    await client.assign(keeper, trial)
+    keys_by_name = {name: participant_key.new() for name in PAIN}
+    for name, key in keys_by_name.items():
+        await client.consent(site, await _consent(site, key, trial))
+        await client.enrol(site, key.participant)
+        await client.randomise(site, key.participant)
+        await site_log.save_person(Person(participant=key.participant, name=name))
+        await data_entry.enter(site, site_log, key.participant, "pain", PAIN[name], by="Dr Lee")
+    await client.assign(statistician, trial)
     stage.teller.tell(
         "Each signs with a key for this trial only, so no name, identifier or date of birth is on the "
         f"ledger. Each gets the next position in the list. The {INSTITUTIONS[KEEPER]} dispenses the packs, "
         f"and {INSTITUTIONS[SITE]} cannot see the arms:"
     )
-    await stage.refused(unblinded.arm(site, slips["Ada"].participant), *EXPECTED_ERRORS)
-    return slips
+    await stage.refused(unblinded.arm(site, keys_by_name["Ada"].participant), *EXPECTED_ERRORS)
+    return keys_by_name
 
 
-async def _night(stage: Stage, trial: bytes, slips: dict[str, ParticipantKey], folder: Path) -> None:
-    keeper = stage.sessions[KEEPER]
+async def _unblind_in_emergency(
+    stage: Stage, trial: bytes, keys_by_name: dict[str, ParticipantKey], folder: Path
+) -> None:
+    statistician = stage.sessions[KEEPER]
     stage.teller.heading("An emergency at night")
-    await emergency.stock(keeper, trial, folder)
-    opened = await asyncio.to_thread(
+    await emergency.stock(statistician, trial, folder)
+    allocation = await asyncio.to_thread(
         emergency.open_now,
         folder,
-        keeper.wallet,
-        slips["Ben"].participant,
+        statistician.wallet,
+        keys_by_name["Ben"].participant,
         "overdose: the antidote depends on the arm",
-        keeper.clock_ms,
+        statistician.clock_ms,
     )
     stage.teller.tell(
         "Ben has taken an overdose. The emergency service unblinds him immediately, without needing a node:"
     )
-    stage.teller.answer(f"Ben has arm {letters([opened.arm])}.", True)
-    await client.unblind(keeper, folder)
+    stage.teller.answer(f"Ben has arm {letters([allocation.arm])}.", True)
+    await client.unblind(statistician, folder)
     stage.teller.tell(
         "In the morning the unblinding is recorded. Everyone can see it, and the ethics committee can read "
         "the reason."
     )
 
 
-async def _leave(stage: Stage, book: SiteLog, slips: dict[str, ParticipantKey]) -> None:
+async def _leave(stage: Stage, site_log: SiteLog, keys_by_name: dict[str, ParticipantKey]) -> None:
     site, committee = stage.sessions[SITE], stage.sessions[COMMITTEE]
     stage.teller.heading("Dan withdraws")
     until_ms = await committee.tip_ms() + DAY_MS
-    await client.leave(committee, slips["Dan"].leave(committee.chain_id, until_ms=until_ms))
+    await client.leave(committee, keys_by_name["Dan"].leave(committee.chain_id, until_ms=until_ms))
     stage.teller.tell(
         "He withdraws with his own key and gives no reason. His existing data is kept, and no more can be "
         "added:"
     )
     await stage.refused(
-        data_entry.enter(site, book, slips["Dan"].participant, "pain", "4", by="Dr Lee"), *EXPECTED_ERRORS
+        data_entry.enter(site, site_log, keys_by_name["Dan"].participant, "pain", "4", by="Dr Lee"),
+        *EXPECTED_ERRORS,
     )
-    await stage.refused(data_entry.correct(site, book, 1, "5", by="Dr Lee", reason=""), *EXPECTED_ERRORS)
-    await data_entry.correct(site, book, 1, "5", by="Dr Lee", reason="misread")
+    await stage.refused(data_entry.correct(site, site_log, 1, "5", by="Dr Lee", reason=""), *EXPECTED_ERRORS)
+    await data_entry.correct(site, site_log, 1, "5", by="Dr Lee", reason="misread")
     stage.teller.tell("A correction needs a reason, and the earlier value stays in the audit trail.")
 
 
-async def _consent(site: Session, own: ParticipantKey, trial: bytes, form: int = 1) -> Carried[Consent]:
+async def _consent(site: Session, key: ParticipantKey, trial: bytes, form: int = 1) -> Carried[Consent]:
     until_ms = await site.tip_ms() + DAY_MS
-    return own.consent(site.chain_id, trial, site.identity, form, until_ms=until_ms)
+    return key.consent(site.chain_id, trial, site.identity, form, until_ms=until_ms)

@@ -17,14 +17,14 @@ ENROLLED: Final = frozenset(
 )
 """The statuses of a subject who has been enrolled. Candidates and subjects in screening are not included."""
 LEFT: Final = frozenset({"withdrawn"})
-BEFORE: Final = frozenset(
+BEFORE_ENROLMENT: Final = frozenset(
     {"candidate", "eligible", "in-prescreening", "ineligible", "not-registered", "pending-on-study"}
     | {"potential-candidate", "screening"}
 )
-STATES: Final = ENROLLED | LEFT | BEFORE
-OF_RESOURCE: Final = frozenset({"active", "draft", "retired", "unknown"})
+STATES: Final = ENROLLED | LEFT | BEFORE_ENROLMENT
+RESOURCE_STATUSES: Final = frozenset({"active", "draft", "retired", "unknown"})
 """R5 values of `status` that describe the resource. The subject's own state is then in `progress`."""
-HARMLESS: Final = (
+IGNORED_PATHS: Final = (
     "individual",
     "subject",
     "identifier.*",
@@ -32,7 +32,10 @@ HARMLESS: Final = (
     "progress.*.text",
     "*.coding.system",
 )
-"""The patient, whom a trial knows only by the subject's identifier, and the labels of identifiers and states."""
+"""Fields that are skipped without a warning: the patient reference, and the labels of identifiers and states.
+
+A trial knows the patient only by the subject's identifier.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,22 +64,23 @@ def subject(resource: Any) -> Subject:
     """Parse a decoded ResearchSubject. Raises `trials.bad_file` if it is invalid or not in force."""
     if not isinstance(resource, dict) or resource.get("resourceType") != "ResearchSubject":
         raise BAD_FILE("the resource is not a ResearchSubject")
-    with read_resource(resource, BAD_FILE, HARMLESS) as said:
-        status = said["status"].word(STATES | OF_RESOURCE)
+    with read_resource(resource, BAD_FILE, IGNORED_PATHS) as fields:
+        status = fields["status"].word(STATES | RESOURCE_STATUSES)
         if status == "active":
-            status = _latest_state(said["progress"])
+            status = _latest_state(fields["progress"])
         elif status not in STATES:
-            raise said["status"].refuse(f"it is {status or 'missing'}, so the subject's state is unknown")
-        reasons = [code for step in said["progress"] for code in _codes(step["reason"])]
+            raise fields["status"].refuse(f"it is {status or 'missing'}, so the subject's state is unknown")
+        reasons = [code for step in fields["progress"] for code in _codes(step["reason"])]
         return Subject(
-            study=said["study"]["reference"].text(),
+            study=fields["study"]["reference"].text(),
             identifier=next(
-                filter(None, (one["value"].text() for one in said["identifier"])), said["id"].text()
+                filter(None, (identifier["value"].text() for identifier in fields["identifier"])),
+                fields["id"].text(),
             ),
             status=status,
-            has_consent=bool(strict.use(said["consent"].value)) or "informedConsentSigned" in reasons,
-            assigned=(said["assignedArm"] or said["assignedComparisonGroup"]).text() or None,
-            actual=(said["actualArm"] or said["actualComparisonGroup"]).text() or None,
+            has_consent=bool(strict.use(fields["consent"].value)) or "informedConsentSigned" in reasons,
+            assigned=(fields["assignedArm"] or fields["assignedComparisonGroup"]).text() or None,
+            actual=(fields["actualArm"] or fields["actualComparisonGroup"]).text() or None,
         )
 
 
@@ -88,10 +92,10 @@ def _latest_state(progress: Member) -> str:
     if all(day for day, _ in steps):
         steps.sort(key=lambda step: step[0] or date.min)
     state = steps[-1][1]
-    if (known := next((code for code in _codes(state) if code in STATES), None)) is None:
+    if (state_code := next((code for code in _codes(state) if code in STATES), None)) is None:
         raise state.refuse("it is not a FHIR subject state")
-    return known
+    return state_code
 
 
 def _codes(concept: Member) -> list[str]:
-    return [one["code"].text() for one in concept["coding"]]
+    return [coding["code"].text() for coding in concept["coding"]]

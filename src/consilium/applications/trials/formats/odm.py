@@ -30,7 +30,7 @@ NAMESPACE: Final = "http://www.cdisc.org/ns/odm/v1.3"
 FILE_BYTES_MAX: Final = 64 * 1024 * 1024
 ITEMS_MAX: Final = 200_000
 DEPTH_MAX: Final = 32
-PLACE_CHARS_MAX: Final = 400
+NAME_CHARS_MAX: Final = 400
 """The maximum length of an event, form or group name, which is repeated in each of its values."""
 ANY: Final = "ANY"
 """The placeholder for a missing part of a value's path."""
@@ -41,12 +41,22 @@ _LEVELS: Final = {
     "ItemGroupData": ("ItemGroupOID", "ItemGroupRepeatKey"),
 }
 _CHANGES: Final = ("", "Insert", "Update", "Upsert", "Remove", "Context")
-_COMMON: Final = ("TransactionType", "AuditRecordID")
-_ITEM: Final = ("ItemOID", "Value", "IsNull", "MeasurementUnitOID", *_COMMON, f"{redcap.NAMESPACE}|DocName")
-_KNOWN: Final = {
+_COMMON_ATTRIBUTES: Final = ("TransactionType", "AuditRecordID")
+_ITEM_ATTRIBUTES: Final = (
+    "ItemOID",
+    "Value",
+    "IsNull",
+    "MeasurementUnitOID",
+    *_COMMON_ATTRIBUTES,
+    f"{redcap.NAMESPACE}|DocName",
+)
+_ATTRIBUTES_BY_ELEMENT: Final = {
     "ClinicalData": ("StudyOID", "MetaDataVersionOID"),
-    "SubjectData": ("SubjectKey", *_COMMON, f"{redcap.NAMESPACE}|RecordIdField"),
-    **{kind: (*names, *_COMMON, f"{redcap.NAMESPACE}|UniqueEventName") for kind, names in _LEVELS.items()},
+    "SubjectData": ("SubjectKey", *_COMMON_ATTRIBUTES, f"{redcap.NAMESPACE}|RecordIdField"),
+    **{
+        kind: (*names, *_COMMON_ATTRIBUTES, f"{redcap.NAMESPACE}|UniqueEventName")
+        for kind, names in _LEVELS.items()
+    },
     "MeasurementUnitRef": ("MeasurementUnitOID",),
     "AuditRecords": (),
     "AuditRecord": ("ID", "EditPoint"),
@@ -61,7 +71,7 @@ _DEFINITIONS: Final = ("Study", "AdminData")
 """The children of ODM that define forms and users, and hold no values."""
 _TEXTS: Final = frozenset({"DateTimeStamp", "ReasonForChange"})
 _REPEATED: Final = re.compile(r"([^\[]+)\[(?!1\])(.+)\]")
-_DECLARED: Final = re.compile(rb"<\?xml[^>]{0,100}encoding=[\"']([A-Za-z0-9_-]{1,40})")
+_ENCODING_DECLARATION: Final = re.compile(rb"<\?xml[^>]{0,100}encoding=[\"']([A-Za-z0-9_-]{1,40})")
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,12 +111,12 @@ class Export:
     @property
     def subjects(self) -> list[tuple[str, str]]:
         """The distinct pairs of study and subject, regardless of protocol version."""
-        return list(dict.fromkeys((one.study, one.subject) for one in self.items))
+        return list(dict.fromkeys((item.study, item.subject) for item in self.items))
 
     @property
     def protocols(self) -> list[str]:
         """The protocol versions under which the data was recorded."""
-        return list(dict.fromkeys(one.protocol for one in self.items))
+        return list(dict.fromkeys(item.protocol for item in self.items))
 
 
 def read(raw: bytes) -> Export:
@@ -120,14 +130,14 @@ def read(raw: bytes) -> Export:
     reader = _Reader()
     parser = parser_for(reader.begin, reader.end)
     parser.buffer_text = True
-    parser.CharacterDataHandler = reader.said
+    parser.CharacterDataHandler = reader.add_text
     parse(parser, _utf8(raw))
-    found = Export(tuple(reader.items()), reader.forms)
-    if len({study for study, _ in found.subjects}) > 1:
+    export = Export(tuple(reader.items()), reader.forms)
+    if len({study for study, _ in export.subjects}) > 1:
         strict.note(
             "The file has data of several studies. Subjects with the same key count as one participant."
         )
-    return found
+    return export
 
 
 def time_ms(stamp: str) -> int | None:
@@ -144,19 +154,23 @@ def in_time_order(items: Iterable[Item]) -> list[Item]:
 
     A record without one stays after the previous record of its item, and after any earlier removal.
     """
-    subjects: dict[str, list[tuple[float, Item]]] = defaultdict(list)
-    latest: dict[tuple[str, str], float] = {}
-    for one in items:
-        key = one.subject, one.what
-        at: float | None = time_ms(one.at) if one.at else None
-        if at is None:
-            if one.is_whole:
-                at = max((each for each, _ in subjects[one.subject]), default=-inf)
+    items_by_subject: dict[str, list[tuple[float, Item]]] = defaultdict(list)
+    latest_ms_by_key: dict[tuple[str, str], float] = {}
+    for item in items:
+        key = item.subject, item.what
+        at_ms: float | None = time_ms(item.at) if item.at else None
+        if at_ms is None:
+            if item.is_whole:
+                at_ms = max((item_ms for item_ms, _ in items_by_subject[item.subject]), default=-inf)
             else:
-                at = max(latest.get(key, -inf), latest.get((one.subject, ""), -inf))
-        latest[(one.subject, "") if one.is_whole else key] = at
-        subjects[one.subject].append((at, one))
-    return [one for some in subjects.values() for _, one in sorted(some, key=lambda each: each[0])]
+                at_ms = max(latest_ms_by_key.get(key, -inf), latest_ms_by_key.get((item.subject, ""), -inf))
+        latest_ms_by_key[(item.subject, "") if item.is_whole else key] = at_ms
+        items_by_subject[item.subject].append((at_ms, item))
+    return [
+        item
+        for timed_items in items_by_subject.values()
+        for _, item in sorted(timed_items, key=lambda timed_item: timed_item[0])
+    ]
 
 
 def _utf8(raw: bytes) -> bytes:
@@ -168,9 +182,9 @@ def _utf8(raw: bytes) -> bytes:
     try:
         text.decode()
     except UnicodeDecodeError:
-        declared = _DECLARED.match(text)
+        declaration = _ENCODING_DECLARATION.match(text)
         with suppress(LookupError, UnicodeError):
-            return text.decode(declared[1].decode() if declared else "utf-8").encode()
+            return text.decode(declaration[1].decode() if declaration else "utf-8").encode()
     return text
 
 
@@ -178,17 +192,17 @@ def _utf8(raw: bytes) -> bytes:
 class _Audit:
     """An ODM audit record: who made a change, when and why."""
 
-    by: str = ""
+    author: str = ""
     at: str = ""
     reason: str = ""
 
 
 @dataclass(slots=True)
-class _Open:
+class _OpenElement:
     """An open subject, event, form, group or item element. Without its own audit record, it inherits its parent's."""
 
     item: Item
-    around: _Open | None
+    parent: _OpenElement | None
     depth: int
     audit: _Audit | None = None
     audit_id: str = ""
@@ -204,11 +218,11 @@ class _Reader:
     """A streaming ODM parser. Audit records may come after the values that refer to them."""
 
     forms: int = 0
-    _found: list[_Open] = field(default_factory=list)
+    _value_elements: list[_OpenElement] = field(default_factory=list)
     _audits: dict[str, _Audit] = field(default_factory=dict)
     _path: list[str] = field(default_factory=list)
     _study: tuple[str, str] = "", ""
-    _open: _Open | None = None
+    _open: _OpenElement | None = None
     _audit: _Audit | None = None
     _skipped_depth: int = 0
     """The depth of the open element whose content is not read, or 0."""
@@ -216,12 +230,12 @@ class _Reader:
     """The text collected for each open element that needs it, by depth."""
 
     def items(self) -> Iterator[Item]:
-        for one in self._found:
-            item = _audited(one, self._audits)
+        for element in self._value_elements:
+            item = _with_audit_record(element, self._audits)
             name = item.what.rpartition("/")[2]
-            if one.unit and item.value:
-                item = replace(item, unit=one.unit)
-            if not one.record_field:
+            if element.unit and item.value:
+                item = replace(item, unit=element.unit)
+            if not element.record_field:
                 yield item
             elif item.is_whole:
                 raise BAD_FILE(
@@ -229,10 +243,10 @@ class _Reader:
                 )
             elif name in redcap.LABELS.values():
                 redcap.report(name, item.value)
-            elif name != one.record_field:
-                what = redcap.name_of(one.event, name, one.instance)
+            elif name != element.record_field:
+                value_name = redcap.name_of(element.event, name, element.instance)
                 # A table's cells lose their surrounding spaces too.
-                yield replace(item, what=what, value=item.value.strip(), former_name=item.what)
+                yield replace(item, what=value_name, value=item.value.strip(), former_name=item.what)
 
     def begin(self, name: str, attributes: dict[str, str]) -> None:
         kind = name.rpartition("|")[2]
@@ -251,14 +265,16 @@ class _Reader:
 
     def _is_read(self, kind: str, attributes: dict[str, str]) -> bool:
         """Return whether an element is read, and report it or its attributes if they are not."""
-        known = _ITEM if kind.startswith("ItemData") else _KNOWN.get(kind)
+        known_attributes = (
+            _ITEM_ATTRIBUTES if kind.startswith("ItemData") else _ATTRIBUTES_BY_ELEMENT.get(kind)
+        )
         needs_subject = kind in _LEVELS or kind.startswith("ItemData")
-        if known is None or (needs_subject and self._open is None):
+        if known_attributes is None or (needs_subject and self._open is None):
             if kind not in _DEFINITIONS:
                 strict.skipped(f"{self._path[-2]}/{kind}")
             return False
         for name in attributes:
-            if name not in known:
+            if name not in known_attributes:
                 strict.skipped(f"{kind}/{name.rpartition('|')[2]}")
         return True
 
@@ -268,35 +284,39 @@ class _Reader:
         elif kind == "SubjectData":
             self._enter(Item(*self._study, attributes.get("SubjectKey", ""), "", ""), attributes)
         elif self._open is not None and kind == "MeasurementUnitRef":
-            self._open.unit = attributes.get("MeasurementUnitOID", "")[:PLACE_CHARS_MAX]
+            self._open.unit = attributes.get("MeasurementUnitOID", "")[:NAME_CHARS_MAX]
         elif kind == "AuditRecord":
             self._begin_audit(attributes.get("ID", ""))
         elif self._audit is not None and kind == "UserRef":
-            self._audit.by = attributes.get("UserOID", "")
+            self._audit.author = attributes.get("UserOID", "")
         elif self._audit is not None and kind in _TEXTS:
             self._texts[len(self._path)] = []
         elif self._open is not None and kind in _LEVELS:
             self.forms += kind == "FormData"
-            named, repeated = (attributes.get(one, "") for one in _LEVELS[kind])
-            place = named if repeated in ("", "1") else f"{named}[{repeated}]"
-            if len(place) > PLACE_CHARS_MAX:
-                raise BAD_FILE(f"{place:.40}… has more than {PLACE_CHARS_MAX} characters")
-            self._enter(_within(self._open.item, place), attributes)
+            oid, repeat_key = (attributes.get(attribute_name, "") for attribute_name in _LEVELS[kind])
+            path_part = oid if repeat_key in ("", "1") else f"{oid}[{repeat_key}]"
+            if len(path_part) > NAME_CHARS_MAX:
+                raise BAD_FILE(f"{path_part:.40}… has more than {NAME_CHARS_MAX} characters")
+            self._enter(_child_item(self._open.item, path_part), attributes)
         elif self._open is not None and kind.startswith("ItemData"):
             self._begin_item(self._open.item, kind, attributes)
 
-    def _begin_item(self, around: Item, kind: str, attributes: dict[str, str]) -> None:
+    def _begin_item(self, parent_item: Item, kind: str, attributes: dict[str, str]) -> None:
         name, value = attributes.get("ItemOID", ""), attributes.get("Value", "")
         if not name:
-            raise BAD_FILE(f"subject {around.subject:.40}, {around.what:.80}: an item has no ItemOID")
+            raise BAD_FILE(
+                f"subject {parent_item.subject:.40}, {parent_item.what:.80}: an item has no ItemOID"
+            )
         if value and attributes.get("IsNull") == "Yes":
-            raise BAD_FILE(f"subject {around.subject:.40}, {name:.80}: the item has both a Value and IsNull")
+            raise BAD_FILE(
+                f"subject {parent_item.subject:.40}, {name:.80}: the item has both a Value and IsNull"
+            )
         if (upload := attributes.get(f"{redcap.NAMESPACE}|DocName")) is not None:
             strict.note(f"{name} holds uploaded files. Only their names are stored.")
             value = upload
         elif kind != "ItemData":  # a typed item, whose value is its text
             self._texts[len(self._path)] = []
-        self._enter(replace(_within(around, name), value=value, is_whole=False), attributes)
+        self._enter(replace(_child_item(parent_item, name), value=value, is_whole=False), attributes)
 
     def _enter(self, item: Item, attributes: dict[str, str]) -> None:
         """Open an element, which inherits its parent's transaction type."""
@@ -304,31 +324,31 @@ class _Reader:
         if change not in _CHANGES:
             raise BAD_FILE(f"subject {item.subject:.40}, {kind}: {change[:40]!r} is not a TransactionType")
         item = replace(item, change=change, is_whole=not kind.startswith("ItemData"))
-        around = self._open or _Open(item, None, 0)
-        repeated = attributes.get(_LEVELS[kind][1], "") if kind in _LEVELS else ""
+        parent = self._open or _OpenElement(item, None, 0)
+        repeat_key = attributes.get(_LEVELS[kind][1], "") if kind in _LEVELS else ""
         event = attributes.get("StudyEventOID", "").removeprefix("Event.")
-        self._open = _Open(
+        self._open = _OpenElement(
             item,
             self._open,
             len(self._path),
             audit_id=attributes.get("AuditRecordID", ""),
-            unit=attributes.get("MeasurementUnitOID", "")[:PLACE_CHARS_MAX],
-            event=attributes.get(f"{redcap.NAMESPACE}|UniqueEventName", event)[:PLACE_CHARS_MAX]
-            or around.event,
-            instance=around.instance if repeated in ("", "1") else repeated,
-            record_field=attributes.get(f"{redcap.NAMESPACE}|RecordIdField", around.record_field),
+            unit=attributes.get("MeasurementUnitOID", "")[:NAME_CHARS_MAX],
+            event=attributes.get(f"{redcap.NAMESPACE}|UniqueEventName", event)[:NAME_CHARS_MAX]
+            or parent.event,
+            instance=parent.instance if repeat_key in ("", "1") else repeat_key,
+            record_field=attributes.get(f"{redcap.NAMESPACE}|RecordIdField", parent.record_field),
         )
         # An item that only carries an annotation or a signature does not empty its value.
         has_value = kind != "ItemData" or "Value" in attributes or "IsNull" in attributes
         if change == "Remove" or (not item.is_whole and has_value and change != "Context"):
-            if len(self._found) >= ITEMS_MAX:
+            if len(self._value_elements) >= ITEMS_MAX:
                 raise BAD_FILE(f"more than {ITEMS_MAX} values: send it in parts")
-            self._found.append(self._open)
+            self._value_elements.append(self._open)
 
-    def _begin_audit(self, named: str) -> None:
+    def _begin_audit(self, audit_id: str) -> None:
         self._audit = _Audit()
-        if named:
-            self._audits[named] = self._audit
+        if audit_id:
+            self._audits[audit_id] = self._audit
         if self._open is not None:
             self._open.audit = self._audit
 
@@ -337,44 +357,46 @@ class _Reader:
         if self._skipped_depth:
             self._skipped_depth = 0 if depth == self._skipped_depth else self._skipped_depth
             return
-        text = self._texts.pop(depth, None)
-        said = "".join(text or ()).strip()
+        text_parts = self._texts.pop(depth, None)
+        element_text = "".join(text_parts or ()).strip()
         if self._open is not None and self._open.depth == depth:
-            if text is not None:
-                self._open.item = replace(self._open.item, value=said)
-            self._open = self._open.around
+            if text_parts is not None:
+                self._open.item = replace(self._open.item, value=element_text)
+            self._open = self._open.parent
         elif kind == "AuditRecord":
             self._audit = None
         elif self._audit is not None and kind == "DateTimeStamp":
-            self._audit.at = said
+            self._audit.at = element_text
         elif self._audit is not None and kind == "ReasonForChange":
-            self._audit.reason = said
+            self._audit.reason = element_text
 
-    def said(self, text: str) -> None:
-        into = self._texts.get(len(self._path))
-        if into is not None:
-            into.append(text)
+    def add_text(self, text: str) -> None:
+        text_parts = self._texts.get(len(self._path))
+        if text_parts is not None:
+            text_parts.append(text)
 
 
-def _audited(one: _Open, audits: dict[str, _Audit]) -> Item:
+def _with_audit_record(element: _OpenElement, audits: dict[str, _Audit]) -> Item:
     """Return an item with its own audit record, or else with that of the nearest element around it."""
-    at: _Open | None = one
-    while at is not None:
-        if at.audit_id and at.audit is None and at.audit_id not in audits:
+    ancestor: _OpenElement | None = element
+    while ancestor is not None:
+        if ancestor.audit_id and ancestor.audit is None and ancestor.audit_id not in audits:
             raise BAD_FILE(
-                f"subject {one.item.subject:.40}: the file has no AuditRecord {at.audit_id[:40]!r}"
+                f"subject {element.item.subject:.40}: the file has no AuditRecord {ancestor.audit_id[:40]!r}"
             )
-        if (audit := at.audit or audits.get(at.audit_id)) is not None:
+        if (audit := ancestor.audit or audits.get(ancestor.audit_id)) is not None:
             if audit.at and time_ms(audit.at) is None:
-                where = f"subject {one.item.subject:.40}, {one.item.what:.80}"
-                raise BAD_FILE(f"{where}: the DateTimeStamp {audit.at[:40]!r} is not a date and time")
-            return replace(one.item, by=audit.by, at=audit.at, reason=audit.reason)
-        at = at.around
-    return one.item
+                location = f"subject {element.item.subject:.40}, {element.item.what:.80}"
+                raise BAD_FILE(f"{location}: the DateTimeStamp {audit.at[:40]!r} is not a date and time")
+            return replace(element.item, by=audit.author, at=audit.at, reason=audit.reason)
+        ancestor = ancestor.parent
+    return element.item
 
 
-def _within(around: Item, place: str) -> Item:
-    return replace(around, what="/".join(one for one in (around.what, place) if one not in ("", ANY)))
+def _child_item(parent_item: Item, path_part: str) -> Item:
+    return replace(
+        parent_item, what="/".join(part for part in (parent_item.what, path_part) if part not in ("", ANY))
+    )
 
 
 # --- writing ----------------------------------------------------------------------------------------------------------
@@ -382,44 +404,52 @@ def _within(around: Item, place: str) -> Item:
 
 def write(study: str, protocol: str, location: str, entries: Sequence[Entry], now_ms: int) -> bytes:
     """Export all of a site's entries and corrections as ODM with audit records. Subject keys are participant ids."""
-    own = [one for one in entries if one.what != OWN_CONSENT]
+    data_entries = [entry for entry in entries if entry.what != OWN_CONSENT]
     lines = [
         '<?xml version="1.0" encoding="UTF-8"?>',
         f'<ODM xmlns="{NAMESPACE}" ODMVersion="1.3.2" FileType="Transactional" '
-        f'FileOID={quoteattr(f"{study}.{now_ms}")} CreationDateTime="{_moment(now_ms)}">',
+        f'FileOID={quoteattr(f"{study}.{now_ms}")} CreationDateTime="{_format_time(now_ms)}">',
         f"<ClinicalData StudyOID={quoteattr(study)} MetaDataVersionOID={quoteattr(protocol)}>",
     ]
-    for (participant, *places), some in groupby(own, lambda one: (one.participant, *_places(one.what)[:3])):
+    for (participant, *path_parts), group_entries in groupby(
+        data_entries, lambda entry: (entry.participant, *_path_parts(entry.what)[:3])
+    ):
         lines.append(f'<SubjectData SubjectKey="{participant.hex()}">')
-        for (kind, (named, repeated)), place in zip(_LEVELS.items(), places, strict=True):
-            found = _REPEATED.fullmatch(place)
-            called, again = (found[1], f" {repeated}={quoteattr(found[2])}") if found else (place, "")
-            lines.append(f"<{kind} {named}={quoteattr(called)}{again}>")
-        for one in some:
-            lines += _item(one, location)
+        for (kind, (oid_attribute, repeat_attribute)), path_part in zip(
+            _LEVELS.items(), path_parts, strict=True
+        ):
+            repeat_match = _REPEATED.fullmatch(path_part)
+            oid, repeat_xml = (
+                (repeat_match[1], f" {repeat_attribute}={quoteattr(repeat_match[2])}")
+                if repeat_match
+                else (path_part, "")
+            )
+            lines.append(f"<{kind} {oid_attribute}={quoteattr(oid)}{repeat_xml}>")
+        for entry in group_entries:
+            lines += _item(entry, location)
         lines += ["</ItemGroupData></FormData></StudyEventData>", "</SubjectData>"]
     return "\n".join([*lines, "</ClinicalData>", "</ODM>", ""]).encode()
 
 
-def _item(one: Entry, location: str) -> Iterator[str]:
-    change = "Insert" if one.of is None else "Update"
+def _item(entry: Entry, location: str) -> Iterator[str]:
+    change = "Insert" if entry.of is None else "Update"
     yield (
-        f"<ItemData ItemOID={quoteattr(_places(one.what)[3])} Value={quoteattr(one.value)} "
+        f"<ItemData ItemOID={quoteattr(_path_parts(entry.what)[3])} Value={quoteattr(entry.value)} "
         f'TransactionType="{change}"><AuditRecord>'
     )
-    yield f"<UserRef UserOID={quoteattr(one.by)}/><LocationRef LocationOID={quoteattr(location)}/>"
-    yield f"<DateTimeStamp>{_moment(one.at_ms)}</DateTimeStamp>"
-    if one.reason:
-        yield f"<ReasonForChange>{escape(one.reason)}</ReasonForChange>"
+    yield f"<UserRef UserOID={quoteattr(entry.by)}/><LocationRef LocationOID={quoteattr(location)}/>"
+    yield f"<DateTimeStamp>{_format_time(entry.at_ms)}</DateTimeStamp>"
+    if entry.reason:
+        yield f"<ReasonForChange>{escape(entry.reason)}</ReasonForChange>"
     yield "</AuditRecord></ItemData>"
 
 
-def _places(what: str) -> tuple[str, str, str, str]:
+def _path_parts(name: str) -> tuple[str, str, str, str]:
     """Split a name into event, form, group and item. Any further parts belong to the item."""
-    *before, item = what.split("/", 3)
-    event, form, group = [*before, ANY, ANY, ANY][:3]
+    *parent_parts, item = name.split("/", 3)
+    event, form, group = [*parent_parts, ANY, ANY, ANY][:3]
     return event, form, group, item
 
 
-def _moment(time_ms: int) -> str:
+def _format_time(time_ms: int) -> str:
     return datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="seconds")

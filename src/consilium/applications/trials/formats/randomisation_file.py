@@ -54,32 +54,37 @@ def write(
     root: bytes,
     commitments: Sequence[bytes],
     seeds: Sequence[bytes],
-    places: Mapping[bytes, tuple[int, int]],
+    positions: Mapping[bytes, tuple[int, int]],
 ) -> str:
-    """Serialise a trial's randomisation. `places` maps each participant to their stratum and position."""
-    taken = [sum(one == stratum for one, _ in places.values()) for stratum in range(design.strata)]
+    """Serialise a trial's randomisation. `positions` maps each participant to their stratum and position."""
+    used_counts = [
+        sum(participant_stratum == stratum for participant_stratum, _ in positions.values())
+        for stratum in range(design.strata)
+    ]
     secret = lists.secret_of(seeds)
-    found = {
+    arms_by_stratum = {
         str(stratum): letters(lists.stratum_list(secret, str(stratum), design)[:count])
-        for stratum, count in enumerate(taken)
+        for stratum, count in enumerate(used_counts)
     }
-    value = {
+    document = {
         "how": HOW,
         "blocks": design.blocks,
         "shares": design.shares,
-        "commitments": [one.hex() for one in commitments],
-        "revealed_seeds": [one.hex() for one in seeds],
-        "lists": found,
+        "commitments": [commitment.hex() for commitment in commitments],
+        "revealed_seeds": [seed.hex() for seed in seeds],
+        "lists": arms_by_stratum,
         "places": design.places,
         "root": root.hex(),
-        "participants": {who.hex(): list(place) for who, place in places.items()},
+        "participants": {
+            participant_id.hex(): list(position) for participant_id, position in positions.items()
+        },
     }
-    return json.dumps(value, indent=1) + "\n"
+    return json.dumps(document, indent=1) + "\n"
 
 
 def letters(arms: Sequence[int]) -> str:
     """Format arm indexes as the letters A, B, C."""
-    return "".join(ascii_uppercase[one] for one in arms)
+    return "".join(ascii_uppercase[arm] for arm in arms)
 
 
 def check(raw: bytes) -> int:
@@ -90,32 +95,34 @@ def check(raw: bytes) -> int:
         Refused: `trials.other_list` with the first difference, or `trials.bad_file`.
     """
     file = _read(raw)
-    committed = [bytes.fromhex(one) for one in file.commitments]
-    if len(set(committed)) < SEEDERS:
+    commitments = [bytes.fromhex(commitment_hex) for commitment_hex in file.commitments]
+    if len(set(commitments)) < SEEDERS:
         raise OTHER_LIST(
             f"{SEEDERS} seeds are required, because the provider of a single seed would know the list"
         )
     if file.committed_at[:10] > file.first_enrolment[:10] > "":
         raise OTHER_LIST(f"the seeds were committed on {file.committed_at[:10]}, after the first enrolment")
-    revealed = [bytes.fromhex(one or "") for one in file.revealed_seeds]
-    for number, seed in enumerate(revealed, start=1):
-        if seed and sha256(seed).digest() not in committed:
+    revealed_seeds = [bytes.fromhex(seed_hex or "") for seed_hex in file.revealed_seeds]
+    for number, seed in enumerate(revealed_seeds, start=1):
+        if seed and sha256(seed).digest() not in commitments:
             raise OTHER_LIST(f"seed {number} does not fit its commitment")
-    known = {sha256(one).digest(): one for one in revealed}
-    seeds = [known[one] for one in committed if one in known]
-    if len(seeds) < len(committed):
-        raise SeedsMissing(f"{len(committed) - len(seeds)} of {len(committed)} seeds are missing")
+    seeds_by_hash = {sha256(seed).digest(): seed for seed in revealed_seeds}
+    seeds = [seeds_by_hash[commitment] for commitment in commitments if commitment in seeds_by_hash]
+    if len(seeds) < len(commitments):
+        raise SeedsMissing(f"{len(commitments) - len(seeds)} of {len(commitments)} seeds are missing")
     secret = lists.secret_of(seeds)
-    for stratum, given in file.lists.items():
-        design = Design(list(file.shares), list(file.blocks or (file.block or 0,)), 1, len(given))
-        drawn = letters(lists.stratum_list(secret, stratum, design))
-        wrong = [
-            str(place)
-            for place, pair in enumerate(zip(given.upper(), drawn, strict=True), 1)
+    for stratum, published_arms in file.lists.items():
+        design = Design(list(file.shares), list(file.blocks or (file.block or 0,)), 1, len(published_arms))
+        derived_arms = letters(lists.stratum_list(secret, stratum, design))
+        wrong_positions = [
+            str(position)
+            for position, pair in enumerate(zip(published_arms.upper(), derived_arms, strict=True), 1)
             if len(set(pair)) > 1
         ]
-        if wrong:
-            raise OTHER_LIST(f"{stratum}, places {', '.join(wrong[:8])}{', …' if len(wrong) > 8 else ''}")
+        if wrong_positions:
+            raise OTHER_LIST(
+                f"{stratum}, places {', '.join(wrong_positions[:8])}{', …' if len(wrong_positions) > 8 else ''}"
+            )
     return sum(map(len, file.lists.values()))
 
 
@@ -123,8 +130,8 @@ def _read(raw: bytes) -> File:
     if len(raw) > FILE_BYTES_MAX:
         raise BAD_FILE(f"{len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
     try:
-        value = text_files.read_json(raw, "the file")
-        file = msgspec.convert(value, File)
+        document = text_files.read_json(raw, "the file")
+        file = msgspec.convert(document, File)
         for text in (*file.revealed_seeds, *file.commitments):
             bytes.fromhex(text or "")
         for text in filter(None, (file.committed_at, file.first_enrolment)):
@@ -133,17 +140,21 @@ def _read(raw: bytes) -> File:
         raise BAD_FILE(f"not a randomisation file: {error}") from None
     if file.block is not None and file.blocks not in ((), (file.block,)):
         raise BAD_FILE("`block` and `blocks` give different block sizes")
-    lengths = file.blocks or (file.block,)
-    share = sum(file.shares)
-    if not share or any(not one or one < 0 or one % share for one in lengths) or min(file.shares) < 1:
+    block_sizes = file.blocks or (file.block,)
+    share_sum = sum(file.shares)
+    if (
+        not share_sum
+        or any(not block_size or block_size < 0 or block_size % share_sum for block_size in block_sizes)
+        or min(file.shares) < 1
+    ):
         raise BAD_FILE("each block size must be a multiple of the shares' sum")
-    if any((one or 0) > BLOCK_PLACES_MAX for one in lengths):
+    if any((block_size or 0) > BLOCK_PLACES_MAX for block_size in block_sizes):
         raise BAD_FILE(f"a block has at most {BLOCK_PLACES_MAX} places")
     if len(file.shares) > len(ascii_uppercase) or sum(map(len, file.lists.values())) > PLACES_MAX:
         raise BAD_FILE(f"at most {PLACES_MAX} places")
     if len(file.revealed_seeds) > len(file.commitments):
         raise BAD_FILE("there are more seeds than commitments")
-    for name in value:
+    for name in document:
         if name not in (*File.__struct_fields__, "how"):
             strict.skipped(name)
     return file

@@ -38,14 +38,14 @@ def convert(path: Path) -> dict[str, Any] | None:
         return criteria
     with path.open("rb") as file:
         head = file.read(recognition.HEAD_BYTES)
-    known = recognition.recognise(head)
-    if not (known.key == "odm" if known else _HEADER.match(as_utf8(head))):
+    detected_format = recognition.recognise(head)
+    if not (detected_format.key == "odm" if detected_format else _HEADER.match(as_utf8(head))):
         return None
-    shown = ("change", "by", "at", "reason")
+    audit_fields = ("change", "by", "at", "reason")
     return {
         "values": [
-            {"subject": one.subject, "what": one.what, "value": one.text}
-            | {name: text for name in shown if (text := getattr(one, name))}
-            for one in odm.in_time_order(read(path))
+            {"subject": item.subject, "what": item.what, "value": item.text}
+            | {name: text for name in audit_fields if (text := getattr(item, name))}
+            for item in odm.in_time_order(read(path))
         ]
     }

@@ -1,4 +1,4 @@
-"""Name the values of a REDCap export, so that its CSV and ODM files agree.
+"""Build the names of the values in a REDCap export, so that its CSV and ODM files yield the same names.
 
 A field's name is unique in its project, and an event's unique name includes its arm. A value is therefore named
 `event/field`, followed by `[2]` from the second instance of a repeating event or instrument. Each choice of a checkbox

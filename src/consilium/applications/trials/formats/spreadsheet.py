@@ -38,7 +38,7 @@ class _Layout(NamedTuple):
 
     participant: int
     values: list[int]
-    others: dict[str, int]
+    special_columns: dict[str, int]
 
 
 def is_table(raw: bytes) -> bool:
@@ -51,69 +51,76 @@ def read(raw: bytes) -> list[Item]:
     if len(raw) > FILE_BYTES_MAX:
         raise BAD_FILE(f"{len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
     try:
-        known = (*PARTICIPANT, STUDY_ID, redcap.EVENT, redcap.INSTANCE)
-        table = csv_reader.read_table(raw, known, allow_short_rows=True, rows_max=ITEMS_MAX)
+        known_headings = (*PARTICIPANT, STUDY_ID, redcap.EVENT, redcap.INSTANCE)
+        table = csv_reader.read_table(raw, known_headings, allow_short_rows=True, rows_max=ITEMS_MAX)
     except ValueError as error:
         advice = "export it from REDCap as raw data" if b"Complete?" in as_utf8(raw) else EXPECTED
         raise BAD_FILE(f"{error}; {advice}") from None
     layout = _layout(table.names, table.column)
-    found: list[Item] = []
-    seen: dict[tuple[str, str], tuple[int, str]] = {}
+    items: list[Item] = []
+    values_seen: dict[tuple[str, str], tuple[int, str]] = {}
     for line, cells in table.rows:
         for item in _items(table.names, layout, cells, line):
             key = item.subject, item.what.casefold()
-            earlier, value = seen.get(key, (line, item.value))
+            earlier_line, value = values_seen.get(key, (line, item.value))
             if value != item.value and not item.reason:
                 raise BAD_FILE(
-                    f"lines {earlier} and {line} give {item.subject[:40]} different values for {item.what[:80]}: "
+                    f"lines {earlier_line} and {line} give {item.subject[:40]} different values for {item.what[:80]}: "
                     "add a column `visit` that tells the rows apart, or a `reason` for the correction"
                 )
-            seen[key] = line, item.value
-            found.append(item)
-        if len(found) > ITEMS_MAX:
+            values_seen[key] = line, item.value
+            items.append(item)
+        if len(items) > ITEMS_MAX:
             raise BAD_FILE(f"more than {ITEMS_MAX} values: send it in parts")
-    return found
+    return items
 
 
 def _layout(names: list[str], column: Callable[..., int | None]) -> _Layout:
     keys = [name.casefold() for name in names]
-    for place, label in enumerate(takewhile(redcap.LABELS.__contains__, names[1:]), start=1):
-        keys[place] = redcap.LABELS[label]
-    others = {key: place for place, key in enumerate(keys) if key in redcap.LABELS.values()}
-    last_form = max(
-        (place for place, key in enumerate(keys) if key.endswith(redcap.FORM_STATUS_SUFFIX)), default=0
+    for index, label in enumerate(takewhile(redcap.LABELS.__contains__, names[1:]), start=1):
+        keys[index] = redcap.LABELS[label]
+    special_columns = {key: index for index, key in enumerate(keys) if key in redcap.LABELS.values()}
+    last_form_index = max(
+        (index for index, key in enumerate(keys) if key.endswith(redcap.FORM_STATUS_SUFFIX)), default=0
     )
     participant = column(*PARTICIPANT)
     is_first_an_id = keys[0].endswith("id") and column(*PARTICIPANT[:-1]) is None
-    if (others and 0 not in others.values()) or (last_form and is_first_an_id):
+    if (special_columns and 0 not in special_columns.values()) or (last_form_index and is_first_an_id):
         participant = 0
     if participant is None or len(keys) < 2:
         raise BAD_FILE(f"{EXPECTED}; it begins with {', '.join(names)[:200]}")
     # A REDCap form may have fields with these names. A column that a person added comes after the last form.
-    first_added = last_form if others else 0
-    others |= {
-        key: place for place, key in enumerate(keys) if key in (VISIT, BY, REASON) and place >= first_added
+    first_added_index = last_form_index if special_columns else 0
+    special_columns |= {
+        key: index
+        for index, key in enumerate(keys)
+        if key in (VISIT, BY, REASON) and index >= first_added_index
     }
-    if redcap.EVENT in others or redcap.INSTANCE in others:
-        others.pop(VISIT, None)
-    values = [place for place in range(len(keys)) if place != participant and place not in others.values()]
-    return _Layout(participant, values, others)
+    if redcap.EVENT in special_columns or redcap.INSTANCE in special_columns:
+        special_columns.pop(VISIT, None)
+    value_indexes = [
+        index for index in range(len(keys)) if index != participant and index not in special_columns.values()
+    ]
+    return _Layout(participant, value_indexes, special_columns)
 
 
 def _items(names: list[str], layout: _Layout, row: list[str], line: int) -> list[Item]:
-    said = {key: row[place] for key, place in layout.others.items()}
+    special_cells = {key: row[index] for key, index in layout.special_columns.items()}
     if not row[layout.participant]:
         raise BAD_FILE(f"line {line} names no participant")
-    event, instance = said.get(redcap.EVENT, said.get(VISIT, "")), said.get(redcap.INSTANCE, "")
-    if redcap.EVENT in said and not event:
+    event, instance = (
+        special_cells.get(redcap.EVENT, special_cells.get(VISIT, "")),
+        special_cells.get(redcap.INSTANCE, ""),
+    )
+    if redcap.EVENT in special_cells and not event:
         raise BAD_FILE(f"line {line} names no event")
-    if (instance or said.get(redcap.INSTRUMENT)) and not (
+    if (instance or special_cells.get(redcap.INSTRUMENT)) and not (
         instance.isdecimal() and instance.lstrip("0") == instance
     ):
         raise BAD_FILE(f"line {line}: {redcap.INSTANCE} is {instance[:40]!r}, and must be a number from 1")
-    for key, text in said.items():
+    for key, text in special_cells.items():
         redcap.report(key, text)
-    by, reason = said.get(BY, ""), said.get(REASON, "")
+    author, reason = special_cells.get(BY, ""), special_cells.get(REASON, "")
     if reason:
         strict.note("The column `reason` explains corrections. It is not stored as a value.")
     return [
@@ -121,13 +128,13 @@ def _items(names: list[str], layout: _Layout, row: list[str], line: int) -> list
             "",
             "",
             row[layout.participant],
-            redcap.name_of(event, names[at], instance),
-            row[at],
-            by=by,
+            redcap.name_of(event, names[index], instance),
+            row[index],
+            by=author,
             reason=reason,
         )
-        for at in layout.values
-        if row[at]
+        for index in layout.values
+        if row[index]
     ]
 
 

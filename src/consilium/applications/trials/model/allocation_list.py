@@ -36,23 +36,25 @@ def secret_of(seeds: Sequence[bytes]) -> bytes:
 def block(secret: bytes, stratum: str, number: int, length: int, shares: Sequence[int]) -> list[int]:
     """Return the arm of each slot in one permuted block."""
     order = sorted(range(length), key=lambda slot: _hash(secret, stratum, number, slot))
-    whole = length // sum(shares)
-    dealt = [arm for arm, share in enumerate(shares) for _ in range(share * whole)]
+    repetitions = length // sum(shares)
+    ordered_arms = [arm for arm, share in enumerate(shares) for _ in range(share * repetitions)]
     arms = [0] * length
-    for slot, arm in zip(order, dealt, strict=True):
+    for slot, arm in zip(order, ordered_arms, strict=True):
         arms[slot] = arm
     return arms
 
 
 def stratum_list(secret: bytes, stratum: str, design: Design) -> list[int]:
     """Return the arm of each position in one stratum."""
-    found: list[int] = []
-    number = 0
-    while len(found) < design.places:
-        drawn = int.from_bytes(_hash(secret, stratum, number, "length"), "big") % len(design.blocks)
-        found += block(secret, stratum, number, design.blocks[drawn], design.shares)
-        number += 1
-    return found[: design.places]
+    arms: list[int] = []
+    block_number = 0
+    while len(arms) < design.places:
+        size_index = int.from_bytes(_hash(secret, stratum, block_number, "length"), "big") % len(
+            design.blocks
+        )
+        arms += block(secret, stratum, block_number, design.blocks[size_index], design.shares)
+        block_number += 1
+    return arms[: design.places]
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -71,41 +73,41 @@ class ArmList:
         """The 32-byte Merkle root that the unblinded statistician commits to."""
         return merkle_root_of_hashes(self.hashes)
 
-    def proof(self, stratum: int, place: int) -> InclusionProof:
+    def proof(self, stratum: int, position: int) -> InclusionProof:
         """Return the Merkle inclusion proof for a position."""
-        return inclusion_proof_of_hashes(self.hashes, stratum * self.design.places + place)
+        return inclusion_proof_of_hashes(self.hashes, stratum * self.design.places + position)
 
-    def salt(self, stratum: int, place: int) -> bytes:
+    def salt(self, stratum: int, position: int) -> bytes:
         """Return the 32-byte salt that conceals a position's arm until it is disclosed."""
-        return _hash(self.secret, stratum, place, "salt")
+        return _hash(self.secret, stratum, position, "salt")
 
 
 def make(seeds: Sequence[bytes], design: Design) -> ArmList:
     """Derive the allocation list. It takes about 10 µs per position, so call it in a thread for large lists."""
     secret = secret_of(seeds)
-    arms = tuple(tuple(stratum_list(secret, str(one), design)) for one in range(design.strata))
+    arms = tuple(tuple(stratum_list(secret, str(stratum), design)) for stratum in range(design.strata))
     hashes = tuple(
-        leaf_hash(leaf(_hash(secret, stratum, place, "salt"), stratum, place, arm))
-        for stratum, found in enumerate(arms)
-        for place, arm in enumerate(found)
+        leaf_hash(leaf(_hash(secret, stratum, position, "salt"), stratum, position, arm))
+        for stratum, stratum_arms in enumerate(arms)
+        for position, arm in enumerate(stratum_arms)
     )
     return ArmList(secret, design, arms, hashes)
 
 
-def leaf(salt: bytes, stratum: int, place: int, arm: int) -> bytes:
+def leaf(salt: bytes, stratum: int, position: int, arm: int) -> bytes:
     """Encode one position of the list as a Merkle leaf."""
-    return salt + f"|{stratum}|{place}|{arm}".encode()
+    return salt + f"|{stratum}|{position}|{arm}".encode()
 
 
 def verify_allocation(
-    root: bytes, design: Design, salt: bytes, stratum: int, place: int, arm: int, proof: InclusionProof
+    root: bytes, design: Design, salt: bytes, stratum: int, position: int, arm: int, proof: InclusionProof
 ) -> bool:
     """Verify that the committed list has this arm at this position."""
-    index, size = stratum * design.places + place, design.strata * design.places
+    index, size = stratum * design.places + position, design.strata * design.places
     if (proof.index, proof.size) != (index, size):
         return False
-    return verify_inclusion(leaf_hash(leaf(salt, stratum, place, arm)), index, size, proof.path, root)
+    return verify_inclusion(leaf_hash(leaf(salt, stratum, position, arm)), index, size, proof.path, root)
 
 
 def _hash(secret: bytes, *parts: object) -> bytes:
-    return sha256(secret + b"".join(f"|{one}".encode() for one in parts)).digest()
+    return sha256(secret + b"".join(f"|{part}".encode() for part in parts)).digest()

@@ -18,7 +18,7 @@ from consilium.applications.trials.model.private_data import Entry, require_text
 from consilium.ledger.api import SigningKey, Tag, codec, merkle_root, verify
 
 OWN_CONSENT = "own consent"
-"""The name of the entry that records the own consent of a participant who has come of age."""
+"""The name of the entry that records that a participant who has come of age has consented in person."""
 
 
 _SIGNED: Final = Tag("consilium/trials/entry/1")
@@ -27,8 +27,10 @@ _SIGNED: Final = Tag("consilium/trials/entry/1")
 def signed(entry: Entry, key: SigningKey) -> Entry:
     """Return an entry with its author's signature over all its fields."""
     require_texts(entry)
-    bare = msgspec.structs.replace(entry, key=key.public, signature=None)
-    return msgspec.structs.replace(bare, signature=key.sign(_SIGNED.digest(codec.encode(bare))))
+    unsigned_entry = msgspec.structs.replace(entry, key=key.public, signature=None)
+    return msgspec.structs.replace(
+        unsigned_entry, signature=key.sign(_SIGNED.digest(codec.encode(unsigned_entry)))
+    )
 
 
 def require_texts(entry: Entry) -> None:
@@ -41,17 +43,17 @@ def require_texts(entry: Entry) -> None:
 
 def root(entries: Sequence[Entry]) -> bytes:
     """Return the 32-byte Merkle root of a batch, which the ledger stores."""
-    return merkle_root([codec.encode(one) for one in entries])
+    return merkle_root([codec.encode(entry) for entry in entries])
 
 
-def require_next(before: Sequence[Entry], entry: Entry) -> None:
-    """Check that an entry is a valid successor of `before`, and verify its signature if it has one.
+def require_next(earlier_entries: Sequence[Entry], entry: Entry) -> None:
+    """Check that an entry is a valid successor of `earlier_entries`, and verify its signature if it has one.
 
     Raises:
         Refused: `trials.no_reason` or `trials.broken_trail`.
     """
-    if entry.number != len(before) + 1:
-        raise BROKEN_TRAIL(f"entry {entry.number} follows entry {len(before)}")
+    if entry.number != len(earlier_entries) + 1:
+        raise BROKEN_TRAIL(f"entry {entry.number} follows entry {len(earlier_entries)}")
     if entry.key is not None or entry.signature is not None:
         digest = _SIGNED.digest(codec.encode(msgspec.structs.replace(entry, signature=None)))
         if not verify(entry.key or b"", digest, entry.signature or b""):
@@ -60,8 +62,11 @@ def require_next(before: Sequence[Entry], entry: Entry) -> None:
         return
     if not entry.reason.strip():
         raise NO_REASON(f"a correction of entry {entry.of}")
-    corrected = before[entry.of - 1] if 0 < entry.of <= len(before) else None
-    if corrected is None or (corrected.participant, corrected.what) != (entry.participant, entry.what):
+    corrected_entry = earlier_entries[entry.of - 1] if 0 < entry.of <= len(earlier_entries) else None
+    if corrected_entry is None or (corrected_entry.participant, corrected_entry.what) != (
+        entry.participant,
+        entry.what,
+    ):
         raise BROKEN_TRAIL(
             f"entry {entry.number} corrects {entry.of}, which is not an earlier entry for the same item"
         )
@@ -76,13 +81,13 @@ def first_of(entries: Sequence[Entry], entry: Entry) -> Entry:
 
 def current(entries: Sequence[Entry]) -> list[Entry]:
     """Return the latest version of each value, in order of first entry."""
-    last: dict[int, Entry] = {}
-    for one in entries:
-        last[first_of(entries, one).number] = one
-    return [one for _, one in sorted(last.items())]
+    latest_by_original: dict[int, Entry] = {}
+    for entry in entries:
+        latest_by_original[first_of(entries, entry).number] = entry
+    return [entry for _, entry in sorted(latest_by_original.items())]
 
 
 def history(entries: Sequence[Entry], number: int) -> list[Entry]:
     """Return all versions of the value that an entry belongs to, oldest first."""
-    first = first_of(entries, entries[number - 1])
-    return [one for one in entries if first_of(entries, one) == first]
+    original = first_of(entries, entries[number - 1])
+    return [entry for entry in entries if first_of(entries, entry) == original]

@@ -65,7 +65,12 @@ class Group(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
     @property
     def terms(self) -> tuple[str, ...]:
         """Every code, name and value set in these criteria."""
-        return (*self.diagnoses, *self.medicines, *self.history, *(one.code for one in self.measurements))
+        return (
+            *self.diagnoses,
+            *self.medicines,
+            *self.history,
+            *(limits.code for limits in self.measurements),
+        )
 
 
 class Criteria(
@@ -84,55 +89,55 @@ def read(raw: bytes) -> Criteria:
     """Parse a criteria file. Raises `trials.bad_criteria` if it is invalid."""
     recognition.refuse_other_formats(raw, expected="eligibility criteria as JSON")
     try:
-        found = msgspec.convert(_plain(text_files.read_json(raw, "the criteria")), Criteria)
+        criteria = msgspec.convert(_normalise(text_files.read_json(raw, "the criteria")), Criteria)
     except (ValueError, RecursionError) as error:  # msgspec's errors are ValueErrors too
         raise BAD_CRITERIA(str(error)) from None
-    if found.who == Group():
+    if criteria.who == Group():
         raise BAD_CRITERIA("`who` has no inclusion criteria")
-    for age in (found.who.age, found.without.age):
+    for age in (criteria.who.age, criteria.without.age):
         if age is not None and age.below is not None and age.below <= age.since:
             raise BAD_CRITERIA(f"the age range from {age.since} and below {age.below} is empty")
-    for limits in (*found.who.measurements, *found.without.measurements):
-        bounds = [one for one in (limits.since, limits.below) if one is not None]
+    for limits in (*criteria.who.measurements, *criteria.without.measurements):
+        bounds = [bound for bound in (limits.since, limits.below) if bound is not None]
         if not bounds or not all(map(isfinite, bounds)) or bounds != sorted(set(bounds)):
             raise BAD_CRITERIA(
                 f"the measurement {limits.code} needs `from`, `below` or both, the lower one first"
             )
-    return found
+    return criteria
 
 
-def _plain(said: Any) -> Any:
+def _normalise(document: Any) -> Any:
     """Normalise criteria JSON: the case of keys, a single code without a list, and spellings of sex."""
-    if not isinstance(said, dict):
-        return said
-    plain = _folded_keys(said)
+    if not isinstance(document, dict):
+        return document
+    normalised = _folded_keys(document)
     for name in ("who", "not"):
-        if isinstance(plain.get(name), dict):
-            group = _folded_keys(plain[name])
+        if isinstance(normalised.get(name), dict):
+            group = _folded_keys(normalised[name])
             for key in group.keys() & {"diagnoses", "medicines", "history", "measurements"}:
-                listed = group[key] if isinstance(group[key], list) else [group[key]]
-                group[key] = [str(one).strip() if type(one) in (int, str) else one for one in listed]
+                terms = group[key] if isinstance(group[key], list) else [group[key]]
+                group[key] = [str(term).strip() if type(term) in (int, str) else term for term in terms]
             if isinstance(group.get("sex"), str):
                 group["sex"] = _sex(group["sex"])
-            plain[name] = group
-    return plain
+            normalised[name] = group
+    return normalised
 
 
-def _folded_keys(said: dict[str, Any]) -> dict[str, Any]:
-    folded: dict[str, Any] = {}
-    for name, value in said.items():
-        if (key := name.strip().casefold()) in folded:
+def _folded_keys(fields: dict[str, Any]) -> dict[str, Any]:
+    folded_fields: dict[str, Any] = {}
+    for name, value in fields.items():
+        if (key := name.strip().casefold()) in folded_fields:
             raise ValueError(f"the key {key[:40]!r} appears twice")
-        folded[key] = value
-    return folded
+        folded_fields[key] = value
+    return folded_fields
 
 
 def _sex(text: str) -> str:
     word = text.strip().casefold()
-    found = SEXES.get(word, word)
-    if found not in ("female", "male", "other", "unknown"):
+    gender_code = SEXES.get(word, word)
+    if gender_code not in ("female", "male", "other", "unknown"):
         raise ValueError(f"{text[:40]!r} is not a valid sex: use female, male, other or unknown")
-    return found
+    return gender_code
 
 
 def convert(path: Path) -> dict[str, Any] | None:

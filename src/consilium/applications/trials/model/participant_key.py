@@ -57,8 +57,8 @@ class ParticipantKey:
         participant: bytes | None = None,
     ) -> Carried[participants.Consent]:
         """Sign consent to a version of the form. Pass `participant` if this key replaces their earlier one."""
-        whose = participant or self.participant
-        body = participants.Consent(trial, whose, site, form, self.signing.public, carried.UNSIGNED)
+        participant_id = participant or self.participant
+        body = participants.Consent(trial, participant_id, site, form, self.signing.public, carried.UNSIGNED)
         return carried.sign(self.signing, chain_id, "trials.consent", body, not_after_ms=until_ms)
 
     def leave(

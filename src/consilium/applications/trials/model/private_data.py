@@ -24,10 +24,12 @@ LENGTHS: Final = tuple(length - 1 - READERS_MAX * KEY_BOX_BYTES for length in (4
 REASON_CHARS_MAX: Final = 2_000
 REPORT_CHARS_MAX: Final = 20_000
 REACH_CHARS_MAX: Final = 500
-"""In any encoding, this fits the size limit for private data from a person without an account."""
+"""The maximum length of contact details. In any encoding, they then fit the private data limit of a sender without an
+account.
+"""
 ENTRIES_MAX: Final = 4_096
 
-_NO_TEXT: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
+_FORBIDDEN_CHARS: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 """Characters that XML cannot contain, which would make an export impossible."""
 
 _W = TypeVar("_W", bound=codec.Wire)
@@ -125,30 +127,34 @@ def require_text(
         raise BAD_TEXT(f"{name} is empty")
     if len(text) > chars_max:
         raise BAD_TEXT(f"{name} has {len(text)} characters; the limit is {chars_max}")
-    if found := _NO_TEXT.search(text):
-        raise BAD_TEXT(f"{name} has the character U+{ord(found[0]):04X}, which is not text")
+    if forbidden_char := _FORBIDDEN_CHARS.search(text):
+        raise BAD_TEXT(f"{name} has the character U+{ord(forbidden_char[0]):04X}, which is not text")
 
 
-def seal(readers: Sequence[bytes], text: codec.Wire) -> bytes:
+def seal(readers: Sequence[bytes], plaintext: codec.Wire) -> bytes:
     """Encrypt a value for the holders of these X25519 keys. Raises ValueError if it is too large."""
-    once = list(dict.fromkeys(readers))
-    key = random(boxes.CIPHER_KEY_BYTES)
-    keys = b"".join(boxes.seal_to(reader, key) for reader in once)
-    return bytes([len(once)]) + keys + texts.seal(key, text, KINDS[type(text)], LENGTHS)
+    unique_readers = list(dict.fromkeys(readers))
+    content_key = random(boxes.CIPHER_KEY_BYTES)
+    encrypted_keys = b"".join(boxes.seal_to(reader, content_key) for reader in unique_readers)
+    return (
+        bytes([len(unique_readers)])
+        + encrypted_keys
+        + texts.seal(content_key, plaintext, KINDS[type(plaintext)], LENGTHS)
+    )
 
 
-def unseal(wallet: Wallet, sealed: bytes, kind: type[_W]) -> _W:
+def unseal(wallet: Wallet, encrypted_data: bytes, kind: type[_W]) -> _W:
     """Decrypt a value as one of its readers. Raises `trials.unreadable` or `codec.newer_version`."""
-    count = sealed[0] if sealed else 0
-    text = sealed[1 + count * KEY_BOX_BYTES :]
-    for reader in range(min(count, READERS_MAX)):
-        start = 1 + reader * KEY_BOX_BYTES
+    reader_count = encrypted_data[0] if encrypted_data else 0
+    ciphertext = encrypted_data[1 + reader_count * KEY_BOX_BYTES :]
+    for reader_index in range(min(reader_count, READERS_MAX)):
+        start = 1 + reader_index * KEY_BOX_BYTES
         with suppress(Refused):
-            key = boxes.open_sealed(wallet.encryption, sealed[start : start + KEY_BOX_BYTES])
+            content_key = boxes.open_sealed(wallet.encryption, encrypted_data[start : start + KEY_BOX_BYTES])
             break
     else:
         raise UNREADABLE("it was not encrypted for this wallet")
     try:
-        return texts.unseal(key, text, kind, KINDS[kind])
+        return texts.unseal(content_key, ciphertext, kind, KINDS[kind])
     except ValueError as error:
         raise UNREADABLE(str(error)) from None

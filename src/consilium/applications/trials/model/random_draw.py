@@ -15,16 +15,16 @@ _INDEX_BYTES = 2
 
 def key_of(sources: Sequence[Sequence[int]]) -> bytes:
     """Build the RFC 3797 key: each source sorted, with a full stop after each number and a final slash."""
-    return "".join("".join(f"{one}." for one in sorted(source)) + "/" for source in sources).encode()
+    return "".join("".join(f"{number}." for number in sorted(source)) + "/" for source in sources).encode()
 
 
 def draw(among: int, chosen: int, sources: Sequence[Sequence[int]]) -> list[tuple[str, int]]:
     """Select `chosen` numbers from 1 to `among`, and return each with its digest in selection order."""
-    left = list(range(1, among + 1))
-    key, found = key_of(sources), []
+    candidates = list(range(1, among + 1))
+    key, selections = key_of(sources), []
     for number in range(min(chosen, among)):
         index = number.to_bytes(_INDEX_BYTES, "big")
         digest = md5(index + key + index, usedforsecurity=False)
-        at = int.from_bytes(digest.digest(), "big") % len(left)
-        found.append((digest.hexdigest().upper(), left.pop(at)))
-    return found
+        position = int.from_bytes(digest.digest(), "big") % len(candidates)
+        selections.append((digest.hexdigest().upper(), candidates.pop(position)))
+    return selections

@@ -23,13 +23,22 @@ def screen(
     A deceased patient is never eligible. The chart has only general records, so a criterion about sensitive records
     is unknown unless the chart meets it.
     """
-    people = [one for one in chart if one.get("resourceType") == "Patient"]
-    if any(one.get("deceasedBoolean") is True or one.get("deceasedDateTime") for one in people):
+    patient_resources = [resource for resource in chart if resource.get("resourceType") == "Patient"]
+    if any(
+        patient.get("deceasedBoolean") is True or patient.get("deceasedDateTime")
+        for patient in patient_resources
+    ):
         return Truth.NO, []
-    met = [(f"who.{name}", one) for name, one in _results(criteria.who, chart, today, matcher)]
-    met += [(f"not.{name}", ~one) for name, one in _results(criteria.without, chart, today, matcher)]
-    result = Truth.all(one for _, one in met)
-    return result, [name for name, one in met if one is Truth.UNKNOWN and result is Truth.UNKNOWN]
+    criterion_results = [
+        (f"who.{name}", truth) for name, truth in _results(criteria.who, chart, today, matcher)
+    ]
+    criterion_results += [
+        (f"not.{name}", ~truth) for name, truth in _results(criteria.without, chart, today, matcher)
+    ]
+    result = Truth.all(truth for _, truth in criterion_results)
+    return result, [
+        name for name, truth in criterion_results if truth is Truth.UNKNOWN and result is Truth.UNKNOWN
+    ]
 
 
 def report_gaps(criteria: Criteria, matcher: terminology.Matcher) -> None:
@@ -52,7 +61,7 @@ def _searches(group: Group) -> list[tuple[str, Sequence[str], tuple[str, ...]]]:
     ]
     for kinds in (_DIAGNOSES, terminology.MEDICATIONS):
         searches.append(
-            ("history", [one for one in group.history if terminology.applies_to(one, kinds)], kinds)
+            ("history", [term for term in group.history if terminology.applies_to(term, kinds)], kinds)
         )
     return [search for search in searches if search[1]]
 
@@ -60,37 +69,50 @@ def _searches(group: Group) -> list[tuple[str, Sequence[str], tuple[str, ...]]]:
 def _results(
     group: Group, chart: Sequence[Resource], today: date, matcher: terminology.Matcher
 ) -> Iterator[tuple[str, Truth]]:
-    found: dict[str, Truth] = {}
+    results_by_name: dict[str, Truth] = {}
     for name, terms, kinds in _searches(group):
         facts = terminology.facts_of(chart, kinds, matcher.tables, None if name == "history" else today)
-        result = matcher.has(facts, terms) | found.get(name, Truth.NO)
+        result = matcher.has(facts, terms) | results_by_name.get(name, Truth.NO)
         is_withheld = any(sensitive_terms.is_sensitive(term, kinds, matcher.tables) for term in terms)
-        found[name] = result | Truth.UNKNOWN if is_withheld else result
-    yield from found.items()
-    people = [one for one in chart if one.get("resourceType") == "Patient"]
+        results_by_name[name] = result | Truth.UNKNOWN if is_withheld else result
+    yield from results_by_name.items()
+    patient_resources = [resource for resource in chart if resource.get("resourceType") == "Patient"]
     if group.sex is not None:
-        sexes = [one.get("gender") for one in people if one.get("gender") not in (None, "unknown")]
+        sexes = [
+            patient.get("gender")
+            for patient in patient_resources
+            if patient.get("gender") not in (None, "unknown")
+        ]
         is_missing = not sexes and group.sex == "unknown"
-        yield "sex", Truth.YES if is_missing else _agreed([Truth.of(sex == group.sex) for sex in sexes])
+        yield (
+            "sex",
+            Truth.YES if is_missing else _common_result([Truth.of(sex == group.sex) for sex in sexes]),
+        )
     if group.age is not None:
-        births = [str(one["birthDate"]) for one in people if one.get("birthDate")]
-        yield "age", _agreed([_is_of_age(group.age, born, today) for born in births])
+        birth_dates = [str(patient["birthDate"]) for patient in patient_resources if patient.get("birthDate")]
+        yield "age", _common_result([_is_of_age(group.age, birth_date, today) for birth_date in birth_dates])
     for limits in group.measurements:
-        newest = terminology.latest(chart, limits.code, matcher) or []
-        yield f"measurements[{limits.code}]", _agreed([_is_within(limits, one) for one in newest])
+        latest_measurements = terminology.latest(chart, limits.code, matcher) or []
+        yield (
+            f"measurements[{limits.code}]",
+            _common_result([_is_within(limits, measurement) for measurement in latest_measurements]),
+        )
 
 
-def _is_of_age(age: Age, born: str, today: date) -> Truth:
-    """Test both ends of a partial birth date."""
+def _is_of_age(age: Age, birth_date: str, today: date) -> Truth:
+    """Return whether an age is in range. For a partial birth date, its first and last possible days must agree."""
     try:
-        ages = [age_in_years(one, today) for one in (born, dates.parse(born).last_day.isoformat())]
+        ages = [
+            age_in_years(possible_date, today)
+            for possible_date in (birth_date, dates.parse(birth_date).last_day.isoformat())
+        ]
     except ValueError:
         return Truth.UNKNOWN
-    return _agreed(
+    return _common_result(
         [
-            Truth.of(age.since <= one and (age.below is None or one < age.below))
-            for one in ages
-            if one is not None
+            Truth.of(age.since <= years and (age.below is None or years < age.below))
+            for years in ages
+            if years is not None
         ]
     )
 
@@ -107,6 +129,6 @@ def _is_within(limits: Limits, measurement: terminology.Measurement) -> Truth:
     )
 
 
-def _agreed(results: Sequence[Truth]) -> Truth:
+def _common_result(results: Sequence[Truth]) -> Truth:
     """Return the result on which all sources agree. It is unknown if they differ or if there are none."""
     return results[0] if len(set(results)) == 1 else Truth.UNKNOWN

@@ -1,6 +1,6 @@
-"""What a coordinator does: record consent, enrol, randomise, enter and submit data, and withdraw a participant.
+"""The coordinator's actions: record consent, enrol, randomise, enter and submit data, and withdraw a participant.
 
-Each action first looks at what is already recorded, so a retry after a lost response has no second effect.
+Each action first checks what is already recorded, so a retry after a lost response is idempotent.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ class Consented(Struct, frozen=True):
 
 
 class Enrolment(Struct, frozen=True, forbid_unknown_fields=True):
-    """`identifier` is a national identifier with its scheme, such as `gb-nhs:943 476 5919`."""
+    """An enrolment request. `identifier` is a national identifier with its scheme, such as `gb-nhs:943 476 5919`."""
 
     identifier: Text = ""
 
@@ -118,16 +118,18 @@ def _at_field(field: str) -> Iterator[None]:
 
 
 @asynccontextmanager
-async def _locked(context: Context, who: bytes) -> AsyncIterator[tuple[SiteLog, Participant]]:
+async def _lock_participant(
+    context: Context, participant_id: bytes
+) -> AsyncIterator[tuple[SiteLog, Participant]]:
     """Yield the open log of a participant whom the caller may see, and their state while the log is locked."""
-    trial = (await own_participant(context, who)).trial
+    trial = (await own_participant(context, participant_id)).trial
     async with SiteLog.of_trial(context.database, trial) as log:
-        await require_visible(context, log, who)
-        yield log, await own_participant(context, who)
+        await require_visible(context, log, participant_id)
+        yield log, await own_participant(context, participant_id)
 
 
-def _done(log: SiteLog, who: bytes) -> Response:
-    return Response(Done(who.hex()), patients=log.accounts_of([who]))
+def _done_response(log: SiteLog, participant_id: bytes) -> Response:
+    return Response(Done(participant_id.hex()), patients=log.accounts_of([participant_id]))
 
 
 def _new_key(context: Context) -> ParticipantKey:
@@ -148,38 +150,40 @@ async def _account(context: Context, reference: str) -> bytes | None:
 
 async def consent(context: Context, request: Request) -> Response:
     """Record a new participant's consent, and return their code."""
-    session, trial, asked, own = context.session, id_in(request), request.value, _new_key(context)
+    session, trial, body, key = context.session, id_in(request), request.value, _new_key(context)
     await require_site(context, trial)
-    patient, now_ms, name = await _account(context, asked.patient), await session.tip_ms(), asked.name.strip()
-    of_age_ms = asked.of_age and int(
-        datetime.combine(asked.of_age, time(), zone_of(context)).timestamp() * 1000
+    patient, now_ms, name = await _account(context, body.patient), await session.tip_ms(), body.name.strip()
+    of_age_ms = body.of_age and int(
+        datetime.combine(body.of_age, time(), zone_of(context)).timestamp() * 1000
     )
     if of_age_ms is not None and of_age_ms <= now_ms:
         raise RouteError(
             BAD_TEXT("the day on which a child comes of age must be in the future"), 422, field="of_age"
         )
     async with SiteLog.of_trial(context.database, trial) as log:
-        if await session.state(PARTICIPANTS, own.participant) is None:
-            form = queries.form_to_sign(await queries.course(session, trial), asked.form, now_ms)
+        if await session.state(PARTICIPANTS, key.participant) is None:
+            form = queries.form_to_sign(await queries.course(session, trial), body.form, now_ms)
             await _require_new(context, log, name, patient)
-            await log.know(
-                Person(participant=own.participant, name=name, of_age_ms=of_age_ms, patient=patient)
+            await log.save_person(
+                Person(participant=key.participant, name=name, of_age_ms=of_age_ms, patient=patient)
             )
-            signed = own.consent(session.chain_id, trial, session.identity, form, until_ms=now_ms + DAY_MS)
-            await client.consent(session, signed)
+            signed_consent = key.consent(
+                session.chain_id, trial, session.identity, form, until_ms=now_ms + DAY_MS
+            )
+            await client.consent(session, signed_consent)
     await accounts.declare_retention(session)
-    return Response(Consented(own.participant.hex(), own.code), patients=[patient] if patient else [])
+    return Response(Consented(key.participant.hex(), key.code), patients=[patient] if patient else [])
 
 
 async def _require_new(context: Context, log: SiteLog, name: str, patient: bytes | None) -> None:
     """Refuse a name that is in use, and a patient who has consented and has not withdrawn."""
-    known = log.person(name)
-    if known is not None and await context.session.state(PARTICIPANTS, known.participant) is not None:
+    namesake = log.person(name)
+    if namesake is not None and await context.session.state(PARTICIPANTS, namesake.participant) is not None:
         raise RouteError(NAME_TAKEN(name), 409, field="name")
     for person in log.people.values():
         if patient is not None and person.patient == patient:
-            earlier = await context.session.state(PARTICIPANTS, person.participant)
-            if earlier is not None and earlier.state != "left":
+            earlier_participant = await context.session.state(PARTICIPANTS, person.participant)
+            if earlier_participant is not None and earlier_participant.state != "left":
                 raise RouteError(
                     ENROLLED_ALREADY(f"the patient takes part as {person.name}"), 409, field="patient"
                 )
@@ -187,126 +191,147 @@ async def _require_new(context: Context, log: SiteLog, name: str, patient: bytes
 
 async def renew_consent(context: Context, request: Request) -> Response:
     """Record consent to the current form, with the participant's code or with a new one."""
-    session, who, asked = context.session, id_in(request), request.value
-    if bool(asked.code) == asked.new_code:
+    session, participant_id, body = context.session, id_in(request), request.value
+    if bool(body.code) == body.new_code:
         raise RouteError(BAD_CODE("give either the participant's code or new_code"), 422, field="code")
-    async with _locked(context, who) as (log, one):
+    async with _lock_participant(context, participant_id) as (log, participant):
         now_ms = await session.tip_ms()
-        form = queries.form_to_sign(await queries.course(session, one.trial), asked.form, now_ms)
-        if asked.new_code and await _awaits_hand_over(context, log, who, now_ms):
+        form = queries.form_to_sign(await queries.course(session, participant.trial), body.form, now_ms)
+        if body.new_code and await _awaits_hand_over(context, log, participant_id, now_ms):
             # This consent stays off the ledger for now, because its date would reveal a birthday.
-            own = await data_entry.grown(session, log, who, by=context.caller.name, form=form)
+            key = await data_entry.grown(session, log, participant_id, by=context.caller.name, form=form)
         else:
-            data_entry.require_own_consent(log, who, now_ms)
-            own = _new_key(context) if asked.new_code else _scanned_key(asked.code, one)
-            if (one.key, one.form) != (own.signing.public, form):
+            data_entry.require_own_consent(log, participant_id, now_ms)
+            key = _new_key(context) if body.new_code else _scanned_key(body.code, participant)
+            if (participant.key, participant.form) != (key.signing.public, form):
                 until_ms = now_ms + DAY_MS
-                signed = own.consent(
-                    session.chain_id, one.trial, one.site, form, until_ms=until_ms, participant=who
+                signed_consent = key.consent(
+                    session.chain_id,
+                    participant.trial,
+                    participant.site,
+                    form,
+                    until_ms=until_ms,
+                    participant=participant_id,
                 )
-                await client.consent(session, signed)
+                await client.consent(session, signed_consent)
         return Response(
-            Consented(who.hex(), own.code if asked.new_code else None), patients=log.accounts_of([who])
+            Consented(participant_id.hex(), key.code if body.new_code else None),
+            patients=log.accounts_of([participant_id]),
         )
 
 
-async def _awaits_hand_over(context: Context, log: SiteLog, who: bytes, now_ms: int) -> bool:
+async def _awaits_hand_over(context: Context, log: SiteLog, participant_id: bytes, now_ms: int) -> bool:
     """Return whether a participant has come of age, and the ledger does not have their own key yet."""
-    of_age_ms = log.people[who].of_age_ms
+    of_age_ms = log.people[participant_id].of_age_ms
     if of_age_ms is None or now_ms < of_age_ms:
         return False
-    if (who, OWN_CONSENT) not in log.standing:
+    if (participant_id, OWN_CONSENT) not in log.current_entries:
         return True
     return (
-        await context.session.state(SPEAKERS, participant_of(data_entry.own_consent(log, who).body.key))
+        await context.session.state(
+            SPEAKERS, participant_of(data_entry.own_consent(log, participant_id).body.key)
+        )
         is None
     )
 
 
-def _scanned_key(code: str, one: Participant) -> ParticipantKey:
+def _scanned_key(code: str, participant: Participant) -> ParticipantKey:
     with _at_field("code"):
-        own = participant_key.read(code)
-        if own.signing.public != one.key:
+        key = participant_key.read(code)
+        if key.signing.public != participant.key:
             raise BAD_CODE("it is not this participant's current code")
-    return own
+    return key
 
 
 async def enrol(context: Context, request: Request) -> Response:
     """Enrol a participant who has consented."""
-    session, who, tag = context.session, id_in(request), None
-    async with _locked(context, who) as (log, one):
-        if one.state == "enrolled":
-            return _done(log, who)
-        data_entry.require_own_consent(log, who, await session.tip_ms())
-        patient = await accounts.account_for_enrolment(session, log, who, None)
+    session, participant_id, tag = context.session, id_in(request), None
+    async with _lock_participant(context, participant_id) as (log, participant):
+        if participant.state == "enrolled":
+            return _done_response(log, participant_id)
+        data_entry.require_own_consent(log, participant_id, await session.tip_ms())
+        patient = await accounts.account_for_enrolment(session, log, participant_id, None)
     if identifier := request.value.identifier.strip():
         with _at_field("identifier"):
-            scheme, _, written = identifier.partition(":")
-            number = official_number(scheme, written)
+            scheme, _, number_text = identifier.partition(":")
+            number = official_number(scheme, number_text)
         tag = national_identifiers.tagger(
             session, number, await patients.all_members(session), patient=patient
         )
-    await client.enrol(session, who, tag)
-    return _done(log, who)
+    await client.enrol(session, participant_id, tag)
+    return _done_response(log, participant_id)
 
 
 async def randomise(context: Context, request: Request) -> Response:
     """Give a participant the next position in their stratum. The response does not reveal the arm."""
-    who, stratum = id_in(request), request.value.stratum
-    async with _locked(context, who) as (log, one):
-        data_entry.require_own_consent(log, who, await context.session.tip_ms())
-        if one.place is None:
-            await client.randomise(context.session, who, stratum)
-        elif one.stratum != stratum:
+    participant_id, stratum = id_in(request), request.value.stratum
+    async with _lock_participant(context, participant_id) as (log, participant):
+        data_entry.require_own_consent(log, participant_id, await context.session.tip_ms())
+        if participant.place is None:
+            await client.randomise(context.session, participant_id, stratum)
+        elif participant.stratum != stratum:
             raise ASSIGNED_ALREADY("in another stratum")
-        return _done(log, who)
+        return _done_response(log, participant_id)
 
 
 async def withdraw(context: Context, request: Request) -> Response:
     """Withdraw a participant. Their data is kept."""
-    who = id_in(request)
-    async with _locked(context, who) as (log, one):
-        if one.state != "left":
-            await client.discharge(context.session, who)
-        return _done(log, who)
+    participant_id = id_in(request)
+    async with _lock_participant(context, participant_id) as (log, participant):
+        if participant.state != "left":
+            await client.discharge(context.session, participant_id)
+        return _done_response(log, participant_id)
 
 
 async def enter(context: Context, request: Request) -> Response:
     """Add values to the audit trail in the caller's name. If one of them is invalid, none is added."""
-    who, recent = id_in(request), data_entry.ParticipantCache()
-    async with _locked(context, who) as (log, _):
-        for item, value in request.value.values.items():
-            with _at_field(item):
-                require_text("the value's name", item)
+    participant_id, cache = id_in(request), data_entry.ParticipantCache()
+    async with _lock_participant(context, participant_id) as (log, _):
+        for item_name, value in request.value.values.items():
+            with _at_field(item_name):
+                require_text("the value's name", item_name)
                 require_text("the value", value)
-                if item == OWN_CONSENT:
-                    raise BAD_TEXT(f"the name {item} is reserved")
-            if (known := log.standing.get((who, item))) and known.value != value:
-                raise RouteError(ENTERED_ALREADY(f"{item}, by entry {known.number}"), 409, field=item)
-        for item, value in request.value.values.items():
-            if (who, item) not in log.standing:
-                await data_entry.enter(
-                    context.session, log, who, item, value, by=context.caller.name, recent=recent
+                if item_name == OWN_CONSENT:
+                    raise BAD_TEXT(f"the name {item_name} is reserved")
+            if (
+                existing_entry := log.current_entries.get((participant_id, item_name))
+            ) and existing_entry.value != value:
+                raise RouteError(
+                    ENTERED_ALREADY(f"{item_name}, by entry {existing_entry.number}"), 409, field=item_name
                 )
-        return _done(log, who)
+        for item_name, value in request.value.values.items():
+            if (participant_id, item_name) not in log.current_entries:
+                await data_entry.enter(
+                    context.session,
+                    log,
+                    participant_id,
+                    item_name,
+                    value,
+                    by=context.caller.name,
+                    recent=cache,
+                )
+        return _done_response(log, participant_id)
 
 
 async def correct(context: Context, request: Request) -> Response:
     """Correct a participant's value. The earlier value stays in the audit trail."""
-    who, asked = id_in(request), request.value
-    async with _locked(context, who) as (log, _):
-        entry = log.entries[asked.entry - 1] if asked.entry <= len(log.entries) else None
-        if entry is None or entry.participant != who or entry.what == OWN_CONSENT:
+    participant_id, body = id_in(request), request.value
+    async with _lock_participant(context, participant_id) as (log, _):
+        entry = log.entries[body.entry - 1] if body.entry <= len(log.entries) else None
+        if entry is None or entry.participant != participant_id or entry.what == OWN_CONSENT:
             raise RouteError(UNKNOWN("the participant has no such entry"), 422, field="entry")
-        current = log.standing[who, entry.what]
-        if current.number != entry.number and (current.of, current.value) != (entry.number, asked.value):
+        current_entry = log.current_entries[participant_id, entry.what]
+        if current_entry.number != entry.number and (current_entry.of, current_entry.value) != (
+            entry.number,
+            body.value,
+        ):
             raise RouteError(
-                ENTERED_ALREADY(f"entry {current.number} has already corrected it"), 409, field="entry"
+                ENTERED_ALREADY(f"entry {current_entry.number} has already corrected it"), 409, field="entry"
             )
         await data_entry.correct(
-            context.session, log, asked.entry, asked.value, by=context.caller.name, reason=asked.reason
+            context.session, log, body.entry, body.value, by=context.caller.name, reason=body.reason
         )
-        return _done(log, who)
+        return _done_response(log, participant_id)
 
 
 async def submit(context: Context, request: Request) -> Done:

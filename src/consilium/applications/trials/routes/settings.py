@@ -1,4 +1,4 @@
-"""What a site configures about its trials, in the table `[trials]` of `applications.toml`."""
+"""A site's settings for its trials, from the table `[trials]` of `applications.toml`."""
 
 from __future__ import annotations
 

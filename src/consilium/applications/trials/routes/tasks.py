@@ -37,43 +37,53 @@ class Task(Struct, frozen=True):
 
 
 def consent_status(
-    one: Participant, course: Course, now_ms: int, *, of_age_ms: int | None
+    participant: Participant, course: Course, now_ms: int, *, of_age_ms: int | None
 ) -> tuple[ConsentStatus, int | None]:
     """Return the status and its deadline. `of_age_ms` is None unless only a parent has consented."""
-    if one.state == "left":
+    if participant.state == "left":
         return "withdrawn", None
     if of_age_ms is not None and of_age_ms <= now_ms:
         return "of_age", of_age_ms
-    if missed := lapsed(course, one.form, now_ms):
-        return "lapsed", missed.again_by_ms
-    current = in_force(course, now_ms)
-    if current is None or current.form == one.form:
+    if unsigned_form := lapsed(course, participant.form, now_ms):
+        return "lapsed", unsigned_form.again_by_ms
+    current_form = in_force(course, now_ms)
+    if current_form is None or current_form.form == participant.form:
         return "current", None
-    newer = (each for each in course.forms if one.form < each.form <= current.form)
-    deadline_ms = min((each.again_by_ms for each in newer if each.again_by_ms), default=None)
+    newer_forms = (form for form in course.forms if participant.form < form.form <= current_form.form)
+    deadline_ms = min((form.again_by_ms for form in newer_forms if form.again_by_ms), default=None)
     # Enrolment needs the current form, even if the sponsor has set no deadline.
-    return ("due" if deadline_ms or one.state == "consented" else "older"), deadline_ms
+    return ("due" if deadline_ms or participant.state == "consented" else "older"), deadline_ms
 
 
 def visits_of(
-    schedule: Sequence[Visit], enrolled: date, entered: Collection[str], today: date
+    schedule: Sequence[Visit], enrolment_day: date, entered_items: Collection[str], today: date
 ) -> list[VisitStatus]:
-    """Return the visits in the order of their days. `entered` holds the names of the participant's values."""
-    found = []
-    for visit in sorted(schedule, key=lambda one: one.day):
-        planned, window = enrolled + timedelta(visit.day), timedelta(visit.window_days)
-        missing = [item for item in visit.items if f"{visit.name}/{item}" not in entered]
+    """Return the visits in the order of their days. `entered_items` holds the names of the participant's values."""
+    statuses = []
+    for visit in sorted(schedule, key=lambda visit: visit.day):
+        planned_day, window = enrolment_day + timedelta(visit.day), timedelta(visit.window_days)
+        missing_items = [item for item in visit.items if f"{visit.name}/{item}" not in entered_items]
         status: Literal["planned", "due", "overdue"] = (
-            "planned" if today < planned - window else "due" if today <= planned + window else "overdue"
+            "planned"
+            if today < planned_day - window
+            else "due"
+            if today <= planned_day + window
+            else "overdue"
         )
-        found.append(
-            VisitStatus(visit.name, planned, planned + window, status if missing else "complete", missing)
+        statuses.append(
+            VisitStatus(
+                visit.name,
+                planned_day,
+                planned_day + window,
+                status if missing_items else "complete",
+                missing_items,
+            )
         )
-    return found
+    return statuses
 
 
 def next_task(
-    one: Participant,
+    participant: Participant,
     consent: ConsentStatus,
     deadline: date | None,
     visits: Sequence[VisitStatus],
@@ -86,9 +96,9 @@ def next_task(
         return None
     if consent in ("due", "lapsed", "of_age"):
         return Task("consent", deadline, is_overdue=consent != "due")
-    if one.state == "consented":
+    if participant.state == "consented":
         return Task("enrol") if is_enrolling else None
-    if is_randomised_trial and one.place is None:
+    if is_randomised_trial and participant.place is None:
         return Task("randomise")
-    visit = next((each for each in visits if each.status in ("due", "overdue")), None)
+    visit = next((visit_status for visit_status in visits if visit_status.status in ("due", "overdue")), None)
     return Task("visit", visit.last_day, visit.status == "overdue", visit.name) if visit else None

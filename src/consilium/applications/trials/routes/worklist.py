@@ -112,7 +112,7 @@ class Recruitment(Struct, frozen=True):
 
 
 class SiteTrial(Struct, frozen=True):
-    """Everything that is known about one trial of this site at one time."""
+    """A snapshot of one of this site's trials: its ledger state, its log and its settings."""
 
     row: TrialRow
     overview: queries.TrialOverview
@@ -142,48 +142,60 @@ async def require_site(context: Context, trial: bytes) -> None:
         raise UNKNOWN(f"this institution is not a site of the trial {trial.hex()}")
 
 
-async def own_participant(context: Context, who: bytes) -> Participant:
+async def own_participant(context: Context, participant_id: bytes) -> Participant:
     """Return a participant of this site. Raises `trials.unknown` for any other id."""
-    found = await context.session.state(PARTICIPANTS, who)
-    if found is None or found.site != context.session.identity:
+    participant = await context.session.state(PARTICIPANTS, participant_id)
+    if participant is None or participant.site != context.session.identity:
         raise UNKNOWN("this site has no such participant")
-    return found
+    return participant
 
 
-async def require_visible(context: Context, log: SiteLog, who: bytes) -> list[bytes]:
+async def require_visible(context: Context, log: SiteLog, participant_id: bytes) -> list[bytes]:
     """Return a participant's linked accounts. Raises `trials.unknown` if the caller must not see the participant."""
-    accounts = log.accounts_of([who])
-    if who not in log.people or len(await context.visible(accounts)) < len(accounts):
+    accounts = log.accounts_of([participant_id])
+    if participant_id not in log.people or len(await context.visible(accounts)) < len(accounts):
         raise UNKNOWN("this site has no such participant")
     return accounts
 
 
 async def worklist(context: Context, request: Request) -> Response:
     """List the participants of all trials of this site."""
-    trials, found = await _site_trials(context), []
-    accounts = {one for trial in trials for one in trial.log.accounts_of(trial.log.people)}
-    shown = await context.visible(accounts)
-    names = await context.names(shown)
+    trials, rows = await _site_trials(context), []
+    accounts = {account for trial in trials for account in trial.log.accounts_of(trial.log.people)}
+    visible_accounts = await context.visible(accounts)
+    names = await context.names(visible_accounts)
     for trial in trials:
-        ids = [who for who, one in trial.log.people.items() if one.patient is None or one.patient in shown]
-        entered = defaultdict(set)
-        for who, item in trial.log.standing:
-            entered[who].add(item)
-        for who, one in zip(ids, await context.session.states(PARTICIPANTS, ids) if ids else (), strict=True):
-            if one is not None:  # The log names a participant before the ledger has their consent.
-                found.append(_participant(trial, who, one, entered[who], names)[0])
-    found.sort(key=_urgency)
-    body = Worklist([one.row for one in trials], found[:PARTICIPANTS_MAX], len(found) > PARTICIPANTS_MAX)
-    return Response(body, patients=sorted(shown))
+        participant_ids = [
+            participant_id
+            for participant_id, person in trial.log.people.items()
+            if person.patient is None or person.patient in visible_accounts
+        ]
+        items_by_participant = defaultdict(set)
+        for participant_id, item in trial.log.current_entries:
+            items_by_participant[participant_id].add(item)
+        for participant_id, participant in zip(
+            participant_ids,
+            await context.session.states(PARTICIPANTS, participant_ids) if participant_ids else (),
+            strict=True,
+        ):
+            if participant is not None:  # The log names a participant before the ledger has their consent.
+                rows.append(
+                    _participant_row(
+                        trial, participant_id, participant, items_by_participant[participant_id], names
+                    )[0]
+                )
+    rows.sort(key=_urgency)
+    body = Worklist([trial.row for trial in trials], rows[:PARTICIPANTS_MAX], len(rows) > PARTICIPANTS_MAX)
+    return Response(body, patients=sorted(visible_accounts))
 
 
 async def detail(context: Context, request: Request) -> Response:
     """Show one participant."""
-    who = id_in(request)
-    one = await own_participant(context, who)
-    trial = await _site_trial(context, one.trial)
-    log, submitted = trial.log, trial.overview.sites[one.site].entries
-    accounts = await require_visible(context, log, who)
+    participant_id = id_in(request)
+    participant = await own_participant(context, participant_id)
+    trial = await _site_trial(context, participant.trial)
+    log, submitted_count = trial.log, trial.overview.sites[participant.site].entries
+    accounts = await require_visible(context, log, participant_id)
     entries = [
         EntryRow(
             number=entry.number,
@@ -193,38 +205,55 @@ async def detail(context: Context, request: Request) -> Response:
             at_ms=entry.at_ms,
             corrects=entry.of,
             reason=entry.reason,
-            is_current=log.standing[who, entry.what].number == entry.number,
-            is_submitted=entry.number <= submitted,
+            is_current=log.current_entries[participant_id, entry.what].number == entry.number,
+            is_submitted=entry.number <= submitted_count,
         )
         for entry in log.entries
-        if entry.participant == who and entry.what != OWN_CONSENT
+        if entry.participant == participant_id and entry.what != OWN_CONSENT
     ]
-    entered = {item for whose, item in log.standing if whose == who}
-    row, visits = _participant(trial, who, one, entered, await context.names(accounts))
+    entered_items = {
+        item for entry_participant, item in log.current_entries if entry_participant == participant_id
+    }
+    row, visits = _participant_row(
+        trial, participant_id, participant, entered_items, await context.names(accounts)
+    )
     return Response(Detail(trial.row, row, visits, entries), patients=accounts)
 
 
 async def recruitment_lists(context: Context, request: Request) -> Response:
     """List the volunteers and the invited patients."""
-    trials, volunteers, invited = await _site_trials(context), [], []
-    names = await context.names({who for trial in trials for who in recruiting.already_invited(trial.log)})
+    trials, volunteers, invited_rows = await _site_trials(context), [], []
+    names = await context.names(
+        {patient for trial in trials for patient in recruiting.already_invited(trial.log)}
+    )
     for trial in trials:
-        for one in await recruiting.volunteers(context.session, trial.overview.id):
-            inviter = context.institution_name(one.asked_by)
-            volunteers.append(VolunteerRow(one.id.hex(), trial.row.id, one.reach, inviter))
-        for invitation, people in {one.invitation: one.people for one in trial.log.asked}.items():
-            if sent := await context.session.state(recruitment.INVITATIONS, invitation):
-                last_day = day_of(sent.until_ms, trial.zone)
-                invited += [InvitedRow(trial.row.id, names[who], last_day) for who in people if who in names]
-    return Response(Recruitment([one.row for one in trials], volunteers, invited), patients=sorted(names))
+        for volunteer in await recruiting.volunteers(context.session, trial.overview.id):
+            inviter = context.institution_name(volunteer.asked_by)
+            volunteers.append(VolunteerRow(volunteer.id.hex(), trial.row.id, volunteer.reach, inviter))
+        for invitation, invitees in {
+            logged_invitation.invitation: logged_invitation.people
+            for logged_invitation in trial.log.invitations
+        }.items():
+            if ledger_invitation := await context.session.state(recruitment.INVITATIONS, invitation):
+                last_day = day_of(ledger_invitation.until_ms, trial.zone)
+                invited_rows += [
+                    InvitedRow(trial.row.id, names[patient], last_day)
+                    for patient in invitees
+                    if patient in names
+                ]
+    return Response(
+        Recruitment([trial.row for trial in trials], volunteers, invited_rows), patients=sorted(names)
+    )
 
 
 async def _site_trials(context: Context) -> list[SiteTrial]:
     session = context.session
     # The event also names the sponsor, so it may be about another institution's admission.
-    ids = await queries.subjects(session, session.identity, ADMITTED.name, 0)
+    trial_ids = await queries.subjects(session, session.identity, ADMITTED.name, 0)
     return [
-        await _site_trial(context, one) for one in ids if await session.state(SITES, one, session.identity)
+        await _site_trial(context, trial_id)
+        for trial_id in trial_ids
+        if await session.state(SITES, trial_id, session.identity)
     ]
 
 
@@ -256,8 +285,8 @@ async def _recruitment_title(context: Context, log: SiteLog) -> str:
     """Return the title under which the site has invited patients. The ledger itself has no title for a trial."""
     try:
         return (
-            (await recruiting.call_of(context.session, log.asked[-1].call)).criteria.title
-            if log.asked
+            (await recruiting.call_of(context.session, log.invitations[-1].call)).criteria.title
+            if log.invitations
             else ""
         )
     except Refused as refusal:
@@ -266,17 +295,23 @@ async def _recruitment_title(context: Context, log: SiteLog) -> str:
         raise
 
 
-def _participant(
-    trial: SiteTrial, who: bytes, one: Participant, entered: set[str], names: dict[bytes, str]
+def _participant_row(
+    trial: SiteTrial,
+    participant_id: bytes,
+    participant: Participant,
+    entered_items: set[str],
+    names: dict[bytes, str],
 ) -> tuple[ParticipantRow, list[tasks.VisitStatus]]:
-    person, since = trial.log.people[who], day_of(one.since_ms, trial.zone)
-    of_age_ms = None if OWN_CONSENT in entered else person.of_age_ms
-    consent, deadline_ms = tasks.consent_status(one, trial.overview.course, trial.now_ms, of_age_ms=of_age_ms)
+    person, since = trial.log.people[participant_id], day_of(participant.since_ms, trial.zone)
+    of_age_ms = None if OWN_CONSENT in entered_items else person.of_age_ms
+    consent, deadline_ms = tasks.consent_status(
+        participant, trial.overview.course, trial.now_ms, of_age_ms=of_age_ms
+    )
     deadline = None if deadline_ms is None else day_of(deadline_ms, trial.zone)
-    schedule = trial.study.visits if one.state == "enrolled" else ()
-    visits = tasks.visits_of(schedule, since, entered, day_of(trial.now_ms, trial.zone))
+    schedule = trial.study.visits if participant.state == "enrolled" else ()
+    visits = tasks.visits_of(schedule, since, entered_items, day_of(trial.now_ms, trial.zone))
     task = tasks.next_task(
-        one,
+        participant,
         consent,
         deadline,
         visits,
@@ -284,13 +319,17 @@ def _participant(
         is_enrolling=trial.row.status == "enrolling",
     )
     row = ParticipantRow(
-        id=who.hex(),
+        id=participant_id.hex(),
         trial=trial.row.id,
         name=person.name,
         patient=names.get(person.patient, "") if person.patient else "",
-        status="withdrawn" if one.state == "left" else one.state if one.place is None else "randomised",
+        status="withdrawn"
+        if participant.state == "left"
+        else participant.state
+        if participant.place is None
+        else "randomised",
         since=since,
-        form=one.form,
+        form=participant.form,
         consent=consent,
         consent_by=deadline,
         task=None if trial.row.status == "locked" else task,

@@ -36,7 +36,7 @@ PEOPLE_SCHEME: Final = "au-national-id"
 class Replay(Adapter):
     """See the module."""
 
-    called = frozenset({"trial", "trials"})
+    application_names = frozenset({"trial", "trials"})
     whys: ClassVar = {code: () for code in CATALOGUE if code.startswith(("carried.", "trials."))}
 
     # --- what files say -----------------------------------------------------------------------------------------------
@@ -171,7 +171,7 @@ class Replay(Adapter):
         found = step.case.notes.setdefault("known", {}).setdefault("pairs", {})
         found[step.said["pair"]] = [verdict, f"{alike}, {'same' if len(births) == 1 else 'other'} birth"]
 
-    async def known(self, case: Case) -> Mapping[str, Any]:
+    async def final_state(self, case: Case) -> Mapping[str, Any]:
         """What a case left to be known."""
         course: Course | None = case.notes.get("course")
         return {**(await course.known() if course else {}), **case.notes.get("known", {})}

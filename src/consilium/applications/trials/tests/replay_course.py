@@ -188,7 +188,7 @@ class Course:
             if of_age_ms is not None and of_age_ms <= site.clock_ms:
                 raise OF_AGE(person)
             if known is not None and in_person and _is_child(book, known.participant):
-                is_again = (known.participant, OWN_CONSENT) in book.standing
+                is_again = (known.participant, OWN_CONSENT) in book.current_entries
                 one = await queries.participant(site, known.participant)
                 adult = await data_entry.grown(
                     site, book, known.participant, by="the investigator", form=version
@@ -204,7 +204,7 @@ class Course:
             )
             self.slips[person] = own
             if known is None:
-                await book.know(Person(participant=own.participant, name=person, of_age_ms=of_age_ms))
+                await book.save_person(Person(participant=own.participant, name=person, of_age_ms=of_age_ms))
 
     async def enrol(self, number: int, said: Mapping[str, Any]) -> None:
         """Enrol somebody, whom another trial may have. Whose tag the file does not say has one of their own."""

@@ -36,7 +36,7 @@ from consilium.testkit.memory.network import DAY_MS, code_of, later, network, st
 from tests.replaced_keys import replace_keys
 
 
-async def test_from_the_first_participant_to_the_report(tmp_path: Path) -> None:
+async def test_a_blinded_trial_runs_from_enrolment_to_the_final_report(tmp_path: Path) -> None:
     async with running() as (care, made):
         slips = [await enrolled(care, made) for _ in range(5)]
         for place, own in enumerate(slips):
@@ -92,12 +92,12 @@ async def test_the_accounting_lists_entries_that_were_sent_before_the_participan
         async with SiteLog(tmp_path / "south.book") as book:
             await data_entry.enter(care.south, book, own.participant, "pain", "6", by="Dr Lee")
             await client.record(care.south, made, book)
-            await book.know(Person(participant=own.participant, name="P01", patient=petra))
+            await book.save_person(Person(participant=own.participant, name="P01", patient=petra))
             assert await client.record(care.south, made, book) == []
         assert logged == [(care.north.identity, [petra]), (care.west.identity, [petra])]
 
 
-async def test_what_is_typed_twice_counts_once(tmp_path: Path) -> None:
+async def test_entering_the_same_value_twice_records_it_once(tmp_path: Path) -> None:
     async with running() as (care, made):
         own = await enrolled(care, made)
         async with SiteLog(tmp_path / "south.book") as book:
@@ -122,14 +122,14 @@ async def test_what_is_typed_twice_counts_once(tmp_path: Path) -> None:
             assert (await client.submit(care.north, made, paper, b"Something newer."))[0] == version + 1
 
 
-async def test_who_draws_too_early_hears_whose_seed_is_missing() -> None:
+async def test_drawing_the_list_before_both_seeds_are_committed_fails() -> None:
     async with network() as care:
         care.share_writes()
         made, _ = await client.begin(care.north, care.south.identity, drawn(care), numbered=False)
         assert await code_of(client.draw(care.west, made)) == "trials.unknown"
 
 
-async def test_a_participant_leaves_from_anywhere_and_nothing_is_added(tmp_path: Path) -> None:
+async def test_no_data_is_added_after_a_participant_withdraws_through_another_member(tmp_path: Path) -> None:
     async with running() as (care, made):
         own = await enrolled(care, made)
         async with SiteLog(tmp_path / "south.book") as book:
@@ -141,7 +141,7 @@ async def test_a_participant_leaves_from_anywhere_and_nothing_is_added(tmp_path:
         assert len(await data_entry.read(care.north, made, care.south.identity)) == 1
 
 
-async def test_an_emergency_is_opened_without_a_node_and_entered_afterwards(tmp_path: Path) -> None:
+async def test_emergency_unblinding_works_offline_and_is_recorded_later(tmp_path: Path) -> None:
     async with running() as (care, made):
         own = await enrolled(care, made)
         await client.randomise(care.south, own.participant)
@@ -176,7 +176,7 @@ async def test_an_emergency_is_opened_without_a_node_and_entered_afterwards(tmp_
             assert [seen["reactions"][0]["report"], seen["openings"][0]["reason"]] == texts
 
 
-async def test_nobody_is_in_two_trials_that_exclude_each_other() -> None:
+async def test_a_person_cannot_enrol_in_two_mutually_exclusive_trials() -> None:
     async with running(numbered=True) as (care, first):
         second = await begun(care, numbered=True, apart=[Apart(first, 30)])
         ann = known_as("ann")
@@ -198,15 +198,15 @@ async def test_nobody_is_in_two_trials_that_exclude_each_other() -> None:
         await enrolled(care, second, known_as("cleo"))
 
 
-async def test_who_comes_of_age_consents_in_person_and_the_chain_shows_nothing(tmp_path: Path) -> None:
+async def test_consent_on_coming_of_age_is_required_and_stays_off_the_ledger(tmp_path: Path) -> None:
     async with running() as (care, made):
         own = await enrolled(care, made)
         before = care.node.executor.store.tip.height
         async with SiteLog(tmp_path / "south.book") as book:
-            await book.know(Person(participant=own.participant, name="P01", of_age_ms=later(care)))
+            await book.save_person(Person(participant=own.participant, name="P01", of_age_ms=later(care)))
             early = data_entry.grown(care.south, book, own.participant, by="Dr Lee")
             assert await code_of(early) == "trials.not_of_age"
-            await book.know(Person(participant=own.participant, name="P01", of_age_ms=later(care, -1)))
+            await book.save_person(Person(participant=own.participant, name="P01", of_age_ms=later(care, -1)))
             late = data_entry.enter(care.south, book, own.participant, "pain", "6", by="Dr Lee")
             assert await code_of(late) == "trials.of_age"
             adult = await data_entry.grown(care.south, book, own.participant, by="Dr Lee")
@@ -224,7 +224,7 @@ async def test_who_comes_of_age_consents_in_person_and_the_chain_shows_nothing(t
         assert (await queries.participant(care.north, own.participant)).state == "left"
 
 
-async def test_who_signs_an_entry_belongs_to_the_site(tmp_path: Path) -> None:
+async def test_an_entry_must_be_signed_by_staff_of_the_site(tmp_path: Path) -> None:
     async with running() as (care, made):
         lee, stranger = await staff(care.south, "lee"), await staff(care.north, "stranger")
         own = await enrolled(care, made)
@@ -241,7 +241,7 @@ async def test_who_signs_an_entry_belongs_to_the_site(tmp_path: Path) -> None:
         assert await code_of(refused) == "trials.broken_trail"
 
 
-async def test_a_batch_that_broke_off_is_handed_in_once(tmp_path: Path) -> None:
+async def test_retrying_an_interrupted_batch_submits_it_only_once(tmp_path: Path) -> None:
     async with running() as (care, made):
         own = await enrolled(care, made)
         async with SiteLog(tmp_path / "south.book") as book:
@@ -256,7 +256,7 @@ async def test_a_batch_that_broke_off_is_handed_in_once(tmp_path: Path) -> None:
         assert len(await data_entry.read(care.north, made, care.south.identity)) == 1
 
 
-async def test_a_site_cannot_be_a_keeper() -> None:
+async def test_the_unblinded_statistician_cannot_be_admitted_as_a_site() -> None:
     async with network() as care:
         care.share_writes()
         made, _ = await client.begin(care.north, care.south.identity, drawn(care), numbered=False)

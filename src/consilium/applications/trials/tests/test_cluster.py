@@ -73,7 +73,9 @@ async def once_by_number(desk: Desk, folder: Path) -> None:
     assert not (await desk.run("trials", "lookups", *at_home))["linked"]
 
 
-async def test_the_walk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_readme_walkthrough_and_the_demo_run_on_a_cluster(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     told, known = {}, {}
     async with LocalCluster(4, tmp_path / "study") as cluster:

@@ -32,7 +32,7 @@ def here(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.chdir(tmp_path)
 
 
-def test_what_is_typed_wrongly_is_named_with_what_would_do() -> None:
+def test_an_invalid_argument_error_states_the_expected_format() -> None:
     node = MemoryNode()
     wrong = {
         ("lots", "25", "--source", "1,x"): "commas",
@@ -43,13 +43,13 @@ def test_what_is_typed_wrongly_is_named_with_what_would_do() -> None:
         assert told in refused["error"]["detail"]
 
 
-def test_a_lot_is_the_one_of_the_rfc() -> None:
+def test_the_random_draw_matches_the_example_in_rfc_3797() -> None:
     sources = ("--source", "9319", "--source", "2,5,12,8,10", "--source", "9,18,26,34,41,45")
     found = MemoryNode().run(queries.app, "lots", "25", "--draw", "10", *sources)
     assert found["chosen"] == [17, 7, 2, 16, 25, 23, 8, 24, 19, 13]
 
 
-def test_a_site_learns_at_once_what_would_be_taken(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unknown_participant_name_or_entry_number_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     """A name that nobody has, and an entry that is not there."""
     trial = "9f" * 16
     who = MemoryNode().run(site.app, "discharge", trial, "P01", status=1)
@@ -58,14 +58,14 @@ def test_a_site_learns_at_once_what_would_be_taken(monkeypatch: pytest.MonkeyPat
     assert MemoryNode().run(site.app, *entry, status=1)["error"]["code"] == "trials.broken_trail"
 
 
-def test_who_lost_their_slip_gets_another() -> None:
+def test_consent_with_lost_option_issues_a_new_participant_code() -> None:
     """As after a line that broke off before the code was read."""
     trial = bytes.fromhex("9f" * 16)
 
     async def prepare(care: MemoryNetwork) -> None:
         own = await enrolled(care, await begun(care, identifier=trial))
         async with SiteLog(Path("site.book")) as book:
-            await book.know(Person(participant=own.participant, name="P01"))
+            await book.save_person(Person(participant=own.participant, name="P01"))
 
     typed = ("consent", trial.hex(), "p01", "--book", "site.book")
     refused = Site(prepare).run(site.app, *typed, status=1)
@@ -75,7 +75,7 @@ def test_who_lost_their_slip_gets_another() -> None:
     assert participant_key.read(made["code"]).participant.hex() != made["participant"]
 
 
-def test_files_that_are_none_are_refused_before_anything_is_written() -> None:
+def test_importing_a_malformed_file_fails_before_anything_is_written() -> None:
     Path("data.xml").write_bytes(FILE[:40])
     refused = MemoryNode().run(site.app, "import", "9f" * 16, "data.xml", status=2)
     assert refused["error"]["code"] == "bundle.not_xml"
@@ -83,7 +83,7 @@ def test_files_that_are_none_are_refused_before_anything_is_written() -> None:
 
 
 @pytest.mark.integration
-def test_a_site_sees_who_signs_again_and_takes_no_consent_that_does_not_hold(tmp_path: Path) -> None:
+def test_a_site_sees_reconsent_deadlines_and_invalid_consents_are_rejected(tmp_path: Path) -> None:
     trial = bytes.fromhex("9f" * 16)
 
     async def prepare(care: MemoryNetwork) -> None:
@@ -93,7 +93,7 @@ def test_a_site_sees_who_signs_again_and_takes_no_consent_that_does_not_hold(tmp
         await client.enforce(care.north, trial, 2, again_by_ms=later(care))
         shutil.rmtree(tmp_path / "site.book.database", ignore_errors=True)
         async with SiteLog(tmp_path / "site.book") as book:
-            await book.know(Person(participant=own.participant, name="P01", of_age_ms=later(care, -1)))
+            await book.save_person(Person(participant=own.participant, name="P01", of_age_ms=later(care, -1)))
 
     def run(verb: str, *typed: str, status: int = 1) -> Any:
         return Site(prepare).run(site.app, verb, trial.hex(), *typed, "--book", "site.book", status=status)
@@ -108,7 +108,7 @@ def test_a_site_sees_who_signs_again_and_takes_no_consent_that_does_not_hold(tmp
 
 
 @pytest.mark.integration
-def test_who_only_looks_is_told_a_refusal() -> None:
+def test_query_commands_can_format_contract_errors_in_a_fresh_process() -> None:
     """In a process of its own: this one has imported the contract, and with it all codes."""
     program = f"import {queries.__name__} as commands; print(commands.queries.trial.UNKNOWN())"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)

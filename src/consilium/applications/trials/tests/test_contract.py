@@ -31,7 +31,7 @@ def world() -> ContractHarness:
     return lived(*cases.DRAWN)
 
 
-def test_a_new_form_asks_again_by_a_day(world: ContractHarness) -> None:
+def test_a_new_consent_form_requires_reconsent_by_its_deadline(world: ContractHarness) -> None:
     go(world, (SOUTH, cases.consenting()), (SOUTH, cases.enrolling()))
     go(world, *cases.SECOND, (SOUTH, cases.approving("form", 2)), (NORTH, cases.ENFORCE))
     world.time_ms = cases.ENFORCE.from_ms - 2 * w.STEP_MS
@@ -46,7 +46,7 @@ def test_a_new_form_asks_again_by_a_day(world: ContractHarness) -> None:
     go(world, (NORTH, cases.consenting(2)), (SOUTH, cases.randomising()))
 
 
-def test_who_left_is_out_for_good_and_still_counts(world: ContractHarness) -> None:
+def test_a_withdrawn_participant_cannot_return_and_still_counts_as_enrolled(world: ContractHarness) -> None:
     go(world, (SOUTH, cases.consenting()), (SOUTH, cases.enrolling(tag=cases.TAG)), (WEST, cases.leaving()))
     assert (course(world).enrolled, course(world).left) == (1, 1)
     assert world.refused(SOUTH, cases.leaving()(world)) == "trials.left"
@@ -56,7 +56,7 @@ def test_who_left_is_out_for_good_and_still_counts(world: ContractHarness) -> No
     assert world.refused(SOUTH, cases.enrolling(BOB, cases.TAG)) == "trials.enrolled_already"
 
 
-def test_the_site_alone_gives_a_participant_another_key(world: ContractHarness) -> None:
+def test_only_the_site_can_replace_a_participants_key(world: ContractHarness) -> None:
     go(world, (SOUTH, cases.consenting()))
     stolen = cases.consenting(1, FRESH, ANN)
     assert world.refused(NORTH, stolen(world)) == "trials.not_yours"
@@ -65,22 +65,25 @@ def test_the_site_alone_gives_a_participant_another_key(world: ContractHarness) 
     go(world, (WEST, cases.leaving(FRESH, ANN)))
 
 
-def test_an_old_consent_is_not_handed_in_twice(world: ContractHarness) -> None:
+def test_an_old_consent_cannot_be_replayed(world: ContractHarness) -> None:
     """Else who saw it could undo a change of keys."""
     once = cases.consenting()(world)
     go(world, (SOUTH, once), (SOUTH, cases.consenting(1, FRESH, ANN)))
     assert world.refused(SOUTH, once) == "carried.used_already"
 
 
-def test_places_follow_each_other_in_each_stratum(world: ContractHarness) -> None:
+def test_list_positions_are_consecutive_within_each_stratum(world: ContractHarness) -> None:
     for key, stratum in ((ANN, 0), (BOB, 1), (FRESH, 0)):
         go(world, (SOUTH, cases.consenting(1, key)), (SOUTH, cases.enrolling(key)))
         go(world, (SOUTH, cases.randomising(key, stratum)))
-    found = [participants.known(world.state, cases.enrolling(key).participant) for key in (ANN, BOB, FRESH)]
+    found = [
+        participants.require_participant(world.state, cases.enrolling(key).participant)
+        for key in (ANN, BOB, FRESH)
+    ]
     assert [(one.stratum, one.place) for one in found] == [(0, 0), (1, 0), (0, 1)]
 
 
-def test_nobody_draws_before_both_seeds_or_changes_the_list(world: ContractHarness) -> None:
+def test_the_list_and_seeds_cannot_be_changed_or_revealed_early(world: ContractHarness) -> None:
     assert world.refused(WEST, cases.DRAW) == "trials.taken"
     assert world.refused(NORTH, cases.committing(cases.OTHER_SEED)) == "trials.taken"
     go(world, (NORTH, cases.committing()))  # the sealed one was lost
@@ -104,12 +107,12 @@ def test_the_plan_is_final_once_one_seed_is_revealed() -> None:
     assert world.refused(NORTH, data.Plan(TRIAL, w.some("a better plan", 32))) == "trials.locked"
 
 
-def test_a_protocol_that_is_taken_back_enrols_nobody(world: ContractHarness) -> None:
+def test_enrolment_under_a_revoked_protocol_is_rejected(world: ContractHarness) -> None:
     go(world, (SOUTH, cases.consenting()), (SOUTH, documents.Revoke(TRIAL, "protocol", 1)))
     assert world.refused(SOUTH, cases.enrolling()) == "trials.not_approved"
 
 
-def test_a_site_that_ended_enrols_nobody_and_still_corrects(world: ContractHarness) -> None:
+def test_a_closed_site_cannot_enrol_but_can_still_submit_data(world: ContractHarness) -> None:
     go(world, (SOUTH, cases.consenting()), (NORTH, trial.Dismiss(TRIAL, SOUTH.id)))
     assert world.refused(SOUTH, cases.enrolling()) == "trials.unknown"
     go(world, (SOUTH, cases.recording_()), (SOUTH, cases.recording_(2, 5, 2)))
@@ -117,7 +120,7 @@ def test_a_site_that_ended_enrols_nobody_and_still_corrects(world: ContractHarne
     assert (site.batches, site.entries, site.corrections) == (2, 8, 3)
 
 
-def test_in_a_blind_trial_nobody_who_is_told_arms_has_people_of_their_own() -> None:
+def test_in_a_blinded_trial_a_recipient_of_allocations_cannot_be_a_site() -> None:
     """They could count which arm comes next."""
     world = ContractHarness().populate()
     apart = cases.drawn(keeper=DORA.id, desk=DORA.id, monitors=DORA.id)
@@ -130,7 +133,7 @@ def test_in_a_blind_trial_nobody_who_is_told_arms_has_people_of_their_own() -> N
     assert world.refused(NORTH, trial.Admit(TRIAL, east.id, SOUTH.id)) == "trials.not_apart"
 
 
-def test_in_a_numbered_trial_nobody_comes_without_a_tag() -> None:
+def test_enrolment_needs_a_tag_if_the_trial_requires_national_identifiers() -> None:
     world = ContractHarness().populate()
     begun = cases.beginning(numbered=True)
     go(world, (NORTH, begun), *cases.DRAWN[1:], (SOUTH, cases.consenting()))
@@ -138,7 +141,7 @@ def test_in_a_numbered_trial_nobody_comes_without_a_tag() -> None:
     go(world, (SOUTH, cases.enrolling(tag=cases.TAG)))
 
 
-def test_a_late_report_of_a_reaction_is_taken(world: ContractHarness) -> None:
+def test_a_late_adverse_reaction_report_is_accepted(world: ContractHarness) -> None:
     go(world, (NORTH, cases.ALERT))
     world.time_ms += 9 * w.DAY_MS
     go(world, (NORTH, cases.NOTIFY))
@@ -146,7 +149,7 @@ def test_a_late_report_of_a_reaction_is_taken(world: ContractHarness) -> None:
     assert known.told_ms > known.due_ms
 
 
-def test_the_last_day_for_a_report_counts_whole(world: ContractHarness) -> None:
+def test_the_reporting_deadline_includes_the_whole_last_day(world: ContractHarness) -> None:
     go(world, (NORTH, cases.ALERT))
     known = data.REACTIONS.get(world.state, cases.REACTION)
     eighth_ms = (known.learnt_ms // w.DAY_MS + 8) * w.DAY_MS

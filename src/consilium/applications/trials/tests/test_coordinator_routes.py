@@ -47,7 +47,7 @@ async def begin(cluster):
     await wait_until_visible(*cluster.clients)
 
 
-async def test_a_participant_from_consent_to_withdrawal(consilium_cluster):
+async def test_coordinator_routes_take_a_participant_from_consent_to_withdrawal(consilium_cluster):
     cluster = consilium_cluster
     log_path = cluster.nodes[0].path / "trials" / f"{TRIAL.hex()}.book"  # The commands use this log.
     await begin(cluster)
@@ -117,7 +117,7 @@ async def test_a_participant_from_consent_to_withdrawal(consilium_cluster):
         # The consent of a participant who has come of age stays off the ledger, even if it is repeated.
         who = bytes.fromhex(made["id"])
         async with SiteLog(log_path) as log:
-            await log.know(replace(log.people[who], of_age_ms=1))
+            await log.save_person(replace(log.people[who], of_age_ms=1))
         assert (await row())["consent"] == "of_age"
         for _ in range(2):
             await post(f"{own}/consent", {"form": 2, "new_code": True})

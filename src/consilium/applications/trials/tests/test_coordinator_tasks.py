@@ -30,7 +30,7 @@ def participant(state="enrolled", form=1, place=0):
         (participant("left"), 400, 301, ("withdrawn", None)),
     ],
 )
-def test_the_consent_status(one, now_ms, of_age_ms, expected):
+def test_consent_status_depends_on_the_signed_form_the_time_and_the_age(one, now_ms, of_age_ms, expected):
     assert tasks.consent_status(one, COURSE, now_ms, of_age_ms=of_age_ms) == expected
 
 

@@ -188,8 +188,8 @@ async def test_an_erasure_reaches_a_link_that_the_directory_did_not_know_at_enro
 async def test_an_enrolment_and_the_sites_log_name_the_same_account(study, tmp_path):
     petra, linked, unlinked = study.care.petra.identity, bytes(16), bytes([1]) * 16
     async with SiteLog(tmp_path / "site.book") as book:
-        await book.know(Person(participant=linked, name="P01", patient=petra))
-        await book.know(Person(participant=unlinked, name="P02"))
+        await book.save_person(Person(participant=linked, name="P01", patient=petra))
+        await book.save_person(Person(participant=unlinked, name="P02"))
 
         def account(participant, named=None):
             return accounts.account_for_enrolment(study.three.sessions[NORTH], book, participant, named)

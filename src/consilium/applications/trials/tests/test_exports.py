@@ -77,7 +77,7 @@ RECORDS = (
 @pytest.fixture
 async def site(tmp_path):
     async with running() as (care, made), SiteLog(tmp_path / "south.book") as book:
-        await book.know(Person(participant=(await enrolled(care, made)).participant, name="P01"))
+        await book.save_person(Person(participant=(await enrolled(care, made)).participant, name="P01"))
         yield care.south, book
 
 
@@ -126,7 +126,7 @@ def test_an_export_with_labels_keeps_its_events():
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-def test_an_unclear_file_is_refused_whole(tmp_path, raw, reason):
+def test_an_ambiguous_export_file_is_rejected_entirely(tmp_path, raw, reason):
     (tmp_path / "export").write_bytes(raw)
     with pytest.raises(Refused, match=f"export: .*{reason}"):
         readers.read(tmp_path / "export")
@@ -141,7 +141,7 @@ def test_audit_records_are_sorted_by_time():
         ]
 
 
-async def test_the_trail_follows_the_timestamps(site):
+async def test_audit_records_are_imported_in_timestamp_order(site):
     assert await take(site, exported(*reversed(RECORDS))) == ["new"] * 3
     assert [(one.value, one.reason) for one in site[1].entries] == [
         ("60", ""),
@@ -179,7 +179,7 @@ async def test_a_unit_is_stored_so_that_another_file_cannot_change_it(site):
     assert [one.value for one in site[1].entries] == ["80 kg"]
 
 
-async def test_a_value_that_an_earlier_release_imported_without_its_unit_is_known(site):
+async def test_a_value_imported_earlier_without_its_unit_is_not_imported_again(site):
     assert await take(site, exported('<ItemData ItemOID="W" Value="80"/>')) == ["new"]
     assert await take(site, weighed(80, "kg")) == ["known"]
 
@@ -211,7 +211,7 @@ def test_no_meaningful_field_is_ignored():
     assert ignored_fields(texts, read_odm) == {'<ODM xmlns="1'}
 
 
-def test_the_converter_takes_only_trial_data(tmp_path):
+def test_the_converter_accepts_only_trial_data(tmp_path):
     path = tmp_path / "export"
     for raw in (TABLE, PROJECT):
         path.write_bytes(raw)

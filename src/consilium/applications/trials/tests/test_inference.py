@@ -14,7 +14,7 @@ from consilium.testkit.memory.network import DAY_MS, later, network
 SAID = ("Ada Example", "visit 1/pain", "sixty-two", "Dr Lee", "digits swapped", "overdose", "ada")
 
 
-async def test_nothing_of_a_person_is_on_the_chain_and_two_trials_have_nothing_in_common(
+async def test_the_chain_has_no_personal_data_and_does_not_link_two_trials(
     tmp_path: Path,
 ) -> None:
     async with network() as care:
@@ -34,7 +34,7 @@ async def test_nothing_of_a_person_is_on_the_chain_and_two_trials_have_nothing_i
             await client.randomise(care.south, own.participant)
             await client.assign(care.west, made)
             async with SiteLog(tmp_path / f"{place}.book") as book:
-                await book.know(
+                await book.save_person(
                     Person(participant=own.participant, name=SAID[0], of_age_ms=later(care, DAY_MS))
                 )
                 await data_entry.enter(care.south, book, own.participant, SAID[1], SAID[2], by=SAID[3])

@@ -19,7 +19,7 @@ DESIGN = Design([2, 1], [3, 6], 2, 30)
 
 
 @given(st.binary(min_size=32, max_size=32), st.sampled_from([([1, 1], 4), ([2, 1], 6), ([1, 1, 1], 3)]))
-def test_every_block_has_each_arms_share(seed: bytes, shape: tuple[list[int], int]) -> None:
+def test_every_block_follows_the_allocation_ratio(seed: bytes, shape: tuple[list[int], int]) -> None:
     shares, length = shape
     secret = allocation_list.secret_of([seed, SEEDS[0]])
     for number in range(5):
@@ -29,7 +29,7 @@ def test_every_block_has_each_arms_share(seed: bytes, shape: tuple[list[int], in
         ]
 
 
-def test_an_arm_is_proved_at_its_place_and_at_no_other() -> None:
+def test_an_allocation_proof_verifies_only_for_its_own_position_and_arm() -> None:
     made = allocation_list.make(SEEDS, DESIGN)
     assert (
         made.root
@@ -44,7 +44,7 @@ def test_an_arm_is_proved_at_its_place_and_at_no_other() -> None:
     assert not allocation_list.verify_allocation(made.root, DESIGN, made.salt(1, 8), 1, 7, arm, proof)
 
 
-def test_lengths_of_blocks_vary_where_there_are_several() -> None:
+def test_block_sizes_vary_if_the_design_has_several() -> None:
     """Who sees arms could otherwise count to the end of a block."""
     secret = allocation_list.secret_of(SEEDS)
     mixed = allocation_list.stratum_list(secret, "0", Design([1, 1], [4, 6], 1, 120))
@@ -61,7 +61,9 @@ def test_lengths_of_blocks_vary_where_there_are_several() -> None:
         ("seed-other", "seed 2 does not fit its commitment"),
     ],
 )
-def test_published_lists_are_drawn_again(test_data: Path, name: str, told: str) -> None:
+def test_published_allocation_lists_are_verified_by_recomputing_them(
+    test_data: Path, name: str, told: str
+) -> None:
     raw = (test_data / "trials" / "randomisation" / f"{name}.json").read_bytes()
     if not told:
         assert randomisation_file.check(raw) == 96
@@ -84,7 +86,9 @@ def test_published_lists_are_drawn_again(test_data: Path, name: str, told: str) 
         ({"lists": {"0": "A" * 20_000}}, "at most"),
     ],
 )
-def test_a_file_that_is_none_is_named(changed: dict[str, object], told: str) -> None:
+def test_an_invalid_randomisation_file_is_rejected_with_the_reason(
+    changed: dict[str, object], told: str
+) -> None:
     good = {"commitments": ["00"], "revealed_seeds": ["00"], "lists": {"0": "AB"}, "blocks": [2]}
     with pytest.raises(Refused) as refused:
         randomisation_file.check(json.dumps(good | changed).encode())

@@ -17,12 +17,12 @@ from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import network
 
 
-async def test_a_file_is_taken_once_and_what_has_no_reason_is_told(tmp_path: Path) -> None:
+async def test_odm_import_is_idempotent_and_rejects_a_correction_without_a_reason(tmp_path: Path) -> None:
     async with network() as care, SiteLog(tmp_path / "south.book") as book:
         care.share_writes()
         made = await begun(care)
         own = await enrolled(care, made)
-        await book.know(Person(participant=own.participant, name="P01"))
+        await book.save_person(Person(participant=own.participant, name="P01"))
         taken = await data_import.take(care.south, book, odm.read(FILE).items)
         assert [one.refusal and one.refusal.code for one in taken] == [None, None, "trials.no_reason"]
         assert [(one.value, one.reason) for one in book.entries] == [
@@ -56,13 +56,13 @@ async def test_a_file_is_taken_once_and_what_has_no_reason_is_told(tmp_path: Pat
         (b'<!DOCTYPE a [<!ENTITY b "c">]><ODM/>', "bundle.not_xml"),
     ],
 )
-def test_what_is_no_odm_is_refused(raw: bytes, code: str) -> None:
+def test_a_file_that_is_not_odm_is_rejected(raw: bytes, code: str) -> None:
     with pytest.raises(Refused) as refused:
         odm.read(raw)
     assert refused.value.code == code
 
 
-def test_encodings_and_typed_items_give_the_same() -> None:
+def test_utf16_and_typed_items_parse_to_the_same_value() -> None:
     typed = FILE.decode().replace(
         '<ItemData ItemOID="PAIN" Value="62" TransactionType="Insert">',
         "<ItemDataFloat ItemOID='PAIN' TransactionType='Insert'>62",
@@ -86,7 +86,7 @@ async def test_a_trail_that_is_imported_again_changes_nothing(tmp_path: Path) ->
     async with network() as care, SiteLog(tmp_path / "south.book") as book:
         care.share_writes()
         own = await enrolled(care, await begun(care))
-        await book.know(Person(participant=own.participant, name="P01"))
+        await book.save_person(Person(participant=own.participant, name="P01"))
 
         async def new(raw: bytes) -> list[str]:
             taken = await data_import.take(care.south, book, odm.read(raw).items)
@@ -103,7 +103,7 @@ async def test_a_trail_that_is_imported_again_changes_nothing(tmp_path: Path) ->
         assert await new(gone) == []
 
 
-def test_an_audit_record_counts_wherever_odm_lets_it_stand() -> None:
+def test_an_audit_record_is_read_from_every_position_that_odm_allows() -> None:
     signed = (
         '<Signature><UserRef UserOID="chief"/><DateTimeStamp>2026-01-01T00:00:00</DateTimeStamp></Signature>'
     )
@@ -121,7 +121,7 @@ def test_an_audit_record_counts_wherever_odm_lets_it_stand() -> None:
         assert odm.read(raw).items == (expected,)
 
 
-def test_what_is_no_value_of_a_subject_is_not_taken_for_one() -> None:
+def test_annotations_and_reference_data_are_not_imported_as_values() -> None:
     noted = exported('<ItemData ItemOID="PAIN" TransactionType="Update"><Annotation SeqNum="1"/></ItemData>')
     norms = '<ReferenceData><ItemGroupData><ItemData ItemOID="NORM" Value="5"/></ItemGroupData></ReferenceData></ODM>'
     assert odm.read(noted.replace(b"</ODM>", norms.encode())).items == ()
@@ -136,7 +136,7 @@ def test_a_file_is_read_in_the_encoding_that_it_declares() -> None:
 
 
 @pytest.mark.parametrize("what", ['weight [kg]/a"b', 'V["]/x', "V[1]/x", "V[/x", "a/b/c/d/e"])
-def test_any_name_of_a_value_comes_back_from_an_export(what: str) -> None:
+def test_any_value_name_survives_export_and_import(what: str) -> None:
     written = odm.write(
         "S", "1", "south", [Entry(1, bytes(16), what, "a\r\nb", None, "", "Lee", 0, bytes(16))], 0
     )

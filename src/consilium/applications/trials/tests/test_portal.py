@@ -28,7 +28,7 @@ CHART = b'{"resourceType": "Patient", "gender": "female"}'
 REACH = "Petra Müller, 020 7946 0000"
 
 
-async def test_a_patient_says_yes_and_takes_it_back(
+async def test_a_patient_accepts_an_invitation_and_withdraws_the_acceptance(
     consilium_cluster: Any, visitor: Visitor, tmp_path: Path
 ) -> None:
     hospital, sponsor, committee = (consilium_cluster.session(place) for place in range(3))

@@ -41,12 +41,12 @@ from consilium.testkit.memory.network import DAY_MS, code_of, network
         ({"deceasedDateTime": "2025-01-01"}, False),
     ],
 )
-def test_who_fits(said: dict[str, Any], is_fit: bool) -> None:
+def test_screening_decides_whether_a_chart_meets_the_criteria(said: dict[str, Any], is_fit: bool) -> None:
     result, _ = screening.screen(eligibility.read(raw()), chart(**said), TODAY, Matcher())
     assert (result is Truth.YES) is is_fit
 
 
-def test_criteria_are_read_as_people_write_them_or_refused_with_the_way_out() -> None:
+def test_criteria_parsing_is_lenient_and_explains_invalid_criteria() -> None:
     typed = {
         "Title": "Two medicines for asthma",
         "WHO": {**WANTED["who"], "sex": "Female"},
@@ -69,7 +69,7 @@ def test_criteria_are_read_as_people_write_them_or_refused_with_the_way_out() ->
 
 
 @pytest.mark.integration
-async def test_a_few_are_no_count_and_who_is_asked_answers_or_leaves_no_trace(tmp_path: Path) -> None:
+async def test_recruitment_hides_small_counts_invitees_and_declined_invitations(tmp_path: Path) -> None:
     async with network() as care:
         care.share_writes()
         trial = await begun(care)  # South is its site
@@ -98,7 +98,9 @@ async def test_a_few_are_no_count_and_who_is_asked_answers_or_leaves_no_trace(tm
             assert not any(one in raw_ for one in people for raw_ in sent)
             assert await client.invite(care.north, call, people, book) == 0  # nobody is asked twice
             assert len(sent) == 10  # which does not show: the ledger is asked about everybody again
-            assert len({len(one.sealed) for one in book.asked}) == 1  # and as long for nobody as for two
+            assert (
+                len({len(one.sealed) for one in book.invitations}) == 1
+            )  # and as long for nobody as for two
         assert [await recruiting.invitations(one) for one in (man, silent)] == [[], []]
         asked = [await recruiting.invitation_to(one, trial) for one in (ann, bob)]
 
@@ -120,7 +122,7 @@ async def test_a_few_are_no_count_and_who_is_asked_answers_or_leaves_no_trace(tm
         assert await code_of(recruiting.invitation_to(ann, trial)) == "trials.not_invited"
 
 
-async def test_a_letter_that_was_not_sent_is_sent_by_the_next_call(tmp_path: Path) -> None:
+async def test_an_unsent_invitation_is_sent_by_the_next_call(tmp_path: Path) -> None:
     async with network() as care:
         care.share_writes()
         trial = await begun(care)
@@ -136,7 +138,7 @@ async def test_a_letter_that_was_not_sent_is_sent_by_the_next_call(tmp_path: Pat
         assert len(await recruiting.invitations(ann)) == 1
 
 
-def test_an_answer_is_yes_with_a_way_to_reach_you_or_no(
+def test_the_answer_command_needs_either_contact_details_or_the_no_option(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("CONSILIUM_PASSPHRASE", "a sentence of words")
@@ -149,6 +151,6 @@ def test_an_answer_is_yes_with_a_way_to_reach_you_or_no(
     assert missing["error"]["code"] == "trials.not_invited"
 
 
-def test_a_published_count_tells_nobody_who_is_in_it() -> None:
+def test_a_published_count_is_rounded_down_to_hide_individuals() -> None:
     counts = {0: 0, 1: 0, 10: 0, 11: 11, 19: 11, 20: 20, 39: 30, 1234: 1230}
     assert {one: recruitment.at_least(one) for one in counts} == counts

@@ -32,7 +32,7 @@ async def replayed(folder: Path, *options: str) -> dict[str, Any]:
 
 
 @pytest.mark.timeout(300)
-async def test_recorded_answers_agree(test_data: Path) -> None:
+async def test_replaying_the_recorded_cases_gives_the_expected_results(test_data: Path) -> None:
     """Courses of trials, published randomisations, and what another system tells of participants."""
     found = await replayed(test_data / "trials")
     assert found["differ"] == []
@@ -150,7 +150,9 @@ def other_cases() -> dict[str, tuple[Any, dict[str, Any]]]:
 
 
 @pytest.mark.integration
-async def test_other_cases_of_the_same_forms_agree(tmp_path: Path) -> None:
+async def test_replaying_additional_cases_in_the_same_formats_gives_the_expected_results(
+    tmp_path: Path,
+) -> None:
     cases = []
     for name, (file, expect) in other_cases().items():
         (tmp_path / f"{name}.json").write_text(json.dumps(file))

@@ -66,7 +66,7 @@ def hba1c(value, unit, **more):
         ({"not": HBA1C}, chart(), None, (UNKNOWN, ["not.measurements[4548-4]"])),
     ],
 )
-def test_screening(changes, resources, tables, expected):
+def test_screening_returns_the_result_and_the_unevaluated_criteria(changes, resources, tables, expected):
     with strict.collect():
         assert (
             screening.screen(eligibility.read(raw(**changes)), resources, TODAY, Matcher(tables)) == expected
@@ -86,7 +86,7 @@ def test_screening(changes, resources, tables, expected):
         *(("medicines", term, NO) for term in ("B01", "warfarin", "11289")),
     ],
 )
-def test_an_exclusion_of_sensitive_records_is_unknown_for_everybody(key, term, expected):
+def test_an_exclusion_based_on_sensitive_records_evaluates_to_unknown(key, term, expected):
     criteria = eligibility.read(raw(**{"not": {key: term}}))
     matcher = Matcher(Tables([ValueSet("mood", codes=(("atc", "N05AN01"),))]))
     with strict.collect() as notes:

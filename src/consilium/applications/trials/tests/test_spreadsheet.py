@@ -19,7 +19,7 @@ TABLE = "Participant;Visit;Größe;pain;by\r\nP01;visit 1;171,5;6;Dr Lee\r\n;;;;
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
 @pytest.mark.parametrize("separator", [";", "\t"])
-def test_a_table_is_the_same_however_it_was_saved(encoding: str, separator: str) -> None:
+def test_a_table_parses_the_same_in_every_encoding_and_separator(encoding: str, separator: str) -> None:
     raw = TABLE.replace(";", separator).encode(encoding)
     assert spreadsheet.is_table(raw)
     found = [(one.subject, one.what, one.value, one.by) for one in spreadsheet.read(raw)]
@@ -40,7 +40,7 @@ def test_a_table_is_the_same_however_it_was_saved(encoding: str, separator: str)
         TABLE.replace(";;;;", TABLE.partition("\r")[0]),
     ],
 )
-def test_what_spreadsheets_and_people_add_changes_nothing(table: str) -> None:
+def test_extra_formatting_in_a_table_does_not_change_its_values(table: str) -> None:
     assert spreadsheet.read(table.encode()) == spreadsheet.read(TABLE.encode())
 
 
@@ -56,16 +56,16 @@ def test_what_spreadsheets_and_people_add_changes_nothing(table: str) -> None:
         ("PK\x03\x04\0", "save it as CSV"),
     ],
 )
-def test_what_is_no_such_table_is_named(table: str, told: str) -> None:
+def test_an_invalid_table_is_rejected_with_the_reason(table: str, told: str) -> None:
     with pytest.raises(Refused, match=told):
         spreadsheet.read(table.encode())
 
 
-async def test_the_same_file_changes_nothing_and_what_differs_needs_its_reason(tmp_path: Path) -> None:
+async def test_reimporting_changes_nothing_and_a_changed_value_needs_a_reason(tmp_path: Path) -> None:
     async with running() as (care, made):
         own = await enrolled(care, made)
         async with SiteLog(tmp_path / "south.book") as book:
-            await book.know(Person(participant=own.participant, name="P01"))
+            await book.save_person(Person(participant=own.participant, name="P01"))
 
             async def take(table: str) -> list[str]:
                 found = await data_import.take(care.south, book, spreadsheet.read(table.encode()))
@@ -84,14 +84,14 @@ async def test_the_same_file_changes_nothing_and_what_differs_needs_its_reason(t
     ("values", "count", "mean"),
     [(["71,5", "70.5", ""], 2, "71.00"), (["8,500", "900"], 2, "None"), (["3,250", "2,75"], 2, "3.00")],
 )
-def test_a_mean_leaves_out_what_was_removed_and_guesses_no_thousands(
+def test_a_mean_skips_removed_values_and_does_not_guess_thousands_separators(
     values: list[str], count: int, mean: str
 ) -> None:
     (row,) = results.summaries([("weight", 0, one) for one in values])
     assert (row.arms[0].values, str(row.arms[0].mean)) == (count, mean)
 
 
-def test_an_official_number_is_read_as_windows_saves_it(tmp_path: Path) -> None:
+def test_a_national_identifier_file_is_read_in_windows_encodings(tmp_path: Path) -> None:
     found = set()
     for encoding in ("utf-8", "utf-8-sig", "utf-16"):
         (tmp_path / "number.txt").write_text("gb-nhs: 943 476 5919\r\n", encoding)
@@ -103,8 +103,8 @@ async def test_the_ledger_is_asked_once_for_a_participants_values(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running() as (care, made), SiteLog(tmp_path / "south.book") as book:
-        await book.know(Person(participant=(await enrolled(care, made)).participant, name="P01"))
-        monkeypatch.setattr(data_entry, "RECENT_S", 600)
+        await book.save_person(Person(participant=(await enrolled(care, made)).participant, name="P01"))
+        monkeypatch.setattr(data_entry, "CACHE_TTL_S", 600)
         monkeypatch.setattr(queries, "participant", asked := AsyncMock(wraps=queries.participant))
         await data_import.take(care.south, book, spreadsheet.read(b"participant,a,b,c\nP01,1,2,3\n"))
         assert (len(book.entries), asked.await_count) == (3, 1)

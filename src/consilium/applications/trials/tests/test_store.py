@@ -29,21 +29,21 @@ def log(database):
 
 
 @pytest.mark.parametrize("source", ["commands", "first use", "migration"])
-async def test_a_log_is_read_again_and_nothing_is_in_plaintext(database, log, source):
+async def test_a_site_log_can_be_reopened_and_stores_no_plaintext(database, log, source):
     if source != "commands":
         write_earlier_file(log.path)
     if source == "migration":
         database.prepare(SCHEMA)
     async with SiteLog(log) as book:
         if source == "commands":
-            await book.know(PERSON)
+            await book.save_person(PERSON)
             await book.add(entry(1))
-            await book.keep(BATCH)
-            await book.ask(ASKED)
+            await book.save_batch(BATCH)
+            await book.save_invitation(ASKED)
         await book.add(entry(2, 1, "misread"))
     async with SiteLog(log) as book, SiteLog(store_location(database, "south.book")) as other:
         assert book.entries == [entry(1), entry(2, 1, "misread")]
-        assert (book.person(" lovelace "), book.batches, book.asked) == (PERSON, {1: BATCH}, [ASKED])
+        assert (book.person(" lovelace "), book.batches, book.invitations) == (PERSON, {1: BATCH}, [ASKED])
         assert other.entries == []
     assert not log.path.parent.exists()
     assert leaked(database, SCHEMA, WHO, ADA, b"Lovelace", b"back pain", b"misread", b"Dr Lee") == []
@@ -53,16 +53,20 @@ async def test_an_erasure_leaves_the_audit_trail_complete(database, log):
     write_earlier_file(log.path)
     assert (database.erase(ADA, [SCHEMA]), database.erase(WHO, [SCHEMA])) == (1, 1)
     async with SiteLog(log) as book:
-        assert (book.people, book.entries, book.asked) == ({}, [entry(1)], [replace(ASKED, people=[BEA])])
+        assert (book.people, book.entries, book.invitations) == (
+            {},
+            [entry(1)],
+            [replace(ASKED, people=[BEA])],
+        )
 
 
 async def test_a_linked_participant_is_exported_and_is_erased_unless_a_rule_retains_them(database, log):
     linked = replace(PERSON, patient=ADA)
     async with SiteLog(log) as book:
         for person in (replace(PERSON, patient=BEA), linked):
-            await book.know(person)
+            await book.save_person(person)
         await book.add(entry(1))
-        await book.ask(ASKED)
+        await book.save_invitation(ASKED)
 
     def exported(patient):
         with database.read() as transaction:
@@ -72,14 +76,14 @@ async def test_a_linked_participant_is_exported_and_is_erased_unless_a_rule_reta
     database.erase(ADA, plugins.schemas(), retained=[SCHEMA])
     assert database.keys.of_patient(database.patient_ref(ADA)) is None
     async with SiteLog(log) as book:
-        assert (book.people, book.asked) == ({WHO: linked}, [replace(ASKED, people=[BEA])])
+        assert (book.people, book.invitations) == ({WHO: linked}, [replace(ASKED, people=[BEA])])
     database.erase(ADA, plugins.schemas())
     assert database.keys.of_patient(database.patient_ref(WHO)) is None
     async with SiteLog(log) as book:
         assert (book.people, book.entries) == ({}, [entry(1)])
 
 
-async def test_two_programs_do_not_write_at_once(monkeypatch, log):
+async def test_a_site_log_cannot_be_opened_twice_at_once(monkeypatch, log):
     monkeypatch.setattr(store, "LOCK_TIMEOUT_S", 0.01)
     async with SiteLog(log):
         assert await code_of(SiteLog(log).__aenter__()) == "trials.bad_book"
@@ -103,7 +107,7 @@ async def test_a_file_that_cannot_be_imported_is_named_and_unchanged(tmp_path):
     assert await code_of(SiteLog(tmp_path / "no" / "folder").__aenter__()) == "trials.bad_book"
 
 
-async def test_an_entry_follows_the_one_before_it(log) -> None:
+async def test_an_entry_that_breaks_the_audit_trail_is_rejected(log) -> None:
     async with SiteLog(log) as book:
         await book.add(entry(1))
         for wrong, code in (
@@ -116,10 +120,10 @@ async def test_an_entry_follows_the_one_before_it(log) -> None:
         assert len(book.entries) == 1
 
 
-async def test_what_could_not_be_read_again_is_not_written(log) -> None:
+async def test_text_that_could_not_be_decoded_later_is_not_written(log) -> None:
     async with SiteLog(log) as book:
         for name in ("", " ", "P" * 201):
-            assert await code_of(book.know(Person(participant=WHO, name=name))) == "trials.bad_text"
+            assert await code_of(book.save_person(Person(participant=WHO, name=name))) == "trials.bad_text"
         for wrong in (
             {"value": "x" * 2_001},
             {"value": "6\x1b"},
@@ -128,7 +132,7 @@ async def test_what_could_not_be_read_again_is_not_written(log) -> None:
             {"what": " "},
         ):
             assert await code_of(book.add(replace(entry(1), **wrong))) == "trials.bad_text"
-        await book.know(Person(participant=WHO, name=" P01 "))
+        await book.save_person(Person(participant=WHO, name=" P01 "))
         await book.add(replace(entry(1), value="ü\n" * 1_000))
     async with SiteLog(log) as book:
         assert (len(book.entries), book.person("p01")) == (1, book.people[WHO])

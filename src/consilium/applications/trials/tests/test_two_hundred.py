@@ -29,7 +29,7 @@ def recomputed(file: Path) -> subprocess.CompletedProcess[str]:
 
 @pytest.mark.integration
 @pytest.mark.timeout(600)
-async def test_two_hundred_people_from_registration_to_report(tmp_path: Path) -> None:
+async def test_a_trial_with_200_participants_runs_from_registration_to_report(tmp_path: Path) -> None:
     async with network() as care, SiteLog(tmp_path / "south.book") as book:
         care.share_writes()
         made = await begun(care, numbered=True, places=160)

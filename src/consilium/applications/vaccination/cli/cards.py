@@ -49,42 +49,44 @@ def verify(
 
     issuers = trust.load(trust_list, issuer, crls=revocation_lists or ())
     key = None if link is None else text_files.decode(_content(link, inputs.INPUT_BYTES_MAX))
-    parts = [_content(one, inputs.INPUT_BYTES_MAX) for one in cards]
-    presented = inputs.read_all(parts, key)
-    value = verification.describe(presented, issuers, wall_ms() / 1000)
-    if trust.ANY_ISSUER in issuers and presented.cards:
-        value["note"] = "The issuer's address was not checked. Pass --issuer to tie the keys to it."
-    is_valid = bool(presented.cards) and all(one["status"] == "valid" for one in value["cards"])
+    contents = [_content(card_argument, inputs.INPUT_BYTES_MAX) for card_argument in cards]
+    presented_cards = inputs.read_all(contents, key)
+    json_output = verification.describe(presented_cards, issuers, wall_ms() / 1000)
+    if trust.ANY_ISSUER in issuers and presented_cards.cards:
+        json_output["note"] = "The issuer's address was not checked. Pass --issuer to tie the keys to it."
+    is_valid = bool(presented_cards.cards) and all(card["status"] == "valid" for card in json_output["cards"])
     return Answer(
-        value, "\n".join(map(one_line, _lines(value))), ExitStatus.OK if is_valid else ExitStatus.REFUSED
+        json_output,
+        "\n".join(map(one_line, _lines(json_output))),
+        ExitStatus.OK if is_valid else ExitStatus.REFUSED,
     )
 
 
-def _content(given: str, bytes_max: int) -> bytes:
+def _content(file_or_text: str, bytes_max: int) -> bytes:
     """Return the content of the file that an argument names, or else the argument itself."""
-    if given == "-":
+    if file_or_text == "-":
         return sys.stdin.buffer.read(bytes_max + 1)
-    if (path := named_file(given)) is not None:
+    if (path := named_file(file_or_text)) is not None:
         return read_given(path, bytes_max)
-    if len(given) < 43 or given.endswith(
+    if len(file_or_text) < 43 or file_or_text.endswith(
         (".txt", ".json", ".smart-health-card")
     ):  # A link's key is the shortest.
-        raise Refused("cli.unreadable", f"{given}: there is no such file")
-    return given.encode(errors="replace")
+        raise Refused("cli.unreadable", f"{file_or_text}: there is no such file")
+    return file_or_text.encode(errors="replace")
 
 
-def _lines(value: dict[str, Any]) -> list[str]:
+def _lines(json_output: dict[str, Any]) -> list[str]:
     lines = []
-    for card in value.get("cards", ()):
+    for card in json_output.get("cards", ()):
         lines.append("VALID" if card["status"] == "valid" else f"NOT VALID: {card['reason']}")
         if "iss" in card:
             lines.append(f"Issuer: {card.get('issuer', '')} {card['iss']}")
         lines += _content_lines(card) if "resources" in card else []
-    if "content" in value:
-        lines += ["DECRYPTED, NOT SIGNED", *_content_lines(value["content"])]
-    if "link" in value:
-        lines.append(f"Link to {value['link']['url']}")
-    return [*lines, *filter(None, [value.get("note")])]
+    if "content" in json_output:
+        lines += ["DECRYPTED, NOT SIGNED", *_content_lines(json_output["content"])]
+    if "link" in json_output:
+        lines.append(f"Link to {json_output['link']['url']}")
+    return [*lines, *filter(None, [json_output.get("note")])]
 
 
 def _content_lines(content: dict[str, Any]) -> list[str]:

@@ -47,7 +47,7 @@ CertificateArgument = Annotated[
     list[str],
     argument("CERTIFICATE...", "The certificate file, or the scanned text of all its QR codes in any order."),
 ]
-EntryOptions = Annotated[parsers.VaccinationOptions, Made(parsers.given)]
+EntryOptions = Annotated[parsers.VaccinationOptions, Made(parsers.collect_options)]
 Out = Annotated[
     Path | None,
     variant(
@@ -84,10 +84,11 @@ async def permit(
     name = cleaned(called)
     if not name:
         raise Refused("cli.bad_value", f"{called[:100]!r} cannot be a name")
-    done = await client.permit(session, who, name, until)
-    value = {"institution": who.hex(), "called": name, "until_ms": until}
+    transaction = await client.permit(session, who, name, until)
+    json_output = {"institution": who.hex(), "called": name, "until_ms": until}
     return Answer(
-        {**value, **committed(done)}, f"{who.hex()}, called {name}, may vaccinate until {when(until)}"
+        {**json_output, **committed(transaction)},
+        f"{who.hex()}, called {name}, may vaccinate until {when(until)}",
     )
 
 
@@ -126,37 +127,59 @@ async def certify(
     """
     today = await _today(session)
     if file is None:
-        read = [ParsedEntry("", given.over(None, today))]
+        parsed_entries = [ParsedEntry("", given.to_vaccination(None, today))]
     elif given:
         raise Refused(
             "cli.bad_value", f"{file} already has the vaccination details: do not also give them as options"
         )
     else:
-        read = parsers.entries(file, today, await terminology_of(chosen, session))
-    found = [(place, one.found) for place, one in enumerate(read) if one.found is not None]
-    refused = {place: one.refusal for place, one in enumerate(read) if one.refusal is not None}
-    made: dict[int, WrittenCertificate] = {}
-    places = handout.OutputPaths(out, len(found)) if found else None
-    async for outcome in client.certify_all(session, [one for _, one in found]):
-        place, one = found[outcome.place]
+        parsed_entries = parsers.entries(file, today, await terminology_of(chosen, session))
+    valid_entries = [
+        (index, entry.vaccination)
+        for index, entry in enumerate(parsed_entries)
+        if entry.vaccination is not None
+    ]
+    refusals_by_index = {
+        index: entry.refusal for index, entry in enumerate(parsed_entries) if entry.refusal is not None
+    }
+    written_by_index: dict[int, WrittenCertificate] = {}
+    output_paths = handout.OutputPaths(out, len(valid_entries)) if valid_entries else None
+    async for outcome in client.certify_all(session, [vaccination for _, vaccination in valid_entries]):
+        index, vaccination = valid_entries[outcome.place]
         if outcome.refusal is not None:
-            refused[place] = outcome.refusal
-        elif outcome.issued is not None and places is not None:
-            path = places.write(outcome.issued.certificate, one)
-            made[place] = WrittenCertificate(read[place].where, one, outcome.issued, path)
-            report.stands({"certificates": [made[each].value() for each in sorted(made)]})
-    if file is None and refused:
-        raise next(iter(refused.values()))
-    several = [made[each] for each in sorted(made)]
-    if print_to is not None and several:
-        handout.page(print_to, session.genesis, [one.issued.certificate for one in several])
-    return handout.answer(several, [(read[each].where, refused[each]) for each in sorted(refused)])
+            refusals_by_index[index] = outcome.refusal
+        elif outcome.issued is not None and output_paths is not None:
+            path = output_paths.write(outcome.issued.certificate, vaccination)
+            written_by_index[index] = WrittenCertificate(
+                parsed_entries[index].location, vaccination, outcome.issued, path
+            )
+            report.stands(
+                {
+                    "certificates": [
+                        written_by_index[entry_index].value() for entry_index in sorted(written_by_index)
+                    ]
+                }
+            )
+    if file is None and refusals_by_index:
+        raise next(iter(refusals_by_index.values()))
+    written_certificates = [written_by_index[entry_index] for entry_index in sorted(written_by_index)]
+    if print_to is not None and written_certificates:
+        handout.page(
+            print_to, session.genesis, [written.issued.certificate for written in written_certificates]
+        )
+    return handout.answer(
+        written_certificates,
+        [
+            (parsed_entries[entry_index].location, refusals_by_index[entry_index])
+            for entry_index in sorted(refusals_by_index)
+        ],
+    )
 
 
 async def _today(session: Session) -> date:
     """Return today's local date, capped by the network's time in case this computer's clock is ahead."""
-    here = datetime.fromtimestamp(session.clock_ms / 1000).astimezone().date()
-    return min(here, await client.last_day(session))
+    local_date = datetime.fromtimestamp(session.clock_ms / 1000).astimezone().date()
+    return min(local_date, await client.last_day(session))
 
 
 @app.command(
@@ -174,25 +197,25 @@ async def correct(
     print_to: Print = None,
 ) -> Answer:
     """Replace an incorrect certificate, which becomes invalid. Give only the fields that change."""
-    before = parsers.scanned(wrong)
-    checked = verification.check(before, session.genesis)
-    one = given.over(certificate.vaccination_of(before), await _today(session))
-    issued = await client.correct(session, checked.key, one)
-    path = handout.OutputPaths(out, 1).write(issued.certificate, one)
+    old_certificate = parsers.scanned(wrong)
+    verified = verification.check(old_certificate, session.genesis)
+    vaccination = given.to_vaccination(certificate.vaccination_of(old_certificate), await _today(session))
+    issued = await client.correct(session, verified.key, vaccination)
+    path = handout.OutputPaths(out, 1).write(issued.certificate, vaccination)
     if print_to is not None:
         handout.page(print_to, session.genesis, [issued.certificate])
-    told = f"{path} replaces it: give it to {one.name}, and tell them that the old one is no longer valid"
-    return Answer(WrittenCertificate("", one, issued, path).value(), told)
+    message = f"{path} replaces it: give it to {vaccination.name}, and tell them that the old one is no longer valid"
+    return Answer(WrittenCertificate("", vaccination, issued, path).value(), message)
 
 
 @app.command("withdraw", epilog=example("consilium vaccination withdraw ada.vaccination --node demo/node-0"))
 @signed(by=institution)
 async def withdraw(session: Session, wrong: CertificateArgument) -> Answer:
     """Withdraw a certificate that your institution issued. Online checks report this from now on."""
-    checked = verification.check(parsers.scanned(wrong), session.genesis)
-    done = await client.withdraw(session, checked.key, checked.root)
-    told = "withdrawn. An offline check cannot detect this, so tell the certificate's holder"
-    return Answer({"key": checked.key.hex(), **committed(done)}, told)
+    verified = verification.check(parsers.scanned(wrong), session.genesis)
+    transaction = await client.withdraw(session, verified.key, verified.root)
+    message = "withdrawn. An offline check cannot detect this, so tell the certificate's holder"
+    return Answer({"key": verified.key.hex(), **committed(transaction)}, message)
 
 
 # --- holders and verifiers --------------------------------------------------------------------------------------------
@@ -224,14 +247,14 @@ def show(
 
     By default it shows only your name and whether your vaccination is complete.
     """
-    part = certificate.show(parsers.scanned(shown), parsers.shown_fields(names))
-    value: dict[str, Any] = {"fields": part.texts, "files": []}
+    partial_certificate = certificate.show(parsers.scanned(shown), parsers.shown_fields(names))
+    json_output: dict[str, Any] = {"fields": partial_certificate.texts, "files": []}
     if out is None:
-        texts = qr_codes.write(part)
-        codes = [each for text in texts for each in (qr.shown(text), text)]
-        return Answer({**value, "pictures": texts}, Group(*codes))
-    value["files"] = [str(one) for one in handout.write_part(out, part)]
-    return Answer(value, f"written: {', '.join(value['files'])}")
+        texts = qr_codes.write(partial_certificate)
+        renderables = [renderable for text in texts for renderable in (qr.shown(text), text)]
+        return Answer({**json_output, "pictures": texts}, Group(*renderables))
+    json_output["files"] = [str(path) for path in handout.write_part(out, partial_certificate)]
+    return Answer(json_output, f"written: {', '.join(json_output['files'])}")
 
 
 @app.command(
@@ -276,11 +299,11 @@ async def refresh(
     ] = None,
 ) -> Answer:
     """Check with a node that a certificate is still valid. Exits with 1 if it is corrected, withdrawn or invalid."""
-    newer = await client.refresh(session, parsers.scanned(shown))
+    refreshed_certificate = await client.refresh(session, parsers.scanned(shown))
     if out is not None:
-        write_new(out, certificate.write(newer), SECRET_MODE)
+        write_new(out, certificate.write(refreshed_certificate), SECRET_MODE)
         report.note(f"written: {out}")
-    return output.answer(verification.check(newer, session.genesis), session.genesis.network)
+    return output.answer(verification.check(refreshed_certificate, session.genesis), session.genesis.network)
 
 
 @app.command(

@@ -18,7 +18,7 @@ from consilium.applications.vaccination.model.entry import Vaccination
 from consilium.client import SECRET_MODE, private_folder, write_new, write_over
 from consilium.ledger.api import Genesis, Refused
 
-PAGES: Final = (".htm", ".html")
+HTML_SUFFIXES: Final = (".htm", ".html")
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,36 +32,40 @@ class WrittenCertificate:
 
     def value(self) -> dict[str, Any]:
         """Return the certificate's details as a JSON object."""
-        done = self.issued.done
+        transaction = self.issued.done
         return {
             "file": str(self.path),
             "name": self.vaccination.name,
-            "against": self.vaccination.about,
+            "against": self.vaccination.label,
             "day": self.vaccination.day.isoformat(),
             "key": certificate.signing_key(self.issued.certificate).public.hex(),
-            "is_new": done is not None,
-            **({} if done is None else committed(done)),
+            "is_new": transaction is not None,
+            **({} if transaction is None else committed(transaction)),
         }
 
 
 class OutputPaths:
     """Chooses the output paths: the file named by `--out`, or a folder for several certificates."""
 
-    def __init__(self, out: Path | None, count: int) -> None:
+    def __init__(self, destination: Path | None, count: int) -> None:
         """Check the destination before anything is certified. Raises `cli.unwritable` if it cannot be used."""
-        self._folder = out if out is not None and (count != 1 or out.is_dir()) else Path()
-        self._file = None if out is None or self._folder is out else out
+        self._folder = (
+            destination if destination is not None and (count != 1 or destination.is_dir()) else Path()
+        )
+        self._file = None if destination is None or self._folder is destination else destination
         if self._folder != Path():
             private_folder(self._folder)
         if self._file is not None and self._file.exists() and not _is_certificate(self._file):
             raise Refused("cli.unwritable", f"{self._file} exists, and is not a certificate")
 
-    def write(self, made: Certificate, one: Vaccination) -> Path:
+    def write(self, new_certificate: Certificate, vaccination: Vaccination) -> Path:
         """Write a certificate and return its path. Only a file with the same certificate is overwritten."""
-        path = self._file or parsers.file_name(self._folder, one, lambda found: _is_same(found, made))
-        if path.exists() and not _is_same(path, made):
+        path = self._file or parsers.file_name(
+            self._folder, vaccination, lambda existing_path: _is_same(existing_path, new_certificate)
+        )
+        if path.exists() and not _is_same(path, new_certificate):
             raise Refused("cli.unwritable", f"{path} has another certificate")
-        write_over(path, certificate.write(made), SECRET_MODE)
+        write_over(path, certificate.write(new_certificate), SECRET_MODE)
         return path
 
 
@@ -73,62 +77,69 @@ def _is_certificate(path: Path) -> bool:
     return True
 
 
-def _is_same(path: Path, made: Certificate) -> bool:
+def _is_same(path: Path, new_certificate: Certificate) -> bool:
     try:
-        return parsers.scanned([str(path)]).secret == made.secret
+        return parsers.scanned([str(path)]).secret == new_certificate.secret
     except Refused:
         return False
 
 
-def answer(made: Sequence[WrittenCertificate], refused: Sequence[tuple[str, Refused]]) -> Answer:
+def answer(certificates: Sequence[WrittenCertificate], refusals: Sequence[tuple[str, Refused]]) -> Answer:
     """Format the result of certifying each entry."""
-    if not made and not refused:
+    if not certificates and not refusals:
         raise BAD_FILE("it has no vaccination")
-    value = {
-        "certificates": [one.value() for one in made],
-        "refused": [{"where": where, **error_value(one.code, one.detail)} for where, one in refused],
+    json_output = {
+        "certificates": [written.value() for written in certificates],
+        "refused": [
+            {"where": source, **error_value(refusal.code, refusal.detail)} for source, refusal in refusals
+        ],
     }
-    if len(made) == 1 and not refused:
-        (one,) = made
-        before = "" if one.issued.done else ", which was certified before"
-        told = (
-            f"{one.path}: give it to {one.vaccination.name}{before}. Anyone who has the file can show its "
+    if len(certificates) == 1 and not refusals:
+        (written,) = certificates
+        repeat_note = "" if written.issued.done else ", which was certified before"
+        message = (
+            f"{written.path}: give it to {written.vaccination.name}{repeat_note}. Anyone who has the file can show its "
             "contents."
         )
-        return Answer(value, told)
+        return Answer(json_output, message)
     rows = [
         (
-            str(one.path),
-            one.vaccination.name,
-            one.vaccination.about,
-            "" if one.issued.done else "certified before",
+            str(written.path),
+            written.vaccination.name,
+            written.vaccination.label,
+            "" if written.issued.done else "certified before",
         )
-        for one in made
+        for written in certificates
     ]
-    rows += [(where, "", "", f"refused: {one.words}") for where, one in refused]
-    status = ExitStatus.REFUSED if refused else ExitStatus.OK
-    new = sum(one.issued.done is not None for one in made)
-    head = f"Certified: {new}" + (f", and {len(made) - new} before" if new < len(made) else "")
-    return Answer(value, table(head, ("file", "name", "against", "remark"), rows), status)
+    rows += [(source, "", "", f"refused: {refusal.words}") for source, refusal in refusals]
+    status = ExitStatus.REFUSED if refusals else ExitStatus.OK
+    new_count = sum(written.issued.done is not None for written in certificates)
+    title = f"Certified: {new_count}" + (
+        f", and {len(certificates) - new_count} before" if new_count < len(certificates) else ""
+    )
+    return Answer(json_output, table(title, ("file", "name", "against", "remark"), rows), status)
 
 
-def page(path: Path, genesis: Genesis, several: Sequence[Certificate]) -> None:
+def page(path: Path, genesis: Genesis, certificates: Sequence[Certificate]) -> None:
     """Write certificates as a printable page. Raises `cli.unwritable`."""
-    sheets = [printout.Sheet(one, verification.check(one, genesis).called) for one in several]
+    sheets = [
+        printout.Sheet(issued_certificate, verification.check(issued_certificate, genesis).called)
+        for issued_certificate in certificates
+    ]
     printout.write(path, sheets, genesis.network)
 
 
-def write_part(path: Path, part: Certificate) -> list[Path]:
+def write_part(path: Path, partial_certificate: Certificate) -> list[Path]:
     """Write a partial certificate as QR code images or as a file, by extension. Raises `cli.unwritable`."""
     if path.suffix.lower() not in qr.PICTURES:
-        write_new(path, certificate.write(part), SECRET_MODE)
+        write_new(path, certificate.write(partial_certificate), SECRET_MODE)
         return [path]
-    texts = qr_codes.write(part)
+    texts = qr_codes.write(partial_certificate)
     paths = (
         [path]
         if len(texts) == 1
-        else [path.with_stem(f"{path.stem}-{place}") for place in range(1, len(texts) + 1)]
+        else [path.with_stem(f"{path.stem}-{number}") for number in range(1, len(texts) + 1)]
     )
-    for text, one in zip(texts, paths, strict=True):
-        qr.draw(text, one)
+    for text, image_path in zip(texts, paths, strict=True):
+        qr.draw(text, image_path)
     return paths

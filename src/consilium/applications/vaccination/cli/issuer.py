@@ -55,18 +55,24 @@ async def card(
     from consilium.applications.vaccination.formats.health_cards import inputs, qr_codes
     from consilium.applications.vaccination.workflows import issuing
 
-    doses = list({one.certificate: one for one in (_dose(session, file) for file in files)}.values())
-    if len({(one.vaccination.name, one.vaccination.birth_date) for one in doses}) > 1:
+    doses = list({dose.certificate: dose for dose in (_dose(session, file) for file in files)}.values())
+    if len({(dose.vaccination.name, dose.vaccination.birth_date) for dose in doses}) > 1:
         raise Refused(
             "cli.bad_value", "the certificates are for different people, so issue their cards separately"
         )
-    cards = [one.jws for one in await issuing.issue(session, _store(session, chosen), iss, doses)]
+    cards = [
+        issued_card.jws for issued_card in await issuing.issue(session, _store(session, chosen), iss, doses)
+    ]
     if out.suffix.lower() in qr.PICTURES:
-        texts = [text for one in cards for text in qr_codes.write(one)]
+        texts = [text for jws in cards for text in qr_codes.write(jws)]
         contents = [qr_codes.image(text, out.suffix.lower()[1:]) for text in texts]
     else:
         contents = [inputs.write_file(cards)]
-    paths = [out.with_stem(f"{out.stem}-{at + 1}") for at in range(len(contents))] if contents[1:] else [out]
+    paths = (
+        [out.with_stem(f"{out.stem}-{index + 1}") for index in range(len(contents))]
+        if contents[1:]
+        else [out]
+    )
     for path, content in zip(paths, contents, strict=True):
         write_new(path, content, SECRET_MODE)
     return Answer({"files": [*map(str, paths)]}, f"Written: {', '.join(map(str, paths))}")
@@ -105,8 +111,8 @@ async def rotate_key(
     return await _key_table(store)
 
 
-def _store(session: Session, chosen: Node) -> LazyStore:
-    location = StoreLocation.of(session, chosen, STORE_NAME)
+def _store(session: Session, node: Node) -> LazyStore:
+    location = StoreLocation.of(session, node, STORE_NAME)
     if not location.is_in_node_folder:
         raise Refused(
             "cli.bad_value", "--node must be the node's folder, because the keys are in its database"
@@ -115,34 +121,36 @@ def _store(session: Session, chosen: Node) -> LazyStore:
 
 
 def _dose(session: Session, file: str) -> Dose:
-    held = parsers.scanned([file])
-    checked = verification.check(held, session.genesis)
-    if checked.institution != session.identity:
-        raise contract.UNKNOWN(f"{checked.called} issued {file}, so only it can issue the card")
-    reference = CertificateReference(checked.key, checked.root)
-    vaccination = certificate.vaccination_of(held)
-    return Dose(b"", vaccination, PersonName(), "certified", certificate=reference, performer=checked.called)
+    full_certificate = parsers.scanned([file])
+    verified = verification.check(full_certificate, session.genesis)
+    if verified.institution != session.identity:
+        raise contract.UNKNOWN(f"{verified.called} issued {file}, so only it can issue the card")
+    reference = CertificateReference(verified.key, verified.root)
+    vaccination = certificate.vaccination_of(full_certificate)
+    return Dose(b"", vaccination, PersonName(), "certified", certificate=reference, performer=verified.called)
 
 
 async def _key_table(store: LazyStore) -> Answer:
     from consilium.applications.vaccination.database import keys
 
-    published = await store.run(keys.published)
-    value = [
-        {**one.public.jwk(), "created_ms": one.created_ms, "is_current": one.is_current} for one in published
+    published_keys = await store.run(keys.published)
+    json_output = [
+        {**key.public.jwk(), "created_ms": key.created_ms, "is_current": key.is_current}
+        for key in published_keys
     ]
     rows = [
-        (one.public.kid, when(one.created_ms), "signs" if one.is_current else "retired") for one in published
+        (key.public.kid, when(key.created_ms), "signs" if key.is_current else "retired")
+        for key in published_keys
     ]
-    return Answer({"keys": value}, table("Health card keys", ("kid", "created", "use"), rows))
+    return Answer({"keys": json_output}, table("Health card keys", ("kid", "created", "use"), rows))
 
 
 def register(app: typer.Typer) -> None:
     """Add the commands to the application's group."""
     usage = "card ada.vaccination --issuer https://north.example/apps/vaccination --out ada.png"
-    for name, command, words in (
+    for name, command, arguments in (
         ("card", card, usage),
         ("keys", list_keys, "keys"),
         ("rotate-key", rotate_key, "rotate-key"),
     ):
-        app.command(name, epilog=example(f"consilium vaccination {words} --node demo/node-0"))(command)
+        app.command(name, epilog=example(f"consilium vaccination {arguments} --node demo/node-0"))(command)

@@ -22,7 +22,7 @@ from consilium.ledger.api import GENESIS_BYTES_MAX, Genesis, Refused, genesis_fr
 
 GENESIS_FILE: Final = "genesis.json"
 """The genesis file's name in a node's folder."""
-ENDING: Final = ".vaccination"
+FILE_SUFFIX: Final = ".vaccination"
 NAMESAKES_MAX: Final = 1_000
 
 _WORD: Final = re.compile(r"[^\W_]+")
@@ -44,46 +44,52 @@ class VaccinationOptions:
     place: str | None
 
     def __bool__(self) -> bool:
-        return any(getattr(self, one) is not None for one in self.__dataclass_fields__)
+        return any(getattr(self, field_name) is not None for field_name in self.__dataclass_fields__)
 
-    def over(self, before: Vaccination | None, today: date) -> Vaccination:
-        """Build a vaccination from the options, with defaults from `before`. Raises `vaccination.bad_entry`."""
-        if before is None:
-            missing = [f"--{one}" for one in ("name", "born", "code") if not getattr(self, one)]
-            if missing:
-                raise BAD_ENTRY(f"missing: {', '.join(missing)}")
-            before = Vaccination("", today, today, "", ())
+    def to_vaccination(self, defaults: Vaccination | None, today: date) -> Vaccination:
+        """Build a vaccination from the options, taking missing values from `defaults`. Raises `vaccination.bad_entry`."""
+        if defaults is None:
+            missing_options = [
+                f"--{field_name}" for field_name in ("name", "born", "code") if not getattr(self, field_name)
+            ]
+            if missing_options:
+                raise BAD_ENTRY(f"missing: {', '.join(missing_options)}")
+            defaults = Vaccination("", today, today, "", ())
         try:
-            one = self._days(before, today)
+            vaccination = self._with_dates(defaults, today)
             if self.code:
-                one = replace(one, codes=cells.codes_of(self.code), against=(), vaccine="")
+                vaccination = replace(vaccination, codes=cells.codes_of(self.code), against=(), vaccine="")
             if self.dose:
                 dose, doses = cells.dose_of(self.dose)
-                one = replace(one, dose=dose, doses=doses)
+                vaccination = replace(vaccination, dose=dose, doses=doses)
         except ValueError as error:
             raise BAD_ENTRY(str(error)) from None
-        one = replace(
-            one,
-            name=_text_or_default(self.name, one.name),
-            product=_text_or_default(self.product, one.product),
-            lot=_text_or_default(self.lot, one.lot),
-            place=_text_or_default(self.place, one.place),
+        vaccination = replace(
+            vaccination,
+            name=_text_or_default(self.name, vaccination.name),
+            product=_text_or_default(self.product, vaccination.product),
+            lot=_text_or_default(self.lot, vaccination.lot),
+            place=_text_or_default(self.place, vaccination.place),
         )
-        vaccine = _text_or_default(self.vaccine, one.vaccine) or one.product or ", ".join(one.illnesses)
-        return replace(one, vaccine=vaccine)
+        vaccine = (
+            _text_or_default(self.vaccine, vaccination.vaccine)
+            or vaccination.product
+            or ", ".join(vaccination.illnesses)
+        )
+        return replace(vaccination, vaccine=vaccine)
 
-    def _days(self, one: Vaccination, today: date) -> Vaccination:
+    def _with_dates(self, vaccination: Vaccination, today: date) -> Vaccination:
         if self.born:
             born, precision = cells.birth_of(self.born, today)
-            one = replace(one, born=born, born_precision=precision)
-        return replace(one, day=cells.day_of(self.day, today) if self.day else one.day)
+            vaccination = replace(vaccination, born=born, born_precision=precision)
+        return replace(vaccination, day=cells.day_of(self.day, today) if self.day else vaccination.day)
 
 
-def _text_or_default(text: str | None, before: str) -> str:
-    return before if text is None else " ".join(in_utf8(text).split())
+def _text_or_default(text: str | None, default: str) -> str:
+    return default if text is None else " ".join(in_utf8(text).split())
 
 
-def given(
+def collect_options(
     name: Annotated[
         str | None, option("--name NAME", "The patient's name, as on their identity document.")
     ] = None,
@@ -117,24 +123,27 @@ def entries(path: Path, today: date, drugs: terminology.Tables | None = None) ->
         raise Refused(refusal.code, f"{path}: {refusal.detail}") from None
 
 
-def scanned(given_: Sequence[str]) -> Certificate:
+def scanned(files_or_texts: Sequence[str]) -> Certificate:
     """Read a certificate from its file, or from its QR code texts given directly or in files.
 
     Raises:
         Refused: `vaccination.no_certificate` or `cli.*`.
     """
     texts = []
-    for one in given_:
-        path = named_file(one)
+    for file_or_text in files_or_texts:
+        path = named_file(file_or_text)
         if path is None:
-            if not one.strip().upper().startswith(qr_codes.BEGINNING) and len(one) < qr_codes.MARK_CHARS * 8:
-                raise Refused("cli.unreadable", f"{one}: there is no such file")
-            texts.append(one)
+            if (
+                not file_or_text.strip().upper().startswith(qr_codes.PREFIX)
+                and len(file_or_text) < qr_codes.CHECKSUM_CHARS * 8
+            ):
+                raise Refused("cli.unreadable", f"{file_or_text}: there is no such file")
+            texts.append(file_or_text)
             continue
         raw = read_given(path, certificate.FILE_BYTES_MAX)
         text = (
             as_utf8(raw).decode("utf-8", "replace")
-            if qr_codes.BEGINNING.encode() in as_utf8(raw).upper()
+            if qr_codes.PREFIX.encode() in as_utf8(raw).upper()
             else None
         )
         if text is None:
@@ -148,24 +157,24 @@ def shown_fields(text: str) -> tuple[str, ...]:
     names = tuple(filter(None, _SEPARATORS.split(text.casefold())))
     if names == ("all",):
         return fields.NAMES
-    unknown = [one for one in names if one not in fields.NAMES]
-    if unknown or not names:
+    unknown_names = [name for name in names if name not in fields.NAMES]
+    if unknown_names or not names:
         raise Refused("cli.bad_value", f"{text[:100]!r}: the fields are {', '.join(fields.NAMES)}; or all")
     return names
 
 
-def file_name(folder: Path, one: Vaccination, is_same: Callable[[Path], bool]) -> Path:
-    """Return a path named after the person and date that is free or has the same certificate.
+def file_name(folder: Path, vaccination: Vaccination, is_same: Callable[[Path], bool]) -> Path:
+    """Return a path named after the person and date. It is either unused or already holds the same certificate.
 
     Raises:
         Refused: `cli.unwritable`.
     """
-    stem = f"{'-'.join(_WORD.findall(one.name.casefold()))}-{one.day}"
+    stem = f"{'-'.join(_WORD.findall(vaccination.name.casefold()))}-{vaccination.day}"
     for number in range(1, NAMESAKES_MAX):
-        path = folder / f"{stem}{'' if number == 1 else f'-{number}'}{ENDING}"
+        path = folder / f"{stem}{'' if number == 1 else f'-{number}'}{FILE_SUFFIX}"
         if not path.exists() or is_same(path):
             return path
-    raise Refused("cli.unwritable", f"{folder} has {NAMESAKES_MAX} files of {one.name} and this day")
+    raise Refused("cli.unwritable", f"{folder} has {NAMESAKES_MAX} files of {vaccination.name} and this day")
 
 
 def read_genesis(path: Path) -> Genesis:

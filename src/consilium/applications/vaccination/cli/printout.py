@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from consilium.appkit import qr
-from consilium.applications.vaccination.cli.output import CALLED
+from consilium.applications.vaccination.cli.output import FIELD_LABELS
 from consilium.applications.vaccination.formats import qr_codes
 from consilium.applications.vaccination.model import certificate, fields
 from consilium.applications.vaccination.model.certificate import Certificate
@@ -38,7 +38,7 @@ class Sheet(NamedTuple):
     """A certificate and the name of the institution that issued it."""
 
     certificate: Certificate
-    called: str
+    institution_name: str
 
 
 def write(path: Path, sheets: Sequence[Sheet], network: str) -> None:
@@ -47,36 +47,40 @@ def write(path: Path, sheets: Sequence[Sheet], network: str) -> None:
     Raises:
         Refused: `cli.unwritable` or `vaccination.no_certificate`.
     """
-    page = _PAGE.format(certificates="\n".join(_section(one, network) for one in sheets))
+    page = _PAGE.format(certificates="\n".join(_section(sheet, network) for sheet in sheets))
     write_new(path, page.encode(), SECRET_MODE)
 
 
 def _section(sheet: Sheet, network: str) -> str:
     texts = sheet.certificate.texts
     rows = "".join(
-        f"<tr><th>{CALLED[name]}</th><td>{escape(text)}</td></tr>" for name, text in texts.items() if text
+        f"<tr><th>{FIELD_LABELS[name]}</th><td>{escape(text)}</td></tr>"
+        for name, text in texts.items()
+        if text
     )
-    shown: list[tuple[str, Sequence[str]]] = []
+    qr_views: list[tuple[str, Sequence[str]]] = []
     if texts.keys() == set(fields.NAMES):
-        shown.append(("For entry checks: your name and vaccination status", fields.ENTRY))
-    shown.append(("All the details above", tuple(texts)))
-    figures = "".join(_figures(title, certificate.show(sheet.certificate, names)) for title, names in shown)
+        qr_views.append(("For entry checks: your name and vaccination status", fields.ENTRY))
+    qr_views.append(("All the details above", tuple(texts)))
+    figures = "".join(
+        _figures(title, certificate.show(sheet.certificate, names)) for title, names in qr_views
+    )
     return _CERTIFICATE.format(
         title=escape(
             f"Vaccination: {texts.get('against') or texts.get('vaccine') or texts.get('name') or ''}"
         ),
         rows=rows,
-        called=escape(sheet.called),
+        called=escape(sheet.institution_name),
         network=escape(network),
         figures=figures,
     )
 
 
-def _figures(title: str, shown: Certificate) -> str:
-    texts = qr_codes.write(shown)
-    several = len(texts) > 1
+def _figures(title: str, partial_certificate: Certificate) -> str:
+    texts = qr_codes.write(partial_certificate)
+    has_several = len(texts) > 1
     return "".join(
-        f"<figure>{qr.inline(text)}<figcaption>{escape(title)}{f' ({place} of {len(texts)})' if several else ''}"
+        f"<figure>{qr.inline(text)}<figcaption>{escape(title)}{f' ({number} of {len(texts)})' if has_several else ''}"
         "</figcaption></figure>"
-        for place, text in enumerate(texts, 1)
+        for number, text in enumerate(texts, 1)
     )

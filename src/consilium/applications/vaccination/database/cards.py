@@ -30,18 +30,18 @@ class IssuedCard(NamedTuple):
 def issue(
     transaction: DatabaseTransaction,
     iss: str,
-    certified: Sequence[Dose],
+    certified_doses: Sequence[Dose],
     identity: Collection[str],
     now_ms: int,
 ) -> list[IssuedCard]:
     """Return a card for each series of one patient's certified doses. A long series is divided to fit QR codes."""
     key = keys.signing_key(transaction, now_ms)
-    issued, waiting = [], claims.series_of(certified)
-    while waiting:
-        series = waiting.pop(0)
+    issued_cards, remaining_series = [], claims.series_of(certified_doses)
+    while remaining_series:
+        series = remaining_series.pop(0)
         content = claims.content(series, identity)
-        references = msgspec.msgpack.encode([one.certificate for one in series])
-        mark = transaction.database.lookup(
+        references = msgspec.msgpack.encode([dose.certificate for dose in series])
+        content_hash = transaction.database.lookup(
             "vaccination.card",
             series[0].account,
             iss,
@@ -49,31 +49,40 @@ def issue(
             references,
             msgspec.json.encode(content),
         )
-        stored = transaction.execute(sa.select(CARDS.c.jws).where(CARDS.c.content == mark)).scalar()
-        if stored is not None:
-            issued.append(IssuedCard(transaction.unpack(stored, str), series))
+        stored_jws = transaction.execute(
+            sa.select(CARDS.c.jws).where(CARDS.c.content == content_hash)
+        ).scalar()
+        if stored_jws is not None:
+            issued_cards.append(IssuedCard(transaction.unpack(stored_jws, str), series))
             continue
         rid = secrets.token_urlsafe(RID_BYTES)
         card = IssuedCard(
             jws.sign({"iss": iss, "nbf": now_ms // 1000, "vc": {**content, "rid": rid}}, key), series
         )
         if len(card.jws) > qr_codes.SINGLE_CHARS_MAX and len(series) > 1:
-            waiting[:0] = series[: len(series) // 2], series[len(series) // 2 :]
+            remaining_series[:0] = series[: len(series) // 2], series[len(series) // 2 :]
         else:
-            _insert(transaction, card, mark, rid, key)
-            issued.append(card)
-    return issued
+            _insert(transaction, card, content_hash, rid, key)
+            issued_cards.append(card)
+    return issued_cards
 
 
-def attested(transaction: DatabaseTransaction, mark: bytes) -> list[tuple[str, CertificateReference]]:
+def attested(
+    transaction: DatabaseTransaction, certificate_hash: bytes
+) -> list[tuple[str, CertificateReference]]:
     """Return the `rid` of each card that attests the certificate with this keyed hash, and the attested version."""
-    rows = transaction.execute(ATTESTED.select().where(ATTESTED.c.certificate == mark)).all()
+    rows = transaction.execute(ATTESTED.select().where(ATTESTED.c.certificate == certificate_hash)).all()
     return [(row.rid, transaction.unpack(row.reference, CertificateReference)) for row in rows]
 
 
-def revoke(transaction: DatabaseTransaction, mark: bytes, rid: str) -> None:
-    """Put a card on its key's revocation list, because of the certificate with this keyed hash. It is idempotent."""
-    transaction.execute(ATTESTED.delete().where(ATTESTED.c.certificate == mark, ATTESTED.c.rid == rid))
+def revoke(transaction: DatabaseTransaction, certificate_hash: bytes, rid: str) -> None:
+    """Add a card to its key's revocation list. This is idempotent.
+
+    `certificate_hash` is the keyed hash of the certificate that caused the revocation.
+    """
+    transaction.execute(
+        ATTESTED.delete().where(ATTESTED.c.certificate == certificate_hash, ATTESTED.c.rid == rid)
+    )
     kid = transaction.execute(sa.select(RIDS.c.kid).where(RIDS.c.rid == rid, ~RIDS.c.is_revoked)).scalar()
     if kid is not None:
         transaction.execute(RIDS.update().where(RIDS.c.rid == rid).values(is_revoked=True))
@@ -81,17 +90,24 @@ def revoke(transaction: DatabaseTransaction, mark: bytes, rid: str) -> None:
     transaction.execute(CARDS.delete().where(CARDS.c.rid == rid))
 
 
-def _insert(transaction: DatabaseTransaction, card: IssuedCard, mark: bytes, rid: str, key: ECKey) -> None:
+def _insert(
+    transaction: DatabaseTransaction, card: IssuedCard, content_hash: bytes, rid: str, key: ECKey
+) -> None:
     database = transaction.database
     transaction.insert(RIDS, {"rid": rid, "kid": key.thumbprint(), "is_revoked": False})
-    for reference in filter(None, (one.certificate for one in card.doses)):
-        certificate = doses.certificate_mark(database, about_key(reference.key))
-        row = {"certificate": certificate, "rid": rid, "reference": transaction.pack(None, reference)}
+    for reference in filter(None, (dose.certificate for dose in card.doses)):
+        certificate_hash = doses.certificate_lookup_key(database, about_key(reference.key))
+        row = {"certificate": certificate_hash, "rid": rid, "reference": transaction.pack(None, reference)}
         transaction.insert_new(ATTESTED, row)
     # Without an account, no erasure could find the card, so it is not stored.
     if account := card.doses[0].account:
         patient = database.patient_ref(account)
         transaction.insert(
             CARDS,
-            {"content": mark, "patient": patient, "rid": rid, "jws": transaction.pack(patient, card.jws)},
+            {
+                "content": content_hash,
+                "patient": patient,
+                "rid": rid,
+                "jws": transaction.pack(patient, card.jws),
+            },
         )

@@ -11,14 +11,14 @@ from consilium.contracts.api import about_key
 from consilium.database import Database, DatabaseTransaction
 
 
-def id_of(database: Database, account: bytes, one: Vaccination) -> bytes:
+def id_of(database: Database, account: bytes, vaccination: Vaccination) -> bytes:
     """Return a dose's 16-byte id. A patient has one dose for each day and set of target diseases."""
-    known = one.illnesses or (str(one.codes[0]),)
-    return database.lookup("vaccination.dose", account, one.day.isoformat(), *known)
+    illness_keys = vaccination.illnesses or (str(vaccination.codes[0]),)
+    return database.lookup("vaccination.dose", account, vaccination.day.isoformat(), *illness_keys)
 
 
-def certificate_mark(database: Database, subject: bytes) -> bytes:
-    """Return the keyed hash by which rows are found for the subject of a certificate's events."""
+def certificate_lookup_key(database: Database, subject: bytes) -> bytes:
+    """Return the keyed hash that indexes a certificate's rows. `subject` is the subject of its ledger events."""
     return database.lookup("vaccination.certificate", subject)
 
 
@@ -36,7 +36,7 @@ def put(transaction: DatabaseTransaction, dose: Dose) -> None:
         "patient": patient,
         "state": "outdated" if dose.is_outdated and dose.state == "certified" else dose.state,
         "changed_ms": dose.changed_ms,
-        "certificate": certificate and certificate_mark(database, about_key(certificate.key)),
+        "certificate": certificate and certificate_lookup_key(database, about_key(certificate.key)),
         "dose": transaction.pack(patient, dose),
     }
     transaction.upsert(DOSES, row)
@@ -50,13 +50,13 @@ def delete(transaction: DatabaseTransaction, dose: Dose) -> None:
 
 def of_patient(transaction: DatabaseTransaction, account: bytes) -> list[Dose]:
     """Return a patient's doses by date."""
-    found = [transaction.unpack(row.dose, Dose) for row in transaction.rows_of(DOSES, account)]
-    return sorted(found, key=lambda one: (one.vaccination.day, one.vaccination.about))
+    patient_doses = [transaction.unpack(row.dose, Dose) for row in transaction.rows_of(DOSES, account)]
+    return sorted(patient_doses, key=lambda dose: (dose.vaccination.day, dose.vaccination.label))
 
 
-def of_certificate(transaction: DatabaseTransaction, mark: bytes) -> list[Dose]:
+def of_certificate(transaction: DatabaseTransaction, certificate_hash: bytes) -> list[Dose]:
     """Return the doses of the certificate with this keyed hash."""
-    return _select(transaction, DOSES.select().where(DOSES.c.certificate == mark))
+    return _select(transaction, DOSES.select().where(DOSES.c.certificate == certificate_hash))
 
 
 def recent(transaction: DatabaseTransaction, state: State | str, limit: int) -> list[Dose]:
@@ -68,8 +68,8 @@ def recent(transaction: DatabaseTransaction, state: State | str, limit: int) -> 
 def acknowledgment(transaction: DatabaseTransaction, message: str) -> str | None:
     """Return the acknowledgment that an identical message has received, or None."""
     query = sa.select(MESSAGES.c.acknowledgment).where(MESSAGES.c.digest == _digest(transaction, message))
-    found = transaction.execute(query).scalar()
-    return None if found is None else transaction.unpack(found, str)
+    stored_acknowledgment = transaction.execute(query).scalar()
+    return None if stored_acknowledgment is None else transaction.unpack(stored_acknowledgment, str)
 
 
 def put_acknowledgment(transaction: DatabaseTransaction, account: bytes, message: str, text: str) -> None:

@@ -34,24 +34,24 @@ def published(transaction: DatabaseTransaction) -> list[PublishedKey]:
 
 def signing_key(transaction: DatabaseTransaction, now_ms: int) -> ECKey:
     """Return the private key, and create it on first use. It needs a write transaction."""
-    stored = transaction.execute(sa.select(KEYS.c.private).where(KEYS.c.private.is_not(None))).scalar()
-    if stored is None:
+    stored_key = transaction.execute(sa.select(KEYS.c.private).where(KEYS.c.private.is_not(None))).scalar()
+    if stored_key is None:
         return rotate(transaction, now_ms)
-    return ECKey.import_key(transaction.unpack(stored, dict[str, Any]))
+    return ECKey.import_key(transaction.unpack(stored_key, dict[str, Any]))
 
 
 def rotate(transaction: DatabaseTransaction, now_ms: int) -> ECKey:
     """Create a signing key, and delete the private part of the previous one."""
     key = ECKey.generate_key("P-256")
-    members = key.as_dict(private=True)
+    jwk = key.as_dict(private=True)
     transaction.execute(KEYS.update().where(KEYS.c.private.is_not(None)).values(private=None))
     row = {
         "kid": key.thumbprint(),
         "number": transaction.next_number("vaccination.keys"),
         "created_ms": now_ms,
-        "x": members["x"],
-        "y": members["y"],
-        "private": transaction.pack(None, members),
+        "x": jwk["x"],
+        "y": jwk["y"],
+        "private": transaction.pack(None, jwk),
         "crl_version": 1,
     }
     transaction.insert(KEYS, row)
@@ -66,8 +66,8 @@ def remove(transaction: DatabaseTransaction, kid: str) -> None:
 
 def revocation_list(transaction: DatabaseTransaction, kid: str) -> RevocationList:
     """Return a key's revocation list. Raises `vaccination.unknown_key`."""
-    version = next((one.public.crl_version for one in published(transaction) if one.public.kid == kid), None)
+    version = next((key.public.crl_version for key in published(transaction) if key.public.kid == kid), None)
     if version is None:
         raise UNKNOWN_KEY(kid[:60])
-    revoked = sa.select(RIDS.c.rid).where(RIDS.c.kid == kid, RIDS.c.is_revoked)
-    return RevocationList(kid, "rid", version, sorted(transaction.execute(revoked).scalars()))
+    revoked_query = sa.select(RIDS.c.rid).where(RIDS.c.kid == kid, RIDS.c.is_revoked)
+    return RevocationList(kid, "rid", version, sorted(transaction.execute(revoked_query).scalars()))

@@ -47,7 +47,7 @@ RIDS: Final = SCHEMA.table(
     sa.Index("ix_vaccination_rids_kid", "kid", "is_revoked"),
     journaled=True,
 )
-"""The revocation id of each card. It names no patient and outlives an erasure, so that a revocation does too."""
+"""The revocation id of each card. It identifies no patient, so an erasure keeps it and the card stays revoked."""
 ATTESTED: Final = SCHEMA.table(
     "attested",
     sa.Column("certificate", sa.LargeBinary, primary_key=True),

@@ -63,7 +63,7 @@ async def seed(demo: DemoNetwork) -> None:
     now_ms = await authority.tip_ms()
     await client.permit(authority, hospital.identity, "Riverside Hospital", now_ms + 365 * DAY_MS)
     today = day_of(now_ms)
-    await asyncio.gather(*(_enter(demo, index, today) for index in {one.patient for one in _DOSES}))
+    await asyncio.gather(*(_enter(demo, index, today) for index in {dose.patient for dose in _DOSES}))
     vial = f"(01){VIAL_GTIN}(17){today + timedelta(days=200):%y%m%d}(10)FL31A4"
     demo.show_code(ROLE, {"en": "A vial of influenza vaccine", "de": "Ein Grippeimpfstoff"}, vial)
 
@@ -73,8 +73,8 @@ async def _enter(demo: DemoNetwork, index: int, today: date) -> None:
         return await demo.request(ROLE, method, f"/apps/vaccination/{path}", body)
 
     account = demo.patients[index].account.hex()
-    for dose in (one for one in _DOSES if one.patient == index):
-        given = {
+    for dose in (sample_dose for sample_dose in _DOSES if sample_dose.patient == index):
+        request_body = {
             "patient": account,
             "code": f"cvx|{dose.code}",
             "vaccine": dose.vaccine,
@@ -84,7 +84,7 @@ async def _enter(demo: DemoNetwork, index: int, today: date) -> None:
             "dose": dose.series[0],
             "doses": dose.series[1],
         }
-        path = f"doses/{(await call('POST', 'doses', given))['id']}"
+        path = f"doses/{(await call('POST', 'doses', request_body))['id']}"
         if dose.state != "awaiting":
             await call("POST", f"{path}/certificate")
         if index in _SHOWN_CARDS:

@@ -32,45 +32,49 @@ async def tell(stage: Stage) -> None:
     until_ms = await office.tip_ms() + 365 * DAY_MS
     await client.permit(office, hospital.identity, INSTITUTIONS[HOSPITAL], until_ms)
     day = await client.last_day(hospital) - timedelta(days=3)
-    given = Vaccination(PATIENT, BORN, day, "Comirnaty", (Code("cvx", "208"),), dose=2, doses=2, lot="FF8871")
-    issued = await client.certify(hospital, given)
+    vaccination = Vaccination(
+        PATIENT, BORN, day, "Comirnaty", (Code("cvx", "208"),), dose=2, doses=2, lot="FF8871"
+    )
+    issued = await client.certify(hospital, vaccination)
     teller.tell(
         f"{INSTITUTIONS[OFFICE]} authorises {INSTITUTIONS[HOSPITAL]} to vaccinate. {PATIENT}, a fictional "
         "patient, gets her second dose there and receives her certificate as a file. The nurse submits it a "
         "second time:"
     )
-    again = await client.certify(hospital, given)
-    if again.done is not None or again.certificate != issued.certificate:
+    reissued = await client.certify(hospital, vaccination)
+    if reissued.done is not None or reissued.certificate != issued.certificate:
         raise Refused("demo.failed", "the same vaccination was certified twice")
     teller.answer("The same certificate: a programme rewards her once.", True)
     teller.tell(f"{INSTITUTIONS[CLINIC]} has no such permission:")
-    await stage.refused(client.certify(clinic, given), "vaccination")
+    await stage.refused(client.certify(clinic, vaccination), "vaccination")
 
     teller.heading("She discloses only what an entry check needs")
-    door = certificate.show(issued.certificate, fields.ENTRY)
+    entry_certificate = certificate.show(issued.certificate, fields.ENTRY)
     teller.tell(
         "Her QR code shows her name and that she is fully vaccinated, but not the lot or her date of birth. "
         "The verifier needs only the network's genesis file and no connection:"
     )
-    checked = verification.check(qr_codes.read(qr_codes.write(door)), clinic.genesis)
-    for sentence in output.sentences(checked, clinic.genesis.network):
+    verified = verification.check(qr_codes.read(qr_codes.write(entry_certificate)), clinic.genesis)
+    for sentence in output.sentences(verified, clinic.genesis.network):
         teller.tell(sentence)
     teller.tell("Another person edits the name in it:")
     with stage.refusal("vaccination"):
-        verification.check(_renamed(door, "Eve Example"), clinic.genesis)
+        verification.check(_renamed(entry_certificate, "Eve Example"), clinic.genesis)
 
     teller.heading("An incorrect certificate is withdrawn")
-    await client.withdraw(hospital, checked.key)
+    await client.withdraw(hospital, verified.key)
     teller.tell(
         f"{INSTITUTIONS[HOSPITAL]} mixed up two patients and withdraws the certificate. An online check now "
         "reports:"
     )
-    await stage.refused(client.refresh(clinic, door), "vaccination")
+    await stage.refused(client.refresh(clinic, entry_certificate), "vaccination")
     teller.tell(
         "An offline check cannot detect this, which is why the result above states when it was proved."
     )
 
 
-def _renamed(door: Certificate, name: str) -> Certificate:
-    first, *others = door.shown
-    return msgspec.structs.replace(door, shown=[msgspec.structs.replace(first, text=name), *others])
+def _renamed(entry_certificate: Certificate, name: str) -> Certificate:
+    name_field, *other_fields = entry_certificate.shown
+    return msgspec.structs.replace(
+        entry_certificate, shown=[msgspec.structs.replace(name_field, text=name), *other_fields]
+    )

@@ -44,11 +44,15 @@ Code = Literal["AA", "AE", "AR"]
 
 
 class Issue(NamedTuple):
-    """The content of an ERR segment. `place` is a segment or a field, such as `RXA-20`, of the `sequence`th segment."""
+    """The content of an ERR segment.
+
+    `location` names a segment or field, such as `RXA-20`, and `sequence` says which occurrence of that segment is
+    meant.
+    """
 
     severity: Literal["E", "W", "I"]
     number: int
-    place: str
+    location: str
     code: str
     text: str
     sequence: int = 1
@@ -56,28 +60,34 @@ class Issue(NamedTuple):
 
 def write(message: str, code: Code, issues: Sequence[Issue]) -> str:
     """Return the acknowledgment of a message, with its delimiters. The message may be empty or damaged."""
-    found = _DELIMITERS.match(message)
-    header = message.partition("\r")[0] if found and len(set(found[1])) == len(found[1]) else _DEFAULT_HEADER
+    delimiter_match = _DELIMITERS.match(message)
+    header = (
+        message.partition("\r")[0]
+        if delimiter_match and len(set(delimiter_match[1])) == len(delimiter_match[1])
+        else _DEFAULT_HEADER
+    )
     delimiters = header[3:8]
     separator, component = delimiters[0], delimiters[1]
     fields = dict(enumerate(header.split(separator), start=1))
-    sides = (fields.get(number, "") for number in (5, 6, 3, 4))
-    kind, now = component.join(("ACK", "V04", "ACK")), utc_now().strftime("%Y%m%d%H%M%S+0000")
-    routing = [*sides, now, "", kind, secrets.token_hex(8), fields.get(11) or "P", "2.5.1"]
+    addresses = (fields.get(number, "") for number in (5, 6, 3, 4))
+    message_type, now = component.join(("ACK", "V04", "ACK")), utc_now().strftime("%Y%m%d%H%M%S+0000")
+    routing = [*addresses, now, "", message_type, secrets.token_hex(8), fields.get(11) or "P", "2.5.1"]
     segments = [
         ["MSH", delimiters[1:], *routing, "", "", "NE", "NE", "", "UNICODE UTF-8"],
         ["MSA", code, fields.get(10, "")],
-        *(_error(one, delimiters) for one in issues),
+        *(_error(issue, delimiters) for issue in issues),
     ]
-    return "".join(separator.join(one) + "\r" for one in segments)
+    return "".join(separator.join(segment) + "\r" for segment in segments)
 
 
 def _error(issue: Issue, delimiters: str) -> list[str]:
     component, escape = delimiters[1], delimiters[3]
-    escapes = {ord(one): f"{escape}{name}{escape}" for one, name in zip(delimiters, "FSRET", strict=True)}
-    segment, _, field = issue.place.partition("-")
+    escapes = {
+        ord(delimiter): f"{escape}{name}{escape}" for delimiter, name in zip(delimiters, "FSRET", strict=True)
+    }
+    segment, _, field = issue.location.partition("-")
     location = component.join(filter(None, (segment, str(issue.sequence), field))) if segment else ""
-    standard = component.join((str(issue.number), _NAMES[issue.number], "HL70357"))
-    own = component.join((issue.code.translate(escapes), "", "L"))
+    hl7_code = component.join((str(issue.number), _NAMES[issue.number], "HL70357"))
+    local_code = component.join((issue.code.translate(escapes), "", "L"))
     text = " ".join(issue.text.split())[:TEXT_CHARS_MAX].translate(escapes)
-    return ["ERR", "", location, standard, issue.severity, own, "", "", text]
+    return ["ERR", "", location, hl7_code, issue.severity, local_code, "", "", text]

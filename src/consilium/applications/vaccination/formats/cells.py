@@ -36,8 +36,8 @@ class Span(NamedTuple):
 
 def span_of(text: str) -> Span:
     """Parse an ISO 8601 year, month or day."""
-    found = dates.parse(text)
-    return Span(found.start.date(), found.last_day, precision_of(found.precision))
+    parsed_date = dates.parse(text)
+    return Span(parsed_date.start.date(), parsed_date.last_day, precision_of(parsed_date.precision))
 
 
 def day_of(text: str, today: date, *, day_first: bool | None = None, since: date | None = None) -> date:
@@ -78,36 +78,38 @@ def _year_or_month(text: str) -> Span | None:
 
 def least_complete(series: Sequence[tuple[int | None, int | None]]) -> tuple[int | None, int | None]:
     """Choose among the dose numbers of a combination vaccine, so that it is complete only if all its series are."""
-    stated = [one for one in dict.fromkeys(series) if one != (None, None)]
-    if len(stated) > 1:
+    stated_series = [dose_numbers for dose_numbers in dict.fromkeys(series) if dose_numbers != (None, None)]
+    if len(stated_series) > 1:
         strict.note("A dose counts in several series. Its certificate states the least complete one.")
 
-    def progress(one: tuple[int | None, int | None]) -> float:
-        return -0.5 if one[0] is None or one[1] is None else one[0] - one[1]
+    def progress(dose_numbers: tuple[int | None, int | None]) -> float:
+        return (
+            -0.5 if dose_numbers[0] is None or dose_numbers[1] is None else dose_numbers[0] - dose_numbers[1]
+        )
 
-    return min(stated, key=progress, default=(None, None))
+    return min(stated_series, key=progress, default=(None, None))
 
 
 def dose_of(text: str) -> tuple[int | None, int | None]:
     """Parse `2`, `2 of 3` or `2/3` into the dose number and the series length."""
     if not text.strip():
         return None, None
-    found = _DOSE.fullmatch(" ".join(text.split()))
-    if found is None:
+    dose_match = _DOSE.fullmatch(" ".join(text.split()))
+    if dose_match is None:
         raise ValueError(f"{text.strip()[:SHOWN_CHARS]!r} is not a dose: write 2 of 3")
-    return int(found[1]), None if found[2] is None else int(found[2])
+    return int(dose_match[1]), None if dose_match[2] is None else int(dose_match[2])
 
 
 def codes_of(text: str, system: str = "") -> tuple[Code, ...]:
     """Parse comma-separated codes such as `208`, `cvx|208` or `ATC J07BN01`. `system` is the column's default."""
-    found = []
-    for one in filter(None, (part.strip() for part in re.split(r"[,;\n]", text))):
-        said, _, code = one.rpartition("|") if "|" in one else one.rpartition(" ")
-        known = vaccines.code_of(said or system, code)
-        if known is None:
+    codes = []
+    for code_text in filter(None, (part.strip() for part in re.split(r"[,;\n]", text))):
+        system_name, _, code = code_text.rpartition("|") if "|" in code_text else code_text.rpartition(" ")
+        vaccine_code = vaccines.code_of(system_name or system, code)
+        if vaccine_code is None:
             raise ValueError(
-                f"{said[:SHOWN_CHARS]!r} is not one of {', '.join(vaccines.SYSTEMS)}: write cvx|208 or "
+                f"{system_name[:SHOWN_CHARS]!r} is not one of {', '.join(vaccines.SYSTEMS)}: write cvx|208 or "
                 "J07BN01"
             )
-        found.append(known)
-    return tuple(dict.fromkeys(found))
+        codes.append(vaccine_code)
+    return tuple(dict.fromkeys(codes))

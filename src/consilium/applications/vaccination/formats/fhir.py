@@ -1,7 +1,7 @@
 """Read and write vaccinations as FHIR R4 Immunization resources with their patients. Other resources are ignored.
 
-for one in read(raw):
-    print(one.where, one.found or one.refusal)
+for entry in read(raw):
+    print(entry.where, entry.found or entry.refusal)
 write(vaccination)  # an Immunization that contains its Patient
 """
 
@@ -30,14 +30,14 @@ from consilium.ledger.api import Refused
 STATES: Final = frozenset({"completed", "entered-in-error", "not-done"})
 YEARS: Final = range(1880, 2201)
 DAY_CHARS: Final = 10
-HARMLESS: Final = (
+IGNORED_PATHS: Final = (
     *("identifier", "encounter", "recorded", "site", "route", "performer", "education", "reasonCode"),
     *("reasonReference", "programEligibility", "fundingSource", "doseQuantity.unit", "doseQuantity.system"),
     *("doseQuantity.code", "protocolApplied.series", "protocolApplied.authority", "*.type", "*.identifier"),
     *("protocolApplied.targetDisease.coding.system", "protocolApplied.targetDisease.coding.code"),
 )
 """Elements of an Immunization that a certificate does not state and that cannot make a dose invalid."""
-HARMLESS_OF_PATIENT: Final = (
+IGNORED_PATIENT_PATHS: Final = (
     *("identifier", "telecom", "gender", "address", "maritalStatus", "multipleBirth*", "photo", "contact"),
     *("communication", "generalPractitioner", "managingOrganization", "extension", "name"),
 )
@@ -46,14 +46,15 @@ HARMLESS_OF_PATIENT: Final = (
 def read(raw: bytes, drugs: terminology.Tables | None = None) -> list[ParsedEntry]:
     """Read all vaccinations in a JSON or XML file. Raises `vaccination.bad_file` or `bundle.*`."""
     document = Document(raw, BAD_FILE)
-    found = document.require("Immunization")
-    retracted = {
-        one.id
-        for one in found
-        if one.id and not one.container and one.value.get("status") == "entered-in-error"
+    immunizations = document.require("Immunization")
+    retracted_ids = {
+        resource.id
+        for resource in immunizations
+        if resource.id and not resource.container and resource.value.get("status") == "entered-in-error"
     }
     return [
-        _read(document, one, drugs, is_retracted=one.id in retracted and not one.container) for one in found
+        _read(document, resource, drugs, is_retracted=resource.id in retracted_ids and not resource.container)
+        for resource in immunizations
     ]
 
 
@@ -61,28 +62,28 @@ def read_dose(
     immunization: dict[str, Any], patient: dict[str, Any], drugs: terminology.Tables | None
 ) -> tuple[Vaccination, PersonName]:
     """Read an Immunization whose Patient the caller has already found. Raises `vaccination.bad_entry`."""
-    linked = {**immunization, "patient": {"reference": "urn:patient"}}
-    entries = [{"resource": linked}, {"fullUrl": "urn:patient", "resource": patient}]
+    linked_immunization = {**immunization, "patient": {"reference": "urn:patient"}}
+    entries = [{"resource": linked_immunization}, {"fullUrl": "urn:patient", "resource": patient}]
     document = Document(
         encoded({"resourceType": "Bundle", "type": "collection", "entry": entries}), BAD_ENTRY
     )
     parsed = _read(document, document.require("Immunization")[0], drugs, is_retracted=False)
-    if parsed.found is None:
+    if parsed.vaccination is None:
         raise parsed.refusal or BAD_ENTRY()
-    name = _chosen_name(Member(patient, "Patient", BAD_ENTRY)["name"])
-    given = tuple(filter(None, (one.text() for one in name["given"])))
-    return parsed.found, PersonName(name["family"].text(), given)
+    name = _preferred_name(Member(patient, "Patient", BAD_ENTRY)["name"])
+    given_names = tuple(filter(None, (name_part.text() for name_part in name["given"])))
+    return parsed.vaccination, PersonName(name["family"].text(), given_names)
 
 
 def write(one: Vaccination) -> bytes:
     """Serialise a vaccination as an Immunization with a contained Patient."""
-    applied: dict[str, Any] = {}
+    protocol_applied: dict[str, Any] = {}
     if one.illnesses:
-        applied["targetDisease"] = [{"text": illness} for illness in one.illnesses]
+        protocol_applied["targetDisease"] = [{"text": illness} for illness in one.illnesses]
     if one.dose is not None:
-        applied["doseNumberPositiveInt"] = one.dose
+        protocol_applied["doseNumberPositiveInt"] = one.dose
     if one.doses is not None:
-        applied["seriesDosesPositiveInt"] = one.doses
+        protocol_applied["seriesDosesPositiveInt"] = one.doses
     immunization: dict[str, Any] = {
         "resourceType": "Immunization",
         "status": "completed",
@@ -96,7 +97,7 @@ def write(one: Vaccination) -> bytes:
         **({"lotNumber": one.lot} if one.lot else {}),
         **({"manufacturer": {"display": one.product}} if one.product else {}),
         **({"location": {"display": one.place}} if one.place else {}),
-        **({"protocolApplied": [applied]} if one.dose is not None else {}),
+        **({"protocolApplied": [protocol_applied]} if one.dose is not None else {}),
     }
     patient = {
         "resourceType": "Patient",
@@ -108,56 +109,60 @@ def write(one: Vaccination) -> bytes:
 
 
 def _read(
-    document: Document, found: Found, drugs: terminology.Tables | None, *, is_retracted: bool
+    document: Document, resource: Found, drugs: terminology.Tables | None, *, is_retracted: bool
 ) -> ParsedEntry:
-    where = found.place or "Immunization"
+    location = resource.place or "Immunization"
     try:
-        with read_resource(found.value, BAD_ENTRY, HARMLESS) as said:
-            _require_given(said)
+        with read_resource(resource.value, BAD_ENTRY, IGNORED_PATHS) as immunization:
+            _require_given(immunization)
             if is_retracted:
-                raise said.refuse(f"another version of it is entered-in-error: {validity.RETRACTED}")
-            person = document.follow(said["patient"].value, found)
-            if person is None or person.kind != "Patient":
-                raise said["patient"].refuse("the file does not have the patient: export both together")
-            with read_resource(person.value, BAD_ENTRY, HARMLESS_OF_PATIENT) as patient:
-                one = _vaccination(document, found, said, patient, drugs)
-                _require_possible(said, patient, one.day)
-        return ParsedEntry(where, one)
+                raise immunization.refuse(f"another version of it is entered-in-error: {validity.RETRACTED}")
+            patient_resource = document.follow(immunization["patient"].value, resource)
+            if patient_resource is None or patient_resource.kind != "Patient":
+                raise immunization["patient"].refuse(
+                    "the file does not have the patient: export both together"
+                )
+            with read_resource(patient_resource.value, BAD_ENTRY, IGNORED_PATIENT_PATHS) as patient:
+                vaccination = _vaccination(document, resource, immunization, patient, drugs)
+                _require_possible(immunization, patient, vaccination.day)
+        return ParsedEntry(location, vaccination)
     except Refused as refusal:
-        return ParsedEntry(where, None, refusal)
+        return ParsedEntry(location, None, refusal)
 
 
-def _require_given(said: Member) -> None:
+def _require_given(immunization: Member) -> None:
     """Refuse a dose that was not given, not given in full, or given by another provider."""
-    status = said["status"].word(STATES)
+    status = immunization["status"].word(STATES)
     if not status:
-        raise said["status"].refuse("missing, so the file does not say that the dose was given")
+        raise immunization["status"].refuse("missing, so the file does not say that the dose was given")
     if status != "completed":
         reason = validity.NOT_GIVEN if status == "not-done" else validity.RETRACTED
-        raise said["status"].refuse(f"it is {status}: {reason}")
+        raise immunization["status"].refuse(f"it is {status}: {reason}")
     for name, reason in (
         ("notGiven", validity.NOT_GIVEN),  # FHIR STU3
         ("wasNotGiven", validity.NOT_GIVEN),  # FHIR DSTU2
         ("isSubpotent", validity.NOT_VALID),
     ):
-        if said[name].truth():
-            raise said[name].refuse(f"it is true: {reason}")
-    if said["statusReason"].value:
-        raise said["statusReason"].refuse(f"only a dose that was not done has one: {validity.NOT_GIVEN}")
-    if said["subpotentReason"].value and said["isSubpotent"].truth() is None:
-        raise said["subpotentReason"].refuse(validity.NOT_VALID)
-    if said["primarySource"].truth() is False:
-        raise said["primarySource"].refuse(validity.OTHER_PROVIDER)
-    if said["reportOrigin"].value and said["primarySource"].truth() is None:
-        raise said["reportOrigin"].refuse(f"the record is second-hand: {validity.OTHER_PROVIDER}")
-    if said["doseQuantity"]["value"].number() == 0:
-        raise said["doseQuantity"].refuse(f"it is 0: {validity.NOT_GIVEN}")
+        if immunization[name].truth():
+            raise immunization[name].refuse(f"it is true: {reason}")
+    if immunization["statusReason"].value:
+        raise immunization["statusReason"].refuse(
+            f"only a dose that was not done has one: {validity.NOT_GIVEN}"
+        )
+    if immunization["subpotentReason"].value and immunization["isSubpotent"].truth() is None:
+        raise immunization["subpotentReason"].refuse(validity.NOT_VALID)
+    if immunization["primarySource"].truth() is False:
+        raise immunization["primarySource"].refuse(validity.OTHER_PROVIDER)
+    if immunization["reportOrigin"].value and immunization["primarySource"].truth() is None:
+        raise immunization["reportOrigin"].refuse(f"the record is second-hand: {validity.OTHER_PROVIDER}")
+    if immunization["doseQuantity"]["value"].number() == 0:
+        raise immunization["doseQuantity"].refuse(f"it is 0: {validity.NOT_GIVEN}")
 
 
-def _require_possible(said: Member, patient: Member, day: date) -> None:
+def _require_possible(immunization: Member, patient: Member, day: date) -> None:
     """Refuse a dose from an expired lot, or for a patient who had died or whose record is not in use."""
     for element, check in (
-        (said["expirationDate"], validity.require_unexpired),
+        (immunization["expirationDate"], validity.require_unexpired),
         (patient["deceasedDateTime"], validity.require_alive),
     ):
         try:
@@ -169,83 +174,91 @@ def _require_possible(said: Member, patient: Member, day: date) -> None:
 
 
 def _vaccination(
-    document: Document, found: Found, said: Member, patient: Member, drugs: terminology.Tables | None
+    document: Document,
+    resource: Found,
+    immunization: Member,
+    patient: Member,
+    drugs: terminology.Tables | None,
 ) -> Vaccination:
-    codes, others = _codes(said["vaccineCode"], drugs)
-    protocols = list(said["protocolApplied"])
-    illnesses = [_called(one) for protocol in protocols for one in protocol["targetDisease"]]
-    dose, doses = cells.least_complete([_series(one) for one in protocols])
+    codes, product_name = _codes(immunization["vaccineCode"], drugs)
+    protocols = list(immunization["protocolApplied"])
+    illnesses = [_display_text(disease) for protocol in protocols for disease in protocol["targetDisease"]]
+    dose, doses = cells.least_complete([_series(protocol) for protocol in protocols])
     born = patient["birthDate"].day(years=YEARS)
     if born is None:
         raise patient["birthDate"].refuse("missing")
     return Vaccination(
-        name=_written(_chosen_name(patient["name"])),
+        name=_full_name(_preferred_name(patient["name"])),
         born=born,
         born_precision=cells.span_of(patient["birthDate"].text()[:DAY_CHARS]).precision,
-        day=_day(said["occurrenceDateTime"]),
-        vaccine=_called(said["vaccineCode"]),
+        day=_day(immunization["occurrenceDateTime"]),
+        vaccine=_display_text(immunization["vaccineCode"]),
         codes=codes,
-        against=tuple(dict.fromkeys(_plain(one) for one in illnesses if one)),
+        against=tuple(dict.fromkeys(_clean_illness(illness) for illness in illnesses if illness)),
         dose=dose,
         doses=doses,
-        product=others or _referred(document, found, said["manufacturer"]),
-        lot=said["lotNumber"].text(),
-        place=_referred(document, found, said["location"]),
+        product=product_name or _reference_name(document, resource, immunization["manufacturer"]),
+        lot=immunization["lotNumber"].text(),
+        place=_reference_name(document, resource, immunization["location"]),
     )
 
 
-def _plain(illness: str) -> str:
+def _clean_illness(illness: str) -> str:
     """Remove SNOMED CT's semantic tag from a disease name, and the commas that would read as list separators."""
     return illness.removesuffix(" (disorder)").replace(", ", " ")
 
 
 def _codes(concept: Member, drugs: terminology.Tables | None) -> tuple[tuple[Code, ...], str]:
     """Return the supported vaccine codes, and the display name of the first other coding as the product name."""
-    codes, others = [], ""
-    for one in concept["coding"]:
+    codes, product_name = [], ""
+    for coding in concept["coding"]:
         try:
-            code = vaccines.code_of(one["system"].text(), one["code"].text()) if one["code"] else None
+            code = (
+                vaccines.code_of(coding["system"].text(), coding["code"].text()) if coding["code"] else None
+            )
         except ValueError as error:
-            raise one.refuse(str(error)) from None
+            raise coding.refuse(str(error)) from None
         if code is None:
-            others = others or one["display"].text()
+            product_name = product_name or coding["display"].text()
         else:
             codes.append(code)
-    codings = [(one["system"].text(), one["code"].text()) for one in concept["coding"] if one["code"]]
+    codings = [
+        (coding["system"].text(), coding["code"].text()) for coding in concept["coding"] if coding["code"]
+    ]
     try:
-        return tuple(dict.fromkeys(codes or products.vaccine_codes(codings, drugs))), others
+        return tuple(dict.fromkeys(codes or products.vaccine_codes(codings, drugs))), product_name
     except ValueError as error:
         raise concept.refuse(str(error)) from None
 
 
-def _called(concept: Member) -> str:
-    displays = (one["display"].text() for one in concept["coding"])
+def _display_text(concept: Member) -> str:
+    displays = (coding["display"].text() for coding in concept["coding"])
     return concept["text"].text() or next(filter(None, displays), "")
 
 
-def _chosen_name(names: Member) -> Member:
+def _preferred_name(names: Member) -> Member:
     """Return the patient's name, preferring the official one, and then a current one."""
-    several = list(names)
-    official = [one for one in several if one["use"].text() == "official"]
-    current = [one for one in several if one["use"].text() not in ("old", "maiden", "nickname")]
-    for one in official or current or several:
-        if _written(one):
-            return one
+    all_names = list(names)
+    official_names = [name for name in all_names if name["use"].text() == "official"]
+    current_names = [name for name in all_names if name["use"].text() not in ("old", "maiden", "nickname")]
+    for name in official_names or current_names or all_names:
+        if _full_name(name):
+            return name
     raise names.refuse("the patient has no name")
 
 
-def _written(name: Member) -> str:
-    parts = [*(given.text() for given in name["given"]), name["family"].text()]
+def _full_name(name: Member) -> str:
+    parts = [*(given_name.text() for given_name in name["given"]), name["family"].text()]
     return " ".join(filter(None, parts)) or name["text"].text()
 
 
-def _day(said: Member) -> date:
-    text = said.text()
+def _day(element: Member) -> date:
+    text = element.text()
     if len(text) < DAY_CHARS:
-        raise said.refuse(f"{text!r} is not a full date: write 2026-12-24" if text else "missing")
-    day = said.day(years=YEARS)
+        raise element.refuse(f"{text!r} is not a full date: write 2026-12-24" if text else "missing")
+    day = element.day(years=YEARS)
     if day is None:
-        raise said.refuse("missing")
+        raise element.refuse("missing")
     return day
 
 
@@ -257,15 +270,15 @@ def _series(protocol: Member) -> tuple[int | None, int | None]:
 
 def _dose(protocol: Member, name: str) -> tuple[int | None, int | None]:
     """Parse a dose number from its integer or string element. FHIR R5 has only a string, without a suffix."""
-    said = protocol[f"{name}PositiveInt"] or protocol[f"{name}String"] or protocol[name]
+    element = protocol[f"{name}PositiveInt"] or protocol[f"{name}String"] or protocol[name]
     try:
-        return cells.dose_of(said.text())
+        return cells.dose_of(element.text())
     except ValueError as error:
-        raise said.refuse(str(error)) from None
+        raise element.refuse(str(error)) from None
 
 
-def _referred(document: Document, source: Found, reference: Member) -> str:
+def _reference_name(document: Document, source: Found, reference: Member) -> str:
     """Return a Reference's display text, or else its target's name."""
     target = document.follow(reference.value, source)
-    named = "" if target is None else Member(target.value, target.kind, BAD_ENTRY)["name"].text()
-    return reference["display"].text() or named
+    target_name = "" if target is None else Member(target.value, target.kind, BAD_ENTRY)["name"].text()
+    return reference["display"].text() or target_name

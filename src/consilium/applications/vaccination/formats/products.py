@@ -15,12 +15,16 @@ def vaccine_codes(
 
     Raises ValueError if the tables say that the product is not a vaccine.
     """
-    given = [terminology.Code.of(system, code) for system, code in codings]
-    listed = () if drugs is None else drugs.drug_codes(given)[len(given) :]
-    systems = {
+    product_codes = [terminology.Code.of(system, code) for system, code in codings]
+    mapped_codes = () if drugs is None else drugs.drug_codes(product_codes)[len(product_codes) :]
+    system_aliases = {
         terminology.system_name(url): name for name, url in vaccines.SYSTEMS.items() if name != "snomed"
     }
-    found = [vaccines.code_of(systems[one.system], one.code) for one in listed if one.system in systems]
-    if found:
-        strict.note("Products without a vaccine code got theirs from the institution's drug table.")
-    return [one for one in found if one is not None]
+    codes = [
+        vaccines.code_of(system_aliases[drug_code.system], drug_code.code)
+        for drug_code in mapped_codes
+        if drug_code.system in system_aliases
+    ]
+    if codes:
+        strict.note("Missing vaccine codes were looked up by product in the institution's drug table.")
+    return [code for code in codes if code is not None]

@@ -19,30 +19,30 @@ from consilium.applications.vaccination.model import certificate
 from consilium.applications.vaccination.model.certificate import FILE_BYTES_MAX, Certificate
 from consilium.ledger.api import Tag, codec
 
-BEGINNING: Final = "CONSILIUM:VACCINATION/"
+PREFIX: Final = "CONSILIUM:VACCINATION/"
 PART_CHARS_MAX: Final = 1_900
 """The largest payload per QR code that phones can still scan from paper."""
 PARTS_MAX: Final = 40
-MARK_CHARS: Final = 8
+CHECKSUM_CHARS: Final = 8
 TEXT_CHARS_MAX: Final = 2 * PARTS_MAX * PART_CHARS_MAX
 
-_MARK: Final = Tag("consilium/vaccination/picture/1")
-_PART: Final = re.compile(rf"([0-9]{{1,2}})/([0-9]{{1,2}})/([A-Z2-7]{{{MARK_CHARS}}})/([A-Z2-7]+)")
+_CHECKSUM_TAG: Final = Tag("consilium/vaccination/picture/1")
+_PART: Final = re.compile(rf"([0-9]{{1,2}})/([0-9]{{1,2}})/([A-Z2-7]{{{CHECKSUM_CHARS}}})/([A-Z2-7]+)")
 _COMPRESSION: Final = 9
 
 
-def write(shown: Certificate) -> list[str]:
+def write(disclosed_copy: Certificate) -> list[str]:
     """Return the text of each QR code. Raises `vaccination.no_certificate` if there would be too many."""
-    packed = zlib.compress(codec.encode(shown), _COMPRESSION)
-    letters = b32encode(packed).decode().rstrip("=")
-    count = -(-len(letters) // PART_CHARS_MAX)
-    if count > PARTS_MAX:
-        raise NO_CERTIFICATE(f"it would need {count} QR codes: share the file instead")
-    size = -(-len(letters) // count)
-    mark = _mark(packed)
+    compressed = zlib.compress(codec.encode(disclosed_copy), _COMPRESSION)
+    payload = b32encode(compressed).decode().rstrip("=")
+    part_count = -(-len(payload) // PART_CHARS_MAX)
+    if part_count > PARTS_MAX:
+        raise NO_CERTIFICATE(f"it would need {part_count} QR codes: share the file instead")
+    part_chars = -(-len(payload) // part_count)
+    checksum = _checksum(compressed)
     return [
-        f"{BEGINNING}{place + 1}/{count}/{mark}/{letters[place * size : (place + 1) * size]}"
-        for place in range(count)
+        f"{PREFIX}{index + 1}/{part_count}/{checksum}/{payload[index * part_chars : (index + 1) * part_chars]}"
+        for index in range(part_count)
     ]
 
 
@@ -55,42 +55,48 @@ def read(texts: Iterable[str]) -> Certificate:
     text = re.sub(r"\s+", "", "".join(texts)).upper()
     if len(text) > TEXT_CHARS_MAX:
         raise NO_CERTIFICATE(f"{len(text)} characters; the limit is {TEXT_CHARS_MAX}")
-    found: dict[int, str] = {}
-    whole: set[tuple[int, str]] = set()
-    for one in text.split(BEGINNING)[1:]:
-        part = _PART.match(one)
-        if part is None:
+    parts_by_number: dict[int, str] = {}
+    counts_and_checksums: set[tuple[int, str]] = set()
+    for code_text in text.split(PREFIX)[1:]:
+        match = _PART.match(code_text)
+        if match is None:
             raise NO_CERTIFICATE("the text of a QR code is cut off: scan it again")
-        found[int(part[1])] = part[4]
-        whole.add((int(part[2]), part[3]))
-    if not whole:
-        raise NO_CERTIFICATE(f"a certificate's QR code begins with {BEGINNING}")
-    if len(whole) > 1:
-        raise NO_CERTIFICATE(f"the QR codes belong to {len(whole)} certificates: scan only those of one")
-    ((count, mark),) = whole
-    missing = [str(place) for place in range(1, count + 1) if place not in found]
-    if missing:
-        told = "pictures {} of {} are missing" if len(missing) > 1 else "picture {} of {} is missing"
-        raise NO_CERTIFICATE(f"{told.format(', '.join(missing), count)}: scan all of them")
-    return certificate.decode(_unpacked("".join(found[place] for place in range(1, count + 1)), mark))
+        parts_by_number[int(match[1])] = match[4]
+        counts_and_checksums.add((int(match[2]), match[3]))
+    if not counts_and_checksums:
+        raise NO_CERTIFICATE(f"a certificate's QR code begins with {PREFIX}")
+    if len(counts_and_checksums) > 1:
+        raise NO_CERTIFICATE(
+            f"the QR codes belong to {len(counts_and_checksums)} certificates: scan one at a time"
+        )
+    ((part_count, checksum),) = counts_and_checksums
+    missing_numbers = [str(number) for number in range(1, part_count + 1) if number not in parts_by_number]
+    if missing_numbers:
+        template = (
+            "QR codes {} of {} are missing" if len(missing_numbers) > 1 else "QR code {} of {} is missing"
+        )
+        raise NO_CERTIFICATE(f"{template.format(', '.join(missing_numbers), part_count)}: scan all of them")
+    return certificate.decode(
+        _decompress("".join(parts_by_number[number] for number in range(1, part_count + 1)), checksum)
+    )
 
 
-def _unpacked(letters: str, mark: str) -> bytes:
+def _decompress(payload: str, checksum: str) -> bytes:
     try:
-        packed = b32decode(letters + "=" * (-len(letters) % 8))
+        compressed = b32decode(payload + "=" * (-len(payload) % 8))
     except ValueError:
-        packed = b""
-    if _mark(packed) != mark:
+        compressed = b""
+    if _checksum(compressed) != checksum:
         raise NO_CERTIFICATE("a character is wrong or missing: scan the QR codes again")
-    unpacking = zlib.decompressobj()
+    decompressor = zlib.decompressobj()
     try:
-        body = unpacking.decompress(packed, FILE_BYTES_MAX)
+        body = decompressor.decompress(compressed, FILE_BYTES_MAX)
     except zlib.error as error:
         raise NO_CERTIFICATE(str(error)) from None
-    if not unpacking.eof:
+    if not decompressor.eof:
         raise NO_CERTIFICATE(f"it has more than {FILE_BYTES_MAX} bytes")
     return body
 
 
-def _mark(packed: bytes) -> str:
-    return b32encode(_MARK.digest(packed)).decode()[:MARK_CHARS]
+def _checksum(compressed: bytes) -> str:
+    return b32encode(_CHECKSUM_TAG.digest(compressed)).decode()[:CHECKSUM_CHARS]

@@ -1,4 +1,4 @@
-"""Choose the reader for a file of vaccinations, and show what it reads for `consilium convert`."""
+"""Choose the reader for a file of vaccinations, and describe the file's content for `consilium convert`."""
 
 from __future__ import annotations
 
@@ -37,7 +37,10 @@ def read(raw: bytes, today: date, drugs: terminology.Tables | None = None) -> li
 
 
 def convert(path: Path) -> dict[str, Any] | None:
-    """Return a file's health cards, or what `certify` would certify and refuse, or None if it has neither."""
+    """Describe a file's health cards, or the vaccinations that `certify` would accept and reject.
+
+    Return None if the file contains neither health cards nor vaccinations.
+    """
     with path.open("rb") as file:
         raw = file.read(FILE_BYTES_MAX + 1)
     if is_health_card(raw):
@@ -45,38 +48,42 @@ def convert(path: Path) -> dict[str, Any] | None:
     if len(raw) > FILE_BYTES_MAX or not _has_vaccinations(raw):
         return None
     today = dates.day_of(wall_ms() + LATEST_ZONE_MS)
-    found, refused = [], []
-    for one in read(raw, today):
+    vaccinations, rejections = [], []
+    for parsed_entry in read(raw, today):
         try:
-            if one.found is not None:
-                entry.require_plausible(one.found, today)
-                found.append({"where": one.where, **fields.texts_of(one.found)})
-            elif one.refusal is not None:
-                raise one.refusal
+            if parsed_entry.vaccination is not None:
+                entry.require_plausible(parsed_entry.vaccination, today)
+                vaccinations.append(
+                    {"where": parsed_entry.location, **fields.texts_of(parsed_entry.vaccination)}
+                )
+            elif parsed_entry.refusal is not None:
+                raise parsed_entry.refusal
         except Refused as refusal:
-            refused.append({"where": one.where, "code": refusal.code, "detail": refusal.detail})
-    return {"vaccinations": found, "refused": refused}
+            rejections.append(
+                {"where": parsed_entry.location, "code": refusal.code, "detail": refusal.detail}
+            )
+    return {"vaccinations": vaccinations, "refused": rejections}
 
 
 def _health_cards(raw: bytes) -> dict[str, Any]:
     """Describe health cards, and verify them if the environment names a trust list."""
     from consilium.applications.vaccination.formats.health_cards import inputs, trust, verification
 
-    configured = os.environ.get(trust.PATH_VARIABLE)
-    issuers = trust.load(Path(configured)) if configured else None
-    described = verification.describe(inputs.read(raw), issuers, wall_ms() / 1000)
-    cards = described.get("cards", ())
-    if cards and all(one["status"] == "malformed" for one in cards):
+    trust_list_path = os.environ.get(trust.PATH_VARIABLE)
+    issuers = trust.load(Path(trust_list_path)) if trust_list_path else None
+    description = verification.describe(inputs.read(raw), issuers, wall_ms() / 1000)
+    cards = description.get("cards", ())
+    if cards and all(card["status"] == "malformed" for card in cards):
         raise BAD_CARD(cards[0]["reason"])
     if cards and issuers is None:
         strict.note(
             "The signature was NOT verified, so the card may be forged. Run `consilium vaccination verify`, "
             f"or set {trust.PATH_VARIABLE} to a trust list."
         )
-    return described
+    return description
 
 
 def _has_vaccinations(raw: bytes) -> bool:
-    if (known := recognition.recognise(raw)) is not None:
-        return known.key == "hl7v2" and b"VXU" in as_utf8(raw)[: recognition.HEAD_BYTES]
+    if (file_format := recognition.recognise(raw)) is not None:
+        return file_format.key == "hl7v2" and b"VXU" in as_utf8(raw)[: recognition.HEAD_BYTES]
     return tables.has_header(raw) if tables.is_table(raw) else bool(_IMMUNIZATION.search(as_utf8(raw)))

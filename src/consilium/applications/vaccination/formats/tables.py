@@ -1,4 +1,4 @@
-"""Read vaccinations from a table with one row each, as practices export them.
+"""Read vaccinations from a table with one vaccination per row, as medical practices export them.
 
 Columns are recognised by their headings in several languages and in any order, and unknown ones are reported.
 Title rows and empty rows are skipped. Each row is accepted or rejected independently.
@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from consilium.applications.vaccination.errors import BAD_ENTRY, BAD_FILE
 from consilium.applications.vaccination.formats import cells, validity
 from consilium.applications.vaccination.model import vaccines
-from consilium.applications.vaccination.model.entry import Vaccination, folded
+from consilium.applications.vaccination.model.entry import Vaccination, name_words
 from consilium.formats import as_utf8, csv_reader, strict, typed_dates
 from consilium.ledger.api import Refused
 
@@ -66,18 +66,18 @@ CHECKS: Final[dict[Callable[[str], None], str]] = {
 VAGUE: Final = frozenset(
     {"date", "datum", "fecha", "day", "patient", "site", "dose", "vaccinated", "administered", "given"}
 )
-"""Headings that yield to a more specific one for the same field."""
+"""Ambiguous headings, which are used only if the table has no more specific heading for the same field."""
 
-_NAMED: Final = {
+_FIELDS_BY_HEADING: Final = {
     csv_reader.column_key(name): field for field, names in HEADINGS.items() for name in names.split("|")
 }
-_CHECKED: Final = {
+_CHECKS_BY_HEADING: Final = {
     csv_reader.column_key(name): check for check, names in CHECKS.items() for name in names.split("|")
 }
-_ANSWERS: Final = frozenset({"given", "vaccinated", "administered"})
-"""Headings of a name or a date, under which other tables answer yes or no."""
+_YES_NO_HEADINGS: Final = frozenset({"given", "vaccinated", "administered"})
+"""Headings whose column holds a name or a date in some tables, and yes or no in others."""
 _REFUSAL_HEADING: Final = re.compile(r"(?:^|_)(?:refus|declin|not_given|not_administered)")
-_ABOUT_PATIENT: Final = re.compile(
+_DEMOGRAPHIC_HEADING: Final = re.compile(
     r"(?:^|_)(?:race|ethnic[a-z]*|sex|gender|language|religion|marital|phone|e_?mail|ssn|insurance|reminders?)(?:_|$)"
 )
 """Headings under which `Declined` or `Expired` says nothing about the dose."""
@@ -92,14 +92,14 @@ _BODY_SITE: Final = re.compile(
     re.IGNORECASE,
 )
 _OTHER_MEANINGS: Final = {"dose": _AMOUNT, "dosis": _AMOUNT, "site": _BODY_SITE, "location": _BODY_SITE}
-"""Headings under which other tables give the volume or the injection site, with the form of those values."""
+"""Headings that can also mean the dose volume or the injection site, each with a pattern for such values."""
 
 
 class ParsedEntry(NamedTuple):
-    """One entry of a file: a vaccination, or the reason why it is invalid. `where` locates it for the user."""
+    """One entry of a file: a vaccination, or the reason why it is invalid. `location` is its position in the file."""
 
-    where: str
-    found: Vaccination | None
+    location: str
+    vaccination: Vaccination | None
     refusal: Refused | None = None
 
 
@@ -122,54 +122,60 @@ def read(raw: bytes, today: date) -> list[ParsedEntry]:
     if len(raw) > FILE_BYTES_MAX:
         raise BAD_FILE(f"{len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
     try:
-        (_, header), *rows = csv_reader.read_sheet(raw, _NAMED, known_min=KNOWN_MIN, rows_max=ROWS_MAX).rows
+        (_, header), *rows = csv_reader.read_sheet(
+            raw, _FIELDS_BY_HEADING, known_min=KNOWN_MIN, rows_max=ROWS_MAX
+        ).rows
     except ValueError as error:
         raise BAD_FILE(str(error)) from None
-    rows = [(line, row) for line, row in rows if row != header]
+    rows = [(line_number, row) for line_number, row in rows if row != header]
     columns = _columns(header, [row for _, row in rows])
     if len(columns) < KNOWN_MIN:
-        first = ", ".join(header)[:80]
-        raise BAD_FILE(f"no row names the columns, such as name, born, cvx, dose, day; the first is: {first}")
-    missing = [
-        told
-        for told, fields in (("name", ("name", "given", "family")), ("born", ("born",)), ("day", ("day",)))
+        first_row = ", ".join(header)[:80]
+        raise BAD_FILE(
+            f"no row names the columns, such as name, born, cvx, dose, day; the first is: {first_row}"
+        )
+    missing_columns = [
+        label
+        for label, fields in (("name", ("name", "given", "family")), ("born", ("born",)), ("day", ("day",)))
         if not columns.keys() & set(fields)
     ]
-    if missing:
-        raise BAD_FILE(f"it has no column for: {', '.join(missing)}")
+    if missing_columns:
+        raise BAD_FILE(f"it has no column for: {', '.join(missing_columns)}")
     if not rows:
         raise BAD_FILE("there are no rows below the header")
-    dated = [columns[one] for one in ("born", "day", "expiry") if one in columns]
-    day_first = typed_dates.is_day_first(row[at] for _, row in rows for at in dated if at < len(row))
+    date_columns = [columns[field] for field in ("born", "day", "expiry") if field in columns]
+    day_first = typed_dates.is_day_first(
+        row[index] for _, row in rows for index in date_columns if index < len(row)
+    )
     entries = []
-    for line, row in rows:
+    for line_number, row in rows:
         try:
             _require_valid(header, row, columns)
-            said = {field: row[place] for field, place in columns.items() if place < len(row)}
-            entries.append(ParsedEntry(f"line {line}", _vaccination(said, today, day_first)))
+            texts_by_field = {field: row[index] for field, index in columns.items() if index < len(row)}
+            entries.append(ParsedEntry(f"line {line_number}", _vaccination(texts_by_field, today, day_first)))
         except ValueError as error:
-            entries.append(ParsedEntry(f"line {line}", None, BAD_ENTRY(str(error))))
+            entries.append(ParsedEntry(f"line {line_number}", None, BAD_ENTRY(str(error))))
     return entries
 
 
 def _require_valid(header: Sequence[str], row: Sequence[str], columns: Mapping[str, int]) -> None:
-    """Check the cells that are not details of the vaccination, and report those that no check understands."""
+    """Check the row's status cells, and report as skipped any cell that is neither checked nor imported."""
     if any(row[len(header) :]):
         raise ValueError(csv_reader.UNNAMED_VALUE)
-    details = set(columns.values())
-    for place, heading in enumerate(header):
-        cell, key = row[place] if place < len(row) else "", csv_reader.column_key(heading)
-        check = _CHECKED.get(key)
-        if place in details:
-            # A system without a status column may have the refusal in place of the lot.
-            if place != columns.get("lot"):
+    detail_columns = set(columns.values())
+    for index, heading in enumerate(header):
+        cell, key = row[index] if index < len(row) else "", csv_reader.column_key(heading)
+        check = _CHECKS_BY_HEADING.get(key)
+        if index in detail_columns:
+            # A system without a status column may record a refusal in the lot column.
+            if index != columns.get("lot"):
                 continue
             check = validity.require_no_objection
-        elif _ABOUT_PATIENT.search(key):
+        elif _DEMOGRAPHIC_HEADING.search(key):
             if cell:
                 strict.skipped(f"column {heading}")
             continue
-        elif key in _ANSWERS and validity.truth(cell) is not None:
+        elif key in _YES_NO_HEADINGS and validity.parse_yes_no(cell) is not None:
             check = validity.require_given
         elif _OTHER_MEANINGS.get(key) is _AMOUNT:
             check = validity.require_amount if _AMOUNT.fullmatch(cell) else None
@@ -178,71 +184,82 @@ def _require_valid(header: Sequence[str], row: Sequence[str], columns: Mapping[s
         try:
             (check or validity.require_no_objection)(cell)
         except ValueError as error:
-            raise ValueError(f"{heading[: cells.SHOWN_CHARS] or f'column {place + 1}'}: {error}") from None
+            raise ValueError(f"{heading[: cells.SHOWN_CHARS] or f'column {index + 1}'}: {error}") from None
         if cell and check is None:
-            strict.skipped(f"column {heading or place + 1}")
+            strict.skipped(f"column {heading or index + 1}")
         elif not cell and check is validity.require_given:
-            strict.note(f"Rows in which the column {heading} is empty were read as given doses.")
+            strict.note(f"Rows in which the column {heading} is empty were read as administered doses.")
 
 
 def _vaccination(row: Mapping[str, str], today: date, day_first: bool | None) -> Vaccination:
     """Build a vaccination from a row. Raises ValueError with the reason if it is invalid."""
-    said = {field: " ".join(text.split()) for field, text in row.items()}
-    codes = [code for one in ("cvx", "atc", "snomed") for code in cells.codes_of(said.get(one, ""), one)]
-    codes += cells.codes_of(said.get("code", ""))
-    if not codes and vaccines.is_atc(said.get("vaccine", "")):
-        codes += cells.codes_of(said["vaccine"])
-    dose, doses = cells.dose_of(said.get("dose", ""))
-    if said.get("doses"):
-        stated, doses = doses, cells.dose_of(said["doses"])[0]
-        if stated not in (None, doses):
-            raise ValueError(f"one column says that the series has {stated} doses, and another says {doses}")
-    for one, called in (("born", "birth date"), ("day", "day of the vaccination")):
-        if not said.get(one):
-            raise ValueError(f"the {called} is missing")
-    born, precision = cells.birth_of(said["born"], today, day_first=day_first)
-    day = cells.day_of(said["day"], today, day_first=day_first, since=born)
-    if said.get("expiry"):
-        validity.require_unexpired(cells.expiry_of(said["expiry"], day_first=day_first), day)
-    against = tuple(filter(None, (one.strip() for one in said.get("against", "").split(","))))
+    texts = {field: " ".join(text.split()) for field, text in row.items()}
+    codes = [
+        code for system in ("cvx", "atc", "snomed") for code in cells.codes_of(texts.get(system, ""), system)
+    ]
+    codes += cells.codes_of(texts.get("code", ""))
+    if not codes and vaccines.is_atc(texts.get("vaccine", "")):
+        codes += cells.codes_of(texts["vaccine"])
+    dose, doses = cells.dose_of(texts.get("dose", ""))
+    if texts.get("doses"):
+        stated_doses, doses = doses, cells.dose_of(texts["doses"])[0]
+        if stated_doses not in (None, doses):
+            raise ValueError(
+                f"one column says that the series has {stated_doses} doses, and another says {doses}"
+            )
+    for field, label in (("born", "birth date"), ("day", "day of the vaccination")):
+        if not texts.get(field):
+            raise ValueError(f"the {label} is missing")
+    born, precision = cells.birth_of(texts["born"], today, day_first=day_first)
+    day = cells.day_of(texts["day"], today, day_first=day_first, since=born)
+    if texts.get("expiry"):
+        validity.require_unexpired(cells.expiry_of(texts["expiry"], day_first=day_first), day)
+    diseases = tuple(filter(None, (disease.strip() for disease in texts.get("against", "").split(","))))
     return Vaccination(
-        name=_name(said),
+        name=_name(texts),
         born=born,
         born_precision=precision,
         day=day,
-        vaccine=said.get("vaccine") or said.get("product") or ", ".join(against),
+        vaccine=texts.get("vaccine") or texts.get("product") or ", ".join(diseases),
         codes=tuple(dict.fromkeys(codes)),
-        against=against,
+        against=diseases,
         dose=dose,
         doses=doses,
-        product=said.get("product", ""),
-        lot=said.get("lot", ""),
-        place=said.get("place", ""),
+        product=texts.get("product", ""),
+        lot=texts.get("lot", ""),
+        place=texts.get("place", ""),
     )
 
 
-def _name(said: Mapping[str, str]) -> str:
-    """Return the full name. Beside a given name, a column `Name` may hold only the family name, as in German."""
-    name, given, family = (said.get(one, "") for one in ("name", "given", "family"))
-    if given and family and not set(folded(family)) <= set(folded(name)):
+def _name(texts: Mapping[str, str]) -> str:
+    """Return the full name. If there is a given-name column, `Name` may hold only the family name, as in German."""
+    name, given, family = (texts.get(field, "") for field in ("name", "given", "family"))
+    if given and family and not set(name_words(family)) <= set(name_words(name)):
         return f"{given} {family}"  # A column `Patient` may hold a record number.
-    if name and given and not family and not set(folded(given)) <= set(folded(name)):
+    if name and given and not family and not set(name_words(given)) <= set(name_words(name)):
         return f"{given} {name}"
     return name or " ".join(filter(None, (given, family)))
 
 
 def _columns(header: Sequence[str], rows: Sequence[Sequence[str]]) -> dict[str, int]:
-    """Return the column index of each recognised field. Of several, the first with a specific heading is used."""
-    found: dict[str, int] = {}
+    """Return the column index of each recognised field.
+
+    If several columns match a field, the first one with a specific heading is used.
+    """
+    indexes_by_field: dict[str, int] = {}
     keys = list(map(csv_reader.column_key, header))
-    for place, key in sorted(enumerate(keys), key=lambda one: one[1] in VAGUE):
-        filled = [row[place] for row in rows if place < len(row) and row[place]]
-        if key in _ANSWERS and filled and all(validity.truth(cell) is not None for cell in filled):
+    for index, key in sorted(enumerate(keys), key=lambda indexed_key: indexed_key[1] in VAGUE):
+        filled_cells = [row[index] for row in rows if index < len(row) and row[index]]
+        if (
+            key in _YES_NO_HEADINGS
+            and filled_cells
+            and all(validity.parse_yes_no(cell) is not None for cell in filled_cells)
+        ):
             continue
-        if key in _OTHER_MEANINGS and any(map(_OTHER_MEANINGS[key].fullmatch, filled)):
+        if key in _OTHER_MEANINGS and any(map(_OTHER_MEANINGS[key].fullmatch, filled_cells)):
             continue
-        if key in _NAMED:
-            found.setdefault(_NAMED[key], place)
+        if key in _FIELDS_BY_HEADING:
+            indexes_by_field.setdefault(_FIELDS_BY_HEADING[key], index)
         elif _EXPIRY_HEADING.fullmatch(key):
-            found.setdefault("expiry", place)
-    return found
+            indexes_by_field.setdefault("expiry", index)
+    return indexes_by_field

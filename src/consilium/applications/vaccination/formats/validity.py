@@ -19,7 +19,7 @@ NOT_VALID: Final = "a partial, subpotent or invalid dose does not count"
 RETRACTED: Final = "the record was retracted, so withdraw any certificate that was issued for it"
 OTHER_PROVIDER: Final = "another provider gave this vaccination and must certify it"
 
-_WORDS: Final = {
+_WORDS_BY_REASON: Final = {
     NOT_GIVEN: "refused|declined|refusal|patient refused|not administered|not given|not done|not vaccinated|no show"
     "|cancelled|canceled|deferred|contraindicated|scheduled|planned|wasted|abgelehnt|verweigert|nicht geimpft"
     "|nicht verabreicht|geplant|refuse|non administre|non vaccine|rechazado|rechazada|no administrado|no administrada",
@@ -27,13 +27,15 @@ _WORDS: Final = {
     RETRACTED: "entered in error|in error|deleted|delete|void|voided|storniert|annule|anulado",
     OTHER_PROVIDER: "historical|historic|transcribed|self reported",
 }
-_REASONS: Final = {
-    csv_reader.column_key(word): reason for reason, words in _WORDS.items() for word in words.split("|")
+_REASONS_BY_WORD: Final = {
+    csv_reader.column_key(word): reason
+    for reason, words in _WORDS_BY_REASON.items()
+    for word in words.split("|")
 }
 _CODES: Final = {"re": NOT_GIVEN, "na": NOT_GIVEN, "pa": NOT_VALID}
 _YES: Final = frozenset({"yes", "y", "true", "1", "x", "ja", "oui", "si"})
 _NO: Final = frozenset({"no", "n", "false", "0", "nein", "non"})
-_GIVEN: Final = frozenset(
+_ADMINISTERED_STATUSES: Final = frozenset(
     {
         *(
             "cp",
@@ -50,7 +52,7 @@ _GIVEN: Final = frozenset(
         *("geimpft", "verabreicht", "erledigt", "administre", "effectue", "administrado", "administrada"),
     }
 )
-_OWN: Final = re.compile(r"0?0(?:_.*)?|new(?:_.*)?|administered")
+_OWN_SOURCE: Final = re.compile(r"0?0(?:_.*)?|new(?:_.*)?|administered")
 _BEGINS_WITH_REFUSAL: Final = re.compile(
     r"(?:(?:patient|pt|parent|guardian|vaccine|dose)_)?(?:refused|declined|refusal|not_given|not_administered)_"
 )
@@ -58,47 +60,47 @@ _ZERO: Final = re.compile(r"0*[.,]?0+ *[^\W\d]*")
 
 
 def is_exclusion(reason: str) -> bool:
-    """Return whether an error's reason is a valid report of a dose that does not count, and not a faulty record."""
+    """Return whether a rejection reason means that the dose does not count, as opposed to a malformed record."""
     return reason.endswith((NOT_GIVEN, NOT_VALID, RETRACTED, OTHER_PROVIDER))
 
 
-def truth(text: str) -> bool | None:
+def parse_yes_no(text: str) -> bool | None:
     """Parse yes or no. Return None for any other text."""
     word = csv_reader.column_key(text)
     return True if word in _YES else False if word in _NO else None
 
 
 def require_no_objection(text: str) -> None:
-    """Refuse a text, such as a remark, that is a status like `Wasted` or begins with a refusal."""
+    """Reject free text, such as a remark, that is a status like `Wasted` or that begins with a word like `Refused`."""
     word = csv_reader.column_key(text)
-    if reason := _REASONS.get(word) or (_BEGINS_WITH_REFUSAL.match(word) and NOT_GIVEN):
+    if reason := _REASONS_BY_WORD.get(word) or (_BEGINS_WITH_REFUSAL.match(word) and NOT_GIVEN):
         raise _invalid(text, reason)
 
 
 def require_given(status: str) -> None:
-    """Refuse every status but an empty one and those that mean a complete dose."""
+    """Reject a status unless it is empty or means that a complete dose was administered."""
     word = csv_reader.column_key(status)
     require_no_objection(status)
     if word in _CODES or word in _NO:
         raise _invalid(status, _CODES.get(word, NOT_GIVEN))
-    if status and word not in _GIVEN | _YES:
+    if status and word not in _ADMINISTERED_STATUSES | _YES:
         raise _invalid(status, "this status is not known; write `completed` if the whole dose was given")
 
 
 def require_not_refused(reason: str) -> None:
-    """Refuse a record that states a refusal or its reason."""
-    if reason and truth(reason) is not False:
+    """Reject a record that says that the dose was refused, or that gives a refusal reason."""
+    if reason and parse_yes_no(reason) is not False:
         raise _invalid(reason, NOT_GIVEN)
 
 
 def require_potent(subpotent: str) -> None:
     """Refuse a record that marks its dose as subpotent."""
-    if subpotent and truth(subpotent) is not False:
+    if subpotent and parse_yes_no(subpotent) is not False:
         raise _invalid(subpotent, NOT_VALID)
 
 
 def require_current(action: str) -> None:
-    """Refuse every action code but those that add or update a record."""
+    """Reject an action code unless it adds or updates a record."""
     word = csv_reader.column_key(action)
     if word not in ("", "a", "add", "u", "update"):
         raise _invalid(action, RETRACTED if word in ("d", "delete") else "this action is not known")
@@ -106,13 +108,13 @@ def require_current(action: str) -> None:
 
 def require_own(source: str) -> None:
     """Refuse a record whose information source is not the administering provider."""
-    if source and not _OWN.fullmatch(csv_reader.column_key(source)):
+    if source and not _OWN_SOURCE.fullmatch(csv_reader.column_key(source)):
         raise _invalid(source, OTHER_PROVIDER)
 
 
 def require_not_historical(historical: str) -> None:
     """Refuse a record that is marked as historical."""
-    if truth(historical) is not False:
+    if parse_yes_no(historical) is not False:
         require_own(historical)
 
 
@@ -123,15 +125,15 @@ def require_amount(amount: str) -> None:
 
 
 def require_unexpired(last_day: date | None, day: date) -> None:
-    """Refuse a dose that was given after its lot's last day."""
+    """Reject a dose that was administered after its lot expired."""
     if last_day is not None and last_day < day:
         raise ValueError(f"the lot expired on {last_day}, and the dose was given on {day}")
 
 
-def require_alive(died: date | None, day: date) -> None:
+def require_alive(death_date: date | None, day: date) -> None:
     """Refuse a dose that is dated after the patient's death."""
-    if died is not None and died < day:
-        raise ValueError(f"the patient died on {died}, and the dose is dated {day}")
+    if death_date is not None and death_date < day:
+        raise ValueError(f"the patient died on {death_date}, and the dose is dated {day}")
 
 
 def _invalid(text: str, reason: str) -> ValueError:

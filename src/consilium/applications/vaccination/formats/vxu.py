@@ -30,7 +30,7 @@ DOSE_NUMBER: Final = "30973-2"
 SERIES_DOSES: Final = "59782-3"
 DOSE_VALIDITY: Final = "59781-5"
 VACCINE_TYPES: Final = ("30956-7", "38890-0")
-HARMLESS: Final = (
+IGNORED_FIELDS: Final = (
     *("MSH-*", "PD1-*", "NK1-*", "PV1-*", "IN1-*", "IN2-*", "GT1-*", "ORC-*", "RXR-*"),
     *(f"PID-{number}" for number in (1, 2, 3, 4, 6, *range(8, 29))),
     *("RXA-1", "RXA-2", "RXA-4", "RXA-7", "RXA-10", "RXA-22"),
@@ -60,33 +60,47 @@ _T = TypeVar("_T")
 class _Segment:
     """A parsed segment that remembers which of its fields were read."""
 
-    def __init__(self, parsed: Any, message: Any) -> None:
-        self.name = str(parsed[0])
+    def __init__(self, parsed_segment: Any, message: Any) -> None:
+        self.name = str(parsed_segment[0])
         self._message = message
-        self.fields = strict.track({f"{self.name}-{at}": str(one) for at, one in enumerate(parsed) if at})
+        self.fields = strict.track(
+            {
+                f"{self.name}-{number}": str(raw_field)
+                for number, raw_field in enumerate(parsed_segment)
+                if number
+            }
+        )
 
     def repetitions(self, number: int) -> list[list[str]]:
-        """Return the components of each repetition of a field. A component gives only its first subcomponent."""
-        _, _, repetition, component, subcomponent = self._message.separators
+        """Return the components of each repetition of a field. Each component is reduced to its first subcomponent."""
+        _, _, repetition_sep, component_sep, subcomponent_sep = self._message.separators
         return [
-            [self._text(part.partition(subcomponent)[0]) for part in one.split(component)]
-            for one in self.fields.get(f"{self.name}-{number}", "").split(repetition)
+            [
+                self._text(component.partition(subcomponent_sep)[0])
+                for component in occurrence.split(component_sep)
+            ]
+            for occurrence in self.fields.get(f"{self.name}-{number}", "").split(repetition_sep)
         ]
 
     def subcomponents(self, number: int, position: int) -> list[list[str]]:
         """Return the subcomponents of one component in each repetition of a field."""
-        _, _, repetition, component, subcomponent = self._message.separators
+        _, _, repetition_sep, component_sep, subcomponent_sep = self._message.separators
         return [
-            [self._text(part) for part in _at(one.split(component), position).split(subcomponent)]
-            for one in self.fields.get(f"{self.name}-{number}", "").split(repetition)
+            [
+                self._text(subcomponent)
+                for subcomponent in _component(occurrence.split(component_sep), position).split(
+                    subcomponent_sep
+                )
+            ]
+            for occurrence in self.fields.get(f"{self.name}-{number}", "").split(repetition_sep)
         ]
 
     def text(self, number: int, component: int = 1) -> str:
         """Return a component of a field's first repetition."""
-        return _at(self.repetitions(number)[0], component)
+        return _component(self.repetitions(number)[0], component)
 
     def parse(self, number: int, parser: Callable[[str], _T]) -> _T:
-        """Apply a function to a field's first component, and name the field in its ValueError."""
+        """Apply `parser` to a field's first component. If it raises ValueError, add the field's name to the message."""
         try:
             return parser(self.text(number))
         except ValueError as error:
@@ -131,20 +145,23 @@ class Message:
 
 
 def read_message(text: str, drugs: terminology.Tables | None = None) -> Message:
-    """Read one result of `messages`. Raises `vaccination.bad_file`, which names the segment or field."""
+    """Parse one of the messages that `messages` returns.
+
+    Raises `vaccination.bad_file`, which names the segment or field.
+    """
     segments = _segments(text, "the message")
     if segments[0].text(11) in _NOT_PRODUCTION:
         raise BAD_FILE("MSH-11: the message is for training or debugging, not production")
     if not segments[0].text(10):
         raise BAD_FILE("MSH-10: missing")
-    patients = [one for one in segments if one.name == "PID"]
+    patients = [segment for segment in segments if segment.name == "PID"]
     doses = _doses(segments, "the message", drugs)
     if len(patients) != 1 or (doses and doses[0].patient is None):
         raise BAD_FILE("PID: the message needs exactly one PID segment, before its doses")
     if not 0 < len(doses) <= DOSES_PER_MESSAGE_MAX:
         raise BAD_FILE(f"RXA: the message needs from 1 to {DOSES_PER_MESSAGE_MAX} RXA segments")
-    message = Message(_identifiers(patients[0]), _name(patients[0]), [_reported(one) for one in doses])
-    if not any(one.problem for one in message.doses):
+    message = Message(_identifiers(patients[0]), _name(patients[0]), [_reported_dose(dose) for dose in doses])
+    if not any(dose.problem for dose in message.doses):
         _report_unread(segments)
     return message
 
@@ -152,50 +169,60 @@ def read_message(text: str, drugs: terminology.Tables | None = None) -> Message:
 def _report_unread(segments: list[_Segment]) -> None:
     for segment in segments:
         if segment.name != "OBX":
-            strict.report_unread(segment.fields, "", HARMLESS)
+            strict.report_unread(segment.fields, "", IGNORED_FIELDS)
 
 
-def _reported(dose: _Dose) -> ReportedDose:
-    refusal, found = _entry(dose).refusal, None
+def _reported_dose(dose: _Dose) -> ReportedDose:
+    refusal, vaccination = _parse_dose(dose).refusal, None
     with suppress(ValueError):
-        found = _vaccination(dose)
-    number = "" if dose.order is None else dose.order.text(3)
-    order = "" if dose.order is None or number in ("", _NO_ORDER) else f"{dose.order.text(3, 2)}|{number}"
+        vaccination = _vaccination(dose)
+    order_number = "" if dose.order is None else dose.order.text(3)
+    order = (
+        ""
+        if dose.order is None or order_number in ("", _NO_ORDER)
+        else f"{dose.order.text(3, 2)}|{order_number}"
+    )
     return ReportedDose(
-        found, "" if refusal is None else refusal.detail, dose.rxa.text(21).upper()[:1], order
+        vaccination, "" if refusal is None else refusal.detail, dose.rxa.text(21).upper()[:1], order
     )
 
 
 def _identifiers(patient: _Segment) -> list[str]:
-    """Return the patient's identifiers. Only a record number can stand without a universal assigning authority."""
-    found = []
+    """Return the patient's identifiers. Those without a universal assigning authority must be record numbers."""
+    identifiers = []
     for components, authority in zip(patient.repetitions(3), patient.subcomponents(3, 4), strict=True):
-        value, universal = components[0], _at(authority, 2)
-        if value and universal:
-            found.append(f"{_URI_PREFIXES.get(_at(authority, 3).upper(), '')}{universal}|{value}")
-        elif value and "|" not in value and _at(components, 5).upper() in _RECORD_NUMBERS:
-            found.append(value)
-    return found[:IDENTIFIERS_MAX]
+        identifier, universal_id = components[0], _component(authority, 2)
+        if identifier and universal_id:
+            identifiers.append(
+                f"{_URI_PREFIXES.get(_component(authority, 3).upper(), '')}{universal_id}|{identifier}"
+            )
+        elif identifier and "|" not in identifier and _component(components, 5).upper() in _RECORD_NUMBERS:
+            identifiers.append(identifier)
+    return identifiers[:IDENTIFIERS_MAX]
 
 
 def read(raw: bytes, drugs: terminology.Tables | None = None) -> list[ParsedEntry]:
     """Read all doses in a file of one or more messages. Raises `vaccination.bad_file`."""
     entries: list[ParsedEntry] = []
-    positions: dict[bytes, list[int]] = {}
+    positions_by_digest: dict[bytes, list[int]] = {}
     for number, text in enumerate(messages(raw), start=1):
-        segments, start = _segments(text, f"message {number}"), len(entries)
+        segments, first_position = _segments(text, f"message {number}"), len(entries)
         for dose in _doses(segments, f"message {number}", drugs):
             if len(entries) >= ROWS_MAX:
                 raise BAD_FILE(f"it has more than {ROWS_MAX} doses: split the file")
-            entry = _entry(dose)
-            if entry.found is not None and entry.found.codes:
-                positions.setdefault(identity_digest(entry.found), []).append(len(entries))
-            for position in positions.pop(_retracted(dose), ()) if entry.refusal else ():
+            parsed_entry = _parse_dose(dose)
+            if parsed_entry.vaccination is not None and parsed_entry.vaccination.codes:
+                positions_by_digest.setdefault(identity_digest(parsed_entry.vaccination), []).append(
+                    len(entries)
+                )
+            for position in (
+                positions_by_digest.pop(_retracted_digest(dose), ()) if parsed_entry.refusal else ()
+            ):
                 verb = "deletes" if dose.rxa.text(21).upper() == "D" else "invalidates"
                 refusal = BAD_ENTRY(f"{dose.where} {verb} this record")
-                entries[position] = ParsedEntry(entries[position].where, None, refusal)
-            entries.append(entry)
-        if all(one.found for one in entries[start:]):
+                entries[position] = ParsedEntry(entries[position].location, None, refusal)
+            entries.append(parsed_entry)
+        if all(message_entry.vaccination for message_entry in entries[first_position:]):
             _report_unread(segments)
     if not entries:
         raise BAD_FILE("its messages have no RXA segment, so they report no vaccination")
@@ -208,78 +235,82 @@ def messages(raw: bytes) -> list[str]:
         lines = re.split(r"[\n\x0b\x1c\ufeff]", text_files.decode_lines(raw))
     except ValueError as error:
         raise BAD_FILE(str(error)) from None
-    found: list[list[str]] = []
+    message_lines: list[list[str]] = []
     for line in filter(None, map(str.strip, lines)):
         if line.startswith("MSH"):
-            found.append([line])
-        elif found and not line.startswith(_BATCH_SEGMENTS):
-            found[-1].append(line)
-        if len(found) > ROWS_MAX:
+            message_lines.append([line])
+        elif message_lines and not line.startswith(_BATCH_SEGMENTS):
+            message_lines[-1].append(line)
+        if len(message_lines) > ROWS_MAX:
             raise BAD_FILE(f"it has more than {ROWS_MAX} messages: split the file")
-    return ["\r".join(one) for one in found]
+    return ["\r".join(segment_lines) for segment_lines in message_lines]
 
 
-def _segments(text: str, where: str) -> list[_Segment]:
+def _segments(text: str, location: str) -> list[_Segment]:
     import hl7
 
     if len(text) > MESSAGE_CHARS_MAX:
-        raise BAD_FILE(f"{where} has more than {MESSAGE_CHARS_MAX} characters")
-    marks = text[3:8]
+        raise BAD_FILE(f"{location} has more than {MESSAGE_CHARS_MAX} characters")
+    delimiters = text[3:8]
     if (
-        len(set(marks)) < 5
-        or not re.fullmatch(r"[!-/:-@\[-`{-~]+", marks)
-        or text[8:9] not in (marks[0], "#")
+        len(set(delimiters)) < 5
+        or not re.fullmatch(r"[!-/:-@\[-`{-~]+", delimiters)
+        or text[8:9] not in (delimiters[0], "#")
     ):
-        raise BAD_FILE(f"{where}, MSH-2: expected four encoding characters, such as ^~\\&")
+        raise BAD_FILE(f"{location}, MSH-2: expected four encoding characters, such as ^~\\&")
     for number, line in enumerate(text.split("\r"), start=1):
-        if not re.match(rf"[A-Z][A-Z0-9]{{2}}(?:{re.escape(marks[0])}|$)", line):
-            raise BAD_FILE(f"{where}: line {number} is not a segment; a field may contain a line break")
+        if not re.match(rf"[A-Z][A-Z0-9]{{2}}(?:{re.escape(delimiters[0])}|$)", line):
+            raise BAD_FILE(f"{location}: line {number} is not a segment; a field may contain a line break")
     message = hl7.parse(text)
-    segments = [_Segment(one, message) for one in message]
-    if (kind := segments[0].text(9)) != "VXU":
-        raise BAD_FILE(f"{where}, MSH-9: it is an HL7 v2 message of type {kind[:10]!r}; export VXU messages")
+    segments = [_Segment(parsed_segment, message) for parsed_segment in message]
+    if (message_type := segments[0].text(9)) != "VXU":
+        raise BAD_FILE(
+            f"{location}, MSH-9: it is an HL7 v2 message of type {message_type[:10]!r}; export VXU messages"
+        )
     return segments
 
 
-def _doses(segments: list[_Segment], where: str, drugs: terminology.Tables | None) -> list[_Dose]:
-    patient = current = order = None
+def _doses(segments: list[_Segment], location: str, drugs: terminology.Tables | None) -> list[_Dose]:
+    patient = current_dose = order = None
     doses: list[_Dose] = []
     for segment in segments:
         if segment.name == "PID":
-            patient, current, order = segment, None, None
+            patient, current_dose, order = segment, None, None
         elif segment.name == "ORC":
-            current, order = None, segment
+            current_dose, order = None, segment
         elif segment.name == "RXA":
-            current = _Dose(f"{where}, RXA {len(doses) + 1}", segments[0], patient, segment, drugs, order)
-            doses.append(current)
-        elif segment.name == "OBX" and current is not None:
-            current.observations.append(segment)
+            current_dose = _Dose(
+                f"{location}, RXA {len(doses) + 1}", segments[0], patient, segment, drugs, order
+            )
+            doses.append(current_dose)
+        elif segment.name == "OBX" and current_dose is not None:
+            current_dose.observations.append(segment)
         elif segment.name == "OBX":
             strict.skipped(f"OBX {segment.text(3)}")
     return doses
 
 
-def _entry(dose: _Dose) -> ParsedEntry:
+def _parse_dose(dose: _Dose) -> ParsedEntry:
     try:
         if dose.header.text(11) in _NOT_PRODUCTION:
             raise ValueError("MSH-11: the message is for training or debugging, not production")
         for number, check in CHECKS:
             dose.rxa.parse(number, check)
-        found = _vaccination(dose)
-        dose.rxa.parse(16, lambda text: validity.require_unexpired(_last_day(text), found.day))
+        vaccination = _vaccination(dose)
+        dose.rxa.parse(16, lambda text: validity.require_unexpired(_last_day(text), vaccination.day))
         if dose.patient is not None:
-            dose.patient.parse(29, lambda text: validity.require_alive(_last_day(text), found.day))
+            dose.patient.parse(29, lambda text: validity.require_alive(_last_day(text), vaccination.day))
     except ValueError as error:
         return ParsedEntry(dose.where, None, BAD_ENTRY(str(error)))
-    return ParsedEntry(dose.where, found)
+    return ParsedEntry(dose.where, vaccination)
 
 
-def _retracted(dose: _Dose) -> bytes:
+def _retracted_digest(dose: _Dose) -> bytes:
     """Return the identity of the vaccination that a rejected RXA deletes or updates, or else empty bytes."""
     if dose.rxa.text(21).upper() in ("D", "U") and dose.header.text(11) not in _NOT_PRODUCTION:
         with suppress(ValueError):
-            found = _vaccination(dose)
-            return identity_digest(found) if found.codes else b""
+            vaccination = _vaccination(dose)
+            return identity_digest(vaccination) if vaccination.codes else b""
     return b""
 
 
@@ -289,7 +320,7 @@ def _vaccination(dose: _Dose) -> Vaccination:
         raise ValueError("no PID segment names the patient")
     born = patient.parse(7, _timestamp)
     codes = rxa.parse(5, lambda _: _codes(dose))
-    number, total = _series(dose.observations)
+    dose_number, series_doses = _series(dose.observations)
     name = _name(patient)
     return Vaccination(
         name=" ".join(filter(None, (*name.given, name.family))),
@@ -298,30 +329,36 @@ def _vaccination(dose: _Dose) -> Vaccination:
         day=rxa.parse(3, _full_day),
         vaccine=rxa.text(5, 2) or rxa.text(5, 5),
         codes=tuple(dict.fromkeys(codes)),
-        dose=number,
-        doses=total,
+        dose=dose_number,
+        doses=series_doses,
         product=rxa.text(17, 2) or rxa.text(17),
-        lot=", ".join(one[0] for one in rxa.repetitions(15) if one[0]),
+        lot=", ".join(repetition[0] for repetition in rxa.repetitions(15) if repetition[0]),
         place=rxa.text(11, 4),
     )
 
 
 def _codes(dose: _Dose) -> list[vaccines.Code]:
-    """Return the vaccine codes of RXA-5, or else of its product in a drug table, or else of its only vaccine type."""
+    """Return the dose's vaccine codes from RXA-5.
+
+    If RXA-5 has none, look up its product in the drug tables. As a last resort, use the vaccine type in the OBX
+    segments, provided that there is exactly one.
+    """
     rxa = dose.rxa
-    codings = [(rxa.text(5, first + 2), rxa.text(5, first)) for first in (1, 4) if rxa.text(5, first)]
-    stated = [code for one in codings if (code := vaccines.code_of(*one))]
-    if codes := stated or products.vaccine_codes(codings, dose.drugs):
+    codings = [
+        (rxa.text(5, position + 2), rxa.text(5, position)) for position in (1, 4) if rxa.text(5, position)
+    ]
+    stated_codes = [code for coding in codings if (code := vaccines.code_of(*coding))]
+    if codes := stated_codes or products.vaccine_codes(codings, dose.drugs):
         return codes
-    types = {
-        vaccines.code_of(one.text(5, 3), one.text(5))
-        for one in dose.observations
-        if one.text(3) in VACCINE_TYPES and one.text(11) in _RESULT_STATUSES
+    vaccine_types = {
+        vaccines.code_of(observation.text(5, 3), observation.text(5))
+        for observation in dose.observations
+        if observation.text(3) in VACCINE_TYPES and observation.text(11) in _RESULT_STATUSES
     }
     # The types of a combination vaccine's components do not identify the vaccine.
-    if len(types) == 1 and (only := types.pop()):
-        strict.note("Doses without a vaccine code in RXA-5 got theirs from the vaccine type in OBX.")
-        return [only]
+    if len(vaccine_types) == 1 and (vaccine_type := vaccine_types.pop()):
+        strict.note("Vaccine codes that are missing from RXA-5 were taken from the vaccine type in OBX.")
+        return [vaccine_type]
     if codings:
         raise ValueError(
             f"{' '.join(codings[0])[: cells.SHOWN_CHARS]!r} is not a CVX code: send one too, or load a drug table "
@@ -333,16 +370,19 @@ def _codes(dose: _Dose) -> list[vaccines.Code]:
 def _series(observations: list[_Segment]) -> tuple[int | None, int | None]:
     """Return the dose number and series length. Observations that share OBX-4 describe one vaccine component."""
     components: dict[str, dict[str, int | None]] = {}
-    for one in observations:
-        code = one.text(3)
-        if code not in (DOSE_NUMBER, SERIES_DOSES, DOSE_VALIDITY) or one.text(11) not in _RESULT_STATUSES:
-            if "OBX-5" not in one.fields.used:
+    for observation in observations:
+        code = observation.text(3)
+        if (
+            code not in (DOSE_NUMBER, SERIES_DOSES, DOSE_VALIDITY)
+            or observation.text(11) not in _RESULT_STATUSES
+        ):
+            if "OBX-5" not in observation.fields.used:
                 strict.skipped(f"OBX {code}")
         elif code != DOSE_VALIDITY:
-            components.setdefault(one.text(4), {})[code] = one.parse(5, cells.dose_of)[0]
-        elif validity.truth(one.text(5)) is False:
+            components.setdefault(observation.text(4), {})[code] = observation.parse(5, cells.dose_of)[0]
+        elif validity.parse_yes_no(observation.text(5)) is False:
             raise ValueError(f"OBX {DOSE_VALIDITY}: {validity.NOT_VALID}")
-    series = [(one.get(DOSE_NUMBER), one.get(SERIES_DOSES)) for one in components.values()]
+    series = [(component.get(DOSE_NUMBER), component.get(SERIES_DOSES)) for component in components.values()]
     if len(series) == 2 and series[0][1] is None and series[1][0] is None:
         return series[0][0], series[1][1]  # Some senders give every observation its own OBX-4.
     return cells.least_complete(series)
@@ -351,11 +391,11 @@ def _series(observations: list[_Segment]) -> tuple[int | None, int | None]:
 def _name(patient: _Segment) -> PersonName:
     """Return the legal name, or else the first one."""
     names = patient.repetitions(5)
-    name = next((one for one in names if _at(one, 7) == "L"), names[0])
-    return PersonName(_at(name, 1), tuple(filter(None, (_at(name, 2), _at(name, 3)))))
+    name = next((components for components in names if _component(components, 7) == "L"), names[0])
+    return PersonName(_component(name, 1), tuple(filter(None, (_component(name, 2), _component(name, 3)))))
 
 
-def _at(components: list[str], number: int) -> str:
+def _component(components: list[str], number: int) -> str:
     return components[number - 1] if number <= len(components) else ""
 
 
@@ -367,10 +407,10 @@ def _timestamp(text: str) -> cells.Span:
 
 
 def _full_day(text: str) -> date:
-    found = _timestamp(text)
-    if found.precision != "day":
+    span = _timestamp(text)
+    if span.precision != "day":
         raise ValueError(f"{text!r} is not a full date")
-    return found.last
+    return span.last
 
 
 def _last_day(text: str) -> date | None:

@@ -24,7 +24,7 @@ FILE_BYTES_MAX: Final = 3 * 1024 * 1024
 MAGIC_WORDS: Final = b"consilium vaccination certificate "
 MAGIC: Final = MAGIC_WORDS + b"1\n"
 
-_PHOTOS: Final = (b"\x89PNG", b"\xff\xd8\xff", b"GIF8", b"RIFF", b"%PDF")
+_IMAGE_SIGNATURES: Final = (b"\x89PNG", b"\xff\xd8\xff", b"GIF8", b"RIFF", b"%PDF")
 
 Proof = Annotated[bytes, msgspec.Meta(max_length=RECEIPT_BYTES_MAX)]
 
@@ -46,12 +46,14 @@ class Certificate(codec.Wire, frozen=True):
     @property
     def texts(self) -> dict[str, str]:
         """The disclosed fields by name. Fields that were not filled in are empty."""
-        return {fields.NAMES[one.place]: one.text for one in self.shown if one.place < len(fields.NAMES)}
+        return {
+            fields.NAMES[field.place]: field.text for field in self.shown if field.place < len(fields.NAMES)
+        }
 
 
-def make(secret: bytes, one: Vaccination, proof: bytes) -> Certificate:
+def make(secret: bytes, vaccination: Vaccination, proof: bytes) -> Certificate:
     """Build the holder's complete certificate."""
-    return Certificate(VERSION, secret, fields.salted(secret, fields.texts_of(one)), [], proof, None)
+    return Certificate(VERSION, secret, fields.salted(secret, fields.texts_of(vaccination)), [], proof, None)
 
 
 def signing_key(certificate: Certificate) -> SigningKey:
@@ -65,8 +67,8 @@ def vaccination_of(certificate: Certificate) -> Vaccination:
     """Return the vaccination in a complete certificate. Raises `vaccination.shown_only` if fields are hidden."""
     try:
         return fields.vaccination_of(certificate.texts)
-    except KeyError as missing:
-        raise SHOWN_ONLY(f"it does not show: {missing.args[0]}") from None
+    except KeyError as key_error:
+        raise SHOWN_ONLY(f"it does not show: {key_error.args[0]}") from None
     except (TypeError, ValueError) as error:
         raise NO_CERTIFICATE(str(error)) from None
 
@@ -77,15 +79,15 @@ def show(certificate: Certificate, names: Collection[str]) -> Certificate:
     Raises:
         Refused: `vaccination.shown_only` if a requested field is already hidden.
     """
-    missing = [one for one in names if one not in certificate.texts]
-    if missing:
-        raise SHOWN_ONLY(f"it does not show: {', '.join(missing)}")
-    kept = {fields.NAMES.index(one) for one in names}
-    hidden = fields.hidden_hashes(certificate.shown, certificate.hidden, kept)
-    if hidden is None:
+    missing_names = [name for name in names if name not in certificate.texts]
+    if missing_names:
+        raise SHOWN_ONLY(f"it does not show: {', '.join(missing_names)}")
+    disclosed_indexes = {fields.NAMES.index(name) for name in names}
+    hidden_hashes = fields.hidden_hashes(certificate.shown, certificate.hidden, disclosed_indexes)
+    if hidden_hashes is None:
         raise NOT_PROVED("its fields and hashes are inconsistent")
-    shown = [one for one in certificate.shown if one.place in kept]
-    return msgspec.structs.replace(certificate, secret=None, shown=shown, hidden=hidden)
+    disclosed_fields = [field for field in certificate.shown if field.place in disclosed_indexes]
+    return msgspec.structs.replace(certificate, secret=None, shown=disclosed_fields, hidden=hidden_hashes)
 
 
 def write(certificate: Certificate) -> bytes:
@@ -96,10 +98,12 @@ def write(certificate: Certificate) -> bytes:
 def read(raw: bytes) -> Certificate:
     """Parse a certificate file. Raises `vaccination.no_certificate` or `codec.newer_version`."""
     if raw.startswith(MAGIC_WORDS):
-        number = raw[len(MAGIC_WORDS) : len(MAGIC_WORDS) + 4].partition(b"\n")[0]
-        codec.require_known("the certificate", int(number) if number.isdigit() else None, VERSION)
+        version_digits = raw[len(MAGIC_WORDS) : len(MAGIC_WORDS) + 4].partition(b"\n")[0]
+        codec.require_known(
+            "the certificate", int(version_digits) if version_digits.isdigit() else None, VERSION
+        )
     if not raw.startswith(MAGIC):
-        raise NO_CERTIFICATE(_instead(raw))
+        raise NO_CERTIFICATE(_describe_other_file(raw))
     return decode(raw[len(MAGIC) :])
 
 
@@ -114,14 +118,14 @@ def decode(body: bytes) -> Certificate:
         ) from None
 
 
-def _instead(raw: bytes) -> str:
+def _describe_other_file(raw: bytes) -> str:
     """Describe a file that is not a certificate, for an error message."""
     if not raw.strip():
         return "it is empty"
-    if raw.startswith(_PHOTOS):
+    if raw.startswith(_IMAGE_SIGNATURES):
         return "it is a picture: scan the QR code with a phone or a scanner, and give the resulting text"
     try:
         as_utf8(raw).decode()
     except UnicodeDecodeError:
         return "it is in an unknown format"
-    return "it is a text, without the code of a certificate"
+    return "it is text that does not contain a certificate's QR code"

@@ -1,4 +1,4 @@
-"""A dose that the institution gave to one of its patients, on its way from the chart to a certificate."""
+"""The stored record of an administered dose, which links the patient's chart to the dose's certificate."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Literal
 
 import msgspec
 
-from consilium.applications.vaccination.model.entry import PersonName, Vaccination, folded
+from consilium.applications.vaccination.model.entry import PersonName, Vaccination, name_words
 
 State = Literal["awaiting", "certified", "revoked"]
 
@@ -43,18 +43,22 @@ class Dose(msgspec.Struct, frozen=True):
     changed_ms: int = 0
 
 
-def has_same_facts(one: Vaccination, other: Vaccination) -> bool:
+def has_same_facts(report: Vaccination, other_report: Vaccination) -> bool:
     """Return whether two reports of a dose agree. Their wording may differ, and either may omit a fact."""
-    optional = zip((one.lot, one.dose, one.doses), (other.lot, other.dose, other.doses), strict=True)
+    optional_pairs = zip(
+        (report.lot, report.dose, report.doses),
+        (other_report.lot, other_report.dose, other_report.doses),
+        strict=True,
+    )
     return (
-        is_same_name(one.name, other.name)
-        and (one.birth_date, one.day) == (other.birth_date, other.day)
-        and not set(one.codes).isdisjoint(other.codes)
-        and all(first == second or not first or not second for first, second in optional)
+        is_same_name(report.name, other_report.name)
+        and (report.birth_date, report.day) == (other_report.birth_date, other_report.day)
+        and not set(report.codes).isdisjoint(other_report.codes)
+        and all(first == second or not first or not second for first, second in optional_pairs)
     )
 
 
-def is_same_name(one: str, other: str) -> bool:
+def is_same_name(name: str, other_name: str) -> bool:
     """Return whether two names are the same, apart from order, accents, titles and an omitted middle name."""
-    shorter, longer = sorted((set(folded(one)), set(folded(other))), key=len)
-    return shorter == longer or (len(shorter) > 1 and shorter < longer)
+    shorter_words, longer_words = sorted((set(name_words(name)), set(name_words(other_name))), key=len)
+    return shorter_words == longer_words or (len(shorter_words) > 1 and shorter_words < longer_words)

@@ -1,7 +1,7 @@
 """The details of a vaccination, and their validation.
 
-    one = Vaccination("Ada Example", born, day, "Comirnaty", (Code("cvx", "208"),), dose=2, doses=2)
-    require_sound(one, today)
+    vaccination = Vaccination("Ada Example", born, day, "Comirnaty", (Code("cvx", "208"),), dose=2, doses=2)
+    require_plausible(vaccination, today)
 
 Each error says what to write instead. Implausible details are rejected before signing, because even a briefly valid
 certificate may already have been shown.
@@ -33,16 +33,16 @@ BOOSTER_DISEASE: Final = "COVID-19"
 BirthPrecision = Literal["year", "month", "day"]
 
 _DATE_CHARS: Final = {"year": 4, "month": 7, "day": 10}
-_SAME: Final = Tag("consilium/vaccination/same/1")
+_IDENTITY_TAG: Final = Tag("consilium/vaccination/same/1")
 _WORD: Final = re.compile(r"[^\W_]+")
-_SPELLED: Final = (("ae", "a"), ("oe", "o"), ("ue", "u"))
+_UMLAUT_SPELLINGS: Final = (("ae", "a"), ("oe", "o"), ("ue", "u"))
 """Transliterated umlauts, which are normalised for comparison."""
 _TITLES: Final = frozenset(("dr", "frau", "herr", "miss", "mr", "mrs", "ms", "prof"))
 
 
 @dataclass(frozen=True, slots=True)
 class PersonName:
-    """The parts of a name, which a health card states separately. Both are empty if the source has only a text."""
+    """The parts of a name, which a health card states separately. Both are empty if the source has only a full name."""
 
     family: str = ""
     given: tuple[str, ...] = ()
@@ -84,99 +84,126 @@ class Vaccination:
         return None if self.doses is None or self.dose is None else self.dose >= self.doses
 
     @property
-    def about(self) -> str:
+    def label(self) -> str:
         """The target diseases as text, or else the vaccine's name."""
         return ", ".join(self.illnesses) or self.vaccine
 
 
 def precision_of(precision: str) -> BirthPrecision:
-    """Return the precision of a birth date for that of a timestamp, which may include a time of day."""
+    """Convert a timestamp's precision to a birth date's precision. Anything finer than a day becomes `day`."""
     return "year" if precision == "year" else "month" if precision == "month" else "day"
 
 
-def require_plausible(one: Vaccination, today: date) -> None:
+def require_plausible(vaccination: Vaccination, today: date) -> None:
     """Raise `vaccination.bad_entry`, with every reason, if the details are incomplete or implausible.
 
     `today` is the latest date that has begun in any time zone.
     """
-    reasons = [*_missing(one), *_days(one, today), *_doses(one), *_lengths(one)]
+    reasons = [
+        *_missing_field_problems(vaccination),
+        *_date_problems(vaccination, today),
+        *_dose_problems(vaccination),
+        *_length_problems(vaccination),
+    ]
     if reasons:
         raise BAD_ENTRY("; ".join(reasons))
 
 
-def identity_digest(one: Vaccination) -> Digest:
+def identity_digest(vaccination: Vaccination) -> Digest:
     """Return a 32-byte digest that identifies a vaccination by name, birth date, date and target diseases.
 
     The order, accents, case and titles of the name are ignored. So are the lot, product and dose, because
     correcting them does not make it a different vaccination.
     """
-    known = next(filter(None, map(vaccines.against, one.codes)), None) or (str(one.codes[0]),)
-    return _SAME.digest(codec.encode((folded(one.name), one.birth_date, one.day.isoformat(), list(known))))
+    diseases = next(filter(None, map(vaccines.against, vaccination.codes)), None) or (
+        str(vaccination.codes[0]),
+    )
+    return _IDENTITY_TAG.digest(
+        codec.encode(
+            (
+                name_words(vaccination.name),
+                vaccination.birth_date,
+                vaccination.day.isoformat(),
+                list(diseases),
+            )
+        )
+    )
 
 
-def folded(name: str) -> list[str]:
+def name_words(name: str) -> list[str]:
     """Normalise a person's name to a sorted list of words for comparison."""
-    parted = unicodedata.normalize("NFKD", name.casefold())
-    plain = "".join(one for one in parted if not unicodedata.combining(one))
-    for spelled, letter in _SPELLED:
-        plain = plain.replace(spelled, letter)
-    words = _WORD.findall(plain)
-    return sorted(one for one in words if one not in _TITLES) or sorted(words)
+    decomposed_name = unicodedata.normalize("NFKD", name.casefold())
+    unaccented_name = "".join(char for char in decomposed_name if not unicodedata.combining(char))
+    for spelling, letter in _UMLAUT_SPELLINGS:
+        unaccented_name = unaccented_name.replace(spelling, letter)
+    words = _WORD.findall(unaccented_name)
+    return sorted(word for word in words if word not in _TITLES) or sorted(words)
 
 
 # --- validation -------------------------------------------------------------------------------------------------------
 
 
-def _missing(one: Vaccination) -> list[str]:
+def _missing_field_problems(vaccination: Vaccination) -> list[str]:
     reasons = []
-    if not folded(one.name):
+    if not name_words(vaccination.name):
         reasons.append("the name is missing: write it as on an identity card")
-    if not one.codes:
-        named = f"{one.vaccine!r} has" if one.vaccine else "the vaccine has"
-        reasons.append(f"{named} no code: write one of CVX, ATC or SNOMED CT, such as cvx|208 or J07BN01")
+    if not vaccination.codes:
+        subject = f"{vaccination.vaccine!r} has" if vaccination.vaccine else "the vaccine has"
+        reasons.append(f"{subject} no code: write one of CVX, ATC or SNOMED CT, such as cvx|208 or J07BN01")
     return reasons
 
 
-def _days(one: Vaccination, today: date) -> list[str]:
+def _date_problems(vaccination: Vaccination, today: date) -> list[str]:
     reasons = []
-    if one.day > today:
-        reasons.append(f"{one.day} is in the future: certify a vaccination only after it is given")
-    if one.day < FIRST_DAY:
-        reasons.append(f"{one.day} is too long ago: check the year")
-    if one.born > one.day:
+    if vaccination.day > today:
+        reasons.append(f"{vaccination.day} is in the future: certify a vaccination only after it is given")
+    if vaccination.day < FIRST_DAY:
+        reasons.append(f"{vaccination.day} is too long ago: check the year")
+    if vaccination.born > vaccination.day:
         reasons.append(
-            f"the birth date {one.birth_date} is after the vaccination on {one.day}: the dates may be swapped"
+            f"the birth date {vaccination.birth_date} is after the vaccination on {vaccination.day}: the dates may be swapped"
         )
-    elif one.day.year - one.born.year > YEARS_MAX:
+    elif vaccination.day.year - vaccination.born.year > YEARS_MAX:
         reasons.append(
-            f"a person born on {one.birth_date} would be older than {YEARS_MAX} on {one.day}: check the years"
+            f"a person born on {vaccination.birth_date} would be older than {YEARS_MAX} on {vaccination.day}: check the years"
         )
     return reasons
 
 
-def _doses(one: Vaccination) -> list[str]:
-    if one.dose is None:
-        return [] if one.doses is None else [f"which of {one.doses} doses? Write 1 of {one.doses}"]
-    if not 1 <= one.dose <= DOSES_MAX or (one.doses is not None and not 1 <= one.doses <= DOSES_MAX):
+def _dose_problems(vaccination: Vaccination) -> list[str]:
+    if vaccination.dose is None:
+        return (
+            []
+            if vaccination.doses is None
+            else [f"which of {vaccination.doses} doses? Write 1 of {vaccination.doses}"]
+        )
+    if not 1 <= vaccination.dose <= DOSES_MAX or (
+        vaccination.doses is not None and not 1 <= vaccination.doses <= DOSES_MAX
+    ):
         return [f"doses are counted from 1 to {DOSES_MAX}"]
-    is_eu_booster = one.doses == 1 and BOOSTER_DISEASE in one.illnesses
-    if one.doses is not None and one.dose > one.doses and not is_eu_booster:
-        return [f"there is no dose {one.dose} of {one.doses}: a booster is dose {one.dose} of {one.dose}"]
+    is_eu_booster = vaccination.doses == 1 and BOOSTER_DISEASE in vaccination.illnesses
+    if vaccination.doses is not None and vaccination.dose > vaccination.doses and not is_eu_booster:
+        return [
+            f"there is no dose {vaccination.dose} of {vaccination.doses}: a booster is dose {vaccination.dose} of {vaccination.dose}"
+        ]
     return []
 
 
-def _lengths(one: Vaccination) -> list[str]:
+def _length_problems(vaccination: Vaccination) -> list[str]:
     texts = {
-        "name": one.name,
-        "vaccine": one.vaccine,
-        "illnesses": ", ".join(one.illnesses),
-        "product": one.product,
-        "lot": one.lot,
-        "place": one.place,
+        "name": vaccination.name,
+        "vaccine": vaccination.vaccine,
+        "illnesses": ", ".join(vaccination.illnesses),
+        "product": vaccination.product,
+        "lot": vaccination.lot,
+        "place": vaccination.place,
     }
     reasons = [
-        f"the {what} has more than {TEXT_CHARS_MAX} characters"
-        for what, text in texts.items()
+        f"the {field_name} has more than {TEXT_CHARS_MAX} characters"
+        for field_name, text in texts.items()
         if len(text) > TEXT_CHARS_MAX
     ]
-    return [*reasons, *([f"it has more than {CODES_MAX} codes"] if len(one.codes) > CODES_MAX else [])]
+    return [
+        *reasons,
+        *([f"it has more than {CODES_MAX} codes"] if len(vaccination.codes) > CODES_MAX else []),
+    ]

@@ -30,7 +30,7 @@ SALT_BYTES: Final = 16
 FIELD_CHARS_MAX: Final = 600
 INCOMPLETE: Final = "no"
 
-_SAID: Final = Tag("consilium/vaccination/said/1")
+_TEXTS_TAG: Final = Tag("consilium/vaccination/said/1")
 _SALT: Final = Tag("consilium/vaccination/salt/1")
 _LEAF: Final = Tag("consilium/vaccination/leaf/1")
 _NODE: Final = Tag("consilium/vaccination/node/1")
@@ -44,22 +44,25 @@ class Field(codec.Wire, frozen=True):
     text: Annotated[str, msgspec.Meta(max_length=FIELD_CHARS_MAX)]
 
 
-def texts_of(one: Vaccination) -> dict[str, str]:
-    """Return a vaccination's field texts by name. `complete` names the diseases, so it is meaningful on its own."""
-    complete = {True: one.about, False: INCOMPLETE, None: ""}[one.is_complete]
-    dose = "" if one.dose is None else str(one.dose)
+def texts_of(vaccination: Vaccination) -> dict[str, str]:
+    """Return a vaccination's field texts by name.
+
+    If the series is finished, the field `complete` names the diseases, so that it can be disclosed alone.
+    """
+    complete_text = {True: vaccination.label, False: INCOMPLETE, None: ""}[vaccination.is_complete]
+    dose = "" if vaccination.dose is None else str(vaccination.dose)
     return {
-        "name": one.name,
-        "complete": complete,
-        "against": ", ".join(one.illnesses),
-        "born": one.birth_date,
-        "vaccine": one.vaccine,
-        "code": " ".join(map(str, one.codes)),
-        "dose": dose if one.doses is None else f"{dose} of {one.doses}",
-        "day": one.day.isoformat(),
-        "product": one.product,
-        "lot": one.lot,
-        "place": one.place,
+        "name": vaccination.name,
+        "complete": complete_text,
+        "against": ", ".join(vaccination.illnesses),
+        "born": vaccination.birth_date,
+        "vaccine": vaccination.vaccine,
+        "code": " ".join(map(str, vaccination.codes)),
+        "dose": dose if vaccination.doses is None else f"{dose} of {vaccination.doses}",
+        "day": vaccination.day.isoformat(),
+        "product": vaccination.product,
+        "lot": vaccination.lot,
+        "place": vaccination.place,
     }
 
 
@@ -73,7 +76,7 @@ def vaccination_of(texts: Mapping[str, str]) -> Vaccination:
         born_precision=precision_of(born.precision),
         day=dates.parse_day(texts["day"]),
         vaccine=texts["vaccine"],
-        codes=tuple(Code(*one.split("|", 1)) for one in texts["code"].split()),
+        codes=tuple(Code(*code_text.split("|", 1)) for code_text in texts["code"].split()),
         against=tuple(filter(None, texts["against"].split(", "))),
         dose=int(dose) if dose else None,
         doses=int(doses) if doses else None,
@@ -85,57 +88,73 @@ def vaccination_of(texts: Mapping[str, str]) -> Vaccination:
 
 def salted(secret: bytes, texts: Mapping[str, str]) -> list[Field]:
     """Build all salted leaves of a certificate from its 32-byte secret."""
-    said = [texts[one] for one in NAMES]
-    said += [""] * (LEAVES - len(said))
-    whole = _SAID.digest(codec.encode(said))
-    salts = (_SALT.digest(secret, whole, bytes((place,)))[:SALT_BYTES] for place in range(LEAVES))
-    return [Field(place, salt, text) for place, (salt, text) in enumerate(zip(salts, said, strict=True))]
+    leaf_texts = [texts[name] for name in NAMES]
+    leaf_texts += [""] * (LEAVES - len(leaf_texts))
+    texts_digest = _TEXTS_TAG.digest(codec.encode(leaf_texts))
+    salts = (_SALT.digest(secret, texts_digest, bytes((index,)))[:SALT_BYTES] for index in range(LEAVES))
+    return [
+        Field(index, salt, text) for index, (salt, text) in enumerate(zip(salts, leaf_texts, strict=True))
+    ]
 
 
-def root_of(shown: Sequence[Field], hidden: Sequence[bytes] = ()) -> bytes | None:
+def root_of(disclosed_fields: Sequence[Field], hashes: Sequence[bytes] = ()) -> bytes | None:
     """Compute the 32-byte root from the disclosed fields and hidden hashes, or return None if they are inconsistent."""
-    found = _rooted(shown, hidden, frozenset())
-    return None if found is None else found.digest
+    tree = _hash_tree(disclosed_fields, hashes, frozenset())
+    return None if tree is None else tree.digest
 
 
 def hidden_hashes(
-    shown: Sequence[Field], hidden: Sequence[bytes], kept: Collection[int]
+    disclosed_fields: Sequence[Field], hashes: Sequence[bytes], kept_indexes: Collection[int]
 ) -> list[bytes] | None:
-    """Return the hidden hashes needed to disclose only the `kept` leaves, or None if the input is inconsistent."""
-    found = _rooted(shown, hidden, frozenset(kept))
-    return None if found is None else found.hidden
+    """Return the hidden hashes needed to disclose only the `kept_indexes` leaves, or None if the input is inconsistent."""
+    tree = _hash_tree(disclosed_fields, hashes, frozenset(kept_indexes))
+    return None if tree is None else tree.hidden_hashes
 
 
-class _Part(NamedTuple):
+class _Subtree(NamedTuple):
     """A subtree's hash, and the hashes that represent its hidden leaves."""
 
     digest: Digest
-    hidden: list[bytes]
+    hidden_hashes: list[bytes]
 
 
-def _rooted(shown: Sequence[Field], hidden: Sequence[bytes], kept: frozenset[int]) -> _Part | None:
-    places = [one.place for one in shown]
-    if places != sorted(set(places)):
+def _hash_tree(
+    disclosed_fields: Sequence[Field], hashes: Sequence[bytes], kept_indexes: frozenset[int]
+) -> _Subtree | None:
+    indexes = [field.place for field in disclosed_fields]
+    if indexes != sorted(set(indexes)):
         return None
-    others = iter(hidden)
-    found = _part(shown, others, kept, range(LEAVES))
-    return found if next(others, None) is None else None
+    remaining_hashes = iter(hashes)
+    tree = _hash_subtree(disclosed_fields, remaining_hashes, kept_indexes, range(LEAVES))
+    return tree if next(remaining_hashes, None) is None else None
 
 
-def _part(
-    shown: Sequence[Field], hidden: Iterator[bytes], kept: frozenset[int], places: range
-) -> _Part | None:
+def _hash_subtree(
+    disclosed_fields: Sequence[Field], hashes: Iterator[bytes], kept_indexes: frozenset[int], indexes: range
+) -> _Subtree | None:
     """Hash the subtree over these leaf indexes. If none is disclosed, use the next hidden hash."""
-    if not shown:
-        digest = next(hidden, None)
-        return None if digest is None else _Part(Digest(digest), [digest])
-    if len(places) == 1:
-        leaf = _LEAF.digest(codec.encode(shown[0]))
-        return _Part(leaf, [] if places[0] in kept else [leaf])
-    middle = len(places) // 2
-    left = _part([one for one in shown if one.place < places[middle]], hidden, kept, places[:middle])
-    right = _part([one for one in shown if one.place >= places[middle]], hidden, kept, places[middle:])
+    if not disclosed_fields:
+        digest = next(hashes, None)
+        return None if digest is None else _Subtree(Digest(digest), [digest])
+    if len(indexes) == 1:
+        leaf = _LEAF.digest(codec.encode(disclosed_fields[0]))
+        return _Subtree(leaf, [] if indexes[0] in kept_indexes else [leaf])
+    middle = len(indexes) // 2
+    left = _hash_subtree(
+        [field for field in disclosed_fields if field.place < indexes[middle]],
+        hashes,
+        kept_indexes,
+        indexes[:middle],
+    )
+    right = _hash_subtree(
+        [field for field in disclosed_fields if field.place >= indexes[middle]],
+        hashes,
+        kept_indexes,
+        indexes[middle:],
+    )
     if left is None or right is None:
         return None
     node = _NODE.digest(left.digest, right.digest)
-    return _Part(node, [*left.hidden, *right.hidden] if kept.intersection(places) else [node])
+    return _Subtree(
+        node, [*left.hidden_hashes, *right.hidden_hashes] if kept_indexes.intersection(indexes) else [node]
+    )

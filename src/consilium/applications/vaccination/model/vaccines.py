@@ -54,27 +54,27 @@ def code_of(system: str, text: str) -> Code | None:
 
     Raises ValueError with the reason if it is not a valid vaccine code.
     """
-    name = system.strip().casefold()
-    known = ALIASES.get(name, name if name in SYSTEMS else "")
-    if name and not known:
+    system_name = system.strip().casefold()
+    system_key = ALIASES.get(system_name, system_name if system_name in SYSTEMS else "")
+    if system_name and not system_key:
         return None
     text = text.strip().upper()
-    if not known:
-        known = "atc" if _ATC_LIKE.fullmatch(text) else "cvx" if _CVX.fullmatch(text) else "snomed"
-    if known == "cvx":
+    if not system_key:
+        system_key = "atc" if _ATC_LIKE.fullmatch(text) else "cvx" if _CVX.fullmatch(text) else "snomed"
+    if system_key == "cvx":
         if not _CVX.fullmatch(text):
             raise ValueError(f"{text[:40]!r} is not a CVX code, which has up to 3 digits")
         text = f"{int(text):02}"
         if text in _table()["none"]:
             raise ValueError(f"CVX {text} is not a vaccine")
-    elif known == "atc":
+    elif system_key == "atc":
         if not _ATC.fullmatch(text):
-            raise ValueError(f"{text[:40]!r} is not a vaccine: their ATC codes begin with J07")
-    elif not _SNOMED.fullmatch(text) or _check(text):
+            raise ValueError(f"{text[:40]!r} is not a vaccine: ATC codes of vaccines begin with J07")
+    elif not _SNOMED.fullmatch(text) or _verhoeff_checksum(text):
         raise ValueError(
             f"{text[:40]!r} is not a valid code: a digit is wrong, or the system is missing, as in cvx|208"
         )
-    return Code(known, text)
+    return Code(system_key, text)
 
 
 def is_atc(text: str) -> bool:
@@ -87,38 +87,38 @@ def against(code: Code) -> tuple[str, ...]:
     table: dict[str, tuple[str, ...]] = _table()[code.system]
     if code.system != "atc":
         return table.get(code.code, ())
-    tried = (code.code[:length] for length in range(len(code.code), 3, -1))
-    return next((table[one] for one in tried if one in table), ())
+    prefixes = (code.code[:length] for length in range(len(code.code), 3, -1))
+    return next((table[prefix] for prefix in prefixes if prefix in table), ())
 
 
 @cache
 def _table() -> dict[str, Any]:
-    read = json.loads((files(__package__) / "vaccines.json").read_text(encoding="utf-8"))
-    found: dict[str, Any] = {
-        system: {code: tuple(row["against"]) for row in read["vaccines"] for code in row[system]}
+    document = json.loads((files(__package__) / "vaccines.json").read_text(encoding="utf-8"))
+    diseases_by_system: dict[str, Any] = {
+        system: {code: tuple(row["against"]) for row in document["vaccines"] for code in row[system]}
         for system in SYSTEMS
     }
-    return {**found, "none": frozenset(read["no_vaccines"])}
+    return {**diseases_by_system, "none": frozenset(document["no_vaccines"])}
 
 
 # --- SNOMED CT's Verhoeff check digit ---------------------------------------------------------------------------------
 
-_TURN: Final = (1, 5, 7, 6, 2, 8, 3, 0, 9, 4)
+_PERMUTATION: Final = (1, 5, 7, 6, 2, 8, 3, 0, 9, 4)
 
 
-def _times(one: int, other: int) -> int:
+def _multiply(left: int, right: int) -> int:
     """Multiply two elements of the dihedral group D5."""
-    if one < 5:
-        return (one + other) % 5 if other < 5 else 5 + (one + other) % 5
-    return 5 + (one - other) % 5 if other < 5 else (one - other) % 5
+    if left < 5:
+        return (left + right) % 5 if right < 5 else 5 + (left + right) % 5
+    return 5 + (left - right) % 5 if right < 5 else (left - right) % 5
 
 
-def _check(digits: str) -> int:
+def _verhoeff_checksum(digits: str) -> int:
     """Return the Verhoeff checksum, which is 0 if the check digit is correct."""
-    total = 0
-    for place, digit in enumerate(reversed(digits)):
+    checksum = 0
+    for position, digit in enumerate(reversed(digits)):
         number = int(digit)
-        for _ in range(place % 8):
-            number = _TURN[number]
-        total = _times(total, number)
-    return total
+        for _ in range(position % 8):
+            number = _PERMUTATION[number]
+        checksum = _multiply(checksum, number)
+    return checksum

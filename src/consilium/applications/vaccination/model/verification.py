@@ -36,7 +36,7 @@ BODIES: Final[dict[str, type[contract.Certify] | type[contract.Correct]]] = {
 
 @dataclass(frozen=True, slots=True)
 class VerifiedCertificate:
-    """A verified certificate: its disclosed `texts`, its `key`, and its institution with the vouched name `called`.
+    """A verified certificate. `texts` holds its disclosed fields, and `called` is the name of its institution.
 
     It was certified at `certified_ms` and was still valid at `stood_ms` (block times).
     """
@@ -57,84 +57,96 @@ def check(shown: Certificate, genesis: Genesis, trusted: bytes | None = None) ->
         Refused: `vaccination.not_proved`, `vaccination.other_network` or `receipt.untrusted`;
             `vaccination.withdrawn` or `vaccination.corrected` if its later state receipt says so.
     """
-    proved = _verified(shown.proof, genesis, trusted)
+    verified_receipt = _verify_receipt(shown.proof, genesis, trusted)
     root = fields.root_of(shown.shown, shown.hidden)
     if root is None:
         raise NOT_PROVED("fields are missing or duplicated")
-    found = _certified(proved, root)
-    if shown.secret is not None and certificate.signing_key(shown).public != found.key:
+    certification = _find_certification(verified_receipt, root)
+    if shown.secret is not None and certificate.signing_key(shown).public != certification.key:
         raise NOT_PROVED("the secret belongs to another certificate")
-    stood_ms = proved.time_ms if shown.stood is None else _stood(shown.stood, found, genesis, trusted)
+    stood_ms = (
+        verified_receipt.time_ms
+        if shown.stood is None
+        else _verify_still_valid(shown.stood, certification, genesis, trusted)
+    )
     return VerifiedCertificate(
         shown.texts,
-        found.institution,
-        found.called,
-        found.key,
+        certification.institution,
+        certification.institution_name,
+        certification.key,
         root,
-        proved.time_ms,
-        max(stood_ms, proved.time_ms),
+        verified_receipt.time_ms,
+        max(stood_ms, verified_receipt.time_ms),
     )
 
 
 @dataclass(frozen=True, slots=True)
-class _Found:
+class _Certification:
     """A certification found in a successful transaction."""
 
     institution: bytes
-    called: str
+    institution_name: str
     key: bytes
     root: bytes
 
 
-def _verified(receipt: bytes, genesis: Genesis, trusted: bytes | None) -> Proved:
+def _verify_receipt(receipt: bytes, genesis: Genesis, trusted_hash: bytes | None) -> Proved:
     try:
-        return verify_receipt(receipt, genesis, trusted)
+        return verify_receipt(receipt, genesis, trusted_hash)
     except Refused as refusal:
         if refusal.code == "receipt.wrong_chain":
-            raise OTHER_NETWORK(f"the genesis file is that of {genesis.network}") from None
+            raise OTHER_NETWORK(f"the genesis file is for the network {genesis.network}") from None
         if refusal.code in ("receipt.untrusted", "receipt.wrong_version"):
             raise
         raise NOT_PROVED(refusal.words) from None
 
 
-def _certified(proved: Proved, root: bytes) -> _Found:
+def _find_certification(verified_receipt: Proved, root: bytes) -> _Certification:
     """Find the certification of this root in a proved transaction."""
-    if proved.transaction is None or proved.leaf is None or proved.leaf.code != OK:
+    if (
+        verified_receipt.transaction is None
+        or verified_receipt.leaf is None
+        or verified_receipt.leaf.code != OK
+    ):
         raise NOT_PROVED("its receipt is not for a successful transaction")
-    pairs = zip(proved.transaction.operations, proved.leaf.results, strict=True)
-    for operation, result in pairs:
-        kind = BODIES.get(operation.name)
-        if kind is None:
+    operation_results = zip(
+        verified_receipt.transaction.operations, verified_receipt.leaf.results, strict=True
+    )
+    for operation, raw_result in operation_results:
+        body_type = BODIES.get(operation.name)
+        if body_type is None:
             continue
-        body = codec.decode(operation.body, kind, OPERATION_BODY_BYTES_MAX)
+        body = codec.decode(operation.body, body_type, OPERATION_BODY_BYTES_MAX)
         if body.root == root:
-            called = codec.decode(result, contract.Certified, RESULT_BYTES_MAX).called
-            return _Found(proved.transaction.sender, called, body.key, root)
+            institution_name = codec.decode(raw_result, contract.Certified, RESULT_BYTES_MAX).called
+            return _Certification(verified_receipt.transaction.sender, institution_name, body.key, root)
     raise NOT_PROVED("its contents differ from what was certified")
 
 
-def _stood(receipt: bytes, found: _Found, genesis: Genesis, trusted: bytes | None) -> int:
+def _verify_still_valid(
+    receipt: bytes, certification: _Certification, genesis: Genesis, trusted_hash: bytes | None
+) -> int:
     """Verify a later state receipt and return the block time at which the certificate was still valid."""
-    proved = _verified(receipt, genesis, trusted)
-    if proved.key != contract.CERTIFICATES.key(found.institution, found.key):
-        raise NOT_PROVED("the receipt of its state is about something else")
-    if proved.value is None:
-        raise NOT_PROVED(f"its state receipt is from {proved.time_ms} ms, before it was certified")
-    require_current_certificate(contract.CERTIFICATES.decode(proved.value), found.root)
-    return proved.time_ms
+    verified_receipt = _verify_receipt(receipt, genesis, trusted_hash)
+    if verified_receipt.key != contract.CERTIFICATES.key(certification.institution, certification.key):
+        raise NOT_PROVED("its state receipt is not for this certificate")
+    if verified_receipt.value is None:
+        raise NOT_PROVED(f"its state receipt is from {verified_receipt.time_ms} ms, before it was certified")
+    require_current_certificate(contract.CERTIFICATES.decode(verified_receipt.value), certification.root)
+    return verified_receipt.time_ms
 
 
 def proves_certification(receipt: bytes, genesis: Genesis, institution: bytes, root: bytes) -> bool:
     """Return whether a receipt proves that this institution certified this root."""
     try:
-        return _certified(_verified(receipt, genesis, None), root).institution == institution
+        return _find_certification(_verify_receipt(receipt, genesis, None), root).institution == institution
     except Refused:
         return False
 
 
-def require_current_certificate(known: contract.Certificate, root: bytes) -> None:
+def require_current_certificate(ledger_certificate: contract.Certificate, root: bytes) -> None:
     """Raise `vaccination.withdrawn` or `vaccination.corrected` unless this exact certificate is current."""
-    if known.state == "withdrawn":
+    if ledger_certificate.state == "withdrawn":
         raise contract.WITHDRAWN()
-    if known.state == "corrected" or known.root != root:
+    if ledger_certificate.state == "corrected" or ledger_certificate.root != root:
         raise contract.CORRECTED()

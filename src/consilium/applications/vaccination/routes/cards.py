@@ -38,7 +38,7 @@ class QrCode(msgspec.Struct, frozen=True):
 
 
 class PrintableCard(msgspec.Struct, frozen=True):
-    """A card with what a printout needs. `doses` are the ids of its doses."""
+    """A health card with the details that are needed to print it. `doses` lists the ids of its doses."""
 
     jws: str
     against: str
@@ -48,35 +48,45 @@ class PrintableCard(msgspec.Struct, frozen=True):
 
 
 async def issue(context: Context, request: Request) -> Response:
-    """Answer `$health-cards-issue`."""
+    """Handle the FHIR operation `$health-cards-issue` by issuing cards for the patient's matching doses."""
     selection, account = issue_parameters.read(request), await patient_in_path(context, request)
     registry = DoseRegistry(context)
     async with registry.locked(account):
-        chosen = [one for one in await _attestable(registry, account) if selection.includes(one.vaccination)]
-        issued = await registry.cards(chosen, selection.identity)
-    parameters = [{"name": "verifiableCredential", "valueString": one.jws} for one in issued]
-    answer = {"parameter": [*parameters, *_resource_links(context, issued)]} if issued else {}
-    return Response({"resourceType": "Parameters", **answer}, patients=[account])
+        selected_doses = [
+            dose
+            for dose in await _attestable_doses(registry, account)
+            if selection.includes(dose.vaccination)
+        ]
+        issued_cards = await registry.cards(selected_doses, selection.identity)
+    parameters = [{"name": "verifiableCredential", "valueString": card.jws} for card in issued_cards]
+    response_fields = (
+        {"parameter": [*parameters, *_resource_links(context, issued_cards)]} if issued_cards else {}
+    )
+    return Response({"resourceType": "Parameters", **response_fields}, patients=[account])
 
 
 async def printable(context: Context, request: Request) -> Response:
     """Return a patient's cards with their QR codes."""
-    account, issued = await _all_cards(context, request)
+    account, issued_cards = await _all_cards(context, request)
     registry = DoseRegistry(context)
 
     def draw(card: IssuedCard) -> PrintableCard:
         codes = [QrCode(text, qr_codes.image(text, "png")) for text in qr_codes.write(card.jws)]
-        last, ids = card.doses[-1], [registry.id_of(one).hex() for one in card.doses]
-        return PrintableCard(card.jws, last.vaccination.about, last.performer, ids, codes)
+        last_dose, dose_ids = card.doses[-1], [registry.id_of(dose).hex() for dose in card.doses]
+        return PrintableCard(card.jws, last_dose.vaccination.label, last_dose.performer, dose_ids, codes)
 
-    return Response(await asyncio.to_thread(lambda: [draw(one) for one in issued]), patients=[account])
+    return Response(
+        await asyncio.to_thread(lambda: [draw(card) for card in issued_cards]), patients=[account]
+    )
 
 
 async def download(context: Context, request: Request) -> Response:
     """Return a patient's cards as a file for a wallet."""
-    account, issued = await _all_cards(context, request)
+    account, issued_cards = await _all_cards(context, request)
     headers = {"Content-Disposition": f'attachment; filename="vaccinations{inputs.FILE_SUFFIX}"'}
-    return Response(inputs.write_file([one.jws for one in issued]), headers=headers, patients=[account])
+    return Response(
+        inputs.write_file([card.jws for card in issued_cards]), headers=headers, patients=[account]
+    )
 
 
 async def verify(context: Context, request: Request) -> dict[str, Any]:
@@ -84,35 +94,40 @@ async def verify(context: Context, request: Request) -> dict[str, Any]:
     registry, now_s = DoseRegistry(context), context.session.clock_ms / 1000
     await registry.catch_up()
     name = context.institution_name(context.session.identity)
-    own = await registry.store.run(lambda transaction: _own_issuer(transaction, registry.iss, name))
+    own_issuer = await registry.store.run(lambda transaction: _own_issuer(transaction, registry.iss, name))
 
-    def work() -> dict[str, Any]:
+    def verify_body() -> dict[str, Any]:
         presented = inputs.read(request.body)
-        return verification.describe(presented, _trusted(context) | {own.iss: own}, now_s)
+        return verification.describe(
+            presented, _load_trust_list(context) | {own_issuer.iss: own_issuer}, now_s
+        )
 
-    return await asyncio.to_thread(work)
+    return await asyncio.to_thread(verify_body)
 
 
 async def key_set(context: Context, request: Request) -> Response:
     """Return the public keys. The first request creates the signing key, so that verifiers can enrol it early."""
-    registry = await _caught_up(context)
-    if not (published := await registry.store.run(keys.published)):
+    registry = await _synced_registry(context)
+    if not (published_keys := await registry.store.run(keys.published)):
         await registry.store.run(
-            lambda opened: keys.signing_key(opened, context.session.clock_ms), write=True
+            lambda transaction: keys.signing_key(transaction, context.session.clock_ms), write=True
         )
-        published = await registry.store.run(keys.published)
-    return Response({"keys": [one.public.jwk() for one in published]}, headers=NO_CACHE)
+        published_keys = await registry.store.run(keys.published)
+    return Response({"keys": [key.public.jwk() for key in published_keys]}, headers=NO_CACHE)
 
 
 async def revocation_list(context: Context, request: Request) -> Response:
     """Return the revoked cards of one key."""
-    registry = await _caught_up(context)
-    found = await registry.store.run(lambda opened: keys.revocation_list(opened, request.path["kid"]))
-    return Response(found, headers=NO_CACHE)
+    registry = await _synced_registry(context)
+    crl = await registry.store.run(lambda transaction: keys.revocation_list(transaction, request.path["kid"]))
+    return Response(crl, headers=NO_CACHE)
 
 
-async def _caught_up(context: Context) -> DoseRegistry:
-    """Apply the ledger's withdrawals. If the node is down, verifiers still get the keys and the last known lists."""
+async def _synced_registry(context: Context) -> DoseRegistry:
+    """Return a registry after applying the ledger's withdrawals.
+
+    If the node is down, skip that step, so that verifiers still get the keys and the last known revocation lists.
+    """
     registry = DoseRegistry(context)
     with suppress(Refused, TimeoutError):
         async with asyncio.timeout(CATCH_UP_TIMEOUT_S):
@@ -123,24 +138,28 @@ async def _caught_up(context: Context) -> DoseRegistry:
 async def _all_cards(context: Context, request: Request) -> tuple[bytes, list[IssuedCard]]:
     registry, account = DoseRegistry(context), await patient_in_path(context, request)
     async with registry.locked(account):
-        return account, await registry.cards(await _attestable(registry, account))
+        return account, await registry.cards(await _attestable_doses(registry, account))
 
 
-async def _attestable(registry: DoseRegistry, account: bytes) -> list[Dose]:
+async def _attestable_doses(registry: DoseRegistry, account: bytes) -> list[Dose]:
     """Return a patient's doses, except those whose Immunization has since been withdrawn from the chart."""
-    stored = await registry.of_patient(account)
+    stored_doses = await registry.of_patient(account)
     try:
         chart = await registry.context.chart(account, "Immunization")
     except Refused as error:
-        # The permission is enough for a service. A token for one patient has none, and needs the SMART scope.
+        # A service needs only the route's permission. A single-patient token needs the SMART scope instead.
         if error.code != "gateway.out_of_scope" or registry.context.caller.patient is not None:
             raise
-        return stored
-    current = {f"Immunization/{one['id']}" for one in chart if one.get("status") == "completed"}
-    return [one for one in stored if not one.source or one.source in current]
+        return stored_doses
+    completed_references = {
+        f"Immunization/{immunization['id']}"
+        for immunization in chart
+        if immunization.get("status") == "completed"
+    }
+    return [dose for dose in stored_doses if not dose.source or dose.source in completed_references]
 
 
-def _resource_links(context: Context, issued: Sequence[IssuedCard]) -> list[dict[str, Any]]:
+def _resource_links(context: Context, issued_cards: Sequence[IssuedCard]) -> list[dict[str, Any]]:
     return [
         {
             "name": "resourceLink",
@@ -150,24 +169,26 @@ def _resource_links(context: Context, issued: Sequence[IssuedCard]) -> list[dict
                 {"name": "hostedResource", "valueUri": f"{context.fhir_url}/{dose.source}"},
             ],
         }
-        for index, card in enumerate(issued)
+        for index, card in enumerate(issued_cards)
         for position, dose in enumerate(card.doses, start=1)
         if dose.source
     ]
 
 
 def _own_issuer(transaction: DatabaseTransaction, iss: str, name: str) -> trust.Issuer:
-    public = [one.public for one in keys.published(transaction)]
-    return trust.Issuer(iss, name, public, [keys.revocation_list(transaction, one.kid) for one in public])
+    public_keys = [key.public for key in keys.published(transaction)]
+    return trust.Issuer(
+        iss, name, public_keys, [keys.revocation_list(transaction, key.kid) for key in public_keys]
+    )
 
 
-def _trusted(context: Context) -> trust.TrustList:
+def _load_trust_list(context: Context) -> trust.TrustList:
     settings: Settings = context.settings
     issuers = trust.load(context.folder / settings.trust_list) if settings.trust_list else {}
     if trust.ANY_ISSUER in issuers:
         raise BAD_TRUST_LIST("trust_list must be a directory snapshot; list a key set under `trusted`")
-    for one in settings.trusted:
-        issuers |= trust.load(context.folder / one.keys, one.iss, one.name)
+    for issuer in settings.trusted:
+        issuers |= trust.load(context.folder / issuer.keys, issuer.iss, issuer.name)
     return issuers
 
 

@@ -25,38 +25,43 @@ _ELEMENT: Final = re.compile(r"(Immunization|Patient)((?:\.[\w\[\]]+)*):")
 
 
 async def certify(context: Context, request: Request) -> Response:
-    """Answer `Immunization/$certify`, whose body is an Immunization, a Bundle, or Parameters with either."""
+    """Handle `Immunization/$certify`, whose body is an Immunization, a Bundle, or Parameters with either."""
     resource, action = _arguments(request)
     document = await asyncio.to_thread(Document, encode_document(resource), BAD_REQUEST)
-    found = document.require("Immunization")
-    if len(found) > DOSES_MAX:
-        raise BAD_REQUEST(f"the request has {len(found)} Immunizations, and the limit is {DOSES_MAX}")
+    immunizations = document.require("Immunization")
+    if len(immunizations) > DOSES_MAX:
+        raise BAD_REQUEST(f"the request has {len(immunizations)} Immunizations, and the limit is {DOSES_MAX}")
     registry, drugs = DoseRegistry(context), await terminology_of(context.database)
-    account, patient = await _patient(registry, document, found)
+    account, patient = await _resolve_patient(registry, document, immunizations)
     with strict.collect() as notes:
-        items = await asyncio.to_thread(
-            lambda: [_item(account, one.value, patient, drugs, action) for one in found]
+        submitted_doses = await asyncio.to_thread(
+            lambda: [
+                _submitted_dose(account, immunization.value, patient, drugs, action)
+                for immunization in immunizations
+            ]
         )
-    if element := await submissions.mismatch(registry, account, items):
+    if element := await submissions.find_mismatch(registry, account, submitted_doses):
         error = UNKNOWN_PATIENT(f"Patient.{element} does not match the patient with this id or identifier")
         raise RouteError(error, 422, field=f"Patient.{element}")
     async with registry.locked(account):
-        results = await submissions.process(registry, account, items)
-    issues = [_issue(one, resource, found[one.index]) for one in results]
+        results = await submissions.process(registry, account, submitted_doses)
+    issues = [_issue(dose_result, resource, immunizations[dose_result.index]) for dose_result in results]
     issues += [
-        {"severity": "information", "code": "informational", "diagnostics": one} for one in notes.lines
+        {"severity": "information", "code": "informational", "diagnostics": note} for note in notes.lines
     ]
-    has_effect = any(one.outcome in ("certified", "unchanged", "revoked") for one in results)
+    has_effect = any(dose_result.outcome in ("certified", "unchanged", "revoked") for dose_result in results)
     if not has_effect:
-        issues = [one | {"severity": "error"} if one["severity"] == "warning" else one for one in issues]
+        issues = [
+            issue | {"severity": "error"} if issue["severity"] == "warning" else issue for issue in issues
+        ]
     outcome = {"resourceType": "OperationOutcome", "issue": issues}
     return Response(outcome, 200 if has_effect else 422, patients=[account])
 
 
 def _arguments(request: Request) -> tuple[dict[str, Any], Action]:
     body = request.value
-    if unknown := sorted(request.query.keys() - {"_format", "_pretty"}):
-        raise BAD_REQUEST(f"the query parameter {unknown[0][:100]!r} is not supported")
+    if unknown_parameters := sorted(request.query.keys() - {"_format", "_pretty"}):
+        raise BAD_REQUEST(f"the query parameter {unknown_parameters[0][:100]!r} is not supported")
     if body is None:
         raise BAD_REQUEST("the body must be an Immunization, a Bundle or Parameters")
     if body.get("resourceType") != "Parameters":
@@ -76,20 +81,33 @@ def _arguments(request: Request) -> tuple[dict[str, Any], Action]:
     return resources[0], "correct" if is_correction else "add"
 
 
-async def _patient(
-    registry: DoseRegistry, document: Document, found: Sequence[Found]
+async def _resolve_patient(
+    registry: DoseRegistry, document: Document, immunizations: Sequence[Found]
 ) -> tuple[bytes, dict[str, Any]]:
-    """Return the one patient's account, and their Patient resource from the request or else from the chart."""
+    """Return the account and the Patient resource of the patient that all the Immunizations refer to.
+
+    The resource comes from the request, or else from the chart.
+    """
     context, accounts, patient = registry.context, set(), None
-    for one in {encode_document(one.value.get("patient")): one for one in found}.values():
-        reference = one.value.get("patient")
-        enclosed = document.follow(reference, one)
-        names = [reference] if isinstance(reference, dict) else []
-        if enclosed is not None and enclosed.kind == "Patient":
-            patient, identifiers = enclosed.value, enclosed.value.get("identifier")
-            listed = identifiers[:DOSES_MAX] if isinstance(identifiers, list) else []
-            names += [{"identifier": each} for each in listed if isinstance(each, dict)]
-        accounts |= {account for name in names if (account := await context.account(name))} or {b""}
+    for immunization in {
+        encode_document(immunization.value.get("patient")): immunization for immunization in immunizations
+    }.values():
+        reference = immunization.value.get("patient")
+        enclosed_resource = document.follow(reference, immunization)
+        references = [reference] if isinstance(reference, dict) else []
+        if enclosed_resource is not None and enclosed_resource.kind == "Patient":
+            patient, identifiers = enclosed_resource.value, enclosed_resource.value.get("identifier")
+            limited_identifiers = identifiers[:DOSES_MAX] if isinstance(identifiers, list) else []
+            references += [
+                {"identifier": identifier}
+                for identifier in limited_identifiers
+                if isinstance(identifier, dict)
+            ]
+        accounts |= {
+            account
+            for patient_reference in references
+            if (account := await context.account(patient_reference))
+        } or {b""}
     if len(accounts) != 1 or b"" in accounts:
         error = UNKNOWN_PATIENT("the Immunizations must all refer to one patient of this institution")
         raise RouteError(error, 422, field="Immunization.patient", issue="not-found")
@@ -97,13 +115,13 @@ async def _patient(
     return account, patient or await charts.patient_of(registry, account)
 
 
-def _item(
+def _submitted_dose(
     account: bytes,
     immunization: dict[str, Any],
     patient: dict[str, Any],
     drugs: terminology.Tables,
     action: Action,
-) -> submissions.Item:
+) -> submissions.SubmittedDose:
     order = immunization.get("id")
 
     def dose_of(resource: dict[str, Any]) -> Dose:
@@ -111,34 +129,41 @@ def _item(
         return Dose(account, vaccination, name, order=order if isinstance(order, str) else "")
 
     try:
-        return submissions.Item(dose_of(immunization), action=action)
+        return submissions.SubmittedDose(dose_of(immunization), action=action)
     except Refused as error:
         problem = error.detail
     retracts = immunization.get("status") == "entered-in-error" or (
         action == "correct" and validity.is_exclusion(problem)
     )
     try:
-        # Only the vaccine and the date are needed to find the dose that is taken back.
-        identifying = {
+        # Only the vaccine and the date are needed to find the retracted dose.
+        identifying_fields = {
             name: immunization.get(name) for name in ("resourceType", "vaccineCode", "occurrenceDateTime")
         }
-        dose = dose_of({**identifying, "status": "completed"}) if retracts else None
+        dose = dose_of({**identifying_fields, "status": "completed"}) if retracts else None
     except Refused:
         dose = None
-    return submissions.Item(dose, problem, action, retracts)
+    return submissions.SubmittedDose(dose, problem, action, retracts)
 
 
-def _issue(result: submissions.Result, resource: dict[str, Any], found: Found) -> dict[str, Any]:
-    place = ".".join(filter(None, (resource["resourceType"], found.place)))
-    if element := _ELEMENT.match(result.text):
-        place = (place if element[1] == "Immunization" else "Patient") + element[2]
-    severity, kind = {
-        "failed": ("error", "invalid" if result.code == BAD_ENTRY.code else "conflict"),
+def _issue(
+    dose_result: submissions.DoseResult, resource: dict[str, Any], immunization: Found
+) -> dict[str, Any]:
+    fhir_path = ".".join(filter(None, (resource["resourceType"], immunization.place)))
+    if element := _ELEMENT.match(dose_result.text):
+        fhir_path = (fhir_path if element[1] == "Immunization" else "Patient") + element[2]
+    severity, issue_type = {
+        "failed": ("error", "invalid" if dose_result.code == BAD_ENTRY.code else "conflict"),
         "skipped": ("warning", "business-rule"),
-    }.get(result.outcome, ("information", "informational"))
-    coding = {"coding": [{"system": ERROR_SYSTEM, "code": result.code}]} if result.code else {}
-    text = f"Not certified. {result.text}" if result.code else result.text
-    return {"severity": severity, "code": kind, "details": {**coding, "text": text}, "expression": [place]}
+    }.get(dose_result.outcome, ("information", "informational"))
+    coding = {"coding": [{"system": ERROR_SYSTEM, "code": dose_result.code}]} if dose_result.code else {}
+    text = f"Not certified. {dose_result.text}" if dose_result.code else dose_result.text
+    return {
+        "severity": severity,
+        "code": issue_type,
+        "details": {**coding, "text": text},
+        "expression": [fhir_path],
+    }
 
 
 ROUTES: Final = (

@@ -20,7 +20,7 @@ from consilium.ledger.api import Refused
 BODY_BYTES_MAX: Final = 4 * vxu.MESSAGE_CHARS_MAX
 TIMEOUT_S: Final = 300.0
 
-_PLACE: Final = re.compile(r"(?:the message, )?([A-Z][A-Z0-9]{2}(?:-[0-9]+)?)[: ]")
+_LOCATION: Final = re.compile(r"(?:the message, )?([A-Z][A-Z0-9]{2}(?:-[0-9]+)?)[: ]")
 _FIELDS_BY_REASON: Final = {
     "the name": "PID-5",
     "birth date": "PID-7",
@@ -32,7 +32,7 @@ _FIELDS_BY_REASON: Final = {
     "retracts": "RXA-21",
     "send a correction": "RXA-21",
 }
-"""The field at fault for the reasons that do not begin with one."""
+"""The HL7 field to report for each error message that does not itself begin with a field name."""
 _UNSUPPORTED: Final = {"MSH-9": ack.UNSUPPORTED_TYPE, "MSH-11": ack.UNSUPPORTED_PROCESSING}
 
 
@@ -40,8 +40,8 @@ async def certify(context: Context, request: Request) -> Response:
     """Process one message. The status is 200 whenever the acknowledgment is final, as in HL7 over HTTP."""
     text = ""
     try:
-        text, *others = vxu.messages(request.body) or [""]
-        if not text or others:
+        text, *extra_messages = vxu.messages(request.body) or [""]
+        if not text or extra_messages:
             raise BAD_FILE("MSH: send exactly one message in each request")
         drugs = await terminology_of(context.database)
         with strict.collect() as notes:
@@ -51,84 +51,99 @@ async def certify(context: Context, request: Request) -> Response:
         if (issue := _message_issue(error)) is None:
             raise
         code: ack.Code = (
-            "AE" if issue.number < ack.UNSUPPORTED_TYPE or issue.place.startswith("PID") else "AR"
+            "AE" if issue.number < ack.UNSUPPORTED_TYPE or issue.location.startswith("PID") else "AR"
         )
         return Response(ack.write(text, code, [issue]).encode())
 
 
 async def _process(registry: DoseRegistry, text: str, message: vxu.Message, notes: list[str]) -> Response:
-    account = await _account(registry, message)
-    items = [_item(account, message, one) for one in message.doses]
-    if element := await submissions.mismatch(registry, account, items):
+    account = await _resolve_account(registry, message)
+    submitted_doses = [_submitted_dose(account, message, dose) for dose in message.doses]
+    if element := await submissions.find_mismatch(registry, account, submitted_doses):
         field = "PID-5" if element == "name" else "PID-7"
         raise UNKNOWN_PATIENT(f"{field}: it does not match the patient whom PID-3 identifies")
     async with registry.locked(account):
-        answer = await registry.store.run(lambda transaction: doses.acknowledgment(transaction, text))
-        if answer is None:
-            results = await submissions.process(registry, account, items)
-            is_plain = all(one.outcome in ("certified", "unchanged") for one in results)
+        acknowledgment = await registry.store.run(lambda transaction: doses.acknowledgment(transaction, text))
+        if acknowledgment is None:
+            results = await submissions.process(registry, account, submitted_doses)
+            all_accepted = all(dose_result.outcome in ("certified", "unchanged") for dose_result in results)
             issues = [
-                *map(_dose_issue, () if is_plain else results),
-                *(Issue("I", 0, "", "note", one) for one in notes),
+                *map(_dose_issue, () if all_accepted else results),
+                *(Issue("I", 0, "", "note", note) for note in notes),
             ]
-            new = ack.write(text, "AA" if all(one.severity == "I" for one in issues) else "AE", issues)
-            if not any(one.outcome == "failed" for one in results):
+            new_acknowledgment = ack.write(
+                text, "AA" if all(issue.severity == "I" for issue in issues) else "AE", issues
+            )
+            if not any(dose_result.outcome == "failed" for dose_result in results):
                 await registry.store.run(
-                    lambda transaction: doses.put_acknowledgment(transaction, account, text, new), write=True
+                    lambda transaction: doses.put_acknowledgment(
+                        transaction, account, text, new_acknowledgment
+                    ),
+                    write=True,
                 )
-            answer = new
-    return Response(answer.encode(), patients=[account])
+            acknowledgment = new_acknowledgment
+    return Response(acknowledgment.encode(), patients=[account])
 
 
-async def _account(registry: DoseRegistry, message: vxu.Message) -> bytes:
-    accounts = {found for one in message.identifiers if (found := await registry.context.account(one))}
+async def _resolve_account(registry: DoseRegistry, message: vxu.Message) -> bytes:
+    accounts = {
+        account
+        for identifier in message.identifiers
+        if (account := await registry.context.account(identifier))
+    }
     if len(accounts) != 1:
         raise UNKNOWN_PATIENT("PID-3: the identifiers match no patient, or several; file the message first")
     return accounts.pop()
 
 
-def _item(account: bytes, message: vxu.Message, reported: vxu.ReportedDose) -> submissions.Item:
-    found = reported.vaccination
-    return submissions.Item(
-        dose=None if found is None else Dose(account, found, message.name, order=reported.order),
-        problem=reported.problem,
-        action="correct" if reported.action == "U" else "add",
-        retracts=bool(reported.problem) and reported.action in ("D", "U"),
+def _submitted_dose(
+    account: bytes, message: vxu.Message, reported_dose: vxu.ReportedDose
+) -> submissions.SubmittedDose:
+    vaccination = reported_dose.vaccination
+    return submissions.SubmittedDose(
+        dose=None
+        if vaccination is None
+        else Dose(account, vaccination, message.name, order=reported_dose.order),
+        problem=reported_dose.problem,
+        action="correct" if reported_dose.action == "U" else "add",
+        retracts=bool(reported_dose.problem) and reported_dose.action in ("D", "U"),
     )
 
 
-def _place(text: str, default: str) -> str:
-    if named := _PLACE.match(text):
-        return named[1]
+def _error_location(text: str, default: str) -> str:
+    if match := _LOCATION.match(text):
+        return match[1]
     return next((field for reason, field in _FIELDS_BY_REASON.items() if reason in text), default)
 
 
-def _dose_issue(result: submissions.Result) -> Issue:
-    if not result.code:
-        return Issue("I", 0, "RXA", result.outcome, result.text, result.index + 1)
-    place = _place(result.text, "RXA")
-    if place.startswith("OBX"):  # The text names the observation, whose position is unknown here.
-        place = "RXA"
-    sequence = result.index + 1 if place.startswith("RXA") else 1
-    if result.outcome == "skipped":
-        return Issue("W", 0, place, result.code, f"Not certified. {result.text}", sequence)
-    number = ack.MISSING if result.text.endswith("missing") else ack.DATA_TYPE
-    number = number if result.code == "vaccination.bad_entry" else ack.DUPLICATE_KEY
-    return Issue("E", number, place, result.code, result.text, sequence)
+def _dose_issue(dose_result: submissions.DoseResult) -> Issue:
+    if not dose_result.code:
+        return Issue("I", 0, "RXA", dose_result.outcome, dose_result.text, dose_result.index + 1)
+    location = _error_location(dose_result.text, "RXA")
+    if location.startswith("OBX"):  # The text names the observation, whose position is unknown here.
+        location = "RXA"
+    sequence = dose_result.index + 1 if location.startswith("RXA") else 1
+    if dose_result.outcome == "skipped":
+        return Issue("W", 0, location, dose_result.code, f"Not certified. {dose_result.text}", sequence)
+    error_number = ack.MISSING if dose_result.text.endswith("missing") else ack.DATA_TYPE
+    error_number = error_number if dose_result.code == "vaccination.bad_entry" else ack.DUPLICATE_KEY
+    return Issue("E", error_number, location, dose_result.code, dose_result.text, sequence)
 
 
 def _message_issue(error: Refused) -> Issue | None:
     """Describe an error that rejects the whole message. Return None if the sender should retry."""
     if error.code in (UNKNOWN_PATIENT.code, "erasure.erased"):
-        return Issue("E", ack.UNKNOWN_KEY, _place(error.detail, "PID-3"), error.code, error.words)
+        return Issue("E", ack.UNKNOWN_KEY, _error_location(error.detail, "PID-3"), error.code, error.words)
     if error.code == "vaccination.not_permitted":
         return Issue("E", ack.APPLICATION_ERROR, "MSH", error.code, error.entry.cause)
     if error.code != BAD_FILE.code:
         return None
-    named = _PLACE.match(error.detail)
-    place = named[1] if named else "MSH"
-    usual = ack.MISSING if place == "MSH-10" else ack.DATA_TYPE if "-" in place else ack.SEGMENT_SEQUENCE
-    return Issue("E", _UNSUPPORTED.get(place, usual), place, error.code, error.detail)
+    match = _LOCATION.match(error.detail)
+    location = match[1] if match else "MSH"
+    default_number = (
+        ack.MISSING if location == "MSH-10" else ack.DATA_TYPE if "-" in location else ack.SEGMENT_SEQUENCE
+    )
+    return Issue("E", _UNSUPPORTED.get(location, default_number), location, error.code, error.detail)
 
 
 def _rejection(problem: Problem) -> Response:

@@ -50,33 +50,43 @@ class Selection:
     since: date
     identity: Sequence[str]
 
-    def includes(self, one: Vaccination) -> bool:
+    def includes(self, vaccination: Vaccination) -> bool:
         """Return whether a dose belongs in the response."""
-        systems = ("", *(code.system for code in one.codes))
-        meets = (disease in ("", *one.illnesses) and system in systems for disease, system in self.conditions)
-        return not self.is_empty and one.day >= self.since and all(meets)
+        systems = ("", *(code.system for code in vaccination.codes))
+        conditions_met = (
+            disease in ("", *vaccination.illnesses) and system in systems
+            for disease, system in self.conditions
+        )
+        return not self.is_empty and vaccination.day >= self.since and all(conditions_met)
 
 
 def read(request: Request) -> Selection:
     """Read a request's Parameters resource and its query. Raises `vaccination.bad_request`."""
-    values = _values(request)
-    types = values["credentialType"]
-    if not types:
+    values_by_name = _values_by_name(request)
+    credential_types = values_by_name["credentialType"]
+    if not credential_types:
         raise _invalid("credentialType", "is required", "required")
-    for one in types:
-        if one not in (*_EVERY_DOSE, claims.COVID_19, LABORATORY) and one not in fhir_types():
+    for credential_type in credential_types:
+        if (
+            credential_type not in (*_EVERY_DOSE, claims.COVID_19, LABORATORY)
+            and credential_type not in fhir_types()
+        ):
             raise _invalid(
-                "credentialType", f"{one[:100]!r} is unknown, so use Immunization", "not-supported"
+                "credentialType",
+                f"{credential_type[:100]!r} is unknown, so use Immunization",
+                "not-supported",
             )
-    conditions = [_value_set(one) for one in values["credentialValueSet"]]
-    identity = values["includeIdentityClaim"] or claims.IDENTITY_CLAIMS
-    if unknown := [one for one in identity if one not in claims.IDENTITY_CLAIMS]:
-        reason = f"{unknown[0][:100]!r} is not one of {', '.join(claims.IDENTITY_CLAIMS)}"
+    conditions = [_value_set(url) for url in values_by_name["credentialValueSet"]]
+    identity = values_by_name["includeIdentityClaim"] or claims.IDENTITY_CLAIMS
+    if unknown_claims := [claim for claim in identity if claim not in claims.IDENTITY_CLAIMS]:
+        reason = f"{unknown_claims[0][:100]!r} is not one of {', '.join(claims.IDENTITY_CLAIMS)}"
         raise _invalid("includeIdentityClaim", reason, "not-supported")
     return Selection(
-        is_empty=any(one not in (*_EVERY_DOSE, claims.COVID_19) for one in types),
-        conditions=[*conditions, *([("COVID-19", "")] if claims.COVID_19 in types else [])],
-        since=_since(values["_since"]),
+        is_empty=any(
+            credential_type not in (*_EVERY_DOSE, claims.COVID_19) for credential_type in credential_types
+        ),
+        conditions=[*conditions, *([("COVID-19", "")] if claims.COVID_19 in credential_types else [])],
+        since=_since(values_by_name["_since"]),
         identity=identity,
     )
 
@@ -85,26 +95,30 @@ def parameters_of(body: Any) -> list[dict[str, Any]]:
     """Return the named parameters of a Parameters resource. Raises `vaccination.bad_request`."""
     parameters = body.get("parameter", []) if body.get("resourceType") == "Parameters" else None
     if not isinstance(parameters, list) or not all(
-        isinstance(one, dict) and isinstance(one.get("name"), str) for one in parameters
+        isinstance(parameter, dict) and isinstance(parameter.get("name"), str) for parameter in parameters
     ):
         error = BAD_REQUEST("the body must be a Parameters resource in which each parameter has a name")
         raise RouteError(error, field="Parameters.parameter", issue="structure")
     return parameters
 
 
-def _values(request: Request) -> defaultdict[str, list[str]]:
-    values = defaultdict(
-        list, {name: [*given] for name, given in request.query.items() if name not in _FORMAT_PARAMETERS}
+def _values_by_name(request: Request) -> defaultdict[str, list[str]]:
+    values_by_name = defaultdict(
+        list, {name: [*texts] for name, texts in request.query.items() if name not in _FORMAT_PARAMETERS}
     )
     for parameter in () if request.value is None else parameters_of(request.value):
-        given = [parameter[one] for one in _VALUE_ELEMENTS if isinstance(parameter.get(one), str)]
-        if parameter["name"] in _NAMES and len(given) != 1:
+        texts = [
+            parameter[element_name]
+            for element_name in _VALUE_ELEMENTS
+            if isinstance(parameter.get(element_name), str)
+        ]
+        if parameter["name"] in _NAMES and len(texts) != 1:
             raise _invalid(parameter["name"], "needs exactly one text value", "value")
-        values[parameter["name"]] += given
-    if unknown := [name for name in values if name not in _NAMES]:
-        error = BAD_REQUEST(f"the parameter {unknown[0][:100]!r} is not one of {', '.join(_NAMES)}")
+        values_by_name[parameter["name"]] += texts
+    if unknown_names := [name for name in values_by_name if name not in _NAMES]:
+        error = BAD_REQUEST(f"the parameter {unknown_names[0][:100]!r} is not one of {', '.join(_NAMES)}")
         raise RouteError(error, field="Parameters.parameter.name", issue="not-supported")
-    return values
+    return values_by_name
 
 
 def _value_set(url: str) -> tuple[str, str]:
@@ -114,11 +128,11 @@ def _value_set(url: str) -> tuple[str, str]:
     return VALUE_SETS[url.removeprefix(VALUE_SET_BASE)]
 
 
-def _since(given: Sequence[str]) -> date:
-    if len(given) > 1:
+def _since(texts: Sequence[str]) -> date:
+    if len(texts) > 1:
         raise _invalid("_since", "can be given only once", "value")
     try:
-        return dates.parse(given[0]).start.date() if given else date.min
+        return dates.parse(texts[0]).start.date() if texts else date.min
     except ValueError:
         raise _invalid("_since", "is not a dateTime such as 2024-03", "value") from None
 

@@ -78,27 +78,30 @@ class NewDose(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Product(msgspec.Struct, frozen=True):
-    """A product's vaccine code in the institution's drug tables, or an empty text."""
+    """A product's vaccine code from the institution's drug tables. `code` is empty if the product is unknown."""
 
     code: str
 
 
 async def worklist(context: Context, request: Request) -> Response:
-    """List the doses that need attention, and the most recent others."""
+    """List the most recent doses in each state, starting with those that are outdated or await a certificate."""
     registry = DoseRegistry(context)
     await registry.catch_up()
-    unread = await charts.read_changed(registry)
-    groups = await registry.store.run(
-        lambda opened: [doses.recent(opened, one, ROWS_PER_STATE_MAX) for one in STATES]
+    unread_charts = await charts.read_changed(registry)
+    doses_by_state = await registry.store.run(
+        lambda transaction: [doses.recent(transaction, state, ROWS_PER_STATE_MAX) for state in STATES]
     )
-    shown = await context.visible({one.account for group in groups for one in group})
-    by_date = (
-        one for group in groups for one in sorted(group, key=lambda dose: dose.vaccination.day, reverse=True)
+    visible_accounts = await context.visible({dose.account for group in doses_by_state for dose in group})
+    sorted_doses = (
+        dose
+        for group in doses_by_state
+        for dose in sorted(group, key=lambda dose: dose.vaccination.day, reverse=True)
     )
-    rows = [_row(registry, one) for one in by_date if one.account in shown]
-    is_truncated = any(len(group) == ROWS_PER_STATE_MAX for group in groups)
+    rows = [_row(registry, dose) for dose in sorted_doses if dose.account in visible_accounts]
+    is_truncated = any(len(group) == ROWS_PER_STATE_MAX for group in doses_by_state)
     return Response(
-        Worklist(rows, is_truncated, unread, await _is_permitted(registry)), patients=sorted(shown)
+        Worklist(rows, is_truncated, unread_charts, await _is_permitted(registry)),
+        patients=sorted(visible_accounts),
     )
 
 
@@ -107,7 +110,7 @@ async def of_patient(context: Context, request: Request) -> Response:
     registry, account = DoseRegistry(context), await patient_in_path(context, request)
     async with registry.locked(account):
         await charts.read(registry, account)
-        rows = [_row(registry, one) for one in await registry.of_patient(account)]
+        rows = [_row(registry, dose) for dose in await registry.of_patient(account)]
     name = (await context.names([account])).get(account, "")
     born = (await charts.patient_of(registry, account)).get("birthDate", "")
     return Response(PatientDoses(name, born, rows), patients=[account])
@@ -115,22 +118,22 @@ async def of_patient(context: Context, request: Request) -> Response:
 
 async def record(context: Context, request: Request) -> Response:
     """File a dose in the patient's chart, and put it on the worklist. This certifies nothing."""
-    registry, given = DoseRegistry(context), request.value
-    if (account := await context.account(given.patient)) is None:
+    registry, new_dose = DoseRegistry(context), request.value
+    if (account := await context.account(new_dose.patient)) is None:
         raise RouteError(UNKNOWN_PATIENT("there is no such patient"), 422, field="patient")
-    immunization = _immunization(given, account, context.caller.name)
+    immunization = _immunization(new_dose, account, context.caller.name)
     with strict.collect():
         vaccination, name = fhir.read_dose(immunization, await charts.patient_of(registry, account), None)
     entry.require_plausible(vaccination, await client.last_day(context.session))
     dose = Dose(account, vaccination, name)
     async with registry.locked(account):
         await charts.read(registry, account)
-        stored = await registry.get(registry.id_of(dose))
-        if stored is not None and stored.state != "revoked":
-            if stored.vaccination != vaccination:
+        stored_dose = await registry.get(registry.id_of(dose))
+        if stored_dose is not None and stored_dose.state != "revoked":
+            if stored_dose.vaccination != vaccination:
                 error = BAD_ENTRY("the patient already has another record of this vaccination on that day")
                 raise RouteError(error, 409, field="day")
-            return Response(_row(registry, stored), 200, patients=[account])
+            return Response(_row(registry, stored_dose), 200, patients=[account])
         dose = msgspec.structs.replace(dose, order=_filed_id(registry, dose))
         await context.file({**immunization, "id": dose.order})
         return Response(_row(registry, await registry.put(dose)), patients=[account])
@@ -147,9 +150,15 @@ async def retract(context: Context, request: Request) -> Response:
                 "revoke the certificate first, or correct the record in the system that sent it"
             )
             raise RouteError(error, 409)
-        one = dose.vaccination
-        given = NewDose("", ",".join(map(str, one.codes)), one.day, one.lot, vaccine=one.vaccine)
-        immunization = _immunization(given, account, "")
+        vaccination = dose.vaccination
+        new_dose = NewDose(
+            "",
+            ",".join(map(str, vaccination.codes)),
+            vaccination.day,
+            vaccination.lot,
+            vaccine=vaccination.vaccine,
+        )
+        immunization = _immunization(new_dose, account, "")
         await context.file({**immunization, "id": dose.order, "status": "entered-in-error"})
         await registry.discard(dose)
     return Response(None, patients=[account])
@@ -160,13 +169,17 @@ async def certify(context: Context, request: Request) -> Response:
     registry = DoseRegistry(context)
     account = (await _dose_in_path(registry, request)).account
     async with registry.locked(account):
-        filed = {registry.id_of(one): one for one in await charts.read(registry, account)}
-        stored = await _dose_in_path(registry, request)
-        current = filed.get(registry.id_of(stored))
-        if stored.is_outdated and (current is None or not stored.source):
+        chart_doses_by_id = {
+            registry.id_of(filed_dose): filed_dose for filed_dose in await charts.read(registry, account)
+        }
+        stored_dose = await _dose_in_path(registry, request)
+        chart_dose = chart_doses_by_id.get(registry.id_of(stored_dose))
+        if stored_dose.is_outdated and (chart_dose is None or not stored_dose.source):
             raise BAD_ENTRY("the record of this dose was withdrawn, so the dose cannot be certified")
-        is_current = stored.state == "certified" and not stored.is_outdated
-        dose = stored if is_current else (await registry.certify(current or stored, "reinstate"))[0]
+        is_current = stored_dose.state == "certified" and not stored_dose.is_outdated
+        dose = (
+            stored_dose if is_current else (await registry.certify(chart_dose or stored_dose, "reinstate"))[0]
+        )
         await registry.file_cards(account)
     return Response(_row(registry, dose), patients=[account])
 
@@ -174,8 +187,8 @@ async def certify(context: Context, request: Request) -> Response:
 async def certificate_file(context: Context, request: Request) -> Response:
     """Return the holder's file of a valid certificate, with which they can disclose single fields or claim a reward."""
     dose = await _dose_in_path(DoseRegistry(context), request)
-    held = await client.certificate_of(context.session, dose.vaccination)
-    return Response(certificate.write(held), patients=[dose.account])
+    holder_certificate = await client.certificate_of(context.session, dose.vaccination)
+    return Response(certificate.write(holder_certificate), patients=[dose.account])
 
 
 async def revoke(context: Context, request: Request) -> Response:
@@ -219,26 +232,26 @@ async def _dose_in_path(registry: DoseRegistry, request: Request) -> Dose:
     return dose
 
 
-def _immunization(given: NewDose, account: bytes, vaccinator: str) -> dict[str, Any]:
+def _immunization(new_dose: NewDose, account: bytes, vaccinator: str) -> dict[str, Any]:
     try:
-        codes = cells.codes_of(given.code)
+        codes = cells.codes_of(new_dose.code)
     except ValueError as error:
         raise RouteError(BAD_ENTRY(str(error)), 422, field="code") from None
-    if given.expiry is not None and given.expiry < given.day:
-        raise RouteError(BAD_ENTRY(f"the lot expired on {given.expiry}"), 422, field="expiry")
-    if given.doses is not None and given.dose is None:
+    if new_dose.expiry is not None and new_dose.expiry < new_dose.day:
+        raise RouteError(BAD_ENTRY(f"the lot expired on {new_dose.expiry}"), 422, field="expiry")
+    if new_dose.doses is not None and new_dose.dose is None:
         raise RouteError(BAD_ENTRY("the length of the series needs a dose number"), 422, field="dose")
-    codings = [{"system": vaccines.SYSTEMS[one.system], "code": one.code} for one in codes]
-    protocol = {"doseNumberPositiveInt": given.dose, "seriesDosesPositiveInt": given.doses}
+    codings = [{"system": vaccines.SYSTEMS[code.system], "code": code.code} for code in codes]
+    protocol = {"doseNumberPositiveInt": new_dose.dose, "seriesDosesPositiveInt": new_dose.doses}
     resource = {
         "resourceType": "Immunization",
         "status": "completed",
-        "vaccineCode": {"coding": codings, "text": given.vaccine.strip()},
+        "vaccineCode": {"coding": codings, "text": new_dose.vaccine.strip()},
         "patient": {"reference": f"Patient/{account.hex()}"},
-        "occurrenceDateTime": given.day.isoformat(),
+        "occurrenceDateTime": new_dose.day.isoformat(),
         "primarySource": True,
-        "lotNumber": given.lot.strip(),
-        "expirationDate": given.expiry and given.expiry.isoformat(),
+        "lotNumber": new_dose.lot.strip(),
+        "expirationDate": new_dose.expiry and new_dose.expiry.isoformat(),
         "performer": [{"actor": {"display": vaccinator}}],
         "protocolApplied": [protocol],
     }
@@ -250,19 +263,19 @@ def _filed_id(registry: DoseRegistry, dose: Dose) -> str:
 
 
 def _row(registry: DoseRegistry, dose: Dose) -> DoseRow:
-    one = dose.vaccination
+    vaccination = dose.vaccination
     return DoseRow(
         id=registry.id_of(dose).hex(),
         patient=dose.account.hex(),
-        name=one.name,
-        born=one.birth_date,
-        against=one.about,
-        vaccine=one.vaccine,
-        code=" ".join(map(str, one.codes)),
-        day=one.day,
-        dose=one.dose,
-        doses=one.doses,
-        lot=one.lot,
+        name=vaccination.name,
+        born=vaccination.birth_date,
+        against=vaccination.label,
+        vaccine=vaccination.vaccine,
+        code=" ".join(map(str, vaccination.codes)),
+        day=vaccination.day,
+        dose=vaccination.dose,
+        doses=vaccination.doses,
+        lot=vaccination.lot,
         state="outdated" if dose.is_outdated and dose.state == "certified" else dose.state,
         changed_by=dose.changed_by,
         can_retract=dose.state != "certified" and dose.order == _filed_id(registry, dose),
@@ -275,7 +288,7 @@ ROUTES: Final = (
         "doses",
         worklist,
         "read",
-        "List the doses that await a certificate, and the others.",
+        "List recent doses, including those that await a certificate.",
         returns=Worklist,
     ),
     Route(

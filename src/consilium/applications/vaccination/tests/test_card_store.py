@@ -71,7 +71,10 @@ def test_an_erasure_deletes_the_doses_and_cards_but_a_card_can_still_be_revoked(
         assert list(privacy.export(transaction, ACCOUNT)) == [("doses", dose), ("health_cards", card.jws)]
     database.erase(ACCOUNT, [SCHEMA])
     assert dose.certificate is not None
-    mark, decoded = doses.certificate_mark(database, about_key(dose.certificate.key)), jws.decode(card.jws)
+    mark, decoded = (
+        doses.certificate_lookup_key(database, about_key(dose.certificate.key)),
+        jws.decode(card.jws),
+    )
     with database.write() as transaction:
         assert list(privacy.export(transaction, ACCOUNT)) == []
         ((rid, _),) = cards.attested(transaction, mark)
@@ -94,7 +97,7 @@ def test_an_erasure_deletes_the_doses_and_cards_but_a_card_can_still_be_revoked(
     ],
     ids=json.dumps,
 )
-def test_a_plain_vxu_files_what_it_says_and_only_a_given_dose_can_be_certified(
+def test_a_vxu_dose_is_converted_as_stated_but_certifiable_only_if_given(
     fields: dict[str, str], filed: dict[str, Any]
 ) -> None:
     converted = Converted(vxu("1", rxa(f3="20240201"), rxa(**fields)))

@@ -31,7 +31,7 @@ async def earns(care: MemoryNetwork, key: bytes) -> bool:
     )
 
 
-async def test_anybody_checks_offline_what_the_holder_shows() -> None:
+async def test_disclosed_fields_verify_offline_and_reveal_no_other_field() -> None:
     async with clinic() as care:
         whole = (await client.certify(care.north, ada())).certificate
         genesis = care.north.genesis
@@ -72,7 +72,7 @@ async def test_no_byte_of_a_certificate_can_be_changed() -> None:
             verification.check(certificate.read(changed), genesis)
 
 
-async def test_who_was_shown_some_fields_can_show_fewer_and_never_more() -> None:
+async def test_a_partial_certificate_can_disclose_fewer_fields_but_not_more() -> None:
     async with clinic() as care:
         whole = (await client.certify(care.north, ada())).certificate
         genesis = care.north.genesis
@@ -85,7 +85,7 @@ async def test_who_was_shown_some_fields_can_show_fewer_and_never_more() -> None
     assert refused.value.code == "vaccination.shown_only"
 
 
-async def test_the_same_vaccination_has_one_certificate_however_it_is_written() -> None:
+async def test_the_same_vaccination_is_certified_once_despite_different_spellings() -> None:
     async with clinic() as care:
         first = await client.certify(care.north, ada())
         again = await client.certify(care.north, ada())
@@ -97,7 +97,7 @@ async def test_the_same_vaccination_has_one_certificate_however_it_is_written() 
         assert booster.certificate.secret != first.certificate.secret
 
 
-async def test_two_desks_press_at_once_and_both_have_the_certificate() -> None:
+async def test_concurrent_certifications_return_the_same_certificate() -> None:
     async with clinic() as care:
         one, other = await asyncio.gather(*(client.certify(care.north, ada()) for _ in range(2)))
         assert one.certificate.secret == other.certificate.secret
@@ -107,7 +107,7 @@ async def test_two_desks_press_at_once_and_both_have_the_certificate() -> None:
         )
 
 
-async def test_what_was_taken_back_is_refused_with_a_newer_state_and_proved_without() -> None:
+async def test_a_withdrawn_certificate_fails_refresh_but_still_verifies_offline() -> None:
     async with clinic() as care:
         whole = (await client.certify(care.north, ada())).certificate
         genesis = care.north.genesis
@@ -125,7 +125,7 @@ async def test_what_was_taken_back_is_refused_with_a_newer_state_and_proved_with
         assert await earns(care, checked.key)
 
 
-async def test_a_corrected_certificate_takes_the_place_of_the_wrong_one() -> None:
+async def test_a_corrected_certificate_replaces_the_wrong_one() -> None:
     async with clinic() as care:
         wrong = (await client.certify(care.north, ada(name="Ada Exmaple"))).certificate
         key = certificate.signing_key(wrong).public
@@ -147,7 +147,7 @@ async def test_a_corrected_certificate_takes_the_place_of_the_wrong_one() -> Non
         assert not salts, "what was shown of the old one opens nothing of the new"
 
 
-async def test_many_are_certified_each_by_itself_and_the_same_call_goes_on() -> None:
+async def test_batch_certification_reports_each_outcome_and_is_idempotent() -> None:
     async with clinic() as care:
         several = [ada(name=f"Ada Example {letter}") for letter in "abcdefgh"]
         several += [several[0], ada(name="Ada Example a", lot="other"), ada(name="Eve", day=date(2030, 1, 1))]
@@ -159,7 +159,7 @@ async def test_many_are_certified_each_by_itself_and_the_same_call_goes_on() -> 
         assert all(one.issued is not None and one.issued.done is None for one in again)
 
 
-async def test_the_chain_has_nothing_of_a_person_and_ties_no_two_certificates() -> None:
+async def test_the_chain_has_no_personal_data_and_does_not_link_certificates() -> None:
     """Each has a transaction of its own, in which nothing but the institution is in another one too."""
     async with clinic() as care:
         sent: list[bytes] = []
@@ -183,7 +183,7 @@ async def test_the_chain_has_nothing_of_a_person_and_ties_no_two_certificates() 
     }
 
 
-async def test_a_certificate_of_another_network_says_so() -> None:
+async def test_a_certificate_from_another_network_is_rejected() -> None:
     async with clinic() as care:
         whole = (await client.certify(care.north, ada())).certificate
         other = msgspec.structs.replace(care.north.genesis, network="another")
@@ -192,7 +192,7 @@ async def test_a_certificate_of_another_network_says_so() -> None:
     assert refused.value.code == "vaccination.other_network"
 
 
-async def test_pictures_are_read_in_any_order_and_say_which_is_missing(
+async def test_qr_codes_are_read_in_any_order_and_a_missing_one_is_reported(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(qr_codes, "PART_CHARS_MAX", 700)
@@ -203,9 +203,9 @@ async def test_pictures_are_read_in_any_order_and_say_which_is_missing(
     texts = qr_codes.write(door)
     assert len(texts) > 2
     assert qr_codes.read(["  ".join(texts[::-1]).lower(), texts[0]]) == door
-    with pytest.raises(Refused, match=f"picture 2 of {len(texts)} is missing"):
+    with pytest.raises(Refused, match=f"QR code 2 of {len(texts)} is missing"):
         qr_codes.read([texts[0], *texts[2:]])
-    with pytest.raises(Refused, match=f"pictures 1, 2 of {len(texts)} are missing"):
+    with pytest.raises(Refused, match=f"QR codes 1, 2 of {len(texts)} are missing"):
         qr_codes.read(texts[2:])
     with pytest.raises(Refused, match="belong to 2 certificates"):
         qr_codes.read([texts[0], *qr_codes.write(other)[1:]])
@@ -215,7 +215,7 @@ async def test_pictures_are_read_in_any_order_and_say_which_is_missing(
         qr_codes.read([texts[0][:28]])
 
 
-async def test_an_entry_for_a_door_fits_into_one_picture() -> None:
+async def test_the_entry_check_fields_fit_in_one_qr_code() -> None:
     async with clinic() as care:
         whole = (await client.certify(care.north, ada())).certificate
     assert len(qr_codes.write(certificate.show(whole, fields.ENTRY))) == 1
@@ -226,18 +226,18 @@ async def test_an_entry_for_a_door_fits_into_one_picture() -> None:
     [
         (b"", "it is empty"),
         (b"\x89PNG\r\n", "it is a picture: scan"),
-        (b"Dear Ada", "it is a text"),
+        (b"Dear Ada", "it is text"),
         (b"\x93\xff\xfe\x80", "unknown format"),
         (certificate.MAGIC + b"\x96\x01\xc0", "a part of it is missing"),
     ],
 )
-def test_what_is_no_certificate_is_told_apart(raw: bytes, says: str) -> None:
+def test_a_file_that_is_not_a_certificate_is_rejected_with_the_reason(raw: bytes, says: str) -> None:
     with pytest.raises(Refused, match=says) as refused:
         certificate.read(raw)
     assert refused.value.code == "vaccination.no_certificate"
 
 
-def test_a_certificate_of_a_newer_program_says_so() -> None:
+def test_a_certificate_in_a_newer_format_raises_newer_version() -> None:
     with pytest.raises(Refused) as refused:
         certificate.read(certificate.MAGIC_WORDS + b"2\n\x96\x02")
     assert refused.value.code == "codec.newer_version"
@@ -256,9 +256,7 @@ def test_a_certificate_of_a_newer_program_says_so() -> None:
         ({"place": "x" * 200}, "the place has more than"),
     ],
 )
-async def test_what_cannot_be_is_refused_before_anything_is_signed(
-    changes: dict[str, object], says: str
-) -> None:
+async def test_an_implausible_vaccination_is_rejected(changes: dict[str, object], says: str) -> None:
     with pytest.raises(Refused, match=says) as refused:
         entry.require_plausible(ada(**changes), DAY)
     assert refused.value.code == "vaccination.bad_entry"

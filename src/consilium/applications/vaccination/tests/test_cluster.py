@@ -30,7 +30,9 @@ def commands() -> list[str]:
     ]
 
 
-async def test_the_walk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_readme_walkthrough_and_the_demo_run_on_a_cluster(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     said, today = [], datetime.now().astimezone().date()
     async with LocalCluster(4, tmp_path / "town") as cluster:

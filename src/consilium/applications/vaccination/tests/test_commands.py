@@ -86,7 +86,7 @@ def test_a_vaccination_is_certified_shown_and_checked() -> None:
     assert "identity card" in rest
 
 
-def test_a_lot_is_shown_as_it_is_though_it_reads_as_an_id() -> None:
+def test_a_lot_number_that_looks_like_hex_is_shown_unchanged() -> None:
     clinic = Clinic()
     clinic.run(commands.app, "certify", *ADA, "--lot", "FF8871", "--out", "ada.vaccination")
     Path("genesis.json").write_bytes(clinic.genesis)
@@ -94,7 +94,7 @@ def test_a_lot_is_shown_as_it_is_though_it_reads_as_an_id() -> None:
     assert ["lot", "FF8871"] in [line.split() for line in done.output.splitlines()]
 
 
-def test_pictures_say_the_same_as_the_file() -> None:
+def test_scanned_qr_texts_verify_with_the_disclosed_fields() -> None:
     with_ada()
     texts = run("show", "ada.vaccination", "--fields", "name, day")["pictures"]
     Path("scanned.txt").write_text("\n".join(texts))
@@ -108,7 +108,7 @@ def test_pictures_say_the_same_as_the_file() -> None:
     )
 
 
-def test_a_table_makes_a_folder_and_says_which_row_is_wrong() -> None:
+def test_certifying_a_table_writes_the_valid_rows_and_reports_the_invalid_one() -> None:
     table = (
         "name,born,cvx,dose,day\nAda Example,1985-03-02,208,2 of 2,2023-11-14\nEve,1990-01-01,,1,2023-11-14\n"
     )
@@ -121,7 +121,7 @@ def test_a_table_makes_a_folder_and_says_which_row_is_wrong() -> None:
     assert [one.name for one in Path().rglob("*.vaccination")] == ["ada-example-2023-11-14.vaccination"]
 
 
-def test_the_same_again_writes_the_same_file_and_another_person_another() -> None:
+def test_recertifying_reuses_the_file_name_and_a_namesake_gets_a_new_one() -> None:
     clinic = Clinic(ada())
     (one,) = clinic.run(commands.app, "certify", *ADA, "--day", "2023-11-14", status=1).values()
     assert one["code"] == "vaccination.certified_already"
@@ -144,7 +144,7 @@ def test_the_same_again_writes_the_same_file_and_another_person_another() -> Non
     assert other["file"] == "ada-example-2023-11-14-2.vaccination"
 
 
-def test_a_correction_says_only_what_changes() -> None:
+def test_a_correction_keeps_the_fields_that_are_not_given() -> None:
     clinic = with_ada()
     made = clinic.run(
         commands.app, "correct", "ada.vaccination", "--lot", "FF9999", "--out", "new.vaccination"
@@ -158,7 +158,7 @@ def test_a_correction_says_only_what_changes() -> None:
     assert refused["code"] == "vaccination.shown_only"
 
 
-def test_what_is_taken_back_is_said_to_be() -> None:
+def test_a_certificate_can_be_refreshed_and_withdrawn() -> None:
     clinic = with_ada()
     assert clinic.run(commands.app, "refresh", "ada.vaccination", "--out", "newer.vaccination")["valid"]
     found = run("check", "newer.vaccination", "--genesis", "genesis.json")
@@ -166,7 +166,7 @@ def test_what_is_taken_back_is_said_to_be() -> None:
     assert clinic.run(commands.app, "withdraw", "ada.vaccination")["key"]
 
 
-def test_the_paper_that_was_corrected_does_not_take_back_the_right_one() -> None:
+def test_withdrawing_a_replaced_certificate_does_not_withdraw_its_replacement() -> None:
     corrected = ada()
 
     class Corrected(Clinic):
@@ -181,19 +181,19 @@ def test_the_paper_that_was_corrected_does_not_take_back_the_right_one() -> None
     assert "give the newer certificate" in refused["detail"]
 
 
-def test_the_folder_of_a_node_has_the_genesis_file() -> None:
+def test_the_genesis_option_accepts_a_folder() -> None:
     with_ada()
     assert run("check", "ada.vaccination", "--genesis", ".")["valid"]
 
 
-def test_a_table_says_how_many_were_certified_before() -> None:
+def test_certifying_a_table_reports_how_many_rows_were_already_certified() -> None:
     table = "name,born,vaccine,dose,day\nAda Example,1985-03-02,J07BN01,2 of 2,2023-11-14\n"
     Path("today.csv").write_text(f"{table}{table.splitlines()[1]}\n")
     shown = CliRunner().invoke(commands.app, ["certify", "today.csv", "--node", "there"], obj=Clinic().find)
     assert "Certified: 1, and 1 before" in shown.output
 
 
-def test_a_holder_earns_by_the_file_and_nobody_by_what_is_shown() -> None:
+def test_only_the_complete_certificate_yields_the_reward_key() -> None:
     with_ada()
     whole = certificate.read(Path("ada.vaccination").read_bytes())
     found = hooks.earning_key("ada.vaccination")
@@ -205,7 +205,7 @@ def test_a_holder_earns_by_the_file_and_nobody_by_what_is_shown() -> None:
     assert [hooks.earning_key(one) for one in ("genesis.json", "K7QM-0000", "none.txt")] == [None] * 3
 
 
-def test_an_export_is_what_hospitals_read() -> None:
+def test_export_writes_a_fhir_immunization() -> None:
     with_ada()
     run("export", "ada.vaccination", "--out", "ada.json")
     found = json.loads(Path("ada.json").read_text())
@@ -222,24 +222,24 @@ def test_an_export_is_what_hospitals_read() -> None:
         (("--name", "Ada", "--born", "1985-03-02", "--code", "N02BE01"), "begin with J07"),
     ],
 )
-def test_what_is_typed_wrong_gets_one_message(typed: tuple[str, ...], says: str) -> None:
+def test_invalid_certify_options_give_an_error_and_write_no_file(typed: tuple[str, ...], says: str) -> None:
     refused = Clinic().run(commands.app, "certify", *typed, status=1)["error"]
     assert refused["code"] == "vaccination.bad_entry"
     assert says in refused["detail"]
     assert not list(Path().glob("*.vaccination"))
 
 
-def test_a_name_in_another_encoding_is_refused_in_words() -> None:
+def test_a_name_that_is_not_utf8_is_rejected_with_a_clear_message() -> None:
     refused = Clinic().run(commands.app, "certify", *ADA, "--name", "M\udcfcller", status=2)["error"]
     assert "'M?ller' is not in UTF-8" in refused["detail"]
 
 
-def test_a_missing_picture_and_a_missing_file_are_told_apart(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_qr_code_and_a_missing_file_give_different_errors(monkeypatch: pytest.MonkeyPatch) -> None:
     with_ada()
     monkeypatch.setattr(qr_codes, "PART_CHARS_MAX", 900)
     texts = run("show", "ada.vaccination")["pictures"]
     refused = run("check", texts[0], "--genesis", "genesis.json", status=1)["error"]
-    assert "picture 2 of 2 is missing" in refused["detail"]
+    assert "QR code 2 of 2 is missing" in refused["detail"]
     assert (
         run("check", "ado.vaccination", "--genesis", "genesis.json", status=2)["error"]["code"]
         == "cli.unreadable"

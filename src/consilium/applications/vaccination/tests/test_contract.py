@@ -51,12 +51,12 @@ def state_of(world: ContractHarness, label: str) -> str:
 # --- who may ----------------------------------------------------------------------------------------------------------
 
 
-def test_a_certification_says_what_its_issuer_calls_the_institution(world: ContractHarness) -> None:
+def test_a_certification_returns_the_institution_name_from_its_permit(world: ContractHarness) -> None:
     (result,) = world.ok(NORTH, certifying()).results
     assert codec.decode(result, contract.Certified, RESULT_BYTES_MAX).called == cases.CALLED
 
 
-def test_nobody_vaccinates_by_their_own_word_or_after_their_issuer_took_it_back(
+def test_certifying_without_a_current_permit_is_rejected(
     world: ContractHarness,
 ) -> None:
     assert world.refused(SOUTH, certifying()) == "vaccination.not_permitted"
@@ -67,13 +67,13 @@ def test_nobody_vaccinates_by_their_own_word_or_after_their_issuer_took_it_back(
     world.ok(NORTH, withdrawing())
 
 
-def test_who_may_no_more_certifies_nothing_in_the_same_block(world: ContractHarness) -> None:
+def test_revoking_a_permit_blocks_certification_in_the_same_block(world: ContractHarness) -> None:
     certified, taken_back = world.sign(NORTH, certifying()), world.sign(WEST, permitting(days=-1))
     outcome = world.block([certified, taken_back])
     assert [refusal.code for _, refusal in outcome.refusals] == ["vaccination.not_permitted"]
 
 
-def test_two_institutions_certify_under_one_key_without_a_quarrel(world: ContractHarness) -> None:
+def test_two_institutions_can_certify_with_the_same_key_without_conflict(world: ContractHarness) -> None:
     """Whoever sees a transaction on its way cannot take the place of its certificate."""
     world.ok(WEST, permitting(SOUTH))
     world.ok(SOUTH, certifying())
@@ -84,7 +84,7 @@ def test_two_institutions_certify_under_one_key_without_a_quarrel(world: Contrac
 # --- earning once -----------------------------------------------------------------------------------------------------
 
 
-def test_the_same_vaccination_earns_once_however_often_it_is_certified(world: ContractHarness) -> None:
+def test_a_vaccination_earns_one_reward_however_often_it_is_certified(world: ContractHarness) -> None:
     world.ok(NORTH, certifying())
     assert world.refused(NORTH, certifying()) == "vaccination.certified_already"
     assert earns(world, "certificate") == ["certificate"]
@@ -95,7 +95,7 @@ def test_the_same_vaccination_earns_once_however_often_it_is_certified(world: Co
     assert earns(world, "certificate") == []
 
 
-def test_what_was_taken_back_earns_nothing_and_a_mistake_costs_nobody_their_reward(
+def test_withdrawal_removes_an_unclaimed_reward_and_recertifying_restores_it(
     world: ContractHarness,
 ) -> None:
     world.ok(NORTH, certifying())
@@ -105,7 +105,7 @@ def test_what_was_taken_back_earns_nothing_and_a_mistake_costs_nobody_their_rewa
     assert earns(world, "certificate") == ["certificate"]
 
 
-def test_the_reward_moves_with_a_correction_and_back(world: ContractHarness) -> None:
+def test_an_unclaimed_reward_moves_to_the_corrected_certificate(world: ContractHarness) -> None:
     world.ok(NORTH, certifying("wrong"))
     world.ok(NORTH, correcting("wrong", "right"))
     assert (earns(world, "wrong", "right"), state_of(world, "wrong")) == (["right"], "corrected")
@@ -117,7 +117,7 @@ def test_the_reward_moves_with_a_correction_and_back(world: ContractHarness) -> 
     assert (earns(world, "wrong", "right"), state_of(world, "right")) == ([], "standing")
 
 
-def test_nobody_earns_twice_by_correcting_others_into_a_certificate_that_has_earned(
+def test_correcting_into_an_already_rewarded_certificate_earns_nothing(
     world: ContractHarness,
 ) -> None:
     world.ok(NORTH, certifying())
@@ -128,7 +128,7 @@ def test_nobody_earns_twice_by_correcting_others_into_a_certificate_that_has_ear
     assert earns(world, "certificate", "other") == []
 
 
-def test_a_reward_that_nobody_fetched_in_time_does_not_come_back(world: ContractHarness) -> None:
+def test_a_correction_does_not_restore_an_expired_reward(world: ContractHarness) -> None:
     world.ok(WEST, permitting(days=900))
     world.ok(NORTH, certifying())
     world.time_ms += contract.USED_WITHIN_MS + DAY_MS
@@ -136,7 +136,7 @@ def test_a_reward_that_nobody_fetched_in_time_does_not_come_back(world: Contract
     assert earns(world, "certificate", "right") == []
 
 
-def test_a_correction_of_the_same_vaccination_changes_its_root_alone(world: ContractHarness) -> None:
+def test_correcting_the_same_vaccination_keeps_its_key_and_reward(world: ContractHarness) -> None:
     world.ok(NORTH, certifying())
     before = dict(world.state.values)
     world.ok(NORTH, correcting())

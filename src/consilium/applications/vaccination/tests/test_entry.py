@@ -24,7 +24,7 @@ from consilium.applications.vaccination.tests.clinic import DAY, ada
         {"lot": "x", "dose": 1, "doses": None, "place": "", "product": "", "vaccine": "Covid"},
     ],
 )
-def test_the_same_vaccination_however_it_is_written(changes: dict[str, Any]) -> None:
+def test_different_spellings_of_a_vaccination_have_the_same_digest(changes: dict[str, Any]) -> None:
     assert identity_digest(ada(**changes)) == identity_digest(ada())
 
 
@@ -37,11 +37,11 @@ def test_the_same_vaccination_however_it_is_written(changes: dict[str, Any]) -> 
         {"codes": (Code("cvx", "141"),)},
     ],
 )
-def test_another_vaccination(changes: dict[str, Any]) -> None:
+def test_a_different_vaccination_has_a_different_digest(changes: dict[str, Any]) -> None:
     assert identity_digest(ada(**changes)) != identity_digest(ada())
 
 
-def test_umlauts_are_written_in_two_ways() -> None:
+def test_umlauts_and_their_transliterations_have_the_same_digest() -> None:
     assert identity_digest(ada(name="Jürgen Größe")) == identity_digest(ada(name="Juergen Groesse"))
 
 
@@ -56,38 +56,38 @@ def test_umlauts_are_written_in_two_ways() -> None:
         ("http://example.org/own", "X1", "None"),
     ],
 )
-def test_codes_are_known_by_their_system_or_their_form(system: str, text: str, found: str) -> None:
+def test_a_vaccine_code_is_recognised_by_its_system_or_its_format(system: str, text: str, found: str) -> None:
     assert str(code_of(system, text)) == found
 
 
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        ("N02BE01", "not a vaccine: their ATC codes begin with J07"),
+        ("N02BE01", "not a vaccine: ATC codes of vaccines begin with J07"),
         ("998", "CVX 998 is not a vaccine"),
         ("1119349008", "a digit is wrong"),
         ("Comirnaty", "the system is missing"),
     ],
 )
-def test_what_is_no_vaccine_is_told(text: str, says: str) -> None:
+def test_a_code_that_is_not_a_vaccine_is_rejected_with_the_reason(text: str, says: str) -> None:
     with pytest.raises(ValueError, match=says):
         code_of("", text)
 
 
-def test_an_atc_code_counts_for_those_below_it() -> None:
+def test_an_atc_code_inherits_the_diseases_of_its_parent_code() -> None:
     assert vaccines.against(Code("atc", "J07BB03")) == ("Influenza",)
     assert vaccines.against(Code("atc", "J07BD52")) == ("Measles", "Mumps", "Rubella")
     assert vaccines.against(Code("atc", "J07X")) == ()
 
 
-def test_every_code_of_the_table_is_sound() -> None:
+def test_every_code_in_the_vaccine_table_parses() -> None:
     for system in vaccines.SYSTEMS:
         for code in vaccines._table()[system]:
             assert code_of(system, code) == Code(system, code)
 
 
 @given(st.sets(st.integers(0, fields.LEAVES - 1)), st.data())
-def test_any_fields_prove_the_same_root_and_any_fewer_of_them_too(
+def test_every_subset_of_disclosed_fields_gives_the_same_merkle_root(
     shown: set[int], data: st.DataObject
 ) -> None:
     leaves = fields.salted(bytes(32), fields.texts_of(ada()))
@@ -102,7 +102,7 @@ def test_any_fields_prove_the_same_root_and_any_fewer_of_them_too(
     assert fields.root_of([one for one in leaves if one.place in fewer], less or ()) == root
 
 
-def test_what_a_certificate_says_is_read_back() -> None:
+def test_a_vaccination_round_trips_through_certificate_fields() -> None:
     for one in (ada(), ada(dose=None, doses=None, place=""), ada(doses=None)):
         again = fields.vaccination_of(fields.texts_of(one))
         assert fields.texts_of(again) == fields.texts_of(one)

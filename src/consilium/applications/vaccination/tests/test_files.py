@@ -32,10 +32,10 @@ Größe;Anna;1. Mai 1990;J07BB02;Influvac;1;23. Dezember 26;L1
 
 
 def found(raw: bytes) -> list[Vaccination]:
-    return [one.found for one in tables.read(raw, TODAY) if one.found]
+    return [one.vaccination for one in tables.read(raw, TODAY) if one.vaccination]
 
 
-def test_a_plain_table() -> None:
+def test_a_simple_table_is_parsed_into_a_vaccination() -> None:
     (one,) = found(ENGLISH.encode())
     assert one == ada(
         born=date(1985, 3, 2),
@@ -49,7 +49,9 @@ def test_a_plain_table() -> None:
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "cp1252"])
 @pytest.mark.parametrize("separator", [";", "\t", "|"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
-def test_the_same_table_however_it_was_saved(encoding: str, separator: str, end: str) -> None:
+def test_a_table_parses_the_same_in_every_encoding_separator_and_line_ending(
+    encoding: str, separator: str, end: str
+) -> None:
     raw = GERMAN.replace(";", separator).replace("\n", end).encode(encoding)
     first, second = found(raw)
     assert (first.name, first.born, first.day, first.dose, first.doses, first.lot) == (
@@ -60,11 +62,11 @@ def test_the_same_table_however_it_was_saved(encoding: str, separator: str, end:
     assert (second.illnesses, second.vaccine, second.product) == (("Influenza",), "Influvac", "Influvac")
 
 
-def test_one_row_that_is_wrong_is_named_and_the_others_are_taken() -> None:
+def test_an_invalid_row_is_reported_and_the_other_rows_are_read() -> None:
     raw = ENGLISH + "Eve,yesterday,208,,2,2026-12-23,,\nBob,1990-01-01,Paracetamol,,1,2026-12-23,,\n"
     good, *bad = tables.read(raw.encode(), TODAY)
-    assert good.found is not None
-    assert [one.where for one in bad] == ["line 3", "line 4"]
+    assert good.vaccination is not None
+    assert [one.location for one in bad] == ["line 3", "line 4"]
     assert "'yesterday' is not a date: write it like 2026-03-02" in str(bad[0].refusal)
     assert "not a CVX code" in str(bad[1].refusal)
 
@@ -72,11 +74,11 @@ def test_one_row_that_is_wrong_is_named_and_the_others_are_taken() -> None:
 def test_a_row_that_an_unquoted_comma_shifted_is_refused() -> None:
     raw = ENGLISH + "Eve,1990-01-01,208,,1,2026-12-23,FF8871,Ward 3, Northside\n"
     good, shifted = tables.read(raw.encode(), TODAY)
-    assert (good.found.place, shifted.where, shifted.found) == ("Ward 3", "line 3", None)
+    assert (good.vaccination.place, shifted.location, shifted.vaccination) == ("Ward 3", "line 3", None)
     assert "a value without a column name" in str(shifted.refusal)
 
 
-def test_the_other_days_of_a_table_tell_which_comes_first() -> None:
+def test_day_and_month_order_is_inferred_from_other_dates_in_the_table() -> None:
     rows = "name,born,cvx,day\nAda,3/2/1985,208,12/23/2026\nEve,4/5/1990,208,12/23/2026\n"
     assert [one.born for one in found(rows.encode())] == [date(1985, 3, 2), date(1990, 4, 5)]
     unclear = rows.replace("12/23/2026", "2026-12-23")
@@ -95,7 +97,7 @@ def test_the_other_days_of_a_table_tell_which_comes_first() -> None:
         ("23.12.27", date(1927, 12, 23)),
     ],
 )
-def test_days_as_people_write_them(text: str, day: date) -> None:
+def test_dates_are_parsed_in_common_formats(text: str, day: date) -> None:
     assert cells.day_of(text, TODAY) == day
 
 
@@ -110,7 +112,7 @@ def test_days_as_people_write_them(text: str, day: date) -> None:
         ("", "is not a date"),
     ],
 )
-def test_days_that_say_nothing_certain(text: str, says: str) -> None:
+def test_ambiguous_or_invalid_dates_are_rejected(text: str, says: str) -> None:
     with pytest.raises(ValueError, match=says):
         cells.day_of(text, TODAY)
 
@@ -126,7 +128,7 @@ def test_days_that_say_nothing_certain(text: str, says: str) -> None:
         (" ", (None, None)),
     ],
 )
-def test_doses_as_people_write_them(text: str, dose: tuple[int | None, int | None]) -> None:
+def test_dose_numbers_are_parsed_in_common_formats(text: str, dose: tuple[int | None, int | None]) -> None:
     assert cells.dose_of(text) == dose
 
 
@@ -140,7 +142,7 @@ def test_doses_as_people_write_them(text: str, dose: tuple[int | None, int | Non
         (b"PK\x03\x04\x00\x00zip", "save it as CSV"),
     ],
 )
-def test_what_is_no_table_of_vaccinations(raw: bytes, says: str) -> None:
+def test_a_file_that_is_not_a_vaccination_table_is_rejected(raw: bytes, says: str) -> None:
     with pytest.raises(Refused, match=says) as refused:
         tables.read(raw, TODAY)
     assert refused.value.code == "vaccination.bad_file"
@@ -149,9 +151,9 @@ def test_what_is_no_table_of_vaccinations(raw: bytes, says: str) -> None:
 # --- FHIR -------------------------------------------------------------------------------------------------------------
 
 
-def test_what_is_written_for_other_systems_is_read_back() -> None:
+def test_a_vaccination_round_trips_through_fhir() -> None:
     (one,) = fhir.read(fhir.write(ada()))
-    assert one.found == ada(against=("COVID-19",))
+    assert one.vaccination == ada(against=("COVID-19",))
 
 
 def immunization(**changes: Any) -> bytes:
@@ -175,12 +177,14 @@ def immunization(**changes: Any) -> bytes:
         ),
     ],
 )
-def test_what_is_no_vaccination_that_was_given(changes: dict[str, Any], says: str) -> None:
+def test_an_immunization_that_is_not_a_valid_given_dose_is_rejected(
+    changes: dict[str, Any], says: str
+) -> None:
     (one,) = fhir.read(immunization(**changes))
     assert says in str(one.refusal)
 
 
-def test_vaccinations_of_real_systems(test_data: Path) -> None:
+def test_real_fhir_exports_are_read_or_rejected_as_bad_entries(test_data: Path) -> None:
     """Of the exports that have any, those with a code of CVX, ATC or SNOMED CT can be certified, and others are told
     what they lack."""
     codes = Counter[str]()
@@ -194,15 +198,15 @@ def test_vaccinations_of_real_systems(test_data: Path) -> None:
 
 def code_of(one: tables.ParsedEntry) -> str:
     try:
-        if one.found is None:
+        if one.vaccination is None:
             raise one.refusal or AssertionError(one)
-        entry.require_plausible(one.found, TODAY)
+        entry.require_plausible(one.vaccination, TODAY)
     except Refused as refusal:
         return refusal.code
     return "ok"
 
 
-def test_a_bundle_with_the_patient_beside(tmp_path: Path) -> None:
+def test_the_patient_is_found_in_a_separate_bundle_entry(tmp_path: Path) -> None:
     made = json.loads(fhir.write(ada()))
     (patient,) = made.pop("contained")
     made["patient"] = {"reference": "Patient/patient"}
@@ -212,5 +216,5 @@ def test_a_bundle_with_the_patient_beside(tmp_path: Path) -> None:
         "entry": [{"resource": made}, {"resource": patient}],
     }
     (one,) = fhir.read(json.dumps(bundle).encode("utf-16"))
-    assert one.found is not None
-    assert (one.found.name, one.found.day) == ("Ada Example", DAY)
+    assert one.vaccination is not None
+    assert (one.vaccination.name, one.vaccination.day) == ("Ada Example", DAY)

@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 HOSPITAL, _, _, OFFICE = range(4)
 
 
-async def test_ada_shows_what_a_door_has_to_know(
+async def test_a_patient_discloses_only_the_entry_check_fields_in_the_portal(
     consilium_cluster: Any, visitor: Visitor, tmp_path: Path
 ) -> None:
     hospital, office = consilium_cluster.session(HOSPITAL), consilium_cluster.session(OFFICE)

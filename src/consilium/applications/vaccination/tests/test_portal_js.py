@@ -53,7 +53,7 @@ def told(one: Certificate, genesis: Genesis) -> dict[str, Any]:
     }
 
 
-async def test_both_show_and_check_the_same(do: Do) -> None:
+async def test_javascript_and_python_disclose_and_verify_certificates_identically(do: Do) -> None:
     whole, later, genesis = await made()
     for one in (whole, later):
         raw = certificate.write(one)
@@ -69,7 +69,9 @@ async def test_both_show_and_check_the_same(do: Do) -> None:
             assert do(genesis, texts=qr_codes.write(part))["checked"] == told(part, genesis)
 
 
-async def test_both_refuse_the_same(do: Do, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_javascript_rejects_invalid_certificates_with_the_python_error_codes(
+    do: Do, monkeypatch: pytest.MonkeyPatch
+) -> None:
     whole, _, genesis = await made()
     door = certificate.show(whole, fields.ENTRY)
     other = msgspec.structs.replace(genesis, network="another")

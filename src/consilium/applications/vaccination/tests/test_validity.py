@@ -55,8 +55,8 @@ def read(document):
     (one,) = readers.read(document if isinstance(document, bytes) else json.dumps(document).encode(), TODAY)
     if one.refusal:
         raise one.refusal
-    entry.require_plausible(one.found, TODAY)
-    return one.found
+    entry.require_plausible(one.vaccination, TODAY)
+    return one.vaccination
 
 
 EXPIRED = "expired on 2023-10-31, and the dose was given on 2023-11-14"
@@ -169,23 +169,23 @@ def test_a_vxu_message_is_read():
         date(2023, 11, 14),
         "K&1",
     )
-    assert (one.about, one.dose, one.doses) == ("Measles, Mumps, Rubella", 1, 2)
+    assert (one.label, one.dose, one.doses) == ("Measles, Mumps, Rubella", 1, 2)
     assert read(message()).dose is None
 
 
 def test_a_retraction_applies_to_the_other_versions_in_its_file():
     added, deleted, again = readers.read(message() + message({21: "D"}) + message({15: "K2"}), TODAY)
     assert "message 2, RXA 1 deletes this record" in str(added.refusal)
-    assert (deleted.found, again.found.lot) == (None, "K2")
+    assert (deleted.vaccination, again.vaccination.lot) == (None, "K2")
     versions = [resource(id="a", status="entered-in-error"), resource(id="a"), resource(id="b")]
-    assert [bool(one.found) for one in fhir.read(json.dumps(versions).encode())] == [False, False, True]
+    assert [bool(one.vaccination) for one in fhir.read(json.dumps(versions).encode())] == [False, False, True]
 
 
 def test_an_update_to_not_administered_invalidates_the_earlier_message():
     added, _ = readers.read(message() + message({20: "NA", 21: "U"}), TODAY)
     assert "message 2, RXA 1 invalidates this record" in str(added.refusal)
     added, _ = readers.read(message() + message({21: "D"}).replace(b"|P|", b"|T|"), TODAY)
-    assert added.found
+    assert added.vaccination
 
 
 def test_an_ambiguous_heading_is_judged_by_its_values():
@@ -217,14 +217,14 @@ def test_a_drug_table_gives_the_vaccine_code_of_an_ndc(known):
     coding = {"system": "http://hl7.org/fhir/sid/ndc", "code": "99999-123-01"}
     for raw in (message(NDC), json.dumps(resource(vaccineCode={"coding": [coding]})).encode()):
         (one,) = readers.read(raw, TODAY, known)
-        assert one.found.about == MMR
+        assert one.vaccination.label == MMR
     added, _ = readers.read(message(NDC) + message({**NDC, 21: "D"}), TODAY, known)
-    assert added.found is None
+    assert added.vaccination is None
 
 
 def test_an_ndc_without_a_drug_table_needs_one_vaccine_type():
     kind = "OBX|1|CE|30956-7^Vaccine type^LN|1|{}^^CVX||||||F"
-    assert read(message(NDC, kind.format("03"))).about == MMR
+    assert read(message(NDC, kind.format("03"))).label == MMR
     for observations in ((), (kind.format("107"), kind.format("45"))):
         with pytest.raises(Refused, match=r"RXA-5: 'NDC 99999-0123-01' .* load a drug table"):
             read(message(NDC, *observations))
@@ -259,9 +259,9 @@ def test_the_converter_shows_what_would_be_certified(tmp_path):
     assert readers.convert(path) is None
 
 
-def test_a_published_vxu_message(test_data):
+def test_a_published_vxu_sample_is_parsed_correctly(test_data):
     one = read((test_data / "hl7v2/IZ_1_1.1_Admin_Child_Max_Message.hl7").read_bytes())
-    assert (one.birth_date, one.day, one.about, one.lot) == (
+    assert (one.birth_date, one.day, one.label, one.lot) == (
         "2007-07-06",
         date(2012, 8, 14),
         "Influenza",

@@ -1,1 +1,1 @@
-"""What the gateway and the commands do with the stored doses: certify them, revoke them and issue cards."""
+"""The workflows with which the gateway and the commands certify doses, revoke them and issue health cards."""

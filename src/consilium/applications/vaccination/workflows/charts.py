@@ -1,4 +1,4 @@
-"""Bring the doses that were filed in patients' charts to the vaccinator's worklist."""
+"""Copy the doses in patients' charts to the vaccinator's worklist."""
 
 from __future__ import annotations
 
@@ -34,53 +34,64 @@ UNREADABLE: Final = frozenset({"gateway.denied", "gateway.out_of_scope", "erasur
 async def read_changed(registry: DoseRegistry) -> int:
     """Read the charts with the newest changes, and return the number of changed charts that are still unread."""
     context, now_ms = registry.context, registry.session.clock_ms
-    changed = await registry.store.run(
-        lambda opened: filings.changed(opened, IMMUNIZATION, CHANGED_CHARTS_MAX)
+    changed_charts = await registry.store.run(
+        lambda transaction: filings.changed(transaction, IMMUNIZATION, CHANGED_CHARTS_MAX)
     )
-    visible = await context.visible({one.account for one in changed})
-    readable = [one for one in changed if one.account in visible]
+    visible_accounts = await context.visible({chart.account for chart in changed_charts})
+    readable_charts = [chart for chart in changed_charts if chart.account in visible_accounts]
 
-    reading = asyncio.Semaphore(CONCURRENT_CHARTS_MAX)
+    semaphore = asyncio.Semaphore(CONCURRENT_CHARTS_MAX)
 
-    async def read_one(chart: filings.ChangedChart) -> bool:
+    async def read_chart(chart: filings.ChangedChart) -> bool:
         try:
-            async with reading, registry.locked(chart.account):
+            async with semaphore, registry.locked(chart.account):
                 await read(registry, chart.account)
         except Refused as error:
             if error.code not in UNREADABLE:
                 raise
             return False
         if chart.changed_ms + SETTLED_MS < now_ms:
-            await registry.store.run(lambda opened: filings.clear(opened, IMMUNIZATION, chart), write=True)
+            await registry.store.run(
+                lambda transaction: filings.clear(transaction, IMMUNIZATION, chart), write=True
+            )
         return True
 
-    return len(readable) - sum(await asyncio.gather(*map(read_one, readable[:CHARTS_PER_REQUEST])))
+    return len(readable_charts) - sum(
+        await asyncio.gather(*map(read_chart, readable_charts[:CHARTS_PER_REQUEST]))
+    )
 
 
 async def read(registry: DoseRegistry, account: bytes) -> list[Dose]:
     """Update a patient's stored doses from their chart, under the patient's lock. Return the certifiable doses."""
     context, session = registry.context, registry.session
     resources = await context.chart(account, "Patient", IMMUNIZATION)
-    own = did_of_identity(session.chain_id, session.identity)
-    filed = [one for one in resources if one["resourceType"] == IMMUNIZATION and _author(one) == own]
-    patient = _patient_in(resources, own)
+    own_did = did_of_identity(session.chain_id, session.identity)
+    immunizations = [
+        resource
+        for resource in resources
+        if resource["resourceType"] == IMMUNIZATION and _author(resource) == own_did
+    ]
+    patient = _patient_in(resources, own_did)
     drugs, today = await terminology_of(context.database), await client.last_day(session)
-    found = await asyncio.to_thread(_certifiable, account, patient, filed, drugs, today)
-    await registry.store.run(partial(_merge, account, found, session.clock_ms), write=True)
-    return found
+    certifiable_doses = await asyncio.to_thread(
+        _certifiable_doses, account, patient, immunizations, drugs, today
+    )
+    await registry.store.run(partial(_merge, account, certifiable_doses, session.clock_ms), write=True)
+    return certifiable_doses
 
 
 async def patient_of(registry: DoseRegistry, account: bytes) -> dict[str, Any]:
-    """Read a patient's Patient resource through the gate."""
-    own = did_of_identity(registry.session.chain_id, registry.session.identity)
-    return _patient_in(await registry.context.chart(account, "Patient"), own)
+    """Read a patient's Patient resource from their chart, subject to the gateway's access checks."""
+    own_did = did_of_identity(registry.session.chain_id, registry.session.identity)
+    return _patient_in(await registry.context.chart(account, "Patient"), own_did)
 
 
-def _patient_in(resources: Sequence[dict[str, Any]], own: str) -> dict[str, Any]:
-    """Return a chart's Patient resource, preferring the one that the institution with the DID `own` wrote."""
-    patients = [one for one in resources if one["resourceType"] == "Patient"]
+def _patient_in(resources: Sequence[dict[str, Any]], own_did: str) -> dict[str, Any]:
+    """Return a chart's Patient resource, preferring the one that the institution with the DID `own_did` wrote."""
+    patients = [patient for patient in resources if patient["resourceType"] == "Patient"]
     return next(
-        (one for one in patients if _author(one) == own), next(iter(patients), {"resourceType": "Patient"})
+        (patient for patient in patients if _author(patient) == own_did),
+        next(iter(patients), {"resourceType": "Patient"}),
     )
 
 
@@ -88,45 +99,51 @@ def _author(resource: dict[str, Any]) -> object:
     return resource.get("meta", {}).get("source")
 
 
-def _certifiable(
+def _certifiable_doses(
     account: bytes,
     patient: dict[str, Any],
-    filed: list[dict[str, Any]],
+    immunizations: list[dict[str, Any]],
     drugs: terminology.Tables,
     today: date,
 ) -> list[Dose]:
-    found = []
-    for immunization in filed:
+    certifiable_doses = []
+    for immunization in immunizations:
         try:
             with strict.collect():  # The chart keeps the fields that a certificate omits.
                 vaccination, name = fhir.read_dose(immunization, patient, drugs)
             entry.require_plausible(vaccination, today)
         except Refused:
-            continue  # A refusal, a historical record or an incomplete one awaits no certificate.
-        found.append(Dose(account, vaccination, name, source=f"{IMMUNIZATION}/{immunization['id']}"))
-    return found
+            continue  # A refused, historical or incomplete dose cannot be certified.
+        certifiable_doses.append(
+            Dose(account, vaccination, name, source=f"{IMMUNIZATION}/{immunization['id']}")
+        )
+    return certifiable_doses
 
 
-def _merge(account: bytes, found: Sequence[Dose], now_ms: int, transaction: DatabaseTransaction) -> None:
+def _merge(
+    account: bytes, chart_doses: Sequence[Dose], now_ms: int, transaction: DatabaseTransaction
+) -> None:
     def id_of(dose: Dose) -> bytes:
         return doses.id_of(transaction.database, account, dose.vaccination)
 
-    filed = {id_of(one): one for one in found}
-    for stored in doses.of_patient(transaction, account):
-        current = filed.pop(id_of(stored), None)
-        if not stored.source and (current is None or stored.is_outdated):
+    unmatched_doses = {id_of(dose): dose for dose in chart_doses}
+    for stored_dose in doses.of_patient(transaction, account):
+        chart_dose = unmatched_doses.pop(id_of(stored_dose), None)
+        if not stored_dose.source and (chart_dose is None or stored_dose.is_outdated):
             continue
-        is_same = current is not None and has_same_facts(stored.vaccination, current.vaccination)
-        if current is not None and (
-            stored.state == "awaiting" or (stored.state == "revoked" and not is_same)
+        is_same = chart_dose is not None and has_same_facts(stored_dose.vaccination, chart_dose.vaccination)
+        if chart_dose is not None and (
+            stored_dose.state == "awaiting" or (stored_dose.state == "revoked" and not is_same)
         ):
-            updated = replace(current, order=stored.order, changed_ms=stored.changed_ms)
-        elif stored.state == "awaiting":
-            doses.delete(transaction, stored)
+            updated_dose = replace(chart_dose, order=stored_dose.order, changed_ms=stored_dose.changed_ms)
+        elif stored_dose.state == "awaiting":
+            doses.delete(transaction, stored_dose)
             continue
         else:
-            updated = replace(stored, source=(current or stored).source, is_outdated=not is_same)
-        if updated != stored:
-            doses.put(transaction, updated)
-    for new in filed.values():
-        doses.put(transaction, replace(new, changed_ms=now_ms))
+            updated_dose = replace(
+                stored_dose, source=(chart_dose or stored_dose).source, is_outdated=not is_same
+            )
+        if updated_dose != stored_dose:
+            doses.put(transaction, updated_dose)
+    for new_dose in unmatched_doses.values():
+        doses.put(transaction, replace(new_dose, changed_ms=now_ms))

@@ -22,22 +22,24 @@ async def issue(
     doses: Sequence[Dose],
     identity: Collection[str] = claims.IDENTITY_CLAIMS,
 ) -> list[IssuedCard]:
-    """Return cards for those of one patient's doses whose certificates are valid on the ledger.
+    """Issue health cards for one patient's doses, skipping doses that have no current certificate.
 
     Raises:
         Refused: `vaccination.bad_issuer`, `rpc.*`, or `vaccination.withdrawn` if a certificate is no longer valid.
     """
     if not trust.ISSUER.fullmatch(iss):
         raise BAD_ISSUER(iss[:200])
-    certified = [one for one in doses if one.state == "certified" and one.certificate and not one.is_outdated]
-    if not certified:
+    certified_doses = [
+        dose for dose in doses if dose.state == "certified" and dose.certificate and not dose.is_outdated
+    ]
+    if not certified_doses:
         return []
     now_ms = session.clock_ms
-    issued = await store.run(
-        lambda transaction: cards.issue(transaction, iss, certified, identity, now_ms), write=True
+    issued_cards = await store.run(
+        lambda transaction: cards.issue(transaction, iss, certified_doses, identity, now_ms), write=True
     )
     if not await revocation.recheck(
-        session, store, [one.certificate for one in certified if one.certificate]
+        session, store, [dose.certificate for dose in certified_doses if dose.certificate]
     ):
         raise contract.WITHDRAWN("a certificate was withdrawn or corrected, so request the cards again")
-    return issued
+    return issued_cards

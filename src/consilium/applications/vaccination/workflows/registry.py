@@ -29,15 +29,18 @@ from consilium.ledger.api import Refused
 LOCKS: Final = 32
 """Patients share this many locks, because SQLite keeps a file for each."""
 LOCK_TIMEOUT_S: Final = 30.0
-CLEARED: Final = {"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": "N"}
-"""The label that files a document as a general record, as its vaccinations are."""
+NORMAL_CONFIDENTIALITY: Final = {
+    "system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality",
+    "code": "N",
+}
+"""The security label that puts the cards document in the general category, like the vaccinations in it."""
 
 Action = Literal["add", "correct", "reinstate"]
 """`correct` may replace a certificate that has other details, and `reinstate` may also undo a revocation."""
 
 
 class DoseRegistry:
-    """The institution's doses, as one request sees them."""
+    """Reads, certifies and revokes the institution's doses on behalf of one gateway request."""
 
     def __init__(self, context: Context) -> None:
         self.context = context
@@ -59,10 +62,10 @@ class DoseRegistry:
 
     @asynccontextmanager
     async def locked(self, account: bytes) -> AsyncIterator[None]:
-        """Exclude other requests and gateways from a patient's doses. Raises `erasure.erased`."""
+        """Lock a patient's doses against other requests and gateways. Raises `erasure.erased`."""
         database = self.context.database
-        lock = database.patient_ref(account)[0] % LOCKS
-        async with database.exclusive(f"vaccination-{lock}", LOCK_TIMEOUT_S):
+        lock_index = database.patient_ref(account)[0] % LOCKS
+        async with database.exclusive(f"vaccination-{lock_index}", LOCK_TIMEOUT_S):
             await require_not_erased(self.session, account)
             await self.catch_up()
             yield
@@ -82,7 +85,7 @@ class DoseRegistry:
         await self.store.run(lambda transaction: doses.delete(transaction, dose), write=True)
 
     async def flag(self, dose: Dose) -> None:
-        """Ask the vaccinator to revoke a certified dose. No new card attests it."""
+        """Mark a certified dose as outdated, so that a vaccinator revokes it. New cards leave it out."""
         await self.put(replace(dose, is_outdated=True, source=""))
 
     async def of_patient(self, account: bytes) -> list[Dose]:
@@ -92,19 +95,22 @@ class DoseRegistry:
     async def find(self, dose: Dose, *, by_order: bool) -> Dose | None:
         """Return the stored version of a dose.
 
-        `by_order` also finds a certified dose with the sender's number whose date or vaccine is different.
+        With `by_order`, also match a certified dose that has the same order number but another date or vaccine.
         """
-        stored = await self.get(self.id_of(dose))
-        if not by_order or not dose.order or (stored is not None and stored.state == "certified"):
-            return stored
-        new = dose.vaccination
-        earlier = [
-            one
-            for one in await self.of_patient(dose.account)
-            if (one.order, one.state) == (dose.order, "certified")
-            and (one.vaccination.day == new.day or one.vaccination.about == new.about)
+        stored_dose = await self.get(self.id_of(dose))
+        if not by_order or not dose.order or (stored_dose is not None and stored_dose.state == "certified"):
+            return stored_dose
+        vaccination = dose.vaccination
+        matching_doses = [
+            other_dose
+            for other_dose in await self.of_patient(dose.account)
+            if (other_dose.order, other_dose.state) == (dose.order, "certified")
+            and (
+                other_dose.vaccination.day == vaccination.day
+                or other_dose.vaccination.label == vaccination.label
+            )
         ]
-        return earlier[0] if len(earlier) == 1 else stored
+        return matching_doses[0] if len(matching_doses) == 1 else stored_dose
 
     async def require_permit(self) -> str:
         """Return the institution's name in its permit. Raises `vaccination.not_permitted`."""
@@ -114,41 +120,43 @@ class DoseRegistry:
         return permit.called
 
     async def check(self, dose: Dose, action: Action) -> Dose | None:
-        """Raise the error with which `certify` would reject a dose, and otherwise return its stored version."""
+        """Validate a dose as `certify` would, without changing anything. Return its stored version, if there is one."""
         entry.require_plausible(dose.vaccination, await client.last_day(self.session))
-        stored = await self.find(dose, by_order=action != "add")
-        if stored is None:
+        stored_dose = await self.find(dose, by_order=action != "add")
+        if stored_dose is None:
             return None
-        is_same = has_same_facts(stored.vaccination, dose.vaccination)
-        if stored.state == "certified" and not is_same and action == "add":
+        is_same = has_same_facts(stored_dose.vaccination, dose.vaccination)
+        if stored_dose.state == "certified" and not is_same and action == "add":
             raise contract.CERTIFIED_ALREADY("the certificate has other details, so send a correction")
-        if stored.state == "revoked" and is_same and action != "reinstate":
+        if stored_dose.state == "revoked" and is_same and action != "reinstate":
             raise contract.WITHDRAWN("this dose was revoked, and only a vaccinator can reinstate it")
-        if stored.state == "certified" and _is_flagged(stored) and action == "add":
+        if stored_dose.state == "certified" and _is_flagged(stored_dose) and action == "add":
             raise contract.WITHDRAWN("this dose was retracted, so send a correction to restore it")
-        return stored
+        return stored_dose
 
     async def certify(self, dose: Dose, action: Action = "add") -> tuple[Dose, bool]:
         """Certify a dose under the patient's lock. Return it, and whether this call changed anything."""
-        stored = await self.check(dose, action)
-        is_certified = stored is not None and stored.state == "certified"
-        if stored is not None and is_certified:
-            adds_facts = action != "add" and _facts(stored) != _facts(dose)
-            if has_same_facts(stored.vaccination, dose.vaccination) and not adds_facts:
-                if _is_flagged(stored):
-                    return await self.put(replace(stored, is_outdated=False)), True
-                return stored, False
+        stored_dose = await self.check(dose, action)
+        is_certified = stored_dose is not None and stored_dose.state == "certified"
+        if stored_dose is not None and is_certified:
+            adds_facts = action != "add" and _facts(stored_dose) != _facts(dose)
+            if has_same_facts(stored_dose.vaccination, dose.vaccination) and not adds_facts:
+                if _is_flagged(stored_dose):
+                    return await self.put(replace(stored_dose, is_outdated=False)), True
+                return stored_dose, False
         performer = await self.require_permit()
-        if stored is not None and stored.certificate is not None and is_certified:
-            issued = await client.correct(self.session, stored.certificate.key, dose.vaccination)
+        if stored_dose is not None and stored_dose.certificate is not None and is_certified:
+            issuance = await client.correct(self.session, stored_dose.certificate.key, dose.vaccination)
         else:
-            if stored is None:
+            if stored_dose is None:
                 await self.put(dose)
-            issued = await client.certify(self.session, dose.vaccination)
-        reference = reference_of(issued.certificate)
+            issuance = await client.certify(self.session, dose.vaccination)
+        reference = reference_of(issuance.certificate)
         await self.catch_up()
-        earlier = stored or dose
-        dose = replace(dose, source=dose.source or earlier.source, order=dose.order or earlier.order)
+        previous_dose = stored_dose or dose
+        dose = replace(
+            dose, source=dose.source or previous_dose.source, order=dose.order or previous_dose.order
+        )
         dose = replace(dose, state="certified", certificate=reference, performer=performer)
         dose = await self.put(replace(dose, is_outdated=False, changed_by=self.context.caller.name))
         await revocation.recheck(self.session, self.store, [reference])
@@ -169,59 +177,59 @@ class DoseRegistry:
         return await self.put(replace(dose, state="revoked", changed_by=self.context.caller.name))
 
     async def cards(
-        self, chosen: Sequence[Dose], identity: Collection[str] = claims.IDENTITY_CLAIMS
+        self, selected_doses: Sequence[Dose], identity: Collection[str] = claims.IDENTITY_CLAIMS
     ) -> list[IssuedCard]:
-        """Return cards for the certified ones among a patient's doses."""
-        return await issuing.issue(self.session, self.store, self.iss, chosen, identity)
+        """Issue health cards for the selected doses of one patient, skipping doses that are not certified."""
+        return await issuing.issue(self.session, self.store, self.iss, selected_doses, identity)
 
     async def file_cards(self, account: bytes) -> None:
-        """Keep the patient's current cards in one document of their chart, from which their portal shows them."""
+        """Store the patient's current cards as one document in their chart, so that their portal can show them."""
         if not self.context.settings.file_cards or not trust.ISSUER.fullmatch(self.iss):
             return
-        stored = await self.of_patient(account)
-        if not any(one.certificate for one in stored):
+        stored_doses = await self.of_patient(account)
+        if not any(dose.certificate for dose in stored_doses):
             return
-        issued = await self.cards(stored)
+        issued_cards = await self.cards(stored_doses)
         await self.context.file(
             {
                 "resourceType": "DocumentReference",
                 "id": f"cards-{self.context.database.lookup('vaccination.document', account).hex()}",
-                "meta": {"security": [CLEARED]},
-                "status": "current" if issued else "superseded",
+                "meta": {"security": [NORMAL_CONFIDENTIALITY]},
+                "status": "current" if issued_cards else "superseded",
                 "type": {
                     "coding": [{"system": "http://loinc.org", "code": "11369-6"}],
                     "text": "Vaccination cards",
                 },
                 "subject": {"reference": f"Patient/{account.hex()}"},
-                "content": await asyncio.to_thread(_attachments, issued),
+                "content": await asyncio.to_thread(_attachments, issued_cards),
             }
         )
 
 
-def reference_of(issued: certificate.Certificate) -> CertificateReference:
+def reference_of(full_certificate: certificate.Certificate) -> CertificateReference:
     """Return the key and root of a complete certificate."""
     return CertificateReference(
-        certificate.signing_key(issued).public, bytes(fields.root_of(issued.shown) or b"")
+        certificate.signing_key(full_certificate).public, bytes(fields.root_of(full_certificate.shown) or b"")
     )
 
 
-def _attachments(issued: Sequence[IssuedCard]) -> list[dict[str, Any]]:
+def _attachments(issued_cards: Sequence[IssuedCard]) -> list[dict[str, Any]]:
     """Return the image of each QR code, titled with its disease and dates, and then the file for a wallet."""
     files = []
-    for card in issued:
-        days = ", ".join(one.vaccination.day.isoformat() for one in card.doses)
-        title = f"{card.doses[0].vaccination.about} ({days})"
+    for card in issued_cards:
+        days = ", ".join(dose.vaccination.day.isoformat() for dose in card.doses)
+        title = f"{card.doses[0].vaccination.label} ({days})"
         files += [("image/png", title, qr_codes.image(text, "png")) for text in qr_codes.write(card.jws)]
     files.append(
         (
             inputs.MEDIA_TYPE,
             f"vaccinations{inputs.FILE_SUFFIX}",
-            inputs.write_file([one.jws for one in issued]),
+            inputs.write_file([card.jws for card in issued_cards]),
         )
     )
     return [
-        {"attachment": {"contentType": kind, "title": title, "data": b64encode(content).decode()}}
-        for kind, title, content in files
+        {"attachment": {"contentType": media_type, "title": title, "data": b64encode(content).decode()}}
+        for media_type, title, content in files
     ]
 
 
@@ -231,5 +239,5 @@ def _is_flagged(dose: Dose) -> bool:
 
 
 def _facts(dose: Dose) -> tuple[object, ...]:
-    one = dose.vaccination
-    return one.name, one.codes, one.lot, one.dose, one.doses
+    vaccination = dose.vaccination
+    return vaccination.name, vaccination.codes, vaccination.lot, vaccination.dose, vaccination.doses

@@ -28,65 +28,79 @@ EVENTS_PER_BATCH: Final = 500
 
 async def catch_up(session: Session, store: LazyStore) -> None:
     """Revoke the cards and doses whose certificates have been withdrawn or corrected. Raises Refused `rpc.*`."""
-    stored = await store.run(lambda transaction: transaction.execute(sa.select(BOOKMARK.c.position)).scalar())
-    kinds = [contract.CHANGED.name]
-    bookmark = await Bookmark.resume(session.rpc, stored)
-    cursor = EventCursor(session.rpc, kinds, after=bookmark.position)
+    saved_position = await store.run(
+        lambda transaction: transaction.execute(sa.select(BOOKMARK.c.position)).scalar()
+    )
+    event_kinds = [contract.CHANGED.name]
+    bookmark = await Bookmark.resume(session.rpc, saved_position)
+    cursor = EventCursor(session.rpc, event_kinds, after=bookmark.position)
     subjects: set[bytes] = set()
 
     async def save() -> None:
         await _reconcile(session, store, subjects)
         subjects.clear()
-        if (position := str(bookmark.at(cursor.position))) != stored:
+        if (position := str(bookmark.at(cursor.position))) != saved_position:
             row = {"one": 1, "position": position}
             await store.run(lambda transaction: transaction.upsert(BOOKMARK, row), write=True)
 
-    async for item in cursor.read():
+    async for ledger_event in cursor.read():
         if len(subjects) >= EVENTS_PER_BATCH:
             await save()
-        subjects.update(item.event.subjects)
+        subjects.update(ledger_event.event.subjects)
     await save()
 
 
 async def recheck(session: Session, store: LazyStore, references: Collection[CertificateReference]) -> bool:
-    """Compare certificates with the ledger, and return whether all are valid.
+    """Check certificates against the ledger, revoke the invalid ones locally, and return whether all are valid.
 
-    Call it after storing a row that names them, because another process may already have passed their events.
+    Call this after storing a row that refers to them, because another process may already have consumed their events.
     """
-    return not await _reconcile(session, store, {about_key(one.key) for one in references}) & set(references)
+    return not await _reconcile(session, store, {about_key(reference.key) for reference in references}) & set(
+        references
+    )
 
 
 async def _reconcile(
     session: Session, store: LazyStore, subjects: Collection[bytes]
 ) -> set[CertificateReference]:
-    """Revoke whatever rests on an invalid version of these certificates, and return those versions."""
-    known = await store.run(partial(_references, subjects)) if subjects else set()
-    invalid = set()
-    for reference in known:
-        state = await session.state(contract.CERTIFICATES, session.identity, reference.key)
-        if state is None or state.state != "standing" or state.root != reference.root:
-            invalid.add(reference)
-    if invalid:
-        await store.run(partial(_revoke, invalid, session.clock_ms), write=True)
-    return invalid
+    """Revoke the cards and doses that refer to an invalid version of these certificates. Return those versions."""
+    references = await store.run(partial(_references, subjects)) if subjects else set()
+    invalid_references = set()
+    for reference in references:
+        ledger_certificate = await session.state(contract.CERTIFICATES, session.identity, reference.key)
+        if (
+            ledger_certificate is None
+            or ledger_certificate.state != "standing"
+            or ledger_certificate.root != reference.root
+        ):
+            invalid_references.add(reference)
+    if invalid_references:
+        await store.run(partial(_revoke, invalid_references, session.clock_ms), write=True)
+    return invalid_references
 
 
 def _references(subjects: Collection[bytes], transaction: DatabaseTransaction) -> set[CertificateReference]:
-    found: set[CertificateReference] = set()
-    for mark in (doses.certificate_mark(transaction.database, one) for one in subjects):
-        found.update(reference for _, reference in cards.attested(transaction, mark))
-        certified = (one for one in doses.of_certificate(transaction, mark) if one.state == "certified")
-        found.update(one.certificate for one in certified if one.certificate)
-    return found
+    references: set[CertificateReference] = set()
+    for blind_index in (doses.certificate_lookup_key(transaction.database, subject) for subject in subjects):
+        references.update(reference for _, reference in cards.attested(transaction, blind_index))
+        certified_doses = (
+            dose for dose in doses.of_certificate(transaction, blind_index) if dose.state == "certified"
+        )
+        references.update(dose.certificate for dose in certified_doses if dose.certificate)
+    return references
 
 
-def _revoke(invalid: Collection[CertificateReference], now_ms: int, transaction: DatabaseTransaction) -> None:
-    for reference in invalid:
-        mark = doses.certificate_mark(transaction.database, about_key(reference.key))
-        for rid, attested in cards.attested(transaction, mark):
-            if attested == reference:
-                cards.revoke(transaction, mark, rid)
-        for dose in doses.of_certificate(transaction, mark):
+def _revoke(
+    invalid_references: Collection[CertificateReference], now_ms: int, transaction: DatabaseTransaction
+) -> None:
+    for reference in invalid_references:
+        blind_index = doses.certificate_lookup_key(transaction.database, about_key(reference.key))
+        for rid, card_reference in cards.attested(transaction, blind_index):
+            if card_reference == reference:
+                cards.revoke(transaction, blind_index, rid)
+        for dose in doses.of_certificate(transaction, blind_index):
             if dose.certificate == reference and dose.state == "certified":
-                revoked = msgspec.structs.replace(dose, state="revoked", changed_by="", changed_ms=now_ms)
-                doses.put(transaction, revoked)
+                revoked_dose = msgspec.structs.replace(
+                    dose, state="revoked", changed_by="", changed_ms=now_ms
+                )
+                doses.put(transaction, revoked_dose)

@@ -28,8 +28,8 @@ DOSE_ERRORS: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class Item:
-    """A submitted dose. `problem` says why it cannot be certified, and `retracts` that its sender takes it back."""
+class SubmittedDose:
+    """A submitted dose. `problem` says why it cannot be certified, and `retracts` is true if the sender retracts it."""
 
     dose: Dose | None
     problem: str = ""
@@ -38,8 +38,8 @@ class Item:
 
 
 @dataclass(frozen=True, slots=True)
-class Result:
-    """What happened to the item at `index`."""
+class DoseResult:
+    """The outcome of processing the submitted dose at `index`."""
 
     index: int
     outcome: Literal["certified", "unchanged", "revoked", "skipped", "failed"]
@@ -47,16 +47,18 @@ class Result:
     code: str = ""
 
 
-async def mismatch(
-    registry: DoseRegistry, account: bytes, items: Sequence[Item]
+async def find_mismatch(
+    registry: DoseRegistry, account: bytes, batch: Sequence[SubmittedDose]
 ) -> Literal["name", "birthDate", ""]:
-    """Return the element in which a submission's patient differs from the account's, or an empty text.
+    """Return the name of the Patient element in which the submission differs from the account, or "" if they match.
 
     The birth date is compared only if the caller may read the Patient resource.
     """
-    stated = next((one.dose.vaccination for one in items if one.dose), None)
-    known = (await registry.context.names([account])).get(account)
-    if known is None or (stated is not None and not is_same_name(known, stated.name)):
+    vaccination = next(
+        (submitted_dose.dose.vaccination for submitted_dose in batch if submitted_dose.dose), None
+    )
+    account_name = (await registry.context.names([account])).get(account)
+    if account_name is None or (vaccination is not None and not is_same_name(account_name, vaccination.name)):
         return "name"
     try:
         born = (await charts.patient_of(registry, account)).get("birthDate", "")
@@ -64,104 +66,133 @@ async def mismatch(
         if error.code not in charts.UNREADABLE:
             raise
         return ""
-    is_same = stated is None or born.startswith(stated.birth_date) or stated.birth_date.startswith(born)
+    is_same = (
+        vaccination is None
+        or born.startswith(vaccination.birth_date)
+        or vaccination.birth_date.startswith(born)
+    )
     return "" if is_same else "birthDate"
 
 
-async def process(registry: DoseRegistry, account: bytes, items: Sequence[Item]) -> list[Result]:
-    """Certify a submission under the patient's lock. If it is invalid, return only the failed items' results."""
-    if failures := [one for index in range(len(items)) if (one := await _check(registry, items, index))]:
+async def process(registry: DoseRegistry, account: bytes, batch: Sequence[SubmittedDose]) -> list[DoseResult]:
+    """Certify a submission under the patient's lock. If any dose is invalid, return only the failures."""
+    if failures := [
+        failure for index in range(len(batch)) if (failure := await _check(registry, batch, index))
+    ]:
         return failures
-    if any(not one.problem for one in items):
+    if any(not submitted_dose.problem for submitted_dose in batch):
         await registry.require_permit()
-    results = [await _apply(registry, items, index) for index in range(len(items))]
+    results = [await _apply(registry, batch, index) for index in range(len(batch))]
     await registry.file_cards(account)
     return results
 
 
-async def _check(registry: DoseRegistry, items: Sequence[Item], index: int) -> Result | None:
-    item = items[index]
-    if item.problem or item.dose is None:
-        is_valid_report = validity.is_exclusion(item.problem)
-        return None if is_valid_report else Result(index, "failed", item.problem, BAD_ENTRY.code)
-    earlier = [one for one in items[:index] if _is_same_dose(registry, one, item)]
+async def _check(registry: DoseRegistry, batch: Sequence[SubmittedDose], index: int) -> DoseResult | None:
+    submitted_dose = batch[index]
+    if submitted_dose.problem or submitted_dose.dose is None:
+        is_valid_report = validity.is_exclusion(submitted_dose.problem)
+        return (
+            None if is_valid_report else DoseResult(index, "failed", submitted_dose.problem, BAD_ENTRY.code)
+        )
+    earlier_reports = [
+        other_dose for other_dose in batch[:index] if _is_same_dose(registry, other_dose, submitted_dose)
+    ]
     try:
-        await registry.check(item.dose, _action(registry, items, index))
+        await registry.check(submitted_dose.dose, _action(registry, batch, index))
     except Refused as error:
         if error.code not in DOSE_ERRORS:
             raise
-        return Result(index, "failed", error.detail, error.code)
-    last = earlier[-1] if earlier else None
-    is_repeat = last is not None and not last.problem and item.action == "add"
-    if is_repeat and last and last.dose and not has_same_facts(last.dose.vaccination, item.dose.vaccination):
-        return Result(
+        return DoseResult(index, "failed", error.detail, error.code)
+    last_report = earlier_reports[-1] if earlier_reports else None
+    is_repeat = last_report is not None and not last_report.problem and submitted_dose.action == "add"
+    if (
+        is_repeat
+        and last_report
+        and last_report.dose
+        and not has_same_facts(last_report.dose.vaccination, submitted_dose.dose.vaccination)
+    ):
+        return DoseResult(
             index, "failed", "an earlier entry reports this dose with other details", BAD_ENTRY.code
         )
     return None
 
 
-async def _apply(registry: DoseRegistry, items: Sequence[Item], index: int) -> Result:
-    item = items[index]
-    if item.problem or item.dose is None:
-        return await _exclude(registry, items, index)
-    if _is_retracted(registry, items, index):
-        return Result(index, "skipped", "a later entry retracts this dose", BAD_ENTRY.code)
+async def _apply(registry: DoseRegistry, batch: Sequence[SubmittedDose], index: int) -> DoseResult:
+    submitted_dose = batch[index]
+    if submitted_dose.problem or submitted_dose.dose is None:
+        return await _exclude(registry, batch, index)
+    if _is_retracted(registry, batch, index):
+        return DoseResult(index, "skipped", "a later entry retracts this dose", BAD_ENTRY.code)
     try:
-        dose, is_new = await registry.certify(item.dose, _action(registry, items, index))
+        dose, is_new = await registry.certify(submitted_dose.dose, _action(registry, batch, index))
     except Refused as error:
         if error.code not in DOSE_ERRORS:
             raise
-        return Result(index, "skipped", error.words, error.code)
-    text = f"{dose.vaccination.about} of {dose.vaccination.day}"
+        return DoseResult(index, "skipped", error.words, error.code)
+    description = f"{dose.vaccination.label} of {dose.vaccination.day}"
     if is_new:
-        return Result(index, "certified", f"The dose against {text} is certified.")
-    return Result(index, "unchanged", f"The dose against {text} was already certified.")
+        return DoseResult(index, "certified", f"The dose against {description} is certified.")
+    return DoseResult(index, "unchanged", f"The dose against {description} was already certified.")
 
 
-async def _exclude(registry: DoseRegistry, items: Sequence[Item], index: int) -> Result:
+async def _exclude(registry: DoseRegistry, batch: Sequence[SubmittedDose], index: int) -> DoseResult:
     """Skip a dose. If its sender retracts it without a replacement and it is certified, revoke the certificate."""
-    item = items[index]
-    dose = item.dose if item.retracts and item.dose and item.dose.vaccination.codes else None
-    stored = None if dose is None else await registry.find(dose, by_order=True)
-    retracted = Item(stored or dose)
+    submitted_dose = batch[index]
+    dose = (
+        submitted_dose.dose
+        if submitted_dose.retracts and submitted_dose.dose and submitted_dose.dose.vaccination.codes
+        else None
+    )
+    stored_dose = None if dose is None else await registry.find(dose, by_order=True)
+    retracted_dose = SubmittedDose(stored_dose or dose)
     if any(
-        not one.problem and _is_same_dose(registry, one, retracted) and not _is_retracted(registry, items, at)
-        for at, one in enumerate(items)
+        not other_dose.problem
+        and _is_same_dose(registry, other_dose, retracted_dose)
+        and not _is_retracted(registry, batch, other_index)
+        for other_index, other_dose in enumerate(batch)
     ):
-        return Result(index, "unchanged", "Another entry replaces this record.")
-    if stored is None or stored.state == "revoked":
-        return Result(index, "skipped", item.problem, BAD_ENTRY.code)
-    if stored.state == "awaiting":
-        await registry.discard(stored)
-        return Result(index, "skipped", item.problem, BAD_ENTRY.code)
+        return DoseResult(index, "unchanged", "Another entry replaces this record.")
+    if stored_dose is None or stored_dose.state == "revoked":
+        return DoseResult(index, "skipped", submitted_dose.problem, BAD_ENTRY.code)
+    if stored_dose.state == "awaiting":
+        await registry.discard(stored_dose)
+        return DoseResult(index, "skipped", submitted_dose.problem, BAD_ENTRY.code)
     if REVOKE not in registry.context.caller.permissions:
-        await registry.flag(stored)
-        text = f"{item.problem}. Its certificate is still valid, because the sender lacks the permission to revoke it"
-        return Result(index, "skipped", text, BAD_ENTRY.code)
-    await registry.revoke(stored)
-    return Result(index, "revoked", "The dose's certificate and its health cards are revoked.")
+        await registry.flag(stored_dose)
+        text = f"{submitted_dose.problem}. Its certificate is still valid, because the sender lacks the permission to revoke it"
+        return DoseResult(index, "skipped", text, BAD_ENTRY.code)
+    await registry.revoke(stored_dose)
+    return DoseResult(index, "revoked", "The dose's certificate and its health cards are revoked.")
 
 
-def _action(registry: DoseRegistry, items: Sequence[Item], index: int) -> Action:
-    """Return an item's action. To delete a dose and add it again in one submission is to correct it."""
-    item = items[index]
-    is_replacement = any(one.retracts and _is_same_dose(registry, one, item) for one in items)
-    return "correct" if is_replacement and not _is_retracted(registry, items, index) else item.action
+def _action(registry: DoseRegistry, batch: Sequence[SubmittedDose], index: int) -> Action:
+    """Return the action for a submitted dose. Deleting and re-adding a dose in one submission counts as a correction."""
+    submitted_dose = batch[index]
+    is_replacement = any(
+        other_dose.retracts and _is_same_dose(registry, other_dose, submitted_dose) for other_dose in batch
+    )
+    return (
+        "correct" if is_replacement and not _is_retracted(registry, batch, index) else submitted_dose.action
+    )
 
 
-def _is_retracted(registry: DoseRegistry, items: Sequence[Item], index: int) -> bool:
-    """Return whether a later item retracts this one. A retraction with another number concerns another record."""
-    item = items[index]
-    later = (one.dose for one in items[index + 1 :] if one.retracts and _is_same_dose(registry, one, item))
-    order = item.dose.order if item.dose else ""
-    return any(not order or dose.order in ("", order) for dose in later if dose)
+def _is_retracted(registry: DoseRegistry, batch: Sequence[SubmittedDose], index: int) -> bool:
+    """Return whether a later entry retracts this dose. Retractions with a different order number are ignored."""
+    submitted_dose = batch[index]
+    later_retractions = (
+        other_dose.dose
+        for other_dose in batch[index + 1 :]
+        if other_dose.retracts and _is_same_dose(registry, other_dose, submitted_dose)
+    )
+    order = submitted_dose.dose.order if submitted_dose.dose else ""
+    return any(not order or dose.order in ("", order) for dose in later_retractions if dose)
 
 
-def _is_same_dose(registry: DoseRegistry, one: Item, other: Item) -> bool:
+def _is_same_dose(registry: DoseRegistry, first_dose: SubmittedDose, second_dose: SubmittedDose) -> bool:
     if (
-        one.dose is None
-        or other.dose is None
-        or not (one.dose.vaccination.codes and other.dose.vaccination.codes)
+        first_dose.dose is None
+        or second_dose.dose is None
+        or not (first_dose.dose.vaccination.codes and second_dose.dose.vaccination.codes)
     ):
         return False
-    return registry.id_of(one.dose) == registry.id_of(other.dose)
+    return registry.id_of(first_dose.dose) == registry.id_of(second_dose.dose)

@@ -62,9 +62,9 @@ async def permit(
 
     A permit for a country covers all its subdivisions. Run it again to change the end date.
     """
-    done = await client.permit(session, who, region, until)
-    value = {"practitioner": who.hex(), "region": region, "until_ms": until, **committed(done)}
-    return Answer(value, f"{who.hex()} may see patients in {region} until {when(until)}")
+    commit = await client.permit(session, who, region, until)
+    json_output = {"practitioner": who.hex(), "region": region, "until_ms": until, **committed(commit)}
+    return Answer(json_output, f"{who.hex()} may see patients in {region} until {when(until)}")
 
 
 @app.command("form", epilog=example("consilium visit form 9f3e… --node demo/node-0"))
@@ -84,9 +84,9 @@ async def form(
 
     The document can no longer be withdrawn. Patients who have already booked read the new form before joining.
     """
-    done = await client.form(session, document)
+    commit = await client.form(session, document)
     return Answer(
-        {"form": document.hex(), **committed(done)}, f"patients agree to {document.hex()} from now on"
+        {"form": document.hex(), **committed(commit)}, f"patients agree to {document.hex()} from now on"
     )
 
 
@@ -132,17 +132,25 @@ async def offer(
     offered twice for the same time, even by different institutions.
     """
     await parsers.warn_of_clocks(session, report)
-    await parsers.require_ahead(session, begins)
+    await parsers.require_future(session, begins)
     licence = await parsers.licence(session, practitioner)
-    costs = None if fee is None else await parsers.fee(session, fee, duration(notice))
-    made, done = await client.offer(
-        session, practitioner, licence, begins, minutes=minutes, places=places, fee=costs
+    parsed_fee = None if fee is None else await parsers.fee(session, fee, duration(notice))
+    offer_id, commit = await client.offer(
+        session, practitioner, licence, begins, minutes=minutes, places=places, fee=parsed_fee
     )
     if await session.state(contract.FORMS, session.identity) is None:
         report.note("Patients cannot book until you set a consent form: consilium visit form")
-    value = {"offer": made.hex(), "from_ms": begins, "minutes": minutes, "places": places, **committed(done)}
-    several = "one visit" if places == 1 else f"{places} visits"
-    return Answer(value, f"{several} of {minutes} minutes from {written(begins)} on: offer {made.hex()}")
+    json_output = {
+        "offer": offer_id.hex(),
+        "from_ms": begins,
+        "minutes": minutes,
+        "places": places,
+        **committed(commit),
+    }
+    visits_text = "one visit" if places == 1 else f"{places} visits"
+    return Answer(
+        json_output, f"{visits_text} of {minutes} minutes from {written(begins)} on: offer {offer_id.hex()}"
+    )
 
 
 @app.command("withdraw", epilog=example("consilium visit withdraw 9f3e… --node demo/node-0"))
@@ -152,15 +160,17 @@ async def withdraw(
     offer: Annotated[bytes, argument("OFFER", "The offer's id.", parser=identifier("an offer's id"))],
 ) -> Answer:
     """Close an offer to new bookings. Existing bookings remain until you cancel them."""
-    done = await client.withdraw(session, offer)
-    left = await session.state(contract.OFFERS, offer)
-    taken = 0 if left is None else sum(one is not None for one in left.places)
-    told = (
-        "the clinician's time is free again"
-        if not taken
-        else f"{plural(taken, 'visit')} booked already: cancel them, then run this command again"
+    commit = await client.withdraw(session, offer)
+    remaining_offer = await session.state(contract.OFFERS, offer)
+    booked_count = (
+        0 if remaining_offer is None else sum(visit_id is not None for visit_id in remaining_offer.places)
     )
-    return Answer({"offer": offer.hex(), "taken": taken, **committed(done)}, told)
+    message = (
+        "the clinician's time is free again"
+        if not booked_count
+        else f"{plural(booked_count, 'visit')} booked already: cancel them, then run this command again"
+    )
+    return Answer({"offer": offer.hex(), "taken": booked_count, **committed(commit)}, message)
 
 
 # --- a clinic's day -------------------------------------------------------------------------------------------------
@@ -184,9 +194,13 @@ async def list_(
 ) -> Answer:
     """List your institution's visits, with who has joined and the next step."""
     time_ms = await session.tip_ms()
-    found = await client.visits(session, session.identity, time_ms - days * DAY_MS, time_ms + days * DAY_MS)
-    letters = await client.letters_of(session, found) if names else None
-    return output.visits(found, time_ms, await client.obstacles(session, found), letters)
+    clinic_visits = await client.visits(
+        session, session.identity, time_ms - days * DAY_MS, time_ms + days * DAY_MS
+    )
+    booking_notes = await client.letters_of(session, clinic_visits) if names else None
+    return output.visits(
+        clinic_visits, time_ms, await client.obstacles(session, clinic_visits), booking_notes
+    )
 
 
 @app.command(
@@ -210,16 +224,16 @@ async def end(
     The fee is due once the patient confirms or has not objected for a day (`settle`). For a missed visit it is due
     immediately.
     """
-    found = await client.show(session, visit)
-    owed = "the fee is owed" if found.fee else "there is no fee"
-    told = f"missed: {owed}" if missed else "ended; for a day the patient can object"
-    value = {"visit": visit.hex(), "missed": missed}
-    is_again = found.visit.state == ("missed" if missed else "ended")
-    if is_again and found.visit.clinic == session.identity:  # a retry after a lost response
-        return Answer({**value, "is_again": True}, f"visit {visit.hex()}: {told}")
-    desk = parsers.desk(found, practitioner, session.chain_id)
-    done = await client.end(session, desk, visit, missed=missed)
-    return Answer({**value, "is_again": False, **committed(done)}, f"visit {visit.hex()}: {told}")
+    details = await client.show(session, visit)
+    fee_text = "the fee is owed" if details.fee else "there is no fee"
+    message = f"missed: {fee_text}" if missed else "ended; the patient has one day to object"
+    json_output = {"visit": visit.hex(), "missed": missed}
+    is_retry = details.visit.state == ("missed" if missed else "ended")
+    if is_retry and details.visit.clinic == session.identity:  # a retry after a lost response
+        return Answer({**json_output, "is_again": True}, f"visit {visit.hex()}: {message}")
+    session_key = parsers.session_key_for(details, practitioner, session.chain_id)
+    commit = await client.end(session, session_key, visit, missed=missed)
+    return Answer({**json_output, "is_again": False, **committed(commit)}, f"visit {visit.hex()}: {message}")
 
 
 @app.command(
@@ -246,15 +260,17 @@ async def settle(
     Run it once a day. Uncollected fees return to the patients two weeks after the visit.
     """
     if visit is not None:
-        one, time_ms = await client.show(session, visit), await session.tip_ms()
-        if one.visit.clinic == session.identity and one.follows(time_ms) in ("free", "owed"):
-            await client.tidy_one(session, one, time_ms)  # its fee may still be in escrow
+        details, time_ms = await client.show(session, visit), await session.tip_ms()
+        if details.visit.clinic == session.identity and details.follows(time_ms) in ("free", "owed"):
+            await client.tidy_one(session, details, time_ms)  # its fee may still be in escrow
         else:
             await client.settle(session, visit)
         return Answer({"visits": [visit.hex()]}, f"visit {visit.hex()} is settled")
-    found = await client.tidy(session)
-    told = f"{plural(len(found), 'visit')} settled" if found else "there was nothing to settle"
-    return Answer({"visits": [one.id.hex() for one in found]}, told)
+    settled_visits = await client.tidy(session)
+    message = (
+        f"{plural(len(settled_visits), 'visit')} settled" if settled_visits else "there was nothing to settle"
+    )
+    return Answer({"visits": [details.id.hex() for details in settled_visits]}, message)
 
 
 @app.command("clear", epilog=example("consilium visit clear --node demo/node-0"))
@@ -262,16 +278,22 @@ async def settle(
 async def clear(session: Session) -> Answer:
     """Remove your institution's visits and offers from the ledger once they are thirty days past."""
     ids = dict[bytes, None]()
-    async for item in events_of(session.rpc, (contract.HOURS.name, contract.CHANGED.name), session.identity):
-        if item.event.kind == contract.HOURS.name:
-            ids[codec.decode(item.event.data, contract.HoursChanged, EVENT_BYTES_MAX).offer] = None
+    async for ledger_event in events_of(
+        session.rpc, (contract.HOURS.name, contract.CHANGED.name), session.identity
+    ):
+        if ledger_event.event.kind == contract.HOURS.name:
+            ids[codec.decode(ledger_event.event.data, contract.HoursChanged, EVENT_BYTES_MAX).offer] = None
         else:
-            ids[codec.decode(item.event.data, contract.Changed, EVENT_BYTES_MAX).visit] = None
-    over = await client.ended(session, list(ids))
-    for start in range(0, len(over), contract.CLEARED_MAX):
-        await client.clear(session, *over[start : start + contract.CLEARED_MAX])
-    told = f"removed from the ledger: {len(over)}" if over else "nothing ended thirty days ago or earlier"
-    return Answer({"cleared": len(over)}, told)
+            ids[codec.decode(ledger_event.event.data, contract.Changed, EVENT_BYTES_MAX).visit] = None
+    expired_ids = await client.ended(session, list(ids))
+    for start in range(0, len(expired_ids), contract.CLEARED_MAX):
+        await client.clear(session, *expired_ids[start : start + contract.CLEARED_MAX])
+    message = (
+        f"removed from the ledger: {len(expired_ids)}"
+        if expired_ids
+        else "nothing ended thirty days ago or earlier"
+    )
+    return Answer({"cleared": len(expired_ids)}, message)
 
 
 @app.command(
@@ -284,7 +306,7 @@ async def clear(session: Session) -> Answer:
 @signed(by=patient.clinic_or_patient)
 async def cancel(
     session: Session,
-    visit: patient.Whose,
+    visit: patient.CodeOrVisitArgument,
     yes: Annotated[
         bool, variant(options.Yes, "Do not ask for confirmation, even if the fee is owed.")
     ] = False,
@@ -293,26 +315,28 @@ async def cancel(
 
     If the clinic cancels, there is no charge. A patient who cancels within the notice period owes the fee.
     """
-    identifier = visit.visit if isinstance(visit, BookingToken) else visit
-    found = await client.show(session, identifier)
+    visit_id = visit.visit if isinstance(visit, BookingToken) else visit
+    details = await client.show(session, visit_id)
     time_ms, is_patient = await session.tip_ms(), isinstance(visit, BookingToken)
-    was_late = is_patient and found.was_cancelled_late(time_ms)
-    value = {"visit": identifier.hex(), "owed": was_late, "is_again": True}
-    if found.visit.state != "cancelled" and not was_late:  # otherwise this is a retry
-        is_asked = is_patient and found.is_late(time_ms) and not yes and sys.stdin.isatty()
-        if is_asked and not await client.obstacles(session, [found]):
-            told = (
-                f"Free cancellation ended at {written(found.notice_ms)}, so you will still owe the fee. "
+    was_late = is_patient and details.was_cancelled_late(time_ms)
+    json_output = {"visit": visit_id.hex(), "owed": was_late, "is_again": True}
+    if details.visit.state != "cancelled" and not was_late:  # otherwise this is a retry
+        should_confirm = is_patient and details.is_late(time_ms) and not yes and sys.stdin.isatty()
+        if should_confirm and not await client.obstacles(session, [details]):
+            message = (
+                f"Free cancellation ended at {written(details.notice_ms)}, so you will still owe the fee. "
                 "Cancel?"
             )
-            typer.confirm(told, abort=True, err=True)
-        done = await client.cancel(session, visit)
-        owed = (await client.show(session, identifier)).visit.state == "missed"
-        value |= {"owed": owed, "is_again": False, **committed(done)}
-    told = (
-        "cancelled, and the fee is owed: it was too late" if value["owed"] else "cancelled; nothing is owed"
+            typer.confirm(message, abort=True, err=True)
+        commit = await client.cancel(session, visit)
+        is_owed = (await client.show(session, visit_id)).visit.state == "missed"
+        json_output |= {"owed": is_owed, "is_again": False, **committed(commit)}
+    message = (
+        "cancelled, and the fee is owed: it was too late"
+        if json_output["owed"]
+        else "cancelled; nothing is owed"
     )
-    return Answer(value, told)
+    return Answer(json_output, message)
 
 
 @app.command(
@@ -323,17 +347,19 @@ async def cancel(
     ),
 )
 @signed(by=patient.clinic_or_patient)
-async def show(session: Session, report: Report, visit: patient.Whose) -> Answer:
+async def show(session: Session, report: Report, visit: patient.CodeOrVisitArgument) -> Answer:
     """Show a visit's time, attendance and next step. The patient and clinic also see the booking details."""
-    own = visit if isinstance(visit, BookingToken) else None
-    found = await client.show(session, visit.visit if isinstance(visit, BookingToken) else visit)
-    is_reader = own is not None or found.visit.clinic == session.identity
-    letter = (await client.letters_of(session, [found], own)).get(found.id) if is_reader else None
-    if is_reader and letter is None:
+    token = visit if isinstance(visit, BookingToken) else None
+    details = await client.show(session, visit.visit if isinstance(visit, BookingToken) else visit)
+    can_read_note = token is not None or details.visit.clinic == session.identity
+    booking_note = (
+        (await client.letters_of(session, [details], token)).get(details.id) if can_read_note else None
+    )
+    if can_read_note and booking_note is None:
         report.note(
             "The patient's booking details are missing. They can resend them with: consilium visit book … "
             "--slip"
         )
     prices = await hooks.PRICES.provider()(session)
-    why = (await client.obstacles(session, [found])).get(found.id)
-    return output.details(found, letter, prices, await session.tip_ms(), why)
+    obstacle = (await client.obstacles(session, [details])).get(details.id)
+    return output.details(details, booking_note, prices, await session.tip_ms(), obstacle)

@@ -24,7 +24,7 @@ from consilium.applications.visit.model.booking_note import Letter
 from consilium.formats import money
 from consilium.ledger.api import Refused
 
-FOLLOWS: Final[Mapping[NextStep, str]] = {
+NEXT_STEP_TEXTS: Final[Mapping[NextStep, str]] = {
     "agree": "the patient says that it did not take place: nothing is owed, unless they agree after all (`confirm`)",
     "come": "both sides join, from fifteen minutes before the start (`join`)",
     "free": "it is over, and nothing is owed",
@@ -35,7 +35,7 @@ FOLLOWS: Final[Mapping[NextStep, str]] = {
 }
 
 
-NEXT: Final[Mapping[NextStep, str]] = {
+NEXT_STEP_LABELS: Final[Mapping[NextStep, str]] = {
     "agree": "the patient objects",
     "come": "both join",
     "free": "nothing is owed",
@@ -44,68 +44,79 @@ NEXT: Final[Mapping[NextStep, str]] = {
     "settle": "settle it",
     "wait": "a day to object",
 }
-"""Short forms of FOLLOWS for table columns."""
+"""Short forms of the next-step texts for table columns."""
 
 
-def _waits_for(found: VisitDetails, time_ms: int, obstacle: Refused | None) -> tuple[str, str]:
+def _describe_next_step(
+    visit_details: VisitDetails, time_ms: int, obstacle: Refused | None
+) -> tuple[str, str]:
     """Return a visit's next step in a short and a long form, taking into account who has already joined."""
     if obstacle is not None:
-        lacks = "licence" if obstacle.code == contract.NOT_LICENSED.code else "permit"
-        return f"no {lacks}: cancel it", f"it cannot take place, and nothing is owed. {obstacle.entry.cause}"
-    follows, visit = found.follows(time_ms), found.visit
-    if follows != "come" or (visit.patient_ms, visit.clinician_ms) == (None, None):
-        return NEXT[follows], FOLLOWS[follows]
+        missing_document = "licence" if obstacle.code == contract.NOT_LICENSED.code else "permit"
+        return (
+            f"no {missing_document}: cancel it",
+            f"it cannot take place, and nothing is owed. {obstacle.entry.cause}",
+        )
+    next_step, visit = visit_details.follows(time_ms), visit_details.visit
+    if next_step != "come" or (visit.patient_ms, visit.clinician_ms) == (None, None):
+        return NEXT_STEP_LABELS[next_step], NEXT_STEP_TEXTS[next_step]
     if visit.patient_ms is not None and visit.clinician_ms is not None:
-        return NEXT["say"], FOLLOWS["say"]
-    who = "patient" if visit.patient_ms is None else "clinician"
-    return f"the {who} joins", f"the {who} joins too, before {clock(visit.until_ms)} (`join`)"
+        return NEXT_STEP_LABELS["say"], NEXT_STEP_TEXTS["say"]
+    absent_side = "patient" if visit.patient_ms is None else "clinician"
+    return f"the {absent_side} joins", f"the {absent_side} joins too, before {clock(visit.until_ms)} (`join`)"
 
 
 def price(offer: contract.Offered, prices: Mapping[bytes, Priced]) -> str:
     """Format the fee for one slot."""
     if offer.currency is None:
         return "none"
-    known = prices.get(offer.currency)
-    return str(offer.fee) if known is None else f"{money.written(offer.fee, known.digits)} {known.code}"
+    currency = prices.get(offer.currency)
+    return (
+        str(offer.fee) if currency is None else f"{money.written(offer.fee, currency.digits)} {currency.code}"
+    )
 
 
-def places(found: Sequence[ListedOffer], prices: Mapping[bytes, Priced], time_ms: int) -> Answer:
+def free_slots(offers: Sequence[ListedOffer], prices: Mapping[bytes, Priced], time_ms: int) -> Answer:
     """Format a clinic's free slots with one row per offer and local day, earliest first."""
-    found = sorted(found, key=lambda one: one.begins_ms(min(one.free(time_ms), default=0)))
-    value = [
+    offers = sorted(offers, key=lambda listing: listing.begins_ms(min(listing.free(time_ms), default=0)))
+    json_output = [
         {
-            "offer": one.id.hex(),
-            "practitioner": one.offer.practitioner.hex(),
-            "minutes": one.offer.minutes,
-            "fee": price(one.offer, prices),
-            "notice_ms": one.offer.notice_ms,
-            "free_ms": [one.begins_ms(place) for place in one.free(time_ms)],
+            "offer": listing.id.hex(),
+            "practitioner": listing.offer.practitioner.hex(),
+            "minutes": listing.offer.minutes,
+            "fee": price(listing.offer, prices),
+            "notice_ms": listing.offer.notice_ms,
+            "free_ms": [listing.begins_ms(slot) for slot in listing.free(time_ms)],
         }
-        for one in found
+        for listing in offers
     ]
     rows = [
         (
-            *free,
-            f"{one.offer.minutes} min",
-            price(one.offer, prices),
-            one.offer.practitioner.hex(),
-            one.id.hex(),
+            *day_cells,
+            f"{listing.offer.minutes} min",
+            price(listing.offer, prices),
+            listing.offer.practitioner.hex(),
+            listing.id.hex(),
         )
-        for one in found
-        for free in _free_by_day(one, time_ms)
+        for listing in offers
+        for day_cells in _free_by_day(listing, time_ms)
     ]
-    if not found:
-        return Answer(value, "nothing is offered in these days")
+    if not offers:
+        return Answer(json_output, "nothing is offered in these days")
     columns = ("day", "free", "length", "fee", "with", "offer")
-    zones = _zones(ms for one in found for ms in (one.offer.from_ms, one.offer.until_ms - 1))
-    return Answer(value, table(f"free times in {zones}", columns, rows))
+    zones = _zones(
+        boundary_ms
+        for listing in offers
+        for boundary_ms in (listing.offer.from_ms, listing.offer.until_ms - 1)
+    )
+    return Answer(json_output, table(f"free times in {zones}", columns, rows))
 
 
-def _free_by_day(hours: ListedOffer, time_ms: int) -> list[tuple[str, str]]:
+def _free_by_day(listing: ListedOffer, time_ms: int) -> list[tuple[str, str]]:
     """Group an offer's free slots by the reader's local day, because an offer may span their midnight."""
-    days = groupby(map(hours.begins_ms, hours.free(time_ms)), key=day)
-    found = [(called, ", ".join(map(clock, times))) for called, times in days]
-    return found or [(day(hours.offer.from_ms), "all taken")]
+    slots_by_day = groupby(map(listing.begins_ms, listing.free(time_ms)), key=day)
+    rows = [(day_label, ", ".join(map(clock, times))) for day_label, times in slots_by_day]
+    return rows or [(day(listing.offer.from_ms), "all taken")]
 
 
 def _zones(times_ms: Iterable[int]) -> str:
@@ -114,71 +125,87 @@ def _zones(times_ms: Iterable[int]) -> str:
 
 
 def visits(
-    found: Sequence[VisitDetails],
+    clinic_visits: Sequence[VisitDetails],
     time_ms: int,
     obstacles: Mapping[bytes, Refused],
-    letters: Mapping[bytes, Letter] | None = None,
+    notes_by_visit: Mapping[bytes, Letter] | None = None,
 ) -> Answer:
-    """Format a clinic's visits, with the patients' details if `letters` is given."""
-    if not found:
+    """Format a clinic's visits, with the patients' details if `notes_by_visit` is given."""
+    if not clinic_visits:
         return Answer([], "no visits in these days")
-    values: list[dict[str, Any]] = []
+    json_rows: list[dict[str, Any]] = []
     rows: list[tuple[str, ...]] = []
-    for one in found:
-        when = (day(one.visit.from_ms, has_year=False), clock(one.visit.from_ms))
-        why = obstacles.get(one.id)
-        row = (one.id.hex(), one.visit.state, _joined(one.visit, "both"), _waits_for(one, time_ms, why)[0])
-        if letters is None:
-            rows.append((*when, *row))
-            values.append(value(one, time_ms, why))
+    for visit_details in clinic_visits:
+        time_cells = (day(visit_details.visit.from_ms, has_year=False), clock(visit_details.visit.from_ms))
+        obstacle = obstacles.get(visit_details.id)
+        row = (
+            visit_details.id.hex(),
+            visit_details.visit.state,
+            _joined(visit_details.visit, "both"),
+            _describe_next_step(visit_details, time_ms, obstacle)[0],
+        )
+        if notes_by_visit is None:
+            rows.append((*time_cells, *row))
+            json_rows.append(visit_json(visit_details, time_ms, obstacle))
             continue
-        wrote = letters.get(one.id)
-        rows.append((*when, *(("", "") if wrote is None else (wrote.name, wrote.contact)), *row))
-        values.append({**value(one, time_ms, why), "letter": plain(wrote)})
-    head = f"{plural(len(found), 'visit')}, times in {_zones(one.visit.from_ms for one in found)}"
-    if letters is None:
-        return Answer(values, table(head, ("day", "time", "visit", "state", "joined", "next"), rows))
+        booking_note = notes_by_visit.get(visit_details.id)
+        rows.append(
+            (
+                *time_cells,
+                *(("", "") if booking_note is None else (booking_note.name, booking_note.contact)),
+                *row,
+            )
+        )
+        json_rows.append({**visit_json(visit_details, time_ms, obstacle), "letter": plain(booking_note)})
+    title = f"{plural(len(clinic_visits), 'visit')}, times in {_zones(visit_details.visit.from_ms for visit_details in clinic_visits)}"
+    if notes_by_visit is None:
+        return Answer(json_rows, table(title, ("day", "time", "visit", "state", "joined", "next"), rows))
     columns = ("day", "time", "name", "phone", "visit", "state", "joined", "next")
-    return Answer(values, table(head, columns, rows))
+    return Answer(json_rows, table(title, columns, rows))
 
 
-def value(found: VisitDetails, time_ms: int, obstacle: Refused | None) -> dict[str, Any]:
+def visit_json(visit_details: VisitDetails, time_ms: int, obstacle: Refused | None) -> dict[str, Any]:
     """Return a visit as a JSON object."""
-    why = None if obstacle is None else obstacle.code
-    return {"visit": found.id.hex(), "follows": found.follows(time_ms), "obstacle": why, **plain(found.visit)}
+    obstacle_code = None if obstacle is None else obstacle.code
+    return {
+        "visit": visit_details.id.hex(),
+        "follows": visit_details.follows(time_ms),
+        "obstacle": obstacle_code,
+        **plain(visit_details.visit),
+    }
 
 
 def details(
-    found: VisitDetails,
-    letter: Letter | None,
+    visit_details: VisitDetails,
+    booking_note: Letter | None,
     prices: Mapping[bytes, Priced],
     time_ms: int,
     obstacle: Refused | None,
 ) -> Answer:
     """Format the full details of one visit."""
-    visit, offer = found.visit, found.offer
+    visit, offer = visit_details.visit, visit_details.offer
     rows = [
-        ("visit", found.id.hex()),
+        ("visit", visit_details.id.hex()),
         ("begins", written(visit.from_ms)),
         ("ends", written(visit.until_ms)),
         ("clinic", visit.clinic.hex()),
         ("state", visit.state),
         ("joined", _joined(visit)),
-        ("next step", _waits_for(found, time_ms, obstacle)[1]),
+        ("next step", _describe_next_step(visit_details, time_ms, obstacle)[1]),
         ("form", visit.form.hex()),
     ]
-    if found.fee and visit.state == "booked" and time_ms < visit.from_ms and obstacle is None:
-        rows.insert(3, ("cancel before", f"{written(found.notice_ms)}: later the fee is owed"))
+    if visit_details.fee and visit.state == "booked" and time_ms < visit.from_ms and obstacle is None:
+        rows.insert(3, ("cancel before", f"{written(visit_details.notice_ms)}: later the fee is owed"))
     if offer is not None:
         rows[3:3] = [("with", offer.practitioner.hex()), ("fee", price(offer, prices))]
-    given = value(found, time_ms, obstacle)
-    if letter is not None:
-        rows += [(name, str(text)) for name, text in plain(letter).items() if text]
-        given["letter"] = plain(letter)
-    return Answer(given, sheet("", rows))
+    json_output = visit_json(visit_details, time_ms, obstacle)
+    if booking_note is not None:
+        rows += [(name, str(text)) for name, text in plain(booking_note).items() if text]
+        json_output["letter"] = plain(booking_note)
+    return Answer(json_output, sheet("", rows))
 
 
-def _joined(visit: contract.Visit, both: str = "clinician and patient") -> str:
+def _joined(visit: contract.Visit, both_label: str = "clinician and patient") -> str:
     if visit.clinician_ms is not None:
-        return "clinician" if visit.patient_ms is None else both
+        return "clinician" if visit.patient_ms is None else both_label
     return "nobody" if visit.patient_ms is None else "patient"

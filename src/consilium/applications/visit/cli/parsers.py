@@ -28,7 +28,7 @@ from consilium.contracts.api import DAY_MS, ID_BYTES
 from consilium.formats import money
 from consilium.ledger.api import Refused, SigningKey
 
-APART_MS_MAX: Final = 2 * MINUTE_MS
+CLOCK_SKEW_MS_MAX: Final = 2 * MINUTE_MS
 """The clock difference that triggers a warning. An idle network produces a block every half minute."""
 NEXT: Final = 0
 """The sentinel for the next free slot."""
@@ -53,8 +53,8 @@ def region(text: str) -> str:
 def moment(text: str) -> int:
     """Parse a local date and time, or a duration from now such as `10m`, which is rounded up to a whole minute."""
     if is_duration(text):
-        then_ms = wall_ms() + duration(text)
-        return then_ms + -then_ms % MINUTE_MS
+        target_ms = wall_ms() + duration(text)
+        return target_ms + -target_ms % MINUTE_MS
     return local_times.read(text, wall_ms())
 
 
@@ -80,15 +80,13 @@ def practitioner(
     return open_wallet(practitioner_wallet, practitioner_passphrase_file)
 
 
-def desk(found: VisitDetails, clinician: Wallet, chain_id: bytes) -> SigningKey:
+def session_key_for(details: VisitDetails, clinician: Wallet, chain_id: bytes) -> SigningKey:
     """Derive the clinician's session key for a visit. Raises `cli.bad_value` if another wallet made the offer."""
-    made = derive_session_key(clinician, chain_id, found.visit.offer)
-    if made.public != found.visit.desk:
-        whose = "" if found.offer is None else f": use that of {found.offer.practitioner.hex()}"
-        raise Refused(
-            "cli.bad_value", f"these hours were offered with another wallet than --practitioner{whose}"
-        )
-    return made
+    session_key = derive_session_key(clinician, chain_id, details.visit.offer)
+    if session_key.public != details.visit.desk:
+        hint = "" if details.offer is None else f": use the wallet of {details.offer.practitioner.hex()}"
+        raise Refused("cli.bad_value", f"the --practitioner wallet did not sign this offer{hint}")
+    return session_key
 
 
 async def licence(session: Session, clinician: Wallet) -> bytes:
@@ -110,23 +108,28 @@ async def licence(session: Session, clinician: Wallet) -> bytes:
 async def warn_of_clocks(session: Session, report: Report) -> None:
     """Warn if this computer's clock differs from the network's, because the user would join too early or late."""
     block_ms, clock_ms = await session.tip_ms(), session.clock_ms
-    if abs(clock_ms - block_ms) > APART_MS_MAX:
-        here, there = local_times.written(clock_ms), local_times.written(block_ms)
-        report.note(f"This computer's clock says {here}. Visits begin by the network's, which says {there}.")
+    if abs(clock_ms - block_ms) > CLOCK_SKEW_MS_MAX:
+        local_time, network_time = local_times.written(clock_ms), local_times.written(block_ms)
+        report.note(
+            f"This computer's clock says {local_time}. Visits use the network's clock, which says {network_time}."
+        )
 
 
-async def require_ahead(session: Session, begins_ms: int) -> None:
+async def require_future(session: Session, begins_ms: int) -> None:
     """Raise `cli.bad_value` unless the start is in the future by the network's time."""
     now_ms = await session.tip_ms()
     if begins_ms <= now_ms:
-        there, now = local_times.written(begins_ms), local_times.written(now_ms)
+        start_text, now_text = local_times.written(begins_ms), local_times.written(now_ms)
         raise Refused(
-            "cli.bad_value", f"{there} has passed: it is {now}. Give a future time, or 10m for in ten minutes"
+            "cli.bad_value",
+            f"{start_text} has passed: it is {now_text}. Give a future time, or 10m for in ten minutes",
         )
 
 
 async def fee(session: Session, text: str, notice_ms: int) -> Fee:
-    """Parse a fee. Its currency is the one with that code that the clinic holds, or else the only one with that code.
+    """Parse a fee such as `40 EUR`.
+
+    If several currencies have that code, the one that the clinic holds is used.
 
     Raises:
         Refused: `money.*`, `accounts.no_money` or `accounts.several_currencies`.
@@ -136,39 +139,44 @@ async def fee(session: Session, text: str, notice_ms: int) -> Fee:
         raise Refused("cli.bad_value", f"{text[:40]!r}: say in which currency, such as {amount[:20]} EUR")
     if notice_ms > contract.NOTICE_MS_MAX:
         raise Refused("cli.bad_value", f"--notice is {contract.NOTICE_MS_MAX // DAY_MS} days at most")
-    find = hooks.CURRENCY_OF_PRICE.provider()
-    currency = await find(session, code)
-    units = money.minor_units(amount, currency.digits)
-    if units <= 0:
+    find_currency = hooks.CURRENCY_OF_PRICE.provider()
+    currency = await find_currency(session, code)
+    minor_units = money.minor_units(amount, currency.digits)
+    if minor_units <= 0:
         raise Refused("money.not_positive", text[:40])
-    return Fee(currency.id, units, notice_ms)
+    return Fee(currency.id, minor_units, notice_ms)
 
 
-async def free_place(
-    session: Session, clinic: bytes, wanted_ms: int, practitioner: bytes | None, region: str
+async def find_free_slot(
+    session: Session, clinic: bytes, requested_ms: int, practitioner: bytes | None, region: str
 ) -> tuple[ListedOffer, int]:
-    """Find the clinic's free slot at `wanted_ms`, or its next one, with a clinician who is authorised for the region.
+    """Find the clinic's free slot at `requested_ms`, or its next one, with a clinician who is authorised for the region.
 
     Raises:
         Refused: `visit.no_such_time` with the nearest free times, or the reason why the clinician cannot see the
             patient.
     """
     now_ms = await session.tip_ms()
-    time_ms = wanted_ms or now_ms
-    found = [
-        (one.begins_ms(place), one, place)
-        for one in await client.hours(session, clinic, time_ms - DAY_MS, time_ms + 7 * DAY_MS)
-        if practitioner in (None, one.offer.practitioner)
-        for place in one.free(now_ms)
+    time_ms = requested_ms or now_ms
+    free_slots = [
+        (listing.begins_ms(slot), listing, slot)
+        for listing in await client.hours(session, clinic, time_ms - DAY_MS, time_ms + 7 * DAY_MS)
+        if practitioner in (None, listing.offer.practitioner)
+        for slot in listing.free(now_ms)
     ]
-    state, why = CertifiedState(session.rpc), None
-    for begins_ms, one, place in sorted(found, key=lambda one: one[0]):
-        if wanted_ms in (NEXT, begins_ms):
-            why = await queries.obstacle(state, one.offer, region, one.begins_ms(place + 1) - 1)
-            if why is None:
-                return one, place
-    if why is not None:
-        raise why
-    near = sorted({begins_ms for begins_ms, _, _ in found}, key=lambda one: abs(one - time_ms))[:3]
-    said = " or ".join(local_times.written(one) for one in sorted(near)) or "no other time in that week"
-    raise NO_SUCH_TIME(f"{local_times.written(time_ms)}; available: {said}")
+    state, obstacle = CertifiedState(session.rpc), None
+    for begins_ms, listing, slot in sorted(free_slots, key=lambda free_slot: free_slot[0]):
+        if requested_ms in (NEXT, begins_ms):
+            obstacle = await queries.obstacle(state, listing.offer, region, listing.begins_ms(slot + 1) - 1)
+            if obstacle is None:
+                return listing, slot
+    if obstacle is not None:
+        raise obstacle
+    nearest_times = sorted(
+        {begins_ms for begins_ms, _, _ in free_slots}, key=lambda start_ms: abs(start_ms - time_ms)
+    )[:3]
+    alternatives = (
+        " or ".join(local_times.written(start_ms) for start_ms in sorted(nearest_times))
+        or "no other time in that week"
+    )
+    raise NO_SUCH_TIME(f"{local_times.written(time_ms)}; available: {alternatives}")

@@ -38,16 +38,16 @@ from consilium.client import Committed, Session, Wallet
 from consilium.contracts.api import DAY_MS, identity
 from consilium.ledger.api import Refused
 
-UNCLEAR: Final = ("institutions.", "letters.", "rpc.", "vault.")
+UNKNOWN_OUTCOME_PREFIXES: Final = ("institutions.", "letters.", "rpc.", "vault.")
 """Prefixes of errors after which it is unknown whether the booking succeeded."""
 
 app = group()
 
 Clinic = Annotated[bytes, argument("CLINIC", "The clinic's name or id.", parser=identity_id)]
-SlipArgument = Annotated[
+BookingCodeArgument = Annotated[
     BookingToken, argument("SLIP", "The code or link from the booking: VISIT-…", parser=booking_token.read)
 ]
-Whose = Annotated[
+CodeOrVisitArgument = Annotated[
     BookingToken | bytes,
     argument(
         "SLIP|VISIT",
@@ -55,7 +55,7 @@ Whose = Annotated[
         parser=parsers.token_or_visit_id,
     ),
 ]
-With = Annotated[
+ClinicianOption = Annotated[
     bytes | None,
     option("--with WHO", "The clinician.", parser=identity_id, show_default="any available clinician"),
 ]
@@ -104,16 +104,18 @@ async def offers(
     session: Session,
     clinic: Clinic,
     days: Annotated[int, option("--days", "The number of days to show, from today.", min=1, max=60)] = 7,
-    who: With = None,
+    who: ClinicianOption = None,
 ) -> Answer:
     """List a clinic's free times, in your own time zone."""
     time_ms = await session.tip_ms()
-    found = [
-        one
-        for one in await client.hours(session, clinic, time_ms - DAY_MS, time_ms + days * DAY_MS)
-        if time_ms < one.offer.until_ms and who in (None, one.offer.practitioner) and not one.offer.withdrawn
+    listings = [
+        listing
+        for listing in await client.hours(session, clinic, time_ms - DAY_MS, time_ms + days * DAY_MS)
+        if time_ms < listing.offer.until_ms
+        and who in (None, listing.offer.practitioner)
+        and not listing.offer.withdrawn
     ]
-    return output.places(found, await hooks.PRICES.provider()(session), time_ms)
+    return output.free_slots(listings, await hooks.PRICES.provider()(session), time_ms)
 
 
 @app.command(
@@ -149,7 +151,7 @@ async def book(
     voucher: Annotated[
         str | None, option("--voucher CODE", "The voucher that pays the fee, if there is one.")
     ] = None,
-    who: With = None,
+    who: ClinicianOption = None,
     again: Annotated[
         BookingToken | None,
         option(
@@ -172,59 +174,61 @@ async def book(
     for text in (name, phone, born):
         if len(text) > NAME_CHARS_MAX:
             raise Refused("cli.bad_value", f"{text[:40]!r}…: at most {NAME_CHARS_MAX} characters")
-    known = await session.state(identity.IDENTITIES, session.identity)
-    account = session.identity if known is not None and known.kind == identity.PATIENT else None
-    own, written_down = again or booking_token.new(), Letter(name, born, phone, reason, account)
-    if again is not None and (found := await _standing(session, own)) is not None:
-        await client.write_again(session, found, written_down, own)
-        return await _booked(session, own)
-    await parsers.warn_of_clocks(session, report)
-    hours, place = await parsers.free_place(session, clinic, begins, who, region)
-    report.note(
-        f"Your booking code is {own.code}. If the connection fails, run the same command again with --slip"
+    identity_record = await session.state(identity.IDENTITIES, session.identity)
+    account = (
+        session.identity if identity_record is not None and identity_record.kind == identity.PATIENT else None
     )
-    report.stands({"slip": own.code})  # so that it is also shown after Ctrl-C
+    token, booking_note = again or booking_token.new(), Letter(name, born, phone, reason, account)
+    if again is not None and (details := await _find_visit(session, token)) is not None:
+        await client.write_again(session, details, booking_note, token)
+        return await _booking_confirmation(session, token)
+    await parsers.warn_of_clocks(session, report)
+    listing, slot = await parsers.find_free_slot(session, clinic, begins, who, region)
+    report.note(
+        f"Your booking code is {token.code}. If the connection fails, run the same command again with --slip"
+    )
+    report.stands({"slip": token.code})  # so that it is also shown after Ctrl-C
     try:
-        await client.book(session, hours, place, written_down, region=region, voucher=voucher, own=own)
+        await client.book(session, listing, slot, booking_note, region=region, voucher=voucher, own=token)
     except Refused as refusal:
-        if not refusal.code.startswith(UNCLEAR):
+        if not refusal.code.startswith(UNKNOWN_OUTCOME_PREFIXES):
             report.stands({})
         raise
-    return await _booked(session, own)
+    return await _booking_confirmation(session, token)
 
 
-async def _standing(session: Session, own: BookingToken) -> VisitDetails | None:
+async def _find_visit(session: Session, token: BookingToken) -> VisitDetails | None:
     """Return the visit booked with this code, or None."""
     try:
-        return await client.show(session, own.visit)
+        return await client.show(session, token.visit)
     except Refused as refusal:
         if refusal.code != "visit.unknown":
             raise
         return None
 
 
-async def _booked(session: Session, own: BookingToken) -> Answer:
-    found = await client.show(session, own.visit)
-    value = {
-        "slip": own.code,
-        "visit": own.visit.hex(),
-        "from_ms": found.visit.from_ms,
-        "form": found.visit.form.hex(),
+async def _booking_confirmation(session: Session, token: BookingToken) -> Answer:
+    details = await client.show(session, token.visit)
+    json_output = {
+        "slip": token.code,
+        "visit": token.visit.hex(),
+        "from_ms": details.visit.from_ms,
+        "form": details.visit.form.hex(),
     }
-    owed = "From now on the fee is owed, even if you cancel.\n"
-    if await session.tip_ms() < found.notice_ms:
-        owed = f"If you cancel, do it before {written(found.notice_ms)}: later the fee is owed.\n"
-    told = (
-        f"Booked for {written(found.visit.from_ms)}. Your booking code is "
-        f"{own.code}\n{owed if found.fee else ''}The video call is in the portal: add /#/visit/{own.code} to "
-        f"its address.\nBefore you join, read the consent form: {_reading(found.visit.form)}"
+    fee_notice = "From now on the fee is owed, even if you cancel.\n"
+    if await session.tip_ms() < details.notice_ms:
+        fee_notice = f"If you cancel, do it before {written(details.notice_ms)}: later the fee is owed.\n"
+    message = (
+        f"Booked for {written(details.visit.from_ms)}. Your booking code is "
+        f"{token.code}\n{fee_notice if details.fee else ''}The video call is in the portal: add /#/visit/{token.code} to "
+        f"its address.\nBefore you join, read the consent form: {_form_download_command(details.visit.form)}"
     )
-    return Answer(value, told)
+    return Answer(json_output, message)
 
 
-def _reading(form: bytes) -> str:
+def _form_download_command(form_digest: bytes) -> str:
     """Return the command that downloads a consent form."""
-    return f"consilium documents get {form.hex()} --out form.txt --node {naming.current().node}"
+    return f"consilium documents get {form_digest.hex()} --out form.txt --node {naming.current().node}"
 
 
 @app.command(
@@ -237,7 +241,7 @@ def _reading(form: bytes) -> str:
 @signed(by=anonymous_patient)
 async def join(
     session: Session,
-    visit: Whose,
+    visit: CodeOrVisitArgument,
     agree: Annotated[
         bool, option("--agree", "As the patient: you have read the clinic's form, and agree to it.")
     ] = False,
@@ -250,27 +254,29 @@ async def join(
 
     The portal does this when you join the video call. Use this command if you talk in another way.
     """
-    identifier = visit.visit if isinstance(visit, BookingToken) else visit
-    found = await client.show(session, identifier)
+    visit_id = visit.visit if isinstance(visit, BookingToken) else visit
+    details = await client.show(session, visit_id)
     if isinstance(visit, BookingToken):
         if not agree:
-            read = _reading(await client.form_of(session, found.visit.clinic))
-            raise Refused("cli.bad_value", f"read the form first ({read}), then add --agree")
-        done = await client.join(session, visit)
+            download_command = _form_download_command(await client.form_of(session, details.visit.clinic))
+            raise Refused("cli.bad_value", f"read the form first ({download_command}), then add --agree")
+        commit = await client.join(session, visit)
     else:
         if practitioner is None:
             raise Refused(
                 "cli.bad_value",
                 "give the patient's booking code, or --practitioner with the clinician's wallet",
             )
-        desk = parsers.desk(found, open_wallet(practitioner, practitioner_passphrase_file), session.chain_id)
-        done = await client.join(session, desk, visit=identifier)
-    return Answer({"visit": identifier.hex(), **committed(done)}, f"checked in at {written(done.time_ms)}")
+        session_key = parsers.session_key_for(
+            details, open_wallet(practitioner, practitioner_passphrase_file), session.chain_id
+        )
+        commit = await client.join(session, session_key, visit=visit_id)
+    return Answer({"visit": visit_id.hex(), **committed(commit)}, f"checked in at {written(commit.time_ms)}")
 
 
 @app.command("confirm", epilog=example("consilium visit confirm VISIT-K7QM-… --node demo/node-1"))
 @signed(by=anonymous_patient)
-async def confirm(session: Session, own: SlipArgument) -> Answer:
+async def confirm(session: Session, own: BookingCodeArgument) -> Answer:
     """Confirm that the visit took place, so that its fee is due."""
     return await _change_state(
         session, own, "kept", client.confirm, "the visit took place, and its fee, if it has one, is owed"
@@ -279,20 +285,20 @@ async def confirm(session: Session, own: SlipArgument) -> Answer:
 
 @app.command("object", epilog=example("consilium visit object VISIT-K7QM-… --node demo/node-1"))
 @signed(by=anonymous_patient)
-async def object_(session: Session, own: SlipArgument) -> Answer:
+async def object_(session: Session, own: BookingCodeArgument) -> Answer:
     """Say, within a day, that the visit did not take place. You owe nothing unless you later confirm it."""
     return await _change_state(session, own, "disputed", client.object, "you objected: nothing is owed")
 
 
 async def _change_state(
     session: Session,
-    own: BookingToken,
+    token: BookingToken,
     state: contract.State,
-    say: Callable[[Session, BookingToken], Awaitable[Committed]],
-    told: str,
+    submit: Callable[[Session, BookingToken], Awaitable[Committed]],
+    message: str,
 ) -> Answer:
     """Submit the operation that moves a visit to `state`. A retry after success gives the same message."""
-    value: dict[str, Any] = {"visit": own.visit.hex()}
-    if (await client.show(session, own.visit)).visit.state == state:
-        return Answer({**value, "is_again": True}, told)
-    return Answer({**value, "is_again": False, **committed(await say(session, own))}, told)
+    json_output: dict[str, Any] = {"visit": token.visit.hex()}
+    if (await client.show(session, token.visit)).visit.state == state:
+        return Answer({**json_output, "is_again": True}, message)
+    return Answer({**json_output, "is_again": False, **committed(await submit(session, token))}, message)

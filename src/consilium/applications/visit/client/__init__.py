@@ -60,7 +60,7 @@ from consilium.contracts.api import DAY_MS, Attestation, attestation_digest
 from consilium.formats import money
 from consilium.ledger.api import VALIDITY_MAX_MS, Operation, Refused, SigningKey, codec
 
-READ_AT_ONCE: Final = 8
+CONCURRENT_READS_MAX: Final = 8
 """The number of booking notes that are fetched concurrently."""
 
 _RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
@@ -141,11 +141,11 @@ async def offer(
         Refused: `visit.bad_hours`, `visit.not_licensed`, `visit.overlapping`, `visit.not_the_clinic`, `visit.taken`,
             and as `Session.submit`.
     """
-    identifier = new_id()
-    plain = contract.Offer(
-        offer=identifier,
+    offer_id = new_id()
+    unsigned_offer = contract.Offer(
+        offer=offer_id,
         licence=licence,
-        desk=derive_session_key(practitioner, session.chain_id, identifier).public,
+        desk=derive_session_key(practitioner, session.chain_id, offer_id).public,
         from_ms=from_ms,
         minutes=minutes,
         places=places,
@@ -155,12 +155,12 @@ async def offer(
         witness=None,
     )
     digest = attestation_digest(
-        chain_id=session.chain_id, sender=session.identity, operation="visit.offer", body=plain
+        chain_id=session.chain_id, sender=session.identity, operation="visit.offer", body=unsigned_offer
     )
-    word = Attestation(
+    attestation = Attestation(
         who or practitioner.identity, practitioner.signing.public, practitioner.signing.sign(digest)
     )
-    return identifier, await offer_signed(session, msgspec.structs.replace(plain, witness=word))
+    return offer_id, await offer_signed(session, msgspec.structs.replace(unsigned_offer, witness=attestation))
 
 
 async def offer_signed(session: Session, body: contract.Offer) -> Committed:
@@ -241,42 +241,48 @@ async def book(
     Raises:
         Refused: `visit.not_paid`, `visit.taken`, other `visit.*` codes, `accounts.*`, `carrying.*`.
     """
-    made, clinic = own or booking_token.new(), found.offer.clinic
-    before = None if own is None else await session.state(contract.VISITS, own.visit)
-    if before is not None:
-        if (before.offer, before.place) != (found.id, place):
-            raise contract.SLIP_USED(made.visit.hex())
-        await write_again(session, VisitDetails(made.visit, before, found.offer), written, made)
-        return made
-    known = await session.identity_of(clinic)
-    sealed = booking_note.seal(written, made, known.encryption_key)
+    token, clinic = own or booking_token.new(), found.offer.clinic
+    existing_visit = None if own is None else await session.state(contract.VISITS, own.visit)
+    if existing_visit is not None:
+        if (existing_visit.offer, existing_visit.place) != (found.id, place):
+            raise contract.SLIP_USED(token.visit.hex())
+        await write_again(session, VisitDetails(token.visit, existing_visit, found.offer), written, token)
+        return token
+    clinic_identity = await session.identity_of(clinic)
+    encrypted_note = booking_note.seal(written, token, clinic_identity.encryption_key)
     if written.patient is not None:
         await require_not_erased(session, written.patient)
         ticket, until_ms = (
-            booking_note.ticket_of(written, made),
-            found.begins_ms(place + 1) + contract.KEPT_MS,
+            booking_note.ticket_of(written, token),
+            found.begins_ms(place + 1) + contract.RETENTION_MS,
         )
         text = booking_note.to_text(written)
-        deposit = deposits.Deposit(written.patient, "visit", made.visit, ticket, text, until_ms)
+        deposit = deposits.Deposit(written.patient, "visit", token.visit, ticket, text, until_ms)
         if await deposits.store(session, clinic, deposit):
-            sealed = booking_note.seal(_pointer(written, made), made, known.encryption_key)
-    soon = await session.tip_ms() + VALIDITY_MAX_MS
-    bare = contract.Book(
+            encrypted_note = booking_note.seal(
+                _pointer_note(written, token), token, clinic_identity.encryption_key
+            )
+    not_after_ms = await session.tip_ms() + VALIDITY_MAX_MS
+    unsigned_body = contract.Book(
         offer=found.id,
         place=place,
-        key=made.signing.public,
+        key=token.signing.public,
         region=region,
         form=await form_of(session, clinic),
-        text=private_data.letter_digest(sealed),
+        text=private_data.letter_digest(encrypted_note),
         payer=payer,
         act=carried.UNSIGNED,
     )
-    acts: list[Carried[Any]] = [_signed(session, made.signing, "visit.book", bare, soon, clinic)]
+    signed_operations: list[Carried[Any]] = [
+        _sign_operation(session, token.signing, "visit.book", unsigned_body, not_after_ms, clinic)
+    ]
     if found.offer.currency is not None and payer is None:
-        acts.insert(0, await _pledged(session, found, place, made, voucher, soon))
-    await _carried(session, acts, clinic)
-    await private_data.leave(await _in_time(session), (), contract.LETTER, made.visit, sealed, made.signing)
-    return made
+        signed_operations.insert(0, await _sign_pledge(session, found, place, token, voucher, not_after_ms))
+    await _relay(session, signed_operations, clinic)
+    await private_data.leave(
+        await _with_network_clock(session), (), contract.LETTER, token.visit, encrypted_note, token.signing
+    )
+    return token
 
 
 async def write_again(session: Session, found: VisitDetails, written: Letter, own: BookingToken) -> None:
@@ -290,39 +296,58 @@ async def write_again(session: Session, found: VisitDetails, written: Letter, ow
     Raises:
         Refused: `visit.bad_letter` if it differs.
     """
-    known = await session.identity_of(found.visit.clinic)
-    forms = (booking_note.seal(one, own, known.encryption_key) for one in (written, _pointer(written, own)))
-    sealed = next((one for one in forms if private_data.letter_digest(one) == found.visit.text), None)
-    if sealed is None:
+    clinic_identity = await session.identity_of(found.visit.clinic)
+    encrypted_variants = (
+        booking_note.seal(note, own, clinic_identity.encryption_key)
+        for note in (written, _pointer_note(written, own))
+    )
+    encrypted_note = next(
+        (
+            variant
+            for variant in encrypted_variants
+            if private_data.letter_digest(variant) == found.visit.text
+        ),
+        None,
+    )
+    if encrypted_note is None:
         raise BAD_LETTER("the visit was booked with different details")
-    await private_data.leave(await _in_time(session), (), contract.LETTER, own.visit, sealed, own.signing)
+    await private_data.leave(
+        await _with_network_clock(session), (), contract.LETTER, own.visit, encrypted_note, own.signing
+    )
 
 
-def _pointer(written: Letter, own: BookingToken) -> Letter:
-    """Return the note that stands for a deposited one."""
-    return Letter(deposits.pointer(booking_note.ticket_of(written, own)))
+def _pointer_note(note: Letter, token: BookingToken) -> Letter:
+    """Return a placeholder note that points to the real note in the clinic's database."""
+    return Letter(deposits.pointer(booking_note.ticket_of(note, token)))
 
 
-async def _pledged(
-    session: Session, found: ListedOffer, place: int, own: BookingToken, voucher: str | None, soon: int
+async def _sign_pledge(
+    session: Session,
+    listing: ListedOffer,
+    slot: int,
+    token: BookingToken,
+    voucher: str | None,
+    not_after_ms: int,
 ) -> Carried[Any]:
-    """Sign the operation that holds the fee from a voucher, which precedes the booking. Raises `visit.not_paid`."""
-    until_ms = contract.pledged_until_ms(found.begins_ms(place + 1))
+    """Sign the operation that puts the fee in escrow from a voucher before the booking. Raises `visit.not_paid`."""
+    until_ms = contract.pledged_until_ms(listing.begins_ms(slot + 1))
     if voucher is None:
         raise NOT_PAID("")
     funds = await hooks.FUNDS.provider()(session, voucher)
     if funds is None:
-        raise NOT_PAID("nothing is left of the voucher")
-    if funds.currency.id != found.offer.currency:
+        raise NOT_PAID("the voucher has no balance left")
+    if funds.currency.id != listing.offer.currency:
         raise NOT_PAID(f"the voucher is in {funds.code}, and the fee in another currency")
-    if funds.amount < found.offer.fee or funds.until_ms < until_ms:
-        there, fee = (money.written(one, funds.currency.digits) for one in (funds.amount, found.offer.fee))
-        raise NOT_PAID(
-            f"the voucher has {there} {funds.code} until {funds.until_ms} ms, "
-            f"and the visit takes {fee} {funds.code} until {until_ms} ms"
+    if funds.amount < listing.offer.fee or funds.until_ms < until_ms:
+        balance, fee = (
+            money.written(amount, funds.currency.digits) for amount in (funds.amount, listing.offer.fee)
         )
-    waits = Waits(found.offer.clinic, found.offer.fee, contract.OWED.name, own.visit, until_ms)
-    return hooks.PLEDGE.provider()(voucher, session.chain_id, waits, soon)
+        raise NOT_PAID(
+            f"the voucher has {balance} {funds.code} until {funds.until_ms} ms, "
+            f"but the visit needs {fee} {funds.code} until {until_ms} ms"
+        )
+    escrow_terms = Waits(listing.offer.clinic, listing.offer.fee, contract.OWED.name, token.visit, until_ms)
+    return hooks.PLEDGE.provider()(voucher, session.chain_id, escrow_terms, not_after_ms)
 
 
 async def read_letter(session: Session, found: VisitDetails, own: BookingToken | None = None) -> Letter:
@@ -338,14 +363,19 @@ async def read_letter(session: Session, found: VisitDetails, own: BookingToken |
     Raises:
         Refused: `letters.*` or `visit.bad_letter`.
     """
-    key = None if own is None else own.signing
-    sealed = await private_data.fetch(
-        await _in_time(session), (), contract.LETTER, found.id, key, digest=found.visit.text
+    signing_key = None if own is None else own.signing
+    encrypted_note = await private_data.fetch(
+        await _with_network_clock(session),
+        (),
+        contract.LETTER,
+        found.id,
+        signing_key,
+        digest=found.visit.text,
     )
     if own is not None:
-        note = booking_note.open_as_patient(sealed, own)
+        note = booking_note.open_as_patient(encrypted_note, own)
     else:
-        note = booking_note.open_as_clinic(sealed, session.wallet.encryption)
+        note = booking_note.open_as_clinic(encrypted_note, session.wallet.encryption)
     text = await deposits.resolve(session, found.visit.clinic, note.name)
     if text is None:
         return Letter(deposits.DELETED)
@@ -369,19 +399,19 @@ async def letters_of(
     Raises:
         Refused: `rpc.*`.
     """
-    turn = asyncio.Semaphore(READ_AT_ONCE)
+    semaphore = asyncio.Semaphore(CONCURRENT_READS_MAX)
 
-    async def read(one: VisitDetails) -> tuple[bytes, Letter | None]:
-        async with turn:
+    async def read(details: VisitDetails) -> tuple[bytes, Letter | None]:
+        async with semaphore:
             try:
-                return one.id, await read_letter(session, one, own)
+                return details.id, await read_letter(session, details, own)
             except Refused as refusal:
                 if refusal.code.startswith("rpc."):
                     raise
-                return one.id, None
+                return details.id, None
 
-    read_all = await asyncio.gather(*map(read, found))
-    return {visit: wrote for visit, wrote in read_all if wrote is not None}
+    visit_notes = await asyncio.gather(*map(read, found))
+    return {visit_id: note for visit_id, note in visit_notes if note is not None}
 
 
 # --- the visit ------------------------------------------------------------------------------------------------------
@@ -409,15 +439,15 @@ async def join(
     Raises:
         Refused: `visit.*`, `carrying.*`.
     """
-    named = who.visit if isinstance(who, BookingToken) else visit
-    if named is None:
+    visit_id = who.visit if isinstance(who, BookingToken) else visit
+    if visit_id is None:
         raise contract.UNKNOWN("a clinician must give the visit's id")
-    found = await show(session, named)
-    read = agreed or await form_of(session, found.visit.clinic)
+    details = await show(session, visit_id)
+    form_digest = agreed or await form_of(session, details.visit.clinic)
     side: contract.Side = "patient" if isinstance(who, BookingToken) else "clinician"
-    body = contract.Join(named, side, read, carried.UNSIGNED)
+    body = contract.Join(visit_id, side, form_digest, carried.UNSIGNED)
     return await _sign_and_relay(
-        session, who.signing if isinstance(who, BookingToken) else who, "visit.join", body, found
+        session, who.signing if isinstance(who, BookingToken) else who, "visit.join", body, details
     )
 
 
@@ -461,9 +491,9 @@ async def end(
     Raises:
         Refused: as `end_signed`.
     """
-    soon = await session.tip_ms() + VALIDITY_MAX_MS
-    said = contract.End(visit, missed, carried.UNSIGNED)
-    body = _signed(session, desk, "visit.end", said, soon, session.identity).body
+    not_after_ms = await session.tip_ms() + VALIDITY_MAX_MS
+    unsigned_body = contract.End(visit, missed, carried.UNSIGNED)
+    body = _sign_operation(session, desk, "visit.end", unsigned_body, not_after_ms, session.identity).body
     return await end_signed(session, body, None if confirmed is None else confirmed.body, with_=with_)
 
 
@@ -492,10 +522,10 @@ async def end_signed(
     operations = [registry.operation("visit.end", said)]
     if confirmed is not None:
         operations.append(registry.operation("visit.confirm", confirmed))
-    acts: list[Act] = [partial(_dry_run_and_submit, operations=operations), *with_]
+    calls: list[Act] = [partial(_dry_run_and_submit, operations=operations), *with_]
     if said.missed or confirmed is not None:
-        acts.insert(1, _collecting(said.visit))
-    return await _together(session, *acts)
+        calls.insert(1, _collect_fee_call(said.visit))
+    return await _run_atomically(session, *calls)
 
 
 def confirming(session: Session, own: BookingToken, not_after_ms: int) -> Carried[contract.Confirm]:
@@ -509,7 +539,7 @@ def confirming(session: Session, own: BookingToken, not_after_ms: int) -> Carrie
         The signed confirmation.
     """
     body = contract.Confirm(own.visit, carried.UNSIGNED)
-    return _signed(session, own.signing, "visit.confirm", body, not_after_ms, None)
+    return _sign_operation(session, own.signing, "visit.confirm", body, not_after_ms, None)
 
 
 async def confirm(session: Session, own: BookingToken) -> Committed:
@@ -563,8 +593,10 @@ async def cancel(session: Session, who: BookingToken | bytes) -> Committed:
         return await _sign_and_relay(
             session, who.signing, "visit.cancel", body, await show(session, who.visit)
         )
-    cancelling = [registry.operation("visit.cancel", contract.Cancel(who, None))]
-    return await _together(session, partial(_dry_run_and_submit, operations=cancelling), _waiving(who))
+    operations = [registry.operation("visit.cancel", contract.Cancel(who, None))]
+    return await _run_atomically(
+        session, partial(_dry_run_and_submit, operations=operations), _waive_fee_call(who)
+    )
 
 
 async def settle(session: Session, visit: bytes, *, with_: Sequence[Act] = ()) -> Committed:
@@ -580,9 +612,9 @@ async def settle(session: Session, visit: bytes, *, with_: Sequence[Act] = ()) -
     Raises:
         Refused: `visit.unknown`, `visit.not_the_clinic`, `visit.closed`, `visit.not_yet`, and as `Session.submit`.
     """
-    settling = [registry.operation("visit.settle", contract.Settle(visit))]
-    acts: list[Act] = [partial(_dry_run_and_submit, operations=settling), _collecting(visit), *with_]
-    return await _together(session, *acts)
+    operations = [registry.operation("visit.settle", contract.Settle(visit))]
+    calls: list[Act] = [partial(_dry_run_and_submit, operations=operations), _collect_fee_call(visit), *with_]
+    return await _run_atomically(session, *calls)
 
 
 async def tidy(session: Session) -> list[VisitDetails]:
@@ -596,8 +628,8 @@ async def tidy(session: Session) -> list[VisitDetails]:
     """
     time_ms = await session.tip_ms()
     from_ms = time_ms - contract.SETTLE_MS - DAY_MS
-    found = await visits(session, session.identity, from_ms, from_ms + DAYS_MAX * DAY_MS)
-    return [one for one in found if await tidy_one(session, one, time_ms)]
+    clinic_visits = await visits(session, session.identity, from_ms, from_ms + DAYS_MAX * DAY_MS)
+    return [details for details in clinic_visits if await tidy_one(session, details, time_ms)]
 
 
 async def tidy_one(session: Session, found: VisitDetails, time_ms: int) -> bool:
@@ -613,35 +645,35 @@ async def tidy_one(session: Session, found: VisitDetails, time_ms: int) -> bool:
     Raises:
         Refused: as `settle` and `cancel`.
     """
-    follows = found.follows(time_ms)
-    if follows == "settle":
+    next_step = found.follows(time_ms)
+    if next_step == "settle":
         await settle(session, found.id)
-    elif follows == "free" and found.visit.state == "booked":
+    elif next_step == "free" and found.visit.state == "booked":
         await cancel(session, found.id)
     else:
         return await _release_escrow(session, found)
     return True
 
 
-async def _release_escrow(session: Session, found: VisitDetails) -> bool:
+async def _release_escrow(session: Session, details: VisitDetails) -> bool:
     """Collect or refund any fee still in escrow for a settled or cancelled visit, and return whether there was one."""
-    if found.offer is None or not found.offer.fee:
+    if details.offer is None or not details.offer.fee:
         return False
-    if found.visit.state == "cancelled":
-        return await hooks.WAIVE.provider()(session, found.id)
-    return found.visit.settled and await hooks.COLLECT.provider()(session, found.id)
+    if details.visit.state == "cancelled":
+        return await hooks.WAIVE.provider()(session, details.id)
+    return details.visit.settled and await hooks.COLLECT.provider()(session, details.id)
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-async def _together(session: Session, *acts: Act) -> Committed:
+async def _run_atomically(session: Session, *calls: Act) -> Committed:
     """Run calls as one transaction and return the first one's result."""
-    done: Committed = (await as_one(session, *acts))[0]
-    return done
+    commit: Committed = (await as_one(session, *calls))[0]
+    return commit
 
 
-async def _in_time(session: Session) -> Session:
+async def _with_network_clock(session: Session) -> Session:
     """Return a copy of the session that uses the network's time, because a phone's clock may be hours off."""
     time_ms = await session.tip_ms()
     return Session(
@@ -649,41 +681,43 @@ async def _in_time(session: Session) -> Session:
     )
 
 
-def _collecting(visit: bytes) -> Callable[[Session], Awaitable[Any]]:
-    """Return a call that collects the fee with the fact that the preceding operation creates."""
-    return lambda part: hooks.COLLECT.provider()(part, visit, is_seen=False)
+def _collect_fee_call(visit: bytes) -> Callable[[Session], Awaitable[Any]]:
+    """Return a call that collects the fee, using the `visit.owed` fact that the preceding operation creates."""
+    return lambda call_session: hooks.COLLECT.provider()(call_session, visit, is_seen=False)
 
 
-def _waiving(visit: bytes) -> Callable[[Session], Awaitable[Any]]:
-    return lambda part: hooks.WAIVE.provider()(part, visit)
+def _waive_fee_call(visit: bytes) -> Callable[[Session], Awaitable[Any]]:
+    return lambda call_session: hooks.WAIVE.provider()(call_session, visit)
 
 
-def _signed(
-    session: Session, key: SigningKey, name: str, body: Any, not_after_ms: int, carrier: bytes | None
+def _sign_operation(
+    session: Session, key: SigningKey, name: str, body: Any, not_after_ms: int, relayer: bytes | None
 ) -> Carried[Any]:
-    return carried.sign(key, session.chain_id, name, body, not_after_ms=not_after_ms, carrier=carrier)
+    return carried.sign(key, session.chain_id, name, body, not_after_ms=not_after_ms, carrier=relayer)
 
 
 async def _sign_and_relay(
-    session: Session, key: SigningKey, name: str, body: Any, found: VisitDetails
+    session: Session, key: SigningKey, name: str, body: Any, details: VisitDetails
 ) -> Committed:
     """Sign an operation with a patient's or clinician's key, and relay it through the clinic or else this node.
 
     The fallback stops a clinic from preventing a patient from joining or objecting.
     """
-    soon = await session.tip_ms() + VALIDITY_MAX_MS
-    said = _signed(session, key, name, msgspec.structs.replace(body, act=carried.UNSIGNED), soon, None)
+    not_after_ms = await session.tip_ms() + VALIDITY_MAX_MS
+    signed_operation = _sign_operation(
+        session, key, name, msgspec.structs.replace(body, act=carried.UNSIGNED), not_after_ms, None
+    )
     with suppress(Refused):  # the clinic may be down or dishonest, so try another institution
-        return await _carried(session, [said], found.visit.clinic)
-    return await _carried(session, [said])
+        return await _relay(session, [signed_operation], details.visit.clinic)
+    return await _relay(session, [signed_operation])
 
 
-async def _carried(
-    session: Session, acts: Sequence[Carried[Any]], institution: bytes | None = None
+async def _relay(
+    session: Session, signed_operations: Sequence[Carried[Any]], institution: bytes | None = None
 ) -> Committed:
     """Relay signed operations, and wait until this session's own node has certified them."""
-    done = await carry(session.rpc, acts, institution=institution)
-    return await session.rpc.wait(done.id, certified=True)
+    commit = await carry(session.rpc, signed_operations, institution=institution)
+    return await session.rpc.wait(commit.id, certified=True)
 
 
 async def _submit(session: Session, name: str, body: codec.Wire) -> Committed:
@@ -698,6 +732,6 @@ async def _dry_run_and_submit(session: Session, operations: Sequence[Operation])
 
 async def _next_block_ms(session: Session) -> int:
     """Estimate the next block's time, so that a dry run need not wait for an idle network's half-minute block."""
-    said = await session.rpc.status()
-    tip_ms, clock = int(said["tip_time_ms"]), said.get("clock") or {}
+    status = await session.rpc.status()
+    tip_ms, clock = int(status["tip_time_ms"]), status.get("clock") or {}
     return max(tip_ms, int(clock["time_ms"])) if clock.get("quorum") else tip_ms

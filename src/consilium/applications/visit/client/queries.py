@@ -45,8 +45,12 @@ class ListedOffer:
         """Return the indexes of the slots that can still be booked at this block time."""
         if self.offer.withdrawn:
             return []
-        taken = self.offer.places
-        return [at for at, one in enumerate(taken) if one is None and time_ms < self.begins_ms(at)]
+        bookings = self.offer.places
+        return [
+            slot
+            for slot, visit_id in enumerate(bookings)
+            if visit_id is None and time_ms < self.begins_ms(slot)
+        ]
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +95,9 @@ class VisitDetails:
                 return "free" if is_late else "agree"
             case "booked" if time_ms < visit.until_ms:
                 return "come"
-            case "booked" if visit.clinician_ms is not None and time_ms < visit.until_ms + contract.SAY_MS:
+            case "booked" if (
+                visit.clinician_ms is not None and time_ms < visit.until_ms + contract.OUTCOME_WINDOW_MS
+            ):
                 return "say"
             case _:
                 return "free"
@@ -99,14 +105,14 @@ class VisitDetails:
 
 async def hours(session: Session, clinic: bytes, from_ms: int, until_ms: int) -> list[ListedOffer]:
     """Return a clinic's offers that begin on the UTC days of this period, in time order."""
-    last = min(until_ms, from_ms + DAYS_MAX * DAY_MS)
-    found: list[ListedOffer] = []
-    for day_ms in range(from_ms - from_ms % DAY_MS, last, DAY_MS):
-        listed = await standing(
+    end_ms = min(until_ms, from_ms + DAYS_MAX * DAY_MS)
+    listings: list[ListedOffer] = []
+    for day_ms in range(from_ms - from_ms % DAY_MS, end_ms, DAY_MS):
+        day_offers = await standing(
             session, contract.DAYS, contract.OFFERS, clinic, contract.day_key(max(day_ms, 0))
         )
-        found += [ListedOffer(one.id, one.thing) for one in listed]
-    return sorted(found, key=lambda one: (one.offer.from_ms, one.id))
+        listings += [ListedOffer(stored_offer.id, stored_offer.thing) for stored_offer in day_offers]
+    return sorted(listings, key=lambda listing: (listing.offer.from_ms, listing.id))
 
 
 async def show(session: Session, visit: bytes) -> VisitDetails:
@@ -114,22 +120,22 @@ async def show(session: Session, visit: bytes) -> VisitDetails:
     return (await load_visits(session, [visit]))[0]
 
 
-async def load_visits(session: Session, visits: Sequence[bytes]) -> list[VisitDetails]:
+async def load_visits(session: Session, visit_ids: Sequence[bytes]) -> list[VisitDetails]:
     """Return several visits by id. Raises `visit.unknown` if one does not exist."""
 
     def read(state: StateReader) -> list[VisitDetails] | bytes:
-        found = list[VisitDetails]()
-        for one in visits:
-            visit = contract.VISITS.get(state, one)
+        loaded_visits = list[VisitDetails]()
+        for visit_id in visit_ids:
+            visit = contract.VISITS.get(state, visit_id)
             if visit is None:
-                return one
-            found.append(VisitDetails(one, visit, contract.OFFERS.get(state, visit.offer)))
-        return found
+                return visit_id
+            loaded_visits.append(VisitDetails(visit_id, visit, contract.OFFERS.get(state, visit.offer)))
+        return loaded_visits
 
-    answer = await CertifiedState(session.rpc).judge(read)
-    if isinstance(answer, bytes):
-        raise contract.UNKNOWN(answer.hex())
-    return answer
+    visits_or_missing_id = await CertifiedState(session.rpc).judge(read)
+    if isinstance(visits_or_missing_id, bytes):
+        raise contract.UNKNOWN(visits_or_missing_id.hex())
+    return visits_or_missing_id
 
 
 async def visits(session: Session, clinic: bytes, from_ms: int, until_ms: int) -> list[VisitDetails]:
@@ -137,10 +143,16 @@ async def visits(session: Session, clinic: bytes, from_ms: int, until_ms: int) -
 
     Only the most recently cancelled visits of each offer are included.
     """
-    found = await hours(session, clinic, from_ms, until_ms)
-    named = [one for each in found for one in (*each.offer.places, *each.offer.cancelled) if one is not None]
+    listings = await hours(session, clinic, from_ms, until_ms)
+    visit_ids = [
+        visit_id
+        for listing in listings
+        for visit_id in (*listing.offer.places, *listing.offer.cancelled)
+        if visit_id is not None
+    ]
     return sorted(
-        await load_visits(session, named), key=lambda one: (one.visit.from_ms, one.visit.state, one.id)
+        await load_visits(session, visit_ids),
+        key=lambda details: (details.visit.from_ms, details.visit.state, details.id),
     )
 
 
@@ -155,37 +167,45 @@ async def obstacle(state: CertifiedState, offer: Offered, region: str, time_ms: 
     return None
 
 
-async def obstacles(session: Session, found: Sequence[VisitDetails]) -> dict[bytes, Refused]:
-    """Return, by visit id, the errors of visits that cannot be joined because a licence or permit has ended."""
-    state, time_ms, known = CertifiedState(session.rpc), await session.tip_ms(), dict[bytes, Refused]()
-    for one in found:
-        visit = one.visit
-        if one.offer and one.follows(time_ms) == "come" and None in (visit.patient_ms, visit.clinician_ms):
-            why = await obstacle(state, one.offer, visit.region, max(time_ms, visit.from_ms))
-            if why is not None:
-                known[one.id] = why
-    return known
+async def obstacles(session: Session, clinic_visits: Sequence[VisitDetails]) -> dict[bytes, Refused]:
+    """Find the visits that cannot be joined because a licence or permit has ended. Return their errors by visit id."""
+    state, time_ms, errors_by_visit = (
+        CertifiedState(session.rpc),
+        await session.tip_ms(),
+        dict[bytes, Refused](),
+    )
+    for details in clinic_visits:
+        visit = details.visit
+        if (
+            details.offer
+            and details.follows(time_ms) == "come"
+            and None in (visit.patient_ms, visit.clinician_ms)
+        ):
+            error = await obstacle(state, details.offer, visit.region, max(time_ms, visit.from_ms))
+            if error is not None:
+                errors_by_visit[details.id] = error
+    return errors_by_visit
 
 
 async def form_of(session: Session, clinic: bytes) -> bytes:
     """Return the digest of a clinic's current consent form. Raises `visit.form_out_of_date` if it has none."""
-    known = await session.state(contract.FORMS, clinic)
-    if known is None:
-        raise contract.FORM_OUT_OF_DATE("there is none")
-    return known.document
+    current_form = await session.state(contract.FORMS, clinic)
+    if current_form is None:
+        raise contract.FORM_OUT_OF_DATE("the clinic has not set a consent form")
+    return current_form.document
 
 
 async def ended(session: Session, ids: Sequence[bytes]) -> list[bytes]:
     """Return the ids of those visits and offers that are old enough to be cleared."""
     time_ms = await session.tip_ms()
-    over = []
-    for one, visit, offer in zip(
+    expired_ids = []
+    for object_id, visit, offer in zip(
         ids,
         await session.states(contract.VISITS, ids),
         await session.states(contract.OFFERS, ids),
         strict=True,
     ):
-        known = visit or offer
-        if known is not None and time_ms >= known.until_ms + contract.KEPT_MS:
-            over.append(one)
-    return over
+        visit_or_offer = visit or offer
+        if visit_or_offer is not None and time_ms >= visit_or_offer.until_ms + contract.RETENTION_MS:
+            expired_ids.append(object_id)
+    return expired_ids

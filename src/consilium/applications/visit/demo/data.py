@@ -38,26 +38,29 @@ async def seed(demo: DemoNetwork) -> None:
     await asyncio.gather(
         client.form(clinic, form),
         demo.grant("doctor", "visit.clinician"),
-        *(client.permit(board, doctor.wallet.identity, one, now_ms + 30 * DAY_MS) for one in COUNTRIES),
+        *(
+            client.permit(board, doctor.wallet.identity, country, now_ms + 30 * DAY_MS)
+            for country in COUNTRIES
+        ),
     )
     licence = await credentials.licence_of(clinic, doctor.wallet.identity)
     begins_ms = (now_ms + LEAD_MS) // contract.MINUTE_MS * contract.MINUTE_MS
-    today, _ = await client.offer(
+    today_offer_id, _ = await client.offer(
         clinic, doctor.wallet, licence, begins_ms, minutes=SLOT_MINUTES, places=SLOTS
     )
     await client.offer(clinic, doctor.wallet, licence, begins_ms + DAY_MS, minutes=SLOT_MINUTES, places=SLOTS)
-    offer = await clinic.state(contract.OFFERS, today)
+    offer = await clinic.state(contract.OFFERS, today_offer_id)
     if offer is None:
         raise Refused("demo.failed", "the offer was not found")
     codes = [
-        await _book(patient, ListedOffer(today, offer), slot, reason)
+        await _book(patient, ListedOffer(today_offer_id, offer), slot, reason)
         for slot, (patient, reason) in enumerate(zip(demo.patients, REASONS, strict=False))
     ]
     demo.keep([{"code": codes[0], "clinic": clinic.identity.hex(), "fromMs": begins_ms, "letter": ""}])
 
 
 async def _book(patient: DemoPatient, offer: ListedOffer, slot: int, reason: str) -> str:
-    letter = Letter(
+    booking_note = Letter(
         patient.name, patient.born.isoformat(), f"+1 217 555 01{slot:02}", reason, patient.account
     )
-    return (await client.book(patient.session, offer, slot, letter, region="US-IL")).code
+    return (await client.book(patient.session, offer, slot, booking_note, region="US-IL")).code

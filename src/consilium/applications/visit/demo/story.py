@@ -33,8 +33,8 @@ async def tell(stage: Stage) -> None:
     """Run the demo, printing each step after it has happened."""
     teller, sessions = stage.teller, stage.sessions
     hill, lake, board = sessions[HILL], sessions[LAKE], sessions[BOARD]
-    home = demo_actors.visitor(sessions[HARBOUR])
-    doctor = await _licensed(hill, board)
+    patient_session = demo_actors.visitor(sessions[HARBOUR])
+    doctor = await _create_doctor(hill, board)
     form, _ = await documents.publish(hill, FORM, "consent.to-video", 1, "text/plain")
     await client.form(hill, form)
     voucher = await hooks.GIFT.provider()(board, "EUR", GIFT, hill.clock_ms + 90 * DAY_MS)
@@ -42,7 +42,7 @@ async def tell(stage: Stage) -> None:
     teller.heading("A clinician offers appointments")
     begins_ms = hill.clock_ms + AHEAD_MS
     begins_ms += -begins_ms % contract.MINUTE_MS
-    hours = await _offer(stage, hill, doctor, begins_ms)
+    listing = await _offer(stage, hill, doctor, begins_ms)
     teller.tell(
         f"{DOCTOR} of {INSTITUTIONS[HILL]} offers video visits from {written(begins_ms)}. The offer is "
         f"signed with the licence's own key, so an employer cannot invent it. {INSTITUTIONS[LAKE]} tries to "
@@ -51,8 +51,8 @@ async def tell(stage: Stage) -> None:
     await stage.refused(client.offer(lake, *doctor, begins_ms, minutes=MINUTES, places=1), "visit")
 
     teller.heading("A patient books from home")
-    own = await client.book(
-        home, hours, 0, Letter(PATIENT, reason="My knee hurts"), region="DE-BY", voucher=voucher
+    token = await client.book(
+        patient_session, listing, 0, Letter(PATIENT, reason="My knee hurts"), region="DE-BY", voucher=voucher
     )
     teller.tell(
         f"{PATIENT}, a fictional patient, has no account. She gets a booking code for this one visit, and "
@@ -60,32 +60,37 @@ async def tell(stage: Stage) -> None:
         "to book again with the same code:"
     )
     await stage.refused(
-        client.book(home, hours, 1, Letter(PATIENT), region="DE-BY", voucher=voucher, own=own), "visit"
+        client.book(patient_session, listing, 1, Letter(PATIENT), region="DE-BY", voucher=voucher, own=token),
+        "visit",
     )
 
     teller.heading("Signed attendance decides whether the fee is owed")
-    desk = derive_session_key(doctor.wallet, hill.chain_id, hours.id)
-    await client.join(home, own)
+    session_key = derive_session_key(doctor.wallet, hill.chain_id, listing.id)
+    await client.join(patient_session, token)
     teller.tell(
         f"She joins, and thereby agrees to the clinic's consent form. {DOCTOR} has not joined, but tries to "
         "record the visit as completed:"
     )
-    await stage.refused(client.end(hill, desk, own.visit), "visit")
-    await client.join(hill, desk, visit=own.visit)
-    agreed = client.confirming(home, own, hill.clock_ms + DAY_MS)
-    await client.end(hill, desk, own.visit, confirmed=agreed)
+    await stage.refused(client.end(hill, session_key, token.visit), "visit")
+    await client.join(hill, session_key, visit=token.visit)
+    confirmation = client.confirming(patient_session, token, hill.clock_ms + DAY_MS)
+    await client.end(hill, session_key, token.visit, confirmed=confirmation)
     teller.tell("They meet, and both sign that the visit took place:")
-    await _left(stage, home, voucher, f"{FEE} went to {INSTITUTIONS[HILL]} in the same transaction.")
+    await _show_balance(
+        stage, patient_session, voucher, f"{FEE} went to {INSTITUTIONS[HILL]} in the same transaction."
+    )
 
     teller.heading("If the clinic cancels, there is no charge")
-    second: BookingToken = await client.book(home, hours, 1, Letter(PATIENT), region="DE-BY", voucher=voucher)
-    await _left(stage, home, voucher, "She books again, and another 40 euros are held.")
-    await client.cancel(hill, second.visit)
-    await _left(stage, home, voucher, "The clinic cancels, and the money is refunded.")
+    second_token: BookingToken = await client.book(
+        patient_session, listing, 1, Letter(PATIENT), region="DE-BY", voucher=voucher
+    )
+    await _show_balance(stage, patient_session, voucher, "She books again, and another 40 euros are held.")
+    await client.cancel(hill, second_token.visit)
+    await _show_balance(stage, patient_session, voucher, "The clinic cancels, and the money is refunded.")
     teller.tell("The video call itself takes place in the portal.")
 
 
-async def _licensed(clinic: Session, board: Session) -> Doctor:
+async def _create_doctor(clinic: Session, board: Session) -> Doctor:
     wallet, until_ms = await demo_actors.practitioner(clinic), clinic.clock_ms + 365 * DAY_MS
     licence, _ = await credentials.issue(board, wallet.identity, "licence", until_ms, holder=wallet)
     await client.permit(board, wallet.identity, "DE", until_ms)
@@ -94,14 +99,14 @@ async def _licensed(clinic: Session, board: Session) -> Doctor:
 
 async def _offer(stage: Stage, clinic: Session, doctor: Doctor, begins_ms: int) -> ListedOffer:
     fee = await parsers.fee(clinic, FEE, 0)
-    made, _ = await client.offer(clinic, *doctor, begins_ms, minutes=MINUTES, places=3, fee=fee)
-    offered = await clinic.state(contract.OFFERS, made)
+    offer_id, _ = await client.offer(clinic, *doctor, begins_ms, minutes=MINUTES, places=3, fee=fee)
+    offered = await clinic.state(contract.OFFERS, offer_id)
     if offered is None:
         raise Refused("demo.failed", "the offer was not found")
-    return ListedOffer(made, offered)
+    return ListedOffer(offer_id, offered)
 
 
-async def _left(stage: Stage, home: Session, voucher: str, what: str) -> None:
-    funds = await hooks.FUNDS.provider()(home, voucher)
+async def _show_balance(stage: Stage, patient_session: Session, voucher: str, message: str) -> None:
+    funds = await hooks.FUNDS.provider()(patient_session, voucher)
     cents = funds.amount if funds else 0
-    stage.teller.answer(f"{what} Her voucher has {cents // 100}.{cents % 100:02} EUR.", True)
+    stage.teller.answer(f"{message} Her voucher has {cents // 100}.{cents % 100:02} EUR.", True)

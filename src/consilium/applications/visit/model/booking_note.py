@@ -23,7 +23,7 @@ TICKET_BYTES: Final = 16
 
 _BOX_BYTES: Final = boxes.CIPHER_KEY_BYTES + boxes.BOX_OVERHEAD_BYTES
 _LENGTHS: Final = (1_024 - _BOX_BYTES, THING_LETTER_BYTES_MAX - _BOX_BYTES)
-_ONCE: Final = Tag("consilium/visit/letter-box/1")
+_EPHEMERAL_KEY: Final = Tag("consilium/visit/letter-box/1")
 _NONCE: Final = Tag("consilium/visit/letter-nonce/1")
 _TICKET: Final = Tag("consilium/visit/letter-ticket/1")
 _TAG: Final = Tag("consilium/visit/letter/1")
@@ -45,33 +45,33 @@ class Letter(codec.Wire, frozen=True):
     patient: codec.Bytes16 | None = None
 
 
-def seal(letter: Letter, slip: BookingToken, clinic: bytes) -> bytes:
+def seal(note: Letter, token: BookingToken, clinic_key: bytes) -> bytes:
     """Encrypt a note for the booking token and the clinic's X25519 key. Raises `visit.bad_letter` if it is too long.
 
     Encryption is deterministic, so the same bytes can be resent after an interrupted booking.
     """
-    if not codec.fits(codec.encode(letter), Letter):  # it could not be decoded again
+    if not codec.fits(codec.encode(note), Letter):  # it could not be decoded again
         raise BAD_LETTER(
             f"the reason can have at most {REASON_CHARS_MAX} characters, and other fields {NAME_CHARS_MAX}"
         )
-    nonce = _NONCE.digest(slip.secret, codec.encode(letter))[: boxes.CIPHER_NONCE_BYTES]
+    nonce = _NONCE.digest(token.secret, codec.encode(note))[: boxes.CIPHER_NONCE_BYTES]
     try:
-        sealed = texts.seal(slip.letter_key, letter, _TAG, _LENGTHS, nonce=nonce)
+        ciphertext = texts.seal(token.letter_key, note, _TAG, _LENGTHS, nonce=nonce)
     except ValueError as error:
         raise BAD_LETTER(str(error)) from None
-    once = boxes.box_key_of(_ONCE.digest(slip.secret))
-    return boxes.seal_from(once, clinic, slip.letter_key) + sealed
+    ephemeral_key = boxes.box_key_of(_EPHEMERAL_KEY.digest(token.secret))
+    return boxes.seal_from(ephemeral_key, clinic_key, token.letter_key) + ciphertext
 
 
-def ticket_of(letter: Letter, slip: BookingToken) -> bytes:
-    """Return the ticket of a note's deposit, which is the same on a retry with the same details."""
-    return _TICKET.digest(slip.secret, codec.encode(letter))[:TICKET_BYTES]
+def ticket_of(note: Letter, token: BookingToken) -> bytes:
+    """Derive the id under which the clinic stores a note. A retry with the same details gets the same id."""
+    return _TICKET.digest(token.secret, codec.encode(note))[:TICKET_BYTES]
 
 
-def to_text(letter: Letter) -> str:
-    """Return a note as the JSON text of a deposit."""
+def to_text(note: Letter) -> str:
+    """Serialise a note as JSON for storage in the clinic's database."""
     return msgspec.json.encode(
-        msgspec.structs.asdict(letter) | {"patient": (letter.patient or b"").hex()}
+        msgspec.structs.asdict(note) | {"patient": (note.patient or b"").hex()}
     ).decode()
 
 
@@ -79,28 +79,28 @@ def from_text(text: str) -> Letter:
     """Parse the result of `to_text`. Raises `visit.bad_letter`."""
     try:
         fields = msgspec.json.decode(text, type=dict[str, str])
-        *texts_given, patient = (fields.get(name, "") for name in Letter.__struct_fields__)
-        return msgspec.convert([*texts_given, bytes.fromhex(patient) or None], Letter)
+        *text_fields, patient = (fields.get(name, "") for name in Letter.__struct_fields__)
+        return msgspec.convert([*text_fields, bytes.fromhex(patient) or None], Letter)
     except (msgspec.DecodeError, ValueError) as error:
         raise BAD_LETTER(str(error)) from None
 
 
-def open_as_patient(sealed: bytes, slip: BookingToken) -> Letter:
+def open_as_patient(encrypted_note: bytes, token: BookingToken) -> Letter:
     """Decrypt a booking note with the patient's token. Raises `visit.bad_letter` on failure."""
-    return _opened(sealed, slip.letter_key)
+    return _decrypt(encrypted_note, token.letter_key)
 
 
-def open_as_clinic(sealed: bytes, clinic: boxes.BoxKey) -> Letter:
+def open_as_clinic(encrypted_note: bytes, clinic_key: boxes.BoxKey) -> Letter:
     """Decrypt a booking note with the clinic's key. Raises `visit.bad_letter` on failure."""
     try:
-        key = boxes.open_sealed(clinic, sealed[:_BOX_BYTES])
+        note_key = boxes.open_sealed(clinic_key, encrypted_note[:_BOX_BYTES])
     except Refused as refusal:
         raise BAD_LETTER(refusal.detail) from None
-    return _opened(sealed, key)
+    return _decrypt(encrypted_note, note_key)
 
 
-def _opened(sealed: bytes, key: bytes) -> Letter:
+def _decrypt(encrypted_note: bytes, key: bytes) -> Letter:
     try:
-        return texts.unseal(key, sealed[_BOX_BYTES:], Letter, _TAG)
+        return texts.unseal(key, encrypted_note[_BOX_BYTES:], Letter, _TAG)
     except ValueError as error:
         raise BAD_LETTER(str(error)) from None

@@ -19,7 +19,7 @@ WORD: Final = "VISIT"
 LINK: Final = "consilium:visit/"
 
 _SIGNING: Final = Tag("consilium/visit/slip/1")
-_LETTER: Final = Tag("consilium/visit/letter-key/1")
+_NOTE_KEY: Final = Tag("consilium/visit/letter-key/1")
 
 
 class BookingToken:
@@ -35,7 +35,7 @@ class BookingToken:
         self.signing: Final = SigningKey(_SIGNING.digest(secret))
         self.visit: Final[bytes] = contract.visit_of(self.signing.public)
         """The 16-byte id of the token's visit."""
-        self.letter_key: Final[bytes] = _LETTER.digest(secret)
+        self.letter_key: Final[bytes] = _NOTE_KEY.digest(secret)
         """The 32-byte key that encrypts the booking note."""
 
     @property

@@ -25,7 +25,7 @@ from consilium.ledger.api import OPERATION_BODY_BYTES_MAX, Refused, codec
 
 
 class Period(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The number of days from now."""
+    """A query for the next `days` days."""
 
     days: Annotated[int, msgspec.Meta(ge=1, le=42)] = 14
 
@@ -85,22 +85,22 @@ async def slots(context: Context, request: Request) -> list[Slot]:
     )
     return [
         Slot(
-            one.id.hex(),
-            place,
-            one.offer.practitioner.hex(),
-            one.begins_ms(place),
-            one.offer.minutes,
-            one.offer.fee,
+            listing.id.hex(),
+            slot,
+            listing.offer.practitioner.hex(),
+            listing.begins_ms(slot),
+            listing.offer.minutes,
+            listing.offer.fee,
         )
-        for one in offers
-        for place in one.free(now_ms)
+        for listing in offers
+        for slot in listing.free(now_ms)
     ]
 
 
 async def book(context: Context, request: Request) -> Visit:
     """Book a slot. The token is the same in each retry, and the ledger accepts a token only once."""
-    session, asked = context.session, request.value
-    offered = await session.state(contract.OFFERS, bytes.fromhex(asked.offer))
+    session, booking = context.session, request.value
+    offered = await session.state(contract.OFFERS, bytes.fromhex(booking.offer))
     if offered is None or offered.clinic != session.identity:
         raise RouteError(contract.UNKNOWN("this clinic has no such offer"), 422, field="offer")
     token = BookingToken(context.stable_secret("token")[: secret_codes.SECRET_BYTES])
@@ -108,11 +108,11 @@ async def book(context: Context, request: Request) -> Visit:
     async def submit() -> None:
         await client.book(
             session,
-            client.ListedOffer(bytes.fromhex(asked.offer), offered),
-            asked.place,
-            Letter(asked.name, asked.born, asked.contact, asked.reason),
-            region=asked.region,
-            payer=None if asked.payer is None else bytes.fromhex(asked.payer),
+            client.ListedOffer(bytes.fromhex(booking.offer), offered),
+            booking.place,
+            Letter(booking.name, booking.born, booking.contact, booking.reason),
+            region=booking.region,
+            payer=None if booking.payer is None else bytes.fromhex(booking.payer),
             own=token,
         )
 
@@ -122,19 +122,22 @@ async def book(context: Context, request: Request) -> Visit:
         if await session.state(contract.VISITS, token.visit) is None:
             raise
         await submit()  # An earlier attempt has committed meanwhile. This only delivers the booking note.
-    return msgspec.structs.replace(_described(await client.show(session, token.visit)), token=token.code)
+    return msgspec.structs.replace(_visit_response(await client.show(session, token.visit)), token=token.code)
 
 
 async def read(context: Context, request: Request) -> Visit:
     """Return one of the clinic's visits."""
-    return _described(await _load(context, request))
+    return _visit_response(await _load(context, request))
 
 
 async def patient_joins(context: Context, request: Request) -> Visit:
     """Check the patient in, who thereby agrees to the clinic's consent form."""
     token = _token(request)
     return await _advance(
-        context, request, lambda one: one.patient_ms is not None, lambda: client.join(context.session, token)
+        context,
+        request,
+        lambda visit: visit.patient_ms is not None,
+        lambda: client.join(context.session, token),
     )
 
 
@@ -143,12 +146,12 @@ async def clinician_joins(context: Context, request: Request) -> Visit:
     body = codec.decode(bytes.fromhex(request.value.join), contract.Join, OPERATION_BODY_BYTES_MAX)
     if (body.visit.hex(), body.side) != (request.path["id"], "clinician"):
         raise RouteError(
-            contract.UNKNOWN("it is not the clinician's attendance at this visit"), 422, field="join"
+            contract.UNKNOWN("the body is not the clinician's check-in for this visit"), 422, field="join"
         )
     return await _advance(
         context,
         request,
-        lambda one: one.clinician_ms is not None,
+        lambda visit: visit.clinician_ms is not None,
         lambda: client.join_signed(context.session, body),
     )
 
@@ -157,20 +160,26 @@ async def end(context: Context, request: Request) -> Visit:
     """Submit the clinician's signed outcome, and the patient's signed confirmation if there is one."""
     body = codec.decode(bytes.fromhex(request.value.end), contract.End, OPERATION_BODY_BYTES_MAX)
     if body.visit.hex() != request.path["id"]:
-        raise RouteError(contract.UNKNOWN("it is the outcome of another visit"), 422, field="end")
-    states = (
+        raise RouteError(contract.UNKNOWN("the signed outcome is for another visit"), 422, field="end")
+    target_states = (
         ("missed",) if body.missed else ("kept",) if request.value.confirm else ("ended", "disputed", "kept")
     )
     return await _advance(
-        context, request, lambda one: one.state in states, lambda: staff.end(context.desk, request.value)
+        context,
+        request,
+        lambda visit: visit.state in target_states,
+        lambda: staff.end(context.desk, request.value),
     )
 
 
 async def cancel(context: Context, request: Request) -> Visit:
     """Cancel a visit at no charge to the patient."""
-    visit = (await _load(context, request)).id
+    visit_id = (await _load(context, request)).id
     return await _advance(
-        context, request, lambda one: one.state == "cancelled", lambda: client.cancel(context.session, visit)
+        context,
+        request,
+        lambda visit: visit.state == "cancelled",
+        lambda: client.cancel(context.session, visit_id),
     )
 
 
@@ -180,7 +189,10 @@ async def _advance(
     is_done: Callable[[contract.Visit], bool],
     submit: Callable[[], Awaitable[object]],
 ) -> Visit:
-    """Submit an operation unless it has taken effect. An earlier attempt may also commit while this one runs."""
+    """Submit an operation unless it has already taken effect, and return the visit.
+
+    A rejection is ignored if an earlier attempt committed in the meantime.
+    """
     if not is_done((await _load(context, request)).visit):
         try:
             await submit()
@@ -192,25 +204,25 @@ async def _advance(
 
 async def _load(context: Context, request: Request) -> VisitDetails:
     with suppress(msgspec.ValidationError):
-        found = await client.show(
+        details = await client.show(
             context.session, bytes.fromhex(msgspec.convert(request.path["id"], staff.Id))
         )
-        if found.visit.clinic == context.session.identity:
-            return found
+        if details.visit.clinic == context.session.identity:
+            return details
     raise contract.UNKNOWN("this clinic has no such visit")
 
 
 def _token(request: Request) -> BookingToken:
     token = booking_token.read(request.value.token)
     if token.visit.hex() != request.path["id"]:
-        raise RouteError(BAD_CODE("it is the code of another visit"), 422, field="token")
+        raise RouteError(BAD_CODE("the booking code is for another visit"), 422, field="token")
     return token
 
 
-def _described(found: VisitDetails) -> Visit:
-    visit = found.visit
+def _visit_response(details: VisitDetails) -> Visit:
+    visit = details.visit
     return Visit(
-        found.id.hex(),
+        details.id.hex(),
         visit.state,
         visit.from_ms,
         visit.patient_ms is not None,

@@ -15,7 +15,7 @@ from consilium.appkit import Desk, staff_actions
 from consilium.applications.visit import client, contract
 from consilium.ledger.api import OPERATION_BODY_BYTES_MAX, codec
 
-LETTERS_MAX: Final = contract.PLACES_MAX
+NOTES_MAX: Final = contract.PLACES_MAX
 """The maximum number of booking notes in one request."""
 
 Id = Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{32}\Z")]
@@ -43,7 +43,7 @@ class OfVisit(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class OfVisits(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A request about several of the clinician's own visits."""
 
-    visits: Annotated[list[Id], msgspec.Meta(max_length=LETTERS_MAX)]
+    visits: Annotated[list[Id], msgspec.Meta(max_length=NOTES_MAX)]
 
 
 class Ending(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -73,70 +73,72 @@ class Done(msgspec.Struct, frozen=True):
     time_ms: int
 
 
-async def offer(desk: Desk, asked: Offering) -> Done:
+async def offer(desk: Desk, request: Offering) -> Done:
     """Submit an offer that the logged-in clinician signed."""
-    body = codec.decode(bytes.fromhex(asked.body), contract.Offer, OPERATION_BODY_BYTES_MAX)
+    body = codec.decode(bytes.fromhex(request.body), contract.Offer, OPERATION_BODY_BYTES_MAX)
     if body.witness is None or body.witness.identity != desk.person:
         raise contract.NOT_LICENSED("the offer was not signed by the logged-in clinician")
     return Done((await client.offer_signed(desk.session, body)).time_ms)
 
 
-async def withdraw(desk: Desk, asked: OfOffer) -> Done:
+async def withdraw(desk: Desk, request: OfOffer) -> Done:
     """Close one of the clinician's offers to new bookings."""
-    offered = await desk.session.state(contract.OFFERS, bytes.fromhex(asked.offer))
+    offered = await desk.session.state(contract.OFFERS, bytes.fromhex(request.offer))
     _require_own(desk, offered)
-    return Done((await client.withdraw(desk.session, bytes.fromhex(asked.offer))).time_ms)
+    return Done((await client.withdraw(desk.session, bytes.fromhex(request.offer))).time_ms)
 
 
-async def cancel(desk: Desk, asked: OfVisit) -> Done:
+async def cancel(desk: Desk, request: OfVisit) -> Done:
     """Cancel one of the clinician's visits at no charge to the patient."""
-    await _own_visit(desk, bytes.fromhex(asked.visit))
-    return Done((await client.cancel(desk.session, bytes.fromhex(asked.visit))).time_ms)
+    await _own_visit(desk, bytes.fromhex(request.visit))
+    return Done((await client.cancel(desk.session, bytes.fromhex(request.visit))).time_ms)
 
 
-async def end(desk: Desk, asked: Ending) -> Done:
+async def end(desk: Desk, request: Ending) -> Done:
     """Record a visit as completed or missed.
 
     With the patient's confirmation, the same transaction collects the fee.
     """
-    body = codec.decode(bytes.fromhex(asked.end), contract.End, OPERATION_BODY_BYTES_MAX)
+    body = codec.decode(bytes.fromhex(request.end), contract.End, OPERATION_BODY_BYTES_MAX)
     await _own_visit(desk, body.visit)
-    agreed = None
-    if asked.confirm is not None:
-        agreed = codec.decode(bytes.fromhex(asked.confirm), contract.Confirm, OPERATION_BODY_BYTES_MAX)
-    return Done((await client.end_signed(desk.session, body, agreed)).time_ms)
+    confirmation = None
+    if request.confirm is not None:
+        confirmation = codec.decode(
+            bytes.fromhex(request.confirm), contract.Confirm, OPERATION_BODY_BYTES_MAX
+        )
+    return Done((await client.end_signed(desk.session, body, confirmation)).time_ms)
 
 
-async def comes(desk: Desk, asked: OfVisits) -> list[Comes]:
+async def booking_details(desk: Desk, request: OfVisits) -> list[Comes]:
     """Return the booking details of these visits, in request order."""
-    found = await client.load_visits(desk.session, [bytes.fromhex(visit) for visit in asked.visits])
-    for one in found:
-        _require_own(desk, one.offer)
-    letters = await client.letters_of(desk.session, found)
-    return [_comes(one.id, letters.get(one.id)) for one in found]
+    visits = await client.load_visits(desk.session, [bytes.fromhex(visit) for visit in request.visits])
+    for details in visits:
+        _require_own(desk, details.offer)
+    notes_by_visit = await client.letters_of(desk.session, visits)
+    return [_note_response(details.id, notes_by_visit.get(details.id)) for details in visits]
 
 
 ACTS: Final[Mapping[str, staff_actions.Act]] = {
     "offer": staff_actions.Act(Offering, offer),
     "withdraw": staff_actions.Act(OfOffer, withdraw),
-    "comes": staff_actions.Act(OfVisits, comes),
+    "comes": staff_actions.Act(OfVisits, booking_details),
     "end": staff_actions.Act(Ending, end),
     "cancel": staff_actions.Act(OfVisit, cancel),
 }
 
 
-def _comes(visit: bytes, wrote: client.Letter | None) -> Comes:
-    if wrote is None:
-        return Comes(visit.hex())
-    patient = "" if wrote.patient is None else wrote.patient.hex()
-    return Comes(visit.hex(), wrote.name, wrote.born, wrote.contact, wrote.reason, patient)
+def _note_response(visit_id: bytes, note: client.Letter | None) -> Comes:
+    if note is None:
+        return Comes(visit_id.hex())
+    patient = "" if note.patient is None else note.patient.hex()
+    return Comes(visit_id.hex(), note.name, note.born, note.contact, note.reason, patient)
 
 
-async def _own_visit(desk: Desk, identifier: bytes) -> client.VisitDetails:
+async def _own_visit(desk: Desk, visit_id: bytes) -> client.VisitDetails:
     """Return a visit after checking that it belongs to the logged-in clinician."""
-    found = await client.show(desk.session, identifier)
-    _require_own(desk, found.offer)
-    return found
+    details = await client.show(desk.session, visit_id)
+    _require_own(desk, details.offer)
+    return details
 
 
 def _require_own(desk: Desk, offered: contract.Offered | None) -> None:

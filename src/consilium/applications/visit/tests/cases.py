@@ -331,7 +331,7 @@ CASES: dict[str, list[Case]] = {
     "visit.clear": [
         (
             "after thirty days",
-            at(until_ms(3) + contract.KEPT_MS, NORTH, contract.Clear([VISIT, some("hours")]), *HERE),
+            at(until_ms(3) + contract.RETENTION_MS, NORTH, contract.Clear([VISIT, some("hours")]), *HERE),
         ),
         ("before", by(NORTH, contract.Clear([VISIT, some("hours")]), *HERE)),
     ],

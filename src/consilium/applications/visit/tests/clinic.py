@@ -80,7 +80,7 @@ class Clinic:
     async def left(self) -> int:
         """What is free on Ada's voucher, in cents."""
         held = await self.home.state(money.HOLDS, PAPER.hold)
-        return 0 if held is None else money.free(held, await self.home.tip_ms())
+        return 0 if held is None else money.unpledged_amount(held, await self.home.tip_ms())
 
 
 async def prepare(

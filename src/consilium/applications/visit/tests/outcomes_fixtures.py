@@ -31,4 +31,4 @@ def pledging(world: ContractHarness) -> Any:
 def free(world: ContractHarness) -> int:
     """What Ada can spend of her voucher, in cents."""
     held = money.HOLDS.get(world.state, bank.giving().hold)
-    return 0 if held is None else money.free(held, world.time_ms)
+    return 0 if held is None else money.unpledged_amount(held, world.time_ms)

@@ -20,7 +20,7 @@ from consilium.testkit.memory.network import code_of
 SOON = 60 * MINUTE_MS
 
 
-async def test_a_visit_from_booking_to_its_fee() -> None:
+async def test_a_booked_and_confirmed_visit_pays_the_fee_to_the_clinic() -> None:
     async with clinic(in_ms=SOON) as here:
         had = await here.has()
         await here.book()
@@ -35,7 +35,7 @@ async def test_a_visit_from_booking_to_its_fee() -> None:
         assert await here.has() == had + FEE
 
 
-async def test_a_booking_whose_answer_was_lost_is_made_once() -> None:
+async def test_retrying_an_interrupted_booking_charges_the_voucher_once() -> None:
     async with clinic(in_ms=SOON) as here:
         here.care.rpc.fail["letters.leave"] = [Refused("rpc.unreachable", "the node went away")]
         with pytest.raises(Refused, match=r"rpc\.unreachable"):
@@ -46,14 +46,16 @@ async def test_a_booking_whose_answer_was_lost_is_made_once() -> None:
         assert await client.read_letter(here.north, await client.show(here.home, SLIP.visit)) == LETTER
 
 
-async def test_a_slip_that_is_presented_for_another_place_is_refused_and_no_money_moves() -> None:
+async def test_reusing_a_booking_token_for_another_slot_is_rejected_without_charge() -> None:
     async with clinic(in_ms=SOON) as here:
         await here.book()
         assert await code_of(here.book(1)) == "visit.slip_used"
         assert await here.left() == 10_00
 
 
-async def test_another_node_hands_in_what_the_clinics_own_does_not(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_another_node_relays_the_check_in_if_the_clinics_node_is_unreachable(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """A clinic that keeps its node silent would else say that the patient never came."""
     async with clinic(in_ms=SOON) as here:
         await here.book()
@@ -72,7 +74,7 @@ async def test_another_node_hands_in_what_the_clinics_own_does_not(monkeypatch: 
         assert (await client.show(here.home, SLIP.visit)).visit.patient_ms is not None
 
 
-async def test_what_a_clinic_cancels_gives_the_money_back_in_the_same_moment() -> None:
+async def test_cancellation_by_the_clinic_refunds_the_fee_in_the_same_transaction() -> None:
     async with clinic(in_ms=SOON) as here:
         await here.book()
         done = await client.cancel(here.north, SLIP.visit)
@@ -80,7 +82,7 @@ async def test_what_a_clinic_cancels_gives_the_money_back_in_the_same_moment() -
         assert await here.left() == 50_00
 
 
-async def test_a_clinic_settles_its_days_and_gets_or_gives_what_is_due() -> None:
+async def test_tidy_collects_due_fees_and_cancels_unattended_visits() -> None:
     async with clinic(in_ms=SOON) as here:
         had, other = await here.has(), BookingToken(bytes(range(50, 66)))
         await here.book()
@@ -95,7 +97,7 @@ async def test_a_clinic_settles_its_days_and_gets_or_gives_what_is_due() -> None
         assert await client.tidy(here.north) == []
 
 
-async def test_what_a_patient_cancels_gives_the_money_back_when_the_clinic_settles() -> None:
+async def test_cancellation_by_the_patient_is_refunded_when_the_clinic_settles() -> None:
     async with clinic(in_ms=2 * SOON) as here:
         await here.book()
         await client.cancel(here.home, SLIP)
@@ -121,14 +123,14 @@ async def pledged(here: Clinic, own: BookingToken) -> bytes:
     return here.care.south.identity
 
 
-async def test_a_clinic_without_a_form_takes_no_bookings() -> None:
+async def test_a_missing_consent_form_and_an_unknown_visit_raise_errors() -> None:
     async with clinic(in_ms=SOON) as here:
         assert await code_of(client.form_of(here.home, here.care.south.identity)) == "visit.form_out_of_date"
         assert await code_of(client.show(here.home, bytes(16))) == "visit.unknown"
 
 
 @pytest.mark.parametrize("hours", [-30, 2])
-async def test_a_phone_whose_clock_is_wrong_books_joins_and_reads(hours: int) -> None:
+async def test_a_device_with_a_wrong_clock_can_book_join_and_read_the_note(hours: int) -> None:
     async with clinic(in_ms=SOON) as here:
         right = here.home
         wrong = Session(
@@ -142,7 +144,9 @@ async def test_a_phone_whose_clock_is_wrong_books_joins_and_reads(hours: int) ->
         await client.join(wrong, SLIP)
 
 
-async def test_who_waited_ten_minutes_need_not_wait_for_a_block_too(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_visit_can_be_marked_missed_without_waiting_for_the_next_block(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """An idle network makes one every half minute: the newest says that the ten minutes are not over."""
     async with clinic(in_ms=SOON) as here:
         await here.book()

@@ -28,7 +28,9 @@ def commands() -> list[str]:
     return [line for line in "".join(blocks).splitlines() if not line.startswith("consilium cluster ")]
 
 
-async def test_the_walk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_documented_walkthrough_runs_on_a_real_cluster(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     (tmp_path / "form.txt").write_text("I agree to be seen by video.\n")
     told: dict[str, str] = {}

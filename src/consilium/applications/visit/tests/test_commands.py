@@ -94,7 +94,7 @@ def shown(here: MemoryNode, *arguments: str) -> str:
     return " ".join(done.output.split())
 
 
-def test_free_times_are_shown_in_the_readers_zone(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_free_slots_are_shown_in_the_local_time_zone(monkeypatch: pytest.MonkeyPatch) -> None:
     (found,) = node(booked).run(app, "offers", NORTH)
     assert (found["fee"], len(found["free_ms"])) == ("40.00 USD", 2)
     said = shown(node(booked), "offers", NORTH)
@@ -102,14 +102,14 @@ def test_free_times_are_shown_in_the_readers_zone(monkeypatch: pytest.MonkeyPatc
     assert "00:33, 00:53" in said
 
 
-def test_a_patient_books_at_a_time_as_they_type_it() -> None:
+def test_book_accepts_a_local_time_or_next() -> None:
     done = node().run(app, "book", NORTH, FIRST, *AT_HOME)
     assert booking_token.read(done["slip"]).visit.hex() == done["visit"]
     assert done["from_ms"] == START_MS - START_MS % MINUTE_MS + 60 * MINUTE_MS
     assert node().run(app, "book", NORTH, "next", *AT_HOME)["from_ms"] == done["from_ms"]
 
 
-def test_the_same_digits_in_another_zone_are_another_time() -> None:
+def test_book_respects_an_explicit_time_zone() -> None:
     refused = node().run(app, "book", NORTH, f"{FIRST} UTC", *AT_HOME, status=1)
     assert refused["error"]["code"] == "visit.no_such_time"
 
@@ -125,7 +125,9 @@ def test_the_same_digits_in_another_zone_are_another_time() -> None:
         (("--reason", "".join(chr(0x4E00 + at) for at in range(1_600))), "visit.bad_letter", 1),
     ],
 )
-def test_what_is_typed_wrong_is_named(changed: tuple[str, str], code: str, status: int) -> None:
+def test_invalid_booking_options_give_an_error_code_and_a_remedy(
+    changed: tuple[str, str], code: str, status: int
+) -> None:
     refused = node().run(app, "book", NORTH, FIRST, *AT_HOME, *changed, status=status)
     assert refused["error"]["code"] == code
     assert refused["error"]["remedy"]
@@ -142,24 +144,24 @@ def test_what_is_typed_wrong_is_named(changed: tuple[str, str], code: str, statu
         (parsers.moment, "soon", "cli.bad_value"),
     ],
 )
-def test_what_cannot_be_meant_is_refused_before_a_node_is_asked(read: Any, text: str, code: str) -> None:
+def test_argument_parsers_reject_invalid_text(read: Any, text: str, code: str) -> None:
     with pytest.raises(Refused) as refusal:
         read(text)
     assert refusal.value.code == code
 
 
 @pytest.mark.parametrize("text", ["DE-BY", "de by", " de_by ", "De/By"])
-def test_a_region_is_typed_in_many_ways(text: str) -> None:
+def test_region_spellings_are_normalised(text: str) -> None:
     assert parsers.region(text) == "DE-BY"
 
 
-def test_without_a_voucher_only_what_costs_nothing_is_booked() -> None:
+def test_only_free_visits_can_be_booked_without_a_voucher() -> None:
     without = AT_HOME[:-2]
     assert node().run(app, "book", NORTH, FIRST, *without, status=1)["error"]["code"] == "visit.not_paid"
     assert node(fee=0).run(app, "book", NORTH, FIRST, *without)["visit"]
 
 
-def test_where_the_line_broke_off_the_slip_books_once() -> None:
+def test_an_interrupted_booking_can_be_retried_with_its_booking_code() -> None:
     async def silent(here: clinic.Clinic) -> None:
         here.care.rpc.fail["letters.leave"] = [Refused("rpc.unreachable", "the node went away")]
 
@@ -172,7 +174,7 @@ def test_where_the_line_broke_off_the_slip_books_once() -> None:
     assert other["error"]["code"] == "visit.bad_letter"
 
 
-def test_who_presses_ctrl_c_keeps_the_slip_and_who_is_refused_has_none(
+def test_the_booking_code_is_shown_after_ctrl_c_but_not_after_a_rejection(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     assert "slip" not in node().run(app, "book", NORTH, FIRST, *AT_HOME, "--region", "FR", status=1)
@@ -184,7 +186,7 @@ def test_who_presses_ctrl_c_keeps_the_slip_and_who_is_refused_has_none(
     assert node().run(app, "book", NORTH, FIRST, *AT_HOME, status=130)["slip"].startswith("VISIT-")
 
 
-def test_patient_and_clinic_read_what_was_written_and_others_do_not() -> None:
+def test_only_the_patient_and_the_clinic_see_the_booking_note() -> None:
     for whose in (SLIP.code, SLIP.code.lower().replace("-", " "), SLIP.link(), SLIP.visit.hex()):
         assert node(booked).run(app, "show", whose)["letter"]["name"] == LETTER.name
     keep(wallet_of("institution 1"), "south.wallet")
@@ -192,7 +194,7 @@ def test_patient_and_clinic_read_what_was_written_and_others_do_not() -> None:
     assert "letter" not in seen
 
 
-def test_joining_needs_the_form_and_its_own_side() -> None:
+def test_join_requires_consent_the_right_credential_and_the_right_time() -> None:
     async def begins(here: clinic.Clinic) -> None:
         await here.begin()
 
@@ -203,7 +205,7 @@ def test_joining_needs_the_form_and_its_own_side() -> None:
     assert node(booked).run(app, "join", SLIP.code, "--agree", status=1)["error"]["code"] == "visit.not_yet"
 
 
-def test_a_visit_ends_and_is_settled_once_the_patient_agrees() -> None:
+def test_an_ended_visit_can_be_settled_once_the_patient_confirms() -> None:
     async def agreed(here: clinic.Clinic) -> None:
         await client.confirm(here.home, SLIP)
 
@@ -215,7 +217,7 @@ def test_a_visit_ends_and_is_settled_once_the_patient_agrees() -> None:
     assert node(booked, joined, ended).run(app, "object", SLIP.code)["visit"] == SLIP.visit.hex()
 
 
-def test_a_clinic_reads_who_comes() -> None:
+def test_list_shows_patient_details_only_with_the_names_option() -> None:
     (plain,) = node(booked).run(app, "list")
     (named,) = node(booked).run(app, "list", "--names")
     assert "letter" not in plain
@@ -226,7 +228,7 @@ def test_a_clinic_reads_who_comes() -> None:
 
 
 @pytest.mark.parametrize("command", ["confirm", "object", "cancel", "end"])
-def test_who_types_it_again_is_told_the_same(command: str) -> None:
+def test_repeating_a_command_succeeds_and_is_reported_as_a_retry(command: str) -> None:
     async def first(here: clinic.Clinic) -> None:
         if command == "cancel":
             await client.cancel(here.north, SLIP.visit)
@@ -240,35 +242,35 @@ def test_who_types_it_again_is_told_the_same(command: str) -> None:
     assert (again["visit"], again["is_again"]) == (SLIP.visit.hex(), True)
 
 
-def test_who_agrees_too_early_reads_why() -> None:
+def test_confirming_before_the_outcome_is_recorded_explains_the_error() -> None:
     refused = node(booked, joined).run(app, "confirm", SLIP.code, status=1)["error"]
     assert refused["code"] == "visit.closed"
     assert "its outcome has not been recorded" in refused["detail"]
 
 
-def test_hours_that_are_over_are_not_offered() -> None:
+def test_offering_slots_in_the_past_is_rejected() -> None:
     keep(wallet_of("dora"), "dora.wallet")
     offer = ("offer", "2023-11-14 9:00", "--practitioner", "dora.wallet")
     refused = node().run(app, *offer, status=2)["error"]
     assert "has passed: it is Tue 14 Nov 2023, 23:1" in refused["detail"]
 
 
-def test_the_wallet_of_another_clinician_is_named() -> None:
+def test_join_and_end_reject_another_clinicians_wallet() -> None:
     keep(wallet_of("eve"), "eve.wallet")
     for command in ("join", "end"):
         done = node(booked, joined).run(
             app, command, SLIP.visit.hex(), "--practitioner", "eve.wallet", status=2
         )
-        assert "offered with another wallet" in done["error"]["detail"]
+        assert "wallet did not sign this offer" in done["error"]["detail"]
 
 
-def test_who_has_no_licence_reads_how_to_get_one() -> None:
+def test_offer_without_a_licence_explains_how_to_get_one() -> None:
     keep(wallet_of("eve"), "eve.wallet")
     done = node().run(app, "offer", "2023-11-16 9:00", "--practitioner", "eve.wallet", status=1)["error"]
     assert (done["code"], "consilium credentials issue" in done["detail"]) == ("visit.not_licensed", True)
 
 
-def test_a_visit_says_who_is_still_missing() -> None:
+def test_show_says_which_side_has_not_joined_yet() -> None:
     async def waits(here: clinic.Clinic) -> None:
         await here.begin("clinician")
 
@@ -281,34 +283,34 @@ def test_a_visit_says_who_is_still_missing() -> None:
     assert "the clinician records the outcome" in said["both"]
 
 
-def test_a_voucher_that_does_not_cover_the_fee_is_told_in_sums() -> None:
+def test_an_insufficient_voucher_error_states_the_fee() -> None:
     refused = node(fee=1_000_00).run(app, "book", NORTH, FIRST, *AT_HOME, status=1)["error"]
     assert refused["code"] == "visit.not_paid"
-    assert "the visit takes 1000.00 USD until" in refused["detail"]
+    assert "the visit needs 1000.00 USD until" in refused["detail"]
 
 
-def test_until_when_a_patient_can_cancel_is_told() -> None:
+def test_book_and_show_state_the_free_cancellation_deadline() -> None:
     done = CliRunner().invoke(app, ["book", NORTH, FIRST, *AT_HOME, "--node", "there"], obj=node().find)
     assert "From now on the fee is owed" in done.stdout  # an hour before, where the notice is an hour
     said = shown(node(booked), "show", SLIP.code)
     assert "CET (UTC+01:00): later the fee is owed" in said
 
 
-def test_both_sides_cancel() -> None:
+def test_late_cancellation_costs_the_fee_only_if_the_patient_cancels() -> None:
     assert node(booked).run(app, "cancel", SLIP.visit.hex())["owed"] is False
     assert (
         node(booked).run(app, "cancel", SLIP.code)["owed"] is True
     )  # an hour before, where the notice is an hour
 
 
-def test_an_issuer_permits_and_a_clinic_names_its_form(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_permit_and_form_commands_report_the_ledgers_errors(monkeypatch: pytest.MonkeyPatch) -> None:
     dora = wallet_of("dora").identity.hex()
     refused = node().run(app, "permit", dora, "US CA", "--until", "1y", status=1)
     assert refused["error"]["code"] == "visit.not_permitted"
     assert node().run(app, "form", "00" * 32, status=1)["error"]["code"] == "documents.unknown"
 
 
-def test_hours_are_withdrawn_and_what_is_over_is_cleared() -> None:
+def test_clear_keeps_current_offers_and_withdraw_rejects_an_unknown_offer() -> None:
     offers: list[str] = []
 
     async def noted(here: clinic.Clinic) -> None:
@@ -319,7 +321,7 @@ def test_hours_are_withdrawn_and_what_is_over_is_cleared() -> None:
     assert node().run(app, "withdraw", offers[0], status=1)["error"]["code"] == "visit.unknown"
 
 
-def test_free_times_after_the_readers_midnight_stand_under_their_own_day(
+def test_free_slots_after_local_midnight_are_listed_under_the_next_day(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setenv("TZ", "XST-0:30")
@@ -329,7 +331,7 @@ def test_free_times_after_the_readers_midnight_stand_under_their_own_day(
     assert "Wed 15 Nov 2023 00:03, 00:23 20 min" in said
 
 
-def test_one_visit_is_settled_whose_patient_agreed_at_the_clinics_node(
+def test_settling_one_visit_collects_a_fee_that_is_still_in_escrow(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The ledger calls it settled then, and the fee still waits."""
@@ -352,7 +354,7 @@ def test_one_visit_is_settled_whose_patient_agreed_at_the_clinics_node(
     assert early["error"]["code"] == "visit.not_yet"
 
 
-def test_who_cancels_late_twice_is_told_the_same() -> None:
+def test_repeating_a_late_cancellation_still_reports_the_fee_as_owed() -> None:
     async def cancelled(here: clinic.Clinic) -> None:
         await client.cancel(here.home, SLIP)
 
@@ -360,7 +362,7 @@ def test_who_cancels_late_twice_is_told_the_same() -> None:
     assert (again["owed"], again["is_again"]) == (True, True)
 
 
-def test_a_visit_is_shown_whose_letter_did_not_arrive() -> None:
+def test_show_explains_how_to_resend_a_missing_booking_note() -> None:
     async def broken_off(here: clinic.Clinic) -> None:
         here.care.rpc.fail["letters.leave"] = [Refused("rpc.unreachable", "the node went away")]
         with pytest.raises(Refused):
@@ -376,14 +378,14 @@ async def unlicensed(here: clinic.Clinic) -> None:
     await here.care.tick()
 
 
-def test_both_sides_read_before_the_visit_that_the_licence_ended() -> None:
+def test_show_and_list_warn_that_the_clinicians_licence_has_ended() -> None:
     said = shown(node(booked, unlicensed), "show", SLIP.code)
     assert "it cannot take place, and nothing is owed" in said
     assert "later the fee is owed" not in said
     assert [one["obstacle"] for one in node(booked, unlicensed).run(app, "list")] == ["visit.not_licensed"]
 
 
-def test_a_patient_is_booked_with_whoever_may_see_them() -> None:
+def test_booking_the_next_slot_picks_a_clinician_permitted_in_the_region() -> None:
     async def a_colleague(here: clinic.Clinic) -> None:
         eve, west, until_ms = await staff(here.north, "Eve"), here.care.west, later(here.care, 90 * DAY_MS)
         licence, _ = await credentials.issue(west, eve.identity, "licence", until_ms, holder=eve)
@@ -395,7 +397,7 @@ def test_a_patient_is_booked_with_whoever_may_see_them() -> None:
     assert done["from_ms"] == START_MS - START_MS % MINUTE_MS + 80 * MINUTE_MS
 
 
-async def test_a_notice_that_is_too_long_is_named() -> None:
+async def test_a_notice_period_over_14_days_is_rejected() -> None:
     async with clinic.clinic() as here:
         assert await parsers.fee(here.north, "40 usd", 14 * DAY_MS) == (here.currency, 40_00, 14 * DAY_MS)
         with pytest.raises(Refused, match="14 days at most"):

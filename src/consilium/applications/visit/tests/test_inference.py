@@ -44,7 +44,7 @@ def values_in(bodies: list[codec.Wire]) -> set[bytes]:
     }
 
 
-def test_two_visits_of_one_person_share_nothing_of_theirs() -> None:
+def test_two_visits_of_one_patient_share_no_identifying_value_on_chain() -> None:
     world = ContractHarness()
     first, second = (booked(world, BookingToken(bytes([number]) * 16), number) for number in (1, 2))
     shared = values_in(first) & values_in(second)
@@ -54,7 +54,7 @@ def test_two_visits_of_one_person_share_nothing_of_theirs() -> None:
     )
 
 
-def test_two_small_vouchers_do_not_tie_visits_together() -> None:
+def test_separate_vouchers_do_not_link_a_patients_visits() -> None:
     """One that pays for both does: the page says so."""
     waits = money.Awaited(contract.OWED.name, SOUTH.id, some("visit"))
     one, other, again = (

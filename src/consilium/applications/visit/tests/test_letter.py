@@ -22,7 +22,7 @@ def refusal(*given: object) -> str:
     return refused.value.code
 
 
-def test_clinic_and_patient_open_it_and_nobody_else() -> None:
+def test_only_the_clinic_and_the_patient_can_decrypt_a_booking_note() -> None:
     sealed = booking_note.seal(ADA, SLIP, CLINIC.public)
     assert booking_note.open_as_clinic(sealed, CLINIC) == booking_note.open_as_patient(sealed, SLIP) == ADA
     assert refusal(sealed, SOMEBODY, booking_note.open_as_clinic) == "visit.bad_letter"
@@ -30,7 +30,7 @@ def test_clinic_and_patient_open_it_and_nobody_else() -> None:
     assert refusal(sealed[:40], CLINIC, booking_note.open_as_clinic) == "visit.bad_letter"
 
 
-def test_the_same_letter_is_the_same_bytes_and_another_shares_nothing() -> None:
+def test_note_encryption_is_deterministic_and_different_notes_get_different_nonces() -> None:
     one, again = (booking_note.seal(ADA, SLIP, CLINIC.public) for _ in range(2))
     other = booking_note.seal(Letter("Ada Example"), SLIP, CLINIC.public)
     assert one == again
@@ -38,7 +38,7 @@ def test_the_same_letter_is_the_same_bytes_and_another_shares_nothing() -> None:
     assert len(nonces) == 3
 
 
-def test_its_length_says_little() -> None:
+def test_booking_notes_are_padded_to_hide_their_length() -> None:
     texts = ("", "x" * 300, "My knee hurts. " * 100)
     assert {len(booking_note.seal(Letter("Ada", reason=text), SLIP, CLINIC.public)) for text in texts} == {
         1_024

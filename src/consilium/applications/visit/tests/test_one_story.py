@@ -29,7 +29,7 @@ from consilium.applications.supply import client as supply
 from consilium.applications.supply.cli import selling
 from consilium.applications.supply.database.store import InventoryDatabase as StockBook
 from consilium.applications.supply.tests.traders import PREFIX, Trader, code
-from consilium.applications.supply.workflows.typed_events import named
+from consilium.applications.supply.workflows.typed_events import parse_codes
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.client import Fee, Letter, derive_session_key
 from consilium.client.crypto.envelope import HeaderFields
@@ -114,12 +114,14 @@ class Town:
         plan, _ = await documents.publish(insurer, raw, "plan.silver", 1, "application/json")
         said = claims.coverage(insurer.identity, bytes(range(16)), "Ada Example", today, None)
         card = await paying.cover(said, bytes(range(16)), plan)
-        known = await billing.take(card.shown)
+        known = await billing.register_card(card.shown)
         service = claims.TypedService("VISIT", Decimal(1), today, "150 USD")
         return claims.claim(clinic.identity, known, await billing.plans.on(plan, today), service, today=today)
 
 
-async def test_what_came_of_a_visit_is_one_transaction_though_the_primary_dies(tmp_path: Path) -> None:
+async def test_visit_fee_note_prescription_and_claim_commit_atomically_despite_failover(
+    tmp_path: Path,
+) -> None:
     async with (
         LocalCluster(4, tmp_path / "town") as cluster,
         ClaimsBook(tmp_path / "clinic.sqlite") as bills,
@@ -208,7 +210,7 @@ async def test_what_came_of_a_visit_is_one_transaction_though_the_primary_dies(t
             await maker.make(1001)
             await maker.send(linden, 1001)
             await linden.receive()
-            sale = await selling.prepared(pharmacy, shelf, named([code(1001)]))
+            sale = await selling.prepare_sale(pharmacy, shelf, parse_codes([code(1001)]))
             dispense = medicines.with_packs(given(1)[0], [str(one) for one in sale.notes])
             filled, _ = await as_one(
                 pharmacy, lambda part: prescriptions.fill(part, paper, [dispense]), sale.sell

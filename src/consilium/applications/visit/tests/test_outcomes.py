@@ -86,7 +86,7 @@ def nothing_is_owed(world: ContractHarness) -> None:
     assert collect(world) == "accounts.not_pledged"
 
 
-def test_nobody_keeps_a_patient_from_booking_by_half_of_what_was_signed() -> None:
+def test_submitting_the_fee_pledge_alone_does_not_block_the_booking() -> None:
     """Others see on its way that the money is to wait, and any of them may hand that in alone."""
     world = offered()
     signed = pledging(world)
@@ -95,7 +95,7 @@ def test_nobody_keeps_a_patient_from_booking_by_half_of_what_was_signed() -> Non
     assert (state(world), free(world)) == ("booked", 15_00)
 
 
-def test_both_sides_meet_at_the_clinic_however_many_nodes_it_has(world: ContractHarness) -> None:
+def test_the_clinic_hosts_the_signaling_channel_for_both_sides(world: ContractHarness) -> None:
     """Else the clinician sits in the room of one node, and the patient in that of another."""
     room = contract.ROOM.find(world.state, VISIT)
     assert room is not None
@@ -106,7 +106,7 @@ def test_both_sides_meet_at_the_clinic_however_many_nodes_it_has(world: Contract
 # --- the table ------------------------------------------------------------------------------------------------------
 
 
-def test_both_came_and_both_say_so(world: ContractHarness) -> None:
+def test_the_fee_is_collected_at_once_if_both_sides_confirm_the_visit(world: ContractHarness) -> None:
     at(joined(world, *BOTH), 20)
     hold = bank.giving().hold
     world.ok(SOUTH, cases.ending(world), cases.confirming(world), money.Collect(hold, VISIT))
@@ -116,7 +116,7 @@ def test_both_came_and_both_say_so(world: ContractHarness) -> None:
     assert collect(world) == "accounts.not_pledged"
 
 
-def test_the_clinician_says_so_and_nobody_objects(world: ContractHarness) -> None:
+def test_the_fee_is_owed_if_the_patient_does_not_object_within_a_day(world: ContractHarness) -> None:
     at(joined(world, *BOTH), 20)
     world.ok(SOUTH, cases.ending(world))
     assert (state(world), facts(world), collect(world)) == ("ended", set(), "accounts.unseen")
@@ -127,7 +127,7 @@ def test_the_clinician_says_so_and_nobody_objects(world: ContractHarness) -> Non
     assert (state(world), facts(world), collect(world)) == ("kept", {"owed", "kept", "attended"}, "ok")
 
 
-def test_the_clinician_says_so_and_the_patient_objects(world: ContractHarness) -> None:
+def test_no_fee_is_owed_if_the_patient_objects(world: ContractHarness) -> None:
     at(joined(world, *BOTH), 20)
     world.ok(SOUTH, cases.ending(world))
     world.ok(NORTH, cases.objecting(world))
@@ -136,7 +136,7 @@ def test_the_clinician_says_so_and_the_patient_objects(world: ContractHarness) -
     nothing_is_owed(world)
 
 
-def test_a_patient_who_objected_agrees_after_all(world: ContractHarness) -> None:
+def test_the_fee_is_owed_if_the_patient_confirms_after_objecting(world: ContractHarness) -> None:
     at(joined(world, *BOTH), 20)
     world.ok(SOUTH, cases.ending(world))
     world.ok(NORTH, cases.objecting(world))
@@ -151,14 +151,16 @@ def test_a_patient_who_objected_agrees_after_all(world: ContractHarness) -> None
     assert world.refused(SOUTH, Settle(VISIT)) == "visit.closed"
 
 
-def test_both_came_and_the_clinician_says_nothing(world: ContractHarness) -> None:
+def test_no_fee_is_owed_if_the_clinician_records_no_outcome(world: ContractHarness) -> None:
     at(joined(world, *BOTH), 30)
     world.time_ms += DAY_MS
     assert world.refused(SOUTH, cases.ending(world)) == "visit.closed"
     nothing_is_owed(world)
 
 
-def test_the_patient_did_not_come(world: ContractHarness) -> None:
+def test_the_fee_is_owed_if_the_clinician_waits_ten_minutes_for_an_absent_patient(
+    world: ContractHarness,
+) -> None:
     at(joined(world, "clinician"), 9)
     assert world.refused(SOUTH, cases.ending(world, missed=True)) == "visit.nobody_waited"
     at(world, 10)
@@ -169,7 +171,7 @@ def test_the_patient_did_not_come(world: ContractHarness) -> None:
 
 
 @pytest.mark.parametrize("sides", [(), ("patient",)])
-def test_the_clinician_did_not_come(world: ContractHarness, sides: tuple[str, ...]) -> None:
+def test_no_fee_is_owed_if_the_clinician_is_absent(world: ContractHarness, sides: tuple[str, ...]) -> None:
     at(joined(world, *sides), 25)
     for missed in (False, True):
         refused = world.refused(SOUTH, cases.ending(world, missed=missed))
@@ -177,7 +179,7 @@ def test_the_clinician_did_not_come(world: ContractHarness, sides: tuple[str, ..
     nothing_is_owed(world)
 
 
-def test_a_clinician_who_comes_late_has_not_waited(world: ContractHarness) -> None:
+def test_a_clinician_who_joins_late_cannot_mark_the_visit_as_missed(world: ContractHarness) -> None:
     at(world, 21)
     world.ok(SOUTH, joining(world, "clinician"))
     at(world, 40)
@@ -188,7 +190,7 @@ def test_a_clinician_who_comes_late_has_not_waited(world: ContractHarness) -> No
 # --- cancelled ------------------------------------------------------------------------------------------------------
 
 
-def test_what_is_cancelled_in_time_gives_the_place_free(world: ContractHarness) -> None:
+def test_timely_cancellation_frees_the_slot_and_refunds_the_fee(world: ContractHarness) -> None:
     world.ok(NORTH, cases.cancelling(world))
     assert state(world) == "cancelled"
     world.ok(SOUTH, money.Waive(bank.giving().hold, VISIT))
@@ -216,7 +218,7 @@ def test_a_clinic_that_cancels_gets_nothing(world: ContractHarness) -> None:
 # --- one clear answer on both sides ---------------------------------------------------------------------------------
 
 
-def test_a_licence_that_ended_this_morning(world: ContractHarness) -> None:
+def test_a_revoked_licence_blocks_joining_and_no_fee_is_owed(world: ContractHarness) -> None:
     at(world, -60)
     world.ok(WEST, RevokeCredential(some("credential/visits")))
     at(world, 0)
@@ -224,7 +226,9 @@ def test_a_licence_that_ended_this_morning(world: ContractHarness) -> None:
     nothing_is_owed(world)
 
 
-def test_a_licence_that_ends_after_the_clinician_came(world: ContractHarness) -> None:
+def test_a_visit_is_not_missed_if_the_licence_is_revoked_after_the_clinician_joins(
+    world: ContractHarness,
+) -> None:
     """The patient is turned away, and has not stayed away."""
     joined(world, "clinician")
     world.ok(WEST, RevokeCredential(some("credential/visits")))
@@ -234,21 +238,21 @@ def test_a_licence_that_ends_after_the_clinician_came(world: ContractHarness) ->
     nothing_is_owed(world)
 
 
-def test_who_cancels_a_visit_that_could_not_be_owes_nothing(world: ContractHarness) -> None:
+def test_late_cancellation_is_free_if_the_licence_was_revoked(world: ContractHarness) -> None:
     at(world, -60)
     world.ok(WEST, RevokeCredential(some("credential/visits")))
     world.ok(NORTH, cases.cancelling(world))
     assert state(world) == "cancelled"
 
 
-def test_a_permit_that_was_taken_back(world: ContractHarness) -> None:
+def test_a_revoked_permit_blocks_joining_and_no_fee_is_owed(world: ContractHarness) -> None:
     world.ok(WEST, cases.permitting(days=0))
     at(world, 0)
     assert {world.refused(SOUTH, joining(world, side)) for side in BOTH} == {"visit.not_permitted"}  # type: ignore[arg-type]
     nothing_is_owed(world)
 
 
-def test_a_form_out_of_date(world: ContractHarness) -> None:
+def test_a_changed_consent_form_must_be_accepted_before_the_visit_proceeds(world: ContractHarness) -> None:
     """Both read the new one, and then the visit goes on. Who has not read it yet owes nothing."""
     for who, body in cases.publishing(SOUTH, cases.LATER_FORM, 2):
         world.ok(who, body)  # type: ignore[arg-type]
@@ -269,7 +273,7 @@ def test_a_form_out_of_date(world: ContractHarness) -> None:
 # --- once -----------------------------------------------------------------------------------------------------------
 
 
-def test_a_slip_that_is_presented_twice(world: ContractHarness) -> None:
+def test_a_booking_token_cannot_book_or_confirm_twice(world: ContractHarness) -> None:
     again = cases.booking(world, place=1)
     assert world.refused(SOUTH, again) == "visit.slip_used"
     at(joined(world, *BOTH), 20)
@@ -278,11 +282,11 @@ def test_a_slip_that_is_presented_twice(world: ContractHarness) -> None:
     assert world.refused(SOUTH, cases.ending(world)) == "visit.closed"
 
 
-def test_a_slip_serves_once_even_when_its_visit_is_gone(world: ContractHarness) -> None:
+def test_a_booking_token_cannot_be_reused_after_its_visit_is_cleared(world: ContractHarness) -> None:
     """Whoever booked with it again could keep the clinic from its fee: a fact stands once."""
     at(joined(world, *BOTH), 20)
     world.ok(SOUTH, cases.ending(world), cases.confirming(world))
-    world.time_ms = cases.until_ms(3) + contract.KEPT_MS
+    world.time_ms = cases.until_ms(3) + contract.RETENTION_MS
     world.ok(NORTH, contract.Clear([VISIT, some("hours")]))
     assert state(world) == "gone"
     begins = BEGINS_MS + 60 * DAY_MS
@@ -290,7 +294,9 @@ def test_a_slip_serves_once_even_when_its_visit_is_gone(world: ContractHarness) 
     assert world.refused(SOUTH, cases.booking(world, label="later")) == "visit.slip_used"
 
 
-def test_whoever_has_the_slip_earns_by_it_and_uses_up_neither_fee_nor_claim(world: ContractHarness) -> None:
+def test_a_booking_token_can_use_the_attendance_fact_but_not_the_billing_facts(
+    world: ContractHarness,
+) -> None:
     at(joined(world, *BOTH), 20)
     world.ok(SOUTH, cases.ending(world), cases.confirming(world))
     known = (contract.OWED, contract.KEPT, contract.ATTENDED)
@@ -298,7 +304,7 @@ def test_whoever_has_the_slip_earns_by_it_and_uses_up_neither_fee_nor_claim(worl
     assert reached == [contract.ATTENDED]
 
 
-def test_a_fee_that_waits_too_short_or_for_another(world: ContractHarness) -> None:
+def test_booking_rejects_an_escrow_with_the_wrong_expiry_amount_or_payee(world: ContractHarness) -> None:
     """What another application set aside fits this very visit, or does not count."""
     for other in (
         {"until_ms": PLEDGED_UNTIL_MS - 1},
@@ -315,7 +321,7 @@ def test_a_fee_that_waits_too_short_or_for_another(world: ContractHarness) -> No
         assert made.refused(SOUTH, pledged, cases.booking(made)) == "visit.not_pledged"
         held = money.HOLDS.get(made.state, bank.giving().hold)
         assert held is not None
-        assert money.free(held, made.time_ms) == 40_00
+        assert money.unpledged_amount(held, made.time_ms) == 40_00
 
 
 # --- hours ----------------------------------------------------------------------------------------------------------
@@ -332,7 +338,7 @@ def test_a_fee_that_waits_too_short_or_for_another(world: ContractHarness) -> No
         (-23 * 60, 47, "visit.overlapping"),
     ],
 )
-def test_hours_at_two_institutions_never_overlap(
+def test_a_clinicians_offers_at_two_institutions_cannot_overlap(
     world: ContractHarness, minutes: int, places: int, answer: str
 ) -> None:
     """Also where they begin the day before."""
@@ -343,7 +349,7 @@ def test_hours_at_two_institutions_never_overlap(
     assert world.leaf(NORTH, offered).code == answer
 
 
-def test_withdrawn_hours_can_be_offered_elsewhere(world: ContractHarness) -> None:
+def test_withdrawn_slots_can_be_offered_elsewhere_once_none_is_booked(world: ContractHarness) -> None:
     """Once nobody has booked them."""
     elsewhere = cases.offering(world, "elsewhere", NORTH)
     world.ok(SOUTH, contract.Withdraw(some("hours")))
@@ -360,7 +366,7 @@ def side(world: ContractHarness, key: bytes) -> int | None:
     return contract.ROOM.side_of(world.state, VISIT, key, world.time_ms)
 
 
-def test_the_two_sides_have_a_room_around_their_visit_and_nobody_else_does(world: ContractHarness) -> None:
+def test_the_signaling_channel_admits_only_both_sides_around_the_visit_time(world: ContractHarness) -> None:
     patient, desk, other = (one.key.public for one in (cases.SLIP, cases.DESK, cases.OTHER_DESK))
     at(world, -16)
     assert (side(world, patient), side(world, desk)) == (None, None)
@@ -372,17 +378,17 @@ def test_the_two_sides_have_a_room_around_their_visit_and_nobody_else_does(world
     assert side(world, patient) is None
 
 
-def test_a_cancelled_visit_has_no_room(world: ContractHarness) -> None:
+def test_cancelling_a_visit_closes_its_signaling_channel(world: ContractHarness) -> None:
     at(world, -5)
     world.ok(SOUTH, contract.Cancel(VISIT, None))
     assert side(world, cases.SLIP.key.public) is None
 
 
-def test_clinic_and_slip_read_the_letter_until_thirty_days_after(world: ContractHarness) -> None:
+def test_clinic_and_patient_can_read_the_note_for_thirty_days_after_the_visit(world: ContractHarness) -> None:
     def readers() -> list[bool]:
         keys = (SOUTH.id, cases.SLIP.key.public, cases.DESK.key.public, NORTH.id)
         return [contract.LETTER.may_read(world.state, VISIT, key, world.time_ms) for key in keys]
 
     assert readers() == [True, True, False, False]
-    world.time_ms = END_MS + contract.KEPT_MS
+    world.time_ms = END_MS + contract.RETENTION_MS
     assert readers() == [False] * 4

@@ -20,7 +20,7 @@ def permits(world: ContractHarness) -> int:
     return sum(key.startswith(contract.PERMITS.prefix) for key in world.state.values)
 
 
-def test_a_permit_that_is_taken_back_leaves_nothing(world: ContractHarness) -> None:
+def test_revoking_a_permit_deletes_it_from_the_state(world: ContractHarness) -> None:
     world.ok(WEST, permitting())
     assert contract.may_see(world.state, DORA.id, "DE-BY", world.time_ms)
     world.ok(WEST, permitting(days=-1))
@@ -30,7 +30,7 @@ def test_a_permit_that_is_taken_back_leaves_nothing(world: ContractHarness) -> N
     assert permits(world) == 0
 
 
-def test_permits_end_at_the_issuers_quota_and_are_taken_back_beyond_it(world: ContractHarness) -> None:
+def test_a_full_quota_blocks_new_permits_but_allows_revocation(world: ContractHarness) -> None:
     """There are a million regions to write: nobody fills the state with them."""
     world.ok(WEST, permitting())
     world.state.values[quotas.QUOTAS.key()] = codec.encode(

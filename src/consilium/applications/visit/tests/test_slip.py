@@ -22,7 +22,7 @@ SLIP = BookingToken(bytes(range(16)))
         SLIP.link("https://portal.example"),
     ],
 )
-def test_a_slip_is_read_as_it_is_pasted(text: str) -> None:
+def test_a_pasted_booking_code_is_parsed_in_each_of_its_forms(text: str) -> None:
     assert booking_token.read(text) == SLIP
     key = hooks.earning_key(text)
     assert key is not None
@@ -30,13 +30,13 @@ def test_a_slip_is_read_as_it_is_pasted(text: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["visit.html", "visits/today", "https://visit.example/#KEPT-1234"])
-def test_other_things_have_the_word_too(text: str) -> None:
+def test_other_text_containing_visit_is_not_mistaken_for_a_booking_code(text: str) -> None:
     assert hooks.earning_key(text) is None
 
 
-def test_its_link_opens_the_portals_page() -> None:
+def test_the_booking_link_points_to_the_portals_visit_page() -> None:
     assert SLIP.link("https://portal.example/") == f"https://portal.example/#/visit/{SLIP.code}"
 
 
-def test_no_log_shows_the_secret() -> None:
+def test_a_booking_tokens_repr_hides_its_secret() -> None:
     assert repr(SLIP) == "Slip(…)"

@@ -29,10 +29,10 @@ def ended(here: Clinic, until_ms: int) -> str:
 
 
 @pytest.mark.integration
-async def test_both_sign_the_end_and_the_fee_is_the_clinics() -> None:
+async def test_ending_a_visit_with_both_signatures_pays_the_clinic() -> None:
     async with clinic() as here:
         await here.book()
-        (comes,) = await staff.comes(at_desk(here), staff.OfVisits([VISIT]))
+        (comes,) = await staff.booking_details(at_desk(here), staff.OfVisits([VISIT]))
         assert (comes.name, comes.contact, comes.reason) == (LETTER.name, LETTER.contact, LETTER.reason)
         before = await here.has()
         await here.begin("clinician", "patient")
@@ -43,12 +43,12 @@ async def test_both_sign_the_end_and_the_fee_is_the_clinics() -> None:
         assert await here.has() == before + FEE
 
 
-async def test_nobody_acts_in_the_hours_of_another_clinician() -> None:
+async def test_staff_cannot_act_on_another_clinicians_offers_or_visits() -> None:
     async with clinic() as here:
         await here.book()
         colleague = at_desk(here, bytes(16))
         for act, asked in (
-            (staff.comes, staff.OfVisits([VISIT])),
+            (staff.booking_details, staff.OfVisits([VISIT])),
             (staff.cancel, staff.OfVisit(VISIT)),
             (staff.withdraw, staff.OfOffer(here.hours.id.hex())),
             (staff.end, staff.Ending(ended(here, await here.north.tip_ms() + contract.HOUR_MS))),

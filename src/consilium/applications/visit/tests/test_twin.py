@@ -45,7 +45,9 @@ def booked() -> ContractHarness:
 
 @pytest.mark.parametrize("patient", COMES)
 @pytest.mark.parametrize("clinician", COMES)
-def test_ledger_and_table_agree_on_every_way(patient: int | None, clinician: int | None) -> None:
+def test_the_contract_matches_the_fee_table_for_every_outcome(
+    patient: int | None, clinician: int | None
+) -> None:
     for says, answer in product(SAYS, ANSWERS):
         world = booked()
         sides = (("patient", patient), ("clinician", clinician))

@@ -1,1 +1,4 @@
-"""The demo's roles: their data, which is seeded in the background, and the page that logs in as any of them."""
+"""The roles that a visitor can try in the demo, such as doctor or pharmacist.
+
+This package creates their data in the background and serves the page that logs in as any of them.
+"""

@@ -20,8 +20,8 @@ async def main(folder: Path) -> None:
     is_new = not state.steps
     if is_new:
         # Seeding cannot be repeated, so a later process must know if this one was interrupted.
-        interrupted = DemoState(state.port, steps={PEOPLE: Step("failed", "the demo was interrupted")})
-        await asyncio.to_thread(save_state, folder, interrupted)
+        interrupted_state = DemoState(state.port, steps={PEOPLE: Step("failed", "the demo was interrupted")})
+        await asyncio.to_thread(save_state, folder, interrupted_state)
         state.steps = {PEOPLE: Step()}
     async with serve_page(folder, state), AsyncExitStack() as stack:
         if is_new:
@@ -43,11 +43,13 @@ async def _seed(folder: Path, state: DemoState, stack: AsyncExitStack) -> None:
 
 
 async def _restart_gateways(folder: Path, state: DemoState) -> None:
-    finished, state.steps[PEOPLE] = state.steps[PEOPLE], Step()
+    previous_step, state.steps[PEOPLE] = state.steps[PEOPLE], Step()
     nodes = await asyncio.to_thread(open_cluster, folder)
     sites = {role.site for role in state.roles.values()}
-    started = await asyncio.gather(*(asyncio.to_thread(doctor.open_endpoint, nodes[site]) for site in sites))
-    state.steps[PEOPLE] = finished if all(started) else Step("failed", "a gateway did not start")
+    start_results = await asyncio.gather(
+        *(asyncio.to_thread(doctor.open_endpoint, nodes[site]) for site in sites)
+    )
+    state.steps[PEOPLE] = previous_step if all(start_results) else Step("failed", "a gateway did not start")
 
 
 if __name__ == "__main__":

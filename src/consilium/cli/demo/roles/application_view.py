@@ -19,7 +19,10 @@ from consilium.database import Database
 
 @dataclass(frozen=True, slots=True)
 class ApplicationView:
-    """The demo network as one application sees it. The views of all applications share every other field."""
+    """The demo network as one application sees it.
+
+    Each application has its own view, and the views share every field except `application`.
+    """
 
     state: DemoState
     institutions: Sequence[Institution]
@@ -51,7 +54,7 @@ class ApplicationView:
         return self.staff_by_role[role]
 
     async def grant(self, role: str, *staff_roles: str) -> None:
-        """Give a role further staff roles."""
+        """Give additional staff roles (permissions) to the person who plays a demo role."""
         person = self.staff(role)
         await self.institutions[person.site].grant(person.wallet.identity, staff_roles)
 
@@ -66,21 +69,24 @@ class ApplicationView:
     async def request(
         self, role: str, method: str, path: str, body: Any = None, content_type: str = "application/json"
     ) -> Any:
-        """Send a request as a role, once the gateway's node has everything that the sessions have written."""
+        """Send a gateway request as the person who plays a demo role.
+
+        The request waits until the gateway's node has applied everything that the sessions have written.
+        """
         person = self.staff(role)
         institution = self.institutions[person.site]
         await wait_until_visible(institution.session.rpc)
         return await institution.client(person.name).request(method, path, body, content_type)
 
     async def wait_for(self, application: str) -> bool:
-        """Wait for another application's data."""
+        """Wait until another application has created its demo data, and return whether it succeeded."""
         if application not in self.finished:
             return False
         await self.finished[application].wait()
         return self.state.steps[application].status == "ready"
 
     def keep(self, value: Any) -> None:
-        """Set the application's data in the patient's browser."""
+        """Set the data that this application stores in the demo patient's browser."""
         self.state.patient_data[self.application] = value
 
     def show_code(self, role: str, label: Mapping[str, str], code: str) -> None:
@@ -89,5 +95,5 @@ class ApplicationView:
             self.state.roles[role].codes.append(Code(dict(label), code))
 
     def require_extra(self, role: str, extra: str) -> None:
-        """State that a role needs an extra that is absent."""
+        """Record that a demo role needs an optional package extra that is not installed."""
         self.state.roles[role].missing_extra = extra

@@ -44,25 +44,25 @@ def child_chart(institution: str) -> tuple[dict[str, Any], dict[str, str]]:
     allergy = {
         "resourceType": "AllergyIntolerance",
         "patient": {"reference": urls[0]},
-        "clinicalStatus": _active("allergyintolerance-clinical"),
+        "clinicalStatus": _active_status("allergyintolerance-clinical"),
         "code": {"coding": [{"system": SNOMED, "code": "91935009", "display": "Allergy to peanut"}]},
     }
     asthma = {
         "resourceType": "Condition",
         "subject": {"reference": urls[0]},
-        "clinicalStatus": _active("condition-clinical"),
+        "clinicalStatus": _active_status("condition-clinical"),
         "code": {"coding": [{"system": SNOMED, "code": "195967001", "display": "Asthma"}]},
         "onsetDateTime": "2023-10-02",
     }
     resources: list[dict[str, Any]] = [patient, allergy, asthma]
     entries = [
-        {"fullUrl": url, "resource": one, "request": {"method": "POST", "url": one["resourceType"]}}
-        for url, one in zip(urls, resources, strict=True)
+        {"fullUrl": url, "resource": resource, "request": {"method": "POST", "url": resource["resourceType"]}}
+        for url, resource in zip(urls, resources, strict=True)
     ]
     return {"resourceType": "Bundle", "type": "transaction", "entry": entries}, identifier
 
 
-def _active(system: str) -> dict[str, Any]:
+def _active_status(system: str) -> dict[str, Any]:
     return {"coding": [{"system": f"http://terminology.hl7.org/CodeSystem/{system}", "code": "active"}]}
 
 

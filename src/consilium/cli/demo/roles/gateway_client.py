@@ -45,7 +45,7 @@ class GatewayClient:
             headers["Content-Type"] = content_type
         data = body if body is None or isinstance(body, bytes) else _encode(body)
         async with self._http.request(method, self._gateway + path, data=data, headers=headers) as response:
-            content = await _successful(response)
+            content = await _read_or_raise(response)
             return msgspec.json.decode(content) if content and "json" in response.content_type else content
 
     async def _log_in(self) -> None:
@@ -59,12 +59,12 @@ class GatewayClient:
         }
         challenge = {"code_challenge": create_s256_code_challenge(verifier), "code_challenge_method": "S256"}
         async with aiohttp.ClientSession(timeout=REQUEST_TIMEOUT) as browser:
-            started = await self._redirect(browser, "authorize", client | request | challenge)
-            choice = {"state": started["state"], "subject": self._subject}
-            code = (await self._redirect(browser, "callback", choice))["code"]
+            login_parameters = await self._redirect(browser, "authorize", client | request | challenge)
+            login_choice = {"state": login_parameters["state"], "subject": self._subject}
+            code = (await self._redirect(browser, "callback", login_choice))["code"]
         grant = {"grant_type": "authorization_code", "code": code, "code_verifier": verifier}
         async with self._http.post(f"{self._gateway}/smart/token", data=client | grant) as response:
-            token = msgspec.json.decode(await _successful(response))
+            token = msgspec.json.decode(await _read_or_raise(response))
         self._token = token["access_token"]
         self._renew_at_s = stopwatch_s() + token["expires_in"] - TOKEN_MARGIN_S
 
@@ -75,7 +75,7 @@ class GatewayClient:
         async with browser.get(
             f"{self._gateway}/smart/{step}", params=query, allow_redirects=False
         ) as response:
-            await _successful(response)
+            await _read_or_raise(response)
             parameters = dict(parse_qsl(urlsplit(response.headers["Location"]).query))
         if "error" in parameters:
             reason = parameters.get("error_description", parameters["error"])
@@ -83,7 +83,7 @@ class GatewayClient:
         return parameters
 
 
-async def _successful(response: aiohttp.ClientResponse) -> bytes:
+async def _read_or_raise(response: aiohttp.ClientResponse) -> bytes:
     content = await response.read()
     if not response.ok:
         reason = content[:ERROR_BYTES_MAX].decode(errors="replace")

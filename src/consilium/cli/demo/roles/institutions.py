@@ -1,4 +1,4 @@
-"""The demo's hospitals while their data is seeded: their sessions, databases, gateways, staff and patients."""
+"""Access the sessions, databases, gateways, staff and patients of the demo's hospitals while their data is seeded."""
 
 from __future__ import annotations
 
@@ -112,8 +112,11 @@ class Institution:
 
     async def admit(self, numbers: Iterable[int]) -> list[DemoPatient]:
         """Register the patients with these numbers through the gateway, as the hospital's own system would."""
-        name = await self._prepare_registration()
-        admissions = (self._admit(patients.person_of(one), *patients.chart_of(one, name)) for one in numbers)
+        hospital_name = await self._prepare_registration()
+        admissions = (
+            self._admit(patients.person_of(number), *patients.chart_of(number, hospital_name))
+            for number in numbers
+        )
         return list(await asyncio.gather(*admissions))
 
     async def admit_child(self) -> DemoPatient:
@@ -151,10 +154,10 @@ class Institution:
 
     def _managed_wallet(self, account: bytes) -> Wallet:
         wallets = ManagedWallets(self.database)
-        stored = wallets.of_account(account)
-        if stored is None:
+        wallet_row = wallets.of_account(account)
+        if wallet_row is None:
             raise Refused("demo.failed", "a registered patient has no managed wallet")
-        return wallets.open(stored, lambda: "")
+        return wallets.open(wallet_row, lambda: "")
 
 
 async def open_institutions(folder: Path, stack: AsyncExitStack) -> list[Institution]:
@@ -178,12 +181,14 @@ def _open_folder(node: NodeFolder) -> tuple[str, str, Wallet, Database]:
 
 
 def _is_anchored(parameters: Mapping[str, Any]) -> bool:
-    return any(one.get("valueCode") == "anchored" for one in parameters.get("parameter", ()))
+    return any(parameter.get("valueCode") == "anchored" for parameter in parameters.get("parameter", ()))
 
 
 def _inline_toml(value: Any) -> str:
     if isinstance(value, Mapping):
-        return "{" + ", ".join(f"{toml_of(key)} = {_inline_toml(one)}" for key, one in value.items()) + "}"
+        return (
+            "{" + ", ".join(f"{toml_of(key)} = {_inline_toml(child)}" for key, child in value.items()) + "}"
+        )
     if isinstance(value, list | tuple):
         return "[" + ", ".join(map(_inline_toml, value)) + "]"
     return repr(value) if isinstance(value, float) else toml_of(value)

@@ -52,7 +52,7 @@ async def seed(demo: DemoNetwork) -> None:
 
 
 async def _propose(demo: DemoNetwork) -> None:
-    """Leave a proposal one vote short, so that the visitor's vote decides it."""
+    """Create a proposal that needs one more vote, so that the demo visitor's vote decides it."""
     university = demo.session(DemoSite.UNIVERSITY)
     proposal, _ = await governance.propose_allowance(university, university.identity, ALLOWANCE_BYTES)
     await governance.vote(demo.session(DemoSite.PHARMACY), proposal)
@@ -69,23 +69,25 @@ async def _declare_emergency(demo: DemoNetwork) -> None:
     university, issuer = demo.session(DemoSite.UNIVERSITY), demo.session(DemoSite.INSURER)
     until_ms, patient = await university.tip_ms() + HOUR_MS, demo.patients[-2]
 
-    async def licensed(wallet: Wallet) -> bytes:
+    async def enrol_and_license(wallet: Wallet) -> bytes:
         await records.enrol(university, identity.PRACTITIONER, wallet)
         await issuer.identity_of(
             wallet.identity
         )  # This read waits until the issuer's node has the enrolment.
         return (await credentials.issue(issuer, wallet.identity, "licence", until_ms, holder=wallet))[0]
 
-    first, second = (Wallet.create(name, identity.PRACTITIONER) for name in ("first", "second"))
-    licence, second_licence = await asyncio.gather(licensed(first), licensed(second))
-    clinician = acting_as(university, first)
+    first_doctor, second_doctor = (Wallet.create(name, identity.PRACTITIONER) for name in ("first", "second"))
+    licence, second_licence = await asyncio.gather(
+        enrol_and_license(first_doctor), enrol_and_license(second_doctor)
+    )
+    clinician = acting_as(university, first_doctor)
     await emergency.declare(
         clinician,
         patient.account,
         "danger-to-life",
         licence,
         until_ms,
-        second=second,
+        second=second_doctor,
         second_credential=second_licence,
     )
     await _request_chart(clinician, patient, "ETREAT")

@@ -47,19 +47,19 @@ def _base64url(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
 
-def describe(folder: Path, state: DemoState) -> dict[str, Any]:
+def describe_roles(folder: Path, state: DemoState) -> dict[str, Any]:
     """Return what the page shows. A role has a link once its data has finished loading. This call blocks."""
     nodes = open_cluster(folder)
     sites = [(node.card().name, f"http://{LOOPBACK}:{node.config().rpc.port}/") for node in nodes]
-    loading = {name for name, step in state.steps.items() if step.status == "loading"}
+    loading_steps = {name for name, step in state.steps.items() if step.status == "loading"}
     roles = []
     for role in state.roles.values():
         institution, portal = sites[role.site]
         # Every application may add to the data of the patient and the doctor.
-        is_loading = bool(loading & {PEOPLE, role.application} if role.application else loading)
+        is_loading = bool(loading_steps & {PEOPLE, role.application} if role.application else loading_steps)
         link = login_link(portal, role, state.patient_data) if role.root and not is_loading else ""
-        shown = {name: value for name, value in msgspec.to_builtins(role).items() if name != "root"}
-        roles.append(shown | {"institution": institution, "link": link})
+        public_fields = {name: value for name, value in msgspec.to_builtins(role).items() if name != "root"}
+        roles.append(public_fields | {"institution": institution, "link": link})
     return {"roles": roles, "steps": msgspec.to_builtins(state.steps)}
 
 
@@ -84,16 +84,18 @@ async def serve_page(folder: Path, state: DemoState) -> AsyncIterator[str]:
     if not await asyncio.to_thread(is_demo, folder):
         raise Refused("demo.folder_taken", str(folder))
 
-    async def file(request: web.Request) -> web.StreamResponse:
+    async def serve_file(request: web.Request) -> web.StreamResponse:
         path = BUILT / FILES[request.path]
         return web.FileResponse(path, headers={"Content-Type": TYPES[path.suffix]})
 
-    async def roles(_request: web.Request) -> web.StreamResponse:
+    async def serve_roles(_request: web.Request) -> web.StreamResponse:
         snapshot = msgspec.json.decode(msgspec.json.encode(state), type=DemoState)
-        return web.json_response(await asyncio.to_thread(describe, folder, snapshot))
+        return web.json_response(await asyncio.to_thread(describe_roles, folder, snapshot))
 
     application = web.Application(middlewares=[_local_only])
-    application.add_routes([web.get("/roles.json", roles), *(web.get(path, file) for path in FILES)])
+    application.add_routes(
+        [web.get("/roles.json", serve_roles), *(web.get(path, serve_file) for path in FILES)]
+    )
     runner = web.AppRunner(application, access_log=None)
     await runner.setup()
     try:

@@ -34,11 +34,14 @@ PEOPLE: Final = (
 
 
 def person_of(number: int) -> Person:
-    """Return the demo's nth patient. Those after the first eight combine their given and family names."""
-    lap, index = divmod(number, len(PEOPLE))
-    first = PEOPLE[index]
-    family = PEOPLE[(index + lap) % len(PEOPLE)].family
-    return first._replace(family=family, born=first.born + timedelta(days=lap * 401 % 3650))
+    """Return the demo's nth patient.
+
+    Patients after the first eight reuse the same given and family names in new combinations.
+    """
+    cycle, index = divmod(number, len(PEOPLE))
+    base_person = PEOPLE[index]
+    family = PEOPLE[(index + cycle) % len(PEOPLE)].family
+    return base_person._replace(family=family, born=base_person.born + timedelta(days=cycle * 401 % 3650))
 
 
 def chart_of(number: int, institution: str) -> tuple[dict[str, Any], dict[str, str]]:

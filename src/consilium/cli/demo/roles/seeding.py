@@ -77,13 +77,13 @@ async def seed(
 
     `stack` closes the connections of the returned view.
     """
-    declared = [("", PATIENT), ("", family.PARENT), ("", DOCTOR)]
-    declared += [(name, role) for name, module in modules.items() for role in module.ROLES]
-    state.roles = {role.name: _role_state(application, role) for application, role in declared}
+    declared_roles = [("", PATIENT), ("", family.PARENT), ("", DOCTOR)]
+    declared_roles += [(name, role) for name, module in modules.items() for role in module.ROLES]
+    state.roles = {role.name: _role_state(application, role) for application, role in declared_roles}
     state.steps = {name: Step() for name in (PEOPLE, *modules)}
-    finished = {name: asyncio.Event() for name in state.steps}
-    demo = ApplicationView(state, await open_institutions(folder, stack), finished=finished)
-    await _run_step(demo, PEOPLE, _create_people(folder, demo, [role for _, role in declared]))
+    finished_events = {name: asyncio.Event() for name in state.steps}
+    demo = ApplicationView(state, await open_institutions(folder, stack), finished=finished_events)
+    await _run_step(demo, PEOPLE, _create_people(folder, demo, [role for _, role in declared_roles]))
     if state.steps[PEOPLE].status == "failed":
         state.steps = {PEOPLE: state.steps[PEOPLE]}
         return demo
@@ -105,8 +105,8 @@ async def keep_running(demo: ApplicationView, modules: Mapping[str, ModuleType])
         except Exception:  # noqa: BLE001 (the error is logged, and the other applications keep running)
             _log.exception("demo.simulation_failed", application=name)
 
-    ready = [name for name, step in demo.state.steps.items() if step.status == "ready"]
-    await asyncio.gather(*(run(name) for name in ready if hasattr(modules.get(name), "run")))
+    ready_steps = [name for name, step in demo.state.steps.items() if step.status == "ready"]
+    await asyncio.gather(*(run(name) for name in ready_steps if hasattr(modules.get(name), "run")))
 
 
 async def _run_step(demo: ApplicationView, name: str, work: Awaitable[None]) -> None:
@@ -148,7 +148,7 @@ async def _create_people(folder: Path, demo: ApplicationView, roles: Collection[
 
 
 async def _create_staff(folder: Path, demo: ApplicationView, role: DemoRole) -> None:
-    institution, doctors_file = demo.institutions[role.site], doctor.keys(folder)[0]
+    institution, doctors_file = demo.institutions[role.site], doctor.wallet_paths(folder)[0]
     if role is DOCTOR and await asyncio.to_thread(doctors_file.is_file):
         # The demo's story has already enrolled and licensed this doctor.
         wallet = await asyncio.to_thread(wallets.load, doctors_file, doctor.PASSPHRASE)
@@ -169,8 +169,8 @@ async def _create_patients(demo: ApplicationView) -> None:
     demo.patients.extend(adults)
     await family.appoint_guardian(child, adults[family.PARENT_NUMBER])
     members = [
-        {"entity": {"reference": f"Patient/{one.account.hex()}", "display": one.name}}
-        for one in demo.patients
+        {"entity": {"reference": f"Patient/{patient.account.hex()}", "display": patient.name}}
+        for patient in demo.patients
     ]
     group = {"resourceType": "Group", "id": PATIENT_LIST, "type": "person", "actual": True}
     group |= {"name": "Outpatient clinic", "member": members}

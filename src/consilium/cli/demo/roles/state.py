@@ -1,4 +1,7 @@
-"""The demo's roles and the progress of their data, saved so that a restarted demo offers the same roles."""
+"""The demo's roles, and how far the creation of their data has progressed.
+
+The state is saved, so that a restarted demo offers the same roles.
+"""
 
 from __future__ import annotations
 
@@ -12,11 +15,13 @@ from consilium.runtime import files
 STATE_FILE: Final = "roles.json"
 STATE_BYTES_MAX: Final = 2**20
 PEOPLE: Final = "people"
-"""The step that starts the gateways and enrols the staff and patients. Every other step is an application's."""
+"""The name of the seeding step that starts the gateways and enrols the staff and patients. Every other step belongs to
+an application.
+"""
 
 
 class Code(msgspec.Struct, frozen=True):
-    """A code that a visitor can copy instead of scanning it. `label` is by language."""
+    """A code that a visitor can copy instead of scanning it. `label` maps a language to the code's caption."""
 
     label: dict[str, str]
     code: str

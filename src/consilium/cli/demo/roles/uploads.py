@@ -19,7 +19,7 @@ NOTE: Final = "I have woken up with a headache three times this week. It goes aw
 
 
 async def seed(demo: DemoNetwork) -> None:
-    """Add the records as the visitor's patient."""
+    """Upload the note and the blood pressure reading as the demo's main patient."""
     patient = demo.patients[0]
     now = datetime.fromtimestamp(patient.session.clock_ms // 1000, UTC).isoformat()
     subject = {"reference": f"Patient/{patient.account.hex()}"}
@@ -32,7 +32,7 @@ async def seed(demo: DemoNetwork) -> None:
         "date": now,
         "content": [{"attachment": attachment}],
     }
-    pressure = {
+    blood_pressure = {
         "resourceType": "Observation",
         "status": "final",
         "code": _loinc("85354-9", "Blood pressure"),
@@ -44,7 +44,10 @@ async def seed(demo: DemoNetwork) -> None:
         ],
     }
     await asyncio.gather(
-        *(contribute(patient.session, patient.account, _payload(one)) for one in (note, pressure))
+        *(
+            contribute(patient.session, patient.account, _payload(resource))
+            for resource in (note, blood_pressure)
+        )
     )
 
 

@@ -57,8 +57,9 @@ LATE_S: Final = 0.5
 SPARE_AFTER_S: Final = 2.0
 """How long to wait for the custodians that were asked first before also asking the spare ones."""
 MANY_RECORDS: Final = 64
-"""From this many listed records on, a read waives the proofs of partial decryptions and asks no more direct clients
-than it needs. Both save the custodians' time, and both can cost a round trip.
+"""The number of listed records from which a read counts as large. A large read waives the proofs of partial
+decryptions, and asks only as many direct clients as it needs. Each measure saves the custodians time, but can cost an
+extra round trip.
 """
 
 
@@ -144,7 +145,9 @@ class _DecryptionInput(NamedTuple):
 
 
 class _ProofsNeeded(Exception):
-    """A record did not open, and its partial decryptions lack the proofs that would show who is at fault."""
+    """Signals that a record could not be decrypted, and that the proofs of its partial decryptions are needed to
+    identify the faulty party.
+    """
 
 
 class _LedgerCache:
@@ -154,48 +157,52 @@ class _LedgerCache:
         self.session = session
         self._records: dict[bytes, records.Record | None] = {}
         self._keys: dict[tuple[bytes, int], CompartmentKey] = {}
-        self._allowed: list[bytes] | None = None
+        self._allowed_ids: list[bytes] | None = None
 
     async def entries(self, identifiers: Sequence[bytes]) -> dict[bytes, records.Record | None]:
         """Return the records' entries in certified state."""
-        unknown = [one for one in identifiers if one not in self._records]
-        found = await self.session.states(records.RECORDS, unknown)
-        self._records.update(zip(unknown, found, strict=True))
-        return {one: self._records[one] for one in identifiers}
+        uncached_ids = [identifier for identifier in identifiers if identifier not in self._records]
+        fetched_records = await self.session.states(records.RECORDS, uncached_ids)
+        self._records.update(zip(uncached_ids, fetched_records, strict=True))
+        return {identifier: self._records[identifier] for identifier in identifiers}
 
     async def key(self, record: records.Record) -> CompartmentKey:
         """Return the compartment key to which a record is encrypted. Raises Refused `records.unknown_compartment`."""
-        place = (record.compartment, record.epoch)
-        if place not in self._keys:
-            self._keys[place] = await compartment_key(self.session, *place)
-        return self._keys[place]
+        epoch_id = (record.compartment, record.epoch)
+        if epoch_id not in self._keys:
+            self._keys[epoch_id] = await compartment_key(self.session, *epoch_id)
+        return self._keys[epoch_id]
 
     def forget_keys(self) -> None:
         """Drop the cached keys, whose commitments a re-sharing may have changed."""
         self._keys.clear()
 
-    async def allowed(self, asked: Asked) -> dict[bytes, records.Record | None]:
+    async def allowed(self, access_request: Asked) -> dict[bytes, records.Record | None]:
         """Return all records that the decision allows: those it lists, and the visible records of allowed
         compartments.
         """
-        if self._allowed is None:
-            allows = [one for one in asked.decision.verdicts if one.allow]
-            named = [record for one in allows for record in one.records or ()]
-            for patient in dict.fromkeys(one.patient for one in allows if one.records is None):
+        if self._allowed_ids is None:
+            allowing_verdicts = [verdict for verdict in access_request.decision.verdicts if verdict.allow]
+            record_ids = [record for verdict in allowing_verdicts for record in verdict.records or ()]
+            for patient in dict.fromkeys(
+                verdict.patient for verdict in allowing_verdicts if verdict.records is None
+            ):
                 if patient is not None:
-                    lines = await records_of(self.session.rpc, patient)
-                    visible = await self.entries([line.record for line in lines if line.visible])
-                    named += [
+                    record_lines = await records_of(self.session.rpc, patient)
+                    visible_records = await self.entries(
+                        [line.record for line in record_lines if line.visible]
+                    )
+                    record_ids += [
                         identifier
-                        for identifier, record in visible.items()
-                        if verdict_of(asked, identifier, record) is not None
+                        for identifier, record in visible_records.items()
+                        if verdict_of(access_request, identifier, record) is not None
                     ]
-            self._allowed = list(dict.fromkeys(named))
-        return await self.entries(self._allowed)
+            self._allowed_ids = list(dict.fromkeys(record_ids))
+        return await self.entries(self._allowed_ids)
 
-    async def prepare(self, asked: Asked) -> None:
+    async def prepare(self, access_request: Asked) -> None:
         """Prefetch the entries and keys needed to decrypt the decision's records. Raises like `key`."""
-        for record in (await self.allowed(asked)).values():
+        for record in (await self.allowed(access_request)).values():
             if record is not None:
                 await self.key(record)
 
@@ -241,22 +248,22 @@ async def request(
     Raises:
         Refused: if the request lists too many records or compartments, or as `Session.submit`.
     """
-    way = "use `charts.read_records` to read any number"
-    require_at_most(record_ids, access.RECORDS_PER_REQUEST_MAX, "records", way)
-    way = "split them over several requests, or use `charts.read_patient` to read a patient's whole chart"
-    require_at_most(compartments, access.COMPARTMENTS_PER_REQUEST_MAX, "compartments", way)
-    ephemeral = boxes.new_box_key()
+    advice = "use `charts.read_records` to read any number"
+    require_at_most(record_ids, access.RECORDS_PER_REQUEST_MAX, "records", advice)
+    advice = "split them over several requests, or use `charts.read_patient` to read a patient's whole chart"
+    require_at_most(compartments, access.COMPARTMENTS_PER_REQUEST_MAX, "compartments", advice)
+    ephemeral_key = boxes.new_box_key()
     body = access.AccessRequest(
         records=None if record_ids is None else list(record_ids),
         compartments=None if compartments is None else list(compartments),
         purpose=purpose,
-        ephemeral=ephemeral.public,
+        ephemeral=ephemeral_key.public,
         application=application,
         automated=automated,
     )
     committed = await session.submit([operation("access.request", body)], certified=certified)
     decision = codec.decode(committed.leaf.results[0], access.Decision, RESULT_BYTES_MAX)
-    return Asked(committed.id, committed.height, decision, ephemeral)
+    return Asked(committed.id, committed.height, decision, ephemeral_key)
 
 
 async def fetch(session: Session, asked: Asked, *custodians: RpcClient, partial: bool = False) -> Fetched:
@@ -279,10 +286,10 @@ async def fetch(session: Session, asked: Asked, *custodians: RpcClient, partial:
             `custodian.incomplete` if a record is omitted without a reason; `sealing.*` for a response that does not
             match the request.
     """
-    found = await collect(session, asked, *custodians)
-    if found.withheld and not (partial and found.opened):
-        raise withheld_refusal(found)
-    return found
+    fetched_records = await collect(session, asked, *custodians)
+    if fetched_records.withheld and not (partial and fetched_records.opened):
+        raise withheld_refusal(fetched_records)
+    return fetched_records
 
 
 def withheld_refusal(found: Fetched) -> Refused:
@@ -294,12 +301,16 @@ def withheld_refusal(found: Fetched) -> Refused:
     Returns:
         The error, which the caller raises.
     """
-    first = found.withheld[0]
+    first_withheld = found.withheld[0]
     if not found.opened:
-        return Refused(first.refusal.code, first.refusal.detail)
-    count = f"{len(found.withheld)} of {len(found.withheld) + len(found.opened)} records could not be opened"
-    told = first.refusal.words.removesuffix(".")
-    return Refused(first.refusal.code, f"{told}. {count}; pass `partial=True` to get the others")
+        return Refused(first_withheld.refusal.code, first_withheld.refusal.detail)
+    count_text = (
+        f"{len(found.withheld)} of {len(found.withheld) + len(found.opened)} records could not be opened"
+    )
+    reason = first_withheld.refusal.words.removesuffix(".")
+    return Refused(
+        first_withheld.refusal.code, f"{reason}. {count_text}; pass `partial=True` to get the others"
+    )
 
 
 async def collect(
@@ -327,47 +338,72 @@ async def collect(
         Refused: if every custodian rejects the whole request; otherwise as `fetch`.
     """
     custodians = custodians or tuple(await institutions.all_nodes(session.rpc))
-    known = _LedgerCache(session)
+    ledger_cache = _LedgerCache(session)
     opening = cache(opening)  # runs once, however many custodians answer
     attempts = copy_attempts()
-    proofs = not _lists_many(asked)
+    with_proofs = not _lists_many(asked)
     while True:
         try:
-            found = await _collect(known, asked, custodians, envelope_bytes_max, opening, proofs=proofs)
+            fetched_records = await _collect(
+                ledger_cache, asked, custodians, envelope_bytes_max, opening, proofs=with_proofs
+            )
         except _ProofsNeeded:
-            proofs = True
+            with_proofs = True
         except Refused as refusal:
             is_new = refusal.code == NOT_COPIED and is_being_copied(
-                asked, (await known.allowed(asked)).values()
+                asked, (await ledger_cache.allowed(asked)).values()
             )
-            whole = [Withheld(index, None, refusal) for index in range(len(asked.decision.verdicts))]
-            if not ((is_new or await _met_resharing(known, asked, whole)) and await attempts.pause()):
+            withheld_verdicts = [
+                Withheld(index, None, refusal) for index in range(len(asked.decision.verdicts))
+            ]
+            if not (
+                (is_new or await _overlapped_resharing(ledger_cache, asked, withheld_verdicts))
+                and await attempts.pause()
+            ):
                 raise
         else:
-            missing = [one.record for one in found.withheld if one.record and one.refusal.code == NOT_COPIED]
-            is_new = bool(missing) and is_being_copied(asked, (await known.entries(missing)).values())
+            missing_ids = [
+                withheld_record.record
+                for withheld_record in fetched_records.withheld
+                if withheld_record.record and withheld_record.refusal.code == NOT_COPIED
+            ]
+            is_new = bool(missing_ids) and is_being_copied(
+                asked, (await ledger_cache.entries(missing_ids)).values()
+            )
             if not (
-                (is_new or await _met_resharing(known, asked, found.withheld)) and await attempts.pause()
+                (is_new or await _overlapped_resharing(ledger_cache, asked, fetched_records.withheld))
+                and await attempts.pause()
             ):
-                return found
-        known.forget_keys()
+                return fetched_records
+        ledger_cache.forget_keys()
 
 
-def _lists_many(asked: Asked) -> bool:
-    return sum(len(one.records or ()) for one in asked.decision.verdicts if one.allow) >= MANY_RECORDS
+def _lists_many(access_request: Asked) -> bool:
+    return (
+        sum(len(verdict.records or ()) for verdict in access_request.decision.verdicts if verdict.allow)
+        >= MANY_RECORDS
+    )
 
 
-async def _met_resharing(known: _LedgerCache, asked: Asked, withheld: Sequence[Withheld]) -> bool:
+async def _overlapped_resharing(
+    ledger_cache: _LedgerCache, access_request: Asked, withheld: Sequence[Withheld]
+) -> bool:
     """Return whether a re-sharing during this read may explain why records are withheld."""
-    suspect = [one for one in withheld if resharing.is_symptom(one.refusal)]
-    if not suspect:
+    suspect_failures = [failure for failure in withheld if resharing.is_symptom(failure.refusal)]
+    if not suspect_failures:
         return False
-    entries = await known.entries([one.record for one in suspect if one.record])
-    epochs = [(one.compartment, one.epoch) for one in entries.values() if one is not None]
-    for index, verdict in enumerate(asked.decision.verdicts):
-        if verdict.allow and verdict.compartment and any(one.verdict == index for one in suspect):
+    records_by_id = await ledger_cache.entries(
+        [failure.record for failure in suspect_failures if failure.record]
+    )
+    epochs = [(record.compartment, record.epoch) for record in records_by_id.values() if record is not None]
+    for index, verdict in enumerate(access_request.decision.verdicts):
+        if (
+            verdict.allow
+            and verdict.compartment
+            and any(failure.verdict == index for failure in suspect_failures)
+        ):
             epochs.append((verdict.compartment, verdict.epoch))
-    return await resharing.overlapped(known.session, asked.decision.time_ms, epochs)
+    return await resharing.overlapped(ledger_cache.session, access_request.decision.time_ms, epochs)
 
 
 def copy_attempts() -> Attempts:
@@ -390,15 +426,15 @@ def is_being_copied(asked: Asked, missing: Iterable[records.Record | None]) -> b
         True if any record was anchored later than COPIED_S seconds before the decision.
     """
     since_ms = asked.decision.time_ms - COPIED_S * 1_000
-    return any(one and one.anchored_ms > since_ms for one in missing)
+    return any(record and record.anchored_ms > since_ms for record in missing)
 
 
 async def _collect(
-    known: _LedgerCache,
-    asked: Asked,
+    ledger_cache: _LedgerCache,
+    access_request: Asked,
     custodians: Sequence[RpcClient],
     envelope_bytes_max: int | None,
-    opening: Callable[[], None],
+    on_first_release: Callable[[], None],
     *,
     proofs: bool,
 ) -> Fetched:
@@ -407,163 +443,232 @@ async def _collect(
     For a decision that lists its records, the first round asks only enough custodians to decrypt them.
     Without `proofs`, this raises _ProofsNeeded as soon as a record does not open.
     """
-    session, clients = known.session, list(custodians)
-    allows = [one for one in asked.decision.verdicts if one.allow]
-    names_all = all(one.records is not None for one in allows)
+    session, clients = ledger_cache.session, list(custodians)
+    allowing_verdicts = [verdict for verdict in access_request.decision.verdicts if verdict.allow]
+    lists_all_records = all(verdict.records is not None for verdict in allowing_verdicts)
     answers: dict[int, Answer | Refused] = {}
-    signature = session.wallet.signing.sign(release_digest(session.chain_id, asked.transaction, 0))
+    signature = session.wallet.signing.sign(release_digest(session.chain_id, access_request.transaction, 0))
 
     async def release(custodian: RpcClient) -> Answer | Refused:
         answer = await fetch_release(
-            asked.transaction, signature, asked.ephemeral, custodian, envelope_bytes_max, proofs=proofs
+            access_request.transaction,
+            signature,
+            access_request.ephemeral,
+            custodian,
+            envelope_bytes_max,
+            proofs=proofs,
         )
         if _has_records(answer):
-            opening()
+            on_first_release()
         return answer
 
-    async with ConcurrentRequests[int, Answer | Refused]() as custody:
+    async with ConcurrentRequests[int, Answer | Refused]() as requests:
 
-        def ask(places: Iterable[int]) -> None:
-            for place in sorted(places):
-                custody.ask(place, release(clients[place]))
+        def ask_custodians(client_indexes: Iterable[int]) -> None:
+            for index in sorted(client_indexes):
+                requests.start(index, release(clients[index]))
 
-        named = await routing.identified(clients) if _lists_many(asked) else routing.relayed(clients)
-        spare = set(named.values()) if names_all else set()
-        ask(set(range(len(clients))) - spare)
-        if names_all:
+        index_by_institution = (
+            await routing.identified(clients) if _lists_many(access_request) else routing.relayed(clients)
+        )
+        spare_indexes = set(index_by_institution.values()) if lists_all_records else set()
+        ask_custodians(set(range(len(clients))) - spare_indexes)
+        if lists_all_records:
             with suppress(Refused):  # the code that needs these entries retries later
-                epochs = {(one.compartment, one.epoch) for one in allows if one.compartment is not None}
-                needed = await routing.needed_clients(session, clients, named, epochs)
-                ask(needed)
-                spare -= needed
-                await known.prepare(asked)  # while the custodians are working
-        late_s = 0.0 if names_all else LATE_S
+                epochs = {
+                    (verdict.compartment, verdict.epoch)
+                    for verdict in allowing_verdicts
+                    if verdict.compartment is not None
+                }
+                needed_indexes = await routing.needed_clients(session, clients, index_by_institution, epochs)
+                ask_custodians(needed_indexes)
+                spare_indexes -= needed_indexes
+                await ledger_cache.prepare(access_request)  # while the custodians are working
+        late_s = 0.0 if lists_all_records else LATE_S
 
-        async def wait(spare: Collection[int]) -> Fetched | None:
+        async def wait(spare_indexes: Collection[int]) -> Fetched | None:
             if (
-                spare
-                and (found := await _wait(known, asked, custody, answers, late_s, SPARE_AFTER_S)) is not None
+                spare_indexes
+                and (
+                    fetched_records := await _wait(
+                        ledger_cache, access_request, requests, answers, late_s, SPARE_AFTER_S
+                    )
+                )
+                is not None
             ):
-                return found
-            ask(spare)
-            return await _wait(known, asked, custody, answers, late_s, None)
+                return fetched_records
+            ask_custodians(spare_indexes)
+            return await _wait(ledger_cache, access_request, requests, answers, late_s, None)
 
-        if (found := await wait(spare)) is not None:
-            return found
-        indexes, lacking = await _below_threshold(known, asked, answers)
-        clients += await routing.further_custodians(session, clients, indexes)
-        further = range(len(custodians), len(clients))
-        ask(further[:lacking])
-        if (found := await wait(further[lacking:])) is not None:
-            return found
-    found = await _read(known, asked, _in_order(answers))
-    by_client = [(clients[place], answers[place]) for place in sorted(answers)]
-    return replace(found, withheld=(*found.withheld, *await _unanswered(known, asked, by_client, found)))
+        if (fetched_records := await wait(spare_indexes)) is not None:
+            return fetched_records
+        indexes_by_epoch, missing_count = await _below_threshold(ledger_cache, access_request, answers)
+        clients += await routing.further_custodians(session, clients, indexes_by_epoch)
+        further_indexes = range(len(custodians), len(clients))
+        ask_custodians(further_indexes[:missing_count])
+        if (fetched_records := await wait(further_indexes[missing_count:])) is not None:
+            return fetched_records
+    fetched_records = await _decrypt_released(ledger_cache, access_request, _in_order(answers))
+    client_answers = [(clients[index], answers[index]) for index in sorted(answers)]
+    return replace(
+        fetched_records,
+        withheld=(
+            *fetched_records.withheld,
+            *await _unanswered(ledger_cache, access_request, client_answers, fetched_records),
+        ),
+    )
 
 
 async def _wait(
-    known: _LedgerCache,
-    asked: Asked,
-    custody: ConcurrentRequests[int, Answer | Refused],
+    ledger_cache: _LedgerCache,
+    access_request: Asked,
+    requests: ConcurrentRequests[int, Answer | Refused],
     answers: dict[int, Answer | Refused],
     late_s: float,
-    patience_s: float | None,
+    timeout_s: float | None,
 ) -> Fetched | None:
     """Add the custodians' responses to `answers`, and return the records if they decrypt before all have responded.
 
-    The responses are examined after `late_s` without a new one. With `patience_s`, the wait ends after that long
+    The responses are examined after `late_s` without a new one. With `timeout_s`, the wait ends after that long
     without a response, and the last response is examined too, because the caller has spare custodians.
     """
-    tried = len(answers)
-    while custody.waiting or (patience_s is not None and len(answers) > tried):
-        if (heard := await custody.next(late_s if len(answers) > tried else patience_s)) is not None:
-            answers[heard[0]] = heard[1]
+    examined_count = len(answers)
+    while requests.pending_ids or (timeout_s is not None and len(answers) > examined_count):
+        if (
+            response := await requests.next(late_s if len(answers) > examined_count else timeout_s)
+        ) is not None:
+            answers[response[0]] = response[1]
             continue
-        if len(answers) == tried:
+        if len(answers) == examined_count:
             break
-        tried = len(answers)
-        if (found := await _early(known, asked, _in_order(answers))) is not None:
-            return found
+        examined_count = len(answers)
+        if (
+            fetched_records := await _try_decrypt_early(ledger_cache, access_request, _in_order(answers))
+        ) is not None:
+            return fetched_records
     return None
 
 
 async def _below_threshold(
-    known: _LedgerCache, asked: Asked, answers: Mapping[int, Answer | Refused]
+    ledger_cache: _LedgerCache, access_request: Asked, answers: Mapping[int, Answer | Refused]
 ) -> tuple[dict[routing.EpochId, set[int]], int]:
-    """Return the share indexes that have answered for each epoch with a record that needs more of them.
+    """For each epoch with a record that lacks partial decryptions, return the share indexes of the custodians that have
+    answered.
 
-    Also return the most partial decryptions that any such record lacks.
+    Also return the largest number of partial decryptions that any such record lacks.
     """
-    indexes: dict[bytes, set[int]] = {one: set() for one in await _lacked(known, asked, _in_order(answers))}
+    indexes_by_record: dict[bytes, set[int]] = {
+        record_id: set()
+        for record_id in await _unavailable_records(ledger_cache, access_request, _in_order(answers))
+    }
     for answer in answers.values():
         for identifier, partial in answer.partials.items() if isinstance(answer, Answer) else ():
-            indexes.setdefault(identifier, set()).add(partial.index)
-    short: dict[routing.EpochId, set[int]] = {}
-    most = 0
-    for identifier, record in (await known.entries(list(indexes))).items():
-        answered = indexes[identifier]
-        if record is not None and (lacking := (await known.key(record)).threshold - len(answered)) > 0:
-            place = record.compartment, record.epoch
-            short[place], most = short.get(place, answered) & answered, max(most, lacking)
-    return short, most
+            indexes_by_record.setdefault(identifier, set()).add(partial.index)
+    indexes_by_epoch: dict[routing.EpochId, set[int]] = {}
+    missing_max = 0
+    for identifier, record in (await ledger_cache.entries(list(indexes_by_record))).items():
+        share_indexes = indexes_by_record[identifier]
+        if (
+            record is not None
+            and (missing_count := (await ledger_cache.key(record)).threshold - len(share_indexes)) > 0
+        ):
+            epoch_id = record.compartment, record.epoch
+            indexes_by_epoch[epoch_id], missing_max = (
+                indexes_by_epoch.get(epoch_id, share_indexes) & share_indexes,
+                max(missing_max, missing_count),
+            )
+    return indexes_by_epoch, missing_max
 
 
-async def _lacked(known: _LedgerCache, asked: Asked, answers: Sequence[Answer | Refused]) -> list[bytes]:
-    """Return the unreleased records that other custodians may release, because those asked lack a share or envelope."""
-    heard = [answer for answer in answers if isinstance(answer, Answer)]
-    has_fault = any(routing.is_local_fault(one.code) for one in answers if isinstance(one, Refused))
-    reasons: dict[tuple[int, bytes | None], list[str]] = {}
-    for one in (one for answer in heard for one in answer.withheld):
-        reasons.setdefault((one.verdict, one.record), []).append(one.code)
-    released = {identifier for answer in heard for identifier in answer.partials}
+async def _unavailable_records(
+    ledger_cache: _LedgerCache, access_request: Asked, answers: Sequence[Answer | Refused]
+) -> list[bytes]:
+    """Return the ids of records that the contacted custodians lack a share or envelope for, but that others may
+    release.
+    """
+    successful_answers = [answer for answer in answers if isinstance(answer, Answer)]
+    has_fault = any(routing.is_local_fault(answer.code) for answer in answers if isinstance(answer, Refused))
+    codes_by_record: dict[tuple[int, bytes | None], list[str]] = {}
+    for withheld_record in (
+        withheld_record for answer in successful_answers for withheld_record in answer.withheld
+    ):
+        codes_by_record.setdefault((withheld_record.verdict, withheld_record.record), []).append(
+            withheld_record.code
+        )
+    released_ids = {identifier for answer in successful_answers for identifier in answer.partials}
     # A custodian omits the listed records that it does not keep, without a reason.
-    omitted = {
+    omitted_ids = {
         identifier
-        for verdict in asked.decision.verdicts
-        if heard and verdict.allow and not verdict.obligations
+        for verdict in access_request.decision.verdicts
+        if successful_answers and verdict.allow and not verdict.obligations
         for identifier in verdict.records or ()
-        if identifier not in released
+        if identifier not in released_ids
     }
-    if not (has_fault or omitted or reasons):
+    if not (has_fault or omitted_ids or codes_by_record):
         return []
-    lacked = []
-    for identifier, (_, index) in _decided(asked, await known.allowed(asked)).items():
-        codes = [*reasons.get((index, identifier), ()), *reasons.get((index, None), ())]
-        is_lacked = all(map(routing.is_local_fault, codes)) if codes else has_fault or identifier in omitted
-        if is_lacked and identifier not in released:
-            lacked.append(identifier)
-    return lacked
+    unavailable_ids = []
+    for identifier, (_, index) in _select_allowed(
+        access_request, await ledger_cache.allowed(access_request)
+    ).items():
+        codes = [*codes_by_record.get((index, identifier), ()), *codes_by_record.get((index, None), ())]
+        is_unavailable = (
+            all(map(routing.is_local_fault, codes)) if codes else has_fault or identifier in omitted_ids
+        )
+        if is_unavailable and identifier not in released_ids:
+            unavailable_ids.append(identifier)
+    return unavailable_ids
 
 
 async def _unanswered(
-    known: _LedgerCache, asked: Asked, answers: Sequence[tuple[RpcClient, Answer | Refused]], found: Fetched
+    ledger_cache: _LedgerCache,
+    access_request: Asked,
+    answers: Sequence[tuple[RpcClient, Answer | Refused]],
+    fetched_records: Fetched,
 ) -> list[Withheld]:
     """Return the allowed records that are missing because none of their own custodians gave an answer.
 
     A custodian says nothing about records that it does not keep, and nothing about those that the patient's conditions
     exclude. An omission is therefore deliberate only if a custodian of that record has answered.
     """
-    heard = [(client, answer) for client, answer in answers if isinstance(answer, Answer)]
+    successful_answers = [(client, answer) for client, answer in answers if isinstance(answer, Answer)]
     refusals = by_relevance([answer for _, answer in answers if isinstance(answer, Refused)])
-    if not refusals and all(one.record for _, answer in heard for one in answer.withheld):
+    if not refusals and all(
+        withheld_record.record for _, answer in successful_answers for withheld_record in answer.withheld
+    ):
         return []
-    allowed = await known.allowed(asked)
-    released = {identifier for _, answer in heard for identifier in answer.partials}
-    served = {(one.compartment, one.epoch) for one in map(allowed.get, released) if one is not None}
-    reported = {(one.verdict, one.record) for one in found.withheld}
-    missing: dict[tuple[int, bytes, int], list[bytes]] = {}
-    for identifier, (record, verdict) in _decided(asked, allowed).items():
-        is_reported = (verdict, identifier) in reported or (verdict, None) in reported
-        if not is_reported and (record.compartment, record.epoch) not in served:
-            missing.setdefault((verdict, record.compartment, record.epoch), []).append(identifier)
-    clients = (await institutions.probe([client for client, _ in heard])).clients if missing else {}
+    allowed_records = await ledger_cache.allowed(access_request)
+    released_ids = {identifier for _, answer in successful_answers for identifier in answer.partials}
+    served_epochs = {
+        (released_record.compartment, released_record.epoch)
+        for released_record in map(allowed_records.get, released_ids)
+        if released_record is not None
+    }
+    reported_keys = {
+        (withheld_record.verdict, withheld_record.record) for withheld_record in fetched_records.withheld
+    }
+    missing_by_epoch: dict[tuple[int, bytes, int], list[bytes]] = {}
+    for identifier, (record, verdict) in _select_allowed(access_request, allowed_records).items():
+        is_reported = (verdict, identifier) in reported_keys or (verdict, None) in reported_keys
+        if not is_reported and (record.compartment, record.epoch) not in served_epochs:
+            missing_by_epoch.setdefault((verdict, record.compartment, record.epoch), []).append(identifier)
+    clients = (
+        (await institutions.probe([client for client, _ in successful_answers])).clients
+        if missing_by_epoch
+        else {}
+    )
     withheld: list[Withheld] = []
-    for (verdict, compartment, number), identifiers in missing.items():
-        epoch = await known.session.state(records.EPOCHS, compartment, records.epoch_bytes(number))
-        keepers = [clients.get(one) for one in (epoch.custodians if epoch else ())]
-        own = [answer for client, answer in heard if client in keepers]
-        declined = [one.refusal for one in _withheld_reasons(verdict, own) if one.record is None]
-        if len(declined) == len(own) and (reasons := declined or refusals):
+    for (verdict, compartment, epoch_number), identifiers in missing_by_epoch.items():
+        epoch = await ledger_cache.session.state(
+            records.EPOCHS, compartment, records.epoch_bytes(epoch_number)
+        )
+        custodian_clients = [clients.get(custodian) for custodian in (epoch.custodians if epoch else ())]
+        custodian_answers = [answer for client, answer in successful_answers if client in custodian_clients]
+        verdict_refusals = [
+            withheld_record.refusal
+            for withheld_record in _withheld_reasons(verdict, custodian_answers)
+            if withheld_record.record is None
+        ]
+        if len(verdict_refusals) == len(custodian_answers) and (reasons := verdict_refusals or refusals):
             withheld += [Withheld(verdict, identifier, reasons[0]) for identifier in identifiers]
     return withheld
 
@@ -577,7 +682,7 @@ def by_relevance(refusals: Sequence[Refused]) -> list[Refused]:
     Returns:
         The errors, with `custodian.not_ours` and `custodian.disabled` last.
     """
-    return sorted(refusals, key=lambda one: one.code in ("custodian.not_ours", "custodian.disabled"))
+    return sorted(refusals, key=lambda refusal: refusal.code in ("custodian.not_ours", "custodian.disabled"))
 
 
 def _has_records(answer: Answer | Refused) -> bool:
@@ -585,162 +690,220 @@ def _has_records(answer: Answer | Refused) -> bool:
 
 
 def _in_order(answers: Mapping[int, Answer | Refused]) -> list[Answer | Refused]:
-    return [answers[place] for place in sorted(answers)]
+    return [answers[index] for index in sorted(answers)]
 
 
-async def _early(known: _LedgerCache, asked: Asked, answers: Sequence[Answer | Refused]) -> Fetched | None:
+async def _try_decrypt_early(
+    ledger_cache: _LedgerCache, access_request: Asked, answers: Sequence[Answer | Refused]
+) -> Fetched | None:
     """Return the allowed records if these responses suffice to decrypt all of them, otherwise None."""
-    heard = [answer for answer in answers if isinstance(answer, Answer)]
-    if not heard:
+    successful_answers = [answer for answer in answers if isinstance(answer, Answer)]
+    if not successful_answers:
         return None
     try:
-        for identifier, record in (await known.allowed(asked)).items():
-            given = sum(identifier in answer.partials for answer in heard)
-            if record is None or given < (await known.key(record)).threshold:
+        for identifier, record in (await ledger_cache.allowed(access_request)).items():
+            partial_count = sum(identifier in answer.partials for answer in successful_answers)
+            if record is None or partial_count < (await ledger_cache.key(record)).threshold:
                 return None
-        found = await _read(known, asked, answers)
+        fetched_records = await _decrypt_released(ledger_cache, access_request, answers)
     except Refused:  # a custodian sent invalid data
         return None
-    return None if found.withheld else found
+    return None if fetched_records.withheld else fetched_records
 
 
-async def _read(known: _LedgerCache, asked: Asked, answers: Sequence[Answer | Refused]) -> Fetched:
+async def _decrypt_released(
+    ledger_cache: _LedgerCache, access_request: Asked, answers: Sequence[Answer | Refused]
+) -> Fetched:
     """Decrypt the released records and list the rest as withheld."""
-    session = known.session
+    session = ledger_cache.session
     refusals = by_relevance([answer for answer in answers if isinstance(answer, Refused)])
-    sent = [answer for answer in answers if isinstance(answer, Answer)]
-    named = list(dict.fromkeys(one for answer in sent for one in answer.partials))
-    decided = _decided(asked, await known.entries(named))
-    heard = [answer for answer in sent if all(one in decided for one in answer.partials)]
-    if len(heard) < len(sent):
+    successful_answers = [answer for answer in answers if isinstance(answer, Answer)]
+    released_ids = list(
+        dict.fromkeys(record_id for answer in successful_answers for record_id in answer.partials)
+    )
+    allowed_records = _select_allowed(access_request, await ledger_cache.entries(released_ids))
+    valid_answers = [
+        answer
+        for answer in successful_answers
+        if all(record_id in allowed_records for record_id in answer.partials)
+    ]
+    if len(valid_answers) < len(successful_answers):
         refusals.append(
             Refused(
                 "sealing.wrong_request",
                 "a custodian returned a record that the access decision does not cover",
             )
         )
-    if not heard:
+    if not valid_answers:
         raise refusals[0] if refusals else Refused("sealing.too_few_partials", "no custodian was asked")
-    withheld = _left_out(asked, heard, refusals)
-    wanted: list[_DecryptionInput] = []
-    for identifier, (record, verdict) in decided.items():
-        if not any(identifier in answer.partials for answer in heard):
+    withheld = _unreleased_records(access_request, valid_answers, refusals)
+    decryption_inputs: list[_DecryptionInput] = []
+    for identifier, (record, verdict) in allowed_records.items():
+        if not any(identifier in answer.partials for answer in valid_answers):
             continue
-        key = await known.key(record)
-        given = [answer.partials[identifier] for answer in heard if identifier in answer.partials]
-        if len(given) < key.threshold:
-            withheld.append(Withheld(verdict, identifier, _reason(verdict, identifier, heard, refusals)))
+        key = await ledger_cache.key(record)
+        partials = [answer.partials[identifier] for answer in valid_answers if identifier in answer.partials]
+        if len(partials) < key.threshold:
+            withheld.append(
+                Withheld(
+                    verdict, identifier, _missing_partials_error(verdict, identifier, valid_answers, refusals)
+                )
+            )
             continue
         envelopes = [
-            answer.envelopes[record.envelope] for answer in heard if record.envelope in answer.envelopes
+            answer.envelopes[record.envelope]
+            for answer in valid_answers
+            if record.envelope in answer.envelopes
         ]
         if not envelopes:
-            missing = Refused("sealing.wrong_anchor", f"the envelope of record {identifier.hex()} is missing")
-            withheld.append(Withheld(verdict, identifier, missing))
+            missing_error = Refused(
+                "sealing.wrong_anchor", f"the envelope of record {identifier.hex()} is missing"
+            )
+            withheld.append(Withheld(verdict, identifier, missing_error))
             continue
-        wanted.append(_DecryptionInput(identifier, record, key, envelopes[0], given, asked.with_evidence))
-    opened = await asyncio.to_thread(_open_all, session.chain_id, wanted)
-    if any(answer.waived_proofs for answer in heard) and any(
-        isinstance(one, Refused) and one.code == "sealing.bad_partial" for one in opened
+        decryption_inputs.append(
+            _DecryptionInput(identifier, record, key, envelopes[0], partials, access_request.with_evidence)
+        )
+    outcomes = await asyncio.to_thread(_open_all, session.chain_id, decryption_inputs)
+    if any(answer.waived_proofs for answer in valid_answers) and any(
+        isinstance(outcome, Refused) and outcome.code == "sealing.bad_partial" for outcome in outcomes
     ):
         raise _ProofsNeeded
-    authors = {one.identifier: one.record.author for one in wanted}
-    vouched = await _vouched(
-        session, [(one, authors[one.record]) for one in opened if isinstance(one, Opened)]
+    authors = {
+        decryption_input.identifier: decryption_input.record.author for decryption_input in decryption_inputs
+    }
+    signer_errors = await _signer_errors(
+        session, [(outcome, authors[outcome.record]) for outcome in outcomes if isinstance(outcome, Opened)]
     )
-    for one, want in zip(opened, wanted, strict=True):
-        problem = one if isinstance(one, Refused) else vouched.get((one.header.key, want.record.author))
+    for outcome, decryption_input in zip(outcomes, decryption_inputs, strict=True):
+        problem = (
+            outcome
+            if isinstance(outcome, Refused)
+            else signer_errors.get((outcome.header.key, decryption_input.record.author))
+        )
         if problem is not None:
-            withheld.append(Withheld(decided[want.identifier][1], want.identifier, problem))
-    kept = {one.record for one in withheld}
-    sound = [one for one in opened if isinstance(one, Opened) and one.record not in kept]
-    return Fetched(await _with_reasons(session, sound, decided), tuple(withheld))
+            withheld.append(
+                Withheld(
+                    allowed_records[decryption_input.identifier][1], decryption_input.identifier, problem
+                )
+            )
+    withheld_ids = {withheld_record.record for withheld_record in withheld}
+    valid_records = [
+        outcome for outcome in outcomes if isinstance(outcome, Opened) and outcome.record not in withheld_ids
+    ]
+    return Fetched(await _with_writing_basis(session, valid_records, allowed_records), tuple(withheld))
 
 
-async def _with_reasons(
-    session: Session, opened: Sequence[Opened], decided: Mapping[bytes, tuple[records.Record, int]]
+async def _with_writing_basis(
+    session: Session,
+    opened_records: Sequence[Opened],
+    allowed_records: Mapping[bytes, tuple[records.Record, int]],
 ) -> tuple[Opened, ...]:
     """Attach each record's basis for writing, and sort unconfirmed records last."""
     bundles = list(
-        dict.fromkeys((decided[one.record][0].author, decided[one.record][0].bundle) for one in opened)
+        dict.fromkeys(
+            (allowed_records[record.record][0].author, allowed_records[record.record][0].bundle)
+            for record in opened_records
+        )
     )
-    found = await in_parts(bundles, lambda bundle: session.state(writing.WRITTEN, *bundle))
-    known = dict(zip(bundles, found, strict=True))
-    told = [
-        replace(one, written=known[decided[one.record][0].author, decided[one.record][0].bundle])
-        for one in opened
+    bases = await in_parts(bundles, lambda bundle: session.state(writing.WRITTEN, *bundle))
+    basis_by_bundle = dict(zip(bundles, bases, strict=True))
+    annotated_records = [
+        replace(
+            record,
+            written=basis_by_bundle[
+                allowed_records[record.record][0].author, allowed_records[record.record][0].bundle
+            ],
+        )
+        for record in opened_records
     ]
-    return tuple(sorted(told, key=lambda one: writing.confirmation_rank(one.written)))
+    return tuple(sorted(annotated_records, key=lambda record: writing.confirmation_rank(record.written)))
 
 
-def _decided(
-    asked: Asked, found: Mapping[bytes, records.Record | None]
+def _select_allowed(
+    access_request: Asked, records_by_id: Mapping[bytes, records.Record | None]
 ) -> dict[bytes, tuple[records.Record, int]]:
     """Select the records that the decision allows, each with the index of its verdict."""
-    decided: dict[bytes, tuple[records.Record, int]] = {}
-    for identifier, record in found.items():
-        verdict = verdict_of(asked, identifier, record)
+    allowed_records: dict[bytes, tuple[records.Record, int]] = {}
+    for identifier, record in records_by_id.items():
+        verdict = verdict_of(access_request, identifier, record)
         if record is not None and verdict is not None:
-            decided[identifier] = (record, verdict)
-    return decided
+            allowed_records[identifier] = (record, verdict)
+    return allowed_records
 
 
-def _left_out(asked: Asked, heard: Sequence[Answer], refusals: Sequence[Refused]) -> list[Withheld]:
+def _unreleased_records(
+    access_request: Asked, answers: Sequence[Answer], refusals: Sequence[Refused]
+) -> list[Withheld]:
     """List the allowed records that no custodian released, with the reasons given.
 
     Records excluded by the patient's consent conditions are omitted legitimately, and the reader cannot tell which
     they are. Raises Refused `custodian.incomplete` if any other record is omitted without a reason.
     """
-    released = {record for answer in heard for record in answer.partials}
+    released_ids = {record for answer in answers for record in answer.partials}
     withheld: list[Withheld] = []
-    missing: list[bytes] = []
-    for index, verdict in enumerate(asked.decision.verdicts):
+    missing_ids: list[bytes] = []
+    for index, verdict in enumerate(access_request.decision.verdicts):
         if not verdict.allow:
             continue
-        said = _withheld_reasons(index, heard)
-        whole = next((one for one in said if one.record is None), None)
+        failures = _withheld_reasons(index, answers)
+        verdict_failure = next((failure for failure in failures if failure.record is None), None)
         if verdict.records is None:
-            found = {one.record: one for one in said if one.record is not None}
-            withheld += [one for record, one in found.items() if record not in released]
-            if sum(one.record is None for one in said) == len(heard) and whole is not None:
-                withheld.append(whole)
+            failures_by_record = {
+                failure.record: failure for failure in failures if failure.record is not None
+            }
+            withheld += [
+                failure for record, failure in failures_by_record.items() if record not in released_ids
+            ]
+            if (
+                sum(failure.record is None for failure in failures) == len(answers)
+                and verdict_failure is not None
+            ):
+                withheld.append(verdict_failure)
             continue
         # "Too large" takes precedence over the error of another custodian, which may not have the record yet.
-        last_first = said[::-1]
-        reasons = {one.record: one for one in sorted(last_first, key=lambda one: one.refusal.code == LARGE)}
+        reversed_failures = failures[::-1]
+        reasons_by_record = {
+            failure.record: failure
+            for failure in sorted(reversed_failures, key=lambda failure: failure.refusal.code == LARGE)
+        }
         for record in verdict.records:
-            reason = reasons.get(record) or whole
-            if record in released or (reason is None and verdict.obligations):
+            reason = reasons_by_record.get(record) or verdict_failure
+            if record in released_ids or (reason is None and verdict.obligations):
                 continue
             if reason is not None:
                 withheld.append(Withheld(index, record, reason.refusal))
             elif refusals:
                 withheld.append(Withheld(index, record, refusals[0]))
             else:
-                missing.append(record)
-    if missing:
+                missing_ids.append(record)
+    if missing_ids:
         raise Refused(
             "custodian.incomplete",
-            f"custodians omitted {len(missing)} records, starting with {missing[0].hex()}",
+            f"custodians omitted {len(missing_ids)} records, starting with {missing_ids[0].hex()}",
         )
     return withheld
 
 
-def _withheld_reasons(verdict: int, heard: Sequence[Answer]) -> list[Withheld]:
+def _withheld_reasons(verdict: int, answers: Sequence[Answer]) -> list[Withheld]:
     """Return the custodians' reasons for withholding records of one verdict."""
     return [
-        Withheld(verdict, one.record, Refused(one.code, one.detail))
-        for answer in heard
-        for one in answer.withheld
-        if one.verdict == verdict
+        Withheld(verdict, withheld_record.record, Refused(withheld_record.code, withheld_record.detail))
+        for answer in answers
+        for withheld_record in answer.withheld
+        if withheld_record.verdict == verdict
     ]
 
 
-def _reason(verdict: int, record: bytes, heard: Sequence[Answer], refusals: Sequence[Refused]) -> Refused:
+def _missing_partials_error(
+    verdict: int, record: bytes, answers: Sequence[Answer], refusals: Sequence[Refused]
+) -> Refused:
     """Return the error that explains why a record has too few partial decryptions."""
-    named = [one.refusal for one in _withheld_reasons(verdict, heard) if one.record in (record, None)]
-    if named or refusals:
-        return [*named, *refusals][0]
+    reported_errors = [
+        failure.refusal for failure in _withheld_reasons(verdict, answers) if failure.record in (record, None)
+    ]
+    if reported_errors or refusals:
+        return [*reported_errors, *refusals][0]
     return Refused("sealing.too_few_partials", f"record {record.hex()}")
 
 
@@ -763,19 +926,19 @@ def verdict_of(asked: Asked, identifier: bytes, record: records.Record | None) -
     return None
 
 
-async def _vouched(
-    session: Session, read: Sequence[tuple[Opened, bytes]]
+async def _signer_errors(
+    session: Session, records_with_authors: Sequence[tuple[Opened, bytes]]
 ) -> dict[tuple[bytes, bytes], Refused]:
     """Return an error for each (header signing key, author) pair whose key is not authorised to sign for the author."""
-    found: dict[tuple[bytes, bytes], Refused] = {}
-    for signer in dict.fromkeys((one.header.key, author) for one, author in read):
+    errors_by_signer: dict[tuple[bytes, bytes], Refused] = {}
+    for signer in dict.fromkeys((record.header.key, author) for record, author in records_with_authors):
         try:
             await check_author(session, *signer)
         except Refused as refusal:
             if refusal.code != "sealing.bad_signature":
                 raise
-            found[signer] = refusal
-    return found
+            errors_by_signer[signer] = refusal
+    return errors_by_signer
 
 
 async def check_author(session: Session, key: bytes, author: bytes) -> None:
@@ -790,15 +953,15 @@ async def check_author(session: Session, key: bytes, author: bytes) -> None:
     Raises:
         Refused: `sealing.bad_signature`.
     """
-    entry = await session.state(identities.KEYS, key)
-    if entry is not None and entry.identity == author:
+    key_entry = await session.state(identities.KEYS, key)
+    if key_entry is not None and key_entry.identity == author:
         return
-    signer = None if entry is None else await session.state(identities.IDENTITIES, entry.identity)
+    signer = None if key_entry is None else await session.state(identities.IDENTITIES, key_entry.identity)
     if signer is not None and (signer.kind, signer.sponsor) == (identities.PRACTITIONER, author):
         return
     # The ledger checked the representative who anchored a patient-supplied record, and the anchor covers the header.
-    known = None if signer is None else await session.state(identities.IDENTITIES, author)
-    if known is None or known.kind != identities.PATIENT:
+    author_identity = None if signer is None else await session.state(identities.IDENTITIES, author)
+    if author_identity is None or author_identity.kind != identities.PATIENT:
         raise Refused(
             "sealing.bad_signature",
             f"key {key.hex()[:16]}… is not authorised to sign for the record's author",
@@ -824,19 +987,25 @@ async def compartment_key(session: Session, compartment: bytes, number: int) -> 
     return CompartmentKey(session.chain_id, compartment, number, tuple(epoch.commitments))
 
 
-def _open_all(chain_id: bytes, wanted: Sequence[_DecryptionInput]) -> list[Opened | Refused]:
+def _open_all(chain_id: bytes, decryption_inputs: Sequence[_DecryptionInput]) -> list[Opened | Refused]:
     """Decrypt records, returning each record or its error."""
-    return [_open_record(chain_id, one) for one in wanted]
+    return [_open_record(chain_id, decryption_input) for decryption_input in decryption_inputs]
 
 
-def _open_record(chain_id: bytes, wanted: _DecryptionInput) -> Opened | Refused:
-    record = wanted.record
-    context = Context(chain_id, wanted.identifier, record.compartment, record.epoch, record.author)
+def _open_record(chain_id: bytes, decryption_input: _DecryptionInput) -> Opened | Refused:
+    record = decryption_input.record
+    context = Context(chain_id, decryption_input.identifier, record.compartment, record.epoch, record.author)
     try:
-        parsed = parse_anchored(wanted.envelope, context, record.anchor)
-        data_key, _ = sealing.data_key_with_partials(parsed.head, context, wanted.key, wanted.partials)
-        opened = sealing.open_parsed(parsed, context, data_key)
-        evidence = evidence_of(wanted.envelope, data_key) if wanted.with_evidence else None
+        parsed = parse_anchored(decryption_input.envelope, context, record.anchor)
+        data_key, _ = sealing.data_key_with_partials(
+            parsed.head, context, decryption_input.key, decryption_input.partials
+        )
+        decrypted_record = sealing.open_parsed(parsed, context, data_key)
+        evidence = (
+            evidence_of(decryption_input.envelope, data_key) if decryption_input.with_evidence else None
+        )
     except Refused as refusal:
         return refusal
-    return Opened(wanted.identifier, opened.payload, opened.header, evidence=evidence)
+    return Opened(
+        decryption_input.identifier, decrypted_record.payload, decrypted_record.header, evidence=evidence
+    )

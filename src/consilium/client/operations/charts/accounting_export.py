@@ -113,25 +113,25 @@ def rows(found: Accounting, names: Names = NO_NAMES) -> list[dict[str, object]]:
     Returns:
         One dictionary for each entry, oldest first.
     """
-    released = _releases(found.lines)
-    return [_row(entry, found, released, names) for entry in found.entries]
+    releases_by_verdict = _releases(found.lines)
+    return [_row(entry, found, releases_by_verdict, names) for entry in found.entries]
 
 
 def _releases(lines: Sequence[Line]) -> dict[tuple[bytes, int, int], dict[bytes, Released]]:
     """Return the latest release entry per verdict and custodian. A custodian's record count only increases."""
-    found: dict[tuple[bytes, int, int], dict[bytes, Released]] = {}
+    releases_by_verdict: dict[tuple[bytes, int, int], dict[bytes, Released]] = {}
     for line in lines:
         content = line.content
         if isinstance(content, Released):
-            place = (content.request, content.request_operation, content.verdict)
-            found.setdefault(place, {})[content.custodian] = content
-    return found
+            verdict_key = (content.request, content.request_operation, content.verdict)
+            releases_by_verdict.setdefault(verdict_key, {})[content.custodian] = content
+    return releases_by_verdict
 
 
 def _row(
     entry: Entry,
-    found: Accounting,
-    released: Mapping[tuple[bytes, int, int], Mapping[bytes, Released]],
+    accounting: Accounting,
+    releases_by_verdict: Mapping[tuple[bytes, int, int], Mapping[bytes, Released]],
     names: Names,
 ) -> dict[str, object]:
     line = entry.line
@@ -144,15 +144,15 @@ def _row(
         "time": instant(line.time_ms),
         "person": _name(content.opener if isinstance(content, Opened) else content.reader, names),
         "institution": _name(content.institution, names),
-        "category": category_of(line, found),
+        "category": category_of(line, accounting),
         "transaction": line.transaction.hex(),
         "operation": line.operation,
         "receipt": receipt_file(line.transaction),
     }
     match content:
         case Decided():
-            place = (line.transaction, line.operation, content.verdict)
-            last = released.get(place, {}).values()
+            verdict_key = (line.transaction, line.operation, content.verdict)
+            latest_releases = releases_by_verdict.get(verdict_key, {}).values()
             row |= {
                 "application": _name(content.application, names),
                 "automated": "automated" if content.automated else "by hand",
@@ -162,9 +162,9 @@ def _row(
                 "verdict": "allow" if content.allow else "deny",
                 "basis": content.basis,
                 "ground": _hex(content.ground),
-                "released_by": "; ".join(_name(one.custodian, names) for one in last),
-                "released_at": "; ".join(instant(one.released_ms) for one in last),
-                "released_records": "; ".join(str(one.records) for one in last),
+                "released_by": "; ".join(_name(release.custodian, names) for release in latest_releases),
+                "released_at": "; ".join(instant(release.released_ms) for release in latest_releases),
+                "released_records": "; ".join(str(release.records) for release in latest_releases),
                 "verdict_index": content.verdict,
             }
         case Released():
@@ -212,7 +212,7 @@ def category_of(line: Line, found: Accounting) -> str:
     Returns:
         The names, separated by "; ", with `unknown` for an unidentified compartment.
     """
-    return "; ".join(found.categories.get(place, "unknown") for place in compartments_of(line))
+    return "; ".join(found.categories.get(compartment, "unknown") for compartment in compartments_of(line))
 
 
 def _name(identity: bytes | None, names: Names) -> str:

@@ -116,25 +116,35 @@ async def read_chart(
             of which too few custodians answer.
     """
     slices: list[Slice] = []
-    parts = read_patient(
+    slice_stream = read_patient(
         session, custodian, purpose, patient, asker, hidden=hidden, older=older, patience_s=patience_s
     )
     try:
-        async for part in parts:
-            slices.append(part)
+        async for slice_ in slice_stream:
+            slices.append(slice_)
     except Refused as refusal:
         if not partial:
-            opened = sum(len(part.opened) for part in slices)
-            way = f" Pass `partial=True` to get the {opened} that were decrypted." if opened else ""
-            raise Refused(refusal.code, f"{refusal.words}{way}") from None
-        last = slices[-WITHHELD_SLICES_MAX:]
-        given_up = len(last) == WITHHELD_SLICES_MAX and not any(part.opened for part in last)
-        if given_up or not any(part.withheld for part in slices) or not any(part.opened for part in slices):
+            opened_count = sum(len(slice_.opened) for slice_ in slices)
+            advice = (
+                f" Pass `partial=True` to get the {opened_count} that were decrypted." if opened_count else ""
+            )
+            raise Refused(refusal.code, f"{refusal.words}{advice}") from None
+        last_slices = slices[-WITHHELD_SLICES_MAX:]
+        has_given_up = len(last_slices) == WITHHELD_SLICES_MAX and not any(
+            slice_.opened for slice_ in last_slices
+        )
+        if (
+            has_given_up
+            or not any(slice_.withheld for slice_ in slices)
+            or not any(slice_.opened for slice_ in slices)
+        ):
             raise
     return Chart(
-        tuple(one for part in slices for one in part.opened),
-        tuple(one for part in slices for one in part.withheld),
-        tuple(one for part in slices for one in part.asked.decision.verdicts if not one.allow),
+        tuple(record for slice_ in slices for record in slice_.opened),
+        tuple(withheld_record for slice_ in slices for withheld_record in slice_.withheld),
+        tuple(
+            verdict for slice_ in slices for verdict in slice_.asked.decision.verdicts if not verdict.allow
+        ),
     )
 
 
@@ -174,54 +184,65 @@ async def read_records(
         Refused: the last withheld record's error, or as `access.request` and `access.collect`.
     """
     withheld: list[Withheld] = []
-    in_a_row = 0
-    waiting = [
+    withheld_streak = 0
+    pending_batches = [
         record_ids[start : start + SLICE_RECORDS] for start in range(0, len(record_ids), SLICE_RECORDS)
     ]
 
-    async def read(part: Sequence[bytes], allowed: Callable[[], None]) -> tuple[Asked, Slice | Refused]:
-        asked = await decisions.request(
-            session, purpose, record_ids=part, application=asker.application, automated=asker.automated
+    async def read_batch(
+        batch: Sequence[bytes], on_allowed: Callable[[], None]
+    ) -> tuple[Asked, Slice | Refused]:
+        access_request = await decisions.request(
+            session, purpose, record_ids=batch, application=asker.application, automated=asker.automated
         )
         if with_evidence:
-            asked = replace(asked, with_evidence=True)
-        if any(verdict.allow for verdict in asked.decision.verdicts):
-            allowed()
+            access_request = replace(access_request, with_evidence=True)
+        if any(verdict.allow for verdict in access_request.decision.verdicts):
+            on_allowed()
         try:
-            return asked, await _fetched(session, custodian, asked, patience_s, with_files=with_files)
+            return access_request, await _fetch_slice(
+                session, custodian, access_request, patience_s, with_files=with_files
+            )
         except Refused as refusal:
-            return asked, refusal
+            return access_request, refusal
 
-    def following() -> Sequence[bytes] | None:
+    def next_batch() -> Sequence[bytes] | None:
         # Do not prefetch if this slice may be the last, because every request appears in the patient's access log.
-        return waiting[0] if waiting and in_a_row < WITHHELD_SLICES_MAX - 1 else None
+        return pending_batches[0] if pending_batches and withheld_streak < WITHHELD_SLICES_MAX - 1 else None
 
-    async with _Prefetcher(read, following) as ahead:
-        while waiting:
-            part = waiting.pop(0)
-            asked, slice_ = await ahead.read(part)
+    async with _Prefetcher(read_batch, next_batch) as prefetcher:
+        while pending_batches:
+            batch = pending_batches.pop(0)
+            access_request, slice_ = await prefetcher.read(batch)
             if isinstance(slice_, Refused):
-                if slice_.code in ENDED and decisions.ended(asked, slice_):
-                    waiting.insert(0, part)
+                if slice_.code in ENDED and decisions.ended(access_request, slice_):
+                    pending_batches.insert(0, batch)
                     continue
-                if slice_.code != "custodian.release_too_large" or len(part) == 1:
+                if slice_.code != "custodian.release_too_large" or len(batch) == 1:
                     raise slice_
-                waiting[:0] = [part[: len(part) // 2], part[len(part) // 2 :]]
+                pending_batches[:0] = [batch[: len(batch) // 2], batch[len(batch) // 2 :]]
                 continue
-            ended = next((one.refusal for one in slice_.withheld if one.refusal.code in ENDED), None)
-            if ended is not None and decisions.ended(asked, ended):
-                waiting.insert(0, part)
+            expiry_error = next(
+                (
+                    withheld_record.refusal
+                    for withheld_record in slice_.withheld
+                    if withheld_record.refusal.code in ENDED
+                ),
+                None,
+            )
+            if expiry_error is not None and decisions.ended(access_request, expiry_error):
+                pending_batches.insert(0, batch)
                 continue
             withheld += slice_.withheld
-            in_a_row = in_a_row + 1 if slice_.withheld and not slice_.opened else 0
+            withheld_streak = withheld_streak + 1 if slice_.withheld and not slice_.opened else 0
             yield slice_
-            if in_a_row == WITHHELD_SLICES_MAX:
+            if withheld_streak == WITHHELD_SLICES_MAX:
                 break
     if withheld:
-        last = withheld[-1]
-        what = "a verdict" if last.record is None else f"record {last.record.hex()}"
-        told = f"{what}, one of {len(withheld)} withheld: {last.refusal.detail}"
-        raise Refused(last.refusal.code, told)
+        last_withheld = withheld[-1]
+        subject = "a verdict" if last_withheld.record is None else f"record {last_withheld.record.hex()}"
+        message = f"{subject}, one of {len(withheld)} withheld: {last_withheld.refusal.detail}"
+        raise Refused(last_withheld.refusal.code, message)
 
 
 _Outcome = tuple[Asked, Slice | Refused]
@@ -236,47 +257,47 @@ class _Prefetcher:
 
     def __init__(
         self,
-        read: Callable[[Sequence[bytes], Callable[[], None]], Coroutine[Any, Any, _Outcome]],
-        following: Callable[[], Sequence[bytes] | None],
+        read_batch: Callable[[Sequence[bytes], Callable[[], None]], Coroutine[Any, Any, _Outcome]],
+        next_batch: Callable[[], Sequence[bytes] | None],
     ) -> None:
-        self._read = read
-        self._following = following
-        self._current: Sequence[bytes] = ()
-        self._next: tuple[Sequence[bytes], asyncio.Task[_Outcome], float] | None = None
-        self._allowed: Sequence[bytes] | None = None
+        self._read_batch = read_batch
+        self._next_batch = next_batch
+        self._current_batch: Sequence[bytes] = ()
+        self._prefetch: tuple[Sequence[bytes], asyncio.Task[_Outcome], float] | None = None
+        self._allowed_batch: Sequence[bytes] | None = None
 
-    async def read(self, part: Sequence[bytes]) -> _Outcome:
+    async def read(self, batch: Sequence[bytes]) -> _Outcome:
         """Return a slice's decision and result, using the prefetched one if available."""
-        self._current = part
-        if self._next is None or self._next[0] is not part:
-            return await self._read(part, partial(self._on_allowed, part))
-        (_, running, begun_s), self._next = self._next, None
-        if self._allowed is part:
-            self._begin()
-        asked, slice_ = await running
-        is_late = monotonic_s() - begun_s > AHEAD_S
+        self._current_batch = batch
+        if self._prefetch is None or self._prefetch[0] is not batch:
+            return await self._read_batch(batch, partial(self._on_allowed, batch))
+        (_, task, started_s), self._prefetch = self._prefetch, None
+        if self._allowed_batch is batch:
+            self._start_prefetch()
+        access_request, slice_ = await task
+        is_late = monotonic_s() - started_s > AHEAD_S
         if is_late and isinstance(slice_, Slice) and slice_.files:
-            return await self._read(part, partial(self._on_allowed, part))
-        return asked, slice_
+            return await self._read_batch(batch, partial(self._on_allowed, batch))
+        return access_request, slice_
 
-    def _on_allowed(self, part: Sequence[bytes]) -> None:
-        self._allowed = part
-        if part is self._current:
-            self._begin()
+    def _on_allowed(self, batch: Sequence[bytes]) -> None:
+        self._allowed_batch = batch
+        if batch is self._current_batch:
+            self._start_prefetch()
 
-    def _begin(self) -> None:
-        part = self._following()
-        if self._next is None and part is not None:
-            running = asyncio.create_task(self._read(part, partial(self._on_allowed, part)))
-            self._next = part, running, monotonic_s()
+    def _start_prefetch(self) -> None:
+        batch = self._next_batch()
+        if self._prefetch is None and batch is not None:
+            task = asyncio.create_task(self._read_batch(batch, partial(self._on_allowed, batch)))
+            self._prefetch = batch, task, monotonic_s()
 
     async def __aenter__(self) -> _Prefetcher:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        if self._next is not None:
-            self._next[1].cancel()
-            await asyncio.gather(self._next[1], return_exceptions=True)
+        if self._prefetch is not None:
+            self._prefetch[1].cancel()
+            await asyncio.gather(self._prefetch[1], return_exceptions=True)
 
 
 async def read_patient(
@@ -313,31 +334,35 @@ async def read_patient(
         Refused: as `read_records`, after all readable records; `records.unknown_compartment` if the patient has no
             compartments.
     """
-    accounts, problem = [patient], None
+    accounts, first_error = [patient], None
     for account in accounts:
         try:
-            parts = _read_account(
+            slice_stream = _read_account(
                 session,
                 custodian,
                 purpose,
                 account,
                 asker,
-                hidden=hidden,
-                older=older,
-                places=places,
+                include_hidden=hidden,
+                include_superseded=older,
+                compartments=places,
                 patience_s=patience_s,
                 decisions=decisions,
                 with_files=with_files,
             )
-            async for slice_ in parts:
-                found = [one.other for one in await linking.found(session, slice_.opened) if one.stands]
+            async for slice_ in slice_stream:
+                linked_accounts = [
+                    link.other for link in await linking.found(session, slice_.opened) if link.stands
+                ]
                 if linked:
-                    accounts.extend(one for one in found if one not in accounts)
-                yield replace(slice_, linked=tuple(found))
+                    accounts.extend(
+                        linked_account for linked_account in linked_accounts if linked_account not in accounts
+                    )
+                yield replace(slice_, linked=tuple(linked_accounts))
         except Refused as refusal:
-            problem = problem or refusal
-    if problem is not None:
-        raise problem
+            first_error = first_error or refusal
+    if first_error is not None:
+        raise first_error
 
 
 async def _read_account(
@@ -347,47 +372,53 @@ async def _read_account(
     patient: bytes,
     asker: Asker,
     *,
-    hidden: bool,
-    older: bool,
-    places: Collection[bytes] | None,
+    include_hidden: bool,
+    include_superseded: bool,
+    compartments: Collection[bytes] | None,
     patience_s: float,
     decisions: Decisions,
     with_files: bool,
 ) -> AsyncIterator[Slice]:
     lines = await records_of(session.rpc, patient)
-    shown = [
+    listed_lines = [
         line
         for line in lines
-        if line.visible and (hidden or line.written is None or not line.written.is_hidden)
+        if line.visible and (include_hidden or line.written is None or not line.written.is_hidden)
     ]
     # A record is outdated even if its correction is in another compartment.
-    standing = shown if older else newest_lines(lines, shown)
-    visible = [line.record for line in standing if places is None or line.compartment in places]
-    if visible:
-        parts = read_records(
+    current_lines = listed_lines if include_superseded else newest_lines(lines, listed_lines)
+    record_ids = [
+        line.record for line in current_lines if compartments is None or line.compartment in compartments
+    ]
+    if record_ids:
+        slice_stream = read_records(
             session,
             custodian,
             purpose,
-            visible,
+            record_ids,
             asker,
             patience_s=patience_s,
             decisions=decisions,
             with_files=with_files,
         )
-        async for slice_ in parts:
+        async for slice_ in slice_stream:
             yield slice_
         return
-    opened = await session.state(records.PATIENTS, patient)
-    if opened is None:
+    patient_entry = await session.state(records.PATIENTS, patient)
+    if patient_entry is None:
         raise Refused("records.unknown_compartment", f"patient {patient.hex()} has no compartments")
-    asked = await reading.request(
+    access_request = await reading.request(
         session,
         purpose,
-        compartments=[one for one in opened.compartments if places is None or one in places],
+        compartments=[
+            compartment
+            for compartment in patient_entry.compartments
+            if compartments is None or compartment in compartments
+        ],
         application=asker.application,
         automated=asker.automated,
     )
-    slice_ = await _fetched(session, custodian, asked, patience_s)
+    slice_ = await _fetch_slice(session, custodian, access_request, patience_s)
     yield slice_
     if slice_.withheld:
         raise reading.withheld_refusal(Fetched(slice_.opened, slice_.withheld))
@@ -411,44 +442,56 @@ async def links_in(
     Raises:
         Refused: as `read_records`, if the chart must be read.
     """
-    found = await linking.links_of(session, wallet)
+    linked_accounts = await linking.links_of(session, wallet)
     if identity_of(wallet.signing.public) == wallet.identity:
-        return found
-    patient = linking.as_patient(session, wallet)
-    general, _, _ = await recording.general_compartment(session, wallet.identity)
-    alone = [
+        return linked_accounts
+    patient_session = linking.as_patient(session, wallet)
+    general_compartment, _, _ = await recording.general_compartment(session, wallet.identity)
+    single_record_ids = [
         line.record
         for line in await records_of(session.rpc, wallet.identity)
-        if line.visible and line.count == 1 and line.compartment == general
+        if line.visible and line.count == 1 and line.compartment == general_compartment
     ]
-    known = {one.record for one in found}
-    async for slice_ in read_records(patient, custodians, "PATRQT", alone, asker):
-        for sealed in await linking.found(session, slice_.opened):
-            if sealed.linked is not None and sealed.linked.record not in known:
-                found.append(sealed.linked)
-    return found
+    link_record_ids = {linked_account.record for linked_account in linked_accounts}
+    async for slice_ in read_records(patient_session, custodians, "PATRQT", single_record_ids, asker):
+        for link in await linking.found(session, slice_.opened):
+            if link.linked is not None and link.linked.record not in link_record_ids:
+                linked_accounts.append(link.linked)
+    return linked_accounts
 
 
-async def _fetched(
+async def _fetch_slice(
     session: Session,
     custodian: Custodians,
-    asked: Asked,
+    access_request: Asked,
     patience_s: float,
     *,
     with_files: bool = False,
 ) -> Slice:
     """Fetch and decrypt the slice that a decision allows."""
-    if not any(verdict.allow for verdict in asked.decision.verdicts):
-        return Slice(asked, ())
-    several = custodian if isinstance(custodian, Sequence) else (custodian,)
+    if not any(verdict.allow for verdict in access_request.decision.verdicts):
+        return Slice(access_request, ())
+    custodians = custodian if isinstance(custodian, Sequence) else (custodian,)
     bytes_max = WHOLE_BYTES_MAX if with_files else None
-    found = await Retry(first_s=COPIED_POLL_S, within_s=patience_s).poll(
-        lambda: reading.collect(session, asked, *several, envelope_bytes_max=bytes_max),
-        until=lambda read: all(one.refusal.code != "vault.unknown" for one in read.withheld),
+    fetched_records = await Retry(first_s=COPIED_POLL_S, within_s=patience_s).poll(
+        lambda: reading.collect(session, access_request, *custodians, envelope_bytes_max=bytes_max),
+        until=lambda attempt: all(
+            withheld_record.refusal.code != "vault.unknown" for withheld_record in attempt.withheld
+        ),
     )
-    large = [one for one in found.withheld if one.refusal.code == reading.LARGE and one.record is not None]
-    if not with_files or not large:
-        return Slice(asked, found.opened, found.withheld)
-    files = tuple(dict.fromkeys(one.record for one in large if one.record is not None))
-    withheld = tuple(one for one in found.withheld if one.record not in files)
-    return Slice(asked, found.opened, withheld, files=files)
+    large_records = [
+        withheld_record
+        for withheld_record in fetched_records.withheld
+        if withheld_record.refusal.code == reading.LARGE and withheld_record.record is not None
+    ]
+    if not with_files or not large_records:
+        return Slice(access_request, fetched_records.opened, fetched_records.withheld)
+    files = tuple(
+        dict.fromkeys(
+            withheld_record.record for withheld_record in large_records if withheld_record.record is not None
+        )
+    )
+    withheld = tuple(
+        withheld_record for withheld_record in fetched_records.withheld if withheld_record.record not in files
+    )
+    return Slice(access_request, fetched_records.opened, withheld, files=files)

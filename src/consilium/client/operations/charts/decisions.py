@@ -23,8 +23,8 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.execution import RESULT_BYTES_MAX
 from consilium.runtime import files
 
-KEPT_VERSION: Final = 1
-KEPT_BYTES_MAX: Final = RESULT_BYTES_MAX + 1_024
+STORED_VERSION: Final = 1
+STORED_BYTES_MAX: Final = RESULT_BYTES_MAX + 1_024
 PREFIX: Final = ".decision-"
 NAME_BYTES: Final = 8
 
@@ -117,12 +117,12 @@ class KeptDecisions:
     """
 
     def __init__(
-        self, folder: Path, tell: Callable[[Asked, Refused], None] = lambda asked, why: None
+        self, folder: Path, tell: Callable[[Asked, Refused], None] = lambda access_request, refusal: None
     ) -> None:
         self._folder = folder
-        self._tell = tell
-        self._files: dict[bytes, Path] = {}
-        self._again: set[bytes] = set()
+        self._on_ended = tell
+        self._paths_by_transaction: dict[bytes, Path] = {}
+        self._reused_transactions: set[bytes] = set()
 
     async def request(
         self,
@@ -138,7 +138,7 @@ class KeptDecisions:
 
         Raises OSError and the errors of `access.request`.
         """
-        wanted = _Wanted(
+        request_key = _Wanted(
             session.chain_id,
             session.identity,
             session.wallet.signing.public,
@@ -148,15 +148,17 @@ class KeptDecisions:
             application,
             automated,
         )
-        path = self._folder / f"{PREFIX}{_REQUEST.digest(codec.encode(wanted))[:NAME_BYTES].hex()}"
-        asked = await asyncio.to_thread(_read, path, session)
-        if asked is not None:
-            self._files[asked.transaction] = path
-            self._again.add(asked.transaction)
-            if await session.tip_ms() < min(one.valid_until for one in asked.decision.verdicts if one.allow):
-                return asked
-            self.ended(asked, Refused("access.window_closed"))
-        asked = await FROM_LEDGER.request(
+        path = self._folder / f"{PREFIX}{_REQUEST.digest(codec.encode(request_key))[:NAME_BYTES].hex()}"
+        access_request = await asyncio.to_thread(_read, path, session)
+        if access_request is not None:
+            self._paths_by_transaction[access_request.transaction] = path
+            self._reused_transactions.add(access_request.transaction)
+            if await session.tip_ms() < min(
+                verdict.valid_until for verdict in access_request.decision.verdicts if verdict.allow
+            ):
+                return access_request
+            self.ended(access_request, Refused("access.window_closed"))
+        access_request = await FROM_LEDGER.request(
             session,
             purpose,
             record_ids=record_ids,
@@ -164,45 +166,54 @@ class KeptDecisions:
             application=application,
             automated=automated,
         )
-        if any(verdict.allow for verdict in asked.decision.verdicts):
-            self._files[asked.transaction] = path
-            await asyncio.to_thread(_write, path, asked, session)
-        return asked
+        if any(verdict.allow for verdict in access_request.decision.verdicts):
+            self._paths_by_transaction[access_request.transaction] = path
+            await asyncio.to_thread(_write, path, access_request, session)
+        return access_request
 
     def ended(self, asked: Asked, refusal: Refused) -> bool:
         """Delete an ended decision. Return True if it came from an earlier attempt."""
-        path = self._files.pop(asked.transaction, None)
+        path = self._paths_by_transaction.pop(asked.transaction, None)
         if path is not None:
             path.unlink(missing_ok=True)
-        if asked.transaction not in self._again:
+        if asked.transaction not in self._reused_transactions:
             return False
-        self._again.remove(asked.transaction)
-        self._tell(asked, refusal)
+        self._reused_transactions.remove(asked.transaction)
+        self._on_ended(asked, refusal)
         return True
 
     def forget_all(self) -> None:
         """Delete the stored decisions after the read has completed."""
-        for path in self._files.values():
+        for path in self._paths_by_transaction.values():
             path.unlink(missing_ok=True)
-        self._files.clear()
+        self._paths_by_transaction.clear()
 
 
 def _read(path: Path, session: Session) -> Asked | None:
     """Load a stored decision. Return None if it is missing, invalid or encrypted to another wallet."""
     try:
-        raw = boxes.open_sealed(session.wallet.encryption, files.read_bounded(path, KEPT_BYTES_MAX))
-        kept = codec.decode(raw, _Kept, KEPT_BYTES_MAX)
+        raw = boxes.open_sealed(session.wallet.encryption, files.read_bounded(path, STORED_BYTES_MAX))
+        stored_decision = codec.decode(raw, _Kept, STORED_BYTES_MAX)
     except Refused:
         return None
-    ephemeral = boxes.box_key_of(kept.secret)
-    if kept.version != KEPT_VERSION or ephemeral.public != kept.decision.ephemeral:
+    ephemeral_key = boxes.box_key_of(stored_decision.secret)
+    if (
+        stored_decision.version != STORED_VERSION
+        or ephemeral_key.public != stored_decision.decision.ephemeral
+    ):
         return None
-    if not any(verdict.allow for verdict in kept.decision.verdicts):
+    if not any(verdict.allow for verdict in stored_decision.decision.verdicts):
         return None
-    return Asked(kept.transaction, kept.height, kept.decision, ephemeral)
+    return Asked(stored_decision.transaction, stored_decision.height, stored_decision.decision, ephemeral_key)
 
 
-def _write(path: Path, asked: Asked, session: Session) -> None:
-    kept = _Kept(KEPT_VERSION, asked.transaction, asked.height, asked.decision, asked.ephemeral.secret)
-    sealed = boxes.seal_to(session.wallet.encryption_public, codec.encode(kept))
-    files.write_atomically(path, sealed, files.SECRET_MODE)
+def _write(path: Path, access_request: Asked, session: Session) -> None:
+    stored_decision = _Kept(
+        STORED_VERSION,
+        access_request.transaction,
+        access_request.height,
+        access_request.decision,
+        access_request.ephemeral.secret,
+    )
+    ciphertext = boxes.seal_to(session.wallet.encryption_public, codec.encode(stored_decision))
+    files.write_atomically(path, ciphertext, files.SECRET_MODE)

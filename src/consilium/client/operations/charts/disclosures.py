@@ -118,12 +118,12 @@ class Accounting:
                 _ProofEntry(
                     entry.number,
                     entry.digest.hex() if (raw := _bytes_of(entry)) is None else None,
-                    None if raw is None else _text(raw),
+                    None if raw is None else _base64_text(raw),
                 )
                 for entry in self.entries
             ],
-            receipt=_text(self.receipt),
-            categories={one.hex(): name for one, name in self.categories.items()},
+            receipt=_base64_text(self.receipt),
+            categories={compartment.hex(): name for compartment, name in self.categories.items()},
         )
         return msgspec.json.format(msgspec.json.encode(proof), indent=1)
 
@@ -175,8 +175,8 @@ async def consult(
     """
     body = ConsultAccounting(patient, credential)
     committed = await session.submit([operation("disclosure.consult", body)], certified=True)
-    decided = codec.decode(committed.leaf.results[0], Consultation, RESULT_BYTES_MAX)
-    if not decided.allow:
+    consultation = codec.decode(committed.leaf.results[0], Consultation, RESULT_BYTES_MAX)
+    if not consultation.allow:
         raise Refused(
             "accounting.denied", f"the ledger denied the request in transaction {committed.id.hex()}"
         )
@@ -185,9 +185,11 @@ async def consult(
     receipt = await session.rpc.state_receipt(accounting.HEADS.key(patient))
     head, time_ms = _proved_head(receipt, session.genesis, patient)
     entries: list[Entry] = []
-    after, more = BEFORE_ALL, True
-    while more and len(entries) < head.lines:
-        rows, after, more = await session.rpc.accounting(committed.id, 0, signature, after, LINES_PER_CALL)
+    cursor, has_more = BEFORE_ALL, True
+    while has_more and len(entries) < head.lines:
+        rows, cursor, has_more = await session.rpc.accounting(
+            committed.id, 0, signature, cursor, LINES_PER_CALL
+        )
         entries += [_entry(row.number, row.digest, row.line, row.height) for row in rows]
     entries = entries[: head.lines]
     check_chain(entries, head, patient)
@@ -208,21 +210,21 @@ def check_chain(entries: Sequence[Entry], head: AccountingHead, patient: bytes) 
     Raises:
         Refused: `accounting.broken`.
     """
-    running: bytes = accounting.EMPTY_HEAD
+    running_hash: bytes = accounting.EMPTY_HEAD
     for number, entry in enumerate(entries, 1):
         line = entry.line
         if line is not None:
-            own = (line.patient, line.number) == (patient, number)
-            if not own or accounting.line_digest(line) != entry.digest:
+            is_expected_line = (line.patient, line.number) == (patient, number)
+            if not is_expected_line or accounting.line_digest(line) != entry.digest:
                 raise Refused(
-                    "accounting.broken", f"line {number} does not match its digest, number or patient"
+                    "accounting.broken", f"entry {number} does not match its digest, number or patient"
                 )
         if entry.number != number:
             raise Refused("accounting.broken", f"line {number} is missing")
-        running = accounting.link(running, entry.digest)
+        running_hash = accounting.link(running_hash, entry.digest)
     if len(entries) != head.lines:
-        raise Refused("accounting.broken", f"the accounting has {len(entries)} of {head.lines} lines")
-    if running != head.head:
+        raise Refused("accounting.broken", f"the accounting has {len(entries)} of {head.lines} entries")
+    if running_hash != head.head:
         raise Refused(
             "accounting.broken", "the access log entries do not hash to the head proved by the receipt"
         )
@@ -232,16 +234,20 @@ async def _categories(
     session: Session, entries: Sequence[Entry], class_map: ClassMap | None
 ) -> dict[bytes, str]:
     """Name each compartment's sensitivity category from the category map, or else as general or sensitive."""
-    found: dict[bytes, str] = {}
+    names_by_compartment: dict[bytes, str] = {}
     lines = (entry.line for entry in entries if entry.line is not None)
-    for place in dict.fromkeys(one for line in lines for one in accounting.compartments_of(line)):
-        code = None if class_map is None else class_map.class_of(place)
+    for compartment in dict.fromkeys(
+        compartment for line in lines for compartment in accounting.compartments_of(line)
+    ):
+        code = None if class_map is None else class_map.class_of(compartment)
         if code is not None:
-            found[place] = NAMES[code]
+            names_by_compartment[compartment] = NAMES[code]
             continue
-        known = await session.state(records.COMPARTMENTS, place)
-        found[place] = GENERAL if known is not None and known.general else SENSITIVE
-    return found
+        compartment_entry = await session.state(records.COMPARTMENTS, compartment)
+        names_by_compartment[compartment] = (
+            GENERAL if compartment_entry is not None and compartment_entry.general else SENSITIVE
+        )
+    return names_by_compartment
 
 
 def _entry(number: int, digest: bytes, raw: bytes | None, height: int | None) -> Entry:
@@ -252,7 +258,7 @@ def _entry(number: int, digest: bytes, raw: bytes | None, height: int | None) ->
     if raw is None:
         return Entry(number, digest, None, height)
     if len(raw) > accounting.LINE_BYTES_MAX or accounting.digest_of_bytes(raw) != digest:
-        raise Refused("accounting.broken", f"line {number} does not match its digest, number or patient")
+        raise Refused("accounting.broken", f"entry {number} does not match its digest, number or patient")
     try:
         return Entry(number, digest, codec.decode(raw, Line, accounting.LINE_BYTES_MAX), height)
     except Refused:
@@ -261,12 +267,12 @@ def _entry(number: int, digest: bytes, raw: bytes | None, height: int | None) ->
 
 def _proved_head(receipt: bytes, genesis: Genesis, patient: bytes) -> tuple[AccountingHead, int]:
     """Return the head and block time that a receipt proves. Raises Refused `receipt.*` or `accounting.broken`."""
-    proved = verify_receipt(receipt, genesis)
-    if proved.kind != "state" or proved.key != accounting.HEADS.key(patient):
+    proof = verify_receipt(receipt, genesis)
+    if proof.kind != "state" or proof.key != accounting.HEADS.key(patient):
         raise Refused("accounting.broken", "the receipt does not prove this patient's access log")
-    if proved.value is None:
-        return AccountingHead(0, accounting.EMPTY_HEAD), proved.time_ms
-    return accounting.HEADS.decode(proved.value), proved.time_ms
+    if proof.value is None:
+        return AccountingHead(0, accounting.EMPTY_HEAD), proof.time_ms
+    return accounting.HEADS.decode(proof.value), proof.time_ms
 
 
 # --- offline verification ---------------------------------------------------------------------------------------------
@@ -293,8 +299,10 @@ def verify(raw: bytes, genesis: Genesis) -> Accounting:
         proof = msgspec.json.decode(raw, type=_Proof)
         patient = bytes.fromhex(proof.patient)
         receipt = base64.b64decode(proof.receipt, validate=True)
-        entries = [_read(one) for one in proof.entries]
-        categories = {bytes.fromhex(one): name for one, name in proof.categories.items()}
+        entries = [_read(proof_entry) for proof_entry in proof.entries]
+        categories = {
+            bytes.fromhex(compartment_hex): name for compartment_hex, name in proof.categories.items()
+        }
     except (msgspec.DecodeError, ValueError) as error:
         raise Refused("codec.malformed", f"the file is not a valid accounting proof: {error}") from None
     if (proof.format, proof.version) != (PROOF_FORMAT, PROOF_VERSION):
@@ -311,5 +319,5 @@ def _read(entry: _ProofEntry) -> Entry:
     return Entry(entry.number, bytes.fromhex(entry.digest or ""), None)
 
 
-def _text(raw: bytes) -> str:
+def _base64_text(raw: bytes) -> str:
     return base64.b64encode(raw).decode("ascii")

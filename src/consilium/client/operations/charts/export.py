@@ -61,7 +61,7 @@ async def create(
     session: Session,
     out: Path,
     names: Names = lambda identity: None,
-    progress: Callable[[int, int], None] = lambda done, total: None,
+    progress: Callable[[int, int], None] = lambda fetched_count, total: None,
     *,
     patient: bytes | None = None,
     only: Sequence[bytes] | None = None,
@@ -100,12 +100,12 @@ async def create(
     return index
 
 
-def _publish(folder: Path, out: Path) -> None:
-    """Make the export durable before it gets its name, because the patient may order an erasure next."""
+def _publish(folder: Path, target: Path) -> None:
+    """Sync the export to disk before renaming it to its final path, because the patient may request an erasure next."""
     for path in (*folder.rglob("*"), folder):
         _sync(path)
-    folder.rename(out)
-    _sync(out.parent)
+    folder.rename(target)
+    _sync(target.parent)
 
 
 def _sync(path: Path) -> None:
@@ -126,15 +126,15 @@ class _Receipts:
 
     async def prove(self, key: bytes) -> Proved:
         raw = await self._session.rpc.state_receipt(key, self._height)
-        proved = await asyncio.to_thread(verify_receipt, raw, self._session.genesis)
-        if proved.key != key or self._height not in (None, proved.height):
+        proof = await asyncio.to_thread(verify_receipt, raw, self._session.genesis)
+        if proof.key != key or self._height not in (None, proof.height):
             raise Refused("receipt.invalid", "the node sent a receipt for another key or height")
-        self._height, self.by_key[key] = proved.height, raw
-        return proved
+        self._height, self.by_key[key] = proof.height, raw
+        return proof
 
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
-        proved = await self.prove(key)
-        return proved.value, proved.height
+        proof = await self.prove(key)
+        return proof.value, proof.height
 
 
 class _Exporter:
@@ -152,31 +152,37 @@ class _Exporter:
         self._evidence: dict[str, Evidence | None] = {}
 
     async def run(
-        self, only: Sequence[bytes] | None, names: Names, progress: Callable[[int, int], None]
+        self, selected_ids: Sequence[bytes] | None, name_of: Names, progress: Callable[[int, int], None]
     ) -> Index:
         session, receipts = self._session, _Receipts(self._session)
         # Nodes prove only recent heights, so all receipts are fetched before the first record.
         await session.rpc.certified_height()
-        proved = await receipts.prove(KEYS.key(session.wallet.signing.public))
+        proof = await receipts.prove(KEYS.key(session.wallet.signing.public))
         state, patient = CertifiedState(receipts), self._patient
         is_guardian = partial(
-            layout.is_guardian, who=session.identity, patient=patient, time_ms=proved.time_ms
+            layout.is_guardian, identity_id=session.identity, patient=patient, time_ms=proof.time_ms
         )
         if not self._is_own and not await state.judge(is_guardian):
             raise Refused("consent.not_the_patient", "only the patient and a guardian can create an export")
-        account = await state.judge(partial(layout.account_of, patient=patient)) if only is None else None
-        death = await state.judge(partial(layout.death_of, patient=patient)) if only is None else {}
-        facts = await self._facts(state, only)
-        await self._fetch([one for one, known in facts.items() if known.is_readable], progress)
+        account = (
+            await state.judge(partial(layout.account_of, patient=patient)) if selected_ids is None else None
+        )
+        death = await state.judge(partial(layout.death_of, patient=patient)) if selected_ids is None else {}
+        facts = await self._facts(state, selected_ids)
+        await self._fetch(
+            [record for record, record_facts in facts.items() if record_facts.is_readable], progress
+        )
         entries = await asyncio.to_thread(self._entries, facts)
         sections = {} if account is None else await self._sections(account, death)
-        scope: layout.Scope = "selection" if only is not None else "whole" if self._is_own else "general"
+        scope: layout.Scope = (
+            "selection" if selected_ids is not None else "whole" if self._is_own else "general"
+        )
         index = Index(
             layout.FORMAT,
             session.chain_id.hex(),
             patient.hex(),
-            proved.height,
-            proved.time_ms,
+            proof.height,
+            proof.time_ms,
             entries,
             self._omissions,
             scope,
@@ -185,11 +191,13 @@ class _Exporter:
         await self._save(layout.KEYS_FILE, self._evidence)
         await self._save(layout.RECEIPTS_FILE, list(receipts.by_key.values()))
         await self._write(layout.GENESIS_FILE, genesis_to_json(session.genesis))
-        await asyncio.to_thread(self._finish, index, sections, names)
+        await asyncio.to_thread(self._finish, index, sections, name_of)
         return index
 
     async def _sections(self, account: object, death: Mapping[str, object]) -> dict[str, object]:
-        """Save everything but the records. The accounting follows them, so that it shows this export's requests."""
+        """Save all sections except the records. The accounting is fetched after the records, so that it includes this
+        export's own requests.
+        """
         sections = {
             "Preferences and representatives": await self._save(layout.ACCOUNT_FILE, account),
             "Consents": await self._save(layout.CONSENTS_FILE, await self._consents()),
@@ -206,16 +214,16 @@ class _Exporter:
                 sections[heading] = await self._save(name, await collect())
         return sections
 
-    def _finish(self, index: Index, sections: Mapping[str, object], names: Names) -> None:
-        folder, signing = self._folder, self._session.wallet.signing
+    def _finish(self, index: Index, sections: Mapping[str, object], name_of: Names) -> None:
+        folder, signing_key = self._folder, self._session.wallet.signing
         shutil.rmtree(folder / _DOWNLOADS, ignore_errors=True)
         for name, entries in layout.bundles_of(index.records).items():
             bag.write(folder, name, layout.bundle_pieces(self._files, entries))
-        bag.write(folder, layout.PAGE_FILE, page_pieces(self._files, index, sections, names))
+        bag.write(folder, layout.PAGE_FILE, page_pieces(self._files, index, sections, name_of))
         digests = bag.digests_of(self._files)
-        signature = signing.sign(layout.manifest_digest(self._session.chain_id, digests))
-        signed = msgspec.json.encode(layout.Signature(signing.public, signature))
-        bag.finish(folder, digests, {layout.SIGNATURE_FILE: signed})
+        signature = signing_key.sign(layout.manifest_digest(self._session.chain_id, digests))
+        signature_json = msgspec.json.encode(layout.Signature(signing_key.public, signature))
+        bag.finish(folder, digests, {layout.SIGNATURE_FILE: signature_json})
 
     def _omit(self, part: layout.Part, subject: bytes, refusal: Refused) -> None:
         omission = Omission(part, subject.hex(), refusal.code, refusal.words)
@@ -233,83 +241,100 @@ class _Exporter:
 
     # --- records ------------------------------------------------------------------------------------------------------
 
-    async def _listed(self, only: Sequence[bytes] | None) -> list[bytes]:
+    async def _records_in_scope(self, selected_ids: Sequence[bytes] | None) -> list[bytes]:
         """Return the records in the export's scope. Each comes with its corrections, which prove its status."""
-        lines = {line.record: line for line in await records_of(self._session.rpc, self._patient)}
-        wanted = set(lines)
+        lines_by_record = {line.record: line for line in await records_of(self._session.rpc, self._patient)}
+        included_ids = set(lines_by_record)
         if not self._is_own:
-            general, *_ = await general_compartment(self._session, self._patient)
-            wanted = {one for one, line in lines.items() if line.compartment == general}
-        if only is not None:
-            if unknown := [one for one in only if one not in wanted]:
+            general_id, *_ = await general_compartment(self._session, self._patient)
+            included_ids = {
+                record for record, line in lines_by_record.items() if line.compartment == general_id
+            }
+        if selected_ids is not None:
+            if unknown_ids := [record for record in selected_ids if record not in included_ids]:
                 raise Refused(
-                    "cli.bad_value", f"record {unknown[0].hex()} is not among those that you can export"
+                    "cli.bad_value", f"record {unknown_ids[0].hex()} is not among those that you can export"
                 )
-            wanted = set(only)
-        waiting = list(wanted)
-        while waiting:
-            line = lines[waiting.pop()]
-            following = {line.later, counterpart(line.record)}
-            added = [one for one in following if one is not None and one in lines and one not in wanted]
-            wanted.update(added)
-            waiting += added
-        return [one for one in lines if one in wanted]
+            included_ids = set(selected_ids)
+        unvisited = list(included_ids)
+        while unvisited:
+            line = lines_by_record[unvisited.pop()]
+            next_versions = {line.later, counterpart(line.record)}
+            added_ids = [
+                record
+                for record in next_versions
+                if record is not None and record in lines_by_record and record not in included_ids
+            ]
+            included_ids.update(added_ids)
+            unvisited += added_ids
+        return [record for record in lines_by_record if record in included_ids]
 
-    async def _facts(self, state: CertifiedState, only: Sequence[bytes] | None) -> dict[bytes, Facts]:
-        listed = await self._listed(only)
-        found = await in_parts(listed, lambda one: state.judge(partial(layout.facts_of, identifier=one)))
-        for record, facts in zip(listed, found, strict=True):
+    async def _facts(self, state: CertifiedState, selected_ids: Sequence[bytes] | None) -> dict[bytes, Facts]:
+        record_ids = await self._records_in_scope(selected_ids)
+        all_facts = await in_parts(
+            record_ids, lambda record: state.judge(partial(layout.facts_of, identifier=record))
+        )
+        for record, facts in zip(record_ids, all_facts, strict=True):
             if facts is not None and facts.is_erased:
                 self._omit("record", record, Refused(layout.ERASED, "it was erased"))
             elif facts is None or facts.bundle_size is None:
                 self._omit("record", record, _UNFINISHED)
-        return {record: facts for record, facts in zip(listed, found, strict=True) if facts is not None}
+        return {
+            record: facts for record, facts in zip(record_ids, all_facts, strict=True) if facts is not None
+        }
 
-    async def _fetch(self, wanted: Sequence[bytes], progress: Callable[[int, int], None]) -> None:
+    async def _fetch(self, record_ids: Sequence[bytes], progress: Callable[[int, int], None]) -> None:
         session = self._session
         reasons: dict[bytes | None, Refused] = {}
-        failure = Refused("access.not_allowed", "the ledger or the custodians did not release it")
+        default_error = Refused("access.not_allowed", "the ledger or the custodians did not release it")
         await asyncio.to_thread(private_folder, self._folder / layout.RECORDS_FOLDER)
         try:
-            async for part in charts.read_records(
-                session, (), PURPOSE, wanted, with_files=True, with_evidence=True
+            async for slice_ in charts.read_records(
+                session, (), PURPOSE, record_ids, with_files=True, with_evidence=True
             ):
-                reasons |= {one.record: one.refusal for one in part.withheld}
-                for one in part.opened:
-                    await self._write(layout.file_of(one.record, one.header), one.payload)
-                    self._headers[one.record], self._evidence[one.record.hex()] = one.header, one.evidence
-                for link in await linking.found(session, part.opened) if self._is_own else ():
+                reasons |= {
+                    withheld_record.record: withheld_record.refusal for withheld_record in slice_.withheld
+                }
+                for opened_record in slice_.opened:
+                    await self._write(
+                        layout.file_of(opened_record.record, opened_record.header), opened_record.payload
+                    )
+                    self._headers[opened_record.record], self._evidence[opened_record.record.hex()] = (
+                        opened_record.header,
+                        opened_record.evidence,
+                    )
+                for link in await linking.found(session, slice_.opened) if self._is_own else ():
                     if link.stands:
                         self._omit("account", link.other, _LINKED)
-                for record in part.files:
+                for record in slice_.files:
                     try:
-                        await self._download(record, part)
+                        await self._download(record, slice_)
                     except Refused as refusal:
                         reasons[record] = refusal
-                progress(len(self._headers), len(wanted))
+                progress(len(self._headers), len(record_ids))
         except Refused as refusal:
-            failure = refusal
-        missing = [record for record in wanted if record not in self._headers]
-        for record in missing:
-            self._omit("record", record, reasons.get(record, failure))
+            default_error = refusal
+        missing_ids = [record for record in record_ids if record not in self._headers]
+        for record in missing_ids:
+            self._omit("record", record, reasons.get(record, default_error))
 
-    async def _download(self, record: bytes, part: charts.Slice) -> None:
+    async def _download(self, record: bytes, slice_: charts.Slice) -> None:
         target = self._folder / _DOWNLOADS / record.hex()
         await asyncio.to_thread(private_folder, target.parent)
-        file = await files.read(self._session, (), PURPOSE, record, target, asked=part.asked)
+        file = await files.read(self._session, (), PURPOSE, record, target, asked=slice_.asked)
         await asyncio.to_thread(target.rename, self._folder / layout.file_of(record, file.header))
         self._headers[record], self._evidence[record.hex()] = file.header, file.evidence
 
     def _entries(self, facts: Mapping[bytes, Facts]) -> list[Entry]:
         statuses, entries = statuses_of(facts), []
-        for record, known in facts.items():
+        for record, record_facts in facts.items():
             if (header := self._headers.get(record)) is not None:
-                places = (known.record.compartment, *known.record.also)
-                codes = () if self._class_map is None else map(self._class_map.class_of, places)
-                sensitive = {RESTRICTED if code is None else code for code in codes} - {GENERAL}
-                categories = tuple(NAMES[code] for code in sorted(sensitive) or [GENERAL])
+                compartments = (record_facts.record.compartment, *record_facts.record.also)
+                codes = () if self._class_map is None else map(self._class_map.class_of, compartments)
+                sensitive_codes = {RESTRICTED if code is None else code for code in codes} - {GENERAL}
+                categories = tuple(NAMES[code] for code in sorted(sensitive_codes) or [GENERAL])
                 entries.append(
-                    layout.entry_of(self._files, record, header, known, statuses[record], categories)
+                    layout.entry_of(self._files, record, header, record_facts, statuses[record], categories)
                 )
         return entries
 
@@ -318,21 +343,21 @@ class _Exporter:
     async def _consents(self) -> list[object]:
         session, time_ms = self._session, await self._session.tip_ms()
         lines = await consents_of(session.rpc, self._patient)
-        return [await self._consent(one, time_ms) for one in lines if one.patient == self._patient]
+        return [await self._consent(line, time_ms) for line in lines if line.patient == self._patient]
 
     async def _consent(self, line: ConsentLine, time_ms: int) -> object:
         session = self._session
-        value: dict[str, Any] = {"status": line.standing(time_ms), **asdict(line)}
+        consent_fields: dict[str, Any] = {"status": line.standing(time_ms), **asdict(line)}
         try:
-            held = await session.state(CONSENTS, line.consent)
-            if held is None:
+            consent = await session.state(CONSENTS, line.consent)
+            if consent is None:
                 raise Refused("consent.unknown", "the ledger does not hold its provisions")
-            value["provisions"] = held.provisions
-            if held.obligations is not None:
-                value["conditions"] = await self._conditions(line.consent)
+            consent_fields["provisions"] = consent.provisions
+            if consent.obligations is not None:
+                consent_fields["conditions"] = await self._conditions(line.consent)
         except Refused as refusal:
             self._omit("consent", line.consent, refusal)
-        return json_value(value)
+        return json_value(consent_fields)
 
     async def _conditions(self, consent: bytes) -> object:
         if not self._is_own:
@@ -341,41 +366,47 @@ class _Exporter:
 
     async def _accounting(self) -> object:
         try:
-            found = await disclosures.consult(self._session, self._patient, None, self._class_map)
+            accounting = await disclosures.consult(self._session, self._patient, None, self._class_map)
         except Refused as refusal:
             self._omit("accounting", self._patient, refusal)
             return []
-        await self._write(layout.ACCOUNTING_PROOF_FILE, found.to_json())
-        await self._write(layout.ACCOUNTING_TABLE_FILE, accounting_export.to_csv(found))
-        return accounting_export.rows(found)
+        await self._write(layout.ACCOUNTING_PROOF_FILE, accounting.to_json())
+        await self._write(layout.ACCOUNTING_TABLE_FILE, accounting_export.to_csv(accounting))
+        return accounting_export.rows(accounting)
 
     async def _applications(self) -> list[object]:
-        collected = await patient_data.data_of(self._session)
-        found: list[object] = []
-        for institution, items in collected.items.items():
+        responses = await patient_data.data_of(self._session)
+        exported_items: list[object] = []
+        for institution, data_items in responses.items.items():
             try:
-                found += [{"institution": institution.hex(), **_checked_json(one)} for one in items]
+                exported_items += [
+                    {"institution": institution.hex(), **_checked_json(data_item)} for data_item in data_items
+                ]
             except Refused as refusal:
-                collected.errors[institution] = refusal
-        for institution, error in collected.errors.items():
+                responses.errors[institution] = refusal
+        for institution, error in responses.errors.items():
             self._omit("applications", institution, error)
-        return found
+        return exported_items
 
     async def _disclosures(self) -> list[object]:
-        collected = await patient_data.disclosures_of(self._session)
-        for institution, refusal in collected.errors.items():
+        responses = await patient_data.disclosures_of(self._session)
+        for institution, refusal in responses.errors.items():
             self._omit("disclosures", institution, refusal)
-        return [_with_proof(one) for items in collected.items.values() for one in items]
+        return [
+            _with_proof(disclosure)
+            for institution_disclosures in responses.items.values()
+            for disclosure in institution_disclosures
+        ]
 
     async def _local_reads(self) -> list[object]:
-        found: list[object] = []
+        local_reads: list[object] = []
         for institution, node in (await institutions.discover(self._session.rpc)).items():
             try:
-                found += map(_with_proof, await own_records.readings_of(self._session, node))
+                local_reads += map(_with_proof, await own_records.readings_of(self._session, node))
             except Refused as refusal:
                 if refusal.code != patient_data.NO_LOG:
                     self._omit("local reads", institution, refusal)
-        return found
+        return local_reads
 
 
 def _with_proof(entry: patient_data.Disclosed | own_records.Reading) -> object:

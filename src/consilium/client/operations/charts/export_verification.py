@@ -60,8 +60,8 @@ def is_export(path: Path) -> bool:
         return False
 
 
-def _has_markers(has: Callable[[str], bool]) -> bool:
-    return has(layout.INDEX_FILE) or (has(bag.DECLARATION_FILE) and has(layout.SIGNATURE_FILE))
+def _has_markers(has_file: Callable[[str], bool]) -> bool:
+    return has_file(layout.INDEX_FILE) or (has_file(bag.DECLARATION_FILE) and has_file(layout.SIGNATURE_FILE))
 
 
 def verify(path: Path, genesis: Genesis) -> Index:
@@ -80,10 +80,10 @@ def verify(path: Path, genesis: Genesis) -> Index:
     with open_package(path) as files:
         if not is_export(path):
             raise Refused("export.invalid", f"{path} is not an export: it has no {layout.INDEX_FILE}")
-        return _verified(files, genesis)
+        return _verify_package(files, genesis)
 
 
-def _verified(files: PackageFiles, genesis: Genesis) -> Index:
+def _verify_package(files: PackageFiles, genesis: Genesis) -> Index:
     digests = bag.digests_of(files)
     faults = list(islice(bag.faults_of(files, digests), FAULTS_MAX))
     try:
@@ -93,8 +93,8 @@ def _verified(files: PackageFiles, genesis: Genesis) -> Index:
         if refusal.code == "codec.newer_version":
             raise
         raise Refused("export.invalid", "; ".join(dict.fromkeys([*faults, refusal.words]))) from None
-    except InvariantBroken as broken:  # a proven state entry has a format that this release does not know
-        raise Refused("codec.newer_version", str(broken)) from None
+    except InvariantBroken as error:  # a proven state entry has a format that this release does not know
+        raise Refused("codec.newer_version", str(error)) from None
     if faults:
         raise Refused("export.invalid", "; ".join(dict.fromkeys(faults)))
     return msgspec.structs.replace(verifier.index, records=verifier.entries)
@@ -109,15 +109,28 @@ def statuses_of(facts: Mapping[bytes, Facts]) -> dict[bytes, Status]:
     Returns:
         The statuses, by id.
     """
-    ranks = {identifier: one.rank for identifier, one in facts.items() if one.is_readable}
-    later = {identifier: one.later for identifier, one in facts.items() if one.later is not None}
-    owners = {one: (facts[one].patient, facts[one].record.author) for one in ranks}
-    newest = newest_of(ranks, later | chain_links(later, owners))
-    return {one: _BY_RANK[rank] if one in newest else "superseded" for one, rank in ranks.items()}
+    ranks = {
+        identifier: record_facts.rank
+        for identifier, record_facts in facts.items()
+        if record_facts.is_readable
+    }
+    next_versions = {
+        identifier: record_facts.later
+        for identifier, record_facts in facts.items()
+        if record_facts.later is not None
+    }
+    owners = {
+        identifier: (facts[identifier].patient, facts[identifier].record.author) for identifier in ranks
+    }
+    newest_ids = newest_of(ranks, next_versions | chain_links(next_versions, owners))
+    return {
+        identifier: _BY_RANK[rank] if identifier in newest_ids else "superseded"
+        for identifier, rank in ranks.items()
+    }
 
 
 class _Verifier:
-    """Checks one export. It is also the state that the export's receipts prove."""
+    """Checks one export, and acts as a state reader over the entries that the export's receipts prove."""
 
     def __init__(self, files: PackageFiles, genesis: Genesis, digests: dict[str, str]) -> None:
         self._files = files
@@ -128,17 +141,17 @@ class _Verifier:
         self.index = index = self._json(layout.INDEX_FILE, Index)
         if index.format != layout.FORMAT:
             raise Refused("export.invalid", f"{layout.INDEX_FILE} has an unknown format")
-        own = genesis_from_json(self._read(layout.GENESIS_FILE))
-        if (index.network, own.chain_id) != (genesis.chain_id.hex(), genesis.chain_id):
+        export_genesis = genesis_from_json(self._read(layout.GENESIS_FILE))
+        if (index.network, export_genesis.chain_id) != (genesis.chain_id.hex(), genesis.chain_id):
             raise Refused("export.invalid", "the export and the genesis file are from different networks")
         self._patient = bytes.fromhex(index.patient)
         self._evidence = self._json(layout.KEYS_FILE, dict[str, Evidence])
         self._state: dict[bytes | None, bytes | None] = {}
         for raw in self._json(layout.RECEIPTS_FILE, list[bytes]):
-            proved = verify_receipt(raw, genesis)
-            if (proved.height, proved.time_ms) != (index.height, index.as_of_ms):
+            proof = verify_receipt(raw, genesis)
+            if (proof.height, proof.time_ms) != (index.height, index.as_of_ms):
                 raise Refused("export.invalid", "a receipt is for another block than the export")
-            self._state[proved.key] = proved.value
+            self._state[proof.key] = proof.value
 
     def get(self, key: bytes) -> bytes | None:
         if key not in self._state:
@@ -147,12 +160,16 @@ class _Verifier:
 
     def faults(self) -> Iterator[str]:
         index = self.index
-        omitted = {one.subject: one.code for one in index.omissions if one.part == "record"}
-        listed = Counter([*(one.record for one in index.records), *omitted])
-        yield from (f"record {one} is listed twice" for one, count in listed.items() if count > 1)
+        omission_codes = {
+            omission.subject: omission.code for omission in index.omissions if omission.part == "record"
+        }
+        listing_counts = Counter([*(entry.record for entry in index.records), *omission_codes])
+        yield from (
+            f"record {record} is listed twice" for record, count in listing_counts.items() if count > 1
+        )
         facts: dict[bytes, Facts] = {}
-        for record in listed:
-            yield from _fault(f"record {record}", self._prove, record, omitted.get(record), facts)
+        for record in listing_counts:
+            yield from _fault(f"record {record}", self._prove, record, omission_codes.get(record), facts)
         statuses = statuses_of(facts)
         for entry in index.records:
             if (identifier := bytes.fromhex(entry.record)) in facts:
@@ -162,12 +179,12 @@ class _Verifier:
         yield from _missing_corrections(facts)
         if index.scope == "whole":
             yield from _missing_records(facts)
-        expected = {one.file for one in index.records}
+        expected_files = {entry.file for entry in index.records}
         for name, entries in layout.bundles_of(index.records).items():
-            expected.add(name)
+            expected_files.add(name)
             yield from _fault(name, self._check_bundle, name, entries)
         for name in self._digests:
-            if name.startswith((layout.RECORDS_FOLDER, layout.FHIR_FOLDER)) and name not in expected:
+            if name.startswith((layout.RECORDS_FOLDER, layout.FHIR_FOLDER)) and name not in expected_files:
                 yield f"{name!r} is not one of this patient's exported records"
             elif not name.startswith(bag.PAYLOAD) and name not in layout.TAG_FILES:
                 yield f"{name!r} is outside the signed payload"
@@ -175,22 +192,24 @@ class _Verifier:
             yield from _fault(layout.ACCOUNT_FILE, self._check_account)
         if layout.DEATH_FILE in self._digests:
             yield from _fault(layout.DEATH_FILE, self._check_death)
-        is_promised = index.scope != "selection" and all(one.part != "accounting" for one in index.omissions)
-        if is_promised or layout.ACCOUNTING_PROOF_FILE in self._digests:
+        expects_accounting = index.scope != "selection" and all(
+            omission.part != "accounting" for omission in index.omissions
+        )
+        if expects_accounting or layout.ACCOUNTING_PROOF_FILE in self._digests:
             yield from _fault("the accounting", self._check_accounting)
         yield from _fault(layout.SIGNATURE_FILE, self._check_signature)
 
-    def _prove(self, record: str, omission: str | None, facts: dict[bytes, Facts]) -> None:
+    def _prove(self, record: str, omission_code: str | None, facts: dict[bytes, Facts]) -> None:
         """Add the facts about a listed record to `facts`, if it is the patient's."""
-        known = layout.facts_of(self, bytes.fromhex(record))
-        if known is not None and known.patient != self._patient:
+        record_facts = layout.facts_of(self, bytes.fromhex(record))
+        if record_facts is not None and record_facts.patient != self._patient:
             raise Refused("export.invalid", "it belongs to another patient")
-        if omission == layout.ERASED and not (known and known.is_erased):
+        if omission_code == layout.ERASED and not (record_facts and record_facts.is_erased):
             raise Refused("export.invalid", "it is listed as erased, but the ledger still has it")
-        if omission is None and not (known and known.is_readable):
+        if omission_code is None and not (record_facts and record_facts.is_readable):
             raise Refused("export.invalid", "it is not in the patient's chart")
-        if known is not None:
-            facts[bytes.fromhex(record)] = known
+        if record_facts is not None:
+            facts[bytes.fromhex(record)] = record_facts
 
     def _check_record(self, entry: Entry, facts: Facts, statuses: dict[bytes, Status]) -> None:
         identifier, record = bytes.fromhex(entry.record), facts.record
@@ -199,24 +218,26 @@ class _Verifier:
         context = Context(self._genesis.chain_id, identifier, record.compartment, record.epoch, record.author)
         pieces = self._files.pieces(self._existing(entry.file))
         header = verify_payload(pieces, self._evidence[entry.record], context, record.anchor)
-        sensitive = set(entry.categories) - {NAMES[GENERAL]}
+        sensitive_categories = set(entry.categories) - {NAMES[GENERAL]}
         if (
             entry.file != layout.file_of(identifier, header)
             or identifier not in statuses
-            or facts.is_general == bool(sensitive)
-            or not sensitive <= set(NAMES.values())
+            or facts.is_general == bool(sensitive_categories)
+            or not sensitive_categories <= set(NAMES.values())
         ):
             raise Refused("export.invalid", _MISDESCRIBED)
-        proven = layout.entry_of(
+        proven_entry = layout.entry_of(
             self._files, identifier, header, facts, statuses[identifier], entry.categories
         )
         # A browser's parser accepts some JSON that ours rejects, such as a repeated key. That record counts as a file.
-        if proven != (entry if proven.resource_type else msgspec.structs.replace(entry, resource_type="")):
+        if proven_entry != (
+            entry if proven_entry.resource_type else msgspec.structs.replace(entry, resource_type="")
+        ):
             raise Refused("export.invalid", _MISDESCRIBED)
-        self.entries.append(proven)
+        self.entries.append(proven_entry)
 
     def _check_bundle(self, name: str, entries: list[Entry]) -> None:
-        for file in (name, *(one.file for one in entries)):
+        for file in (name, *(entry.file for entry in entries)):
             self._existing(file)
         if bag.sha256_of(layout.bundle_pieces(self._files, entries)) != self._digests[name]:
             raise Refused("export.invalid", "it differs from the records")
@@ -230,37 +251,41 @@ class _Verifier:
             raise Refused("export.invalid", "it differs from the ledger")
 
     def _check_accounting(self) -> None:
-        found = disclosures.verify(self._read(layout.ACCOUNTING_PROOF_FILE), self._genesis)
-        if found.patient != self._patient:
+        accounting = disclosures.verify(self._read(layout.ACCOUNTING_PROOF_FILE), self._genesis)
+        if accounting.patient != self._patient:
             raise Refused("export.invalid", "it belongs to another patient")
-        if found.time_ms < self.index.as_of_ms:
+        if accounting.time_ms < self.index.as_of_ms:
             raise Refused("export.invalid", "it is older than the export")
         if layout.ACCOUNTING_TABLE_FILE not in self._digests:
             return  # The portal writes no table.
-        unread = {one.digest.hex() for one in found.entries if one.unread is not None}
+        unread_digests = {entry.digest.hex() for entry in accounting.entries if entry.unread is not None}
         table = self._read(layout.ACCOUNTING_TABLE_FILE)
-        accounting_files.compare_csv(accounting_export.to_csv(found), table, unread)
+        accounting_files.compare_csv(accounting_export.to_csv(accounting), table, unread_digests)
 
     def _check_signature(self) -> None:
-        signed = self._json(layout.SIGNATURE_FILE, layout.Signature)
-        key = KEYS.get(self, signed.key)
-        if key is None or key.revoked_ms is not None or not self._may_sign(key.identity):
+        export_signature = self._json(layout.SIGNATURE_FILE, layout.Signature)
+        key_entry = KEYS.get(self, export_signature.key)
+        if key_entry is None or key_entry.revoked_ms is not None or not self._may_sign(key_entry.identity):
             raise Refused("export.invalid", "the key is not the patient's")
         digest = layout.manifest_digest(self._genesis.chain_id, self._digests)
-        if not crypto.verify(signed.key, digest, signed.signature):
+        if not crypto.verify(export_signature.key, digest, export_signature.signature):
             raise Refused(
                 "export.invalid", "files were changed, added or removed after the patient signed them"
             )
 
-    def _may_sign(self, who: bytes) -> bool:
-        """Return whether this is the patient, or their guardian if the export does not claim to be whole."""
+    def _may_sign(self, signer_id: bytes) -> bool:
+        """Return whether an identity may sign the export. The patient always may, and a guardian may if the export's
+        scope is not `whole`.
+        """
         index = self.index
-        return who == self._patient or (
-            index.scope != "whole" and layout.is_guardian(self, who, self._patient, index.as_of_ms)
+        return signer_id == self._patient or (
+            index.scope != "whole" and layout.is_guardian(self, signer_id, self._patient, index.as_of_ms)
         )
 
     def _existing(self, name: str) -> str:
-        """Return a name if its file was found in the package, so that no name can lead outside it."""
+        """Return a file name after checking that the package contains it, so that a name cannot point outside the
+        package.
+        """
         if name not in self._digests:
             raise Refused("export.invalid", f"{_printable(name)} is missing")
         return name
@@ -291,17 +316,23 @@ def _fault(subject: str, check: Callable[..., None], *arguments: object) -> Iter
 
 
 def _missing_records(facts: dict[bytes, Facts]) -> Iterator[str]:
-    """Yield the gaps that the ledger reveals: it counts each bundle's records."""
-    listed = Counter((one.record.author, one.record.bundle) for one in facts.values())
-    counts = {
-        (one.record.author, one.record.bundle): one.bundle_size for one in facts.values() if one.is_readable
+    """Yield a message for each record that the ledger shows to be missing from the export. The ledger stores each
+    bundle's record count.
+    """
+    listed_counts = Counter(
+        (record_facts.record.author, record_facts.record.bundle) for record_facts in facts.values()
+    )
+    ledger_counts = {
+        (record_facts.record.author, record_facts.record.bundle): record_facts.bundle_size
+        for record_facts in facts.values()
+        if record_facts.is_readable
     }
-    for place, count in counts.items():
-        if listed[place] != count:
-            yield f"records are missing: bundle {place[1].hex()} has {count}, and the export lists {listed[place]}"
+    for bundle_key, count in ledger_counts.items():
+        if listed_counts[bundle_key] != count:
+            yield f"records are missing: bundle {bundle_key[1].hex()} has {count}, and the export lists {listed_counts[bundle_key]}"
 
 
 def _missing_corrections(facts: dict[bytes, Facts]) -> Iterator[str]:
-    for record, one in facts.items():
-        if one.later is not None and one.later not in facts:
-            yield f"record {one.later.hex()} is missing, which corrects record {record.hex()}"
+    for record, record_facts in facts.items():
+        if record_facts.later is not None and record_facts.later not in facts:
+            yield f"record {record_facts.later.hex()} is missing, which corrects record {record.hex()}"

@@ -65,7 +65,7 @@ Progress = Callable[[int, int], None]
 """A progress callback that receives the completed and total byte counts."""
 
 
-def _quiet(done: int, total: int) -> None:
+def _ignore_progress(done_bytes: int, total_bytes: int) -> None:
     pass
 
 
@@ -115,8 +115,10 @@ def header_of(source: Path) -> HeaderFields:
     Returns:
         The header of a `Binary` record. An unknown type becomes `application/octet-stream`.
     """
-    kind = TYPES.get(source.suffix.lower()) or mimetypes.guess_type(source.name)[0]
-    return HeaderFields("Binary", source.name[:RESOURCE_ID_CHARS_MAX], kind or "application/octet-stream")
+    media_type = TYPES.get(source.suffix.lower()) or mimetypes.guess_type(source.name)[0]
+    return HeaderFields(
+        "Binary", source.name[:RESOURCE_ID_CHARS_MAX], media_type or "application/octet-stream"
+    )
 
 
 async def send(
@@ -124,7 +126,7 @@ async def send(
     patient: bytes,
     source: Path,
     header: HeaderFields | None = None,
-    progress: Progress = _quiet,
+    progress: Progress = _ignore_progress,
     *,
     classes: tuple[int, ...] = (GENERAL,),
     class_map: ClassMap | None = None,
@@ -152,43 +154,50 @@ async def send(
     """
     rpc = session.rpc
     size = await asyncio.to_thread(_size, source)
-    room = await vault_room(rpc.urls[0], rpc.token, rpc.tls)
+    vault_space = await vault_room(rpc.urls[0], rpc.token, rpc.tls)
     sealed_bytes = envelope_bytes(size)
-    if size > FILE_BYTES_MAX or sealed_bytes > room.envelope_bytes_max:
+    if size > FILE_BYTES_MAX or sealed_bytes > vault_space.envelope_bytes_max:
         raise Refused(
             "sealing.too_large",
             f"{source}: {size} bytes; a file has at most {FILE_BYTES_MAX}, and this vault accepts "
-            f"{room.envelope_bytes_max} after encryption",
+            f"{vault_space.envelope_bytes_max} after encryption",
         )
     author = await author_of(session)
-    place = await place_for(session, patient, classes, class_map)
-    about = part2_notice.labelled(header or header_of(source), classes)
-    sealed_to = b"".join((session.chain_id, author.institution, place.point, codec.encode(about)))
+    destination = await place_for(session, patient, classes, class_map)
+    header_fields = part2_notice.labelled(header or header_of(source), classes)
+    encryption_targets = b"".join(
+        (session.chain_id, author.institution, destination.point, codec.encode(header_fields))
+    )
 
     def sealer(record: bytes) -> Sealer:
-        context = Context(session.chain_id, record, place.compartment, place.epoch, author.institution)
+        context = Context(
+            session.chain_id, record, destination.compartment, destination.epoch, author.institution
+        )
         return lambda pieces, length: seal_pieces(
-            pieces, length, context, place.point, author.keys, place.custodians, about
+            pieces, length, context, destination.point, author.keys, destination.custodians, header_fields
         )
 
-    with await asyncio.to_thread(StagedFile, source, scratch or source.parent) as sealed:
-        mark = await asyncio.to_thread(fingerprint, source, sealed_to)
-        note = await asyncio.to_thread(sealed.found, mark)
+    with await asyncio.to_thread(StagedFile, source, scratch or source.parent) as staged_file:
+        source_fingerprint = await asyncio.to_thread(fingerprint, source, encryption_targets)
+        note = await asyncio.to_thread(staged_file.load_note, source_fingerprint)
         if note is None:
-            if sealed_bytes > room.free:
+            if sealed_bytes > vault_space.free:
                 raise Refused(
-                    "vault.no_room", f"the vault needs {sealed_bytes} bytes, but only {room.free} are free"
+                    "vault.no_room",
+                    f"the vault needs {sealed_bytes} bytes, but only {vault_space.free} are free",
                 )
             record = new_id()
-            note = await asyncio.to_thread(sealed.seal, mark, record, new_id(), sealer(record))
-        done = await _anchored(session, note)
-        if done is None:
-            await _upload(rpc, note.digest, sealed, progress)
+            note = await asyncio.to_thread(
+                staged_file.seal, source_fingerprint, record, new_id(), sealer(record)
+            )
+        committed = await _anchored(session, note)
+        if committed is None:
+            await _upload(rpc, note.digest, staged_file, progress)
             body = records.AnchorRecord(
                 record=note.record,
-                compartment=place.compartment,
-                also=list(place.also),
-                epoch=place.epoch,
+                compartment=destination.compartment,
+                also=list(destination.also),
+                epoch=destination.epoch,
                 bundle=note.bundle,
                 position=0,
                 count=1,
@@ -196,22 +205,24 @@ async def send(
                 envelope=note.digest,
             )
 
-            async def keep(signed: Verified[Transaction]) -> None:
-                await asyncio.to_thread(sealed.committing, note, signed.id)
+            async def save_transaction(signed_transaction: Verified[Transaction]) -> None:
+                await asyncio.to_thread(staged_file.save_transaction, note, signed_transaction.id)
 
-            done = await session.submit([operation("records.anchor", body)], certified=True, keep=keep)
-        await asyncio.to_thread(sealed.forget)
-        return SentFile(note.record, size, note.digest, done.id, done.height)
+            committed = await session.submit(
+                [operation("records.anchor", body)], certified=True, keep=save_transaction
+            )
+        await asyncio.to_thread(staged_file.delete)
+        return SentFile(note.record, size, note.digest, committed.id, committed.height)
 
 
 def _size(source: Path) -> int:
     try:
-        known = source.stat()
+        file_stat = source.stat()
     except OSError as error:
         raise Refused("cli.unreadable", f"{source}: {error.strerror}") from None
-    if not stat.S_ISREG(known.st_mode):
+    if not stat.S_ISREG(file_stat.st_mode):
         raise Refused("cli.unreadable", f"{source}: not a file")
-    return known.st_size
+    return file_stat.st_size
 
 
 async def _anchored(session: Session, note: Note) -> Committed | None:
@@ -219,35 +230,43 @@ async def _anchored(session: Session, note: Note) -> Committed | None:
     if note.transaction is None:
         return None
     try:
-        done = await session.rpc.wait(note.transaction, ANCHOR_WAIT_S, certified=True)
+        committed = await session.rpc.wait(note.transaction, ANCHOR_WAIT_S, certified=True)
     except Refused as refusal:
         if refusal.code not in ("rpc.timeout", "transaction.unknown"):
             raise
         return None
-    return done if await session.state(records.RECORDS, note.record) is not None else None
+    return committed if await session.state(records.RECORDS, note.record) is not None else None
 
 
-async def _upload(rpc: RpcClient, digest: bytes, sealed: StagedFile, progress: Progress) -> None:
+async def _upload(rpc: RpcClient, digest: bytes, staged_file: StagedFile, progress: Progress) -> None:
     """Upload until the vault has the whole envelope, resuming after lost connections."""
     url, token = rpc.urls[0], rpc.token
-    failures, before = 0, -1
+    failures, previous_bytes = 0, -1
     while True:
-        here = await received_of(url, digest, token, rpc.tls)
-        progress(min(here.bytes, sealed.size), sealed.size)
-        if here.whole:
+        upload_status = await received_of(url, digest, token, rpc.tls)
+        progress(min(upload_status.bytes, staged_file.size), staged_file.size)
+        if upload_status.whole:
             return
-        failures = 0 if here.bytes > before else failures + 1
-        before = here.bytes
+        failures = 0 if upload_status.bytes > previous_bytes else failures + 1
+        previous_bytes = upload_status.bytes
 
-        async def rest(start: int) -> AsyncIterator[bytes]:
-            sent = start
-            async for piece in sealed.rest(start):
+        async def remaining_pieces(start: int) -> AsyncIterator[bytes]:
+            sent_bytes = start
+            async for piece in staged_file.read_from(start):
                 yield piece
-                sent += len(piece)
-                progress(sent, sealed.size)
+                sent_bytes += len(piece)
+                progress(sent_bytes, staged_file.size)
 
         try:
-            await put_rest(url, digest, token, rest(here.bytes), here.bytes, sealed.size, rpc.tls)
+            await put_rest(
+                url,
+                digest,
+                token,
+                remaining_pieces(upload_status.bytes),
+                upload_status.bytes,
+                staged_file.size,
+                rpc.tls,
+            )
         except Refused as refusal:
             if refusal.code not in ("rpc.unreachable", "rpc.timeout", "rpc.busy") or failures == ATTEMPTS_MAX:
                 raise
@@ -260,7 +279,7 @@ async def read(
     purpose: str,
     record: bytes,
     target: Path,
-    progress: Progress = _quiet,
+    progress: Progress = _ignore_progress,
     *,
     application: bytes | None = None,
     automated: bool = False,
@@ -288,26 +307,26 @@ async def read(
     Raises:
         Refused: `access.not_allowed` if the ledger denies access, and as `fetch`.
     """
-    kept = decisions or KeptDecisions(target.parent)
+    decision_store = decisions or KeptDecisions(target.parent)
     while True:
-        before = part_bytes(target)
+        previous_bytes = part_bytes(target)
         if asked is None:
-            asked = await kept.request(
+            asked = await decision_store.request(
                 session, purpose, record_ids=[record], application=application, automated=automated
             )
         try:
-            found = await fetch(session, asked, custodians, record, target, progress)
+            downloaded_file = await fetch(session, asked, custodians, record, target, progress)
         except Refused as refusal:
             # A download may outlast its decision, so request a new one if there was progress.
             if refusal.code not in ENDED:
                 raise
-            if not kept.ended(asked, refusal) and part_bytes(target) <= before:
+            if not decision_store.ended(asked, refusal) and part_bytes(target) <= previous_bytes:
                 raise
             asked = None
         else:
             if decisions is None:
-                kept.forget_all()
-            return found
+                decision_store.forget_all()
+            return downloaded_file
 
 
 async def fetch(
@@ -316,7 +335,7 @@ async def fetch(
     custodians: Sequence[RpcClient],
     record: bytes,
     target: Path,
-    progress: Progress = _quiet,
+    progress: Progress = _ignore_progress,
 ) -> ReadFile:
     """Download a record that a decision allows to `target`, replacing any existing file.
 
@@ -336,92 +355,108 @@ async def fetch(
     Raises:
         Refused: as `access.fetch`, `cli.no_room` before the download, `cli.unwritable`, `rpc.*`.
     """
-    known = await session.state(records.RECORDS, record)
-    if known is None or reading.verdict_of(asked, record, known) is None:
+    record_entry = await session.state(records.RECORDS, record)
+    if record_entry is None or reading.verdict_of(asked, record, record_entry) is None:
         raise Refused("access.not_allowed", f"the access decision does not cover record {record.hex()}")
-    key = await reading.compartment_key(session, known.compartment, known.epoch)
-    context = Context(session.chain_id, record, known.compartment, known.epoch, known.author)
+    key = await reading.compartment_key(session, record_entry.compartment, record_entry.epoch)
+    context = Context(
+        session.chain_id, record, record_entry.compartment, record_entry.epoch, record_entry.author
+    )
     signature = session.wallet.signing.sign(release_digest(session.chain_id, asked.transaction, 0))
 
-    def opening(sources: Sequence[_Source]) -> ResumableDecryptor:
+    def open_decryptor(sources: Sequence[_Source]) -> ResumableDecryptor:
         """Start decrypting with the first valid envelope, because a custodian may send a wrong one."""
-        problem = Refused("sealing.too_few_partials", f"record {record.hex()}")
+        error_to_raise = Refused("sealing.too_few_partials", f"record {record.hex()}")
         for source in sources:
             try:
                 head = split_head((source.beginning,)).head
-                data_key, _ = data_key_with_partials(head, context, key, [one.partial for one in sources])
-                return ResumableDecryptor(source.beginning, context, known.anchor, data_key)
+                data_key, _ = data_key_with_partials(
+                    head, context, key, [responder.partial for responder in sources]
+                )
+                return ResumableDecryptor(source.beginning, context, record_entry.anchor, data_key)
             except Refused as refusal:
-                problem = refusal
-        raise problem
+                error_to_raise = refusal
+        raise error_to_raise
 
     custodians = custodians or await institutions.all_nodes(session.rpc)
 
-    async def further(sources: Sequence[_Source]) -> list[RpcClient]:
-        answered = {(known.compartment, known.epoch): {one.partial.index for one in sources}}
-        return await routing.further_custodians(session, custodians, answered)
+    async def further_custodians(sources: Sequence[_Source]) -> list[RpcClient]:
+        indexes_by_epoch = {
+            (record_entry.compartment, record_entry.epoch): {source.partial.index for source in sources}
+        }
+        return await routing.further_custodians(session, custodians, indexes_by_epoch)
 
     attempts = reading.copy_attempts()
     while True:
         try:
-            sources, others = await _sources(
-                asked, custodians, record, signature, key.threshold, opening, further
+            sources, pending_custodians = await _find_sources(
+                asked, custodians, record, signature, key.threshold, open_decryptor, further_custodians
             )
-            first = await asyncio.to_thread(opening, sources)
+            decryptor = await asyncio.to_thread(open_decryptor, sources)
             break
         except Refused as refusal:
-            is_new = refusal.code == reading.NOT_COPIED and reading.is_being_copied(asked, [known])
+            is_new = refusal.code == reading.NOT_COPIED and reading.is_being_copied(asked, [record_entry])
             is_reshared = resharing.is_symptom(refusal) and await resharing.overlapped(
-                session, asked.decision.time_ms, [(known.compartment, known.epoch)]
+                session, asked.decision.time_ms, [(record_entry.compartment, record_entry.epoch)]
             )
             if not (is_new or is_reshared) or not await attempts.pause():
                 raise
-            key = await reading.compartment_key(session, known.compartment, known.epoch)
-    await reading.check_author(session, first.header.key, known.author)
-    with await asyncio.to_thread(PartFile, target) as part:
-        await asyncio.to_thread(part.go_on, first)
-        givers = [*(one.custodian for one in sources), *others]
-        download = _Download(asked, record, signature, givers, progress)
-        was_begun = part.size > 0
+            key = await reading.compartment_key(session, record_entry.compartment, record_entry.epoch)
+    await reading.check_author(session, decryptor.header.key, record_entry.author)
+    with await asyncio.to_thread(PartFile, target) as part_file:
+        await asyncio.to_thread(part_file.resume, decryptor)
+        download_sources = [*(source.custodian for source in sources), *pending_custodians]
+        download = _Download(asked, record, signature, download_sources, progress)
+        is_resumed = part_file.size > 0
         try:
-            await download.run(first, part)
+            await download.run(decryptor, part_file)
         except Refused as refusal:
             if refusal.code not in ("sealing.damaged", "sealing.wrong_anchor"):
                 raise
-            await asyncio.to_thread(part.clear)
-            if not was_begun:
+            await asyncio.to_thread(part_file.clear)
+            if not is_resumed:
                 raise
             # The partial file may have belonged to another record, so download from the start.
-            await download.run(await asyncio.to_thread(opening, sources), part)
-        await asyncio.to_thread(part.finish)
-        written = await session.state(writing.WRITTEN, known.author, known.bundle)
-        return ReadFile(record, target, part.size, part.sha256, first.header, written, first.evidence)
+            await download.run(await asyncio.to_thread(open_decryptor, sources), part_file)
+        await asyncio.to_thread(part_file.finish)
+        writing_basis = await session.state(writing.WRITTEN, record_entry.author, record_entry.bundle)
+        return ReadFile(
+            record,
+            target,
+            part_file.size,
+            part_file.sha256,
+            decryptor.header,
+            writing_basis,
+            decryptor.evidence,
+        )
 
 
-async def _sources(
-    asked: Asked,
+async def _find_sources(
+    access_request: Asked,
     custodians: Sequence[RpcClient],
     record: bytes,
     signature: bytes,
     threshold: int,
-    opening: Callable[[Sequence[_Source]], object],
-    further: Callable[[Sequence[_Source]], Awaitable[Sequence[RpcClient]]],
+    open_decryptor: Callable[[Sequence[_Source]], object],
+    further_custodians: Callable[[Sequence[_Source]], Awaitable[Sequence[RpcClient]]],
 ) -> tuple[list[_Source], tuple[RpcClient, ...]]:
     """Return the first custodians whose responses decrypt the record, and those still pending.
 
-    If only some of the needed custodians release the record, or one lacks its share or envelope, those that `further`
+    If only some of the needed custodians release the record, or one lacks its share or envelope, those that `further_custodians`
     returns are asked too. Raises the most relevant custodian error if there are still too few.
     """
     sources: list[_Source] = []
     refusals: list[Refused] = []
-    async with ConcurrentRequests[RpcClient, _Source]() as asking:
-        for is_named in (True, False):
-            if not is_named:
-                may_help = bool(sources) or any(routing.is_local_fault(one.code) for one in refusals)
-                custodians = await further(sources) if may_help and len(sources) < threshold else ()
+    async with ConcurrentRequests[RpcClient, _Source]() as requests:
+        for is_first_round in (True, False):
+            if not is_first_round:
+                may_help = bool(sources) or any(routing.is_local_fault(refusal.code) for refusal in refusals)
+                custodians = (
+                    await further_custodians(sources) if may_help and len(sources) < threshold else ()
+                )
             for custodian in custodians:
-                asking.ask(custodian, _ask(asked, custodian, record, signature))
-            while (answer := await asking.next()) is not None:
+                requests.start(custodian, _fetch_source(access_request, custodian, record, signature))
+            while (answer := await requests.next()) is not None:
                 if isinstance(answer[1], Refused):
                     refusals.append(answer[1])
                     continue
@@ -429,8 +464,8 @@ async def _sources(
                 if len(sources) >= threshold:
                     # one response is invalid; another custodian may send a valid one
                     with contextlib.suppress(Refused):
-                        await asyncio.to_thread(opening, sources)
-                        return sources, asking.waiting
+                        await asyncio.to_thread(open_decryptor, sources)
+                        return sources, requests.pending_ids
     if len(sources) < threshold:
         raise (
             reading.by_relevance(refusals)[0]
@@ -440,59 +475,67 @@ async def _sources(
     return sources, ()
 
 
-async def _ask(asked: Asked, custodian: RpcClient, record: bytes, signature: bytes) -> _Source:
+async def _fetch_source(
+    access_request: Asked, custodian: RpcClient, record: bytes, signature: bytes
+) -> _Source:
     """Fetch a custodian's partial decryption and the start of the envelope. Raises Refused if it releases nothing."""
-    async with open_record(custodian, asked.transaction, record, signature, end=BEGINNING_BYTES) as released:
-        opened = open_release(released.sealed_partials, asked.ephemeral, asked.transaction)
-        if [one.record for one in opened.partials] != [record]:
+    async with open_record(
+        custodian, access_request.transaction, record, signature, end=BEGINNING_BYTES
+    ) as record_stream:
+        release = open_release(
+            record_stream.sealed_partials, access_request.ephemeral, access_request.transaction
+        )
+        if [record_partial.record for record_partial in release.partials] != [record]:
             raise Refused(
                 "sealing.wrong_request", "a custodian responded with a different record than requested"
             )
-        beginning = b"".join([piece async for piece in released.pieces])
-    return _Source(custodian, opened.partials[0].partial, beginning[:BEGINNING_BYTES])
+        beginning = b"".join([piece async for piece in record_stream.pieces])
+    return _Source(custodian, release.partials[0].partial, beginning[:BEGINNING_BYTES])
 
 
 class _Download(NamedTuple):
     """An envelope download that fails over from one custodian to the next."""
 
-    asked: Asked
+    access_request: Asked
     record: bytes
     signature: bytes
     custodians: list[RpcClient]
     progress: Progress
 
-    async def run(self, opening: ResumableDecryptor, part: PartFile) -> None:
+    async def run(self, decryptor: ResumableDecryptor, part_file: PartFile) -> None:
         """Download and verify the rest of the envelope. Raises Refused."""
-        self.progress(part.size, opening.header.payload_bytes)
+        self.progress(part_file.size, decryptor.header.payload_bytes)
         turn = failures = 0
-        while not opening.is_whole():
-            before = opening.wanted
+        while not decryptor.is_complete():
+            previous_offset = decryptor.resume_offset
             try:
-                await self._from(self.custodians[turn % len(self.custodians)], opening, part)
-                problem = Refused("rpc.unreachable", "the download of the encrypted record ended early")
+                await self._download_from(self.custodians[turn % len(self.custodians)], decryptor, part_file)
+                last_error = Refused("rpc.unreachable", "the download of the encrypted record ended early")
             except Refused as refusal:
                 if refusal.code in ENDED or refusal.code.startswith("cli."):
                     raise
-                problem = refusal
-            if opening.is_whole():
+                last_error = refusal
+            if decryptor.is_complete():
                 break
-            opening.cut_off()
+            decryptor.discard_partial_chunk()
             turn += 1
-            failures = 1 if opening.wanted > before else failures + 1
-            is_damaged = problem.code.startswith("sealing.")
+            failures = 1 if decryptor.resume_offset > previous_offset else failures + 1
+            is_damaged = last_error.code.startswith("sealing.")
             if failures >= (len(self.custodians) if is_damaged else ATTEMPTS_MAX):
-                raise problem
+                raise last_error
             if not is_damaged:
                 await asyncio.sleep(BACKOFF.delay_s(failures))
-        await asyncio.to_thread(opening.finish)
+        await asyncio.to_thread(decryptor.finish)
 
-    async def _from(self, custodian: RpcClient, opening: ResumableDecryptor, part: PartFile) -> None:
-        def keep(piece: bytes) -> None:
-            part.add(opening.take(piece))
+    async def _download_from(
+        self, custodian: RpcClient, decryptor: ResumableDecryptor, part_file: PartFile
+    ) -> None:
+        def write_piece(piece: bytes) -> None:
+            part_file.add(decryptor.feed(piece))
 
         async with open_record(
-            custodian, self.asked.transaction, self.record, self.signature, opening.wanted
-        ) as released:
-            async for piece in released.pieces:
-                await asyncio.to_thread(keep, piece)
-                self.progress(part.size, opening.header.payload_bytes)
+            custodian, self.access_request.transaction, self.record, self.signature, decryptor.resume_offset
+        ) as record_stream:
+            async for piece in record_stream.pieces:
+                await asyncio.to_thread(write_piece, piece)
+                self.progress(part_file.size, decryptor.header.payload_bytes)

@@ -117,19 +117,21 @@ async def invite(
         Refused: `guest.bad_text`, or an error from the ledger or from storing the private data.
     """
     patient = patient or session.identity
-    named = await _compartments(session, patient, classes)
-    own = Own(share_link.new_secret(), share_link.new_passcode() if passcode is None else passcode, label)
+    shared_classes = await _compartments(session, patient, classes)
+    owner_part = Own(
+        share_link.new_secret(), share_link.new_passcode() if passcode is None else passcode, label
+    )
     wallet = Wallet.create("", "guest")
-    shared = Shared(
+    guest_part = Shared(
         wallet.root,
         patient,
-        named,
+        shared_classes,
         label,
         session.wallet.label[: share_link.TEXT_CHARS_MAX] if name is None else name,
     )
     sender = await session.identity_of(session.identity)
-    letter = share_link.seal(own, shared, sender.encryption_key)
-    door = share_link.link_key_of(own.secret).public
+    private_data = share_link.seal(owner_part, guest_part, sender.encryption_key)
+    link_key = share_link.link_key_of(owner_part.secret).public
     digest = guests.guest_digest(
         chain_id=session.chain_id,
         patient=session.identity,
@@ -137,34 +139,34 @@ async def invite(
         encryption_key=wallet.encryption_public,
         not_after=not_after_ms,
     )
-    inviting = guests.Invite(
+    invitation = guests.Invite(
         key=wallet.signing.public,
         encryption_key=wallet.encryption_public,
         proof=wallet.signing.sign(digest),
         not_after=not_after_ms,
-        door=door,
-        sealed=letter_digest(letter),
+        door=link_key,
+        sealed=letter_digest(private_data),
     )
-    permitting = consent.Provision(
+    permit = consent.Provision(
         depth=0,
         effect=consent.PERMIT,
         actors=[wallet.identity],
         purposes=[PURPOSE],
-        compartments=sorted(one.compartment for one in named),
+        compartments=sorted(shared_class.compartment for shared_class in shared_classes),
         not_before=0,
         not_after=not_after_ms,
         conditional=False,
     )
-    granting = consent.GrantConsent(new_id(), patient, [permitting])
-    operations = [operation("guest.invite", inviting), operation("consent.grant", granting)]
+    grant = consent.GrantConsent(new_id(), patient, [permit])
+    operations = [operation("guest.invite", invitation), operation("consent.grant", grant)]
     # nodes store only data that certified state references
-    done = await session.submit(operations, certified=True)
+    committed = await session.submit(operations, certified=True)
     try:
-        await leave(session, clients, guests.LETTER, guests.door_id(door), letter)
+        await leave(session, clients, guests.LETTER, guests.door_id(link_key), private_data)
     except Refused:
         await dismiss(session, wallet.identity)  # the link is useless without its data
         raise
-    return Invited(wallet.identity, share_link.token_of(own.secret), own.passcode, done)
+    return Invited(wallet.identity, share_link.token_of(owner_part.secret), owner_part.passcode, committed)
 
 
 async def dismiss(session: Session, guest: bytes) -> Committed:
@@ -196,35 +198,67 @@ async def links(session: Session, clients: Sequence[RpcClient] = ()) -> list[Lin
     Returns:
         Each link's guest, status, end time and number of allowed reads.
     """
-    invited = [
-        (codec.decode(item.event.data, guests.GuestChanged, EVENT_BYTES_MAX), item.event.time_ms)
-        async for item in events_of(session.rpc, (guests.INVITED.name,), session.identity)
-    ]
-    if not invited:
-        return []
-    now_ms, granted = await session.tip_ms(), await consents_of(session.rpc, session.identity)
-    # A guardian's link opens another patient's records.
-    invited_ids = {one.guest for one, _ in invited}
-    patients = {one.grantee: one.patient for one in granted if one.grantee in invited_ids}
-    concerned = sorted({session.identity, *patients.values()})
-    read = [one for patient in concerned for one in await accesses_of(session.rpc, patient) if one.allow]
-    closed_ms = {patient: await _closed_ms(session, patient) for patient in concerned}
-
-    async def link_of(made: tuple[guests.GuestChanged, int]) -> Link:
-        one, made_ms = made
-        known = await session.state(guests.GUESTS, one.door)
-        patient = patients.get(one.guest, session.identity)
-        shut_ms = await _shut_ms(session, patient, one.guest, granted, now_ms)
-        end_ms = min(one.not_after if known is None else known.not_after, closed_ms[patient], shut_ms)
-        standing: Standing = (
-            "ended" if end_ms < one.not_after else "active" if now_ms < one.not_after else "over"
+    invitations = [
+        (
+            codec.decode(logged_event.event.data, guests.GuestChanged, EVENT_BYTES_MAX),
+            logged_event.event.time_ms,
         )
-        times = [line.time_ms for line in read if line.reader == one.guest]
-        is_kept = known is not None and now_ms < end_ms + guests.LABELS_MS
-        own = await _own(session, clients, one.door, known.sealed) if known is not None and is_kept else None
-        return Link(one.guest, standing, end_ms, own, len(times), max(times, default=None), made_ms)
+        async for logged_event in events_of(session.rpc, (guests.INVITED.name,), session.identity)
+    ]
+    if not invitations:
+        return []
+    now_ms, consent_lines = await session.tip_ms(), await consents_of(session.rpc, session.identity)
+    # A guardian's link opens another patient's records.
+    invited_ids = {invitation.guest for invitation, _ in invitations}
+    patient_by_guest = {
+        consent_line.grantee: consent_line.patient
+        for consent_line in consent_lines
+        if consent_line.grantee in invited_ids
+    }
+    patient_ids = sorted({session.identity, *patient_by_guest.values()})
+    allowed_accesses = [
+        access_line
+        for patient in patient_ids
+        for access_line in await accesses_of(session.rpc, patient)
+        if access_line.allow
+    ]
+    closed_ms_by_patient = {patient: await _closed_ms(session, patient) for patient in patient_ids}
 
-    return await in_parts(invited, link_of)
+    async def link_of(invitation_event: tuple[guests.GuestChanged, int]) -> Link:
+        invitation, created_ms = invitation_event
+        guest_entry = await session.state(guests.GUESTS, invitation.door)
+        patient = patient_by_guest.get(invitation.guest, session.identity)
+        consent_end_ms = await _consent_end_ms(session, patient, invitation.guest, consent_lines, now_ms)
+        end_ms = min(
+            invitation.not_after if guest_entry is None else guest_entry.not_after,
+            closed_ms_by_patient[patient],
+            consent_end_ms,
+        )
+        status: Standing = (
+            "ended"
+            if end_ms < invitation.not_after
+            else "active"
+            if now_ms < invitation.not_after
+            else "over"
+        )
+        access_times_ms = [line.time_ms for line in allowed_accesses if line.reader == invitation.guest]
+        is_data_retained = guest_entry is not None and now_ms < end_ms + guests.LABELS_MS
+        owner_part = (
+            await _fetch_owner_part(session, clients, invitation.door, guest_entry.sealed)
+            if guest_entry is not None and is_data_retained
+            else None
+        )
+        return Link(
+            invitation.guest,
+            status,
+            end_ms,
+            owner_part,
+            len(access_times_ms),
+            max(access_times_ms, default=None),
+            created_ms,
+        )
+
+    return await in_parts(invitations, link_of)
 
 
 async def open_link(
@@ -245,24 +279,28 @@ async def open_link(
             `private_data.fetch`.
     """
     secret = share_link.secret_in(link)
-    door, answer = share_link.link_key_of(secret), share_link.answer_of(secret, passcode)
-    place = guests.door_id(door.public)
-    known = await session.state(guests.GUESTS, place)
-    if known is None:
+    link_key, answer = share_link.link_key_of(secret), share_link.answer_of(secret, passcode)
+    link_id = guests.door_id(link_key.public)
+    guest_entry = await session.state(guests.GUESTS, link_id)
+    if guest_entry is None:
         raise Refused(
             "guest.unknown",
             "the link belongs to another network, or the patient's invitation is not on this ledger",
         )
-    if min(known.not_after, await _closed_ms(session, known.patient)) <= await session.tip_ms():
+    if min(guest_entry.not_after, await _closed_ms(session, guest_entry.patient)) <= await session.tip_ms():
         raise Refused("guest.over")
     try:
-        letter = await fetch(session, clients, guests.LETTER, place, door, digest=known.sealed, answer=answer)
+        private_data = await fetch(
+            session, clients, guests.LETTER, link_id, link_key, digest=guest_entry.sealed, answer=answer
+        )
     except Refused as refusal:
         if refusal.code == "letters.not_yours":  # nodes use their newest block, which is not yet certified
             raise Refused("guest.over") from refusal
         raise
-    shared = share_link.open_shared(letter, secret, answer)
-    return Opened(Wallet.of_root(shared.root, shared.label, "guest"), shared, known.not_after)
+    guest_part = share_link.open_shared(private_data, secret, answer)
+    return Opened(
+        Wallet.of_root(guest_part.root, guest_part.label, "guest"), guest_part, guest_entry.not_after
+    )
 
 
 async def read(
@@ -281,55 +319,61 @@ async def read(
     Raises:
         Refused: as `charts.read_patient`.
     """
-    guest = Session(session.rpc, session.genesis, opened.wallet, clock_ms=lambda: session.clock_ms)
-    places = {one.compartment for one in opened.shared.compartments}
-    parts = charts.read_patient(
-        guest, custodian, PURPOSE, opened.shared.patient, places=places, with_files=with_files
+    guest_session = Session(session.rpc, session.genesis, opened.wallet, clock_ms=lambda: session.clock_ms)
+    compartments = {shared_class.compartment for shared_class in opened.shared.compartments}
+    slice_stream = charts.read_patient(
+        guest_session, custodian, PURPOSE, opened.shared.patient, places=compartments, with_files=with_files
     )
-    async for part in parts:
-        yield part
+    async for slice_ in slice_stream:
+        yield slice_
 
 
 async def _compartments(session: Session, patient: bytes, classes: Sequence[int]) -> tuple[SharedClass, ...]:
     if list(classes) == [GENERAL]:  # the chain identifies the general compartment
-        general, _, _ = await general_compartment(session, patient)
-        return (SharedClass(general, GENERAL),)
+        general_id, _, _ = await general_compartment(session, patient)
+        return (SharedClass(general_id, GENERAL),)
     if patient != session.identity:
         raise Refused("consent.beyond_bounds", "a guardian's link can share only the general category")
-    known = await class_map_from(session, session.wallet)
-    return tuple(SharedClass(known.compartment(code), code) for code in sorted({*classes}))
+    class_map = await class_map_from(session, session.wallet)
+    return tuple(SharedClass(class_map.compartment(code), code) for code in sorted({*classes}))
 
 
 async def _closed_ms(session: Session, patient: bytes) -> int:
     """Return when a full erasure or a death ends all of the patient's links, or UINT_MAX if there is neither."""
-    found = await session.state(tombstones.ERASED_PATIENTS, patient)
+    erasure = await session.state(tombstones.ERASED_PATIENTS, patient)
     status = await session.state(vital_status.STATUSES, patient) or vital_status.LIVING
-    erased_ms = codec.UINT_MAX if found is None else found.stones[0].until_ms
+    erased_ms = codec.UINT_MAX if erasure is None else erasure.stones[0].until_ms
     return min(erased_ms, status.effective_ms or codec.UINT_MAX)
 
 
-async def _shut_ms(
-    session: Session, patient: bytes, guest: bytes, granted: Sequence[ConsentLine], now_ms: int
+async def _consent_end_ms(
+    session: Session, patient: bytes, guest: bytes, consent_lines: Sequence[ConsentLine], now_ms: int
 ) -> int:
     """Return when the guest's last permitting consent ended, or UINT_MAX while one is in force."""
 
-    def opens(state: StateReader) -> bool:
+    def has_permit(state: StateReader) -> bool:
         return any(
             provision.effect == consent.PERMIT and provision.not_after > 0
-            for _, one in relatives.guest_consents(state, guest, patient, now_ms)
-            for provision in one.provisions
+            for _, guest_consent in relatives.guest_consents(state, guest, patient, now_ms)
+            for provision in guest_consent.provisions
         )
 
-    if await CertifiedState(session.rpc).judge(opens):
+    if await CertifiedState(session.rpc).judge(has_permit):
         return codec.UINT_MAX
-    revoked = [one.revoked_ms for one in granted if one.grantee == guest and one.revoked_ms is not None]
-    return max(revoked, default=now_ms)
+    revocation_times_ms = [
+        consent_line.revoked_ms
+        for consent_line in consent_lines
+        if consent_line.grantee == guest and consent_line.revoked_ms is not None
+    ]
+    return max(revocation_times_ms, default=now_ms)
 
 
-async def _own(session: Session, clients: Sequence[RpcClient], place: bytes, digest: bytes) -> Own | None:
+async def _fetch_owner_part(
+    session: Session, clients: Sequence[RpcClient], link_id: bytes, digest: bytes
+) -> Own | None:
     try:
-        letter = await fetch(session, clients, guests.LETTER, place, digest=digest)
-        return share_link.open_own(letter, session.wallet.encryption)
+        private_data = await fetch(session, clients, guests.LETTER, link_id, digest=digest)
+        return share_link.open_own(private_data, session.wallet.encryption)
     except Refused as refusal:
         if refusal.code.partition(".")[0] not in ("letters", "sealing"):
             raise

@@ -59,10 +59,12 @@ async def link(
     Raises:
         Refused: `links.one_account`, `links.linked_already`, and as `import_records`.
     """
-    held = [Held(one), Held(other)]
-    drawn = await sign(session, await propose(session, one.identity, other.identity, reason), held)
-    await enter(session, drawn, held, vaults=vaults)
-    return drawn
+    local_accounts = [Held(one), Held(other)]
+    signed_link = await sign(
+        session, await propose(session, one.identity, other.identity, reason), local_accounts
+    )
+    await enter(session, signed_link, local_accounts, vaults=vaults)
+    return signed_link
 
 
 async def propose(session: Session, one: bytes, other: bytes, reason: str = "") -> Link:
@@ -101,14 +103,16 @@ async def sign(session: Session, drawn: Link, held: Sequence[Held]) -> Link:
         Refused: `links.not_managed` if the institution does not manage a `kept` account, `links.linked_already`,
             `links.bad_document`.
     """
-    for one in held:
-        if one.kept:
-            await _require_managed(session, one.wallet.identity)
-        record = await accounts.record_for(session, one.wallet, drawn.other(one.wallet.identity))
-        kept_by = session.identity if one.kept else None
-        drawn = document.signed_by_account(drawn, one.wallet, record, kept_by)
+    for local_account in held:
+        if local_account.kept:
+            await _require_managed(session, local_account.wallet.identity)
+        record = await accounts.record_for(
+            session, local_account.wallet, drawn.other(local_account.wallet.identity)
+        )
+        wallet_manager = session.identity if local_account.kept else None
+        drawn = document.signed_by_account(drawn, local_account.wallet, record, wallet_manager)
     await _require_new(session, held)
-    if not held or any(one.kept for one in held):
+    if not held or any(local_account.kept for local_account in held):
         drawn = document.vouched_for(drawn, session)
     await _require_signed(session, drawn)
     return drawn
@@ -135,16 +139,18 @@ async def enter(
     if drawn.lacks is not None:
         raise Refused("links.incomplete", f"the link still needs {drawn.lacks}")
     await _require_signed(session, drawn)
-    wallets = {one.wallet.identity: one.wallet for one in held}
+    wallets = {local_account.wallet.identity: local_account.wallet for local_account in held}
     for account, wallet in wallets.items():
-        record, other = drawn.record_in(account), drawn.other(account)
+        record, other_account = drawn.record_in(account), drawn.other(account)
         if await session.state(records.RECORDS, record) is not None:
             continue
         payload = Payload(drawn.to_json(), document.HEADER, (GENERAL,), record)
-        bundle = accounts.bundle_of(wallet, record, other)
+        bundle = accounts.bundle_of(wallet, record, other_account)
         await writing.invite(as_patient(session, wallet), session.identity)
-        done = await recording.import_records(session, account, [payload], vaults=vaults, bundle=bundle)
-        await session.rpc.wait(done.transactions[-1], certified=True)
+        import_result = await recording.import_records(
+            session, account, [payload], vaults=vaults, bundle=bundle
+        )
+        await session.rpc.wait(import_result.transactions[-1], certified=True)
     return [
         await linked_denials.keep_up(
             as_patient(session, wallet), drawn.other(account), wallets.get(drawn.other(account))
@@ -162,34 +168,44 @@ async def found(session: Session, opened: Iterable[Opened]) -> list[VerifiedLink
     Returns:
         The verified links. Other records are skipped.
     """
-    sealed = {}
-    for one in opened:
-        known = await document.verified_link_in(session, one.record, one.header.fields, one.payload)
-        if known is not None:
-            sealed[known.other] = known
-    return list(sealed.values())
+    links_by_account = {}
+    for record in opened:
+        verified_link = await document.verified_link_in(
+            session, record.record, record.header.fields, record.payload
+        )
+        if verified_link is not None:
+            links_by_account[verified_link.other] = verified_link
+    return list(links_by_account.values())
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-async def _require_signed(session: Session, drawn: Link) -> None:
+async def _require_signed(session: Session, link_document: Link) -> None:
     now_ms = await session.tip_ms()
     await CertifiedState(session.rpc).judge(
-        lambda state: document.require_signed(state, drawn, session.chain_id, now_ms)
+        lambda state: document.require_signed(state, link_document, session.chain_id, now_ms)
     )
 
 
 async def _require_managed(session: Session, account: bytes) -> None:
     """Check that the session's institution manages the account. After the patient claims it, no institution does."""
-    known = await CertifiedState(session.rpc).judge(lambda state: representation.account_of(state, account))
-    if known.manager != session.identity:
+    account_entry = await CertifiedState(session.rpc).judge(
+        lambda state: representation.account_of(state, account)
+    )
+    if account_entry.manager != session.identity:
         raise Refused("links.not_managed", account.hex())
 
 
-async def _require_new(session: Session, held: Sequence[Held]) -> None:
+async def _require_new(session: Session, local_accounts: Sequence[Held]) -> None:
     """Reject accounts already linked through a third, because they would copy each other's denials endlessly."""
-    neighbours = [{linked.account for linked in await links_of(session, one.wallet)} for one in held]
+    neighbours = [
+        {linked_account.account for linked_account in await links_of(session, local_account.wallet)}
+        for local_account in local_accounts
+    ]
     if len(neighbours) == 2 and neighbours[0] & neighbours[1]:
-        shared = min(neighbours[0] & neighbours[1])
-        raise Refused("links.linked_already", f"they are linked through account {shared.hex()}")
+        common_account = min(neighbours[0] & neighbours[1])
+        raise Refused(
+            "links.linked_already",
+            f"the two accounts are already linked through account {common_account.hex()}",
+        )

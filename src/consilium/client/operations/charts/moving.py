@@ -75,7 +75,7 @@ class Moved:
 
 
 @dataclass(frozen=True, slots=True)
-class _Old:
+class _Original:
     identifier: bytes
     record: records.Record
     patient: bytes
@@ -114,69 +114,84 @@ async def move(
             `records.moved_already`, `records.same_place`, `corrections.outdated`, and as `import_records`. The old
             record is then unchanged.
     """
-    old = await _known(session, record)
-    if wallet is not None and wallet.identity != old.patient:
+    original = await _load_original(session, record)
+    if wallet is not None and wallet.identity != original.patient:
         raise Refused(
             "erasure.unknown_record",
             f"record {record.hex()} does not belong to patient {wallet.identity.hex()}",
         )
-    if old.record.author == old.patient:  # The copy would appear as the institution's own record.
+    if original.record.author == original.patient:  # The copy would appear as the institution's own record.
         raise Refused(
             "erasure.not_yours",
             f"record {record.hex()} is patient-supplied; the patient can erase it and add it again",
         )
-    if wallet is None and old.record.author != session.identity:
+    if wallet is None and original.record.author != session.identity:
         raise Refused(
             "erasure.not_yours",
-            f"record {record.hex()} was written by {old.record.author.hex()}; moving it needs the patient's "
+            f"record {record.hex()} was written by {original.record.author.hex()}; moving it needs the patient's "
             "wallet",
         )
-    of_source = None if wallet is None else await recording.class_map_from(session, wallet)
+    source_class_map = None if wallet is None else await recording.class_map_from(session, wallet)
     codes = (
-        tuple(sorted({*classes})) if classes is not None else await _classes(session, old.record, of_source)
+        tuple(sorted({*classes}))
+        if classes is not None
+        else await _classes(session, original.record, source_class_map)
     )
-    target = to.identity if isinstance(to, Wallet) else to or old.patient
-    of_target = await recording.class_map_from(session, to) if isinstance(to, Wallet) else of_source
-    if target != old.patient and not isinstance(to, Wallet):
-        of_target = None
-    new, noted = made_of(session.wallet, record)
-    places = await _places(session, target, codes, of_target)
-    made = await session.state(records.RECORDS, new)
+    target = to.identity if isinstance(to, Wallet) else to or original.patient
+    target_class_map = (
+        await recording.class_map_from(session, to) if isinstance(to, Wallet) else source_class_map
+    )
+    if target != original.patient and not isinstance(to, Wallet):
+        target_class_map = None
+    new_id, note_id = made_of(session.wallet, record)
+    target_compartments = await _target_compartments(session, target, codes, target_class_map)
+    replacement = await session.state(records.RECORDS, new_id)
     version = await session.state(corrections.VERSIONS, record)
     if version is not None and version.later is not None:
         raise Refused(
             "corrections.outdated",
             f"record {version.later.hex()} has replaced this record; move that one instead",
         )
-    if made is None:
-        if old.is_erased:
+    if replacement is None:
+        if original.is_erased:
             raise Refused("erasure.erased", record.hex())
-        if places == _all_places(old.record):
+        if target_compartments == _all_compartments(original.record):
             raise Refused("records.same_place", record.hex())
-        await _require_unheld(session, old)
-        opened = await _open(session, old, wallet, custodians)
+        await _require_no_hold(session, original)
+        decrypted_record = await _open(session, original, wallet, custodians)
         now_ms = await session.tip_ms()
-        named = (RECORD_SYSTEM, record) if target == old.patient else (MARK_SYSTEM, _mark(opened))
+        original_reference = (
+            (RECORD_SYSTEM, record)
+            if target == original.patient
+            else (MARK_SYSTEM, _signature_hash(decrypted_record))
+        )
         payloads = [
-            Payload(opened.payload, opened.header.fields, codes, new),
-            Payload(_note(new, old, named, session.identity, now_ms), _NOTE_HEADER, codes, noted),
+            Payload(decrypted_record.payload, decrypted_record.header.fields, codes, new_id),
+            Payload(
+                _provenance_note(new_id, original, original_reference, session.identity, now_ms),
+                _NOTE_HEADER,
+                codes,
+                note_id,
+            ),
         ]
-        target_wallet = to if isinstance(to, Wallet) else wallet if target == old.patient else None
+        target_wallet = to if isinstance(to, Wallet) else wallet if target == original.patient else None
         if target_wallet is not None:  # a confirmed record stays confirmed after the move
             await writing.invite(as_patient(session, target_wallet), session.identity)
         try:
-            await recording.import_records(session, target, payloads, class_map=of_target, vaults=vaults)
+            await recording.import_records(
+                session, target, payloads, class_map=target_class_map, vaults=vaults
+            )
         except Refused as refusal:
             # Certified state lags by one block, so an earlier call may have just anchored the record.
             if refusal.code != "records.id_taken":
                 raise
-    elif _all_places(made) != places:
+    elif _all_compartments(replacement) != target_compartments:
         raise Refused(
             "records.moved_already",
-            f"this record was already moved to record {new.hex()}; move that one instead",
+            f"this record was already moved to record {new_id.hex()}; move that one instead",
         )
-    erased = await _erase(session, old, wallet)
-    return Moved(record, new, target, erased, await read_by(session, record))
+    erasure_verdict = await _erase(session, original, wallet)
+    return Moved(record, new_id, target, erasure_verdict, await read_by(session, record))
 
 
 def made_of(institution: Wallet, record: bytes) -> tuple[bytes, bytes]:
@@ -206,8 +221,8 @@ async def read_by(session: Session, record: bytes) -> tuple[ReadBy, ...]:
     Raises:
         Refused: `erasure.unknown_record`.
     """
-    known = await _known(session, record)
-    return (await readers_of(session, known.patient, {record: known.record}))[record]
+    original = await _load_original(session, record)
+    return (await readers_of(session, original.patient, {record: original.record}))[record]
 
 
 async def replaced(session: Session, opened: Sequence[Opened]) -> dict[bytes, bytes]:
@@ -221,17 +236,27 @@ async def replaced(session: Session, opened: Sequence[Opened]) -> dict[bytes, by
     Returns:
         The replacement's id for each moved record's id.
     """
-    here = {(RECORD_SYSTEM, one.record): one.record for one in opened}
-    here |= {(MARK_SYSTEM, _mark(one)): one.record for one in opened}
-    found = {}
-    for one in opened:
-        old, new = (here.get(named) for named in _named(one))
-        if old is None or new is None:
+    ids_by_reference = {(RECORD_SYSTEM, record.record): record.record for record in opened}
+    ids_by_reference |= {(MARK_SYSTEM, _signature_hash(record)): record.record for record in opened}
+    replacements = {}
+    for record in opened:
+        old_id, new_id = (ids_by_reference.get(reference) for reference in _note_references(record))
+        if old_id is None or new_id is None:
             continue
-        authors = [await session.state(records.RECORDS, identifier) for identifier in (old, new, one.record)]
-        if len({known.author if known is not None else None for known in authors}) == 1:
-            found[old] = new
-    return found
+        ledger_records = [
+            await session.state(records.RECORDS, identifier) for identifier in (old_id, new_id, record.record)
+        ]
+        if (
+            len(
+                {
+                    ledger_record.author if ledger_record is not None else None
+                    for ledger_record in ledger_records
+                }
+            )
+            == 1
+        ):
+            replacements[old_id] = new_id
+    return replacements
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
@@ -239,67 +264,72 @@ async def replaced(session: Session, opened: Sequence[Opened]) -> dict[bytes, by
 _NOTE_HEADER: Final = HeaderFields(NOTE_TYPE, "", "application/fhir+json")
 
 
-async def _known(session: Session, record: bytes) -> _Old:
+async def _load_original(session: Session, record: bytes) -> _Original:
     state = CertifiedState(session.rpc)
-    known = await session.state(records.RECORDS, record)
-    if known is None:
+    ledger_record = await session.state(records.RECORDS, record)
+    if ledger_record is None:
         raise Refused("erasure.unknown_record", record.hex())
-    patient = await state.judge(lambda reader: records.patient_of(reader, known))
-    return _Old(record, known, patient, await state.judge(lambda reader: records.is_erased(reader, known)))
+    patient = await state.judge(lambda reader: records.patient_of(reader, ledger_record))
+    return _Original(
+        record,
+        ledger_record,
+        patient,
+        await state.judge(lambda reader: records.is_erased(reader, ledger_record)),
+    )
 
 
-def _all_places(record: records.Record) -> set[bytes]:
+def _all_compartments(record: records.Record) -> set[bytes]:
     return {record.compartment, *record.also}
 
 
 async def _classes(session: Session, record: records.Record, class_map: ClassMap | None) -> tuple[int, ...]:
     """Return a record's sensitivity categories."""
     if class_map is not None:
-        found = [class_map.class_of(place) for place in _all_places(record)]
-        return tuple(sorted(code for code in found if code is not None))
-    known = await session.state(records.COMPARTMENTS, record.compartment)
-    if known is None or not known.general:
+        class_codes = [class_map.class_of(compartment) for compartment in _all_compartments(record)]
+        return tuple(sorted(code for code in class_codes if code is not None))
+    compartment_entry = await session.state(records.COMPARTMENTS, record.compartment)
+    if compartment_entry is None or not compartment_entry.general:
         raise Refused("records.class_map_missing", "the record is sensitive: give the patient's wallet")
     return (GENERAL,)
 
 
-async def _places(
+async def _target_compartments(
     session: Session, patient: bytes, classes: Sequence[int], class_map: ClassMap | None
 ) -> set[bytes]:
     """Return the patient's compartments for these sensitivity categories."""
-    sensitive = [code for code in classes if code != GENERAL]
-    if not sensitive:
+    sensitive_codes = [code for code in classes if code != GENERAL]
+    if not sensitive_codes:
         return {(await recording.general_compartment(session, patient))[0]}
     if class_map is None:
         raise Refused("records.class_map_missing", patient.hex())
-    return {class_map.compartment(code) for code in sensitive}
+    return {class_map.compartment(code) for code in sensitive_codes}
 
 
-async def _require_unheld(session: Session, old: _Old) -> None:
+async def _require_no_hold(session: Session, original: _Original) -> None:
     """Reject a record under legal hold, because it would remain next to its replacement."""
     now_ms = await session.tip_ms()
     holds = await CertifiedState(session.rpc).judge(
-        lambda reader: retention.holds_on(reader, old.patient, now_ms)
+        lambda reader: retention.holds_on(reader, original.patient, now_ms)
     )
     for identifier, hold in holds:
-        if retention.covers(hold, old.record):
+        if retention.covers(hold, original.record):
             raise Refused(
                 "records.held", f"the record is retained by hold {identifier.hex()} of {hold.holder.hex()}"
             )
 
 
 async def _open(
-    session: Session, old: _Old, wallet: Wallet | None, custodians: Sequence[RpcClient]
+    session: Session, original: _Original, wallet: Wallet | None, custodians: Sequence[RpcClient]
 ) -> Opened:
-    if old.record.author == session.identity:
-        return await open_own(session, old.identifier, old.record)
+    if original.record.author == session.identity:
+        return await open_own(session, original.identifier, original.record)
     if wallet is None:
-        raise Refused("erasure.not_yours", old.identifier.hex())
-    patient = as_patient(session, wallet)
-    asked = await reading.request(patient, "PATRQT", record_ids=[old.identifier])
-    if not asked.allowed:
-        raise Refused("access.not_allowed", asked.decision.verdicts[0].basis)
-    return (await reading.fetch(patient, asked, *custodians))[0]
+        raise Refused("erasure.not_yours", original.identifier.hex())
+    patient_session = as_patient(session, wallet)
+    access_request = await reading.request(patient_session, "PATRQT", record_ids=[original.identifier])
+    if not access_request.allowed:
+        raise Refused("access.not_allowed", access_request.decision.verdicts[0].basis)
+    return (await reading.fetch(patient_session, access_request, *custodians))[0]
 
 
 async def open_own(session: Session, identifier: bytes, record: records.Record) -> Opened:
@@ -318,49 +348,59 @@ async def open_own(session: Session, identifier: bytes, record: records.Record) 
     envelope = await session.rpc.get_envelope(record.envelope)
     context = Context(session.chain_id, identifier, record.compartment, record.epoch, record.author)
     verify_anchor(envelope, context, record.anchor)
-    opened = sealing.open_as_author(envelope, context, session.wallet.point_secret)
-    return Opened(identifier, opened.payload, opened.header)
+    decrypted_record = sealing.open_as_author(envelope, context, session.wallet.point_secret)
+    return Opened(identifier, decrypted_record.payload, decrypted_record.header)
 
 
-async def _erase(session: Session, old: _Old, wallet: Wallet | None) -> erasure_types.ErasureVerdict:
+async def _erase(
+    session: Session, original: _Original, wallet: Wallet | None
+) -> erasure_types.ErasureVerdict:
     """Request the old record's erasure or carry out a pending one, as the patient if possible and otherwise as the
     author.
     """
-    who = session if wallet is None else as_patient(session, wallet)
-    identifier = own_id(who.wallet, "erasure of a moved record", old.identifier)
-    known = await session.state(erasure_types.ERASURES, identifier)
-    if known is None and not old.is_erased:
+    requester = session if wallet is None else as_patient(session, wallet)
+    identifier = own_id(requester.wallet, "erasure of a moved record", original.identifier)
+    erasure = await session.state(erasure_types.ERASURES, identifier)
+    if erasure is None and not original.is_erased:
         verdict, _ = await erasing.request(
-            who, BASIS, patient=old.patient, record_ids=[old.identifier], identifier=identifier
+            requester,
+            BASIS,
+            patient=original.patient,
+            record_ids=[original.identifier],
+            identifier=identifier,
         )
         return verdict
-    if known is None:  # the other party (patient or author) already erased it
+    if erasure is None:  # the other party (patient or author) already erased it
         return erasure_types.ErasureVerdict(identifier, "carried-out", 0, [], [])
-    if known.outcome == "pending" and await session.tip_ms() >= known.due_ms:
-        verdict, _ = await erasing.carry_out(who, identifier)
+    if erasure.outcome == "pending" and await session.tip_ms() >= erasure.due_ms:
+        verdict, _ = await erasing.carry_out(requester, identifier)
         return verdict
-    return erasure_types.ErasureVerdict(identifier, known.outcome, known.due_ms, known.kept, known.holders)
+    return erasure_types.ErasureVerdict(
+        identifier, erasure.outcome, erasure.due_ms, erasure.kept, erasure.holders
+    )
 
 
-def _mark(opened: Opened) -> bytes:
+def _signature_hash(record: Opened) -> bytes:
     """Return a short hash of the author's signature, which only readers of the record can compute."""
-    return _MARK.digest(opened.header.signature)[:ID_BYTES]
+    return _MARK.digest(record.header.signature)[:ID_BYTES]
 
 
-def _note(new: bytes, old: _Old, named: tuple[str, bytes], mover: bytes, time_ms: int) -> bytes:
+def _provenance_note(
+    new_id: bytes, original: _Original, original_reference: tuple[str, bytes], mover: bytes, time_ms: int
+) -> bytes:
     """Build the FHIR Provenance resource that links the new record to the old one."""
     recorded = datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="seconds")
     return json.dumps(
         {
             "resourceType": NOTE_TYPE,
-            "target": [_reference(RECORD_SYSTEM, new)],
+            "target": [_reference(RECORD_SYSTEM, new_id)],
             "recorded": recorded,
             "agent": [{"who": _reference(IDENTITY_SYSTEM, mover)}],
             "entity": [
                 {
                     "role": "revision",
-                    "what": _reference(*named),
-                    "agent": [{"who": _reference(IDENTITY_SYSTEM, old.record.author)}],
+                    "what": _reference(*original_reference),
+                    "agent": [{"who": _reference(IDENTITY_SYSTEM, original.record.author)}],
                 }
             ],
         }
@@ -371,21 +411,21 @@ def _reference(system: str, identifier: bytes) -> dict[str, Any]:
     return {"identifier": {"system": system, "value": identifier.hex()}}
 
 
-def _named(opened: Opened) -> tuple[tuple[str, bytes], tuple[str, bytes]]:
+def _note_references(record: Opened) -> tuple[tuple[str, bytes], tuple[str, bytes]]:
     """Return a Provenance note's references to the old and new record, or empty references for any other record."""
-    nothing = ("", b"")
-    if opened.header.fields.resource_type != NOTE_TYPE or len(opened.payload) > NOTE_BYTES_MAX:
-        return nothing, nothing
+    empty_reference = ("", b"")
+    if record.header.fields.resource_type != NOTE_TYPE or len(record.payload) > NOTE_BYTES_MAX:
+        return empty_reference, empty_reference
     try:
-        refuse_repeated(opened.payload, "the note")
-        said = json.loads(opened.payload)
-        (target,), (entity,) = said["target"], said["entity"]
+        refuse_repeated(record.payload, "the note")
+        provenance = json.loads(record.payload)
+        (target,), (entity,) = provenance["target"], provenance["entity"]
         if entity["role"] != "revision":
-            return nothing, nothing
-        old, new = (one["identifier"] for one in (entity["what"], target))
-        return (str(old["system"]), bytes.fromhex(old["value"])), (
-            str(new["system"]),
-            bytes.fromhex(new["value"]),
+            return empty_reference, empty_reference
+        old_identifier, new_identifier = (reference["identifier"] for reference in (entity["what"], target))
+        return (str(old_identifier["system"]), bytes.fromhex(old_identifier["value"])), (
+            str(new_identifier["system"]),
+            bytes.fromhex(new_identifier["value"]),
         )
     except (Refused, ValueError, LookupError, TypeError, RecursionError):
-        return nothing, nothing
+        return empty_reference, empty_reference

@@ -38,7 +38,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.merkle import InclusionProof, leaf_hash, verify_inclusion
 
 KEYS_BYTES_MAX: Final = 4_096
-OF_ONE_RECORD: Final = ("erasure", "sealing", "vault")
+PER_RECORD_ERRORS: Final = ("erasure", "sealing", "vault")
 """The error code prefixes that concern a single record and must not block the others."""
 DENIED: Final = "readings.denied"
 """The error for a record that the patient has denied to the reader. It does not block the others either."""
@@ -94,30 +94,30 @@ async def read_own(
     employer = (await session.identity_of(session.identity)).sponsor or session.identity
     if record_ids is None:
         lines = await records_of(session.rpc, patient)
-        own = [one for one in lines if one.visible and not one.erased and one.author == employer]
-        record_ids = [one.record for one in (own if older else newest_lines(lines, own))]
-    found: list[Opened | Withheld] = []
-    waiting = [
+        own_lines = [line for line in lines if line.visible and not line.erased and line.author == employer]
+        record_ids = [line.record for line in (own_lines if older else newest_lines(lines, own_lines))]
+    outcomes: list[Opened | Withheld] = []
+    pending_batches = [
         list(record_ids[start : start + RECORDS_MAX]) for start in range(0, len(record_ids), RECORDS_MAX)
     ]
-    while waiting:
-        part = waiting.pop(0)
+    while pending_batches:
+        batch = pending_batches.pop(0)
         try:
-            found += await _read(session, purpose, patient, employer, part)
+            outcomes += await _read(session, purpose, patient, employer, batch)
         except Refused as refusal:  # raised before the node logged anything
-            if refusal.code.partition(".")[0] not in OF_ONE_RECORD and refusal.code != DENIED:
+            if refusal.code.partition(".")[0] not in PER_RECORD_ERRORS and refusal.code != DENIED:
                 raise
-            if len(part) == 1:
-                found.append(Withheld(0, part[0], refusal))
+            if len(batch) == 1:
+                outcomes.append(Withheld(0, batch[0], refusal))
             else:
-                waiting[:0] = [part[: len(part) // 2], part[len(part) // 2 :]]
-    read = Fetched(
-        tuple(one for one in found if isinstance(one, Opened)),
-        tuple(one for one in found if isinstance(one, Withheld)),
+                pending_batches[:0] = [batch[: len(batch) // 2], batch[len(batch) // 2 :]]
+    fetched_records = Fetched(
+        tuple(outcome for outcome in outcomes if isinstance(outcome, Opened)),
+        tuple(outcome for outcome in outcomes if isinstance(outcome, Withheld)),
     )
-    if read.withheld and not partial:
-        raise withheld_refusal(read)
-    return read
+    if fetched_records.withheld and not partial:
+        raise withheld_refusal(fetched_records)
+    return fetched_records
 
 
 async def readings_of(session: Session, node: RpcClient | None = None) -> list[Reading]:
@@ -135,51 +135,61 @@ async def readings_of(session: Session, node: RpcClient | None = None) -> list[R
         Refused: `accounting.broken` for an invalid entry, `readings.not_yours` if the node belongs to no
             institution.
     """
-    found: list[Reading] = []
+    verified_readings: list[Reading] = []
     node = node or session.rpc
     while True:
-        asked_ms = session.clock_ms
+        requested_ms = session.clock_ms
         institution = await _institution(node)
         digest = look_digest(
-            chain_id=session.chain_id, institution=institution, patient=session.identity, asked_ms=asked_ms
+            chain_id=session.chain_id,
+            institution=institution,
+            patient=session.identity,
+            asked_ms=requested_ms,
         )
-        signing = session.wallet.signing
+        signing_key = session.wallet.signing
         _, lines = await rpc.lines_about(
-            node, session.identity, signing.public, asked_ms, signing.sign(digest), len(found)
+            node,
+            session.identity,
+            signing_key.public,
+            requested_ms,
+            signing_key.sign(digest),
+            len(verified_readings),
         )
         if not lines:
-            return found
+            return verified_readings
         for line in lines:
-            found.append(await _verified(session, institution, line, len(found) + 1))
+            verified_readings.append(
+                await _verify_reading(session, institution, line, len(verified_readings) + 1)
+            )
 
 
 async def _institution(node: RpcClient) -> bytes:
-    named = (await node.status()).get("institution")
-    if not named:
+    institution_hex = (await node.status()).get("institution")
+    if not institution_hex:
         raise Refused("readings.not_yours")
-    return bytes.fromhex(str(named))
+    return bytes.fromhex(str(institution_hex))
 
 
 async def _read(
-    session: Session, purpose: str, patient: bytes, employer: bytes, part: list[bytes]
+    session: Session, purpose: str, patient: bytes, employer: bytes, record_ids: list[bytes]
 ) -> list[Opened | Withheld]:
-    ephemeral, signing = boxes.new_box_key(), session.wallet.signing
-    asked = LocalAccessRequest(
+    ephemeral_key, signing_key = boxes.new_box_key(), session.wallet.signing
+    access_request = LocalAccessRequest(
         patient=patient,
         reader=session.identity,
-        reader_key=signing.public,
+        reader_key=signing_key.public,
         purpose=purpose,
-        records=tuple(part),
+        records=tuple(record_ids),
         read_ms=session.clock_ms,
-        ephemeral=ephemeral.public,
+        ephemeral=ephemeral_key.public,
         signature=b"",
     )
-    signature = signing.sign(asked.digest(session.chain_id, employer))
-    sealed = await rpc.open_readings(session.rpc, replace(asked, signature=signature))
-    keys = codec.decode(boxes.open_sealed(ephemeral, sealed), list[codec.Bytes32], KEYS_BYTES_MAX)
-    if len(keys) != len(part):
+    signature = signing_key.sign(access_request.digest(session.chain_id, employer))
+    encrypted_keys = await rpc.open_readings(session.rpc, replace(access_request, signature=signature))
+    keys = codec.decode(boxes.open_sealed(ephemeral_key, encrypted_keys), list[codec.Bytes32], KEYS_BYTES_MAX)
+    if len(keys) != len(record_ids):
         raise Refused("sealing.wrong_request", "the node returned keys for different records than requested")
-    return await in_parts(zip(part, keys, strict=True), lambda one: _open(session, *one))
+    return await in_parts(zip(record_ids, keys, strict=True), lambda id_and_key: _open(session, *id_and_key))
 
 
 async def _open(session: Session, identifier: bytes, key: bytes) -> Opened | Withheld:
@@ -190,27 +200,29 @@ async def _open(session: Session, identifier: bytes, key: bytes) -> Opened | Wit
         context = Context(session.chain_id, identifier, record.compartment, record.epoch, record.author)
         envelope = await session.rpc.get_envelope(record.envelope)
         verify_anchor(envelope, context, record.anchor)
-        opened = await asyncio.to_thread(open_with_key, envelope, context, key)
-        why = await session.state(writing.WRITTEN, record.author, record.bundle)
+        decrypted_record = await asyncio.to_thread(open_with_key, envelope, context, key)
+        writing_basis = await session.state(writing.WRITTEN, record.author, record.bundle)
     except Refused as refusal:
         return Withheld(0, identifier, refusal)
-    return Opened(identifier, opened.payload, opened.header, why)
+    return Opened(identifier, decrypted_record.payload, decrypted_record.header, writing_basis)
 
 
-async def _verified(session: Session, institution: bytes, line: ProvedReading, number: int) -> Reading:
-    logged, entry = line.logged, line.logged.entry
+async def _verify_reading(session: Session, institution: bytes, line: ProvedReading, number: int) -> Reading:
+    signed_entry, entry = line.logged, line.logged.entry
     if (entry.institution, entry.patient, entry.number) != (institution, session.identity, number):
         raise Refused(
             "accounting.broken", f"access log entry {number} is missing or belongs to another patient"
         )
     digest = entry.request.digest(session.chain_id, institution)
-    for who, key, signed, signature in (
-        (institution, logged.institution_key, entry.hash, logged.signature),
+    for signer_id, key, signed_digest, signature in (
+        (institution, signed_entry.institution_key, entry.hash, signed_entry.signature),
         (entry.reader, entry.reader_key, digest, entry.signature),
     ):
-        known = await session.state(identity.KEYS, key)
-        if known is None or known.identity != who or not verify(key, signed, signature):
-            raise Refused("accounting.broken", f"access log entry {number} is not signed by {who.hex()}")
+        key_entry = await session.state(identity.KEYS, key)
+        if key_entry is None or key_entry.identity != signer_id or not verify(key, signed_digest, signature):
+            raise Refused(
+                "accounting.broken", f"access log entry {number} is not signed by {signer_id.hex()}"
+            )
     committed_ms = await committed_at(session, entry, line.batch, line.proof, f"access log entry {number}")
     return Reading(
         institution=institution,
@@ -250,8 +262,10 @@ async def committed_at(
     batch = await session.state(readings.BATCHES, entry.institution, readings.batch_bytes(number))
     if batch is None:
         return None
-    at_place = (proof.index, proof.size) == (entry.sequence - batch.first, batch.count)
+    is_expected_position = (proof.index, proof.size) == (entry.sequence - batch.first, batch.count)
     leaf = leaf_hash(entry.hash)
-    if not at_place or not verify_inclusion(leaf, proof.index, proof.size, proof.path, batch.root):
+    if not is_expected_position or not verify_inclusion(
+        leaf, proof.index, proof.size, proof.path, batch.root
+    ):
         raise Refused("accounting.broken", f"{name} does not match the ledger's commitment")
     return batch.committed_ms

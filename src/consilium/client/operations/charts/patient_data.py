@@ -44,7 +44,9 @@ from consilium.runtime.retry import Retry
 NO_LOG: Final = "readings.not_yours"
 """The error of a node that has no institution's wallet, and therefore no log and no database."""
 PAGES_MAX: Final = 256
-"""The number of pages after which a patient stops asking one institution, which bounds the memory that it can cost."""
+"""The maximum number of pages that a patient fetches from one institution, which bounds the memory that its response
+can use.
+"""
 CATCH_UP: Final = Retry(first_s=0.05, max_s=0.5, within_s=5.0)
 """How long a member's node may take to commit the block with a request for an accounting."""
 
@@ -93,15 +95,17 @@ async def log_disclosure(session: Session, disclosure: Disclosure, patients: Seq
     node = (await institutions.discover(session.rpc)).get(session.identity)
     if node is None:
         return False
-    signing, distinct = session.wallet.signing, sorted(set(patients))
-    for start in range(0, len(distinct), PATIENTS_PER_CALL_MAX):
-        some, asked_ms = distinct[start : start + PATIENTS_PER_CALL_MAX], session.clock_ms
+    signing_key, distinct_patients = session.wallet.signing, sorted(set(patients))
+    for start in range(0, len(distinct_patients), PATIENTS_PER_CALL_MAX):
+        batch, requested_ms = distinct_patients[start : start + PATIENTS_PER_CALL_MAX], session.clock_ms
         params = {
             "disclosure": codec.encode(disclosure),
-            "patients": [one.hex() for one in some],
-            "key": signing.public.hex(),
-            "asked_ms": asked_ms,
-            "signature": signing.sign(log_request_digest(session.chain_id, disclosure, some, asked_ms)).hex(),
+            "patients": [patient.hex() for patient in batch],
+            "key": signing_key.public.hex(),
+            "asked_ms": requested_ms,
+            "signature": signing_key.sign(
+                log_request_digest(session.chain_id, disclosure, batch, requested_ms)
+            ).hex(),
         }
         try:
             await node.ask("disclosures.log", params, LoggedValue)
@@ -133,8 +137,8 @@ async def erased_patients(session: Session, patients: Sequence[bytes]) -> list[b
     Returns:
         The ids of those whom the ledger has erased.
     """
-    found = await session.states(ERASED_PATIENTS, patients)
-    return [patient for patient, erasure in zip(patients, found, strict=True) if erasure is not None]
+    erasures = await session.states(ERASED_PATIENTS, patients)
+    return [patient for patient, erasure in zip(patients, erasures, strict=True) if erasure is not None]
 
 
 async def require_not_erased(session: Session, patient: bytes) -> None:
@@ -157,15 +161,18 @@ async def disclosures_of(session: Session) -> Collected[Disclosed]:
         The disclosures of each institution. One that alters an entry or leaves a gap has the error
         `accounting.broken`. Nothing shows whether an institution has left out its newest entries.
     """
-    collected = await _collect(session, "disclosures", ProvedDisclosure)
-    verified: dict[bytes, list[Disclosed]] = {}
-    for institution, found in collected.items.items():
+    responses = await _collect(session, "disclosures", ProvedDisclosure)
+    disclosures_by_institution: dict[bytes, list[Disclosed]] = {}
+    for institution, proved_disclosures in responses.items.items():
         try:
-            _require_no_gap(found)
-            verified[institution] = [await _verified(session, institution, one) for one in found]
+            _require_no_gap(proved_disclosures)
+            disclosures_by_institution[institution] = [
+                await _verify_disclosure(session, institution, proved_disclosure)
+                for proved_disclosure in proved_disclosures
+            ]
         except Refused as refusal:
-            collected.errors[institution] = refusal
-    return Collected(verified, collected.errors)
+            responses.errors[institution] = refusal
+    return Collected(disclosures_by_institution, responses.errors)
 
 
 async def research_uses_of(session: Session, patient: bytes, consultation: bytes) -> Collected[ResearchUse]:
@@ -185,7 +192,7 @@ async def data_of(session: Session) -> Collected[DataItem]:
     """Ask every member what its applications store about the session's patient.
 
     Returns:
-        The items of each institution, such as claims and device readings. They are that institution's unproven word.
+        The items of each institution, such as claims and device readings. Nothing proves that they are accurate.
     """
     return await _collect(session, "data", DataItem)
 
@@ -203,32 +210,43 @@ async def conditions_of(session: Session, consent: bytes) -> Sequence[Condition]
         Refused: `consent.unknown`, `vault.unknown` if no member returns them, or `sealing.wrong_key` if they are
             not encrypted for this wallet.
     """
-    held = await session.state(CONSENTS, consent)
-    if held is None:
+    consent_entry = await session.state(CONSENTS, consent)
+    if consent_entry is None:
         raise Refused("consent.unknown", consent.hex())
-    if held.obligations is None:
+    if consent_entry.obligations is None:
         return ()
-    ids = [one for one in (consent, held.parent) if one is not None]
+    consent_ids = [consent_id for consent_id in (consent, consent_entry.parent) if consent_id is not None]
     try:
-        raw = await session.rpc.get_envelope(held.obligations)
+        raw = await session.rpc.get_envelope(consent_entry.obligations)
     except Refused:  # The node is not a custodian, or the caller lacks its token.
         answers = (await _collect(session, "conditions", bytes, consent)).items.values()
-        matching = [one for items in answers for one in items if envelope_digest(one) == held.obligations]
-        if not matching:
+        matching_documents = [
+            document
+            for documents in answers
+            for document in documents
+            if envelope_digest(document) == consent_entry.obligations
+        ]
+        if not matching_documents:
             raise Refused("vault.unknown", "no member returned the consent's conditions") from None
-        raw = matching[0]
-    return open_conditions(raw, held.obligations, session.chain_id, ids, session.wallet.encryption).conditions
+        raw = matching_documents[0]
+    return open_conditions(
+        raw, consent_entry.obligations, session.chain_id, consent_ids, session.wallet.encryption
+    ).conditions
 
 
 async def _collect(
-    session: Session, part: Part, kind: type[_T], selector: bytes | None = None, patient: bytes | None = None
+    session: Session,
+    part: Part,
+    item_type: type[_T],
+    selector: bytes | None = None,
+    patient: bytes | None = None,
 ) -> Collected[_T]:
     nodes = await institutions.discover(session.rpc)
-    collected: Collected[_T] = Collected({}, {})
+    responses: Collected[_T] = Collected({}, {})
 
     async def ask(institution: bytes) -> list[_T] | Refused:
-        node, whose = nodes[institution], patient or session.identity
-        fetch = partial(_fetch, session, node, institution, whose, part, kind, selector)
+        node, patient_id = nodes[institution], patient or session.identity
+        fetch = partial(_fetch, session, node, institution, patient_id, part, item_type, selector)
         try:
             return await CATCH_UP.call(fetch, "accounting.unknown")
         except Refused as refusal:
@@ -236,10 +254,10 @@ async def _collect(
 
     for institution, answer in zip(nodes, await in_parts(nodes, ask), strict=True):
         if isinstance(answer, Refused):
-            collected.errors[institution] = answer
+            responses.errors[institution] = answer
         else:
-            collected.items[institution] = answer
-    return collected
+            responses.items[institution] = answer
+    return responses
 
 
 async def _fetch(
@@ -248,67 +266,82 @@ async def _fetch(
     institution: bytes,
     patient: bytes,
     part: Part,
-    kind: type[_T],
+    item_type: type[_T],
     selector: bytes | None,
 ) -> list[_T]:
-    ephemeral, signing = boxes.new_box_key(), session.wallet.signing
+    ephemeral_key, signing_key = boxes.new_box_key(), session.wallet.signing
     decode = msgspec.json.decode if part in ("data", "research") else msgspec.msgpack.decode
-    found: list[_T] = []
+    decoded_items: list[_T] = []
     for _ in range(PAGES_MAX):
-        asked_ms = session.clock_ms
+        requested_ms = session.clock_ms
         digest = data_request_digest(
             chain_id=session.chain_id,
             institution=institution,
             patient=patient,
             part=part,
-            asked_ms=asked_ms,
-            ephemeral=ephemeral.public,
+            asked_ms=requested_ms,
+            ephemeral=ephemeral_key.public,
         )
         params = {
             "patient": patient.hex(),
             "part": part,
-            "after": len(found),
-            "key": signing.public.hex(),
-            "asked_ms": asked_ms,
-            "ephemeral": ephemeral.public.hex(),
-            "signature": signing.sign(digest).hex(),
+            "after": len(decoded_items),
+            "key": signing_key.public.hex(),
+            "asked_ms": requested_ms,
+            "ephemeral": ephemeral_key.public.hex(),
+            "signature": signing_key.sign(digest).hex(),
         }
         if selector is not None:
             params["consultation" if part == "research" else "consent"] = selector.hex()
         page = await node.ask("patients.data", params, PageValue)
         try:
-            items = msgspec.msgpack.decode(boxes.open_sealed(ephemeral, page.sealed), type=list[bytes])
-            found += cast("list[_T]", items) if kind is bytes else [decode(one, type=kind) for one in items]
+            raw_items = msgspec.msgpack.decode(
+                boxes.open_sealed(ephemeral_key, page.sealed), type=list[bytes]
+            )
+            decoded_items += (
+                cast("list[_T]", raw_items)
+                if item_type is bytes
+                else [decode(raw_item, type=item_type) for raw_item in raw_items]
+            )
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise Refused(
                 "codec.malformed", f"the answer of institution {institution.hex()}: {error}"
             ) from None
         if not page.more:
-            return found
+            return decoded_items
     raise Refused("codec.oversized", f"institution {institution.hex()} sent more than {PAGES_MAX} pages")
 
 
-def _require_no_gap(found: Sequence[ProvedDisclosure]) -> None:
-    for number, entry in enumerate((one.entry for one in found if one.entry is not None), 1):
+def _require_no_gap(disclosures: Sequence[ProvedDisclosure]) -> None:
+    for number, entry in enumerate(
+        (disclosure.entry for disclosure in disclosures if disclosure.entry is not None), 1
+    ):
         if entry.number != number:
             raise Refused("accounting.broken", f"disclosure {number} is missing")
 
 
-async def _verified(session: Session, institution: bytes, proved: ProvedDisclosure) -> Disclosed:
-    entry, logged = proved.entry, proved.logged
-    if entry is not None and (entry.patient, entry.disclosure) != (session.identity, proved.disclosure):
+async def _verify_disclosure(
+    session: Session, institution: bytes, proved_disclosure: ProvedDisclosure
+) -> Disclosed:
+    entry, signed_leaf = proved_disclosure.entry, proved_disclosure.logged
+    if entry is not None and (entry.patient, entry.disclosure) != (
+        session.identity,
+        proved_disclosure.disclosure,
+    ):
         raise Refused("accounting.broken", f"entry {entry.number} is for another patient or disclosure")
-    if entry is None or logged is None:
-        return Disclosed(institution, proved.disclosure, None, None, proved)
-    leaf = logged.entry
+    if entry is None or signed_leaf is None:
+        return Disclosed(institution, proved_disclosure.disclosure, None, None, proved_disclosure)
+    leaf = signed_leaf.entry
     if (leaf.entry, leaf.institution) != (entry.digest, institution):
         raise Refused("accounting.broken", f"disclosure {entry.number} does not match its entry in the log")
-    known = await session.state(identity.KEYS, logged.institution_key)
+    key_entry = await session.state(identity.KEYS, signed_leaf.institution_key)
     if (
-        known is None
-        or known.identity != institution
-        or not verify(logged.institution_key, leaf.hash, logged.signature)
+        key_entry is None
+        or key_entry.identity != institution
+        or not verify(signed_leaf.institution_key, leaf.hash, signed_leaf.signature)
     ):
         raise Refused("accounting.broken", f"disclosure {entry.number} is not signed by {institution.hex()}")
-    committed_ms = await committed_at(session, leaf, proved.batch, proved.proof, f"disclosure {entry.number}")
-    return Disclosed(institution, entry.disclosure, leaf.read_ms, committed_ms, proved)
+    committed_ms = await committed_at(
+        session, leaf, proved_disclosure.batch, proved_disclosure.proof, f"disclosure {entry.number}"
+    )
+    return Disclosed(institution, entry.disclosure, leaf.read_ms, committed_ms, proved_disclosure)

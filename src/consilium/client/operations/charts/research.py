@@ -78,14 +78,20 @@ async def exclusions(
         and (await rules(session)).opt_out
         and session.identity in await institutions.discover(session.rpc)
     )
-    distinct = list(dict.fromkeys(patients))
-    checks = [partial(_obstacle, session.identity, one, time_ms, by_objection, whole) for one in distinct]
-    reasons = dict(zip(distinct, await judge_all(session.rpc.states, checks), strict=True))
+    distinct_patients = list(dict.fromkeys(patients))
+    checks = [
+        partial(_exclusion_reason, session.identity, patient, time_ms, by_objection, whole)
+        for patient in distinct_patients
+    ]
+    reasons = dict(zip(distinct_patients, await judge_all(session.rpc.states, checks), strict=True))
     if by_objection:
-        silent = [one for one, reason in reasons.items() if reason == SILENT]
-        revoked = await in_parts(silent, partial(_has_revoked, session))
-        reasons |= {one: REVOKED if has else None for one, has in zip(silent, revoked, strict=True)}
-    return {one: reason for one, reason in reasons.items() if reason is not None}
+        undecided_patients = [patient for patient, reason in reasons.items() if reason == SILENT]
+        revocation_flags = await in_parts(undecided_patients, partial(_has_revoked, session))
+        reasons |= {
+            patient: REVOKED if has_revoked else None
+            for patient, has_revoked in zip(undecided_patients, revocation_flags, strict=True)
+        }
+    return {patient: reason for patient, reason in reasons.items() if reason is not None}
 
 
 async def consenting_patients(session: Session) -> list[bytes]:
@@ -96,9 +102,11 @@ async def consenting_patients(session: Session) -> list[bytes]:
     Returns:
         The patients' ids, sorted.
     """
-    named = sorted({one.patient for one in await consents_of(session.rpc, session.identity)})
-    excluded = await exclusions(session, named)
-    return [one for one in named if one not in excluded]
+    granting_patients = sorted(
+        {consent_line.patient for consent_line in await consents_of(session.rpc, session.identity)}
+    )
+    exclusion_reasons = await exclusions(session, granting_patients)
+    return [patient for patient in granting_patients if patient not in exclusion_reasons]
 
 
 async def record_use(session: Session, disclosure: Disclosure, patients: Sequence[bytes]) -> None:
@@ -116,14 +124,17 @@ async def record_use(session: Session, disclosure: Disclosure, patients: Sequenc
     """
     if await log_disclosure(session, disclosure, patients):
         return
-    asked = await _general_compartments(session, patients)
-    SystemRandom().shuffle(asked)  # do not reveal the data's order on the chain
-    for start in range(0, len(asked), COMPARTMENTS_PER_REQUEST_MAX):
-        part = asked[start : start + COMPARTMENTS_PER_REQUEST_MAX]
-        for verdict in (await access.request(session, RESEARCH, compartments=part)).decision.verdicts:
+    compartments = await _general_compartments(session, patients)
+    SystemRandom().shuffle(compartments)  # do not reveal the data's order on the chain
+    for start in range(0, len(compartments), COMPARTMENTS_PER_REQUEST_MAX):
+        batch = compartments[start : start + COMPARTMENTS_PER_REQUEST_MAX]
+        for verdict in (await access.request(session, RESEARCH, compartments=batch)).decision.verdicts:
             if not verdict.allow:
                 patient = (verdict.patient or b"").hex()
-                raise Refused("access.not_allowed", f"research use of patient {patient} ({verdict.basis})")
+                raise Refused(
+                    "access.not_allowed",
+                    f"the ledger denies research use for patient {patient} ({verdict.basis})",
+                )
 
 
 async def kept_out(
@@ -143,10 +154,10 @@ async def kept_out(
     Raises:
         Refused: as `record_use`.
     """
-    out = await exclusions(session, patients, by_objection=by_objection, whole=whole)
+    exclusion_reasons = await exclusions(session, patients, by_objection=by_objection, whole=whole)
     own_use = Disclosure("research", new_id(), session.identity, RESEARCH)
-    await record_use(session, own_use, [one for one in patients if one not in out])
-    return out
+    await record_use(session, own_use, [patient for patient in patients if patient not in exclusion_reasons])
+    return exclusion_reasons
 
 
 async def chart_for(session: Session, purpose: str, patient: bytes) -> list[Resource] | None:
@@ -164,30 +175,40 @@ async def chart_for(session: Session, purpose: str, patient: bytes) -> list[Reso
     Raises:
         Refused: as `charts.read_patient`.
     """
-    found: list[Resource] = []
-    is_in = False
+    chart_resources: list[Resource] = []
+    is_allowed = False
     try:
-        general, *_ = await general_compartment(session, patient)
-        async for part in read_patient(session, session.rpc, purpose, patient, places=[general]):
-            is_in = is_in or any(one.allow for one in part.asked.decision.verdicts)
-            found += [one for record in part.opened for one in resources(record.payload)]
+        general_id, *_ = await general_compartment(session, patient)
+        async for slice_ in read_patient(session, session.rpc, purpose, patient, places=[general_id]):
+            is_allowed = is_allowed or any(verdict.allow for verdict in slice_.asked.decision.verdicts)
+            chart_resources += [
+                resource for record in slice_.opened for resource in resources(record.payload)
+            ]
     except Refused as refusal:
         if refusal.code != "records.unknown_compartment":
             raise
-    return found if is_in else None
+    return chart_resources if is_allowed else None
 
 
-def _obstacle(
-    reader: bytes, patient: bytes, time_ms: int, by_objection: bool, whole: bool, state: StateReader
+def _exclusion_reason(
+    reader: bytes,
+    patient: bytes,
+    time_ms: int,
+    allows_opt_out: bool,
+    checks_all_categories: bool,
+    state: StateReader,
 ) -> str | None:
     """Return why the ledger would not permit the use, or None. The reason is SILENT only if there is no other."""
     account = records.PATIENTS.get(state, patient)
-    places = {one: records.COMPARTMENTS.get(state, one) for one in (account.compartments if account else ())}
+    compartments_by_id = {
+        compartment_id: records.COMPARTMENTS.get(state, compartment_id)
+        for compartment_id in (account.compartments if account else ())
+    }
     facts = gather(state, reader, patient, time_ms)
     questions = [
-        Question(facts, place, known.general, RESEARCH, time_ms)
-        for place, known in places.items()
-        if known is not None and (whole or known.general)
+        Question(facts, compartment_id, compartment.general, RESEARCH, time_ms)
+        for compartment_id, compartment in compartments_by_id.items()
+        if compartment is not None and (checks_all_categories or compartment.general)
     ]
     reason = None if questions else NO_ACCOUNT
     for question in questions:
@@ -196,7 +217,7 @@ def _obstacle(
             return CONDITIONAL
         if ruling.allow:
             continue
-        if ruling.basis != SILENT or not by_objection:
+        if ruling.basis != SILENT or not allows_opt_out:
             return ruling.basis
         if any(opinion.may_deny for opinion in question.opinions):
             return CONDITIONAL
@@ -205,23 +226,32 @@ def _obstacle(
 
 
 async def _has_revoked(session: Session, patient: bytes) -> bool:
-    """Return whether a patient has ever revoked a consent that may have permitted research, to anybody."""
+    """Return whether a patient has ever revoked a consent that may have permitted research, regardless of its grantee."""
     return any(
-        one.patient == patient
-        and one.revoked_ms is not None
+        consent_line.patient == patient
+        and consent_line.revoked_ms is not None
         and (
-            one.provisions > 1
+            consent_line.provisions > 1
             or (
-                one.effect == PERMIT
-                and any(covers(RESEARCH, code) or covers(code, RESEARCH) for code in one.purposes)
+                consent_line.effect == PERMIT
+                and any(covers(RESEARCH, code) or covers(code, RESEARCH) for code in consent_line.purposes)
             )
         )
-        for one in await consents_of(session.rpc, patient)
+        for consent_line in await consents_of(session.rpc, patient)
     )
 
 
 async def _general_compartments(session: Session, patients: Sequence[bytes]) -> list[bytes]:
     accounts = await session.states(records.PATIENTS, list(dict.fromkeys(patients)))
-    places = [place for known in accounts if known is not None for place in known.compartments]
-    found = await session.states(records.COMPARTMENTS, places)
-    return [place for place, one in zip(places, found, strict=True) if one is not None and one.general]
+    compartment_ids = [
+        compartment_id
+        for account in accounts
+        if account is not None
+        for compartment_id in account.compartments
+    ]
+    compartments = await session.states(records.COMPARTMENTS, compartment_ids)
+    return [
+        compartment_id
+        for compartment_id, compartment in zip(compartment_ids, compartments, strict=True)
+        if compartment is not None and compartment.general
+    ]

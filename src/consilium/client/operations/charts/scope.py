@@ -83,28 +83,33 @@ async def scope_of(session: Session, purpose: str, patient: bytes, *, wait: bool
     if wait:
         with suppress(Refused):  # Without a quorum, the older state is the best that there is.
             await wait_until_visible(session.rpc, timeout_s=CERTIFIED_WAIT_S)
-    known = await session.state(records.PATIENTS, patient)
-    if known is None:
+    account = await session.state(records.PATIENTS, patient)
+    if account is None:
         return Scope()
-    entries = await session.states(records.COMPARTMENTS, known.compartments)
-    is_general = {
-        one: entry is not None and entry.general
-        for one, entry in zip(known.compartments, entries, strict=True)
+    entries = await session.states(records.COMPARTMENTS, account.compartments)
+    is_general_by_compartment = {
+        compartment: entry is not None and entry.general
+        for compartment, entry in zip(account.compartments, entries, strict=True)
     }
     time_ms = max(session.clock_ms, await session.tip_ms())
-    facts, denied = await CertifiedState(session.rpc).judge(
+    facts, denied_ids = await CertifiedState(session.rpc).judge(
         lambda state: (
             gather(state, session.identity, patient, time_ms),
             denied_compartments(state, session.identity, patient, purpose, time_ms),
         )
     )
     rulings = {
-        one: decide(Question(facts, one, general, purpose, time_ms)) for one, general in is_general.items()
+        compartment: decide(Question(facts, compartment, general, purpose, time_ms))
+        for compartment, general in is_general_by_compartment.items()
     }
     return Scope(
-        general=tuple(one for one, general in is_general.items() if general),
-        sensitive=tuple(one for one, general in is_general.items() if not general),
-        permitted=frozenset(one for one, ruling in rulings.items() if ruling.allow),
-        conditional=frozenset(one for one, ruling in rulings.items() if ruling.allow and ruling.obligations),
-        denied=denied,
+        general=tuple(compartment for compartment, general in is_general_by_compartment.items() if general),
+        sensitive=tuple(
+            compartment for compartment, general in is_general_by_compartment.items() if not general
+        ),
+        permitted=frozenset(compartment for compartment, ruling in rulings.items() if ruling.allow),
+        conditional=frozenset(
+            compartment for compartment, ruling in rulings.items() if ruling.allow and ruling.obligations
+        ),
+        denied=denied_ids,
     )

@@ -1,4 +1,6 @@
-"""Read the sensitive records that a reader may see, without showing on the ledger which of them the reader wants."""
+"""Read the sensitive records that a reader may see, without revealing on the ledger which of them the reader is
+interested in.
+"""
 
 from __future__ import annotations
 
@@ -47,30 +49,35 @@ async def read_sensitive(
         Refused: as `charts.read_records`, if a permitted record cannot be read.
     """
     scope = await scope_of(session, purpose, patient)
-    permitted = scope.permitted.intersection(scope.sensitive)
+    permitted_compartments = scope.permitted.intersection(scope.sensitive)
     lines = await records_of(session.rpc, patient)
-    shown = [
-        one
-        for one in lines
-        if one.visible and not one.is_placeholder and (one.written is None or one.written.is_confirmed)
+    confirmed_lines = [
+        line
+        for line in lines
+        if line.visible and not line.is_placeholder and (line.written is None or line.written.is_confirmed)
     ]
-    wanted = [one for one in newest_lines(lines, shown) if permitted.issuperset((one.compartment, *one.also))]
-    if not wanted and scope.sensitive:
+    requested_lines = [
+        line
+        for line in newest_lines(lines, confirmed_lines)
+        if permitted_compartments.issuperset((line.compartment, *line.also))
+    ]
+    if not requested_lines and scope.sensitive:
         await reading.request(
             session,
             purpose,
-            compartments=sorted(permitted or scope.sensitive),
+            compartments=sorted(permitted_compartments or scope.sensitive),
             application=asker.application,
             automated=asker.automated,
         )
-    opened: dict[bytes, Opened] = {}
-    large: set[bytes] = set()
-    identifiers = [one.record for one in wanted]
-    async for part in read_records(
+    records_by_id: dict[bytes, Opened] = {}
+    large_ids: set[bytes] = set()
+    identifiers = [line.record for line in requested_lines]
+    async for slice_ in read_records(
         session, (), purpose, identifiers, asker, patience_s=COPIED_S, with_files=True
     ):
-        opened.update((one.record, one) for one in part.opened)
-        large.update(part.files)
+        records_by_id.update((record.record, record) for record in slice_.opened)
+        large_ids.update(slice_.files)
     return SensitiveRecords(
-        tuple((one, opened[one.record]) for one in wanted if one.record in opened), frozenset(large)
+        tuple((line, records_by_id[line.record]) for line in requested_lines if line.record in records_by_id),
+        frozenset(large_ids),
     )

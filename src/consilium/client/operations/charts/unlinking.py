@@ -55,9 +55,11 @@ async def since(
     Raises:
         Refused: `links.unknown`.
     """
-    held = _held(wallet, other)
-    halves = await _links_between(session, held, _identity(other), custodians)
-    return await _meanwhile(session, held, [one for found in halves.values() for one in found])
+    wallets = _available_wallets(wallet, other)
+    links_by_account = await _links_between(session, wallets, _identity(other), custodians)
+    return await _collect_activity(
+        session, wallets, [link for links in links_by_account.values() for link in links]
+    )
 
 
 async def headers_of(
@@ -76,24 +78,30 @@ async def headers_of(
     Returns:
         The header fields by record id.
     """
-    wallets = {one.identity: one for one in held}
-    found: dict[bytes, HeaderFields] = {}
+    wallets_by_account = {wallet.identity: wallet for wallet in held}
+    headers_by_record: dict[bytes, HeaderFields] = {}
 
-    async def own(line: RecordLine) -> None:
-        known = await session.state(records.RECORDS, line.record)
-        if known is not None:
+    async def read_own_header(line: RecordLine) -> None:
+        record_state = await session.state(records.RECORDS, line.record)
+        if record_state is not None:
             with contextlib.suppress(Refused):
-                found[line.record] = (await moving.open_own(session, line.record, known)).header.fields
+                headers_by_record[line.record] = (
+                    await moving.open_own(session, line.record, record_state)
+                ).header.fields
 
-    for one in happened:
-        await in_parts([line for line in one.written if line.author == session.identity], own)
-        others = [line.record for line in one.written if line.record not in found]
-        if others and one.account in wallets:
-            patient = as_patient(session, wallets[one.account])
+    for activity in happened:
+        await in_parts(
+            [line for line in activity.written if line.author == session.identity], read_own_header
+        )
+        unread_ids = [line.record for line in activity.written if line.record not in headers_by_record]
+        if unread_ids and activity.account in wallets_by_account:
+            patient_session = as_patient(session, wallets_by_account[activity.account])
             with contextlib.suppress(Refused):
-                async for slice_ in charts.read_records(patient, custodians, "PATRQT", others):
-                    found.update((opened.record, opened.header.fields) for opened in slice_.opened)
-    return found
+                async for batch in charts.read_records(patient_session, custodians, "PATRQT", unread_ids):
+                    headers_by_record.update(
+                        (opened_record.record, opened_record.header.fields) for opened_record in batch.opened
+                    )
+    return headers_by_record
 
 
 async def unlink(
@@ -124,74 +132,81 @@ async def unlink(
     Raises:
         Refused: `links.unknown`, `links.unanswered`, and as `moving.move`.
     """
-    held = _held(wallet, other)
-    halves = await _links_between(session, held, _identity(other), custodians)
-    happened = await _meanwhile(session, held, [one for found in halves.values() for one in found])
-    _require_answers(happened, moves)
-    moved = []
-    for one, source in zip(happened, held, strict=True):
-        for line in one.written:
+    wallets = _available_wallets(wallet, other)
+    links_by_account = await _links_between(session, wallets, _identity(other), custodians)
+    activities = await _collect_activity(
+        session, wallets, [link for links in links_by_account.values() for link in links]
+    )
+    _require_assigned(activities, moves)
+    moved_records = []
+    for activity, source in zip(activities, wallets, strict=True):
+        for line in activity.written:
             if moves[line.record]:
-                to = other if source is wallet else wallet
-                moved.append(
+                destination = other if source is wallet else wallet
+                moved_records.append(
                     await moving.move(
-                        session, line.record, wallet=source, to=to, custodians=custodians, vaults=vaults
+                        session,
+                        line.record,
+                        wallet=source,
+                        to=destination,
+                        custodians=custodians,
+                        vaults=vaults,
                     )
                 )
-    for source in held:
-        patient = as_patient(session, source)
+    for source in wallets:
+        patient_session = as_patient(session, source)
         if not keep_denials:
             await linked_denials.drop_copies(
-                patient, _identity(other) if source is wallet else wallet.identity
+                patient_session, _identity(other) if source is wallet else wallet.identity
             )
-        for linked in halves[source.identity]:
+        for link in links_by_account[source.identity]:
             await erasing.request(
-                patient, "no-longer-needed", record_ids=[linked.record], identifier=linked.end
+                patient_session, "no-longer-needed", record_ids=[link.record], identifier=link.end
             )
-    return moved
+    return moved_records
 
 
 def _identity(account: Wallet | bytes) -> bytes:
     return account.identity if isinstance(account, Wallet) else account
 
 
-def _held(wallet: Wallet, other: Wallet | bytes) -> list[Wallet]:
+def _available_wallets(wallet: Wallet, other: Wallet | bytes) -> list[Wallet]:
     return [wallet, other] if isinstance(other, Wallet) else [wallet]
 
 
 async def _links_between(
-    session: Session, held: Sequence[Wallet], other: bytes, custodians: Sequence[RpcClient]
+    session: Session, wallets: Sequence[Wallet], other: bytes, custodians: Sequence[RpcClient]
 ) -> dict[bytes, list[LinkedAccount]]:
     """Return the link halves that remain in the available accounts. After a crash, only one may remain."""
-    both = {held[0].identity, other}
-    found = {
-        one.identity: [
-            linked for linked in await charts.links_in(session, one, custodians) if linked.account in both
+    account_ids = {wallets[0].identity, other}
+    links_by_account = {
+        wallet.identity: [
+            link for link in await charts.links_in(session, wallet, custodians) if link.account in account_ids
         ]
-        for one in held
+        for wallet in wallets
     }
-    if not any(found.values()):
-        raise Refused("links.unknown", " and ".join(sorted(one.hex() for one in both)))
-    return found
+    if not any(links_by_account.values()):
+        raise Refused("links.unknown", " and ".join(sorted(account.hex() for account in account_ids)))
+    return links_by_account
 
 
-async def _meanwhile(
-    session: Session, held: Sequence[Wallet], halves: Sequence[LinkedAccount]
+async def _collect_activity(
+    session: Session, wallets: Sequence[Wallet], links: Sequence[LinkedAccount]
 ) -> list[Meanwhile]:
     """Collect each account's reads and new records, excluding records created by linking or by this institution's
     moves.
     """
-    charts = {wallet.identity: await records_of(session.rpc, wallet.identity) for wallet in held}
-    since_ms = min(one.since_ms for one in halves)
-    known = {one.record for one in halves}
-    known |= {identifier for wallet in held async for identifier, _ in halves_of(session, wallet)}
-    for lines in charts.values():
-        stood = {one.record for one in lines}
+    lines_by_account = {wallet.identity: await records_of(session.rpc, wallet.identity) for wallet in wallets}
+    since_ms = min(link.since_ms for link in links)
+    excluded_ids = {link.record for link in links}
+    excluded_ids |= {identifier for wallet in wallets async for identifier, _ in halves_of(session, wallet)}
+    for lines in lines_by_account.values():
+        chart_record_ids = {line.record for line in lines}
         for line in lines:
-            new, note = moving.made_of(session.wallet, line.record)
-            known.add(note)
-            if line.anchored_ms <= since_ms or new not in stood:
-                known.add(new)
+            moved_copy_id, note_id = moving.made_of(session.wallet, line.record)
+            excluded_ids.add(note_id)
+            if line.anchored_ms <= since_ms or moved_copy_id not in chart_record_ids:
+                excluded_ids.add(moved_copy_id)
     return [
         Meanwhile(
             account,
@@ -203,17 +218,19 @@ async def _meanwhile(
             tuple(
                 line
                 for line in lines
-                if line.visible and line.anchored_ms > since_ms and line.record not in known
+                if line.visible and line.anchored_ms > since_ms and line.record not in excluded_ids
             ),
         )
-        for account, lines in charts.items()
+        for account, lines in lines_by_account.items()
     ]
 
 
-def _require_answers(happened: Sequence[Meanwhile], answers: Collection[bytes]) -> None:
-    missing = [line.record for one in happened for line in one.written if line.record not in answers]
-    if missing:
+def _require_assigned(activities: Sequence[Meanwhile], assigned_ids: Collection[bytes]) -> None:
+    unassigned_ids = [
+        line.record for activity in activities for line in activity.written if line.record not in assigned_ids
+    ]
+    if unassigned_ids:
         raise Refused(
             "links.unanswered",
-            f"{len(missing)} records are not assigned to an account, starting with {missing[0].hex()}",
+            f"{len(unassigned_ids)} records are not assigned to an account, starting with {unassigned_ids[0].hex()}",
         )

@@ -115,40 +115,40 @@ async def grant_provisions(
         Refused: `consent.*`, and as `Session.submit`.
     """
     consent_id = identifier or new_id()
-    whose = patient or session.identity
+    patient_id = patient or session.identity
     digest = None
     if conditions:
-        custodians = await _custodians_of(session, whose)
-        keys = await custodian_keys(session, whose)
+        custodians = await _custodians_of(session, patient_id)
+        keys = await custodian_keys(session, patient_id)
         if len(keys) < CUSTODIANS_MAX:
-            keys.append((await session.identity_of(whose)).encryption_key)
-        sealed, digest = seal_conditions(session.chain_id, consent_id, conditions, keys)
-        stored_here = await _store_conditions(session.rpc, sealed)
+            keys.append((await session.identity_of(patient_id)).encryption_key)
+        sealed_conditions, digest = seal_conditions(session.chain_id, consent_id, conditions, keys)
+        is_stored_locally = await _store_conditions(session.rpc, sealed_conditions)
         for vault in vaults:
-            await vault.put_envelopes([sealed])
+            await vault.put_envelopes([sealed_conditions])
     body = consent.GrantConsent(
         consent=consent_id,
-        patient=whose,
+        patient=patient_id,
         provisions=list(provisions),
         obligations=digest,
         source=source,
         transferable=transferable,
         countersignature=countersignature,
     )
-    done = await session.submit([operation("consent.grant", body)])
+    committed = await session.submit([operation("consent.grant", body)])
     if conditions:
-        missing = await _deliver_conditions(
-            session, consent_id, sealed, done, custodians, vaults, stored_here
+        undelivered = await _deliver_conditions(
+            session, consent_id, sealed_conditions, committed, custodians, vaults, is_stored_locally
         )
-        if missing:
-            on_undelivered(missing)
-    return consent_id, done
+        if undelivered:
+            on_undelivered(undelivered)
+    return consent_id, committed
 
 
-async def _store_conditions(rpc: RpcClient, sealed: bytes) -> bool:
+async def _store_conditions(rpc: RpcClient, sealed_conditions: bytes) -> bool:
     """Store conditions on the session's node. Return False if the caller lacks its token, as a patient usually does."""
     try:
-        await rpc.put_envelopes([sealed])
+        await rpc.put_envelopes([sealed_conditions])
     except Refused as refusal:
         if refusal.code != "rpc.unauthorised":
             raise
@@ -159,35 +159,41 @@ async def _store_conditions(rpc: RpcClient, sealed: bytes) -> bool:
 async def _deliver_conditions(
     session: Session,
     consent_id: bytes,
-    sealed: bytes,
-    done: Committed,
+    sealed_conditions: bytes,
+    committed: Committed,
     custodians: Sequence[bytes],
     vaults: Sequence[RpcClient],
-    stored_here: bool,
+    is_stored_locally: bool,
 ) -> list[bytes]:
     """Send a granted consent's conditions to the patient's custodians. Return those that did not confirm them."""
-    served: set[bytes] = set()
+    delivered_to: set[bytes] = set()
 
     async def send(institution: bytes, client: RpcClient) -> None:
-        if client is not session.rpc or not stored_here:
-            await client.wait(done.id)
-            await client.ask("custodian.conditions", {"consent": consent_id.hex(), "sealed": sealed}, dict)
-        served.add(institution)
+        if client is not session.rpc or not is_stored_locally:
+            await client.wait(committed.id)
+            await client.ask(
+                "custodian.conditions", {"consent": consent_id.hex(), "sealed": sealed_conditions}, dict
+            )
+        delivered_to.add(institution)
 
     # The consent is on the ledger by now, so no error from here on may look like a failure to grant it.
     with suppress(Refused):
-        served.update((await institutions.probe(vaults)).clients)
+        delivered_to.update((await institutions.probe(vaults)).clients)
         clients = await institutions.discover(session.rpc)
-        to = {one: clients[one] for one in custodians if one in clients and one not in served}
-        await send_to_all(to, send, lambda _: True, can_spare=lambda _: True)
-    return [one for one in custodians if one not in served]
+        pending_clients = {
+            custodian: clients[custodian]
+            for custodian in custodians
+            if custodian in clients and custodian not in delivered_to
+        }
+        await send_to_all(pending_clients, send, lambda _: True, can_spare=lambda _: True)
+    return [custodian for custodian in custodians if custodian not in delivered_to]
 
 
 async def _general_compartment(session: Session) -> bytes:
     if (await session.identity_of(session.identity)).kind != identity.PATIENT:
         raise Refused("records.not_a_patient", session.identity.hex())
-    general, _, _ = await general_compartment(session, session.identity)
-    return general
+    compartment, _, _ = await general_compartment(session, session.identity)
+    return compartment
 
 
 async def custodian_keys(session: Session, patient: bytes) -> list[bytes]:
@@ -199,16 +205,19 @@ async def custodian_keys(session: Session, patient: bytes) -> list[bytes]:
     Returns:
         One public key for each custodian. The list is empty if the patient has no compartments.
     """
-    return [(await session.identity_of(one)).encryption_key for one in await _custodians_of(session, patient)]
+    return [
+        (await session.identity_of(custodian)).encryption_key
+        for custodian in await _custodians_of(session, patient)
+    ]
 
 
 async def _custodians_of(session: Session, patient: bytes) -> list[bytes]:
-    opened = await session.state(records.PATIENTS, patient)
+    patient_state = await session.state(records.PATIENTS, patient)
     custodians: dict[bytes, None] = {}
-    for identifier in opened.compartments if opened is not None else []:
-        known = await session.state(records.COMPARTMENTS, identifier)
-        number = records.epoch_bytes(known.epoch if known is not None else 0)
-        epoch = await session.state(records.EPOCHS, identifier, number)
+    for compartment_id in patient_state.compartments if patient_state is not None else []:
+        compartment = await session.state(records.COMPARTMENTS, compartment_id)
+        epoch_key = records.epoch_bytes(compartment.epoch if compartment is not None else 0)
+        epoch = await session.state(records.EPOCHS, compartment_id, epoch_key)
         custodians.update(dict.fromkeys(epoch.custodians if epoch is not None else []))
     return list(custodians)
 
@@ -255,12 +264,12 @@ async def pass_on(
     Raises:
         Refused: `delegation.wider`, `consent.unknown`, and as `Session.act`.
     """
-    known = await session.state(consent.CONSENTS, parent) if compartments is None else None
-    if known is not None:
-        compartments = known.provisions[0].compartments
-    identifier = new_id()
+    parent_consent = await session.state(consent.CONSENTS, parent) if compartments is None else None
+    if parent_consent is not None:
+        compartments = parent_consent.provisions[0].compartments
+    consent_id = new_id()
     body = delegation.PassOn(
-        consent=identifier,
+        consent=consent_id,
         parent=parent,
         actor=actor,
         purposes=list(purposes),
@@ -269,13 +278,13 @@ async def pass_on(
         not_after=not_after_ms,
     )
     try:
-        return identifier, await session.act("delegation.pass_on", body)
+        return consent_id, await session.act("delegation.pass_on", body)
     except Refused as refusal:
-        if refusal.code != "delegation.wider" or compartments is not None or known is not None:
+        if refusal.code != "delegation.wider" or compartments is not None or parent_consent is not None:
             raise
     # The parent consent was not yet certified. The block that rejected the operation has certified it.
-    known = await session.state(consent.CONSENTS, parent)
-    if known is None:
+    parent_consent = await session.state(consent.CONSENTS, parent)
+    if parent_consent is None:
         raise Refused("consent.unknown", parent.hex())
-    body = msgspec.structs.replace(body, compartments=known.provisions[0].compartments)
-    return identifier, await session.act("delegation.pass_on", body)
+    body = msgspec.structs.replace(body, compartments=parent_consent.provisions[0].compartments)
+    return consent_id, await session.act("delegation.pass_on", body)

@@ -52,12 +52,14 @@ async def status(session: Session, patient: bytes) -> DeathStatus:
 
     def read(state: StateReader) -> DeathStatus:
         representation.require_patient(state, patient)
-        found = vital_status.status_of(state, patient)
-        stage: Stage = "attested" if found.attesters else "living"
-        if found.effective_ms is not None:
-            stage = "deceased" if found.is_in_effect(time_ms) else "pending"
+        death_status = vital_status.status_of(state, patient)
+        stage: Stage = "attested" if death_status.attesters else "living"
+        if death_status.effective_ms is not None:
+            stage = "deceased" if death_status.is_in_effect(time_ms) else "pending"
         executor = death.executor_of(state, patient)
-        return DeathStatus(stage, tuple(found.attesters), found.effective_ms, found.objector, executor)
+        return DeathStatus(
+            stage, tuple(death_status.attesters), death_status.effective_ms, death_status.objector, executor
+        )
 
     return await CertifiedState(session.rpc).judge(read)
 
@@ -130,10 +132,10 @@ async def name_executor(
         Refused: `death.bad_executor`, `death.veto_first`, `consent.foreign_compartment`, and as `Session.submit`.
     """
     if compartments is None:
-        general, *_ = await general_compartment(session, session.identity)
-        compartments = [general]
-    chosen = None if compartments == "everything" else list(compartments)
-    return await session.act("death.name_executor", death.NameExecutor(executor, chosen, days))
+        general_id, *_ = await general_compartment(session, session.identity)
+        compartments = [general_id]
+    compartment_ids = None if compartments == "everything" else list(compartments)
+    return await session.act("death.name_executor", death.NameExecutor(executor, compartment_ids, days))
 
 
 async def remove_executor(session: Session, patient: bytes | None = None) -> Committed:

@@ -178,30 +178,30 @@ async def notices_of(rpc: RpcClient, subject: bytes) -> list[Notice]:
     Returns:
         The notifications.
     """
-    found: list[Notice] = []
+    notices: list[Notice] = []
     kinds = (
         *(emergency.DECLARED.name, emergency.CLOSED.name, emergency.REVIEWED.name),
         *(emergency.OVERDUE.name, summaries.OPENED.name, access.NOTICE.name, emergency.RATE_ALARM.name),
         *(writing.WITHOUT_REASON.name, writing.CONFIRMED_BY.name, writing.HIDDEN_BY.name),
         *_CORRECTIONS,
     )
-    async for item in events_of(rpc, kinds, subject):
-        event = item.event
-        found.append(
+    async for event_entry in events_of(rpc, kinds, subject):
+        event = event_entry.event
+        notices.append(
             Notice(
                 event.time_ms,
                 event.kind,
-                _glass(event.kind, event.data),
+                _emergency_id(event.kind, event.data),
                 event.transaction,
                 tuple(event.subjects),
-                *_recorded(event.kind, event.data, event.subjects),
-                *_corrected(event.kind, event.data),
+                *_author_and_bundle(event.kind, event.data, event.subjects),
+                *_corrected_records(event.kind, event.data),
             )
         )
-    return found
+    return notices
 
 
-def _glass(kind: str, raw: bytes) -> bytes | None:
+def _emergency_id(kind: str, raw: bytes) -> bytes | None:
     match kind:
         case emergency.DECLARED.name:
             return codec.decode(raw, emergency.Declared, EVENT_BYTES_MAX).glass
@@ -218,20 +218,20 @@ def _glass(kind: str, raw: bytes) -> bytes | None:
     return None
 
 
-def _recorded(kind: str, raw: bytes, subjects: Sequence[bytes]) -> tuple[bytes | None, bytes | None]:
+def _author_and_bundle(kind: str, raw: bytes, subjects: Sequence[bytes]) -> tuple[bytes | None, bytes | None]:
     """Return the author and bundle from a notification about written records, otherwise two Nones."""
     match kind:
         case writing.WITHOUT_REASON.name:
             return subjects[1], codec.decode(raw, writing.Recorded, EVENT_BYTES_MAX).bundle
         case writing.CONFIRMED_BY.name | writing.HIDDEN_BY.name:
-            decided = codec.decode(raw, writing.Decided, EVENT_BYTES_MAX)
-            return decided.author, decided.bundle
+            decision = codec.decode(raw, writing.Decided, EVENT_BYTES_MAX)
+            return decision.author, decision.bundle
     return None, None
 
 
-def _corrected(kind: str, raw: bytes) -> tuple[bytes | None, bytes | None]:
+def _corrected_records(kind: str, raw: bytes) -> tuple[bytes | None, bytes | None]:
     """Return the new and old record from a correction notification, otherwise two Nones."""
     if kind not in _CORRECTIONS:
         return None, None
-    told = codec.decode(raw, corrections.Corrected, EVENT_BYTES_MAX)
-    return told.record, told.outdated
+    correction = codec.decode(raw, corrections.Corrected, EVENT_BYTES_MAX)
+    return correction.record, correction.outdated

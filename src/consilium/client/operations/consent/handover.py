@@ -1,4 +1,6 @@
-"""Hand a managed account to the patient's own device, which has made the new keys and never reveals them."""
+"""Transfer a managed account to the patient's own device. The device generates the new keys and never reveals their
+secrets.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +36,9 @@ class ClaimedCompartment(msgspec.Struct, frozen=True, forbid_unknown_fields=True
 
 
 class Claim(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The public keys of a patient's new wallet, with its signature over `takeover_digest`."""
+    """A patient's request to claim their account: the public keys of the new wallet, with its signature over
+    `takeover_digest`.
+    """
 
     patient: Hex16
     key: Hex32
@@ -44,14 +48,15 @@ class Claim(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def open_claim(institution: Session, sealed: bytes) -> Claim:
-    """Decrypt a claim. It is encrypted for the institution, because its blindings would reveal the categories to staff.
+    """Decrypt an account claim. It is encrypted for the institution, because its blinding values would reveal the
+    sensitivity categories to staff.
 
     Raises Refused `sealing.*` or `codec.malformed`.
     """
     try:
         return decode_json(boxes.open_sealed(institution.wallet.encryption, sealed), Claim)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise Refused("codec.malformed", f"this is not a claim: {error}") from None
+        raise Refused("codec.malformed", f"this is not an account claim: {error}") from None
 
 
 async def hand_over(managed: Session, claim: Claim) -> None:
@@ -62,22 +67,38 @@ async def hand_over(managed: Session, claim: Claim) -> None:
     class_map = await class_map_from(managed, managed.wallet)
     epochs: list[records.BeginEpoch] = []
     commitments: list[bytes] = []
-    parcels: dict[bytes, list[bytes]] = {}
-    for one in claim.compartments:
-        compartment = bytes(one.compartment)
-        if (code := class_map.class_of(compartment)) is None:
+    shares_by_custodian: dict[bytes, list[bytes]] = {}
+    for claimed_compartment in claim.compartments:
+        compartment = bytes(claimed_compartment.compartment)
+        if (category_code := class_map.class_of(compartment)) is None:
             raise Refused("records.unknown_compartment", compartment.hex())
-        number, epoch = await current_epoch(managed, compartment)
-        if (one.epoch, one.custodians) != (number + 1, epoch.custodians):
+        epoch_number, epoch = await current_epoch(managed, compartment)
+        if (claimed_compartment.epoch, claimed_compartment.custodians) != (
+            epoch_number + 1,
+            epoch.custodians,
+        ):
             raise Refused("records.bad_sharing", "the epoch or the custodians have changed since the claim")
-        if (len(one.commitments), len(one.parcels)) != (epoch.threshold, len(epoch.custodians)):
+        if (len(claimed_compartment.commitments), len(claimed_compartment.parcels)) != (
+            epoch.threshold,
+            len(epoch.custodians),
+        ):
             raise Refused("records.bad_sharing", "the new key must keep the threshold and the custodians")
-        epochs.append(records.BeginEpoch(compartment, list(map(bytes, one.commitments)), epoch.custodians))
-        commitments.append(
-            class_commitment(managed.chain_id, managed.identity, compartment, code, bytes(one.blinding))
+        epochs.append(
+            records.BeginEpoch(
+                compartment, list(map(bytes, claimed_compartment.commitments)), epoch.custodians
+            )
         )
-        for custodian, parcel in zip(epoch.custodians, one.parcels, strict=True):
-            parcels.setdefault(custodian, []).append(parcel)
+        commitments.append(
+            class_commitment(
+                managed.chain_id,
+                managed.identity,
+                compartment,
+                category_code,
+                bytes(claimed_compartment.blinding),
+            )
+        )
+        for custodian, encrypted_share in zip(epoch.custodians, claimed_compartment.parcels, strict=True):
+            shares_by_custodian.setdefault(custodian, []).append(encrypted_share)
     body = takeover.TakeOver(
         managed.identity,
         bytes(claim.key),
@@ -86,13 +107,15 @@ async def hand_over(managed: Session, claim: Claim) -> None:
         epochs,
         commitments,
     )
-    done = await managed.act("takeover.complete", body, certified=True)
+    committed = await managed.act("takeover.complete", body, certified=True)
 
     async def deliver(custodian: bytes, node: RpcClient) -> None:
-        await deposit(node, parcels[custodian], done.id)
+        await deposit(node, shares_by_custodian[custodian], committed.id)
 
     # The device delivers the shares too, and repeats that at each login until it succeeds.
     with suppress(Refused):
         nodes = await institutions.discover(managed.rpc)
-        reachable = {one: nodes[one] for one in parcels if one in nodes}
-        await send_to_all(reachable, deliver, bool, can_spare=lambda refusal: True)
+        reachable_nodes = {
+            custodian: nodes[custodian] for custodian in shares_by_custodian if custodian in nodes
+        }
+        await send_to_all(reachable_nodes, deliver, bool, can_spare=lambda refusal: True)

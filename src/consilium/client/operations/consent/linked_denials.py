@@ -75,25 +75,50 @@ async def keep_up(
         Refused: `links.unknown`.
     """
     account, now_ms = session.identity, await session.tip_ms()
-    found = [linked] if linked is not None else await links_of(session, session.wallet)
-    linked = next((one for one in found if one.account == other), None)
+    links = [linked] if linked is not None else await links_of(session, session.wallet)
+    linked = next((link for link in links if link.account == other), None)
     if linked is None:
         raise Refused("links.unknown", f"accounts {account.hex()} and {other.hex()} are not linked")
-    mine, theirs = await _copies(session, other, account), await _copies(session, other, other)
-    here = await _consents(session, account)
-    there = {one: value for one, value in (await _consents(session, other)).items() if one not in {*theirs}}
-    own = {one: value for one, value in here.items() if one not in {*mine}}
-    openings = await _openings(session, account, own.values(), linked.since_ms)
-    every, places = await _places_here(session, other, other_wallet)
-    touches = await _touching(session, [*own.values(), *there.values()], openings)
-    boxes: list[AccessRegion] = []
-    for value in there.values():
-        denied = denials.denied(value, places, touches)
-        if value.granted_ms <= linked.since_ms:
-            denied = [left for box in denied for left in denials.subtract_regions(box, openings, touches)]
-        boxes += denied
-    wanted = denials.provisions(boxes, every, now_ms)
-    return await _put_right(session, other, mine, here, wanted, now_ms, _conditional(there.values()))
+    own_copy_ids, other_copy_ids = (
+        await _copy_ids(session, other, account),
+        await _copy_ids(session, other, other),
+    )
+    all_consents = await _consents(session, account)
+    other_consents = {
+        consent_id: stored_consent
+        for consent_id, stored_consent in (await _consents(session, other)).items()
+        if consent_id not in {*other_copy_ids}
+    }
+    own_consents = {
+        consent_id: stored_consent
+        for consent_id, stored_consent in all_consents.items()
+        if consent_id not in {*own_copy_ids}
+    }
+    allowed_regions = await _allowed_regions(session, account, own_consents.values(), linked.since_ms)
+    all_compartments, map_compartments = await _compartment_mapping(session, other, other_wallet)
+    actors_overlap = await _overlap_predicate(
+        session, [*own_consents.values(), *other_consents.values()], allowed_regions
+    )
+    denied_regions: list[AccessRegion] = []
+    for other_consent in other_consents.values():
+        regions = denials.denied(other_consent, map_compartments, actors_overlap)
+        if other_consent.granted_ms <= linked.since_ms:
+            regions = [
+                remainder
+                for region in regions
+                for remainder in denials.subtract_regions(region, allowed_regions, actors_overlap)
+            ]
+        denied_regions += regions
+    wanted_provisions = denials.provisions(denied_regions, all_compartments, now_ms)
+    return await _reconcile_copies(
+        session,
+        other,
+        own_copy_ids,
+        all_consents,
+        wanted_provisions,
+        now_ms,
+        _count_conditional(other_consents.values()),
+    )
 
 
 async def drop_copies(session: Session, other: bytes) -> tuple[bytes, ...]:
@@ -108,180 +133,222 @@ async def drop_copies(session: Session, other: bytes) -> tuple[bytes, ...]:
     Raises:
         Refused: `consent.unknown`, `consent.already_revoked`, `consent.not_the_patient`, and as `Session.submit`.
     """
-    mine, here = await _copies(session, other, session.identity), await _consents(session, session.identity)
+    copy_ids, consents_by_id = (
+        await _copy_ids(session, other, session.identity),
+        await _consents(session, session.identity),
+    )
     now_ms = await session.tip_ms()
-    done = await _put_right(session, other, mine, here, [], now_ms, 0)
-    return done.revoked
+    changes = await _reconcile_copies(session, other, copy_ids, consents_by_id, [], now_ms, 0)
+    return changes.revoked
 
 
-async def _put_right(
+async def _reconcile_copies(
     session: Session,
     other: bytes,
-    copies: Sequence[bytes],
-    here: Mapping[bytes, Consent],
-    wanted: Sequence[Sequence[Provision]],
+    copy_ids: Sequence[bytes],
+    consents_by_id: Mapping[bytes, Consent],
+    wanted_provisions: Sequence[Sequence[Provision]],
     now_ms: int,
-    conditional: int,
+    conditional_count: int,
 ) -> KeptUp:
     """Revoke outdated copies and grant missing ones, together in one transaction if they fit."""
-    lacking = {_meaning(one, now_ms): one for one in wanted}
-    revoked = []
-    for identifier in copies:
-        standing = here.get(identifier)
-        meaning = None if standing is None else _meaning(standing.provisions, now_ms)
-        if meaning and lacking.pop(meaning, None) is None:
-            revoked.append(identifier)
+    missing_provisions = {_normalise(provisions, now_ms): provisions for provisions in wanted_provisions}
+    revoked_ids = []
+    for copy_id in copy_ids:
+        existing_copy = consents_by_id.get(copy_id)
+        normalised_form = None if existing_copy is None else _normalise(existing_copy.provisions, now_ms)
+        if normalised_form and missing_provisions.pop(normalised_form, None) is None:
+            revoked_ids.append(copy_id)
     key = await _first_key(session, other)
-    granted = {
-        _copy_id(session, key, session.identity, len(copies) + number): one
-        for number, one in enumerate(lacking.values())
+    grants_by_id = {
+        _copy_id(session, key, session.identity, len(copy_ids) + index): provisions
+        for index, provisions in enumerate(missing_provisions.values())
     }
-    operations = [operation("consent.revoke", consent.RevokeConsent(one)) for one in revoked]
-    operations += [
-        operation("consent.grant", consent.GrantConsent(one, session.identity, list(rules)))
-        for one, rules in granted.items()
+    operations = [
+        operation("consent.revoke", consent.RevokeConsent(consent_id)) for consent_id in revoked_ids
     ]
-    for part in slices(operations):
-        await session.submit(part, certified=True)
-    return KeptUp(tuple(granted), tuple(revoked), conditional)
+    operations += [
+        operation("consent.grant", consent.GrantConsent(consent_id, session.identity, list(provisions)))
+        for consent_id, provisions in grants_by_id.items()
+    ]
+    for batch in slices(operations):
+        await session.submit(batch, certified=True)
+    return KeptUp(tuple(grants_by_id), tuple(revoked_ids), conditional_count)
 
 
-def _meaning(provisions: Sequence[Provision], now_ms: int) -> frozenset[tuple[object, ...]]:
+def _normalise(provisions: Sequence[Provision], now_ms: int) -> frozenset[tuple[object, ...]]:
     """Normalise denial provisions from `now_ms` on, for comparison."""
     return frozenset(
         (
-            tuple(one.actors or ()),
-            tuple(one.purposes or ()),
-            tuple(one.compartments or ()),
-            max(one.not_before, now_ms),
-            one.not_after,
+            tuple(provision.actors or ()),
+            tuple(provision.purposes or ()),
+            tuple(provision.compartments or ()),
+            max(provision.not_before, now_ms),
+            provision.not_after,
         )
-        for one in provisions
-        if one.not_after > now_ms
+        for provision in provisions
+        if provision.not_after > now_ms
     )
 
 
-def _conditional(there: Iterable[Consent]) -> int:
+def _count_conditional(consents: Iterable[Consent]) -> int:
     return sum(
-        any(one.effect == consent.DENY and one.conditional for one in value.provisions) for value in there
+        any(
+            provision.effect == consent.DENY and provision.conditional
+            for provision in stored_consent.provisions
+        )
+        for stored_consent in consents
     )
 
 
 async def _first_key(session: Session, account: bytes) -> bytes:
     """Return the first encryption key of an account's wallet, so that the copies' ids survive a key replacement."""
-    known = await session.identity_of(account)
-    former = await former_keys(session, account, known)
-    return former[0].encryption_key if former else known.encryption_key
+    account_state = await session.identity_of(account)
+    old_keys = await former_keys(session, account, account_state)
+    return old_keys[0].encryption_key if old_keys else account_state.encryption_key
 
 
 def _copy_id(session: Session, key: bytes, account: bytes, number: int) -> bytes:
     return shared_id(session.wallet, key, "copied denial", account, number.to_bytes(_NUMBER_BYTES, "big"))
 
 
-async def _copies(session: Session, other: bytes, account: bytes) -> list[bytes]:
+async def _copy_ids(session: Session, other: bytes, account: bytes) -> list[bytes]:
     """Return the ids of the consents in `account` that are copies from the other account."""
     key = await _first_key(session, other)
-    found: list[bytes] = []
-    while len(found) < COPIES_MAX:
-        identifier = _copy_id(session, key, account, len(found))
-        if await session.state(consent.CONSENTS, identifier) is None:
+    copy_ids: list[bytes] = []
+    while len(copy_ids) < COPIES_MAX:
+        copy_id = _copy_id(session, key, account, len(copy_ids))
+        if await session.state(consent.CONSENTS, copy_id) is None:
             break
-        found.append(identifier)
-    return found
+        copy_ids.append(copy_id)
+    return copy_ids
 
 
 async def _consents(session: Session, patient: bytes) -> dict[bytes, Consent]:
-    """Return a patient's consents that are in force. Those from before an account claim keep only their denials."""
-    named: list[bytes] = []
-    async for item in events_of(session.rpc, (consent.GRANTED.name, delegation.PASSED_ON.name), patient):
-        if item.event.subjects[0] != patient:
+    """Return a patient's consents that are in force. A consent granted before the patient claimed the account keeps
+    only its denials.
+    """
+    consent_ids: list[bytes] = []
+    async for event_entry in events_of(
+        session.rpc, (consent.GRANTED.name, delegation.PASSED_ON.name), patient
+    ):
+        if event_entry.event.subjects[0] != patient:
             continue
-        if item.event.kind == consent.GRANTED.name:
-            named.append(codec.decode(item.event.data, consent.GrantConsent, EVENT_BYTES_MAX).consent)
+        if event_entry.event.kind == consent.GRANTED.name:
+            consent_ids.append(
+                codec.decode(event_entry.event.data, consent.GrantConsent, EVENT_BYTES_MAX).consent
+            )
         else:
-            named.append(codec.decode(item.event.data, delegation.PassOn, EVENT_BYTES_MAX).consent)
+            consent_ids.append(
+                codec.decode(event_entry.event.data, delegation.PassOn, EVENT_BYTES_MAX).consent
+            )
     state = CertifiedState(session.rpc)
-    values = await in_parts(named, lambda one: state.judge(partial(_standing, identifier=one)))
-    return {one: value for one, value in zip(named, values, strict=True) if value is not None}
+    consents = await in_parts(
+        consent_ids, lambda consent_id: state.judge(partial(_consent_in_force, identifier=consent_id))
+    )
+    return {
+        consent_id: stored_consent
+        for consent_id, stored_consent in zip(consent_ids, consents, strict=True)
+        if stored_consent is not None
+    }
 
 
-def _standing(state: StateReader, identifier: bytes) -> Consent | None:
-    value = consent.CONSENTS.get(state, identifier)
-    if value is None or not consent.stands(state, value):
+def _consent_in_force(state: StateReader, identifier: bytes) -> Consent | None:
+    stored_consent = consent.CONSENTS.get(state, identifier)
+    if stored_consent is None or not consent.stands(state, stored_consent):
         return None
-    return value if consent.opens(state, value) else consent.without_permits(value)
+    return stored_consent if consent.opens(state, stored_consent) else consent.without_permits(stored_consent)
 
 
-async def _openings(
-    session: Session, account: bytes, own: Iterable[Consent], since_ms: int
+async def _allowed_regions(
+    session: Session, account: bytes, own_consents: Iterable[Consent], since_ms: int
 ) -> list[AccessRegion]:
     """Return the access that the account allowed when it was linked and still allows, by consent, policy or
     guardianship.
     """
-    opened = await session.state(records.PATIENTS, account)
-    every = frozenset(opened.compartments if opened is not None else ())
-    found = [
-        box
-        for value in own
-        if value.granted_ms <= since_ms
-        for box in denials.permitted(value, lambda named: every if named is None else frozenset(named))
+    patient_state = await session.state(records.PATIENTS, account)
+    all_compartments = frozenset(patient_state.compartments if patient_state is not None else ())
+    regions = [
+        region
+        for stored_consent in own_consents
+        if stored_consent.granted_ms <= since_ms
+        for region in denials.permitted(
+            stored_consent,
+            lambda compartments: all_compartments if compartments is None else frozenset(compartments),
+        )
     ]
-    general, _, _ = await recording.general_compartment(session, account)
+    general_id, _, _ = await recording.general_compartment(session, account)
     institutions: dict[bytes, None] = {}
-    async for item in events_of(session.rpc, (treatment.ATTESTED.name,), account):
-        institutions[item.event.subjects[1]] = None
+    async for event_entry in events_of(session.rpc, (treatment.ATTESTED.name,), account):
+        institutions[event_entry.event.subjects[1]] = None
     state = CertifiedState(session.rpc)
     now_ms = await session.tip_ms()
     for institution in institutions:
-        found += await state.judge(
-            partial(_treating, account=account, institution=institution, general=general, since_ms=since_ms)
+        regions += await state.judge(
+            partial(
+                _treatment_regions,
+                account=account,
+                institution=institution,
+                general=general_id,
+                since_ms=since_ms,
+            )
         )
-    found += await state.judge(partial(_guarding, account=account, general=general, now_ms=now_ms))
-    return found
+    regions += await state.judge(
+        partial(_guardian_regions, account=account, general=general_id, now_ms=now_ms)
+    )
+    return regions
 
 
-def _treating(
+def _treatment_regions(
     state: StateReader, account: bytes, institution: bytes, general: bytes, since_ms: int
 ) -> list[AccessRegion]:
     if preferences.preferences_of(state, account).opt_out:
         return []
     purposes = denials.covered(settings.current(state).policy_purposes)
     return [
-        AccessRegion(institution, purposes, frozenset((general,)), one.begun_ms, one.not_after)
-        for _, one in treatment.relationships_between(state, account, institution)
-        if one.ended_ms is None and one.begun_ms <= since_ms
+        AccessRegion(
+            institution, purposes, frozenset((general,)), relationship.begun_ms, relationship.not_after
+        )
+        for _, relationship in treatment.relationships_between(state, account, institution)
+        if relationship.ended_ms is None and relationship.begun_ms <= since_ms
     ]
 
 
-def _guarding(state: StateReader, account: bytes, general: bytes, now_ms: int) -> list[AccessRegion]:
-    known = representation.account_of(state, account)
+def _guardian_regions(state: StateReader, account: bytes, general: bytes, now_ms: int) -> list[AccessRegion]:
+    account_state = representation.account_of(state, account)
     return [
-        AccessRegion(one.identity, denials.covered(("PATRQT",)), frozenset((general,)), 0, one.not_after)
-        for one in representation.current(known, representation.GUARDIAN, now_ms)
+        AccessRegion(
+            guardian.identity, denials.covered(("PATRQT",)), frozenset((general,)), 0, guardian.not_after
+        )
+        for guardian in representation.current(account_state, representation.GUARDIAN, now_ms)
     ]
 
 
-async def _places_here(
+async def _compartment_mapping(
     session: Session, other: bytes, other_wallet: Wallet | None
-) -> tuple[frozenset[bytes], denials.Places]:
+) -> tuple[frozenset[bytes], denials.CompartmentMapper]:
     """Return this account's compartments, and a function that maps the other account's compartments to them."""
-    opened = await session.state(records.PATIENTS, session.identity)
-    every = frozenset(opened.compartments if opened is not None else ())
-    general, _, _ = await recording.general_compartment(session, session.identity)
-    general_there, _, _ = await recording.general_compartment(session, other)
-    here = await _class_map(session, session.wallet)
-    there = None if other_wallet is None else await _class_map(session, other_wallet)
+    patient_state = await session.state(records.PATIENTS, session.identity)
+    all_compartments = frozenset(patient_state.compartments if patient_state is not None else ())
+    general_id, _, _ = await recording.general_compartment(session, session.identity)
+    other_general_id, _, _ = await recording.general_compartment(session, other)
+    own_map = await _class_map(session, session.wallet)
+    other_map = None if other_wallet is None else await _class_map(session, other_wallet)
 
-    def places(named: Sequence[bytes] | None) -> frozenset[bytes]:
-        if named is None:
-            return every
-        if here is None or there is None:
-            sensitive = every - {general} if any(one != general_there for one in named) else frozenset()
-            return sensitive | ({general} if general_there in named else frozenset())
-        codes = [there.class_of(one) for one in named]
-        return frozenset(here.compartment(code) for code in codes if code is not None)
+    def map_compartments(compartments: Sequence[bytes] | None) -> frozenset[bytes]:
+        if compartments is None:
+            return all_compartments
+        if own_map is None or other_map is None:
+            sensitive_ids = (
+                all_compartments - {general_id}
+                if any(compartment != other_general_id for compartment in compartments)
+                else frozenset()
+            )
+            return sensitive_ids | ({general_id} if other_general_id in compartments else frozenset())
+        codes = [other_map.class_of(compartment) for compartment in compartments]
+        return frozenset(own_map.compartment(code) for code in codes if code is not None)
 
-    return every, places
+    return all_compartments, map_compartments
 
 
 async def _class_map(session: Session, wallet: Wallet) -> ClassMap | None:
@@ -294,28 +361,28 @@ async def _class_map(session: Session, wallet: Wallet) -> ClassMap | None:
         return None
 
 
-async def _touching(
-    session: Session, values: Sequence[Consent], openings: Sequence[AccessRegion]
-) -> denials.Touches:
+async def _overlap_predicate(
+    session: Session, consents: Sequence[Consent], allowed_regions: Sequence[AccessRegion]
+) -> denials.ActorsOverlap:
     """Build a predicate for whether two actor ids overlap.
 
     An institution overlaps its staff, and a team overlaps everyone.
     """
-    named = {actor for value in values for actor in consent.actors_of(value.provisions)}
-    named |= {one.actor for one in openings}
-    listed = sorted(named - {EVERYBODY})
-    known = await in_parts(listed, lambda one: session.state(identity.IDENTITIES, one))
+    actors = {actor for stored_consent in consents for actor in consent.actors_of(stored_consent.provisions)}
+    actors |= {region.actor for region in allowed_regions}
+    actor_ids = sorted(actors - {EVERYBODY})
+    identities = await in_parts(actor_ids, lambda actor: session.state(identity.IDENTITIES, actor))
     employers = {
-        one: value.sponsor if value.kind == identity.PRACTITIONER else None
-        for one, value in zip(listed, known, strict=True)
-        if value is not None
+        actor: actor_state.sponsor if actor_state.kind == identity.PRACTITIONER else None
+        for actor, actor_state in zip(actor_ids, identities, strict=True)
+        if actor_state is not None
     }
 
-    def touches(one: bytes, other: bytes) -> bool:
-        if one == other or EVERYBODY in (one, other):
+    def actors_overlap(first: bytes, second: bytes) -> bool:
+        if first == second or EVERYBODY in (first, second):
             return True
-        if one not in employers or other not in employers:  # a team
+        if first not in employers or second not in employers:  # a team
             return True
-        return employers[one] == other or employers[other] == one
+        return employers[first] == second or employers[second] == first
 
-    return touches
+    return actors_overlap

@@ -33,9 +33,9 @@ def mandate(
     Returns:
         The body with a new id, for `issue`.
     """
-    named = None if compartments is None else list(compartments)
+    compartment_ids = None if compartments is None else list(compartments)
     return mandates.IssueMandate(
-        new_id(), patient, reader, list(purposes), named, not_before_ms, not_after_ms, None
+        new_id(), patient, reader, list(purposes), compartment_ids, not_before_ms, not_after_ms, None
     )
 
 

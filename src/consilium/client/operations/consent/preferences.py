@@ -54,8 +54,8 @@ async def set_preferences(
     body = preferences.ChangePreferences(emergency_deny, opt_out, summary_opt_out)
     if await shared_version(session) < SHARED_VERSION_MIN:
         return await _set_all(session, body)
-    done = await session.act("preferences.change", body, certified=True)
-    return codec.decode(done.leaf.results[0], preferences.Preferences, RESULT_BYTES_MAX), done
+    committed = await session.act("preferences.change", body, certified=True)
+    return codec.decode(committed.leaf.results[0], preferences.Preferences, RESULT_BYTES_MAX), committed
 
 
 async def _set_all(
@@ -64,25 +64,30 @@ async def _set_all(
     """Set all preferences together, as protocol versions before 4 require, and restore any concurrent change that this
     overwrote.
     """
-    wanted = {name: value for name, value in msgspec.structs.asdict(body).items() if value is not None}
+    requested_changes = {
+        name: value for name, value in msgspec.structs.asdict(body).items() if value is not None
+    }
     raw, height = await session.rpc.state(preferences.PREFERENCES.key(session.identity))
-    certified = preferences.DEFAULTS if raw is None else preferences.PREFERENCES.decode(raw)
-    restored: dict[str, Any] = {}
+    certified_preferences = preferences.DEFAULTS if raw is None else preferences.PREFERENCES.decode(raw)
+    fields_to_restore: dict[str, Any] = {}
     while True:  # repeats only after a concurrent change by another device
-        now = await _said_last(session, height) or certified
-        chosen = msgspec.structs.replace(now, **restored, **wanted)
-        done = await session.act("preferences.set", chosen, certified=True)
-        stood = await _said_last(session, height, before=done.id) or certified
-        restored = {
+        base_preferences = await _latest_preferences(session, height) or certified_preferences
+        new_preferences = msgspec.structs.replace(base_preferences, **fields_to_restore, **requested_changes)
+        committed = await session.act("preferences.set", new_preferences, certified=True)
+        overwritten_preferences = (
+            await _latest_preferences(session, height, before=committed.id) or certified_preferences
+        )
+        fields_to_restore = {
             name: value
-            for name, value in msgspec.structs.asdict(stood).items()
-            if name not in wanted and value not in (getattr(now, name), getattr(chosen, name))
+            for name, value in msgspec.structs.asdict(overwritten_preferences).items()
+            if name not in requested_changes
+            and value not in (getattr(base_preferences, name), getattr(new_preferences, name))
         }
-        if not restored:
-            return chosen, done
+        if not fields_to_restore:
+            return new_preferences, committed
 
 
-async def _said_last(
+async def _latest_preferences(
     session: Session, height: int, before: bytes | None = None
 ) -> preferences.Preferences | None:
     return await said_last(

@@ -27,7 +27,7 @@ SHARED_VERSION_MIN: Final = 3
 """The protocol version from which a managing organisation must be appointed before it can consent."""
 LEASE_LEFT_MS_MIN: Final = 366 * 24 * 60 * 60 * 1000
 """A managing organisation's appointment is renewed once less than this time remains."""
-_NOBODY: Mapping[bytes, RpcClient] = {}
+_NO_CUSTODIANS: Mapping[bytes, RpcClient] = {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,9 +77,9 @@ async def appointment(
     Raises:
         Refused: `identity.unknown`.
     """
-    whose = patient or session.identity
-    changes = (await account_of(session, whose)).changes
-    return representation.Appoint(whose, who, capacity, not_after_ms, changes, None)
+    patient_id = patient or session.identity
+    change_count = (await account_of(session, patient_id)).changes
+    return representation.Appoint(patient_id, who, capacity, not_after_ms, change_count, None)
 
 
 async def appoint(
@@ -124,13 +124,13 @@ async def entrust(session: Session, institution: bytes) -> None:
     now_ms = await session.tip_ms()
     account = await account_of(session, session.identity)
     if any(
-        one.identity == institution and one.not_after >= now_ms + LEASE_LEFT_MS_MIN
-        for one in account.representatives
+        representative.identity == institution and representative.not_after >= now_ms + LEASE_LEFT_MS_MIN
+        for representative in account.representatives
     ):
         return
-    ends = now_ms + representation.LEASE_MS_MAX
+    not_after_ms = now_ms + representation.LEASE_MS_MAX
     body = representation.Appoint(
-        session.identity, institution, representation.DELEGATE, ends, account.changes, None
+        session.identity, institution, representation.DELEGATE, not_after_ms, account.changes, None
     )
     await appoint(session, body)
 
@@ -158,7 +158,7 @@ async def take_over(
     fresh: Wallet,
     save: Callable[[Wallet], None],
     *,
-    custodians: Mapping[bytes, RpcClient] = _NOBODY,
+    custodians: Mapping[bytes, RpcClient] = _NO_CUSTODIANS,
 ) -> TakenOver:
     """Claim an account for the patient: replace all its keys, start new epochs and remove all representatives.
 
@@ -180,32 +180,34 @@ async def take_over(
     """
     patient = session.identity
     fresh = fresh.speaking_for(patient)
-    hidden = await _hidden_anew(session, fresh)
-    opened = await session.state(records.PATIENTS, patient)
+    category_commitments = await _recommit_categories(session, fresh)
+    patient_state = await session.state(records.PATIENTS, patient)
     epochs = []
-    for compartment in opened.compartments if opened is not None else []:
-        number, epoch = await current_epoch(session, compartment)
+    for compartment in patient_state.compartments if patient_state is not None else []:
+        epoch_number, epoch = await current_epoch(session, compartment)
         secret = make_compartment(epoch.threshold, len(epoch.custodians))
-        fresh = fresh.keeping(KeptCompartment(compartment, number + 1, secret))
+        fresh = fresh.keeping(KeptCompartment(compartment, epoch_number + 1, secret))
         epochs.append(records.BeginEpoch(compartment, list(secret.commitments), list(epoch.custodians)))
     proof = await new_key_proof(session, patient, fresh)
     await asyncio.to_thread(save, fresh)
-    body = takeover.TakeOver(patient, fresh.signing.public, fresh.encryption_public, proof, epochs, hidden)
-    done = await session.act("takeover.complete", body, certified=True)
-    own = Session(session.rpc, session.genesis, fresh, sender=patient)
-    await deliver_begun(own, fresh, done, custodians)
-    return TakenOver(fresh, own, done)
+    body = takeover.TakeOver(
+        patient, fresh.signing.public, fresh.encryption_public, proof, epochs, category_commitments
+    )
+    committed = await session.act("takeover.complete", body, certified=True)
+    new_session = Session(session.rpc, session.genesis, fresh, sender=patient)
+    await deliver_begun(new_session, fresh, committed, custodians)
+    return TakenOver(fresh, new_session, committed)
 
 
-async def _hidden_anew(session: Session, fresh: Wallet) -> list[bytes]:
+async def _recommit_categories(session: Session, new_wallet: Wallet) -> list[bytes]:
     """Return the new wallet's commitments to the compartments' categories, if the session's wallet knows them."""
     try:
-        known = await class_map_from(session, session.wallet.speaking_for(session.identity))
+        class_map = await class_map_from(session, session.wallet.speaking_for(session.identity))
     except Refused as refusal:
         if refusal.code not in ("records.class_map_wrong", "records.unknown_compartment"):
             raise
         return []
-    return recommit_classes(session.chain_id, fresh, known)
+    return recommit_classes(session.chain_id, new_wallet, class_map)
 
 
 async def new_key_proof(session: Session, patient: bytes, fresh: Wallet) -> bytes:

@@ -75,7 +75,7 @@ class OpenedSummary:
 async def make_key(
     session: Session,
     holders: Sequence[bytes],
-    keep: Callable[[bytes, Mapping[bytes, bytes]], None] = lambda key, parcels: None,
+    keep: Callable[[bytes, Mapping[bytes, bytes]], None] = lambda key_id, encrypted_shares: None,
 ) -> tuple[bytes, dict[bytes, bytes], Committed]:
     """Create the institution's emergency key, split so that any two holders can decrypt. The secret is then discarded.
 
@@ -91,16 +91,16 @@ async def make_key(
         Refused: `summary.switched_off`, `identity.not_an_institution`, `summary.id_taken`, `summary.bad_key`,
             `summary.not_employed`, and as `Session.submit`.
     """
-    key = new_id()
+    key_id = new_id()
     secret = make_compartment(PERSONS, len(holders))
-    recipients = tuple([(await session.identity_of(one)).encryption_key for one in holders])
-    public = CompartmentKey(session.chain_id, key, 0, secret.commitments)
-    parcels = encrypt_key_shares(secret, public, recipients)
-    body = summaries.SetSummaryKey(key, list(secret.commitments), list(holders))
-    by_holder = dict(zip(holders, parcels, strict=True))
-    await asyncio.to_thread(keep, key, by_holder)
-    done = await session.act("summary.set_key", body, certified=True)
-    return key, by_holder, done
+    holder_keys = tuple([(await session.identity_of(holder)).encryption_key for holder in holders])
+    public_key = CompartmentKey(session.chain_id, key_id, 0, secret.commitments)
+    encrypted_shares = encrypt_key_shares(secret, public_key, holder_keys)
+    body = summaries.SetSummaryKey(key_id, list(secret.commitments), list(holders))
+    shares_by_holder = dict(zip(holders, encrypted_shares, strict=True))
+    await asyncio.to_thread(keep, key_id, shares_by_holder)
+    committed = await session.act("summary.set_key", body, certified=True)
+    return key_id, shares_by_holder, committed
 
 
 async def place(
@@ -129,19 +129,21 @@ async def place(
     Raises:
         Refused: `summary.unknown_key` if the institution has no emergency key.
     """
-    current = await session.state(summaries.CURRENT_KEYS, institution)
-    key = None if current is None else await session.state(summaries.SUMMARY_KEYS, current.key)
-    if current is None or key is None:
+    current_key = await session.state(summaries.CURRENT_KEYS, institution)
+    key = None if current_key is None else await session.state(summaries.SUMMARY_KEYS, current_key.key)
+    if current_key is None or key is None:
         raise Refused("summary.unknown_key", institution.hex())
-    summary = new_id()
-    context = Context(session.chain_id, summary, current.key, 0, session.identity)
-    sealed = records.seal(payload, context, key.commitments[0], session.wallet.author_keys, (), header)
-    whose = patient or session.identity
-    body = summaries.PlaceSummary(summary, whose, current.key, sealed.anchor, sealed.digest)
-    done = await session.act("summary.place", body, certified=True)
-    await vault.wait(done.id, COMMIT_TIMEOUT_S, certified=True)
-    await deposit_summary(vault, whose, sealed.envelope)
-    return summary, done
+    summary_id = new_id()
+    context = Context(session.chain_id, summary_id, current_key.key, 0, session.identity)
+    sealed_record = records.seal(payload, context, key.commitments[0], session.wallet.author_keys, (), header)
+    patient_id = patient or session.identity
+    body = summaries.PlaceSummary(
+        summary_id, patient_id, current_key.key, sealed_record.anchor, sealed_record.digest
+    )
+    committed = await session.act("summary.place", body, certified=True)
+    await vault.wait(committed.id, COMMIT_TIMEOUT_S, certified=True)
+    await deposit_summary(vault, patient_id, sealed_record.envelope)
+    return summary_id, committed
 
 
 async def withdraw(session: Session, patient: bytes, institution: bytes) -> Committed:
@@ -188,55 +190,60 @@ async def open_offline(
         Refused: the node's `summary.*` errors; `sealing.*` if a key share or the envelope does not match the chain.
     """
     opener, second = persons
-    placed = await _entry(node, summaries.SUMMARIES, patient, institution)
-    if placed is None:
+    summary = await _read_state(node, summaries.SUMMARIES, patient, institution)
+    if summary is None:
         raise Refused("summary.unknown", patient.hex())
-    key = await _entry(node, summaries.SUMMARY_KEYS, placed.key)
+    key = await _read_state(node, summaries.SUMMARY_KEYS, summary.key)
     if key is None:
-        raise Refused("summary.unknown_key", placed.key.hex())
-    for one in persons:
-        if one.identity not in key.holders:
-            raise Refused("summary.not_a_holder", one.identity.hex())
+        raise Refused("summary.unknown_key", summary.key.hex())
+    for person in persons:
+        if person.identity not in key.holders:
+            raise Refused("summary.not_a_holder", person.identity.hex())
     digest = summaries.request_digest(
         chain_id=chain_id,
         institution=institution,
-        summary=placed.summary,
+        summary=summary.summary,
         reason=reason,
         opener=opener.identity,
         second=second.identity,
         opened_ms=now_ms,
     )
-    signed = [
+    signatures = [
         SummarySignature(
-            one.identity, one.credential, one.wallet.signing.public, one.wallet.signing.sign(digest)
+            person.identity,
+            person.credential,
+            person.wallet.signing.public,
+            person.wallet.signing.sign(digest),
         )
-        for one in persons
+        for person in persons
     ]
-    found = await open_summary(node, patient, reason, now_ms, signed)
-    entry = entry_from(found.entry)
-    given = Given(found.envelope, entry, bytes(found.institution_key), bytes(found.signature))
-    return OpenedSummary(_open(chain_id, given.envelope, placed, key, persons), given)
+    response = await open_summary(node, patient, reason, now_ms, signatures)
+    log_entry = entry_from(response.entry)
+    signed_release = Given(
+        response.envelope, log_entry, bytes(response.institution_key), bytes(response.signature)
+    )
+    return OpenedSummary(_decrypt(chain_id, signed_release.envelope, summary, key, persons), signed_release)
 
 
-def _open(
+def _decrypt(
     chain_id: bytes,
     envelope: bytes,
-    placed: summaries.Summary,
-    known: summaries.SummaryKey,
+    summary: summaries.Summary,
+    summary_key: summaries.SummaryKey,
     persons: tuple[Person, Person],
 ) -> bytes:
-    key = CompartmentKey(chain_id, placed.key, 0, tuple(known.commitments))
-    context = Context(chain_id, placed.summary, placed.key, 0, placed.author)
-    head = parse_anchored(envelope, context, placed.anchor).head
+    key = CompartmentKey(chain_id, summary.key, 0, tuple(summary_key.commitments))
+    context = Context(chain_id, summary.summary, summary.key, 0, summary.author)
+    head = parse_anchored(envelope, context, summary.anchor).head
     partials: list[Partial] = []
-    for one in persons:
-        index = known.holders.index(one.identity) + 1
-        share = sharing.decrypt_key_share(one.parcel, one.wallet.encryption, key, index)
+    for person in persons:
+        index = summary_key.holders.index(person.identity) + 1
+        share = sharing.decrypt_key_share(person.parcel, person.wallet.encryption, key, index)
         partials.append(make_partial(share, head, context))
     return records.open_with_partials(envelope, context, key, partials).payload
 
 
-async def _entry(node: RpcClient, slot: Slot[_W], *parts: bytes) -> _W | None:
+async def _read_state(node: RpcClient, slot: Slot[_W], *parts: bytes) -> _W | None:
     """Return a state entry as the node last knew it, even if the node is partitioned."""
     raw, _ = await node.state(slot.key(*parts))
     return None if raw is None else slot.decode(raw)

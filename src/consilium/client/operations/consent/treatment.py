@@ -27,10 +27,10 @@ def relationship(
     Raises:
         Refused: `codec.malformed` if there are too many practitioners.
     """
-    way = "use `teams.form` to create a team of any size, or pass None for all staff"
-    require_at_most(practitioners, treatment.PRACTITIONERS_MAX, "practitioners", way)
-    named = None if practitioners is None else list(practitioners)
-    return treatment.AttestTreatment(new_id(), patient, named, not_after_ms, None)
+    advice = "use `teams.form` to create a team of any size, or pass None for all staff"
+    require_at_most(practitioners, treatment.PRACTITIONERS_MAX, "practitioners", advice)
+    practitioner_ids = None if practitioners is None else list(practitioners)
+    return treatment.AttestTreatment(new_id(), patient, practitioner_ids, not_after_ms, None)
 
 
 async def attest(

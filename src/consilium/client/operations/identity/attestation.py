@@ -111,8 +111,8 @@ def attested(
     Returns:
         A copy of the body that is ready to submit.
     """
-    signed = attest(session.chain_id, session.identity, operation, body, signer, who)
-    return msgspec.structs.replace(body, **{FIELDS[operation]: signed})
+    attestation = attest(session.chain_id, session.identity, operation, body, signer, who)
+    return msgspec.structs.replace(body, **{FIELDS[operation]: attestation})
 
 
 def drafted(session: Session, operation: str, body: codec.Wire) -> Draft:
@@ -143,9 +143,11 @@ def sign_draft(draft: Draft, signer: Wallet, who: bytes | None = None) -> Draft:
     Raises:
         Refused: `attestation.wrong_draft`, `codec.*`.
     """
-    signed = attest(bytes(draft.chain_id), bytes(draft.sender), draft.operation, _body(draft), signer, who)
-    value = Signature(Hex16(signed.identity), Hex32(signed.key), Hex64(signed.signature))
-    return msgspec.structs.replace(draft, attestation=value)
+    attestation = attest(
+        bytes(draft.chain_id), bytes(draft.sender), draft.operation, _body(draft), signer, who
+    )
+    signature = Signature(Hex16(attestation.identity), Hex32(attestation.key), Hex64(attestation.signature))
+    return msgspec.structs.replace(draft, attestation=signature)
 
 
 async def submit_draft(session: Session, draft: Draft) -> Committed:
@@ -166,9 +168,9 @@ async def submit_draft(session: Session, draft: Draft) -> Committed:
         )
     if draft.attestation is None:
         raise Refused("attestation.missing", draft.operation)
-    given = draft.attestation
-    signed = Attestation(bytes(given.identity), bytes(given.key), bytes(given.signature))
-    body = msgspec.structs.replace(_body(draft), **{FIELDS[draft.operation]: signed})
+    signature = draft.attestation
+    attestation = Attestation(bytes(signature.identity), bytes(signature.key), bytes(signature.signature))
+    body = msgspec.structs.replace(_body(draft), **{FIELDS[draft.operation]: attestation})
     return await session.act(draft.operation, body)
 
 
@@ -217,7 +219,7 @@ def draft_from_json(raw: bytes) -> Draft:
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise Refused("attestation.wrong_draft", str(error)) from None
     if draft.format != DRAFT_FORMAT:
-        raise Refused("attestation.wrong_draft", f"its format is not {DRAFT_FORMAT!r}")
+        raise Refused("attestation.wrong_draft", f"the draft's format is not {DRAFT_FORMAT!r}")
     _body(draft)
     return draft
 
@@ -225,6 +227,6 @@ def draft_from_json(raw: bytes) -> Draft:
 def _body(draft: Draft) -> codec.Wire:
     if draft.operation not in FIELDS:
         raise Refused("attestation.wrong_draft", f"{draft.operation[:64]!r} takes no second signature")
-    kind = registry.default_registry().operations[draft.operation].body
-    body: codec.Wire = codec.decode(draft.body, kind, OPERATION_BODY_BYTES_MAX)
+    body_type = registry.default_registry().operations[draft.operation].body
+    body: codec.Wire = codec.decode(draft.body, body_type, OPERATION_BODY_BYTES_MAX)
     return bare(draft.operation, body)

@@ -143,9 +143,9 @@ def read(raw: bytes, operation: str, kind: type[_W]) -> Carried[_W]:
         body = codec.decode(file.body, kind, OPERATION_BODY_BYTES_MAX)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise Refused("carried.wrong_file", str(error)) from None
-    found = Carried(bytes(file.chain_id), operation, bytes(file.key), body)
-    require_signed(found)
-    return found
+    carried = Carried(bytes(file.chain_id), operation, bytes(file.key), body)
+    require_signed(carried)
+    return carried
 
 
 def require_signed(carried: Carried[Any]) -> None:

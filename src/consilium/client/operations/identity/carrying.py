@@ -64,36 +64,38 @@ async def carry(
         raise Refused(
             "codec.malformed", f"{len(acts)} operations were given; expected 1 to {ACTS_MAX} at a time"
         )
-    chains, named = {one.chain_id for one in acts}, {one.act.carrier for one in acts} | {institution}
-    if len(chains) > 1:
+    chain_ids, relayers = {act.chain_id for act in acts}, {act.act.carrier for act in acts} | {institution}
+    if len(chain_ids) > 1:
         raise Refused("genesis.wrong_network", "the operations were signed for different networks")
-    if len(named - {None}) > 1:
+    if len(relayers - {None}) > 1:
         raise Refused("carried.other_carrier", "the operations name different relaying institutions")
     # Fix the institution first. After a failover, another institution's node would submit the operations a second
     # time.
-    by = next(filter(None, named), None) or await _own_institution(client)
-    key = None if by is None else await _encryption_key(client, by)
+    relayer = next(filter(None, relayers), None) or await _own_institution(client)
+    key = None if relayer is None else await _encryption_key(client, relayer)
     params = {
-        "chain_id": chains.pop().hex(),
+        "chain_id": chain_ids.pop().hex(),
         "acts": [
-            {"operation": one.operation, "key": one.key.hex(), "body": codec.encode(one.body)} for one in acts
+            {"operation": act.operation, "key": act.key.hex(), "body": codec.encode(act.body)} for act in acts
         ],
     }
 
-    async def ask() -> Committed:
-        if by is None or key is None:
+    async def send_request() -> Committed:
+        if relayer is None or key is None:
             return committed_of(await client.ask(CARRY, params, rpc.CommittedValue))
-        committed = committed_of(await ask_institution(client, by, key, CARRY, params, rpc.CommittedValue))
+        committed = committed_of(
+            await ask_institution(client, relayer, key, CARRY, params, rpc.CommittedValue)
+        )
         client.note_write(committed)
         return committed
 
-    return await TIMEOUT_RETRY.call(ask, "rpc.timeout")
+    return await TIMEOUT_RETRY.call(send_request, "rpc.timeout")
 
 
 async def _own_institution(client: RpcClient) -> bytes | None:
     """Return the institution of the client's node, or None for an observer."""
-    found = (await client.status()).get("institution")
-    return bytes.fromhex(found) if isinstance(found, str) else None
+    institution_hex = (await client.status()).get("institution")
+    return bytes.fromhex(institution_hex) if isinstance(institution_hex, str) else None
 
 
 async def _encryption_key(client: RpcClient, institution: bytes) -> bytes:

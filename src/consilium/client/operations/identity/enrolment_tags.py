@@ -46,7 +46,7 @@ class Scope:
 
     @property
     def value(self) -> rpc.ScopeValue:
-        """The scope as requests name it."""
+        """The scope in the form that RPC requests use."""
         return rpc.ScopeValue(self.application, Hex16(self.id))
 
 
@@ -89,43 +89,53 @@ async def obtain(
             respond, and as `patients.tag`.
     """
     output_for, _ = await patients.evaluate(session, number, members)
-    output = output_for(f"{scope.application}/{scope.id.hex()}")
-    if await is_enrolled(output):  # Release ef180154 put the output itself on the ledger.
-        return output
-    stores, asker = await _stores(session, scope, members), patients.asker_of(session)
+    oprf_output = output_for(f"{scope.application}/{scope.id.hex()}")
+    if await is_enrolled(oprf_output):  # Release ef180154 put the output itself on the ledger.
+        return oprf_output
+    stores, requester = await _tag_stores(session, scope, members), patients.asker_of(session)
 
-    async def find(one: Member) -> rpc.TagValue:
-        locator = _LOCATOR.digest(one.institution, output)
-        return await rpc.find(one.rpc, asker, one.institution, scope.value, via, locator, session.clock_ms)
+    async def find_tag(member: Member) -> rpc.TagValue:
+        locator = _LOCATOR.digest(member.institution, oprf_output)
+        return await rpc.find(
+            member.rpc, requester, member.institution, scope.value, via, locator, session.clock_ms
+        )
 
-    answers = await patients.ask_all(_distinct(stores), lambda one: _at_current_height(session, one, find))
-    found = [answer for _, answer in answers if not isinstance(answer, Refused)]
-    for member, answer in answers:
-        if isinstance(answer, Refused) and not (partial and found):
-            raise _unanswered(Fault(member.institution, answer), "cannot check for an earlier enrolment")
-    stored = sorted({bytes(one.tag) for one in found if one.tag is not None})
-    for tag in stored:
+    responses = await patients.ask_all(
+        _distinct_members(stores), lambda member: _at_current_height(session, member, find_tag)
+    )
+    tag_responses = [response for _, response in responses if not isinstance(response, Refused)]
+    for member, response in responses:
+        if isinstance(response, Refused) and not (partial and tag_responses):
+            raise _fault_error(Fault(member.institution, response), "cannot check for an earlier enrolment")
+    stored_tags = sorted({bytes(response.tag) for response in tag_responses if response.tag is not None})
+    for tag in stored_tags:
         if await is_enrolled(tag):
             return tag
     # Concurrent enrolments receive the same nonces and so derive the same tag, which the ledger accepts once.
-    tag = stored[0] if stored else _TAG.digest(output, *(one.nonce for one in found))
+    tag = (
+        stored_tags[0]
+        if stored_tags
+        else _TAG.digest(oprf_output, *(response.nonce for response in tag_responses))
+    )
     if via == scope.id:
-        own = await institution_of(session)
-        if (store := stores.get(own)) is None:
-            raise Refused("patients.no_tag_store", own.hex())
-        at = store.institution
-        if patient is not None and at != own:
+        own_institution = await institution_of(session)
+        if (store := stores.get(own_institution)) is None:
+            raise Refused("patients.no_tag_store", own_institution.hex())
+        store_institution = store.institution
+        if patient is not None and store_institution != own_institution:
             raise Refused(
-                "patients.no_tag_store", "only an institution with a validator can name the account"
+                "patients.no_tag_store", "only an institution with a validator can link a tag to an account"
             )
         await rpc.store(
             store.rpc,
-            asker,
-            at,
+            requester,
+            store_institution,
             scope.value,
-            locator=_LOCATOR.digest(at, output),
+            locator=_LOCATOR.digest(store_institution, oprf_output),
             tag=tag,
-            directory_locator=patients.locator(at, output_for(patients.FINDING)) if at == own else None,
+            directory_locator=patients.locator(store_institution, output_for(patients.FINDING))
+            if store_institution == own_institution
+            else None,
             time_ms=session.clock_ms,
             patient=patient,
         )
@@ -162,62 +172,90 @@ async def unlink(
     """
     report = await _as_person(session, rpc.UNLINK, scope, Asker(session.chain_id, person, signing), members)
     if report.faults:
-        raise _unanswered(report.faults[0], "a link may remain")
+        raise _fault_error(report.faults[0], "a link may remain")
     return report.links
 
 
 async def institution_of(session: Session) -> bytes:
     """Return the id of the institution that the session's identity is or works for."""
-    known = await session.identity_of(session.identity)
-    return session.identity if known.kind == identity.INSTITUTION else known.sponsor or session.identity
+    own_identity = await session.identity_of(session.identity)
+    return (
+        session.identity
+        if own_identity.kind == identity.INSTITUTION
+        else own_identity.sponsor or session.identity
+    )
 
 
 async def can_name_accounts(session: Session) -> bool:
     """Return whether the session's institution runs a validator, and so may pass a `patient` to `obtain`."""
-    own = await institution_of(session)
-    return any(one.institution == own for one in await patients.all_members(session))
+    own_institution = await institution_of(session)
+    return any(member.institution == own_institution for member in await patients.all_members(session))
 
 
 async def _as_person(
-    session: Session, method: rpc.PersonMethod, scope: Scope, asker: Asker, members: Sequence[Member]
+    session: Session, method: rpc.PersonMethod, scope: Scope, requester: Asker, members: Sequence[Member]
 ) -> TagReport:
-    async def ask(one: Member) -> rpc.LinksValue:
-        return await rpc.as_person(one.rpc, method, asker, one.institution, scope.value, session.clock_ms)
+    async def query_store(member: Member) -> rpc.LinksValue:
+        return await rpc.as_person(
+            member.rpc, method, requester, member.institution, scope.value, session.clock_ms
+        )
 
-    stores = _distinct(await _stores(session, scope, members))
-    answers = await patients.ask_all(stores, lambda one: _at_current_height(session, one, ask))
-    found = [answer for _, answer in answers if not isinstance(answer, Refused)]
-    lines = sorted((line for one in found for line in one.lines), key=lambda line: -line.time_ms)
-    faults = [Fault(one.institution, answer) for one, answer in answers if isinstance(answer, Refused)]
-    return TagReport(sum(one.links for one in found), tuple(lines), tuple(faults))
+    stores = _distinct_members(await _tag_stores(session, scope, members))
+    responses = await patients.ask_all(
+        stores, lambda member: _at_current_height(session, member, query_store)
+    )
+    link_responses = [response for _, response in responses if not isinstance(response, Refused)]
+    log_entries = sorted(
+        (log_entry for response in link_responses for log_entry in response.lines),
+        key=lambda log_entry: -log_entry.time_ms,
+    )
+    faults = [
+        Fault(member.institution, response) for member, response in responses if isinstance(response, Refused)
+    ]
+    return TagReport(sum(response.links for response in link_responses), tuple(log_entries), tuple(faults))
 
 
-async def _at_current_height(session: Session, member: Member, ask: Callable[[Member], Awaitable[_T]]) -> _T:
-    """Ask a node. If its state causes a refusal, let it catch up with the session's node and ask again."""
+async def _at_current_height(
+    session: Session, member: Member, send_request: Callable[[Member], Awaitable[_T]]
+) -> _T:
+    """Send a request to a member's node. If it fails because of that node's state, wait for the node to catch up with
+    the session's node and retry.
+    """
     try:
-        return await ask(member)
+        return await send_request(member)
     except Refused as refusal:
         if refusal.code not in _DEPENDS_ON_STATE:
             raise
     height = (await session.rpc.status())["height"]
     await CATCH_UP.poll(member.rpc.status, lambda status: status["height"] >= height)
-    return await ask(member)
+    return await send_request(member)
 
 
-async def _stores(session: Session, scope: Scope, members: Sequence[Member]) -> dict[bytes, Member]:
-    """Map each enrolling institution to the one that stores its tags. All callers must agree, so only validators do."""
-    direct = {one.institution: one for one in members}
-    nodes = {one.institution: direct.get(one.institution, one) for one in await patients.all_members(session)}
-    host = next((nodes[one] for one in scope.hosts if one in nodes), None)
-    return {one: store for one in scope.enrollers if (store := nodes.get(one, host)) is not None}
+async def _tag_stores(session: Session, scope: Scope, members: Sequence[Member]) -> dict[bytes, Member]:
+    """Map each enrolling institution to the institution that stores its tags. Only institutions with a validator store
+    tags, because all callers must choose the same one.
+    """
+    direct_members = {member.institution: member for member in members}
+    members_by_id = {
+        member.institution: direct_members.get(member.institution, member)
+        for member in await patients.all_members(session)
+    }
+    host = next(
+        (members_by_id[institution] for institution in scope.hosts if institution in members_by_id), None
+    )
+    return {
+        enroller: store
+        for enroller in scope.enrollers
+        if (store := members_by_id.get(enroller, host)) is not None
+    }
 
 
-def _distinct(stores: dict[bytes, Member]) -> list[Member]:
-    by_id = {one.institution: one for one in stores.values()}
-    return [by_id[one] for one in sorted(by_id)]
+def _distinct_members(stores: dict[bytes, Member]) -> list[Member]:
+    by_id = {member.institution: member for member in stores.values()}
+    return [by_id[institution] for institution in sorted(by_id)]
 
 
-def _unanswered(fault: Fault, consequence: str) -> Refused:
+def _fault_error(fault: Fault, consequence: str) -> Refused:
     refusal = fault.refusal
     detail = f"{consequence} at {fault.institution.hex()}" + (f": {refusal.detail}" if refusal.detail else "")
     return Refused(refusal.code, detail, refusal.entry)

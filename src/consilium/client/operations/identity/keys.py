@@ -46,9 +46,11 @@ async def propose(session: Session, change: ballot.KeyChange) -> tuple[bytes, ba
     Raises:
         Refused: `keys.*`, `governance.*`, `identity.*`, and as `Session.submit`.
     """
-    proposal = new_id()
-    done = await session.act("keys.propose", renewal.ProposeKeyChange(proposal, change), certified=True)
-    return proposal, codec.decode(done.leaf.results[0], ballot.VoteCounted, RESULT_BYTES_MAX)
+    proposal_id = new_id()
+    committed = await session.act(
+        "keys.propose", renewal.ProposeKeyChange(proposal_id, change), certified=True
+    )
+    return proposal_id, codec.decode(committed.leaf.results[0], ballot.VoteCounted, RESULT_BYTES_MAX)
 
 
 def restoration(chain_id: bytes, renewed: Wallet) -> ballot.RestoreKeys:

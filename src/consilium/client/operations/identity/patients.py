@@ -75,7 +75,7 @@ async def all_members(session: Session) -> list[Member]:
     Returns:
         Each institution's id with a client for it.
     """
-    return [Member(*one) for one in (await institutions.discover(session.rpc)).items()]
+    return [Member(*id_and_client) for id_and_client in (await institutions.discover(session.rpc)).items()]
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,7 +128,7 @@ async def tag_key(session: Session) -> TagKey:
     Raises:
         Refused: `patients.no_key`.
     """
-    return tag_keys.combine(await _deals(session), lambda who, key: True)
+    return tag_keys.combine(await _load_deals(session), lambda dealer, key: True)
 
 
 async def deal(session: Session, members: Sequence[bytes], threshold: int, *, fresh: bool = False) -> Deal:
@@ -147,15 +147,15 @@ async def deal(session: Session, members: Sequence[bytes], threshold: int, *, fr
         Refused: `patients.bad_plan`, `patients.not_a_dealer`.
     """
     deals = () if fresh else tuple(await rpc.tag_key(session.rpc))
-    previous = tag_keys.combine(deals, lambda who, key: True) if deals else None
-    chosen = tag_keys.plan(session.chain_id, members, threshold, previous)
-    known = [await session.identity_of(one) for one in chosen.members]
+    previous_key = tag_keys.combine(deals, lambda dealer, key: True) if deals else None
+    key_plan = tag_keys.plan(session.chain_id, members, threshold, previous_key)
+    member_identities = [await session.identity_of(member) for member in key_plan.members]
     share = None
-    if previous is not None:
+    if previous_key is not None:
         wallet = session.wallet
-        share = tag_keys.share_of(deals, previous, session.identity, wallet.encryption)
-    recipients = [one.encryption_key for one in known]
-    return tag_keys.make_deal(chosen, session.identity, session.wallet.signing, recipients, share)
+        share = tag_keys.share_of(deals, previous_key, session.identity, wallet.encryption)
+    recipient_keys = [member_identity.encryption_key for member_identity in member_identities]
+    return tag_keys.make_deal(key_plan, session.identity, session.wallet.signing, recipient_keys, share)
 
 
 async def install(session: Session, deals: Sequence[Deal], *, replace: bool = False) -> TagKey:
@@ -171,7 +171,7 @@ async def install(session: Session, deals: Sequence[Deal], *, replace: bool = Fa
     Raises:
         Refused: `patients.*`, `rpc.*`.
     """
-    key = tag_keys.combine(deals, lambda who, key: True)
+    key = tag_keys.combine(deals, lambda dealer, key: True)
     await rpc.install_key(session.rpc, deals, replace=replace)
     return key
 
@@ -207,38 +207,46 @@ async def evaluate(
 ) -> tuple[Callable[[str], bytes], tuple[Fault, ...]]:
     """Evaluate the OPRF once, and return a function from a use to its tag. See `tag`."""
     key = await tag_key(session)
-    asked = tagging.blind(number.encoded)
-    left = [one for one in members if one.institution in key.members]
-    parts: dict[bytes, Partial] = {}
+    blinded_request = tagging.blind(number.encoded)
+    unasked_members = [member for member in members if member.institution in key.members]
+    partials_by_member: dict[bytes, Partial] = {}
     faults: list[Fault] = []
-    counted_on: set[bytes] = set()
-    async with ConcurrentRequests[bytes, Partial]() as asking:
-        while len(parts) < key.threshold:
-            for one in list(left):  # an institution may have several nodes but contributes one part
-                if len(parts) + len(counted_on) < key.threshold and one.institution not in {
-                    *parts,
-                    *counted_on,
+    awaited_members: set[bytes] = set()
+    async with ConcurrentRequests[bytes, Partial]() as requests:
+        while len(partials_by_member) < key.threshold:
+            for member in list(
+                unasked_members
+            ):  # an institution may have several nodes but contributes one part
+                if len(partials_by_member) + len(
+                    awaited_members
+                ) < key.threshold and member.institution not in {
+                    *partials_by_member,
+                    *awaited_members,
                 }:
-                    left.remove(one)
-                    counted_on.add(one.institution)
-                    asking.ask(one.institution, _part(session, one, key, asked.point))
-            if not asking.waiting:
+                    unasked_members.remove(member)
+                    awaited_members.add(member.institution)
+                    requests.start(
+                        member.institution, _request_partial(session, member, key, blinded_request.point)
+                    )
+            if not requests.pending_ids:
                 break
-            answer = await asking.next(SILENCE_S if left else None)
-            if answer is None:  # late responses still count
-                counted_on.clear()
+            reply = await requests.next(SILENCE_S if unasked_members else None)
+            if reply is None:  # late responses still count
+                awaited_members.clear()
                 continue
-            institution, said = answer
-            counted_on.discard(institution)
-            if isinstance(said, Refused):
-                faults.append(Fault(institution, said))
+            institution, partial_or_error = reply
+            awaited_members.discard(institution)
+            if isinstance(partial_or_error, Refused):
+                faults.append(Fault(institution, partial_or_error))
             else:
-                parts[institution] = said
-    if len(parts) < key.threshold:
-        why = "; ".join(f"{one.institution.hex()}: {one.refusal.words}" for one in faults)
-        missing = f"{len(parts)} of {key.threshold} institutions answered"
-        raise Refused("patients.too_few_parts", f"{missing}; {why}" if why else missing)
-    return lambda use: tagging.finish(asked, key, parts.values(), use), tuple(faults)
+                partials_by_member[institution] = partial_or_error
+    if len(partials_by_member) < key.threshold:
+        fault_details = "; ".join(f"{fault.institution.hex()}: {fault.refusal.words}" for fault in faults)
+        count_text = f"{len(partials_by_member)} of {key.threshold} institutions answered"
+        raise Refused(
+            "patients.too_few_parts", f"{count_text}; {fault_details}" if fault_details else count_text
+        )
+    return lambda use: tagging.finish(blinded_request, key, partials_by_member.values(), use), tuple(faults)
 
 
 def locator(institution: bytes, known: bytes) -> bytes:
@@ -263,19 +271,22 @@ async def find(
     Raises:
         Refused: as `tag`, or the error of an institution that does not respond.
     """
-    known, faults = await tag(session, number, members, FINDING)
-    matches: dict[bytes, list[bytes]] = {}
-    missing = {one.institution: one for one in faults}
-    answers = await ask_all(members, lambda one: _look(session, one, known))
+    directory_tag, faults = await tag(session, number, members, FINDING)
+    institutions_by_patient: dict[bytes, list[bytes]] = {}
+    faults_by_institution = {fault.institution: fault for fault in faults}
+    responses = await ask_all(members, lambda member: _look_up_patient(session, member, directory_tag))
     if not partial:
-        _require_all(answers)
-    for member, answer in answers:
-        if isinstance(answer, Refused):
-            missing[member.institution] = Fault(member.institution, answer)
-        elif answer is not None:
-            matches.setdefault(answer, []).append(member.institution)
-    found = tuple(Match(patient, tuple(dict.fromkeys(where))) for patient, where in matches.items())
-    return Found(found, tuple(missing.values()))
+        _require_all(responses)
+    for member, response in responses:
+        if isinstance(response, Refused):
+            faults_by_institution[member.institution] = Fault(member.institution, response)
+        elif response is not None:
+            institutions_by_patient.setdefault(response, []).append(member.institution)
+    matches = tuple(
+        Match(patient, tuple(dict.fromkeys(institution_ids)))
+        for patient, institution_ids in institutions_by_patient.items()
+    )
+    return Found(matches, tuple(faults_by_institution.values()))
 
 
 async def register(
@@ -298,11 +309,13 @@ async def register(
     Raises:
         Refused: `patients.not_enrolled_here`, `patients.number_taken`, `patients.too_many_numbers`, and as `tag`.
     """
-    known, _ = await tag(session, number, members, FINDING)
+    directory_tag, _ = await tag(session, number, members, FINDING)
     institution = session.identity
     nonce = random(boxes.CIPHER_NONCE_BYTES)
-    sealed = nonce + boxes.encrypt(_SEAL.digest(institution, known), nonce, patient, institution)
-    await rpc.register(session.rpc, patient, locator(institution, known), sealed, agreed)
+    encrypted_patient = nonce + boxes.encrypt(
+        _SEAL.digest(institution, directory_tag), nonce, patient, institution
+    )
+    await rpc.register(session.rpc, patient, locator(institution, directory_tag), encrypted_patient, agreed)
 
 
 async def forget(session: Session, patient: bytes) -> int:
@@ -401,22 +414,28 @@ async def read_card(session: Session, text: str) -> Shown:
     Raises:
         Refused: `patients.bad_card`, `genesis.wrong_network`, `identity.unknown`.
     """
-    found = cards.read_card(text)
-    if found.network != session.chain_id[:4]:
+    parsed_card = cards.read_card(text)
+    if parsed_card.network != session.chain_id[:4]:
         raise Refused("genesis.wrong_network", "the card is for another network")
-    known = await session.identity_of(found.patient)
-    if known.kind != identity.PATIENT:
+    patient_identity = await session.identity_of(parsed_card.patient)
+    if patient_identity.kind != identity.PATIENT:
         raise Refused("patients.bad_card", "the identity on the card is not a patient")
     employer = (await session.identity_of(session.identity)).sponsor or session.identity
     readers = (session.identity, employer)
-    if not any(found.is_signed_by(key, session.chain_id, one) for key in known.keys for one in readers):
-        return Shown(found.patient, False, "no key of this patient signed the card for this institution")
-    left_ms = found.not_after_ms - session.clock_ms
-    if left_ms <= -cards.CLOCK_MS_MAX:
-        return Shown(found.patient, False, f"the card expired {-left_ms // 60_000} minutes ago")
-    if left_ms > cards.CARD_TTL_MS + cards.CLOCK_MS_MAX:
-        return Shown(found.patient, False, "the card's validity period is longer than allowed")
-    return Shown(found.patient, True, "the patient's own key signed the card minutes ago")
+    if not any(
+        parsed_card.is_signed_by(key, session.chain_id, reader)
+        for key in patient_identity.keys
+        for reader in readers
+    ):
+        return Shown(
+            parsed_card.patient, False, "no key of this patient signed the card for this institution"
+        )
+    remaining_ms = parsed_card.not_after_ms - session.clock_ms
+    if remaining_ms <= -cards.CLOCK_MS_MAX:
+        return Shown(parsed_card.patient, False, f"the card expired {-remaining_ms // 60_000} minutes ago")
+    if remaining_ms > cards.CARD_TTL_MS + cards.CLOCK_MS_MAX:
+        return Shown(parsed_card.patient, False, "the card's validity period is longer than allowed")
+    return Shown(parsed_card.patient, True, "the patient's own key signed the card minutes ago")
 
 
 async def take_card(session: Session, one_time_key: str, members: Sequence[Member]) -> Shown:
@@ -432,23 +451,29 @@ async def take_card(session: Session, one_time_key: str, members: Sequence[Membe
     Raises:
         Refused: `patients.unknown_card`, and as `read_card`.
     """
-    place = cards.one_time_key_hash(one_time_key)
+    key_hash = cards.one_time_key_hash(one_time_key)
 
-    async def take(member: Member) -> str | None:
-        return await rpc.take_card(member.rpc, asker_of(session), member.institution, place, session.clock_ms)
+    async def fetch_card(member: Member) -> str | None:
+        return await rpc.take_card(
+            member.rpc, asker_of(session), member.institution, key_hash, session.clock_ms
+        )
 
-    answers = await ask_all(members, take, is_enough=lambda said: isinstance(said, str))
-    for _, answer in answers:
-        if isinstance(answer, str):
-            return await read_card(session, answer)
-    failed = [f"{one.institution.hex()}: {said.words}" for one, said in answers if isinstance(said, Refused)]
-    raise Refused("patients.unknown_card", "; ".join(failed))
+    responses = await ask_all(members, fetch_card, is_enough=lambda response: isinstance(response, str))
+    for _, response in responses:
+        if isinstance(response, str):
+            return await read_card(session, response)
+    failures = [
+        f"{member.institution.hex()}: {response.words}"
+        for member, response in responses
+        if isinstance(response, Refused)
+    ]
+    raise Refused("patients.unknown_card", "; ".join(failures))
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
 
 
-async def _deals(session: Session) -> tuple[Deal, ...]:
+async def _load_deals(session: Session) -> tuple[Deal, ...]:
     deals = await rpc.tag_key(session.rpc)
     if not deals:
         raise Refused("patients.no_key")
@@ -458,59 +483,64 @@ async def _deals(session: Session) -> tuple[Deal, ...]:
 async def ask_all(
     members: Sequence[Member],
     ask: Callable[[Member], Coroutine[Any, Any, _T]],
-    is_enough: Callable[[_T | Refused], bool] = lambda said: False,
+    is_enough: Callable[[_T | Refused], bool] = lambda response: False,
 ) -> list[tuple[Member, _T | Refused]]:
     """Ask all members concurrently until a response satisfies `is_enough`.
 
     Errors and timeouts are returned as results.
     """
-    answers: dict[int, _T | Refused] = {}
-    async with ConcurrentRequests[int, _T]() as asking:
-        for place, member in enumerate(members):
-            asking.ask(place, ask(member))
-        while asking.waiting:
-            answer = await asking.next(LATE_S if answers else None)
-            if answer is None:
+    responses_by_index: dict[int, _T | Refused] = {}
+    async with ConcurrentRequests[int, _T]() as requests:
+        for index, member in enumerate(members):
+            requests.start(index, ask(member))
+        while requests.pending_ids:
+            reply = await requests.next(LATE_S if responses_by_index else None)
+            if reply is None:
                 break
-            answers[answer[0]] = answer[1]
-            if is_enough(answer[1]):
+            responses_by_index[reply[0]] = reply[1]
+            if is_enough(reply[1]):
                 break
-    silent = Refused("rpc.timeout", "this institution did not respond in time, although others did")
-    return [(member, answers.get(place, silent)) for place, member in enumerate(members)]
+    timeout_error = Refused("rpc.timeout", "this institution did not respond in time, although others did")
+    return [(member, responses_by_index.get(index, timeout_error)) for index, member in enumerate(members)]
 
 
-def _require_all(answers: Sequence[tuple[Member, bytes | Refused | None]]) -> None:
+def _require_all(responses: Sequence[tuple[Member, bytes | Refused | None]]) -> None:
     """Raise the error of any institution for which no node responded."""
-    heard = {member.institution for member, answer in answers if not isinstance(answer, Refused)}
-    for member, answer in answers:
-        if isinstance(answer, Refused) and member.institution not in heard:
-            reason = answer.words.removesuffix(".")
-            told = (
+    responding_institutions = {
+        member.institution for member, response in responses if not isinstance(response, Refused)
+    }
+    for member, response in responses:
+        if isinstance(response, Refused) and member.institution not in responding_institutions:
+            reason = response.words.removesuffix(".")
+            detail = (
                 f"{member.institution.hex()}: {reason}; pass `partial=True` to get the other institutions' "
                 "results"
             )
-            raise Refused(answer.code, told, answer.entry)
+            raise Refused(response.code, detail, response.entry)
 
 
-async def _part(session: Session, member: Member, key: TagKey, point: bytes) -> Partial:
-    asker = asker_of(session)
-    part = await rpc.part(member.rpc, asker, member.institution, key.digest(), point, session.clock_ms)
+async def _request_partial(session: Session, member: Member, key: TagKey, point: bytes) -> Partial:
+    requester = asker_of(session)
+    part = await rpc.part(member.rpc, requester, member.institution, key.digest(), point, session.clock_ms)
     index = key.members.index(member.institution) + 1
     if part.index != index or not tagging.part_is_valid(part, key, point):
         raise Refused("patients.bad_part", member.institution.hex())
     return part
 
 
-async def _look(session: Session, member: Member, known: bytes) -> bytes | None:
+async def _look_up_patient(session: Session, member: Member, directory_tag: bytes) -> bytes | None:
     institution = member.institution
-    sealed = await rpc.look(
-        member.rpc, asker_of(session), institution, locator(institution, known), session.clock_ms
+    encrypted_patient = await rpc.look(
+        member.rpc, asker_of(session), institution, locator(institution, directory_tag), session.clock_ms
     )
-    if sealed is None:
+    if encrypted_patient is None:
         return None
-    nonce, rest = sealed[: boxes.CIPHER_NONCE_BYTES], sealed[boxes.CIPHER_NONCE_BYTES :]
+    nonce, ciphertext = (
+        encrypted_patient[: boxes.CIPHER_NONCE_BYTES],
+        encrypted_patient[boxes.CIPHER_NONCE_BYTES :],
+    )
     # Encrypting this requires the tag, so a directory cannot forge a match.
-    return boxes.decrypt(_SEAL.digest(institution, known), nonce, rest, institution)
+    return boxes.decrypt(_SEAL.digest(institution, directory_tag), nonce, ciphertext, institution)
 
 
 def asker_of(session: Session) -> rpc.Asker:

@@ -1,7 +1,7 @@
 """Look up practitioners' display names, which their institutions disclose to the patients concerned.
 
-    called = await names_of(session, [line.reader for line in log])
-    called[reader].name  # Dr. Ada Miller
+    names = await names_of(session, [line.reader for line in log])
+    names[reader].name  # Dr. Ada Miller
 
 The institution signs its response. A failed lookup raises no error; the practitioner is then shown by id.
 """
@@ -45,47 +45,61 @@ async def names_of(
     Returns:
         The names by practitioner id. An institution that fails or responds too late is skipped.
     """
-    asked = list(dict.fromkeys(people))
-    entries = await in_parts(asked, lambda one: session.state(identity.IDENTITIES, one))
-    staff: dict[bytes, list[bytes]] = {}
-    for who, entry in zip(asked, entries, strict=True):
-        if entry is not None and entry.kind == identity.PRACTITIONER and entry.sponsor is not None:
-            staff.setdefault(entry.sponsor, []).append(who)
-    parts = [
-        (institution, own[start : start + PRACTITIONERS_MAX])
-        for institution, own in staff.items()
-        for start in range(0, len(own), PRACTITIONERS_MAX)
+    unique_ids = list(dict.fromkeys(people))
+    identities = await in_parts(
+        unique_ids, lambda practitioner: session.state(identity.IDENTITIES, practitioner)
+    )
+    staff_by_institution: dict[bytes, list[bytes]] = {}
+    for practitioner, identity_state in zip(unique_ids, identities, strict=True):
+        if (
+            identity_state is not None
+            and identity_state.kind == identity.PRACTITIONER
+            and identity_state.sponsor is not None
+        ):
+            staff_by_institution.setdefault(identity_state.sponsor, []).append(practitioner)
+    batches = [
+        (institution, employees[start : start + PRACTITIONERS_MAX])
+        for institution, employees in staff_by_institution.items()
+        for start in range(0, len(employees), PRACTITIONERS_MAX)
     ]
-    found = await in_parts(parts, lambda one: _named(session, *one, tuple(patients) or (session.identity,)))
-    return {who: called for part in found for who, called in part.items()}
+    batch_results = await in_parts(
+        batches, lambda batch: _names_or_empty(session, *batch, tuple(patients) or (session.identity,))
+    )
+    return {
+        practitioner: display_name
+        for batch_names in batch_results
+        for practitioner, display_name in batch_names.items()
+    }
 
 
-async def _named(
+async def _names_or_empty(
     session: Session, institution: bytes, people: list[bytes], patients: tuple[bytes, ...]
 ) -> dict[bytes, Called]:
     try:
         async with asyncio.timeout(WAIT_S):
-            return await _asked(session, institution, people, patients)
+            return await _request_names(session, institution, people, patients)
     except (Refused, TimeoutError):
         return {}
 
 
-async def _asked(
+async def _request_names(
     session: Session, institution: bytes, people: list[bytes], patients: tuple[bytes, ...]
 ) -> dict[bytes, Called]:
     signing = session.wallet.signing
-    question = StaffNamesRequest(session.identity, signing.public, patients, tuple(people), session.clock_ms)
-    digest = question.digest(session.chain_id, institution)
-    question = replace(question, signature=signing.sign(digest))
+    request = StaffNamesRequest(session.identity, signing.public, patients, tuple(people), session.clock_ms)
+    digest = request.digest(session.chain_id, institution)
+    request = replace(request, signature=signing.sign(digest))
     employer = await session.identity_of(institution)
-    said = await staff_names(session.rpc, institution, employer.encryption_key, question)
-    key = await session.state(identity.KEYS, said.key)
-    is_theirs = key is not None and key.identity == institution
-    if not is_theirs or not verify(said.key, names_digest(digest, said.names), said.signature):
+    response = await staff_names(session.rpc, institution, employer.encryption_key, request)
+    key = await session.state(identity.KEYS, response.key)
+    is_institution_key = key is not None and key.identity == institution
+    if not is_institution_key or not verify(
+        response.key, names_digest(digest, response.names), response.signature
+    ):
         raise Refused("staff.bad_answer", institution.hex())
-    wanted = set(people)
+    requested_ids = set(people)
     return {
-        one.practitioner: Called(one.name, institution)
-        for one in said.names
-        if one.practitioner in wanted and one.name
+        staff_name.practitioner: Called(staff_name.name, institution)
+        for staff_name in response.names
+        if staff_name.practitioner in requested_ids and staff_name.name
     }

@@ -82,5 +82,5 @@ async def members_teams(session: Session, practitioner: bytes) -> list[bytes]:
     Returns:
         The ids, or an empty list if there are none.
     """
-    known = await session.state(teams.MEMBERSHIPS, practitioner)
-    return list(known.teams) if known is not None else []
+    memberships = await session.state(teams.MEMBERSHIPS, practitioner)
+    return list(memberships.teams) if memberships is not None else []

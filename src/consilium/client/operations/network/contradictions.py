@@ -53,18 +53,22 @@ class Contradiction:
     @property
     def words(self) -> str:
         """A sentence that describes the validator and its conflicting votes."""
-        said = self.fault.evidence
-        place = f"at height {said.height}, view {said.view}"
-        who = f"validator {said.validator.hex()} of institution {self.institution.hex()}"
-        first, second = said.first.hex()[:16], said.second.hex()[:16]
-        match VoteKind(said.kind):
+        evidence = self.fault.evidence
+        position_text = f"at height {evidence.height}, view {evidence.view}"
+        validator_text = f"validator {evidence.validator.hex()} of institution {self.institution.hex()}"
+        first, second = evidence.first.hex()[:16], evidence.second.hex()[:16]
+        match VoteKind(evidence.kind):
             case VoteKind.PREPARE:
-                return f"{who} prepared two blocks {place}: {first}… and {second}…"
+                return f"{validator_text} prepared two blocks {position_text}: {first}… and {second}…"
             case VoteKind.COMMIT:
-                return f"{who} signed commits for two blocks {place}: {first}… and {second}…"
+                return (
+                    f"{validator_text} signed commits for two blocks {position_text}: {first}… and {second}…"
+                )
             case VoteKind.VIEW_CHANGE:
-                went = f"for view {said.view} at height {said.height}"
-                return f"{who} sent two conflicting view changes {went}: {first}… and {second}…"
+                view_text = f"for view {evidence.view} at height {evidence.height}"
+                return (
+                    f"{validator_text} sent two conflicting view changes {view_text}: {first}… and {second}…"
+                )
 
 
 async def contradictions(rpc: RpcClient, chain_id: bytes, time_ms: int) -> list[Contradiction]:
@@ -81,42 +85,48 @@ async def contradictions(rpc: RpcClient, chain_id: bytes, time_ms: int) -> list[
     Raises:
         Refused: `evidence.invalid` if the node returns invalid evidence, or `chain.*` if it lacks events.
     """
-    removals = [one for one in await proposals(rpc) if isinstance(one.value.change, RemoveValidator)]
-    found: list[Contradiction] = []
-    async for item in events_of(rpc, [ballot.EVIDENCE.name], None):
-        one = await _read(rpc, chain_id, item.event, removals, time_ms)
-        if one is not None:
-            found.append(one)
-    return found
+    removals = [
+        proposal for proposal in await proposals(rpc) if isinstance(proposal.value.change, RemoveValidator)
+    ]
+    equivocations: list[Contradiction] = []
+    async for event_entry in events_of(rpc, [ballot.EVIDENCE.name], None):
+        equivocation = await _load_evidence(rpc, chain_id, event_entry.event, removals, time_ms)
+        if equivocation is not None:
+            equivocations.append(equivocation)
+    return equivocations
 
 
-async def _read(
+async def _load_evidence(
     rpc: RpcClient, chain_id: bytes, event: Event, removals: list[ProposalLine], time_ms: int
 ) -> Contradiction | None:
     """Load and verify the evidence of one event, or return None if it is not yet certified."""
-    told = codec.decode(event.data, FaultProved, EVENT_BYTES_MAX)
-    place = (told.key, told.height.to_bytes(8, "big"), bytes((told.fault_kind,)))
-    raw, _ = await rpc.state(ballot.PROVED_FAULTS.key(*place))
+    fault_event = codec.decode(event.data, FaultProved, EVENT_BYTES_MAX)
+    key_parts = (fault_event.key, fault_event.height.to_bytes(8, "big"), bytes((fault_event.fault_kind,)))
+    raw, _ = await rpc.state(ballot.PROVED_FAULTS.key(*key_parts))
     if raw is None:
         return None
     fault = ballot.PROVED_FAULTS.decode(raw)
     verify_evidence(fault.evidence, chain_id)
-    newest, removed_height = await _stands(rpc, told.key)
-    of_key = [one for one in removals if getattr(one.value.change, "key", None) in (told.key, newest)]
-    removal = of_key[-1] if of_key else None
-    standing = "" if removal is None else removal.standing(time_ms)
-    return Contradiction(fault, event.subjects[0], removed_height, removal, standing)
+    newest_key, removed_height = await _validator_status(rpc, fault_event.key)
+    key_removals = [
+        proposal
+        for proposal in removals
+        if getattr(proposal.value.change, "key", None) in (fault_event.key, newest_key)
+    ]
+    removal = key_removals[-1] if key_removals else None
+    removal_status = "" if removal is None else removal.standing(time_ms)
+    return Contradiction(fault, event.subjects[0], removed_height, removal, removal_status)
 
 
-async def _stands(rpc: RpcClient, key: bytes) -> tuple[bytes, int | None]:
+async def _validator_status(rpc: RpcClient, key: bytes) -> tuple[bytes, int | None]:
     """Return a validator's current key (like `ballot.newest_key`) and its removal height, if any."""
-    retired, _ = await rpc.state(ballot.RETIRED.key(key))
-    if retired is None:
+    raw_retirement, _ = await rpc.state(ballot.RETIRED.key(key))
+    if raw_retirement is None:
         return key, None
-    replaced, _ = await rpc.state(ballot.REPLACED.key(key))
-    if replaced is not None:
-        origin, _ = await rpc.state(ballot.REPLACED.key(ballot.REPLACED.decode(replaced).first))
-        newest = key if origin is None else ballot.REPLACED.decode(origin).newest
-        if newest != key:
-            return await _stands(rpc, newest)
-    return key, ballot.RETIRED.decode(retired).height
+    raw_replacement, _ = await rpc.state(ballot.REPLACED.key(key))
+    if raw_replacement is not None:
+        raw_origin, _ = await rpc.state(ballot.REPLACED.key(ballot.REPLACED.decode(raw_replacement).first))
+        newest_key = key if raw_origin is None else ballot.REPLACED.decode(raw_origin).newest
+        if newest_key != key:
+            return await _validator_status(rpc, newest_key)
+    return key, ballot.RETIRED.decode(raw_retirement).height

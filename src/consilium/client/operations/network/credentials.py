@@ -130,14 +130,14 @@ async def licence_of(session: Session, subject: bytes, key: bytes | None = None)
         Refused: `credential.unknown` if there is none.
     """
 
-    def is_bound(issued: credentials.IssueCredential) -> bool:
-        return issued.holder is not None and key in (None, issued.holder)
+    def is_bound(issuance: credentials.IssueCredential) -> bool:
+        return issuance.holder is not None and key in (None, issuance.holder)
 
-    found = await _lasting(session, subject, credentials.LICENCE, is_bound)
-    if found is None:
-        what = "a key" if key is None else "the key"
-        raise Refused("credential.unknown", f"no valid licence is bound to {what} of {subject.hex()}")
-    return found
+    licence_id = await _longest_valid(session, subject, credentials.LICENCE, is_bound)
+    if licence_id is None:
+        key_text = "a key" if key is None else "the key"
+        raise Refused("credential.unknown", f"no valid licence is bound to {key_text} of {subject.hex()}")
+    return licence_id
 
 
 async def is_licensed(session: Session, subject: bytes) -> bool:
@@ -149,15 +149,18 @@ async def is_licensed(session: Session, subject: bytes) -> bool:
     Returns:
         False also if the id is unknown.
     """
-    time_ms, indexed = await session.tip_ms(), await session.state(licences.LICENCES, subject)
-    if indexed is not None:
-        ids = [one.credential for one in indexed.unrevoked]
+    time_ms, licence_index = await session.tip_ms(), await session.state(licences.LICENCES, subject)
+    if licence_index is not None:
+        licence_ids = [licence.credential for licence in licence_index.unrevoked]
     else:  # The index lacks licences from before protocol version 5.
-        earlier = await _lasting(session, subject, credentials.LICENCE, lambda _: True)
-        ids = [] if earlier is None else [earlier]
+        legacy_licence = await _longest_valid(session, subject, credentials.LICENCE, lambda _: True)
+        licence_ids = [] if legacy_licence is None else [legacy_licence]
 
     def check(state: StateReader) -> bool:
-        problems = (credentials.problem_of(state, one, subject, credentials.LICENCE, time_ms) for one in ids)
+        problems = (
+            credentials.problem_of(state, licence_id, subject, credentials.LICENCE, time_ms)
+            for licence_id in licence_ids
+        )
         return identity.standing(state, subject) is None and None in problems
 
     return await CertifiedState(session.rpc).judge(check)
@@ -172,22 +175,26 @@ async def auditor_of(session: Session, subject: bytes) -> bytes | None:
     Returns:
         The credential's id, or None if the subject has no valid one.
     """
-    return await _lasting(session, subject, credentials.AUDITOR, lambda issued: True)
+    return await _longest_valid(session, subject, credentials.AUDITOR, lambda issuance: True)
 
 
-async def _lasting(
+async def _longest_valid(
     session: Session,
     subject: bytes,
     kind: credentials.CredentialKind,
-    counts: Callable[[credentials.IssueCredential], bool],
+    is_eligible: Callable[[credentials.IssueCredential], bool],
 ) -> bytes | None:
     time_ms = await session.tip_ms()
-    standing: dict[bytes, int] = {}
-    async for item in events_of(session.rpc, (credentials.ISSUED.name,), subject):
-        issued = codec.decode(item.event.data, credentials.IssueCredential, EVENT_BYTES_MAX)
-        if (issued.subject, issued.kind) != (subject, kind) or not counts(issued):
+    expiry_by_id: dict[bytes, int] = {}
+    async for event_entry in events_of(session.rpc, (credentials.ISSUED.name,), subject):
+        issuance = codec.decode(event_entry.event.data, credentials.IssueCredential, EVENT_BYTES_MAX)
+        if (issuance.subject, issuance.kind) != (subject, kind) or not is_eligible(issuance):
             continue
-        known = await credential_of(session, issued.credential)
-        if known is not None and known.revoked_ms is None and time_ms < known.not_after:
-            standing[issued.credential] = known.not_after
-    return max(standing, key=lambda credential: (standing[credential], credential), default=None)
+        credential_state = await credential_of(session, issuance.credential)
+        if (
+            credential_state is not None
+            and credential_state.revoked_ms is None
+            and time_ms < credential_state.not_after
+        ):
+            expiry_by_id[issuance.credential] = credential_state.not_after
+    return max(expiry_by_id, key=lambda credential: (expiry_by_id[credential], credential), default=None)

@@ -61,8 +61,10 @@ async def publish(
         )
     digest = documents.document_digest(session.identity, name, version, media_type, content)
     # Reject a bad name or an old version before uploading anything.
-    last = registry.operation("documents.publish", Publish(digest, name, version, media_type, len(content)))
-    pieces = [
+    publish_operation = registry.operation(
+        "documents.publish", Publish(digest, name, version, media_type, len(content))
+    )
+    supply_operations = [
         registry.operation("documents.supply", Supply(digest, number, piece))
         for number, piece in enumerate(documents.cut(content))
     ]
@@ -71,10 +73,10 @@ async def publish(
             documents.require_next, publisher=session.identity, document=digest, name=name, version=version
         )
     )
-    *before, end = slices([*pieces, last])
-    for operations in before:
+    *earlier_batches, last_batch = slices([*supply_operations, publish_operation])
+    for operations in earlier_batches:
         await session.submit(operations)
-    return digest, await session.submit(end)
+    return digest, await session.submit(last_batch)
 
 
 async def withdraw(session: Session, digest: bytes) -> Committed:
@@ -107,10 +109,17 @@ async def find(
     """
     state = CertifiedState(source)
     publishers = [publisher] if publisher else await state.judge(documents.publishers)
-    listed = await in_parts(publishers, lambda one: state.judge(partial(documents.newest_of, publisher=one)))
-    digests = [one.document for some in listed for one in some if name in (None, one.name)]
-    found = await in_parts(digests, lambda one: state.judge(partial(documents.about, document=one)))
-    return [Published(*pair) for pair in zip(digests, found, strict=True)]
+    newest_by_publisher = await in_parts(
+        publishers, lambda publisher_id: state.judge(partial(documents.newest_of, publisher=publisher_id))
+    )
+    digests = [
+        newest.document
+        for newest_documents in newest_by_publisher
+        for newest in newest_documents
+        if name in (None, newest.name)
+    ]
+    metadata = await in_parts(digests, lambda digest: state.judge(partial(documents.about, document=digest)))
+    return [Published(*pair) for pair in zip(digests, metadata, strict=True)]
 
 
 async def fetch(rpc: RpcClient, digest: bytes) -> tuple[Document, bytes]:
@@ -127,15 +136,19 @@ async def fetch(rpc: RpcClient, digest: bytes) -> tuple[Document, bytes]:
         Refused: `documents.unknown`, `documents.withdrawn` or `documents.other_bytes`.
     """
     state = CertifiedState(rpc)
-    about = await state.judge(partial(documents.served, document=digest))
-    places = documents.places(about.publisher, digest, about.size)
+    metadata = await state.judge(partial(documents.served, document=digest))
+    piece_keys = documents.places(metadata.publisher, digest, metadata.size)
     content = b"".join(
-        await in_parts(places, lambda place: state.judge(partial(documents.piece, place=place)))
+        await in_parts(
+            piece_keys, lambda piece_key: state.judge(partial(documents.piece, state_key=piece_key))
+        )
     )
-    named = documents.document_digest(about.publisher, about.name, about.version, about.media_type, content)
-    if named != digest:
+    computed_digest = documents.document_digest(
+        metadata.publisher, metadata.name, metadata.version, metadata.media_type, content
+    )
+    if computed_digest != digest:
         raise Refused("documents.other_bytes", digest.hex())
-    return about, content
+    return metadata, content
 
 
 # --- adopted by the network -----------------------------------------------------------------------------------------
@@ -156,8 +169,8 @@ async def adopt(session: Session, name: str, digest: bytes | None) -> Counted:
     Raises:
         Refused: `documents.unknown`, `documents.withdrawn`, `documents.too_many`, `governance.no_validator`.
     """
-    done = await session.act("documents.adopt", Adopt(name, digest), certified=True)
-    return codec.decode(done.leaf.results[0], Counted, RESULT_BYTES_MAX)
+    committed = await session.act("documents.adopt", Adopt(name, digest), certified=True)
+    return codec.decode(committed.leaf.results[0], Counted, RESULT_BYTES_MAX)
 
 
 async def adopted(source: StateSource) -> list[Adopted]:
@@ -185,7 +198,14 @@ async def fetch_adopted(rpc: RpcClient, name: str) -> tuple[bytes, Document, byt
     Raises:
         Refused: `documents.not_adopted`, and as `fetch`, because the publisher may have withdrawn it.
     """
-    digest = next((one.document for one in await adopted(rpc) if one.name == name), None)
+    digest = next(
+        (
+            adopted_document.document
+            for adopted_document in await adopted(rpc)
+            if adopted_document.name == name
+        ),
+        None,
+    )
     if digest is None:
         raise Refused("documents.not_adopted", name)
     return digest, *await fetch(rpc, digest)

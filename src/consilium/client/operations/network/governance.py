@@ -37,7 +37,10 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX, RESULT_BYTES_MAX
 from consilium.ledger.transaction import identity_of
 
-_WHOLE: Final = {ballot.ChangeSettings: settings.CHANGED, ballot.ChangeQuotas: quotas.CHANGED}
+_EVENT_BY_CONFIG_CHANGE: Final = {
+    ballot.ChangeSettings: settings.CHANGED,
+    ballot.ChangeQuotas: quotas.CHANGED,
+}
 """The changes that replace a whole configuration, each with the event that reports such a change."""
 
 
@@ -50,8 +53,8 @@ class ProposalLine:
 
     def standing(self, time_ms: int) -> str:
         """Return the status at a block time: `accepted`, `rejected`, `withdrawn`, `open` or `lapsed`."""
-        lapsed = self.value.outcome == "open" and time_ms >= self.value.expires_ms
-        return "lapsed" if lapsed else self.value.outcome
+        has_lapsed = self.value.outcome == "open" and time_ms >= self.value.expires_ms
+        return "lapsed" if has_lapsed else self.value.outcome
 
 
 async def propose(session: Session, change: Change) -> tuple[bytes, VoteCounted]:
@@ -67,12 +70,12 @@ async def propose(session: Session, change: Change) -> tuple[bytes, VoteCounted]
         Refused: `governance.already_member`, and the ledger's errors.
     """
     if isinstance(change, AdmitInstitution):
-        known = await session.state(identity.IDENTITIES, admitted(change))
-        if known is not None:
+        existing_identity = await session.state(identity.IDENTITIES, admitted(change))
+        if existing_identity is not None:
             raise Refused("governance.already_member", admitted(change).hex())
-    proposal = new_id()
-    done = await session.submit([operation("governance.propose", Propose(proposal, change))])
-    return proposal, codec.decode(done.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
+    proposal_id = new_id()
+    committed = await session.submit([operation("governance.propose", Propose(proposal_id, change))])
+    return proposal_id, codec.decode(committed.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
 
 
 async def admit(
@@ -93,9 +96,11 @@ async def admit(
     Raises:
         Refused: as `Session.submit`, such as `governance.proposal_taken`.
     """
-    proposal = new_id()
-    done = await session.act("governance.admit", Admit(proposal, AdmitMember(name, institution, validator)))
-    return proposal, codec.decode(done.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
+    proposal_id = new_id()
+    committed = await session.act(
+        "governance.admit", Admit(proposal_id, AdmitMember(name, institution, validator))
+    )
+    return proposal_id, codec.decode(committed.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
 
 
 async def propose_replication(session: Session, factor: int) -> tuple[bytes, VoteCounted]:
@@ -110,10 +115,10 @@ async def propose_replication(session: Session, factor: int) -> tuple[bytes, Vot
     Raises:
         Refused: `replication.bad_factor`, and as `Session.submit`.
     """
-    proposal = new_id()
-    body = ProposeReplication(proposal, ballot.ChangeReplication(factor))
-    done = await session.act("replication.propose", body)
-    return proposal, codec.decode(done.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
+    proposal_id = new_id()
+    body = ProposeReplication(proposal_id, ballot.ChangeReplication(factor))
+    committed = await session.act("replication.propose", body)
+    return proposal_id, codec.decode(committed.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
 
 
 async def propose_allowance(session: Session, institution: bytes, size: int) -> tuple[bytes, VoteCounted]:
@@ -131,10 +136,10 @@ async def propose_allowance(session: Session, institution: bytes, size: int) -> 
     Raises:
         Refused: `identity.*` if that is not an active institution, and as `Session.submit`.
     """
-    proposal = new_id()
-    body = ProposeAllowance(proposal, ballot.GrantAllowance(institution, size))
-    done = await session.act("allowance.propose", body)
-    return proposal, codec.decode(done.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
+    proposal_id = new_id()
+    body = ProposeAllowance(proposal_id, ballot.GrantAllowance(institution, size))
+    committed = await session.act("allowance.propose", body)
+    return proposal_id, codec.decode(committed.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
 
 
 async def propose_research(
@@ -152,13 +157,13 @@ async def propose_research(
     Raises:
         Refused: as `Session.submit`.
     """
-    proposal, current = new_id(), await session.state(ballot.RESEARCH) or RESEARCH_DEFAULTS
+    proposal_id, current_rules = new_id(), await session.state(ballot.RESEARCH) or RESEARCH_DEFAULTS
     change = ballot.ChangeResearch(
-        current.opt_out if opt_out is None else opt_out,
-        current.person_budget if person_budget is None else person_budget,
+        current_rules.opt_out if opt_out is None else opt_out,
+        current_rules.person_budget if person_budget is None else person_budget,
     )
-    done = await session.act("research.propose", ProposeResearch(proposal, change))
-    return proposal, codec.decode(done.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
+    committed = await session.act("research.propose", ProposeResearch(proposal_id, change))
+    return proposal_id, codec.decode(committed.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
 
 
 async def vote(
@@ -180,8 +185,8 @@ async def vote(
     """
     if approve:
         await _require_current(session, proposal)
-    done = await session.submit([operation("governance.vote", Vote(proposal, approve))], keep=keep)
-    return codec.decode(done.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
+    committed = await session.submit([operation("governance.vote", Vote(proposal, approve))], keep=keep)
+    return codec.decode(committed.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
 
 
 async def withdraw(session: Session, proposal: bytes) -> None:
@@ -197,15 +202,16 @@ async def withdraw(session: Session, proposal: bytes) -> None:
 
 
 async def _require_current(session: Session, proposal: bytes) -> None:
-    known = await session.state(ballot.PROPOSALS, proposal)
-    told = None if known is None else _WHOLE.get(type(known.change))
-    if known is None or told is None or known.outcome != "open":
+    proposal_state = await session.state(ballot.PROPOSALS, proposal)
+    event_kind = None if proposal_state is None else _EVENT_BY_CONFIG_CHANGE.get(type(proposal_state.change))
+    if proposal_state is None or event_kind is None or proposal_state.outcome != "open":
         return
-    proposed_ms = known.expires_ms - ballot.PROPOSAL_LIFETIME_MS
-    async for item in events_of(session.rpc, (told.name,), None):
-        if item.event.time_ms >= proposed_ms:
+    proposed_ms = proposal_state.expires_ms - ballot.PROPOSAL_LIFETIME_MS
+    async for event_entry in events_of(session.rpc, (event_kind.name,), None):
+        if event_entry.event.time_ms >= proposed_ms:
             raise Refused(
-                "governance.outdated", f"approving would undo {told.name} at height {item.cursor.height}"
+                "governance.outdated",
+                f"approving would undo {event_kind.name} at height {event_entry.cursor.height}",
             )
 
 
@@ -218,13 +224,13 @@ async def proposals(rpc: RpcClient) -> list[ProposalLine]:
     Returns:
         Each proposal's id and state entry.
     """
-    lines: list[ProposalLine] = []
-    async for item in events_of(rpc, [ballot.PROPOSED.name], None):
-        identifier = codec.decode(item.event.data, VoteCounted, EVENT_BYTES_MAX).proposal
-        raw, _ = await rpc.state(ballot.PROPOSALS.key(identifier))
+    proposal_lines: list[ProposalLine] = []
+    async for event_entry in events_of(rpc, [ballot.PROPOSED.name], None):
+        proposal_id = codec.decode(event_entry.event.data, VoteCounted, EVENT_BYTES_MAX).proposal
+        raw, _ = await rpc.state(ballot.PROPOSALS.key(proposal_id))
         if raw is not None:
-            lines.append(ProposalLine(identifier, ballot.PROPOSALS.decode(raw)))
-    return lines
+            proposal_lines.append(ProposalLine(proposal_id, ballot.PROPOSALS.decode(raw)))
+    return proposal_lines
 
 
 def admitted(change: AdmitInstitution) -> bytes:
@@ -250,15 +256,19 @@ def admission(chain_id: bytes, newcomer: Wallet, roles: Sequence[identity.Role])
     Returns:
         The change, for `admit` or `propose`.
     """
-    named: list[identity.Role] = sorted(roles)
+    sorted_roles: list[identity.Role] = sorted(roles)
     point = newcomer.point
     digest = ballot.admission_digest(
         chain_id=chain_id,
         key=newcomer.signing.public,
         encryption_key=newcomer.encryption_public,
         author_point=point,
-        roles=named,
+        roles=sorted_roles,
     )
     return AdmitInstitution(
-        newcomer.signing.public, newcomer.encryption_public, point, named, newcomer.signing.sign(digest)
+        newcomer.signing.public,
+        newcomer.encryption_public,
+        point,
+        sorted_roles,
+        newcomer.signing.sign(digest),
     )

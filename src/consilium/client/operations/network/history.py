@@ -37,7 +37,7 @@ from consilium.ledger.state import StateReader
 READS_AT_ONCE: Final = 16
 """The maximum number of concurrent requests to a node."""
 
-_OF_REASONS: Final = (
+_WRITE_BASIS_EVENTS: Final = (
     writing.RECORDED.name,
     writing.WITHOUT_REASON.name,
     writing.CONFIRMED_BY.name,
@@ -57,7 +57,7 @@ class RecordLine:
     its compartment or with the patient. `kept` means that the author's legal hold retained it when the patient was
     erased; it then cannot be read. `written` is the basis for writing it, or None if the network did not yet
     require one or the bundle is incomplete. `later` is the record that corrects it, if any. `also` lists the
-    compartments of its further categories. `is_placeholder` means that it is no version of its own, and only joins
+    compartments of its further categories. `is_placeholder` means that it is not a real version, and only links
     the version before it to `later`.
     """
 
@@ -165,16 +165,17 @@ async def in_parts(items: Iterable[_T], ask: Callable[[_T], Awaitable[_R]]) -> l
     Returns:
         One result for each item.
     """
-    waiting, found = list(items), []
-    for start in range(0, len(waiting), READS_AT_ONCE):
-        found += await asyncio.gather(*(ask(one) for one in waiting[start : start + READS_AT_ONCE]))
-    return found
+    all_items, results = list(items), []
+    for start in range(0, len(all_items), READS_AT_ONCE):
+        results += await asyncio.gather(*(ask(item) for item in all_items[start : start + READS_AT_ONCE]))
+    return results
 
 
 async def certified_events_of(
     rpc: RpcClient, kinds: Sequence[str], subject: bytes | None, after: Cursor = BEFORE_ALL
 ) -> AsyncIterator[EventAt]:
-    """Yield the certified events after a position. This is the released name of `EventCursor.read`.
+    """Yield the certified events after a position. This is an alias of `EventCursor.read` that earlier releases
+    published.
 
     Args:
         rpc: The client for a node.
@@ -185,12 +186,13 @@ async def certified_events_of(
     Yields:
         Each event with its position.
     """
-    async for item in EventCursor(rpc, kinds, subject, after=after).read():
-        yield item
+    async for event_entry in EventCursor(rpc, kinds, subject, after=after).read():
+        yield event_entry
 
 
 async def certified_height(rpc: RpcClient) -> int:
-    """Return the height of certified state. This is the released name of `RpcClient.certified_height`.
+    """Return the height of certified state. This is an alias of `RpcClient.certified_height` that earlier releases
+    published.
 
     Args:
         rpc: The client for a node.
@@ -225,12 +227,12 @@ async def said_last(
     Returns:
         The decoded payload, or None if there is no such event.
     """
-    said = None
-    async for item in events_of(rpc, (told.name,), subject, Cursor(height + 1, -1)):
-        if item.event.transaction == before:
+    last_payload = None
+    async for event_entry in events_of(rpc, (told.name,), subject, Cursor(height + 1, -1)):
+        if event_entry.event.transaction == before:
             break
-        said = codec.decode(item.event.data, kind, EVENT_BYTES_MAX)
-    return said
+        last_payload = codec.decode(event_entry.event.data, kind, EVENT_BYTES_MAX)
+    return last_payload
 
 
 async def records_of(rpc: RpcClient, subject: bytes) -> list[RecordLine]:
@@ -246,108 +248,113 @@ async def records_of(rpc: RpcClient, subject: bytes) -> list[RecordLine]:
         One entry for each record, including erased and incomplete ones, whose `visible` is False.
     """
     lines: list[RecordLine] = []
-    of_patient: dict[bytes, list[bytes]] = {}
-    complete: set[tuple[bytes, bytes]] = set()
-    carried_out: list[erasure_types.Erased] = []
-    reasons: dict[tuple[bytes, bytes], writing.Written] = {}
-    later: dict[bytes, bytes] = {}
-    kinds = (records.ANCHORED.name, records.COMPLETED.name, erasure_types.CARRIED.name, *_OF_REASONS)
-    async for item in events_of(rpc, (*kinds, corrections.CORRECTED.name), subject):
-        event = item.event
+    records_by_patient: dict[bytes, list[bytes]] = {}
+    complete_bundles: set[tuple[bytes, bytes]] = set()
+    erasures: list[erasure_types.Erased] = []
+    reasons_by_bundle: dict[tuple[bytes, bytes], writing.Written] = {}
+    corrections_by_record: dict[bytes, bytes] = {}
+    kinds = (records.ANCHORED.name, records.COMPLETED.name, erasure_types.CARRIED.name, *_WRITE_BASIS_EVENTS)
+    async for event_entry in events_of(rpc, (*kinds, corrections.CORRECTED.name), subject):
+        event = event_entry.event
         if event.kind == corrections.CORRECTED.name:
-            corrected = codec.decode(event.data, corrections.Corrected, EVENT_BYTES_MAX)
-            later[corrected.outdated] = corrected.record
+            correction = codec.decode(event.data, corrections.Corrected, EVENT_BYTES_MAX)
+            corrections_by_record[correction.outdated] = correction.record
             continue
-        if event.kind in _OF_REASONS:
-            _note_reason(event, reasons)
+        if event.kind in _WRITE_BASIS_EVENTS:
+            _record_write_basis(event, reasons_by_bundle)
             continue
         if event.kind == erasure_types.CARRIED.name:
-            carried_out.append(codec.decode(event.data, erasure_types.Erased, EVENT_BYTES_MAX))
+            erasures.append(codec.decode(event.data, erasure_types.Erased, EVENT_BYTES_MAX))
             continue
         patient, author = event.subjects[:2]
         if event.kind == records.COMPLETED.name:
-            completed = codec.decode(event.data, records.Completed, EVENT_BYTES_MAX)
-            complete.add((author, completed.bundle))
+            completion = codec.decode(event.data, records.Completed, EVENT_BYTES_MAX)
+            complete_bundles.add((author, completion.bundle))
             continue
-        data = codec.decode(event.data, records.Anchored, EVENT_BYTES_MAX)
-        of_patient.setdefault(patient, []).append(data.record)
+        anchored_record = codec.decode(event.data, records.Anchored, EVENT_BYTES_MAX)
+        records_by_patient.setdefault(patient, []).append(anchored_record.record)
         lines.append(
             RecordLine(
-                data.record,
-                data.compartment,
-                data.bundle,
-                data.position,
-                data.count,
+                anchored_record.record,
+                anchored_record.compartment,
+                anchored_record.bundle,
+                anchored_record.position,
+                anchored_record.count,
                 author,
                 event.time_ms,
                 event.transaction,
                 visible=False,
-                also=tuple(data.also),
+                also=tuple(anchored_record.also),
             )
         )
 
     async def fates_of(patient: bytes) -> dict[bytes, _Fate]:
         # An author's events include only the erasures that it requested.
-        told = carried_out if patient == subject else await _erasures(rpc, patient)
-        return await _fates(rpc, patient, told, of_patient[patient])
+        patient_erasures = erasures if patient == subject else await _erasures(rpc, patient)
+        return await _erasure_outcomes(rpc, patient, patient_erasures, records_by_patient[patient])
 
-    fates: dict[bytes, _Fate] = {}
-    for part in await in_parts(of_patient, fates_of):
-        fates |= part
-    found = [
+    fates_by_record: dict[bytes, _Fate] = {}
+    for patient_fates in await in_parts(records_by_patient, fates_of):
+        fates_by_record |= patient_fates
+    summaries = [
         replace(
             line,
-            visible=(line.author, line.bundle) in complete and not any(fates[line.record]),
-            erased=fates[line.record].erased,
-            kept=fates[line.record].kept,
-            written=reasons.get((line.author, line.bundle)),
-            later=later.get(line.record),
+            visible=(line.author, line.bundle) in complete_bundles and not any(fates_by_record[line.record]),
+            erased=fates_by_record[line.record].erased,
+            kept=fates_by_record[line.record].kept,
+            written=reasons_by_bundle.get((line.author, line.bundle)),
+            later=corrections_by_record.get(line.record),
         )
         for line in lines
     ]
-    if len(later) >= corrections.VERSIONS_MAX - 1:
-        found = _with_chains_joined(found, later, of_patient)
-    return sorted(found, key=lambda line: writing.confirmation_rank(line.written))
+    if len(corrections_by_record) >= corrections.VERSIONS_MAX - 1:
+        summaries = _with_chains_joined(summaries, corrections_by_record, records_by_patient)
+    return sorted(summaries, key=lambda line: writing.confirmation_rank(line.written))
 
 
 def _with_chains_joined(
-    lines: Sequence[RecordLine], later: Mapping[bytes, bytes], of_patient: Mapping[bytes, Sequence[bytes]]
+    lines: Sequence[RecordLine],
+    corrections_by_record: Mapping[bytes, bytes],
+    records_by_patient: Mapping[bytes, Sequence[bytes]],
 ) -> list[RecordLine]:
     """Link each full chain of versions to the record that continues it."""
-    by_id = {one.record: one for one in lines}
+    by_id = {line.record: line for line in lines}
     owners = {
         record: (patient, by_id[record].author)
-        for patient, theirs in of_patient.items()
-        for record in theirs
+        for patient, patient_records in records_by_patient.items()
+        for record in patient_records
         if by_id[record].visible
     }
-    for last, first in chain_links(later, owners).items():
-        is_placeholder = by_id[last].bundle == by_id[first].bundle
-        by_id[last] = replace(by_id[last], later=first, is_placeholder=is_placeholder)
+    for last_version, continuation in chain_links(corrections_by_record, owners).items():
+        is_placeholder = by_id[last_version].bundle == by_id[continuation].bundle
+        by_id[last_version] = replace(by_id[last_version], later=continuation, is_placeholder=is_placeholder)
     return list(by_id.values())
 
 
-def _note_reason(event: Event, reasons: dict[tuple[bytes, bytes], writing.Written]) -> None:
-    """Update `reasons` from an event about a bundle's basis for writing, or about its confirmation or hiding."""
+def _record_write_basis(event: Event, reasons_by_bundle: dict[tuple[bytes, bytes], writing.Written]) -> None:
+    """Update `reasons_by_bundle` from an event about a bundle's basis for writing, or about its confirmation or hiding."""
     if event.kind in (writing.RECORDED.name, writing.WITHOUT_REASON.name):
-        told = codec.decode(event.data, writing.Recorded, EVENT_BYTES_MAX)
-        found = writing.Written(told.reason, told.ground, told.practitioner, event.time_ms)
-        reasons[event.subjects[1], told.bundle] = found
+        payload = codec.decode(event.data, writing.Recorded, EVENT_BYTES_MAX)
+        write_basis = writing.Written(payload.reason, payload.ground, payload.practitioner, event.time_ms)
+        reasons_by_bundle[event.subjects[1], payload.bundle] = write_basis
         return
-    decided = codec.decode(event.data, writing.Decided, EVENT_BYTES_MAX)
-    known = reasons.get((decided.author, decided.bundle))
-    if known is not None:
+    decision = codec.decode(event.data, writing.Decided, EVENT_BYTES_MAX)
+    earlier_basis = reasons_by_bundle.get((decision.author, decision.bundle))
+    if earlier_basis is not None:
         outcome: writing.Outcome = "hidden" if event.kind == writing.HIDDEN_BY.name else "confirmed"
         # The subjects are the patient, the author and, if it is a third party, the decider.
-        by = event.subjects[2] if len(event.subjects) > 2 else event.subjects[0]
-        changed = msgspec.structs.replace(known, outcome=outcome, decided_by=by)
-        reasons[decided.author, decided.bundle] = changed
+        decider = event.subjects[2] if len(event.subjects) > 2 else event.subjects[0]
+        updated_basis = msgspec.structs.replace(earlier_basis, outcome=outcome, decided_by=decider)
+        reasons_by_bundle[decision.author, decision.bundle] = updated_basis
 
 
 async def _erasures(rpc: RpcClient, patient: bytes) -> list[erasure_types.Erased]:
     """Return a patient's completed erasures, oldest first."""
-    found = events_of(rpc, (erasure_types.CARRIED.name,), patient)
-    return [codec.decode(item.event.data, erasure_types.Erased, EVENT_BYTES_MAX) async for item in found]
+    events = events_of(rpc, (erasure_types.CARRIED.name,), patient)
+    return [
+        codec.decode(event_entry.event.data, erasure_types.Erased, EVENT_BYTES_MAX)
+        async for event_entry in events
+    ]
 
 
 class _Fate(NamedTuple):
@@ -355,32 +362,32 @@ class _Fate(NamedTuple):
     kept: bool
 
 
-async def _fates(
-    rpc: RpcClient, patient: bytes, told: Sequence[erasure_types.Erased], named: Sequence[bytes]
+async def _erasure_outcomes(
+    rpc: RpcClient, patient: bytes, erasures: Sequence[erasure_types.Erased], record_ids: Sequence[bytes]
 ) -> dict[bytes, _Fate]:
     """Determine which of a patient's records these erasures removed or a legal hold retained.
 
     Events list individually erased records. For compartment and patient erasures, the contract is evaluated on
     certified state.
     """
-    gone = {record for one in told for record in one.records or []}
-    if all(one.records is not None for one in told):
-        return {record: _Fate(record in gone, False) for record in named}
+    erased_ids = {record for erasure in erasures for record in erasure.records or []}
+    if all(erasure.records is not None for erasure in erasures):
+        return {record: _Fate(record in erased_ids, False) for record in record_ids}
     state = CertifiedState(rpc)
-    whole = await state.judge(lambda reader: tombstones.ERASED_PATIENTS.get(reader, patient))
-    if tombstones.nobody_spared(whole):
-        return dict.fromkeys(named, _Fate(True, False))
+    patient_tombstone = await state.judge(lambda reader: tombstones.ERASED_PATIENTS.get(reader, patient))
+    if tombstones.nobody_spared(patient_tombstone):
+        return dict.fromkeys(record_ids, _Fate(True, False))
 
-    async def judged(record: bytes) -> _Fate:
-        erased = record in gone or await state.judge(partial(_is_erased, record=record))
-        return _Fate(erased, whole is not None and not erased)
+    async def evaluate_record(record: bytes) -> _Fate:
+        is_erased = record in erased_ids or await state.judge(partial(_is_erased, record=record))
+        return _Fate(is_erased, patient_tombstone is not None and not is_erased)
 
-    return dict(zip(named, await in_parts(named, judged), strict=True))
+    return dict(zip(record_ids, await in_parts(record_ids, evaluate_record), strict=True))
 
 
 def _is_erased(state: StateReader, record: bytes) -> bool:
-    known = records.RECORDS.get(state, record)
-    return known is not None and records.is_erased(state, known)
+    record_state = records.RECORDS.get(state, record)
+    return record_state is not None and records.is_erased(state, record_state)
 
 
 async def consents_of(rpc: RpcClient, subject: bytes) -> list[ConsentLine]:
@@ -396,80 +403,87 @@ async def consents_of(rpc: RpcClient, subject: bytes) -> list[ConsentLine]:
     Returns:
         One summary for each consent, including revoked and expired ones.
     """
-    lines: dict[bytes, ConsentLine] = {}
+    lines_by_consent: dict[bytes, ConsentLine] = {}
     kinds = (consent.GRANTED.name, consent.REVOKED.name, delegation.PASSED_ON.name, takeover.COMPLETED.name)
-    async for item in events_of(rpc, kinds, subject):
-        event = item.event
+    async for event_entry in events_of(rpc, kinds, subject):
+        event = event_entry.event
         if event.kind == takeover.COMPLETED.name:
-            ended = [
-                one
-                for one in lines.values()
-                if one.patient == event.subjects[0] and one.effect == consent.PERMIT
+            ended_permits = [
+                consent_line
+                for consent_line in lines_by_consent.values()
+                if consent_line.patient == event.subjects[0] and consent_line.effect == consent.PERMIT
             ]
-            for line in ended:
-                lines[line.consent] = replace(line, revoked_ms=line.revoked_ms or event.time_ms)
+            for line in ended_permits:
+                lines_by_consent[line.consent] = replace(line, revoked_ms=line.revoked_ms or event.time_ms)
             continue
         if event.kind == delegation.PASSED_ON.name:
-            line = _passed_on(event)
-            lines[line.consent] = line
+            line = _delegated_consent_line(event)
+            lines_by_consent[line.consent] = line
             continue
         if event.kind == consent.REVOKED.name:
-            revoked = codec.decode(event.data, consent.RevokeConsent, EVENT_BYTES_MAX)
-            if revoked.consent in lines:
-                lines[revoked.consent] = replace(lines[revoked.consent], revoked_ms=event.time_ms)
+            revocation = codec.decode(event.data, consent.RevokeConsent, EVENT_BYTES_MAX)
+            if revocation.consent in lines_by_consent:
+                lines_by_consent[revocation.consent] = replace(
+                    lines_by_consent[revocation.consent], revoked_ms=event.time_ms
+                )
             continue
-        data = codec.decode(event.data, consent.GrantConsent, EVENT_BYTES_MAX)
-        root = data.provisions[0]
-        lines[data.consent] = ConsentLine(
-            data.consent,
-            data.patient,
-            None if root.actors is None else root.actors[0],
-            tuple(root.purposes or ()),
-            root.effect,
-            None if root.compartments is None else tuple(root.compartments),
-            root.not_before,
-            max(provision.not_after for provision in data.provisions),
+        grant = codec.decode(event.data, consent.GrantConsent, EVENT_BYTES_MAX)
+        root_provision = grant.provisions[0]
+        lines_by_consent[grant.consent] = ConsentLine(
+            grant.consent,
+            grant.patient,
+            None if root_provision.actors is None else root_provision.actors[0],
+            tuple(root_provision.purposes or ()),
+            root_provision.effect,
+            None if root_provision.compartments is None else tuple(root_provision.compartments),
+            root_provision.not_before,
+            max(provision.not_after for provision in grant.provisions),
             event.time_ms,
             None,
             event.transaction,
-            len(data.provisions),
-            data.obligations is not None,
+            len(grant.provisions),
+            grant.obligations is not None,
         )
     state = CertifiedState(rpc)
-    return await in_parts(lines.values(), lambda line: state.judge(partial(_as_it_stands, line=line)))
-
-
-def _passed_on(event: Event) -> ConsentLine:
-    data = codec.decode(event.data, delegation.PassOn, EVENT_BYTES_MAX)
-    return ConsentLine(
-        consent=data.consent,
-        # The first subject is the patient.
-        patient=event.subjects[0],
-        grantee=data.actor,
-        purposes=tuple(data.purposes or ()),
-        effect="permit",
-        compartments=None if data.compartments is None else tuple(data.compartments),
-        not_before_ms=data.not_before,
-        not_after_ms=data.not_after,
-        granted_ms=event.time_ms,
-        revoked_ms=None,
-        transaction=event.transaction,
-        parent=data.parent,
+    return await in_parts(
+        lines_by_consent.values(), lambda line: state.judge(partial(_refresh_consent_line, line=line))
     )
 
 
-def _as_it_stands(state: StateReader, line: ConsentLine) -> ConsentLine:
+def _delegated_consent_line(event: Event) -> ConsentLine:
+    payload = codec.decode(event.data, delegation.PassOn, EVENT_BYTES_MAX)
+    return ConsentLine(
+        consent=payload.consent,
+        # The first subject is the patient.
+        patient=event.subjects[0],
+        grantee=payload.actor,
+        purposes=tuple(payload.purposes or ()),
+        effect="permit",
+        compartments=None if payload.compartments is None else tuple(payload.compartments),
+        not_before_ms=payload.not_before,
+        not_after_ms=payload.not_after,
+        granted_ms=event.time_ms,
+        revoked_ms=None,
+        transaction=event.transaction,
+        parent=payload.parent,
+    )
+
+
+def _refresh_consent_line(state: StateReader, line: ConsentLine) -> ConsentLine:
     """Update a consent summary from state if its parent was revoked or it has lapsed, which events may not show."""
     if line.revoked_ms is not None:
         return line
     parent = None if line.parent is None else consent.CONSENTS.get(state, line.parent)
     if parent is not None and parent.revoked_ms is not None:
         return replace(line, revoked_ms=parent.revoked_ms)
-    known = consent.CONSENTS.get(state, line.consent)
-    if known is None:  # its block is not certified yet
+    consent_state = consent.CONSENTS.get(state, line.consent)
+    if consent_state is None:  # its block is not certified yet
         return line
-    denies = line.effect == consent.DENY
-    return replace(line, stands=consent.stands(state, known) and (denies or consent.opens(state, known)))
+    is_denial = line.effect == consent.DENY
+    return replace(
+        line,
+        stands=consent.stands(state, consent_state) and (is_denial or consent.opens(state, consent_state)),
+    )
 
 
 async def accesses_of(rpc: RpcClient, subject: bytes) -> list[AccessLine]:
@@ -485,25 +499,27 @@ async def accesses_of(rpc: RpcClient, subject: bytes) -> list[AccessLine]:
     Returns:
         One entry for each verdict.
     """
-    lines: dict[tuple[bytes, int, int], AccessLine] = {}
-    async for item in events_of(rpc, (accounting.DECIDED.name, accounting.RELEASED.name), subject):
-        event, height = item.event, item.cursor.height
+    lines_by_verdict: dict[tuple[bytes, int, int], AccessLine] = {}
+    async for event_entry in events_of(rpc, (accounting.DECIDED.name, accounting.RELEASED.name), subject):
+        event, height = event_entry.event, event_entry.cursor.height
         if event.kind == accounting.RELEASED.name:
-            data = codec.decode(event.data, accounting.RecordsReleased, EVENT_BYTES_MAX)
-            place = (data.request, data.request_operation, data.verdict)
-            if place in lines:
-                lines[place] = _with_release(lines[place], data, event, height)
+            release = codec.decode(event.data, accounting.RecordsReleased, EVENT_BYTES_MAX)
+            verdict_key = (release.request, release.request_operation, release.verdict)
+            if verdict_key in lines_by_verdict:
+                lines_by_verdict[verdict_key] = _with_release(
+                    lines_by_verdict[verdict_key], release, event, height
+                )
             continue
-        decided = codec.decode(event.data, accounting.AccessDecided, EVENT_BYTES_MAX)
-        for line in decided.lines:
-            lines[(event.transaction, event.operation, line.verdict)] = AccessLine(
+        decision = codec.decode(event.data, accounting.AccessDecided, EVENT_BYTES_MAX)
+        for line in decision.lines:
+            lines_by_verdict[(event.transaction, event.operation, line.verdict)] = AccessLine(
                 time_ms=event.time_ms,
                 height=height,
                 transaction=event.transaction,
-                patient=decided.patient,
-                reader=decided.reader,
-                institution=decided.institution,
-                purpose=decided.purpose,
+                patient=decision.patient,
+                reader=decision.reader,
+                institution=decision.institution,
+                purpose=decision.purpose,
                 allow=line.allow,
                 basis=line.basis,
                 ground=line.ground,
@@ -511,21 +527,21 @@ async def accesses_of(rpc: RpcClient, subject: bytes) -> list[AccessLine]:
                 records=line.records,
                 operation=event.operation,
                 verdict=line.verdict,
-                application=decided.application,
-                automated=decided.automated,
+                application=decision.application,
+                automated=decision.automated,
             )
-    return list(lines.values())
+    return list(lines_by_verdict.values())
 
 
 def _with_release(
-    line: AccessLine, data: accounting.RecordsReleased, event: Event, height: int
+    line: AccessLine, release: accounting.RecordsReleased, event: Event, height: int
 ) -> AccessLine:
     """Add a custodian's release attestation.
 
     It replaces that custodian's earlier one, because the count is cumulative.
     """
-    said = ReleasedLine(
-        data.custodian, data.records, data.released_ms, event.time_ms, height, event.transaction
+    released_line = ReleasedLine(
+        release.custodian, release.records, release.released_ms, event.time_ms, height, event.transaction
     )
-    others = {one.custodian: one for one in line.released}
-    return replace(line, released=tuple({**others, data.custodian: said}.values()))
+    releases_by_custodian = {earlier_release.custodian: earlier_release for earlier_release in line.released}
+    return replace(line, released=tuple({**releases_by_custodian, release.custodian: released_line}.values()))

@@ -21,7 +21,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.execution import RESULT_BYTES_MAX
 from consilium.ledger.state import StateReader
 
-NOT_YET: Final = 1
+FIRST_RELEASE_VERSION: Final = 1
 """The protocol version of first-release networks, which must vote to enable upgrades first."""
 
 
@@ -39,7 +39,7 @@ class Overview:
     @property
     def can_switch(self) -> bool:
         """Whether the network has enabled upgrades."""
-        return Rules(rules.SHARED, NOT_YET) not in self.in_force
+        return Rules(rules.SHARED, FIRST_RELEASE_VERSION) not in self.in_force
 
 
 async def shared_version(session: Session) -> int:
@@ -63,8 +63,8 @@ async def contract_version(session: Session, name: str, time_ms: int | None = No
         The version in force at that time, or 0 if none was. The ledger may no longer list a superseded version.
     """
     at_ms = await session.tip_ms() if time_ms is None else time_ms
-    in_force = await CertifiedState(session.rpc).judge(lambda state: rules.in_force(state, at_ms))
-    return next((one.version for one in in_force if one.name == name), 0)
+    active_rules = await CertifiedState(session.rpc).judge(lambda state: rules.in_force(state, at_ms))
+    return next((contract_rules.version for contract_rules in active_rules if contract_rules.name == name), 0)
 
 
 async def overview(rpc: RpcClient) -> Overview:
@@ -78,17 +78,17 @@ async def overview(rpc: RpcClient) -> Overview:
     """
     time_ms = int((await rpc.status())["tip_time_ms"])
 
-    def look(state: StateReader) -> Overview:
-        last = rules.last_vote(state)
+    def read_overview(state: StateReader) -> Overview:
+        last_vote = rules.last_vote(state)
         return Overview(
             time_ms,
             rules.in_force(state, time_ms),
             rules.waiting(state, time_ms),
-            [one for one in rules.past(state, time_ms) if not one.is_due],
-            None if last is None else last[1],
+            [past_upgrade for past_upgrade in rules.past(state, time_ms) if not past_upgrade.is_due],
+            None if last_vote is None else last_vote[1],
         )
 
-    return await CertifiedState(rpc).judge(look)
+    return await CertifiedState(rpc).judge(read_overview)
 
 
 async def agree(session: Session) -> VoteCounted:
@@ -104,22 +104,22 @@ async def agree(session: Session) -> VoteCounted:
     if (await overview(session.rpc)).can_switch:
         raise Refused("rules.in_force_already", rules.SHARED)
     time_ms = await session.tip_ms()
-    last, settled = await CertifiedState(session.rpc).judge(
+    last_vote, current_settings = await CertifiedState(session.rpc).judge(
         lambda state: (rules.last_vote(state), settings.current(state))
     )
-    change = ChangeSettings(settled)
-    if last is not None and last[1].outcome == "open" and time_ms < last[1].expires_ms:
-        if last[1].change != change:
+    change = ChangeSettings(current_settings)
+    if last_vote is not None and last_vote[1].outcome == "open" and time_ms < last_vote[1].expires_ms:
+        if last_vote[1].change != change:
             raise Refused("rules.other_settings")
-        return await governance.vote(session, rules.first_vote(last[0]))
-    proposal = rules.first_vote(0 if last is None else last[0] + 1)
+        return await governance.vote(session, rules.first_vote(last_vote[0]))
+    proposal_id = rules.first_vote(0 if last_vote is None else last_vote[0] + 1)
     try:
-        done = await session.act("governance.propose", Propose(proposal, change), certified=True)
+        committed = await session.act("governance.propose", Propose(proposal_id, change), certified=True)
     except Refused as refusal:
         if refusal.code != "governance.proposal_taken":
             raise
         return await agree(session)  # another institution proposed it a moment ago: approve that
-    return codec.decode(done.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
+    return codec.decode(committed.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
 
 
 async def switch(session: Session, name: str, version: int, from_ms: int) -> SwitchChanged:
@@ -137,5 +137,5 @@ async def switch(session: Session, name: str, version: int, from_ms: int) -> Swi
         Refused: `rules.too_many`, `governance.no_validator`, `rules.bad_time`, `rules.no_way_back`,
             `rules.in_force_already`, `rules.other_time`, `rules.approved_already`, and as `Session.submit`.
     """
-    done = await session.act("rules.switch", SwitchRules(name, version, from_ms), certified=True)
-    return codec.decode(done.leaf.results[0], SwitchChanged, RESULT_BYTES_MAX)
+    committed = await session.act("rules.switch", SwitchRules(name, version, from_ms), certified=True)
+    return codec.decode(committed.leaf.results[0], SwitchChanged, RESULT_BYTES_MAX)

@@ -37,18 +37,34 @@ async def contribute(session: Session, patient: bytes, payload: Payload) -> byte
     if (institution := (await session.rpc.status())["institution"]) is None:
         raise Refused("uploads.unavailable")
     class_map = await class_map_from(session, session.wallet) if patient == session.identity else None
-    place = await place_for(session, patient, payload.classes, class_map)
-    record = payload.record or new_id()
-    context = Context(session.chain_id, record, place.compartment, place.epoch, patient)
+    encryption_target = await place_for(session, patient, payload.classes, class_map)
+    record_id = payload.record or new_id()
+    context = Context(
+        session.chain_id, record_id, encryption_target.compartment, encryption_target.epoch, patient
+    )
     header = part2_notice.labelled(payload.header, payload.classes)
-    sealed = await asyncio.to_thread(
-        seal, payload.raw, context, place.point, session.wallet.author_keys, place.custodians, header
+    sealed_record = await asyncio.to_thread(
+        seal,
+        payload.raw,
+        context,
+        encryption_target.point,
+        session.wallet.author_keys,
+        encryption_target.custodians,
+        header,
     )
     await patient_requests.send(
-        session, bytes.fromhex(institution), UPLOAD, patient, sealed.envelope, Accepted, session.rpc
+        session, bytes.fromhex(institution), UPLOAD, patient, sealed_record.envelope, Accepted, session.rpc
     )
     body = Contribute(
-        record, place.compartment, list(place.also), place.epoch, new_id(), 0, 1, sealed.anchor, sealed.digest
+        record_id,
+        encryption_target.compartment,
+        list(encryption_target.also),
+        encryption_target.epoch,
+        new_id(),
+        0,
+        1,
+        sealed_record.anchor,
+        sealed_record.digest,
     )
     await session.act("contributions.add", body)
-    return record
+    return record_id

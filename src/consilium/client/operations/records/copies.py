@@ -18,9 +18,9 @@ from consilium.client.session import Session
 from consilium.contracts.records import records
 from consilium.ledger.crypto import Digest, Tag
 
-_SAID: Final = Tag("consilium/what-a-record-says/1")
-_OF_SYSTEMS: Final = frozenset({"id", "meta"})
-_ABOUT: Final = frozenset({"context", "encounter", "patient", "subject"})
+_CONTENT_TAG: Final = Tag("consilium/what-a-record-says/1")
+_LOCAL_FIELDS: Final = frozenset({"id", "meta"})
+_REFERENCE_FIELDS: Final = frozenset({"context", "encounter", "patient", "subject"})
 _canonical: Final = json.JSONEncoder(sort_keys=True, separators=(",", ":"), check_circular=False)
 
 
@@ -36,16 +36,18 @@ def said_in(payload: bytes) -> Digest:
     try:
         resource = json.loads(payload, parse_float=as_written)
     except (ValueError, RecursionError):
-        return _SAID.digest(payload)
+        return _CONTENT_TAG.digest(payload)
     if not isinstance(resource, dict) or "resourceType" not in resource:
-        return _SAID.digest(payload)
-    kept = {
-        name: _without_reference(name, part) for name, part in resource.items() if name not in _OF_SYSTEMS
+        return _CONTENT_TAG.digest(payload)
+    content_fields = {
+        name: _without_reference(name, field_value)
+        for name, field_value in resource.items()
+        if name not in _LOCAL_FIELDS
     }
-    text = kept.get("text")
-    if isinstance(text, dict) and text.get("status") == "generated":
-        del kept["text"]
-    return _SAID.digest(in_one_form(kept).encode())
+    narrative = content_fields.get("text")
+    if isinstance(narrative, dict) and narrative.get("status") == "generated":
+        del content_fields["text"]
+    return _CONTENT_TAG.digest(in_one_form(content_fields).encode())
 
 
 def as_written(number: str) -> dict[str, str]:
@@ -81,26 +83,34 @@ async def copies(session: Session, said: Mapping[bytes, bytes]) -> dict[bytes, b
     Returns:
         The original record's id for each duplicate's id.
     """
-    alike: dict[bytes, list[bytes]] = {}
+    records_by_digest: dict[bytes, list[bytes]] = {}
     for record, digest in said.items():
-        alike.setdefault(digest, []).append(record)
-    several = [one for group in alike.values() if len(group) > 1 for one in group]
+        records_by_digest.setdefault(digest, []).append(record)
+    duplicate_ids = [
+        record_id for group in records_by_digest.values() if len(group) > 1 for record_id in group
+    ]
 
-    async def known(record: bytes) -> records.Record | None:
+    async def load_record(record: bytes) -> records.Record | None:
         return await session.state(records.RECORDS, record)
 
-    found = dict(zip(several, await in_parts(several, known), strict=True))
-    repeated = {}
-    for group in alike.values():
-        anchored = [(one.anchored_ms, one.author, record) for record in group if (one := found.get(record))]
-        if not anchored:
+    states_by_record = dict(zip(duplicate_ids, await in_parts(duplicate_ids, load_record), strict=True))
+    originals_by_duplicate = {}
+    for group in records_by_digest.values():
+        anchored_records = [
+            (record_state.anchored_ms, record_state.author, record)
+            for record in group
+            if (record_state := states_by_record.get(record))
+        ]
+        if not anchored_records:
             continue
-        _, author, first = min(anchored)
-        repeated.update({record: first for _, other, record in anchored if other != author})
-    return repeated
+        _, author, original = min(anchored_records)
+        originals_by_duplicate.update(
+            {record: original for _, record_author, record in anchored_records if record_author != author}
+        )
+    return originals_by_duplicate
 
 
-def _without_reference(name: str, part: Any) -> Any:
-    if name not in _ABOUT or not isinstance(part, dict):
-        return part
-    return {inner: value for inner, value in part.items() if inner not in ("display", "reference")}
+def _without_reference(name: str, field_value: Any) -> Any:
+    if name not in _REFERENCE_FIELDS or not isinstance(field_value, dict):
+        return field_value
+    return {key: value for key, value in field_value.items() if key not in ("display", "reference")}

@@ -25,7 +25,7 @@ from consilium.ledger.transaction import Operation
 
 SHARED_VERSION_MIN: Final = 4
 """The first protocol version that supports corrections."""
-HIDDEN_APART: Final = 3
+HIDDEN_RANK: Final = 3
 """The sort rank of records that a reader cannot see, which is after all others."""
 
 
@@ -55,9 +55,9 @@ async def correct(session: Session, outdated: Mapping[bytes, bytes]) -> dict[byt
         return {}
     if not await can_correct(session):
         raise Refused("rules.missing", f"corrections require protocol version {SHARED_VERSION_MIN}")
-    readers = await _readers(session, outdated)
-    for part in slices(_all_operations(outdated, readers)):
-        await session.submit(part)
+    readers = await _readers_by_record(session, outdated)
+    for batch in slices(_all_operations(outdated, readers)):
+        await session.submit(batch)
     return readers
 
 
@@ -73,27 +73,35 @@ async def correction_operations(session: Session, outdated: Mapping[bytes, bytes
     Raises:
         Refused: `corrections.unknown_record`.
     """
-    return _all_operations(outdated, await _readers(session, outdated)) if outdated else []
+    return _all_operations(outdated, await _readers_by_record(session, outdated)) if outdated else []
 
 
 def _all_operations(
     outdated: Mapping[bytes, bytes], readers: Mapping[bytes, Sequence[ReadBy]]
 ) -> list[Operation]:
-    each = [_operations(new, old, readers[old]) for new, old in outdated.items()]
-    return [*(first for first, *_ in each), *(one for _, *further in each for one in further)]
+    operations_by_correction = [
+        _operations(new_record, old_record, readers[old_record])
+        for new_record, old_record in outdated.items()
+    ]
+    return [
+        *(linking_operation for linking_operation, *_ in operations_by_correction),
+        *(notification for _, *notifications in operations_by_correction for notification in notifications),
+    ]
 
 
-async def _readers(session: Session, outdated: Mapping[bytes, bytes]) -> dict[bytes, tuple[ReadBy, ...]]:
-    known: dict[bytes, records.Record] = {}
-    for old in outdated.values():
-        record = await session.state(records.RECORDS, old)
+async def _readers_by_record(
+    session: Session, outdated: Mapping[bytes, bytes]
+) -> dict[bytes, tuple[ReadBy, ...]]:
+    records_by_id: dict[bytes, records.Record] = {}
+    for old_id in outdated.values():
+        record = await session.state(records.RECORDS, old_id)
         if record is None:
-            raise Refused("corrections.unknown_record", old.hex())
-        known[old] = record
+            raise Refused("corrections.unknown_record", old_id.hex())
+        records_by_id[old_id] = record
     state = CertifiedState(session.rpc)
-    first = next(iter(known.values()))
-    patient = await state.judge(lambda reader: records.patient_of(reader, first))
-    return await readers_of(session, patient, known)
+    first_record = next(iter(records_by_id.values()))
+    patient = await state.judge(lambda reader: records.patient_of(reader, first_record))
+    return await readers_of(session, patient, records_by_id)
 
 
 async def newest(session: Session, named: Sequence[bytes]) -> list[bytes]:
@@ -119,9 +127,9 @@ def newest_lines(lines: Sequence[RecordLine], shown: Sequence[RecordLine]) -> li
     Returns:
         The remaining entries, in their original order.
     """
-    parts = {line.record: writing.confirmation_rank(line.written) for line in shown}
-    standing = newest_of(parts, {line.record: line.later for line in lines})
-    return [line for line in shown if line.record in standing]
+    ranks_by_record = {line.record: writing.confirmation_rank(line.written) for line in shown}
+    newest_ids = newest_of(ranks_by_record, {line.record: line.later for line in lines})
+    return [line for line in shown if line.record in newest_ids]
 
 
 def newest_of(shown: Mapping[bytes, int], later: Mapping[bytes, bytes | None]) -> set[bytes]:
@@ -138,37 +146,46 @@ def newest_of(shown: Mapping[bytes, int], later: Mapping[bytes, bytes | None]) -
     """
 
     def is_corrected(record: bytes) -> bool:
-        after = later.get(record)
-        while after is not None and shown.get(after, HIDDEN_APART) > shown[record]:
-            after = later.get(after)
-        return after is not None
+        successor = later.get(record)
+        while successor is not None and shown.get(successor, HIDDEN_RANK) > shown[record]:
+            successor = later.get(successor)
+        return successor is not None
 
-    return {one for one in shown if not is_corrected(one)}
+    return {record for record in shown if not is_corrected(record)}
 
 
 def _newest(state: StateReader, record: bytes) -> bytes:
     """Return a record's newest visible version with the same or a better confirmation rank."""
     versions = corrections.versions_of(state, record)
-    while (following := next_chain(state, versions[-1], versions)) is not None:
-        versions += corrections.versions_of(state, following)
+    while (next_chain_start := next_chain(state, versions[-1], versions)) is not None:
+        versions += corrections.versions_of(state, next_chain_start)
     if versions[-1] == record:
         return record
-    own = _apart(state, record)
-    after = versions[versions.index(record) + 1 :]
-    return next((one for one in reversed(after) if _apart(state, one) <= own), record)
+    own_rank = _confirmation_rank(state, record)
+    later_versions = versions[versions.index(record) + 1 :]
+    return next(
+        (version for version in reversed(later_versions) if _confirmation_rank(state, version) <= own_rank),
+        record,
+    )
 
 
-def _apart(state: StateReader, record: bytes) -> int:
-    known = records.visible_record(state, record)
-    if known is None:
-        return HIDDEN_APART
-    return writing.confirmation_rank(writing.WRITTEN.get(state, known.author, known.bundle))
+def _confirmation_rank(state: StateReader, record: bytes) -> int:
+    record_state = records.visible_record(state, record)
+    if record_state is None:
+        return HIDDEN_RANK
+    return writing.confirmation_rank(writing.WRITTEN.get(state, record_state.author, record_state.bundle))
 
 
-def _operations(new: bytes, old: bytes, readers: Sequence[ReadBy]) -> list[Operation]:
+def _operations(new_record: bytes, old_record: bytes, readers: Sequence[ReadBy]) -> list[Operation]:
     """Build the correction operations that notify each reader once, split if one operation cannot list them all."""
-    last = {one.reader: one for one in readers}
-    named = [corrections.Reading(one.transaction, one.operation, one.verdict) for one in last.values()]
-    most = corrections.READINGS_MAX
-    parts = [named[start : start + most] for start in range(0, len(named), most)] or [[]]
-    return [operation("corrections.correct", corrections.Correct(new, old, part)) for part in parts]
+    last_read_by_reader = {read.reader: read for read in readers}
+    readings = [
+        corrections.Reading(read.transaction, read.operation, read.verdict)
+        for read in last_read_by_reader.values()
+    ]
+    batch_size = corrections.READINGS_MAX
+    batches = [readings[start : start + batch_size] for start in range(0, len(readings), batch_size)] or [[]]
+    return [
+        operation("corrections.correct", corrections.Correct(new_record, old_record, batch))
+        for batch in batches
+    ]

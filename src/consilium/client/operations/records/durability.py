@@ -37,11 +37,13 @@ async def durability_of(rpc: RpcClient, records: Sequence[bytes]) -> list[Record
     Raises:
         Refused: `rpc.*`, such as `rpc.unknown_method` from a node of an earlier release.
     """
-    found: list[RecordDurability] = []
+    statuses: list[RecordDurability] = []
     for start in range(0, len(records), RECORDS_PER_CALL_MAX):
-        asked = [one.hex() for one in records[start : start + RECORDS_PER_CALL_MAX]]
-        found += (await rpc.ask("records.durability", {"records": asked}, DurabilityResult)).records
-    return found
+        record_ids_hex = [record.hex() for record in records[start : start + RECORDS_PER_CALL_MAX]]
+        statuses += (
+            await rpc.ask("records.durability", {"records": record_ids_hex}, DurabilityResult)
+        ).records
+    return statuses
 
 
 async def wait_until_durable(rpc: RpcClient, records: Sequence[bytes], timeout_s: float = WAIT_S) -> None:
@@ -56,18 +58,26 @@ async def wait_until_durable(rpc: RpcClient, records: Sequence[bytes], timeout_s
         Refused: `records.not_durable` after the timeout, or at once if the network does not replicate records;
             `rpc.*`.
     """
-    waiting = list(records)
+    pending_ids = list(records)
     async for _ in POLL._replace(within_s=timeout_s).schedule():
-        found = [one for one in await durability_of(rpc, waiting) if one.status in (ANCHORED, UNKNOWN)]
-        waiting = [bytes(one.record) for one in found]
-        if not waiting:
+        pending_statuses = [
+            durability
+            for durability in await durability_of(rpc, pending_ids)
+            if durability.status in (ANCHORED, UNKNOWN)
+        ]
+        pending_ids = [bytes(durability.record) for durability in pending_statuses]
+        if not pending_ids:
             return
-        section = (await rpc.status())["replication"]
-        if not section["replicated"]:
-            raise Refused("records.not_durable", section["note"])
-    first = found[0]
-    held = "is unknown" if first.status == UNKNOWN else f"has {first.holders} of {first.needed} custodians"
+        replication_status = (await rpc.status())["replication"]
+        if not replication_status["replicated"]:
+            raise Refused("records.not_durable", replication_status["note"])
+    first_pending = pending_statuses[0]
+    holders_text = (
+        "is unknown"
+        if first_pending.status == UNKNOWN
+        else f"has {first_pending.holders} of {first_pending.needed} custodians"
+    )
     raise Refused(
         "records.not_durable",
-        f"{len(found)} records after {timeout_s:g} s; record {first.record.hex()} {held}",
+        f"{len(pending_statuses)} records after {timeout_s:g} s; record {first_pending.record.hex()} {holders_text}",
     )

@@ -15,7 +15,7 @@ from consilium.client.session import Session
 from consilium.client.wallet import KeptCompartment, Wallet
 from consilium.contracts.records import records
 
-_NOBODY: Mapping[bytes, RpcClient] = {}
+_NO_CUSTODIANS: Mapping[bytes, RpcClient] = {}
 
 
 async def begin_epoch(
@@ -26,7 +26,7 @@ async def begin_epoch(
     *,
     custodians: Sequence[bytes] | None = None,
     threshold: int | None = None,
-    to: Mapping[bytes, RpcClient] = _NOBODY,
+    to: Mapping[bytes, RpcClient] = _NO_CUSTODIANS,
 ) -> tuple[Wallet, Committed]:
     """Start a compartment's next epoch with a new secret, as the patient.
 
@@ -46,12 +46,12 @@ async def begin_epoch(
         Refused: `erasure.erased`, `records.not_yours`, `records.patients_own_key`, `records.too_many_epochs`,
             `records.unknown_compartment`, `records.last_epoch`, `records.key_unchanged`, and as `Session.submit`.
     """
-    number, epoch = await current_epoch(session, compartment)
-    chosen = list(custodians) if custodians is not None else list(epoch.custodians)
-    secret = make_compartment(threshold or min(epoch.threshold, len(chosen)), len(chosen))
-    wallet = patient.keeping(KeptCompartment(compartment, number + 1, secret))
+    epoch_number, epoch = await current_epoch(session, compartment)
+    new_custodians = list(custodians) if custodians is not None else list(epoch.custodians)
+    secret = make_compartment(threshold or min(epoch.threshold, len(new_custodians)), len(new_custodians))
+    wallet = patient.keeping(KeptCompartment(compartment, epoch_number + 1, secret))
     await asyncio.to_thread(save, wallet)
-    body = records.BeginEpoch(compartment, list(secret.commitments), chosen)
-    done = await session.act("records.begin_epoch", body, certified=True)
-    await deliver_begun(session, wallet, done, to)
-    return wallet, done
+    body = records.BeginEpoch(compartment, list(secret.commitments), new_custodians)
+    committed = await session.act("records.begin_epoch", body, certified=True)
+    await deliver_begun(session, wallet, committed, to)
+    return wallet, committed

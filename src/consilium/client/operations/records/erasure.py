@@ -73,13 +73,13 @@ async def request(
     Raises:
         Refused: `records.unknown_compartment`, and as `Session.submit`.
     """
-    way = "erase them in several requests, or erase their compartment"
-    require_at_most(record_ids, erasure_types.RECORDS_PER_ERASURE_MAX, "records", way)
+    advice = "erase them in several requests, or erase their compartment"
+    require_at_most(record_ids, erasure_types.RECORDS_PER_ERASURE_MAX, "records", advice)
     if compartment is not None and epoch is None:
-        known = await session.state(records.COMPARTMENTS, compartment)
-        if known is None:
+        compartment_state = await session.state(records.COMPARTMENTS, compartment)
+        if compartment_state is None:
             raise Refused("records.unknown_compartment", compartment.hex())
-        epoch = known.epoch
+        epoch = compartment_state.epoch
     body = erasure_types.RequestErasure(
         erasure=identifier or new_id(),
         patient=patient or session.identity,
@@ -88,38 +88,53 @@ async def request(
         epoch=epoch,
         basis=basis,
     )
-    for further, first in (await _further_chains(session, body.erasure, body.patient, body.records)).items():
-        if await session.state(erasure_types.ERASURES, further) is None:
-            part = msgspec.structs.replace(body, erasure=further, records=[first])
-            await session.submit([operation("erasure.request", part)])
+    for further_erasure, first_record in (
+        await _further_chains(session, body.erasure, body.patient, body.records)
+    ).items():
+        if await session.state(erasure_types.ERASURES, further_erasure) is None:
+            further_body = msgspec.structs.replace(body, erasure=further_erasure, records=[first_record])
+            await session.submit([operation("erasure.request", further_body)])
     return _verdict(await session.submit([operation("erasure.request", body)], certified=True))
 
 
 async def _further_chains(
-    session: Session, erasure: bytes, patient: bytes, named: Sequence[bytes] | None
+    session: Session, erasure: bytes, patient: bytes, record_ids: Sequence[bytes] | None
 ) -> dict[bytes, bytes]:
-    """Return an erasure id and a record for each chain of the records' versions that contains none of `named`."""
-    if not named or not any(await session.states(VERSIONS, [*named, *map(counterpart, named)])):
+    """Return an erasure id and a record for each chain of the records' versions that contains none of `record_ids`."""
+    if not record_ids or not any(
+        await session.states(VERSIONS, [*record_ids, *map(counterpart, record_ids)])
+    ):
         return {}
-    later = {one.record: one.later for one in await records_of(session.rpc, patient) if one.later}
-    found: dict[bytes, bytes] = {}
-    for oldest in sorted(later.keys() - set(later.values())):
-        versions = chain_from(oldest, later)
+    corrections_by_record = {
+        line.record: line.later for line in await records_of(session.rpc, patient) if line.later
+    }
+    records_by_erasure: dict[bytes, bytes] = {}
+    for oldest_version in sorted(corrections_by_record.keys() - set(corrections_by_record.values())):
+        versions = chain_from(oldest_version, corrections_by_record)
         chains = [versions[start : start + VERSIONS_MAX] for start in range(0, len(versions), VERSIONS_MAX)]
-        others = [chain[0] for chain in chains if set(named).isdisjoint(chain)]
-        if len(others) < len(chains):
-            found |= {hashlib.sha256(erasure + one).digest()[: len(erasure)]: one for one in others}
-    return found
+        unlisted_chain_starts = [chain[0] for chain in chains if set(record_ids).isdisjoint(chain)]
+        if len(unlisted_chain_starts) < len(chains):
+            records_by_erasure |= {
+                hashlib.sha256(erasure + chain_start).digest()[: len(erasure)]: chain_start
+                for chain_start in unlisted_chain_starts
+            }
+    return records_by_erasure
 
 
 async def _further_pending(session: Session, erasure: bytes) -> list[bytes]:
-    """Return the pending erasures that `request` has added to this one."""
-    known = await session.state(erasure_types.ERASURES, erasure)
-    further = (
-        [] if known is None else list(await _further_chains(session, erasure, known.patient, known.records))
+    """Return the pending erasures that `request` created for the further version chains of this erasure's records."""
+    erasure_state = await session.state(erasure_types.ERASURES, erasure)
+    further_ids = (
+        []
+        if erasure_state is None
+        else list(await _further_chains(session, erasure, erasure_state.patient, erasure_state.records))
     )
-    found = await session.states(erasure_types.ERASURES, further) if further else []
-    return [one for one, part in zip(further, found, strict=True) if part and part.outcome == "pending"]
+    further_states = await session.states(erasure_types.ERASURES, further_ids) if further_ids else []
+    return [
+        further_id
+        for further_id, further_state in zip(further_ids, further_states, strict=True)
+        if further_state and further_state.outcome == "pending"
+    ]
 
 
 async def contest(session: Session, erasure: bytes) -> Committed:
@@ -134,8 +149,8 @@ async def contest(session: Session, erasure: bytes) -> Committed:
     Raises:
         Refused: `erasure.unknown`, `erasure.not_pending`, `erasure.not_yours`, and as `Session.submit`.
     """
-    for further in await _further_pending(session, erasure):
-        await session.submit([operation("erasure.contest", erasure_types.ContestErasure(further))])
+    for further_erasure in await _further_pending(session, erasure):
+        await session.submit([operation("erasure.contest", erasure_types.ContestErasure(further_erasure))])
     return await session.submit([operation("erasure.contest", erasure_types.ContestErasure(erasure))])
 
 
@@ -151,8 +166,8 @@ async def carry_out(session: Session, erasure: bytes) -> tuple[erasure_types.Era
     Raises:
         Refused: `erasure.not_yours`, `erasure.contestable`, `erasure.too_large`, and as `Session.submit`.
     """
-    for further in await _further_pending(session, erasure):
-        await session.submit([operation("erasure.carry_out", erasure_types.CarryOutErasure(further))])
+    for further_erasure in await _further_pending(session, erasure):
+        await session.submit([operation("erasure.carry_out", erasure_types.CarryOutErasure(further_erasure))])
     body = erasure_types.CarryOutErasure(erasure)
     return _verdict(await session.submit([operation("erasure.carry_out", body)], certified=True))
 
@@ -166,8 +181,8 @@ async def departed(session: Session, holders: Sequence[bytes]) -> list[bytes]:
     Returns:
         The ids of the institutions that have left the network.
     """
-    members = {one["institution"] for one in (await session.rpc.status())["validators"]}
-    return [one for one in holders if one.hex() not in members]
+    members = {validator["institution"] for validator in (await session.rpc.status())["validators"]}
+    return [holder for holder in holders if holder.hex() not in members]
 
 
 async def attest(session: Session, erasure: bytes) -> Committed:
@@ -204,15 +219,15 @@ async def require_unneeded(session: Session, patient: bytes) -> None:
     """
     if await session.state(identity.IDENTITIES, patient) is None:
         return
-    found = await session.state(tombstones.ERASED_PATIENTS, patient)
-    stones = found.stones if found is not None else []
-    if not any(session.identity not in stone.spared for stone in stones):
-        why = (
+    erased_patient = await session.state(tombstones.ERASED_PATIENTS, patient)
+    patient_tombstones = erased_patient.stones if erased_patient is not None else []
+    if not any(session.identity not in tombstone.spared for tombstone in patient_tombstones):
+        reason = (
             "this institution's legal hold retains the records that it wrote"
-            if stones
+            if patient_tombstones
             else "the patient has not been fully erased"
         )
-        raise Refused("erasure.mapping_needed", f"{patient.hex()}: {why}")
+        raise Refused("erasure.mapping_needed", f"{patient.hex()}: {reason}")
 
 
 async def require_linkable(session: Session, patient: bytes) -> None:
@@ -257,9 +272,9 @@ async def hold(
         Refused: `identity.role_missing`, `records.not_a_patient`, `retention.id_taken`, `retention.bad_period`,
             `retention.too_many_holds`, `records.unknown_compartment`, and as `Session.submit`.
     """
-    chosen = identifier or new_id()
-    body = retention.PlaceHold(chosen, patient, compartment, everything, basis, not_after_ms)
-    return chosen, await session.submit([operation("retention.hold", body)])
+    hold_id = identifier or new_id()
+    body = retention.PlaceHold(hold_id, patient, compartment, everything, basis, not_after_ms)
+    return hold_id, await session.submit([operation("retention.hold", body)])
 
 
 async def lift(session: Session, held: bytes) -> Committed:
@@ -319,8 +334,8 @@ async def retain_by_default(
     Raises:
         Refused: as `retain`.
     """
-    declared = {(one.holder, one.application) for one in await rules(session)}
-    if (session.identity, application) in declared or await shared_version(session) < RULES_VERSION_MIN:
+    declared_rules = {(rule.holder, rule.application) for rule in await rules(session)}
+    if (session.identity, application) in declared_rules or await shared_version(session) < RULES_VERSION_MIN:
         return False
     await retain(session, application, basis, period_ms=period_ms)
     return True
@@ -332,8 +347,8 @@ async def rules(session: Session) -> list[retention_rules.RetentionRule]:
     Returns:
         The current rules, oldest first.
     """
-    found = await session.state(retention_rules.RULES)
-    return [] if found is None else found.rules
+    rules_state = await session.state(retention_rules.RULES)
+    return [] if rules_state is None else rules_state.rules
 
 
 async def status(session: Session, erasure: bytes) -> erasure_types.Erasure:
@@ -348,10 +363,10 @@ async def status(session: Session, erasure: bytes) -> erasure_types.Erasure:
     Raises:
         Refused: `erasure.unknown`.
     """
-    known = await session.state(erasure_types.ERASURES, erasure)
-    if known is None:
+    erasure_state = await session.state(erasure_types.ERASURES, erasure)
+    if erasure_state is None:
         raise Refused("erasure.unknown", erasure.hex())
-    return known
+    return erasure_state
 
 
 async def erasures_of(session: Session, patient: bytes) -> list[tuple[bytes, erasure_types.Erasure]]:
@@ -363,11 +378,11 @@ async def erasures_of(session: Session, patient: bytes) -> list[tuple[bytes, era
     Returns:
         Pairs of an id and its state entry.
     """
-    found = []
-    async for item in events_of(session.rpc, (erasure_types.REQUESTED.name,), patient):
-        told = codec.decode(item.event.data, erasure_types.ErasureAsked, RESULT_BYTES_MAX)
-        found.append((told.erasure, await status(session, told.erasure)))
-    return found
+    erasures = []
+    async for event_entry in events_of(session.rpc, (erasure_types.REQUESTED.name,), patient):
+        request_event = codec.decode(event_entry.event.data, erasure_types.ErasureAsked, RESULT_BYTES_MAX)
+        erasures.append((request_event.erasure, await status(session, request_event.erasure)))
+    return erasures
 
 
 async def _receipt(session: Session, transaction: bytes) -> bytes:
@@ -393,77 +408,81 @@ async def certificate(session: Session, erasure: bytes) -> bytes:
     Raises:
         Refused: `erasure.unknown` or `receipt.not_certified`.
     """
-    known = await status(session, erasure)
-    order: bytes | None = None
-    carried_out: bytes | None = None
+    erasure_state = await status(session, erasure)
+    request_receipt: bytes | None = None
+    execution_receipt: bytes | None = None
     attestations: list[bytes] = []
-    async for item in events_of(session.rpc, ERASURE_KINDS, erasure):
-        receipt = await _receipt(session, item.event.transaction)
-        if item.event.kind == erasure_types.ATTESTED.name:
+    async for event_entry in events_of(session.rpc, ERASURE_KINDS, erasure):
+        receipt = await _receipt(session, event_entry.event.transaction)
+        if event_entry.event.kind == erasure_types.ATTESTED.name:
             attestations.append(receipt)
-        elif item.event.kind == erasure_types.REQUESTED.name:
-            order = receipt
-        elif known.due_ms > known.requested_ms:
-            carried_out = receipt
-    if order is None:
+        elif event_entry.event.kind == erasure_types.REQUESTED.name:
+            request_receipt = receipt
+        elif erasure_state.due_ms > erasure_state.requested_ms:
+            execution_receipt = receipt
+    if request_receipt is None:
         raise Refused("erasure.unknown", erasure.hex())
-    epochs = await _epochs(session, known)
-    has_former = any(key.startswith(keys.SHARING) for key in epochs)
+    epoch_keys = await _epoch_state_keys(session, erasure_state)
+    has_former = any(key.startswith(keys.SHARING) for key in epoch_keys)
     return encode_certificate(
         Certificate(
             version=CERTIFICATE_VERSION if has_former else FIRST_VERSION,
             erasure=erasure,
-            order=order,
-            carried_out=carried_out,
+            order=request_receipt,
+            carried_out=execution_receipt,
             attestations=attestations,
-            epochs=[await session.rpc.state_receipt(key) for key in epochs],
-            recipients=await _recipients(session, known),
+            epochs=[await session.rpc.state_receipt(key) for key in epoch_keys],
+            recipients=await _recipients(session, erasure_state),
             checksum=bytes(32),
         )
     )
 
 
-async def _places(session: Session, known: erasure_types.Erasure) -> dict[bytes, int | None]:
+async def _affected_compartments(
+    session: Session, erasure_state: erasure_types.Erasure
+) -> dict[bytes, int | None]:
     """Map each compartment that an erasure affects to the last epoch whose key it destroys, or None if it destroys no
     key.
     """
-    if known.compartment is not None:
-        return {known.compartment: known.epoch}
-    if known.records is not None:
-        found = [await session.state(records.RECORDS, one) for one in known.records]
-        return {one.compartment: None for one in found if one is not None}
-    opened = await session.state(records.PATIENTS, known.patient)
-    places: dict[bytes, int | None] = {}
-    for identifier in opened.compartments if opened is not None else []:
-        compartment = await session.state(records.COMPARTMENTS, identifier)
-        places[identifier] = compartment.epoch if compartment is not None else 0
-    return places
+    if erasure_state.compartment is not None:
+        return {erasure_state.compartment: erasure_state.epoch}
+    if erasure_state.records is not None:
+        record_states = [
+            await session.state(records.RECORDS, record_id) for record_id in erasure_state.records
+        ]
+        return {record_state.compartment: None for record_state in record_states if record_state is not None}
+    patient_state = await session.state(records.PATIENTS, erasure_state.patient)
+    last_epoch_by_compartment: dict[bytes, int | None] = {}
+    for compartment_id in patient_state.compartments if patient_state is not None else []:
+        compartment = await session.state(records.COMPARTMENTS, compartment_id)
+        last_epoch_by_compartment[compartment_id] = compartment.epoch if compartment is not None else 0
+    return last_epoch_by_compartment
 
 
-async def _epochs(session: Session, known: erasure_types.Erasure) -> list[bytes]:
+async def _epoch_state_keys(session: Session, erasure_state: erasure_types.Erasure) -> list[bytes]:
     """Return the state keys of the epochs whose key shares the erasure destroys, and of their former custodians."""
-    if known.carried_out_ms is None:
+    if erasure_state.carried_out_ms is None:
         return []
-    found = []
-    for compartment, last in (await _places(session, known)).items():
-        for number in map(records.epoch_bytes, range(0 if last is None else last + 1)):
-            found.append(records.EPOCHS.key(compartment, number))
-            history = await session.state(sharings.SHARINGS, compartment, number)
+    state_keys = []
+    for compartment, last_epoch in (await _affected_compartments(session, erasure_state)).items():
+        for epoch_key in map(records.epoch_bytes, range(0 if last_epoch is None else last_epoch + 1)):
+            state_keys.append(records.EPOCHS.key(compartment, epoch_key))
+            history = await session.state(sharings.SHARINGS, compartment, epoch_key)
             if history is not None and history.former:
-                found.append(sharings.SHARINGS.key(compartment, number))
-    return found
+                state_keys.append(sharings.SHARINGS.key(compartment, epoch_key))
+    return state_keys
 
 
-async def _recipients(session: Session, known: erasure_types.Erasure) -> list[Recipient]:
+async def _recipients(session: Session, erasure_state: erasure_types.Erasure) -> list[Recipient]:
     """Return the readers that were allowed access to the affected compartments before the erasure."""
-    places = await _places(session, known)
-    until_ms = known.carried_out_ms or known.requested_ms
-    lines = [
+    affected_compartments = await _affected_compartments(session, erasure_state)
+    until_ms = erasure_state.carried_out_ms or erasure_state.requested_ms
+    recipients = [
         Recipient(line.reader, line.institution, 1, line.time_ms, line.transaction)
-        for line in await accesses_of(session.rpc, known.patient)
-        if line.allow and line.compartment in places and line.time_ms <= until_ms
+        for line in await accesses_of(session.rpc, erasure_state.patient)
+        if line.allow and line.compartment in affected_compartments and line.time_ms <= until_ms
     ]
-    return recipients_of(lines)
+    return recipients_of(recipients)
 
 
 def _verdict(committed: Committed) -> tuple[erasure_types.ErasureVerdict, Committed]:

@@ -39,10 +39,10 @@ from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX
 
 CERTIFICATE_VERSION: Final = 2
 FIRST_VERSION: Final = 1
-"""The version of a certificate that names no former custodians, which earlier releases can verify."""
+"""The format version of a certificate without former custodians. Earlier releases can verify this version."""
 CERTIFICATE_BYTES_MAX: Final = 64 * 1024 * 1024
 EPOCHS_MAX: Final = 1_024
-"""The limit of receipts for 512 epochs, each of which may have one for its former custodians."""
+"""The maximum number of epoch receipts. It allows 512 epochs, each with a second receipt for its former custodians."""
 RECIPIENTS_MAX: Final = 10_000
 MAGIC_WORDS: Final = b"consilium erasure certificate "
 MAGIC: Final = MAGIC_WORDS + b"1\n"
@@ -133,7 +133,7 @@ class Certified:
     @property
     def missing(self) -> tuple[bytes, ...]:
         """The holders that have not attested."""
-        return tuple(one for one in self.holders if one not in self.attested)
+        return tuple(holder for holder in self.holders if holder not in self.attested)
 
     @property
     def complete(self) -> bool:
@@ -171,9 +171,9 @@ def decode_certificate(raw: bytes) -> Certificate:
         Refused: `erasure.bad_certificate`, `codec.newer_version` or other `codec.*`.
     """
     if raw.startswith(MAGIC_WORDS):
-        number = raw[len(MAGIC_WORDS) : len(MAGIC_WORDS) + 4].partition(b"\n")[0]
-        stated = int(number) if number.isdigit() else None
-        codec.require_known("the certificate", stated, CERTIFICATE_VERSION)
+        version_digits = raw[len(MAGIC_WORDS) : len(MAGIC_WORDS) + 4].partition(b"\n")[0]
+        stated_version = int(version_digits) if version_digits.isdigit() else None
+        codec.require_known("the certificate", stated_version, CERTIFICATE_VERSION)
     version = FIRST_VERSION if raw.startswith(MAGIC) else CERTIFICATE_VERSION
     if not raw.startswith(_magic(version)):
         raise Refused(
@@ -202,90 +202,115 @@ def verify_certificate(raw: bytes, genesis: Genesis, trusted: bytes | None = Non
         Refused: `erasure.bad_certificate`, and as `verify_receipt`.
     """
     certificate = decode_certificate(raw)
-    order = verify_receipt(certificate.order, genesis, trusted)
-    body, verdict = _operation(order, "erasure.request", RequestErasure, ErasureVerdict)
+    request_receipt = verify_receipt(certificate.order, genesis, trusted)
+    body, verdict = _operation(request_receipt, "erasure.request", RequestErasure, ErasureVerdict)
     if body.erasure != certificate.erasure or verdict.erasure != certificate.erasure:
         raise Refused("erasure.bad_certificate", "the request receipt is for another erasure")
     if certificate.carried_out is not None:
-        done = verify_receipt(certificate.carried_out, genesis, trusted)
-        carried, verdict = _operation(done, "erasure.carry_out", CarryOutErasure, ErasureVerdict)
-        if carried.erasure != certificate.erasure:
+        execution_receipt = verify_receipt(certificate.carried_out, genesis, trusted)
+        execution_body, verdict = _operation(
+            execution_receipt, "erasure.carry_out", CarryOutErasure, ErasureVerdict
+        )
+        if execution_body.erasure != certificate.erasure:
             raise Refused("erasure.bad_certificate", "the execution receipt is for another erasure")
-    attested: dict[bytes, int] = {}
+    attested_ms_by_holder: dict[bytes, int] = {}
     for receipt in certificate.attestations:
-        proved = verify_receipt(receipt, genesis, trusted)
-        said, _ = _operation(proved, "erasure.attest", AttestErasure, None)
-        holder = _sender(proved)
-        if said.erasure != certificate.erasure or holder not in verdict.holders or holder in attested:
+        verified_receipt = verify_receipt(receipt, genesis, trusted)
+        attestation, _ = _operation(verified_receipt, "erasure.attest", AttestErasure, None)
+        holder = _sender(verified_receipt)
+        if (
+            attestation.erasure != certificate.erasure
+            or holder not in verdict.holders
+            or holder in attested_ms_by_holder
+        ):
             raise Refused(
                 "erasure.bad_certificate",
                 f"the attestation by {holder.hex()} is a duplicate, or is not from a holder of this erasure",
             )
-        attested[holder] = proved.time_ms
-    entries = [verify_receipt(receipt, genesis, trusted) for receipt in certificate.epochs]
-    former = {
-        one.key[1:]: sharings.SHARINGS.decode(one.value).former
-        for one in entries
-        if one.key is not None and one.value is not None and one.key[:1] == keys.SHARING
+        attested_ms_by_holder[holder] = verified_receipt.time_ms
+    state_receipts = [verify_receipt(receipt, genesis, trusted) for receipt in certificate.epochs]
+    former_custodians_by_epoch = {
+        state_receipt.key[1:]: sharings.SHARINGS.decode(state_receipt.value).former
+        for state_receipt in state_receipts
+        if state_receipt.key is not None
+        and state_receipt.value is not None
+        and state_receipt.key[:1] == keys.SHARING
     }
-    shared = [_key_shares(one, attested, former) for one in entries if (one.key or b"")[:1] != keys.SHARING]
+    key_shares = [
+        _key_shares(state_receipt, attested_ms_by_holder, former_custodians_by_epoch)
+        for state_receipt in state_receipts
+        if (state_receipt.key or b"")[:1] != keys.SHARING
+    ]
     return Certified(
         erasure=certificate.erasure,
         patient=body.patient,
-        ordered_by=_sender(order),
+        ordered_by=_sender(request_receipt),
         records=None if body.records is None else tuple(body.records),
         compartment=body.compartment,
         epoch=body.epoch,
         basis=body.basis,
         outcome=verdict.outcome,
         kept=tuple(verdict.kept),
-        ordered_ms=order.time_ms,
+        ordered_ms=request_receipt.time_ms,
         holders=tuple(verdict.holders),
-        attested=attested,
-        keys=tuple(shared),
+        attested=attested_ms_by_holder,
+        keys=tuple(key_shares),
         recipients=tuple(certificate.recipients),
     )
 
 
 def _operation(
-    proved: Proved, name: str, body: type[_W], result: type[ErasureVerdict] | None
+    receipt: Proved, name: str, body_type: type[_W], result_type: type[ErasureVerdict] | None
 ) -> tuple[_W, ErasureVerdict]:
-    """Return the body and (if `result` is given) the result of the named operation in a successful transaction."""
-    if proved.transaction is None or proved.leaf is None or proved.leaf.code != OK:
+    """Return the body and, if `result_type` is given, the result of the named operation in a successful transaction."""
+    if receipt.transaction is None or receipt.leaf is None or receipt.leaf.code != OK:
         raise Refused("erasure.bad_certificate", f"the receipt does not prove a successful {name}")
-    for operation, raw in zip(proved.transaction.operations, proved.leaf.results, strict=True):
+    for operation, raw in zip(receipt.transaction.operations, receipt.leaf.results, strict=True):
         if operation.name == name:
-            found = codec.decode(operation.body, body, OPERATION_BODY_BYTES_MAX)
-            if result is None:
-                return found, ErasureVerdict(bytes(16), "pending", 0, [], [])
-            return found, codec.decode(raw, result, RESULT_BYTES_MAX)
+            decoded_body = codec.decode(operation.body, body_type, OPERATION_BODY_BYTES_MAX)
+            if result_type is None:
+                return decoded_body, ErasureVerdict(bytes(16), "pending", 0, [], [])
+            return decoded_body, codec.decode(raw, result_type, RESULT_BYTES_MAX)
     raise Refused("erasure.bad_certificate", f"the receipt's transaction contains no {name} operation")
 
 
-def _sender(proved: Proved) -> bytes:
-    if proved.transaction is None:
+def _sender(receipt: Proved) -> bytes:
+    if receipt.transaction is None:
         raise Refused(
             "erasure.bad_certificate", "the certificate contains a receipt that is not for a transaction"
         )
-    return proved.transaction.sender
+    return receipt.transaction.sender
 
 
-def _key_shares(proved: Proved, attested: dict[bytes, int], former: dict[bytes, list[bytes]]) -> KeyShares:
-    width = len(keys.EPOCH) + ID_BYTES + records.EPOCH_BYTES
-    if proved.key is None or proved.value is None or proved.key[:1] != keys.EPOCH or len(proved.key) != width:
+def _key_shares(
+    receipt: Proved,
+    attested_ms_by_holder: dict[bytes, int],
+    former_custodians_by_epoch: dict[bytes, list[bytes]],
+) -> KeyShares:
+    key_length = len(keys.EPOCH) + ID_BYTES + records.EPOCH_BYTES
+    if (
+        receipt.key is None
+        or receipt.value is None
+        or receipt.key[:1] != keys.EPOCH
+        or len(receipt.key) != key_length
+    ):
         raise Refused(
             "erasure.bad_certificate",
             "the certificate contains an epoch receipt that is not for a compartment key",
         )
-    epoch = records.EPOCHS.decode(proved.value)
+    epoch = records.EPOCHS.decode(receipt.value)
     return KeyShares(
-        compartment=proved.key[1 : 1 + ID_BYTES],
-        epoch=int.from_bytes(proved.key[1 + ID_BYTES :], "big"),
+        compartment=receipt.key[1 : 1 + ID_BYTES],
+        epoch=int.from_bytes(receipt.key[1 + ID_BYTES :], "big"),
         custodians=tuple(epoch.custodians),
         threshold=epoch.threshold,
-        attested=tuple(one for one in epoch.custodians if one in attested),
-        former=tuple(former.get(proved.key[1:], ())),
-        former_attested=tuple(one for one in former.get(proved.key[1:], ()) if one in attested),
+        attested=tuple(custodian for custodian in epoch.custodians if custodian in attested_ms_by_holder),
+        former=tuple(former_custodians_by_epoch.get(receipt.key[1:], ())),
+        former_attested=tuple(
+            custodian
+            for custodian in former_custodians_by_epoch.get(receipt.key[1:], ())
+            if custodian in attested_ms_by_holder
+        ),
     )
 
 
@@ -298,12 +323,12 @@ def recipients_of(lines: Sequence[Recipient]) -> list[Recipient]:
     Returns:
         At most the last RECIPIENTS_MAX readers, each with their request count and latest request.
     """
-    merged: dict[bytes, Recipient] = {}
+    recipients_by_reader: dict[bytes, Recipient] = {}
     for line in lines:
-        earlier = merged.get(line.reader)
-        count = line.requests + (earlier.requests if earlier is not None else 0)
-        merged[line.reader] = msgspec.structs.replace(line, requests=count)
-    return list(merged.values())[-RECIPIENTS_MAX:]
+        earlier_entry = recipients_by_reader.get(line.reader)
+        count = line.requests + (earlier_entry.requests if earlier_entry is not None else 0)
+        recipients_by_reader[line.reader] = msgspec.structs.replace(line, requests=count)
+    return list(recipients_by_reader.values())[-RECIPIENTS_MAX:]
 
 
 def _magic(version: int) -> bytes:

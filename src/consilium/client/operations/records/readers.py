@@ -45,9 +45,11 @@ async def readers_of(
     Returns:
         The decisions by record id, with an empty tuple if no decision allowed the record.
     """
-    places = {known.compartment for known in wanted.values()}
+    compartments = {record_state.compartment for record_state in wanted.values()}
     lines = [
-        line for line in await accesses_of(session.rpc, patient) if line.allow and line.compartment in places
+        line
+        for line in await accesses_of(session.rpc, patient)
+        if line.allow and line.compartment in compartments
     ]
 
     async def verdict_of(line: AccessLine) -> access.Verdict | None:
@@ -58,7 +60,7 @@ async def readers_of(
 
     verdicts = await in_parts(lines, verdict_of)
     return {
-        identifier: tuple(
+        record_id: tuple(
             ReadBy(
                 line.reader,
                 line.institution,
@@ -66,12 +68,12 @@ async def readers_of(
                 line.basis,
                 line.time_ms,
                 line.transaction,
-                any(one.records for one in line.released),
+                any(release.records for release in line.released),
                 line.operation,
                 line.verdict,
             )
             for line, verdict in zip(lines, verdicts, strict=True)
-            if verdict is not None and corrections.was_read(known, identifier, verdict)
+            if verdict is not None and corrections.was_read(record_state, record_id, verdict)
         )
-        for identifier, known in wanted.items()
+        for record_id, record_state in wanted.items()
     }

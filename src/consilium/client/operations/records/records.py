@@ -59,16 +59,22 @@ ANCHORING_MAX: Final = 4
 SIGNED: Final = ("key", "encryption_key", "proof")
 """The fields of an enrolment request that was signed elsewhere."""
 UNSORTED_PER_TRANSACTION: Final = 100
-"""The number of unsorted records per transaction. They list all sensitive compartments, so they weigh more."""
+"""The maximum number of records per transaction that are filed under all sensitive categories. Each lists all sensitive
+compartments, so it adds more weight.
+"""
 DELIVERIES_AT_ONCE: Final = 2 * DEPOSITS_PER_CALL_MAX
-"""The number of patients whose key shares one client delivers concurrently. With more, a custodian could seem late."""
+"""The number of patients whose key shares one client delivers concurrently. A higher number could make a healthy
+custodian appear unresponsive.
+"""
 _deliveries: Final[WeakValueDictionary[int, asyncio.Semaphore]] = WeakValueDictionary()
 SHARED_PAYLOADS_MAX: Final = 32
 SHARED_BYTES_MAX: Final = 32 * 1024
 IMPORTS_TOGETHER_MAX: Final = 128
-"""Concurrent imports within these limits share a thread switch, which would cost as much as their encryption."""
+"""Concurrent imports within these limits are encrypted in one call to a worker thread, because a thread switch costs as
+much as encrypting one of them.
+"""
 _sealers: Final[WeakValueDictionary[asyncio.AbstractEventLoop, SharedThread]] = WeakValueDictionary()
-_NOBODY: Final[Mapping[bytes, RpcClient]] = {}
+_NO_CUSTODIANS: Final[Mapping[bytes, RpcClient]] = {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,19 +185,19 @@ async def enrol_signed(
         raise Refused(
             "codec.malformed", f"an enrolment must have {', '.join(SIGNED)}, in hexadecimal"
         ) from None
-    new = operation("identity.enrol", identities.Enrol(kind, key, encryption_key, proof))
-    return await _enrol(session, kind, identity_of(key), new)
+    enrol_operation = operation("identity.enrol", identities.Enrol(kind, key, encryption_key, proof))
+    return await _enrol(session, kind, identity_of(key), enrol_operation)
 
 
 async def _enrol(
-    session: Session, kind: identities.EnrolledKind, newcomer: bytes, enrolling: Operation
+    session: Session, kind: identities.EnrolledKind, new_identity: bytes, enrol_operation: Operation
 ) -> bytes:
-    known = await session.state(identities.IDENTITIES, newcomer)
-    if known is None:
-        await session.submit([enrolling], certified=True)
-    elif (known.kind, known.sponsor) != (kind, session.identity):
-        raise Refused("identity.key_taken", newcomer.hex())
-    return newcomer
+    existing_identity = await session.state(identities.IDENTITIES, new_identity)
+    if existing_identity is None:
+        await session.submit([enrol_operation], certified=True)
+    elif (existing_identity.kind, existing_identity.sponsor) != (kind, session.identity):
+        raise Refused("identity.key_taken", new_identity.hex())
+    return new_identity
 
 
 async def open_compartments(
@@ -200,7 +206,7 @@ async def open_compartments(
     custodian: bytes,
     save: Callable[[Wallet], None],
     *,
-    others: Mapping[bytes, RpcClient] = _NOBODY,
+    others: Mapping[bytes, RpcClient] = _NO_CUSTODIANS,
 ) -> Wallet:
     """Create a patient's compartments for all sensitivity categories. Calling it again resumes after a crash.
 
@@ -222,31 +228,38 @@ async def open_compartments(
     Raises:
         Refused: `records.*`, `erasure.erased`, and as `Session.submit` and `deliver_shares`.
     """
-    opened = await session.state(records.PATIENTS, patient.identity)
-    begun = epochs = None
-    if opened is None:
+    patient_state = await session.state(records.PATIENTS, patient.identity)
+    transaction_id = epochs = None
+    if patient_state is None:
         network = await placement.membership(session)
-        fresh = {new_id(): code for code in CLASSES}
-        made = []
-        for identifier, code in sorted(fresh.items()):
-            held, threshold = network.place(custodian, list(others), general=code == GENERAL)
-            secret = make_compartment(threshold, len(held))
-            patient = patient.keeping(KeptCompartment(identifier, 0, secret))
-            made.append(
+        codes_by_compartment = {new_id(): code for code in CLASSES}
+        new_compartments = []
+        for compartment_id, code in sorted(codes_by_compartment.items()):
+            custodians, threshold = network.place(custodian, list(others), general=code == GENERAL)
+            secret = make_compartment(threshold, len(custodians))
+            patient = patient.keeping(KeptCompartment(compartment_id, 0, secret))
+            new_compartments.append(
                 records.NewCompartment(
-                    identifier,
+                    compartment_id,
                     code == GENERAL,
-                    committed(session.chain_id, patient, identifier, code),
+                    committed(session.chain_id, patient, compartment_id, code),
                     list(secret.commitments),
-                    list(held),
+                    list(custodians),
                 )
             )
         await asyncio.to_thread(save, patient)
-        body = records.OpenCompartments(patient.identity, made)
-        begun = (await session.submit([operation("records.open_compartments", body)], certified=True)).id
-        epochs = {one.compartment: (0, records.Epoch(one.commitments, one.custodians, 0)) for one in made}
-    to = await placement.with_relays(session, {custodian: session.rpc, **others})
-    await _deliver_shares(session, patient, to, begun, reshared=False, current=epochs)
+        body = records.OpenCompartments(patient.identity, new_compartments)
+        transaction_id = (
+            await session.submit([operation("records.open_compartments", body)], certified=True)
+        ).id
+        epochs = {
+            compartment.compartment: (0, records.Epoch(compartment.commitments, compartment.custodians, 0))
+            for compartment in new_compartments
+        }
+    custodian_clients = await placement.with_relays(session, {custodian: session.rpc, **others})
+    await _deliver_shares(
+        session, patient, custodian_clients, transaction_id, include_reshared=False, current_epochs=epochs
+    )
     return patient
 
 
@@ -269,56 +282,70 @@ async def deliver_shares(
     Raises:
         Refused: if too few custodians responded to decrypt records, or a custodian's error.
     """
-    return await _deliver_shares(session, patient, to, after, reshared=True)
+    return await _deliver_shares(session, patient, to, after, include_reshared=True)
 
 
 async def _deliver_shares(
     session: Session,
     patient: Wallet,
-    to: Mapping[bytes, RpcClient],
-    after: bytes | None,
+    custodian_clients: Mapping[bytes, RpcClient],
+    after_transaction: bytes | None,
     *,
-    reshared: bool,
-    current: Mapping[bytes, tuple[int, records.Epoch]] | None = None,
+    include_reshared: bool,
+    current_epochs: Mapping[bytes, tuple[int, records.Epoch]] | None = None,
 ) -> tuple[bytes, ...]:
-    """Implement `deliver_shares`. Epochs that the custodians have re-shared are included only with `reshared`.
+    """Implement `deliver_shares`. Epochs that the custodians have re-shared are included only with `include_reshared`.
 
-    A caller that has just created all epochs passes them as `current`, which saves reading them from the ledger.
+    A caller that has just created all epochs passes them as `current_epochs`, which saves reading them from the ledger.
     """
-    parcels: dict[bytes, list[bytes]] = {}
+    shares_by_custodian: dict[bytes, list[bytes]] = {}
     epochs: list[records.Epoch] = []
-    keys: dict[bytes, bytes] = {}
-    for identifier, (number, epoch) in (current or await _current_epochs(session, session.identity)).items():
-        secret = patient.compartment_secret(identifier, number)
+    keys_by_custodian: dict[bytes, bytes] = {}
+    for compartment_id, (epoch_number, epoch) in (
+        current_epochs or await _current_epochs(session, session.identity)
+    ).items():
+        secret = patient.compartment_secret(compartment_id, epoch_number)
         if secret is None:
             continue
         # A sharing with a threshold of 1 keeps its commitments when it gets other custodians.
-        own = secret.commitments
-        original = (own, secret.custodians) == (tuple(epoch.commitments), len(epoch.custodians))
-        is_reshared = own[0] == epoch.point and not original
-        if is_reshared and not reshared:
+        wallet_commitments = secret.commitments
+        is_original = (wallet_commitments, secret.custodians) == (
+            tuple(epoch.commitments),
+            len(epoch.custodians),
+        )
+        is_reshared = wallet_commitments[0] == epoch.point and not is_original
+        if is_reshared and not include_reshared:
             continue
-        for one in epoch.custodians:
-            if one not in keys:  # most compartments have the same custodians
-                keys[one] = (await session.identity_of(one)).encryption_key
-        commitments = tuple(epoch.commitments) if is_reshared else own
-        key = CompartmentKey(session.chain_id, identifier, number, commitments)
+        for custodian_id in epoch.custodians:
+            if custodian_id not in keys_by_custodian:  # most compartments have the same custodians
+                keys_by_custodian[custodian_id] = (await session.identity_of(custodian_id)).encryption_key
+        commitments = tuple(epoch.commitments) if is_reshared else wallet_commitments
+        key = CompartmentKey(session.chain_id, compartment_id, epoch_number, commitments)
         encrypt = encrypt_wallet_shares if is_reshared else encrypt_key_shares
-        sealed = encrypt(secret, key, tuple(keys[one] for one in epoch.custodians))
+        encrypted_shares = encrypt(
+            secret, key, tuple(keys_by_custodian[custodian_id] for custodian_id in epoch.custodians)
+        )
         epochs.append(epoch)
-        for custodian, parcel in zip(epoch.custodians, sealed, strict=True):
-            if custodian in to:
-                parcels.setdefault(custodian, []).append(parcel)
+        for custodian, encrypted_share in zip(epoch.custodians, encrypted_shares, strict=True):
+            if custodian in custodian_clients:
+                shares_by_custodian.setdefault(custodian, []).append(encrypted_share)
 
-    async def hand(whom: bytes, custodian: RpcClient) -> None:
-        await deposit_together(session.rpc, whom, Deposit(custodian, parcels[whom], after))
+    async def deliver_to(custodian_id: bytes, custodian: RpcClient) -> None:
+        await deposit_together(
+            session.rpc,
+            custodian_id,
+            Deposit(custodian, shares_by_custodian[custodian_id], after_transaction),
+        )
 
-    def is_enough(served: Collection[bytes]) -> bool:
-        return all(sum(one in served for one in epoch.custodians) >= epoch.threshold for epoch in epochs)
+    def is_enough(delivered_to: Collection[bytes]) -> bool:
+        return all(
+            sum(custodian_id in delivered_to for custodian_id in epoch.custodians) >= epoch.threshold
+            for epoch in epochs
+        )
 
     async with _deliveries.setdefault(id(session.rpc), asyncio.Semaphore(DELIVERIES_AT_ONCE)):
-        custodians = {one: to[one] for one in parcels}
-        return await send_to_all(custodians, hand, is_enough, can_spare=is_transient_error)
+        custodians = {custodian_id: custodian_clients[custodian_id] for custodian_id in shares_by_custodian}
+        return await send_to_all(custodians, deliver_to, is_enough, can_spare=is_transient_error)
 
 
 async def deliver_begun(
@@ -335,7 +362,7 @@ async def deliver_begun(
         Refused: as `deliver_shares`.
     """
     await _deliver_shares(
-        session, patient, await placement.with_relays(session, to), begun.id, reshared=False
+        session, patient, await placement.with_relays(session, to), begun.id, include_reshared=False
     )
 
 
@@ -343,7 +370,7 @@ async def import_records(
     session: Session,
     patient: bytes,
     payloads: Sequence[Payload],
-    progress: Callable[[int, int], None] = lambda done, total: None,
+    progress: Callable[[int, int], None] = lambda done_count, total: None,
     *,
     class_map: ClassMap | None = None,
     vaults: Sequence[RpcClient] = (),
@@ -382,22 +409,28 @@ async def import_records(
     if not 1 <= len(payloads) <= records.BUNDLE_RECORDS_MAX:
         raise Refused(
             "records.bundle_too_large",
-            f"{len(payloads)} records; a bundle has 1 to {records.BUNDLE_RECORDS_MAX}",
+            f"{len(payloads)} records were given; a bundle must have 1 to {records.BUNDLE_RECORDS_MAX}",
         )
-    general, places = await _places(
+    general_id, targets_by_classes = await _encryption_targets(
         session, patient, payloads, class_map, unsorted=unsorted, map_is_verified=map_is_verified
     )
     bundle = bundle or new_id()
     total = 2 * len(payloads)
-    sealed = await _stored(session, payloads, places, Vaults(vaults), lambda done: progress(done, total))
+    sealed_records = await _encrypt_and_store(
+        session,
+        payloads,
+        targets_by_classes,
+        Vaults(vaults),
+        lambda stored_count: progress(stored_count, total),
+    )
     operations = [
         operation(
             "records.anchor",
             records.AnchorRecord(
-                record=identifier,
-                compartment=places[payload.classes].compartment,
-                also=list(places[payload.classes].also),
-                epoch=places[payload.classes].epoch,
+                record=record_id,
+                compartment=targets_by_classes[payload.classes].compartment,
+                also=list(targets_by_classes[payload.classes].also),
+                epoch=targets_by_classes[payload.classes].epoch,
                 bundle=bundle,
                 position=position,
                 count=len(payloads),
@@ -405,27 +438,29 @@ async def import_records(
                 envelope=record.digest,
             ),
         )
-        for position, ((identifier, record), payload) in enumerate(zip(sealed, payloads, strict=True))
-        if identifier not in anchored
+        for position, ((record_id, record), payload) in enumerate(zip(sealed_records, payloads, strict=True))
+        if record_id not in anchored
     ]
-    *most, last = _transactions(operations, heavy=unsorted)
-    committed_ = await _anchored(session, most, lambda done: progress(len(payloads) + done, total))
-    further = [] if closing is None else await closing()
-    if len(last) > 1 and len(slices([*last, *further])) > 1:
-        committed_.append(await session.submit(last[:-1]))
-        last = last[-1:]
-    last, *following = slices([*last, *further])
-    committed_.append(await session.submit(last, keep=keep_last))
-    committed_ += [await session.submit(part) for part in following]
+    *earlier_batches, last_batch = _transactions(operations, is_heavy=unsorted)
+    committed_transactions = await _submit_concurrently(
+        session, earlier_batches, lambda anchored_count: progress(len(payloads) + anchored_count, total)
+    )
+    closing_operations = [] if closing is None else await closing()
+    if len(last_batch) > 1 and len(slices([*last_batch, *closing_operations])) > 1:
+        committed_transactions.append(await session.submit(last_batch[:-1]))
+        last_batch = last_batch[-1:]
+    last_batch, *following_batches = slices([*last_batch, *closing_operations])
+    committed_transactions.append(await session.submit(last_batch, keep=keep_last))
+    committed_transactions += [await session.submit(batch) for batch in following_batches]
     progress(total, total)
     return Imported(
         patient=patient,
-        compartment=general,
+        compartment=general_id,
         bundle=bundle,
-        records=tuple(identifier for identifier, _ in sealed),
-        compartments=tuple(places[payload.classes].compartment for payload in payloads),
-        transactions=tuple(one.id for one in committed_),
-        height=committed_[-1].height,
+        records=tuple(record_id for record_id, _ in sealed_records),
+        compartments=tuple(targets_by_classes[payload.classes].compartment for payload in payloads),
+        transactions=tuple(transaction.id for transaction in committed_transactions),
+        height=committed_transactions[-1].height,
     )
 
 
@@ -441,8 +476,8 @@ async def empty_import(session: Session, patient: bytes) -> Imported:
     Raises:
         Refused: `records.unknown_compartment`.
     """
-    general, _, _ = await general_compartment(session, patient)
-    return Imported(patient, general, b"", (), (), (), int((await session.rpc.status())["height"]))
+    general_id, _, _ = await general_compartment(session, patient)
+    return Imported(patient, general_id, b"", (), (), (), int((await session.rpc.status())["height"]))
 
 
 async def deliver(
@@ -479,13 +514,13 @@ async def author_of(session: Session) -> Author:
     Raises:
         Refused: `identity.not_an_institution`, `identity.unknown`.
     """
-    known = await session.identity_of(session.identity)
-    if known.kind != identities.PRACTITIONER or known.sponsor is None:
+    own_identity = await session.identity_of(session.identity)
+    if own_identity.kind != identities.PRACTITIONER or own_identity.sponsor is None:
         return Author(session.identity, session.wallet.author_keys)
-    employer = await session.identity_of(known.sponsor)
+    employer = await session.identity_of(own_identity.sponsor)
     if employer.author_point is None:
-        raise Refused("identity.not_an_institution", known.sponsor.hex())
-    return Author(known.sponsor, AuthorKeys(session.wallet.signing, employer.author_point))
+        raise Refused("identity.not_an_institution", own_identity.sponsor.hex())
+    return Author(own_identity.sponsor, AuthorKeys(session.wallet.signing, employer.author_point))
 
 
 async def class_map_from(session: Session, patient: Wallet) -> ClassMap:
@@ -515,9 +550,9 @@ async def general_compartment(session: Session, patient: bytes) -> tuple[bytes, 
     Raises:
         Refused: `records.unknown_compartment`.
     """
-    for identifier, compartment in (await _compartments(session, patient)).items():
+    for compartment_id, compartment in (await _compartments(session, patient)).items():
         if compartment.general:
-            return identifier, *(await current_epoch(session, identifier))
+            return compartment_id, *(await current_epoch(session, compartment_id))
     raise Refused("records.unknown_compartment", f"patient {patient.hex()} has no general compartment")
 
 
@@ -533,37 +568,49 @@ async def current_epoch(session: Session, compartment: bytes) -> tuple[int, reco
     Raises:
         Refused: `records.unknown_compartment`.
     """
-    known = await session.state(records.COMPARTMENTS, compartment)
-    number = known.epoch if known is not None else 0
-    epoch = await session.state(records.EPOCHS, compartment, records.epoch_bytes(number))
+    compartment_state = await session.state(records.COMPARTMENTS, compartment)
+    epoch_number = compartment_state.epoch if compartment_state is not None else 0
+    epoch = await session.state(records.EPOCHS, compartment, records.epoch_bytes(epoch_number))
     if epoch is None:
         raise Refused("records.unknown_compartment", compartment.hex())
-    return number, epoch
+    return epoch_number, epoch
 
 
 async def _current_epochs(session: Session, patient: bytes) -> dict[bytes, tuple[int, records.Epoch]]:
     """Return the result of `current_epoch` for each of a patient's compartments, with batched reads."""
-    numbers = {one: known.epoch for one, known in (await _compartments(session, patient)).items()}
-    keys = [records.EPOCHS.key(one, records.epoch_bytes(number)) for one, number in numbers.items()]
-    found = {}
-    for (one, number), raw in zip(numbers.items(), await session.rpc.states(keys), strict=True):
+    epoch_numbers = {
+        compartment_id: compartment_state.epoch
+        for compartment_id, compartment_state in (await _compartments(session, patient)).items()
+    }
+    keys = [
+        records.EPOCHS.key(compartment_id, records.epoch_bytes(epoch_number))
+        for compartment_id, epoch_number in epoch_numbers.items()
+    ]
+    epochs_by_compartment = {}
+    for (compartment_id, epoch_number), raw in zip(
+        epoch_numbers.items(), await session.rpc.states(keys), strict=True
+    ):
         if raw is None:
-            raise Refused("records.unknown_compartment", one.hex())
-        found[one] = number, records.EPOCHS.decode(raw)
-    return found
+            raise Refused("records.unknown_compartment", compartment_id.hex())
+        epochs_by_compartment[compartment_id] = epoch_number, records.EPOCHS.decode(raw)
+    return epochs_by_compartment
 
 
-async def _opened(session: Session, patient: bytes) -> records.PatientCompartments:
-    opened = await session.state(records.PATIENTS, patient)
-    if opened is None:
+async def _require_patient_state(session: Session, patient: bytes) -> records.PatientCompartments:
+    patient_state = await session.state(records.PATIENTS, patient)
+    if patient_state is None:
         raise Refused("records.unknown_compartment", f"patient {patient.hex()} has no compartments yet")
-    return opened
+    return patient_state
 
 
 async def _compartments(session: Session, patient: bytes) -> dict[bytes, records.Compartment]:
-    named = (await _opened(session, patient)).compartments
-    found = await session.states(records.COMPARTMENTS, named)
-    return {identifier: known for identifier, known in zip(named, found, strict=True) if known is not None}
+    compartment_ids = (await _require_patient_state(session, patient)).compartments
+    compartment_states = await session.states(records.COMPARTMENTS, compartment_ids)
+    return {
+        compartment_id: compartment_state
+        for compartment_id, compartment_state in zip(compartment_ids, compartment_states, strict=True)
+        if compartment_state is not None
+    }
 
 
 async def place_for(
@@ -588,11 +635,13 @@ async def place_for(
         Refused: `records.*`.
     """
     payload = Payload(b"", HeaderFields("Binary", "", "application/octet-stream"), classes)
-    _, places = await _places(session, patient, [payload], class_map, unsorted=class_map is None)
-    return places[classes]
+    _, targets_by_classes = await _encryption_targets(
+        session, patient, [payload], class_map, unsorted=class_map is None
+    )
+    return targets_by_classes[classes]
 
 
-async def _places(
+async def _encryption_targets(
     session: Session,
     patient: bytes,
     payloads: Sequence[Payload],
@@ -608,132 +657,164 @@ async def _places(
             raise Refused("records.class_map_wrong", class_map.patient.hex())
         if not map_is_verified:
             verify_class_map(class_map, session.chain_id, compartments)
-        general = class_map.compartment(GENERAL)
-    elif not (general := next((one for one, known in compartments.items() if known.general), b"")):
+        general_id = class_map.compartment(GENERAL)
+    elif not (
+        general_id := next(
+            (
+                compartment_id
+                for compartment_id, compartment_state in compartments.items()
+                if compartment_state.general
+            ),
+            b"",
+        )
+    ):
         raise Refused("records.unknown_compartment", f"patient {patient.hex()} has no general compartment")
-    places: dict[tuple[int, ...], Place] = {}
+    targets_by_classes: dict[tuple[int, ...], Place] = {}
     for classes in dict.fromkeys(payload.classes for payload in payloads):
         # A sensitive record is never also general.
         if not (codes := sorted({code for code in classes if code != GENERAL})):
-            chosen = [general]
+            compartment_ids = [general_id]
         elif class_map is not None:
-            chosen = [class_map.compartment(code) for code in codes]
+            compartment_ids = [class_map.compartment(code) for code in codes]
         elif unsorted:
-            chosen = sorted(one for one, known in compartments.items() if not known.general)
+            compartment_ids = sorted(
+                compartment_id
+                for compartment_id, compartment_state in compartments.items()
+                if not compartment_state.general
+            )
         else:
             raise Refused("records.class_map_missing", patient.hex())
-        number, epoch = await current_epoch(session, chosen[0])
-        known = await session.states(identities.IDENTITIES, epoch.custodians)
-        keys = [
-            (one or await session.identity_of(custodian)).encryption_key
-            for custodian, one in zip(epoch.custodians, known, strict=True)
+        epoch_number, epoch = await current_epoch(session, compartment_ids[0])
+        custodian_states = await session.states(identities.IDENTITIES, epoch.custodians)
+        custodian_keys = [
+            (custodian_state or await session.identity_of(custodian)).encryption_key
+            for custodian, custodian_state in zip(epoch.custodians, custodian_states, strict=True)
         ]
-        places[classes] = Place(chosen[0], tuple(sorted(chosen[1:])), number, epoch.point, tuple(keys))
-    return general, places
+        targets_by_classes[classes] = Place(
+            compartment_ids[0],
+            tuple(sorted(compartment_ids[1:])),
+            epoch_number,
+            epoch.point,
+            tuple(custodian_keys),
+        )
+    return general_id, targets_by_classes
 
 
-def _grouped(payloads: Sequence[Payload]) -> list[list[Payload]]:
+def _group_payloads(payloads: Sequence[Payload]) -> list[list[Payload]]:
     groups: list[list[Payload]] = []
-    room = 0
+    free_bytes = 0
     for payload in payloads:
-        if not groups or len(groups[-1]) == ENVELOPES_PER_CALL_MAX or len(payload.raw) > room:
+        if not groups or len(groups[-1]) == ENVELOPES_PER_CALL_MAX or len(payload.raw) > free_bytes:
             groups.append([])
-            room = ENVELOPE_CALL_BYTES
+            free_bytes = ENVELOPE_CALL_BYTES
         groups[-1].append(payload)
-        room -= len(payload.raw)
+        free_bytes -= len(payload.raw)
     return groups
 
 
-async def _stored(
+async def _encrypt_and_store(
     session: Session,
     payloads: Sequence[Payload],
-    places: Mapping[tuple[int, ...], Place],
-    others: Vaults,
+    targets_by_classes: Mapping[tuple[int, ...], Place],
+    other_vaults: Vaults,
     progress: Callable[[int], None],
 ) -> list[tuple[bytes, SealedRecord]]:
     """Encrypt and store the payloads. Return each record's id and digests, without the envelope, to bound memory.
 
-    Later groups are encrypted while one is stored. Envelopes for `others` are batched across groups, because each
+    Later groups are encrypted while one is stored. Envelopes for `other_vaults` are batched across groups, because each
     call costs every vault an fsync.
     """
-    own = session.wallet.encryption_public
+    own_key = session.wallet.encryption_public
     author = await author_of(session)
-    sealed: list[tuple[bytes, SealedRecord]] = []
-    shared: list[bytes] = []
-    sealing = _sealed_groups(lambda group: _seal_group(session, author, group, places), payloads)
-    async with aclosing(sealing):
-        async for group, part in sealing:
-            await session.rpc.put_envelopes([record.envelope for _, record in part])
-            shared += [
+    sealed_records: list[tuple[bytes, SealedRecord]] = []
+    pending_envelopes: list[bytes] = []
+    group_stream = _sealed_groups(
+        lambda group: _seal_group(session, author, group, targets_by_classes), payloads
+    )
+    async with aclosing(group_stream):
+        async for group, sealed_group in group_stream:
+            await session.rpc.put_envelopes([record.envelope for _, record in sealed_group])
+            pending_envelopes += [
                 record.envelope
-                for (_, record), payload in zip(part, group, strict=True)
-                if places[payload.classes].custodians != (own,)
+                for (_, record), payload in zip(sealed_group, group, strict=True)
+                if targets_by_classes[payload.classes].custodians != (own_key,)
             ]
-            if len(shared) >= ENVELOPES_PER_CALL_MAX or sum(map(len, shared)) >= ENVELOPE_CALL_BYTES:
-                await others.put(shared)
-                shared = []
-            sealed.extend((identifier, record._replace(envelope=b"")) for identifier, record in part)
-            progress(len(sealed))
-    if shared:
-        await others.put(shared)
-    return sealed
+            if (
+                len(pending_envelopes) >= ENVELOPES_PER_CALL_MAX
+                or sum(map(len, pending_envelopes)) >= ENVELOPE_CALL_BYTES
+            ):
+                await other_vaults.put(pending_envelopes)
+                pending_envelopes = []
+            sealed_records.extend(
+                (record_id, record._replace(envelope=b"")) for record_id, record in sealed_group
+            )
+            progress(len(sealed_records))
+    if pending_envelopes:
+        await other_vaults.put(pending_envelopes)
+    return sealed_records
 
 
 async def _sealed_groups(
     seal_group: Callable[[list[Payload]], list[tuple[bytes, SealedRecord]]], payloads: Sequence[Payload]
 ) -> AsyncGenerator[tuple[list[Payload], list[tuple[bytes, SealedRecord]]], None]:
     """Yield groups of payloads with their encrypted records."""
-    if 0 < len(payloads) <= SHARED_PAYLOADS_MAX and sum(len(one.raw) for one in payloads) <= SHARED_BYTES_MAX:
+    if (
+        0 < len(payloads) <= SHARED_PAYLOADS_MAX
+        and sum(len(payload.raw) for payload in payloads) <= SHARED_BYTES_MAX
+    ):
         thread = _sealers.setdefault(
             asyncio.get_running_loop(), SharedThread(IMPORTS_TOGETHER_MAX, "rpc.busy")
         )
-        for group in _grouped(payloads):
+        for group in _group_payloads(payloads):
             yield group, await thread.run(partial(seal_group, group))
         return
-    async with aclosing(in_threads(seal_group, _grouped(payloads))) as sealing:
-        async for one in sealing:
-            yield one
+    async with aclosing(in_threads(seal_group, _group_payloads(payloads))) as group_stream:
+        async for group_and_records in group_stream:
+            yield group_and_records
 
 
-def _transactions(operations: list[Operation], *, heavy: bool) -> list[list[Operation]]:
-    most = UNSORTED_PER_TRANSACTION if heavy else len(operations)
-    parts = [operations[start : start + most] for start in range(0, len(operations), most)]
-    return [one for part in parts for one in slices(part)]
+def _transactions(operations: list[Operation], *, is_heavy: bool) -> list[list[Operation]]:
+    batch_size = UNSORTED_PER_TRANSACTION if is_heavy else len(operations)
+    batches = [operations[start : start + batch_size] for start in range(0, len(operations), batch_size)]
+    return [transaction for batch in batches for transaction in slices(batch)]
 
 
-async def _anchored(
+async def _submit_concurrently(
     session: Session, transactions: Sequence[list[Operation]], progress: Callable[[int], None]
 ) -> list[Committed]:
     """Submit independent transactions with bounded concurrency. All have finished when this returns or raises."""
-    free = asyncio.Semaphore(ANCHORING_MAX)
-    done = 0
+    semaphore = asyncio.Semaphore(ANCHORING_MAX)
+    submitted_count = 0
 
     async def submit(operations: list[Operation]) -> Committed:
-        nonlocal done
-        async with free:
-            committed_ = await session.submit(operations)
-        done += len(operations)
-        progress(done)
-        return committed_
+        nonlocal submitted_count
+        async with semaphore:
+            committed_transaction = await session.submit(operations)
+        submitted_count += len(operations)
+        progress(submitted_count)
+        return committed_transaction
 
-    results = await asyncio.gather(*map(submit, transactions), return_exceptions=True)
-    for result in results:
-        if isinstance(result, BaseException):
-            raise result
-    return [result for result in results if not isinstance(result, BaseException)]
+    outcomes = await asyncio.gather(*map(submit, transactions), return_exceptions=True)
+    for outcome in outcomes:
+        if isinstance(outcome, BaseException):
+            raise outcome
+    return [outcome for outcome in outcomes if not isinstance(outcome, BaseException)]
 
 
 def _seal_group(
-    session: Session, author: Author, group: Sequence[Payload], places: Mapping[tuple[int, ...], Place]
+    session: Session,
+    author: Author,
+    group: Sequence[Payload],
+    targets_by_classes: Mapping[tuple[int, ...], Place],
 ) -> list[tuple[bytes, SealedRecord]]:
-    for point, count in Counter(places[payload.classes].point for payload in group).items():
+    for point, count in Counter(targets_by_classes[payload.classes].point for payload in group).items():
         expect_multiplications(point, count)
-    sealed = []
+    sealed_records = []
     for payload in group:
-        place = places[payload.classes]
-        identifier = payload.record or new_id()
-        context = Context(session.chain_id, identifier, place.compartment, place.epoch, author.institution)
+        target = targets_by_classes[payload.classes]
+        record_id = payload.record or new_id()
+        context = Context(session.chain_id, record_id, target.compartment, target.epoch, author.institution)
         header = part2_notice.labelled(payload.header, payload.classes)
-        record = seal(payload.raw, context, place.point, author.keys, place.custodians, header)
-        sealed.append((identifier, record))
-    return sealed
+        record = seal(payload.raw, context, target.point, author.keys, target.custodians, header)
+        sealed_records.append((record_id, record))
+    return sealed_records

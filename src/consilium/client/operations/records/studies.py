@@ -59,22 +59,24 @@ async def record_study(
         Refused: `vault.*`, `rpc.*`, and as `import_records`.
         OSError: if a file cannot be read or written.
     """
-    compartment, number, epoch = await general_compartment(session, patient)
-    custodians = [(await session.identity_of(one)).encryption_key for one in epoch.custodians]
-    identifier = new_id()
+    compartment, epoch_number, epoch = await general_compartment(session, patient)
+    custodian_keys = [(await session.identity_of(custodian)).encryption_key for custodian in epoch.custodians]
+    record_id = new_id()
     author = await author_of(session)
-    context = Context(session.chain_id, identifier, compartment, number, author.institution)
-    with TemporaryDirectory(dir=scratch) as made:
-        sealed = Path(made) / "sealed"
+    context = Context(session.chain_id, record_id, compartment, epoch_number, author.institution)
+    with TemporaryDirectory(dir=scratch) as temporary_folder:
+        sealed_path = Path(temporary_folder) / "sealed"
         seals = await asyncio.to_thread(
-            _seal, author.keys, source, sealed, context, epoch.point, custodians, header
+            _encrypt_file, author.keys, source, sealed_path, context, epoch.point, custodian_keys, header
         )
-        await put_envelope(session.rpc.urls[0], seals.digest, token, _read(sealed), session.rpc.tls)
+        await put_envelope(
+            session.rpc.urls[0], seals.digest, token, _read_pieces(sealed_path), session.rpc.tls
+        )
     body = records.AnchorRecord(
-        record=identifier,
+        record=record_id,
         compartment=compartment,
         also=[],
-        epoch=number,
+        epoch=epoch_number,
         bundle=new_id(),
         position=0,
         count=1,
@@ -82,7 +84,7 @@ async def record_study(
         envelope=seals.digest,
     )
     committed = await session.submit([operation("records.anchor", body)], certified=True)
-    return RecordedStudy(identifier, seals, committed.id, committed.height)
+    return RecordedStudy(record_id, seals, committed.id, committed.height)
 
 
 async def read_study(session: Session, token: str | None, record: bytes, target: Path) -> SignedHeader:
@@ -100,47 +102,57 @@ async def read_study(session: Session, token: str | None, record: bytes, target:
         Refused: `vault.unknown`, `sealing.*`, `vault.*`, `rpc.*`.
         OSError: if a file cannot be written.
     """
-    known = await session.state(records.RECORDS, record)
-    if known is None:
+    record_state = await session.state(records.RECORDS, record)
+    if record_state is None:
         raise Refused("vault.unknown", f"the chain has no record {record.hex()}")
-    context = Context(session.chain_id, record, known.compartment, known.epoch, known.author)
-    part = target.with_name(target.name + PART_SUFFIX)
-    fetched = target.with_name(target.name + ".sealed")
+    context = Context(
+        session.chain_id, record, record_state.compartment, record_state.epoch, record_state.author
+    )
+    partial_path = target.with_name(target.name + PART_SUFFIX)
+    download_path = target.with_name(target.name + ".sealed")
     try:
-        with fetched.open("xb") as file:
-            async for piece in get_envelope(session.rpc.urls[0], known.envelope, token, session.rpc.tls):
+        with download_path.open("xb") as file:
+            async for piece in get_envelope(
+                session.rpc.urls[0], record_state.envelope, token, session.rpc.tls
+            ):
                 await asyncio.to_thread(file.write, piece)
-        header = await asyncio.to_thread(_open, session, fetched, part, context, known.anchor)
-        part.rename(target)
+        header = await asyncio.to_thread(
+            _decrypt_file, session, download_path, partial_path, context, record_state.anchor
+        )
+        partial_path.rename(target)
         return header
     finally:
-        fetched.unlink(missing_ok=True)
-        part.unlink(missing_ok=True)
+        download_path.unlink(missing_ok=True)
+        partial_path.unlink(missing_ok=True)
 
 
-def _seal(
+def _encrypt_file(
     author: AuthorKeys,
     source: Path,
     target: Path,
     context: Context,
     point: bytes,
-    custodians: list[bytes],
+    custodian_keys: list[bytes],
     header: HeaderFields,
 ) -> Seals:
-    with source.open("rb") as file, target.open("xb") as sealed:
+    with source.open("rb") as file, target.open("xb") as encrypted_file:
         size = os.fstat(file.fileno()).st_size
-        pieces, seals = seal_pieces(_pieces(file), size, context, point, author, custodians, header)
-        sealed.writelines(pieces)
+        pieces, seals = seal_pieces(_pieces(file), size, context, point, author, custodian_keys, header)
+        encrypted_file.writelines(pieces)
     return seals()
 
 
-def _open(session: Session, source: Path, target: Path, context: Context, anchor: bytes) -> SignedHeader:
-    with source.open("rb") as sealed, target.open("xb") as file:
-        opened = open_pieces_as_author(_pieces(sealed), context, anchor, session.wallet.point_secret)
-        file.writelines(opened.pieces)
+def _decrypt_file(
+    session: Session, source: Path, target: Path, context: Context, anchor: bytes
+) -> SignedHeader:
+    with source.open("rb") as encrypted_file, target.open("xb") as file:
+        decrypted_stream = open_pieces_as_author(
+            _pieces(encrypted_file), context, anchor, session.wallet.point_secret
+        )
+        file.writelines(decrypted_stream.pieces)
         file.flush()
         os.fsync(file.fileno())
-    return opened.header
+    return decrypted_stream.header
 
 
 def _pieces(file: BinaryIO) -> Iterator[bytes]:
@@ -148,7 +160,7 @@ def _pieces(file: BinaryIO) -> Iterator[bytes]:
         yield piece
 
 
-async def _read(path: Path) -> AsyncIterator[bytes]:
+async def _read_pieces(path: Path) -> AsyncIterator[bytes]:
     with path.open("rb") as file:
         while piece := await asyncio.to_thread(file.read, READ_BYTES):
             yield piece

@@ -88,12 +88,12 @@ async def lacks_reason(session: Session, author: bytes, patient: bytes) -> bool:
     """
     time_ms = await session.tip_ms()
 
-    def judge(state: StateReader) -> bool:
+    def check(state: StateReader) -> bool:
         if rules.shared_version(state, time_ms) < SHARED_VERSION_MIN:
             return False
         return reasons.reason_of(state, author, patient, time_ms) == reasons.NO_REASON
 
-    return await CertifiedState(session.rpc).judge(judge)
+    return await CertifiedState(session.rpc).judge(check)
 
 
 async def confirm(session: Session, record: bytes) -> Committed:
@@ -109,8 +109,8 @@ async def confirm(session: Session, record: bytes) -> Committed:
         Refused: `writing.unknown`, `writing.not_yours`, `writing.has_reason`, `writing.decided_already`,
             `writing.patient_decided`, and as `Session.submit`.
     """
-    known = await _known(session, record)
-    return await session.act("writing.confirm", writing.Confirm(known.author, known.bundle))
+    record_state = await _require_record(session, record)
+    return await session.act("writing.confirm", writing.Confirm(record_state.author, record_state.bundle))
 
 
 async def hide(session: Session, record: bytes) -> Committed:
@@ -126,8 +126,8 @@ async def hide(session: Session, record: bytes) -> Committed:
         Refused: `writing.unknown`, `writing.not_yours`, `writing.has_reason`, `writing.decided_already`,
             `writing.patient_decided`, and as `Session.submit`.
     """
-    known = await _known(session, record)
-    return await session.act("writing.hide", writing.Hide(known.author, known.bundle))
+    record_state = await _require_record(session, record)
+    return await session.act("writing.hide", writing.Hide(record_state.author, record_state.bundle))
 
 
 async def stop(session: Session, author: bytes) -> Committed:
@@ -157,30 +157,35 @@ async def unfounded(rpc: RpcClient) -> list[UnfoundedLine]:
     """
     time_ms = int((await rpc.status())["tip_time_ms"])
     kinds = (writing.WITHOUT_REASON.name, writing.STOPPED.name)
-    named = {
-        item.event.subjects[0 if item.event.kind == writing.STOPPED.name else 1]: None
-        async for item in events_of(rpc, kinds, None)
+    institutions = {
+        event_entry.event.subjects[0 if event_entry.event.kind == writing.STOPPED.name else 1]: None
+        async for event_entry in events_of(rpc, kinds, None)
     }
     lines = []
-    for institution in named:
+    for institution in institutions:
         raw, _ = await rpc.state(writing.UNFOUNDED.key(institution))
-        known = None if raw is None else writing.UNFOUNDED.decode(raw)
-        if known is None:
+        counts = None if raw is None else writing.UNFOUNDED.decode(raw)
+        if counts is None:
             continue
-        until_ms = known.stopped_until_ms if time_ms < known.stopped_until_ms else 0
-        if known.period != time_ms // writing.COUNTED_MS:
-            known = writing.Unfounded(known.period, 0, 0, 0, [], until_ms)
-        if known.written or until_ms:
+        until_ms = counts.stopped_until_ms if time_ms < counts.stopped_until_ms else 0
+        if counts.period != time_ms // writing.COUNTED_MS:
+            counts = writing.Unfounded(counts.period, 0, 0, 0, [], until_ms)
+        if counts.written or until_ms:
             lines.append(
                 UnfoundedLine(
-                    institution, known.written, known.confirmed, known.hidden, tuple(known.stopping), until_ms
+                    institution,
+                    counts.written,
+                    counts.confirmed,
+                    counts.hidden,
+                    tuple(counts.stopping),
+                    until_ms,
                 )
             )
     return sorted(lines, key=lambda line: (-line.written, line.institution))
 
 
-async def _known(session: Session, record: bytes) -> records.Record:
-    known = await session.state(records.RECORDS, record)
-    if known is None:
+async def _require_record(session: Session, record: bytes) -> records.Record:
+    record_state = await session.state(records.RECORDS, record)
+    if record_state is None:
         raise Refused("writing.unknown", record.hex())
-    return known
+    return record_state

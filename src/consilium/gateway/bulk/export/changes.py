@@ -28,7 +28,7 @@ from consilium.gateway.shared import rows
 TRANSACTION_TIMES_MAX: Final = 10_000
 """The number of `transactionTime` values that a series keeps. An older one is treated as any other time."""
 READINGS_MAX: Final = 256
-"""The number of exports that a chart remembers. Any older export is assumed to have covered it."""
+"""The number of exports that are remembered for each chart. Any older export is assumed to have covered the chart."""
 DIGEST_BYTES: Final = 12
 
 
@@ -63,7 +63,7 @@ class ExportSeries:
 
     def __init__(self, database: Database, requester: FhirRequester, group: str) -> None:
         self._database = database
-        identity, purpose, application = requester.whose
+        identity, purpose, application = requester.cache_key
         self._key = database.lookup(
             "exports.series", identity, purpose, application or b"", requester.client, group
         )
@@ -74,75 +74,97 @@ class ExportSeries:
 
     async def has_transaction_time(self, time_ms: int) -> bool:
         """Return whether an export of this series had this `transactionTime`."""
-        return await self._database.query(self._has, time_ms)
+        return await self._database.query(self._has_time, time_ms)
 
     async def baseline(
-        self, patient: bytes, current: Sequence[ExportableEntry], since_ms: int, transaction_ms: int
+        self, patient: bytes, current_copies: Sequence[ExportableEntry], since_ms: int, transaction_ms: int
     ) -> Baseline:
-        """Remember a chart's versions, and return what is needed to compare them with the export at `since_ms`.
+        """Store a chart's current versions, and return the baseline for comparing them with the export at `since_ms`.
 
-        If this export should have had a version that is absent now, the export that finds it again counts it as new.
+        A version may be absent from this export although it should have been included. The next export that finds it
+        counts it as new.
         """
-        digests = await asyncio.to_thread(lambda: {reference(one.entry): _digest(one) for one in current})
-        return await self._database.run(self._note, patient, digests, since_ms, transaction_ms)
+        digests = await asyncio.to_thread(
+            lambda: {reference(copy.entry): _digest(copy) for copy in current_copies}
+        )
+        return await self._database.run(self._record_versions, patient, digests, since_ms, transaction_ms)
 
     async def forget(self, patient: bytes, references: Collection[str]) -> None:
         """Forget the resources that the requester must remove, so that they count as new if they return."""
         await self._database.run(self._forget, patient, references)
 
     def _reserve(self, now_ms: int) -> int:
-        is_own, column = TRANSACTION_TIMES.c.series == self._key, TRANSACTION_TIMES.c.time_ms
-        newest = sa.select(column).where(is_own).order_by(column.desc()).limit(1)
+        is_in_series, column = TRANSACTION_TIMES.c.series == self._key, TRANSACTION_TIMES.c.time_ms
+        newest_query = sa.select(column).where(is_in_series).order_by(column.desc()).limit(1)
         with self._database.write() as transaction:
-            time_ms: int = max(now_ms, (transaction.execute(newest).scalar() or 0) + 1)
+            time_ms: int = max(now_ms, (transaction.execute(newest_query).scalar() or 0) + 1)
             transaction.insert(TRANSACTION_TIMES, {"series": self._key, "time_ms": time_ms})
-            if (surplus := transaction.execute(newest.offset(TRANSACTION_TIMES_MAX)).scalar()) is not None:
-                transaction.execute(TRANSACTION_TIMES.delete().where(is_own, column <= surplus))
+            if (
+                cutoff_ms := transaction.execute(newest_query.offset(TRANSACTION_TIMES_MAX)).scalar()
+            ) is not None:
+                transaction.execute(TRANSACTION_TIMES.delete().where(is_in_series, column <= cutoff_ms))
         return time_ms
 
-    def _has(self, time_ms: int) -> bool:
+    def _has_time(self, time_ms: int) -> bool:
         conditions = (TRANSACTION_TIMES.c.series == self._key, TRANSACTION_TIMES.c.time_ms == time_ms)
         with self._database.read() as transaction:
             return rows.first(transaction, TRANSACTION_TIMES, *conditions) is not None
 
-    def _note(
+    def _record_versions(
         self, patient: bytes, digests: dict[str, bytes], since_ms: int, transaction_ms: int
     ) -> Baseline:
         with self._database.write():
-            known = self._read(patient)
-            if known.was_skipped_by(since_ms) and self._has(since_ms):
+            stored_chart = self._read(patient)
+            if stored_chart.was_skipped_by(since_ms) and self._has_time(since_ms):
                 since_ms = 0
-            latest_ms = max(known.times_ms, default=0)
+            latest_ms = max(stored_chart.times_ms, default=0)
             # If a later export has overtaken this one, it lacks these versions, so its successor must include them.
             found_ms = transaction_ms if transaction_ms >= latest_ms else latest_ms + 1
-            versions = {name: one for name, one in known.versions.items() if one.found_ms <= since_ms}
-            for name, digest in digests.items():
-                earlier = known.versions.get(name)
-                versions[name] = (
-                    earlier if earlier and earlier.digest == digest else _Version(digest, found_ms)
+            versions = {
+                resource_reference: version
+                for resource_reference, version in stored_chart.versions.items()
+                if version.found_ms <= since_ms
+            }
+            for resource_reference, digest in digests.items():
+                earlier_version = stored_chart.versions.get(resource_reference)
+                versions[resource_reference] = (
+                    earlier_version
+                    if earlier_version and earlier_version.digest == digest
+                    else _Version(digest, found_ms)
                 )
             if versions or latest_ms:
                 self._save(
-                    patient, _Chart(sorted({*known.times_ms, transaction_ms})[-READINGS_MAX:], versions)
+                    patient,
+                    _Chart(sorted({*stored_chart.times_ms, transaction_ms})[-READINGS_MAX:], versions),
                 )
-        return Baseline(since_ms, {name: versions[name].found_ms for name in digests})
+        return Baseline(
+            since_ms,
+            {resource_reference: versions[resource_reference].found_ms for resource_reference in digests},
+        )
 
     def _forget(self, patient: bytes, references: Collection[str]) -> None:
         with self._database.write():
-            known = self._read(patient)
-            if [name for name in references if known.versions.pop(name, None)]:
-                self._save(patient, known)
+            stored_chart = self._read(patient)
+            if [
+                resource_reference
+                for resource_reference in references
+                if stored_chart.versions.pop(resource_reference, None)
+            ]:
+                self._save(patient, stored_chart)
 
     def _read(self, patient: bytes) -> _Chart:
-        is_own = (VERSIONS.c.series == self._key, VERSIONS.c.patient == self._database.patient_ref(patient))
+        conditions = (
+            VERSIONS.c.series == self._key,
+            VERSIONS.c.patient == self._database.patient_ref(patient),
+        )
         with self._database.read() as transaction:
-            row = rows.first(transaction, VERSIONS, *is_own)
+            row = rows.first(transaction, VERSIONS, *conditions)
             return _Chart() if row is None else transaction.unpack(row.value, _Chart)
 
     def _save(self, patient: bytes, chart: _Chart) -> None:
-        ref = self._database.patient_ref(patient)
+        patient_ref = self._database.patient_ref(patient)
         with self._database.write() as transaction:
-            row = {"series": self._key, "patient": ref, "value": transaction.pack(ref, chart)}
+            row = {"series": self._key, "patient": patient_ref, "value": transaction.pack(patient_ref, chart)}
             transaction.upsert(VERSIONS, row)
 
 

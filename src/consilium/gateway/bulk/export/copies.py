@@ -35,7 +35,7 @@ class ExportableEntry:
     delete_by_ms: int | None = None
 
 
-class _Consented(NamedTuple):
+class _ConsentPeriod(NamedTuple):
     """When a consent was granted, and until when copies made under it may be kept."""
 
     granted_ms: int
@@ -45,53 +45,59 @@ class _Consented(NamedTuple):
 class ExportPolicy:
     """Selects the entries that one requester may export, caching its ledger lookups."""
 
-    def __init__(self, asker: FhirRequester, now_ms: int) -> None:
-        self._session: Session = asker.session
-        self._copies_others = not any(covers(one, asker.purpose) for one in READ_ONLY)
+    def __init__(self, requester: FhirRequester, now_ms: int) -> None:
+        self._session: Session = requester.session
+        self._may_copy_external = not any(
+            covers(read_only_purpose, requester.purpose) for read_only_purpose in READ_ONLY
+        )
         self._now_ms = now_ms
-        self._decisions: dict[tuple[bytes, int], dict[bytes, _Consented]] = {}
+        self._consents_by_decision: dict[tuple[bytes, int], dict[bytes, _ConsentPeriod]] = {}
 
     async def of(self, chart: OpenChart) -> list[ExportableEntry]:
         """Return a chart's exportable entries with its Patient, or an empty list if no record is exportable."""
-        found = await self._exportable(chart)
-        if not any(one.entry.record for one in found):
+        copies = await self._select_exportable(chart)
+        if not any(copy.entry.record for copy in copies):
             return []
-        if not any((one.entry.type, one.entry.id) == ("Patient", chart.patient.hex()) for one in found):
-            found.insert(0, ExportableEntry(placeholder_patient(chart.patient), 0))
-        return found
+        if not any((copy.entry.type, copy.entry.id) == ("Patient", chart.patient.hex()) for copy in copies):
+            copies.insert(0, ExportableEntry(placeholder_patient(chart.patient), 0))
+        return copies
 
     async def deletions(self, chart: OpenChart) -> list[ExportableEntry]:
         """Return the final versions of a chart's deleted resources, if the requester may export them."""
-        newest = [chart.versions(*place)[:1] for place in chart.older]
-        return await self._exportable(one for some in newest for one in some if one.deleted)
+        newest_versions = [chart.versions(*resource_key)[:1] for resource_key in chart.older]
+        return await self._select_exportable(
+            version for versions in newest_versions for version in versions if version.deleted
+        )
 
-    async def _exportable(self, entries: Iterable[Entry]) -> list[ExportableEntry]:
-        found = []
+    async def _select_exportable(self, entries: Iterable[Entry]) -> list[ExportableEntry]:
+        copies = []
         for entry in entries:
             if entry.decision is None:
-                found.append(ExportableEntry(entry, entry.recorded_ms))
-            elif self._copies_others:
-                known = (await self._consented(entry.decision)).get(entry.record)
-                if known is not None:
-                    found.append(
-                        ExportableEntry(entry, max(entry.recorded_ms, known.granted_ms), known.until_ms)
+                copies.append(ExportableEntry(entry, entry.recorded_ms))
+            elif self._may_copy_external:
+                consent_period = (await self._load_consented_records(entry.decision)).get(entry.record)
+                if consent_period is not None:
+                    copies.append(
+                        ExportableEntry(
+                            entry, max(entry.recorded_ms, consent_period.granted_ms), consent_period.until_ms
+                        )
                     )
-        return found
+        return copies
 
-    async def _consented(self, decision: tuple[bytes, int]) -> dict[bytes, _Consented]:
+    async def _load_consented_records(self, decision: tuple[bytes, int]) -> dict[bytes, _ConsentPeriod]:
         """Return the records that a decision allowed on the basis of consent."""
-        found = self._decisions.get(decision)
-        if found is None:
-            found = self._decisions[decision] = {}
+        periods_by_record = self._consents_by_decision.get(decision)
+        if periods_by_record is None:
+            periods_by_record = self._consents_by_decision[decision] = {}
             transaction, operation = decision
-            decided = await self._session.state(
+            stored_decision = await self._session.state(
                 access.DECISIONS, transaction, access.operation_bytes(operation)
             )
-            for verdict in () if decided is None else decided.verdicts:
+            for verdict in () if stored_decision is None else stored_decision.verdicts:
                 if verdict.allow and verdict.basis == BY_CONSENT and verdict.ground is not None:
                     consent = await self._session.state(CONSENTS, verdict.ground)
                     if consent is not None:
                         until_ms = min(consent.not_after, self._now_ms + COPY_MS)
-                        known = _Consented(consent.granted_ms, until_ms)
-                        found |= dict.fromkeys(verdict.records or (), known)
-        return found
+                        consent_period = _ConsentPeriod(consent.granted_ms, until_ms)
+                        periods_by_record |= dict.fromkeys(verdict.records or (), consent_period)
+        return periods_by_record

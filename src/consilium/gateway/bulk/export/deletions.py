@@ -45,7 +45,7 @@ class DeletionTracker:
         self._database = database
         self._requester = requester
         self._begun_ms = begun_ms
-        identity, purpose, application = requester.whose
+        identity, purpose, application = requester.cache_key
         self._key = database.lookup(
             "exports.requester", identity, purpose, application or b"", requester.client
         )
@@ -63,78 +63,120 @@ class DeletionTracker:
         `chart` is None if it did not open. `deletions` are its exportable deletions after `since_ms`.
         """
         copies = await self._database.query(self._read, patient)
-        new = {reference(one.entry): _Copy(one.entry.record) for one in exported if one.entry.record}
-        earlier = {name: one for name, one in copies.items() if name not in new}
-        gone = await self._gone(
-            patient, chart, {name: one for name, one in earlier.items() if not one.gone_ms}
+        new_copies = {
+            reference(copy.entry): _Copy(copy.entry.record) for copy in exported if copy.entry.record
+        }
+        earlier_copies = {
+            resource_reference: copy
+            for resource_reference, copy in copies.items()
+            if resource_reference not in new_copies
+        }
+        gone_references = await self._find_gone(
+            patient,
+            chart,
+            {
+                resource_reference: copy
+                for resource_reference, copy in earlier_copies.items()
+                if not copy.gone_ms
+            },
         )
-        gone_ms = await self._database.query(self._gone_ms) if gone else 0
-        changed = new | {name: _Copy(earlier[name].record, gone_ms) for name in gone}
-        if any(copies.get(name) != one for name, one in changed.items()):
-            await self._database.run(self._save, patient, changed)
-        names = {*gone, *(name for name, one in earlier.items() if one.gone_ms > since_ms)}
-        names |= {reference(one.entry) for one in deletions}
-        return sorted(one for one in names if may_read(self._requester, one.partition("/")[0]))
+        gone_ms = await self._database.query(self._gone_ms) if gone_references else 0
+        changed_copies = new_copies | {
+            resource_reference: _Copy(earlier_copies[resource_reference].record, gone_ms)
+            for resource_reference in gone_references
+        }
+        if any(copies.get(resource_reference) != copy for resource_reference, copy in changed_copies.items()):
+            await self._database.run(self._save, patient, changed_copies)
+        removed_references = {
+            *gone_references,
+            *(
+                resource_reference
+                for resource_reference, copy in earlier_copies.items()
+                if copy.gone_ms > since_ms
+            ),
+        }
+        removed_references |= {reference(copy.entry) for copy in deletions}
+        return sorted(
+            resource_reference
+            for resource_reference in removed_references
+            if may_read(self._requester, resource_reference.partition("/")[0])
+        )
 
-    async def _gone(self, patient: bytes, chart: OpenChart | None, copies: Mapping[str, _Copy]) -> list[str]:
-        """Return the copies that are gone, or that were retracted by a version that this export leaves out."""
-        gone, absent = [], {}
-        for name, copy in copies.items():
-            kind, _, identifier = name.partition("/")
-            newest = next(iter(chart.versions(kind, identifier)), None) if chart else None
-            if newest is None:
-                absent[name] = copy.record
-            elif newest.deleted or (newest.record != copy.record and _is_retracted(newest.resource)):
-                gone.append(name)
-        if not absent:
-            return gone
+    async def _find_gone(
+        self, patient: bytes, chart: OpenChart | None, copies: Mapping[str, _Copy]
+    ) -> list[str]:
+        """Return the exported resources that no longer exist, or that were retracted by a version outside this export."""
+        gone_references, absent_records = [], {}
+        for resource_reference, copy in copies.items():
+            resource_type, _, identifier = resource_reference.partition("/")
+            newest_version = next(iter(chart.versions(resource_type, identifier)), None) if chart else None
+            if newest_version is None:
+                absent_records[resource_reference] = copy.record
+            elif newest_version.deleted or (
+                newest_version.record != copy.record and _is_retracted(newest_version.resource)
+            ):
+                gone_references.append(resource_reference)
+        if not absent_records:
+            return gone_references
         # An outage or an ended consent also keeps a resource out of the chart, so the ledger decides.
         rpc = self._requester.session.rpc
-        current = successors(await records_of(rpc, patient), absent.values())
-        readable = await LedgerAccessPredictor(rpc).readable(
-            self._requester, list(filter(None, current.values()))
+        successor_by_record = successors(await records_of(rpc, patient), absent_records.values())
+        readable_records = await LedgerAccessPredictor(rpc).readable(
+            self._requester, list(filter(None, successor_by_record.values()))
         )
-        awaited = readable - {one.record for one in chart or ()}
+        awaited_records = readable_records - {chart_entry.record for chart_entry in chart or ()}
 
-        def has_left_scope(name: str) -> bool:
-            """Return whether only granular scopes can have kept the new version out of the chart."""
-            is_whole = chart is not None and not chart.is_incomplete
-            return is_whole and self._requester.scopes.restricts(name.partition("/")[0])
+        def has_left_scope(resource_reference: str) -> bool:
+            """Return whether the token's granular scopes are the only possible reason why the chart lacks the new
+            version.
+            """
+            is_chart_complete = chart is not None and not chart.is_incomplete
+            return is_chart_complete and self._requester.scopes.restricts(
+                resource_reference.partition("/")[0]
+            )
 
-        return gone + [
-            name
-            for name, record in absent.items()
-            if record in current and (current[record] not in awaited or has_left_scope(name))
+        return gone_references + [
+            resource_reference
+            for resource_reference, record in absent_records.items()
+            if record in successor_by_record
+            and (successor_by_record[record] not in awaited_records or has_left_scope(resource_reference))
         ]
 
     def _gone_ms(self) -> int:
-        """Return the time of a removal that is found now. A later export may have missed it, so it comes after all."""
+        """Return the timestamp for a removal that is detected now.
+
+        An export that started later may have missed the removal, so the timestamp follows those of all such exports.
+        """
         with self._database.read() as transaction:
             latest_ms = transaction.execute(sa.select(sa.func.max(TRANSACTION_TIMES.c.time_ms))).scalar() or 0
         return self._begun_ms if latest_ms <= self._begun_ms else int(latest_ms) + 1
 
     def _read(self, patient: bytes) -> dict[str, _Copy]:
-        is_own = (
+        conditions = (
             EXPORTED.c.requester == self._key,
             EXPORTED.c.patient == self._database.patient_ref(patient),
         )
         with self._database.read() as transaction:
-            row = rows.first(transaction, EXPORTED, *is_own)
+            row = rows.first(transaction, EXPORTED, *conditions)
             return {} if row is None else transaction.unpack(row.value, dict[str, _Copy])
 
-    def _save(self, patient: bytes, changed: Mapping[str, _Copy]) -> None:
-        ref = self._database.patient_ref(patient)
+    def _save(self, patient: bytes, changed_copies: Mapping[str, _Copy]) -> None:
+        patient_ref = self._database.patient_ref(patient)
         with self._database.write() as transaction:
-            value = transaction.pack(ref, {**self._read(patient), **changed})
-            transaction.upsert(EXPORTED, {"requester": self._key, "patient": ref, "value": value})
+            packed_copies = transaction.pack(patient_ref, {**self._read(patient), **changed_copies})
+            transaction.upsert(
+                EXPORTED, {"requester": self._key, "patient": patient_ref, "value": packed_copies}
+            )
 
 
 def _is_retracted(resource: Mapping[str, Any]) -> bool:
     codings = [
-        one for status in parts(resource.get("verificationStatus")) for one in parts(status.get("coding"))
+        coding
+        for status in parts(resource.get("verificationStatus"))
+        for coding in parts(status.get("coding"))
     ]
     return IN_ERROR in (
         resource.get("status"),
         resource.get("lifecycleStatus"),
-        *(one.get("code") for one in codings),
+        *(coding.get("code") for coding in codings),
     )

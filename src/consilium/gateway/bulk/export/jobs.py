@@ -1,8 +1,8 @@
 """Run bulk export jobs and delete their files.
 
     exports = Exports(database, charts, clock_ms)
-    export = await exports.begin(asker, order, gate)
-    (await exports.find(asker, export.id, gate)).files
+    export = await exports.begin(requester, export_request, gate)
+    (await exports.find(requester, export.id, gate)).files
 
 Jobs and files are in the database, so any gateway can report on a job and serve its files. If a job's gateway stops,
 the next gateway that the requester polls restarts the job, with that request's authority.
@@ -28,7 +28,7 @@ from consilium.formats.fhir import definitions
 from consilium.gateway.bulk.export.changes import ExportSeries
 from consilium.gateway.bulk.export.copies import ExportableEntry
 from consilium.gateway.bulk.export.reader import ExportReader
-from consilium.gateway.bulk.export.store import KEPT_MS, Export, ExportRequest, ExportStore
+from consilium.gateway.bulk.export.store import RETENTION_MS, Export, ExportRequest, ExportStore
 from consilium.gateway.bulk.export.tables import format_of
 from consilium.gateway.bulk.export.writing import DELETED, Files
 from consilium.gateway.bulk.wards.list_charts import OPENED_AT_ONCE, open_readable_charts
@@ -42,11 +42,11 @@ from consilium.gateway.gate.token_limits import (
 )
 from consilium.ledger.errors import Refused
 
-AT_ONCE_MAX: Final = 2
+CONCURRENT_EXPORTS_MAX: Final = 2
 """The number of exports that one gateway runs concurrently. Others wait."""
 ID_BYTES: Final = 16
 PENDING_EVICTIONS_MAX: Final = 10_000
-"""If more evictions wait for the database, other institutions' records are removed from all exports."""
+"""If more evictions than this await the database, the gateway removes other institutions' records from all exports."""
 RELEASE_TIMEOUT_S: Final = 2.0
 
 _log = structlog.get_logger("gateway")
@@ -54,15 +54,18 @@ _log = structlog.get_logger("gateway")
 
 @dataclass(slots=True, eq=False)
 class _Run:
-    """This gateway's attempt at a job. `others_of` are the patients whose charts have other institutions' records."""
+    """This gateway's attempt at a job.
+
+    `external_patients` are the patients whose charts have other institutions' records.
+    """
 
     id: str
-    asker: FhirRequester
-    order: ExportRequest
+    requester: FhirRequester
+    export_request: ExportRequest
     begun_ms: int
-    others_of: set[bytes] = field(default_factory=set)
-    others_until_ms: int | None = None
-    others_ended: bool = False
+    external_patients: set[bytes] = field(default_factory=set)
+    external_until_ms: int | None = None
+    is_external_revoked: bool = False
 
 
 class Exports:
@@ -83,34 +86,36 @@ class Exports:
         self._clock_ms = clock_ms
         self._institution = institution
         self._runs: dict[_Run, asyncio.Task[None]] = {}
-        self._room = asyncio.Semaphore(AT_ONCE_MAX)
-        self._stored_others = False
-        self._concerned: set[bytes] = set()
-        """The patients and readers whose evictions the database does not have yet."""
-        self._erased: set[bytes] = set()
-        self._saving = asyncio.Lock()
+        self._run_slots = asyncio.Semaphore(CONCURRENT_EXPORTS_MAX)
+        self._has_stored_external = False
+        self._evicted_ids: set[bytes] = set()
+        """The patients and readers whose evictions are not yet stored in the database."""
+        self._erased_patients: set[bytes] = set()
+        self._eviction_lock = asyncio.Lock()
 
-    async def begin(self, asker: FhirRequester, order: ExportRequest, gate: Gate) -> Export:
+    async def begin(self, requester: FhirRequester, export_request: ExportRequest, gate: Gate) -> Export:
         """Start an export. Raises Refused `gateway.too_often` if there are too many."""
         await self._save_evictions()
         now_ms = self._clock_ms()
         export = Export(
             id=token_urlsafe(ID_BYTES),
-            requester=asker.whose,
-            reach=self._reach(asker),
-            request=order.request,
-            format=order.format,
-            patients=len(order.patients),
-            begun_ms=await ExportSeries(self._database, asker, order.group).next_transaction_time(now_ms),
-            ends_ms=now_ms + KEPT_MS,
-            limits=await gate.fingerprint(asker, order.patients),
-            warnings=order.warnings,
+            requester=requester.cache_key,
+            reach=self._scope_digest(requester),
+            request=export_request.request,
+            format=export_request.format,
+            patients=len(export_request.patients),
+            begun_ms=await ExportSeries(
+                self._database, requester, export_request.group
+            ).next_transaction_time(now_ms),
+            ends_ms=now_ms + RETENTION_MS,
+            limits=await gate.fingerprint(requester, export_request.patients),
+            warnings=export_request.warnings,
         )
-        await self._database.run(self._store.add, export, order)
-        self._start(_Run(export.run, asker, order, export.begun_ms))
+        await self._database.run(self._store.add, export, export_request)
+        self._start(_Run(export.run, requester, export_request, export.begun_ms))
         return export
 
-    async def find(self, asker: FhirRequester, identifier: str, gate: Gate) -> Export:
+    async def find(self, requester: FhirRequester, identifier: str, gate: Gate) -> Export:
         """Return one of the requester's exports, and restart it if it is abandoned.
 
         If an erasure or a personal denial has changed what the requester may read, this deletes the export.
@@ -119,32 +124,37 @@ class Exports:
         """
         await self._save_evictions()
         await self._database.run(self._store.expire)
-        found = await self._database.query(self._store.find, identifier)
-        is_limited = asker.patient is not None or bool(asker.scopes.restrictions)
-        is_too_narrow = found is not None and is_limited and found.reach != self._reach(asker)
-        if found is None or found.requester != asker.whose or is_too_narrow:
+        export = await self._database.query(self._store.find, identifier)
+        is_limited = requester.patient is not None or bool(requester.scopes.restrictions)
+        is_too_narrow = export is not None and is_limited and export.reach != self._scope_digest(requester)
+        if export is None or export.requester != requester.cache_key or is_too_narrow:
             raise Refused("gateway.not_found", "the export does not exist or has expired")
         patients = await self._database.query(self._store.patients_of, identifier)
-        if found.limits != await gate.fingerprint(asker, patients):
-            await self.remove(found)
+        if export.limits != await gate.fingerprint(requester, patients):
+            await self.remove(export)
             raise Refused("gateway.not_found", "the export does not exist or has expired")
-        self._stored_others |= found.has_others
-        is_running_here = any(run.id == found.run for run in self._runs)
-        may_restart = found.is_abandoned and not is_running_here and found.reach == self._reach(asker)
-        if may_restart and (restarted := await self._database.run(self._store.restart, identifier)):
-            found, order = restarted
-            self._start(_Run(found.run, asker, order, found.begun_ms))
-        return found
+        self._has_stored_external |= export.has_others
+        is_running_here = any(run.id == export.run for run in self._runs)
+        may_restart = (
+            export.is_abandoned and not is_running_here and export.reach == self._scope_digest(requester)
+        )
+        if may_restart and (restarted_job := await self._database.run(self._store.restart, identifier)):
+            export, export_request = restarted_job
+            self._start(_Run(export.run, requester, export_request, export.begun_ms))
+        return export
 
-    def may_fetch(self, asker: FhirRequester, export: Export, name: str) -> bool:
-        """Return whether a token may read a file. The list of deletions may name any type that the export could."""
-        if name == DELETED:
-            return export.reach == self._reach(asker)
-        return may_read(asker, export.files[name].type)
+    def may_fetch(self, requester: FhirRequester, export: Export, file_name: str) -> bool:
+        """Return whether a token may read an export file.
 
-    async def read(self, export: Export, name: str, offset: int) -> bytes:
+        The list of deletions can name any exported type, so it needs a token with the same access as the export.
+        """
+        if file_name == DELETED:
+            return export.reach == self._scope_digest(requester)
+        return may_read(requester, export.files[file_name].type)
+
+    async def read(self, export: Export, file_name: str, offset: int) -> bytes:
         """Return the next bytes of a file, or nothing if it has been deleted."""
-        return await self._database.query(self._store.read, export.run, name, offset)
+        return await self._database.query(self._store.read, export.run, file_name, offset)
 
     async def remove(self, export: Export) -> None:
         """Cancel an export and discard its files. A run at another gateway ends at its next write."""
@@ -167,7 +177,9 @@ class Exports:
         """Apply the evictions, and delete expired and discarded files. Call this every second."""
         await self._save_evictions()
         await self._database.run(self._store.expire)
-        self._stored_others = any(one.has_others for one in await self._database.query(self._store.all))
+        self._has_stored_external = any(
+            export.has_others for export in await self._database.query(self._store.all)
+        )
         while await self._database.run(self._store.purge):
             await self._save_evictions()
 
@@ -188,49 +200,63 @@ class Exports:
     @property
     def has_others(self) -> bool:
         """Whether any export holds other institutions' records."""
-        return self._stored_others or any(run.others_of and not run.others_ended for run in self._runs)
+        return self._has_stored_external or any(
+            run.external_patients and not run.is_external_revoked for run in self._runs
+        )
 
     def close_ended(self) -> None:
         """Do nothing. Expiry needs the database, so `find` and `sweep` apply it."""
 
-    def close_of(self, concerned: bytes, *, erased: bool = False) -> None:
+    def close_of(self, ledger_id: bytes, *, erased: bool = False) -> None:
         """Remove other institutions' records from the exports that involve a patient, reader or institution.
 
         If the patient's records were `erased`, delete those exports completely.
         """
-        if erased and len(self._erased) < PENDING_EVICTIONS_MAX:  # The node's erasure deletes them too.
-            self._erased.add(concerned)
-        is_full = len(self._concerned) >= PENDING_EVICTIONS_MAX
-        self._concerned.add(self._institution if is_full else concerned)
+        if (
+            erased and len(self._erased_patients) < PENDING_EVICTIONS_MAX
+        ):  # The node's erasure deletes them too.
+            self._erased_patients.add(ledger_id)
+        is_full = len(self._evicted_ids) >= PENDING_EVICTIONS_MAX
+        self._evicted_ids.add(self._institution if is_full else ledger_id)
         for run in self._runs:
-            if run.others_of and concerned in (run.asker.session.identity, self._institution, *run.others_of):
-                run.others_ended = True
+            if run.external_patients and ledger_id in (
+                run.requester.session.identity,
+                self._institution,
+                *run.external_patients,
+            ):
+                run.is_external_revoked = True
 
     def close_others(self) -> None:
         """Remove other institutions' records from all exports, because revocations can no longer be detected."""
         self.close_of(self._institution)
 
     async def _save_evictions(self) -> None:
-        async with self._saving:
-            concerned, erased = self._concerned, self._erased
-            if not concerned:
+        async with self._eviction_lock:
+            evicted_ids, erased_patients = self._evicted_ids, self._erased_patients
+            if not evicted_ids:
                 return
-            self._concerned, self._erased = set(), set()
+            self._evicted_ids, self._erased_patients = set(), set()
             try:
                 await self._database.run(
-                    self._store.revoke, None if self._institution in concerned else concerned, erased
+                    self._store.revoke,
+                    None if self._institution in evicted_ids else evicted_ids,
+                    erased_patients,
                 )
             except BaseException:
-                self._concerned |= concerned
-                self._erased |= erased
+                self._evicted_ids |= evicted_ids
+                self._erased_patients |= erased_patients
                 raise
 
     # --- running ------------------------------------------------------------------------------------------------------
 
-    def _reach(self, asker: FhirRequester) -> bytes:
-        readable = [one for one in sorted(definitions.resource_types()) if may_read(asker, one)]
+    def _scope_digest(self, requester: FhirRequester) -> bytes:
+        readable_types = [
+            resource_type
+            for resource_type in sorted(definitions.resource_types())
+            if may_read(requester, resource_type)
+        ]
         return self._database.lookup(
-            "exports.reach", asker.patient or b"", *readable, *asker.scopes.restrictions
+            "exports.reach", requester.patient or b"", *readable_types, *requester.scopes.restrictions
         )
 
     def _start(self, run: _Run) -> None:
@@ -239,7 +265,7 @@ class Exports:
 
     async def _run(self, run: _Run) -> None:
         try:
-            async with self._room:
+            async with self._run_slots:
                 await self._write(run)
             return
         except Refused as refusal:
@@ -257,49 +283,66 @@ class Exports:
     async def _write(self, run: _Run) -> None:
         database, store = self._database, self._store
         files, reader = (
-            Files(format_of(run.order.format)),
+            Files(format_of(run.export_request.format)),
             ExportReader(
-                database, run.asker, run.order, run.begun_ms, Institutions(self._names, self._institution)
+                database,
+                run.requester,
+                run.export_request,
+                run.begun_ms,
+                Institutions(self._names, self._institution),
             ),
         )
-        processed, is_incomplete = 0, False
-        unopened = dict.fromkeys(covered_patients(run.asker, run.order.patients))
-        async for some in open_readable_charts(self._charts, run.asker, run.order.patients):
+        processed_count, is_incomplete = 0, False
+        unopened_patients = dict.fromkeys(covered_patients(run.requester, run.export_request.patients))
+        async for chart_batch in open_readable_charts(
+            self._charts, run.requester, run.export_request.patients
+        ):
             # Register the charts before any await, so that no revocation is missed.
-            others_of = [chart.patient for chart in some if _note_others(run, chart)]
-            if not await database.run(store.advance, run.id, processed, others_of, run.others_until_ms):
-                run.others_ended = True
-            for chart in some:
-                unopened.pop(chart.patient, None)
+            external_patients = [chart.patient for chart in chart_batch if _register_external(run, chart)]
+            if not await database.run(
+                store.advance, run.id, processed_count, external_patients, run.external_until_ms
+            ):
+                run.is_external_revoked = True
+            for chart in chart_batch:
+                unopened_patients.pop(chart.patient, None)
                 await self._append(
                     run,
                     files,
                     chart.patient,
-                    *await reader.read(chart.patient, chart, with_others=not run.others_ended),
+                    *await reader.read(chart.patient, chart, with_others=not run.is_external_revoked),
                 )
-            is_incomplete |= any(chart.is_incomplete for chart in some)
-            processed += OPENED_AT_ONCE
-        for patient in unopened:
+            is_incomplete |= any(chart.is_incomplete for chart in chart_batch)
+            processed_count += OPENED_AT_ONCE
+        for patient in unopened_patients:
             await self._append(run, files, patient, *await reader.read(patient, None))
         await database.run(store.append, run.id, await asyncio.to_thread(files.close))
-        self._stored_others |= bool(run.others_of)
+        self._has_stored_external |= bool(run.external_patients)
         await database.run(
-            store.finish, run.id, files.listed, others_ended=run.others_ended, is_incomplete=is_incomplete
+            store.finish,
+            run.id,
+            files.files_by_name,
+            others_ended=run.is_external_revoked,
+            is_incomplete=is_incomplete,
         )
 
     async def _append(
-        self, run: _Run, files: Files, patient: bytes, copies: list[ExportableEntry], deleted: list[str]
+        self,
+        run: _Run,
+        files: Files,
+        patient: bytes,
+        copies: list[ExportableEntry],
+        deleted_references: list[str],
     ) -> None:
         chunks = await asyncio.to_thread(
-            lambda: files.add(copies, patient) + files.add_deleted(deleted, patient)
+            lambda: files.add(copies, patient) + files.add_deleted(deleted_references, patient)
         )
         await self._database.run(self._store.append, run.id, chunks)
 
 
-def _note_others(run: _Run, chart: OpenChart) -> bool:
+def _register_external(run: _Run, chart: OpenChart) -> bool:
     """Register a chart that has other institutions' records, and return whether it has any."""
-    if not any(one.decision is not None for one in chart):
+    if not any(chart_entry.decision is not None for chart_entry in chart):
         return False
-    run.others_of.add(chart.patient)
-    run.others_until_ms = min(chart.until_ms, run.others_until_ms or chart.until_ms)
+    run.external_patients.add(chart.patient)
+    run.external_until_ms = min(chart.until_ms, run.external_until_ms or chart.until_ms)
     return True

@@ -10,10 +10,13 @@ from consilium.gateway.shared.legacy import endpoint_paths, require_stopped
 
 
 def paths(config: Config) -> list[Path]:
-    """Return the folder that may exist."""
+    """Return the path of the legacy export folder, which may not exist."""
     return endpoint_paths(config, "exports")
 
 
 def load(transaction: DatabaseTransaction, path: Path) -> None:
-    """Import nothing. The jobs of these files ended with their process, and that release deleted them at its start."""
+    """Check that the old gateway has stopped, and import nothing.
+
+    The jobs that wrote these files ended with their process, and the earlier release deleted such files at startup.
+    """
     require_stopped(path)

@@ -1,4 +1,4 @@
-"""Find what one export must contain of each chart: the selected changes, their Provenances, and the deletions."""
+"""Determine what an export contains for each chart: the selected changes, their Provenances, and the deletions."""
 
 from __future__ import annotations
 
@@ -25,20 +25,26 @@ class ExportReader:
         self,
         database: Database,
         requester: FhirRequester,
-        order: ExportRequest,
+        export_request: ExportRequest,
         transaction_ms: int,
         institutions: Institutions,
     ) -> None:
         self._may_read = partial(may_read, requester)
         self._scopes = requester.scopes
-        self._since_ms, self._transaction_ms = order.since_ms, transaction_ms
+        self._since_ms, self._transaction_ms = export_request.since_ms, transaction_ms
         self._policy = ExportPolicy(requester, transaction_ms)
-        self._series = ExportSeries(database, requester, order.group)
+        self._series = ExportSeries(database, requester, export_request.group)
         self._tracker = DeletionTracker(database, requester, transaction_ms)
-        self._selection = Selection(order.types, order.filters, order.elements, order.base, transaction_ms)
-        self._provenances = Provenances(institutions, order.base, self._may_read)
+        self._selection = Selection(
+            export_request.types,
+            export_request.filters,
+            export_request.elements,
+            export_request.base,
+            transaction_ms,
+        )
+        self._provenances = Provenances(institutions, export_request.base, self._may_read)
         self._institutions = institutions
-        self._unsent = set() if order.since_ms else set(institutions.names)
+        self._unsent_institutions = set() if export_request.since_ms else set(institutions.names)
         """The institutions whose Organization the export must add once a Provenance names them."""
         self._is_chained: bool | None = None
 
@@ -46,52 +52,75 @@ class ExportReader:
         self, patient: bytes, chart: OpenChart | None, *, with_others: bool = True
     ) -> tuple[list[ExportableEntry], list[str]]:
         """Return the entries to export and the references to list as deleted. `chart` is None if it did not open."""
-        current = (
+        current_copies = (
             [] if chart is None else [*await self._policy.of(chart), *await self._policy.deletions(chart)]
         )
-        current = [one for one in current if with_others or one.entry.decision is None]
-        baseline = await self._series.baseline(patient, current, self._since_ms, self._transaction_ms)
-        changed = await self._changed(current, baseline)
-        readable = [one for one in changed if not one.entry.deleted and self._may_read(one.entry.type)]
-        taken = [] if chart is None else await asyncio.to_thread(self._selection.of, chart, readable)
-        deletions = [one for one in changed if one.entry.deleted] if self._since_ms else []
-        deleted = await self._tracker.update(patient, chart, taken, deletions, baseline.since_ms)
-        if absent := set(deleted).difference(reference(one.entry) for one in current):
-            await self._series.forget(patient, absent)
+        current_copies = [copy for copy in current_copies if with_others or copy.entry.decision is None]
+        baseline = await self._series.baseline(patient, current_copies, self._since_ms, self._transaction_ms)
+        changed_copies = await self._select_changed(current_copies, baseline)
+        readable_copies = [
+            copy for copy in changed_copies if not copy.entry.deleted and self._may_read(copy.entry.type)
+        ]
+        selected_copies = (
+            [] if chart is None else await asyncio.to_thread(self._selection.of, chart, readable_copies)
+        )
+        deletions = [copy for copy in changed_copies if copy.entry.deleted] if self._since_ms else []
+        deleted_references = await self._tracker.update(
+            patient, chart, selected_copies, deletions, baseline.since_ms
+        )
+        if absent_references := set(deleted_references).difference(
+            reference(copy.entry) for copy in current_copies
+        ):
+            await self._series.forget(patient, absent_references)
 
-        def complete() -> list[ExportableEntry]:
-            derived = self._derived(patient, readable if self._selection.has_only_provenance else taken)
-            return [self._selection.reduced(one) for one in (*taken, *derived)]
+        def build_output() -> list[ExportableEntry]:
+            derived_copies = self._derive_entries(
+                patient, readable_copies if self._selection.has_only_provenance else selected_copies
+            )
+            return [
+                self._selection.with_requested_elements(copy) for copy in (*selected_copies, *derived_copies)
+            ]
 
-        return await asyncio.to_thread(complete), deleted
+        return await asyncio.to_thread(build_output), deleted_references
 
-    async def _changed(self, current: list[ExportableEntry], baseline: Baseline) -> list[ExportableEntry]:
+    async def _select_changed(
+        self, current_copies: list[ExportableEntry], baseline: Baseline
+    ) -> list[ExportableEntry]:
         since_ms = self._since_ms
         if self._is_chained is None:
             self._is_chained = await self._series.has_transaction_time(since_ms)
         if self._is_chained:
-            return [one for one in current if baseline.found_ms[reference(one.entry)] > baseline.since_ms]
-        return [one for one in current if not since_ms or one.since_ms > since_ms]
+            return [
+                copy
+                for copy in current_copies
+                if baseline.found_ms[reference(copy.entry)] > baseline.since_ms
+            ]
+        return [copy for copy in current_copies if not since_ms or copy.since_ms > since_ms]
 
-    def _derived(self, patient: bytes, targets: list[ExportableEntry]) -> list[ExportableEntry]:
+    def _derive_entries(self, patient: bytes, targets: list[ExportableEntry]) -> list[ExportableEntry]:
         """Return the selected Provenances and Organizations. A Provenance has its target's file and deadline."""
 
-        def selected(copies: list[ExportableEntry]) -> list[ExportableEntry]:
+        def select_readable(copies: list[ExportableEntry]) -> list[ExportableEntry]:
             copies = [
-                one for one in copies if self._may_read(one.entry.type) and self._scopes.covers(one.entry)
+                copy for copy in copies if self._may_read(copy.entry.type) and self._scopes.covers(copy.entry)
             ]
-            return self._selection.of(OpenChart(patient, [one.entry for one in copies], 0), copies)
+            return self._selection.of(OpenChart(patient, [copy.entry for copy in copies], 0), copies)
 
-        provenances = selected(
+        provenances = select_readable(
             [
-                replace(target, entry=replace(one, decision=target.entry.decision))
+                replace(target, entry=replace(provenance, decision=target.entry.decision))
                 for target in targets
-                for one in self._provenances.of_entries([target.entry])
+                for provenance in self._provenances.of_entries([target.entry])
             ]
         )
-        named = self._unsent & {
-            each for one in provenances for each in (one.entry.author, self._institutions.own)
+        named_institutions = self._unsent_institutions & {
+            institution
+            for provenance in provenances
+            for institution in (provenance.entry.author, self._institutions.own_id)
         }
-        self._unsent -= named
-        organizations = [ExportableEntry(self._institutions.organization(one), 0) for one in sorted(named)]
-        return provenances + selected(organizations)
+        self._unsent_institutions -= named_institutions
+        organizations = [
+            ExportableEntry(self._institutions.organization(institution), 0)
+            for institution in sorted(named_institutions)
+        ]
+        return provenances + select_readable(organizations)

@@ -62,7 +62,7 @@ VERSIONS: Final = SCHEMA.table(
     patient_column(primary_key=True),
     sa.Column("value", sa.LargeBinary, nullable=False),
 )
-"""The versions of each patient's resources that a series has found, which make `_since` exact."""
+"""The resource versions that each export series has seen for each patient. They make `_since` exact."""
 
 
 def delete_job(transaction: DatabaseTransaction, identifier: str, run: str) -> None:
@@ -75,10 +75,10 @@ def delete_job(transaction: DatabaseTransaction, identifier: str, run: str) -> N
 @SCHEMA.before_erasure
 def delete_jobs_of(transaction: DatabaseTransaction, patient: bytes) -> None:
     """Delete the exports that include a patient, and all discarded chunks that no patient's key protects."""
-    including = sa.select(PATIENTS.c.job).where(
+    patient_jobs = sa.select(PATIENTS.c.job).where(
         PATIENTS.c.patient == transaction.database.patient_ref(patient)
     )
-    for row in transaction.execute(sa.select(JOBS.c.id, JOBS.c.run).where(JOBS.c.id.in_(including))).all():
+    for row in transaction.execute(sa.select(JOBS.c.id, JOBS.c.run).where(JOBS.c.id.in_(patient_jobs))).all():
         delete_job(transaction, row.id, row.run)
-    discarded = sa.select(DISCARDED.c.run).where(~DISCARDED.c.only_others)
-    transaction.execute(CHUNKS.delete().where(CHUNKS.c.run.in_(discarded), CHUNKS.c.patient.is_(None)))
+    discarded_runs = sa.select(DISCARDED.c.run).where(~DISCARDED.c.only_others)
+    transaction.execute(CHUNKS.delete().where(CHUNKS.c.run.in_(discarded_runs), CHUNKS.c.patient.is_(None)))

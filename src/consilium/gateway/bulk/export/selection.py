@@ -16,8 +16,8 @@ from consilium.gateway.charts.chart import OpenChart
 from consilium.gateway.rest.responses import encode
 from consilium.gateway.search.criteria import parse_criteria
 from consilium.gateway.search.index import index_of
-from consilium.gateway.search.matching import places
-from consilium.gateway.search.projection import shown
+from consilium.gateway.search.matching import matching_positions
+from consilium.gateway.search.projection import subset_of
 from consilium.gateway.search.query import Query
 
 _NEXT_FILTER: Final = re.compile(r",(?=[A-Z][A-Za-z]*\?)")
@@ -26,17 +26,17 @@ _NEXT_FILTER: Final = re.compile(r",(?=[A-Z][A-Za-z]*\?)")
 
 def split_filters(values: Iterable[str]) -> list[str]:
     """Return the searches in the values of `_typeFilter`."""
-    return [one for value in values for one in _NEXT_FILTER.split(value)]
+    return [search for value in values for search in _NEXT_FILTER.split(value)]
 
 
 def is_root_element(text: str) -> bool:
     """Return whether a value of `_elements` names a root element, as `Patient.gender` and `gender` do."""
-    kind, _, name = text.rpartition(".")
+    type_prefix, _, name = text.rpartition(".")
     return any(
         member.name.removesuffix("[x]") == name
-        for one in definitions.resource_types()
-        if kind in ("", one)
-        for member in definitions.types()[one].members.values()
+        for resource_type in definitions.resource_types()
+        if type_prefix in ("", resource_type)
+        for member in definitions.types()[resource_type].members.values()
     )
 
 
@@ -47,7 +47,7 @@ class Selection:
         self, types: Collection[str], filters: Sequence[str], elements: Sequence[str], base: str, now_ms: int
     ) -> None:
         self._types = types
-        self._queries = [parse_criteria(one, "_typeFilter", base, now_ms) for one in filters]
+        self._queries = [parse_criteria(type_filter, "_typeFilter", base, now_ms) for type_filter in filters]
         self._elements = elements
 
     @property
@@ -56,24 +56,32 @@ class Selection:
         return set(self._types) == {"Provenance"}
 
     def of(self, chart: OpenChart, copies: Iterable[ExportableEntry]) -> list[ExportableEntry]:
-        """Return the selected ones among a chart's entries. This indexes the chart, so call it in a thread."""
-        matches: dict[str, set[str]] = {}
+        """Return the entries that match the requested types and filters. This indexes the chart, so call it in a
+        thread.
+        """
+        matching_ids_by_type: dict[str, set[str]] = {}
         for query in self._queries:
             index = index_of(chart, query.type)
-            found = (index.entries[one].id for one in places(chart, index, query.criteria))
-            matches.setdefault(query.type, set()).update(found)
+            matching_ids = (
+                index.entries[entry_index].id
+                for entry_index in matching_positions(chart, index, query.criteria)
+            )
+            matching_ids_by_type.setdefault(query.type, set()).update(matching_ids)
         return [
-            one
-            for one in copies
-            if (not self._types or one.entry.type in self._types)
-            and (one.entry.type not in matches or one.entry.id in matches[one.entry.type])
+            copy
+            for copy in copies
+            if (not self._types or copy.entry.type in self._types)
+            and (
+                copy.entry.type not in matching_ids_by_type
+                or copy.entry.id in matching_ids_by_type[copy.entry.type]
+            )
         ]
 
-    def reduced(self, copy: ExportableEntry) -> ExportableEntry:
+    def with_requested_elements(self, copy: ExportableEntry) -> ExportableEntry:
         """Return an entry with only the requested and the mandatory elements."""
         entry = copy.entry
         if not self._elements or entry.type not in definitions.resource_types():
             return copy
-        names = tuple(one.removeprefix(f"{entry.type}.") for one in self._elements)
-        resource = shown(entry.resource, Query(entry.type, elements=names))
+        element_names = tuple(element_path.removeprefix(f"{entry.type}.") for element_path in self._elements)
+        resource = subset_of(entry.resource, Query(entry.type, elements=element_names))
         return replace(copy, entry=replace(entry, resource=resource, body=encode(resource)))

@@ -25,7 +25,7 @@ from consilium.gateway.shared.schema import LEASE_MS
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
-KEPT_MS: Final = 60 * 60 * 1000
+RETENTION_MS: Final = 60 * 60 * 1000
 """How long finished files are kept."""
 EXPORTS_MAX: Final = 32
 """The maximum number of waiting, running and finished exports."""
@@ -124,22 +124,33 @@ class ExportStore:
     def patients_of(self, identifier: str) -> list[bytes]:
         """Return a job's patients, or an empty list if it has been deleted."""
         with self._database.read() as transaction:
-            order = transaction.execute(sa.select(JOBS.c.order).where(JOBS.c.id == identifier)).scalar()
-            return [] if order is None else transaction.unpack(order, ExportRequest).patients
+            packed_request = transaction.execute(
+                sa.select(JOBS.c.order).where(JOBS.c.id == identifier)
+            ).scalar()
+            return (
+                [] if packed_request is None else transaction.unpack(packed_request, ExportRequest).patients
+            )
 
-    def add(self, export: Export, order: ExportRequest) -> None:
+    def add(self, export: Export, export_request: ExportRequest) -> None:
         """Store a new job. Raises Refused `gateway.too_often` if EXPORTS_MAX is reached."""
-        refs = {self._database.patient_ref(one) for one in order.patients}
+        patient_refs = {self._database.patient_ref(patient_id) for patient_id in export_request.patients}
         with self._database.write() as transaction:
             self.expire()
             if rows.count(transaction, JOBS) >= EXPORTS_MAX:
-                limit = f"the limit of {EXPORTS_MAX} exports is reached: delete one, or try again later"
-                raise Refused("gateway.too_often", limit)
+                message = f"the limit of {EXPORTS_MAX} exports is reached: delete one, or try again later"
+                raise Refused("gateway.too_often", message)
             export.lease_until_ms = wall_ms() + LEASE_MS
-            values = {"order": transaction.pack(None, order), "state": transaction.pack(None, export)}
-            transaction.insert(JOBS, {"id": export.id, "run": export.run, **values})
+            packed_columns = {
+                "order": transaction.pack(None, export_request),
+                "state": transaction.pack(None, export),
+            }
+            transaction.insert(JOBS, {"id": export.id, "run": export.run, **packed_columns})
             transaction.insert(
-                PATIENTS, [{"job": export.id, "patient": one, "has_others": False} for one in refs]
+                PATIENTS,
+                [
+                    {"job": export.id, "patient": patient_ref, "has_others": False}
+                    for patient_ref in patient_refs
+                ],
             )
 
     def restart(self, identifier: str) -> tuple[Export, ExportRequest] | None:
@@ -159,8 +170,10 @@ class ExportStore:
             export.run, export.runs, export.processed = new_holder(), export.runs + 1, 0
             export.others_until_ms, export.others_ended = None, False
             self._extend(transaction, export)
-            order = transaction.execute(sa.select(JOBS.c.order).where(JOBS.c.id == identifier)).scalar_one()
-            return export, transaction.unpack(order, ExportRequest)
+            packed_request = transaction.execute(
+                sa.select(JOBS.c.order).where(JOBS.c.id == identifier)
+            ).scalar_one()
+            return export, transaction.unpack(packed_request, ExportRequest)
 
     def remove(self, identifier: str) -> None:
         """Delete a job if it exists."""
@@ -173,7 +186,7 @@ class ExportStore:
     def renew(self, run: str, *, release: bool = False) -> None:
         """Extend a run's lease, or release it so that another gateway can restart the job at once."""
         with self._database.write() as transaction:
-            export = _running(transaction, run)
+            export = _export_of_run(transaction, run)
             if release:
                 export.lease_until_ms = 0
                 _save(transaction, export)
@@ -181,18 +194,24 @@ class ExportStore:
                 self._extend(transaction, export)
 
     def advance(
-        self, run: str, processed: int, others_of: Collection[bytes], others_until_ms: int | None
+        self,
+        run: str,
+        processed_count: int,
+        external_patients: Collection[bytes],
+        others_until_ms: int | None,
     ) -> bool:
         """Record a run's progress, and the patients whose charts have other institutions' records.
 
         Return whether such records may still be added.
         """
-        refs = [self._database.patient_ref(one) for one in others_of]
+        patient_refs = [self._database.patient_ref(patient_id) for patient_id in external_patients]
         with self._database.write() as transaction:
-            export = _running(transaction, run)
-            export.processed, export.others_until_ms = processed, others_until_ms
-            marked = PATIENTS.update().where(PATIENTS.c.job == export.id, PATIENTS.c.patient.in_(refs))
-            transaction.execute(marked.values(has_others=True))
+            export = _export_of_run(transaction, run)
+            export.processed, export.others_until_ms = processed_count, others_until_ms
+            update_statement = PATIENTS.update().where(
+                PATIENTS.c.job == export.id, PATIENTS.c.patient.in_(patient_refs)
+            )
+            transaction.execute(update_statement.values(has_others=True))
             self._extend(transaction, export)
         return not export.others_ended
 
@@ -200,16 +219,16 @@ class ExportStore:
         """Store parts of a run's files."""
         for batch in rows.batches(chunks, CHUNKS_PER_TRANSACTION):
             with self._database.write() as transaction:
-                _running(transaction, run)
+                _export_of_run(transaction, run)
                 for chunk in batch:
-                    ref = None if chunk.patient is None else self._database.patient_ref(chunk.patient)
+                    patient_ref = None if chunk.patient is None else self._database.patient_ref(chunk.patient)
                     row = {
                         "run": run,
-                        "file": self._file(run, chunk.name),
+                        "file": self._file_key(run, chunk.name),
                         "start": chunk.start,
-                        "patient": ref,
-                        "others": chunk.others,
-                        "data": transaction.encrypt(ref, chunk.data),
+                        "patient": patient_ref,
+                        "others": chunk.is_external,
+                        "data": transaction.encrypt(patient_ref, chunk.data),
                     }
                     transaction.insert(CHUNKS, row)
 
@@ -218,19 +237,19 @@ class ExportStore:
     ) -> None:
         """Mark a job as finished, and publish its files."""
         with self._database.write() as transaction:
-            export = _running(transaction, run)
+            export = _export_of_run(transaction, run)
             export.files, export.done_ms = files, self._clock_ms()
-            export.ends_ms, export.is_incomplete = export.done_ms + KEPT_MS, is_incomplete
+            export.ends_ms, export.is_incomplete = export.done_ms + RETENTION_MS, is_incomplete
             if others_ended or export.others_ended:
-                _end_others(transaction, export)
-            elif not any(one.others for one in files.values()):
+                _remove_external_records(transaction, export)
+            elif not any(file.others for file in files.values()):
                 export.others_until_ms = None
             _save(transaction, export)
 
     def fail(self, run: str, refusal: Refused) -> None:
         """Mark a job as failed, and discard its files."""
         with self._database.write() as transaction:
-            export = _running(transaction, run)
+            export = _export_of_run(transaction, run)
             export.done_ms, export.error, export.others_until_ms = (
                 self._clock_ms(),
                 (refusal.code, refusal.detail),
@@ -241,31 +260,34 @@ class ExportStore:
 
     def read(self, run: str, name: str, offset: int) -> bytes:
         """Return a file's bytes from an offset to the end of its chunk, or nothing if the file has been discarded."""
-        before = CHUNKS.select().where(
-            CHUNKS.c.run == run, CHUNKS.c.file == self._file(run, name), CHUNKS.c.start <= offset
+        chunks_query = CHUNKS.select().where(
+            CHUNKS.c.run == run, CHUNKS.c.file == self._file_key(run, name), CHUNKS.c.start <= offset
         )
         with self._database.read() as transaction:
-            row = transaction.execute(before.order_by(CHUNKS.c.start.desc()).limit(1)).first()
-            discarded = rows.first(transaction, DISCARDED, DISCARDED.c.run == run)
-            if row is None or (discarded is not None and (row.others or not discarded.only_others)):
+            row = transaction.execute(chunks_query.order_by(CHUNKS.c.start.desc()).limit(1)).first()
+            discard_row = rows.first(transaction, DISCARDED, DISCARDED.c.run == run)
+            if row is None or (discard_row is not None and (row.others or not discard_row.only_others)):
                 return b""
             return transaction.decrypt(row.data)[offset - row.start :]
 
     # --- ending -------------------------------------------------------------------------------------------------------
 
-    def revoke(self, concerned: Collection[bytes] | None, erased: Collection[bytes]) -> None:
-        """Delete the exports of `erased` patients, and remove other institutions' records from others.
+    def revoke(self, evicted_ids: Collection[bytes] | None, erased_patients: Collection[bytes]) -> None:
+        """Delete the exports that include `erased_patients`, and remove other institutions' records from affected
+        exports.
 
-        Those are the exports whose reader or patient is `concerned`, or all if that is None.
+        An export is affected if its reader or one of its patients is in `evicted_ids`. If that is None, all are.
         """
         with self._database.read() as transaction:
-            if not self._affected(transaction, concerned) and not _including(transaction, erased):
+            if not self._affected_exports(transaction, evicted_ids) and not _jobs_including(
+                transaction, erased_patients
+            ):
                 return
         with self._database.write() as transaction:
-            for patient in erased:
+            for patient in erased_patients:
                 delete_jobs_of(transaction, patient)
-            for export in self._affected(transaction, concerned):
-                _end_others(transaction, export)
+            for export in self._affected_exports(transaction, evicted_ids):
+                _remove_external_records(transaction, export)
 
     def expire(self) -> None:
         """Delete expired jobs, and remove the records whose access decisions have expired."""
@@ -276,14 +298,14 @@ class ExportStore:
                 export.done_ms is not None and export.has_others and (export.others_until_ms or 0) <= now_ms
             )
 
-        if not any(one.ends_ms <= now_ms or has_expired_others(one) for one in self.all()):
+        if not any(export.ends_ms <= now_ms or has_expired_others(export) for export in self.all()):
             return
         with self._database.write() as transaction:
             for export in _jobs(transaction):
                 if export.ends_ms <= now_ms:
                     delete_job(transaction, export.id, export.run)
                 elif has_expired_others(export):
-                    _end_others(transaction, export)
+                    _remove_external_records(transaction, export)
 
     def purge(self) -> bool:
         """Delete some discarded chunks. Return False if none was left."""
@@ -291,58 +313,60 @@ class ExportStore:
             if rows.first(transaction, DISCARDED) is None:
                 return False
         with self._database.write() as transaction:
-            if (discarded := rows.first(transaction, DISCARDED)) is None:
+            if (discard_row := rows.first(transaction, DISCARDED)) is None:
                 return False
-            of_run = CHUNKS.c.run == discarded.run
-            wanted = sa.select(CHUNKS.c.file, CHUNKS.c.start).where(
-                of_run, CHUNKS.c.others if discarded.only_others else sa.true()
+            run_condition = CHUNKS.c.run == discard_row.run
+            chunks_query = sa.select(CHUNKS.c.file, CHUNKS.c.start).where(
+                run_condition, CHUNKS.c.others if discard_row.only_others else sa.true()
             )
-            found = transaction.execute(wanted.limit(CHUNKS_PER_TRANSACTION)).all()
-            for row in found:
+            chunk_rows = transaction.execute(chunks_query.limit(CHUNKS_PER_TRANSACTION)).all()
+            for row in chunk_rows:
                 transaction.execute(
-                    CHUNKS.delete().where(of_run, CHUNKS.c.file == row.file, CHUNKS.c.start == row.start)
+                    CHUNKS.delete().where(
+                        run_condition, CHUNKS.c.file == row.file, CHUNKS.c.start == row.start
+                    )
                 )
-            if len(found) < CHUNKS_PER_TRANSACTION:
-                transaction.execute(DISCARDED.delete().where(DISCARDED.c.run == discarded.run))
+            if len(chunk_rows) < CHUNKS_PER_TRANSACTION:
+                transaction.execute(DISCARDED.delete().where(DISCARDED.c.run == discard_row.run))
         return True
 
-    def _affected(
-        self, transaction: DatabaseTransaction, concerned: Collection[bytes] | None
+    def _affected_exports(
+        self, transaction: DatabaseTransaction, evicted_ids: Collection[bytes] | None
     ) -> list[Export]:
-        found = [one for one in _jobs(transaction) if one.has_others]
-        if concerned is None or not found:
-            return found
-        including = _including(transaction, concerned, PATIENTS.c.has_others)
-        return [one for one in found if one.id in including or one.requester[0] in concerned]
+        exports = [export for export in _jobs(transaction) if export.has_others]
+        if evicted_ids is None or not exports:
+            return exports
+        job_ids = _jobs_including(transaction, evicted_ids, PATIENTS.c.has_others)
+        return [export for export in exports if export.id in job_ids or export.requester[0] in evicted_ids]
 
     def _extend(self, transaction: DatabaseTransaction, export: Export) -> None:
-        export.lease_until_ms, export.ends_ms = wall_ms() + LEASE_MS, self._clock_ms() + KEPT_MS
+        export.lease_until_ms, export.ends_ms = wall_ms() + LEASE_MS, self._clock_ms() + RETENTION_MS
         _save(transaction, export)
 
-    def _file(self, run: str, name: str) -> bytes:
+    def _file_key(self, run: str, name: str) -> bytes:
         return self._database.lookup("exports.file", run, name)
 
 
 def _jobs(transaction: DatabaseTransaction, *conditions: sa.ColumnElement[bool]) -> list[Export]:
-    found = transaction.execute(sa.select(JOBS.c.state).where(*conditions)).scalars().all()
-    return [transaction.unpack(state, Export) for state in found]
+    packed_states = transaction.execute(sa.select(JOBS.c.state).where(*conditions)).scalars().all()
+    return [transaction.unpack(state, Export) for state in packed_states]
 
 
-def _running(transaction: DatabaseTransaction, run: str) -> Export:
-    if not (found := _jobs(transaction, JOBS.c.run == run)):
+def _export_of_run(transaction: DatabaseTransaction, run: str) -> Export:
+    if not (exports := _jobs(transaction, JOBS.c.run == run)):
         raise Refused("gateway.not_found", "the export has been deleted, or restarted by another gateway")
-    return found[0]
+    return exports[0]
 
 
-def _including(
+def _jobs_including(
     transaction: DatabaseTransaction, patients: Collection[bytes], *conditions: sa.ColumnElement[bool]
 ) -> set[str]:
     """Return the ids of the jobs that include any of the patients."""
-    found: set[str] = set()
-    for batch in rows.batches([transaction.database.patient_ref(one) for one in patients]):
-        jobs = sa.select(PATIENTS.c.job).where(PATIENTS.c.patient.in_(batch), *conditions)
-        found.update(transaction.execute(jobs).scalars())
-    return found
+    job_ids: set[str] = set()
+    for batch in rows.batches([transaction.database.patient_ref(patient_id) for patient_id in patients]):
+        jobs_query = sa.select(PATIENTS.c.job).where(PATIENTS.c.patient.in_(batch), *conditions)
+        job_ids.update(transaction.execute(jobs_query).scalars())
+    return job_ids
 
 
 def _save(transaction: DatabaseTransaction, export: Export) -> None:
@@ -350,7 +374,7 @@ def _save(transaction: DatabaseTransaction, export: Export) -> None:
     transaction.execute(JOBS.update().where(JOBS.c.id == export.id).values(run=export.run, state=state))
 
 
-def _end_others(transaction: DatabaseTransaction, export: Export) -> None:
+def _remove_external_records(transaction: DatabaseTransaction, export: Export) -> None:
     export.others_ended = True
     export.files = {name: file for name, file in export.files.items() if not file.others}
     transaction.insert_new(DISCARDED, {"run": export.run, "only_others": True})

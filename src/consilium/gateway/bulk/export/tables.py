@@ -60,12 +60,12 @@ class Parquet:
 
     def __init__(self, file: BinaryIO) -> None:
         arrow, self._parquet = _arrow()
-        moment = arrow.timestamp("ms", tz="UTC")
+        timestamp_type = arrow.timestamp("ms", tz="UTC")
         self._table = arrow.Table
         self._schema = arrow.schema(
             [
                 *((name, arrow.string()) for name in ("id", "patient", "author")),
-                *((name, moment) for name in ("recorded", "delete_by", "starts", "ends")),
+                *((name, timestamp_type) for name in ("recorded", "delete_by", "starts", "ends")),
                 *((name, arrow.string()) for name in ("status", "code_system", "code", "display")),
                 ("value", arrow.float64()),
                 ("unit", arrow.string()),
@@ -75,14 +75,14 @@ class Parquet:
         )
         self._writer = self._parquet.ParquetWriter(file, self._schema, compression="zstd")
         self._rows: list[dict[str, Any]] = []
-        self._bytes = 0
+        self._buffered_bytes = 0
 
     def add(self, copy: ExportableEntry, patient: bytes) -> int:
         """Buffer a resource as one row."""
         body = exported_json(copy)
         self._rows.append({**_columns(copy, patient), "resource": body.decode()})
-        self._bytes += len(body)
-        if len(self._rows) >= ROWS_MAX or self._bytes >= ROWS_BYTES_MAX:
+        self._buffered_bytes += len(body)
+        if len(self._rows) >= ROWS_MAX or self._buffered_bytes >= ROWS_BYTES_MAX:
             self._write()
         return len(body)
 
@@ -94,7 +94,7 @@ class Parquet:
 
     def _write(self) -> None:
         self._writer.write_table(self._table.from_pylist(self._rows, schema=self._schema))
-        self._rows, self._bytes = [], 0
+        self._rows, self._buffered_bytes = [], 0
 
 
 class Format(msgspec.Struct, frozen=True):
@@ -117,12 +117,12 @@ FORMATS: Final = {
 
 def format_of(name: str | None) -> Format:
     """Return the named format. Raises Refused `gateway.no_format` if it is unknown or not installed."""
-    found = FORMATS.get((name or NDJSON.media_type).replace(" ", "+"))
-    if found is None:
+    export_format = FORMATS.get((name or NDJSON.media_type).replace(" ", "+"))
+    if export_format is None:
         raise Refused("gateway.no_format", f"_outputFormat must be one of {', '.join(FORMATS)}")
-    if found is PARQUET:
+    if export_format is PARQUET:
         _arrow()
-    return found
+    return export_format
 
 
 def exported_json(copy: ExportableEntry) -> bytes:
@@ -132,8 +132,8 @@ def exported_json(copy: ExportableEntry) -> bytes:
         return body
     members = _members.decode(body)
     meta = decode(members["meta"]) if "meta" in members else {}
-    until = {"url": DELETE_BY, "valueInstant": instant(copy.delete_by_ms)}
-    meta["extension"] = [*(meta.get("extension") or []), until]
+    deadline_extension = {"url": DELETE_BY, "valueInstant": instant(copy.delete_by_ms)}
+    meta["extension"] = [*(meta.get("extension") or []), deadline_extension]
     return encode({**members, "meta": msgspec.Raw(encode(meta))})
 
 

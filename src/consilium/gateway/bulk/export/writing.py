@@ -38,20 +38,20 @@ class Chunk(NamedTuple):
     """A part of the file `name`. `patient` is None if the format mixes the records of several patients."""
 
     name: str
-    others: bool
+    is_external: bool
     start: int
     patient: bytes | None
     data: bytes
 
 
 class Files:
-    """Encodes the files of one export as chunks. Its methods use the CPU for long, so call them in a thread."""
+    """Encodes the files of one export as chunks. Its methods are CPU-intensive, so call them in a thread."""
 
     def __init__(self, format: Format) -> None:
-        self.listed: dict[str, File] = {}
+        self.files_by_name: dict[str, File] = {}
         self._format = format
-        self._bytes = 0
-        self._open: dict[str, tuple[Table, BytesIO]] = {}
+        self._total_bytes = 0
+        self._writers_by_name: dict[str, tuple[Table, BytesIO]] = {}
 
     def add(self, copies: Iterable[ExportableEntry], patient: bytes) -> list[Chunk]:
         """Append a chart's exportable entries, and return the finished chunks. Raises Refused `gateway.too_costly`."""
@@ -63,9 +63,9 @@ class Files:
         """Append a transaction that deletes some of a patient's resources, and return its chunks."""
         if not references:
             return []
-        entries = [{"request": {"method": "DELETE", "url": one}} for one in references]
+        entries = [{"request": {"method": "DELETE", "url": reference}} for reference in references]
         line = encode({"resourceType": "Bundle", "type": "transaction", "entry": entries}) + b"\n"
-        file = self.listed.setdefault(DELETED, File("Bundle", others=False))
+        file = self.files_by_name.setdefault(DELETED, File("Bundle", others=False))
         chunks = [
             Chunk(DELETED, False, file.size_bytes + start, patient, line[start : start + CHUNK_BYTES_MAX])
             for start in range(0, len(line), CHUNK_BYTES_MAX)
@@ -76,33 +76,33 @@ class Files:
 
     def close(self) -> list[Chunk]:
         """Finish all files, and return their last chunks."""
-        for table, _ in self._open.values():
+        for table, _ in self._writers_by_name.values():
             table.close()
         return self._drain(None)
 
     def _add(self, copy: ExportableEntry, patient: bytes) -> None:
-        others = copy.entry.decision is not None
-        name = ".".join((copy.entry.type, *([OTHERS] if others else []), self._format.suffix))
-        if name not in self._open:
+        is_external = copy.entry.decision is not None
+        name = ".".join((copy.entry.type, *([OTHERS] if is_external else []), self._format.suffix))
+        if name not in self._writers_by_name:
             buffer = BytesIO()
-            self._open[name] = (self._format.open(buffer), buffer)
-            self.listed[name] = File(copy.entry.type, others)
-        self._bytes += self._open[name][0].add(copy, patient)
-        file = self.listed[name]
+            self._writers_by_name[name] = (self._format.open(buffer), buffer)
+            self.files_by_name[name] = File(copy.entry.type, is_external)
+        self._total_bytes += self._writers_by_name[name][0].add(copy, patient)
+        file = self.files_by_name[name]
         file.count += 1
         if copy.delete_by_ms is not None:
             file.delete_by_ms = min(copy.delete_by_ms, file.delete_by_ms or copy.delete_by_ms)
-        if self._bytes > EXPORT_BYTES_MAX:
+        if self._total_bytes > EXPORT_BYTES_MAX:
             raise Refused("gateway.too_costly", f"over {EXPORT_BYTES_MAX} bytes")
 
     def _drain(self, patient: bytes | None) -> list[Chunk]:
         chunks = []
-        for name, (_, buffer) in self._open.items():
-            file = self.listed[name]
+        for name, (_, buffer) in self._writers_by_name.items():
+            file = self.files_by_name[name]
             buffer.seek(0)
-            while data := buffer.read(CHUNK_BYTES_MAX):
-                chunks.append(Chunk(name, file.others, file.size_bytes, patient, data))
-                file.size_bytes += len(data)
+            while chunk_bytes := buffer.read(CHUNK_BYTES_MAX):
+                chunks.append(Chunk(name, file.others, file.size_bytes, patient, chunk_bytes))
+                file.size_bytes += len(chunk_bytes)
             buffer.seek(0)
             buffer.truncate()
         return chunks

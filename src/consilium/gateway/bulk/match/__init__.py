@@ -1,4 +1,4 @@
-"""Patient matching, among the institution's imported patients (`own`) and across the network (`others`).
+"""Patient matching, among the institution's imported patients (`local_match`) and across the network (`network_match`).
 
 Only certain matches are returned, because a wrong match would open another person's chart.
 """

@@ -20,36 +20,41 @@ _SYSTEM_OF: Final = {scheme: system for system, scheme in reversed(SYSTEMS.items
 
 def with_systems(patient: Mapping[str, Any], systems: Sequence[str]) -> dict[str, Any]:
     """Return the Patient with inferred identifier systems. `systems` are the medical record number systems."""
-    found = [
-        meant
-        for one in parts(patient.get("identifier"))
-        for meant in (
-            [one] if one.get("system") or not one.get("value") else _meanings(text(one["value"]), systems)
+    identifiers = [
+        inferred_identifier
+        for identifier in parts(patient.get("identifier"))
+        for inferred_identifier in (
+            [identifier]
+            if identifier.get("system") or not identifier.get("value")
+            else _possible_identifiers(text(identifier["value"]), systems)
         )
     ]
-    return {**patient, "identifier": found} if found else dict(patient)
+    return {**patient, "identifier": identifiers} if identifiers else dict(patient)
 
 
-def _meanings(typed: str, systems: Sequence[str]) -> Iterator[dict[str, Any]]:
-    scheme, colon, number = typed.partition(":")
+def _possible_identifiers(input_text: str, systems: Sequence[str]) -> Iterator[dict[str, Any]]:
+    scheme, colon, number = input_text.partition(":")
     if colon and (system := _SYSTEM_OF.get(scheme.strip().lower())) is not None:
-        yield {"system": _address(system), "value": number.strip()}
+        yield {"system": _system_uri(system), "value": number.strip()}
         return
     try:
-        cards.read_card(typed)
+        cards.read_card(input_text)
     except Refused:
         pass
     else:
-        yield {"system": CARD_SYSTEM, "value": typed}
+        yield {"system": CARD_SYSTEM, "value": input_text}
         return
-    record_number = {"coding": [{"code": "MR"}]}
-    yield from ({"type": record_number, "system": one, "value": typed.strip()} for one in systems)
+    record_number_type = {"coding": [{"code": "MR"}]}
+    yield from (
+        {"type": record_number_type, "system": record_system, "value": input_text.strip()}
+        for record_system in systems
+    )
     try:
-        cards.one_time_key_hash(typed)
+        cards.one_time_key_hash(input_text)
     except Refused:
         return
-    yield {"system": KEY_SYSTEM, "value": typed}
+    yield {"system": KEY_SYSTEM, "value": input_text}
 
 
-def _address(system: str) -> str:
+def _system_uri(system: str) -> str:
     return f"urn:oid:{system}" if system[0].isdigit() else f"http://{system}"

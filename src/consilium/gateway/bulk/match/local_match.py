@@ -16,32 +16,43 @@ from consilium.ingest.validation.demographics import differences, read_traits, s
 from consilium.ingest.validation.patient_identifiers import RecordNumber, says_who
 
 Hidden = Callable[[Collection[bytes]], Awaitable[set[bytes]]]
-"""Returns those of the accounts that the requester may not find."""
+"""A function that returns the accounts, among those given, that are hidden from the requester."""
 
 
-async def find_own(
-    patient: Mapping[str, Any], known: KnownPatients, systems: Sequence[str], hidden: Hidden
+async def find_local(
+    patient: Mapping[str, Any], known_patients: KnownPatients, systems: Sequence[str], find_hidden: Hidden
 ) -> bytes | None:
     """Return the account of a valid Patient, or None without exactly one certain match.
 
     `systems` are the institution's medical record number systems. A hidden account has no effect on the result.
     """
-    said = await asyncio.to_thread(says_who, patient, systems=systems)
-    for numbers in (said.numbers, said.former):
-        people = await asyncio.to_thread(_with_numbers, known, numbers)
-        if found := people.keys() - await hidden(people.keys()):
-            account = found.pop()
-            is_sure = not found and await asyncio.to_thread(_is_sure, people[account], patient)
-            return account if is_sure else None
+    identifiers = await asyncio.to_thread(says_who, patient, systems=systems)
+    for numbers in (identifiers.numbers, identifiers.former):
+        people_by_account = await asyncio.to_thread(_people_with_numbers, known_patients, numbers)
+        if visible_accounts := people_by_account.keys() - await find_hidden(people_by_account.keys()):
+            account = visible_accounts.pop()
+            is_certain = not visible_accounts and await asyncio.to_thread(
+                _is_certain_match, people_by_account[account], patient
+            )
+            return account if is_certain else None
     return None
 
 
-def _with_numbers(known: KnownPatients, numbers: Sequence[RecordNumber]) -> dict[bytes, Person]:
-    return {one.identity: one for number in numbers for one in known.known_by(number.key) if one.identity}
+def _people_with_numbers(
+    known_patients: KnownPatients, numbers: Sequence[RecordNumber]
+) -> dict[bytes, Person]:
+    return {
+        person.identity: person
+        for number in numbers
+        for person in known_patients.known_by(number.key)
+        if person.identity
+    }
 
 
-def _is_sure(person: Person, patient: Mapping[str, Any]) -> bool:
+def _is_certain_match(person: Person, patient: Mapping[str, Any]) -> bool:
     if person.traits is None:
         return False
-    told = read_traits(patient, person.traits.salt)
-    return not differences(person.traits, told) and something_agrees(person.traits, told)
+    submitted_traits = read_traits(patient, person.traits.salt)
+    return not differences(person.traits, submitted_traits) and something_agrees(
+        person.traits, submitted_traits
+    )

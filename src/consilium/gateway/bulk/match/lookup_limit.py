@@ -20,7 +20,7 @@ class LookupLimit:
 
     def __init__(self, clock_ms: Callable[[], int]) -> None:
         self._limiter = RateLimiter(LOOKUPS_MAX, LOOKUPS_PERIOD_MS, clock_ms=clock_ms)
-        self._counted: set[int] = set()
+        self._counted_hashes: set[int] = set()
 
     def take(self, practitioner: bytes, lookups: int = 1) -> None:
         """Count lookups. Raises Refused `gateway.too_often`."""
@@ -30,6 +30,8 @@ class LookupLimit:
 
     def take_numbers(self, practitioner: bytes, numbers: Collection[Hashable]) -> None:
         """Count the record numbers that the practitioner has not looked up before, so that polling a list is free."""
-        new = {hash((practitioner, one)) for one in numbers} - self._counted
-        self.take(practitioner, len(new))
-        self._counted = new if len(self._counted) > REMEMBERED_MAX else self._counted | new
+        new_hashes = {hash((practitioner, number)) for number in numbers} - self._counted_hashes
+        self.take(practitioner, len(new_hashes))
+        self._counted_hashes = (
+            new_hashes if len(self._counted_hashes) > REMEMBERED_MAX else self._counted_hashes | new_hashes
+        )

@@ -28,23 +28,23 @@ class ReachableInstitutions(NamedTuple):
     """The reachable institutions, and the number that did not respond."""
 
     members: Sequence[Member]
-    silent: int = 0
+    unreachable_count: int = 0
 
 
 Members = Callable[[], Awaitable[ReachableInstitutions]]
 
-COMPARE: Final = (
+COMPARE_WARNING: Final = (
     "Matched by a national identifier, which does not prove identity: compare name and birth date with the "
     "records."
 )
-SEVERAL: Final = (
+SEVERAL_MATCHES_WARNING: Final = (
     "Several accounts have this identifier. Confirm the correct account before you record anything."
 )
-NOT_SHOWN: Final = "The card does not prove that the patient is present:"
-MISSING: Final = "Not every institution answered."
+UNVERIFIED_CARD_WARNING: Final = "The card does not prove that the patient is present:"
+INCOMPLETE_WARNING: Final = "Not every institution answered."
 
 
-async def nobody() -> ReachableInstitutions:
+async def no_institutions() -> ReachableInstitutions:
     """Return an empty set of institutions."""
     return ReachableInstitutions(())
 
@@ -57,21 +57,21 @@ class NetworkMatchResult:
     notes: tuple[str, ...] = ()
 
 
-async def find_others(
-    patient: Mapping[str, Any], session: Session, members: Members, hidden: Hidden
+async def find_on_network(
+    patient: Mapping[str, Any], session: Session, members: Members, find_hidden: Hidden
 ) -> NetworkMatchResult:
-    """Find a patient by the identifiers of a valid Patient. A national identifier finds no hidden account.
+    """Find a patient by the identifiers of a valid Patient. A search by national identifier omits hidden accounts.
 
     Raises:
         Refused: `patients.*` or `genesis.wrong_network`.
     """
     numbers = []
-    for one in parts(patient.get("identifier")):
-        system, value = text(one.get("system")), text(one.get("value"))
+    for identifier in parts(patient.get("identifier")):
+        system, value = text(identifier.get("system")), text(identifier.get("value"))
         if system == CARD_SYSTEM:
-            return _shown(await patients.read_card(session, value))
+            return _card_match(await patients.read_card(session, value))
         if system == KEY_SYSTEM:
-            return _shown(await patients.take_card(session, value, (await members()).members))
+            return _card_match(await patients.take_card(session, value, (await members()).members))
         number = number_of_identifier(system, value) if value else None
         if number is not None:
             numbers.append(number)
@@ -79,23 +79,23 @@ async def find_others(
         raise Refused(
             "gateway.bad_request", f"{len(numbers)} national identifiers; the limit is {NUMBERS_MAX}"
         )
-    notes: dict[str, None] = {}
-    found: set[bytes] = set()
-    asked = await members() if numbers else ReachableInstitutions(())
+    warnings: dict[str, None] = {}
+    matched_accounts: set[bytes] = set()
+    reachable = await members() if numbers else ReachableInstitutions(())
     for number in numbers:
-        answer = await patients.find(session, number, asked.members, partial=True)
-        found |= {one.patient for one in answer.matches}
-        if answer.faults or asked.silent:
-            notes[MISSING] = None
-    found -= await hidden(found)
-    if len(found) == 1:
-        return NetworkMatchResult(found.pop(), (COMPARE, *notes))
-    return NetworkMatchResult(None, (*([SEVERAL] if found else []), *notes))
+        lookup_result = await patients.find(session, number, reachable.members, partial=True)
+        matched_accounts |= {match.patient for match in lookup_result.matches}
+        if lookup_result.faults or reachable.unreachable_count:
+            warnings[INCOMPLETE_WARNING] = None
+    matched_accounts -= await find_hidden(matched_accounts)
+    if len(matched_accounts) == 1:
+        return NetworkMatchResult(matched_accounts.pop(), (COMPARE_WARNING, *warnings))
+    return NetworkMatchResult(None, (*([SEVERAL_MATCHES_WARNING] if matched_accounts else []), *warnings))
 
 
-def _shown(found: Shown) -> NetworkMatchResult:
+def _card_match(presented_card: Shown) -> NetworkMatchResult:
     return (
-        NetworkMatchResult(found.patient)
-        if found.verified
-        else NetworkMatchResult(None, (f"{NOT_SHOWN} {found.why}.",))
+        NetworkMatchResult(presented_card.patient)
+        if presented_card.verified
+        else NetworkMatchResult(None, (f"{UNVERIFIED_CARD_WARNING} {presented_card.why}.",))
     )

@@ -37,26 +37,30 @@ RETRY_AFTER_S: Final = 2
 FAILED: Final = ErrorStatus(500, "exception")
 NOTES: Final = "notes.ndjson"
 """The name of the file with an export's warnings, including the standard warning about incomplete results."""
-ENDED: Final = (
+ACCESS_ENDED_WARNING: Final = (
     "Other institutions' records were removed from this export because an access decision has ended or may "
     "have ended. Export again with the same _since, and with fewer patients if the export is slow."
 )
 
 
-def routes(parts: RouteDependencies, lists: PatientListStore, exports: Exports) -> list[web.RouteDef]:
+def routes(dependencies: RouteDependencies, lists: PatientListStore, exports: Exports) -> list[web.RouteDef]:
     """Return the bulk export routes."""
 
     async def begin(request: web.Request) -> web.StreamResponse:
-        asker = await parts.asker(request, "r", "Group")
-        members = await patients_on(parts, lists, "Group", request.match_info["id"])
-        order = await read_kick_off(request, asker, members)
-        export = await exports.begin(asker, order, request.app[GATE])
-        request_facts.report(patients=order.patients)
-        return web.Response(status=202, headers={**PRIVATE, hdrs.CONTENT_LOCATION: _address(request, export)})
+        requester = await dependencies.authenticate(request, "r", "Group")
+        members = await patients_on(dependencies, lists, "Group", request.match_info["id"])
+        export_request = await read_kick_off(request, requester, members)
+        export = await exports.begin(requester, export_request, request.app[GATE])
+        request_facts.report(patients=export_request.patients)
+        return web.Response(
+            status=202, headers={**PRIVATE, hdrs.CONTENT_LOCATION: _status_url(request, export)}
+        )
 
     async def find(request: web.Request) -> Export:
         return await exports.find(
-            await parts.asker(request, "r", "Group"), request.match_info["export"], request.app[GATE]
+            await dependencies.authenticate(request, "r", "Group"),
+            request.match_info["export"],
+            request.app[GATE],
         )
 
     async def poll(request: web.Request) -> web.StreamResponse:
@@ -68,46 +72,55 @@ def routes(parts: RouteDependencies, lists: PatientListStore, exports: Exports) 
         if export.error is not None:
             raise HttpError(*export.error, FAILED)
         return web.Response(
-            body=encode(_manifest(export, _address(request, export))),
+            body=encode(_manifest(export, _status_url(request, export))),
             content_type="application/json",
             headers={**PRIVATE, hdrs.EXPIRES: http_date(export.ends_ms)},
         )
 
     async def fetch(request: web.Request) -> web.StreamResponse:
-        asker, name = await parts.asker(request, "r", "Group"), request.match_info["file"]
-        export = await exports.find(asker, request.match_info["export"], request.app[GATE])
+        requester, file_name = (
+            await dependencies.authenticate(request, "r", "Group"),
+            request.match_info["file"],
+        )
+        export = await exports.find(requester, request.match_info["export"], request.app[GATE])
         if export.done_ms is None or export.error is not None:
             raise Refused("gateway.not_found", "the export has no files yet")
-        if name == NOTES:
-            lines = b"".join(encode(one) + b"\n" for one in _notes(export))
+        if file_name == NOTES:
+            lines = b"".join(encode(outcome) + b"\n" for outcome in _notes(export))
             return web.Response(body=lines, content_type=NDJSON.media_type, headers=PRIVATE)
-        if (file := export.files.get(name)) is None:
+        if (file := export.files.get(file_name)) is None:
             raise Refused("gateway.not_found", "the export file does not exist or has expired")
-        if not exports.may_fetch(asker, export, name):
+        if not exports.may_fetch(requester, export, file_name):
             raise Refused(
-                "gateway.out_of_scope", "this token may read less than the one that started the export"
+                "gateway.out_of_scope",
+                "this token has narrower scopes than the token that started the export",
             )
-        if name != DELETED:
+        if file_name != DELETED:
             declare(file.type)
-        media_type = NDJSON.media_type if name == DELETED else export.format
-        download = FileDownload(request, file.size_bytes, media_type, partial(exports.read, export, name))
+        media_type = NDJSON.media_type if file_name == DELETED else export.format
+        download = FileDownload(
+            request, file.size_bytes, media_type, partial(exports.read, export, file_name)
+        )
         return await download.opened()
 
     async def remove(request: web.Request) -> web.StreamResponse:
         await exports.remove(await find(request))
         return web.Response(status=202)
 
-    group, status = f"{ROOT}/Group/{LIST_ID}/$export", f"{ROOT}/$export/{{export:[A-Za-z0-9_\\-]{{1,64}}}}"
+    kick_off_path, status_path = (
+        f"{ROOT}/Group/{LIST_ID}/$export",
+        f"{ROOT}/$export/{{export:[A-Za-z0-9_\\-]{{1,64}}}}",
+    )
     return [
-        web.get(group, begin, allow_head=False),
-        web.post(group, begin),
-        web.get(status, poll),
-        web.delete(status, remove),
-        web.get(f"{status}/{{file:[A-Za-z.]{{1,80}}}}", fetch),
+        web.get(kick_off_path, begin, allow_head=False),
+        web.post(kick_off_path, begin),
+        web.get(status_path, poll),
+        web.delete(status_path, remove),
+        web.get(f"{status_path}/{{file:[A-Za-z.]{{1,80}}}}", fetch),
     ]
 
 
-def _address(request: web.Request, export: Export) -> str:
+def _status_url(request: web.Request, export: Export) -> str:
     return f"{base_of(request)}/$export/{export.id}"
 
 
@@ -115,24 +128,27 @@ def _notes(export: Export) -> list[dict[str, Any]]:
     return [
         partial_results.outcome(),
         *([partial_results.missing_outcome()] if export.is_incomplete else []),
-        *([outcome_of("warning", "expired", ENDED)] if export.others_ended else []),
-        *(outcome_of("warning", "not-supported", f"{one}, and was ignored.") for one in export.warnings),
+        *([outcome_of("warning", "expired", ACCESS_ENDED_WARNING)] if export.others_ended else []),
+        *(
+            outcome_of("warning", "not-supported", f"{warning}, and was ignored.")
+            for warning in export.warnings
+        ),
     ]
 
 
-def _manifest(export: Export, address: str) -> dict[str, Any]:
-    output: list[dict[str, Any]] = []
-    deleted: list[dict[str, Any]] = []
+def _manifest(export: Export, status_url: str) -> dict[str, Any]:
+    output_files: list[dict[str, Any]] = []
+    deletion_files: list[dict[str, Any]] = []
     for name, file in sorted(export.files.items()):
-        told: dict[str, Any] = {"type": file.type, "url": f"{address}/{name}", "count": file.count}
+        file_entry: dict[str, Any] = {"type": file.type, "url": f"{status_url}/{name}", "count": file.count}
         if file.delete_by_ms is not None:
-            told["extension"] = {"deleteBy": instant(file.delete_by_ms)}
-        (deleted if name == DELETED else output).append(told)
+            file_entry["extension"] = {"deleteBy": instant(file.delete_by_ms)}
+        (deletion_files if name == DELETED else output_files).append(file_entry)
     return {
         "transactionTime": instant(export.begun_ms),
         "request": export.request,
         "requiresAccessToken": True,
-        "output": output,
-        "deleted": deleted,
-        "error": [{"type": "OperationOutcome", "url": f"{address}/{NOTES}", "count": len(_notes(export))}],
+        "output": output_files,
+        "deleted": deletion_files,
+        "error": [{"type": "OperationOutcome", "url": f"{status_url}/{NOTES}", "count": len(_notes(export))}],
     }

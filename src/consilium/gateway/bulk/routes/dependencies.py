@@ -23,15 +23,15 @@ from consilium.gateway.rest.authentication import TokenResolver, authenticate_re
 class RouteDependencies:
     """Shared route dependencies.
 
-    `clock_ms` is wall time, `names` returns institution names, `known` looks up imported patients, and `systems`
+    `clock_ms` is wall time, `names` returns institution names, `known_patients` looks up imported patients, and `systems`
     are the medical record number systems from `[intake]`.
     """
 
-    askers: TokenResolver
+    tokens: TokenResolver
     charts: Charts
     clock_ms: Callable[[], int]
     names: Callable[[], Names] = lambda: NO_NAMES
-    known: KnownPatients = field(default_factory=NoKnownPatients)
+    known_patients: KnownPatients = field(default_factory=NoKnownPatients)
     systems: Sequence[str] = ()
 
     @cached_property
@@ -39,11 +39,11 @@ class RouteDependencies:
         """The limit on patient lookups."""
         return LookupLimit(self.clock_ms)
 
-    async def asker(self, request: web.Request, interaction: str, resource_type: str) -> FhirRequester:
+    async def authenticate(self, request: web.Request, interaction: str, resource_type: str) -> FhirRequester:
         """Authenticate a request and check its scope.
 
         Raises Refused `gateway.unauthorised`, `gateway.out_of_scope`.
         """
-        asker = await authenticate_request(request, self.askers)
-        require_scope(asker, interaction, resource_type)
-        return asker
+        requester = await authenticate_request(request, self.tokens)
+        require_scope(requester, interaction, resource_type)
+        return requester

@@ -19,7 +19,7 @@ from consilium.gateway.gate.token_limits import may_read, require_patient, requi
 from consilium.gateway.rest.addresses import base_of, patient_of, self_of
 from consilium.gateway.rest.enforcement import GATE
 from consilium.gateway.rest.outcomes import ErrorStatus, HttpError
-from consilium.gateway.rest.parameters import ABOUT_THE_ANSWER, prefer_values, read_parameters
+from consilium.gateway.rest.parameters import FORMAT_PARAMETERS, prefer_values, read_parameters
 from consilium.gateway.search.criteria import parse_criteria
 from consilium.gateway.search.query import types_of
 from consilium.ledger.errors import Refused
@@ -32,7 +32,9 @@ VALUE_CHARS_MAX: Final = 100
 """An error or a warning quotes at most this much of a value."""
 
 
-async def read_kick_off(request: web.Request, asker: FhirRequester, members: list[bytes]) -> ExportRequest:
+async def read_kick_off(
+    request: web.Request, requester: FhirRequester, members: list[bytes]
+) -> ExportRequest:
     """Return the export that a request describes. `members` are the list's patients.
 
     An unsupported value is an error, or a warning in the manifest if the client prefers lenient handling. A patient who
@@ -44,55 +46,64 @@ async def read_kick_off(request: web.Request, asker: FhirRequester, members: lis
     preferences = prefer_values(request)
     if "respond-async" not in preferences:
         raise Refused("gateway.bad_request", "exports are asynchronous: send `Prefer: respond-async`")
-    asked = await read_parameters(request, PARAMETERS)
-    unknown = sorted({*asked.texts, *asked.resources} - PARAMETERS - ABOUT_THE_ANSWER)
-    warnings = [f"{one[:VALUE_CHARS_MAX]} is not a supported parameter" for one in unknown]
-    if misplaced := sorted(PARAMETERS & asked.resources.keys()):
-        raise Refused("gateway.bad_request", f"{misplaced[0]} must have a value, not a resource")
+    parameters = await read_parameters(request, PARAMETERS)
+    unknown_names = sorted({*parameters.texts, *parameters.resources} - PARAMETERS - FORMAT_PARAMETERS)
+    warnings = [
+        f"{parameter_name[:VALUE_CHARS_MAX]} is not a supported parameter" for parameter_name in unknown_names
+    ]
+    if misplaced_names := sorted(PARAMETERS & parameters.resources.keys()):
+        raise Refused("gateway.bad_request", f"{misplaced_names[0]} must have a value, not a resource")
 
-    def checked(
+    def check_values(
         name: str,
         is_supported: Callable[[str], bool],
         reason: str,
         is_error: bool = "handling=lenient" not in preferences,
     ) -> Sequence[str]:
-        values = asked.listed(name)
-        if name in asked.texts and not values:
+        values = parameters.all_values(name)
+        if name in parameters.texts and not values:
             raise Refused("gateway.bad_request", f"{name} has no value")
-        for value in (one for one in values if not is_supported(one)):
+        for value in (parameter_value for parameter_value in values if not is_supported(parameter_value)):
             warnings.append(f"{name}: {value[:VALUE_CHARS_MAX]} {reason}")
             if is_error:
                 raise HttpError("gateway.bad_request", warnings[-1], NOT_SUPPORTED)
         return values
 
-    types = checked("_type", definitions.resource_types().__contains__, "is not a FHIR R4 resource type")
+    types = check_values("_type", definitions.resource_types().__contains__, "is not a FHIR R4 resource type")
     warnings += [
-        f"_type: {one} is outside the token's scopes"
-        for one in sorted(set(types))
-        if one in definitions.resource_types() and not may_read(asker, one)
+        f"_type: {resource_type} is outside the token's scopes"
+        for resource_type in sorted(set(types))
+        if resource_type in definitions.resource_types() and not may_read(requester, resource_type)
     ]
-    elements = checked("_elements", is_root_element, "is not a root element of a resource")
-    checked("includeAssociatedData", lambda value: False, "is not supported")
-    base, filters = base_of(request), split_filters(asked.texts.get("_typeFilter", ()))
-    for query in (parse_criteria(one, "_typeFilter", base) for one in filters):
-        for kind in types_of(query) - {query.type}:  # A chain reveals the content of other types.
-            require_scope(asker, "s", kind)
-    named = {
-        one: patient_of(one.removeprefix(f"{base}/").removeprefix("Patient/"))
-        for one in asked.listed("patient")
+    elements = check_values("_elements", is_root_element, "is not a root element of a resource")
+    check_values("includeAssociatedData", lambda value: False, "is not supported")
+    base, filters = base_of(request), split_filters(parameters.texts.get("_typeFilter", ()))
+    for query in (parse_criteria(type_filter, "_typeFilter", base) for type_filter in filters):
+        for chained_type in types_of(query) - {query.type}:  # A chain reveals the content of other types.
+            require_scope(requester, "s", chained_type)
+    patients_by_reference = {
+        reference: patient_of(reference.removeprefix(f"{base}/").removeprefix("Patient/"))
+        for reference in parameters.all_values("patient")
     }
-    for patient in named.values():
-        require_patient(asker, patient)
+    for patient in patients_by_reference.values():
+        require_patient(requester, patient)
     # A member whom the list hides from this requester must look like any other non-member.
-    visible = {*members} - await request.app[GATE].hidden_patients(asker, set(named.values()))
+    visible_members = {*members} - await request.app[GATE].hidden_patients(
+        requester, set(patients_by_reference.values())
+    )
     is_strict = "handling=strict" in preferences
-    checked("patient", lambda value: named[value] in visible, "is not a member of the group", is_strict)
-    wanted = visible.intersection(named.values())
-    since = asked.time("_since")
+    check_values(
+        "patient",
+        lambda value: patients_by_reference[value] in visible_members,
+        "is not a member of the group",
+        is_strict,
+    )
+    requested_members = visible_members.intersection(patients_by_reference.values())
+    since = parameters.time("_since")
     return ExportRequest(
         request=self_of(request),
-        patients=[one for one in members if not named or one in wanted],
-        format=format_of(asked.one("_outputFormat")).media_type,
+        patients=[member for member in members if not patients_by_reference or member in requested_members],
+        format=format_of(parameters.one("_outputFormat")).media_type,
         types=frozenset(types),
         since_ms=0 if since is None else since.start_ms or 0,
         group=request.match_info["id"],

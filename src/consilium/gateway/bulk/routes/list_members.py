@@ -32,60 +32,72 @@ from consilium.gateway.rest.enforcement import GATE
 from consilium.gateway.rest.responses import fhir_response
 
 _OPERATION: Final = "urn:consilium:operation:"
-ABOUT_A_PERSON: Final = ("name", "birthDate", "gender")
+DEMOGRAPHIC_ELEMENTS: Final = ("name", "birthDate", "gender")
 
 SERVED: Final = DeclaredCapabilities(
     operations={
         "": {"lists": f"{_OPERATION}lists"},
-        **{one: {"members": f"{_OPERATION}members"} for one in KINDS},
+        **{list_type: {"members": f"{_OPERATION}members"} for list_type in KINDS},
     }
 )
 
 
-def routes(parts: RouteDependencies, lists: PatientListStore) -> list[web.RouteDef]:
+def routes(dependencies: RouteDependencies, lists: PatientListStore) -> list[web.RouteDef]:
     """Return the `$lists` and `$members` routes. Register them before the generic read routes."""
 
-    async def every(request: web.Request) -> web.StreamResponse:
-        asker = await parts.asker(request, "r", KINDS[0])
-        require_all_patients(asker, KINDS[0])
-        found = [] if await request.app[GATE].lacks_licence(asker) else await lists.database.query(lists.all)
+    async def all_lists(request: web.Request) -> web.StreamResponse:
+        requester = await dependencies.authenticate(request, "r", KINDS[0])
+        require_all_patients(requester, KINDS[0])
+        patient_lists = (
+            [] if await request.app[GATE].lacks_licence(requester) else await lists.database.query(lists.all)
+        )
         base = base_of(request)
         entries = [
             {
-                "fullUrl": f"{base}/{one['resourceType']}/{one['id']}",
-                "resource": one,
+                "fullUrl": f"{base}/{patient_list['resourceType']}/{patient_list['id']}",
+                "resource": patient_list,
                 "search": {"mode": "match"},
             }
-            for one in found
-            if may_read(asker, one["resourceType"])
+            for patient_list in patient_lists
+            if may_read(requester, patient_list["resourceType"])
         ]
         declare(KINDS[0])
         return await fhir_response(request, searchset(entries, self_of(request), len(entries)))
 
-    def of(kind: str) -> web.RouteDef:
-        async def people(request: web.Request) -> web.StreamResponse:
-            asker = await parts.asker(request, "r", kind)
-            require_all_patients(asker, kind)
+    def members_route(list_type: str) -> web.RouteDef:
+        async def list_members(request: web.Request) -> web.StreamResponse:
+            requester = await dependencies.authenticate(request, "r", list_type)
+            require_all_patients(requester, list_type)
 
-            query, now_ms = lists.database.query, parts.clock_ms()
-            listed = await query(lists.read, kind, request.match_info["id"])
+            query, now_ms = lists.database.query, dependencies.clock_ms()
+            patient_list = await query(lists.read, list_type, request.match_info["id"])
             if (
-                asker.automated
+                requester.automated
             ):  # A service can write any numbers into a list, so these are lookups like `$match`.
-                numbers = await asyncio.to_thread(record_numbers, listed, parts.systems, now_ms)
-                parts.lookups.take_numbers(asker.session.identity, numbers)
-            found = await query(named_members, listed, parts.known, parts.systems, now_ms)
-            hidden = await request.app[GATE].hidden_patients(asker, found)
-            found = {patient: called for patient, called in found.items() if patient not in hidden}
-            charts = parts.charts.opened(asker) if may_read(asker, "Patient") else []
-            opened = {one.patient: one.find("Patient", one.patient.hex()) for one in charts}
-            declare(kind)
+                numbers = await asyncio.to_thread(record_numbers, patient_list, dependencies.systems, now_ms)
+                dependencies.lookups.take_numbers(requester.session.identity, numbers)
+            names_by_patient = await query(
+                named_members, patient_list, dependencies.known_patients, dependencies.systems, now_ms
+            )
+            hidden_patients = await request.app[GATE].hidden_patients(requester, names_by_patient)
+            names_by_patient = {
+                patient: display_name
+                for patient, display_name in names_by_patient.items()
+                if patient not in hidden_patients
+            }
+            charts = dependencies.charts.opened(requester) if may_read(requester, "Patient") else []
+            entries_by_patient = {
+                chart.patient: chart.find("Patient", chart.patient.hex()) for chart in charts
+            }
+            declare(list_type)
             base = base_of(request)
             entries = []
-            for patient, called in found.items():
-                if (known := opened.get(patient)) is not None:
-                    declare_entry(known)
-                person = _person(patient, called, None if known is None else known.resource)
+            for patient, display_name in names_by_patient.items():
+                if (patient_entry := entries_by_patient.get(patient)) is not None:
+                    declare_entry(patient_entry)
+                person = _person(
+                    patient, display_name, None if patient_entry is None else patient_entry.resource
+                )
                 entries.append(
                     {
                         "fullUrl": f"{base}/Patient/{patient.hex()}",
@@ -95,13 +107,17 @@ def routes(parts: RouteDependencies, lists: PatientListStore) -> list[web.RouteD
                 )
             return await fhir_response(request, searchset(entries, self_of(request), len(entries)))
 
-        return web.get(f"{ROOT}/{kind}/{LIST_ID}/$members", people)
+        return web.get(f"{ROOT}/{list_type}/{LIST_ID}/$members", list_members)
 
-    return [web.get(f"{ROOT}/$lists", every), *map(of, KINDS)]
+    return [web.get(f"{ROOT}/$lists", all_lists), *map(members_route, KINDS)]
 
 
-def _person(patient: bytes, called: str, known: Mapping[str, Any] | None) -> dict[str, Any]:
+def _person(patient: bytes, display_name: str, patient_resource: Mapping[str, Any] | None) -> dict[str, Any]:
     person = dict(placeholder_patient(patient).resource)
-    if called:
-        person["name"] = [{"text": called}]
-    return person | {name: known[name] for name in ABOUT_A_PERSON if known is not None and name in known}
+    if display_name:
+        person["name"] = [{"text": display_name}]
+    return person | {
+        name: patient_resource[name]
+        for name in DEMOGRAPHIC_ELEMENTS
+        if patient_resource is not None and name in patient_resource
+    }

@@ -16,8 +16,8 @@ import structlog
 from aiohttp import web
 
 from consilium.gateway.bulk.match.identifier_input import with_systems
-from consilium.gateway.bulk.match.local_match import find_own
-from consilium.gateway.bulk.match.network_match import Members, NetworkMatchResult, find_others
+from consilium.gateway.bulk.match.local_match import find_local
+from consilium.gateway.bulk.match.network_match import Members, NetworkMatchResult, find_on_network
 from consilium.gateway.bulk.routes.dependencies import RouteDependencies
 from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.charts.chart import Entry
@@ -50,17 +50,19 @@ async def only_id(requester: FhirRequester, patient: bytes) -> Entry:
     return placeholder_patient(patient)
 
 
-def routes(parts: RouteDependencies, members: Members, describe: Describe = only_id) -> list[web.RouteDef]:
+def routes(
+    dependencies: RouteDependencies, members: Members, describe: Describe = only_id
+) -> list[web.RouteDef]:
     """Return the rate-limited `$match` route. `describe` returns one of the institution's own patients."""
 
     async def match(request: web.Request) -> web.StreamResponse:
         request_facts.report(transaction="ITI-119")
-        asker = await parts.asker(request, "s", "Patient")
-        asked = await read_parameters(request, {"resource", "onlyCertainMatches", "count"})
-        asked.flag("onlyCertainMatches")  # Validate the flag only, because every match is certain.
-        if asked.number("count") == 0:
+        requester = await dependencies.authenticate(request, "s", "Patient")
+        parameters = await read_parameters(request, {"resource", "onlyCertainMatches", "count"})
+        parameters.flag("onlyCertainMatches")  # Validate the flag only, because every match is certain.
+        if parameters.number("count") == 0:
             raise Refused("gateway.bad_request", "count must be at least 1")
-        patient = asked.resources.get("resource")
+        patient = parameters.resources.get("resource")
         if patient is None or patient.get("resourceType") != "Patient":
             raise Refused("gateway.bad_request", "`resource` is missing or is not a Patient")
         faults = check_resource(patient).faults
@@ -68,29 +70,43 @@ def routes(parts: RouteDependencies, members: Members, describe: Describe = only
             raise Refused("gateway.bad_request", ": ".join(faults[0]))
         if modifiers := patient.keys() & {"implicitRules", "modifierExtension"}:
             raise Refused("gateway.bad_request", f"the Patient must not have {min(modifiers)}")
-        parts.lookups.take(asker.session.identity)
-        patient = with_systems(patient, parts.systems)
-        hidden = partial(request.app[GATE].hidden_patients, asker)
-        own = await find_own(patient, parts.known, parts.systems, hidden)
-        found = NetworkMatchResult(own) if own else await find_others(patient, asker.session, members, hidden)
-        if not covers_patient(asker, found.patient):
-            found = NetworkMatchResult()
-        request_facts.report(patients=filter(None, [found.patient]))
-        _log.info("gateway.matched", asker=asker.session.identity.hex(), found=found.patient is not None)
-        person = None if found.patient is None else await (describe if own else only_id)(asker, found.patient)
-        return await fhir_response(request, _bundle(request, found, person))
+        dependencies.lookups.take(requester.session.identity)
+        patient = with_systems(patient, dependencies.systems)
+        find_hidden = partial(request.app[GATE].hidden_patients, requester)
+        local_account = await find_local(
+            patient, dependencies.known_patients, dependencies.systems, find_hidden
+        )
+        match_result = (
+            NetworkMatchResult(local_account)
+            if local_account
+            else await find_on_network(patient, requester.session, members, find_hidden)
+        )
+        if not covers_patient(requester, match_result.patient):
+            match_result = NetworkMatchResult()
+        request_facts.report(patients=filter(None, [match_result.patient]))
+        _log.info(
+            "gateway.matched", asker=requester.session.identity.hex(), found=match_result.patient is not None
+        )
+        patient_entry = (
+            None
+            if match_result.patient is None
+            else await (describe if local_account else only_id)(requester, match_result.patient)
+        )
+        return await fhir_response(request, _bundle(request, match_result, patient_entry))
 
     return [web.post(f"{ROOT}/Patient/$match", match)]
 
 
-def _bundle(request: web.Request, found: NetworkMatchResult, person: Entry | None) -> dict[str, Any]:
+def _bundle(
+    request: web.Request, match_result: NetworkMatchResult, patient_entry: Entry | None
+) -> dict[str, Any]:
     entries: list[dict[str, Any]] = []
-    if person is not None:
-        entry = bundle_entry(person, base_of(request))
+    if patient_entry is not None:
+        entry = bundle_entry(patient_entry, base_of(request))
         grade = [{"url": GRADE, "valueCode": "certain"}]
         entries.append({**entry, "search": {"extension": grade, "mode": "match", "score": 1}})
     notes = (
         {"resource": outcome_of("warning", "informational", note), "search": {"mode": "outcome"}}
-        for note in found.notes
+        for note in match_result.notes
     )
     return searchset([*entries, *notes], self_of(request), len(entries))

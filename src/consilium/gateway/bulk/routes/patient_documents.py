@@ -44,56 +44,68 @@ _SUMMARY_PROFILES: Final = frozenset(
 )
 
 
-def routes(parts: RouteDependencies) -> list[web.RouteDef]:
+def routes(dependencies: RouteDependencies) -> list[web.RouteDef]:
     """Return the `$summary` and `$docref` routes."""
 
     async def summary(request: web.Request) -> web.StreamResponse:
-        asker = await parts.asker(request, "r", "Patient")
-        asked = await read_parameters(request, {"profile"})
-        _require_supported_profile(asked)
-        chart = await charts_of(request, parts.charts).open(asker, chart_of(request.match_info["id"]))
+        requester = await dependencies.authenticate(request, "r", "Patient")
+        parameters = await read_parameters(request, {"profile"})
+        _require_supported_profile(parameters)
+        chart = await charts_of(request, dependencies.charts).open(
+            requester, chart_of(request.match_info["id"])
+        )
         for entry in chart:  # The narrative may quote any readable resource.
-            if may_read(asker, entry.type):
+            if may_read(requester, entry.type):
                 declare_entry(entry)
-        made = await asyncio.to_thread(
+        document = await asyncio.to_thread(
             summarize,
             chart,
             base=base_of(request),
-            made_ms=parts.clock_ms(),
-            names=parts.names(),
-            may_read=lambda kind: may_read(asker, kind),
+            made_ms=dependencies.clock_ms(),
+            names=dependencies.names(),
+            may_read=lambda resource_type: may_read(requester, resource_type),
         )
-        return await fhir_response(request, made)
+        return await fhir_response(request, document)
 
     async def docref(request: web.Request) -> web.StreamResponse:
-        asker = await parts.asker(request, "r", "DocumentReference")
-        asked = await read_parameters(request, {"patient", "start", "end", "type", "on-demand", "profile"})
-        _require_supported_profile(asked)
-        patient = (asked.one("patient") or "").removeprefix("Patient/")
+        requester = await dependencies.authenticate(request, "r", "DocumentReference")
+        parameters = await read_parameters(
+            request, {"patient", "start", "end", "type", "on-demand", "profile"}
+        )
+        _require_supported_profile(parameters)
+        patient = (parameters.one("patient") or "").removeprefix("Patient/")
         if not patient:
             raise Refused("gateway.bad_request", "`patient` is missing: give the id of a Patient")
         if SENDER in request:
-            patient = await request.app[SENDERS].chart_id(asker, "Patient", patient)
-        types, on_demand, base = asked.listed("type"), asked.flag("on-demand"), base_of(request)
-        start, end = asked.time("start"), asked.time("end")
-        chart = await charts_of(request, parts.charts).open(asker, chart_of(patient))
-        found = [] if on_demand or asked.listed("profile") else documents(chart, types, start, end)
-        if has_summary(types) and may_read(asker, "Patient"):
-            found.append(summary_reference(chart, base, instant(parts.clock_ms())))
-        entries = [bundle_entry(one, base) for one in found if asker.scopes.covers(one)]
-        shown = [*entries, *ignored_entries(asked.ignored)]
-        bundle = searchset(shown, self_of(request), len(entries), is_incomplete=chart.is_incomplete)
+            patient = await request.app[SENDERS].chart_id(requester, "Patient", patient)
+        types, on_demand, base = parameters.all_values("type"), parameters.flag("on-demand"), base_of(request)
+        start, end = parameters.time("start"), parameters.time("end")
+        chart = await charts_of(request, dependencies.charts).open(requester, chart_of(patient))
+        matching_documents = (
+            [] if on_demand or parameters.all_values("profile") else documents(chart, types, start, end)
+        )
+        if has_summary(types) and may_read(requester, "Patient"):
+            matching_documents.append(summary_reference(chart, base, instant(dependencies.clock_ms())))
+        entries = [
+            bundle_entry(document, base)
+            for document in matching_documents
+            if requester.scopes.covers(document)
+        ]
+        bundle_entries = [*entries, *ignored_entries(parameters.ignored)]
+        bundle = searchset(bundle_entries, self_of(request), len(entries), is_incomplete=chart.is_incomplete)
         return await fhir_response(request, bundle)
 
     async def read_reference(request: web.Request) -> web.StreamResponse:
         patient = chart_of(request.match_info["id"].removeprefix(SUMMARY_PREFIX))
-        asker = await parts.asker(request, "r", "DocumentReference")
-        require_scope(asker, "r", "Patient")
-        chart = await charts_of(request, parts.charts).open(asker, patient)
-        found = summary_reference(chart, base_of(request), instant(parts.clock_ms()))
-        if not asker.scopes.covers(found):
-            raise Refused("gateway.not_found", f"the token's scopes exclude {found.type}/{found.id}")
-        return await fhir_response(request, raw(found))
+        requester = await dependencies.authenticate(request, "r", "DocumentReference")
+        require_scope(requester, "r", "Patient")
+        chart = await charts_of(request, dependencies.charts).open(requester, patient)
+        summary_entry = summary_reference(chart, base_of(request), instant(dependencies.clock_ms()))
+        if not requester.scopes.covers(summary_entry):
+            raise Refused(
+                "gateway.not_found", f"the token's scopes exclude {summary_entry.type}/{summary_entry.id}"
+            )
+        return await fhir_response(request, raw(summary_entry))
 
     operations = [
         method(path, handler)
@@ -103,13 +115,13 @@ def routes(parts: RouteDependencies) -> list[web.RouteDef]:
         )
         for method in (web.get, web.post)
     ]
-    reference = f"{ROOT}/DocumentReference/{{id:{SUMMARY_PREFIX}(?:[0-9a-f]{{32}}){{1,2}}}}"
-    return [*operations, web.get(reference, read_reference)]
+    reference_path = f"{ROOT}/DocumentReference/{{id:{SUMMARY_PREFIX}(?:[0-9a-f]{{32}}){{1,2}}}}"
+    return [*operations, web.get(reference_path, read_reference)]
 
 
-def _require_supported_profile(asked: OperationParameters) -> None:
+def _require_supported_profile(parameters: OperationParameters) -> None:
     """Check that a `profile` parameter includes the International Patient Summary. Raises Refused."""
-    profiles = asked.listed("profile")
+    profiles = parameters.all_values("profile")
     if profiles and _SUMMARY_PROFILES.isdisjoint(profiles):
         raise HttpError(
             "gateway.bad_request",

@@ -47,68 +47,81 @@ SERVED: Final = DeclaredCapabilities(
 
 
 async def patients_on(
-    parts: RouteDependencies, lists: PatientListStore, kind: str, identifier: str
+    dependencies: RouteDependencies, lists: PatientListStore, list_type: str, identifier: str
 ) -> list[bytes]:
     """Return the patients on a list. Raises Refused `gateway.not_found`."""
 
     def read() -> list[bytes]:
-        return members(lists.read(kind, identifier), parts.known, parts.systems, parts.clock_ms())
+        return members(
+            lists.read(list_type, identifier),
+            dependencies.known_patients,
+            dependencies.systems,
+            dependencies.clock_ms(),
+        )
 
     return await lists.database.query(read)
 
 
-def routes(parts: RouteDependencies, lists: PatientListStore) -> list[web.RouteDef]:
+def routes(dependencies: RouteDependencies, lists: PatientListStore) -> list[web.RouteDef]:
     """Return the patient list routes. Register them before the generic read routes."""
 
-    def of(kind: str) -> list[web.RouteDef]:
+    def routes_for(list_type: str) -> list[web.RouteDef]:
         async def read(request: web.Request) -> web.StreamResponse:
-            asker = await parts.asker(request, "r", kind)
-            require_all_patients(asker, kind)
+            requester = await dependencies.authenticate(request, "r", list_type)
+            require_all_patients(requester, list_type)
             query = lists.database.query
-            listed = await query(lists.read, kind, request.match_info["id"])
-            accounts = await query(accounts_of, listed, parts.known, parts.systems)
-            if hidden := await request.app[GATE].hidden_patients(asker, accounts):
-                listed = await query(without_members, listed, hidden, parts.known, parts.systems)
-            declare(kind)
-            return await fhir_response(request, listed)
+            patient_list = await query(lists.read, list_type, request.match_info["id"])
+            accounts = await query(
+                accounts_of, patient_list, dependencies.known_patients, dependencies.systems
+            )
+            if hidden_patients := await request.app[GATE].hidden_patients(requester, accounts):
+                patient_list = await query(
+                    without_members,
+                    patient_list,
+                    hidden_patients,
+                    dependencies.known_patients,
+                    dependencies.systems,
+                )
+            declare(list_type)
+            return await fhir_response(request, patient_list)
 
         async def write(request: web.Request) -> web.StreamResponse:
-            await parts.asker(request, "u", kind)
+            await dependencies.authenticate(request, "u", list_type)
             identifier, resource = request.match_info["id"], await read_resource(request)
-            require_list(resource, kind)
+            require_list(resource, list_type)
             await asyncio.to_thread(_require_valid, resource, identifier)
             resource = {**resource, "id": identifier}
-            is_new = await lists.database.run(lists.write, kind, identifier, resource)
-            headers: dict[str, str] = {hdrs.LOCATION: f"{base_of(request)}/{kind}/{identifier}"}
+            is_new = await lists.database.run(lists.write, list_type, identifier, resource)
+            headers: dict[str, str] = {hdrs.LOCATION: f"{base_of(request)}/{list_type}/{identifier}"}
             return await fhir_response(request, resource, status=201 if is_new else 200, headers=headers)
 
         async def remove(request: web.Request) -> web.StreamResponse:
-            await parts.asker(request, "d", kind)
-            await lists.database.run(lists.remove, kind, request.match_info["id"])
+            await dependencies.authenticate(request, "d", list_type)
+            await lists.database.run(lists.remove, list_type, request.match_info["id"])
             return web.Response(status=204)
 
         async def everything(request: web.Request) -> web.StreamResponse:
-            asker = await parts.asker(request, "r", kind)
-            asked = await read_parameters(request, {"_type", "_since"})
-            types, since = asked.resource_types("_type"), asked.time("_since")
+            requester = await dependencies.authenticate(request, "r", list_type)
+            parameters = await read_parameters(request, {"_type", "_since"})
+            types, since = parameters.resource_types("_type"), parameters.time("_since")
             since_ms = 0 if since is None else since.start_ms or 0
-            patients = await patients_on(parts, lists, kind, request.match_info["id"])
-            found, is_incomplete = await entries_of(
-                parts.charts,
-                asker,
+            patients = await patients_on(dependencies, lists, list_type, request.match_info["id"])
+            chart_entries, is_incomplete = await entries_of(
+                dependencies.charts,
+                requester,
                 patients,
-                lambda one: (
-                    (not types or one.type in types)
-                    and one.recorded_ms >= since_ms
-                    and may_read(asker, one.type)
+                lambda chart_entry: (
+                    (not types or chart_entry.type in types)
+                    and chart_entry.recorded_ms >= since_ms
+                    and may_read(requester, chart_entry.type)
                 ),
             )
-            entries = [bundle_entry(one, base_of(request)) for one in found]
-            entries += ignored_entries(asked.ignored)
-            bundle = searchset(entries, self_of(request), len(found), is_incomplete=is_incomplete)
+            entries = [bundle_entry(chart_entry, base_of(request)) for chart_entry in chart_entries]
+            entries += ignored_entries(parameters.ignored)
+            bundle = searchset(entries, self_of(request), len(chart_entries), is_incomplete=is_incomplete)
             return await fhir_response(request, bundle)
 
-        path = f"{ROOT}/{kind}/{LIST_ID}"
+        path = f"{ROOT}/{list_type}/{LIST_ID}"
         return [
             web.get(path, read),
             web.put(path, write),
@@ -117,7 +130,7 @@ def routes(parts: RouteDependencies, lists: PatientListStore) -> list[web.RouteD
             web.post(f"{path}/$everything", everything),
         ]
 
-    return [route for kind in KINDS for route in of(kind)]
+    return [route for list_type in KINDS for route in routes_for(list_type)]
 
 
 def _require_valid(resource: Mapping[str, Any], identifier: str) -> None:

@@ -16,9 +16,10 @@ _WRITTEN_LENGTH: Final = re.compile(r"\b(?:for|fur|x) ?(\d{1,3}) (?:(days?|tage?
 _CONTINUES: Final = re.compile(
     r"\b(then|thereafter|followed|repeat\w*|cycles?|dann|danach|anschlie\w*|wiederhol\w*|zyklus)"
 )
-"""After one of these words, the written length may cover only a part of the treatment."""
+"""Matches words such as "then" and "repeat", which suggest that the stated duration covers only part of the treatment.
+"""
 _UNCERTAINTY_DAYS: Final = {4: 366, 7: 31}
-"""How much later a course can have begun if its date has only a year or a month, by the length of the date."""
+"""Maps the length of a partial date (a year, or a year and month) to how many days later the course may have begun."""
 
 
 def days_of(duration: Any) -> float | None:
@@ -29,16 +30,16 @@ def days_of(duration: Any) -> float | None:
 
 def may_have_ended(record: Record, now: ClinicalDate) -> bool:
     """Return whether a course would be over if the patient began it on the date of its record."""
-    if record.ended or record.starts or record.is_prohibition or not record.has("active", "unknown"):
+    if record.ended_on or record.starts_on or record.is_prohibition or not record.has("active", "unknown"):
         return False
-    phases: dict[Any, float] = {}
+    days_by_phase: dict[Any, float] = {}
     for step in dosage_steps(record.resource):
         days, sequence = _step_days(mapping(step)), number(mapping(step).get("sequence"))
         if days is None:
             return False
-        phases[sequence] = max(days, phases.get(sequence, 0))
+        days_by_phase[sequence] = max(days, days_by_phase.get(sequence, 0))
     elapsed_days = (now.start - record.date.start).total_seconds() / _DAY_S
-    return bool(phases) and elapsed_days > sum(phases.values()) + _UNCERTAINTY_DAYS.get(
+    return bool(days_by_phase) and elapsed_days > sum(days_by_phase.values()) + _UNCERTAINTY_DAYS.get(
         len(record.date.iso), 1
     )
 
@@ -58,6 +59,10 @@ def _step_days(step: Any) -> float | None:
         return 1
     if count and period and not repeat.get("dayOfWeek"):
         return float(count) * period / (float(number(repeat.get("frequency")) or 1) or 1)
-    written = fold(text(step.get("text")))
-    length = _WRITTEN_LENGTH.search(written)
-    return int(length[1]) * (1 if length[2] else 7) if length and not _CONTINUES.search(written) else None
+    dosage_text = fold(text(step.get("text")))
+    length_match = _WRITTEN_LENGTH.search(dosage_text)
+    return (
+        int(length_match[1]) * (1 if length_match[2] else 7)
+        if length_match and not _CONTINUES.search(dosage_text)
+        else None
+    )

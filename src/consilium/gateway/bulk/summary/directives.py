@@ -24,15 +24,15 @@ _PROVISION_DEPTH_MAX: Final = 8
 
 def is_directive(resource: Resource) -> bool:
     """Return whether a resource is an advance directive, a resuscitation decision, or an order not to do something."""
-    kind = resource.get("resourceType")
-    if kind == "Consent":
+    resource_type = resource.get("resourceType")
+    if resource_type == "Consent":
         concepts = [
-            item for path in ("scope", "category", "provision.code") for item in select(resource, path)
+            concept for path in ("scope", "category", "provision.code") for concept in select(resource, path)
         ]
         return not code(concepts).isdisjoint(_CONSENT_CODES) or any(map(_is_about_resuscitation, concepts))
-    if kind == "ServiceRequest" and resource.get("doNotPerform") not in (None, False, "false"):
+    if resource_type == "ServiceRequest" and resource.get("doNotPerform") not in (None, False, "false"):
         return True
-    return kind in ("ServiceRequest", "Condition", "Observation") and any(
+    return resource_type in ("ServiceRequest", "Condition", "Observation") and any(
         _is_about_resuscitation(resource.get(name)) for name in ("code", "valueCodeableConcept")
     )
 

@@ -22,8 +22,8 @@ from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
 from consilium.formats.fhir.builders import coded
 from consilium.formats.fhir.values import references
 from consilium.gateway.bulk.summary.ips_rules import disallowed_entries, with_required_elements
-from consilium.gateway.bulk.summary.narrative_text import what, when, who
-from consilium.gateway.bulk.summary.sections import PopulatedSection, Section, fill
+from consilium.gateway.bulk.summary.narrative_text import author_text, content_text, date_text
+from consilium.gateway.bulk.summary.sections import PopulatedSection, Section, populate_sections
 from consilium.gateway.charts.assembly import placeholder_patient
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.core import partial_results
@@ -36,14 +36,14 @@ SECTION_SYSTEM: Final = "urn:consilium:summary-section"
 _LOINC: Final = "http://loinc.org"
 _XHTML: Final = "http://www.w3.org/1999/xhtml"
 _NOT_XML: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
-_ALONG: Final = frozenset(
+_INCLUDED_TYPES: Final = frozenset(
     {
         *("Practitioner", "PractitionerRole", "Organization", "Location", "Medication", "Device", "Specimen"),
         "Observation",
     }
 )
 """Referenced resources of these types are included in the document."""
-_SILENCE: Final = f"{partial_results.TEXT} {partial_results.REMEDY}"
+_INCOMPLETENESS_WARNING: Final = f"{partial_results.TEXT} {partial_results.REMEDY}"
 _UNCONFIRMED: Final = (
     "These records come from institutions with no known treatment relationship or order for this patient. "
     "The patient has not confirmed them."
@@ -58,9 +58,9 @@ def summarize(
     chart: OpenChart,
     *,
     base: str,
-    made_ms: int,
+    generated_ms: int,
     names: Names = NO_NAMES,
-    may_read: Callable[[str], bool] = lambda kind: True,
+    may_read: Callable[[str], bool] = lambda resource_type: True,
 ) -> dict[str, Any]:
     """Return the IPS document for a chart. The same chart and time always give the same document.
 
@@ -68,80 +68,106 @@ def summarize(
     """
     # The narrative follows references, so it must not see the types that the requester may not read.
     patient = with_required_elements(_patient(chart))
-    caveat = f"{partial_results.MISSING} {_SILENCE}" if chart.is_incomplete else _SILENCE
+    caveat = (
+        f"{partial_results.MISSING} {_INCOMPLETENESS_WARNING}"
+        if chart.is_incomplete
+        else _INCOMPLETENESS_WARNING
+    )
     status = "preliminary" if chart.is_incomplete else "final"
     chart = OpenChart(chart.patient, [entry for entry in chart if may_read(entry.type)], chart.until_ms)
-    sections, apart = fill(chart, made_ms)
-    shown = [one.entry for filled in (*sections, apart) for one in filled.entries]
-    related = PopulatedSection(
-        _RELATED, apart.now, [one for filled in sections for one in disallowed_entries(filled)]
+    sections, unconfirmed_section = populate_sections(chart, generated_ms)
+    shown_entries = [
+        record.entry for section in (*sections, unconfirmed_section) for record in section.entries
+    ]
+    related_section = PopulatedSection(
+        _RELATED,
+        unconfirmed_section.now,
+        [record for section in sections for record in disallowed_entries(section)],
     )
-    about = f"{base}/Patient/{patient['id']}"
+    patient_url = f"{base}/Patient/{patient['id']}"
     composition = {
         "resourceType": "Composition",
         "text": _narrative("additional", f"<p>{_escaped(caveat)}</p>"),
         "status": status,
         "type": coded(_LOINC, "60591-5", display="Patient summary Document"),
-        "subject": {"reference": about},
-        "date": instant(made_ms),
+        "subject": {"reference": patient_url},
+        "date": instant(generated_ms),
         "author": [{"type": "Device", "display": "Consilium, from the records that the reader may read"}],
         "title": "Patient summary",
         "section": [
             _text_section("silence", "What may be missing", caveat),
-            *(_section(one, chart, base, names) for one in sections if one.entries or one.section.required),
             *(
-                _additional_section(one, note, chart, base, names)
-                for one, note in ((related, _RELATED_NOTE), (apart, _UNCONFIRMED))
-                if one.entries
+                _section(populated_section, chart, base, names)
+                for populated_section in sections
+                if populated_section.entries or populated_section.section.required
+            ),
+            *(
+                _additional_section(populated_section, note, chart, base, names)
+                for populated_section, note in (
+                    (related_section, _RELATED_NOTE),
+                    (unconfirmed_section, _UNCONFIRMED),
+                )
+                if populated_section.entries
             ),
         ],
     }
-    identifier = _uuid(chart.patient, made_ms, shown)
-    along = _with_referenced(chart, shown)
+    identifier = _uuid(chart.patient, generated_ms, shown_entries)
+    included_entries = _with_referenced(chart, shown_entries)
     entries = [
         {"fullUrl": identifier, "resource": {**composition, "id": identifier.removeprefix("urn:uuid:")}},
-        {"fullUrl": about, "resource": patient},
+        {"fullUrl": patient_url, "resource": patient},
         *(
-            {"fullUrl": f"{base}/{one.type}/{one.id}", "resource": raw(one)}
-            for one in along
-            if (one.type, one.id) != ("Patient", patient["id"])
+            {"fullUrl": f"{base}/{chart_entry.type}/{chart_entry.id}", "resource": raw(chart_entry)}
+            for chart_entry in included_entries
+            if (chart_entry.type, chart_entry.id) != ("Patient", patient["id"])
         ),
     ]
     return {
         "resourceType": "Bundle",
         "identifier": {"system": "urn:ietf:rfc:3986", "value": identifier},
         "type": "document",
-        "timestamp": instant(made_ms),
+        "timestamp": instant(generated_ms),
         "entry": entries,
     }
 
 
 def _patient(chart: OpenChart) -> dict[str, Any]:
     """Return the chart's Patient resource, or a minimal one with only the ledger id."""
-    found = chart.find("Patient", chart.patient.hex())
-    if found is None:
-        told = [one for one in chart.of_types(["Patient"]) if one.confirmed]
-        found = told[-1] if told else None
-    return dict((found or placeholder_patient(chart.patient)).resource)
+    patient_entry = chart.find("Patient", chart.patient.hex())
+    if patient_entry is None:
+        confirmed_entries = [
+            chart_entry for chart_entry in chart.of_types(["Patient"]) if chart_entry.confirmed
+        ]
+        patient_entry = confirmed_entries[-1] if confirmed_entries else None
+    return dict((patient_entry or placeholder_patient(chart.patient)).resource)
 
 
-def _section(filled: PopulatedSection, chart: OpenChart, base: str, names: Names) -> dict[str, Any]:
-    section = filled.section
-    found = {"title": section.title, "code": coded(_LOINC, section.code, section.title)}
-    notes = "".join(f"<p><b>Contradiction:</b> {_escaped(one)}</p>" for one in filled.contradictions)
-    if not filled.entries:
-        said = _narrative("generated", f"{notes}<p>{_escaped(partial_results.NO_INFORMATION['text'])}</p>")
-        return {**found, "text": said, "emptyReason": partial_results.NO_INFORMATION}
-    return {**found, **_listed(filled, chart, base, names, notes)}
+def _section(
+    populated_section: PopulatedSection, chart: OpenChart, base: str, names: Names
+) -> dict[str, Any]:
+    section = populated_section.section
+    heading = {"title": section.title, "code": coded(_LOINC, section.code, section.title)}
+    notes = "".join(
+        f"<p><b>Contradiction:</b> {_escaped(contradiction)}</p>"
+        for contradiction in populated_section.contradictions
+    )
+    if not populated_section.entries:
+        narrative = _narrative(
+            "generated", f"{notes}<p>{_escaped(partial_results.NO_INFORMATION['text'])}</p>"
+        )
+        return {**heading, "text": narrative, "emptyReason": partial_results.NO_INFORMATION}
+    return {**heading, **_section_body(populated_section, chart, base, names, notes)}
 
 
 def _additional_section(
-    filled: PopulatedSection, note: str, chart: OpenChart, base: str, names: Names
+    populated_section: PopulatedSection, note: str, chart: OpenChart, base: str, names: Names
 ) -> dict[str, Any]:
     return {
-        "title": filled.section.title,
-        "code": coded(SECTION_SYSTEM, filled.section.code, display=filled.section.title),
-        **_listed(filled, chart, base, names, f"<p>{note}</p>"),
+        "title": populated_section.section.title,
+        "code": coded(
+            SECTION_SYSTEM, populated_section.section.code, display=populated_section.section.title
+        ),
+        **_section_body(populated_section, chart, base, names, f"<p>{note}</p>"),
     }
 
 
@@ -150,49 +176,59 @@ def _text_section(code: str, title: str, text: str) -> dict[str, Any]:
     return {"title": title, "code": coded(SECTION_SYSTEM, code, display=title), "text": narrative}
 
 
-def _listed(
-    filled: PopulatedSection, chart: OpenChart, base: str, names: Names, before: str = ""
+def _section_body(
+    populated_section: PopulatedSection, chart: OpenChart, base: str, names: Names, intro_html: str = ""
 ) -> dict[str, Any]:
-    lines = []
-    for one in filled.entries:
-        cells = (what(one, chart, filled.now), when(one), who(one, chart, names))
-        lines.append(f"<tr>{''.join(f'<td>{_escaped(cell)}</td>' for cell in cells)}</tr>")
-    head = "<tr><th>What</th><th>When</th><th>Recorded by</th></tr>"
-    table = f"<table><thead>{head}</thead><tbody>{''.join(lines)}</tbody></table>"
-    more = f"<p>The newest {len(filled.entries)}; {filled.left_out} more are in the chart.</p>"
-    elsewhere = disallowed_entries(filled)
+    table_rows = []
+    for record in populated_section.entries:
+        cells = (
+            content_text(record, chart, populated_section.now),
+            date_text(record),
+            author_text(record, chart, names),
+        )
+        table_rows.append(f"<tr>{''.join(f'<td>{_escaped(cell)}</td>' for cell in cells)}</tr>")
+    header_row = "<tr><th>What</th><th>When</th><th>Recorded by</th></tr>"
+    table = f"<table><thead>{header_row}</thead><tbody>{''.join(table_rows)}</tbody></table>"
+    truncation_note = f"<p>The newest {len(populated_section.entries)}; {populated_section.omitted_count} more are in the chart.</p>"
+    disallowed_records = disallowed_entries(populated_section)
     entries = [
-        {"reference": f"{base}/{one.entry.type}/{one.entry.id}"}
-        for one in filled.entries
-        if one not in elsewhere
+        {"reference": f"{base}/{record.entry.type}/{record.entry.id}"}
+        for record in populated_section.entries
+        if record not in disallowed_records
     ]
-    narrative = _narrative("generated", before + table + (more if filled.left_out else ""))
+    narrative = _narrative(
+        "generated", intro_html + table + (truncation_note if populated_section.omitted_count else "")
+    )
     return {"text": narrative, **({"entry": entries} if entries else {})}
 
 
-def _with_referenced(chart: OpenChart, shown: Iterable[Entry]) -> list[Entry]:
+def _with_referenced(chart: OpenChart, shown_entries: Iterable[Entry]) -> list[Entry]:
     """Return the shown entries and the resources that they reference, without duplicates."""
-    found = {(one.type, one.id): one for one in shown}
-    waiting = list(found.values())
-    while waiting:
-        for place in references(waiting.pop().resource):
-            one = chart.find(*place) if place[0] in _ALONG and place not in found else None
-            if one is not None and one.confirmed:
-                found[place] = one
-                waiting.append(one)
-    return list(found.values())
+    entries_by_key = {(shown_entry.type, shown_entry.id): shown_entry for shown_entry in shown_entries}
+    pending_entries = list(entries_by_key.values())
+    while pending_entries:
+        for resource_key in references(pending_entries.pop().resource):
+            referenced_entry = (
+                chart.find(*resource_key)
+                if resource_key[0] in _INCLUDED_TYPES and resource_key not in entries_by_key
+                else None
+            )
+            if referenced_entry is not None and referenced_entry.confirmed:
+                entries_by_key[resource_key] = referenced_entry
+                pending_entries.append(referenced_entry)
+    return list(entries_by_key.values())
 
 
-def _uuid(patient: bytes, made_ms: int, shown: Iterable[Entry]) -> str:
+def _uuid(patient: bytes, generated_ms: int, shown_entries: Iterable[Entry]) -> str:
     """Derive a deterministic UUID from the patient, time and contents."""
-    digest = blake2b(patient + made_ms.to_bytes(8, "big"), digest_size=16)
-    for one in shown:
-        digest.update(one.record)
+    digest = blake2b(patient + generated_ms.to_bytes(8, "big"), digest_size=16)
+    for shown_entry in shown_entries:
+        digest.update(shown_entry.record)
     return f"urn:uuid:{UUID(bytes=digest.digest(), version=4)}"
 
 
-def _narrative(status: str, inner: str) -> dict[str, str]:
-    return {"status": status, "div": f'<div xmlns="{_XHTML}">{inner}</div>'}
+def _narrative(status: str, inner_html: str) -> dict[str, str]:
+    return {"status": status, "div": f'<div xmlns="{_XHTML}">{inner_html}</div>'}
 
 
 def _escaped(text: str) -> str:

@@ -17,7 +17,7 @@ _ABSENT: Final = {
         {"url": "http://hl7.org/fhir/StructureDefinition/data-absent-reason", "valueCode": "unknown"}
     ]
 }
-"""The reason is the same whether the data is missing or withheld, so that it reveals nothing."""
+"""Marks an element as absent. Missing and withheld data get the same reason, so that the reason reveals nothing."""
 _NAME_PARTS: Final = ("family", "given", "text", "_family", "_given", "_text")
 _ENTRY_TYPES: Final = {"104605-1": "Flag", "42348-3": "Consent", "46264-8": "DeviceUseStatement"}
 """The only entry type that IPS allows in the sections for alerts, advance directives and devices."""
@@ -28,21 +28,21 @@ _AT_MOST_ONCE: Final = frozenset({("http://loinc.org", "72166-2"), ("http://loin
 def with_required_elements(patient: Mapping[str, Any]) -> dict[str, Any]:
     """Return a Patient in which a missing name or date of birth is marked as absent."""
     names = [
-        one if any(part in one for part in _NAME_PARTS) else {**one, "_text": _ABSENT}
-        for one in parts(patient.get("name")) or [{}]
+        name if any(part in name for part in _NAME_PARTS) else {**name, "_text": _ABSENT}
+        for name in parts(patient.get("name")) or [{}]
     ]
     has_birth_date = "birthDate" in patient or "_birthDate" in patient
     return {**patient, "name": names, **({} if has_birth_date else {"_birthDate": _ABSENT})}
 
 
-def disallowed_entries(filled: PopulatedSection) -> list[Record]:
+def disallowed_entries(populated_section: PopulatedSection) -> list[Record]:
     """Return the records that a section's narrative lists, but that IPS does not allow among its entries."""
-    allowed_type = _ENTRY_TYPES.get(filled.section.code)
-    seen: set[tuple[str, str]] = set()
-    found = []
-    for record in filled.entries:
-        if allowed_type not in (None, record.entry.type) or not seen.isdisjoint(record.codes):
-            found.append(record)
-        if filled.section.code == "29762-2":
-            seen |= record.codes & _AT_MOST_ONCE
-    return found
+    allowed_type = _ENTRY_TYPES.get(populated_section.section.code)
+    seen_codes: set[tuple[str, str]] = set()
+    disallowed_records = []
+    for record in populated_section.entries:
+        if allowed_type not in (None, record.entry.type) or not seen_codes.isdisjoint(record.codes):
+            disallowed_records.append(record)
+        if populated_section.section.code == "29762-2":
+            seen_codes |= record.codes & _AT_MOST_ONCE
+    return disallowed_records

@@ -28,7 +28,7 @@ from consilium.gateway.bulk.summary.results import (
 )
 from consilium.gateway.charts.chart import OpenChart
 
-_SAID_BY: Final = (
+_SOURCE_ELEMENTS: Final = (
     *("asserter", "recorder", "informationSource", "requester", "author", "performer", "interpreter"),
     "source",
 )
@@ -36,66 +36,68 @@ _USUAL_STATUSES: Final = ("active", "final", "confirmed")
 _COMPLETED_IS_USUAL: Final = ("Immunization", "Procedure", "MedicationDispense", "MedicationAdministration")
 
 
-def when(record: Record) -> str:
+def date_text(record: Record) -> str:
     """Return the clinical date as precise as it was recorded, or else the date of recording."""
     if record.own_date is None:
         return f"recorded {record.date.iso[:10]}"
     return f"{record.own_date.iso[:10]} {record.own_date.time}".strip()
 
 
-def what(record: Record, chart: OpenChart, now: ClinicalDate) -> str:
+def content_text(record: Record, chart: OpenChart, now: ClinicalDate) -> str:
     """Describe a record with its values and warnings."""
     resource = record.resource
-    found = [
-        _value(record),
-        *(_result(concept_text(part.get("code")), part) for part in parts(resource.get("component"))),
+    details = [
+        _value_text(record),
+        *(_result_text(concept_text(part.get("code")), part) for part in parts(resource.get("component"))),
     ]
     for reference in select(resource, "result") + select(resource, "hasMember"):
-        found.append(_member(resolve(resource, reference, chart), reference))
-    found += [text(resource.get("conclusion")), *map(concept_text, select(resource, "conclusionCode"))]
-    found += [f"Note: {note}" for note in map(text, select(resource, "note.text")) if note]
-    return join([join([record.title, join(found, "; ")], ": "), *warnings(record, now)], ". ")
+        details.append(_member_text(resolve(resource, reference, chart), reference))
+    details += [text(resource.get("conclusion")), *map(concept_text, select(resource, "conclusionCode"))]
+    details += [f"Note: {note}" for note in map(text, select(resource, "note.text")) if note]
+    return join([join([record.title, join(details, "; ")], ": "), *warnings(record, now)], ". ")
 
 
 def warnings(record: Record, now: ClinicalDate) -> list[str]:
-    """Return what the modifier elements say, unless readers would assume it."""
-    resource, kind = record.resource, record.entry.type
-    usual = (*_USUAL_STATUSES, *(["completed"] if kind in _COMPLETED_IS_USUAL else []))
+    """Return warnings about a record's modifier elements, except for the statuses that a reader would assume."""
+    resource, resource_type = record.resource, record.entry.type
+    usual_statuses = (*_USUAL_STATUSES, *(["completed"] if resource_type in _COMPLETED_IS_USUAL else []))
     intent, modifiers = text(resource.get("intent")), join(dict.fromkeys(modifier_urls(resource)))
     is_severe = (
-        any(rank >= SEVERE for rank, _ in reactions(resource)) if kind == "AllergyIntolerance" else False
+        any(rank >= SEVERE for rank, _ in reactions(resource))
+        if resource_type == "AllergyIntolerance"
+        else False
     )
     is_visit_diagnosis = "encounter-diagnosis" in code(resource.get("category")) and not resource.get(
         "clinicalStatus"
     )
-    is_no_order = intent in ("proposal", "option") or (intent == "plan" and kind != "CarePlan")
-    found = [
+    is_not_order = intent in ("proposal", "option") or (intent == "plan" and resource_type != "CarePlan")
+    possible_warnings = [
         record.is_prohibition and "Do not give or take",
-        kind == "ServiceRequest"
+        resource_type == "ServiceRequest"
         and resource.get("doNotPerform") not in (None, False, "false")
         and "Do not perform",
         "High risk" if resource.get("criticality") == "high" else is_severe and "Severe reaction",
-        *(status_text(status) for status in record.statuses if status not in usual),
-        is_no_order and f"{intent.capitalize()}, not an order",
+        *(status_text(status) for status in record.statuses if status not in usual_statuses),
+        is_not_order and f"{intent.capitalize()}, not an order",
         resource.get("isSubpotent") is True and "The dose may not have been fully effective",
-        record.ended and f"Ended {record.ended.day}",
+        record.ended_on and f"Ended {record.ended_on.day}",
         may_have_ended(record, now)
         and "This course may have ended. The record gives its length, but no end date.",
         is_visit_diagnosis and "Diagnosis of one visit, without a current status",
-        record.starts and f"Starts {record.starts.day}",
+        record.starts_on and f"Starts {record.starts_on.day}",
         modifiers
         and f"This record has an extension or rule that may change its meaning ({modifiers}). Read the source.",
     ]
-    return [warning for warning in found if isinstance(warning, str) and warning]
+    return [warning for warning in possible_warnings if isinstance(warning, str) and warning]
 
 
-def who(record: Record, chart: OpenChart, names: Names = NO_NAMES) -> str:
+def author_text(record: Record, chart: OpenChart, names: Names = NO_NAMES) -> str:
     """Return the person whom the resource names as its source, and the institution that recorded it."""
     if record.entry.is_patient_supplied:
         return "patient-supplied"
     resource, author = record.resource, record.entry.author
     institution = names.get(author, f"institution {author.hex()}")
-    for name in _SAID_BY:
+    for name in _SOURCE_ELEMENTS:
         for participant in parts(resource.get(name)):
             reference = participant.get("actor") or participant
             person = _person_name(mapping(resolve(resource, reference, chart))) or recorded_name(reference)
@@ -104,11 +106,11 @@ def who(record: Record, chart: OpenChart, names: Names = NO_NAMES) -> str:
     return institution
 
 
-def _value(record: Record) -> str:
+def _value_text(record: Record) -> str:
     resource = record.resource
     if record.entry.type == "Observation":
         focus = join(recorded_name(target) or "another subject" for target in select(resource, "focus"))
-        return qualified(_result("", resource), focus and f"about {focus}")
+        return qualified(_result_text("", resource), focus and f"about {focus}")
     if record.entry.type == "AllergyIntolerance":
         return join(name for _, name in reactions(resource))
     if record.entry.type == "Consent":
@@ -117,14 +119,16 @@ def _value(record: Record) -> str:
     return dosage_text(dosage_steps(resource)) or join(map(concept_text, details))
 
 
-def _result(name: str, holder: Resource) -> str:
-    limits = reference_range_text(holder)
+def _result_text(name: str, observation: Resource) -> str:
+    range_text = reference_range_text(observation)
     return qualified(
-        join([name, value_text(holder)], " "), flag_text(holder), limits and f"reference range {limits}"
+        join([name, value_text(observation)], " "),
+        flag_text(observation),
+        range_text and f"reference range {range_text}",
     )
 
 
-def _member(member: Resource | None, reference: Any) -> str:
+def _member_text(member: Resource | None, reference: Any) -> str:
     """Describe a member of a panel. The value of one that was entered in error is not shown."""
     if member is None:
         return qualified(recorded_name(reference) or "A result", "not available in this chart")
@@ -132,19 +136,21 @@ def _member(member: Resource | None, reference: Any) -> str:
     statuses = sorted(code(member.get("status")) - {"final"})
     if "entered-in-error" in statuses:
         return qualified(name, "entered in error")
-    components = (_result(concept_text(part.get("code")), part) for part in parts(member.get("component")))
+    components = (
+        _result_text(concept_text(part.get("code")), part) for part in parts(member.get("component"))
+    )
     notes = [
         *map(status_text, statuses),
         "has further results in the source" if member.get("hasMember") else "",
         "has a modifier extension in the source" if any(modifier_urls(member)) else "",
     ]
-    return qualified(join([_result(name, member), *components]), *notes)
+    return qualified(join([_result_text(name, member), *components]), *notes)
 
 
 def _person_name(resource: Resource) -> str:
     name = resource.get("name")
-    for human in sorted(parts(name), key=lambda human: human.get("use") in ("old", "maiden")):
-        words = [*select(human, "prefix"), *select(human, "given"), human.get("family")]
-        if found := text(human.get("text")) or " ".join(filter(None, map(text, words))):
-            return found
+    for human_name in sorted(parts(name), key=lambda human_name: human_name.get("use") in ("old", "maiden")):
+        name_parts = [*select(human_name, "prefix"), *select(human_name, "given"), human_name.get("family")]
+        if full_name := text(human_name.get("text")) or " ".join(filter(None, map(text, name_parts))):
+            return full_name
     return text(name)

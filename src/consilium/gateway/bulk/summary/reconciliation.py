@@ -54,13 +54,13 @@ _ABSENCE_NAMES: Final = {
     r"no (known )?latex allerg(y|ies)": "latex",
 }
 _EXCEPTION: Final = re.compile(r"\b(except|but|apart from|other than|außer|ausser)\b")
-"""If the name of a coded absence has one of these words, the record also asserts something."""
+"""Matches words such as "except". A statement of absence that contains one also asserts that something is present."""
 _NOT_SUBSTANCE: Final = re.compile(
     r"^\d+ hr |\b(hydrochloride?|hcl|(?<=\w )(sodium|potassium|calcium|natrium)|oral|tablets?|tabletten?|capsules?)\b"
 )
 """Salts, dose forms and release durations, which do not distinguish substances."""
 _STRENGTH: Final = re.compile(r"(\d+(?:[.,]\d+)?) ?(?:mg|mcg|[u\u03bc]g|g)\b")
-_OVER: Final = ("inactive", "resolved", "remission", "refuted")
+_ENDED_STATUSES: Final = ("inactive", "resolved", "remission", "refuted")
 _NOT_IN_EFFECT: Final = (
     *(
         "completed",
@@ -93,7 +93,7 @@ class Reconciled:
     contradictions: list[str] = field(default_factory=list)
 
 
-def says_nothing(record: Record) -> bool:
+def has_no_information(record: Record) -> bool:
     """Return whether a record only says that no information is available."""
     is_coded = any(
         re.fullmatch(r"1287211007|1631000175102|no-\w+-info", code) for code in _standard_codes(record)
@@ -106,14 +106,16 @@ def absence_scope(record: Record) -> str:
     name = fold(recorded_name(next(iter(record.concepts), None))).removesuffix(".")
     if _EXCEPTION.search(name) or select(record.resource, "reaction.substance"):
         return ""
-    coded = (_ABSENCES[value] for value in _standard_codes(record) if value in _ABSENCES)
-    written = (scope for pattern, scope in _ABSENCE_NAMES.items() if re.fullmatch(pattern, name))
-    return next(coded, "") or next(written, "")
+    coded_scopes = (
+        _ABSENCES[absence_code] for absence_code in _standard_codes(record) if absence_code in _ABSENCES
+    )
+    text_scopes = (scope for pattern, scope in _ABSENCE_NAMES.items() if re.fullmatch(pattern, name))
+    return next(coded_scopes, "") or next(text_scopes, "")
 
 
 def is_in_effect(record: Record) -> bool:
     """Return whether an order or statement applies, judging by its status, intent and period."""
-    return not record.ended and not record.has(*_NOT_IN_EFFECT)
+    return not record.ended_on and not record.has(*_NOT_IN_EFFECT)
 
 
 def is_past_problem(record: Record) -> bool:
@@ -121,105 +123,119 @@ def is_past_problem(record: Record) -> bool:
     has_abated = any(
         name.startswith("abatement") and value is not None for name, value in record.resource.items()
     )
-    return record.has(*_OVER) or (has_abated and not record.has("active", "recurrence", "relapse"))
+    return record.has(*_ENDED_STATUSES) or (has_abated and not record.has("active", "recurrence", "relapse"))
 
 
 def medications(records: Sequence[Record], now: ClinicalDate) -> Reconciled:
     """Reconcile orders, statements, dispenses and administrations."""
-    result = Reconciled()
+    reconciled = Reconciled()
     prohibitions: list[tuple[Record, list[Record]]] = []
     # A record without a strength, such as "Warfarin: stopped", is about every strength.
-    general: dict[str, list[Record]] = {}
+    generic_by_substance: dict[str, list[Record]] = {}
     for record in records:
         if _substance(record) and not _strength(record):
-            general.setdefault(_substance(record), []).append(record)
-    for group in _groups(records):
-        orders = [record for record in group if record.is_prohibition and is_in_effect(record)]
-        candidates = [record for record in group if _is_current_medication(record, now)]
-        overridden = [record for record in candidates if any(_overrides(order, record) for order in orders)]
-        current = [record for record in candidates if record not in overridden]
-        shown = [record for record in current if not _is_supply(record)] or current
-        if orders:
-            prohibitions.append((orders[0], shown))
-        if overridden:
-            result.contradictions.append(_prohibited(overridden[:1], orders[0]))
-        if not shown:
+            generic_by_substance.setdefault(_substance(record), []).append(record)
+    for group in _group_records(records):
+        prohibiting_orders = [record for record in group if record.is_prohibition and is_in_effect(record)]
+        active_records = [record for record in group if _is_current_medication(record, now)]
+        overridden_records = [
+            record
+            for record in active_records
+            if any(_overrides(order, record) for order in prohibiting_orders)
+        ]
+        current_records = [record for record in active_records if record not in overridden_records]
+        shown_records = [record for record in current_records if not _is_supply(record)] or current_records
+        if prohibiting_orders:
+            prohibitions.append((prohibiting_orders[0], shown_records))
+        if overridden_records:
+            reconciled.contradictions.append(_prohibition_text(overridden_records[:1], prohibiting_orders[0]))
+        if not shown_records:
             continue
-        result.lines.append(shown)
-        if len({fold(_dosage(record)) for record in shown} - {""}) > 1:
-            result.contradictions.append(f"{shown[0].title} has current records with different dosages.")
-        elif len(set(map(_strength, shown)) - {0}) > 1:
-            result.contradictions.append(f"{_title(shown)} has current records with different strengths.")
-        related = [*group, *general.get(_substance(shown[0]), ())]
-        if denial := next((record for record in related if _denies(record, shown[0])), None):
-            result.contradictions.append(_disputed(shown, denial, _stop_date(denial)))
-    result.contradictions += _overlaps(result.lines)
+        reconciled.lines.append(shown_records)
+        if len({fold(_dosage(record)) for record in shown_records} - {""}) > 1:
+            reconciled.contradictions.append(
+                f"{shown_records[0].title} has current records with different dosages."
+            )
+        elif len(set(map(_strength, shown_records)) - {0}) > 1:
+            reconciled.contradictions.append(
+                f"{_title(shown_records)} has current records with different strengths."
+            )
+        related_records = [*group, *generic_by_substance.get(_substance(shown_records[0]), ())]
+        if denial := next((record for record in related_records if _denies(record, shown_records[0])), None):
+            reconciled.contradictions.append(_dispute_text(shown_records, denial, _stop_date(denial)))
+    reconciled.contradictions += _overlaps(reconciled.lines)
     # Another strength has another code, so an order not to give a medication is also matched by its first word.
-    for order, same in prohibitions:
+    for order, own_line in prohibitions:
         substance = set(_words(order.name)[:1])
-        matches = (
-            line for line in result.lines if line is same or substance.intersection(_words(_title(line)))
+        matching_lines = (
+            line
+            for line in reconciled.lines
+            if line is own_line or substance.intersection(_words(_title(line)))
         )
-        result.contradictions += [_prohibited(line, order) for line in matches]
-    result.lines.sort(key=lambda line: fold(_title(line)))
-    return _with_absences(result, records)
+        reconciled.contradictions += [_prohibition_text(line, order) for line in matching_lines]
+    reconciled.lines.sort(key=lambda line: fold(_title(line)))
+    return _with_absences(reconciled, records)
 
 
 def allergies(records: Sequence[Record], now: ClinicalDate) -> Reconciled:
-    """Reconcile allergies. The worst recorded reaction ranks a group, unless its record was refuted."""
-    result = Reconciled()
-    ranked = []
-    for group in _groups(records):
-        believed = sorted((record for record in group if not record.has("refuted")), key=_risk, reverse=True)
-        if active := [record for record in believed if not record.has(*_OVER)]:
-            ranked.append((_risk(believed[0]), active))
-            if denial := next((record for record in group if record.has(*_OVER)), None):
-                result.contradictions.append(_disputed(active, denial, denial.date))
-    result.lines = [line for _, line in sorted(ranked, key=lambda pair: -pair[0])]
-    return _with_absences(result, records, _is_covered)
+    """Reconcile allergies. Each group is ranked by its worst recorded reaction, ignoring refuted records."""
+    reconciled = Reconciled()
+    ranked_lines = []
+    for group in _group_records(records):
+        unrefuted_records = sorted(
+            (record for record in group if not record.has("refuted")), key=_risk, reverse=True
+        )
+        if active_records := [record for record in unrefuted_records if not record.has(*_ENDED_STATUSES)]:
+            ranked_lines.append((_risk(unrefuted_records[0]), active_records))
+            if denial := next((record for record in group if record.has(*_ENDED_STATUSES)), None):
+                reconciled.contradictions.append(_dispute_text(active_records, denial, denial.date))
+    reconciled.lines = [line for _, line in sorted(ranked_lines, key=lambda ranked_line: -ranked_line[0])]
+    return _with_absences(reconciled, records, _is_covered)
 
 
 def problems(records: Sequence[Record], now: ClinicalDate) -> Reconciled:
     """Reconcile conditions. An episode that ended before the current one began is no contradiction."""
-    result = Reconciled()
-    for group in _groups(
+    reconciled = Reconciled()
+    for group in _group_records(
         records, lambda record: fold(join(map(concept_text, select(record.resource, "bodySite"))))
     ):
-        if active := [record for record in group if not is_past_problem(record)]:
-            result.lines.append(active)
-            ends = ((record, _end_of(record)) for record in group if record.has(*_OVER))
+        if active_records := [record for record in group if not is_past_problem(record)]:
+            reconciled.lines.append(active_records)
+            ends = ((record, _end_of(record)) for record in group if record.has(*_ENDED_STATUSES))
             denials = [
-                _disputed(active, record, end) for record, end in ends if not end.is_before(active[0].date)
+                _dispute_text(active_records, record, end)
+                for record, end in ends
+                if not end.is_before(active_records[0].date)
             ]
-            result.contradictions += denials[:1]
-    return _with_absences(result, records)
+            reconciled.contradictions += denials[:1]
+    return _with_absences(reconciled, records)
 
 
 def immunizations(records: Sequence[Record], now: ClinicalDate) -> Reconciled:
     """Reconcile immunizations."""
-    result = Reconciled()
-    for group in _groups(records):
-        given = [record for record in group if not record.has("not-done")]
-        result.lines += [given] if given else []
-        days = {record.own_date.day for record in given if record.own_date}
-        result.contradictions += [
+    reconciled = Reconciled()
+    for group in _group_records(records):
+        administered_records = [record for record in group if not record.has("not-done")]
+        reconciled.lines += [administered_records] if administered_records else []
+        days = {record.own_date.day for record in administered_records if record.own_date}
+        reconciled.contradictions += [
             f"{record.title} is recorded as both given and not given on {record.own_date.day}."
             for record in group
             if record.has("not-done") and record.own_date and record.own_date.day in days
         ]
-    return _with_absences(result, records)
+    return _with_absences(reconciled, records)
 
 
 def _standard_codes(record: Record) -> list[str]:
     return sorted(value for system, value in record.codes if system in _SYSTEMS)
 
 
-def _groups(
+def _group_records(
     records: Sequence[Record], qualifier: Callable[[Record], str] = lambda _: ""
 ) -> list[list[Record]]:
     """Group the records that share a code or a name, directly or through other records. Their order is kept."""
-    named = [record for record in records if not absence_scope(record)]
-    parents = list(range(len(named)))
+    positive_records = [record for record in records if not absence_scope(record)]
+    parents = list(range(len(positive_records)))
 
     def root(index: int) -> int:
         while parents[index] != index:
@@ -228,20 +244,20 @@ def _groups(
         return index
 
     first_with_key: dict[tuple[str, str], int] = {}
-    for index, record in enumerate(named):
+    for index, record in enumerate(positive_records):
         for key in record.keys:
             parents[root(index)] = root(first_with_key.setdefault((qualifier(record), key), index))
     groups: dict[int, list[Record]] = {}
-    for index, record in enumerate(named):
+    for index, record in enumerate(positive_records):
         groups.setdefault(root(index), []).append(record)
     return list(groups.values())
 
 
 def _title(line: Iterable[Record]) -> str:
-    names: dict[str, str] = {}
+    titles_by_folded: dict[str, str] = {}
     for record in line:
-        names.setdefault(fold(record.title), record.title)
-    return join(names.values(), " / ")
+        titles_by_folded.setdefault(fold(record.title), record.title)
+    return join(titles_by_folded.values(), " / ")
 
 
 def _words(name: str) -> list[str]:
@@ -265,27 +281,34 @@ def _strength(record: Record) -> float:
 
 def _overlaps(lines: Sequence[list[Record]]) -> Iterator[str]:
     """Report medications with different codes and the same substance, and orders that a later order replaces."""
-    by_substance: dict[str, list[str]] = {}
+    titles_by_substance: dict[str, list[str]] = {}
     for line in lines:
-        by_substance.setdefault(_substance(line[0]), []).append(_title(line))
-    for substance, titles in by_substance.items():
+        titles_by_substance.setdefault(_substance(line[0]), []).append(_title(line))
+    for substance, titles in titles_by_substance.items():
         if substance and len(titles) > 1:
             yield f"These current medications may contain the same substance: {join(titles, '; ')}."
-    current = {id(record.resource): record for line in lines for record in line}
-    for order in current.values():
-        replaced = current.get(id(order.prior))
+    current_by_resource = {id(record.resource): record for line in lines for record in line}
+    for order in current_by_resource.values():
+        replaced_order = current_by_resource.get(id(order.prior))
         # A renewal with the same name and dosage changes nothing.
-        if replaced and (replaced.title, _dosage(replaced)) != (order.title, _dosage(order)):
+        if replaced_order and (replaced_order.title, _dosage(replaced_order)) != (
+            order.title,
+            _dosage(order),
+        ):
             yield (
-                f"{replaced.title} is recorded as current, "
+                f"{replaced_order.title} is recorded as current, "
                 f"but an order of {order.date.day} for {order.title} replaces it."
             )
 
 
 def _stop_date(record: Record) -> ClinicalDate:
-    """Return when a medication was stopped. The date of a statement is when the patient began to take it."""
-    values = select(record.resource, "effectivePeriod.end") + select(record.resource, "dateAsserted")
-    return next(filter(None, map(clinical_date, values)), record.date)
+    """Return when a medication was stopped.
+
+    The record's own date is only a fallback, because a statement's date is when the patient began to take the
+    medication.
+    """
+    date_values = select(record.resource, "effectivePeriod.end") + select(record.resource, "dateAsserted")
+    return next(filter(None, map(clinical_date, date_values)), record.date)
 
 
 def _is_supply(record: Record) -> bool:
@@ -293,30 +316,30 @@ def _is_supply(record: Record) -> bool:
 
 
 def _is_current_medication(record: Record, now: ClinicalDate) -> bool:
-    if record.is_prohibition or record.ended:
+    if record.is_prohibition or record.ended_on:
         return False
     if record.entry.type == "MedicationAdministration":
         return record.has("in-progress", "on-hold")
     if not _is_supply(record):
         return is_in_effect(record)
     supply = mapping(record.resource.get("daysSupply"))
-    length = days_of(supply) or number(supply.get("value"))
-    days = SUPPLY_DEFAULT_DAYS if length is None else length
+    supply_days = days_of(supply) or number(supply.get("value"))
+    days = SUPPLY_DEFAULT_DAYS if supply_days is None else supply_days
     return record.has("completed") and (now.start - record.date.start).days < days + 1
 
 
 def _overrides(order: Record, record: Record) -> bool:
     """Return whether an order not to give a medication is unconditional, in force, and later than a record."""
-    is_plain = (
+    is_unconditional = (
         order.statuses == ("active",) and not order.has("plan") and not any(modifier_urls(order.resource))
     )
     is_later = (
         order.own_date is not None and record.own_date is not None and record.date.is_before(order.date)
     )
-    return is_plain and is_later and not _dosage(order)
+    return is_unconditional and is_later and not _dosage(order)
 
 
-def _denies(record: Record, newest: Record) -> bool:
+def _denies(record: Record, newest_record: Record) -> bool:
     # A stopped order is dated when it was written, so it also disputes a supply that was dispensed later.
     is_stop = record.entry.type in ("MedicationRequest", "MedicationStatement") and record.has(
         "stopped", "not-taken"
@@ -324,13 +347,13 @@ def _denies(record: Record, newest: Record) -> bool:
     return (
         is_stop
         and not record.is_prohibition
-        and (_is_supply(newest) or newest.date.is_before(_stop_date(record)))
+        and (_is_supply(newest_record) or newest_record.date.is_before(_stop_date(record)))
     )
 
 
 def _risk(record: Record) -> float:
-    worst = max((rank for rank, _ in reactions(record.resource)), default=-1)
-    return max(worst, SEVERE) + 0.5 if record.resource.get("criticality") == "high" else worst
+    worst_rank = max((rank for rank, _ in reactions(record.resource)), default=-1)
+    return max(worst_rank, SEVERE) + 0.5 if record.resource.get("criticality") == "high" else worst_rank
 
 
 def _end_of(record: Record) -> ClinicalDate:
@@ -338,11 +361,11 @@ def _end_of(record: Record) -> ClinicalDate:
     return next(filter(None, dates), record.date)
 
 
-def _prohibited(line: Sequence[Record], order: Record) -> str:
+def _prohibition_text(line: Sequence[Record], order: Record) -> str:
     return f"{_title(line)} is recorded as current, but an order of {order.date.day} says not to give {order.title}."
 
 
-def _disputed(line: Sequence[Record], denial: Record, date: ClinicalDate) -> str:
+def _dispute_text(line: Sequence[Record], denial: Record, date: ClinicalDate) -> str:
     status = status_text("refuted" if denial.has("refuted") else next(iter(denial.statuses), ""))
     return f'{_title(line)} is recorded as current, but a record of {date.day} says "{status}".'
 
@@ -356,24 +379,26 @@ def _is_covered(statement: Record, line: Sequence[Record]) -> bool:
 
 
 def _with_absences(
-    result: Reconciled,
+    reconciled: Reconciled,
     records: Sequence[Record],
     conflicts: Conflicts = lambda statement, line: not statement.date.is_before(line[0].date),
 ) -> Reconciled:
-    newest: dict[str, Record] = {}
+    newest_by_scope: dict[str, Record] = {}
     for record in records:
         if (
             absence_scope(record)
-            and not record.ended
+            and not record.ended_on
             and not record.has("refuted", "inactive", "resolved", "stopped")
         ):
-            newest.setdefault(absence_scope(record), record)
-    for scope, statement in newest.items():
-        if titles := join(dict.fromkeys(_title(line) for line in result.lines if conflicts(statement, line))):
-            result.contradictions.append(
+            newest_by_scope.setdefault(absence_scope(record), record)
+    for scope, statement in newest_by_scope.items():
+        if titles := join(
+            dict.fromkeys(_title(line) for line in reconciled.lines if conflicts(statement, line))
+        ):
+            reconciled.contradictions.append(
                 f'A record of {statement.date.day} says "{statement.title}", but the chart lists: {titles}.'
             )
-        elif scope != "all" or not result.lines:
-            result.absences.append(statement)
-    result.contradictions = list(dict.fromkeys(result.contradictions))
-    return result
+        elif scope != "all" or not reconciled.lines:
+            reconciled.absences.append(statement)
+    reconciled.contradictions = list(dict.fromkeys(reconciled.contradictions))
+    return reconciled

@@ -83,7 +83,7 @@ _KNOWN_STATUSES: Final = frozenset(
     {*_STATUS_NAMES, "active", "inactive", "resolved", "recurrence", "relapse", "confirmed", "provisional"}
     | {"entered-in-error"}
 )
-"""Of several codings of a status, one of these wins."""
+"""The recognised status codes. If a status has several codings, one of these is preferred."""
 _NO_IDENTITY: Final = re.compile(
     r"NullFlavor|data-absent-reason|^http://snomed\.info/sct\|(419199007|416098002|414285001|419511003|418038007"
     r"|420134006|609328004|59037007|235719002|261665006|74964007|196461000000101|196471000000108|196421000000109)$"
@@ -104,8 +104,8 @@ class Record:
         concepts: The CodeableConcepts or strings from which the name comes.
         own_date: The clinical date, if the resource has one.
         statuses: The codes of its status elements.
-        ended: The end of its period, if that has passed.
-        starts: The start of its period, if that is still to come.
+        ended_on: The end of its period, if that has passed.
+        starts_on: The start of its period, if that is still to come.
         prior: The order that it replaces.
     """
 
@@ -114,8 +114,8 @@ class Record:
     concepts: tuple[Any, ...]
     own_date: ClinicalDate | None
     statuses: tuple[str, ...]
-    ended: ClinicalDate | None
-    starts: ClinicalDate | None
+    ended_on: ClinicalDate | None
+    starts_on: ClinicalDate | None
     prior: Resource | None
 
     @property
@@ -154,36 +154,36 @@ class Record:
         """Whether one of its codes identifies its subject."""
         return any(value and not _NO_IDENTITY.search(f"{system}|{value}") for system, value in self.codes)
 
-    def has(self, *wanted: str) -> bool:
+    def has(self, *status_codes: str) -> bool:
         """Return whether one of the codes is among its statuses or is its intent."""
-        return not {*self.statuses, text(self.resource.get("intent"))}.isdisjoint(wanted)
+        return not {*self.statuses, text(self.resource.get("intent"))}.isdisjoint(status_codes)
 
 
 def read_record(entry: Entry, chart: OpenChart, now: ClinicalDate) -> Record:
     """Read an entry of a chart at a given time."""
     resource = entry.resource
-    name, concepts = _with_substances(resource, *_name(resource, resource, chart, 0))
+    name, concepts = _with_substances(resource, *_name_and_concepts(resource, resource, chart, 0))
     paths = ("recordedDate", *_DATE_PATHS) if entry.type == "AllergyIntolerance" else _DATE_PATHS
     dates = (clinical_date(value) for path in paths for value in select(resource, path))
     statuses = (_status(resource.get(name)) for name in ("status", "clinicalStatus", "verificationStatus"))
-    start = min(_limits(entry, "start"), key=lambda date: date.start, default=None)
-    end = max(_limits(entry, "end"), key=lambda date: date.start, default=None)
+    start = min(_period_limits(entry, "start"), key=lambda date: date.start, default=None)
+    end = max(_period_limits(entry, "end"), key=lambda date: date.start, default=None)
     return Record(
         entry=entry,
         name=name,
         concepts=concepts,
         own_date=next(filter(None, dates), None),
         statuses=tuple(filter(None, statuses)),
-        ended=end if end and end.is_before(now) else None,
-        starts=start if start and now.is_before(start) else None,
+        ended_on=end if end and end.is_before(now) else None,
+        starts_on=start if start and now.is_before(start) else None,
         prior=resolve(resource, resource.get("priorPrescription"), chart),
     )
 
 
 def status_text(status: str) -> str:
-    """Return the words for a status code."""
-    words = _STATUS_NAMES.get(status, status.replace("-", " "))
-    return words[:1].upper() + words[1:]
+    """Return the display text for a status code."""
+    label = _STATUS_NAMES.get(status, status.replace("-", " "))
+    return label[:1].upper() + label[1:]
 
 
 def fold(value: str) -> str:
@@ -196,7 +196,14 @@ def resolve(container: Resource, reference: Any, chart: OpenChart) -> Resource |
     """Return the target of a Reference, which is either in the chart or contained in the resource."""
     url = text(mapping(reference).get("reference"))
     if url.startswith("#"):
-        return next((item for item in parts(container.get("contained")) if item.get("id") == url[1:]), None)
+        return next(
+            (
+                contained_resource
+                for contained_resource in parts(container.get("contained"))
+                if contained_resource.get("id") == url[1:]
+            ),
+            None,
+        )
     resource_type, _, identifier = url.partition("/")
     entry = chart.find(resource_type, identifier)
     return None if entry is None else entry.resource
@@ -207,10 +214,17 @@ def dosage_steps(resource: Resource) -> list[Any]:
     steps = select(resource, "dosageInstruction") + select(resource, "dosage")
     if resource.get("resourceType") != "MedicationAdministration":
         return steps
-    amounts = {"dose": "doseQuantity", "rateQuantity": "rateQuantity", "rateRatio": "rateRatio"}
+    amount_fields = {"dose": "doseQuantity", "rateQuantity": "rateQuantity", "rateRatio": "rateRatio"}
     return [
-        {name: value for name, value in step.items() if name not in amounts}
-        | {"doseAndRate": [{new: step.get(old) for old, new in amounts.items()}]}
+        {name: value for name, value in step.items() if name not in amount_fields}
+        | {
+            "doseAndRate": [
+                {
+                    dosage_field: step.get(administration_field)
+                    for administration_field, dosage_field in amount_fields.items()
+                }
+            ]
+        }
         if isinstance(step, Mapping)
         else step
         for step in steps
@@ -219,32 +233,34 @@ def dosage_steps(resource: Resource) -> list[Any]:
 
 def modifier_urls(resource: Resource) -> Iterator[str]:
     """Yield the URLs of all modifier extensions and implicit rules in a resource."""
-    pending: list[Any] = [resource]
-    while pending:
-        value = pending.pop()
-        if isinstance(value, Mapping):
-            for extension in select(value, "modifierExtension"):
+    pending_nodes: list[Any] = [resource]
+    while pending_nodes:
+        node = pending_nodes.pop()
+        if isinstance(node, Mapping):
+            for extension in select(node, "modifierExtension"):
                 yield text(mapping(extension).get("url")) or "modifierExtension"
-            yield from (text(rules) or "implicitRules" for rules in select(value, "implicitRules"))
-            pending += value.values()
-        elif isinstance(value, list):
-            pending += value
+            yield from (text(rules) or "implicitRules" for rules in select(node, "implicitRules"))
+            pending_nodes += node.values()
+        elif isinstance(node, list):
+            pending_nodes += node
 
 
 def _identity_keys(concepts: tuple[Any, ...]) -> set[str]:
-    coded = {f"{system}|{value}" for system, value in codes(list(concepts)) if system and value}
-    known = {key for key in coded if not _NO_IDENTITY.search(key)}
-    is_unknown = coded and not known
+    code_keys = {f"{system}|{value}" for system, value in codes(list(concepts)) if system and value}
+    specific_keys = {key for key in code_keys if not _NO_IDENTITY.search(key)}
+    is_unknown = code_keys and not specific_keys
     names = (
         fold(recorded_name(mapping(concept).get("text") if is_unknown else concept)) for concept in concepts
     )
-    return known | {name for name in names if not _GENERIC_NAME.fullmatch(name)}
+    return specific_keys | {name for name in names if not _GENERIC_NAME.fullmatch(name)}
 
 
 def _strength(ratio: Any) -> str:
     """Format a strength. Some systems repeat the numerator as the denominator, or send no denominator."""
-    amount, per = (quantity_text(mapping(ratio).get(name)) for name in ("numerator", "denominator"))
-    return ratio_text(ratio) if per and per != amount else amount
+    numerator, denominator = (
+        quantity_text(mapping(ratio).get(name)) for name in ("numerator", "denominator")
+    )
+    return ratio_text(ratio) if denominator and denominator != numerator else numerator
 
 
 def _with_contents(product: str, ingredients: list[tuple[str, str]]) -> str:
@@ -259,68 +275,90 @@ def _with_contents(product: str, ingredients: list[tuple[str, str]]) -> str:
 def _with_substances(allergy: Resource, name: str, concepts: tuple[Any, ...]) -> tuple[str, tuple[Any, ...]]:
     """Add the substances of an allergy's reactions to its name. If the name is generic, they identify the allergy."""
     substances = select(allergy, "reaction.substance")
-    others = [
-        other for other in dict.fromkeys(map(concept_text, substances)) if fold(other) not in fold(name)
+    extra_substances = [
+        substance
+        for substance in dict.fromkeys(map(concept_text, substances))
+        if fold(substance) not in fold(name)
     ]
-    if others and not _identity_keys(concepts):
-        concepts = tuple(substances) if len(others) == 1 else (join(others),)
-    return qualified(name, *others), concepts
+    if extra_substances and not _identity_keys(concepts):
+        concepts = tuple(substances) if len(extra_substances) == 1 else (join(extra_substances),)
+    return qualified(name, *extra_substances), concepts
 
 
-def _status(value: Any) -> str:
-    found = sorted(code(value) - {""})
-    known = (status for status in map(str.lower, [*found, recorded_name(value)]) if status in _KNOWN_STATUSES)
-    return next(known, "") or recorded_name(value) or next(iter(found), "")
+def _status(status_element: Any) -> str:
+    status_codes = sorted(code(status_element) - {""})
+    known_statuses = (
+        status
+        for status in map(str.lower, [*status_codes, recorded_name(status_element)])
+        if status in _KNOWN_STATUSES
+    )
+    return next(known_statuses, "") or recorded_name(status_element) or next(iter(status_codes), "")
 
 
-def _limits(entry: Entry, name: str) -> list[ClinicalDate]:
+def _period_limits(entry: Entry, boundary: str) -> list[ClinicalDate]:
     """Return the starts or ends of a resource's period. A dosage has a limit only if each of its steps has one."""
-    own = select(entry.resource, f"{_OWN_PERIODS[entry.type]}.{name}") if entry.type in _OWN_PERIODS else []
-    steps = (select(step, f"timing.repeat.boundsPeriod.{name}") for step in dosage_steps(entry.resource))
-    dates = [clinical_date(value) for value in own or [next(iter(step), None) for step in steps]]
+    own_limits = (
+        select(entry.resource, f"{_OWN_PERIODS[entry.type]}.{boundary}") if entry.type in _OWN_PERIODS else []
+    )
+    step_limits = (
+        select(step, f"timing.repeat.boundsPeriod.{boundary}") for step in dosage_steps(entry.resource)
+    )
+    dates = [clinical_date(value) for value in own_limits or [next(iter(step), None) for step in step_limits]]
     return list(filter(None, dates)) if all(dates) else []
 
 
-def _name(
+def _name_and_concepts(
     resource: Resource, container: Resource, chart: OpenChart, depth: int
 ) -> tuple[str, tuple[Any, ...]]:
-    def named(value: Any) -> tuple[str, tuple[Any, ...]]:
-        target = resolve(container, value, chart) if depth < _REFERENCE_DEPTH_MAX else None
+    def resolve_name(concept_or_reference: Any) -> tuple[str, tuple[Any, ...]]:
+        target = resolve(container, concept_or_reference, chart) if depth < _REFERENCE_DEPTH_MAX else None
         if target is None:
-            return concept_text(value), (value,)
-        is_contained = text(value.get("reference")).startswith("#")
-        name, concepts = _name(target, container if is_contained else target, chart, depth + 1)
+            return concept_text(concept_or_reference), (concept_or_reference,)
+        is_contained = text(concept_or_reference.get("reference")).startswith("#")
+        name, concepts = _name_and_concepts(target, container if is_contained else target, chart, depth + 1)
         # The display text of an order often has the strength that the name of its Medication lacks.
         is_medication = target.get("resourceType") == "Medication"
-        adds_strength = is_medication and _NUMBER.search(recorded_name(value)) and not _NUMBER.search(name)
-        if (any(map(recorded_name, concepts)) and not adds_strength) or not recorded_name(value):
+        adds_strength = (
+            is_medication and _NUMBER.search(recorded_name(concept_or_reference)) and not _NUMBER.search(name)
+        )
+        if (any(map(recorded_name, concepts)) and not adds_strength) or not recorded_name(
+            concept_or_reference
+        ):
             return name, concepts
-        return recorded_name(value), (*concepts, value)
+        return recorded_name(concept_or_reference), (*concepts, concept_or_reference)
 
     product = recorded_name(resource.get("code"))
     ingredients = [
         (
-            named(item.get("itemCodeableConcept") or item.get("itemReference"))[0]
+            resolve_name(ingredient.get("itemCodeableConcept") or ingredient.get("itemReference"))[0]
             or "not available in this chart",
-            _strength(item.get("strength")),
+            _strength(ingredient.get("strength")),
         )
-        for item in parts(resource.get("ingredient"))
-        if not product or item.get("isActive") is not False
+        for ingredient in parts(resource.get("ingredient"))
+        if not product or ingredient.get("isActive") is not False
     ]
     if ingredients and product:
         return _with_contents(product, ingredients), (resource.get("code"),)
     if ingredients:
         name = join((qualified(*ingredient) for ingredient in ingredients), " + ")
         return name, (resource.get("code"), name)
-    candidates = []
+    possible_names = []
     for path in _OTHER_NAME_PATHS.get(text(resource.get("resourceType")), _NAME_PATHS):
         values = select(resource, path)
-        found = [named(value) for value in (values if path == "reaction.substance" else values[-1:])]
-        names = list(dict.fromkeys(name for name, _ in found if name))
+        named_concepts = [
+            resolve_name(value) for value in (values if path == "reaction.substance" else values[-1:])
+        ]
+        names = list(dict.fromkeys(name for name, _ in named_concepts if name))
         if names:
             # An allergy to several substances is not the same as an allergy to one of them.
             concepts = (
-                tuple(concept for _, some in found for concept in some) if len(names) == 1 else (join(names),)
+                tuple(concept for _, value_concepts in named_concepts for concept in value_concepts)
+                if len(names) == 1
+                else (join(names),)
             )
-            candidates.append((join(names), concepts))
-    return min(candidates, key=lambda candidate: not any(map(recorded_name, candidate[1])), default=("", ()))
+            possible_names.append((join(names), concepts))
+    return min(
+        possible_names,
+        key=lambda possible_name: not any(map(recorded_name, possible_name[1])),
+        default=("", ()),
+    )

@@ -94,39 +94,41 @@ _FLAG_NAMES: Final = {
 """Flags that sources send as plain text."""
 
 
-def value_text(holder: Resource) -> str:
+def value_text(observation: Resource) -> str:
     """Format the value[x] of an observation or component, or the reason for its absence."""
-    name = next((name for name in holder if name.startswith("value") and holder[name] is not None), "")
-    reason = concept_text(holder.get("dataAbsentReason"))
-    if not name or (name == "valueQuantity" and mapping(holder[name]).get("value") is None):
+    name = next(
+        (name for name in observation if name.startswith("value") and observation[name] is not None), ""
+    )
+    reason = concept_text(observation.get("dataAbsentReason"))
+    if not name or (name == "valueQuantity" and mapping(observation[name]).get("value") is None):
         return qualified("no value", reason) if name or reason else ""
-    return _VALUES.get(name, text)(holder[name]) or _UNREADABLE
+    return _VALUES.get(name, text)(observation[name]) or _UNREADABLE
 
 
-def reference_range_text(holder: Resource) -> str:
+def reference_range_text(observation: Resource) -> str:
     """Format all reference ranges, each with the group to which it applies."""
-    return join(map(_reference_range, parts(holder.get("referenceRange"))), "; ")
+    return join(map(_reference_range, parts(observation.get("referenceRange"))), "; ")
 
 
-def flag_text(holder: Resource) -> str:
+def flag_text(observation: Resource) -> str:
     """Format the recorded flags. If none says whether the result is normal, compare it with its reference range."""
-    flags = sorted(map(_flag, select(holder, "interpretation")), key=lambda flag: _seriousness(flag[0]))
-    derived = "" if any(flag in _DECISIVE_FLAGS for flag, _ in flags) else _derived_flag(holder)
-    return join(dict.fromkeys([derived, *(name for _, name in flags)]))
+    flags = sorted(map(_flag, select(observation, "interpretation")), key=lambda flag: _seriousness(flag[0]))
+    derived_flag = "" if any(flag in _DECISIVE_FLAGS for flag, _ in flags) else _derived_flag(observation)
+    return join(dict.fromkeys([derived_flag, *(name for _, name in flags)]))
 
 
 def reactions(allergy: Resource) -> list[tuple[int, str]]:
     """Return the rank and text of each symptom of an allergy, the worst first."""
-    found = []
+    ranked_symptoms = []
     for reaction in parts(allergy.get("reaction")):
         severity = text(reaction.get("severity"))
         for symptom in select(reaction, "manifestation") or [reaction.get("description")]:
             name = concept_text(symptom)
             is_anaphylaxis = _ANAPHYLAXIS in code(symptom) or _names_anaphylaxis(name)
-            found.append(
+            ranked_symptoms.append(
                 (SEVERE + 1 if is_anaphylaxis else _SEVERITIES.get(severity, 0), qualified(name, severity))
             )
-    return sorted(dict.fromkeys(found), key=lambda reaction: (-reaction[0], -len(reaction[1])))
+    return sorted(dict.fromkeys(ranked_symptoms), key=lambda reaction: (-reaction[0], -len(reaction[1])))
 
 
 def _names_anaphylaxis(name: str) -> bool:
@@ -140,52 +142,62 @@ def _seriousness(flag: str) -> float:
     return order.index(flag) if flag in order else order.index("UNE") + 0.5
 
 
-def _is_normal_range(limits: Resource) -> bool:
-    return not limits.get("type") or "normal" in code(limits["type"])
+def _is_normal_range(reference_range: Resource) -> bool:
+    return not reference_range.get("type") or "normal" in code(reference_range["type"])
 
 
-def _reference_range(limits: Resource) -> str:
-    numbers, written, age = (
-        display.range_text(limits),
-        text(limits.get("text")),
-        display.range_text(limits.get("age")),
+def _reference_range(reference_range: Resource) -> str:
+    numeric_text, free_text, age_text = (
+        display.range_text(reference_range),
+        text(reference_range.get("text")),
+        display.range_text(reference_range.get("age")),
     )
-    unit = display.unit_text(limits.get("low") or limits.get("high"))
-    adds_words = numbers and any(map(str.isalpha, written.replace(unit, "")))
+    unit = display.unit_text(reference_range.get("low") or reference_range.get("high"))
+    adds_words = numeric_text and any(map(str.isalpha, free_text.replace(unit, "")))
     return qualified(
-        numbers or written or (_UNREADABLE if limits.get("low") or limits.get("high") else ""),
-        written if adds_words else "",
-        "" if _is_normal_range(limits) else concept_text(limits["type"]),
-        *map(concept_text, select(limits, "appliesTo")),
-        age and f"Age {age}",
+        numeric_text
+        or free_text
+        or (_UNREADABLE if reference_range.get("low") or reference_range.get("high") else ""),
+        free_text if adds_words else "",
+        "" if _is_normal_range(reference_range) else concept_text(reference_range["type"]),
+        *map(concept_text, select(reference_range, "appliesTo")),
+        age_text and f"Age {age_text}",
     )
 
 
 def _flag(concept: Any) -> tuple[str, str]:
-    standard = (
+    standard_codes = (
         text(coding.get("code"))
         for coding in codings(concept)
         if re.search(r"^$|ObservationInterpretation|v2[-/]0078|113883\.5\.83$", text(coding.get("system")))
     )
     # Of several codings and the text, the most serious wins. "Critical" next to "high" means "critically high".
-    flags = [*standard, _FLAG_NAMES.get(fold(recorded_name(concept)), "")]
+    flags = [*standard_codes, _FLAG_NAMES.get(fold(recorded_name(concept)), "")]
     flags += [flag * 2 for flag in flags if flag in ("H", "L") and "AA" in flags]
     flag = min(filter(None, flags), key=_seriousness, default="")
     if flag not in _FLAGS:
         return flag, concept_text(concept)
-    written = text(mapping(concept).get("text"))
-    is_restated = written == flag or fold(written) in (*_FLAG_NAMES, _FLAGS[flag])
-    return flag, qualified(_FLAGS[flag], "" if is_restated else written)
+    free_text = text(mapping(concept).get("text"))
+    is_restated = free_text == flag or fold(free_text) in (*_FLAG_NAMES, _FLAGS[flag])
+    return flag, qualified(_FLAGS[flag], "" if is_restated else free_text)
 
 
-def _derived_flag(holder: Resource) -> str:
-    """Compare a value with its range. Different units, or a comparator that leaves it open, give no answer."""
-    quantity = mapping(holder.get("valueQuantity")) or {"value": holder.get("valueInteger")}
-    normal = list(filter(_is_normal_range, parts(holder.get("referenceRange"))))
+def _derived_flag(observation: Resource) -> str:
+    """Compare a value with its reference range.
+
+    Return an empty string if the units differ, or if a comparator makes the comparison inconclusive.
+    """
+    quantity = mapping(observation.get("valueQuantity")) or {"value": observation.get("valueInteger")}
+    normal_ranges = list(filter(_is_normal_range, parts(observation.get("referenceRange"))))
     value, comparator = display.number(quantity.get("value")), text(quantity.get("comparator"))
-    if value is None or len(normal) != 1 or normal[0].get("appliesTo") or normal[0].get("age"):
+    if (
+        value is None
+        or len(normal_ranges) != 1
+        or normal_ranges[0].get("appliesTo")
+        or normal_ranges[0].get("age")
+    ):
         return ""
-    low, high = (_limit(mapping(normal[0].get(name)), quantity) for name in ("low", "high"))
+    low, high = (_limit(mapping(normal_ranges[0].get(name)), quantity) for name in ("low", "high"))
     if high is not None and (
         value >= high if comparator == ">" else comparator in ("", ">=") and value > high
     ):
@@ -196,6 +208,8 @@ def _derived_flag(holder: Resource) -> str:
 
 
 def _limit(limit: Mapping[str, Any], quantity: Mapping[str, Any]) -> Decimal | None:
-    unit, other = (item.get("code") or item.get("unit") for item in (limit, quantity))
-    is_comparable = not unit or unit == other or display.unit_text(limit) == display.unit_text(quantity)
+    limit_unit, value_unit = (measure.get("code") or measure.get("unit") for measure in (limit, quantity))
+    is_comparable = (
+        not limit_unit or limit_unit == value_unit or display.unit_text(limit) == display.unit_text(quantity)
+    )
     return display.number(limit.get("value")) if is_comparable else None

@@ -1,8 +1,8 @@
 """Assign a chart's resources to the sections of a patient summary.
 
-Summaries are read in a hurry and processed by software. Refuted and entered-in-error resources are therefore
-no entries, and unconfirmed ones have their own section. If a statement such as "no known allergies" contradicts
-an entry, only the narrative reports it.
+Summaries are read in a hurry and processed by software. Refuted and entered-in-error resources are therefore omitted,
+and unconfirmed ones have their own section. If a statement such as "no known allergies" contradicts an entry, only the
+narrative reports it.
 
 Source: HL7 IPS 2.0.0, Composition (IPS).
 """
@@ -24,7 +24,7 @@ from consilium.gateway.charts.chart import OpenChart
 SHOWN_MAX: Final = 100
 """The default limit of entries per section. Allergies, medications, problems and alerts are never truncated."""
 
-_MADE: Final = frozenset({"final", "amended", "corrected", "preliminary", "registered", "unknown"})
+_USABLE_STATUSES: Final = frozenset({"final", "amended", "corrected", "preliminary", "registered", "unknown"})
 """The Observation statuses that indicate a usable result."""
 _CATEGORIES: Final = frozenset(
     {
@@ -46,7 +46,8 @@ _VITAL_SIGNS: Final = frozenset(
 """LOINC codes of vital signs, for sources that send no category."""
 _CONTENT: Final = ("value", "component", "hasMember", "result", "conclusion", "presentedForm")
 _PREGNANCY: Final = frozenset(
-    ("http://loinc.org", one) for one in ("82810-3", "11778-8", "11779-6", "11780-4", "11636-8", "11640-0")
+    ("http://loinc.org", loinc_code)
+    for loinc_code in ("82810-3", "11778-8", "11779-6", "11780-4", "11636-8", "11640-0")
 )
 """Pregnancy status, expected dates of delivery, and numbers of births."""
 _MEDICATION_TYPES: Final = (
@@ -71,15 +72,15 @@ _TYPES: Final = (
 class Section:
     """A summary section with its LOINC code.
 
-    An empty one appears only if `required`. `newest` keeps one entry per code. `reconcile` selects the current
-    entries among those that the section `takes`.
+    An empty section appears only if it is `required`. `newest_only` keeps one entry per code. `reconcile` selects the
+    current entries among those that the section `accepts`.
     """
 
     code: str
     title: str
-    takes: Callable[[Record], bool]
+    accepts: Callable[[Record], bool]
     required: bool = False
-    newest: bool = False
+    newest_only: bool = False
     shown_max: int | None = SHOWN_MAX
     reconcile: Callable[[Sequence[Record], ClinicalDate], Reconciled] | None = None
 
@@ -91,16 +92,16 @@ class PopulatedSection:
     section: Section
     now: ClinicalDate
     entries: Sequence[Record]
-    left_out: int = 0
+    omitted_count: int = 0
     contradictions: Sequence[str] = ()
 
 
-def _of(*types: str, statuses: Sequence[str] = ()) -> Callable[[Record], bool]:
-    def takes(record: Record) -> bool:
-        has_status = not statuses or (set(record.statuses) <= set(statuses) and not record.ended)
+def _type_filter(*types: str, statuses: Sequence[str] = ()) -> Callable[[Record], bool]:
+    def accepts(record: Record) -> bool:
+        has_status = not statuses or (set(record.statuses) <= set(statuses) and not record.ended_on)
         return record.entry.type in types and has_status
 
-    return takes
+    return accepts
 
 
 def _is_past(record: Record) -> bool:
@@ -108,7 +109,9 @@ def _is_past(record: Record) -> bool:
 
 
 def _is_alert(record: Record) -> bool:
-    return _of("Flag", statuses=["active"])(record) or (record.is_prohibition and is_in_effect(record))
+    return _type_filter("Flag", statuses=["active"])(record) or (
+        record.is_prohibition and is_in_effect(record)
+    )
 
 
 def _is_directive(record: Record) -> bool:
@@ -117,18 +120,27 @@ def _is_directive(record: Record) -> bool:
 
 
 def _is_device(record: Record) -> bool:
-    is_used = _of("DeviceUseStatement", statuses=["active", "intended", "on-hold"])(record)
-    return is_used or (_of("Device", statuses=["active", "unknown"])(record) and "patient" in record.resource)
+    is_used = _type_filter("DeviceUseStatement", statuses=["active", "intended", "on-hold"])(record)
+    return is_used or (
+        _type_filter("Device", statuses=["active", "unknown"])(record) and "patient" in record.resource
+    )
 
 
 def _categories(record: Record) -> set[str]:
-    """Return the standard categories of an observation. One without any is a vital sign or a laboratory result."""
-    assumed = "laboratory" if _VITAL_SIGNS.isdisjoint(value for _, value in record.codes) else "vital-signs"
-    return code(record.resource.get("category")) & _CATEGORIES or {assumed}
+    """Return an observation's standard categories. Without any, it counts as a vital sign or a laboratory result,
+    depending on its code.
+    """
+    default_category = (
+        "laboratory" if _VITAL_SIGNS.isdisjoint(value for _, value in record.codes) else "vital-signs"
+    )
+    return code(record.resource.get("category")) & _CATEGORIES or {default_category}
 
 
-def _kind(record: Record) -> object:
-    """Return what a newer result must share with an older one to replace it. A pending result replaces no value."""
+def _result_key(record: Record) -> object:
+    """Return the key that a newer result must share with an older one to replace it.
+
+    A pending result has a different key, so it never replaces a result that has a value.
+    """
     resource = record.resource
     has_content = any(name.startswith(_CONTENT) for name in resource)
     subjects = tuple(repr(resource.get(name)) for name in ("focus", "bodySite"))
@@ -137,13 +149,13 @@ def _kind(record: Record) -> object:
     return frozenset(record.codes), name, subjects, has_content
 
 
-def _observed(*categories: str) -> Callable[[Record], bool]:
-    def takes(record: Record) -> bool:
-        if record.entry.type != "Observation" or not set(record.statuses) <= _MADE:
+def _observation_filter(*categories: str) -> Callable[[Record], bool]:
+    def accepts(record: Record) -> bool:
+        if record.entry.type != "Observation" or not set(record.statuses) <= _USABLE_STATUSES:
             return False
         return not _categories(record).isdisjoint(categories) and not _is_pregnancy(record)
 
-    return takes
+    return accepts
 
 
 def _is_pregnancy(record: Record) -> bool:
@@ -152,81 +164,104 @@ def _is_pregnancy(record: Record) -> bool:
 
 def _is_result(record: Record) -> bool:
     is_report = record.entry.type == "DiagnosticReport" and not record.has("cancelled")
-    return is_report or _observed("laboratory", "imaging", "procedure")(record)
+    return is_report or _observation_filter("laboratory", "imaging", "procedure")(record)
 
 
-def _required(
+def _required_section(
     loinc: str,
     title: str,
     types: Sequence[str],
     reconcile: Callable[[Sequence[Record], ClinicalDate], Reconciled],
 ) -> Section:
-    return Section(loinc, title, _of(*types), required=True, shown_max=None, reconcile=reconcile)
+    return Section(loinc, title, _type_filter(*types), required=True, shown_max=None, reconcile=reconcile)
 
 
-_ALLERGIES: Final = _required(
+_ALLERGIES: Final = _required_section(
     "48765-2", "Allergies and intolerances", ["AllergyIntolerance"], reconciliation.allergies
 )
 SECTIONS: Final = (
     _ALLERGIES,
-    _required("10160-0", "Medicines", _MEDICATION_TYPES, reconciliation.medications),
-    _required("11450-4", "Problems", ["Condition"], reconciliation.problems),
+    _required_section("10160-0", "Medicines", _MEDICATION_TYPES, reconciliation.medications),
+    _required_section("11450-4", "Problems", ["Condition"], reconciliation.problems),
     Section("104605-1", "Alerts", _is_alert, shown_max=None),
     Section("42348-3", "Advance directives", _is_directive, shown_max=None),
-    Section("11369-6", "Immunizations", _of("Immunization"), reconcile=reconciliation.immunizations),
-    Section("47519-4", "Procedures", _of("Procedure", statuses=["completed", "in-progress"])),
+    Section("11369-6", "Immunizations", _type_filter("Immunization"), reconcile=reconciliation.immunizations),
+    Section("47519-4", "Procedures", _type_filter("Procedure", statuses=["completed", "in-progress"])),
     Section("46264-8", "Devices", _is_device),
-    Section("30954-2", "Results", _is_result, newest=True),
-    Section("8716-3", "Vital signs", _observed("vital-signs"), newest=True),
+    Section("30954-2", "Results", _is_result, newest_only=True),
+    Section("8716-3", "Vital signs", _observation_filter("vital-signs"), newest_only=True),
     Section("11348-0", "Past problems", _is_past),
-    Section("10162-6", "Pregnancy", _is_pregnancy, newest=True),
-    Section("29762-2", "Social history", _observed("social-history"), newest=True),
-    Section("18776-5", "Plan of care", _of("CarePlan", statuses=["active"])),
+    Section("10162-6", "Pregnancy", _is_pregnancy, newest_only=True),
+    Section("29762-2", "Social history", _observation_filter("social-history"), newest_only=True),
+    Section("18776-5", "Plan of care", _type_filter("CarePlan", statuses=["active"])),
 )
 """The sections in display order."""
 
-_APART: Final = Section(
-    "unconfirmed", "Not confirmed", lambda record: any(section.takes(record) for section in SECTIONS)
+_UNCONFIRMED_SECTION: Final = Section(
+    "unconfirmed", "Not confirmed", lambda record: any(section.accepts(record) for section in SECTIONS)
 )
 
 
-def fill(chart: OpenChart, now_ms: int) -> tuple[list[PopulatedSection], PopulatedSection]:
+def populate_sections(chart: OpenChart, now_ms: int) -> tuple[list[PopulatedSection], PopulatedSection]:
     """Return the populated sections, and a separate section of unconfirmed entries."""
     now = date_at(now_ms)
     records = [read_record(entry, chart, now) for entry in chart.of_types(_TYPES)]
     records = [
-        one for one in records if not one.has("entered-in-error") and not reconciliation.says_nothing(one)
+        record
+        for record in records
+        if not record.has("entered-in-error") and not reconciliation.has_no_information(record)
     ]
     records.sort(
-        key=lambda one: (-one.date.start.timestamp(), -one.entry.recorded_ms, one.entry.type, one.entry.id)
+        key=lambda record: (
+            -record.date.start.timestamp(),
+            -record.entry.recorded_ms,
+            record.entry.type,
+            record.entry.id,
+        )
     )
     # A confirmed statement says whether its device is still in use.
     statements = (
-        one.resource for one in records if one.entry.confirmed and one.entry.type == "DeviceUseStatement"
+        record.resource
+        for record in records
+        if record.entry.confirmed and record.entry.type == "DeviceUseStatement"
     )
-    stated = {id(resolve(statement, statement.get("device"), chart)) for statement in statements}
-    confirmed = [one for one in records if one.entry.confirmed and id(one.resource) not in stated]
-    unconfirmed = [one for one in records if not one.entry.confirmed]
-    return [_filled(section, confirmed, now) for section in SECTIONS], _filled(_APART, unconfirmed, now)
+    stated_device_ids = {id(resolve(statement, statement.get("device"), chart)) for statement in statements}
+    confirmed_records = [
+        record
+        for record in records
+        if record.entry.confirmed and id(record.resource) not in stated_device_ids
+    ]
+    unconfirmed_records = [record for record in records if not record.entry.confirmed]
+    return [_populate_section(section, confirmed_records, now) for section in SECTIONS], _populate_section(
+        _UNCONFIRMED_SECTION, unconfirmed_records, now
+    )
 
 
-def _filled(section: Section, records: Sequence[Record], now: ClinicalDate) -> PopulatedSection:
-    taken = list(filter(section.takes, records))
-    found = [record for record in taken if not record.has("refuted")]
+def _populate_section(section: Section, records: Sequence[Record], now: ClinicalDate) -> PopulatedSection:
+    accepted_records = list(filter(section.accepts, records))
+    section_records = [record for record in accepted_records if not record.has("refuted")]
     contradictions: Sequence[str] = ()
     if section.reconcile is not None:
-        result = section.reconcile(taken, now)
-        current = [record for line in result.lines for record in line]
+        reconciled = section.reconcile(accepted_records, now)
+        current_records = [record for line in reconciled.lines for record in line]
         # A past allergy stays in its section with its status, because its reaction may be the worst.
-        past = [one for one in found if section is _ALLERGIES and one not in current]
-        found = [*current, *result.absences, *(one for one in past if not reconciliation.absence_scope(one))]
-        contradictions = result.contradictions
-    if section.newest:
-        of_each: dict[object, Record] = {}
-        for record in found:
-            of_each.setdefault(_kind(record), record)
-        found = list(of_each.values())
+        past_allergies = [
+            record for record in section_records if section is _ALLERGIES and record not in current_records
+        ]
+        section_records = [
+            *current_records,
+            *reconciled.absences,
+            *(record for record in past_allergies if not reconciliation.absence_scope(record)),
+        ]
+        contradictions = reconciled.contradictions
+    if section.newest_only:
+        newest_by_key: dict[object, Record] = {}
+        for record in section_records:
+            newest_by_key.setdefault(_result_key(record), record)
+        section_records = list(newest_by_key.values())
     if section.shown_max is not None:
-        found.sort(key=lambda record: record.date.start, reverse=True)
-    shown = found[: section.shown_max]
-    return PopulatedSection(section, now, shown, len(found) - len(shown), contradictions)
+        section_records.sort(key=lambda record: record.date.start, reverse=True)
+    shown_records = section_records[: section.shown_max]
+    return PopulatedSection(
+        section, now, shown_records, len(section_records) - len(shown_records), contradictions
+    )

@@ -13,7 +13,7 @@ from consilium.ingest.matching.journal import IntakeJournal
 
 
 def paths(config: Config) -> list[Path]:
-    """Return the folder that may exist."""
+    """Return the path of the legacy folder of lists, which may not exist."""
     return endpoint_paths(config, "lists")
 
 
@@ -22,14 +22,14 @@ def load(transaction: DatabaseTransaction, path: Path) -> None:
     require_stopped(path)
     config = transaction.database.config
     systems = () if config is None else config.intake.record_number_systems
-    known = IntakeJournal(transaction.database, is_prepared=True)
+    known_patients = IntakeJournal(transaction.database, is_prepared=True)
     for file in path.glob("*.json"):
-        kind, _, identifier = file.stem.partition("-")
+        list_type, _, identifier = file.stem.partition("-")
         try:
             resource = decode(file.read_bytes())
         except ValueError as error:
             raise ValueError(f"{file.name}: {error}") from None
         if not isinstance(resource, dict):
             raise ValueError(f"{file.name} is not a FHIR resource")
-        members = member_rows(transaction.database, resource, known, systems)
-        save_list(transaction, kind, identifier, resource, members)
+        members = member_rows(transaction.database, resource, known_patients, systems)
+        save_list(transaction, list_type, identifier, resource, members)

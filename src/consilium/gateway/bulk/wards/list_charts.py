@@ -24,31 +24,33 @@ BYTES_MAX: Final = 64 * 1024 * 1024
 
 
 async def open_readable_charts(
-    charts: Charts, asker: FhirRequester, patients: Sequence[bytes]
+    charts: Charts, requester: FhirRequester, patients: Sequence[bytes]
 ) -> AsyncIterator[list[OpenChart]]:
     """Yield the charts that the requester may read, in batches and in list order.
 
     A single-patient token opens only one.
     """
-    wanted = covered_patients(asker, patients)
-    for start in range(0, len(wanted), OPENED_AT_ONCE):
-        yield await charts.open_many(asker, wanted[start : start + OPENED_AT_ONCE])
+    patients_in_scope = covered_patients(requester, patients)
+    for start in range(0, len(patients_in_scope), OPENED_AT_ONCE):
+        yield await charts.open_many(requester, patients_in_scope[start : start + OPENED_AT_ONCE])
 
 
 async def entries_of(
-    charts: Charts, asker: FhirRequester, patients: Sequence[bytes], takes: Callable[[Entry], bool]
+    charts: Charts, requester: FhirRequester, patients: Sequence[bytes], predicate: Callable[[Entry], bool]
 ) -> tuple[list[Entry], bool]:
-    """Return the entries of these charts that `takes` accepts, and whether any chart is incomplete.
+    """Return the entries of these charts that `predicate` accepts, and whether any chart is incomplete.
 
     Raises Refused `gateway.too_costly`.
     """
-    found: list[Entry] = []
-    size, is_incomplete = 0, False
-    async for some in open_readable_charts(charts, asker, patients):
-        taken = [one for chart in some for one in chart if takes(one)]
-        found += taken
-        is_incomplete |= any(chart.is_incomplete for chart in some)
-        size += sum(len(one.body or one.original) for one in taken)
-        if len(found) > ENTRIES_MAX or size > BYTES_MAX:
+    entries: list[Entry] = []
+    size_bytes, is_incomplete = 0, False
+    async for chart_batch in open_readable_charts(charts, requester, patients):
+        batch_entries = [
+            chart_entry for chart in chart_batch for chart_entry in chart if predicate(chart_entry)
+        ]
+        entries += batch_entries
+        is_incomplete |= any(chart.is_incomplete for chart in chart_batch)
+        size_bytes += sum(len(chart_entry.body or chart_entry.original) for chart_entry in batch_entries)
+        if len(entries) > ENTRIES_MAX or size_bytes > BYTES_MAX:
             raise Refused("gateway.too_costly", f"over {ENTRIES_MAX} resources, or {BYTES_MAX} bytes")
-    return found, is_incomplete
+    return entries, is_incomplete

@@ -19,107 +19,113 @@ LIST_BYTES_MAX: Final = 1024 * 1024
 class PatientListStore:
     """The Groups and Lists of an institution. The constructor and all methods block.
 
-    `known` and `systems` assign members who are given by record number to their patients.
+    `known_patients` and `systems` resolve the members that are identified by a record number.
     """
 
     def __init__(
-        self, database: Database, known: KnownPatients | None = None, systems: Sequence[str] = ()
+        self, database: Database, known_patients: KnownPatients | None = None, systems: Sequence[str] = ()
     ) -> None:
         database.prepare(SCHEMA)
         self.database: Final = database
-        self._known = known or NoKnownPatients()
+        self._known_patients = known_patients or NoKnownPatients()
         self._systems = systems
 
-    def read(self, kind: str, identifier: str) -> Mapping[str, Any]:
+    def read(self, list_type: str, identifier: str) -> Mapping[str, Any]:
         """Return a stored list. Raises Refused `gateway.not_found`."""
-        key = _key(self.database, kind, identifier)
+        key = _key(self.database, list_type, identifier)
         with self.database.read() as transaction:
             if (row := rows.first(transaction, LISTS, LISTS.c.id == key)) is None:
                 raise Refused(
-                    "gateway.not_found", f"{kind}/{identifier} is not a patient list of this hospital"
+                    "gateway.not_found", f"{list_type}/{identifier} is not a patient list of this hospital"
                 )
             resource: dict[str, Any] = decode(transaction.unpack(row.value, tuple[str, str, bytes])[2])
             for page in transaction.pages(MEMBERS, MEMBERS.c.list == key):
-                transaction.load_keys([one.patient for one in page if one.patient is not None])
-                for one in page:
-                    field, member = transaction.unpack(one.value, tuple[str, bytes])
+                transaction.load_keys(
+                    [member_row.patient for member_row in page if member_row.patient is not None]
+                )
+                for member_row in page:
+                    field, member = transaction.unpack(member_row.value, tuple[str, bytes])
                     resource[field].append(decode(member))
         return {name: value for name, value in resource.items() if value or name not in MEMBER_FIELDS}
 
     def all(self) -> list[dict[str, Any]]:
         """Return every list without its members, ordered by resource type and id."""
         with self.database.read() as transaction:
-            found = [
+            stored_lists = [
                 transaction.unpack(row.value, tuple[str, str, bytes])
                 for page in transaction.pages(LISTS)
                 for row in page
             ]
         return [
             {name: value for name, value in decode(raw).items() if name not in MEMBER_FIELDS}
-            for _, _, raw in sorted(found)
+            for _, _, raw in sorted(stored_lists)
         ]
 
-    def write(self, kind: str, identifier: str, resource: Mapping[str, Any]) -> bool:
+    def write(self, list_type: str, identifier: str, resource: Mapping[str, Any]) -> bool:
         """Create or replace a list, and return whether it is new. Raises Refused `gateway.bad_request`."""
         if (size := len(encode(resource))) > LIST_BYTES_MAX:
             raise Refused("gateway.bad_request", f"{size} bytes; a list has at most {LIST_BYTES_MAX}")
-        members = member_rows(self.database, resource, self._known, self._systems)
+        members = member_rows(self.database, resource, self._known_patients, self._systems)
         with self.database.write() as transaction:
             is_new = (
-                rows.first(transaction, LISTS, LISTS.c.id == _key(self.database, kind, identifier)) is None
+                rows.first(transaction, LISTS, LISTS.c.id == _key(self.database, list_type, identifier))
+                is None
             )
             if is_new and rows.count(transaction, LISTS) >= LISTS_MAX:
                 raise Refused("gateway.bad_request", f"there are {LISTS_MAX} lists already: delete one")
-            save_list(transaction, kind, identifier, resource, members)
+            save_list(transaction, list_type, identifier, resource, members)
         return is_new
 
-    def remove(self, kind: str, identifier: str) -> None:
+    def remove(self, list_type: str, identifier: str) -> None:
         """Delete a list if it exists."""
-        key = _key(self.database, kind, identifier)
+        key = _key(self.database, list_type, identifier)
         with self.database.write() as transaction:
             transaction.execute(LISTS.delete().where(LISTS.c.id == key))
             transaction.execute(MEMBERS.delete().where(MEMBERS.c.list == key))
 
 
 def member_rows(
-    database: Database, resource: Mapping[str, Any], known: KnownPatients, systems: Sequence[str]
+    database: Database, resource: Mapping[str, Any], known_patients: KnownPatients, systems: Sequence[str]
 ) -> list[dict[str, Any]]:
-    """Return the rows of a list's members, not yet encrypted. The lookups in `known` need no write lock."""
-    found: list[dict[str, Any]] = []
+    """Return the rows of a list's members, not yet encrypted. The lookups in `known_patients` need no write lock."""
+    new_rows: list[dict[str, Any]] = []
     for field in MEMBER_FIELDS:
         for member in resource.get(field) or ():
-            patient, number = subject_of(member, known, systems)
+            patient, number = subject_of(member, known_patients, systems)
             row = {
-                "position": len(found),
+                "position": len(new_rows),
                 "patient": None if patient is None else database.patient_ref(patient),
                 "record_number": None if number is None else database.lookup("lists.record_number", number),
                 "value": (field, encode(member)),
             }
-            found.append(row)
-    return found
+            new_rows.append(row)
+    return new_rows
 
 
 def save_list(
     transaction: DatabaseTransaction,
-    kind: str,
+    list_type: str,
     identifier: str,
     resource: Mapping[str, Any],
     members: Sequence[dict[str, Any]],
 ) -> None:
     """Write a list's rows. `members` is the result of `member_rows`."""
-    key = _key(transaction.database, kind, identifier)
-    head = {name: [] if name in MEMBER_FIELDS else value for name, value in resource.items()}
-    transaction.upsert(LISTS, {"id": key, "value": transaction.pack(None, (kind, identifier, encode(head)))})
+    key = _key(transaction.database, list_type, identifier)
+    list_without_members = {name: [] if name in MEMBER_FIELDS else value for name, value in resource.items()}
+    transaction.upsert(
+        LISTS,
+        {"id": key, "value": transaction.pack(None, (list_type, identifier, encode(list_without_members)))},
+    )
     transaction.execute(MEMBERS.delete().where(MEMBERS.c.list == key))
     for batch in rows.batches(members):
-        refs = [row["patient"] for row in batch if row["patient"] is not None]
-        transaction.database.keys.create(refs)
-        transaction.load_keys(refs)
+        patient_refs = [row["patient"] for row in batch if row["patient"] is not None]
+        transaction.database.keys.create(patient_refs)
+        transaction.load_keys(patient_refs)
         transaction.insert(
             MEMBERS,
             [{**row, "list": key, "value": transaction.pack(row["patient"], row["value"])} for row in batch],
         )
 
 
-def _key(database: Database, kind: str, identifier: str) -> bytes:
-    return database.lookup("lists.id", kind, identifier)
+def _key(database: Database, list_type: str, identifier: str) -> bytes:
+    return database.lookup("lists.id", list_type, identifier)

@@ -54,11 +54,11 @@ class NoKnownPatients:
         return ()
 
 
-def require_list(resource: Any, kind: str) -> None:
+def require_list(resource: Any, list_type: str) -> None:
     """Raise Refused `gateway.bad_request` unless the resource enumerates people within the size limit."""
-    if not isinstance(resource, Mapping) or resource.get("resourceType") != kind:
-        raise Refused("gateway.bad_request", f"the body is not a {kind}")
-    if kind == "Group" and (resource.get("type") != "person" or resource.get("actual") is not True):
+    if not isinstance(resource, Mapping) or resource.get("resourceType") != list_type:
+        raise Refused("gateway.bad_request", f"the body is not a {list_type}")
+    if list_type == "Group" and (resource.get("type") != "person" or resource.get("actual") is not True):
         raise Refused("gateway.bad_request", "a Group must have the type `person` and be `actual`")
     count = len(parts(resource.get("member"))) + len(parts(resource.get("entry")))
     if count > MEMBERS_MAX:
@@ -66,26 +66,26 @@ def require_list(resource: Any, kind: str) -> None:
 
 
 def members(
-    resource: Mapping[str, Any], known: KnownPatients, systems: Sequence[str], now_ms: int
+    resource: Mapping[str, Any], known_patients: KnownPatients, systems: Sequence[str], now_ms: int
 ) -> list[bytes]:
     """Return a list's distinct patients in order, skipping unknown ones. Blocks on disk I/O.
 
     `systems` are the institution's medical record number systems.
     """
-    return list(named_members(resource, known, systems, now_ms))
+    return list(named_members(resource, known_patients, systems, now_ms))
 
 
 def named_members(
-    resource: Mapping[str, Any], known: KnownPatients, systems: Sequence[str], now_ms: int
+    resource: Mapping[str, Any], known_patients: KnownPatients, systems: Sequence[str], now_ms: int
 ) -> dict[bytes, str]:
     """Map a list's patients to their labels: `display`, or else the medical record number."""
-    found: dict[bytes, str] = {}
+    labels_by_patient: dict[bytes, str] = {}
     for reference in _references(resource, now_ms):
-        numbers = (text(one.get("value")) for one in parts(reference.get("identifier")))
-        called = text(reference.get("display")) or next(numbers, "")
-        for identity in _identities(reference, known, systems):
-            found[identity] = found.get(identity) or called
-    return found
+        numbers = (text(identifier.get("value")) for identifier in parts(reference.get("identifier")))
+        label = text(reference.get("display")) or next(numbers, "")
+        for identity in _identities(reference, known_patients, systems):
+            labels_by_patient[identity] = labels_by_patient.get(identity) or label
+    return labels_by_patient
 
 
 def _references(resource: Mapping[str, Any], now_ms: int) -> Iterator[Mapping[str, Any]]:
@@ -100,7 +100,7 @@ def _references(resource: Mapping[str, Any], now_ms: int) -> Iterator[Mapping[st
 def _is_current(period: Any, now_ms: int) -> bool:
     """Return whether a membership period has not ended.
 
-    An unreadable one counts, because access is checked separately.
+    A period that cannot be parsed counts as current. That is safe, because access is checked separately.
     """
     try:
         end_ms = interval(period).end_ms if isinstance(period, Mapping) else None
@@ -109,52 +109,78 @@ def _is_current(period: Any, now_ms: int) -> bool:
     return end_ms is None or end_ms > now_ms
 
 
-def accounts_of(resource: Mapping[str, Any], known: KnownPatients, systems: Sequence[str]) -> set[bytes]:
+def accounts_of(
+    resource: Mapping[str, Any], known_patients: KnownPatients, systems: Sequence[str]
+) -> set[bytes]:
     """Return the accounts of all members, including former ones. This blocks."""
-    listed = (member for field in MEMBER_FIELDS for member in resource.get(field) or ())
-    return {account for member in listed if (account := subject_of(member, known, systems)[0]) is not None}
+    all_members = (member for field in MEMBER_FIELDS for member in resource.get(field) or ())
+    return {
+        account
+        for member in all_members
+        if (account := subject_of(member, known_patients, systems)[0]) is not None
+    }
 
 
 def without_members(
-    resource: Mapping[str, Any], hidden: Container[bytes | None], known: KnownPatients, systems: Sequence[str]
+    resource: Mapping[str, Any],
+    hidden_accounts: Container[bytes | None],
+    known_patients: KnownPatients,
+    systems: Sequence[str],
 ) -> dict[str, Any]:
-    """Return a list without the members who have one of the `hidden` accounts. This blocks."""
-    kept = {
-        field: [one for one in resource.get(field) or () if subject_of(one, known, systems)[0] not in hidden]
+    """Return a list without the members who have one of the `hidden_accounts` accounts. This blocks."""
+    visible_members = {
+        field: [
+            member
+            for member in resource.get(field) or ()
+            if subject_of(member, known_patients, systems)[0] not in hidden_accounts
+        ]
         for field in MEMBER_FIELDS
     }
-    return {name: value for name, value in {**resource, **kept}.items() if value or name not in MEMBER_FIELDS}
+    return {
+        name: value
+        for name, value in {**resource, **visible_members}.items()
+        if value or name not in MEMBER_FIELDS
+    }
 
 
 def record_numbers(resource: Mapping[str, Any], systems: Sequence[str], now_ms: int) -> set[PatientKey]:
     """Return the keys of the record numbers by which a list names its current members."""
-    return {keys[0] for one in _references(resource, now_ms) if (keys := _named_by(one, systems)[1])}
+    return {
+        keys[0]
+        for reference in _references(resource, now_ms)
+        if (keys := _parse_reference(reference, systems)[1])
+    }
 
 
 def subject_of(
-    member: Any, known: KnownPatients, systems: Sequence[str]
+    member: Any, known_patients: KnownPatients, systems: Sequence[str]
 ) -> tuple[bytes | None, PatientKey | None]:
     """Return a member's account if exactly one matches, and the key of its record number if it has one. This blocks."""
-    for element in parts(member):
-        for reference in parts(element.get("entity") or element.get("item")):
-            found, keys = _identities(reference, known, systems), _named_by(reference, systems)[1]
-            return (found[0] if len(found) == 1 else None), next(iter(keys), None)
+    for member_part in parts(member):
+        for reference in parts(member_part.get("entity") or member_part.get("item")):
+            accounts, keys = (
+                _identities(reference, known_patients, systems),
+                _parse_reference(reference, systems)[1],
+            )
+            return (accounts[0] if len(accounts) == 1 else None), next(iter(keys), None)
     return None, None
 
 
-def _identities(reference: Mapping[str, Any], known: KnownPatients, systems: Sequence[str]) -> list[bytes]:
-    identity, keys = _named_by(reference, systems)
+def _identities(
+    reference: Mapping[str, Any], known_patients: KnownPatients, systems: Sequence[str]
+) -> list[bytes]:
+    identity, keys = _parse_reference(reference, systems)
     if identity is not None:
         return [identity]
-    return sorted({one.identity for key in keys for one in known.known_by(key)} - {b""})
+    return sorted({person.identity for key in keys for person in known_patients.known_by(key)} - {b""})
 
 
-def _named_by(
+def _parse_reference(
     reference: Mapping[str, Any], systems: Sequence[str]
 ) -> tuple[bytes | None, Sequence[PatientKey]]:
     """Return the ledger id in a reference, or else the keys of its record number."""
-    named = text(reference.get("reference")).rpartition("Patient/")
-    if named[1] and (identity := _identity(named[2])) is not None:
+    reference_parts = text(reference.get("reference")).rpartition("Patient/")
+    if reference_parts[1] and (identity := _identity(reference_parts[2])) is not None:
         return identity, ()
     for identifier in parts(reference.get("identifier")):
         system, value = text(identifier.get("system")), text(identifier.get("value"))
@@ -162,13 +188,13 @@ def _named_by(
             return _identity(value), ()
         if system and value:
             # An identifier in a list is treated as a medical record number, whatever its type.
-            asked = {"identifier": [{"type": _MEDICAL_RECORD, "system": system, "value": value}]}
-            return None, list(says_who(asked, systems=systems).keys)
+            patient_resource = {"identifier": [{"type": _MEDICAL_RECORD, "system": system, "value": value}]}
+            return None, list(says_who(patient_resource, systems=systems).keys)
     return None, ()
 
 
-def _identity(written: str) -> bytes | None:
+def _identity(hex_id: str) -> bytes | None:
     try:
-        return bytes.fromhex(written) if len(written) == _ID_CHARS else None
+        return bytes.fromhex(hex_id) if len(hex_id) == _ID_CHARS else None
     except ValueError:
         return None

@@ -32,8 +32,8 @@ MEMBERS: Final = SCHEMA.table(
 def _forget_record_numbers(transaction: DatabaseTransaction, patient: bytes) -> None:
     """Delete the members that were listed by record number before the patient had an account."""
     database = transaction.database
-    if (known := IntakeJournal(database, is_prepared=True).known(patient)) is not None:
-        numbers = [database.lookup("lists.record_number", key) for key in known.keys]
+    if (known_patient := IntakeJournal(database, is_prepared=True).duplicates(patient)) is not None:
+        numbers = [database.lookup("lists.record_number", key) for key in known_patient.keys]
         transaction.execute(
             MEMBERS.delete().where(MEMBERS.c.patient.is_(None), MEMBERS.c.record_number.in_(numbers))
         )

@@ -64,80 +64,89 @@ class Applications:
         self._fetcher = fetcher
         self._patient_apps = patient_apps
         self._database = server.store.database
-        self._tokens = RateLimiter(TOKENS_PER_MINUTE_MAX, clock_ms=server.clock_ms)
+        self._rate_limiter = RateLimiter(TOKENS_PER_MINUTE_MAX, clock_ms=server.clock_ms)
 
     def routes(self) -> list[web.RouteDef]:
         """Return the routes."""
         return [
-            web.post("/smart/token", self._answering(TOKEN)),
-            web.post("/smart/introspect", self._answering(INTROSPECTION)),
-            web.post("/smart/revoke", self._answering(REVOCATION)),
-            web.post("/smart/launch", self._answering(LAUNCH)),
+            web.post("/smart/token", self._handler_for(TOKEN)),
+            web.post("/smart/introspect", self._handler_for(INTROSPECTION)),
+            web.post("/smart/revoke", self._handler_for(REVOCATION)),
+            web.post("/smart/launch", self._handler_for(LAUNCH)),
         ]
 
-    def _answering(self, name: str) -> Handler:
-        async def answer(request: web.Request) -> web.StreamResponse:
+    def _handler_for(self, endpoint: str) -> Handler:
+        async def handle(request: web.Request) -> web.StreamResponse:
             try:
-                return to_http_response(await self._answer(name, request))
+                return to_http_response(await self._answer(endpoint, request))
             except OAuth2Error as error:
                 return to_http_response(self._server.handle_error_response(None, error))
             except Refused as refusal:
                 return unavailable(refusal)
 
-        return answer
+        return handle
 
-    async def _answer(self, name: str, request: web.Request) -> OAuthResponse:
-        data = parameters(await request.post())
-        require_plain(data)
-        require_one_method(request.headers, data)
-        client, header = _who(request.headers, data)
-        if not client and name == TOKEN:  # Otherwise all public clients that refresh would share one limit.
-            known = await self._known(data.get("refresh_token", ""))
-            client = "" if known is None else known.grant.client
-        wait_s = math.ceil(self._tokens.take((request.remote, client)))
+    async def _answer(self, endpoint: str, request: web.Request) -> OAuthResponse:
+        form = parameters(await request.post())
+        require_plain(form)
+        require_one_method(request.headers, form)
+        client, header = _claimed_client(request.headers, form)
+        if (
+            not client and endpoint == TOKEN
+        ):  # Otherwise all public clients that refresh would share one limit.
+            stored_token = await self._find_token(form.get("refresh_token", ""))
+            client = "" if stored_token is None else stored_token.grant.client
+        wait_s = math.ceil(self._rate_limiter.take((request.remote, client)))
         if wait_s:
-            told = f"The limit is {TOKENS_PER_MINUTE_MAX} requests a minute. Try again later."
+            description = f"The limit is {TOKENS_PER_MINUTE_MAX} requests a minute. Try again later."
             return OAuthResponse(
                 429,
-                {"error": "temporarily_unavailable", "error_description": told},
+                {"error": "temporarily_unavailable", "error_description": description},
                 ((hdrs.RETRY_AFTER, str(wait_s)),),
             )
-        asked = Request(
+        oauth_request = Request(
             "POST",
-            f"{self._server.place.issuer}/{name}",
+            f"{self._server.place.issuer}/{endpoint}",
             request.headers,
-            data,
-            await self._keys_of(client, header) if "client_assertion" in data else None,
-            await self._patients.find(data.get("patient", "")) if name == LAUNCH else None,
+            form,
+            await self._keys_of(client, header) if "client_assertion" in form else None,
+            await self._patients.find(form.get("patient", "")) if endpoint == LAUNCH else None,
         )
-        ends = await self._whose(data.get("token", "")) if name == REVOCATION else None
-        if name != REVOCATION:
-            await self._revoke_if_ended(data.get("refresh_token" if name == TOKEN else "token", ""))
-        if name == TOKEN:
-            answer = await self._server.transact(partial(self._server.create_token_response, asked))
+        revoked_practitioner = (
+            await self._practitioner_of(form.get("token", "")) if endpoint == REVOCATION else None
+        )
+        if endpoint != REVOCATION:
+            await self._revoke_if_ended(form.get("refresh_token" if endpoint == TOKEN else "token", ""))
+        if endpoint == TOKEN:
+            response = await self._server.transact(partial(self._server.create_token_response, oauth_request))
         else:
-            answer = await self._server.transact(partial(self._server.create_endpoint_response, name, asked))
-        if ends is not None:
-            await self._shifts.end(ends)
-        return answer
+            response = await self._server.transact(
+                partial(self._server.create_endpoint_response, endpoint, oauth_request)
+            )
+        if revoked_practitioner is not None:
+            await self._shifts.end(revoked_practitioner)
+        return response
 
     async def _revoke_if_ended(self, token: str) -> None:
-        """Revoke the grant of a patient's app, or a staff member's offline grant, if the ledger has ended its basis."""
-        if (known := await self._known(token)) is None:
+        """Revoke a token's grant if the ledger has ended the access behind it.
+
+        This applies to the grant of a patient's app and to a staff member's offline grant.
+        """
+        if (stored_token := await self._find_token(token)) is None:
             return
-        grant = known.grant
+        grant = stored_token.grant
         if grant.guest_key:
             await self._patient_apps.session(grant)
         elif grant.is_offline and await has_left(self._institution, grant.practitioner):
             await self._database.run(self._server.store.end, grant)
             await self._shifts.end(grant.practitioner)
 
-    async def _known(self, token: str) -> Token | None:
+    async def _find_token(self, token: str) -> Token | None:
         return await self._database.query(self._server.store.token, token) if token else None
 
-    async def _whose(self, token: str) -> bytes | None:
-        known = await self._known(token)
-        return None if known is None else known.grant.practitioner
+    async def _practitioner_of(self, token: str) -> bytes | None:
+        stored_token = await self._find_token(token)
+        return None if stored_token is None else stored_token.grant.practitioner
 
     async def _keys_of(self, identifier: str, header: Mapping[str, object]) -> KeySet | None:
         client = await self._database.query(self._clients.find, identifier)
@@ -158,16 +167,16 @@ class Applications:
             ) from None
 
 
-def _who(headers: Mapping[str, str], data: Mapping[str, str]) -> tuple[str, Mapping[str, object]]:
+def _claimed_client(headers: Mapping[str, str], form: Mapping[str, str]) -> tuple[str, Mapping[str, object]]:
     """Return the client id that a request claims and the header of its assertion, without verifying them."""
-    raw = data.get("client_assertion")
+    raw = form.get("client_assertion")
     if raw is None:
-        basic = basic_credentials(headers)
-        return (data.get("client_id", "") if basic is None else basic[0]), {}
+        credentials = basic_credentials(headers)
+        return (form.get("client_id", "") if credentials is None else credentials[0]), {}
     try:
-        found = jws.extract_compact(raw.encode())
-        claims = msgspec.json.decode(found.payload)
-        named, header = claims["sub"], found.headers()
+        assertion = jws.extract_compact(raw.encode())
+        claims = msgspec.json.decode(assertion.payload)
+        client_id, header = claims["sub"], assertion.headers()
     except (JoseError, ValueError, TypeError, KeyError, RecursionError):
         raise InvalidClientError("The client_assertion is not a signed JWT with a sub claim.") from None
-    return (named if isinstance(named, str) else ""), header
+    return (client_id if isinstance(client_id, str) else ""), header

@@ -65,37 +65,37 @@ STYLE: Final = {
     "font_family_heading": "system-ui, sans-serif",
 }
 """The document behind `smart_style_url`, which matches the login pages."""
-_FRESH: Final = {"Cache-Control": "no-cache"}
+_NO_CACHE: Final = {"Cache-Control": "no-cache"}
 
 
 def routes(server: Server, applications: Mapping[str, Routes]) -> list[web.RouteDef]:
     """Return the routes for the discovery documents and the JWKS, which are fixed at start-up."""
     configuration = smart_configuration(server.place.issuer)
-    for name, declared in applications.items():
+    for name, application_routes in applications.items():
         configuration["scopes_supported"] += [
-            f"{scopes.PERMISSION}{name}.{one}" for one in declared.permissions
+            f"{scopes.PERMISSION}{name}.{permission}" for permission in application_routes.permissions
         ]
-        configuration["capabilities"] += declared.smart_capabilities
-    openid = {
+        configuration["capabilities"] += application_routes.smart_capabilities
+    openid_configuration = {
         **{name: value for name, value in configuration.items() if name != "capabilities"},
         "subject_types_supported": ["public"],
         "request_uri_parameter_supported": False,
         "id_token_signing_alg_values_supported": [ID_TOKEN_ALGORITHM],
     }
-    public = server.signing.as_dict(private=False)
-    keys = {"keys": [{**public, "use": "sig", "alg": ID_TOKEN_ALGORITHM}]}
+    public_key = server.signing.as_dict(private=False)
+    keys = {"keys": [{**public_key, "use": "sig", "alg": ID_TOKEN_ALGORITHM}]}
 
-    def document(path: str, told: dict[str, Any]) -> web.RouteDef:
-        async def tell(request: web.Request) -> web.Response:
-            return private_json_response(told, headers=_FRESH)
+    def document_route(path: str, body: dict[str, Any]) -> web.RouteDef:
+        async def serve(request: web.Request) -> web.Response:
+            return private_json_response(body, headers=_NO_CACHE)
 
-        return web.get(path, tell)
+        return web.get(path, serve)
 
     return [
-        document("/fhir/.well-known/smart-configuration", configuration),
-        document("/smart/.well-known/openid-configuration", openid),
-        document("/smart/keys", keys),
-        document("/smart/style", STYLE),
+        document_route("/fhir/.well-known/smart-configuration", configuration),
+        document_route("/smart/.well-known/openid-configuration", openid_configuration),
+        document_route("/smart/keys", keys),
+        document_route("/smart/style", STYLE),
     ]
 
 
@@ -116,8 +116,8 @@ def smart_configuration(issuer: str) -> dict[str, Any]:
         "scopes_supported": [
             *scopes.PLAIN,
             *(
-                f"{whose}/{name}.{letters}"
-                for whose in (scopes.PATIENT, scopes.USER, scopes.SYSTEM)
+                f"{context}/{name}.{letters}"
+                for context in (scopes.PATIENT, scopes.USER, scopes.SYSTEM)
                 for name, letters in (
                     (scopes.ALL, scopes.RECORDS),
                     (scopes.ALL, "crus"),
@@ -125,8 +125,8 @@ def smart_configuration(issuer: str) -> dict[str, Any]:
                 )
             ),
             *(
-                f"{whose}/{name}"
-                for whose in (scopes.PATIENT, scopes.USER, scopes.SYSTEM)
+                f"{context}/{name}"
+                for context in (scopes.PATIENT, scopes.USER, scopes.SYSTEM)
                 for name in ("*.rs", "*.read", *GRANULAR_EXAMPLES)
             ),
             f"{scopes.PURPOSE}TREAT",
@@ -140,7 +140,7 @@ def security_section(issuer: str) -> DeclaredCapabilities:
     addresses = {
         "authorize": "authorize",
         "token": "token",
-    }  # R4's extension defines no other OAuth URL that we have.
+    }  # These are the only URLs of this server that the R4 extension defines.
     return DeclaredCapabilities(
         security={
             "cors": True,

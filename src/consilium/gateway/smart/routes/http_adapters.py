@@ -16,14 +16,14 @@ from consilium.ledger.errors import Refused
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
-def parameters(found: Any) -> dict[str, str]:
+def parameters(multidict: Any) -> dict[str, str]:
     """Return a request's parameters as a dictionary. Raises InvalidRequestError for duplicates and file uploads."""
-    data: dict[str, str] = {}
-    for name, value in found.items():
-        if name in data or not isinstance(value, str):
+    values_by_name: dict[str, str] = {}
+    for name, value in multidict.items():
+        if name in values_by_name or not isinstance(value, str):
             raise InvalidRequestError("A parameter is repeated or is a file upload.")
-        data[name] = value
-    return data
+        values_by_name[name] = value
+    return values_by_name
 
 
 def unavailable(refusal: Refused) -> web.Response:
@@ -32,9 +32,9 @@ def unavailable(refusal: Refused) -> web.Response:
     return private_json_response(body, 503, {hdrs.RETRY_AFTER: str(RETRY_AFTER_S)})
 
 
-def to_http_response(answer: OAuthResponse) -> web.Response:
+def to_http_response(response: OAuthResponse) -> web.Response:
     """Convert an authorisation server response to an HTTP response."""
-    if isinstance(answer.body, str):
-        return web.Response(status=answer.status, text=answer.body, headers=dict(answer.headers))
-    kept = {name: value for name, value in answer.headers if name.lower() != "content-type"}
-    return private_json_response(answer.body, answer.status, kept)
+    if isinstance(response.body, str):
+        return web.Response(status=response.status, text=response.body, headers=dict(response.headers))
+    headers = {name: value for name, value in response.headers if name.lower() != "content-type"}
+    return private_json_response(response.body, response.status, headers)

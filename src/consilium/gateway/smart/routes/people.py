@@ -33,10 +33,10 @@ COOKIE: Final = "consilium-login"
 def routes(server: Server, logins: Logins, *, is_demo: bool, network: str = "") -> list[web.RouteDef]:
     """Return the login routes, including the passwordless login if `is_demo` is set.
 
-    On the demo `network` alone, that login skips its page if the request has a `login_hint`.
+    If `network` is the demo network and a request has a `login_hint`, the demo login skips its selection page.
     """
     browsers = _Browsers(server, logins, follows_hints=is_demo and network == DEMO_NETWORK)
-    found = [
+    login_routes = [
         web.get("/smart/authorize", with_error_page(browsers.authorize)),
         web.post("/smart/authorize", with_error_page(browsers.authorize)),
         web.get("/smart/callback", with_error_page(browsers.callback)),
@@ -44,8 +44,8 @@ def routes(server: Server, logins: Logins, *, is_demo: bool, network: str = "") 
         web.post("/smart/logout", browsers.logout),
     ]
     if is_demo:
-        found.append(web.get(f"/smart/{demo.PATH}", with_error_page(browsers.who_are_you)))
-    return found
+        login_routes.append(web.get(f"/smart/{demo.PATH}", with_error_page(browsers.demo_login)))
+    return login_routes
 
 
 class _Browsers:
@@ -53,22 +53,24 @@ class _Browsers:
         self._follows_hints = follows_hints
         self._server = server
         self._logins = logins
-        self._began = RateLimiter(LOGINS_PER_MINUTE_MAX, clock_ms=server.clock_ms)
+        self._rate_limiter = RateLimiter(LOGINS_PER_MINUTE_MAX, clock_ms=server.clock_ms)
 
     async def authorize(self, request: web.Request) -> web.Response:
-        wait_s = math.ceil(self._began.take(request.remote))
+        wait_s = math.ceil(self._rate_limiter.take(request.remote))
         if wait_s:
             return pages.failed(
                 "There have been too many login attempts from this address.",
                 f"Try again in {wait_s} seconds.",
                 429,
             )
-        data = parameters(await request.post() if request.method == hdrs.METH_POST else request.query)
+        request_parameters = parameters(
+            await request.post() if request.method == hdrs.METH_POST else request.query
+        )
         browser = browser_cookie(request) or secrets.token_urlsafe(BROWSER_BYTES)
-        response = to_http_response(await self._logins.begin(data, browser))
+        response = to_http_response(await self._logins.begin(request_parameters, browser))
         location = response.headers.get(hdrs.LOCATION, "")
         is_demo_page = location.startswith(f"{self._server.place.issuer}/{demo.PATH}?")
-        if self._follows_hints and is_demo_page and (hint := data.get("login_hint")):
+        if self._follows_hints and is_demo_page and (hint := request_parameters.get("login_hint")):
             response.headers[hdrs.LOCATION] = f"{location}&{urlencode({'subject': hint})}"
         response.set_cookie(
             COOKIE,
@@ -82,48 +84,52 @@ class _Browsers:
         return response
 
     async def callback(self, request: web.Request) -> web.Response:
-        data = parameters(request.query)
-        return _next(await self._logins.returned(data, browser_cookie(request)))
+        request_parameters = parameters(request.query)
+        return _step_response(await self._logins.handle_callback(request_parameters, browser_cookie(request)))
 
     async def patient(self, request: web.Request) -> web.Response:
-        data = parameters(await request.post())
-        return _next(await self._logins.chosen(data, browser_cookie(request)))
+        form = parameters(await request.post())
+        return _step_response(await self._logins.select_patient(form, browser_cookie(request)))
 
     async def logout(self, request: web.Request) -> web.Response:
         """Handle the identity provider's back-channel logout request (`backchannel_logout_uri`)."""
         try:
-            data = parameters(await request.post())
-            await self._logins.left(data.get("logout_token", ""))
+            form = parameters(await request.post())
+            await self._logins.handle_logout(form.get("logout_token", ""))
         except OAuth2Error as error:
             return to_http_response(self._server.handle_error_response(None, error))
         except Refused as refusal:
             if is_outage(refusal):
                 return unavailable(refusal)
-            told = {"error": "invalid_request", "error_description": sanitise_description(refusal.words)}
-            return private_json_response(told, 400)
+            error_body = {
+                "error": "invalid_request",
+                "error_description": sanitise_description(refusal.words),
+            }
+            return private_json_response(error_body, 400)
         return private_json_response({})
 
-    async def who_are_you(self, request: web.Request) -> web.Response:
+    async def demo_login(self, request: web.Request) -> web.Response:
         demo.require_loopback_request(request)
         if self._follows_hints and "subject" in request.query:
-            choice = urlencode(parameters(request.query))
-            return web.Response(status=302, headers={hdrs.LOCATION: f"callback?{choice}"})
+            query_string = urlencode(parameters(request.query))
+            return web.Response(status=302, headers={hdrs.LOCATION: f"callback?{query_string}"})
         people = await self._server.store.database.query(self._server.store.people)
         return pages.demo_login_page(
-            request.query.get("state", ""), [(one.subject, one.name or one.subject) for one in people]
+            request.query.get("state", ""),
+            [(person.subject, person.name or person.subject) for person in people],
         )
 
 
 def browser_cookie(request: web.Request) -> str:
-    """Return the login cookie, or an empty string if it is missing or cannot be one that the endpoint set."""
+    """Return the login cookie, or an empty string if it is missing or is not ASCII."""
     cookie = request.cookies.get(COOKIE, "")
     return cookie if cookie.isascii() else ""
 
 
-def _next(found: OAuthResponse | PatientPrompt) -> web.Response:
-    if isinstance(found, PatientPrompt):
-        return pages.patient_selection_page(found.application, found.choice, found.wrong)
-    return to_http_response(found)
+def _step_response(next_step: OAuthResponse | PatientPrompt) -> web.Response:
+    if isinstance(next_step, PatientPrompt):
+        return pages.patient_selection_page(next_step.application, next_step.choice, next_step.error_message)
+    return to_http_response(next_step)
 
 
 def with_error_page(handler: Handler) -> Handler:

@@ -15,18 +15,18 @@ from consilium.gateway.smart.requesters import TokenAskers
 from consilium.gateway.smart.store import Grant
 
 
-def routes(at_portal: TokenAskers, screens: BrowserSessions) -> list[web.RouteDef]:
-    """Return the routes. `at_portal` accepts only the portal's tokens, so no other application gets a signing key."""
+def routes(portal_tokens: TokenAskers, browser_sessions: BrowserSessions) -> list[web.RouteDef]:
+    """Return the routes. `portal_tokens` accepts only the portal's tokens, so no other application gets a signing key."""
 
     async def grant_of(request: web.Request) -> Grant:
-        await authenticate_request(request, at_portal)
-        return (await at_portal.known(bearer(request))).grant
+        await authenticate_request(request, portal_tokens)
+        return (await portal_tokens.token_record(bearer(request))).grant
 
-    async def tell(request: web.Request) -> web.Response:
-        return private_json_response(await screens.about(await grant_of(request)))
+    async def show_login(request: web.Request) -> web.Response:
+        return private_json_response(await browser_sessions.describe_login(await grant_of(request)))
 
     async def begin(request: web.Request) -> web.Response:
-        await screens.begin(await grant_of(request), await read_value(request, Asked))
+        await browser_sessions.begin(await grant_of(request), await read_value(request, Asked))
         return private_json_response({}, 201)
 
-    return [web.get("/smart/shift", tell), web.post("/smart/shift", begin)]
+    return [web.get("/smart/shift", show_login), web.post("/smart/shift", begin)]

@@ -48,36 +48,39 @@ _ENCOUNTER_CLASSES: Final = frozenset(
 
 def procedure(builder: Builder, node: Node) -> Json:
     """Add a Procedure. A negated entry says that it was not done."""
-    code, status = _named(node), statements.status(node, _PROCEDURE_STATUSES) or "unknown"
-    when = builder.times.choice("performed", node.child("effectiveTime"))
-    value = {
+    code, status = _required_concept(node), statements.status(node, _PROCEDURE_STATUSES) or "unknown"
+    time_fields = builder.times.choice("performed", node.child("effectiveTime"))
+    resource = {
         "resourceType": "Procedure",
         "identifier": identifiers(node),
         "status": "not-done" if statements.is_negated(node) and status != "entered-in-error" else status,
         "code": code,
         "subject": builder.patient,
-        **when,
-        "performer": [{"actor": party(one)} for one in node.children("performer/assignedEntity")],
+        **time_fields,
+        "performer": [{"actor": party(performer)} for performer in node.children("performer/assignedEntity")],
         "location": next(iter(_locations(node)), None),
         "reasonCode": statements.reasons(node),
-        "bodySite": [concept(one) for one in node.children("targetSiteCode")],
+        "bodySite": [concept(site) for site in node.children("targetSiteCode")],
         "outcome": concept(node.child("value")),
         "note": statements.notes(node, [code.get("text")]),
-        "usedCode": [concept(one) for one in node.children("participant/participantRole/playingDevice/code")],
+        "usedCode": [
+            concept(device_code)
+            for device_code in node.children("participant/participantRole/playingDevice/code")
+        ],
     }
-    return builder.add(value, code.get("coding") or code, stated_start(node.child("effectiveTime")))
+    return builder.add(resource, code.get("coding") or code, stated_start(node.child("effectiveTime")))
 
 
 def encounter(builder: Builder, node: Node, diagnoses: Sequence[Json] = ()) -> Json:
     """Add an Encounter, from the document's header, from an entry, or from both if they describe the same visit."""
     if statements.is_negated(node):
         raise NotConvertedError("an Encounter cannot say that a visit did not happen")
-    value, visit = _encounter(builder, node, diagnoses), builder.visit
+    resource, visit = _encounter(builder, node, diagnoses), builder.visit
     start = stated_start(node.child("effectiveTime"))
     if visit is None or builder.encounter or not _is_same_visit(node, visit):
-        return builder.add(value, start)
-    extra = None if visit is node else _from_header(builder, value, visit)
-    builder.encounter = builder.add(value, start, extra=extra)
+        return builder.add(resource, start)
+    header_fields = None if visit is node else _from_header(builder, resource, visit)
+    builder.encounter = builder.add(resource, start, extra=header_fields)
     return builder.encounter
 
 
@@ -92,53 +95,62 @@ def _encounter(builder: Builder, node: Node, diagnoses: Sequence[Json]) -> Json:
         "participant": _participants(node),
         "period": builder.times.period(node.child("effectiveTime")),
         "reasonCode": statements.reasons(node),
-        "diagnosis": [{"condition": one} for one in diagnoses],
+        "diagnosis": [{"condition": diagnosis} for diagnosis in diagnoses],
         "hospitalization": {"dischargeDisposition": concept(node.child("dischargeDispositionCode"))},
-        "location": [{"location": one} for one in _locations(node)],
+        "location": [{"location": location} for location in _locations(node)],
     }
 
 
 def _is_same_visit(node: Node, visit: Node) -> bool:
     """Return whether an encounter is the header's: the starts agree, and the ids agree or one of them has none."""
-    ours, theirs = (_ids(one) for one in (node, visit))
-    start, other = (stated_start(one.child("effectiveTime")) for one in (node, visit))
-    if ours and theirs:
+    entry_ids, header_ids = (_ids(encounter_node) for encounter_node in (node, visit))
+    entry_start, header_start = (
+        stated_start(encounter_node.child("effectiveTime")) for encounter_node in (node, visit)
+    )
+    if entry_ids and header_ids:
         # Some systems give all encounters the same id, so the days must not differ.
-        return bool(ours & theirs) and start[:_DAY_DIGITS] in ("", other[:_DAY_DIGITS])
-    return start == other and (node is visit or len(start) > _DAY_DIGITS)
+        return bool(entry_ids & header_ids) and entry_start[:_DAY_DIGITS] in ("", header_start[:_DAY_DIGITS])
+    return entry_start == header_start and (node is visit or len(entry_start) > _DAY_DIGITS)
 
 
 def _ids(node: Node) -> set[tuple[str, str]]:
-    found = (one for one in node.children("id") if one.peek("root") and not one.peek("nullFlavor"))
-    return {(one.peek("root").lower(), one.peek("extension")) for one in found}
+    id_nodes = (
+        id_node for id_node in node.children("id") if id_node.peek("root") and not id_node.peek("nullFlavor")
+    )
+    return {(id_node.peek("root").lower(), id_node.peek("extension")) for id_node in id_nodes}
 
 
-def _from_header(builder: Builder, value: Json, visit: Node) -> Json:
-    """Return an entry's members, completed from the header. A header's value that contradicts them stays unused."""
-    lists = {
+def _from_header(builder: Builder, resource: Json, visit: Node) -> Json:
+    """Return an entry's fields, completed from the header. A header value that contradicts the entry stays unused."""
+    header_lists = {
         "identifier": identifiers(visit),
         "type": [concept(visit.child("code"))],
         "participant": _participants(visit),
-        "location": [{"location": one} for one in _locations(visit)],
+        "location": [{"location": location} for location in _locations(visit)],
     }
-    extra: Json = {
-        name: value[name] + [one for one in more if one not in value[name]] for name, more in lists.items()
+    merged_fields: Json = {
+        name: resource[name]
+        + [header_value for header_value in header_values if header_value not in resource[name]]
+        for name, header_values in header_lists.items()
     }
-    if "code" not in value["class"]:
-        extra["class"] = _encounter_class(visit)
-    if not value["hospitalization"]["dischargeDisposition"]:
-        extra["hospitalization"] = {"dischargeDisposition": concept(visit.child("dischargeDispositionCode"))}
-    used = len(visit.source.used)
-    own, period = value["period"], builder.times.period(visit.child("effectiveTime"))
+    if "code" not in resource["class"]:
+        merged_fields["class"] = _encounter_class(visit)
+    if not resource["hospitalization"]["dischargeDisposition"]:
+        merged_fields["hospitalization"] = {
+            "dischargeDisposition": concept(visit.child("dischargeDispositionCode"))
+        }
+    used_count = len(visit.source.used)
+    entry_period, header_period = resource["period"], builder.times.period(visit.child("effectiveTime"))
     pairs = {
-        name: sorted((own.get(name) or "", period.get(name) or ""), key=len) for name in ("start", "end")
+        name: sorted((entry_period.get(name) or "", header_period.get(name) or ""), key=len)
+        for name in ("start", "end")
     }
-    if all(precise.startswith(rough) for rough, precise in pairs.values()):
-        extra["period"] = {name: precise for name, (_, precise) in pairs.items()}
+    if all(precise_time.startswith(rough_time) for rough_time, precise_time in pairs.values()):
+        merged_fields["period"] = {name: precise_time for name, (_, precise_time) in pairs.items()}
     else:
-        visit.source.forget_since(used)
+        visit.source.forget_since(used_count)
         visit.child("effectiveTime").explain("the entry for the same encounter has another time")
-    return extra
+    return merged_fields
 
 
 def _encounter_class(node: Node) -> Json:
@@ -148,14 +160,16 @@ def _encounter_class(node: Node) -> Json:
 
 def _participants(node: Node) -> list[Json]:
     roles = ("performer", "responsibleParty", "encounterParticipant")
-    return [{"individual": party(one)} for role in roles for one in node.children(f"{role}/assignedEntity")]
+    return [
+        {"individual": party(entity)} for role in roles for entity in node.children(f"{role}/assignedEntity")
+    ]
 
 
 def plan(builder: Builder, node: Node) -> Json:
     """Add a ServiceRequest for a procedure, test or visit that is intended."""
-    code = _named(node)
-    when = builder.times.choice("occurrence", node.child("effectiveTime"))
-    value = {
+    code = _required_concept(node)
+    time_fields = builder.times.choice("occurrence", node.child("effectiveTime"))
+    resource = {
         "resourceType": "ServiceRequest",
         "identifier": identifiers(node),
         "status": statements.status(node, _SERVICE_STATUSES) or "unknown",
@@ -163,13 +177,13 @@ def plan(builder: Builder, node: Node) -> Json:
         "doNotPerform": statements.is_negated(node) or None,
         "code": code,
         "subject": builder.patient,
-        **when,
-        "performer": [party(one) for one in node.children("performer/assignedEntity")],
+        **time_fields,
+        "performer": [party(performer) for performer in node.children("performer/assignedEntity")],
         "reasonCode": statements.reasons(node),
-        "bodySite": [concept(one) for one in node.children("targetSiteCode")],
+        "bodySite": [concept(site) for site in node.children("targetSiteCode")],
         "note": statements.notes(node, [code.get("text")]),
     }
-    return builder.add(value, code.get("coding") or code, stated_start(node.child("effectiveTime")))
+    return builder.add(resource, code.get("coding") or code, stated_start(node.child("effectiveTime")))
 
 
 def goal(builder: Builder, node: Node) -> Json:
@@ -179,9 +193,9 @@ def goal(builder: Builder, node: Node) -> Json:
         raise NotConvertedError("a Goal cannot be negated, and needs a status")
     node.take("moodCode")
     target = node.child("value")
-    said = text(target) if target.type == "ST" else ""
-    code = {**concept(node.child("code")), "text": said} if said else _named(node)
-    value = {
+    goal_text = text(target) if target.type == "ST" else ""
+    code = {**concept(node.child("code")), "text": goal_text} if goal_text else _required_concept(node)
+    resource = {
         "resourceType": "Goal",
         "identifier": identifiers(node),
         "lifecycleStatus": status,
@@ -190,7 +204,7 @@ def goal(builder: Builder, node: Node) -> Json:
         "startDate": builder.times.date(node.child("effectiveTime")),
         "note": statements.notes(node, [code.get("text")]),
     }
-    return builder.add(value, code)
+    return builder.add(resource, code)
 
 
 def family_history(builder: Builder, node: Node) -> Json:
@@ -200,17 +214,22 @@ def family_history(builder: Builder, node: Node) -> Json:
     if not relationship:
         raise NotConvertedError("it does not say which relative it is about")
     conditions = []
-    for one in statements.inner_statements(node):
-        if one.name != "observation" or one.peek("negationInd") == "true":
+    for observation in statements.inner_statements(node):
+        if observation.name != "observation" or observation.peek("negationInd") == "true":
             continue
         if code := with_text(
-            concept(one.child("value")), text(one.child("text")) if not codes(one.child("value")) else ""
+            concept(observation.child("value")),
+            text(observation.child("text")) if not codes(observation.child("value")) else "",
         ):
-            take_frame(one)
+            take_frame(observation)
             conditions.append(
-                {"code": code, **_course(one), "note": statements.notes(one, [code.get("text")])}
+                {
+                    "code": code,
+                    **_course(observation),
+                    "note": statements.notes(observation, [code.get("text")]),
+                }
             )
-    value = {
+    resource = {
         "resourceType": "FamilyMemberHistory",
         "identifier": identifiers(node),
         "status": statements.status(node, {"completed": "completed", "nullified": "entered-in-error"})
@@ -221,35 +240,37 @@ def family_history(builder: Builder, node: Node) -> Json:
         "bornDate": builder.times.date(relative.child("subject/birthTime")),
         "condition": conditions,
     }
-    return builder.add(value, relationship)
+    return builder.add(resource, relationship)
 
 
 def _course(node: Node) -> Json:
     """Return the age at which a relative's condition began, and whether it caused their death."""
-    found: Json = {}
-    for one in related(node, templates(ccda="31", ccd="38"))[:1]:
-        if one.child("value").peek("unit") in ("a", "mo", "wk", "d"):
-            take_frame(one)
-            found["onsetAge"] = quantities.quantity(one.child("value"))
-    for one in related(node, templates(ccda="47", ccd="42"))[:1]:
-        take_frame(one)
-        found |= {"outcome": concept(one.child("value")), "contributedToDeath": True}
-    return found
+    fields: Json = {}
+    for observation in related(node, templates(ccda="31", ccd="38"))[:1]:
+        if observation.child("value").peek("unit") in ("a", "mo", "wk", "d"):
+            take_frame(observation)
+            fields["onsetAge"] = quantities.quantity(observation.child("value"))
+    for observation in related(node, templates(ccda="47", ccd="42"))[:1]:
+        take_frame(observation)
+        fields |= {"outcome": concept(observation.child("value")), "contributedToDeath": True}
+    return fields
 
 
-def _named(node: Node) -> Json:
+def _required_concept(node: Node) -> Json:
     code = concept(node.child("code"))
     if not code.get("text"):
         code = with_text(code, text(node.child("text")))
     if not code:
-        raise NotConvertedError("it does not say what it is about")
+        raise NotConvertedError("the entry has neither a code nor a text")
     return code
 
 
 def _locations(node: Node) -> list[Json]:
-    places = [one for one in node.children("participant") if one.peek("typeCode") == "LOC"]
+    location_participants = [
+        participant for participant in node.children("participant") if participant.peek("typeCode") == "LOC"
+    ]
     names = [
-        *(one.child("participantRole/playingEntity/name") for one in places),
+        *(participant.child("participantRole/playingEntity/name") for participant in location_participants),
         node.child("location/healthCareFacility/location/name"),
     ]
-    return [{"display": said} for one in names if (said := one.take_text())]
+    return [{"display": display_name} for name_node in names if (display_name := name_node.take_text())]

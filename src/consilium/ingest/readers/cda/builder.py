@@ -21,7 +21,7 @@ _CHANGING: Final = re.compile(
     r"status(?:Reason)?|.+Status|.+(?:DateTime|Period)|onset|whenHandedOver|note"
     r"|recordedDate|recorder|dateAsserted|informationSource|authoredOn"
 )
-"""Matches the members that change with an entry's status, and the times, which also depend on the time zone."""
+"""Matches the names of the elements that can change with an entry's status or with the time zone."""
 
 
 class NotConvertedError(Exception):
@@ -32,82 +32,88 @@ class Builder:
     """The resources that have been converted so far.
 
     Attributes:
-        made: The resources. The `place` of each is its type.
+        resources: The resources. The `place` of each is its type.
         patient: The Reference to the document's patient, once there is one.
         visit: The header's encounter, if it has a time.
         encounter: The Reference to the Encounter that was converted from `visit`, once there is one.
     """
 
-    def __init__(self, times: Times, base: uuid.UUID, written: str | None, labels: Sequence[Json]) -> None:
-        """Start a document that was `written` at an instant. `base` is the namespace of its patient's resources."""
+    def __init__(
+        self, times: Times, namespace: uuid.UUID, written_at: str | None, labels: Sequence[Json]
+    ) -> None:
+        """Start a document that was written at `written_at`. Its patient's resource ids derive from `namespace`."""
         self.times = times
         self.patient: Json = {}
         self.visit: Node | None = None
         self.encounter: Json | None = None
-        self.made: list[Resource] = []
-        self._base = base
-        self._written = written
+        self.resources: list[Resource] = []
+        self._namespace = namespace
+        self._written_at = written_at
         self._labels = labels
         self._repeats: Counter[str] = Counter()
 
-    def add(self, value: Json, *identity: object, extra: Json | None = None) -> Json:
+    def add(self, fields: Json, *identity: object, extra: Json | None = None) -> Json:
         """Add a resource and return a Reference to it. Raises NotConvertedError if it is not valid FHIR.
 
         The resource's id comes from its identifiers and `identity`, so a later document about the same patient yields
         a new version. Identifiers alone are not enough, because some systems give many entries the same one. Without
         identifiers, the id also comes from the content that a change of status leaves alone. The members in `extra`
-        replace those of `value` and do not affect the id.
+        replace those of `fields` and do not affect the id.
         """
-        kind, value = value["resourceType"], _pruned(value)
-        key = (value.get("identifier") or _pruned(_lasting(value)), _pruned(list(identity)))
+        kind, fields = fields["resourceType"], _pruned(fields)
+        key = (fields.get("identifier") or _pruned(_without_changing_fields(fields)), _pruned(list(identity)))
         name = f"{kind} {msgspec.json.encode(key).decode()}"
-        first = resource_urn(self._base, name, 1)
-        self._repeats[first] += 1
-        url = resource_urn(self._base, name, self._repeats[first])
+        first_urn = resource_urn(self._namespace, name, 1)
+        self._repeats[first_urn] += 1
+        url = resource_urn(self._namespace, name, self._repeats[first_urn])
         # The Patient stays unlabelled, because every chart needs it.
-        meta = {"lastUpdated": self._written, "security": [] if kind == "Patient" else list(self._labels)}
+        meta = {"lastUpdated": self._written_at, "security": [] if kind == "Patient" else list(self._labels)}
         head = _pruned({"resourceType": kind, "id": url.removeprefix("urn:uuid:"), "meta": meta})
-        made = resource(head | value | _pruned(extra or {}), kind, url)
-        checked = check(made)
-        if checked.faults:
-            raise NotConvertedError(f"{checked.faults[0].path}: {checked.faults[0].reason}")
+        new_resource = resource(head | fields | _pruned(extra or {}), kind, url)
+        validation = check(new_resource)
+        if validation.faults:
+            raise NotConvertedError(f"{validation.faults[0].path}: {validation.faults[0].reason}")
         # The parsed form takes ten times the memory, so only the bytes are kept.
-        self.made.append(Resource(made.raw, kind, url))
+        self.resources.append(Resource(new_resource.raw, kind, url))
         return {"reference": url}
 
     @contextmanager
     def attempt(self, node: Node) -> Iterator[None]:
         """Convert an element. On NotConvertedError, discard its resources and report all of it as unconverted."""
-        made, used, encounter = len(self.made), len(node.source.used), self.encounter
+        resource_count, used_count, encounter = len(self.resources), len(node.source.used), self.encounter
         try:
             yield
         except NotConvertedError as error:
-            del self.made[made:]
+            del self.resources[resource_count:]
             self.encounter = encounter
-            node.source.forget_since(used)
-            for inner in () if node.element is None else node.element.iter():
-                node.source.reasons.pop(inner, None)
+            node.source.forget_since(used_count)
+            for descendant in () if node.element is None else node.element.iter():
+                node.source.reasons.pop(descendant, None)
             node.explain(str(error))
 
 
-def _lasting(value: Any) -> Any:
-    """Remove the members that a later export may change without meaning another entry."""
+def _without_changing_fields(value: Any) -> Any:
+    """Remove the fields that may differ between two exports of the same entry."""
     if not isinstance(value, dict):
-        return [_lasting(one) for one in value] if isinstance(value, list) else value
+        return [_without_changing_fields(member) for member in value] if isinstance(value, list) else value
     return {
-        name: _lasting(one)
-        for name, one in value.items()
+        name: _without_changing_fields(member)
+        for name, member in value.items()
         # An encounter's period is a time, but that of a dosage is its frequency.
-        if not _CHANGING.fullmatch(name) and not (name == "period" and isinstance(one, dict))
+        if not _CHANGING.fullmatch(name) and not (name == "period" and isinstance(member, dict))
     }
 
 
 def _pruned(value: Any) -> Any:
     """Remove the empty members, which FHIR does not allow."""
     if isinstance(value, dict):
-        return {name: kept for name, one in value.items() if not _is_empty(kept := _pruned(one))}
+        return {
+            name: pruned_member
+            for name, member in value.items()
+            if not _is_empty(pruned_member := _pruned(member))
+        }
     if isinstance(value, list):
-        return [kept for one in value if not _is_empty(kept := _pruned(one))]
+        return [pruned_member for member in value if not _is_empty(pruned_member := _pruned(member))]
     return value
 
 

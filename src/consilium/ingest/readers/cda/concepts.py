@@ -26,61 +26,66 @@ _NAME_USES: Final = {"L": "official", "C": "usual", "P": "nickname", "A": "nickn
 
 def text(node: Node) -> str:
     """Return an element's own text, and the narrative that it references."""
-    own = node.take_text()
+    own_text = node.take_text()
     link = node.child("reference")
     target = node.source.targets.get(link.peek("value").removeprefix("#"))
     if target is None:
-        return own
+        return own_text
     if node.source.copyable_chars <= 0:
         link.explain("the entries reference too much text; it is kept in the section's narrative")
-        return own
+        return own_text
     link.take("value")
-    referenced = Node(node.source, target).peek_text()
-    node.source.copyable_chars -= len(referenced)
-    if referenced in own:
-        return own
-    return referenced if own in referenced else f"{own} {referenced}"
+    referenced_text = Node(node.source, target).peek_text()
+    node.source.copyable_chars -= len(referenced_text)
+    if referenced_text in own_text:
+        return own_text
+    return referenced_text if own_text in referenced_text else f"{own_text} {referenced_text}"
 
 
 def concept(node: Node) -> Json:
     """Return a CodeableConcept with the code and its translations, which may be the only codes."""
     codings, texts = [], []
-    for one in _with_translations(node):
-        code, display = one.take("code"), one.take("displayName")
-        texts.append(text(one.child("originalText")))
-        if code and code != one.peek("nullFlavor"):  # Some systems repeat the null flavor as the code.
-            system = system_of(one.peek("codeSystem"))
+    for code_node in _with_translations(node):
+        code, display = code_node.take("code"), code_node.take("displayName")
+        texts.append(text(code_node.child("originalText")))
+        if code and code != code_node.peek("nullFlavor"):  # Some systems repeat the null flavor as the code.
+            system = system_of(code_node.peek("codeSystem"))
             if system:
-                one.take("codeSystem")
+                code_node.take("codeSystem")
             codings.append({"system": system, "code": collapsed(code), "display": display})
         else:
             texts.append(display)
-    said = "; ".join(dict.fromkeys(filter(None, texts))) or next(
-        (one["display"] for one in codings if one["display"]), ""
+    concept_text = "; ".join(dict.fromkeys(filter(None, texts))) or next(
+        (coding["display"] for coding in codings if coding["display"]), ""
     )
     for qualifier in node.children("qualifier"):
         # A qualifier such as the side of the body changes the meaning, and a Coding cannot hold it.
-        shown = qualifier.child("value").peek("displayName")
-        if said and shown and shown.lower() not in said.lower():
-            said = f"{said} ({shown})"
-    return {"coding": codings, "text": said} if codings or said else {}
+        qualifier_text = qualifier.child("value").peek("displayName")
+        if concept_text and qualifier_text and qualifier_text.lower() not in concept_text.lower():
+            concept_text = f"{concept_text} ({qualifier_text})"
+    return {"coding": codings, "text": concept_text} if codings or concept_text else {}
 
 
-def named(entity: Node) -> Json:
+def product_concept(entity: Node) -> Json:
     """Return the concept of a substance or product. Its `name`, often a brand, is added to the text."""
-    found, name = concept(entity.child("code")), text(entity.child("name"))
-    if name.lower() not in found.get("text", "").lower():
-        found["text"] = f"{found['text']} ({name})" if found.get("text") else name
-    return found
+    codeable_concept, name = concept(entity.child("code")), text(entity.child("name"))
+    if name.lower() not in codeable_concept.get("text", "").lower():
+        codeable_concept["text"] = (
+            f"{codeable_concept['text']} ({name})" if codeable_concept.get("text") else name
+        )
+    return codeable_concept
 
 
 def _with_translations(node: Node) -> list[Node]:
-    return [node, *(one for child in node.children("translation") for one in _with_translations(child))]
+    return [
+        node,
+        *(translation for child in node.children("translation") for translation in _with_translations(child)),
+    ]
 
 
 def codes(node: Node) -> set[str]:
     """Return an element's code and its translations without using them."""
-    return {one.peek("code") for one in _with_translations(node)} - {"", node.peek("nullFlavor")}
+    return {code_node.peek("code") for code_node in _with_translations(node)} - {"", node.peek("nullFlavor")}
 
 
 def coded(system: str, code: str | None) -> Json:
@@ -88,9 +93,13 @@ def coded(system: str, code: str | None) -> Json:
     return {"coding": [{"system": system, "code": code}]} if code else {}
 
 
-def with_text(found: Json, said: str) -> Json:
-    """Return the concept, with `said` as its text if it has none."""
-    return found if found.get("text") or not said else {**found, "text": said}
+def with_text(codeable_concept: Json, default_text: str) -> Json:
+    """Return the concept, with `default_text` as its text if it has none."""
+    return (
+        codeable_concept
+        if codeable_concept.get("text") or not default_text
+        else {**codeable_concept, "text": default_text}
+    )
 
 
 def absent_reason(node: Node) -> str:
@@ -105,40 +114,49 @@ def absent(node: Node) -> Json:
 
 def identifiers(node: Node) -> list[Json]:
     """Return the Identifiers of an element's `id` children."""
-    found: list[Json] = []
-    for one in node.children("id"):
-        system, extension = system_of(one.peek("root")), one.peek("extension")
-        if one.peek("nullFlavor") or not (extension or one.peek("root")):
+    fhir_identifiers: list[Json] = []
+    for id_node in node.children("id"):
+        system, extension = system_of(id_node.peek("root")), id_node.peek("extension")
+        if id_node.peek("nullFlavor") or not (extension or id_node.peek("root")):
             continue
         if extension:
-            identifier = {"system": system, "value": one.take("extension")}
+            identifier = {"system": system, "value": id_node.take("extension")}
         else:
-            root = one.peek("root")
+            root = id_node.peek("root")
             urn = system if system is None or system.startswith("urn:") else f"urn:oid:{root}"
             identifier = {"system": urn and "urn:ietf:rfc:3986", "value": urn or root}
         if system or not extension:
-            one.take("root")
-        found.append(identifier)
-    return found
+            id_node.take("root")
+        fhir_identifiers.append(identifier)
+    return fhir_identifiers
 
 
 def human_name(node: Node) -> Json:
     """Return a HumanName."""
     parts = {
-        part: [said for one in node.children(part) if (said := one.take_text())]
+        part: [name_text for part_node in node.children(part) if (name_text := part_node.take_text())]
         for part in ("prefix", "given", "family", "suffix")
     }
     use = _NAME_USES.get(node.take("use"))
     if not any(parts.values()):
-        return {"use": use, "text": said} if (said := node.take_text()) else {}
+        return {"use": use, "text": name_text} if (name_text := node.take_text()) else {}
     return {"use": use, **parts, "family": " ".join(parts["family"])}
 
 
 def party(role: Node) -> Json:
     """Return a Reference that names the person, or else the organisation, in an assigned role."""
     name = human_name(role.child("assignedPerson/name"))
-    words = [*name.get("prefix", ()), *name.get("given", ()), name.get("family"), *name.get("suffix", ())]
-    shown = name.get("text") or " ".join(filter(None, words))
-    if not shown:
-        return {"display": said} if (said := role.child("representedOrganization/name").take_text()) else {}
-    return {"display": shown}
+    name_parts = [
+        *name.get("prefix", ()),
+        *name.get("given", ()),
+        name.get("family"),
+        *name.get("suffix", ()),
+    ]
+    display_name = name.get("text") or " ".join(filter(None, name_parts))
+    if not display_name:
+        return (
+            {"display": organisation_name}
+            if (organisation_name := role.child("representedOrganization/name").take_text())
+            else {}
+        )
+    return {"display": display_name}

@@ -14,8 +14,8 @@ from consilium.ingest.readers.cda.concepts import (
     codes,
     concept,
     identifiers,
-    named,
     party,
+    product_concept,
     text,
     with_text,
 )
@@ -78,85 +78,89 @@ _AGE: Final = templates(ccda="31", ccd="38")
 def problem(builder: Builder, node: Node, concern: Node, category: str) -> Json:
     """Add a Condition and return a Reference to it. `concern` is absent if the problem stands alone."""
     statements.require_event(node)
-    said, code = text(node.child("text")), concept(node.child("value"))
-    verification = next((_RULED_OUT[one] for one in _status_codes(node) if one in _RULED_OUT), None)
+    entry_text, code = text(node.child("text")), concept(node.child("value"))
+    verification = next(
+        (_RULED_OUT[status_code] for status_code in _status_codes(node) if status_code in _RULED_OUT), None
+    )
     if statements.is_negated(node):
-        denied = codes(node.child("value"))
-        if denied and denied <= _ANY_PROBLEM | {_NO_PROBLEMS["code"]}:
-            said = said or text(node.child("value/originalText"))
+        denied_codes = codes(node.child("value"))
+        if denied_codes and denied_codes <= _ANY_PROBLEM | {_NO_PROBLEMS["code"]}:
+            entry_text = entry_text or text(node.child("value/originalText"))
             code, verification = {"coding": [_NO_PROBLEMS]}, None
         else:
             verification = "refuted"
-    code = with_text(code, said)
+    code = with_text(code, entry_text)
     if not code:
         raise NotConvertedError("it names no problem")
-    clinical = _clinical_status(node, concern, _PROBLEM_STATUSES)
-    when = node.child("effectiveTime")
-    period = builder.times.period(when)
+    clinical_status = _clinical_status(node, concern, _PROBLEM_STATUSES)
+    effective_time = node.child("effectiveTime")
+    period = builder.times.period(effective_time)
     end = period.get("end")
-    if end and clinical in ("active", "recurrence"):
+    if end and clinical_status in ("active", "recurrence"):
         # FHIR does not allow an end on an active problem, and the status is what the sender maintains.
-        said, end = f"{said} End date: {end}".strip(), None
-    kind = concept(node.child("code")) if codes(node.child("code")) - {"ASSERTION"} else {}
+        entry_text, end = f"{entry_text} End date: {end}".strip(), None
+    problem_type = concept(node.child("code")) if codes(node.child("code")) - {"ASSERTION"} else {}
     node.child("code").take_all()
-    value = {
+    resource = {
         "resourceType": "Condition",
         "identifier": identifiers(node),
-        **_statuses("condition-clinical", clinical, "condition-ver-status", verification, node, concern),
-        "category": [coded(f"{HL7}condition-category", category), kind],
+        **_statuses(
+            "condition-clinical", clinical_status, "condition-ver-status", verification, node, concern
+        ),
+        "category": [coded(f"{HL7}condition-category", category), problem_type],
         "code": code,
         "subject": builder.patient,
         "onsetDateTime": period.get("start"),
         "abatementDateTime": end,
         **_recorded(builder, node, concern),
-        "note": _notes(node, concern, said, code),
+        "note": _notes(node, concern, entry_text, code),
     }
     # Without an id, the onset tells two episodes of one illness apart.
-    onset = None if value["identifier"] else stated_start(when)
-    return builder.add(value, code.get("coding") or code, onset)
+    onset = None if resource["identifier"] else stated_start(effective_time)
+    return builder.add(resource, code.get("coding") or code, onset)
 
 
 def allergy(builder: Builder, node: Node, concern: Node) -> Json:
     """Add an AllergyIntolerance and return a Reference to it."""
     statements.require_event(node)
-    said, code = text(node.child("text")), _substance(node)
+    entry_text, code = text(node.child("text")), _substance(node)
     kind, category = None, None
-    for one in (node.child("value"), node.child("code")):  # Older templates have the kind in `code`.
-        if known := sorted(codes(one) & _ALLERGY_KINDS.keys()):
-            kind, category = _ALLERGY_KINDS[known[0]]
-            statements.approximate(one)
-        elif one.name == "value" and not code:
-            code = concept(one)
-        elif codes(one) == {"ASSERTION"}:
-            one.take_all()
+    for code_node in (node.child("value"), node.child("code")):  # Older templates have the kind in `code`.
+        if kind_codes := sorted(codes(code_node) & _ALLERGY_KINDS.keys()):
+            kind, category = _ALLERGY_KINDS[kind_codes[0]]
+            statements.approximate(code_node)
+        elif code_node.name == "value" and not code:
+            code = concept(code_node)
+        elif codes(code_node) == {"ASSERTION"}:
+            code_node.take_all()
     verification = None
     # Some systems also negate the code for "no known allergy", which they do not mean as a double negative.
     if statements.is_negated(node) and not any(
-        one["code"] in _NO_ALLERGY_CODES for one in code.get("coding", ())
+        coding["code"] in _NO_ALLERGY_CODES for coding in code.get("coding", ())
     ):
         # The null flavor NA says that there is no substance. With another one, the entry's text may name it.
         is_inapplicable = (
             node.child("participant/participantRole/playingEntity/code").peek("nullFlavor") == "NA"
         )
-        words = code.get("text") or ("" if is_inapplicable else said)
-        if code.get("coding") or (words and not _NONE_KNOWN.search(words)):
+        substance_text = code.get("text") or ("" if is_inapplicable else entry_text)
+        if code.get("coding") or (substance_text and not _NONE_KNOWN.search(substance_text)):
             verification = "refuted"
         else:
-            number, display = _NO_ALLERGY[category]
-            said = said or code.get("text", "")
-            code = {"coding": [{"system": SNOMED, "code": number, "display": display}]}
-    code = with_text(code, said if verification or not code else "")
+            snomed_code, display = _NO_ALLERGY[category]
+            entry_text = entry_text or code.get("text", "")
+            code = {"coding": [{"system": SNOMED, "code": snomed_code, "display": display}]}
+    code = with_text(code, entry_text if verification or not code else "")
     reactions, severity = _reactions(builder, node)
     if not code and not reactions:
         raise NotConvertedError("it names no substance or reaction")
-    clinical = _clinical_status(node, concern, _OBSERVED_STATUSES)
+    clinical_status = _clinical_status(node, concern, _OBSERVED_STATUSES)
     period = builder.times.period(node.child("effectiveTime"))
-    value = {
+    resource = {
         "resourceType": "AllergyIntolerance",
         "identifier": identifiers(node),
         **_statuses(
             "allergyintolerance-clinical",
-            clinical,
+            clinical_status,
             "allergyintolerance-verification",
             verification,
             node,
@@ -169,109 +173,119 @@ def allergy(builder: Builder, node: Node, concern: Node) -> Json:
         "patient": builder.patient,
         **({"onsetPeriod": period} if period.get("end") else {"onsetDateTime": period.get("start")}),
         **_recorded(builder, node, concern),
-        "note": [*_notes(node, concern, said, code), {"text": severity and f"Severity: {severity}"}],
+        "note": [*_notes(node, concern, entry_text, code), {"text": severity and f"Severity: {severity}"}],
         "reaction": reactions,
     }
-    return builder.add(value, code.get("coding") or code)
+    return builder.add(resource, code.get("coding") or code)
 
 
 def _substance(node: Node) -> Json:
-    agents = [one for one in node.children("participant") if one.peek("typeCode") == "CSM"]
+    agents = [
+        participant for participant in node.children("participant") if participant.peek("typeCode") == "CSM"
+    ]
     if len(agents) > 1:
         raise NotConvertedError("it names several substances")
     entity = agents[0].child("participantRole/playingEntity") if agents else node.child("absent")
-    return named(entity)
+    return product_concept(entity)
 
 
 def _reactions(builder: Builder, node: Node) -> tuple[list[Json], str]:
     """Return the reactions, and the allergy's own severity as text if no reaction can carry it."""
-    overall, overall_text = _severity(node)
-    found = []
+    overall_severity, overall_text = _severity(node)
+    reactions = []
     is_carried = False
-    for one in related(node, _REACTION, link="MFST"):
-        if one.templates & _SEVERITY or "SEV" in codes(one.child("code")):
+    for observation in related(node, _REACTION, link_type="MFST"):
+        if observation.templates & _SEVERITY or "SEV" in codes(observation.child("code")):
             continue
-        said, manifestation = text(one.child("text")), concept(one.child("value"))
-        if not manifestation and not codes(one.child("code")) <= {"ASSERTION", "418799008"}:
-            manifestation = concept(one.child("code"))
-        if not (manifestation := with_text(manifestation, said)):
+        reaction_text, manifestation = text(observation.child("text")), concept(observation.child("value"))
+        if not manifestation and not codes(observation.child("code")) <= {"ASSERTION", "418799008"}:
+            manifestation = concept(observation.child("code"))
+        if not (manifestation := with_text(manifestation, reaction_text)):
             continue
-        take_frame(one)
-        severity, severity_text = _severity(one)
-        is_carried |= bool(overall) and (severity == overall or not severity_text)
-        found.append(
+        take_frame(observation)
+        severity, severity_text = _severity(observation)
+        is_carried |= bool(overall_severity) and (severity == overall_severity or not severity_text)
+        reactions.append(
             {
                 "manifestation": [manifestation],
-                "description": said if said != manifestation.get("text") else None,
-                "onset": builder.times.start(one.child("effectiveTime")),
-                "severity": severity if severity_text else overall,
+                "description": reaction_text if reaction_text != manifestation.get("text") else None,
+                "onset": builder.times.start(observation.child("effectiveTime")),
+                "severity": severity if severity_text else overall_severity,
                 "note": [{"text": f"Severity: {severity_text}"}] if severity_text and not severity else [],
             }
         )
-    return found, "" if is_carried else overall_text
+    return reactions, "" if is_carried else overall_text
 
 
 def _severity(node: Node) -> tuple[str | None, str]:
     """Return FHIR's severity, if it has an equivalent, and the sender's words for it."""
-    for one in related(node, _SEVERITY, "SEV"):
-        value = one.child("value")
-        severity = _SEVERITIES.get(value.peek("code"))
-        words = (
-            text(value.child("originalText")),
-            value.peek("displayName"),
-            text(one.child("text")),
+    for observation in related(node, _SEVERITY, "SEV"):
+        value_node = observation.child("value")
+        severity = _SEVERITIES.get(value_node.peek("code"))
+        possible_texts = (
+            text(value_node.child("originalText")),
+            value_node.peek("displayName"),
+            text(observation.child("text")),
             severity,
         )
-        if said := next(filter(None, words), None):
-            take_frame(one)
-            statements.approximate(value)
-            return severity, said
+        if severity_text := next(filter(None, possible_texts), None):
+            take_frame(observation)
+            statements.approximate(value_node)
+            return severity, severity_text
     return None, ""
 
 
 def _criticality(node: Node) -> str | None:
-    for one in related(node, templates(ccda="145"), "82606-5"):
-        if found := _CRITICALITIES.get(one.child("value").peek("code")):
-            take_frame(one)
-            statements.approximate(one.child("value"))
-            return found
+    for observation in related(node, templates(ccda="145"), "82606-5"):
+        if criticality := _CRITICALITIES.get(observation.child("value").peek("code")):
+            take_frame(observation)
+            statements.approximate(observation.child("value"))
+            return criticality
     return None
 
 
 def _status_codes(node: Node) -> list[str]:
-    return [code for one in related(node, frozenset(), "33999-4") for code in codes(one.child("value"))]
+    return [
+        code
+        for observation in related(node, frozenset(), "33999-4")
+        for code in codes(observation.child("value"))
+    ]
 
 
-def _clinical_status(node: Node, concern: Node, observed: dict[str, str]) -> str | None:
-    """Return the status that a status observation gives, or else the one that the concern and the dates imply."""
-    of_concern = statements.status(concern, _CONCERN_STATUSES)
-    stated = statements.observed_status(node, observed) or statements.observed_status(concern, observed)
-    when = node.child("effectiveTime")
+def _clinical_status(node: Node, concern: Node, statuses_by_code: dict[str, str]) -> str | None:
+    """Return the clinical status from a status observation. Without one, infer it from the concern and the dates."""
+    concern_status = statements.status(concern, _CONCERN_STATUSES)
+    stated_status = statements.observed_status(node, statuses_by_code) or statements.observed_status(
+        concern, statuses_by_code
+    )
+    effective_time = node.child("effectiveTime")
     # Some systems write an unknown end on every entry, so it counts only if the concern is closed too.
-    if has_ended(when) and (when.child("high").peek("value") or of_concern == "inactive"):
-        return stated or "resolved"
-    return stated or of_concern
+    if has_ended(effective_time) and (
+        effective_time.child("high").peek("value") or concern_status == "inactive"
+    ):
+        return stated_status or "resolved"
+    return stated_status or concern_status
 
 
 def _statuses(
     clinical_system: str,
-    clinical: str | None,
-    system: str,
+    clinical_status: str | None,
+    verification_system: str,
     verification: str | None,
     node: Node,
     concern: Node,
 ) -> Json:
-    if any(statements.status(one, {"nullified": "yes"}) for one in (node, concern)):
-        clinical, verification = None, "entered-in-error"
+    if any(statements.status(statement, {"nullified": "yes"}) for statement in (node, concern)):
+        clinical_status, verification = None, "entered-in-error"
     statements.status(node, {"completed": ""})
     return {
-        "clinicalStatus": coded(HL7 + clinical_system, clinical),
-        "verificationStatus": coded(HL7 + system, verification),
+        "clinicalStatus": coded(HL7 + clinical_system, clinical_status),
+        "verificationStatus": coded(HL7 + verification_system, verification),
     }
 
 
 def _recorded(builder: Builder, node: Node, concern: Node) -> Json:
-    """Return who recorded the entry and when. A concern starts when it is entered in the chart."""
+    """Return who recorded the entry and when. A concern's start time is the time at which it was entered in the chart."""
     author = node.child("author") or concern.child("author")
     concern.child("effectiveTime").explain(
         "these are the dates of the concern, not of the illness", is_clinical=False
@@ -283,17 +297,17 @@ def _recorded(builder: Builder, node: Node, concern: Node) -> Json:
     }
 
 
-def _notes(node: Node, concern: Node, said: str, code: Json) -> list[Json]:
+def _notes(node: Node, concern: Node, entry_text: str, code: Json) -> list[Json]:
     ages = []
-    for one in related(node, _AGE):
-        age = one.child("value")
+    for observation in related(node, _AGE):
+        age = observation.child("value")
         if age.peek("value"):
-            take_frame(one)
+            take_frame(observation)
             ages.append({"text": f"Age at onset: {age.take('value')} {age.take('unit')}".strip()})
-    known = (code.get("text"), said)
+    known_texts = (code.get("text"), entry_text)
     return [
-        {"text": said if said != code.get("text") else None},
-        *statements.notes(node, known, own_text=False),
-        *statements.notes(concern, known),
+        {"text": entry_text if entry_text != code.get("text") else None},
+        *statements.notes(node, known_texts, own_text=False),
+        *statements.notes(concern, known_texts),
         *ages,
     ]

@@ -18,7 +18,7 @@ from consilium.ingest.readers.cda.leftovers import leftovers
 from consilium.ingest.readers.cda.narrative import narrative
 from consilium.ingest.readers.cda.patient import patient
 from consilium.ingest.readers.cda.times import Times, stated_start
-from consilium.ingest.readers.converted import Json, names
+from consilium.ingest.readers.converted import Json, document_namespace
 from consilium.ingest.readers.reader import Resource
 from consilium.ingest.readers.unconverted import Unconverted
 from consilium.ledger.errors import Refused
@@ -59,7 +59,10 @@ def convert(text: bytes, labels: Sequence[Json], local_zone: tzinfo | None) -> C
         raise Refused("bundle.invalid_resource", f"/ClinicalDocument/recordTarget: {error}") from None
     visit = root.child("componentOf/encompassingEncounter")
     builder.visit = visit if stated_start(visit.child("effectiveTime")) else None
-    sections = [_section(builder, one) for one in root.children("component/structuredBody/component/section")]
+    sections = [
+        _section(builder, section_node)
+        for section_node in root.children("component/structuredBody/component/section")
+    ]
     if builder.visit and not builder.encounter:
         with builder.attempt(visit):
             activities.encounter(builder, visit)
@@ -68,52 +71,68 @@ def convert(text: bytes, labels: Sequence[Json], local_zone: tzinfo | None) -> C
             _unstructured(builder, root, body.child("text"))
     else:
         _composition(builder, root, sections)
-    return Conversion(builder.made, leftovers(source))
+    return Conversion(builder.resources, leftovers(source))
 
 
 def _namespace(role: Node, text: bytes) -> uuid.UUID:
     """Return the same namespace for all documents that give the patient the same first identifier and birth date."""
-    number = next(
-        (one for one in role.children("id") if one.peek("root") and not one.peek("nullFlavor")), None
+    patient_id = next(
+        (
+            id_node
+            for id_node in role.children("id")
+            if id_node.peek("root") and not id_node.peek("nullFlavor")
+        ),
+        None,
     )
-    if number is None:
-        return names(hashlib.sha256(text).digest())
-    key = (number.peek("root"), number.peek("extension"), role.child("patient/birthTime").peek("value")[:8])
-    return names(hashlib.sha256("\0".join(key).encode()).digest())
+    if patient_id is None:
+        return document_namespace(hashlib.sha256(text).digest())
+    key = (
+        patient_id.peek("root"),
+        patient_id.peek("extension"),
+        role.child("patient/birthTime").peek("value")[:8],
+    )
+    return document_namespace(hashlib.sha256("\0".join(key).encode()).digest())
 
 
-def _section(builder: Builder, node: Node, *, is_others: bool = False) -> _Section:
+def _section(builder: Builder, node: Node, *, is_about_another: bool = False) -> _Section:
     """Convert the entries of a section and of those inside it, unless it is about another person."""
-    is_others = is_others or bool(node.child("subject"))
-    if is_others:
-        node.explain("the section is about another person than the patient")
-    entries = [] if is_others else convert_section(builder, node)
-    inner = [_section(builder, one, is_others=is_others) for one in node.children("component/section")]
-    return _Section(node, entries, inner)
+    is_about_another = is_about_another or bool(node.child("subject"))
+    if is_about_another:
+        node.explain("the section is about a person other than the patient")
+    entries = [] if is_about_another else convert_section(builder, node)
+    subsections = [
+        _section(builder, subsection, is_about_another=is_about_another)
+        for subsection in node.children("component/section")
+    ]
+    return _Section(node, entries, subsections)
 
 
 def _composition(builder: Builder, root: Node, sections: Sequence[_Section]) -> None:
     with builder.attempt(root.child("component")):
         kind = concepts.concept(root.child("code"))
         date = builder.times.point(root.child("effectiveTime"))
-        authors = [found for one in root.children("author/assignedAuthor") if (found := concepts.party(one))]
-        missing = concepts.absent(root.child("absent"))
+        authors = [
+            author
+            for author_node in root.children("author/assignedAuthor")
+            if (author := concepts.party(author_node))
+        ]
+        absent_value = concepts.absent(root.child("absent"))
         title = root.child("title").take_text() or kind.get("text")
-        value = {
+        resource = {
             "resourceType": "Composition",
             "identifier": next(iter(concepts.identifiers(root)), None),
             # CDA has no draft documents, except through this extension.
             "status": "preliminary" if root.child("statusCode").take("code") == "active" else "final",
-            "type": kind or missing,
+            "type": kind or absent_value,
             "subject": builder.patient,
             "encounter": builder.encounter,
-            **({"date": date} if date else {"_date": missing}),
-            "author": authors or [missing],
-            **({"title": title} if title else {"_title": missing}),
+            **({"date": date} if date else {"_date": absent_value}),
+            "author": authors or [absent_value],
+            **({"title": title} if title else {"_title": absent_value}),
             "custodian": {"display": root.child(_CUSTODIAN).take_text()},
-            "section": [_composed(one) for one in sections],
+            "section": [_composed(section) for section in sections],
         }
-        builder.add(value, root.child("effectiveTime").peek("value"), kind)
+        builder.add(resource, root.child("effectiveTime").peek("value"), kind)
 
 
 def _composed(section: _Section) -> Json:
@@ -121,7 +140,9 @@ def _composed(section: _Section) -> Json:
     content = {
         "text": narrative(node.child("text")),
         "entry": section.entries,
-        "section": [found for one in section.sections if (found := _composed(one))],
+        "section": [
+            fhir_section for subsection in section.sections if (fhir_section := _composed(subsection))
+        ],
     }
     if not any(content.values()):
         return {}
@@ -135,7 +156,7 @@ def _unstructured(builder: Builder, root: Node, body: Node) -> None:
         raise NotConvertedError("the body is compressed, or is not inside the document")
     try:
         is_encoded = body.peek("representation") == "B64"
-        data = (
+        body_bytes = (
             base64.b64decode(collapsed(content).replace(" ", ""), validate=True)
             if is_encoded
             else content.encode()
@@ -145,17 +166,17 @@ def _unstructured(builder: Builder, root: Node, body: Node) -> None:
     body.take_text()
     attachment = {
         "contentType": body.peek("mediaType") or "text/plain",
-        "data": base64.b64encode(data).decode(),
+        "data": base64.b64encode(body_bytes).decode(),
         "title": root.child("title").take_text(),
         "creation": builder.times.point(root.child("effectiveTime")),
     }
-    value = {
+    resource = {
         "resourceType": "DocumentReference",
         "identifier": concepts.identifiers(root),
         "status": "current",
         "type": concepts.concept(root.child("code")),
         "subject": builder.patient,
-        "author": [concepts.party(one) for one in root.children("author/assignedAuthor")],
+        "author": [concepts.party(author_node) for author_node in root.children("author/assignedAuthor")],
         "content": [{"attachment": attachment}],
     }
-    builder.add(value, root.child("effectiveTime").peek("value"))
+    builder.add(resource, root.child("effectiveTime").peek("value"))

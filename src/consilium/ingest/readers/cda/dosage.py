@@ -21,19 +21,21 @@ _FREE_TEXT_SIG: Final = templates(ccda="147")
 
 
 def span(node: Node) -> Node:
-    """Return the `effectiveTime` that says when, as opposed to how often."""
-    found = (
-        one for one in node.children("effectiveTime") if one.type not in ("PIVL_TS", "EIVL_TS", "SXPR_TS")
+    """Return the `effectiveTime` that gives the dates of the medication, as opposed to its frequency."""
+    time_nodes = (
+        time_node
+        for time_node in node.children("effectiveTime")
+        if time_node.type not in ("PIVL_TS", "EIVL_TS", "SXPR_TS")
     )
-    return next(found, node.child("absent"))
+    return next(time_nodes, node.child("absent"))
 
 
 def dosage(node: Node, name: str) -> Json:
     """Return a Dosage for a substance administration of the medication called `name`."""
     sigs = related(node, _FREE_TEXT_SIG)
-    for one in sigs:
-        take_frame(one)
-    texts = [said for one in (*sigs, node) if (said := text(one.child("text"))) and said != name]
+    for sig in sigs:
+        take_frame(sig)
+    texts = [sig_text for sig in (*sigs, node) if (sig_text := text(sig.child("text"))) and sig_text != name]
     return {
         "text": "; ".join(dict.fromkeys(texts)),
         "patientInstruction": instructions(node),
@@ -48,41 +50,41 @@ def dosage(node: Node, name: str) -> Json:
 
 def instructions(node: Node) -> str:
     """Return the text of a statement's instructions."""
-    found = []
-    for one in related(node, _INSTRUCTION):
-        take_frame(one)
-        found.append(text(one.child("text")))
-    return "; ".join(dict.fromkeys(filter(None, found)))
+    texts = []
+    for instruction in related(node, _INSTRUCTION):
+        take_frame(instruction)
+        texts.append(text(instruction.child("text")))
+    return "; ".join(dict.fromkeys(filter(None, texts)))
 
 
 def _dose(node: Node) -> Json:
     dose = quantities.amount("dose", node.child("doseQuantity"))
-    single, form = dose.get("doseQuantity"), node.child("administrationUnitCode")
-    if single and not single.get("unit") and form.peek("displayName"):
-        single["unit"] = form.take("displayName")
+    dose_quantity, form = dose.get("doseQuantity"), node.child("administrationUnitCode")
+    if dose_quantity and not dose_quantity.get("unit") and form.peek("displayName"):
+        dose_quantity["unit"] = form.take("displayName")
         form.explain("the dose has the name of this form as its unit", is_clinical=False)
     return dose
 
 
 def _repeat(node: Node) -> Json:
-    found: Json = {}
-    for one in node.children("effectiveTime"):
-        if one.peek("operator") not in _INCLUDING:
+    repeat: Json = {}
+    for time_node in node.children("effectiveTime"):
+        if time_node.peek("operator") not in _INCLUDING:
             continue
-        event, period = one.child("event"), one.child("period")
-        if event.peek("code") in _EVENTS and "when" not in found:
-            found["when"] = [event.take("code")]
-        if "period" not in found:
-            found |= _period(period)
-    return found
+        event, period = time_node.child("event"), time_node.child("period")
+        if event.peek("code") in _EVENTS and "when" not in repeat:
+            repeat["when"] = [event.take("code")]
+        if "period" not in repeat:
+            repeat |= _period(period)
+    return repeat
 
 
 def _times_a_day(node: Node) -> Json:
     """Return a code such as TID if `institutionSpecified` says that the period is not an exact interval."""
-    for one in node.children("effectiveTime"):
-        period = one.child("period")
-        is_daily = one.peek("institutionSpecified") == "true" and period.peek("unit") == "h"
-        if is_daily and one.peek("operator") in _INCLUDING:
+    for time_node in node.children("effectiveTime"):
+        period = time_node.child("period")
+        is_daily = time_node.peek("institutionSpecified") == "true" and period.peek("unit") == "h"
+        if is_daily and time_node.peek("operator") in _INCLUDING:
             return coded(f"{HL7}v3-GTSAbbreviation", _TIMES_A_DAY.get(period.peek("value")))
     return {}
 
@@ -96,14 +98,14 @@ def _period(node: Node) -> Json:
     length = quantities.number(low)
     if length is None:
         return {}
-    longest = None if high is None else quantities.number(high)
-    return {"frequency": 1, "period": length, "periodMax": longest, "periodUnit": unit}
+    max_length = None if high is None else quantities.number(high)
+    return {"frequency": 1, "period": length, "periodMax": max_length, "periodUnit": unit}
 
 
 def _as_needed(node: Node) -> Json:
     criterion = node.child("precondition/criterion")
     reason = concept(criterion.child("value")) or (
-        {"text": said} if (said := text(criterion.child("text"))) else {}
+        {"text": criterion_text} if (criterion_text := text(criterion.child("text"))) else {}
     )
     if reason:
         criterion.child("code").take_all()

@@ -43,7 +43,9 @@ class Source:
     def __init__(self, text: bytes) -> None:
         """Parse a UTF-8 document that has passed `scan`, which refuses entities and limits its size."""
         self.root = ElementTree.fromstring(text, ElementTree.XMLParser(encoding="utf-8"))
-        self.targets = {one.attrib["ID"]: one for one in self.root.iter() if "ID" in one.attrib}
+        self.targets = {
+            element.attrib["ID"]: element for element in self.root.iter() if "ID" in element.attrib
+        }
         self.used: dict[tuple[Element, str], None] = {}
         self.reasons: dict[Element, tuple[str, bool]] = {}
         self.copyable_chars = COPIED_CHARS_ALWAYS_ALLOWED + len(text)
@@ -53,17 +55,20 @@ class Source:
         self._indexes: dict[Element, dict[str, list[Element]]] = {}
 
     def children(self, element: Element, name: str) -> list[Element]:
-        """Return the children with a name. A large group is indexed, because each member looks up its parent's time."""
+        """Return an element's children that have this name.
+
+        An element with many children is indexed, because each child searches it for the parent's time.
+        """
         if len(element) < _INDEXED_CHILDREN_MIN:
-            return [one for one in element if local_name(one.tag) == name]
+            return [child for child in element if local_name(child.tag) == name]
         if element not in self._indexes:
             index = self._indexes[element] = {}
-            for one in element:
-                index.setdefault(local_name(one.tag), []).append(one)
+            for child in element:
+                index.setdefault(local_name(child.tag), []).append(child)
         return self._indexes[element].get(name, [])
 
     def forget_since(self, count: int) -> None:
-        """Mark every value as unused again, except the first `count`."""
+        """Undo all marks of use except the first `count`, so that the later values count as unused again."""
         while len(self.used) > count:
             self.used.popitem()
 
@@ -81,7 +86,7 @@ class Node:
         return self.element is not None
 
     def __iter__(self) -> Iterator[Node]:
-        return (Node(self.source, one) for one in (() if self.element is None else self.element))
+        return (Node(self.source, child) for child in (() if self.element is None else self.element))
 
     @property
     def name(self) -> str:
@@ -96,14 +101,14 @@ class Node:
     @property
     def templates(self) -> frozenset[str]:
         """The roots of the element's template ids."""
-        return frozenset(one.peek("root") for one in self.children("templateId"))
+        return frozenset(template_id.peek("root") for template_id in self.children("templateId"))
 
     def children(self, path: str) -> list[Node]:
         """Return the descendants at a path of names such as `participant/participantRole`."""
-        found = [] if self.element is None else [self.element]
+        elements = [] if self.element is None else [self.element]
         for name in path.split("/"):
-            found = [child for one in found for child in self.source.children(one, name)]
-        return [Node(self.source, one) for one in found]
+            elements = [child for element in elements for child in self.source.children(element, name)]
+        return [Node(self.source, element) for element in elements]
 
     def child(self, path: str) -> Node:
         """Return the first descendant at a path, or an absent node."""
@@ -125,14 +130,14 @@ class Node:
 
     def take_text(self) -> str:
         """Return the text inside the element and mark it as used."""
-        for one in () if self.element is None else self.element.iter():
-            self.source.used[one, TEXT] = None
+        for descendant in () if self.element is None else self.element.iter():
+            self.source.used[descendant, TEXT] = None
         return self.peek_text()
 
     def take_all(self) -> None:
         """Mark everything in the element as used, because the resource's structure expresses it."""
-        for one in () if self.element is None else self.element.iter():
-            self.source.used.update(dict.fromkeys((one, name) for name in (TEXT, *one.attrib)))
+        for descendant in () if self.element is None else self.element.iter():
+            self.source.used.update(dict.fromkeys((descendant, name) for name in (TEXT, *descendant.attrib)))
 
     def explain(self, reason: str, *, is_clinical: bool = True) -> None:
         """Give the reason why the element's unused values are not converted."""

@@ -67,21 +67,21 @@ _CATEGORIES: Final = frozenset({"laboratory", "vital-signs", "social-history", "
 def convert_section(builder: Builder, section: Node) -> list[Json]:
     """Convert a section's own entries, and return References to their resources."""
     kind = _BY_SECTION.get(section.child("code").peek("code"))
-    absent = section.child("absent")
+    absent_node = section.child("absent")
     return [
         reference
         for entry in section.children("entry")
-        for one in entry
-        if one.name in STATEMENTS
-        for reference in _attempt(builder, one, kind, absent)
+        for statement in entry
+        if statement.name in STATEMENTS
+        for reference in _attempt(builder, statement, kind, absent_node)
     ]
 
 
 def _attempt(builder: Builder, node: Node, context: str | None, parent: Node) -> list[Json]:
-    found: list[Json] = []
+    references: list[Json] = []
     with builder.attempt(node):
-        found += _convert(builder, node, context, parent)
-    return found
+        references += _convert(builder, node, context, parent)
+    return references
 
 
 def _convert(builder: Builder, node: Node, context: str | None, parent: Node) -> list[Json]:
@@ -103,8 +103,12 @@ def _convert(builder: Builder, node: Node, context: str | None, parent: Node) ->
     if mood != "EVN":
         return [_intended(builder, node, mood)]
     if node.name == "encounter":
-        wrappers = [one for one in inner_statements(node) if one.templates & _DIAGNOSES]
-        diagnoses = [found for one in wrappers for found in _attempt(builder, one, "diagnosis", node)]
+        wrappers = [statement for statement in inner_statements(node) if statement.templates & _DIAGNOSES]
+        diagnoses = [
+            reference
+            for statement in wrappers
+            for reference in _attempt(builder, statement, "diagnosis", node)
+        ]
         return [activities.encounter(builder, node, diagnoses)]
     if node.name == "organizer":
         return _organizer(builder, node, kind)
@@ -148,32 +152,36 @@ def _wrapped(builder: Builder, node: Node, context: str | None) -> list[Json]:
     if node.templates & _DIAGNOSES:
         context = "diagnosis"
         node.child("statusCode").take_all()
-    inner = inner_statements(node)
-    if len(inner) > WRAPPED_MAX:
+    inner_nodes = inner_statements(node)
+    if len(inner_nodes) > WRAPPED_MAX:
         raise NotConvertedError(f"it groups more than {WRAPPED_MAX} entries")
     subjects = [
-        one
-        for one in inner
-        if one.name in ("observation", "substanceAdministration")
-        and one.child("code").peek("code") != "33999-4"
-        and (one.name != "observation" or _is_subject(node, one))
+        statement
+        for statement in inner_nodes
+        if statement.name in ("observation", "substanceAdministration")
+        and statement.child("code").peek("code") != "33999-4"
+        and (statement.name != "observation" or _is_subject(node, statement))
     ]
-    found = [reference for one in subjects for reference in _attempt(builder, one, context, node)]
-    if not found:
+    references = [
+        reference for statement in subjects for reference in _attempt(builder, statement, context, node)
+    ]
+    if not references:
         raise NotConvertedError(
-            next((why for one in subjects if (why := _reason(one))), "it has no entry inside")
+            next(
+                (reason for statement in subjects if (reason := _reason(statement))), "it has no entry inside"
+            )
         )
     node.child("code").take_all()
-    return found
+    return references
 
 
 def _is_subject(wrapper: Node, node: Node) -> bool:
     """Return whether an observation is what a concern is about, and not a detail such as its priority."""
     if node.templates & (_BY_TEMPLATE["problem"] | _BY_TEMPLATE["allergy"]):
         return True
-    links = (one for one in wrapper.children("entryRelationship") if one.peek("typeCode") == "SUBJ")
+    links = (link for link in wrapper.children("entryRelationship") if link.peek("typeCode") == "SUBJ")
     return node.child("code").peek("code") != "SEV" and any(
-        inner.element is node.element for link in links for inner in link
+        linked_node.element is node.element for link in links for linked_node in link
     )
 
 
@@ -184,17 +192,25 @@ def _reason(node: Node) -> str:
 def _organizer(builder: Builder, node: Node, kind: str | None) -> list[Json]:
     if node.child("statusCode").peek("code") == "nullified":
         raise NotConvertedError("the sender has withdrawn the whole group")
-    inner = [one for one in inner_statements(node) if one.name in ("observation", "organizer")]
-    before = len(builder.made)
-    found = [reference for one in inner for reference in _attempt(builder, one, kind, node)]
+    inner_nodes = [
+        statement for statement in inner_statements(node) if statement.name in ("observation", "organizer")
+    ]
+    start_index = len(builder.resources)
+    references = [
+        reference for statement in inner_nodes for reference in _attempt(builder, statement, kind, node)
+    ]
     if kind != "laboratory":
-        if found:
+        if references:
             node.child("code").explain("the observations have their own codes", is_clinical=False)
             node.child("effectiveTime").explain("the observations have their own times", is_clinical=False)
-        return found
-    observations = {one.full_url for one in builder.made[before:] if one.place == "Observation"}
-    members = [one for one in found if one["reference"] in observations]
-    others = [one for one in found if one["reference"] not in observations]
+        return references
+    observation_urls = {
+        resource.full_url for resource in builder.resources[start_index:] if resource.place == "Observation"
+    }
+    members = [reference for reference in references if reference["reference"] in observation_urls]
+    other_references = [
+        reference for reference in references if reference["reference"] not in observation_urls
+    ]
     if not members and not node.child("code").peek("code"):
         raise NotConvertedError("it has neither a code nor a result")
-    return [results.report(builder, node, members), *others]
+    return [results.report(builder, node, members), *other_references]

@@ -31,7 +31,7 @@ _STRUCTURAL_ATTRIBUTES: Final = frozenset(
 _DEFAULTS: Final = frozenset(
     {("moodCode", "EVN"), ("moodCode", "EVN.CRT"), ("negationInd", "false"), ("inclusive", "true")}
 )
-_QUALIFYING: Final = frozenset({"codeSystem", "unit", "use"})
+_QUALIFYING_ATTRIBUTES: Final = frozenset({"codeSystem", "unit", "use"})
 """Attributes that say nothing if they are the only ones left on their element."""
 _ADMINISTRATIVE: Final = frozenset(
     {
@@ -44,17 +44,19 @@ _UNMAPPED: Final = "the conversion has no mapping for it"
 
 
 def leftovers(source: Source) -> list[Unconverted]:
-    """Return the unused content. An element of which nothing was used is one item, with everything inside it."""
-    touched = {element for element, _ in source.used} | set(source.reasons)
+    """Return the unused content. An entirely unused element is reported as one item, with all its descendants."""
+    touched_elements = {element for element, _ in source.used} | set(source.reasons)
     for element in reversed(list(source.root.iter())):
-        if any(child in touched for child in element):
-            touched.add(element)
-    return list(_walk(source, touched, source.root, "/ClinicalDocument", _UNMAPPED, is_clinical=None))
+        if any(child in touched_elements for child in element):
+            touched_elements.add(element)
+    return list(
+        _walk(source, touched_elements, source.root, "/ClinicalDocument", _UNMAPPED, is_clinical=None)
+    )
 
 
 def _walk(
     source: Source,
-    touched: set[Element],
+    touched_elements: set[Element],
     element: Element,
     path: str,
     reason: str,
@@ -63,34 +65,41 @@ def _walk(
 ) -> Iterator[Unconverted]:
     """Yield the unused content of an element. `is_clinical` is None outside the body's sections."""
     reason, is_clinical = source.reasons.get(element, (reason, is_clinical))
-    is_whole = not any(child in touched for child in element)
-    values = _values(source, element, is_deep=is_whole)
-    if value := " ".join(values):
-        yield Unconverted(path, value, reason, bool(is_clinical))
-    if is_whole:
+    is_entirely_unused = not any(child in touched_elements for child in element)
+    values = _values(source, element, is_deep=is_entirely_unused)
+    if unconverted_text := " ".join(values):
+        yield Unconverted(path, unconverted_text, reason, bool(is_clinical))
+    if is_entirely_unused:
         return
     counts = Counter(child.tag for child in element)
-    seen: Counter[str] = Counter()
-    rest = io.StringIO()
-    for place, child in enumerate(element):
+    seen_counts: Counter[str] = Counter()
+    overflow_text = io.StringIO()
+    for position, child in enumerate(element):
         name = local_name(child.tag)
-        if place >= SEPARATE_SIBLINGS_MAX and child not in touched:
-            seen[child.tag] += 1
-            rest.writelines(f"{one} " for one in _values(source, child, is_deep=True))
+        if position >= SEPARATE_SIBLINGS_MAX and child not in touched_elements:
+            seen_counts[child.tag] += 1
+            overflow_text.writelines(
+                f"{unused_text} " for unused_text in _values(source, child, is_deep=True)
+            )
             continue
-        seen[child.tag] += 1
+        seen_counts[child.tag] += 1
         if name in _STRUCTURE:
             continue
-        step = f"{name}[{seen[child.tag]}]" if counts[child.tag] > 1 else name
-        inner = is_clinical
+        step = f"{name}[{seen_counts[child.tag]}]" if counts[child.tag] > 1 else name
+        is_child_clinical = is_clinical
         if name in ("entry", "nonXMLBody"):
-            inner = True
+            is_child_clinical = True
         elif local_name(element.tag) != "entry" and _is_administrative(child):
-            inner = is_clinical and False
-        yield from _walk(source, touched, child, f"{path}/{step}", reason, is_clinical=inner)
-    if value := rest.getvalue().strip():
+            is_child_clinical = is_clinical and False
+        yield from _walk(
+            source, touched_elements, child, f"{path}/{step}", reason, is_clinical=is_child_clinical
+        )
+    if unconverted_text := overflow_text.getvalue().strip():
         yield Unconverted(
-            f"{path}/*[position()>{SEPARATE_SIBLINGS_MAX}]", value, reason, is_clinical is not False
+            f"{path}/*[position()>{SEPARATE_SIBLINGS_MAX}]",
+            unconverted_text,
+            reason,
+            is_clinical is not False,
         )
 
 
@@ -115,9 +124,9 @@ def _values(source: Source, element: Element, *, is_deep: bool) -> Iterator[str]
         and (key, value) not in _DEFAULTS
         and (key != "inclusive" or "value" in element.attrib)
     }
-    if attributes.keys() - _QUALIFYING:
-        listed = " ".join(f'{key}="{value}"' for key, value in attributes.items())
-        yield f"{name}({listed})"
+    if attributes.keys() - _QUALIFYING_ATTRIBUTES:
+        attribute_text = " ".join(f'{key}="{value}"' for key, value in attributes.items())
+        yield f"{name}({attribute_text})"
     has_text = (element, TEXT) not in source.used
     if has_text and (text := collapsed(element.text or "")):
         yield text

@@ -6,7 +6,7 @@ from typing import Final
 
 from consilium.ingest.readers.cda import quantities, statements
 from consilium.ingest.readers.cda.builder import Builder, NotConvertedError
-from consilium.ingest.readers.cda.concepts import concept, identifiers, named, party
+from consilium.ingest.readers.cda.concepts import concept, identifiers, party, product_concept
 from consilium.ingest.readers.cda.dosage import dosage, instructions, span
 from consilium.ingest.readers.cda.elements import Node
 from consilium.ingest.readers.cda.statements import INTENTS, REQUEST_STATUSES, related, take_frame, templates
@@ -54,15 +54,15 @@ def medication(builder: Builder, node: Node) -> Json:
     if not product:
         raise NotConvertedError("it names no medication")
     mood, is_negated = node.take("moodCode") or "EVN", statements.is_negated(node)
-    how, when = dosage(node, product.get("text", "")), span(node)
+    dosage_fields, effective_time = dosage(node, product.get("text", "")), span(node)
     supplies = [
-        one
-        for one in statements.inner_statements(node)
-        if one.name == "supply" and one.peek("negationInd") != "true"
+        supply
+        for supply in statements.inner_statements(node)
+        if supply.name == "supply" and supply.peek("negationInd") != "true"
     ]
-    orders = [one for one in supplies if one.peek("moodCode") in INTENTS]
+    orders = [supply for supply in supplies if supply.peek("moodCode") in INTENTS]
     author = node.child("author")
-    shared = {
+    common_fields = {
         "identifier": identifiers(node),
         "medicationCodeableConcept": product,
         "subject": builder.patient,
@@ -70,68 +70,71 @@ def medication(builder: Builder, node: Node) -> Json:
         "note": statements.notes(node, own_text=False),
     }
     if mood == "EVN":
-        status = _status(node, when, _STATEMENT_STATUSES)
-        value = {
+        status = _status(node, effective_time, _STATEMENT_STATUSES)
+        resource = {
             "resourceType": "MedicationStatement",
             "status": "not-taken" if is_negated and status != "entered-in-error" else status,
-            **shared,
-            **builder.times.choice("effective", when),
+            **common_fields,
+            **builder.times.choice("effective", effective_time),
             "dateAsserted": builder.times.point(author.child("time")),
             "informationSource": party(author.child("assignedAuthor")),
-            "dosage": [how],
+            "dosage": [dosage_fields],
         }
-        if "effectiveDateTime" in value and when.child("low"):
-            value["effectivePeriod"] = builder.times.period(when)
-            del value["effectiveDateTime"]
+        if "effectiveDateTime" in resource and effective_time.child("low"):
+            resource["effectivePeriod"] = builder.times.period(effective_time)
+            del resource["effectiveDateTime"]
     elif mood in INTENTS:
-        how["timing"]["repeat"]["boundsPeriod"] = builder.times.period(when)
+        dosage_fields["timing"]["repeat"]["boundsPeriod"] = builder.times.period(effective_time)
         author = author or (orders[0].child("author") if orders else author)
-        value = {
+        resource = {
             "resourceType": "MedicationRequest",
-            "status": _status(node, when, _ORDER_STATUSES),
+            "status": _status(node, effective_time, _ORDER_STATUSES),
             "intent": "order" if orders else INTENTS[mood],
             "doNotPerform": is_negated or None,
-            **shared,
+            **common_fields,
             "authoredOn": builder.times.point(author.child("time")),
             "requester": party(author.child("assignedAuthor")),
-            "dosageInstruction": [how],
+            "dosageInstruction": [dosage_fields],
         }
         if orders and _is_same_product(orders[0], node):
             order = orders[0]
-            value["dispenseRequest"] = _dispense_request(builder, order)
-            value["note"] = [*shared["note"], {"text": instructions(order)}]
+            resource["dispenseRequest"] = _dispense_request(builder, order)
+            resource["note"] = [*common_fields["note"], {"text": instructions(order)}]
     else:
         raise NotConvertedError(f"the mood {mood} has no mapping for a medication")
-    reference = builder.add(value, product.get("coding") or product, stated_start(when))
-    for one in supplies:
-        if one not in orders:
-            with builder.attempt(one):
-                dispense(builder, one, product)
-        elif mood == "EVN" and _is_same_product(one, node):
-            _describe_order(one)
+    reference = builder.add(resource, product.get("coding") or product, stated_start(effective_time))
+    for supply in supplies:
+        if supply not in orders:
+            with builder.attempt(supply):
+                dispense(builder, supply, product)
+        elif mood == "EVN" and _is_same_product(supply, node):
+            _describe_order(supply)
     return reference
 
 
-def dispense(builder: Builder, node: Node, ordered: Json) -> Json:
-    """Add a MedicationDispense. `ordered` is the medication, unless the supply names its own."""
+def dispense(builder: Builder, node: Node, ordered_product: Json) -> Json:
+    """Add a MedicationDispense. `ordered_product` is the medication, unless the supply names its own."""
     statements.require_event(node)
-    product = _product(node, "product") or ordered
+    product = _product(node, "product") or ordered_product
     if not product or statements.is_negated(node):
         raise NotConvertedError("it names no medication that was dispensed")
-    when = node.child("effectiveTime")
-    value = {
+    effective_time = node.child("effectiveTime")
+    resource = {
         "resourceType": "MedicationDispense",
         "identifier": identifiers(node),
         "status": statements.status(node, _DISPENSE_STATUSES) or "unknown",
         "medicationCodeableConcept": product,
         "subject": builder.patient,
-        "performer": [{"actor": party(one)} for one in node.children("performer/assignedEntity")],
+        "performer": [{"actor": party(performer)} for performer in node.children("performer/assignedEntity")],
         "quantity": quantities.quantity(node.child("quantity")),
-        "whenHandedOver": builder.times.start(when) or builder.times.point(when.child("high")),
+        "whenHandedOver": builder.times.start(effective_time)
+        or builder.times.point(effective_time.child("high")),
         "note": statements.notes(node),
     }
     return builder.add(
-        value, product.get("coding") or product, stated_start(when) or when.child("high").peek("value")
+        resource,
+        product.get("coding") or product,
+        stated_start(effective_time) or effective_time.child("high").peek("value"),
     )
 
 
@@ -145,34 +148,34 @@ def immunization(builder: Builder, node: Node) -> Json:
         raise NotConvertedError("it does not say which vaccine was given, or whether it was")
     refusals = related(node, _REFUSAL)[:1]
     reason = concept(refusals[0].child("code")) if refusals else {}
-    when = builder.times.start(span(node))
-    value = {
+    occurrence_time = builder.times.start(span(node))
+    resource = {
         "resourceType": "Immunization",
         "identifier": identifiers(node),
         "status": status,
         "statusReason": reason,
         "vaccineCode": vaccine,
         "patient": builder.patient,
-        **({"occurrenceDateTime": when} if when else {"occurrenceString": "unknown"}),
+        **({"occurrenceDateTime": occurrence_time} if occurrence_time else {"occurrenceString": "unknown"}),
         "manufacturer": {"display": product.child("manufacturerOrganization/name").take_text()},
         "lotNumber": product.child("manufacturedMaterial/lotNumberText").take_text(),
         "site": concept(node.child("approachSiteCode")),
         "route": concept(node.child("routeCode")),
         "doseQuantity": quantities.quantity(node.child("doseQuantity")),
-        "performer": [{"actor": party(one)} for one in node.children("performer/assignedEntity")],
+        "performer": [{"actor": party(performer)} for performer in node.children("performer/assignedEntity")],
         "note": [*statements.notes(node, [vaccine.get("text")]), {"text": instructions(node)}],
         "reasonCode": statements.reasons(node),
     }
     if node.child("code").peek("code") == "IMMUNIZ":
         node.child("code").take_all()
-    return builder.add(value, vaccine.get("coding") or vaccine, stated_start(span(node)))
+    return builder.add(resource, vaccine.get("coding") or vaccine, stated_start(span(node)))
 
 
 def _product(node: Node, role: str) -> Json:
     material = node.child(f"{role}/{_MATERIAL}") or node.child(
         f"{role}/manufacturedProduct/manufacturedLabeledDrug"
     )
-    return named(material)
+    return product_concept(material)
 
 
 def _is_same_product(supply: Node, node: Node) -> bool:
@@ -185,17 +188,17 @@ def _is_same_product(supply: Node, node: Node) -> bool:
     return True
 
 
-def _status(node: Node, when: Node, statuses: dict[str, str]) -> str:
+def _status(node: Node, effective_time: Node, statuses: dict[str, str]) -> str:
     """Return the status, preferring a status observation.
 
     Before C-CDA 2, many systems wrote `completed` on every entry. It is believed only if the medication has an end.
     """
     if node.child("statusCode").peek("code") != "nullified" and (
-        observed := statements.observed_status(node, _OBSERVED_STATUSES)
+        observed_status := statements.observed_status(node, _OBSERVED_STATUSES)
     ):
-        return observed
-    is_open = bool(when.child("low")) and not has_ended(when)
-    is_recent = any(one.peek("extension") for one in node.children("templateId"))
+        return observed_status
+    is_open = bool(effective_time.child("low")) and not has_ended(effective_time)
+    is_recent = any(template_id.peek("extension") for template_id in node.children("templateId"))
     if node.child("statusCode").peek("code") == "completed" and is_open and not is_recent:
         node.child("statusCode").explain(
             "the entry is complete, but the medication has no end", is_clinical=False
@@ -219,5 +222,5 @@ def _describe_order(order: Node) -> None:
     order.explain(
         "a MedicationStatement has no place for the prescription's quantity and refills", is_clinical=False
     )
-    for one in statements.inner_statements(order):
-        one.explain("a MedicationStatement has no place for the prescription's instructions")
+    for instruction in statements.inner_statements(order):
+        instruction.explain("a MedicationStatement has no place for the prescription's instructions")

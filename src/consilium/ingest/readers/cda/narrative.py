@@ -10,8 +10,8 @@ from xml.etree.ElementTree import Element
 from consilium.ingest.readers.cda.elements import Node, local_name
 from consilium.ingest.readers.converted import Json
 
-_SAME: Final = frozenset({"table", "thead", "tbody", "tfoot", "tr", "th", "td", "sub", "sup"})
-_RENAMED: Final = {"paragraph": "p", "item": "li", "list": "ul"}
+_UNCHANGED_TAGS: Final = frozenset({"table", "thead", "tbody", "tfoot", "tr", "th", "td", "sub", "sup"})
+_RENAMED_TAGS: Final = {"paragraph": "p", "item": "li", "list": "ul"}
 _SPANS: Final = ("colspan", "rowspan")
 
 
@@ -26,15 +26,15 @@ def narrative(node: Node) -> Json:
         return {}
     node.source.narrative_chars -= chars
     node.take_all()
-    parts = ('<div xmlns="http://www.w3.org/1999/xhtml">', *_inside(node.element), "</div>")
+    parts = ('<div xmlns="http://www.w3.org/1999/xhtml">', *_inner_xhtml(node.element), "</div>")
     return {"status": "additional", "div": "".join(parts)}
 
 
 def _escaped_length(text: str) -> int:
-    return len(text) + sum(text.count(one) * (len(escape(one)) - 1) for one in "&<>")
+    return len(text) + sum(text.count(character) * (len(escape(character)) - 1) for character in "&<>")
 
 
-def _inside(element: Element) -> Iterator[str]:
+def _inner_xhtml(element: Element) -> Iterator[str]:
     yield _text(element.text)
     for child in element:
         name = local_name(child.tag)
@@ -43,13 +43,15 @@ def _inside(element: Element) -> Iterator[str]:
         elif name not in ("col", "colgroup"):
             tag = _tag(child, name, local_name(element.tag))
             attributes = "".join(
-                f' {one}="{child.get(one)}"' for one in _SPANS if child.get(one, "").isdecimal()
+                f' {attribute}="{child.get(attribute)}"'
+                for attribute in _SPANS
+                if child.get(attribute, "").isdecimal()
             )
             # A style may not be shown, so a deleted passage is also marked in words.
-            before, after = ("[deleted: ", "]") if child.get("revised") == "delete" else ("", "")
-            yield f"<{tag}{attributes}>{before}"
-            yield from _inside(child)
-            yield f"{after}</{tag}>"
+            prefix, suffix = ("[deleted: ", "]") if child.get("revised") == "delete" else ("", "")
+            yield f"<{tag}{attributes}>{prefix}"
+            yield from _inner_xhtml(child)
+            yield f"{suffix}</{tag}>"
         yield _text(child.tail)
 
 
@@ -58,7 +60,7 @@ def _tag(element: Element, name: str, parent: str) -> str:
         return {"table": "caption", "list": "li"}.get(parent, "b")
     if name == "list" and element.get("listType") == "ordered":
         return "ol"
-    return name if name in _SAME else _RENAMED.get(name, "span")
+    return name if name in _UNCHANGED_TAGS else _RENAMED_TAGS.get(name, "span")
 
 
 def _text(text: str | None) -> str:

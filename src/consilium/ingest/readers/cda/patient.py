@@ -38,83 +38,103 @@ def patient(role: Node, times: Times) -> Json:
     gender = person.child("administrativeGenderCode")
     if gender.peek("code") in _GENDERS:
         gender.take_all()
-    died = times.point(person.child("deceasedTime"))
-    is_dead = person.child("deceasedInd").take("value")
+    death_time = times.point(person.child("deceasedTime"))
+    deceased_flag = person.child("deceasedInd").take("value")
     return {
         "resourceType": "Patient",
         "extension": [_origin(person, "race", "raceCode"), _origin(person, "ethnicity", "ethnicGroupCode")],
         "identifier": _numbers(role),
-        "name": [human_name(one) for one in person.children("name")],
-        "telecom": [_telecom(one) for one in role.children("telecom")],
+        "name": [human_name(name_node) for name_node in person.children("name")],
+        "telecom": [_telecom(telecom_node) for telecom_node in role.children("telecom")],
         "gender": _GENDERS.get(gender.peek("code")),
         "birthDate": times.date(person.child("birthTime")),
         **(
-            {"deceasedDateTime": died}
-            if died
-            else {"deceasedBoolean": is_dead == "true" if is_dead else None}
+            {"deceasedDateTime": death_time}
+            if death_time
+            else {"deceasedBoolean": deceased_flag == "true" if deceased_flag else None}
         ),
-        "address": [_address(one) for one in role.children("addr")],
+        "address": [_address(address_node) for address_node in role.children("addr")],
         "maritalStatus": concept(person.child("maritalStatusCode")),
-        "communication": [_language(one) for one in person.children("languageCommunication")],
+        "communication": [
+            _language(language_node) for language_node in person.children("languageCommunication")
+        ],
         "managingOrganization": {"display": role.child("providerOrganization/name").take_text()},
     }
 
 
 def _numbers(role: Node) -> list[Json]:
     """Mark the first identifier that is not national as the medical record number, because CDA gives no type."""
-    found = identifiers(role)
-    # A root that is no OID or UUID still names the number's issuer. Without it, every export would open a new chart.
-    issuers = {one.peek("extension"): one for one in role.children("id") if _NAME.fullmatch(one.peek("root"))}
-    for one in found:
-        if not one["system"] and one["value"] in issuers:
-            one["system"] = issuers[one["value"]].take("root")
-    local = [one for one in found if one["system"] and not _NATIONAL.fullmatch(one["system"])]
-    for one in found:
-        kind = "MR" if local and one is local[0] else "SS" if one["system"] == _SSN else None
-        one["type"] = coded(f"{HL7}v2-0203", kind)
-    return found
+    patient_identifiers = identifiers(role)
+    # A root that is not an OID or UUID still names the issuer. Without it, every export would open a new chart.
+    issuers = {
+        id_node.peek("extension"): id_node
+        for id_node in role.children("id")
+        if _NAME.fullmatch(id_node.peek("root"))
+    }
+    for identifier in patient_identifiers:
+        if not identifier["system"] and identifier["value"] in issuers:
+            identifier["system"] = issuers[identifier["value"]].take("root")
+    local_identifiers = [
+        identifier
+        for identifier in patient_identifiers
+        if identifier["system"] and not _NATIONAL.fullmatch(identifier["system"])
+    ]
+    for identifier in patient_identifiers:
+        kind = (
+            "MR"
+            if local_identifiers and identifier is local_identifiers[0]
+            else "SS"
+            if identifier["system"] == _SSN
+            else None
+        )
+        identifier["type"] = coded(f"{HL7}v2-0203", kind)
+    return patient_identifiers
 
 
 def _origin(person: Node, name: str, element: str) -> Json:
-    found = [one for one in map(concept, person.children(element)) if one]
-    if not found:
+    origin_concepts = [origin for origin in map(concept, person.children(element)) if origin]
+    if not origin_concepts:
         return {}
-    codings = [coding for one in found for coding in one["coding"]]
-    said = ", ".join(one["text"] or one["coding"][0]["code"] for one in found)
+    codings = [coding for origin in origin_concepts for coding in origin["coding"]]
+    origin_text = ", ".join(origin["text"] or origin["coding"][0]["code"] for origin in origin_concepts)
     parts = [
-        {"url": "detailed" if place else "ombCategory", "valueCoding": one}
-        for place, one in enumerate(codings)
+        {"url": "detailed" if index else "ombCategory", "valueCoding": coding}
+        for index, coding in enumerate(codings)
     ]
-    return {"url": _US_CORE + name, "extension": [*parts, {"url": "text", "valueString": said}]}
+    return {"url": _US_CORE + name, "extension": [*parts, {"url": "text", "valueString": origin_text}]}
 
 
 def _telecom(node: Node) -> Json:
-    scheme, _, rest = node.peek("value").partition(":")
-    if scheme.lower() not in _SCHEMES or not rest.strip():
+    scheme, _, address = node.peek("value").partition(":")
+    if scheme.lower() not in _SCHEMES or not address.strip():
         return {}
     node.take("value")
     use = "mobile" if node.peek("use") == "MC" else _USES.get(node.peek("use"))
-    return {"system": _SCHEMES[scheme.lower()], "value": rest.strip(), "use": use}
+    return {"system": _SCHEMES[scheme.lower()], "value": address.strip(), "use": use}
 
 
 def _address(node: Node) -> Json:
-    parts = {
+    elements_by_field = {
         "city": "city",
         "district": "county",
         "state": "state",
         "postalCode": "postalCode",
         "country": "country",
     }
-    found: Json = {name: node.child(element).take_text() for name, element in parts.items()}
-    found["line"] = [said for one in node.children("streetAddressLine") if (said := one.take_text())]
-    return {"use": _USES.get(node.peek("use")), **found} if any(found.values()) else {}
+    fields: Json = {name: node.child(element).take_text() for name, element in elements_by_field.items()}
+    fields["line"] = [
+        street_line
+        for line_node in node.children("streetAddressLine")
+        if (street_line := line_node.take_text())
+    ]
+    return {"use": _USES.get(node.peek("use")), **fields} if any(fields.values()) else {}
 
 
 def _language(node: Node) -> Json:
     if not (code := node.child("languageCode").take("code")):
         return {}
-    preferred = node.child("preferenceInd").take("value")
+    preference_flag = node.child("preferenceInd").take("value")
     return {
         "language": coded("urn:ietf:bcp:47", language_tag(code)),
-        "preferred": preferred == "true" if preferred else None,
+        "preferred": preference_flag == "true" if preference_flag else None,
     }

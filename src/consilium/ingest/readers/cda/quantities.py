@@ -38,30 +38,35 @@ def _digits(node: Node) -> msgspec.Raw:
 
 
 def _is_placeholder(node: Node) -> bool:
-    """Return whether a null flavor denies the element's value. With OTH, only the unit is outside the standard."""
+    """Return whether the element has a null flavor that makes its value meaningless.
+
+    OTH does not, because it means only that the unit is not a standard one.
+    """
     return node.peek("nullFlavor") not in ("", "OTH")
 
 
 def count(node: Node) -> int | None:
     """Return an element's `value` if it is a whole number that is not negative."""
-    said = "" if _is_placeholder(node) else node.peek("value")
+    value_text = "" if _is_placeholder(node) else node.peek("value")
     return (
         int(node.take("value"))
-        if said.isascii() and said.isdigit() and len(said) <= INTEGER_DIGITS_MAX
+        if value_text.isascii() and value_text.isdigit() and len(value_text) <= INTEGER_DIGITS_MAX
         else None
     )
 
 
 def quantity(node: Node) -> Json:
-    """Return a Quantity. A unit outside UCUM is in a translation, which may also have the only number."""
+    """Return a Quantity. A unit that is not UCUM is read from the `translation` child, as is the number if only that
+    child has one.
+    """
     translation = node.child("translation")
     amount = number(node)
     if amount is not None and node.peek("unit") not in ("", "1"):
         unit = node.take("unit")
         is_ucum = _COMMON_UCUM.fullmatch(unit)
         return {"value": amount, "unit": unit, **({"system": UCUM, "code": unit} if is_ucum else {})}
-    said = translation.peek("value")
-    if _NUMBER.fullmatch(said) and (amount is None or said == node.peek("value")):
+    translated_value = translation.peek("value")
+    if _NUMBER.fullmatch(translated_value) and (amount is None or translated_value == node.peek("value")):
         # A translation's null flavor describes the code of its unit, and not its number.
         unit = text(translation.child("originalText")) or translation.take("displayName")
         return {"value": _digits(translation), "unit": unit or translation.take("code")}
@@ -70,73 +75,73 @@ def quantity(node: Node) -> Json:
 
 def amount(name: str, node: Node) -> Json:
     """Return `{name}Quantity` for a quantity, or `{name}Range` for an interval."""
-    if single := quantity(node) or quantity(node.child("center")):
-        return {f"{name}Quantity": single}
+    if single_quantity := quantity(node) or quantity(node.child("center")):
+        return {f"{name}Quantity": single_quantity}
     ends = bounds(node)
     return {f"{name}Range": ends} if ends else {}
 
 
 def bounds(node: Node) -> Json:
     """Return an interval's `low` and `high`. A unit on the interval applies to both."""
-    ends = {end: found for end in ("low", "high") if (found := quantity(node.child(end)))}
-    return {end: {"unit": node.take("unit"), **found} for end, found in ends.items()}
+    ends = {end: limit for end in ("low", "high") if (limit := quantity(node.child(end)))}
+    return {end: {"unit": node.take("unit"), **limit} for end, limit in ends.items()}
 
 
 def ratio(node: Node) -> Json:
     """Return a Ratio, if the element has both parts."""
     parts = {part: node.child(part) for part in ("numerator", "denominator")}
-    if not all(_NUMBER.fullmatch(one.peek("value")) for one in parts.values()):
+    if not all(_NUMBER.fullmatch(part_node.peek("value")) for part_node in parts.values()):
         return {}
-    return {part: quantity(one) for part, one in parts.items()}
+    return {part: quantity(part_node) for part, part_node in parts.items()}
 
 
 def observed_value(node: Node, times: Times) -> Json:
     """Return an Observation's `value[x]`, or nothing if the element is null or of another type."""
-    kind, said = node.type, node.peek("value")
+    kind, value_text = node.type, node.peek("value")
     if kind in _CODED or node.peek("code"):
-        found: Json = {"valueCodeableConcept": concept(node)}
+        value_fields: Json = {"valueCodeableConcept": concept(node)}
     elif kind.startswith("RTO"):
-        found = {"valueRatio": ratio(node)}
+        value_fields = {"valueRatio": ratio(node)}
     elif kind == "TS":
-        found = {"valueDateTime": times.point(node)}
+        value_fields = {"valueDateTime": times.point(node)}
     elif kind == "IVL_TS":
-        found = {"valuePeriod": times.period(node)}
+        value_fields = {"valuePeriod": times.period(node)}
     elif kind == "BL":
-        return {"valueBoolean": node.take("value") == "true"} if said in ("true", "false") else {}
-    elif kind == "INT" and (whole := count(node)) is not None:
-        return {"valueInteger": whole}
-    elif kind.startswith("IVL") and not said:
-        found = _interval(node)
-    elif said and not _NUMBER.fullmatch(said):
-        found = {"valueString": f"{node.take('value')} {node.take('unit')}".strip()}
+        return {"valueBoolean": node.take("value") == "true"} if value_text in ("true", "false") else {}
+    elif kind == "INT" and (integer := count(node)) is not None:
+        return {"valueInteger": integer}
+    elif kind.startswith("IVL") and not value_text:
+        value_fields = _interval(node)
+    elif value_text and not _NUMBER.fullmatch(value_text):
+        value_fields = {"valueString": f"{node.take('value')} {node.take('unit')}".strip()}
     elif node.peek("representation") == "B64":
-        found = {}
+        value_fields = {}
     else:
-        single = quantity(node)
-        found = {"valueQuantity": single} if single else {"valueString": text(node)}
-    return {name: value for name, value in found.items() if value}
+        single_quantity = quantity(node)
+        value_fields = {"valueQuantity": single_quantity} if single_quantity else {"valueString": text(node)}
+    return {name: value for name, value in value_fields.items() if value}
 
 
 def _interval(node: Node) -> Json:
     """Return an interval with one end as a comparison, such as `<0.04`, and one with two as a range."""
-    found = amount("value", node)
-    ends = found.get("valueRange", {})
+    value_fields = amount("value", node)
+    ends = value_fields.get("valueRange", {})
     if len(ends) == 2 and node.child("low").peek("value") == "0" and _is_exclusive(node.child("high")):
         # HL7's examples write "less than" as an interval from zero.
         node.child("low").take("inclusive")
         del ends["low"]
     if len(ends) != 1:
-        return found
+        return value_fields
     ((end, limit),) = ends.items()
     return {"valueQuantity": {**limit, "comparator": _comparator(node.child(end))}}
 
 
 def exclusive_bounds(node: Node) -> str:
     """Return an interval as text if it excludes an end, because FHIR's `low` and `high` include theirs."""
-    ends = [one for one in (node.child("low"), node.child("high")) if number(one) is not None]
+    ends = [end for end in (node.child("low"), node.child("high")) if number(end) is not None]
     if not any(map(_is_exclusive, ends)):
         return ""
-    return " and ".join(f"{_comparator(one)}{one.peek('value')} {one.peek('unit')}".strip() for one in ends)
+    return " and ".join(f"{_comparator(end)}{end.peek('value')} {end.peek('unit')}".strip() for end in ends)
 
 
 def _is_exclusive(end: Node) -> bool:

@@ -40,28 +40,28 @@ class ClinicalDocuments:
         """Yield the file's single document."""
         raw = content.whole(ORIGINAL_BYTES_MAX)
         text = xml_text(content)
-        found = scan(text)
-        if found.patients > 1:
+        scan_result = scan(text)
+        if scan_result.patients > 1:
             raise Refused(
-                "bundle.several_patients", f"the document has {found.patients} patients (recordTarget)"
+                "bundle.several_patients", f"the document has {scan_result.patients} patients (recordTarget)"
             )
-        made, unconverted = convert(text, _labels(found), self._local_zone)
-        patient = made[0].full_url if made else None
+        resources, unconverted = convert(text, _labels(scan_result), self._local_zone)
+        patient = resources[0].full_url if resources else None
         remarks = []
-        if missing := sum(one.is_clinical for one in unconverted):
-            told = f"{missing} of its clinical parts are kept only in the original; `consilium convert` lists them"
-            remarks.append(Problem("bundle.bad_message", "ClinicalDocument", told))
-        original = original_document(raw, MEDIA_TYPE, "the original", patient, references(made[1:]))
-        yield Document([*made, original], remarks=remarks, unconverted=unconverted)
+        if unconverted_count := sum(part.is_clinical for part in unconverted):
+            message = f"{unconverted_count} of its clinical parts are kept only in the original; `consilium convert` lists them"
+            remarks.append(Problem("bundle.bad_message", "ClinicalDocument", message))
+        original = original_document(raw, MEDIA_TYPE, "the original", patient, references(resources[1:]))
+        yield Document([*resources, original], remarks=remarks, unconverted=unconverted)
 
 
-def _labels(found: CdaScanResult) -> list[Json]:
-    strictest = (
-        [{"system": f"{HL7}v3-Confidentiality", "code": found.confidentiality}]
-        if found.confidentiality
+def _labels(scan_result: CdaScanResult) -> list[Json]:
+    confidentiality_labels = (
+        [{"system": f"{HL7}v3-Confidentiality", "code": scan_result.confidentiality}]
+        if scan_result.confidentiality
         else []
     )
     return [
-        *strictest,
-        *({"system": f"{HL7}v3-ActCode", "code": code} for code in sorted(found.sensitivities)),
+        *confidentiality_labels,
+        *({"system": f"{HL7}v3-ActCode", "code": code} for code in sorted(scan_result.sensitivities)),
     ]

@@ -37,99 +37,103 @@ def observation(builder: Builder, node: Node, category: str | None, organizer: N
     statements.require_event(node)
     if statements.is_negated(node):
         raise NotConvertedError("an Observation cannot say that a finding is absent")
-    said = text(node.child("text"))
+    entry_text = text(node.child("text"))
     code, values = concept(node.child("code")), _values(builder, node)
-    is_empty = not any(name.startswith("value") for one in values for name in one)
-    if not code and is_empty and not said:
+    is_empty = not any(name.startswith("value") for value_fields in values for name in value_fields)
+    if not code and is_empty and not entry_text:
         raise NotConvertedError("it has neither a code nor a value")
-    code = code or ({"text": said} if said else absent(node.child("code")))
-    time = node.child("effectiveTime")
-    when = builder.times.choice("effective", time)
-    if not any(when.values()):
-        time = organizer.child("effectiveTime")
-        when = builder.times.choice("effective", time)
-    components = [{"code": code, **one} for one in values] if len(values) > 1 else []
-    value = {
+    code = code or ({"text": entry_text} if entry_text else absent(node.child("code")))
+    time_node = node.child("effectiveTime")
+    time_fields = builder.times.choice("effective", time_node)
+    if not any(time_fields.values()):
+        time_node = organizer.child("effectiveTime")
+        time_fields = builder.times.choice("effective", time_node)
+    components = [{"code": code, **value_fields} for value_fields in values] if len(values) > 1 else []
+    resource = {
         "resourceType": "Observation",
         "identifier": identifiers(node),
         "status": statements.status(node, _STATUSES) or "unknown",
         "category": [coded(f"{HL7}observation-category", category)],
         "code": code,
         "subject": builder.patient,
-        **when,
-        "performer": [party(one) for one in node.children("performer/assignedEntity")],
+        **time_fields,
+        "performer": [party(performer) for performer in node.children("performer/assignedEntity")],
         **(values[0] if len(values) == 1 else {}),
-        "interpretation": [_interpretation(one) for one in node.children("interpretationCode")],
+        "interpretation": [_interpretation(code_node) for code_node in node.children("interpretationCode")],
         "note": [
-            {"text": said if said != code.get("text") else None},
-            *statements.notes(node, [said], own_text=False),
+            {"text": entry_text if entry_text != code.get("text") else None},
+            *statements.notes(node, [entry_text], own_text=False),
         ],
         "bodySite": concept(node.child("targetSiteCode")),
         "method": concept(node.child("methodCode")),
         "specimen": _specimen(node) or _specimen(organizer),
-        "referenceRange": [_range(one) for one in node.children("referenceRange/observationRange")],
+        "referenceRange": [
+            _range(range_node) for range_node in node.children("referenceRange/observationRange")
+        ],
         "component": components + _components(builder, node),
     }
     # If an observation has neither an id nor a value, only its text tells it from others.
-    words = said if is_empty and not value["identifier"] else None
-    return builder.add(value, code.get("coding") or code, stated_start(time), words)
+    identifying_text = entry_text if is_empty and not resource["identifier"] else None
+    return builder.add(resource, code.get("coding") or code, stated_start(time_node), identifying_text)
 
 
 def report(builder: Builder, node: Node, results: Sequence[Json]) -> Json:
     """Add the DiagnosticReport for an organizer whose results have been added."""
     code = concept(node.child("code")) or absent(node.child("code"))
-    when = builder.times.choice("effective", node.child("effectiveTime"))
-    value = {
+    time_fields = builder.times.choice("effective", node.child("effectiveTime"))
+    resource = {
         "resourceType": "DiagnosticReport",
         "identifier": identifiers(node),
         "status": statements.status(node, _STATUSES) or "unknown",
         "code": code,
         "subject": builder.patient,
-        **when,
-        "performer": [party(one) for one in node.children("performer/assignedEntity")],
+        **time_fields,
+        "performer": [party(performer) for performer in node.children("performer/assignedEntity")],
         "result": list(results),
-        "conclusion": "\n".join(one["text"] for one in statements.notes(node)),
+        "conclusion": "\n".join(note["text"] for note in statements.notes(node)),
     }
-    return builder.add(value, code.get("coding") or code, stated_start(node.child("effectiveTime")))
+    return builder.add(resource, code.get("coding") or code, stated_start(node.child("effectiveTime")))
 
 
 def _values(builder: Builder, node: Node) -> list[Json]:
-    found = []
-    for one in node.children("value"):
-        if value := quantities.observed_value(one, builder.times):
-            found.append(value)
-        elif one.peek("nullFlavor"):
-            found.append({"dataAbsentReason": coded(f"{HL7}data-absent-reason", absent_reason(one))})
-    return found
+    values = []
+    for value_node in node.children("value"):
+        if value := quantities.observed_value(value_node, builder.times):
+            values.append(value)
+        elif value_node.peek("nullFlavor"):
+            values.append({"dataAbsentReason": coded(f"{HL7}data-absent-reason", absent_reason(value_node))})
+    return values
 
 
 def _components(builder: Builder, node: Node) -> list[Json]:
     """Return the observations inside an observation, such as a score's items or an organism's susceptibilities."""
-    found = []
-    for one in statements.inner_statements(node):
+    components = []
+    for statement in statements.inner_statements(node):
         is_plain = (
-            one.name == "observation" and one.peek("moodCode") == "EVN" and one.peek("negationInd") != "true"
+            statement.name == "observation"
+            and statement.peek("moodCode") == "EVN"
+            and statement.peek("negationInd") != "true"
         )
-        if not is_plain or one.child("subject") or len(one.children("value")) != 1:
+        if not is_plain or statement.child("subject") or len(statement.children("value")) != 1:
             continue
-        if one.child("statusCode").peek("code") not in ("", "completed"):
+        if statement.child("statusCode").peek("code") not in ("", "completed"):
             continue
-        with builder.attempt(one):
-            code = concept(one.child("code"))
-            value = quantities.observed_value(one.child("value"), builder.times)
+        with builder.attempt(statement):
+            code = concept(statement.child("code"))
+            value = quantities.observed_value(statement.child("value"), builder.times)
             if not code or not value:
                 raise NotConvertedError("it lacks a code or a value")
-            interpretation = [_interpretation(part) for part in one.children("interpretationCode")]
-            found.append({"code": code, **value, "interpretation": interpretation})
-    return found
+            interpretation = [_interpretation(part) for part in statement.children("interpretationCode")]
+            components.append({"code": code, **value, "interpretation": interpretation})
+    return components
 
 
 def _interpretation(node: Node) -> Json:
-    found = concept(node)
-    for one in found.get("coding", [])[:1]:
+    interpretation = concept(node)
+    for coding in interpretation.get("coding", [])[:1]:
         # CDA fixes this code system, so senders may leave it out.
-        one["system"] = one["system"] or f"{HL7}v3-ObservationInterpretation"
-    return found
+        coding["system"] = coding["system"] or f"{HL7}v3-ObservationInterpretation"
+    return interpretation
 
 
 def _specimen(node: Node) -> Json:
@@ -143,13 +147,13 @@ def _specimen(node: Node) -> Json:
 def _range(node: Node) -> Json:
     value = node.child("value")
     limits = quantities.exclusive_bounds(value) if value.type.startswith("IVL") else text(value)
-    said = [text(node.child("text")), limits]
-    found = {**quantities.bounds(value), "text": "; ".join(dict.fromkeys(filter(None, said)))}
+    texts = [text(node.child("text")), limits]
+    reference_range = {**quantities.bounds(value), "text": "; ".join(dict.fromkeys(filter(None, texts)))}
     meaning = node.child("interpretationCode")
-    if not any(found.values()) or not meaning.peek("code"):
-        return found
+    if not any(reference_range.values()) or not meaning.peek("code"):
+        return reference_range
     # A range without a type is the normal one, so any other must say what it is.
     if meaning.peek("code") == "N":
         meaning.take_all()
-        return found
-    return {**found, "type": _interpretation(meaning)}
+        return reference_range
+    return {**reference_range, "type": _interpretation(meaning)}

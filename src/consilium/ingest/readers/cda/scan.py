@@ -21,20 +21,24 @@ ROOT: Final = "ClinicalDocument"
 NODES_MAX: Final = 1_000_000
 """The limit on elements and attributes together."""
 NODE_BYTES_MIN: Final = 12
-"""Real documents have over 20 bytes for each node. This limit keeps a document's tree within 20 times its size."""
+"""A document must have this many bytes per XML node, which limits its parsed tree to 20 times its size. Real documents
+have over 20.
+"""
 NODES_ALWAYS_ALLOWED: Final = 10_000
 ENTRY_NODES: Final = 5
 """An entry counts as this many nodes, because each becomes a resource or a report."""
 STATEMENT_BYTES_MIN: Final = 240
-"""Real documents have over 500 bytes for each statement or section. Each may become a resource, or part of one."""
+"""A document must have this many bytes per statement or section, because each may become a resource or part of one.
+Real documents have over 500.
+"""
 STATEMENTS_ALWAYS_ALLOWED: Final = 200
 NAME_CHARS_MAX: Final = 200
 """The limit on a name with its namespace, of which the parser keeps a copy for every distinct name."""
 DEPTH_MAX: Final = 100
-"""The deepest real documents nest about forty levels."""
+"""The limit on XML nesting. The deepest real documents have about forty levels."""
 
 _SHOWN_LEVELS: Final = 6
-_STRICTER: Final = {"R": 1, "V": 2}
+_STRICTNESS: Final = {"R": 1, "V": 2}
 _PRIVACY: Final = re.compile(r"2\.16\.840\.1\.113883\.3\.3251\.1\..*")
 """Matches the DS4P templates that label an entry or section."""
 _SENSITIVITIES: Final = "2.16.840.1.113883.5.4"
@@ -60,9 +64,9 @@ def scan(text: bytes) -> CdaScanResult:
     except Refused as refusal:
         if not scanner.path:
             raise
-        place = "/".join(f"{name:.40}" for name in scanner.path[-_SHOWN_LEVELS:])
-        raise Refused(refusal.code, f"{refusal.detail}, in the element {place}") from None
-    return scanner.found
+        element_path = "/".join(f"{name:.40}" for name in scanner.path[-_SHOWN_LEVELS:])
+        raise Refused(refusal.code, f"{refusal.detail}, in the element {element_path}") from None
+    return scanner.scan_result
 
 
 class _Scanner:
@@ -71,43 +75,53 @@ class _Scanner:
         self._statements_max = STATEMENTS_ALWAYS_ALLOWED + size_bytes // STATEMENT_BYTES_MIN
         self._statements = 0
         self.path: list[str] = []
-        self.found = CdaScanResult()
-        self._count = 0
-        self._open: list[bool] = []
+        self.scan_result = CdaScanResult()
+        self._node_count = 0
+        self._open_label_flags: list[bool] = []
         """For each open element, whether it is a DS4P label."""
 
     def begin(self, name: str, attributes: dict[str, str]) -> None:
-        space, _, local = name.rpartition("|")
-        if not self._open and (space, local) != (NAMESPACE, ROOT):
+        namespace, _, local_name = name.rpartition("|")
+        if not self._open_label_flags and (namespace, local_name) != (NAMESPACE, ROOT):
             raise Refused(
-                "bundle.not_xml", f"{local:.40} is not a ClinicalDocument in the namespace {NAMESPACE}"
+                "bundle.not_xml", f"{local_name:.40} is not a ClinicalDocument in the namespace {NAMESPACE}"
             )
-        self._check_limits(name, local, attributes)
+        self._check_limits(name, local_name, attributes)
         code = attributes.get("code", "")
-        if local == "confidentialityCode" and code in _STRICTER:
-            known = _STRICTER.get(self.found.confidentiality, 0)
-            self.found.confidentiality = code if _STRICTER[code] > known else self.found.confidentiality
-        elif local == "recordTarget":
-            self.found.patients += 1
-        elif local == "templateId" and self._open and _PRIVACY.fullmatch(attributes.get("root", "")):
-            self._open[-1] = True
-        elif local == "value" and attributes.get("codeSystem") == _SENSITIVITIES and any(self._open):
-            self.found.sensitivities.update(_CODE.findall(code)[:1])
-        self._open.append(False)
-        self.path.append(local)
+        if local_name == "confidentialityCode" and code in _STRICTNESS:
+            current_strictness = _STRICTNESS.get(self.scan_result.confidentiality, 0)
+            self.scan_result.confidentiality = (
+                code if _STRICTNESS[code] > current_strictness else self.scan_result.confidentiality
+            )
+        elif local_name == "recordTarget":
+            self.scan_result.patients += 1
+        elif (
+            local_name == "templateId"
+            and self._open_label_flags
+            and _PRIVACY.fullmatch(attributes.get("root", ""))
+        ):
+            self._open_label_flags[-1] = True
+        elif (
+            local_name == "value"
+            and attributes.get("codeSystem") == _SENSITIVITIES
+            and any(self._open_label_flags)
+        ):
+            self.scan_result.sensitivities.update(_CODE.findall(code)[:1])
+        self._open_label_flags.append(False)
+        self.path.append(local_name)
 
     def end(self, name: str) -> None:
-        self._open.pop()
+        self._open_label_flags.pop()
         self.path.pop()
 
-    def _check_limits(self, name: str, local: str, attributes: dict[str, str]) -> None:
-        self._count += (ENTRY_NODES if local == "entry" else 1) + len(attributes)
-        if self._count > self._nodes_max:
+    def _check_limits(self, name: str, local_name: str, attributes: dict[str, str]) -> None:
+        self._node_count += (ENTRY_NODES if local_name == "entry" else 1) + len(attributes)
+        if self._node_count > self._nodes_max:
             raise Refused(
                 "bundle.oversized",
                 f"the document has more than {self._nodes_max} elements and attributes, the limit for its size",
             )
-        self._statements += local in STATEMENTS or local == "section"
+        self._statements += local_name in STATEMENTS or local_name == "section"
         if self._statements > self._statements_max:
             raise Refused(
                 "bundle.oversized",
@@ -115,5 +129,5 @@ class _Scanner:
             )
         if max(map(len, (name, *attributes))) > NAME_CHARS_MAX:
             raise Refused("bundle.oversized", f"a name and its namespace exceed {NAME_CHARS_MAX} characters")
-        if len(self._open) == DEPTH_MAX:
+        if len(self._open_label_flags) == DEPTH_MAX:
             raise Refused("bundle.too_deep", f"the document nests more than {DEPTH_MAX} levels deep")

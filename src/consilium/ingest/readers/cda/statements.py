@@ -1,4 +1,4 @@
-"""What all of CDA's clinical statements share: templates, relationships, moods, statuses and comments."""
+"""Helpers for the parts that all CDA clinical statements share: templates, relationships, moods, statuses and comments."""
 
 from __future__ import annotations
 
@@ -51,33 +51,41 @@ def inner_statements(node: Node) -> list[Node]:
     """Return the statements inside a statement, except those that a negated relationship denies."""
     links = [*node.children("entryRelationship"), *node.children("component")]
     return [
-        one for link in links if link.peek("negationInd") != "true" for one in link if one.name in STATEMENTS
+        statement
+        for link in links
+        if link.peek("negationInd") != "true"
+        for statement in link
+        if statement.name in STATEMENTS
     ]
 
 
-def related(node: Node, roots: frozenset[str], *kinds: str, link: str = "") -> list[Node]:
+def related(node: Node, roots: frozenset[str], *kinds: str, link_type: str = "") -> list[Node]:
     """Return the inner statements with one of these templates or codes, or with this type of relationship.
 
     A statement that is negated, withdrawn or about another person is left out, so that it is reported instead.
     """
-    linked = {
-        one.element
-        for tie in node.children("entryRelationship")
-        if tie.peek("typeCode") == link
-        for one in tie
+    linked_elements = {
+        statement.element
+        for relationship in node.children("entryRelationship")
+        if relationship.peek("typeCode") == link_type
+        for statement in relationship
     }
     return [
-        one
-        for one in inner_statements(node)
-        if (one.templates & roots or codes(one.child("code")) & {*kinds} or (link and one.element in linked))
-        and one.peek("negationInd") != "true"
-        and one.child("statusCode").peek("code") != "nullified"
-        and not one.child("subject")
+        statement
+        for statement in inner_statements(node)
+        if (
+            statement.templates & roots
+            or codes(statement.child("code")) & {*kinds}
+            or (link_type and statement.element in linked_elements)
+        )
+        and statement.peek("negationInd") != "true"
+        and statement.child("statusCode").peek("code") != "nullified"
+        and not statement.child("subject")
     ]
 
 
 def take_frame(node: Node) -> None:
-    """Use the parts of an inner statement that only say what kind of statement it is."""
+    """Mark the parts of an inner statement that only identify its kind as used."""
     for name in ("code", "statusCode"):
         node.child(name).take_all()
     node.take("moodCode")
@@ -102,7 +110,7 @@ def require_event(node: Node) -> None:
 def require_own(node: Node) -> None:
     """Raise NotConvertedError unless the statement is a known fact about the patient."""
     if node.child("subject"):
-        raise NotConvertedError("it is about another person than the patient")
+        raise NotConvertedError("it is about a person other than the patient")
     if node.peek("nullFlavor"):
         raise NotConvertedError(f"the sender marks it as not known ({node.peek('nullFlavor')})")
 
@@ -115,31 +123,35 @@ def status(node: Node, statuses: Mapping[str, str]) -> str | None:
 
 def observed_status(node: Node, statuses: Mapping[str, str]) -> str | None:
     """Return the FHIR status for the value of a status observation, which older templates use."""
-    for one in related(node, _STATUS, "33999-4"):
-        value = one.child("value")
-        found = next((statuses[code] for code in sorted(codes(value)) if code in statuses), None)
-        if found is not None:
-            take_frame(one)
-            approximate(value)
-            one.child("text").take_all()
-            return found
+    for observation in related(node, _STATUS, "33999-4"):
+        value_node = observation.child("value")
+        fhir_status = next((statuses[code] for code in sorted(codes(value_node)) if code in statuses), None)
+        if fhir_status is not None:
+            take_frame(observation)
+            approximate(value_node)
+            observation.child("text").take_all()
+            return fhir_status
     return None
 
 
-def notes(node: Node, known: Collection[object] = (), *, own_text: bool = True) -> list[Json]:
-    """Return the statement's text, unless it repeats something `known`, and its comments."""
-    found = [text(node.child("text"))] if own_text else []
-    for one in related(node, _COMMENT, "48767-8"):
-        take_frame(one)
-        found.append(text(one.child("text")))
-    return [{"text": one} for one in dict.fromkeys(found) if one and one not in known]
+def notes(node: Node, known_texts: Collection[object] = (), *, own_text: bool = True) -> list[Json]:
+    """Return the statement's comments, and its own text unless that is in `known_texts`."""
+    texts = [text(node.child("text"))] if own_text else []
+    for comment in related(node, _COMMENT, "48767-8"):
+        take_frame(comment)
+        texts.append(text(comment.child("text")))
+    return [
+        {"text": note_text}
+        for note_text in dict.fromkeys(texts)
+        if note_text and note_text not in known_texts
+    ]
 
 
 def reasons(node: Node) -> list[Json]:
     """Return the concepts of the statement's indications."""
-    found = []
-    for one in related(node, _INDICATION):
-        if reason := concept(one.child("value")):
-            take_frame(one)
-        found.append(reason or concept(one.child("code")))
-    return found
+    concepts = []
+    for indication in related(node, _INDICATION):
+        if reason := concept(indication.child("value")):
+            take_frame(indication)
+        concepts.append(reason or concept(indication.child("code")))
+    return concepts

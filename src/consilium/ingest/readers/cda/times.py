@@ -23,11 +23,15 @@ _DATE_CHARS: Final = 10
 class Times:
     """Converts the times of one document."""
 
-    def __init__(self, written: Node, local_zone: tzinfo | None) -> None:
-        """Use the offset of the document's own time, or `local_zone` if that agrees with it or it has none."""
+    def __init__(self, document_time: Node, local_zone: tzinfo | None) -> None:
+        """Choose the time zone for times that have no UTC offset.
+
+        It is `local_zone` if the document's own timestamp has no offset or agrees with that zone. Otherwise it is the
+        timestamp's offset.
+        """
         self._zone = local_zone
-        parsed = _parse(written.peek("value"))
-        if parsed is not None and (moment := parsed[1]).tzinfo is not None:
+        parsed_time = _parse(document_time.peek("value"))
+        if parsed_time is not None and (moment := parsed_time[1]).tzinfo is not None:
             is_local = (
                 local_zone is not None and moment.replace(tzinfo=local_zone).utcoffset() == moment.utcoffset()
             )
@@ -35,12 +39,12 @@ class Times:
 
     def point(self, node: Node) -> str | None:
         """Return a dateTime, or None if the element has no valid time."""
-        parsed = _parse(node.peek("value"))
-        if parsed is None:
+        parsed_time = _parse(node.peek("value"))
+        if parsed_time is None:
             if node.peek("value"):
                 node.explain("it is not a valid time", is_clinical=not node.peek("value").startswith("000"))
             return None
-        parts, moment = parsed
+        parts, moment = parsed_time
         day = "-".join(filter(None, parts.group(1, 2, 3)))
         # Many systems write a date as midnight without a zone.
         if parts[4] is None or (moment.tzinfo is None and moment.time() == datetime.min.time()):
@@ -55,13 +59,13 @@ class Times:
 
     def instant(self, node: Node) -> str | None:
         """Return a time with its time of day, or None."""
-        found = self.point(node)
-        return found if found and "T" in found else None
+        date_time = self.point(node)
+        return date_time if date_time and "T" in date_time else None
 
     def date(self, node: Node) -> str | None:
         """Return the date of a time, or of an interval's start."""
-        found = self.start(node)
-        return found and found[:_DATE_CHARS]
+        date_time = self.start(node)
+        return date_time and date_time[:_DATE_CHARS]
 
     def start(self, node: Node) -> str | None:
         """Return a point in time, or the start of an interval."""
@@ -70,8 +74,8 @@ class Times:
     def period(self, node: Node) -> Json:
         """Return a Period. An end that precedes the start is left out."""
         start, high = self.start(node), node.child("high")
-        first, last = (_parse(one.peek("value")) for one in (node.child("low"), high))
-        if first and last and _ends_before(last, first[1]):
+        parsed_start, parsed_end = (_parse(bound.peek("value")) for bound in (node.child("low"), high))
+        if parsed_start and parsed_end and _ends_before(parsed_end, parsed_start[1]):
             high.explain("the end precedes the start")
             return {"start": start}
         end = self.point(high)
@@ -114,8 +118,8 @@ def _parse(value: str) -> tuple[re.Match[str], datetime] | None:
     if offset > _OFFSET_MAX:
         return None
     zone = timezone(-offset if parts[8] == "-" else offset) if parts[8] or parts[11] else None
-    year, month, day = (int(one or 1) for one in parts.group(1, 2, 3))
-    hour, minute, second = (int(one or 0) for one in parts.group(4, 5, 6))
+    year, month, day = (int(digits or 1) for digits in parts.group(1, 2, 3))
+    hour, minute, second = (int(digits or 0) for digits in parts.group(4, 5, 6))
     try:
         return parts, datetime(year, month, day, hour, minute, second, tzinfo=zone)
     except ValueError:

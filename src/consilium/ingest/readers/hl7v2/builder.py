@@ -22,13 +22,15 @@ from consilium.ingest.readers.reader import Resource
 from consilium.ingest.readers.resource_checks import check
 
 OUTPUT_BYTES_MAX: Final = 32 * 1024**2
-"""The limit for the resources from one message, because they may each repeat a value of their order."""
+"""The maximum total size of one message's resources. They can outgrow the message, because each may repeat a value from
+its order.
+"""
 OUTPUT_BYTES_FREE: Final = 2 * 1024**2
 OUTPUT_FACTOR: Final = 3
-"""A smaller message may give OUTPUT_BYTES_FREE, and OUTPUT_FACTOR times its size."""
+"""Below that maximum, a message's resources may total OUTPUT_BYTES_FREE plus OUTPUT_FACTOR times the message's size."""
 ELEMENTS_FREE: Final = 50_000
 BYTES_PER_ELEMENT: Final = 50
-"""A message may give ELEMENTS_FREE FHIR elements, and one more for each BYTES_PER_ELEMENT of its size."""
+"""A message may produce ELEMENTS_FREE FHIR elements, plus one for every BYTES_PER_ELEMENT bytes of its size."""
 
 Naming = Callable[[Json, ResourceKey], tuple[Json, str]]
 """Assigns a resource its reference, given its key."""
@@ -52,62 +54,69 @@ _VISIT_ELEMENTS: Final = {
 class ResourceBuilder:
     """Converts one patient's part of a message to resources that reference `patient`.
 
-    Names derive from `place` unless `naming` is given.
+    Names derive from `location` unless `naming` is given.
     """
 
     def __init__(
-        self, message: ParsedMessage, patient: str, base: uuid.UUID, place: str, naming: Naming | None = None
+        self,
+        message: ParsedMessage,
+        patient: str,
+        namespace: uuid.UUID,
+        location: str,
+        naming: Naming | None = None,
     ) -> None:
         self._message = message
         self._patient = patient
-        self._base = base
-        self._place = place
-        self._naming = naming or self._by_place
+        self._namespace = namespace
+        self._location = location
+        self._naming = naming or self._name_by_location
         self._labels = message.labels()
         self._issued_ms = message.issued_ms
         self._pv1 = message.first("PV1")
         self._encounter: str | None = None
-        self._keys: Counter[tuple[str, ResourceKey]] = Counter()
+        self._key_counts: Counter[tuple[str, ResourceKey]] = Counter()
 
-    def made(self, stands: Callable[[str], bool]) -> Iterator[Resource]:
+    def build(self, is_latest: Callable[[str], bool]) -> Iterator[Resource]:
         """Yield all resources except the Patient. A resource that would be invalid is reported as unconverted.
 
-        `stands` returns whether an ADT message is the latest snapshot of a segment type.
+        `is_latest` returns whether an ADT message is the latest snapshot of a segment type.
 
         Raises:
             Refused: `bundle.oversized`.
         """
-        for draft in Conversion(self._message, self._patient).drafts(stands):
-            made = self._resource(draft)
-            if isinstance(made, str):
-                for one in draft.sources:
-                    one.drop(made)
+        for draft in Conversion(self._message, self._patient).drafts(is_latest):
+            built_resource = self._resource(draft)
+            if isinstance(built_resource, str):
+                for segment in draft.sources:
+                    segment.drop(built_resource)
                 continue
-            _count_output(made.raw, draft.sources[0])
-            draft.reference = made.full_url
-            yield made
+            _count_output(built_resource.raw, draft.sources[0])
+            draft.reference = built_resource.full_url
+            yield built_resource
 
     def _resource(self, draft: Draft) -> Resource | str:
         """Return a draft's resource, or the reason why it has none."""
         if draft.value is None:
             return "it lacks the code, time or content that its FHIR resource requires"
         kind = draft.value["resourceType"]
-        value = self._with_patient(draft.value)
-        if "contained" in value:
-            value["contained"] = [self._with_patient(one) for one in value["contained"]]
+        fields = self._with_patient(draft.value)
+        if "contained" in fields:
+            fields["contained"] = [
+                self._with_patient(contained_resource) for contained_resource in fields["contained"]
+            ]
         if self._pv1 is not None and kind in _VISIT_ELEMENTS:
             visit = without_empty(reference=self._encounter, identifier=identifier(self._pv1, 19))
-            value |= without_empty(**{_VISIT_ELEMENTS[kind]: visit})
+            fields |= without_empty(**{_VISIT_ELEMENTS[kind]: visit})
         labels = self._labels | draft.labels | confidentiality.of_segments(draft.sources)
         key = self._key(kind, draft.key)
-        value, name = self._naming(confidentiality.labelled(value, labels), key)
-        made = resource(value, self._place, name)
-        checked = check(made)
-        if checked.faults:
-            return f"its resource would be invalid: {checked.faults[0].path} {checked.faults[0].reason}"
+        fields, name = self._naming(confidentiality.labelled(fields, labels), key)
+        built_resource = resource(fields, self._location, name)
+        validated = check(built_resource)
+        if validated.faults:
+            return f"its resource would be invalid: {validated.faults[0].path} {validated.faults[0].reason}"
         if kind == "Encounter":
             self._encounter = name
-        return replace(made, checked=checked, version=resource_version(self._message, kind, key))
+        return replace(built_resource, checked=validated, version=resource_version(self._message, kind, key))
 
     def _with_patient(self, value: Json) -> Json:
         element = _PATIENT_ELEMENTS.get(value["resourceType"], "subject")
@@ -115,14 +124,14 @@ class ResourceBuilder:
 
     def _key(self, kind: str, key: ResourceKey) -> ResourceKey:
         """Return a key that is unique in the message, with the time of its version."""
-        self._keys[kind, key] += 1
-        if (count := self._keys[kind, key]) > 1:
+        self._key_counts[kind, key] += 1
+        if (count := self._key_counts[kind, key]) > 1:
             key = replace(key, name=(*key.name, f"occurrence {count}"), former=None)
         return replace(key, version_ms=key.version_ms or self._issued_ms)
 
-    def _by_place(self, value: Json, key: ResourceKey) -> tuple[Json, str]:
+    def _name_by_location(self, value: Json, key: ResourceKey) -> tuple[Json, str]:
         return value, resource_urn(
-            self._base, self._place, self._patient, value["resourceType"], key.topic, key.name
+            self._namespace, self._location, self._patient, value["resourceType"], key.topic, key.name
         )
 
 

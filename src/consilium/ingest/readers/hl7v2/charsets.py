@@ -12,7 +12,7 @@ from consilium.ingest.validation.problems import shown
 _UNICODE: Final = "utf-8"
 _FALLBACK: Final = "cp1252"
 """The usual encoding of Western systems that leave MSH-18 empty."""
-_NAMED: Final = {
+_CODECS_BY_NAME: Final = {
     "": _UNICODE,
     "ASCII": _UNICODE,
     "UNICODE": _UNICODE,
@@ -37,28 +37,32 @@ _ERROR: Final = "bundle.not_utf8"
 _ISO: Final = re.compile(r"(?:ISO)?8859(1[0-6]|[1-9])")
 
 
-def codec_of(segments: Sequence[bytes], named: str, configured: str) -> tuple[str, bool]:
+def codec_of(segments: Sequence[bytes], declared_charset: str, configured_codec: str) -> tuple[str, bool]:
     """Return the codec that decodes a message, and whether it was guessed because the message is not UTF-8.
 
-    `named` is MSH-18, and `configured` is the codec in the sender's profile, which takes priority.
+    `declared_charset` is MSH-18, and `configured_codec` is the codec in the sender's profile, which takes priority.
 
     Raises:
         Refused: `bundle.not_utf8` if the character set is unknown or does not match the text.
     """
-    plain = re.sub(r"[^A-Z0-9]", "", named.upper())
-    iso = _ISO.fullmatch(plain)
-    codec = configured or (f"iso8859-{iso[1]}" if iso and iso[1] != "12" else _NAMED.get(plain))
+    normalised_name = re.sub(r"[^A-Z0-9]", "", declared_charset.upper())
+    iso_match = _ISO.fullmatch(normalised_name)
+    codec = configured_codec or (
+        f"iso8859-{iso_match[1]}"
+        if iso_match and iso_match[1] != "12"
+        else _CODECS_BY_NAME.get(normalised_name)
+    )
     if codec is None:
-        if all(one.isascii() and b"\x1b" not in one for one in segments):
+        if all(segment.isascii() and b"\x1b" not in segment for segment in segments):
             return "ascii", False  # Plain ASCII is the same in every character set.
-        raise malformed("MSH-18", f"it names an unknown character set: {shown(named)}", _ERROR)
+        raise malformed("MSH-18", f"it names an unknown character set: {shown(declared_charset)}", _ERROR)
     try:
-        for one in segments:
-            one.decode(codec)
+        for segment in segments:
+            segment.decode(codec)
     except UnicodeError:
-        if not (plain or configured):
+        if not (normalised_name or configured_codec):
             return _FALLBACK, True
-        source = "the sender's profile" if configured else "it"
-        reason = f"{source} declares {shown(configured or named)}, but the text is not in that character set"
+        source = "the sender's profile" if configured_codec else "it"
+        reason = f"{source} declares {shown(configured_codec or declared_charset)}, but the text is not in that character set"
         raise malformed("MSH-18", reason, _ERROR) from None
     return codec, False

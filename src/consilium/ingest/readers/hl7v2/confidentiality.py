@@ -1,9 +1,10 @@
 """Turn the confidentiality fields of HL7 v2 into FHIR security labels.
 
-An unknown code restricts, except in the fields that senders also fill with user names or passwords.
+An unknown code marks the content as restricted, except in the fields that senders also fill with user names or
+passwords.
 
-Sources: HL7 v2.9 chapters 2 (MSH), 3 (ARV, PD1, PV1, PV2), 4 (ORC), 6 (DG1, DRG), 7 (OBX), 9 (TXA) and 12 (PRB);
-HL7 tables 0177, 0215, 0272, 0717, 0909 and 0952.
+Sources: HL7 v2.9 chapters 2 (MSH), 3 (ARV, PD1, PV1, PV2), 4 (ORC), 6 (DG1, DRG), 7 (OBX), 9 (TXA) and 12 (PRB); HL7
+tables 0177, 0215, 0272, 0717, 0909 and 0952.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from consilium.ingest.readers.hl7v2.syntax.segments import Segment
 Labels = frozenset[str]
 """Confidentiality codes (R, V) and the sensitivity codes of HL7's ActCode system."""
 
-_OF_MESSAGE: Final = {
+_MESSAGE_FIELDS: Final = {
     "MSH": (8, 26, 27, 28),
     "BHS": (8, 15, 16, 17),
     "FHS": (8, 15, 16, 17),
@@ -32,10 +33,10 @@ _OF_MESSAGE: Final = {
     "PRB": (25,),
 }
 """The fields that cover all of the patient's clinical content in the message."""
-_OF_SEGMENT: Final = {"ORC": (28,), "OBX": (13, 26)}
+_SEGMENT_FIELDS: Final = {"ORC": (28,), "OBX": (13, 26)}
 """The fields that cover one order or one result."""
 _FREE_FORM: Final = frozenset({("MSH", 8), ("BHS", 8), ("FHS", 8), ("OBX", 13), ("ARV", 4), ("ARV", 9)})
-"""The fields in which only a known code restricts."""
+"""The free-form fields, in which an unknown code does not mark the content as restricted."""
 _PUBLICITY: Final = {"PD1": 11, "PV2": 21}
 _UNRESTRICTED: Final = frozenset(
     {
@@ -76,7 +77,7 @@ _SENSITIVITIES: Final = (
     *("SDV", "SEX", "STD", "SUD", "TBOO", "VIO", "VIP"),
 )
 _CODES: Final = {
-    **{one: one for one in _SENSITIVITIES},
+    **{code: code for code in _SENSITIVITIES},
     **dict.fromkeys(("V", "VR", "VERY RESTRICTED"), "V"),
     **dict.fromkeys(
         ("R", "RE", "RESTRICTED", "CONFIDENTIAL", "SENSITIVE", "PRIVATE", "PROTECTED", "UWM"), "R"
@@ -88,23 +89,34 @@ _CODES: Final = {
 
 def of_message(segments: Sequence[Segment]) -> Labels:
     """Return the labels that cover everything that is converted from one patient's segments."""
-    return frozenset(label for one in segments if not _is_lifted(one) for label in _labels(one, _OF_MESSAGE))
+    return frozenset(
+        label
+        for segment in segments
+        if not _is_lifted(segment)
+        for label in _labels(segment, _MESSAGE_FIELDS)
+    )
 
 
 def of_segments(segments: Iterable[Segment | None]) -> Labels:
     """Return the labels that the given orders (ORC) and results (OBX) carry themselves."""
-    return frozenset(label for one in segments if one is not None for label in _labels(one, _OF_SEGMENT))
+    return frozenset(
+        label for segment in segments if segment is not None for label in _labels(segment, _SEGMENT_FIELDS)
+    )
 
 
 def of_demographics(segments: Sequence[Segment]) -> Labels:
-    """Return the labels of the Patient, which only an access restriction (ARV) on the demographics covers."""
-    codes = (one.peek(3).upper() for one in segments if one.name == "ARV" and not _is_lifted(one))
+    """Return the Patient's security labels. Only an access restriction (ARV) on the demographics labels the Patient."""
+    codes = (
+        segment.peek(3).upper() for segment in segments if segment.name == "ARV" and not _is_lifted(segment)
+    )
     return frozenset("R" for code in codes if code in ("ALL", "DEM", "OO") or code.startswith("PID"))
 
 
 def of_visit(segments: Sequence[Segment]) -> Labels:
     """Return the labels of the Encounter if a publicity code says that the visit must not be disclosed."""
-    codes = (one.peek(_PUBLICITY[one.name]).upper() for one in segments if one.name in _PUBLICITY)
+    codes = (
+        segment.peek(_PUBLICITY[segment.name]).upper() for segment in segments if segment.name in _PUBLICITY
+    )
     return frozenset("R" for code in codes if code in ("N", "F"))
 
 
@@ -113,8 +125,10 @@ def labelled(value: Json, labels: Labels) -> Json:
     if not labels:
         return value
     level = {"system": f"{TERMINOLOGY}/v3-Confidentiality", "code": "V" if "V" in labels else "R"}
-    kinds = [{"system": f"{TERMINOLOGY}/v3-ActCode", "code": one} for one in sorted(labels - {"R", "V"})]
-    return {**value, "meta": {"security": [level, *kinds]}}
+    sensitivities = [
+        {"system": f"{TERMINOLOGY}/v3-ActCode", "code": code} for code in sorted(labels - {"R", "V"})
+    ]
+    return {**value, "meta": {"security": [level, *sensitivities]}}
 
 
 def _is_lifted(segment: Segment) -> bool:
@@ -122,7 +136,7 @@ def _is_lifted(segment: Segment) -> bool:
 
 
 def _labels(segment: Segment, fields: Mapping[str, Sequence[int]]) -> Iterator[str]:
-    if segment.name == "ARV" and fields is _OF_MESSAGE and not segment.peek(3):
+    if segment.name == "ARV" and fields is _MESSAGE_FIELDS and not segment.peek(3):
         yield "R"  # The restriction is described only in words.
     for field in fields.get(segment.name, ()):
         for repetition in segment.repetitions(field):

@@ -39,55 +39,62 @@ class Conversion:
     def __init__(self, message: ParsedMessage, patient: str) -> None:
         self._message = message
         self._patient = patient
-        self._stay = identity.visit(message.segments)
+        self._visit_key = identity.visit(message.segments)
         self._results = ResultConverter(message)
 
-    def drafts(self, stands: Callable[[str], bool]) -> Iterator[Draft]:
-        """Yield each resource after those that it references. `stands` is as in `ResourceBuilder.made`."""
+    def drafts(self, is_latest: Callable[[str], bool]) -> Iterator[Draft]:
+        """Yield each resource after those that it references. `is_latest` is as in `ResourceBuilder.build`."""
         message = self._message
         if not message.is_converted:
             return
         if message.kind == "ADT":
-            yield from self._visit(self._current("PV1", stands))
-        grouped = groups.orders(message.segments, is_vaccination=message.kind in message_types.VACCINATIONS)
-        yield from self._diagnoses(grouped, {*self._current("DG1", stands)})
-        yield from self._allergies({*self._current("AL1", stands)})
+            yield from self._visit(self._current_segments("PV1", is_latest))
+        order_groups = groups.orders(
+            message.segments, is_vaccination=message.kind in message_types.VACCINATIONS
+        )
+        yield from self._diagnoses(order_groups, {*self._current_segments("DG1", is_latest)})
+        yield from self._allergies({*self._current_segments("AL1", is_latest)})
         for prb in message.all("PRB"):
             yield Draft(
                 conditions.problem(prb), replace(identity.problem(prb), version_ms=time_ms(prb, 2)), [prb]
             )
         for pr1 in message.all("PR1"):
-            yield Draft(procedures.procedure(pr1), identity.procedure(pr1, self._stay), [pr1])
+            yield Draft(procedures.procedure(pr1), identity.procedure(pr1, self._visit_key), [pr1])
         if message.kind == "MDM":
-            yield from self._document(grouped)
+            yield from self._document(order_groups)
             return
         if message.kind == "SIU":
             yield from self._appointment()
-        for order in sorted(grouped, key=lambda one: bool(one.request and one.request.peek(26, 0))):
+        for order in sorted(
+            order_groups, key=lambda group: bool(group.request and group.request.peek(26, 0))
+        ):
             yield from self._order(order)
 
-    def _current(self, name: str, stands: Callable[[str], bool]) -> list[Segment]:
+    def _current_segments(self, name: str, is_latest: Callable[[str], bool]) -> list[Segment]:
         """Return the segments with this name, unless they are a snapshot that a later ADT message replaces."""
-        found = self._message.all(name)
-        if self._message.kind != "ADT" or not found or stands(name):
-            return found
-        for one in found:
-            one.drop(_SUPERSEDED, is_clinical=False)
+        segments = self._message.all(name)
+        if self._message.kind != "ADT" or not segments or is_latest(name):
+            return segments
+        for segment in segments:
+            segment.drop(_SUPERSEDED, is_clinical=False)
         return []
 
     def _visit(self, visits: Sequence[Segment]) -> Iterator[Draft]:
         for pv1 in visits[:1]:
-            value = encounters.encounter(pv1, self._message.first("PV2"), self._message.event)
-            if value is not None:
+            resource = encounters.encounter(pv1, self._message.first("PV2"), self._message.event)
+            if resource is not None:
                 yield Draft(
-                    value, ResourceKey(self._stay), [pv1], confidentiality.of_visit(self._message.segments)
+                    resource,
+                    ResourceKey(self._visit_key),
+                    [pv1],
+                    confidentiality.of_visit(self._message.segments),
                 )
 
-    def _diagnoses(self, grouped: Sequence[Order], current: set[Segment]) -> Iterator[Draft]:
-        for order in grouped:
+    def _diagnoses(self, order_groups: Sequence[Order], current_segments: set[Segment]) -> Iterator[Draft]:
+        for order in order_groups:
             for dg1 in order.diagnoses:
-                if dg1 in current and dg1.has_content(dg1.source(3) + dg1.source(4)):
-                    key = identity.in_a_list(dg1, self._stay, self._message.application)
+                if dg1 in current_segments and dg1.has_content(dg1.source(3) + dg1.source(4)):
+                    key = identity.list_member(dg1, self._visit_key, self._message.application)
                     if self._message.kind != "ADT":
                         key = ResourceKey(("diagnoses of", *self._subject(order)), key.name)
                     yield Draft(
@@ -99,41 +106,43 @@ class Conversion:
         if order.common or order.request:
             return identity.request(self._message.header, order)
         sch = self._message.first("SCH")
-        return self._stay if sch is None else identity.appointment(sch, self._message.header).topic
+        return self._visit_key if sch is None else identity.appointment(sch, self._message.header).topic
 
-    def _allergies(self, current: set[Segment]) -> Iterator[Draft]:
+    def _allergies(self, current_segments: set[Segment]) -> Iterator[Draft]:
         entries: list[list[Segment]] = []
-        for one in self._message.segments:
-            if one.name == "IAM" or one in current:
-                entries.append([one])
-            elif one.name == "IAR" and entries:
-                entries[-1].append(one)
-        for first, *reactions in entries:
-            key = identity.in_a_list(first, self._stay, self._message.application)
-            is_list = first.name == "AL1" and self._message.kind == "ADT"
+        for segment in self._message.segments:
+            if segment.name == "IAM" or segment in current_segments:
+                entries.append([segment])
+            elif segment.name == "IAR" and entries:
+                entries[-1].append(segment)
+        for allergy_segment, *reactions in entries:
+            key = identity.list_member(allergy_segment, self._visit_key, self._message.application)
+            is_list = allergy_segment.name == "AL1" and self._message.kind == "ADT"
             yield Draft(
-                allergies.allergy(first, reactions), replace(key, is_list=is_list), [first, *reactions]
+                allergies.allergy(allergy_segment, reactions),
+                replace(key, is_list=is_list),
+                [allergy_segment, *reactions],
             )
 
-    def _document(self, grouped: Sequence[Order]) -> Iterator[Draft]:
+    def _document(self, order_groups: Sequence[Order]) -> Iterator[Draft]:
         message = self._message
         contents = message.all("OBX")
-        requests = [one for order in grouped for one in present(order.common, order.request)]
+        requests = [segment for order in order_groups for segment in present(order.common, order.request)]
         for txa in message.all("TXA")[:1]:
-            value = documents.document(txa, contents, requests, message.event)
-            if value is None and (message.event == "T11" or txa.peek(19).upper() in ("CA", "OB")):
+            resource = documents.document(txa, contents, requests, message.event)
+            if resource is None and (message.event == "T11" or txa.peek(19).upper() in ("CA", "OB")):
                 txa.drop("it withdraws a document", is_clinical=False)
                 continue
             key = ResourceKey(identity.document(txa.peek(12, part=1), message.header))
-            yield Draft(value, key, [txa, *contents], confidentiality.of_segments(requests))
+            yield Draft(resource, key, [txa, *contents], confidentiality.of_segments(requests))
 
     def _appointment(self) -> Iterator[Draft]:
         message = self._message
-        details = [one for one in message.segments if one.name in appointments.SEGMENTS]
+        details = [segment for segment in message.segments if segment.name in appointments.SEGMENTS]
         for sch in message.all("SCH")[:1]:
-            value = appointments.appointment(sch, details, message.event, self._patient)
+            resource = appointments.appointment(sch, details, message.event, self._patient)
             key = identity.appointment(sch, message.header)
-            yield Draft(value, key, [sch, *details], confidentiality.of_visit(message.segments))
+            yield Draft(resource, key, [sch, *details], confidentiality.of_visit(message.segments))
 
     def _order(self, order: Order) -> Iterator[Draft]:
         kind, obr = self._message.kind, order.request
@@ -157,7 +166,7 @@ class Conversion:
         """Yield the specimens and observations that belong to no request."""
         header = self._message.header
         is_of_visit = order.common is None and self._message.kind not in message_types.RESULTS
-        key = ResourceKey(("measured", *self._stay)) if is_of_visit else identity.report(header, order)
+        key = ResourceKey(("measured", *self._visit_key)) if is_of_visit else identity.report(header, order)
         if order.results or self._message.first("OBR") is None:
             yield from self._results.specimens(order, key)
         yield from self._results.observations(order, None if is_of_visit else key, {})
@@ -165,49 +174,49 @@ class Conversion:
     def _request(self, order: Order, obr: Segment) -> Iterator[Draft]:
         key = self._order_key(order)
         yield from self._results.specimens(order, key)
-        value = orders.service_request(order, obr)
-        value = value and value | without_empty(specimen=self._results.specimen_references(order))
+        resource = orders.service_request(order, obr)
+        resource = resource and resource | without_empty(specimen=self._results.specimen_references(order))
         sources = [*present(order.common), obr, *order.timings]
-        yield Draft(value, replace(key, name=(obr.peek(4) or obr.peek(4, 2),)), sources)
+        yield Draft(resource, replace(key, name=(obr.peek(4) or obr.peek(4, 2),)), sources)
         yield from self._results.observations(order, key, {})
 
     def _treatments(self, order: Order) -> Iterator[Draft]:
         key, labels = self._order_key(order), confidentiality.of_segments([order.common])
-        events = [one for one in order.treatments if one.head.name in ("RXA", "RXD")]
-        shared = {}
-        for one in events:
-            sources = [one.head, *one.details]
-            if one.head.name == "RXD":
-                value, name = (
-                    medications.medication_dispense(order, one),
-                    identity.treatment(one.head, key.topic),
+        events = [treatment for treatment in order.treatments if treatment.head.name in ("RXA", "RXD")]
+        common_fields = {}
+        for treatment in events:
+            sources = [treatment.head, *treatment.details]
+            if treatment.head.name == "RXD":
+                resource, treatment_key = (
+                    medications.medication_dispense(order, treatment),
+                    identity.treatment(treatment.head, key.topic),
                 )
-            elif self._is_vaccination(one.head):
-                value, name = (
-                    immunizations.immunization(order, one),
-                    identity.vaccination(one.head, order.common),
+            elif self._is_vaccination(treatment.head):
+                resource, treatment_key = (
+                    immunizations.immunization(order, treatment),
+                    identity.vaccination(treatment.head, order.common),
                 )
-                former = identity.report(self._message.header, replace(order, request=None))
-                key = replace(name, former=former)
+                former_key = identity.report(self._message.header, replace(order, request=None))
+                key = replace(treatment_key, former=former_key)
             else:
-                value = medications.medication_administration(order, one)
-                name = identity.treatment(one.head, key.topic)
-            draft = Draft(value, name, sources, labels)
+                resource = medications.medication_administration(order, treatment)
+                treatment_key = identity.treatment(treatment.head, key.topic)
+            draft = Draft(resource, treatment_key, sources, labels)
             yield draft
-            shared = {"partOf": [{"reference": draft.reference}]} if draft.reference else {}
+            common_fields = {"partOf": [{"reference": draft.reference}]} if draft.reference else {}
         for request in () if events else groups.medication_orders(order):
             sources = [
                 part
-                for one in request.treatments
-                for part in (one.head, *one.details)
-                if one.head.name != "RXG"
+                for treatment in request.treatments
+                for part in (treatment.head, *treatment.details)
+                if treatment.head.name != "RXG"
             ]
             yield Draft(
                 medications.medication_request(request),
                 key,
                 [*present(order.common), *sources, *order.timings],
             )
-        yield from self._results.observations(order, key, shared)
+        yield from self._results.observations(order, key, common_fields)
 
     def _is_vaccination(self, rxa: Segment) -> bool:
         return self._message.kind in message_types.VACCINATIONS or code_system(rxa.peek(5, 3)) == code_system(

@@ -1,4 +1,4 @@
-"""A converted resource on its way from a mapping to the builder."""
+"""A converted resource that a mapping has produced and that the builder has not yet completed."""
 
 from __future__ import annotations
 

@@ -45,7 +45,7 @@ Commonly omitted trailing fields are not required, but a result's value is, beca
 wrong.
 """
 _SEGMENTS_MIN: Final = {b"ADT": b"PID", b"ORU": b"OBX", b"MDM": b"TXA", b"VXU": b"RXA"}
-_AROUND: Final = frozenset({b"FHS", b"BHS", b"BTS", b"FTS"})
+_BATCH_SEGMENTS: Final = frozenset({b"FHS", b"BHS", b"BTS", b"FTS"})
 _EMPTY: Final = frozenset(
     {
         b"EVN",
@@ -78,9 +78,9 @@ class Message:
     raw: bytes = field(repr=False)
     line: int
     segments: tuple[bytes, ...] = field(repr=False)
-    around: tuple[bytes, ...] = field(default=(), repr=False)
+    batch_segments: tuple[bytes, ...] = field(default=(), repr=False)
     """Batch headers and trailers, with `MSH` marking the message's position among them."""
-    joined: int = 0
+    joined_lines: int = 0
     """The number of non-segment lines that were appended to the previous segment."""
     headers: tuple[bytes, ...] = field(default=(), repr=False)
     """The file and batch headers that apply to the message."""
@@ -91,102 +91,107 @@ class Message:
         return _FRAME_START in self.raw and _FRAME_END not in self.raw
 
     @property
-    def ends(self) -> bool:
+    def is_terminated(self) -> bool:
         """Whether the last segment is terminated."""
         return self.raw.endswith((b"\r", b"\n", _FRAME_END))
 
     @property
-    def breaks_off(self) -> bool:
+    def is_truncated(self) -> bool:
         """Whether the message is truncated: unterminated and also incomplete.
 
         Editors may strip only the last line ending.
         """
-        if self.ends or not self.segments or len(self.segments[0]) < len(b"MSH|"):
+        if self.is_terminated or not self.segments or len(self.segments[0]) < len(b"MSH|"):
             return False
         separator = self.segments[0][3:4]
-        last = self.segments[-1].split(separator, max(_FIELDS_MIN.values()) + 1)
+        last_fields = self.segments[-1].split(separator, max(_FIELDS_MIN.values()) + 1)
         kind = (self.segments[0].split(separator, 9) + [b""] * 9)[8][:3]
-        names = {one[:3] for one in self.segments}
-        return len(last) <= _FIELDS_MIN.get(last[0], 1) or _SEGMENTS_MIN.get(kind, b"MSH") not in names
+        names = {segment[:3] for segment in self.segments}
+        return (
+            len(last_fields) <= _FIELDS_MIN.get(last_fields[0], 1)
+            or _SEGMENTS_MIN.get(kind, b"MSH") not in names
+        )
 
 
 def messages(text: IO[bytes]) -> Iterator[Message]:
     """Yield the messages in a stream. Raises Refused `bundle.oversized` if one is too large."""
-    line = 1
+    line_number = 1
     headers: dict[bytes, bytes] = {}
     for raw in _pieces(text):
-        lines = raw.count(b"\r") + raw.count(b"\n") - raw.count(b"\r\n")
-        if lines > LINES_MAX:
-            raise Refused("bundle.oversized", f"line {line}: a message has more than {LINES_MAX} lines")
-        yield _message(raw, line, headers)
-        line += lines
+        line_count = raw.count(b"\r") + raw.count(b"\n") - raw.count(b"\r\n")
+        if line_count > LINES_MAX:
+            raise Refused(
+                "bundle.oversized", f"line {line_number}: a message has more than {LINES_MAX} lines"
+            )
+        yield _message(raw, line_number, headers)
+        line_number += line_count
 
 
 def _pieces(text: IO[bytes]) -> Iterator[bytes]:
     """Yield the raw bytes of each message. The first piece includes any leading bytes."""
     buffer = bytearray()
-    searched = 0
+    search_start = 0
     is_first = True
     while True:
         chunk = text.read(CHUNK_BYTES)
         buffer += chunk
-        begins = 0
-        for found in _START.finditer(buffer, searched):
+        message_start = 0
+        for match in _START.finditer(buffer, search_start):
             if is_first:
                 is_first = False
-            elif found.start() > begins:
-                yield _bounded(bytes(buffer[begins : found.start()]))
-                begins = found.start()
+            elif match.start() > message_start:
+                yield _bounded(bytes(buffer[message_start : match.start()]))
+                message_start = match.start()
         if not chunk:
-            yield _bounded(bytes(buffer[begins:]))
+            yield _bounded(bytes(buffer[message_start:]))
             return
-        del buffer[:begins]
-        _bound(len(buffer))
+        del buffer[:message_start]
+        _check_size(len(buffer))
         # Resume the search at the end, with enough overlap for a split start marker.
-        searched = max(len(buffer) - _START_BYTES, 1)
+        search_start = max(len(buffer) - _START_BYTES, 1)
 
 
 def _bounded(raw: bytes) -> bytes:
-    _bound(len(raw))
+    _check_size(len(raw))
     return raw
 
 
-def _bound(size: int) -> None:
+def _check_size(size: int) -> None:
     if size > MESSAGE_BYTES_MAX:
         raise Refused("bundle.oversized", f"a message has more than {MESSAGE_BYTES_MAX} bytes")
 
 
-def _message(raw: bytes, line: int, headers: dict[bytes, bytes]) -> Message:
+def _message(raw: bytes, line_number: int, headers: dict[bytes, bytes]) -> Message:
     """Split a message into segments. `headers` holds the open file and batch headers, and is updated."""
-    around: list[bytes] = []
+    batch_segments: list[bytes] = []
     segments: list[bytes] = []
-    continued: dict[int, bytearray] = {}
-    own: tuple[bytes, ...] = ()
-    joined = 0
-    for one in _lines(raw):
-        plain = one.lstrip(b" \t\xef\xbb\xbf")
-        name = plain[:3]
-        if name in _AROUND and not plain[3:4].isalnum() and plain[3:4] != b" ":
-            around.append(plain)
-            headers[name[:1]] = plain[:_BATCH_HEADER_BYTES_MAX] if name.endswith(b"HS") else b""
+    continuations: dict[int, bytearray] = {}
+    applicable_headers: tuple[bytes, ...] = ()
+    joined_lines = 0
+    for raw_line in _lines(raw):
+        stripped_line = raw_line.lstrip(b" \t\xef\xbb\xbf")
+        name = stripped_line[:3]
+        if name in _BATCH_SEGMENTS and not stripped_line[3:4].isalnum() and stripped_line[3:4] != b" ":
+            batch_segments.append(stripped_line)
+            headers[name[:1]] = stripped_line[:_BATCH_HEADER_BYTES_MAX] if name.endswith(b"HS") else b""
         elif not segments:
-            segments.append(one[max(one.find(_HEADER), 0) :])
-            around.append(_HEADER)
-            own = tuple(filter(None, headers.values()))
-        elif (_NAME.fullmatch(name) and plain[3:4] == segments[0][3:4]) or one in _EMPTY:
-            segments.append(plain)
+            segments.append(raw_line[max(raw_line.find(_HEADER), 0) :])
+            batch_segments.append(_HEADER)
+            applicable_headers = tuple(filter(None, headers.values()))
+        elif (_NAME.fullmatch(name) and stripped_line[3:4] == segments[0][3:4]) or raw_line in _EMPTY:
+            segments.append(stripped_line)
         else:
             # This continues a text whose line breaks the sender did not escape.
-            continued.setdefault(len(segments) - 1, bytearray()).extend(b"\n" + one)
-            joined += 1
-    for position, more in continued.items():
-        segments[position] += more
-    return Message(raw, line, tuple(segments), tuple(around), joined, own)
+            continuations.setdefault(len(segments) - 1, bytearray()).extend(b"\n" + raw_line)
+            joined_lines += 1
+    for position, continuation in continuations.items():
+        segments[position] += continuation
+    return Message(raw, line_number, tuple(segments), tuple(batch_segments), joined_lines, applicable_headers)
 
 
 def _lines(raw: bytes) -> Iterator[bytes]:
     """Yield the non-empty lines without MLLP framing, accepting any line ending."""
-    for found in _LINE.finditer(raw):
-        plain = found[0].strip(b"\x0b\x1c\x1a")
-        if plain and not plain.isspace():
-            yield plain
+    for match in _LINE.finditer(raw):
+        stripped_line = match[0].strip(b"\x0b\x1c\x1a")
+        if stripped_line and not stripped_line.isspace():
+            yield stripped_line

@@ -43,12 +43,12 @@ class ResourceKey:
 
 def visit(segments: Sequence[Segment]) -> KeyParts:
     """Return a visit's key: its number, or else its start time, or else the message's key."""
-    for one in segments:
-        if one.name == "PV1":
-            if _value(one, 19):
-                return ("visit", _value(one, 19))
-            if _value(one, 44):
-                return ("visit from", _value(one, 44))
+    for segment in segments:
+        if segment.name == "PV1":
+            if _value(segment, 19):
+                return ("visit", _value(segment, 19))
+            if _value(segment, 44):
+                return ("visit from", _value(segment, 44))
     return ("visit of", *message(segments[0]))
 
 
@@ -63,70 +63,75 @@ def report(header: Segment, order: Order) -> ResourceKey:
     The key includes the collection time, because one order may cover a series of measurements, and because small
     laboratories restart their numbering daily.
     """
-    former = _numbered(header, order)
+    former_topic = _numbered(header, order)
     times = (
-        _value(one, place) for one, place in ((order.request, 7), *((one, 17) for one in order.specimens))
+        _value(segment, field_number)
+        for segment, field_number in ((order.request, 7), *((segment, 17) for segment in order.specimens))
     )
-    collected = next(filter(None, times), "")
+    collection_time = next(filter(None, times), "")
     # The last part of the key is the day of collection. Without an order number, nothing connects two reports.
-    series = former[:-1] if former[0].startswith("order") else ()
-    topic = (*former, minute_of(collected)) if collected else former
-    placer = _number(2, order.request, order.common) if former[0] == "order 3" else ()
+    series = former_topic[:-1] if former_topic[0].startswith("order") else ()
+    topic = (*former_topic, minute_of(collection_time)) if collection_time else former_topic
+    placer = _number(2, order.request, order.common) if former_topic[0] == "order 3" else ()
     alias = ("order 2", *placer, *topic[3:]) if placer else ()
-    return ResourceKey(topic, series=series, former=ResourceKey(former) if collected else None, alias=alias)
+    return ResourceKey(
+        topic, series=series, former=ResourceKey(former_topic) if collection_time else None, alias=alias
+    )
 
 
 def result(obx: Segment, owner: ResourceKey) -> ResourceKey:
     """Return a result's key within its report or visit. It includes OBX-14 if that is not the report's own time."""
-    series, observed = (_code(obx, 3), _value(obx, 4)), minute_of(_value(obx, 14))
-    name = series if observed in ("", owner.topic[-1]) else (*series, observed)
-    former = ResourceKey((owner.former or owner).topic, series)
-    is_renamed = (former.topic, former.name) != (owner.topic, name)
-    return replace(owner, name=name, series=series, former=former if is_renamed else None)
+    series, observation_time = (_code(obx, 3), _value(obx, 4)), minute_of(_value(obx, 14))
+    name = series if observation_time in ("", owner.topic[-1]) else (*series, observation_time)
+    former_key = ResourceKey((owner.former or owner).topic, series)
+    is_renamed = (former_key.topic, former_key.name) != (owner.topic, name)
+    return replace(owner, name=name, series=series, former=former_key if is_renamed else None)
 
 
 def request(header: Segment, order: Order) -> KeyParts:
     """Return an order's key, preferring the placer's number, because a new order has no filler's number yet."""
-    for place in (2, 3):
-        if number := _number(place, order.common, order.request):
-            return (f"request {place}", *number)
+    for field_number in (2, 3):
+        if number := _number(field_number, order.common, order.request):
+            return (f"request {field_number}", *number)
     return ("request of", *message(header))
 
 
 def request_alias(order: Order) -> KeyParts:
     """Return the key that an order with both numbers has in a message with only the filler's, or else nothing."""
-    placer, filler = (_number(place, order.common, order.request) for place in (2, 3))
+    placer, filler = (_number(field_number, order.common, order.request) for field_number in (2, 3))
     return ("request 3", *filler) if placer and filler else ()
 
 
 def order_number(order: Order) -> str:
     """Return the number that `request` uses, or an empty string."""
-    numbers = (_value(one, place) for place in (2, 3) for one in (order.common, order.request))
+    numbers = (
+        _value(segment, field_number) for field_number in (2, 3) for segment in (order.common, order.request)
+    )
     return next(filter(None, numbers), "")
 
 
-def treatment(one: Segment, topic: KeyParts) -> ResourceKey:
+def treatment(segment: Segment, topic: KeyParts) -> ResourceKey:
     """Return the key of a dispense (RXD) or an administration (RXA) within its order."""
-    product = _code(one, 2 if one.name == "RXD" else 5)
-    return ResourceKey(topic, (product, minute_of(_value(one, 3))))
+    product = _code(segment, 2 if segment.name == "RXD" else 5)
+    return ResourceKey(topic, (product, minute_of(_value(segment, 3))))
 
 
-def diagnoses(stay: KeyParts, application: str) -> KeyParts:
+def diagnoses(visit_key: KeyParts, application: str) -> KeyParts:
     """Return the topic of one application's list of a visit's diagnoses."""
-    return ("diagnoses", *stay, application)
+    return ("diagnoses", *visit_key, application)
 
 
-def in_a_list(one: Segment, stay: KeyParts, application: str) -> ResourceKey:
+def list_member(segment: Segment, visit_key: KeyParts, application: str) -> ResourceKey:
     """Return the key of a diagnosis or allergy, as a member of the list that the sending application keeps."""
     name: KeyParts
-    if one.name == "DG1":
-        name = (_value(one, 20) or _code(one, 3) or _value(one, 4),)
-        topic, former = diagnoses(stay, application), ResourceKey(("diagnoses", *stay), name)
+    if segment.name == "DG1":
+        name = (_value(segment, 20) or _code(segment, 3) or _value(segment, 4),)
+        topic, former_key = diagnoses(visit_key, application), ResourceKey(("diagnoses", *visit_key), name)
     else:
-        number = _value(one, 7) if one.name == "IAM" else ""
-        name = ("number", number) if number else (_code(one, 3),)
-        topic, former = ("allergies", application), ResourceKey(("allergies",), name)
-    return ResourceKey(topic, name, is_list=True, former=former)
+        number = _value(segment, 7) if segment.name == "IAM" else ""
+        name = ("number", number) if number else (_code(segment, 3),)
+        topic, former_key = ("allergies", application), ResourceKey(("allergies",), name)
+    return ResourceKey(topic, name, is_list=True, former=former_key)
 
 
 def problem(prb: Segment) -> ResourceKey:
@@ -134,10 +139,10 @@ def problem(prb: Segment) -> ResourceKey:
     return ResourceKey(("problem", _value(prb, 4) or _code(prb, 3)))
 
 
-def procedure(pr1: Segment, stay: KeyParts) -> ResourceKey:
+def procedure(pr1: Segment, visit_key: KeyParts) -> ResourceKey:
     """Return a procedure's key within its visit: its number, or else its code and time."""
     name = (_value(pr1, 19),) if _value(pr1, 19) else (_code(pr1, 3) or _value(pr1, 4), _value(pr1, 5))
-    return ResourceKey(("procedures", *stay), name)
+    return ResourceKey(("procedures", *visit_key), name)
 
 
 def appointment(sch: Segment, header: Segment) -> ResourceKey:
@@ -146,10 +151,10 @@ def appointment(sch: Segment, header: Segment) -> ResourceKey:
     return ResourceKey(("appointment", number) if number else ("appointment of", *message(header)))
 
 
-def vaccination(one: Segment, common: Segment | None) -> ResourceKey:
+def vaccination(rxa: Segment, common: Segment | None) -> ResourceKey:
     """Return a vaccination's key: its order number, or else its date and vaccine."""
     number = _value(common, 3) or _value(common, 2)
-    parts = (number,) if number not in ("", "9999") else (_value(one, 3)[:8], _value(one, 5))
+    parts = (number,) if number not in ("", "9999") else (_value(rxa, 3)[:8], _value(rxa, 5))
     return ResourceKey(("vaccination", *parts))
 
 
@@ -160,23 +165,32 @@ def document(number: str, header: Segment) -> KeyParts:
 
 def _numbered(header: Segment, order: Order) -> KeyParts:
     obr = order.request
-    examined = ("", "", "") if obr is None else (_code(obr, 4), obr.peek(26, 0), _value(obr, 7)[:8])
-    for place in (3, 2):
-        if number := _number(place, obr, order.common):
-            return (f"order {place}", *number, *examined)
+    test_parts = ("", "", "") if obr is None else (_code(obr, 4), obr.peek(26, 0), _value(obr, 7)[:8])
+    for field_number in (3, 2):
+        if number := _number(field_number, obr, order.common):
+            return (f"order {field_number}", *number, *test_parts)
     if _value(obr, 7):
-        return ("taken", _value(obr, 7), *examined)
-    return ("results of", *message(header), *examined)
+        return ("taken", _value(obr, 7), *test_parts)
+    return ("results of", *message(header), *test_parts)
 
 
-def _number(place: int, *segments: Segment | None) -> KeyParts:
+def _number(field_number: int, *segments: Segment | None) -> KeyParts:
     """Return the first order number in this field of the segments, with its namespace, or else nothing."""
-    return next(((_value(one, place), _value(one, place, 2)) for one in segments if _value(one, place)), ())
+    return next(
+        (
+            (_value(segment, field_number), _value(segment, field_number, 2))
+            for segment in segments
+            if _value(segment, field_number)
+        ),
+        (),
+    )
 
 
-def _code(segment: Segment, place: int) -> str:
-    return _value(segment, place) or _value(segment, place, 2) or _value(segment, place, 4)
+def _code(segment: Segment, field_number: int) -> str:
+    return (
+        _value(segment, field_number) or _value(segment, field_number, 2) or _value(segment, field_number, 4)
+    )
 
 
-def _value(segment: Segment | None, place: int, component: int = 1) -> str:
-    return "" if segment is None else segment.peek(place, component, 1, 1)
+def _value(segment: Segment | None, field_number: int, component: int = 1) -> str:
+    return "" if segment is None else segment.peek(field_number, component, 1, 1)

@@ -55,19 +55,21 @@ _CLINICAL_IF_REPORTED: Final = {
     "SCH": {11},
     "AIS": {4},
 }
-"""The fields that many messages do not need, but that matter if a mapping needed them and failed."""
+"""The fields that count as clinical content only if a mapping needed them and could not convert them."""
 _NO_ELEMENT: Final = "it has no mapping to FHIR, or its value does not fit the mapping"
 _NO_RESOURCE: Final = "the segment has no mapping to FHIR in this message, or lacks a required field"
 
 
-def unconverted(segments: Sequence[Segment], place: str = "") -> Iterator[Unconverted]:
-    """Yield each unconverted segment, field and component. `place` is the message's place in its file."""
-    prefix = f"{place}, " if place else ""
-    listed = 0
+def unconverted(segments: Sequence[Segment], location: str = "") -> Iterator[Unconverted]:
+    """Yield each unconverted segment, field and component. `location` is the message's position in its file."""
+    prefix = f"{location}, " if location else ""
+    listed_count = 0
     for segment in segments:
-        for one in _of_segment(segment, prefix + segment.label, is_brief=listed >= FIELDS_LISTED_MAX):
-            listed += 1
-            yield one
+        for leftover in _of_segment(
+            segment, prefix + segment.label, is_brief=listed_count >= FIELDS_LISTED_MAX
+        ):
+            listed_count += 1
+            yield leftover
 
 
 def _of_segment(segment: Segment, location: str, *, is_brief: bool) -> Iterator[Unconverted]:
@@ -75,22 +77,24 @@ def _of_segment(segment: Segment, location: str, *, is_brief: bool) -> Iterator[
         is_clinical = segment.name not in _ADMINISTRATIVE and not segment.name.startswith("Z")
         reason, is_clinical = segment.dropped or (_NO_RESOURCE, is_clinical)
         # A segment that has only its set ID is empty.
-        first = 2 if segment.source(1).isdigit() else 1
-        if any(segment.has_content(segment.source(field)) for field in range(first, len(segment) + 1)):
+        first_field = 2 if segment.source(1).isdigit() else 1
+        if any(segment.has_content(segment.source(field)) for field in range(first_field, len(segment) + 1)):
             yield Unconverted(location, segment.source(), reason, is_clinical)
     elif is_brief:
-        kinds = {_is_clinical(segment, one) for one in segment.leftovers()}
-        if kinds:
-            yield Unconverted(location, segment.source(), "parts of it were not converted", any(kinds))
-    else:
-        for one in segment.leftovers():
-            repetition = f"[{one.repetition}]" if one.repetition else ""
-            component = f".{one.component}" if one.component else ""
+        clinical_flags = {_is_clinical(segment, leftover) for leftover in segment.leftovers()}
+        if clinical_flags:
             yield Unconverted(
-                f"{location}-{one.field}{repetition}{component}",
-                one.value,
-                one.reason or _NO_ELEMENT,
-                _is_clinical(segment, one),
+                location, segment.source(), "parts of it were not converted", any(clinical_flags)
+            )
+    else:
+        for leftover in segment.leftovers():
+            repetition = f"[{leftover.repetition}]" if leftover.repetition else ""
+            component = f".{leftover.component}" if leftover.component else ""
+            yield Unconverted(
+                f"{location}-{leftover.field}{repetition}{component}",
+                leftover.value,
+                leftover.reason or _NO_ELEMENT,
+                _is_clinical(segment, leftover),
             )
 
 

@@ -15,10 +15,10 @@ from consilium.ingest.readers.hl7v2.messages import ParsedMessage
 from consilium.ingest.readers.hl7v2.patients import numbers
 from consilium.ingest.readers.reader import MergeAssertion
 
-_ONE: Final = frozenset({"A18", "A24", "A30", "A34", "A36", "A39", "A40", "A46", "A47"})
-_TWO: Final = frozenset({"A37"})
-_MOVED: Final = frozenset({"A43", "A44", "A45"})
-EVENTS: Final = _ONE | _TWO | _MOVED
+_SAME_PERSON_EVENTS: Final = frozenset({"A18", "A24", "A30", "A34", "A36", "A39", "A40", "A46", "A47"})
+_UNLINK_EVENTS: Final = frozenset({"A37"})
+_MOVE_EVENTS: Final = frozenset({"A43", "A44", "A45"})
+EVENTS: Final = _SAME_PERSON_EVENTS | _UNLINK_EVENTS | _MOVE_EVENTS
 
 
 def is_about_merge(message: ParsedMessage) -> bool:
@@ -31,20 +31,24 @@ def charted_parts(message: ParsedMessage) -> list[ParsedMessage]:
     return [] if is_about_merge(message) and len(message.all("PID")) > 1 else message.by_patient()
 
 
-def claims(message: ParsedMessage, place: str) -> Iterator[MergeAssertion]:
+def merge_assertions(message: ParsedMessage, location: str) -> Iterator[MergeAssertion]:
     """Yield a message's merge assertions: one per MRG segment, or per pair of PID segments."""
     if not is_about_merge(message):
         return
-    says: Literal["one", "two", "moved"] = (
-        "one" if message.event in _ONE else "two" if message.event in _TWO else "moved"
+    assertion_kind: Literal["one", "two", "moved"] = (
+        "one"
+        if message.event in _SAME_PERSON_EVENTS
+        else "two"
+        if message.event in _UNLINK_EVENTS
+        else "moved"
     )
-    last: tuple[Json, ...] = ()
+    previous_numbers: tuple[Json, ...] = ()
     for segment in message.segments:
         if segment.name not in ("PID", "MRG"):
             continue
-        found = tuple(numbers(segment, message.authority))
-        is_claim = segment.name == "MRG" or message.event in ("A24", "A37")
-        if is_claim and last and found and found != last:
-            yield MergeAssertion(says, last, found, place)
+        segment_numbers = tuple(numbers(segment, message.authority))
+        is_assertion = segment.name == "MRG" or message.event in ("A24", "A37")
+        if is_assertion and previous_numbers and segment_numbers and segment_numbers != previous_numbers:
+            yield MergeAssertion(assertion_kind, previous_numbers, segment_numbers, location)
         if segment.name == "PID":
-            last = found
+            previous_numbers = segment_numbers

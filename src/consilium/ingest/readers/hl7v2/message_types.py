@@ -1,4 +1,4 @@
-"""The message types (MSH-9) that are converted, by what their order groups mean."""
+"""The message types (MSH-9) that the reader converts, grouped by the meaning of their orders."""
 
 from __future__ import annotations
 

@@ -20,9 +20,9 @@ from consilium.ingest.validation.authorities import named_authority
 
 PATIENTS_MAX: Final = 1_000
 HEADER_COPIES_BYTES_MAX: Final = 1024**2
-"""The limit for all copies of the segments that precede the first of several patients. Each patient gets one."""
+"""Each patient in a message gets a copy of the segments before the first PID. This limits the copies' total size."""
 _CHARSET: Final = 18
-_OF_A_PATIENT: Final = frozenset({"OBR", "OBX", "ORC", "SPM", "RXA", "AL1", "IAM", "DG1", "PV1", "TXA"})
+_PATIENT_SEGMENTS: Final = frozenset({"OBR", "OBX", "ORC", "SPM", "RXA", "AL1", "IAM", "DG1", "PV1", "TXA"})
 
 
 @dataclass(frozen=True)
@@ -74,9 +74,13 @@ class ParsedMessage:
 
     @cached_property
     def authority(self) -> str:
-        """The URI of the issuer of the record numbers that name none, or an empty string."""
-        named = self.profile.assigning_authority
-        return universal_authority(named) or named_authority(named or self.sender) or ""
+        """The URI of the default assigning authority for record numbers, or an empty string."""
+        configured_authority = self.profile.assigning_authority
+        return (
+            universal_authority(configured_authority)
+            or named_authority(configured_authority or self.sender)
+            or ""
+        )
 
     @cached_property
     def sent_ms(self) -> int | None:
@@ -90,11 +94,11 @@ class ParsedMessage:
 
     def all(self, name: str) -> list[Segment]:
         """Return the segments with this name."""
-        return [one for one in self.segments if one.name == name]
+        return [segment for segment in self.segments if segment.name == name]
 
     def first(self, name: str) -> Segment | None:
         """Return the first segment with this name, or None."""
-        return next((one for one in self.segments if one.name == name), None)
+        return next((segment for segment in self.segments if segment.name == name), None)
 
     def labels(self) -> confidentiality.Labels:
         """Return the security labels that cover all of its clinical content."""
@@ -102,8 +106,8 @@ class ParsedMessage:
 
     def patient(self, numbers: Sequence[Json]) -> Json:
         """Convert its first PID segment, which must exist, to a Patient with these identifiers."""
-        value = patients.patient(self.all("PID")[0], numbers)
-        return confidentiality.labelled(value, confidentiality.of_demographics(self.segments))
+        resource = patients.patient(self.all("PID")[0], numbers)
+        return confidentiality.labelled(resource, confidentiality.of_demographics(self.segments))
 
     def by_patient(self) -> list[ParsedMessage]:
         """Split the message into one part for each patient, each with the segments that precede the first PID.
@@ -111,44 +115,51 @@ class ParsedMessage:
         Raises:
             Refused: `bundle.bad_message` if content precedes several patients, or `bundle.oversized`.
         """
-        shared: list[Segment] = []
+        shared_segments: list[Segment] = []
         parts: dict[tuple[str, ...], list[Segment]] = {}
-        current = shared
-        for one in self.segments:
-            if one.name == "PID":
-                current = parts.setdefault(tuple(one.source(field) for field in (2, 3, 4, 5, 7, 8)), [])
-            current.append(one)
+        current_part = shared_segments
+        for segment in self.segments:
+            if segment.name == "PID":
+                current_part = parts.setdefault(
+                    tuple(segment.source(field) for field in (2, 3, 4, 5, 7, 8)), []
+                )
+            current_part.append(segment)
         if len(parts) <= 1:
             return [self] if parts else []
-        for one in shared:
-            if one.name in _OF_A_PATIENT:
-                raise malformed(one.label, "the segment precedes all of the message's patients (PID)")
+        for segment in shared_segments:
+            if segment.name in _PATIENT_SEGMENTS:
+                raise malformed(segment.label, "the segment precedes all of the message's patients (PID)")
         # Each copy also holds a reference to each segment.
-        copied = len(parts) * sum(len(one.raw) + 8 for one in shared)
-        if len(parts) > PATIENTS_MAX or copied > HEADER_COPIES_BYTES_MAX:
+        copied_bytes = len(parts) * sum(len(segment.raw) + 8 for segment in shared_segments)
+        if len(parts) > PATIENTS_MAX or copied_bytes > HEADER_COPIES_BYTES_MAX:
             reason = (
                 f"the limits are {PATIENTS_MAX} patients, and {HEADER_COPIES_BYTES_MAX} bytes for their copies of "
                 "the segments before the first"
             )
             raise malformed("PID", reason, "bundle.oversized")
-        return [replace(self, segments=[*shared, *own], is_part=True) for own in parts.values()]
+        return [
+            replace(self, segments=[*shared_segments, *patient_segments], is_part=True)
+            for patient_segments in parts.values()
+        ]
 
     def original(self, message: Message) -> bytes:
         """Return the bytes to store with the patient's records. They never include another patient's segments."""
-        return b"".join(one.raw + b"\r" for one in self.segments) if self.is_part else message.raw
+        return b"".join(segment.raw + b"\r" for segment in self.segments) if self.is_part else message.raw
 
-    def unconverted(self, place: str = "") -> list[Unconverted]:
+    def unconverted(self, location: str = "") -> list[Unconverted]:
         """Return the content that the conversion has not used. Call this after building the resources."""
-        return list(leftovers.unconverted(self.segments, place))
+        return list(leftovers.unconverted(self.segments, location))
 
 
 def read(
     message: Message,
     encoding: str,
-    wanted: frozenset[str] | None = None,
+    segment_names: frozenset[str] | None = None,
     senders: SenderProfiles = NO_PROFILES,
 ) -> ParsedMessage:
-    """Parse a message, or only its `wanted` segments. A file `encoding` other than UTF-8 overrides the character set.
+    """Parse a message, or only the segments in `segment_names`.
+
+    A file `encoding` other than UTF-8 overrides the message's character set.
 
     Raises:
         Refused: `bundle.bad_message`, `bundle.not_utf8` or `bundle.oversized`, with the segment and field.
@@ -158,20 +169,26 @@ def read(
     (header,) = parse(message.segments[:1], Conventions(delimiters, "utf-8"))
     if not (header.peek(9)[:3].isalnum() and len(header.peek(9)) >= 3 and header.peek(9)[0].isalpha()):
         raise malformed("MSH-9", "it has no message type: the message may be cut off")
-    profile = senders.select(*([header.peek(field, one) for one in (1, 2)] for field in (3, 4)))
+    profile = senders.select(*([header.peek(field, component) for component in (1, 2)] for field in (3, 4)))
     if profile.processing_id and header.peek(11).upper() not in (profile.processing_id, ""):
         raise malformed(
             "MSH-11", f"the sender's profile accepts only the processing ID {profile.processing_id}"
         )
-    declared = [header.peek(_CHARSET, 1, one) for one in header.repetitions(_CHARSET)]
+    declared_charsets = [header.peek(_CHARSET, 1, repetition) for repetition in header.repetitions(_CHARSET)]
     codec, is_guessed = (
-        charsets.codec_of(message.segments, next(filter(None, reversed(declared)), ""), profile.charset)
+        charsets.codec_of(
+            message.segments, next(filter(None, reversed(declared_charsets)), ""), profile.charset
+        )
         if encoding == "utf-8"
         else ("utf-8", False)
     )
     offset = offset_of(header.peek(7, part=1))
     zone = profile.time_zone or offset or profile.institution_zone
     conventions = Conventions(delimiters, codec, zone, offset, len(message.raw))
-    kept = [one for one in message.segments if wanted is None or one[:3].decode("ascii", "replace") in wanted]
-    batch = [Segment(one, 1, conventions) for one in message.headers]
-    return ParsedMessage(parse(kept, conventions), is_guessed, profile, batch)
+    selected_segments = [
+        segment
+        for segment in message.segments
+        if segment_names is None or segment[:3].decode("ascii", "replace") in segment_names
+    ]
+    batch = [Segment(batch_header, 1, conventions) for batch_header in message.headers]
+    return ParsedMessage(parse(selected_segments, conventions), is_guessed, profile, batch)

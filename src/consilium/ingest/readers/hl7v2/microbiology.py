@@ -44,35 +44,39 @@ class Isolates:
     """The results of one patient's message that other results may derive from. `results` are its OBX segments."""
 
     def __init__(self, results: Sequence[Segment]) -> None:
-        self._count = sum(map(_is_organism, results))
+        self._organism_count = sum(map(_is_organism, results))
         self._organisms: list[_Organism] = []
-        self._untested = 0
+        self._untested_count = 0
         """The number of organisms in this order since its last susceptibility."""
         self._preceding: list[_Organism] = []
-        """The organisms that stand directly before the current susceptibilities in this order."""
+        """The organisms that come directly before the current susceptibilities in this order."""
         self._by_code: dict[tuple[str, str], dict[tuple[str, str], Parent]] = {}
         """The results by code and sub-ID, and then by their order's placer and filler numbers."""
-        self._in_order: dict[str, Parent] = {}
+        self._parents_by_level: dict[str, Parent] = {}
 
     def begin(self, order: Order) -> Parent | None:
         """Start the next order, and return the parent of all its results, if it has one."""
-        self._in_order, self._untested, self._preceding = {}, 0, []
+        self._parents_by_level, self._untested_count, self._preceding = {}, 0, []
         obr = order.request
         if obr is None or not _names_parent(obr):
             return None
-        placer, filler = (obr.peek(29, one, part=1) for one in (1, 2))
+        placer, filler = (obr.peek(29, component, part=1) for component in (1, 2))
         code = obr.peek(26, part=1) or obr.peek(26, part=2)
-        known = self._by_code.get((code, _sub_id(obr.peek(26, 2))), {})
+        parents_by_numbers = self._by_code.get((code, _sub_id(obr.peek(26, 2))), {})
         # Some senders put the only number that they have into the wrong component.
-        matching = [
-            one for numbers, one in known.items() if not (placer or filler) or (filler or placer) in numbers
+        matching_parents = [
+            parent
+            for numbers, parent in parents_by_numbers.items()
+            if not (placer or filler) or (filler or placer) in numbers
         ]
         # Others write that number with its namespace, as if the field were a single identifier.
-        matching = matching or [one for numbers, one in known.items() if placer and placer == numbers[1]]
-        if len(matching) == 1:
+        matching_parents = matching_parents or [
+            parent for numbers, parent in parents_by_numbers.items() if placer and placer == numbers[1]
+        ]
+        if len(matching_parents) == 1:
             obr.use(26)
             obr.use(29)
-            return matching[0]
+            return matching_parents[0]
         if len(obr.peek(26, 3)) in range(1, NAME_CHARS_MAX):
             obr.use(26)
             number = without_empty(value=obr.text(29, 2 if filler else 1, part=1)[:NAME_CHARS_MAX])
@@ -81,33 +85,43 @@ class Isolates:
         return None
 
     def parent_of(self, order: Order, obx: Segment) -> Parent | None:
-        """Return the organism of a result whose order has no parent. Report a susceptibility that has none."""
+        """Return the organism for a result whose order has no parent. Report a susceptibility whose organism is
+        unknown.
+        """
         is_tested, obr = _is_susceptibility(obx), order.request
-        by_sub_id = self._in_order.get(_level(obx)) if is_tested or not names_organism(obx) else None
-        if by_sub_id is not None or not is_tested or (obr is not None and _names_parent(obr)):
-            return by_sub_id
+        sub_id_parent = (
+            self._parents_by_level.get(_level(obx)) if is_tested or not names_organism(obx) else None
+        )
+        if sub_id_parent is not None or not is_tested or (obr is not None and _names_parent(obr)):
+            return sub_id_parent
         # Other tests use the same letters, such as R for "reactive".
-        is_named = _TESTING.search(obx.source(3) + (obr.source(4) if obr else ""))
-        if not is_named and not (self._count and obx.peek(8).upper() in _SUSCEPTIBILITIES):
+        is_susceptibility_test = _TESTING.search(obx.source(3) + (obr.source(4) if obr else ""))
+        if not is_susceptibility_test and not (
+            self._organism_count and obx.peek(8).upper() in _SUSCEPTIBILITIES
+        ):
             return None
-        possible = self._possible(order, _level(obx))
-        if len(possible) == 1 and "\n" not in possible[0].parent.reference["display"]:
-            return possible[0].parent
+        possible_organisms = self._possible_organisms(order, _level(obx))
+        if len(possible_organisms) == 1 and "\n" not in possible_organisms[0].parent.reference["display"]:
+            return possible_organisms[0].parent
         obx.report(3, "the message does not show which organism was tested, so the result has no link to one")
         return None
 
-    def _possible(self, order: Order, level: str) -> list[_Organism]:
+    def _possible_organisms(self, order: Order, level: str) -> list[_Organism]:
         """Return the organisms that a susceptibility with this sub-ID may belong to."""
-        if self._untested:
-            self._preceding, self._untested = self._organisms[-self._untested :], 0
-        found = self._preceding or [one for one in self._organisms if _is_related(order, one.order)]
-        if not found and self._count == 1 and not (order.request and order.request.peek(29, 0)):
-            found = [one for one in self._organisms if _collected(one.order) == _collected(order)]
-        return [one for one in found if not level or one.level in (level, "")]
+        if self._untested_count:
+            self._preceding, self._untested_count = self._organisms[-self._untested_count :], 0
+        organisms = self._preceding or [
+            organism for organism in self._organisms if _is_related(order, organism.order)
+        ]
+        if not organisms and self._organism_count == 1 and not (order.request and order.request.peek(29, 0)):
+            organisms = [
+                organism for organism in self._organisms if _collected(organism.order) == _collected(order)
+            ]
+        return [organism for organism in organisms if not level or organism.level in (level, "")]
 
-    def add(self, order: Order, obx: Segment, value: Json, reference: str, labels: Labels) -> None:
+    def add(self, order: Order, obx: Segment, observation: Json, reference: str, labels: Labels) -> None:
         """Remember a converted result."""
-        name = value.get("valueCodeableConcept", {}).get("text") or value.get("valueString", "")
+        name = observation.get("valueCodeableConcept", {}).get("text") or observation.get("valueString", "")
         display = name if len(name) <= NAME_CHARS_MAX else ""
         parent = Parent(without_empty(reference=reference, display=display), labels)
         placer, filler = (_number(order, field) for field in (2, 3))
@@ -115,10 +129,10 @@ class Isolates:
         # Further results with the same code and sub-ID describe the organism, such as its amount of growth.
         self._by_code.setdefault((code, _sub_id(obx.peek(4, 0))), {}).setdefault((placer, filler), parent)
         if display and _level(obx) and names_organism(obx) and not _is_susceptibility(obx):
-            self._in_order.setdefault(_level(obx), parent)
+            self._parents_by_level.setdefault(_level(obx), parent)
         if display and _is_organism(obx):
             self._organisms.append(_Organism(parent, _level(obx), order))
-            self._untested += 1
+            self._untested_count += 1
 
 
 def names_organism(obx: Segment) -> bool:
@@ -138,8 +152,10 @@ def _names_parent(obr: Segment) -> bool:
 
 def _is_related(child: Order, parent: Order) -> bool:
     """Return whether an order names another as its parent (OBR-29), or else has the same number."""
-    named = {child.request.peek(29, one, part=1) for one in (1, 2)} - {""} if child.request else set()
-    numbers = named or {_number(child, 3) or _number(child, 2)} - {""}
+    parent_numbers = (
+        {child.request.peek(29, component, part=1) for component in (1, 2)} - {""} if child.request else set()
+    )
+    numbers = parent_numbers or {_number(child, 3) or _number(child, 2)} - {""}
     return not numbers.isdisjoint(_number(parent, field) for field in (2, 3))
 
 
@@ -156,9 +172,12 @@ def _level(obx: Segment) -> str:
 
 
 def _number(order: Order, field: int) -> str:
-    return next((one.peek(field) for one in (order.request, order.common) if one and one.peek(field)), "")
+    return next(
+        (segment.peek(field) for segment in (order.request, order.common) if segment and segment.peek(field)),
+        "",
+    )
 
 
 def _sub_id(text: str) -> str:
-    """Spell a structured sub-ID alike in OBX-4, which has components, and in OBR-26, which has subcomponents."""
+    """Normalise a structured sub-ID, so that OBX-4 (with components) and OBR-26 (with subcomponents) compare equal."""
     return text.replace("&", "^").rstrip("^")

@@ -38,27 +38,29 @@ _OLDER_NUMBERS: Final = (2, 4)
 
 def key(numbers: Sequence[Json]) -> tuple[str, str] | None:
     """Return the system and value of the medical record number, or else of the first identifier, or None."""
-    best = next((one for one in numbers if _type(one) == _MEDICAL_RECORD), next(iter(numbers), None))
-    return None if best is None else (str(best.get("system", "")), str(best["value"]))
+    best_number = next(
+        (number for number in numbers if _type(number) == _MEDICAL_RECORD), next(iter(numbers), None)
+    )
+    return None if best_number is None else (str(best_number.get("system", "")), str(best_number["value"]))
 
 
 def patient(pid: Segment, numbers: Sequence[Json]) -> Json:
     """Build a Patient from a PID segment and its identifiers."""
-    is_dead, when = lookup(pid, 30, {"Y": True}), moment(pid, 29)
+    is_dead, death_time = lookup(pid, 30, {"Y": True}), moment(pid, 29)
     return without_empty(
         resourceType="Patient",
         identifier=list(numbers),
         name=each(_name, pid, 5),
         telecom=[
-            {"system": "phone", "value": said, "use": use}
+            {"system": "phone", "value": phone_number, "use": use}
             for field, use in ((13, "home"), (14, "work"))
             for repetition in pid.repetitions(field)
-            if (said := pid.text(field, 1, repetition) or pid.text(field, 12, repetition))
+            if (phone_number := pid.text(field, 1, repetition) or pid.text(field, 12, repetition))
         ],
         gender=lookup(pid, 8, _GENDERS),
         birthDate=day(pid, 7),
-        deceasedDateTime=when,
-        deceasedBoolean=is_dead if when is None else None,
+        deceasedDateTime=death_time,
+        deceasedBoolean=is_dead if death_time is None else None,
         address=each(_address, pid, 11),
     )
 
@@ -76,20 +78,30 @@ def numbers(segment: Segment, authority: str) -> list[Json]:
         if segment.peek(_NUMBERS, part=1)
         else _OLDER_NUMBERS
     )
-    found = list({str(one): one for one in each(identifier, segment, *fields)}.values())
-    if found and not any(_type(one) in (_MEDICAL_RECORD, _INTERNAL) for one in found) and not _type(found[0]):
-        found[0] = {"type": {"coding": [{"system": IDENTIFIER_TYPES, "code": _MEDICAL_RECORD}]}, **found[0]}
-    return [one if "system" in one or not authority else {**one, "system": authority} for one in found]
+    identifiers = list({str(number): number for number in each(identifier, segment, *fields)}.values())
+    if (
+        identifiers
+        and not any(_type(number) in (_MEDICAL_RECORD, _INTERNAL) for number in identifiers)
+        and not _type(identifiers[0])
+    ):
+        identifiers[0] = {
+            "type": {"coding": [{"system": IDENTIFIER_TYPES, "code": _MEDICAL_RECORD}]},
+            **identifiers[0],
+        }
+    return [
+        number if "system" in number or not authority else {**number, "system": authority}
+        for number in identifiers
+    ]
 
 
-def _type(one: Json) -> str:
-    codings = one.get("type", {}).get("coding", [{}])
+def _type(number: Json) -> str:
+    codings = number.get("type", {}).get("coding", [{}])
     return str(codings[0].get("code", ""))
 
 
 def _name(pid: Segment, field: int, repetition: int) -> Json:
     family = pid.text(field, 1, repetition, 1)
-    first, middle, suffix, prefix = (pid.text(field, one, repetition) for one in (2, 3, 4, 5))
+    first, middle, suffix, prefix = (pid.text(field, component, repetition) for component in (2, 3, 4, 5))
     use = _NAME_USES.get(pid.peek(field, 7, repetition).upper()) if family or first or middle else None
     if use:
         pid.use(field, 7, repetition)
@@ -100,7 +112,9 @@ def _name(pid: Segment, field: int, repetition: int) -> Json:
 
 def _address(pid: Segment, field: int, repetition: int) -> Json:
     street = pid.text(field, 1, repetition, 1)
-    other, city, state, code, country = (pid.text(field, one, repetition) for one in range(2, 7))
+    second_line, city, state, postal_code, country = (
+        pid.text(field, component, repetition) for component in range(2, 7)
+    )
     return without_empty(
-        line=present(street, other), city=city, state=state, postalCode=code, country=country
+        line=present(street, second_line), city=city, state=state, postalCode=postal_code, country=country
     )

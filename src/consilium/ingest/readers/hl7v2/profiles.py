@@ -51,30 +51,32 @@ class SenderProfiles:
         Each setting comes from the most specific matching profile that has it. A profile that names the application
         is more specific than one that names only the facility.
         """
-        matching = sorted(
+        matching_profiles = sorted(
             (
-                one
-                for one in self.senders
-                if _matches(one.application, application) and _matches(one.facility, facility)
+                profile
+                for profile in self.senders
+                if _matches(profile.application, application) and _matches(profile.facility, facility)
             ),
-            key=lambda one: (not one.application, not one.facility),
+            key=lambda profile: (not profile.application, not profile.facility),
         )
         return SenderProfile(
-            time_zone_of(_first([one.time_zone for one in matching])),
+            time_zone_of(_first([profile.time_zone for profile in matching_profiles])),
             time_zone_of(self.time_zone),
-            _first([one.assigning_authority for one in matching]),
-            _first([one.processing_id for one in matching]),
-            _first([one.charset for one in matching]),
-            _first([sender.acknowledgements for sender in matching]) == "both",
-            _first([sender.unsupported_types for sender in matching]) == "hold",
+            _first([profile.assigning_authority for profile in matching_profiles]),
+            _first([profile.processing_id for profile in matching_profiles]),
+            _first([profile.charset for profile in matching_profiles]),
+            _first([sender.acknowledgements for sender in matching_profiles]) == "both",
+            _first([sender.unsupported_types for sender in matching_profiles]) == "hold",
         )
 
 
 NO_PROFILES: Final = SenderProfiles()
 
 
-def _matches(wanted: str, components: Collection[str]) -> bool:
-    return not wanted or wanted.casefold() in {one.strip().casefold() for one in components}
+def _matches(expected_name: str, components: Collection[str]) -> bool:
+    return not expected_name or expected_name.casefold() in {
+        component.strip().casefold() for component in components
+    }
 
 
 def _first(settings: Sequence[str]) -> str:

@@ -17,7 +17,7 @@ from consilium.ingest.readers.hl7v2.framing import Message, messages
 from consilium.ingest.readers.hl7v2.merge_assertions import charted_parts
 from consilium.ingest.readers.hl7v2.messages import ParsedMessage, read
 from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES, SenderProfiles
-from consilium.ingest.readers.hl7v2.survey import Key, surveyed
+from consilium.ingest.readers.hl7v2.survey import Key, survey_file
 from consilium.ingest.readers.hl7v2.syntax.parser import malformed
 from consilium.ingest.readers.hl7v2.versions import message_version
 from consilium.ingest.readers.original import original_document
@@ -27,9 +27,11 @@ from consilium.ingest.validation.problems import LISTED_MAX, BundleRefused, Prob
 
 MEDIA_TYPE: Final = "x-application/hl7-v2+er7"
 PARSED_RESOURCES_MAX: Final = 50
-"""Further resources of one message wait as bytes and are parsed again, because parsed JSON is much larger."""
+"""The number of a message's resources that stay parsed. The rest are held as bytes and parsed again later, because
+parsed JSON takes much more memory.
+"""
 _BEGINNINGS: Final = ("MSH", "FHS", "BHS")
-_NOBODYS: Final = frozenset({"ACK", "MFN", "MFK", "MFQ", "NMD", "QCN"})
+_SYSTEM_MESSAGE_TYPES: Final = frozenset({"ACK", "MFN", "MFK", "MFQ", "NMD", "QCN"})
 """System message types that have no patient."""
 
 
@@ -44,11 +46,11 @@ class Hl7v2:
 
     def is_form_of(self, content: Content) -> bool:
         """Return whether the content starts with an MSH, BHS or FHS segment."""
-        begins = content.beginning.lstrip("\x0b\ufeff \r\n")
+        beginning = content.beginning.lstrip("\x0b\ufeff \r\n")
         return (
-            begins.startswith(_BEGINNINGS)
-            and len(begins) > 3
-            and not (begins[3].isalnum() or begins[3].isspace())
+            beginning.startswith(_BEGINNINGS)
+            and len(beginning) > 3
+            and not (beginning[3].isalnum() or beginning[3].isspace())
         )
 
     def read(self, content: Content) -> Iterator[Document]:
@@ -67,110 +69,136 @@ class _File:
         self._senders = senders
         self._is_preview = is_preview
         self._patients: dict[Key, str] = {}
-        self.survey = surveyed(_text(content), content.encoding, senders)
+        self.survey = survey_file(_text(content), content.encoding, senders)
         self.remarks: list[Problem] = []
         self.unconverted: list[Unconverted] = []
 
     def items(self) -> Iterator[Resource | Problem]:
         """Yield each message's resources, or the reason why it is rejected."""
         yield from self.survey.faults
-        for number, message in enumerate(messages(_text(self._content))):
+        for message_index, message in enumerate(messages(_text(self._content))):
             try:
                 if message.segments:
-                    yield from self._message(message, number)
+                    yield from self._message(message, message_index)
             except BundleRefused as refusal:
                 yield replace(refusal.problems[0], place=f"line {message.line}")
 
-    def _message(self, message: Message, number: int) -> Iterator[Resource | Problem]:
-        place = f"line {message.line}"
-        if message.is_cut or number == self.survey.cut:
+    def _message(self, message: Message, message_index: int) -> Iterator[Resource | Problem]:
+        location = f"line {message.line}"
+        if message.is_cut or message_index == self.survey.truncated_index:
             reason = "the message has no end: it is cut off. If nothing is missing, end its last line"
             raise malformed(message.segments[-1][:3].decode("ascii", "replace"), reason)
-        found = read(message, self._content.encoding, senders=self._senders)
-        self._check_form(message, found, place)
-        if found.first("PID") is None:
-            if found.is_converted:
+        parsed_message = read(message, self._content.encoding, senders=self._senders)
+        self._check_form(message, parsed_message, location)
+        if parsed_message.first("PID") is None:
+            if parsed_message.is_converted:
                 raise malformed(
-                    "PID", f"{found.kind:.3}^{found.event:.3} has no patient", "bundle.no_patient"
+                    "PID",
+                    f"{parsed_message.kind:.3}^{parsed_message.event:.3} has no patient",
+                    "bundle.no_patient",
                 )
             self._warn(
                 Problem(
                     "bundle.no_patient",
                     "MSH-9",
-                    f"{found.kind:.3} has no patient, and is skipped",
-                    place=place,
+                    f"{parsed_message.kind:.3} has no patient, and is skipped",
+                    place=location,
                 )
             )
-        for part in charted_parts(found):
+        for part in charted_parts(parsed_message):
             try:
-                yield from self._part(part, message, number)
+                yield from self._part(part, message, message_index)
             except BundleRefused as refusal:
-                yield replace(refusal.problems[0], place=place)
-        if not found.is_converted and found.kind not in _NOBODYS:
+                yield replace(refusal.problems[0], place=location)
+        if not parsed_message.is_converted and parsed_message.kind not in _SYSTEM_MESSAGE_TYPES:
             reason = "messages of this type are not converted"
             self.unconverted.append(
-                Unconverted(f"{place}, MSH[1]-9", found.header.source(9), reason, is_clinical=True)
+                Unconverted(
+                    f"{location}, MSH[1]-9", parsed_message.header.source(9), reason, is_clinical=True
+                )
             )
-        self.unconverted += (one for one in found.unconverted(place) if one.is_clinical or self._is_preview)
+        self.unconverted += (
+            leftover
+            for leftover in parsed_message.unconverted(location)
+            if leftover.is_clinical or self._is_preview
+        )
 
-    def _part(self, part: ParsedMessage, message: Message, number: int) -> Iterator[Resource | Problem]:
+    def _part(
+        self, part: ParsedMessage, message: Message, message_index: int
+    ) -> Iterator[Resource | Problem]:
         """Yield a patient's Patient (on its first occurrence), their converted resources, and the original."""
-        place, survey, pid = f"line {message.line}", self.survey, part.all("PID")[0]
+        location, survey, pid = f"line {message.line}", self.survey, part.all("PID")[0]
         numbers = patients.numbers(pid, part.authority)
-        key, own, whole = patients.key(numbers), part.patient(numbers), message_version(part)
-        if key in survey.doubtful:
+        key, message_patient, original_version = (
+            patients.key(numbers),
+            part.patient(numbers),
+            message_version(part),
+        )
+        if key in survey.ambiguous_keys:
             reason = (
                 "its record number is used by patients with different names, birth dates or sexes in this file: "
                 "import them separately"
             )
             raise malformed(f"{pid.label}-3", reason, "bundle.person_differs")
         if key is None:
-            patient = resource_urn(survey.base, "patient of", number, *([pid.number] if part.is_part else []))
+            patient_url = resource_urn(
+                survey.namespace, "patient of", message_index, *([pid.number] if part.is_part else [])
+            )
         else:
-            patient = self._patients.get(key) or resource_urn(survey.base, "patient", len(self._patients))
-        kept = own if key is None else survey.patients.get(key, own)
+            patient_url = self._patients.get(key) or resource_urn(
+                survey.namespace, "patient", len(self._patients)
+            )
+        chosen_patient = message_patient if key is None else survey.patients.get(key, message_patient)
 
-        def stands(name: str) -> bool:
-            return key is None or survey.has_last_word(key, part, number, name)
+        def is_latest(name: str) -> bool:
+            return key is None or survey.is_latest_snapshot(key, part, message_index, name)
 
-        made = [
-            one if position < PARSED_RESOURCES_MAX else replace(one, value=None, checked=None)
-            for position, one in enumerate(ResourceBuilder(part, patient, survey.base, place).made(stands))
+        resources = [
+            built_resource
+            if position < PARSED_RESOURCES_MAX
+            else replace(built_resource, value=None, checked=None)
+            for position, built_resource in enumerate(
+                ResourceBuilder(part, patient_url, survey.namespace, location).build(is_latest)
+            )
         ]
-        if any(kept.get(name) != value for name, value in own.items()):
+        if any(chosen_patient.get(name) != value for name, value in message_patient.items()):
             pid.drop("another message in the file supplies the demographics", is_clinical=False)
         original = original_document(
-            self._original(part, message, number), MEDIA_TYPE, place, patient, references(made)
+            self._original(part, message, message_index),
+            MEDIA_TYPE,
+            location,
+            patient_url,
+            references(resources),
         )
         if key not in self._patients:
             version = None if key is None else survey.versions.get(key)
             yield from valid_resources(
-                [replace(resource(kept, place, patient), version=version)], self.remarks
+                [replace(resource(chosen_patient, location, patient_url), version=version)], self.remarks
             )
         if key is not None:
-            self._patients[key] = patient
+            self._patients[key] = patient_url
         if isinstance(original, Resource):
-            original = replace(original, version=whole)
-            yield from made
+            original = replace(original, version=original_version)
+            yield from resources
         yield original
 
-    def _original(self, part: ParsedMessage, message: Message, number: int) -> bytes:
+    def _original(self, part: ParsedMessage, message: Message, message_index: int) -> bytes:
         """Return a message's bytes in the file's original encoding."""
         raw, content = part.original(message), self._content
         if content.encoding == "utf-8":
             return raw
-        return (b"" if number else content.mark) + raw.decode().encode(content.encoding)
+        return (b"" if message_index else content.mark) + raw.decode().encode(content.encoding)
 
-    def _check_form(self, message: Message, found: ParsedMessage, place: str) -> None:
-        if found.is_guessed:
+    def _check_form(self, message: Message, parsed_message: ParsedMessage, location: str) -> None:
+        if parsed_message.is_guessed:
             reason = "it names no character set and is not UTF-8, so it is read as Windows-1252"
-            self._warn(Problem("bundle.not_utf8", "MSH-18", reason, place=place))
-        if message.joined:
+            self._warn(Problem("bundle.not_utf8", "MSH-18", reason, place=location))
+        if message.joined_lines:
             reason = "lines that are not segments are read as a continuation of the previous segment"
-            self._warn(Problem("bundle.bad_message", "", reason, place=place))
-        if not message.ends:
+            self._warn(Problem("bundle.bad_message", "", reason, place=location))
+        if not message.is_terminated:
             reason = "its last segment has no end: check whether the file is complete"
-            self._warn(Problem("bundle.bad_message", "", reason, place=place))
+            self._warn(Problem("bundle.bad_message", "", reason, place=location))
 
     def _warn(self, problem: Problem) -> None:
         if len(self.remarks) < LISTED_MAX:

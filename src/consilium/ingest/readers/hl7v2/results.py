@@ -32,10 +32,10 @@ class ResultConverter:
 
     def __init__(self, message: ParsedMessage) -> None:
         self._message = message
-        self._stay = identity.visit(message.segments)
+        self._visit_key = identity.visit(message.segments)
         self._isolates = Isolates(message.all("OBX"))
         self._specimens: dict[Segment, str | None] = {}
-        self._parent_codes = {one.peek(26, part=1) for one in message.all("OBR")}
+        self._parent_codes = {obr.peek(26, part=1) for obr in message.all("OBR")}
 
     @cached_property
     def _comments(self) -> list[Json]:
@@ -50,28 +50,30 @@ class ResultConverter:
         parent = self._isolates.begin(order)
         labels = confidentiality.of_segments([order.common]) | (parent.labels if parent else frozenset())
         yield from self.specimens(order, key)
-        collected = self.specimen_references(order)
+        specimen_references = self.specimen_references(order)
         comments = [
-            one for one in notes_of(order.common, obr) if len(one["text"]) <= COPIED_COMMENT_CHARS_MAX
+            note for note in notes_of(order.common, obr) if len(note["text"]) <= COPIED_COMMENT_CHARS_MAX
         ]
-        shared = without_empty(**reports.report_times(order), note=comments)
-        contents = [one for one in order.results if reports.is_report_content(one)]
-        results = [one for one in order.results if not reports.is_report_content(one)]
+        common_fields = without_empty(**reports.report_times(order), note=comments)
+        contents = [obx for obx in order.results if reports.is_report_content(obx)]
+        results = [obx for obx in order.results if not reports.is_report_content(obx)]
         references = []
-        for draft in self._observations(order, results, key, shared, parent):
+        for draft in self._observations(order, results, key, common_fields, parent):
             yield draft
             references += present(draft.reference)
-        value = reports.report(order, obr, contents, references) | without_empty(specimen=collected)
+        resource = reports.report(order, obr, contents, references) | without_empty(
+            specimen=specimen_references
+        )
         if (details := reports.order_details(order, obr, self._comments)) is not None:
-            value |= {"contained": [details], "basedOn": [{"reference": f"#{details['id']}"}]}
-        yield Draft(value, key, [obr, *contents], labels | confidentiality.of_segments(results))
+            resource |= {"contained": [details], "basedOn": [{"reference": f"#{details['id']}"}]}
+        yield Draft(resource, key, [obr, *contents], labels | confidentiality.of_segments(results))
 
-    def observations(self, order: Order, key: ResourceKey | None, shared: Json) -> Iterator[Draft]:
+    def observations(self, order: Order, key: ResourceKey | None, common_fields: Json) -> Iterator[Draft]:
         """Yield the observations and files that have no report. If `key` is None, they belong to the visit."""
         self._isolates.begin(replace(order, request=None))
-        files = [one for one in order.results if kind_of(one) == "ED"]
-        results = [one for one in order.results if kind_of(one) != "ED"]
-        yield from self._observations(order, results, key, shared, None)
+        files = [obx for obx in order.results if kind_of(obx) == "ED"]
+        results = [obx for obx in order.results if kind_of(obx) != "ED"]
+        yield from self._observations(order, results, key, common_fields, None)
         for group in _grouped(files):
             labels = confidentiality.of_segments([order.common])
             yield Draft(documents.attached_files(group), self._key(group[0], key), group, labels)
@@ -79,54 +81,61 @@ class ResultConverter:
     def specimens(self, order: Order, owner: ResourceKey) -> Iterator[Draft]:
         """Yield the specimens of an order that no earlier order has yielded."""
         labels = confidentiality.of_segments([order.common])
-        for one in order.specimens or present(order.request):
-            value = specimens.specimen(one) if one.name == "SPM" else specimens.specimen_of_order(one)
-            if value is not None and len(value) > 1 and one not in self._specimens:
-                name = ("specimen", one.peek(2, 0) if one.name == "SPM" else "")
+        for segment in order.specimens or present(order.request):
+            resource = (
+                specimens.specimen(segment) if segment.name == "SPM" else specimens.specimen_of_order(segment)
+            )
+            if resource is not None and len(resource) > 1 and segment not in self._specimens:
+                name = ("specimen", segment.peek(2, 0) if segment.name == "SPM" else "")
                 key = replace(owner, name=name, series=(), former=None)
-                draft = Draft(value, key, [one], labels)
+                draft = Draft(resource, key, [segment], labels)
                 yield draft
-                self._specimens[one] = draft.reference
+                self._specimens[segment] = draft.reference
 
     def specimen_references(self, order: Order) -> list[Json]:
         """Return References to an order's specimens, after `specimens` has yielded them."""
-        names = (self._specimens.get(one) for one in order.specimens or present(order.request))
-        return [{"reference": one} for one in names if one]
+        names = (self._specimens.get(segment) for segment in order.specimens or present(order.request))
+        return [{"reference": reference} for reference in names if reference]
 
     def _observations(
         self,
         order: Order,
         results: Sequence[Segment],
         owner: ResourceKey | None,
-        shared: Json,
+        common_fields: Json,
         parent: Parent | None,
     ) -> Iterator[Draft]:
-        collected = self.specimen_references(order)
-        of_order = confidentiality.of_segments([order.common])
-        is_result = self._message.kind in message_types.RESULTS or "issued" in shared
+        specimen_references = self.specimen_references(order)
+        order_labels = confidentiality.of_segments([order.common])
+        is_result = self._message.kind in message_types.RESULTS or "issued" in common_fields
         for lines in self._texts(results):
             obx = lines[0]
             if obx.peek(11).upper() == "U" and not obx.has_content(obx.source(5)):
                 obx.drop("it makes an earlier result final without repeating its value")
                 continue
-            value, source = observations.observation(lines), parent or self._isolates.parent_of(order, obx)
-            if value is not None:
+            resource, parent_result = (
+                observations.observation(lines),
+                parent or self._isolates.parent_of(order, obx),
+            )
+            if resource is not None:
                 kind = category(obx, order, self._message.application, is_result=is_result)
-                value = _with_shared(value, shared) | without_empty(
+                resource = _with_shared(resource, common_fields) | without_empty(
                     category=present(coded("observation-category", kind)),
-                    specimen=collected[0] if len(collected) == 1 else None,
-                    derivedFrom=[source.reference] if source else [],
+                    specimen=specimen_references[0] if len(specimen_references) == 1 else None,
+                    derivedFrom=[parent_result.reference] if parent_result else [],
                 )
             labels = (
-                of_order | confidentiality.of_segments(lines) | (source.labels if source else frozenset())
+                order_labels
+                | confidentiality.of_segments(lines)
+                | (parent_result.labels if parent_result else frozenset())
             )
-            draft = Draft(value, self._key(obx, owner), lines, labels)
+            draft = Draft(resource, self._key(obx, owner), lines, labels)
             yield draft
-            if value is not None and draft.reference is not None:
-                self._isolates.add(order, obx, value, draft.reference, labels)
+            if resource is not None and draft.reference is not None:
+                self._isolates.add(order, obx, resource, draft.reference, labels)
 
     def _key(self, obx: Segment, owner: ResourceKey | None) -> ResourceKey:
-        return identity.result(obx, owner or ResourceKey(("measured", *self._stay)))
+        return identity.result(obx, owner or ResourceKey(("measured", *self._visit_key)))
 
     def _texts(self, results: Sequence[Segment]) -> list[list[Segment]]:
         """Group the consecutive lines of each text."""
@@ -142,13 +151,21 @@ class ResultConverter:
 
 def _grouped(files: Sequence[Segment]) -> list[list[Segment]]:
     groups: dict[tuple[str, str], list[Segment]] = {}
-    for one in files:
-        groups.setdefault((one.source(3), one.source(11)), []).append(one)
+    for obx in files:
+        groups.setdefault((obx.source(3), obx.source(11)), []).append(obx)
     return list(groups.values())
 
 
-def _with_shared(value: Json, shared: Json) -> Json:
+def _with_shared(observation: Json, common_fields: Json) -> Json:
     """Add what an observation inherits from its order. Its own time takes priority."""
-    has_time = "effectiveDateTime" in value
-    inherited = {name: one for name, one in shared.items() if not (has_time and name.startswith("effective"))}
-    return value | inherited | without_empty(note=[*value.get("note", ()), *shared.get("note", ())])
+    has_time = "effectiveDateTime" in observation
+    inherited_fields = {
+        name: field_value
+        for name, field_value in common_fields.items()
+        if not (has_time and name.startswith("effective"))
+    }
+    return (
+        observation
+        | inherited_fields
+        | without_empty(note=[*observation.get("note", ()), *common_fields.get("note", ())])
+    )

@@ -19,21 +19,21 @@ _CANCELLED, _OBSOLETE = "CA", "OB"
 _LISTS: Final = ("AL1", "DG1")
 
 
-def retracted_topics(found: ParsedMessage) -> dict[KeyParts, bool]:
+def retracted_topics(message: ParsedMessage) -> dict[KeyParts, bool]:
     """Return the topics that this message retracts, each with a flag for entered-in-error.
 
     Raises:
         Refused: `bundle.dangling_reference` if a cancellation does not identify its document.
     """
-    if found.kind == "ADT" and found.event == _VISIT_DELETED:
-        stay = _stay(found)
+    if message.kind == "ADT" and message.event == _VISIT_DELETED:
+        visit_key = _visit_key(message)
         # Release ef180154 stored a visit's diagnoses without their application.
-        diagnoses = identity.diagnoses(stay, found.application), ("diagnoses", *stay)
-        return dict.fromkeys((stay, *diagnoses, ("measured", *stay)), True)
+        diagnoses = identity.diagnoses(visit_key, message.application), ("diagnoses", *visit_key)
+        return dict.fromkeys((visit_key, *diagnoses, ("measured", *visit_key)), True)
     topics: dict[KeyParts, bool] = {}
-    for txa in found.all("TXA")[:1] if found.kind == "MDM" else []:
-        said = txa.text(19).upper()
-        if found.event == _DOCUMENT_CANCELLED and not txa.text(12):
+    for txa in message.all("TXA")[:1] if message.kind == "MDM" else []:
+        availability = txa.text(19).upper()
+        if message.event == _DOCUMENT_CANCELLED and not txa.text(12):
             raise refuse(
                 [
                     Problem(
@@ -41,31 +41,35 @@ def retracted_topics(found: ParsedMessage) -> dict[KeyParts, bool]:
                     )
                 ]
             )
-        if found.event == _DOCUMENT_CANCELLED or said in (_CANCELLED, _OBSOLETE):
-            topics[identity.document(txa.text(12), found.segments[0])] = said != _OBSOLETE
-        if found.event in _REPLACING and txa.text(13):
-            topics[identity.document(txa.text(13), found.segments[0])] = False
+        if message.event == _DOCUMENT_CANCELLED or availability in (_CANCELLED, _OBSOLETE):
+            topics[identity.document(txa.text(12), message.segments[0])] = availability != _OBSOLETE
+        if message.event in _REPLACING and txa.text(13):
+            topics[identity.document(txa.text(13), message.segments[0])] = False
     return topics
 
 
-def lists(found: ParsedMessage) -> dict[KeyParts, ResourceKey]:
+def list_keys(message: ParsedMessage) -> dict[KeyParts, ResourceKey]:
     """Return the allergy and diagnosis lists in an ADT message, including empty ones such as `AL1|1||""`."""
-    if found.kind != "ADT":
+    if message.kind != "ADT":
         return {}
-    stay = _stay(found)
-    each = [identity.in_a_list(one, stay, found.application) for name in _LISTS for one in found.all(name)]
-    return {about.topic: about for about in each}
+    visit_key = _visit_key(message)
+    member_keys = [
+        identity.list_member(segment, visit_key, message.application)
+        for name in _LISTS
+        for segment in message.all(name)
+    ]
+    return {key.topic: key for key in member_keys}
 
 
-def deleted_diagnoses(found: ParsedMessage) -> set[ResourceKey]:
+def deleted_diagnoses(message: ParsedMessage) -> set[ResourceKey]:
     """Return the diagnoses that the message marks for deletion."""
-    stay = _stay(found)
+    visit_key = _visit_key(message)
     return {
-        identity.in_a_list(one, stay, found.application)
-        for one in found.all("DG1")
-        if one.text(21).upper() == "D"
+        identity.list_member(dg1, visit_key, message.application)
+        for dg1 in message.all("DG1")
+        if dg1.text(21).upper() == "D"
     }
 
 
-def _stay(found: ParsedMessage) -> KeyParts:
-    return identity.visit(list(found.segments))
+def _visit_key(message: ParsedMessage) -> KeyParts:
+    return identity.visit(list(message.segments))

@@ -20,11 +20,11 @@ _REASON, _CONFIDENTIALITY = 16, 28
 
 
 def of_message(message: ParsedMessage) -> list[tuple[Order, str]]:
-    """Return each order of which the message changes only the status, with that status."""
-    grouped = (
+    """Return the orders whose status alone the message changes, each with its new status."""
+    order_groups = (
         groups.orders(message.segments, is_vaccination=False) if message.kind in message_types.ORDERS else []
     )
-    return [(order, status) for order in grouped if (status := new_status(order))]
+    return [(order, status) for order in order_groups if (status := new_status(order))]
 
 
 def new_status(order: Order) -> str | None:
@@ -34,12 +34,12 @@ def new_status(order: Order) -> str | None:
         return None
     if obr is not None and obr.has_content(obr.source(4)):
         return None
-    for one in order.treatments:
-        fields = _PRODUCTS.get(one.head.name)
+    for treatment in order.treatments:
+        fields = _PRODUCTS.get(treatment.head.name)
         if (
             fields is None
-            or one.all("RXC")
-            or any(one.head.has_content(one.head.source(at)) for at in fields)
+            or treatment.all("RXC")
+            or any(treatment.head.has_content(treatment.head.source(field)) for field in fields)
         ):
             return None
     status = order_status(orc)
@@ -47,7 +47,11 @@ def new_status(order: Order) -> str | None:
 
 
 def report_rest(order: Order) -> None:
-    """List the segments of a status change. A reason, a comment or a confidentiality code needs review."""
-    for one in filter(None, (order.common, order.request, *(one.head for one in order.treatments))):
-        has_more = one.name == "ORC" and any(one.peek(field, 0) for field in (_REASON, _CONFIDENTIALITY))
-        one.drop("only the order's new status is applied", is_clinical=has_more or bool(one.notes))
+    """Report a status change's segments as unconverted. A reason, a comment or a confidentiality code needs review."""
+    for segment in filter(
+        None, (order.common, order.request, *(treatment.head for treatment in order.treatments))
+    ):
+        has_more = segment.name == "ORC" and any(
+            segment.peek(field, 0) for field in (_REASON, _CONFIDENTIALITY)
+        )
+        segment.drop("only the order's new status is applied", is_clinical=has_more or bool(segment.notes))

@@ -11,10 +11,10 @@ import uuid
 from dataclasses import dataclass, field
 from typing import IO, Final
 
-from consilium.ingest.readers.converted import Json, names
+from consilium.ingest.readers.converted import Json, document_namespace
 from consilium.ingest.readers.hl7v2 import identity, patients as people
 from consilium.ingest.readers.hl7v2.framing import Message, messages
-from consilium.ingest.readers.hl7v2.merge_assertions import charted_parts, claims, is_about_merge
+from consilium.ingest.readers.hl7v2.merge_assertions import charted_parts, is_about_merge, merge_assertions
 from consilium.ingest.readers.hl7v2.messages import ParsedMessage, read
 from consilium.ingest.readers.hl7v2.profiles import SenderProfiles
 from consilium.ingest.readers.hl7v2.versions import patient_version
@@ -50,35 +50,37 @@ Key = tuple[str, str]
 class Survey:
     """The results of the first pass over a file."""
 
-    base: uuid.UUID
+    namespace: uuid.UUID
     patients: dict[Key, Json] = field(default_factory=dict)
     versions: dict[Key, SourceVersion] = field(default_factory=dict)
     """The version of each patient's demographics."""
-    last: dict[int, tuple[int, int]] = field(default_factory=dict)
+    latest_snapshots: dict[int, tuple[int, int]] = field(default_factory=dict)
     """The time and index of the latest snapshot, by the hash of patient, sender, visit and segment type."""
     faults: list[Problem] = field(default_factory=list)
     """Problems that show that the file is incomplete."""
-    cut: int | None = None
+    truncated_index: int | None = None
     """The index of the message at which the file is truncated, if any."""
-    said: set[int] = field(default_factory=set)
+    seen_pid_hashes: set[int] = field(default_factory=set)
     """The hashes of the PID segments seen, so that each is parsed only once."""
     traits: dict[Key, Traits] = field(default_factory=dict)
-    doubtful: set[Key] = field(default_factory=set)
+    ambiguous_keys: set[Key] = field(default_factory=set)
     """The record numbers that appear to belong to two different people."""
     claims: list[MergeAssertion] = field(default_factory=list)
 
-    def has_last_word(self, key: Key, message: ParsedMessage, number: int, name: str) -> bool:
+    def is_latest_snapshot(self, key: Key, message: ParsedMessage, message_index: int, name: str) -> bool:
         """Return whether this message is the last snapshot of a segment type for its patient or visit."""
-        return self.last.get(_snapshot(key, message, name), (0, number))[1] == number
+        return (
+            self.latest_snapshots.get(_snapshot(key, message, name), (0, message_index))[1] == message_index
+        )
 
 
-def surveyed(text: IO[bytes], encoding: str, senders: SenderProfiles) -> Survey:
+def survey_file(text: IO[bytes], encoding: str, senders: SenderProfiles) -> Survey:
     """Run the first pass over a file. Raises Refused `bundle.oversized`."""
     digest = hashlib.sha256()
     survey = Survey(uuid.UUID(int=0))
     trailers = Trailers()
-    for number, message in enumerate(messages(text)):
-        if number == MESSAGES_MAX:
+    for message_index, message in enumerate(messages(text)):
+        if message_index == MESSAGES_MAX:
             raise Refused(
                 "bundle.oversized", f"more than {MESSAGES_MAX} messages: export them in several files"
             )
@@ -87,35 +89,35 @@ def surveyed(text: IO[bytes], encoding: str, senders: SenderProfiles) -> Survey:
         if _is_known(survey, message):
             continue
         try:
-            found = read(message, encoding, _SURVEYED, senders) if message.segments else None
-            parts = [] if found is None else charted_parts(found)
+            parsed_message = read(message, encoding, _SURVEYED, senders) if message.segments else None
+            parts = [] if parsed_message is None else charted_parts(parsed_message)
         except Refused:
             continue  # The second pass reports the error.
-        if found is not None:
+        if parsed_message is not None:
             for part in parts:
-                _learn(survey, part, number)
+                _record_patient(survey, part, message_index)
             if len(survey.claims) < LISTED_MAX:
-                survey.claims += claims(found, f"line {message.line}")
-    survey.base = names(digest.digest())
+                survey.claims += merge_assertions(parsed_message, f"line {message.line}")
+    survey.namespace = document_namespace(digest.digest())
     survey.faults += trailers.faults()
-    survey.cut = trailers.cut()
+    survey.truncated_index = trailers.truncated_index()
     return survey
 
 
 def _is_known(survey: Survey, message: Message) -> bool:
     """Return whether a message can be skipped because it is not ADT and repeats an earlier PID."""
-    persons = [one for one in message.segments if one[:3] in (b"PID", b"ARV")]
-    if not persons or b"ADT" in message.segments[0]:
+    patient_segments = [segment for segment in message.segments if segment[:3] in (b"PID", b"ARV")]
+    if not patient_segments or b"ADT" in message.segments[0]:
         return False
     fields = message.segments[0].split(message.segments[0][3:4] or b"|", 18)
-    said = hash((*persons, *fields[1:4], *fields[17:18]))
-    if said in survey.said:
+    pid_hash = hash((*patient_segments, *fields[1:4], *fields[17:18]))
+    if pid_hash in survey.seen_pid_hashes:
         return True
-    survey.said.add(said)
+    survey.seen_pid_hashes.add(pid_hash)
     return False
 
 
-def _learn(survey: Survey, message: ParsedMessage, number: int) -> None:
+def _record_patient(survey: Survey, message: ParsedMessage, message_index: int) -> None:
     numbers = people.numbers(message.all("PID")[0], message.authority)
     key = people.key(numbers)
     if key is None:
@@ -125,71 +127,81 @@ def _learn(survey: Survey, message: ParsedMessage, number: int) -> None:
     # A merge message has little more than identifiers.
     is_admission = message.kind == "ADT" and not is_about_merge(message)
     patient = message.patient(numbers)
-    told = read_traits(patient, _SALT)
-    known = survey.traits.setdefault(key, told)
-    if len(differences(known, told)) > DIFFERENCES_MAX or is_another_name(known, told):
-        survey.doubtful.add(key)
-    survey.traits[key] = joined(known, told)
-    new = patient_version(message, key)
-    old = survey.versions.get(key, new)
-    if not new.sent_ms or (old.sent_ms and (new.sent_ms, new.message_ms) >= (old.sent_ms, old.message_ms)):
-        survey.patients[key], survey.versions[key] = patient, new
+    message_traits = read_traits(patient, _SALT)
+    earlier_traits = survey.traits.setdefault(key, message_traits)
+    if len(differences(earlier_traits, message_traits)) > DIFFERENCES_MAX or is_another_name(
+        earlier_traits, message_traits
+    ):
+        survey.ambiguous_keys.add(key)
+    survey.traits[key] = joined(earlier_traits, message_traits)
+    new_version = patient_version(message, key)
+    old_version = survey.versions.get(key, new_version)
+    if not new_version.sent_ms or (
+        old_version.sent_ms
+        and (new_version.sent_ms, new_version.message_ms) >= (old_version.sent_ms, old_version.message_ms)
+    ):
+        survey.patients[key], survey.versions[key] = patient, new_version
     if is_admission:
-        for name in _SNAPSHOTS.keys() & {one.name for one in message.segments}:
-            snapshot, version = _snapshot(key, message, name), (message.issued_ms or 0, number)
-            survey.last[snapshot] = max(survey.last.get(snapshot, version), version)
+        for name in _SNAPSHOTS.keys() & {segment.name for segment in message.segments}:
+            snapshot, version = _snapshot(key, message, name), (message.issued_ms or 0, message_index)
+            survey.latest_snapshots[snapshot] = max(survey.latest_snapshots.get(snapshot, version), version)
 
 
 def _snapshot(key: Key, message: ParsedMessage, name: str) -> int:
-    stay = identity.visit(message.segments) if _SNAPSHOTS[name] else ()
-    return hash((key, name, message.sender, "" if name == "PV1" else message.application, stay))
+    visit_key = identity.visit(message.segments) if _SNAPSHOTS[name] else ()
+    return hash((key, name, message.sender, "" if name == "PV1" else message.application, visit_key))
 
 
 class Trailers:
     """Checks that every batch has a trailer with the right message count, and that the last message is complete."""
 
     def __init__(self) -> None:
-        self._open: list[tuple[bytes, int]] = []
+        self._open_headers: list[tuple[bytes, int]] = []
         """The unclosed headers, each with the number of messages before it."""
         self._count = 0
-        self._last: Message | None = None
+        self._last_message: Message | None = None
         self._faults: list[Problem] = []
 
     def add(self, message: Message) -> None:
         """Process the next message and its batch headers and trailers."""
-        self._last = message
-        for one in message.around:
-            name = one[:3]
+        self._last_message = message
+        for segment in message.batch_segments:
+            name = segment[:3]
             if name == b"MSH":
                 self._count += 1
             elif name in (b"FHS", b"BHS"):
-                self._open.append((name, self._count))
+                self._open_headers.append((name, self._count))
             else:
-                self._end(one, name[:1] + b"HS", message.line)
+                self._end(segment, name[:1] + b"HS", message.line)
 
-    def _end(self, trailer: bytes, begins: bytes, line: int) -> None:
-        while self._open:
-            name, before = self._open.pop()
-            if name != begins:
+    def _end(self, trailer: bytes, header_name: bytes, line: int) -> None:
+        while self._open_headers:
+            name, start_count = self._open_headers.pop()
+            if name != header_name:
                 continue
-            said = trailer[4:].split(trailer[3:4] or b"|")[0].strip()
-            if name == b"BHS" and said.isdigit() and int(said) != self._count - before:
-                told = (
-                    f"the batch says that it has {int(said)} messages, and {self._count - before} are there"
+            declared_count = trailer[4:].split(trailer[3:4] or b"|")[0].strip()
+            if (
+                name == b"BHS"
+                and declared_count.isdigit()
+                and int(declared_count) != self._count - start_count
+            ):
+                reason = (
+                    f"the batch declares {int(declared_count)} messages, but has {self._count - start_count}"
                 )
-                self._faults.append(Problem("bundle.bad_message", "", told, place=f"line {line}"))
+                self._faults.append(Problem("bundle.bad_message", "", reason, place=f"line {line}"))
             return
 
     def faults(self) -> list[Problem]:
         """Return the problems found, including missing trailers."""
-        if self._open:
-            told = f"{self._open[-1][0].decode()} has no trailer: the file is cut off"
-            self._faults.append(Problem("bundle.bad_message", "", told, place="the end of the file"))
+        if self._open_headers:
+            reason = f"{self._open_headers[-1][0].decode()} has no trailer: the file is cut off"
+            self._faults.append(Problem("bundle.bad_message", "", reason, place="the end of the file"))
         return self._faults
 
-    def cut(self) -> int | None:
+    def truncated_index(self) -> int | None:
         """Return the index of the last message if it is truncated, or None."""
-        is_cut = self._last is not None and (
-            self._last.breaks_off or (bool(self._open) and not self._last.ends)
+        is_cut = self._last_message is not None and (
+            self._last_message.is_truncated
+            or (bool(self._open_headers) and not self._last_message.is_terminated)
         )
         return self._count - 1 if is_cut else None

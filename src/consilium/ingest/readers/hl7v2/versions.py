@@ -1,4 +1,6 @@
-"""Name and date a message's resources in the same way for a file and for MLLP, so that both feed the same records."""
+"""Derive the keys and times of a message's resources. File imports and MLLP share them, so both update the same
+records.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +14,7 @@ from consilium.ingest.readers.hl7v2.messages import ParsedMessage
 from consilium.ingest.validation.source_versions import SourceVersion, StatusChange
 
 _BEFORE_ANY_ADT_MS: Final = 1
-"""Dates the demographics in other messages, because an ADT message is authoritative whenever it was sent."""
+"""The timestamp for demographics outside ADT messages. Any ADT message overrides them, however old it is."""
 
 
 def resource_version(message: ParsedMessage, kind: str, key: ResourceKey) -> SourceVersion:
@@ -24,7 +26,7 @@ def resource_version(message: ParsedMessage, kind: str, key: ResourceKey) -> Sou
         group,
         key.version_ms or message.issued_ms or 0,
         message.sent_ms or 0,
-        tuple(_group(message, one) for one in (key.topic, key.alias) if one and key.is_list),
+        tuple(_group(message, topic) for topic in (key.topic, key.alias) if topic and key.is_list),
         series=_name(message.sender, kind, *series) if key.series else "",
         alias=_name(message.sender, kind, key.alias, key.name) if key.alias else "",
         alias_group=_group(message, key.alias) if key.alias else "",
@@ -37,8 +39,8 @@ def message_version(message: ParsedMessage) -> SourceVersion:
     Raises:
         Refused: as `retractions.retracted_topics`.
     """
-    topics = {**retractions.lists(message), **retractions.retracted_topics(message)}
-    groups = tuple(_group(message, one) for one in topics)
+    topics = {**retractions.list_keys(message), **retractions.retracted_topics(message)}
+    groups = tuple(_group(message, topic) for topic in topics)
     statuses = tuple(
         StatusChange(
             _group(message, identity.request(message.header, order)), status, identity.order_number(order)

@@ -44,7 +44,7 @@ async def history(care: MemoryNetwork) -> access.Asked:
     await permit(care)
     asked = await access.request(care.south, "TREAT", record_ids=imported.records, automated=True)
     await access.fetch(care.south, asked, care.rpc)  # type: ignore[arg-type]
-    assert await ReleaseReporter(care.journal, submitter_of(care), lambda: 0).tell()
+    assert await ReleaseReporter(care.journal, submitter_of(care), lambda: 0).attest_batch()
     return asked
 
 

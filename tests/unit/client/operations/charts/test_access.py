@@ -87,7 +87,7 @@ async def lied_to(care: MemoryNetwork, asked: Asked, lie: Callable[..., Any]) ->
 # --- asking and fetching --------------------------------------------------------------------------------------------
 
 
-async def test_what_comes_out_is_what_went_in(care: MemoryNetwork) -> None:
+async def test_fetched_records_equal_the_imported_ones(care: MemoryNetwork) -> None:
     imported, asked = await asked_for(care, 5)
     opened = await access.fetch(care.south, asked, care.rpc)  # type: ignore[arg-type]
     assert [one.record for one in opened] == list(imported.records)
@@ -95,7 +95,7 @@ async def test_what_comes_out_is_what_went_in(care: MemoryNetwork) -> None:
     assert all(one.header.fields == HEADER for one in opened)
 
 
-async def test_a_reader_verifies_no_partials_proof_if_the_custodians_are_honest(
+async def test_proofs_of_partial_decryptions_are_skipped_if_custodians_are_honest(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     imported, asked = await asked_for(care, 5)
@@ -104,7 +104,7 @@ async def test_a_reader_verifies_no_partials_proof_if_the_custodians_are_honest(
     assert [one.record for one in opened] == list(imported.records)
 
 
-async def test_whole_compartments_can_be_asked_for(care: MemoryNetwork) -> None:
+async def test_whole_compartments_can_be_requested(care: MemoryNetwork) -> None:
     imported = await care.import_notes(4)
     await permit(care, care.south)
     asked = await access.request(care.south, "TREAT", compartments=[imported.compartment])
@@ -112,7 +112,7 @@ async def test_whole_compartments_can_be_asked_for(care: MemoryNetwork) -> None:
     assert [one.record for one in opened] == list(imported.records)
 
 
-async def test_a_denial_is_an_answer_and_fetching_it_is_refused(care: MemoryNetwork) -> None:
+async def test_a_denied_request_returns_a_decision_but_fetching_it_fails(care: MemoryNetwork) -> None:
     imported = await care.import_notes(1)
     asked = await access.request(care.south, "TREAT", record_ids=imported.records)
     assert not asked.allowed
@@ -121,7 +121,7 @@ async def test_a_denial_is_an_answer_and_fetching_it_is_refused(care: MemoryNetw
     assert code_of(refused) == "custodian.nothing_allowed"
 
 
-async def test_what_cannot_be_asked_is_refused_by_its_code(care: MemoryNetwork) -> None:
+async def test_an_invalid_request_fails_with_its_error_code(care: MemoryNetwork) -> None:
     imported = await care.import_notes(1)
     for question, code in (
         (
@@ -141,7 +141,7 @@ async def test_what_cannot_be_asked_is_refused_by_its_code(care: MemoryNetwork) 
         assert code_of(refused) == code
 
 
-async def test_too_many_are_refused_with_what_to_call_instead(care: MemoryNetwork) -> None:
+async def test_an_oversized_request_fails_and_suggests_an_alternative(care: MemoryNetwork) -> None:
     with pytest.raises(Refused, match=r"257 records; at most 256 .*`charts.read_records` to read any number"):
         await access.request(care.south, "TREAT", record_ids=[bytes(16)] * 257)
 
@@ -202,7 +202,7 @@ async def test_a_large_read_requests_proofs_to_identify_a_faulty_custodian(care,
 # --- custodians that lie --------------------------------------------------------------------------------------------
 
 
-async def test_a_partial_of_another_record_is_refused(care: MemoryNetwork) -> None:
+async def test_a_partial_decryption_of_another_record_is_rejected(care: MemoryNetwork) -> None:
     _, asked = await asked_for(care, 2)
 
     def swap(release: Release, envelopes: tuple[bytes, ...]) -> tuple[Release, tuple[bytes, ...]]:
@@ -215,7 +215,7 @@ async def test_a_partial_of_another_record_is_refused(care: MemoryNetwork) -> No
 
 
 @pytest.mark.parametrize("point", [b"\x05" * 32, group.multiply_base(group.public_scalar(5))])
-async def test_a_false_partial_is_refused(care: MemoryNetwork, point: bytes) -> None:
+async def test_an_invalid_partial_decryption_is_rejected(care: MemoryNetwork, point: bytes) -> None:
     _, asked = await asked_for(care, 1)
     change = msgspec.structs.replace
 
@@ -249,7 +249,7 @@ async def test_a_wrong_envelope_is_refused(care: MemoryNetwork, how: str) -> Non
     assert imported
 
 
-async def test_a_record_that_was_not_decided_on_is_refused(care: MemoryNetwork) -> None:
+async def test_a_record_outside_the_decision_is_rejected(care: MemoryNetwork) -> None:
     imported = await care.import_notes(3)
     await permit(care, care.south)
     wide = await access.request(care.south, "TREAT", record_ids=imported.records)
@@ -270,7 +270,7 @@ def sign(care: MemoryNetwork, asked: Asked) -> bytes:
     return care.south.wallet.signing.sign(access.release_digest(care.harness.chain_id, asked.transaction, 0))
 
 
-async def test_a_record_that_comes_twice_is_refused(care: MemoryNetwork) -> None:
+async def test_a_record_released_twice_is_rejected(care: MemoryNetwork) -> None:
     _, asked = await asked_for(care, 2)
 
     def repeat(release: Release, envelopes: tuple[bytes, ...]) -> tuple[Release, tuple[bytes, ...]]:
@@ -280,7 +280,7 @@ async def test_a_record_that_comes_twice_is_refused(care: MemoryNetwork) -> None
 
 
 @pytest.mark.parametrize("left", [0, 1])
-async def test_a_record_that_is_left_out_is_noticed(care: MemoryNetwork, left: int) -> None:
+async def test_an_omitted_record_is_detected(care: MemoryNetwork, left: int) -> None:
     """A reader must not take a part of the chart for the whole."""
     _, asked = await asked_for(care, 2)
 
@@ -308,7 +308,7 @@ class Holding:
         return rpc.Released(sealed, true.envelopes, withheld, true.next)
 
 
-async def test_what_one_custodian_holds_back_another_releases(care: MemoryNetwork) -> None:
+async def test_a_record_withheld_by_one_custodian_is_fetched_from_another(care: MemoryNetwork) -> None:
     imported, asked = await asked_for(care, 3)
     for whole, held in ((False, imported.records[:1]), (True, imported.records)):
         holding = Holding(care.rpc, asked, held, whole=whole)
@@ -318,7 +318,7 @@ async def test_what_one_custodian_holds_back_another_releases(care: MemoryNetwor
             assert found.withheld == ()
 
 
-async def test_what_all_custodians_hold_back_is_named_with_the_reason(
+async def test_a_record_withheld_by_all_custodians_is_reported_with_the_reason(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("consilium.client.operations.charts.access.COPIED_S", 0.0)
@@ -350,7 +350,7 @@ async def test_a_read_waits_for_a_custodian_that_is_copying_a_new_record(
     assert [one.record for one in found] == list(imported.records)
 
 
-async def test_a_read_does_not_wait_for_an_old_record(care: MemoryNetwork) -> None:
+async def test_an_old_record_does_not_count_as_still_being_copied(care: MemoryNetwork) -> None:
     imported, asked = await asked_for(care, 1)
     record = await care.north.state(records.RECORDS, imported.records[0])
     later = msgspec.structs.replace(asked.decision, time_ms=asked.decision.time_ms + 15_000)
@@ -363,7 +363,7 @@ async def test_without_custodians_a_read_finds_them_through_the_sessions_node(ca
     assert [one.record for one in await access.fetch(care.south, asked)] == list(imported.records)
 
 
-async def test_a_custodian_that_refuses_does_no_harm_beside_one_that_does_not(care: MemoryNetwork) -> None:
+async def test_a_read_succeeds_if_one_custodian_refuses_and_another_releases(care: MemoryNetwork) -> None:
     imported, asked = await asked_for(care, 2)
 
     class Refusing:
@@ -394,7 +394,7 @@ class _Silent:
         return dataclasses.replace(await self._holding.release(*given), withheld=())
 
 
-async def test_a_custodian_that_goes_round_in_circles_is_refused(care: MemoryNetwork) -> None:
+async def test_a_custodian_whose_pages_do_not_advance_is_rejected(care: MemoryNetwork) -> None:
     _, asked = await asked_for(care, 1)
 
     class Circling:
@@ -410,7 +410,7 @@ async def test_a_custodian_that_goes_round_in_circles_is_refused(care: MemoryNet
         await access.fetch(care.south, asked, Circling())  # type: ignore[arg-type]
 
 
-async def test_one_that_lies_does_no_harm_beside_one_that_does_not(
+async def test_a_read_succeeds_with_one_dishonest_and_one_honest_custodian(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whatever one custodian answers, it does not keep a reader from what the others release."""
@@ -482,7 +482,7 @@ class Frozen:
 
 
 @pytest.mark.parametrize("whole", [False, True])
-async def test_a_frozen_custodian_that_is_not_needed_is_not_waited_for(
+async def test_a_read_does_not_wait_for_an_unresponsive_custodian_it_does_not_need(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch, whole: bool
 ) -> None:
     monkeypatch.setattr(access, "LATE_S", 0.01)
@@ -498,7 +498,7 @@ async def test_a_frozen_custodian_that_is_not_needed_is_not_waited_for(
     assert frozen.given_up == 4
 
 
-async def test_the_first_release_is_told_once_while_others_are_still_waited_for(
+async def test_the_first_release_callback_fires_once_before_slow_custodians_answer(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("consilium.client.operations.charts.access.COPIED_S", 0.0)
@@ -523,7 +523,7 @@ async def test_the_first_release_is_told_once_while_others_are_still_waited_for(
     assert len(calls) == 1
 
 
-async def test_the_first_release_is_told_while_the_ledger_is_still_asked(
+async def test_the_first_release_callback_fires_while_state_is_still_being_read(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _, asked = await asked_for(care, 1)
@@ -538,7 +538,7 @@ async def test_the_first_release_is_told_while_the_ledger_is_still_asked(
         assert await access.collect(care.south, asked, care.rpc, opening=told.set)  # type: ignore[arg-type]
 
 
-async def test_of_whole_compartments_a_late_custodian_is_waited_for_where_records_are_missing(
+async def test_a_compartment_read_waits_for_a_slow_custodian_if_records_are_missing(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(access, "LATE_S", 0.01)
@@ -555,7 +555,7 @@ async def test_of_whole_compartments_a_late_custodian_is_waited_for_where_record
     assert {one.record for one in found} == {*imported.records}
 
 
-async def test_a_frozen_custodian_that_is_needed_is_named_soon(
+async def test_a_required_custodian_that_hangs_is_reported_quickly(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(releases, "SILENCE_S", 0.01)
@@ -564,7 +564,7 @@ async def test_a_frozen_custodian_that_is_needed_is_named_soon(
         await access.fetch(care.south, asked, Frozen())  # type: ignore[arg-type]
 
 
-async def test_what_does_not_fit_into_memory_is_not_fetched(
+async def test_a_response_above_the_memory_limit_is_not_fetched(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _, asked = await asked_for(care, 3)
@@ -574,7 +574,7 @@ async def test_what_does_not_fit_into_memory_is_not_fetched(
         await access.fetch(care.south, asked, care.rpc)  # type: ignore[arg-type]
 
 
-async def test_names_and_reasons_fill_memory_as_well(
+async def test_withheld_entries_count_towards_the_response_size_limit(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _, asked = await asked_for(care, 1)
@@ -599,7 +599,7 @@ async def test_names_and_reasons_fill_memory_as_well(
         await access.fetch(care.south, asked, Talkative())  # type: ignore[arg-type]
 
 
-async def test_a_custodian_that_takes_for_ever_is_given_up(
+async def test_a_custodian_that_never_finishes_times_out(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _, asked = await asked_for(care, 1)
@@ -616,7 +616,7 @@ async def test_a_custodian_that_takes_for_ever_is_given_up(
         await access.fetch(care.south, asked, Waiting())  # type: ignore[arg-type]
 
 
-async def test_the_answer_to_another_decision_is_refused(care: MemoryNetwork) -> None:
+async def test_a_response_for_another_decision_is_rejected(care: MemoryNetwork) -> None:
     imported, asked = await asked_for(care, 1)
     other = await access.request(care.south, "TREAT", record_ids=imported.records)
 
@@ -633,7 +633,7 @@ async def test_the_answer_to_another_decision_is_refused(care: MemoryNetwork) ->
     assert code_of(refused) == "sealing.wrong_key"
 
 
-async def test_a_header_that_another_signed_for_the_author_is_refused(care: MemoryNetwork) -> None:
+async def test_a_header_signed_with_an_unauthorised_key_is_rejected(care: MemoryNetwork) -> None:
     """West anchors a record whose header some key of nobody's signed."""
     imported = await care.import_notes(1)
     await permit(care, care.south)
@@ -668,7 +668,7 @@ async def test_a_header_that_another_signed_for_the_author_is_refused(care: Memo
     ]
 
 
-async def test_an_old_key_of_the_author_still_vouches_for_what_it_signed(care: MemoryNetwork) -> None:
+async def test_a_header_signed_with_the_authors_former_key_is_accepted(care: MemoryNetwork) -> None:
     from consilium.contracts.people import identity
 
     _, asked = await asked_for(care, 1)
@@ -685,7 +685,7 @@ async def test_an_old_key_of_the_author_still_vouches_for_what_it_signed(care: M
     assert opened.payload == note("note", 0)
 
 
-async def test_an_author_may_seal_to_itself_what_it_likes_but_not_break_others(care: MemoryNetwork) -> None:
+async def test_an_anchored_but_truncated_envelope_is_rejected(care: MemoryNetwork) -> None:
     """An envelope whose stream is not what the head says: nothing of it is presented."""
     compartment, number, epoch = await recording.general_compartment(care.north, care.petra.identity)
     context = Context(care.harness.chain_id, new_id(), compartment, number, care.north.identity)
@@ -713,7 +713,7 @@ async def test_an_author_may_seal_to_itself_what_it_likes_but_not_break_others(c
     assert code_of(refused) == "sealing.damaged"
 
 
-async def test_payloads_of_every_size_come_back(care: MemoryNetwork) -> None:
+async def test_payloads_of_every_size_round_trip(care: MemoryNetwork) -> None:
     payloads = [Payload(b"", HEADER), Payload(b"\x00", HEADER), Payload(b"z" * 200_000, HEADER)]
     imported = await recording.import_records(care.north, care.petra.identity, payloads)
     await permit(care, care.south)

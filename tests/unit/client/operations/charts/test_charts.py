@@ -27,12 +27,12 @@ async def _read(ids: Sequence[bytes]) -> list[bytes]:
     ]
 
 
-async def test_many_records_are_asked_for_in_slices(custody: Custody) -> None:
+async def test_many_records_are_requested_in_slices(custody: Custody) -> None:
     assert await _read(IDS) == IDS
     assert custody.asked == [256, 256, 88]
 
 
-async def test_one_slice_is_read_ahead_and_no_more(custody: Custody) -> None:
+async def test_only_one_slice_is_prefetched(custody: Custody) -> None:
     slices = charts.read_records(None, None, "TREAT", IDS)  # type: ignore[arg-type]
     assert [one.record for one in (await anext(slices)).opened] == IDS[:256]
     await asyncio.sleep(0)
@@ -41,7 +41,7 @@ async def test_one_slice_is_read_ahead_and_no_more(custody: Custody) -> None:
     assert custody.asked == [256, 256]
 
 
-async def test_every_slice_says_who_asks(custody: Custody) -> None:
+async def test_every_slice_request_identifies_the_application(custody: Custody) -> None:
     asker = charts.Asker(bytes(16), automated=True)
     async for _ in charts.read_records(None, None, "TREAT", IDS, asker):  # type: ignore[arg-type]
         pass
@@ -56,7 +56,7 @@ async def test_a_slice_that_is_too_large_is_halved(custody: Custody) -> None:
     assert sorted(custody.asked) == [64, 64, 64, 64, 128, 128, 256]
 
 
-async def test_a_record_that_is_too_large_alone_is_refused(custody: Custody) -> None:
+async def test_a_single_record_that_is_too_large_raises_an_error(custody: Custody) -> None:
     custody.releases_max = 0
     with pytest.raises(Refused, match=r"custodian\.release_too_large"):
         await _read(IDS[:3])
@@ -66,7 +66,9 @@ async def test_a_record_that_is_too_large_alone_is_refused(custody: Custody) -> 
     "code",
     ["vault.unknown", "vault.damaged", "access.consent_ended", "custodian.no_share", "sealing.bad_proof"],
 )
-async def test_a_record_that_cannot_be_opened_does_not_close_the_chart(custody: Custody, code: str) -> None:
+async def test_an_undecryptable_record_does_not_block_the_rest_of_the_chart(
+    custody: Custody, code: str
+) -> None:
     """Any author may anchor a digest of nothing in a patient's compartment."""
     custody.broken = {IDS[7]: code, IDS[300]: code}
     slices: list[charts.Slice] = []
@@ -86,13 +88,13 @@ async def test_a_record_that_cannot_be_opened_does_not_close_the_chart(custody: 
     assert withheld == [[(IDS[7], code)], [(IDS[300], code)], []]
 
 
-async def test_a_denial_does_not_hide_what_was_withheld_before(custody: Custody) -> None:
+async def test_a_denied_slice_does_not_hide_an_earlier_withheld_record(custody: Custody) -> None:
     custody.broken, custody.denied = {IDS[7]: "vault.unknown"}, frozenset({IDS[300]})
     with pytest.raises(Refused, match=IDS[7].hex()):
         await _read(IDS)
 
 
-async def test_a_custodian_that_opens_nothing_is_given_up(custody: Custody) -> None:
+async def test_reading_stops_if_a_custodian_releases_nothing(custody: Custody) -> None:
     many = [number.to_bytes(16, "big") for number in range(256 * 6)]
     custody.broken = dict.fromkeys(many, "sealing.damaged")
     with pytest.raises(Refused, match=r"sealing\.damaged"):
@@ -101,20 +103,20 @@ async def test_a_custodian_that_opens_nothing_is_given_up(custody: Custody) -> N
 
 
 @pytest.mark.parametrize("code", ["custodian.stale", "access.not_allowed", "rpc.timeout"])
-async def test_what_is_no_records_fault_is_not_asked_again(custody: Custody, code: str) -> None:
+async def test_an_error_for_the_whole_request_is_not_retried(custody: Custody, code: str) -> None:
     custody.broken = {IDS[7]: f"whole {code}"}
     with pytest.raises(Refused, match=code):
         await _read(IDS)
     assert custody.asked == [256, 256]  # The second slice was requested ahead, and the third never is.
 
 
-async def test_a_slice_that_is_denied_does_not_end_the_ward_round(custody: Custody) -> None:
+async def test_a_denied_slice_does_not_stop_the_remaining_slices(custody: Custody) -> None:
     custody.denied = frozenset({IDS[300]})
     assert await _read(IDS) == IDS[:256] + IDS[512:]
     assert custody.asked == [256, 256, 88]
 
 
-async def test_a_patient_without_records_is_asked_about_nevertheless(
+async def test_a_patient_without_records_still_gets_an_access_request(
     custody: Custody, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def none(rpc: Any, subject: bytes) -> list[Any]:
@@ -150,7 +152,7 @@ async def _chart(*, partial: bool) -> charts.Chart:
     return await charts.read_chart(session, None, "TREAT", bytes(16), patience_s=0.0, partial=partial)  # type: ignore[arg-type]
 
 
-async def test_a_part_is_given_for_the_whole_to_nobody(chart: Custody) -> None:
+async def test_an_incomplete_chart_raises_an_error_unless_partial_is_set(chart: Custody) -> None:
     chart.broken = {IDS[7]: "sealing.too_few_partials"}
     with pytest.raises(Refused, match=rf"too_few_partials.*`partial=True` to get the {len(IDS) - 1} that"):
         await _chart(partial=False)
@@ -158,7 +160,7 @@ async def test_a_part_is_given_for_the_whole_to_nobody(chart: Custody) -> None:
     assert len(await _chart(partial=False)) == len(IDS)
 
 
-async def test_a_part_of_a_chart_names_what_was_withheld_and_what_is_denied(chart: Custody) -> None:
+async def test_a_partial_chart_lists_withheld_records_and_denied_verdicts(chart: Custody) -> None:
     chart.broken, chart.denied = {IDS[7]: "vault.damaged"}, frozenset({IDS[300]})
     read = await _chart(partial=True)
     assert [one.record for one in read] == [one for one in IDS[:256] + IDS[512:] if one != IDS[7]]
@@ -167,7 +169,7 @@ async def test_a_part_of_a_chart_names_what_was_withheld_and_what_is_denied(char
 
 
 @pytest.mark.parametrize("readable", [0, 1])
-async def test_a_chart_that_is_given_up_is_no_chart(
+async def test_an_aborted_read_raises_an_error_even_with_partial_set(
     chart: Custody, readable: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(charts, "SLICE_RECORDS", 100)
@@ -176,7 +178,7 @@ async def test_a_chart_that_is_given_up_is_no_chart(
         await _chart(partial=True)
 
 
-async def test_a_custodian_that_still_fetches_records_is_waited_for(
+async def test_a_read_waits_for_a_custodian_that_is_still_copying_records(
     chart: Custody, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     chart.broken = {IDS[7]: "vault.unknown"}

@@ -45,7 +45,7 @@ from tests.unit.client.operations.charts.disclosures_fixtures import (
 # --- asking ---------------------------------------------------------------------------------------------------------
 
 
-async def test_the_patient_sees_everything_in_order(care: MemoryNetwork) -> None:
+async def test_the_patient_sees_every_access_log_entry_in_order(care: MemoryNetwork) -> None:
     asked = await history(care)
     found = await disclosures.consult(care.patient, care.petra.identity, class_map=await class_map(care))
     kinds = [type(line.content) for line in found.lines]
@@ -70,7 +70,7 @@ async def test_the_patient_sees_everything_in_order(care: MemoryNetwork) -> None
     assert again.head.lines == 5
 
 
-async def test_it_comes_in_pages_and_other_events_do_not_matter(
+async def test_the_accounting_is_paginated_and_ignores_other_events(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await history(care)
@@ -78,7 +78,7 @@ async def test_it_comes_in_pages_and_other_events_do_not_matter(
     assert (await consult(care)).head.lines == 4
 
 
-async def test_nobody_else_gets_it_and_the_attempt_is_a_line(care: MemoryNetwork) -> None:
+async def test_an_unauthorised_request_for_the_accounting_is_denied_and_logged(care: MemoryNetwork) -> None:
     await history(care)
     for who in (care.north, care.south, care.west):
         with pytest.raises(Refused, match=r"accounting\.denied"):
@@ -93,7 +93,7 @@ async def test_nobody_else_gets_it_and_the_attempt_is_a_line(care: MemoryNetwork
     ]
 
 
-async def test_a_representative_sees_the_general_class_and_the_digests_of_the_rest(
+async def test_a_representative_sees_general_entries_and_only_digests_of_the_rest(
     care: MemoryNetwork,
 ) -> None:
     await history(care)
@@ -150,7 +150,7 @@ def cut(rows: Rows) -> Rows:
 
 
 @pytest.mark.parametrize("lie", [dropped, renumbered, swapped, hidden, forged, cut])
-async def test_a_node_that_leaves_out_or_changes_a_line_is_found_out(
+async def test_a_node_that_omits_or_alters_an_entry_is_detected(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch, lie: Callable[[Rows], Rows]
 ) -> None:
     await history(care)
@@ -166,7 +166,7 @@ async def test_a_node_that_leaves_out_or_changes_a_line_is_found_out(
     assert refused.value.code in ("accounting.broken", "codec.malformed", "codec.not_canonical")
 
 
-async def test_a_receipt_of_another_patient_proves_nothing(
+async def test_a_receipt_for_another_patient_is_rejected(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await history(care)
@@ -180,7 +180,7 @@ async def test_a_receipt_of_another_patient_proves_nothing(
         await consult(care)
 
 
-async def test_only_the_key_that_asked_gets_an_answer_and_only_for_a_while(care: MemoryNetwork) -> None:
+async def test_only_the_requesting_key_can_fetch_the_accounting_and_only_briefly(care: MemoryNetwork) -> None:
     await history(care)
     seen: list[tuple[Any, ...]] = []
     honest = care.rpc.accounting
@@ -224,7 +224,7 @@ def _without(entries: list[Any], index: int) -> list[Any]:
     return entries[:index] + entries[index + 1 :]
 
 
-async def test_a_proof_that_was_changed_proves_nothing(care: MemoryNetwork) -> None:
+async def test_a_tampered_proof_is_rejected(care: MemoryNetwork) -> None:
     _, raw = await exported(care)
     proof = json.loads(raw)
     entries = proof["entries"]
@@ -249,7 +249,7 @@ async def test_a_proof_that_was_changed_proves_nothing(care: MemoryNetwork) -> N
             disclosures.verify(text, care.harness.genesis)
 
 
-async def test_what_a_later_program_adds_is_not_called_broken(care: MemoryNetwork) -> None:
+async def test_fields_added_by_a_newer_release_are_not_reported_as_tampering(care: MemoryNetwork) -> None:
     """A member more is passed over; another version says so itself."""
     found, raw = await exported(care)
     proof = json.loads(raw)
@@ -260,7 +260,7 @@ async def test_what_a_later_program_adds_is_not_called_broken(care: MemoryNetwor
     assert refused.value.code == "codec.newer_version"
 
 
-def test_a_line_that_only_newer_rules_know_is_proved_and_not_shown() -> None:
+def test_an_entry_from_a_newer_protocol_version_is_verified_but_not_shown() -> None:
     (known,) = opened_without_a_quorum().entries
     value = msgspec.msgpack.decode(codec.encode(known.line))
     value[-1][0] = 99  # a kind of line that is yet to come
@@ -277,9 +277,7 @@ def test_a_line_that_only_newer_rules_know_is_proved_and_not_shown() -> None:
         disclosures._entry(1, known.digest, raw, None)
 
 
-async def test_a_proof_that_is_too_long_is_not_read(
-    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_an_oversized_proof_is_rejected(care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch) -> None:
     _, raw = await exported(care)
     monkeypatch.setattr(disclosures, "PROOF_BYTES_MAX", len(raw) - 1)
     with pytest.raises(Refused, match=r"codec\.oversized"):
@@ -293,7 +291,7 @@ def rows_of(raw: bytes) -> list[dict[str, str]]:
     return list(csv.DictReader(io.StringIO(raw.decode(), newline="")))
 
 
-async def test_a_row_of_the_csv_says_decided_and_released(care: MemoryNetwork) -> None:
+async def test_a_csv_row_includes_the_decision_and_its_releases(care: MemoryNetwork) -> None:
     found, _ = await exported(care)
     raw = accounting_export.to_csv(found, {care.south.identity: "=South, the hospital"})
     assert raw.splitlines()[0].decode() == ",".join(accounting_export.COLUMNS)
@@ -315,11 +313,11 @@ async def test_a_row_of_the_csv_says_decided_and_released(care: MemoryNetwork) -
     assert allowed["receipt"] == f"receipts/{allowed['transaction']}.receipt"
 
 
-def test_times_have_their_milliseconds_and_zone() -> None:
+def test_times_include_milliseconds_and_zone() -> None:
     assert accounting_export.instant(1_700_000_000_007) == "2023-11-14T22:13:20.007Z"
 
 
-def test_a_summary_that_was_opened_without_a_quorum_is_a_disclosure() -> None:
+def test_offline_emergency_access_appears_as_a_disclosure() -> None:
     found = opened_without_a_quorum()
     (row,) = rows_of(accounting_export.to_csv(found, {SECOND: "Sam"}))
     assert (row["kind"], row["person"], row["second"], row["institution"]) == (
@@ -336,7 +334,7 @@ def test_a_summary_that_was_opened_without_a_quorum_is_a_disclosure() -> None:
     assert (row["released_by"], row["released_at"]) == (HOME.hex(), "2023-11-14T22:13:20.007Z")
 
 
-def test_an_empty_accounting_has_a_head_and_a_header_line() -> None:
+def test_an_empty_accounting_verifies_and_exports_only_a_header_row() -> None:
     empty = nothing()
     disclosures.check_chain((), empty.head, empty.patient)
     assert len(accounting_export.to_csv(empty).splitlines()) == 1
@@ -349,7 +347,7 @@ def _twin(digests: Sequence[bytes]) -> bytes:
     return head
 
 
-def test_digests_alone_prove_how_many_lines_there_are() -> None:
+def test_digests_alone_prove_the_number_and_order_of_entries() -> None:
     digests = [os.urandom(32) for _ in range(5)]
     entries = [Entry(number, digest, None) for number, digest in enumerate(digests, 1)]
     head = accounting.AccountingHead(5, _twin(digests))
@@ -361,5 +359,5 @@ def test_digests_alone_prove_how_many_lines_there_are() -> None:
         disclosures.check_chain(entries, msgspec.structs.replace(head, lines=6), bytes(16))
 
 
-def test_the_first_page_begins_before_everything() -> None:
+def test_the_initial_cursor_has_the_text_form_minus_one_minus_one() -> None:
     assert str(BEFORE_ALL) == "-1.-1"

@@ -90,7 +90,7 @@ class Package:
 @pytest.fixture
 async def care(monkeypatch):
     # The node of this network has no institution's database, and says so if it is asked.
-    monkeypatch.setattr(rpc, "ASKED", {*rpc.ASKED, "patients.data", "readings.lines"})
+    monkeypatch.setattr(rpc, "GENERIC_METHODS", {*rpc.GENERIC_METHODS, "patients.data", "readings.lines"})
     async with network() as made:
         await writing.invite(made.patient, made.north.identity)
         yield made
@@ -111,7 +111,7 @@ async def package(care, chart, tmp_path):
     return await exported(care, tmp_path / "petra")
 
 
-def test_an_export_holds_the_authors_bytes_and_proves_them(package, chart, care):
+def test_an_export_contains_the_original_bytes_and_verifies(package, chart, care):
     index = verify(package.folder, package.genesis)
     assert (index.patient, index.omissions) == (care.petra.identity.hex(), [])
     assert {(one.author, one.status) for one in index.records} == {(care.north.identity.hex(), "current")}
@@ -138,7 +138,7 @@ def test_a_changed_byte_in_any_file_is_reported(package):
 @pytest.mark.parametrize(
     ("value", "fault"), [(b"1.51", "the content differs"), (b"1.500", "the length differs")]
 )
-def test_not_even_the_patient_can_change_a_record(package, chart, value, fault):
+def test_a_changed_record_is_detected_even_if_the_patient_signs_again(package, chart, value, fault):
     package.file(chart[0]).write_bytes(observation(value))
     package.repair(package.wallet)
     assert f"{chart[0].hex()}.json: {fault}" in package.faults()
@@ -160,7 +160,7 @@ def test_the_index_must_agree_with_the_evidence(package, change, fault):
     assert fault in package.faults()
 
 
-def test_the_signature_covers_what_the_ledger_cannot_prove(package):
+def test_the_signature_covers_the_files_that_the_ledger_cannot_prove(package):
     (package.folder / layout.APPLICATIONS_FILE).write_text('[{"paid": 100}]')
     package.repair()
     assert "after the patient signed" in package.faults()
@@ -178,7 +178,7 @@ def test_a_missing_record_is_reported(package, chart):
     assert "listed as erased, but the ledger still has it" in package.faults()
 
 
-async def test_a_correction_cannot_be_left_out(care, chart, tmp_path):
+async def test_an_export_that_omits_a_correction_fails_verification(care, chart, tmp_path):
     (newer,) = await write(care, care.petra.identity, observation(b"15.0"))
     await corrections.correct(care.north, {newer: chart[0]})
     await care.tick()
@@ -232,7 +232,7 @@ async def test_erased_and_withheld_records_are_listed(care, chart, tmp_path, mon
     assert (len(index.records), [one.code for one in index.omissions]) == (2, [layout.ERASED])
 
 
-def test_another_network_and_a_link_are_rejected(package, tmp_path):
+def test_an_export_from_another_network_or_with_a_symlink_is_rejected(package, tmp_path):
     (package.folder / "data/link").symlink_to(tmp_path)
     assert "is a link" in package.faults()
     (package.folder / "data/link").unlink()
@@ -314,7 +314,7 @@ def test_a_missing_file_is_reported(package):
     ("name", "fault"),
     [("read-me.html", "outside the signed payload"), ("../outside", "../outside is missing")],
 )
-def test_a_manifest_cannot_add_a_file(package, name, fault):
+def test_a_file_added_through_the_tag_manifest_is_reported(package, name, fault):
     (package.folder / name).write_bytes(b"x")
     with (package.folder / bag.TAG_MANIFEST_FILE).open("a") as manifest:
         manifest.write(f"{bag.sha256_of([b'x'])}  {name}\n")
@@ -397,7 +397,7 @@ async def test_an_import_warns_first_and_last_of_denials_but_not_of_permits(care
         assert ["DO NOT APPLY" in text for text in (first, notes[-1])] == [expected, expected]
 
 
-async def test_an_import_keeps_apart_the_bundles_that_share_a_urn(care, tmp_path, monkeypatch):
+async def test_an_import_keeps_bundles_that_share_a_urn_separate(care, tmp_path, monkeypatch):
     urn = "urn:uuid:0b0e5c1e-3f0a-4c57-9a5e-0d5c3a1f7c04"
     header = HeaderFields("Medication", "", "application/fhir+json", urn)
     drugs = [
@@ -414,7 +414,7 @@ async def test_an_import_keeps_apart_the_bundles_that_share_a_urn(care, tmp_path
     assert targets == [[drug] for drug in drugs]
 
 
-async def test_a_guardian_exports_the_general_category_and_names_no_sensitive_record(care, tmp_path):
+async def test_a_guardians_export_has_only_general_records(care, tmp_path):
     guardian, petra = await appointed(care, "guardian"), care.petra.identity
     payloads = [Payload(observation(b"1"), HEADER), Payload(observation(b"2"), HEADER, (HIV,))]
     class_map = await records.class_map_from(care.patient, care.petra)

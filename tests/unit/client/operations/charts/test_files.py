@@ -159,7 +159,9 @@ def killing(after: int) -> Callable[[int, int], None]:
     return progress
 
 
-async def test_a_file_travels_by_the_certificate_that_its_client_trusts(scan: Path, tmp_path: Path) -> None:
+async def test_a_file_is_transferred_over_tls_with_the_clients_trusted_certificate(
+    scan: Path, tmp_path: Path
+) -> None:
     async with opened(self_signed(tmp_path)) as hospital:
         await hospital.permit()
         sent = await hospital.sent(scan)
@@ -184,7 +186,7 @@ async def test_a_file_is_recorded_and_read_with_a_consent(hospital: Hospital, sc
 
 
 @pytest.mark.parametrize("size", [0, 1, 247, 248, 249, 65_527, 65_528, 65_529, 131_064, 131_065, 524_288])
-async def test_every_size_comes_back_and_goes_on(size: int, hospital: Hospital, scan: Path) -> None:
+async def test_files_of_every_size_round_trip_and_resume(size: int, hospital: Hospital, scan: Path) -> None:
     fill(scan, size)
     done = await hospital.sent(scan)
     await hospital.permit()
@@ -195,7 +197,7 @@ async def test_every_size_comes_back_and_goes_on(size: int, hospital: Hospital, 
         assert same(target, scan)
 
 
-async def test_a_custodian_that_says_nothing_is_not_waited_for(hospital: Hospital, scan: Path) -> None:
+async def test_a_download_does_not_wait_for_an_unresponsive_custodian(hospital: Hospital, scan: Path) -> None:
     done = await hospital.sent(scan)
     await hospital.permit()
     async with silent() as (url, _), asyncio.timeout(20):
@@ -204,7 +206,7 @@ async def test_a_custodian_that_says_nothing_is_not_waited_for(hospital: Hospita
     assert same(read.path, scan)
 
 
-async def test_a_reading_that_was_cut_off_goes_on_under_the_same_decision(
+async def test_an_interrupted_download_resumes_under_the_same_decision(
     hospital: Hospital, scan: Path
 ) -> None:
     done = await hospital.sent(scan)
@@ -224,7 +226,9 @@ async def test_a_reading_that_was_cut_off_goes_on_under_the_same_decision(
     assert names(scan.parent) == ["read", "scan.dcm"]
 
 
-async def test_where_the_decision_has_ended_the_ledger_is_asked_again(hospital: Hospital, scan: Path) -> None:
+async def test_a_download_requests_a_new_decision_if_the_old_one_has_ended(
+    hospital: Hospital, scan: Path
+) -> None:
     done = await hospital.sent(scan)
     granted = await hospital.permit()
     target = scan.with_name("read")
@@ -243,7 +247,7 @@ async def test_where_the_decision_has_ended_the_ledger_is_asked_again(hospital: 
     assert same(target, scan)
 
 
-async def test_a_part_of_something_else_is_replaced(hospital: Hospital, scan: Path) -> None:
+async def test_a_partial_file_from_another_record_is_replaced(hospital: Hospital, scan: Path) -> None:
     done = await hospital.sent(scan)
     await hospital.permit()
     scan.with_name("read.part").write_bytes(os.urandom(SIZE // 2))
@@ -251,7 +255,7 @@ async def test_a_part_of_something_else_is_replaced(hospital: Hospital, scan: Pa
     assert same(read.path, scan)
 
 
-async def test_what_is_damaged_gets_no_name(hospital: Hospital, scan: Path) -> None:
+async def test_a_corrupt_download_does_not_create_the_target_file(hospital: Hospital, scan: Path) -> None:
     done = await hospital.sent(scan)
     await hospital.permit()
     row = hospital.vault._row(done.envelope)
@@ -267,7 +271,7 @@ async def test_what_is_damaged_gets_no_name(hospital: Hospital, scan: Path) -> N
     assert (await hospital.read(done.record, target)).size == SIZE
 
 
-async def test_a_sending_that_was_cut_off_goes_on(
+async def test_an_interrupted_upload_resumes(
     hospital: Hospital, scan: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     write = vault_streams.ResumableUpload.write
@@ -291,14 +295,14 @@ async def test_a_sending_that_was_cut_off_goes_on(
     assert (await hospital.read(done.record, scan.with_name("read"))).size == SIZE
 
 
-async def test_an_answer_that_was_lost_is_not_recorded_twice(
+async def test_a_retry_after_a_lost_response_does_not_record_the_file_twice(
     hospital: Hospital, scan: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def lost(self: encrypted_files.StagedFile) -> None:
         raise Killed
 
     with monkeypatch.context() as patched:
-        patched.setattr(encrypted_files.StagedFile, "forget", lost)
+        patched.setattr(encrypted_files.StagedFile, "delete", lost)
         with pytest.raises(Killed):
             await hospital.sent(scan)
     await hospital.care.tick()
@@ -308,20 +312,20 @@ async def test_an_answer_that_was_lost_is_not_recorded_twice(
     assert hospital.vault.totals().envelopes == 1
 
 
-async def test_a_changed_file_is_sealed_anew(hospital: Hospital, scan: Path) -> None:
+async def test_a_changed_file_is_encrypted_again(hospital: Hospital, scan: Path) -> None:
     with pytest.raises((Killed, Refused)):
         await hospital.sent(scan, progress=killing(SIZE // 2))
     fill(scan, SIZE + 1)
     assert (await hospital.sent(scan)).size == SIZE + 1
 
 
-async def test_what_has_no_room_is_refused_at_the_beginning(
+async def test_insufficient_disk_space_is_reported_before_the_transfer(
     hospital: Hospital, scan: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     done = await hospital.sent(scan)
     await hospital.permit()
     with monkeypatch.context() as patched:
-        patched.setattr(partial_files, "ROOM_BYTES", 2**60)
+        patched.setattr(partial_files, "RESERVE_BYTES", 2**60)
         assert await code_of(hospital.read(done.record, scan.with_name("read"))) == "cli.no_room"
         assert await code_of(hospital.sent(scan)) == "cli.no_room"
     with monkeypatch.context() as patched:
@@ -334,7 +338,7 @@ async def test_what_has_no_room_is_refused_at_the_beginning(
     assert await code_of(hospital.sent(scan.with_name("none"))) == "cli.unreadable"
 
 
-async def test_two_do_not_write_one_file(hospital: Hospital, scan: Path) -> None:
+async def test_two_transfers_cannot_write_the_same_file(hospital: Hospital, scan: Path) -> None:
     done = await hospital.sent(scan)
     await hospital.permit()
     with partial_files.PartFile(scan.with_name("read")):
@@ -343,7 +347,9 @@ async def test_two_do_not_write_one_file(hospital: Hospital, scan: Path) -> None
         assert await code_of(hospital.sent(scan)) == "cli.unwritable"
 
 
-async def test_a_chart_names_what_does_not_fit_into_memory(hospital: Hospital, scan: Path) -> None:
+async def test_a_chart_lists_the_records_that_are_too_large_for_memory(
+    hospital: Hospital, scan: Path
+) -> None:
     done = await hospital.sent(scan)
     notes = await hospital.care.import_notes(2)
     await hospital.permit()
@@ -364,7 +370,7 @@ async def test_a_chart_names_what_does_not_fit_into_memory(hospital: Hospital, s
     assert [(one.record, one.refusal.code) for one in chart.withheld] == [(done.record, "vault.oversized")]
 
 
-async def test_a_node_of_an_earlier_release_gives_whole_what_fits_into_a_message(hospital: Hospital) -> None:
+async def test_a_read_with_files_works_with_a_node_of_an_earlier_release(hospital: Hospital) -> None:
     notes = await hospital.care.import_notes(2)
     await hospital.permit()
 
@@ -378,13 +384,15 @@ async def test_a_node_of_an_earlier_release_gives_whole_what_fits_into_a_message
     assert [len(one.opened) async for one in parts] == [2]
 
 
-async def test_a_sensitive_file_is_not_opened_by_a_general_consent(hospital: Hospital, scan: Path) -> None:
+async def test_a_general_consent_does_not_give_access_to_a_sensitive_file(
+    hospital: Hospital, scan: Path
+) -> None:
     done = await hospital.sent(scan, classes=(PSYCHIATRY,))
     await hospital.permit()
     assert await code_of(hospital.read(done.record, scan.with_name("read"))) == "access.not_allowed"
 
 
-async def test_a_stranger_gets_nothing(hospital: Hospital, scan: Path) -> None:
+async def test_an_unauthorised_reader_cannot_download_a_file(hospital: Hospital, scan: Path) -> None:
     done = await hospital.sent(scan)
     await hospital.permit()
     asked = await access.request(hospital.care.south, "TREAT", record_ids=[done.record])
@@ -401,7 +409,7 @@ async def test_a_stranger_gets_nothing(hospital: Hospital, scan: Path) -> None:
     assert await code_of(unnamed) == "access.not_allowed"
 
 
-async def test_a_custodian_refuses_what_is_no_request(hospital: Hospital, scan: Path) -> None:
+async def test_a_custodian_rejects_a_malformed_request(hospital: Hospital, scan: Path) -> None:
     done = await hospital.sent(scan)
     await hospital.permit()
     asked = await access.request(hospital.care.south, "TREAT", record_ids=[done.record])
@@ -425,7 +433,7 @@ async def test_a_custodian_refuses_what_is_no_request(hospital: Hospital, scan: 
             assert (response.status, len(await response.read())) == (206, 5)
 
 
-async def test_a_vault_refuses_a_part_that_does_not_follow(hospital: Hospital) -> None:
+async def test_a_vault_rejects_an_upload_with_an_invalid_content_range(hospital: Hospital) -> None:
     url = f"{hospital.custodian.urls[0].removesuffix('/rpc')}/vault/{bytes(32).hex()}"
     token = {"Authorization": f"Bearer {TOKEN}"}
     async with aiohttp.ClientSession(headers=token) as http:
@@ -441,7 +449,9 @@ async def test_a_vault_refuses_a_part_that_does_not_follow(hospital: Hospital) -
     assert hospital.vault.totals().envelopes == 0
 
 
-async def test_calls_give_an_envelope_in_the_same_pieces(hospital: Hospital, scan: Path) -> None:
+async def test_an_envelope_fetched_in_rpc_pieces_equals_the_stored_one(
+    hospital: Hospital, scan: Path
+) -> None:
     """For who reaches the custodian by way of another node (`custodian.piece`)."""
     done = await hospital.sent(scan)
     await hospital.permit()

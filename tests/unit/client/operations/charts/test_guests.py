@@ -39,7 +39,7 @@ async def read(care: MemoryNetwork, opened: guests.Opened) -> list[bytes]:
     return [one.payload for part in parts for one in part.opened]
 
 
-async def test_a_guest_reads_what_was_shared_and_the_patient_sees_it(care: MemoryNetwork) -> None:
+async def test_a_guest_reads_the_shared_records_and_the_patient_sees_the_access(care: MemoryNetwork) -> None:
     link = await invite(care, name="Petra")
     page = f"https://hospital.example/#/open/{link.token}\n"
     spoken = f"{link.passcode[:3]} {link.passcode[3:]}"
@@ -62,7 +62,7 @@ async def test_a_guest_reads_what_was_shared_and_the_patient_sees_it(care: Memor
     assert known.own == share_link.Own(share_link.secret_in(link.token), link.passcode, "Dr Miller")
 
 
-async def test_a_sensitive_class_is_shared_by_choice_alone(care: MemoryNetwork) -> None:
+async def test_a_sensitive_category_is_shared_only_if_selected(care: MemoryNetwork) -> None:
     both = await guests.open_link(
         care.south, (link := await invite(care, classes=(HIV, GENERAL))).token, link.passcode
     )
@@ -71,7 +71,7 @@ async def test_a_sensitive_class_is_shared_by_choice_alone(care: MemoryNetwork) 
     assert consents[link.guest] == tuple(sorted(one.compartment for one in both.shared.compartments))
 
 
-async def test_wrong_passcodes_run_out(care: MemoryNetwork) -> None:
+async def test_too_many_wrong_passcodes_lock_the_link(care: MemoryNetwork) -> None:
     link = await invite(care, passcode="000000")
     for number in range(1, TRIES_MAX):
         assert await code_of(guests.open_link(care.south, link.token, f"{number}")) == "letters.wrong_answer"
@@ -82,12 +82,12 @@ async def test_wrong_passcodes_run_out(care: MemoryNetwork) -> None:
     assert known.own is not None
 
 
-async def test_a_link_without_a_passcode_opens_by_itself(care: MemoryNetwork) -> None:
+async def test_a_link_without_a_passcode_opens_with_the_token_alone(care: MemoryNetwork) -> None:
     link = await invite(care, passcode="")
     assert await guests.open_link(care.south, link.token)
 
 
-async def test_ending_a_link_ends_everything_but_its_name(care: MemoryNetwork) -> None:
+async def test_cancelling_a_link_ends_access_but_keeps_its_label(care: MemoryNetwork) -> None:
     link = await invite(care)
     opened = await guests.open_link(care.south, link.token, link.passcode)
     await guests.dismiss(care.patient, link.guest)
@@ -101,7 +101,7 @@ async def test_ending_a_link_ends_everything_but_its_name(care: MemoryNetwork) -
     await guests.dismiss(care.patient, link.guest)
 
 
-async def test_a_link_is_called_over_before_its_end_is_certified(
+async def test_a_cancelled_link_is_rejected_before_the_cancellation_is_certified(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     link = await invite(care)
@@ -119,7 +119,7 @@ async def test_a_link_is_called_over_before_its_end_is_certified(
     assert await code_of(guests.open_link(session, link.token, link.passcode)) == "guest.over"
 
 
-async def test_a_link_whose_consent_alone_was_revoked_is_not_called_open(care: MemoryNetwork) -> None:
+async def test_a_link_whose_consent_was_revoked_is_not_listed_as_active(care: MemoryNetwork) -> None:
     link = await invite(care)
     (granted,) = await consents_of(care.rpc, care.petra.identity)
     await consent.revoke(care.patient, granted.consent)
@@ -130,7 +130,7 @@ async def test_a_link_whose_consent_alone_was_revoked_is_not_called_open(care: M
     assert known.made_ms == granted.granted_ms
 
 
-async def test_a_take_over_ends_the_links_from_before(care: MemoryNetwork) -> None:
+async def test_claiming_an_account_ends_its_earlier_links(care: MemoryNetwork) -> None:
     await invite(care)
     taken = await representation.take_over(care.patient, Wallet.create("own"), lambda kept: None)
     await care.tick()
@@ -143,7 +143,7 @@ async def test_a_take_over_ends_the_links_from_before(care: MemoryNetwork) -> No
 
 
 @pytest.mark.integration
-async def test_the_day_ends_a_link(care: MemoryNetwork) -> None:
+async def test_a_link_expires_at_its_end_time(care: MemoryNetwork) -> None:
     link = await invite(care)
     await care.pass_time(DAY_MS)
     assert await code_of(guests.open_link(care.south, link.token, link.passcode)) == "guest.over"
@@ -151,7 +151,7 @@ async def test_the_day_ends_a_link(care: MemoryNetwork) -> None:
     assert known.standing == "over"
 
 
-async def test_a_link_ends_with_all_else_of_an_erased_patient(care: MemoryNetwork) -> None:
+async def test_erasing_a_patient_ends_their_links(care: MemoryNetwork) -> None:
     link = await invite(care)
     await erasure.request(care.patient, "consent-withdrawn")
     await care.tick()
@@ -160,20 +160,20 @@ async def test_a_link_ends_with_all_else_of_an_erased_patient(care: MemoryNetwor
     assert known.standing == "ended"
 
 
-async def test_what_is_no_link_or_of_no_such_network(care: MemoryNetwork) -> None:
+async def test_a_malformed_or_unknown_link_is_rejected(care: MemoryNetwork) -> None:
     for text in ("", "abc", "https://hospital.example/#/open/", "A" * 21 + "B"):
         assert await code_of(guests.open_link(care.south, text)) == "guest.bad_link"
     assert await code_of(guests.open_link(care.south, "A" * 22)) == "guest.unknown"
 
 
-async def test_a_text_that_nobody_could_open_is_refused_before_the_ledger_hears_of_it(
+async def test_an_overlong_name_is_rejected_before_the_link_is_submitted(
     care: MemoryNetwork,
 ) -> None:
     assert await code_of(invite(care, name="x" * 101)) == "guest.bad_text"
     assert await guests.links(care.patient) == []
 
 
-async def test_a_link_whose_letter_no_node_takes_is_ended(care: MemoryNetwork) -> None:
+async def test_a_link_is_cancelled_if_no_node_stores_its_private_data(care: MemoryNetwork) -> None:
     care.service.letters._index.add = _full
     assert await code_of(invite(care)) == "letters.full"
     await care.tick()

@@ -116,7 +116,7 @@ def refused(code: str) -> pytest.RaisesExc[Refused]:
 # --- linking --------------------------------------------------------------------------------------------------------
 
 
-async def test_whoever_reads_one_chart_learns_of_the_other(two: Two) -> None:
+async def test_a_reader_of_one_chart_learns_of_the_linked_account(two: Two) -> None:
     await two.link()
     for one, other in ((two.ada, two.eve), (two.eve, two.ada)):
         (known,) = await two.found(one)
@@ -128,7 +128,7 @@ async def test_whoever_reads_one_chart_learns_of_the_other(two: Two) -> None:
         assert [linked.account for linked in await linking.links_of(two.care.north, one)] == [other.identity]
 
 
-async def test_what_linking_records_is_confirmed(two: Two) -> None:
+async def test_link_records_are_confirmed(two: Two) -> None:
     """The north has no reason to write into a chart of the south's, but that the patient is there."""
     await two.link()
     for wallet in (two.ada, two.eve):
@@ -137,7 +137,7 @@ async def test_what_linking_records_is_confirmed(two: Two) -> None:
         assert line.written.is_confirmed
 
 
-async def test_no_transaction_has_anything_of_both(two: Two, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_no_transaction_refers_to_both_accounts(two: Two, monkeypatch: pytest.MonkeyPatch) -> None:
     """What the chain has of one account shares no id with what it has of the other."""
     await two.deny(two.ada, two.care.west)
     sent: list[bytes] = []
@@ -172,7 +172,7 @@ async def test_linking_again_changes_nothing(two: Two) -> None:
 
 
 @pytest.mark.parametrize("at", range(0, 120, 9))
-async def test_a_link_that_was_cut_off_goes_on(two: Two, at: int) -> None:
+async def test_interrupted_linking_resumes(two: Two, at: int) -> None:
     await two.deny(two.ada, two.care.west)
     calls, called = 0, two.care.rpc._called
 
@@ -195,7 +195,7 @@ async def test_a_link_that_was_cut_off_goes_on(two: Two, at: int) -> None:
     assert await two.basis(two.eve, two.care.west) == "denied"
 
 
-async def test_who_may_link(two: Two) -> None:
+async def test_a_link_needs_both_accounts_to_sign_and_record_it(two: Two) -> None:
     north, south, west = two.care.north, two.care.south, two.care.west
     ada, eve = Held(two.ada, kept=True), Held(two.eve, kept=True)
     drawn = await linking.propose(north, two.ada.identity, two.eve.identity, "same person")
@@ -218,7 +218,7 @@ async def test_who_may_link(two: Two) -> None:
         await linking.sign(west, drawn, [Held(wallet_of("another"))])
 
 
-async def test_one_institution_alone_links_nobody(two: Two) -> None:
+async def test_linking_two_managed_accounts_needs_a_second_institution(two: Two) -> None:
     """It manages both accounts, as where somebody was enrolled twice: another institution signs too."""
     north = two.care.north
     twice = wallet_of("twice")
@@ -235,7 +235,7 @@ async def test_one_institution_alone_links_nobody(two: Two) -> None:
     assert [known.other for known in await two.found(twice)] == [two.ada.identity]
 
 
-async def test_after_a_take_over_only_the_patient_links(two: Two) -> None:
+async def test_only_the_patient_can_link_an_account_after_claiming_it(two: Two) -> None:
     """The institution may have kept the old wallet: it speaks for nobody any more."""
     north, eve = two.care.north, Held(two.eve, kept=True)
     taken = await representation.take_over(two.of(two.ada), wallet_of("ada herself"), lambda wallet: None)
@@ -254,7 +254,7 @@ async def test_after_a_take_over_only_the_patient_links(two: Two) -> None:
         await linking.enter(north, forged, [Held(taken.wallet)])
 
 
-async def test_refusals(two: Two) -> None:
+async def test_invalid_link_operations_fail_with_their_error_codes(two: Two) -> None:
     north = two.care.north
     with refused("links.one_account"):
         await linking.link(north, two.ada, two.ada)
@@ -279,17 +279,17 @@ async def test_refusals(two: Two) -> None:
 @pytest.mark.parametrize(
     "raw", [b"", b"{}", b"[" * 9_000, b"\xff", b'{"format": "consilium-account-link"}', b"x" * 20_000]
 )
-def test_what_is_no_link_is_refused(raw: bytes) -> None:
+def test_a_malformed_link_document_is_rejected(raw: bytes) -> None:
     with refused("links.bad_document"):
         document.read_link(raw)
 
 
-def test_a_link_of_a_newer_program_is_called_newer() -> None:
+def test_a_link_from_a_newer_release_is_reported_as_newer() -> None:
     with refused("codec.newer_version"):
         document.read_link(b'{"format": "consilium-account-link", "version": 2}')
 
 
-async def test_a_stranger_links_nobody_by_a_document_of_their_own(two: Two) -> None:
+async def test_a_forged_link_document_does_not_link_accounts(two: Two) -> None:
     """Any author may put any document into a chart. Readers believe the accounts' own keys, where they say it."""
     linked = await two.link()
     other = wallet_of("other")
@@ -313,7 +313,7 @@ async def test_a_stranger_links_nobody_by_a_document_of_their_own(two: Two) -> N
 # --- denials --------------------------------------------------------------------------------------------------------
 
 
-async def test_a_denial_on_either_counts_for_both(two: Two) -> None:
+async def test_a_denial_on_either_account_applies_to_both(two: Two) -> None:
     await two.deny(two.ada, two.care.west)
     await two.deny(two.eve, two.care.south, HIV)
     await two.link()
@@ -322,7 +322,7 @@ async def test_a_denial_on_either_counts_for_both(two: Two) -> None:
     assert await two.basis(two.ada, two.care.south, PSYCHIATRY) == "no-basis"
 
 
-async def test_linking_hides_nothing_that_was_readable(two: Two) -> None:
+async def test_linking_does_not_remove_existing_access(two: Two) -> None:
     """And once the permit is revoked, the denial counts where it left a gap."""
     permit = await two.permit(two.eve, two.care.west)
     await two.deny(two.ada, two.care.west)
@@ -340,7 +340,7 @@ async def test_linking_hides_nothing_that_was_readable(two: Two) -> None:
     assert await two.basis(two.eve, two.care.west) == "denied"
 
 
-async def test_later_denials_reach_both_and_leave_with_their_origin(two: Two) -> None:
+async def test_later_denials_are_copied_and_are_removed_with_the_original(two: Two) -> None:
     await two.permit(two.eve, two.care.west)
     await two.link()
     denial = await two.deny(two.ada, two.care.west)
@@ -373,7 +373,7 @@ async def test_a_copied_denial_is_still_found_after_both_patients_keys_are_repla
     assert await two.basis(two.eve, two.care.west) == "consent"
 
 
-async def test_without_the_others_classes_a_sensitive_denial_counts_for_all_sensitive_ones(two: Two) -> None:
+async def test_without_a_category_map_a_sensitive_denial_covers_all_sensitive_records(two: Two) -> None:
     await two.link()
     await two.deny(two.ada, two.care.west, HIV)
     kept = await linked_denials.keep_up(two.of(two.eve), two.ada.identity)
@@ -386,7 +386,7 @@ async def test_without_the_others_classes_a_sensitive_denial_counts_for_all_sens
 # --- parting --------------------------------------------------------------------------------------------------------
 
 
-async def test_parting_asks_whose_each_new_record_is(two: Two) -> None:
+async def test_unlinking_requires_assigning_each_new_record_to_an_account(two: Two) -> None:
     care = two.care
     before = await records.import_records(care.north, two.ada.identity, [Payload(note("old", 0), HEADER)])
     await two.deny(two.ada, care.west)
@@ -422,7 +422,7 @@ async def test_parting_asks_whose_each_new_record_is(two: Two) -> None:
     assert [known.stands for known in await two.found(two.ada)] == [True]
 
 
-async def test_denials_can_be_kept(two: Two) -> None:
+async def test_unlinking_can_keep_the_copied_denials(two: Two) -> None:
     await two.deny(two.ada, two.care.west)
     await two.link()
     await unlinking.unlink(two.care.north, two.ada, two.eve, {}, keep_denials=True)
@@ -430,7 +430,7 @@ async def test_denials_can_be_kept(two: Two) -> None:
     assert await two.basis(two.eve, two.care.west) == "denied"
 
 
-async def test_one_side_alone_ends_the_link_for_everybody(two: Two) -> None:
+async def test_either_account_alone_can_end_the_link(two: Two) -> None:
     await two.link()
     await unlinking.unlink(two.care.north, two.ada, two.eve.identity, {})
     await two.care.tick()
@@ -438,7 +438,7 @@ async def test_one_side_alone_ends_the_link_for_everybody(two: Two) -> None:
     assert [known.stands for known in await two.found(two.eve)] == [False]
 
 
-async def test_who_takes_an_account_over_finds_its_links_and_parts_them(two: Two) -> None:
+async def test_a_patient_who_claims_an_account_can_find_and_end_its_links(two: Two) -> None:
     """The fresh wallet does not know what follows from the old one: the chart tells."""
     await two.link()
     taken = await representation.take_over(
@@ -463,7 +463,7 @@ async def test_who_takes_an_account_over_finds_its_links_and_parts_them(two: Two
     assert [one.stands for one in await two.found(two.eve)] == [False]
 
 
-async def test_a_link_ends_though_a_law_keeps_its_record(two: Two) -> None:
+async def test_a_link_ends_even_if_a_legal_hold_retains_its_record(two: Two) -> None:
     await two.link()
     await erasure.hold(
         two.care.north,
@@ -479,7 +479,7 @@ async def test_a_link_ends_though_a_law_keeps_its_record(two: Two) -> None:
 
 
 @pytest.mark.parametrize("at", range(0, 96, 8))
-async def test_parting_that_was_cut_off_goes_on(two: Two, at: int) -> None:
+async def test_interrupted_unlinking_resumes(two: Two, at: int) -> None:
     await two.deny(two.ada, two.care.west)
     await two.link()
     made = await records.import_records(two.care.north, two.ada.identity, [Payload(note("new", 0), HEADER)])

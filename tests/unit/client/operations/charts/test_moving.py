@@ -91,7 +91,7 @@ async def allowed(session: Session, one: bytes, care: MemoryNetwork) -> bool:
     return (await access.request(session, "TREAT", record_ids=[one])).allowed
 
 
-async def test_a_record_goes_to_another_class_with_every_byte(care: MemoryNetwork) -> None:
+async def test_a_record_moves_to_another_category_unchanged(care: MemoryNetwork) -> None:
     old = await record(care)
     moved = await move(care, old, [HIV], wallet=care.petra)
     assert moved.is_done
@@ -99,7 +99,7 @@ async def test_a_record_goes_to_another_class_with_every_byte(care: MemoryNetwor
     assert await chart(care, care.petra) == {moved.record: note("note", 1)}
 
 
-async def test_what_a_laboratory_delivered_gets_its_own_class_and_no_second_copy(care: MemoryNetwork) -> None:
+async def test_a_delivered_lab_result_moves_to_its_category_without_a_duplicate(care: MemoryNetwork) -> None:
     payload = Payload(note("reactive", 1), HEADER, (HIV,))
     delivered = await records.deliver(care.south, care.petra.identity, [payload])
     await care.tick()
@@ -110,7 +110,7 @@ async def test_what_a_laboratory_delivered_gets_its_own_class_and_no_second_copy
     assert await chart(care, care.petra) == {moved.record: payload.raw}
 
 
-async def test_who_read_the_old_one_is_named(care: MemoryNetwork) -> None:
+async def test_a_move_lists_the_readers_of_the_old_record(care: MemoryNetwork) -> None:
     old, other = await record(care), await record(care)
     now_ms = care.node.clock.wall_ms
     await consent.grant(
@@ -126,7 +126,7 @@ async def test_who_read_the_old_one_is_named(care: MemoryNetwork) -> None:
     ]
 
 
-async def test_the_chain_does_not_connect_old_and_new(
+async def test_the_chain_does_not_connect_the_old_and_new_records(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     old, sent = await record(care), []
@@ -142,7 +142,7 @@ async def test_the_chain_does_not_connect_old_and_new(
     assert not any(old in raw and moved.record in raw for raw in sent)
 
 
-async def test_an_author_alone_leaves_the_patient_time_to_contest(
+async def test_a_move_by_the_author_alone_gives_the_patient_time_to_contest(
     care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(erasure_rules, "CONTEST_MS", DAY_MS // 100)
@@ -158,14 +158,14 @@ async def test_an_author_alone_leaves_the_patient_time_to_contest(
     assert (again.record, again.is_done) == (moved.record, True)
 
 
-async def test_with_the_patients_wallet_a_pending_move_ends_at_once(care: MemoryNetwork) -> None:
+async def test_the_patients_wallet_completes_a_pending_move_immediately(care: MemoryNetwork) -> None:
     old = await record(care, PSYCHIATRY)
     first = await move(care, old, [GENERAL])
     again = await move(care, old, [GENERAL], wallet=care.petra)
     assert (again.record, again.is_done) == (first.record, True)
 
 
-async def test_a_record_goes_to_another_account_in_its_class(care: MemoryNetwork) -> None:
+async def test_a_record_moves_to_another_account_and_keeps_its_category(care: MemoryNetwork) -> None:
     other = await second_account(care)
     for classes in ((GENERAL,), (HIV, PSYCHIATRY)):
         old = await record(care, *classes)
@@ -176,7 +176,7 @@ async def test_a_record_goes_to_another_account_in_its_class(care: MemoryNetwork
     assert await chart(care, care.petra) == {}
 
 
-async def test_only_readers_of_both_accounts_learn_where_a_record_stood(care: MemoryNetwork) -> None:
+async def test_only_readers_of_both_accounts_learn_where_a_record_came_from(care: MemoryNetwork) -> None:
     """The accounts may be two people's, taken for one."""
     other, old = await second_account(care), await record(care)
     moved = await move(care, old, None, to=other.identity)
@@ -194,7 +194,7 @@ async def test_only_readers_of_both_accounts_learn_where_a_record_stood(care: Me
     assert await moving.replaced(care.north, [*opened.values()]) == {old: moved.record}
 
 
-async def test_what_another_recorded_is_opened_by_the_patient(care: MemoryNetwork) -> None:
+async def test_another_authors_record_is_decrypted_with_the_patients_wallet(care: MemoryNetwork) -> None:
     old = await record(care)
     with refused("erasure.not_yours"):
         await moving.move(care.south, old, [HIV])
@@ -206,7 +206,7 @@ async def test_what_another_recorded_is_opened_by_the_patient(care: MemoryNetwor
     assert moved.is_done
 
 
-async def test_refusals_leave_the_old_record_as_it_was(care: MemoryNetwork) -> None:
+async def test_a_failed_move_leaves_the_old_record_unchanged(care: MemoryNetwork) -> None:
     old, other = await record(care), await second_account(care)
     for code, given in (
         ("erasure.unknown_record", {"wallet": other, "classes": [HIV]}),
@@ -234,26 +234,26 @@ async def test_refusals_leave_the_old_record_as_it_was(care: MemoryNetwork) -> N
     assert await chart(care, care.petra) == {moved.record: note("note", 1)}
 
 
-async def test_a_strangers_note_hides_nothing(care: MemoryNetwork) -> None:
+async def test_a_provenance_note_by_another_author_cannot_hide_a_record(care: MemoryNetwork) -> None:
     """Any author may say in a chart that a record was replaced: readers believe the record's own author."""
     old = await record(care)
     new = await record(care)
-    known = await moving._known(care.north, old)
+    known = await moving._load_original(care.north, old)
     named = (moving.RECORD_SYSTEM, old)
-    lie = Payload(moving._note(new, known, named, care.south.identity, 0), moving._NOTE_HEADER)
+    lie = Payload(moving._provenance_note(new, known, named, care.south.identity, 0), moving._NOTE_HEADER)
     await records.import_records(care.south, care.petra.identity, [lie])
     await care.tick()
     assert {*await chart(care, care.petra)} == {old, new}
 
 
 @pytest.mark.parametrize("garbage", [b"", b"[" * 9_000, b"{}", b'{"target": [1], "entity": [2]}', b"\xff"])
-def test_a_note_that_is_none_says_nothing(garbage: bytes) -> None:
+def test_a_malformed_provenance_note_is_ignored(garbage: bytes) -> None:
     header = type("Header", (), {"fields": moving._NOTE_HEADER})()
-    assert moving._named(access.Opened(bytes(16), garbage, header)) == (("", b""), ("", b""))
+    assert moving._note_references(access.Opened(bytes(16), garbage, header)) == (("", b""), ("", b""))
 
 
 @pytest.mark.parametrize("at", range(30))
-async def test_what_is_cut_off_goes_on(care: MemoryNetwork, at: int) -> None:
+async def test_an_interrupted_move_resumes(care: MemoryNetwork, at: int) -> None:
     """Cut off at any call to the node: the patient still reads the record, once, and the same call ends it."""
     old = await record(care)
     calls = 0

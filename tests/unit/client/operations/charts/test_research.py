@@ -18,7 +18,7 @@ RESEARCH, FOREVER, UNKNOWN = research.RESEARCH, consent.FOREVER, bytes(16)
 
 
 @pytest.mark.parametrize("effects", [(), ("permit",), ("deny",), ("permit", "deny")])
-async def test_the_check_gives_the_ledgers_verdict(effects, monkeypatch):
+async def test_research_exclusions_match_the_ledgers_verdict_and_log_nothing(effects, monkeypatch):
     monkeypatch.setattr(certified_state, "RULES_AT_ONCE", 1)
     async with network() as care:
         petra = care.petra.identity
@@ -72,7 +72,7 @@ async def test_a_denial_of_some_records_excludes_a_patient_from_opt_out_use():
         assert await research.exclusions(care.north, [petra], by_objection=True) == {petra: "conditional"}
 
 
-async def test_kept_out_records_the_institutions_own_use():
+async def test_kept_out_logs_the_institutions_research_use_as_a_disclosure():
     async with network() as care:
         petra = care.petra.identity
         await consent.grant(care.patient, care.north.identity, [RESEARCH], not_after_ms=FOREVER)

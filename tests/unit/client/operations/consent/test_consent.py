@@ -37,7 +37,7 @@ async def decided(care: MemoryNetwork, purpose: str = "TREAT", compartment: byte
     return (await access.request(care.south, purpose, compartments=named)).allowed
 
 
-async def test_a_grant_means_on_the_chain_what_the_patient_said(care: MemoryNetwork) -> None:
+async def test_a_granted_consent_is_stored_with_the_patients_terms(care: MemoryNetwork) -> None:
     start, end = period(care)
     first, second, third = (kept.compartment for kept in care.petra.compartments[:3])
     assert not await decided(care, compartment=first)
@@ -64,7 +64,7 @@ async def test_a_grant_means_on_the_chain_what_the_patient_said(care: MemoryNetw
     assert not west.allowed
 
 
-async def test_without_compartments_a_grant_opens_the_general_class_and_a_denial_closes_all(
+async def test_by_default_a_permit_covers_the_general_category_and_a_denial_covers_all(
     care: MemoryNetwork,
 ) -> None:
     start, end = period(care)
@@ -84,7 +84,7 @@ async def test_without_compartments_a_grant_opens_the_general_class_and_a_denial
     assert [await decided(care, compartment=one) for one in (general, sensitive)] == [False, False]
 
 
-async def test_what_is_passed_on_reaches_as_far_as_the_consent(care: MemoryNetwork) -> None:
+async def test_a_delegated_consent_has_the_scope_of_its_parent(care: MemoryNetwork) -> None:
     start, end = period(care)
     given, _ = await consenting.grant(
         care.patient,
@@ -106,7 +106,7 @@ async def test_what_is_passed_on_reaches_as_far_as_the_consent(care: MemoryNetwo
         assert stored.provisions[0].compartments == parent.provisions[0].compartments
 
 
-async def test_a_denial_is_stronger_than_a_permit(care: MemoryNetwork) -> None:
+async def test_a_denial_overrides_a_permit(care: MemoryNetwork) -> None:
     start, end = period(care)
     for effect in ("permit", "deny"):
         await consenting.grant(
@@ -120,7 +120,7 @@ async def test_a_denial_is_stronger_than_a_permit(care: MemoryNetwork) -> None:
     assert not await decided(care)
 
 
-async def test_a_consent_ends_when_it_says(care: MemoryNetwork) -> None:
+async def test_a_consent_expires_at_its_end_time(care: MemoryNetwork) -> None:
     start, _ = period(care)
     end = care.node.clock.wall_ms + 60_000
     await consenting.grant(
@@ -132,7 +132,7 @@ async def test_a_consent_ends_when_it_says(care: MemoryNetwork) -> None:
     assert not await decided(care)
 
 
-async def test_a_revocation_is_kept_with_its_time(care: MemoryNetwork) -> None:
+async def test_a_revocation_is_stored_with_its_time(care: MemoryNetwork) -> None:
     start, end = period(care)
     identifier, _ = await consenting.grant(
         care.patient, care.south.identity, ["TREAT"], not_before_ms=start, not_after_ms=end
@@ -148,7 +148,7 @@ async def test_a_revocation_is_kept_with_its_time(care: MemoryNetwork) -> None:
     assert code_of(refused) == "consent.already_revoked"
 
 
-async def test_nobody_grants_or_revokes_for_the_patient(care: MemoryNetwork) -> None:
+async def test_another_identity_cannot_grant_or_revoke_a_patients_consent(care: MemoryNetwork) -> None:
     start, end = period(care)
     identifier, _ = await consenting.grant(
         care.patient, care.south.identity, ["TREAT"], not_before_ms=start, not_after_ms=end
@@ -169,7 +169,7 @@ async def test_nobody_grants_or_revokes_for_the_patient(care: MemoryNetwork) -> 
     assert stored.revoked_ms is None
 
 
-async def test_what_makes_no_sense_is_refused_by_its_code(care: MemoryNetwork) -> None:
+async def test_an_invalid_consent_is_refused_with_its_error_code(care: MemoryNetwork) -> None:
     start, end = period(care)
     south = care.south.identity
     for grantee, purposes, first, last, code in (

@@ -52,7 +52,7 @@ def node() -> Node:
     return node
 
 
-async def test_the_patient_is_told_everything(node: Node) -> None:
+async def test_the_patient_is_notified_of_every_emergency_event(node: Node) -> None:
     found = await emergency.notices_of(node, PETRA.id)  # type: ignore[arg-type]
     kinds = [one.kind for one in found]
     assert kinds.count("emergency.declared") == 4
@@ -66,7 +66,7 @@ async def test_the_patient_is_told_everything(node: Node) -> None:
     assert "emergency.rate_alarm" not in kinds
 
 
-async def test_the_employer_is_told_of_a_clinician_who_declares_too_many(node: Node) -> None:
+async def test_the_employer_is_notified_if_a_clinician_declares_too_many_emergencies(node: Node) -> None:
     found = await emergency.notices_of(node, SOUTH.id)  # type: ignore[arg-type]
     (alarm,) = [one for one in found if one.kind == "emergency.rate_alarm"]
     assert (alarm.glass, DORA.id in alarm.subjects) == (None, True)

@@ -7,7 +7,7 @@ from consilium.client.operations.consent import mandates
 from consilium.testkit.memory.network import DAY_MS, code_of, later, network
 
 
-async def test_a_mandate_opens_what_it_names_until_it_is_withdrawn() -> None:
+async def test_a_mandate_allows_access_to_its_scope_until_it_is_withdrawn() -> None:
     async with network() as care:
         (record,) = (await care.import_notes(1)).records
 
@@ -31,7 +31,7 @@ async def test_a_mandate_opens_what_it_names_until_it_is_withdrawn() -> None:
         assert await basis() == "no-basis"
 
 
-async def test_neither_the_reader_nor_the_authority_itself_countersigns() -> None:
+async def test_the_reader_and_the_issuer_cannot_countersign_a_mandate() -> None:
     async with network() as care:
         for countersigner in (care.harness.wallets[1], care.harness.wallets[2], care.petra):
             body = mandates.mandate(

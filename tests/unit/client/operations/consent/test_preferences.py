@@ -29,13 +29,13 @@ async def test_one_preference_is_changed_at_a_time() -> None:
         assert now == Preferences(emergency_deny=False, opt_out=True, summary_opt_out=False)
 
 
-async def test_an_institution_has_none() -> None:
+async def test_an_institution_cannot_set_patient_preferences() -> None:
     async with network() as care:
         assert await code_of(preferences.set_preferences(care.north, opt_out=True)) != "ok"
 
 
 @pytest.mark.parametrize("by_first_release", [False, True])
-async def test_what_was_said_in_the_newest_block_is_not_taken_back(by_first_release: bool) -> None:
+async def test_a_change_keeps_preferences_from_the_newest_uncertified_block(by_first_release: bool) -> None:
     """No header has certified it yet, and so certified state does not show it."""
     async with network(by_first_release=by_first_release) as care:
         await care.patient.act("preferences.set", Preferences(emergency_deny=False, opt_out=True))
@@ -46,7 +46,7 @@ async def test_what_was_said_in_the_newest_block_is_not_taken_back(by_first_rele
 
 
 @pytest.mark.parametrize("by_first_release", [False, True])
-async def test_changes_that_meet_take_nothing_back(by_first_release: bool) -> None:
+async def test_concurrent_preference_changes_do_not_overwrite_each_other(by_first_release: bool) -> None:
     async with network(by_first_release=by_first_release) as care:
         await asyncio.gather(
             preferences.set_preferences(care.patient, emergency_deny=True),
@@ -58,7 +58,7 @@ async def test_changes_that_meet_take_nothing_back(by_first_release: bool) -> No
         assert said == Preferences(emergency_deny=True, opt_out=True, summary_opt_out=True)
 
 
-async def test_the_ledger_changes_one_and_keeps_the_others() -> None:
+async def test_the_ledger_changes_one_preference_and_keeps_the_others() -> None:
     """So there is no moment at which an opt-out does not stand, whatever another device knows."""
     async with network() as care:
         await preferences.set_preferences(care.patient, opt_out=True)

@@ -29,7 +29,7 @@ async def test_a_delegate_is_appointed_and_dismissed() -> None:
         assert (await representation.account_of(care.south, care.petra.identity)).representatives == []
 
 
-async def test_a_take_over_leaves_only_the_fresh_wallet_which_knows_the_classes() -> None:
+async def test_an_account_claim_revokes_the_old_key_and_keeps_the_categories() -> None:
     async with network() as care:
         before = await records.class_map_from(care.patient, care.petra)
         saved: list[Wallet] = []
@@ -45,7 +45,7 @@ async def test_a_take_over_leaves_only_the_fresh_wallet_which_knows_the_classes(
         assert [after.compartment(code) for code in CLASSES] == [before.compartment(code) for code in CLASSES]
 
 
-async def test_who_does_not_know_the_classes_takes_over_all_the_same() -> None:
+async def test_an_account_claim_succeeds_without_the_category_map() -> None:
     """A key that was added has another root: it cannot hide anew what it does not know."""
     async with network() as care:
         card = Wallet.create("card").speaking_for(care.petra.identity)
@@ -61,7 +61,7 @@ async def test_who_does_not_know_the_classes_takes_over_all_the_same() -> None:
         assert await records.class_map_from(care.south, care.petra) == before
 
 
-async def test_nothing_is_published_that_could_not_be_saved() -> None:
+async def test_an_account_claim_is_not_published_if_saving_the_wallet_fails() -> None:
     async with network() as care:
 
         def full(_: Wallet) -> None:
@@ -74,7 +74,7 @@ async def test_nothing_is_published_that_could_not_be_saved() -> None:
         assert (account.manager, account.generation) == (care.north.identity, 0)
 
 
-async def test_nobody_manages_who_is_no_patient() -> None:
+async def test_an_identity_that_is_not_a_patient_has_no_manager() -> None:
     async with network() as care:
         doctor = await staff(care.north, "doris")
         await care.catch_up()
@@ -83,7 +83,7 @@ async def test_nobody_manages_who_is_no_patient() -> None:
         assert await code_of(representation.account_of(care.south, bytes(16))) == "identity.unknown"
 
 
-async def test_one_is_appointed_after_the_other() -> None:
+async def test_consecutive_appointments_use_the_current_change_count() -> None:
     """The second appointment names the count that the first made."""
     async with network() as care:
         for name in ("paul", "pia"):

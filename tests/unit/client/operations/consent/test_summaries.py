@@ -97,7 +97,7 @@ async def opened(at: Node, *persons: Person, institution: bytes = WARD) -> summa
     )
 
 
-async def test_two_holders_open_what_was_sealed() -> None:
+async def test_two_key_holders_can_decrypt_a_summary() -> None:
     at = node()
     found = await opened(at)
     assert (found.payload, found.given.entry) == (TEXT, _entry())
@@ -105,7 +105,7 @@ async def test_two_holders_open_what_was_sealed() -> None:
     assert (method, params["patient"], len(params["persons"])) == ("summary.open", ADA.identity.hex(), 2)
 
 
-async def test_none_that_is_not_for_this_institution() -> None:
+async def test_another_institution_cannot_decrypt_a_summary() -> None:
     with pytest.raises(Refused, match=r"summary\.unknown"):
         await opened(node(), institution=OTHER)
     # And another institution's two persons have shares of another key.
@@ -117,7 +117,7 @@ async def test_none_that_is_not_for_this_institution() -> None:
         await opened(node(), person(LEE, elsewhere[0]), person(KIM, elsewhere[1]))
 
 
-async def test_one_person_twice_is_one_share() -> None:
+async def test_one_key_share_used_twice_does_not_decrypt_a_summary() -> None:
     lee = person(LEE, SHARES[0])
     with pytest.raises(Refused, match=r"sealing\.too_few_partials"):
         await opened(node(), lee, lee)
@@ -125,21 +125,21 @@ async def test_one_person_twice_is_one_share() -> None:
         await opened(node(), lee, replace(person(KIM, SHARES[0])))
 
 
-async def test_who_holds_nothing_is_refused_before_anything_is_asked() -> None:
+async def test_a_person_without_a_key_share_is_refused_before_the_request() -> None:
     at = node()
     with pytest.raises(Refused, match=r"summary\.not_a_holder"):
         await opened(at, person(LEE, SHARES[0]), person(EVE, SHARES[1]))
     assert at.asked == []
 
 
-async def test_another_envelope_is_refused() -> None:
+async def test_a_substituted_envelope_is_refused() -> None:
     at = node()
     at.envelope = node(b"another").envelope
     with pytest.raises(Refused, match=r"sealing\."):
         await opened(at)
 
 
-async def test_shares_are_kept_before_their_key_is_registered() -> None:
+async def test_shares_are_saved_before_their_key_is_registered() -> None:
     """Whoever cannot write the shares down registers no key: nobody could open what is sealed to it."""
     told: list[str] = []
 

@@ -17,7 +17,7 @@ async def allowed(care: MemoryNetwork, record: bytes) -> tuple[bool, str]:
 
 
 @pytest.mark.parametrize("by_patient", [True, False])
-async def test_a_relationship_opens_by_policy_until_either_ends_it(by_patient: bool) -> None:
+async def test_a_relationship_allows_access_by_policy_until_either_party_ends_it(by_patient: bool) -> None:
     async with network() as care:
         (record,) = (await care.import_notes(1)).records
         assert await allowed(care, record) == (False, "no-basis")
@@ -27,7 +27,7 @@ async def test_a_relationship_opens_by_policy_until_either_ends_it(by_patient: b
         assert await allowed(care, record) == (False, "no-basis")
 
 
-async def test_it_takes_a_witness_from_outside() -> None:
+async def test_a_treatment_attestation_needs_an_independent_witness() -> None:
     async with network() as care:
         own = await staff(care.south, "dora")
         for witness in (None, own, Wallet.create("nobody")):

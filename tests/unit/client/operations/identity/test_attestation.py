@@ -42,7 +42,7 @@ class Told(Session):
         self.acts.append((name, body))
 
 
-def test_every_operation_that_takes_two_is_named() -> None:
+def test_fields_lists_every_operation_that_takes_a_co_signature() -> None:
     found = {
         name: [field.name for field in msgspec.structs.fields(spec.body) if "Attestation" in str(field.type)]
         for name, spec in Registry(CONTRACTS).operations.items()
@@ -50,7 +50,7 @@ def test_every_operation_that_takes_two_is_named() -> None:
     assert {name: fields[0] for name, fields in found.items() if fields} == FIELDS
 
 
-async def test_here_and_on_another_computer_the_same_is_submitted() -> None:
+async def test_local_and_draft_co_signing_submit_the_same_operation() -> None:
     session = Told(SENDER)
     at_once = attestation.attested(session, "emergency.declare", BODY, OTHER)
     raw = attestation.draft_to_json(attestation.drafted(session, "emergency.declare", BODY))
@@ -67,7 +67,7 @@ async def test_here_and_on_another_computer_the_same_is_submitted() -> None:
     assert verify(second.key, digest, second.signature)
 
 
-async def test_a_draft_is_for_its_sender_and_network_and_takes_its_signature() -> None:
+async def test_a_draft_needs_a_co_signature_and_its_own_sender_and_network() -> None:
     session = Told(SENDER)
     draft = attestation.drafted(session, "emergency.declare", BODY)
     with pytest.raises(Refused, match=r"attestation\.missing"):
@@ -81,7 +81,7 @@ async def test_a_draft_is_for_its_sender_and_network_and_takes_its_signature() -
     assert any("danger-to-life" in line for line in attestation.describe_draft(draft))
 
 
-def test_what_a_later_program_put_into_a_draft_stays_there() -> None:
+def test_rewriting_a_draft_preserves_fields_from_a_later_release() -> None:
     raw = attestation.draft_to_json(attestation.drafted(Told(SENDER), "emergency.declare", BODY))
     later = msgspec.json.encode({**msgspec.json.decode(raw), "language": "de"})
     again = with_unknown(later, attestation.draft_to_json(attestation.draft_from_json(later)))
@@ -100,7 +100,7 @@ def test_what_a_later_program_put_into_a_draft_stays_there() -> None:
         {"body": 5},
     ],
 )
-def test_what_is_no_draft_is_refused(change: dict[str, Any]) -> None:
+def test_an_invalid_draft_is_refused(change: dict[str, Any]) -> None:
     raw = attestation.draft_to_json(attestation.drafted(Told(SENDER), "emergency.declare", BODY))
     value = {**msgspec.json.decode(raw), **change}
     with pytest.raises(Refused):

@@ -48,7 +48,9 @@ def code_of(raw: bytes, operation: str = "slips.claim", kind: type[Any] = Claim)
     st.binary(min_size=16, max_size=16),
     st.integers(0, 1 << 62),
 )
-def test_what_is_written_is_read(carrier: bytes | None, slip: bytes, end_ms: int) -> None:
+def test_a_relayed_operation_round_trips_through_its_file(
+    carrier: bytes | None, slip: bytes, end_ms: int
+) -> None:
     body = Claim(slip, carried.UNSIGNED)
     signed = carried.sign(KEY, CHAIN, "slips.claim", body, not_after_ms=end_ms, carrier=carrier)
     raw = carried.write(signed)
@@ -57,7 +59,7 @@ def test_what_is_written_is_read(carrier: bytes | None, slip: bytes, end_ms: int
     assert len(raw) < QR_BYTES_MAX
 
 
-def test_a_file_serves_for_the_operation_that_its_reader_means() -> None:
+def test_a_file_is_accepted_only_for_the_expected_operation() -> None:
     raw = carried.write(claim())
     assert code_of(raw, "visits.keep", Keep) == "carried.wrong_file"
     # A stranger's file names what it likes: what is signed for one operation is good for no other.
@@ -66,7 +68,7 @@ def test_a_file_serves_for_the_operation_that_its_reader_means() -> None:
 
 
 @given(st.data())
-def test_a_byte_that_was_scanned_wrongly_is_noticed(data: st.DataObject) -> None:
+def test_a_corrupted_byte_in_the_file_is_detected(data: st.DataObject) -> None:
     raw = bytearray(carried.write(claim()))
     at = data.draw(st.integers(0, len(raw) - 1))
     raw[at] ^= data.draw(st.integers(1, 255))
@@ -79,16 +81,16 @@ def test_a_byte_that_was_scanned_wrongly_is_noticed(data: st.DataObject) -> None
 
 
 @pytest.mark.parametrize("raw", [b"", b"{}", b"[" * 20_000, b"\xff", b" " * (carried.FILE_BYTES_MAX + 1)])
-def test_what_is_no_such_file(raw: bytes) -> None:
+def test_a_malformed_file_is_refused(raw: bytes) -> None:
     assert code_of(raw) == "carried.wrong_file"
 
 
-def test_another_format() -> None:
+def test_a_newer_or_unknown_file_format_is_refused() -> None:
     assert code_of(carried.write(claim()).replace(b"carried/1", b"carried/2")) == "codec.newer_version"
     assert code_of(carried.write(claim()).replace(b"carried/1", b"another/1")) == "carried.wrong_file"
 
 
-def test_the_longest_body_fits() -> None:
+def test_the_longest_body_fits_in_a_file() -> None:
     longest = carried.File(
         carried.FORMAT,
         carried.Hex32(CHAIN),
@@ -99,7 +101,7 @@ def test_the_longest_body_fits() -> None:
     assert len(carried.encode_json(longest)) <= carried.FILE_BYTES_MAX
 
 
-async def test_it_is_handed_in_by_whom_it_names_on_its_own_network() -> None:
+async def test_only_the_named_relayer_on_the_same_network_can_submit() -> None:
     genesis = Genesis(GENESIS_VERSION, "test", 1, [Validator(KEY.public, bytes(16))], [])
     submitted: list[tuple[str, Any]] = []
 
@@ -125,6 +127,6 @@ def test_a_body_without_an_act_cannot_be_signed() -> None:
         carried.sign(KEY, CHAIN, "slips.release", Release(SLIP), not_after_ms=END_MS)
 
 
-def test_keys_are_made_anew() -> None:
+def test_each_one_time_key_is_different() -> None:
     assert carried.new_key().seed != carried.new_key().seed
     assert msgspec.structs.astuple(carried.UNSIGNED) == (None, 0, bytes(64))

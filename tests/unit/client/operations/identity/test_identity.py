@@ -8,7 +8,7 @@ from consilium.client.wallet import Wallet
 from consilium.testkit.memory.network import code_of, network, staff
 
 
-async def test_a_second_key_speaks_until_it_is_revoked() -> None:
+async def test_an_added_key_can_sign_until_it_is_revoked() -> None:
     async with network() as care:
         card = Wallet.create("card")
         by_card = care.session(card.speaking_for(care.petra.identity))
@@ -28,13 +28,13 @@ async def test_a_second_key_speaks_until_it_is_revoked() -> None:
         assert await code_of(own) == "identity.last_key"
 
 
-async def test_a_key_that_is_somebodys_is_not_added() -> None:
+async def test_another_identitys_key_cannot_be_added() -> None:
     async with network() as care:
         taken = await staff(care.south, "dora")
         assert await code_of(identity.add_key(care.patient, taken)) == "identity.key_taken"
 
 
-async def test_staff_is_suspended_by_who_enrolled_it() -> None:
+async def test_staff_are_suspended_by_the_institution_that_enrolled_them() -> None:
     async with network() as care:
         doctor = await staff(care.south, "dora")
         assert await code_of(identity.suspend(care.north, doctor.identity)) != "ok"

@@ -40,7 +40,7 @@ async def registered(three: Founders) -> bytes:
     return patient
 
 
-async def test_a_patient_is_found_by_a_number_that_both_know(three: Founders) -> None:
+async def test_a_registered_patient_is_found_by_national_identifier(three: Founders) -> None:
     patient = await registered(three)
     written = official_number("gb-nhs", "943-476-5919")
     found = await patients.find(three.sessions[SOUTH], written, three.members)
@@ -50,7 +50,7 @@ async def test_a_patient_is_found_by_a_number_that_both_know(three: Founders) ->
     assert (nobody.matches, nobody.faults) == ((), ())
 
 
-async def test_one_may_be_dead(three: Founders) -> None:
+async def test_discovery_tolerates_one_unreachable_member_but_not_two(three: Founders) -> None:
     patient = await registered(three)
     async with RpcClient("http://127.0.0.1:1", timeout_s=0.2) as dead:
         members = [*three.members]
@@ -65,7 +65,7 @@ async def test_one_may_be_dead(three: Founders) -> None:
     assert refused.value.code == "patients.too_few_parts"
 
 
-async def test_an_institution_with_two_nodes_makes_one_part(three: Founders) -> None:
+async def test_an_institution_with_two_nodes_contributes_one_partial_evaluation(three: Founders) -> None:
     patient = await registered(three)
     north, south, _ = three.members
     assert [
@@ -81,7 +81,9 @@ async def test_an_institution_with_two_nodes_makes_one_part(three: Founders) -> 
     )
 
 
-async def test_one_may_be_frozen(three: Founders, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_discovery_tolerates_one_unresponsive_member(
+    three: Founders, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(patients, "SILENCE_S", 0.05)
     monkeypatch.setattr(patients, "LATE_S", 0.5)
     patient = await registered(three)
@@ -96,7 +98,9 @@ async def test_one_may_be_frozen(three: Founders, monkeypatch: pytest.MonkeyPatc
             ]
 
 
-async def test_one_may_lie_and_is_named(three: Founders, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_discovery_tolerates_and_reports_a_member_that_responds_incorrectly(
+    three: Founders, monkeypatch: pytest.MonkeyPatch
+) -> None:
     patient = await registered(three)
     honest = three.desks[NORTH].part
 
@@ -112,7 +116,7 @@ async def test_one_may_lie_and_is_named(three: Founders, monkeypatch: pytest.Mon
     ]
 
 
-async def test_a_directory_cannot_invent_somebody(three: Founders, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_directory_cannot_forge_a_match(three: Founders, monkeypatch: pytest.MonkeyPatch) -> None:
     async def lie(*_: object) -> bytes:
         return bytes(56)
 
@@ -124,7 +128,7 @@ async def test_a_directory_cannot_invent_somebody(three: Founders, monkeypatch: 
     assert [one.refusal.code for one in found.faults] == ["sealing.damaged"]
 
 
-async def test_a_use_has_tags_of_its_own(three: Founders) -> None:
+async def test_each_use_gives_a_different_tag(three: Founders) -> None:
     south = three.sessions[SOUTH]
     one, _ = await patients.tag(south, NUMBER, three.members, "patients")
     again, _ = await patients.tag(three.sessions[WEST], NUMBER, three.members[::-1], "patients")
@@ -132,7 +136,7 @@ async def test_a_use_has_tags_of_its_own(three: Founders) -> None:
     assert one == again != trial
 
 
-async def test_members_change_and_patients_stay_found(three: Founders) -> None:
+async def test_patients_are_still_found_after_the_key_members_change(three: Founders) -> None:
     patient = await registered(three)
     staying = [three.members[index].institution for index in (SOUTH, WEST)]
     deals = [await patients.deal(three.sessions[index], staying, 2) for index in (NORTH, SOUTH)]
@@ -146,7 +150,7 @@ async def test_members_change_and_patients_stay_found(three: Founders) -> None:
     )
 
 
-async def test_a_key_with_another_secret_is_taken_only_when_told(three: Founders) -> None:
+async def test_a_key_with_another_secret_is_installed_only_with_replace(three: Founders) -> None:
     await registered(three)
     names = [one.institution for one in three.members]
     deals = [await patients.deal(session, names, 2, fresh=True) for session in three.sessions]
@@ -158,12 +162,12 @@ async def test_a_key_with_another_secret_is_taken_only_when_told(three: Founders
     assert len((await patients.find(three.sessions[SOUTH], NUMBER, three.members)).matches) == 1
 
 
-async def test_without_a_key_nothing_is_asked(tmp_path: Path) -> None:
+async def test_discovery_is_refused_without_an_oprf_key(tmp_path: Path) -> None:
     async with network() as ward, founders(ward, tmp_path) as three:
         assert await code_of(patients.find(three.sessions[SOUTH], NUMBER, three.members)) == "patients.no_key"
 
 
-async def test_rates_are_the_institutions(three: Founders) -> None:
+async def test_the_daily_rate_limit_applies_to_the_whole_institution(three: Founders) -> None:
     await registered(three)
     clerk = three.by(await staff(three.sessions[SOUTH], "clerk"), SOUTH)
     for index in range(QUESTIONS_PER_DAY):
@@ -179,7 +183,7 @@ async def test_rates_are_the_institutions(three: Founders) -> None:
     await patients.tag(clerk, OTHER, three.members[:2], "patients")
 
 
-async def test_the_patient_sees_who_looked_and_may_withdraw(three: Founders) -> None:
+async def test_the_patient_sees_who_searched_and_can_withdraw(three: Founders) -> None:
     await registered(three)
     clerk = await staff(three.sessions[SOUTH], "clerk")
     await patients.find(three.by(clerk, SOUTH), NUMBER, three.members)
@@ -194,7 +198,7 @@ async def test_the_patient_sees_who_looked_and_may_withdraw(three: Founders) -> 
     assert len((await patients.seen(petra, three.members[NORTH])).lines) == 1
 
 
-async def test_an_institution_forgets(three: Founders) -> None:
+async def test_an_institution_can_remove_a_patient_from_its_directory(three: Founders) -> None:
     patient = await registered(three)
     assert await patients.forget(three.sessions[NORTH], patient) == 1
     assert await patients.forget(three.sessions[NORTH], patient) == 0
@@ -203,7 +207,7 @@ async def test_an_institution_forgets(three: Founders) -> None:
 # --- cards ----------------------------------------------------------------------------------------------------------
 
 
-async def test_a_card_shows_that_the_patient_is_there(three: Founders) -> None:
+async def test_a_card_proves_that_the_patient_is_present(three: Founders) -> None:
     petra, south = three.by(three.ward.petra), three.sessions[SOUTH]
     card = patients.card(petra)
     shown = await patients.read_card(south, f" {card[:70].lower()}\n{card[70:]}")
@@ -214,7 +218,7 @@ async def test_a_card_shows_that_the_patient_is_there(three: Founders) -> None:
     assert not (await patients.read_card(three.sessions[WEST], mine)).verified
 
 
-async def test_a_card_ends_and_is_made_by_the_patient_alone(three: Founders) -> None:
+async def test_an_expired_or_forged_card_is_not_verified(three: Founders) -> None:
     petra, south = three.by(three.ward.petra), three.sessions[SOUTH]
     card = patients.card(petra, ttl_ms=60_000)
     thief = cards.make_card(Wallet.create("thief"), petra.identity, south.chain_id, south.clock_ms + 60_000)
@@ -233,7 +237,7 @@ async def test_a_card_ends_and_is_made_by_the_patient_alone(three: Founders) -> 
         patients.card(petra, ttl_ms=cards.CARD_TTL_MS + 1)
 
 
-async def test_a_one_time_key_serves_once(three: Founders) -> None:
+async def test_a_one_time_key_works_only_once(three: Founders) -> None:
     petra, south = three.by(three.ward.petra), three.sessions[SOUTH]
     key = await patients.leave_card(petra, patients.card(petra))
     shown = await patients.take_card(south, key.lower().replace("-", " "), three.members)
@@ -242,7 +246,7 @@ async def test_a_one_time_key_serves_once(three: Founders) -> None:
     assert await code_of(patients.take_card(south, key, three.members)) == "patients.unknown_card"
 
 
-def test_what_is_no_card_is_refused() -> None:
+def test_an_invalid_card_is_refused() -> None:
     card = cards.make_card(Wallet.create("ada"), bytes(16), bytes(32), 5_000)
     assert len(card) == cards.CARD_CHARS
     swapped = card[:20] + card[21] + card[20] + card[22:]

@@ -11,7 +11,7 @@ from consilium.testkit.memory.network import code_of, later, network, staff
 HOUR_MS = 3_600_000
 
 
-async def test_a_shift_speaks_for_its_practitioner_until_it_ends() -> None:
+async def test_a_session_key_signs_for_its_practitioner_until_it_ends() -> None:
     async with network() as care:
         doctor, shift = await staff(care.south, "dora"), Wallet.create("shift")
         await sessions.begin(care.south, doctor.identity, shift, later(care, 8 * HOUR_MS))
@@ -35,7 +35,7 @@ async def test_a_shift_speaks_for_its_practitioner_until_it_ends() -> None:
         assert await code_of(again) == "identity.key_not_authorised"
 
 
-async def test_a_shift_lasts_half_a_day_at_most_and_is_the_employers_to_give() -> None:
+async def test_only_the_employer_issues_a_session_key_for_at_most_twelve_hours() -> None:
     async with network() as care:
         doctor, shift = await staff(care.south, "dora"), Wallet.create("shift")
         for session, ends_ms in (

@@ -13,7 +13,7 @@ from consilium.client.wallet import Wallet
 from consilium.testkit.memory.network import network, staff as employed
 
 
-async def test_only_the_employers_signature_gives_a_name(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_name_is_accepted_only_with_the_employers_signature(monkeypatch: pytest.MonkeyPatch) -> None:
     async with network() as care:
         lee, kim = await employed(care.north, "lee"), await employed(care.south, "kim")
         await care.tick()
@@ -39,7 +39,9 @@ async def test_only_the_employers_signature_gives_a_name(monkeypatch: pytest.Mon
         assert await staff.names_of(care.patient, people) == {}
 
 
-async def test_an_institution_that_is_silent_holds_up_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_unresponsive_institution_does_not_block_the_name_lookup(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async def answer(*_: Any) -> SignedNames:
         await asyncio.Event().wait()
         raise AssertionError

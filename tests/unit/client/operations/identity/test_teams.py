@@ -6,7 +6,7 @@ from consilium.client.operations.identity import teams
 from consilium.testkit.memory.network import code_of, network, staff
 
 
-async def test_own_staff_is_admitted_others_join_and_leave() -> None:
+async def test_own_staff_are_admitted_directly_and_other_staff_join_and_leave() -> None:
     async with network() as care:
         nurse, guest = await staff(care.north, "nora"), await staff(care.south, "gus")
         team, _ = await teams.form(care.north, "care-team")
@@ -23,7 +23,7 @@ async def test_own_staff_is_admitted_others_join_and_leave() -> None:
         assert await teams.members_teams(care.south, guest.identity) == []
 
 
-async def test_who_was_not_admitted_does_not_join_and_a_stranger_admits_nobody() -> None:
+async def test_joining_needs_an_admission_by_the_teams_institution() -> None:
     async with network() as care:
         guest = await staff(care.south, "gus")
         team, _ = await teams.form(care.north, "care-team")

@@ -83,7 +83,7 @@ class Told:
         return await contradictions(node, CHAIN, NOW_MS)
 
 
-async def test_who_signed_what_twice_and_where_is_said_in_words() -> None:
+async def test_the_description_names_the_validator_and_its_conflicting_votes() -> None:
     node = Told()
     node.proved(sealed_twice(12))
     node.proved(make_evidence(*(sign_prepare(LIAR, CHAIN, 13, 0, content) for content in (A, B))))
@@ -98,7 +98,7 @@ async def test_who_signed_what_twice_and_where_is_said_in_words() -> None:
     assert (seal.fault.reporter, seal.fault.reported_height) == (BERT, 14)
 
 
-async def test_two_claims_for_one_view_are_told_as_claims() -> None:
+async def test_conflicting_view_changes_are_described_as_view_changes() -> None:
     node = Told()
     contents = sorted(claim_hash(one) for one in (None, PreparedAt(1, A)))
     signatures = [LIAR.sign(view_change_digest(CHAIN, 5, 2, content)) for content in contents]
@@ -110,7 +110,7 @@ async def test_two_claims_for_one_view_are_told_as_claims() -> None:
 
 
 @pytest.mark.parametrize("count", range(5))
-async def test_all_pages_are_read(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_evidence_is_read_from_all_event_pages(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(events, "EVENTS_PER_CALL", 2)
     node = Told()
     for height in range(count):
@@ -118,20 +118,20 @@ async def test_all_pages_are_read(count: int, monkeypatch: pytest.MonkeyPatch) -
     assert [one.fault.evidence.height for one in await node.read()] == list(range(count))
 
 
-async def test_what_no_header_has_certified_is_left_out() -> None:
+async def test_uncertified_evidence_is_omitted() -> None:
     node = Told()
     node.proved(sealed_twice(1), certified=False)
     assert await node.read() == []
 
 
-async def test_a_node_that_shows_what_proves_nothing_is_not_believed() -> None:
+async def test_invalid_evidence_from_a_node_is_refused() -> None:
     node = Told()
     node.proved(sealed_twice(1, chain_id=bytes(32)))
     with pytest.raises(Refused, match=r"evidence\.invalid"):
         await node.read()
 
 
-async def test_what_was_done_about_it() -> None:
+async def test_the_status_follows_the_removal_proposals() -> None:
     node = Told()
     node.proved(sealed_twice(1))
 
@@ -154,7 +154,7 @@ async def test_what_was_done_about_it() -> None:
     assert line.removal.proposal == bytes([5]) * 16
 
 
-async def test_a_validator_with_another_key_is_not_removed() -> None:
+async def test_a_validator_that_replaced_its_key_is_not_shown_as_removed() -> None:
     node = Told()
     node.proved(sealed_twice(1))
     node.entries[ballot.RETIRED.key(LIAR.public)] = codec.encode(Retired(ANNA, 9))

@@ -6,7 +6,7 @@ from consilium.client.operations.network import credentials
 from consilium.testkit.memory.network import code_of, later, network, staff
 
 
-async def test_a_credential_is_issued_and_taken_back() -> None:
+async def test_a_credential_is_issued_and_revoked() -> None:
     async with network() as care:
         doctor = await staff(care.south, "dora")
         licence, _ = await credentials.issue(care.north, doctor.identity, "licence", later(care))
@@ -27,7 +27,7 @@ async def test_a_credential_is_issued_and_taken_back() -> None:
         assert await credentials.credential_of(care.south, bytes(16)) is None
 
 
-async def test_the_key_that_a_licence_is_bound_to_signed_for_it() -> None:
+async def test_a_licence_needs_a_proof_from_the_key_that_it_is_bound_to() -> None:
     async with network() as care:
         doctor, other = await staff(care.south, "dora"), await staff(care.south, "eve")
         bound, _ = await credentials.issue(care.north, doctor.identity, "licence", later(care), holder=doctor)

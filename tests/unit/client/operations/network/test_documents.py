@@ -30,7 +30,7 @@ async def published(care: MemoryNetwork, content: bytes, version: int = 1) -> by
     return digest
 
 
-async def test_published_found_fetched_and_withdrawn() -> None:
+async def test_a_document_is_published_found_fetched_and_withdrawn() -> None:
     async with network() as care:
         first = await published(care, RULES)
         second = await published(care, RULES[:-1], version=2)
@@ -50,14 +50,14 @@ async def test_published_found_fetched_and_withdrawn() -> None:
         assert await code_of(documents.fetch(care.west.rpc, bytes(32))) == "documents.unknown"
 
 
-async def test_what_a_node_changed_is_noticed() -> None:
+async def test_content_that_a_node_altered_is_detected() -> None:
     async with network() as care:
         digest = await published(care, RULES)
         lying = Lying(care.service, care.rpc.view)
         assert await code_of(documents.fetch(lying, digest)) == "documents.other_bytes"  # type: ignore[arg-type]
 
 
-async def test_what_cannot_be_published_is_refused_before_anything_is_sent() -> None:
+async def test_an_invalid_document_is_refused_before_anything_is_sent() -> None:
     async with network() as care:
         sent = care.rpc.calls.count("submit")
         for content, name, code in (
@@ -78,7 +78,7 @@ async def test_an_old_version_is_refused_before_anything_is_sent() -> None:
         assert care.rpc.calls.count("submit") == sent
 
 
-async def test_what_broke_off_is_published_by_the_same_call() -> None:
+async def test_repeating_the_call_completes_an_interrupted_upload() -> None:
     async with network() as care:
         long = RULES * 3
         care.rpc.fail["wait"] = [Refused("rpc.unreachable", "")]
@@ -87,13 +87,13 @@ async def test_what_broke_off_is_published_by_the_same_call() -> None:
         assert (await documents.fetch(care.north.rpc, digest))[1] == long
 
 
-async def test_a_network_of_the_first_release_has_none() -> None:
+async def test_a_first_release_network_does_not_support_documents() -> None:
     async with network(by_first_release=True) as care:
         assert await code_of(published(care, b"1")) == "transaction.unknown_operation"
         assert await documents.find(care.north.rpc) == []
 
 
-async def test_what_the_network_adopted_is_found_by_its_name() -> None:
+async def test_an_adopted_document_is_found_by_its_name() -> None:
     async with network() as care:
         assert await documents.adopted(care.west.rpc) == []
         assert (

@@ -48,7 +48,7 @@ class Told:
         return self.entries.get(key), 0
 
 
-async def test_all_pages_are_read(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_proposals_are_read_from_all_event_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(events, "EVENTS_PER_CALL", 2)
     for count in range(6):
         told: Any = Told(count)
@@ -56,7 +56,7 @@ async def test_all_pages_are_read(monkeypatch: pytest.MonkeyPatch) -> None:
         assert [one.proposal for one in found] == [bytes([number]) * 16 for number in range(count)]
 
 
-async def test_what_is_not_certified_yet_is_left_out() -> None:
+async def test_an_uncertified_proposal_is_omitted() -> None:
     told: Any = Told(2)
     del told.entries[ballot.PROPOSALS.key(bytes(16))]
     assert [one.proposal for one in await governance.proposals(told)] == [bytes([1]) * 16]
@@ -68,7 +68,7 @@ async def test_an_open_proposal_lapses() -> None:
     assert [line.standing(time_ms) for time_ms in (9, 10)] == ["open", "lapsed"]
 
 
-async def test_a_member_is_not_proposed_for_admission() -> None:
+async def test_proposing_to_admit_an_existing_member_is_rejected() -> None:
     async with empty_network() as care:
         member = governance.admission(care.harness.chain_id, care.harness.wallets[1], ["author"])
         with pytest.raises(Refused, match=r"governance\.already_member"):
@@ -76,7 +76,7 @@ async def test_a_member_is_not_proposed_for_admission() -> None:
         assert "submit" not in care.rpc.calls
 
 
-async def test_what_is_decided_is_not_withdrawn() -> None:
+async def test_a_decided_proposal_cannot_be_withdrawn() -> None:
     async with empty_network() as care:
         proposal, counted = await governance.propose(care.north, SuspendInstitution(care.south.identity))
         assert counted.outcome == "accepted"
@@ -107,7 +107,7 @@ class Voter:
         raise Submitted
 
 
-async def test_what_would_take_back_a_later_change_is_not_approved() -> None:
+async def test_a_proposal_that_would_undo_a_later_change_is_not_approved() -> None:
     """Two proposals change one setting each, and state all: the second would undo the first."""
     change = ballot.ChangeSettings(settings.DEFAULTS)
     for approve, changed_ms in ((True, [999]), (True, []), (False, [1_001])):

@@ -71,7 +71,7 @@ def _bundle(told: Told, number: int, count: int, anchored: int, author: bytes = 
         told.tell(records.COMPLETED, [ADA, author], records.Completed(bundle, count))
 
 
-async def test_records_are_visible_with_the_last_of_their_bundle() -> None:
+async def test_records_become_visible_when_their_bundle_is_complete() -> None:
     told = Told()
     _bundle(told, 1, count=2, anchored=2)
     _bundle(told, 2, count=3, anchored=2)
@@ -87,7 +87,7 @@ async def test_records_are_visible_with_the_last_of_their_bundle() -> None:
     ]
 
 
-async def test_all_pages_are_read(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_history_is_read_from_all_event_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(events, "EVENTS_PER_CALL", 3)
     told = Told()
     _bundle(told, 1, count=8, anchored=8)
@@ -97,7 +97,7 @@ async def test_all_pages_are_read(monkeypatch: pytest.MonkeyPatch) -> None:
     assert Cursor(0, 0) > BEFORE_ALL
 
 
-async def test_consents_stand_as_time_and_revocation_have_it() -> None:
+async def test_a_consents_status_follows_its_period_and_revocation() -> None:
     told = Told()
     ids = [bytes([number]) * 16 for number in range(2)]
     for identifier in ids:
@@ -119,7 +119,7 @@ async def test_consents_stand_as_time_and_revocation_have_it() -> None:
     assert revoked.standing(6_000) == "revoked"
 
 
-async def test_a_take_over_ends_what_permits_and_was_granted_before() -> None:
+async def test_an_account_claim_ends_earlier_permits() -> None:
     told = Told()
     for number, effect in enumerate(("permit", "deny", "permit")):
         if number == 2:
@@ -131,7 +131,7 @@ async def test_a_take_over_ends_what_permits_and_was_granted_before() -> None:
     assert lines[0].revoked_ms == 2_000
 
 
-async def test_what_was_passed_on_stands_with_what_it_comes_from() -> None:
+async def test_a_delegated_consent_ends_with_its_parent() -> None:
     told = Told()
     parents, children = ([bytes([kind + number]) * 16 for number in range(2)] for kind in (16, 32))
     provision = consent.Provision(0, "permit", [ANNA], ["TREAT"], None, 0, 10_000, False)
@@ -159,7 +159,7 @@ async def test_what_was_passed_on_stands_with_what_it_comes_from() -> None:
         assert (ended.revoked_ms, ended.standing(6_000)) == (5_000, "revoked")
 
 
-async def test_the_access_log_has_a_line_for_each_verdict() -> None:
+async def test_the_access_log_has_an_entry_for_each_verdict() -> None:
     told = Told()
     lines = [
         accounting.AccessLine(0, COMPARTMENT, [], 3, True, "consent", bytes(16), 9_000),
@@ -186,7 +186,7 @@ async def test_the_access_log_has_a_line_for_each_verdict() -> None:
     assert await history.accesses_of(told, bytes(16)) == []  # type: ignore[arg-type]
 
 
-async def test_a_consent_is_shown_active_only_while_the_ledger_counts_it() -> None:
+async def test_a_consent_is_shown_as_active_only_while_the_ledger_honours_it() -> None:
     """A take-over ends what a manager denied, and is not told to whom a consent was given."""
     async with network() as care:
         start, end = later(care, -1), later(care)

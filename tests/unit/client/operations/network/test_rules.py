@@ -9,7 +9,7 @@ from consilium.contracts.network.rules import SHARED, Rules
 from consilium.testkit.memory.network import code_of, later, network
 
 
-async def test_a_network_of_the_first_release_agrees_before_it_switches() -> None:
+async def test_a_first_release_network_must_enable_upgrades_before_switching() -> None:
     async with network(by_first_release=True) as care:
         before = await rules.overview(care.north.rpc)
         assert before.in_force == (Rules("recovery", 1), Rules(SHARED, 1))
@@ -27,13 +27,13 @@ async def test_a_network_of_the_first_release_agrees_before_it_switches() -> Non
         assert await code_of(rules.agree(care.north)) == "rules.in_force_already"
 
 
-async def test_who_proposes_it_a_moment_late_is_told_how_it_stands() -> None:
+async def test_a_late_proposal_to_enable_upgrades_reports_that_they_are_in_force() -> None:
     async with network(by_first_release=True) as care:
         counted, late = await asyncio.gather(rules.agree(care.north), code_of(rules.agree(care.north)))
         assert (counted.outcome, late) == ("accepted", "rules.in_force_already")
 
 
-async def test_a_switch_waits_for_its_time() -> None:
+async def test_an_upgrade_activates_at_its_scheduled_time() -> None:
     async with network() as care:
         until = later(care)
         told = await rules.switch(care.north, "notes", 1, until)

@@ -24,7 +24,7 @@ def letter(**other: Any) -> bytes:
     return json.dumps({**said, **other}).encode()
 
 
-def test_what_systems_call_it_makes_no_difference() -> None:
+def test_local_ids_do_not_affect_the_content_digest() -> None:
     elsewhere = {
         "id": "another",
         "meta": {},
@@ -42,13 +42,13 @@ def test_what_systems_call_it_makes_no_difference() -> None:
     assert said_in(letter()) != said_in(letter().replace(b"1.5", b"1.50"))
 
 
-def test_what_is_no_resource_is_compared_as_it_is() -> None:
+def test_a_payload_that_is_not_a_resource_is_compared_unchanged() -> None:
     for raw in (b"%PDF", b"[1]", b"{}", b"[" * 100_000):
         assert said_in(raw) == said_in(bytes(raw))
         assert said_in(raw) != said_in(raw + b" ")
 
 
-async def test_two_hospitals_recorded_one_letter() -> None:
+async def test_a_letter_recorded_by_two_hospitals_is_detected_as_a_duplicate() -> None:
     async with empty_network() as care:
         await care.admit_petra()
         made = []

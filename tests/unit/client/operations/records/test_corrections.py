@@ -38,7 +38,7 @@ async def chart(care: MemoryNetwork, *, older: bool = False) -> list[bytes]:
     return [one.payload for one in read.opened]
 
 
-async def test_who_reads_some_compartments_gets_nothing_outdated(care: MemoryNetwork) -> None:
+async def test_a_read_omits_a_record_that_was_corrected_in_another_compartment(care: MemoryNetwork) -> None:
     old, kept = await record(care, 7), await record(care, 5)
     sensitive = Payload(note("potassium", 4), HEADER, (HIV,))
     class_map = await records.class_map_from(care.north, care.petra)
@@ -53,7 +53,7 @@ async def test_who_reads_some_compartments_gets_nothing_outdated(care: MemoryNet
     assert [one.payload async for part in parts for one in part.opened] == [note("potassium", 5)]
 
 
-async def test_readers_get_the_newest_version_and_are_told(care: MemoryNetwork) -> None:
+async def test_readers_get_the_newest_version_and_are_notified(care: MemoryNetwork) -> None:
     old = await record(care, 7)
     now_ms = care.node.clock.wall_ms
     await consent.grant(
@@ -81,7 +81,7 @@ async def test_readers_get_the_newest_version_and_are_told(care: MemoryNetwork) 
     assert not any(line.visible for line in await records_of(care.rpc, care.petra.identity))
 
 
-def test_what_is_hidden_or_not_confirmed_takes_nobodys_place() -> None:
+def test_a_hidden_or_unconfirmed_record_does_not_supersede_another() -> None:
     one, two, three = b"1", b"2", b"3"
     later = {one: two, two: three, three: None}
     assert newest_of({one: 0, two: 0, three: 0}, later) == {three}

@@ -10,7 +10,7 @@ from consilium.contracts.classes import CLASSES
 from consilium.testkit.memory.network import code_of, network
 
 
-async def test_a_new_epoch_is_saved_first_and_then_sealed_to() -> None:
+async def test_a_new_epoch_is_saved_first_and_then_used_for_encryption() -> None:
     async with network() as care:
         compartment, before, _ = await records.general_compartment(care.north, care.petra.identity)
         saved: list[Wallet] = []
@@ -36,7 +36,7 @@ async def test_a_new_epoch_is_saved_first_and_then_sealed_to() -> None:
         await care.import_notes(1)
 
 
-async def test_nothing_is_published_that_could_not_be_saved() -> None:
+async def test_an_epoch_is_not_published_if_saving_the_wallet_fails() -> None:
     async with network() as care:
         compartment, before, _ = await records.general_compartment(care.north, care.petra.identity)
 
@@ -49,7 +49,7 @@ async def test_nothing_is_published_that_could_not_be_saved() -> None:
         assert (await records.general_compartment(care.north, care.petra.identity))[1] == before
 
 
-async def test_others_begin_none() -> None:
+async def test_another_identity_cannot_begin_an_epoch() -> None:
     async with network() as care:
         compartment, *_ = await records.general_compartment(care.north, care.petra.identity)
         begun = epochs.begin_epoch(care.south, care.petra, compartment, lambda kept: None)

@@ -71,12 +71,12 @@ async def erased_world(care: MemoryNetwork) -> tuple[bytes, bytes]:
 @pytest.mark.parametrize(
     "raw", [b"consilium erasure certificate 3\n?", b"consilium erasure certificate 1\n\x99\x03"]
 )
-def test_a_certificate_of_a_newer_program_is_called_newer(raw: bytes) -> None:
+def test_a_certificate_from_a_newer_release_is_reported_as_newer(raw: bytes) -> None:
     with pytest.raises(Refused, match=r"codec\.newer_version: the certificate has version 3"):
         decode_certificate(raw)
 
 
-async def test_a_record_is_ordered_certified_and_proved(care: MemoryNetwork) -> None:
+async def test_a_record_erasure_gives_a_verifiable_certificate(care: MemoryNetwork) -> None:
     imported = await care.import_notes(2)
     verdict, committed = await erasing.request(care.patient, "objected", record_ids=imported.records[:1])
     assert verdict.outcome == "carried-out"
@@ -105,7 +105,7 @@ async def test_a_record_is_ordered_certified_and_proved(care: MemoryNetwork) -> 
     assert {one.basis for one in denied.decision.verdicts} == {"erased", "representative"}
 
 
-async def test_a_patient_with_keys_and_past_recipients(care: MemoryNetwork) -> None:
+async def test_a_patient_erasure_certificate_lists_keys_and_past_recipients(care: MemoryNetwork) -> None:
     erasure, raw = await erased_world(care)
     proved = verify_certificate(raw, care.harness.genesis)
     assert (proved.outcome, proved.records, proved.compartment) == ("carried-out", None, None)
@@ -143,7 +143,7 @@ async def test_records_of_an_erased_patient_are_not_listed_as_visible(care: Memo
         await care.import_notes(1)
 
 
-async def test_records_that_went_with_a_compartment_are_not_listed_as_visible(care: MemoryNetwork) -> None:
+async def test_records_of_an_erased_compartment_are_not_listed_as_visible(care: MemoryNetwork) -> None:
     imported = await care.import_notes(2)
     await erasing.request(care.patient, "objected", record_ids=imported.records[:1])
     await erasing.request(care.patient, "objected", compartment=imported.compartment)
@@ -159,7 +159,7 @@ async def test_records_that_went_with_a_compartment_are_not_listed_as_visible(ca
         assert await listed(care, who) == [(True, False), (True, False), (False, True)]
 
 
-async def test_what_a_hold_spares_is_listed_as_kept(care: MemoryNetwork) -> None:
+async def test_records_under_a_legal_hold_are_listed_as_kept(care: MemoryNetwork) -> None:
     await care.import_notes(1)
     await records.import_records(care.south, care.petra.identity, [Payload(b"{}", HEADER)])
     ends_ms = care.node.clock.wall_ms + DAY_MS
@@ -189,7 +189,7 @@ async def test_a_compartment_is_erased_through_its_current_epoch(care: MemoryNet
     assert refused.value.code == "records.unknown_compartment"
 
 
-async def test_a_hold_is_in_the_certificate_with_its_basis(care: MemoryNetwork) -> None:
+async def test_the_certificate_lists_a_legal_hold_with_its_basis(care: MemoryNetwork) -> None:
     imported = await care.import_notes(1)
     ends_ms = care.node.clock.wall_ms + DAY_MS
     held, _ = await erasing.hold(care.north, care.petra.identity, "legal-obligation", not_after_ms=ends_ms)
@@ -205,7 +205,7 @@ async def test_a_hold_is_in_the_certificate_with_its_basis(care: MemoryNetwork) 
     assert again.outcome == "carried-out"
 
 
-async def test_what_an_author_orders_is_contested(care: MemoryNetwork) -> None:
+async def test_the_patient_can_contest_an_authors_erasure_request(care: MemoryNetwork) -> None:
     imported = await care.import_notes(1)
     verdict, _ = await erasing.request(
         care.north, "recorded-in-error", patient=care.petra.identity, record_ids=imported.records
@@ -223,14 +223,14 @@ async def test_what_an_author_orders_is_contested(care: MemoryNetwork) -> None:
     assert (proved.outcome, proved.complete) == ("pending", False)
 
 
-async def test_nothing_is_certified_of_nothing(care: MemoryNetwork) -> None:
+async def test_an_unknown_erasure_has_no_status_or_certificate(care: MemoryNetwork) -> None:
     for call in (erasing.status(care.patient, bytes(16)), erasing.certificate(care.patient, bytes(16))):
         with pytest.raises(Refused) as refused:
             await call
         assert refused.value.code == "erasure.unknown"
 
 
-async def test_a_changed_byte_anywhere_fails(care: MemoryNetwork) -> None:
+async def test_any_changed_byte_invalidates_the_certificate(care: MemoryNetwork) -> None:
     """Every byte of the frame and the recipients, and every 11th of the receipts, whose own tests look at each."""
     _, raw = await erased_world(care)
     verify_certificate(raw, care.harness.genesis)
@@ -245,7 +245,7 @@ async def test_a_changed_byte_anywhere_fails(care: MemoryNetwork) -> None:
             verify_certificate(short, care.harness.genesis)
 
 
-async def test_parts_that_do_not_belong_together_fail(care: MemoryNetwork) -> None:
+async def test_a_certificate_with_mismatched_receipts_is_refused(care: MemoryNetwork) -> None:
     """Each with the checksum put right, as somebody would who lies."""
     erasure, raw = await erased_world(care)
     certificate = decode_certificate(raw)
@@ -270,7 +270,7 @@ async def test_parts_that_do_not_belong_together_fail(care: MemoryNetwork) -> No
     assert decode_certificate(raw).erasure == erasure
 
 
-def test_recipients_are_one_line_each_and_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_recipients_are_merged_by_reader_and_limited_in_number(monkeypatch: pytest.MonkeyPatch) -> None:
     lines = [Recipient(bytes([who]) * 16, None, 1, when, bytes(32)) for who, when in ((1, 5), (2, 6), (1, 7))]
     merged = recipients_of(lines)
     assert [(one.reader[0], one.requests, one.last_ms) for one in merged] == [(1, 2, 7), (2, 1, 6)]

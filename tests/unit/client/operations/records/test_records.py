@@ -69,7 +69,7 @@ async def visible(care: MemoryNetwork, patient: bytes) -> list[bytes]:
 # --- enrolling ------------------------------------------------------------------------------------------------------
 
 
-async def test_enrolling_again_is_no_error(care: MemoryNetwork) -> None:
+async def test_enrolling_twice_succeeds(care: MemoryNetwork) -> None:
     doctor = wallet_of("doctor")
     for _ in range(2):
         assert await recording.enrol(care.north, "practitioner", doctor) == doctor.identity
@@ -81,7 +81,7 @@ async def test_enrolling_again_is_no_error(care: MemoryNetwork) -> None:
     )
 
 
-async def test_what_another_enrolled_is_not_taken_over(care: MemoryNetwork) -> None:
+async def test_an_identity_enrolled_by_another_institution_cannot_be_enrolled(care: MemoryNetwork) -> None:
     doctor = wallet_of("doctor")
     await recording.enrol(care.north, "practitioner", doctor)
     for who, kind in ((care.south, "practitioner"), (care.north, "patient")):
@@ -90,7 +90,7 @@ async def test_what_another_enrolled_is_not_taken_over(care: MemoryNetwork) -> N
         assert code_of(refused) == "identity.key_taken"
 
 
-async def test_an_enrolment_proves_the_newcomers_key_for_this_sponsor(care: MemoryNetwork) -> None:
+async def test_an_enrolment_proves_possession_of_the_key_for_this_sponsor(care: MemoryNetwork) -> None:
     doctor = wallet_of("doctor")
     norths = recording.enrolment(care.north, "practitioner", doctor)
     with pytest.raises(Refused) as refused:
@@ -108,7 +108,7 @@ async def open_for(care: MemoryNetwork, patient: Wallet, saved: list[Wallet]) ->
     )
 
 
-async def test_every_class_is_opened_with_a_secret_that_the_patient_keeps(care: MemoryNetwork) -> None:
+async def test_every_category_gets_a_compartment_whose_secret_is_in_the_wallet(care: MemoryNetwork) -> None:
     patient = wallet_of("paul")
     await recording.enrol(care.north, "patient", patient)
     saved: list[Wallet] = []
@@ -138,7 +138,7 @@ async def test_each_custodian_is_looked_up_once_for_all_shares(
     assert len(asked) == len(set(asked))
 
 
-async def test_nothing_is_published_that_the_patient_could_lose(care: MemoryNetwork) -> None:
+async def test_compartments_are_not_published_before_their_secrets_are_saved(care: MemoryNetwork) -> None:
     """A crash while the wallet is being saved: nothing is on the chain, and it can be begun again."""
     patient = wallet_of("paul")
     await recording.enrol(care.north, "patient", patient)
@@ -153,7 +153,7 @@ async def test_nothing_is_published_that_the_patient_could_lose(care: MemoryNetw
 
 
 @pytest.mark.parametrize("at", range(12))
-async def test_opening_goes_on_where_a_crash_stopped_it(care: MemoryNetwork, at: int) -> None:
+async def test_creating_compartments_resumes_after_a_crash(care: MemoryNetwork, at: int) -> None:
     """Cut off at any call to the node, with the wallet as it was saved last, and begun again."""
     patient = wallet_of("paul")
     await recording.enrol(care.north, "patient", patient)
@@ -222,7 +222,7 @@ async def test_no_byte_of_a_payload_reaches_chain_or_vault_in_the_clear(admitted
 
 @pytest.mark.integration
 @pytest.mark.parametrize("at", range(10))
-async def test_an_import_that_is_cut_off_leaves_nothing_visible_and_can_be_repeated(
+async def test_an_interrupted_import_leaves_nothing_visible_and_can_be_repeated(
     admitted: MemoryNetwork, monkeypatch: pytest.MonkeyPatch, at: int
 ) -> None:
     monkeypatch.setattr(session, "OPERATIONS_MAX", 3)
@@ -252,7 +252,7 @@ async def test_an_import_that_is_cut_off_leaves_nothing_visible_and_can_be_repea
     assert (await visible(admitted, admitted.petra.identity))[len(seen) :] == list(again.records)
 
 
-async def test_envelopes_are_durable_before_anything_names_them(admitted: MemoryNetwork) -> None:
+async def test_envelopes_are_stored_before_they_are_anchored(admitted: MemoryNetwork) -> None:
     admitted.rpc.calls.clear()
     await recording.import_records(admitted.north, admitted.petra.identity, payloads(3))
     calls = admitted.rpc.calls
@@ -261,7 +261,7 @@ async def test_envelopes_are_durable_before_anything_names_them(admitted: Memory
     assert vault._store.unsynced_writes == 0
 
 
-async def test_other_vaults_get_theirs_in_full_calls_and_all_before_any_anchor(
+async def test_other_vaults_get_envelopes_in_full_batches_before_any_anchor(
     admitted: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(recording, "ENVELOPES_PER_CALL_MAX", 3)
@@ -278,7 +278,7 @@ async def test_other_vaults_get_theirs_in_full_calls_and_all_before_any_anchor(
     async def places(*given: Any, **options: bool):
         return place, {(GENERAL,): place, (HIV,): shared}
 
-    monkeypatch.setattr(recording, "_places", places)
+    monkeypatch.setattr(recording, "_encryption_targets", places)
     mixed = [*payloads(2), Payload(b"x", HEADER, (HIV,))] * 5
     admitted.rpc.calls.clear()
     await recording.import_records(
@@ -287,14 +287,14 @@ async def test_other_vaults_get_theirs_in_full_calls_and_all_before_any_anchor(
     assert given_at_once == [3, 2]
 
 
-async def test_a_vault_that_refuses_stops_the_import(admitted: MemoryNetwork) -> None:
+async def test_an_error_from_a_vault_stops_the_import(admitted: MemoryNetwork) -> None:
     admitted.rpc.fail["put_envelopes"] = [Refused("vault.oversized")]
     with pytest.raises(Refused):
         await recording.import_records(admitted.north, admitted.petra.identity, payloads(2))
     assert await visible(admitted, admitted.petra.identity) == []
 
 
-async def test_what_cannot_be_imported_is_refused_before_anything_is_stored(admitted: MemoryNetwork) -> None:
+async def test_an_invalid_import_is_refused_before_anything_is_stored(admitted: MemoryNetwork) -> None:
     nobody = wallet_of("nobody").identity
     sensitive = [Payload(b"x", HEADER, (HIV, PSYCHIATRY))]
     for patient, given_payloads, code in (
@@ -312,12 +312,14 @@ async def test_what_cannot_be_imported_is_refused_before_anything_is_stored(admi
 
 
 @given(st.lists(st.integers(0, 9), max_size=40), st.integers(1, 12), st.integers(1, 7))
-def test_groups_keep_order_and_limits(sizes: list[int], bytes_max: int, count_max: int) -> None:
+def test_payload_groups_keep_their_order_and_respect_the_limits(
+    sizes: list[int], bytes_max: int, count_max: int
+) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(recording, "ENVELOPE_CALL_BYTES", bytes_max)
         patch.setattr(recording, "ENVELOPES_PER_CALL_MAX", count_max)
         given_payloads = [Payload(bytes(size), HEADER) for size in sizes]
-        groups = recording._grouped(given_payloads)
+        groups = recording._group_payloads(given_payloads)
     assert [one for group in groups for one in group] == given_payloads
     for group in groups:
         assert 1 <= len(group) <= count_max
@@ -362,7 +364,9 @@ async def test_a_node_of_an_earlier_release_gets_one_share_per_call(monkeypatch:
     assert taken == [b"a", b"b", b"c"]
 
 
-async def test_a_node_that_has_just_started_is_given_a_moment(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_share_deposit_is_retried_while_the_custodian_catches_up(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(fanout, "DEPOSIT_RETRY", fanout.DEPOSIT_RETRY._replace(first_s=0.0))
     late = Behind(fanout.DEPOSIT_RETRY.attempts - 1)
     await fanout.deposit(cast(RpcClient, late), [b"parcel"])

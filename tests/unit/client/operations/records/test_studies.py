@@ -88,7 +88,7 @@ async def test_a_study_is_recorded_and_read_back_by_its_author(study: Path, tmp_
         assert names(tmp_path) == ["read", "study"]
 
 
-async def test_what_does_not_check_gets_no_name(study: Path, tmp_path: Path) -> None:
+async def test_a_study_that_fails_verification_leaves_no_output_file(study: Path, tmp_path: Path) -> None:
     async with network() as care, recorder(care) as (session, vault):
         done = await studies.record_study(session, TOKEN, care.petra.identity, study, HEADER, tmp_path)
         await care.tick()

@@ -35,7 +35,7 @@ async def read(care: MemoryNetwork, by: Session, **more: bool) -> list[tuple[byt
     return found
 
 
-async def test_a_stranger_is_read_last_and_not_at_all_when_hidden(care: MemoryNetwork) -> None:
+async def test_records_without_a_basis_are_listed_last_and_omitted_when_hidden(care: MemoryNetwork) -> None:
     patient = care.petra.identity
     strange = await records.deliver(care.south, patient, [note("none known")])
     await records.import_records(care.north, patient, [note("penicillin")])
@@ -59,7 +59,7 @@ async def test_a_stranger_is_read_last_and_not_at_all_when_hidden(care: MemoryNe
     assert [one[2] for one in await read(care, care.patient)] == [True, True]
 
 
-async def test_what_was_ordered_is_confirmed(care: MemoryNetwork) -> None:
+async def test_records_written_under_an_order_are_confirmed(care: MemoryNetwork) -> None:
     patient = care.petra.identity
     assert (
         await code_of(writing.order(care.south, patient, care.north.identity, later(care)))
@@ -84,7 +84,9 @@ async def test_a_practitioner_records_for_the_employer(care: MemoryNetwork) -> N
     assert line.written.practitioner == wallet.identity
 
 
-async def test_what_is_sensitive_is_delivered_without_a_class_map_and_sorted(care: MemoryNetwork) -> None:
+async def test_sensitive_records_without_a_class_map_go_to_all_sensitive_compartments(
+    care: MemoryNetwork,
+) -> None:
     patient = care.petra.identity
     assert await code_of(records.import_records(care.south, patient, [note("reactive", HIV)])) == (
         "records.class_map_missing"
@@ -96,7 +98,7 @@ async def test_what_is_sensitive_is_delivered_without_a_class_map_and_sorted(car
     assert len(asked.decision.verdicts[0].also) == 7
 
 
-async def test_networks_of_the_first_release_ask_for_no_reason() -> None:
+async def test_a_first_release_network_requires_no_basis_for_writing() -> None:
     async with network(by_first_release=True) as care:
         await records.import_records(care.south, care.petra.identity, [note("none known")])
         await care.tick()

@@ -61,7 +61,7 @@ def test_neither_the_status_nor_the_time_zone_changes_the_id_of_an_entry_without
     ],
     ids=["episode", "substance", "dose", "value", "time"],
 )
-def test_different_entries_without_ids_stay_apart(entry, code, old, new):
+def test_different_entries_without_ids_become_separate_resources(entry, code, old, new):
     assert set(ids(entry, code)).isdisjoint(ids(entry.replace(old, new), code))
 
 
@@ -93,5 +93,5 @@ def test_the_entrys_time_prevails_over_the_headers():
 
 
 @pytest.mark.parametrize("changed", [{"entry": visit(7)}, {"start": "202201040830+0100"}], ids=["id", "day"])
-def test_another_encounter_stays_apart(changed):
+def test_an_encounter_that_differs_from_the_header_is_a_separate_resource(changed):
     assert len(encounters(**changed)[0]) == 2

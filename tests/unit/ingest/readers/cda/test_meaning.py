@@ -124,7 +124,7 @@ def test_a_dose_is_never_invented(dose, expected):
         ('<value xsi:type="PQ" nullFlavor="NA" unit="g/dL"/>', {}),
     ],
 )
-def test_results_of_each_type(value, expected):
+def test_results_of_each_data_type_are_converted(value, expected):
     found = only("Observation", result(5).replace(HEMOGLOBIN, value))
     assert {name: one for name, one in found.items() if name.startswith("value")} == expected
     assert ("dataAbsentReason" in found) == (not expected)
@@ -181,7 +181,7 @@ def test_negated_medications_and_vaccines_were_not_given():
     ],
     ids=["absent finding", "risk", "relative", "unknown whether taken"],
 )
-def test_what_is_not_a_fact_about_the_patient_is_reported_instead(kind, entry, value):
+def test_an_entry_that_is_not_a_fact_about_the_patient_is_reported_as_unconverted(kind, entry, value):
     found, missing = convert(kind, entry)
     assert not found
     assert any(value in one.value for one in missing)
@@ -195,7 +195,7 @@ def test_a_withdrawn_entry_is_entered_in_error():
     )
 
 
-def test_an_allergy_in_ccd_1_0():
+def test_a_ccd_1_0_allergy_is_converted():
     entry = f"""<entry><act classCode="ACT" moodCode="EVN"><templateId root="{ROOT}.10.20.1.27"/>
         <entryRelationship typeCode="SUBJ"><observation {OBSERVATION}><templateId root="{ROOT}.10.20.1.18"/>
         <code code="416098002" {SNOMED}/>
@@ -241,7 +241,7 @@ def test_an_old_completed_medication_without_an_end_is_not_shown_as_stopped():
         ("20220105120000", None, "2021-07-01"),
     ],
 )
-def test_a_time_without_an_offset(written, zone, expected):
+def test_a_time_without_an_offset_gets_the_documents_or_the_local_zone(written, zone, expected):
     entry = result(5).replace("20220105083000+0100", "202107010830")
     text = document([section("2.3.1", "30954-2", "Results", entry)]).replace("20220105120000+0100", written)
     resources, _ = read(text, zone and ZoneInfo(zone))
@@ -250,7 +250,7 @@ def test_a_time_without_an_offset(written, zone, expected):
     ]
 
 
-def test_a_later_document_names_the_same_entries_alike():
+def test_a_later_document_gives_the_same_entries_the_same_ids():
     def ids(text):
         return [
             one["id"]
@@ -271,7 +271,7 @@ def test_entries_that_share_an_id_stay_separate():
     assert len({one["id"] for one in found}) == 2
 
 
-def test_the_narrative_stays_text():
+def test_narrative_text_is_escaped_and_links_are_removed():
     note = '<paragraph>Plan: &lt;script&gt; <content revised="delete">stop</content></paragraph>'
     note += '<linkHtml href="x">it</linkHtml>'
     resources, _ = read(document([section("2.9", "51847-2", "Plan")]).replace("Plan: see the entries", note))
@@ -343,7 +343,7 @@ def test_a_large_panel_gives_its_time_to_every_result():
     assert [one["effectiveDateTime"] for one in found] == ["2022-01-05T08:30:00+01:00"] * 70
 
 
-def test_a_value_beside_a_null_flavor_is_a_placeholder():
+def test_a_value_with_a_null_flavor_is_treated_as_a_placeholder():
     entry = medicine(3).replace('<doseQuantity value="1"', '<doseQuantity value="1" nullFlavor="UNK"')
     (found,), (missing,) = convert("MedicationStatement", entry)
     assert "doseAndRate" not in found["dosage"][0]
@@ -362,7 +362,7 @@ def test_an_exclusive_bound_is_converted_or_reported():
     assert missing.value == 'high(inclusive="false")'
 
 
-def test_denying_one_thing_does_not_deny_everything():
+def test_a_negated_specific_allergy_or_problem_is_refuted_not_none_known():
     entry = negated(allergy(2)).replace(PENICILLIN, '<code nullFlavor="OTH"/>')
     found = only("AllergyIntolerance", entry.replace("<value ", "<text>Peanuts</text><value "))
     assert (found["code"], first_code(found["verificationStatus"])) == ({"text": "Peanuts"}, "refuted")
@@ -374,13 +374,13 @@ def test_denying_one_thing_does_not_deny_everything():
     )
 
 
-def test_a_negated_code_for_none_known_is_not_refuted():
+def test_a_negated_no_known_allergy_or_problem_code_is_not_marked_as_refuted():
     entry = negated(allergy(2)).replace(PENICILLIN, f'<code code="716186003" {SNOMED}/>')
     assert "verificationStatus" not in only("AllergyIntolerance", entry)
     assert "verificationStatus" not in only("Condition", negated(problem(1, "160245001", "None")))
 
 
-def test_a_withdrawn_reaction_is_reported_instead():
+def test_a_withdrawn_reaction_is_reported_as_unconverted():
     reaction = f"""<entryRelationship typeCode="MFST"><observation {OBSERVATION}><statusCode code="nullified"/>
         <value code="39579001" {SNOMED}/></observation></entryRelationship>"""
     entry = allergy(2).replace("</participant>", f"</participant>{reaction}")
@@ -396,7 +396,7 @@ def test_three_times_a_day_differs_from_every_eight_hours():
     assert "code" not in only("MedicationStatement", exact)["dosage"][0]["timing"]
 
 
-def test_a_goal_has_its_own_words():
+def test_a_goals_text_value_becomes_its_description():
     entry = f"""<entry><observation classCode="OBS" moodCode="GOL"><code code="58144-7" {LOINC}/>
         <statusCode code="active"/><value xsi:type="ST">Walk daily</value></observation></entry>"""
     assert only("Goal", entry, "61146-7")["description"]["text"] == "Walk daily"

@@ -36,7 +36,7 @@ def of(kind: str, found: Document) -> dict:
 
 
 @pytest.mark.integration
-def test_a_summary_is_a_chart_and_the_document_is_in_it():
+def test_a_summary_becomes_a_chart_that_includes_the_original_document():
     raw = document().encode()
     found = read(raw)
     assert not found.remarks
@@ -59,11 +59,11 @@ def test_a_summary_is_a_chart_and_the_document_is_in_it():
     assert len(original["context"]["related"]) == len(found.items) - 2
 
 
-def test_the_same_document_is_made_into_the_same_bytes():
+def test_converting_the_same_document_twice_gives_the_same_bytes():
     assert [one.raw for one in read(document()).items] == [one.raw for one in read(document()).items]
 
 
-def test_nothing_is_written_about_patients(capfd, caplog):
+def test_the_conversion_prints_and_logs_nothing(capfd, caplog):
     read(
         document([*SECTIONS, section("2.5.1", "11450-4", "Odd", "<entry><act/></entry>")]).replace(
             "20220105120000+0100", ""
@@ -73,7 +73,7 @@ def test_nothing_is_written_about_patients(capfd, caplog):
     assert not caplog.records
 
 
-def test_classes():
+def test_the_original_and_an_hiv_diagnosis_are_classified_as_sensitive():
     """The original is restricted, an ordinary problem is open, and HIV is not."""
     chart = read_chart(
         document(
@@ -98,7 +98,7 @@ def test_classes():
 
 
 @pytest.mark.parametrize("where", ["document", "section"])
-def test_the_strictest_confidentiality_counts_for_all(where):
+def test_the_strictest_confidentiality_code_applies_to_all_resources(where):
     stricter = '<confidentialityCode code="R" codeSystem="2.16.840.1.113883.5.25"/>'
     text = (
         document(secrecy="R")
@@ -120,7 +120,7 @@ def test_the_strictest_confidentiality_counts_for_all(where):
         assert (payload.classes == GENERAL) == (entry.resource_type == "Patient")
 
 
-def test_labels_of_sensitivity_count():
+def test_sensitivity_labels_apply_to_the_converted_resources():
     label = """<entry><observation classCode="OBS" moodCode="EVN"><templateId root="2.16.840.1.113883.3.3251.1.9"/>
         <code code="SECCLASSOBS" codeSystem="2.16.840.1.113883.1.11.20457"/>
         <value xsi:type="CE" code="PSY" codeSystem="2.16.840.1.113883.5.4"/></observation></entry>"""
@@ -128,14 +128,14 @@ def test_labels_of_sensitivity_count():
     assert "PSY" in {one["code"] for one in of("Condition", found)["meta"]["security"]}
 
 
-def test_what_cannot_be_converted_stays_in_the_original():
+def test_unconvertible_content_stays_in_the_original():
     odd = '<entry><observation classCode="OBS" moodCode="EVN"><value xsi:type="ODD" size="7"/></observation></entry>'
     found = read(document([SECTIONS[0], section("2.3.1", "30954-2", "Results", odd)]))
     assert of("Condition", found)
     assert "1 of its clinical parts" in str(found.remarks[0])
 
 
-def test_a_download_from_a_portal(tmp_path):
+def test_a_document_in_an_xdm_zip_archive_is_read(tmp_path):
     """A ZIP of IHE XDM: the document, and what shows it."""
     path = tmp_path / "record.zip"
     with zipfile.ZipFile(path, "w") as packed:
@@ -148,7 +148,7 @@ def test_a_download_from_a_portal(tmp_path):
     reader.close()
 
 
-def test_a_document_without_a_patient_needs_somebodys_word():
+def test_a_document_without_a_patient_gives_a_chart_without_a_patient():
     reader = Reader()
     text = '<?xml version="1.0"?><ClinicalDocument xmlns="urn:hl7-org:v3"><title>Summary</title></ClinicalDocument>'
     (part,) = reader.read_content(in_memory(text.encode())).parts
@@ -157,7 +157,7 @@ def test_a_document_without_a_patient_needs_somebodys_word():
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "iso-8859-1"])
-def test_encodings(encoding):
+def test_documents_in_other_encodings_are_read(encoding):
     raw = document(declared="UTF-8" if encoding == "utf-8-sig" else encoding).encode(encoding)
     found = read(raw)
     assert of("Patient", found)["name"][0]["given"] == ["Zoë"]
@@ -184,14 +184,14 @@ def test_bad_documents_are_refused(text, code):
     assert refusal.value.code == code
 
 
-def test_a_refusal_names_the_element():
+def test_an_error_message_names_the_element():
     with pytest.raises(
         Refused, match=r"line \d+ column \d+: .* in the element .*organizer/component/observation"
     ):
         read(document().replace("Hemoglobin", "A & B"))
 
 
-def test_elements_are_bounded(monkeypatch):
+def test_the_number_of_elements_is_limited(monkeypatch):
     monkeypatch.setattr("consilium.ingest.readers.cda.scan.NODES_MAX", 50)
     with pytest.raises(Refused, match="more than 50 elements"):
         read(document())

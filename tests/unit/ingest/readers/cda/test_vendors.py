@@ -140,12 +140,12 @@ def walk(element, path):
             yield from walk(one, f"{path}/{tag.rpartition('}')[2]}" + (f"[{place}]" if len(same) > 1 else ""))
 
 
-def test_a_generated_document():
+def test_every_entry_of_a_generated_document_is_converted():
     assert check(document().encode()) == {(template, True): 1 for template in COUNTED}
 
 
 @pytest.mark.integration
-def test_the_vendors_documents(test_data):
+def test_at_least_95_percent_of_vendor_entries_are_converted(test_data):
     entries = Counter()
     for path in sorted((test_data / "ccda").glob("*.xml")):
         entries += check(path.read_bytes())

@@ -59,7 +59,7 @@ def assert_faithful(raw: bytes) -> Converted:
     return found
 
 
-def test_the_public_samples(test_data):
+def test_every_value_of_the_public_samples_is_converted_or_reported(test_data):
     paths = sorted((test_data / "hl7v2").glob("*.hl7"))
     assert paths
     entries, converted = Counter(), Counter()
@@ -124,7 +124,7 @@ def generated(kind: str, seed: int) -> bytes:
 
 
 @pytest.mark.parametrize("kind", STRUCTURES)
-def test_generated_messages(kind):
+def test_every_value_of_generated_messages_is_converted_or_reported(kind):
     resources = sum(len(assert_faithful(generated(kind, seed)).converted) - 1 for seed in range(12))
     assert (resources > 0) == (kind != "QRY^A19")
 

@@ -77,11 +77,11 @@ FIRST_ORDER = ("Potassium", "Sodium", "Panel 0")
         ({"OBX": {13: "R"}}, ("Potassium", "Panel 0"), "restricted"),
     ],
 )
-def test_a_field_restricts_what_it_covers(changes, covered, category):
+def test_a_confidentiality_field_restricts_the_resources_that_it_covers(changes, covered, category):
     assert categories(text(changes)) == dict.fromkeys(covered, category)
 
 
-def test_a_protected_visit_and_an_unlisted_one():
+def test_protected_and_unlisted_visits_are_restricted():
     assert {"Encounter", "Type 2 diabetes"} <= categories(text({"PV2": {22: "Y"}}, "ADT^A01")).keys()
     assert categories(text({"PV2": {21: "N"}}, "ADT^A01")) == {"Encounter": "restricted"}
 

@@ -89,7 +89,7 @@ def test_many_segments_take_bounded_memory(line, count, error):
     assert peak <= MEMORY_FACTOR_MAX * len(raw) + MEMORY_FREE_BYTES
 
 
-def test_a_value_that_every_result_repeats_is_bounded(monkeypatch):
+def test_a_comment_copied_to_every_result_cannot_exceed_the_output_limit(monkeypatch):
     monkeypatch.setattr("consilium.ingest.readers.hl7v2.builder.OUTPUT_BYTES_MAX", 20_000)
     found = Converted(message("ORU^R01", "OBR|1||F1|x", f"NTE|1||{'a' * 1_900}", *["OBX|1|NM|x||1"] * 20))
     assert "the converted resources have more than 20000 bytes" in found.faults[0]

@@ -25,7 +25,7 @@ def code(concept: dict | None) -> str | None:
         ({6: "D"}, None, "entered-in-error"),
     ],
 )
-def test_an_allergy_update(fields, clinical, verification):
+def test_an_allergy_update_is_converted(fields, clinical, verification):
     iam = segment(
         "IAM", {1: "1", 2: "DA", 3: "7980^Penicillin G^RXNORM", 4: "SV", 5: "Anaphylaxis", 7: "A1", **fields}
     )
@@ -56,7 +56,7 @@ def test_each_application_has_its_own_allergy_list():
     ("event", "status"),
     [("A01", "in-progress"), ("A05", "planned"), ("A16", "in-progress"), ("A21", "onleave")],
 )
-def test_the_status_of_a_visit(event, status):
+def test_a_visits_status_is_mapped_to_the_encounter_status(event, status):
     assert Converted(admission(event)).one("Encounter")["status"] == status
 
 
@@ -71,7 +71,7 @@ def test_the_status_of_a_visit(event, status):
         ("XO", "", "unknown", "unknown"),
     ],
 )
-def test_the_status_of_an_order(control, status, service, medication):
+def test_an_orders_status_is_mapped_to_the_request_status(control, status, service, medication):
     orc = segment("ORC", {1: control, 2: "P1", 5: status})
     assert (
         Converted(message("ORM^O01", orc, "OBR|1|||24725-4^CT head^LN")).one("ServiceRequest")["status"]
@@ -89,7 +89,7 @@ def test_a_change_that_names_no_medication_goes_to_review():
     assert Converted(message("RDE^O11", "ORC|DC|P1", "NTE|1||Rash")).for_review["NTE[1]"] == "NTE|1||Rash"
 
 
-def test_a_medication_order():
+def test_a_medication_order_is_converted():
     rxe = segment(
         "RXE", {2: WARFARIN, 3: "2,5", 4: "5", 5: "mg", 7: "^With food", 10: "30", 11: "TAB", 12: "2"}
     )
@@ -153,7 +153,7 @@ def test_administrations_are_not_vaccinations():
     assert found.all("Immunization") == []
 
 
-def test_a_reported_vaccination_with_an_unknown_amount():
+def test_a_reported_vaccination_with_an_unknown_amount_is_converted():
     rxa = segment(
         "RXA",
         {1: "0", 3: "20211015", 5: "03^MMR^CVX", 6: "999", 9: "01^Historical^NIP001", 17: "MSD^Merck^MVX"},
@@ -166,7 +166,7 @@ def test_a_reported_vaccination_with_an_unknown_amount():
 
 
 @pytest.mark.parametrize(("event", "status"), [("S12", "booked"), ("S15", "cancelled"), ("S26", "noshow")])
-def test_an_appointment(event, status):
+def test_an_appointment_is_converted(event, status):
     header, pid, _ = message(f"SIU^{event}").split("\r")
     sch = segment("SCH", {1: "P1", 2: "F1", 7: "^Follow-up", 9: "30", 10: "min", 11: "^^^202603100900"})
     found = Converted("\r".join((header, sch, pid, "RGS|1", "AIP|1||7^Lee^Kim", "NTE|1||Fasting", "")))
@@ -177,7 +177,7 @@ def test_an_appointment(event, status):
     assert booking["participant"][1]["actor"]["display"] == "Kim Lee"
 
 
-def test_another_message_type_is_kept_and_listed():
+def test_an_unsupported_message_type_is_stored_and_listed_as_unconverted():
     text = message("BPS^O29", "BPO|1|E0382^Red cells")
     found = Converted(text)
     assert found.originals == [text.encode()]

@@ -26,7 +26,7 @@ from tests.unit.ingest.readers.hl7v2.messages import (
 )
 
 
-def test_a_result():
+def test_a_result_message_is_converted():
     text = result()
     found = Converted(text)
     assert not found.faults + found.remarks
@@ -44,13 +44,13 @@ def test_a_result():
     assert found.originals == [text.encode()]
 
 
-def test_the_digits_of_a_result_stay():
+def test_a_numeric_result_keeps_its_digits():
     assert b'"value":13.20' in next(
         entry.raw for entry in read_chart(result().encode()).entries if b"718-7" in entry.raw
     )
 
 
-def test_a_stay_is_one_however_often_it_is_told():
+def test_repeated_adt_messages_about_one_visit_give_one_encounter():
     """And who the patient is, the last ADT message says, not the laboratory."""
     moved = {**PERSON, 5: "Müller-Maier^Jürgen"}
     found = Converted(
@@ -63,7 +63,7 @@ def test_a_stay_is_one_however_often_it_is_told():
     assert found.one("Patient")["name"][0]["family"] == "Müller-Maier"
 
 
-def test_what_a_later_message_leaves_out_still_stands():
+def test_data_that_a_later_message_omits_is_kept():
     discharge = message("ADT^A03", segment("PV1", {2: "I", 19: "V-1", 45: "20240503"}))
     merge = message(
         "ADT^A40", segment("MRG", {1: "4699^^^KH^MR"}), segment("PV1", {2: "N"}), person={3: PERSON[3]}
@@ -75,7 +75,7 @@ def test_what_a_later_message_leaves_out_still_stands():
     assert found.one("Patient")["birthDate"] == "1958-03-03"
 
 
-def test_a_letter_and_a_file():
+def test_a_documents_text_and_pdf_become_attachments():
     text = segment("OBX", {1: "1", 2: "TX", 5: "Dear colleague,~all is well."})
     pdf = segment(
         "OBX", {1: "2", 2: "ED", 5: f"KH^application^pdf^Base64^{base64.b64encode(b'%PDF-1').decode()}"}
@@ -88,14 +88,14 @@ def test_a_letter_and_a_file():
     assert document["meta"]["security"][0]["code"] == "V"
 
 
-def test_a_vaccination():
+def test_a_vaccination_is_converted():
     given_ = segment("RXA", {1: "0", 3: "20211015", 5: "140^Influenza^CVX", 15: "L-7", 20: "CP"})
     refused = segment("RXA", {1: "0", 3: "20211015", 5: "140^Influenza^CVX", 20: "RE"})
     statuses = [one["status"] for one in Converted(message("VXU^V04", given_, refused)).all("Immunization")]
     assert statuses == ["completed", "not-done"]
 
 
-def test_several_patients(tmp_path):
+def test_a_file_with_several_patients_is_split_by_patient(tmp_path):
     other = {**PERSON, 3: "4712^^^KH&1.2.276.0.99999.1&ISO^MR"}
     path = tmp_path / "day.hl7"
     path.write_bytes((result() + result(person=other) + result()).encode())
@@ -105,7 +105,7 @@ def test_several_patients(tmp_path):
     reader.close()
 
 
-def test_a_number_that_two_persons_have_is_nobodys():
+def test_a_record_number_shared_by_two_people_is_rejected():
     """A laboratory that serves two hospitals, and does not say whose numbers these are."""
     one, other = {3: "12", 5: "Muster^Max", 7: "19800101"}, {3: "12", 5: "Beispiel^Eva", 7: "19551224"}
     found = Converted(result(person=one) + result(person=other) + result())
@@ -114,13 +114,13 @@ def test_a_number_that_two_persons_have_is_nobodys():
     assert len(found.originals) == 1
 
 
-def test_a_bare_number_is_the_senders():
+def test_a_record_number_without_an_authority_belongs_to_the_sender():
     (number,) = Converted(result(person={3: "12", 5: "Muster^Max"})).one("Patient")["identifier"]
     assert (number["system"], number["type"]["coding"][0]["code"]) == ("urn:hl7v2:KH", "MR")
 
 
 @pytest.mark.parametrize(("event", "says"), [("A40", "one"), ("A47", "one"), ("A43", "moved")])
-def test_a_merge_is_a_claim_and_moves_nothing(event, says):
+def test_a_merge_is_reported_as_an_assertion_and_moves_no_records(event, says):
     former = segment("MRG", {1: "4699^^^KH&1.2.276.0.99999.1&ISO^MR"})
     found = Converted(
         result(person={**PERSON, 3: "4699^^^KH&1.2.276.0.99999.1&ISO^MR"}) + message(f"ADT^{event}", former)
@@ -132,7 +132,7 @@ def test_a_merge_is_a_claim_and_moves_nothing(event, says):
 
 
 @pytest.mark.parametrize(("event", "says"), [("A24", "one"), ("A37", "two")])
-def test_linking_and_parting(event, says):
+def test_link_and_unlink_events_are_reported_as_assertions(event, says):
     found = Converted(
         message(f"ADT^{event}", segment("PID", {3: "4699^^^KH&1.2.276.0.99999.1&ISO^MR"})) + result()
     )
@@ -141,7 +141,7 @@ def test_linking_and_parting(event, says):
     assert not found.faults
 
 
-def test_classes():
+def test_the_original_and_an_hiv_test_are_classified_as_sensitive():
     """The message is restricted; an HIV test is not general, a pulse is."""
     test = segment("OBX", {1: "1", 2: "CE", 3: "75622-1^HIV 1 and 2 tests^LN", 5: "NEG^negative^L", 11: "F"})
     pulse = segment("OBX", {1: "2", 2: "NM", 3: "8867-4^Heart rate^LN", 5: "72", 11: "F"})
@@ -151,7 +151,7 @@ def test_classes():
 
 
 @pytest.mark.parametrize("end", ["\r", "\n", "\r\n"])
-def test_ends_of_lines(end):
+def test_all_line_endings_are_accepted(end):
     text = (result() + admission("A01")).replace("\r", end)
     found = Converted(text)
     assert not found.faults + found.remarks
@@ -159,7 +159,7 @@ def test_ends_of_lines(end):
     assert len(found.all("Observation")) == 1
 
 
-def test_an_editor_takes_the_last_end_away_and_mixes_the_others():
+def test_mixed_line_endings_and_a_missing_final_one_are_accepted():
     text = admission("A01") + result()
     for saved in (text[:-1], text.replace("\r", "\n", 7)):
         found = Converted(saved)
@@ -169,7 +169,7 @@ def test_an_editor_takes_the_last_end_away_and_mixes_the_others():
         assert not found.faults
 
 
-def test_frames_and_batches():
+def test_mllp_frames_and_batch_headers_are_accepted():
     frames = "".join(f"\x0b{one}\x1c\r" for one in (result(), letter()))
     batch = f"FHS|^~\\&\rBHS|^~\\&\r{result()}{letter()}BTS|2\rBHS|^~\\&\r{result()}BTS|1\rFTS|2\r"
     for text in (frames, batch):
@@ -188,7 +188,7 @@ def test_frames_and_batches():
         ("utf-16", "8859/1"),
     ],
 )
-def test_character_sets(encoding, named):
+def test_declared_character_sets_are_decoded(encoding, named):
     raw = result(charset=named).encode(encoding)
     found = Converted(raw)
     assert found.one("Patient")["name"][0]["family"] == "Müller"
@@ -196,13 +196,13 @@ def test_character_sets(encoding, named):
     assert not found.remarks
 
 
-def test_a_character_set_that_nobody_names():
+def test_an_undeclared_character_set_is_read_as_windows_1252():
     found = Converted(result(charset="").encode("cp1252"))
     assert found.one("Patient")["name"][0]["family"] == "Müller"
     assert "read as Windows-1252" in found.remarks[0]
 
 
-def test_own_delimiters():
+def test_custom_delimiters_are_honoured():
     table = str.maketrans("|^~&", "#@!%")
     found = Converted(result().translate(table))
     assert found.one("Patient")["name"][0]["given"] == ["Jürgen"]
@@ -228,12 +228,12 @@ def test_own_delimiters():
         (b"MSH|^^\\&|LAB|KH|||||ORU^R01\r", "MSH-2: the encoding characters must be distinct"),
     ],
 )
-def test_what_is_damaged_is_left_out_by_name(raw, told):
+def test_a_damaged_message_is_skipped_with_a_reason(raw, told):
     (fault,) = Converted(raw).faults
     assert told in fault
 
 
-def test_a_short_result_whose_last_line_end_an_editor_took_is_whole():
+def test_a_short_result_without_a_final_line_ending_counts_as_complete():
     person = segment("PID", PERSON)
     short = f"{header('ORU^R01')}\r{person}\rOBX|1|NM|8867-4^Heart rate^LN||72|/min"
     found = Converted(short)
@@ -242,20 +242,20 @@ def test_a_short_result_whose_last_line_end_an_editor_took_is_whole():
     assert "cut off" in Converted(short.removesuffix("|/min")).faults[0]
 
 
-def test_messages_between_systems_are_skipped():
+def test_system_messages_without_a_patient_are_skipped():
     found = Converted(f"{header('ACK^R01')}\rMSA|AA|1\r{result()}")
     assert "ACK has no patient" in found.remarks[0]
     assert len(found.originals) == 1
 
 
-def test_line_breaks_that_nobody_escaped():
+def test_unescaped_line_breaks_stay_in_the_text():
     text = segment("OBX", {1: "1", 2: "TX", 3: "X^Comment^L", 5: "one\ntwo", 11: "F"})
     for end in ("\r", "\n"):
         found = Converted(message("ORU^R01", text).replace("\r", end))
         assert found.one("Observation")["valueString"] == "one\ntwo"
 
 
-def test_a_message_is_bounded(monkeypatch):
+def test_the_size_of_a_message_is_limited(monkeypatch):
     monkeypatch.setattr("consilium.ingest.readers.hl7v2.framing.MESSAGE_BYTES_MAX", 500)
     with pytest.raises(Refused, match="a message has more than 500 bytes"):
         Converted(letter(segment("OBX", {1: "1", 2: "TX", 5: "x" * 600})))
@@ -268,7 +268,7 @@ def test_a_message_is_bounded(monkeypatch):
         )
     )
 )
-def test_pieces_are_the_file(parts):
+def test_the_raw_messages_add_up_to_the_whole_file(parts):
     """However the file is read: a piece at a time, in chunks of any size."""
     raw = f"{header('ACK')}\r{''.join(parts)}".encode()
     with closing(in_memory(raw)) as content, pytest.MonkeyPatch.context() as patched:
@@ -279,7 +279,7 @@ def test_pieces_are_the_file(parts):
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_have_an_outcome(noise):
+def test_arbitrary_bytes_never_crash_the_reader(noise):
     with closing(in_memory(b"MSH|^~\\&|" + noise)) as content:
         for document in Hl7v2().read(content):
             assert all(document.items)

@@ -88,14 +88,14 @@ def test_a_value_keeps_its_meaning_and_unit(kind, written, unit, expected):
         ("One~Two\\.br\\Three\\X0D0A\\\\H\\Four\\N\\ \\F\\\\E\\", "One\nTwo\nThree\nFour |\\"),
     ],
 )
-def test_delimiters_in_a_text_never_cut_it(written, expected):
+def test_unescaped_delimiters_do_not_truncate_a_text(written, expected):
     found = results(obr(), obx("TX", written), f"NTE|1||{written}")
     observation = found.one("Observation")
     assert (observation["valueString"], observation["status"]) == (expected or written, "final")
     assert observation["note"] == [{"text": expected or written}]
 
 
-def test_an_ampersand_in_a_name_stays():
+def test_an_ampersand_in_a_name_is_preserved():
     found = results(obr({4: "TS^Type & screen^L"}), obx("CWE", "A^Group A & Rh positive^L"))
     assert found.one("DiagnosticReport")["code"]["text"] == "Type & screen"
     assert found.one("Observation")["valueCodeableConcept"]["text"] == "Group A & Rh positive"
@@ -109,7 +109,7 @@ def test_an_ampersand_in_a_name_stays():
         ("G3^Grade 10^99LAB", "Grade 10"),
     ],
 )
-def test_a_power_of_ten_in_a_name_stays(written, expected):
+def test_a_power_of_ten_in_a_name_is_preserved(written, expected):
     assert results(obr(), obx("CWE", written)).one("Observation")["valueCodeableConcept"]["text"] == expected
 
 
@@ -200,7 +200,7 @@ def test_a_susceptibility_belongs_to_its_organism():
     assert [*results(child(2), tested("S")).for_review] == ["OBR[1]-26"]
 
 
-def test_a_susceptibility_without_a_sub_id_is_linked_only_if_one_organism_can_be_meant():
+def test_a_susceptibility_without_a_sub_id_is_linked_only_to_an_unambiguous_organism():
     staph, coli = (obx("CWE", name, {3: "600-7^Blood culture^LN"}) for name in ("1^S. aureus", "2^E. coli"))
     resistant, sensitive = (obx("ST", one, {3: "18928-2^Gentamicin^LN", 8: one}) for one in "RS")
     panel = {3: "F2", 4: "29576-6^Susceptibility panel^LN"}
@@ -216,7 +216,7 @@ def test_a_susceptibility_without_a_sub_id_is_linked_only_if_one_organism_can_be
     assert results(obr(), obx("ST", "R", {3: "20507-0^Reagin Ab^LN"})).for_review == {}
 
 
-def test_a_specimen_that_precedes_its_orders():
+def test_a_specimen_that_precedes_its_orders_is_linked_to_them():
     specimen = segment(
         "SPM", {1: "1", 2: "S1", 4: "119297000^Blood^SCT", 17: "202603100630", 24: "HEM^Haemolysed"}
     )
@@ -271,7 +271,7 @@ def test_a_missing_or_unknown_status_is_not_invented():
         ("20260231", "202607100800", "", "", None),
     ],
 )
-def test_the_zone_comes_from_the_time_the_profile_the_header_or_the_institution(
+def test_the_time_zone_comes_from_the_timestamp_profile_header_or_institution(
     collected, sent, sender, institution, expected
 ):
     profiles = SenderProfiles([Hl7Sender(application="LAB", time_zone=sender)], institution)

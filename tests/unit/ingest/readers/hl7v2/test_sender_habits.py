@@ -10,7 +10,7 @@ from tests.unit.ingest.readers.hl7v2.converting import Converted
 from tests.unit.ingest.readers.hl7v2.messages import letter, message, segment
 
 
-def test_an_unknown_vaccine_dose_is_not_a_dose_even_with_a_unit():
+def test_a_vaccine_amount_of_999_is_treated_as_unknown_even_with_a_unit():
     found = Converted(message("VXU^V04", "RXA|0|1|20200201||08^HepB^CVX|999|mL"))
     assert "doseQuantity" not in found.one("Immunization")
 

@@ -17,7 +17,7 @@ from consilium.ledger.crypto import SigningKey
 from consilium.ledger.transaction import Operation
 from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.node.custody.emergency.api import Alarms
-from consilium.node.custody.emergency.oversight import FORGET_LOOKS, TURN_MS, Oversight
+from consilium.node.custody.emergency.oversight import CHECKS_PER_CLEANUP, TURN_MS, Oversight
 from consilium.testkit.contracts import DORA, NORTH, PETRA, SOUTH, WEST, Actor
 from tests.unit.contracts import care, summarising
 from tests.unit.node.summarised import Tip, Ward
@@ -54,15 +54,15 @@ def oversight(ward: Ward, submitter: WorldSubmitter | None, key: SigningKey = KE
     given: dict[str, Any] = {
         "tip": lambda: Tip(ward.world.height, ward.world.time_ms),
         "submitter": submitter,
-        "counted": ward.__dict__.setdefault("seen", []).append,
+        "on_alarms": ward.__dict__.setdefault("seen", []).append,
     }
     return Oversight(
         key=key.public,
         state=lambda: ward.world.state,
         validators=lambda: VALIDATORS,
         reaches_quorum=lambda: False,
-        desk=ward.desk,
-        look_s=0.0,
+        summary_service=ward.desk,
+        check_interval_s=0.0,
         **given,
     )
 
@@ -76,12 +76,12 @@ def ward(tmp_path: Path) -> Ward:
 
 async def look(watching: Oversight) -> Alarms:
     """A look, and another one that sees what came of it."""
-    await watching.look()
-    await watching.look()
+    await watching.check()
+    await watching.check()
     return await watching.alarms()
 
 
-async def test_an_overdue_review_is_seen_and_told_by_another_institution(ward: Ward) -> None:
+async def test_an_overdue_review_is_detected_and_reported_by_another_institution(ward: Ward) -> None:
     world = ward.world
     world.ok(DORA, care.declaring(world))
     own, other = WorldSubmitter(ward, SOUTH), WorldSubmitter(ward, NORTH)
@@ -94,7 +94,7 @@ async def test_an_overdue_review_is_seen_and_told_by_another_institution(ward: W
     alarms = await look(watching)
     assert other.submitted == ["emergency.report_overdue"]
     (owed,) = alarms.institutions
-    assert (owed.institution, [one.glass for one in owed.overdue], owed.told) == (
+    assert (owed.institution, [one.glass for one in owed.overdue], owed.reported) == (
         SOUTH.id,
         [care.glass()],
         1,
@@ -107,14 +107,17 @@ async def test_an_overdue_review_is_seen_and_told_by_another_institution(ward: W
     assert watching.status()["alarm"] is False
 
 
-async def test_they_take_turns(ward: Ward) -> None:
+async def test_nodes_take_turns_so_that_an_overdue_review_is_reported_once(ward: Ward) -> None:
     world = ward.world
     world.ok(DORA, care.declaring(world))
     world.time_ms += settings.DEFAULTS.review_ms
     submitters = [
         (WorldSubmitter(ward, who), key) for who, key in ((NORTH, KEYS[0]), (WEST, KEYS[2]), (NORTH, KEYS[3]))
     ]
-    turns = [oversight(ward, submitter, key)._turn(care.glass(), SOUTH.id) for submitter, key in submitters]
+    turns = [
+        oversight(ward, submitter, key)._reporting_position(care.glass(), SOUTH.id)
+        for submitter, key in submitters
+    ]
     assert sorted(turns) == [0, 1, 2]
     for submitter, key in submitters:
         await look(oversight(ward, submitter, key))
@@ -123,7 +126,7 @@ async def test_they_take_turns(ward: Ward) -> None:
     ]
 
 
-async def test_what_could_not_be_told_is_told_later(ward: Ward) -> None:
+async def test_a_failed_overdue_report_is_retried_later(ward: Ward) -> None:
     world = ward.world
     world.ok(DORA, care.declaring(world))
     world.time_ms += settings.DEFAULTS.review_ms + len(VALIDATORS.validators) * TURN_MS
@@ -131,12 +134,12 @@ async def test_what_could_not_be_told_is_told_later(ward: Ward) -> None:
     submitter.deaf = True
     watching = oversight(ward, submitter)
     await look(watching)
-    assert (await look(watching)).institutions[0].told == 0
+    assert (await look(watching)).institutions[0].reported == 0
     submitter.deaf = False
-    assert (await look(watching)).institutions[0].told == 1
+    assert (await look(watching)).institutions[0].reported == 1
 
 
-async def test_openings_are_reported_once_a_block_is_newer(ward: Ward) -> None:
+async def test_offline_accesses_are_reported_once_a_newer_block_exists(ward: Ward) -> None:
     submitter = WorldSubmitter(ward, SOUTH)
     watching = oversight(ward, submitter, KEYS[1])
     entries = [ward.open().entry for _ in range(2)]
@@ -150,7 +153,7 @@ async def test_openings_are_reported_once_a_block_is_newer(ward: Ward) -> None:
     assert summaries.openings_of(ward.world.state, SOUTH.id).last == entries[-1].hash
 
 
-async def test_a_log_that_nobody_takes_raises_an_alarm_in_time(ward: Ward) -> None:
+async def test_an_unreported_offline_access_raises_an_alarm_at_its_deadline(ward: Ward) -> None:
     submitter = WorldSubmitter(ward, SOUTH)
     submitter.deaf = True
     watching = oversight(ward, submitter, KEYS[1])
@@ -171,9 +174,9 @@ async def test_a_damaged_log_raises_an_alarm(ward: Ward, tmp_path: Path) -> None
     assert (await look(oversight(ward, WorldSubmitter(ward, SOUTH), KEYS[1]))).is_damaged
 
 
-async def test_what_is_withdrawn_is_removed_before_long(ward: Ward, tmp_path: Path) -> None:
+async def test_a_periodic_check_deletes_withdrawn_summaries(ward: Ward, tmp_path: Path) -> None:
     watching = oversight(ward, None)
     ward.world.ok(PETRA, summarising.WITHDRAWAL)
-    for _ in range(FORGET_LOOKS + 1):
-        await watching.look()
+    for _ in range(CHECKS_PER_CLEANUP + 1):
+        await watching.check()
     assert list((tmp_path / "summaries").iterdir()) == []

@@ -32,7 +32,9 @@ def refused(code: str) -> pytest.RaisesExc[Refused]:
     return pytest.raises(Refused, match=rf"^{code.replace('.', '[.]')}")
 
 
-def test_it_keeps_what_the_chain_says_is_placed_here(ward: Ward, tmp_path: Path) -> None:
+def test_a_summary_is_stored_only_if_the_chain_assigns_it_to_this_institution(
+    ward: Ward, tmp_path: Path
+) -> None:
     with refused("summary.unknown"):
         ward.desk.deposit(PETRA.id, ward.seal(b"another").envelope)
     with refused("summary.unknown"):
@@ -46,7 +48,9 @@ def test_it_keeps_what_the_chain_says_is_placed_here(ward: Ward, tmp_path: Path)
     assert (kept.read_bytes(), kept.stat().st_mode & 0o077) == (ward.sealed.envelope, 0)
 
 
-def test_two_holders_open_it_and_the_log_has_it_first(ward: Ward, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_two_key_holders_can_open_a_summary_and_the_access_is_logged_first(
+    ward: Ward, monkeypatch: pytest.MonkeyPatch
+) -> None:
     handed = ward.open()
     assert handed.envelope == ward.sealed.envelope
     assert summaries.is_sound(ward.world.state, handed.entry, ward.world.chain_id)
@@ -65,7 +69,7 @@ def test_two_holders_open_it_and_the_log_has_it_first(ward: Ward, monkeypatch: p
     assert ward.desk.log.count == 2
 
 
-def test_the_log_goes_on_after_a_restart_and_reaches_the_chain_in_order(ward: Ward) -> None:
+def test_the_log_continues_after_a_restart_and_reaches_the_chain_in_order(ward: Ward) -> None:
     entries = [ward.open().entry for _ in range(3)]
     ward.desk = ward.opened()
     assert (ward.desk.log.count, ward.desk.unreported(ward.world.state)) == (3, 3)
@@ -81,7 +85,7 @@ def test_the_log_goes_on_after_a_restart_and_reaches_the_chain_in_order(ward: Wa
     assert ward.desk.next_report(ward.world.state) is None
 
 
-def test_while_a_quorum_answers_nothing_is_opened(ward: Ward) -> None:
+def test_no_summary_is_opened_while_a_quorum_is_reachable(ward: Ward) -> None:
     with refused("summary.quorum_present"):
         ward.open(in_reach=True)
     ward.silence_ms = 1_000
@@ -93,7 +97,7 @@ def test_while_a_quorum_answers_nothing_is_opened(ward: Ward) -> None:
     assert ward.desk.log.count == 1
 
 
-def test_only_two_different_holders_with_bound_keys(ward: Ward) -> None:
+def test_opening_a_summary_requires_two_different_holders_with_valid_keys(ward: Ward) -> None:
     for signers in (ward.signers(DORA, DORA), ward.signers(DORA), ward.signers(DORA, DAN)):
         with refused("summary.not_a_holder"):
             ward.open(signers)
@@ -111,12 +115,12 @@ def test_only_two_different_holders_with_bound_keys(ward: Ward) -> None:
     assert ward.desk.log.count == 0
 
 
-def test_the_patient_who_opts_out_is_left_alone_and_forgotten(ward: Ward, tmp_path: Path) -> None:
+def test_the_summary_of_a_patient_who_opts_out_is_refused_and_deleted(ward: Ward, tmp_path: Path) -> None:
     chosen = preferences.Preferences(emergency_deny=False, opt_out=False, summary_opt_out=True)
     ward.world.ok(PETRA, chosen)
     with refused("summary.opted_out"):
         ward.open()
-    assert ward.desk.forget() == 1
+    assert ward.desk.delete_withdrawn() == 1
     assert list((tmp_path / "summaries").iterdir()) == []
 
 
@@ -124,32 +128,32 @@ def test_the_summary_of_an_erased_patient_is_removed(ward: Ward, tmp_path: Path)
     ward.world.ok(PETRA, erasing())
     with refused("erasure.erased"):
         ward.open()
-    assert ward.desk.forget() == 1
+    assert ward.desk.delete_withdrawn() == 1
     assert list((tmp_path / "summaries").iterdir()) == []
-    assert ward.desk.forget() == 0
+    assert ward.desk.delete_withdrawn() == 0
 
 
-def test_what_was_withdrawn_is_removed_and_the_rest_stays(ward: Ward) -> None:
-    assert ward.desk.forget() == 0
+def test_withdrawn_summaries_are_deleted_and_the_others_stay(ward: Ward) -> None:
+    assert ward.desk.delete_withdrawn() == 0
     ward.world.ok(PETRA, summarising.WITHDRAWAL)
     with refused("summary.unknown"):
         ward.open()
-    assert ward.desk.forget() == 1
+    assert ward.desk.delete_withdrawn() == 1
 
 
-def test_a_newer_summary_that_did_not_arrive_is_not_replaced_by_the_old_one(ward: Ward) -> None:
+def test_an_old_summary_is_not_served_in_place_of_a_newer_undelivered_one(ward: Ward) -> None:
     ward.place(ward.seal(b"newer"))
     with refused("vault.unknown"):
         ward.open()
 
 
-def test_clocks_that_differ_widely_open_nothing(ward: Ward) -> None:
+def test_a_request_with_a_large_clock_difference_is_refused(ward: Ward) -> None:
     signers = ward.signers()
     with refused("summary.bad_times"):
         ward.desk.open(PETRA.id, "danger-to-life", ward.now_ms - 600_000, signers, in_reach=False)
 
 
-def test_silence_is_noticed_where_block_time_lies_ahead_of_the_clock(ward: Ward) -> None:
+def test_an_outage_is_detected_even_if_block_time_is_ahead_of_the_clock(ward: Ward) -> None:
     ward.silence_ms = -28_800_000
     with refused("summary.quorum_present"):
         ward.open()

@@ -42,7 +42,9 @@ def test_entries_are_numbered_chained_and_signed(tmp_path: Path, world: Contract
 
 
 @pytest.mark.parametrize("number", [1, 2, 3])
-def test_no_byte_of_it_changes_unseen(tmp_path: Path, world: ContractHarness, number: int) -> None:
+def test_changing_any_byte_of_the_log_is_detected(
+    tmp_path: Path, world: ContractHarness, number: int
+) -> None:
     filled(tmp_path, world)
     file = tmp_path / f"{number:08d}.opening"
     raw = file.read_bytes()
@@ -56,14 +58,16 @@ def test_no_byte_of_it_changes_unseen(tmp_path: Path, world: ContractHarness, nu
     assert SummaryLog(tmp_path, SOUTH.id).damage == ""
 
 
-def test_a_missing_entry_and_anothers_log_show(tmp_path: Path, world: ContractHarness) -> None:
+def test_a_missing_entry_or_another_institutions_log_is_detected(
+    tmp_path: Path, world: ContractHarness
+) -> None:
     filled(tmp_path, world)
     assert SummaryLog(tmp_path, NORTH.id).damage
     (tmp_path / "00000002.opening").unlink()
     assert SummaryLog(tmp_path, SOUTH.id).damage
 
 
-def test_so_many_that_nobody_reported_are_enough(
+def test_writes_are_refused_once_too_many_entries_are_unreported(
     tmp_path: Path, world: ContractHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(summary_log, "UNREPORTED_MAX", 2)
@@ -73,7 +77,7 @@ def test_so_many_that_nobody_reported_are_enough(
     log.write(summarising.opening(world), SOUTH.key, Openings(1, log.entry(1).entry.hash, 0))
 
 
-def test_a_log_that_was_lost_goes_on_where_the_chain_has_it(tmp_path: Path, world: ContractHarness) -> None:
+def test_a_lost_log_continues_from_its_position_on_the_chain(tmp_path: Path, world: ContractHarness) -> None:
     last = filled(tmp_path / "lost", world).entry(3).entry
     reported = Openings(3, last.hash, 0)
     fresh = SummaryLog(tmp_path / "fresh", SOUTH.id)

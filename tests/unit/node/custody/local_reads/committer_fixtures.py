@@ -38,12 +38,12 @@ class Hospital:
         """As a node starts: of what was, only the disk is left."""
         self.log = OwnReadingLog(self.store, SOUTH.id, readings.log_of(self.world.state, SOUTH.id))
         self.committer = ReadingsCommitter(
-            desk=self,  # type: ignore[arg-type]
+            read_service=self,  # type: ignore[arg-type]
             tip_ms=lambda: self.world.time_ms,
             state=lambda: self.world.state,
             submitter=self,
             clock_ms=lambda: self.clock_ms,
-            counted=self.seen.append,
+            on_backlog=self.seen.append,
         )
 
     @property

@@ -25,20 +25,20 @@ def nowhere(sequence: int) -> bool:
     return False
 
 
-def test_lines_are_numbered_for_all_and_for_each_patient() -> None:
+def test_entries_are_numbered_globally_and_for_each_patient() -> None:
     log = filled().log
-    assert [(one.entry.sequence, one.entry.number) for one in log.about(PETRA.id, 0, 10)] == [
+    assert [(one.entry.sequence, one.entry.number) for one in log.entries_about(PETRA.id, 0, 10)] == [
         (1, 1),
         (3, 2),
         (4, 3),
     ]
-    assert [one.entry.number for one in log.about(PETRA.id, 1, 1)] == [2]
+    assert [one.entry.number for one in log.entries_about(PETRA.id, 1, 1)] == [2]
     log.check(nowhere)
     assert (log.damage, log.missing) == ("", 0)
 
 
 @pytest.mark.parametrize("sequence", [1, 2, 4])
-def test_a_line_that_was_changed_is_named_and_nothing_more_opens(sequence: int) -> None:
+def test_a_modified_entry_is_reported_and_stops_further_reads(sequence: int) -> None:
     hospital = filled()
     key = schema.reading_key(sequence)
     raw = hospital.store.get(key)
@@ -54,7 +54,7 @@ def test_a_line_that_was_changed_is_named_and_nothing_more_opens(sequence: int) 
     assert hospital.log.damage == ""
 
 
-def test_a_line_of_a_newer_program_is_called_newer() -> None:
+def test_an_entry_from_a_newer_release_is_reported_as_newer() -> None:
     hospital = filled()
     key = schema.reading_key(4)
     value = msgspec.msgpack.decode(hospital.store.get(key) or b"")
@@ -67,7 +67,7 @@ def test_a_line_of_a_newer_program_is_called_newer() -> None:
     assert "a newer program wrote it" in hospital.log.damage
 
 
-def test_a_line_that_was_removed_is_named() -> None:
+def test_a_removed_entry_is_reported() -> None:
     hospital = filled()
     hospital.store.write([(schema.reading_key(2), None)], sync=True)
     hospital.log.check(nowhere)
@@ -76,7 +76,9 @@ def test_a_line_that_was_removed_is_named() -> None:
     assert hospital.log.damage == "entry 2 is missing"
 
 
-def test_pages_begin_at_a_time_and_tolerate_readers_clocks(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_log_pages_start_at_the_given_time_despite_out_of_order_timestamps(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(local_log, "PAGE_ENTRIES", 2)
     hospital, minute_ms = Hospital(), 60_000
     start_ms = hospital.clock_ms

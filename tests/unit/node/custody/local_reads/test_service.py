@@ -83,7 +83,7 @@ async def clinic() -> AsyncIterator[Clinic]:
         yield Clinic(care, imported.records[0])
 
 
-async def test_what_was_recorded_comes_out_and_the_line_names_person_and_purpose(clinic: Clinic) -> None:
+async def test_a_local_read_returns_the_record_and_logs_the_reader_and_purpose(clinic: Clinic) -> None:
     sealed = clinic.desk.open(clinic.asked())
     (key,) = codec.decode(boxes.open_sealed(clinic.ephemeral, sealed), list[codec.Bytes32], 4_096)
     record = await clinic.care.north.state(records.RECORDS, clinic.record)
@@ -97,7 +97,7 @@ async def test_what_was_recorded_comes_out_and_the_line_names_person_and_purpose
     assert (entry.reader, entry.purpose, entry.records) == (clinic.lee.identity, "TREAT", [clinic.record])
 
 
-async def test_a_crash_between_log_and_opening_leaves_the_line(
+async def test_a_crash_between_logging_and_decryption_keeps_the_log_entry(
     clinic: Clinic, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def crash(*_: object) -> bytes:
@@ -112,7 +112,7 @@ async def test_a_crash_between_log_and_opening_leaves_the_line(
     assert (clinic.desk.log.count, clinic.desk.log.damage) == (1, "")
 
 
-async def test_who_does_not_work_here_or_says_something_else_reads_nothing(clinic: Clinic) -> None:
+async def test_non_employees_and_invalid_requests_are_refused(clinic: Clinic) -> None:
     care = clinic.care
     stranger = wallet_of("stranger")
     await recording.enrol(care.south, "practitioner", stranger)
@@ -128,12 +128,12 @@ async def test_who_does_not_work_here_or_says_something_else_reads_nothing(clini
     assert clinic.refused(clinic.asked(patient=care.north.identity)) == "readings.not_recorded_here"
 
 
-async def test_an_erased_record_does_not_open(clinic: Clinic) -> None:
+async def test_an_erased_record_cannot_be_read(clinic: Clinic) -> None:
     await erasure.request(clinic.care.patient, "objected", record_ids=[clinic.record])
     assert clinic.refused(clinic.asked()) == "erasure.erased"
 
 
-async def test_only_the_patient_sees_the_lines(clinic: Clinic) -> None:
+async def test_only_the_patient_sees_the_log_entries(clinic: Clinic) -> None:
     clinic.desk.open(clinic.asked())
     petra, now_ms = clinic.care.petra, clinic.care.node.clock.now_ms()
 
@@ -154,7 +154,7 @@ async def test_only_the_patient_sees_the_lines(clinic: Clinic) -> None:
         look(clinic.lee)
 
 
-async def test_a_denial_of_the_reader_holds_at_the_authors_node(clinic: Clinic) -> None:
+async def test_a_patients_denial_of_the_reader_is_enforced_at_the_authors_node(clinic: Clinic) -> None:
     care, colleague = clinic.care, wallet_of("colleague")
     await recording.enrol(care.north, "practitioner", colleague)
     until_ms = care.node.clock.now_ms() + 3_600_000

@@ -37,14 +37,14 @@ def cards(tmp_path: Path) -> list[FoundingCard]:
 
 
 def test_the_genesis_does_not_depend_on_the_order_of_the_cards(cards: list[FoundingCard]) -> None:
-    genesis = ceremony.found("three", cards, TIME_MS)
-    assert ceremony.found("three", cards[::-1], TIME_MS).chain_id == genesis.chain_id
-    assert ceremony.found("other", cards, TIME_MS).chain_id != genesis.chain_id
+    genesis = ceremony.build_genesis("three", cards, TIME_MS)
+    assert ceremony.build_genesis("three", cards[::-1], TIME_MS).chain_id == genesis.chain_id
+    assert ceremony.build_genesis("other", cards, TIME_MS).chain_id != genesis.chain_id
     assert genesis_from_json(genesis_to_json(genesis)) == genesis
 
 
 def test_every_founder_is_an_institution_with_all_roles(cards: list[FoundingCard]) -> None:
-    genesis = ceremony.found("three", cards, TIME_MS)
+    genesis = ceremony.build_genesis("three", cards, TIME_MS)
     outcome = execute_genesis(genesis, MemoryState(), plugins.registry())
     state = dict(outcome.changes)
     for card in cards:
@@ -60,7 +60,7 @@ def test_every_founder_is_an_institution_with_all_roles(cards: list[FoundingCard
     assert [v.key for v in genesis.validators] == sorted(bytes(card.node_key) for card in cards)
 
 
-def test_a_card_names_what_the_folder_holds(tmp_path: Path) -> None:
+def test_a_card_matches_the_keys_in_the_node_folder(tmp_path: Path) -> None:
     card = make(tmp_path, "anna")
     assert ceremony.read_card(tmp_path / "anna" / "card.json") == card
     assert files.load_node_key(tmp_path / "anna" / "node.key").public == card.node_key
@@ -82,21 +82,23 @@ def test_no_field_of_a_card_can_be_changed(tmp_path: Path, field: str) -> None:
     assert refused.value.code == "founding.bad_card"
 
 
-def test_cards_that_collide_found_nothing(tmp_path: Path, cards: list[FoundingCard]) -> None:
+def test_conflicting_cards_cannot_form_a_genesis(tmp_path: Path, cards: list[FoundingCard]) -> None:
     same_address = msgspec.structs.replace(cards[1], address=cards[0].address)
     for colliding in ([], [cards[0], cards[0]], [cards[0], same_address], [cards[0]] * 61):
         with pytest.raises(Refused) as refused:
-            ceremony.found("x", colliding, TIME_MS)
+            ceremony.build_genesis("x", colliding, TIME_MS)
         assert refused.value.code == "founding.bad_cards"
 
 
 def test_a_name_that_is_too_long_is_refused(cards: list[FoundingCard]) -> None:
     with pytest.raises(Refused):
-        ceremony.found("x" * 65, cards, TIME_MS)
+        ceremony.build_genesis("x" * 65, cards, TIME_MS)
 
 
-def test_joining_writes_the_other_nodes_and_not_oneself(tmp_path: Path, cards: list[FoundingCard]) -> None:
-    genesis = ceremony.found("three", cards, TIME_MS)
+def test_joining_writes_the_other_nodes_to_the_peers_file_but_not_this_node(
+    tmp_path: Path, cards: list[FoundingCard]
+) -> None:
+    genesis = ceremony.build_genesis("three", cards, TIME_MS)
     config = ceremony.join(tmp_path / "anna", genesis, cards, {})
     assert [peer.name for peer in config.p2p.peers] == ["bert", "carl"]
     assert ceremony.read_genesis(config.genesis_path) == genesis
@@ -104,14 +106,14 @@ def test_joining_writes_the_other_nodes_and_not_oneself(tmp_path: Path, cards: l
 
 
 def test_a_folder_belongs_to_one_network(tmp_path: Path, cards: list[FoundingCard]) -> None:
-    ceremony.join(tmp_path / "anna", ceremony.found("three", cards, TIME_MS), cards, {})
+    ceremony.join(tmp_path / "anna", ceremony.build_genesis("three", cards, TIME_MS), cards, {})
     with pytest.raises(Refused) as refused:
-        ceremony.join(tmp_path / "anna", ceremony.found("other", cards, TIME_MS), cards, {})
+        ceremony.join(tmp_path / "anna", ceremony.build_genesis("other", cards, TIME_MS), cards, {})
     assert refused.value.code == "founding.already_joined"
 
 
 def test_a_founder_whose_key_was_replaced_joins_again(tmp_path: Path, cards: list[FoundingCard]) -> None:
-    genesis = ceremony.found("three", cards, TIME_MS)
+    genesis = ceremony.build_genesis("three", cards, TIME_MS)
     config = ceremony.join(tmp_path / "anna", genesis, cards, {})
     config.key_path.unlink()
     files.create_node_key(config.key_path)
@@ -119,7 +121,7 @@ def test_a_founder_whose_key_was_replaced_joins_again(tmp_path: Path, cards: lis
 
 
 def test_only_founders_vote_and_observers_may_follow(tmp_path: Path, cards: list[FoundingCard]) -> None:
-    genesis = ceremony.found("two", cards[:2], TIME_MS)
+    genesis = ceremony.build_genesis("two", cards[:2], TIME_MS)
     with pytest.raises(Refused) as refused:
         ceremony.join(tmp_path / "carl", genesis, cards, {})
     assert refused.value.code == "founding.not_a_founder"
@@ -128,7 +130,7 @@ def test_only_founders_vote_and_observers_may_follow(tmp_path: Path, cards: list
     assert len(config.p2p.peers) == 2
 
 
-def test_nothing_is_overwritten(tmp_path: Path) -> None:
+def test_an_existing_folder_is_never_overwritten(tmp_path: Path) -> None:
     make(tmp_path, "anna")
     before = (tmp_path / "anna" / "node.key").read_bytes()
     with pytest.raises(Refused) as refused:

@@ -42,7 +42,7 @@ def found(folder: Path, network: str, time_ms: int) -> Genesis:
         )
         for name in FOUNDERS
     ]
-    genesis = genesis_from_json(genesis_to_json(founding.found(network, cards, time_ms)))
+    genesis = genesis_from_json(genesis_to_json(founding.build_genesis(network, cards, time_ms)))
     for name in FOUNDERS:
         init_stores(founding.join(folder / name, genesis, cards, {}))
     return genesis
@@ -54,7 +54,7 @@ def last_header_of(genesis: Genesis) -> Block:
     return Block(msgspec.structs.replace(first.header, height=77, parent=first.hash), [])
 
 
-def test_a_new_network_is_named_by_the_old_ones_last_header_and_believes_nothing_of_it(
+def test_a_new_network_is_named_after_the_old_tip_and_trusts_nothing_from_it(
     tmp_path: Path,
 ) -> None:
     old = found(tmp_path / "old", "west", OLD_MS)

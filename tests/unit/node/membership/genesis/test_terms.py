@@ -29,41 +29,44 @@ def cards(tmp_path: Path) -> list[FoundingCard]:
     ]
 
 
-def test_a_network_of_people_chooses_its_issuers(cards: list[FoundingCard]) -> None:
+def test_the_founders_terms_choose_the_issuers_and_authorities(cards: list[FoundingCard]) -> None:
     anna, bert, carl = (card.institution for card in cards)
     agreed = terms.Terms(issuers=(bert,), authorities=(bert, carl))
-    genesis = ceremony.found("three", cards, TIME_MS, agreed)
+    genesis = ceremony.build_genesis("three", cards, TIME_MS, agreed)
     assert terms.roles_in(genesis) == {
         anna: ["author", "custodian", "manager"],
         bert: ["author", "authority", "custodian", "issuer", "manager"],
         carl: ["author", "authority", "custodian", "manager"],
     }
     assert terms.settings_in(genesis) == DEFAULTS
-    assert ceremony.found("three", cards, TIME_MS).chain_id != genesis.chain_id
+    assert ceremony.build_genesis("three", cards, TIME_MS).chain_id != genesis.chain_id
 
 
-def test_who_is_no_founder_has_no_role(cards: list[FoundingCard]) -> None:
+def test_a_role_for_a_non_founder_is_refused(cards: list[FoundingCard]) -> None:
     for wrong in (terms.Terms(issuers=(bytes(16),)), terms.Terms(authorities=(cards[2].institution,))):
         with pytest.raises(Refused, match=r"founding\.bad_terms"):
-            ceremony.found("two", cards[:2], TIME_MS, wrong)
+            ceremony.build_genesis("two", cards[:2], TIME_MS, wrong)
 
 
-def test_a_local_cluster_can_try_everything(cards: list[FoundingCard]) -> None:
+def test_the_terms_of_a_local_cluster_enable_every_feature(cards: list[FoundingCard]) -> None:
     institutions = [card.institution for card in cards]
     agreed = terms.local_terms(institutions, {"review_ms": 1_000})
-    settled = terms.settings_in(ceremony.found("three", cards, TIME_MS, agreed))
+    settled = terms.settings_in(ceremony.build_genesis("three", cards, TIME_MS, agreed))
     assert (settled.emergency_summaries, settled.review_ms) == (True, 1_000)
-    roles = terms.roles_in(ceremony.found("three", cards, TIME_MS, agreed))
+    roles = terms.roles_in(ceremony.build_genesis("three", cards, TIME_MS, agreed))
     assert [("issuer" in roles[one], "authority" in roles[one]) for one in institutions] == [
         (False, False),
         (True, False),
         (True, True),
     ]
     alone = terms.local_terms(institutions[:1])
-    assert terms.settings_in(ceremony.found("one", cards[:1], TIME_MS, alone)).sensitive_threshold_min == 1
+    assert (
+        terms.settings_in(ceremony.build_genesis("one", cards[:1], TIME_MS, alone)).sensitive_threshold_min
+        == 1
+    )
 
 
-def test_settings_from_a_file(tmp_path: Path) -> None:
+def test_settings_are_read_from_a_file_and_invalid_ones_are_refused(tmp_path: Path) -> None:
     file = tmp_path / "settings.toml"
     file.write_text('second_person = false\npolicy_purposes = ["ETREAT"]\n')
     settled = terms.settings_from(terms.changes_from(file))

@@ -24,7 +24,7 @@ def host(tmp_path: Path) -> Config:
     card = ceremony.make_folder(
         tmp_path / "west", "west", place, "a passphrase", passphrase_file="x", cost=LOCAL_COST
     )
-    return ceremony.join(tmp_path / "west", ceremony.found("west", [card], 1_700_000_000_000), [], {})
+    return ceremony.join(tmp_path / "west", ceremony.build_genesis("west", [card], 1_700_000_000_000), [], {})
 
 
 @pytest.fixture

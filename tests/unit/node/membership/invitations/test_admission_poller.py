@@ -18,7 +18,7 @@ from consilium.runtime.files import write_atomically
 from tests.unit.node.membership.invitations.conftest import invited
 
 
-async def test_another_invitation_is_taken_up(
+async def test_the_poller_uses_a_new_invitation_after_the_first_was_revoked(
     tmp_path: Path, host: Config, invitation: Invitation, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     place = NodeEndpoints("st-anna.example:7100", ("127.0.0.1", 7100))
@@ -43,14 +43,14 @@ async def test_another_invitation_is_taken_up(
     node = AdmissionPoller(config, wallet)
     for _ in range(4):
         await node.ask(wallet)
-    assert node.open().startswith("invitation.taken_back: The inviting institution revoked")
+    assert node.pending_status().startswith("invitation.taken_back: The inviting institution revoked")
     assert came == [invitation.seed] * 2
     another, kept = invited(host), config.folder / joining_node.KEPT_FILE
     write_atomically(kept, to_json(another))
     await node.ask(wallet)
-    assert node.open() == "waits for 1 more vote, of south"
+    assert node.pending_status() == "waits for 1 more vote, of south"
     for _ in range(3):
         await node.ask(wallet)
     assert came[2:] == [another.seed] * 2
-    assert (node.status(), node.open()) == ("its node is a validator", "")
+    assert (node.status(), node.pending_status()) == ("its node is a validator", "")
     assert not kept.exists()

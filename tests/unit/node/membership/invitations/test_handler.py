@@ -24,10 +24,12 @@ VOTES = {"one vote": 4, "two votes": 3}
 
 
 @pytest.mark.parametrize("shared", VOTES.values(), ids=VOTES)
-async def test_a_card_is_enough(tmp_path: Path, host: Config, shared: int) -> None:
+async def test_a_submitted_card_starts_the_vote_that_makes_the_invitee_a_candidate(
+    tmp_path: Path, host: Config, shared: int
+) -> None:
     table, invitation = Table(host, shared), invited(host)
     desk, arrival, key = table.start(), table.arrival(tmp_path), invitation.key.public
-    await desk.look()
+    await desk.check()
     assert table.expected == [key]
     first = await said(desk, key, arrival)
     for votes in range(5 - shared):
@@ -44,7 +46,9 @@ async def test_a_card_is_enough(tmp_path: Path, host: Config, shared: int) -> No
 
 @pytest.mark.integration
 @pytest.mark.parametrize("shared", VOTES.values(), ids=VOTES)
-async def test_killed_anywhere_it_goes_on(tmp_path: Path, host: Config, shared: int) -> None:
+async def test_an_admission_resumes_after_a_crash_at_any_step(
+    tmp_path: Path, host: Config, shared: int
+) -> None:
     for last in range(1, 12):
         table, invitation = Table(host, shared), invited(host, f"visitor {last}")
         arrival, key = table.arrival(tmp_path, f"visitor-{last}"), invitation.key.public
@@ -52,9 +56,9 @@ async def test_killed_anywhere_it_goes_on(tmp_path: Path, host: Config, shared: 
         for _ in range(5):
             try:
                 desk = table.start()
-                await desk.look()
+                await desk.check()
                 await said(desk, key, arrival)
-                await desk.look()
+                await desk.check()
                 for proposal in open_proposals(table):
                     for who in (B, C):
                         table.council.ok(who, ballot.Vote(proposal, True))
@@ -76,7 +80,7 @@ def open_proposals(table: Table) -> list[bytes]:
     ]
 
 
-async def test_an_invitation_is_good_for_one_card(tmp_path: Path, host: Config) -> None:
+async def test_an_invitation_accepts_only_one_card(tmp_path: Path, host: Config) -> None:
     table, invitation = Table(host), invited(host)
     desk, key = table.start(), invitation.key.public
     one, other = table.arrival(tmp_path, "one"), table.arrival(tmp_path, "other")
@@ -88,32 +92,32 @@ async def test_an_invitation_is_good_for_one_card(tmp_path: Path, host: Config) 
     assert (await said(desk, bytes(32), other)).code == "invitation.unknown"
 
 
-async def test_it_can_be_taken_back(tmp_path: Path, host: Config) -> None:
+async def test_an_invitation_can_be_revoked(tmp_path: Path, host: Config) -> None:
     table, invitation = Table(host), invited(host)
     desk, book = table.start(), InvitationStore(host.folder)
-    assert [one.name for one in book.take_back("St. Anna")] == ["St. Anna"]
-    await desk.look()
+    assert [one.name for one in book.revoke("St. Anna")] == ["St. Anna"]
+    await desk.check()
     assert (await said(desk, invitation.key.public, table.arrival(tmp_path))).code == "invitation.taken_back"
     assert table.submitted == 0
     with pytest.raises(Refused, match=r"invitation\.unknown"):
-        book.take_back("St. Anna")
+        book.revoke("St. Anna")
 
 
-async def test_the_status_says_how_far_each_is(tmp_path: Path, host: Config) -> None:
+async def test_the_status_shows_each_invitees_progress(tmp_path: Path, host: Config) -> None:
     table, invitation = Table(host), invited(host)
     desk = table.start()
-    await desk.look()
+    await desk.check()
     (before,) = desk.status()
     assert (before["arrived"], before["reason"]) == (False, "its card has not come yet")
     told = (await said(desk, invitation.key.public, table.arrival(tmp_path))).progress
     assert told is not None
-    await desk.look()
+    await desk.check()
     (after,) = desk.status()
     assert after["proposal"] == bytes(told.proposal or b"").hex()
     assert after["reason"].startswith(f"waits for 2 more votes, of {B.name}, {C.name}")
 
 
-async def test_what_is_rejected_is_over(tmp_path: Path, host: Config) -> None:
+async def test_a_withdrawn_proposal_closes_the_invitation(tmp_path: Path, host: Config) -> None:
     table, invitation = Table(host), invited(host)
     desk, arrival, key = table.start(), table.arrival(tmp_path), invitation.key.public
     told = (await said(desk, key, arrival)).progress
@@ -122,18 +126,18 @@ async def test_what_is_rejected_is_over(tmp_path: Path, host: Config) -> None:
     told = (await said(desk, key, arrival)).progress
     assert told is not None
     assert (told.stage, told.detail) == ("refused", "the proposal was withdrawn")
-    await desk.look()
+    await desk.check()
     assert desk.status() == []
 
 
-def test_there_is_a_limit(host: Config, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_open_invitations_is_limited(host: Config, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(invitee_store, "OPEN_MAX", 2)
     for name in ("one", "two", "two"):
         invited(host, name)
     with pytest.raises(Refused, match=r"invitation\.too_many"):
         invited(host, "three")
     book = InvitationStore(host.folder)
-    book.take_back("one")
+    book.revoke("one")
     invited(host, "three")
     assert sorted(one.name for one in book.visitors() if not one.ending) == ["three", "two"]
 
@@ -141,10 +145,10 @@ def test_there_is_a_limit(host: Config, monkeypatch: pytest.MonkeyPatch) -> None
 def test_a_name_takes_precedence_over_a_key_prefix(host: Config) -> None:
     name = invited(host).key.public.hex()[:3]
     invited(host, name)
-    assert [one.name for one in InvitationStore(host.folder).take_back(name)] == [name]
+    assert [one.name for one in InvitationStore(host.folder).revoke(name)] == [name]
 
 
-def test_one_that_ended_makes_room(host: Config) -> None:
+def test_issuing_an_invitation_removes_expired_unused_invitations(host: Config) -> None:
     past = Visitor(Hex32(bytes(32)), "late", "validator", [], time.time_ns() // 1_000_000 - DAY_MS)
     book = InvitationStore(host.folder)
     book.invite(past)
@@ -152,7 +156,9 @@ def test_one_that_ended_makes_room(host: Config) -> None:
     assert [one.name for one in book.visitors()] == ["St. Anna"]
 
 
-async def test_a_key_that_was_replaced_is_proposed_as_it_came(tmp_path: Path, host: Config) -> None:
+async def test_a_replaced_key_is_proposed_exactly_as_the_invitee_submitted_it(
+    tmp_path: Path, host: Config
+) -> None:
     """An institution that has only an old backup left joins with the key of that, and not with the one it lost."""
     table, invitation = Table(host), invited(host)
     arrival = table.arrival(tmp_path)

@@ -25,7 +25,7 @@ def refused(tmp_path: Path, raw: bytes) -> str:
     return found.value.code
 
 
-def test_what_is_written_is_read(tmp_path: Path, invitation: Invitation) -> None:
+def test_an_invitation_file_round_trips(tmp_path: Path, invitation: Invitation) -> None:
     path = tmp_path / "an.invite"
     path.write_bytes(to_json(invitation))
     assert read_invitation(path) == invitation
@@ -34,7 +34,9 @@ def test_what_is_written_is_read(tmp_path: Path, invitation: Invitation) -> None
     assert invitation.inviting.address == "west.example:7100"
 
 
-def test_what_was_cut_off_or_changed_is_called_so(tmp_path: Path, invitation: Invitation) -> None:
+def test_a_truncated_or_modified_invitation_is_reported_as_damaged(
+    tmp_path: Path, invitation: Invitation
+) -> None:
     raw = to_json(invitation)
     for end in range(0, len(raw) - 3, 211):
         assert refused(tmp_path, raw[:end]) == "invitation.damaged"
@@ -47,12 +49,14 @@ def test_what_was_cut_off_or_changed_is_called_so(tmp_path: Path, invitation: In
         assert refused(tmp_path, raw.replace(before, after)) == "invitation.damaged"
 
 
-def test_another_file_of_ours_is_called_by_its_name(tmp_path: Path, host: Config) -> None:
+def test_another_consilium_file_type_is_named_in_the_error(tmp_path: Path, host: Config) -> None:
     assert refused(tmp_path, (host.folder / "card.json").read_bytes()) == "cli.bad_value"
     assert refused(tmp_path, (host.folder / "genesis.json").read_bytes()) == "cli.bad_value"
 
 
-def test_the_wrong_program_and_the_wrong_time_are_called_so(tmp_path: Path, invitation: Invitation) -> None:
+def test_an_unsupported_or_expired_invitation_gets_its_own_error(
+    tmp_path: Path, invitation: Invitation
+) -> None:
     later = to_json(invitation).replace(b"consilium-invitation/1", b"consilium-invitation/2")
     assert refused(tmp_path, later) == "codec.newer_version"
     unknown = with_checksum(msgspec.structs.replace(invitation, rules={"shared": 65_000}))

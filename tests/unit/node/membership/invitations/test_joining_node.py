@@ -34,12 +34,12 @@ def steps(folder: Path, invitation: Invitation, last: int | None = None) -> list
         if len(done) == last:
             os._exit(KILLED)
 
-    joining_node.prepare(folder, invitation, PLACE, after=after, environment={})
+    joining_node.prepare(folder, invitation, PLACE, on_step=after, environment={})
     return done
 
 
 @pytest.mark.integration
-def test_every_end_is_gone_on_from(tmp_path: Path, invitation: Invitation) -> None:
+def test_joining_resumes_after_being_killed_at_any_step(tmp_path: Path, invitation: Invitation) -> None:
     file = tmp_path / "an.invite"
     file.write_bytes(to_json(invitation))
     count = len(steps(tmp_path / "whole", invitation))
@@ -49,7 +49,7 @@ def test_every_end_is_gone_on_from(tmp_path: Path, invitation: Invitation) -> No
         folder = tmp_path / f"killed-{last}"
         keys = [
             path.read_bytes()
-            for path in (folder / "node.key", folder / joining_node.MADE / "node.key")
+            for path in (folder / "node.key", folder / joining_node.STAGED_FOLDER / "node.key")
             if path.exists()
         ]
         steps(folder, invitation)
@@ -65,7 +65,7 @@ def test_every_end_is_gone_on_from(tmp_path: Path, invitation: Invitation) -> No
         assert ceremony.read_card(folder / CARD_FILE) == card
 
 
-def test_somebody_elses_folder_is_left_alone(tmp_path: Path, invitation: Invitation) -> None:
+def test_an_unrelated_folder_is_not_modified(tmp_path: Path, invitation: Invitation) -> None:
     folder = tmp_path / "taken"
     folder.mkdir()
     (folder / "thesis.txt").write_text("mine")
@@ -90,7 +90,7 @@ def test_a_refused_invitation_changes_nothing(tmp_path: Path, host: Config, invi
     assert {path: path.read_bytes() for path in folder.iterdir() if path.is_file()} == before
 
 
-def test_lost_stores_are_not_made_anew(tmp_path: Path, invitation: Invitation) -> None:
+def test_lost_stores_are_not_recreated(tmp_path: Path, invitation: Invitation) -> None:
     """Their disk may not be mounted: a validator that begins without its memory breaks its word."""
     steps(tmp_path / "node", invitation)
     (tmp_path / "node" / "data").rename(tmp_path / "elsewhere")

@@ -25,22 +25,22 @@ YEAR = ExpiringItem("certificate", "rpc", "it", 0, 365 * DAY_MS)
 
 
 @pytest.mark.parametrize(("days", "near_days"), [(365, 30), (90, 22), (14, 3), (6, 1)])
-def test_it_is_told_a_month_before_or_in_the_last_quarter(days: int, near_days: int) -> None:
+def test_the_warning_starts_a_month_before_expiry_or_in_the_last_quarter(days: int, near_days: int) -> None:
     one = replace(YEAR, ends_ms=days * DAY_MS)
     assert one.is_near(one.ends_ms - near_days * DAY_MS)
     assert not one.is_near(one.ends_ms - (near_days + 1) * DAY_MS)
-    assert one.words(one.ends_ms - 1).startswith("it ends at 19")
-    assert one.words(one.ends_ms).startswith("it ended at 19")
+    assert one.describe(one.ends_ms - 1).startswith("it ends at 19")
+    assert one.describe(one.ends_ms).startswith("it ended at 19")
 
 
-def test_votes_proposals_and_candidates() -> None:
+def test_governance_deadlines_cover_votes_proposals_and_candidates() -> None:
     council = Council()
     council.decide("add", AddValidator(NEW_NODE.key.public, A.id), A, B, C)
     council.ok(B, w.proposing("p", AddValidator(w.actor("x").key.public, B.id)))
 
     def found(who: w.Actor, at_ms: int = council.time_ms) -> list[tuple[str, int]]:
         listed = expiry.of_governance(council.state, council.validators, who.id, at_ms)
-        return [(one.what, one.ends_ms - one.begins_ms) for one in listed]
+        return [(one.kind, one.ends_ms - one.begins_ms) for one in listed]
 
     candidate = ("candidate", CANDIDATE_LIFETIME_MS)
     assert found(A) == [candidate, ("vote", PROPOSAL_LIFETIME_MS)]
@@ -79,7 +79,7 @@ def credential(subject: w.Actor, days: int, **more: Any) -> credentials.Credenti
     )
 
 
-async def test_the_last_credential_of_each_kind_counts() -> None:
+async def test_only_the_latest_credential_of_each_kind_counts() -> None:
     world = w.ContractHarness()
     world.ok(w.NORTH, world.enrolment(w.DAN, w.NORTH, "practitioner"))
     for number, one in enumerate(
@@ -102,14 +102,16 @@ async def test_the_last_credential_of_each_kind_counts() -> None:
     ]
 
 
-def test_what_is_near_is_said_and_all_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_status_lists_items_that_expire_soon_and_metrics_cover_all(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     near, far = replace(YEAR, ends_ms=40 * DAY_MS, detail="one"), replace(YEAR, detail="two", name="gateway")
     monkeypatch.setattr(expiry, "certificates", lambda config: [far, near])
     world = w.ContractHarness()
     chain = cast(ChainStore, Chain(world))
     config, day_39 = cast(Config, None), 39 * DAY_MS
     watch = ExpiryWatch(lambda: config, chain, lambda: world.validators, None, wall_ms=lambda: day_39)
-    watch.look()
+    watch.refresh()
     said = watch.status()
     assert [one["reason"] for one in said["soon"]] == ["one ends at 1970-02-10 00:00 UTC"]
     assert said["note"] == "one ends at 1970-02-10 00:00 UTC"
@@ -118,7 +120,9 @@ def test_what_is_near_is_said_and_all_is_measured(monkeypatch: pytest.MonkeyPatc
     assert watch.left_s() == {"certificate": 24 * 60 * 60}
 
 
-async def test_the_status_says_so_until_the_first_search_has_told(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_status_reports_searching_until_the_first_search_ends(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     world, through, looked = w.ContractHarness(), asyncio.Event(), asyncio.Queue[dict[str, Any]]()
     loop = asyncio.get_running_loop()
 
@@ -127,9 +131,9 @@ async def test_the_status_says_so_until_the_first_search_has_told(monkeypatch: p
         return [ExpiringItem("credential", "ab", "a licence", 0, world.time_ms + 1)]
 
     class Watched(ExpiryWatch):
-        def look(self) -> None:
+        def refresh(self) -> None:
             before = self.status()
-            super().look()
+            super().refresh()
             for said in (before, self.status()):
                 loop.call_soon_threadsafe(looked.put_nowait, said)
 

@@ -33,12 +33,12 @@ def folder(tmp_path: Path) -> NodeFolder:
 
 async def replace(running: Running, rpc: RpcClient) -> bytes:
     config = running.config
-    old, new = load_node_key(config.key_path), node_key.coming_key(config)
+    old, new = load_node_key(config.key_path), node_key.pending_key(config)
     await rotation.replace_node_key(running.session(rpc), old, new)
     return new.public
 
 
-async def test_a_node_alone_goes_on_with_another_key(folder: NodeFolder) -> None:
+async def test_a_single_validator_keeps_running_after_replacing_its_key(folder: NodeFolder) -> None:
     async with started(folder) as (running, rpc):
         before = await rpc.status()
         new = await replace(running, rpc)
@@ -63,7 +63,7 @@ def killed(*_: object, **__: object) -> None:
 
 
 @pytest.mark.parametrize("step", ["sync_folder", "read_genesis", "no_promise", "rmtree"])
-async def test_what_was_begun_is_finished_at_the_next_start(
+async def test_an_interrupted_key_switch_is_finished_at_the_next_start(
     folder: NodeFolder, step: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     place = shutil if step == "rmtree" else node_key
@@ -92,20 +92,22 @@ async def test_what_was_begun_is_finished_at_the_next_start(
         await records.enrol(running.session(rpc), "practitioner", Wallet.create("doctor"))
 
 
-def test_a_key_in_its_place_is_kept(folder: NodeFolder, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_finishing_a_switch_keeps_the_installed_key_and_its_vote_log(
+    folder: NodeFolder, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Whoever runs `new-key` again while the node is down makes a later key: that one waits for its turn. And what is
     left of an old promise once all is done takes no votes from the new one."""
     config = folder.config()
-    taken = node_key.coming_key(config).public
+    taken = node_key.pending_key(config).public
     with monkeypatch.context() as patched:
         patched.setattr(node_key, "read_genesis", killed)
         with pytest.raises(Killed):
             node_key.begin(config, 7)
     assert load_node_key(config.key_path).public == taken
-    later = node_key.coming_key(config).public
+    later = node_key.pending_key(config).public
     node_key.finish(config)
     assert load_node_key(config.key_path).public == taken
-    assert node_key.coming_key(config).public == later
+    assert node_key.pending_key(config).public == later
     left, promise = (config.data_dir / name for name in (node_key.LEFT_FOLDER, PROMISE_FOLDER))
     assert not left.exists()
     left.mkdir()
@@ -115,8 +117,8 @@ def test_a_key_in_its_place_is_kept(folder: NodeFolder, monkeypatch: pytest.Monk
     assert sorted(promise.iterdir()) == kept != []
 
 
-async def test_a_key_without_a_validator_is_not_replaced(folder: NodeFolder) -> None:
+async def test_replacing_a_key_that_belongs_to_no_validator_is_refused(folder: NodeFolder) -> None:
     async with started(folder) as (running, rpc):
-        nobody, new = SigningKey(bytes(32)), node_key.coming_key(running.config)
+        nobody, new = SigningKey(bytes(32)), node_key.pending_key(running.config)
         with pytest.raises(Refused, match=r"governance\.not_validator"):
             await rotation.replace_node_key(running.session(rpc), nobody, new)

@@ -35,8 +35,8 @@ class Killed(Exception):
 
 @pytest.fixture
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> NodeFolder:
-    monkeypatch.setattr(institution_wallet, "LOOK_EVERY_S", 0.05)
-    monkeypatch.setattr(rotation, "OTHERS_S", 0.0)
+    monkeypatch.setattr(institution_wallet, "POLL_INTERVAL_S", 0.05)
+    monkeypatch.setattr(rotation, "GATEWAY_RELOAD_S", 0.0)
     monkeypatch.setattr(rotation, "ASK_EVERY_S", 0.05)
     (node,) = cluster.create_cluster(tmp_path / "cluster", 1)
     return node
@@ -97,7 +97,7 @@ async def test_the_encryption_keys_are_replaced_although_the_command_is_killed_a
 async def test_before_protocol_version_five_only_the_signing_key_is_replaced(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(rotation, "OTHERS_S", 0.0)
+    monkeypatch.setattr(rotation, "GATEWAY_RELOAD_S", 0.0)
     async with network(by_first_release=True) as care:
         held = HeldWallet(old := care.north.wallet)
         session = Session(
@@ -135,30 +135,30 @@ async def test_a_key_is_replaced_however_often_the_command_is_killed(
             )
 
 
-def test_a_file_that_does_not_open_changes_nothing(folder: NodeFolder) -> None:
+def test_an_unreadable_wallet_file_changes_nothing(folder: NodeFolder) -> None:
     config = folder.config()
     held = InstitutionWallet.of(config)
     path, file = folder.path / "institution.wallet", folder.path / cluster.PASSPHRASE_FILE
     key, secret = held.signing.public, read_secret(file)
     wallets.change_passphrase(path, secret, "another passphrase")
-    held.look()
+    held.reload_if_changed()
     assert held.problem.startswith("wallet.wrong_passphrase")
     write_atomically(file, b"another passphrase\n", 0o600)
-    held.look()
+    held.reload_if_changed()
     assert (held.problem, held.signing.public) == ("", key)
     file.rename(away := folder.path / "away")
-    held.look()
+    held.reload_if_changed()
     assert held.problem.startswith("config.missing")
     away.rename(file)
-    held.look()
+    held.reload_if_changed()
     assert held.problem == ""
     wallets.save(Wallet.create("another"), path, "another passphrase", replace=True)
-    held.look()
+    held.reload_if_changed()
     assert held.problem.startswith("wallet.changed")
     assert held.signing.public == key
 
 
-def test_a_wallet_is_opened_again_only_where_it_changed(
+def test_a_wallet_is_reloaded_only_if_its_file_changed(
     folder: NodeFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its passphrase may be in the environment, and files come and go beside it."""
@@ -168,7 +168,7 @@ def test_a_wallet_is_opened_again_only_where_it_changed(
     held = InstitutionWallet.of(msgspec.structs.replace(config, custodian=custodian))
     monkeypatch.setattr(institution_wallet, "load", lambda *_: pytest.fail("it was opened again"))
     (folder.path / "another").touch()
-    held.look()
+    held.reload_if_changed()
     assert held.problem == ""
     tried: list[object] = []
 
@@ -179,6 +179,6 @@ def test_a_wallet_is_opened_again_only_where_it_changed(
     monkeypatch.setattr(institution_wallet, "load", load)
     (folder.path / "institution.wallet").touch()
     for _ in range(3):
-        held.look()
+        held.reload_if_changed()
     assert len(tried) == 1
     assert held.problem.startswith("wallet.wrong_passphrase")

@@ -110,7 +110,7 @@ def code_of(call, *arguments):
     return caught.value.code
 
 
-async def test_a_push_is_encrypted_and_signed_and_names_nothing(institution):
+async def test_a_push_is_encrypted_and_signed_and_reveals_no_details(institution):
     device = institution.subscribe()
     institution.emit("recovery.proposed")
     ((request, body),) = await institution.run()
@@ -133,7 +133,7 @@ async def test_a_push_is_encrypted_and_signed_and_names_nothing(institution):
     assert jwt.decode(token, public, ["ES256"]).claims["sub"] == f"mailto:{SENDER}"
 
 
-async def test_news_merges_reaches_representatives_and_survives_a_restart(institution):
+async def test_notifications_are_merged_reach_representatives_and_survive_a_restart(institution):
     institution.subscribe(PETRA, "petra")
     institution.subscribe(PAUL, "paul")
     institution.record(contributing(), PETRA)
@@ -178,7 +178,7 @@ async def test_retries_are_durable_and_bounded_and_a_dead_subscription_is_remove
     assert institution.configure(PETRA.id, ShowSettings()).devices == []
 
 
-async def test_an_address_gets_news_only_after_its_confirmation(institution):
+async def test_an_email_address_gets_notifications_only_after_it_is_confirmed(institution):
     code = await institution.ask_for_code("de")
     institution.configure(PETRA.id, SetEmail(ADDRESS, "de"))
     institution.emit("recovery.proposed")

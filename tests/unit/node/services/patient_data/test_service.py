@@ -111,7 +111,7 @@ def test_an_entry_whose_leaf_is_lost_is_still_listed(node):
     ]
 
 
-def test_only_the_institution_logs_and_only_the_patient_asks(node):
+def test_only_the_institution_may_log_and_only_the_patient_may_read(node):
     with pytest.raises(Refused, match=r"identity\."):
         node.disclose(sale(1), [PETRA.id], signer=NORTH)
     for signer in (PAUL, SOUTH):
@@ -127,7 +127,7 @@ def consult(node, reader, credential=None):
     return transaction.id
 
 
-def test_an_auditor_and_a_guardian_see_research_uses_but_not_the_order(node):
+def test_an_auditor_and_a_guardian_see_research_uses_without_the_full_disclosure(node):
     used_ms = node.clock_ms
     node.disclose(sale(1), [PETRA.id])
     node.disclose(Disclosure("claims", b"claim", NORTH.id, "HPAYMT"), [PETRA.id])
@@ -158,13 +158,15 @@ def test_research_uses_need_the_readers_own_current_consultation_for_that_patien
     assert code(PETRA, PAUL, allowed) == "access.window_closed"
 
 
-def test_the_hooks_report_only_the_patients_data_and_no_code(node, monkeypatch):
+def test_privacy_hooks_return_only_the_patients_data_and_omit_the_prescription_token(node, monkeypatch):
     monkeypatch.setattr(service, "PAGE_BYTES", 1)
     slip = slips.new()
     with node.database.write() as transaction:
         seen = msgspec.structs.replace(prescription.CLAIMED, pharmacy=NORTH.id.hex())
         prescription.SlipTables(transaction).put(slip, prescription.Kept(code=slip.code, seen=seen), PETRA.id)
-        AnswerTables(transaction).keep_values(b"\x01", {PETRA.id: {"weight": 70}, PAUL.id: {"weight": 80}})
+        AnswerTables(transaction).save_used_values(
+            b"\x01", {PETRA.id: {"weight": 70}, PAUL.id: {"weight": 80}}
+        )
         LogTables(transaction, b"log").add_invitation(Asked(b"\x02", b"\x03", b"sealed", [PETRA.id]))
     medication, values, invitation = node.ask("data")
     assert medication.value["medicine"] == "Methadone"

@@ -9,7 +9,12 @@ import pytest
 
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
-from consilium.node.services.patient_index.directory import HITS_KEPT_MS, QUESTIONS_KEPT_MS, SCHEMA, Directory
+from consilium.node.services.patient_index.directory import (
+    MATCH_RETENTION_MS,
+    REQUEST_RETENTION_MS,
+    SCHEMA,
+    Directory,
+)
 
 ADA, BEA, SOUTH = (bytes([n]) * 16 for n in range(3))
 KEY = bytes(32)
@@ -21,20 +26,20 @@ def asked(directory: Directory, number: int, at_ms: int, locator: bytes = b"") -
     directory.look(digest, locator)
 
 
-def test_lines_are_swept_when_they_are_old(database) -> None:
+def test_old_log_entries_are_deleted(database) -> None:
     directory = Directory(database)
     directory.register(ADA, KEY, b"sealed", "patient", 0)
     asked(directory, 1, 0, KEY)
     asked(directory, 2, 0)
-    directory.expire(QUESTIONS_KEPT_MS + 1)
+    directory.expire(REQUEST_RETENTION_MS + 1)
     assert len(directory.lines(ADA)) == 1
     asked(directory, 2, DAY_MS)  # its first line is gone, so it counts as new
-    directory.expire(HITS_KEPT_MS + 1)
+    directory.expire(MATCH_RETENTION_MS + 1)
     assert directory.lines(ADA) == []
     assert directory.numbers(ADA) == 1
 
 
-def test_rates_are_of_a_day_and_a_kind(database) -> None:
+def test_the_rate_limit_applies_per_day_and_per_kind_of_request(database) -> None:
     directory = Directory(database)
     for number in range(10):
         asked(directory, number, number)
@@ -60,7 +65,7 @@ def test_no_registration_is_readable_and_a_withdrawn_one_is_deleted(database) ->
     assert directory.lines(patient) == []
 
 
-def test_the_earlier_file_is_imported_whole(database) -> None:
+def test_the_legacy_index_file_is_imported_completely(database) -> None:
     path = database.config.data_dir / "patients" / "directory.sqlite"
     path.parent.mkdir(parents=True)
     with closing(sqlite3.connect(path)) as old, old:
@@ -77,7 +82,7 @@ def test_the_earlier_file_is_imported_whole(database) -> None:
         directory.note(b"third", "look", SOUTH, BEA, 7, 2)
 
 
-def test_what_a_wrong_clock_wrote_counts_once_its_time_has_come(database) -> None:
+def test_future_dated_requests_count_towards_the_limit_once_their_time_arrives(database) -> None:
     directory = Directory(database)
     for number in range(10):
         asked(directory, number, DAY_MS + number)

@@ -50,7 +50,7 @@ def question(
     return whole._replace(**changes)
 
 
-async def test_only_what_was_signed_here_and_now_is_answered(three: Founders) -> None:
+async def test_only_recent_requests_signed_for_this_institution_are_answered(three: Founders) -> None:
     desk, south = three.desks[NORTH], three.ward.harness.wallets[SOUTH]
     now_ms = three.ward.node.clock.now_ms()
     assert await desk.look(question(three, south), LOCATOR) is None
@@ -68,7 +68,7 @@ async def test_only_what_was_signed_here_and_now_is_answered(three: Founders) ->
         assert await code_of(desk.look(asked, LOCATOR)) == code
 
 
-async def test_a_patients_guest_looks_for_nobody(three: Founders) -> None:
+async def test_a_patients_guest_cannot_look_up_patients(three: Founders) -> None:
     link = await guests.invite(three.ward.patient, "a stranger", not_after_ms=acting.later(three.ward))
     await three.ward.tick()
     opened = await guests.open_link(three.ward.south, link.token, link.passcode)
@@ -76,7 +76,7 @@ async def test_a_patients_guest_looks_for_nobody(three: Founders) -> None:
     assert await code_of(three.desks[NORTH].look(asked, LOCATOR)) == "patients.not_a_member"
 
 
-async def test_a_question_that_is_sent_again_counts_once(three: Founders) -> None:
+async def test_a_repeated_request_counts_once(three: Founders) -> None:
     desk, south = three.desks[NORTH], three.ward.harness.wallets[SOUTH]
     asked = question(three, south)
     for _ in range(QUESTIONS_PER_DAY + 5):
@@ -89,7 +89,7 @@ async def test_a_question_that_is_sent_again_counts_once(three: Founders) -> Non
     assert await code_of(three.desk(NORTH).look(one_more, LOCATOR)) == "patients.too_often"
 
 
-async def test_only_own_patients_are_registered_and_a_number_is_of_one(three: Founders) -> None:
+async def test_only_own_patients_are_registered_and_an_identifier_has_one_patient(three: Founders) -> None:
     north, south = three.desks[NORTH], three.desks[SOUTH]
     petra = three.ward.petra.identity
     paul = await staff(three.sessions[NORTH], "paul", "patient")
@@ -110,7 +110,7 @@ async def test_only_own_patients_are_registered_and_a_number_is_of_one(three: Fo
     )
 
 
-async def test_an_erased_patient_is_found_no_more(three: Founders, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_erased_patient_is_no_longer_found(three: Founders, monkeypatch: pytest.MonkeyPatch) -> None:
     desk, petra = three.desks[NORTH], three.ward.petra
     south = three.ward.harness.wallets[SOUTH]
     await desk.register(petra.identity, LOCATOR, SEALED, "patient")
@@ -133,7 +133,7 @@ async def test_a_damaged_database_is_reported_without_its_path(three: Founders) 
     assert (refused.value.code, refused.value.detail) == ("patients.directory_unusable", "database.damaged")
 
 
-async def test_what_is_the_institutions_takes_its_token(three: Founders) -> None:
+async def test_the_institutions_own_methods_need_its_token(three: Founders) -> None:
     url = three.members[NORTH].rpc.urls[0]
     async with RpcClient(url) as stranger:
         for call in (
@@ -151,7 +151,7 @@ async def test_key_and_directory_survive_a_restart(three: Founders) -> None:
     assert await three.desk(NORTH).forget(three.ward.petra.identity) == 1
 
 
-async def test_a_desk_without_a_share_makes_no_part(three: Founders) -> None:
+async def test_a_service_without_a_key_share_computes_no_partial_tag(three: Founders) -> None:
     south = three.ward.harness.wallets[SOUTH]
     desk = three.desks[NORTH]
     assert await code_of(desk.part(question(three, south), bytes(32), bytes(32))) == "patients.no_share"
@@ -159,7 +159,7 @@ async def test_a_desk_without_a_share_makes_no_part(three: Founders) -> None:
     assert await code_of(desk.part(question(three, south), bytes(32), bytes(32))) == "patients.other_key"
 
 
-async def test_deals_of_strangers_are_no_key(three: Founders) -> None:
+async def test_installing_a_key_with_a_forged_deal_is_refused(three: Founders) -> None:
     names = [one.institution for one in three.members]
     deals = [await patients.deal(session, names, 2) for session in three.sessions]
     forged = msgspec.structs.replace(deals[0], key=Wallet.create("stranger").signing.public)
@@ -168,7 +168,7 @@ async def test_deals_of_strangers_are_no_key(three: Founders) -> None:
     assert refused.value.code == "patients.bad_deal"
 
 
-async def test_a_node_of_nobody_refuses(tmp_path: Path) -> None:
+async def test_a_node_without_a_wallet_refuses_patient_discovery(tmp_path: Path) -> None:
     desk = PatientIndexService(
         folder=tmp_path,
         wallet=None,
@@ -183,7 +183,7 @@ async def test_a_node_of_nobody_refuses(tmp_path: Path) -> None:
     assert (await desk.key(), desk.expire()) == ([], None)
 
 
-async def test_cards_are_left_by_patients_one_each(three: Founders) -> None:
+async def test_only_patients_can_leave_a_card_and_each_has_one_at_a_time(three: Founders) -> None:
     desk, petra, chain_id = three.desks[NORTH], three.ward.petra, three.ward.harness.chain_id
     now_ms = three.ward.node.clock.now_ms()
 

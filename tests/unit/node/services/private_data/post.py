@@ -60,7 +60,7 @@ class PostNode(WorldNode):
             kinds=lambda: kinds,
             vault=self.vault,
             index=self.index,
-            current=lambda: self.is_current,
+            is_current=lambda: self.is_current,
         )
 
     # What the desk reads

@@ -17,7 +17,7 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.node.peers.messages import Kind
 from consilium.node.services.private_data import forwarding
-from consilium.node.services.private_data.forwarding import PASSES_ON, PrivateDataForwarder
+from consilium.node.services.private_data.forwarding import CAPABILITY, PrivateDataForwarder
 from consilium.node.services.private_data.peer_messages import LIMITS, LetterAnswer, LetterAsk, LetterRequest
 from consilium.storage.schema import ENVELOPE
 from consilium.testkit.contracts import NORTH, PETRA, SOUTH, ContractHarness, actor
@@ -51,7 +51,7 @@ class Net:
             node.desk = PrivateDataForwarder(own, peers, self.about, lambda: self.keys[:validators])
 
     def about(self, peer: bytes) -> str:
-        return "shared=4" if self.keys.index(peer) in self.old else f"shared=4 {PASSES_ON}"
+        return "shared=4" if self.keys.index(peer) in self.old else f"shared=4 {CAPABILITY}"
 
     def send(self, sender: int, peer: bytes, kind: int, body: bytes) -> bool:
         target = self.keys.index(peer)
@@ -86,7 +86,7 @@ async def nets() -> AsyncIterator[Any]:
 MESH = {0: {1, 2, 3}, 1: {0, 2, 3}, 2: {0, 1, 3}, 3: {0, 1, 2}}
 
 
-async def test_one_more_node_has_it_and_every_node_gives_it(nets: Any) -> None:
+async def test_private_data_is_copied_to_one_peer_and_served_by_every_node(nets: Any) -> None:
     net = nets(MESH, 4)
     await leave(net.nodes[0].session(NORTH), [], slips.LETTER, SLIP, TEXT)
     assert len(net.having()) == 2
@@ -100,7 +100,7 @@ async def test_one_more_node_has_it_and_every_node_gives_it(nets: Any) -> None:
     assert await fetch(net.nodes[1].session(NORTH), [], slips.LETTER, SLIP) == TEXT
 
 
-async def test_an_observer_reads_what_another_one_left(nets: Any) -> None:
+async def test_an_observer_fetches_private_data_stored_at_another_observer(nets: Any) -> None:
     """Neither knows the other; the validator that took a copy has lost it."""
     net = nets({0: {1, 2}, 1: {0, 3}, 2: {0}, 3: {1}}, 2)
     await leave(net.nodes[2].session(NORTH), [], slips.LETTER, SLIP, TEXT)
@@ -112,7 +112,7 @@ async def test_an_observer_reads_what_another_one_left(nets: Any) -> None:
         await fetch(net.nodes[3].session(NORTH), [], slips.LETTER, SLIP)
 
 
-async def test_a_node_passes_on_what_others_say_of_an_answer(nets: Any) -> None:
+async def test_a_node_relays_wrong_passcode_responses_from_its_peers(nets: Any) -> None:
     world = ContractHarness().populate()
     right, door = bytes(32), actor("door").key
     letter, place = check_of(right) + b"for the guest", guests.door_id(door.public)
@@ -133,7 +133,7 @@ async def test_a_node_passes_on_what_others_say_of_an_answer(nets: Any) -> None:
         await opened(b"x" * 32)
 
 
-async def test_silent_and_older_nodes_are_passed_over(nets: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unresponsive_and_older_peers_are_skipped(nets: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(forwarding, "HEAD_START_S", 0.01)
     monkeypatch.setattr(forwarding, "ANSWER_S", 0.1)
     net = nets(MESH, 4)
@@ -147,7 +147,7 @@ async def test_silent_and_older_nodes_are_passed_over(nets: Any, monkeypatch: py
     await leave(net.nodes[0].session(NORTH), [], slips.LETTER, SLIP, TEXT)
 
 
-def test_the_longest_letter_fits_its_messages() -> None:
+def test_the_largest_private_data_fits_in_the_peer_messages() -> None:
     request = LetterRequest(bytes(64), bytes(32), bytes(32), codec.UINT_MAX, bytes(64), bytes(16), bytes(32))
     ask = LetterAsk(bytes(16), request, bytes(LETTER_BYTES_MAX), bytes(32), far=True)
     answer = LetterAnswer(bytes(16), bytes(LETTER_BYTES_MAX + BOX_OVERHEAD_BYTES))

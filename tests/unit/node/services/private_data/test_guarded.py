@@ -27,7 +27,7 @@ THING = guests.LETTER.key(guests.door_id(DOOR.public))
 @pytest.fixture
 def node(monkeypatch: pytest.MonkeyPatch) -> Any:
     """One that has Petra's letter for her guest."""
-    monkeypatch.setattr(desks, "NAMED_WAIT_S", 0.05)
+    monkeypatch.setattr(desks, "REFERENCE_WAIT_S", 0.05)
     world = ContractHarness().populate()
     world.ok(PETRA, care.inviting(world, letter=LETTER))
     return PostNode(world, (guests.LETTER,))
@@ -52,7 +52,7 @@ async def told(question: Any) -> str:
     return f"{refusal.value.code}: {refusal.value.detail}"
 
 
-async def test_the_door_opens_with_the_answer_alone(node: Any) -> None:
+async def test_a_guest_needs_the_correct_passcode_and_the_patient_needs_none(node: Any) -> None:
     await leave(node)
     assert await told(fetch(node, wrong(1))) == "letters.wrong_answer: the node allows 4 more tries"
     assert await told(fetch(node, None)) == "letters.wrong_answer: the node allows 4 more tries"
@@ -61,7 +61,7 @@ async def test_the_door_opens_with_the_answer_alone(node: Any) -> None:
     assert (await told(fetch(node, RIGHT, PAUL))).startswith("letters.not_yours")
 
 
-async def test_tries_run_out_for_good_and_the_patient_reads_on(node: Any) -> None:
+async def test_too_many_wrong_passcodes_lock_out_the_guest_but_not_the_patient(node: Any) -> None:
     await leave(node)
     said = [await told(fetch(node, wrong(number))) for number in range(TRIES_MAX)]
     assert said[-2] == "letters.wrong_answer: the node allows one more try"
@@ -72,7 +72,7 @@ async def test_tries_run_out_for_good_and_the_patient_reads_on(node: Any) -> Non
     assert await fetch(node, None, PETRA) == LETTER
 
 
-async def test_who_repeats_a_wrong_answer_loses_one_try(node: Any) -> None:
+async def test_repeating_the_same_wrong_passcode_counts_as_one_try(node: Any) -> None:
     await leave(node)
     for _ in range(TRIES_MAX + 1):
         assert (await told(fetch(node, wrong(1)))).endswith("4 more tries")
@@ -82,7 +82,7 @@ async def test_who_repeats_a_wrong_answer_loses_one_try(node: Any) -> None:
     assert (await told(node.ask(method, changed, rpc.LetterValue))).startswith("letters.bad_signature")
 
 
-async def test_many_guesses_at_a_time_are_no_more_than_one_after_the_other(node: Any) -> None:
+async def test_concurrent_passcode_guesses_do_not_exceed_the_limit(node: Any) -> None:
     await leave(node)
     guesses = [fetch(node, wrong(number)) for number in range(3 * TRIES_MAX)]
     await asyncio.gather(*guesses, return_exceptions=True)
@@ -90,7 +90,7 @@ async def test_many_guesses_at_a_time_are_no_more_than_one_after_the_other(node:
     assert (await told(fetch(node, RIGHT))).startswith("letters.locked")
 
 
-async def test_no_other_thing_that_names_the_letter_opens_it(node: Any) -> None:
+async def test_guarded_data_cannot_be_fetched_through_another_state_object(node: Any) -> None:
     """The digest is on the chain: who has the link and an account could else fetch the letter, and guess at leisure."""
     await leave(node)
     thief = actor("another guest")
@@ -103,7 +103,7 @@ async def test_no_other_thing_that_names_the_letter_opens_it(node: Any) -> None:
     assert node.index.wrong_answers(digest) == 0
 
 
-async def test_a_patient_leaves_what_their_own_thing_names_and_it_counts_for_who_enrolled_them(
+async def test_a_patients_private_data_is_limited_and_charged_to_their_sponsor(
     node: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert (await told(leave(node, PAUL))).startswith("letters.not_a_member")
@@ -116,7 +116,7 @@ async def test_a_patient_leaves_what_their_own_thing_names_and_it_counts_for_who
     assert kept.institution == NORTH.id
 
 
-async def test_a_letter_goes_with_its_patient(node: Any) -> None:
+async def test_private_data_is_deleted_when_its_patient_is_erased(node: Any) -> None:
     await leave(node)
     assert await node.sweep.round() == 0
     node.world.ok(PETRA, erasing("everything"))
@@ -125,7 +125,9 @@ async def test_a_letter_goes_with_its_patient(node: Any) -> None:
 
 
 @pytest.mark.parametrize(("erased", "dropped"), [(PAUL, 0), (PETRA, 1)])
-async def test_what_others_name_neither_ends_nor_keeps_a_letter(node: Any, erased: Any, dropped: int) -> None:
+async def test_another_patients_reference_neither_deletes_nor_retains_private_data(
+    node: Any, erased: Any, dropped: int
+) -> None:
     await leave(node)
     world = node.world
     world.ok(PAUL, care.inviting(world, actor("one more"), patient=PAUL, door="another", letter=LETTER))
@@ -133,7 +135,7 @@ async def test_what_others_name_neither_ends_nor_keeps_a_letter(node: Any, erase
     assert await node.sweep.round() == dropped
 
 
-async def test_what_is_over_stays_the_patients_for_a_while(node: Any) -> None:
+async def test_a_dismissed_guests_data_stays_readable_by_the_patient_for_a_while(node: Any) -> None:
     await leave(node)
     node.world.ok(PETRA, guests.Dismiss(care.GUEST.id))
     assert (await told(fetch(node, RIGHT))).startswith("letters.not_yours")

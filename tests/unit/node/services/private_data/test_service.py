@@ -26,7 +26,7 @@ DIGEST = rpc.letter_digest(TEXT)
 
 @pytest.fixture
 def node(monkeypatch: pytest.MonkeyPatch) -> Any:
-    monkeypatch.setattr(desks, "NAMED_WAIT_S", 0.05)
+    monkeypatch.setattr(desks, "REFERENCE_WAIT_S", 0.05)
     world = ContractHarness(registry=REGISTRY)
     world.ok(NORTH, issuing())
     return PostNode(world)
@@ -40,13 +40,15 @@ async def fetch(node: Any, who: Any = NORTH, digest: bytes = DIGEST, ahead: int 
     return await rpc.fetch(node, node.correspondent(who), THING, digest, node.world.time_ms + ahead)
 
 
-async def test_whoever_has_the_things_own_key_leaves_its_letter_for_its_institution(node: Any) -> None:
+async def test_data_stored_with_an_objects_own_key_is_charged_to_its_institution(node: Any) -> None:
     await leave(node, PATIENTS)
     assert node.index.find(DIGEST).institution == NORTH.id
     assert await fetch(node, NORTH) == TEXT
 
 
-async def test_what_a_things_key_leaves_is_short(node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_data_stored_with_an_objects_own_key_has_a_lower_size_limit(
+    node: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(desks, "OWN_LETTER_BYTES_MAX", len(TEXT) - 1)
     assert await refused(leave(node, PATIENTS)) == "letters.bad_size"
     await leave(node, NORTH)
@@ -58,7 +60,7 @@ async def refused(question: Any) -> str:
     return refusal.value.code
 
 
-async def test_only_a_letter_that_state_names_is_taken_and_from_members_alone(node: Any) -> None:
+async def test_only_referenced_data_from_members_is_stored(node: Any) -> None:
     assert await refused(leave(node, text=b"another text")) == "letters.not_named"
     assert await refused(leave(node, thing=slips.LETTER.key(bytes(16)))) == "letters.not_named"
     assert await refused(leave(node, thing=b"x")) == "letters.not_named"
@@ -73,10 +75,10 @@ async def test_only_a_letter_that_state_names_is_taken_and_from_members_alone(no
     assert node.index.find(DIGEST).institution == WEST.id
 
 
-async def test_a_node_that_is_a_moment_behind_waits_for_the_block(
+async def test_a_lagging_node_waits_for_the_block_that_references_the_data(
     node: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(desks, "NAMED_WAIT_S", 20)
+    monkeypatch.setattr(desks, "REFERENCE_WAIT_S", 20)
     node.behind = copy.deepcopy(node.world.state)
     node.behind.values.pop(THING)
     node.looked.clear()
@@ -88,7 +90,7 @@ async def test_a_node_that_is_a_moment_behind_waits_for_the_block(
     assert await fetch(node) == TEXT
 
 
-async def test_requests_are_fresh_and_signed_by_who_asks(node: Any) -> None:
+async def test_requests_must_be_recent_and_signed_by_the_requester(node: Any) -> None:
     await leave(node)
     for ahead in (-CLOCK_MS_MAX - 1, CLOCK_MS_MAX + 1):
         assert await refused(fetch(node, ahead=ahead)) == "letters.stale_request"
@@ -108,7 +110,7 @@ async def test_requests_are_fresh_and_signed_by_who_asks(node: Any) -> None:
     assert await refused(node.ask(method, changed, rpc.LetterValue)) == "letters.bad_signature"
 
 
-async def test_who_reads_no_longer_by_the_newest_block_gets_nothing(node: Any) -> None:
+async def test_a_reader_removed_in_the_newest_block_is_refused(node: Any) -> None:
     await leave(node)
     node.world.ok(SOUTH, claiming(node.world, SOUTH))
     assert await fetch(node, SOUTH) == TEXT
@@ -121,7 +123,7 @@ async def test_who_reads_no_longer_by_the_newest_block_gets_nothing(node: Any) -
     assert await refused(fetch(node)) == "letters.not_named"
 
 
-async def test_only_what_was_left_as_a_letter_is_given(node: Any) -> None:
+async def test_a_vault_envelope_that_is_not_indexed_as_private_data_is_not_served(node: Any) -> None:
     """A thing can name any digest: that of somebody's record opens nothing."""
     envelope, kept = rpc.in_vault(TEXT)
     node.vault.put_many([(envelope, kept)])

@@ -27,7 +27,7 @@ def kept(node: Any) -> tuple[int, int]:
     return node.index.totals.letters, node.vault.totals().envelopes
 
 
-async def test_a_letter_follows_its_thing_to_another_place(node: Any) -> None:
+async def test_private_data_is_kept_if_its_object_moves_to_another_key(node: Any) -> None:
     values = node.world.state.values
     assert await node.sweep.round() == 0
     values[slips.SLIPS.key(bytes(16))] = values.pop(slips.SLIPS.key(SLIP))
@@ -38,13 +38,13 @@ async def test_a_letter_follows_its_thing_to_another_place(node: Any) -> None:
     assert kept(node) == (0, 0)
 
 
-async def test_what_is_over_is_dropped(node: Any) -> None:
+async def test_the_private_data_of_an_expired_object_is_deleted(node: Any) -> None:
     node.world.time_ms += 31 * DAY_MS
     assert await node.sweep.round() == 1
     assert kept(node) == (0, 0)
 
 
-async def test_a_node_that_has_not_caught_up_drops_nothing(node: Any) -> None:
+async def test_a_node_that_has_not_caught_up_deletes_nothing(node: Any) -> None:
     del node.world.state.values[slips.SLIPS.key(SLIP)]
     node.is_current = False
     assert await node.sweep.round() == 0

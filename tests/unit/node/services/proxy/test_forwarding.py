@@ -15,7 +15,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.validators import Validator
 from consilium.node.peers.messages import Kind
 from consilium.node.services.proxy import forwarding
-from consilium.node.services.proxy.forwarding import PASSES_ON, InstitutionCalls
+from consilium.node.services.proxy.forwarding import CAPABILITY, InstitutionCalls
 from consilium.node.services.proxy.peer_messages import LIMITS, CallAnswer, CallAsk
 
 
@@ -60,7 +60,7 @@ class Net:
         return None if sealed == b"a notification" else sealed + bytes([number])
 
     def about(self, peer: bytes) -> str:
-        return "shared=4 letters" if peer[0] in self.old else f"shared=4 {PASSES_ON}"
+        return "shared=4 letters" if peer[0] in self.old else f"shared=4 {CAPABILITY}"
 
     def send(self, sender: int, peer: bytes, kind: int, body: bytes) -> bool:
         assert peer[0] not in self.old
@@ -95,7 +95,7 @@ OBSERVED = {0: {1, 2}, 1: {0}, 2: {0}}
 """The last one is an observer, and knows one validator."""
 
 
-async def test_every_institution_answers_by_way_of_every_node(nets: Any) -> None:
+async def test_every_institution_is_reachable_through_every_node(nets: Any) -> None:
     net = nets(MESH, 4)
     for number in MESH:
         for of in MESH:
@@ -103,7 +103,7 @@ async def test_every_institution_answers_by_way_of_every_node(nets: Any) -> None
     assert net.sent == 4 * 3 * 2
 
 
-async def test_an_observer_has_a_validator_pass_it_on(nets: Any) -> None:
+async def test_an_observer_forwards_a_call_through_a_validator(nets: Any) -> None:
     net = nets(OBSERVED, 2)
     assert await net.ask(2, 1) == b"call\x01"
     assert await net.ask(2, 2) == b"call\x02"
@@ -111,7 +111,7 @@ async def test_an_observer_has_a_validator_pass_it_on(nets: Any) -> None:
         await net.ask(1, 2)  # nobody says whose node an observer is
 
 
-async def test_one_of_an_institutions_nodes_answers_from_wherever_somebody_asks(nets: Any) -> None:
+async def test_the_same_node_of_an_institution_answers_calls_from_every_node(nets: Any) -> None:
     # The institution of the second node runs the third too, and an observer.
     net = nets({**MESH, 4: {1, 2}}, 4, lambda number: institution(1 if number in (2, 4) else number))
     assert {await net.ask(number, 1) for number in range(5)} == {b"call\x01"}
@@ -120,7 +120,7 @@ async def test_one_of_an_institutions_nodes_answers_from_wherever_somebody_asks(
     assert {await net.ask(number, 1) for number in (0, 2, 3, 4)} == {b"call\x02"}
 
 
-async def test_who_cannot_be_reached_is_named(nets: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_call_to_an_unreachable_institution_fails(nets: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     net = nets(MESH, 4)
     net.old, net.silent = {1}, {2}
     with monkeypatch.context() as impatient:
@@ -135,7 +135,7 @@ async def test_who_cannot_be_reached_is_named(nets: Any, monkeypatch: pytest.Mon
     assert await net.ask(0, 3) == b"call\x03"
 
 
-async def test_many_calls_wait_for_their_turn(nets: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_concurrent_calls_are_queued_up_to_a_limit(nets: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     net = nets(MESH, 4)
     assert await asyncio.gather(*(net.ask(0, 1) for _ in range(50))) == [b"call\x01"] * 50
     assert net.most <= forwarding.ASKED_AT_ONCE
@@ -144,7 +144,7 @@ async def test_many_calls_wait_for_their_turn(nets: Any, monkeypatch: pytest.Mon
     assert [getattr(one, "code", "") for one in found] == ["", "", "rpc.busy"]
 
 
-async def test_one_busy_institution_leaves_room_for_the_others(
+async def test_one_busy_institution_does_not_block_calls_to_the_others(
     nets: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     net = nets(MESH, 4)
@@ -153,7 +153,7 @@ async def test_one_busy_institution_leaves_room_for_the_others(
     assert [getattr(one, "code", "") for one in found] == ["", "", "rpc.busy", ""]
 
 
-def test_the_longest_call_fits_its_messages() -> None:
+def test_the_largest_call_fits_in_the_peer_messages() -> None:
     ask = CallAsk(bytes(16), bytes(16), bytes(CALL_BYTES_MAX), far=True)
     answer = CallAnswer(bytes(16), bytes(ANSWER_BYTES_MAX))
     for kind, message in ((Kind.CALL_ASK, ask), (Kind.CALL_ANSWER, answer)):

@@ -43,7 +43,7 @@ class TalkingHarness(ChainHarness):
     """A network of two institutions, whose rules include talks."""
 
     def __init__(self) -> None:
-        super().__init__(1, more=1)
+        super().__init__(1, non_validators=1)
 
     def executor(self, kv: MemoryKV | None = None) -> Executor:
         return Executor(self.store(kv), _Rules())

@@ -32,7 +32,7 @@ def acts_of(*signed: Any) -> list[RelayedOperation]:
     return [RelayedOperation(one.operation, one.key, codec.encode(one.body)) for one in signed]
 
 
-async def test_acts_of_people_at_home_become_one_transaction_of_the_institution(network: Network) -> None:
+async def test_relayed_operations_become_one_transaction_of_the_institution(network: Network) -> None:
     one, other = await network.opened("one"), await network.opened("other")
     both = [network.taking(one), network.taking(other, carrier=network.clinic.identity)]
     done = await carry(network.rpc, both)
@@ -41,7 +41,7 @@ async def test_acts_of_people_at_home_become_one_transaction_of_the_institution(
     assert [network.talk(talk).key for talk in (one, other)] == [HOME.public] * 2  # type: ignore[union-attr]
 
 
-async def test_the_same_acts_get_the_same_answer_however_often_and_wherever(network: Network) -> None:
+async def test_relaying_is_idempotent_across_retries_and_nodes(network: Network) -> None:
     talk = await network.opened()
     taking = network.taking(talk)
     first, *others = await asyncio.gather(*(carry(network.rpc, [taking]) for _ in range(4)))
@@ -56,7 +56,7 @@ async def test_the_same_acts_get_the_same_answer_however_often_and_wherever(netw
     assert network.node.height == height
 
 
-async def test_what_the_ledger_would_refuse_is_not_handed_in(network: Network) -> None:
+async def test_operations_that_fail_the_dry_run_are_not_submitted(network: Network) -> None:
     talk = await network.opened()
     await carry(network.rpc, [network.taking(talk)])
     height = network.node.height
@@ -71,7 +71,7 @@ async def test_what_the_ledger_would_refuse_is_not_handed_in(network: Network) -
     assert network.node.height == height
 
 
-async def test_each_thing_that_is_wrong_has_its_own_code(network: Network) -> None:
+async def test_each_kind_of_invalid_operation_has_its_own_error_code(network: Network) -> None:
     talk = await network.opened()
     good = network.taking(talk)
     (act,) = acts_of(good)
@@ -99,17 +99,17 @@ async def test_each_thing_that_is_wrong_has_its_own_code(network: Network) -> No
     assert await refused(act) == "ok"
 
 
-async def test_a_node_that_hands_in_nothing_says_so(network: Network) -> None:
+async def test_a_node_with_relaying_disabled_reports_the_reason(network: Network) -> None:
     (act,) = acts_of(network.taking(await network.opened()))
     for wallet, section, why in (
         (None, {}, "it has no wallet"),
-        (network.clinic, {"hands_in": False}, "its operator switched that off"),
+        (network.clinic, {"hands_in": False}, "its operator has disabled relaying"),
     ):
         with pytest.raises(Refused, match=rf"carrying\.off: {why}"):
             await carrying_of(network.node, wallet, **section).carry(network.harness.chain_id, [act])
 
 
-async def test_a_minute_has_room_for_so_many_acts_of_a_key_and_of_all(network: Network) -> None:
+async def test_relayed_operations_are_rate_limited_per_key_and_in_total(network: Network) -> None:
     labels = [f"talk {number}" for number in range(10)]
     chain_id = network.harness.chain_id
     waiting = [acts_of(network.taking(await network.opened(label))) for label in labels]
@@ -125,7 +125,7 @@ async def test_a_minute_has_room_for_so_many_acts_of_a_key_and_of_all(network: N
     assert 0 < refused.value.retry_after_ms <= 60_001  # type: ignore[attr-defined]
 
 
-async def test_strangers_do_not_keep_a_node_searching(network: Network) -> None:
+async def test_searches_for_earlier_transactions_are_rate_limited(network: Network) -> None:
     """Looking for earlier transactions costs ten times as much as a try, and anybody can make up keys and acts."""
     talk, chain_id = await network.opened(), network.harness.chain_id
     standing = acts_of(network.taking(talk))
@@ -143,7 +143,7 @@ async def test_strangers_do_not_keep_a_node_searching(network: Network) -> None:
     assert await code_of(fresh.carry(chain_id, standing)) == "ok"
 
 
-async def test_who_hears_no_answer_in_time_asks_again_for_the_same_transaction(
+async def test_a_retry_after_a_timeout_waits_for_the_same_transaction(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     talk = await network.opened()
@@ -165,7 +165,7 @@ async def test_who_hears_no_answer_in_time_asks_again_for_the_same_transaction(
     assert network.talk(talk).key == HOME.public  # type: ignore[union-attr]
 
 
-async def test_acts_that_cannot_go_together_never_leave(network: Network) -> None:
+async def test_the_client_rejects_incompatible_operations_before_sending_them(network: Network) -> None:
     talk = await network.opened()
     one = network.taking(talk, carrier=network.clinic.identity)
     asked = len(network.rpc.calls)

@@ -14,7 +14,7 @@ DEVICE, STRANGER = SigningKey(some("device", 32)), SigningKey(some("stranger", 3
 NAME = pairing.PREFIX + DEVICE.public
 
 
-async def test_a_host_and_its_device_exchange_messages_and_nobody_else_enters():
+async def test_a_host_and_its_device_exchange_messages_and_others_are_refused():
     async with talking() as network:
         host_key = network.clinic.signing
 

@@ -65,7 +65,7 @@ def asked(network: Network, method: str, payload: bytes = b"", **changes: Any) -
 
 
 @pytest.mark.parametrize("far", [False, True])
-async def test_each_side_hears_the_other_in_its_words(network: Network, far: bool) -> None:
+async def test_each_participant_receives_the_others_messages_in_order(network: Network, far: bool) -> None:
     home, clinic = room_of(network, HOME, far=far), room_of(network, DESK)
     await home.say("an offer: čaj")
     await home.say("a candidate")
@@ -79,21 +79,21 @@ async def test_each_side_hears_the_other_in_its_words(network: Network, far: boo
     assert await clinic.hear() == ["another offer"]
 
 
-async def test_who_listens_is_told_at_once_and_who_is_far_asks_again(network: Network) -> None:
+async def test_a_local_long_poll_is_woken_and_a_relayed_poll_gets_a_retry_delay(network: Network) -> None:
     home, clinic = room_of(network, HOME, far=True), room_of(network, DESK)
     assert await home.hear() == []
-    assert home._again_s == service.AGAIN_MS / 1000
+    assert home._poll_delay_s == service.AGAIN_MS / 1000
     listening = asyncio.create_task(clinic.hear())
-    here = network.service.rooms._rooms  # type: ignore[attr-defined]
+    here = network.service.rooms._channels  # type: ignore[attr-defined]
     await until(lambda: any(side.listeners for room in here.values() for side in room.sides))
     await home.say("hello")
     assert await listening == ["hello"]
-    home._again_s = 0
+    home._poll_delay_s = 0
     assert await home.hear() == []
-    assert home._again_s == service.LIVELY_AGAIN_MS / 1000
+    assert home._poll_delay_s == service.LIVELY_AGAIN_MS / 1000
 
 
-async def test_a_listener_waits_for_so_long_and_a_side_has_so_many(
+async def test_long_polls_time_out_and_are_limited_per_participant(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     here = network.service.rooms
@@ -112,7 +112,7 @@ async def test_a_listener_waits_for_so_long_and_a_side_has_so_many(
     assert await here.hear(asked(network, HEAR, payload), 0) == ([], 0)
 
 
-async def test_who_may_not_enter_is_told_why(network: Network) -> None:
+async def test_each_kind_of_invalid_request_has_its_own_error_code(network: Network) -> None:
     here, thing = network.service.rooms, talks.ROOM.key(some("talk"))
 
     async def refused(call: SignalingRequest, text: bytes = b"?", at: SignalingService = here) -> str:  # type: ignore[assignment]
@@ -131,7 +131,7 @@ async def test_who_may_not_enter_is_told_why(network: Network) -> None:
     assert await refused(asked(network, SAY, b"?", time_ms=old_ms)) == "rooms.wrong_time"
     elsewhere = rooms_of(network.node, network.other.identity)
     assert await refused(good, at=elsewhere) == "rooms.elsewhere"
-    elsewhere._own, elsewhere._is_first = network.clinic.identity, lambda: False
+    elsewhere._institution, elsewhere._is_first = network.clinic.identity, lambda: False
     assert await refused(good, at=elsewhere) == "rooms.elsewhere"
     assert await refused(good._replace(passed_on=True), at=elsewhere) == "ok"
     assert await refused(good) == "ok"
@@ -142,15 +142,17 @@ async def test_who_may_not_enter_is_told_why(network: Network) -> None:
     assert await refused(asked(network, SAY, b"?")) == "rooms.closed"
 
 
-async def test_a_changed_word_is_noticed(network: Network) -> None:
+async def test_a_tampered_message_fails_signature_verification(network: Network) -> None:
     home, clinic = room_of(network, HOME), room_of(network, DESK)
     await home.say("an offer")
-    texts = next(iter(network.service.rooms._rooms.values())).sides[0].texts  # type: ignore[attr-defined]
+    texts = next(iter(network.service.rooms._channels.values())).sides[0].texts  # type: ignore[attr-defined]
     texts[0] = texts[0]._replace(text=signaling.packed("a false offer"))
     assert await code_of(clinic.hear()) == "rooms.bad_signature"
 
 
-async def test_old_texts_and_empty_rooms_make_room(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_old_messages_and_idle_channels_are_evicted(
+    network: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
     here = rooms_of(network.node, network.clinic.identity, rooms_max=1)
     text = bytes(TEXT_BYTES_MAX)
     for number in range(6):
@@ -164,12 +166,14 @@ async def test_old_texts_and_empty_rooms_make_room(network: Network, monkeypatch
     assert await code_of(here.say(other, b"?")) == "ok"
 
 
-async def test_relays_come_with_a_password_that_ends(network: Network, tmp_path: Path) -> None:
+async def test_turn_credentials_are_time_limited_and_derived_from_the_secret(
+    network: Network, tmp_path: Path
+) -> None:
     assert (await room_of(network, HOME).relays()).urls == []
     section = RoomsSection(relay_urls=["turn:turn.clinic.example:3478"], relay_only=True)
     servers = RelayServers(section, tmp_path)
     with pytest.raises(Refused, match=r"rooms\.no_relay"):
-        servers.given(network.now_ms, network.now_ms + HOUR_MS)
+        servers.issue_credentials(network.now_ms, network.now_ms + HOUR_MS)
     create_secret(tmp_path / section.relay_secret_file, "between us")
     here = rooms_of(network.node, network.clinic.identity)
     here._relays = servers
@@ -183,14 +187,14 @@ async def test_relays_come_with_a_password_that_ends(network: Network, tmp_path:
     assert base64.b64decode(given.credential) == mac
 
 
-def test_a_text_that_is_no_text_or_too_long_is_refused() -> None:
+def test_a_malformed_or_oversized_message_is_rejected() -> None:
     assert (
         signaling.unpacked(signaling.packed("a" * signaling.TEXT_BYTES_MAX)) == "a" * signaling.TEXT_BYTES_MAX
     )
     for text in ("a" * (signaling.TEXT_BYTES_MAX + 1), base64.b64encode(some_bytes(20_000)).decode()):
         with pytest.raises(Refused, match=r"rooms\.too_long"):
             signaling.packed(text)
-    bomb = signaling.zlib.compressobj(wbits=signaling.RAW)
+    bomb = signaling.zlib.compressobj(wbits=signaling.RAW_DEFLATE_WBITS)
     with pytest.raises(Refused, match=r"rooms\.too_long"):
         signaling.unpacked(bomb.compress(bytes(1_000_000)) + bomb.flush())
     with pytest.raises(Refused, match=r"codec\.malformed"):

@@ -61,12 +61,12 @@ async def clinic(tmp_path: Path) -> AsyncIterator[Clinic]:
         found = Clinic(care, tmp_path)
         for one, name in ((found.lee, "Dr. Lee"), (found.kim, "Kim")):
             await recording.enrol(care.north, "practitioner", one)
-            staff_address_book(tmp_path).call(one.identity, name)
-        staff_address_book(tmp_path).call(care.petra.identity, "Petra")  # who does not work there
+            staff_address_book(tmp_path).set_name(one.identity, name)
+        staff_address_book(tmp_path).set_name(care.petra.identity, "Petra")  # who does not work there
         yield found
 
 
-async def test_a_patient_learns_who_asked_and_nobody_else_does(clinic: Clinic) -> None:
+async def test_only_a_patient_or_representative_learns_the_names_of_accessing_staff(clinic: Clinic) -> None:
     care, petra, paul = clinic.care, clinic.care.petra, wallet_of("paul")
     await recording.enrol(care.north, "patient", paul)
     now_ms = care.node.clock.now_ms()
@@ -85,7 +85,7 @@ async def test_a_patient_learns_who_asked_and_nobody_else_does(clinic: Clinic) -
     assert clinic.named(clinic.own, petra.identity) == ["Dr. Lee"]
 
 
-async def test_the_institution_signs_its_answer_and_knows_who_asks(clinic: Clinic) -> None:
+async def test_the_response_is_signed_and_the_request_is_authenticated(clinic: Clinic) -> None:
     petra = clinic.care.petra
     asked = clinic.asked(petra)
     said = clinic.desk.names(asked)
@@ -100,7 +100,7 @@ async def test_the_institution_signs_its_answer_and_knows_who_asks(clinic: Clini
         clinic.desk.names(clinic.asked(clinic.lee, asker=petra.identity))
 
 
-def test_a_name_is_text_on_one_line_and_an_edited_list_is_read_again(tmp_path: Path) -> None:
+def test_names_are_sanitised_and_an_edited_list_is_reloaded(tmp_path: Path) -> None:
     who, names = bytes(16), StaffNames(tmp_path)
     assert names.all() == {}
     path = staff_address_book(tmp_path).path

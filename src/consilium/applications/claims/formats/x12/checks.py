@@ -34,12 +34,12 @@ _OFTEN_OMITTED: Final = frozenset(
         "Billing Provider Status Information",
     }
 )
-"""Segments that pyx12 requires, but that say nothing about a claim and that payers leave out."""
+"""Segments that pyx12 requires but payers often omit. They carry no information about a claim."""
 
 
 @dataclass(slots=True)
 class _Frame:
-    """An open loop, the place that was reached in it, and how often each member has occurred."""
+    """An open loop, the current position in it, and the number of times that each member has occurred."""
 
     loop: Node
     order: tuple[int, ...] = ()
@@ -47,9 +47,9 @@ class _Frame:
 
 
 class Checker:
-    """Checks the segments from ST up to, but without, SE.
+    """Validates a transaction's segments from ST up to, but not including, SE.
 
-    Unless `is_strict` is set, surplus data that changes no meaning gets a note instead of an error.
+    Unless `is_strict` is set, extra data that does not change the meaning gets a note instead of an error.
     """
 
     def __init__(
@@ -83,29 +83,31 @@ class Checker:
                     self._valid.add(key)
         self._index = len(self._segments)
         for frame in reversed(stack):
-            self._leave(frame, None)
+            self._report_missing(frame, None)
 
     def _advance(self, stack: list[_Frame], segment: Elements) -> Node | None:
-        """Move to the segment's place in the guide, and return its rules."""
-        found = self._locate(stack, segment, by_key=True)
+        """Advance to the segment's position in the guide, and return the segment's rules."""
+        match = self._locate(stack, segment, by_key=True)
         is_tolerated = (
             not self._is_strict and segment[0] in _QUALIFIED and segment[0] in stack[-1].loop.children
         )
-        if found is None and is_tolerated:
+        if match is None and is_tolerated:
             self._findings.note(f"{segment[0]} has a qualifier or a place that the guide does not list.")
             return dictionary().get(segment[0])
-        found = found or self._locate(stack, segment, by_key=False)
-        if found is None:
-            is_known = segment[0] in dictionary() or any(segment[0] in one.loop.children for one in stack)
+        match = match or self._locate(stack, segment, by_key=False)
+        if match is None:
+            is_known = segment[0] in dictionary() or any(
+                segment[0] in open_frame.loop.children for open_frame in stack
+            )
             code, reason = ("2", "is not expected here") if is_known else ("1", "is not a known segment")
             self._findings.segment_error(self._index, segment[0], code, reason)
             return None
-        depth, node = found
+        depth, node = match
         while len(stack) > depth + 1:
-            self._leave(stack.pop(), None)
+            self._report_missing(stack.pop(), None)
         frame = stack[-1]
         if node.order != frame.order:
-            self._leave(frame, node.order)
+            self._report_missing(frame, node.order)
             frame.order = node.order
         frame.counts[node] += 1
         if frame.counts[node] == node.most + 1:
@@ -131,13 +133,15 @@ class Checker:
                     return depth, node
         return None
 
-    def _leave(self, frame: _Frame, until: tuple[int, ...] | None) -> None:
-        """Report the required members that were passed on the way to a later place, or to the loop's end."""
+    def _report_missing(self, frame: _Frame, next_order: tuple[int, ...] | None) -> None:
+        """Report the required members that were skipped before `next_order`, or before the end of the loop if it is
+        None.
+        """
         for node in frame.loop.required_children:
             if (
                 node in frame.counts
                 or node.order < frame.order
-                or (until is not None and node.order >= until)
+                or (next_order is not None and node.order >= next_order)
             ):
                 continue
             if node.name in _OFTEN_OMITTED and not self._is_strict:
@@ -148,59 +152,68 @@ class Checker:
     def _check_segment(self, node: Node, segment: Elements, *, is_complete: bool) -> None:
         if is_complete and len(segment) - 1 > len(node.elements):
             self._error((len(node.elements) + 1, 0), "3", "is beyond the segment's last element")
-        for number, rule in enumerate(node.elements, 1):
-            text = segment[number].strip(" ") if number < len(segment) else ""
+        for element_number, rule in enumerate(node.elements, 1):
+            text = segment[element_number].strip(" ") if element_number < len(segment) else ""
             if not text or rule.usage == "N" or not rule.components:
                 if text or rule.usage == "R":
-                    self._check_value(rule, text, (number, 0), segment[number - 1] if text else "")
+                    self._check_value(
+                        rule, text, (element_number, 0), segment[element_number - 1] if text else ""
+                    )
                 continue
             parts = text.split(self._delimiters.component)
             if is_complete and len(parts) > len(rule.components):
                 self._error(
-                    (number, len(rule.components) + 1), "13", "is beyond the element's last component"
+                    (element_number, len(rule.components) + 1), "13", "is beyond the element's last component"
                 )
-            for position, part in enumerate(rule.components, 1):
+            for position, component_rule in enumerate(rule.components, 1):
                 value = element(parts, position - 1)
-                if value or part.usage == "R":
-                    self._check_value(part, value, (number, position), parts[position - 2] if value else "")
+                if value or component_rule.usage == "R":
+                    self._check_value(
+                        component_rule,
+                        value,
+                        (element_number, position),
+                        parts[position - 2] if value else "",
+                    )
         for letter, numbers in node.conditions:
             self._check_condition(letter, numbers, segment)
 
-    def _check_value(self, rule: ElementRule, text: str, place: tuple[int, int], previous: str) -> None:
+    def _check_value(
+        self, rule: ElementRule, text: str, position: tuple[int, int], previous_value: str
+    ) -> None:
         if not text:
-            self._error(place, "1", "is missing")
+            self._error(position, "1", "is missing")
         elif rule.usage == "N" and self._is_strict:
-            self._error(place, "I10", "must be empty", text)
+            self._error(position, "I10", "must be empty", text)
         elif rule.usage == "N":
-            self._findings.note(f"The guide does not use {self._segments[self._index][0]}{place[0]:02}.")
+            self._findings.note(f"The guide does not use {self._segments[self._index][0]}{position[0]:02}.")
         elif text == "D8" and rule.codes == {"RD8"} and not self._is_strict:
             self._findings.note("A single date was read as a period of one day.")
         else:
             is_repeated = rule.type == "ID" and self._delimiters.repetition and not rule.codes
             for value in text.split(self._delimiters.repetition) if is_repeated else (text,):
-                if fault := _fault(rule, value.replace(self._delimiters.component, ":"), previous):
-                    self._error(place, *fault, value)
+                if fault := _fault(rule, value.replace(self._delimiters.component, ":"), previous_value):
+                    self._error(position, *fault, value)
 
     def _check_condition(self, letter: str, numbers: tuple[int, ...], segment: Elements) -> None:
-        absent = [number for number in numbers if not element(segment, number)]
-        present = [number for number in numbers if number not in absent]
+        absent_numbers = [number for number in numbers if not element(segment, number)]
+        present_numbers = [number for number in numbers if number not in absent_numbers]
         is_broken = {
-            "P": present and absent,
-            "R": not present,
-            "C": numbers[0] in present and absent,
-            "L": present == [numbers[0]],
+            "P": present_numbers and absent_numbers,
+            "R": not present_numbers,
+            "C": numbers[0] in present_numbers and absent_numbers,
+            "L": present_numbers == [numbers[0]],
         }.get(letter)
         if is_broken:
-            self._error((absent[0], 0), "2", "is required by the other elements of the segment")
-        elif letter == "E" and len(present) > 1:
-            self._error((present[1], 0), "10", f"excludes {segment[0]}{present[0]:02}")
+            self._error((absent_numbers[0], 0), "2", "is required by the other elements of the segment")
+        elif letter == "E" and len(present_numbers) > 1:
+            self._error((present_numbers[1], 0), "10", f"excludes {segment[0]}{present_numbers[0]:02}")
 
-    def _error(self, place: tuple[int, int], code: str, reason: str, value: str = "") -> None:
+    def _error(self, position: tuple[int, int], code: str, reason: str, value: str = "") -> None:
         self._has_failed = True
-        self._findings.element_error(self._index, place, code, reason, value)
+        self._findings.element_error(self._index, position, code, reason, value)
 
 
-def _fault(rule: ElementRule, text: str, previous: str) -> tuple[str, str] | None:
+def _fault(rule: ElementRule, text: str, previous_value: str) -> tuple[str, str] | None:
     """Return the IK403 code and the reason if a value breaks its rule."""
     length = len(text)
     if CONTROL_CHARACTER.search(text):
@@ -215,7 +228,7 @@ def _fault(rule: ElementRule, text: str, previous: str) -> tuple[str, str] | Non
         return "8", "is not a date in the form CCYYMMDD"
     elif rule.type == "TM" and not _TIME.fullmatch(text):
         return "9", "is not a time in the form HHMM"
-    elif rule.data_element == _PERIOD_ELEMENT and not _is_period(previous.strip(), text):
+    elif rule.data_element == _PERIOD_ELEMENT and not _is_period(previous_value.strip(), text):
         return "8", "is not a valid date or period in the format that precedes it"
     if length > rule.longest:
         return "5", f"is longer than {rule.longest} characters"

@@ -1,4 +1,4 @@
-"""The rules of an 837 that no map states, and that let `ClaimBatch.claims` yield every claim with its parties."""
+"""Checks for an 837 that the pyx12 maps do not cover. They ensure that `ClaimBatch.claims` can yield every claim."""
 
 from __future__ import annotations
 
@@ -46,11 +46,13 @@ def _check_parties(level: str, segments: Sequence[Elements], span: range, findin
         findings.segment_error(span.start + 1, "SBR", "3", "is missing")
 
 
-def _check_services(form: str, segments: Sequence[Elements], findings: Findings) -> None:
+def _check_services(service_segment_id: str, segments: Sequence[Elements], findings: Findings) -> None:
     for index, segment in enumerate(segments):
-        if segment[0] == "LX" and (index + 1 == len(segments) or segments[index + 1][0] != form):
-            findings.segment_error(index + 1, form, "3", "is missing")
-        elif segment[0] == form:
-            for number in (1, _CHARGES[form]):
+        if segment[0] == "LX" and (
+            index + 1 == len(segments) or segments[index + 1][0] != service_segment_id
+        ):
+            findings.segment_error(index + 1, service_segment_id, "3", "is missing")
+        elif segment[0] == service_segment_id:
+            for number in (1, _CHARGES[service_segment_id]):
                 if not element(segment, number):
                     findings.element_error(index, (number, 0), "1", "is missing")

@@ -1,4 +1,4 @@
-"""Show what is read from an X12 file, for `consilium convert`."""
+"""Describe the parsed content of an X12 file as JSON, for `consilium convert`."""
 
 from __future__ import annotations
 
@@ -19,37 +19,43 @@ def describe(data: bytes) -> Json:
     interchanges = read(data)
     for interchange in interchanges:
         _report(interchange)
-    return {"format": "X12 5010", "interchanges": _plain(interchanges)}
+    return {"format": "X12 5010", "interchanges": _to_json(interchanges)}
 
 
 def _report(interchange: Interchange) -> None:
     for problem in interchange.problems():
         strict.note(f"Intake would reject this: {problem.message}")
-    transactions = (one for group in interchange.groups for one in group.transactions)
-    for note in (*interchange.notes, *(note for one in transactions for note in one.notes)):
+    transactions = (transaction for group in interchange.groups for transaction in group.transactions)
+    for note in (*interchange.notes, *(note for transaction in transactions for note in transaction.notes)):
         strict.note(note)
 
 
-def _plain(value: Any) -> Any:
+def _to_json(value: Any) -> Any:
     """Convert a value of the model to JSON values, without its empty fields."""
     if isinstance(value, tuple):
-        return [_plain(one) for one in value]
+        return [_to_json(member) for member in value]
     if isinstance(value, Decimal | date):
         return format(value, "f") if isinstance(value, Decimal) else value.isoformat()
     if isinstance(value, Segment):
         return {
             "id": value.id,
-            "elements": [one[0] if len(one) == 1 else list(one) for one in value.elements],
+            "elements": [
+                components[0] if len(components) == 1 else list(components) for components in value.elements
+            ],
         }
     if not isinstance(value, msgspec.Struct):
         return value
     fields = msgspec.structs.asdict(value) | {
         name: getattr(value, name) for name in getattr(value, "DERIVED", ())
     }
-    for last in ("levels", "children", "body", "transactions"):
-        if last in fields:
-            fields[last] = fields.pop(last)
+    for trailing_field in ("levels", "children", "body", "transactions"):
+        if trailing_field in fields:
+            fields[trailing_field] = fields.pop(trailing_field)
     fields.pop("digest", None)
     if isinstance(value, Problem):
-        fields = {name: one for name, one in fields.items() if one}
-    return {name: _plain(one) for name, one in fields.items() if one not in (None, "", ())}
+        fields = {name: field_value for name, field_value in fields.items() if field_value}
+    return {
+        name: _to_json(field_value)
+        for name, field_value in fields.items()
+        if field_value not in (None, "", ())
+    }

@@ -18,7 +18,7 @@ SEGMENT_ID: Final = re.compile(r"[A-Z][A-Z0-9]{1,2}")
 
 
 def printable_id(segment_id: str) -> str:
-    """Return a segment's id or, if it is malformed and so might be patient data, a placeholder."""
+    """Return a segment id that is safe to print. A malformed id might be patient data, so it becomes a placeholder."""
     return segment_id if SEGMENT_ID.fullmatch(segment_id) else "???"
 
 
@@ -32,16 +32,18 @@ class Findings:
 
     @property
     def errors(self) -> list[Problem]:
-        """The errors in the order of the file, with one error for each place."""
-        return [self._errors[place] for place in sorted(self._errors)]
+        """The errors in file order. Each position in the file has at most one error."""
+        return [self._errors[position] for position in sorted(self._errors)]
 
     def note(self, text: str) -> None:
-        """Record something that does not reject the transaction."""
+        """Record a note, which is a remark that does not cause the transaction to be rejected."""
         if len(self.notes) < NOTES_MAX:
             self.notes[text] = None
 
     def segment_error(self, index: int, segment_id: str, code: str, reason: str) -> None:
-        """Record an error for IK3. A missing segment has the index of the segment that came instead."""
+        """Record a segment error, which a 999 reports in IK3. For a missing segment, `index` is that of the next
+        segment.
+        """
         name = printable_id(segment_id)
         message = f"{name} at segment {index + 1} {reason}."
         self._add(
@@ -49,10 +51,10 @@ class Findings:
         )
 
     def element_error(
-        self, index: int, place: tuple[int, int], code: str, reason: str, value: str = ""
+        self, index: int, position: tuple[int, int], code: str, reason: str, value: str = ""
     ) -> None:
-        """Record an error for IK4. `place` is the element and the component, or 0 for the whole element."""
-        name, (number, component) = printable_id(self._segments[index][0]), place
+        """Record an error for IK4. `position` is the element and the component, or 0 for the whole element."""
+        name, (number, component) = printable_id(self._segments[index][0]), position
         label = f"{name}{number:02}-{component}" if component else f"{name}{number:02}"
         problem = Problem(
             reported_in="IK4",
@@ -68,10 +70,10 @@ class Findings:
             self._add(index, problem)
 
     def _add(self, index: int, problem: Problem) -> None:
-        place = (index, problem.segment, problem.element, problem.component)
-        if place not in self._errors and len(self._errors) < ERRORS_MAX:
+        position = (index, problem.segment, problem.element, problem.component)
+        if position not in self._errors and len(self._errors) < ERRORS_MAX:
             is_missing = problem.reported_in == "IK3" and problem.code in ("3", "I7")
-            self._errors[place] = replace(problem, claim_id=self._claim_id(index - is_missing))
+            self._errors[position] = replace(problem, claim_id=self._claim_id(index - is_missing))
 
     @property
     def is_full(self) -> bool:
@@ -79,8 +81,8 @@ class Findings:
         return len(self._errors) >= ERRORS_MAX
 
     def _claim_id(self, index: int) -> str:
-        for earlier in range(min(index, len(self._segments) - 1), 0, -1):
-            segment = self._segments[earlier]
+        for earlier_index in range(min(index, len(self._segments) - 1), 0, -1):
+            segment = self._segments[earlier_index]
             if segment[0] in ("CLM", "HL"):
                 return element(segment, 1)[:VALUE_CHARS_MAX] if segment[0] == "CLM" else ""
         return ""

@@ -58,7 +58,7 @@ class Node:
     conditions: tuple[tuple[str, tuple[int, ...]], ...]
     """X12's syntax notes, such as P0809, as a letter and the positions of the elements."""
     key: tuple[int, frozenset[str]] | None = None
-    """The element whose code tells this segment from others with its id, and the codes."""
+    """The position and allowed codes of the element that distinguishes this segment from others with the same id."""
     is_loop: bool = False
     children: dict[str, list[Node]] = field(default_factory=dict)
     required_children: list[Node] = field(default_factory=list)
@@ -66,34 +66,45 @@ class Node:
 
 @cache
 def guide(kind: Kind) -> Node:
-    """Return the loop from ST to SE of a kind that is in `GUIDES`."""
-    return _loop(next(one for one in _map(GUIDES[kind]).iter("loop") if one.get("xid") == "ST_LOOP"), ())
+    """Return the implementation guide for a kind of transaction, as the tree of its ST to SE loop. See `GUIDES`."""
+    return _loop(
+        next(
+            loop_element
+            for loop_element in _map(GUIDES[kind]).iter("loop")
+            if loop_element.get("xid") == "ST_LOOP"
+        ),
+        (),
+    )
 
 
 @cache
 def dictionary() -> dict[str, Node]:
     """Return the types and lengths of each segment's elements, without the rules of any guide."""
-    found: dict[str, Node] = {}
+    nodes_by_id: dict[str, Node] = {}
     for source in _DICTIONARY_SOURCES:
-        for one in _map(source).iter("segment"):
-            if (segment_id := one.get("xid", "")) not in found:
-                found[segment_id] = Node(
-                    segment_id, "", (), False, UNLIMITED, _rules(one, is_general=True), ()
+        for segment_element in _map(source).iter("segment"):
+            if (segment_id := segment_element.get("xid", "")) not in nodes_by_id:
+                nodes_by_id[segment_id] = Node(
+                    segment_id, "", (), False, UNLIMITED, _rules(segment_element, is_general=True), ()
                 )
-    return found
+    return nodes_by_id
 
 
 @cache
 def dental_rules() -> dict[tuple[str, str], Node]:
-    """Return the rules for BHT and for the names above a claim, by id and first element. 837D shares them with 837P."""
-    found, loops = {}, [guide("837P")]
+    """Return the 837P rules that also apply to a dental claim (837D): those for BHT and for the NM1 segments above a
+    claim.
+
+    The keys are the segment id and its first element.
+    """
+    rules, loops = {}, [guide("837P")]
     for loop in loops:
-        for node in (one for members in loop.children.values() for one in members):
+        for node in (member for members in loop.children.values() for member in members):
             if node.id == "HL":
                 loops.append(node)
             elif node.id in ("BHT", "NM1") and node.key:
-                found.update({(node.id, code): node for code in node.key[1]})
-    return found
+                rules.update({(node.id, code): node for code in node.key[1]})
+    return rules
 
 
 def _map(name: str) -> ElementTree.Element:
@@ -103,12 +114,12 @@ def _map(name: str) -> ElementTree.Element:
 @cache
 def _data_elements() -> dict[str, tuple[str, int, int]]:
     return {
-        one.attrib["ele_num"]: (
-            one.attrib["data_type"],
-            int(one.attrib["min_len"]),
-            int(one.attrib["max_len"]),
+        definition.attrib["ele_num"]: (
+            definition.attrib["data_type"],
+            int(definition.attrib["min_len"]),
+            int(definition.attrib["max_len"]),
         )
-        for one in _map("dataele.xml").iter("data_ele")
+        for definition in _map("dataele.xml").iter("data_ele")
     }
 
 
@@ -121,17 +132,17 @@ def _limit(text: str) -> int:
 
 
 def _members(source: ElementTree.Element, order: tuple[int, ...]) -> Iterator[Node]:
-    """Yield the segments and loops of a loop. A wrapper only groups them, so its members take its place."""
-    for one in source:
-        if one.tag not in ("segment", "loop") or _text(one, "usage") == "N":
+    """Yield the segments and nested loops of a loop. A wrapper loop only groups them, so its members are yielded."""
+    for child in source:
+        if child.tag not in ("segment", "loop") or _text(child, "usage") == "N":
             continue
-        place = (*order, int(_text(one, "pos")))
-        if one.tag == "segment":
-            yield _segment(one, place)
-        elif one.get("type") == "wrapper":
-            yield from _members(one, place)
+        child_order = (*order, int(_text(child, "pos")))
+        if child.tag == "segment":
+            yield _segment(child, child_order)
+        elif child.get("type") == "wrapper":
+            yield from _members(child, child_order)
         else:
-            yield _loop(one, place)
+            yield _loop(child, child_order)
 
 
 def _loop(source: ElementTree.Element, order: tuple[int, ...]) -> Node:
@@ -146,9 +157,13 @@ def _loop(source: ElementTree.Element, order: tuple[int, ...]) -> Node:
 
 def _segment(source: ElementTree.Element, order: tuple[int, ...]) -> Node:
     segment_id, rules = source.get("xid", ""), _rules(source, is_general=False)
-    notes = ((one.text or "").strip() for one in source.findall("syntax"))
-    number = 3 if segment_id == "HL" else 1
-    first = rules[number - 1].components[0] if rules[number - 1].components else rules[number - 1]
+    notes = ((syntax_element.text or "").strip() for syntax_element in source.findall("syntax"))
+    key_position = 3 if segment_id == "HL" else 1
+    key_rule = (
+        rules[key_position - 1].components[0]
+        if rules[key_position - 1].components
+        else rules[key_position - 1]
+    )
     return Node(
         id=segment_id,
         name=_text(source, "name"),
@@ -157,14 +172,15 @@ def _segment(source: ElementTree.Element, order: tuple[int, ...]) -> Node:
         most=_limit(_text(source, "max_use")),
         elements=rules,
         conditions=tuple(
-            (note[0], tuple(int(note[at : at + 2]) for at in range(1, len(note), 2))) for note in notes
+            (note[0], tuple(int(note[offset : offset + 2]) for offset in range(1, len(note), 2)))
+            for note in notes
         ),
-        key=(number, first.codes) if first.codes and first.usage == "R" else None,
+        key=(key_position, key_rule.codes) if key_rule.codes and key_rule.usage == "R" else None,
     )
 
 
 def _rules(source: ElementTree.Element, *, is_general: bool) -> tuple[ElementRule, ...]:
-    members = {int(_text(one, "seq")): one for one in source if one.tag in ("element", "composite")}
+    members = {int(_text(child, "seq")): child for child in source if child.tag in ("element", "composite")}
     return tuple(
         _rule(members[number], is_general=is_general) if number in members else ElementRule("S")
         for number in range(1, max(members, default=0) + 1)
@@ -177,5 +193,9 @@ def _rule(source: ElementTree.Element, *, is_general: bool) -> ElementRule:
         return ElementRule(usage, components=_rules(source, is_general=is_general))
     number = _text(source, "data_ele")
     # External lists, such as remark codes, change several times a year. pyx12's copies are old, so they are not used.
-    codes = () if is_general else ((one.text or "").strip() for one in source.iterfind("valid_codes/code"))
+    codes = (
+        ()
+        if is_general
+        else ((code_element.text or "").strip() for code_element in source.iterfind("valid_codes/code"))
+    )
     return ElementRule(usage, number, *_data_elements().get(number, ("AN", 0, UNLIMITED)), frozenset(codes))

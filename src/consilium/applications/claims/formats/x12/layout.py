@@ -14,12 +14,12 @@ from consilium.applications.claims.formats.x12.model.base import Loop, Segment
 
 SERVICE_FORMS: Final = ("SV1", "SV2", "SV3")
 
-_PLACE: Final = re.compile(r"(\w{2,3})(\d\d)(?:-(\d\d)|\.(\d)(?:-(\d))?|(\^))?")
+_POSITION: Final = re.compile(r"(\w{2,3})(\d\d)(?:-(\d\d)|\.(\d)(?:-(\d))?|(\^))?")
 
 
 @dataclass(frozen=True, slots=True)
 class Slot:
-    """The place of a field's value in a segment."""
+    """The position of a model field's value in an X12 segment."""
 
     name: str
     type: type
@@ -46,7 +46,7 @@ class Child:
 
 @dataclass(slots=True)
 class Layout:
-    """Where the fields of a loop are, by segment id."""
+    """The mapping from the segments of an X12 loop to the fields of its model class, by segment id."""
 
     starts: tuple[str, ...]
     slots: dict[str, list[Slot]] = field(default_factory=dict)
@@ -64,19 +64,23 @@ class Layout:
 
 @cache
 def layout_of(loop: type[Loop]) -> Layout:
-    """Return the layout of a class of the model."""
+    """Return the mapping between X12 segments and the fields of a model class, compiled from its annotations."""
     order = loop.ORDER.split()
     layout = Layout(starts=SERVICE_FORMS if order[0] in SERVICE_FORMS else (order[0],))
     hints = get_type_hints(loop, include_extras=True)
-    for one in fields(loop):
-        if get_origin(hints[one.name]) is Annotated:
+    for model_field in fields(loop):
+        if get_origin(hints[model_field.name]) is Annotated:
             _add_field(
-                layout, one.name, *get_args(hints[one.name]), required=one.required, default=one.default
+                layout,
+                model_field.name,
+                *get_args(hints[model_field.name]),
+                required=model_field.required,
+                default=model_field.default,
             )
-    for place, value in loop.FIXED.items():
-        layout.fixed.setdefault(place[:-2], {})[int(place[-2:])] = value
-        layout.slots.setdefault(place[:-2], [])
-    layout.used = {segment_id: _used(slots) for segment_id, slots in layout.slots.items()}
+    for position, value in loop.FIXED.items():
+        layout.fixed.setdefault(position[:-2], {})[int(position[-2:])] = value
+        layout.slots.setdefault(position[:-2], [])
+    layout.used = {segment_id: _used_components(slots) for segment_id, slots in layout.slots.items()}
     layout.accepts = frozenset({*layout.slots, *layout.children, *layout.details} - {*layout.starts})
     return layout
 
@@ -88,38 +92,48 @@ def segment_ids(loop: type[Loop]) -> frozenset[str]:
     return frozenset(loop.ORDER.split()).union(*map(segment_ids, nested))
 
 
-def _add_field(layout: Layout, name: str, hint: Any, places: str, *, required: bool, default: Any) -> None:
-    many = get_origin(hint) is tuple
-    item = hint
-    if many or isinstance(hint, UnionType):
-        item = next(one for one in get_args(hint) if one is not NoneType)
-    blank = () if many else "" if item is str else None
+def _add_field(layout: Layout, name: str, hint: Any, positions: str, *, required: bool, default: Any) -> None:
+    is_tuple = get_origin(hint) is tuple
+    item_type = hint
+    if is_tuple or isinstance(hint, UnionType):
+        item_type = next(type_argument for type_argument in get_args(hint) if type_argument is not NoneType)
+    blank = () if is_tuple else "" if item_type is str else None
     if required or default != blank:
         layout.blank[name] = blank
-    if item is Segment:
-        layout.details = frozenset(places.split())
+    if item_type is Segment:
+        layout.details = frozenset(positions.split())
         return
-    for place in places.split():
-        if issubclass(item, Loop):
-            segment_id, _, qualifier = place.partition("*")
-            layout.children.setdefault(segment_id, []).append(Child(name, item, required, qualifier, many))
-        elif found := _PLACE.fullmatch(place):
-            segment_id = found[1]
-            element, last, component, last_component = (int(one or 0) for one in found.groups()[1:5])
-            slot = Slot(name, item, required, element, last, component, last_component, bool(found[6]))
+    for position in positions.split():
+        if issubclass(item_type, Loop):
+            segment_id, _, qualifier = position.partition("*")
+            layout.children.setdefault(segment_id, []).append(
+                Child(name, item_type, required, qualifier, is_tuple)
+            )
+        elif position_match := _POSITION.fullmatch(position):
+            segment_id = position_match[1]
+            element, last, component, last_component = (
+                int(group or 0) for group in position_match.groups()[1:5]
+            )
+            slot = Slot(
+                name, item_type, required, element, last, component, last_component, bool(position_match[6])
+            )
             layout.slots.setdefault(segment_id, []).append(slot)
         else:
-            raise TypeError(f"{name} has the malformed place {place}")
+            raise TypeError(f"{name} has a malformed X12 position annotation: {position}")
         if required and segment_id not in layout.starts:
             layout.required.append((segment_id, name))
 
 
-def _used(slots: list[Slot]) -> dict[int, frozenset[int] | None]:
-    used: dict[int, frozenset[int] | None] = {}
+def _used_components(slots: list[Slot]) -> dict[int, frozenset[int] | None]:
+    components_by_element: dict[int, frozenset[int] | None] = {}
     for slot in slots:
         if slot.component:
             components = range(slot.component, (slot.last_component or slot.component) + 1)
-            used[slot.element] = (used.get(slot.element) or frozenset()).union(components)
+            components_by_element[slot.element] = (
+                components_by_element.get(slot.element) or frozenset()
+            ).union(components)
         else:
-            used.update(dict.fromkeys(range(slot.element, (slot.last_element or slot.element) + 1)))
-    return used
+            components_by_element.update(
+                dict.fromkeys(range(slot.element, (slot.last_element or slot.element) + 1))
+            )
+    return components_by_element

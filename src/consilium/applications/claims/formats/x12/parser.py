@@ -45,7 +45,7 @@ _PARENTS: Final[dict[str, dict[str, tuple[str, ...]]]] = {
 
 
 class Parser:
-    """A recursive descent over the segments from ST up to, but without, SE."""
+    """A recursive descent parser for a transaction's segments from ST up to, but not including, SE."""
 
     def __init__(
         self, kind: Kind, segments: Sequence[Elements], delimiters: Delimiters, findings: Findings
@@ -68,7 +68,7 @@ class Parser:
             values["levels"] = self._nest(values["levels"])
         return model(**values)
 
-    def _read_loop(self, child: Child, outer: frozenset[str]) -> list[Loop]:
+    def _read_loop(self, child: Child, outer_ids: frozenset[str]) -> list[Loop]:
         layout, segment = layout_of(child.type), self._segments[self._index]
         if child.type.PACKED:
             return self._read_packed(child.type, child.type.PACKED)
@@ -78,7 +78,7 @@ class Parser:
         self._fill(layout, segment, values)
         self._index += 1
         if layout.accepts:
-            self._read_rest(layout, values, outer)
+            self._read_rest(layout, values, outer_ids)
         return [child.type(**values)]
 
     def _read_packed(self, model: type[Loop], packing: tuple[int, int, int]) -> list[Loop]:
@@ -92,58 +92,67 @@ class Parser:
         self._index += 1
         return items
 
-    def _read_rest(self, layout: Layout, values: dict[str, Any], outer: frozenset[str]) -> None:
+    def _read_rest(self, layout: Layout, values: dict[str, Any], outer_ids: frozenset[str]) -> None:
         """Read segments until one belongs to an outer loop."""
-        inner = _union(outer, layout.accepts)
-        seen: set[str] = set()
-        lists: dict[str, list[Any]] = {}
+        accepted_ids = _union(outer_ids, layout.accepts)
+        seen_ids: set[str] = set()
+        repeated_fields: dict[str, list[Any]] = {}
         while self._index < len(self._segments):
             segment = self._segments[self._index]
             segment_id = segment[0]
             if segment_id not in layout.accepts:
-                if segment_id in outer:
+                if segment_id in outer_ids:
                     break
                 self._skip(segment_id)
             elif segment_id in layout.children:
-                self._read_child(layout.children[segment_id], values, lists, inner)
+                self._read_child(layout.children[segment_id], values, repeated_fields, accepted_ids)
                 continue
             elif segment_id in layout.details:
-                parts = tuple(tuple(one.split(self._delimiters.component)) for one in segment[1:])
-                lists.setdefault("details", []).append(Segment(segment_id, parts))
+                parts = tuple(
+                    tuple(element_text.split(self._delimiters.component)) for element_text in segment[1:]
+                )
+                repeated_fields.setdefault("details", []).append(Segment(segment_id, parts))
                 self._findings.note(f"Kept but not interpreted: {segment_id}")
-            elif segment_id in seen or (segment_id in SERVICE_FORMS and "form" in values):
+            elif segment_id in seen_ids or (segment_id in SERVICE_FORMS and "form" in values):
                 self._findings.segment_error(self._index, segment_id, "5", "occurs too often")
             else:
-                seen.add(segment_id)
+                seen_ids.add(segment_id)
                 self._fill(layout, segment, values)
             self._index += 1
-        for name, items in lists.items():
+        for name, items in repeated_fields.items():
             values[name] = tuple(items)
         for segment_id, name in layout.required:
-            if segment_id not in seen and not values[name] and not self._has_guide:
+            if segment_id not in seen_ids and not values[name] and not self._has_guide:
                 self._findings.segment_error(self._index, segment_id, "3", "is missing")
 
     @property
     def _has_guide(self) -> bool:
-        """Whether a guide reports the missing segments, which it does at a more exact position."""
+        """Whether the transaction has a guide. If so, the guide check reports missing segments more precisely."""
         return self._kind in GUIDES
 
     def _read_child(
         self,
         children: list[Child],
         values: dict[str, Any],
-        lists: dict[str, list[Any]],
-        inner: frozenset[str],
+        repeated_fields: dict[str, list[Any]],
+        accepted_ids: frozenset[str],
     ) -> None:
         index, segment = self._index, self._segments[self._index]
-        child = next((one for one in children if one.qualifier in ("", element(segment, 1))), None)
-        loops = self._read_loop(child or children[0], inner)
+        child = next(
+            (
+                child_layout
+                for child_layout in children
+                if child_layout.qualifier in ("", element(segment, 1))
+            ),
+            None,
+        )
+        loops = self._read_loop(child or children[0], accepted_ids)
         if child is None:
             self._findings.element_error(
                 index, (1, 0), "7", "is not a code that is allowed here", element(segment, 1)
             )
         elif child.many:
-            lists.setdefault(child.name, []).extend(loops)
+            repeated_fields.setdefault(child.name, []).extend(loops)
         elif values.get(child.name) is None:
             values[child.name] = loops[0]
         else:
@@ -197,62 +206,64 @@ class Parser:
 
     def _report_unread(self, layout: Layout, segment: Elements) -> None:
         segment_id, separator = segment[0], self._delimiters.component
-        used = layout.used[segment_id]
+        used_components = layout.used[segment_id]
         for number in range(1, len(segment)):
             text = segment[number]
             if not text or (segment_id == "HL" and number <= 4):
                 continue
-            if number not in used:
+            if number not in used_components:
                 if text.strip() not in ("", layout.fixed.get(segment_id, {}).get(number)):
                     self._findings.note(f"Not read: {segment_id}{number:02}")
-            elif (components := used[number]) is not None:
+            elif (components := used_components[number]) is not None:
                 for position, part in enumerate(text.split(separator), 1):
                     if part and position not in components:
                         self._findings.note(f"Not read: {segment_id}{number:02}-{position}")
 
     def _nest(self, levels: Sequence[Level]) -> tuple[Level, ...]:
         """Arrange the levels by HL01 and HL02. A level with a wrong parent is reported and stays at the top."""
-        parents = _PARENTS.get(self._kind) or _PARENTS["837"]
-        by_number: dict[str, int] = {}
+        allowed_parents = _PARENTS.get(self._kind) or _PARENTS["837"]
+        indexes_by_number: dict[str, int] = {}
         children: dict[int | None, list[int]] = {None: []}
         path: list[int] = []
-        for place, (level, index) in enumerate(zip(levels, self._level_starts, strict=True)):
-            number, parent_number = (element(self._segments[index], one) for one in (1, 2))
-            parent = by_number.get(parent_number)
+        for level_index, (level, segment_index) in enumerate(zip(levels, self._level_starts, strict=True)):
+            number, parent_number = (element(self._segments[segment_index], position) for position in (1, 2))
+            parent = indexes_by_number.get(parent_number)
             if parent is not None and level.level == levels[parent].level == "SS" and len(path) > 1:
                 self._findings.note(
                     "A service level names another service as its parent. It was read as a sibling."
                 )
                 parent = path[-2]
-            if not number or number in by_number:
-                self._findings.element_error(index, (1, 0), "7", "must be a new number", number)
-            if level.level not in parents:
+            if not number or number in indexes_by_number:
+                self._findings.element_error(segment_index, (1, 0), "7", "must be a new number", number)
+            if level.level not in allowed_parents:
                 self._findings.element_error(
-                    index, (3, 0), "7", "is not a level of this transaction", level.level
+                    segment_index, (3, 0), "7", "is not a level of this transaction", level.level
                 )
                 parent = None
             elif (
                 (parent is None and parent_number)
                 or (parent is not None and parent not in path)
-                or ("" if parent is None else levels[parent].level) not in parents[level.level]
+                or ("" if parent is None else levels[parent].level) not in allowed_parents[level.level]
             ):
                 self._findings.element_error(
-                    index, (2, 0), "7", "does not name this level's parent", parent_number
+                    segment_index, (2, 0), "7", "does not name this level's parent", parent_number
                 )
                 parent = None
-            path = [*path[: 0 if parent is None else path.index(parent) + 1], place]
-            by_number[number] = place
-            children.setdefault(parent, []).append(place)
+            path = [*path[: 0 if parent is None else path.index(parent) + 1], level_index]
+            indexes_by_number[number] = level_index
+            children.setdefault(parent, []).append(level_index)
 
-        def built(place: int) -> Level:
-            return replace(levels[place], children=tuple(map(built, children.get(place, ()))))
+        def build_level(level_index: int) -> Level:
+            return replace(
+                levels[level_index], children=tuple(map(build_level, children.get(level_index, ())))
+            )
 
-        return tuple(map(built, children[None]))
+        return tuple(map(build_level, children[None]))
 
 
 @cache
-def _union(outer: frozenset[str], own: frozenset[str]) -> frozenset[str]:
-    return outer | own
+def _union(outer_ids: frozenset[str], own_ids: frozenset[str]) -> frozenset[str]:
+    return outer_ids | own_ids
 
 
 def _trimmed(parts: list[str]) -> tuple[str, ...]:

@@ -32,13 +32,13 @@ from consilium.applications.claims.formats.x12.syntax import (
 )
 
 TRANSACTIONS_MAX: Final = 20_000
-"""The most transactions and groups in one interchange."""
+"""The maximum number of transactions and groups in one interchange."""
 GUIDE_CHARS: Final = len("005010X222")
 PARTY_CHARS_MAX: Final = 15
 
 
 def read(data: bytes, *, is_strict: bool = False) -> tuple[Interchange, ...]:
-    """Read and check a file. The result holds its errors, each at the level that it rejects.
+    """Parse and validate an X12 file. Each error is attached to the interchange, group or transaction that it rejects.
 
     If `is_strict` is set, deviations that change no meaning are errors too.
 
@@ -48,11 +48,11 @@ def read(data: bytes, *, is_strict: bool = False) -> tuple[Interchange, ...]:
     return tuple(_interchange(raw, is_strict) for raw in split(data))
 
 
-def _problem(reported_in: Literal["TA1", "AK9", "IK5"], code: str, place: str, reason: str) -> Problem:
-    """Return an error of an envelope. `place` is a segment id, or an element such as SE01."""
-    segment, number = (place[:-2], int(place[-2:])) if place[-2:].isdigit() else (place, 0)
+def _problem(reported_in: Literal["TA1", "AK9", "IK5"], code: str, location: str, reason: str) -> Problem:
+    """Return an error of an envelope. `location` is a segment id, or an element such as SE01."""
+    segment, number = (location[:-2], int(location[-2:])) if location[-2:].isdigit() else (location, 0)
     return Problem(
-        reported_in=reported_in, code=code, message=f"{place} {reason}.", segment=segment, element=number
+        reported_in=reported_in, code=code, message=f"{location} {reason}.", segment=segment, element=number
     )
 
 
@@ -61,7 +61,9 @@ def _number(text: str) -> int | None:
 
 
 def _sections(segments: Sequence[Elements], opening: str, closing: str) -> Iterator[list[Elements]]:
-    """Yield each run from an opening to a closing segment, and each segment outside such a run on its own."""
+    """Split segments into sections that run from `opening` to `closing`. A segment outside any section is yielded
+    alone.
+    """
     run: list[Elements] = []
     for segment in segments:
         if run and (segment[0] == opening or run[0][0] != opening or run[-1][0] == closing):
@@ -75,25 +77,25 @@ def _sections(segments: Sequence[Elements], opening: str, closing: str) -> Itera
 def _interchange(raw: RawInterchange, is_strict: bool) -> Interchange:
     header, *content = raw.segments
     trailer = content.pop() if content and content[-1][0] == "IEA" else None
-    if sum(one[0] in ("ST", "GS", "TA1") for one in content) > TRANSACTIONS_MAX:
+    if sum(segment[0] in ("ST", "GS", "TA1") for segment in content) > TRANSACTIONS_MAX:
         raise BAD_X12(f"the interchange has more than {TRANSACTIONS_MAX} transactions")
-    groups, results, stray = [], [], ""
+    groups, results, stray_segment_id = [], [], ""
     controls: set[str] = set()
     for section in _sections(content, "GS", "GE"):
-        first = section[0]
-        if first[0] == "GS":
+        first_segment = section[0]
+        if first_segment[0] == "GS":
             groups.append(_group(section, raw.delimiters, controls, is_strict))
             controls.add(groups[-1].control)
-        elif first[0] == "TA1":
-            control, day, time, verdict, code = (element(first, number) for number in range(1, 6))
+        elif first_segment[0] == "TA1":
+            control, day, time, verdict, code = (element(first_segment, number) for number in range(1, 6))
             results.append(
                 InterchangeResult(control=control, date=day, time=time, verdict=verdict, code=code)
             )
         else:
-            stray = stray or printable_id(first[0])
+            stray_segment_id = stray_segment_id or printable_id(first_segment[0])
     errors = list(_interchange_errors(header, trailer, len(groups)))
-    if stray:
-        errors.append(_problem("TA1", "022", stray, "is outside a functional group"))
+    if stray_segment_id:
+        errors.append(_problem("TA1", "022", stray_segment_id, "is outside a functional group"))
     elif not groups and not results:
         errors.append(_problem("TA1", "024", "GS", "is missing"))
     elif not all(_is_addressable(group) for group in groups):
@@ -125,13 +127,13 @@ def _interchange(raw: RawInterchange, is_strict: bool) -> Interchange:
 
 
 def _is_addressable(group: Group) -> bool:
-    """Return whether a 999 can name the group and its sender."""
+    """Return whether the group's header is valid enough for a 999 to identify the group and address its sender."""
     return (
         len(group.function) == 2
         and _number(group.control) is not None
         and len(group.control) <= 9
         and 0 < len(group.version) <= 12
-        and all(is_party_id(one) for one in (group.sender, group.receiver))
+        and all(is_party_id(party_id) for party_id in (group.sender, group.receiver))
     )
 
 
@@ -140,7 +142,7 @@ def is_party_id(text: str) -> bool:
     return 2 <= len(text) <= PARTY_CHARS_MAX and text.isascii() and text.isprintable()
 
 
-def _interchange_errors(header: Elements, trailer: Elements | None, groups: int) -> Iterator[Problem]:
+def _interchange_errors(header: Elements, trailer: Elements | None, group_count: int) -> Iterator[Problem]:
     control = _number(element(header, 13))
     rules = (
         (len(element(header, 5)) == 2, "005", "ISA05", "must have two characters"),
@@ -157,16 +159,18 @@ def _interchange_errors(header: Elements, trailer: Elements | None, groups: int)
         ),
         (element(header, 15) in ("P", "T"), "020", "ISA15", "must be P or T"),
     )
-    yield from (_problem("TA1", *rule) for holds, *rule in rules if not holds)
+    yield from (_problem("TA1", *rule) for is_satisfied, *rule in rules if not is_satisfied)
     if trailer is None:
         yield _problem("TA1", "023", "IEA", "is missing, so the file may be truncated")
     elif _number(element(trailer, 2)) != control:
         yield _problem("TA1", "001", "IEA02", "differs from ISA13")
-    elif _number(element(trailer, 1)) != groups:
-        yield _problem("TA1", "021", "IEA01", f"differs from the number of groups, which is {groups}")
+    elif _number(element(trailer, 1)) != group_count:
+        yield _problem("TA1", "021", "IEA01", f"differs from the number of groups, which is {group_count}")
 
 
-def _group(segments: list[Elements], delimiters: Delimiters, earlier: set[str], is_strict: bool) -> Group:
+def _group(
+    segments: list[Elements], delimiters: Delimiters, earlier_controls: set[str], is_strict: bool
+) -> Group:
     header, *content = segments
     trailer = content.pop() if content and content[-1][0] == "GE" else None
     control, version = element(header, 6), element(header, 8)
@@ -174,8 +178,8 @@ def _group(segments: list[Elements], delimiters: Delimiters, earlier: set[str], 
     controls: set[str] = set()
     errors: dict[str, Problem] = {}
 
-    def fail(code: str, place: str, reason: str) -> None:
-        errors.setdefault(code, _problem("AK9", code, place, reason))
+    def fail(code: str, location: str, reason: str) -> None:
+        errors.setdefault(code, _problem("AK9", code, location, reason))
 
     for section in _sections(content, "ST", "SE"):
         if section[0][0] == "ST":
@@ -183,18 +187,18 @@ def _group(segments: list[Elements], delimiters: Delimiters, earlier: set[str], 
             controls.add(transactions[-1].control)
         elif "5" not in errors:
             fail("5", printable_id(section[0][0]), "is outside a transaction")
-    declared = None if trailer is None else _number(element(trailer, 1))
-    if not any(one.function == element(header, 1) for one in STANDARDS.values()):
+    declared_count = None if trailer is None else _number(element(trailer, 1))
+    if not any(standard.function == element(header, 1) for standard in STANDARDS.values()):
         fail("1", "GS01", "names a functional group that is not supported")
-    elif not any(one.version[:GUIDE_CHARS] == version[:GUIDE_CHARS] for one in STANDARDS.values()):
+    elif not any(standard.version[:GUIDE_CHARS] == version[:GUIDE_CHARS] for standard in STANDARDS.values()):
         fail("2", "GS08", "names a version that is not supported")
-    if control in earlier:
+    if control in earlier_controls:
         fail("19", "GS06", "repeats the control number of another group")
     if trailer is None:
         fail("3", "GE", "is missing")
     elif _number(element(trailer, 2)) != _number(control):
         fail("4", "GE02", "differs from GS06")
-    elif declared != len(transactions) or not transactions:
+    elif declared_count != len(transactions) or not transactions:
         fail(
             "5",
             "GE01",
@@ -206,7 +210,7 @@ def _group(segments: list[Elements], delimiters: Delimiters, earlier: set[str], 
         receiver=element(header, 3),
         control=control,
         version=version,
-        declared_transactions=declared,
+        declared_transactions=declared_count,
         transactions=tuple(transactions),
         errors=tuple(errors.values()),
     )
@@ -220,16 +224,22 @@ def _kind(set_id: str, version: str) -> Kind | None:
 
 
 def _related_kind(segments: list[Elements]) -> Kind | None:
-    """Return a supported kind of the same transaction set, for a transaction that follows another guide."""
-    return next((kind for kind, one in STANDARDS.items() if one.set_id == element(segments[0], 1)), None)
+    """Return a supported kind with the same transaction set id, for a transaction whose guide is not supported."""
+    return next(
+        (kind for kind, standard in STANDARDS.items() if standard.set_id == element(segments[0], 1)), None
+    )
 
 
 def _transaction(
-    segments: list[Elements], group: Elements, delimiters: Delimiters, earlier: set[str], is_strict: bool
+    segments: list[Elements],
+    group_header: Elements,
+    delimiters: Delimiters,
+    earlier_controls: set[str],
+    is_strict: bool,
 ) -> Transaction:
-    count, header = len(segments), segments[0]
+    segment_count, header = len(segments), segments[0]
     trailer = segments.pop() if segments[-1][0] == "SE" else None
-    version = element(header, 3) or element(group, 8)
+    version = element(header, 3) or element(group_header, 8)
     kind, findings, body = _kind(element(header, 1), version), Findings(segments), None
     separator = component_separator(segments, delimiters.component)
     if separator not in delimiters:
@@ -242,19 +252,22 @@ def _transaction(
         body = Parser(kind, segments, delimiters, findings).body()
         if kind.startswith("837"):
             check_claims(kind, segments, findings)
-    elif related := _related_kind(segments):
-        # The transaction is rejected, but `consilium convert` can still show what it has in common with ours.
-        body = Parser(related, segments, delimiters, findings).body()
+    elif related_kind := _related_kind(segments):
+        # The transaction is rejected, but `consilium convert` can show the fields of a related guide.
+        body = Parser(related_kind, segments, delimiters, findings).body()
     return Transaction(
         kind=kind,
         type=element(header, 1),
         version=version,
         control=element(header, 2),
-        segments=count,
+        segments=segment_count,
         declared_segments=None if trailer is None else _number(element(trailer, 1)),
         digest=_digest(segments[1:], delimiters),
         body=body,
-        errors=(*findings.errors, *_transaction_errors(kind, header, trailer, group, count, earlier)),
+        errors=(
+            *findings.errors,
+            *_transaction_errors(kind, header, trailer, group_header, segment_count, earlier_controls),
+        ),
         notes=tuple(findings.notes),
     )
 
@@ -263,28 +276,28 @@ def _transaction_errors(
     kind: Kind | None,
     header: Elements,
     trailer: Elements | None,
-    group: Elements,
-    count: int,
-    earlier: set[str],
+    group_header: Elements,
+    segment_count: int,
+    earlier_controls: set[str],
 ) -> Iterator[Problem]:
     control = element(header, 2)
-    if not any(one.set_id == element(header, 1) for one in STANDARDS.values()):
+    if not any(standard.set_id == element(header, 1) for standard in STANDARDS.values()):
         yield _problem("IK5", "1", "ST01", "names a transaction that is not supported")
     elif kind is None:
         yield _problem("IK5", "I6", "ST03", "names an implementation guide that is not supported")
-    elif STANDARDS[kind].function != element(group, 1):
+    elif STANDARDS[kind].function != element(group_header, 1):
         yield _problem("IK5", "18", "ST01", "does not belong in the functional group that GS01 names")
     if not 4 <= len(control) <= 9:
         yield _problem("IK5", "7", "ST02", "must have 4 to 9 characters")
-    elif control in earlier:
+    elif control in earlier_controls:
         yield _problem("IK5", "23", "ST02", "repeats the control number of another transaction")
     if trailer is None:
         yield _problem("IK5", "2", "SE", "is missing")
         return
     if element(trailer, 2) != control:
         yield _problem("IK5", "3", "SE02", "differs from ST02")
-    if _number(element(trailer, 1)) != count:
-        yield _problem("IK5", "4", "SE01", f"differs from the number of segments, which is {count}")
+    if _number(element(trailer, 1)) != segment_count:
+        yield _problem("IK5", "4", "SE01", f"differs from the number of segments, which is {segment_count}")
 
 
 def _digest(segments: list[Elements], delimiters: Delimiters) -> str:

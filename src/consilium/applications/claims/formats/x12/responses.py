@@ -74,61 +74,72 @@ def _is_time(text: str) -> bool:
 
 
 def _echo(text: str, shortest: int, longest: int) -> str:
-    """Return a received value if a response can repeat it with the usual delimiters, and otherwise nothing."""
-    is_plain = text.isascii() and text.isprintable() and not any(one in text for one in Delimiters())
+    """Return a received value if it is safe to repeat in a response, and otherwise an empty string.
+
+    A safe value is printable ASCII, contains none of the usual delimiters, and has an allowed length.
+    """
+    is_plain = (
+        text.isascii() and text.isprintable() and not any(delimiter in text for delimiter in Delimiters())
+    )
     return text if is_plain and shortest <= len(text) <= longest else ""
 
 
 def _group_result(group: Group) -> Acknowledgment:
-    received = len(group.transactions)
-    accepted = 0 if group.errors else sum(not one.errors for one in group.transactions)
-    declared = group.declared_transactions
+    received_count = len(group.transactions)
+    accepted_count = 0 if group.errors else sum(not transaction.errors for transaction in group.transactions)
+    declared_count = group.declared_transactions
     return Acknowledgment(
         function=_echo(group.function, 2, 2) or "ZZ",
         control=group.control,
         version=_echo(group.version, 1, 12) or "UNKNOWN",
         # An AK2 would call a transaction accepted although its group is rejected.
         results=tuple(
-            _transaction_result(one) for one in group.transactions if one.errors or not group.errors
+            _transaction_result(transaction)
+            for transaction in group.transactions
+            if transaction.errors or not group.errors
         ),
-        verdict="R" if not accepted else "A" if accepted == received else "P",
-        included=received if declared is None or declared > 999_999 else declared,
-        received=received,
-        accepted=accepted,
-        codes=tuple(one.code for one in group.errors)[:CODES_MAX],
+        verdict="R" if not accepted_count else "A" if accepted_count == received_count else "P",
+        included=received_count if declared_count is None or declared_count > 999_999 else declared_count,
+        received=received_count,
+        accepted=accepted_count,
+        codes=tuple(problem.code for problem in group.errors)[:CODES_MAX],
     )
 
 
 def _transaction_result(transaction: Transaction) -> TransactionResult:
-    inner = [one for one in transaction.errors if one.reported_in != "IK5"]
-    codes = [one.code for one in transaction.errors if one.reported_in == "IK5"] + (["5"] if inner else [])
-    places = groupby(inner, lambda one: (one.position, one.segment, one.reported_in))
+    segment_problems = [problem for problem in transaction.errors if problem.reported_in != "IK5"]
+    codes = [problem.code for problem in transaction.errors if problem.reported_in == "IK5"] + (
+        ["5"] if segment_problems else []
+    )
+    problems_by_segment = groupby(
+        segment_problems, lambda problem: (problem.position, problem.segment, problem.reported_in)
+    )
     return TransactionResult(
         type=_echo(transaction.type, 3, 3) or "000",
         control=_echo(transaction.control, 1, 9).zfill(4),
         version=_echo(transaction.version, 1, 35),
-        errors=tuple(_segment_error(list(problems)) for _, problems in places),
+        errors=tuple(_segment_error(list(problems)) for _, problems in problems_by_segment),
         verdict="R" if transaction.errors else "A",
         codes=tuple(codes[:CODES_MAX]),
     )
 
 
 def _segment_error(problems: list[Problem]) -> SegmentError:
-    first = problems[0]
-    claim_id = _echo(first.claim_id, 1, CLAIM_ID_CHARS_MAX)
+    first_problem = problems[0]
+    claim_id = _echo(first_problem.claim_id, 1, CLAIM_ID_CHARS_MAX)
     return SegmentError(
-        segment=first.segment,
-        position=first.position,
-        code=first.code if first.reported_in == "IK3" else "8",
+        segment=first_problem.segment,
+        position=first_problem.position,
+        code=first_problem.code if first_problem.reported_in == "IK3" else "8",
         elements=tuple(
             ElementError(
-                element=min(one.element, ELEMENT_POSITION_MAX),
-                component=one.component or None,
-                code=one.code,
-                value=_echo(one.value, 1, 99),
+                element=min(problem.element, ELEMENT_POSITION_MAX),
+                component=problem.component or None,
+                code=problem.code,
+                value=_echo(problem.value, 1, 99),
             )
-            for one in problems
-            if one.reported_in == "IK4"
+            for problem in problems
+            if problem.reported_in == "IK4"
         ),
         details=(Segment("CTX", (("CLM01", claim_id),)),) if claim_id else (),
     )
@@ -199,14 +210,19 @@ def _provider_level(provider: Party, pairs: list[_Result], number: str, day: dat
     return StatusLevel(level="19", party=provider, tracking=(totals,), children=patients)
 
 
-def _totals(trace: Tracking, pairs: list[_Result], counts: tuple[str, str], day: date | None) -> Tracking:
-    """Add up the accepted and the rejected claims. `counts` holds the qualifiers of the two numbers."""
+def _totals(
+    trace: Tracking, pairs: list[_Result], count_qualifiers: tuple[str, str], day: date | None
+) -> Tracking:
+    """Add up the accepted and the rejected claims. `count_qualifiers` holds the qualifiers of the two numbers."""
     quantities, amounts = [], []
-    for accepted, count_code, amount_code in ((True, counts[0], "YU"), (False, counts[1], "YY")):
+    for accepted, count_code, amount_code in (
+        (True, count_qualifiers[0], "YU"),
+        (False, count_qualifiers[1], "YY"),
+    ):
         if charges := [billed.claim.charge for billed, outcome in pairs if outcome.accepted == accepted]:
             quantities.append(Quantity(count_code, Decimal(len(charges))))
             amounts.append(Amount(amount_code, sum(charges, Decimal(0))))
-    total = sum((one.value for one in amounts), Decimal(0))
+    total = sum((amount.value for amount in amounts), Decimal(0))
     status = Status(category="A1", code="19", entity="PR", day=day, action="WQ", charge=total)
     return replace(trace, statuses=(status,), quantities=tuple(quantities), amounts=tuple(amounts))
 
@@ -223,8 +239,8 @@ def _patient_level(billed: BilledClaim, outcome: ClaimOutcome, day: date) -> Sta
         message=_plain_message(outcome.message),
     )
     periods = [period for line in claim.lines if (period := claim.service_period(line))]
-    days = [one for period in periods for one in (period.start, period.end) if one]
-    first, last = min(days, default=None), max(days, default=None)
+    days = [period_day for period in periods for period_day in (period.start, period.end) if period_day]
+    first_day, last_day = min(days, default=None), max(days, default=None)
     references = (
         ("1K", outcome.payer_claim_id),
         ("D9", reference(claim.references, "D9")),
@@ -235,7 +251,9 @@ def _patient_level(billed: BilledClaim, outcome: ClaimOutcome, day: date) -> Sta
         claim.id,
         statuses=(status,),
         references=tuple(Reference(*pair) for pair in references if pair[1]),
-        dates=(Period.of("472", first, None if last == first else last),) if first else (),
+        dates=(Period.of("472", first_day, None if last_day == first_day else last_day),)
+        if first_day
+        else (),
     )
     patient = replace(
         _name(billed.patient, "QC"), entity="1", id_type="MI", id=billed.subscriber.id or "UNKNOWN"
@@ -244,8 +262,9 @@ def _patient_level(billed: BilledClaim, outcome: ClaimOutcome, day: date) -> Sta
 
 
 def _plain_message(message: str) -> str:
-    """Fit our own explanation into STC12, so that it never forces unusual delimiters on the receiver."""
+    """Remove delimiters from a status message and shorten it for STC12, so that the usual delimiters can be used."""
     text = "".join(
-        " " if one in "*^~`" or not one.isprintable() else one for one in message.replace(":", " -")
+        " " if character in "*^~`" or not character.isprintable() else character
+        for character in message.replace(":", " -")
     )
     return " ".join(text.split())[:MESSAGE_CHARS_MAX]

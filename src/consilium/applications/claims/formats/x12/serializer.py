@@ -23,7 +23,7 @@ from consilium.applications.claims.formats.x12.syntax import CONTROL_CHARACTER, 
 
 COMPONENT: Final = "\x01"
 REPETITION: Final = "\x02"
-"""These two stand for the separators until the writer has chosen them. No value can contain them."""
+"""These placeholders represent the separators until the writer chooses them. No value can contain them."""
 
 _PROSE: Final = frozenset(
     {"name", "given", "middle", "street", "city", "text", "message", "description", "plan"}
@@ -37,10 +37,12 @@ _EMPTY: Final = (None, "", ())
 
 
 def without_accents(text: str) -> str:
-    """Return a text in ASCII if it consists of Latin letters, and otherwise unchanged."""
-    parts = unicodedata.normalize("NFKD", text.translate(_PLAIN_LETTERS))
-    plain = "".join(one for one in parts if not unicodedata.combining(one))
-    return plain if plain.isascii() else text
+    """Remove the accents from a text if the result is pure ASCII. Otherwise return the text unchanged."""
+    decomposed_text = unicodedata.normalize("NFKD", text.translate(_PLAIN_LETTERS))
+    unaccented_text = "".join(
+        character for character in decomposed_text if not unicodedata.combining(character)
+    )
+    return unaccented_text if unaccented_text.isascii() else text
 
 
 class Serializer:
@@ -89,7 +91,9 @@ class Serializer:
                 self._write(child, number)
 
     def _child_code(self, level: Level) -> list[str]:
-        """Return HL04, which the status transactions leave out at their lowest level."""
+        """Return the HL04 element, which says whether a level has children. Status transactions omit it at the lowest
+        level.
+        """
         if self._kind in ("276", "277", "277CA") and level.level in ("23", "PT"):
             return []
         return ["1" if level.children else "0"]
@@ -100,7 +104,7 @@ class Serializer:
         if segment_id in layout.details:
             return bool(_details(loop, segment_id))
         fields = layout.slots.get(segment_id) or layout.children.get(segment_id, [])
-        return any(getattr(loop, one.name) not in _EMPTY for one in fields)
+        return any(getattr(loop, layout_field.name) not in _EMPTY for layout_field in fields)
 
     def _form(self, loop: Loop, layout: Layout) -> str:
         """Return the segment that carries a service, or an empty string if the loop is not a service."""
@@ -109,9 +113,9 @@ class Serializer:
         form = loop.form or SERVICE_SEGMENTS.get(self._kind, "SV1")
         if form not in SERVICE_FORMS:
             raise X12_UNWRITABLE("the form of a service must be SV1, SV2 or SV3")
-        carried = {slot.name for slot in layout.slots[form]}
-        for slot in (slot for other in SERVICE_FORMS for slot in layout.slots[other]):
-            if slot.name not in carried and getattr(loop, slot.name) not in _EMPTY:
+        supported_fields = {slot.name for slot in layout.slots[form]}
+        for slot in (slot for other_form in SERVICE_FORMS for slot in layout.slots[other_form]):
+            if slot.name not in supported_fields and getattr(loop, slot.name) not in _EMPTY:
                 raise X12_UNWRITABLE(f"{form} has no element for a service's {slot.name}")
         return form
 
@@ -129,16 +133,20 @@ class Serializer:
 
     def _write_packed(self, items: Iterable[Loop], layout: Layout, packing: tuple[int, int, int]) -> None:
         """Write consecutive items that belong together in one segment."""
-        first, width, most = packing
-        written = ((item, _segment(item, layout, layout.starts[0])) for item in items)
-        for _, group in groupby(written, lambda pair: (pair[1][:first], self._code_list(pair[0]))):
+        first, width, items_max = packing
+        item_segments = ((item, _segment(item, layout, layout.starts[0])) for item in items)
+        for _, group in groupby(item_segments, lambda pair: (pair[1][:first], self._code_list(pair[0]))):
             segments = [segment + [""] * (first + width - len(segment)) for _, segment in group]
-            for start in range(0, len(segments), most):
-                tails = (one for segment in segments[start : start + most] for one in segment[first:])
+            for start in range(0, len(segments), items_max):
+                tails = (
+                    element_text
+                    for segment in segments[start : start + items_max]
+                    for element_text in segment[first:]
+                )
                 self._segments.append(_without_trailing([*segments[0][:first], *tails]))
 
     def _code_list(self, item: Loop) -> str:
-        """Return a name that the codes of one HI segment share."""
+        """Return the key that groups codes into HI segments. Only codes with the same key can share a segment."""
         if not isinstance(item, Code) or not self._kind.startswith("837"):
             return ""
         return "" if self._kind != "837I" and item.qualifier in DIAGNOSIS_QUALIFIERS else item.qualifier
@@ -146,9 +154,12 @@ class Serializer:
 
 def _details(loop: Loop, segment_id: str) -> list[Elements]:
     return [
-        [segment_id, *(COMPONENT.join(_text(part, segment_id) for part in parts) for parts in one.elements)]
-        for one in getattr(loop, "details", ())
-        if one.id == segment_id
+        [
+            segment_id,
+            *(COMPONENT.join(_text(part, segment_id) for part in parts) for parts in detail_segment.elements),
+        ]
+        for detail_segment in getattr(loop, "details", ())
+        if detail_segment.id == segment_id
     ]
 
 
@@ -164,21 +175,21 @@ def _segment(loop: Loop, layout: Layout, segment_id: str) -> Elements:
     return _without_trailing([COMPONENT.join(parts).rstrip(COMPONENT) for parts in elements])
 
 
-def _cells(slot: Slot, value: Any, place: str) -> dict[tuple[int, int], str]:
+def _cells(slot: Slot, value: Any, location: str) -> dict[tuple[int, int], str]:
     """Return the texts of a field by element and component."""
     items = value if isinstance(value, tuple) else (value,)
-    texts = [_text(one, place, is_prose=slot.name in _PROSE) for one in items]
+    texts = [_text(item, location, is_prose=slot.name in _PROSE) for item in items]
     if slot.repeats:
         return {(slot.element, 1): REPETITION.join(texts)}
-    room = max(slot.last_element - slot.element, slot.last_component - slot.component, 0) + 1
-    if len(texts) > room:
-        raise X12_UNWRITABLE(f"{place} has room for {room} values of {slot.name}")
+    capacity = max(slot.last_element - slot.element, slot.last_component - slot.component, 0) + 1
+    if len(texts) > capacity:
+        raise X12_UNWRITABLE(f"{location} has room for {capacity} values of {slot.name}")
     if slot.last_element:
         return {(slot.element + offset, 1): text for offset, text in enumerate(texts)}
     return {(slot.element, (slot.component or 1) + offset): text for offset, text in enumerate(texts)}
 
 
-def _text(value: str | int | Decimal | date, place: str, *, is_prose: bool = False) -> str:
+def _text(value: str | int | Decimal | date, location: str, *, is_prose: bool = False) -> str:
     if isinstance(value, date):
         return day_text(value)
     if not isinstance(value, str):
@@ -186,7 +197,7 @@ def _text(value: str | int | Decimal | date, place: str, *, is_prose: bool = Fal
     if is_prose and not value.isascii():
         value = without_accents(value)
     if CONTROL_CHARACTER.search(value):
-        raise X12_UNWRITABLE(f"{place} contains a line break or another control character")
+        raise X12_UNWRITABLE(f"{location} contains a line break or another control character")
     return value.strip()
 
 

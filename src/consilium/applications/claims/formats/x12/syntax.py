@@ -22,7 +22,7 @@ Elements = list[str]
 """A segment: its id, followed by its elements."""
 
 CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff\ufffd]")
-"""What no value may contain. The last character stands for bytes that could not be decoded."""
+"""The characters that no value may contain. The last one replaces bytes that could not be decoded."""
 
 _PADDING: Final = re.compile(r"[\s\x00\x1a\ufeff]*")
 _START: Final = re.compile(r"ISA[^A-Za-z0-9 \r\n][0-9]{2}[^A-Za-z0-9 ]")
@@ -60,12 +60,12 @@ def split(data: bytes) -> Iterator[RawInterchange]:
     if len(data) > FILE_BYTES_MAX:
         raise BAD_X12(f"the file is larger than {FILE_BYTES_MAX} bytes")
     text = _decode(data).replace("\N{NO-BREAK SPACE}", " ")
-    start, count = _skip_padding(text, 0), 0
+    start, segment_count = _skip_padding(text, 0), 0
     for _ in range(INTERCHANGES_MAX):
-        delimiters = _delimiters(text[start : start + HEADER_CHARS_MAX], is_first=not count)
+        delimiters = _delimiters(text[start : start + HEADER_CHARS_MAX], is_first=not segment_count)
         end = _end(text, start, delimiters)
-        count += text.count(delimiters.segment, start, end) + 1
-        if count > SEGMENTS_MAX:
+        segment_count += text.count(delimiters.segment, start, end) + 1
+        if segment_count > SEGMENTS_MAX:
             raise BAD_X12(f"the file has more than {SEGMENTS_MAX} segments")
         segments = _segments(text[start:end], delimiters)
         start = _skip_padding(text, end)
@@ -78,19 +78,20 @@ def split(data: bytes) -> Iterator[RawInterchange]:
 
 
 def component_separator(segments: Iterable[Elements], declared: str) -> str:
-    """Return the separator that a transaction's composites use.
+    """Return the component separator that a transaction's composite elements actually use.
 
-    Some senders declare one separator in ISA16 and use another. The other one applies only if all composites agree.
+    Some senders declare one separator in ISA16 and use another. The undeclared one is returned only if all composites
+    use it.
     """
-    used = set()
+    used_separators = set()
     for segment in segments:
         index = _COMPOSITES.get(segment[0])
         if index is not None and index < len(segment):
             if declared in segment[index][:4]:
                 return declared
-            if found := _AFTER_CODE.match(segment[index]):
-                used.add(found[1])
-    return used.pop() if len(used) == 1 else declared
+            if separator_match := _AFTER_CODE.match(segment[index]):
+                used_separators.add(separator_match[1])
+    return used_separators.pop() if len(used_separators) == 1 else declared
 
 
 def element(segment: Elements, index: int) -> str:
@@ -113,30 +114,32 @@ def _decode(data: bytes) -> str:
 
 
 def _skip_padding(text: str, start: int) -> int:
-    found = _PADDING.match(text, start)
-    return found.end() if found else start
+    padding_match = _PADDING.match(text, start)
+    return padding_match.end() if padding_match else start
 
 
 def _delimiters(head: str, *, is_first: bool) -> Delimiters:
-    flat = head.translate(_NO_BREAKS)
-    if not _START.match(flat):
-        place = "the file does not begin with" if is_first else "the text after IEA is not"
-        raise BAD_X12(f"{place} an ISA segment")
-    separator = flat[3]
-    *elements, rest = head.split(separator, ISA_ELEMENTS)
-    rest = rest.lstrip("\r\n")
-    following = rest[1:].lstrip("\r\n \t")
-    if len(elements) < ISA_ELEMENTS or not following:
+    single_line = head.translate(_NO_BREAKS)
+    if not _START.match(single_line):
+        message_start = "the file does not begin with" if is_first else "the text after IEA is not"
+        raise BAD_X12(f"{message_start} an ISA segment")
+    separator = single_line[3]
+    *elements, last_element = head.split(separator, ISA_ELEMENTS)
+    last_element = last_element.lstrip("\r\n")
+    text_after_isa = last_element[1:].lstrip("\r\n \t")
+    if len(elements) < ISA_ELEMENTS or not text_after_isa:
         raise BAD_X12("the ISA segment is incomplete")
     # A line break after ISA16 ends the segment only if the next segment follows it directly.
-    terminator = "\n" if following[0].isalnum() and rest[1] in "\r\n \t" else following[0]
+    terminator = "\n" if text_after_isa[0].isalnum() and last_element[1] in "\r\n \t" else text_after_isa[0]
     repetition = elements[11].translate(_NO_BREAKS)
-    if len(repetition) != 1 or repetition.isalnum() or repetition in (" ", rest[0], terminator):
+    if len(repetition) != 1 or repetition.isalnum() or repetition in (" ", last_element[0], terminator):
         repetition = ""
-    chosen = (separator, rest[0], terminator)
-    if len(set(chosen)) < len(chosen) or any(one.isalnum() or one == " " for one in chosen):
+    delimiters = (separator, last_element[0], terminator)
+    if len(set(delimiters)) < len(delimiters) or any(
+        delimiter.isalnum() or delimiter == " " for delimiter in delimiters
+    ):
         raise BAD_X12("ISA must have 16 elements, and its delimiters must be distinct punctuation marks")
-    return Delimiters(separator, rest[0], repetition, terminator)
+    return Delimiters(separator, last_element[0], repetition, terminator)
 
 
 def _end(text: str, start: int, delimiters: Delimiters) -> int:
@@ -145,8 +148,8 @@ def _end(text: str, start: int, delimiters: Delimiters) -> int:
     gap = r"[ \t]*+" if delimiters.segment == "\n" else r"[ \t\r\n]*+"
     trailer = r"[\r\n]{0,2}".join((*"IEA", re.escape(delimiters.element)))
     pattern = re.compile(rf"[{stop}]{gap}(?:{trailer}[^{stop}]*+[{stop}]?|(?=ISA\W))")
-    found = pattern.search(text, start)
-    return found.end() if found else len(text)
+    end_match = pattern.search(text, start)
+    return end_match.end() if end_match else len(text)
 
 
 def _segments(text: str, delimiters: Delimiters) -> list[Elements]:

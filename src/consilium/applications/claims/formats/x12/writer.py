@@ -30,7 +30,9 @@ def write(kind: Kind, bodies: Sequence[Body], envelope: Envelope, now: datetime)
     data = assemble(kind, bodies, envelope, now)
     try:
         problems = [
-            one.message for interchange in read(data, is_strict=True) for one in interchange.problems()
+            problem.message
+            for interchange in read(data, is_strict=True)
+            for problem in interchange.problems()
         ]
     except Refused as refusal:
         raise X12_UNWRITABLE(refusal.words) from None
@@ -91,10 +93,17 @@ def _group(kind: Kind, bodies: Sequence[Body], envelope: Envelope, now: datetime
 
 def _encode(segments: list[Elements]) -> bytes:
     """Join segments with delimiters that occur in none of their values, because X12 cannot escape a delimiter."""
-    used = set("".join(map("".join, segments)))
-    spare = (one for one in _SPARE_DELIMITERS if one not in used)
-    chosen = Delimiters(*(next(spare, "") if usual in used else usual for usual in Delimiters()))
-    if not all(chosen):
-        raise X12_UNWRITABLE("the text leaves no character that could be a delimiter")
-    text = "".join(f"{chosen.element.join(segment)}{chosen.segment}\n" for segment in segments)
-    return text.replace(COMPONENT, chosen.component).replace(REPETITION, chosen.repetition).encode()
+    used_characters = set("".join(map("".join, segments)))
+    spare_delimiters = (character for character in _SPARE_DELIMITERS if character not in used_characters)
+    delimiters = Delimiters(
+        *(
+            next(spare_delimiters, "") if default_delimiter in used_characters else default_delimiter
+            for default_delimiter in Delimiters()
+        )
+    )
+    if not all(delimiters):
+        raise X12_UNWRITABLE(
+            "no delimiter is available, because the values contain all of the candidate characters"
+        )
+    text = "".join(f"{delimiters.element.join(segment)}{delimiters.segment}\n" for segment in segments)
+    return text.replace(COMPONENT, delimiters.component).replace(REPETITION, delimiters.repetition).encode()

@@ -11,7 +11,8 @@ from consilium.applications.claims.model.plan_terms import Plan, read
 @cache
 def examples() -> dict[str, Plan]:
     """Return the example plans by file name, without `.json`."""
-    found = sorted(
-        (one for one in files(__package__).iterdir() if one.name.endswith(".json")), key=lambda one: one.name
+    plan_files = sorted(
+        (plan_file for plan_file in files(__package__).iterdir() if plan_file.name.endswith(".json")),
+        key=lambda plan_file: plan_file.name,
     )
-    return {one.name.removesuffix(".json"): read(one.read_bytes()) for one in found}
+    return {plan_file.name.removesuffix(".json"): read(plan_file.read_bytes()) for plan_file in plan_files}

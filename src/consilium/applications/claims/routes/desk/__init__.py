@@ -1,1 +1,1 @@
-"""The server side of the work pages of the billing clerk and the payer's reviewer."""
+"""The HTTP routes behind the staff portal's pages for billing clerks and claims reviewers."""

@@ -84,20 +84,20 @@ def bill_of(
     """Build the claim. Raises a RouteError that names the invalid field, such as `lines[0].code`."""
     if "|" in header.number:
         raise _invalid("number", "a claim number cannot contain a vertical bar")
-    before = None if corrected is None else corrected.text.bill
-    document, claim = _new_claim(header, cover) if before is None else _correction(before)
-    use = form.use if before is None else before.use
-    if before is None:
+    original_bill = None if corrected is None else corrected.text.bill
+    document, claim = _new_claim(header, cover) if original_bill is None else _correction(original_bill)
+    use = form.use if original_bill is None else original_bill.use
+    if original_bill is None:
         claim["priority"] = coded(f"{write.HL7}processpriority", "stat" if use == "urgent" else "normal")
     claim["use"] = "claim" if use == "claim" else "preauthorization"
     claim["identifier"] = [{"system": parsers.CLAIM, "value": header.number}]
     claim["created"] = header.today.isoformat()
-    if before is None or list(form.diagnoses) != diagnoses_of(before):
+    if original_bill is None or list(form.diagnoses) != diagnoses_of(original_bill):
         _set_diagnoses(claim, form.diagnoses)
     for insurance in parts(claim.get("insurance")):
         if insurance.get("focal") is not False:
-            insurance["preAuthRef"] = [one.strip() for one in form.authorisation.split(",")]
-    claim["item"] = _items(form, plan, before, parts(claim.get("item")))
+            insurance["preAuthRef"] = [number.strip() for number in form.authorisation.split(",")]
+    claim["item"] = _items(form, plan, original_bill, parts(claim.get("item")))
     (bill,) = read_bills(encoded(lean(document)))
     return bill
 
@@ -117,13 +117,17 @@ def is_correctable(bill: Bill) -> bool:
 
 def diagnoses_of(bill: Bill) -> list[str]:
     """Return a claim's diagnosis codes in order."""
-    concepts = [one.get("diagnosisCodeableConcept") for one in parts(original(bill).get("diagnosis"))]
-    codings = [parts(one.get("coding")) for one in parts(concepts)]
-    return [str(one[0]["code"]) for one in codings if one and "code" in one[0]]
+    concepts = [
+        diagnosis.get("diagnosisCodeableConcept") for diagnosis in parts(original(bill).get("diagnosis"))
+    ]
+    codings = [parts(concept.get("coding")) for concept in parts(concepts)]
+    return [
+        str(coding_list[0]["code"]) for coding_list in codings if coding_list and "code" in coding_list[0]
+    ]
 
 
-def _new_claim(header: Header, known: KnownCover) -> tuple[Json, Json]:
-    cover = known.text.cover
+def _new_claim(header: Header, known_cover: KnownCover) -> tuple[Json, Json]:
+    cover = known_cover.text.cover
     claim: Json = {
         "resourceType": "Claim",
         "status": "active",
@@ -136,21 +140,23 @@ def _new_claim(header: Header, known: KnownCover) -> tuple[Json, Json]:
     return claim, claim
 
 
-def _correction(before: Bill) -> tuple[Json, Json]:
+def _correction(original_bill: Bill) -> tuple[Json, Json]:
     """Return a copy of a claim's document, and the Claim within it, which now refers to the claim that it corrects."""
     document: Json = {}
     with suppress(ValueError):  # A file with one resource on each line is not one JSON value.
-        document = json.loads(before.document, parse_float=Decimal) if is_correctable(before) else {}
+        document = (
+            json.loads(original_bill.document, parse_float=Decimal) if is_correctable(original_bill) else {}
+        )
     entries = [{"resource": document}, *parts(document.get("entry"))]
-    found = [one for one in entries if one.get("resource", {}).get("resourceType") == "Claim"]
-    if len(found) != 1:
+    claim_entries = [entry for entry in entries if entry.get("resource", {}).get("resourceType") == "Claim"]
+    if len(claim_entries) != 1:
         raise _invalid("corrects", "correct this claim in the system that sent it")
-    found[0].pop("fullUrl", None)
-    claim: Json = found[0]["resource"]
+    claim_entries[0].pop("fullUrl", None)
+    claim: Json = claim_entries[0]["resource"]
     for element in ("id", "meta", "text", "total"):
         claim.pop(element, None)
     relationship = coded(f"{write.HL7}ex-relatedclaimrelationship", "prior")
-    claim["related"] = [{"claim": write.reference(before.names), "relationship": relationship}]
+    claim["related"] = [{"claim": write.reference(original_bill.names), "relationship": relationship}]
     return document, claim
 
 
@@ -166,62 +172,80 @@ def _set_diagnoses(claim: Json, codes: tuple[str, ...]) -> None:
         item.pop("diagnosisSequence", None)
 
 
-def _items(form: ClaimForm, plan: Plan | None, before: Bill | None, items: list[Json]) -> list[Json]:
+def _items(form: ClaimForm, plan: Plan | None, original_bill: Bill | None, items: list[Json]) -> list[Json]:
     """Build the claim's items. A corrected line starts from its original item."""
-    lines = {} if before is None else {line.number: line for line in before.lines}
-    originals = {one.get("sequence", place): one for place, one in enumerate(items, 1)}
-    currency = (before and before.currency) or ("" if plan is None else plan.currency)
-    built = []
-    for place, line in enumerate(form.lines):
-        was = None if line.number is None else lines.get(line.number)
-        item = {**({} if was is None else originals.get(was.number, {})), "sequence": place + 1}
-        field = f"lines[{place}]"
-        service = _set_service(item, line, was, plan, field)
-        _set_amounts(item, line, was, _Pricing(plan, service, currency), field)
-        if before is None or was is None or line.day != day_of(before, was):
+    lines_by_number = {} if original_bill is None else {line.number: line for line in original_bill.lines}
+    items_by_number = {
+        original_item.get("sequence", sequence): original_item
+        for sequence, original_item in enumerate(items, 1)
+    }
+    currency = (original_bill and original_bill.currency) or ("" if plan is None else plan.currency)
+    new_items = []
+    for index, line in enumerate(form.lines):
+        original_line = None if line.number is None else lines_by_number.get(line.number)
+        item = {
+            **({} if original_line is None else items_by_number.get(original_line.number, {})),
+            "sequence": index + 1,
+        }
+        field_path = f"lines[{index}]"
+        service = _set_service(item, line, original_line, plan, field_path)
+        _set_amounts(item, line, original_line, _Pricing(plan, service, currency), field_path)
+        if original_bill is None or original_line is None or line.day != day_of(original_bill, original_line):
             item |= {"servicedDate": line.day.isoformat(), "servicedPeriod": None}
-        built.append(item)
-    return built
+        new_items.append(item)
+    return new_items
 
 
 def _set_service(
-    item: Json, line: FormLine, was: Line | None, plan: Plan | None, field: str
+    item: Json, line: FormLine, original_line: Line | None, plan: Plan | None, field_path: str
 ) -> tuple[str, ...]:
     """Set an item's code, description and modifiers, and return its codes."""
-    is_same = was is not None and [line.code] == [one.rpartition("|")[2] for one in was.service[:1]]
+    is_same_code = original_line is not None and [line.code] == [
+        service_code.rpartition("|")[2] for service_code in original_line.service[:1]
+    ]
     service = (
-        was.service if was is not None and is_same else (_service(line.code.strip(), plan, f"{field}.code"),)
+        original_line.service
+        if original_line is not None and is_same_code
+        else (_resolve_code(line.code.strip(), plan, f"{field_path}.code"),)
     )
-    if was is None or not is_same or line.description != was.called:
-        entry = None if plan is None else plan.entry_for(service)
+    if original_line is None or not is_same_code or line.description != original_line.called:
+        service_index = None if plan is None else plan.entry_for(service)
         title = (
             ""
-            if plan is None or entry is None or not plan.services[entry].codes
-            else plan.services[entry].title
+            if plan is None or service_index is None or not plan.services[service_index].codes
+            else plan.services[service_index].title
         )
         item["productOrService"] = write.service(service, line.description or title)
-    if was is None or list(line.modifiers) != [one.rpartition("|")[2] for one in was.modifiers]:
-        if not all(_MODIFIER.fullmatch(one.upper()) for one in line.modifiers):
-            raise _invalid(f"{field}.modifiers", "a modifier has two letters or digits, such as LT or 76")
-        item["modifier"] = [coded(CPT, one.upper()) for one in line.modifiers]
+    if original_line is None or list(line.modifiers) != [
+        modifier.rpartition("|")[2] for modifier in original_line.modifiers
+    ]:
+        if not all(_MODIFIER.fullmatch(modifier.upper()) for modifier in line.modifiers):
+            raise _invalid(
+                f"{field_path}.modifiers", "a modifier has two letters or digits, such as LT or 76"
+            )
+        item["modifier"] = [coded(CPT, modifier.upper()) for modifier in line.modifiers]
     return service
 
 
-def _service(code: str, plan: Plan | None, field: str) -> str:
+def _resolve_code(code: str, plan: Plan | None, field_path: str) -> str:
     """Resolve a typed code to `system|code`, by the plan's codes or else by its shape."""
     if all(code.rpartition("|")):
         return code
     code = code.upper()
-    for entry in () if plan is None else plan.services:
-        for system, _, listed in (one.rpartition("|") for one in entry.codes):
-            if listed.upper() == code:
-                return f"{system}|{listed}"
-            if len(listed) > 1 and listed.endswith("*") and code.startswith(listed[:-1].upper()):
+    for plan_service in () if plan is None else plan.services:
+        for system, _, listed_code in (plan_code.rpartition("|") for plan_code in plan_service.codes):
+            if listed_code.upper() == code:
+                return f"{system}|{listed_code}"
+            if (
+                len(listed_code) > 1
+                and listed_code.endswith("*")
+                and code.startswith(listed_code[:-1].upper())
+            ):
                 return f"{system}|{code}"
-    for shape, system in _CODE_SYSTEMS:
-        if shape.fullmatch(code):
+    for pattern, system in _CODE_SYSTEMS:
+        if pattern.fullmatch(code):
             return f"{system}|{code}"
-    raise _invalid(field, f"{code!r} is not a code of the plan, or a CPT, HCPCS or CDT code")
+    raise _invalid(field_path, f"{code!r} is not a code of the plan, or a CPT, HCPCS or CDT code")
 
 
 class _Pricing(NamedTuple):
@@ -230,36 +254,42 @@ class _Pricing(NamedTuple):
     currency: str
 
 
-def _set_amounts(item: Json, line: FormLine, was: Line | None, pricing: _Pricing, field: str) -> None:
+def _set_amounts(
+    item: Json, line: FormLine, original_line: Line | None, pricing: _Pricing, field_path: str
+) -> None:
     """Set an item's quantity and charge."""
     try:
         units = parsers.units(line.units)
     except Refused as error:
-        raise RouteError(error, 422, field=f"{field}.units") from None
+        raise RouteError(error, 422, field=f"{field_path}.units") from None
     try:
         net, currency = _charge(line.charge, units, pricing)
     except Refused as error:
-        raise RouteError(error, 422, field=f"{field}.charge") from None
-    if was is None or (units, net) != (was.units, was.net):
+        raise RouteError(error, 422, field=f"{field_path}.charge") from None
+    if original_line is None or (units, net) != (original_line.units, original_line.net):
         quantity = {**item.get("quantity", {}), "value": units}
         item |= {"quantity": quantity, "net": write.amount(net, currency), "unitPrice": None, "factor": None}
 
 
-def _charge(typed: str, units: Decimal, pricing: _Pricing) -> tuple[int, str]:
+def _charge(charge_text: str, units: Decimal, pricing: _Pricing) -> tuple[int, str]:
     """Return a line's charge in minor units, and its currency. Raises Refused `money.*`, `cli.bad_value`."""
     plan, service, currency = pricing
-    if not typed.strip():
-        entry = None if plan is None else plan.entry_for(service)
-        price = None if plan is None or entry is None else listed_price(plan.services[entry], units)
+    if not charge_text.strip():
+        service_index = None if plan is None else plan.entry_for(service)
+        price = (
+            None
+            if plan is None or service_index is None
+            else listed_price(plan.services[service_index], units)
+        )
         if price is None:
             raise Refused("cli.bad_value", "the plan has no price for this service, so enter the charge")
         return price, currency
-    amount, code = money.with_currency(typed)
+    amount, code = money.with_currency(charge_text)
     if not (currency := code or currency):
         raise Refused("money.bad_currency", f"add a currency code, such as {amount} USD")
     net = money.minor_units(amount, money.digits_of(currency))
     if net <= 0:
-        raise Refused("money.not_positive", typed)
+        raise Refused("money.not_positive", charge_text)
     return net, currency
 
 

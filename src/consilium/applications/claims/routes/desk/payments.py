@@ -25,35 +25,46 @@ from consilium.applications.claims.workflows.payer import AmountDue
 async def list_payments(context: Context, request: Request) -> Response:
     """List the institution's remittances. A payer also gets what is due to each provider."""
     presenter, side = await Presenter.of(context), request.parameters.side
-    office = presenter.office
-    made = [one for one in await office.book.payments() if getattr(one, side) == office.session.identity]
-    due = await _due(presenter) if side == "payer" else []
-    rows = [_summary(presenter, one) for one in made[::-1][:ROWS_MAX]]
-    return presenter.response(DeskPayments(due, rows, len(made) > ROWS_MAX))
+    claims_context = presenter.office
+    own_payments = [
+        payment
+        for payment in await claims_context.book.payments()
+        if getattr(payment, side) == claims_context.session.identity
+    ]
+    due_payments = await _due_payments(presenter) if side == "payer" else []
+    rows = [_summary(presenter, payment) for payment in own_payments[::-1][:ROWS_MAX]]
+    return presenter.response(DeskPayments(due_payments, rows, len(own_payments) > ROWS_MAX))
 
 
 async def payment_detail(context: Context, request: Request) -> Response:
     """Return one remittance with its lines."""
-    presenter, wanted = await Presenter.of(context), request.path["id"]
-    book = presenter.office.book
-    payment = next((one for one in await book.payments_like("", wanted) if one.id.hex() == wanted), None)
+    presenter, payment_hex = await Presenter.of(context), request.path["id"]
+    database = presenter.office.book
+    payment = next(
+        (
+            known_payment
+            for known_payment in await database.payments_like("", payment_hex)
+            if known_payment.id.hex() == payment_hex
+        ),
+        None,
+    )
     if payment is None:
-        raise UNKNOWN_PAYMENT(repr(wanted))
-    ids = payment.claims
-    claims = await book.query(lambda tables: [tables.claim(one) for one in ids])
-    members = await presenter.members_of(one for one in claims if one is not None)
+        raise UNKNOWN_PAYMENT(repr(payment_hex))
+    claim_ids = payment.claims
+    claims = await database.query(lambda tables: [tables.claim(claim_id) for claim_id in claim_ids])
+    members = await presenter.members_of(claim for claim in claims if claim is not None)
     parts = payment.text.remittance.parts
     lines = [_line(claim, part.amount, members) for claim, part in zip(claims, parts, strict=True)]
     return presenter.response(replace(_summary(presenter, payment), lines=lines))
 
 
-async def _due(presenter: Presenter) -> list[DeskPayment]:
+async def _due_payments(presenter: Presenter) -> list[DeskPayment]:
     """Group the amounts due by provider and currency."""
-    due = await presenter.office.paying.due()
-    members = await presenter.members_of(one.claim for one in due)
+    amounts_due = await presenter.office.paying.due()
+    members = await presenter.members_of(amount_due.claim for amount_due in amounts_due)
     groups: defaultdict[tuple[bytes, str], list[AmountDue]] = defaultdict(list)
-    for one in due:
-        groups[one.claim.provider, one.claim.text.bill.currency].append(one)
+    for amount_due in amounts_due:
+        groups[amount_due.claim.provider, amount_due.claim.text.bill.currency].append(amount_due)
     return [
         DeskPayment(
             id=f"{provider.hex()}-{currency}",
@@ -61,9 +72,9 @@ async def _due(presenter: Presenter) -> list[DeskPayment]:
             provider=presenter.name(provider),
             day=None,
             currency=currency,
-            total=sum(one.amount for one in amounts),
-            claim_count=len({one.claim.id for one in amounts}),
-            lines=[_line(one.claim, one.amount, members) for one in amounts],
+            total=sum(amount_due.amount for amount_due in amounts),
+            claim_count=len({amount_due.claim.id for amount_due in amounts}),
+            lines=[_line(amount_due.claim, amount_due.amount, members) for amount_due in amounts],
         )
         for (provider, currency), amounts in groups.items()
     ]

@@ -1,4 +1,4 @@
-"""Convert stored claims and coverages to the views of the work pages, for one caller."""
+"""Convert stored claims and coverages to the staff portal's JSON views, filtered by the caller's access."""
 
 from __future__ import annotations
 
@@ -27,7 +27,10 @@ from consilium.applications.claims.workflows.payer_match import institution_name
 
 @dataclass(slots=True)
 class Presenter:
-    """Builds the views of one response. It omits the patients whom the caller may not see, and records the others."""
+    """Builds the views of one response.
+
+    It omits patients whom the caller may not see, and records the included patients for the audit log.
+    """
 
     context: Context
     office: ClaimsContext
@@ -37,8 +40,8 @@ class Presenter:
     @classmethod
     async def of(cls, context: Context) -> Presenter:
         """Synchronise the institution's claims, and return a presenter for the request."""
-        office = await office_of(context)
-        return cls(context, office, await institution_names(office.session))
+        claims_context = await office_of(context)
+        return cls(context, claims_context, await institution_names(claims_context.session))
 
     def response(self, view: object) -> Response:
         """Wrap a view, naming its patients for the authorization gate and the audit log."""
@@ -48,44 +51,61 @@ class Presenter:
         """Return an institution's name, or its id if the network knows no name."""
         return self.institutions.get(institution) or institution.hex()
 
-    async def members(self, found: Sequence[KnownCover], day: date | None = None) -> dict[bytes, DeskMember]:
-        """Describe the visible coverages on a day (by default today), by their cards' `look`."""
-        visible = await self.context.visible({one.text.person for one in found})
-        self.patients |= visible
-        shown, on = [one for one in found if one.text.person in visible], day or self.office.today
-        return await asyncio.to_thread(lambda: {one.view.look: self._member(one, on) for one in shown})
+    async def members(
+        self, known_covers: Sequence[KnownCover], day: date | None = None
+    ) -> dict[bytes, DeskMember]:
+        """Describe the coverages that the caller may see, as of `day` (by default today), keyed by provider card code."""
+        visible_patients = await self.context.visible(
+            {known_cover.text.person for known_cover in known_covers}
+        )
+        self.patients |= visible_patients
+        visible_covers, status_day = (
+            [known_cover for known_cover in known_covers if known_cover.text.person in visible_patients],
+            day or self.office.today,
+        )
+        return await asyncio.to_thread(
+            lambda: {
+                known_cover.view.look: self._member(known_cover, status_day) for known_cover in visible_covers
+            }
+        )
 
     async def members_of(self, claims: Iterable[KnownClaim]) -> dict[bytes, DeskMember]:
-        """Describe the visible coverages of some claims."""
-        looks = {one.look for one in claims}
-        found = await self.office.book.query(lambda tables: [tables.cover(look) for look in looks])
-        return await self.members([one for one in found if one is not None])
+        """Describe the coverages of these claims, omitting patients whom the caller may not see."""
+        card_codes = {claim.look for claim in claims}
+        known_covers = await self.office.book.query(
+            lambda tables: [tables.cover(card_code) for card_code in card_codes]
+        )
+        return await self.members([known_cover for known_cover in known_covers if known_cover is not None])
 
-    async def claims(self, found: Sequence[ClaimStatus]) -> list[DeskClaim]:
-        """Describe the claims of the visible patients, in order."""
-        members = await self.members_of(one.claim for one in found)
-        shown = [one for one in found if one.claim.look in members]
-        return await asyncio.to_thread(lambda: [self._claim(one, members[one.claim.look]) for one in shown])
+    async def claims(self, statuses: Sequence[ClaimStatus]) -> list[DeskClaim]:
+        """Describe claims in order, omitting those of patients whom the caller may not see."""
+        members = await self.members_of(status.claim for status in statuses)
+        visible_statuses = [status for status in statuses if status.claim.look in members]
+        return await asyncio.to_thread(
+            lambda: [self._claim(status, members[status.claim.look]) for status in visible_statuses]
+        )
 
-    def _member(self, known: KnownCover, day: date) -> DeskMember:
-        cover = known.text.cover
+    def _member(self, known_cover: KnownCover, day: date) -> DeskMember:
+        cover = known_cover.text.cover
         return DeskMember(
-            id=known.view.reference.hex(),
+            id=known_cover.view.reference.hex(),
             name=patient_of(cover),
             number=next(iter(written_member_ids(cover) or map(value_of, cover.names)), ""),
-            payer=self.name(known.view.payer),
+            payer=self.name(known_cover.view.payer),
             first_day=cover.first_day,
             last_day=cover.last_day,
             status="replaced" if is_replaced(cover) else "active" if covers(cover, day) else "inactive",
         )
 
-    def _claim(self, seen: ClaimStatus, member: DeskMember) -> DeskClaim:
-        claim, state = seen
+    def _claim(self, claim_status: ClaimStatus, member: DeskMember) -> DeskClaim:
+        claim, state = claim_status
         bill, status = claim.text.bill, status_of(state)
         reply = None if claim.reply is None else claim.reply.reply
-        decided = reply if status in ("archived", "denied", "granted", "paid") else None
-        if decided is not None and status in ("granted", "paid") and decided.outcome != "granted":
-            decided = None  # The response rejects an appeal, so its amounts are not those of the approval.
+        final_reply = reply if status in ("archived", "denied", "granted", "paid") else None
+        if final_reply is not None and status in ("granted", "paid") and final_reply.outcome != "granted":
+            final_reply = (
+                None  # The response rejects an appeal, so its amounts are not those of the approval.
+            )
         return DeskClaim(
             id=claim.id.hex(),
             number=called(claim),
@@ -98,11 +118,11 @@ class Presenter:
             services=list(dict.fromkeys(explanations.called(line) for line in bill.lines)),
             service_day=min(filter(None, (day_of(bill, line) for line in bill.lines)), default=None),
             submitted_ms=None if state is None else state.submitted_ms,
-            due_ms=state.appealed or state.answer_by if state is not None and seen.waits else None,
+            due_ms=state.appealed or state.answer_by if state is not None and claim_status.waits else None,
             currency=bill.currency,
             charged=bill.total,
-            paid=None if decided is None else decided.paid,
-            patient_share=None if decided is None else share_of(bill, decided),
+            paid=None if final_reply is None else final_reply.paid,
+            patient_share=None if final_reply is None else share_of(bill, final_reply),
             reasons=[] if reply is None else objections(reply),
             is_correctable=is_correctable(bill),
         )
@@ -121,33 +141,43 @@ def value_of(name: str) -> str:
 def share_of(bill: Bill, reply: Reply) -> int | None:
     """Return the patient's total share, or None if the response does not determine it."""
     shares = [patient_pays(bill, line) for line in reply.lines]
-    return sum(one or 0 for one in shares) if shares and None not in shares else None
+    return sum(share or 0 for share in shares) if shares and None not in shares else None
 
 
 def objections(reply: Reply) -> list[str]:
     """Return why a claim or some of its lines were denied, or why it was pended."""
-    general = () if reply.outcome == "granted" else reply.reasons
-    lines = [line for line in reply.lines if line.denied]
-    return list(dict.fromkeys([*general, *(reason for line in lines for reason in line.reasons)]))
+    claim_reasons = () if reply.outcome == "granted" else reply.reasons
+    denied_lines = [line for line in reply.lines if line.denied]
+    return list(
+        dict.fromkeys([*claim_reasons, *(reason for line in denied_lines for reason in line.reasons)])
+    )
 
 
 def lines_of(claim: KnownClaim) -> list[DeskLine]:
     """Describe a claim's lines with the payer's latest decision on each."""
     bill = claim.text.bill
-    decided = {} if claim.reply is None else {one.number: one for one in claim.reply.reply.lines}
+    decisions_by_number = (
+        {}
+        if claim.reply is None
+        else {line_decision.number: line_decision for line_decision in claim.reply.reply.lines}
+    )
     return [
         DeskLine(
             number=line.number,
             code=value_of(line.service[0]) if line.service else "",
             description=line.called,
-            modifiers=[value_of(one) for one in line.modifiers],
-            details=[value_of(one) for one in (*detail.sites, *detail.performers, detail.start) if one],
+            modifiers=[value_of(modifier) for modifier in line.modifiers],
+            details=[
+                value_of(detail_name)
+                for detail_name in (*detail.sites, *detail.performers, detail.start)
+                if detail_name
+            ],
             day=day_of(bill, line),
             units=f"{line.units.normalize():f}",
             charged=line.net,
-            paid=None if (answer := decided.get(line.number)) is None else answer.paid,
-            patient_share=None if answer is None else patient_pays(bill, answer),
-            reasons=[] if answer is None else list(answer.reasons),
+            paid=None if (decision := decisions_by_number.get(line.number)) is None else decision.paid,
+            patient_share=None if decision is None else patient_pays(bill, decision),
+            reasons=[] if decision is None else list(decision.reasons),
         )
         for line, detail in zip(bill.lines, details_of(bill), strict=True)
     ]

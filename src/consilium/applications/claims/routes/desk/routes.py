@@ -1,4 +1,4 @@
-"""The routes that only the work pages need. The pages use the application's general routes for the other writes."""
+"""The routes that only the staff portal needs. For other writes, the portal uses the application's general routes."""
 
 from __future__ import annotations
 

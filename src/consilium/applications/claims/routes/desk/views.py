@@ -1,4 +1,4 @@
-"""The JSON that the work pages display. Amounts are in minor units. `portal/staff/types.ts` mirrors these types."""
+"""The JSON that the staff portal displays. Amounts are in minor units. `portal/staff/types.ts` mirrors these types."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ Status: TypeAlias = Literal[
 
 
 class DeskClaim(msgspec.Struct, frozen=True, kw_only=True):
-    """A claim or prior authorisation in a worklist. `member` identifies its coverage, and opens nothing."""
+    """A claim or prior authorisation in a worklist. `member` identifies its coverage, but cannot decrypt anything."""
 
     id: str
     number: str
@@ -83,7 +83,7 @@ class DeskLine(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class DeskDecision(msgspec.Struct, frozen=True):
-    """The decision that the published plan gives, if the reviewer approves what needs a review."""
+    """The decision that the published plan proposes, assuming that the reviewer approves the items that need a review."""
 
     outcome: str
     paid: int | None

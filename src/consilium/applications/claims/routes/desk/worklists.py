@@ -38,7 +38,7 @@ from consilium.client import in_parts
 from consilium.ledger.api import Refused, refused_by_others
 
 ROWS_MAX: Final = 500
-"""The length of a worklist."""
+"""The maximum number of rows in a worklist."""
 SCANNED_CLAIMS_MAX: Final = 20_000
 """How many claims' ledger states are read to choose a worklist's rows."""
 
@@ -59,98 +59,142 @@ async def worklist(context: Context, request: Request) -> Response:
 
 
 async def _provider_list(presenter: Presenter, view: str) -> DeskWorklist:
-    office = presenter.office
-    ids = (await office.book.ids("provider", office.session.identity))[::-1]
-    states = await _states(office, ids)
+    claims_context = presenter.office
+    ids = (await claims_context.book.ids("provider", claims_context.session.identity))[::-1]
+    states = await _states(claims_context, ids)
     if view == "denials":
-        denied = [one for one, state in states.items() if status_of(state) in ("denied", "failed")]
-        approved = [one for one, state in states.items() if status_of(state) in ("granted", "paid")]
-        chosen = denied + await _partly_denied(office, approved[:ROWS_MAX])
+        denied_ids = [
+            claim_id for claim_id, state in states.items() if status_of(state) in ("denied", "failed")
+        ]
+        approved_ids = [
+            claim_id for claim_id, state in states.items() if status_of(state) in ("granted", "paid")
+        ]
+        selected_ids = denied_ids + await _partly_denied(claims_context, approved_ids[:ROWS_MAX])
     else:
-        chosen = list(states)
-    counts = await office.book.queue_counts()
+        selected_ids = list(states)
+    queue_counts = await claims_context.book.queue_counts()
     return DeskWorklist(
-        rows=await presenter.claims(await _loaded(office, chosen[:ROWS_MAX], states)),
-        is_truncated=len(chosen) > ROWS_MAX or len(ids) > len(states),
-        counts=dict(Counter(status_of(one) for one in states.values() if one and one.use == "claim")),
+        rows=await presenter.claims(await _load_statuses(claims_context, selected_ids[:ROWS_MAX], states)),
+        is_truncated=len(selected_ids) > ROWS_MAX or len(ids) > len(states),
+        counts=dict(
+            Counter(
+                status_of(claim_state)
+                for claim_state in states.values()
+                if claim_state and claim_state.use == "claim"
+            )
+        ),
         failures=await _rejected(presenter),
-        queued=counts.waiting,
+        queued=queue_counts.waiting,
     )
 
 
-async def _partly_denied(office: ClaimsContext, ids: Sequence[bytes]) -> list[bytes]:
-    claims = await office.book.query(lambda tables: [tables.claim(one) for one in ids])
-    return [one.id for one in claims if one and one.reply and objections(one.reply.reply)]
+async def _partly_denied(claims_context: ClaimsContext, ids: Sequence[bytes]) -> list[bytes]:
+    claims = await claims_context.book.query(lambda tables: [tables.claim(claim_id) for claim_id in ids])
+    return [claim.id for claim in claims if claim and claim.reply and objections(claim.reply.reply)]
 
 
 async def _rejected(presenter: Presenter) -> list[DeskFailure]:
     """Return the claims that were accepted in a file, but that the ledger then rejected."""
-    book = presenter.office.book
-    rejected = await book.queued(rejected=True, limit=ROWS_MAX)
-    covers = await book.query(lambda tables: [tables.cover(look) for look in {one.look for one in rejected}])
-    members = await presenter.members([one for one in covers if one is not None])
+    database = presenter.office.book
+    rejected_claims = await database.queued(rejected=True, limit=ROWS_MAX)
+    covers = await database.query(
+        lambda tables: [
+            tables.cover(card_code) for card_code in {queued_claim.look for queued_claim in rejected_claims}
+        ]
+    )
+    members = await presenter.members([known_cover for known_cover in covers if known_cover is not None])
     return [
-        DeskFailure(one.control, one.number, one.patient, _explained(refused_by_others(*one.error)))
-        for one in rejected
-        if one.error and one.look in members
+        DeskFailure(
+            queued_claim.control,
+            queued_claim.number,
+            queued_claim.patient,
+            _error_text(refused_by_others(*queued_claim.error)),
+        )
+        for queued_claim in rejected_claims
+        if queued_claim.error and queued_claim.look in members
     ]
 
 
 async def _payer_list(presenter: Presenter, view: str) -> DeskWorklist:
-    office = presenter.office
-    ids = await office.book.open_ids("payer", office.session.identity)
-    states = await _states(office, ids)
-    waiting = {one: state for one, state in states.items() if state and status_of(state) in _WAITING}
-    chosen = [one for one, state in waiting.items() if (state.use != "claim") == (view == "authorisations")]
-    chosen.sort(key=lambda one: waiting[one].appealed or waiting[one].answer_by)
-    if view == "duplicates":  # Adjudication has already pended some of them, and those must not be cut off.
-        chosen.sort(key=lambda one: waiting[one].state != "pended")
-    found = await _loaded(office, chosen[:ROWS_MAX], states)
-    suspicions = await in_parts(found, lambda one: _suspicion(office, one))
-    held = {one.claim.id.hex(): reason.name for one, reason in zip(found, suspicions, strict=True) if reason}
-    found = [one for one in found if (one.claim.id.hex() in held) == (view == "duplicates")]
-    rows = [
-        replace(one, reasons=[held[one.id]]) if one.id in held else one
-        for one in await presenter.claims(found)
+    claims_context = presenter.office
+    ids = await claims_context.book.open_ids("payer", claims_context.session.identity)
+    states = await _states(claims_context, ids)
+    undecided_states = {
+        claim_id: state for claim_id, state in states.items() if state and status_of(state) in _WAITING
+    }
+    selected_ids = [
+        claim_id
+        for claim_id, state in undecided_states.items()
+        if (state.use != "claim") == (view == "authorisations")
     ]
-    unread = list((await office.book.unread()).items())[:ROWS_MAX]
-    claims = [one for one in waiting.values() if one.use == "claim"]
+    selected_ids.sort(
+        key=lambda claim_id: undecided_states[claim_id].appealed or undecided_states[claim_id].answer_by
+    )
+    if view == "duplicates":  # Adjudication has already pended some of them, and those must not be cut off.
+        selected_ids.sort(key=lambda claim_id: undecided_states[claim_id].state != "pended")
+    statuses = await _load_statuses(claims_context, selected_ids[:ROWS_MAX], states)
+    suspicions = await in_parts(statuses, lambda status: _suspicion(claims_context, status))
+    hold_reasons_by_id = {
+        status.claim.id.hex(): reason.name
+        for status, reason in zip(statuses, suspicions, strict=True)
+        if reason
+    }
+    statuses = [
+        status
+        for status in statuses
+        if (status.claim.id.hex() in hold_reasons_by_id) == (view == "duplicates")
+    ]
+    rows = [
+        replace(row, reasons=[hold_reasons_by_id[row.id]]) if row.id in hold_reasons_by_id else row
+        for row in await presenter.claims(statuses)
+    ]
+    read_errors = list((await claims_context.book.unread()).items())[:ROWS_MAX]
+    payment_claims = [claim_state for claim_state in undecided_states.values() if claim_state.use == "claim"]
     return DeskWorklist(
         rows=rows,
-        is_truncated=len(chosen) > ROWS_MAX or len(ids) > len(states),
+        is_truncated=len(selected_ids) > ROWS_MAX or len(ids) > len(states),
         counts={
-            "claims": len(claims) - len(held),
-            "duplicates": len(held),
-            "authorisations": len(waiting) - len(claims),
+            "claims": len(payment_claims) - len(hold_reasons_by_id),
+            "duplicates": len(hold_reasons_by_id),
+            "authorisations": len(undecided_states) - len(payment_claims),
         },
-        failures=[DeskFailure(one.hex(), one.hex(), "", _explained(error)) for one, error in unread],
+        failures=[
+            DeskFailure(claim_id.hex(), claim_id.hex(), "", _error_text(error))
+            for claim_id, error in read_errors
+        ],
     )
 
 
-def _explained(error: Refused) -> str:
+def _error_text(error: Refused) -> str:
     return f"{error.entry.cause} ({error.detail})" if error.detail else error.entry.cause
 
 
-async def _states(office: ClaimsContext, ids: Sequence[bytes]) -> dict[bytes, Claim | None]:
-    scanned = ids[:SCANNED_CLAIMS_MAX]
-    return dict(zip(scanned, await client.look(office.session, scanned) if scanned else [], strict=True))
+async def _states(claims_context: ClaimsContext, ids: Sequence[bytes]) -> dict[bytes, Claim | None]:
+    scanned_ids = ids[:SCANNED_CLAIMS_MAX]
+    return dict(
+        zip(
+            scanned_ids,
+            await client.look(claims_context.session, scanned_ids) if scanned_ids else [],
+            strict=True,
+        )
+    )
 
 
-async def _loaded(
-    office: ClaimsContext, ids: Sequence[bytes], states: Mapping[bytes, Claim | None]
+async def _load_statuses(
+    claims_context: ClaimsContext, ids: Sequence[bytes], states: Mapping[bytes, Claim | None]
 ) -> list[ClaimStatus]:
-    claims = await office.book.query(lambda tables: [tables.claim(one) for one in ids])
-    return [ClaimStatus(one, states[one.id]) for one in claims if one is not None]
+    claims = await claims_context.book.query(lambda tables: [tables.claim(claim_id) for claim_id in ids])
+    return [ClaimStatus(claim, states[claim.id]) for claim in claims if claim is not None]
 
 
-async def _suspicion(office: ClaimsContext, seen: ClaimStatus) -> Reason | None:
-    if seen.state is None:
+async def _suspicion(claims_context: ClaimsContext, status: ClaimStatus) -> Reason | None:
+    if status.state is None:
         return None
-    return await duplicates.suspicion(office.session, office.book, seen.claim, seen.state)
+    return await duplicates.suspicion(claims_context.session, claims_context.book, status.claim, status.state)
 
 
 class SideQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The institution's part in a claim, a coverage or a payment."""
+    """Selects whether the institution acts as the provider or the payer of a claim, a coverage or a payment."""
 
     side: Side = "provider"
 
@@ -158,15 +202,17 @@ class SideQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 async def claim_detail(context: Context, request: Request) -> Response:
     """Return one claim by its id or number. Its payer also gets the plan's decision and any similar claims."""
     presenter = await Presenter.of(context)
-    office, is_payer = presenter.office, request.parameters.side == "payer"
-    claim = await office.claim(request.path["id"])
-    (seen,) = await office.seen([claim.id])
-    rows = await presenter.claims([seen])
-    if not rows or office.session.identity != (claim.payer if is_payer else claim.provider):
+    claims_context, is_payer = presenter.office, request.parameters.side == "payer"
+    claim = await claims_context.claim(request.path["id"])
+    (status,) = await claims_context.load_statuses([claim.id])
+    rows = await presenter.claims([status])
+    if not rows or claims_context.session.identity != (claim.payer if is_payer else claim.provider):
         raise UNKNOWN_CLAIM(repr(request.path["id"]))
-    is_deciding = is_payer and seen.waits
+    is_deciding = is_payer and status.waits
     bill, reply = claim.text.bill, None if claim.reply is None else claim.reply.reply
-    cited = [number for one in bill.insurance if one.is_this for number in one.authorisations]
+    authorisation_numbers = [
+        number for insurance in bill.insurance if insurance.is_this for number in insurance.authorisations
+    ]
     detail = DeskClaimDetail(
         claim=rows[0],
         lines=await asyncio.to_thread(lines_of, claim),
@@ -174,19 +220,19 @@ async def claim_detail(context: Context, request: Request) -> Response:
         notes=[] if reply is None else list(reply.reasons),
         authorisation=reply.number
         if reply is not None and reply.outcome == "granted" and reply.number
-        else ", ".join(cited),
-        appeal=await office.appeal(seen) or "",
-        is_suspected_duplicate=is_deciding and await _suspicion(office, seen) is not None,
-        proposal=await _proposal(office, claim) if is_deciding else None,
-        similar=await _similar(presenter, seen) if is_deciding else [],
+        else ", ".join(authorisation_numbers),
+        appeal=await claims_context.appeal(status) or "",
+        is_suspected_duplicate=is_deciding and await _suspicion(claims_context, status) is not None,
+        proposal=await _proposal(claims_context, claim) if is_deciding else None,
+        similar=await _similar(presenter, status) if is_deciding else [],
     )
     return presenter.response(detail)
 
 
-async def _proposal(office: ClaimsContext, claim: KnownClaim) -> DeskDecision | None:
+async def _proposal(claims_context: ClaimsContext, claim: KnownClaim) -> DeskDecision | None:
     """Return the plan's decision, or None if the coverage has no published plan."""
     try:
-        reply = await office.paying.decide(claim, reviewed=True, is_distinct=True)
+        reply = await claims_context.paying.decide(claim, reviewed=True, is_distinct=True)
     except Refused as error:
         if error.code != "claims.no_plan":
             raise
@@ -195,7 +241,11 @@ async def _proposal(office: ClaimsContext, claim: KnownClaim) -> DeskDecision | 
     return DeskDecision(reply.outcome, reply.paid, share_of(claim.text.bill, reply), list(reasons))
 
 
-async def _similar(presenter: Presenter, seen: ClaimStatus) -> list[DeskSimilarClaim]:
-    claims = {one.id.hex(): one for one in await presenter.office.similar(seen)}
-    rows = await presenter.claims(await presenter.office.seen([one.id for one in claims.values()]))
-    return await asyncio.to_thread(lambda: [DeskSimilarClaim(one, lines_of(claims[one.id])) for one in rows])
+async def _similar(presenter: Presenter, status: ClaimStatus) -> list[DeskSimilarClaim]:
+    claims_by_id = {claim.id.hex(): claim for claim in await presenter.office.similar(status)}
+    rows = await presenter.claims(
+        await presenter.office.load_statuses([claim.id for claim in claims_by_id.values()])
+    )
+    return await asyncio.to_thread(
+        lambda: [DeskSimilarClaim(row, lines_of(claims_by_id[row.id])) for row in rows]
+    )

@@ -1,7 +1,7 @@
 """Convert an X12 claim to the FHIR Claim that the application stores and sends.
 
-The Claim has the elements that decide a payment or identify a service. All that the reader understood of the claim
-and its parties is attached to it as `supportingInfo`, so the payer's 837 omits none of that.
+The Claim has the elements that decide a payment or identify a service. The full parsed X12 claim and its parties are
+attached as `supportingInfo`, so that the 837 for the payer loses none of that data.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _ORAL_AREAS: Final = f"{HL7}ADAAreaOralCavitySystem"
 
 
 class KeptLevel(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A level above a claim, without its other claims and levels."""
+    """A hierarchical level above a claim in an 837, such as its billing provider, without other claims or child levels."""
 
     level: str
     taxonomy: str = ""
@@ -59,7 +59,7 @@ class KeptClaim(msgspec.Struct, frozen=True):
 
     def party(self, role: str) -> x12.Party | None:
         """Return the provider (85), subscriber (IL), payer (PR) or dependent (QC)."""
-        return x12.party((one for level in self.levels for one in level.parties), role)
+        return x12.party((level_party for level in self.levels for level_party in level.parties), role)
 
     @property
     def policy(self) -> x12.Policy | None:
@@ -73,16 +73,16 @@ class KeptClaim(msgspec.Struct, frozen=True):
 
     def as_level(self) -> x12.ClaimLevel:
         """Return the billing provider's level with only this claim."""
-        levels = [x12.ClaimLevel(**msgspec.structs.asdict(one)) for one in self.levels]
+        levels = [x12.ClaimLevel(**msgspec.structs.asdict(level)) for level in self.levels]
         return x12.nest(*levels[:-1], msgspec.structs.replace(levels[-1], claims=(self.claim,)))
 
 
-def kept_claims(kind: x12.Kind, batch: x12.ClaimBatch) -> Iterator[KeptClaim]:
+def x12_claims(kind: x12.Kind, batch: x12.ClaimBatch) -> Iterator[KeptClaim]:
     """Yield the claims of an accepted 837, in the order of `batch.claims()`."""
     for path in x12.walk(batch.levels):
         if path[-1].claims:
             levels = tuple(
-                KeptLevel(*(getattr(one, name) for name in KeptLevel.__struct_fields__)) for one in path
+                KeptLevel(*(getattr(level, name) for name in KeptLevel.__struct_fields__)) for level in path
             )
             yield from (KeptClaim(kind, levels, claim) for claim in path[-1].claims)
 
@@ -92,7 +92,7 @@ def control_of(source: bytes) -> str:
     return hashlib.sha256(source).hexdigest()[:CONTROL_CHARS].upper()
 
 
-def kept_in(bill: Bill) -> KeptClaim | None:
+def attached_x12_claim(bill: Bill) -> KeptClaim | None:
     """Return the X12 claim that a Claim was made from, or None.
 
     The payer decides the Claim's items, so an attachment that bills something else does not count.
@@ -101,36 +101,42 @@ def kept_in(bill: Bill) -> KeptClaim | None:
     for info in parts(resource.get("supportingInfo")):
         if info.get("category") == coded(x12_names.SOURCE, "837"):
             try:
-                kept = msgspec.json.decode(base64.b64decode(info["valueAttachment"]["data"]), type=KeptClaim)
-                if kept.levels and lean(_items(kept)[0]) == resource.get("item"):
-                    return kept
+                x12_claim = msgspec.json.decode(
+                    base64.b64decode(info["valueAttachment"]["data"]), type=KeptClaim
+                )
+                if x12_claim.levels and lean(_items(x12_claim)[0]) == resource.get("item"):
+                    return x12_claim
             except (KeyError, TypeError, ValueError, Refused, msgspec.MsgspecError):
                 return None
     return None
 
 
-def claim_document(kept: KeptClaim, source: bytes, card: KnownCover, created: date) -> bytes:
+def claim_document(x12_claim: KeptClaim, source: bytes, card: KnownCover, created: date) -> bytes:
     """Build the FHIR Claim for an X12 claim, whose encoded form is `source`. Raises Refused `claims.bad_member`."""
-    claim, policy = kept.claim, kept.policy
-    items, team = _items(kept)
-    statement = x12.find(claim.dates, "434")
+    claim, policy = x12_claim.claim, x12_claim.policy
+    items, care_team = _items(x12_claim)
+    statement_period = x12.find(claim.dates, "434")
     attachments = [attachment("837", source)]
     if policy is not None and policy.rank not in ("P", "U"):
         attachments.append({"sequence": 2, "category": coded(x12_names.PRIOR_PAYMENT, policy.rank)})
-    references = [*claim.references, *(one for line in claim.lines for one in line.references)]
+    references = [*claim.references, *(reference for line in claim.lines for reference in line.references)]
     resource = {
-        **common_elements(claim.id, control_of(source), kept.party("QC") or kept.party("IL"), created),
-        "type": coded(f"{HL7}claim-type", TYPES[kept.kind]),
+        **common_elements(
+            claim.id, control_of(source), x12_claim.party("QC") or x12_claim.party("IL"), created
+        ),
+        "type": coded(f"{HL7}claim-type", TYPES[x12_claim.kind]),
         "use": "predetermination" if claim.submission_reason == "PB" else "claim",
-        "billablePeriod": statement and write.period(statement.start, statement.end),
-        "insurer": payer_reference(kept.party("PR")),
-        "provider": provider_reference(kept.party("85")),
-        "careTeam": team,
+        "billablePeriod": statement_period and write.period(statement_period.start, statement_period.end),
+        "insurer": payer_reference(x12_claim.party("PR")),
+        "provider": provider_reference(x12_claim.party("85")),
+        "careTeam": care_team,
         "supportingInfo": attachments,
         "diagnosis": diagnoses(claim.codes),
-        "insurance": [insurance(card, [one.value for one in references if one.qualifier == "G1"])],
+        "insurance": [
+            insurance(card, [reference.value for reference in references if reference.qualifier == "G1"])
+        ],
         "item": items,
-        "total": {"value": claim.charge, "currency": kept.currency},
+        "total": {"value": claim.charge, "currency": x12_claim.currency},
     }
     return encoded(lean(resource))
 
@@ -163,7 +169,7 @@ def common_elements(number: str, control: str, patient: x12.Party | None, create
 
 
 def attachment(kind: str, source: bytes) -> Json:
-    """Build the `supportingInfo` that keeps the content of the X12."""
+    """Build the `supportingInfo` entry that attaches the content of the original X12 transaction to a Claim."""
     data = {"contentType": "application/json", "data": base64.b64encode(source).decode()}
     return {"sequence": 1, "category": coded(x12_names.SOURCE, kind), "valueAttachment": data}
 
@@ -180,14 +186,14 @@ def insurance(card: KnownCover, authorisations: Sequence[str]) -> Json:
 
 
 def payer_reference(payer: x12.Name | None) -> Json:
-    """Refer to the payer as the X12 names it."""
+    """Build a FHIR Reference to the payer from its X12 name and id."""
     if payer is None:
         return {}
     return {"identifier": payer.id and {"system": x12_names.PAYER, "value": payer.id}, "display": payer.name}
 
 
 def provider_reference(party: x12.Name | None) -> Json:
-    """Refer to a person or an organisation by name and national provider identifier."""
+    """Build a FHIR Reference to a person or an organisation from its name and national provider identifier."""
     if party is None:
         return {}
     return {
@@ -199,28 +205,34 @@ def provider_reference(party: x12.Name | None) -> Json:
 
 def diagnoses(codes: Sequence[x12.Code]) -> list[Json]:
     """Build the principal and the other diagnoses. X12 omits the decimal point of an ICD code."""
-    found = [one for one in codes if one.qualifier in ("ABK", "ABF", "BK", "BF")]
-    built = []
-    for sequence, one in enumerate(found, 1):
-        is_icd_10 = one.qualifier.startswith("A")
-        point = 4 if not is_icd_10 and one.code.startswith("E") else 3
-        code = one.code if "." in one.code else f"{one.code[:point]}.{one.code[point:]}".rstrip(".")
+    diagnosis_codes = [diagnosis for diagnosis in codes if diagnosis.qualifier in ("ABK", "ABF", "BK", "BF")]
+    entries = []
+    for sequence, diagnosis in enumerate(diagnosis_codes, 1):
+        is_icd_10 = diagnosis.qualifier.startswith("A")
+        decimal_position = 4 if not is_icd_10 and diagnosis.code.startswith("E") else 3
+        code = (
+            diagnosis.code
+            if "." in diagnosis.code
+            else f"{diagnosis.code[:decimal_position]}.{diagnosis.code[decimal_position:]}".rstrip(".")
+        )
         concept = coded(ICD_10 if is_icd_10 else ICD_9, code)
-        built.append({"sequence": sequence, "diagnosisCodeableConcept": concept})
-    return built
+        entries.append({"sequence": sequence, "diagnosisCodeableConcept": concept})
+    return entries
 
 
 def service_elements(service: x12.Service, period: x12.Period | None, currency: str) -> Json:
     """Build the elements of an item that describe a service."""
     system = values.code_system(service.code_type, service.code)
     absent = coded(f"{HL7}data-absent-reason", "not-applicable")
-    sites = [coded(_TEETH, one.number) for one in service.teeth if one.number]
-    sites += [coded(_SURFACES, one) for tooth in service.teeth for one in tooth.surfaces]
-    sites += [coded(_ORAL_AREAS, one) for one in service.oral_cavity if one]
+    sites = [coded(_TEETH, tooth.number) for tooth in service.teeth if tooth.number]
+    sites += [coded(_SURFACES, surface) for tooth in service.teeth for surface in tooth.surfaces]
+    sites += [coded(_ORAL_AREAS, oral_area) for oral_area in service.oral_cavity if oral_area]
     return {
         "revenue": service.revenue_code and coded(values.REVENUE, service.revenue_code),
         "productOrService": coded(system, service.code, service.description) if service.code else absent,
-        "modifier": [coded(values.code_system("HC", one), one) for one in service.modifiers if one],
+        "modifier": [
+            coded(values.code_system("HC", modifier), modifier) for modifier in service.modifiers if modifier
+        ],
         **service_dates(period),
         "quantity": None if service.units is None else {"value": service.units},
         "net": None if service.charge is None else {"value": service.charge, "currency": currency},
@@ -238,20 +250,28 @@ def service_dates(period: x12.Period | None) -> Json:
     return {"servicedPeriod": write.period(period.start, period.end)}
 
 
-def _items(kept: KeptClaim) -> tuple[list[Json], list[Json]]:
+def _items(x12_claim: KeptClaim) -> tuple[list[Json], list[Json]]:
     """Build a claim's items, and the care team that they refer to."""
-    claim, items = kept.claim, []
-    team: dict[x12.Party, int] = {}
+    claim, items = x12_claim.claim, []
+    care_team: dict[x12.Party, int] = {}
     if len({line.number for line in claim.lines}) < len(claim.lines):
         raise BAD_MEMBER("LX01: two lines have the same number")
     for line in claim.lines:
-        item = {"sequence": line.number, **service_elements(line, claim.service_period(line), kept.currency)}
+        item = {
+            "sequence": line.number,
+            **service_elements(line, claim.service_period(line), x12_claim.currency),
+        }
         if performer := x12.party((*line.providers, *claim.providers), "82", "72"):
-            item["careTeamSequence"] = [team.setdefault(performer, len(team) + 1)]
+            item["careTeamSequence"] = [care_team.setdefault(performer, len(care_team) + 1)]
         if line.drug is not None:
             item["productOrService"]["coding"].append({"system": values.NDC, "code": line.drug.code})
         if claim.facility_type != "A":
             item["locationCodeableConcept"] = coded(_PLACES, line.place or claim.facility)
-        item["diagnosisSequence"] = [int(one) for one in line.diagnosis_pointers if one.isdecimal()]
+        item["diagnosisSequence"] = [
+            int(pointer) for pointer in line.diagnosis_pointers if pointer.isdecimal()
+        ]
         items.append(item)
-    return items, [{"sequence": at, "provider": provider_reference(one)} for one, at in team.items()]
+    return items, [
+        {"sequence": sequence, "provider": provider_reference(provider)}
+        for provider, sequence in care_team.items()
+    ]

@@ -36,13 +36,15 @@ _UNSUPPORTED: Final = StatusCode("E0", "21")
 async def answer_status(exchange: Exchange, request: x12.ClaimStatus, now: datetime) -> x12.ClaimStatus:
     """Report the claims that match each request: by control number, by the provider's number, or by dates."""
     paths = [path for path in x12.walk(request.levels) if path[-1].tracking]
-    members = {path: member for path in paths if (member := _member(path))}
-    cards = await exchange.cards(list(members.values()))
+    members_by_path = {path: member for path in paths if (member := _member(path))}
+    cards = await exchange.cards(list(members_by_path.values()))
     answers: dict[Path, list[x12.Tracking]] = {}
     for path in paths:
-        found = cards[members[path]] if path in members else None
+        member_cards = cards[members_by_path[path]] if path in members_by_path else None
         answers[path] = [
-            one for asked in path[-1].tracking for one in await _answer(exchange, asked, found, now)
+            tracking
+            for inquiry in path[-1].tracking
+            for tracking in await _answer(exchange, inquiry, member_cards, now)
         ]
     levels = x12.rewrite(
         request.levels,
@@ -56,14 +58,14 @@ def _member(path: Path) -> Member | None:
     if subscriber is None:
         return None
     member = values.member_of(subscriber.party, dependent.party if dependent else None, path[0].party)
-    born = (dependent or subscriber).birth_date
-    return member._replace(birth_date="" if born is None else born.isoformat())
+    birth_date = (dependent or subscriber).birth_date
+    return member._replace(birth_date="" if birth_date is None else birth_date.isoformat())
 
 
 async def _answer(
-    exchange: Exchange, asked: x12.Tracking, cards: Sequence[KnownCover] | Refused | None, now: datetime
+    exchange: Exchange, inquiry: x12.Tracking, cards: Sequence[KnownCover] | Refused | None, now: datetime
 ) -> list[x12.Tracking]:
-    echo = replace(asked, type="2", amounts=(), lines=())
+    echo = replace(inquiry, type="2", amounts=(), lines=())
     if cards is None:
         return [replace(echo, statuses=(_status(_UNSUPPORTED, now),))]
     if isinstance(cards, Refused):
@@ -72,63 +74,77 @@ async def _answer(
                 echo, statuses=(_status(statuses.status_of_error(cards)[0]._replace(category="E0"), now),)
             )
         ]
-    office, looks = exchange.office, [one.view.look for one in cards]
+    claims_context, card_codes = exchange.office, [card.view.look for card in cards]
 
-    def stored(tables: ClaimsTables) -> tuple[list[KnownClaim], list[tuple[QueuedClaim, Bill]]]:
-        every = list(dict.fromkeys(one for look in looks for one in tables.looks_of(look)))
-        queued = [one for look in every for one in tables.queue.on_cover(look)]
+    def load_claims(tables: ClaimsTables) -> tuple[list[KnownClaim], list[tuple[QueuedClaim, Bill]]]:
+        all_card_codes = list(
+            dict.fromkeys(
+                related_code for card_code in card_codes for related_code in tables.card_codes_of(card_code)
+            )
+        )
+        queued = [
+            queued_claim for card_code in all_card_codes for queued_claim in tables.queue.on_cover(card_code)
+        ]
         with strict.collect():
-            return tables.on_cover(*every), [(one, read_bills(one.document)[0]) for one in queued]
+            return tables.on_cover(*all_card_codes), [
+                (queued_claim, read_bills(queued_claim.document)[0]) for queued_claim in queued
+            ]
 
-    claims, queued = await office.book.query(stored)
-    ids = [
-        one.id
-        for one in claims
-        if one.provider == office.session.identity
-        and _matches(asked, one.text.bill, called(one), _payer_numbers(one))
+    claims, queued = await claims_context.book.query(load_claims)
+    matching_ids = [
+        claim.id
+        for claim in claims
+        if claim.provider == claims_context.session.identity
+        and _matches(inquiry, claim.text.bill, called(claim), _payer_numbers(claim))
     ]
-    found = [_of_claim(echo, one, now) for one in await office.seen(ids[-MATCHES_MAX:])]
-    known = {control_number(one.text.bill, one.id) for one in claims}
-    found += [
-        _of_queued(echo, one, bill, now)
-        for one, bill in queued
-        if one.control not in known and _matches(asked, bill, one.number, (one.control,))
+    trackings = [
+        _of_claim(echo, status, now)
+        for status in await claims_context.load_statuses(matching_ids[-MATCHES_MAX:])
     ]
-    if not found:
+    submitted_controls = {control_number(claim.text.bill, claim.id) for claim in claims}
+    trackings += [
+        _of_queued(echo, queued_claim, bill, now)
+        for queued_claim, bill in queued
+        if queued_claim.control not in submitted_controls
+        and _matches(inquiry, bill, queued_claim.number, (queued_claim.control,))
+    ]
+    if not trackings:
         return [replace(echo, statuses=(_status(statuses.NOT_FOUND, now),))]
     exchange.disclosed.add(cards[0].text.person)
-    return found[-MATCHES_MAX:]
+    return trackings[-MATCHES_MAX:]
 
 
 def _payer_numbers(claim: KnownClaim) -> tuple[str, ...]:
-    own = () if claim.reply is None else values.bare(claim.reply.reply.names)
-    return control_number(claim.text.bill, claim.id), claim.id.hex(), *own
+    response_numbers = () if claim.reply is None else values.bare(claim.reply.reply.names)
+    return control_number(claim.text.bill, claim.id), claim.id.hex(), *response_numbers
 
 
-def _matches(asked: x12.Tracking, bill: Bill, number: str, payer_numbers: Sequence[str]) -> bool:
+def _matches(inquiry: x12.Tracking, bill: Bill, number: str, payer_numbers: Sequence[str]) -> bool:
     if bill.use != "claim":
         return False
-    if control := x12.reference(asked.references, "1K"):
-        return control.upper() in (one.upper() for one in payer_numbers)
-    if own := x12.reference(asked.references, "EJ"):
-        return own == number
-    if asked.number == number:
+    if control := x12.reference(inquiry.references, "1K"):
+        return control.upper() in (payer_number.upper() for payer_number in payer_numbers)
+    if provider_number := x12.reference(inquiry.references, "EJ"):
+        return provider_number == number
+    if inquiry.number == number:
         return True
-    periods = [*asked.dates, *(day for line in asked.lines for day in line.dates)]
+    periods = [*inquiry.dates, *(day for line in inquiry.lines for day in line.dates)]
     days = [day for line in bill.lines for day in (line.first_day, line.last_day) if day is not None]
-    charge = x12.find(asked.amounts, "T3")
+    charge = x12.find(inquiry.amounts, "T3")
     return (charge is None or charge.value == values.major(bill.total, bill.currency)) and any(
-        one.start <= day <= one.end for one in periods if one.start and one.end for day in days
+        period.start <= day <= period.end for period in periods if period.start and period.end for day in days
     )
 
 
-def _of_claim(echo: x12.Tracking, seen: ClaimStatus, now: datetime) -> x12.Tracking:
-    claim, state = seen
+def _of_claim(echo: x12.Tracking, claim_status: ClaimStatus, now: datetime) -> x12.Tracking:
+    claim, state = claim_status
     bill, reply = claim.text.bill, None if claim.reply is None else claim.reply.reply
-    name = "over" if state is None else "appealed" if state.appealed is not None else state.state
-    status = replace(_status(statuses.STATES[name], now), charge=values.major(bill.total, bill.currency))
-    if reply is not None and name in ("denied", "granted", "paid"):
-        paid = 0 if name == "denied" else totals.payable(reply)
+    state_name = "over" if state is None else "appealed" if state.appealed is not None else state.state
+    status = replace(
+        _status(statuses.STATES[state_name], now), charge=values.major(bill.total, bill.currency)
+    )
+    if reply is not None and state_name in ("denied", "granted", "paid"):
+        paid = 0 if state_name == "denied" else totals.payable(reply)
         status = replace(status, paid=values.major(paid, bill.currency), adjudicated_on=reply.written)
     return _tracking(echo, status, control_number(bill, claim.id), called(claim))
 
@@ -142,8 +158,12 @@ def _of_queued(echo: x12.Tracking, queued: QueuedClaim, bill: Bill, now: datetim
 
 
 def _tracking(echo: x12.Tracking, status: x12.Status, control: str, number: str) -> x12.Tracking:
-    others = (one for one in echo.references if one.qualifier not in ("1K", "EJ"))
-    references = (x12.Reference("1K", control), x12.Reference("EJ", values.plain_text(number, 50)), *others)
+    other_references = (reference for reference in echo.references if reference.qualifier not in ("1K", "EJ"))
+    references = (
+        x12.Reference("1K", control),
+        x12.Reference("EJ", values.plain_text(number, 50)),
+        *other_references,
+    )
     return replace(echo, statuses=(status,), references=references)
 
 

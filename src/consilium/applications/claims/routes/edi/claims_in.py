@@ -1,7 +1,7 @@
-"""Accept the claims of an 837, and say in the 277CA what became of each.
+"""Accept the claims of an 837, and report each claim's outcome in a 277CA.
 
-An accepted claim is in the durable queue. A small file is also submitted to the ledger before it is answered, so its
-277CA includes the ledger's verdict. A large file is submitted in the background.
+An accepted claim is stored in the durable queue. A small file is also submitted to the ledger before it is answered, so
+its 277CA includes the ledger's result. A large file is submitted in the background.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from consilium.applications.claims.routes.edi.claim_documents import (
     KeptClaim,
     claim_document,
     control_of,
-    kept_claims,
+    x12_claims,
 )
 from consilium.applications.claims.routes.edi.exchange import Exchange
 from consilium.applications.claims.routes.edi.parties import Directory
@@ -68,55 +68,75 @@ async def accept_claims(
     exchange: Exchange, kind: x12.Kind, batch: x12.ClaimBatch, *, is_test: bool, is_small: bool
 ) -> list[x12.ClaimOutcome]:
     """Check and queue the claims of a transaction, and return their outcomes in order."""
-    candidates = await asyncio.to_thread(lambda: [_candidate(one) for one in kept_claims(kind, batch)])
+    candidates = await asyncio.to_thread(
+        lambda: [_candidate(x12_claim) for x12_claim in x12_claims(kind, batch)]
+    )
     checker = Billing(exchange.office.session, exchange.office.book)
     checker.plans = PlanSnapshot(checker.session)
-    unbillable = _why_unbillable(batch, is_test=is_test)
+    unbillable_error = _why_unbillable(batch, is_test=is_test)
     errors: list[Refused | None] = []
-    looks: list[bytes] = []
+    card_codes: list[bytes] = []
     for start in range(0, len(candidates), CHECKED_AT_ONCE):
-        checked = await _check(
+        check_results = await _check(
             exchange, checker, candidates[start : start + CHECKED_AT_ONCE], batch.header.day
         )
-        errors += [one if isinstance(one, Refused) else unbillable for one in checked]
-        if unbillable is None:
-            queued = [one for one in checked if isinstance(one, QueuedClaim)]
-            await enqueue(exchange, queued)
-            looks += [one.look for one in queued]
-    controls = [one.control for one in candidates]
-    left = await submit_now(exchange, looks, controls) if is_small else None
+        errors += [
+            check_result if isinstance(check_result, Refused) else unbillable_error
+            for check_result in check_results
+        ]
+        if unbillable_error is None:
+            queued_claims = [
+                check_result for check_result in check_results if isinstance(check_result, QueuedClaim)
+            ]
+            await enqueue(exchange, queued_claims)
+            card_codes += [queued_claim.look for queued_claim in queued_claims]
+    controls = [candidate_claim.control for candidate_claim in candidates]
+    still_queued = await submit_now(exchange, card_codes, controls) if is_small else None
     outcomes = []
     for control, error in zip(controls, errors, strict=True):
-        entry = None if left is None else left.get(control)
-        late = None if entry is None or entry.error is None else refused_by_others(*entry.error)
+        queue_entry = None if still_queued is None else still_queued.get(control)
+        ledger_error = (
+            None
+            if queue_entry is None or queue_entry.error is None
+            else refused_by_others(*queue_entry.error)
+        )
         outcomes.append(
-            acknowledgment_of(control, error or late, is_queued=left is None or entry is not None)
+            acknowledgment_of(
+                control, error or ledger_error, is_queued=still_queued is None or queue_entry is not None
+            )
         )
     return outcomes
 
 
 async def enqueue(exchange: Exchange, claims: Sequence[QueuedClaim]) -> None:
     """Store claims durably in the queue. A claim that occurs twice is stored once."""
-    distinct = list({one.control: one for one in claims}.values())
-    if distinct:
-        await exchange.office.book.change(lambda tables: tables.queue.add(distinct))
+    distinct_claims = list({claim.control: claim for claim in claims}.values())
+    if distinct_claims:
+        await exchange.office.book.change(lambda tables: tables.queue.add(distinct_claims))
 
 
 async def submit_now(
-    exchange: Exchange, looks: Sequence[bytes], controls: Sequence[str]
+    exchange: Exchange, card_codes: Sequence[bytes], controls: Sequence[str]
 ) -> dict[str, QueuedClaim]:
-    """Submit the waiting claims on some cards, and return those of `controls` that are waiting or were rejected."""
-    if looks:
-        await exchange.service.submit_queued_within(looks, IMMEDIATE_TIMEOUT_S)
+    """Submit the queued claims on these cards to the ledger.
+
+    Returns the claims among `controls` that are still waiting or were rejected, by control number.
+    """
+    if card_codes:
+        await exchange.service.submit_queued_within(card_codes, IMMEDIATE_TIMEOUT_S)
     return await exchange.office.book.query(
-        lambda tables: {control: one for control in controls if (one := tables.queue.get(control))}
+        lambda tables: {
+            control: queued_claim for control in controls if (queued_claim := tables.queue.get(control))
+        }
     )
 
 
-def _candidate(kept: KeptClaim) -> _Candidate:
-    source = msgspec.json.encode(kept)
-    member = values.member_of(kept.party("IL") or x12.Party(role="IL"), kept.party("QC"), kept.party("PR"))
-    return _Candidate(kept, source, control_of(source), member)
+def _candidate(x12_claim: KeptClaim) -> _Candidate:
+    source = msgspec.json.encode(x12_claim)
+    member = values.member_of(
+        x12_claim.party("IL") or x12.Party(role="IL"), x12_claim.party("QC"), x12_claim.party("PR")
+    )
+    return _Candidate(x12_claim, source, control_of(source), member)
 
 
 def _why_unbillable(batch: x12.ClaimBatch, *, is_test: bool) -> Refused | None:
@@ -131,59 +151,88 @@ async def _check(
     exchange: Exchange, checker: Billing, candidates: Sequence[_Candidate], created: date
 ) -> list[QueuedClaim | Refused | None]:
     """Return each claim's queue entry, or its error, or None if the ledger already has it."""
-    own = checker.session.identity
-    done = await checker.book.query(
+    own_id = checker.session.identity
+    submitted_by_control = await checker.book.query(
         lambda tables: {
-            one.control: known.id
-            for one in candidates
-            if (known := intake.submitted(tables, one.control, own))
+            candidate_claim.control: submitted_claim.id
+            for candidate_claim in candidates
+            if (submitted_claim := intake.submitted(tables, candidate_claim.control, own_id))
         }
     )
-    states = await client.look(checker.session, list(done.values())) if done else []
-    voided = {
-        control for control, state in zip(done, states, strict=True) if state and state.state == "voided"
+    states = (
+        await client.look(checker.session, list(submitted_by_control.values()))
+        if submitted_by_control
+        else []
+    )
+    voided_controls = {
+        control
+        for control, state in zip(submitted_by_control, states, strict=True)
+        if state and state.state == "voided"
     }
-    cards = await exchange.cards([one.member for one in candidates if one.control not in done])
+    cards = await exchange.cards(
+        [
+            candidate_claim.member
+            for candidate_claim in candidates
+            if candidate_claim.control not in submitted_by_control
+        ]
+    )
 
-    def convert(one: _Candidate) -> tuple[QueuedClaim, Bill, KnownCover] | Refused | None:
-        if one.control in voided:
+    def convert(candidate_claim: _Candidate) -> tuple[QueuedClaim, Bill, KnownCover] | Refused | None:
+        if candidate_claim.control in voided_controls:
             return NUMBER_TAKEN("this claim was voided; to bill it again, give it a new number")
-        if one.control in done:
+        if candidate_claim.control in submitted_by_control:
             return None
-        found = cards[one.member]
+        member_cards = cards[candidate_claim.member]
         try:
-            return found if isinstance(found, Refused) else _convert(one, found, created, exchange.directory)
+            return (
+                member_cards
+                if isinstance(member_cards, Refused)
+                else _convert(candidate_claim, member_cards, created, exchange.directory)
+            )
         except Refused as refusal:
             return refusal
 
-    with strict.collect():  # The documents are ours, and their unread parts travel with them.
-        converted = await asyncio.to_thread(lambda: [convert(one) for one in candidates])
-    return [await _timely(checker, *one) if isinstance(one, tuple) else one for one in converted]
+    with strict.collect():  # We built these documents, so ignore the reading notes.
+        conversions = await asyncio.to_thread(
+            lambda: [convert(candidate_claim) for candidate_claim in candidates]
+        )
+    return [
+        await _check_deadline(checker, *conversion) if isinstance(conversion, tuple) else conversion
+        for conversion in conversions
+    ]
 
 
 def _convert(
-    one: _Candidate, cards: Sequence[KnownCover], created: date, directory: Directory | None
+    candidate_claim: _Candidate, cards: Sequence[KnownCover], created: date, directory: Directory | None
 ) -> tuple[QueuedClaim, Bill, KnownCover]:
-    claim = one.kept.claim
+    claim = candidate_claim.kept.claim
     if claim.frequency not in ACTIONS:
         raise NOT_BILLABLE(f"CLM05-3: the frequency {claim.frequency} is not supported; use 1 to 4, 7 or 8")
     period = claim.service_period(claim.lines[0]) if claim.lines else None
     card = card_on(cards, None if period is None else period.start)
-    if directory is not None and directory.is_other_payer(card.view.payer, one.kept.party("PR")):
+    if directory is not None and directory.is_other_payer(card.view.payer, candidate_claim.kept.party("PR")):
         raise NOT_THE_PAYER(
             "the claim is addressed to another payer than the one that issued the member's card"
         )
-    document = claim_document(one.kept, one.source, card, created)
+    document = claim_document(candidate_claim.kept, candidate_claim.source, card, created)
     (bill,) = read_bills(document)
-    action, earlier = ACTIONS[claim.frequency], x12.reference(claim.references, "F8")
+    action, earlier_control = ACTIONS[claim.frequency], x12.reference(claim.references, "F8")
     if action != "void":
         totals.require_bill(bill)
         coverage_match.require_covered(card, bill)
-    queued = QueuedClaim(one.control, card.view.look, claim.id, one.member.name, action, earlier, document)
+    queued = QueuedClaim(
+        candidate_claim.control,
+        card.view.look,
+        claim.id,
+        candidate_claim.member.name,
+        action,
+        earlier_control,
+        document,
+    )
     return queued, bill, card
 
 
-async def _timely(
+async def _check_deadline(
     checker: Billing, queued: QueuedClaim, bill: Bill, card: KnownCover
 ) -> QueuedClaim | Refused:
     try:

@@ -28,24 +28,27 @@ _BY_PROCEDURE: Final = x12.Message("The plan lists its benefits by procedure cod
 
 
 async def answer_eligibility(exchange: Exchange, request: x12.Eligibility, now: datetime) -> x12.Eligibility:
-    """Answer for each subscriber or dependent. A member whose card is not registered gets an AAA segment."""
+    """Build the 271 response for each subscriber or dependent in a 270 inquiry.
+
+    A member whose card is not registered is rejected with an AAA segment.
+    """
     members = {path: member for path in x12.walk(request.levels) if (member := _patient(path))}
     cards = await exchange.cards(list(members.values()))
     answers: dict[Path, x12.EligibilityLevel] = {}
     for path, member in members.items():
-        found, level = cards[member], _echo(path[-1])
-        if isinstance(found, Refused):
-            rejections = (member_rejection(found, is_dependent=member.is_dependent),)
+        member_cards, level = cards[member], _echo(path[-1])
+        if isinstance(member_cards, Refused):
+            rejections = (member_rejection(member_cards, is_dependent=member.is_dependent),)
             answers[path] = replace(level, party=replace(level.party, rejections=rejections))
         else:
-            exchange.disclosed.add(found[0].text.person)
-            answers[path] = replace(level, benefits=await _benefits(exchange, path[-1], found))
+            exchange.disclosed.add(member_cards[0].text.person)
+            answers[path] = replace(level, benefits=await _benefits(exchange, path[-1], member_cards))
     levels = x12.rewrite(request.levels, lambda path: answers.get(path) or _echo(path[-1]))
     return x12.Eligibility(header=x12.Header.of("271", request.header.reference, now), levels=levels)
 
 
 def member_rejection(error: Refused, *, is_dependent: bool) -> x12.Rejection:
-    """Return the AAA segment for a member who cannot be used, as a 271 and a 278 have it.
+    """Return the AAA segment with which a 271 or a 278 rejects a member whose card cannot be used.
 
     75 is an unknown subscriber, 73 a wrong subscriber name, and 67 an unknown patient.
     """
@@ -53,7 +56,7 @@ def member_rejection(error: Refused, *, is_dependent: bool) -> x12.Rejection:
 
 
 def _patient(path: Path) -> Member | None:
-    """Return the patient that a level asks about. A subscriber who only introduces a dependent is none."""
+    """Return the patient that a level asks about, or None for a subscriber who only introduces a dependent."""
     level, subscriber = path[-1], x12.level_in(path, "22")
     if subscriber is None or (level.children and not level.inquiries):
         return None
@@ -61,7 +64,7 @@ def _patient(path: Path) -> Member | None:
 
 
 def _echo(level: x12.EligibilityLevel) -> x12.EligibilityLevel:
-    return replace(level, inquiries=(), traces=tuple(replace(one, type="2") for one in level.traces))
+    return replace(level, inquiries=(), traces=tuple(replace(trace, type="2") for trace in level.traces))
 
 
 async def _benefits(
@@ -69,42 +72,49 @@ async def _benefits(
 ) -> tuple[x12.Benefit, ...]:
     office = exchange.office
     period = x12.find(
-        (*level.party.dates, *(day for one in level.inquiries for day in one.dates)), "291", "472"
+        (*level.party.dates, *(day for inquiry in level.inquiries for day in inquiry.dates)), "291", "472"
     )
     day = (period and period.start) or office.today
     card = card_on(cards, day)
-    procedures = [one.procedure for one in level.inquiries if len(one.procedure) > 1]
+    procedures = [inquiry.procedure for inquiry in level.inquiries if len(inquiry.procedure) > 1]
     plan = await office.billing.plans.on(card.text.plan, day)
-    before = await used_on(office.session, office.book, card.view.look)
+    usage = await used_on(office.session, office.book, card.view.look)
     question = eligibility.Question(
-        asked=_asked(procedures, day), first_day=day, last_day=period.end if period else None
+        asked=_inquiry_bill(procedures, day), first_day=day, last_day=period.end if period else None
     )
-    found = eligibility.judge(
-        question, card.text.cover, plan, before, time_ms=office.session.clock_ms, zone=UTC
+    verdict = eligibility.judge(
+        question, card.text.cover, plan, usage, time_ms=office.session.clock_ms, zone=UTC
     )
     cover = card.text.cover
     dates = [
-        x12.Period.of(code, one) for code, one in (("346", cover.first_day), ("347", cover.last_day)) if one
+        x12.Period.of(code, boundary_day)
+        for code, boundary_day in (("346", cover.first_day), ("347", cover.last_day))
+        if boundary_day
     ]
-    name = "" if plan is None else values.plain_text(plan.name, 50)
+    plan_name = "" if plan is None else values.plain_text(plan.name, 50)
     status = x12.Benefit(
-        code="1" if found.in_force else "6", services=WHOLE_PLAN, plan=name, dates=tuple(dates)
+        code="1" if verdict.in_force else "6", services=WHOLE_PLAN, plan=plan_name, dates=tuple(dates)
     )
-    if not found.in_force or plan is None:
+    if not verdict.in_force or plan is None:
         return (status,)
-    benefits = [status, *_limit("C", found.deductible, plan), *_limit("G", found.most, plan)]
-    for procedure, offer in zip(procedures, found.services, strict=True):
+    benefits = [status, *_limit("C", verdict.deductible, plan), *_limit("G", verdict.most, plan)]
+    for procedure, offer in zip(procedures, verdict.services, strict=True):
         benefits += _procedure(procedure, offer, plan)
-    types = {one: None for inquiry in level.inquiries for one in inquiry.services if one not in WHOLE_PLAN}
-    if types:
-        benefits.append(x12.Benefit(code="U", services=tuple(types), messages=(_BY_PROCEDURE,)))
+    service_types = {
+        service_type: None
+        for inquiry in level.inquiries
+        for service_type in inquiry.services
+        if service_type not in WHOLE_PLAN
+    }
+    if service_types:
+        benefits.append(x12.Benefit(code="U", services=tuple(service_types), messages=(_BY_PROCEDURE,)))
     return tuple(benefits)
 
 
-def _asked(procedures: Sequence[tuple[str, ...]], day: date) -> Bill:
+def _inquiry_bill(procedures: Sequence[tuple[str, ...]], day: date) -> Bill:
     lines = tuple(
-        Line(number=number, service=(f"{values.code_system(*one[:2])}|{one[1]}",), net=0)
-        for number, one in enumerate(procedures, 1)
+        Line(number=number, service=(f"{values.code_system(*procedure[:2])}|{procedure[1]}",), net=0)
+        for number, procedure in enumerate(procedures, 1)
     )
     return Bill(
         document=b"",
@@ -123,23 +133,23 @@ def _asked(procedures: Sequence[tuple[str, ...]], day: date) -> Bill:
 
 
 def _limit(code: str, limit: eligibility.Limit | None, plan: Plan) -> Iterator[x12.Benefit]:
-    """Yield a yearly limit, and what remains of it."""
+    """Yield two benefit segments for a yearly limit: its full amount and its remaining amount."""
     if limit is not None:
         year = "23" if plan.year_begins == "01-01" else "22"
-        whole = x12.Benefit(code=code, coverage_level="IND", services=WHOLE_PLAN, period=year)
-        left = values.major(limit.whole - limit.used, plan.currency)
-        yield replace(whole, amount=values.major(limit.whole, plan.currency))
-        yield replace(whole, period="29", amount=left, messages=(_ESTIMATE,))
+        benefit = x12.Benefit(code=code, coverage_level="IND", services=WHOLE_PLAN, period=year)
+        remaining_amount = values.major(limit.whole - limit.used, plan.currency)
+        yield replace(benefit, amount=values.major(limit.whole, plan.currency))
+        yield replace(benefit, period="29", amount=remaining_amount, messages=(_ESTIMATE,))
 
 
 def _procedure(procedure: tuple[str, ...], offer: eligibility.Offer, plan: Plan) -> Iterator[x12.Benefit]:
     """Yield whether a procedure is covered, its coinsurance and its copayment."""
-    place = plan.entry_for(offer.service)
-    if not offer.covered or place is None:
+    service_index = plan.entry_for(offer.service)
+    if not offer.covered or service_index is None:
         yield x12.Benefit(code="I", procedure=procedure)
         return
-    entry = plan.services[place]
+    plan_service = plan.services[service_index]
     yield x12.Benefit(code="1", procedure=procedure, needs_authorisation="Y" if offer.authorisation else "N")
-    yield x12.Benefit(code="A", procedure=procedure, share=(100 - Decimal(entry.pays_percent)) / 100)
-    if copay := entry.copay_per_unit + entry.copay_per_line:
+    yield x12.Benefit(code="A", procedure=procedure, share=(100 - Decimal(plan_service.pays_percent)) / 100)
+    if copay := plan_service.copay_per_unit + plan_service.copay_per_line:
         yield x12.Benefit(code="B", procedure=procedure, amount=values.major(copay, plan.currency))

@@ -1,4 +1,4 @@
-"""The context in which X12 is read and answered."""
+"""The per-request context that the X12 handlers share."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from consilium.ledger.api import Refused
 
 @dataclass(frozen=True, slots=True)
 class Exchange:
-    """One request's access to the workflows.
+    """The claims service and the caller's access rights for one X12 request.
 
     Attributes:
         visible: Returns those of the given patients whom the caller may see.
@@ -36,17 +36,22 @@ class Exchange:
         return self.service.office
 
     async def cards(self, members: Sequence[Member]) -> dict[Member, list[KnownCover] | Refused]:
-        """Return each member's registered cards, or why the caller cannot use any."""
-        found = await current_cards(self.office.billing, members)
-        usable = {member: cards for member, cards in found.items() if not isinstance(cards, Refused)}
-        shown = await self.visible({cards[0].text.person for cards in usable.values()})
-        for member, cards in usable.items():
-            if cards[0].text.person not in shown:
-                found[member] = NOT_PERMITTED("the patient is erased, or has denied you access")
-        return found
+        """Return each member's registered cards, or the error that explains why the caller cannot use any of them."""
+        cards_by_member = await current_cards(self.office.billing, members)
+        usable_cards = {
+            member: cards for member, cards in cards_by_member.items() if not isinstance(cards, Refused)
+        }
+        visible_patients = await self.visible({cards[0].text.person for cards in usable_cards.values()})
+        for member, cards in usable_cards.items():
+            if cards[0].text.person not in visible_patients:
+                cards_by_member[member] = NOT_PERMITTED("the patient is erased, or has denied you access")
+        return cards_by_member
 
     async def stamp(self, subject: bytes, count: int = 1) -> tuple[int, datetime]:
-        """Return the first of `count` control numbers, and a local time. A repeated subject gets the same ones."""
+        """Reserve `count` X12 control numbers, and return the first one with a local timestamp.
+
+        A second call with the same subject returns the same number and timestamp.
+        """
         now_ms = self.office.session.clock_ms
         control, time_ms = await self.office.book.change(
             lambda tables: tables.queue.stamp(subject, now_ms, count)

@@ -31,56 +31,79 @@ RESPONSES: Final[tuple[x12.Kind, ...]] = ("277CA", "271", "277", "278")
 
 async def answer_file(exchange: Exchange, interchanges: Sequence[x12.Interchange]) -> bytes:
     """Return the response interchanges for a file. Raises Refused if an 835 does not fit its claims."""
-    transactions = [(outer, one) for outer in interchanges for one in outer.accepted()]
-    for outer in interchanges:
-        for note in (*outer.notes, *(note for one in outer.accepted() for note in one.notes)):
+    transactions = [
+        (interchange, transaction) for interchange in interchanges for transaction in interchange.accepted()
+    ]
+    for interchange in interchanges:
+        for note in (
+            *interchange.notes,
+            *(note for transaction in interchange.accepted() for note in transaction.notes),
+        ):
             strict.note(note)
-    advices = [(outer, one.body) for outer, one in transactions if isinstance(one.body, x12.Remittance)]
+    advices = [
+        (interchange, transaction.body)
+        for interchange, transaction in transactions
+        if isinstance(transaction.body, x12.Remittance)
+    ]
     if advices:
-        await _record(exchange, advices)
-    batches = [one.body for _, one in transactions if isinstance(one.body, x12.ClaimBatch)]
-    count = sum(len(path[-1].claims) for batch in batches for path in x12.walk(batch.levels))
-    is_small = count <= IMMEDIATE_MAX
+        await _record_remittances(exchange, advices)
+    batches = [
+        transaction.body for _, transaction in transactions if isinstance(transaction.body, x12.ClaimBatch)
+    ]
+    claim_count = sum(len(path[-1].claims) for batch in batches for path in x12.walk(batch.levels))
+    is_small = claim_count <= IMMEDIATE_MAX
     async with nullcontext() if is_small else exchange.service.large_file:
-        return b"".join([await _answer(exchange, one, is_small=is_small) for one in interchanges])
+        return b"".join(
+            [await _answer(exchange, interchange, is_small=is_small) for interchange in interchanges]
+        )
 
 
-async def _record(exchange: Exchange, advices: Sequence[tuple[x12.Interchange, x12.Remittance]]) -> None:
+async def _record_remittances(
+    exchange: Exchange, advices: Sequence[tuple[x12.Interchange, x12.Remittance]]
+) -> None:
     async with exchange.service.lock("payments"):
-        distinct = {msgspec.json.encode(advice): advice for _, advice in advices}
-        checked = [await check_remittance(exchange.office, advice) for advice in distinct.values()]
-        require_separate(checked)
-        if any(outer.envelope.is_test for outer, _ in advices):
+        distinct_advices = {msgspec.json.encode(advice): advice for _, advice in advices}
+        checked_remittances = [
+            await check_remittance(exchange.office, advice) for advice in distinct_advices.values()
+        ]
+        require_separate(checked_remittances)
+        if any(interchange.envelope.is_test for interchange, _ in advices):
             raise NOT_BILLABLE("ISA15: the 835 passed the checks, but test data is not recorded")
-        for one in checked:
-            await record_remittance(exchange.office, one)
+        for remittance in checked_remittances:
+            await record_remittance(exchange.office, remittance)
 
 
 async def _answer(exchange: Exchange, interchange: x12.Interchange, *, is_small: bool) -> bytes:
-    """Return the 999, and then one interchange for each kind of response.
+    """Return the 999 acknowledgment of an interchange, followed by one interchange for each kind of response.
 
     A valid inquiry gets its response instead of a 999, as is usual in real time.
     """
-    accepted, is_test = list(interchange.accepted()), interchange.envelope.is_test
+    accepted_transactions, is_test = list(interchange.accepted()), interchange.envelope.is_test
     content = [
-        (group.control, [(one.control, one.digest) for one in group.transactions])
+        (group.control, [(transaction.control, transaction.digest) for transaction in group.transactions])
         for group in interchange.groups
     ]
     subject = hashlib.sha256(msgspec.json.encode((interchange.envelope, content))).digest()
     control, now = await exchange.stamp(subject, len(RESPONSES) + 1)
     bodies: dict[x12.Kind, list[x12.Body]] = {kind: [] for kind in RESPONSES}
-    for one in accepted:
-        if response := await _respond(exchange, one, f"{control}-{one.control}", now, is_test, is_small):
+    for transaction in accepted_transactions:
+        if response := await _respond(
+            exchange, transaction, f"{control}-{transaction.control}", now, is_test, is_small
+        ):
             bodies[response[0]].append(response[1])
     has_problems = next(interchange.problems(), None) is not None
-    is_inquiry = bool(accepted) and all(one.kind in ("270", "276", "278") for one in accepted)
+    is_inquiry = bool(accepted_transactions) and all(
+        transaction.kind in ("270", "276", "278") for transaction in accepted_transactions
+    )
 
     def write() -> bytes:
-        first = b"" if is_inquiry and not has_problems else x12.acknowledge(interchange, control, now)
-        return first + b"".join(
-            x12.write(kind, some, interchange.envelope.reply(number), now)
-            for number, (kind, some) in enumerate(bodies.items(), control + 1)
-            if some
+        acknowledgment = (
+            b"" if is_inquiry and not has_problems else x12.acknowledge(interchange, control, now)
+        )
+        return acknowledgment + b"".join(
+            x12.write(kind, kind_bodies, interchange.envelope.reply(number), now)
+            for number, (kind, kind_bodies) in enumerate(bodies.items(), control + 1)
+            if kind_bodies
         )
 
     return await asyncio.to_thread(write)
@@ -98,7 +121,7 @@ async def _respond(
     if isinstance(body, x12.ClaimBatch) and kind is not None:
         outcomes = await accept_claims(exchange, kind, body, is_test=is_test, is_small=is_small)
         return "277CA", await asyncio.to_thread(
-            lambda: x12.claim_acknowledgment(_dated(body), outcomes, reference, now)
+            lambda: x12.claim_acknowledgment(_with_service_dates(body), outcomes, reference, now)
         )
     if isinstance(body, x12.Eligibility):
         return "271", await answer_eligibility(exchange, body, now)
@@ -109,15 +132,15 @@ async def _respond(
     return None
 
 
-def _dated(batch: x12.ClaimBatch) -> x12.ClaimBatch:
-    """Give each claim that has no date of service the batch's date, because a 277CA needs one even to reject it."""
+def _with_service_dates(batch: x12.ClaimBatch) -> x12.ClaimBatch:
+    """Use the batch's date for each claim without a date of service. A 277CA needs a date even to reject a claim."""
 
-    def dated(claim: x12.Claim) -> x12.Claim:
+    def with_service_date(claim: x12.Claim) -> x12.Claim:
         if any(map(claim.service_period, claim.lines)):
             return claim
         return replace(claim, dates=(x12.Period.of("472", batch.header.day),))
 
     levels = x12.rewrite(
-        batch.levels, lambda path: replace(path[-1], claims=tuple(map(dated, path[-1].claims)))
+        batch.levels, lambda path: replace(path[-1], claims=tuple(map(with_service_date, path[-1].claims)))
     )
     return replace(batch, levels=levels)

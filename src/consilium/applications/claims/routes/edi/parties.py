@@ -1,4 +1,7 @@
-"""The identifiers and addresses that X12 requires and the ledger does not hold. They are never invented."""
+"""Look up the identifiers and addresses that X12 requires but the ledger does not store.
+
+They come from the operator's settings or from the claim itself, and missing values are never made up.
+"""
 
 from __future__ import annotations
 
@@ -46,24 +49,24 @@ class Directory(NamedTuple):
         """
         key = self.names.get(institution) or institution.hex()
         parties = self.settings.parties
-        configured = parties.get(institution.hex()) or parties.get(key) or PartySettings()
+        configured_details = parties.get(institution.hex()) or parties.get(key) or PartySettings()
         fields = {"name": self.names.get(institution, "")}
-        for source in (_stated(stated), configured):
+        for source in (_details_of(stated), configured_details):
             fields |= {name: value for name, value in msgspec.structs.asdict(source).items() if value}
-        if missing := [name for name in required if not fields.get(name)]:
-            raise MISSING_DETAILS(f'set {", ".join(missing)} in the table [claims.parties."{key}"]')
+        if missing_fields := [name for name in required if not fields.get(name)]:
+            raise MISSING_DETAILS(f'set {", ".join(missing_fields)} in the table [claims.parties."{key}"]')
         return PartySettings(**fields)  # type: ignore[arg-type]
 
     def is_other_payer(self, institution: bytes, stated: x12.Party | None) -> bool:
-        """Return whether the settings show that a claim's addressee is not this payer."""
-        if not (addressed := _stated(stated).payer_id.upper()):
+        """Return whether a claim is addressed to another payer, according to the payer ids in the settings."""
+        if not (addressee_id := _details_of(stated).payer_id.upper()):
             return False
-        if own := self.details(institution, None).payer_id.upper():
-            return own != addressed
-        return any(one.payer_id.upper() == addressed for one in self.settings.parties.values())
+        if own_payer_id := self.details(institution, None).payer_id.upper():
+            return own_payer_id != addressee_id
+        return any(party.payer_id.upper() == addressee_id for party in self.settings.parties.values())
 
 
-def _stated(party: x12.Party | None) -> PartySettings:
+def _details_of(party: x12.Party | None) -> PartySettings:
     if party is None:
         return PartySettings()
     return PartySettings(

@@ -26,7 +26,7 @@ from consilium.applications.claims.formats.fhir_patients import is_same_name
 from consilium.applications.claims.model import totals
 from consilium.applications.claims.model.documents import Bill, Decided, Line, Paid, Remittance, Reply
 from consilium.applications.claims.routes.edi import values
-from consilium.applications.claims.routes.edi.claim_documents import kept_in
+from consilium.applications.claims.routes.edi.claim_documents import attached_x12_claim
 from consilium.applications.claims.workflows import duplicates
 from consilium.applications.claims.workflows.intake import claims_numbered
 from consilium.applications.claims.workflows.payer import TOGETHER_MAX
@@ -38,7 +38,9 @@ DENIED: Final = "4"
 REVERSED: Final = "22"
 PROCESSED: Final = frozenset({"1", "2", "3", "19", "20", "21"})
 _SHARED_COSTS: Final = frozenset({"1", "2", "3", "23"})
-"""The adjustment reasons that leave a line covered although nothing is paid: cost sharing and an earlier payer."""
+"""The adjustment reason codes for cost sharing and for an earlier payer's payment. A line with one of them counts as
+covered even if nothing is paid.
+"""
 
 
 class KeptPayment(msgspec.Struct, frozen=True):
@@ -49,15 +51,15 @@ class KeptPayment(msgspec.Struct, frozen=True):
 
 
 class CheckedRemittance(NamedTuple):
-    """The new decisions of an 835, and its payment with the claim of each line."""
+    """A validated 835: the decisions that are not recorded yet, the payment, and the claim for each payment line."""
 
     decisions: list[tuple[KnownClaim, Reply]]
     payment: Remittance
     claims: list[KnownClaim]
 
 
-def kept_payment(reply: Reply) -> KeptPayment | None:
-    """Return the part of the 835 that a response was made from, or None."""
+def stored_payment(reply: Reply) -> KeptPayment | None:
+    """Return the part of an 835 that is stored in a claim's response, or None if the response has no such part."""
     try:
         return msgspec.json.decode(reply.document, type=KeptPayment) if reply.document else None
     except msgspec.MsgspecError:
@@ -66,45 +68,53 @@ def kept_payment(reply: Reply) -> KeptPayment | None:
 
 async def check_remittance(office: ClaimsContext, advice: x12.Remittance) -> CheckedRemittance:
     """Check an 835 against its claims, without recording anything. Raises Refused, naming the segment."""
-    currency, entries = advice.currency or "USD", list(advice.claims())
-    name = f"{x12_names.PAYMENT}:{advice.trace.originator}|{advice.trace.number}"
-    own = office.session.identity
-    recorded = [one for one in await office.book.payments_called((name,)) if one.payer == own]
-    settled = {one for paid in recorded for one in paid.claims}
+    currency, paid_claims = advice.currency or "USD", list(advice.claims())
+    payment_name = f"{x12_names.PAYMENT}:{advice.trace.originator}|{advice.trace.number}"
+    payer_id = office.session.identity
+    recorded_payments = [
+        known_payment
+        for known_payment in await office.book.payments_called((payment_name,))
+        if known_payment.payer == payer_id
+    ]
+    settled_ids = {claim_id for known_payment in recorded_payments for claim_id in known_payment.claims}
     # Account numbers are not stored with a patient's claim. One paid claim stores the provider-level adjustments.
     header = replace(advice, groups=(), banking=(), provider_adjustments=())
-    unstored = advice.provider_adjustments
+    unstored_adjustments = advice.provider_adjustments
     decisions, parts, claims = [], [], []
-    for entry, seen in zip(entries, await _claims_of(office, entries, advice.payee), strict=True):
-        with _in_claim(entry):
-            _require_balanced(entry)
-            amount, claim = values.minor(entry.paid, currency, "CLP04"), seen.claim
-            if entry.status == REVERSED:
-                await _require_owed(office, seen, amount, is_settled=claim.id in settled)
+    for paid_claim, claim_status in zip(
+        paid_claims, await _claims_of(office, paid_claims, advice.payee), strict=True
+    ):
+        with _in_claim(paid_claim):
+            _require_balanced(paid_claim)
+            amount, claim = values.minor(paid_claim.paid, currency, "CLP04"), claim_status.claim
+            if paid_claim.status == REVERSED:
+                await _require_owed(office, claim_status, amount, is_settled=claim.id in settled_ids)
             else:
                 day = advice.paid_on or office.today
-                reply = _reply(claim, KeptPayment(header, entry), currency, day)
-                if unstored and reply.outcome == "granted":
-                    adjusted = KeptPayment(replace(header, provider_adjustments=unstored), entry)
-                    if seen.waits or (
-                        claim.reply is not None and kept_payment(claim.reply.reply) == adjusted
+                reply = _build_reply(claim, KeptPayment(header, paid_claim), currency, day)
+                if unstored_adjustments and reply.outcome == "granted":
+                    adjusted_payment = KeptPayment(
+                        replace(header, provider_adjustments=unstored_adjustments), paid_claim
+                    )
+                    if claim_status.waits or (
+                        claim.reply is not None and stored_payment(claim.reply.reply) == adjusted_payment
                     ):
-                        reply, unstored = _reply(claim, adjusted, currency, day), ()
-                if await _is_new(office, seen, reply, is_settled=claim.id in settled):
+                        reply, unstored_adjustments = _build_reply(claim, adjusted_payment, currency, day), ()
+                if await _is_new(office, claim_status, reply, is_settled=claim.id in settled_ids):
                     decisions.append((claim, reply))
                 if reply.outcome == "denied":
                     continue
             parts.append(Paid(claim=claim.text.bill.names, amount=amount))
             claims.append(claim)
-    if unstored:
+    if unstored_adjustments:
         raise NOT_BILLABLE("PLB: an adjustment can be recorded only with a claim that this 835 approves")
-    total = sum(one.amount for one in parts)
+    total = sum(part.amount for part in parts)
     _require_total(advice, total, currency)
-    _require_same_payment(advice.trace.number, recorded, claims, parts)
+    _require_same_payment(advice.trace.number, recorded_payments, claims, parts)
     payer = claims[0].text.bill.payer if claims else ()
     payment = Remittance(
         document=b"",
-        names=(name,),
+        names=(payment_name,),
         payer=payer,
         day=advice.paid_on,
         currency=currency,
@@ -115,212 +125,271 @@ async def check_remittance(office: ClaimsContext, advice: x12.Remittance) -> Che
 
 
 def require_separate(remittances: Sequence[CheckedRemittance]) -> None:
-    """Raise Refused if two 835s of one file share a payment number or a claim, because each was checked alone."""
-    numbers = [one.payment.names for one in remittances if one.claims]
-    if len(set(numbers)) < len(numbers):
+    """Raise Refused if two 835s in one file share a payment number or a claim.
+
+    `check_remittance` cannot detect this, because it checks each 835 separately.
+    """
+    payment_numbers = [remittance.payment.names for remittance in remittances if remittance.claims]
+    if len(set(payment_numbers)) < len(payment_numbers):
         raise NOT_BILLABLE("TRN02: two different 835s in the file have the same payment number")
-    seen: set[tuple[bytes, bool]] = set()
-    for one in remittances:
-        entries = {(claim.id, False) for claim, _ in one.decisions}
-        entries |= {
-            (claim.id, part.amount < 0) for claim, part in zip(one.claims, one.payment.parts, strict=True)
+    seen_keys: set[tuple[bytes, bool]] = set()
+    for remittance in remittances:
+        claim_keys = {(claim.id, False) for claim, _ in remittance.decisions}
+        claim_keys |= {
+            (claim.id, part.amount < 0)
+            for claim, part in zip(remittance.claims, remittance.payment.parts, strict=True)
         }
-        if not seen.isdisjoint(entries):
+        if not seen_keys.isdisjoint(claim_keys):
             raise NOT_BILLABLE("CLP: a claim occurs in two 835s of the file; send them separately")
-        seen |= entries
+        seen_keys |= claim_keys
 
 
-async def record_remittance(office: ClaimsContext, checked: CheckedRemittance) -> None:
-    """Submit the decisions, and then the payment. If this is interrupted, the same 835 completes it."""
-    await in_parts(checked.decisions, lambda one: office.paying.answer(one[1], one[0]))
-    if checked.claims:
-        await office.paying.pay(checked.payment, claims=checked.claims)
+async def record_remittance(office: ClaimsContext, remittance: CheckedRemittance) -> None:
+    """Submit the decisions, and then the payment. After an interruption, sending the same 835 again finishes the job."""
+    await in_parts(remittance.decisions, lambda decision: office.paying.answer(decision[1], decision[0]))
+    if remittance.claims:
+        await office.paying.pay(remittance.payment, claims=remittance.claims)
 
 
 @contextmanager
-def _in_claim(entry: x12.PaidClaim) -> Iterator[None]:
+def _in_claim(paid_claim: x12.PaidClaim) -> Iterator[None]:
     try:
         yield
     except Refused as refusal:
-        raise Refused(refusal.code, f"CLP {entry.id}: {refusal.words}", refusal.entry) from None
+        raise Refused(refusal.code, f"CLP {paid_claim.id}: {refusal.words}", refusal.entry) from None
 
 
 def _require_total(advice: x12.Remittance, claims_total: int, currency: str) -> None:
     """Check that the payment equals the claims' payments less the provider-level adjustments."""
-    adjusted = sum(values.minor(one.amount, currency, "PLB04") for one in advice.provider_adjustments)
-    if values.minor(advice.payment, currency, "BPR02") != claims_total - adjusted:
-        what = "the claims less PLB" if adjusted else "the claims"
+    adjustment_total = sum(
+        values.minor(adjustment.amount, currency, "PLB04") for adjustment in advice.provider_adjustments
+    )
+    if values.minor(advice.payment, currency, "BPR02") != claims_total - adjustment_total:
+        subject = "the claims less PLB" if adjustment_total else "the claims"
         raise SUMS_DIFFER(
-            f"BPR02: {advice.payment}, but {what} add up to {values.major(claims_total - adjusted, currency)}"
+            f"BPR02: {advice.payment}, but {subject} add up to {values.major(claims_total - adjustment_total, currency)}"
         )
-    if adjusted:
+    if adjustment_total:
         strict.note(
             f"The payment {advice.trace.number} settles claims of {values.major(claims_total, currency)}. "
             "Its provider-level adjustments (PLB) appear only in the provider's 835."
         )
 
 
-def _require_balanced(entry: x12.PaidClaim) -> None:
+def _require_balanced(paid_claim: x12.PaidClaim) -> None:
     """Check that each line's charge, and the claim's, equals its payment plus its adjustments."""
-    every = (*entry.adjustments, *(one for line in entry.lines for one in line.adjustments))
-    sums = [("SVC03", line.charge, line.adjustments, line.paid) for line in entry.lines]
-    for element, charge, adjustments, paid in (*sums, ("CLP04", entry.charge, every, entry.paid)):
-        left = charge - sum(one.amount for one in adjustments)
-        if left != paid:
-            raise SUMS_DIFFER(f"{element}: {paid}, but the charge less the adjustments (CAS) is {left}")
+    all_adjustments = (
+        *paid_claim.adjustments,
+        *(adjustment for line in paid_claim.lines for adjustment in line.adjustments),
+    )
+    line_totals = [("SVC03", line.charge, line.adjustments, line.paid) for line in paid_claim.lines]
+    for element, charge, adjustments, paid in (
+        *line_totals,
+        ("CLP04", paid_claim.charge, all_adjustments, paid_claim.paid),
+    ):
+        net_amount = charge - sum(adjustment.amount for adjustment in adjustments)
+        if net_amount != paid:
+            raise SUMS_DIFFER(f"{element}: {paid}, but the charge less the adjustments (CAS) is {net_amount}")
 
 
 def _require_same_payment(
-    number: str, recorded: Sequence[KnownPayment], claims: Sequence[KnownClaim], parts: Sequence[Paid]
+    number: str,
+    recorded_payments: Sequence[KnownPayment],
+    claims: Sequence[KnownClaim],
+    parts: Sequence[Paid],
 ) -> None:
-    """Check that an 835 with a recorded payment's number repeats that payment, or completes its batches."""
-    before = Counter(
+    """Check that an 835 that reuses a recorded payment's number repeats that payment or adds its missing batches."""
+    recorded_parts = Counter(
         (claim, part.amount)
-        for one in recorded
-        for claim, part in zip(one.claims, one.text.remittance.parts, strict=True)
+        for payment in recorded_payments
+        for claim, part in zip(payment.claims, payment.text.remittance.parts, strict=True)
     )
-    stated = Counter((claim.id, part.amount) for claim, part in zip(claims, parts, strict=True))
-    if before and before != stated and not (before < stated and len(parts) > TOGETHER_MAX):
+    stated_parts = Counter((claim.id, part.amount) for claim, part in zip(claims, parts, strict=True))
+    if (
+        recorded_parts
+        and recorded_parts != stated_parts
+        and not (recorded_parts < stated_parts and len(parts) > TOGETHER_MAX)
+    ):
         raise PAID_BEFORE(f"TRN02: the payment {number} is already recorded with other claims or amounts")
 
 
 async def _claims_of(
     office: ClaimsContext, entries: Sequence[x12.PaidClaim], payee: x12.Organisation
 ) -> list[ClaimStatus]:
-    """Find each entry's claim by the control number in CLP07, or else by CLP01, the payee, status and charge."""
-    own = office.session.identity
-    candidates = await office.book.query(
+    """Find the ledger claim for each CLP segment of an 835.
+
+    The control number in CLP07 is preferred. Otherwise the claim number in CLP01 is matched, together with the payee,
+    the status and the charge.
+    """
+    payer_id = office.session.identity
+    claims_per_entry = await office.book.query(
         lambda tables: [
             [
-                one
-                for one in (
+                claim
+                for claim in (
                     *claims_numbered(tables, entry.payer_claim_id),
                     *claims_numbered(tables, entry.id),
                 )
-                if one.payer == own and one.text.bill.use == "claim" and _is_named(one, entry)
+                if claim.payer == payer_id and claim.text.bill.use == "claim" and _is_named(claim, entry)
             ]
             for entry in entries
         ]
     )
-    ids = list({one.id for some in candidates for one in some})
+    ids = list({claim.id for entry_claims in claims_per_entry for claim in entry_claims})
     states = dict(zip(ids, await client.look(office.session, ids), strict=True))
-    found = []
-    for entry, some in zip(entries, candidates, strict=True):
-        seen = [ClaimStatus(one, states[one.id]) for one in {one.id: one for one in some}.values()]
-        if seen and not (seen := [one for one in seen if _has_number(one, entry) or _may_pay(one, payee)]):
+    matched_statuses = []
+    for entry, entry_claims in zip(entries, claims_per_entry, strict=True):
+        matches = [
+            ClaimStatus(claim, states[claim.id])
+            for claim in {claim.id: claim for claim in entry_claims}.values()
+        ]
+        if matches and not (
+            matches := [status for status in matches if _has_number(status, entry) or _may_pay(status, payee)]
+        ):
             raise UNKNOWN_CLAIM(f"N104: the claim {entry.id} was not billed by the payee {payee.id}")
-        if seen and not (seen := [one for one in seen if _has_number(one, entry) or _may_be_for(one, entry)]):
+        if matches and not (
+            matches := [
+                status for status in matches if _has_number(status, entry) or _may_be_for(status, entry)
+            ]
+        ):
             raise UNKNOWN_CLAIM(f"NM1: the claim {entry.id} is for another patient; give its number in CLP07")
-        for prefer in (_has_status, _has_number, _has_charge):
-            seen = [one for one in seen if prefer(one, entry)] or seen
-        if len(seen) != 1:
-            raise UNKNOWN_CLAIM(f"CLP01: {len(seen) or 'no'} claims to this payer have the number {entry.id}")
-        found += seen
+        for is_preferred in (_has_status, _has_number, _has_charge):
+            matches = [status for status in matches if is_preferred(status, entry)] or matches
+        if len(matches) != 1:
+            raise UNKNOWN_CLAIM(
+                f"CLP01: {len(matches) or 'no'} claims to this payer have the number {entry.id}"
+            )
+        matched_statuses += matches
     counts = Counter(
-        (one.claim.id, entry.status == REVERSED) for one, entry in zip(found, entries, strict=True)
+        (status.claim.id, entry.status == REVERSED)
+        for status, entry in zip(matched_statuses, entries, strict=True)
     )
     if any(count > 1 for count in counts.values()):
         raise NOT_BILLABLE("CLP: a claim occurs twice, but a claim can have only one decision")
-    return found
+    return matched_statuses
 
 
-def _is_named(claim: KnownClaim, entry: x12.PaidClaim) -> bool:
-    return entry.id in (*values.bare(claim.text.bill.numbers), claim.id.hex())
+def _is_named(claim: KnownClaim, paid_claim: x12.PaidClaim) -> bool:
+    return paid_claim.id in (*values.bare(claim.text.bill.numbers), claim.id.hex())
 
 
-def _may_pay(seen: ClaimStatus, payee: x12.Organisation) -> bool:
-    """Return False if a claim's billing provider has another NPI than the payee. Providers' claim numbers overlap."""
-    kept = kept_in(seen.claim.text.bill)
-    provider = None if kept is None else kept.party("85")
+def _may_pay(status: ClaimStatus, payee: x12.Organisation) -> bool:
+    """Return False if the claim's billing provider and the payee have different NPIs.
+
+    This check is needed because two providers may use the same claim number.
+    """
+    stored_claim = attached_x12_claim(status.claim.text.bill)
+    provider = None if stored_claim is None else stored_claim.party("85")
     return provider is None or (provider.id_type, payee.id_type) != ("XX", "XX") or provider.id == payee.id
 
 
-def _may_be_for(seen: ClaimStatus, entry: x12.PaidClaim) -> bool:
-    """Return False if an entry names a patient with another name than the 837 did."""
-    kept = kept_in(seen.claim.text.bill)
-    billed = None if kept is None else kept.party("QC") or kept.party("IL")
-    paid = next((one for one in entry.parties if one.role == "QC" and one.name), None)
-    return billed is None or paid is None or is_same_name(values.full_name(billed), values.full_name(paid))
+def _may_be_for(status: ClaimStatus, paid_claim: x12.PaidClaim) -> bool:
+    """Return False if the patient's name in the 835 differs from the name in the 837."""
+    stored_claim = attached_x12_claim(status.claim.text.bill)
+    billed_patient = None if stored_claim is None else stored_claim.party("QC") or stored_claim.party("IL")
+    paid_patient = next((party for party in paid_claim.parties if party.role == "QC" and party.name), None)
+    return (
+        billed_patient is None
+        or paid_patient is None
+        or is_same_name(values.full_name(billed_patient), values.full_name(paid_patient))
+    )
 
 
-def _has_number(seen: ClaimStatus, entry: x12.PaidClaim) -> bool:
-    claim = seen.claim
-    own = () if claim.reply is None else values.bare(claim.reply.reply.names)
-    return entry.payer_claim_id in (x12_names.control_number(claim.text.bill, claim.id), *own)
+def _has_number(status: ClaimStatus, paid_claim: x12.PaidClaim) -> bool:
+    claim = status.claim
+    reply_numbers = () if claim.reply is None else values.bare(claim.reply.reply.names)
+    return paid_claim.payer_claim_id in (x12_names.control_number(claim.text.bill, claim.id), *reply_numbers)
 
 
-def _has_status(seen: ClaimStatus, entry: x12.PaidClaim) -> bool:
-    claim, state = seen
-    kept = None if claim.reply is None else kept_payment(claim.reply.reply)
-    if kept is not None and kept.claim == entry:
+def _has_status(status: ClaimStatus, paid_claim: x12.PaidClaim) -> bool:
+    claim, state = status
+    payment = None if claim.reply is None else stored_payment(claim.reply.reply)
+    if payment is not None and payment.claim == paid_claim:
         return True
     is_ended = state is None or state.state in ("replaced", "resent", "voided")
-    return is_ended == (entry.status == REVERSED)
+    return is_ended == (paid_claim.status == REVERSED)
 
 
-def _has_charge(seen: ClaimStatus, entry: x12.PaidClaim) -> bool:
-    bill = seen.claim.text.bill
-    return abs(entry.charge) == values.major(bill.total, bill.currency)
+def _has_charge(status: ClaimStatus, paid_claim: x12.PaidClaim) -> bool:
+    bill = status.claim.text.bill
+    return abs(paid_claim.charge) == values.major(bill.total, bill.currency)
 
 
-async def _require_owed(office: ClaimsContext, seen: ClaimStatus, amount: int, *, is_settled: bool) -> None:
+async def _require_owed(office: ClaimsContext, status: ClaimStatus, amount: int, *, is_settled: bool) -> None:
     if is_settled:
         return
-    if seen.state is None or not seen.state.owed:
+    if status.state is None or not status.state.owed:
         raise NOTHING_OWED(
             "CLP02 reverses a payment, but the claim was not voided, replaced or won on appeal"
         )
-    paid = await office.book.paid(seen.claim.id)
-    if paid is not None and amount != -paid:
+    paid_amount = await office.book.paid(status.claim.id)
+    if paid_amount is not None and amount != -paid_amount:
         raise SUMS_DIFFER(
-            f"CLP04 must reverse the payment of {values.major(paid, seen.claim.text.bill.currency)}"
+            f"CLP04 must reverse the payment of {values.major(paid_amount, status.claim.text.bill.currency)}"
         )
 
 
-async def _is_new(office: ClaimsContext, seen: ClaimStatus, reply: Reply, *, is_settled: bool) -> bool:
+async def _is_new(office: ClaimsContext, status: ClaimStatus, reply: Reply, *, is_settled: bool) -> bool:
     """Return whether a decision must be recorded. Raises Refused if it is invalid, or contradicts an earlier one."""
-    claim, state = seen
-    before = None if claim.reply is None else claim.reply.reply
-    if is_settled or (before is not None and before.document == reply.document):
+    claim, state = status
+    previous_reply = None if claim.reply is None else claim.reply.reply
+    if is_settled or (previous_reply is not None and previous_reply.document == reply.document):
         return False
-    if state is not None and seen.waits:
-        totals.require_reply(claim.text.bill, reply, [one.reply for one in claim.text.earlier])
+    if state is not None and status.waits:
+        totals.require_reply(
+            claim.text.bill, reply, [earlier_claim.reply for earlier_claim in claim.text.earlier]
+        )
         is_granted = reply.outcome == "granted"
-        if is_granted and (held := await duplicates.suspicion(office.session, office.book, claim, state)):
-            raise SUSPECTED_DUPLICATE(held.says)
+        if is_granted and (
+            suspicion := await duplicates.suspicion(office.session, office.book, claim, state)
+        ):
+            raise SUSPECTED_DUPLICATE(suspicion.says)
         return True
     if state is not None and state.state == "paid":
         raise PAID_BEFORE("another payment has settled this claim")
-    if state is None or before is None or state.state != reply.outcome:
+    if state is None or previous_reply is None or state.state != reply.outcome:
         raise ANSWERED(f"the claim is already {'closed' if state is None else state.state}")
-    if reply.outcome == "granted" and totals.payable(before) != totals.payable(reply):
-        approved = totals.in_words(totals.payable(before), reply.currency)
-        raise SUMS_DIFFER(f"CLP04 differs from the {approved} that was approved earlier")
+    if reply.outcome == "granted" and totals.payable(previous_reply) != totals.payable(reply):
+        approved_amount = totals.in_words(totals.payable(previous_reply), reply.currency)
+        raise SUMS_DIFFER(f"CLP04 differs from the {approved_amount} that was approved earlier")
     return False
 
 
-def _reply(claim: KnownClaim, kept: KeptPayment, currency: str, day: date) -> Reply:
-    entry, bill = kept.claim, claim.text.bill
-    if entry.status != DENIED and entry.status not in PROCESSED:
-        raise NOT_BILLABLE(f"CLP02: the status {entry.status} is not supported")
-    payment = values.minor(entry.paid, currency, "CLP04")
-    if payment < 0 or (entry.status == DENIED and payment):
-        raise SUMS_DIFFER(f"CLP04: {entry.paid} cannot be paid with the status {entry.status}")
-    numbers = _line_numbers(bill, entry.lines)
-    lines = [_decided(number, one, currency) for number, one in zip(numbers, entry.lines, strict=True)]
-    share = _patient_share(entry.adjustments, currency)
-    lines = list(_with_claim_share(lines, share))
-    paid = sum(one.paid or 0 for one in lines) if lines else payment
-    is_denied = not payment and (entry.status == DENIED or (bool(lines) and all(one.denied for one in lines)))
+def _build_reply(claim: KnownClaim, claim_payment: KeptPayment, currency: str, day: date) -> Reply:
+    paid_claim, bill = claim_payment.claim, claim.text.bill
+    if paid_claim.status != DENIED and paid_claim.status not in PROCESSED:
+        raise NOT_BILLABLE(f"CLP02: the status {paid_claim.status} is not supported")
+    payment = values.minor(paid_claim.paid, currency, "CLP04")
+    if payment < 0 or (paid_claim.status == DENIED and payment):
+        raise SUMS_DIFFER(f"CLP04: {paid_claim.paid} cannot be paid with the status {paid_claim.status}")
+    numbers = _line_numbers(bill, paid_claim.lines)
+    lines = [
+        _line_decision(number, paid_line, currency)
+        for number, paid_line in zip(numbers, paid_claim.lines, strict=True)
+    ]
+    patient_share = _patient_share(paid_claim.adjustments, currency)
+    lines = list(_with_claim_share(lines, patient_share))
+    paid_total = sum(line.paid or 0 for line in lines) if lines else payment
+    is_denied = not payment and (
+        paid_claim.status == DENIED or (bool(lines) and all(line.denied for line in lines))
+    )
     if not lines and not is_denied:
-        share = values.minor(entry.patient_pays, currency, "CLP05") if entry.patient_pays else share
+        patient_share = (
+            values.minor(paid_claim.patient_pays, currency, "CLP05")
+            if paid_claim.patient_pays
+            else patient_share
+        )
         number = bill.lines[0].number if len(bill.lines) == 1 else 0
-        lines = [Decided(number=number, allowed=payment + share, paid=payment, patient_pays=share)]
-    allowed = [one.allowed for one in lines if one.allowed is not None]
-    own = [f"{x12_names.PAYER_CLAIM}|{entry.payer_claim_id}"] if entry.payer_claim_id else []
+        lines = [
+            Decided(number=number, allowed=payment + patient_share, paid=payment, patient_pays=patient_share)
+        ]
+    allowed_amounts = [line.allowed for line in lines if line.allowed is not None]
+    payer_claim_names = (
+        [f"{x12_names.PAYER_CLAIM}|{paid_claim.payer_claim_id}"] if paid_claim.payer_claim_id else []
+    )
     return Reply(
-        document=msgspec.json.encode(kept),
-        names=bounded((f"ClaimResponse|{claim.id.hex()}", *own)),
+        document=msgspec.json.encode(claim_payment),
+        names=bounded((f"ClaimResponse|{claim.id.hex()}", *payer_claim_names)),
         claim=bill.names,
         patient=bill.patient,
         payer=(),
@@ -328,21 +397,25 @@ def _reply(claim: KnownClaim, kept: KeptPayment, currency: str, day: date) -> Re
         outcome="denied" if is_denied else "granted",
         currency=currency,
         lines=tuple(lines),
-        submitted=values.minor(entry.charge, currency, "CLP03"),
-        allowed=sum(allowed) if allowed else None,
-        paid=paid,
+        submitted=values.minor(paid_claim.charge, currency, "CLP03"),
+        allowed=sum(allowed_amounts) if allowed_amounts else None,
+        paid=paid_total,
         payment=payment,
-        adjustment=paid - payment,
-        reasons=bounded(_reasons(entry.adjustments)),
+        adjustment=paid_total - payment,
+        reasons=bounded(_reasons(paid_claim.adjustments)),
     )
 
 
 def _patient_share(adjustments: Iterable[x12.Adjustment], currency: str) -> int:
-    return sum(values.minor(one.amount, currency, "CAS03") for one in adjustments if one.group == "PR")
+    return sum(
+        values.minor(adjustment.amount, currency, "CAS03")
+        for adjustment in adjustments
+        if adjustment.group == "PR"
+    )
 
 
 def _with_claim_share(lines: Sequence[Decided], share: int) -> Iterator[Decided]:
-    """Move the patient's claim-level share from the lines' payments to their shares, starting with the first line.
+    """Distribute the patient's claim-level share over the lines, starting with the first, and reduce their payments.
 
     A patient's bill adds up the lines, so it would otherwise omit a deductible that applies to the whole claim.
     """
@@ -352,51 +425,68 @@ def _with_claim_share(lines: Sequence[Decided], share: int) -> Iterator[Decided]
         yield replace(line, paid=(line.paid or 0) - part, patient_pays=(line.patient_pays or 0) + part)
 
 
-def _line_numbers(bill: Bill, entries: Sequence[x12.PaidLine]) -> list[int]:
+def _line_numbers(bill: Bill, paid_lines: Sequence[x12.PaidLine]) -> list[int]:
     """Match each SVC to a billed line: by its control number (REF 6R), or else by its code, charge and date."""
-    kept, left, found = kept_in(bill), list(bill.lines), []
-    controls = {x12.reference(one.references, "6R"): one.number for one in kept.claim.lines} if kept else {}
-    for entry in entries:
-        control = x12.reference(entry.references, "6R")
-        code = entry.billed_procedure[1] if len(entry.billed_procedure) > 1 else entry.code
-        fitting = [
-            one for one in left if control and controls.get(control, control) in (one.number, str(one.number))
-        ]
-        fitting = fitting or [one for one in left if code in values.bare(one.service)]
-        if not fitting:
-            raise NOT_BILLABLE(f"SVC01: the claim has no unanswered line with the code {code}")
-        line = min(fitting, key=lambda one: _differences(bill, one, entry))
-        left.remove(line)
-        found.append(line.number)
-    return found
-
-
-def _differences(bill: Bill, line: Line, entry: x12.PaidLine) -> int:
-    is_same_day = any(one.day == line.first_day for one in entry.dates)
-    is_same_charge = entry.charge == values.major(line.net, bill.currency)
-    return 3 - is_same_day - is_same_charge - (values.bare(line.modifiers) == entry.modifiers)
-
-
-def _decided(number: int, entry: x12.PaidLine, currency: str) -> Decided:
-    paid = values.minor(entry.paid, currency, "SVC03")
-    share = _patient_share(entry.adjustments, currency)
-    is_denied = (
-        not paid and bool(entry.charge) and _SHARED_COSTS.isdisjoint(one.reason for one in entry.adjustments)
+    stored_claim, unmatched_lines, line_numbers = attached_x12_claim(bill), list(bill.lines), []
+    numbers_by_control = (
+        {
+            x12.reference(billed_line.references, "6R"): billed_line.number
+            for billed_line in stored_claim.claim.lines
+        }
+        if stored_claim
+        else {}
     )
-    stated = x12.find(entry.amounts, "B6")
+    for paid_line in paid_lines:
+        control = x12.reference(paid_line.references, "6R")
+        code = paid_line.billed_procedure[1] if len(paid_line.billed_procedure) > 1 else paid_line.code
+        matching_lines = [
+            billed_line
+            for billed_line in unmatched_lines
+            if control
+            and numbers_by_control.get(control, control) in (billed_line.number, str(billed_line.number))
+        ]
+        matching_lines = matching_lines or [
+            billed_line for billed_line in unmatched_lines if code in values.bare(billed_line.service)
+        ]
+        if not matching_lines:
+            raise NOT_BILLABLE(f"SVC01: the claim has no unanswered line with the code {code}")
+        line = min(matching_lines, key=lambda billed_line: _count_differences(bill, billed_line, paid_line))
+        unmatched_lines.remove(line)
+        line_numbers.append(line.number)
+    return line_numbers
+
+
+def _count_differences(bill: Bill, line: Line, paid_line: x12.PaidLine) -> int:
+    is_same_day = any(service_date.day == line.first_day for service_date in paid_line.dates)
+    is_same_charge = paid_line.charge == values.major(line.net, bill.currency)
+    return 3 - is_same_day - is_same_charge - (values.bare(line.modifiers) == paid_line.modifiers)
+
+
+def _line_decision(number: int, paid_line: x12.PaidLine, currency: str) -> Decided:
+    paid = values.minor(paid_line.paid, currency, "SVC03")
+    share = _patient_share(paid_line.adjustments, currency)
+    is_denied = (
+        not paid
+        and bool(paid_line.charge)
+        and _SHARED_COSTS.isdisjoint(adjustment.reason for adjustment in paid_line.adjustments)
+    )
+    stated_allowed = x12.find(paid_line.amounts, "B6")
     allowed = 0 if is_denied else paid + share
     return Decided(
         number=number,
-        submitted=values.minor(entry.charge, currency, "SVC02"),
-        allowed=allowed if stated is None else values.minor(stated.value, currency, "AMT02"),
+        submitted=values.minor(paid_line.charge, currency, "SVC02"),
+        allowed=allowed if stated_allowed is None else values.minor(stated_allowed.value, currency, "AMT02"),
         paid=paid,
         patient_pays=share,
         denied=is_denied,
         reasons=bounded(
-            [*_reasons(entry.adjustments), *(f"{values.REMARKS}|{one.code}" for one in entry.remarks)]
+            [
+                *_reasons(paid_line.adjustments),
+                *(f"{values.REMARKS}|{remark.code}" for remark in paid_line.remarks),
+            ]
         ),
     )
 
 
 def _reasons(adjustments: Iterable[x12.Adjustment]) -> list[str]:
-    return [f"{values.ADJUSTMENT_REASONS}|{one.reason}" for one in adjustments]
+    return [f"{values.ADJUSTMENT_REASONS}|{adjustment.reason}" for adjustment in adjustments]

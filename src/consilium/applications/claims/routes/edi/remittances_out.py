@@ -16,10 +16,10 @@ from consilium.applications.claims.model import reasons
 from consilium.applications.claims.model.adjudication import patient_pays
 from consilium.applications.claims.model.documents import Cover, Decided, Line, Names
 from consilium.applications.claims.routes.edi import values
-from consilium.applications.claims.routes.edi.claim_documents import KeptClaim, kept_in
+from consilium.applications.claims.routes.edi.claim_documents import KeptClaim, attached_x12_claim
 from consilium.applications.claims.routes.edi.claims_out import claim_number, member_party
 from consilium.applications.claims.routes.edi.parties import Directory
-from consilium.applications.claims.routes.edi.remittances_in import DENIED, REVERSED, kept_payment
+from consilium.applications.claims.routes.edi.remittances_in import DENIED, REVERSED, stored_payment
 
 _DENIALS: Final = {
     reasons.ANOTHER_PAYER.name: "109",
@@ -46,12 +46,12 @@ _RANKS: Final = {"P": "1", "S": "2", "T": "3"}
 
 
 class SettledClaim(NamedTuple):
-    """A claim with its coverage and the minor units that a payment has for it. A recoupment is `back`."""
+    """A claim with its coverage and its amount in a payment, in minor units. `is_recoupment` marks a reversal."""
 
     claim: KnownClaim
     cover: Cover | None
     amount: int
-    back: bool = False
+    is_recoupment: bool = False
 
 
 class Transfer(NamedTuple):
@@ -72,12 +72,14 @@ def remittance_advice(
 
     The amounts of claims that are not listed, and a debt that the provider still owes, appear in PLB.
     """
-    sources = [kept_in(one.claim.text.bill) for one in claims]
-    entries = tuple(_paid_claim(*pair) for pair in zip(claims, sources, strict=True))
-    unlisted = transfer.total - sum(one.amount for one in claims)
-    stated = tuple(_stated_adjustments(transfer, claims))
-    withheld = sum(values.minor(one.amount, transfer.currency, "PLB04") for one in stated)
-    transfer = transfer._replace(total=transfer.total - withheld)
+    sources = [attached_x12_claim(settled_claim.claim.text.bill) for settled_claim in claims]
+    paid_claims = tuple(_paid_claim(*pair) for pair in zip(claims, sources, strict=True))
+    unlisted_amount = transfer.total - sum(settled_claim.amount for settled_claim in claims)
+    stated_adjustments = tuple(_stated_adjustments(transfer, claims))
+    withheld_amount = sum(
+        values.minor(adjustment.amount, transfer.currency, "PLB04") for adjustment in stated_adjustments
+    )
+    transfer = transfer._replace(total=transfer.total - withheld_amount)
     advice = _header(transfer, claims, next(filter(None, sources), None), directory)
     adjustments = tuple(
         x12.ProviderAdjustment(
@@ -87,46 +89,63 @@ def remittance_advice(
             reference=advice.trace.number,
             amount=values.major(amount, transfer.currency),
         )
-        for reason, amount in (("CS", -unlisted), ("FB", min(transfer.total, 0)))
+        for reason, amount in (("CS", -unlisted_amount), ("FB", min(transfer.total, 0)))
         if amount
     )
-    groups = (x12.PaidGroup(claims=entries),) if entries else ()
-    return replace(advice, groups=groups, provider_adjustments=(*stated, *adjustments))
+    groups = (x12.PaidGroup(claims=paid_claims),) if paid_claims else ()
+    return replace(advice, groups=groups, provider_adjustments=(*stated_adjustments, *adjustments))
 
 
 def _stated_adjustments(
     transfer: Transfer, claims: Sequence[SettledClaim]
 ) -> Iterator[x12.ProviderAdjustment]:
     """Yield the provider-level adjustments of the payer's own 835 for this payment."""
-    for one in claims:
-        kept = None if one.back or one.claim.reply is None else kept_payment(one.claim.reply.reply)
-        if kept is not None and kept.header.trace.number == transfer.number:
-            yield from kept.header.provider_adjustments
+    for settled_claim in claims:
+        payment = (
+            None
+            if settled_claim.is_recoupment or settled_claim.claim.reply is None
+            else stored_payment(settled_claim.claim.reply.reply)
+        )
+        if payment is not None and payment.header.trace.number == transfer.number:
+            yield from payment.header.provider_adjustments
 
 
 def _header(
     transfer: Transfer, claims: Sequence[SettledClaim], source: KeptClaim | None, directory: Directory
 ) -> x12.Remittance:
-    """Describe the payment and its parties. If the payer's own 835 decided a claim, it supplies the payer's details."""
-    kept = (kept_payment(one.claim.reply.reply) for one in claims if one.claim.reply is not None)
-    theirs = next((one.header for one in kept if one is not None), None)
+    """Build the header of an 835, which describes the payment, the payer and the payee.
+
+    If one of the claims was decided by an 835 from the payer's own system, the payer's details are copied from it.
+    """
+    payments = (
+        stored_payment(settled_claim.claim.reply.reply)
+        for settled_claim in claims
+        if settled_claim.claim.reply is not None
+    )
+    payer_header = next((payment.header for payment in payments if payment is not None), None)
     provider = directory.details(transfer.provider, source.party("85") if source else None, "name", "npi")
     payee = x12.Organisation(role="PE", name=provider.name, id_type="XX", id=provider.npi)
-    if theirs is not None:
-        payer, originator = theirs.payer, theirs.trace.originator
-        method = "FWT" if theirs.method in ("ACH", "BOP", "FWT") else "CHK"  # ACH needs the account numbers.
+    if payer_header is not None:
+        payer, originator = payer_header.payer, payer_header.trace.originator
+        method = (
+            "FWT" if payer_header.method in ("ACH", "BOP", "FWT") else "CHK"
+        )  # ACH needs the account numbers.
     else:
         required = ("name", "tax_id", "street", "city", "state", "postal_code")
-        own = directory.details(transfer.payer, source.party("PR") if source else None, *required)
-        originator, method = f"1{own.tax_id}", own.payment_method
+        payer_details = directory.details(transfer.payer, source.party("PR") if source else None, *required)
+        originator, method = f"1{payer_details.tax_id}", payer_details.payment_method
         payer = x12.Organisation(
             role="PR",
-            name=own.name,
-            street=(own.street,),
-            city=own.city,
-            state=own.state,
-            postal_code=own.postal_code,
-            contacts=(x12.Contact("BL", own.name, ("TE", own.phone) if own.phone else ()),),
+            name=payer_details.name,
+            street=(payer_details.street,),
+            city=payer_details.city,
+            state=payer_details.state,
+            postal_code=payer_details.postal_code,
+            contacts=(
+                x12.Contact(
+                    "BL", payer_details.name, ("TE", payer_details.phone) if payer_details.phone else ()
+                ),
+            ),
         )
     return x12.Remittance(
         handling="I" if transfer.total > 0 else "H",
@@ -140,91 +159,127 @@ def _header(
     )
 
 
-def _paid_claim(settled: SettledClaim, source: KeptClaim | None) -> x12.PaidClaim:
-    claim, bill = settled.claim, settled.claim.text.bill
+def _paid_claim(settled_claim: SettledClaim, source: KeptClaim | None) -> x12.PaidClaim:
+    claim, bill = settled_claim.claim, settled_claim.claim.text.bill
     reply = None if claim.reply is None else claim.reply.reply
-    amount = values.major(settled.amount, bill.currency)
-    kept = None if reply is None else kept_payment(reply)
-    if kept is not None and not settled.back and kept.claim.paid == amount:
-        return kept.claim
+    amount = values.major(settled_claim.amount, bill.currency)
+    payment = None if reply is None else stored_payment(reply)
+    if payment is not None and not settled_claim.is_recoupment and payment.claim.paid == amount:
+        return payment.claim
     days = [day for line in bill.lines for day in (line.first_day, line.last_day) if day is not None]
     rank = source.policy.rank if source and source.policy else "PST"[min(len(claim.text.earlier), 2)]
     is_denied = reply is not None and reply.outcome != "granted"
-    entry = x12.PaidClaim(
+    paid_claim = x12.PaidClaim(
         id=source.claim.id if source else claim_number(claim),
-        status=REVERSED if settled.back else DENIED if is_denied else _RANKS.get(rank, "3"),
-        charge=values.major(-bill.total if settled.back else bill.total, bill.currency),
+        status=REVERSED if settled_claim.is_recoupment else DENIED if is_denied else _RANKS.get(rank, "3"),
+        charge=values.major(-bill.total if settled_claim.is_recoupment else bill.total, bill.currency),
         paid=amount,
         payer_claim_id=control_number(bill, claim.id),
-        parties=tuple(_people(settled, source)),
+        parties=tuple(_people(settled_claim, source)),
         dates=(x12.Day("232", min(days)), x12.Day("233", max(days))) if days else (),
     )
-    answers = {one.number: one for one in reply.lines} if reply and not settled.back else {}
-    if all(line.number in answers for line in bill.lines):
-        entry = replace(
-            entry, lines=tuple(_line(claim, one, answers[one.number], source) for one in bill.lines)
+    decisions_by_line = (
+        {decision.number: decision for decision in reply.lines}
+        if reply and not settled_claim.is_recoupment
+        else {}
+    )
+    if all(line.number in decisions_by_line for line in bill.lines):
+        paid_claim = replace(
+            paid_claim,
+            lines=tuple(_line(claim, line, decisions_by_line[line.number], source) for line in bill.lines),
         )
-    shares = [one.amount for line in entry.lines for one in line.adjustments if one.group == "PR"]
-    rest = (sum(one.paid for one in entry.lines) if entry.lines else entry.charge) - amount
-    why = () if reply is None else (*reply.reasons, *(name for one in reply.lines for name in one.reasons))
-    reason = _reason(why, _DENIALS, _OTHER_DENIAL) if is_denied else _ABOVE_FEE
+    shares = [
+        adjustment.amount
+        for line in paid_claim.lines
+        for adjustment in line.adjustments
+        if adjustment.group == "PR"
+    ]
+    unpaid_amount = (
+        sum(line.paid for line in paid_claim.lines) if paid_claim.lines else paid_claim.charge
+    ) - amount
+    reason_names = (
+        ()
+        if reply is None
+        else (*reply.reasons, *(name for decision in reply.lines for name in decision.reasons))
+    )
+    reason = _reason(reason_names, _DENIALS, _OTHER_DENIAL) if is_denied else _ABOVE_FEE
     adjustment = x12.Adjustment(
-        *(("CO", reason) if rest > 0 or settled.back else ("OA", _ABOVE_CHARGE)), rest
+        *(("CO", reason) if unpaid_amount > 0 or settled_claim.is_recoupment else ("OA", _ABOVE_CHARGE)),
+        unpaid_amount,
     )
     return replace(
-        entry, patient_pays=sum(shares, Decimal(0)) or None, adjustments=(adjustment,) if rest else ()
+        paid_claim,
+        patient_pays=sum(shares, Decimal(0)) or None,
+        adjustments=(adjustment,) if unpaid_amount else (),
     )
 
 
-def _people(settled: SettledClaim, source: KeptClaim | None) -> Iterator[x12.Name]:
+def _people(settled_claim: SettledClaim, source: KeptClaim | None) -> Iterator[x12.Name]:
     """Yield the patient, and the subscriber if that is another person."""
-    subscriber = (source and source.party("IL")) or member_party(settled.claim.text.bill, settled.cover, "IL")
+    subscriber = (source and source.party("IL")) or member_party(
+        settled_claim.claim.text.bill, settled_claim.cover, "IL"
+    )
     dependent = source and source.party("QC")
-    for role, one in (("QC", dependent), ("IL", subscriber)) if dependent else (("QC", subscriber),):
+    for role, party in (("QC", dependent), ("IL", subscriber)) if dependent else (("QC", subscriber),):
         yield x12.Name(
-            role=role, entity=one.entity, name=one.name, given=one.given, id_type=one.id_type, id=one.id
+            role=role,
+            entity=party.entity,
+            name=party.name,
+            given=party.given,
+            id_type=party.id_type,
+            id=party.id,
         )
 
 
-def _line(claim: KnownClaim, line: Line, answer: Decided, source: KeptClaim | None) -> x12.PaidLine:
-    """Describe a line so that it balances: the charge less the adjustments is the payment."""
-    bill, paid = claim.text.bill, answer.paid or 0
-    share = min(patient_pays(bill, answer) or 0, line.net - paid)
-    if answer.denied:
-        reason = _reason(answer.reasons, _DENIALS, _OTHER_DENIAL)
-        parts = [("PR", reason, share), ("CO", reason, line.net - paid - share)]
+def _line(claim: KnownClaim, line: Line, decision: Decided, source: KeptClaim | None) -> x12.PaidLine:
+    """Build the SVC segment for a claim line, with adjustments that account for the charge minus the payment."""
+    bill, paid = claim.text.bill, decision.paid or 0
+    share = min(patient_pays(bill, decision) or 0, line.net - paid)
+    if decision.denied:
+        reason = _reason(decision.reasons, _DENIALS, _OTHER_DENIAL)
+        adjustments = [("PR", reason, share), ("CO", reason, line.net - paid - share)]
     else:
-        earlier = max((answer.allowed or 0) - paid - share, 0) if claim.text.earlier else 0
-        parts = [
-            ("CO", _ABOVE_FEE, line.net - paid - share - earlier),
-            ("OA", _EARLIER_PAYER, earlier),
-            ("PR", _reason(answer.reasons, _SHARES, "2"), share),
+        earlier_payment = max((decision.allowed or 0) - paid - share, 0) if claim.text.earlier else 0
+        adjustments = [
+            ("CO", _ABOVE_FEE, line.net - paid - share - earlier_payment),
+            ("OA", _EARLIER_PAYER, earlier_payment),
+            ("PR", _reason(decision.reasons, _SHARES, "2"), share),
         ]
-    billed = next((one for one in source.claim.lines if one.number == line.number), None) if source else None
-    control = str(line.number) if billed is None else x12.reference(billed.references, "6R")
+    billed_line = (
+        next((claim_line for claim_line in source.claim.lines if claim_line.number == line.number), None)
+        if source
+        else None
+    )
+    control = str(line.number) if billed_line is None else x12.reference(billed_line.references, "6R")
     qualifier, code = values.procedure_of(line)
-    first, last = line.first_day or line.last_day, line.last_day or line.first_day
-    days = [("472", first)] if first == last else [("150", first), ("151", last)]
+    first_day, last_day = line.first_day or line.last_day, line.last_day or line.first_day
+    days = [("472", first_day)] if first_day == last_day else [("150", first_day), ("151", last_day)]
     return x12.PaidLine(
         code_type=qualifier,
         code=values.plain_text(code, 48),
         modifiers=values.bare(line.modifiers)[:4],
         charge=values.major(line.net, bill.currency),
         paid=values.major(paid, bill.currency),
-        revenue_code=billed.revenue_code if billed and qualifier != "NU" else "",
-        units=line.units if answer.units is None else answer.units,
-        dates=tuple(x12.Day(name, day) for name, day in days if day is not None),
+        revenue_code=billed_line.revenue_code if billed_line and qualifier != "NU" else "",
+        units=line.units if decision.units is None else decision.units,
+        dates=tuple(x12.Day(date_code, day) for date_code, day in days if day is not None),
         adjustments=tuple(
-            x12.Adjustment(group, why, values.major(units, bill.currency))
-            for group, why, units in parts
-            if units
+            x12.Adjustment(group, reason_code, values.major(amount, bill.currency))
+            for group, reason_code, amount in adjustments
+            if amount
         ),
         references=(x12.Reference("6R", control),) if control else (),
-        amounts=(x12.Amount("B6", values.major(answer.allowed, bill.currency)),) if answer.allowed else (),
+        amounts=(x12.Amount("B6", values.major(decision.allowed, bill.currency)),)
+        if decision.allowed
+        else (),
     )
 
 
-def _reason(names: Names, known: dict[str, str], default: str) -> str:
+def _reason(names: Names, codes_by_reason: dict[str, str], default: str) -> str:
     """Return the payer's own adjustment code, or else the code for the first reason that has one."""
-    stated = [one.rpartition("|")[2] for one in names if one.startswith(f"{values.ADJUSTMENT_REASONS}|")]
-    return next(iter([*stated, *(known[one] for one in names if one in known)]), default)
+    stated_codes = [
+        name.rpartition("|")[2] for name in names if name.startswith(f"{values.ADJUSTMENT_REASONS}|")
+    ]
+    return next(
+        iter([*stated_codes, *(codes_by_reason[name] for name in names if name in codes_by_reason)]), default
+    )

@@ -47,32 +47,41 @@ _DATES: Final = ("472", "AAH", "435")
 _PENDING: Final = x12.Decision(action="A4", reasons=("0W",))
 _DENIALS: Final = {reasons.NOT_COVERED.name: "0M", reasons.USED_UP.name: "0L", reasons.TOO_SOON.name: "0L"}
 _ERRORS: Final = {"claims.not_covered": "57", "claims.unknown_claim": "AA", "claims.replaced_before": "AA"}
-"""AAA03 for an error: 57 is an invalid date of service, AA an unknown authorisation, and the default 33 any other."""
+"""Maps error codes to X12 reject reasons (AAA03). 57 means an invalid date of service, and AA means an unknown
+authorisation. Every other error gets 33.
+"""
 
 
 async def answer_review(
     exchange: Exchange, request: x12.Review, now: datetime, *, is_test: bool
 ) -> x12.Review:
-    """Submit each patient event unless it was submitted before, and report its status."""
-    events = {path: _member(path) for path in x12.walk(request.levels) if path[-1].level == "EV"}
-    cards = await exchange.cards(list(events.values()))
-    changed: dict[Path, x12.ReviewLevel] = {}
-    queued: dict[Path, QueuedClaim] = {}
-    for path, member in events.items():
-        found = cards[member]
-        if isinstance(found, Refused):
-            changed[path[:-1]] = _with_rejection(
-                path[-2], member_rejection(found, is_dependent=member.is_dependent)
+    """Submit each patient event of a 278 as a prior authorisation request, and return a 278 with their statuses.
+
+    An event that was already submitted is not submitted again.
+    """
+    members_by_event = {path: _member(path) for path in x12.walk(request.levels) if path[-1].level == "EV"}
+    cards = await exchange.cards(list(members_by_event.values()))
+    response_levels: dict[Path, x12.ReviewLevel] = {}
+    queued_claims: dict[Path, QueuedClaim] = {}
+    for path, member in members_by_event.items():
+        member_cards = cards[member]
+        if isinstance(member_cards, Refused):
+            response_levels[path[:-1]] = _with_rejection(
+                path[-2], member_rejection(member_cards, is_dependent=member.is_dependent)
             )
             continue
         try:
-            queued[path] = _queued(request.header, path, member, found, is_test=is_test)
-            exchange.disclosed.add(found[0].text.person)
+            queued_claims[path] = _to_queued_claim(
+                request.header, path, member, member_cards, is_test=is_test
+            )
+            exchange.disclosed.add(member_cards[0].text.person)
         except Refused as refusal:
-            changed |= _answers(path, refusal)
-    for path, result in zip(queued, await _submit(exchange, list(queued.values())), strict=True):
-        changed |= _answers(path, result)
-    levels = x12.rewrite(request.levels, lambda path: _echo(changed.get(path, path[-1])))
+            response_levels |= _answers(path, refusal)
+    for path, result in zip(
+        queued_claims, await _submit(exchange, list(queued_claims.values())), strict=True
+    ):
+        response_levels |= _answers(path, result)
+    levels = x12.rewrite(request.levels, lambda path: _echo(response_levels.get(path, path[-1])))
     return x12.Review(header=x12.Header.of("278 response", request.header.reference, now), levels=levels)
 
 
@@ -80,8 +89,8 @@ async def answer_review(
 
 
 def _party(path: Path, level: str) -> x12.Party | None:
-    found = x12.level_in(path, level)
-    return found.parties[0] if found and found.parties else None
+    party_level = x12.level_in(path, level)
+    return party_level.parties[0] if party_level and party_level.parties else None
 
 
 def _member(path: Path) -> Member:
@@ -90,43 +99,45 @@ def _member(path: Path) -> Member:
     )
 
 
-def _queued(
+def _to_queued_claim(
     header: x12.Header, path: Path, member: Member, cards: Sequence[KnownCover], *, is_test: bool
 ) -> QueuedClaim:
     """Convert a patient event to a queue entry. Raises Refused `claims.*`, `money.*`."""
     event = path[-1]
-    asked = event.request or x12.Request(category="")
-    action = "void" if header.purpose == "01" else _ACTIONS.get(asked.certification)
+    request = event.request or x12.Request(category="")
+    action = "void" if header.purpose == "01" else _ACTIONS.get(request.certification)
     if action is None:
-        raise NOT_BILLABLE(f"UM02: the certification type {asked.certification} is not supported")
-    source = msgspec.json.encode([*(replace(one, children=()) for one in path[:-1]), event, action])
+        raise NOT_BILLABLE(f"UM02: the certification type {request.certification} is not supported")
+    source = msgspec.json.encode([*(replace(level, children=()) for level in path[:-1]), event, action])
     control = documents.control_of(source)
     number = event.traces[0].number if event.traces else header.reference or control
-    period = x12.find((*event.dates, *(day for one in event.children for day in one.dates)), *_DATES)
+    period = x12.find((*event.dates, *(day for child in event.children for day in child.dates)), *_DATES)
     card = card_on(cards, header.day if period is None else period.start)
     document = _document(path, source, number, card, header.day)
     with strict.collect():
         read_bills(document)
     if is_test:
         raise NOT_BILLABLE("ISA15: the request passed the checks, but test data is not sent to the payer")
-    earlier = x12.reference(event.references, "BB") or x12.reference(event.references, "NT")
-    return QueuedClaim(control, card.view.look, number, member.name, action, earlier, document)
+    earlier_number = x12.reference(event.references, "BB") or x12.reference(event.references, "NT")
+    return QueuedClaim(control, card.view.look, number, member.name, action, earlier_number, document)
 
 
 def _document(path: Path, source: bytes, number: str, card: KnownCover, created: date) -> bytes:
     event, patient = path[-1], _party(path, "23") or _party(path, "22")
-    asked = event.request or x12.Request(category="")
+    request = event.request or x12.Request(category="")
     resource = {
         **documents.common_elements(number, documents.control_of(source), patient, created),
-        "type": coded(f"{HL7}claim-type", "institutional" if asked.category == "AR" else "professional"),
+        "type": coded(f"{HL7}claim-type", "institutional" if request.category == "AR" else "professional"),
         "use": "preauthorization",
-        "priority": coded(f"{HL7}processpriority", "stat" if asked.urgency in ("03", "U") else "normal"),
+        "priority": coded(f"{HL7}processpriority", "stat" if request.urgency in ("03", "U") else "normal"),
         "insurer": documents.payer_reference(_party(path, "20")),
         "provider": documents.provider_reference(_party(path, "21")),
         "supportingInfo": [documents.attachment("278", source)],
         "diagnosis": documents.diagnoses(event.codes),
         "insurance": [documents.insurance(card, ())],
-        "item": [_item(at, one, event) for at, one in enumerate(event.children or (event,), 1)],
+        "item": [
+            _item(sequence, level, event) for sequence, level in enumerate(event.children or (event,), 1)
+        ],
     }
     return encoded(lean(resource))
 
@@ -139,41 +150,59 @@ def _item(sequence: int, level: x12.ReviewLevel, event: x12.ReviewLevel) -> Json
     if service is not None:
         item |= documents.service_elements(service, period, "USD")
     if service is None or not (service.code or service.revenue_code):
-        types = [one.request.service for one in (level, event) if one.request and one.request.service]
-        if not types:
+        service_types = [
+            review_level.request.service
+            for review_level in (level, event)
+            if review_level.request and review_level.request.service
+        ]
+        if not service_types:
             raise NOT_BILLABLE("UM03: the request names neither a procedure nor a type of service")
-        item["productOrService"] = coded(values.SERVICE_TYPES, types[0])
+        item["productOrService"] = coded(values.SERVICE_TYPES, service_types[0])
     if not item.get("quantity") and level.delivery is not None:
         item["quantity"] = {"value": level.delivery.quantity}
     return item
 
 
 async def _submit(exchange: Exchange, claims: Sequence[QueuedClaim]) -> list[Result]:
-    office, own = exchange.office, exchange.office.session.identity
+    office, provider_id = exchange.office, exchange.office.session.identity
 
     def on_ledger(tables: ClaimsTables, claim: QueuedClaim) -> KnownClaim | None:
         if claim.action != "void":
-            return intake.submitted(tables, claim.control, own)
-        looks, named = (
-            tables.looks_of(claim.look),
+            return intake.submitted(tables, claim.control, provider_id)
+        card_codes, numbered_claims = (
+            tables.card_codes_of(claim.look),
             intake.claims_numbered(tables, claim.earlier or claim.number),
         )
-        return next((one for one in named if one.look in looks and one.text.bill.use != "claim"), None)
+        return next(
+            (
+                known_claim
+                for known_claim in numbered_claims
+                if known_claim.look in card_codes and known_claim.text.bill.use != "claim"
+            ),
+            None,
+        )
 
-    new = await office.book.query(
-        lambda tables: [one for one in claims if intake.submitted(tables, one.control, own) is None]
+    new_claims = await office.book.query(
+        lambda tables: [
+            claim for claim in claims if intake.submitted(tables, claim.control, provider_id) is None
+        ]
     )
-    await enqueue(exchange, new)
-    looks = [one.look for one in new] if len(new) <= IMMEDIATE_MAX else []
-    left = await submit_now(exchange, looks, [one.control for one in new])
-    known = await office.book.query(lambda tables: [on_ledger(tables, one) for one in claims])
-    seen = {one.claim.id: one for one in await office.seen([one.id for one in known if one])}
+    await enqueue(exchange, new_claims)
+    card_codes = [claim.look for claim in new_claims] if len(new_claims) <= IMMEDIATE_MAX else []
+    unsubmitted = await submit_now(exchange, card_codes, [claim.control for claim in new_claims])
+    ledger_claims = await office.book.query(lambda tables: [on_ledger(tables, claim) for claim in claims])
+    statuses_by_id = {
+        status.claim.id: status
+        for status in await office.load_statuses(
+            [ledger_claim.id for ledger_claim in ledger_claims if ledger_claim]
+        )
+    }
     results: list[Result] = []
-    for claim, found in zip(claims, known, strict=True):
-        if (entry := left.get(claim.control)) is not None:
-            results.append(None if entry.error is None else refused_by_others(*entry.error))
+    for claim, ledger_claim in zip(claims, ledger_claims, strict=True):
+        if (queue_entry := unsubmitted.get(claim.control)) is not None:
+            results.append(None if queue_entry.error is None else refused_by_others(*queue_entry.error))
         else:
-            results.append(None if found is None else seen.get(found.id))
+            results.append(None if ledger_claim is None else statuses_by_id.get(ledger_claim.id))
     return results
 
 
@@ -181,11 +210,11 @@ async def _submit(exchange: Exchange, claims: Sequence[QueuedClaim]) -> list[Res
 
 
 def _echo(level: x12.ReviewLevel) -> x12.ReviewLevel:
-    return replace(level, traces=tuple(replace(one, type="2") for one in level.traces))
+    return replace(level, traces=tuple(replace(trace, type="2") for trace in level.traces))
 
 
 def _with_rejection(level: x12.ReviewLevel, rejection: x12.Rejection) -> x12.ReviewLevel:
-    return replace(level, parties=tuple(replace(one, rejections=(rejection,)) for one in level.parties))
+    return replace(level, parties=tuple(replace(party, rejections=(rejection,)) for party in level.parties))
 
 
 def _answers(path: Path, result: Result) -> dict[Path, x12.ReviewLevel]:
@@ -203,21 +232,34 @@ def _answers(path: Path, result: Result) -> dict[Path, x12.ReviewLevel]:
     if claim.reply is None or result.waits:
         return {path: replace(event, decision=_PENDING)}
     reply = claim.reply.reply
-    number, lines = reply.number or claim.id.hex(), {one.number: one for one in reply.lines}
-    why = (*reply.reasons, *(reason for one in reply.lines if one.denied for reason in one.reasons))
+    number, decisions_by_line = reply.number or claim.id.hex(), {line.number: line for line in reply.lines}
+    denial_reasons = (
+        *reply.reasons,
+        *(reason for line in reply.lines if line.denied for reason in line.reasons),
+    )
     if reply.outcome != "granted":
-        return {path: replace(event, decision=_denial(why), messages=_messages(map(explained, why)))}
-    is_partial = any(one.denied for one in reply.lines)
-    is_modified = any(one.units is not None for one in reply.lines)
+        return {
+            path: replace(
+                event, decision=_denial(denial_reasons), messages=_messages(map(explained, denial_reasons))
+            )
+        }
+    is_partial = any(line.denied for line in reply.lines)
+    is_modified = any(line.units is not None for line in reply.lines)
     action = "A2" if is_partial else "A6" if is_modified else "A1"
-    event = event if event.children else _approved(event, lines.get(1), reply, number)
-    found = {path: replace(event, decision=x12.Decision(action=action, number=number), references=())}
-    for at, service in enumerate(path[-1].children, 1):
-        found[(*path, service)] = _approved(service, lines.get(at), reply, number)
-    return found
+    event = event if event.children else _with_decision(event, decisions_by_line.get(1), reply, number)
+    response_levels = {
+        path: replace(event, decision=x12.Decision(action=action, number=number), references=())
+    }
+    for line_number, service in enumerate(path[-1].children, 1):
+        response_levels[(*path, service)] = _with_decision(
+            service, decisions_by_line.get(line_number), reply, number
+        )
+    return response_levels
 
 
-def _approved(level: x12.ReviewLevel, line: Decided | None, reply: Reply, number: str) -> x12.ReviewLevel:
+def _with_decision(
+    level: x12.ReviewLevel, line: Decided | None, reply: Reply, number: str
+) -> x12.ReviewLevel:
     """Add the decision on one service of an approved request, with its units and its period of validity."""
     line = line or Decided(number=0)
     if line.denied:
@@ -231,14 +273,18 @@ def _approved(level: x12.ReviewLevel, line: Decided | None, reply: Reply, number
     if line.units is not None and (level.delivery is not None or level.service is None):
         delivery = level.delivery or x12.Delivery(quantity_type="FL")
         level = replace(level, delivery=replace(delivery, quantity=line.units))
-    first, last = line.first_day or reply.first_day, line.last_day or reply.last_day
-    dates = [x12.Period.of(code, day) for code, day in (("036", last), ("007", first)) if day is not None]
+    first_day, last_day = line.first_day or reply.first_day, line.last_day or reply.last_day
+    dates = [
+        x12.Period.of(code, day) for code, day in (("036", last_day), ("007", first_day)) if day is not None
+    ]
     decision = x12.Decision(action="A1" if line.units is None else "A6", number=line.authorisation or number)
     return replace(level, decision=decision, dates=(*level.dates, *dates))
 
 
-def _denial(why: Names) -> x12.Decision:
-    return x12.Decision(action="A3", reasons=(next((_DENIALS[one] for one in why if one in _DENIALS), "0C"),))
+def _denial(reason_names: Names) -> x12.Decision:
+    return x12.Decision(
+        action="A3", reasons=(next((_DENIALS[name] for name in reason_names if name in _DENIALS), "0C"),)
+    )
 
 
 def _messages(texts: Iterable[str]) -> tuple[x12.Message, ...]:

@@ -67,8 +67,8 @@ _ERRORS: Final = {
 def status_of_error(error: Refused) -> tuple[StatusCode, str]:
     """Return the status for a rejected claim, and a message that names the element."""
     status = _OTHER_PERSON if isinstance(error, OtherPerson) else _ERRORS.get(error.code, _OTHER_ERROR)
-    is_bare = error.code.startswith(("claims.billed", "claims.for_the", "claims.no_auth", "claims.units"))
-    reason = f"{error.entry.cause} {error.detail}" if is_bare else error.words
+    needs_cause = error.code.startswith(("claims.billed", "claims.for_the", "claims.no_auth", "claims.units"))
+    reason = f"{error.entry.cause} {error.detail}" if needs_cause else error.words
     return status, plain_text(f"{status.element}: {reason}" if status.element else reason)
 
 

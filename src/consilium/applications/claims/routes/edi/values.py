@@ -50,13 +50,20 @@ def code_system(qualifier: str, code: str) -> str:
 
 def procedure_of(line: Line) -> tuple[str, str]:
     """Return a line's X12 qualifier and code. A code of an unknown system has the qualifier ER, for local codes."""
-    known = [(_qualifier(system), code) for system, _, code in (one.rpartition("|") for one in line.service)]
-    return min(known, key=lambda one: one[0] in ("ER", "N4", "NU"), default=("ER", ""))
+    qualified_codes = [
+        (_qualifier(system), code)
+        for system, _, code in (service.rpartition("|") for service in line.service)
+    ]
+    return min(
+        qualified_codes,
+        key=lambda qualified_code: qualified_code[0] in ("ER", "N4", "NU"),
+        default=("ER", ""),
+    )
 
 
 def bare(names: Names) -> tuple[str, ...]:
     """Return codes without their systems."""
-    return tuple(one.rpartition("|")[2] for one in names)
+    return tuple(name.rpartition("|")[2] for name in names)
 
 
 def full_name(party: x12.Name) -> str:
@@ -78,8 +85,12 @@ def member_of(subscriber: x12.Party, dependent: x12.Party | None, payer: x12.Nam
 
 def plain_text(text: str, chars_max: int = MESSAGE_CHARS_MAX) -> str:
     """Fit a text into X12's character set, without delimiters. Letters lose their accents."""
-    letters = "".join(one for one in unicodedata.normalize("NFKD", text) if not unicodedata.combining(one))
-    return " ".join(_NOT_IN_MESSAGES.sub(" ", letters.replace(": ", " - ")).split())[:chars_max].strip()
+    unaccented_text = "".join(
+        char for char in unicodedata.normalize("NFKD", text) if not unicodedata.combining(char)
+    )
+    return " ".join(_NOT_IN_MESSAGES.sub(" ", unaccented_text.replace(": ", " - ")).split())[
+        :chars_max
+    ].strip()
 
 
 def _qualifier(system: str) -> str:

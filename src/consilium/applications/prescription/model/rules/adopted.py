@@ -12,7 +12,7 @@ from consilium.client import RpcClient, published_documents as documents
 from consilium.ledger.api import Refused
 
 ALIASES: Final = {"UK": "GB", "": form.PLAIN, "ANY": form.PLAIN}
-NONE: Final = frozenset({"documents.not_adopted", "documents.unknown", "documents.withdrawn"})
+NOT_ADOPTED_CODES: Final = frozenset({"documents.not_adopted", "documents.unknown", "documents.withdrawn"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,9 +26,9 @@ class InForce:
 
 def rules_of(country: str) -> Rules:
     """Return the built-in rules for a country code such as `DE`, or the general rules if there are none."""
-    name = country.strip().upper()
-    known = form.shipped()
-    return known.get(ALIASES.get(name, name), known[form.PLAIN])
+    country_code = country.strip().upper()
+    rules_by_country = form.shipped()
+    return rules_by_country.get(ALIASES.get(country_code, country_code), rules_by_country[form.PLAIN])
 
 
 async def rules_in_force(rpc: RpcClient, country: str) -> InForce:
@@ -37,19 +37,24 @@ async def rules_in_force(rpc: RpcClient, country: str) -> InForce:
     Raises Refused `prescription.bad_rules` if the adopted file cannot be read, because adopted rules must never be
     silently ignored.
     """
-    shipped = rules_of(country)
-    wanted = country.strip().upper()
-    wanted = ALIASES.get(wanted, wanted)
-    name = f"prescription.{wanted.lower()}"
+    built_in_rules = rules_of(country)
+    country_code = country.strip().upper()
+    country_code = ALIASES.get(country_code, country_code)
+    document_name = f"prescription.{country_code.lower()}"
     try:
-        digest, about, content = await documents.fetch_adopted(rpc, name)
+        digest, metadata, content = await documents.fetch_adopted(rpc, document_name)
     except Refused as refusal:
-        if refusal.code not in NONE:
+        if refusal.code not in NOT_ADOPTED_CODES:
             raise
-        return InForce(shipped, f"{shipped.title}: built in, because the network has not adopted {name}")
+        return InForce(
+            built_in_rules,
+            f"{built_in_rules.title}: built in, because the network has not adopted {document_name}",
+        )
     rules = form.read(content)
-    if rules.country != wanted:
-        raise BAD_RULES(f"{name} has the rules of {rules.country}")
+    if rules.country != country_code:
+        raise BAD_RULES(f"{document_name} has the rules of {rules.country}")
     return InForce(
-        rules, f"{rules.title}: {name}, version {about.version}, as the network adopted it", digest
+        rules,
+        f"{rules.title}: {document_name}, version {metadata.version}, as the network adopted it",
+        digest,
     )

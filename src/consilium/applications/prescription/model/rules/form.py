@@ -106,8 +106,12 @@ class Rules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def kind_of(self, marks: Set[str]) -> Kind:
         """Return the kind of a prescription that has these markers."""
-        known = {*marks, *(mark.rpartition("|")[2] for mark in marks)}
-        return next(kind for kind in self.kinds if all(known.intersection(one) for one in kind.found_by))
+        all_markers = {*marks, *(mark.rpartition("|")[2] for mark in marks)}
+        return next(
+            kind
+            for kind in self.kinds
+            if all(all_markers.intersection(marker_group) for marker_group in kind.found_by)
+        )
 
     def kind(self, name: str) -> Kind:
         """Return the kind with this name, or the default kind if the name is unknown."""
@@ -120,7 +124,7 @@ def read(raw: bytes) -> Rules:
         raise BAD_RULES(f"{len(raw)} bytes; the limit is {RULES_BYTES_MAX}")
     try:
         if msgspec.json.decode(raw, type=_Form).form > FORM:
-            raise BAD_RULES(f"it has a newer form than {FORM}: upgrade to a newer release")
+            raise BAD_RULES(f"the file's format version is newer than {FORM}: upgrade to a newer release")
         rules = msgspec.json.decode(raw, type=Rules)
         ZoneInfo(rules.zone)
     except (msgspec.MsgspecError, ZoneInfoNotFoundError, ValueError) as error:
@@ -136,8 +140,10 @@ def read(raw: bytes) -> Rules:
 def shipped() -> dict[str, Rules]:
     """Return the built-in rules by country."""
     folder = files(__package__)
-    found = [read(one.read_bytes()) for one in folder.iterdir() if one.name.endswith(".json")]
-    return {rules.country: rules for rules in sorted(found, key=lambda one: one.country)}
+    all_rules = [read(file.read_bytes()) for file in folder.iterdir() if file.name.endswith(".json")]
+    return {
+        rules.country: rules for rules in sorted(all_rules, key=lambda country_rules: country_rules.country)
+    }
 
 
 class _Form(msgspec.Struct, frozen=True):

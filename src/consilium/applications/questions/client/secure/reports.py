@@ -100,28 +100,36 @@ class AggregationReport:
     @property
     def responsible(self) -> bytes | None:
         """The institution that declined or failed, if the aggregation stopped because of a single one."""
-        stopped, owners = self.about.stopped, version_2.owners_of(self.about)
-        if stopped is not None and stopped.reason == "bad_contribution":
-            return next((owners[one] for one in stopped.about if one < len(owners)), None)
-        return stopped.by if stopped is not None and stopped.reason in ("declined", "disagreement") else None
+        stop_record, owners = self.about.stopped, version_2.owners_of(self.about)
+        if stop_record is not None and stop_record.reason == "bad_contribution":
+            return next((owners[position] for position in stop_record.about if position < len(owners)), None)
+        return (
+            stop_record.by
+            if stop_record is not None and stop_record.reason in ("declined", "disagreement")
+            else None
+        )
 
     @property
     def variables(self) -> list[str]:
-        """The variables because of which the aggregation stopped."""
-        stopped = self.about.stopped
-        if stopped is None or self.formula is None or stopped.reason == "bad_contribution":
+        """The labels of the model variables that caused the aggregation to stop."""
+        stop_record = self.about.stopped
+        if stop_record is None or self.formula is None or stop_record.reason == "bad_contribution":
             return []
-        return [one.label for position, one in enumerate(self.formula.variables) if position in stopped.about]
+        return [
+            variable.label
+            for position, variable in enumerate(self.formula.variables)
+            if position in stop_record.about
+        ]
 
     def explanation(self, name: Callable[[bytes], str] = bytes.hex) -> str:
-        """Say why the aggregation has ended without a result. Return an empty string if it has not."""
+        """Explain why the aggregation ended without a result. Return an empty string if it is unfinished or completed."""
         if self.status == "expired":
             return f"These institutions did not respond in time: {', '.join(map(name, self.awaited))}."
         if self.about.stopped is None:
             return ""
-        concerned = [name(self.responsible)] if self.responsible else self.variables
+        concerned_names = [name(self.responsible)] if self.responsible else self.variables
         return REASONS[self.about.stopped.reason] + (
-            f" This concerns {' and '.join(concerned)}." if concerned else ""
+            f" This concerns {' and '.join(concerned_names)}." if concerned_names else ""
         )
 
 
@@ -130,27 +138,35 @@ def analysis_of(study: Design, model: bytes | None) -> Analysis:
     return Counts(study) if model is None else Regression(study, formula.read(model, study))
 
 
-async def read_analysis(session: Session, about: Aggregation) -> Analysis:
+async def read_analysis(session: Session, aggregation_state: Aggregation) -> Analysis:
     """Fetch and parse what an aggregation computes. Raises `questions.bad_*`."""
-    _, study = await documents.fetch(session.rpc, about.study)
-    model = None if about.document == about.study else (await documents.fetch(session.rpc, about.document))[1]
+    _, study = await documents.fetch(session.rpc, aggregation_state.study)
+    model = (
+        None
+        if aggregation_state.document == aggregation_state.study
+        else (await documents.fetch(session.rpc, aggregation_state.document))[1]
+    )
     return await asyncio.to_thread(lambda: analysis_of(design.read(study), model))
 
 
 async def secure_table(session: Session, identifier: bytes) -> SecureTable:
     """Return a secure table, even if it is closed. Raises `questions.unknown` or `questions.bad_questions`."""
-    about = await session.state(version_2.SECURE_TABLES, identifier)
-    if about is None:
+    table_state = await session.state(version_2.SECURE_TABLES, identifier)
+    if table_state is None:
         raise contract.UNKNOWN(f"there is no secure table {identifier.hex()}")
-    _, content = await documents.fetch(session.rpc, about.document)
-    return SecureTable(identifier, about, design.read(content))
+    _, content = await documents.fetch(session.rpc, table_state.document)
+    return SecureTable(identifier, table_state, design.read(content))
 
 
 async def secure_table_ids(session: Session, owner: bytes | None = None) -> list[bytes]:
-    """Return the ids of the tables that `secure_tables` returns."""
+    """Return the ids of the open secure tables of one institution, or of all institutions."""
     owners = [owner] if owner else await CertifiedState(session.rpc).judge(contract.openers)
-    read = partial(active_items_of, session, version_2.OWN_SECURE, version_2.SECURE_TABLES)
-    return [one.id for some in await in_parts(owners, read) for one in some]
+    read_tables = partial(active_items_of, session, version_2.OWN_SECURE, version_2.SECURE_TABLES)
+    return [
+        active_table.id
+        for owner_tables in await in_parts(owners, read_tables)
+        for active_table in owner_tables
+    ]
 
 
 async def secure_tables(session: Session, owner: bytes | None = None) -> list[SecureTable]:
@@ -158,53 +174,76 @@ async def secure_tables(session: Session, owner: bytes | None = None) -> list[Se
     return await in_parts(await secure_table_ids(session, owner), partial(secure_table, session))
 
 
-async def stored(session: Session, identifier: bytes) -> Aggregation:
+async def read_aggregation_state(session: Session, identifier: bytes) -> Aggregation:
     """Return an aggregation's state. Raises `questions.unknown`."""
-    about = await session.state(version_2.AGGREGATIONS, identifier)
-    if about is None:
+    aggregation_state = await session.state(version_2.AGGREGATIONS, identifier)
+    if aggregation_state is None:
         raise contract.UNKNOWN(f"aggregation {identifier.hex()}")
-    return about
+    return aggregation_state
 
 
 async def aggregations(session: Session) -> list[tuple[bytes, Aggregation]]:
     """Return the recent aggregations that the session's institution requested or has a table in, by deadline."""
-    keys = [session.identity, *await secure_table_ids(session, session.identity)]
-    found = await in_parts(keys, partial(active_items_of, session, version_2.LISTED, version_2.AGGREGATIONS))
-    every = {one.id: one.thing for some in found for one in some}
-    return sorted(every.items(), key=lambda pair: (pair[1].until_ms, pair[0]))
+    list_keys = [session.identity, *await secure_table_ids(session, session.identity)]
+    aggregations_per_key = await in_parts(
+        list_keys, partial(active_items_of, session, version_2.LISTED, version_2.AGGREGATIONS)
+    )
+    aggregations_by_id = {
+        active_item.id: active_item.thing
+        for key_aggregations in aggregations_per_key
+        for active_item in key_aggregations
+    }
+    return sorted(aggregations_by_id.items(), key=lambda pair: (pair[1].until_ms, pair[0]))
 
 
 async def aggregation(session: Session, identifier: bytes) -> AggregationReport:
     """Return an aggregation with its result. Raises `questions.unknown`, or `questions.bad_*` if it is invalid."""
-    about = await stored(session, identifier)
+    aggregation_state = await read_aggregation_state(session, identifier)
     analysis, status = (
-        await read_analysis(session, about),
-        version_2.status_of(about, await session.tip_ms()),
+        await read_analysis(session, aggregation_state),
+        version_2.status_of(aggregation_state, await session.tip_ms()),
     )
     model = analysis.formula if isinstance(analysis, Regression) else None
     try:
-        result = msgspec.json.decode(about.result or b"", type=Result) if status == "completed" else None
+        result = (
+            msgspec.json.decode(aggregation_state.result or b"", type=Result)
+            if status == "completed"
+            else None
+        )
         findings = None if result is None else findings_of(analysis, result)
     except (ValueError, ArithmeticError, msgspec.DecodeError):
         raise BAD_QUESTIONS("the institutions' result does not match the request") from None
-    return AggregationReport(identifier, about, analysis.study, model, status, findings)
+    return AggregationReport(identifier, aggregation_state, analysis.study, model, status, findings)
 
 
 def findings_of(analysis: Analysis, result: Result) -> Findings:
     """Label a result and add the confidence intervals. Raises ValueError if it does not match the analysis."""
     study, model = analysis.study, analysis.formula if isinstance(analysis, Regression) else None
     missing = [
-        Missing(one.column, *pair) for one, pair in zip(analysis.missing([]), result.missing, strict=True)
+        Missing(missing_column.column, *missing_counts)
+        for missing_column, missing_counts in zip(analysis.missing([]), result.missing, strict=True)
     ]
     if model is None:
-        questions = [results.describe(study, one) for one in study.questions for _ in one.cells]
+        questions = [
+            results.describe(study, question) for question in study.questions for _ in question.cells
+        ]
         counts = zip(questions, results.labels(study), result.counts, strict=True)
-        return Findings(missing, counts=[Count(*one) for one in counts])
-    terms = [formula.INTERCEPT, *(one.label for one in model.terms)]
+        return Findings(missing, counts=[Count(*count_fields) for count_fields in counts])
+    terms = [formula.INTERCEPT, *(term.label for term in model.terms)]
     is_linear = model.definition.model == "linear"
-    width = numerics.student_95((result.persons or 0) - len(terms)) if is_linear else numerics.NORMAL_95
+    critical_value = (
+        numerics.student_95((result.persons or 0) - len(terms)) if is_linear else numerics.NORMAL_95
+    )
     coefficients = [
-        Coefficient(term, estimate, error, estimate - width * error, estimate + width * error)
-        for term, estimate, error in zip(terms, result.estimates, result.standard_errors, strict=True)
+        Coefficient(
+            term,
+            estimate,
+            standard_error,
+            estimate - critical_value * standard_error,
+            estimate + critical_value * standard_error,
+        )
+        for term, estimate, standard_error in zip(
+            terms, result.estimates, result.standard_errors, strict=True
+        )
     ]
     return Findings(missing, result.persons, coefficients, result.deviance)

@@ -29,56 +29,79 @@ class Earlier:
 
 
 def vector(analysis: Analysis, rows: Mapping[bytes, UsedRow], history: Sequence[Earlier | None]) -> list[int]:
-    """Return an institution's capped counts. `history` has None for an aggregation that released nothing."""
+    """Return an institution's counts for round 0, each capped at the study's minimum group size.
+
+    `history` has the rows of each earlier aggregation, or None for one that released nothing.
+    """
     counts = [len(rows), int(bool(rows))]
-    for earlier in history:
-        counts += [0] * _words(analysis) if earlier is None else _changes(analysis, rows, earlier)
-    counts += analysis.screening([one.values for one in rows.values()])
+    for earlier_rows in history:
+        counts += (
+            [0] * _words_per_aggregation(analysis)
+            if earlier_rows is None
+            else _count_changes(analysis, rows, earlier_rows)
+        )
+    counts += analysis.screening([row.values for row in rows.values()])
     return [min(count, analysis.study.smallest) for count in counts]
 
 
 def check(analysis: Analysis, total: Sequence[int], earlier_count: int) -> Sequence[int]:
-    """Check the total of round 0, and return the part that the analysis checks itself. Raises StopAggregation."""
-    smallest, words = analysis.study.smallest, _words(analysis)
+    """Check the summed counts of round 0, and raise StopAggregation if a result could expose a patient or site.
+
+    Return the remaining counts, which the analysis checks itself.
+    """
+    min_group_size, words_per_aggregation = analysis.study.smallest, _words_per_aggregation(analysis)
     persons, sites = total[:_HEADER_WORDS]
-    if persons < smallest:
+    if persons < min_group_size:
         raise StopAggregation("too_few_patients")
     if sites < SITES_MIN:
         raise StopAggregation("too_few_sites")
     # A participant can subtract its own sums. It adds at most `smallest` to `persons`, so the others have the rest.
-    if persons < 2 * smallest:
+    if persons < 2 * min_group_size:
         raise StopAggregation("too_few_patients")
-    end = _HEADER_WORDS + earlier_count * words
-    for start in range(_HEADER_WORDS, end, words):
-        changed_sites, replaced_sites, *groups = total[start : start + words]
+    end = _HEADER_WORDS + earlier_count * words_per_aggregation
+    for start in range(_HEADER_WORDS, end, words_per_aggregation):
+        changed_sites, replaced_sites, *group_counts = total[start : start + words_per_aggregation]
         if replaced_sites and changed_sites < SITES_MIN:
             raise StopAggregation("other_sites")
-        if any(0 < count < smallest for count in groups):
+        if any(0 < count < min_group_size for count in group_counts):
             raise StopAggregation("too_similar")
     return total[end:]
 
 
-def _words(analysis: Analysis) -> int:
+def _words_per_aggregation(analysis: Analysis) -> int:
     return _CHANGE_WORDS + 2 * len(analysis.groups)
 
 
-def _changes(analysis: Analysis, rows: Mapping[bytes, UsedRow], earlier: Earlier) -> list[int]:
-    """Count the changed patients in all, and inside and outside each group, and compare the binary outcomes."""
-    before = earlier.rows
-    changed = [row for patient, row in before.items() if patient not in rows]
-    outcomes = []
+def _count_changes(analysis: Analysis, rows: Mapping[bytes, UsedRow], earlier: Earlier) -> list[int]:
+    """Count the patients who changed since an earlier aggregation: in total, and inside and outside each group.
+
+    The result also counts the patients whose binary outcome is the same in both aggregations, and those whose outcome
+    differs.
+    """
+    earlier_rows = earlier.rows
+    changed_rows = [row for patient, row in earlier_rows.items() if patient not in rows]
+    outcome_matches = []
     for patient, row in rows.items():
-        old = before.get(patient)
-        if old is None or any(old.values.get(name, value) != value for name, value in row.values.items()):
-            changed.append(row)
-        elif old.outcome is not None and row.outcome is not None:
-            outcomes.append(old.outcome == row.outcome)
-    total = len(changed) + earlier.erased
+        old_row = earlier_rows.get(patient)
+        if old_row is None or any(
+            old_row.values.get(name, value) != value for name, value in row.values.items()
+        ):
+            changed_rows.append(row)
+        elif old_row.outcome is not None and row.outcome is not None:
+            outcome_matches.append(old_row.outcome == row.outcome)
+    changed_count = len(changed_rows) + earlier.erased
     # If most of one institution's rows come or go, the difference is as revealing as leaving the institution out.
-    is_replaced = 2 * total > max(len(rows), len(before) + earlier.erased)
-    moved = len(rows.keys() ^ before.keys()) + earlier.erased
-    counts = [int(total > 0), int(is_replaced), total, moved, outcomes.count(True), outcomes.count(False)]
+    is_replaced = 2 * changed_count > max(len(rows), len(earlier_rows) + earlier.erased)
+    moved_count = len(rows.keys() ^ earlier_rows.keys()) + earlier.erased
+    counts = [
+        int(changed_count > 0),
+        int(is_replaced),
+        changed_count,
+        moved_count,
+        outcome_matches.count(True),
+        outcome_matches.count(False),
+    ]
     for group in analysis.groups:
-        inside = sum(is_member(analysis.study, group, row.values) for row in changed)
-        counts += [inside, len(changed) - inside] if earlier.is_same_kind else [0, 0]
+        inside_count = sum(is_member(analysis.study, group, row.values) for row in changed_rows)
+        counts += [inside_count, len(changed_rows) - inside_count] if earlier.is_same_kind else [0, 0]
     return counts

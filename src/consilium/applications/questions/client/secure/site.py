@@ -38,23 +38,23 @@ POLLING: Final = Retry(first_s=0.05, max_s=2.0)
 
 Submit = Callable[[codec.Wire], Awaitable[object]]
 
-_OVERTAKEN: Final = (contract.DONE_ALREADY.code, contract.NOT_NOW.code)
-"""The ledger's answers if another process has taken the step, or another institution has stopped the aggregation."""
+_OBSOLETE_STEP_CODES: Final = (contract.DONE_ALREADY.code, contract.NOT_NOW.code)
+"""The error codes if another process has taken the step, or another institution has stopped the aggregation."""
 
 
-def own_participant(session: Session, about: Aggregation) -> Participant:
+def own_participant(session: Session, aggregation: Aggregation) -> Participant:
     """Return the session's entry in an aggregation. Raises `questions.not_yours`."""
-    for one in about.participants:
-        if one.owner == session.identity:
-            return one
+    for participant in aggregation.participants:
+        if participant.owner == session.identity:
+            return participant
     raise contract.NOT_YOURS("the aggregation includes no table of this institution")
 
 
 async def create_key(store: AnswerStore, identifier: bytes, table: bytes) -> bytes:
     """Save a one-time key pair for an aggregation, and return its public key. Raises `questions.not_on_shelf`."""
-    fresh = boxes.new_box_key().secret
+    new_secret = boxes.new_box_key().secret
     secret = await store.aggregations(
-        lambda tables: tables.add_participation(identifier, fresh) if tables.has_table(table) else None,
+        lambda tables: tables.add_participation(identifier, new_secret) if tables.has_table(table) else None,
         write=True,
     )
     if secret is None:
@@ -70,12 +70,12 @@ class Site:
     ) -> None:
         self._session, self._store, self._id = session, store, identifier
         self._contribute, self._decline = contribute, decline
-        self._delivered = 0
+        self._delivered_rounds = 0
         """The number of rounds whose vector this run has stored at the node."""
         self._inputs: tuple[Analysis, Cohort, dict[bytes, UsedRow]] | None = None
 
     async def run(self, wait_s: float) -> None:
-        """Take every possible step, and wait up to `wait_s` in all for the other institutions."""
+        """Run this institution's rounds of the aggregation, waiting at most `wait_s` in total for the others."""
         clock = asyncio.get_running_loop().time
         end_s, has_progressed = clock() + wait_s, True
         while has_progressed:
@@ -86,102 +86,123 @@ class Site:
 
     async def _advance(self) -> str:
         """Take one step, and return `progressed`, `waiting` or `ended`."""
-        about = await reports.stored(self._session, self._id)
-        own, status = (
-            own_participant(self._session, about),
-            version_2.status_of(about, await self._session.tip_ms()),
+        aggregation = await reports.read_aggregation_state(self._session, self._id)
+        participant, status = (
+            own_participant(self._session, aggregation),
+            version_2.status_of(aggregation, await self._session.tip_ms()),
         )
         secret, _ = await self._store.aggregations(lambda tables: tables.participation(self._id))
         if status not in ("joining", "running"):
             if secret is not None:
                 await self._store.aggregations(lambda tables: tables.finish(self._id), write=True)
             return "ended"
-        if secret is None or own.key != boxes.box_key_of(secret).public:
-            if await reports.stored(self._session, self._id) != about:
+        if secret is None or participant.key != boxes.box_key_of(secret).public:
+            if await reports.read_aggregation_state(self._session, self._id) != aggregation:
                 return "progressed"  # Another process has just joined or finished.
             raise SHELF(f"the institution has not joined this aggregation with {self._store.folder}")
         if status == "joining":
             return "waiting"
         try:
-            await self._deliver(own.rounds)
-            is_due = own.rounds == version_2.round_of(about)
-            return "progressed" if is_due and await self._take_turn(about, own.rounds, secret) else "waiting"
+            await self._deliver(participant.rounds)
+            is_due = participant.rounds == version_2.round_of(aggregation)
+            return (
+                "progressed"
+                if is_due and await self._take_turn(aggregation, participant.rounds, secret)
+                else "waiting"
+            )
         except StopAggregation as stop:
-            await _unless_overtaken(self._decline(version_2.Decline(self._id, stop.reason, stop.about)))
+            await _submit_unless_obsolete(
+                self._decline(version_2.Decline(self._id, stop.reason, stop.positions))
+            )
             return "progressed"
 
     async def _deliver(self, rounds: int) -> None:
-        """Store the newest vector at the node. An earlier run may have failed between its commitment and this step."""
-        if self._delivered < rounds:
-            saved = await self._store.aggregations(lambda tables: tables.rounds(self._id))
-            if rounds <= len(saved):
-                place = self._id + self._session.identity + bytes([rounds - 1])
-                await private_data.leave(self._session, (), VECTOR, place, saved[rounds - 1].message)
-            self._delivered = rounds
+        """Upload the latest masked vector to the node, in case an earlier run committed to it but failed to upload it."""
+        if self._delivered_rounds < rounds:
+            saved_rounds = await self._store.aggregations(lambda tables: tables.rounds(self._id))
+            if rounds <= len(saved_rounds):
+                state_key = self._id + self._session.identity + bytes([rounds - 1])
+                await private_data.leave(
+                    self._session, (), VECTOR, state_key, saved_rounds[rounds - 1].message
+                )
+            self._delivered_rounds = rounds
 
-    async def _take_turn(self, about: Aggregation, number: int, secret: bytes) -> bool:
-        """Commit to this round's vector or report the result. Return False if another's vector has not arrived."""
-        saved = await self._store.aggregations(lambda tables: tables.rounds(self._id))
-        if len(saved) < number:
+    async def _take_turn(self, aggregation: Aggregation, round_number: int, secret: bytes) -> bool:
+        """Submit this round's vector commitment, or the final result.
+
+        Return False if another institution's vector has not arrived, or another process has taken the step.
+        """
+        saved_rounds = await self._store.aggregations(lambda tables: tables.rounds(self._id))
+        if len(saved_rounds) < round_number:
             return False  # Another process has just finished.
-        if len(saved) == number:
-            totals = [one.previous_total for one in saved[1:]]
-            if number:
-                if (total := await self._total(about, number - 1, secret)) is None:
+        if len(saved_rounds) == round_number:
+            totals = [saved_round.previous_total for saved_round in saved_rounds[1:]]
+            if round_number:
+                if (total := await self._sum_vectors(aggregation, round_number - 1, secret)) is None:
                     return False
                 totals.append(total)
-            step = await self._compute(about, totals)
-            if isinstance(step, Result):
-                report = version_2.Contribute(self._id, number, None, msgspec.json.encode(step))
-                return await _unless_overtaken(self._contribute(report))
-            new = SavedRound(totals[-1] if totals else b"", self._message(about, number, secret, step))
-            saved = await self._store.aggregations(
-                lambda tables: tables.add_round(self._id, number, new), write=True
+            next_output = await self._compute(aggregation, totals)
+            if isinstance(next_output, Result):
+                report = version_2.Contribute(self._id, round_number, None, msgspec.json.encode(next_output))
+                return await _submit_unless_obsolete(self._contribute(report))
+            new_round = SavedRound(
+                totals[-1] if totals else b"",
+                self._encrypt_vector(aggregation, round_number, secret, next_output),
             )
-            if len(saved) <= number:
+            saved_rounds = await self._store.aggregations(
+                lambda tables: tables.add_round(self._id, round_number, new_round), write=True
+            )
+            if len(saved_rounds) <= round_number:
                 return False
-        body = version_2.Contribute(self._id, number, letter_digest(saved[number].message), None)
-        return await _unless_overtaken(self._contribute(body))
+        body = version_2.Contribute(
+            self._id, round_number, letter_digest(saved_rounds[round_number].message), None
+        )
+        return await _submit_unless_obsolete(self._contribute(body))
 
-    def _message(self, about: Aggregation, number: int, secret: bytes, vector: Sequence[int]) -> bytes:
-        keys = [one.key or b"" for one in about.participants]
-        for position, key in enumerate(keys):
+    def _encrypt_vector(
+        self, aggregation: Aggregation, round_number: int, secret: bytes, vector: Sequence[int]
+    ) -> bytes:
+        public_keys = [participant.key or b"" for participant in aggregation.participants]
+        for position, key in enumerate(public_keys):
             if not masking.is_usable(key):
                 raise StopAggregation("bad_contribution", position)
-        position = version_2.owners_of(about).index(self._session.identity)
-        context = self._id + bytes([number])
-        return masking.encrypt(masking.mask(vector, _width(number), secret, keys, position, context), keys)
+        position = version_2.owners_of(aggregation).index(self._session.identity)
+        context = self._id + bytes([round_number])
+        return masking.encrypt(
+            masking.mask(vector, _word_bytes(round_number), secret, public_keys, position, context),
+            public_keys,
+        )
 
-    async def _total(self, about: Aggregation, number: int, secret: bytes) -> bytes | None:
+    async def _sum_vectors(self, aggregation: Aggregation, round_number: int, secret: bytes) -> bytes | None:
         """Fetch, verify and add all vectors of a round, or return None if one is not available yet."""
-        session, owners = self._session, version_2.owners_of(about)
-        own, vectors = owners.index(session.identity), []
+        session, owners = self._session, version_2.owners_of(aggregation)
+        own_position, vectors = owners.index(session.identity), []
         for position, owner in enumerate(owners):
-            committed = await session.state(version_2.VECTORS, self._id, owner, bytes([number]))
-            if committed is None:
+            commitment = await session.state(version_2.VECTORS, self._id, owner, bytes([round_number]))
+            if commitment is None:
                 return None
-            place = self._id + owner + bytes([number])
+            state_key = self._id + owner + bytes([round_number])
             try:
-                message = await private_data.fetch(session, (), VECTOR, place, digest=committed.digest)
+                message = await private_data.fetch(session, (), VECTOR, state_key, digest=commitment.digest)
             except Refused as refusal:
                 if not refusal.code.startswith("letters."):
                     raise
                 if (
                     refusal.code == "letters.not_here"
-                    and await session.tip_ms() > committed.time_ms + DELIVERY_MS
+                    and await session.tip_ms() > commitment.time_ms + DELIVERY_MS
                 ):
                     raise StopAggregation("bad_contribution", position) from None
                 return None
-            vectors.append(masking.decrypt(message, secret, own, len(owners)) or b"")
+            vectors.append(masking.decrypt(message, secret, own_position, len(owners)) or b"")
         for position, vector in enumerate(vectors):
-            if len(vector) != len(vectors[own]):
+            if len(vector) != len(vectors[own_position]):
                 raise StopAggregation("bad_contribution", position)
-        return masking.add(vectors, _width(number))
+        return masking.add(vectors, _word_bytes(round_number))
 
-    async def _compute(self, about: Aggregation, totals: Sequence[bytes]) -> list[int] | Result:
+    async def _compute(self, aggregation: Aggregation, totals: Sequence[bytes]) -> list[int] | Result:
         if self._inputs is None:
-            analysis = await reports.read_analysis(self._session, about)
-            cohort = await self._cohort(self._id, about)
+            analysis = await reports.read_analysis(self._session, aggregation)
+            cohort = await self._load_cohort(self._id, aggregation)
             rows = await self._store.aggregations(lambda tables: tables.rows(self._id))
             if cohort is None or len(rows) != cohort.persons:
                 raise StopAggregation(
@@ -190,56 +211,58 @@ class Site:
             self._inputs = analysis, cohort, rows
         analysis, cohort, rows = self._inputs
         history = await self._session.state(version_2.HISTORIES, cohort.partners)
-        earlier = history.aggregations[: history.aggregations.index(self._id)] if history else []
+        earlier_ids = history.aggregations[: history.aggregations.index(self._id)] if history else []
         if not totals:
-            compared = [await self._earlier(one, cohort) for one in earlier]
-            return await asyncio.to_thread(screening.vector, analysis, rows, compared)
-        decoded: list[Sequence[int]] = [masking.decode(one, _width(at)) for at, one in enumerate(totals)]
-        decoded[0] = screening.check(analysis, decoded[0], len(earlier))
-        missing = [Missing(*one) for one in cohort.missing]
+            earlier_rows = [await self._load_earlier_rows(earlier_id, cohort) for earlier_id in earlier_ids]
+            return await asyncio.to_thread(screening.vector, analysis, rows, earlier_rows)
+        decoded_totals: list[Sequence[int]] = [
+            masking.decode(total, _word_bytes(round_number)) for round_number, total in enumerate(totals)
+        ]
+        decoded_totals[0] = screening.check(analysis, decoded_totals[0], len(earlier_ids))
+        missing = [Missing(*missing_fields) for missing_fields in cohort.missing]
         try:
             return await asyncio.to_thread(
-                analysis.step, [one.values for one in rows.values()], missing, decoded
+                analysis.step, [row.values for row in rows.values()], missing, decoded_totals
             )
         except (ArithmeticError, ValueError):  # Only a false contribution can make the totals impossible.
             raise StopAggregation("bad_contribution") from None
 
-    async def _cohort(self, identifier: bytes, about: Aggregation) -> Cohort | None:
-        """Return the cohort of an aggregation. Fix it first if the aggregation is running and has none."""
+    async def _load_cohort(self, identifier: bytes, aggregation: Aggregation) -> Cohort | None:
+        """Return an aggregation's cohort. If the aggregation is running and has no cohort yet, select and store one."""
         secret, cohort = await self._store.aggregations(lambda tables: tables.participation(identifier))
-        if cohort is None and secret is not None and about.stopped is None:
-            analysis = await reports.read_analysis(self._session, about)
-            await snapshots.fix_cohort(self._session, self._store, identifier, about, analysis)
+        if cohort is None and secret is not None and aggregation.stopped is None:
+            analysis = await reports.read_analysis(self._session, aggregation)
+            await snapshots.fix_cohort(self._session, self._store, identifier, aggregation, analysis)
             _, cohort = await self._store.aggregations(lambda tables: tables.participation(identifier))
         return cohort
 
-    async def _earlier(self, identifier: bytes, current: Cohort) -> screening.Earlier | None:
+    async def _load_earlier_rows(self, identifier: bytes, current_cohort: Cohort) -> screening.Earlier | None:
         """Return the rows of an earlier aggregation, or None if it has ended without releasing a sum."""
-        about = await reports.stored(self._session, identifier)
-        is_running = version_2.status_of(about, await self._session.tip_ms()) == "running"
-        if not is_running and all(one.rounds <= 1 for one in about.participants):
+        aggregation = await reports.read_aggregation_state(self._session, identifier)
+        is_running = version_2.status_of(aggregation, await self._session.tip_ms()) == "running"
+        if not is_running and all(participant.rounds <= 1 for participant in aggregation.participants):
             return None
         try:
-            cohort = await self._cohort(identifier, about)
+            cohort = await self._load_cohort(identifier, aggregation)
         except StopAggregation:
             return None  # The earlier aggregation's own run stops it for the same reason.
         if cohort is None:
             return None
         rows = await self._store.aggregations(lambda tables: tables.rows(identifier))
-        is_same_kind = (cohort.counted_study is None) == (current.counted_study is None)
+        is_same_kind = (cohort.counted_study is None) == (current_cohort.counted_study is None)
         return screening.Earlier(rows, cohort.persons - len(rows), is_same_kind)
 
 
-def _width(number: int) -> int:
-    return SUM_BYTES if number else SCREENING_BYTES
+def _word_bytes(round_number: int) -> int:
+    return SUM_BYTES if round_number else SCREENING_BYTES
 
 
-async def _unless_overtaken(submission: Awaitable[object]) -> bool:
-    """Await a submission, and return False if it has become obsolete."""
+async def _submit_unless_obsolete(submission: Awaitable[object]) -> bool:
+    """Await a transaction. Return False if it was rejected because the step is done or the aggregation has stopped."""
     try:
         await submission
     except Refused as refusal:
-        if refusal.code not in _OVERTAKEN:
+        if refusal.code not in _OBSOLETE_STEP_CODES:
             raise
         return False
     return True

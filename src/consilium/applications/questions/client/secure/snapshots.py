@@ -1,4 +1,4 @@
-"""Store a secure table's rows when it opens, and fix the rows that an aggregation uses when it starts."""
+"""Store a secure table's rows when it opens, and freeze the rows that an aggregation uses when it starts."""
 
 from __future__ import annotations
 
@@ -38,41 +38,53 @@ async def save(
         )
     if study.questions:
         await asyncio.to_thread(Counts, study)
-    erased = await erased_patients(session, [one.patient for one in rows])
-    stored = await asyncio.to_thread(
-        lambda: {one.patient: UsedRow(values_of(study, one)) for one in rows if one.patient not in erased}
+    erased_ids = await erased_patients(session, [row.patient for row in rows])
+    rows_by_patient = await asyncio.to_thread(
+        lambda: {row.patient: UsedRow(values_of(study, row)) for row in rows if row.patient not in erased_ids}
     )
-    await asyncio.to_thread(store.beside, table, version_2.SECURE, stored)
-    await asyncio.to_thread(store.place, table, version_2.SECURE, document, stored)
-    await store.aggregations(lambda tables: tables.put_rows(table, stored), write=True)
-    numbers = [Filter(place) for place, column in enumerate(study.columns) if column.kind == "number"]
-    return await asyncio.to_thread(count_missing, study, numbers, [one.values for one in stored.values()])
+    await asyncio.to_thread(store.check_overlap, table, version_2.SECURE, rows_by_patient)
+    await asyncio.to_thread(store.save_table, table, version_2.SECURE, document, rows_by_patient)
+    await store.aggregations(lambda tables: tables.put_rows(table, rows_by_patient), write=True)
+    number_filters = [Filter(index) for index, column in enumerate(study.columns) if column.kind == "number"]
+    return await asyncio.to_thread(
+        count_missing, study, number_filters, [row.values for row in rows_by_patient.values()]
+    )
 
 
 async def dissolved_partners(
-    session: Session, store: AnswerStore, table: bytes, about: version_2.Aggregation
+    session: Session, store: AnswerStore, table: bytes, aggregation: version_2.Aggregation
 ) -> set[bytes]:
-    """Return the earlier partners of a table's patients that no longer bind them, because some were silent."""
+    """Return the earlier partner sets to which a table's patients are no longer bound, because some did not respond."""
     cohorts = await store.aggregations(lambda tables: tables.overlapping(table))
     state, time_ms = CertifiedState(session.rpc), await session.tip_ms()
-    may_drop = partial(version_2.may_drop_silent, aggregation=about, time_ms=time_ms)
-    others = {one.partners for one in cohorts} - {version_2.partners_of(about)}
-    return {one for one in others if await state.judge(partial(may_drop, partners=one))}
+    may_drop = partial(version_2.may_drop_silent, aggregation=aggregation, time_ms=time_ms)
+    other_partner_sets = {cohort.partners for cohort in cohorts} - {version_2.partners_of(aggregation)}
+    return {
+        partner_set
+        for partner_set in other_partner_sets
+        if await state.judge(partial(may_drop, partners=partner_set))
+    }
 
 
 def check_earlier(
-    tables: AggregationTables, table: bytes, about: version_2.Aggregation, dissolved: Collection[bytes]
+    tables: AggregationTables,
+    table: bytes,
+    aggregation: version_2.Aggregation,
+    dissolved_sets: Collection[bytes],
 ) -> None:
     """Raise StopAggregation if the table's patients have been aggregated with other institutions or another list.
 
     The ledger binds only a table to its partners. This check also covers a second table of the same patients.
     """
-    for earlier in tables.overlapping(table):
-        if earlier.partners in dissolved:
+    for earlier_cohort in tables.overlapping(table):
+        if earlier_cohort.partners in dissolved_sets:
             continue
-        if earlier.partners != version_2.partners_of(about):
+        if earlier_cohort.partners != version_2.partners_of(aggregation):
             raise StopAggregation("other_sites")
-        if about.document == about.study and earlier.counted_study not in (None, about.study):
+        if aggregation.document == aggregation.study and earlier_cohort.counted_study not in (
+            None,
+            aggregation.study,
+        ):
             raise StopAggregation("other_list")
 
 
@@ -80,38 +92,46 @@ async def fix_cohort(
     session: Session,
     store: AnswerStore,
     identifier: bytes,
-    about: version_2.Aggregation,
+    aggregation: version_2.Aggregation,
     analysis: Analysis,
 ) -> None:
     """Check each patient's consent, log the use, and store the rows for all rounds. Raises StopAggregation."""
-    table = next(one.table for one in about.participants if one.owner == session.identity)
-    partners, counted = version_2.partners_of(about), about.study if about.document == about.study else None
+    table = next(
+        participant.table for participant in aggregation.participants if participant.owner == session.identity
+    )
+    partners, counted_study = (
+        version_2.partners_of(aggregation),
+        aggregation.study if aggregation.document == aggregation.study else None,
+    )
 
-    members = await store.aggregations(lambda tables: tables.rows(table))
-    excluded = await research.exclusions(session, list(members))
-    consenting = {patient: row.values for patient, row in members.items() if patient not in excluded}
+    rows_by_patient = await store.aggregations(lambda tables: tables.rows(table))
+    excluded_patients = await research.exclusions(session, list(rows_by_patient))
+    values_by_patient = {
+        patient: row.values for patient, row in rows_by_patient.items() if patient not in excluded_patients
+    }
     # Patients with missing values are logged too, because the result counts them.
     await research.record_use(
-        session, Disclosure("questions", identifier, about.asker, RESEARCH), list(consenting)
+        session, Disclosure("questions", identifier, aggregation.asker, RESEARCH), list(values_by_patient)
     )
 
     def select() -> tuple[Cohort, dict[bytes, UsedRow]]:
-        used = {
+        used_rows = {
             patient: UsedRow(values, analysis.outcome(values))
-            for patient, values in consenting.items()
+            for patient, values in values_by_patient.items()
             if analysis.includes(values)
         }
         missing = [
-            (one.column, one.absent, one.out_of_range) for one in analysis.missing([*consenting.values()])
+            (missing_column.column, missing_column.absent, missing_column.out_of_range)
+            for missing_column in analysis.missing([*values_by_patient.values()])
         ]
-        return Cohort(partners, counted, len(used), missing), used
+        return Cohort(partners, counted_study, len(used_rows), missing), used_rows
 
-    cohort, used = await asyncio.to_thread(select)
-    dissolved = await dissolved_partners(session, store, table, about)
+    cohort, used_rows = await asyncio.to_thread(select)
+    dissolved_sets = await dissolved_partners(session, store, table, aggregation)
 
     def start(tables: AggregationTables) -> None:
         # Another aggregation may have started since the institution joined.
-        check_earlier(tables, table, about, dissolved)
-        tables.start(identifier, cohort, used)
+        check_earlier(tables, table, aggregation, dissolved_sets)
+        tables.start(identifier, cohort, used_rows)
 
     await store.aggregations(start, write=True)

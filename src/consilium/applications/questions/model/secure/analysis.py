@@ -24,12 +24,15 @@ GROUPS_MAX: Final = 64
 
 
 class StopAggregation(Exception):
-    """The aggregation must not continue. `about` has the positions of the variables or the institution concerned."""
+    """Raised when an aggregation must not continue.
 
-    def __init__(self, reason: Reason, *about: int) -> None:
+    `positions` has the indexes of the variables, or of the institution, that caused it.
+    """
+
+    def __init__(self, reason: Reason, *positions: int) -> None:
         super().__init__(reason)
         self.reason: Final = reason
-        self.about: Final = list(about)
+        self.positions: Final = list(positions)
 
 
 class Result(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -76,11 +79,15 @@ class Analysis(Protocol):
 
 
 def missing_vector(missing: Sequence[Missing]) -> list[int]:
-    """Flatten an institution's numbers of missing values."""
-    return [count or 0 for one in missing for count in (one.absent, one.out_of_range)]
+    """Flatten an institution's absent and out-of-range counts for each column into one vector."""
+    return [
+        count or 0
+        for missing_column in missing
+        for count in (missing_column.absent, missing_column.out_of_range)
+    ]
 
 
 def missing_totals(totals: Sequence[int], smallest: int) -> list[tuple[int | None, int | None]]:
-    """Pair up the total of `missing_vector`, and withhold the small numbers."""
-    shown = [None if 0 < count < smallest else count for count in totals]
-    return list(zip(shown[::2], shown[1::2], strict=True))
+    """Split the summed `missing_vector` into an (absent, out of range) pair per column. Small counts become None."""
+    released_counts = [None if 0 < count < smallest else count for count in totals]
+    return list(zip(released_counts[::2], released_counts[1::2], strict=True))

@@ -29,16 +29,17 @@ class Counts:
         self.groups: Sequence[Group] = study.cells
         if not self.groups:
             raise BAD_QUESTIONS("the study lists no counts: provide a model")
-        if any(one.verb == "mean" for one in study.questions):
+        if any(question.verb == "mean" for question in study.questions):
             raise BAD_QUESTIONS("a secure table answers no `mean`: fit a linear model without terms instead")
         # A column's number of missing values is released only if the audit admits the number of the others.
-        self._places = sorted({one.column for group in self.groups for one in group})
-        self._present = {
-            place: (Filter(place, column.values),)
-            for place in self._places
-            if (column := study.columns[place]).kind == "number" or (column.kind == "word" and column.values)
+        self._column_indexes = sorted({condition.column for group in self.groups for condition in group})
+        self._present_groups = {
+            column_index: (Filter(column_index, column.values),)
+            for column_index in self._column_indexes
+            if (column := study.columns[column_index]).kind == "number"
+            or (column.kind == "word" and column.values)
         }
-        self._cells: list[Group] = [(), *self.groups, *self._present.values()]
+        self._cells: list[Group] = [(), *self.groups, *self._present_groups.values()]
         atoms = disclosure_audit.all_atoms(self._cells, study.columns)
         if atoms is None or len(self.groups) > GROUPS_MAX:
             raise BAD_QUESTIONS(
@@ -54,7 +55,7 @@ class Counts:
         return None
 
     def missing(self, rows: Sequence[Values]) -> list[Missing]:
-        return count_missing(self.study, [one for group in self.groups for one in group], rows)
+        return count_missing(self.study, [condition for group in self.groups for condition in group], rows)
 
     def screening(self, rows: Sequence[Values]) -> list[int]:
         sizes = Counter(
@@ -66,28 +67,41 @@ class Counts:
     def step(
         self, rows: Sequence[Values], missing: Sequence[Missing], totals: Sequence[Sequence[int]]
     ) -> list[int] | Result:
-        admitted, size = self._admitted(totals[0]), len(self.groups)
-        reported = {place for place, is_safe in zip(self._present, admitted[size:], strict=True) if is_safe}
+        safe_flags, group_count = self._audit_cells(totals[0]), len(self.groups)
+        reported_columns = {
+            column_index
+            for column_index, is_safe in zip(self._present_groups, safe_flags[group_count:], strict=True)
+            if is_safe
+        }
         if len(totals) == 1:
             vector = [
                 sum(is_member(self.study, group, row) for row in rows) if is_safe else 0
-                for group, is_safe in zip(self.groups, admitted, strict=False)
+                for group, is_safe in zip(self.groups, safe_flags, strict=False)
             ]
-            for place, one in zip(self._places, missing, strict=True):
-                vector += missing_vector([one]) if place in reported else [0, 0]
+            for column_index, missing_column in zip(self._column_indexes, missing, strict=True):
+                vector += missing_vector([missing_column]) if column_index in reported_columns else [0, 0]
             return vector
-        absences = zip(self._places, missing_totals(totals[1][size:], self.study.smallest), strict=True)
+        missing_by_column = zip(
+            self._column_indexes, missing_totals(totals[1][group_count:], self.study.smallest), strict=True
+        )
         return Result(
-            [pair if place in reported and None not in pair else (None, None) for place, pair in absences],
+            [
+                pair if column_index in reported_columns and None not in pair else (None, None)
+                for column_index, pair in missing_by_column
+            ],
             counts=[
-                count if is_safe else None for count, is_safe in zip(totals[1][:size], admitted, strict=False)
+                count if is_safe else None
+                for count, is_safe in zip(totals[1][:group_count], safe_flags, strict=False)
             ],
         )
 
-    def _admitted(self, sizes: Sequence[int]) -> list[bool]:
-        """Audit all cells but the first, the number of patients, which a model or the access log may have revealed."""
-        occupied = {atom: size for atom, size in zip(self._atoms, sizes, strict=True) if size}
-        atoms = disclosure_audit.atoms_of(self._cells, self.study.columns, occupied)
+    def _audit_cells(self, sizes: Sequence[int]) -> list[bool]:
+        """Return whether each count may be released, except the first, which is the number of patients.
+
+        That number counts as known, because a model or the access log may have revealed it.
+        """
+        occupied_atoms = {atom: size for atom, size in zip(self._atoms, sizes, strict=True) if size}
+        atoms = disclosure_audit.atoms_of(self._cells, self.study.columns, occupied_atoms)
         audit = disclosure_audit.Audit(atoms, self.study.smallest)
         audit.admit(0, is_known=True)
         return [audit.admit(cell) is None for cell in range(1, len(self._cells))]

@@ -50,8 +50,8 @@ class Variable:
     def value(self, study: Design, values: Values) -> int | None:
         """Return a patient's value as a scaled integer, or None if it is missing."""
         if self.is_indicator:
-            found = holds(study, self.condition, values)
-            return None if found is None else int(found)
+            is_met = holds(study, self.condition, values)
+            return None if is_met is None else int(is_met)
         number = value_at(study, self.condition.column, values)
         return number if isinstance(number, int) else None
 
@@ -62,7 +62,7 @@ class Variable:
 
 @dataclass(frozen=True, slots=True)
 class Formula:
-    """A parsed model. `variables` begins with the outcome, and a refusal names positions in it."""
+    """A parsed model. `variables` begins with the outcome, and a stop reason refers to indexes in it."""
 
     definition: ModelDefinition
     variables: tuple[Variable, ...]
@@ -70,7 +70,7 @@ class Formula:
     @property
     def terms(self) -> list[Variable]:
         """The variables that have a coefficient."""
-        return [one for one in self.variables[1:] if not one.is_reference]
+        return [variable for variable in self.variables[1:] if not variable.is_reference]
 
 
 def read(raw: bytes, study: Design) -> Formula:
@@ -80,15 +80,15 @@ def read(raw: bytes, study: Design) -> Formula:
     except (ValueError, msgspec.ValidationError) as error:
         raise BAD_MODEL(str(error)) from None
     outcome = _outcome(definition, study)
-    variables = [one for text in definition.terms for one in _term(text, study)]
-    for position, one in enumerate(variables):
-        if any(one.condition == other.condition for other in variables[:position]):
-            raise BAD_MODEL(f"the term {one.label} is named twice")
-        is_several = study.columns[one.condition.column].kind == "words"
-        if one.condition == outcome.condition or (
-            one.condition.column == outcome.condition.column and not is_several
+    variables = [variable for text in definition.terms for variable in _term(text, study)]
+    for position, variable in enumerate(variables):
+        if any(variable.condition == earlier_variable.condition for earlier_variable in variables[:position]):
+            raise BAD_MODEL(f"the term {variable.label} is named twice")
+        is_multi_valued = study.columns[variable.condition.column].kind == "words"
+        if variable.condition == outcome.condition or (
+            variable.condition.column == outcome.condition.column and not is_multi_valued
         ):
-            raise BAD_MODEL(f"{one.label} is the outcome, so it cannot also be a term")
+            raise BAD_MODEL(f"{variable.label} is the outcome, so it cannot also be a term")
     formula = Formula(definition, (outcome, *variables))
     if len(formula.terms) > TERMS_MAX:
         raise BAD_MODEL(f"the model has {len(formula.terms)} coefficients; the limit is {TERMS_MAX}")
@@ -96,37 +96,37 @@ def read(raw: bytes, study: Design) -> Formula:
 
 
 def _outcome(definition: ModelDefinition, study: Design) -> Variable:
-    place, operator, operand = _split(definition.outcome, study)
-    column = study.columns[place]
+    column_index, operator, operand = _split(definition.outcome, study)
+    column = study.columns[column_index]
     if definition.model != "logistic":
         if operator or column.kind != "number":
             raise BAD_MODEL(f"the outcome of a {definition.model} model must be a number column")
         if definition.model == "poisson" and (column.digits or column.low < 0):
             raise BAD_MODEL(f"a Poisson model needs a count, but {column.name} can be negative or fractional")
-        return Variable(column.name, Filter(place), False)
+        return Variable(column.name, Filter(column_index), False)
     if column.kind != "number" and operator:
-        return _indicator(study, place, operator, operand)
+        return _indicator(study, column_index, operator, operand)
     if column.kind == "number" and operator in ("<", "<=", ">", ">="):
-        return _threshold(column, place, operator, operand)
+        return _threshold(column, column_index, operator, operand)
     if column.kind == "number" and not operator and (column.low, column.high, column.digits) == (0, 1, 0):
-        return Variable(column.name, Filter(place, low=1), True)
+        return Variable(column.name, Filter(column_index, low=1), True)
     example = f"{column.name} > 0" if column.kind == "number" else f"{column.name} = VALUE"
     raise BAD_MODEL(f"the outcome of a logistic model must be a condition, such as `{example}`")
 
 
 def _term(text: str, study: Design) -> list[Variable]:
-    place, operator, operand = _split(text, study)
-    column = study.columns[place]
+    column_index, operator, operand = _split(text, study)
+    column = study.columns[column_index]
     if column.kind == "number":
         if operator:
             raise BAD_MODEL(f"the term {text!r} has a condition: name only the column {column.name}")
-        return [Variable(column.name, Filter(place), False)]
+        return [Variable(column.name, Filter(column_index), False)]
     if operator:
-        return [_indicator(study, place, operator, operand)]
+        return [_indicator(study, column_index, operator, operand)]
     if column.kind == "words" or len(column.values) < 2:
         raise BAD_MODEL(f"the term {column.name} needs a value, as in `{column.name} = VALUE`")
     return [
-        Variable(f"{column.name} = {value}", Filter(place, (value,)), True, value == column.values[0])
+        Variable(f"{column.name} = {value}", Filter(column_index, (value,)), True, value == column.values[0])
         for value in column.values
     ]
 
@@ -134,21 +134,23 @@ def _term(text: str, study: Design) -> list[Variable]:
 def _split(text: str, study: Design) -> tuple[int, str, str]:
     """Return the column, operator and operand of an expression. The last two are empty for a column alone."""
     match = _COMPARISON.fullmatch(word(text))
-    if match is None or any(one.name == word(text) for one in study.columns):
+    if match is None or any(column.name == word(text) for column in study.columns):
         return study.place(text), "", ""
     return study.place(match[1]), match[2], match[3].strip()
 
 
-def _indicator(study: Design, place: int, operator: str, value: str) -> Variable:
-    column = study.columns[place]
-    listed = listed_terms(study, place) if column.kind == "words" else column.values
-    if operator not in ("=", "==") or value not in listed:
-        known = ", ".join(listed)[:CHARS_MAX] or "none"
-        raise BAD_MODEL(f"{column.name} can only equal one of the `values` that the study lists: {known}")
-    return Variable(f"{column.name} = {value}", Filter(place, (value,)), True)
+def _indicator(study: Design, column_index: int, operator: str, value: str) -> Variable:
+    column = study.columns[column_index]
+    allowed_values = listed_terms(study, column_index) if column.kind == "words" else column.values
+    if operator not in ("=", "==") or value not in allowed_values:
+        allowed_text = ", ".join(allowed_values)[:CHARS_MAX] or "none"
+        raise BAD_MODEL(
+            f"{column.name} can only equal one of the `values` that the study lists: {allowed_text}"
+        )
+    return Variable(f"{column.name} = {value}", Filter(column_index, (value,)), True)
 
 
-def _threshold(column: Column, place: int, operator: str, operand: str) -> Variable:
+def _threshold(column: Column, column_index: int, operator: str, operand: str) -> Variable:
     try:
         number = column.number(operand)
     except ValueError as error:
@@ -156,5 +158,5 @@ def _threshold(column: Column, place: int, operator: str, operand: str) -> Varia
     if float(column.written(number)) != float(operand.replace(",", ".")):
         raise BAD_MODEL(f"the threshold {operand} has more decimal places than the column {column.name}")
     edge = number + (operator in (">", "<="))
-    condition = Filter(place, low=edge) if operator[0] == ">" else Filter(place, high=edge)
+    condition = Filter(column_index, low=edge) if operator[0] == ">" else Filter(column_index, high=edge)
     return Variable(f"{column.name} {operator} {column.written(number)}", condition, True)

@@ -25,12 +25,15 @@ _KEY_BOX_BYTES: Final = boxes.CIPHER_KEY_BYTES + boxes.BOX_OVERHEAD_BYTES
 def encode(numbers: Sequence[int], width: int) -> bytes:
     """Serialise a vector."""
     modulus = 1 << 8 * width
-    return b"".join((one % modulus).to_bytes(width, "little") for one in numbers)
+    return b"".join((number % modulus).to_bytes(width, "little") for number in numbers)
 
 
 def decode(raw: bytes, width: int) -> list[int]:
     """Parse a vector."""
-    return [int.from_bytes(raw[at : at + width], "little", signed=True) for at in range(0, len(raw), width)]
+    return [
+        int.from_bytes(raw[offset : offset + width], "little", signed=True)
+        for offset in range(0, len(raw), width)
+    ]
 
 
 def is_usable(key: bytes) -> bool:
@@ -51,22 +54,22 @@ def mask(
     difference would be unmasked.
     """
     masked = list(numbers)
-    for other, key in enumerate(keys):
-        if other != position:
-            shared = bindings.crypto_box_beforenm(key, secret)
-            pair = bytes(sorted((position, other)))
+    for other_position, key in enumerate(keys):
+        if other_position != position:
+            shared_key = bindings.crypto_box_beforenm(key, secret)
+            pair = bytes(sorted((position, other_position)))
             seed = bindings.crypto_generichash_blake2b_salt_personal(
-                context + pair, key=shared, person=_PERSONALISATION
+                context + pair, key=shared_key, person=_PERSONALISATION
             )
             stream = decode(utils.randombytes_deterministic(width * len(masked), seed), width)
-            sign = 1 if position < other else -1
-            masked = [one + sign * noise for one, noise in zip(masked, stream, strict=True)]
+            sign = 1 if position < other_position else -1
+            masked = [number + sign * noise for number, noise in zip(masked, stream, strict=True)]
     return encode(masked, width)
 
 
 def add(vectors: Sequence[bytes], width: int) -> bytes:
     """Add the masked vectors of all institutions, which cancels the masks."""
-    columns = zip(*(decode(one, width) for one in vectors), strict=True)
+    columns = zip(*(decode(vector, width) for vector in vectors), strict=True)
     return encode([sum(column) for column in columns], width)
 
 

@@ -39,11 +39,11 @@ def cholesky(matrix: Matrix) -> Matrix:
     """Return the Cholesky factor of a symmetric matrix. Raises SingularMatrix."""
     factor: Matrix = []
     for position, row in enumerate(matrix):
-        new = forward(factor, row)
-        pivot = row[position] - dot(new, new)
+        factor_row = forward(factor, row)
+        pivot = row[position] - dot(factor_row, factor_row)
         if pivot <= PIVOT_MIN * abs(row[position]):
             raise SingularMatrix(position)
-        factor.append([*new, sqrt(pivot)])
+        factor.append([*factor_row, sqrt(pivot)])
     return factor
 
 
@@ -58,16 +58,16 @@ def forward(factor: Matrix, vector: Sequence[float]) -> list[float]:
 def solve(factor: Matrix, vector: Sequence[float]) -> list[float]:
     """Solve `matrix · x = vector`, given the matrix's Cholesky factor."""
     solution = forward(factor, vector)
-    for at in reversed(range(len(factor))):
-        known = dot((row[at] for row in factor[at + 1 :]), solution[at + 1 :])
-        solution[at] = (solution[at] - known) / factor[at][at]
+    for index in reversed(range(len(factor))):
+        solved_sum = dot((row[index] for row in factor[index + 1 :]), solution[index + 1 :])
+        solution[index] = (solution[index] - solved_sum) / factor[index][index]
     return solution
 
 
 def inverse_form(factor: Matrix, vector: Sequence[float]) -> float:
     """Return `vector · matrix⁻¹ · vector`, given the matrix's Cholesky factor."""
-    half = forward(factor, vector)
-    return dot(half, half)
+    forward_solution = forward(factor, vector)
+    return dot(forward_solution, forward_solution)
 
 
 def student_95(degrees: int) -> float:

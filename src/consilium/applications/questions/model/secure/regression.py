@@ -50,7 +50,7 @@ _N = TypeVar("_N", int, float)
 
 @dataclass(frozen=True, slots=True)
 class _Start:
-    """What round 1 yields. `factor` is the Cholesky factor of the centred cross products."""
+    """The statistics from round 1. `factor` is the Cholesky factor of the centred cross products."""
 
     persons: int
     means: list[float]
@@ -67,23 +67,23 @@ class Regression:
         self.study, self.formula = study, formula
         self._family, self._terms = formula.definition.model, formula.terms
         self._size = 1 + len(self._terms)
-        self._binary: dict[int, Filter] = {}
-        for position, one in enumerate(formula.variables):
-            column = study.columns[one.condition.column]
-            if one.is_indicator:
-                self._binary[position] = one.condition
+        self._binary_filters: dict[int, Filter] = {}
+        for position, variable in enumerate(formula.variables):
+            column = study.columns[variable.condition.column]
+            if variable.is_indicator:
+                self._binary_filters[position] = variable.condition
             elif column.high == column.low + 1:
-                self._binary[position] = Filter(one.condition.column, low=column.high)
-        self.groups: Sequence[Group] = [(one,) for one in self._binary.values()]
+                self._binary_filters[position] = Filter(variable.condition.column, low=column.high)
+        self.groups: Sequence[Group] = [(condition,) for condition in self._binary_filters.values()]
 
     def includes(self, values: Values) -> bool:
-        return all(one.value(self.study, values) is not None for one in self.formula.variables)
+        return all(variable.value(self.study, values) is not None for variable in self.formula.variables)
 
     def outcome(self, values: Values) -> bool | None:
-        return holds(self.study, self._binary[0], values) if 0 in self._binary else None
+        return holds(self.study, self._binary_filters[0], values) if 0 in self._binary_filters else None
 
     def missing(self, rows: Sequence[Values]) -> list[Missing]:
-        return count_missing(self.study, [one.condition for one in self.formula.variables], rows)
+        return count_missing(self.study, [variable.condition for variable in self.formula.variables], rows)
 
     def screening(self, rows: Sequence[Values]) -> list[int]:
         """Count the patients who differ from each variable's most common value, and cross-tabulate binary variables."""
@@ -91,9 +91,11 @@ class Regression:
         for variable in self.formula.variables:
             frequencies = Counter(variable.value(self.study, row) for row in rows)
             counts.append(len(rows) - max(frequencies.values(), default=0))
-        flags = [[holds(self.study, one, row) for row in rows] for one in self._binary.values()]
-        for first, second in combinations(flags, 2):
-            cells = Counter(zip(first, second, strict=True))
+        flags = [
+            [holds(self.study, condition, row) for row in rows] for condition in self._binary_filters.values()
+        ]
+        for first_flags, second_flags in combinations(flags, 2):
+            cells = Counter(zip(first_flags, second_flags, strict=True))
             counts += [cells[cell] for cell in product((False, True), (False, True))]
         return counts
 
@@ -101,50 +103,64 @@ class Regression:
         self, rows: Sequence[Values], missing: Sequence[Missing], totals: Sequence[Sequence[int]]
     ) -> list[int] | Result:
         self._check_screening(totals[0])
-        columns = [[one.value(self.study, row) or 0 for row in rows] for one in self._terms]
+        columns = [[term.value(self.study, row) or 0 for row in rows] for term in self._terms]
         outcome = self.formula.variables[0]
         outcomes = [(outcome.value(self.study, row) or 0) / outcome.scale(self.study) for row in rows]
         if len(totals) == 1:
             return [*self._cross_products(columns, outcomes), *missing_vector(missing)]
         start = self._start(totals[1])
-        found = self._iterate(start, totals[2:])
-        if isinstance(found, Result):
-            return found
+        coefficients_or_result = self._iterate(start, totals[2:])
+        if isinstance(coefficients_or_result, Result):
+            return coefficients_or_result
         if len(totals) >= ROUNDS_MAX - 1:
             raise StopAggregation("no_convergence")
-        centred = [[one - mean for one in column] for column, mean in zip(columns, start.means, strict=True)]
-        design = [[1.0] * len(rows), *centred]
-        patients = list(zip(*design, strict=True))
-        is_first = len(totals) == 2
-        exposed = is_first and any(
-            numerics.inverse_form(start.factor, one) > LEVERAGE_MAX for one in patients
-        )
-        parts = [
-            _likelihood(self._family, dot(one, found), y) for one, y in zip(patients, outcomes, strict=True)
+        centred_columns = [
+            [term_value - mean for term_value in column]
+            for column, mean in zip(columns, start.means, strict=True)
         ]
-        deviances, residuals, weights = ([one[at] for one in parts] for at in range(3))
-        weighted = [list(map(mul, weights, column)) for column in design]
-        hessian = [dot(one, other) for at, one in enumerate(weighted) for other in design[: at + 1]]
+        design = [[1.0] * len(rows), *centred_columns]
+        design_rows = list(zip(*design, strict=True))
+        is_first = len(totals) == 2
+        has_high_leverage = is_first and any(
+            numerics.inverse_form(start.factor, design_row) > LEVERAGE_MAX for design_row in design_rows
+        )
+        likelihoods = [
+            _likelihood(self._family, dot(design_row, coefficients_or_result), observed)
+            for design_row, observed in zip(design_rows, outcomes, strict=True)
+        ]
+        deviances, residuals, weights = (
+            [likelihood[index] for likelihood in likelihoods] for index in range(3)
+        )
+        weighted_columns = [list(map(mul, weights, column)) for column in design]
+        hessian = [
+            dot(weighted_column, column)
+            for index, weighted_column in enumerate(weighted_columns)
+            for column in design[: index + 1]
+        ]
         sums = [fsum(deviances), *(dot(residuals, column) for column in design), *hessian]
-        return [int(exposed), *(round(one * UNIT) for one in sums)]
+        return [int(has_high_leverage), *(round(total * UNIT) for total in sums)]
 
     def _check_screening(self, counts: Sequence[int]) -> None:
-        smallest, variables = self.study.smallest, len(self.formula.variables)
-        for position, varying in enumerate(counts[:variables]):
-            if varying < smallest:
-                raise StopAggregation("small_group" if varying else "constant", position)
-        remaining = iter(counts[variables:])
-        for first, second in combinations(self._binary, 2):
-            cells = list(islice(remaining, 4))
-            if first == 0 and self._family == "logistic" and 0 in cells:
-                raise StopAggregation("separation", second)
+        smallest, variable_count = self.study.smallest, len(self.formula.variables)
+        for position, varying_count in enumerate(counts[:variable_count]):
+            if varying_count < smallest:
+                raise StopAggregation("small_group" if varying_count else "constant", position)
+        remaining_counts = iter(counts[variable_count:])
+        for first_position, second_position in combinations(self._binary_filters, 2):
+            cells = list(islice(remaining_counts, 4))
+            if first_position == 0 and self._family == "logistic" and 0 in cells:
+                raise StopAggregation("separation", second_position)
             if any(0 < cell < smallest for cell in cells):
-                raise StopAggregation("small_group", first, second)
+                raise StopAggregation("small_group", first_position, second_position)
 
     def _cross_products(self, columns: list[list[int]], outcomes: list[float]) -> list[int]:
         design = [[1] * len(outcomes), *columns]
-        responses = [round(_starting_response(self._family, one) * UNIT) for one in outcomes]
-        products = [sum(map(mul, one, other)) for at, one in enumerate(design) for other in design[: at + 1]]
+        responses = [round(_starting_response(self._family, outcome) * UNIT) for outcome in outcomes]
+        products = [
+            sum(map(mul, column, other_column))
+            for index, column in enumerate(design)
+            for other_column in design[: index + 1]
+        ]
         return [*(sum(map(mul, responses, column)) for column in design), *products]
 
     def _start(self, total: Sequence[int]) -> _Start:
@@ -154,34 +170,47 @@ class Regression:
         if persons < PATIENTS_PER_COEFFICIENT_MIN * self._size:
             raise StopAggregation("too_few_patients")
         # Centring in integers loses no precision, even if a mean is large in relation to the spread.
-        centred: Matrix = [[float(persons)]]
-        right = [responses[0] / UNIT]
-        for at in range(1, self._size):
-            centred.append(
-                [(persons * one - sums[at] * sums[by]) / persons for by, one in enumerate(products[at])]
+        centred_products: Matrix = [[float(persons)]]
+        right_side = [responses[0] / UNIT]
+        for row_index in range(1, self._size):
+            centred_products.append(
+                [
+                    (persons * cross_product - sums[row_index] * sums[column_index]) / persons
+                    for column_index, cross_product in enumerate(products[row_index])
+                ]
             )
-            right.append((persons * responses[at] - sums[at] * responses[0]) / (persons * UNIT))
+            right_side.append(
+                (persons * responses[row_index] - sums[row_index] * responses[0]) / (persons * UNIT)
+            )
         try:
-            factor = numerics.cholesky(centred)
-        except SingularMatrix as singular:
-            raise StopAggregation("collinear", *self._position(singular.position)) from None
+            factor = numerics.cholesky(centred_products)
+        except SingularMatrix as error:
+            raise StopAggregation("collinear", *self._position(error.position)) from None
         spreads = [
-            1.0 if not at or self._terms[at - 1].is_indicator else sqrt(row[at] / persons)
-            for at, row in enumerate(centred)
+            1.0
+            if not row_index or self._terms[row_index - 1].is_indicator
+            else sqrt(row[row_index] / persons)
+            for row_index, row in enumerate(centred_products)
         ]
-        means, missing = [one / persons for one in sums[1:]], total[self._size * (self._size + 3) // 2 :]
-        return _Start(persons, means, spreads, factor, numerics.solve(factor, right), missing)
+        means, missing = (
+            [column_sum / persons for column_sum in sums[1:]],
+            total[self._size * (self._size + 3) // 2 :],
+        )
+        return _Start(persons, means, spreads, factor, numerics.solve(factor, right_side), missing)
 
     def _iterate(self, start: _Start, totals: Sequence[Sequence[int]]) -> list[float] | Result:
         """Replay the Newton steps so far, and return the next coefficients to evaluate or else the result."""
-        current = best = start.coefficients
-        lowest = float("inf")
-        for exposed, *fixed in totals:
-            if exposed:
+        coefficients = best_coefficients = start.coefficients
+        lowest_deviance = float("inf")
+        for high_leverage_sites, *fixed_point_sums in totals:
+            if high_leverage_sites:
                 raise StopAggregation("small_group")
-            deviance, *sums = (one / UNIT for one in fixed)
-            if deviance > lowest + _DEVIANCE_TOLERANCE * (1 + abs(lowest)):
-                current = [(one + other) / 2 for one, other in zip(current, best, strict=True)]
+            deviance, *sums = (fixed_point_sum / UNIT for fixed_point_sum in fixed_point_sums)
+            if deviance > lowest_deviance + _DEVIANCE_TOLERANCE * (1 + abs(lowest_deviance)):
+                coefficients = [
+                    (coefficient + best_coefficient) / 2
+                    for coefficient, best_coefficient in zip(coefficients, best_coefficients, strict=True)
+                ]
                 continue
             if self._family == "logistic" and deviance < _SEPARATED_DEVIANCE:
                 raise StopAggregation("separation")
@@ -190,27 +219,33 @@ class Regression:
             except SingularMatrix:
                 raise StopAggregation("separation") from None
             step = numerics.solve(factor, sums)
-            best, lowest = current, deviance
-            current = [one + change for one, change in zip(best, step, strict=True)]
-            changes = [abs(one) for one in map(mul, step, start.spreads)]
+            best_coefficients, lowest_deviance = coefficients, deviance
+            coefficients = [
+                coefficient + change for coefficient, change in zip(best_coefficients, step, strict=True)
+            ]
+            changes = [abs(scaled_step) for scaled_step in map(mul, step, start.spreads)]
             if self._family == "linear" or max(changes) < STEP_TOLERANCE:
-                return self._result(start, current, factor, max(deviance, 0.0))
+                return self._result(start, coefficients, factor, max(deviance, 0.0))
             if max(changes) > _DIVERGING_STEP and dot(step, sums) < _FLAT_DECREMENT:
-                largest = max(range(1, self._size), key=changes.__getitem__, default=0)
-                raise StopAggregation("separation", *self._position(largest))
-        return current
+                largest_change_index = max(range(1, self._size), key=changes.__getitem__, default=0)
+                raise StopAggregation("separation", *self._position(largest_change_index))
+        return coefficients
 
     def _result(self, start: _Start, coefficients: list[float], factor: Matrix, deviance: float) -> Result:
-        """Undo the centring and the columns' scaling."""
+        """Build the final result, converting the coefficients from centred, scaled data back to the columns' units."""
         dispersion = deviance / (start.persons - self._size) if self._family == "linear" else 1.0
         contrasts = [[1.0, *(-mean for mean in start.means)]]
-        for at, term in enumerate(self._terms, 1):
-            contrasts.append([float(term.scale(self.study) * (other == at)) for other in range(self._size)])
+        for term_index, term in enumerate(self._terms, 1):
+            contrasts.append(
+                [float(term.scale(self.study) * (index == term_index)) for index in range(self._size)]
+            )
         return Result(
             missing=missing_totals(start.missing, self.study.smallest),
             persons=start.persons,
-            estimates=[dot(one, coefficients) for one in contrasts],
-            standard_errors=[sqrt(dispersion * numerics.inverse_form(factor, one)) for one in contrasts],
+            estimates=[dot(contrast, coefficients) for contrast in contrasts],
+            standard_errors=[
+                sqrt(dispersion * numerics.inverse_form(factor, contrast)) for contrast in contrasts
+            ],
             deviance=deviance,
         )
 
@@ -220,12 +255,12 @@ class Regression:
 
 
 def _triangle(numbers: Sequence[_N], size: int) -> list[list[_N]]:
-    remaining = iter(numbers)
-    return [list(islice(remaining, length)) for length in range(1, size + 1)]
+    remaining_numbers = iter(numbers)
+    return [list(islice(remaining_numbers, length)) for length in range(1, size + 1)]
 
 
 def _starting_response(family: Family, outcome: float) -> float:
-    """Return a finite stand-in for the link function of an outcome."""
+    """Return an approximation of the outcome's link function that is always finite, for the starting estimate."""
     if family == "logistic":
         return 4 * outcome - 2
     return log(outcome + 0.5) if family == "poisson" else outcome

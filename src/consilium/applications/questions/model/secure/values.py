@@ -25,24 +25,26 @@ class Missing(msgspec.Struct, frozen=True):
     out_of_range: int | None
 
 
-def listed_terms(study: Design, place: int) -> list[str]:
+def listed_terms(study: Design, column_index: int) -> list[str]:
     """Return the terms of a multi-valued column that its `values` or the study's questions name."""
-    return sorted({*study.columns[place].values, *matching.terms_of(study.cells, place)})
+    return sorted({*study.columns[column_index].values, *matching.terms_of(study.cells, column_index)})
 
 
 def values_of(study: Design, row: Row) -> dict[str, Value]:
     """Return a row as it is stored. A multi-valued column keeps only the listed terms that apply or are unknown."""
-    values = dict(zip((one.name for one in study.columns), row.values, strict=True))
-    for place, column in enumerate(study.columns):
+    values = dict(zip((column.name for column in study.columns), row.values, strict=True))
+    for index, column in enumerate(study.columns):
         if column.kind == "words":
-            truths = {term: matching.has_term(row, place, term) for term in listed_terms(study, place)}
-            values[column.name] = [_PREFIXES[one] + term for term, one in truths.items() if one in _PREFIXES]
+            truths = {term: matching.has_term(row, index, term) for term in listed_terms(study, index)}
+            values[column.name] = [
+                _PREFIXES[truth] + term for term, truth in truths.items() if truth in _PREFIXES
+            ]
     return values
 
 
-def value_at(study: Design, place: int, values: Values) -> Value:
+def value_at(study: Design, column_index: int, values: Values) -> Value:
     """Return a patient's value in a column. A number outside the column's range is missing."""
-    column = study.columns[place]
+    column = study.columns[column_index]
     value = values.get(column.name)
     if column.kind == "number":
         return value if isinstance(value, int) and column.low <= value <= column.high else None
@@ -66,15 +68,22 @@ def holds(study: Design, condition: Filter, values: Values) -> bool | None:
 
 def is_member(study: Design, group: Group, values: Values) -> bool:
     """Return whether a patient is known to meet all the conditions of a group."""
-    return all(holds(study, one, values) for one in group)
+    return all(holds(study, condition, values) for condition in group)
 
 
 def count_missing(study: Design, conditions: Sequence[Filter], rows: Sequence[Values]) -> list[Missing]:
     """Count the absent and the out-of-range values in each column that the conditions use, in column order."""
-    found = []
-    for place in sorted({one.column for one in conditions}):
-        name, used = study.columns[place].name, {one for one in conditions if one.column == place}
-        unusable = [row for row in rows if any(holds(study, one, row) is None for one in used)]
-        outside = sum(isinstance(row.get(name), int) for row in unusable)
-        found.append(Missing(name, len(unusable) - outside, outside))
-    return found
+    missing_columns = []
+    for column_index in sorted({condition.column for condition in conditions}):
+        name, column_conditions = (
+            study.columns[column_index].name,
+            {condition for condition in conditions if condition.column == column_index},
+        )
+        unusable_rows = [
+            row
+            for row in rows
+            if any(holds(study, condition, row) is None for condition in column_conditions)
+        ]
+        out_of_range_count = sum(isinstance(row.get(name), int) for row in unusable_rows)
+        missing_columns.append(Missing(name, len(unusable_rows) - out_of_range_count, out_of_range_count))
+    return missing_columns

@@ -1,4 +1,4 @@
-"""Build the minimal credential of a card: no ids, metadata, narratives, texts or displays of codes."""
+"""Build the minimal credential of a health card, which omits ids, metadata, narratives and display texts."""
 
 from __future__ import annotations
 
@@ -21,17 +21,21 @@ def series_of(doses: Sequence[Dose]) -> list[Sequence[Dose]]:
 
     A card has one name, so doses that were certified under different names need separate cards.
     """
-    series: dict[object, list[Dose]] = {}
-    for dose in sorted(doses, key=lambda one: one.vaccination.day):
-        one = dose.vaccination
-        series.setdefault((one.illnesses or one.codes, one.name, one.birth_date), []).append(dose)
-    return [*series.values()]
+    doses_by_series: dict[object, list[Dose]] = {}
+    for dose in sorted(doses, key=lambda dose: dose.vaccination.day):
+        vaccination = dose.vaccination
+        doses_by_series.setdefault(
+            (vaccination.illnesses or vaccination.codes, vaccination.name, vaccination.birth_date), []
+        ).append(dose)
+    return [*doses_by_series.values()]
 
 
 def content(series: Sequence[Dose], identity: Collection[str]) -> dict[str, Any]:
     """Return the `vc` claim without its `rid`. The patient is `resource:0`, and the doses follow in order."""
     resources = [_patient(series[0], identity), *map(_immunization, series)]
-    entries = [{"fullUrl": f"resource:{at}", "resource": one} for at, one in enumerate(resources)]
+    entries = [
+        {"fullUrl": f"resource:{index}", "resource": resource} for index, resource in enumerate(resources)
+    ]
     bundle = {"resourceType": "Bundle", "type": "collection", "entry": entries}
     is_covid = "COVID-19" in series[0].vaccination.illnesses
     return {
@@ -41,8 +45,8 @@ def content(series: Sequence[Dose], identity: Collection[str]) -> dict[str, Any]
 
 
 def _patient(dose: Dose, identity: Collection[str]) -> dict[str, Any]:
-    parts = {"family": dose.name.family, "given": list(dose.name.given)}
-    name = {key: value for key, value in parts.items() if value} or {"text": dose.vaccination.name}
+    name_parts = {"family": dose.name.family, "given": list(dose.name.given)}
+    name = {key: value for key, value in name_parts.items() if value} or {"text": dose.vaccination.name}
     return {
         "resourceType": "Patient",
         **({"name": [name]} if NAME in identity else {}),
@@ -51,15 +55,15 @@ def _patient(dose: Dose, identity: Collection[str]) -> dict[str, Any]:
 
 
 def _immunization(dose: Dose) -> dict[str, Any]:
-    one = dose.vaccination
+    vaccination = dose.vaccination
     return {
         "resourceType": "Immunization",
         "status": "completed",
         "vaccineCode": {
-            "coding": [{"system": SYSTEMS[code.system], "code": code.code} for code in one.codes]
+            "coding": [{"system": SYSTEMS[code.system], "code": code.code} for code in vaccination.codes]
         },
         "patient": {"reference": "resource:0"},
-        "occurrenceDateTime": one.day.isoformat(),
+        "occurrenceDateTime": vaccination.day.isoformat(),
         "performer": [{"actor": {"display": dose.performer}}],
-        **({"lotNumber": one.lot} if one.lot else {}),
+        **({"lotNumber": vaccination.lot} if vaccination.lot else {}),
     }

@@ -36,27 +36,33 @@ def read(raw: bytes, link_key: str | None = None) -> Presented:
     except ValueError:
         raise BAD_CARD("the input is not text; if it is an image, scan its QR code first") from None
     if text.startswith("{"):
-        return _cards(_in_json(jws.json_object(raw, "the file")))
+        return _checked_cards(_cards_in_json(jws.json_object(raw, "the file")))
     if "shlink:/" in text:
         return Presented(link=links.read(text))
     if not text.startswith("eyJ"):
-        return _cards(qr_codes.read(text))
-    if links.ENCRYPTED.fullmatch(joined := "".join(text.split())):
-        return _decrypted(joined, link_key)
+        return _checked_cards(qr_codes.read(text))
+    if links.ENCRYPTED.fullmatch(compact_text := "".join(text.split())):
+        return _read_encrypted(compact_text, link_key)
     # A file can have one JWS on each line, or one JWS that an editor has wrapped.
-    return _cards(text.split() if joined.count(".") > 2 else [joined])
+    return _checked_cards(text.split() if compact_text.count(".") > 2 else [compact_text])
 
 
-def read_all(parts: Sequence[bytes], link_key: str | None = None) -> Presented:
-    """Read several inputs as one. The chunks of a QR code can be in different inputs."""
-    if len(parts) == 1:
-        return read(parts[0], link_key)
-    scanned = [text for one in parts if b"shc:" in (text := as_utf8(one).strip())[:_PREFIX_BYTES_MAX].lower()]
-    others = [one for one in parts if as_utf8(one).strip() not in scanned]
-    found = [read(one, link_key) for one in (*others, *filter(None, [b"\n".join(scanned)]))]
-    if not all(one.cards for one in found):
+def read_all(raw_inputs: Sequence[bytes], link_key: str | None = None) -> Presented:
+    """Read several inputs and combine their cards. The chunks of a QR code can be in different inputs."""
+    if len(raw_inputs) == 1:
+        return read(raw_inputs[0], link_key)
+    qr_texts = [
+        text
+        for raw_input in raw_inputs
+        if b"shc:" in (text := as_utf8(raw_input).strip())[:_PREFIX_BYTES_MAX].lower()
+    ]
+    other_inputs = [raw_input for raw_input in raw_inputs if as_utf8(raw_input).strip() not in qr_texts]
+    parsed_inputs = [
+        read(raw_input, link_key) for raw_input in (*other_inputs, *filter(None, [b"\n".join(qr_texts)]))
+    ]
+    if not all(parsed_input.cards for parsed_input in parsed_inputs):
         raise BAD_CARD("an input is a link or an unsigned file, so pass it separately")
-    return _cards([card for one in found for card in one.cards])
+    return _checked_cards([card for parsed_input in parsed_inputs for card in parsed_input.cards])
 
 
 def write_file(cards: Sequence[str]) -> bytes:
@@ -64,7 +70,7 @@ def write_file(cards: Sequence[str]) -> bytes:
     return json.dumps({"verifiableCredential": list(cards)}).encode()
 
 
-def _decrypted(text: str, link_key: str | None) -> Presented:
+def _read_encrypted(text: str, link_key: str | None) -> Presented:
     if link_key is None:
         raise BAD_CARD(
             "it is the encrypted file of a SMART Health Link, so pass the link to "
@@ -72,29 +78,33 @@ def _decrypted(text: str, link_key: str | None) -> Presented:
         )
     content = jws.json_object(links.decrypt(text, link_key), "the decrypted file")
     if "verifiableCredential" in content:
-        return _cards(_in_json(content))
+        return _checked_cards(_cards_in_json(content))
     if not isinstance(content.get("resourceType"), str):
         raise BAD_CARD("the decrypted file contains neither health cards nor a FHIR resource")
     return Presented(resource=content)
 
 
-def _in_json(value: dict[str, Any]) -> list[Any]:
-    if value.get("resourceType") != "Parameters":
-        if not isinstance(cards := value.get("verifiableCredential"), list):
+def _cards_in_json(document: dict[str, Any]) -> list[Any]:
+    if document.get("resourceType") != "Parameters":
+        if not isinstance(cards := document.get("verifiableCredential"), list):
             raise BAD_CARD("verifiableCredential is missing or is not an array")
         return cards
-    parameters = value.get("parameter", [])
-    if not isinstance(parameters, list) or not all(isinstance(one, dict) for one in parameters):
+    parameters = document.get("parameter", [])
+    if not isinstance(parameters, list) or not all(isinstance(parameter, dict) for parameter in parameters):
         raise BAD_CARD("Parameters.parameter is not an array of objects")
-    return [one.get("valueString") for one in parameters if one.get("name") == "verifiableCredential"]
+    return [
+        parameter.get("valueString")
+        for parameter in parameters
+        if parameter.get("name") == "verifiableCredential"
+    ]
 
 
-def _cards(found: list[Any]) -> Presented:
-    if not found:
+def _checked_cards(cards: list[Any]) -> Presented:
+    if not cards:
         raise BAD_CARD("the input contains no card")
-    if len(found) > CARDS_MAX:
-        raise BAD_CARD(f"the input contains {len(found)} cards, and the limit is {CARDS_MAX}")
-    for index, one in enumerate(found):
-        if not isinstance(one, str):
+    if len(cards) > CARDS_MAX:
+        raise BAD_CARD(f"the input contains {len(cards)} cards, and the limit is {CARDS_MAX}")
+    for index, card in enumerate(cards):
+        if not isinstance(card, str):
             raise BAD_CARD(f"verifiableCredential[{index}] is not a string")
-    return Presented(tuple(one.strip() for one in found))
+    return Presented(tuple(card.strip() for card in cards))

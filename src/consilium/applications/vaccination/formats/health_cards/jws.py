@@ -62,13 +62,13 @@ def decode(text: str) -> Card:
         raise BAD_CARD("the card is not a compact JWS, which has three base64url parts separated by dots")
     encoded_header, encoded_payload, _ = text.split(".")
     header = json_object(from_base64url(encoded_header, "the header"), "the header")
-    if missing := [name for name in ("alg", "zip", "kid") if not _is_text(header.get(name))]:
-        raise BAD_CARD(f"the header lacks {' and '.join(missing)}")
-    for name, required in (("alg", ALGORITHM), ("zip", "DEF")):
-        if header[name] != required:
-            raise BAD_CARD(f"the header's {name} is {header[name][:20]!r}, but it must be {required}")
+    if missing_fields := [name for name in ("alg", "zip", "kid") if not _is_text(header.get(name))]:
+        raise BAD_CARD(f"the header lacks {' and '.join(missing_fields)}")
+    for name, required_value in (("alg", ALGORITHM), ("zip", "DEF")):
+        if header[name] != required_value:
+            raise BAD_CARD(f"the header's {name} is {header[name][:20]!r}, but it must be {required_value}")
     payload = inflate(from_base64url(encoded_payload, "the payload"), PAYLOAD_BYTES_MAX)
-    return _card(text, header["kid"], json_object(payload, "the payload"))
+    return _parse_card(text, header["kid"], json_object(payload, "the payload"))
 
 
 def is_signed_by(card: Card, key: ECKey) -> bool:
@@ -92,14 +92,14 @@ def inflate(compressed: bytes, bytes_max: int) -> bytes:
     """Decompress raw DEFLATE data to at most `bytes_max` bytes. Raises `vaccination.bad_card`."""
     decompressor = zlib.decompressobj(-zlib.MAX_WBITS)
     try:
-        plain = decompressor.decompress(compressed, bytes_max + 1)
+        payload = decompressor.decompress(compressed, bytes_max + 1)
     except zlib.error:
         raise BAD_CARD("the payload is not raw DEFLATE") from None
-    if len(plain) > bytes_max:
+    if len(payload) > bytes_max:
         raise BAD_CARD(f"the payload expands to more than {bytes_max} bytes")
     if not decompressor.eof:
         raise BAD_CARD("the payload is not raw DEFLATE, or its end is missing")
-    return plain
+    return payload
 
 
 def from_base64url(text: str, description: str) -> bytes:
@@ -113,41 +113,41 @@ def from_base64url(text: str, description: str) -> bytes:
 def json_object(raw: bytes, description: str) -> dict[str, Any]:
     """Parse a JSON object that repeats no key. Raises `vaccination.bad_card`."""
     try:
-        value = text_files.read_json(raw, description)
+        parsed_json = text_files.read_json(raw, description)
     except (ValueError, Refused) as error:
         raise BAD_CARD(f"{description} cannot be read: {error}") from None
-    return _object(value, description)
+    return _require_object(parsed_json, description)
 
 
-def _card(text: str, kid: str, claims: dict[str, Any]) -> Card:
+def _parse_card(text: str, kid: str, claims: dict[str, Any]) -> Card:
     if not _is_text(claims.get("iss")):
         raise BAD_CARD("iss is missing or is not a string")
-    credential = _object(claims.get("vc"), "vc")
+    credential = _require_object(claims.get("vc"), "vc")
     types = credential.get("type")
     if not isinstance(types, list) or HEALTH_CARD not in types:
         raise BAD_CARD(f"vc.type does not contain {HEALTH_CARD}")
-    subject = _object(credential.get("credentialSubject"), "vc.credentialSubject")
-    bundle = _object(subject.get("fhirBundle"), "vc.credentialSubject.fhirBundle")
+    subject = _require_object(credential.get("credentialSubject"), "vc.credentialSubject")
+    bundle = _require_object(subject.get("fhirBundle"), "vc.credentialSubject.fhirBundle")
     if bundle.get("resourceType") != "Bundle":
         raise BAD_CARD("vc.credentialSubject.fhirBundle is not a Bundle")
     rid = credential.get("rid")
     if rid is not None and not (isinstance(rid, str) and RID.fullmatch(rid)):
         raise BAD_CARD("vc.rid must have 1 to 24 base64url characters")
-    expires = None if claims.get("exp") is None else _time(claims, "exp")
-    known_types = tuple(one for one in types if isinstance(one, str))
-    return Card(text, kid, claims["iss"], _time(claims, "nbf"), expires, rid, known_types, bundle)
+    expires_s = None if claims.get("exp") is None else _read_time(claims, "exp")
+    type_names = tuple(type_name for type_name in types if isinstance(type_name, str))
+    return Card(text, kid, claims["iss"], _read_time(claims, "nbf"), expires_s, rid, type_names, bundle)
 
 
-def _time(claims: dict[str, Any], name: str) -> float:
-    value = claims.get(name)
-    if isinstance(value, bool) or not isinstance(value, int | float):
+def _read_time(claims: dict[str, Any], name: str) -> float:
+    time_s = claims.get(name)
+    if isinstance(time_s, bool) or not isinstance(time_s, int | float):
         raise BAD_CARD(f"{name} is missing or is not a number")
-    if not 0 <= value <= TIME_MAX_S:
+    if not 0 <= time_s <= TIME_MAX_S:
         raise BAD_CARD(f"{name} is not a time in seconds since 1970; the issuer may have used milliseconds")
-    return value
+    return time_s
 
 
-def _object(value: object, description: str) -> dict[str, Any]:
+def _require_object(value: object, description: str) -> dict[str, Any]:
     if not isinstance(value, dict):
         raise BAD_CARD(f"{description} is missing or is not a JSON object")
     return value

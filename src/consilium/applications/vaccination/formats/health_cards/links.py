@@ -61,11 +61,11 @@ def read(text: str) -> Link:
     payload = jws.json_object(jws.from_base64url(match[1], "the link"), "the link")
     if payload.get("v", 1) != 1:
         raise BAD_CARD("the link's version (v) is not 1, which is the only supported version")
-    url, key, expires = _text(payload, "url"), _text(payload, "key"), payload.get("exp")
+    url, key, expires_s = _read_text(payload, "url"), _read_text(payload, "key"), payload.get("exp")
     if not url or not _KEY.fullmatch(key):
         raise BAD_CARD("the link needs a url, and a key of 43 base64url characters")
-    expires = expires if isinstance(expires, int | float) else None
-    return Link(url, _text(payload, "flag"), _text(payload, "label"), expires, key)
+    expires_s = expires_s if isinstance(expires_s, int | float) else None
+    return Link(url, _read_text(payload, "flag"), _read_text(payload, "label"), expires_s, key)
 
 
 def decrypt(text: str, key_or_link: str) -> bytes:
@@ -81,8 +81,8 @@ def decrypt(text: str, key_or_link: str) -> bytes:
         ) from None
 
 
-def _text(payload: dict[str, Any], name: str) -> str:
-    value = payload.get(name, "")
-    if not isinstance(value, str):
+def _read_text(payload: dict[str, Any], name: str) -> str:
+    text = payload.get(name, "")
+    if not isinstance(text, str):
         raise BAD_CARD(f"the link's {name} is not a string")
-    return value
+    return text

@@ -26,12 +26,15 @@ _MALFORMED: Final = "the QR text is not shc:/ followed by pairs of digits"
 
 def write(jws: str) -> list[str]:
     """Return the text of a card's QR code, or of several chunks of equal size if the card is too long for one."""
-    digits = "".join(f"{ord(one) - _OFFSET:02}" for one in jws)
+    digits = "".join(f"{ord(char) - _OFFSET:02}" for char in jws)
     if len(jws) <= SINGLE_CHARS_MAX:
         return [PREFIX + digits]
-    count = -(-len(jws) // CHUNK_CHARS_MAX)
-    size = 2 * -(-len(jws) // count)
-    return [f"{PREFIX}{at + 1}/{count}/{digits[at * size : (at + 1) * size]}" for at in range(count)]
+    chunk_count = -(-len(jws) // CHUNK_CHARS_MAX)
+    chunk_digits = 2 * -(-len(jws) // chunk_count)
+    return [
+        f"{PREFIX}{index + 1}/{chunk_count}/{digits[index * chunk_digits : (index + 1) * chunk_digits]}"
+        for index in range(chunk_count)
+    ]
 
 
 def read(text: str) -> list[str]:
@@ -40,41 +43,43 @@ def read(text: str) -> list[str]:
     Raises:
         Refused: `vaccination.bad_card`, which names any missing chunks.
     """
-    before, *codes = _SCANNER_PREFIX.sub("", "".join(text.split()).lower()).split(PREFIX)
-    if before or not codes:
+    leading_text, *codes = _SCANNER_PREFIX.sub("", "".join(text.split()).lower()).split(PREFIX)
+    if leading_text or not codes:
         raise BAD_CARD(_MALFORMED)
     cards: list[str] = []
     chunks: dict[int, str] = {}
-    counts: set[int] = set()
+    chunk_counts: set[int] = set()
     for code in codes:
         if (match := _CODE.fullmatch(code)) is None:
             raise BAD_CARD(_MALFORMED)
-        part = "".join(chr(int(match[3][at : at + 2]) + _OFFSET) for at in range(0, len(match[3]), 2))
+        jws_text = "".join(
+            chr(int(match[3][offset : offset + 2]) + _OFFSET) for offset in range(0, len(match[3]), 2)
+        )
         if match[1] is None:
-            cards.append(part)
+            cards.append(jws_text)
             continue
         number, count = int(match[1]), int(match[2])
         if number > count:
             raise BAD_CARD(f"there is no QR code {number} of {count}")
-        counts.add(count)
-        if chunks.setdefault(number, part) != part or len(counts) > 1:
+        chunk_counts.add(count)
+        if chunks.setdefault(number, jws_text) != jws_text or len(chunk_counts) > 1:
             raise BAD_CARD("the QR codes are chunks of different cards, so scan one card at a time")
-    if counts:
-        cards.append(_join(chunks, counts.pop()))
+    if chunk_counts:
+        cards.append(_join(chunks, chunk_counts.pop()))
     return list(dict.fromkeys(cards))
 
 
-def image(text: str, kind: str = "svg", scale: int = 4) -> bytes:
+def image(text: str, image_format: str = "svg", scale: int = 4) -> bytes:
     """Draw QR text as an SVG or PNG image, with the byte segment and the numeric segment that verifiers expect."""
     prefix, _, digits = text.rpartition("/")
     segments = [(f"{prefix}/", consts.MODE_BYTE), (digits, consts.MODE_NUMERIC)]
     output = BytesIO()
     code = segno.make_qr(segments, error="l")  # type: ignore[arg-type]  # The stubs omit lists of segments.
-    code.save(output, kind=kind, scale=scale, border=QUIET_ZONE_MODULES, light="#fff")
+    code.save(output, kind=image_format, scale=scale, border=QUIET_ZONE_MODULES, light="#fff")
     return output.getvalue()
 
 
 def _join(chunks: dict[int, str], count: int) -> str:
-    if missing := [str(number) for number in range(1, count + 1) if number not in chunks]:
-        raise BAD_CARD(f"the card has {count} QR codes, and these are missing: {', '.join(missing)}")
+    if missing_numbers := [str(number) for number in range(1, count + 1) if number not in chunks]:
+        raise BAD_CARD(f"the card has {count} QR codes, and these are missing: {', '.join(missing_numbers)}")
     return "".join(chunks[number] for number in range(1, count + 1))

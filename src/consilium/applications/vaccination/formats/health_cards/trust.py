@@ -21,7 +21,7 @@ from consilium.formats import text_files
 
 FILE_BYTES_MAX: Final = 32 * 1024 * 1024
 ANY_ISSUER: Final = "*"
-"""The address of a key set that was given without its issuer."""
+"""The placeholder issuer address for a key set that was loaded without naming its issuer."""
 PATH_VARIABLE: Final = "CONSILIUM_CARD_TRUST_LIST"
 
 ISSUER: Final = re.compile(
@@ -44,7 +44,10 @@ class RevocationList(msgspec.Struct, frozen=True):
     def revokes(self, rid: str, issued_s: float) -> bool:
         """Return whether the list revokes a card."""
         entries = (entry.partition(".") for entry in self.rids if entry.startswith(rid))
-        return any(listed == rid and (not time or issued_s < float(time)) for listed, _, time in entries)
+        return any(
+            revoked_rid == rid and (not revoked_at or issued_s < float(revoked_at))
+            for revoked_rid, _, revoked_at in entries
+        )
 
 
 class PublicKey(msgspec.Struct, frozen=True):
@@ -57,12 +60,12 @@ class PublicKey(msgspec.Struct, frozen=True):
 
     def jwk(self) -> dict[str, Any]:
         """Return the key as a member of a JSON Web Key Set."""
-        version = {} if self.crl_version is None else {"crlVersion": self.crl_version}
-        fixed = {"kty": "EC", "use": "sig", "alg": "ES256", "crv": "P-256"}
-        return {**fixed, "kid": self.kid, "x": self.x, "y": self.y, **version}
+        version_field = {} if self.crl_version is None else {"crlVersion": self.crl_version}
+        constant_fields = {"kty": "EC", "use": "sig", "alg": "ES256", "crv": "P-256"}
+        return {**constant_fields, "kid": self.kid, "x": self.x, "y": self.y, **version_field}
 
-    def imported(self) -> ECKey:
-        """Return the key for verification."""
+    def to_ec_key(self) -> ECKey:
+        """Return the key as an `ECKey` that can verify signatures."""
         return ECKey.import_key({"kty": "EC", "crv": "P-256", "x": self.x, "y": self.y})
 
 
@@ -91,75 +94,84 @@ def load(path: Path, iss: str | None = None, name: str = "", crls: Sequence[Path
     if "issuerInfo" in content:
         if iss is not None or name or crls:
             raise BAD_TRUST_LIST(f"{path} already names its issuers and contains their revocation lists")
-        return _snapshot(content["issuerInfo"])
+        return _parse_snapshot(content["issuerInfo"])
     if iss is not None and not ISSUER.fullmatch(iss):
         raise BAD_TRUST_LIST(f"the issuer {iss[:200]!r} must begin with https:// and must not end with /")
-    keys = _keys(content.get("keys"), str(path))
+    keys = _parse_keys(content.get("keys"), str(path))
     if not keys:
         raise BAD_TRUST_LIST(f"{path} contains no ES256 signing key")
-    beside = (path.parent / "crl" / f"{one.kid}.json" for one in keys if _FILE_NAME.fullmatch(one.kid))
-    lists = [_revocation_list(_read(one), str(one)) for one in (*filter(Path.is_file, beside), *crls)]
-    if unknown := {one.kid for one in lists} - {one.kid for one in keys}:
-        raise BAD_TRUST_LIST(f"a revocation list is for the key {min(unknown)[:60]}, which {path} lacks")
-    return {iss or ANY_ISSUER: Issuer(iss or ANY_ISSUER, name, keys, _newest(lists))}
+    published_crl_paths = (
+        path.parent / "crl" / f"{key.kid}.json" for key in keys if _FILE_NAME.fullmatch(key.kid)
+    )
+    revocation_lists = [
+        _revocation_list(_read(crl_path), str(crl_path))
+        for crl_path in (*filter(Path.is_file, published_crl_paths), *crls)
+    ]
+    if unknown_kids := {crl.kid for crl in revocation_lists} - {key.kid for key in keys}:
+        raise BAD_TRUST_LIST(f"a revocation list is for the key {min(unknown_kids)[:60]}, which {path} lacks")
+    return {iss or ANY_ISSUER: Issuer(iss or ANY_ISSUER, name, keys, _newest_per_key(revocation_lists))}
 
 
-def _snapshot(entries: object) -> TrustList:
+def _parse_snapshot(issuer_infos: object) -> TrustList:
     issuers: TrustList = {}
-    for index, entry in enumerate(_convert(entries, list[dict[str, Any]], "issuerInfo")):
-        where = f"issuerInfo[{index}]"
-        about = _convert(entry.get("issuer"), dict[str, Any], f"{where}.issuer")
-        iss = _convert(about.get("iss"), str, f"{where}.issuer.iss")
+    for index, issuer_info in enumerate(_convert(issuer_infos, list[dict[str, Any]], "issuerInfo")):
+        location = f"issuerInfo[{index}]"
+        issuer_fields = _convert(issuer_info.get("issuer"), dict[str, Any], f"{location}.issuer")
+        iss = _convert(issuer_fields.get("iss"), str, f"{location}.issuer.iss")
         if iss == ANY_ISSUER:
-            raise BAD_TRUST_LIST(f"{where}.issuer.iss is not an address")
-        name = _convert(about.get("name", ""), str, f"{where}.issuer.name")
-        listed = _convert(entry.get("crls") or [], list[Any], f"{where}.crls")
-        lists = [_revocation_list(one, f"{where}.crls") for one in listed]
-        earlier = issuers.get(iss, Issuer(iss, name, [], []))
-        keys = [*earlier.keys, *_keys(entry.get("keys") or [], where)]
-        issuers[iss] = Issuer(iss, earlier.name, keys, _newest([*earlier.crls, *lists]))
+            raise BAD_TRUST_LIST(f"{location}.issuer.iss is not an address")
+        name = _convert(issuer_fields.get("name", ""), str, f"{location}.issuer.name")
+        raw_crls = _convert(issuer_info.get("crls") or [], list[Any], f"{location}.crls")
+        revocation_lists = [_revocation_list(raw_crl, f"{location}.crls") for raw_crl in raw_crls]
+        existing_issuer = issuers.get(iss, Issuer(iss, name, [], []))
+        keys = [*existing_issuer.keys, *_parse_keys(issuer_info.get("keys") or [], location)]
+        issuers[iss] = Issuer(
+            iss, existing_issuer.name, keys, _newest_per_key([*existing_issuer.crls, *revocation_lists])
+        )
     return issuers
 
 
-def _keys(members: object, where: str) -> list[PublicKey]:
+def _parse_keys(jwks: object, location: str) -> list[PublicKey]:
     """Return the ES256 signing keys of a key set, which may also hold keys for other purposes."""
     keys = []
-    for index, member in enumerate(_convert(members, list[dict[str, Any]], f"{where}: keys")):
-        if "d" in member:
-            raise BAD_TRUST_LIST(f"{where}: keys[{index}] is a private key")
-        purpose = member.get("kty"), member.get("crv"), member.get("use", "sig"), member.get("alg", "ES256")
-        if purpose != ("EC", "P-256", "sig", "ES256"):
+    for index, jwk in enumerate(_convert(jwks, list[dict[str, Any]], f"{location}: keys")):
+        if "d" in jwk:
+            raise BAD_TRUST_LIST(f"{location}: keys[{index}] is a private key")
+        key_type = jwk.get("kty"), jwk.get("crv"), jwk.get("use", "sig"), jwk.get("alg", "ES256")
+        if key_type != ("EC", "P-256", "sig", "ES256"):
             continue
-        key = _convert(member, PublicKey, f"{where}: keys[{index}]")
+        key = _convert(jwk, PublicKey, f"{location}: keys[{index}]")
         try:
-            key.imported()
+            key.to_ec_key()
         except (JoseError, ValueError):
-            raise BAD_TRUST_LIST(f"{where}: keys[{index}] is not a point on the curve P-256") from None
+            raise BAD_TRUST_LIST(f"{location}: keys[{index}] is not a point on the curve P-256") from None
         keys.append(key)
     return keys
 
 
-def _revocation_list(value: object, where: str) -> RevocationList:
-    found = _convert(value, RevocationList, where)
-    if wrong := next((one for one in found.rids if not _ENTRY.fullmatch(one)), None):
-        raise BAD_TRUST_LIST(f"{where}: rids contains {wrong[:60]!r}, which is neither RID nor RID.TIME")
-    return found
+def _revocation_list(raw_crl: object, location: str) -> RevocationList:
+    crl = _convert(raw_crl, RevocationList, location)
+    if invalid_rid := next((rid for rid in crl.rids if not _ENTRY.fullmatch(rid)), None):
+        raise BAD_TRUST_LIST(
+            f"{location}: rids contains {invalid_rid[:60]!r}, which is neither RID nor RID.TIME"
+        )
+    return crl
 
 
-def _newest(lists: Iterable[RevocationList]) -> list[RevocationList]:
-    return list({one.kid: one for one in sorted(lists, key=lambda one: one.ctr)}.values())
+def _newest_per_key(revocation_lists: Iterable[RevocationList]) -> list[RevocationList]:
+    return list({crl.kid: crl for crl in sorted(revocation_lists, key=lambda crl: crl.ctr)}.values())
 
 
 def _read(path: Path) -> dict[str, Any]:
     try:
-        value = text_files.read_json(read_given(path, FILE_BYTES_MAX), str(path))
+        parsed_json = text_files.read_json(read_given(path, FILE_BYTES_MAX), str(path))
     except ValueError as error:
         raise BAD_TRUST_LIST(f"{path}: {error}") from None
-    return _convert(value, dict[str, Any], str(path))
+    return _convert(parsed_json, dict[str, Any], str(path))
 
 
-def _convert(value: object, kind: type[_T], where: str) -> _T:
+def _convert(value: object, expected_type: type[_T], location: str) -> _T:
     try:
-        return msgspec.convert(value, kind, strict=False)  # Some issuers write counters as strings.
+        return msgspec.convert(value, expected_type, strict=False)  # Some issuers write counters as strings.
     except msgspec.ValidationError as error:
-        raise BAD_TRUST_LIST(f"{where}: {error}") from None
+        raise BAD_TRUST_LIST(f"{location}: {error}") from None

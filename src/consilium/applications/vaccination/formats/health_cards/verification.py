@@ -1,4 +1,4 @@
-"""Verify health cards against a trust list, and describe what they say."""
+"""Verify health cards against a trust list, and describe their content."""
 
 from __future__ import annotations
 
@@ -40,11 +40,11 @@ def describe(presented: inputs.Presented, issuers: trust.TrustList | None, now_s
             "content": {**summarise(bundle), "fhir": resource},
             "note": "The file is not signed, so nothing shows who wrote it.",
         }
-    return {"cards": [verify(one, issuers, now_s) for one in presented.cards]}
+    return {"cards": [verify(card, issuers, now_s) for card in presented.cards]}
 
 
 def verify(text: str, issuers: trust.TrustList | None, now_s: float) -> dict[str, Any]:
-    """Verify one JWS. A card is acceptable only if the result's `status` is `valid`, and `reason` says why not.
+    """Verify one JWS. Accept a card only if the result's `status` is `valid`; otherwise `reason` explains the problem.
 
     If a trust list is given and the signature does not verify, the result omits the card's content.
     """
@@ -54,29 +54,33 @@ def verify(text: str, issuers: trust.TrustList | None, now_s: float) -> dict[str
         return _result("malformed", error.detail)
     if issuers is None:
         return _result("not-verified", NOT_VERIFIED, signature="not verified", **_content(card))
-    claimed = {"iss": card.iss, "kid": card.kid}
+    claimed_signer = {"iss": card.iss, "kid": card.kid}
     issuer = issuers.get(card.iss) or issuers.get(trust.ANY_ISSUER)
     if issuer is None:
-        return _result("untrusted", "the issuer is not on the trust list", **claimed)
-    key = next((one for one in issuer.keys if one.kid == card.kid), None)
+        return _result("untrusted", "the issuer is not on the trust list", **claimed_signer)
+    key = next((public_key for public_key in issuer.keys if public_key.kid == card.kid), None)
     if key is None:
-        return _result("untrusted", "the issuer has no key with this kid on the trust list", **claimed)
-    if not jws.is_signed_by(card, key.imported()):
-        return _result("bad-signature", "the signature does not verify", **claimed)
-    revoked = _is_revoked(card, key, issuer)
-    status, reason = _standing(card, revoked, now_s)
-    return _result(status, reason, signature="valid", issuer=issuer.name, revoked=revoked, **_content(card))
+        return _result("untrusted", "the issuer has no key with this kid on the trust list", **claimed_signer)
+    if not jws.is_signed_by(card, key.to_ec_key()):
+        return _result("bad-signature", "the signature does not verify", **claimed_signer)
+    is_revoked = _is_revoked(card, key, issuer)
+    status, reason = _card_status(card, is_revoked, now_s)
+    return _result(
+        status, reason, signature="valid", issuer=issuer.name, revoked=is_revoked, **_content(card)
+    )
 
 
 def summarise(bundle: dict[str, Any]) -> dict[str, Any]:
     """Return a bundle's patient, the number of resources of each type, and its doses."""
-    resources = [_object(one.get("resource")) for one in _objects(bundle.get("entry"))]
-    patients = [one for one in resources if one.get("resourceType") == "Patient"]
-    counts = Counter(_text(one.get("resourceType")) for one in resources if one)
+    resources = [_object(bundle_entry.get("resource")) for bundle_entry in _objects(bundle.get("entry"))]
+    patients = [resource for resource in resources if resource.get("resourceType") == "Patient"]
+    counts_by_type = Counter(_text(resource.get("resourceType")) for resource in resources if resource)
     return {
         "patient": _patient(patients[0]) if len(patients) == 1 else None,
-        "resources": dict(sorted(counts.items())),
-        "doses": [_dose(one) for one in resources if one.get("resourceType") == "Immunization"],
+        "resources": dict(sorted(counts_by_type.items())),
+        "doses": [
+            _dose(resource) for resource in resources if resource.get("resourceType") == "Immunization"
+        ],
     }
 
 
@@ -86,7 +90,7 @@ def _result(status: Status, reason: str, **details: Any) -> dict[str, Any]:
 
 def _is_revoked(card: jws.Card, key: trust.PublicKey, issuer: trust.Issuer) -> bool | None:
     """Return whether the card is revoked, or None if the trust list lacks the key's current revocation list."""
-    crl = next((one for one in issuer.crls if one.kid == key.kid), None)
+    crl = next((revocation_list for revocation_list in issuer.crls if revocation_list.kid == key.kid), None)
     if crl is not None and crl.method != "rid":
         return None
     if card.rid is None:
@@ -98,14 +102,14 @@ def _is_revoked(card: jws.Card, key: trust.PublicKey, issuer: trust.Issuer) -> b
     return False
 
 
-def _standing(card: jws.Card, revoked: bool | None, now_s: float) -> tuple[Status, str]:
-    if revoked:
+def _card_status(card: jws.Card, is_revoked: bool | None, now_s: float) -> tuple[Status, str]:
+    if is_revoked:
         return "revoked", "the issuer has revoked the card"
     if card.exp is not None and card.exp < now_s:
         return "expired", f"the card expired on {dates.day_of(int(card.exp * 1000))}"
     if card.nbf > now_s + CLOCK_SKEW_S:
         return "not-yet-valid", f"the card is not valid before {dates.day_of(int(card.nbf * 1000))}"
-    if revoked is None:
+    if is_revoked is None:
         return "revocation-unknown", "the trust list lacks a current, supported revocation list for this key"
     return "valid", ""
 
@@ -117,9 +121,13 @@ def _content(card: jws.Card) -> dict[str, Any]:
 
 def _patient(patient: dict[str, Any]) -> dict[str, Any]:
     names = _objects(patient.get("name"))
-    name = next((one for one in names if one.get("use") == "official"), names[0] if names else {})
+    name = next(
+        (human_name for human_name in names if human_name.get("use") == "official"), names[0] if names else {}
+    )
     given = name.get("given")
-    given = [one for one in given if isinstance(one, str)] if isinstance(given, list) else []
+    given = (
+        [given_name for given_name in given if isinstance(given_name, str)] if isinstance(given, list) else []
+    )
     family = _text(name.get("family"))
     return {
         "name": " ".join(filter(None, (*given, family))) or _text(name.get("text")),
@@ -132,12 +140,15 @@ def _patient(patient: dict[str, Any]) -> dict[str, Any]:
 def _dose(immunization: dict[str, Any]) -> dict[str, Any]:
     coding = next(iter(_objects(_object(immunization.get("vaccineCode")).get("coding"))), {})
     system, code = _text(coding.get("system")), _text(coding.get("code"))
-    known = vaccines.ALIASES.get(system)
-    performers = (_object(one.get("actor")).get("display") for one in _objects(immunization.get("performer")))
+    system_name = vaccines.ALIASES.get(system)
+    performers = (
+        _object(performer.get("actor")).get("display")
+        for performer in _objects(immunization.get("performer"))
+    )
     return {
         "system": system,
         "code": code,
-        "against": list(vaccines.against(vaccines.Code(known, code))) if known else [],
+        "against": list(vaccines.against(vaccines.Code(system_name, code))) if system_name else [],
         "date": _text(immunization.get("occurrenceDateTime") or immunization.get("occurrenceString")),
         "lot": _text(immunization.get("lotNumber")),
         "status": _text(immunization.get("status")),
@@ -155,4 +166,4 @@ def _object(value: object) -> dict[str, Any]:
 
 
 def _objects(value: object) -> list[dict[str, Any]]:
-    return [one for one in value if isinstance(one, dict)] if isinstance(value, list) else []
+    return [element for element in value if isinstance(element, dict)] if isinstance(value, list) else []

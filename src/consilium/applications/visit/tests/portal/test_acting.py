@@ -23,7 +23,7 @@ from tests.web.conftest import (
 )
 
 
-async def test_a_patient_books_once_and_joins_over_a_line_that_fails(
+async def test_browser_client_books_once_and_joins_despite_connection_failures(
     run_node: Callable[..., str], web_packages: None
 ) -> None:
     async with clinic(in_ms=10 * contract.MINUTE_MS) as here:

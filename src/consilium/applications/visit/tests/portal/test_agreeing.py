@@ -21,7 +21,9 @@ SLIP = BookingToken(bytes(range(16)))
 WROTE = Letter("Ada Büyükşehir", "1969-03-01", "+49 30 1234", "Knie tut weh 🦵", bytes(range(16, 32)))
 
 
-def test_slips_letters_and_desks(run_node: Callable[..., str], web_packages: None) -> None:
+def test_javascript_and_python_agree_on_tokens_notes_and_session_keys(
+    run_node: Callable[..., str], web_packages: None
+) -> None:
     clinic, dora = Wallet.create("clinic"), Wallet.create("Dora")
     chain, offer = bytes(32), bytes(range(16))
     wrote = {"name": WROTE.name, "born": WROTE.born, "contact": WROTE.contact, "reason": WROTE.reason}

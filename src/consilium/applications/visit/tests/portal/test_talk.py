@@ -14,7 +14,9 @@ PATIENT, CLINICIAN = 0, 1
 FINGERPRINT = re.compile(r"(a=fingerprint:sha-256 )[0-9A-F]{2}")
 
 
-async def test_two_talk_and_one_comes_back(talkers: Alone, web_packages: None) -> None:
+async def test_video_call_connects_and_survives_a_reload_or_a_change_of_device(
+    talkers: Alone, web_packages: None
+) -> None:
     room = Room()
     _, doctor = await side_of(talkers, room, CLINICIAN)
     first, patient = await side_of(talkers, room, PATIENT)
@@ -51,7 +53,9 @@ def as_the_other(side: int, text: str) -> list[str]:
     return [json.dumps([presence, to, number, words, "ab" * 64])]
 
 
-async def test_a_server_between_them_ends_the_talk(talkers: Alone, web_packages: None) -> None:
+async def test_video_call_is_aborted_if_the_server_tampers_with_signaling(
+    talkers: Alone, web_packages: None
+) -> None:
     for between in (another_fingerprint, twice, as_the_other):
         room = Room(lambda side, text, between=between: between(side, text) if side == CLINICIAN else [text])
         _, doctor = await side_of(talkers, room, CLINICIAN)

@@ -56,7 +56,9 @@ async def opened(cluster: Any, lee: Wallet) -> voucher.Voucher:
     return paper
 
 
-async def test_a_visit(consilium_cluster: Any, talkers: Alone, portal_is_built: None, tmp_path: Path) -> None:
+async def test_a_complete_video_visit_works_in_the_portal(
+    consilium_cluster: Any, talkers: Alone, portal_is_built: None, tmp_path: Path
+) -> None:
     cluster, lee = consilium_cluster, Wallet.create("Dr Lee", "practitioner")
     doctor, ada = [await visitor_at(talkers, tmp_path) for _ in range(2)]
     async with endpoint_with(cluster, CLINIC, lee) as endpoint:

@@ -61,7 +61,7 @@ def allergy(segment: Segment, reactions: Sequence[Segment] = ()) -> Json | None:
     if severity and not (manifestations or criticality):
         manifestations = [UNKNOWN]
     reaction = manifestations and without_empty(manifestation=manifestations, severity=severity)
-    value = without_empty(
+    resource = without_empty(
         resourceType="AllergyIntolerance",
         clinicalStatus=coded("allergyintolerance-clinical", "active"),
         category=present(lookup(segment, 2, _CATEGORIES)),
@@ -73,25 +73,27 @@ def allergy(segment: Segment, reactions: Sequence[Segment] = ()) -> Json | None:
     details = (
         _action_details(segment, code, is_deleted) if is_action else {"onsetDateTime": moment(segment, 6)}
     )
-    return without_empty(**value | details)
+    return without_empty(**resource | details)
 
 
 def _action_details(iam: Segment, code: Json | None, is_deleted: bool) -> Json:
-    clinical, verification = _STATUSES["E"] if is_deleted else lookup(iam, 17, _STATUSES) or ("active", "")
-    if clinical and iam.peek(22):  # The date of inactivation.
-        clinical = "inactive"
-    if code is not None and (identified := concept(iam, 27)) is not None:
-        codings = identified.get("coding", [])
-        is_named = any(identified["text"] in one.values() for one in codings)
+    clinical_status, verification = (
+        _STATUSES["E"] if is_deleted else lookup(iam, 17, _STATUSES) or ("active", "")
+    )
+    if clinical_status and iam.peek(22):  # The date of inactivation.
+        clinical_status = "inactive"
+    if code is not None and (extra_concept := concept(iam, 27)) is not None:
+        codings = extra_concept.get("coding", [])
+        has_display = any(extra_concept["text"] in coding.values() for coding in codings)
         code["coding"] = [
             *code.get("coding", []),
             *codings,
-            *([] if is_named else [{"display": identified["text"]}]),
+            *([] if has_display else [{"display": extra_concept["text"]}]),
         ]
     onset = moment(iam, 11)
     return {
         "identifier": present(entity_identifier(iam, 7)),
-        "clinicalStatus": coded("allergyintolerance-clinical", clinical),
+        "clinicalStatus": coded("allergyintolerance-clinical", clinical_status),
         "verificationStatus": coded("allergyintolerance-verification", verification),
         "type": lookup(iam, 9, _TYPES),
         "onsetDateTime": onset,

@@ -30,7 +30,10 @@ SEGMENTS: Final = frozenset({"TQ1", "RGS", "AIS", "AIP", "AIL", "AIG"})
 _ENDING: Final = {"S15": "cancelled", "S16": "cancelled", "S17": "entered-in-error", "S26": "noshow"}
 _BOOKING: Final = frozenset({"S12", "S13", "S14", "S18", "S19", "S20", "S21", "S22"})
 _STATUSES: Final = {
-    **{one.upper(): one for one in ("pending", "waitlist", "booked", "cancelled", "noshow", "arrived")},
+    **{
+        status.upper(): status
+        for status in ("pending", "waitlist", "booked", "cancelled", "noshow", "arrived")
+    },
     "OVERBOOK": "booked",
     "STARTED": "checked-in",
     "COMPLETE": "fulfilled",
@@ -46,18 +49,18 @@ def appointment(sch: Segment, details: Sequence[Segment], event: str, patient: s
     status = _ENDING.get(event) or lookup(sch, 25, _STATUSES) or ("booked" if event in _BOOKING else None)
     if status is None:
         return None
-    services = [one for one in details if one.name == "AIS"]
-    actors = [{"reference": patient}, *(actor for one in details for actor in _actors(one))]
+    services = [segment for segment in details if segment.name == "AIS"]
+    actors = [{"reference": patient}, *(actor for segment in details for actor in _actors(segment))]
     return without_empty(
         resourceType="Appointment",
         identifier=present(entity_identifier(sch, 1, "PLAC"), entity_identifier(sch, 2, "FILL")),
         status=status,
-        serviceType=[code for one in services for code in each(concept, one, 3)],
+        serviceType=[code for service in services for code in each(concept, service, 3)],
         appointmentType=concept(sch, 8),
         reasonCode=each(concept, sch, 7),
         **_times(sch, details),
-        comment=joined(one["text"] for one in notes_of(sch, *details)),
-        participant=[{"actor": one, "status": "accepted"} for one in actors],
+        comment=joined(note["text"] for note in notes_of(sch, *details)),
+        participant=[{"actor": actor, "status": "accepted"} for actor in actors],
     )
 
 
@@ -76,14 +79,14 @@ def _actors(segment: Segment) -> list[Json]:
 
 
 def _times(sch: Segment, details: Sequence[Segment]) -> Json:
-    tq1 = next((one for one in details if one.name == "TQ1" and one.peek(7)), None)
+    tq1 = next((segment for segment in details if segment.name == "TQ1" and segment.peek(7)), None)
     start, end = (moment(tq1, 7), moment(tq1, 8)) if tq1 else (moment(sch, 11, 4), moment(sch, 11, 5))
     minutes = _minutes(sch, 9)
-    for one in details:
-        if start is None and one.name in _STARTS:
-            start = moment(one, _STARTS[one.name])
-            minutes = minutes or _minutes(one, _STARTS[one.name] + 3)
-    if start is None or any("T" not in one for one in present(start, end)):
+    for segment in details:
+        if start is None and segment.name in _STARTS:
+            start = moment(segment, _STARTS[segment.name])
+            minutes = minutes or _minutes(segment, _STARTS[segment.name] + 3)
+    if start is None or any("T" not in time_text for time_text in present(start, end)):
         # `start` needs a time and a zone.
         return without_empty(
             minutesDuration=minutes, requestedPeriod=present(without_empty(start=start, end=end))

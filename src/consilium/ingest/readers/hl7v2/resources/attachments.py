@@ -54,7 +54,7 @@ def attachments(results: Sequence[Segment]) -> list[Json]:
                     mark_repeated(files[-1][0].obx, obx)
             else:
                 files.append([piece])
-    return [found for pieces in files if (found := _attachment(pieces))]
+    return [attachment for pieces in files if (attachment := _attachment(pieces))]
 
 
 def _pieces(obx: Segment) -> Iterator[_Piece]:
@@ -64,9 +64,14 @@ def _pieces(obx: Segment) -> Iterator[_Piece]:
             encoding = obx.peek(5, position, repetition)[:8].lower()
             if encoding in _ENCODINGS:
                 separator = obx.conventions.delimiters.component
-                *before, data = obx.whole(5, repetition).split(separator, position)
-                if len(before) == position and data:
-                    yield _Piece(obx, [one.lower() for one in before[-3:-1]], encoding, data)
+                *leading_components, encoded_data = obx.whole(5, repetition).split(separator, position)
+                if len(leading_components) == position and encoded_data:
+                    yield _Piece(
+                        obx,
+                        [type_name.lower() for type_name in leading_components[-3:-1]],
+                        encoding,
+                        encoded_data,
+                    )
                     break
         else:
             obx.drop("it holds no data in a known encoding (Base64, Hex or A)")
@@ -82,20 +87,22 @@ def _continues(first: _Piece, piece: _Piece) -> bool:
 
 
 def _attachment(pieces: Sequence[_Piece]) -> Json | None:
-    first = pieces[0]
+    first_piece = pieces[0]
     try:
-        content = _decode([one.data for one in pieces], first.encoding)
+        content = _decode([piece.data for piece in pieces], first_piece.encoding)
     except ValueError:
-        for one in pieces:
-            one.obx.drop("its data is not valid in the declared encoding")
+        for piece in pieces:
+            piece.obx.drop("its data is not valid in the declared encoding")
         return None
-    first.obx.use(2)
-    declared = _MEDIA_TYPES.get(first.types[-1].rpartition("/")[2])
-    fallback = "text/plain" if first.types[0].startswith(("text", "tx")) else "application/octet-stream"
+    first_piece.obx.use(2)
+    declared_type = _MEDIA_TYPES.get(first_piece.types[-1].rpartition("/")[2])
+    fallback_type = (
+        "text/plain" if first_piece.types[0].startswith(("text", "tx")) else "application/octet-stream"
+    )
     return without_empty(
-        contentType=declared or ("application/pdf" if content.startswith(b"%PDF") else fallback),
+        contentType=declared_type or ("application/pdf" if content.startswith(b"%PDF") else fallback_type),
         data=base64.b64encode(content).decode(),
-        title=first.obx.text(3, 2) or first.obx.text(3),
+        title=first_piece.obx.text(3, 2) or first_piece.obx.text(3),
     )
 
 
@@ -104,8 +111,8 @@ def _decode(pieces: Sequence[str], encoding: str) -> bytes:
         return "".join(pieces).encode()
     if encoding == "hex":
         return bytes.fromhex("".join(pieces))
-    # Senders either encode each piece by itself, or cut the encoded text anywhere.
+    # Senders either encode each piece separately, or cut the encoded text anywhere.
     text = "".join(pieces).encode("ascii").translate(None, b" \t\r\n").rstrip(b"^")
     if not re.fullmatch(rb"[A-Za-z0-9+/=]+", text) or text.count(b"=") > 2 * len(pieces):
         raise ValueError("not Base64")
-    return b"".join(base64.b64decode(one + b"==") for one in text.split(b"=") if one)
+    return b"".join(base64.b64decode(chunk + b"==") for chunk in text.split(b"=") if chunk)

@@ -23,22 +23,26 @@ from consilium.ingest.readers.hl7v2.syntax.times import moment
 _IN_ERROR: Final = "entered-in-error"
 _CERTAINTIES: Final = {"A": "provisional", "W": "provisional", "F": "confirmed"}
 _VERIFICATIONS: Final = {
-    one.upper(): one for one in ("confirmed", "unconfirmed", "provisional", "differential", "refuted")
+    status.upper(): status
+    for status in ("confirmed", "unconfirmed", "provisional", "differential", "refuted")
 }
 _LIFE_CYCLE: Final = {
-    one.upper(): one for one in ("active", "inactive", "resolved", "remission", "recurrence", "relapse")
+    status.upper(): status
+    for status in ("active", "inactive", "resolved", "remission", "recurrence", "relapse")
 }
 
 
 def described_code(segment: Segment) -> Json | None:
     """Convert the coding method, code and description in fields 2 to 4 of a DG1 or PR1."""
     code = concept(segment, 3) or {}
-    uncoded = [one for one in code.get("coding", [])[:1] if "code" in one and "system" not in one]
-    if uncoded and code_system(segment.peek(2)):
-        uncoded[0]["system"] = code_system(segment.text(2))
+    systemless_codings = [
+        coding for coding in code.get("coding", [])[:1] if "code" in coding and "system" not in coding
+    ]
+    if systemless_codings and code_system(segment.peek(2)):
+        systemless_codings[0]["system"] = code_system(segment.text(2))
     description = segment.lines(4).strip()
     if description and description != code.get("text"):
-        is_in_coding = any(code["text"] in one.values() for one in code.get("coding", []))
+        is_in_coding = any(code["text"] in coding.values() for coding in code.get("coding", []))
         code["text"] = description if is_in_coding else joined((code.get("text"), description), ": ")
     return code or None
 
@@ -68,19 +72,21 @@ def problem(prb: Segment) -> Json | None:
     if code is None:
         return None
     status = lookup(prb, 1, {"DE": _IN_ERROR}) or lookup(prb, 13, _VERIFICATIONS)
-    onset, resolved = moment(prb, 16), moment(prb, 9)
-    course = lookup(prb, 14, _LIFE_CYCLE) or lookup(prb, 14, _LIFE_CYCLE, 2) or (resolved and "resolved")
+    onset, resolution_time = moment(prb, 16), moment(prb, 9)
+    clinical_status = (
+        lookup(prb, 14, _LIFE_CYCLE) or lookup(prb, 14, _LIFE_CYCLE, 2) or (resolution_time and "resolved")
+    )
     return without_empty(
         resourceType="Condition",
         identifier=present(entity_identifier(prb, 4)),
-        clinicalStatus=None if status == _IN_ERROR else coded("condition-clinical", course),
+        clinicalStatus=None if status == _IN_ERROR else coded("condition-clinical", clinical_status),
         verificationStatus=coded("condition-ver-status", status),
         category=[coded("condition-category", "problem-list-item")],
         severity=concept(prb, 26),
         code=code,
         onsetDateTime=onset,
         onsetString=None if onset else prb.lines(17),
-        abatementDateTime=resolved,
+        abatementDateTime=resolution_time,
         recordedDate=moment(prb, 7),
         note=notes_of(prb),
     )

@@ -36,18 +36,25 @@ _REPLACEMENTS: Final = frozenset({"T09", "T10"})
 
 def document(txa: Segment, contents: Sequence[Segment], orders: Sequence[Segment], event: str) -> Json | None:
     """Convert a document, or return None if the message has no content. `orders` are its ORC and OBR segments."""
-    current = [one for one in contents if status_of(one) != IN_ERROR]
-    for one in contents:
-        if status_of(one) == IN_ERROR:
-            one.drop("the sender withdrew it", is_clinical=False)
-    text = "\n".join(_lines([one for one in current if kind_of(one) != "ED"])).strip("\n")
-    files = present(text_attachment(text), *attachments([one for one in current if kind_of(one) == "ED"]))
+    active_segments = [obx for obx in contents if status_of(obx) != IN_ERROR]
+    for obx in contents:
+        if status_of(obx) == IN_ERROR:
+            obx.drop("the sender withdrew it", is_clinical=False)
+    text = "\n".join(_lines([obx for obx in active_segments if kind_of(obx) != "ED"])).strip("\n")
+    files = present(
+        text_attachment(text), *attachments([obx for obx in active_segments if kind_of(obx) == "ED"])
+    )
     if not files:
         return None
-    for one in current:
-        lookup(one, 11, STATUSES)
-    information = (text for one in orders if one.name == "OBR" for text in each(wording, one, 13, 12, 39))
-    comments = joined((*information, *(one["text"] for one in notes_of(*orders, txa, *current))))
+    for obx in active_segments:
+        lookup(obx, 11, STATUSES)
+    information = (
+        text
+        for order_segment in orders
+        if order_segment.name == "OBR"
+        for text in each(wording, order_segment, 13, 12, 39)
+    )
+    comments = joined((*information, *(note["text"] for note in notes_of(*orders, txa, *active_segments))))
     relation = "appends" if event in _ADDENDA else "replaces" if event in _REPLACEMENTS else None
     parent = relation and entity_identifier(txa, 13)
     return without_empty(
@@ -62,9 +69,14 @@ def document(txa: Segment, contents: Sequence[Segment], orders: Sequence[Segment
         authenticator=first_person(txa, 10),
         relatesTo=[{"code": relation, "target": {"identifier": parent}}] if parent else [],
         description=txa.lines(25).strip(),
-        content=[{"attachment": one} for one in present(*files, text_attachment(comments))],
+        content=[{"attachment": attachment} for attachment in present(*files, text_attachment(comments))],
         context=without_empty(
-            event=[code for one in orders if one.name == "OBR" for code in each(concept, one, 4, 31)],
+            event=[
+                code
+                for order_segment in orders
+                if order_segment.name == "OBR"
+                for code in each(concept, order_segment, 4, 31)
+            ],
             period=without_empty(start=moment(txa, 4)),
         ),
     )
@@ -79,21 +91,21 @@ def attached_files(contents: Sequence[Segment]) -> Json | None:
         resourceType="DocumentReference",
         status=IN_ERROR if lookup(contents[0], 11, STATUSES) == IN_ERROR else "current",
         type=concept(contents[0], 3),
-        description=joined(one["text"] for one in notes_of(*contents)),
-        content=[{"attachment": one} for one in files],
+        description=joined(note["text"] for note in notes_of(*contents)),
+        content=[{"attachment": attachment} for attachment in files],
         context=without_empty(period=without_empty(start=moment(contents[0], 14))),
     )
 
 
 def _lines(contents: Sequence[Segment]) -> Iterator[str]:
     """Yield a document's lines. If its sections have different names, each name precedes its section's text."""
-    has_sections, previous = len({one.peek(3, 2) for one in contents} - {""}) > 1, ""
+    has_sections, previous_name = len({segment.peek(3, 2) for segment in contents} - {""}) > 1, ""
     for obx in contents:
         obx.use(2)
         name, text = obx.peek(3, 2), as_text(obx)
         if has_sections and name and text:
             obx.use(3, 2)
-            if name != previous and not text.lower().startswith(name.lower()):
+            if name != previous_name and not text.lower().startswith(name.lower()):
                 yield f"{name}:"
-            previous = name
+            previous_name = name
         yield text

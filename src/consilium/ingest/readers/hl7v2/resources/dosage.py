@@ -41,38 +41,40 @@ def dosages(treatment: Treatment, fields: DoseFields, timings: Sequence[Schedule
     """Return an order's Dosage for each timing, or one if there is no timing."""
     order = treatment.head
     dose = _dose(order, fields.minimum)
-    daily = composite_quantity(order, fields.daily_dose)
-    day = {"value": 1, "unit": "d", "system": UCUM, "code": "d"}
-    shared = without_empty(
-        **route(treatment), maxDosePerPeriod=daily and {"numerator": daily, "denominator": day}
+    daily_dose = composite_quantity(order, fields.daily_dose)
+    one_day = {"value": 1, "unit": "d", "system": UCUM, "code": "d"}
+    common_fields = without_empty(
+        **route(treatment), maxDosePerPeriod=daily_dose and {"numerator": daily_dose, "denominator": one_day}
     )
     rate = without_empty(rateQuantity=quantity(order, fields.rate, fields.rate + 1))
     instructions = joined(each(wording, order, fields.instructions))
-    return timed_dosages(timings, shared, instructions, dose, rate)
+    return timed_dosages(timings, common_fields, instructions, dose, rate)
 
 
 def timed_dosages(
-    timings: Sequence[Schedule], shared: Json, instructions: str, dose: Json, rate: Json
+    timings: Sequence[Schedule], common_fields: Json, instructions: str, dose: Json, rate: Json
 ) -> list[Json]:
     """Combine each timing with the elements that all of an order's Dosages share."""
     if not timings:
-        return present(without_empty(text=instructions, **shared, doseAndRate=present(dose | rate)))
-    is_sequence = len(timings) > 1 and all(_is_followed(one) for one in timings[:-1])
+        return present(without_empty(text=instructions, **common_fields, doseAndRate=present(dose | rate)))
+    is_sequence = len(timings) > 1 and all(_is_followed(schedule) for schedule in timings[:-1])
     return present(
         *(
             without_empty(
                 sequence=position if is_sequence else None,
-                text=joined((instructions, one.text)),
+                text=joined((instructions, schedule.text)),
                 additionalInstruction=present(
-                    None if one.is_as_needed else without_empty(text=one.condition)
+                    None if schedule.is_as_needed else without_empty(text=schedule.condition)
                 ),
-                timing=one.timing,
-                asNeededBoolean=True if one.is_as_needed and not one.condition else None,
-                asNeededCodeableConcept=without_empty(text=one.condition) if one.is_as_needed else None,
-                **shared,
-                doseAndRate=present(_dose_each_time(dose, one) | rate),
+                timing=schedule.timing,
+                asNeededBoolean=True if schedule.is_as_needed and not schedule.condition else None,
+                asNeededCodeableConcept=without_empty(text=schedule.condition)
+                if schedule.is_as_needed
+                else None,
+                **common_fields,
+                doseAndRate=present(_dose_each_time(dose, schedule) | rate),
             )
-            for position, one in enumerate(timings, 1)
+            for position, schedule in enumerate(timings, 1)
         )
     )
 
@@ -101,5 +103,7 @@ def _dose_each_time(dose: Json, timing: Schedule) -> Json:
 
 def _is_followed(timing: Schedule) -> bool:
     """Return whether the conjunction says that the next timing starts after this one."""
-    place = (12, 1) if timing.segment.name == "TQ1" else (timing.field, 9)
-    return timing.segment.peek(*place).upper() == "S" and bool(timing.segment.text(*place))
+    conjunction_position = (12, 1) if timing.segment.name == "TQ1" else (timing.field, 9)
+    return timing.segment.peek(*conjunction_position).upper() == "S" and bool(
+        timing.segment.text(*conjunction_position)
+    )

@@ -29,23 +29,23 @@ def encounter(pv1: Segment, pv2: Segment | None, event: str) -> Json | None:
     """Convert a visit, or return None if it has neither a known patient class nor a visit number."""
     if pv1.peek(2).upper() not in _CLASSES and not pv1.peek(19, part=1):
         return None
-    kind, end = pv1.text(2).upper(), moment(pv1, 45)
-    described = "" if pv2 is None else pv2.lines(12)
+    patient_class, end = pv1.text(2).upper(), moment(pv1, 45)
+    description = "" if pv2 is None else pv2.lines(12)
     return without_empty(
         resourceType="Encounter",
         identifier=present(identifier(pv1, 19)),
-        status=_status(event, kind, end),
+        status=_status(event, patient_class, end),
         class_=(
-            {"system": f"{TERMINOLOGY}/v3-ActCode", "code": _CLASSES[kind]}
-            if kind in _CLASSES
-            else {"system": f"{TERMINOLOGY}/v2-0004", "code": kind or "U"}
+            {"system": f"{TERMINOLOGY}/v3-ActCode", "code": _CLASSES[patient_class]}
+            if patient_class in _CLASSES
+            else {"system": f"{TERMINOLOGY}/v2-0004", "code": patient_class or "U"}
         ),
-        type=present(concept(pv1, 4), without_empty(text=described)),
+        type=present(concept(pv1, 4), without_empty(text=description)),
         serviceType=concept(pv1, 10),
         participant=[
-            {"type": [coded("v3-ParticipationType", role)], "individual": one}
+            {"type": [coded("v3-ParticipationType", role)], "individual": practitioner}
             for field, role in _PARTICIPANTS.items()
-            for one in each(person, pv1, field)
+            for practitioner in each(person, pv1, field)
         ],
         period=without_empty(start=moment(pv1, 44), end=end),
         reasonCode=each(concept, pv2, 3),
@@ -56,14 +56,16 @@ def encounter(pv1: Segment, pv2: Segment | None, event: str) -> Json | None:
             specialArrangement=each(concept, pv1, 15),
             dischargeDisposition=concept(pv1, 36),
         ),
-        location=[{"location": one} for one in each(location, pv1, 3)],
+        location=[{"location": location_reference} for location_reference in each(location, pv1, 3)],
     )
 
 
-def _status(event: str, kind: str, end: str | None) -> str:
+def _status(event: str, patient_class: str, end: str | None) -> str:
     if event in _CANCELLING:
         return "cancelled"
     if end is not None:
         return "finished"
-    by_class = "planned" if kind == "P" else "in-progress" if kind in _CLASSES else "unknown"
-    return _STATUS_BY_EVENT.get(event, by_class)
+    class_status = (
+        "planned" if patient_class == "P" else "in-progress" if patient_class in _CLASSES else "unknown"
+    )
+    return _STATUS_BY_EVENT.get(event, class_status)

@@ -39,10 +39,10 @@ _NO_VACCINE: Final = "998"
 def immunization(order: Order, administration: Treatment) -> Json | None:
     """Convert an RXA, whether given or not. Return None if it lacks a vaccine, a date or a known status."""
     rxa = administration.head
-    code, when = concept(rxa, 5), moment(rxa, 3)
+    code, occurrence_time = concept(rxa, 5), moment(rxa, 3)
     completion = lookup(rxa, 20, _COMPLETION)
     status = lookup(rxa, 21, {"D": "entered-in-error"}) or completion
-    if code is None or when is None or status is None:
+    if code is None or occurrence_time is None or status is None:
         return None
     if not rxa.peek(20) and status == "completed" and (rxa.peek(18, 0) or rxa.peek(5) == _NO_VACCINE):
         status = "not-done"
@@ -50,7 +50,7 @@ def immunization(order: Order, administration: Treatment) -> Json | None:
     origin = concept(rxa, 9) if is_primary is False else None
     if is_primary:
         rxa.use(9)
-    remarks = (wording(rxa, 9, one) for one in rxa.repetitions(9)[is_primary is not None :])
+    remarks = (wording(rxa, 9, repetition) for repetition in rxa.repetitions(9)[is_primary is not None :])
     rxr = next(iter(administration.all("RXR")), None)
     return without_empty(
         resourceType="Immunization",
@@ -58,7 +58,7 @@ def immunization(order: Order, administration: Treatment) -> Json | None:
         status=status,
         statusReason=concept(rxa, 18),
         vaccineCode=code,
-        occurrenceDateTime=when,
+        occurrenceDateTime=occurrence_time,
         recorded=moment(rxa, 22),
         primarySource=is_primary,
         reportOrigin=origin,
@@ -70,9 +70,9 @@ def immunization(order: Order, administration: Treatment) -> Json | None:
         route=None if rxr is None else concept(rxr, 1),
         doseQuantity=administered_amount(rxa, is_vaccine=True),
         performer=[
-            {"function": coded("v2-0443", role), "actor": one}
+            {"function": coded("v2-0443", role), "actor": actor}
             for role, people in (("AP", each(person, rxa, 10)), ("OP", each(person, order.common, 12)))
-            for one in people
+            for actor in people
         ],
         note=present(without_empty(text=joined(remarks)), *notes_of(order.common, rxa, rxr)),
         reasonCode=each(concept, rxa, 19),

@@ -75,8 +75,8 @@ _COMPLETION: Final = {
 def medication_request(order: Order) -> Json | None:
     """Convert the pharmacy's encoded order (RXE), or else the prescriber's (RXO). Return None without a product."""
     contained: list[Json] = []
-    value = _latest_request(order, contained)
-    return value and without_empty(**value, contained=contained)
+    request = _latest_request(order, contained)
+    return request and without_empty(**request, contained=contained)
 
 
 def medication_dispense(order: Order, dispense: Treatment) -> Json | None:
@@ -86,18 +86,18 @@ def medication_dispense(order: Order, dispense: Treatment) -> Json | None:
     product = _medication(dispense, contained)
     if not product:
         return None
-    when = moment(rxd, 3)
+    handover_time = moment(rxd, 3)
     timings = schedules(dispense.all("TQ1"))
     is_cancelled = order.common is not None and order.common.peek(1).upper() in ("CA", "CR", "OC")
     return without_empty(
         resourceType="MedicationDispense",
         identifier=present(*order_numbers(order), entity_identifier(rxd, 7)),
-        status="cancelled" if is_cancelled else "completed" if when else "unknown",
+        status="cancelled" if is_cancelled else "completed" if handover_time else "unknown",
         **product,
-        performer=[{"actor": one} for one in each(person, rxd, 10)],
+        performer=[{"actor": actor} for actor in each(person, rxd, 10)],
         authorizingPrescription=present(_contained_request(order, contained)),
         quantity=quantity(rxd, 4, 5),
-        whenHandedOver=when,
+        whenHandedOver=handover_time,
         note=present(
             without_empty(text=joined(each(wording, rxd, 9, 15, 21))), *notes_of(rxd, *dispense.details)
         ),
@@ -125,7 +125,7 @@ def medication_administration(order: Order, administration: Treatment) -> Json |
         **product,
         effectiveDateTime=None if is_period else start,
         effectivePeriod={"start": start, "end": end} if is_period else None,
-        performer=[{"actor": one} for one in each(person, rxa, 10)],
+        performer=[{"actor": actor} for actor in each(person, rxa, 10)],
         reasonCode=each(concept, rxa, 19),
         request=_contained_request(order, contained),
         note=present(
@@ -139,7 +139,10 @@ def medication_administration(order: Order, administration: Treatment) -> Json |
 
 
 def administered_amount(rxa: Segment, *, is_vaccine: bool = False) -> Json | None:
-    """Return the amount in an RXA, or None if it is missing or marked as unknown. Only a drug's 999 may be real."""
+    """Return the amount in an RXA, or None if it is missing or unknown.
+
+    The value 999 means unknown, unless the product is a drug and the amount has a unit.
+    """
     if rxa.peek(6) == UNKNOWN_AMOUNT and (is_vaccine or not rxa.peek(7, 0)):
         rxa.use(6)
         return None
@@ -147,22 +150,22 @@ def administered_amount(rxa: Segment, *, is_vaccine: bool = False) -> Json | Non
 
 
 def _contained_request(order: Order, contained: list[Json]) -> Json | None:
-    value = _latest_request(order, contained)
-    if value is None:
+    request = _latest_request(order, contained)
+    if request is None:
         return None
-    contained.append({**value, "id": "order"})
+    contained.append({**request, "id": "order"})
     return {"reference": "#order"}
 
 
 def _latest_request(order: Order, contained: list[Json]) -> Json | None:
-    requested, encoded = (
-        next((_request(order, one, contained) for one in order.treatments_of(name)), None)
+    prescriber_request, pharmacy_request = (
+        next((_request(order, treatment, contained) for treatment in order.treatments_of(name)), None)
         for name in ("RXO", "RXE")
     )
-    if requested is None or encoded is None:
-        return encoded or requested
-    contained.append({**requested, "id": "requested", "intent": "original-order"})
-    return {**encoded, "basedOn": [{"reference": "#requested"}]}
+    if prescriber_request is None or pharmacy_request is None:
+        return pharmacy_request or prescriber_request
+    contained.append({**prescriber_request, "id": "requested", "intent": "original-order"})
+    return {**pharmacy_request, "basedOn": [{"reference": "#requested"}]}
 
 
 def _request(order: Order, treatment: Treatment, contained: list[Json]) -> Json | None:
@@ -171,15 +174,15 @@ def _request(order: Order, treatment: Treatment, contained: list[Json]) -> Json 
     product = _medication(treatment, contained)
     if not product:
         return None
-    own = schedules(treatment.all("TQ1"), (head if is_encoded else None, 1))
-    timings = own or schedules(order.timings, (orc, 7))
-    allowed = None if is_encoded else lookup(head, 9, _SUBSTITUTIONS)
+    own_schedules = schedules(treatment.all("TQ1"), (head if is_encoded else None, 1))
+    timings = own_schedules or schedules(order.timings, (orc, 7))
+    allows_substitution = None if is_encoded else lookup(head, 9, _SUBSTITUTIONS)
     return without_empty(
         resourceType="MedicationRequest",
         identifier=present(*order_numbers(order), entity_identifier(head, 15) if is_encoded else None),
         status=order_status(orc),
         intent="order",
-        priority=next((one.priority for one in timings if one.priority), None),
+        priority=next((schedule.priority for schedule in timings if schedule.priority), None),
         **product,
         authoredOn=authored(orc),
         requester=first_person(orc, 12) or first_person(head, 13 if is_encoded else 14),
@@ -194,7 +197,7 @@ def _request(order: Order, treatment: Treatment, contained: list[Json]) -> Json 
             numberOfRepeatsAllowed=count(head, fields.refills),
             quantity=quantity(head, fields.amount, fields.amount + 1),
         ),
-        substitution=None if allowed is None else {"allowedBoolean": allowed},
+        substitution=None if allows_substitution is None else {"allowedBoolean": allows_substitution},
     )
 
 
@@ -204,7 +207,7 @@ def _medication(treatment: Treatment, contained: list[Json]) -> Json:
     code = concept(head, fields.code)
     if code is None and head.name == "RXO" and not head.peek(6) and head.peek(6, 2):
         code = {"text": head.text(6, 2)}  # HL7 puts an order in free text here.
-    ingredients = present(*(_ingredient(one) for one in treatment.all("RXC")))
+    ingredients = present(*(_ingredient(rxc) for rxc in treatment.all("RXC")))
     if code is None and not ingredients:
         return {}
     strength = code and quantity(head, fields.strength, fields.strength + 1)
@@ -228,7 +231,8 @@ def _medication(treatment: Treatment, contained: list[Json]) -> Json:
     name = f"{head.name.lower()}-product"
     contained.append(without_empty(resourceType="Medication", id=name, code=code, **details))
     display = joined(
-        [code["text"]] if code else (one["itemCodeableConcept"]["text"] for one in ingredients), " + "
+        [code["text"]] if code else (ingredient["itemCodeableConcept"]["text"] for ingredient in ingredients),
+        " + ",
     )
     return {"medicationReference": {"reference": f"#{name}", "display": display}}
 

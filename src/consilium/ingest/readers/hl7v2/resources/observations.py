@@ -13,8 +13,8 @@ from consilium.ingest.readers.hl7v2.syntax.datatypes import (
     each,
     entity_identifier,
     lookup,
-    named,
     notes_of,
+    organisation,
     person,
     present,
     without_empty,
@@ -76,11 +76,11 @@ def observation(lines: Sequence[Segment]) -> Json | None:
     if code is None:
         return None
     obx.use(2)
-    found = values(obx) if len(lines) == 1 else _text(lines)
-    statuses = {lookup(one, 11, STATUSES) or "unknown" for one in lines}
-    absent = (
+    result_values = values(obx) if len(lines) == 1 else _text(lines)
+    statuses = {lookup(line, 11, STATUSES) or "unknown" for line in lines}
+    absent_reason = (
         None
-        if found
+        if result_values
         else concept(obx, 32) or (coded("data-absent-reason", "not-asked") if obx.peek(11) == "N" else None)
     )
     sub_id = obx.whole(4)
@@ -92,29 +92,31 @@ def observation(lines: Sequence[Segment]) -> Json | None:
         status=max(statuses, key=_PRECEDENCE.index),
         code=code,
         effectiveDateTime=moment(obx, 14),
-        performer=[*each(person, obx, 16), *each(named, obx, 23)],
-        **(found[0] if len(found) == 1 else {}),
-        dataAbsentReason=absent,
-        interpretation=_distinct([flag for one in lines for flag in each(_interpretation, one, 8)]),
+        performer=[*each(person, obx, 16), *each(organisation, obx, 23)],
+        **(result_values[0] if len(result_values) == 1 else {}),
+        dataAbsentReason=absent_reason,
+        interpretation=_distinct([flag for line in lines for flag in each(_interpretation, line, 8)]),
         note=notes_of(*lines),
         bodySite=concept(obx, 20),
         method=concept(obx, 17),
         referenceRange=present(without_empty(text=obx.lines(7).strip())),
-        component=[{"code": code, **one} for one in found] if len(found) > 1 else [],
+        component=[{"code": code, **value_fields} for value_fields in result_values]
+        if len(result_values) > 1
+        else [],
     )
 
 
 def mark_repeated(first: Segment, line: Segment) -> None:
-    """Mark the fields that a further line of a text merely repeats as converted."""
+    """Mark a continuation line's fields as converted if they only repeat the text's first line."""
     for field in range(2, len(line) + 1):
         if field != 5 and line.source(field) == first.source(field):
             line.use_field(field)
 
 
 def _text(lines: Sequence[Segment]) -> list[Json]:
-    for one in lines[1:]:
-        mark_repeated(lines[0], one)
-    text = "\n".join(one.lines(5) for one in lines).strip()
+    for line in lines[1:]:
+        mark_repeated(lines[0], line)
+    text = "\n".join(line.lines(5) for line in lines).strip()
     return [{"valueString": text}] if text else []
 
 
@@ -129,4 +131,4 @@ def _interpretation(obx: Segment, field: int, repetition: int) -> Json | None:
 
 
 def _distinct(concepts: Sequence[Json]) -> list[Json]:
-    return list({str(one): one for one in concepts}.values())
+    return list({str(interpretation): interpretation for interpretation in concepts}.values())

@@ -40,21 +40,21 @@ _STARTING: Final = dict.fromkeys(("NW", "OK", "AF", "RL", "OE", "OR", "RO", "PY"
 
 def order_status(orc: Segment | None) -> str:
     """Return an order's status as a code of MedicationRequest."""
-    stated = lookup(orc, 1, _ENDING) or lookup(orc, 5, _STATUSES)
-    if stated is None and orc is not None and orc.peek(5).upper() == "ER":
+    stated_status = lookup(orc, 1, _ENDING) or lookup(orc, 5, _STATUSES)
+    if stated_status is None and orc is not None and orc.peek(5).upper() == "ER":
         orc.report(5, "the sender says that it cannot find the order")
         return "unknown"
-    return stated or lookup(orc, 1, _STARTING) or "unknown"
+    return stated_status or lookup(orc, 1, _STARTING) or "unknown"
 
 
 def order_numbers(order: Order) -> list[Json]:
     """Return the placer's and the filler's numbers, which ORC and OBR may both hold."""
-    found = (
-        entity_identifier(one, field, kind)
+    identifiers = (
+        entity_identifier(segment, field, kind)
         for field, kind in ((2, "PLAC"), (3, "FILL"))
-        for one in (order.request, order.common)
+        for segment in (order.request, order.common)
     )
-    return list({str(one): one for one in found if one}.values())
+    return list({str(number): number for number in identifiers if number}.values())
 
 
 def authored(orc: Segment | None) -> str | None:
@@ -69,27 +69,30 @@ def service_request(order: Order, obr: Segment) -> Json | None:
         return None
     orc = order.common
     status = order_status(orc)
-    for further in order.timings[1:]:
-        further.drop("a ServiceRequest has only one timing")
+    for extra_timing in order.timings[1:]:
+        extra_timing.drop("a ServiceRequest has only one timing")
     timings = schedules(order.timings[:1], (orc, 7), (obr, 27))
-    first = timings[0] if timings else None
-    for one in timings[1:]:
-        one.segment.report(one.field, "only the first timing was converted")
-    timing = first.timing if first else {}
-    remarks = [*each(wording, obr, 13, 12, 39), *((first.condition, first.text) if first else ())]
+    first_schedule = timings[0] if timings else None
+    for schedule in timings[1:]:
+        schedule.segment.report(schedule.field, "only the first timing was converted")
+    timing = first_schedule.timing if first_schedule else {}
+    remarks = [
+        *each(wording, obr, 13, 12, 39),
+        *((first_schedule.condition, first_schedule.text) if first_schedule else ()),
+    ]
     return without_empty(
         resourceType="ServiceRequest",
         identifier=order_numbers(order),
         requisition=entity_identifier(orc, 4),
         status="revoked" if status in ("cancelled", "stopped") else status,
         intent="order",
-        priority=(first and first.priority) or lookup(obr, 5, PRIORITIES),
+        priority=(first_schedule and first_schedule.priority) or lookup(obr, 5, PRIORITIES),
         code=code,
         orderDetail=each(concept, obr, 46, 47),
-        quantityQuantity=first and first.amount,
+        quantityQuantity=first_schedule and first_schedule.amount,
         occurrenceTiming=timing,
         occurrenceDateTime=None if timing else moment(obr, 6) or moment(obr, 7),
-        asNeededBoolean=True if first and first.is_as_needed else None,
+        asNeededBoolean=True if first_schedule and first_schedule.is_as_needed else None,
         authoredOn=authored(orc),
         requester=first_person(orc, 12) or first_person(obr, 16),
         reasonCode=[*each(concept, obr, 31), *each(concept, orc, 16)],

@@ -31,7 +31,7 @@ def procedure(pr1: Segment) -> Json | None:
         category=concept(pr1, 6),
         code=code,
         performedDateTime=moment(pr1, 5),
-        performer=[{"actor": one} for one in each(person, pr1, 11, 12, 8)],
+        performer=[{"actor": actor} for actor in each(person, pr1, 11, 12, 8)],
         location=location(pr1, 23),
         reasonCode=each(concept, pr1, 15),
         note=notes_of(pr1),

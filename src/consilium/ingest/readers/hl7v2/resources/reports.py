@@ -64,34 +64,34 @@ def report_times(order: Order) -> Json:
 
 def report(order: Order, obr: Segment, contents: Sequence[Segment], results: Sequence[str]) -> Json:
     """Convert an order's OBR. `contents` are its text and files, and `results` are its observations' references."""
-    current = [one for one in contents if status_of(one) != IN_ERROR]
-    for one in contents:
-        lookup(one, 11, STATUSES)
-        if status_of(one) == IN_ERROR:
-            one.drop("the sender withdrew it", is_clinical=False)
-    lines = [(_suffix(one), as_text(one)) for one in current if kind_of(one) != "ED"]
-    for one in current:
-        if kind_of(one) != "ED":
-            one.use(2)
-            one.use(3, 1, 1, 2)
+    active_segments = [obx for obx in contents if status_of(obx) != IN_ERROR]
+    for obx in contents:
+        lookup(obx, 11, STATUSES)
+        if status_of(obx) == IN_ERROR:
+            obx.drop("the sender withdrew it", is_clinical=False)
+    lines = [(_suffix(obx), as_text(obx)) for obx in active_segments if kind_of(obx) != "ED"]
+    for obx in active_segments:
+        if kind_of(obx) != "ED":
+            obx.use(2)
+            obx.use(3, 1, 1, 2)
     status = lookup(obr, 25, _STATUSES) or "unknown"
     if obr.peek(25).upper() in ("D", "W"):
         obr.report(25, "it may retract the report, but only OBX-11 can retract a result")
-    comments = [one["text"] for one in notes_of(order.common, obr, *current)]
+    comments = [note["text"] for note in notes_of(order.common, obr, *active_segments)]
     section = obr.peek(24).upper()
     return without_empty(
         resourceType="DiagnosticReport",
         identifier=order_numbers(order),
-        status=IN_ERROR if contents and not (current or results) else status,
+        status=IN_ERROR if contents and not (active_segments or results) else status,
         category=present(coded("v2-0074", obr.text(24).upper()) if section in SECTIONS else concept(obr, 24)),
         code=concept(obr, 4) or UNKNOWN,
         **report_times(order),
         resultsInterpreter=each(_interpreter, obr, 32),
-        result=[{"reference": one} for one in results],
+        result=[{"reference": reference} for reference in results],
         conclusion=joined((*(text for suffix, text in lines if suffix == _IMPRESSION), *comments)),
         presentedForm=present(
             text_attachment("\n".join(text for _, text in lines).strip("\n")),
-            *attachments([one for one in current if kind_of(one) == "ED"]),
+            *attachments([obx for obx in active_segments if kind_of(obx) == "ED"]),
         ),
     )
 

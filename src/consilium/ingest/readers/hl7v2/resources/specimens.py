@@ -30,7 +30,7 @@ def specimen(spm: Segment) -> Json:
     remarks = [spm.lines(14).strip(), *each(wording, spm, 5, 9, 16, 22, 23)]
     return without_empty(
         resourceType="Specimen",
-        identifier=[{"value": value} for one in (1, 2) if (value := spm.text(2, one, part=1))],
+        identifier=[{"value": value} for component in (1, 2) if (value := spm.text(2, component, part=1))],
         status="unsatisfactory" if rejections else lookup(spm, 20, _AVAILABILITY),
         type=concept(spm, 4),
         receivedTime=moment(spm, 18),

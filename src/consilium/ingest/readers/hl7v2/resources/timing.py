@@ -49,19 +49,19 @@ class Schedule:
     text: str = ""
 
 
-def schedules(timings: list[Segment], *older: tuple[Segment | None, int]) -> list[Schedule]:
-    """Convert TQ1 segments, or else the first of the `older` TQ fields that has content."""
+def schedules(timings: list[Segment], *tq_fields: tuple[Segment | None, int]) -> list[Schedule]:
+    """Convert TQ1 segments, or else the first of the `tq_fields` TQ fields that has content."""
     if timings:
-        return [_from_segment(one) for one in timings]
-    for segment, field in older:
+        return [_from_segment(tq1) for tq1 in timings]
+    for segment, field in tq_fields:
         if segment is not None and segment.has_content(segment.source(field)):
-            return [_from_field(segment, field, one) for one in segment.repetitions(field)]
+            return [_from_field(segment, field, repetition) for repetition in segment.repetitions(field)]
     return []
 
 
 def _from_segment(tq1: Segment) -> Schedule:
     pattern = concept(tq1, 3, component=1)
-    if any(tq1.peek(3, one) for one in range(2, 12)):
+    if any(tq1.peek(3, component) for component in range(2, 12)):
         if (
             len(tq1.source(3).split(tq1.conventions.delimiters.component)) <= 3
             and tq1.peek(3, 2)[:1].isalpha()
@@ -69,7 +69,7 @@ def _from_segment(tq1: Segment) -> Schedule:
             pattern = concept(tq1, 3)  # Many senders write the pattern as a plain coded field.
         else:
             tq1.report(3, "only the code of the repeat pattern was converted")
-    times = [time_of_day(tq1.peek(4, 0, one)) for one in tq1.repetitions(4)]
+    times = [time_of_day(tq1.peek(4, 0, repetition)) for repetition in tq1.repetitions(4)]
     if all(times):
         tq1.use_field(4)
     bounds = without_empty(start=moment(tq1, 7), end=moment(tq1, 8))
@@ -84,7 +84,7 @@ def _from_segment(tq1: Segment) -> Schedule:
         timeOfDay=times if all(times) else [],
     )
     is_as_needed = lookup(tq1, 9, {_AS_NEEDED: True}) or _AS_NEEDED in tq1.peek(3, part=1).upper()
-    lasting = f"for {tq1.peek(6)} {span['unit']}" if span and bounds else ""
+    duration_text = f"for {tq1.peek(6)} {span['unit']}" if span and bounds else ""
     return Schedule(
         without_empty(repeat=repeat, code=pattern),
         tq1,
@@ -93,7 +93,7 @@ def _from_segment(tq1: Segment) -> Schedule:
         lookup(tq1, 9, PRIORITIES),
         is_as_needed,
         tq1.lines(10).strip(),
-        joined((tq1.lines(11).strip(), lasting)),
+        joined((tq1.lines(11).strip(), duration_text)),
     )
 
 
@@ -102,20 +102,20 @@ def _from_field(segment: Segment, field: int, repetition: int) -> Schedule:
         return segment.text(field, component, repetition, part)
 
     pattern, priority, duration = text(2, 1), text(6).upper(), text(3)
-    start, end = (moment(segment, field, one, repetition) for one in (4, 5))
-    times = [time_of_day(one.strip()) for one in text(2, 2).split(",", 24) if one]
-    lasts = _DURATION.fullmatch(duration.upper())
+    start, end = (moment(segment, field, component, repetition) for component in (4, 5))
+    times = [time_of_day(time_text.strip()) for time_text in text(2, 2).split(",", 24) if time_text]
+    duration_match = _DURATION.fullmatch(duration.upper())
     repeat = without_empty(boundsPeriod=without_empty(start=start, end=end), **_frequency(pattern))
-    lasting = ""
-    if lasts and lasts[1] == "X":
-        repeat["count"] = int(lasts[2])
-    elif lasts and not (start or end):
-        repeat["boundsDuration"] = _span(int(lasts[2]), _LETTER_UNITS[lasts[1]])
-    elif lasts:
-        lasting = f"for {lasts[2]} {_LETTER_UNITS[lasts[1]]}"
+    duration_text = ""
+    if duration_match and duration_match[1] == "X":
+        repeat["count"] = int(duration_match[2])
+    elif duration_match and not (start or end):
+        repeat["boundsDuration"] = _span(int(duration_match[2]), _LETTER_UNITS[duration_match[1]])
+    elif duration_match:
+        duration_text = f"for {duration_match[2]} {_LETTER_UNITS[duration_match[1]]}"
     amount = decimal(text(1, 1))
     is_unknown = (
-        (duration and not lasts and duration.upper() != "INDEF")
+        (duration and not duration_match and duration.upper() != "INDEF")
         or not all(times)
         or (text(1, 1) and not amount)
     )
@@ -131,7 +131,7 @@ def _from_field(segment: Segment, field: int, repetition: int) -> Schedule:
         PRIORITIES.get(priority),
         _AS_NEEDED in f"{priority} {pattern.upper()}",
         text(7),
-        joined((text(8), lasting)),
+        joined((text(8), duration_text)),
     )
 
 
@@ -140,10 +140,10 @@ def _frequency(pattern: str) -> Json:
     code = pattern.upper().replace(_AS_NEEDED, "").strip()
     if code in _PER_DAY:
         return {"frequency": _PER_DAY[code], "period": 1, "periodUnit": "d"}
-    found = _INTERVAL.fullmatch(code)
-    if found is None or found[2] == "M":  # Senders use M for both minutes and months.
+    interval_match = _INTERVAL.fullmatch(code)
+    if interval_match is None or interval_match[2] == "M":  # Senders use M for both minutes and months.
         return {}
-    return {"frequency": 1, "period": int(found[1]), "periodUnit": _LETTER_UNITS[found[2]]}
+    return {"frequency": 1, "period": int(interval_match[1]), "periodUnit": _LETTER_UNITS[interval_match[2]]}
 
 
 def _duration(tq1: Segment, field: int) -> Json | None:

@@ -27,7 +27,9 @@ _SN_COMPONENTS: Final = 4
 
 
 def kind_of(obx: Segment) -> str:
-    """Return the value's data type. A value in the form of a structured numeric is one, whatever OBX-2 says."""
+    """Return the value's data type from OBX-2. A value that looks like a structured numeric counts as SN, unless OBX-2
+    declares a coded type or a range.
+    """
     kind = obx.peek(2).upper()
     return "SN" if kind not in _CODED and kind != "NR" and _LIKE_SN.fullmatch(obx.source(5)) else kind
 
@@ -37,20 +39,20 @@ def values(obx: Segment) -> list[Json]:
     repetitions = obx.repetitions(5)
     is_typed = kind_of(obx) in _NUMERIC | _CODED | _DATES and obx.peek(5, 0)
     if len(repetitions) == 1 or (is_typed and len(repetitions) <= REPETITIONS_MAX):
-        return [found for one in repetitions if (found := _value(obx, one))]
-    found = _string(obx, obx.lines(5).strip())
-    return [found] if found else []
+        return [value_fields for repetition in repetitions if (value_fields := _value(obx, repetition))]
+    value_fields = _string(obx, obx.lines(5).strip())
+    return [value_fields] if value_fields else []
 
 
 def as_text(obx: Segment) -> str:
     """Return a result as a line of a document. A value that is not text gets its name, unit, range and flags."""
     if kind_of(obx) in NARRATIVE | {"ST", ""} and not obx.peek(6, 0):
         return obx.lines(5)
-    value = joined((_spelled(obx, one) for one in obx.repetitions(5)), ", ")
+    value = joined((_display_value(obx, repetition) for repetition in obx.repetitions(5)), ", ")
     if not value:
         return ""
     name = obx.text(3, 2) or obx.text(3)
-    remarks = joined((obx.whole(7), *(obx.text(8, 1, one) for one in obx.repetitions(8))), ", ")
+    remarks = joined((obx.whole(7), *(obx.text(8, 1, repetition) for repetition in obx.repetitions(8))), ", ")
     return joined((name and f"{name}:", value, unit(obx, 6).get("unit"), remarks and f"({remarks})"), " ")
 
 
@@ -60,11 +62,11 @@ def _value(obx: Segment, repetition: int) -> Json:
         return {}
     if kind in _CODED:
         return without_empty(valueCodeableConcept=concept(obx, 5, repetition))
-    if kind in _DATES and (when := moment(obx, 5, 1, repetition)):
-        return {"valueDateTime": when}
+    if kind in _DATES and (date_time := moment(obx, 5, 1, repetition)):
+        return {"valueDateTime": date_time}
     if kind == "DR" and (period := without_empty(start=moment(obx, 5), end=moment(obx, 5, 2))):
         return {"valuePeriod": period}
-    text = _spelled(obx, repetition)
+    text = _display_value(obx, repetition)
     if kind == "TM" and (time := time_of_day(text)):
         return {"valueTime": time}
     # Text is a measurement only if it has a unit: "0042" may be a code, and "3-4" a date.
@@ -72,7 +74,7 @@ def _value(obx: Segment, repetition: int) -> Json:
     return (is_measured and _numeric(obx, text)) or _string(obx, text)
 
 
-def _spelled(obx: Segment, repetition: int) -> str:
+def _display_value(obx: Segment, repetition: int) -> str:
     """Return a value as a person would write it, such as `>1:640` for a structured numeric."""
     kind, text = kind_of(obx), obx.whole(5, repetition)
     pieces = text.split(obx.conventions.delimiters.component, _SN_COMPONENTS) if kind in ("SN", "NR") else []
@@ -83,29 +85,33 @@ def _spelled(obx: Segment, repetition: int) -> str:
         # Two numbers without a separator between them must not run together.
         is_ordered = not re.search(r"\d", pieces[0]) and (len(pieces) < 3 or not re.search(r"\d", pieces[2]))
         if is_ordered and (len(pieces) < _SN_COMPONENTS or pieces[2] or not pieces[3]):
-            return "".join(one.strip() for one in pieces)
+            return "".join(piece.strip() for piece in pieces)
         return text.strip(obx.conventions.delimiters.component)
     return text
 
 
 def _numeric(obx: Segment, text: str) -> Json:
-    found = _STRUCTURED.fullmatch(text.translate(_COMPARATORS)) if len(text) < 100 else None
-    if found is None:
+    match = _STRUCTURED.fullmatch(text.translate(_COMPARATORS)) if len(text) < 100 else None
+    if match is None:
         return {}
-    comparator, first, separator = found[1].strip("=") and found[1], decimal(found[2]), found[3]
-    second = decimal(found[4] or "")
-    if first is None or (separator and second is None) or (separator == "-" and comparator):
+    comparator, first_number, separator = match[1].strip("=") and match[1], decimal(match[2]), match[3]
+    second_number = decimal(match[4] or "")
+    if first_number is None or (separator and second_number is None) or (separator == "-" and comparator):
         return {}
     if separator == "/" and kind_of(obx) != "SN":
         return {}  # A blood pressure of 120/80 is not a ratio.
-    if separator == "-" and second is not None and float(bytes(first)) > float(bytes(second)):
+    if (
+        separator == "-"
+        and second_number is not None
+        and float(bytes(first_number)) > float(bytes(second_number))
+    ):
         return {}
-    measure = unit(obx, 6)
-    amount = without_empty(value=first, comparator=comparator, **measure)
+    unit_fields = unit(obx, 6)
+    amount = without_empty(value=first_number, comparator=comparator, **unit_fields)
     if separator == "-":
-        return {"valueRange": {"low": amount, "high": {"value": second, **measure}}}
+        return {"valueRange": {"low": amount, "high": {"value": second_number, **unit_fields}}}
     if separator:
-        return {"valueRatio": {"numerator": amount, "denominator": {"value": second, **measure}}}
+        return {"valueRatio": {"numerator": amount, "denominator": {"value": second_number, **unit_fields}}}
     return {"valueQuantity": amount}
 
 

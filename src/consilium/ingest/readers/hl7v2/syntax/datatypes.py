@@ -72,7 +72,7 @@ def without_empty(**members: Any) -> Json:
 
 def present(*values: _T | None) -> list[_T]:
     """Return the values that are not empty."""
-    return [one for one in values if one]
+    return [value for value in values if value]
 
 
 def each(
@@ -81,7 +81,13 @@ def each(
     """Convert every repetition of the given fields, omitting empty results."""
     if segment is None:
         return []
-    return present(*(convert(segment, field, one) for field in fields for one in segment.repetitions(field)))
+    return present(
+        *(
+            convert(segment, field, repetition)
+            for field in fields
+            for repetition in segment.repetitions(field)
+        )
+    )
 
 
 def joined(lines: Iterable[str | None], separator: str = "\n") -> str:
@@ -91,10 +97,10 @@ def joined(lines: Iterable[str | None], separator: str = "\n") -> str:
 
 def lookup(segment: Segment | None, field: int, table: Mapping[str, _T], component: int = 1) -> _T | None:
     """Translate a code with a table. A code that the table lacks stays unconverted."""
-    found = None if segment is None else table.get(segment.peek(field, component).upper())
-    if segment is not None and found is not None:
+    translation = None if segment is None else table.get(segment.peek(field, component).upper())
+    if segment is not None and translation is not None:
         segment.use(field, 0 if component == 1 else component)
-    return found
+    return translation
 
 
 def coded(system: str, code: str | None) -> Json | None:
@@ -108,19 +114,19 @@ def concept(segment: Segment, field: int, repetition: int = 1, *, component: int
     If `component` is given, the code is that component of another data type.
     """
 
-    def place(number: int) -> tuple[int, int, int, int]:
-        return (field, component, repetition, number) if component else (field, number, repetition, 0)
+    def position(index: int) -> tuple[int, int, int, int]:
+        return (field, component, repetition, index) if component else (field, index, repetition, 0)
 
     if not segment.peek(field, component, repetition):
         return None
-    text = segment.text(*place(9))
+    text = segment.text(*position(9))
     codings = []
-    for first in (1, 4, 10):
-        code, display = segment.text(*place(first)), segment.text(*place(first + 1))
+    for first_component in (1, 4, 10):
+        code, display = segment.text(*position(first_component)), segment.text(*position(first_component + 1))
         code = _SPACE.sub(" ", code, count=CODE_WORDS_MAX)
-        system = code_system(segment.peek(*place(first + 2))) if code else None
+        system = code_system(segment.peek(*position(first_component + 2))) if code else None
         if system:
-            segment.use(*place(first + 2))
+            segment.use(*position(first_component + 2))
         if " " in code and not (system or display):
             code, display = "", code  # A phrase in the place of a code is text, also for classification.
         if code or (text and display not in ("", text)):
@@ -133,34 +139,36 @@ def wording(segment: Segment, field: int, repetition: int = 1) -> str:
     """Return a field that senders fill with either text or a code, as text."""
     if not is_coded(segment, field, repetition):
         return segment.whole(field, repetition).strip(segment.conventions.delimiters.component)
-    return joined(dict.fromkeys(segment.text(field, one, repetition) for one in (2, 5, 9)), "; ")
+    return joined(dict.fromkeys(segment.text(field, component, repetition) for component in (2, 5, 9)), "; ")
 
 
 def is_coded(segment: Segment, field: int, repetition: int = 1) -> bool:
     """Return whether a text field holds a code and its name, instead of text with an unescaped caret."""
-    code, name = (segment.peek(field, one, repetition) for one in (1, 2))
+    code, name = (segment.peek(field, component, repetition) for component in (1, 2))
     is_word = code.isalpha() and not code.isupper()
     return " " not in code and not is_word and name[:1].isalpha()
 
 
 def notes_of(*segments: Segment | None) -> list[Json]:
     """Convert the NTE segments that follow the given segments to one Annotation, or to none."""
-    text = "\n".join(_comment(note) for one in segments if one is not None for note in one.notes).strip()
+    text = "\n".join(
+        _comment(note) for segment in segments if segment is not None for note in segment.notes
+    ).strip()
     return [{"text": text}] if text else []
 
 
 def _comment(nte: Segment) -> str:
-    """Return a comment's text. Some senders omit a field, so that a sentence stands in the place of its source."""
+    """Return a comment's text. Some senders omit a field, so that the comment is in the field for its source."""
     return nte.lines(2 if not nte.source(3) and " " in nte.peek(2) else 3)
 
 
 def code_system(name: str) -> str | None:
     """Return a code system's URI, or None for a local system."""
-    plain = name.strip().upper()
-    table = _TABLE.fullmatch(plain)
-    if table is not None:
-        return f"http://terminology.hl7.org/CodeSystem/v2-{table[1]}"
-    return _SYSTEMS.get(plain) or system_of(plain)
+    normalised_name = name.strip().upper()
+    table_match = _TABLE.fullmatch(normalised_name)
+    if table_match is not None:
+        return f"http://terminology.hl7.org/CodeSystem/v2-{table_match[1]}"
+    return _SYSTEMS.get(normalised_name) or system_of(normalised_name)
 
 
 def authority(segment: Segment, field: int, component: int, repetition: int = 1) -> str | None:
@@ -204,7 +212,7 @@ def entity_identifier(segment: Segment | None, field: int, kind: str = "") -> Js
 
 def person(segment: Segment, field: int, repetition: int = 1) -> Json | None:
     """Convert an XCN to a Reference with the person's name and number, or None if it is empty."""
-    prefix, given, middle, suffix = (segment.text(field, one, repetition) for one in (6, 3, 4, 5))
+    prefix, given, middle, suffix = (segment.text(field, component, repetition) for component in (6, 3, 4, 5))
     name = joined((prefix, given, middle, segment.text(field, 2, repetition, 1), suffix), " ")
     number = segment.text(field, 1, repetition)
     if not name or not number:
@@ -218,12 +226,12 @@ def first_person(segment: Segment | None, field: int) -> Json | None:
     return None if segment is None else person(segment, field)
 
 
-def named(segment: Segment, field: int, repetition: int = 1) -> Json | None:
+def organisation(segment: Segment, field: int, repetition: int = 1) -> Json | None:
     """Convert an organisation's name (XON) to a Reference, or None if it is empty."""
     return without_empty(display=segment.text(field, 1, repetition)) or None
 
 
 def location(segment: Segment, field: int, repetition: int = 1) -> Json | None:
     """Convert a PL to a Reference that names the place from the facility down to the bed, or None if it is empty."""
-    parts = (segment.text(field, one, repetition, 1) for one in (4, 7, 8, 1, 2, 3, 9))
+    parts = (segment.text(field, component, repetition, 1) for component in (4, 7, 8, 1, 2, 3, 9))
     return without_empty(display=joined(parts, ", ")) or None

@@ -34,10 +34,10 @@ def unescape(text: str, delimiters: Delimiters, encoding: str) -> str:
         return text
     literals = dict(zip("FSRET", delimiters, strict=True))
 
-    def replacement(found: re.Match[str]) -> str:
-        name = found[1]
+    def replacement(match: re.Match[str]) -> str:
+        name = match[1]
         if name[0] == "X":
-            return _hexadecimal(bytes.fromhex(name[1:]), encoding) or found[0]
+            return _hexadecimal(bytes.fromhex(name[1:]), encoding) or match[0]
         return literals.get(name) or _FORMATTING.get(name[:3].lower(), "")
 
     return _sequences(delimiters.escape).sub(replacement, text).replace("\r\n", "\n").replace("\r", "\n")

@@ -24,7 +24,7 @@ class Treatment:
 
     def all(self, name: str) -> list[Segment]:
         """Return the details with this name."""
-        return [one for one in self.details if one.name == name]
+        return [segment for segment in self.details if segment.name == name]
 
 
 @dataclass(slots=True)
@@ -47,7 +47,7 @@ class Order:
 
     def treatments_of(self, name: str) -> list[Treatment]:
         """Return the treatments whose first segment has this name."""
-        return [one for one in self.treatments if one.head.name == name]
+        return [treatment for treatment in self.treatments if treatment.head.name == name]
 
     def add(self, segment: Segment) -> None:
         """Add a segment other than ORC and OBR, if orders contain its type."""
@@ -57,10 +57,10 @@ class Order:
         elif name in _DETAILS and self.treatments:
             self.treatments[-1].details.append(segment)
             # One route follows all the RXA segments of an administration.
-            for one in reversed(self.treatments[:-1]) if name == "RXR" else ():
-                if one.details or not one.head.name == self.treatments[-1].head.name == "RXA":
+            for treatment in reversed(self.treatments[:-1]) if name == "RXR" else ():
+                if treatment.details or not treatment.head.name == self.treatments[-1].head.name == "RXA":
                     break
-                one.details.append(segment)
+                treatment.details.append(segment)
         else:
             lists = {"TQ1": self.timings, "OBX": self.results, "SPM": self.specimens, "DG1": self.diagnoses}
             lists.get(name, []).append(segment)
@@ -68,37 +68,44 @@ class Order:
 
 def medication_orders(order: Order) -> list[Order]:
     """Split an order in which a sender lists several medications (RXE or RXO) under one ORC."""
-    names = {one.head.name for one in order.treatments}
+    names = {treatment.head.name for treatment in order.treatments}
     if names in ({"RXE"}, {"RXO"}):
-        return [replace(order, treatments=[one]) for one in order.treatments]
+        return [replace(order, treatments=[treatment]) for treatment in order.treatments]
     return [order]
 
 
 def orders(segments: Sequence[Segment], *, is_vaccination: bool) -> list[Order]:
     """Group segments into orders. If `is_vaccination` is set, each RXA has its own observations."""
-    found = [Order()]
-    names = [one.name for one in segments if one.name in ("ORC", "OBR", "SPM")]
+    order_groups = [Order()]
+    names = [segment.name for segment in segments if segment.name in ("ORC", "OBR", "SPM")]
     is_by_specimen = names[:1] == ["SPM"]  # In OUL^R22 and OML^O33, a specimen precedes its orders.
     is_request_first = [name for name in names if name != "SPM"][:2] == ["OBR", "ORC"]
     specimens: list[Segment] = []
-    for one in segments:
-        last = found[-1]
-        if one.name == "SPM" and is_by_specimen:
-            specimens = [one]
-            found.append(Order(specimens=specimens))
-        elif one.name == "ORC":
-            if is_request_first and last.request is not None and last.common is None and not last.results:
-                last.common = one
+    for segment in segments:
+        last_order = order_groups[-1]
+        if segment.name == "SPM" and is_by_specimen:
+            specimens = [segment]
+            order_groups.append(Order(specimens=specimens))
+        elif segment.name == "ORC":
+            if (
+                is_request_first
+                and last_order.request is not None
+                and last_order.common is None
+                and not last_order.results
+            ):
+                last_order.common = segment
             else:
                 is_request_first = False
-                found.append(Order(one, specimens=[*specimens]))
-        elif one.name == "OBR":
-            if last.common is not None and last.request is None and not last.results:
-                last.request = one
+                order_groups.append(Order(segment, specimens=[*specimens]))
+        elif segment.name == "OBR":
+            if last_order.common is not None and last_order.request is None and not last_order.results:
+                last_order.request = segment
             else:
-                found.append(Order(None if is_request_first else last.common, one, specimens=[*specimens]))
+                order_groups.append(
+                    Order(None if is_request_first else last_order.common, segment, specimens=[*specimens])
+                )
         else:
-            if one.name == "RXA" and is_vaccination and (last.treatments or last.results):
-                found.append(Order(last.common))
-            found[-1].add(one)
-    return found
+            if segment.name == "RXA" and is_vaccination and (last_order.treatments or last_order.results):
+                order_groups.append(Order(last_order.common))
+            order_groups[-1].add(segment)
+    return order_groups

@@ -23,16 +23,18 @@ REPEATED_VALUES_MAX: Final = 10_000
 DELIMITERS_MAX: Final = 1_000_000
 PARTS_FREE: Final = 3_000
 BYTES_PER_PART: Final = 50
-"""A message may have PARTS_FREE segments and repeated values, and one more for each BYTES_PER_PART of its size."""
+"""A message may have PARTS_FREE segments and repeated values, plus one for every BYTES_PER_PART bytes of its size."""
 
 CONTROLS_FREE: Final = 10_000
-"""A message may have this many control characters, and a quarter of its size. Each takes six bytes in JSON."""
+"""A message may have this many control characters, plus one for every four bytes of its size. Each takes six bytes in
+JSON.
+"""
 
 _CONTROLS: Final = bytes(set(range(32)) - set(b"\t\n\r"))
 _TEXTS: Final = frozenset({"TX", "FT", "ST"})
 _TEXT_FIELDS: Final = {"OBX": 5, "NTE": 3}
 _BETWEEN_NOTES: Final = frozenset({"PRT", "ROL", "TCD", "SID", "TQ1", "TQ2"})
-"""The segments that may stand between a segment and its notes."""
+"""The segments that may come between a segment and its notes."""
 _STATUS: Final = re.compile(r"[ABCDFINOPRSUVWX]")
 _COMMENT_TYPE: Final = re.compile(r"[A-Z0-9_]{0,12}")
 _ABSENT: Final = "\ud800\ud801\ud802"
@@ -57,51 +59,53 @@ def delimiters_of(header: bytes) -> Delimiters:
 
 def check_size(segments: Sequence[bytes], delimiters: Delimiters) -> None:
     """Check a message's limits before it is decoded. Raises Refused `bundle.oversized`."""
-    marks = [one.encode() for one in delimiters if one not in _ABSENT]
-    numbers: Counter[bytes] = Counter()
-    total = controls = 0
+    delimiter_bytes = [character.encode() for character in delimiters if character not in _ABSENT]
+    counts_by_name: Counter[bytes] = Counter()
+    delimiter_count = control_count = 0
     controls_max = CONTROLS_FREE + sum(map(len, segments)) // 4
-    for position, one in enumerate(segments):
-        numbers[one[:3]] += 1
-        counts = [one.count(mark) for mark in marks]
-        total += sum(counts)
-        controls += len(one) - len(one.translate(None, _CONTROLS))
+    for position, segment in enumerate(segments):
+        counts_by_name[segment[:3]] += 1
+        counts = [segment.count(delimiter) for delimiter in delimiter_bytes]
+        delimiter_count += sum(counts)
+        control_count += len(segment) - len(segment.translate(None, _CONTROLS))
         if position == SEGMENTS_MAX:
             reason = f"the message has more than {SEGMENTS_MAX} segments"
         elif counts[0] > FIELDS_MAX:
             reason = f"the segment has more than {FIELDS_MAX} fields"
-        elif total > DELIMITERS_MAX:
+        elif delimiter_count > DELIMITERS_MAX:
             reason = f"the message has more than {DELIMITERS_MAX} delimiters"
-        elif controls > controls_max:
+        elif control_count > controls_max:
             reason = f"the message has more than {controls_max} control characters"
         else:
             continue
         raise malformed(
-            f"{one[:3].decode('ascii', 'replace')}[{numbers[one[:3]]}]", reason, "bundle.oversized"
+            f"{segment[:3].decode('ascii', 'replace')}[{counts_by_name[segment[:3]]}]",
+            reason,
+            "bundle.oversized",
         )
 
 
 def parse(raw: Sequence[bytes], conventions: Conventions) -> list[Segment]:
     """Decode and parse a message's segments. Raises Refused `bundle.bad_message` or `bundle.oversized`."""
-    numbers: Counter[bytes] = Counter()
+    counts_by_name: Counter[bytes] = Counter()
     segments: list[Segment] = []
-    start = raw[0][:8]
-    repeated = pieces = 0
+    message_start = raw[0][:8]
+    repeated_count = file_piece_count = 0
     parts_max = PARTS_FREE + conventions.size // BYTES_PER_PART
-    for one in _continued(raw):
-        numbers[one[:3]] += 1
-        segment = Segment(one, numbers[one[:3]], conventions)
-        if one.find(start, 1) > 0:
+    for raw_segment in _continued(raw):
+        counts_by_name[raw_segment[:3]] += 1
+        segment = Segment(raw_segment, counts_by_name[raw_segment[:3]], conventions)
+        if raw_segment.find(message_start, 1) > 0:
             raise malformed(segment.label, "another message starts inside the segment: end its line first")
         _rejoin_text(segment)
-        if conventions.delimiters.repetition.encode(errors="replace") in one:
-            repeated += _repeated_values(segment)
-            pieces += len(segment.repetitions(5)) if segment.peek(2).upper() == "ED" else 0
-        if repeated > REPEATED_VALUES_MAX:
+        if conventions.delimiters.repetition.encode(errors="replace") in raw_segment:
+            repeated_count += _repeated_values(segment)
+            file_piece_count += len(segment.repetitions(5)) if segment.peek(2).upper() == "ED" else 0
+        if repeated_count > REPEATED_VALUES_MAX:
             reason = f"the message has more than {REPEATED_VALUES_MAX} repetitions outside its texts"
             raise malformed(segment.label, reason, "bundle.oversized")
         segments.append(segment)
-        if len(segments) + repeated + pieces > parts_max:
+        if len(segments) + repeated_count + file_piece_count > parts_max:
             reason = f"a message of this size may have at most {parts_max} segments and repeated values"
             raise malformed(segment.label, reason, "bundle.oversized")
     _attach_notes(segments)
@@ -111,12 +115,12 @@ def parse(raw: Sequence[bytes], conventions: Conventions) -> list[Segment]:
 def _continued(raw: Sequence[bytes]) -> Iterator[bytes]:
     """Yield each segment with the ADD segments that continue it."""
     pieces = [raw[0]]
-    for one in raw[1:]:
-        if one[:3] == b"ADD":
-            pieces.append(one)
+    for raw_segment in raw[1:]:
+        if raw_segment[:3] == b"ADD":
+            pieces.append(raw_segment)
         else:
             yield b"\r".join(pieces)
-            pieces = [one]
+            pieces = [raw_segment]
     yield b"\r".join(pieces)
 
 
@@ -138,14 +142,14 @@ def _repeated_values(segment: Segment) -> int:
 def _rejoin_text(segment: Segment) -> None:
     """Repair a result or comment whose text contains unescaped field separators.
 
-    A result shows them by a status that has moved past OBX-11, and a comment by text in NTE-4.
+    In a result, such separators push the status past OBX-11. In a comment, they push text into NTE-4.
     """
     if segment.name == "OBX" and segment.peek(2).upper() in _TEXTS:
         if _STATUS.fullmatch(segment.source(11)) or not re.search(r"[^\W\d]", segment.source(5)):
             return
         for count in range(1, len(segment) - 10):
             if _STATUS.fullmatch(segment.source(11 + count)):
-                if any(segment.source(5 + one) for one in range(1, count + 1)):
+                if any(segment.source(5 + offset) for offset in range(1, count + 1)):
                     segment.rejoin(5, count)
                 return
     elif segment.name == "NTE" and not _COMMENT_TYPE.fullmatch(segment.source(4)) and not segment.peek(4, 2):
@@ -154,9 +158,9 @@ def _rejoin_text(segment: Segment) -> None:
 
 def _attach_notes(segments: Sequence[Segment]) -> None:
     notes: list[Segment] = []
-    for one in reversed(segments):
-        if one.name == "NTE":
-            notes.append(one)
-        elif one.name not in _BETWEEN_NOTES and not one.name.startswith("Z"):
-            one.notes = tuple(reversed(notes))
+    for segment in reversed(segments):
+        if segment.name == "NTE":
+            notes.append(segment)
+        elif segment.name not in _BETWEEN_NOTES and not segment.name.startswith("Z"):
+            segment.notes = tuple(reversed(notes))
             notes = []

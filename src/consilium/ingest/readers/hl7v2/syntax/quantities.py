@@ -27,12 +27,12 @@ _COUNT: Final = re.compile(r"[0-9]{1,9}")
 
 def decimal(text: str) -> msgspec.Raw | None:
     """Convert a number with a decimal point or comma to JSON, or return None if it is not one or is ambiguous."""
-    found = _NUMBER.fullmatch(text)
-    if found is None or not (found[2] or found[3]) or _THOUSANDS.fullmatch(text):
+    match = _NUMBER.fullmatch(text)
+    if match is None or not (match[2] or match[3]) or _THOUSANDS.fullmatch(text):
         return None
-    fraction = f".{found[3]}" if found[3] else ""
+    fraction = f".{match[3]}" if match[3] else ""
     return msgspec.Raw(
-        f"{found[1].strip('+')}{found[2].lstrip('0') or '0'}{fraction}{found[4] or ''}".encode()
+        f"{match[1].strip('+')}{match[2].lstrip('0') or '0'}{fraction}{match[4] or ''}".encode()
     )
 
 
@@ -43,12 +43,12 @@ def count(segment: Segment, field: int, component: int = 1) -> int | None:
 
 def unit(segment: Segment, field: int) -> Json:
     """Convert a unit (CE) to the members of a Quantity."""
-    written = segment.source(field).partition(segment.conventions.delimiters.repetition)[0]
-    if segment.conventions.delimiters.component == "^" and _EXPONENT.search(written):
+    source_text = segment.source(field).partition(segment.conventions.delimiters.repetition)[0]
+    if segment.conventions.delimiters.component == "^" and _EXPONENT.search(source_text):
         segment.use(field)
-        pieces = _EXPONENT.sub("\r", written).split("^", 3)
+        pieces = _EXPONENT.sub("\r", source_text).split("^", 3)
         code, name, system = (
-            segment.unescaped(one.replace("\r", "^")).strip() for one in [*pieces, "", ""][:3]
+            segment.unescaped(piece.replace("\r", "^")).strip() for piece in [*pieces, "", ""][:3]
         )
         return _unit(code, name, system)
     return _coded_unit(segment, [(field, component) for component in (1, 2, 3)])
@@ -72,15 +72,15 @@ def composite_quantity(segment: Segment, field: int) -> Json | None:
     return {"value": value, **_coded_unit(segment, [(field, 2, 1, part) for part in (1, 2, 3)])}
 
 
-def _coded_unit(segment: Segment, places: Sequence[tuple[int, ...]]) -> Json:
-    """Convert the unit whose code, name and system are at `places`. FHIR has no place for a local code and a name."""
-    code, name, system = places
-    is_ucum = bool(segment.peek(*code)) and code_system(segment.peek(*system)) == UCUM
-    is_needed = is_ucum or segment.peek(*name) in ("", segment.peek(*code))
+def _coded_unit(segment: Segment, positions: Sequence[tuple[int, ...]]) -> Json:
+    """Convert the unit whose code, name and system are at `positions`. FHIR cannot hold both a local code and a name."""
+    code_position, name_position, system_position = positions
+    is_ucum = bool(segment.peek(*code_position)) and code_system(segment.peek(*system_position)) == UCUM
+    is_code_needed = is_ucum or segment.peek(*name_position) in ("", segment.peek(*code_position))
     return _unit(
-        segment.text(*code) if is_needed else "",
-        segment.text(*name),
-        segment.text(*system) if is_ucum else "",
+        segment.text(*code_position) if is_code_needed else "",
+        segment.text(*name_position),
+        segment.text(*system_position) if is_ucum else "",
     )
 
 

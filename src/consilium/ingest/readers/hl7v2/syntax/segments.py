@@ -26,7 +26,9 @@ _DELETED: Final = '""'
 _POWER: Final = re.compile(
     r"(?<=[\s<>=xX\u00d7*(]10)\^(?=-?[0-9]{1,2}(?![0-9.A-Z]))|(?<=\^10)\^(?=[0-9]{1,2}[ /])"
 )
-"""The unescaped caret of a power of ten, as in `>10^5 CFU/mL`. No component after a text starts that way."""
+"""Matches the unescaped caret in a power of ten, as in `>10^5 CFU/mL`. A real component separator never looks like this
+after a text.
+"""
 _WITH_POWERS: Final = frozenset({"OBX", "OBR", "RXO", "RXE", "RXD", "RXA", "RXC"})
 _ALL: Final = -1
 _FIELD_BITS: Final = 16
@@ -122,23 +124,23 @@ class Segment:
 
     def peek(self, field: int, component: int = 1, repetition: int = 1, part: int = 0) -> str:
         """Return an unescaped value without marking it. A `component` or `part` of 0 includes all of them."""
-        found, delimiters = self.source(field), self.conventions.delimiters
-        if found and (repetition != 1 or delimiters.repetition in found):
-            found = self._repetition(field, repetition)
-        if not found:
+        raw_value, delimiters = self.source(field), self.conventions.delimiters
+        if raw_value and (repetition != 1 or delimiters.repetition in raw_value):
+            raw_value = self._repetition(field, repetition)
+        if not raw_value:
             return ""
         if component:
-            found = _piece(found, delimiters.component, component)
+            raw_value = _piece(raw_value, delimiters.component, component)
         if part:
-            found = _piece(found, delimiters.subcomponent, part)
-        return self.unescaped(found).strip()
+            raw_value = _piece(raw_value, delimiters.subcomponent, part)
+        return self.unescaped(raw_value).strip()
 
     def text(self, field: int, component: int = 1, repetition: int = 1, part: int = 0) -> str:
         """Return an unescaped value, and mark it as converted."""
-        found = self.peek(field, component, repetition, part)
-        if found:
+        field_text = self.peek(field, component, repetition, part)
+        if field_text:
             self.use(field, component, repetition, part)
-        return found
+        return field_text
 
     def whole(self, field: int, repetition: int = 1) -> str:
         """Return a repetition with any unescaped delimiters in it, and mark it as converted."""
@@ -149,21 +151,21 @@ class Segment:
 
         A tilde that starts a number, as in "a nodule of ~5 mm", is text.
         """
-        found = self.source(field)
-        if not found:
+        field_text = self.source(field)
+        if not field_text:
             return ""
         self.use_field(field)
         separator = self.conventions.delimiters.repetition
-        if separator in found:
-            found = re.sub(
-                r"(?<=[^\s(])~|~(?![0-9])" if separator == "~" else re.escape(separator), "\n", found
+        if separator in field_text:
+            field_text = re.sub(
+                r"(?<=[^\s(])~|~(?![0-9])" if separator == "~" else re.escape(separator), "\n", field_text
             )
-        return self.unescaped(found).rstrip()
+        return self.unescaped(field_text).rstrip()
 
     def repetitions(self, field: int) -> range:
         """Return the repetition numbers of a field."""
-        found = self.source(field)
-        return range(1, found.count(self.conventions.delimiters.repetition) + 2 if found else 1)
+        field_text = self.source(field)
+        return range(1, field_text.count(self.conventions.delimiters.repetition) + 2 if field_text else 1)
 
     def unescaped(self, text: str) -> str:
         """Decode a piece of this segment."""
@@ -185,13 +187,13 @@ class Segment:
 
     def report(self, field: int, reason: str) -> None:
         """List a whole field as unconverted, even if a part of it was used."""
-        if all(field != known for known, _ in self._problems):
+        if all(field != reported_field for reported_field, _ in self._problems):
             self._problems += ((field, reason),)
 
     def drop(self, reason: str, *, is_clinical: bool = True) -> None:
         """List the whole segment and its notes as unconverted, even if parts of them were used."""
-        for one in (self, *self.notes):
-            one.dropped = (reason, is_clinical)
+        for segment in (self, *self.notes):
+            segment.dropped = (reason, is_clinical)
 
     def rejoin(self, field: int, count: int) -> None:
         """Append the next `count` fields to a text field whose field separators the sender did not escape."""
@@ -206,34 +208,39 @@ class Segment:
                 yield Leftover(field, 0, 0, value, problems[field])
             elif field and value and field not in self._used:
                 repetitions = self.repetitions(field)
-                for one in repetitions:
-                    yield from self._unused(field, one, one if len(repetitions) > 1 else 0)
+                for repetition in repetitions:
+                    yield from self._unused(field, repetition, repetition if len(repetitions) > 1 else 0)
 
     def has_content(self, text: str) -> bool:
         """Return whether a piece of this segment holds more than delimiters."""
         return bool(text.strip("".join(self.conventions.delimiters) + '" \t\n'))
 
-    def _unused(self, field: int, repetition: int, shown: int) -> Iterator[Leftover]:
-        used = self._used.get(field | repetition << _FIELD_BITS, 0)
-        found = self._repetition(field, repetition)
-        if used == _ALL or not self.has_content(found):
+    def _unused(self, field: int, repetition: int, displayed_repetition: int) -> Iterator[Leftover]:
+        used_bits = self._used.get(field | repetition << _FIELD_BITS, 0)
+        repetition_text = self._repetition(field, repetition)
+        if used_bits == _ALL or not self.has_content(repetition_text):
             return
-        if not used:
-            yield Leftover(field, shown, 0, found)
+        if not used_bits:
+            yield Leftover(field, displayed_repetition, 0, repetition_text)
             return
         delimiters = self.conventions.delimiters
-        for number, component in enumerate(found.split(delimiters.component, COMPONENTS_MAX - 1), 1):
+        for number, component in enumerate(
+            repetition_text.split(delimiters.component, COMPONENTS_MAX - 1), 1
+        ):
             parts = component.split(delimiters.subcomponent, COMPONENTS_MAX - 1)
-            if any(self.has_content(one) and not used & _bits(number, at) for at, one in enumerate(parts, 1)):
-                yield Leftover(field, shown, number, component)
+            if any(
+                self.has_content(part) and not used_bits & _bits(number, part_number)
+                for part_number, part in enumerate(parts, 1)
+            ):
+                yield Leftover(field, displayed_repetition, number, component)
 
     def _repetition(self, field: int, repetition: int) -> str:
-        found = self.source(field)
+        field_text = self.source(field)
         separator = self.conventions.delimiters.repetition
-        if separator not in found:
-            return found if repetition == 1 else ""
-        if self.conventions.repetitions[0] != found:
-            self.conventions.repetitions = (found, found.split(separator))
+        if separator not in field_text:
+            return field_text if repetition == 1 else ""
+        if self.conventions.repetitions[0] != field_text:
+            self.conventions.repetitions = (field_text, field_text.split(separator))
         pieces = self.conventions.repetitions[1]
         return pieces[repetition - 1] if repetition <= len(pieces) else ""
 

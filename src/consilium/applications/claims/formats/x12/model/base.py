@@ -58,29 +58,34 @@ class Level(Loop, frozen=True, kw_only=True):
 LevelT = TypeVar("LevelT", bound=Level)
 
 
-def walk(levels: Iterable[LevelT], above: tuple[LevelT, ...] = ()) -> Iterator[tuple[LevelT, ...]]:
+def walk(levels: Iterable[LevelT], ancestors: tuple[LevelT, ...] = ()) -> Iterator[tuple[LevelT, ...]]:
     """Yield the path from the top to each level, in the order of the file."""
     for level in levels:
-        path = (*above, level)
+        path = (*ancestors, level)
         yield path
         yield from walk(cast("tuple[LevelT, ...]", level.children), path)
 
 
 def nest(top: LevelT, *below: LevelT) -> LevelT:
-    """Return `top`, with each further level as the only child of the one before it."""
+    """Chain hierarchical levels: return `top` with each level in `below` as the only child of the previous one."""
     return replace(top, children=(nest(*below),)) if below else top
 
 
 def rewrite(
-    levels: Iterable[LevelT], change: Callable[[tuple[LevelT, ...]], LevelT], above: tuple[LevelT, ...] = ()
+    levels: Iterable[LevelT],
+    change: Callable[[tuple[LevelT, ...]], LevelT],
+    ancestors: tuple[LevelT, ...] = (),
 ) -> tuple[LevelT, ...]:
-    """Replace each level by what `change` returns for its path, and keep the hierarchy. This builds a response."""
+    """Return a copy of the hierarchy in which each level is replaced by `change(path)`.
+
+    `path` leads from the top to that level. Callers use this function to turn a request into its response.
+    """
     return tuple(
-        replace(change((*above, level)), children=rewrite(level.children, change, (*above, level)))
+        replace(change((*ancestors, level)), children=rewrite(level.children, change, (*ancestors, level)))
         for level in levels
     )
 
 
 def level_in(path: Iterable[LevelT], *codes: str) -> LevelT | None:
-    """Return the lowest level of a path that has one of the codes."""
+    """Return the deepest level in `path` whose HL03 code is one of `codes`, or None."""
     return next((level for level in reversed(tuple(path)) if level.level in codes), None)

@@ -145,7 +145,9 @@ class Claim(Loop, frozen=True, kw_only=True):
     @property
     def diagnoses(self) -> tuple[str, ...]:
         """The principal diagnosis and the other diagnoses, without decimal points."""
-        return tuple(one.code for one in self.codes if one.qualifier in DIAGNOSIS_QUALIFIERS)
+        return tuple(
+            health_code.code for health_code in self.codes if health_code.qualifier in DIAGNOSIS_QUALIFIERS
+        )
 
     @property
     def line_total(self) -> Decimal:
@@ -213,17 +215,19 @@ class ClaimBatch(Loop, frozen=True, kw_only=True):
                 parties=(provider,),
                 children=tuple(map(_subscriber_level, group)),
             )
-            for (provider, currency), group in groupby(claims, lambda one: (one.provider, one.currency))
+            for (provider, currency), group in groupby(
+                claims, lambda billed_claim: (billed_claim.provider, billed_claim.currency)
+            )
         )
         return cls(header=header, submitter=submitter, receiver=receiver, levels=levels)
 
     def claims(self) -> Iterator[BilledClaim]:
         """Yield every claim with its parties. The reader rejects a transaction in which a claim lacks one."""
         for path in walk(self.levels):
-            parties = [one for level in path for one in level.parties]
+            parties = [level_party for level in path for level_party in level.parties]
             provider, subscriber, payer = (party(parties, role) for role in ("85", "IL", "PR"))
-            insured = level_in(path, "22")
-            if not (provider and subscriber and payer and insured and insured.policy):
+            subscriber_level = level_in(path, "22")
+            if not (provider and subscriber and payer and subscriber_level and subscriber_level.policy):
                 continue
             for claim in path[-1].claims:
                 yield BilledClaim(
@@ -231,7 +235,7 @@ class ClaimBatch(Loop, frozen=True, kw_only=True):
                     provider=provider,
                     subscriber=subscriber,
                     payer=payer,
-                    policy=insured.policy,
+                    policy=subscriber_level.policy,
                     dependent=party(parties, "QC"),
                     relationship=path[-1].relationship,
                     currency=path[0].currency or "USD",

@@ -19,7 +19,7 @@ Body = ClaimBatch | Remittance | Eligibility | ClaimStatus | Review | Acknowledg
 
 
 class Standard(Struct, frozen=True):
-    """How a kind of transaction is identified, and the model of its content."""
+    """The transaction set id, functional group code, version and model class of one kind of X12 transaction."""
 
     set_id: str
     function: str
@@ -44,7 +44,7 @@ STANDARDS: Final[dict[Kind, Standard]] = {
 
 
 class Problem(Struct, frozen=True, kw_only=True):
-    """An error, with the code under which an acknowledgment reports it."""
+    """An error in an X12 file, with the acknowledgment segment (`reported_in`) and the code that report it."""
 
     reported_in: Literal["TA1", "AK9", "IK5", "IK3", "IK4"]
     code: str
@@ -132,10 +132,10 @@ class Interchange(Struct, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
 
     def accepted(self) -> Iterator[Transaction]:
-        """Yield the transactions that have no error, and whose group and interchange have none."""
+        """Yield the accepted transactions: those without errors in themselves, their group or the interchange."""
         for group in () if self.errors else self.groups:
             if not group.errors:
-                yield from (one for one in group.transactions if not one.errors)
+                yield from (transaction for transaction in group.transactions if not transaction.errors)
 
     def problems(self) -> Iterator[Problem]:
         """Yield the errors of the interchange, its groups and their transactions."""

@@ -14,7 +14,7 @@ DIAGNOSIS_QUALIFIERS: Final = frozenset({"ABK", "ABF", "BK", "BF"})
 
 
 def day_of(text: str) -> date | None:
-    """Return the date that CCYYMMDD names, or None if it names none."""
+    """Parse a date in the form CCYYMMDD, or return None if it is invalid."""
     if len(text) != 8 or not (text.isascii() and text.isdigit()):
         return None
     try:
